@@ -220,13 +220,13 @@ func statusFromWire(p *servicev1.StatusResponse) Status {
 
 func hopToWire(h Hop) *transportv1.Hop {
 	return &transportv1.Hop{Id: h.ID, Host: h.Host, Port: uint32(max(h.Port, 0)), User: h.User,
-		KeyExchanges: h.KeyExchanges, Ciphers: h.Ciphers, Macs: h.MACs, ConnectTimeoutMs: millis(h.ConnectTimeout)}
+		KeyExchanges: h.KeyExchanges, Ciphers: h.Ciphers, Macs: h.MACs, ConnectTimeoutMs: millis(h.ConnectTimeout), Login: h.Login}
 }
 
 func hopFromWire(p *transportv1.Hop) Hop {
 	return Hop{ID: p.GetId(), Host: p.GetHost(), Port: int(p.GetPort()), User: p.GetUser(),
 		KeyExchanges: p.GetKeyExchanges(), Ciphers: p.GetCiphers(), MACs: p.GetMacs(),
-		ConnectTimeout: clampMillis(int64(p.GetConnectTimeoutMs()))}
+		ConnectTimeout: clampMillis(int64(p.GetConnectTimeoutMs())), Login: p.GetLogin()}
 }
 
 func hopsToWire(hs []Hop) (ps []*transportv1.Hop) {

@@ -1,12 +1,14 @@
 package sdk
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"io"
 	"net"
 	"syscall"
+	"time"
 )
 
 // The first byte that a transport plugin sends to the host's handover socket.
@@ -16,9 +18,9 @@ const (
 )
 
 // handOver passes conn to the host that listens on `socket`. A TCP or UNIX connection is passed as a file
-// descriptor. For other connections, the data is relayed until one end closes. If the error is nil, the caller
-// must not use conn anymore. `detached` reports whether the connection works without the plugin.
-func handOver(ctx context.Context, socket string, conn net.Conn) (detached bool, err error) {
+// descriptor. For other connections, the data is relayed until one end closes or `life` ends. If the error is nil,
+// the caller must not use conn anymore. `detached` reports whether the connection works without the plugin.
+func handOver(ctx, life context.Context, socket string, conn net.Conn) (detached bool, err error) {
 	var d net.Dialer
 	c, err := d.DialContext(ctx, "unix", socket)
 	if err != nil {
@@ -28,7 +30,11 @@ func handOver(ctx context.Context, socket string, conn net.Conn) (detached bool,
 	switch conn.(type) {
 	case *net.TCPConn, *net.UnixConn, Needed:
 		defer u.Close()
-		if err := sendDescriptor(u, conn.(syscall.Conn)); err != nil {
+		err := sendDescriptor(u, conn.(syscall.Conn))
+		if err == nil {
+			err = awaitReceipt(ctx, u)
+		}
+		if err != nil {
 			return false, fmt.Errorf("cannot pass the connection to fleet: %w", err)
 		}
 		_, needed := conn.(Needed)
@@ -38,8 +44,31 @@ func handOver(ctx context.Context, socket string, conn net.Conn) (detached bool,
 		u.Close()
 		return false, fmt.Errorf("cannot pass the connection to fleet: %w", err)
 	}
-	go splice(u, conn) // this goroutine runs until one connection closes
+	go func() { // this goroutine runs until one connection closes
+		stop := context.AfterFunc(life, func() {
+			u.Close()
+			conn.Close()
+		})
+		defer stop()
+		splice(u, conn)
+	}()
 	return false, nil
+}
+
+// receiptTime is how long the host can take to receive a file descriptor.
+const receiptTime = 30 * time.Second
+
+// awaitReceipt waits until the host closes u, which every host does after it has received the file descriptor. The
+// sender's descriptor must stay open until then: unp_gc in the kernel of macOS flushes a socket whose only reference
+// is a message in flight.
+func awaitReceipt(ctx context.Context, u *net.UnixConn) error {
+	if err := u.SetReadDeadline(time.Now().Add(receiptTime)); err != nil {
+		return err
+	}
+	stop := context.AfterFunc(ctx, func() { u.Close() })
+	defer stop()
+	_, err := io.Copy(io.Discard, u)
+	return cmp.Or(ctx.Err(), err)
 }
 
 // sendDescriptor sends the HandoverDescriptor byte and the file descriptor in one message. It does not change

@@ -2,6 +2,7 @@ package sdk
 
 import (
 	"context"
+	"errors"
 	"io"
 	"net"
 	"path/filepath"
@@ -21,7 +22,7 @@ func TestConnectionWithoutDescriptorIsCopied(t *testing.T) {
 	plugins, far := net.Pipe()
 	ctx, cancel := context.WithTimeout(context.Background(), 30*time.Second)
 	defer cancel()
-	detached, err := handOver(ctx, socket, plugins)
+	detached, err := handOver(ctx, ctx, socket, plugins)
 	if err != nil || detached {
 		t.Fatal(detached, err)
 	}
@@ -57,7 +58,48 @@ func TestHandoverWithoutHostFails(t *testing.T) {
 	plugins, far := net.Pipe()
 	defer far.Close()
 	defer plugins.Close()
-	if _, err := handOver(context.Background(), filepath.Join(t.TempDir(), "none"), plugins); err == nil {
+	if _, err := handOver(t.Context(), t.Context(), filepath.Join(t.TempDir(), "none"), plugins); err == nil {
 		t.Error("no error")
+	}
+}
+
+func TestDescriptorStaysOpenUntilHostHasIt(t *testing.T) {
+	dir := t.TempDir()
+	listen := func(name string) net.Listener {
+		l, err := net.Listen("unix", filepath.Join(dir, name))
+		if err != nil {
+			t.Fatal(err)
+		}
+		t.Cleanup(func() { l.Close() })
+		return l
+	}
+	hosts, target := listen("h"), listen("t")
+	conn, err := net.Dial("unix", target.Addr().String())
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer conn.Close()
+	ctx, giveUp := context.WithCancel(t.Context())
+	defer giveUp()
+	done := make(chan error, 1)
+	go func() {
+		_, err := handOver(ctx, t.Context(), hosts.Addr().String(), conn)
+		done <- err
+	}()
+	host, err := hosts.Accept()
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer host.Close()
+	if _, err := host.Read(make([]byte, 1)); err != nil {
+		t.Fatal(err)
+	}
+	// The host has not closed its socket, so the handover can only end by being given up.
+	giveUp()
+	if err := <-done; !errors.Is(err, context.Canceled) {
+		t.Errorf("the handover did not wait for the host: %v", err)
+	}
+	if err := conn.SetDeadline(time.Time{}); err != nil {
+		t.Errorf("the plugin has closed the connection: %v", err)
 	}
 }

@@ -8,9 +8,9 @@ import (
 
 	"google.golang.org/grpc"
 
-	"fleet.example/fleet/plugins/proto/fleet/probe/v1"
-	"fleet.example/fleet/plugins/proto/fleet/service/v1"
-	"fleet.example/fleet/plugins/proto/fleet/transport/v1"
+	probev1 "fleet.example/fleet/plugins/proto/fleet/probe/v1"
+	servicev1 "fleet.example/fleet/plugins/proto/fleet/service/v1"
+	transportv1 "fleet.example/fleet/plugins/proto/fleet/transport/v1"
 )
 
 // serviceClient is the host's client for a service manager plugin.
@@ -155,7 +155,7 @@ func RemoteDial(ctx context.Context, cc grpc.ClientConnInterface, t Target, sock
 		ProxyCommand: t.Proxy.Command, ProxyEnvironment: t.Proxy.Environ, ProxyDirectory: t.Proxy.Dir,
 		ProxyPassesDescriptor: t.Proxy.PassesDescriptor, AddressFamily: families.toEnum(t.AddressFamily),
 		BindAddress: t.BindAddress, ConnectTimeoutMs: millis(t.ConnectTimeout),
-		HandoverSocket: socket,
+		HandoverSocket: socket, Connection: connectionOf(cc),
 	})
 	return r.GetRemote(), r.GetDetached(), ErrorFromWire(err)
 }

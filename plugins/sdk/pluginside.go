@@ -181,8 +181,9 @@ func (s probeServer) Probe(ctx context.Context, r *probev1.ProbeRequest) (*probe
 // transportServer serves a Transport to the host.
 type transportServer struct {
 	transportv1.UnimplementedTransportServiceServer
-	t Transport
-	a *attachment
+	t    Transport
+	a    *attachment
+	open *openConnections
 }
 
 func (s transportServer) Dial(ctx context.Context, r *transportv1.DialRequest) (*transportv1.DialResponse, error) {
@@ -197,7 +198,15 @@ func (s transportServer) Dial(ctx context.Context, r *transportv1.DialRequest) (
 		AddressFamily: families.toWord(r.GetAddressFamily(), "any"),
 		BindAddress:   r.GetBindAddress(), ConnectTimeout: clampMillis(int64(r.GetConnectTimeoutMs())),
 	}
-	th := transportHostClient{transportv1.NewTransportHostServiceClient(hostConn)}
+	life := context.Background()
+	if id := r.GetConnection(); id != "" {
+		life, err = s.open.add(ctx, id)
+		if err != nil {
+			return nil, ErrorToWire(err)
+		}
+	}
+	t.HungUp = life.Done()
+	th := transportHostClient{transportv1.NewTransportHostServiceClient(ForConnection(hostConn, r.GetConnection()))}
 	conn, err := s.t.Dial(ctx, th, t)
 	if err != nil {
 		return nil, ErrorToWire(err)
@@ -206,7 +215,7 @@ func (s transportServer) Dial(ctx context.Context, r *transportv1.DialRequest) (
 	if a := conn.RemoteAddr(); a != nil {
 		remote = a.String()
 	}
-	detached, err := handOver(ctx, r.GetHandoverSocket(), conn)
+	detached, err := handOver(ctx, life, r.GetHandoverSocket(), conn)
 	if err != nil {
 		conn.Close()
 		return nil, ErrorToWire(err)

@@ -59,7 +59,7 @@ func ProbePlugin(d Description, p Probe) Plugin {
 // ServeTransport instead.
 func TransportPlugin(d Description, t Transport) Plugin {
 	p := Plugin{Description: d.complete(KindTransport), register: func(s *grpc.Server, a *attachment) {
-		transportv1.RegisterTransportServiceServer(s, transportServer{t: t, a: a})
+		transportv1.RegisterTransportServiceServer(s, transportServer{t: t, a: a, open: &openConnections{}})
 	}}
 	if c, ok := t.(io.Closer); ok {
 		p.close = c.Close

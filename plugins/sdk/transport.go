@@ -20,6 +20,18 @@ type Transport interface {
 	Dial(ctx context.Context, th TransportHost, t Target) (net.Conn, error)
 }
 
+// SharedTransport is a Transport of which one process serves all connections of the host. The host starts a process
+// for each connection of any other Transport.
+//
+// Dial is called concurrently, and each call gets a TransportHost of its own. The process keeps running when a
+// connection ends. The SDK closes a connection that it relays. The transport must free everything else that it holds
+// for a connection when Target.HungUp is closed.
+type SharedTransport interface {
+	Transport
+	// ServesManyConnections only marks the type. The SDK never calls it.
+	ServesManyConnections()
+}
+
 // Hop is an SSH server: the target or a jump host.
 type Hop struct {
 	ID   string // identifies the hop in the methods of TransportHost
@@ -32,6 +44,9 @@ type Hop struct {
 	// ConnectTimeout limits the time for connecting and completing the key exchange. It is 0 if no timeout is
 	// configured.
 	ConnectTimeout time.Duration
+	// Login is equal for jump hosts that can share one login. Before a transport uses the login for a further
+	// connection, that connection's TransportHost must accept the login's host key. An empty Login must not be shared.
+	Login string
 }
 
 // Target says where and how to connect. Proxy and the fields below it apply only to the first hop, which is the
@@ -44,6 +59,8 @@ type Target struct {
 	AddressFamily  string        // any, inet or inet6, as in ssh_config(5)
 	BindAddress    string        // the local address to connect from; empty means any
 	ConnectTimeout time.Duration // 0 means that only the context's deadline applies
+	// HungUp is closed when the host has closed the connection. It is nil if the process serves only this connection.
+	HungUp <-chan struct{}
 }
 
 // Proxy is a program that connects to an SSH server, as ProxyCommand in

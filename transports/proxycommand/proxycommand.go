@@ -58,12 +58,17 @@ func (t *Transport) Dial(ctx context.Context, th sdk.TransportHost, target sdk.T
 	case target.Proxy.Command == "":
 		return nil, fmt.Errorf("%w: the proxycommand transport needs a proxy command", sdk.ErrUnsupported)
 	}
-	return t.Start(ctx, th, target.Hop.ID, target.Proxy, target.ConnectTimeout)
+	return t.Start(ctx, th, target.Hop.ID, target)
 }
 
-// Start starts a ProxyCommand that connects to a hop. To catch a program that fails at once, it waits up to one
-// second for the program's first output. It does not consume that output.
-func (t *Transport) Start(ctx context.Context, th sdk.TransportHost, hop string, proxy sdk.Proxy, timeout time.Duration) (net.Conn, error) {
+// ServesManyConnections makes Transport an sdk.SharedTransport.
+func (*Transport) ServesManyConnections() {}
+
+// Start starts the target's ProxyCommand, which connects to a hop. To catch a program that fails at once, it waits up to
+// one second for the program's first output. It does not consume that output. The program is ended when
+// target.HungUp is closed.
+func (t *Transport) Start(ctx context.Context, th sdk.TransportHost, hop string, target sdk.Target) (net.Conn, error) {
+	proxy, timeout := target.Proxy, target.ConnectTimeout
 	p, conn, err := t.start(ctx, th, proxy)
 	if err != nil {
 		return nil, err
@@ -90,9 +95,7 @@ func (t *Transport) Start(ctx context.Context, th sdk.TransportHost, hop string,
 		conn.Close()
 		// The program has passed the connection and now exits by itself, so Close does not have
 		// to end it.
-		t.mu.Lock()
-		delete(t.running, p)
-		t.mu.Unlock()
+		t.forget(p)
 		return passed, nil
 	}
 	switch err := firstByte(ctx, conn, time.Now().Add(wait)); {
@@ -101,6 +104,14 @@ func (t *Transport) Start(ctx context.Context, th sdk.TransportHost, hop string,
 		return fail(p.explain(ctx, err))
 	}
 	p.after(func(how string) { th.Lost(context.Background(), hop, "the proxy command "+how) })
+	go func() { // this goroutine ends with the program
+		select {
+		case <-target.HungUp:
+			t.end(p)
+		case <-p.exited:
+			t.forget(p)
+		}
+	}()
 	return sdk.Needed{UnixConn: conn}, nil
 }
 
@@ -128,6 +139,10 @@ func (t *Transport) Close() error {
 
 func (t *Transport) end(p *program) {
 	p.hangUp()
+	t.forget(p)
+}
+
+func (t *Transport) forget(p *program) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	delete(t.running, p)
@@ -202,12 +217,20 @@ func await(ctx context.Context, conn *net.UnixConn, until time.Time, try func(fd
 // receive returns the connection that a program passes as a file descriptor (ProxyUseFdpass).
 func receive(ctx context.Context, conn *net.UnixConn, until time.Time) (net.Conn, error) {
 	b, oob := make([]byte, 1), make([]byte, syscall.CmsgSpace(4))
-	var n, oobn int
+	var n int
+	var passed net.Conn
+	var invalid error
 	err := await(ctx, conn, until, func(fd uintptr) (bool, error) {
-		var err error
-		n, oobn, _, _, err = syscall.Recvmsg(int(fd), b, oob, syscall.MSG_DONTWAIT)
+		// The program of another connection must not inherit the descriptor before connOf has marked it.
+		syscall.ForkLock.RLock()
+		defer syscall.ForkLock.RUnlock()
+		size, oobn, _, _, err := syscall.Recvmsg(int(fd), b, oob, syscall.MSG_DONTWAIT)
 		if errors.Is(err, syscall.EAGAIN) || errors.Is(err, syscall.EINTR) {
 			return false, nil
+		}
+		n = size
+		if err == nil && n > 0 {
+			passed, invalid = connOf(oob[:oobn])
 		}
 		return true, err
 	})
@@ -217,5 +240,5 @@ func receive(ctx context.Context, conn *net.UnixConn, until time.Time) (net.Conn
 	case n == 0:
 		return nil, errEnded
 	}
-	return connOf(oob[:oobn])
+	return passed, invalid
 }

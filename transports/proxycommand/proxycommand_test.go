@@ -134,7 +134,7 @@ func start(t *testing.T, command string, timeout time.Duration) (*Transport, *pe
 	t.Cleanup(func() { tr.Close() })
 	ctx, cancel := context.WithTimeout(t.Context(), 30*time.Second)
 	defer cancel()
-	conn, err := tr.Start(ctx, p, "target", sdk.Proxy{Command: command, Environ: append(os.Environ(), "SHELL=/bin/sh")}, timeout)
+	conn, err := tr.Start(ctx, p, "target", sdk.Target{Proxy: sdk.Proxy{Command: command, Environ: append(os.Environ(), "SHELL=/bin/sh")}, ConnectTimeout: timeout})
 	if err == nil {
 		t.Cleanup(func() { conn.Close() })
 	}
@@ -217,7 +217,7 @@ func TestCloseEndsProgram(t *testing.T) { // R41
 			t.Errorf("%s: %s", what, l)
 		default:
 		}
-		if _, err := tr.Start(t.Context(), p, "target", sdk.Proxy{Command: "cat"}, 0); err == nil {
+		if _, err := tr.Start(t.Context(), p, "target", sdk.Target{Proxy: sdk.Proxy{Command: "cat"}}); err == nil {
 			t.Error("a closed transport starts programs")
 		}
 	}
@@ -231,8 +231,8 @@ func TestProgramGetsShellDirectoryAndEnvironment(t *testing.T) {
 	}
 	tr := &Transport{}
 	defer tr.Close()
-	conn, err := tr.Start(t.Context(), newPerson(), "target", sdk.Proxy{Dir: dir, Environ: []string{"SHELL=" + shell, "WORD=a b"},
-		Command: `sh -c 'printf "%s|%s|%s\n" "$A_SHELL" "$WORD" "$(pwd)"; cat'`}, 0)
+	conn, err := tr.Start(t.Context(), newPerson(), "target", sdk.Target{Proxy: sdk.Proxy{Dir: dir, Environ: []string{"SHELL=" + shell, "WORD=a b"},
+		Command: `sh -c 'printf "%s|%s|%s\n" "$A_SHELL" "$WORD" "$(pwd)"; cat'`}})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -248,7 +248,7 @@ func TestProgramThatPassesNoConnectionCausesError(t *testing.T) {
 	tr := &Transport{}
 	defer tr.Close()
 	for what, command := range map[string]string{"nothing": "true", "text": "echo hello", "never": "sleep 60"} {
-		_, err := tr.Start(t.Context(), newPerson(), "target", sdk.Proxy{Command: command, PassesDescriptor: true}, 200*time.Millisecond)
+		_, err := tr.Start(t.Context(), newPerson(), "target", sdk.Target{Proxy: sdk.Proxy{Command: command, PassesDescriptor: true}, ConnectTimeout: 200 * time.Millisecond})
 		if err == nil || !strings.Contains(err.Error(), strconv.Quote(command)) {
 			t.Errorf("%s: %v", what, err)
 		}
@@ -259,7 +259,7 @@ func TestProgramDiesWithPlugin(t *testing.T) { // R41
 	// The test starts itself in a child process, which acts as the plugin and starts a
 	// program. When the child process is killed, the program must end too.
 	if os.Getenv("PROXY_CHILD") != "" {
-		conn, err := (&Transport{}).Start(t.Context(), newPerson(), "target", sdk.Proxy{Command: os.Getenv("PROXY_CHILD"), Environ: os.Environ()}, 0)
+		conn, err := (&Transport{}).Start(t.Context(), newPerson(), "target", sdk.Target{Proxy: sdk.Proxy{Command: os.Getenv("PROXY_CHILD"), Environ: os.Environ()}})
 		if err != nil {
 			t.Fatal(err)
 		}

@@ -1,11 +1,11 @@
 package proxyjump
 
 import (
+	"bytes"
 	"context"
 	"errors"
 	"fmt"
 	"net"
-	"sync"
 	"time"
 
 	"golang.org/x/crypto/ssh"
@@ -15,28 +15,32 @@ import (
 	"fleet.example/fleet/plugins/sdk/sshlogin"
 )
 
-// login logs in to a hop over conn.
-func (r *route) login(ctx context.Context, hop sdk.Hop, conn net.Conn) (*ssh.Client, error) {
-	algorithms, err := r.th.HostKeyAlgorithms(ctx, hop.ID)
-	if err != nil {
-		return nil, err
-	}
+// login logs in to a hop over conn, and stores the hop's host key in l.
+func (r *route) login(ctx context.Context, hop sdk.Hop, l *link, conn net.Conn, algorithms []string) (*ssh.Client, error) {
 	signer := &signer{th: r.th, hop: hop.ID}
 	defer signer.close()
 	login := &sshlogin.Login{Signers: func() ([]ssh.Signer, error) { return signer.keys(ctx) }}
 	keyed, judged := make(chan struct{}), make(chan struct{})
-	// HostKeyCallback runs at every key exchange, but must close each channel only once.
-	var first, second sync.Once
+	var accepted []byte
 	conf := &ssh.ClientConfig{
 		User:              hop.User,
 		ClientVersion:     "SSH-2.0-fleet",
 		HostKeyAlgorithms: algorithms,
 		HostKeyCallback: func(_ string, _ net.Addr, key ssh.PublicKey) error {
-			first.Do(func() { close(keyed) })
+			// As in ssh, the server must present the same key at every later key exchange.
+			if accepted != nil {
+				if !bytes.Equal(accepted, key.Marshal()) {
+					return errors.New("the host key changed during the connection")
+				}
+				return nil
+			}
+			accepted = key.Marshal()
+			close(keyed)
+			defer close(judged)
 			// The host process may ask a person whether to accept the key, which takes time. This call is
 			// therefore limited by the overall dial timeout rather than by loginTime.
-			err := r.th.VerifyHostKey(ctx, hop.ID, key.Marshal(), address(hop))
-			second.Do(func() { close(judged) })
+			err := r.th.VerifyHostKey(ctx, hop.ID, accepted, address(hop))
+			l.keyRefused.Store(err != nil)
 			return err
 		},
 		AuthCallback: login.Next,
@@ -48,7 +52,7 @@ func (r *route) login(ctx context.Context, hop sdk.Hop, conn net.Conn) (*ssh.Cli
 		err    error
 	}
 	done := make(chan result, 1)
-	watched := &sshlogin.Conn{Conn: conn}
+	watched := &sshlogin.Conn{Conn: heardConn{conn, l}}
 	go func() { // this goroutine ends when the handshake ends; closing conn ends the handshake
 		c, chans, reqs, err := ssh.NewClientConn(watched, address(hop), conf)
 		if err != nil {
@@ -60,7 +64,9 @@ func (r *route) login(ctx context.Context, hop sdk.Hop, conn net.Conn) (*ssh.Cli
 	limit := patience(hop)
 	timer := time.NewTimer(limit)
 	defer timer.Stop()
+	awaitKey, awaitVerdict := keyed, judged
 	for {
+		var err error
 		select {
 		case r := <-done:
 			if r.err != nil {
@@ -69,13 +75,15 @@ func (r *route) login(ctx context.Context, hop sdk.Hop, conn net.Conn) (*ssh.Cli
 				}
 				return nil, words(r.err)
 			}
+			l.hostKey = accepted
 			return r.client, nil
-		case <-keyed:
-			keyed = nil
+		case <-awaitKey:
+			awaitKey = nil
 			timer.Stop()
 			continue
-		case <-judged:
-			judged, limit = nil, loginTime
+		case <-awaitVerdict:
+			awaitKey, awaitVerdict = nil, nil
+			limit = loginTime
 			timer.Reset(limit)
 			continue
 		case <-timer.C:

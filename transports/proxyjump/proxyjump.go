@@ -7,6 +7,8 @@
 // nothing else. All data to and from the target passes through the plugin. When the host process ends, the
 // plugin and all its connections end too.
 //
+// Connections share the login to a jump host if the host process gives their hops the same Hop.Login (see link).
+//
 // The package knows nothing about keys or configuration files.
 package proxyjump
 
@@ -15,7 +17,9 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"maps"
 	"net"
+	"slices"
 	"strconv"
 	"sync"
 	"time"
@@ -40,10 +44,17 @@ const maxJumps = 16
 type Transport struct {
 	command proxycommand.Transport
 
+	// Tests set these fields to replace the constants of the same names.
+	lingerTime, silenceTime time.Duration
+
 	mu     sync.Mutex
 	closed bool
-	open   map[*route]bool
+	open   map[*link]bool
+	shared map[string]*link // the links that further connections can use, by Hop.Login
 }
+
+// ServesManyConnections makes Transport an sdk.SharedTransport.
+func (*Transport) ServesManyConnections() {}
 
 // Dial logs in to the jump hosts one after the other. It reaches each jump host through the
 // ones before it.
@@ -54,11 +65,8 @@ func (t *Transport) Dial(ctx context.Context, th sdk.TransportHost, target sdk.T
 	case len(target.Jumps) > maxJumps:
 		return nil, fmt.Errorf("%w: more than %d jump hosts", sdk.ErrInvalid, maxJumps)
 	}
-	r := &route{th: th, transport: t, jumps: target.Jumps}
-	if !t.add(r) {
-		return nil, net.ErrClosed
-	}
-	conn, at, err := r.dial(ctx, target)
+	r := &route{th: th, transport: t, target: target}
+	conn, at, err := r.dial(ctx)
 	if err != nil {
 		if hung := new(sshlogin.HungUp); errors.As(err, &hung) || errors.Is(err, io.EOF) {
 			// If the connection to an earlier hop was lost, that is the real cause, so report the earlier hop instead.
@@ -66,10 +74,10 @@ func (t *Transport) Dial(ctx context.Context, th sdk.TransportHost, target sdk.T
 				at, err = hop, errors.New(why)
 			}
 		}
-		r.close()
 		if ctx.Err() == nil {
 			th.Lost(ctx, at.ID, oneLine(err.Error()))
 		}
+		r.close() // after the report, so that the host process can keep waiting connections from repeating a refused login
 		return nil, fmt.Errorf("jump host %s: %w", name(at), err)
 	}
 	return &stream{Conn: conn, route: r}, nil
@@ -77,54 +85,96 @@ func (t *Transport) Dial(ctx context.Context, th sdk.TransportHost, target sdk.T
 
 // dial returns the stream to the target. If it fails, the second result is the hop that
 // failed.
-func (r *route) dial(ctx context.Context, target sdk.Target) (conn net.Conn, at sdk.Hop, err error) {
-	at = target.Jumps[0]
-	reach := func() (net.Conn, error) { return r.transport.first(ctx, r.th, target) }
-	for i, hop := range target.Jumps {
-		var client *ssh.Client
-		err := sshlogin.Retry(ctx, func() error {
-			conn, err := reach()
-			if err != nil {
-				return err
-			}
-			at = hop
-			if client, err = r.login(ctx, hop, conn); err != nil {
-				conn.Close()
-			}
-			return err
-		}, func(err error) bool {
-			// Try again only if the server hung up and the connection did not come from a ProxyCommand. A
-			// ProxyCommand cannot be retried, because its exit is reported to the host process as a lost hop.
-			hung := new(sshlogin.HungUp)
-			return errors.As(err, &hung) && (i > 0 || target.Proxy.Command == "")
-		}, func(err error) {
-			r.th.Progress(ctx, fmt.Sprintf("jump host %s: %v, trying again", name(hop), err))
-			if i > 0 {
-				at = target.Jumps[i-1]
-			}
-		})
+func (r *route) dial(ctx context.Context) (net.Conn, sdk.Hop, error) {
+	jumps := r.target.Jumps
+	for i := range jumps {
+		at, err := r.join(ctx, i)
 		if err != nil {
-			return nil, at, err
+			return nil, jumps[at], err
 		}
-		r.add(client)
-		next := target.Hop
-		if i+1 < len(target.Jumps) {
-			next = target.Jumps[i+1]
-		}
-		reach = func() (net.Conn, error) { return through(ctx, client, next) }
 	}
-	conn, err = reach()
-	return conn, at, err
+	last := len(jumps) - 1
+	conn, err := through(ctx, r.links[last].client, r.target.Hop)
+	return conn, jumps[last], err
 }
 
-// t.first connects to the first hop.
-func (t *Transport) first(ctx context.Context, th sdk.TransportHost, target sdk.Target) (net.Conn, error) {
-	hop := target.Jumps[0]
-	if target.Proxy.Command != "" {
-		return t.command.Start(ctx, th, hop.ID, target.Proxy, target.ConnectTimeout)
+// join adds a link to jump host i to the route. It uses the login of another connection if it can. If it fails, the
+// first result is the index of the jump host that failed.
+func (r *route) join(ctx context.Context, i int) (int, error) {
+	hop := r.target.Jumps[i]
+	for {
+		algorithms, err := r.th.HostKeyAlgorithms(ctx, hop.ID)
+		if err != nil {
+			return i, err
+		}
+		l, isNew, err := r.transport.acquire(hop.Login, r.lastLink())
+		if err != nil {
+			return i, err
+		}
+		if isNew {
+			return r.establish(ctx, i, l, algorithms)
+		}
+		usable, err := l.await(ctx)
+		if usable {
+			r.links = append(r.links, l)
+			return i, r.th.VerifyHostKey(ctx, hop.ID, l.hostKey, address(hop))
+		}
+		l.release()
+		switch {
+		case ctx.Err() != nil:
+			return i, context.Cause(ctx)
+		case err != nil:
+			return l.failedAt, err
+		}
 	}
-	return direct.Transport{}.Dial(ctx, th, sdk.Target{Hop: hop, AddressFamily: target.AddressFamily,
-		BindAddress: target.BindAddress, ConnectTimeout: target.ConnectTimeout})
+}
+
+// establish logs in to jump host i for a new link. Its results are those of join.
+func (r *route) establish(ctx context.Context, i int, l *link, algorithms []string) (at int, err error) {
+	hop := r.target.Jumps[i]
+	err = sshlogin.Retry(ctx, func() error {
+		at = max(i-1, 0)
+		conn, err := r.reach(ctx, hop, l)
+		if err != nil {
+			return err
+		}
+		at = i
+		l.client, err = r.login(ctx, hop, l, conn, algorithms)
+		if err != nil {
+			conn.Close()
+		}
+		return err
+	}, func(err error) bool {
+		// Try again only if the server hung up and the connection did not come from a ProxyCommand. A
+		// ProxyCommand cannot be retried, because its exit is reported to the host process as a lost hop.
+		hung := new(sshlogin.HungUp)
+		return errors.As(err, &hung) && (i > 0 || r.target.Proxy.Command == "")
+	}, func(err error) {
+		r.th.Progress(ctx, fmt.Sprintf("jump host %s: %v, trying again", name(hop), err))
+	})
+	if err == nil {
+		r.links = append(r.links, l)
+		return i, l.succeed()
+	}
+	r.failed = l
+	refused := l.keyRefused.Load() || sshlogin.Refused(err) != nil || sshlogin.TooManyKeys(err)
+	if ctx.Err() == nil && !refused {
+		l.failure, l.failedAt = err, at
+	}
+	return at, err
+}
+
+// reach connects to the jump host of a new link.
+func (r *route) reach(ctx context.Context, hop sdk.Hop, l *link) (net.Conn, error) {
+	if l.parent != nil {
+		return through(ctx, l.parent.client, hop)
+	}
+	first := sdk.Target{Hop: hop, Proxy: r.target.Proxy, AddressFamily: r.target.AddressFamily,
+		BindAddress: r.target.BindAddress, ConnectTimeout: r.target.ConnectTimeout, HungUp: l.closed}
+	if first.Proxy.Command != "" {
+		return r.transport.command.Start(ctx, programHost{r.th, l}, hop.ID, first)
+	}
+	return direct.Transport{}.Dial(ctx, r.th, first)
 }
 
 const (
@@ -160,30 +210,14 @@ func address(h sdk.Hop) string { return net.JoinHostPort(h.Host, strconv.Itoa(h.
 
 func name(h sdk.Hop) string { return h.User + "@" + address(h) }
 
-// Close closes all streams and the connections to their jump hosts.
+// Close closes the connections to all jump hosts, which ends all streams.
 func (t *Transport) Close() error {
 	t.mu.Lock()
 	t.closed = true
-	var all []*route
-	for r := range t.open {
-		all = append(all, r)
-	}
+	all := slices.Collect(maps.Keys(t.open))
 	t.mu.Unlock()
-	for _, r := range all {
-		r.close()
+	for _, l := range all {
+		l.close()
 	}
 	return t.command.Close()
-}
-
-func (t *Transport) add(r *route) bool {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	if t.closed {
-		return false
-	}
-	if t.open == nil {
-		t.open = map[*route]bool{}
-	}
-	t.open[r] = true
-	return true
 }

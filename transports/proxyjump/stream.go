@@ -2,62 +2,48 @@ package proxyjump
 
 import (
 	"context"
+	"errors"
+	"io"
 	"net"
+	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"time"
-
-	"golang.org/x/crypto/ssh"
 
 	"fleet.example/fleet/plugins/sdk"
 )
 
-// route holds the chain of SSH connections that leads to a target, one per jump host, in order.
+// route holds the links that lead to one target, one per jump host, in order. Only its Dial changes it.
 type route struct {
 	th        sdk.TransportHost
 	transport *Transport
-	jumps     []sdk.Hop
+	target    sdk.Target
+	links     []*link
+	failed    *link // a new link whose login has failed; other connections wait for it until the route is closed
 
-	mu      sync.Mutex
-	clients []*ssh.Client
-	ended   []chan struct{} // one channel per hop, closed when the hop's connection has ended
-	why     []error         // one error per hop: why its connection ended; valid after the hop's channel is closed
-	closed  bool
+	closed atomic.Bool
 }
 
-func (r *route) add(c *ssh.Client) {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	if r.closed {
-		c.Close()
+// lastLink returns the link to the farthest jump host that has been reached, or nil.
+func (r *route) lastLink() *link {
+	if len(r.links) == 0 {
+		return nil
 	}
-	i, ended := len(r.clients), make(chan struct{})
-	r.clients, r.ended, r.why = append(r.clients, c), append(r.ended, ended), append(r.why, nil)
-	go func() { // this goroutine ends when the connection ends; route.close closes the connection
-		err := c.Wait()
-		r.mu.Lock()
-		r.why[i] = err
-		r.mu.Unlock()
-		close(ended)
-	}()
+	return r.links[len(r.links)-1]
 }
 
-// r.close closes the connections, starting with the one to the last jump host.
+// r.close releases the links.
 func (r *route) close() {
-	r.mu.Lock()
-	if r.closed {
-		r.mu.Unlock()
+	if r.closed.Swap(true) {
 		return
 	}
-	r.closed = true
-	clients := r.clients
-	r.mu.Unlock()
-	for i := len(clients) - 1; i >= 0; i-- {
-		clients[i].Close()
+	if r.failed != nil {
+		r.failed.fail()
 	}
-	r.transport.mu.Lock()
-	defer r.transport.mu.Unlock()
-	delete(r.transport.open, r)
+	for _, l := range slices.Backward(r.links) {
+		l.release()
+	}
 }
 
 // settleTime is how long the plugin waits, after a stream has ended, to see whether the
@@ -68,31 +54,19 @@ const settleTime = 100 * time.Millisecond
 // are reached through it. The last result is false if no connection to a hop has ended, for example if only the
 // target closed its connection.
 func (r *route) lost() (sdk.Hop, string, bool) {
-	r.mu.Lock()
-	ended, closed := r.ended, r.closed
-	r.mu.Unlock()
-	if closed || len(ended) == 0 {
+	if r.closed.Load() || len(r.links) == 0 {
 		return sdk.Hop{}, "", false
 	}
 	timer := time.NewTimer(settleTime)
 	defer timer.Stop()
 	select {
-	case <-ended[0]:
+	case <-r.links[0].ended:
 	case <-timer.C:
 	}
-	for i, e := range ended {
-		select {
-		case <-e:
-		default:
-			continue
+	for i, l := range r.links {
+		if l.hasEnded() {
+			return r.target.Jumps[i], oneLine(l.lossReason()), !r.closed.Load()
 		}
-		r.mu.Lock()
-		defer r.mu.Unlock()
-		text := "the connection was lost"
-		if err := r.why[i]; err != nil {
-			text += ": " + err.Error()
-		}
-		return r.jumps[i], oneLine(text), true
 	}
 	return sdk.Hop{}, "", false
 }
@@ -125,11 +99,14 @@ func (s *stream) CloseWrite() error {
 	return nil
 }
 
-// Close closes the stream and the connections to its jump hosts.
+// Close closes the stream and releases the connections to its jump hosts. It releases them first, because closing the
+// stream sends a message, which blocks while a dead connection is open.
 func (s *stream) Close() error {
-	err := s.Conn.Close()
 	s.route.close()
-	return err
+	if err := s.Conn.Close(); !errors.Is(err, io.EOF) && !s.route.lastLink().isClosed() {
+		return err
+	}
+	return nil
 }
 
 // maxReason is the length, in bytes, at which oneLine truncates a text.

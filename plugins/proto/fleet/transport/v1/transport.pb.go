@@ -76,6 +76,172 @@ func (AddressFamily) EnumDescriptor() ([]byte, []int) {
 	return file_fleet_transport_v1_transport_proto_rawDescGZIP(), []int{0}
 }
 
+// ShareRequest is empty.
+type ShareRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ShareRequest) Reset() {
+	*x = ShareRequest{}
+	mi := &file_fleet_transport_v1_transport_proto_msgTypes[0]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ShareRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ShareRequest) ProtoMessage() {}
+
+func (x *ShareRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_fleet_transport_v1_transport_proto_msgTypes[0]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ShareRequest.ProtoReflect.Descriptor instead.
+func (*ShareRequest) Descriptor() ([]byte, []int) {
+	return file_fleet_transport_v1_transport_proto_rawDescGZIP(), []int{0}
+}
+
+// ShareResponse contains the answer.
+type ShareResponse struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// One process can serve many connections.
+	Shared        bool `protobuf:"varint,1,opt,name=shared,proto3" json:"shared,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ShareResponse) Reset() {
+	*x = ShareResponse{}
+	mi := &file_fleet_transport_v1_transport_proto_msgTypes[1]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ShareResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ShareResponse) ProtoMessage() {}
+
+func (x *ShareResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_fleet_transport_v1_transport_proto_msgTypes[1]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ShareResponse.ProtoReflect.Descriptor instead.
+func (*ShareResponse) Descriptor() ([]byte, []int) {
+	return file_fleet_transport_v1_transport_proto_rawDescGZIP(), []int{1}
+}
+
+func (x *ShareResponse) GetShared() bool {
+	if x != nil {
+		return x.Shared
+	}
+	return false
+}
+
+// HangUpRequest names a connection.
+type HangUpRequest struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// DialRequest.connection. An unknown value is no error.
+	Connection    string `protobuf:"bytes,1,opt,name=connection,proto3" json:"connection,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *HangUpRequest) Reset() {
+	*x = HangUpRequest{}
+	mi := &file_fleet_transport_v1_transport_proto_msgTypes[2]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *HangUpRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*HangUpRequest) ProtoMessage() {}
+
+func (x *HangUpRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_fleet_transport_v1_transport_proto_msgTypes[2]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use HangUpRequest.ProtoReflect.Descriptor instead.
+func (*HangUpRequest) Descriptor() ([]byte, []int) {
+	return file_fleet_transport_v1_transport_proto_rawDescGZIP(), []int{2}
+}
+
+func (x *HangUpRequest) GetConnection() string {
+	if x != nil {
+		return x.Connection
+	}
+	return ""
+}
+
+// HangUpResponse is empty.
+type HangUpResponse struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *HangUpResponse) Reset() {
+	*x = HangUpResponse{}
+	mi := &file_fleet_transport_v1_transport_proto_msgTypes[3]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *HangUpResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*HangUpResponse) ProtoMessage() {}
+
+func (x *HangUpResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_fleet_transport_v1_transport_proto_msgTypes[3]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use HangUpResponse.ProtoReflect.Descriptor instead.
+func (*HangUpResponse) Descriptor() ([]byte, []int) {
+	return file_fleet_transport_v1_transport_proto_rawDescGZIP(), []int{3}
+}
+
 // Hop is an SSH server: the target or a jump host.
 type Hop struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -98,13 +264,16 @@ type Hop struct {
 	// The time limit until the key exchange has ended, in milliseconds. 0 means that
 	// the plugin decides.
 	ConnectTimeoutMs uint32 `protobuf:"varint,8,opt,name=connect_timeout_ms,json=connectTimeoutMs,proto3" json:"connect_timeout_ms,omitempty"`
-	unknownFields    protoimpl.UnknownFields
-	sizeCache        protoimpl.SizeCache
+	// Jump hosts with the same value can share one login, if VerifyHostKey accepts that
+	// login's host key for each of them. Empty means that the login must not be shared.
+	Login         string `protobuf:"bytes,9,opt,name=login,proto3" json:"login,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *Hop) Reset() {
 	*x = Hop{}
-	mi := &file_fleet_transport_v1_transport_proto_msgTypes[0]
+	mi := &file_fleet_transport_v1_transport_proto_msgTypes[4]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -116,7 +285,7 @@ func (x *Hop) String() string {
 func (*Hop) ProtoMessage() {}
 
 func (x *Hop) ProtoReflect() protoreflect.Message {
-	mi := &file_fleet_transport_v1_transport_proto_msgTypes[0]
+	mi := &file_fleet_transport_v1_transport_proto_msgTypes[4]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -129,7 +298,7 @@ func (x *Hop) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Hop.ProtoReflect.Descriptor instead.
 func (*Hop) Descriptor() ([]byte, []int) {
-	return file_fleet_transport_v1_transport_proto_rawDescGZIP(), []int{0}
+	return file_fleet_transport_v1_transport_proto_rawDescGZIP(), []int{4}
 }
 
 func (x *Hop) GetId() string {
@@ -188,6 +357,13 @@ func (x *Hop) GetConnectTimeoutMs() uint32 {
 	return 0
 }
 
+func (x *Hop) GetLogin() string {
+	if x != nil {
+		return x.Login
+	}
+	return ""
+}
+
 // DialRequest describes the target and how to reach it.
 type DialRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -218,13 +394,15 @@ type DialRequest struct {
 	// The ProxyCommand passes a connected file descriptor on its standard output and
 	// exits (ProxyUseFdpass).
 	ProxyPassesDescriptor bool `protobuf:"varint,11,opt,name=proxy_passes_descriptor,json=proxyPassesDescriptor,proto3" json:"proxy_passes_descriptor,omitempty"`
-	unknownFields         protoimpl.UnknownFields
-	sizeCache             protoimpl.SizeCache
+	// Identifies the connection in a shared process (see Share). Empty otherwise.
+	Connection    string `protobuf:"bytes,12,opt,name=connection,proto3" json:"connection,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *DialRequest) Reset() {
 	*x = DialRequest{}
-	mi := &file_fleet_transport_v1_transport_proto_msgTypes[1]
+	mi := &file_fleet_transport_v1_transport_proto_msgTypes[5]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -236,7 +414,7 @@ func (x *DialRequest) String() string {
 func (*DialRequest) ProtoMessage() {}
 
 func (x *DialRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fleet_transport_v1_transport_proto_msgTypes[1]
+	mi := &file_fleet_transport_v1_transport_proto_msgTypes[5]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -249,7 +427,7 @@ func (x *DialRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DialRequest.ProtoReflect.Descriptor instead.
 func (*DialRequest) Descriptor() ([]byte, []int) {
-	return file_fleet_transport_v1_transport_proto_rawDescGZIP(), []int{1}
+	return file_fleet_transport_v1_transport_proto_rawDescGZIP(), []int{5}
 }
 
 func (x *DialRequest) GetDestination() string {
@@ -329,6 +507,13 @@ func (x *DialRequest) GetProxyPassesDescriptor() bool {
 	return false
 }
 
+func (x *DialRequest) GetConnection() string {
+	if x != nil {
+		return x.Connection
+	}
+	return ""
+}
+
 // DialResponse describes the connection.
 type DialResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -343,7 +528,7 @@ type DialResponse struct {
 
 func (x *DialResponse) Reset() {
 	*x = DialResponse{}
-	mi := &file_fleet_transport_v1_transport_proto_msgTypes[2]
+	mi := &file_fleet_transport_v1_transport_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -355,7 +540,7 @@ func (x *DialResponse) String() string {
 func (*DialResponse) ProtoMessage() {}
 
 func (x *DialResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_fleet_transport_v1_transport_proto_msgTypes[2]
+	mi := &file_fleet_transport_v1_transport_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -368,7 +553,7 @@ func (x *DialResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DialResponse.ProtoReflect.Descriptor instead.
 func (*DialResponse) Descriptor() ([]byte, []int) {
-	return file_fleet_transport_v1_transport_proto_rawDescGZIP(), []int{2}
+	return file_fleet_transport_v1_transport_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *DialResponse) GetRemote() string {
@@ -396,7 +581,7 @@ type ResolveRequest struct {
 
 func (x *ResolveRequest) Reset() {
 	*x = ResolveRequest{}
-	mi := &file_fleet_transport_v1_transport_proto_msgTypes[3]
+	mi := &file_fleet_transport_v1_transport_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -408,7 +593,7 @@ func (x *ResolveRequest) String() string {
 func (*ResolveRequest) ProtoMessage() {}
 
 func (x *ResolveRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fleet_transport_v1_transport_proto_msgTypes[3]
+	mi := &file_fleet_transport_v1_transport_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -421,7 +606,7 @@ func (x *ResolveRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ResolveRequest.ProtoReflect.Descriptor instead.
 func (*ResolveRequest) Descriptor() ([]byte, []int) {
-	return file_fleet_transport_v1_transport_proto_rawDescGZIP(), []int{3}
+	return file_fleet_transport_v1_transport_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *ResolveRequest) GetAlias() string {
@@ -446,7 +631,7 @@ type ResolveResponse struct {
 
 func (x *ResolveResponse) Reset() {
 	*x = ResolveResponse{}
-	mi := &file_fleet_transport_v1_transport_proto_msgTypes[4]
+	mi := &file_fleet_transport_v1_transport_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -458,7 +643,7 @@ func (x *ResolveResponse) String() string {
 func (*ResolveResponse) ProtoMessage() {}
 
 func (x *ResolveResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_fleet_transport_v1_transport_proto_msgTypes[4]
+	mi := &file_fleet_transport_v1_transport_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -471,7 +656,7 @@ func (x *ResolveResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ResolveResponse.ProtoReflect.Descriptor instead.
 func (*ResolveResponse) Descriptor() ([]byte, []int) {
-	return file_fleet_transport_v1_transport_proto_rawDescGZIP(), []int{4}
+	return file_fleet_transport_v1_transport_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *ResolveResponse) GetHop() *Hop {
@@ -506,7 +691,7 @@ type HostKeyAlgorithmsRequest struct {
 
 func (x *HostKeyAlgorithmsRequest) Reset() {
 	*x = HostKeyAlgorithmsRequest{}
-	mi := &file_fleet_transport_v1_transport_proto_msgTypes[5]
+	mi := &file_fleet_transport_v1_transport_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -518,7 +703,7 @@ func (x *HostKeyAlgorithmsRequest) String() string {
 func (*HostKeyAlgorithmsRequest) ProtoMessage() {}
 
 func (x *HostKeyAlgorithmsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fleet_transport_v1_transport_proto_msgTypes[5]
+	mi := &file_fleet_transport_v1_transport_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -531,7 +716,7 @@ func (x *HostKeyAlgorithmsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HostKeyAlgorithmsRequest.ProtoReflect.Descriptor instead.
 func (*HostKeyAlgorithmsRequest) Descriptor() ([]byte, []int) {
-	return file_fleet_transport_v1_transport_proto_rawDescGZIP(), []int{5}
+	return file_fleet_transport_v1_transport_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *HostKeyAlgorithmsRequest) GetHop() string {
@@ -553,7 +738,7 @@ type HostKeyAlgorithmsResponse struct {
 
 func (x *HostKeyAlgorithmsResponse) Reset() {
 	*x = HostKeyAlgorithmsResponse{}
-	mi := &file_fleet_transport_v1_transport_proto_msgTypes[6]
+	mi := &file_fleet_transport_v1_transport_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -565,7 +750,7 @@ func (x *HostKeyAlgorithmsResponse) String() string {
 func (*HostKeyAlgorithmsResponse) ProtoMessage() {}
 
 func (x *HostKeyAlgorithmsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_fleet_transport_v1_transport_proto_msgTypes[6]
+	mi := &file_fleet_transport_v1_transport_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -578,7 +763,7 @@ func (x *HostKeyAlgorithmsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HostKeyAlgorithmsResponse.ProtoReflect.Descriptor instead.
 func (*HostKeyAlgorithmsResponse) Descriptor() ([]byte, []int) {
-	return file_fleet_transport_v1_transport_proto_rawDescGZIP(), []int{6}
+	return file_fleet_transport_v1_transport_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *HostKeyAlgorithmsResponse) GetAlgorithms() []string {
@@ -603,7 +788,7 @@ type VerifyHostKeyRequest struct {
 
 func (x *VerifyHostKeyRequest) Reset() {
 	*x = VerifyHostKeyRequest{}
-	mi := &file_fleet_transport_v1_transport_proto_msgTypes[7]
+	mi := &file_fleet_transport_v1_transport_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -615,7 +800,7 @@ func (x *VerifyHostKeyRequest) String() string {
 func (*VerifyHostKeyRequest) ProtoMessage() {}
 
 func (x *VerifyHostKeyRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fleet_transport_v1_transport_proto_msgTypes[7]
+	mi := &file_fleet_transport_v1_transport_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -628,7 +813,7 @@ func (x *VerifyHostKeyRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use VerifyHostKeyRequest.ProtoReflect.Descriptor instead.
 func (*VerifyHostKeyRequest) Descriptor() ([]byte, []int) {
-	return file_fleet_transport_v1_transport_proto_rawDescGZIP(), []int{7}
+	return file_fleet_transport_v1_transport_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *VerifyHostKeyRequest) GetHop() string {
@@ -665,7 +850,7 @@ type VerifyHostKeyResponse struct {
 
 func (x *VerifyHostKeyResponse) Reset() {
 	*x = VerifyHostKeyResponse{}
-	mi := &file_fleet_transport_v1_transport_proto_msgTypes[8]
+	mi := &file_fleet_transport_v1_transport_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -677,7 +862,7 @@ func (x *VerifyHostKeyResponse) String() string {
 func (*VerifyHostKeyResponse) ProtoMessage() {}
 
 func (x *VerifyHostKeyResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_fleet_transport_v1_transport_proto_msgTypes[8]
+	mi := &file_fleet_transport_v1_transport_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -690,7 +875,7 @@ func (x *VerifyHostKeyResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use VerifyHostKeyResponse.ProtoReflect.Descriptor instead.
 func (*VerifyHostKeyResponse) Descriptor() ([]byte, []int) {
-	return file_fleet_transport_v1_transport_proto_rawDescGZIP(), []int{8}
+	return file_fleet_transport_v1_transport_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *VerifyHostKeyResponse) GetAccepted() bool {
@@ -718,7 +903,7 @@ type AgentSocketRequest struct {
 
 func (x *AgentSocketRequest) Reset() {
 	*x = AgentSocketRequest{}
-	mi := &file_fleet_transport_v1_transport_proto_msgTypes[9]
+	mi := &file_fleet_transport_v1_transport_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -730,7 +915,7 @@ func (x *AgentSocketRequest) String() string {
 func (*AgentSocketRequest) ProtoMessage() {}
 
 func (x *AgentSocketRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fleet_transport_v1_transport_proto_msgTypes[9]
+	mi := &file_fleet_transport_v1_transport_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -743,7 +928,7 @@ func (x *AgentSocketRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AgentSocketRequest.ProtoReflect.Descriptor instead.
 func (*AgentSocketRequest) Descriptor() ([]byte, []int) {
-	return file_fleet_transport_v1_transport_proto_rawDescGZIP(), []int{9}
+	return file_fleet_transport_v1_transport_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *AgentSocketRequest) GetHop() string {
@@ -764,7 +949,7 @@ type AgentSocketResponse struct {
 
 func (x *AgentSocketResponse) Reset() {
 	*x = AgentSocketResponse{}
-	mi := &file_fleet_transport_v1_transport_proto_msgTypes[10]
+	mi := &file_fleet_transport_v1_transport_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -776,7 +961,7 @@ func (x *AgentSocketResponse) String() string {
 func (*AgentSocketResponse) ProtoMessage() {}
 
 func (x *AgentSocketResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_fleet_transport_v1_transport_proto_msgTypes[10]
+	mi := &file_fleet_transport_v1_transport_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -789,7 +974,7 @@ func (x *AgentSocketResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AgentSocketResponse.ProtoReflect.Descriptor instead.
 func (*AgentSocketResponse) Descriptor() ([]byte, []int) {
-	return file_fleet_transport_v1_transport_proto_rawDescGZIP(), []int{10}
+	return file_fleet_transport_v1_transport_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *AgentSocketResponse) GetPath() string {
@@ -810,7 +995,7 @@ type ProgressRequest struct {
 
 func (x *ProgressRequest) Reset() {
 	*x = ProgressRequest{}
-	mi := &file_fleet_transport_v1_transport_proto_msgTypes[11]
+	mi := &file_fleet_transport_v1_transport_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -822,7 +1007,7 @@ func (x *ProgressRequest) String() string {
 func (*ProgressRequest) ProtoMessage() {}
 
 func (x *ProgressRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fleet_transport_v1_transport_proto_msgTypes[11]
+	mi := &file_fleet_transport_v1_transport_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -835,7 +1020,7 @@ func (x *ProgressRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ProgressRequest.ProtoReflect.Descriptor instead.
 func (*ProgressRequest) Descriptor() ([]byte, []int) {
-	return file_fleet_transport_v1_transport_proto_rawDescGZIP(), []int{11}
+	return file_fleet_transport_v1_transport_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *ProgressRequest) GetMessage() string {
@@ -854,7 +1039,7 @@ type ProgressResponse struct {
 
 func (x *ProgressResponse) Reset() {
 	*x = ProgressResponse{}
-	mi := &file_fleet_transport_v1_transport_proto_msgTypes[12]
+	mi := &file_fleet_transport_v1_transport_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -866,7 +1051,7 @@ func (x *ProgressResponse) String() string {
 func (*ProgressResponse) ProtoMessage() {}
 
 func (x *ProgressResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_fleet_transport_v1_transport_proto_msgTypes[12]
+	mi := &file_fleet_transport_v1_transport_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -879,7 +1064,7 @@ func (x *ProgressResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ProgressResponse.ProtoReflect.Descriptor instead.
 func (*ProgressResponse) Descriptor() ([]byte, []int) {
-	return file_fleet_transport_v1_transport_proto_rawDescGZIP(), []int{12}
+	return file_fleet_transport_v1_transport_proto_rawDescGZIP(), []int{16}
 }
 
 // OutputRequest contains the output.
@@ -893,7 +1078,7 @@ type OutputRequest struct {
 
 func (x *OutputRequest) Reset() {
 	*x = OutputRequest{}
-	mi := &file_fleet_transport_v1_transport_proto_msgTypes[13]
+	mi := &file_fleet_transport_v1_transport_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -905,7 +1090,7 @@ func (x *OutputRequest) String() string {
 func (*OutputRequest) ProtoMessage() {}
 
 func (x *OutputRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fleet_transport_v1_transport_proto_msgTypes[13]
+	mi := &file_fleet_transport_v1_transport_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -918,7 +1103,7 @@ func (x *OutputRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OutputRequest.ProtoReflect.Descriptor instead.
 func (*OutputRequest) Descriptor() ([]byte, []int) {
-	return file_fleet_transport_v1_transport_proto_rawDescGZIP(), []int{13}
+	return file_fleet_transport_v1_transport_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *OutputRequest) GetData() []byte {
@@ -937,7 +1122,7 @@ type OutputResponse struct {
 
 func (x *OutputResponse) Reset() {
 	*x = OutputResponse{}
-	mi := &file_fleet_transport_v1_transport_proto_msgTypes[14]
+	mi := &file_fleet_transport_v1_transport_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -949,7 +1134,7 @@ func (x *OutputResponse) String() string {
 func (*OutputResponse) ProtoMessage() {}
 
 func (x *OutputResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_fleet_transport_v1_transport_proto_msgTypes[14]
+	mi := &file_fleet_transport_v1_transport_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -962,7 +1147,7 @@ func (x *OutputResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OutputResponse.ProtoReflect.Descriptor instead.
 func (*OutputResponse) Descriptor() ([]byte, []int) {
-	return file_fleet_transport_v1_transport_proto_rawDescGZIP(), []int{14}
+	return file_fleet_transport_v1_transport_proto_rawDescGZIP(), []int{18}
 }
 
 // LostRequest says which connection was lost.
@@ -978,7 +1163,7 @@ type LostRequest struct {
 
 func (x *LostRequest) Reset() {
 	*x = LostRequest{}
-	mi := &file_fleet_transport_v1_transport_proto_msgTypes[15]
+	mi := &file_fleet_transport_v1_transport_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -990,7 +1175,7 @@ func (x *LostRequest) String() string {
 func (*LostRequest) ProtoMessage() {}
 
 func (x *LostRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fleet_transport_v1_transport_proto_msgTypes[15]
+	mi := &file_fleet_transport_v1_transport_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1003,7 +1188,7 @@ func (x *LostRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LostRequest.ProtoReflect.Descriptor instead.
 func (*LostRequest) Descriptor() ([]byte, []int) {
-	return file_fleet_transport_v1_transport_proto_rawDescGZIP(), []int{15}
+	return file_fleet_transport_v1_transport_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *LostRequest) GetHop() string {
@@ -1029,7 +1214,7 @@ type LostResponse struct {
 
 func (x *LostResponse) Reset() {
 	*x = LostResponse{}
-	mi := &file_fleet_transport_v1_transport_proto_msgTypes[16]
+	mi := &file_fleet_transport_v1_transport_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1041,7 +1226,7 @@ func (x *LostResponse) String() string {
 func (*LostResponse) ProtoMessage() {}
 
 func (x *LostResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_fleet_transport_v1_transport_proto_msgTypes[16]
+	mi := &file_fleet_transport_v1_transport_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1054,14 +1239,22 @@ func (x *LostResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LostResponse.ProtoReflect.Descriptor instead.
 func (*LostResponse) Descriptor() ([]byte, []int) {
-	return file_fleet_transport_v1_transport_proto_rawDescGZIP(), []int{16}
+	return file_fleet_transport_v1_transport_proto_rawDescGZIP(), []int{20}
 }
 
 var File_fleet_transport_v1_transport_proto protoreflect.FileDescriptor
 
 const file_fleet_transport_v1_transport_proto_rawDesc = "" +
 	"\n" +
-	"\"fleet/transport/v1/transport.proto\x12\x12fleet.transport.v1\"\xd2\x01\n" +
+	"\"fleet/transport/v1/transport.proto\x12\x12fleet.transport.v1\"\x0e\n" +
+	"\fShareRequest\"'\n" +
+	"\rShareResponse\x12\x16\n" +
+	"\x06shared\x18\x01 \x01(\bR\x06shared\"/\n" +
+	"\rHangUpRequest\x12\x1e\n" +
+	"\n" +
+	"connection\x18\x01 \x01(\tR\n" +
+	"connection\"\x10\n" +
+	"\x0eHangUpResponse\"\xe8\x01\n" +
 	"\x03Hop\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x12\n" +
 	"\x04host\x18\x02 \x01(\tR\x04host\x12\x12\n" +
@@ -1070,7 +1263,8 @@ const file_fleet_transport_v1_transport_proto_rawDesc = "" +
 	"\rkey_exchanges\x18\x05 \x03(\tR\fkeyExchanges\x12\x18\n" +
 	"\aciphers\x18\x06 \x03(\tR\aciphers\x12\x12\n" +
 	"\x04macs\x18\a \x03(\tR\x04macs\x12,\n" +
-	"\x12connect_timeout_ms\x18\b \x01(\rR\x10connectTimeoutMs\"\x86\x04\n" +
+	"\x12connect_timeout_ms\x18\b \x01(\rR\x10connectTimeoutMs\x12\x14\n" +
+	"\x05login\x18\t \x01(\tR\x05login\"\xa6\x04\n" +
 	"\vDialRequest\x12 \n" +
 	"\vdestination\x18\x01 \x01(\tR\vdestination\x12/\n" +
 	"\x06target\x18\x02 \x01(\v2\x17.fleet.transport.v1.HopR\x06target\x12-\n" +
@@ -1083,7 +1277,10 @@ const file_fleet_transport_v1_transport_proto_rawDesc = "" +
 	"\x11proxy_environment\x18\t \x03(\tR\x10proxyEnvironment\x12'\n" +
 	"\x0fproxy_directory\x18\n" +
 	" \x01(\tR\x0eproxyDirectory\x126\n" +
-	"\x17proxy_passes_descriptor\x18\v \x01(\bR\x15proxyPassesDescriptor\"B\n" +
+	"\x17proxy_passes_descriptor\x18\v \x01(\bR\x15proxyPassesDescriptor\x12\x1e\n" +
+	"\n" +
+	"connection\x18\f \x01(\tR\n" +
+	"connection\"B\n" +
 	"\fDialResponse\x12\x16\n" +
 	"\x06remote\x18\x01 \x01(\tR\x06remote\x12\x1a\n" +
 	"\bdetached\x18\x02 \x01(\bR\bdetached\"&\n" +
@@ -1123,9 +1320,11 @@ const file_fleet_transport_v1_transport_proto_rawDesc = "" +
 	"\rAddressFamily\x12\x1e\n" +
 	"\x1aADDRESS_FAMILY_UNSPECIFIED\x10\x00\x12\x17\n" +
 	"\x13ADDRESS_FAMILY_INET\x10\x01\x12\x18\n" +
-	"\x14ADDRESS_FAMILY_INET6\x10\x022]\n" +
+	"\x14ADDRESS_FAMILY_INET6\x10\x022\xfc\x01\n" +
 	"\x10TransportService\x12I\n" +
-	"\x04Dial\x12\x1f.fleet.transport.v1.DialRequest\x1a .fleet.transport.v1.DialResponse2\x95\x05\n" +
+	"\x04Dial\x12\x1f.fleet.transport.v1.DialRequest\x1a .fleet.transport.v1.DialResponse\x12L\n" +
+	"\x05Share\x12 .fleet.transport.v1.ShareRequest\x1a!.fleet.transport.v1.ShareResponse\x12O\n" +
+	"\x06HangUp\x12!.fleet.transport.v1.HangUpRequest\x1a\".fleet.transport.v1.HangUpResponse2\x95\x05\n" +
 	"\x14TransportHostService\x12R\n" +
 	"\aResolve\x12\".fleet.transport.v1.ResolveRequest\x1a#.fleet.transport.v1.ResolveResponse\x12p\n" +
 	"\x11HostKeyAlgorithms\x12,.fleet.transport.v1.HostKeyAlgorithmsRequest\x1a-.fleet.transport.v1.HostKeyAlgorithmsResponse\x12d\n" +
@@ -1148,51 +1347,59 @@ func file_fleet_transport_v1_transport_proto_rawDescGZIP() []byte {
 }
 
 var file_fleet_transport_v1_transport_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
-var file_fleet_transport_v1_transport_proto_msgTypes = make([]protoimpl.MessageInfo, 17)
+var file_fleet_transport_v1_transport_proto_msgTypes = make([]protoimpl.MessageInfo, 21)
 var file_fleet_transport_v1_transport_proto_goTypes = []any{
 	(AddressFamily)(0),                // 0: fleet.transport.v1.AddressFamily
-	(*Hop)(nil),                       // 1: fleet.transport.v1.Hop
-	(*DialRequest)(nil),               // 2: fleet.transport.v1.DialRequest
-	(*DialResponse)(nil),              // 3: fleet.transport.v1.DialResponse
-	(*ResolveRequest)(nil),            // 4: fleet.transport.v1.ResolveRequest
-	(*ResolveResponse)(nil),           // 5: fleet.transport.v1.ResolveResponse
-	(*HostKeyAlgorithmsRequest)(nil),  // 6: fleet.transport.v1.HostKeyAlgorithmsRequest
-	(*HostKeyAlgorithmsResponse)(nil), // 7: fleet.transport.v1.HostKeyAlgorithmsResponse
-	(*VerifyHostKeyRequest)(nil),      // 8: fleet.transport.v1.VerifyHostKeyRequest
-	(*VerifyHostKeyResponse)(nil),     // 9: fleet.transport.v1.VerifyHostKeyResponse
-	(*AgentSocketRequest)(nil),        // 10: fleet.transport.v1.AgentSocketRequest
-	(*AgentSocketResponse)(nil),       // 11: fleet.transport.v1.AgentSocketResponse
-	(*ProgressRequest)(nil),           // 12: fleet.transport.v1.ProgressRequest
-	(*ProgressResponse)(nil),          // 13: fleet.transport.v1.ProgressResponse
-	(*OutputRequest)(nil),             // 14: fleet.transport.v1.OutputRequest
-	(*OutputResponse)(nil),            // 15: fleet.transport.v1.OutputResponse
-	(*LostRequest)(nil),               // 16: fleet.transport.v1.LostRequest
-	(*LostResponse)(nil),              // 17: fleet.transport.v1.LostResponse
+	(*ShareRequest)(nil),              // 1: fleet.transport.v1.ShareRequest
+	(*ShareResponse)(nil),             // 2: fleet.transport.v1.ShareResponse
+	(*HangUpRequest)(nil),             // 3: fleet.transport.v1.HangUpRequest
+	(*HangUpResponse)(nil),            // 4: fleet.transport.v1.HangUpResponse
+	(*Hop)(nil),                       // 5: fleet.transport.v1.Hop
+	(*DialRequest)(nil),               // 6: fleet.transport.v1.DialRequest
+	(*DialResponse)(nil),              // 7: fleet.transport.v1.DialResponse
+	(*ResolveRequest)(nil),            // 8: fleet.transport.v1.ResolveRequest
+	(*ResolveResponse)(nil),           // 9: fleet.transport.v1.ResolveResponse
+	(*HostKeyAlgorithmsRequest)(nil),  // 10: fleet.transport.v1.HostKeyAlgorithmsRequest
+	(*HostKeyAlgorithmsResponse)(nil), // 11: fleet.transport.v1.HostKeyAlgorithmsResponse
+	(*VerifyHostKeyRequest)(nil),      // 12: fleet.transport.v1.VerifyHostKeyRequest
+	(*VerifyHostKeyResponse)(nil),     // 13: fleet.transport.v1.VerifyHostKeyResponse
+	(*AgentSocketRequest)(nil),        // 14: fleet.transport.v1.AgentSocketRequest
+	(*AgentSocketResponse)(nil),       // 15: fleet.transport.v1.AgentSocketResponse
+	(*ProgressRequest)(nil),           // 16: fleet.transport.v1.ProgressRequest
+	(*ProgressResponse)(nil),          // 17: fleet.transport.v1.ProgressResponse
+	(*OutputRequest)(nil),             // 18: fleet.transport.v1.OutputRequest
+	(*OutputResponse)(nil),            // 19: fleet.transport.v1.OutputResponse
+	(*LostRequest)(nil),               // 20: fleet.transport.v1.LostRequest
+	(*LostResponse)(nil),              // 21: fleet.transport.v1.LostResponse
 }
 var file_fleet_transport_v1_transport_proto_depIdxs = []int32{
-	1,  // 0: fleet.transport.v1.DialRequest.target:type_name -> fleet.transport.v1.Hop
-	1,  // 1: fleet.transport.v1.DialRequest.jumps:type_name -> fleet.transport.v1.Hop
+	5,  // 0: fleet.transport.v1.DialRequest.target:type_name -> fleet.transport.v1.Hop
+	5,  // 1: fleet.transport.v1.DialRequest.jumps:type_name -> fleet.transport.v1.Hop
 	0,  // 2: fleet.transport.v1.DialRequest.address_family:type_name -> fleet.transport.v1.AddressFamily
-	1,  // 3: fleet.transport.v1.ResolveResponse.hop:type_name -> fleet.transport.v1.Hop
-	1,  // 4: fleet.transport.v1.ResolveResponse.jumps:type_name -> fleet.transport.v1.Hop
-	2,  // 5: fleet.transport.v1.TransportService.Dial:input_type -> fleet.transport.v1.DialRequest
-	4,  // 6: fleet.transport.v1.TransportHostService.Resolve:input_type -> fleet.transport.v1.ResolveRequest
-	6,  // 7: fleet.transport.v1.TransportHostService.HostKeyAlgorithms:input_type -> fleet.transport.v1.HostKeyAlgorithmsRequest
-	8,  // 8: fleet.transport.v1.TransportHostService.VerifyHostKey:input_type -> fleet.transport.v1.VerifyHostKeyRequest
-	10, // 9: fleet.transport.v1.TransportHostService.AgentSocket:input_type -> fleet.transport.v1.AgentSocketRequest
-	12, // 10: fleet.transport.v1.TransportHostService.Progress:input_type -> fleet.transport.v1.ProgressRequest
-	14, // 11: fleet.transport.v1.TransportHostService.Output:input_type -> fleet.transport.v1.OutputRequest
-	16, // 12: fleet.transport.v1.TransportHostService.Lost:input_type -> fleet.transport.v1.LostRequest
-	3,  // 13: fleet.transport.v1.TransportService.Dial:output_type -> fleet.transport.v1.DialResponse
-	5,  // 14: fleet.transport.v1.TransportHostService.Resolve:output_type -> fleet.transport.v1.ResolveResponse
-	7,  // 15: fleet.transport.v1.TransportHostService.HostKeyAlgorithms:output_type -> fleet.transport.v1.HostKeyAlgorithmsResponse
-	9,  // 16: fleet.transport.v1.TransportHostService.VerifyHostKey:output_type -> fleet.transport.v1.VerifyHostKeyResponse
-	11, // 17: fleet.transport.v1.TransportHostService.AgentSocket:output_type -> fleet.transport.v1.AgentSocketResponse
-	13, // 18: fleet.transport.v1.TransportHostService.Progress:output_type -> fleet.transport.v1.ProgressResponse
-	15, // 19: fleet.transport.v1.TransportHostService.Output:output_type -> fleet.transport.v1.OutputResponse
-	17, // 20: fleet.transport.v1.TransportHostService.Lost:output_type -> fleet.transport.v1.LostResponse
-	13, // [13:21] is the sub-list for method output_type
-	5,  // [5:13] is the sub-list for method input_type
+	5,  // 3: fleet.transport.v1.ResolveResponse.hop:type_name -> fleet.transport.v1.Hop
+	5,  // 4: fleet.transport.v1.ResolveResponse.jumps:type_name -> fleet.transport.v1.Hop
+	6,  // 5: fleet.transport.v1.TransportService.Dial:input_type -> fleet.transport.v1.DialRequest
+	1,  // 6: fleet.transport.v1.TransportService.Share:input_type -> fleet.transport.v1.ShareRequest
+	3,  // 7: fleet.transport.v1.TransportService.HangUp:input_type -> fleet.transport.v1.HangUpRequest
+	8,  // 8: fleet.transport.v1.TransportHostService.Resolve:input_type -> fleet.transport.v1.ResolveRequest
+	10, // 9: fleet.transport.v1.TransportHostService.HostKeyAlgorithms:input_type -> fleet.transport.v1.HostKeyAlgorithmsRequest
+	12, // 10: fleet.transport.v1.TransportHostService.VerifyHostKey:input_type -> fleet.transport.v1.VerifyHostKeyRequest
+	14, // 11: fleet.transport.v1.TransportHostService.AgentSocket:input_type -> fleet.transport.v1.AgentSocketRequest
+	16, // 12: fleet.transport.v1.TransportHostService.Progress:input_type -> fleet.transport.v1.ProgressRequest
+	18, // 13: fleet.transport.v1.TransportHostService.Output:input_type -> fleet.transport.v1.OutputRequest
+	20, // 14: fleet.transport.v1.TransportHostService.Lost:input_type -> fleet.transport.v1.LostRequest
+	7,  // 15: fleet.transport.v1.TransportService.Dial:output_type -> fleet.transport.v1.DialResponse
+	2,  // 16: fleet.transport.v1.TransportService.Share:output_type -> fleet.transport.v1.ShareResponse
+	4,  // 17: fleet.transport.v1.TransportService.HangUp:output_type -> fleet.transport.v1.HangUpResponse
+	9,  // 18: fleet.transport.v1.TransportHostService.Resolve:output_type -> fleet.transport.v1.ResolveResponse
+	11, // 19: fleet.transport.v1.TransportHostService.HostKeyAlgorithms:output_type -> fleet.transport.v1.HostKeyAlgorithmsResponse
+	13, // 20: fleet.transport.v1.TransportHostService.VerifyHostKey:output_type -> fleet.transport.v1.VerifyHostKeyResponse
+	15, // 21: fleet.transport.v1.TransportHostService.AgentSocket:output_type -> fleet.transport.v1.AgentSocketResponse
+	17, // 22: fleet.transport.v1.TransportHostService.Progress:output_type -> fleet.transport.v1.ProgressResponse
+	19, // 23: fleet.transport.v1.TransportHostService.Output:output_type -> fleet.transport.v1.OutputResponse
+	21, // 24: fleet.transport.v1.TransportHostService.Lost:output_type -> fleet.transport.v1.LostResponse
+	15, // [15:25] is the sub-list for method output_type
+	5,  // [5:15] is the sub-list for method input_type
 	5,  // [5:5] is the sub-list for extension type_name
 	5,  // [5:5] is the sub-list for extension extendee
 	0,  // [0:5] is the sub-list for field type_name
@@ -1209,7 +1416,7 @@ func file_fleet_transport_v1_transport_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_fleet_transport_v1_transport_proto_rawDesc), len(file_fleet_transport_v1_transport_proto_rawDesc)),
 			NumEnums:      1,
-			NumMessages:   17,
+			NumMessages:   21,
 			NumExtensions: 0,
 			NumServices:   2,
 		},

@@ -21,7 +21,9 @@ import (
 const _ = grpc.SupportPackageIsVersion9
 
 const (
-	TransportService_Dial_FullMethodName = "/fleet.transport.v1.TransportService/Dial"
+	TransportService_Dial_FullMethodName   = "/fleet.transport.v1.TransportService/Dial"
+	TransportService_Share_FullMethodName  = "/fleet.transport.v1.TransportService/Share"
+	TransportService_HangUp_FullMethodName = "/fleet.transport.v1.TransportService/HangUp"
 )
 
 // TransportServiceClient is the client API for TransportService service.
@@ -38,7 +40,9 @@ type TransportServiceClient interface {
 	// sends one byte:
 	//
 	//	F  with exactly one file descriptor attached (SCM_RIGHTS): a connected
-	//	   stream socket. The host then uses it directly.
+	//	   stream socket. The host then uses it directly, and closes
+	//	   this socket. The plugin keeps its descriptor open until then, because macOS
+	//	   can discard a socket to which only a message refers.
 	//	S  The data of the connection follows on this socket. The plugin copies it
 	//	   in both directions until one end closes.
 	//
@@ -50,6 +54,17 @@ type TransportServiceClient interface {
 	// route to host), NOT_FOUND if a host name does not exist, DEADLINE_EXCEEDED if
 	// connecting takes too long.
 	Dial(ctx context.Context, in *DialRequest, opts ...grpc.CallOption) (*DialResponse, error)
+	// Share asks whether this process can serve all connections of the host. If it cannot,
+	// or if the plugin does not implement this call, the host starts one process for each
+	// connection.
+	//
+	// A shared process gets concurrent calls of Dial, each with a DialRequest.connection.
+	// It sends that value as the metadata "fleet-connection" with every call of
+	// TransportHostService that concerns the connection.
+	Share(ctx context.Context, in *ShareRequest, opts ...grpc.CallOption) (*ShareResponse, error)
+	// HangUp tells a shared process that the host has closed a connection, or has given up
+	// its Dial. The plugin frees everything that it holds for the connection.
+	HangUp(ctx context.Context, in *HangUpRequest, opts ...grpc.CallOption) (*HangUpResponse, error)
 }
 
 type transportServiceClient struct {
@@ -70,6 +85,26 @@ func (c *transportServiceClient) Dial(ctx context.Context, in *DialRequest, opts
 	return out, nil
 }
 
+func (c *transportServiceClient) Share(ctx context.Context, in *ShareRequest, opts ...grpc.CallOption) (*ShareResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(ShareResponse)
+	err := c.cc.Invoke(ctx, TransportService_Share_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+func (c *transportServiceClient) HangUp(ctx context.Context, in *HangUpRequest, opts ...grpc.CallOption) (*HangUpResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(HangUpResponse)
+	err := c.cc.Invoke(ctx, TransportService_HangUp_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
 // TransportServiceServer is the server API for TransportService service.
 // All implementations must embed UnimplementedTransportServiceServer
 // for forward compatibility.
@@ -84,7 +119,9 @@ type TransportServiceServer interface {
 	// sends one byte:
 	//
 	//	F  with exactly one file descriptor attached (SCM_RIGHTS): a connected
-	//	   stream socket. The host then uses it directly.
+	//	   stream socket. The host then uses it directly, and closes
+	//	   this socket. The plugin keeps its descriptor open until then, because macOS
+	//	   can discard a socket to which only a message refers.
 	//	S  The data of the connection follows on this socket. The plugin copies it
 	//	   in both directions until one end closes.
 	//
@@ -96,6 +133,17 @@ type TransportServiceServer interface {
 	// route to host), NOT_FOUND if a host name does not exist, DEADLINE_EXCEEDED if
 	// connecting takes too long.
 	Dial(context.Context, *DialRequest) (*DialResponse, error)
+	// Share asks whether this process can serve all connections of the host. If it cannot,
+	// or if the plugin does not implement this call, the host starts one process for each
+	// connection.
+	//
+	// A shared process gets concurrent calls of Dial, each with a DialRequest.connection.
+	// It sends that value as the metadata "fleet-connection" with every call of
+	// TransportHostService that concerns the connection.
+	Share(context.Context, *ShareRequest) (*ShareResponse, error)
+	// HangUp tells a shared process that the host has closed a connection, or has given up
+	// its Dial. The plugin frees everything that it holds for the connection.
+	HangUp(context.Context, *HangUpRequest) (*HangUpResponse, error)
 	mustEmbedUnimplementedTransportServiceServer()
 }
 
@@ -108,6 +156,12 @@ type UnimplementedTransportServiceServer struct{}
 
 func (UnimplementedTransportServiceServer) Dial(context.Context, *DialRequest) (*DialResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method Dial not implemented")
+}
+func (UnimplementedTransportServiceServer) Share(context.Context, *ShareRequest) (*ShareResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method Share not implemented")
+}
+func (UnimplementedTransportServiceServer) HangUp(context.Context, *HangUpRequest) (*HangUpResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method HangUp not implemented")
 }
 func (UnimplementedTransportServiceServer) mustEmbedUnimplementedTransportServiceServer() {}
 func (UnimplementedTransportServiceServer) testEmbeddedByValue()                          {}
@@ -148,6 +202,42 @@ func _TransportService_Dial_Handler(srv interface{}, ctx context.Context, dec fu
 	return interceptor(ctx, in, info, handler)
 }
 
+func _TransportService_Share_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(ShareRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(TransportServiceServer).Share(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: TransportService_Share_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(TransportServiceServer).Share(ctx, req.(*ShareRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
+func _TransportService_HangUp_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(HangUpRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(TransportServiceServer).HangUp(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: TransportService_HangUp_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(TransportServiceServer).HangUp(ctx, req.(*HangUpRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
 // TransportService_ServiceDesc is the grpc.ServiceDesc for TransportService service.
 // It's only intended for direct use with grpc.RegisterService,
 // and not to be introspected or modified (even as a copy)
@@ -158,6 +248,14 @@ var TransportService_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "Dial",
 			Handler:    _TransportService_Dial_Handler,
+		},
+		{
+			MethodName: "Share",
+			Handler:    _TransportService_Share_Handler,
+		},
+		{
+			MethodName: "HangUp",
+			Handler:    _TransportService_HangUp_Handler,
 		},
 	},
 	Streams:  []grpc.StreamDesc{},
