@@ -47,9 +47,12 @@ type options struct {
 	each     time.Duration
 }
 
+// BuiltIn holds the probes that are part of this program, by name.
+type BuiltIn map[string]sdk.Probe
+
 // Main runs the program and returns its exit code. The code is 0 if the document was
 // printed, even if the probes found problems.
-func Main(args []string, version string, stdout, stderr io.Writer) int {
+func Main(args []string, version string, builtIn BuiltIn, stdout, stderr io.Writer) int {
 	stdout, stderr = printable.Lines(stdout), printable.Lines(stderr) // escape control characters, because some of the text comes from plugins
 	var o options
 	f := flag.NewFlagSet("agentd-probes", flag.ContinueOnError)
@@ -70,14 +73,14 @@ func Main(args []string, version string, stdout, stderr io.Writer) int {
 		fmt.Fprintln(stderr, "agentd-probes: usage: agentd-probes --data DIR [--json] [--timeout D] [--probe-timeout D]")
 		return 2
 	}
-	if err := run(o, version, stdout, stderr); err != nil {
+	if err := run(o, version, builtIn, stdout, stderr); err != nil {
 		fmt.Fprintf(stderr, "agentd-probes: %s\n", err)
 		return 1
 	}
 	return 0
 }
 
-func run(o options, version string, stdout, stderr io.Writer) error {
+func run(o options, version string, builtIn BuiltIn, stdout, stderr io.Writer) error {
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	defer stop()
 	ctx, cancel := context.WithTimeout(ctx, o.deadline)
@@ -96,8 +99,9 @@ func run(o options, version string, stdout, stderr io.Writer) error {
 	}
 	c := plugin.ForMachine(exe, runBase)
 	c.Version = version
+	c.KeepDir = filepath.Join(o.data, plugin.KeptDirName)
 	c.Log = hclog.New(&hclog.LoggerOptions{Name: "agentd-probes", Level: hclog.Warn, Output: stderr})
-	doc, err := Findings(ctx, c, &localhost.Host{F: facts}, o.each)
+	doc, err := Findings(ctx, c, builtIn, &localhost.Host{F: facts}, o.each)
 	if err != nil {
 		return err
 	}
@@ -176,7 +180,7 @@ func read(path, want string, schema *string, v any) error {
 
 // Findings runs every probe in the catalog once. If a probe cannot run, the result contains the reason, because
 // a machine must not look ready if one of its probes did not run.
-func Findings(ctx context.Context, c *plugin.Catalog, h sdk.Host, each time.Duration) (wire.Findings, error) {
+func Findings(ctx context.Context, c *plugin.Catalog, builtIn BuiltIn, h sdk.Host, each time.Duration) (wire.Findings, error) {
 	doc := wire.Findings{Schema: wire.SchemaFindings, Probes: []wire.ProbeFindings{}}
 	found, _, err := c.Discover()
 	if err != nil {
@@ -187,7 +191,7 @@ func Findings(ctx context.Context, c *plugin.Catalog, h sdk.Host, each time.Dura
 			continue
 		}
 		p := wire.ProbeFindings{Name: f.Name, Findings: []wire.Blocker{}}
-		got, err := one(ctx, c, f.Name, h, each)
+		got, err := one(ctx, c, f, builtIn[f.Name], h, each)
 		if err != nil {
 			p.Error = err.Error()
 		} else {
@@ -206,15 +210,53 @@ func Findings(ctx context.Context, c *plugin.Catalog, h sdk.Host, each time.Dura
 	return doc, nil
 }
 
-func one(ctx context.Context, c *plugin.Catalog, name string, h sdk.Host, each time.Duration) ([]sdk.Finding, error) {
+// one runs a probe. builtIn is this program's probe of the same name, or nil. If the plugin is a link to this program,
+// the probe runs in this process, because a second process would cost several times as much as the probe.
+func one(ctx context.Context, c *plugin.Catalog, f plugin.Found, builtIn sdk.Probe, h sdk.Host, each time.Duration) ([]sdk.Finding, error) {
 	ctx, cancel := context.WithTimeout(ctx, each)
 	defer cancel()
-	p, err := c.LaunchProbe(ctx, name)
+	if builtIn != nil && f.State == plugin.StateTaken && isThisProgram(f.Path) {
+		if err := c.Verify(f); err != nil {
+			return nil, err
+		}
+		return runBuiltIn(ctx, builtIn, h)
+	}
+	p, err := c.LaunchProbe(ctx, f.Name)
 	if err != nil {
 		return nil, err
 	}
 	defer p.Close()
 	return p.Probe(ctx, h)
+}
+
+func isThisProgram(path string) bool {
+	exe, err := os.Executable()
+	if err != nil {
+		return false
+	}
+	running, runningErr := os.Stat(exe)
+	file, fileErr := os.Stat(path)
+	return runningErr == nil && fileErr == nil && os.SameFile(running, file)
+}
+
+// runBuiltIn runs a probe in this process. It gives up when ctx ends, because a dead file system can block
+// the probe for ever.
+func runBuiltIn(ctx context.Context, probe sdk.Probe, h sdk.Host) ([]sdk.Finding, error) {
+	type result struct {
+		found []sdk.Finding
+		err   error
+	}
+	done := make(chan result, 1)
+	go func() { // this goroutine ends with the probe, or with the process
+		found, err := probe.Probe(ctx, h)
+		done <- result{found, err}
+	}()
+	select {
+	case r := <-done:
+		return r.found, r.err
+	case <-ctx.Done():
+		return nil, fmt.Errorf("the probe did not finish in time: %w", ctx.Err())
+	}
 }
 
 // print writes the findings as human-readable text.

@@ -17,6 +17,7 @@ import (
 
 	"fleet.example/fleet/contrib/test/programs"
 	"fleet.example/fleet/core/place"
+	"fleet.example/fleet/core/plugin"
 	"fleet.example/fleet/core/wire"
 	"fleet.example/fleet/plugins/sdk"
 )
@@ -105,6 +106,12 @@ func TestRunsProbesInDirectoryOfExecutable(t *testing.T) { // R30, R40
 			t.Errorf("%+v, %v", doc, err)
 		}
 	})
+	t.Run("fleet's own probe is not copied", func(t *testing.T) {
+		kept, _ := filepath.Glob(filepath.Join(data, plugin.KeptDirName, "*"))
+		if len(kept) != 1 || filepath.Ext(kept[0]) != ".source" {
+			t.Errorf("want only the record of the verified program, got %v", kept)
+		}
+	})
 	t.Run("an altered probe is reported as failed", func(t *testing.T) {
 		f, err := os.OpenFile(filepath.Join(dir, "fleet-plugins"), os.O_APPEND|os.O_WRONLY, 0)
 		if err != nil {
@@ -135,7 +142,7 @@ func TestErrorsCannotControlTerminal(t *testing.T) {
 		t.Fatal(err)
 	}
 	var out, errOut strings.Builder
-	exit := Main([]string{"agentd-probes", "--data", data}, "1.0.0", &out, &errOut)
+	exit := Main([]string{"agentd-probes", "--data", data}, "1.0.0", nil, &out, &errOut)
 	if exit != 1 || !strings.Contains(errOut.String(), `\x1b[31m/service.json`) || strings.Contains(errOut.String(), "\x1b") {
 		t.Errorf("exit code %d, %q", exit, errOut.String())
 	}

@@ -12,6 +12,7 @@ import (
 	"fleet.example/fleet/core/install/register"
 	"fleet.example/fleet/core/plugin/lock"
 	"fleet.example/fleet/plugins/firstparty"
+	"fleet.example/fleet/plugins/probe/host"
 	"fleet.example/fleet/plugins/sdk"
 )
 
@@ -26,7 +27,8 @@ func dispatch(args []string, version string, stdout, stderr io.Writer) int {
 	}
 	name := filepath.Base(args[0])
 	if name == probesName {
-		return probehost.Main(args, version, stdout, stderr)
+		builtIn := probehost.BuiltIn{host.Describe(version).Name: host.Probe{}}
+		return probehost.Main(args, version, builtIn, stdout, stderr)
 	}
 	if name == firstparty.Program && len(args) > 1 && args[1] == register.Verb {
 		return register.Main(args[2:], version, stdout, stderr)

@@ -71,7 +71,13 @@ func (c *Catalog) launchProbe(ctx context.Context, f Found) (*Probe, error) {
 // Transport is a running transport plugin.
 type Transport struct {
 	*Process
+	connection string // identifies the connection in a shared process; empty if the process is not shared
+	sockets    string // see Dir
+	end        func() error
 }
+
+// Close stops the plugin. In a shared process, it ends only this connection.
+func (t *Transport) Close() error { return t.end() }
 
 // LaunchTransport starts the transport plugin with this name, such as direct. th can be nil
 // if the transport needs no TransportHost.
@@ -91,5 +97,5 @@ func (c *Catalog) launchTransport(ctx context.Context, f Found, th sdk.Transport
 	if err != nil {
 		return nil, err
 	}
-	return &Transport{p}, nil
+	return &Transport{Process: p, sockets: p.dir.path, end: p.Close}, nil
 }

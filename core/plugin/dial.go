@@ -19,7 +19,7 @@ import (
 // connection. If `detached` is true, the connection works without the plugin, as direct TCP connections do.
 // Otherwise the plugin must run until the connection is closed.
 func (t *Transport) Dial(ctx context.Context, target sdk.Target) (conn net.Conn, detached bool, err error) {
-	path := filepath.Join(t.dir.path, "h"+rand.Text()[:8])
+	path := filepath.Join(t.sockets, "h"+rand.Text()[:8])
 	l, err := socket.ListenPrivate(path)
 	if err != nil {
 		return nil, false, fmt.Errorf("cannot receive the transport's connection: %w", err)
@@ -35,7 +35,7 @@ func (t *Transport) Dial(ctx context.Context, target sdk.Target) (conn net.Conn,
 		conn, err := takeOver(l)
 		got <- taken{conn, err}
 	}()
-	_, detached, err = sdk.RemoteDial(ctx, t, target, path)
+	_, detached, err = sdk.RemoteDial(ctx, sdk.ForConnection(t, t.connection), target, path)
 	if err == nil {
 		// A short deadline is enough, because the plugin passes the connection before it replies to RemoteDial.
 		_ = l.SetDeadline(time.Now().Add(time.Second))
@@ -56,9 +56,9 @@ func (t *Transport) Dial(ctx context.Context, target sdk.Target) (conn net.Conn,
 	return r.conn, detached, nil
 }
 
-// Dir returns a private directory whose path is short enough for sockets. The directory is removed when the
-// plugin stops.
-func (t *Transport) Dir() string { return t.dir.path }
+// Dir returns a private directory whose path is short enough for sockets. The directory is removed by
+// Close.
+func (t *Transport) Dir() string { return t.sockets }
 
 // takeOver waits until the plugin connects to l, and returns the connection to the target. The plugin either
 // passes that connection as a file descriptor or relays its data.

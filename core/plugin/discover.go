@@ -6,7 +6,9 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
+	"runtime"
 	"strings"
+	"sync"
 	"syscall"
 
 	"github.com/hashicorp/go-hclog"
@@ -32,11 +34,17 @@ type Catalog struct {
 	PersonLock string // path of the person's plugins.lock, or "" if there is no such file
 	InstallDir string // Install copies plugins to this directory
 	RunBase    string // a private directory with a short path, for plugin sockets; defaults to a directory in /tmp
-	Version    string // version of the program that hosts the plugins
-	Log        hclog.Logger
-	Limits     Limits
+	// KeepDir is a directory in which verified copies of plugins are kept for later processes. Its parent must exist.
+	// If it is empty or unusable, each process makes its own copies.
+	KeepDir string
+	Version string // version of the program that hosts the plugins
+	Log     hclog.Logger
+	Limits  Limits
 
 	public bool // true if InstallDir and PersonLock are shared by all users
+
+	sealed  sealedImages
+	keeping sync.Mutex // held while a copy in KeepDir is checked or written
 }
 
 func (c *Catalog) log() hclog.Logger {
@@ -54,9 +62,15 @@ type Environment struct {
 	RunBase    string
 }
 
+// KeptDirName is the name of Catalog.KeepDir in the person's state directory and in the agent's data directory.
+const KeptDirName = "verified-plugins"
+
 // ForPerson returns the catalog for fleet on a workstation.
 func ForPerson(e Environment) *Catalog {
 	c := &Catalog{PersonLock: filepath.Join(e.StateDir, lock.FileName), RunBase: e.RunBase}
+	if runtime.GOOS != "linux" { // only Linux has sealed copies, and macOS scans every new program
+		c.KeepDir = filepath.Join(e.StateDir, KeptDirName)
+	}
 	if d := e.Getenv("FLEET_PLUGIN_DIR"); d != "" {
 		c.Dirs = append(c.Dirs, Dir{Path: d, Source: "FLEET_PLUGIN_DIR"})
 	}

@@ -8,6 +8,8 @@ import (
 	"os"
 	"path/filepath"
 	"syscall"
+
+	"golang.org/x/sys/unix"
 )
 
 // maxPlugin is the size limit for a plugin file, in bytes.
@@ -20,28 +22,56 @@ type image struct {
 	file   *os.File // keeps an anonymous copy alive; nil if the copy is a file in a directory
 }
 
+// anonymousPath returns the path of an open file. It is /proc/PID/fd/N rather than /proc/self/fd/N, so that a script's
+// interpreter can open it too.
+func anonymousPath(fd int) string { return fmt.Sprintf("/proc/%d/fd/%d", os.Getpid(), fd) }
+
+// again returns another reference to an anonymous image. Each reference is closed on its own.
+func (i *image) again() (*image, error) {
+	fd, err := unix.FcntlInt(i.file.Fd(), unix.F_DUPFD_CLOEXEC, 0)
+	if err != nil {
+		return nil, err
+	}
+	return &image{path: anonymousPath(fd), sha256: i.sha256, file: os.NewFile(uintptr(fd), i.file.Name())}, nil
+}
+
 func (i *image) close() {
 	if i.file != nil {
 		i.file.Close()
 	}
 }
 
+// openPlugin opens a plugin's file, and returns its stamp.
+func openPlugin(path string) (*os.File, stamp, error) {
+	f, err := os.OpenFile(path, os.O_RDONLY|syscall.O_NONBLOCK, 0) // without O_NONBLOCK, opening a FIFO would wait
+	if err != nil {
+		return nil, "", err
+	}
+	var st unix.Stat_t
+	err = unix.Fstat(int(f.Fd()), &st)
+	if err == nil && (st.Mode&unix.S_IFMT != unix.S_IFREG || st.Size > maxPlugin) {
+		err = fmt.Errorf("it is not a regular file, or it has more than %d bytes", maxPlugin)
+	}
+	if err != nil {
+		f.Close()
+		return nil, "", err
+	}
+	return f, stamp(fmt.Sprintln(st.Dev, st.Ino, st.Size, st.Mtim.Nano(), st.Ctim.Nano())), nil
+}
+
+// stamp identifies one state of one file. It contains the time of the last status change, which every write moves and
+// no program can set.
+type stamp string
+
 // newImage copies a file and computes its hash. On Linux, the copy is an anonymous
 // file that nobody can change. On other systems, it is a file in the private
 // directory dir.
 func newImage(path, dir string) (*image, error) {
-	src, err := os.OpenFile(path, os.O_RDONLY|syscall.O_NONBLOCK, 0) // without O_NONBLOCK, opening a FIFO would wait
+	src, _, err := openPlugin(path)
 	if err != nil {
 		return nil, err
 	}
 	defer src.Close()
-	st, err := src.Stat()
-	if err != nil {
-		return nil, err
-	}
-	if !st.Mode().IsRegular() || st.Size() > maxPlugin {
-		return nil, fmt.Errorf("it is not a regular file, or it has more than %d bytes", maxPlugin)
-	}
 	if img, err := anonymousImage(src, filepath.Base(path)); err == nil {
 		return img, nil
 	}

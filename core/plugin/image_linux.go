@@ -1,15 +1,13 @@
 package plugin
 
 import (
-	"fmt"
 	"io"
 	"os"
 
 	"golang.org/x/sys/unix"
 )
 
-// anonymousImage copies the plugin to a sealed memory file. The copy's path is /proc/PID/fd/N rather than
-// /proc/self/fd/N, so that a script's interpreter can open it too.
+// anonymousImage copies the plugin to a sealed memory file.
 func anonymousImage(src io.Reader, name string) (*image, error) {
 	fd, err := unix.MemfdCreate(name, unix.MFD_CLOEXEC|unix.MFD_ALLOW_SEALING)
 	if err != nil {
@@ -23,7 +21,7 @@ func anonymousImage(src io.Reader, name string) (*image, error) {
 	if err == nil {
 		_, err = unix.FcntlInt(f.Fd(), unix.F_ADD_SEALS, unix.F_SEAL_WRITE|unix.F_SEAL_SHRINK|unix.F_SEAL_GROW|unix.F_SEAL_SEAL)
 	}
-	path := fmt.Sprintf("/proc/%d/fd/%d", os.Getpid(), fd)
+	path := anonymousPath(fd)
 	if err == nil {
 		err = unix.Access(path, unix.X_OK)
 	}

@@ -99,16 +99,9 @@ func (c *Catalog) launch(ctx context.Context, f Found, register func(*grpc.Serve
 			p.Close()
 		}
 	}()
-	if p.img, err = newImage(f.Path, dir.path); err != nil {
-		return nil, c.problem(CodeNotStarted, f.Path, f.Entry.Description.Version, "cannot be read: %s", err)
-	}
-	if p.img.sha256 != f.Entry.SHA256 {
-		hint := "if you trust the new file, run: fleet plugin install " + f.Path
-		if f.Own {
-			hint = "reinstall fleet, because this plugin is part of it"
-		}
-		return nil, c.problem(CodeAltered, f.Path, f.Entry.Description.Version,
-			"has changed since it was recorded in plugins.lock: its SHA-256 is %s, not %s", p.img.sha256, f.Entry.SHA256).WithHint("%s", hint)
+	p.img, err = c.verifiedImage(f, dir.path)
+	if err != nil {
+		return nil, err
 	}
 
 	deadline := time.Now().Add(limits.Start)

@@ -1,0 +1,118 @@
+package plugin
+
+import (
+	"context"
+	"crypto/rand"
+	"errors"
+	"fmt"
+	"os"
+	"sync"
+
+	"fleet.example/fleet/plugins/sdk"
+)
+
+// Transport returns the transport plugin with this name, for one connection. th serves the plugin's calls about that
+// connection until the result is closed.
+func (p *Pool) Transport(ctx context.Context, name string, th sdk.TransportHost) (*Transport, error) {
+	f, err := p.Catalog.Find(sdk.KindTransport, name)
+	if err != nil {
+		return nil, err
+	}
+	m, err := p.acquire(ctx, f, func(m *member) error { return m.startTransport(ctx, f, th) })
+	if err != nil {
+		return nil, err
+	}
+	if m.hosts == nil {
+		return &Transport{Process: m.process, sockets: m.process.dir.path, end: sync.OnceValue(m.release)}, nil
+	}
+	sockets, err := os.MkdirTemp(m.process.dir.path, "c")
+	if err != nil {
+		m.retire() // a cleaner of temporary files may have removed the directory, and a new process gets a new one
+		return nil, errors.Join(fmt.Errorf("cannot create a directory for the plugin's sockets: %w", err), m.release())
+	}
+	id := rand.Text()
+	m.hosts.byConnection.Store(id, th)
+	end := func() error { return errors.Join(m.hangUp(id), os.RemoveAll(sockets), m.release()) }
+	return &Transport{Process: m.process, connection: id, sockets: sockets, end: sync.OnceValue(end)}, nil
+}
+
+// startTransport starts a transport, and asks whether it can be shared. If not, th serves all of its calls.
+func (m *member) startTransport(ctx context.Context, f Found, th sdk.TransportHost) error {
+	hosts := &transportHosts{}
+	t, err := m.pool.Catalog.launchTransport(ctx, f, hosts)
+	if err != nil {
+		return err
+	}
+	m.process = t.Process
+	asking, cancel := context.WithTimeout(ctx, t.c.Limits.withDefaults().Start)
+	defer cancel()
+	shared, err := sdk.RemoteShares(asking, t)
+	switch {
+	case ctx.Err() != nil:
+		return ctx.Err()
+	case err == nil && shared:
+		m.hosts = hosts
+		return nil
+	}
+	// An older plugin does not know the call. If the plugin is broken instead, Dial reports that.
+	hosts.byConnection.Store("", th)
+	m.pool.mu.Lock()
+	m.pool.single[m.key] = asking.Err() == nil && t.proc.ended() == ""
+	m.pool.mu.Unlock()
+	m.retire()
+	return nil
+}
+
+// hangUp tells a shared transport that a connection has ended. A process that does not answer gets no new users.
+func (m *member) hangUp(id string) error {
+	m.hosts.byConnection.Delete(id)
+	ctx, cancel := context.WithTimeout(context.Background(), m.process.c.Limits.withDefaults().Stop)
+	defer cancel()
+	err := sdk.RemoteHangUp(ctx, m.process.conn, id)
+	if err != nil {
+		m.retire()
+	}
+	if sdk.ConnectionLost(err) {
+		return nil // the connection has ended with the process
+	}
+	return err
+}
+
+// transportHosts passes each call of a transport to the TransportHost of the connection that it names. A call for a
+// closed or unknown connection is refused, so a plugin gets no signature outside of a dial (R40).
+type transportHosts struct {
+	byConnection sync.Map // of sdk.TransportHost
+}
+
+func (h *transportHosts) of(ctx context.Context) sdk.TransportHost {
+	if th, ok := h.byConnection.Load(sdk.CallingConnection(ctx)); ok {
+		return th.(sdk.TransportHost)
+	}
+	return sdk.NoTransportHost{}
+}
+
+func (h *transportHosts) Resolve(ctx context.Context, alias string) (sdk.Resolved, error) {
+	return h.of(ctx).Resolve(ctx, alias)
+}
+
+func (h *transportHosts) HostKeyAlgorithms(ctx context.Context, hop string) ([]string, error) {
+	return h.of(ctx).HostKeyAlgorithms(ctx, hop)
+}
+
+func (h *transportHosts) VerifyHostKey(ctx context.Context, hop string, key []byte, remote string) error {
+	return h.of(ctx).VerifyHostKey(ctx, hop, key, remote)
+}
+
+func (h *transportHosts) AgentSocket(ctx context.Context, hop string) (string, error) {
+	return h.of(ctx).AgentSocket(ctx, hop)
+}
+
+func (h *transportHosts) Progress(ctx context.Context, message string) {
+	h.of(ctx).Progress(ctx, message)
+}
+
+func (h *transportHosts) Output(ctx context.Context, data []byte) { h.of(ctx).Output(ctx, data) }
+
+func (h *transportHosts) Lost(ctx context.Context, hop, reason string) {
+	h.of(ctx).Lost(ctx, hop, reason)
+}

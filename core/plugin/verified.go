@@ -1,0 +1,217 @@
+package plugin
+
+import (
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"strings"
+	"sync"
+	"time"
+
+	"golang.org/x/sys/unix"
+
+	"fleet.example/fleet/core/durable"
+)
+
+// verifiedImage returns a private copy of a plugin, whose hash is the one in the lock file.
+//
+// The invariant (R40): fleet executes only a copy that it has hashed, and that cannot have changed since.
+//
+//   - A sealed copy cannot change at all. It serves until this process ends.
+//   - A kept copy is a file in Catalog.KeepDir, which only this account can open. It serves other processes too. It is
+//     hashed again whenever its stamp differs from the one that was recorded with its hash. A crash can lose a record,
+//     which costs one more hash. It cannot leave a record for an incomplete copy, because the copy is flushed first.
+//   - If neither is possible, each start gets a copy of its own in runDir.
+//
+// The plugin's own file is never executed. It is hashed again when its stamp changes, so that an altered file is
+// reported although a good copy exists.
+func (c *Catalog) verifiedImage(f Found, runDir string) (*image, error) {
+	if c.canKeep() {
+		if err := c.Verify(f); err != nil {
+			return nil, err
+		}
+		img, err := c.keptImage(f)
+		if err == nil {
+			return img, nil
+		}
+		c.log().Debug("cannot keep a copy of the plugin", "file", f.Path, "error", err) // for example, the disk is full
+	}
+	img, err := c.sealed.image(f, runDir)
+	if err != nil {
+		return nil, c.unreadable(f, err)
+	}
+	if img.sha256 != f.Entry.SHA256 {
+		img.close()
+		return nil, c.altered(f, img.sha256)
+	}
+	return img, nil
+}
+
+// Verify returns an error unless the plugin's file has the hash in its lock file.
+func (c *Catalog) Verify(f Found) error {
+	record := ""
+	if c.canKeep() {
+		record = filepath.Join(c.KeepDir, f.Entry.SHA256+".source")
+	}
+	sum, err := c.hashOnce(f.Path, f.Entry.SHA256, record)
+	if err != nil {
+		return c.unreadable(f, err)
+	}
+	if sum != f.Entry.SHA256 {
+		return c.altered(f, sum)
+	}
+	return nil
+}
+
+func (c *Catalog) unreadable(f Found, err error) error {
+	return c.problem(CodeNotStarted, f.Path, f.Entry.Description.Version, "cannot be read: %s", err)
+}
+
+func (c *Catalog) altered(f Found, sum string) error {
+	hint := "if you trust the new file, run: fleet plugin install " + f.Path
+	if f.Own {
+		hint = "reinstall fleet, because this plugin is part of it"
+	}
+	return c.problem(CodeAltered, f.Path, f.Entry.Description.Version,
+		"has changed since it was recorded in plugins.lock: its SHA-256 is %s, not %s", sum, f.Entry.SHA256).WithHint("%s", hint)
+}
+
+// sealedImages holds the sealed copies of a catalog, by hash. All of fleet's own plugins are one program, and share one.
+type sealedImages struct {
+	mu     sync.Mutex // held during a copy, so that concurrent starts make only one
+	byHash map[string]sealedImage
+}
+
+type sealedImage struct {
+	*image
+	source stamp
+}
+
+// image returns a copy of the plugin. The caller must compare its hash with the lock file, and close it.
+func (s *sealedImages) image(f Found, runDir string) (*image, error) {
+	src, source, err := openPlugin(f.Path)
+	if err != nil {
+		return nil, err
+	}
+	src.Close()
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	known, ok := s.byHash[f.Entry.SHA256]
+	if ok && known.source == source {
+		return known.again()
+	}
+	img, err := newImage(f.Path, runDir)
+	if err != nil || img.file == nil || img.sha256 != f.Entry.SHA256 {
+		return img, err
+	}
+	if ok {
+		known.close()
+	}
+	if s.byHash == nil {
+		s.byHash = map[string]sealedImage{}
+	}
+	s.byHash[img.sha256] = sealedImage{img, source}
+	return img.again()
+}
+
+// canKeep creates KeepDir, and reports whether it is a directory that no other account can open or replace.
+func (c *Catalog) canKeep() bool {
+	if c.KeepDir == "" {
+		return false
+	}
+	if err := os.Mkdir(c.KeepDir, 0o700); err != nil && !errors.Is(err, fs.ErrExist) {
+		return false
+	}
+	st, err := os.Lstat(c.KeepDir)
+	return err == nil && st.IsDir() && st.Mode().Perm()&0o077 == 0 && onlyOursDir(c.KeepDir) == nil && onlyOurs(c.KeepDir) == nil
+}
+
+// keptImage returns the plugin's copy in KeepDir. It writes the copy only if there is no intact one.
+func (c *Catalog) keptImage(f Found) (*image, error) {
+	c.keeping.Lock()
+	defer c.keeping.Unlock()
+	want := f.Entry.SHA256
+	path := filepath.Join(c.KeepDir, want)
+	sum, err := c.hashOnce(path, want, path+".copy")
+	if err != nil || sum != want {
+		if err := writeCopy(f.Path, path); err != nil {
+			return nil, err
+		}
+		sum, err = c.hashOnce(path, want, path+".copy")
+	}
+	switch {
+	case err != nil:
+		return nil, err
+	case sum != want:
+		return nil, fmt.Errorf("the copy has the SHA-256 %s", sum)
+	}
+	return &image{path: path, sha256: sum}, unix.Access(path, unix.X_OK) // the file system may forbid programs
+}
+
+// writeCopy replaces the file `to` with a flushed, executable copy of `from`.
+func writeCopy(from, to string) error {
+	src, _, err := openPlugin(from)
+	if err != nil {
+		return err
+	}
+	defer src.Close()
+	dst, err := os.CreateTemp(filepath.Dir(to), filepath.Base(to)+".new-")
+	if err != nil {
+		return err
+	}
+	defer os.Remove(dst.Name())
+	_, err = io.Copy(dst, io.LimitReader(src, maxPlugin))
+	if err := errors.Join(err, dst.Chmod(0o500), dst.Sync(), dst.Close()); err != nil {
+		return err
+	}
+	return os.Rename(dst.Name(), to)
+}
+
+// maxRecord is the size limit for the record of a stamp, in bytes.
+const maxRecord = 256
+
+// hashOnce returns the hash of a file. The file `record` holds the stamp with which the file last had the hash `want`.
+// While the file has that stamp, hashOnce does not read it. If `record` is "", nothing is recorded.
+func (c *Catalog) hashOnce(path, want, record string) (string, error) {
+	f, now, err := openPlugin(path)
+	if err != nil {
+		return "", err
+	}
+	defer f.Close()
+	if before, err := durable.ReadPrivate(record, maxRecord); err == nil && stamp(before) == now {
+		return want, nil
+	}
+	sum, err := copyHashed(io.Discard, f)
+	if err == nil && sum == want && record != "" {
+		_ = os.WriteFile(record, []byte(now), 0o600) // a missing or partial record only costs another hash
+		c.sweepKept()
+	}
+	return sum, err
+}
+
+// unfinishedAge is the age at which a temporary copy counts as abandoned.
+const unfinishedAge = time.Hour
+
+// sweepKept removes the abandoned files in KeepDir, and those of plugins that no lock file lists.
+func (c *Catalog) sweepKept() {
+	found, _, err := c.Discover()
+	if err != nil {
+		return
+	}
+	listed := map[string]bool{}
+	for _, f := range found {
+		listed[f.Entry.SHA256] = true
+	}
+	entries, _ := os.ReadDir(c.KeepDir) // a file that stays is removed the next time
+	for _, e := range entries {
+		sum, suffix, _ := strings.Cut(e.Name(), ".")
+		info, err := e.Info()
+		abandoned := err == nil && strings.HasPrefix(suffix, "new-") && time.Since(info.ModTime()) > unfinishedAge
+		if abandoned || !listed[sum] {
+			_ = os.Remove(filepath.Join(c.KeepDir, e.Name()))
+		}
+	}
+}
