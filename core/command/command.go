@@ -15,7 +15,9 @@ import (
 	"os"
 	"os/signal"
 	"path/filepath"
+	"slices"
 	"strings"
+	"sync"
 	"sync/atomic"
 
 	"github.com/urfave/cli/v2"
@@ -170,6 +172,25 @@ type Call struct {
 	line    *invocation
 	app     string
 	atAbort *atomic.Pointer[func()]
+
+	endMu sync.Mutex
+	atEnd []func()
+}
+
+// AtEnd registers a function that runs after the command has returned. It is safe for concurrent use.
+func (c *Call) AtEnd(f func()) {
+	c.endMu.Lock()
+	defer c.endMu.Unlock()
+	c.atEnd = append(c.atEnd, f)
+}
+
+func (c *Call) end() {
+	c.endMu.Lock()
+	all := c.atEnd
+	c.endMu.Unlock()
+	for _, f := range slices.Backward(all) {
+		f()
+	}
 }
 
 // Without returns the command line's words with the named flag removed.
@@ -377,6 +398,7 @@ func (a *App) invoke(ctx context.Context, inv *invocation, std IO) error {
 	if err != nil {
 		return err
 	}
+	defer call.end()
 	run := func(ctx context.Context) error {
 		call.ctx = ctx
 		return inv.leaf.Run(ctx, call)

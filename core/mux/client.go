@@ -21,6 +21,8 @@ type Server struct {
 	stderr io.Writer                               // receives the diagnostic output in Answer.Said; may be nil
 	again  func(context.Context) (net.Conn, error) // connects to another fleet-host after this one has ended; may be nil
 
+	command string // see Hello.Command
+
 	mu     sync.Mutex
 	socket string
 	own    *private // the private fleet-host, or nil if a shared one is used
@@ -93,6 +95,7 @@ var errGone = errors.New("fleet-host ended")
 // older than this program, Do starts another one, at most twice.
 func (s *Server) Do(ctx context.Context, h Hello, route Route) (net.Conn, *Answer, error) {
 	h.Build = s.build
+	h.Command = s.command
 	h.Verbose = s.note != nil
 	h.Hears = s.stderr != nil
 	conn, err := s.dial(ctx)

@@ -3,6 +3,7 @@ package mux
 import (
 	"bufio"
 	"context"
+	"crypto/rand"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -51,7 +52,7 @@ func LockOf(socket string) string { return strings.TrimSuffix(socket, ".sock") +
 // Open returns the running shared fleet-host. If none runs, it starts a shared or a
 // private one, as the options allow.
 func Open(ctx context.Context, o Options) (*Server, error) {
-	s := &Server{build: BuildOf(o.Program), note: o.Note, stderr: o.Stderr}
+	s := &Server{build: BuildOf(o.Program), note: o.Note, stderr: o.Stderr, command: rand.Text()}
 	if o.Private {
 		return s, s.startPrivate(ctx, o)
 	}

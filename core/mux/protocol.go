@@ -52,6 +52,9 @@ type Hello struct {
 	Verbose bool   `json:"verbose,omitempty"` // requests verbose messages (Answer.Note)
 	Hears   bool   `json:"hears,omitempty"`   // requests the error output of helper programs (Answer.Said)
 
+	// Command is the same random text in all requests of one command.
+	Command string `json:"command,omitempty"`
+
 	Key     string `json:"key,omitempty"`  // the digest of the resolved SSH configuration (see KeyOf)
 	Host    string `json:"host,omitempty"` // the SSH destination as the person typed it
 	Plane   string `json:"plane,omitempty"`

@@ -6,6 +6,7 @@ import (
 	"io/fs"
 	"maps"
 	"os"
+	"slices"
 	"sort"
 	"strings"
 
@@ -57,6 +58,14 @@ func (p *Plane) Links() ([]Link, error) {
 		return out[i].Machine < out[j].Machine
 	})
 	return out, nil
+}
+
+// Link returns the link of a machine. Repeated calls parse the file only after it has changed.
+func (p *Plane) Link(machine string) (l Link, found bool, err error) {
+	f, err := p.linkCache.Read(p.file("links.json"))
+	l, found = f.Links[machine]
+	l.SSHArgs = slices.Clone(l.SSHArgs)
+	return l, found, err
 }
 
 // SaveLink adds or replaces the link of l.Machine. It removes any other link that points to the same host

@@ -19,6 +19,8 @@ type Connector struct {
 	Pins     *hostkey.Store
 	// Transport starts the named transport plugin. "th" serves the plugin's callbacks.
 	Transport func(ctx context.Context, name string, th sdk.TransportHost) (Transport, error)
+	// Refusals keeps a command from repeating a login that a jump host has refused.
+	Refusals CommandRefusals
 	// Ask asks the person whether a host key is correct. It is nil in non-interactive runs.
 	Ask func(ctx context.Context, seen hostkey.SeenKey) (bool, error)
 	// JumpKey, if set, is called with the host key of every jump host. "by" says how the key was confirmed,
@@ -76,7 +78,7 @@ func (k *Connector) Connect(ctx context.Context, host string, flags sshconfig.Fl
 
 // ConnectChain is like Connect, but its destination is already resolved.
 func (k *Connector) ConnectChain(ctx context.Context, chain *sshconfig.Chain, c *Confirmation) (*Conn, error) {
-	route := &Route{Chain: chain, Pins: k.Pins, Launch: k.Transport, JumpKey: k.JumpKey, Notef: k.Notef, Output: k.Output}
+	route := &Route{Chain: chain, Pins: k.Pins, Launch: k.Transport, Refusals: k.Refusals, JumpKey: k.JumpKey, Notef: k.Notef, Output: k.Output}
 	places := PlacesOf(chain)
 	params := Params{Config: chain.Target, Pins: k.Pins, Notef: k.Notef, Chain: places[len(places)-1].Chain,
 		Dial: func(ctx context.Context, _ *sshconfig.Config) (net.Conn, error) { return route.Dial(ctx) }}

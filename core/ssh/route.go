@@ -20,13 +20,14 @@ import (
 	"fleet.example/fleet/plugins/sdk/sshlogin"
 )
 
-// Transport is a running transport plugin.
+// Transport is a running transport plugin, as one connection sees it. Its process may serve other connections too.
 type Transport interface {
 	// Dial connects to the target. If "detached" is true, the connection works without the plugin. Otherwise
 	// the plugin relays the data, and the connection ends when the plugin exits.
 	Dial(ctx context.Context, t sdk.Target) (conn net.Conn, detached bool, err error)
-	// Dir returns a private directory that is removed when the plugin ends.
+	// Dir returns a private directory that is removed by Close.
 	Dir() string
+	// Close frees everything that the plugin holds for the connection.
 	Close() error
 }
 
@@ -45,7 +46,9 @@ type Route struct {
 	// JumpKey, if set, is called with the host key of every jump host. "by" says how the key was confirmed,
 	// and is empty if it was already pinned. err is set if the key was refused.
 	JumpKey func(seen hostkey.SeenKey, by string, err error)
-	// Launch starts a transport plugin by name.
+	// Refusals keeps a command from repeating a login that a jump host has refused.
+	Refusals CommandRefusals
+	// Launch returns a transport plugin by name, for one connection.
 	Launch func(ctx context.Context, name string, th sdk.TransportHost) (Transport, error)
 	// Notef receives verbose (-v) messages. Output receives the standard error of helper programs such as a
 	// ProxyCommand, which is shown even without -v.
@@ -136,6 +139,12 @@ func (r *Route) Dial(ctx context.Context) (net.Conn, error) {
 	if err != nil {
 		return nil, err
 	}
+	for i, one := range h.list {
+		if err := r.Refusals.at(one); err != nil {
+			return nil, err
+		}
+		target.Jumps[i].Login = one.login
+	}
 	t, err := r.Launch(ctx, transportName(r.Chain), h)
 	if err != nil {
 		return nil, err
@@ -147,7 +156,7 @@ func (r *Route) Dial(ctx context.Context) (net.Conn, error) {
 		err = h.explain(ctx, err)
 	}
 	if err != nil || detached {
-		// A detached connection works without the plugin, so stop the plugin now.
+		// A detached connection works without the plugin, so release the plugin now.
 		if closeErr := t.Close(); closeErr != nil {
 			r.Notef("cannot end the transport plugin: %v", closeErr)
 		}
@@ -222,7 +231,7 @@ func (s *pluginConn) Lost() error {
 	return s.host.lostAt()
 }
 
-// Close closes the stream and ends its plugin.
+// Close closes the stream and releases its plugin.
 func (s *pluginConn) Close() error {
 	var err error
 	s.close.Do(func() {
@@ -248,7 +257,7 @@ func (h *transportHost) explain(ctx context.Context, err error) error {
 		return err
 	case at == nil:
 		return err
-	case at.peer != nil && (strings.Contains(reason, "Permission denied (") || strings.Contains(reason, sshlogin.TooMany)):
+	case at.refusedLogin(reason):
 		return at.peer.Refused(reason)
 	}
 	if f := fault.Of(err); f != nil && strings.HasPrefix(f.Code, "plugin_") {

@@ -1,6 +1,7 @@
 package ssh
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -14,6 +15,7 @@ import (
 	"fleet.example/fleet/core/ssh/hopagent"
 	"fleet.example/fleet/core/ssh/sshconfig"
 	"fleet.example/fleet/plugins/sdk"
+	"fleet.example/fleet/plugins/sdk/sshlogin"
 )
 
 // transportHost handles a transport plugin's callbacks for one connection: requests such as host key checks
@@ -40,6 +42,8 @@ type hop struct {
 	id   string
 	peer *Peer // nil for the target, because Conn handles that login itself
 	conf *sshconfig.Config
+	// login is sdk.Hop.Login. account identifies the jump host in Refusals, and does not depend on its pins.
+	login, account string
 
 	mu       sync.Mutex
 	accepted ssh.PublicKey
@@ -54,6 +58,11 @@ func (h *hop) String() string {
 		return fmt.Sprintf("proxy command %q", h.conf.ProxyCommand)
 	}
 	return h.conf.String()
+}
+
+// refusedLogin reports whether a transport's reason for a failure means that this jump host refused the login.
+func (h *hop) refusedLogin(reason string) bool {
+	return h.peer != nil && (strings.Contains(reason, "Permission denied (") || strings.Contains(reason, sshlogin.TooMany))
 }
 
 func (h *hop) key() ssh.PublicKey {
@@ -79,7 +88,7 @@ func newTransportHost(r *Route) (*transportHost, error) {
 		h.hops[one.id] = one
 	}
 	h.hops[targetID] = &hop{id: targetID, conf: r.Chain.Target}
-	return h, nil
+	return h, h.nameLogins()
 }
 
 // close stops the ssh-agents that were started for the dial, and refuses further questions from the plugin.
@@ -123,6 +132,10 @@ func (h *transportHost) HostKeyAlgorithms(_ context.Context, id string) ([]strin
 	one, err := h.jump(id)
 	if err != nil {
 		return nil, err
+	}
+	// A transport asks this before it connects, also after it has waited for another connection's login.
+	if err := h.route.Refusals.at(one); err != nil {
+		return nil, h.refuse(one, err)
 	}
 	algorithms, err := one.peer.HostKeyAlgorithms()
 	if err != nil {
@@ -175,7 +188,11 @@ func (h *transportHost) VerifyHostKey(ctx context.Context, id string, wire []byt
 		h.route.JumpKey(one.peer.SeenKey(), by, err)
 	}
 	if err != nil {
-		return h.refuse(one, err)
+		err = h.refuse(one, err)
+		if h.route.search == nil && fault.Of(err).Code == "host_key_changed" {
+			h.route.Refusals.add(one, err)
+		}
+		return err
 	}
 	one.mu.Lock()
 	defer one.mu.Unlock()
@@ -246,6 +263,9 @@ func (h *transportHost) Lost(_ context.Context, id, reason string) {
 	}
 	h.lostHop, h.reason = one, reason
 	close(h.lost)
+	if one.refusedLogin(reason) {
+		h.route.Refusals.add(one, cmp.Or(h.failed, one.peer.Refused(reason)))
+	}
 }
 
 func (h *transportHost) lostAt() error {

@@ -400,3 +400,22 @@ func (w *world) ours(name string) bool {
 	env, _ := os.ReadFile(filepath.Join(filepath.Dir(name), "environ"))
 	return bytes.Contains(env, []byte("HOME="+w.dir+"/home\x00"))
 }
+
+func TestRefusingJumpHostIsTriedOnce(t *testing.T) {
+	t.Parallel()
+	w := newWorld(t)
+	h := w.host(lab.HostSpec{Accounts: []lab.Account{{Name: "dana"}, {Name: "eve"}, {Name: "jay"}}})
+	config := w.sshConfig(fmt.Sprintf("IdentityFile %s\nHost inner\n  HostName %s\n  ProxyJump jay@%[2]s\n", w.lab.KeyPath(), h.Addr()))
+	list := fmt.Sprintf("dana@inner fingerprint=%[1]s label.behind=jump\neve@inner fingerprint=%[1]s label.behind=jump\n", w.fingerprint(h))
+	w.must("fleet", append([]string{"trust", "jay@" + h.Addr(), "--fingerprint", w.fingerprint(h)}, config...)...)
+	if r := w.input(list, "fleet", append([]string{"install", "--hosts", "-"}, config...)...); r.exit != 0 {
+		t.Fatal(r)
+	}
+	w.noPlugins()
+	w.sh(h, "root", "rm /home/jay/.ssh/authorized_keys")
+	r := w.run("fleet", "--no-mux", "exec", "-l", "behind=jump", "--parallel", "1", "--", "true")
+	if said := r.out + r.err; strings.Count(said, "cannot log in to jay@") != 1 || strings.Count(said, "was not tried again") != 1 {
+		t.Errorf("want one refused login, got %s", r)
+	}
+	w.noPlugins()
+}

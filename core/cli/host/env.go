@@ -6,6 +6,7 @@ import (
 	"os"
 	"path/filepath"
 	"strings"
+	"sync"
 
 	"github.com/hashicorp/go-hclog"
 
@@ -29,13 +30,17 @@ import (
 
 // env holds the dependencies that fleet-host's commands share.
 type env struct {
-	build    Build
-	call     *command.Call
-	dirs     operator.Dirs
-	stateDir string
-	catalog  *plugin.Catalog
-	resolver sshconfig.Resolver
-	pins     *hostkey.Store
+	build     Build
+	call      *command.Call
+	dirs      operator.Dirs
+	stateDir  string
+	catalog   *plugin.Catalog
+	plugins   *plugin.Pool // the running transports and service managers
+	refusals  ssh.Refusals
+	planes    sync.Map // see linksOf
+	artifacts sync.Map // see env.artifact
+	resolver  sshconfig.Resolver
+	pins      *hostkey.Store
 }
 
 // withEnv returns the Run function for a command that needs the person's directories. If the first argument turns out
@@ -46,6 +51,7 @@ func withEnv(b Build, run func(context.Context, *env, *command.Call) error) func
 		if err != nil {
 			return err
 		}
+		defer e.close()
 		err = run(ctx, e, c)
 		return operator.ExplainHost(c, strings.TrimSpace(c.Arg(0)), err)
 	}
@@ -72,7 +78,24 @@ func newEnv(b Build, c *command.Call) (*env, error) {
 	}
 	e.catalog = plugin.ForPerson(plugin.Environment{Getenv: c.Getenv, Executable: self, StateDir: e.stateDir, RunBase: run})
 	e.catalog.Version, e.catalog.Log = b.Version, log
+	e.plugins = &plugin.Pool{Catalog: e.catalog}
 	return e, nil
+}
+
+// close stops the plugins.
+func (e *env) close() {
+	if err := e.plugins.Close(); err != nil {
+		e.notef("cannot stop a plugin: %v", err)
+	}
+}
+
+// serviceManager returns a service manager plugin. One process serves all machines of a command.
+func (e *env) serviceManager(ctx context.Context, name string) (register.Manager, error) {
+	s, err := e.plugins.Service(ctx, name)
+	if err != nil {
+		return nil, err // returning s would produce a non-nil interface that holds a nil pointer
+	}
+	return s, nil
 }
 
 // notef prints a message only if -v is set.
@@ -103,6 +126,14 @@ func (e *env) signers() (artifact.Signers, error) {
 
 func (e *env) signersFile() string { return filepath.Join(e.stateDir, "artifact-signers") }
 
+// artifact returns the artifact for a platform. A command verifies it once, for all of its machines. Each machine
+// compares what it receives with the signed manifest.
+func (e *env) artifact(goos, goarch string, signers artifact.Signers) (*artifact.Artifact, error) {
+	find := sync.OnceValues(func() (*artifact.Artifact, error) { return artifact.Find(e.artifactDirs(), goos, goarch, signers) })
+	first, _ := e.artifacts.LoadOrStore(goos+"/"+goarch, find)
+	return first.(func() (*artifact.Artifact, error))()
+}
+
 // artifactDirs returns the directories to search for artifacts, in order.
 func (e *env) artifactDirs() []string {
 	var dirs []string
@@ -120,10 +151,14 @@ func (e *env) artifactDirs() []string {
 	return dirs
 }
 
+// ownCommand identifies the command of this process in env.refusals. The mux serves other commands.
+const ownCommand = "own"
+
 // connector returns a Connector for machines whose host keys are pinned. To let a person confirm
 // new host keys, the caller sets Connector.Ask.
 func (e *env) connector() ssh.Connector {
-	return ssh.Connector{Resolver: e.resolver, Pins: e.pins, Transport: e.transport, Output: e.call.Stderr.Lines(), Notef: e.notef}
+	return ssh.Connector{Resolver: e.resolver, Pins: e.pins, Transport: e.transport, Refusals: e.refusals.Of(ownCommand),
+		Output: e.call.Stderr.Lines(), Notef: e.notef}
 }
 
 // installer returns the environment for an install. For commands that change nothing, p and client
@@ -139,9 +174,9 @@ func (e *env) installer(p *operator.Plane, client *planeclient.Client) (*install
 	}
 	in := &install.Env{Connector: e.connector(),
 		Managers: func(goos, goarch string) []string { return plugin.ServiceManagers(plugins, goos, goarch) },
-		Launch:   register.Launch(e.catalog),
+		Launch:   e.serviceManager,
 		Artifact: func(goos, goarch string) (*artifact.Artifact, error) {
-			return artifact.Find(e.artifactDirs(), goos, goarch, signers)
+			return e.artifact(goos, goarch, signers)
 		},
 		Signers: signers, Open: e.openAgent,
 		Report: func(wire.Step) {}, Notice: func(string, ...any) {}, Sent: func(int64, int64) {}}

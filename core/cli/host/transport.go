@@ -9,13 +9,13 @@ import (
 	"fleet.example/fleet/transports/direct"
 )
 
-// transport starts a transport plugin. The "direct" transport is an exception and runs in this process,
+// transport returns a transport plugin for one connection. The "direct" transport is an exception and runs in this process,
 // because starting a plugin would take longer than opening its TCP connection.
 func (e *env) transport(ctx context.Context, name string, th sdk.TransportHost) (ssh.Transport, error) {
 	if name == direct.Describe("").Name {
 		return ownDirect{th}, nil
 	}
-	t, err := e.catalog.LaunchTransport(ctx, name, th)
+	t, err := e.plugins.Transport(ctx, name, th)
 	if err != nil {
 		return nil, err // return an untyped nil, because an interface that holds a nil pointer is not nil
 	}

@@ -14,7 +14,7 @@ func TestDirectConnectionStartsNoPlugin(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer l.Close()
-	e := &env{catalog: &plugin.Catalog{}} // there are no plugins
+	e := &env{plugins: &plugin.Pool{Catalog: &plugin.Catalog{}}} // there are no plugins
 	tr, err := e.transport(t.Context(), "direct", sdk.NoTransportHost{})
 	if err != nil {
 		t.Fatal(err)

@@ -52,6 +52,10 @@ func (s *server) take(ctx context.Context, c *command.Call) (Connector, error) {
 			s.host = nil
 			return nil, err
 		}
+		// The command itself holds a reference. Otherwise a private fleet-host would end between two machines, together
+		// with its logins at jump hosts and its knowledge of refused ones.
+		s.users++
+		c.AtEnd(func() { s.leave() })
 	}
 	s.users++
 	return s.host, nil

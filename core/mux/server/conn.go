@@ -7,6 +7,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"syscall"
 	"time"
 
 	"fleet.example/fleet/core/fault"
@@ -65,8 +66,8 @@ func (s *Server) sharedConn(h mux.Hello) (*sharedConn, error) {
 	defer s.mu.Unlock()
 	w := s.conns[h.Key]
 	if w == nil {
-		if len(s.conns) >= maxConns {
-			return nil, fault.New(fault.Refused, "mux_full", "too many shared connections (limit %d)", maxConns).WithHint("close them with fleet mux stop, or use --no-mux to run the command without shared connections")
+		if len(s.conns) >= s.maxConns && !s.evict() {
+			return nil, fault.New(fault.Refused, "mux_full", "too many shared connections (limit %d)", s.maxConns).WithHint("all of them are in use: lower --parallel, or use --no-mux to run the command without shared connections")
 		}
 		now := time.Now()
 		w = &sharedConn{server: s, key: h.Key, host: h.Host, since: now, used: now, agents: map[agentKey]*agent{}}
@@ -77,6 +78,36 @@ func (s *Server) sharedConn(h mux.Hello) (*sharedConn, error) {
 	w.used = time.Now()
 	w.mu.Unlock()
 	return w, nil
+}
+
+// connLimit returns how many SSH connections the server keeps. It leaves most file descriptors to the clients, and to
+// the connections that are being opened or closed.
+func connLimit() int {
+	var files syscall.Rlimit
+	if err := syscall.Getrlimit(syscall.RLIMIT_NOFILE, &files); err != nil {
+		return fewestConns
+	}
+	return int(min(max(files.Cur/4, fewestConns), mostConns))
+}
+
+// evict closes the connection that has been unused for the longest time. It returns false if all are in use. The
+// caller holds s.mu, so no connection gets a new client meanwhile.
+func (s *Server) evict() bool {
+	var oldest *sharedConn
+	var since time.Time
+	for _, w := range s.conns {
+		w.mu.Lock()
+		if w.clients == 0 && w.busy == 0 && (oldest == nil || w.used.Before(since)) {
+			oldest, since = w, w.used
+		}
+		w.mu.Unlock()
+	}
+	if oldest == nil {
+		return false
+	}
+	delete(s.conns, oldest.key)
+	oldest.drop("")
+	return true
 }
 
 // leave releases a connection that Server.sharedConn returned.
@@ -165,9 +196,17 @@ func (s *Server) trusted(conn *ssh.Conn, route *sshconfig.Chain, seen string) (s
 	return s.Trusted(conn, route, seen)
 }
 
+type commandKey struct{}
+
+// CommandOf returns the mux.Hello.Command for which Config.Dial was called with ctx. It can be empty.
+func CommandOf(ctx context.Context) string {
+	command, _ := ctx.Value(commandKey{}).(string)
+	return command
+}
+
 // dial starts connecting in the background. The caller holds w.mu.
 func (s *Server) dial(w *sharedConn, a *requester) *attempt {
-	ctx, cancel := context.WithTimeout(context.Background(), dialTimeout)
+	ctx, cancel := context.WithTimeout(context.WithValue(context.Background(), commandKey{}, a.hello.Command), dialTimeout)
 	t := &attempt{done: make(chan struct{}), cancel: cancel, output: newDialOutput()}
 	if w.output != nil {
 		t.output.Write(w.output.afterDial()) // this output may explain why the last connection ended

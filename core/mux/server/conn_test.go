@@ -5,9 +5,11 @@ import (
 	"context"
 	"errors"
 	"io"
+	"maps"
 	"net"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"sync/atomic"
 	"syscall"
@@ -259,5 +261,30 @@ func TestServerSurvivesLackOfDescriptors(t *testing.T) {
 	var a mux.Answer
 	if err := mux.ReadMessage(c, &a); err != nil || a.Mux == nil {
 		t.Errorf("%+v %v", a, err)
+	}
+}
+
+func TestFullServerClosesOldestUnusedConnection(t *testing.T) {
+	s := New(Config{})
+	s.maxConns = 3
+	open := func(key string) *sharedConn {
+		t.Helper()
+		w, err := s.sharedConn(mux.Hello{Key: key})
+		if err != nil {
+			t.Fatal(err)
+		}
+		return w
+	}
+	open("in use")
+	open("old").leave()
+	s.conns["old"].used = time.Now().Add(-time.Minute)
+	open("recent").leave()
+	open("new")
+	if got := slices.Sorted(maps.Keys(s.conns)); !slices.Equal(got, []string{"in use", "new", "recent"}) {
+		t.Errorf("the server keeps %q", got)
+	}
+	open("recent")
+	if _, err := s.sharedConn(mux.Hello{Key: "more"}); err == nil {
+		t.Error("the server closed a connection that is in use")
 	}
 }

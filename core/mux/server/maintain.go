@@ -60,7 +60,8 @@ func (s *Server) checkConn(w *sharedConn, slept bool) {
 	if unused {
 		s.mu.Lock()
 		w.mu.Lock()
-		unused = w.clients == 0 && w.busy == 0 // check again, because a client may have connected meanwhile
+		// Check again, because a client may have connected meanwhile, or have evicted the connection.
+		unused = w.clients == 0 && w.busy == 0 && s.conns[w.key] == w
 		if unused {
 			delete(s.conns, w.key)
 		}

@@ -13,6 +13,7 @@
 //     account that SSH authenticated, the pinned host key, and the plane's record for the
 //     agent's credential (R5). It repeats the match when it gets a new token, and in the
 //     background when the last match is a minute old.
+//   - At its limit of connections, the server closes the one that has been unused for the longest time.
 //   - Tokens are kept in memory only, and are dropped with their connection (R31).
 //   - The server closes a connection if its pins change or if the person logs out.
 //   - Every wait has a deadline, and every buffer and list has a maximum size.
@@ -78,8 +79,9 @@ const (
 	acceptAgain = 50 * time.Millisecond
 	// maxClients limits how many clients are served at a time.
 	maxClients = 1024
-	// maxConns limits the number of shared SSH connections.
-	maxConns = 256
+	// The limit for the number of shared SSH connections lies between these two (see connLimit).
+	fewestConns = 256
+	mostConns   = 1024
 	// tickEvery is how often the server checks its connections.
 	tickEvery = 5 * time.Second
 )
@@ -87,6 +89,7 @@ const (
 // Server serves clients. Use New to create one.
 type Server struct {
 	Config
+	maxConns int
 
 	mu            sync.Mutex
 	conns         map[string]*sharedConn
@@ -101,7 +104,7 @@ type Server struct {
 
 // New returns a server. Serve starts it.
 func New(c Config) *Server {
-	return &Server{Config: c, conns: map[string]*sharedConn{}, lastUsed: time.Now(), drained: make(chan struct{})}
+	return &Server{Config: c, maxConns: connLimit(), conns: map[string]*sharedConn{}, lastUsed: time.Now(), drained: make(chan struct{})}
 }
 
 // Serve serves clients until the context ends, the server was idle for too long, or a

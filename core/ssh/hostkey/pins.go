@@ -18,6 +18,7 @@ import (
 	"path/filepath"
 	"sort"
 	"strings"
+	"sync"
 	"syscall"
 	"time"
 
@@ -75,10 +76,15 @@ type pinFile struct {
 }
 
 // Store is the file that holds a person's pins.
-type Store struct{ path string }
+type Store struct {
+	path string
+	// Each new connection looks up pins several times, so the files are parsed only after a change.
+	own   durable.Cached[pinFile]
+	teams sync.Map // from the path of a team's file to its *durable.Cached[[]Entry]
+}
 
 // OpenStore returns the store in the person's state directory.
-func OpenStore(dir string) *Store { return &Store{filepath.Join(dir, "pins.json")} }
+func OpenStore(dir string) *Store { return &Store{path: filepath.Join(dir, "pins.json")} }
 
 // List returns all entries, sorted by name and chain. It has a team's pin unless the person has pinned the same key.
 func (s *Store) List() ([]Entry, error) {
@@ -132,8 +138,7 @@ func stampOf(file string) string {
 
 // OwnPins returns the keys that the person has pinned for p.
 func (s *Store) OwnPins(p Place) ([]Pin, error) {
-	var f pinFile
-	err := durable.ReadJSON(s.path, &f)
+	f, err := s.own.Read(s.path)
 	return pinsOf(f.Entries, p), err
 }
 

@@ -30,8 +30,9 @@ func (s *Store) teamFiles() []string {
 func (s *Store) teamEntries() ([]Entry, error) {
 	var all []Entry
 	for _, file := range s.teamFiles() {
-		var entries []Entry
-		if err := durable.ReadJSON(file, &entries); err != nil {
+		cached, _ := s.teams.LoadOrStore(file, new(durable.Cached[[]Entry]))
+		entries, err := cached.(*durable.Cached[[]Entry]).Read(file)
+		if err != nil {
 			return nil, err
 		}
 		all = append(all, entries...)

@@ -1,0 +1,55 @@
+package durable
+
+import (
+	"os"
+	"sync"
+	"syscall"
+)
+
+// Cached reads a state file as ReadJSON does, and parses it again only after it has changed. The zero value is ready to
+// use, and is safe for concurrent use.
+//
+// fleet replaces a state file by renaming, which gives it another inode. Cached keeps the file that it has parsed open,
+// so that no later version can get the same inode number. The size and the time reveal an edit in place.
+type Cached[T any] struct {
+	mu    sync.Mutex
+	held  *os.File // closed by the next read of another version, or by the garbage collector
+	info  os.FileInfo
+	value T
+}
+
+// Read returns the content of the file. Callers share the result, and must not change it.
+func (c *Cached[T]) Read(path string) (T, error) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.held != nil {
+		now, err := os.Lstat(path)
+		if err == nil && unchanged(c.info, now) {
+			return c.value, nil
+		}
+		c.held.Close()
+		c.held = nil
+	}
+	// Open the file first. If it is replaced before ReadJSON reads it, the next call finds a change.
+	held, openErr := os.OpenFile(path, os.O_RDONLY|syscall.O_NOFOLLOW|syscall.O_NONBLOCK, 0)
+	var value T
+	if openErr != nil {
+		err := ReadJSON(path, &value)
+		return value, err
+	}
+	info, err := held.Stat()
+	if err == nil {
+		err = ReadJSON(path, &value)
+	}
+	if err != nil {
+		held.Close()
+		return value, err
+	}
+	c.held, c.info = held, info
+	c.value = value
+	return value, nil
+}
+
+func unchanged(a, b os.FileInfo) bool {
+	return os.SameFile(a, b) && a.Size() == b.Size() && a.ModTime().Equal(b.ModTime()) && a.Mode() == b.Mode() && ownerOf(a) == ownerOf(b)
+}

@@ -1,0 +1,122 @@
+package ssh
+
+import (
+	"crypto/sha256"
+	"encoding/hex"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"maps"
+	"strings"
+	"sync"
+	"time"
+
+	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/ssh/hostkey"
+	"fleet.example/fleet/core/ssh/sshconfig"
+)
+
+// jumpLogin is everything that decides how fleet reaches a jump host, logs in there and recognizes it. Connections share
+// a login only if all of it is equal, so that no connection uses a login that it could not have made itself.
+type jumpLogin struct {
+	Before     string // the digest of the previous jump host's login
+	Config     *sshconfig.Config
+	Environ    []string // of the ProxyCommand
+	Dir        string
+	Pins       []hostkey.Pin
+	Algorithms []string
+}
+
+func (l jumpLogin) digest() (string, error) {
+	h := sha256.New()
+	err := json.NewEncoder(h).Encode(l)
+	return hex.EncodeToString(h.Sum(nil)), err
+}
+
+// nameLogins sets hop.login and hop.account of each jump host.
+func (h *transportHost) nameLogins() error {
+	chain := h.route.Chain
+	var before hop
+	for _, one := range h.list {
+		algorithms, _ := one.peer.HostKeyAlgorithms() // the transport gets the error when it asks for them
+		login := jumpLogin{Before: before.login, Config: one.conf, Environ: chain.Environ, Dir: chain.Dir, Pins: one.peer.pins, Algorithms: algorithms}
+		account := jumpLogin{Before: before.account, Config: one.conf}
+		var loginErr, accountErr error
+		one.login, loginErr = login.digest()
+		one.account, accountErr = account.digest()
+		if err := errors.Join(loginErr, accountErr); err != nil {
+			return err
+		}
+		before.login, before.account = one.login, one.account
+	}
+	return nil
+}
+
+// refusalTime is how long a command does not try a jump host again after a refusal. With its defaults, fail2ban bans
+// an address after five failures in ten minutes.
+const refusalTime = 3 * time.Minute
+
+// Refusals remembers the jump hosts that have refused a command's login, or whose host key has changed. The command's
+// other connections then fail with the same code and hint, without contacting the jump host. The next command tries again,
+// because the person may have removed the cause. The zero value is ready to use.
+type Refusals struct {
+	mu     sync.Mutex
+	recent map[refusalKey]refusal
+}
+
+type refusalKey struct{ command, account string }
+
+type refusal struct {
+	err fault.Error
+	at  time.Time
+}
+
+func (r refusal) expired() bool { return time.Since(r.at) > refusalTime }
+
+// CommandRefusals is one command's part of Refusals. The zero value remembers nothing.
+type CommandRefusals struct {
+	all     *Refusals
+	command string
+}
+
+// Of returns the refusals of a command. If the command's ID is empty, nothing is remembered.
+func (r *Refusals) Of(command string) CommandRefusals {
+	if command == "" {
+		return CommandRefusals{}
+	}
+	return CommandRefusals{r, command}
+}
+
+func (c CommandRefusals) add(one *hop, err error) {
+	r := c.all
+	if r == nil {
+		return
+	}
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	maps.DeleteFunc(r.recent, func(_ refusalKey, old refusal) bool { return old.expired() })
+	if r.recent == nil {
+		r.recent = map[refusalKey]refusal{}
+	}
+	key := refusalKey{c.command, one.account}
+	if _, known := r.recent[key]; !known {
+		r.recent[key] = refusal{*fault.Of(err), time.Now()}
+	}
+}
+
+// at returns the remembered error of a jump host, or nil.
+func (c CommandRefusals) at(one *hop) error {
+	r := c.all
+	if r == nil {
+		return nil
+	}
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	last, known := r.recent[refusalKey{c.command, one.account}]
+	if !known || last.expired() {
+		return nil
+	}
+	cause := strings.TrimPrefix(last.err.Msg, fmt.Sprintf("cannot log in to %s: ", one.conf))
+	cause = strings.TrimPrefix(cause, one.String()+": ")
+	return fault.New(last.err.Exit, last.err.Code, "%s was not tried again after this error: %s", one, cause).WithHint("%s", last.err.Hint)
+}
