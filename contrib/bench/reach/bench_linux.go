@@ -5,19 +5,21 @@
 //     commands on many accounts
 //   - connect: commands that first have to open a connection to the host
 //   - jumps: new connections through two jump hosts
+//   - many: installs and commands on many machines, compared with pdsh, clush and pssh, and behind a jump host
 //   - copies: copies of large and small files
 //   - watches: reports of changed files
 //   - sessions: session starts, memory of session hosts, keystrokes and output
 //   - orders: fleet run on one machine
 //
 // The first argument is the directory of the programs, which must contain artifacts/. An
-// optional second argument selects one part.
+// optional second argument selects one part. Flags before the arguments set the sizes of the part "many".
 package main
 
 import (
 	"context"
 	"encoding/json"
 	"errors"
+	"flag"
 	"fmt"
 	"os"
 	"os/exec"
@@ -31,11 +33,17 @@ import (
 )
 
 func main() {
-	if len(os.Args) != 2 && len(os.Args) != 3 {
-		fmt.Fprintln(os.Stderr, "usage: reach BIN [PART]")
+	var size manySize
+	flag.IntVar(&size.machines, "machines", 100, "the number of machines, which are accounts on one host")
+	flag.IntVar(&size.parallel, "parallel", 32, "how many machines are served at once")
+	flag.IntVar(&size.rounds, "rounds", 5, "how often each tool runs")
+	flag.IntVar(&size.behind, "behind", 1000, "the number of connections through the jump host")
+	flag.Parse()
+	if flag.NArg() < 1 || flag.NArg() > 2 || min(size.machines, size.parallel, size.rounds, size.behind) < 1 {
+		fmt.Fprintln(os.Stderr, "usage: reach [-machines N] [-parallel N] [-rounds N] [-behind N] BIN [PART]")
 		os.Exit(2)
 	}
-	if err := run(context.Background(), os.Args[1], strings.Join(os.Args[2:], "")); err != nil {
+	if err := run(context.Background(), flag.Arg(0), flag.Arg(1), size); err != nil {
 		fmt.Fprintln(os.Stderr, "reach:", err)
 		os.Exit(1)
 	}
@@ -45,7 +53,7 @@ type quiet struct{}
 
 func (quiet) Logf(string, ...any) {}
 
-func run(ctx context.Context, bin, part string) error {
+func run(ctx context.Context, bin, part string, size manySize) error {
 	if err := lab.Available(); err != nil {
 		return fmt.Errorf("the lab cannot run: %w", err)
 	}
@@ -56,7 +64,8 @@ func run(ctx context.Context, bin, part string) error {
 	for _, p := range []struct {
 		name string
 		do   func(context.Context, *bench) error
-	}{{"warm", warm}, {"connect", connect}, {"jumps", jumps}, {"copies", copies}, {"watches", watches}, {"sessions", sessions}, {"orders", orders}} {
+	}{{"warm", warm}, {"connect", connect}, {"jumps", jumps}, {"many", size.measure},
+		{"copies", copies}, {"watches", watches}, {"sessions", sessions}, {"orders", orders}} {
 		if part != "" && part != p.name {
 			continue
 		}
@@ -152,7 +161,7 @@ func (b *bench) config(hosts, known string) (file string, err error) {
 }
 
 func (b *bench) cmd(name string, args ...string) *exec.Cmd {
-	if !slices.Contains([]string{"ssh", "scp", "sh", "xargs"}, name) {
+	if !slices.Contains([]string{"ssh", "scp", "sh", "xargs"}, name) && !filepath.IsAbs(name) {
 		name = filepath.Join(b.bin, name)
 	}
 	c := exec.Command(name, args...)
