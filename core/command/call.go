@@ -55,6 +55,7 @@ func (a *App) call(ctx context.Context, inv *invocation, std IO) (*Call, error) 
 		}
 	}
 	call := &Call{
+		atEnd: &cleanups{},
 		Stdin: std.Stdin, Stdout: NewText(std.Stdout), Stderr: NewText(std.Stderr),
 		Getenv: std.Getenv, Signals: std.Signals, Typing: std.Typing,
 		Args: inv.args, Rest: inv.rest, Usage: a.usageLine(inv),

@@ -172,23 +172,26 @@ type Call struct {
 	line    *invocation
 	app     string
 	atAbort *atomic.Pointer[func()]
-
-	endMu sync.Mutex
-	atEnd []func()
+	atEnd   *cleanups // shared with the copies of this Call
 }
 
 // AtEnd registers a function that runs after the command has returned. It is safe for concurrent use.
 func (c *Call) AtEnd(f func()) {
-	c.endMu.Lock()
-	defer c.endMu.Unlock()
-	c.atEnd = append(c.atEnd, f)
+	c.atEnd.mu.Lock()
+	defer c.atEnd.mu.Unlock()
+	c.atEnd.list = append(c.atEnd.list, f)
 }
 
-func (c *Call) end() {
-	c.endMu.Lock()
-	all := c.atEnd
-	c.endMu.Unlock()
-	for _, f := range slices.Backward(all) {
+type cleanups struct {
+	mu   sync.Mutex
+	list []func()
+}
+
+func (c *cleanups) run() {
+	c.mu.Lock()
+	list := c.list
+	c.mu.Unlock()
+	for _, f := range slices.Backward(list) {
 		f()
 	}
 }
@@ -398,7 +401,7 @@ func (a *App) invoke(ctx context.Context, inv *invocation, std IO) error {
 	if err != nil {
 		return err
 	}
-	defer call.end()
+	defer call.atEnd.run()
 	run := func(ctx context.Context) error {
 		call.ctx = ctx
 		return inv.leaf.Run(ctx, call)
