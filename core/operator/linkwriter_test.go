@@ -29,3 +29,23 @@ func TestLinksAreWrittenOnlyIfChanged(t *testing.T) {
 		t.Error("the file was written again")
 	}
 }
+
+func TestLookupOfOneLinkDoesNotParseAll(t *testing.T) {
+	p := &Plane{dir: t.TempDir()}
+	links := make([]Link, 1000)
+	for i := range links {
+		links[i] = Link{Machine: fmt.Sprint(i), Name: "web"}
+	}
+	if err := p.SaveLinks(t.Context(), links); err != nil {
+		t.Fatal(err)
+	}
+	if allocations := testing.AllocsPerRun(10, func() { p.Link("7") }); allocations > 100 {
+		t.Errorf("a lookup makes %v allocations", allocations)
+	}
+	if err := p.UpdateLink(t.Context(), "7", func(l *Link) { l.Name = "db" }); err != nil {
+		t.Fatal(err)
+	}
+	if l, found, err := p.Link("7"); !found || l.Name != "db" {
+		t.Errorf("got %+v, %v", l, err)
+	}
+}

@@ -111,11 +111,11 @@ func (u *upkeep) open(m server.Upkept, dirs []string) (*install.Env, operator.Li
 	if err != nil {
 		return nil, operator.Link{}, err
 	}
-	links, err := p.Links()
+	links, err := u.linksOf(m.Hello.Plane)
 	if err != nil {
 		return nil, operator.Link{}, err
 	}
-	link, found, err := operator.FindLink(links, m.Hello.Machine, true)
+	link, found, err := links.Link(m.Hello.Machine)
 	if err == nil && !found {
 		err = fault.New(fault.NotFound, "no_destination", "no SSH destination is known for %s", m.Hello.Machine)
 	}
