@@ -10,6 +10,7 @@ import (
 	"testing"
 	"time"
 
+	"fleet.example/fleet/core/naming"
 	"fleet.example/fleet/core/wire"
 	"fleet.example/fleet/planed/machine"
 	"fleet.example/fleet/planed/store"
@@ -31,7 +32,7 @@ func TestAuditLogIsSentInPieces(t *testing.T) {
 	w := newWorld(t, machine.Policy{Interval: 30 * time.Second})
 	for i := range 2*auditGroup + 10 {
 		labels := &store.LabelChange{Set: map[string]string{"a": strconv.Itoa(i)}}
-		for k := range machine.MaxLabels - 1 {
+		for k := range naming.MaxLabels - 1 {
 			labels.Set[strings.Repeat("k", 50)+strconv.Itoa(k)] = strings.Repeat("v", 50) + strconv.Itoa(i)
 		}
 		_, err := w.store.Edit(t.Context(), w.id, store.Change{By: machine.By{Actor: "person:owner", Owner: true}, At: w.clock.Now(), Label: labels})

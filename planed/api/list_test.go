@@ -10,6 +10,7 @@ import (
 	"testing"
 	"time"
 
+	"fleet.example/fleet/core/naming"
 	"fleet.example/fleet/core/secret"
 	"fleet.example/fleet/core/wire"
 	"fleet.example/fleet/planed/machine"
@@ -43,7 +44,7 @@ func fetch[T any](w *world, method, path, body string) (doc T) {
 
 func TestPagesContainEachMachineOnce(t *testing.T) {
 	large := map[string]string{}
-	for i := range machine.MaxLabels {
+	for i := range naming.MaxLabels {
 		large[fmt.Sprintf("%063d", i)] = strings.Repeat("x", 63)
 	}
 	w := listWorld(t, 500, large)

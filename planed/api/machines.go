@@ -5,6 +5,7 @@ import (
 	"net/http"
 	"time"
 
+	"fleet.example/fleet/core/naming"
 	"fleet.example/fleet/core/secret"
 	"fleet.example/fleet/core/wire"
 	"fleet.example/fleet/planed/identity"
@@ -112,17 +113,17 @@ func admission(o identity.Admission) string {
 }
 
 func checkName(name string) error {
-	if err := machine.CheckName(name); err != nil {
+	if err := naming.CheckName(name); err != nil {
 		return bad("%s", err)
 	}
 	return nil
 }
 
 func checkLabels(set map[string]string, remove []string) error {
-	if len(set) > machine.MaxLabels || len(remove) > machine.MaxLabels {
-		return machine.ErrTooManyLabels
+	if len(set) > naming.MaxLabels || len(remove) > naming.MaxLabels {
+		return naming.ErrTooManyLabels
 	}
-	if err := machine.CheckLabels(set); err != nil {
+	if err := naming.CheckLabels(set); err != nil {
 		return bad("%s", err)
 	}
 	for _, k := range remove {

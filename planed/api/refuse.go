@@ -6,6 +6,7 @@ import (
 	"net/http"
 	"time"
 
+	"fleet.example/fleet/core/naming"
 	"fleet.example/fleet/core/wire"
 	"fleet.example/fleet/planed/identity"
 	"fleet.example/fleet/planed/login"
@@ -91,7 +92,7 @@ func (a *API) explain(err error) (int, wire.ErrorDetail) {
 		return http.StatusConflict, wire.ErrorDetail{Code: wire.CodeConflict, Message: err.Error(), Hint: "unlock the person with fleet person unlock NAME"}
 	case errors.Is(err, login.ErrNoTouch):
 		return errTouch.status, errTouch.detail
-	case errors.Is(err, machine.ErrNoKind), errors.Is(err, machine.ErrTooManyLabels), errors.Is(err, identity.ErrNoDigest), errors.Is(err, login.ErrKey),
+	case errors.Is(err, machine.ErrNoKind), errors.Is(err, naming.ErrTooManyLabels), errors.Is(err, identity.ErrNoDigest), errors.Is(err, login.ErrKey),
 		errors.As(err, new(*store.NoKeyError)):
 		return http.StatusBadRequest, detail(wire.CodeBadRequest)
 	case errors.Is(err, store.ErrRefused), errors.Is(err, store.ErrSessionEnded), errors.Is(err, login.ErrNonce), errors.Is(err, login.ErrSignature):

@@ -6,10 +6,10 @@ import (
 	"strings"
 	"time"
 
+	"fleet.example/fleet/core/redact"
 	"fleet.example/fleet/core/wire"
 	"fleet.example/fleet/planed/audit"
 	"fleet.example/fleet/planed/identity"
-	"fleet.example/fleet/planed/redact"
 )
 
 // Limits for the text that is stored from the body of a check. Longer text is cut

@@ -1,15 +1,11 @@
 package machine
 
 import (
-	"fmt"
 	"time"
 
+	"fleet.example/fleet/core/naming"
 	"fleet.example/fleet/core/wire"
 )
-
-// IntervalLabel is the key of the label that chooses a longer check interval for a machine (R9). The prefix keeps a
-// label "interval" that somebody uses for another purpose from slowing machines down.
-const IntervalLabel = "fleet.interval"
 
 // OwnInterval is a machine's own check interval in minutes, or 0 if it has none.
 //
@@ -28,23 +24,14 @@ const MaxOwnInterval = OwnInterval(wire.MaxInterval / time.Minute)
 // Duration returns the interval, or 0 if the machine has none.
 func (o OwnInterval) Duration() time.Duration { return time.Duration(o) * time.Minute }
 
-// parseOwnInterval parses the value of IntervalLabel. It returns 0 with an error.
-func parseOwnInterval(value string) (OwnInterval, error) {
-	d, err := time.ParseDuration(value)
-	if err != nil || d < time.Minute || d > wire.MaxInterval || d%time.Minute != 0 {
-		return 0, fmt.Errorf("label %s: the value must be whole minutes from 1m to 1h, not %.64q", IntervalLabel, value)
-	}
-	return OwnInterval(d / time.Minute), nil
-}
-
 // wantedInterval returns the interval that the labels choose. It ignores a bad value, which an older planed accepts.
 func (r *Row) wantedInterval() OwnInterval {
-	value, ok := r.Labels[IntervalLabel]
+	value, ok := r.Labels[naming.IntervalLabel]
 	if !ok {
 		return 0
 	}
-	own, _ := parseOwnInterval(value)
-	return own
+	interval, _ := naming.ParseInterval(value)
+	return OwnInterval(interval / time.Minute)
 }
 
 // setLabels replaces the labels. If they choose another interval, it forgets the digest of the last body. The next

@@ -5,6 +5,7 @@ import (
 	"testing"
 	"time"
 
+	"fleet.example/fleet/core/naming"
 	"fleet.example/fleet/core/wire"
 )
 
@@ -13,7 +14,8 @@ func FuzzParseOwnInterval(f *testing.F) { // R9
 		f.Add(seed)
 	}
 	f.Fuzz(func(t *testing.T, value string) {
-		own, err := parseOwnInterval(value)
+		interval, err := naming.ParseInterval(value)
+		own := OwnInterval(interval / time.Minute)
 		if d, _ := time.ParseDuration(value); (err == nil) != (own > 0) || own > MaxOwnInterval || err == nil && own.Duration() != d {
 			t.Errorf("%q is parsed as %d minutes: %v", value, own, err)
 		}

@@ -18,6 +18,7 @@ import (
 	"maps"
 	"time"
 
+	"fleet.example/fleet/core/naming"
 	"fleet.example/fleet/core/secret"
 	"fleet.example/fleet/core/wire"
 	"fleet.example/fleet/planed/audit"
@@ -292,13 +293,6 @@ func (r *Row) Rename(by By, name string, now time.Time) ([]audit.Event, error) {
 	return r.events(now, by.Actor, "machine.rename", map[string]string{"from": old, "to": name}), nil
 }
 
-// MaxLabels is the maximum number of labels of one machine.
-const MaxLabels = 64
-
-// ErrTooManyLabels is the error for a change that would give a machine more than
-// MaxLabels labels.
-var ErrTooManyLabels = errors.New("a machine can have at most 64 labels")
-
 // Label sets and removes labels.
 func (r *Row) Label(by By, set map[string]string, remove []string, now time.Time) ([]audit.Event, error) {
 	if err := r.manages(by); err != nil {
@@ -321,8 +315,8 @@ func (r *Row) Label(by By, set map[string]string, remove []string, now time.Time
 			detail["set."+k] = v
 		}
 	}
-	if len(labels) > MaxLabels {
-		return nil, ErrTooManyLabels
+	if len(labels) > naming.MaxLabels {
+		return nil, naming.ErrTooManyLabels
 	}
 	if len(detail) == 0 {
 		return nil, nil

@@ -7,6 +7,7 @@ import (
 	"strings"
 	"time"
 
+	"fleet.example/fleet/core/naming"
 	"fleet.example/fleet/core/wire"
 	"fleet.example/fleet/planed/machine"
 	"fleet.example/fleet/planed/store"
@@ -143,7 +144,7 @@ func (n *Notifier) ripen(ctx context.Context, c condition, s *scheduled, now tim
 	}
 	var wait time.Duration
 	if n.begins(c) {
-		allowed, _ := machine.AllowedSilence(row.Labels) // ignore a bad value, which an older planed accepts
+		allowed, _ := naming.AllowedSilence(row.Labels) // ignore a bad value, which an older planed accepts
 		if allowed > 0 {
 			// Look again from time to time, because the label can change.
 			wait = min(allowed-max(0, now.Sub(row.LastCheck)), n.Policy.Silence())

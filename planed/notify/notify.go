@@ -27,11 +27,11 @@ import (
 
 	"github.com/hashicorp/go-hclog"
 
+	"fleet.example/fleet/core/redact"
 	"fleet.example/fleet/core/wire"
 	"fleet.example/fleet/planed/expiry"
 	"fleet.example/fleet/planed/machine"
 	"fleet.example/fleet/planed/order"
-	"fleet.example/fleet/planed/redact"
 	"fleet.example/fleet/planed/store"
 )
 

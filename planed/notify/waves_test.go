@@ -7,9 +7,9 @@ import (
 	"testing"
 	"time"
 
+	"fleet.example/fleet/core/naming"
 	"fleet.example/fleet/core/wire"
 	"fleet.example/fleet/planed/expiry"
-	"fleet.example/fleet/planed/machine"
 	"fleet.example/fleet/planed/store"
 )
 
@@ -81,7 +81,7 @@ func TestMachineThatIsSilentAgainHasNotReturned(t *testing.T) {
 func TestLabelAllowsSilence(t *testing.T) {
 	withPlane(t, func(p *plane) {
 		allow := func(id, value string) {
-			p.locked(func() { p.labels[id] = map[string]string{machine.SilenceLabel: value} })
+			p.locked(func() { p.labels[id] = map[string]string{naming.SilenceLabel: value} })
 		}
 		laptops := p.kiosks(10)
 		for _, id := range laptops {

@@ -24,6 +24,7 @@ import (
 
 	"fleet.example/fleet/core/durable"
 	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/redact"
 	"fleet.example/fleet/core/secret"
 	"fleet.example/fleet/core/wire"
 	"fleet.example/fleet/planed/admin"
@@ -34,7 +35,6 @@ import (
 	"fleet.example/fleet/planed/gate"
 	"fleet.example/fleet/planed/notify"
 	"fleet.example/fleet/planed/pace"
-	"fleet.example/fleet/planed/redact"
 	"fleet.example/fleet/planed/replica"
 	"fleet.example/fleet/planed/rotation"
 	"fleet.example/fleet/planed/signed"

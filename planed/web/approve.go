@@ -8,6 +8,7 @@ import (
 	"strings"
 	"time"
 
+	"fleet.example/fleet/core/naming"
 	"fleet.example/fleet/core/wire"
 	"fleet.example/fleet/planed/enroll"
 	"fleet.example/fleet/planed/machine"
@@ -83,7 +84,7 @@ func (p *Pages) decide(w http.ResponseWriter, r *http.Request, v visitor) {
 		return
 	case dec.Approve:
 		var err error
-		if dec.Name, dec.Labels, err = naming(r); err != nil {
+		if dec.Name, dec.Labels, err = nameAndLabels(r); err != nil {
 			p.review(w, r, v, err)
 			return
 		}
@@ -114,10 +115,10 @@ func (p *Pages) decide(w http.ResponseWriter, r *http.Request, v visitor) {
 	p.show(w, http.StatusOK, done)
 }
 
-// naming reads the machine's name and labels from the approval form.
-func naming(r *http.Request) (name string, labels map[string]string, err error) {
+// nameAndLabels reads the machine's name and labels from the approval form.
+func nameAndLabels(r *http.Request) (name string, labels map[string]string, err error) {
 	if name = strings.TrimSpace(r.PostFormValue("name")); name != "" {
-		if err := machine.CheckName(name); err != nil {
+		if err := naming.CheckName(name); err != nil {
 			return "", nil, err
 		}
 	}
@@ -129,7 +130,7 @@ func naming(r *http.Request) (name string, labels map[string]string, err error) 
 		}
 		labels[key] = value
 	}
-	return name, labels, machine.CheckLabels(labels)
+	return name, labels, naming.CheckLabels(labels)
 }
 
 // nameIsTaken reports whether another machine has the same name.

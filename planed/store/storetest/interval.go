@@ -4,6 +4,7 @@ import (
 	"testing"
 	"time"
 
+	"fleet.example/fleet/core/naming"
 	"fleet.example/fleet/core/wire"
 	"fleet.example/fleet/planed/machine"
 	"fleet.example/fleet/planed/store"
@@ -32,19 +33,19 @@ func ownInterval(t *testing.T, f Fixture) { // R9
 	}
 
 	check(0, 0)
-	label(store.LabelChange{Set: map[string]string{machine.IntervalLabel: "10m"}})
+	label(store.LabelChange{Set: map[string]string{naming.IntervalLabel: "10m"}})
 	expect(3, wire.Absent) // the machine does not know its new interval yet
 	check(4, 10)
 	check(14, 10)
 	expect(34, wire.Present)
 	expect(35, wire.Absent)
 
-	label(store.LabelChange{Set: map[string]string{machine.IntervalLabel: "2m"}})
+	label(store.LabelChange{Set: map[string]string{naming.IntervalLabel: "2m"}})
 	expect(34, wire.Present)
 	check(40, 2)
 	expect(45, wire.Absent)
 
-	label(store.LabelChange{Remove: []string{machine.IntervalLabel}})
+	label(store.LabelChange{Remove: []string{naming.IntervalLabel}})
 	if err := s.Close(); err != nil {
 		t.Fatal(err)
 	}
