@@ -35,13 +35,22 @@ Commands that connect to a machine search the links on this computer first, then
 plane. An exact match always wins over a prefix. A prefix therefore needs the plane; the
 full name or ID of a linked machine does not.
 
-If the usage says MACHINE|SELECTOR, flags can select machines instead. -l k=v,k2!=v2
-selects by labels; k!=v also selects machines without the label. --presence, --lifecycle,
+If the usage says MACHINE…|SELECTOR, you can name several machines. Quote ranges and patterns:
+
+  web-1 db-1      each is an ID, a name or a prefix
+  'web-[1-3,5]'   exact names; commas also separate names
+  'web-*'         a pattern, with * and ?; it needs the plane
+  -               the names on standard input, for example from fleet ls -o name
+
+Flags can select machines instead. -l k=v,k2!=v2 and -l 'k in (a,b)' select by labels;
+k!=v and 'k notin (a,b)' also select machines without the label. --presence, --lifecycle,
 --readiness, --blocker, --accepting and --agent-version select by state, and --owner by
 person. --fact k=v selects by what machines say about themselves, which nobody verifies.
 A machine must match all given flags. --all selects every machine. The plane is asked once,
 at the start.
 
+  --except NAMES  leave machines out, by name, range or pattern
+  --reachable     leave out the machines that have no link
   --yes           confirm the selection, for commands that cannot be undone
   --dry-run       list the machines and connect to none
   --parallel N    work on N machines at once (default 16)
@@ -51,13 +60,15 @@ at the start.
 For run and order submit, the plane applies --parallel and --max-failed, and --parallel has no
 default: see fleet help run. For run, a selector that matches no machine is an error.
 
-Each machine has one result. The exit code is 3 if some machines failed, and 0 if none was
+Each machine has one result. Failures with the same cause share a message, and the summary has
+the command that repeats the work for the machines that failed or were not begun. The exit code is 3 if some machines failed, and 0 if none was
 selected. With --jsonl, each result is one line as soon as it exists:
 {"machine","name","ok","exit","error","document"}. "document" is what --json prints for one
 machine. The last line is {"schema":"fleet.summary/v1","ok":N,"failed":N}, with "not_begun"
 if that is not 0. --json prints one fleet.results/v1 document, sorted by name.
 
-exec, run and logs print each line of output after the name of its machine. With --jsonl, it is
+exec, run and logs print each line of output after the name of its machine. With --group, exec,
+run and order output print each different output once. With --jsonl, it is
 {"machine","name","stream","data"}. "data" is a line, or a part of a long line. Output that
 is not UTF-8 is in "data_b64" instead. In the results of exec, "exit" is the exit code of
 the remote command, or 255 with an "error" if fleet itself failed.
@@ -67,10 +78,12 @@ commands stop.`},
 	{Name: "environment", Summary: "configuration, variables and files", Text: `
 A flag overrides its variable. The variable overrides $XDG_CONFIG_HOME/fleet/config.toml,
 and that file overrides /etc/fleet/config.toml. The keys in these files are plane,
-ca_pin, token_file, no_input, no_mux, updates, verbose and parallel. An unknown key is an error.
+ca_pin, token_file, team, team_admin, no_input, no_mux, updates, verbose and parallel. An unknown key is an error.
 fleet config shows each value and where it comes from.
 
   FLEET_PLANE         URL of the plane
+  FLEET_TEAM          the team's directory
+  FLEET_TEAM_ADMIN    fingerprint that confirms a new team
   FLEET_CA_PIN        pin of the plane's root key; a token then needs no login
   FLEET_TOKEN_FILE    private file with an automation token
   FLEET_NO_INPUT      never prompt

@@ -16,7 +16,6 @@ import (
 	"os/signal"
 	"path/filepath"
 	"slices"
-	"strings"
 	"sync"
 	"sync/atomic"
 
@@ -194,34 +193,6 @@ func (c *cleanups) run() {
 	for _, f := range slices.Backward(list) {
 		f()
 	}
-}
-
-// Without returns the command line's words with the named flag removed.
-func (c *Call) Without(flag string) []string {
-	words := []string{c.app}
-	for _, cmd := range c.line.path {
-		words = append(words, cmd.Name)
-	}
-	words = append(words, c.Args...)
-	for _, f := range c.line.normal {
-		name, value, valued := strings.Cut(strings.TrimPrefix(f, "--"), "=")
-		if name == flag {
-			continue
-		}
-		switch {
-		case valued && c.line.flags.lookup(name).kind == boolFlag: // keep --flag=value together, or the value would be parsed as an argument
-			words = append(words, f)
-			continue
-		case len(name) == 1:
-			name = "-" + name
-		default:
-			name = "--" + name
-		}
-		if words = append(words, name); valued {
-			words = append(words, value)
-		}
-	}
-	return words
 }
 
 // Arg returns argument i, or "" if there is no such argument.

@@ -102,7 +102,7 @@ func offerable(candidate, typed string) bool {
 }
 
 func (a *App) candidates(ctx context.Context, with Completer, std IO, before []string, word string) completion {
-	inv, err := a.resolve(before)
+	inv, err := a.resolveInto(&invocation{flags: a.Flags, completing: true}, before)
 	switch {
 	case inv.lacksValue != nil:
 		return a.flagValues(ctx, with, std, inv, inv.lacksValue, word)

@@ -25,6 +25,7 @@ type invocation struct {
 	missing bool   // the command line names a command that does not exist
 	unknown string // the unknown name if "missing" is set; may be the empty string
 
+	completing bool  // the line is still being typed
 	lacksValue *Flag // set if the line ends with a flag that still needs its value
 }
 
@@ -37,7 +38,10 @@ func (a *App) Has(args []string) bool {
 
 // resolve finds the command and normalizes the flags. Global flags can come before the command's name.
 func (a *App) resolve(line []string) (*invocation, error) {
-	inv := &invocation{flags: a.Flags}
+	return a.resolveInto(&invocation{flags: a.Flags}, line)
+}
+
+func (a *App) resolveInto(inv *invocation, line []string) (*invocation, error) {
 	table, args := a.Commands, line
 	for len(table) > 0 {
 		if len(args) == 0 {
@@ -119,7 +123,7 @@ func (a *App) resolve(line []string) (*invocation, error) {
 		case inv.leaf.Rest == RestFollows && len(inv.args) == inv.leaf.Max:
 			inv.rest = args
 			return inv, nil
-		case inv.leaf.Rest == RestRequired && len(inv.args) >= inv.most() && !slices.Contains(args, "--"):
+		case inv.leaf.Rest == RestRequired && len(inv.args) >= inv.mostWithoutDashes(line) && !slices.Contains(args, "--"):
 			at := len(line) - len(args)
 			return inv, fault.Usagef("`--` is missing before the command to run").
 				WithHint("%s", a.line(line[:at], []string{"--"}, program(args)))
@@ -153,6 +157,19 @@ func (inv *invocation) most() int {
 		return math.MaxInt
 	}
 	return inv.leaf.Max
+}
+
+// mostWithoutDashes returns the number of arguments after which a line without `--` must be a mistake. As in ssh, the
+// person then means the first argument as the machine, and the others as the command.
+func (inv *invocation) mostWithoutDashes(line []string) int {
+	namesProgram := func(word string) bool {
+		name, _, _ := strings.Cut(word, "=")
+		return strings.HasPrefix(name, "-") && inv.leaf.Program.has(strings.TrimLeft(name, "-"))
+	}
+	if inv.completing || slices.ContainsFunc(line, namesProgram) {
+		return inv.most()
+	}
+	return min(inv.most(), 1)
 }
 
 // typed reports whether the command line has one of the flags.

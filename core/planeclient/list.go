@@ -128,8 +128,9 @@ func (c *Client) eachPage(ctx context.Context, f wire.MachineFilter, each func(*
 // and the filters that only newer planes support.
 func machineQueries(f wire.MachineFilter) (basic, full url.Values) {
 	basic, full = url.Values{}, url.Values{}
+	selector, _, _ := wire.SplitSelector(f.Selector) // fetchPage reports the error
 	for k, v := range map[string]string{
-		"match": f.Match, "selector": f.Selector, "presence": f.Presence,
+		"match": f.Match, "selector": selector, "presence": f.Presence,
 		"lifecycle": f.Lifecycle, "blocker": f.Blocker, "agent_version": f.AgentVersion,
 	} {
 		if v != "" {
@@ -156,9 +157,9 @@ func machineQueries(f wire.MachineFilter) (basic, full url.Values) {
 // the list into batches, returns the last batch and passes the earlier ones to overflow(). If overflow is nil,
 // the response must fit within maxPage.
 func (c *Client) fetchPage(ctx context.Context, f wire.MachineFilter, q url.Values, limit time.Duration, overflow func(*machinePage) error) *machinePage {
-	facts, err := wire.ParseFactConditions(f.Facts)
+	local, err := newLocalFilter(f)
 	if err != nil {
-		return &machinePage{err: fault.Usagef("--fact: %s", err)}
+		return &machinePage{err: err}
 	}
 	ctx, cancel := context.WithTimeout(ctx, limit)
 	defer cancel()
@@ -171,11 +172,7 @@ func (c *Client) fetchPage(ctx context.Context, f wire.MachineFilter, q url.Valu
 		if !complete(&m) {
 			return c.incomplete()
 		}
-		if !facts.Match(m.Facts) {
-			return nil
-		}
-		// Apply these filters here too, because older planes do not support them.
-		if f.Accepting != nil && m.Accepting != *f.Accepting || f.Owner != "" && m.Owner != f.Owner || f.Readiness != "" && m.Readiness.State != f.Readiness {
+		if !local.match(&m) {
 			return nil
 		}
 		*list = append(*list, m)

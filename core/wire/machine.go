@@ -156,7 +156,7 @@ type GateRefused struct {
 // MaxPage), it is one page, sorted by name and ID. Pass Machines.Next as "after" to get the next page.
 type MachineFilter struct {
 	Match        string // an ID or name; treated as a prefix if nothing matches exactly
-	Selector     string // conditions on labels, in the format of ParseSelector
+	Selector     string // conditions on labels, in the format of SplitSelector
 	Presence     string // one of the constants Present, Absent and Never
 	Lifecycle    string // a value of MachineLifecycle.State
 	Blocker      string // the code of a blocker; selects the machines that have this blocker
@@ -168,6 +168,9 @@ type MachineFilter struct {
 	Accepting *bool  // the value of Machine.Accepting
 	// Facts holds conditions in the format of ParseFactConditions. It is no query parameter: the client applies it.
 	Facts string
+	// Names, if set, selects only these machines, and Except leaves machines out. Both hold names, IDs and patterns,
+	// separated by spaces. The client applies them.
+	Names, Except string
 }
 
 // RenameRequest is the body of POST /v1/machines/{id}/rename.

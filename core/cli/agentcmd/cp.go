@@ -3,6 +3,8 @@ package agentcmd
 import (
 	"context"
 	"os"
+	"slices"
+	"strings"
 	"time"
 
 	"fleet.example/fleet/core/agentclient"
@@ -24,7 +26,7 @@ type cpOptions struct {
 	workspace workspaceFlag
 }
 
-var cpSpec = fanout.Spec{Does: "copy to it", Linked: true, Trailing: true}
+var cpSpec = fanout.Spec{Does: "copy to it", Linked: true}
 
 func cpCommand(via reach.Reach) *command.Command {
 	var opts cpOptions
@@ -40,8 +42,9 @@ If DST is a directory, the copy goes into it under the last name of SRC. Otherwi
 the name of the copy. If SRC ends with /., the contents of the directory are copied.
 Several sources need an existing directory as DST.
 
-With a selector or --all, DST is :PATH, and every selected machine gets the copy:
+DST can name several machines. With a selector or --all, it is :PATH:
 
+  fleet cp app.conf 'web-[1-3],db:app.conf'
   fleet cp -l env=prod app.conf :app.conf
 
 New files and directories get the times of SRC, and its permissions without setuid, setgid
@@ -61,11 +64,20 @@ a large file, the same command continues it later.`,
 }
 
 func runCp(ctx context.Context, c *command.Call, via reach.Reach, opts cpOptions) error {
-	selection, err := cpSpec.ParseSelector(c)
+	args := slices.Clone(c.Args)
+	last := len(args) - 1
+	set := MachineOfPath(args[last])
+	if fanout.IsSet(set) {
+		args[last] = strings.TrimPrefix(args[last], set)
+	} else {
+		set = ""
+	}
+	argsFor := func(set string) []string { return append(slices.Clone(args[:last]), set+args[last]) }
+	selection, err := cpSpec.ParseSelector(c, set, argsFor)
 	if err != nil {
 		return err
 	}
-	sources, dst, err := copyArguments(c.Args, selection != nil, opts.recursive)
+	sources, dst, err := copyArguments(args, selection != nil, opts.recursive)
 	if err != nil {
 		return err
 	}

@@ -25,7 +25,7 @@ func drainCommand(via reach.Reach) *command.Command {
 	var opts drainOptions
 	return &command.Command{
 		Name:    "drain",
-		Args:    "MACHINE|SELECTOR",
+		Args:    "MACHINE…|SELECTOR",
 		Summary: "refuse new sessions on a machine",
 		Help: `Running sessions continue, and fleet attach still works. The machine refuses new sessions from
 everybody until fleet undrain. Files, copies and forwards still work. The machine keeps
@@ -33,7 +33,7 @@ draining after a restart or reboot.
 
 With --wait, the command returns when no session runs and no workspace is being created, prepared
 or removed. If --timeout ends first, the exit code is 8, and the machine keeps draining.`,
-		Max: 1,
+		Max: -1,
 		Flags: command.JSONFlags(true).With(
 			command.Bool(&opts.wait, "wait", "wait until no session runs"),
 			command.Duration(&opts.timeout, "timeout", 0, "with --wait, give up on a machine after `D`; 0 means no limit").WasSet(&opts.timeoutSet),

@@ -2,6 +2,7 @@ package agentcmd
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -27,16 +28,18 @@ type execOptions struct {
 	sshAgent  sshAgentFlag
 	place     reach.Place
 	variables reach.Variables
+	group     bool
+	timeout   time.Duration
 	rejoin    string
 }
 
-var execSpec = fanout.Spec{Does: "run the command", Linked: true, FailureExit: fault.ExecFailure}
+var execSpec = fanout.Spec{Does: "run the command", Linked: true, Ends: true, FailureExit: fault.ExecFailure}
 
 func execCommand(via reach.Reach) *command.Command {
 	var opts execOptions
 	return &command.Command{
 		Name:    "exec",
-		Args:    "MACHINE|SELECTOR -- CMD…",
+		Args:    "MACHINE…|SELECTOR -- CMD…",
 		Summary: "run a command on a machine",
 		Help: `fleet starts CMD without a shell and passes its arguments unchanged. For pipes and other shell
 syntax, use sh -c 'CMD'. Without -i, standard input is /dev/null.
@@ -51,11 +54,16 @@ any more, as in a pipe to head.
 With several machines, each line of output starts with the machine's name, and the exit code
 is 3 if some failed. The first interrupt is passed to the command on every machine, and fleet
 starts no further machine. The second interrupt leaves the commands running. With -i, fleet
-first reads all input, up to 64 MiB, and then gives it to every machine.
+first reads all input, up to 64 MiB, and then gives it to every machine. On a terminal, fleet
+shows for which machines it waits.
+
+At --timeout, fleet sends SIGTERM to the command and all that it has started, and SIGKILL five
+seconds later. The time counts for each machine, from when fleet starts to connect. fleet itself
+enforces it: for a limit that holds without a connection, use fleet run.
 
 With --jsonl, output is {"machine","name","stream","data"}, with data_b64 instead of data if
 it is not UTF-8. The result of a machine, with the exit code, follows its output.`,
-		Max:         1,
+		Max:         -1,
 		Rest:        command.RestRequired,
 		Instead:     fanout.Selectors(),
 		FailureExit: fault.ExecFailure,
@@ -69,6 +77,8 @@ it is not UTF-8. The result of a machine, with the exit code, follows its output
 			opts.place.Flags(),
 			opts.variables.Flags(),
 			command.Flags{
+				fanout.GroupFlag(&opts.group),
+				command.Duration(&opts.timeout, "timeout", 0, "end the command after `D`; 0 means no limit"),
 				command.Bool(&opts.detach, "detach", "print the session ID and do not wait"),
 				command.String(&opts.rejoin, quick.RejoinFlag, "", "reattach at `SESSION@OFFSET` to a session that this command has already started").Hidden(),
 			},
@@ -87,7 +97,7 @@ func (opts *execOptions) fitsMux(c *command.Call) bool {
 			return false
 		}
 	}
-	return len(c.Args) > 0 && !opts.terminal && !c.JSONLines
+	return fanout.NamesOne(c) && !opts.terminal && !c.JSONLines && opts.timeout == 0
 }
 
 // check rejects conflicting flags. "many" says that the command line selects a list of machines.
@@ -99,6 +109,12 @@ func (opts *execOptions) check(c *command.Call, many bool) error {
 		return fault.Usagef("-i and --detach exclude each other")
 	case opts.sshAgent.forward && opts.detach:
 		return fault.Usagef("-A and --detach exclude each other")
+	case opts.timeout != 0 && opts.detach:
+		return fault.Usagef("--timeout and --detach exclude each other").WithHint("fleet run --detach --timeout sets a limit that the machine enforces")
+	case opts.timeout < 0:
+		return fault.Usagef("--timeout must not be negative")
+	case opts.group && opts.detach:
+		return fault.Usagef("--group and --detach exclude each other")
 	case many && opts.terminal:
 		return fault.Usagef("-t works with a single machine only")
 	case opts.terminal && c.JSONLines:
@@ -106,7 +122,7 @@ func (opts *execOptions) check(c *command.Call, many bool) error {
 	case many && c.JSON && !opts.detach:
 		return fault.Usagef("--json cannot show the output of several machines").WithHint("use --jsonl to print the output while the commands run")
 	}
-	return opts.place.Check()
+	return cmp.Or(fanout.CheckGroup(c, opts.group), opts.place.Check())
 }
 
 func runExec(ctx context.Context, c *command.Call, via reach.Reach, opts execOptions) error {
@@ -119,6 +135,7 @@ func runExec(ctx context.Context, c *command.Call, via reach.Reach, opts execOpt
 	if err := opts.check(c, selection.Many()); err != nil {
 		return err
 	}
+	selection.Group = opts.group
 	request, err := execRequest(c, opts)
 	if err != nil {
 		return err
@@ -129,7 +146,7 @@ func runExec(ctx context.Context, c *command.Call, via reach.Reach, opts execOpt
 	}
 
 	run := &execRun{call: c, via: via, opts: opts, request: request, many: selection.Many()}
-	if run.many && !request.Stdin && !c.WantsJSON() && hasUnreadFile(c) {
+	if run.many && !request.Stdin && !c.WantsJSON() && !selection.ReadsInput() && hasUnreadFile(c) {
 		c.Notef("fleet: the machines do not get your standard input; add -i to send it")
 	}
 	if run.many && request.Stdin && len(machines) > 0 && !selection.DryRun {
@@ -183,6 +200,7 @@ func (r *execRun) onMachine(ctx context.Context, one *fanout.One) (fanout.Outcom
 	ctx = showPrepare(ctx, r.call, one, r.request.Workspace)
 	session := newRemoteCommand(agent, r.request, r.opts.sshAgent)
 	session.behalf = r.via.Behalf
+	session.timeout = r.opts.timeout
 	if resume.session != "" {
 		session.request.ID = resume.session
 		session.resume = resume
@@ -212,6 +230,8 @@ type remoteCommand struct {
 	behalf reach.Behalf
 	// resume is set if this process continues a command that the mux has started.
 	resume resumePoint
+	// timeout is the command's time limit, or 0.
+	timeout time.Duration
 }
 
 func newRemoteCommand(agent *reach.Agent, request wire.SessionRequest, sshAgent sshAgentFlag) *remoteCommand {
@@ -247,6 +267,9 @@ func (r *remoteCommand) run(ctx context.Context) error {
 		Pty:      r.request.PTY != nil,
 		Signals:  true,
 		SSHAgent: r.sshAgent.forward,
+	}
+	if r.timeout > 0 {
+		return attach.Run(ctx, r.agent, streams, r.transferWithin)
 	}
 	return attach.Run(ctx, r.agent, streams, r.transfer)
 }

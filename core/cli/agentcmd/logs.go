@@ -33,14 +33,14 @@ func logsCommand(via reach.Reach) *command.Command {
 	var opts logsOptions
 	return &command.Command{
 		Name:    "logs",
-		Args:    "MACHINE|SELECTOR",
+		Args:    "MACHINE…|SELECTOR",
 		Summary: "show the log of the agent",
 		Help: "With several machines, each line starts with the machine's name. With --jsonl, each line is an object with the text in its data field, " +
 			"or in data_b64 if the text is not UTF-8. Each machine's result follows its last line. With -f, fleet connects " +
 			"again after a lost connection or a restart of the agent, and continues where the log stopped.\n\n" +
 			"--request needs no SSH. The machine uploads at most 256 KiB of its log to the plane after its next check. " +
 			"For 24 hours, the machine's owner and the plane's operators and owners can read that log with --uploaded.",
-		Max: 1,
+		Max: -1,
 		Flags: command.Flags{
 			command.Bool(&opts.follow, "f", "keep printing new lines").Alias("follow"),
 			command.Int(&opts.lines, "n", 100, "start with the last `N` lines").Alias("lines").WasSet(&opts.linesSet),
@@ -56,7 +56,7 @@ func logsCommand(via reach.Reach) *command.Command {
 }
 
 func (opts *logsOptions) fitsMux(c *command.Call) bool {
-	return len(c.Args) > 0 && !opts.follow && !opts.request && !opts.uploaded
+	return fanout.NamesOne(c) && !opts.follow && !opts.request && !opts.uploaded
 }
 
 func (opts *logsOptions) check() error {

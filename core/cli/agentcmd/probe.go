@@ -26,14 +26,14 @@ func probeCommand(via reach.Reach) *command.Command {
 	var opts probeOptions
 	return &command.Command{
 		Name:    "probe",
-		Args:    "MACHINE|SELECTOR",
+		Args:    "MACHINE…|SELECTOR",
 		Summary: "check now whether something blocks work on a machine",
 		Help: `The machine runs its probes, and fleet prints the blockers with their remedies. The exit code is 0
 even if the machine is blocked. fleet wait --for ready fails in that case.
 
 fleet reaches the machine over SSH. Without a link, or with --request, fleet asks through the plane
 and waits for the machine's next checks.`,
-		Max: 1,
+		Max: -1,
 		Flags: command.JSONFlags(true).With(
 			command.Bool(&opts.throughPlane, "request", "ask through the plane, even if the machine has a link"),
 			command.Duration(&opts.timeout, "timeout", ask.AnswerWait, "give up on a machine after `D`; 0 means no limit"),

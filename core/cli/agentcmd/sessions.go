@@ -27,14 +27,14 @@ func sessionsCommand(via reach.Reach) *command.Command {
 	var opts sessionsOptions
 	return &command.Command{
 		Name:    "sessions",
-		Args:    "MACHINE|SELECTOR",
+		Args:    "MACHINE…|SELECTOR",
 		Summary: "list the running and ended sessions of a machine",
 		Help: `COMMAND has the arguments too, except for orders. A terminal shows as much as fits; a pipe
 and --json get the whole command.
 
 With several machines, --json prints one result for each machine, with its sessions in the field
 document. --jsonl prints the sessions of a machine, one per line, and then its result.`,
-		Max: 1,
+		Max: -1,
 		Flags: command.JSONFlags(true).With(
 			command.Bool(&opts.running, "running", "leave out the sessions that have ended"),
 			command.Bool(&opts.watch, "watch", "keep running and print changes"),
@@ -44,7 +44,7 @@ document. --jsonl prints the sessions of a machine, one per line, and then its r
 	}
 }
 
-func (opts *sessionsOptions) fitsMux(c *command.Call) bool { return len(c.Args) > 0 && !opts.watch }
+func (opts *sessionsOptions) fitsMux(c *command.Call) bool { return fanout.NamesOne(c) && !opts.watch }
 
 func runSessions(ctx context.Context, c *command.Call, via reach.Reach, opts sessionsOptions) error {
 	selection, err := sessionsSpec.Parse(c)

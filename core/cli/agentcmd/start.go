@@ -13,9 +13,9 @@ func startCommand(via reach.Reach) *command.Command {
 	spec := fanout.Spec{Does: "start", Linked: true}
 	return &command.Command{
 		Name:    "start",
-		Args:    "MACHINE|SELECTOR",
+		Args:    "MACHINE…|SELECTOR",
 		Summary: "start the agent of a machine after a stop",
-		Max:     1,
+		Max:     -1,
 		Flags:   command.JSONFlags(true).With(spec.Flags()...),
 		Run:     func(ctx context.Context, c *command.Call) error { return changeState(ctx, c, via, spec, startAgent) },
 	}

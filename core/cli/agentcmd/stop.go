@@ -13,10 +13,10 @@ func stopCommand(via reach.Reach) *command.Command {
 	spec := fanout.Spec{Does: "stop", Linked: true}
 	return &command.Command{
 		Name:    "stop",
-		Args:    "MACHINE|SELECTOR",
+		Args:    "MACHINE…|SELECTOR",
 		Summary: "stop the agent of a machine",
 		Help:    "The agent tells the plane that it is stopping. It stays stopped until fleet start, even after a reboot, a login, an install or an update. Running sessions continue.",
-		Max:     1,
+		Max:     -1,
 		Flags:   command.JSONFlags(true).With(spec.Flags()...),
 		Run:     func(ctx context.Context, c *command.Call) error { return changeState(ctx, c, via, spec, stopAgent) },
 	}

@@ -13,9 +13,9 @@ func undrainCommand(via reach.Reach) *command.Command {
 	spec := fanout.Spec{Does: "undrain", Linked: true}
 	return &command.Command{
 		Name:    "undrain",
-		Args:    "MACHINE|SELECTOR",
+		Args:    "MACHINE…|SELECTOR",
 		Summary: "allow new sessions on a machine again",
-		Max:     1,
+		Max:     -1,
 		Flags:   command.JSONFlags(true).With(spec.Flags()...),
 		Run:     func(ctx context.Context, c *command.Call) error { return changeState(ctx, c, via, spec, undrainAgent) },
 	}

@@ -19,7 +19,7 @@ var workspaceLsSpec = fanout.Spec{Does: "list its workspaces", ReadsOnly: true, 
 func workspaceLsCommand(via reach.Reach) *command.Command {
 	return &command.Command{
 		Name:    "ls",
-		Args:    "MACHINE|SELECTOR",
+		Args:    "MACHINE…|SELECTOR",
 		Summary: "list workspaces with their size and last use",
 		Help: `SIZE is the disk space of the workspace, without bound directories. USED is the time since a
 command last started there or a file last changed. A machine measures for ten seconds at most.
@@ -27,7 +27,7 @@ A > before the size means that the machine has not seen all files.
 
 With several machines, --json prints one result for each machine, with its workspaces in the
 field document. --jsonl prints the workspaces of a machine, one per line, and then its result.`,
-		Max:   1,
+		Max:   -1,
 		Flags: command.JSONFlags(true).With(workspaceLsSpec.Flags()...),
 		Run:   func(ctx context.Context, c *command.Call) error { return runWorkspaceLs(ctx, c, via) },
 	}

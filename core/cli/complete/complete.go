@@ -33,6 +33,12 @@ func Values(ctx context.Context, c *command.Call, s command.Slot) (found []comma
 		return completePlace(ctx, c, s.Word), false
 	case s.Takes("MACHINE", "USER@MACHINE"):
 		return slices.DeleteFunc(completeMachines(ctx, c, s.Word, ""), func(m command.Candidate) bool { return slices.Contains(c.Args, m.Word) }), false
+	case s.Takes("ORDER"), s.Flag == "batch":
+		return completeOrders(ctx, c), false
+	case s.Takes("PERSON"), s.Takes("NAME") && namesPerson(s.Command):
+		return completePeople(ctx, c), false
+	case s.Takes("FINGERPRINT") && s.Flag != "team-admin":
+		return completeKeys(ctx, c, s.Command), false
 	case s.Takes("SESSION"):
 		return completeSessions(ctx, c), false
 	case s.Takes("WORKSPACE"), s.Takes("NAME") && strings.HasPrefix(s.Command, "workspace "):

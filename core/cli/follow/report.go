@@ -29,6 +29,8 @@ type report struct {
 	results   map[string]wire.Result
 	orders    map[string]wire.OrderRecord
 	collector collector
+	causes    fanout.Causes
+	groups    *fanout.Groups           // nil without --group
 	output    map[string][2]*collected // standard output and standard error, for --json
 	said      map[string]bool          // the notes that are printed only once
 }
@@ -48,6 +50,10 @@ func newReport(w *Watch, members []Member) *report {
 		orders:   map[string]wire.OrderRecord{},
 		output:   map[string][2]*collected{},
 		said:     map[string]bool{},
+	}
+	r.causes.Print = func(text []byte) { r.stderr().Write(text) }
+	if w.Group {
+		r.groups = new(fanout.Groups)
 	}
 	if w.SuggestDepot {
 		r.advice = "; " + DepotAdvice
@@ -94,6 +100,9 @@ func (r *report) streams(m fanout.Machine) (one *fanout.One, flush func() error)
 	case r.call.JSONLines:
 		one.Out = lines(fanout.JSONLines(r.stdout(), m, wire.StreamStdout))
 		one.Err = lines(fanout.JSONLines(r.stdout(), m, wire.StreamStderr))
+	case r.groups != nil:
+		one.Out = lines(r.groups.Out.Writer(r.label(m)))
+		one.Err = lines(r.groups.Err.Writer(r.label(m)))
 	case r.prefixed:
 		one.Out = lines(fanout.PrefixedLines(r.stdout(), r.label(m)))
 		one.Err = lines(fanout.PrefixedLines(r.stderr(), r.label(m)))
@@ -202,21 +211,33 @@ func (r *report) result(m Member) {
 	r.orders[m.ID] = m.Order
 	c := r.notes()
 	label := r.label(m.Machine)
+	fail := func(message, hint string) {
+		r.causes.Add(fanout.Failure{Machine: m.Machine, Label: label, Message: message, Hint: hint})
+	}
 	switch {
 	case c.JSONLines:
 		c.Print(result) // the console records a failed write
 	case c.JSON, result.Status != "": // only the summary mentions the orders that have not run
 	case errors.Is(m.Err, ErrNamed), m.direct != nil:
 	case result.Error != nil:
-		NoteFailure(c, label, &fault.Error{Msg: result.Error.Message, Hint: result.Error.Hint})
+		fail(result.Error.Message, result.Error.Hint)
 	case m.Order.Code != "":
-		c.Notef("%s: exit status %d (%s)", label, result.Exit, m.Order.Code)
+		fail(fmt.Sprintf("exit status %d (%s)", result.Exit, m.Order.Code), "")
 	case len(r.members) == 1:
-	case result.OK:
+	case !result.OK:
+		fail(fmt.Sprintf("exit status %d", result.Exit), "")
+	case r.groups == nil:
 		c.Notef("%s: ok", label)
-	default:
-		c.Notef("%s: exit status %d", label, result.Exit)
 	}
+}
+
+// flush prints the output and the failures that were held back. It can be called again.
+func (r *report) flush() {
+	if r.groups != nil {
+		r.groups.Print(r.stdout(), r.stderr()) // the console records a failed write
+		r.groups = new(fanout.Groups)
+	}
+	r.causes.Flush()
 }
 
 // ErrNamed marks a Member.Err that the caller has already printed with NoteFailure. See Named.
@@ -243,6 +264,7 @@ func NoteFailure(c *command.Call, label string, err error) {
 
 // conclude prints the summary, and returns the command's error.
 func (r *report) conclude() error {
+	r.flush()
 	c := r.notes()
 	switch {
 	case c.JSONLines:
@@ -292,7 +314,7 @@ func (r *report) document() wire.Results {
 }
 
 func (r *report) printSummary(c *command.Call) {
-	var failed, waiting []string
+	var failed, notBegun, waiting []string
 	submitted := false
 	retriable := r.sum.NotBegun > 0
 	for _, m := range r.members {
@@ -302,6 +324,8 @@ func (r *report) printSummary(c *command.Call) {
 		switch result := r.results[m.ID]; {
 		case result.Status == wire.StatusWaiting:
 			waiting = append(waiting, r.label(m.Machine)+" "+whyOpen(o))
+		case result.Status == wire.StatusNotBegun:
+			notBegun = append(notBegun, r.label(m.Machine))
 		case !result.OK && result.Status == "":
 			failed = append(failed, r.label(m.Machine))
 		}
@@ -321,7 +345,10 @@ func (r *report) printSummary(c *command.Call) {
 	}
 	c.Notef("batch %s: %s", r.batch, r.counts())
 	if len(failed) > 0 && len(r.members) > 1 {
-		c.Notef("failed: %s", view.Names(failed))
+		c.Notef("failed: %s", fanout.Counted(failed))
+	}
+	if len(notBegun) > 0 && len(r.members) > 1 {
+		c.Notef("not begun: %s", fanout.Counted(notBegun))
 	}
 	if len(waiting) > 0 {
 		c.Notef("still waiting: %s", view.Names(waiting))

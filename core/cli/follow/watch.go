@@ -25,8 +25,8 @@ type Member struct {
 }
 
 // Direct returns a member whose result is known without an order, so that one summary covers all machines of a
-// command. If the call prints text, Direct prints the result.
-func Direct(c *command.Call, m fanout.Machine, outcome fanout.Outcome, err error) Member {
+// command. If the call prints text, Direct prints the result, and a failure through "causes".
+func Direct(c *command.Call, causes *fanout.Causes, m fanout.Machine, outcome fanout.Outcome, err error) Member {
 	result := &wire.Result{Machine: m.ID, Name: m.Name, OK: err == nil, Status: outcome.Status, Document: outcome.Document}
 	if f := fault.Of(err); f != nil {
 		result.Exit = f.Exit
@@ -35,7 +35,7 @@ func Direct(c *command.Call, m fanout.Machine, outcome fanout.Outcome, err error
 	switch {
 	case c.WantsJSON(), outcome.Status == wire.StatusNotBegun:
 	case err != nil:
-		NoteFailure(c, m.Label(), err)
+		causes.Add(fanout.FailureOf(m, err))
 	default:
 		c.Notef("%s: %s", m.Label(), outcome.Words)
 	}
@@ -61,6 +61,8 @@ type Watch struct {
 	Batch string // the name of the batch in commands that the person can type
 	// Prefixed starts each line of output with the machine's name.
 	Prefixed bool
+	// Group prints each different output once, at the end.
+	Group bool
 	// Patient makes the watch wait for stalled orders too.
 	Patient bool
 	// Limit, if not 0, ends the watch after this time.
@@ -136,6 +138,7 @@ func (w *Watch) Run(ctx context.Context, members []Member) error {
 	cancel()
 	s.tasks.Wait()
 	s.report.hideCount()
+	s.report.flush()
 	switch {
 	case ctx.Err() != nil && err != nil:
 		return Interrupted("batch", w.Batch)

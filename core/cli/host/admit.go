@@ -83,6 +83,9 @@ func (opts *admitOptions) check(names []string) error {
 		if wire.CheckName(name) != nil {
 			return fault.Usagef("%q: %s", name, wire.ErrName)
 		}
+		if err := checkNaming(name, nil); err != nil {
+			return fault.Usagef("%w", err)
+		}
 		if slices.Contains(names[:i], name) {
 			return fault.Usagef("the name %s is given twice", name)
 		}

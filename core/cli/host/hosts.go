@@ -2,19 +2,25 @@ package host
 
 import (
 	"bufio"
+	"bytes"
 	"cmp"
+	"context"
 	"errors"
 	"fmt"
 	"io"
 	"maps"
 	"net/netip"
+	"os"
+	"regexp"
 	"slices"
 	"strings"
+	"sync"
 	"unicode"
 
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/install"
+	"fleet.example/fleet/core/nameset"
 	"fleet.example/fleet/core/ssh/hostkey"
 	"fleet.example/fleet/core/ssh/sshconfig"
 	"fleet.example/fleet/core/textfile"
@@ -28,67 +34,142 @@ const (
 	maxHostErrors = 50
 )
 
-// parseHosts parses lines of the form HOST [fingerprint=…] [name=…] [label.k=v] [# comment]. Its
-// error lists all mistakes, so that a person can correct the file in one go.
-func parseHosts(r io.Reader, base install.Options) ([]install.Options, error) {
-	var out []install.Options
-	var mistakes []string
-	hosts, names := map[string]int{}, map[string]int{} // line number at which each host and name was seen
-	s := bufio.NewScanner(textfile.NewReader(r))
-	n := 1
-	bad := func(err error) {
-		mistakes = append(mistakes, fmt.Sprintf("line %d of the hosts file: %s", n, err))
+// hostList collects the hosts of a file in any format. Its error lists all mistakes, so that a person can correct the
+// file in one go, and comes before any host is changed.
+type hostList struct {
+	base           install.Options
+	hosts          []install.Options
+	mistakes       []string
+	hostAt, nameAt map[string]string // where each host and each name was seen
+}
+
+func newHostList(base install.Options) *hostList {
+	return &hostList{base: base, hostAt: map[string]string{}, nameAt: map[string]string{}}
+}
+
+// refuse records a mistake. "where" is a place such as "line 3".
+func (l *hostList) refuse(where string, err error) {
+	l.mistakes = append(l.mistakes, fmt.Sprintf("%s of the hosts file: %s", where, err))
+}
+
+// full reports whether reading on is useless.
+func (l *hostList) full() bool { return len(l.mistakes) > maxHostErrors || len(l.hosts) > maxHosts }
+
+// add adds the hosts of a line: HOST [fingerprint=…] [name=…] [label.k=v]. A range in HOST stands for several hosts. The
+// name can have a range of the same length. "identity" is a key file for these hosts, or "".
+func (l *hostList) add(where string, words []string, identity string) {
+	hosts, err := expandHost(words[0])
+	if err != nil {
+		l.refuse(where, err)
+		return
 	}
-	for ; len(mistakes) <= maxHostErrors && s.Scan(); n++ {
-		words, err := hostWords(s.Text())
-		if err != nil {
-			bad(err)
-		}
-		if len(words) == 0 {
-			continue
-		}
-		o := base
-		o.Host, o.Labels = words[0], maps.Clone(base.Labels)
-		if err := checkHost(o.Host); err != nil {
-			bad(err)
-		} else if hosts[o.Host] > 0 {
-			bad(fmt.Errorf("%s is a duplicate of line %d", o.Host, hosts[o.Host]))
-		}
-		given := map[string]bool{}
-		for _, w := range words[1:] {
-			key, _, _ := strings.Cut(w, "=")
-			if err := setHostOption(&o, w); err != nil {
-				bad(err)
-			} else if given[key] && !strings.EqualFold(key, "fingerprint") {
-				bad(fmt.Errorf("%s is given twice", key))
-			}
-			given[key] = true
-		}
-		if o.Name != "" && names[o.Name] > 0 {
-			bad(fmt.Errorf("line %d already uses the name %s", names[o.Name], o.Name))
-		}
-		hosts[o.Host], names[o.Name] = n, n
-		if out = append(out, o); len(out) > maxHosts {
-			return nil, fault.Usagef("more than %d hosts", maxHosts)
+	options := slices.Clone(words[1:])
+	var names []string
+	at := slices.IndexFunc(options, func(w string) bool { return strings.HasPrefix(strings.ToLower(w), "name=") && strings.Contains(w, "[") })
+	if at >= 0 {
+		if names, err = nameset.Expand(options[at]); err != nil || len(names) != len(hosts) {
+			l.refuse(where, fmt.Errorf("the range in %q does not have one name for each of the %d hosts", options[at], len(hosts)))
+			return
 		}
 	}
-	if err := s.Err(); errors.Is(err, bufio.ErrTooLong) {
-		mistakes = append(mistakes, fmt.Sprintf("line %d of the hosts file is longer than %d bytes", n, bufio.MaxScanTokenSize))
-	} else if errors.Is(err, textfile.ErrEncoding) {
-		return nil, fault.Usagef("cannot read the hosts file: %s", err)
-	} else if err != nil {
-		return nil, fmt.Errorf("cannot read the hosts file: %w", err)
+	before := len(l.mistakes)
+	for i := 0; i < len(hosts) && len(l.mistakes) == before; i++ { // the other hosts would repeat the mistakes
+		if at >= 0 {
+			options[at] = names[i]
+		}
+		l.addOne(where, hosts[i], options, identity)
 	}
-	if len(mistakes) > maxHostErrors {
-		mistakes = append(mistakes[:maxHostErrors], "the file has more errors")
+}
+
+// hostRange matches a range. No IPv6 address in brackets has this form.
+var hostRange = sync.OnceValue(func() *regexp.Regexp {
+	return regexp.MustCompile(`\[(\d+:\d+|[a-z]:[a-z]|\d+([-,]\d+)+)\]`)
+})
+
+func expandHost(word string) ([]string, error) {
+	if !hostRange().MatchString(word) {
+		return []string{word}, nil
 	}
-	if len(mistakes) > 0 {
-		return nil, fault.Usagef("%s", strings.Join(mistakes, "\n"))
+	hosts, err := nameset.Expand(word)
+	if err != nil {
+		return nil, fmt.Errorf("cannot expand %q: %w", word, err)
 	}
-	if len(out) == 0 {
+	return hosts, nil
+}
+
+func (l *hostList) addOne(where, host string, options []string, identity string) {
+	o := l.base
+	o.Host = host
+	o.Labels = maps.Clone(l.base.Labels)
+	if identity != "" {
+		o.SSH.Identities = []string{identity}
+		o.SSH = o.SSH.Absolute()
+	}
+	if err := checkHost(host); err != nil {
+		l.refuse(where, err)
+	} else if first := l.hostAt[host]; first != "" {
+		l.refuse(where, fmt.Errorf("%s is a duplicate of %s", host, first))
+	}
+	given := map[string]bool{}
+	for _, w := range options {
+		key, _, _ := strings.Cut(w, "=")
+		if err := setHostOption(&o, w); err != nil {
+			l.refuse(where, err)
+		} else if given[key] && !strings.EqualFold(key, "fingerprint") {
+			l.refuse(where, fmt.Errorf("%s is given twice", key))
+		}
+		given[key] = true
+	}
+	if err := checkNaming(o.Name, o.Labels); err != nil {
+		l.refuse(where, err)
+	}
+	if first := l.nameAt[o.Name]; o.Name != "" && first != "" {
+		l.refuse(where, fmt.Errorf("%s already uses the name %s", first, o.Name))
+	}
+	l.hostAt[host] = where
+	l.nameAt[o.Name] = where
+	l.hosts = append(l.hosts, o)
+}
+
+func (l *hostList) result() ([]install.Options, error) {
+	if len(l.mistakes) > maxHostErrors {
+		l.mistakes = append(l.mistakes[:maxHostErrors], "the file has more errors")
+	}
+	switch {
+	case len(l.hosts) > maxHosts:
+		return nil, fault.Usagef("more than %d hosts", maxHosts)
+	case len(l.mistakes) > 0:
+		return nil, fault.Usagef("%s", strings.Join(l.mistakes, "\n"))
+	case len(l.hosts) == 0:
 		return nil, fault.Usagef("the hosts file contains no host")
 	}
-	return out, nil
+	return l.hosts, nil
+}
+
+// parseHosts parses fleet's own format, with one host on each line.
+func parseHosts(r io.Reader, base install.Options) ([]install.Options, error) {
+	list := newHostList(base)
+	s := bufio.NewScanner(textfile.NewReader(r))
+	n := 1
+	for ; !list.full() && s.Scan(); n++ {
+		where := fmt.Sprintf("line %d", n)
+		words, err := hostWords(s.Text())
+		if err != nil {
+			list.refuse(where, err)
+		}
+		if len(words) > 0 {
+			list.add(where, words, "")
+		}
+	}
+	switch err := s.Err(); {
+	case errors.Is(err, bufio.ErrTooLong):
+		list.mistakes = append(list.mistakes, fmt.Sprintf("line %d of the hosts file is longer than %d bytes", n, bufio.MaxScanTokenSize))
+	case errors.Is(err, textfile.ErrEncoding):
+		return nil, fault.Usagef("cannot read the hosts file: %s", err)
+	case err != nil:
+		return nil, fmt.Errorf("cannot read the hosts file: %w", err)
+	}
+	return list.result()
 }
 
 // checkHost validates the first word of a line. It rejects invalid SSH destinations and syntax from other
@@ -166,15 +247,38 @@ func setHostOption(o *install.Options, word string) error {
 	return nil
 }
 
-// readHosts parses the --hosts file.
-func readHosts(c *command.Call, o install.Options, file string) ([]install.Options, error) {
-	if file == "-" {
-		return parseHosts(c.Input(), o)
+// maxHostsFile limits a hosts file, and the output of ansible-inventory, in bytes.
+const maxHostsFile = 64 << 20
+
+// readHosts parses the --hosts file, in the format that its content shows.
+func readHosts(ctx context.Context, c *command.Call, o install.Options, file string) ([]install.Options, error) {
+	if info, err := os.Stat(file); err == nil && info.IsDir() {
+		return readInventory(ctx, c, o, file)
 	}
-	f, err := textfile.Open(file)
+	in := c.Input()
+	if file != "-" {
+		f, err := textfile.Open(file)
+		if err != nil {
+			return nil, fmt.Errorf("cannot read the hosts file: %w", err)
+		}
+		defer f.Close()
+		in = f
+	}
+	saved, err := io.ReadAll(io.LimitReader(in, maxHostsFile+1))
 	if err != nil {
 		return nil, fmt.Errorf("cannot read the hosts file: %w", err)
 	}
-	defer f.Close()
-	return parseHosts(f, o)
+	if len(saved) > maxHostsFile {
+		return nil, fault.Usagef("the hosts file is longer than %d bytes", maxHostsFile)
+	}
+	text := textfile.Decode(saved)
+	switch {
+	case bytes.HasPrefix(bytes.TrimSpace(text), []byte("{")):
+		return parseInventory(c, o, text)
+	case isTable(file, text):
+		return parseTable(c, o, text)
+	case isInventory(text):
+		return readInventory(ctx, c, o, file)
+	}
+	return parseHosts(bytes.NewReader(saved), o)
 }

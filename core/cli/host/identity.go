@@ -5,6 +5,7 @@ import (
 
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/naming"
 	"fleet.example/fleet/core/wire"
 )
 
@@ -34,5 +35,18 @@ func (o *identityOptions) parseLabels() (map[string]string, error) {
 		}
 		out[k] = v
 	}
+	if err := checkNaming("", out); err != nil {
+		return nil, fault.Usagef("%w", err)
+	}
 	return out, nil
+}
+
+// checkNaming applies the plane's rules to a name, which can be empty, and to labels.
+func checkNaming(name string, labels map[string]string) error {
+	if name != "" {
+		if err := naming.CheckName(name); err != nil {
+			return err
+		}
+	}
+	return naming.CheckLabels(labels)
 }

@@ -31,7 +31,7 @@ type hostsRun struct {
 // installMany installs on every host in the file and prints the results. base holds the options for all hosts.
 func installMany(ctx context.Context, e *env, base install.Options, file string, pace fanout.Pace) error {
 	base.Confirm.Command = nil // hints can suggest --fingerprint only for a single host
-	hosts, err := readHosts(e.call, base, file)
+	hosts, err := readHosts(ctx, e.call, base, file)
 	if err != nil {
 		return err
 	}

@@ -118,7 +118,7 @@ func (ch *changer) do(ctx context.Context, o *fanout.One) (fanout.Outcome, error
 // wordsOutcome returns an outcome that is printed in the same form for one machine as for many.
 func wordsOutcome(o *fanout.One, words string) fanout.Outcome {
 	return fanout.Outcome{Words: words, Show: func(c *command.Call) error {
-		_, err := c.Stdout.Printf("%s  %s  %s\n", o.ID, o.Name, words)
+		_, err := c.Stdout.Printf("%s  %s\n", o.Label(), words)
 		return err
 	}}
 }

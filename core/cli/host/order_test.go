@@ -239,7 +239,7 @@ func TestSelectorSubmitsOrderForEachMachine(t *testing.T) {
 	w.know(w.laptop.ID, w.address(), "2")
 	w.know(w.server.ID, w.address(), "2")
 	out, errOut, exit := w.run("", "order", "submit", "--all", "--wait", "--", "false")
-	if exit != fault.Partial || len(w.got) != 2 || w.got[0].ID != w.got[1].ID || strings.Count(errOut, "exit status 7\n") != 2 {
+	if exit != fault.Partial || len(w.got) != 2 || w.got[0].ID != w.got[1].ID || !strings.Contains(errOut, ": exit status 7\nfailed: laptop,server (2)\n") {
 		t.Errorf("exit %d, %d orders: %s%s", exit, len(w.got), out, errOut)
 	}
 	w.open(w.got[0])

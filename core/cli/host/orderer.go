@@ -3,7 +3,6 @@ package host
 import (
 	"context"
 	"slices"
-	"strings"
 	"time"
 
 	"fleet.example/fleet/core/cli/follow"
@@ -13,6 +12,7 @@ import (
 	"fleet.example/fleet/core/cli/view"
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/nameset"
 	"fleet.example/fleet/core/operator"
 	"fleet.example/fleet/core/operator/fanout"
 )
@@ -25,6 +25,7 @@ type orderer struct {
 	key       orderKey
 	depot     *follow.Depot   // nil if the person has not chosen one
 	links     []operator.Link // nil until findMachine has read them
+	group     bool            // follow prints each different output once
 }
 
 func newOrderer(e *env, via reach.Reach, signKey string) (*orderer, error) {
@@ -101,12 +102,14 @@ func (o *orderer) submitBatch(ctx context.Context, request submit.Request) ([]fo
 	if err != nil {
 		return nil, err
 	}
+	causes := fanout.CausesOn(c)
 	for _, e := range plan.Entries {
 		if e.Err != nil && !c.WantsJSON() {
-			follow.NoteFailure(c, e.Label(), e.Err)
+			causes.Add(fanout.FailureOf(e.Machine, e.Err))
 			e.Err = follow.Named(e.Err)
 		}
 	}
+	causes.Flush()
 	if err := plan.Send(ctx); err != nil {
 		return nil, err
 	}
@@ -127,14 +130,14 @@ func (o *orderer) submitBatch(ctx context.Context, request submit.Request) ([]fo
 	if known > 0 && !c.WantsJSON() {
 		c.Notef("fleet: %s already submitted, and no machine runs an order twice", view.Count(known, "order was", "orders were"))
 	}
-	slices.SortStableFunc(members, func(a, b follow.Member) int { return strings.Compare(a.Name, b.Name) })
+	slices.SortStableFunc(members, func(a, b follow.Member) int { return nameset.Compare(a.Name, b.Name) })
 	return members, nil
 }
 
 // follow reports on a batch that was just submitted. Unless "detach" is set, it waits for the machines that are present
 // and prints their output.
 func (o *orderer) follow(ctx context.Context, batch string, members []follow.Member, prefixed, detach bool) error {
-	watch := follow.Watch{Call: o.env.call, Plane: o.Client, Batch: batch, Prefixed: prefixed}
+	watch := follow.Watch{Call: o.env.call, Plane: o.Client, Batch: batch, Prefixed: prefixed, Group: o.group && prefixed}
 	if detach {
 		return watch.Detach(members)
 	}

@@ -26,7 +26,7 @@ func orderSubmitCommand(b Build, via reach.Reach) *command.Command {
 	opts := new(orderSubmitOptions)
 	return &command.Command{
 		Name:    "submit",
-		Args:    "MACHINE|SELECTOR -- CMD…",
+		Args:    "MACHINE…|SELECTOR -- CMD…",
 		Summary: "leave a command for a machine",
 		Help: `fleet signs the order with the SSH key of your login, or with --sign-key, and encrypts it for
 the machine. It prints the ID of the order. A selector submits a batch, with one order for each
@@ -55,7 +55,7 @@ help run.
 
 With --wait, fleet waits until the command has ended. The exit code is then that of the
 command, or 255 if it did not run or fleet itself failed.`,
-		Max:     1,
+		Max:     -1,
 		Rest:    command.RestRequired,
 		Instead: fanout.Selectors(),
 		Program: command.Flags{opts.scriptFlag()},

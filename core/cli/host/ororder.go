@@ -13,6 +13,7 @@ import (
 	"fleet.example/fleet/core/cli/submit"
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/nameset"
 	"fleet.example/fleet/core/operator"
 	"fleet.example/fleet/core/operator/fanout"
 	"fleet.example/fleet/core/wire"
@@ -248,7 +249,7 @@ func (r *choreRun) carryOut(ctx context.Context, machines []fanout.Machine) erro
 		return follow.Interrupted("batch", batch)
 	}
 	members = append(members, ordered...)
-	slices.SortStableFunc(members, func(a, b follow.Member) int { return strings.Compare(a.Name, b.Name) })
+	slices.SortStableFunc(members, func(a, b follow.Member) int { return nameset.Compare(a.Name, b.Name) })
 	err := r.orderer.follow(ctx, batch, members, r.sel.Many(), false)
 	if r.after != nil && ctx.Err() == nil {
 		err = cmp.Or(err, r.after(ctx, r.orderer, ordered))
@@ -271,10 +272,12 @@ func (r *choreRun) presentFirst(machines []fanout.Machine) []fanout.Machine {
 
 // jobs returns one job for each different order. "others" has the machines that get no order.
 func (r *choreRun) jobs(machines []fanout.Machine) (jobs []submit.Job, others []follow.Member) {
+	causes := fanout.CausesOn(r.call)
+	defer causes.Flush()
 	for _, m := range machines {
 		order, err := r.orderFor(m.ID)
 		if err != nil || order.needless != "" {
-			others = append(others, follow.Direct(r.call, m, fanout.Outcome{Words: order.needless}, err))
+			others = append(others, follow.Direct(r.call, causes, m, fanout.Outcome{Words: order.needless}, err))
 			continue
 		}
 		work := order.Work

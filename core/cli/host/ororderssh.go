@@ -32,6 +32,8 @@ type sshAttempt struct {
 // run prints each result as it arrives. It returns the machines that have a result, and those that need an order. If
 // the failures have stopped the command, no machine needs one.
 func (p *sshPart) run(ctx context.Context, machines []fanout.Machine) (finished []follow.Member, unreached []fanout.Machine) {
+	causes := fanout.CausesOn(p.call)
+	defer causes.Flush()
 	ended := make(chan sshAttempt)
 	receive := func() {
 		a := <-ended
@@ -46,7 +48,7 @@ func (p *sshPart) run(ctx context.Context, machines []fanout.Machine) (finished 
 			p.failed++
 			p.canaryFailed = p.canaryFailed || p.succeeded < p.canary // no other machine starts before all canaries have succeeded
 		}
-		finished = append(finished, follow.Direct(p.call, a.machine, a.outcome, a.err))
+		finished = append(finished, follow.Direct(p.call, causes, a.machine, a.outcome, a.err))
 	}
 	for _, m := range machines {
 		for m.Link != nil && p.running > 0 && !p.hasPlace() {
@@ -70,7 +72,7 @@ func (p *sshPart) run(ctx context.Context, machines []fanout.Machine) (finished 
 	}
 	for _, m := range unreached {
 		why := fault.New(fault.NotYet, wire.StatusNotBegun, "not begun, because other machines failed")
-		finished = append(finished, follow.Direct(p.call, m, fanout.Outcome{Status: wire.StatusNotBegun}, why))
+		finished = append(finished, follow.Direct(p.call, causes, m, fanout.Outcome{Status: wire.StatusNotBegun}, why))
 	}
 	return finished, nil
 }

@@ -12,7 +12,7 @@ import (
 	"fleet.example/fleet/core/wire"
 )
 
-var proxySpec = fanout.Spec{Does: "read or change its proxy", Several: true, Linked: true}
+var proxySpec = fanout.Spec{Does: "read or change its proxy", Linked: true}
 
 func proxyCommand(b Build) *command.Command {
 	return &command.Command{

@@ -22,10 +22,10 @@ func restartCommand(b Build, via reach.Reach) *command.Command {
 	opts := &restartOptions{via: via}
 	return &command.Command{
 		Name:    "restart",
-		Args:    "MACHINE|SELECTOR",
+		Args:    "MACHINE…|SELECTOR",
 		Summary: "restart the agent of a machine",
 		Help:    "Running sessions continue. If the agent is not running, fleet starts it, unless a person stopped it. In that case, use fleet start.\n\n" + orOrderHelp,
-		Max:     1,
+		Max:     -1,
 		Flags:   slices.Concat(command.JSONFlags(true), restartSpec.Flags(), opts.orOrder.flags()),
 		Run:     withEnv(b, opts.run),
 	}

@@ -11,7 +11,7 @@ import (
 	"fleet.example/fleet/core/wire"
 )
 
-var rollbackSpec = fanout.Spec{Does: "roll back", Several: true, Linked: true}
+var rollbackSpec = fanout.Spec{Does: "roll back", Linked: true}
 
 type rollbackOptions struct {
 	orOrder orOrderOptions

@@ -17,9 +17,10 @@ import (
 type runOptions struct {
 	orderOptions
 	detach bool
+	group  bool
 }
 
-var runSpec = fanout.Spec{Does: "run the command", Several: true, Cheap: true, Paced: true}
+var runSpec = fanout.Spec{Does: "run the command", Cheap: true, Paced: true}
 
 func runCommand(b Build, via reach.Reach) *command.Command {
 	opts := new(runOptions)
@@ -67,7 +68,7 @@ as this command.`,
 		Flags: slices.Concat(
 			command.JSONFlags(true),
 			opts.flags(time.Hour, "end the command after it has run for `D`; 0 means no limit"),
-			command.Flags{command.Bool(&opts.detach, "detach", "print the ID of the batch and do not wait")},
+			command.Flags{command.Bool(&opts.detach, "detach", "print the ID of the batch and do not wait"), fanout.GroupFlag(&opts.group)},
 			runSpec.Flags(),
 		),
 		Run: withEnv(b, func(ctx context.Context, e *env, c *command.Call) error { return runRun(ctx, e, c, via, opts) }),
@@ -87,7 +88,7 @@ func runRun(ctx context.Context, e *env, c *command.Call, via reach.Reach, opts 
 	if err != nil {
 		return err
 	}
-	if err := opts.check(); err != nil {
+	if err := cmp.Or(opts.check(), fanout.CheckGroup(c, opts.group)); err != nil {
 		return err
 	}
 	job, err := opts.job(c, time.Now())
@@ -127,5 +128,6 @@ func runRun(ctx context.Context, e *env, c *command.Call, via reach.Reach, opts 
 	if len(opts.fetch) > 0 && !c.WantsJSON() {
 		c.Notef("fleet: to store the fetched files: fleet order output %s --to DIR", command.Quote(batch))
 	}
+	o.group = opts.group
 	return o.follow(ctx, batch, members, selection.Many(), opts.detach)
 }

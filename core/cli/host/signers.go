@@ -14,7 +14,7 @@ import (
 	"fleet.example/fleet/core/wire"
 )
 
-var signersSpec = fanout.Spec{Does: "read or change its signers", Several: true, Linked: true}
+var signersSpec = fanout.Spec{Does: "read or change its signers", Linked: true}
 
 func signersCommand(b Build) *command.Command {
 	return &command.Command{

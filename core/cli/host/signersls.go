@@ -40,7 +40,7 @@ type signersListOptions struct {
 	reported bool
 }
 
-var signersListSpec = fanout.Spec{Does: "list its signers", Several: true, ReadsOnly: true}
+var signersListSpec = fanout.Spec{Does: "list its signers", ReadsOnly: true}
 
 func signersListCommand(b Build) *command.Command {
 	opts := new(signersListOptions)

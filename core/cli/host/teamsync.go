@@ -28,7 +28,7 @@ type teamSyncOptions struct {
 	orOrder        orOrderOptions
 }
 
-var teamSyncSpec = fanout.Spec{Does: "give it the team's list", Several: true, AllByDefault: true}
+var teamSyncSpec = fanout.Spec{Does: "give it the team's list", AllByDefault: true}
 
 func teamSyncCommand(b Build) *command.Command {
 	opts := new(teamSyncOptions)

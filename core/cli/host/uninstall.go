@@ -21,7 +21,7 @@ type uninstallOptions struct {
 	orOrder        orOrderOptions
 }
 
-var uninstallSpec = fanout.Spec{Does: "uninstall", Several: true, Linked: true, Destructive: true}
+var uninstallSpec = fanout.Spec{Does: "uninstall", Linked: true, Destructive: true}
 
 func uninstallCommand(b Build) *command.Command {
 	opts := new(uninstallOptions)

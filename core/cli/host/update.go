@@ -21,7 +21,7 @@ type updateOptions struct {
 	orOrder    orOrderOptions
 }
 
-var updateSpec = fanout.Spec{Does: "update", Several: true, Linked: true, Previews: true}
+var updateSpec = fanout.Spec{Does: "update", Linked: true, Previews: true}
 
 func updateCommand(b Build) *command.Command {
 	opts := new(updateOptions)

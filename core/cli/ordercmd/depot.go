@@ -16,6 +16,7 @@ import (
 
 // outputReader gets output for fleet order output.
 type outputReader struct {
+	group bool // print each different output of a batch once
 	via   reach.Reach
 	depot *operator.Depot // nil if the person has not chosen one
 }

@@ -9,6 +9,7 @@ import (
 	"fleet.example/fleet/core/cli/view"
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/nameset"
 	"fleet.example/fleet/core/operator"
 	"fleet.example/fleet/core/operator/fanout"
 	"fleet.example/fleet/core/planeclient"
@@ -104,7 +105,9 @@ func (f *Finder) Find(ctx context.Context, word string) (*Found, error) {
 	} else if found.Batch, found.Orders, err = f.onAllMachines(ctx, ref); err != nil {
 		return nil, err
 	}
-	slices.SortFunc(found.Orders, func(a, b wire.OrderRecord) int { return placeOf(a).Compare(placeOf(b)) })
+	slices.SortFunc(found.Orders, func(a, b wire.OrderRecord) int {
+		return cmp.Or(nameset.Compare(a.MachineName, b.MachineName), strings.Compare(a.Machine, b.Machine))
+	})
 	local := f.Plane.Submissions()
 	for i, o := range found.Orders {
 		found.Orders[i].Argv = local.Command(o)

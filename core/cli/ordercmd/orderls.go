@@ -107,7 +107,7 @@ func (opts *orderListOptions) run(ctx context.Context, c *command.Call) error {
 		}
 	}
 	list := orderList{finder: finder, filter: filter}
-	if list.machines, err = selectedMachines(ctx, finder.Client, machines); err != nil {
+	if list.machines, err = selectedMachines(ctx, c, finder.Client, machines); err != nil {
 		return err
 	}
 	switch {
@@ -180,11 +180,14 @@ func (l orderList) all(ctx context.Context) ([]wire.OrderRecord, error) {
 const maxOrderTable = 160 << 20
 
 // selectedMachines returns the IDs of the machines that a filter selects, or nil for an empty filter.
-func selectedMachines(ctx context.Context, client *planeclient.Client, f wire.MachineFilter) (map[string]bool, error) {
+func selectedMachines(ctx context.Context, c *command.Call, client *planeclient.Client, f wire.MachineFilter) (map[string]bool, error) {
 	if f == (wire.MachineFilter{}) {
 		return nil, nil
 	}
 	places, err := client.Places(ctx, f)
+	if err == nil {
+		fanout.NoteSelector(ctx, c, client, f, len(places))
+	}
 	ids := map[string]bool{}
 	for _, p := range places {
 		ids[p.ID] = true

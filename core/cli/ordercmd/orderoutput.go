@@ -21,7 +21,7 @@ import (
 // S3, so only fleet-host has this command.
 func OutputCommand(via reach.Reach, chosenDepot func(*command.Call) *operator.Depot) *command.Command {
 	var to string
-	var toGiven bool
+	var toGiven, group bool
 	return &command.Command{Name: "output", Args: "ORDER", Summary: "print the output of an order or a batch", Min: 1, Max: 1,
 		Help: `fleet gets the output from the machine over SSH, or else from the depot (fleet help depot). If
 the command still runs, fleet follows its output until the end. An interrupt ends only this
@@ -35,12 +35,12 @@ directory DIR/MACHINE for each machine.
 
 With MACHINE/ID and SSH, fleet does not need the plane. The machine keeps the output as long as
 that of other sessions: see fleet help attach.`,
-		Flags: command.Flags{command.String(&to, "to", "", "store the fetched files below `DIR`").WasGiven(&toGiven)},
+		Flags: command.Flags{command.String(&to, "to", "", "store the fetched files below `DIR`").WasGiven(&toGiven), fanout.GroupFlag(&group)},
 		Run: func(ctx context.Context, c *command.Call) error {
 			if toGiven && to == "" {
 				return fault.Usagef("--to needs a directory")
 			}
-			r := outputReader{via: via, depot: chosenDepot(c)}
+			r := outputReader{via: via, depot: chosenDepot(c), group: group}
 			defer r.depot.Close()
 			return r.run(ctx, c, to)
 		}}
@@ -198,7 +198,9 @@ func (r outputReader) ofBatch(ctx context.Context, c *command.Call, finder *Find
 		err := outputs.Print(ctx, one, ids[one.ID])
 		return fanout.Outcome{Printed: true}, r.explain(err, one, ids[one.ID])
 	}
-	return fanout.Spec{Streams: true, Counts: "reading the output"}.List().Each(ctx, c, machines, printOne, nil)
+	selection := fanout.Spec{Streams: true, Ends: true, Counts: "reading the output"}.List()
+	selection.Group = r.group
+	return selection.Each(ctx, c, machines, printOne, nil)
 }
 
 // noOutput returns the error for an order that has no session on its machine.

@@ -64,7 +64,11 @@ func runAudit(ctx context.Context, c *command.Call, opts auditOptions) error {
 		filter.Machine = m.ID
 	}
 
-	out := view.NewLongList(c, auditGrid)
+	names := auditNames{}
+	out := view.NewLongList(c, func(entries []wire.AuditEntry) *view.Grid {
+		names.learn(ctx, client, entries)
+		return auditGrid(entries, names)
+	})
 	setHead := func(head wire.AuditHead) {
 		out.Head = wire.Audit{Schema: wire.SchemaAudit, Head: head, Entries: []wire.AuditEntry{}}
 	}
@@ -72,12 +76,47 @@ func runAudit(ctx context.Context, c *command.Call, opts auditOptions) error {
 	return out.End(err, "no entries")
 }
 
-// auditGrid formats audit entries as a table. The SUBJECT column omits the "machine:" prefix.
-func auditGrid(entries []wire.AuditEntry) *view.Grid {
+// machinePrefix begins an actor or a subject that is a machine.
+const machinePrefix = "machine:"
+
+// auditNames holds the present names of machines, by ID. A deleted machine has none.
+type auditNames map[string]string
+
+// learn asks the plane for the machines of the entries. If that fails, the table shows their IDs.
+func (n auditNames) learn(ctx context.Context, client *planeclient.Client, entries []wire.AuditEntry) {
+	var ids []string
+	for _, e := range entries {
+		for _, party := range []string{e.Actor, e.Subject} {
+			id, isMachine := strings.CutPrefix(party, machinePrefix)
+			if _, asked := n[id]; isMachine && !asked && wire.IsMachineID(id) {
+				n[id] = ""
+				ids = append(ids, id)
+			}
+		}
+	}
+	found, _ := client.Resolve(ctx, ids)
+	for id, m := range found {
+		n[id] = m.Name
+	}
+}
+
+// auditGrid formats audit entries as a table. A machine keeps its ID if it has no name, or shares it with another one.
+func auditGrid(entries []wire.AuditEntry, names auditNames) *view.Grid {
+	bearers := map[string]int{}
+	for _, name := range names {
+		bearers[name]++
+	}
+	show := func(party string) string {
+		id, isMachine := strings.CutPrefix(party, machinePrefix)
+		if name := names[id]; isMachine && name != "" && bearers[name] == 1 {
+			return machinePrefix + name
+		}
+		return party
+	}
 	g := &view.Grid{Head: []string{"SEQ", "AT", "ACTOR", "ACTION", "SUBJECT", "DETAIL"}, Flex: []int{2, 4, 5}}
 	for _, e := range entries {
-		g.Add(view.Words(fmt.Sprint(e.Seq), e.At.UTC().Format("2006-01-02T15:04:05Z"), e.Actor, e.Action,
-			strings.TrimPrefix(e.Subject, "machine:"), view.Pairs(e.Detail))...)
+		g.Add(view.Words(fmt.Sprint(e.Seq), e.At.UTC().Format("2006-01-02T15:04:05Z"), show(e.Actor), e.Action,
+			strings.TrimPrefix(show(e.Subject), machinePrefix), view.Pairs(e.Detail))...)
 	}
 	return g
 }

@@ -19,7 +19,7 @@ import (
 // batches.
 const deleteSingly = 100
 
-var deleteSpec = fanout.Spec{Does: "delete", Several: true, Destructive: true}
+var deleteSpec = fanout.Spec{Does: "delete", Destructive: true}
 
 func deleteCommand() *command.Command {
 	return &command.Command{

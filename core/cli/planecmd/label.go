@@ -7,17 +7,22 @@ import (
 	"fleet.example/fleet/core/cli/ask"
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/naming"
 	"fleet.example/fleet/core/operator/fanout"
 	"fleet.example/fleet/core/planeclient"
 	"fleet.example/fleet/core/wire"
 )
 
-var labelSpec = fanout.Spec{Does: "label", Trailing: true}
+var labelSpec = fanout.Spec{Does: "label", Trailing: isLabelChange}
+
+func isLabelChange(arg string) bool {
+	return strings.Contains(arg, "=") || arg != "-" && strings.HasSuffix(arg, "-")
+}
 
 func labelCommand() *command.Command {
 	return &command.Command{
 		Name:    "label",
-		Args:    "MACHINE|SELECTOR K=V… K-…",
+		Args:    "MACHINE…|SELECTOR K=V… K-…",
 		Summary: "set labels with K=V, or remove them with K-",
 		Help:    "With --all or a selector, omit MACHINE.",
 		Flags:   command.JSONFlags(true).With(labelSpec.Flags()...),
@@ -66,6 +71,9 @@ func labelRequest(args []string) (wire.LabelRequest, error) {
 		default:
 			return req, fault.Usagef("label %q is neither KEY=VALUE nor KEY-", a)
 		}
+	}
+	if err := naming.CheckLabels(req.Set); err != nil {
+		return req, fault.Usagef("%w", err)
 	}
 	return req, nil
 }

@@ -1,7 +1,10 @@
 package planecmd
 
 import (
+	"cmp"
 	"context"
+	"slices"
+	"strings"
 
 	"fleet.example/fleet/core/cli/ask"
 	"fleet.example/fleet/core/cli/view"
@@ -33,7 +36,7 @@ A stopped agent has a reason: person (fleet stop), signal (a shutdown, a reboot,
 update, restart, handoff (a restart as another version) or revoked (the plane reported a deletion).
 
 -o wide adds the rounded capacity from the last check, the agent's version, the account and host of
-your link, and the labels. --sort puts the machine with the most room first, or with age, the
+your link, and the labels. On a narrow terminal, they continue in further tables. --sort puts the machine with the most room first, or with age, the
 one that has been silent for the longest time.
 
 -o also takes columns, such as name,label.env,fact.kernel, and --count-by counts the machines that
@@ -51,7 +54,7 @@ the table adds the start of each ID, which works as MACHINE, and the account of 
 		Max: -1,
 		Mux: command.Mux{
 			Begins: command.BeginsWithOutput,
-			Only:   func(*command.Call) bool { return !opts.watch },
+			Only:   func(c *command.Call) bool { return !opts.watch && !slices.Contains(c.Args, "-") },
 		},
 		Run: func(ctx context.Context, c *command.Call) error { return runLs(ctx, c, opts) },
 	}
@@ -91,7 +94,7 @@ func (o lsOptions) check(c *command.Call) error {
 }
 
 func runLs(ctx context.Context, c *command.Call, opts lsOptions) error {
-	filter, err := listFilter(c)
+	filter, words, err := listFilter(c)
 	if err != nil {
 		return err
 	}
@@ -109,8 +112,8 @@ func runLs(ctx context.Context, c *command.Call, opts lsOptions) error {
 	defer client.Close()
 
 	var source machineSource = filteredMachines{client: client, filter: filter}
-	if len(c.Args) > 0 {
-		source = &namedMachines{client: client, names: c.Args}
+	if !words.OnlyPatterns() {
+		source = &namedMachines{client: client, words: words, except: filter.Except}
 	}
 	switch {
 	case opts.counts:
@@ -122,27 +125,33 @@ func runLs(ctx context.Context, c *command.Call, opts lsOptions) error {
 	}
 	names := fanout.NewNameCheck(plane)
 	defer names.Report(ctx, c)
-	return printMachines(ctx, c, layout, checkedMachines{source, names})
+	listed := &checkedMachines{machineSource: source, names: names}
+	if err := printMachines(ctx, c, layout, listed); err != nil {
+		return err
+	}
+	fanout.NoteSelector(ctx, c, client, filter, listed.count)
+	return nil
 }
 
-// listFilter validates the arguments of fleet ls, and builds a filter from the flags.
-func listFilter(c *command.Call) (wire.MachineFilter, error) {
-	f, err := fanout.Filter(c)
-	if err == nil && len(c.Args) > 0 && f != (wire.MachineFilter{}) {
-		return f, fault.Usagef("use MACHINE arguments or a selector, not both")
+// listFilter validates the arguments of fleet ls, and builds a filter from the flags and the patterns.
+func listFilter(c *command.Call) (wire.MachineFilter, fanout.Words, error) {
+	f, filterErr := fanout.Filter(c)
+	words, wordsErr := fanout.ParseWords(c.Args)
+	switch {
+	case filterErr != nil || wordsErr != nil:
+		return f, words, cmp.Or(filterErr, wordsErr)
+	case !words.OnlyPatterns() && f != (wire.MachineFilter{Except: f.Except}):
+		return f, words, fault.Usagef("use MACHINE arguments or a selector, not both")
 	}
-	for _, name := range c.Args {
-		if err := fanout.CheckWord(name); err != nil {
-			return f, err
-		}
-	}
-	return f, err
+	f.Names = strings.Join(words.Patterns, " ")
+	err := words.ReadInput(c)
+	return f, words, err
 }
 
 // printMachines prints a machine list page by page, as the pages arrive. The plane sorts by name. For any other order,
 // the machines first pass through a listSorter.
 func printMachines(ctx context.Context, c *command.Call, layout listLayout, source machineSource) error {
-	out := view.NewLongList(c, layout.grid)
+	out := view.NewLongList(c, layout.sortedGrid)
 	sorter := &listSorter{key: layout.key, dir: c.Getenv("TMPDIR")}
 	defer sorter.close()
 	add := out.Add

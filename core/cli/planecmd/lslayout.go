@@ -9,8 +9,8 @@ import (
 
 	"fleet.example/fleet/core/cli/view"
 	"fleet.example/fleet/core/command"
+	"fleet.example/fleet/core/nameset"
 	"fleet.example/fleet/core/operator"
-	"fleet.example/fleet/core/planeclient"
 	"fleet.example/fleet/core/printable"
 	"fleet.example/fleet/core/wire"
 )
@@ -58,11 +58,23 @@ func (l listLayout) link(id string) operator.Link {
 
 // sort orders the machines according to --sort, breaking ties by name.
 func (l listLayout) sort(machines []wire.Machine) {
-	planeclient.SortMachines(machines)
+	sortByName(machines)
 	if l.key == nil {
 		return
 	}
 	slices.SortStableFunc(machines, func(a, b wire.Machine) int { return cmp.Compare(l.key(&b), l.key(&a)) })
+}
+
+func sortByName(machines []wire.Machine) {
+	slices.SortFunc(machines, func(a, b wire.Machine) int { return cmp.Or(nameset.Compare(a.Name, b.Name), cmp.Compare(a.ID, b.ID)) })
+}
+
+// sortedGrid is grid for a part of a list that is in the plane's order, which has web-10 before web-2.
+func (l listLayout) sortedGrid(machines []wire.Machine) *view.Grid {
+	if l.key == nil {
+		sortByName(machines)
+	}
+	return l.grid(machines)
 }
 
 func (l listLayout) grid(machines []wire.Machine) *view.Grid {
@@ -80,6 +92,7 @@ func (l listLayout) grid(machines []wire.Machine) *view.Grid {
 	}
 	if l.wide {
 		g.Flex = nil
+		g.Continues = true
 		extend(l.wideColumns, "CPUS", "LOAD", "FREE-MEMORY", "FREE-DISK", "SESSIONS", "ORDERS", "VERSION", "ACCOUNT", "HOST", "LABELS")
 	}
 	if shareName(machines) {

@@ -1,8 +1,10 @@
 package planecmd
 
 import (
+	"cmp"
 	"context"
 	"slices"
+	"strings"
 
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/operator/fanout"
@@ -34,15 +36,22 @@ func (s filteredMachines) eachPage(ctx context.Context, f func(wire.Machines, in
 // namedMachines fetches the machines that are named as arguments.
 type namedMachines struct {
 	client   *planeclient.Client
-	names    []string // IDs, names or prefixes; at least one
-	watching bool     // set after the first successful fetch; from then on, a missing machine is not an error
+	words    fanout.Words
+	except   string // as in wire.MachineFilter
+	watching bool   // set after the first successful fetch; from then on, a missing machine is not an error
 }
 
 func (n *namedMachines) all(ctx context.Context) (list wire.Machines, err error) {
+	if exact := slices.Concat(n.words.Exact, n.words.Patterns); len(exact) > 0 || len(n.words.Typed) == 0 {
+		if list, err = n.exactly(ctx, exact); err != nil {
+			return list, err
+		}
+	}
 	// Resolve all arguments but the first in one batch. The first needs its own request, because the response to a
 	// batch lacks the PlaneTime and GateRefused fields. If the batch fails, each argument gets its own request.
-	unique, _ := n.client.Resolve(ctx, n.names[1:])
-	for i, name := range n.names {
+	names := n.words.Typed
+	unique, _ := n.client.Resolve(ctx, names[min(1, len(names)):])
+	for i, name := range names {
 		if m, ok := unique[name]; ok && i > 0 {
 			list.Machines = append(list.Machines, m)
 			continue
@@ -63,9 +72,17 @@ func (n *namedMachines) all(ctx context.Context) (list wire.Machines, err error)
 		list.Machines = append(list.Machines, found.Machines...)
 	}
 	n.watching = true
+	except := planeclient.NewNameSet(strings.Fields(n.except))
+	list.Machines = slices.DeleteFunc(list.Machines, func(m wire.Machine) bool { return except.Has(m.Name, m.ID) })
 	planeclient.SortMachines(list.Machines)
 	list.Machines = slices.CompactFunc(list.Machines, func(a, b wire.Machine) bool { return a.ID == b.ID })
 	return list, nil
+}
+
+// exactly returns the machines of a set. Like a pattern, a range lists the machines that exist.
+func (n *namedMachines) exactly(ctx context.Context, words []string) (wire.Machines, error) {
+	const nobody = "/" // an empty list must not select every machine
+	return n.client.Machines(ctx, wire.MachineFilter{Names: cmp.Or(strings.Join(words, " "), nobody)})
 }
 
 func (n *namedMachines) eachPage(ctx context.Context, f func(wire.Machines, int) error) error {
@@ -80,13 +97,15 @@ func (n *namedMachines) eachPage(ctx context.Context, f func(wire.Machines, int)
 type checkedMachines struct {
 	machineSource
 	names *fanout.NameCheck
+	count int
 }
 
-func (s checkedMachines) eachPage(ctx context.Context, f func(wire.Machines, int) error) error {
+func (s *checkedMachines) eachPage(ctx context.Context, f func(wire.Machines, int) error) error {
 	return s.machineSource.eachPage(ctx, func(page wire.Machines, more int) error {
 		for i := range page.Machines {
 			s.names.See(&page.Machines[i])
 		}
+		s.count += len(page.Machines)
 		return f(page, more)
 	})
 }

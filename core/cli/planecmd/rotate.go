@@ -33,7 +33,7 @@ type rotateOptions struct {
 	timeoutSet bool
 }
 
-var rotateSpec = fanout.Spec{Does: "rotate its credential", Several: true, Cheap: true}
+var rotateSpec = fanout.Spec{Does: "rotate its credential", Cheap: true}
 
 func rotateCommand() *command.Command {
 	var opts rotateOptions

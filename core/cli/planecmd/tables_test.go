@@ -8,7 +8,7 @@ import (
 
 func TestTablesAtDifferentWidths(t *testing.T) {
 	now := clitest.At("2026-01-02T03:04:05Z").Time
-	clitest.GoldenTable(t, "grid-audit", auditGrid(clitest.AuditChain(2)))
+	clitest.GoldenTable(t, "grid-audit", auditGrid(clitest.AuditChain(2), nil))
 	clitest.GoldenTable(t, "grid-keys", keyGrid(clitest.Persons()[1].Keys, now))
 	clitest.GoldenTable(t, "grid-machines", machineGrid(clitest.Machines()))
 	clitest.GoldenTable(t, "grid-persons", personGrid(clitest.Persons(), now))

@@ -18,7 +18,7 @@ type transferOptions struct {
 	keepOrders bool
 }
 
-var transferSpec = fanout.Spec{Does: "transfer", Several: true}
+var transferSpec = fanout.Spec{Does: "transfer"}
 
 func transferCommand() *command.Command {
 	var opts transferOptions

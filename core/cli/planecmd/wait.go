@@ -27,7 +27,7 @@ func waitCommand() *command.Command {
 	var opts waitOptions
 	return &command.Command{
 		Name:    "wait",
-		Args:    "MACHINE|SELECTOR",
+		Args:    "MACHINE…|SELECTOR",
 		Summary: "wait until a machine reaches a state",
 		Help: `A machine is ready if it is present, its agent runs, and nothing blocks work. Selectors are
 evaluated once, at the start. If --timeout ends first, the exit code is 8.
@@ -38,7 +38,7 @@ After a restart or an update, only the new agent's probes count.`,
 			command.String(&opts.state, "for", wire.Present, "`STATE`: present, ready, stopped or absent"),
 			command.Duration(&opts.timeout, "timeout", 0, "give up after `D`; 0 means no limit"),
 		).With(waitSpec.Flags()...),
-		Max: 1,
+		Max: -1,
 		Run: func(ctx context.Context, c *command.Call) error { return runWait(ctx, c, opts) },
 	}
 }

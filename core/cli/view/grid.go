@@ -3,6 +3,7 @@ package view
 import (
 	"io"
 	"math"
+	"slices"
 	"strings"
 	"unicode/utf8"
 
@@ -65,6 +66,8 @@ type Grid struct {
 	Head []string
 	Flex []int
 	Rows [][]Cell
+	// Continues moves the columns that do not fit the screen into further tables, which repeat the first column.
+	Continues bool
 	// If this grid continues a table that is already printed, "above" holds that table's column widths, and
 	// the header is omitted.
 	above []int
@@ -127,8 +130,41 @@ func (t *Grid) widths(limit int) []int {
 	return widths
 }
 
+// part returns a table with the first column and the columns from "from" up to "to".
+func (t *Grid) part(from, to int) *Grid {
+	part := &Grid{Head: slices.Concat(t.Head[:1], t.Head[from:to]), Flex: []int{0, to - from}}
+	for _, row := range t.Rows {
+		part.Rows = append(part.Rows, slices.Concat(row[:1], row[from:to]))
+	}
+	return part
+}
+
+// writeParts prints as many tables as the screen's width needs. It reports false if one table is enough.
+func (t *Grid) writeParts(s Screen) (split bool, err error) {
+	widths := t.widths(anyWidth)
+	from, used := 1, widths[0]
+	for i := 1; i < len(widths) && err == nil; i++ {
+		if used+gap+widths[i] > s.Width && i > from {
+			split = true
+			err = t.part(from, i).Write(s)
+			io.WriteString(s.W, "\n")
+			from, used = i, widths[0]
+		}
+		used += gap + widths[i]
+	}
+	if !split || err != nil {
+		return split, err
+	}
+	return true, t.part(from, len(widths)).Write(s)
+}
+
 // Write prints the table with aligned columns.
 func (t *Grid) Write(s Screen) error {
+	if t.Continues && s.Width != anyWidth {
+		if split, err := t.writeParts(s); split || err != nil {
+			return err
+		}
+	}
 	widths := t.widths(s.Width)
 	var b strings.Builder
 	writeRow := func(cells []Cell) {

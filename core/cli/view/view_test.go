@@ -60,3 +60,13 @@ func FuzzCleanAndFit(f *testing.F) {
 		}
 	})
 }
+
+func TestTableThatIsTooWideContinuesBelow(t *testing.T) {
+	g := &view.Grid{Head: []string{"NAME", "FIRST", "SECOND", "LABELS"}, Continues: true}
+	g.Add(view.Words("web", "one", "two", strings.Repeat("x", 40))...)
+	var out strings.Builder
+	g.Write(view.Screen{W: &out, Width: 20})
+	if want := "NAME  FIRST  SECOND\nweb   one    two\n\nNAME  LABELS\nweb   xxxxxxxxxxxxx…\n"; out.String() != want {
+		t.Errorf("got\n%s", out.String())
+	}
+}

@@ -8,9 +8,9 @@
 //   - After --max-failed failures or an interrupt, the command does not start on further
 //     machines and reports them as not begun. It finishes the work that it has started, because
 //     an update must not stop halfway.
-//   - Results are sorted by name and ID. With --jsonl, they are printed as soon as they
+//   - Results are sorted by name and ID, with web-2 before web-10. With --jsonl, they are printed as soon as they
 //     exist.
-//   - At most one long line of output per machine is kept in memory. If the output is read
+//   - At most one long line of output per machine is kept in memory, except with --group. If the output is read
 //     slowly, the work on the machines waits.
 //
 // If the argument names a single machine, there is no list of results: the command prints the
@@ -41,13 +41,10 @@ type Spec struct {
 	Does string
 	// ReadsOnly means that the command changes nothing.
 	ReadsOnly bool
-	// Several allows more than one MACHINE argument.
-	Several bool
 	// AllByDefault selects all machines if the command line selects none.
 	AllByDefault bool
-	// Trailing means that the command accepts further arguments after MACHINE. If flags select the
-	// machines, there is no MACHINE argument, and all arguments go to Selection.Rest.
-	Trailing bool
+	// Trailing, if set, reports whether an argument ends the machines. It and the further arguments go to Selection.Rest.
+	Trailing func(arg string) bool
 	// Linked means that the command needs a link to the machine.
 	Linked bool
 	// Destructive means that the command cannot be undone. Names and IDs must then be given in full, and using
@@ -61,6 +58,8 @@ type Spec struct {
 	Paced bool
 	// Streams means that the output of a machine is printed as it arrives.
 	Streams bool
+	// Ends means that the output of a command that streams comes to an end, so that fleet shows for whom it waits.
+	Ends bool
 	// Counts, if not empty, starts the summary. It says what succeeded or failed, where that is not obvious.
 	Counts string
 	// Previews means that the command implements --dry-run itself. Each and Over then call the Do function in a
@@ -126,6 +125,7 @@ const orOrder = "add --or-order"
 // withoutSSH maps command names to hints on how to do the same without SSH access.
 var withoutSSH = map[string]string{
 	"exec":        "fleet run MACHINE -- CMD",
+	"cp":          "fleet run MACHINE --file FILE -- CMD",
 	"logs":        "fleet logs MACHINE --request --wait",
 	"update":      orOrder,
 	"rollback":    orOrder,
@@ -145,11 +145,21 @@ func NoDestination(c *command.Call, m Machine) error {
 	if p, err := operator.KnownPlane(c); err == nil && p.AwaitsConfirmation(m.ID) {
 		hint = "the team's link runs a program on this computer; to see and confirm it, run: fleet team allow " + name
 	}
+	if instead := withoutSSHHint(c, name); instead != "" {
+		hint += "\nwithout SSH: " + instead
+	}
+	return fault.New(fault.NotFound, codeNoDestination, "no SSH destination is known for %s", m.Label()).WithHint("%s", hint)
+}
+
+const codeNoDestination = "no_destination"
+
+// withoutSSHHint returns what does the work of command c on machines without a link, or "".
+func withoutSSHHint(c *command.Call, machines string) string {
 	_, usage, _ := strings.Cut(c.Usage, " ")
 	for words, instead := range withoutSSH {
 		if strings.HasPrefix(usage+" ", words+" ") {
-			hint += "\nwithout SSH: " + strings.Replace(instead, "MACHINE", name, 1)
+			return strings.Replace(instead, "MACHINE", machines, 1)
 		}
 	}
-	return fault.New(fault.NotFound, "no_destination", "no SSH destination is known for %s", m.Label()).WithHint("%s", hint)
+	return ""
 }

@@ -2,6 +2,7 @@ package fanout
 
 import (
 	"cmp"
+	"fmt"
 	"slices"
 	"strings"
 
@@ -30,9 +31,9 @@ func (p Pace) check(cheap bool) error {
 
 // options holds the values of Spec.Flags, except for the filter.
 type options struct {
-	all         bool
-	yes         bool
-	dryRunGiven bool
+	all       bool
+	yes       bool
+	reachable bool
 	Pace
 }
 
@@ -41,10 +42,13 @@ func (s Spec) Flags() command.Flags { return SelectFlags().With(s.flags(new(opti
 
 func (s Spec) flags(o *options) command.Flags {
 	flags := command.Flags{allFlag(&o.all)}
+	if s.Linked {
+		flags = append(flags, command.Bool(&o.reachable, "reachable", "leave out the machines that have no link"))
+	}
 	if s.Destructive {
 		flags = append(flags, command.Bool(&o.yes, "yes", "confirm the command when you use a selector or --all"))
 	}
-	flags = append(flags, command.Bool(&o.DryRun, "dry-run", "only list the machines").WasGiven(&o.dryRunGiven))
+	flags = append(flags, command.Bool(&o.DryRun, "dry-run", "only list the machines"))
 	if s.Paced {
 		return flags
 	}
@@ -66,7 +70,7 @@ func SelectFlags() command.Flags { return new(filterOptions).flags() }
 
 // filterOptions holds the values of SelectFlags.
 type filterOptions struct {
-	labels, facts                                                []string
+	labels, facts, except                                        []string
 	owner, presence, lifecycle, readiness, blocker, agentVersion filterValue
 	accepting, acceptingSet                                      bool
 }
@@ -96,7 +100,8 @@ func (v filterValue) check(name string, allowed ...string) error {
 
 func (o *filterOptions) flags() command.Flags {
 	return command.Flags{
-		command.Strings(&o.labels, "selector", "select by labels, `K=V,K2!=V2`").Alias("l"),
+		command.Strings(&o.labels, "selector", "select by labels, `K=V,K2!=V2` or 'K in (A,B)'").Alias("l"),
+		command.Strings(&o.except, "except", "leave out `MACHINE`, which can be a range or a pattern"),
 		command.Strings(&o.facts, "fact", "select by what machines say about themselves, `K=V` or K!=V"),
 		o.owner.flag("owner", "select the machines of `PERSON`"),
 		o.presence.flag("presence", "select by presence `STATE`: present, absent or never"),
@@ -140,9 +145,20 @@ func Filter(c *command.Call) (wire.MachineFilter, error) {
 	if err != nil {
 		return f, err
 	}
-	if _, err := wire.ParseSelector(f.Selector); err != nil {
+	plain, _, err := wire.SplitSelector(f.Selector)
+	if err == nil {
+		_, err = wire.ParseSelector(plain)
+	}
+	if err != nil {
 		return f, fault.Usagef("--selector: %s", err)
 	}
+	var except Words
+	for _, set := range o.except {
+		if err := except.add(set); err != nil {
+			return f, fmt.Errorf("--except: %w", err)
+		}
+	}
+	f.Except = strings.Join(slices.Concat(except.Exact, except.Patterns), " ")
 	if _, err := wire.ParseFactConditions(f.Facts); err != nil {
 		return f, fault.Usagef("--fact: %s", err)
 	}

@@ -42,7 +42,7 @@ func (s Spec) Over(ctx context.Context, c *command.Call, pace Pace, machines []M
 	if err := pace.check(false); err != nil {
 		return err
 	}
-	sel := &Selection{Pace: pace, spec: s}
+	sel := &Selection{Pace: pace, spec: s, many: true}
 	r := &run{sel: sel, call: c, results: make([]result, len(machines)), dry: pace.DryRun,
 		jsonl: c.JSONLines || !c.JSON && !command.IsTerminal(c.Stdout)}
 	if r.dry && !s.Previews {
@@ -58,7 +58,7 @@ func (s *Selection) wouldDo(_ context.Context, o *One) (Outcome, error) {
 	}
 	words := "would " + s.spec.Does
 	return Outcome{Words: words, Show: func(c *command.Call) error {
-		_, err := c.Stdout.Printf("%s  %s  %s\n", o.ID, o.Name, words)
+		_, err := c.Stdout.Printf("%s  %s\n", o.Label(), words)
 		return err
 	}}, nil
 }
@@ -141,15 +141,20 @@ type run struct {
 	dry   bool
 	jsonl bool
 	end   context.CancelFunc
+	// causes takes the mutex below when it prints, so nobody calls it while holding that mutex.
+	causes Causes
+	groups Groups
 
-	mu       sync.Mutex // guards the fields below, standard output and standard error
-	results  []result
-	shown    int // number of results that were printed
-	sum      wire.Summary
-	broken   error // set if a write to standard output failed
-	labels   map[string]int
-	width    int // width of the name column
-	progress bool
+	mu        sync.Mutex // guards the fields below, standard output and standard error
+	results   []result
+	shown     int // number of results that were printed
+	sum       wire.Summary
+	broken    error // set if a write to standard output failed
+	labels    map[string]int
+	width     int // width of the name column
+	progress  bool
+	running   map[int]string // the labels of the machines that are being worked on
+	meterText string
 }
 
 // errStopped means that the command did not start on a machine, or was canceled there.
@@ -160,11 +165,15 @@ func (r *run) all(ctx context.Context, machines []Machine, do Do) error {
 	defer cancel()
 	r.end = cancel
 	r.sum.Schema = wire.SchemaSummary
-	r.progress = command.IsTerminal(r.call.Stderr) && r.call.Getenv("TERM") != "dumb" && !r.call.WantsJSON() && !r.jsonl && !r.sel.spec.Streams
+	r.progress = command.IsTerminal(r.call.Stderr) && r.call.Getenv("TERM") != "dumb" && !r.call.WantsJSON() && !r.jsonl && (!r.sel.spec.Streams || r.sel.spec.Ends)
+	r.running = map[int]string{}
+	r.causes.Print = func(text []byte) { shared{r, r.note}.Write(text) }
 	r.labels = map[string]int{}
 	for _, m := range machines {
 		r.labels[m.Name]++
-		r.width = max(r.width, min(utf8.RuneCountInString(m.Name), widest))
+	}
+	for _, m := range machines {
+		r.width = max(r.width, min(utf8.RuneCountInString(r.label(m)), widest))
 	}
 	var group errgroup.Group
 	switch {
@@ -179,6 +188,7 @@ func (r *run) all(ctx context.Context, machines []Machine, do Do) error {
 				r.finish(i, m, Outcome{}, errStopped)
 				return nil
 			}
+			r.begin(i, m)
 			o, flush := r.part(m)
 			what, err := do(within, o)
 			// Flush the machine's output before printing its result.
@@ -188,12 +198,35 @@ func (r *run) all(ctx context.Context, machines []Machine, do Do) error {
 			if err != nil && ctx.Err() == nil && within.Err() != nil {
 				err = errStopped
 			}
-			r.finish(i, m, what, err)
+			r.noteFailure(r.finish(i, m, what, err))
 			return nil
 		})
 	}
 	group.Wait()
+	r.groups.Print(shared{r, r.print}, shared{r, r.note}) // r.broken records a failed write
+	r.causes.Flush()
 	return r.conclude(ctx)
+}
+
+// begin adds a machine to the progress line.
+func (r *run) begin(i int, m Machine) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.running[i] = r.label(m)
+	r.redrawMeter()
+}
+
+// noteFailure reports a failed result as text. Only the summary mentions the machines that were not begun.
+func (r *run) noteFailure(done result) {
+	if done.res.OK || done.res.Status == wire.StatusNotBegun || r.jsonl || r.call.JSON {
+		return
+	}
+	failure := Failure{Machine: done.m, Label: r.label(done.m), Message: fmt.Sprintf("exit status %d", done.res.Exit)}
+	if err := done.res.Error; err != nil {
+		failure.Message = err.Message
+		failure.Hint = err.Hint
+	}
+	r.causes.Add(failure)
 }
 
 // stopped reports whether the command must not start on further machines.
@@ -256,9 +289,15 @@ func (r *run) note(p []byte) {
 
 // meter prints a temporary progress line, which the next output overwrites.
 func (r *run) meter() {
-	if n := r.sum.OK + r.sum.Failed + r.sum.NotBegun; r.progress && n < len(r.results) {
-		r.call.Stderr.Printf("%d of %d", n, len(r.results))
+	if r.progress {
+		r.call.Stderr.Printf("%s", r.meterText)
 	}
+}
+
+func (r *run) redrawMeter() {
+	r.updateMeter()
+	r.unmeter()
+	r.meter()
 }
 
 func (r *run) unmeter() {
@@ -281,16 +320,23 @@ func (r *run) part(m Machine) (*One, func() error) {
 	case r.call.WantsJSON() || r.jsonl:
 		out.render = asItIs // each document names its machine, so the lines need no prefix
 	}
-	call.Stdin, call.Stdout, call.Stderr = strings.NewReader(""), command.NewText(out), command.NewText(notes)
-	return &One{Machine: m, Call: &call, Out: out, Err: errOut}, func() error {
-		return errors.Join(out.Flush(), errOut.Flush(), notes.Flush())
+	var output, errOutput LineWriter = out, errOut
+	if r.sel.Group {
+		output = r.groups.Out.Writer(r.label(m))
+		errOutput = r.groups.Err.Writer(r.label(m))
+	}
+	call.Stdin = strings.NewReader("")
+	call.Stdout = command.NewText(output)
+	call.Stderr = command.NewText(notes)
+	return &One{Machine: m, Call: &call, Out: output, Err: errOutput}, func() error {
+		return errors.Join(output.Flush(), errOutput.Flush(), notes.Flush())
 	}
 }
 
 // finish stores a machine's result. With --jsonl or streamed output, the result is printed at once. With
 // --json, conclude prints it later. Otherwise results are printed in machine order, so this one may have to
 // wait for earlier machines.
-func (r *run) finish(i int, m Machine, what Outcome, err error) {
+func (r *run) finish(i int, m Machine, what Outcome, err error) result {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if err == errStopped {
@@ -317,6 +363,8 @@ func (r *run) finish(i int, m Machine, what Outcome, err error) {
 		r.sum.Failed++
 	}
 	r.results[i] = result{m, what, res, true}
+	delete(r.running, i)
+	r.updateMeter()
 	if r.sel.spec.Cheap && r.tooMany() {
 		r.end()
 	}
@@ -330,44 +378,21 @@ func (r *run) finish(i int, m Machine, what Outcome, err error) {
 		for ; r.shown < len(r.results) && r.results[r.shown].is; r.shown++ {
 			r.show(r.results[r.shown])
 		}
-		if r.progress {
-			r.unmeter()
-			r.meter()
-		}
 	}
+	r.redrawMeter()
+	return r.results[i]
 }
 
-// widest is the maximum width of the name column, in characters. Longer names are truncated.
-const widest = 24
+// widest is the maximum width of the name column, in characters. A longer name pushes its result to the right.
+const widest = 28
 
-// show prints the result of a machine as text.
+// show prints a successful result as text.
 func (r *run) show(done result) {
-	label, err := r.label(done.m), done.res.Error
-	switch {
-	case done.res.Status == wire.StatusNotBegun: // only the summary mentions these machines
-	case err != nil:
-		text := command.Wrap(label+": "+oneLine(err.Message), "  ") + "\n"
-		start := "  hint: "
-		for line := range strings.Lines(err.Hint) { // keep the lines intact, so that commands in them can be copied
-			text += start + oneLine(strings.TrimSpace(line)) + "\n"
-			start = "        "
-		}
-		r.note([]byte(text))
-	case !done.res.OK:
-		r.note(fmt.Appendf(nil, "%s: exit status %d\n", label, done.res.Exit))
-	case r.table != nil || done.what.Words == "":
-	default:
-		name := command.Fit(done.m.Name, widest)
-		pad := strings.Repeat(" ", max(r.width-utf8.RuneCountInString(name), 0))
-		id := done.m.ID
-		if id != "" {
-			id += "  "
-		}
-		r.print([]byte(command.Sprintf("%s%s%s  %s\n", id, name, pad, done.what.Words)))
+	if !done.res.OK || r.table != nil || done.what.Words == "" {
+		return
 	}
+	r.print([]byte(command.Sprintf("%-*s  %s\n", r.width, r.label(done.m), done.what.Words)))
 }
-
-func oneLine(s string) string { return printable.Line(strings.Join(strings.Fields(s), " ")) }
 
 // conclude prints the summary and returns the error of the command.
 func (r *run) conclude(ctx context.Context) error {
@@ -401,7 +426,7 @@ func (r *run) conclude(ctx context.Context) error {
 				return err
 			}
 		}
-		r.call.Notef("%s", r.summary())
+		r.printSummary()
 	}
 	switch {
 	case r.broken != nil:
@@ -421,21 +446,4 @@ func unwritten(err error) error {
 		return &command.Exit{Status: 128 + int(syscall.SIGPIPE)}
 	}
 	return err
-}
-
-func (r *run) summary() string {
-	if len(r.results) == 0 {
-		return "no machines"
-	}
-	text := fmt.Sprintf("%d ok, %d failed", r.sum.OK, r.sum.Failed)
-	if r.sum.NotBegun > 0 {
-		text += fmt.Sprintf(", %d not begun", r.sum.NotBegun)
-	}
-	if counts := r.sel.spec.Counts; counts != "" {
-		text = counts + ": " + text
-	}
-	if r.dry {
-		text = "dry run, nothing was done: " + text
-	}
-	return text
 }

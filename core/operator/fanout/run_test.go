@@ -182,7 +182,12 @@ func TestMaxFailedStartsNoFurtherMachine(t *testing.T) {
 	if err := json.Unmarshal([]byte(lines[3]), &r); err != nil || r.OK || r.Status != wire.StatusNotBegun || r.Error.Message != "not begun: 2 machines failed" {
 		t.Errorf("%s: %v", lines[3], err)
 	}
-	if _, errOut, _ := u.run(t, "--all --parallel 1 --max-failed 2"); !strings.HasSuffix(errOut, "\n0 ok, 2 failed, 3 not begun\n") || strings.Count(errOut, "\n") != 3 {
+	if _, errOut, _ := u.run(t, "--all --parallel 1 --max-failed 2"); !strings.HasSuffix(errOut, `
+failed: box-[0-1] (2)
+not begun: box-[2-4] (3)
+to repeat it for them: fleet do 'box-[0-4]' --parallel 1 --max-failed 2
+0 ok, 2 failed, 3 not begun
+`) {
 		t.Error(errOut)
 	}
 }
@@ -256,7 +261,7 @@ func TestErrorOfSingleMachineIsErrorOfCommand(t *testing.T) {
 		t.Errorf("exit %d: %s%s", exit, out, errOut)
 	}
 	u.do = nil
-	if out, _, exit := u.run(t, "box --dry-run"); exit != 0 || out != "m_00000000000000000000000000  box-0  would stop\n" {
+	if out, _, exit := u.run(t, "box --dry-run"); exit != 0 || out != "box-0  would stop\n" {
 		t.Errorf("exit %d: %s", exit, out)
 	}
 }
@@ -284,7 +289,7 @@ func TestMachinesWithSameNameShowIDs(t *testing.T) {
 }
 
 func TestInvalidSelectionsAreUsageErrors(t *testing.T) {
-	one, several, gone, wait := Spec{}, Spec{Several: true}, Spec{Several: true, Destructive: true}, Spec{Cheap: true}
+	one, several, gone, wait := Spec{}, Spec{}, Spec{Destructive: true}, Spec{Cheap: true}
 	for _, x := range []struct {
 		spec  Spec
 		line  string
@@ -294,7 +299,8 @@ func TestInvalidSelectionsAreUsageErrors(t *testing.T) {
 		{several, "a --parallel 2", ""}, {gone, "a b", ""}, {gone, "--all --yes", ""}, {gone, "--all --dry-run", ""}, {gone, "a --yes", ""},
 		{wait, "--presence absent --lifecycle unknown --blocker disk_low --agent-version 1", ""},
 		{one, "", "MACHINE is missing"}, {one, "a -l x=y", "not both"}, {one, "a --all", "not both"}, {one, "--all -l x=y", "exclude each other"},
-		{one, "a --parallel 2", "--parallel needs a selector"}, {one, "a --max-failed 2", "--max-failed needs a selector"},
+		{one, "a[3-1]", "cannot expand"}, {one, "a,b/c", "not a machine ID, a name or a pattern"}, {one, "--except a", "MACHINE is missing"},
+		{one, "a,b -l k=v", "not both"}, {one, "--all --except a/b", "--except: "},
 		{one, "--all --parallel 0", "--parallel must be at least 1"}, {one, "--all --max-failed -1", "--max-failed at least 0"}, {one, "--all --parallel x", `--parallel takes a whole number, not "x"`},
 		{gone, "--all", "needs --yes"}, {gone, "-l x=y", "needs --yes"}, {one, "--all --yes", "unknown flag --yes"}, {wait, "--all --parallel 2", "unknown flag"},
 		{one, "--presence lost", "--presence must be one of present, absent, never"}, {one, "--lifecycle dead", "--lifecycle must be one of"},

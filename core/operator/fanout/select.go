@@ -1,6 +1,7 @@
 package fanout
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"slices"
@@ -8,40 +9,37 @@ import (
 
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/nameset"
 	"fleet.example/fleet/core/operator"
 	"fleet.example/fleet/core/planeclient"
-	"fleet.example/fleet/core/printable"
 	"fleet.example/fleet/core/wire"
 )
 
-// CheckWord returns a usage error if the argument is not a well-formed machine name or ID.
-func CheckWord(word string) error {
-	if !wire.IsMachineID(word) && wire.CheckName(word) != nil {
-		f := fault.Usagef("%q is not a machine ID or name: %s", printable.Line(word), wire.ErrName)
-		if _, err := wire.ParseSelector(word); err == nil && word != "" {
-			return f.WithHint("to select machines by label, use -l %s (only in commands that accept several machines)", command.Quote(word))
-		}
-		return f
-	}
-	return nil
-}
-
 // Selection describes the machines that a command line selects.
 type Selection struct {
-	// Rest holds the arguments after MACHINE, if Spec.Trailing is set.
+	// Rest holds the arguments after the machines, if Spec.Trailing is set.
 	Rest []string
-	// Pace can be changed until Each is called.
+	// Pace and Group can be changed until Each is called.
 	Pace
+	Group bool // print each different output once
 
-	spec   Spec
-	filter wire.MachineFilter
-	words  []string
-	all    bool
+	spec      Spec
+	filter    wire.MachineFilter // without Names and Except
+	words     Words
+	except    []string // names, IDs and patterns
+	all       bool
+	reachable bool
+	many      bool
+	// argsFor returns the command's arguments for a set of machines. It is nil if the command line names no machines.
+	argsFor func(set string) []string
 }
 
-// Many reports whether the output is a list of results. A selector always produces a list, even if it matches
+// Many reports whether the output is a list of results. A selector or a set always produces a list, even if it matches
 // only one machine.
-func (s *Selection) Many() bool { return s.bySelector() || len(s.words) > 1 }
+func (s *Selection) Many() bool { return s.many }
+
+// ReadsInput reports whether standard input has the list of machines.
+func (s *Selection) ReadsInput() bool { return s.words.Input }
 
 func (s *Selection) bySelector() bool { return s.all || s.filter != (wire.MachineFilter{}) }
 
@@ -51,325 +49,212 @@ func (s *Selection) Selector() string { return s.filter.Selector }
 // Filter returns the filter that selects the machines, which is empty for --all. It returns nil if the command line
 // names the machines.
 func (s *Selection) Filter() *wire.MachineFilter {
-	if !s.bySelector() {
+	if !s.bySelector() && len(s.words.Patterns) == 0 {
 		return nil
 	}
-	return &s.filter
+	f := s.filter
+	f.Names = strings.Join(s.words.Patterns, " ")
+	f.Except = strings.Join(s.except, " ")
+	return &f
 }
 
 // List returns a Selection that prints a list of results, for a command that finds its machines by itself.
 func (s Spec) List() *Selection {
-	return &Selection{Pace: Pace{Parallel: DefaultParallel}, spec: s, all: true}
+	return &Selection{Pace: Pace{Parallel: DefaultParallel}, spec: s, all: true, many: true}
 }
 
 // Parse reads the arguments and flags that select machines. It does not connect.
 func (s Spec) Parse(c *command.Call) (*Selection, error) {
+	args, rest := c.Args, []string(nil)
+	if s.Trailing != nil {
+		n := slices.IndexFunc(args, s.Trailing)
+		if n < 0 {
+			n = len(args)
+		}
+		if c.FirstGiven(Selectors()) == "" { // the first argument is then a machine, whatever it looks like
+			n = min(max(n, 1), len(args))
+		}
+		args, rest = args[:n], args[n:]
+	}
+	sel, err := s.parse(c, args)
+	if err != nil {
+		return nil, err
+	}
+	sel.Rest = rest
+	sel.argsFor = func(set string) []string { return append([]string{set}, rest...) }
+	return sel, nil
+}
+
+func (s Spec) parse(c *command.Call, args []string) (*Selection, error) {
 	f, err := Filter(c)
 	if err != nil {
 		return nil, err
 	}
 	var o options
 	c.Bind(s.flags(&o))
-	sel := &Selection{Pace: o.Pace, spec: s, filter: f, all: o.all, words: c.Args}
-	sel.all = sel.all || s.AllByDefault && !sel.bySelector() && len(c.Args) == 0
-	switch {
-	case sel.all && f != (wire.MachineFilter{}):
-		return nil, fault.Usagef("--all and selectors exclude each other")
-	case !sel.bySelector() && len(c.Args) == 0:
-		return nil, fault.Usagef("MACHINE is missing; name a machine or use a selector").WithHint("usage: %s", c.Usage)
-	case s.Trailing && sel.bySelector():
-		sel.words, sel.Rest = nil, c.Args
-	case s.Trailing:
-		sel.words, sel.Rest = c.Args[:1], c.Args[1:]
-	case sel.bySelector() && len(c.Args) > 0:
-		return nil, fault.Usagef("use MACHINE arguments or a selector, not both")
-	}
-	for _, word := range sel.words {
-		if err := CheckWord(word); err != nil {
-			return nil, err
-		}
-	}
-	if err := o.check(s.Cheap); err != nil {
+	sel := &Selection{Pace: o.Pace, spec: s, filter: f, except: strings.Fields(f.Except), all: o.all, reachable: o.reachable}
+	sel.filter.Except = ""
+	sel.all = sel.all || s.AllByDefault && !sel.bySelector() && len(args) == 0
+	if sel.words, err = ParseWords(args); err != nil {
 		return nil, err
 	}
-	if s.Destructive && sel.bySelector() && !o.yes && !o.DryRun {
+	sel.many = sel.bySelector() || len(args) > 1 || slices.ContainsFunc(args, IsSet) || len(sel.except) > 0 || o.reachable
+	unnamed := sel.bySelector() || len(sel.words.Patterns) > 0 || sel.words.Input
+	switch {
+	case sel.all && sel.filter != (wire.MachineFilter{}):
+		return nil, fault.Usagef("--all and selectors exclude each other")
+	case !sel.bySelector() && len(args) == 0:
+		return nil, fault.Usagef("MACHINE is missing; name a machine or use a selector").WithHint("usage: %s", c.Usage)
+	case sel.bySelector() && !sel.words.OnlyPatterns():
+		return nil, fault.Usagef("use MACHINE arguments or a selector, not both")
+	case s.Destructive && unnamed && !o.yes && !o.DryRun:
 		return nil, fault.Usagef("a selector needs --yes, because this command cannot be undone").WithHint("--dry-run lists the selected machines")
+	case sel.words.Input:
+		err = checkInputIsFree(c)
 	}
-	if !s.Several && !sel.bySelector() {
-		switch {
-		case o.ParallelGiven:
-			return nil, fault.Usagef("--parallel needs a selector or --all")
-		case o.MaxFailedGiven:
-			return nil, fault.Usagef("--max-failed needs a selector or --all")
-		}
-	}
-	return sel, nil
+	return sel, cmp.Or(err, o.check(s.Cheap))
 }
 
-// ParseSelector is like Parse, for a command that has no MACHINE argument. It returns nil if the command line has
-// neither a selector nor --all.
-func (s Spec) ParseSelector(c *command.Call) (*Selection, error) {
-	filter, err := Filter(c)
+// ParseSelector is like Parse, for a command that has no MACHINE argument. "set" is a part of an argument that names
+// several machines, or "". argsFor returns the arguments with another set in that place. ParseSelector returns nil if
+// the command line has no set, no selector and no --all.
+func (s Spec) ParseSelector(c *command.Call, set string, argsFor func(set string) []string) (*Selection, error) {
+	if set == "" && c.FirstGiven(Selectors()) == "" {
+		if flag := c.FirstGiven(s.flags(new(options))); flag != "" {
+			return nil, fault.Usagef("%s needs a selector or --all", flag)
+		}
+		return nil, nil
+	}
+	sel, err := s.parse(c, strings.Fields(set))
 	if err != nil {
 		return nil, err
 	}
-	var o options
-	c.Bind(s.flags(&o))
-	switch {
-	case o.all || filter != (wire.MachineFilter{}):
-		return s.Parse(c)
-	case o.ParallelGiven:
-		return nil, fault.Usagef("--parallel needs a selector or --all")
-	case o.MaxFailedGiven:
-		return nil, fault.Usagef("--max-failed needs a selector or --all")
-	case o.dryRunGiven:
-		return nil, fault.Usagef("--dry-run needs a selector or --all")
-	}
-	return nil, nil
+	sel.many = true
+	sel.argsFor = argsFor
+	return sel, nil
 }
-
-// Find resolves a MACHINE argument to a machine.
-type Find func(ctx context.Context, c *command.Call, word string) (Machine, error)
 
 // Machines returns the selected machines, each once, sorted by name and ID. It is an error if an
 // argument names no machine. A selector that matches no machine is not an error.
 func (s *Selection) Machines(ctx context.Context, c *command.Call, find Find) ([]Machine, error) {
-	var out []Machine
-	if s.bySelector() {
-		p, client, err := operator.Connect(c)
-		if err != nil {
-			return nil, err
-		}
-		defer client.Close()
-		list, err := client.Places(ctx, s.filter)
-		if err != nil {
-			return nil, err
-		}
-		if !s.spec.ReadsOnly && len(list) > 0 {
-			NoteFacts(c, s.filter)
-		}
-		if out, err = WithLinks(p, list); err != nil {
-			return nil, err
-		}
+	if err := s.words.ReadInput(c); err != nil {
+		return nil, err
 	}
-	ctx = withBatch(ctx, s.words)
-	for _, word := range s.words {
+	out, err := s.listed(ctx, c)
+	if err != nil {
+		return nil, err
+	}
+	ctx = withBatch(ctx, slices.Concat(s.words.Typed, s.words.Exact))
+	for i, word := range slices.Concat(s.words.Typed, s.words.Exact) {
+		if i >= len(s.words.Typed) && slices.Contains(s.except, word) {
+			continue // a range can have gaps
+		}
 		m, err := find(ctx, c, word)
+		if i >= len(s.words.Typed) {
+			err = checkExact(word, m, err)
+		}
 		if err != nil {
 			return nil, err
 		}
 		out = append(out, m)
 	}
-	slices.SortStableFunc(out, func(a, b Machine) int {
-		if n := strings.Compare(a.Name, b.Name); n != 0 {
-			return n
-		}
-		return strings.Compare(a.ID, b.ID)
-	})
+	slices.SortStableFunc(out, func(a, b Machine) int { return cmp.Or(nameset.Compare(a.Name, b.Name), strings.Compare(a.ID, b.ID)) })
 	// Remove duplicates. A renamed machine can be given twice: by the old name in its link and by its current
 	// name.
 	seen := map[string]bool{}
-	return slices.DeleteFunc(out, func(m Machine) bool {
+	out = slices.DeleteFunc(out, func(m Machine) bool {
 		was := seen[m.ID]
 		seen[m.ID] = true
 		return was
-	}), nil
+	})
+	if out, err = s.withoutExceptions(ctx, c, out, find); err != nil {
+		return nil, err
+	}
+	return s.withoutUnlinked(c, out), nil
 }
 
-// WithLinks returns the machines together with the links that this computer has for them.
-func WithLinks(p *operator.Plane, rows []wire.MachinePlace) ([]Machine, error) {
-	links, err := p.Links()
+// checkExact turns the result for an abbreviation into an error.
+func checkExact(word string, m Machine, err error) error {
+	if err == nil && m.Name != word && m.ID != word || err != nil && fault.Of(err).Code == "ambiguous" && !strings.Contains(err.Error(), word+" (") {
+		return NoMachine(word, nil)
+	}
+	return err
+}
+
+// listed returns the machines that the selector and the patterns match.
+func (s *Selection) listed(ctx context.Context, c *command.Call) ([]Machine, error) {
+	filter := s.Filter()
+	if filter == nil {
+		return nil, nil
+	}
+	p, client, err := operator.Connect(c)
 	if err != nil {
 		return nil, err
 	}
-	by := make(map[string]*operator.Link, len(links))
-	for i := range links {
-		by[links[i].Machine] = &links[i]
-	}
-	out := make([]Machine, len(rows))
-	for i, m := range rows {
-		out[i] = Machine{ID: m.ID, Name: m.Name, Link: by[m.ID]}
-	}
-	return out, nil
-}
-
-// Linked resolves a MACHINE argument, first in the local links and then at the plane. An exact match in either place
-// has priority over a prefix match. If the plane does not answer, Linked refuses a prefix match, because the argument
-// may be the full name of another machine that only the plane knows.
-func Linked(ctx context.Context, c *command.Call, word string) (Machine, error) {
-	links, err := known(ctx, c)
-	if err != nil {
-		return Machine{}, err
-	}
-	l, found, err := operator.FindLink(links, word, true)
-	if err != nil {
-		return Machine{}, err
-	}
-	if found && l.Machine != word {
-		return ofLink(l), checkRecorded(ctx, c, l)
-	}
-	if found {
-		return ofLink(l), nil
-	}
-	l, found, several := operator.FindLink(links, word, false)
-	begins := found || several != nil
-	_, client, err := operator.Connect(c)
-	if err != nil {
-		if begins {
-			return Machine{}, unsure(word, l, several, err)
-		}
-		return Machine{}, unlinked(word, links, err)
-	}
 	defer client.Close()
-	m, err := AtPlane(ctx, client, word, begins)
-	switch f := fault.Of(err); {
-	case err == nil:
-		return withLink(links, m), nil
-	case ctx.Err() != nil:
-		return Machine{}, ctx.Err()
-	case several != nil && f.Exit == fault.NotFound:
-		return Machine{}, several
-	case found && f.Exit == fault.NotFound:
-		return ofLink(l), nil
-	case begins:
-		return Machine{}, unsure(word, l, several, err)
-	case f.Exit == fault.NotFound || f.Exit == fault.Usage:
-		return Machine{}, err
-	}
-	return Machine{}, unlinked(word, links, err)
-}
-
-// unlinked returns the error for a name that matches no link and could not be looked up at the plane.
-func unlinked(word string, links []operator.Link, err error) error {
-	names := make([]string, len(links))
-	for i, l := range links {
-		names[i] = l.Name
-	}
-	f := fault.Of(err)
-	return fault.New(fault.NotFound, "no_destination", "no SSH destination is known for %s: %s", printable.Line(word), f.Msg).
-		WithHint("%s", didYouMean(word, names, f.Hint))
-}
-
-// unsure returns the error for an abbreviated machine name that could not be checked with the plane.
-func unsure(word string, l operator.Link, several, err error) error {
-	if several != nil {
-		return several
-	}
-	f := fault.Of(err)
-	return fault.New(f.Exit, f.Code, "%[1]q may be short for %[2]s, but fleet cannot ask the plane whether another machine is named %[1]q: %[3]s",
-		word, ofLink(l).Label(), f.Msg).WithHint("use the full name: %s", ofLink(l).Label())
-}
-
-func known(ctx context.Context, c *command.Call) ([]operator.Link, error) {
-	p, err := operator.CurrentPlane(c)
+	filter.Except = "" // withoutExceptions checks them
+	list, err := client.Places(ctx, *filter)
 	if err != nil {
 		return nil, err
 	}
-	return linksOf(ctx, p)
-}
-
-func ofLink(l operator.Link) Machine { return Machine{ID: l.Machine, Name: l.Name, Link: &l} }
-
-// LinkedExactly is like Linked, but for commands that cannot be undone. It requires a full name or ID. Names are
-// checked with the plane, because the locally stored name may be outdated.
-func LinkedExactly(ctx context.Context, c *command.Call, word string) (Machine, error) {
-	links, err := known(ctx, c)
-	if err != nil {
-		return Machine{}, err
+	NoteSelector(ctx, c, client, s.filter, len(list))
+	if !s.spec.ReadsOnly && len(list) > 0 {
+		NoteFacts(c, s.filter)
 	}
-	l, found, err := operator.FindLink(links, word, true)
-	if err != nil {
-		return Machine{}, err
-	}
-	if found && l.Machine == word {
-		return ofLink(l), nil
-	}
-	_, client, err := operator.Connect(c)
-	if err != nil {
-		if found {
-			return Machine{}, err
-		}
-		return Machine{}, unlinked(word, links, err)
-	}
-	defer client.Close()
-	m, err := AtPlane(ctx, client, word, true)
-	switch f := fault.Of(err); {
-	case found && err == nil && m.ID != l.Machine:
-		// The linked machine was renamed, and another machine has its old name.
-		return Machine{}, fault.New(fault.Usage, "ambiguous", "%q is ambiguous: the plane uses this name for machine %s, but this computer uses it for machine %s", word, m.ID, l.Machine).
-			WithHint("use the ID")
-	case found && (err == nil || f.Exit == fault.NotFound):
-		return ofLink(l), nil
-	case found:
-		return Machine{}, err
-	case err == nil:
-		return withLink(links, m), nil
-	case ctx.Err() != nil:
-		return Machine{}, ctx.Err()
-	case f.Code == wire.CodeNotFound:
-		return Machine{}, f.WithHint("%s\nto remove the agent of a deleted machine, run fleet uninstall ACCOUNT@HOST", f.Hint)
-	case f.Exit == fault.NotFound || f.Exit == fault.Usage:
-		return Machine{}, err
-	}
-	return Machine{}, unlinked(word, links, err)
-}
-
-// withLink combines a machine record with the machine's link, if there is one. It uses the name from the
-// record, because the link's name may be outdated.
-func withLink(links []operator.Link, m wire.Machine) Machine {
-	out := Machine{ID: m.ID, Name: m.Name}
-	for i := range links {
-		if links[i].Machine == m.ID {
-			out.Link = &links[i]
+	for _, pattern := range s.words.Patterns {
+		if !s.bySelector() && !slices.ContainsFunc(list, func(m wire.MachinePlace) bool { return nameset.Match(pattern, m.Name) }) {
+			return nil, fault.New(fault.NotFound, wire.CodeNotFound, "no machine matches %q", pattern).WithHint("fleet ls lists the machines")
 		}
 	}
-	return out
+	return WithLinks(p, list)
 }
 
-// AtPlane looks up a machine at the plane by ID or name. Unless "exact" is set, a unique prefix also matches.
-func AtPlane(ctx context.Context, p *planeclient.Client, word string, exact bool) (wire.Machine, error) {
-	if m, ok := fromBatch(ctx, p, word, exact); ok {
-		return m, nil
+// withoutExceptions applies --except. A name that no machine has is an error, because the machine that the person meant
+// would be changed.
+func (s *Selection) withoutExceptions(ctx context.Context, c *command.Call, machines []Machine, find Find) ([]Machine, error) {
+	known := map[string]bool{}
+	for _, word := range s.words.Exact {
+		known[word] = true
 	}
-	var none wire.Machine
-	if wire.IsMachineID(word) {
-		return p.Machine(ctx, word)
+	for _, m := range machines {
+		known[m.Name] = true
+		known[m.ID] = true
 	}
-	if err := CheckWord(word); err != nil {
-		return none, err
-	}
-	found, err := p.Machines(ctx, wire.MachineFilter{Match: word})
-	if err != nil {
-		return none, err
-	}
-	var fit []wire.Machine
-	for _, m := range found.Machines {
-		if m.ID == word || m.Name == word || !exact && (strings.HasPrefix(m.ID, word) || strings.HasPrefix(m.Name, word)) {
-			fit = append(fit, m)
+	except := slices.Clone(s.except)
+	for _, word := range s.except {
+		switch {
+		case known[word]:
+		case !nameset.IsPattern(word):
+			m, err := find(ctx, c, word)
+			if err := checkExact(word, m, err); err != nil {
+				return nil, fmt.Errorf("--except: %w", err)
+			}
+			except = append(except, m.ID) // its link may have an older name
+		case !slices.ContainsFunc(machines, func(m Machine) bool { return nameset.Match(word, m.Name) }):
+			c.Notef("warning: --except %s leaves out no machine", command.Quote(word))
 		}
 	}
-	switch len(fit) {
-	case 1:
-		return fit[0], nil
-	case 0:
-		err := NoMachine(word, found.Similar)
-		if len(found.Machines) > 0 {
-			err = err.WithHint("this command does not accept an abbreviated name; use the exact name or the ID")
-		}
-		return none, err
-	}
-	names := make([]string, 0, len(fit))
-	for _, m := range fit {
-		names = append(names, fmt.Sprintf("%s (%s)", printable.Line(m.Name), m.ID))
-	}
-	if found.More > 0 {
-		names = append(names, fmt.Sprintf("and %d more", found.More))
-	}
-	return none, fault.New(fault.Usage, "ambiguous", "%q matches %d machines: %s", word, len(fit)+found.More, strings.Join(names, ", "))
+	set := planeclient.NewNameSet(except)
+	return slices.DeleteFunc(machines, func(m Machine) bool { return set.Has(m.Name, m.ID) }), nil
 }
 
-// NoMachine returns the error for a name or ID that matches no machine. "similar" holds the plane's
-// suggestions.
-func NoMachine(word string, similar []string) *fault.Error {
-	return fault.New(fault.NotFound, wire.CodeNotFound, "no machine %q", word).WithHint("%s", didYouMean(word, similar, "fleet ls lists the machines"))
+// withoutUnlinked applies --reachable.
+func (s *Selection) withoutUnlinked(c *command.Call, machines []Machine) []Machine {
+	if !s.reachable {
+		return machines
+	}
+	var left []string
+	machines = slices.DeleteFunc(machines, func(m Machine) bool {
+		if m.Link == nil {
+			left = append(left, m.Label())
+		}
+		return m.Link == nil
+	})
+	if len(left) > 0 {
+		c.Notef("left out, because there is no link: %s", Counted(left))
+	}
+	if instead := withoutSSHHint(c, command.Quote(nameset.Text(left, len(left)))); len(left) > 0 && instead != "" && len(instead) < maxRepeat {
+		c.Notef("without SSH: %s", instead)
+	}
+	return machines
 }

@@ -1,0 +1,110 @@
+package complete
+
+import (
+	"context"
+	"maps"
+	"slices"
+	"strings"
+
+	"fleet.example/fleet/core/cli/localcmd"
+	"fleet.example/fleet/core/command"
+	"fleet.example/fleet/core/operator"
+	"fleet.example/fleet/core/planeclient"
+	"fleet.example/fleet/core/wire"
+)
+
+// namesPerson reports whether the argument NAME of a command is a person who exists.
+func namesPerson(command string) bool {
+	return strings.HasPrefix(command, "person ") || command == "team rm" || command == "team add"
+}
+
+// atPlane calls ask() with a client that has little time. It does nothing without a login.
+func atPlane(ctx context.Context, c *command.Call, ask func(context.Context, *operator.Plane, *planeclient.Client)) {
+	p, client, err := operator.Connect(c)
+	if err != nil {
+		return
+	}
+	defer client.Close()
+	ctx, cancel := context.WithTimeout(ctx, localcmd.LookUpWithin)
+	defer cancel()
+	ask(ctx, p, client)
+}
+
+// completeOrders returns the IDs of the recent batches. Those of colleagues begin with the submitter.
+func completeOrders(ctx context.Context, c *command.Call) (found []command.Candidate) {
+	atPlane(ctx, c, func(ctx context.Context, p *operator.Plane, client *planeclient.Client) {
+		batches, _ := client.Batches(ctx, "")
+		for _, b := range batches {
+			word := b.ID
+			if b.Submitter != p.Person() {
+				word = b.Submitter + ":" + word
+			}
+			found = append(found, command.Candidate{Word: word})
+		}
+	})
+	return found
+}
+
+// keyHolders returns the names of the people at the plane and in the team, by the fingerprints of their keys.
+func keyHolders(ctx context.Context, p *operator.Plane, client *planeclient.Client) map[string]string {
+	holders := map[string]string{}
+	list, _ := client.Persons(ctx)
+	for _, person := range list.Persons {
+		for _, key := range person.Keys {
+			holders[key.Fingerprint] = person.Name
+		}
+	}
+	if v := p.Team(); v != nil {
+		for _, person := range v.People {
+			for _, key := range person.Keys {
+				holders[key.Fingerprint] = person.Name
+			}
+		}
+	}
+	return holders
+}
+
+func completePeople(ctx context.Context, c *command.Call) (found []command.Candidate) {
+	atPlane(ctx, c, func(ctx context.Context, p *operator.Plane, client *planeclient.Client) {
+		for _, name := range slices.Compact(slices.Sorted(maps.Values(keyHolders(ctx, p, client)))) {
+			found = append(found, command.Candidate{Word: name})
+		}
+	})
+	return found
+}
+
+// completeKeys returns the keys of the person that the first argument names. For fleet signers, it returns the signers
+// of the named machines, or else everybody's keys.
+func completeKeys(ctx context.Context, c *command.Call, name string) (found []command.Candidate) {
+	atPlane(ctx, c, func(ctx context.Context, p *operator.Plane, client *planeclient.Client) {
+		holders := keyHolders(ctx, p, client)
+		keys := slices.Sorted(maps.Keys(holders))
+		switch {
+		case namesPerson(name):
+			keys = slices.DeleteFunc(keys, func(key string) bool { return holders[key] != c.Arg(0) })
+		case len(c.Args) > 0:
+			keys = signersOf(ctx, client, c.Args)
+		}
+		for _, key := range keys {
+			found = append(found, command.Candidate{Word: key, Description: holders[key]})
+		}
+	})
+	return found
+}
+
+func signersOf(ctx context.Context, client *planeclient.Client, words []string) (keys []string) {
+	words = slices.DeleteFunc(slices.Clone(words), func(word string) bool { return wire.CheckName(word) != nil && !wire.IsMachineID(word) })
+	machines, _ := client.Resolve(ctx, words)
+	var ids []string
+	for _, m := range machines {
+		ids = append(ids, m.ID)
+	}
+	reports, _ := client.Signers(ctx, ids)
+	for _, report := range reports {
+		for _, signer := range report.Signers {
+			keys = append(keys, signer.Fingerprint)
+		}
+	}
+	slices.Sort(keys)
+	return slices.Compact(keys)
+}

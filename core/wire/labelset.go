@@ -1,0 +1,66 @@
+package wire
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+)
+
+// LabelSet is a condition of the form "k in (a,b)" or "k notin (a,b)". The client applies it, so that it works with
+// every plane. Like k!=v, notin also selects machines without the label.
+type LabelSet struct {
+	Key    string
+	Values []string
+	Not    bool
+}
+
+// Match reports whether labels meet the condition.
+func (s LabelSet) Match(labels map[string]string) bool {
+	value, has := labels[s.Key]
+	return (has && slices.Contains(s.Values, value)) != s.Not
+}
+
+// SplitSelector separates the LabelSet conditions of a selector from those that ParseSelector reads.
+func SplitSelector(selector string) (plain string, sets []LabelSet, err error) {
+	if len(selector) > maxSelector {
+		return "", nil, fmt.Errorf("the selector is longer than %d bytes", maxSelector)
+	}
+	var terms []string
+	for rest, more := selector, selector != ""; more; {
+		open := strings.IndexByte(rest, '(')
+		if comma := strings.IndexByte(rest, ','); open < 0 || comma >= 0 && comma < open {
+			var term string
+			term, rest, more = strings.Cut(rest, ",")
+			terms = append(terms, strings.TrimSpace(term))
+			continue
+		}
+		values, after, closed := strings.Cut(rest[open+1:], ")")
+		set, valid := labelSetOf(rest[:open], values)
+		between, next, found := strings.Cut(after, ",")
+		if !closed || !valid || strings.TrimSpace(between) != "" {
+			return "", nil, fmt.Errorf("%q is not a condition of the form k in (a,b) or k notin (a,b)", rest)
+		}
+		sets = append(sets, set)
+		rest, more = next, found
+	}
+	if slices.Contains(terms, "") {
+		return "", nil, fmt.Errorf("%q has an empty condition", selector)
+	}
+	return strings.Join(terms, ","), sets, nil
+}
+
+func labelSetOf(head, values string) (set LabelSet, valid bool) {
+	words := strings.Fields(head)
+	if len(words) != 2 || CheckName(words[0]) != nil || words[1] != "in" && words[1] != "notin" {
+		return set, false
+	}
+	set = LabelSet{Key: words[0], Not: words[1] == "notin"}
+	for value := range strings.SplitSeq(values, ",") {
+		value = strings.TrimSpace(value)
+		if value == "" || CheckLabelValue(value) != nil { // an empty value may be an unset shell variable
+			return set, false
+		}
+		set.Values = append(set.Values, value)
+	}
+	return set, true
+}
