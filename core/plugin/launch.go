@@ -12,6 +12,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/hashicorp/go-hclog"
@@ -70,6 +71,7 @@ type Process struct {
 	client *plugin.Client
 	tail   *tail
 	conn   *grpc.ClientConn
+	late   atomic.Bool // a call has missed its deadline
 
 	hostServer *grpc.Server
 	served     chan struct{} // closed when hostServer has stopped
@@ -293,6 +295,9 @@ func (p *Process) Invoke(ctx context.Context, method string, request, response a
 		defer cancel()
 	}
 	err := sdk.ErrorFromWire(p.conn.Invoke(ctx, method, request, response, opts...))
+	if err != nil && errors.Is(ctx.Err(), context.DeadlineExceeded) {
+		p.late.Store(true)
+	}
 	if err == nil || outer.Err() != nil {
 		return err
 	}

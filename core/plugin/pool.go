@@ -96,7 +96,7 @@ func (p *Pool) acquire(ctx context.Context, f Found, start func(*member) error) 
 		case <-ctx.Done():
 			return nil, errors.Join(ctx.Err(), m.release())
 		}
-		if m.process != nil && p.accepts(m) && m.process.proc.ended() == "" {
+		if p.accepts(m) && m.works() {
 			return m, nil
 		}
 		m.retire()
@@ -133,6 +133,15 @@ func (p *Pool) accepts(m *member) bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	return p.current[m.key] == m
+}
+
+// works reports whether a started process can serve another user. A service manager that has missed a deadline may be
+// frozen. A transport misses deadlines whenever a host is down, so hangUp tests it instead.
+func (m *member) works() bool {
+	if m.process == nil || m.process.proc.ended() != "" {
+		return false
+	}
+	return m.service == nil || !m.process.late.Load()
 }
 
 // m.start starts the process. If that fails, it releases the member.

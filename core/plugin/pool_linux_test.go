@@ -46,6 +46,23 @@ func TestOneServiceManagerServesManyMachines(t *testing.T) {
 	}
 }
 
+func TestLateServiceManagerGetsNoNewMachines(t *testing.T) { // R41
+	pool, d := ownPool(t)
+	first, err := pool.Service(within(t, time.Minute), "plain")
+	if err != nil {
+		t.Fatal(err)
+	}
+	if _, err := first.Detect(within(t, 0), here(t)); err == nil {
+		t.Fatal("a call without time has succeeded")
+	}
+	if _, err := pool.Service(within(t, time.Minute), "plain"); err != nil {
+		t.Fatal(err)
+	}
+	if running := launches(t, d); len(running) != 2 {
+		t.Errorf("want a second process, got %v", running)
+	}
+}
+
 // listener is a TransportHost that passes on the output of a ProxyCommand.
 type listener struct {
 	sdk.NoTransportHost
