@@ -56,7 +56,8 @@
 // instance, a new tree and new listings. Nothing from before the overflow is reused.
 //
 // inotify does not report writes through mmap, changes that another computer makes on a network
-// file system, or a mount on top of a directory.
+// file system, or a mount on top of a directory. Nor does it report that the root of the tree has lost its path
+// through a change further up. The package checks the path before each event and once a second, and ends the watch.
 //
 // On other systems, the package uses fsnotify, which identifies directories by name.
 //

@@ -24,6 +24,10 @@ type nameScan struct {
 	dirs   map[string]bool // watched directories by absolute path
 	report func(wire.WatchEvent) error
 	kind   string
+
+	changes <-chan fsnotify.Event      // notify.Events, except in tests
+	entries map[string]map[string]bool // the names in each watched directory
+	blocked map[string]bool            // see blocks
 }
 
 func newNameScan(t *Target) (*nameScan, error) {
@@ -39,7 +43,8 @@ func newNameScan(t *Target) (*nameScan, error) {
 	if err != nil {
 		return nil, nameScanError(err, t.Path)
 	}
-	return &nameScan{target: t, notify: n, dirs: map[string]bool{t.Path: true}, kind: wire.WatchExists}, nil
+	return &nameScan{target: t, notify: n, dirs: map[string]bool{t.Path: true}, kind: wire.WatchExists,
+		changes: n.Events, entries: map[string]map[string]bool{}, blocked: map[string]bool{}}, nil
 }
 
 func nameScanError(err error, path string) error {
@@ -56,7 +61,7 @@ func nameScanError(err error, path string) error {
 func (l *nameScan) close() { l.notify.Close() }
 
 func (l *nameScan) run(ctx context.Context, t *reporter) error {
-	l.report = t.report
+	l.report = t.reportChange
 	err := l.list(l.target.Path)
 	if err == nil {
 		l.kind = wire.WatchCreated
@@ -69,13 +74,18 @@ func (l *nameScan) run(ctx context.Context, t *reporter) error {
 		case <-ctx.Done():
 			err = ctx.Err()
 		case <-looks.C:
-			err = l.target.checkExists()
-		case ev, ok := <-l.notify.Events:
+			if err = l.target.checkExists(); err == nil {
+				err = l.listBlocked()
+			}
+		case ev, ok := <-l.changes:
 			if !ok {
 				return errors.New("the system ended the watch")
 			}
 			err = l.process(ev)
 		case failed := <-l.notify.Errors:
+			if errors.Is(failed, fs.ErrNotExist) {
+				continue // fsnotify could not open an entry, such as a dangling symbolic link
+			}
 			if errors.Is(failed, fsnotify.ErrEventOverflow) {
 				err = overflow{wire.OverflowKernel}
 			} else if err = nameScanError(failed, l.target.Path); failed == nil {
@@ -106,6 +116,7 @@ func (l *nameScan) list(dir string) error {
 
 // found emits an event for a directory entry. If the entry is a subdirectory, found also watches it.
 func (l *nameScan) found(at string, dir bool) error {
+	l.remember(at)
 	if l.kind != wire.WatchExists || l.target.Initial {
 		if err := l.reportEntry(l.kind, at, dir); err != nil {
 			return err
@@ -151,14 +162,20 @@ func (l *nameScan) process(ev fsnotify.Event) error {
 	}
 	switch {
 	case ev.Has(fsnotify.Create):
+		if l.knows(at) && blocks(at) {
+			return nil // fsnotify reports such an entry again at each change of its directory
+		}
 		st, err := os.Lstat(at)
 		return l.found(at, err == nil && st.IsDir())
 	case ev.Has(fsnotify.Remove), ev.Has(fsnotify.Rename):
 		dir := l.dirs[at]
+		delete(l.entries[filepath.Dir(at)], filepath.Base(at))
 		for d := range l.dirs {
 			if d == at || strings.HasPrefix(d, at+"/") {
 				l.notify.Remove(d) // Remove fails if the watch has already ended
 				delete(l.dirs, d)
+				delete(l.entries, d)
+				delete(l.blocked, d)
 			}
 		}
 		return l.reportEntry(wire.WatchRemoved, at, dir)

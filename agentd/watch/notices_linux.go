@@ -15,7 +15,7 @@ import (
 const pairWait = 2 * time.Millisecond
 
 func (l *treeScan) run(ctx context.Context, t *reporter) error {
-	l.report = t.report
+	l.report = t.reportChange
 	fd, err := unix.Openat(l.fd, ".", unix.O_RDONLY|unix.O_DIRECTORY|unix.O_CLOEXEC, 0)
 	if err != nil {
 		return watchError(err, l.target.Path)

@@ -6,6 +6,7 @@ import (
 	"encoding/hex"
 	"errors"
 	"fmt"
+	"io/fs"
 	"os"
 	"strconv"
 	"strings"
@@ -278,6 +279,16 @@ type reporter struct {
 	waited bool // true if a slow reader has blocked the queue since the last overflow
 }
 
+// reportChange is like report, but fails if the change has happened in a directory that has lost its path.
+func (t *reporter) reportChange(ev wire.WatchEvent) error {
+	if t.ready {
+		if err := t.target.checkPath(); err != nil {
+			return err
+		}
+	}
+	return t.report(ev)
+}
+
 func (t *reporter) report(ev wire.WatchEvent) error {
 	waited, err := t.events.append(t.ctx, ev)
 	t.waited = t.waited || waited
@@ -296,14 +307,37 @@ func (t *Target) includes(name string) bool { return t.Name == "" || t.Name == n
 // recursive reports whether subdirectories are watched too.
 func (t *Target) recursive() bool { return t.Name == "" && !t.Shallow }
 
-// checkExists returns an error if the directory has been removed.
+// checkExists returns an error if the directory has been removed, or has lost its path.
 func (t *Target) checkExists() error {
-	if st, err := t.Dir.Stat(); err == nil {
-		if s, ok := st.Sys().(*syscall.Stat_t); ok && s.Nlink == 0 {
-			return goneError(t)
-		}
+	if st, err := t.Dir.Stat(); err == nil && isRemoved(st) {
+		return goneError(t)
+	}
+	return t.checkPath()
+}
+
+// checkPath returns an error if the directory exists, but Path does not lead to it. The kernel reports nothing if a
+// parent directory is renamed, a symbolic link in the path is changed, or a file system is mounted on the path.
+func (t *Target) checkPath() error {
+	named, err := os.Stat(t.Path)
+	if err != nil && !errors.Is(err, fs.ErrNotExist) && !errors.Is(err, syscall.ENOTDIR) {
+		return nil // the path may still be right
+	}
+	opened, err := t.Dir.Stat()
+	switch {
+	case err != nil || isRemoved(opened): // the removal of its entries is still reported
+		return nil
+	case named == nil:
+		return goneError(t)
+	case !os.SameFile(named, opened):
+		return wire.Refuse(wire.CodeWatchGone, "%s leads to another directory than at the start of the watch", t.Path).
+			WithHint("start the watch again")
 	}
 	return nil
+}
+
+func isRemoved(dir fs.FileInfo) bool {
+	st, ok := dir.Sys().(*syscall.Stat_t)
+	return ok && st.Nlink == 0
 }
 
 func goneError(t *Target) error {
