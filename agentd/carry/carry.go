@@ -94,7 +94,7 @@ func Main(ctx context.Context, dir string, argv []string, stderr io.Writer) int 
 		err = nil
 	}
 	if err == nil && len(p.Fetch) == 0 {
-		err = syscall.Exec(program, argv, os.Environ())
+		err = shim.StartLikeShell(program, argv, shim.Exec)
 	}
 	var status syscall.WaitStatus
 	if err == nil {
@@ -144,7 +144,11 @@ func (p *plan) bring(ctx context.Context, dir string) error {
 // time to pack.
 func run(program string, argv []string) (syscall.WaitStatus, error) {
 	signal.Notify(make(chan os.Signal, 1), syscall.SIGTERM, syscall.SIGINT, syscall.SIGHUP, syscall.SIGQUIT)
-	process, err := os.StartProcess(program, argv, &os.ProcAttr{Files: []*os.File{os.Stdin, os.Stdout, os.Stderr}})
+	var process *os.Process
+	err := shim.StartLikeShell(program, argv, func(path string, argv []string) (err error) {
+		process, err = os.StartProcess(path, argv, &os.ProcAttr{Files: []*os.File{os.Stdin, os.Stdout, os.Stderr}})
+		return err
+	})
 	if err != nil {
 		return 0, err
 	}

@@ -26,7 +26,7 @@ func (m *Manager) configure(ctx context.Context, req wire.SessionRequest) (*shim
 		return nil, "", &RequestError{fmt.Sprintf(format, args...)}
 	}
 	cfg := &shim.Config{Argv: req.Argv, Cwd: m.Account.Home, Umask: login.Umask(ctx, m.Umask), Stdin: req.Stdin || req.PTY != nil, PTY: req.PTY,
-		Limit: defaultLimit, Drop: !req.Attached, Limits: m.limits.Changes(ctx)}
+		Limit: defaultLimit, Drop: !req.Attached, HangUp: req.HangUp, Limits: m.limits.Changes(ctx)}
 	switch {
 	case req.Shell && len(req.Argv) > 0:
 		return bad("a request cannot both give argv and ask for the login shell")

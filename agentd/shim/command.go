@@ -90,6 +90,16 @@ func start(c *Config) (*command, error) {
 	} else if _, err := os.Stat(c.Cwd + "/."); err != nil { // check access here, because exec's error would name the program instead of the directory
 		return nil, fmt.Errorf("cannot use working directory: %w", err)
 	}
+	var cmd *command
+	err = StartLikeShell(path, argv, func(path string, argv []string) (err error) {
+		cmd, err = launchInCgroup(c, path, argv)
+		return err
+	})
+	return cmd, err
+}
+
+// launchInCgroup starts a program in the session's cgroup, or without one if that fails.
+func launchInCgroup(c *Config, path string, argv []string) (*command, error) {
 	if c.Cgroup != "" {
 		if group, err := cgroup.Create(c.Cgroup); err == nil {
 			defer group.Close()
@@ -197,7 +207,7 @@ func lookPath(name, cwd string, env []string) (string, error) {
 			return fmt.Errorf("%s: is a directory", name)
 		}
 		if unix.Access(p, unix.X_OK) != nil {
-			return fmt.Errorf("%s: %w", name, fs.ErrPermission)
+			return whyDenied(name, st.Mode())
 		}
 		return nil
 	}

@@ -36,8 +36,9 @@ type Config struct {
 	Stdin  bool        `json:"stdin"`
 	PTY    *wire.PTY   `json:"pty,omitempty"`
 	Limit  int64       `json:"limit"`
-	Drop   bool        `json:"drop"`             // at the limit, delete the oldest output instead of pausing the command
-	Cgroup string      `json:"cgroup,omitempty"` // the directory of a cgroup to create for the command
+	Drop   bool        `json:"drop"`              // at the limit, delete the oldest output instead of pausing the command
+	Cgroup string      `json:"cgroup,omitempty"`  // the directory of a cgroup to create for the command
+	HangUp bool        `json:"hang_up,omitempty"` // see wire.SessionRequest.HangUp
 
 	Limits []wire.Limit `json:"limits,omitempty"` // the resource limits that differ from the inherited ones
 

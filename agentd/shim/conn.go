@@ -61,6 +61,9 @@ func (s *session) serve(nc net.Conn) {
 			if c.attached.Load() && c.client == s.starter.name && s.exit == nil {
 				s.starter.startTimer(c.acked.Load(), s.forgetStarter)
 			}
+			if c.attached.Load() {
+				s.awaitClient(c.returnsWithin())
+			}
 			s.mu.Unlock()
 			select {
 			case s.connClosed <- struct{}{}:
@@ -139,6 +142,7 @@ func (c *conn) attach(a frame.AttachRequest, from int64) error {
 	if s.attached() >= maxClients {
 		return errTooManyClients
 	}
+	s.stopAwaitingClient()
 	c.client = a.Client
 	if !s.starter.known || s.starter.timer != nil && (a.Client == s.starter.name || a.From >= s.starter.acked) {
 		s.starter.setClient(a.Client)

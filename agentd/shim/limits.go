@@ -40,8 +40,8 @@ func execLimited(text, program string, argv []string) (exit int) {
 		}
 	}
 	if err == nil {
-		err = syscall.Exec(program, argv, os.Environ())
+		err = StartLikeShell(program, argv, Exec)
 	}
-	fmt.Fprintf(os.Stderr, "cannot start %s: %v\n", program, err)
+	fmt.Fprintf(os.Stderr, "cannot start the command: %v\n", err)
 	return startFailure(err).Code
 }

@@ -46,7 +46,7 @@ syntax, use sh -c 'CMD'. Without -i, standard input is /dev/null.
 
 The exit code is that of the command, or 128 plus the number of the signal that ended it, or
 255 if fleet itself failed. Background processes that the command leaves behind continue,
-but fleet stops reading their output a second after the command ends.
+but their output is discarded from a second after the command ends.
 
 The command continues if the connection is lost. It gets SIGTERM if nobody reads its output
 any more, as in a pipe to head.
@@ -266,6 +266,7 @@ func (r *remoteCommand) run(ctx context.Context) error {
 		Input:    r.request.Stdin,
 		Pty:      r.request.PTY != nil,
 		Signals:  true,
+		HangUp:   r.request.HangUp,
 		SSHAgent: r.sshAgent.forward,
 	}
 	if r.timeout > 0 {

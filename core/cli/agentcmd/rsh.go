@@ -50,7 +50,8 @@ func rshCommand(via reach.Reach) *command.Command {
 		Summary: "run a command as ssh does, for rsync and git",
 		Help: `fleet joins the words of CMD with spaces, and the account's shell runs that line. The command
 gets standard input. Without CMD, fleet starts the login shell. The exit codes are those of
-fleet exec.
+fleet exec. If fleet ends before the command, the machine closes the command's input and
+output, as sshd does.
 
 The link of the machine decides how fleet connects. fleet therefore ignores the flags -4, -6,
 -C, -q and -x of ssh, and refuses -p, -i, -F and -J.
@@ -142,6 +143,7 @@ func rshRequest(c *command.Call, opts rshOptions) (req wire.SessionRequest, user
 	if wantsTerminal && req.Stdin && !opts.noTerminal {
 		req.PTY = &wire.PTY{Term: c.Getenv("TERM")}
 	}
+	req.HangUp = req.PTY == nil || !command.IsTerminal(c.Stdin) // only a person at a terminal can return
 	if opts.userSet {
 		users = append(users, opts.user)
 	}

@@ -28,6 +28,7 @@ type Streams struct {
 	HadPTY   bool    // the session has or had a terminal, so its output may change terminal modes
 	Signals  bool    // pass the first interrupt to the command
 	SSHAgent bool    // the person gave -A, which the command for returning to the session repeats
+	HangUp   bool    // the session ends with this process, so there is no way to return to it
 }
 
 // Transfer starts or joins a session, and carries data between the session and the local streams until the session or
@@ -119,6 +120,8 @@ func explainFailure(agent *reach.Agent, streams Streams, err, cause error) error
 		return &command.Exit{Status: 128 + int(syscall.SIGPIPE)}
 	case errors.Is(cause, errTerminal):
 		return cause
+	case streams.HangUp && (cause != nil || errors.Is(err, agentclient.ErrInterrupted)):
+		return fault.New(fault.Interrupted, fault.CodeCanceled, "interrupted")
 	case errors.Is(err, agentclient.ErrInterrupted), errors.Is(err, agentclient.ErrNotBegun), errors.Is(err, agentclient.ErrUnknown):
 		return fault.New(fault.Interrupted, fault.CodeCanceled, "%w", err)
 	case errors.Is(cause, agentclient.ErrDetached):

@@ -1,0 +1,57 @@
+package shim
+
+import (
+	"math"
+	"time"
+)
+
+// A session with Config.HangUp serves a program such as rsync, which cannot return to it. When its client is gone for
+// good, the session host does what sshd does after a lost connection: it closes the command's input and output. The
+// client is gone for good if it says so when it leaves, or if no client has been attached for reconnectWindow.
+
+// awaitClient starts the time in which a client must attach. The caller holds the mutex.
+func (s *session) awaitClient(within time.Duration) {
+	s.stopAwaitingClient()
+	if s.cfg.HangUp && s.cmd != nil && s.exit == nil && s.attached() == 0 {
+		s.hangUpTimer = time.AfterFunc(within, s.hangUp)
+	}
+}
+
+// stopAwaitingClient cancels the hang-up. The caller holds the mutex.
+func (s *session) stopAwaitingClient() {
+	if s.hangUpTimer != nil {
+		s.hangUpTimer.Stop()
+	}
+}
+
+// returnsWithin says how long the client of a closed connection may take to reconnect. See starter for its last
+// acknowledgement.
+func (c *conn) returnsWithin() time.Duration {
+	if c.acked.Load() == math.MaxInt64 {
+		return 0
+	}
+	return reconnectWindow
+}
+
+func (s *session) hangUp() {
+	s.mu.Lock()
+	wanted := s.exit == nil && s.attached() == 0
+	s.hungUp = s.hungUp || wanted
+	s.mu.Unlock()
+	if !wanted {
+		return
+	}
+	s.input.close()
+	s.cmd.closeOutputs()
+	s.spool.Drop() // a pump may be waiting for room
+}
+
+// releaseOutputs closes the command's outputs. `inherited` says that a background process may still write to them.
+func (s *session) releaseOutputs(inherited bool) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if inherited && !s.hungUp {
+		s.cmd.discardOutputs()
+	}
+	s.cmd.closeOutputs()
+}
