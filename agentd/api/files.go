@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"fleet.example/fleet/agentd/files"
+	"fleet.example/fleet/core/tree"
 	"fleet.example/fleet/core/wire"
 )
 
@@ -97,7 +98,13 @@ func readFile(w http.ResponseWriter, r *http.Request, c *fileCall, f *files.File
 	if m := unquote(r.Header.Get("If-Match")); m != "" && m != "*" && m != i.ETag {
 		return &wire.Refusal{Code: wire.CodePrecondition, Msg: string(i.Path) + " does not match the given ETag"}
 	}
-	from, to, partial, err := parseRange(r.Header.Get("Range"), i.Size)
+	whole := io.NewSectionReader(file, 0, i.Size)
+	if r.Header.Get("Range") != "" { // a range needs the true size, which stat does not report in /proc and /sys
+		if whole, err = tree.Content(file, string(i.Path)); err != nil {
+			return wire.RefuseFile(err, string(i.Path))
+		}
+	}
+	from, to, partial, err := parseRange(r.Header.Get("Range"), whole.Size())
 	if err != nil {
 		return err
 	}
@@ -115,21 +122,19 @@ func readFile(w http.ResponseWriter, r *http.Request, c *fileCall, f *files.File
 	status := http.StatusOK
 	if partial {
 		status = http.StatusPartialContent
-		h.Set("Content-Range", "bytes "+strconv.FormatInt(from, 10)+"-"+strconv.FormatInt(to-1, 10)+"/"+strconv.FormatInt(i.Size, 10))
+		h.Set("Content-Range", "bytes "+strconv.FormatInt(from, 10)+"-"+strconv.FormatInt(to-1, 10)+"/"+strconv.FormatInt(whole.Size(), 10))
 	}
 	w.WriteHeader(status)
-	var content io.Reader = io.NewSectionReader(file, from, to-from)
+	var content io.Reader = io.NewSectionReader(whole, from, to-from)
 	if i.Size == 0 && !partial { // files in /proc report size 0 although they have content, see proc(5)
 		content = file
 	}
 	sum := sha256.New()
-	_, err = io.CopyBuffer(io.MultiWriter(pacedWriter{w, c}, sum), content, make([]byte, pieceSize))
-	state := wire.FileAsItWas
-	if err == nil { // ignore the number of bytes copied: sysfs files can be shorter than their reported size
-		err = f.Unchanged(file, i)
-	}
-	if err != nil {
-		state = wire.CodeChanged
+	sent, err := io.CopyBuffer(io.MultiWriter(pacedWriter{w, c}, sum), content, make([]byte, pieceSize))
+	state := wire.CodeChanged
+	// Fewer bytes than expected are no error, because sysfs files can be shorter than their reported size.
+	if err == nil && (f.Unchanged(file, i) == nil || files.OnlyGrew(file, i, io.NewSectionReader(file, from, sent), sum.Sum(nil))) {
+		state = wire.FileAsItWas
 	}
 	h.Set(wire.HeaderSHA256, hex.EncodeToString(sum.Sum(nil)))
 	h.Set(wire.HeaderFileState, state)

@@ -18,6 +18,7 @@
 package files
 
 import (
+	"bytes"
 	"crypto/sha256"
 	"encoding/binary"
 	"encoding/hex"
@@ -246,6 +247,18 @@ func (f *Files) Unchanged(file *os.File, before *wire.FileInfo) error {
 		return wire.Refuse(wire.CodeChanged, "%s changed while it was being read", before.Path)
 	}
 	return nil
+}
+
+// OnlyGrew reports whether a file that has changed is longer than before, and still has the part that was read from it.
+// `sum` is the SHA-256 of the first read of that part.
+func OnlyGrew(file *os.File, before *wire.FileInfo, part *io.SectionReader, sum []byte) bool {
+	st, err := file.Stat()
+	if err != nil || st.Size() <= before.Size {
+		return false
+	}
+	second := sha256.New()
+	_, err = io.Copy(second, part)
+	return err == nil && bytes.Equal(second.Sum(nil), sum)
 }
 
 func regular(st fs.FileInfo, at string) error {

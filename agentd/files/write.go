@@ -39,7 +39,8 @@ type Content struct {
 // tempName is the prefix of temporary files.
 const tempName = ".fleet-tmp-"
 
-// Write atomically replaces the content of a file. If the path is a symlink, Write replaces the link's target
+// Write replaces the content of a file, atomically except with wire.ConflictInPlace.
+// If the path is a symlink, Write replaces the link's target
 // and keeps the link.
 func (f *Files) Write(c Content) (*wire.FileInfo, error) {
 	at, err := f.resolve(c.Path)
@@ -51,9 +52,9 @@ func (f *Files) Write(c Content) (*wire.FileInfo, error) {
 		return nil, err
 	}
 	switch c.OnConflict {
-	case "", wire.ConflictReplace, wire.ConflictMergeJSON, wire.ConflictFail:
+	case "", wire.ConflictReplace, wire.ConflictMergeJSON, wire.ConflictFail, wire.ConflictInPlace:
 	default:
-		return nil, wire.Refuse(wire.CodeBadRequest, "on_conflict must be replace, merge-json or fail")
+		return nil, wire.Refuse(wire.CodeBadRequest, "on_conflict must be replace, merge-json, in-place or fail")
 	}
 	at, st, err := f.followLinks(at)
 	if err == nil {
@@ -63,13 +64,16 @@ func (f *Files) Write(c Content) (*wire.FileInfo, error) {
 		return nil, refusal(err, at)
 	}
 	w := &writeOp{files: f, at: at, content: c, perm: perm, sum: sha256.New()}
-	if c.OnConflict == wire.ConflictMergeJSON {
+	switch {
+	case c.OnConflict == wire.ConflictMergeJSON:
 		err = w.merge(st)
-	} else {
+	case c.OnConflict == wire.ConflictInPlace && st != nil:
+		err = w.overwrite(c.Body)
+	default:
 		err = w.replace(st, c.Body)
 	}
 	if err != nil {
-		return nil, refusal(err, at)
+		return nil, w.explain(err, st)
 	}
 	return f.Stat(at, false)
 }

@@ -226,6 +226,9 @@ func (c *Client) Write(ctx context.Context, p string, how Put, r io.Reader) (*wi
 	if own := body.failed(); own != nil { // report the local read error, which caused the request to fail
 		return nil, fmt.Errorf("cannot read the new content: %w", own)
 	}
+	if err != nil && how.OnConflict == wire.ConflictInPlace {
+		return nil, orTooOld(err, unknownConflict, "--in-place")
+	}
 	if err != nil {
 		return nil, err
 	}

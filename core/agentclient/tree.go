@@ -22,7 +22,7 @@ func (c *Client) Tree(ctx context.Context, req wire.TreeRequest) (net.Conn, Tree
 	var a TreeAnswer
 	resp, err := c.upgrade(ctx, http.MethodPost, wire.PathTree, req, wire.UpgradeTree)
 	if err != nil {
-		return nil, a, err
+		return nil, a, orTooOld(err, unknownTreeOp, "--in-place")
 	}
 	conn, ok := resp.Body.(net.Conn)
 	if !ok {

@@ -54,6 +54,9 @@ type attempt struct {
 	lanes          int
 	sum            Sum
 	cut            int64 // the sender's connections break after this many bytes in total; 0: they do not break
+	inPlace        bool
+	ignoresCase    bool   // the receiver is told that its file system ignores case
+	meanwhile      func() // see changingConn
 }
 
 func (a attempt) run(t testing.TB) (o outcome) {
@@ -77,16 +80,22 @@ func (a attempt) run(t testing.TB) (o outcome) {
 		if a.cut > 0 {
 			x = &cutConn{x, left}
 		}
+		if a.meanwhile != nil {
+			x = changingConn{x, a.meanwhile}
+		}
 		return x, y
 	}
 	x, y := ends()
 	var mu sync.Mutex
 	s := NewSender(ctx, x, src, SendOptions{Sum: a.sum, Again: a.again})
-	r := NewReceiver(ctx, y, dst, ReceiveOptions{Sum: a.sum, Recursive: !a.plain, Again: a.again, Trouble: func(p Problem) {
+	r := NewReceiver(ctx, y, dst, ReceiveOptions{Sum: a.sum, Recursive: !a.plain, Again: a.again, InPlace: a.inPlace, Trouble: func(p Problem) {
 		mu.Lock()
 		defer mu.Unlock()
 		o.problems = append(o.problems, p)
 	}})
+	if a.ignoresCase {
+		r.names.ignoresCase = func(*os.File) bool { return true }
+	}
 	for range a.lanes {
 		x, y := ends()
 		if err := errors.Join(s.AddLane(x), r.AddLane(y)); err != nil {

@@ -21,7 +21,7 @@
 //     verifies the checksum of each block before it writes the block. It renames the
 //     temporary file after the last block. If this replaces a file, the new file is
 //     flushed to disk before the rename, and gets the old file's mode, owner and
-//     attributes.
+//     attributes. ReceiveOptions.InPlace gives up this guarantee.
 //   - A finished copy survives a power cut. The receiver flushes once, after the last file and before it reports
 //     the result.
 //   - An interrupted copy can continue. A large file gets the same temporary name in every attempt, and the
@@ -31,7 +31,9 @@
 //     nanoseconds, unless they are older than the receiving process.
 //   - Opening a file never blocks, and the package opens no devices. It checks the
 //     type first, and opens only regular files and directories, with O_NONBLOCK.
-//   - The sender skips and reports a file that changes while it is being read.
+//   - The sender skips and reports a file that changes while it is being read. Of a file that only grows, it sends
+//     what was there at the start (see live.go).
+//   - No entry replaces another entry of the same copy because the destination ignores case (see caseGuard).
 //   - Memory use does not depend on the size of the tree. The sender reads directories
 //     in pieces, and limits how far it reads ahead (aheadMost). The receiver limits
 //     how many files and directories the sender can keep open.

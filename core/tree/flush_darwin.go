@@ -14,3 +14,12 @@ func flushFileSystem(dir *os.File) error {
 	}
 	return dir.Sync()
 }
+
+// flushInOrder makes the content of a file reach the disk before any later change does. It avoids os.File.Sync, which
+// waits until the drive has emptied its cache (F_FULLFSYNC). A copy does that once, at its end.
+func flushInOrder(file *os.File) error {
+	if _, err := unix.FcntlInt(file.Fd(), unix.F_BARRIERFSYNC, 0); err == nil {
+		return nil
+	}
+	return retry(func() error { return unix.Fsync(int(file.Fd())) }) // not every file system has barriers
+}

@@ -65,7 +65,7 @@ func readSmallAt(dir *os.File, name string, was *unix.Stat_t, buf []byte) (conte
 		return nil, nil, err
 	}
 	defer unix.Close(fd)
-	for range 2 { // retry once, in case the file has changed since the sender found it
+	for attempt := range 2 { // retry once, in case the file has changed since the sender found it
 		n, err := readAll(fd, buf, was.Size)
 		var now unix.Stat_t
 		if err := retry(func() error { return unix.Fstat(fd, &now) }); err != nil {
@@ -80,6 +80,10 @@ func readSmallAt(dir *os.File, name string, was *unix.Stat_t, buf []byte) (conte
 		// Compare the metadata before and after the read to detect a concurrent write.
 		if versionOf(&now) == versionOf(was) && int64(n) == now.Size {
 			return buf[:n], &now, nil
+		}
+		grew := now.Ino == was.Ino && now.Size > was.Size && was.Size <= min(int64(n), MaxSmall)
+		if attempt > 0 && grew && stillBeginsWith(fd, buf[:was.Size]) {
+			return buf[:was.Size], was, nil
 		}
 		was = &now
 	}

@@ -31,6 +31,8 @@ type ReceiveOptions struct {
 	// Again is true when resuming an interrupted copy. A large file is then skipped if it already exists with
 	// the same size and modification time.
 	Again bool
+	// InPlace writes into existing files instead of replacing them.
+	InPlace bool
 	// Trouble is called for each file or directory that is not copied. Progress is called with the
 	// number of files and bytes written so far. Several goroutines call these functions.
 	Trouble  func(Problem)
@@ -55,6 +57,7 @@ type Receiver struct {
 	blocks  chan blockJob   // blocks from the main lane, for the writers
 	frames  chan []byte     // free buffers for Block frames
 	written fileSystems     // the file systems to flush at the end
+	names   *caseGuard
 
 	mu       sync.Mutex
 	settled  *sync.Cond // broadcast when any count below decreases, or when the copy fails
@@ -81,6 +84,7 @@ func NewReceiver(ctx context.Context, conn net.Conn, dst *Destination, o Receive
 	r := &Receiver{o: o, dst: dst, ctx: ctx, end: end, main: newLane(ctx, conn), dirs: map[uint32]*inDir{}, files: map[uint32]*inFile{}}
 	r.settled = sync.NewCond(&r.mu)
 	r.written = fileSystems{}
+	r.names = newCaseGuard()
 	r.dirs[0] = &inDir{fd: dst.dir, path: dst.path, kept: true}
 	return r
 }

@@ -97,6 +97,9 @@ func (r *Receiver) dir(p []byte) error {
 	case f.parent == 0 && name == "":
 		d.fd, d.kept = r.dst.dir, true
 	default:
+		if failed = r.names.admit(up, name); failed != nil {
+			break
+		}
 		d.fd, d.kept, failed = r.makeDir(up.fd, name, f.mode)
 		d.fresh = !d.kept && !r.o.Again
 		if failed == nil && !d.fresh { // only a directory that existed before can be a mount point
@@ -173,6 +176,7 @@ func (r *Receiver) dirUp(p []byte) error {
 		r.mu.Unlock()
 		return malformed("directory %d is not open", id)
 	}
+	r.names.forget(id)
 	d.up = true
 	d.left++
 	ready := r.leaves(d)
@@ -224,6 +228,9 @@ func (r *Receiver) link(p []byte) error {
 	if err != nil || d.fd == nil {
 		return err
 	}
+	if err := r.names.admit(d, name); err != nil {
+		return r.fail(pathOf(d, name), err)
+	}
 	if err := placeLink(d.fd, name, f.target, f.mtime); err != nil {
 		return r.fail(pathOf(d, name), err)
 	}
@@ -245,6 +252,9 @@ func (r *Receiver) small(p []byte) error {
 	}
 	if err != nil || d.fd == nil {
 		return err
+	}
+	if err := r.names.admit(d, name); err != nil {
+		return r.fail(pathOf(d, name), err)
 	}
 	buf := bytePool.Get().(*[]byte)
 	*buf = append((*buf)[:0], f.content...)
@@ -305,15 +315,18 @@ type smallJob struct {
 // placeSmall writes a small file and adds it to the result.
 func (r *Receiver) placeSmall(j smallJob) error {
 	var err error
-	if r.o.Sum.of(j.f.content) != j.f.sum {
+	switch {
+	case r.o.Sum.of(j.f.content) != j.f.sum:
 		err = wire.Refuse(wire.CodeDamaged, "%s: the content was damaged during the transfer", pathOf(j.d, j.name))
-	} else {
+	case r.o.InPlace:
+		err = overwriteSmall(j.d, j.name, j.f)
+	default:
 		err = placeSmall(j.d, j.name, j.f)
 	}
 	size := int64(len(j.f.content))
 	bytePool.Put(j.buf)
 	if err != nil {
-		err = r.fail(pathOf(j.d, j.name), err)
+		err = r.fail(pathOf(j.d, j.name), r.suggestInPlace(j.d, j.name, err))
 		size = -1
 	}
 	r.mu.Lock()

@@ -36,6 +36,7 @@ type inFile struct {
 	to      string // the final name
 	tmp     string // the temporary name
 	stays   bool   // tmp is a deterministic name, so a retry can resume the file
+	inPlace bool   // the file is the existing one, and there is no temporary file
 	file    *os.File
 	count   int64           // number of blocks
 	there   int64           // number of blocks already on disk from an earlier attempt
@@ -74,6 +75,9 @@ func (r *Receiver) large(p []byte) error {
 		return r.verdict(f.id, Refused, 0)
 	}
 	old, err := replaceable(d.fd, name)
+	if err == nil {
+		err = r.names.admit(d, name)
+	}
 	if err == nil && r.o.Again && old != nil && old.Size == f.size && mtimeOf(old) == f.mtime && writtenSinceStart(old) {
 		r.mu.Lock()
 		r.result.Files++
@@ -87,14 +91,18 @@ func (r *Receiver) large(p []byte) error {
 		return r.ack()
 	}
 	in := &inFile{largeFrame: f, dir: d, to: name, count: blocks(f.size), ahead: map[int64]int64{}}
-	if err == nil {
+	switch {
+	case err != nil:
+	case r.o.InPlace && old != nil:
+		err = in.openExisting()
+	default:
 		err = in.open()
 	}
 	if err != nil {
 		if err := r.verdict(f.id, Refused, 0); err != nil {
 			return err
 		}
-		return r.fail(pathOf(d, name), err)
+		return r.fail(pathOf(d, name), r.suggestInPlace(d, name, err))
 	}
 	r.mu.Lock()
 	r.files[f.id] = in
@@ -155,7 +163,7 @@ func (f *inFile) reopen() bool {
 // leave closes an unfinished file. It deletes the temporary file unless a retry could usefully resume from it.
 func (f *inFile) leave() {
 	f.file.Close()
-	if f.stays && !f.dropped && (f.written >= worthKeeping || f.there*BlockSize >= worthKeeping) {
+	if f.inPlace || f.stays && !f.dropped && (f.written >= worthKeeping || f.there*BlockSize >= worthKeeping) {
 		return
 	}
 	removeAt(f.dir.fd, f.tmp)
@@ -485,6 +493,7 @@ func (r *Receiver) settle(f *inFile) error {
 	if err != nil || f.dropped {
 		f.dropped = true
 		f.leave()
+		err = r.suggestInPlace(f.dir, f.to, err)
 	}
 	r.mu.Lock()
 	delete(r.files, f.id)
@@ -511,6 +520,9 @@ func (r *Receiver) settle(f *inFile) error {
 func (f *inFile) place() error {
 	if err := f.file.Truncate(f.size); err != nil { // extends the file if it ends in a hole
 		return err
+	}
+	if f.inPlace {
+		return finishInPlace(f.dir.fd, f.file, f.to, f.mtime)
 	}
 	old, err := replaceable(f.dir.fd, f.to)
 	if err != nil {

@@ -153,7 +153,7 @@ func place(dir, file *os.File, tmp, name string, mode uint32, mtime int64, old *
 		return err
 	}
 	if old != nil {
-		if err := file.Sync(); err != nil {
+		if err := flushInOrder(file); err != nil {
 			return err
 		}
 	}

@@ -273,6 +273,8 @@ type outDir struct {
 	id   uint32
 	fd   *os.File
 	path string
+	// sizeless is true for the directories in /proc and /sys, whose files can be larger than stat says.
+	sizeless bool
 
 	mu   sync.Mutex
 	uses int  // reference count; the directory is closed when it reaches 0
@@ -331,6 +333,7 @@ func (s *Sender) directory(d *outDir, parent uint32, name string, st *unix.Stat_
 	defer d.release()
 	s.lastDir++
 	d.id = s.lastDir
+	d.sizeless = st.Size == 0
 	frame := dirFrame{id: d.id, parent: parent, mode: permOf(st) & 0o777, mtime: mtimeOf(st), name: name}
 	if err := s.main.put(frame.append); err != nil {
 		return err
@@ -405,7 +408,7 @@ func (l *leaving) send(s *Sender) error {
 // file is announced, so that the receiver can skip the files that it already has. d is nil when copying a
 // single file.
 func (s *Sender) regular(d *outDir, name string, st *unix.Stat_t) error {
-	if d != nil && st.Size <= MaxSmall && !s.o.Again {
+	if d != nil && st.Size <= MaxSmall && !s.o.Again && !(d.sizeless && mayBeGenerated(st)) {
 		if d.found = append(d.found, smallFile{name, st}); len(d.found) < handful {
 			return nil
 		}
@@ -420,10 +423,9 @@ func (s *Sender) regular(d *outDir, name string, st *unix.Stat_t) error {
 		}
 		d.use()
 	}
-	o.was = versionOf(st)
-	o.largeFrame = largeFrame{mode: permOf(st) & 0o777, mtime: mtimeOf(st), size: st.Size, sparse: st.Blocks*512 < st.Size, name: name}
-	if d != nil {
-		o.largeFrame.dir = d.id
+	if err := o.describe(st); err != nil {
+		o.release()
+		return s.skip(o.path, err)
 	}
 	select {
 	case s.large <- struct{}{}:

@@ -1,9 +1,11 @@
 package tree
 
 import (
+	"bytes"
 	"context"
 	"crypto/sha256"
 	"errors"
+	"hash/maphash"
 	"io"
 	"os"
 	"sync"
@@ -21,6 +23,9 @@ type outFile struct {
 	name string
 	file *os.File
 	was  version // the file's version before it was read
+
+	generated *bytes.Reader // the content of a generated file; nil for other files
+	sent      blockDigest   // of the blocks that were read
 
 	verdict chan byte     // the receiver's answer
 	haveAll chan struct{} // signals that all requested hashes have arrived
@@ -60,10 +65,7 @@ func (o *outFile) send(s *Sender) error {
 	}
 	err := s.content(o)
 	if err == nil {
-		var now *unix.Stat_t
-		if now, err = statFile(o.file); err == nil && versionOf(now) != o.was {
-			err = wire.Refuse(wire.CodeChanged, "%s changed while it was read", o.path)
-		}
+		err = s.verify(o)
 	}
 	if err == nil {
 		return s.main.put(func(b []byte) []byte { return appendID(b, End, o.id) })
@@ -143,22 +145,58 @@ type job struct {
 // work reads a block and sends it. If the receiver already has the same content, work sends only a
 // Keep frame.
 func (s *Sender) work(o *outFile, j job, buf []byte) error {
-	data := buf[:o.length(j.index)]
-	if n, err := o.file.ReadAt(data, j.index*BlockSize); n < len(data) {
-		if err == io.EOF || err == nil {
-			return wire.Refuse(wire.CodeChanged, "%s changed while it was read", o.path)
-		}
+	data, err := o.read(j.index, buf)
+	if err != nil {
 		return err
 	}
+	sum := s.o.Sum.of(data)
+	o.sent.add(j.index, sum)
 	if j.compare && sha256.Sum256(data) == j.have {
 		return s.main.put(func(b []byte) []byte { return appendRange(b, Keep, o.id, j.index, 1) })
 	}
-	sum := s.o.Sum.of(data)
-	err := s.least().put(func(b []byte) []byte { return appendBlock(b, o.id, j.index, sum, data) })
+	err = s.least().put(func(b []byte) []byte { return appendBlock(b, o.id, j.index, sum, data) })
 	if err != nil { // the connection failed, so the copy ends
 		s.end(err)
 	}
 	return err
+}
+
+// read reads one block into buf.
+func (o *outFile) read(index int64, buf []byte) ([]byte, error) {
+	var from io.ReaderAt = o.file
+	if o.generated != nil {
+		from = o.generated
+	}
+	data := buf[:o.length(index)]
+	n, err := from.ReadAt(data, index*BlockSize)
+	switch {
+	case n == len(data):
+		return data, nil
+	case err == io.EOF || err == nil:
+		return nil, wire.Refuse(wire.CodeChanged, "%s changed while it was read", o.path)
+	}
+	return nil, err
+}
+
+// describe fills in the frame that announces the file.
+func (o *outFile) describe(st *unix.Stat_t) error {
+	o.was = versionOf(st)
+	o.sent.seed = maphash.MakeSeed()
+	o.largeFrame = largeFrame{mode: permOf(st) & 0o777, mtime: mtimeOf(st), size: st.Size, sparse: st.Blocks*512 < st.Size, name: o.name}
+	if o.dir != nil {
+		o.largeFrame.dir = o.dir.id
+	}
+	if !mayBeGenerated(st) {
+		return nil
+	}
+	content, err := readGenerated(o.file, o.path)
+	if err != nil || st.Size > 0 && int64(len(content)) == st.Size { // the size is true, and the file may be one hole
+		return err
+	}
+	o.generated = bytes.NewReader(content)
+	o.size = int64(len(content))
+	o.sparse = false
+	return nil
 }
 
 // least returns the lane with the fewest bytes waiting to be sent.

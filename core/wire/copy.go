@@ -12,6 +12,8 @@ const (
 	TreeSend    = "send"
 	TreeReceive = "receive"
 	TreeLane    = "lane" // adds a connection to a copy that already runs
+	// TreeReceiveInPlace is like TreeReceive, but writes into existing files. Older agents refuse it.
+	TreeReceiveInPlace = "receive-in-place"
 )
 
 // Values of HeaderTreeAs, in which a receiving agent reports where it writes the files. On a retry, the

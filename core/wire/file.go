@@ -43,6 +43,7 @@ const (
 	ConflictReplace   = "replace"
 	ConflictMergeJSON = "merge-json" // merges the top-level members of the two JSON objects; uploaded members win
 	ConflictFail      = "fail"
+	ConflictInPlace   = "in-place" // writes into the file, which is not atomic; older agents refuse it
 )
 
 // Error codes for file operations.

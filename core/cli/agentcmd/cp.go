@@ -23,6 +23,7 @@ import (
 
 type cpOptions struct {
 	recursive bool
+	inPlace   bool
 	workspace workspaceFlag
 }
 
@@ -50,7 +51,8 @@ DST can name several machines. With a selector or --all, it is :PATH:
 New files and directories get the times of SRC, and its permissions without setuid, setgid
 and sticky bits. An overwritten file keeps its mode, owner and attributes. With -r, fleet
 copies symbolic links as links. It reports FIFOs, sockets and devices and leaves them out. A
-file appears whole or not at all.
+file appears whole or not at all, except with --in-place. Of a log that grows, fleet copies
+what was there at the start.
 
 If the connection is lost, fleet connects again and continues. If you interrupt the copy of
 a large file, the same command continues it later.`,
@@ -58,6 +60,7 @@ a large file, the same command continues it later.`,
 		Flags: command.JSONFlags(true).With(
 			opts.workspace.flag(),
 			command.Bool(&opts.recursive, "r", "copy directories with all their contents").Alias("recursive"),
+			inPlaceFlag(&opts.inPlace),
 		).With(cpSpec.Flags()...),
 		Run: func(ctx context.Context, c *command.Call) error { return runCp(ctx, c, via, opts) },
 	}
@@ -242,6 +245,7 @@ func (cp *copier) emptySummary() *wire.Copy {
 // copyOne copies one source, and adds the result to the summary.
 func (cp *copier) copyOne(ctx context.Context, src, dst copyEnd, summary *wire.Copy) error {
 	t := newTransfer(cp.call, src, dst, cp.opts.recursive)
+	t.inPlace = cp.opts.inPlace
 	result, err := t.run(ctx)
 	if f := fault.Of(err); f != nil {
 		onlyThisSource := f.Exit == fault.NotFound || f.Exit == fault.Refused || f.Exit == fault.Usage

@@ -36,6 +36,7 @@ type transfer struct {
 	call      *command.Call
 	src, dst  copyEnd
 	recursive bool
+	inPlace   bool
 	display   *copyProgress
 
 	mu       sync.Mutex
@@ -157,7 +158,7 @@ func (t *transfer) download(ctx context.Context, again bool) (agentclient.CopyOu
 	}
 	defer destination.Close()
 	t.dst.placement = destination.As()
-	download := agentclient.Copy{Request: t.sendRequest(again), Destination: destination, Trouble: t.addProblem, Progress: t.setProgress}
+	download := agentclient.Copy{Request: t.sendRequest(again), Destination: destination, InPlace: t.inPlace, Trouble: t.addProblem, Progress: t.setProgress}
 	return download.Run(ctx, t.src.agent.Client)
 }
 
@@ -230,6 +231,9 @@ func (t *transfer) sendRequest(again bool) wire.TreeRequest {
 // receiveRequest returns the request for the agent at the destination.
 func (t *transfer) receiveRequest(again bool) wire.TreeRequest {
 	request := t.request(t.dst, wire.TreeReceive, again)
+	if t.inPlace {
+		request.Op = wire.TreeReceiveInPlace
+	}
 	request.Base = wire.Bytes(t.src.base())
 	return request
 }

@@ -21,7 +21,7 @@ func fileCatCommand(via reach.Reach) *command.Command {
 		Name:    "cat",
 		Args:    "MACHINE:PATH",
 		Summary: "print a file",
-		Help:    "After a lost connection, fleet connects again and continues. It fails if the file changes while it is read.",
+		Help:    "After a lost connection, fleet connects again and continues. It fails if the file changes while it is read. Of a log that only grows, fleet prints what was there at the start.",
 		Min:     1, Max: 1,
 		Positional: []*string{&opts.path.word},
 		Flags: command.Flags{

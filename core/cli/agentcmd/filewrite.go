@@ -17,6 +17,7 @@ type fileWriteOptions struct {
 	mode       string
 	modeSet    bool
 	onConflict string
+	inPlace    bool
 	match      matchFlag
 }
 
@@ -35,6 +36,7 @@ func fileWriteCommand(via reach.Reach) *command.Command {
 			command.String(&opts.mode, "mode", "", "set the octal `MODE`").WasSet(&opts.modeSet),
 			command.Choice(&opts.onConflict, "on-conflict", wire.ConflictReplace, "`WHAT` to do if the file exists: replace, merge-json or fail",
 				wire.ConflictReplace, wire.ConflictMergeJSON, wire.ConflictFail),
+			inPlaceFlag(&opts.inPlace),
 			opts.match.flag(),
 			opts.path.workspace.flag(),
 		),
@@ -42,9 +44,17 @@ func fileWriteCommand(via reach.Reach) *command.Command {
 	}
 }
 
+// inPlaceFlag returns --in-place for the commands that write files.
+func inPlaceFlag(value *bool) command.Flag {
+	return command.Bool(value, "in-place", "write into an existing file, such as a bind-mounted one, instead of replacing it; not atomic")
+}
+
 func (opts *fileWriteOptions) check(c *command.Call) error {
 	if err := opts.path.check(false); err != nil {
 		return err
+	}
+	if opts.inPlace && opts.onConflict != wire.ConflictReplace {
+		return fault.Usagef("--in-place and --on-conflict %s exclude each other", opts.onConflict)
 	}
 	if opts.modeSet {
 		mode, err := strconv.ParseUint(opts.mode, 8, 16)
@@ -65,6 +75,9 @@ func runFileWrite(ctx context.Context, c *command.Call, via reach.Reach, opts fi
 	}
 	defer agent.Close()
 	put := agentclient.Put{Mode: opts.mode, OnConflict: opts.onConflict, Match: opts.match.etag}
+	if opts.inPlace {
+		put.OnConflict = wire.ConflictInPlace
+	}
 	info, err := agent.Write(ctx, path, put, c.Input())
 	return c.Show(info, err, nil)
 }

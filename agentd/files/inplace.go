@@ -1,0 +1,76 @@
+package files
+
+import (
+	"bytes"
+	"errors"
+	"io"
+	"io/fs"
+	"os"
+	"syscall"
+
+	"golang.org/x/sys/unix"
+
+	"fleet.example/fleet/core/tree"
+	"fleet.example/fleet/core/wire"
+)
+
+// maxHeldBack is how much content a write in place receives before it changes the file. A lost connection therefore
+// cannot leave half of a smaller file.
+const maxHeldBack = 1 << 20
+
+// overwrite writes the body into the existing file, and then truncates the file.
+func (w *writeOp) overwrite(body io.Reader) error {
+	file, err := w.files.Tree.OpenFile(w.at, os.O_WRONLY|unix.O_NONBLOCK|unix.O_NOCTTY, 0)
+	if err != nil {
+		return err
+	}
+	defer file.Close()
+	body = io.TeeReader(body, w.sum)
+	start, err := io.ReadAll(io.LimitReader(body, maxHeldBack))
+	if err != nil {
+		return err
+	}
+	if len(start) < maxHeldBack {
+		if err := w.verifySum(); err != nil {
+			return err
+		}
+	}
+	if err := w.prepareOpen(file); err != nil {
+		return err
+	}
+	size, err := io.Copy(file, io.MultiReader(bytes.NewReader(start), body))
+	if err != nil {
+		return err
+	}
+	if w.verifySum() != nil {
+		return wire.Refuse(wire.CodeDamaged, "checksum mismatch: the content was damaged during the transfer; write %s again", w.at)
+	}
+	if err := file.Truncate(size); err != nil {
+		return err
+	}
+	if err := file.Sync(); err != nil && !errors.Is(err, syscall.EINVAL) { // files in /proc cannot be flushed
+		return err
+	}
+	return file.Close()
+}
+
+// prepareOpen checks the conditions of the write against the open file, and sets the requested mode.
+func (w *writeOp) prepareOpen(file *os.File) error {
+	st, err := file.Stat()
+	if err != nil {
+		return err
+	}
+	if err := w.content.check(w.at, st); err != nil || w.perm == nil {
+		return err
+	}
+	return file.Chmod(*w.perm)
+}
+
+// explain returns the error for a failed write. It names --in-place if that would work. st describes the existing
+// file, or is nil.
+func (w *writeOp) explain(err error, st fs.FileInfo) error {
+	if st == nil || w.content.OnConflict == wire.ConflictInPlace || !tree.RenameRefused(err) || unix.Access(w.at, unix.W_OK) != nil {
+		return refusal(err, w.at)
+	}
+	return wire.Refuse(wire.CodeForbidden, "%s", wire.RefuseFile(err, "cannot replace "+w.at).Msg).WithHint(tree.InPlaceHint)
+}
