@@ -137,6 +137,8 @@ var agentRoutes = []route{
 	{"POST", wire.PathWorkspaces, fullToken, (*Server).createWorkspace},
 	{"GET", wire.PathWorkspaces + "/{name}", anyToken, (*Server).showWorkspace},
 	{"DELETE", wire.PathWorkspaces + "/{name}", fullToken, (*Server).removeWorkspace},
+	{"POST", wire.PathWorkspaces + "/{name}" + wire.PathWorkspaceCleanup, fullToken, (*Server).cleanWorkspace},
+	{"GET", wire.PathWorkspaces + "/{name}" + wire.PathWorkspaceUnsaved, fullToken, (*Server).unsavedInWorkspace},
 	{"GET", wire.PathWatch, anyToken, (*Server).watch},
 	{"GET", wire.PathLogs, fullToken, (*Server).logs},
 	{"POST", wire.PathStop, fullToken, (*Server).stop},

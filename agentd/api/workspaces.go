@@ -69,6 +69,27 @@ func (s *Server) removeWorkspace(w http.ResponseWriter, r *http.Request) error {
 	return answer(w, done)
 }
 
+func (s *Server) cleanWorkspace(w http.ResponseWriter, r *http.Request) error {
+	var req wire.WorkspaceRemoval
+	if err := readBody(w, r, &req); err != nil {
+		return err
+	}
+	name := r.PathValue("name")
+	kept, err := s.Workspaces.Clean(r.Context(), name, req.Env, func() (int, error) { return s.Sessions.HeldIn(name) })
+	if err != nil {
+		return err
+	}
+	return answer(w, kept)
+}
+
+func (s *Server) unsavedInWorkspace(w http.ResponseWriter, r *http.Request) error {
+	unsaved, err := s.Workspaces.Unsaved(r.Context(), r.PathValue("name"))
+	if err != nil {
+		return err
+	}
+	return answer(w, unsaved)
+}
+
 func (s *Server) runningIn(workspace string) (int, error) {
 	n, err := s.Sessions.RunningIn()
 	return n[workspace], err

@@ -18,6 +18,7 @@ import (
 
 	"fleet.example/fleet/agentd/installation"
 	"fleet.example/fleet/agentd/login"
+	"fleet.example/fleet/agentd/shim"
 	"fleet.example/fleet/core/place"
 	"fleet.example/fleet/core/wire"
 )
@@ -60,15 +61,15 @@ func run(ctx context.Context, c command) (out, tail string, err error) {
 	cmd.WaitDelay = lastWords
 	var said tailWriter
 	head := headWriter{}
-	cmd.Stdout, cmd.Stderr = &said, &said // one pipe keeps the output in order
-	if c.live != nil {
-		cmd.Stdout = io.MultiWriter(&said, c.live)
-		cmd.Stderr = cmd.Stdout
+	switch {
+	case c.wantStdout:
+		cmd.Stdout, cmd.Stderr = both{&head, &said}, &said
+		err = cmd.Run()
+	case c.live != nil:
+		err = runScript(cmd, io.MultiWriter(&said, c.live))
+	default:
+		err = runScript(cmd, &said)
 	}
-	if c.wantStdout {
-		cmd.Stdout = both{&head, &said}
-	}
-	err = cmd.Run()
 	switch {
 	case errors.Is(err, exec.ErrWaitDelay):
 		err = nil // the program succeeded, but a background process still holds its output open
@@ -76,6 +77,36 @@ func run(ctx context.Context, c command) (out, tail string, err error) {
 		err = fmt.Errorf("%w after %v", errTimeout, c.timeout)
 	}
 	return head.String(), said.String(), err
+}
+
+// runScript runs cmd and copies its output, through one pipe that keeps it in order. A background process that keeps
+// the pipe can go on writing, and its output is discarded.
+func runScript(cmd *exec.Cmd, output io.Writer) error {
+	r, w, err := os.Pipe()
+	if err != nil {
+		return err
+	}
+	defer r.Close()
+	cmd.Stdout, cmd.Stderr = w, w
+	err = cmd.Start()
+	w.Close()
+	if err != nil {
+		return err
+	}
+	copied := make(chan error, 1)
+	go func() { // this goroutine ends with the pipe or at its deadline
+		_, err := io.Copy(output, r)
+		copied <- err
+	}()
+	err = cmd.Wait()
+	r.SetReadDeadline(time.Now().Add(lastWords))
+	if <-copied == nil {
+		return err
+	}
+	if reader, failed := shim.Discard(r); failed == nil { // a failure must not change the script's result
+		go reader.Wait() // this goroutine ends with the last background process
+	}
+	return err
 }
 
 type headWriter struct{ bytes.Buffer }

@@ -468,16 +468,9 @@ func (m *Manager) Remove(ctx context.Context, name string, env map[string]string
 	defer m.release(name, h)
 	h.Lock()
 	defer h.Unlock()
-	r, err := m.load(name)
+	r, err := m.loadIdle(ctx, name, running)
 	if err != nil {
 		return nil, err
-	}
-	n, err := m.remaining(ctx, running)
-	if err != nil {
-		return nil, err
-	}
-	if n > 0 {
-		return nil, wire.Refuse(wire.CodeWorkspaceBusy, "workspace %s is in use (sessions still running or sending output: %d)", name, n).WithHint("to list these sessions, run fleet sessions MACHINE --json")
 	}
 	done := &wire.WorkspaceRemoved{Schema: wire.SchemaWorkspace, Name: name}
 	if !r.Cleaned {

@@ -55,6 +55,20 @@ func (c *Client) RemoveWorkspace(ctx context.Context, name string, req wire.Work
 	return &out, c.call(ctx, http.MethodDelete, workspacePath(name), req, &out)
 }
 
+// CleanWorkspace runs the cleanup script of a workspace and keeps the workspace.
+func (c *Client) CleanWorkspace(ctx context.Context, name string, req wire.WorkspaceRemoval) (*wire.Workspace, error) {
+	var out wire.Workspace
+	err := c.call(ctx, http.MethodPost, workspacePath(name)+wire.PathWorkspaceCleanup, req, &out)
+	return &out, orTooOld(err, unknownPath, "fleet workspace clean")
+}
+
+// UnsavedInWorkspace lists the work that a removal of the workspace would lose.
+func (c *Client) UnsavedInWorkspace(ctx context.Context, name string) ([]wire.UnsavedCheckout, error) {
+	var out wire.WorkspaceUnsaved
+	err := c.call(ctx, http.MethodGet, workspacePath(name)+wire.PathWorkspaceUnsaved, nil, &out)
+	return out.Checkouts, orTooOld(err, unknownPath, "this check")
+}
+
 func workspacePath(name string) string { return wire.PathWorkspaces + "/" + url.PathEscape(name) }
 
 // patience returns how long the client waits for the response to a request with this body.

@@ -11,6 +11,12 @@ import (
 // DELETE removes it. The agent answers after all clones and scripts have finished.
 const PathWorkspaces = "/v1/workspaces"
 
+// Paths below that of one workspace. Older agents have neither.
+const (
+	PathWorkspaceCleanup = "/cleanup" // POST WorkspaceRemoval: runs the cleanup script, deletes nothing, and returns the Workspace
+	PathWorkspaceUnsaved = "/unsaved" // GET: WorkspaceUnsaved
+)
+
 // HeaderPrepare is set on a session request to stream the output of the workspace's prepare script. The agent
 // then sends interim responses (status 102), each with a base64-encoded chunk of output in this header. The
 // first response is sent immediately and carries no output. Older agents ignore the header.
@@ -95,7 +101,7 @@ func CheckWorkspaceName(s string) error {
 	return nil
 }
 
-// WorkspaceRemoval is the body of DELETE /v1/workspaces/{name}.
+// WorkspaceRemoval is the body of DELETE /v1/workspaces/{name}, and of a POST to PathWorkspaceCleanup.
 type WorkspaceRemoval struct {
 	Env map[string]string `json:"env,omitempty"` // the environment of the cleanup script
 }
@@ -140,4 +146,18 @@ type WorkspaceRemoved struct {
 	// Cleanup holds the error if the cleanup script failed. The workspace is removed regardless.
 	Cleanup string `json:"cleanup_error"`
 	Tail    string `json:"cleanup_tail"` // the last 4 KiB of the failed script's output
+}
+
+// WorkspaceUnsaved lists the checkouts with work that a removal of the workspace would lose.
+type WorkspaceUnsaved struct {
+	Checkouts []UnsavedCheckout `json:"checkouts"`
+}
+
+// UnsavedCheckout counts the work in one checkout that exists nowhere else.
+type UnsavedCheckout struct {
+	Path        string `json:"path"`        // absolute
+	Unpushed    int    `json:"unpushed"`    // commits that no remote-tracking branch contains
+	Uncommitted int    `json:"uncommitted"` // changed and untracked files; a lower limit if there are thousands
+	Stashes     int    `json:"stashes"`
+	Error       string `json:"error,omitempty"` // why the numbers may be too low
 }

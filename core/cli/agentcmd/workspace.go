@@ -19,6 +19,7 @@ func workspaceCommand(via reach.Reach) *command.Command {
 			workspaceCreateCommand(via),
 			workspaceLsCommand(via),
 			workspaceShowCommand(via),
+			workspaceCleanCommand(via),
 			workspaceRmCommand(via),
 		},
 	}

@@ -103,7 +103,7 @@ func askToAdmit(ctx context.Context, c *command.Call, code string, report wire.E
 	if !c.Interactive() || c.WantsJSON() {
 		return fault.Usagef("cannot prompt for approval").WithHint("the machine reports: %s; use --yes to approve it", describeReport(report))
 	}
-	agreed, err := confirm(ctx, c, "Admit it as your machine (yes/no)? ")
+	agreed, err := c.Confirm(ctx, "Admit it as your machine (yes/no)? ")
 	if err != nil || agreed {
 		return err
 	}

@@ -27,7 +27,7 @@ func asker(c *command.Call, yes bool, pause func()) question {
 		for _, l := range lines[:len(lines)-1] {
 			c.Notef("%s", l)
 		}
-		return confirm(ctx, c, lines[len(lines)-1]+" (yes/no)? ")
+		return c.Confirm(ctx, lines[len(lines)-1]+" (yes/no)? ")
 	}
 }
 

@@ -67,7 +67,7 @@ func (opts *teamAllowOptions) confirm(ctx context.Context, c *command.Call) erro
 	if !c.Interactive() {
 		return fault.Usagef("cannot prompt for a confirmation").WithHint("to allow these commands, add --yes")
 	}
-	agreed, err := confirm(ctx, c, "Run these commands on this computer when you connect (yes/no)? ")
+	agreed, err := c.Confirm(ctx, "Run these commands on this computer when you connect (yes/no)? ")
 	if err != nil || agreed {
 		return err
 	}

@@ -193,7 +193,7 @@ func (s *teamSync) confirm(ctx context.Context, machines []fanout.Machine) error
 	if s.opts.yes || !c.Interactive() {
 		return nil
 	}
-	agreed, err := confirm(ctx, c, "Give the machines this list (yes/no)? ")
+	agreed, err := c.Confirm(ctx, "Give the machines this list (yes/no)? ")
 	if err != nil || agreed {
 		return err
 	}

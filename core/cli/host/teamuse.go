@@ -119,7 +119,7 @@ func confirmTeam(ctx context.Context, e *env, dir string) (*team.View, error) {
 
 func askAboutAdmin(ctx context.Context, c *command.Call, origin directory.Origin) error {
 	c.Notef("The directory says that %s started the team, with the key %s.", origin.Admin, origin.Fingerprint)
-	agreed, err := confirm(ctx, c, "Do you know this fingerprint from another source (yes/no)? ")
+	agreed, err := c.Confirm(ctx, "Do you know this fingerprint from another source (yes/no)? ")
 	if err != nil || agreed {
 		return err
 	}

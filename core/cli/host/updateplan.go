@@ -181,7 +181,7 @@ func (p *updatePlan) confirmDowngrades(ctx context.Context, c *command.Call, mac
 	if yes || !c.Interactive() || c.WantsJSON() {
 		return nil
 	}
-	agreed, err := confirm(ctx, c, "Downgrade (yes/no)? ")
+	agreed, err := c.Confirm(ctx, "Downgrade (yes/no)? ")
 	if err != nil || agreed {
 		return err
 	}

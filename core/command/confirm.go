@@ -1,15 +1,13 @@
-package host
+package command
 
 import (
 	"bufio"
 	"context"
 	"strings"
-
-	"fleet.example/fleet/core/command"
 )
 
-// confirm asks a question on the terminal. It returns true only for the answers yes and y.
-func confirm(ctx context.Context, c *command.Call, question string) (bool, error) {
+// Confirm asks a question on the terminal. It returns true only for the answers yes and y.
+func (c *Call) Confirm(ctx context.Context, question string) (bool, error) {
 	c.Stderr.Printf("%s", question)
 	answer := make(chan string, 1)
 	go func() { // this goroutine ends when the person has typed a line, or when the program ends

@@ -1,0 +1,49 @@
+package agentcmd
+
+import (
+	"context"
+
+	"fleet.example/fleet/core/cli/reach"
+	"fleet.example/fleet/core/command"
+	"fleet.example/fleet/core/wire"
+)
+
+type workspaceCleanOptions struct {
+	machine, name string
+	variables     reach.Variables
+}
+
+func workspaceCleanCommand(via reach.Reach) *command.Command {
+	var opts workspaceCleanOptions
+	return &command.Command{
+		Name:    "clean",
+		Args:    "MACHINE NAME",
+		Summary: "run the cleanup script, and keep the workspace with its files",
+		Help: "The script does not run while a session runs in the workspace. If the script fails, so does this command. " +
+			"The workspace stays usable, and fleet workspace rm runs the script again.",
+		Min: 2, Max: 2,
+		Positional: []*string{&opts.machine, &opts.name},
+		Flags:      command.JSONFlags(false).With(scriptVariablesFlag(&opts.variables)),
+		Run:        func(ctx context.Context, c *command.Call) error { return runWorkspaceClean(ctx, c, via, opts) },
+	}
+}
+
+func runWorkspaceClean(ctx context.Context, c *command.Call, via reach.Reach, opts workspaceCleanOptions) error {
+	if err := checkWorkspaceName(opts.name); err != nil {
+		return err
+	}
+	env, err := readScriptVariables(c, opts.variables)
+	if err != nil {
+		return err
+	}
+	agent, err := via.Agent(ctx, c, opts.machine)
+	if err != nil {
+		return err
+	}
+	defer agent.Close()
+	kept, err := agent.CleanWorkspace(ctx, opts.name, wire.WorkspaceRemoval{Env: env})
+	if err == nil && !kept.Cleanup {
+		c.Notef("fleet: workspace %s has no cleanup script", opts.name)
+	}
+	return c.Show(kept, err, nil)
+}
