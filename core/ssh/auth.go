@@ -19,6 +19,7 @@ import (
 	"fleet.example/fleet/core/ssh/hostkey"
 	"fleet.example/fleet/core/ssh/sshconfig"
 	"fleet.example/fleet/core/textfile"
+	"fleet.example/fleet/plugins/sdk/sshlogin"
 )
 
 // maxKeys is the maximum number of keys to offer in one login. Explicitly configured keys are offered first,
@@ -40,6 +41,7 @@ type auth struct {
 
 	mu          sync.Mutex // protects the fields below
 	agent       agent.ExtendedAgent
+	binding     []byte // an encoded sshlogin.Binding for the ssh-agent, or nil
 	files       map[string]keyFile
 	encrypted   []string // key files with a passphrase
 	unused      []string // why each skipped key file was unusable
@@ -151,7 +153,37 @@ func (a *auth) held() ([]ssh.Signer, error) {
 	if a.agent == nil {
 		a.agent = agent.NewClient(conn)
 	}
+	if err := a.bind(conn); err != nil {
+		return nil, err
+	}
 	return AgentKeys(conn, a.agent, handshakeTimeout)
+}
+
+// bindTo names the session for which the ssh-agent is asked to sign. It must be called before signers.
+func (a *auth) bindTo(binding []byte) {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	a.binding = binding
+}
+
+// bind sends the binding to the ssh-agent. As in ssh, a refusal is no error, because many agents do not know the request.
+func (a *auth) bind(conn net.Conn) error {
+	if a.binding == nil {
+		return nil
+	}
+	deadline := time.Now().Add(agentTimeout)
+	conn.SetDeadline(deadline)
+	_, err := a.agent.Extension(sshlogin.BindExtension, a.binding)
+	if err != nil && !time.Now().Before(deadline) {
+		return giveUpOnAgent(conn)
+	}
+	return nil
+}
+
+// giveUpOnAgent closes the connection, so that a late answer is not mistaken for the answer to the next request.
+func giveUpOnAgent(conn net.Conn) error {
+	conn.Close()
+	return fmt.Errorf("no answer in %v", agentTimeout)
 }
 
 func (a *auth) agentConn() (_ net.Conn, err error) {
@@ -173,8 +205,7 @@ func AgentKeys(conn net.Conn, client agent.Agent, signFor time.Duration) ([]ssh.
 	conn.SetDeadline(deadline)
 	keys, err := client.Signers()
 	if err != nil && !time.Now().Before(deadline) {
-		conn.Close() // a late answer must not be mistaken for the answer to the next request
-		return nil, fmt.Errorf("no answer in %v", agentTimeout)
+		return nil, giveUpOnAgent(conn)
 	}
 	conn.SetDeadline(time.Now().Add(signFor))
 	return keys, err

@@ -129,7 +129,7 @@ func dial(ctx context.Context, p Params) (*Conn, error) {
 	defer peer.Close()
 	defer context.AfterFunc(ctx, peer.Close)() // on cancellation, unblock any pending ssh-agent request
 	c.peer, peer.search, peer.Args = peer, p.search, p.Args
-	login := &sshlogin.Login{Signers: peer.Keys}
+	login := &sshlogin.Login{}
 	var keyErr error
 	conf := &ssh.ClientConfig{
 		User: p.Config.User,
@@ -177,6 +177,10 @@ func dial(ctx context.Context, p Params) (*Conn, error) {
 	c.stream = raw
 	c.arrivals = &arrivals{Conn: quickAck(raw)}
 	identified := &sshlogin.Conn{Conn: buffered(c.arrivals)}
+	login.Signers = func() ([]ssh.Signer, error) {
+		peer.auth.bindTo(identified.Binding(login.SessionID()))
+		return peer.Keys()
+	}
 	timed := &rttConn{Conn: identified}
 	raw = timed
 	if err := c.handshake(ctx, raw, conf); err != nil {

@@ -234,7 +234,7 @@ func (h *transportHost) AgentSocket(_ context.Context, id string) (string, error
 			}
 			return signers, nil
 		}
-		if one.agent, err = hopagent.Listen(path, hopagent.Hop{User: one.conf.User, Keys: keys, Accepted: one.key,
+		if one.agent, err = hopagent.Listen(path, hopagent.Hop{User: one.conf.User, Keys: keys, Accepted: one.key, Bind: one.peer.auth.bindTo,
 			Refused: func(err error) { h.route.Notef("ssh-agent for %s: %v", one.conf, err) }}); err != nil {
 			return "", err
 		}

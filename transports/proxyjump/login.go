@@ -19,7 +19,9 @@ import (
 func (r *route) login(ctx context.Context, hop sdk.Hop, l *link, conn net.Conn, algorithms []string) (*ssh.Client, error) {
 	signer := &signer{th: r.th, hop: hop.ID}
 	defer signer.close()
-	login := &sshlogin.Login{Signers: func() ([]ssh.Signer, error) { return signer.keys(ctx) }}
+	watched := &sshlogin.Conn{Conn: heardConn{conn, l}}
+	login := &sshlogin.Login{}
+	login.Signers = func() ([]ssh.Signer, error) { return signer.keys(ctx, watched.Binding(login.SessionID())) }
 	keyed, judged := make(chan struct{}), make(chan struct{})
 	var accepted []byte
 	conf := &ssh.ClientConfig{
@@ -52,7 +54,6 @@ func (r *route) login(ctx context.Context, hop sdk.Hop, l *link, conn net.Conn, 
 		err    error
 	}
 	done := make(chan result, 1)
-	watched := &sshlogin.Conn{Conn: heardConn{conn, l}}
 	go func() { // this goroutine ends when the handshake ends; closing conn ends the handshake
 		c, chans, reqs, err := ssh.NewClientConn(watched, address(hop), conf)
 		if err != nil {
@@ -115,7 +116,7 @@ type signer struct {
 	conn net.Conn
 }
 
-func (s *signer) keys(ctx context.Context) ([]ssh.Signer, error) {
+func (s *signer) keys(ctx context.Context, binding []byte) ([]ssh.Signer, error) {
 	path, err := s.th.AgentSocket(ctx, s.hop)
 	if err != nil || path == "" {
 		return nil, err
@@ -124,7 +125,9 @@ func (s *signer) keys(ctx context.Context) ([]ssh.Signer, error) {
 	if s.conn, err = d.DialContext(ctx, "unix", path); err != nil {
 		return nil, fmt.Errorf("cannot connect to the ssh-agent that fleet provides for this login: %w", err)
 	}
-	return agent.NewClient(s.conn).Signers()
+	client := agent.NewClient(s.conn)
+	client.Extension(sshlogin.BindExtension, binding) // ignore a refusal: only keys from ssh-add -h need the binding
+	return client.Signers()
 }
 
 func (s *signer) close() {

@@ -63,13 +63,14 @@ func pause(ctx context.Context, d time.Duration) bool {
 }
 
 // Conn is a connection to an SSH server that records whether the server identified
-// itself (RFC 4253, section 4.2).
+// itself (RFC 4253, section 4.2), and its signature in the first key exchange.
 type Conn struct {
 	net.Conn
 
 	mu         sync.Mutex
 	head       []byte // the first bytes from the server, at most maxHead
 	identified bool
+	exchange   keyExchange
 }
 
 const maxHead = 1 << 10
@@ -79,6 +80,7 @@ func (c *Conn) Read(p []byte) (int, error) {
 	n, err := c.Conn.Read(p)
 	c.mu.Lock()
 	defer c.mu.Unlock()
+	c.exchange.observe(p[:n])
 	if !c.identified && n > 0 {
 		c.head = append(c.head, p[:min(n, maxHead-len(c.head))]...)
 		c.identified = bytes.HasPrefix(c.head, []byte("SSH-")) || bytes.Contains(c.head, []byte("\nSSH-")) || len(c.head) == maxHead

@@ -24,6 +24,7 @@ type Login struct {
 	// once, if the server accepts public keys at all.
 	Signers func() ([]ssh.Signer, error)
 
+	session []byte
 	keys    []ssh.Signer
 	loaded  bool
 	from    int // the index of the next key to offer
@@ -63,6 +64,9 @@ func (r *Refusal) Error() string {
 // Next returns the next method to try. If signing fails, for example because nobody touched a hardware key,
 // the remaining keys are still tried.
 func (l *Login) Next(c *ssh.ClientAuthContext) (ssh.AuthMethod, error) {
+	if c.Metadata != nil {
+		l.session = c.Metadata.SessionID()
+	}
 	l.refusal.Methods = c.AllowedMethods
 	if n := len(c.PartialSuccessMethods); n > l.partial {
 		l.partial = n
@@ -94,6 +98,9 @@ func (l *Login) Next(c *ssh.ClientAuthContext) (ssh.AuthMethod, error) {
 	}
 	return ssh.PublicKeys(rest...), nil
 }
+
+// SessionID returns the session identifier, for Conn.Binding. It is known when Signers is called.
+func (l *Login) SessionID() []byte { return l.session }
 
 // tracked wraps a signer and records the outcome of each signing attempt in the Login. For an RSA key whose signer
 // does not list its algorithms, tracked offers only the SHA-2 algorithms.
