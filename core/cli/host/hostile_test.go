@@ -58,6 +58,7 @@ var hostileLines = map[string]string{
 	"sessions": "sessions " + evilID, "logs": "logs " + evilID + "|logs --uploaded " + evilID, "cp": "cp " + evilID + ":x $OUT", "forward": "forward " + evilID + " 0:80 --session s_aaaaaaaaaa",
 	"file ls": "file ls " + evilID + ":x", "file cat": "file cat " + evilID + ":x", "file write": "file write " + evilID + ":x", "file rm": "file rm " + evilID + ":x",
 	"file watch":       "file watch " + evilID + ":",
+	"workspace clean":  "workspace clean " + evilID + " w",
 	"workspace create": "workspace create " + evilID + " w", "workspace ls": "workspace ls " + evilID, "workspace show": "workspace show " + evilID + " w", "workspace rm": "workspace rm " + evilID + " w",
 	"stop": "stop " + evilID, "start": "start " + evilID, "restart": "restart " + evilID, "drain": "drain " + evilID, "undrain": "undrain " + evilID,
 	"host audience": "host audience " + evilID + " " + hostileAddress,
