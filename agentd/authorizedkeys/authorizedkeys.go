@@ -40,13 +40,13 @@ type Result struct {
 	Former []string
 }
 
-// Sync writes the team's full signers into the block. If there is no block, it adds one only if "create" is true.
-func Sync(path string, list signerfile.TeamList, create bool) (Result, error) {
+// Sync writes the team's full signers into the block. If there is no block, it adds one only if the list asks for it.
+func Sync(path string, list signerfile.TeamList) (Result, error) {
 	content, err := artifact.ReadFile(path, maxFile)
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return Result{}, err
 	}
-	text, result, err := edit(string(content), list, create)
+	text, result, err := edit(string(content), list, list.AuthorizedKeys)
 	if err != nil {
 		return Result{}, fmt.Errorf("%s: %w", path, err)
 	}

@@ -20,7 +20,7 @@ const (
 
 // teamList has dana and a limited job. ira has left.
 func teamList(t testing.TB) signerfile.TeamList {
-	list, err := signerfile.ParseTeam([]byte("# fleet-team T 1\n# former " + fingerprintOf(ira) + "\n" + dana + `command="true" ` + job))
+	list, err := signerfile.ParseTeam([]byte("# fleet-team T 1\n# authorized-keys\n# former " + fingerprintOf(ira) + "\n" + dana + `command="true" ` + job))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -55,7 +55,7 @@ func TestEditChangesOnlyBlockAndFormerKeys(t *testing.T) {
 
 func TestSyncKeepsSymbolicLinkAndMode(t *testing.T) {
 	home := t.TempDir()
-	if _, err := Sync(Path(home), teamList(t), true); err != nil {
+	if _, err := Sync(Path(home), teamList(t)); err != nil {
 		t.Fatal(err)
 	}
 	target := filepath.Join(home, "dotfiles")
@@ -63,7 +63,7 @@ func TestSyncKeepsSymbolicLinkAndMode(t *testing.T) {
 	os.Chmod(target, 0o644)
 	os.Remove(Path(home))
 	os.Symlink(target, Path(home))
-	if _, err := Sync(Path(home), teamList(t), true); err != nil {
+	if _, err := Sync(Path(home), teamList(t)); err != nil {
 		t.Fatal(err)
 	}
 	got, _ := os.ReadFile(target)

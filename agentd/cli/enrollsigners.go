@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"slices"
 
+	"fleet.example/fleet/agentd/authorizedkeys"
 	"fleet.example/fleet/agentd/signers"
 	"fleet.example/fleet/core/artifact"
 	"fleet.example/fleet/core/fault"
@@ -56,10 +57,15 @@ func (e *enrolling) writeSigners(ctx context.Context, keys []wire.Signer) error 
 		e.Notef("without --signers FILE, this machine accepts no orders, and no new URL or root certificate for the plane")
 		return nil
 	}
-	if e.team != nil {
-		return signers.UnderList(ctx, e.dirs.Data, *e.team, func() error { return e.replaceSigners(ctx, keys) })
+	if e.team == nil {
+		return e.replaceSigners(ctx, keys)
 	}
-	return e.replaceSigners(ctx, keys)
+	return signers.UnderList(ctx, e.dirs.Data, *e.team, func() error {
+		if _, err := syncLogins(authorizedkeys.Path(e.account.Home), *e.team); err != nil {
+			e.Notef("warning: %s", err) // the machine can join without it
+		}
+		return e.replaceSigners(ctx, keys)
+	})
 }
 
 func (e *enrolling) replaceSigners(ctx context.Context, keys []wire.Signer) error {

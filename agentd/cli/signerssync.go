@@ -17,9 +17,8 @@ import (
 )
 
 type signersSyncOptions struct {
-	exact          bool
-	authorizedKeys bool
-	number         int64
+	exact  bool
+	number int64
 }
 
 func signersSyncCommand() *command.Command {
@@ -30,7 +29,6 @@ func signersSyncCommand() *command.Command {
 		Hidden:  true,
 		Flags: command.Flags{
 			command.Bool(&opts.exact, "exact", "also remove the signers that are not in the list"),
-			command.Bool(&opts.authorizedKeys, "authorized-keys", "keep the keys in authorized_keys from now on"),
 			numberFlag(&opts.number),
 		},
 		Run: opts.run,
@@ -55,30 +53,34 @@ func (opts *signersSyncOptions) run(ctx context.Context, c *command.Call) error 
 		added, removed, err := signers.Sync(d.Data, list, opts.exact, cmp.Or(signers.Number(opts.number), signers.Now))
 		printSignerChanges(c, "added", added)
 		printSignerChanges(c, "removed", removed)
-		return errors.Join(err, opts.syncLogins(c, authorizedkeys.Path(account.Home), list))
+		changed, loginsErr := syncLogins(authorizedkeys.Path(account.Home), list)
+		if changed {
+			c.Stdout.Printf("updated authorized_keys\n")
+		}
+		return errors.Join(err, loginsErr)
 	})
-	if errors.Is(err, signers.ErrOlderList) {
-		return fault.New(fault.Refused, "team_list_older", "%w", err).WithHint("update your copy of the team's directory")
+	if errors.Is(err, signerfile.ErrOlderList) {
+		return fault.New(fault.Refused, "team_list_older", "%w", err).WithHint("update your copy of the team's directory; if the removal has lost a merge, repeat it with fleet team rm")
 	}
 	return err
 }
 
 func printSignerChanges(c *command.Call, verb string, keys []wire.Signer) {
 	for _, s := range keys {
-		c.Stdout.Printf("%s %s\n", verb, cmp.Or(s.Comment, s.Fingerprint))
+		name := cmp.Or(s.Comment, s.Fingerprint)
+		if s.Kind() != wire.SignerFull {
+			name += " (" + string(s.Kind()) + ")"
+		}
+		c.Stdout.Printf("%s %s\n", verb, name)
 	}
 }
 
-func (opts *signersSyncOptions) syncLogins(c *command.Call, path string, list signerfile.TeamList) error {
-	result, err := authorizedkeys.Sync(path, list, opts.authorizedKeys)
-	switch {
-	case err != nil:
-		return err
-	case len(result.Former) > 0:
-		return fault.New(fault.Refused, "former_key_logs_in", "the signers follow the team, but %s still lets a former key log in: %s", path, strings.Join(result.Former, ", ")).
+// syncLogins fails if a former key can still log in.
+func syncLogins(path string, list signerfile.TeamList) (changed bool, err error) {
+	result, err := authorizedkeys.Sync(path, list)
+	if err == nil && len(result.Former) > 0 {
+		err = fault.New(fault.Refused, "former_key_logs_in", "the signers follow the team, but %s still lets a former key log in: %s", path, strings.Join(result.Former, ", ")).
 			WithHint("remove the key from that file, or let fleet do it: fleet team sync --authorized-keys")
-	case result.Changed:
-		c.Stdout.Printf("updated authorized_keys\n")
 	}
-	return nil
+	return result.Changed, err
 }

@@ -17,13 +17,10 @@ import (
 	"fleet.example/fleet/core/wire"
 )
 
-// ErrOlderList means that the machine has accepted a team's list with a higher number.
-var ErrOlderList = errors.New("the machine has a later list of the team")
-
 // teamLockWithin is how long a sync waits for another one.
 const teamLockWithin = time.Minute
 
-// UnderList runs change() unless the machine has accepted a later list of the team (R46). It records the list's number
+// UnderList runs change() unless the machine has accepted a later list of the team (R46). It records the list
 // first. Two orders can arrive together, so it holds a lock.
 //
 // A damaged record counts as empty, because it must not prevent a removal. The record of removals still refuses a
@@ -38,15 +35,15 @@ func UnderList(ctx context.Context, data string, list signerfile.TeamList, chang
 	if err := filelock.Wait(ctx, lock, teamLockWithin, 50*time.Millisecond); err != nil {
 		return fmt.Errorf("cannot lock the signers: %w", err)
 	}
-	var numbers map[string]int64 // by the ID of the team
-	if durable.ReadJSON(file, &numbers) != nil || numbers == nil {
-		numbers = map[string]int64{}
+	var records map[string]signerfile.TeamRecord // by the ID of the team
+	if durable.ReadJSON(file, &records) != nil || records == nil {
+		records = map[string]signerfile.TeamRecord{}
 	}
-	if have := numbers[list.Team]; have > list.Number {
-		return fmt.Errorf("%w: it has list %d, and this is list %d", ErrOlderList, have, list.Number)
+	if err := list.CheckFollows(records[list.Team]); err != nil {
+		return fmt.Errorf("the machine refuses the list, because %w", err)
 	}
-	numbers[list.Team] = list.Number
-	text, err := json.Marshal(numbers)
+	records[list.Team] = list.Record()
+	text, err := json.Marshal(records)
 	if err != nil {
 		return err
 	}

@@ -66,7 +66,7 @@ func TestSyncRefusesOlderList(t *testing.T) { // R46
 	m := newTeamMachine(t)
 	m.sync(m.withoutIra(3), false, 100)
 	older := signerfile.TeamList{Team: "T", Number: 2, Keys: []wire.Signer{m.dana, m.ira}}
-	if err := m.sync(older, false, Now); !errors.Is(err, ErrOlderList) {
+	if err := m.sync(older, false, Now); !errors.Is(err, signerfile.ErrOlderList) {
 		t.Errorf("want a refusal, got %v", err)
 	}
 	if _, err := Set(m.data, []wire.Signer{m.ira}, 50); !errors.Is(err, ErrRemovedSince) {
@@ -101,4 +101,21 @@ func TestDamagedNumberOfListDoesNotKeepFormerKey(t *testing.T) { // R46
 		}
 		m.accepts(m.outsider, m.dana)
 	}
+}
+
+func TestRivalListBringsNoKeyBack(t *testing.T) { // R46
+	m := newTeamMachine(t)
+	m.sync(m.withoutIra(3), false, Now)
+	rival := signerfile.TeamList{Team: "T", Keys: []wire.Signer{m.dana, m.ira}}
+	for _, rival.Number = range []int64{3, 4} {
+		if err := m.sync(rival, false, Now); !errors.Is(err, signerfile.ErrOlderList) {
+			t.Errorf("list %d: want a refusal, got %v", rival.Number, err)
+		}
+	}
+	m.accepts(m.outsider, m.dana)
+	rival.Returned = []string{m.ira.Fingerprint}
+	if err := m.sync(rival, false, Now); err != nil {
+		t.Error(err)
+	}
+	m.accepts(m.outsider, m.dana, m.ira)
 }

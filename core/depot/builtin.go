@@ -6,6 +6,7 @@ import (
 	"errors"
 	"net/http"
 	"regexp"
+	"strings"
 	"time"
 
 	"fleet.example/fleet/core/secret"
@@ -71,6 +72,14 @@ func (b BuiltIn) SendTeam(ctx context.Context, list []byte, sign func(message []
 	defer cancel()
 	_, err = b.do(ctx, request{method: http.MethodPut, path: PathTeam, body: [][]byte{body}, limit: maxText})
 	return err
+}
+
+// FormerKeys returns the fingerprints that the depot refuses because a team has removed them.
+func (b BuiltIn) FormerKeys(ctx context.Context, team string) ([]string, error) {
+	ctx, cancel := context.WithTimeout(ctx, ReserveWithin)
+	defer cancel()
+	text, err := b.do(ctx, request{method: http.MethodGet, path: PathTeam + "/" + team, limit: 1 << 20})
+	return strings.Fields(string(text)), err
 }
 
 const sendTeamWithin = 30 * time.Second

@@ -15,7 +15,7 @@ import (
 const (
 	// PathRooms makes room (POST SignedRequest, answered with the room's text, see Room.Secret).
 	PathRooms = "/v1/rooms"
-	// PathTeam stores a team's list (PUT SignedRequest).
+	// PathTeam stores a team's list (PUT SignedRequest). Followed by /ID, it returns that team's former keys (GET).
 	PathTeam = "/v1/team"
 	// PathObjects, followed by an object's name, stores the object (PUT, with a bearer token) or returns it (GET).
 	PathObjects = "/v1/objects/"

@@ -2,7 +2,6 @@ package install
 
 import (
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -53,13 +52,6 @@ func (op *installer) signers(ctx context.Context) (note string, err error) {
 
 // joinTeam gives a new machine the team's signers, and the person's key if the team does not know it.
 func (op *installer) joinTeam(ctx context.Context, list signerfile.TeamList) (note string, err error) {
-	number, err := json.Marshal(map[string]int64{list.Team: list.Number})
-	if err != nil {
-		return "", err
-	}
-	if err := op.writeSignerFile(ctx, place.TeamListFile, number); err != nil {
-		return "", err
-	}
 	keys := slices.Clone(list.Keys)
 	own, _, _ := signerfile.Parse([]byte(op.env.PersonKey)) // without a login, there is no key
 	for _, key := range own {
@@ -67,7 +59,16 @@ func (op *installer) joinTeam(ctx context.Context, list signerfile.TeamList) (no
 			keys = append(keys, key)
 		}
 	}
-	return op.replaceSigners(ctx, keys)
+	if note, err = op.replaceSigners(ctx, keys); err != nil {
+		return "", err
+	}
+	// agentd records the list, and writes authorized_keys. An older agent lacks the command.
+	res, err := op.inst.remote.Script(ctx, withSecret(ssh.Script{Args: []string{op.inst.dirs.Data, op.version},
+		Body: `exec "$1/versions/$2/agentd" signers sync --data "$1"`}, list.Format()))
+	if err == nil && res.Exit != 0 && res.Exit != fault.Usage {
+		note = strings.TrimPrefix(note+"; "+fault.Of(agentdError(res)).Msg, "; ")
+	}
+	return note, err
 }
 
 // addFirstSigner gives the person's key all rights on a machine without a full signer, unless somebody has narrowed it.

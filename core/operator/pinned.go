@@ -96,3 +96,9 @@ func hasPin(roots, pin string) (bool, error) {
 	}
 	return false, nil
 }
+
+// HasPin reports whether one of the plane's stored roots matches a pin.
+func (p *Plane) HasPin(pin string) bool {
+	has, _ := hasPin(p.RootsPEM(), pin) // a malformed pin matches nothing
+	return has
+}

@@ -32,7 +32,8 @@ type ReadTeam func(ctx context.Context, c *command.Call, dir, admin string) erro
 
 // TeamCall is what one command knows about teams. It is safe for concurrent use.
 type TeamCall struct {
-	read ReadTeam
+	read  ReadTeam
+	moved sync.Once // says that the plane has moved
 
 	mu      sync.Mutex
 	views   map[string]*team.View // by directory

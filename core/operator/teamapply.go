@@ -25,6 +25,8 @@ type sharedMachine struct {
 	Link    *team.Link `json:"link,omitempty"`
 	// Imported is the destination of the local link that was made from Link, or nil if the person has another one.
 	Imported []string `json:"imported,omitempty"`
+	// Personal has the ssh flags of the person's last link. They outlast a link that waits for a confirmation.
+	Personal []string `json:"personal,omitempty"`
 }
 
 // TeamMachines returns the accepted entries of a team, with the deleted ones.
@@ -94,7 +96,12 @@ func (a *application) applyLinks(links map[string]Link, machines []team.Machine)
 			delete(links, m.ID)
 			continue
 		}
-		a.after[m.ID] = sharedMachine{Name: m.Name, Address: m.Address, Link: m.Link, Imported: a.applyLink(links, m)}
+		shared := sharedMachine{Name: m.Name, Address: m.Address, Link: m.Link, Personal: a.before[m.ID].Personal}
+		if local, linked := links[m.ID]; linked {
+			shared.Personal = local.SSHArgs
+		}
+		shared.Imported = a.applyLink(links, m, shared.Personal)
+		a.after[m.ID] = shared
 	}
 	for id, was := range a.before {
 		_, stays := a.after[id]
@@ -105,7 +112,7 @@ func (a *application) applyLinks(links map[string]Link, machines []team.Machine)
 }
 
 // applyLink brings one local link up to date, and returns the new value of sharedMachine.Imported.
-func (a *application) applyLink(links map[string]Link, m team.Machine) []string {
+func (a *application) applyLink(links map[string]Link, m team.Machine, personal []string) []string {
 	was := a.before[m.ID]
 	local, linked := links[m.ID]
 	if a.unsaved[m.ID] {
@@ -125,9 +132,8 @@ func (a *application) applyLink(links map[string]Link, m team.Machine) []string 
 		return nil
 	}
 	host, flags := m.Link.Destination()
-	personal := a.choice.SSHArgs
-	if len(personal) == 0 {
-		personal = local.SSHArgs
+	if len(a.choice.SSHArgs) > 0 {
+		personal = a.choice.SSHArgs
 	}
 	kept, _ := sshconfig.FlagsOf(personal) // fleet has written them
 	flags.ConfigFile = kept.ConfigFile

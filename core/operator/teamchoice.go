@@ -91,7 +91,19 @@ func (p *Plane) followChosenTeam(c *command.Call) error {
 	if err != nil {
 		return err
 	}
+	if s := v.Settings; s != nil && (s.Plane != p.URL() || !p.HasPin(s.Pin)) && !c.WantsJSON() {
+		call.moved.Do(func() { p.noteMove(c, v) })
+	}
 	return p.follow(c, call, v)
+}
+
+// noteMove says that a colleague has rotated the plane's URL or root, unless this computer is ahead of the directory.
+func (p *Plane) noteMove(c *command.Call, v *team.View) {
+	urls, _ := p.URLs() // without them, the note may be needless
+	ahead := v.Settings.Plane != p.URL() && slices.Contains(urls.Known, v.Settings.Plane) || p.HasTeamChange(TeamChange{Kind: ChangePlane})
+	if !ahead {
+		c.Notef("fleet: the team's directory has another URL or root for the plane; to follow it, run: fleet team use %s", command.Quote(v.Dir))
+	}
 }
 
 func (p *Plane) follow(c *command.Call, call *TeamCall, v *team.View) error {

@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"errors"
 	"fmt"
+	"slices"
 	"strconv"
 	"strings"
 
@@ -17,12 +18,45 @@ type TeamList struct {
 	Team   string // the team's ID
 	Number int64
 	Former []string // the fingerprints of the keys that the team has removed
-	Keys   []wire.Signer
+	// Returned has the fingerprints of the keys that an administrator has added again after their removal.
+	Returned []string
+	Keys     []wire.Signer
+	// AuthorizedKeys asks a machine to keep the keys in authorized_keys too.
+	AuthorizedKeys bool
+}
+
+// TeamRecord is what a machine remembers of the latest list.
+type TeamRecord struct {
+	Number int64    `json:"number"`
+	Former []string `json:"former,omitempty"`
+}
+
+// Record returns what a machine remembers of the list.
+func (l TeamList) Record() TeamRecord { return TeamRecord{Number: l.Number, Former: l.Former} }
+
+// ErrOlderList means that a list would undo a later one.
+var ErrOlderList = errors.New("it has a later list of the team")
+
+// CheckFollows returns an error if the list is older than the recorded one. Two administrators can write different lists
+// with the same number, so it also refuses a list that has a removed key without saying that the key has returned.
+func (l TeamList) CheckFollows(last TeamRecord) error {
+	if last.Number > l.Number {
+		return fmt.Errorf("%w: it has list %d, and this is list %d", ErrOlderList, last.Number, l.Number)
+	}
+	for _, key := range l.Keys {
+		returned := l.Number > last.Number && slices.Contains(l.Returned, key.Fingerprint)
+		if slices.Contains(last.Former, key.Fingerprint) && !returned {
+			return fmt.Errorf("%w: its list %d has removed the key %s, which this list does not know", ErrOlderList, last.Number, key.Fingerprint)
+		}
+	}
+	return nil
 }
 
 const (
-	teamLine   = "# fleet-team "
-	formerLine = "# former "
+	teamLine     = "# fleet-team "
+	formerLine   = "# former "
+	returnedLine = "# returned "
+	loginsLine   = "# authorized-keys"
 )
 
 // ErrNoTeam means that a list of signers is not a team's.
@@ -33,6 +67,12 @@ func (l TeamList) Format() []byte {
 	text := fmt.Appendf(nil, "%s%s %d\n", teamLine, l.Team, l.Number)
 	for _, fingerprint := range l.Former {
 		text = fmt.Appendf(text, "%s%s\n", formerLine, fingerprint)
+	}
+	for _, fingerprint := range l.Returned {
+		text = fmt.Appendf(text, "%s%s\n", returnedLine, fingerprint)
+	}
+	if l.AuthorizedKeys {
+		text = fmt.Appendf(text, "%s\n", loginsLine)
 	}
 	return append(text, Format(l.Keys)...)
 }
@@ -54,7 +94,12 @@ func ParseTeam(text []byte) (l TeamList, err error) {
 		return l, errors.New("line 1 does not have the ID of a team and the number of its list")
 	}
 	for line := range strings.Lines(string(rest)) {
-		fingerprint, isFormer := strings.CutPrefix(strings.TrimSpace(line), formerLine)
+		line = strings.TrimSpace(line)
+		l.AuthorizedKeys = l.AuthorizedKeys || line == loginsLine
+		if fingerprint, returned := strings.CutPrefix(line, returnedLine); returned {
+			l.Returned = append(l.Returned, fingerprint)
+		}
+		fingerprint, isFormer := strings.CutPrefix(line, formerLine)
 		if !isFormer {
 			continue
 		}

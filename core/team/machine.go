@@ -6,6 +6,7 @@ import (
 	"path"
 	"regexp"
 	"slices"
+	"strconv"
 	"strings"
 
 	"fleet.example/fleet/core/order"
@@ -58,10 +59,15 @@ func (l *Link) Destination() (string, sshconfig.Flags) {
 	if l.ProxyCommand != "" {
 		flags.Options = append(flags.Options, "ProxyCommand="+strings.ReplaceAll(l.ProxyCommand, "%", "%%"))
 	}
-	if strings.Contains(l.Host, ":") {
-		return l.Account + "@[" + l.Host + "]", flags
+	host := l.Host
+	if strings.Contains(host, ":") {
+		host = "[" + host + "]"
 	}
-	return l.Account + "@" + l.Host, flags
+	if l.Port != 0 && l.Port != 22 { // lists of links show only the destination
+		host += ":" + strconv.Itoa(l.Port)
+		flags.Port = 0
+	}
+	return l.Account + "@" + host, flags
 }
 
 // isWord reports whether a text is safe in a shell. ssh puts names into a person's own ProxyCommand without quotes.

@@ -42,6 +42,8 @@ type List struct {
 	Previous string   `toml:"previous,omitempty" json:"previous,omitempty"` // the SHA-256 of the previous list's text
 	Members  []Member `toml:"member" json:"members"`
 	Former   []Former `toml:"former,omitempty" json:"former,omitempty"`
+	// Returned has the fingerprints of the keys that were removed, and were then added again.
+	Returned []string `toml:"returned,omitempty" json:"returned,omitempty"`
 }
 
 // Member is a person or a job in a List.
@@ -62,6 +64,7 @@ type Former struct {
 func (l List) Clone() List {
 	l.Members = slices.Clone(l.Members)
 	l.Former = slices.Clone(l.Former)
+	l.Returned = slices.Clone(l.Returned)
 	for i := range l.Members {
 		l.Members[i].Keys = slices.Clone(l.Members[i].Keys)
 	}
@@ -87,7 +90,9 @@ type Settings struct {
 	Header
 	Plane string `toml:"plane" json:"plane"`
 	Pin   string `toml:"pin" json:"pin"` // as for --ca-pin
-	Depot *Depot `toml:"depot,omitempty" json:"depot,omitempty"`
+	// AuthorizedKeys makes every machine keep the members' keys in authorized_keys, also a new one.
+	AuthorizedKeys bool   `toml:"authorized_keys,omitempty" json:"authorized_keys,omitempty"`
+	Depot          *Depot `toml:"depot,omitempty" json:"depot,omitempty"`
 }
 
 // Depot has the fields of a depot.Place.

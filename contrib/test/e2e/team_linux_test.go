@@ -94,7 +94,7 @@ func (team *teamOfThree) starts() {
 	team.web = dana.host(lab.HostSpec{Name: "web"})
 	team.sleeper = dana.host(lab.HostSpec{Name: "sleeper"})
 	team.kiosk = dana.host(lab.HostSpec{Name: "kiosk"})
-	config := dana.sshConfig(fmt.Sprintf("Host my-alias\nHostName %s\nUser dana\nIdentityFile %s\n", team.web.Addr(), dana.key))
+	config := dana.sshConfig(fmt.Sprintf("Host my-alias\nHostName %s\nUser dana\nHost *\nIdentityFile %s\n", team.web.Addr(), dana.key))
 	dana.must("fleet", append([]string{"install", "my-alias", "--name", "web", "--fingerprint", dana.fingerprint(team.web)}, config...)...)
 	use, _ := dana.startDepot()
 	dana.must("fleet", use...)
@@ -105,6 +105,12 @@ func (team *teamOfThree) starts() {
 	dana.must("fleet", "team", "add", "mo", "--key", team.mo.key+".pub")
 	dana.must("fleet", "team", "add", "ira", "--key", team.ira.key+".pub")
 	dana.must("fleet", "team", "add", "ci", "--key", team.ci.key+".pub", "--allow", "echo deployed")
+	r := dana.run("fleet", "team", "sync", "--authorized-keys")
+	if r.exit != 0 || !strings.Contains(r.err, "web: add mo, ira, ci\n") {
+		team.t.Fatalf("fleet team sync does not show the difference: %s", r)
+	}
+
+	// The other machines get no sync, so they must have the list from the start.
 	dana.install(team.sleeper, "dana", "sleeper")
 
 	dana.sh(team.kiosk, "root", "systemctl disable --now ssh")
@@ -119,11 +125,6 @@ func (team *teamOfThree) starts() {
 	dana.must("fleet", "wait", "--all", "--for", "ready", "--timeout", "2m")
 	dana.must("fleet", "team", "save")
 
-	// The kiosk gets no sync, so it must have the list from its bundle.
-	r := dana.run("fleet", "team", "sync", "web", "sleeper", "--authorized-keys")
-	if r.exit != 0 || !strings.Contains(r.err, "web: add mo, ira, ci\n") || !strings.Contains(r.err, "sleeper: no difference\n") {
-		team.t.Fatalf("fleet team sync does not show the difference: %s", r)
-	}
 	dana.push()
 	for _, private := range []string{dana.dir, "my-alias", "PRIVATE KEY", "AGE-SECRET"} {
 		dana.wantNowhere(private, dana.checkout+"/machines")
@@ -144,7 +145,7 @@ func (team *teamOfThree) colleaguesJoin() {
 	}
 	mo := team.mo
 	mo.pull()
-	mo.prints("dana", "exec", "web", "--", "id", "-un")
+	mo.prints("dana", "exec", "sleeper", "--", "id", "-un")
 	if out := mo.must("fleet", "run", "--all", "--", "echo", "hello"); strings.Count(out, "hello") != 3 {
 		team.t.Errorf("want the output of three machines, got %q", out)
 	}
@@ -246,7 +247,26 @@ func (team *teamOfThree) iraLeaves() {
 	if err := team.sleeper.PowerOff(team.t.Context()); err != nil {
 		team.t.Fatal(err)
 	}
-	r := dana.fails(8, "is still accepted by: ", "team", "rm", "ira")
+	// The plane is down at first, and ira has a connection open.
+	team.dana.must("fleet", "team", "allow", "--yes")
+	ira.startMux()
+	ira.must("fleet", "exec", "www", "--", "true")
+	dana.stopPlane()
+	r := dana.fails(7, "the plane may still accept ira", "team", "rm", "ira")
+	if left := dana.sh(team.web, "dana", "grep ' ira$' ~/.ssh/authorized_keys; true"); left != "" {
+		team.t.Fatalf("ira can log in, although SSH reaches the machine: %s", r)
+	}
+	dana.startPlane()
+	dana.fails(8, "", "team", "status")
+	if out := dana.run("fleet", "team", "status").out; !strings.Contains(out, "still logs in to the plane") {
+		team.t.Errorf("the status does not name ira's account: %s", out)
+	}
+	again := dana.fails(8, "is still accepted by: ", "team", "rm", "ira")
+	_, script, _ := strings.Cut(again.err, "  fleet run --all -- sh -c '")
+	script, _, _ = strings.Cut(script, "'\n")
+	dana.must("fleet", "wait", "www", "--for", "present", "--timeout", "2m")
+	dana.must("fleet", "run", "www", "--", "sh", "-c", script)
+	ira.fails(255, "", "exec", "www", "--", "true")
 	if !strings.Contains(r.err, "you now vouch for the entries that the key had signed: www") {
 		team.t.Errorf("fleet team rm does not name what ira had signed: %s", r)
 	}
@@ -303,8 +323,8 @@ func (team *teamOfThree) hostileRepositoryChangesNothing() {
 	mo.fails(255, "no SSH destination", "exec", "sleeper", "--", "true")
 	mo.must("fleet", "team", "use", mo.checkout, "--team-admin", admin, "-i", mo.key)
 	r := mo.fails(9, "the depot does not have the team's list", "team", "sync")
-	if n := strings.Count(r.out+r.err, "the machine has a later list"); n != 3 {
-		team.t.Errorf("%d machines name the later list, want 3: %s", n, r)
+	if !strings.Contains(r.err, "the machine refuses the list") || !strings.Contains(r.err, "0 ok, 3 failed") {
+		team.t.Errorf("want a refusal from each machine: %s", r)
 	}
 	team.wantIraNowhere()
 }

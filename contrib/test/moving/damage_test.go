@@ -87,7 +87,7 @@ func testDamagedFiles(t *testing.T, how string) {
 	a.stop()
 	writeText(t, a.data+"/proxy.json", `{"url":"","no_proxy":"example.org"}`)
 	writeText(t, a.data+"/service.json", `{"schema":"`+wire.SchemaService+`","scope":"user"}`)
-	writeText(t, a.data+"/team-list", `{"team":7}`)
+	writeText(t, a.data+"/team-list", `{"team":{"number":7}}`)
 	a.launch()
 	a.ready()
 	a.stop()

@@ -22,6 +22,10 @@ type FormerKey struct {
 	Still       []string `json:"still"` // the machines whose last report has the key
 	// Maybe has the machines that have not reported all of their signers since the removal.
 	Maybe []string `json:"maybe"`
+	// Plane is the person at the plane who can still log in with the key.
+	Plane string `json:"plane,omitempty"`
+	// Depot is true if the built-in depot does not confirm the removal. FormerKeys does not ask it.
+	Depot bool `json:"depot,omitempty"`
 }
 
 // FormerKeys compares the machines' reports with the keys that the plane's team has removed. It does not look at orders,
@@ -39,9 +43,20 @@ func FormerKeys(ctx context.Context, c *command.Call, plane *operator.Plane, cli
 	if f := fault.Of(err); f != nil && f.Code != wire.CodeBadRequest && f.Code != wire.CodeNotFound { // an older plane has no reports
 		return nil, err
 	}
+	logsIn := map[string]string{}
+	persons, _ := client.Persons(ctx) // a token may not list people
+	for _, person := range persons.Persons {
+		for _, key := range person.Keys {
+			if !person.Locked {
+				logsIn[key.Fingerprint] = person.Name
+			}
+		}
+	}
 	var all []FormerKey
 	for _, former := range v.List.Former {
-		if key := whereAccepted(former, names, reports, time.Now()); len(key.Still)+len(key.Maybe) > 0 {
+		key := whereAccepted(former, names, reports, time.Now())
+		key.Plane = logsIn[former.Fingerprint]
+		if len(key.Still)+len(key.Maybe) > 0 || key.Plane != "" {
 			all = append(all, key)
 		}
 	}

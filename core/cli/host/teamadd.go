@@ -73,10 +73,14 @@ func (opts *teamAddOptions) run(ctx context.Context, e *env, c *command.Call) er
 	if reflect.DeepEqual(list, editor.Accepted.View.List) {
 		return printTeam(c, p, "The list already says that.")
 	}
+	next := "Commit the directory, and give the machines the new list: fleet team sync"
+	if slices.ContainsFunc(editor.Accepted.View.List.Former, func(f team.Former) bool { return f.Name == opts.name }) && editor.Accepted.View.List.Member(opts.name) == nil {
+		next += "\nIf the plane has locked " + opts.name + ", run: fleet person unlock " + opts.name
+	}
 	if err := editor.replaceList(ctx, list, true); err != nil {
 		return err
 	}
-	return printTeam(c, p, "Commit the directory, and give the machines the new list: fleet team sync")
+	return printTeam(c, p, next)
 }
 
 func (opts *teamAddOptions) keys(c *command.Call) ([]wire.Signer, error) {
@@ -111,6 +115,9 @@ func (opts *teamAddOptions) nextList(v *team.View, keys []wire.Signer) (team.Lis
 	for _, key := range keys {
 		if holder, _ := v.Holder(key.Fingerprint); holder != nil && holder.Name != opts.name {
 			return list, fault.New(fault.Refused, wire.CodeConflict, "the key %s belongs to %s", key.Fingerprint, holder.Name)
+		}
+		if list.IsFormer(key.Fingerprint) && !slices.Contains(list.Returned, key.Fingerprint) {
+			list.Returned = append(list.Returned, key.Fingerprint)
 		}
 		list.Former = slices.DeleteFunc(list.Former, func(f team.Former) bool { return f.Fingerprint == key.Fingerprint })
 		line := directory.KeyLine(key, opts.name)
@@ -156,7 +163,7 @@ func (t *teamEditor) replaceList(ctx context.Context, list team.List, adopt bool
 	}
 	var names []string
 	for _, m := range change.Orphans {
-		if !m.Deleted {
+		if !m.Deleted && (adopt || m.Link != nil && change.Distrusted(m).Link == nil) {
 			names = append(names, m.Label())
 		}
 	}
@@ -165,7 +172,7 @@ func (t *teamEditor) replaceList(ctx context.Context, list team.List, adopt bool
 	case adopt:
 		t.call.Notef("you now vouch for the entries that the key had signed: %s", strings.Join(names, ", "))
 	default:
-		t.call.Notef("dropped the entries that the key had signed; add each again with fleet host link or fleet host audience: %s", strings.Join(names, ", "))
+		t.call.Notef("dropped the links and pins that the key had chosen; add each again with fleet trust and fleet host link: %s", strings.Join(names, ", "))
 	}
 	return t.reread(ctx)
 }

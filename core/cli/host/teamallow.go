@@ -24,7 +24,7 @@ func teamAllowCommand(b Build) *command.Command {
 until you have confirmed the command. If the command changes, you confirm it again. Orders work
 without a link.`,
 		Max:   -1,
-		Flags: command.Flags{command.Bool(&opts.yes, "yes", "allow the commands without a prompt")},
+		Flags: command.JSONFlags(false).With(command.Bool(&opts.yes, "yes", "allow the commands without a prompt")),
 		Run:   withEnv(b, opts.run),
 	}
 }
@@ -51,13 +51,16 @@ func (opts *teamAllowOptions) run(ctx context.Context, _ *env, c *command.Call) 
 		}
 	}
 	if len(commands) == 0 {
-		c.Notef("no link waits for a confirmation")
-		return nil
+		return printTeam(c, p, "No link waits for a confirmation.")
 	}
 	if err := opts.confirm(ctx, c); err != nil {
 		return err
 	}
-	return p.ChooseTeam(c, p.Team(), func(choice *operator.TeamChoice) { choice.Allowed = append(choice.Allowed, commands...) })
+	err = p.ChooseTeam(c, p.Team(), func(choice *operator.TeamChoice) { choice.Allowed = append(choice.Allowed, commands...) })
+	if err != nil {
+		return err
+	}
+	return printTeam(c, p, "")
 }
 
 func (opts *teamAllowOptions) confirm(ctx context.Context, c *command.Call) error {

@@ -51,6 +51,9 @@ func (d *teamDraft) apply(ctx context.Context, change operator.TeamChange) error
 		return d.setPlane(ctx)
 	case operator.ChangeDepot:
 		return d.setDepot()
+	case operator.ChangeLogins:
+		d.settings.AuthorizedKeys = change.On
+		return nil
 	case operator.ChangePin:
 		return d.setPin(change.Subject)
 	}

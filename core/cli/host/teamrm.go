@@ -9,7 +9,6 @@ import (
 	"time"
 
 	"fleet.example/fleet/core/cli/ask"
-	"fleet.example/fleet/core/cli/follow"
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/operator"
@@ -35,8 +34,10 @@ func teamRemoveCommand(b Build) *command.Command {
 all machines. With --key, it removes only that key, and the keys that were added with it. If one
 step fails, fleet does the others, and you can run the command again.
 
-You sign the entries again that the member had signed, and fleet names them. If you do not trust
-these links, pins and addresses, add --distrust, which drops them.
+fleet names the entries that the member had signed, and signs them with your key. With --distrust,
+it drops the links and pins that the member had chosen.
+
+SSH connections that are open stay open. fleet prints the command that ends them.
 
 The exit code is 0 if no machine accepts the keys any more, and 8 if some machines have not said so
 yet. fleet and fleet team status name those machines until there are none.`,
@@ -45,7 +46,7 @@ yet. fleet and fleet team status name those machines until there are none.`,
 		Positional: []*string{&opts.name},
 		Flags: command.JSONFlags(true).With(
 			command.String(&opts.fingerprint, "key", "", "remove only the key with this `FINGERPRINT`"),
-			command.Bool(&opts.distrust, "distrust", "drop the machines' entries that the keys have signed"),
+			command.Bool(&opts.distrust, "distrust", "drop the links and pins that the keys have chosen"),
 			opts.sync.authorizedKeysFlag(),
 			signKeyFlag(&opts.sync.orOrder.signKey),
 		),
@@ -68,9 +69,6 @@ func (opts *teamRemoveOptions) run(ctx context.Context, e *env, c *command.Call)
 		return err
 	}
 	planeErr := opts.removeAtPlane(ctx, c, p.Team())
-	if planeErr != nil {
-		follow.NoteFailure(c, "the plane", planeErr)
-	}
 	syncErr := opts.sync.syncAll(ctx, e, p)
 	if ctx.Err() != nil {
 		return syncErr
@@ -82,7 +80,7 @@ func (opts *teamRemoveOptions) run(ctx context.Context, e *env, c *command.Call)
 	}
 	switch {
 	case planeErr != nil:
-		return fault.Of(fmt.Errorf("the plane may still accept %s: %w", opts.name, planeErr))
+		return fmt.Errorf("the removal is not complete, so run this command again: the plane may still accept %s: %w", opts.name, planeErr)
 	case syncErr == nil && len(remaining) > 0:
 		return &command.Exit{Status: fault.NotYet}
 	}
@@ -112,6 +110,7 @@ func (opts *teamRemoveOptions) removeFromList(ctx context.Context, e *env, p *op
 	}
 	list := v.List.Clone()
 	member := list.Member(opts.name)
+	list.Returned = slices.DeleteFunc(list.Returned, func(fingerprint string) bool { return slices.Contains(keys, fingerprint) })
 	for _, fingerprint := range keys {
 		member.Keys = slices.DeleteFunc(member.Keys, isLineOf(fingerprint))
 		list.Former = append(list.Former, team.Former{Name: opts.name, Fingerprint: fingerprint, At: time.Now().UTC().Truncate(time.Millisecond)})
@@ -169,18 +168,14 @@ func (opts *teamRemoveOptions) removeAtPlane(ctx context.Context, c *command.Cal
 	if err != nil {
 		return err
 	}
-	me, err := client.Whoami(ctx)
-	if err != nil {
-		return err
-	}
-	if me.Role != wire.RoleOwner && me.Name != opts.name {
-		return fault.New(fault.Refused, wire.CodeForbidden, "only an owner of the plane can lock a person").WithHint("ask an owner to run: fleet person lock %s", opts.name)
+	if opts.fingerprint == "" && !slices.ContainsFunc(persons.Persons, func(p wire.Person) bool { return p.Name == opts.name }) {
+		c.Notef("the plane has no person %s; if it is a job with a token, end that too: fleet token ls", opts.name)
 	}
 	former := opts.formerKeys(v)
 	for _, person := range persons.Persons {
 		if opts.fingerprint == "" && person.Name == opts.name {
 			if _, err := client.LockPerson(ctx, person.Name); err != nil {
-				return err
+				return fault.Of(err).WithHint("as an owner of the plane, run: fleet person lock %s", opts.name)
 			}
 			c.Notef("locked %s at the plane", person.Name)
 			continue
@@ -213,8 +208,13 @@ func (opts *teamRemoveOptions) awaitReports(ctx context.Context, c *command.Call
 	}
 }
 
+// disconnectScript ends the account's SSH connections. Only the process of a connection has "@" in its title. fleet's
+// sessions survive that.
+const disconnectScript = `pkill -u "$(id -u)" -f "^sshd(-session)?: .*@"; [ $? -le 1 ]`
+
 func (opts *teamRemoveOptions) noteLeft(c *command.Call, v *team.View) {
-	c.Notef("Commit the directory.")
+	c.Notef("Commit the directory. SSH connections that are open stay open, also %s's. This ends everybody's:", opts.name)
+	c.Notef("  fleet run --all -- sh -c %s", command.Quote(disconnectScript))
 	if v.Settings != nil && v.Settings.Depot != nil && v.Settings.Depot.Bucket != "" {
 		c.Notef("End %s's credentials for the bucket %s yourself.", opts.name, v.Settings.Depot.Bucket)
 	}

@@ -30,12 +30,12 @@ func teamSaveCommand(b Build) *command.Command {
 		Help: `Commands save their changes by themselves. Use this command if that has failed, for example because
 your key was not available. It also saves the addresses of machines that have joined with an
 admission from this computer.`,
-		Flags: command.Flags{
-			command.Bool(&opts.all, "all", "also add the machines and settings that only this computer knows"),
+		Flags: command.JSONFlags(false).With(
+			command.Bool(&opts.all, "all", "also write what only this computer knows, and the files that the directory has lost"),
 			command.Bool(&opts.discard, "discard", "keep the changes on this computer, and do not save them"),
 			command.Bool(&opts.afterCommand, "after-command", "").Hidden(),
 			signKeyFlag(&opts.signKey),
-		},
+		),
 		Run: withEnv(b, opts.run),
 	}
 }
@@ -48,19 +48,46 @@ func (opts *teamSaveOptions) run(ctx context.Context, e *env, c *command.Call) e
 	if err != nil {
 		return err
 	}
-	if opts.discard {
-		changes, err := p.TeamChanges()
-		return cmp.Or(err, p.DropTeamChanges(changes...))
+	if opts.afterCommand {
+		return e.saveTeam(ctx, p, opts.signKey)
 	}
+	if opts.discard {
+		changes, readErr := p.TeamChanges()
+		err = cmp.Or(readErr, p.DropTeamChanges(changes...))
+	} else {
+		err = opts.save(ctx, e, p)
+	}
+	if err != nil {
+		return err
+	}
+	return printTeam(c, p, "")
+}
+
+func (opts *teamSaveOptions) save(ctx context.Context, e *env, p *operator.Plane) error {
 	if opts.all {
-		if err := noteEverything(p); err != nil {
+		if err := cmp.Or(opts.restore(ctx, e, p), noteEverything(p)); err != nil {
 			return err
 		}
 	}
-	if !opts.afterCommand {
-		learnAdmitted(ctx, c, p)
+	learnAdmitted(ctx, e.call, p)
+	if err := e.saveTeam(ctx, p, opts.signKey); err != nil {
+		return err
 	}
-	return e.saveTeam(ctx, p, opts.signKey)
+	return e.addComputer(ctx, p, opts.signKey)
+}
+
+// restore writes the entries again that somebody has removed, reverted or replaced.
+func (opts *teamSaveOptions) restore(ctx context.Context, e *env, p *operator.Plane) error {
+	editor, err := e.editTeam(ctx, p, opts.signKey)
+	if err != nil {
+		return err
+	}
+	defer editor.close()
+	restored, err := editor.Restore()
+	if restored > 0 && !e.call.WantsJSON() {
+		e.call.Notef("restored %s in %s; commit that for your team", view.Count(restored, "file", "files"), p.Team().Dir)
+	}
+	return cmp.Or(err, editor.reread(ctx))
 }
 
 // noteEverything notes what this computer knows and the team does not.

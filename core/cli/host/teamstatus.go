@@ -20,7 +20,8 @@ func teamStatusCommand(b Build) *command.Command {
 		Summary: "show the team, and what is left to do",
 		Help: `fleet shows the members, the files that it ignores, and the changes that are not saved. It also
 names the machines that still accept a key that the team has removed, and those that may, because
-they have not reported since. The exit code is 8 while there are such machines.`,
+they have not reported since. It checks the plane and the built-in depot too. The exit code is 8
+while any of them may accept such a key.`,
 		Flags: command.JSONFlags(false),
 		Run:   withEnv(b, runTeamStatus),
 	}
@@ -70,8 +71,8 @@ func printTeam(c *command.Call, p *operator.Plane, next string) error {
 	return c.Show(doc, err, func() error {
 		c.Stdout.Printf("%s\n", doc.summary())
 		doc.noteUnconfirmed(c)
-		if next != "" {
-			c.Notef("%s", next)
+		for line := range strings.Lines(next) {
+			c.Notef("%s", strings.TrimSuffix(line, "\n"))
 		}
 		return nil
 	})
@@ -119,7 +120,33 @@ func formerKeys(ctx context.Context, c *command.Call, p *operator.Plane) ([]ask.
 		return nil, err
 	}
 	defer client.Close()
-	return ask.FormerKeys(ctx, c, p, client)
+	keys, err := ask.FormerKeys(ctx, c, p, client)
+	if err != nil {
+		return nil, err
+	}
+	return withDepot(ctx, c, p.Team(), keys), nil
+}
+
+// withDepot adds the former keys that the team's built-in depot may accept.
+func withDepot(ctx context.Context, c *command.Call, v *team.View, keys []ask.FormerKey) []ask.FormerKey {
+	client := builtInDepot(c, v)
+	if client == nil {
+		return keys
+	}
+	defer client.Close()
+	refused, _ := client.FormerKeys(ctx, v.List.Team) // a depot that does not answer confirms nothing
+	for _, former := range v.List.Former {
+		if slices.Contains(refused, former.Fingerprint) {
+			continue
+		}
+		i := slices.IndexFunc(keys, func(key ask.FormerKey) bool { return key.Fingerprint == former.Fingerprint })
+		if i < 0 {
+			i = len(keys)
+			keys = append(keys, ask.FormerKey{Person: former.Name, Fingerprint: former.Fingerprint, Still: []string{}, Maybe: []string{}})
+		}
+		keys[i].Depot = true
+	}
+	return keys
 }
 
 func (doc teamDoc) print(c *command.Call, v *team.View) error {
@@ -136,11 +163,11 @@ func (doc teamDoc) print(c *command.Call, v *team.View) error {
 	for _, problem := range doc.Ignored {
 		c.Stdout.Printf("ignored: %s\n", problem)
 	}
-	if v.Behind {
-		c.Stdout.Printf("Update your copy of the directory. If two administrators wrote the same list and the other one won, run fleet team forget, and then fleet team use.\n")
-	}
-	if v.Settings != nil && v.Settings.Plane != doc.Plane {
-		c.Stdout.Printf("The directory names the plane %s. To follow it, run: fleet team use %s\n", v.Settings.Plane, command.Quote(v.Dir))
+	switch {
+	case v.Behind && operator.Exists(v.Dir):
+		c.Stdout.Printf("Update your copy of the directory. If another administrator's list has won a merge, run fleet team forget, and join again.\n")
+	case !v.Behind && len(doc.Ignored) > 0:
+		c.Stdout.Printf("Update your copy of the directory. To write the entries that this computer has accepted, run: fleet team save --all\n")
 	}
 	if doc.Unsaved > 0 {
 		c.Stdout.Printf("%s not saved; run: fleet team save\n", view.Count(doc.Unsaved, "change is", "changes are"))
@@ -169,8 +196,14 @@ func printFormerKeys(out *command.Text, keys []ask.FormerKey) {
 		if len(key.Maybe) > 0 {
 			out.Printf("%s's key %s may be accepted by (no report since its removal): %s\n", key.Person, key.Fingerprint, strings.Join(key.Maybe, ", "))
 		}
+		if key.Depot {
+			out.Printf("%s's key %s may be accepted by the depot\n", key.Person, key.Fingerprint)
+		}
+		if key.Plane != "" {
+			out.Printf("%s's key %s still logs in to the plane; as an owner, run: fleet person lock %s\n", key.Person, key.Fingerprint, command.Quote(key.Plane))
+		}
 	}
-	if len(keys) > 0 {
-		out.Printf("A machine removes a key when it gets the team's list. To send the list again, run: fleet team sync\n")
+	if slices.ContainsFunc(keys, func(key ask.FormerKey) bool { return len(key.Still)+len(key.Maybe) > 0 || key.Depot }) {
+		out.Printf("To send the team's list again, run: fleet team sync\n")
 	}
 }

@@ -17,15 +17,17 @@ import (
 	"fleet.example/fleet/core/operator/fanout"
 	"fleet.example/fleet/core/proxy"
 	"fleet.example/fleet/core/signerfile"
+	"fleet.example/fleet/core/team"
 	"fleet.example/fleet/core/team/directory"
 	"fleet.example/fleet/core/wire"
 )
 
 type teamSyncOptions struct {
-	exact          bool
-	authorizedKeys bool
-	yes            bool
-	orOrder        orOrderOptions
+	exact             bool
+	authorizedKeys    bool
+	authorizedKeysSet bool
+	yes               bool
+	orOrder           orOrderOptions
 }
 
 var teamSyncSpec = fanout.Spec{Does: "give it the team's list", AllByDefault: true}
@@ -47,7 +49,10 @@ some orders wait.
 
 With --authorized-keys, the members can also log in to the agent's account. The machine keeps their
 keys in a marked block of ~/.ssh/authorized_keys, and removes the team's former keys from the whole
-file. It does so at every later sync, until you delete the block.`,
+file. It does so at every later sync, until you delete the block. If you sync all machines, the team
+remembers the flag, so that new machines get the block too. --authorized-keys=false ends that.
+
+If the plane does not answer, fleet still changes the machines that SSH reaches, and then fails.`,
 		Max: -1,
 		Flags: slices.Concat(command.JSONFlags(true), command.Flags{
 			command.Bool(&opts.exact, "exact", "also remove the signers that are not in the team"),
@@ -60,7 +65,8 @@ file. It does so at every later sync, until you delete the block.`,
 }
 
 func (opts *teamSyncOptions) authorizedKeysFlag() command.Flag {
-	return command.Bool(&opts.authorizedKeys, "authorized-keys", "also keep the members' keys in the account's authorized_keys")
+	return command.Bool(&opts.authorizedKeys, "authorized-keys", "also keep the members' keys in the account's authorized_keys").
+		WasSet(&opts.authorizedKeysSet)
 }
 
 func (opts *teamSyncOptions) run(ctx context.Context, e *env, c *command.Call) error {
@@ -89,39 +95,75 @@ func (opts *teamSyncOptions) sync(ctx context.Context, e *env, p *operator.Plane
 		return err
 	}
 	s := &teamSync{opts: opts, call: e.call, installer: installer, list: directory.ForMachines(p.Team()), names: p.Team().Names(), number: changeNumber()}
+	if opts.authorizedKeysSet {
+		s.list.AuthorizedKeys = opts.authorizedKeys
+	}
 	load := func(agents map[string]wire.MachineAgent) error {
 		s.reports, _ = reportedSigners(ctx, e.call, slices.Collect(maps.Keys(agents))) // without a report, the difference is unknown
 		return nil
 	}
 	// The depot comes first, because it takes the output of the orders.
 	var depotErr error
+	begun := false
 	confirm := func(ctx context.Context, selected []fanout.Machine) error {
 		if err := s.confirm(ctx, selected); err != nil {
 			return err
 		}
+		begun = true
 		depotErr = opts.sendToDepot(ctx, e, p, s.list)
+		if machines.All() && s.list.AuthorizedKeys != directory.ForMachines(p.Team()).AuthorizedKeys {
+			return p.NoteForTeam(operator.TeamChange{Kind: operator.ChangeLogins, On: s.list.AuthorizedKeys})
+		}
 		return nil
 	}
-	err = opts.orOrder.run(ctx, e, chore{spec: teamSyncSpec, machines: machines, mayBeEmpty: machines.Selector() == "",
+	err = opts.orOrder.run(ctx, e, chore{spec: teamSyncSpec, machines: machines, mayBeEmpty: machines.All(),
 		overSSH: s.overSSH, asOrder: s.order, load: load, preview: s.preview, confirm: confirm})
+	if f := fault.Of(err); f != nil && f.Exit == fault.Unreachable && !begun && !machines.DryRun && ctx.Err() == nil {
+		s.withoutPlane(ctx, p, machines, confirm)
+		return fault.New(f.Exit, f.Code, "the machines that SSH does not reach have no order: %w", err).WithHint("when the plane is back, run the command again")
+	}
 	if depotErr != nil && ctx.Err() == nil {
 		return operator.DepotFault(fmt.Errorf("the depot does not have the team's list: %w", depotErr))
 	}
 	return err
 }
 
+// withoutPlane gives the list to the selected machines that have a link. It prints their results.
+func (s *teamSync) withoutPlane(ctx context.Context, p *operator.Plane, selection *fanout.Selection, confirm func(context.Context, []fanout.Machine) error) {
+	var machines []fanout.Machine
+	links, err := p.Links()
+	if selection.All() {
+		for _, l := range links {
+			machines = append(machines, fanout.Machine{ID: l.Machine, Name: l.Name, Link: &l})
+		}
+	} else {
+		machines, err = selection.Machines(ctx, s.call, fanout.Linked)
+	}
+	if err == nil && confirm(ctx, machines) == nil && len(machines) > 0 {
+		selection.Each(ctx, s.call, machines, s.overSSH, nil)
+	}
+}
+
+// builtInDepot returns a client that the caller must close, or nil if the team has no built-in depot.
+func builtInDepot(c *command.Call, v *team.View) *depot.BuiltIn {
+	if v.Settings == nil || v.Settings.Depot == nil || v.Settings.Depot.Bucket != "" {
+		return nil
+	}
+	place := v.Settings.Depot
+	return &depot.BuiltIn{Client: depot.NewClient(place.URL, place.Pin, depot.Route{Proxy: proxy.FromEnv(c.Getenv)})}
+}
+
 // sendToDepot does nothing unless the team has a built-in depot. A bucket knows no SSH keys.
 func (opts *teamSyncOptions) sendToDepot(ctx context.Context, e *env, p *operator.Plane, list signerfile.TeamList) error {
-	settings := p.Team().Settings
-	if settings == nil || settings.Depot == nil || settings.Depot.Bucket != "" {
+	client := builtInDepot(e.call, p.Team())
+	if client == nil {
 		return nil
 	}
 	key := &teamKey{orderKey{env: e, plane: p, file: opts.orOrder.signKey}}
 	defer key.close()
-	client := depot.NewClient(settings.Depot.URL, settings.Depot.Pin, depot.Route{Proxy: proxy.FromEnv(e.call.Getenv)})
 	defer client.Close()
 	sign := func(message []byte) ([]byte, error) { return key.Sign(message, wire.NamespaceDepotTeam) }
-	return depot.BuiltIn{Client: client}.SendTeam(ctx, list.Format(), sign)
+	return client.SendTeam(ctx, list.Format(), sign)
 }
 
 // teamSync is one run of fleet team sync. It sends the list also to machines that report no difference, because the
@@ -140,7 +182,7 @@ type teamSync struct {
 func (s *teamSync) difference(id string) string {
 	report := s.reports[id]
 	if report.AgeS == nil {
-		return "has not reported its signers"
+		return "the signers are not known"
 	}
 	var added, removed, kept []string
 	for _, key := range s.list.Keys {
@@ -172,7 +214,8 @@ func (s *teamSync) difference(id string) string {
 }
 
 func (s *teamSync) preview(m fanout.Machine) (string, []wire.FieldChange) {
-	return s.difference(m.ID), nil
+	difference := s.difference(m.ID)
+	return difference, []wire.FieldChange{{Field: "signers", To: difference}}
 }
 
 // confirm prints each difference once, with its machines.
@@ -205,9 +248,6 @@ func (s *teamSync) args() []string {
 	if s.opts.exact {
 		args = append(args, "--exact")
 	}
-	if s.opts.authorizedKeys {
-		args = append(args, "--authorized-keys")
-	}
 	return args
 }
 
@@ -232,7 +272,7 @@ func (s *teamSync) overSSHWithOlderAgent(ctx context.Context, link operator.Link
 			return fanout.Outcome{}, err
 		}
 	}
-	if s.opts.exact || s.opts.authorizedKeys || len(full) < len(s.list.Keys) {
+	if s.opts.exact || s.list.AuthorizedKeys || len(full) < len(s.list.Keys) {
 		return fanout.Outcome{}, agentTooOld(link, "for --exact, --authorized-keys and limited keys; it has the other changes")
 	}
 	return fanout.Outcome{Words: "has the team's keys; its agent is too old to refuse an older list, or to look at authorized_keys"}, nil

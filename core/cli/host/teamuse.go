@@ -10,6 +10,7 @@ import (
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/operator"
+	"fleet.example/fleet/core/planeclient"
 	"fleet.example/fleet/core/ssh/hostkey"
 	"fleet.example/fleet/core/ssh/sshconfig"
 	"fleet.example/fleet/core/team"
@@ -32,7 +33,7 @@ func teamUseCommand(b Build) *command.Command {
 administrator and not from the directory, and give it with --team-admin. On a terminal, fleet can
 also show the fingerprint and ask.
 
-fleet logs you in if necessary. If you are a member, it adds this computer's public key for output
+fleet logs you in if necessary, also after the team's plane has moved or has a new root. If you are a member, it adds this computer's public key for output
 to the directory; commit that. From then on, every command reads DIR in place.
 
 A script needs no fleet team use. It sets FLEET_TEAM and FLEET_TEAM_ADMIN.`,
@@ -63,7 +64,12 @@ func (opts *teamUseOptions) run(ctx context.Context, e *env, c *command.Call) er
 	if err != nil {
 		return err
 	}
+	earlier := earlierChoice(e, v)
 	err = p.ChooseTeam(c, v, func(choice *operator.TeamChoice) {
+		if choice.Team == "" { // the plane may have moved
+			choice.SSHArgs = earlier.SSHArgs
+			choice.Allowed = earlier.Allowed
+		}
 		choice.Dir = dir
 		if args := opts.ssh.Absolute().Args(); len(args) > 0 {
 			choice.SSHArgs = args
@@ -159,8 +165,13 @@ func (opts *teamUseOptions) openPlane(ctx context.Context, e *env, v *team.View)
 	if err := checkOneTeam(e, p, v.Dir, v.List.Team); err != nil {
 		return nil, err
 	}
-	_, sessionErr := p.Session()
-	if globals.TokenFile != "" || sessionErr == nil && opts.login == (loginOptions{}) {
+	if globals.TokenFile != "" {
+		return p, nil
+	}
+	if p.URL() == v.Settings.Plane && !p.HasPin(v.Settings.Pin) { // the plane has a new root
+		opts.login.pin = v.Settings.Pin
+	}
+	if opts.login == (loginOptions{}) && hasSession(ctx, p) {
 		return p, nil
 	}
 	if _, err := opts.login.logIn(ctx, e, e.call, p.URL()); err != nil {
@@ -169,11 +180,44 @@ func (opts *teamUseOptions) openPlane(ctx context.Context, e *env, v *team.View)
 	return e.dirs.OpenPlane(p.URL())
 }
 
+// hasSession reports whether the person's session is valid. If the plane does not answer, a stored session counts.
+func hasSession(ctx context.Context, p *operator.Plane) bool {
+	token, err := p.Session()
+	if err != nil {
+		return false
+	}
+	client, err := planeclient.New(planeclient.Options{URL: p.URL(), RootsPEM: p.RootsPEM(), Token: token})
+	if err != nil {
+		return false
+	}
+	defer client.Close()
+	_, err = client.Whoami(ctx)
+	return err == nil || fault.Of(err).Exit != fault.NeedPerson
+}
+
+// earlierChoice returns what the person decided about a team at any URL of its plane.
+func earlierChoice(e *env, v *team.View) (choice operator.TeamChoice) {
+	planes, _ := e.dirs.PlanesOfTeam(v.Dir, v) // the person can decide again
+	for _, p := range planes {
+		if other, err := p.TeamChoice(); err == nil && len(other.SSHArgs)+len(other.Allowed) > 0 {
+			choice = other
+		}
+	}
+	return choice
+}
+
 // addComputer lets this computer read the output of the team's orders.
 func (e *env) addComputer(ctx context.Context, p *operator.Plane, signKey string) error {
 	key, err := e.dirs.DepotKey()
-	if err != nil || slices.Contains(p.Team().Readers(), key.Reader()) {
+	if err != nil {
 		return err
+	}
+	v := p.Team()
+	has := func(person team.Person) bool {
+		return slices.Contains(person.Readers, key.Reader()) && directory.HasComputer(v.Dir, person.Name, key.Reader())
+	}
+	if slices.ContainsFunc(v.People, has) {
+		return nil
 	}
 	editor, err := e.editTeam(ctx, p, signKey)
 	if err != nil {

@@ -135,6 +135,9 @@ func teamConcerns(plane *operator.Plane, former []ask.FormerKey) (rows [][]strin
 		problem := fmt.Sprintf("%d may accept a removed key: %s", len(machines), strings.Join(machines, ", "))
 		rows = append(rows, []string{"  " + view.Fit(problem, 46), "fleet team status"})
 	}
+	if i := slices.IndexFunc(former, func(f ask.FormerKey) bool { return f.Plane != "" }); i >= 0 && rows == nil {
+		rows = append(rows, []string{"  " + view.Fit(view.Clean(former[i].Plane)+" can log in with a removed key", 46), "fleet team status"})
+	}
 	if unsaved, _ := plane.TeamChanges(); len(unsaved) > 0 || len(v.Problems) > 0 {
 		rows = append(rows, []string{"  the team's directory is not up to date", "fleet team status"})
 	}

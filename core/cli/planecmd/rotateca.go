@@ -33,7 +33,7 @@ rotations. planed ca renew ends that, and refuses while a machine is missing.
 roots of their systems verify. --to PIN moves them back.
 
 --abort signs the old root again. After the rotation, other people must log in again with the
-new pin. If --timeout ends first, the exit code is 8.`,
+new pin, which fleet team use does for a team. If --timeout ends first, the exit code is 8.`,
 		Flags: command.JSONFlags(true).With(opts.flags("`PIN` of the new root, sha256:HEX, a file with its certificate, or system")...),
 		Max:   -1,
 		Run:   func(ctx context.Context, c *command.Call) error { return runRotateCA(ctx, c, opts) },

@@ -27,7 +27,8 @@ both URLs, and this command connects to the new one. After the last step, the ol
 only tells machines the new one. A machine that was offline returns by itself as long as the
 old URL leads to the plane.
 
---abort signs the old URL again. After the rotation, other people must log in at the new URL.
+--abort signs the old URL again. After the rotation, other people must log in at the new URL,
+which fleet team use does for a team.
 If --timeout ends first, the exit code is 8.`,
 		Flags: command.JSONFlags(true).With(opts.flags("new `URL`, https://HOST[:PORT]")...),
 		Max:   -1,

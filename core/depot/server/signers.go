@@ -119,8 +119,8 @@ func (s *Server) putTeam(_ http.ResponseWriter, r *http.Request) error {
 	switch i := slices.IndexFunc(lists, func(l signerfile.TeamList) bool { return l.Team == list.Team }); {
 	case i < 0 && len(lists) >= maxTeams:
 		return refusal{http.StatusInsufficientStorage, "it has too many teams"}
-	case i >= 0 && lists[i].Number > list.Number:
-		return refusal{http.StatusConflict, "it has a later list of the team"}
+	case i >= 0 && list.CheckFollows(lists[i].Record()) != nil:
+		return refusal{http.StatusConflict, signerfile.ErrOlderList.Error()}
 	}
 	if err := os.MkdirAll(s.teams, 0o700); err != nil {
 		return err
@@ -130,4 +130,15 @@ func (s *Server) putTeam(_ http.ResponseWriter, r *http.Request) error {
 	}
 	s.log.Info("stored a team's list", "team", list.Team, "number", list.Number, "signer", signer)
 	return durable.SyncDir(filepath.Dir(s.teams))
+}
+
+// getFormer answers with the keys that a team has removed, one fingerprint on each line.
+func (s *Server) getFormer(w http.ResponseWriter, r *http.Request) error {
+	lists, err := s.teamLists()
+	for _, list := range lists {
+		if list.Team == r.PathValue("id") {
+			io.WriteString(w, strings.Join(list.Former, "\n"))
+		}
+	}
+	return err
 }

@@ -110,6 +110,9 @@ func disputed(p *operator.Plane, name string, d operator.Dispute) *fault.Error {
 			hint += "\nfleet host link " + command.Quote(append([]string{l.Machine, l.Host}, l.SSHArgs...)...)
 		}
 	}
+	if p.Team() != nil {
+		hint = "update your copy of the team's directory; if that does not help, " + hint
+	}
 	return fault.New(fault.Usage, "ambiguous", "%q is ambiguous: the plane uses this name for machine %s, but this computer uses it for machine %s", name, d.AtPlane, d.Linked).
 		WithHint("%s", hint)
 }

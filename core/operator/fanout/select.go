@@ -38,6 +38,9 @@ type Selection struct {
 // only one machine.
 func (s *Selection) Many() bool { return s.many }
 
+// All reports whether the command line selects every machine.
+func (s *Selection) All() bool { return s.all && len(s.except)+len(s.words.Patterns) == 0 }
+
 // ReadsInput reports whether standard input has the list of machines.
 func (s *Selection) ReadsInput() bool { return s.words.Input }
 

@@ -42,7 +42,17 @@ func (c *ListChange) Keeps(fingerprint string) bool {
 	return (&reader{next: c.writer.Accepted}).counts(fingerprint)
 }
 
-// Write writes the list, and signs the orphans again. Unless "adopt" is true, they keep only their ID and name. The
+// Distrusted returns an orphan without the link and the pins, unless a member who stays has chosen them. The address for
+// orders stays, because the machine could not get the new list without it.
+func (c *ListChange) Distrusted(m team.Machine) team.Machine {
+	if !c.Keeps(c.before.LinkSigners[m.ID]) {
+		m.Link = nil
+		m.Pins = nil
+	}
+	return m
+}
+
+// Write writes the list, and signs the orphans again. Unless "adopt" is true, they are Distrusted. The
 // settings are always signed again, because no computer works without them.
 //
 // The list comes last. Until it exists, no computer accepts the new entries, so an interrupted change can be repeated.
@@ -50,7 +60,7 @@ func (c *ListChange) Write(adopt bool) error {
 	w := c.writer
 	for _, m := range c.Orphans {
 		if !adopt {
-			m = team.Machine{ID: m.ID, Name: m.Name}
+			m = c.Distrusted(m)
 		}
 		if err := w.Machine(m); err != nil {
 			return err

@@ -147,7 +147,7 @@ func TestSomebodyWhoCanPushChangesNothing(t *testing.T) { // R46
 		"adds a key":     {func(f *fixture) { must(f.t, f.as(f.stranger).Add("mo", team.KindKey, f.stranger.line())) }, "may not add a key"},
 		"copies a file":  {func(f *fixture) { os.WriteFile(f.path(machineFile(web)), f.content(machineFile(db)), 0o644) }, "it is the entry of"},
 		"changes a kind": {func(f *fixture) { os.WriteFile(f.path(machineFile(web)), f.content(listFile(2)), 0o644) }, "of the kind"},
-		"removes files":  {func(f *fixture) { os.RemoveAll(f.dir) }, "has accepted list 2"},
+		"removes files":  {func(f *fixture) { os.RemoveAll(f.dir) }, "it is missing"},
 		"leaves a conflict": {func(f *fixture) {
 			f.replace(machineFile(web), "kind =", "<<<<<<< HEAD\nkind =")
 		}, "merge conflict"},
@@ -322,4 +322,31 @@ func FuzzRead(f *testing.F) {
 			}
 		}
 	})
+}
+
+func TestDistrustKeepsLinkThatMemberHasChosen(t *testing.T) {
+	f := newFixture(t)
+	renamed := f.accepted.Machines[db].Value
+	renamed.Name = "renamed"
+	must(t, f.as(f.mo).Machine(renamed))
+	f.read()
+	f.changeList(f.dana, false, f.removeMo)
+	if f.accepted.Machines[db].Value.Link == nil || f.accepted.Machines[web].Value.Link != nil {
+		t.Errorf("want only dana's link, got %+v", f.accepted.Machines)
+	}
+}
+
+func TestRestoreGivesNewComputerLostEntries(t *testing.T) {
+	f := newFixture(t)
+	must(t, os.Remove(f.path(team.SettingsFile)))
+	must(t, f.as(f.stranger).Machine(machine(web, "evil.example")))
+	f.read()
+	if n, err := f.as(f.dana).Restore(); n != 2 || err != nil {
+		t.Fatalf("restored %d files: %v", n, err)
+	}
+	f.accepted = Unconfirmed(f.dana.fingerprint())
+	f.wantProblem("")
+	if f.accepted.Settings == nil || f.accepted.Machines[web].Value.Link.Host != "web.example" {
+		t.Errorf("got %+v", f.accepted)
+	}
 }

@@ -114,6 +114,9 @@ func checkList(list *team.List) error {
 			return fmt.Errorf("the former member %q is malformed", f.Name)
 		}
 	}
+	if slices.ContainsFunc(list.Returned, func(f string) bool { return !wire.IsFingerprint(f) }) {
+		return errors.New("the fingerprint of a returned key is malformed")
+	}
 	if !hasAdmin {
 		return errors.New("the team would have no administrator")
 	}
@@ -158,6 +161,8 @@ func (r *reader) followLists() error {
 		v.ListSigner = last.signer
 	case accepted == 0:
 		return ErrNotConfirmed
+	case reached == 0 && errors.Is(broken, fs.ErrNotExist):
+		r.refuse(team.ListsDir, errors.New("it is missing; if you have moved the directory, run fleet team use with its new path"))
 	case reached < accepted:
 		r.refuse(team.ListsDir, fmt.Errorf("it ends with list %d, but this computer has accepted list %d", reached, accepted))
 	default:

@@ -1,6 +1,7 @@
 package directory
 
 import (
+	"bytes"
 	"cmp"
 	"errors"
 	"fmt"
@@ -86,7 +87,7 @@ func (r *reader) applyAdditions(person *team.Person, additions []Signed[team.Add
 	for _, a := range additions {
 		holder, signer := v.Holder(a.Signer)
 		if holder != person || signer.Limited {
-			if !v.List.IsFormer(a.Signer) {
+			if !v.List.IsFormer(a.Signer) && holder != person {
 				r.refuse(personFile(person.Name), fmt.Errorf("the signer %s may not add a key", a.Signer))
 			}
 			continue
@@ -103,4 +104,10 @@ func (r *reader) applyAdditions(person *team.Person, additions []Signed[team.Add
 		}
 	}
 	person.Readers = person.Readers[max(0, len(person.Readers)-maxComputers):]
+}
+
+// HasComputer reports whether a person's file has an age key. A computer can know an addition that the file has lost.
+func HasComputer(dir, person, reader string) bool {
+	blocks, _ := readBlocks(dir, personFile(person)) // a file that is not valid has nothing
+	return slices.ContainsFunc(blocks, func(b block) bool { return bytes.Contains(b.text, []byte(reader)) })
 }

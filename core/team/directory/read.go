@@ -8,6 +8,7 @@ import (
 	"io/fs"
 	"maps"
 	"path/filepath"
+	"reflect"
 	"slices"
 
 	"golang.org/x/crypto/ssh"
@@ -26,6 +27,11 @@ type Accepted struct {
 	Additions []Signed[team.Addition]         `json:"additions,omitempty"`
 	// Latest has the header of the latest entry in each file, also if its signer has left.
 	Latest map[string]team.Header `json:"latest"`
+	// Lost has the files whose accepted entry the directory does not have.
+	Lost map[string]bool `json:"lost,omitempty"`
+	// LinkSigners has, by ID, the key that first signed a machine's present link and pins. Somebody who only renames a
+	// machine signs them too, but has not chosen them.
+	LinkSigners map[string]string `json:"link_signers,omitempty"`
 }
 
 // Unconfirmed returns the state of a computer that knows only the fingerprint of an administrator.
@@ -46,7 +52,8 @@ type reader struct {
 func Read(dir string, previous *Accepted) (*Accepted, error) {
 	was := previous.View
 	view := team.View{Dir: dir, Stamp: team.Stamp(dir), Anchor: was.Anchor, List: was.List, ListDigest: was.ListDigest, ListSigner: was.ListSigner}
-	next := &Accepted{View: view, Machines: map[string]Signed[team.Machine]{}, Latest: map[string]team.Header{}}
+	next := &Accepted{View: view, Machines: map[string]Signed[team.Machine]{}, Latest: map[string]team.Header{},
+		Lost: map[string]bool{}, LinkSigners: map[string]string{}}
 	maps.Copy(next.Latest, previous.Latest)
 	r := &reader{dir: dir, previous: previous, next: next}
 	if err := r.followLists(); err != nil {
@@ -86,7 +93,11 @@ func readEntry[T document](r *reader, name string, kept *Signed[T], rule entryRu
 		kept = nil
 	}
 	b, err := readBlock(r.dir, name)
-	if errors.Is(err, fs.ErrNotExist) || err == nil && kept != nil && kept.Digest == b.digest() {
+	if err == nil && kept != nil && kept.Digest == b.digest() {
+		return kept
+	}
+	if errors.Is(err, fs.ErrNotExist) {
+		r.next.Lost[name] = kept != nil
 		return kept
 	}
 	var found Signed[T]
@@ -100,7 +111,8 @@ func readEntry[T document](r *reader, name string, kept *Signed[T], rule entryRu
 	switch {
 	case err != nil:
 	case header.List > r.next.View.List.Number:
-		err = fmt.Errorf("it was signed under list %d, which is missing", header.List)
+		r.refuse(name, fmt.Errorf("it was signed under list %d, which is missing", header.List))
+		return kept // the file is newer than the kept entry
 	case header.Before(r.next.Latest[name]):
 		err = errors.New("it is older than the entry that this computer has accepted")
 	default:
@@ -108,6 +120,7 @@ func readEntry[T document](r *reader, name string, kept *Signed[T], rule entryRu
 		return &found
 	}
 	r.refuse(name, err)
+	r.next.Lost[name] = kept != nil
 	return kept
 }
 
@@ -151,6 +164,10 @@ func (r *reader) readMachines() {
 		}
 		if m := readEntry(r, machineFile(id), kept, rule); m != nil {
 			r.next.Machines[id] = *m
+			r.next.LinkSigners[id] = m.Signer
+			if was := r.previous.Machines[id].Value; reflect.DeepEqual(was.Link, m.Value.Link) && slices.Equal(was.Pins, m.Value.Pins) {
+				r.next.LinkSigners[id] = cmp.Or(r.previous.LinkSigners[id], m.Signer)
+			}
 		}
 	}
 }

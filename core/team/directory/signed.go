@@ -173,7 +173,8 @@ func KeyLine(key wire.Signer, person string) string {
 
 // ForMachines returns the list that the team's machines get.
 func ForMachines(v *team.View) signerfile.TeamList {
-	list := signerfile.TeamList{Team: v.List.Team, Number: v.List.Number}
+	list := signerfile.TeamList{Team: v.List.Team, Number: v.List.Number, Returned: v.List.Returned}
+	list.AuthorizedKeys = v.Settings != nil && v.Settings.AuthorizedKeys
 	for _, f := range v.List.Former {
 		list.Former = append(list.Former, f.Fingerprint)
 	}

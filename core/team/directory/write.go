@@ -83,6 +83,27 @@ func (w Writer) Machine(m team.Machine) error {
 	return write(w, machineFile(m.ID), m)
 }
 
+// Restore writes the accepted entries that the directory has lost, and returns their number.
+func (w Writer) Restore() (restored int, err error) {
+	a := w.Accepted
+	if a.Lost[team.SettingsFile] {
+		if err := w.Settings(a.Settings.Value); err != nil {
+			return 0, err
+		}
+		restored++
+	}
+	for _, m := range a.All() {
+		if !a.Lost[machineFile(m.ID)] {
+			continue
+		}
+		if err := w.Machine(m); err != nil {
+			return restored, err
+		}
+		restored++
+	}
+	return restored, nil
+}
+
 // Add appends a key of the kind team.KindKey or team.KindComputer to a person's file.
 func (w Writer) Add(person, kind, key string) error {
 	addition := team.Addition{Header: w.header(kind, personFile(person)), Person: person, Key: key}
