@@ -9,10 +9,12 @@ BIN       := bin
 DIST      := dist
 PREFIX    ?= /usr/local
 CROSS     := .cache/cross
-PLATFORMS := linux-amd64 linux-arm64 darwin-amd64 darwin-arm64
+PLATFORMS := linux-amd64 linux-arm64 linux-arm darwin-amd64 darwin-arm64
 SIGN_KEY  := $(or $(FLEET_SIGN_KEY),.keys/artifact-sign)
 
 export CGO_ENABLED = 0
+# The first Raspberry Pi and the Pi Zero have an ARMv6.
+export GOARM = 6
 LDFLAGS   = -s -w -buildid= -X main.version=$(VERSION)
 # The command library's generator of manual pages costs every start a
 # millisecond of init.
@@ -24,7 +26,7 @@ BUILD     = $(GO) build -tags $(TAGS)$(1) -trimpath -buildvcs=false -ldflags '$(
 # own code, and with less padding between functions, it is 350 KiB smaller.
 SMALL     = -gcflags 'fleet.example/fleet/...=-l' -ldflags '$(LDFLAGS) -funcalign=16'
 
-.PHONY: help build planed-pkcs11 artifacts demo test test-quick e2e lint bench load fuzz packages install uninstall clean
+.PHONY: help build planed-pkcs11 artifacts demo test test-quick test-32bit e2e lint bench load fuzz packages install uninstall clean
 
 help: ## list the targets
 	@sed -n 's/^\([a-z0-9-]*\):.*## \(.*\)/  make \1\t\2/p' $(MAKEFILE_LIST) | expand -t 20
@@ -78,6 +80,9 @@ test: ## run every test, in about 25 minutes
 
 test-quick: ## run the tests that need no hosts and no root, in under two minutes
 	contrib/test/run.sh quick
+
+test-32bit: ## run the agent's unit tests as 32-bit programs; needs linux/amd64
+	GOARCH=386 $(GO) test -tags $(TAGS) -trimpath -vet=off -short $$($(GO) list ./agentd/... | grep -v /e2e)
 
 e2e: artifact-linux-$(shell $(GO) env GOARCH) ## the end-to-end tests alone
 	$(GO) test -count=1 -timeout 60m ./contrib/test/e2e/...

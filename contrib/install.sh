@@ -6,7 +6,7 @@ usage() {
 
 URL is a git URL, such as https://… or file:///…. REF is a branch, tag or commit.
   PREFIX          where to install (default: /usr/local for root, otherwise ~/.local)
-  PLATFORMS       the platforms of your machines, such as linux-amd64 (default: all four)
+  PLATFORMS       the platforms of your machines, such as linux-amd64 (default: all)
   FLEET_SIGN_KEY  the SSH key that signs artifacts (default: a key in ~/.local/state/fleet)"
 }
 fail() { echo "install.sh: $1" >&2; exit 1; }

@@ -23,7 +23,8 @@ payload() { LC_ALL=C tail -n "+$((lines + 1))" <"$0"; }
 
 { [ -f "$0" ] && head -n 2 <"$0" | grep -q 'fleet agent'; } ||
   fail 2 "the script cannot read itself from a pipe; save it as a file, and run: sh FILE"
-here=$(uname -s | tr '[:upper:]' '[:lower:]')/$(uname -m | sed 's/x86_64/amd64/; s/aarch64/arm64/')
+here=$(uname -s | tr '[:upper:]' '[:lower:]')/$(uname -m | sed 's/x86_64/amd64/; s/aarch64/arm64/; s/^armv[678]l$/arm/')
+[ "$here:$platform" != linux/arm64:linux/arm ] || here=$platform # a 64-bit kernel can run 32-bit programs
 [ "$here" = "$platform" ] || fail 9 "this file is for $platform, but this machine is $here"
 for tool in tar gzip; do
   command -v "$tool" >/dev/null || fail 9 "this machine has no $tool"

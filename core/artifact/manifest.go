@@ -81,7 +81,7 @@ const (
 )
 
 // platforms are the GOOS/GOARCH pairs that fleet runs on.
-var platforms = []string{"linux/amd64", "linux/arm64", "darwin/amd64", "darwin/arm64"}
+var platforms = []string{"linux/amd64", "linux/arm64", "linux/arm", "darwin/amd64", "darwin/arm64"}
 
 // SupportedPlatform reports whether fleet runs on the platform.
 func SupportedPlatform(goos, goarch string) bool {
@@ -192,7 +192,7 @@ func (m *Manifest) Sums() string {
 
 // Unsupported returns the error for a platform that fleet does not run on.
 func Unsupported(platform string) error {
-	return fault.New(fault.Refused, "unsupported_platform", "unsupported platform %s: fleet runs on linux and darwin, amd64 and arm64", platform)
+	return fault.New(fault.Refused, "unsupported_platform", "unsupported platform %s: fleet runs on linux and darwin, amd64 and arm64, and on linux/arm", platform)
 }
 
 // VersionDir returns the directory in which the artifact with this ID is installed on a machine.

@@ -2,6 +2,7 @@ package install
 
 import (
 	"context"
+	"runtime"
 
 	"fleet.example/fleet/core/artifact"
 	"fleet.example/fleet/core/fault"
@@ -109,7 +110,9 @@ func (l Local) update(ctx context.Context, p *progress, art *artifact.Artifact) 
 		return err
 	}
 	defer inst.stopManager()
-	if platform := art.Manifest.OS + "/" + art.Manifest.Arch; platform != inst.facts.String() {
+	// A 64-bit ARM kernel runs both arm and arm64, so the platform of this program is also valid.
+	platform := art.Manifest.OS + "/" + art.Manifest.Arch
+	if platform != inst.facts.String() && platform != runtime.GOOS+"/"+runtime.GOARCH {
 		return fault.New(fault.Refused, "artifact_refused", "the artifact is for %s, but this machine is %s", platform, inst.facts)
 	}
 	st, err := inst.prepareSwitch(ctx)

@@ -57,7 +57,9 @@ LC_ALL=C; export LC_ALL
 say() { printf '%s=%s\n' "$1" "$2"; }
 has() { command -v "$1" >/dev/null 2>&1; }
 say now "$(date +%s)"
-say names "$(uname -s -n -m)"
+m=$(uname -s -n -m)
+say names "$m"
+case $m in *' aarch64') say elfclass "$(od -An -tu1 -j4 -N1 /bin/sh 2>/dev/null)";; esac
 id=$(id)
 say id "$id"
 u=${id#uid=}; u=${u%%[!0-9]*}
@@ -165,13 +167,14 @@ func (c *Conn) Sudo(ctx context.Context) (bool, error) {
 func parseFacts(out string, before, after time.Time) (*Facts, error) {
 	f := &Facts{OSRelease: map[string]string{}, Tools: map[string]bool{}, RoundTrip: after.Sub(before), UID: -1, FreeKiB: -1, Inodes: -1}
 	last := ""
+	userland32 := false
 	for line := range strings.Lines(out) {
 		k, v, ok := strings.Cut(strings.TrimSpace(line), "=")
 		switch {
 		case last == "df" && f.FreeKiB < 0:
 			f.FreeKiB = available(line)
 		case last == "inodes" && f.Inodes < 0:
-			f.Inodes = available(line)
+			f.Inodes = freeInodes(line)
 		}
 		if !ok {
 			continue
@@ -188,6 +191,8 @@ func parseFacts(out string, before, after time.Time) (*Facts, error) {
 			if w := strings.Fields(v); len(w) == 3 {
 				f.System, f.HostName, f.Hardware = w[0], w[1], w[2]
 			}
+		case "elfclass":
+			userland32 = strings.TrimSpace(v) == "1" // ELFCLASS32
 		case "id":
 			f.UID, f.User = parseID(v)
 		case "home":
@@ -236,6 +241,11 @@ func parseFacts(out string, before, after time.Time) (*Facts, error) {
 		f.DataHome = path.Join(f.Home, ".local/share")
 	}
 	f.GOOS, f.GOARCH = platform(f.System, f.Hardware)
+	// Raspberry Pi OS boots one 32-bit system with a 32-bit or a 64-bit kernel, depending on the board and on
+	// config.txt. Only a 32-bit agent runs with both.
+	if f.GOARCH == "arm64" && userland32 {
+		f.GOARCH = "arm"
+	}
 	return f, nil
 }
 
@@ -267,8 +277,16 @@ func available(line string) int64 {
 	return -1
 }
 
-// platform returns the GOOS and GOARCH of a host, or "" for an unsupported one. A 64-bit
-// kernel runs fleet's static 64-bit programs even if the userland is 32-bit.
+// freeInodes returns the free inodes from a line of `df -Pi`, or -1 if the file system has no limit. btrfs reports no
+// inodes at all. GNU's df prints "-" as the percentage then, but busybox prints "0%".
+func freeInodes(line string) int64 {
+	if strings.Contains(strings.Join(strings.Fields(line), " "), " 0 0 0 0% ") {
+		return -1
+	}
+	return available(line)
+}
+
+// platform returns the GOOS and GOARCH of a kernel, or "" for an unsupported one.
 func platform(system, hardware string) (goos, goarch string) {
 	switch system {
 	case "Linux":
@@ -281,6 +299,8 @@ func platform(system, hardware string) (goos, goarch string) {
 		goarch = "amd64"
 	case "aarch64", "arm64":
 		goarch = "arm64"
+	case "armv6l", "armv7l", "armv8l":
+		goarch = "arm"
 	}
 	return goos, goarch
 }
@@ -288,7 +308,7 @@ func platform(system, hardware string) (goos, goarch string) {
 // Supported returns an error if fleet does not run on the host's platform.
 func (f *Facts) Supported() error {
 	if f.GOOS == "" || f.GOARCH == "" {
-		return fault.New(fault.Refused, "unsupported_platform", "unsupported platform %s/%s: fleet runs on linux and darwin, amd64 and arm64", f.System, f.Hardware)
+		return fault.New(fault.Refused, "unsupported_platform", "unsupported platform %s/%s: fleet runs on linux and darwin, amd64 and arm64, and on linux/arm", f.System, f.Hardware)
 	}
 	return nil
 }

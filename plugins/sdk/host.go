@@ -86,7 +86,7 @@ const (
 // Facts describes a machine and one account on it.
 type Facts struct {
 	OS        string            // the value of GOOS: linux or darwin
-	Arch      string            // the value of GOARCH: amd64 or arm64
+	Arch      string            // the value of GOARCH: amd64, arm64 or arm
 	OSRelease map[string]string // the fields of /etc/os-release, without quotes
 	Init      string            // the name of process 1, such as systemd
 	UID       uint32

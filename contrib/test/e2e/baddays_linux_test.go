@@ -111,7 +111,7 @@ func TestUnknownPlatformIsRefusedBeforeAnythingIsWritten(t *testing.T) { // R3
 		Prepare: func(root string) error {
 			return os.WriteFile(filepath.Join(root, "usr/local/bin/uname"), []byte(uname), 0o755)
 		}})
-	const supported = ": fleet runs on linux and darwin, amd64 and arm64"
+	const supported = ": fleet runs on linux and darwin, amd64 and arm64, and on linux/arm"
 	for account, want := range map[string]struct {
 		exit  int
 		words string

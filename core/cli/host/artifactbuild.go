@@ -41,7 +41,7 @@ func artifactBuildCommand(b Build) *command.Command {
 		Positional: []*string{&opts.dir},
 		Flags: command.JSONFlags(false).With(
 			command.String(&opts.goos, "os", "", "`GOOS` of the programs: linux or darwin").Required(),
-			command.String(&opts.goarch, "arch", "", "`GOARCH` of the programs: amd64 or arm64").Required(),
+			command.String(&opts.goarch, "arch", "", "`GOARCH` of the programs: amd64, arm64 or arm").Required(),
 			command.String(&opts.version, "as", b.Version, "`VERSION` of the artifact"),
 			command.String(&opts.out, "out", "artifacts", "`DIR` to write to"),
 			command.Strings(&opts.vendorPlugins, "with", "add the vendor's probe or service manager plugin in `FILE`; may be given more than once"),

@@ -40,7 +40,7 @@ machine shows a code for fleet approve. On an installed machine, agentd update
 fleet-join.sh updates the agent.`,
 		Flags: command.JSONFlags(false).With(
 			command.String(&opts.goos, "os", "linux", "`GOOS` of the machine: linux or darwin"),
-			command.String(&opts.goarch, "arch", "amd64", "`GOARCH` of the machine: amd64 or arm64"),
+			command.String(&opts.goarch, "arch", "amd64", "`GOARCH` of the machine: amd64, arm64 or arm"),
 			command.String(&opts.out, "out", "fleet-join.sh", "`FILE` to write"),
 			command.String(&opts.signersFile, "signers", "", "`FILE` with the public keys whose signatures a new machine accepts (default: your team's keys, or the key of your login)"),
 		),

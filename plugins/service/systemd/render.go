@@ -35,8 +35,8 @@ func escapeInstance(s string) string {
 	return b.String()
 }
 
-// architectures maps values of GOARCH to their names in systemd.unit(5).
-var architectures = map[string]string{"amd64": "x86-64", "arm64": "arm64"}
+// architectures maps values of GOARCH to their kernels, with the names of systemd.unit(5).
+var architectures = map[string][]string{"amd64": {"x86-64"}, "arm64": {"arm64"}, "arm": {"arm", "arm64"}}
 
 // watchdogSeconds is how long systemd waits for a heartbeat of the agent. Every version of agentd sends one. systemd
 // does not count the time of a suspend.
@@ -60,10 +60,12 @@ func (Manager) Render(_ context.Context, f sdk.Facts, s sdk.Spec) (sdk.Rendered,
 	line("ConditionPathExists=!%s", specifiers(s.Latch))
 	// Every host that shares the home directory starts this unit. On a host of another architecture, the agent cannot
 	// even start, so it has no way to prevent systemd from restarting it forever. The unit therefore starts only if
-	// the architecture matches or the home directory is not marked as shared. The "|" means that one of these two
+	// the architecture matches or the home directory is not marked as shared. The "|" means that one of these
 	// conditions is enough.
-	if arch := architectures[f.Arch]; arch != "" && s.Scope == sdk.ScopeUser {
-		line("ConditionArchitecture=|%s", arch)
+	if kernels := architectures[f.Arch]; kernels != nil && s.Scope == sdk.ScopeUser {
+		for _, kernel := range kernels {
+			line("ConditionArchitecture=|%s", kernel)
+		}
 		line("ConditionPathExists=|!%s", specifiers(s.SharedHomeFile()))
 	}
 	line("StartLimitIntervalSec=0")

@@ -288,7 +288,7 @@ type Facts struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The value of GOOS: linux or darwin.
 	Os string `protobuf:"bytes,1,opt,name=os,proto3" json:"os,omitempty"`
-	// The value of GOARCH: amd64 or arm64.
+	// The value of GOARCH: amd64, arm64 or arm.
 	Arch string `protobuf:"bytes,2,opt,name=arch,proto3" json:"arch,omitempty"`
 	// The fields of /etc/os-release without quotes, or nothing if the file does not
 	// exist.
