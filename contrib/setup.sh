@@ -45,6 +45,22 @@ if [ "$1" = test ] || [ "$1" = check ]; then
 fi
 if ! command -v apt-get >/dev/null; then exit 0; fi
 
+# OpenRC is only unpacked, because its packages would replace this computer's init scripts. Only hosts of the lab run it.
+openrc=${0%/*}/../.cache/openrc
+if [ $root = yes ] && { [ "$1" = test ] || [ "$1" = check ]; } && [ ! -d "$openrc" ]; then
+  echo "Unpacking OpenRC in .cache/openrc (FLEET_SETUP=no prevents this)" >&2
+  rm -rf "$openrc.new"
+  mkdir -p "$openrc.new"
+  (
+    cd "$openrc.new" || exit
+    download() { apt-get -qq download openrc librc1 libeinfo1 2>/dev/null; }
+    download || { apt-get -qq update && download; } || exit
+    for deb in ./*.deb; do dpkg-deb -x "$deb" root || exit; done
+    mv root ../openrc
+  ) </dev/null || echo "cannot unpack OpenRC; its test is skipped" >&2
+  rm -rf "$openrc.new"
+fi
+
 missing=''
 for p in $packages; do
   case $(dpkg-query -W -f '${db:Status-Status}' "$p" 2>/dev/null || true) in

@@ -2,7 +2,9 @@ package cli
 
 import (
 	"bytes"
+	"cmp"
 	"context"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"os"
@@ -13,6 +15,7 @@ import (
 
 	"fleet.example/fleet/agentd/installation"
 	"fleet.example/fleet/agentd/latch"
+	"fleet.example/fleet/core/artifact"
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/filelock"
@@ -114,8 +117,9 @@ func start(ctx context.Context, c *command.Call, d place.Dirs, opts startOptions
 		return err
 	}
 	mint := newLocal(d.Runtime)
+	wasStopped := latch.Stop(d).Present()
 	if opts.unlessStopped {
-		if latch.Stop(d).Present() {
+		if wasStopped {
 			return errStopped()
 		}
 		err = mint.call(ctx, "GET", wire.PathStatus, nil, nil)
@@ -126,7 +130,12 @@ func start(ctx context.Context, c *command.Call, d place.Dirs, opts startOptions
 		err = mint.call(ctx, "POST", wire.PathStart, nil, nil)
 	}
 	if errors.Is(err, errNotRunning) {
-		if err := startService(ctx, d); err != nil {
+		err := startService(ctx, d)
+		if err != nil && wasStopped && !locked(d.Data) {
+			// Without the latch, the agent would start at the next boot, although this command has failed.
+			return cmp.Or(latch.Stop(d).Set(), err)
+		}
+		if err != nil {
 			return err
 		}
 		if err := awaitAnswer(ctx, d, mint); err != nil {
@@ -144,33 +153,47 @@ func errStopped() error {
 
 const reinstallHint = "to repair the service, run fleet install or the bundle again; the machine keeps its ID"
 
-// startAsRoot returns the command with which root starts a system service, or nil if it is unknown.
-func startAsRoot(rec *wire.ServiceRecord) []string {
-	if rec.Scope != place.System {
+// serviceStartCommand returns the command that starts the service, or nil if it is unknown. If the service record has
+// none, it asks the service manager's plugin. Only fleet's own plugins are on the machine.
+func serviceStartCommand(ctx context.Context, d place.Dirs) []string {
+	rec, err := installation.ReadService(d.Data)
+	if err != nil {
 		return nil
 	}
-	return map[string][]string{
-		"systemd": {"systemctl", "start", rec.Unit},
-		"launchd": {"launchctl", "kickstart", "system/" + rec.Unit},
-	}[rec.Manager]
-}
-
-// startService runs the start command from the service record.
-func startService(ctx context.Context, d place.Dirs) error {
-	rec, err := installation.ReadService(d.Data)
-	hint := reinstallHint
-	if err == nil && len(rec.Start) == 0 {
-		if argv := startAsRoot(rec); argv != nil {
-			rec.Start, hint = append([]string{"sudo", "-n"}, argv...), "run on the machine: sudo "+command.Quote(argv...)
-		}
+	if len(rec.Start) > 0 {
+		return rec.Start
 	}
-	if err != nil || len(rec.Start) == 0 {
-		return fault.New(fault.Failure, "no_service", "cannot start the agent: its service record contains no start command").
-			WithHint("start the agent with its service manager, or install the machine again")
+	dir, err := programDir()
+	if err != nil {
+		return nil
 	}
 	ctx, cancel := context.WithTimeout(ctx, startWait)
 	defer cancel()
-	cmd := exec.CommandContext(ctx, rec.Start[0], rec.Start[1:]...)
+	cmd := exec.CommandContext(ctx, filepath.Join(dir, artifact.Plugins), "maintain", "--data", d.Data, "--runtime", d.Runtime, "start-command")
+	cmd.WaitDelay = time.Second
+	out, err := cmd.Output()
+	var outcome struct{ Start []string }
+	if err != nil || json.Unmarshal(out, &outcome) != nil {
+		return nil
+	}
+	return outcome.Start
+}
+
+// startService runs the service's start command.
+func startService(ctx context.Context, d place.Dirs) error {
+	argv := serviceStartCommand(ctx, d)
+	removeLatch := command.Quote("rm", "-f", filepath.Join(d.Data, place.LatchFile))
+	if len(argv) == 0 {
+		return fault.New(fault.Failure, "no_service", "cannot start the agent: its service record contains no start command").
+			WithHint("run %s on the machine; then start the agent with its service manager, or install the machine again", removeLatch)
+	}
+	hint := "run " + removeLatch + " on the machine; then, " + reinstallHint
+	if len(argv) > 2 && argv[0] == "sudo" && argv[1] == "-n" {
+		hint = "run on the machine: sudo " + removeLatch + " && sudo " + command.Quote(argv[2:]...)
+	}
+	ctx, cancel := context.WithTimeout(ctx, startWait)
+	defer cancel()
+	cmd := exec.CommandContext(ctx, argv[0], argv[1:]...)
 	var out bytes.Buffer
 	cmd.Stdout, cmd.Stderr = &out, &out
 	cmd.WaitDelay = time.Second
@@ -179,7 +202,7 @@ func startService(ctx context.Context, d place.Dirs) error {
 		cmd.Env = append(cmd.Env, fmt.Sprintf("XDG_RUNTIME_DIR=/run/user/%d", os.Getuid()))
 	}
 	if err := cmd.Run(); err != nil && !errors.Is(err, exec.ErrWaitDelay) {
-		return fault.New(fault.Failure, "start_failed", "cannot start the service: %s: %w: %s", strings.Join(rec.Start, " "), err, strings.TrimSpace(out.String())).
+		return fault.New(fault.Failure, "start_failed", "cannot start the service: %s: %w: %s", strings.Join(argv, " "), err, strings.TrimSpace(out.String())).
 			WithHint("%s", hint)
 	}
 	return nil

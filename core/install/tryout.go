@@ -5,9 +5,11 @@ import (
 	"context"
 	"crypto/rand"
 	"encoding/hex"
+	"errors"
 	"fmt"
 	"net"
 	"path"
+	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -33,8 +35,10 @@ type Tryout struct {
 	name string // has the form fleet-try-HEX
 	spec sdk.Spec
 
+	scopeGiven bool // the person has chosen the scope
+
 	written []sdk.File
-	dirs    []string // directories that Write had to create, deepest first
+	dirs    []string // directories that Write had to create
 }
 
 // Tryout connects to a machine. As in an install, a person must confirm a new host key. Nothing is created on
@@ -48,6 +52,7 @@ func (e *Env) Tryout(ctx context.Context, o Options) (*Tryout, error) {
 		conn:     e.newOwnedSSH(o.Host, o.SSH),
 		name:     "fleet-try-" + hex.EncodeToString(nonce[:]),
 	}
+	t.scopeGiven = o.Scope != ""
 	contact := firstContact{t.conn, o.Confirm, t.progress.doc}
 	err := t.progress.steps(ctx, []namedStep{
 		{"connect", contact.connect},
@@ -79,18 +84,49 @@ func (t *Tryout) platform(ctx context.Context, scope string) (bool, string, erro
 	if err := askSudo(ctx, t.conn, facts, scope); err != nil {
 		return false, "", err
 	}
+	return false, facts.String(), t.useScope(ctx, facts, scope)
+}
+
+func (t *Tryout) useScope(ctx context.Context, facts *ssh.Facts, scope string) error {
 	places, err := placesOf(ctx, t.conn.Conn, facts, "")
 	if err != nil {
-		return false, "", err
+		return err
 	}
 	t.inst = t.env.newInstallation(t.conn, facts, scope, t.places(facts, scope))
 	t.inst.remote.DataDir = places.dirs[scope].Data // a plugin sees the data directory of a real installation
-	return false, fmt.Sprintf("%s, %s scope", facts, scope), nil
+	return nil
+}
+
+// FitScope runs the step "scope". If the person has chosen no scope, and the plugin offers the account only system
+// scope, the test uses that. Call Host again afterwards.
+func (t *Tryout) FitScope(ctx context.Context, m register.Manager) error {
+	offers := func(ctx context.Context, scope sdk.Scope) bool {
+		h := t.inst.remote.For(m.Description())
+		h.Phase = sdk.PhaseExamine
+		found, err := m.Detect(ctx, h) // the conformance checks report an error
+		return err == nil && slices.Contains(found.Scopes, scope)
+	}
+	return t.progress.step(ctx, "scope", func(ctx context.Context) (bool, string, error) {
+		if t.inst.scope == place.System || offers(ctx, sdk.ScopeUser) {
+			return false, t.inst.scope, nil
+		}
+		// Until sudo was tried, the plugin is told that the account has no privilege.
+		if err := askSudo(ctx, t.conn, t.inst.facts, place.System); err != nil {
+			return false, "", err
+		}
+		if t.scopeGiven || !offers(ctx, sdk.ScopeSystem) {
+			return false, t.inst.scope, nil
+		}
+		return false, place.System, t.useScope(ctx, t.inst.facts, place.System)
+	})
 }
 
 // places returns the directories of a tryout. Their names are short, because the length of a
 // socket's path is limited.
 func (t *Tryout) places(f *ssh.Facts, scope string) place.Dirs {
+	if scope == place.System && f.GOOS == "darwin" { // a Mac has no /run
+		return place.Dirs{Data: "/var/lib/" + t.name, Runtime: "/var/lib/" + t.name + "/" + t.name}
+	}
 	if scope == place.System {
 		return place.Dirs{Data: "/var/lib/" + t.name, Runtime: "/run/" + t.name}
 	}
@@ -178,7 +214,8 @@ func (t *Tryout) SetLatch(ctx context.Context, on bool) error {
 }
 
 // Clean removes everything that the tryout created. If any of the tryout's processes are still running, Clean
-// kills them and returns an error, because the plugin should have stopped them.
+// kills them and returns an error, because the plugin should have stopped them. It also returns an error for
+// each directory that the plugin has left, and removes those that have the tryout's name.
 func (t *Tryout) Clean(ctx context.Context) error {
 	// The timeout allows for a service that is still shutting down.
 	ctx, cancel := context.WithTimeout(ctx, 45*time.Second)
@@ -186,30 +223,40 @@ func (t *Tryout) Clean(ctx context.Context) error {
 	if err := t.Remove(ctx, t.written); err != nil {
 		return err
 	}
-	// Pass the name on standard input. The script searches the process list for this name, and would match
-	// itself if the name were an argument.
+	slices.Sort(t.dirs)
+	slices.Reverse(t.dirs) // a directory comes before its parent
+	// Pass the name and the paths on standard input. The script searches the process list for this name, and would match
+	// itself if the name were in an argument.
+	lines := append([]string{t.name, t.inst.dirs.Data, t.inst.dirs.Runtime, t.inst.facts.Home}, t.dirs...)
 	out, err := t.inst.remote.RunOK(ctx, t.inst.scope == place.System, ssh.Script{
-		Args:  append([]string{t.inst.dirs.Data, t.inst.dirs.Runtime}, t.dirs...),
-		Input: []byte(t.name + "\n"),
+		Input: []byte(strings.Join(lines, "\n") + "\n"),
 		Body: `
 read -r name
+set --
+while IFS= read -r d; do set -- "$@" "$d"; done
 case $1:$2 in /*"$name":/*"$name") ;; *) echo "refusing to remove $1 and $2" >&2; exit 1;; esac
 of() { ps -A -o pid= -o args= | while read -r pid args; do case $args in */*"$name"/*) printf '%s %s\n' "$pid" "$args";; esac; done; }
 n=0
 while left=$(of); [ -n "$left" ] && [ "$n" -lt 5 ]; do n=$((n + 1)); sleep 1; done
 if [ -n "$left" ]; then
-  printf '%s\n' "$left" | while read -r pid args; do kill -KILL "$pid"; printf '%s\n' "$args"; done
+  printf '%s\n' "$left" | while read -r pid args; do kill -KILL "$pid"; printf 'this process was still running and had to be killed: %s\n' "$args"; done
   sleep 1
 fi
 rm -rf -- "$1" "$2" || exit 1
-shift 2
+home=$3
+shift 3
 for d; do rmdir -- "$d" 2>/dev/null; done
+find /etc/ /var/ /opt/ /srv/ /usr/local/ "$home/" -maxdepth 3 -xdev -type d -name "*$name*" -prune 2>/dev/null | while IFS= read -r d; do
+  [ ! -d "$d" ] || printf 'this directory was left and had to be removed: %s\n' "$d"
+  rm -rf -- "$d"
+done
+for d; do rmdir -- "$d" 2>/dev/null || [ ! -d "$d" ] || printf 'this directory is not empty and stays: %s\n' "$d"; done
 true`})
 	switch {
 	case err != nil:
 		return fmt.Errorf("cannot remove %s on the machine: %w", t.inst.dirs.Data, err)
 	case len(out) > 0:
-		return fmt.Errorf("these processes were still running and had to be killed: %s", strings.ReplaceAll(strings.TrimSpace(string(out)), "\n", "; "))
+		return errors.New(strings.ReplaceAll(strings.TrimSpace(string(out)), "\n", "; "))
 	}
 	return nil
 }

@@ -39,7 +39,7 @@ type Ground struct {
 	Host sdk.Host
 	// Service prepares the machine for a test service, and Clean removes everything that the test left behind. If
 	// both are nil, the test changes nothing on the machine.
-	Service func(ctx context.Context) (conformance.ServiceEnv, error)
+	Service func(ctx context.Context, m *Service) (conformance.ServiceEnv, error)
 	Clean   func(ctx context.Context) error
 	// Hops starts local jump hosts for the test. If it is nil, the checks that need jump hosts are skipped.
 	Hops func() (Hops, error)
@@ -122,7 +122,7 @@ func (c *Catalog) tryOut(ctx context.Context, f Found, g Ground, add func(...con
 	}
 	env := conformance.ServiceEnv{Host: g.Host, Facts: facts, Spec: exampleSpec(ctx, s, facts)}
 	if g.Service != nil {
-		env, err = g.Service(ctx)
+		env, err = g.Service(ctx, s)
 		defer func() { outcome("the plugin leaves nothing behind", cleanUp(ctx, s, env, g.Clean)) }()
 		if !outcome("the machine is ready for a test service", err) {
 			return s.endsByItself, nil

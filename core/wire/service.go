@@ -18,7 +18,7 @@ type ServiceRecord struct {
 
 	// Start, Stop and Restart are commands that the account runs without a shell, such as
 	// ["systemctl","--user","start","fleet-agent.service"]. A command is empty if the account may not perform
-	// that action.
+	// that action. Start begins with "sudo", "-n" if it needs root.
 	Start   []string `json:"start"`
 	Stop    []string `json:"stop,omitempty"`
 	Restart []string `json:"restart,omitempty"`

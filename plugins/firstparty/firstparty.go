@@ -6,6 +6,7 @@ import (
 	"fleet.example/fleet/plugins/probe/host"
 	"fleet.example/fleet/plugins/sdk"
 	"fleet.example/fleet/plugins/service/launchd"
+	"fleet.example/fleet/plugins/service/openrc"
 	"fleet.example/fleet/plugins/service/plain"
 	"fleet.example/fleet/plugins/service/systemd"
 )
@@ -18,6 +19,7 @@ func Plugins(version string) []sdk.Plugin {
 	return append(transports(version),
 		sdk.Service(systemd.Describe(version), systemd.Manager{}),
 		sdk.Service(launchd.Describe(version), launchd.Manager{}),
+		sdk.Service(openrc.Describe(version), openrc.Manager{}),
 		sdk.Service(plain.Describe(version), plain.Manager{}),
 		sdk.ProbePlugin(host.Describe(version), host.Probe{}),
 	)

@@ -107,7 +107,8 @@ type Facts struct {
 	Scope                Scope  // scope of the agent's service; empty if it is not known yet
 	ServiceManager       string // name of the service manager plugin; empty if it is not known yet
 	// ServiceNeeds lists the conditions that the agent's service requires to survive logouts and reboots. The
-	// values are the Need constants that the service manager declares. They apply only in ScopeUser.
+	// values are the Need constants that the service manager declares. NeedLinger and NeedLogin apply only in
+	// ScopeUser.
 	ServiceNeeds []string
 }
 

@@ -106,9 +106,17 @@ type Rendered struct {
 	Unit    string   // the service manager's name for the service, such as fleet-agent.service
 	Caveats []string // limitations on this machine, one sentence each
 	// StartArgv, StopArgv and RestartArgv are the commands that control the service from the machine itself.
-	// They run as the service's account, without a shell. Leave a command empty if it would need root.
+	// They run as the service's account, without a shell. If the start needs root and the account is not
+	// root, use WithSudo for StartArgv. Leave the other commands empty if they would need root.
+	//
+	// fleet start needs StartArgv. If a system service has none, and Start runs exactly one command, as root,
+	// fleet records that command.
 	StartArgv, StopArgv, RestartArgv []string
 }
+
+// WithSudo returns a command that runs argv as root if the account can use sudo without a password. If it cannot,
+// fleet shows the command to the person.
+func WithSudo(argv ...string) []string { return append([]string{"sudo", "-n"}, argv...) }
 
 // File is a file that fleet writes to a machine.
 type File struct {

@@ -90,12 +90,16 @@ func TestPluginTestOnHost(t *testing.T) { // R40, R41
 		"fleet-service-bad-none":        nil, // a good plugin, which shows that the others fail for the listed reasons
 		"fleet-service-bad-rude":        {"only commands in the description run before the host key is confirmed", "render refuses names and paths that would add lines to a service file"},
 		"fleet-service-bad-litter":      {"the plugin leaves nothing behind"},
+		"fleet-service-bad-hoard":       {"the plugin leaves nothing behind"},
 		"fleet-probe-bad-call-unlisted": {"findings have a known code, a detail and a remedy"},
 		"fleet-probe-bad-crash":         {"the plugin starts in time"},
 	}
 	w.vendor("bad", slices.Collect(maps.Keys(bad))...)
 	for program, names := range bad {
 		checks := try(min(len(names), 1), w.dir+"/"+program)
+		if c := checks["render refuses names and paths that would add lines to a service file"]; c.Status == "failed" && !strings.HasSuffix(c.Detail, " in Spec.Argv, Spec.DataDir") {
+			t.Errorf("%s: want the names of the fields, got %+v", program, c)
+		}
 		for _, name := range names {
 			if c := checks[name]; c.Status != "failed" || c.Detail == "" {
 				t.Errorf("%s: want the check %q to fail with a detail, got %+v", program, name, c)

@@ -44,8 +44,11 @@ func TestJoinOnHostWithHistory(t *testing.T) { // R6, R29
 	w.must("fleet", "stop", "system")
 	w.must("fleet", "start", "system")
 	w.must("fleet", "stop", "system")
+	// The record of an older version has no start command, so agentd asks the plugin.
+	w.sh(h, "dana", `sed -i 's/"start":/"unused":/' /var/lib/fleet-agent/dana/service.json`)
 	root.types("rm /etc/sudoers.d/dana", 0, "")
 	w.fails(1, "sudo systemctl start fleet-agent@dana.service", "start", "system")
+	w.sh(h, "dana", "test -e /var/lib/fleet-agent/dana/latch") // a failed start leaves the agent stopped
 
 	// If the data directory of a running agent was deleted, a new install ends that agent, so that only the new one
 	// runs.

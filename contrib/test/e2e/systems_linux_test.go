@@ -29,12 +29,13 @@ func TestHostWithoutSystemd(t *testing.T) { // R29
 	w.must("fleet", "uninstall", "box")
 	w.nothing(h, "root", "ls -d "+dataGlob+" 2>/dev/null; pgrep -a 'agentd|supervise'")
 
-	// No service manager can run root's agent on this host. `fleet test` and `fleet install`
+	// No service manager can run a system service for dana on this host. `fleet test` and `fleet install`
 	// report this with the same text.
+	w.allowSudo(h)
 	const words = "no service manager can run the agent in system scope: "
 	before := w.sh(h, "root", "find /root /etc /run /var -xdev -path '*fleet-agent*'")
-	test := w.run("fleet", append([]string{"test"}, w.dest(h, "root")...)...)
-	install := w.fails(9, words, w.installArgs(h, "root", "box")...)
+	test := w.run("fleet", append([]string{"test", "--scope", "system"}, w.dest(h, "dana")...)...)
+	install := w.fails(9, words, w.installArgs(h, "dana", "box", "--scope", "system")...)
 	_, why, _ := strings.Cut(test.out, words)
 	why, _, _ = strings.Cut(why, "\n")
 	if test.exit != 9 || why == "" || !strings.Contains(install.err, words+why) || !strings.Contains(install.err, "--scope user") {
@@ -44,13 +45,17 @@ func TestHostWithoutSystemd(t *testing.T) { // R29
 		t.Errorf("a refused install left %s", after)
 	}
 
-	// `agentd enroll` refuses before it asks for an approval.
+	// Root needs no service manager.
 	w.carry(h, "root")
-	out := w.sh(h, "root", "cd && timeout 60 bundle/agentd enroll --plane "+w.url+" --ca-pin "+w.pin+" --artifact-signers signers 2>&1; echo exit $?")
-	if !strings.Contains(out, words) || !strings.Contains(out, "agentd enroll as an account other than root") || !strings.Contains(out, "exit 9") ||
-		strings.Contains(out, "--scope") || strings.Contains(out, "fleet approve") {
-		t.Errorf("want a refusal without a code, and a hint that works, got %s", out)
+	enrolling := w.enroll(h, "root")
+	w.must("fleet", "approve", w.enrollStatus(h, "root", "waiting").Code, "--name", "board", "--yes")
+	if err := <-enrolling.done; err != nil {
+		t.Fatal(err, w.sh(h, "root", "cat ~/enroll.err"))
 	}
+	if agent := w.show("board").Agent; agent.ServiceManager != "plain" || agent.Scope != "system" {
+		t.Errorf("want the service manager plain in system scope, got %+v", agent)
+	}
+	w.sh(h, "root", "/var/lib/fleet-agent/root/current/agentd stop; /var/lib/fleet-agent/root/current/agentd start")
 }
 
 // TestHostWithoutIPv4 uses only IPv6, in both directions.

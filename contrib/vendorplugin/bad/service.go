@@ -110,10 +110,15 @@ func (service) Linger(context.Context, sdk.Host, sdk.Spec, bool) (sdk.Linger, er
 	return sdk.Linger{Enabled: true}, nil
 }
 
-// Disable leaves the service running if the fault is "litter".
+// Disable leaves the service running if the fault is "litter". If it is "hoard", Disable leaves a directory.
 func (s service) Disable(ctx context.Context, h sdk.Host, spec sdk.Spec) error {
 	if s.fault == "litter" {
 		return nil
+	}
+	if s.fault == "hoard" {
+		if _, err := s.run(ctx, h, spec, `mkdir -p "$HOME/${1##*/}.state"`); err != nil {
+			return err
+		}
 	}
 	return s.Stop(ctx, h, spec)
 }

@@ -111,7 +111,10 @@ func (e *env) testThere(ctx context.Context, path string, o install.Options) (pl
 	defer t.Close()
 	return e.catalog.Test(ctx, path, plugin.Ground{
 		Name: o.Host, Host: t.Host(), Hops: jumpHosts, Relay: relay,
-		Service: func(ctx context.Context) (env conformance.ServiceEnv, err error) {
+		Service: func(ctx context.Context, m *plugin.Service) (env conformance.ServiceEnv, err error) {
+			if err := t.FitScope(ctx, m); err != nil {
+				return env, err
+			}
 			env.Host = t.Host()
 			if env.Spec, err = t.Prepare(ctx); err != nil {
 				return env, err

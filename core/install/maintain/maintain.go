@@ -34,7 +34,8 @@ const Verb = "maintain"
 // outcome is the output of the program. Package agentd/cli reads it.
 type outcome struct {
 	Doc             *wire.Install
-	Exit            int // the exit code; 0 on success
+	Start           []string // the result of the action start-command
+	Exit            int      // the exit code; 0 on success
 	Code, Msg, Hint string
 }
 
@@ -60,7 +61,7 @@ func Main(args []string, version string, stdout, stderr io.Writer) int {
 	f.BoolVar(&o.local.NoDowngrade, "no-downgrade", false, "refuse an older version")
 	f.BoolVar(&o.acceptLostWork, "accept-lost-work", false, "uninstall even if workspaces and running sessions are lost")
 	if f.Parse(args) != nil || !filepath.IsAbs(o.local.Dirs.Data) || !filepath.IsAbs(o.local.Dirs.Runtime) {
-		fmt.Fprintln(stderr, "usage: maintain --data DIR --runtime DIR [FLAGS] update FILE | switch MANIFEST | rollback | refresh | check-uninstall | uninstall")
+		fmt.Fprintln(stderr, "usage: maintain --data DIR --runtime DIR [FLAGS] update FILE | switch MANIFEST | rollback | refresh | start-command | check-uninstall | uninstall")
 		return fault.Usage
 	}
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
@@ -79,7 +80,11 @@ func Main(args []string, version string, stdout, stderr io.Writer) int {
 	if err == nil {
 		defer done()
 		o.local.Launch = register.Launch(plugins)
-		out.Doc, err = o.run(ctx, f.Arg(0), f.Arg(1))
+		if f.Arg(0) == "start-command" {
+			out.Start, err = o.local.StartCommand(ctx)
+		} else {
+			out.Doc, err = o.run(ctx, f.Arg(0), f.Arg(1))
+		}
 	}
 	if err != nil {
 		e := fault.Of(err)

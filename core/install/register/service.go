@@ -18,6 +18,7 @@ import (
 	"fleet.example/fleet/core/plugin"
 	"fleet.example/fleet/core/wire"
 	"fleet.example/fleet/plugins/sdk"
+	"fleet.example/fleet/plugins/sdk/startcommand"
 )
 
 // Manager is a running service manager plugin.
@@ -178,6 +179,7 @@ func (s *Service) Register(ctx context.Context) (r Registration, err error) {
 		}
 		r.Changed = r.Changed || changed
 	}
+	rendered.StartArgv = startcommand.Of(ctx, s.Manager, facts, s.Spec, rendered)
 	r.Record = record(s.Spec, s.Manager.Description(), *s.Found, rendered)
 	b, err := json.MarshalIndent(r.Record, "", "  ")
 	if err != nil {

@@ -95,12 +95,14 @@ var needs = map[string]func(context.Context, sdk.Host, sdk.Facts) ([]sdk.Finding
 // service() checks whether the agent's service will still run after the account's last logout, and start after a
 // reboot. It checks only the requirements that the service manager plugin declares.
 func service(ctx context.Context, h sdk.Host, f sdk.Facts) ([]sdk.Finding, error) {
-	if f.Scope != sdk.ScopeUser {
-		// System services have no requirements, and an empty scope means that the agent is not installed yet.
+	if f.Scope == "" { // the agent is not installed yet
 		return nil, nil
 	}
 	var found []sdk.Finding
 	for _, need := range f.ServiceNeeds {
+		if f.Scope == sdk.ScopeSystem && (need == sdk.NeedLinger || need == sdk.NeedLogin) {
+			continue // a system service belongs to no login
+		}
 		check := needs[need]
 		if check == nil {
 			continue // skip unknown requirements, which come from a newer service manager plugin

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"fleet.example/fleet/plugins/sdk"
+	"fleet.example/fleet/plugins/sdk/startcommand"
 )
 
 // ServiceEnv is the test environment for the Service function.
@@ -90,14 +91,14 @@ func Service(ctx context.Context, m sdk.ServiceManager, env ServiceEnv) []Check 
 		for _, a := range []string{"line\nExecStartPre=/bin/injected", "cr\rinjected", "nul\x00injected", "not\xffutf8"} {
 			spec := moved(env.Spec, path.Join("/srv", a))
 			if _, err := m.Render(ctx, env.Facts, spec); err == nil {
-				return fmt.Errorf("the path %q was accepted", a)
+				return fmt.Errorf("the path %q was accepted in %s", a, unchecked(ctx, m, env, a))
 			}
 		}
 		for _, name := range []string{"", "../x", "a/b", "a b", "a\nb"} {
 			spec := env.Spec
 			spec.Name = name
 			if _, err := m.Render(ctx, env.Facts, spec); err == nil {
-				return fmt.Errorf("name %q was accepted", name)
+				return fmt.Errorf("the name %q was accepted in Spec.Name", name)
 			}
 		}
 		return nil
@@ -135,6 +136,34 @@ func moved(s sdk.Spec, dir string) sdk.Spec {
 	s.Argv = append([]string{path.Join(dir, "agentd")}, s.Argv[1:]...)
 	s.Argv = append(s.Argv, "--data", dir)
 	return s
+}
+
+// unchecked names the fields of the spec from which Render copies a bad text into its files. If there is none, it
+// names all fields in which moved() puts the text.
+func unchecked(ctx context.Context, m sdk.ServiceManager, env ServiceEnv, text string) string {
+	bad := moved(env.Spec, path.Join("/srv", text))
+	var all, copied []string
+	for _, field := range []struct {
+		name  string
+		spoil func(*sdk.Spec)
+	}{
+		{"Spec.Argv", func(s *sdk.Spec) { s.Argv = bad.Argv }},
+		{"Spec.DataDir", func(s *sdk.Spec) { s.DataDir = bad.DataDir }},
+		{"Spec.LogFile", func(s *sdk.Spec) { s.LogFile = bad.LogFile }},
+		{"Spec.Latch", func(s *sdk.Spec) { s.Latch = bad.Latch }},
+	} {
+		all = append(all, field.name)
+		spec := env.Spec
+		field.spoil(&spec)
+		r, err := m.Render(ctx, env.Facts, spec)
+		if err == nil && slices.ContainsFunc(r.Files, func(f sdk.File) bool { return strings.Contains(f.Path+string(f.Content), text) }) {
+			copied = append(copied, field.name)
+		}
+	}
+	if len(copied) == 0 {
+		copied = all
+	}
+	return strings.Join(copied, ", ")
 }
 
 func renderedWell(r sdk.Rendered, spec sdk.Spec) error {
@@ -261,6 +290,30 @@ func life(s *suite, m sdk.ServiceManager, env ServiceEnv, found sdk.Detection) {
 			return err
 		}
 		_, err := is(ctx, sdk.StateStopped)
+		return err
+	})
+	step("the command for fleet start starts the service", func(ctx context.Context) error {
+		argv := startcommand.Of(ctx, m, env.Facts, spec, r)
+		if len(argv) == 0 {
+			return skip("Rendered.StartArgv is empty, so fleet start cannot start this service; if the command needs root, use sdk.WithSudo")
+		}
+		if spec.Scope == sdk.ScopeUser && env.Facts.OS == "linux" { // agentd also sets this variable if the login has not
+			argv = append([]string{"/bin/sh", "-c", `XDG_RUNTIME_DIR=${XDG_RUNTIME_DIR:-/run/user/$(id -u)} exec "$@"`, "sh"}, argv...)
+		}
+		ran, err := h.Run(ctx, sdk.Command{Argv: argv})
+		if err != nil {
+			return err
+		}
+		if ran.Exit != 0 {
+			return fmt.Errorf("%q failed with exit code %d: %s", argv, ran.Exit, strings.TrimSpace(string(ran.Stderr)))
+		}
+		if _, err := is(ctx, sdk.StateRunning); err != nil {
+			return fmt.Errorf("after %q, %w", argv, err)
+		}
+		if err := m.Stop(ctx, h, spec); err != nil {
+			return err
+		}
+		_, err = is(ctx, sdk.StateStopped)
 		return err
 	})
 	step("the service does not start while the latch exists", func(ctx context.Context) error { // R29

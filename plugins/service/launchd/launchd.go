@@ -121,6 +121,7 @@ func (Manager) Render(_ context.Context, f sdk.Facts, s sdk.Spec) (sdk.Rendered,
 	file := sdk.File{Mode: 0o644, Owner: s.User}
 	if s.Scope == sdk.ScopeSystem {
 		j.UserName, file.Owner = s.User, "root"
+		out.StartArgv = sdk.WithSudo("launchctl", "kickstart", "system/"+Label(s))
 	} else {
 		if !path.IsAbs(f.Home) {
 			return sdk.Rendered{}, fmt.Errorf("%w: the account has no home directory", sdk.ErrInvalid)

@@ -58,6 +58,9 @@ func (Manager) Detect(ctx context.Context, h sdk.Host) (sdk.Detection, error) {
 		Score: 10, Scopes: []sdk.Scope{sdk.ScopeUser},
 		SparesSessions: true, LatchAware: true, Logs: true, Version: "1",
 	}
+	if f.User == "root" {
+		d.Scopes = append(d.Scopes, sdk.ScopeSystem)
+	}
 	switch _, err := readCrontab(ctx, h); {
 	case err == nil:
 		d.Reason = "a shell script runs the agent, and crontab starts it after a reboot"
@@ -116,8 +119,9 @@ func check(s sdk.Spec) error {
 	bad := func(format string, args ...any) error {
 		return fmt.Errorf("%w spec: "+format, append([]any{sdk.ErrInvalid}, args...)...)
 	}
-	if s.Scope != sdk.ScopeUser {
-		return fmt.Errorf("%w: scope %q; the plugin supports only user scope", sdk.ErrUnsupported, s.Scope)
+	// The script cannot change the account. For root, the scopes differ only in their directories.
+	if s.Scope != sdk.ScopeUser && (s.Scope != sdk.ScopeSystem || s.User != "root") {
+		return fmt.Errorf("%w: scope %q; the plugin supports only user scope, except for root", sdk.ErrUnsupported, s.Scope)
 	}
 	for _, c := range s.Name {
 		if !(c >= 'a' && c <= 'z' || c >= 'A' && c <= 'Z' || c >= '0' && c <= '9' || strings.ContainsRune("._-", c)) {

@@ -115,9 +115,11 @@ func (Manager) Render(_ context.Context, f sdk.Facts, s sdk.Spec) (sdk.Rendered,
 		}
 		file.Path, file.Owner = path.Join(f.Home, ".config/systemd/user", unitName(s)), s.User
 	}
-	// In system scope, only root can control the unit, so leave the commands empty for other accounts.
+	// In system scope, only root can control the unit, so other accounts get only a start through sudo.
 	if s.Scope == sdk.ScopeUser || s.User == "root" {
 		out.StartArgv, out.StopArgv, out.RestartArgv = local(s, "start"), local(s, "stop"), local(s, "restart")
+	} else {
+		out.StartArgv = sdk.WithSudo(local(s, "start")...)
 	}
 	file.Content = []byte(b.String())
 	out.Files = []sdk.File{file}

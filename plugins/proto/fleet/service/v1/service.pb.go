@@ -572,11 +572,11 @@ type RenderResponse struct {
 	// Limitations on this machine, one sentence each.
 	Caveats []string `protobuf:"bytes,3,rep,name=caveats,proto3" json:"caveats,omitempty"`
 	// The command with which the account itself starts the service on the machine,
-	// without a shell. Empty if it needs root rights.
+	// without a shell. It begins with "sudo", "-n" if it needs root rights.
 	StartArgv []string `protobuf:"bytes,4,rep,name=start_argv,json=startArgv,proto3" json:"start_argv,omitempty"`
-	// The command that stops the service, like start_argv.
+	// The command that stops the service, like start_argv. Empty if it needs root rights.
 	StopArgv []string `protobuf:"bytes,5,rep,name=stop_argv,json=stopArgv,proto3" json:"stop_argv,omitempty"`
-	// The command that restarts the service, like start_argv.
+	// The command that restarts the service, like stop_argv.
 	RestartArgv   []string `protobuf:"bytes,6,rep,name=restart_argv,json=restartArgv,proto3" json:"restart_argv,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache

@@ -1,0 +1,16 @@
+package install
+
+import (
+	"strings"
+	"testing"
+
+	"fleet.example/fleet/core/place"
+	"fleet.example/fleet/core/ssh"
+)
+
+func TestTryoutOnMacAvoidsRun(t *testing.T) {
+	dirs := (&Tryout{name: "fleet-try-01234567"}).places(&ssh.Facts{GOOS: "darwin"}, place.System)
+	if !strings.HasPrefix(dirs.Runtime, dirs.Data+"/") || len(dirs.Runtime) > place.MaxRuntimeDir {
+		t.Errorf("want a short runtime directory in the data directory, got %+v", dirs)
+	}
+}

@@ -1,0 +1,76 @@
+// Package startcommand finds the command with which agentd starts its own service. fleet records the command during
+// an install, because a vendor's plugin is usually not on the machine when a person runs fleet start.
+//
+// The package must know nothing about any one service manager, and never runs a command.
+package startcommand
+
+import (
+	"context"
+	"io/fs"
+	"slices"
+	"sync"
+
+	"fleet.example/fleet/plugins/sdk"
+)
+
+// Of returns the start command of a rendered service, or nil if there is none. That is Rendered.StartArgv. If a system
+// service has no StartArgv, Of calls Start on a simulated machine. If Start runs exactly one command there, as root and
+// without input, the result is that command, through sudo.
+func Of(ctx context.Context, m sdk.ServiceManager, f sdk.Facts, s sdk.Spec, r sdk.Rendered) []string {
+	if len(r.StartArgv) > 0 || s.Scope != sdk.ScopeSystem {
+		return r.StartArgv
+	}
+	h := &simulated{facts: f, latch: s.Latch}
+	h.facts.Phase = sdk.PhaseChange
+	if f.UID != 0 {
+		h.facts.Privilege = sdk.PrivilegeSudo
+	}
+	err := m.Start(ctx, h, s)
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	if err != nil || h.count != 1 || !h.last.AsRoot || len(h.last.Stdin) > 0 || len(h.last.Argv) == 0 {
+		return nil
+	}
+	if f.UID == 0 {
+		return h.last.Argv
+	}
+	return sdk.WithSudo(h.last.Argv...)
+}
+
+// simulated is a machine on which every command succeeds without output, and every file but the latch exists.
+type simulated struct {
+	facts sdk.Facts
+	latch string
+
+	mu    sync.Mutex
+	count int // of commands
+	last  sdk.Command
+}
+
+func (h *simulated) Facts(context.Context) (sdk.Facts, error) { return h.facts, nil }
+
+func (h *simulated) Run(_ context.Context, c sdk.Command) (sdk.Result, error) {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	h.count++
+	h.last = c
+	h.last.Argv = slices.Clone(c.Argv)
+	return sdk.Result{}, nil
+}
+
+func (h *simulated) Stat(_ context.Context, path string) (sdk.FileInfo, error) {
+	if path == h.latch {
+		return sdk.FileInfo{}, fs.ErrNotExist
+	}
+	return sdk.FileInfo{Mode: 0o700}, nil
+}
+
+func (*simulated) Statfs(context.Context, string) (sdk.FSStat, error) {
+	return sdk.FSStat{}, sdk.ErrDenied
+}
+
+func (*simulated) ReadFile(context.Context, string, int) ([]byte, bool, error) {
+	return nil, false, sdk.ErrDenied
+}
+
+func (*simulated) Progress(context.Context, string) {}
