@@ -6,9 +6,9 @@ import (
 )
 
 func TestChronyWithoutRtcsyncCountsAsSynchronized(t *testing.T) {
-	for maxError, want := range map[int64]bool{17_000: true, 16_000_000: false} {
-		if disciplined(&syscall.Timex{Status: staUnsync, Maxerror: maxError}) != want {
-			t.Errorf("maximum error %d: want %v", maxError, want)
+	for tx, want := range map[*syscall.Timex]bool{{Status: staUnsync, Maxerror: 17_000}: true, {Status: staUnsync, Maxerror: 16_000_000}: false} {
+		if disciplined(tx) != want {
+			t.Errorf("maximum error %d: want %v", tx.Maxerror, want)
 		}
 	}
 }

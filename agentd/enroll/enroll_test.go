@@ -137,6 +137,9 @@ func TestInterruptEndsWaiting(t *testing.T) {
 // bundle creates a signed artifact of version 1 in a directory.
 func bundle(t *testing.T) (dir string, signers artifact.Signers) {
 	t.Helper()
+	if !artifact.SupportedPlatform(runtime.GOOS, runtime.GOARCH) { // as with make test-32bit
+		t.Skip("no artifact exists for this platform")
+	}
 	return bundleOf(t, "1")
 }
 

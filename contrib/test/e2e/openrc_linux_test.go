@@ -65,8 +65,7 @@ func TestOpenRC(t *testing.T) { // R29
 	if err := h.Start(t.Context()); err != nil {
 		t.Fatal(err)
 	}
-	w.nothing(h, "dana", "test -S /run/fleet-agent/dana/mint.sock || echo the agent does not run")
-	w.fails(9, "stopped", "exec", "box", "--", "true")
+	w.nothing(h, "dana", "pgrep -u dana -x sleep >/dev/null || echo the script does not wait; pgrep -ax agentd")
 	w.must("fleet", "start", "box")
 	w.must("fleet", "exec", "box", "--", "true")
 

@@ -1,7 +1,8 @@
 // Package openrc is the service manager plugin for OpenRC, which Alpine Linux and Gentoo use. It supports system scope.
 //
-// OpenRC's supervise-daemon runs the agent, and starts it again after every exit. It cannot check the latch, so an
-// agent that a person has stopped stays alive and idle. A stop signals only the agent's process, so sessions continue.
+// OpenRC's supervise-daemon runs the agent, and starts it again after every exit. It cannot check the latch, so the
+// script that it runs waits while the latch exists.
+// A stop signals only the agent's process, so sessions continue.
 //
 // The package uses only the SDK. It must know nothing about SSH or how the agent's directories are chosen.
 package openrc
@@ -59,7 +60,7 @@ func (Manager) Detect(ctx context.Context, h sdk.Host) (sdk.Detection, error) {
 	if f.Privilege == sdk.PrivilegeNone {
 		return sdk.Detection{Reason: "OpenRC has only system scope, which needs root or sudo"}, nil
 	}
-	return sdk.Detection{Score: 100, Reason: "OpenRC has booted the machine", Scopes: []sdk.Scope{sdk.ScopeSystem}, SparesSessions: true}, nil
+	return sdk.Detection{Score: 100, Reason: "OpenRC has booted the machine", Scopes: []sdk.Scope{sdk.ScopeSystem}, SparesSessions: true, LatchAware: true}, nil
 }
 
 func exists(ctx context.Context, h sdk.Host, path string) (bool, error) {
@@ -156,6 +157,14 @@ func (Manager) Status(ctx context.Context, h sdk.Host, s sdk.Spec) (sdk.Status, 
 		return unknown, err
 	}
 	if st.State != sdk.StateRunning {
+		return st, nil
+	}
+	latched, err := exists(ctx, h, s.Latch)
+	if err != nil {
+		return unknown, err
+	}
+	if latched { // only the waiting script runs
+		st.State = sdk.StateStopped
 		return st, nil
 	}
 	if st.PID, err = supervised(ctx, h, s); err != nil {

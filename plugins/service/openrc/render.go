@@ -83,13 +83,14 @@ func runScript(s sdk.Spec) []byte {
 	}
 	return fmt.Appendf(nil, `#!/bin/sh
 %s
+while [ -e %s ]; do sleep 2; done
 log=%s
 if [ -f "$log" ] && [ "$(wc -c <"$log")" -gt 1048576 ]; then mv -f "$log" "$log.old"; fi
 (umask 077 && true >>"$log") 2>/dev/null || log=/dev/null
 exec </dev/null >>"$log" 2>&1
 /bin/sh %s starting
 exec %s
-`, notice, quote(s.LogFile), quote(s.GuardFile()), strings.Join(words, " "))
+`, notice, quote(s.Latch), quote(s.LogFile), quote(s.GuardFile()), strings.Join(words, " "))
 }
 
 // check returns an error if the scripts cannot express the spec exactly.

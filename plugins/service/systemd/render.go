@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"path"
+	"slices"
 	"strings"
 	"time"
 	"unicode/utf8"
@@ -73,7 +74,7 @@ func (Manager) Render(_ context.Context, f sdk.Facts, s sdk.Spec) (sdk.Rendered,
 	line("[Service]")
 	line("Type=notify")
 	line("NotifyAccess=main")
-	if s.Scope == sdk.ScopeSystem {
+	if s.Scope == sdk.ScopeSystem && !envMayFork(f) {
 		line("ExecStart=%s", execStart(throughEnv(s.Argv)))
 		line("SyslogIdentifier=%s", quote(path.Base(s.Argv[0])))
 	} else {
@@ -257,4 +258,13 @@ func throughEnv(argv []string) []string {
 		argv = append([]string{"/bin/sh", "-c", `exec "$0" "$@"`}, argv...)
 	}
 	return append([]string{"/usr/bin/env"}, argv...)
+}
+
+// envMayFork reports whether env(1) may be that of uutils, which Ubuntu uses from 25.10 on. Some of its versions start
+// the program as a child, so systemd would ignore the agent's notifications. These systems do not use SELinux.
+func envMayFork(f sdk.Facts) bool {
+	if f.OSRelease["ID"] == "ubuntu" {
+		return f.OSRelease["VERSION_ID"] >= "25.10"
+	}
+	return slices.Contains(strings.Fields(f.OSRelease["ID_LIKE"]), "ubuntu")
 }

@@ -401,3 +401,17 @@ func TestUnitNamesUnusualAccountByID(t *testing.T) {
 		}
 	}
 }
+
+func TestSystemUnitAvoidsEnvOfUutils(t *testing.T) {
+	s := example()
+	s.Scope = sdk.ScopeSystem
+	for version, want := range map[string]bool{"24.04": true, "25.10": false, "26.04": false} {
+		r, err := Manager{}.Render(t.Context(), sdk.Facts{OSRelease: map[string]string{"ID": "ubuntu", "VERSION_ID": version}}, s)
+		if err != nil {
+			t.Fatal(err)
+		}
+		if got := strings.Contains(string(r.Files[0].Content), "ExecStart=/usr/bin/env"); got != want {
+			t.Errorf("Ubuntu %s: the unit uses env: %t, want %t", version, got, want)
+		}
+	}
+}
