@@ -132,8 +132,8 @@ func (q *queue) drain() (int, error) {
 // parse adds the notices in b to the list.
 func (q *queue) parse(b []byte) {
 	for len(b) >= unix.SizeofInotifyEvent {
-		size := unix.SizeofInotifyEvent + int(binary.NativeEndian.Uint32(b[12:]))
-		if size > len(b) {
+		size := unix.SizeofInotifyEvent + int64(binary.NativeEndian.Uint32(b[12:])) // an int can have 32 bits
+		if size > int64(len(b)) {
 			q.err = errors.New("the kernel returned an incomplete inotify event")
 			return
 		}
