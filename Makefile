@@ -15,7 +15,11 @@ SIGN_KEY  := $(or $(FLEET_SIGN_KEY),.keys/artifact-sign)
 export CGO_ENABLED = 0
 # The first Raspberry Pi and the Pi Zero have an ARMv6.
 export GOARM = 6
-LDFLAGS   = -s -w -buildid= -X main.version=$(VERSION)
+# The system that the current recipe builds for.
+TARGET_OS = $(if $(filter artifact-%,$@),$(word 2,$(subst -, ,$@)),$(shell $(GO) env GOOS))
+# macOS grants access to the local network by a program's UUID, which the linker
+# derives from Go's build ID. With -trimpath, that ID is reproducible.
+LDFLAGS   = -s -w $(if $(filter darwin,$(TARGET_OS)),,-buildid=) -X main.version=$(VERSION)
 # The command library's generator of manual pages costs every start a
 # millisecond of init.
 TAGS     := urfave_cli_no_docs

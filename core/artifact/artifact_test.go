@@ -156,7 +156,7 @@ func appendTo(path, s string) error {
 	return os.WriteFile(path, append(b, s...), 0o600)
 }
 
-func TestUnsignedMachOIsRefused(t *testing.T) {
+func TestMachONeedsSignatureAndUUID(t *testing.T) {
 	b := sample(t.TempDir())
 	b.OS, b.Arch = "darwin", "arm64"
 	if _, err := b.Write(key(t)); err == nil || !strings.Contains(err.Error(), "Mach-O") {
@@ -167,16 +167,30 @@ func TestUnsignedMachOIsRefused(t *testing.T) {
 		t.Fatal(err)
 	}
 	bin := filepath.Join(t.TempDir(), "bin")
-	cmd := exec.Command("go", "build", "-o", bin, src)
-	cmd.Env = append(os.Environ(), "GOOS=darwin", "GOARCH=arm64", "CGO_ENABLED=0")
-	if out, err := cmd.CombinedOutput(); err != nil {
-		t.Fatalf("%v: %s", err, out)
+	link := func(flags string) []byte {
+		cmd := exec.Command("go", "build", "-trimpath", "-ldflags", flags, "-o", bin, src)
+		cmd.Env = append(os.Environ(), "GOOS=darwin", "GOARCH=arm64", "CGO_ENABLED=0")
+		if out, err := cmd.CombinedOutput(); err != nil {
+			t.Fatalf("%v: %s", err, out)
+		}
+		prog, err := os.ReadFile(bin)
+		if err != nil {
+			t.Fatal(err)
+		}
+		return prog
 	}
-	prog, err := os.ReadFile(bin)
-	if err != nil {
-		t.Fatal(err)
+	prog := link("-s -w")
+	withoutUUID := link("-s -w -buildid=")
+	if !bytes.Equal(prog, link("-s -w")) {
+		t.Error("two builds with a UUID differ")
 	}
-	if err := checkMachO("bin", prog); err != nil {
+	for _, arch := range []string{"amd64", "arm64"} {
+		b.Arch, b.Files = arch, map[string][]byte{Agent: withoutUUID}
+		if _, err := b.Write(key(t)); err == nil || fault.Of(err).Code != "no_uuid" {
+			t.Errorf("%s, without a UUID: %v", arch, err)
+		}
+	}
+	if err := checkMachO("bin", "arm64", prog); err != nil {
 		t.Error("a program linked by Go is refused:", err)
 	}
 	// Change the type of the load command LC_CODE_SIGNATURE, so that the program appears unsigned.
@@ -186,7 +200,7 @@ func TestUnsignedMachOIsRefused(t *testing.T) {
 			unsigned[i] = 0x26
 		}
 	}
-	if err := checkMachO("bin", unsigned); fault.Of(err) == nil || fault.Of(err).Code != "unsigned_binary" {
+	if err := checkMachO("bin", "arm64", unsigned); fault.Of(err) == nil || fault.Of(err).Code != "unsigned_binary" {
 		t.Error(err)
 	}
 }

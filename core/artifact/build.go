@@ -37,8 +37,8 @@ func (b Build) Write(signer ssh.Signer) (id string, err error) {
 		mode := uint32(0o755)
 		if name == Lock {
 			mode = 0o644
-		} else if b.OS == "darwin" && b.Arch == "arm64" {
-			if err := checkMachO(name, content); err != nil {
+		} else if b.OS == "darwin" {
+			if err := checkMachO(name, b.Arch, content); err != nil {
 				return "", err
 			}
 		}

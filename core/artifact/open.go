@@ -3,7 +3,6 @@ package artifact
 import (
 	"bytes"
 	"crypto/sha256"
-	"debug/macho"
 	"encoding/hex"
 	"errors"
 	"fmt"
@@ -137,22 +136,4 @@ func ReadFile(path string, limit int64) ([]byte, error) {
 		err = fmt.Errorf("%s is longer than %d bytes", path, limit)
 	}
 	return b, err
-}
-
-// machoCodeSignature is the Mach-O load command LC_CODE_SIGNATURE.
-const machoCodeSignature = 0x1d
-
-// checkMachO returns an error if a program for darwin/arm64 has no code signature,
-// because the macOS kernel kills such a program when it starts.
-func checkMachO(name string, b []byte) error {
-	f, err := macho.NewFile(bytes.NewReader(b))
-	if err != nil {
-		return fmt.Errorf("%s is not a Mach-O program: %w", name, err)
-	}
-	for _, l := range f.Loads {
-		if raw := l.Raw(); len(raw) >= 4 && f.ByteOrder.Uint32(raw) == machoCodeSignature {
-			return nil
-		}
-	}
-	return fault.New(fault.Refused, "unsigned_binary", "%s has no code signature, and darwin/arm64 refuses to run it", name)
 }

@@ -59,6 +59,29 @@ func TestBuildsAreReproducible(t *testing.T) {
 	}
 }
 
+// The linker derives the UUID of a Mach-O program from the build ID.
+func TestOnlyProgramsForMacKeepBuildID(t *testing.T) {
+	cmd := exec.Command("make", "-n", "artifact-darwin-arm64", "artifact-linux-arm64")
+	cmd.Dir = "../../.."
+	out, err := cmd.CombinedOutput()
+	if err != nil {
+		t.Fatalf("%v: %s", err, out)
+	}
+	builds := 0
+	for line := range strings.Lines(string(out)) {
+		if !strings.HasPrefix(line, "GOOS=") {
+			continue
+		}
+		builds++
+		if strings.HasPrefix(line, "GOOS=darwin") == strings.Contains(line, "-buildid=") {
+			t.Errorf("want -buildid= for Linux alone: %s", line)
+		}
+	}
+	if builds < 4 {
+		t.Errorf("make runs only %d builds for machines:\n%s", builds, out)
+	}
+}
+
 // makefileFlags returns the build flags of the Makefile, with a fixed version.
 func makefileFlags(t *testing.T) []string {
 	t.Helper()
@@ -66,7 +89,7 @@ func makefileFlags(t *testing.T) []string {
 	if err != nil {
 		t.Fatal(err)
 	}
-	for _, want := range []string{"-s -w -buildid= -X main.version=", "-trimpath -buildvcs=false", "export CGO_ENABLED = 0"} {
+	for _, want := range []string{"LDFLAGS   = -s -w ", "-buildid=) -X main.version=", "-trimpath -buildvcs=false", "export CGO_ENABLED = 0"} {
 		if !strings.Contains(string(b), want) {
 			t.Fatalf("the Makefile no longer builds with %q", want)
 		}
