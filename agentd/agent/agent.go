@@ -28,6 +28,7 @@ import (
 	"os"
 	"os/signal"
 	"path/filepath"
+	"runtime"
 	"runtime/debug"
 	"strings"
 	"sync"
@@ -59,6 +60,7 @@ import (
 	"fleet.example/fleet/core/filelock"
 	"fleet.example/fleet/core/place"
 	"fleet.example/fleet/core/wire"
+	"fleet.example/fleet/plugins/sdk/timesync"
 )
 
 const (
@@ -423,7 +425,8 @@ func (a *Agent) findings() []wire.Blocker {
 	}
 	if l := a.loop.Load(); l != nil {
 		if off := l.ClockProblem(); off != "" {
-			add("clock_skew", wire.SeverityBlock, off, "turn on time synchronization: sudo timedatectl set-ntp true")
+			_, err := os.Stat("/run/systemd/system") // see sd_booted(3)
+			add("clock_skew", wire.SeverityBlock, off, timesync.Remedy(runtime.GOOS, err == nil))
 		}
 		if words := l.CertificateProblem(); words != "" {
 			add("certificate_unusable", wire.SeverityWarn, words, "make the plane's mutual TLS listener reachable (planed serve --mtls-listen, --mtls-url), or run fleet rotate MACHINE --kind bearer")

@@ -81,7 +81,8 @@ func run(ctx context.Context, c *command.Call, opts runOptions, version string) 
 		debug.SetMemoryLimit(64 << 20)
 	}
 	file := logfile.Open(filepath.Join(d.Data, place.LogFile))
-	lines := logfile.NewQueue(io.MultiWriter(file, c.Stderr.Raw()))
+	stderr := logfile.LimitOutput(c.Stderr.Raw(), filepath.Join(d.Data, place.ServiceLogFile))
+	lines := logfile.NewQueue(io.MultiWriter(file, stderr))
 	flush := func() { lines.Flush(time.Second) }
 	defer flush()
 	log := hclog.New(&hclog.LoggerOptions{Name: "agentd", Level: hclog.Info, Output: printable.Lines(lines)})

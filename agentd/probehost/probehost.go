@@ -115,7 +115,7 @@ func run(o options, version string, builtIn BuiltIn, stdout, stderr io.Writer) e
 // do not have to be added here.
 var formerNeeds = map[string][]string{
 	"systemd": {sdk.NeedLinger},
-	"launchd": {sdk.NeedLogin},
+	"launchd": {sdk.NeedFirstLogin},
 	"plain":   {sdk.NeedBackground, sdk.NeedCrontab},
 }
 

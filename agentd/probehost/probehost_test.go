@@ -86,13 +86,16 @@ func TestRunsProbesInDirectoryOfExecutable(t *testing.T) { // R30, R40
 		got[f.Code] = f
 	}
 	for code, detail := range map[string]string{
-		"login_bound_service": "", "clock_skew": "the machine's clock is 1m15s ahead of the plane's clock",
+		"clock_skew":            "the machine's clock is 1m15s ahead of the plane's clock",
 		"credential_unwritable": "the last attempt to store a credential failed: disk quota exceeded",
 	} {
 		f, ok := got[code]
 		if !ok || f.Severity != wire.SeverityBlock || f.Remedy == "" || detail != "" && f.Detail != detail {
 			t.Errorf("%s: %+v", code, f)
 		}
+	}
+	if _, blocked := got["login_bound_service"]; blocked || got["not_at_boot"].Severity != wire.SeverityWarn {
+		t.Errorf("a job of launchd must cause only the warning not_at_boot: %+v", got)
 	}
 	if left, _ := os.ReadDir(runtime); len(left) != 0 {
 		t.Errorf("left behind: %v", left)

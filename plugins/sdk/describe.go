@@ -76,6 +76,9 @@ const (
 	// NeedLogin means that the account must stay logged in. The service always stops at the
 	// account's last logout and does not start at boot.
 	NeedLogin = "login"
+	// NeedFirstLogin means that the service does not start at boot, but when the account logs in. It keeps
+	// running after the end of an SSH login. This causes a warning, and the machine accepts work.
+	NeedFirstLogin = "first-login"
 	// NeedBackground means that the system must not kill the account's processes at its last
 	// logout (KillUserProcesses=no or KillExcludeUsers in logind.conf).
 	NeedBackground = "background"

@@ -27,7 +27,7 @@ const (
 func Spec(d place.Dirs, scope, account string) sdk.Spec {
 	return sdk.Spec{Name: serviceName, Scope: sdk.Scope(scope), User: account,
 		Argv:    []string{path.Join(d.Data, place.CurrentLink, "agentd"), "run", "--data", d.Data, "--runtime", d.Runtime},
-		DataDir: d.Data, RuntimeDir: d.Runtime, LogFile: path.Join(d.Data, "log", "service.log"),
+		DataDir: d.Data, RuntimeDir: d.Runtime, LogFile: path.Join(d.Data, place.ServiceLogFile),
 		Latch: path.Join(d.Data, place.LatchFile), StartTimeout: startTimeout, StopTimeout: stopTimeout}
 }
 

@@ -21,6 +21,7 @@ import (
 	"fleet.example/fleet/plugins/logind"
 	"fleet.example/fleet/plugins/sdk"
 	"fleet.example/fleet/plugins/sdk/floor"
+	"fleet.example/fleet/plugins/sdk/timesync"
 )
 
 // The codes of the findings.
@@ -88,6 +89,7 @@ func (Probe) Probe(ctx context.Context, h sdk.Host) ([]sdk.Finding, error) {
 var needs = map[string]func(context.Context, sdk.Host, sdk.Facts) ([]sdk.Finding, error){
 	sdk.NeedLinger:     lingerDisabled,
 	sdk.NeedLogin:      loginBound,
+	sdk.NeedFirstLogin: awaitsLogin,
 	sdk.NeedBackground: killedAtLogout,
 	sdk.NeedCrontab:    lostAtReboot,
 }
@@ -137,6 +139,14 @@ func loginBound(context.Context, sdk.Host, sdk.Facts) ([]sdk.Finding, error) {
 		Code: LoginBoundService, Severity: sdk.SeverityBlock,
 		Detail: "the agent stops at the account's last logout and does not start at boot",
 		Remedy: "fleet install HOST --scope system",
+	}}, nil
+}
+
+func awaitsLogin(context.Context, sdk.Host, sdk.Facts) ([]sdk.Finding, error) {
+	return []sdk.Finding{{
+		Code: NotAtBoot, Severity: sdk.SeverityWarn,
+		Detail: "after a reboot, the agent does not start until the account logs in",
+		Remedy: "turn on automatic login; or allow the account to use sudo without a password, then run fleet uninstall MACHINE and fleet install HOST --scope system",
 	}}, nil
 }
 
@@ -326,7 +336,7 @@ func clock(_ context.Context, _ sdk.Host, f sdk.Facts) ([]sdk.Finding, error) {
 	return []sdk.Finding{{
 		Code: ClockSkew, Severity: s,
 		Detail: fmt.Sprintf("the machine's clock is %s %s the plane's clock", strings.TrimPrefix(off.Round(time.Second).String(), "-"), direction),
-		Remedy: "turn on time synchronization: sudo timedatectl set-ntp true",
+		Remedy: timesync.Remedy(f.OS, f.Init == "systemd"),
 	}}, nil
 }
 

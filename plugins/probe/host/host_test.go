@@ -86,7 +86,8 @@ func TestEachProblemIsReported(t *testing.T) { // R30
 		"no linger":         {func(m *machine) { delete(m.files, "/var/lib/systemd/linger/dana") }, LingerDisabled, "block"},
 		"system scope":      {func(m *machine) { m.facts.Scope = sdk.ScopeSystem; delete(m.files, "/var/lib/systemd/linger/dana") }, "", ""},
 		"nothing installed": {func(m *machine) { m.facts.Scope = ""; delete(m.files, "/var/lib/systemd/linger/dana") }, "", ""},
-		"launchd user job":  {func(m *machine) { m.facts.ServiceNeeds = launchd.Describe("1").Needs }, LoginBoundService, "block"},
+		"launchd user job":  {func(m *machine) { m.facts.ServiceNeeds = launchd.Describe("1").Needs }, NotAtBoot, "warn"},
+		"bound to a login":  {func(m *machine) { m.facts.ServiceNeeds = []string{sdk.NeedLogin} }, LoginBoundService, "block"},
 		"plain": {func(m *machine) {
 			m.facts.ServiceNeeds = plain.Describe("1").Needs
 			delete(m.files, "/var/lib/systemd/linger/dana")
@@ -145,6 +146,21 @@ func TestEachProblemIsReported(t *testing.T) { // R30
 			t.Errorf("%s: %+v", name, found)
 		case v.code != "" && (len(found) != 1 || found[0].Code != v.code || found[0].Severity != v.severity || found[0].Remedy == "" || found[0].Detail == ""):
 			t.Errorf("%s: %+v, want %s %s", name, found, v.code, v.severity)
+		}
+	}
+}
+
+func TestClockRemedyFitsSystem(t *testing.T) {
+	offset := time.Hour
+	for want, facts := range map[string]sdk.Facts{
+		"timedatectl": {OS: "linux", Init: "systemd"},
+		"chrony":      {OS: "linux", Init: "init"},
+		"systemsetup": {OS: "darwin", Init: "launchd"},
+	} {
+		facts.ClockOffset = &offset
+		found, err := clock(t.Context(), nil, facts)
+		if err != nil || len(found) != 1 || !strings.Contains(found[0].Remedy, want) {
+			t.Errorf("want a remedy with %s, got %+v, %v", want, found, err)
 		}
 	}
 }

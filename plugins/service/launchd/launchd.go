@@ -34,7 +34,7 @@ func Describe(version string) sdk.Description {
 		Name: "launchd", Version: version, Targets: []string{"darwin"},
 		Summary:  "runs the agent as a launchd job (not tested on a Mac)",
 		Commands: [][]string{{"launchctl", "version"}, {"launchctl", "print", "*"}},
-		Needs:    []string{sdk.NeedLogin},
+		Needs:    []string{sdk.NeedFirstLogin},
 	}
 }
 
@@ -109,7 +109,7 @@ func (Manager) Render(_ context.Context, f sdk.Facts, s sdk.Spec) (sdk.Rendered,
 		return sdk.Rendered{}, err
 	}
 	j := job{
-		Label: Label(s), ProgramArguments: guarded(s), RunAtLoad: true, KeepAlive: keepAlive{SuccessfulExit: false},
+		Label: Label(s), ProgramArguments: jobArgv(f, s), RunAtLoad: true, KeepAlive: keepAlive{SuccessfulExit: false},
 		ThrottleInterval: 10, AbandonProcessGroup: true,
 		ProcessType: "Interactive", // launchd throttles every other type, and sessions inherit the limits
 		ExitTimeOut: max(1, int(s.StopTimeout/time.Second)), StandardOutPath: s.LogFile, StandardErrorPath: s.LogFile,
@@ -128,7 +128,7 @@ func (Manager) Render(_ context.Context, f sdk.Facts, s sdk.Spec) (sdk.Rendered,
 		}
 		out.StartArgv, out.RestartArgv = kickArgv(f, s), kickArgv(f, s, "-k")
 		j.LimitLoadToSessionType = []string{"Aqua", "Background"}
-		out.Caveats = append(out.Caveats, "In user scope, the agent stops at the account's last logout.")
+		out.Caveats = append(out.Caveats, "In user scope, the agent starts after a reboot only when the account logs in. If it was started in a desktop session, it stops with that session.")
 	}
 	b, err := plist.MarshalIndent(j, plist.XMLFormat, "\t")
 	if err != nil {
@@ -137,12 +137,6 @@ func (Manager) Render(_ context.Context, f sdk.Facts, s sdk.Spec) (sdk.Rendered,
 	file.Path, file.Content = plistPath(f.Home, s), append(b, '\n')
 	out.Files = []sdk.File{file}
 	return out, nil
-}
-
-// guarded returns a command that runs the guard and then becomes the agent, because launchd has no command that runs
-// before a job. No shell stays, so launchd signals the agent itself.
-func guarded(s sdk.Spec) []string {
-	return append([]string{"/bin/sh", "-c", `/bin/sh "$0" starting; exec "$@"`, s.GuardFile()}, s.Argv...)
 }
 
 func check(s sdk.Spec) error {
@@ -190,7 +184,8 @@ func launchctl(ctx context.Context, h sdk.Host, s sdk.Spec, args ...string) (sdk
 }
 
 // loaded looks up the job in launchd. It returns the machine's facts, the domain in which the job is loaded, and
-// the output of launchctl print. The domain is empty if the job is not loaded.
+// the output of launchctl print. The domain is empty if the job is not loaded. If the job is loaded in two domains,
+// loaded returns the one in which it runs.
 func loaded(ctx context.Context, h sdk.Host, s sdk.Spec) (f sdk.Facts, domain, out string, err error) {
 	if f, err = h.Facts(ctx); err != nil {
 		return f, "", "", err
@@ -200,11 +195,16 @@ func loaded(ctx context.Context, h sdk.Host, s sdk.Spec) (f sdk.Facts, domain, o
 		if err != nil {
 			return f, "", "", err
 		}
-		if r.Exit == 0 {
-			return f, d, string(r.Stdout), nil
+		printed := string(r.Stdout)
+		switch {
+		case r.Exit != 0:
+		case parsePrint(printed).State == sdk.StateRunning:
+			return f, d, printed, nil
+		case domain == "":
+			domain, out = d, printed
 		}
 	}
-	return f, "", "", nil
+	return f, domain, out, nil
 }
 
 // Reload reloads the job if it is currently loaded, because launchd reads a property list only at load time.
@@ -368,12 +368,10 @@ func (Manager) Logs(ctx context.Context, h sdk.Host, s sdk.Spec, lines int) ([]b
 	return r.Stdout, nil
 }
 
-// Linger reports false in user scope, because a LaunchAgent always ends at the last
-// logout.
-func (Manager) Linger(_ context.Context, _ sdk.Host, s sdk.Spec, enable bool) (sdk.Linger, error) {
-	l := sdk.Linger{Enabled: s.Scope == sdk.ScopeSystem}
-	if enable && !l.Enabled {
-		l.Remedy = "install with --scope system"
+// Linger returns sdk.ErrUnsupported in user scope, because launchd has no such setting.
+func (Manager) Linger(_ context.Context, _ sdk.Host, s sdk.Spec, _ bool) (sdk.Linger, error) {
+	if s.Scope != sdk.ScopeSystem {
+		return sdk.Linger{}, fmt.Errorf("%w: launchd has no lingering", sdk.ErrUnsupported)
 	}
-	return l, nil
+	return sdk.Linger{Enabled: true}, nil
 }

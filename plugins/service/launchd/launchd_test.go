@@ -42,7 +42,7 @@ pid() { p=$(cat "$run.pid" 2>/dev/null) && alive "$p" && echo "$p"; }
 start() {
 	pid >/dev/null && return 0
 	plistutil -i "$(cat "$run.loaded")" -f bin -o "$run.bin" && plistutil -i "$run.bin" -f xml -o "$run.xml" || exit 1
-	sed -n '/<key>ProgramArguments/,/<\/array>/s/.*<string>\(.*\)<\/string>.*/\1/p' "$run.xml" | sed "s/.*/'&'/" | tr '\n' ' ' >"$run.argv"
+	sed -n '/<key>ProgramArguments/,/<\/array>/s/.*<string>\(.*\)<\/string>.*/\1/p' "$run.xml" | sed "s/&gt;/>/g; s/.*/'&'/" | tr '\n' ' ' >"$run.argv"
 	eval "set -- $(cat "$run.argv")"
 	"$@" </dev/null >/dev/null 2>&1 &
 	echo $! >"$run.pid"
@@ -154,7 +154,7 @@ func TestJobRunsGuardAndThenAgent(t *testing.T) { // R29
 		if err := os.WriteFile(s.GuardFile(), []byte(guard), 0o600); err != nil {
 			t.Fatal(err)
 		}
-		argv := guarded(s)
+		argv := jobArgv(sdk.Facts{}, s)
 		if out, err := exec.Command(argv[0], argv[1:]...).Output(); err != nil || string(out) != want {
 			t.Errorf("guard %q: got %q, %v, want %q", guard, out, err, want)
 		}
@@ -193,7 +193,7 @@ func FuzzPropertyList(f *testing.F) {
 		if _, err := plist.Unmarshal(r.Files[0].Content, &got); err != nil {
 			t.Fatalf("%v in\n%s", err, r.Files[0].Content)
 		}
-		if !slices.Equal(got.ProgramArguments, guarded(s)) {
+		if !slices.Equal(got.ProgramArguments, jobArgv(sdk.Facts{}, s)) {
 			t.Fatalf("got %q, want %q", got.ProgramArguments, s.Argv)
 		}
 	})

@@ -80,8 +80,10 @@ func bootstrap(ctx context.Context, h sdk.Host, f sdk.Facts, s sdk.Spec) error {
 	})
 }
 
-// kickScript starts the job in the domain where it is loaded. If the job is not loaded, the script loads it.
+// kickScript starts the job in the domain where it runs, or else where it is loaded. If the job is not loaded, the
+// script loads it.
 const kickScript = `label=$1 plist=$2 domains=$3; shift 3
+for d in $domains; do case $(launchctl print "$d/$label" 2>/dev/null) in *"state = running"*) exec launchctl kickstart "$@" "$d/$label";; esac; done
 for d in $domains; do launchctl print "$d/$label" >/dev/null 2>&1 && exec launchctl kickstart "$@" "$d/$label"; done
 for d in $domains; do launchctl bootstrap "$d" "$plist" && exit; done`
 

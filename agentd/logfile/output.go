@@ -1,0 +1,35 @@
+package logfile
+
+import (
+	"io"
+	"os"
+)
+
+// LimitOutput returns a writer to w, which is agentd's standard error. If w is the file at path, the writer empties it
+// whenever it has reached Limit, because launchd and other service managers only append to it. No line of agentd is
+// lost, because File has them too. Any other file belongs to a person, and is left alone.
+func LimitOutput(w io.Writer, path string) io.Writer {
+	f, ok := w.(*os.File)
+	if !ok {
+		return w
+	}
+	opened, err := f.Stat()
+	if err != nil {
+		return w
+	}
+	named, err := os.Stat(path)
+	if err != nil || !os.SameFile(opened, named) {
+		return w
+	}
+	return limitedOutput{f}
+}
+
+type limitedOutput struct{ f *os.File }
+
+func (o limitedOutput) Write(p []byte) (int, error) {
+	if info, err := o.f.Stat(); err == nil && info.Size() >= Limit {
+		o.f.Truncate(0)           // after a failure, the next write tries again
+		o.f.Seek(0, io.SeekStart) // the service manager may not have opened it for appending
+	}
+	return o.f.Write(p)
+}
