@@ -21,6 +21,7 @@ import (
 	"net"
 	"net/http"
 	"net/url"
+	"runtime"
 	"strconv"
 	"strings"
 	"syscall"
@@ -30,6 +31,7 @@ import (
 	"fleet.example/fleet/core/proxy"
 	"fleet.example/fleet/core/retryafter"
 	"fleet.example/fleet/core/wire"
+	"fleet.example/fleet/core/wire/privacy"
 )
 
 // Timeouts and limits for a single request.
@@ -127,6 +129,9 @@ func dial(ctx context.Context, network, addr string) (net.Conn, error) {
 	d := net.Dialer{Timeout: connectTimeout, KeepAliveConfig: net.KeepAliveConfig{Enable: false}, KeepAlive: -1}
 	c, err := d.DialContext(ctx, network, addr)
 	if err != nil {
+		if hint := privacy.NetworkHint(runtime.GOOS, err); hint != "" {
+			err = fmt.Errorf("%w (%s)", err, hint)
+		}
 		return nil, err
 	}
 	return deadlineConn{c}, nil

@@ -30,6 +30,7 @@ import (
 	"net/http"
 	"net/url"
 	"os"
+	"runtime"
 	"slices"
 	"strings"
 	"syscall"
@@ -41,6 +42,7 @@ import (
 	"fleet.example/fleet/core/retryafter"
 	"fleet.example/fleet/core/secret"
 	"fleet.example/fleet/core/wire"
+	"fleet.example/fleet/core/wire/privacy"
 )
 
 // SystemRoots selects the trust store of the operating system.
@@ -293,6 +295,7 @@ func (c *Client) unreachable(err error) error {
 		err = cause
 	}
 	e := fault.New(fault.Unreachable, codeUnreachable, "cannot reach the plane %s: %w", c.url, err)
+	e.Hint = privacy.NetworkHint(runtime.GOOS, err)
 	var unknown x509.UnknownAuthorityError
 	var host x509.HostnameError
 	var invalid x509.CertificateInvalidError

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"net"
+	"runtime"
 	"strconv"
 	"strings"
 	"sync"
@@ -17,6 +18,7 @@ import (
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/ssh/hostkey"
 	"fleet.example/fleet/core/ssh/sshconfig"
+	"fleet.example/fleet/core/wire/privacy"
 	"fleet.example/fleet/plugins/sdk/sshlogin"
 )
 
@@ -213,7 +215,9 @@ func unreachable(c *sshconfig.Config, err error) error {
 	if c.ProxyCommand != "" && !strings.Contains(err.Error(), "proxy command") {
 		err = fmt.Errorf("%w (over the proxy command %q)", err, c.ProxyCommand)
 	}
-	return fault.New(fault.Unreachable, "unreachable", "cannot reach %s: %w", c, err)
+	f := fault.New(fault.Unreachable, "unreachable", "cannot reach %s: %w", c, err)
+	f.Hint = privacy.NetworkHint(runtime.GOOS, err)
+	return f
 }
 
 func (c *Conn) handshake(ctx context.Context, raw net.Conn, conf *ssh.ClientConfig) error {

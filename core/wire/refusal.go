@@ -5,8 +5,11 @@ import (
 	"fmt"
 	"io/fs"
 	"os"
+	"runtime"
 	"strings"
 	"syscall"
+
+	"fleet.example/fleet/core/wire/privacy"
 )
 
 // Refusal is an error with a code, returned by the agent's API and by failed copies. Code is one of the Code
@@ -65,6 +68,10 @@ func RefuseFile(err error, at string) *Refusal {
 		code = CodeBadRequest
 	case strings.Contains(words, "escapes from parent"): // os.Root has no error value for this
 		code, words = CodeForbidden, "the path leads out of the directories that this token allows"
+	}
+	// The advice is part of the message, because a copy reports each skipped file without a hint.
+	if hint := privacy.FileHint(runtime.GOOS, err, at); hint != "" {
+		words += " (" + hint + ")"
 	}
 	return Refuse(code, "%s: %s", at, words)
 }
