@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"fleet.example/fleet/agentd/credential"
+	"fleet.example/fleet/core/roothint"
 	"fleet.example/fleet/core/textfile"
 	"fleet.example/fleet/core/wire"
 )
@@ -41,7 +42,7 @@ func tlsConfig(p credential.Plane, roots *x509.CertPool) *tls.Config {
 	host := wire.HostOf(p.URL)
 	return &tls.Config{
 		MinVersion:         tls.VersionTLS13,
-		NextProtos:         append([]string{"http/1.1"}, wire.RootHints(p.RootsPEM)...),
+		NextProtos:         append([]string{"http/1.1"}, roothint.OfRoots(p.RootsPEM)...),
 		RootCAs:            roots,
 		InsecureSkipVerify: true, // VerifyConnection takes the place of the default verification
 		VerifyConnection: func(state tls.ConnectionState) error {
@@ -68,7 +69,7 @@ func verify(chain []*x509.Certificate, host string, roots *x509.CertPool, now ti
 	case roots != nil && now.Before(leaf.NotBefore):
 		opts.CurrentTime = leaf.NotBefore
 		paths, _ := leaf.Verify(opts)
-		if slices.ContainsFunc(paths, func(path []*x509.Certificate) bool { return wire.IsOwnRoot(path[len(path)-1]) }) {
+		if slices.ContainsFunc(paths, func(path []*x509.Certificate) bool { return roothint.IsOwnRoot(path[len(path)-1]) }) {
 			return nil
 		}
 	case roots == nil && runtime.GOOS == "linux" && errors.As(err, new(x509.UnknownAuthorityError)):

@@ -40,6 +40,7 @@ import (
 	"fleet.example/fleet/core/printable"
 	"fleet.example/fleet/core/proxy"
 	"fleet.example/fleet/core/retryafter"
+	"fleet.example/fleet/core/roothint"
 	"fleet.example/fleet/core/secret"
 	"fleet.example/fleet/core/wire"
 	"fleet.example/fleet/core/wire/privacy"
@@ -104,7 +105,7 @@ func New(o Options) (*Client, error) {
 		if o.Proxy != nil {
 			via = *o.Proxy
 		}
-		conf.NextProtos = slices.Concat(personProtocols, wire.RootHints(o.RootsPEM))
+		conf.NextProtos = slices.Concat(personProtocols, roothint.OfRoots(o.RootsPEM))
 		return via.Apply(&http.Transport{
 			DialContext:            (&net.Dialer{Timeout: connectFor, KeepAlive: 15 * time.Second}).DialContext,
 			TLSClientConfig:        conf,

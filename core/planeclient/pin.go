@@ -20,6 +20,7 @@ import (
 
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/proxy"
+	"fleet.example/fleet/core/roothint"
 	"fleet.example/fleet/core/wire"
 )
 
@@ -49,7 +50,7 @@ func VerifyPinVia(ctx context.Context, plane, pin string, via proxy.Setting) (ro
 		return rootsPEM, err
 	}
 	// A plane with --tls-cert presents the certificate of its own CA only on request.
-	own, ownErr := verifyPin(ctx, plane, pin, via, slices.Concat(personProtocols, []string{wire.AnyRootHint}))
+	own, ownErr := verifyPin(ctx, plane, pin, via, slices.Concat(personProtocols, []string{roothint.Any}))
 	if ownErr != nil {
 		return "", err
 	}

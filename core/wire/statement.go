@@ -132,3 +132,6 @@ func pemRoots(text string) bool {
 		rest = after
 	}
 }
+
+// SystemRoots stands for the trust store of the operating system, wherever root certificates are expected as PEM.
+const SystemRoots = "system"

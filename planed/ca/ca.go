@@ -46,8 +46,8 @@ import (
 	"sync"
 	"time"
 
+	"fleet.example/fleet/core/roothint"
 	"fleet.example/fleet/core/textfile"
-	"fleet.example/fleet/core/wire"
 )
 
 const (
@@ -119,7 +119,7 @@ func NewRoot(key crypto.Signer, now time.Time) (*x509.Certificate, error) {
 	return issue(&x509.Certificate{
 		SerialNumber: serial(),
 		// The random number distinguishes two roots in programs that show only the subject.
-		Subject:               pkix.Name{CommonName: wire.OwnRootName + hex.EncodeToString(serial().Bytes()[:4])},
+		Subject:               pkix.Name{CommonName: roothint.OwnRootName + hex.EncodeToString(serial().Bytes()[:4])},
 		NotBefore:             now.Add(-backdate),
 		NotAfter:              now.Add(rootLife),
 		BasicConstraintsValid: true, IsCA: true, MaxPathLen: 1,
@@ -205,10 +205,10 @@ func (s *Server) Certificate() (*tls.Certificate, error) {
 	return leaf, nil
 }
 
-// Answers reports whether a client that sends this hint (wire.RootHint) can verify Certificate.
+// Answers reports whether a client that sends this hint (roothint.Of) can verify Certificate.
 func (s *Server) Answers(hint string) bool {
-	issuedByIt := func(c *x509.Certificate) bool { return wire.RootHint(c.AuthorityKeyId) == hint }
-	return hint == wire.AnyRootHint || issuedByIt(s.Intermediate) || slices.ContainsFunc(s.Cross, issuedByIt)
+	issuedByIt := func(c *x509.Certificate) bool { return roothint.Of(c.AuthorityKeyId) == hint }
+	return hint == roothint.Any || issuedByIt(s.Intermediate) || slices.ContainsFunc(s.Cross, issuedByIt)
 }
 
 // template returns a certificate template that expires no later than the intermediate.

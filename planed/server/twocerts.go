@@ -15,7 +15,7 @@ import (
 
 // Invariant: --tls-cert takes no certificate away from a machine that has pinned a root of the plane's own CA.
 //
-// Such a machine names its root in the TLS hello (wire.RootHint). An older agent names nothing, whatever it trusts. It
+// Such a machine names its root in the TLS hello (roothint.Of). An older agent names nothing, whatever it trusts. It
 // differs from browsers, from fleet and from newer agents in that it offers no application protocol at all, and it gets
 // the certificate that the plane's machines got before.
 
