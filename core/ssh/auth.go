@@ -7,6 +7,7 @@ import (
 	"io/fs"
 	"net"
 	"os"
+	"runtime"
 	"strings"
 	"sync"
 	"syscall"
@@ -353,6 +354,16 @@ func (a *auth) withCertificates(keys []ssh.Signer) []ssh.Signer {
 	return append(out, keys...)
 }
 
+// AddCommand tells how to load key files into the ssh-agent on a system. A Mac's ssh-agent is empty after each boot, even
+// if the keychain has the passphrases.
+func AddCommand(goos string, files ...string) string {
+	add := "ssh-add " + CommandLine(files)
+	if goos == "darwin" {
+		return "ssh-add --apple-load-keychain, or " + add
+	}
+	return add
+}
+
 // hint suggests how to fix a refused login. The parameter keyRefused is true if the server accepts public
 // keys, but refused all that were offered.
 func (a *auth) hint(keyRefused bool) string {
@@ -362,7 +373,7 @@ func (a *auth) hint(keyRefused bool) string {
 	case len(a.config.MissingIdentities) > 0:
 		return fmt.Sprintf("the key file %s does not exist: name an existing one with -i", a.config.MissingIdentities[0])
 	case len(a.encrypted) > 0:
-		return fmt.Sprintf("%s is encrypted: load this key into ssh-agent first (ssh-add %s)", a.encrypted[0], CommandLine(a.encrypted[:1]))
+		return fmt.Sprintf("%s is encrypted: load this key into ssh-agent first (%s)", a.encrypted[0], AddCommand(runtime.GOOS, a.encrypted[0]))
 	case len(a.offered) == 0 && a.agentErr != nil:
 		return "no key to offer, and fleet cannot connect to the ssh-agent: " + a.agentErr.Error()
 	case len(a.unused) > 0:

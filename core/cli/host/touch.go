@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
 
 	"golang.org/x/crypto/ssh"
@@ -43,11 +44,15 @@ func wantsTouch(err error) bool {
 // securityKey picks a hardware security key from the ssh-agent. It prefers the login key. Failing that, the
 // ssh-agent must hold exactly one security key. done() closes the connection to the ssh-agent.
 func (e *env) securityKey(p *operator.Plane) (key ssh.Signer, done func(), err error) {
-	held, done, err := e.heldKeys()
+	ring := e.openKeyring()
+	if !slices.ContainsFunc(ring.held, isSecurityKey) {
+		ring.addConfigured()
+	}
+	done = ring.close
 	var keys []ssh.Signer
 	var names []string
-	for _, c := range held {
-		if !strings.HasPrefix(c.signer.PublicKey().Type(), "sk-") {
+	for _, c := range ring.held {
+		if !isSecurityKey(c) {
 			continue
 		}
 		fp := ssh.FingerprintSHA256(c.signer.PublicKey())
@@ -66,8 +71,8 @@ func (e *env) securityKey(p *operator.Plane) (key ssh.Signer, done func(), err e
 	}
 	f := fault.New(fault.Refused, wire.CodeTouchRequired, "this plane requires you to touch a security key, but no security key is loaded in the ssh-agent").
 		WithHint("load it, for example with ssh-add ~/.ssh/id_ed25519_sk")
-	if err != nil {
-		f = f.WithHint("cannot connect to the ssh-agent: %s", err)
+	if ring.agentErr != nil {
+		f = f.WithHint("cannot connect to the ssh-agent: %s", ring.agentErr)
 	}
 	return nil, nil, f
 }
@@ -91,3 +96,5 @@ func (e *env) touch(ctx context.Context, p *operator.Plane, client *planeclient.
 	}
 	return &wire.Touch{Nonce: ch.Nonce, PublicKey: strings.TrimSpace(string(ssh.MarshalAuthorizedKey(pub))), Signature: string(sig)}, nil
 }
+
+func isSecurityKey(c candidate) bool { return strings.HasPrefix(c.signer.PublicKey().Type(), "sk-") }
