@@ -6,6 +6,7 @@ import (
 	"fleet.example/fleet/core/artifact"
 	"fleet.example/fleet/core/install/register"
 	"fleet.example/fleet/core/operator"
+	"fleet.example/fleet/core/plugin"
 	"fleet.example/fleet/core/proxy"
 	"fleet.example/fleet/core/signerfile"
 	"fleet.example/fleet/core/ssh"
@@ -44,9 +45,9 @@ type Env struct {
 
 	ssh.Connector
 
-	// Managers returns the names of the service-manager plugins for a platform. Launch starts such
+	// Managers returns the service-manager plugins for a platform. Launch starts such
 	// a plugin, and can be called from several goroutines.
-	Managers func(goos, goarch string) []string
+	Managers func(goos, goarch string) plugin.Managers
 	Launch   func(ctx context.Context, name string) (register.Manager, error)
 
 	Artifact func(goos, goarch string) (*artifact.Artifact, error)

@@ -5,6 +5,7 @@ import (
 
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/install/register"
+	"fleet.example/fleet/core/plugin"
 	"fleet.example/fleet/plugins/sdk"
 )
 
@@ -26,9 +27,9 @@ func (inst *installation) chooseManager(ctx context.Context, want string) (err e
 		return fault.New(fault.Refused, "service_manager", "the machine's agent is registered with the service manager %s", record.Manager).
 			WithHint("to change the service manager, run fleet uninstall first")
 	}
-	names := []string{want}
+	managers := plugin.Managers{Names: []string{want}}
 	if want == "" {
-		names = inst.env.Managers(inst.facts.GOOS, inst.facts.GOARCH)
+		managers = inst.env.Managers(inst.facts.GOOS, inst.facts.GOARCH)
 	}
 	launcher := register.Launcher{
 		Launch:    inst.env.Launch,
@@ -36,7 +37,7 @@ func (inst *installation) chooseManager(ctx context.Context, want string) (err e
 		Host:      func(d sdk.Description) sdk.Host { return inst.remote.For(d) },
 		Otherwise: useUserScope,
 	}
-	manager, detected, err := launcher.Best(ctx, names, inst.scope)
+	manager, detected, err := launcher.Best(ctx, managers, inst.scope)
 	inst.manager = manager
 	inst.detected = &detected
 	return err

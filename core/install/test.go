@@ -207,9 +207,10 @@ func (t *tester) sftp(ctx context.Context, conn *ssh.Conn) {
 func (t *tester) managers(ctx context.Context, conn *ssh.Conn, h *ssh.Remote, facts *ssh.Facts, dirs place.Dirs) {
 	best, scope := 0, string(h.Scope)
 	var unwritable error // the result of checkServiceFiles for the best service manager
-	var why []string
+	managers := t.Managers(facts.GOOS, facts.GOARCH)
+	why := managers.Refused
 	begin := time.Now()
-	for _, name := range t.Managers(facts.GOOS, facts.GOARCH) {
+	for _, name := range managers.Names {
 		begin := time.Now()
 		m, err := t.Launch(ctx, name)
 		if err != nil {

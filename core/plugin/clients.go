@@ -15,15 +15,25 @@ type Service struct {
 	sdk.ServiceManager
 }
 
-// ServiceManagers returns the names of the service manager plugins that support the platform. It omits plugins
-// that fleet refuses to run.
-func ServiceManagers(found []Found, goos, goarch string) (names []string) {
+// Managers lists the service manager plugins for a platform.
+type Managers struct {
+	Names   []string // those that fleet runs
+	Refused []string // "NAME: REASON" for each one that fleet refuses to run
+}
+
+// ServiceManagers returns the service manager plugins that support the platform, and those whose platforms are unknown
+// because fleet refuses to run them.
+func ServiceManagers(found []Found, goos, goarch string) (m Managers) {
 	for _, f := range found {
-		if f.Kind == sdk.KindService && f.State == StateTaken && f.Entry.Description.ActsOn(goos, goarch) {
-			names = append(names, f.Name)
+		switch {
+		case f.Kind != sdk.KindService:
+		case f.State == StateRefused:
+			m.Refused = append(m.Refused, f.Name+": "+f.Why)
+		case f.State == StateTaken && f.Entry.Description.ActsOn(goos, goarch):
+			m.Names = append(m.Names, f.Name)
 		}
 	}
-	return names
+	return m
 }
 
 // LaunchService starts the service manager plugin with this name, such as systemd.

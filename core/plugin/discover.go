@@ -307,7 +307,7 @@ func notOthers(p string) error {
 	perm, sticky := st.Mode().Perm(), st.IsDir() && st.Mode()&fs.ModeSticky != 0
 	byGroup := perm&0o020 != 0
 	if sys, ok := st.Sys().(*syscall.Stat_t); byGroup && !sticky && perm&0o002 == 0 && ok {
-		byGroup = !privateGroup(sys.Gid)
+		byGroup = !administrators(runtime.GOOS, sys.Gid) && !privateGroup(sys.Gid)
 	}
 	if (byGroup || perm&0o002 != 0) && !sticky {
 		return fmt.Errorf("other accounts can write to %s (mode %04o)", p, perm)

@@ -6,6 +6,18 @@ import (
 	"strings"
 )
 
+// The IDs of macOS's groups of administrators.
+const (
+	macWheel = 0
+	macAdmin = 80
+)
+
+// administrators reports whether all members of a group can become root. That is known only on macOS, where Homebrew
+// makes its directories writable for the group admin.
+func administrators(goos string, gid uint32) bool {
+	return goos == "darwin" && (gid == macWheel || gid == macAdmin)
+}
+
 // privateGroup reports whether the account is the only member of a group. Many systems give each account its own
 // group and the umask 002, which makes files group-writable without exposing them to other accounts. Groups that
 // are missing from /etc/group, such as LDAP groups, are never considered private.

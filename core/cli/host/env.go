@@ -173,7 +173,7 @@ func (e *env) installer(p *operator.Plane, client *planeclient.Client) (*install
 		return nil, err
 	}
 	in := &install.Env{Connector: e.connector(),
-		Managers: func(goos, goarch string) []string { return plugin.ServiceManagers(plugins, goos, goarch) },
+		Managers: func(goos, goarch string) plugin.Managers { return plugin.ServiceManagers(plugins, goos, goarch) },
 		Launch:   e.serviceManager,
 		Artifact: func(goos, goarch string) (*artifact.Artifact, error) {
 			return e.artifact(goos, goarch, signers)

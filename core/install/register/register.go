@@ -116,19 +116,19 @@ func run(ctx context.Context, o options, version string, stderr io.Writer) (wire
 		}
 		o.manager = record.Manager
 	}
-	names := []string{o.manager}
+	managers := plugin.Managers{Names: []string{o.manager}}
 	if o.manager == "" {
 		all, _, err := c.Discover()
 		if err != nil {
 			return wire.Registered{}, err
 		}
-		names = plugin.ServiceManagers(all, facts.OS, facts.Arch)
+		managers = plugin.ServiceManagers(all, facts.OS, facts.Arch)
 	}
 	l := Launcher{Host: func(sdk.Description) sdk.Host { return h }, Notef: func(string, ...any) {}, Launch: Launch(c),
 		// `agentd enroll` runs this program and has no --scope flag: the account determines the scope. The hint
 		// therefore suggests using another account.
 		Otherwise: "run the bundle or agentd enroll as an account other than root; the agent then needs no service manager"}
-	m, found, err := l.Best(ctx, names, o.scope)
+	m, found, err := l.Best(ctx, managers, o.scope)
 	if err != nil {
 		return wire.Registered{}, err
 	}

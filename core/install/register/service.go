@@ -48,9 +48,10 @@ type Launcher struct {
 	Otherwise string
 }
 
-// Best starts the named plugins in parallel and returns the highest-scoring one that supports the scope. It
+// Best starts the plugins in parallel and returns the highest-scoring one that supports the scope. It
 // stops the others. Parallel starts save time, because starting a plugin is mostly waiting.
-func (l Launcher) Best(ctx context.Context, names []string, scope string) (Manager, sdk.Detection, error) {
+func (l Launcher) Best(ctx context.Context, managers plugin.Managers, scope string) (Manager, sdk.Detection, error) {
+	names := managers.Names
 	type candidate struct {
 		manager Manager
 		found   sdk.Detection
@@ -69,7 +70,7 @@ func (l Launcher) Best(ctx context.Context, names []string, scope string) (Manag
 	}
 	wg.Wait()
 	best := -1
-	var why []string
+	why := slices.Clone(managers.Refused)
 	for i, c := range all {
 		switch {
 		case c.err != nil:
@@ -89,7 +90,7 @@ func (l Launcher) Best(ctx context.Context, names []string, scope string) (Manag
 		}
 	}
 	if best < 0 {
-		if len(all) == 1 && all[0].err != nil {
+		if len(why) == 1 && len(all) == 1 && all[0].err != nil {
 			return nil, sdk.Detection{}, all[0].err
 		}
 		return nil, sdk.Detection{}, NoManager(scope, why, l.Otherwise)
@@ -115,6 +116,10 @@ func Unusable(d sdk.Detection, scope string) string {
 // NoManager returns the error for a machine on which no service manager can run the agent. `why` has one
 // reason for each service manager. In system scope, `otherwise` becomes the hint (see Launcher.Otherwise).
 func NoManager(scope string, why []string, otherwise string) error {
+	if len(why) == 0 {
+		return fault.New(fault.Refused, "service_manager", "no service manager can run the agent in %s scope: fleet has no plugin for this system", scope).
+			WithHint("fleet plugin ls shows where fleet looks for plugins")
+	}
 	f := fault.New(fault.Refused, "service_manager", "no service manager can run the agent in %s scope: %s", scope, strings.Join(why, "; "))
 	if scope == place.System {
 		return f.WithHint("%s", otherwise)
