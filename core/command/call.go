@@ -59,7 +59,7 @@ func (a *App) call(ctx context.Context, inv *invocation, std IO) (*Call, error) 
 		Stdin: std.Stdin, Stdout: NewText(std.Stdout), Stderr: NewText(std.Stderr),
 		Getenv: std.Getenv, Signals: std.Signals, Typing: std.Typing,
 		Args: inv.args, Rest: inv.rest, Usage: a.usageLine(inv),
-		ctx: ctx, dir: std.Dir, values: values, sources: sources, line: inv, app: a.Name, atAbort: std.atAbort,
+		ctx: ctx, dir: std.Dir, values: values, sources: sources, line: inv, app: a.Name, Version: a.Version, atAbort: std.atAbort,
 	}
 	call.JSONLines = values.Bool(jsonLinesFlag)
 	call.JSON = values.Bool(jsonFlag) && !call.JSONLines

@@ -159,6 +159,8 @@ type Call struct {
 	Rest  []string // the command to run, with RestRequired or RestFollows
 	Usage string   // the usage line of the command
 
+	Version string // the version of the program
+
 	// JSON and JSONLines are the values of --json and --jsonl (see JSONFlags). --jsonl turns --json off, so that no
 	// command mixes both formats.
 	JSON, JSONLines bool

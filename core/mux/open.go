@@ -26,6 +26,7 @@ import (
 // Options tells Open how to find or start a fleet-host process.
 type Options struct {
 	Program string // the path of fleet-host
+	Version string // the version of the client
 	Socket  string // the socket of the shared fleet-host (see workstation.MuxSocket)
 	// Former is the socket path that earlier releases used. Open removes that socket after it starts a new shared
 	// fleet-host. If an older fleet-host still listens there, it then finishes its work and exits.
@@ -52,7 +53,7 @@ func LockOf(socket string) string { return strings.TrimSuffix(socket, ".sock") +
 // Open returns the running shared fleet-host. If none runs, it starts a shared or a
 // private one, as the options allow.
 func Open(ctx context.Context, o Options) (*Server, error) {
-	s := &Server{build: BuildOf(o.Program), note: o.Note, stderr: o.Stderr, command: rand.Text()}
+	s := &Server{build: BuildOf(o.Program, o.Version), note: o.Note, stderr: o.Stderr, command: rand.Text()}
 	if o.Private {
 		return s, s.startPrivate(ctx, o)
 	}
@@ -92,7 +93,7 @@ func Open(ctx context.Context, o Options) (*Server, error) {
 
 // Running connects to the shared fleet-host. It returns nil if none runs.
 func Running(ctx context.Context, o Options) (*Server, error) {
-	s := &Server{build: BuildOf(o.Program), socket: o.Socket}
+	s := &Server{build: BuildOf(o.Program, o.Version), socket: o.Socket}
 	conn, err := connect(ctx, s.socket)
 	if errors.Is(err, os.ErrNotExist) || errors.Is(err, syscall.ECONNREFUSED) {
 		return nil, nil

@@ -28,7 +28,8 @@ func OptionsOf(c *command.Call) (Options, error) {
 	if err != nil {
 		return Options{}, err
 	}
-	o := Options{Program: program, Socket: workstation.MuxSocket(c.Getenv, dir, program), Private: operator.GlobalsOf(c).NoMux, MayStart: hasTerminal(), Stderr: c.Stderr.Raw()}
+	o := Options{Program: program, Version: c.Version, Socket: workstation.MuxSocket(c.Getenv, dir, program),
+		Private: operator.GlobalsOf(c).NoMux, MayStart: hasTerminal(), Stderr: c.Stderr.Raw()}
 	world := []string{program, state, c.Getenv("HOME"), c.Getenv("XDG_DATA_HOME"), c.Getenv("XDG_CONFIG_HOME"), c.Getenv("FLEET_PLUGIN_DIR")}
 	sum := sha256.Sum256([]byte(strings.Join(world, "\x00")))
 	o.Former = filepath.Join(dir, "mux-"+hex.EncodeToString(sum[:8])+".sock")

@@ -22,6 +22,7 @@ func Executable() (string, error) {
 	return program, nil
 }
 
-// BuildOf identifies the fleet-host executable at the given path. A missing executable is treated as older
-// than all others.
-func BuildOf(program string) Build { return Build{Program: workstation.BuildOf(program)} }
+// BuildOf identifies the fleet-host executable at the given path, which was installed together with a program of this version.
+func BuildOf(program, version string) Build {
+	return Build{Version: version, Program: workstation.BuildOf(program)}
+}

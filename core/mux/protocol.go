@@ -92,14 +92,10 @@ type Answer struct {
 // Build identifies the version of a fleet-host program.
 type Build struct {
 	Version string `json:"version"`
-	// Program is the modification time of the program file, in Unix nanoseconds. The build that was
-	// installed later is the newer one.
+	// Program is the modification time of the program file, in Unix nanoseconds. It tells apart builds whose
+	// versions do not.
 	Program int64 `json:"program"`
 }
-
-// Supersedes reports whether b is newer than "old". A client starts a new fleet-host if its build supersedes
-// the running one.
-func (b Build) Supersedes(old Build) bool { return b.Program > old.Program }
 
 // KeyOf returns the digest of a resolved SSH configuration. The digest covers the host, port, user, keys,
 // ssh-agent and algorithms of each hop. Commands with the same digest share a connection.
