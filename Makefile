@@ -10,6 +10,7 @@ DIST      := dist
 PREFIX    ?= /usr/local
 CROSS     := .cache/cross
 PLATFORMS := linux-amd64 linux-arm64 linux-arm darwin-amd64 darwin-arm64
+CLI_PLATFORMS := linux-amd64 linux-arm64 darwin-amd64 darwin-arm64
 SIGN_KEY  := $(or $(FLEET_SIGN_KEY),.keys/artifact-sign)
 
 export CGO_ENABLED = 0
@@ -26,6 +27,8 @@ TAGS     := urfave_cli_no_docs
 COMMA    := ,
 # $(call BUILD,MORE) builds with more tags than TAGS.
 BUILD     = $(GO) build -tags $(TAGS)$(1) -trimpath -buildvcs=false -ldflags '$(LDFLAGS)'
+# fleet-host trusts the key that signs the artifacts of this build.
+SIGNER    = -ldflags '$(LDFLAGS) -X "main.artifactSigner=$(shell cut -d" " -f1,2 $(SIGN_KEY).pub 2>/dev/null)"'
 # Nearly all of agentd's file stays in its memory. Without inlining in fleet's
 # own code, and with less padding between functions, it is 350 KiB smaller.
 SMALL     = -gcflags 'fleet.example/fleet/...=-l' -ldflags '$(LDFLAGS) -funcalign=16'
@@ -38,7 +41,7 @@ help: ## list the targets
 build: $(SIGN_KEY) ## build the programs for this machine into bin/
 	@mkdir -p $(BIN) .cache/new
 	$(BUILD) -o .cache/new/ ./cmd/fleet ./cmd/fleet-front ./cmd/planed ./cmd/depotd ./cmd/fleet-plugins
-	$(GO) build -tags $(TAGS) -trimpath -buildvcs=false -ldflags '$(LDFLAGS) -X "main.artifactSigner=$(shell cut -d" " -f1,2 $(SIGN_KEY).pub 2>/dev/null)"' -o .cache/new/ ./cmd/fleet-host
+	$(BUILD) $(SIGNER) -o .cache/new/ ./cmd/fleet-host
 	@mv -f .cache/new/fleet-* .cache/new/planed .cache/new/depotd $(BIN)/
 	@mv -f .cache/new/fleet $(BIN)/
 	$(BIN)/fleet-plugins lock $(BIN)
@@ -64,8 +67,17 @@ artifact-%: build
 	$(BIN)/fleet-host artifact build $(CROSS)/$* --os $(word 1,$(subst -, ,$*)) --arch $(word 2,$(subst -, ,$*)) \
 		--as $(VERSION) --sign-key $(SIGN_KEY) --out $(BIN)/artifacts
 
-packages: artifacts ## build deb, rpm and tar.gz of fleet and fleet-plane into dist/
-	GO='$(GO)' PLATFORMS='$(PLATFORMS)' SIGN_KEY='$(SIGN_KEY)' contrib/pack/packages.sh '$(BIN)' '$(DIST)'
+FOR_PERSON = GOOS=$(word 1,$(subst -, ,$*)) GOARCH=$(word 2,$(subst -, ,$*)) $(BUILD) -o $(CROSS)/cli-$*/
+OTHER_CLIS = $(filter-out $(shell $(GO) env GOHOSTOS)-$(shell $(GO) env GOHOSTARCH),$(CLI_PLATFORMS))
+
+cli-%: build
+	@mkdir -p $(CROSS)/cli-$*
+	$(FOR_PERSON) ./cmd/fleet ./cmd/fleet-front ./cmd/fleet-plugins
+	$(FOR_PERSON) $(SIGNER) ./cmd/fleet-host
+	$(BIN)/fleet-plugins lock $(CROSS)/cli-$*
+
+packages: artifacts $(OTHER_CLIS:%=cli-%) ## build deb, rpm, tar.gz and a Homebrew formula into dist/
+	GO='$(GO)' PLATFORMS='$(PLATFORMS)' SIGN_KEY='$(SIGN_KEY)' contrib/pack/packages.sh '$(BIN)' '$(DIST)' $(OTHER_CLIS:%=$(CROSS)/cli-%)
 
 # Under sudo, nothing is built: root often has no Go, and would own the files in bin/.
 install: $(if $(SUDO_USER),,artifacts) ## install fleet and planed below PREFIX (/usr/local)

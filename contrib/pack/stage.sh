@@ -5,6 +5,7 @@
 #   contrib/pack/stage.sh fleet|fleet-plane BIN DIR
 #
 # PLATFORMS names the artifacts. PREFIX is the prefix that the units name (default /usr).
+# PROGRAMS is a directory with the CLI for another system. BIN then gives only artifacts, completions and manual pages.
 set -eu
 umask 022
 package=$1 bin=$2 dir=$3
@@ -24,9 +25,10 @@ put() {
 case $package in
 fleet)
   program=fleet
-  put 755 lib/fleet "$bin/fleet" "$bin/fleet-front" "$bin/fleet-host" "$bin/fleet-plugins"
-  put 644 lib/fleet "$bin/plugins.lock"
-  for link in "$bin"/fleet-*; do
+  programs=${PROGRAMS:-$bin}
+  put 755 lib/fleet "$programs/fleet" "$programs/fleet-front" "$programs/fleet-host" "$programs/fleet-plugins"
+  put 644 lib/fleet "$programs/plugins.lock"
+  for link in "$programs"/fleet-*; do
     if [ "$(readlink "$link")" = fleet-plugins ]; then ln -s fleet-plugins "$dir/lib/fleet/${link##*/}"; fi
   done
   for platform in $PLATFORMS; do
@@ -59,7 +61,7 @@ mkdir -p "$share/bash-completion/completions" "$share/zsh/site-functions" "$shar
 "$bin/$program" completion zsh >"$share/zsh/site-functions/_$program"
 "$bin/$program" completion fish >"$share/fish/vendor_completions.d/$program.fish"
 "$bin/$program" __manual "$share/man"
-find "$share/man" -name '*.[1-8]' -exec gzip -n {} +
+find "$share/man" -name '*.[1-8]' -exec gzip -9n {} +
 put 644 "share/doc/$package" "$source/README.md" "$source/LICENSE"
 cp -R "$source/docs" "$share/doc/$package/"
 chmod -R u=rwX,go=rX "$share/doc/$package"

@@ -63,7 +63,7 @@ func (s *station) make(args ...string) (artifacts int) {
 	if artifacts = len(built); artifacts < 4 {
 		args, artifacts = append(args, "PLATFORMS=linux-"+runtime.GOARCH), 1
 	}
-	s.local("make", append(args, "--old-file=artifacts", "BIN="+bin)...)
+	s.local("make", append(args, "--old-file=artifacts", "--old-file=build", "BIN="+bin)...)
 	return artifacts
 }
 
@@ -150,15 +150,67 @@ zsh -c 'autoload compinit; compinit -u -D; echo $_comps[fleet] $_comps[planed]' 
 XDG_DATA_DIRS=/usr/local/share fish -c 'complete -C "planed ser"' | grep ^serve`)
 }
 
+// checkMacArchive checks that the formula names the archive, and that the archive has a Mac's programs and their lock.
+func (s *station) checkMacArchive() {
+	s.t.Helper()
+	s.as("root", `cd dist
+archive=$(echo fleet-*-darwin-arm64.tar.gz)
+grep -F -A1 "/$archive" fleet.rb | grep "$(sha256sum <$archive | cut -c-64)"
+mkdir mac
+tar -xf $archive -C mac --strip-components 1
+for program in bin/fleet lib/fleet/fleet-front lib/fleet/fleet-host lib/fleet/fleet-service-launchd; do
+	test "$(od -An -tx1 -N8 mac/$program | tr -d ' ')" = cffaedfe0c000001 # Mach-O for arm64
+done
+grep "$(sha256sum <mac/lib/fleet/fleet-plugins | cut -c-64)" mac/lib/fleet/plugins.lock
+rm -r mac`)
+}
+
+// checkLinters accepts only the errors that every static program gets, the missing OpenPGP signature, and the
+// test's missing compression.
+func (s *station) checkLinters() {
+	s.t.Helper()
+	s.as("root", "mkdir /home/dana/dist; ln dist/*.deb dist/*.rpm /home/dana/dist/ || cp dist/*.deb dist/*.rpm /home/dana/dist/")
+	report := s.as("dana", "lintian --tag-display-limit 0 dist/*.deb || true; rpmlint dist/*.rpm || true")
+	s.as("root", "rm -r /home/dana/dist")
+	accepted := regexp.MustCompile(`statically-linked-binary|no-binary|no-signature|uses-no-compression-for-data-tarball`)
+	if !strings.Contains(report, "statically-linked-binary") || !strings.Contains(report, "2 packages and 0 specfiles checked") {
+		s.t.Errorf("a linter did not run:\n%s", report)
+	}
+	for line := range strings.Lines(report) {
+		isError := strings.HasPrefix(line, "E: ") || strings.Contains(line, ": E: ")
+		if isError && !accepted.MatchString(line) {
+			s.t.Error(line)
+		}
+	}
+}
+
+func TestArchiveBelongsToRootWithEitherTar(t *testing.T) {
+	t.Parallel()
+	for _, program := range []string{"tar", "bsdtar"} {
+		path, err := exec.LookPath(program)
+		if err != nil {
+			t.Skipf("%s is not installed", program)
+		}
+		const script = `mkdir "$1/bin" "$1/x"; ln -s "$2" "$1/bin/tar"; chown 1234:1234 "$1/x" 2>/dev/null || true
+PATH=$1/bin:$PATH ../../pack/archive.sh 1 "$1/x" "$1"; tar --numeric-owner -tvf "$1/x.tar.gz"`
+		out, err := exec.CommandContext(t.Context(), "sh", "-ec", script, "sh", t.TempDir(), path).CombinedOutput()
+		if err != nil || !strings.Contains(string(out), " 0/0 ") {
+			t.Errorf("%s: %v: %s", program, err, out)
+		}
+	}
+}
+
 func TestPackagesInstallUpgradeAndRemove(t *testing.T) {
 	t.Parallel()
 	s := newStation(t)
-	artifacts := s.make("packages", "COMPRESSION=none", "DIST="+s.h.Root()+"/root/dist")
+	artifacts := s.make("packages", "COMPRESSION=none", "CLI_PLATFORMS=darwin-arm64", "DIST="+s.h.Root()+"/root/dist")
+	s.checkMacArchive()
+	s.checkLinters()
 	s.as("root", fmt.Sprintf(`cd dist
 sha256sum -c SHA256SUMS
 ssh-keygen -Y check-novalidate -n fleet-packages -s SHA256SUMS.sig <SHA256SUMS
 mkdir /opt/fleet
-for archive in *.tar.gz; do tar -xf $archive -C /opt/fleet --strip-components 1; done
+for archive in *-linux-*.tar.gz; do tar -xf $archive -C /opt/fleet --strip-components 1; done
 /opt/fleet/bin/planed version
 set -- /opt/fleet/lib/fleet/artifacts/*.json
 test $# = %d
