@@ -32,7 +32,8 @@ func TestAgentLinksNoPluginRuntime(t *testing.T) {
 	}
 	for p := range strings.Lines(string(out)) {
 		p = strings.TrimSpace(p)
-		if p == "fleet.example/fleet/plugins/sdk/floor" { // only constants, which agentd shares with the probe
+		// These have only numbers and texts, which agentd shares with the probe.
+		if p == "fleet.example/fleet/plugins/sdk/floor" || p == "fleet.example/fleet/plugins/sdk/timesync" {
 			continue
 		}
 		if strings.HasPrefix(p, "google.golang.org/") || strings.Contains(p, "x/crypto/ssh/agent") || strings.Contains(p, "pkg/sftp") || strings.Contains(p, "go-plugin") ||
