@@ -100,6 +100,9 @@ test-quick: ## run the tests that need no hosts and no root, in under two minute
 test-32bit: ## run the agent's unit tests as 32-bit programs; needs linux/amd64
 	GOARCH=386 $(GO) test -tags $(TAGS) -trimpath -vet=off -short $$($(GO) list ./agentd/... | grep -v /e2e)
 
+test-portable: ## run the code for systems other than Linux under the existing tests
+	contrib/test/portable.sh
+
 e2e: artifact-linux-$(shell $(GO) env GOARCH) ## the end-to-end tests alone
 	$(GO) test -count=1 -timeout 60m ./contrib/test/e2e/...
 

@@ -1,3 +1,5 @@
+//go:build !portable
+
 package spare
 
 import "golang.org/x/sys/unix"

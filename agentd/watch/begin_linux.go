@@ -1,3 +1,5 @@
+//go:build !portable
+
 package watch
 
 // begin starts a scan by watching the target's directory.

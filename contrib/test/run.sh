@@ -19,6 +19,7 @@ contrib/setup.sh test
 make --no-print-directory artifacts >/dev/null
 FLEET_BIN=$PWD/bin
 export FLEET_BIN
+contrib/test/portable.sh
 # No result is reused, because go test does not notice changes in the programs that a test builds.
 # Many tests mostly wait, so three packages run at once, and those that wait longest start first.
 # shellcheck disable=SC2086 # one flag or none
