@@ -33,7 +33,7 @@ SIGNER    = -ldflags '$(LDFLAGS) -X "main.artifactSigner=$(shell cut -d" " -f1,2
 # own code, and with less padding between functions, it is 350 KiB smaller.
 SMALL     = -gcflags 'fleet.example/fleet/...=-l' -ldflags '$(LDFLAGS) -funcalign=16'
 
-.PHONY: help build planed-pkcs11 artifacts demo test test-quick test-32bit e2e lint bench load fuzz packages install uninstall clean
+.PHONY: help build planed-pkcs11 artifacts demo test test-quick test-portable test-32bit e2e lint bench load fuzz packages install uninstall clean
 
 help: ## list the targets
 	@sed -n 's/^\([a-z0-9-]*\):.*## \(.*\)/  make \1\t\2/p' $(MAKEFILE_LIST) | expand -t 20
