@@ -17,7 +17,7 @@ export CGO_ENABLED = 0
 # The first Raspberry Pi and the Pi Zero have an ARMv6.
 export GOARM = 6
 # The system that the current recipe builds for.
-TARGET_OS = $(if $(filter artifact-%,$@),$(word 2,$(subst -, ,$@)),$(shell $(GO) env GOOS))
+TARGET_OS = $(if $(filter artifact-% cli-%,$@),$(word 2,$(subst -, ,$@)),$(shell $(GO) env GOOS))
 # macOS grants access to the local network by a program's UUID, which the linker
 # derives from Go's build ID. With -trimpath, that ID is reproducible.
 LDFLAGS   = -s -w $(if $(filter darwin,$(TARGET_OS)),,-buildid=) -X main.version=$(VERSION)

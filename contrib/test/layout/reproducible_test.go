@@ -61,7 +61,7 @@ func TestBuildsAreReproducible(t *testing.T) {
 
 // The linker derives the UUID of a Mach-O program from the build ID.
 func TestOnlyProgramsForMacKeepBuildID(t *testing.T) {
-	cmd := exec.Command("make", "-n", "artifact-darwin-arm64", "artifact-linux-arm64")
+	cmd := exec.Command("make", "-n", "artifact-darwin-arm64", "artifact-linux-arm64", "cli-darwin-arm64", "cli-linux-arm64")
 	cmd.Dir = "../../.."
 	out, err := cmd.CombinedOutput()
 	if err != nil {
@@ -77,7 +77,7 @@ func TestOnlyProgramsForMacKeepBuildID(t *testing.T) {
 			t.Errorf("want -buildid= for Linux alone: %s", line)
 		}
 	}
-	if builds < 4 {
+	if builds < 8 {
 		t.Errorf("make runs only %d builds for machines:\n%s", builds, out)
 	}
 }
