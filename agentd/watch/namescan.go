@@ -7,6 +7,7 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
+	"runtime"
 	"strings"
 	"syscall"
 	"time"
@@ -14,6 +15,7 @@ import (
 	"github.com/fsnotify/fsnotify"
 
 	"fleet.example/fleet/core/wire"
+	"fleet.example/fleet/core/wire/privacy"
 )
 
 // nameScan watches a tree by name, for systems without inotify. It can miss a directory that is
@@ -53,7 +55,8 @@ func nameScanError(err error, path string) error {
 		return &wire.Refusal{Code: wire.CodeWatchLimit, Msg: fmt.Sprintf("cannot watch %s: too many open files (on this system, a watch keeps every file open)", path),
 			Hint: "raise the limit on open files (kern.maxfilesperproc on darwin), or watch fewer files, for example with --shallow"}
 	case errors.Is(err, fs.ErrPermission):
-		return &wire.Refusal{Code: wire.CodeForbidden, Msg: fmt.Sprintf("the account has no permission to read %s", path)}
+		return &wire.Refusal{Code: wire.CodeForbidden, Msg: fmt.Sprintf("the account has no permission to read %s", path),
+			Hint: privacy.FileHint(runtime.GOOS, err, path)}
 	}
 	return &wire.Refusal{Code: wire.CodeInternal, Msg: fmt.Sprintf("cannot watch %s: %v", path, err)}
 }
