@@ -52,6 +52,9 @@ type Description struct {
 	// Ways lists how a transport can connect to a target. The values are Way constants, such as WayJumps. Only
 	// transports set this field. An empty list means that the transport supports only WayDirect.
 	Ways []string `json:"ways,omitempty"`
+	// Options has the keys that a transport accepts in Target.Options, each with one line of help. A key has the form of
+	// a Name. fleet refuses all other options. Only transports set this field.
+	Options map[string]string `json:"options,omitempty"`
 	// Needs lists the conditions that a ScopeUser service requires to survive logouts and reboots. The values
 	// are Need constants, such as NeedLinger. Only service managers set this field. fleet checks each condition
 	// on the machine every few minutes, and reports a blocker if the machine does not meet it.
@@ -95,6 +98,9 @@ func (d Description) FileName() string { return "fleet-" + string(d.Kind) + "-" 
 var (
 	fileName = sync.OnceValue(func() *regexp.Regexp {
 		return regexp.MustCompile(`^fleet-(transport|service|probe)-([a-z0-9][a-z0-9-]{0,31})$`)
+	})
+	optionKey = sync.OnceValue(func() *regexp.Regexp {
+		return regexp.MustCompile(`^[a-z0-9][a-z0-9-]{0,31}$`)
 	})
 	protocol = sync.OnceValue(func() *regexp.Regexp {
 		return regexp.MustCompile(`^fleet\.(transport|service|probe)\.v[1-9][0-9]{0,3}$`)
@@ -173,6 +179,14 @@ func (d Description) Check() error {
 	for _, w := range d.Ways {
 		if !printable(w, 64) || w == "" {
 			return bad("the way to connect %q is empty, too long, or contains control characters", w)
+		}
+	}
+	if len(d.Options) > 32 || len(d.Options) > 0 && d.Kind != KindTransport {
+		return bad("it lists %d options; only a transport can list them, and the limit is 32", len(d.Options))
+	}
+	for key, help := range d.Options {
+		if !optionKey().MatchString(key) || !printable(help, 256) {
+			return bad("the option %q needs a key of up to 32 lower-case letters, digits and dashes, and one line of help", key)
 		}
 	}
 	if len(d.Needs) > 16 || len(d.Needs) > 0 && d.Kind != KindService {

@@ -155,7 +155,7 @@ func RemoteDial(ctx context.Context, cc grpc.ClientConnInterface, t Target, sock
 		ProxyCommand: t.Proxy.Command, ProxyEnvironment: t.Proxy.Environ, ProxyDirectory: t.Proxy.Dir,
 		ProxyPassesDescriptor: t.Proxy.PassesDescriptor, AddressFamily: families.toEnum(t.AddressFamily),
 		BindAddress: t.BindAddress, ConnectTimeoutMs: millis(t.ConnectTimeout),
-		HandoverSocket: socket, Connection: connectionOf(cc),
+		HandoverSocket: socket, Connection: connectionOf(cc), Options: t.Options,
 	})
 	return r.GetRemote(), r.GetDetached(), ErrorFromWire(err)
 }

@@ -197,6 +197,7 @@ func (s transportServer) Dial(ctx context.Context, r *transportv1.DialRequest) (
 			PassesDescriptor: r.GetProxyPassesDescriptor()},
 		AddressFamily: families.toWord(r.GetAddressFamily(), "any"),
 		BindAddress:   r.GetBindAddress(), ConnectTimeout: clampMillis(int64(r.GetConnectTimeoutMs())),
+		Options: r.GetOptions(),
 	}
 	life := context.Background()
 	if id := r.GetConnection(); id != "" {

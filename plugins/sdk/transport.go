@@ -59,6 +59,9 @@ type Target struct {
 	AddressFamily  string        // any, inet or inet6, as in ssh_config(5)
 	BindAddress    string        // the local address to connect from; empty means any
 	ConnectTimeout time.Duration // 0 means that only the context's deadline applies
+	// Options has the options that the person chose for this connection. Each key is in Description.Options. fleet
+	// stores and shows the values, so an option names the file of a secret, and never contains the secret.
+	Options map[string]string
 	// HungUp is closed when the host has closed the connection. It is nil if the process serves only this connection.
 	HungUp <-chan struct{}
 }

@@ -395,7 +395,10 @@ type DialRequest struct {
 	// exits (ProxyUseFdpass).
 	ProxyPassesDescriptor bool `protobuf:"varint,11,opt,name=proxy_passes_descriptor,json=proxyPassesDescriptor,proto3" json:"proxy_passes_descriptor,omitempty"`
 	// Identifies the connection in a shared process (see Share). Empty otherwise.
-	Connection    string `protobuf:"bytes,12,opt,name=connection,proto3" json:"connection,omitempty"`
+	Connection string `protobuf:"bytes,12,opt,name=connection,proto3" json:"connection,omitempty"`
+	// The options that the person chose for this connection. Each key is listed under
+	// "options" in the plugin's description.
+	Options       map[string]string `protobuf:"bytes,13,rep,name=options,proto3" json:"options,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -512,6 +515,13 @@ func (x *DialRequest) GetConnection() string {
 		return x.Connection
 	}
 	return ""
+}
+
+func (x *DialRequest) GetOptions() map[string]string {
+	if x != nil {
+		return x.Options
+	}
+	return nil
 }
 
 // DialResponse describes the connection.
@@ -1264,7 +1274,7 @@ const file_fleet_transport_v1_transport_proto_rawDesc = "" +
 	"\aciphers\x18\x06 \x03(\tR\aciphers\x12\x12\n" +
 	"\x04macs\x18\a \x03(\tR\x04macs\x12,\n" +
 	"\x12connect_timeout_ms\x18\b \x01(\rR\x10connectTimeoutMs\x12\x14\n" +
-	"\x05login\x18\t \x01(\tR\x05login\"\xa6\x04\n" +
+	"\x05login\x18\t \x01(\tR\x05login\"\xaa\x05\n" +
 	"\vDialRequest\x12 \n" +
 	"\vdestination\x18\x01 \x01(\tR\vdestination\x12/\n" +
 	"\x06target\x18\x02 \x01(\v2\x17.fleet.transport.v1.HopR\x06target\x12-\n" +
@@ -1280,7 +1290,11 @@ const file_fleet_transport_v1_transport_proto_rawDesc = "" +
 	"\x17proxy_passes_descriptor\x18\v \x01(\bR\x15proxyPassesDescriptor\x12\x1e\n" +
 	"\n" +
 	"connection\x18\f \x01(\tR\n" +
-	"connection\"B\n" +
+	"connection\x12F\n" +
+	"\aoptions\x18\r \x03(\v2,.fleet.transport.v1.DialRequest.OptionsEntryR\aoptions\x1a:\n" +
+	"\fOptionsEntry\x12\x10\n" +
+	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"B\n" +
 	"\fDialResponse\x12\x16\n" +
 	"\x06remote\x18\x01 \x01(\tR\x06remote\x12\x1a\n" +
 	"\bdetached\x18\x02 \x01(\bR\bdetached\"&\n" +
@@ -1347,7 +1361,7 @@ func file_fleet_transport_v1_transport_proto_rawDescGZIP() []byte {
 }
 
 var file_fleet_transport_v1_transport_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
-var file_fleet_transport_v1_transport_proto_msgTypes = make([]protoimpl.MessageInfo, 21)
+var file_fleet_transport_v1_transport_proto_msgTypes = make([]protoimpl.MessageInfo, 22)
 var file_fleet_transport_v1_transport_proto_goTypes = []any{
 	(AddressFamily)(0),                // 0: fleet.transport.v1.AddressFamily
 	(*ShareRequest)(nil),              // 1: fleet.transport.v1.ShareRequest
@@ -1371,38 +1385,40 @@ var file_fleet_transport_v1_transport_proto_goTypes = []any{
 	(*OutputResponse)(nil),            // 19: fleet.transport.v1.OutputResponse
 	(*LostRequest)(nil),               // 20: fleet.transport.v1.LostRequest
 	(*LostResponse)(nil),              // 21: fleet.transport.v1.LostResponse
+	nil,                               // 22: fleet.transport.v1.DialRequest.OptionsEntry
 }
 var file_fleet_transport_v1_transport_proto_depIdxs = []int32{
 	5,  // 0: fleet.transport.v1.DialRequest.target:type_name -> fleet.transport.v1.Hop
 	5,  // 1: fleet.transport.v1.DialRequest.jumps:type_name -> fleet.transport.v1.Hop
 	0,  // 2: fleet.transport.v1.DialRequest.address_family:type_name -> fleet.transport.v1.AddressFamily
-	5,  // 3: fleet.transport.v1.ResolveResponse.hop:type_name -> fleet.transport.v1.Hop
-	5,  // 4: fleet.transport.v1.ResolveResponse.jumps:type_name -> fleet.transport.v1.Hop
-	6,  // 5: fleet.transport.v1.TransportService.Dial:input_type -> fleet.transport.v1.DialRequest
-	1,  // 6: fleet.transport.v1.TransportService.Share:input_type -> fleet.transport.v1.ShareRequest
-	3,  // 7: fleet.transport.v1.TransportService.HangUp:input_type -> fleet.transport.v1.HangUpRequest
-	8,  // 8: fleet.transport.v1.TransportHostService.Resolve:input_type -> fleet.transport.v1.ResolveRequest
-	10, // 9: fleet.transport.v1.TransportHostService.HostKeyAlgorithms:input_type -> fleet.transport.v1.HostKeyAlgorithmsRequest
-	12, // 10: fleet.transport.v1.TransportHostService.VerifyHostKey:input_type -> fleet.transport.v1.VerifyHostKeyRequest
-	14, // 11: fleet.transport.v1.TransportHostService.AgentSocket:input_type -> fleet.transport.v1.AgentSocketRequest
-	16, // 12: fleet.transport.v1.TransportHostService.Progress:input_type -> fleet.transport.v1.ProgressRequest
-	18, // 13: fleet.transport.v1.TransportHostService.Output:input_type -> fleet.transport.v1.OutputRequest
-	20, // 14: fleet.transport.v1.TransportHostService.Lost:input_type -> fleet.transport.v1.LostRequest
-	7,  // 15: fleet.transport.v1.TransportService.Dial:output_type -> fleet.transport.v1.DialResponse
-	2,  // 16: fleet.transport.v1.TransportService.Share:output_type -> fleet.transport.v1.ShareResponse
-	4,  // 17: fleet.transport.v1.TransportService.HangUp:output_type -> fleet.transport.v1.HangUpResponse
-	9,  // 18: fleet.transport.v1.TransportHostService.Resolve:output_type -> fleet.transport.v1.ResolveResponse
-	11, // 19: fleet.transport.v1.TransportHostService.HostKeyAlgorithms:output_type -> fleet.transport.v1.HostKeyAlgorithmsResponse
-	13, // 20: fleet.transport.v1.TransportHostService.VerifyHostKey:output_type -> fleet.transport.v1.VerifyHostKeyResponse
-	15, // 21: fleet.transport.v1.TransportHostService.AgentSocket:output_type -> fleet.transport.v1.AgentSocketResponse
-	17, // 22: fleet.transport.v1.TransportHostService.Progress:output_type -> fleet.transport.v1.ProgressResponse
-	19, // 23: fleet.transport.v1.TransportHostService.Output:output_type -> fleet.transport.v1.OutputResponse
-	21, // 24: fleet.transport.v1.TransportHostService.Lost:output_type -> fleet.transport.v1.LostResponse
-	15, // [15:25] is the sub-list for method output_type
-	5,  // [5:15] is the sub-list for method input_type
-	5,  // [5:5] is the sub-list for extension type_name
-	5,  // [5:5] is the sub-list for extension extendee
-	0,  // [0:5] is the sub-list for field type_name
+	22, // 3: fleet.transport.v1.DialRequest.options:type_name -> fleet.transport.v1.DialRequest.OptionsEntry
+	5,  // 4: fleet.transport.v1.ResolveResponse.hop:type_name -> fleet.transport.v1.Hop
+	5,  // 5: fleet.transport.v1.ResolveResponse.jumps:type_name -> fleet.transport.v1.Hop
+	6,  // 6: fleet.transport.v1.TransportService.Dial:input_type -> fleet.transport.v1.DialRequest
+	1,  // 7: fleet.transport.v1.TransportService.Share:input_type -> fleet.transport.v1.ShareRequest
+	3,  // 8: fleet.transport.v1.TransportService.HangUp:input_type -> fleet.transport.v1.HangUpRequest
+	8,  // 9: fleet.transport.v1.TransportHostService.Resolve:input_type -> fleet.transport.v1.ResolveRequest
+	10, // 10: fleet.transport.v1.TransportHostService.HostKeyAlgorithms:input_type -> fleet.transport.v1.HostKeyAlgorithmsRequest
+	12, // 11: fleet.transport.v1.TransportHostService.VerifyHostKey:input_type -> fleet.transport.v1.VerifyHostKeyRequest
+	14, // 12: fleet.transport.v1.TransportHostService.AgentSocket:input_type -> fleet.transport.v1.AgentSocketRequest
+	16, // 13: fleet.transport.v1.TransportHostService.Progress:input_type -> fleet.transport.v1.ProgressRequest
+	18, // 14: fleet.transport.v1.TransportHostService.Output:input_type -> fleet.transport.v1.OutputRequest
+	20, // 15: fleet.transport.v1.TransportHostService.Lost:input_type -> fleet.transport.v1.LostRequest
+	7,  // 16: fleet.transport.v1.TransportService.Dial:output_type -> fleet.transport.v1.DialResponse
+	2,  // 17: fleet.transport.v1.TransportService.Share:output_type -> fleet.transport.v1.ShareResponse
+	4,  // 18: fleet.transport.v1.TransportService.HangUp:output_type -> fleet.transport.v1.HangUpResponse
+	9,  // 19: fleet.transport.v1.TransportHostService.Resolve:output_type -> fleet.transport.v1.ResolveResponse
+	11, // 20: fleet.transport.v1.TransportHostService.HostKeyAlgorithms:output_type -> fleet.transport.v1.HostKeyAlgorithmsResponse
+	13, // 21: fleet.transport.v1.TransportHostService.VerifyHostKey:output_type -> fleet.transport.v1.VerifyHostKeyResponse
+	15, // 22: fleet.transport.v1.TransportHostService.AgentSocket:output_type -> fleet.transport.v1.AgentSocketResponse
+	17, // 23: fleet.transport.v1.TransportHostService.Progress:output_type -> fleet.transport.v1.ProgressResponse
+	19, // 24: fleet.transport.v1.TransportHostService.Output:output_type -> fleet.transport.v1.OutputResponse
+	21, // 25: fleet.transport.v1.TransportHostService.Lost:output_type -> fleet.transport.v1.LostResponse
+	16, // [16:26] is the sub-list for method output_type
+	6,  // [6:16] is the sub-list for method input_type
+	6,  // [6:6] is the sub-list for extension type_name
+	6,  // [6:6] is the sub-list for extension extendee
+	0,  // [0:6] is the sub-list for field type_name
 }
 
 func init() { file_fleet_transport_v1_transport_proto_init() }
@@ -1416,7 +1432,7 @@ func file_fleet_transport_v1_transport_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_fleet_transport_v1_transport_proto_rawDesc), len(file_fleet_transport_v1_transport_proto_rawDesc)),
 			NumEnums:      1,
-			NumMessages:   21,
+			NumMessages:   22,
 			NumExtensions: 0,
 			NumServices:   2,
 		},
