@@ -60,7 +60,11 @@ func TestKeyOfDependsOnEverySetting(t *testing.T) {
 		"no jump":    func(c *sshconfig.Chain) { c.Jumps = nil },
 		"jump":       func(c *sshconfig.Chain) { c.Jumps[0].HostName = "bastion2" },
 		"jump's key": func(c *sshconfig.Chain) { c.Jumps[0].IdentityFiles = []string{"/k"} },
-		"command":    func(c *sshconfig.Chain) { c.Target.ProxyCommand = "nc box 22" },
+		"transport":  func(c *sshconfig.Chain) { c.Target.Transport = &sshconfig.Transport{Name: "acme"} },
+		"option": func(c *sshconfig.Chain) {
+			c.Target.Transport = &sshconfig.Transport{Name: "acme", Options: map[string]string{"k": "v"}}
+		},
+		"command": func(c *sshconfig.Chain) { c.Target.ProxyCommand = "nc box 22" },
 	} {
 		k := route(change)
 		if other, taken := seen[k]; taken {

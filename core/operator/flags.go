@@ -63,6 +63,8 @@ func SSHFlags(into *sshconfig.Flags) command.Flags {
 		command.String(&into.Jump, "J", "", "jump `HOST`"),
 		PortFlag(&into.Port),
 		command.Strings(&into.Options, "o", "ssh configuration `OPTION`; may be given more than once"),
+		command.String(&into.Transport, "transport", "", "connect with the transport plugin `NAME` (see fleet plugin ls)"),
+		command.Strings(&into.TransportOptions, "transport-option", "`KEY=VALUE` for the transport; may be given more than once"),
 	}
 }
 

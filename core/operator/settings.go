@@ -12,6 +12,7 @@ import (
 
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/ssh/sshconfig"
 	"fleet.example/fleet/core/textfile"
 )
 
@@ -27,6 +28,62 @@ type file struct {
 	NoMux     *bool   `toml:"no_mux"`
 	Parallel  *int    `toml:"parallel"`
 	Updates   *string `toml:"updates"`
+
+	Transports []transportTable `toml:"transport"` // has no flag that it sets
+}
+
+// transportTable is one [[transport]] table.
+type transportTable struct {
+	Name    string            `toml:"name"`
+	Hosts   []string          `toml:"hosts"`
+	Options map[string]string `toml:"options"`
+}
+
+func (t transportTable) rule() sshconfig.TransportRule {
+	return sshconfig.TransportRule{Hosts: t.Hosts, Transport: sshconfig.Transport{Name: t.Name, Options: t.Options}}
+}
+
+// transportRules returns the rules of the person's configuration file, and then those of the system's.
+func transportRules(d Dirs) ([]sshconfig.TransportRule, error) {
+	var rules []sshconfig.TransportRule
+	for _, path := range d.ConfigFiles() {
+		f, err := readSettingsFile(d, path)
+		if err != nil {
+			return nil, err
+		}
+		for _, table := range f.Transports {
+			rules = append(rules, table.rule())
+		}
+	}
+	return rules, nil
+}
+
+// readSettingsFile reads and checks one configuration file. A missing file is empty.
+func readSettingsFile(d Dirs, path string) (file, error) {
+	var f file
+	b, err := textfile.ReadFile(path, 1<<20)
+	if errors.Is(err, fs.ErrNotExist) {
+		return f, nil
+	}
+	if errors.Is(err, fs.ErrPermission) {
+		return f, unreadableSettings(d, path, err)
+	}
+	if err != nil {
+		return f, fmt.Errorf("cannot read configuration: %w", err)
+	}
+	meta, err := toml.Decode(string(b), &f)
+	if err != nil {
+		return f, fault.Usagef("cannot read configuration: %s: %s", path, err)
+	}
+	if unknown := meta.Undecoded(); len(unknown) > 0 {
+		return f, fault.Usagef("cannot read configuration: %s: unknown key %q", path, unknown[0].String())
+	}
+	for _, table := range f.Transports {
+		if err := table.rule().Check(); err != nil {
+			return f, fault.Usagef("cannot read configuration: %s: %s", path, err)
+		}
+	}
+	return f, nil
 }
 
 // LoadSettings reads the configuration files and returns their values by flag name. A missing
@@ -41,23 +98,9 @@ func readSettings(d Dirs) (values, from map[string]string, err error) {
 	values, from = map[string]string{}, map[string]string{}
 	files := d.ConfigFiles()
 	for i := len(files) - 1; i >= 0; i-- {
-		b, err := textfile.ReadFile(files[i], 1<<20)
-		if errors.Is(err, fs.ErrNotExist) {
-			continue
-		}
-		if errors.Is(err, fs.ErrPermission) {
-			return nil, nil, unreadableSettings(d, files[i], err)
-		}
+		f, err := readSettingsFile(d, files[i])
 		if err != nil {
-			return nil, nil, fmt.Errorf("cannot read configuration: %w", err)
-		}
-		var f file
-		meta, err := toml.Decode(string(b), &f)
-		if err != nil {
-			return nil, nil, fault.Usagef("cannot read configuration: %s: %s", files[i], err)
-		}
-		if unknown := meta.Undecoded(); len(unknown) > 0 {
-			return nil, nil, fault.Usagef("cannot read configuration: %s: unknown key %q", files[i], unknown[0].String())
+			return nil, nil, err
 		}
 		set := func(name string, v *string) {
 			if v != nil {

@@ -29,7 +29,12 @@ func TestUnknownKeyIsError(t *testing.T) {
 		"plan = 'x'\n":   nil,
 		"plane = 3\n":    nil,
 		"[table]\nx=1\n": nil,
-		"= nonsense":     nil,
+		"[[transport]]\nname = 'a'\nhosts = ['*']\noptions = {k = 'v'}\n": {},
+		"[[transport]]\nname = 'a'\nhost = ['*']\n":                       nil,
+		"[[transport]]\nname = 'a'\nhosts = ['!b']\n":                     nil,
+		"[[transport]]\nname = 'a'\nhosts = ['b,c']\n":                    nil,
+		"[[transport]]\nhosts = ['*']\n":                                  nil,
+		"= nonsense":                                                      nil,
 	} {
 		if err := os.WriteFile(path, []byte(text), 0o600); err != nil {
 			t.Fatal(err)

@@ -11,6 +11,7 @@ import (
 // a private directory is available.
 func SSHResolver(getenv func(string) string) sshconfig.Resolver {
 	r := sshconfig.Resolver{Getenv: getenv}
+	r.TransportRules = func() ([]sshconfig.TransportRule, error) { return transportRules(DirsOf(getenv)) }
 	dir, err := DirsOf(getenv).Cache()
 	if err != nil {
 		return r

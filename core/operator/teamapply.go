@@ -149,7 +149,7 @@ func (a *application) applyLink(links map[string]Link, m team.Machine, personal 
 
 // allows reports whether a link runs no program, or one that the person has confirmed.
 func (choice TeamChoice) allows(l *team.Link) bool {
-	return l.ProxyCommand == "" || slices.Contains(choice.Allowed, l.ProxyCommand)
+	return l.Program() == "" || slices.Contains(choice.Allowed, l.Program())
 }
 
 // applyAddress keeps a local address from hiding a change of the team's. Address reads the team's by itself.

@@ -91,3 +91,27 @@ func TestChangedProxyCommandNeedsNewConfirmation(t *testing.T) { // R46
 		t.Errorf("an unconfirmed command is used: %+v", links)
 	}
 }
+
+func TestTeamsTransportNeedsConfirmationOfItsOptions(t *testing.T) { // R46
+	p := newPlaneWithTeam(t)
+	entry := entryAt("a")
+	entry.Link.Transport = "socks5"
+	entry.Link.TransportOptions = map[string]string{"proxy": "gate:1080"}
+	p.wantAfter([]team.Machine{entry})
+
+	choice := TeamChoice{Allowed: []string{entry.Link.Program()}}
+	if err := p.applyMachines(t.Context(), choice, []team.Machine{entry}); err != nil {
+		t.Fatal(err)
+	}
+	want := []string{"--transport", "socks5", "--transport-option", "proxy=gate:1080"}
+	if links, _ := p.Links(); len(links) != 1 || !slices.Equal(links[0].SSHArgs, want) {
+		t.Errorf("the confirmed transport is not used: %+v", links)
+	}
+	entry.Link.TransportOptions["password-file"] = "/etc/secret"
+	if err := p.applyMachines(t.Context(), choice, []team.Machine{entry}); err != nil {
+		t.Fatal(err)
+	}
+	if links, _ := p.Links(); len(links) != 0 {
+		t.Errorf("an unconfirmed option is used: %+v", links)
+	}
+}

@@ -26,9 +26,9 @@ type TeamChoice struct {
 	Dir  string `json:"dir,omitempty"`  // empty if only --team has named the directory
 	// SSHArgs are the person's own -i and -F for the team's links.
 	SSHArgs []string `json:"ssh_args,omitempty"`
-	// Allowed has the values of ProxyCommand that the person has confirmed.
+	// Allowed has the values of team.Link.Program that the person has confirmed.
 	Allowed []string `json:"allowed,omitempty"`
-	// Unconfirmed has the IDs of the machines whose link has a ProxyCommand that is not allowed.
+	// Unconfirmed has the IDs of the machines whose link runs a program that is not allowed.
 	Unconfirmed []string `json:"unconfirmed,omitempty"`
 	// Applied is the team.View.Revision that the plane's links and addresses reflect.
 	Applied string `json:"applied,omitempty"`
@@ -52,7 +52,7 @@ func (p *Plane) TeamChoice() (choice TeamChoice, err error) {
 	return choice, err
 }
 
-// AwaitsConfirmation reports whether the team's link of a machine has a ProxyCommand that the person has not confirmed.
+// AwaitsConfirmation reports whether the team's link of a machine runs a program that the person has not confirmed.
 func (p *Plane) AwaitsConfirmation(machine string) bool {
 	choice, _ := p.TeamChoice() // the answer only improves a hint
 	return slices.Contains(choice.Unconfirmed, machine)

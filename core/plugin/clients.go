@@ -92,7 +92,7 @@ func (t *Transport) Close() error { return t.end() }
 // LaunchTransport starts the transport plugin with this name, such as direct. th can be nil
 // if the transport needs no TransportHost.
 func (c *Catalog) LaunchTransport(ctx context.Context, name string, th sdk.TransportHost) (*Transport, error) {
-	f, err := c.Find(sdk.KindTransport, name)
+	f, err := c.findTransport(name)
 	if err != nil {
 		return nil, err
 	}

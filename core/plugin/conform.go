@@ -46,6 +46,8 @@ type Ground struct {
 	// Relay returns a shell command that connects its standard input and output to
 	// an address. If it is nil, the checks that need a ProxyCommand are skipped.
 	Relay func(host string, port int) string
+	// Options are passed to a transport with every target.
+	Options map[string]string
 	// Reach logs in to the machine over a connection that the transport opens. If it is nil,
 	// the transport is tested only with servers on this machine.
 	Reach func(ctx context.Context, d conformance.Dialer) error
@@ -142,6 +144,9 @@ type Hops interface {
 
 // tryTransport tests each connection method in the transport's Description.Ways.
 func (c *Catalog) tryTransport(ctx context.Context, f Found, g Ground, add func(...conformance.Check), outcome func(string, error) bool) (end func() error, err error) {
+	if err := CheckOptions(f.Entry.Description, g.Options); err != nil {
+		return nil, err
+	}
 	var hops Hops
 	if g.Hops != nil {
 		if hops, err = g.Hops(); err != nil {
@@ -189,13 +194,13 @@ func (c *Catalog) tryTransport(ctx context.Context, f Found, g Ground, add func(
 				return t
 			}
 		}
-		checks := conformance.Transport(ctx, dialer{t}, env)
+		checks := conformance.Transport(ctx, dialer{t, g.Options}, env)
 		for i := range checks {
 			checks[i].Name = prefix + checks[i].Name
 		}
 		add(checks...)
 		if g.Reach != nil {
-			outcome(prefix+"SSH works over the connection", g.Reach(ctx, completed{dialer{t}, complete}))
+			outcome(prefix+"SSH works over the connection", g.Reach(ctx, completed{dialer{t, g.Options}, complete}))
 		}
 	}
 	return func() error { return errors.Join(t.endsByItself(), done()) }, nil
@@ -229,9 +234,13 @@ func cleanUp(ctx context.Context, s *Service, env conformance.ServiceEnv, clean 
 	return errors.Join(disable, err, reload)
 }
 
-type dialer struct{ t *Transport }
+type dialer struct {
+	t       *Transport
+	options map[string]string
+}
 
 func (d dialer) Dial(ctx context.Context, t sdk.Target) (net.Conn, error) {
+	t.Options = d.options
 	conn, _, err := d.t.Dial(ctx, t)
 	return conn, err
 }

@@ -14,7 +14,7 @@ import (
 // Transport returns the transport plugin with this name, for one connection. th serves the plugin's calls about that
 // connection until the result is closed.
 func (p *Pool) Transport(ctx context.Context, name string, th sdk.TransportHost) (*Transport, error) {
-	f, err := p.Catalog.Find(sdk.KindTransport, name)
+	f, err := p.Catalog.findTransport(name)
 	if err != nil {
 		return nil, err
 	}

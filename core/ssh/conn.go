@@ -215,6 +215,9 @@ func unreachable(c *sshconfig.Config, err error) error {
 	if c.ProxyCommand != "" && !strings.Contains(err.Error(), "proxy command") {
 		err = fmt.Errorf("%w (over the proxy command %q)", err, c.ProxyCommand)
 	}
+	if c.Transport != nil {
+		err = fmt.Errorf("%w (over the transport %s)", err, c.Transport.Name)
+	}
 	f := fault.New(fault.Unreachable, "unreachable", "cannot reach %s: %w", c, err)
 	f.Hint = privacy.NetworkHint(runtime.GOOS, err)
 	return f
@@ -236,7 +239,7 @@ func (c *Conn) handshake(ctx context.Context, raw net.Conn, conf *ssh.ClientConf
 	// As in ssh, ConnectTimeout applies only up to the key exchange. The login that follows has a longer limit,
 	// because the person may have to touch a hardware key.
 	limit := dialTimeout
-	if c.Config.ProxyCommand != "" { // the command may be interactive, for example with a browser login
+	if c.Config.ProxyCommand != "" || c.Config.Transport != nil { // the program may be interactive, for example with a browser login
 		limit = handshakeTimeout
 	}
 	if t := c.Config.ConnectTimeout; t > 0 {

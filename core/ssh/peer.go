@@ -206,11 +206,18 @@ func namesOf(c *sshconfig.Config) []string {
 // still applies after the command is edited, and fleet still detects a changed host key.
 const viaCommand = "ProxyCommand"
 
+// viaTransport precedes the name of a vendor's transport in the jump chain of a pin. An address behind a transport can
+// be another machine than the same address in this network. As for a ProxyCommand, the options are not recorded.
+const viaTransport = "transport:"
+
 // PlacesOf returns the Place under which each host in a chain is pinned. The hosts are in the order in which fleet
 // connects to them, so the target comes last.
 func PlacesOf(c *sshconfig.Chain) []hostkey.Place {
 	var places []hostkey.Place
 	var before []string
+	if t := c.Target.Transport; t != nil && !t.IsOwn() {
+		before = append(before, viaTransport+t.Name)
+	}
 	if c.First().ProxyCommand != "" {
 		before = append(before, viaCommand)
 	}

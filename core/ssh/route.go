@@ -31,7 +31,7 @@ type Transport interface {
 	Close() error
 }
 
-// Route connects to a target through its jump hosts or proxy command.
+// Route connects to a target through its jump hosts, proxy command or chosen transport.
 type Route struct {
 	Chain *sshconfig.Chain
 	Pins  *hostkey.Store
@@ -56,22 +56,14 @@ type Route struct {
 	Output io.Writer
 }
 
-// transportName returns the name of the transport plugin that a chain needs.
-func transportName(c *sshconfig.Chain) string {
-	switch {
-	case len(c.Jumps) > 0:
-		return "proxyjump"
-	case c.Target.ProxyCommand != "":
-		return "proxycommand"
-	}
-	return "direct"
-}
-
 const targetID = "target"
 
 // targetOf converts a chain to the sdk.Target for a transport plugin.
 func targetOf(c *sshconfig.Chain) (sdk.Target, error) {
 	t := sdk.Target{Destination: c.Target.Alias}
+	if chosen := c.Target.Transport; chosen != nil {
+		t.Options = chosen.Options
+	}
 	first := c.First()
 	for i, hop := range c.Hops() {
 		h := sdk.Hop{ID: targetID, Host: hop.HostName, Port: hop.Port, User: hop.User, ConnectTimeout: hop.ConnectTimeout}
@@ -145,7 +137,7 @@ func (r *Route) Dial(ctx context.Context) (net.Conn, error) {
 		}
 		target.Jumps[i].Login = one.login
 	}
-	t, err := r.Launch(ctx, transportName(r.Chain), h)
+	t, err := r.Launch(ctx, r.Chain.TransportName(), h)
 	if err != nil {
 		return nil, err
 	}

@@ -37,6 +37,9 @@ type Link struct {
 	HostKeyAlias string `toml:"host_key_alias,omitempty" json:"host_key_alias,omitempty"`
 	ProxyCommand string `toml:"proxy_command,omitempty" json:"proxy_command,omitempty"` // with its tokens expanded
 
+	Transport        string            `toml:"transport,omitempty" json:"transport,omitempty"` // the name of a plugin
+	TransportOptions map[string]string `toml:"transport_options,omitempty" json:"transport_options,omitempty"`
+
 	DataDir    string `toml:"data_dir" json:"data_dir"`
 	RuntimeDir string `toml:"runtime_dir" json:"runtime_dir"`
 	Scope      string `toml:"scope" json:"scope"`
@@ -50,9 +53,26 @@ type Pin struct {
 	Key  string `toml:"key" json:"key"`                     // as in authorized_keys; empty after fleet trust rm
 }
 
+func (l *Link) transport() sshconfig.Transport {
+	return sshconfig.Transport{Name: l.Transport, Options: l.TransportOptions}
+}
+
+// Program describes what the link runs on a person's computer: its ProxyCommand, or its transport with all options. It is
+// empty if the link runs nothing. Links that pass Check have the same text only if they run the same.
+func (l *Link) Program() string {
+	if l.Transport == "" {
+		return l.ProxyCommand
+	}
+	text := "--transport " + l.Transport
+	for _, pair := range l.transport().Pairs() {
+		text += " --transport-option " + strconv.Quote(pair)
+	}
+	return text
+}
+
 // Destination returns the link as an argument and flags of ssh.
 func (l *Link) Destination() (string, sshconfig.Flags) {
-	flags := sshconfig.Flags{Port: l.Port, Jump: l.Jump}
+	flags := sshconfig.Flags{Port: l.Port, Jump: l.Jump, Transport: l.Transport, TransportOptions: l.transport().Pairs()}
 	if l.HostKeyAlias != "" {
 		flags.Options = append(flags.Options, "HostKeyAlias="+l.HostKeyAlias)
 	}
@@ -100,6 +120,12 @@ func (l *Link) Check() error {
 		return errors.New("the link contains a control character")
 	case l.ProxyCommand != "" && l.Jump != "":
 		return errors.New("the link has both a jump host and a ProxyCommand")
+	case l.ProxyCommand != "" && l.Transport != "":
+		return errors.New("the link has both a transport and a ProxyCommand")
+	case strings.HasPrefix(l.ProxyCommand, "-"):
+		return errors.New("the link's ProxyCommand starts with a dash")
+	case l.Transport != "" || len(l.TransportOptions) > 0:
+		return l.transport().Check()
 	}
 	return nil
 }

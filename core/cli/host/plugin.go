@@ -23,6 +23,15 @@ be able to write to a plugin or to a directory above it.
 fleet runs its own plugins if they match the file plugins.lock beside its programs. It
 runs a vendor's plugin only after fleet plugin install has recorded its SHA-256.
 
+To connect with a vendor's transport, add --transport NAME and --transport-option KEY=VALUE
+to fleet install or fleet host link. The machine's link keeps them. A rule in
+~/.config/fleet/config.toml chooses a transport for many hosts:
+
+  [[transport]]
+  name = "socks5"
+  hosts = ["*.plant.example.org"]
+  options = { proxy = "127.0.0.1:1080" }
+
 PLUGIN is NAME, KIND-NAME or fleet-KIND-NAME, such as runit or service-runit.`,
 		Sub: []*command.Command{
 			pluginListCommand(b), pluginInstallCommand(b), pluginRemoveCommand(b), pluginDescribeCommand(b), pluginTestCommand(b), pluginRelayCommand(),

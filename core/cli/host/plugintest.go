@@ -13,6 +13,7 @@ import (
 	"fleet.example/fleet/core/operator"
 	"fleet.example/fleet/core/plugin"
 	"fleet.example/fleet/core/plugin/localhost"
+	"fleet.example/fleet/core/ssh/sshconfig"
 	"fleet.example/fleet/plugins/sdk"
 	"fleet.example/fleet/plugins/sdk/conformance"
 	"fleet.example/fleet/plugins/sdk/conformance/hops"
@@ -39,7 +40,8 @@ confirmed. A service manager plugin registers, starts, stops and removes a test 
 there. The test service has its own name and no credential, and it needs an artifact for
 the machine's platform. fleet removes everything at the end. A probe changes nothing. A
 transport plugin carries SSH to the machine in every way that it supports; fleet
-provides the jump hosts and proxy commands for that.`,
+provides the jump hosts and proxy commands for that. The transport gets the values of
+--transport-option.`,
 		Min:        1,
 		Max:        1,
 		Positional: []*string{&opts.plugin},
@@ -63,14 +65,21 @@ func (opts *pluginTestOptions) run(ctx context.Context, e *env, c *command.Call)
 	if err := checkScope(o.Scope); err != nil {
 		return err
 	}
+	options, err := sshconfig.ParseTransportOptions(o.SSH.TransportOptions)
+	if err != nil {
+		return err
+	}
+	if o.SSH.Transport == "" { // the options are only for the tested plugin
+		o.SSH.TransportOptions = nil
+	}
 	var doc plugin.TestDoc
 	switch {
 	case o.Host != "":
-		doc, err = e.testThere(ctx, path, o)
+		doc, err = e.testThere(ctx, path, o, options)
 	case o.Scope != "" || o.Confirm.Trust != "" || len(o.Confirm.Fingerprints) > 0 || len(o.SSH.Args()) > 0:
 		return fault.Usagef("--scope, --fingerprint, --trust and the ssh flags need --host")
 	default:
-		doc, err = e.testHere(ctx, path)
+		doc, err = e.testHere(ctx, path, options)
 	}
 	if err != nil {
 		return err
@@ -79,17 +88,17 @@ func (opts *pluginTestOptions) run(ctx context.Context, e *env, c *command.Call)
 }
 
 // testHere runs the read-only conformance checks for a plugin on this computer.
-func (e *env) testHere(ctx context.Context, path string) (plugin.TestDoc, error) {
+func (e *env) testHere(ctx context.Context, path string, options map[string]string) (plugin.TestDoc, error) {
 	facts, err := localhost.Gather()
 	if err != nil {
 		return plugin.TestDoc{}, err
 	}
 	facts.Phase, facts.DataDir = sdk.PhaseUnconfirmed, facts.Home
-	return e.catalog.Test(ctx, path, plugin.Ground{Host: &localhost.Host{F: facts}, Hops: jumpHosts, Relay: relay})
+	return e.catalog.Test(ctx, path, plugin.Ground{Host: &localhost.Host{F: facts}, Hops: jumpHosts, Relay: relay, Options: options})
 }
 
 // testThere tests a plugin on a machine over SSH.
-func (e *env) testThere(ctx context.Context, path string, o install.Options) (plugin.TestDoc, error) {
+func (e *env) testThere(ctx context.Context, path string, o install.Options, options map[string]string) (plugin.TestDoc, error) {
 	h, err := operator.FindHost(ctx, e.call, o.Host, o.SSH)
 	if err != nil {
 		return plugin.TestDoc{}, err
@@ -110,7 +119,7 @@ func (e *env) testThere(ctx context.Context, path string, o install.Options) (pl
 	}
 	defer t.Close()
 	return e.catalog.Test(ctx, path, plugin.Ground{
-		Name: o.Host, Host: t.Host(), Hops: jumpHosts, Relay: relay,
+		Name: o.Host, Host: t.Host(), Hops: jumpHosts, Relay: relay, Options: options,
 		Service: func(ctx context.Context, m *plugin.Service) (env conformance.ServiceEnv, err error) {
 			if err := t.FitScope(ctx, m); err != nil {
 				return env, err

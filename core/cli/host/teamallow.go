@@ -20,9 +20,9 @@ func teamAllowCommand(b Build) *command.Command {
 		Name:    "allow",
 		Args:    "[MACHINE…]",
 		Summary: "confirm the programs that the team's links run on this computer",
-		Help: `A link with a ProxyCommand runs that program on your computer, so fleet does not use the link
-until you have confirmed the command. If the command changes, you confirm it again. Orders work
-without a link.`,
+		Help: `A link with a ProxyCommand or a transport runs that program on your computer, so fleet does not
+use the link until you have confirmed the command. If the command or an option of the transport
+changes, you confirm it again. Orders work without a link.`,
 		Max:   -1,
 		Flags: command.JSONFlags(false).With(command.Bool(&opts.yes, "yes", "allow the commands without a prompt")),
 		Run:   withEnv(b, opts.run),
@@ -46,8 +46,8 @@ func (opts *teamAllowOptions) run(ctx context.Context, _ *env, c *command.Call) 
 	var commands []string
 	for _, m := range waiting {
 		if len(c.Args) == 0 || slices.Contains(c.Args, m.Name) || slices.Contains(c.Args, m.ID) {
-			c.Notef("%s: %s", m.Label(), m.Link.ProxyCommand)
-			commands = append(commands, m.Link.ProxyCommand)
+			c.Notef("%s: %s", m.Label(), m.Link.Program())
+			commands = append(commands, m.Link.Program())
 		}
 	}
 	if len(commands) == 0 {
@@ -78,7 +78,7 @@ func (opts *teamAllowOptions) confirm(ctx context.Context, c *command.Call) erro
 }
 
 // unconfirmedLinks returns the team's machines that this computer does not reach, because the person has not allowed
-// their ProxyCommand.
+// their ProxyCommand or transport.
 func unconfirmedLinks(c *command.Call, p *operator.Plane) ([]team.Machine, error) {
 	choice, err := p.TeamChoice()
 	if err != nil {

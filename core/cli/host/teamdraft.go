@@ -146,8 +146,8 @@ func (d *teamDraft) setLink(ctx context.Context, m *team.Machine, l operator.Lin
 		c.Notef("fleet: the team gets no link for %s: %s", m.Label(), fault.Of(err).Msg)
 		return nil
 	}
-	if shared.ProxyCommand != "" && (m.Link == nil || m.Link.ProxyCommand != shared.ProxyCommand) {
-		c.Notef("fleet: the team's link for %s has this command; do not commit it if it contains a secret: %s", m.Label(), shared.ProxyCommand)
+	if shared.Program() != "" && (m.Link == nil || m.Link.Program() != shared.Program()) {
+		c.Notef("fleet: the team's link for %s has this command; do not commit it if it contains a secret: %s", m.Label(), shared.Program())
 	}
 	m.Link = shared
 	m.Pins = nil
@@ -180,6 +180,15 @@ func sharedLink(l operator.Link, route *sshconfig.Chain, home string) (*team.Lin
 	}
 	if link.ProxyCommand != "" && (target.ProxyFD || len(home) > 1 && strings.Contains(link.ProxyCommand, home+"/")) {
 		return nil, errors.New("its ProxyCommand names a file in your home directory, or needs ProxyUseFdpass")
+	}
+	if t := target.Transport; t != nil {
+		link.Transport = t.Name
+		link.TransportOptions = t.Options
+	}
+	for key, value := range link.TransportOptions {
+		if len(home) > 1 && strings.Contains(value, home+"/") {
+			return nil, fmt.Errorf("its transport option %s names a file in your home directory", key)
+		}
 	}
 	return link, link.Check()
 }

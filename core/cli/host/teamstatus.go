@@ -41,7 +41,7 @@ type teamDoc struct {
 	Machines    int             `json:"machines"`
 	Ignored     []string        `json:"ignored,omitempty"`
 	Unsaved     int             `json:"unsaved"`
-	Unconfirmed []string        `json:"unconfirmed,omitempty"` // the machines whose ProxyCommand is not allowed
+	Unconfirmed []string        `json:"unconfirmed,omitempty"` // the machines whose ProxyCommand or transport is not allowed
 	FormerKeys  []ask.FormerKey `json:"former_keys,omitempty"`
 }
 

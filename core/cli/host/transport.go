@@ -4,7 +4,9 @@ import (
 	"context"
 	"net"
 
+	"fleet.example/fleet/core/plugin"
 	"fleet.example/fleet/core/ssh"
+	"fleet.example/fleet/core/ssh/sshconfig"
 	"fleet.example/fleet/plugins/sdk"
 	"fleet.example/fleet/transports/direct"
 )
@@ -19,13 +21,32 @@ func (e *env) transport(ctx context.Context, name string, th sdk.TransportHost) 
 	if err != nil {
 		return nil, err // return an untyped nil, because an interface that holds a nil pointer is not nil
 	}
-	return t, nil
+	return checkedTransport{t}, nil
+}
+
+// checkedTransport refuses a target that the plugin's description does not cover.
+type checkedTransport struct{ *plugin.Transport }
+
+func (c checkedTransport) Dial(ctx context.Context, t sdk.Target) (conn net.Conn, detached bool, err error) {
+	d := c.Description()
+	if err := plugin.CheckOptions(d, t.Options); err != nil {
+		return nil, false, err
+	}
+	if !(sshconfig.Transport{Name: d.Name}).IsOwn() { // fleet's own transports check the way themselves
+		if err := plugin.CheckWays(d, t); err != nil {
+			return nil, false, err
+		}
+	}
+	return c.Transport.Dial(ctx, t)
 }
 
 // ownDirect runs the "direct" transport in this process.
 type ownDirect struct{ host sdk.TransportHost }
 
 func (d ownDirect) Dial(ctx context.Context, t sdk.Target) (conn net.Conn, detached bool, err error) {
+	if err := plugin.CheckOptions(direct.Describe(""), t.Options); err != nil {
+		return nil, false, err
+	}
 	conn, err = direct.Transport{}.Dial(ctx, d.host, t)
 	return conn, true, err
 }

@@ -70,6 +70,9 @@ func (r Resolver) Chain(ctx context.Context, dest string, f Flags) (*Chain, erro
 			return nil, fault.New(fault.Failure, "jump_loop", "cannot reach %s: more than %d jumps", target, maxJumps)
 		}
 	}
+	if err := r.chooseTransport(c, f); err != nil {
+		return nil, err
+	}
 	switch {
 	case c.First().ProxyCommand == "":
 	case r.Person != nil:

@@ -49,6 +49,8 @@ type Config struct {
 	BindAddress   string
 	BindInterface string
 	TCPKeepAlive  bool
+	// Transport is the same for all hops of a Chain. It is nil if the SSH configuration decides.
+	Transport *Transport `json:",omitempty"`
 
 	// Options for the SSH protocol.
 	KexAlgorithms []string

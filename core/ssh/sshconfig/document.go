@@ -107,6 +107,9 @@ func (c *Config) Explain() []string {
 		out = append(out, "ssh: "+w)
 	}
 	out = append(out, fmt.Sprintf("%s is %s (%s)", c.Alias, c, c.Origin()))
+	if t := c.Transport; t != nil {
+		out = append(out, fmt.Sprintf("%s uses the transport %s", c.Alias, strings.Join(append([]string{t.Name}, t.Pairs()...), " ")))
+	}
 	if lines := c.NotHonoured(); len(lines) > 0 {
 		words := make([]string, len(lines))
 		for i, l := range lines {

@@ -15,9 +15,13 @@ type Flags struct {
 	Port       int      // -p
 	User       string   // -l; overrides a user in the destination
 	Options    []string // -o
+
+	// These flags are fleet's own, and ssh never gets them.
+	Transport        string   // --transport
+	TransportOptions []string // --transport-option, each as KEY=VALUE
 }
 
-// Args returns the flags as arguments for ssh.
+// Args returns the flags as arguments for fleet. Without a transport, they are also arguments for ssh.
 func (f Flags) Args() []string {
 	var a []string
 	if f.ConfigFile != "" {
@@ -37,6 +41,12 @@ func (f Flags) Args() []string {
 	}
 	for _, o := range f.Options {
 		a = append(a, "-o", o)
+	}
+	if f.Transport != "" {
+		a = append(a, "--transport", f.Transport)
+	}
+	for _, o := range f.TransportOptions {
+		a = append(a, "--transport-option", o)
 	}
 	return a
 }
@@ -66,6 +76,10 @@ func FlagsOf(args []string) (Flags, error) {
 			f.User = v
 		case "-o":
 			f.Options = append(f.Options, v)
+		case "--transport":
+			f.Transport = v
+		case "--transport-option":
+			f.TransportOptions = append(f.TransportOptions, v)
 		default:
 			return f, fmt.Errorf("cannot read recorded ssh flags: unknown flag %q", args[i])
 		}

@@ -61,6 +61,8 @@ type Resolver struct {
 	// Person supplies the environment and working directory when resolving on behalf of another process. If it
 	// is nil, the Resolver uses those of the current process.
 	Person *Person
+	// TransportRules returns the rules that choose a transport for a Chain. The first match wins. It can be nil.
+	TransportRules func() ([]TransportRule, error)
 }
 
 // errNoSSH means that ssh is needed to resolve the destination, but is not installed. It may be wrapped.
@@ -99,6 +101,7 @@ func (r Resolver) resolve(ctx context.Context, dest string, f Flags, show bool) 
 	if err != nil {
 		return nil, err
 	}
+	f.Transport, f.TransportOptions = "", nil // ssh does not know these flags
 	if f.Port == 0 {
 		f.Port = d.Port
 	}

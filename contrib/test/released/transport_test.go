@@ -1,0 +1,56 @@
+package released_test
+
+import (
+	"context"
+	"net"
+	"path/filepath"
+	"strings"
+	"testing"
+	"time"
+
+	"fleet.example/fleet/contrib/test/released"
+	"fleet.example/fleet/core/mux"
+	"fleet.example/fleet/core/ssh/sshconfig"
+)
+
+// A released mux knows no chosen transport. It must refuse the request, and not connect directly.
+func TestReleasedMuxRefusesChosenTransport(t *testing.T) {
+	program := filepath.Join(released.Latest.Need(t).Bin, "fleet-host")
+	for _, name := range []string{"HOME", "XDG_STATE_HOME", "XDG_CACHE_HOME", "XDG_CONFIG_HOME", "XDG_DATA_HOME"} {
+		t.Setenv(name, t.TempDir())
+	}
+	ctx, cancel := context.WithTimeout(t.Context(), 3*time.Minute)
+	defer cancel()
+	server, err := mux.Open(ctx, mux.Options{Program: program, Private: true})
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer server.Close()
+	refuses := func(transport *sshconfig.Transport) bool {
+		chain := &sshconfig.Chain{Target: &sshconfig.Config{Alias: "box", HostName: "127.0.0.1", Port: closedPort(t), User: "dana", Transport: transport}}
+		key, err := mux.KeyOf(chain)
+		if err != nil {
+			t.Fatal(err)
+		}
+		hello := mux.Hello{Op: mux.OpToken, Key: key, Host: "box", Plane: "https://plane.invalid", Machine: "m_aaaaaaaaaaaaaaaaaaaaaaaaaa", DataDir: "/data", Runtime: "/run/data"}
+		_, _, err = server.Do(ctx, hello, func() *sshconfig.Chain { return chain })
+		t.Log(err)
+		return err != nil && strings.Contains(err.Error(), "does not match the digest")
+	}
+	if refuses(nil) {
+		t.Error("the mux refuses a route without a transport")
+	}
+	if !refuses(&sshconfig.Transport{Name: "socks5"}) {
+		t.Error("the mux does not refuse the transport")
+	}
+}
+
+// closedPort returns a port on the loopback interface that was free a moment ago.
+func closedPort(t *testing.T) int {
+	l, err := net.Listen("tcp", "127.0.0.1:0")
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer l.Close()
+	return l.Addr().(*net.TCPAddr).Port
+}
