@@ -296,6 +296,22 @@ func TestWriterRefusesUnsafeLinksAndPlaces(t *testing.T) {
 	}
 }
 
+func TestLinkKeepsWellFormedTransport(t *testing.T) {
+	f := newFixture(t)
+	m := machine(web, "web.example")
+	m.Link.Transport = "socks5"
+	m.Link.TransportOptions = map[string]string{"proxy": "gate:1080"}
+	must(t, f.as(f.dana).Machine(m))
+	f.wantProblem("")
+	if got := f.accepted.Machines[web].Value.Link; got.Program() != m.Link.Program() || got.DataDir != "/d" {
+		t.Errorf("got %+v", got)
+	}
+	m.Link.TransportOptions["proxy"] = "gate\x1b[2K"
+	if err := f.as(f.dana).Machine(m); err == nil {
+		t.Error("an option with a control character is accepted")
+	}
+}
+
 // FuzzRead signs the input, so that it reaches the decoder, and also uses it as it is.
 func FuzzRead(f *testing.F) {
 	start := newFixture(f)
