@@ -113,7 +113,7 @@ func auditGrid(entries []wire.AuditEntry, names auditNames) *view.Grid {
 		}
 		return party
 	}
-	g := &view.Grid{Head: []string{"SEQ", "AT", "ACTOR", "ACTION", "SUBJECT", "DETAIL"}, Flex: []int{2, 4, 5}}
+	g := &view.Grid{Head: []string{"SEQ", "AT", "ACTOR", "ACTION", "SUBJECT", "DETAIL"}, Flex: []int{2, 4}, Spare: []int{5}}
 	for _, e := range entries {
 		g.Add(view.Words(fmt.Sprint(e.Seq), e.At.UTC().Format("2006-01-02T15:04:05Z"), show(e.Actor), e.Action,
 			strings.TrimPrefix(show(e.Subject), machinePrefix), view.Pairs(e.Detail))...)

@@ -65,7 +65,9 @@ func (s Screen) paint(text string, sh Shade) string {
 type Grid struct {
 	Head []string
 	Flex []int
-	Rows [][]Cell
+	// Spare lists the columns that are truncated, down to their header, before any column of Flex.
+	Spare []int
+	Rows  [][]Cell
 	// Continues moves the columns that do not fit the screen into further tables, which repeat the first column.
 	Continues bool
 	// If this grid continues a table that is already printed, "above" holds that table's column widths, and
@@ -114,6 +116,11 @@ func (t *Grid) widths(limit int) []int {
 		}
 		total += widths[i]
 	}
+	for _, i := range t.Spare {
+		cut := min(max(total-limit, 0), widths[i]-len(t.Head[i]))
+		widths[i] -= cut
+		total -= cut
+	}
 	for total > limit {
 		widest := -1
 		for _, i := range t.Flex {
@@ -128,6 +135,19 @@ func (t *Grid) widths(limit int) []int {
 		total--
 	}
 	return widths
+}
+
+// room returns the width that the table is laid out for. If the rows wrap however much is truncated, each gets two lines,
+// so that no name is lost for nothing.
+func (t *Grid) room(s Screen) int {
+	least := gap * (len(t.Head) - 1)
+	for _, width := range t.widths(0) {
+		least += width
+	}
+	if least > s.Width {
+		return 2 * s.Width
+	}
+	return s.Width
 }
 
 // part returns a table with the first column and the columns from "from" up to "to".
@@ -165,7 +185,7 @@ func (t *Grid) Write(s Screen) error {
 			return err
 		}
 	}
-	widths := t.widths(s.Width)
+	widths := t.widths(t.room(s))
 	var b strings.Builder
 	writeRow := func(cells []Cell) {
 		at := 0 // the cursor position; padding is deferred to avoid trailing spaces

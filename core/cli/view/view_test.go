@@ -70,3 +70,22 @@ func TestTableThatIsTooWideContinuesBelow(t *testing.T) {
 		t.Errorf("got\n%s", out.String())
 	}
 }
+
+func TestTableKeepsNames(t *testing.T) {
+	for name, c := range map[string]struct {
+		grid  view.Grid
+		width int
+		want  string
+	}{
+		"if a spare column can give way": {view.Grid{Flex: []int{0}, Spare: []int{2}}, 28, "web-1000  0123456789  a lon…"},
+		"if the rows wrap anyway":        {view.Grid{Flex: []int{0, 2}}, 20, "web-1000  0123456789  a long note"},
+	} {
+		c.grid.Head = []string{"NAME", "KEY", "NOTE"}
+		c.grid.Add(view.Words("web-1000", "0123456789", "a long note")...)
+		var out strings.Builder
+		c.grid.Write(view.Screen{W: &out, Width: c.width})
+		if !strings.HasSuffix(out.String(), "\n"+c.want+"\n") {
+			t.Errorf("%s: got\n%s", name, out.String())
+		}
+	}
+}
