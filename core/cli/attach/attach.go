@@ -143,17 +143,34 @@ func explainExit(agent *reach.Agent, exit *frame.ExitStatus) error {
 		return fault.New(fault.Failure, "session_gone", "the process that ran the session is gone; the exit code is not known")
 	}
 	if exit.Error != "" {
-		c := agent.One.Call
-		machine := agent.Target.Name()
-		c.Notef("fleet: %s: %s", machine, exit.Error)
-		if exit.Code == noProgram && len(c.Rest) == 1 && strings.ContainsAny(c.Rest[0], " \t\n|&;<>()$`*?~") {
-			c.Notef("hint: fleet starts the command without a shell; to use one:\n      fleet exec %s -- sh -c %s", command.Quote(machine), command.Quote(c.Rest[0]))
-		}
+		noteExitError(agent, exit)
 	}
 	if exit.Code != 0 {
 		return &command.Exit{Status: exit.Code}
 	}
 	return nil
+}
+
+// noteExitError reports the machine's reason for an exit code, such as a program that it cannot start.
+func noteExitError(agent *reach.Agent, exit *frame.ExitStatus) {
+	one := agent.One
+	machine := agent.Target.Name()
+	const noShell = "fleet starts the command without a shell; to use one:"
+	withShell := ""
+	if exit.Code == noProgram && len(one.Rest) == 1 && strings.ContainsAny(one.Rest[0], " \t\n|&;<>()$`*?~") {
+		withShell = "fleet exec " + command.Quote(machine) + " -- sh -c " + command.Quote(one.Rest[0])
+	}
+	if one.Cause != nil && exit.Code != 0 {
+		one.Cause.Message = exit.Error
+		if withShell != "" {
+			one.Cause.Hint = noShell + "\n" + withShell
+		}
+		return
+	}
+	one.Notef("fleet: %s: %s", machine, exit.Error)
+	if withShell != "" {
+		one.Notef("hint: %s\n      %s", noShell, withShell)
+	}
 }
 
 // returnCommand returns the command line for reattaching to a session.

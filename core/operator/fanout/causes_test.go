@@ -93,3 +93,31 @@ func (*wideTerminal) TerminalWidth() int { return 100 }
 func callOn(terminal io.Writer) *command.Call {
 	return &command.Call{Stdout: command.NewText(terminal), Stderr: command.NewText(terminal), Getenv: func(string) string { return "" }}
 }
+
+func TestMachinesShareTheCauseOfAnExitCode(t *testing.T) {
+	u := &use{machines: machines(3), do: func(_ context.Context, o *One) (Outcome, error) {
+		o.Cause.Message = "no such program"
+		return Outcome{Exit: 127}, nil
+	}}
+	synctest.Test(t, func(t *testing.T) {
+		if _, errOut, _ := u.run(t, "--all"); !strings.HasPrefix(errOut, "box-[0-2] (3): no such program (exit status 127)\n") {
+			t.Error(errOut)
+		}
+	})
+}
+
+func TestInterruptNamesTheMachinesThatGoOn(t *testing.T) {
+	u := &use{spec: Spec{Ends: true}, machines: machines(2)}
+	u.do = func(_ context.Context, o *One) (Outcome, error) {
+		if o.Name == "box-1" {
+			u.cancel()
+			time.Sleep(time.Minute)
+		}
+		return Outcome{}, nil
+	}
+	synctest.Test(t, func(t *testing.T) {
+		if _, errOut, _ := u.run(t, "--all --parallel 1"); !strings.HasPrefix(errOut, "fleet: interrupted, and still waiting for box-1\n") {
+			t.Error(errOut)
+		}
+	})
+}

@@ -91,6 +91,14 @@ type One struct {
 	*command.Call
 	// Out and Err receive the machine's output. They do not escape control characters.
 	Out, Err io.Writer
+	// Cause takes the reason for an Outcome.Exit other than 0, so that machines with the same reason share one message.
+	// If it is nil, nothing gathers messages, and the command prints the reason itself.
+	Cause *ExitCause
+}
+
+// ExitCause explains an exit code.
+type ExitCause struct {
+	Message, Hint string
 }
 
 // Alone returns the per-machine state for a command that runs on only one machine.

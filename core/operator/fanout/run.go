@@ -175,6 +175,11 @@ func (r *run) all(ctx context.Context, machines []Machine, do Do) error {
 	for _, m := range machines {
 		r.width = max(r.width, min(utf8.RuneCountInString(r.label(m)), widest))
 	}
+	finished := make(chan struct{})
+	var reminder sync.WaitGroup
+	if r.sel.spec.Ends {
+		reminder.Go(func() { r.nameSurvivors(ctx, finished) })
+	}
 	var group errgroup.Group
 	switch {
 	case r.dry:
@@ -198,11 +203,13 @@ func (r *run) all(ctx context.Context, machines []Machine, do Do) error {
 			if err != nil && ctx.Err() == nil && within.Err() != nil {
 				err = errStopped
 			}
-			r.noteFailure(r.finish(i, m, what, err))
+			r.noteFailure(r.finish(i, m, what, err), o.Cause)
 			return nil
 		})
 	}
 	group.Wait()
+	close(finished)
+	reminder.Wait()
 	r.groups.Print(shared{r, r.print}, shared{r, r.note}) // r.broken records a failed write
 	r.causes.Flush()
 	return r.conclude(ctx)
@@ -217,7 +224,7 @@ func (r *run) begin(i int, m Machine) {
 }
 
 // noteFailure reports a failed result as text. Only the summary mentions the machines that were not begun.
-func (r *run) noteFailure(done result) {
+func (r *run) noteFailure(done result, cause *ExitCause) {
 	if done.res.OK || done.res.Status == wire.StatusNotBegun || r.jsonl || r.call.JSON {
 		return
 	}
@@ -225,6 +232,9 @@ func (r *run) noteFailure(done result) {
 	if err := done.res.Error; err != nil {
 		failure.Message = err.Message
 		failure.Hint = err.Hint
+	} else if cause.Message != "" {
+		failure.Message = fmt.Sprintf("%s (%s)", cause.Message, failure.Message)
+		failure.Hint = cause.Hint
 	}
 	r.causes.Add(failure)
 }
@@ -328,7 +338,11 @@ func (r *run) part(m Machine) (*One, func() error) {
 	call.Stdin = strings.NewReader("")
 	call.Stdout = command.NewText(output)
 	call.Stderr = command.NewText(notes)
-	return &One{Machine: m, Call: &call, Out: output, Err: errOutput}, func() error {
+	one := &One{Machine: m, Call: &call, Out: output, Err: errOutput}
+	if !r.jsonl && !r.call.JSON {
+		one.Cause = new(ExitCause)
+	}
+	return one, func() error {
 		return errors.Join(output.Flush(), errOutput.Flush(), notes.Flush())
 	}
 }

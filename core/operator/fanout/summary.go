@@ -1,10 +1,12 @@
 package fanout
 
 import (
+	"context"
 	"fmt"
 	"maps"
 	"slices"
 	"strings"
+	"time"
 
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/nameset"
@@ -38,6 +40,9 @@ func (r *run) printSummary() {
 	}
 	if line := r.sel.lineFor(r.call, slices.Concat(failed, notBegun)); line != "" && !r.dry {
 		r.call.Notef("to repeat it for them: %s", line)
+		if slices.ContainsFunc(r.call.Typed(), setsVariable) {
+			r.call.Notef("replace each … in --env with its value first")
+		}
 	}
 	r.call.Notef("%s", r.counts())
 }
@@ -51,12 +56,15 @@ func (s *Selection) lineFor(c *command.Call, labels []string) string {
 	selectors := Selectors()
 	flags := slices.DeleteFunc(c.Typed(), func(f command.TypedFlag) bool { return selectors.Has(f.Name) })
 	for i, f := range flags {
-		if name, _, valued := strings.Cut(f.Value, "="); f.Name == "env" && valued {
+		if setsVariable(f) {
+			name, _, _ := strings.Cut(f.Value, "=")
 			flags[i].Value = name + "=…" // the value may be a secret, and this line ends up in logs
 		}
 	}
 	return command.Quote(c.Line(s.argsFor(set), flags)...)
 }
+
+func setsVariable(f command.TypedFlag) bool { return f.Name == "env" && strings.Contains(f.Value, "=") }
 
 func (r *run) counts() string {
 	if len(r.results) == 0 {
@@ -73,6 +81,29 @@ func (r *run) counts() string {
 		text = "dry run, nothing was done: " + text
 	}
 	return text
+}
+
+// survivorsAfter is how long the machines have to end after an interrupt, before fleet names them.
+const survivorsAfter = 2 * time.Second
+
+// nameSurvivors names the machines that still run shortly after an interrupt. A caller such as timeout(1) sends SIGKILL
+// next, and then no summary appears.
+func (r *run) nameSurvivors(ctx context.Context, finished <-chan struct{}) {
+	select {
+	case <-finished:
+		return
+	case <-ctx.Done():
+	}
+	select {
+	case <-finished:
+		return
+	case <-time.After(survivorsAfter):
+	}
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if len(r.running) > 0 {
+		r.note([]byte("fleet: interrupted, and still waiting for " + Counted(slices.Collect(maps.Values(r.running))) + "\n"))
+	}
 }
 
 // namesInMeter is how many running machines the progress line names at most.
