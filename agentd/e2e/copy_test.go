@@ -46,6 +46,8 @@ func TestCopyCommand(t *testing.T) {
 		{args: "cp -r box:DIR/src DIR/t1", want: "diff -r --no-dereference src t1/src"},
 		{args: "cp -r box:DIR/src/. other:DIR/t2", want: "diff -r --no-dereference src t2"},
 		{args: "cp box:DIR/none DIR/x", errs: "no such file or directory", exit: 5},
+		{args: "cp box:DIR/src/l* DIR", errs: "does not expand patterns on a machine, but rsync does", exit: 5},
+		{args: "cp DIR/src/a box,other:/proc/a", errs: "box: /proc/a: no such", exit: 3},
 		{args: "cp DIR/none box:DIR/x", errs: "no such file or directory", exit: 1},
 		{args: "cp box:DIR/src/a DIR/none/x", errs: "no such file or directory", exit: 1},
 		{args: "cp DIR/src/a box:DIR/none/x", errs: "no such file or directory", exit: 5},

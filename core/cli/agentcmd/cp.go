@@ -3,6 +3,7 @@ package agentcmd
 import (
 	"context"
 	"os"
+	"path"
 	"slices"
 	"strings"
 	"time"
@@ -121,6 +122,7 @@ func (p *copyPlan) toNamedDestination(ctx context.Context, c *command.Call) erro
 // toSelectedMachine copies the sources to one of the machines that a selector matches.
 func (p *copyPlan) toSelectedMachine(ctx context.Context, one *fanout.One) (fanout.Outcome, error) {
 	copier := &copier{copyPlan: p, call: one.Call, selected: one.Machine}
+	copier.returnsProblem = len(p.sources) == 1 && !p.opts.recursive
 	summary, err := copier.copyAll(ctx)
 	if summary == nil {
 		return exitOutcome(err)
@@ -134,6 +136,8 @@ type copier struct {
 	call     *command.Call
 	selected fanout.Machine          // the machine for which selectedMachine stands
 	agents   map[string]*reach.Agent // by copyPlace.machine
+	// returnsProblem makes the problem of a single file an error instead of a note, so that many machines share one message.
+	returnsProblem bool
 }
 
 // copyAll copies all sources and returns a summary. The summary is nil if the whole copy failed.
@@ -246,7 +250,9 @@ func (cp *copier) emptySummary() *wire.Copy {
 func (cp *copier) copyOne(ctx context.Context, src, dst copyEnd, summary *wire.Copy) error {
 	t := newTransfer(cp.call, src, dst, cp.opts.recursive)
 	t.inPlace = cp.opts.inPlace
+	t.hidesProblems = cp.returnsProblem
 	result, err := t.run(ctx)
+	err = explainPattern(err, src, dst)
 	if f := fault.Of(err); f != nil {
 		onlyThisSource := f.Exit == fault.NotFound || f.Exit == fault.Refused || f.Exit == fault.Usage
 		if len(cp.sources) == 1 || !onlyThisSource {
@@ -265,6 +271,18 @@ func (cp *copier) copyOne(ctx context.Context, src, dst copyEnd, summary *wire.C
 	return nil
 }
 
+// explainPattern adds a hint if a missing source on a machine looks like a pattern, which scp would expand.
+func explainPattern(err error, src, dst copyEnd) error {
+	f := fault.Of(err)
+	if f == nil || f.Code != wire.CodeNotFound || src.isLocal() || !strings.ContainsAny(src.path, "*?[") || !strings.Contains(f.Msg, path.Base(src.path)) {
+		return err
+	}
+	if !dst.isLocal() || src.resolved != src.path {
+		return f.WithHint("fleet cp does not expand patterns on a machine")
+	}
+	return f.WithHint("fleet cp does not expand patterns on a machine, but rsync does:\n%s", command.Quote("rsync", "-a", "-e", "fleet rsh", src.word, dst.word))
+}
+
 // conclude returns the results of copyAll for a finished summary.
 func (cp *copier) conclude(summary *wire.Copy) (*wire.Copy, error) {
 	copied := summary.Files + summary.Directories + summary.Symlinks
@@ -272,7 +290,7 @@ func (cp *copier) conclude(summary *wire.Copy) (*wire.Copy, error) {
 	case summary.Failed == 1 && copied == 0: // there was only one file to copy, so report its error instead of a partial copy
 		problem := summary.Problems[0]
 		err := agentclient.Refusal(wire.ErrorDetail{Code: problem.Code, Message: problem.Message})
-		if cp.call.WantsJSON() {
+		if cp.call.WantsJSON() || cp.returnsProblem {
 			return nil, err
 		}
 		return nil, &command.Exit{Status: fault.Of(err).Exit} // transfer.addProblem has printed the message

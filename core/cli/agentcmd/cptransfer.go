@@ -38,6 +38,8 @@ type transfer struct {
 	recursive bool
 	inPlace   bool
 	display   *copyProgress
+	// hidesProblems says that the caller reports the problems.
+	hidesProblems bool
 
 	mu       sync.Mutex
 	failed   int64
@@ -280,7 +282,7 @@ func (t *transfer) addProblem(p wire.CopyProblem) {
 		t.printed[p] = true
 	}
 	t.mu.Unlock()
-	if first && !t.call.WantsJSON() {
+	if first && !t.call.WantsJSON() && !t.hidesProblems {
 		t.note(p.Message)
 	}
 }
