@@ -70,6 +70,9 @@ type repairs struct {
 func (a *Agent) keepFiles() (damaged []string) {
 	result, err := Repair(a.Dirs.Data)
 	a.noteRepairs(result.Repaired, err)
+	if a.store.TakeRestored() { // from the copy in memory, if a check has noticed the damage first
+		a.noteRepairs([]string{credential.CurrentFile}, nil)
+	}
 	if len(result.Repaired) > 0 {
 		a.loadProxy()
 		a.store.Reload()

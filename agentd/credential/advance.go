@@ -44,6 +44,9 @@ func (s *Store) Advance(ctx context.Context, r Rotator, request *time.Time) (mov
 	return false, nil
 }
 
+// TakeRestored reports whether the accepted credential was written back from memory since the last call.
+func (s *Store) TakeRestored() bool { return s.restored.Swap(false) }
+
 // prepare does the disk work of Advance. It returns the credential to rotate to.
 func (s *Store) prepare(acc *Credential, request *time.Time) (target *Credential, err error) {
 	s.io.Lock()
@@ -72,6 +75,9 @@ func (s *Store) prepare(acc *Credential, request *time.Time) (target *Credential
 			return nil, s.wrote(fmt.Errorf("cannot restore a credential that disappeared from the disk: %w", err))
 		}
 		held, damaged[next] = s.moveToNext(lost), ""
+		if lost.is(acc) {
+			s.restored.Store(true)
+		}
 	}
 	if acc.is(held[next]) {
 		if err := s.promote(held, damaged); err != nil {

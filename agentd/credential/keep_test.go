@@ -286,3 +286,19 @@ func TestMachineReturnsToCredentialThatLasted(t *testing.T) { // R21
 		}
 	}
 }
+
+func TestCredentialRestoredFromMemoryIsReportedOnce(t *testing.T) {
+	d, s, p := rotatedOnce(t)
+	c, _ := s.Present()
+	s.Accepted(c, time.Now())
+	if s.TakeRestored() {
+		t.Error("a rotation counts as a repair")
+	}
+	d.now[CurrentFile].data = "torn"
+	if _, err := s.Advance(context.Background(), p, nil); err != nil {
+		t.Fatal(err)
+	}
+	if first, second := s.TakeRestored(), s.TakeRestored(); !first || second {
+		t.Errorf("reported: %t, then %t", first, second)
+	}
+}

@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"io/fs"
 	"sync"
+	"sync/atomic"
 	"syscall"
 	"time"
 
@@ -83,6 +84,7 @@ type Store struct {
 	io sync.Mutex // serializes disk access; never held during a network request
 	// unsynced means that the directory has changes that a power cut could undo. It is guarded by s.io.
 	unsynced bool
+	restored atomic.Bool // see TakeRestored
 
 	mu          sync.Mutex // guards the in-memory state; never held during disk access
 	held        [slots]*Credential
