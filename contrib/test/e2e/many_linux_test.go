@@ -152,7 +152,7 @@ func TestCommandsOnManyMachines(t *testing.T) {
 			t.Helper()
 			r := w.run("fleet", args...)
 			lines := strings.Split(strings.TrimSpace(r.out), "\n")
-			if r.exit != 0 || len(lines) != 2 || !regexp.MustCompile("  box-1  "+words).MatchString(lines[0]) || !regexp.MustCompile("  box-2  "+words).MatchString(lines[1]) || !strings.HasSuffix(r.err, "2 ok, 0 failed\n") {
+			if r.exit != 0 || len(lines) != 2 || !regexp.MustCompile("^box-1  "+words).MatchString(lines[0]) || !regexp.MustCompile("^box-2  "+words).MatchString(lines[1]) || !strings.HasSuffix(r.err, "2 ok, 0 failed\n") {
 				t.Errorf("fleet %v: want %q for both machines, got %s", args, words, r)
 			}
 		}
