@@ -45,7 +45,7 @@ func TestRunChangesMachinesInSteps(t *testing.T) {
 	t.Run("script", func(t *testing.T) {
 		w := w.as(t)
 		r := w.run("fleet", "run", "--all", "--id", "hungry", "--script", w.saveScript("hungry.sh", hungryScript), "--", "a b")
-		if r.exit != 3 || !strings.Contains(r.out, "one: ran with a b\n") || !strings.Contains(r.err, "failed: one, two\n") {
+		if r.exit != 3 || !strings.Contains(r.out, "one: ran with a b\n") || !strings.Contains(r.err, "failed: one,two (2)\n") {
 			t.Errorf("want two failures, got %s", r)
 		}
 		if out := w.must("fleet", "order", "output", "hungry"); !strings.Contains(out, "two: ran with a b\n") {

@@ -12,6 +12,7 @@ import (
 	"encoding/json"
 	"fmt"
 	"io"
+	"maps"
 	"os"
 	"os/exec"
 	"slices"
@@ -87,6 +88,9 @@ func (r *run) take(e event) {
 			fmt.Fprint(r.out, line)
 		}
 		delete(r.said, key)
+		if e.Test == "" {
+			r.printUnfinished(key)
+		}
 	case "skip":
 		if why := reason(r.said[key]); why != "" {
 			r.skipped[why] = append(r.skipped[why], e.Test)
@@ -129,5 +133,14 @@ func (r *run) summary() {
 			names += fmt.Sprintf(" and %d more", len(tests)-3)
 		}
 		fmt.Fprintf(r.out, "skipped: %s: %s\n", why, names)
+	}
+}
+
+// printUnfinished prints what the tests of a package said that never ended. After a crash, one of them has the reason.
+func (r *run) printUnfinished(prefix string) {
+	for _, key := range slices.Sorted(maps.Keys(r.said)) {
+		if strings.HasPrefix(key, prefix) && reason(r.said[key]) != "" {
+			fmt.Fprint(r.out, strings.Join(r.said[key], ""))
+		}
 	}
 }

@@ -26,3 +26,16 @@ func TestSummaryNamesSkippedTestsAndReasons(t *testing.T) {
 		t.Errorf("got %q, want %q", out.String(), want)
 	}
 }
+
+func TestCrashIsPrinted(t *testing.T) {
+	var out strings.Builder
+	r := run{out: &out, said: map[string][]string{}}
+	err := r.read(strings.NewReader(`{"Action":"output","Package":"p","Test":"TestA","Output":"=== PAUSE TestA\n"}
+{"Action":"output","Package":"p","Test":"TestB","Output":"panic: no\n"}
+{"Action":"output","Package":"q","Test":"TestC","Output":"still running\n"}
+{"Action":"fail","Package":"p"}
+`))
+	if err != nil || out.String() != "panic: no\n" {
+		t.Errorf("got %q, %v", out.String(), err)
+	}
+}
