@@ -176,6 +176,10 @@ func (k securityKey) SignWithFlags(key ssh.PublicKey, data []byte, _ agent.Signa
 	return k.Sign(key, data)
 }
 
+func (securityKey) Extension(string, []byte) ([]byte, error) {
+	return nil, agent.ErrExtensionUnsupported
+}
+
 // inAgent serves k on a socket, as ssh-agent does, and returns the path of the socket.
 func (w *world) inAgent(k agent.Agent) string {
 	w.t.Helper()

@@ -130,7 +130,8 @@ systemctl reenable planed`)
 version=$(fleet version | cut -d' ' -f2)
 fleet mux start # a command at a terminal does this by itself, which ends the released fleet-host
 fleet exec box -- true
-fleet show box --json | grep -F `+released.First.Name()+`
+shown=$(fleet show box --json)
+echo "$shown" | grep -F `+released.First.Name()+`
 fleet update box
 test "$(fleet exec box -- sh -c '"$FLEET_AGENTD" version')" = "agentd $version"`)
 }
