@@ -1,6 +1,7 @@
 package e2e
 
 import (
+	"errors"
 	"fmt"
 	"io/fs"
 	"os"
@@ -127,11 +128,15 @@ rm /etc/systemd/system/planed.service
 systemctl daemon-reload
 systemctl reenable planed`)
 	s.as("dana", `export FLEET_UPDATES=never
-version=$(fleet version | cut -d' ' -f2)
 fleet mux start # a command at a terminal does this by itself, which ends the released fleet-host
-fleet exec box -- true
-shown=$(fleet show box --json)
-echo "$shown" | grep -F `+released.First.Name()+`
+fleet exec box -- true`)
+	s.poll("the released agent's report at the new plane", func() error {
+		if shown := s.as("dana", "fleet show box --json"); !strings.Contains(shown, released.First.Name()) {
+			return errors.New(shown)
+		}
+		return nil
+	})
+	s.as("dana", `version=$(fleet version | cut -d' ' -f2)
 fleet update box
 test "$(fleet exec box -- sh -c '"$FLEET_AGENTD" version')" = "agentd $version"`)
 }
