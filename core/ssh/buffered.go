@@ -5,17 +5,29 @@ import (
 	"net"
 )
 
-// readAhead is how many bytes are read from the connection at a time. x/crypto/ssh reads 4 KiB
-// to learn the length of a packet, and then the rest of the packet. Without this buffer, that
-// would be two system calls per 32 KiB.
-const readAhead = 128 << 10
+// x/crypto/ssh reads 4 KiB to learn the length of a packet, and then the rest of the packet. Without a larger
+// buffer, that would be two system calls per 32 KiB. Most connections of a mux carry only short commands, and the
+// large buffer would be half of their memory.
+const (
+	firstReadAhead = 8 << 10
+	bulkReadAhead  = 128 << 10
+)
 
-// buffered adds a read buffer to c, to reduce the number of system calls.
-func buffered(c net.Conn) net.Conn { return &bufferedConn{c, bufio.NewReaderSize(c, readAhead)} }
+// buffered adds a read buffer to c, to reduce the number of system calls. The buffer grows once a read has filled it.
+func buffered(c net.Conn) net.Conn {
+	return &bufferedConn{Conn: c, r: bufio.NewReaderSize(c, firstReadAhead)}
+}
 
 type bufferedConn struct {
 	net.Conn
 	r *bufio.Reader
 }
 
-func (g *bufferedConn) Read(b []byte) (int, error) { return g.r.Read(b) }
+func (g *bufferedConn) Read(b []byte) (int, error) {
+	n, err := g.r.Read(b)
+	if g.r.Size() < bulkReadAhead && n+g.r.Buffered() >= firstReadAhead {
+		// The large buffer reads through the small one, which hands over what it holds and then passes large reads on.
+		g.r = bufio.NewReaderSize(g.r, bulkReadAhead)
+	}
+	return n, err
+}
