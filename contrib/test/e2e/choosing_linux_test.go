@@ -2,6 +2,8 @@ package e2e
 
 import (
 	"fmt"
+	"regexp"
+	"slices"
 	"strings"
 	"testing"
 
@@ -38,6 +40,8 @@ func TestManyMachinesAreGroupedAndHungOneIsEnded(t *testing.T) {
 		})
 	}
 
+	w.checkChoosing()
+
 	// On a busy computer, the limit can end before the command has started.
 	w.poll("the time limit", func() error {
 		r := w.run("fleet", "exec", "web-10,web-2", "--timeout", "3s", "--", "sh", "-c", `[ $USER = dana ] || { trap "" TERM; echo hung; sleep 999; }`)
@@ -48,4 +52,36 @@ func TestManyMachinesAreGroupedAndHungOneIsEnded(t *testing.T) {
 		return nil
 	})
 	w.nothing(h, "erin", "pgrep -u erin -x sleep")
+
+	w.must("fleet", "host", "unlink", "web-10")
+	r := w.run("fleet", "exec", "--all", "--reachable", "--", "id", "-un")
+	if r.exit != 0 || r.out != "web-2: dana\n" || !strings.Contains(r.err, "no link: web-10") || !strings.Contains(r.err, "fleet run") {
+		t.Errorf("want only the machine with a link, and a hint for the other one, got %s", r)
+	}
+}
+
+// checkChoosing checks on which machines a command runs, for each way to choose them.
+func (w *world) checkChoosing() {
+	w.t.Helper()
+	w.must("fleet", "label", "web-2", "rack=a")
+	w.must("fleet", "label", "web-10", "rack=b")
+	for _, choice := range [][]string{{"web-*", "--except", "web-10"}, {"-l", "rack in (a,c)"}, {"-"}} {
+		r := w.input("web-2\n", "fleet", slices.Concat([]string{"exec"}, choice, []string{"--", "id", "-un"})...)
+		if r.exit != 0 || r.out != "web-2: dana\n" {
+			w.t.Errorf("%q: want only web-2, got %s", choice, r)
+		}
+	}
+	for selector, want := range map[string]string{"rak=a": "did you mean rack", "name!=web-2": "--except"} {
+		if r := w.run("fleet", "ls", "-l", selector); !strings.Contains(r.err, "no machine has the label") || !strings.Contains(r.err, want) {
+			w.t.Errorf("%s: want a warning with %q, got %s", selector, want, r)
+		}
+	}
+
+	r := w.run("fleet", "exec", "web-*", "--", "sh", "-c", "id -un; test $USER = dana")
+	repeat := regexp.MustCompile(`fleet exec .*`).FindString(r.err)
+	shell := *w
+	shell.bin = "/bin"
+	if again := shell.run("sh", "-c", repeat); !strings.Contains(again.out, "erin") || strings.Contains(again.out, "dana") {
+		w.t.Errorf("want a command that repeats only the failure, got %q: %s", repeat, again)
+	}
 }
