@@ -59,7 +59,7 @@ func (e *env) openKeyring() *keyring {
 		home, _ = os.UserHomeDir()
 	}
 	if home != "" {
-		for _, name := range []string{"id_rsa", "id_ecdsa", "id_ecdsa_sk", "id_ed25519", "id_ed25519_sk"} {
+		for _, name := range sshconfig.DefaultKeyNames() {
 			k.files = append(k.files, filepath.Join(home, ".ssh", name))
 		}
 	}

@@ -232,6 +232,11 @@ func (c *Config) Origin() string { return c.origin }
 // Warnings returns the warnings that ssh printed.
 func (c *Config) Warnings() []string { return c.warnings }
 
+// DefaultKeyNames returns the files in ~/.ssh that ssh tries if no IdentityFile is set.
+func DefaultKeyNames() []string {
+	return []string{"id_rsa", "id_ecdsa", "id_ecdsa_sk", "id_ed25519", "id_ed25519_sk"}
+}
+
 // withoutSSH resolves a plain destination without an ssh program. It cannot resolve
 // aliases.
 func (r Resolver) withoutSSH(d Destination, f Flags, why error) (*Config, error) {
@@ -271,7 +276,7 @@ func (r Resolver) withoutSSH(d Destination, f Flags, why error) (*Config, error)
 	if filepath.IsAbs(home) {
 		dir := filepath.Join(home, ".ssh")
 		if !c.IdentityFileSet {
-			for _, n := range []string{"id_rsa", "id_ecdsa", "id_ecdsa_sk", "id_ed25519", "id_ed25519_sk"} {
+			for _, n := range DefaultKeyNames() {
 				c.IdentityFiles = append(c.IdentityFiles, filepath.Join(dir, n))
 			}
 		}
