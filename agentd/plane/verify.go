@@ -25,8 +25,8 @@ import (
 //
 //   - Only the plane's CA can issue such a certificate, and it issues none for the future. So "not valid yet" shows a
 //     wrong clock, and says nothing about the server.
-//   - The machine accepts nothing that it would not accept with some later time on its clock. Whoever can answer its
-//     requests for the time could already choose that moment.
+//   - The machine would accept the same certificate if its clock were set forward. An attacker who answers its NTP
+//     requests can already do that, so the exception gives them nothing new.
 //   - A certificate that has expired by the machine's clock is still refused.
 //
 // The price is that a machine without the time cannot tell that a stolen key of the plane has expired. Only a rotation
