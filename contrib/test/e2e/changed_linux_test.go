@@ -24,9 +24,10 @@ func TestInstallerFollowsChangesOfAccount(t *testing.T) { // R6
 
 	// Without the file "installation", fleet finds no installation at the link's destination. The agent still runs,
 	// so the uninstall must refuse.
-	w.sh(h, "dana", "cd ~/data/fleet-agent/* && flock credential.lock sh -c 'rm -f installation.copy; mv installation away'")
+	w.damageBeyondRepair(h, "~/data/fleet-agent/*", "installation", "mv installation away")
 	w.fails(9, "nothing was removed", "uninstall", "box")
-	w.sh(h, "dana", "cd ~/data/fleet-agent/* && mv away installation && : >service.json")
+	w.sh(h, "dana", "cd ~/data/fleet-agent/* && mv away installation")
+	w.damageBeyondRepair(h, "~/data/fleet-agent/*", "service.json", ": >service.json")
 	w.must("fleet", "uninstall", "box")
 	w.nothing(h, "dana", "find ~ -name 'fleet-agent*'; pgrep agentd")
 
@@ -51,7 +52,7 @@ func TestInstallerFollowsChangesOfAccount(t *testing.T) { // R6
 	w.must("fleet", "start", "box")
 
 	w.must("fleet", "wait", "box", "--for", "ready", "--timeout", "60s")
-	w.sh(h, "dana", "cd "+dataGlob+" && mv installation away")
+	w.damageBeyondRepair(h, dataGlob, "installation", "mv installation away")
 	w.fails(9, "files at", "uninstall", "box")
 	w.sh(h, "dana", "systemctl --user stop fleet-agent && rm -rf ~/.local")
 	w.must("fleet", "wait", "box", "--for", "stopped", "--timeout", "60s")

@@ -83,7 +83,7 @@ func TestOrdersGetLoginOfEnrollment(t *testing.T) {
 				return
 			}
 			// A machine that an older agent has enrolled has no saved login.
-			w.sh(h, "dana", "cd "+dataGlob+" && flock credential.lock rm login.json*")
+			w.damageBeyondRepair(h, dataGlob, "login.json", "rm login.json")
 			if got := seen(); !strings.HasPrefix(got, "0027 ") {
 				t.Errorf("want the umask of the shell that started the agent, got %s", got)
 			}

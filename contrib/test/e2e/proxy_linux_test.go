@@ -82,7 +82,7 @@ func TestMachineBehindProxy(t *testing.T) { // R18
 	}
 
 	// If proxy.json is damaged and has no copy, the agent keeps its current proxy and reports the damage.
-	dana.types("(cd "+dataGlob+" && flock credential.lock sh -c 'rm -f proxy.json.copy; echo x >proxy.json')", 0, "")
+	w.damageBeyondRepair(h, dataGlob, "proxy.json", "echo x >proxy.json")
 	dana.types("XDG_RUNTIME_DIR=/run/user/$(id -u) systemctl --user kill --kill-whom=main -s HUP 'fleet-agent*'", 0, "")
 	w.poll("the blocker", func() error {
 		if out := w.must("fleet", "show", "box"); !strings.Contains(out, "proxy_unreadable") {

@@ -293,6 +293,13 @@ func (w *world) sh(h *lab.Host, account, script string) string {
 	return out
 }
 
+// damageBeyondRepair runs `script`, which damages `file`, in the data directory of dana's running agent. It first deletes
+// the file's copy, under the lock that a repair takes. The agent could otherwise undo the damage at any moment.
+func (w *world) damageBeyondRepair(h *lab.Host, data, file, script string) {
+	w.t.Helper()
+	w.sh(h, "dana", "cd "+data+" && flock credential.lock sh -c 'rm -f "+file+".copy; "+script+"'")
+}
+
 func (w *world) fingerprint(h *lab.Host) string {
 	w.t.Helper()
 	for _, k := range h.HostKeys() {
