@@ -81,7 +81,16 @@ func newImage(path, dir string) (*image, error) {
 	return diskImage(src, filepath.Join(dir, "image"))
 }
 
+// blockForks keeps this process from starting others until allow() is called. Call it before writing a program. A child
+// holds all open files until its exec, and Linux refuses to run a file that is open for writing (ETXTBSY).
+func blockForks() (allow func()) {
+	syscall.ForkLock.RLock()
+	return syscall.ForkLock.RUnlock
+}
+
 func diskImage(src io.Reader, path string) (*image, error) {
+	allowForks := blockForks()
+	defer allowForks()
 	f, err := os.OpenFile(path, os.O_CREATE|os.O_EXCL|os.O_WRONLY, 0o500)
 	if err != nil {
 		return nil, err

@@ -158,6 +158,12 @@ func writeCopy(from, to string) error {
 		return err
 	}
 	defer src.Close()
+	return replaceProgram(src, to)
+}
+
+func replaceProgram(src io.Reader, to string) error {
+	allowForks := blockForks()
+	defer allowForks()
 	dst, err := os.CreateTemp(filepath.Dir(to), filepath.Base(to)+".new-")
 	if err != nil {
 		return err
