@@ -12,6 +12,8 @@ import (
 	"testing"
 	"time"
 
+	"fleet.example/fleet/contrib/test/programs"
+	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/plugin"
 	"fleet.example/fleet/plugins/sdk"
 )
@@ -138,7 +140,13 @@ func TestDeadTransportIsReplaced(t *testing.T) { // R41
 			t.Fatal(err)
 		}
 	}
-	_, _, _ = first.transport.Dial(within(t, time.Minute), sdk.Target{}) // returns when the exit is known
+	exitIsKnown := func() bool {
+		_, _, err := first.transport.Dial(within(t, time.Minute), sdk.Target{})
+		return err != nil && fault.Of(err).Code == plugin.CodeCrashed
+	}
+	if !programs.Await(time.Minute, exitIsKnown) {
+		t.Fatal("no dial reports the end of the plugin")
+	}
 	first.transport.Close()
 	dialProgram(t, pool).mustEcho(t)
 }

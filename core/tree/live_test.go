@@ -7,6 +7,7 @@ import (
 	"strings"
 	"sync"
 	"testing"
+	"time"
 
 	"fleet.example/fleet/core/wire"
 )
@@ -39,6 +40,10 @@ func TestFileThatGrowsIsCopiedUnlessItIsRewritten(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			dir := t.TempDir()
 			write(t, dir+"/log", start, 0o600)
+			// A coarse clock could give the change the same time as the file.
+			if err := os.Chtimes(dir+"/log", time.Time{}, time.Now().Add(-time.Hour)); err != nil {
+				t.Fatal(err)
+			}
 			log, err := os.OpenFile(dir+"/log", os.O_WRONLY, 0)
 			if err != nil {
 				t.Fatal(err)

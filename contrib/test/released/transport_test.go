@@ -2,12 +2,13 @@ package released_test
 
 import (
 	"context"
-	"net"
+	"net/netip"
 	"path/filepath"
 	"strings"
 	"testing"
 	"time"
 
+	"fleet.example/fleet/contrib/test/port"
 	"fleet.example/fleet/contrib/test/released"
 	"fleet.example/fleet/core/mux"
 	"fleet.example/fleet/core/ssh/sshconfig"
@@ -45,12 +46,11 @@ func TestReleasedMuxRefusesChosenTransport(t *testing.T) {
 	}
 }
 
-// closedPort returns a port on the loopback interface that was free a moment ago.
+// closedPort returns a port on the loopback interface on which nothing listens.
 func closedPort(t *testing.T) int {
-	l, err := net.Listen("tcp", "127.0.0.1:0")
+	addr, err := port.Reserve()
 	if err != nil {
 		t.Fatal(err)
 	}
-	defer l.Close()
-	return l.Addr().(*net.TCPAddr).Port
+	return int(netip.MustParseAddrPort(addr).Port())
 }
