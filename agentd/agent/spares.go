@@ -1,6 +1,7 @@
 package agent
 
 import (
+	"bytes"
 	"encoding/hex"
 	"encoding/json"
 	"os"
@@ -13,6 +14,7 @@ import (
 
 	"fleet.example/fleet/agentd/certificate"
 	"fleet.example/fleet/agentd/credential"
+	"fleet.example/fleet/agentd/enroll"
 	"fleet.example/fleet/agentd/spare"
 	"fleet.example/fleet/core/place"
 	"fleet.example/fleet/core/proxy"
@@ -22,7 +24,8 @@ import (
 
 // spared lists the files that have a copy. The gate token needs none, because the machine can fetch it again. The journal
 // of orders and the lists of signers never come back from one, because that could repeat an order or a removed key. The
-// records of removed keys and of a team's last list do, because they only forbid.
+// records of removed keys and of a team's last list do, because they only forbid. The latches need none, because only their
+// presence counts, and removing one is how a person ends it.
 var spared = []spare.File{
 	{Name: credential.CurrentFile, Valid: credential.IsCredential, Witnesses: []string{credential.PreviousFile, credential.ReplacedFile}},
 	{Name: credential.PlaneFile, Valid: credential.IsPlane, Witnesses: []string{credential.PreviousPlaneFile, credential.ReplacedFile}},
@@ -33,6 +36,10 @@ var spared = []spare.File{
 	{Name: place.LoginFile, Valid: json.Valid},
 	{Name: place.RemovedSignersFile, Valid: json.Valid},
 	{Name: place.TeamListFile, Valid: json.Valid},
+	{Name: place.HostFile, Valid: isHostLine},
+	{Name: place.ListenFile, Valid: isNotEmpty, Optional: true},
+	{Name: place.HeldFile, Valid: isNotEmpty, Optional: true},
+	{Name: enroll.SignersFile, Valid: isSignerList, ReportOnly: true},
 	{Name: place.SignersFile, Valid: isSignerList, ReportOnly: true},
 	{Name: place.OrderSignersFile, Valid: isSignerList, ReportOnly: true},
 	{Name: place.LimitedSignersFile, Valid: isSignerList, ReportOnly: true},
@@ -43,6 +50,27 @@ func isInstallationID(content []byte) bool {
 	return err == nil && len(id) == 16
 }
 
+func isNotEmpty(content []byte) bool { return len(content) > 0 }
+
+func isHostLine(content []byte) bool {
+	return bytes.Contains(content, []byte(" ")) && bytes.HasSuffix(content, []byte("\n"))
+}
+
+// serviceScripts lists the scripts in the data directory through which a service manager starts the agent, and those of
+// which only a copy is left. Only a running agent can repair them. An installer stops the agent before it removes a
+// script, and records the new service before it starts the agent again.
+func serviceScripts(data string) (scripts []spare.File) {
+	entries, _ := os.ReadDir(filepath.Join(data, place.ServiceDir)) // most service managers have no such directory
+	for _, entry := range entries {
+		name := filepath.Join(place.ServiceDir, strings.TrimSuffix(entry.Name(), spare.Suffix))
+		isScript := filepath.Ext(name) == ".sh" || filepath.Ext(name) == ".run"
+		if isScript && !slices.ContainsFunc(scripts, func(f spare.File) bool { return f.Name == name }) {
+			scripts = append(scripts, spare.File{Name: name, Valid: isNotEmpty, Witnesses: []string{place.ServiceFile}})
+		}
+	}
+	return scripts
+}
+
 func isSignerList(content []byte) bool {
 	_, _, err := signerfile.Parse(content)
 	return err == nil
@@ -50,7 +78,7 @@ func isSignerList(content []byte) bool {
 
 // Repair repairs the damaged files in the data directory from their copies, and updates the other copies.
 func Repair(data string) (spare.Result, error) {
-	return spare.Keep(data, spared, credential.Dir(data).Lock)
+	return spare.Keep(data, slices.Concat(spared, serviceScripts(data)), credential.Dir(data).Lock)
 }
 
 // repairShownFor is how long the plane shows that a file was repaired, unless agentd restarts.
@@ -118,7 +146,14 @@ const replaceSigners = "run fleet install HOST --signers FILE"
 
 // fileBlockers repairs what it can, and returns the blockers for damaged files.
 func (a *Agent) fileBlockers() (out []wire.Blocker) {
-	if damaged := a.keepFiles(); len(damaged) > 0 {
+	damaged := a.keepFiles()
+	if i := slices.Index(damaged, enroll.SignersFile); i >= 0 {
+		damaged = slices.Delete(damaged, i, i+1)
+		out = append(out, wire.Blocker{Code: "artifact_signers_damaged", Severity: wire.SeverityWarn,
+			Detail: "the file artifact-signers is damaged or missing, so the machine may refuse updates from a bundle",
+			Remedy: "run fleet install HOST; without SSH, run the bundle on the machine again"})
+	}
+	if len(damaged) > 0 {
 		out = append(out, wire.Blocker{Code: "signers_damaged", Severity: wire.SeverityBlock,
 			Detail: "a list of signers is damaged or missing, so the machine may refuse keys that it should accept: " + strings.Join(damaged, ", "),
 			Remedy: replaceSigners + "; without SSH, run agentd enroll --signers FILE on the machine"})

@@ -17,6 +17,9 @@ type File struct {
 	Witnesses []string
 	// ReportOnly means that the copy only shows damage, and never replaces the file.
 	ReportOnly bool
+	// Optional means that removing the file is a setting, which leaves no witness. The copy repairs only the very file
+	// from which it was made, and never a missing one.
+	Optional bool
 }
 
 // Result names the files that Keep has found damaged.
@@ -82,7 +85,7 @@ func examineAll(data string, files []File) (findings []finding, failures error) 
 			failures = errors.Join(failures, err)
 			continue
 		}
-		if f.original == nil && f.copy != nil && !f.ReportOnly {
+		if f.original == nil && f.copy != nil && !f.ReportOnly && !f.Optional {
 			missing = append(missing, len(findings))
 		}
 		findings = append(findings, f)
@@ -122,7 +125,7 @@ func examine(data string, file File) (f finding, err error) {
 		f.action = forget // nothing was lost
 	case file.ReportOnly:
 		f.action = report
-	case was.Witnesses != witnesses:
+	case was.Witnesses != witnesses, file.Optional && (now == nil || !now.sameFile(was)):
 		f.action = forget
 	default:
 		f.action = repair

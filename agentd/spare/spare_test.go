@@ -22,6 +22,7 @@ var files = []File{
 	{Name: "a", Valid: json.Valid, Witnesses: []string{"a.previous"}},
 	{Name: "b", Valid: json.Valid},
 	{Name: "list", Valid: func([]byte) bool { return true }, ReportOnly: true},
+	{Name: "setting", Valid: json.Valid, Optional: true},
 }
 
 func newDirectory(t *testing.T) directory {
@@ -119,6 +120,21 @@ func TestFilesThatAPersonRemovedStayAway(t *testing.T) {
 	d.keep()
 	if got := d.keep(); got.Repaired != nil || d.read("a")+d.read("b") != "" {
 		t.Errorf("the files are back: %+v", got)
+	}
+}
+
+func TestOptionalFileIsRepairedButNeverBroughtBack(t *testing.T) {
+	d := newDirectory(t)
+	d.overwrite("setting", "")
+	d.keep()
+	if d.read("setting") != first {
+		t.Error("the damaged file was not repaired")
+	}
+
+	d.check(os.Remove(d.at("setting")))
+	d.check(os.Remove(d.at("a")))
+	if got := d.keep(); !slices.Equal(got.Repaired, []string{"a"}) || d.read("setting"+Suffix) != "" {
+		t.Errorf("%+v; want the lost file back, and no copy of the removed one", got)
 	}
 }
 

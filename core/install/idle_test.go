@@ -73,7 +73,7 @@ func TestInstallDefersUpdateWhileBusy(t *testing.T) { // R4
 	for what, status := range map[string]wire.AgentStatus{"1 session": {Sessions: 1}, "a workspace": {Workspaces: 1}} {
 		op := &installer{
 			progress: &progress{doc: &wire.Install{Artifact: &wire.InstallArtifact{}}},
-			inst:     &installation{conn: toAgent{agent: busy{status: status}}, found: found{current: "old"}},
+			inst:     &installation{env: &Env{}, conn: toAgent{agent: busy{status: status}}, found: found{current: "old"}},
 			art:      &artifact.Artifact{ID: "new", Manifest: &artifact.Manifest{Version: "2"}},
 			version:  "new",
 		}

@@ -104,10 +104,14 @@ func (op *installer) upload(ctx context.Context) (bool, string, error) {
 // verify unpacks the archive, and has the machine hash every file before the directory gets its final name
 // (R3). If agentd is running, the new version gets a trial run later. Otherwise it becomes current at once.
 func (op *installer) verify(ctx context.Context) (bool, string, error) {
+	var err error
 	if op.progress.doc.Artifact.Sent {
-		if err := op.inst.unpack(ctx, op.art); err != nil {
-			return false, "", err
-		}
+		err = op.inst.unpack(ctx, op.art)
+	} else {
+		err = op.inst.storeArtifactSigners(ctx) // repairs a damaged list
+	}
+	if err != nil {
+		return false, "", err
 	}
 	if op.inst.found.current == op.art.ID {
 		return !op.progress.doc.Artifact.Sent, "", nil

@@ -142,9 +142,14 @@ flush "$d"`})
 			return err
 		}
 	}
+	return inst.storeArtifactSigners(ctx)
+}
+
+// storeArtifactSigners gives the machine the keys with which it verifies an update from a bundle.
+func (inst *installation) storeArtifactSigners(ctx context.Context) error {
 	if len(inst.env.Signers) == 0 {
 		return nil
 	}
-	_, err = inst.remote.WriteFile(ctx, path.Join(inst.dirs.Data, "artifact-signers"), inst.env.Signers.Format(), 0o600, false)
+	_, err := inst.remote.WriteFile(ctx, path.Join(inst.dirs.Data, "artifact-signers"), inst.env.Signers.Format(), 0o600, false)
 	return err
 }

@@ -77,7 +77,8 @@ const (
 	GroupsFile         = "groups"          // the account's group IDs, recorded so that the next agentd can detect a removed group
 	RestartingFile     = "restarting"      // written before agentd exits for a restart; kept in the runtime directory instead
 	LatchFile          = "latch"
-	DrainFile          = "drain" // while this file exists, the machine starts no new sessions
+	DrainFile          = "drain"   // while this file exists, the machine starts no new sessions
+	ServiceDir         = "service" // the scripts and state of some service managers
 	SessionsDir        = "sessions"
 	WorkspacesDir      = "workspaces"
 	VersionsDir        = "versions"

@@ -31,7 +31,7 @@ func TestInstallationStaysWithItsHost(t *testing.T) { // R6
 		w.must("fleet", "exec", "-w", "work", "one", "--", "true")
 	}
 	// Simulate an old agent, which does not write the file "host".
-	w.sh(h1, "dana", "rm "+dataGlob+"/host")
+	w.damageBeyondRepair(h1, dataGlob, "host", "rm host")
 	w.sh(h1, "root", newMachineID)
 	found("with a new machine ID")
 	w.sh(h1, "root", newMachineID+"; hostname clone; "+restartAccount)

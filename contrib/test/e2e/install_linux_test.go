@@ -373,6 +373,10 @@ func TestInstallWithPlainServiceManagerAndBridge(t *testing.T) {
 	if doc.Machine.Agent.ServiceManager != "plain" {
 		t.Errorf("want the service manager plain, got %+v", doc.Machine.Agent)
 	}
+	// The same version is not uploaded again, but its install is the remedy for this file.
+	w.sh(h, "dana", "cd "+dataGlob+" && rm artifact-signers")
+	w.install(h, "dana", "box", "--service-manager", "plain")
+	w.sh(h, "dana", "cd "+dataGlob+" && test -s artifact-signers")
 	r := w.run("fleet", "-v", "exec", "box", "--", "echo", "over a bridge")
 	if r.exit != 0 || r.out != "over a bridge\n" || !strings.Contains(r.err, "bridge") {
 		t.Errorf("want the output through a bridge, and a notice about the bridge, got %s", r)

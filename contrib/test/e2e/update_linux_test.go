@@ -322,10 +322,11 @@ printf 'POST /v1/update HTTP/1.1\r\nHost: a\r\nAuthorization: Bearer %s\r\nConte
 	w.runs("box", was)
 }
 
-// w.versions lists the versions on the machine, and the links to them.
+// w.versions lists the versions on the machine, and the links to them. It leaves out the copies of files, which the agent
+// writes and removes at any moment.
 func (w *world) versions(h *lab.Host) string {
 	w.t.Helper()
-	return w.sh(h, "dana", "cd "+dataGlob+" && readlink current previous; ls -A . versions; cat held 2>/dev/null; true")
+	return w.sh(h, "dana", "cd "+dataGlob+" && readlink current previous; ls -A . versions | grep -vF .copy; cat held 2>/dev/null; true")
 }
 
 // refusedUpdates tries updates that are refused or undone. The machine has the same version

@@ -88,11 +88,12 @@ func testDamagedFiles(t *testing.T, how string) {
 	writeText(t, a.data+"/proxy.json", `{"url":"","no_proxy":"example.org"}`)
 	writeText(t, a.data+"/service.json", `{"schema":"`+wire.SchemaService+`","scope":"user"}`)
 	writeText(t, a.data+"/team-list", `{"team":{"number":7}}`)
+	writeText(t, a.data+"/login.json", `{"env":[],"umask":18}`)
 	a.launch()
 	a.ready()
 	a.stop()
 
-	repaired := []string{"credential", "plane.json", "certificate", "installation", "proxy.json", "service.json", "removed-signers", "team-list"}
+	repaired := []string{"credential", "plane.json", "certificate", "installation", "proxy.json", "service.json", "login.json", "removed-signers", "team-list"}
 	for _, name := range repaired {
 		before := readFile(t, a.data+"/"+name)
 		a.damage(name, how)
