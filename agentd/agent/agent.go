@@ -131,6 +131,7 @@ type Agent struct {
 
 	repairs       repairs
 	journalLostAt atomic.Pointer[time.Time] // nil unless the journal of orders was lost
+	journalSeen   fs.FileInfo               // the journal's file when keepJournal last found it intact
 
 	logRequests, probeRequests *answerer
 

@@ -2,6 +2,7 @@ package agent
 
 import (
 	"encoding/json"
+	"os"
 	"path/filepath"
 	"time"
 
@@ -40,6 +41,42 @@ func (a *Agent) noteJournal(recipient string, damaged bool) {
 	if !note.LostAt.IsZero() {
 		a.journalLostAt.Store(&note.LostAt)
 	}
+}
+
+// keepJournal calls mendJournal if the journal's file has changed. It costs an idle agent one system call. Only findings
+// calls it, so calls do not overlap.
+func (a *Agent) keepJournal() {
+	now, err := os.Stat(filepath.Join(a.Dirs.Data, place.OrdersFile))
+	was := a.journalSeen
+	if err == nil && was != nil && now.Size() == was.Size() && now.ModTime().Equal(was.ModTime()) {
+		return
+	}
+	a.journalSeen = nil
+	if a.mendJournal() {
+		a.journalSeen = now
+	}
+}
+
+// mendJournal writes the journal again if its file is damaged, and reports whether the file is intact afterwards. It
+// leaves the directory alone if the installation is gone, because the journal's key must go with it.
+func (a *Agent) mendJournal() (intact bool) {
+	r := a.orders.Load()
+	if r == nil {
+		return false
+	}
+	if !r.Journal.Intact() {
+		if r.Gate.Address.Audience != OrderAudience(a.Dirs.Data) {
+			return false
+		}
+		if err := r.Journal.Rewrite(); err != nil {
+			problem := err.Error()
+			a.ordersErr.Store(&problem)
+			return false
+		}
+		a.noteRepairs([]string{place.OrdersFile}, nil)
+	}
+	a.ordersErr.Store(nil)
+	return true
 }
 
 // journalBlocker returns the blocker for a lost journal, or nil. It blocks until an order with the new key has arrived.

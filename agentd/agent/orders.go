@@ -37,6 +37,7 @@ func (a *Agent) runOrders(ctx context.Context) {
 		a.probes.Recheck()
 	}
 	r.Run(ctx)
+	a.mendJournal() // a bit can flip without a change of the file's size or time
 }
 
 // openJournal opens the order journal, retrying until it succeeds. It returns nil if the context ends first.

@@ -134,7 +134,7 @@ func (a *Agent) noteRepairs(repaired []string, err error) {
 		a.Log.Warn("cannot keep the copies of the agent's files", "error", err)
 	}
 	for _, name := range repaired {
-		a.Log.Warn("repaired a damaged file from its copy", "file", name)
+		a.Log.Warn("repaired a damaged file", "file", name)
 		r.repairedAt = time.Now()
 		if !slices.Contains(r.repaired, name) {
 			r.repaired = append(r.repaired, name)
@@ -147,6 +147,7 @@ const replaceSigners = "run fleet install HOST --signers FILE"
 // fileBlockers repairs what it can, and returns the blockers for damaged files.
 func (a *Agent) fileBlockers() (out []wire.Blocker) {
 	damaged := a.keepFiles()
+	a.keepJournal()
 	if i := slices.Index(damaged, enroll.SignersFile); i >= 0 {
 		damaged = slices.Delete(damaged, i, i+1)
 		out = append(out, wire.Blocker{Code: "artifact_signers_damaged", Severity: wire.SeverityWarn,
@@ -169,7 +170,7 @@ func (a *Agent) fileBlockers() (out []wire.Blocker) {
 	defer r.mu.Unlock()
 	if len(r.repaired) > 0 && time.Since(r.repairedAt) < repairShownFor {
 		out = append(out, wire.Blocker{Code: "file_repaired", Severity: wire.SeverityWarn,
-			Detail: "agentd has repaired damaged files from their copies: " + strings.Join(r.repaired, ", "),
+			Detail: "agentd has repaired damaged files: " + strings.Join(r.repaired, ", "),
 			Remedy: "check the machine's disk; this warning ends after a day, or when agentd restarts"})
 	}
 	return out

@@ -5,10 +5,12 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+	"syscall"
 	"testing"
 
 	"golang.org/x/crypto/ssh"
 
+	"fleet.example/fleet/agentd/credential"
 	"fleet.example/fleet/core/wire"
 )
 
@@ -189,4 +191,46 @@ func TestLatchesHoldUnlessMissing(t *testing.T) { // R29
 			t.Errorf("agentd run: exit %d: %s", exit, words)
 		}
 	})
+}
+
+func TestRunningAgentWritesDamagedJournalAgain(t *testing.T) { // R38
+	eachDamage(t, func(t *testing.T, how string) {
+		m, _, _ := installed(t)
+		m.startAndCheck()
+		client := m.client()
+		m.waitFor("the journal", func() bool {
+			id, err := client.Identity(ctx(t))
+			return err == nil && id.OrderRecipient != ""
+		})
+		want := m.stored("orders")
+		m.damage("orders", how)
+		if how == "flipped" { // the file can keep its size and its time
+			m.terminate()
+		} else {
+			m.cmd.Process.Signal(syscall.SIGHUP) // saves the wait for the next regular look
+			m.waitForStatus("the warning", func(s wire.AgentStatus) bool { return reports(s, "file_repaired") })
+		}
+		if m.stored("orders") != want {
+			t.Error("the journal is not as it was")
+		}
+	})
+}
+
+// A person who prepares a disk image removes the machine's identity, and the key of its journal must not return.
+func TestJournalOfRemovedInstallationStaysAway(t *testing.T) { // R39
+	m, _, _ := installed(t)
+	m.startAndCheck()
+	m.waitFor("the journal", func() bool { return m.stored("orders.note") != "" })
+	unlock, err := credential.Dir(m.data).Lock()
+	if err != nil {
+		t.Fatal(err)
+	}
+	for _, name := range []string{"installation.copy", "installation", "orders"} {
+		m.damage(name, "missing")
+	}
+	unlock()
+	m.terminate()
+	if m.stored("orders") != "" {
+		t.Error("the journal is back")
+	}
 }

@@ -52,7 +52,8 @@
 // The private key that decrypts the machine's orders is in the journal itself. If the journal is lost,
 // the key is lost too, and a new journal has a new key. The signed text of every order names the public
 // key, so a machine with a new journal refuses all orders that were signed for the old one. A damaged
-// journal counts as lost, and no copy ever replaces it.
+// journal counts as lost, and no copy ever replaces it. Only the process that has it open can write it again
+// (Journal.Rewrite).
 //
 // If the machine's disk is copied, the copy has the same journal. A hostile plane can then hand out one
 // order to both machines, and both run it.

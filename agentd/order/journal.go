@@ -45,6 +45,8 @@ type Journal struct {
 	floor   time.Time // orders that expire before this time are refused, because they may have run and been forgotten
 	orders  map[Name]Entry
 	unsaved bool // the file may lack the latest changes
+	// stored is the digest of the file as it was last read or written.
+	stored [sha256.Size]byte
 }
 
 // Name identifies an order in the journal. It includes the machine ID, because order IDs can repeat after a
@@ -128,7 +130,9 @@ func Open(f File) (_ *Journal, created bool, err error) {
 		return nil, false, err
 	}
 	j.key, j.recipient, j.floor, j.orders = key.Secret(), key.Recipient(), time.Time{}, map[Name]Entry{}
-	err = write(j.encode())
+	fresh := j.encode()
+	j.stored = sha256.Sum256(fresh)
+	err = write(fresh)
 	if errors.Is(err, fs.ErrExist) { // another process has just created it
 		if b, err = f.Read(); err == nil {
 			err = j.read(b)
@@ -158,6 +162,7 @@ func (j *Journal) read(b []byte) error {
 		return errDamaged
 	}
 	j.key, j.recipient, j.floor, j.orders = secret.Of(d.Key), d.Recipient, d.Floor.Time, d.Orders
+	j.stored = sha256.Sum256(b)
 	if j.orders == nil {
 		j.orders = map[Name]Entry{}
 	}
@@ -202,12 +207,25 @@ func (j *Journal) Open(sealed []byte) (text, signature []byte, err error) {
 // save writes the journal. The caller holds the mutex.
 func (j *Journal) save() error {
 	j.unsaved = true
-	if err := j.file.Replace(j.encode()); err != nil {
+	content := j.encode()
+	if err := j.file.Replace(content); err != nil {
 		return fmt.Errorf("cannot write the journal of orders: %w", err)
 	}
 	j.unsaved = false
+	j.stored = sha256.Sum256(content)
 	return nil
 }
+
+// Intact reports whether the file is as the journal has last read or written it.
+func (j *Journal) Intact() bool {
+	j.mu.Lock()
+	defer j.mu.Unlock()
+	content, err := j.file.Read()
+	return err == nil && sha256.Sum256(content) == j.stored
+}
+
+// Rewrite writes the journal from memory. Unlike a copy, the memory knows every order that has started.
+func (j *Journal) Rewrite() error { return j.change(func() {}) }
 
 // Save writes the journal if it has unsaved changes.
 func (j *Journal) Save() error {

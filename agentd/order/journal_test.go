@@ -182,3 +182,23 @@ func TestJournalWithAFlippedBitIsNeverMisread(t *testing.T) { // R38
 		}
 	}
 }
+
+func TestRewrittenJournalStillKnowsItsOrders(t *testing.T) { // R38
+	w := newWorld(t, 0)
+	j := openJournal(t, w)
+	before := bytes.Clone(w.journal)
+	o := w.newOrder("a", time.Hour)
+	if err := j.Start(o, wire.Signer{}, "", "s", w.now); err != nil || !j.Intact() {
+		t.Fatalf("%v; intact: %t", err, j.Intact())
+	}
+	w.journal = before
+	if j.Intact() {
+		t.Error("an earlier state of the file counts as intact")
+	}
+	if err := j.Rewrite(); err != nil {
+		t.Fatal(err)
+	}
+	if err := openJournal(t, w).Check(o, w.now); !errors.Is(err, errKnown) {
+		t.Errorf("the order can start again: %v", err)
+	}
+}
