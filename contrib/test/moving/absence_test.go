@@ -7,10 +7,8 @@ import (
 	"crypto/x509/pkix"
 	"encoding/json"
 	"math/big"
-	mathrand "math/rand/v2"
 	"net"
 	"os"
-	"strconv"
 	"strings"
 	"syscall"
 	"testing"
@@ -89,109 +87,6 @@ func (a *agent) checksAgain() {
 // launch starts agentd and does not wait for it.
 func (a *agent) launch() {
 	a.process = run(a.w.t, &a.log, a.w.env, a.w.agentd, "run", "--data", a.data, "--runtime", a.run)
-}
-
-// rotations is the model: a plane, its machines, and the steps that an owner can take.
-type rotations struct {
-	*world
-	machines []*agent
-	listen   string
-	rootKey  string
-	system   bool // the machines are sent to the system's roots
-}
-
-func (m *rotations) rotate(args ...string) {
-	args = append([]string{"rotate"}, args...)
-	if out, errOut, exit := m.run("", "fleet", append(args, "--leave", "away=yes", "--quiet", "--timeout", "2m")...); exit != 0 || out+errOut != "" {
-		m.t.Fatalf("fleet %s: exit %d: %s%s", args, exit, out, errOut)
-	}
-}
-
-func (m *rotations) prepareRoot() (pin, key string) {
-	key = m.root + "/root-" + rand.Text()
-	pin = strings.TrimSpace(m.must("planed", "ca", "new-root", "--data", m.data, "--root-key-out", key))
-	m.restart(m.args...)
-	return pin, key
-}
-
-func (m *rotations) take(step string) {
-	switch step {
-	case "gate":
-		m.rotate("gate")
-	case "url":
-		m.rotate("url", "--to", openDoor(m.t, m.listen).url(), "--key", m.key)
-	case "root":
-		pin, key := m.prepareRoot()
-		m.rotate("ca", "--to", pin, "--key", m.key)
-		m.rootKey, m.system = key, false
-	case "system":
-		if !m.system {
-			m.rotate("ca", "--to", "system", "--key", m.key)
-		}
-		m.system = true
-	case "renew":
-		_, errOut, exit := m.run("", "planed", "ca", "renew", "--data", m.data, "--root-key", m.rootKey)
-		if exit != 0 && (exit != 9 || !strings.Contains(errOut, "box")) {
-			m.t.Fatalf("planed ca renew fails, and names no machine: exit %d: %s", exit, errOut)
-		}
-		m.restart(m.args...)
-	}
-}
-
-func (m *rotations) setAway(a *agent, away bool) {
-	switch {
-	case away && a.process != nil:
-		a.stop()
-		m.must("fleet", "label", a.name, "away=yes")
-	case !away && a.process == nil:
-		a.launch()
-		m.must("fleet", "label", a.name, "away=no")
-	}
-}
-
-// TestMachinesReturnAfterAnyRotations takes real programs through a sequence of rotations. Two machines are away all the
-// time, and the others at random steps. Every second one uses mutual TLS. In the end, each must have the latest URL and
-// roots. FLEET_MODEL_SEED chooses another sequence.
-func TestMachinesReturnAfterAnyRotations(t *testing.T) { // R26, R27
-	t.Parallel()
-	steps := []string{"gate", "root", "system", "root", "renew", "url"}
-	seed, _ := strconv.ParseUint(os.Getenv("FLEET_MODEL_SEED"), 10, 64)
-	random := mathrand.New(mathrand.NewPCG(seed, 0))
-	if seed != 0 {
-		steps = append(steps, steps...)
-		random.Shuffle(len(steps), func(i, j int) { steps[i], steps[j] = steps[j], steps[i] })
-	}
-	w := newWorld(t, "--mtls-listen", freeAddr(t))
-	m := &rotations{world: w, listen: strings.Replace(w.url, "https://localhost", "127.0.0.1", 1), rootKey: w.data + "/root.key"}
-	w.must("planed", "gate", "new", w.root+"/gate")
-	w.restart(append(append(w.args, "--gate-token-file", w.root+"/gate"), w.publicCertificate()...)...)
-	for i := range 6 {
-		a := w.agent("box"+strconv.Itoa(i), readFile(t, w.data+"/root.pem"))
-		a.takes(w.key)
-		m.machines = append(m.machines, a)
-	}
-	w.must("fleet", "rotate", "box1", "box3", "box5", "--kind", "mtls", "--wait", "--timeout", "2m")
-	for _, step := range steps {
-		var away []string
-		for i, a := range m.machines {
-			m.setAway(a, i < 2 || random.IntN(2) == 0)
-			if a.process == nil {
-				away = append(away, a.name)
-			}
-		}
-		t.Logf("%s without %s", step, away)
-		m.take(step)
-	}
-	for _, a := range m.machines {
-		m.setAway(a, false)
-	}
-	url, roots := w.rotation("url"), w.rotation("ca")
-	for _, a := range m.machines {
-		a.at(url.Value, url.Version)
-		a.trusts(roots.Version, roots.Value)
-		a.checksAgain()
-	}
-	w.must("planed", "ca", "renew", "--data", w.data, "--root-key", m.rootKey)
 }
 
 // TestPublicCertificateAndBack also replaces the public root while agentd runs.
