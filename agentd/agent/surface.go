@@ -159,7 +159,9 @@ func (a *Agent) Identity() wire.Identity {
 		OrderAudience: OrderAudience(a.Dirs.Data), OrderRecipient: a.orderRecipient(), Version: a.Version}
 	if st.Record != nil {
 		row := &wire.IdentityRow{Machine: st.Record.Machine, ConfirmedAt: wire.Time{Time: st.Record.At}, AgeS: time.Since(st.Record.At).Seconds()}
+		row.FirstCheck = !a.latched.Load() // the socket can open before the loop exists
 		if l := a.loop.Load(); l != nil {
+			row.FirstCheck = l.Starting() // before Fresh, because the check can end in between
 			row.Fresh = l.Fresh()
 			if age, ok := l.Answered(); ok {
 				row.AgeS = age.Seconds()

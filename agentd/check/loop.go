@@ -69,6 +69,8 @@ const (
 	askAgainFor    = 30 * 24 * time.Hour
 	lastBudget     = 5 * time.Second // time limit for the last check before agentd stops
 	workBudget     = time.Minute
+	// firstWithin is how long the first check counts as under way. A loop without a credential never makes one.
+	firstWithin = time.Minute
 )
 
 // Plane is a client for the plane.
@@ -129,6 +131,7 @@ type Loop struct {
 	mu                sync.Mutex
 	last              wire.LastCheck
 	lastElapsed       time.Duration // Clock.Elapsed at the last check; setting the clock does not change it
+	initElapsed       time.Duration // Clock.Elapsed at Init
 	lastOK            time.Time
 	okElapsed         time.Duration // Clock.Elapsed at the last accepted check
 	clockProblem      string        // the result of ClockProblem
@@ -169,6 +172,7 @@ func (l *Loop) Init() {
 		l.Clock = clock.New(clock.Fixed(l.Now))
 	}
 	l.last.IntervalS = l.pace.interval.Seconds()
+	l.initElapsed = l.Clock.Elapsed()
 }
 
 // stripMonotonic removes the monotonic clock reading, which stops while the machine
@@ -209,6 +213,13 @@ func (l *Loop) Answered() (age time.Duration, ok bool) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	return max(0, l.Clock.Elapsed()-l.okElapsed), !l.lastOK.IsZero()
+}
+
+// Starting reports whether the first check has no result yet.
+func (l *Loop) Starting() bool {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return l.last.At.IsZero() && l.Clock.Elapsed()-l.initElapsed < firstWithin
 }
 
 // Fresh reports whether the plane has accepted a check within the last two intervals plus 20 seconds.

@@ -77,6 +77,8 @@ type IdentityRow struct {
 	ConfirmedAt Time    `json:"confirmed_at"`
 	AgeS        float64 `json:"age_s"` // the time since ConfirmedAt
 	Fresh       bool    `json:"fresh"` // AgeS is at most two check intervals plus 20 seconds
+	// FirstCheck is true while the agent's first check since its start is under way. Fresh then says nothing about the plane.
+	FirstCheck bool `json:"first_check,omitempty"`
 }
 
 // SchemaAgent is the schema of AgentStatus, which `agentd status` and `agentd id` print.

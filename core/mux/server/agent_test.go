@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"fleet.example/fleet/core/secret"
+	"fleet.example/fleet/core/wire"
 )
 
 func TestWarningShowsNoNegativeAge(t *testing.T) {
@@ -34,6 +35,30 @@ func TestClientGetsNoOutdatedWarning(t *testing.T) {
 			if checks != 1 {
 				t.Errorf("%d checks, want one, and none without a warning", checks)
 			}
+		}
+	})
+}
+
+func TestNoWarningDuringFirstCheck(t *testing.T) { // R5
+	machine := wire.NewMachineID()
+	g := &agent{server: new(Server), machine: machine}
+	for _, first := range []bool{true, false} {
+		id := &wire.Identity{Machine: machine, Credential: wire.CredentialUnproven, Row: &wire.IdentityRow{Machine: machine, FirstCheck: first}}
+		warning, err := g.match(id)
+		if err != nil || (warning == "") != first {
+			t.Errorf("first check %t: %q, %v", first, warning, err)
+		}
+	}
+}
+
+func TestIdentityFromFirstCheckIsCheckedAgain(t *testing.T) { // R5
+	synctest.Test(t, func(t *testing.T) {
+		g := &agent{server: new(Server), token: secret.Of("token"), early: true, matched: time.Now()}
+		time.Sleep(2 * warningHolds)
+		checked := false
+		g.refreshWarning(t.Context(), func() { checked = true })
+		if !checked {
+			t.Error("a failure of the first check would go unmentioned")
 		}
 	})
 }

@@ -1,0 +1,33 @@
+package e2e
+
+import (
+	"sync"
+	"testing"
+
+	"fleet.example/fleet/core/wire"
+)
+
+func TestIdentitySaysThatFirstCheckIsUnderWay(t *testing.T) { // R5
+	m, p, _ := installed(t)
+	m.startAndCheck()
+	m.waitFor("the machine's record", func() bool { return m.stored("row.json") != "" })
+	m.kill()
+
+	p.Lock() // the plane answers nothing
+	release := sync.OnceFunc(p.Unlock)
+	defer release()
+	m.start()
+	client := m.client()
+	id, err := client.Identity(ctx(t))
+	checkEnded := m.status().LastCheck != nil // on a slow computer, it can time out
+	release()
+	if err != nil || id.Row.Fresh || !id.Row.FirstCheck && !checkEnded {
+		t.Fatalf("%+v, %v", id, err)
+	}
+
+	m.waitForStatus("the end of the check", func(s wire.AgentStatus) bool { return s.LastCheck != nil })
+	id, err = client.Identity(ctx(t))
+	if err != nil || id.Row.FirstCheck {
+		t.Errorf("%+v, %v", id, err)
+	}
+}
