@@ -141,17 +141,23 @@ func (c *Client) begin(ctx context.Context, req wire.SessionRequest, f *follower
 			return "", nil, err
 		case f.back.patience < 0, known != nil && known.Exit == fault.Refused: // another attempt would not help, for example because a person stopped the agent
 			return id, nil, err
+		case LoginRefused(err):
+			return id, nil, f.startUnknown(id, err)
 		case said == "", prepared:
 			f.back.restart()
 		case time.Now().After(f.back.deadline):
-			return id, nil, fault.New(fault.Unreachable, "connection_lost", "cannot find out whether session %s started: %w", id, err).
-				WithHint("to see whether the session exists, run: fleet sessions %s", cmp.Or(f.Machine, "MACHINE"))
+			return id, nil, f.startUnknown(id, err)
 		}
 		if why := err.Error(); why != said {
 			said = why
 			f.notice("no answer (" + why + "), trying again")
 		}
 	}
+}
+
+func (f *follower) startUnknown(id string, err error) error {
+	return fault.New(fault.Unreachable, "connection_lost", "cannot find out whether session %s started: %w", id, err).
+		WithHint("to see whether the session exists, run: fleet sessions %s", cmp.Or(f.Machine, "MACHINE"))
 }
 
 // askFor sends the request once, after a pause if this is a retry. It returns the time at which it obtained
@@ -346,7 +352,7 @@ func (c *Client) reopen(ctx context.Context, id string, f *follower) (*Stream, e
 			return s, nil
 		case isMissing(err):
 			return nil, err
-		case time.Now().After(f.back.deadline):
+		case LoginRefused(err), time.Now().After(f.back.deadline):
 			return nil, f.connectionLost(id, err)
 		}
 		if why := err.Error(); why != said && ctx.Err() == nil {

@@ -181,6 +181,12 @@ func connectionEnded(ctx context.Context, err error) bool {
 	return err != nil && ctx.Err() == nil && !errors.As(err, new(*fault.Error))
 }
 
+// LoginRefused reports whether an SSH server has refused the login. Nothing may try again then, because servers ban an
+// address after a few refusals.
+func LoginRefused(err error) bool {
+	return err != nil && fault.Of(err).Code == wire.CodeAuthFailed
+}
+
 // unreached returns the error to report for a request that got no response.
 func unreached(ctx context.Context, err error) error {
 	var ue *url.Error // unwrap url.Error, whose text would show an internal URL

@@ -98,7 +98,7 @@ func (c *Client) Read(ctx context.Context, p string, from, limit int64, w io.Wri
 		if r.at > before {
 			failed = 0
 		}
-		if failed++; failed >= readTries || ctx.Err() != nil {
+		if failed++; failed >= readTries || ctx.Err() != nil || LoginRefused(err) {
 			return nil, err
 		}
 		select {

@@ -33,8 +33,8 @@ func (p *persistent) connected() {
 }
 
 // run calls once() in a reconnect loop. Each call serves one connection and reports whether it made progress.
-// The loop ends when ctx is done, when once() returns a finalError, or when reconnecting times out. A failure
-// of the very first connection is not retried.
+// The loop ends when ctx is done, when once() returns a finalError, when the login is refused, or when reconnecting
+// times out. A failure of the very first connection is not retried.
 func (p *persistent) run(ctx context.Context, once func() (useful bool, err error)) error {
 	back := newRedial(p.patience)
 	for {
@@ -45,7 +45,7 @@ func (p *persistent) run(ctx context.Context, once func() (useful bool, err erro
 			return final.err
 		case ctx.Err() != nil:
 			return ctx.Err()
-		case !p.begun || back.patience < 0:
+		case !p.begun || back.patience < 0 || LoginRefused(err):
 			return err
 		}
 		if !p.up.IsZero() {

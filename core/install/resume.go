@@ -15,6 +15,7 @@ import (
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/install/lock"
 	"fleet.example/fleet/core/ssh"
+	"fleet.example/fleet/core/wire"
 )
 
 // An upload continues on a new connection if its connection is lost.
@@ -105,7 +106,7 @@ func (c *ownedSSH) reconnect(ctx context.Context, data string, holder []byte) ([
 		if err == nil {
 			break
 		}
-		if fault.Of(err).Exit != fault.Unreachable || time.Now().After(end) {
+		if f := fault.Of(err); f.Exit != fault.Unreachable || f.Code == wire.CodeAuthFailed || time.Now().After(end) {
 			return nil, err
 		}
 		select {

@@ -18,6 +18,7 @@ import (
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/ssh/hostkey"
 	"fleet.example/fleet/core/ssh/sshconfig"
+	"fleet.example/fleet/core/wire"
 	"fleet.example/fleet/core/wire/privacy"
 	"fleet.example/fleet/plugins/sdk/sshlogin"
 )
@@ -293,7 +294,7 @@ func (c *Conn) explain(err error) error {
 
 // Refused returns the error for a refused login, given the error text of the handshake.
 func (p *Peer) Refused(text string) error {
-	f := fault.New(fault.Unreachable, "auth_failed", "cannot log in to %s: %s", p.Config, strings.TrimPrefix(text, "ssh: handshake failed: "))
+	f := fault.New(fault.Unreachable, wire.CodeAuthFailed, "cannot log in to %s: %s", p.Config, strings.TrimPrefix(text, "ssh: handshake failed: "))
 	if strings.Contains(text, sshlogin.TooMany) {
 		return f.WithHint("the server hung up before fleet had offered all keys: name the right key with -i or IdentityFile, so that it is offered first,\n" +
 			"or set IdentitiesOnly yes, so that the ssh-agent's other keys are not offered")

@@ -26,6 +26,9 @@ const (
 // parameter. Older agents ignore the parameter and omit the header.
 const HeaderAfter = "Fleet-After"
 
+// CodeAuthFailed means that an SSH server has refused the login.
+const CodeAuthFailed = "auth_failed"
+
 // Error codes that the agent's socket API returns.
 const (
 	CodeDraining         = "draining"

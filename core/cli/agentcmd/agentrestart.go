@@ -20,7 +20,7 @@ func Restart(via reach.Reach) fanout.Do {
 
 func restartAgent(ctx context.Context, agent *reach.Agent) (*wire.AgentStatus, error) {
 	before, err := agent.Restart(ctx)
-	if f := fault.Of(err); f != nil && f.Exit == fault.Unreachable { // the agent does not answer, and no person has stopped it
+	if f := fault.Of(err); reach.Unreachable(err) && f.Code != "stopped" { // the agent does not answer, and no person has stopped it
 		return agent.Target.Control(ctx, "restart")
 	}
 	if err != nil {
@@ -40,6 +40,9 @@ func awaitRestart(ctx context.Context, a *agentclient.Client, before *wire.Agent
 		s, err := a.Status(ctx)
 		if err == nil && s.RestartedSince(before) {
 			return s, nil
+		}
+		if agentclient.LoginRefused(err) {
+			return nil, err
 		}
 		select {
 		case <-ctx.Done():

@@ -304,6 +304,9 @@ func (f *forwarding) follow(ctx context.Context, id string, end context.CancelCa
 		case err != nil && fault.Of(err).Code == wire.CodeNotFound, err == nil && sessionEnded(*s):
 			end(fault.New(fault.Failure, "session_ended", "session %s has ended, so the forward ends too", id))
 			return
+		case agentclient.LoginRefused(err):
+			end(err)
+			return
 		}
 	}
 }

@@ -34,8 +34,8 @@ type Reach struct {
 }
 
 // Unreachable reports whether the error means that no agent answered. Either the agent is down, or
-// a person has stopped it.
+// a person has stopped it. A refused login does not count, because another attempt could earn a ban.
 func Unreachable(err error) bool {
 	f := fault.Of(err)
-	return f != nil && (f.Exit == fault.Unreachable || f.Code == "stopped")
+	return f != nil && f.Code != wire.CodeAuthFailed && (f.Exit == fault.Unreachable || f.Code == "stopped")
 }
