@@ -177,7 +177,7 @@ func (a *API) signedView(doc *wire.MaterialRotation, s rotation.State, reported 
 // ends.
 func (a *API) inUse(kind string, s rotation.State) string {
 	if kind == wire.MaterialURL {
-		return a.Place.Own()[0]
+		return a.Place.InUse()
 	}
 	return a.Trust.InUse(s)
 }

@@ -68,6 +68,13 @@ func (u *URL) Now() *Now { return &u.now.Load().Now }
 // Current is the URL that the plane gives to people and new machines.
 func (u *URL) Current() string { return u.now.Load().url }
 
+// InUse returns the URL in plane.json. Unlike Own, it changes with Erase, and therefore before a rotation is done.
+func (u *URL) InUse() string {
+	u.mu.Lock()
+	defer u.mu.Unlock()
+	return u.plane.URL
+}
+
 // Own returns all URLs of the plane: current, former and upcoming ones.
 func (u *URL) Own() []string { return u.now.Load().own }
 

@@ -138,6 +138,9 @@ func TestURLRotationSurvivesRestartAtEveryStep(t *testing.T) { // R26
 		if err := u.Erase(version); err != nil {
 			t.Fatal(err)
 		}
+		if got := u.InUse(); got != "https://"+to {
+			t.Errorf("the rotation can end now, but the plane says that it uses %s", got)
+		}
 		// The plane is killed after it wrote plane.json, but before the store recorded the end of
 		// the rotation.
 		u = start(t, dir, st)
