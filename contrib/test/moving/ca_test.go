@@ -11,6 +11,8 @@ import (
 	"fleet.example/fleet/core/operator"
 	"fleet.example/fleet/core/planeclient"
 	"fleet.example/fleet/core/wire"
+	"fleet.example/fleet/planed/admin"
+	"fleet.example/fleet/planed/datadir"
 )
 
 // newRoot creates a root certificate in the plane's data directory, and waits until the plane
@@ -41,6 +43,20 @@ func (a *agent) trusts(version int64, roots string) {
 			return errorf("version %d", p.TrustVersion)
 		}
 		return nil
+	})
+}
+
+// awaitRootsConfirmed waits until the plane knows that every machine has the latest roots. A machine stores them first,
+// and reports them with a later check. Until then, planed ca renew refuses.
+func (w *world) awaitRootsConfirmed() {
+	w.t.Helper()
+	plane := must(admin.Dial(w.data, datadir.FileSocket))
+	w.poll("the machines to confirm the roots", func() error {
+		behind, err := plane.BehindOnRoots(w.t.Context())
+		if err == nil && behind.Count > 0 {
+			return errorf("not yet: %s", behind)
+		}
+		return err
 	})
 }
 
@@ -129,6 +145,7 @@ func TestCARotation(t *testing.T) { // R26, R27
 	}
 
 	// After the intermediate CA is renewed, only the new root verifies the plane.
+	w.awaitRootsConfirmed()
 	keys, err := os.ReadDir(w.root)
 	if err != nil {
 		t.Fatal(err)

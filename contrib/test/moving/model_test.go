@@ -180,5 +180,6 @@ func TestMachinesReturnAfterAnyRotations(t *testing.T) { // R26, R27
 		a.trusts(roots.Version, roots.Value)
 		a.checksAgain()
 	}
+	w.awaitRootsConfirmed()
 	w.must("planed", "ca", "renew", "--data", w.data, "--root-key", m.rootKey)
 }
