@@ -48,7 +48,7 @@ func (w *world) publicCertificate() (flags []string) {
 	writeText(w.t, w.root+"/system.pem", string(ca.EncodeCert(root)))
 	writeText(w.t, w.root+"/public.pem", string(ca.EncodeCert(leaf)))
 	writeText(w.t, w.root+"/public.key", string(must(ca.EncodeKey(key))))
-	w.env = append(w.env, "SSL_CERT_FILE="+w.root+"/system.pem")
+	w.env = append(w.env, "SSL_CERT_FILE="+w.root+"/system.pem", "SSL_CERT_DIR="+w.t.TempDir())
 	return []string{"--tls-cert", w.root + "/public.pem", "--tls-key", w.root + "/public.key"}
 }
 
