@@ -1,7 +1,6 @@
 package e2e
 
 import (
-	"errors"
 	"fmt"
 	"io/fs"
 	"os"
@@ -98,14 +97,15 @@ const (
 	deletePlane     = "rm -rf /var/lib/fleet /var/log/fleet && userdel fleet\n"
 )
 
-// begin creates the plane, installs the agent, and runs a command over a shared connection.
+// begin creates the plane, installs the agent, and runs a command over a shared connection. That connection must
+// start no automatic update: the mux looks for a newer artifact two seconds later, and an upgrade may have brought one by then.
 func (s *station) begin() {
 	s.t.Helper()
 	out := s.as("root", strings.NewReplacer("HOST", "localhost", "NAME", "dana").Replace(createPlane)+"install -o dana -m 600 /var/lib/fleet/owner.invite /home/dana/")
 	s.as("dana", fmt.Sprintf(`fleet login https://localhost:8443 --ca-pin %s --invite-file owner.invite --key key
 fleet install mo@h1 -i key --name box --fingerprint %s
 fleet mux start
-test "$(fleet exec box -- id -un)" = mo`, regexp.MustCompile(`sha256:\w+`).FindString(out), s.fingerprint(s.h)))
+test "$(FLEET_UPDATES=never fleet exec box -- id -un)" = mo`, regexp.MustCompile(`sha256:\w+`).FindString(out), s.fingerprint(s.h)))
 }
 
 // beginReleased is like begin, but uses the released programs. That release has no packages, so beginReleased copies
@@ -130,12 +130,9 @@ systemctl reenable planed`)
 	s.as("dana", `export FLEET_UPDATES=never
 fleet mux start # a command at a terminal does this by itself, which ends the released fleet-host
 fleet exec box -- true`)
-	s.poll("the released agent's report at the new plane", func() error {
-		if shown := s.as("dana", "fleet show box --json"); !strings.Contains(shown, released.First.Name()) {
-			return errors.New(shown)
-		}
-		return nil
-	})
+	if shown := s.as("dana", "fleet show box --json"); !strings.Contains(shown, released.First.Name()) {
+		s.t.Fatalf("want the released agent at the new plane, got %s", shown)
+	}
 	s.as("dana", `version=$(fleet version | cut -d' ' -f2)
 fleet update box
 test "$(fleet exec box -- sh -c '"$FLEET_AGENTD" version')" = "agentd $version"`)
