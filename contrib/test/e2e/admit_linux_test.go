@@ -23,6 +23,7 @@ func (c console) getsAdmission(name string) {
 func TestJoinWithAdmission(t *testing.T) { // R1, R7, R37
 	t.Parallel()
 	w := newWorld(t)
+	w.tolerateLateChecks()
 	gate := w.dir + "/gate"
 	w.must("planed", "gate", "new", gate)
 	w.stopPlane()

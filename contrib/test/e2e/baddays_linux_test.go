@@ -158,14 +158,8 @@ func TestInstallOverDamagedCredential(t *testing.T) { // R6, R21
 	}
 	for _, damage := range damages {
 		doc := w.install(h, damage, damage)
-		w.poll("the second generation", func() error {
-			if m := w.show(damage); m.Credential.Generation < 2 || m.Credential.NextPending {
-				return fmt.Errorf("%+v", m.Credential)
-			}
-			return nil
-		})
-		// Stop the agent before damaging its credential file. The plane shows the new generation before the agent has
-		// finished the rotation, so a running agent could still overwrite the damaged file. With its copy, the agent would repair it.
+		w.awaitRotated(h, damage)
+		// Stop the agent and delete the file's copy, or the agent would repair the damage.
 		w.sh(h, damage, "systemctl --user stop fleet-agent; rm -f "+file+".copy; "+tear[damage]+"; systemctl --user start fleet-agent")
 		w.poll("the agent to report the damage and keep running", func() error {
 			out := w.sh(h, damage, "~/.local/share/fleet-agent/*/current/agentd status --json || true")
@@ -183,7 +177,7 @@ func TestInstallOverDamagedCredential(t *testing.T) { // R6, R21
 			w.must("fleet", "delete", doc.Machine.ID)
 			w.install(h, damage, damage)
 		}
-		w.must("fleet", "wait", damage, "--for", "present", "--timeout", "30s")
+		w.must("fleet", "wait", damage, "--for", "present", "--timeout", longTimeout)
 		if r := w.run("fleet", "exec", damage, "--", "echo", "here"); r.out != "here\n" {
 			t.Errorf(`want the output "here" after the repair, got %s`, r)
 		}

@@ -164,7 +164,7 @@ func TestMachineWithoutSSH(t *testing.T) { // R3, R4, R7, R29, R34
 	dana.types("$agentd signers ls | grep colleague", 1, "")
 
 	dana.orders("box", `"$FLEET_AGENTD" uninstall`, 0, "--alone")
-	w.must("fleet", "wait", "box", "--for", "stopped", "--timeout", "1m")
+	w.must("fleet", "wait", "box", "--for", "stopped", "--timeout", longTimeout)
 	if reason := w.show("box").Lifecycle.Reason; reason == nil || *reason != wire.ReasonUninstall {
 		t.Error("the plane cannot tell the uninstall from a shutdown:", w.must("fleet", "show", "box"))
 	}

@@ -52,17 +52,17 @@ func TestMachineReportsCapacityAndAnswersRequests(t *testing.T) { // R16, R30, R
 	prints(`"state": "blocked"`, "probe", "box", "--request", "--json")
 	w.fails(8, "enable-linger dana", "wait", "box", "--for", "ready", "--timeout", "10ms")
 	w.sh(h, "root", "loginctl enable-linger dana")
-	w.must("fleet", "wait", "box", "--for", "ready", "--timeout", "1m")
+	w.must("fleet", "wait", "box", "--for", "ready", "--timeout", longTimeout)
 
-	out := prints(`an order started`, "logs", "box", "--request", "--wait", "--timeout", "1m")
+	out := prints(`an order started`, "logs", "box", "--request", "--wait", "--timeout", longTimeout)
 	if out += w.must("fleet", "logs", "box"); strings.Contains(out, "hushed") {
 		t.Errorf("the log contains a command, a variable or output: %s", out)
 	}
-	prints(`^.+\n.+\n$`, "logs", "box", "--request", "--wait", "--timeout", "1m", "-n", "2")
+	prints(`^.+\n.+\n$`, "logs", "box", "--request", "--wait", "--timeout", longTimeout, "-n", "2")
 
 	// A request to upload a long log stays pending while the agent is stopped, and survives a crash of the plane.
 	w.must("fleet", "stop", "box")
-	w.must("fleet", "wait", "box", "--for", "stopped", "--timeout", "1m")
+	w.must("fleet", "wait", "box", "--for", "stopped", "--timeout", longTimeout)
 	prints(`stopped \(person\)`, "ls")
 	w.sh(h, "dana", `cd .local/share/fleet-agent/*/log && seq -f 'line %g: open /home/dana/file: refused' 20000 >agentd.log.1`)
 	w.fails(8, "the agent is stopped", "logs", "box", "--request", "-n", "20000", "--wait", "--timeout", "10ms")

@@ -51,11 +51,11 @@ func TestInstallerFollowsChangesOfAccount(t *testing.T) { // R6
 	w.fails(9, "fleet start", install...)
 	w.must("fleet", "start", "box")
 
-	w.must("fleet", "wait", "box", "--for", "ready", "--timeout", "60s")
+	w.must("fleet", "wait", "box", "--for", "ready", "--timeout", longTimeout)
 	w.damageBeyondRepair(h, dataGlob, "installation", "mv installation away")
 	w.fails(9, "files at", "uninstall", "box")
 	w.sh(h, "dana", "systemctl --user stop fleet-agent && rm -rf ~/.local")
-	w.must("fleet", "wait", "box", "--for", "stopped", "--timeout", "60s")
+	w.must("fleet", "wait", "box", "--for", "stopped", "--timeout", longTimeout)
 	w.must("fleet", "uninstall", "box")
 	w.nothing(h, "dana", "find ~ -name 'fleet-agent*'")
 
@@ -88,8 +88,14 @@ func TestInstallerTellsLookalikeHostsApart(t *testing.T) { // R6, R28
 	w.sh(h2, "root", "mkdir -p /var/lib/dbus; cp --remove-destination /etc/machine-id /var/lib/dbus/; : >/etc/machine-id")
 	w.fails(9, "that shares this home", append([]string{"uninstall"}, w.dest(h2, "dana")...)...)
 
-	// h2 becomes a clone with its own disk.
-	w.sh(h2, "root", newMachineID+" && cp -a /home/dana /home/copy && mount --bind /home/copy /home/dana && rm -f "+dataGlob+"/shared && "+restartAccount)
+	// h2 becomes a clone with its own disk. Neither host's service may run during the copy, because cp fails if a file
+	// disappears.
+	w.awaitRotated(h1, "dana")
+	w.sh(h2, "root", "systemctl stop user@$(id -u dana)")
+	w.sh(h1, "dana", "systemctl --user stop fleet-agent")
+	w.sh(h2, "root", "cp -a /home/dana /home/copy")
+	w.sh(h1, "dana", "systemctl --user start fleet-agent")
+	w.sh(h2, "root", newMachineID+" && mount --bind /home/copy /home/dana && rm -f "+dataGlob+"/shared && "+restartAccount)
 	w.nothing(h2, "dana", "systemctl --user is-active fleet-agent | grep -vx active")
 	w.fails(9, "has the identity of one", w.installArgs(h2, "dana", "two")...)
 }

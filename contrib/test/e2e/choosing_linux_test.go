@@ -13,13 +13,14 @@ import (
 func TestManyMachinesAreGroupedAndHungOneIsEnded(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t)
+	w.tolerateLateChecks()
 	h := w.host(lab.HostSpec{Accounts: []lab.Account{{Name: "dana"}, {Name: "erin"}}})
 	table := "Name;Host;User;Fingerprint\r\n"
 	for name, account := range map[string]string{"web-2": "dana", "web-10": "erin"} {
 		table += strings.Join([]string{name, h.Addr(), account, w.fingerprint(h)}, ";") + "\r\n"
 	}
 	w.must("fleet", "install", "--hosts", w.saveScript("hosts.csv", table), "-i", w.lab.KeyPath())
-	w.must("fleet", "wait", "web-*", "--for", "ready", "--timeout", "2m")
+	w.must("fleet", "wait", "web-*", "--for", "ready", "--timeout", longTimeout)
 
 	const grouped = "---------------\nweb-[2,10] (2)\n---------------\nLinux\n"
 	for _, args := range [][]string{

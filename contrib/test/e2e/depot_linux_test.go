@@ -53,7 +53,7 @@ func (w *world) hostWithoutLink(name string) *lab.Host {
 	w.t.Helper()
 	h := w.host(lab.HostSpec{Name: name})
 	w.install(h, "dana", name)
-	w.must("fleet", "wait", name, "--for", "ready", "--timeout", "1m")
+	w.must("fleet", "wait", name, "--for", "ready", "--timeout", longTimeout)
 	w.must("fleet", "run", name, "--", "true")
 	// The machine reaches the built-in depot only through its proxy.
 	w.input(fakeproxy.Start(w.t, "http", w.lab.PlaneAddr()).URL, "fleet", "proxy", "set", name, "--proxy-file", "-")
@@ -144,7 +144,7 @@ func (w *world) carriesFiles() {
 
 	w.fails(0, "cannot fetch", "run", "kiosk", "--id", "missing", "--fetch", "nothing", "--", "true")
 	w.fails(3, "packed no file", "order", "output", "kiosk/missing", "--to", w.dir+"/missing")
-	w.fails(143, "timed_out", "run", "kiosk", "--id", "cut", "--timeout", "1s", "--fetch", "log", "--", "sh", "-c", "echo so far >log; sleep 60")
+	w.fails(143, "timed_out", "run", "kiosk", "--id", "cut", "--timeout", "5s", "--fetch", "log", "--", "sh", "-c", "echo so far >log; sleep 600")
 	w.must("fleet", "order", "output", "cut", "--to", w.dir+"/cut")
 	w.wantFile("cut/kiosk/log", "so far\n")
 }
@@ -193,6 +193,7 @@ systemctl enable --now depotd`)
 func TestDepotBringsOutputWithoutSSH(t *testing.T) { // R39
 	t.Parallel()
 	w := newWorld(t)
+	w.tolerateLateChecks()
 	h := w.hostWithoutLink("kiosk")
 	w.fails(7, "see fleet help depot", "run", "kiosk", "--id", "before", "--", "sh", "-c", "echo left behind; exit 7")
 	w.fails(5, "see fleet help depot", "order", "output", "before")

@@ -134,6 +134,7 @@ func TestDepotInS3Bucket(t *testing.T) { // R39
 	t.Parallel()
 	weed := needSeaweedFS(t)
 	w := newWorld(t)
+	w.tolerateLateChecks()
 	place := w.startS3(weed)
 	h := w.hostWithoutLink("kiosk")
 	use := []string{"depot", "use", "s3://bucket/fleet", "--endpoint", place.URL, "--pin", place.Pin}
@@ -163,6 +164,7 @@ func TestGuideWithoutSSHWorksWithS3(t *testing.T) { // R4, R39
 	t.Parallel()
 	weed := needSeaweedFS(t)
 	w := newWorld(t)
+	w.tolerateLateChecks()
 	place := w.startS3(weed)
 	w.env = append(w.env, "AWS_ACCESS_KEY_ID="+s3AccessKey, "AWS_SECRET_ACCESS_KEY="+s3SecretKey)
 	w.must("fleet", "depot", "use", "s3://bucket/fleet", "--endpoint", place.URL, "--pin", place.Pin)

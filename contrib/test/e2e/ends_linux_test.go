@@ -66,7 +66,7 @@ func (w *world) sessionOfOrder(order string) wire.Session {
 // wantCutOff waits for an order, which must fail because it was cut off with this cause.
 func (w *world) wantCutOff(order, cause string) {
 	w.t.Helper()
-	r := w.run("fleet", "order", "wait", order, "--timeout", "2m", "--json")
+	r := w.run("fleet", "order", "wait", order, "--timeout", longTimeout, "--json")
 	if r.exit == 0 || !strings.Contains(r.out, `"code": "`+cause+`"`) {
 		w.t.Errorf("want order %s to fail with the code %s, got %s", order, cause, r)
 	}
@@ -164,7 +164,8 @@ func TestJobEndsWithoutCgroup(t *testing.T) { // R34
 	w.must("fleet", "order", "wait", "alone")
 
 	// An agent that a command has started is not part of the command's job.
-	starter := w.detach("box", "sh "+dataGlob+"/service/fleet-agent.sh restart; sleep 1005")
+	starter := w.detach("box", "until [ -e go ]; do sleep 0.1; done; sh "+dataGlob+"/service/fleet-agent.sh restart; sleep 1005")
+	w.sh(h, "dana", "touch go") // the restart must not cut off the answer to fleet exec
 	w.waitForSleeps(h, 1005, 1)
 	w.waitForSession("the new agent", func(s wire.Session) bool { return s.ID == starter.ID })
 	w.detach("box", "sleep 1006")

@@ -159,7 +159,7 @@ func TestEnrollByCode(t *testing.T) { // R7, R8, R29
 	}
 	// Enrolling does not remove the latch (R29).
 	w.must("fleet", "stop", "box")
-	w.must("fleet", "wait", "box", "--for", "stopped", "--timeout", "30s")
+	w.must("fleet", "wait", "box", "--for", "stopped", "--timeout", longTimeout)
 	if err := <-w.enroll(h, "dana").done; err == nil || !strings.Contains(w.sh(h, "dana", "cat enroll.err"), "a person stopped it") {
 		t.Errorf("want an error that a person stopped the agent, got %v: %s", err, w.sh(h, "dana", "cat enroll.err"))
 	}
@@ -167,7 +167,7 @@ func TestEnrollByCode(t *testing.T) { // R7, R8, R29
 		t.Errorf("want a stopped agent, got %+v", m.Lifecycle)
 	}
 	w.must("fleet", "start", "box")
-	w.must("fleet", "wait", "box", "--for", "ready", "--timeout", "30s")
+	w.must("fleet", "wait", "box", "--for", "ready", "--timeout", longTimeout)
 
 	// A deleted machine returns only when a person enrolls it again. It then gets a new
 	// machine ID.
@@ -215,7 +215,7 @@ func TestEnrollSurvivesPlaneRestart(t *testing.T) { // R19
 		if err != nil {
 			t.Fatalf("want a successful enroll, got %v: %s", err, w.sh(h, "dana", "cat enroll.err"))
 		}
-	case <-time.After(time.Minute):
+	case <-time.After(pollLimit):
 		t.Fatal("enroll still waits: ", w.sh(h, "dana", "cat enroll.err"))
 	}
 	w.present("box")

@@ -12,6 +12,7 @@ import (
 func TestFactsSayWhatRunsWhere(t *testing.T) { // R18, R44
 	t.Parallel()
 	w := newWorld(t)
+	w.tolerateLateChecks()
 	shop, office := w.host(lab.HostSpec{}), w.host(lab.HostSpec{Name: "h2"})
 	w.install(shop, "dana", "shop")
 	w.install(office, "dana", "office")
@@ -43,7 +44,7 @@ func TestFactsSayWhatRunsWhere(t *testing.T) { // R18, R44
 	w.sh(office, "dana", "test ! -e chosen")
 
 	w.must("fleet", "stop", "office")
-	w.must("fleet", "wait", "office", "--for", "absent", "--timeout", "2m")
+	w.must("fleet", "wait", "office", "--for", "absent", "--timeout", longTimeout)
 	prints(`^FACT.KERNEL +MACHINES +PRESENT\n`+kernel+` +2 +1\n$`, "ls", "--count-by", "fact.kernel")
 	prints(`(?s)"values": \{\s*"fact.app": "2.1, beta"\s*\},\s*"machines": 1,\s*"present": 1`, "ls", "--count-by", "fact.app", "--json")
 

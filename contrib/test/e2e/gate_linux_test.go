@@ -104,7 +104,7 @@ func TestGateRotation(t *testing.T) { // R26
 	if a, b := w.checkWithGate(first.Value), w.checkWithGate(w.token(file+".secondary").Value); a != http.StatusBadRequest || b != http.StatusBadRequest {
 		t.Errorf("both versions must be accepted, got status %d and %d", a, b)
 	}
-	w.must("fleet", "rotate", "gate", "--resume", "--leave", "asleep", "--timeout", "120s")
+	w.must("fleet", "rotate", "gate", "--resume", "--leave", "asleep", "--timeout", longTimeout)
 	holds("awake", awake, 2)
 	if now := w.token(file); now.Version != 2 || now.Value == first.Value || w.checkWithGate(now.Value) != http.StatusBadRequest {
 		t.Errorf("the plane's file holds version %d", now.Version)
@@ -137,7 +137,7 @@ func TestGateRotation(t *testing.T) { // R26
 	if err != nil {
 		t.Fatal(err)
 	}
-	if err := json.Unmarshal([]byte(w.must("fleet", "drill", "rotate", "--json", "--timeout", "120s")), &doc); err != nil || doc.State != wire.RotationDrilled || doc.Version != 2 || len(doc.Missed) != 0 {
+	if err := json.Unmarshal([]byte(w.must("fleet", "drill", "rotate", "--json", "--timeout", longTimeout)), &doc); err != nil || doc.State != wire.RotationDrilled || doc.Version != 2 || len(doc.Missed) != 0 {
 		t.Errorf("the drill ended as %+v, %v", doc, err)
 	}
 	holds("awake", awake, 2)

@@ -20,7 +20,7 @@ import (
 // calls do() with the PID of fleet. fleet is paused meanwhile, so that it cannot finish before do() has had its effect.
 func (w *world) doAtStep(step string, do func(pid int), args ...string) result {
 	w.t.Helper()
-	ctx, cancel := context.WithTimeout(w.t.Context(), 3*time.Minute)
+	ctx, cancel := context.WithTimeout(w.t.Context(), hangAfter)
 	defer cancel()
 	c := w.cmd(ctx, "fleet", args...)
 	c.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}
@@ -134,7 +134,7 @@ func TestInterruptedInstallCanBeRepeated(t *testing.T) { // R6
 		t.Errorf("the plane has %d machines, want 4", n)
 	}
 	for _, name := range []string{"dana", "eve", "finn", "gus"} {
-		w.must("fleet", "wait", name, "--for", "present", "--timeout", "30s")
+		w.must("fleet", "wait", name, "--for", "present", "--timeout", longTimeout)
 	}
 }
 
@@ -233,7 +233,7 @@ func TestUnwritableCrontabIsReported(t *testing.T) { // R30
 		}
 		return fmt.Errorf("%+v", m.Readiness)
 	})
-	w.must("fleet", "wait", "box", "--for", "ready", "--timeout", "30s")
+	w.must("fleet", "wait", "box", "--for", "ready", "--timeout", longTimeout)
 	w.must("fleet", "uninstall", "box")
 	w.nothing(h, "dana", "ls -d "+dataGlob+" 2>/dev/null; pgrep -a -u $(id -u) 'agentd|supervise'")
 }

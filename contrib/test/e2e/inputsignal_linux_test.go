@@ -38,7 +38,7 @@ func TestOneSignalEndsWaitForInput(t *testing.T) {
 				t.Fatal(err)
 			}
 			defer input.Close()
-			ctx, cancel := context.WithTimeout(t.Context(), 30*time.Second)
+			ctx, cancel := context.WithTimeout(t.Context(), hangAfter)
 			defer cancel()
 			var stderr strings.Builder
 			c := w.cmd(ctx, "fleet", strings.Fields(line)...)
@@ -130,7 +130,7 @@ func signalEndsWaitForSSHAgent(t *testing.T, w *world, line string) {
 		t.Fatal(err)
 	}
 	defer silent.Close()
-	silent.SetDeadline(time.Now().Add(30 * time.Second))
+	silent.SetDeadline(time.Now().Add(pollLimit))
 	c := w.cmd(t.Context(), "fleet", strings.Fields(line)...)
 	c.Env = append(c.Environ(), "SSH_AUTH_SOCK="+silent.Addr().String())
 	endsAfterSignal(t, c, func() error {
@@ -165,7 +165,7 @@ func signalEndsWaitForReader(t *testing.T, w *world, line string) {
 // typeIntoScript runs a bash script on a terminal, with fleet in $0. It types the keys when the script
 // has printed "ready", and returns all output.
 func typeIntoScript(t *testing.T, w *world, script, keys string) string {
-	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+	ctx, cancel := context.WithTimeout(t.Context(), hangAfter)
 	defer cancel()
 	fleet := w.cmd(ctx, "fleet")
 	c := exec.CommandContext(ctx, "bash", "-c", script, fleet.Path)

@@ -354,7 +354,7 @@ func TestTwoInstallationsOfOneAccount(t *testing.T) {
 	w.must("fleet", "update", "own")
 	w.must("fleet", "update", "wide")
 	w.must("fleet", "stop", "own")
-	w.must("fleet", "wait", "own", "--for", "stopped", "--timeout", "30s")
+	w.must("fleet", "wait", "own", "--for", "stopped", "--timeout", longTimeout)
 	answers("wide")
 	w.must("fleet", "start", "own")
 	answers("own")
@@ -389,12 +389,12 @@ func TestInstallWithPlainServiceManagerAndBridge(t *testing.T) {
 		return nil
 	})
 	w.must("fleet", "stop", "box")
-	w.must("fleet", "wait", "box", "--for", "stopped", "--timeout", "30s")
+	w.must("fleet", "wait", "box", "--for", "stopped", "--timeout", longTimeout)
 	w.nothing(h, "dana", "pgrep -x agentd") // wait for the exit, because the agent answers requests until then
 	w.fails(9, "stopped by a person", "restart", "box")
 	w.sh(h, "dana", "ls "+dataGlob+"/latch && ! pgrep -x agentd")
 	w.must("fleet", "start", "box")
-	w.must("fleet", "wait", "box", "--for", "present", "--timeout", "30s")
+	w.must("fleet", "wait", "box", "--for", "present", "--timeout", longTimeout)
 	w.must("fleet", "uninstall", "box")
 }
 

@@ -234,13 +234,10 @@ Host box
 		t.Errorf(`want the output "here", got %s`, r)
 	}
 
-	// systemctl restart returns before sshd listens, so the test waits until this script prints nothing.
-	const sshdDown = "ss -Hltn 'sport = :2022' | grep -q . || echo sshd does not listen"
-
 	// A changed host key of the second jump host stops every connection, and the error
 	// names that host.
 	w.sh(second, "root", "rm /etc/ssh/ssh_host_*; ssh-keygen -A >/dev/null; systemctl restart ssh")
-	w.nothing(second, "root", sshdDown)
+	w.awaitSSHD(second, "2022")
 	w.fails(255, "jump host", "--no-mux", "exec", "box", "--", "true")
 	r := w.fails(6, "host key changed: ["+second.Addr()+"]:2022 via "+first.Addr(), append([]string{"test", "box"}, config...)...)
 	if !strings.Contains(r.err, "jump host kay@"+second.Addr()+":2022") || !strings.Contains(r.err, "fleet trust second") {
@@ -255,7 +252,7 @@ Host box
 
 	// If a jump host forbids forwarding, the error names it and repeats sshd's message.
 	w.sh(second, "root", "echo 'AllowTcpForwarding no' | cat - /etc/ssh/sshd_config >/tmp/c && cp /tmp/c /etc/ssh/sshd_config && systemctl restart ssh")
-	w.nothing(second, "root", sshdDown)
+	w.awaitSSHD(second, "2022")
 	w.fails(7, "administratively prohibited", append([]string{"test", "box"}, config...)...)
 	w.noPlugins()
 }

@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"context"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"math/rand/v2"
 	"os"
@@ -233,7 +234,7 @@ for f in credential credential.next credential.previous plane.json service.json;
   [ -e "$f" ] && { echo "== $f $(stat -c %a "$f")"; cat "$f"; echo; }
 done
 echo "== installation $(stat -c %a installation)"; cat installation
-echo "== tree 0"; ls -A versions; find . -name '*.fleet-tmp*'`
+echo "== tree 0"; ls -A versions`
 	seen := map[string]string{}
 	for _, part := range strings.Split("\n"+k.sh(k.host, "dana", each), "\n== ")[1:] {
 		head, body, _ := strings.Cut(part, "\n")
@@ -256,6 +257,13 @@ echo "== tree 0"; ls -A versions; find . -name '*.fleet-tmp*'`
 		k.t.Errorf("%s: the installation id has %d characters", what, len(id))
 	}
 	if tree := strings.Fields(seen["tree"]); len(tree) != 1 || len(tree[0]) != 64 {
-		k.t.Errorf("%s: versions and leftover files: %v", what, tree)
+		k.t.Errorf("%s: want one version, got %v", what, tree)
 	}
+	// The running agent has temporary files too, but each only for a moment.
+	k.poll(what+": the end of all temporary files", func() error {
+		if left := k.sh(k.host, "dana", "find "+dataGlob+" -name '*.fleet-tmp*'; true"); left != "" {
+			return errors.New(left)
+		}
+		return nil
+	})
 }

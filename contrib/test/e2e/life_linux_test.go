@@ -308,7 +308,7 @@ func TestLifeOfAMachine(t *testing.T) { // R5, R6, R12, R29
 
 	t.Run("a stopped machine stays stopped after a reboot until start", func(t *testing.T) {
 		w.must("fleet", "stop", "box")
-		w.must("fleet", "wait", "box", "--for", "stopped", "--timeout", "30s")
+		w.must("fleet", "wait", "box", "--for", "stopped", "--timeout", longTimeout)
 		if m := w.show("box"); m.Lifecycle.Reason == nil || *m.Lifecycle.Reason != wire.ReasonPerson {
 			t.Errorf("want a stop by a person, got %+v", m.Lifecycle)
 		}
@@ -320,21 +320,21 @@ func TestLifeOfAMachine(t *testing.T) { // R5, R6, R12, R29
 			t.Errorf("want the lifecycle stopped, got %+v", m.Lifecycle)
 		}
 		w.must("fleet", "start", "box")
-		w.must("fleet", "wait", "box", "--for", "ready", "--timeout", "60s")
+		w.must("fleet", "wait", "box", "--for", "ready", "--timeout", longTimeout)
 	})
 
 	t.Run("after a power cut the lifecycle is unknown until the machine returns", func(t *testing.T) {
 		if err := h.PowerCut(t.Context()); err != nil {
 			t.Fatal(err)
 		}
-		w.must("fleet", "wait", "box", "--for", "absent", "--timeout", "60s")
+		w.must("fleet", "wait", "box", "--for", "absent", "--timeout", longTimeout)
 		if m := w.show("box"); m.Lifecycle.State != wire.LifecycleUnknown {
 			t.Errorf("want the lifecycle unknown, got %+v", m.Lifecycle)
 		}
 		if err := h.Start(t.Context()); err != nil {
 			t.Fatal(err)
 		}
-		w.must("fleet", "wait", "box", "--for", "present", "--timeout", "60s")
+		w.must("fleet", "wait", "box", "--for", "present", "--timeout", longTimeout)
 	})
 
 	t.Run("uninstall leaves no files and refuses to delete work unasked", func(t *testing.T) {
@@ -364,7 +364,7 @@ func TestLifeOfAMachine(t *testing.T) { // R5, R6, R12, R29
 	t.Run("uninstall deletes the record of a machine whose files are gone", func(t *testing.T) {
 		w.must("fleet", "stop", "box")
 		w.nothing(h, "dana", "pgrep -x agentd") // wait for the exit, because the agent writes files until then
-		w.sh(h, "dana", "rm -r "+dataGlob)
+		w.sh(h, "dana", "rm -rf "+dataGlob)     // the guard deletes some of the files after the exit
 		w.must("fleet", "uninstall", "box")
 		if n := len(w.machines()); n != 0 {
 			t.Errorf("the plane has %d machines, want none", n)
@@ -401,7 +401,7 @@ func TestNothingLeaks(t *testing.T) { // R1, R18
 	text := string(<-seen)
 
 	data := strings.TrimSpace(w.sh(h, "dana", "echo ~/.local/share/fleet-agent/*"))
-	w.nothing(h, "dana", "cd "+data+" && [ -e credential.previous ] && [ ! -e credential.next ] || echo the first rotation has not ended")
+	w.awaitRotated(h, "dana")
 	var secrets []string
 	for _, f := range []string{"credential", "credential.previous"} {
 		var c wire.Credential
@@ -480,7 +480,7 @@ func TestSessionSurvivesKilledAgent(t *testing.T) { // R34
 		t.Fatalf("want a session, got %v: %s", err, out)
 	}
 	w.sh(h, "root", "kill -9 $(pgrep -o -x agentd)")
-	w.must("fleet", "wait", "box", "--for", "present", "--timeout", "30s")
+	w.must("fleet", "wait", "box", "--for", "present", "--timeout", longTimeout)
 	w.poll("the agent to restart", func() error {
 		if r := w.run("fleet", "sessions", "box"); r.exit != 0 {
 			return fmt.Errorf("%s", r)
@@ -515,7 +515,7 @@ func TestPlaneOutageInterruptsNothing(t *testing.T) { // R5, R19
 		t.Errorf("after the plane's outage the machine is %s", m.Presence)
 	}
 	begin := time.Now()
-	w.must("fleet", "wait", "box", "--for", "present", "--timeout", "30s")
+	w.must("fleet", "wait", "box", "--for", "present", "--timeout", longTimeout)
 	t.Logf("the machine checked again after %v", time.Since(begin))
 }
 

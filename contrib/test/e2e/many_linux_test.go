@@ -10,7 +10,6 @@ import (
 	"strings"
 	"syscall"
 	"testing"
-	"time"
 
 	"fleet.example/fleet/contrib/test/lab"
 	"fleet.example/fleet/core/wire"
@@ -160,10 +159,10 @@ func TestCommandsOnManyMachines(t *testing.T) {
 		both("running", "undrain", "--all")
 		both("running", "restart", "-l", "env=prod")
 		both("stopped", "stop", "--all")
-		both("(present|absent)  stopped  ", "wait", "--all", "--for", "stopped", "--timeout", "30s")
+		both("(present|absent)  stopped  ", "wait", "--all", "--for", "stopped", "--timeout", longTimeout)
 		both("running", "start", "--lifecycle", "stopped")
-		both("present  running  ready", "wait", "--all", "--for", "ready", "--timeout", "60s") // a machine can be present before its new agent checks
-		both("present  running  ", "wait", "--all", "--for", "present", "--timeout", "30s")
+		both("present  running  ready", "wait", "--all", "--for", "ready", "--timeout", longTimeout) // a machine can be present before its new agent checks
+		both("present  running  ", "wait", "--all", "--for", "present", "--timeout", longTimeout)
 		both("labelled", "label", "--all", "tier=front")
 		both("s_", "exec", "--all", "--detach", "--", "true")
 		w.fails(3, "0 ok, 2 failed", "wait", "--all", "--for", "stopped", "--timeout", "100ms")
@@ -189,7 +188,7 @@ func TestCommandsOnManyMachines(t *testing.T) {
 	})
 
 	t.Run("an interrupt goes to every command", func(t *testing.T) {
-		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+		ctx, cancel := context.WithTimeout(t.Context(), hangAfter)
 		defer cancel()
 		c := w.cmd(ctx, "fleet", "exec", "--all", "--jsonl", "--", "sh", "-c", "echo up; exec sleep 600")
 		var out lockedBuffer
@@ -222,7 +221,7 @@ func TestCommandsOnManyMachines(t *testing.T) {
 			t.Errorf("want a success, and an error because box-2 is stopped, got %s", r)
 		}
 		w.must("fleet", "start", "box-2")
-		w.must("fleet", "wait", "box-2", "--timeout", "30s")
+		w.must("fleet", "wait", "box-2", "--timeout", longTimeout)
 	})
 
 	t.Run("update, rollback, uninstall", func(t *testing.T) {

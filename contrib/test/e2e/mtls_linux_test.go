@@ -38,7 +38,7 @@ func TestMoveBetweenBearerAndMTLS(t *testing.T) { // R5, R27, R34
 	w.args = append(w.args, "--mtls-listen", net.JoinHostPort(host, "9443"), "--certificate-life", "20s")
 	w.startPlane()
 
-	ctx, cancel := context.WithTimeout(t.Context(), 3*time.Minute)
+	ctx, cancel := context.WithTimeout(t.Context(), 2*hangAfter)
 	defer cancel()
 	session := w.cmd(ctx, "fleet", "exec", "-i", "box", "--", "cat")
 	in, err := session.StdinPipe()
@@ -65,7 +65,7 @@ func TestMoveBetweenBearerAndMTLS(t *testing.T) { // R5, R27, R34
 	}
 	lives("before")
 
-	if doc := w.rotate(0, "--kind", "mtls", "--wait", "--timeout", "60s"); doc.Status != wire.StatusDone || doc.Kind != wire.KindMTLS {
+	if doc := w.rotate(0, "--kind", "mtls", "--wait", "--timeout", longTimeout); doc.Status != wire.StatusDone || doc.Kind != wire.KindMTLS {
 		t.Errorf("want a finished move to mutual TLS, got %+v", doc)
 	}
 	up := w.present("box")
@@ -87,12 +87,12 @@ func TestMoveBetweenBearerAndMTLS(t *testing.T) { // R5, R27, R34
 		return nil
 	})
 	lives("renewed")
-	if doc := w.rotate(0, "--wait", "--timeout", "60s"); doc.Kind != wire.KindMTLS || doc.Generation != up.Credential.Generation+1 {
+	if doc := w.rotate(0, "--wait", "--timeout", longTimeout); doc.Kind != wire.KindMTLS || doc.Generation != up.Credential.Generation+1 {
 		t.Errorf("want the next generation, still with mutual TLS, got %+v", doc)
 	}
 	w.install(h, "dana", "box") // a repeated install does not change the credential
 	lives("replaced")
-	if doc := w.rotate(0, "--kind", "bearer", "--wait", "--timeout", "60s"); doc.Kind != wire.KindBearer || doc.Generation != up.Credential.Generation+2 {
+	if doc := w.rotate(0, "--kind", "bearer", "--wait", "--timeout", longTimeout); doc.Kind != wire.KindBearer || doc.Generation != up.Credential.Generation+2 {
 		t.Errorf("want a bearer token of the next generation, got %+v", doc)
 	}
 	lives("down")
@@ -104,7 +104,7 @@ func TestMoveBetweenBearerAndMTLS(t *testing.T) { // R5, R27, R34
 
 	// If the certificate expires while the machine is off, the machine gets a new one by
 	// itself.
-	w.rotate(0, "--kind", "mtls", "--wait", "--timeout", "60s")
+	w.rotate(0, "--kind", "mtls", "--wait", "--timeout", longTimeout)
 	if err := h.PowerOff(t.Context()); err != nil {
 		t.Fatal(err)
 	}
@@ -125,7 +125,7 @@ func TestMoveBetweenBearerAndMTLS(t *testing.T) { // R5, R27, R34
 		}
 		return nil
 	})
-	w.rotate(0, "--kind", "bearer", "--wait", "--timeout", "60s")
+	w.rotate(0, "--kind", "bearer", "--wait", "--timeout", longTimeout)
 	w.must("fleet", "exec", "box", "--", "true")
 	audit := w.must("fleet", "audit", "--machine", up.ID)
 	for _, action := range []string{"credential.certify", "credential.key", "credential.rung"} {

@@ -77,6 +77,7 @@ func (w *world) followsGuideWithoutSSH(depotDir string) {
 func TestGuideWithoutSSHWorks(t *testing.T) { // R4, R39
 	t.Parallel()
 	w := newWorld(t)
+	w.tolerateLateChecks()
 	use, _ := w.startDepot()
 	w.must("fleet", use...)
 	w.followsGuideWithoutSSH(w.dir + "/depot")
@@ -86,11 +87,12 @@ func TestGuideWithoutSSHWorks(t *testing.T) { // R4, R39
 func TestUpkeepUsesSSHOrElseAnOrder(t *testing.T) { // R4, R37
 	t.Parallel()
 	w := newWorld(t)
+	w.tolerateLateChecks()
 	near, far := w.host(lab.HostSpec{}), w.host(lab.HostSpec{Name: "far"})
 	w.install(near, "dana", "near")
 	w.install(far, "dana", "far")
 	w.sh(far, "root", "systemctl disable --now ssh")
-	w.must("fleet", "wait", "--all", "--for", "ready", "--timeout", "1m")
+	w.must("fleet", "wait", "--all", "--for", "ready", "--timeout", longTimeout)
 	was := w.show("far").Agent.Version
 	atFar := console{w, far, "dana", dataGlob}
 	w.fails(2, "--canary needs --or-order", "update", "--all", "--canary", "1")
@@ -140,7 +142,7 @@ func TestUpkeepUsesSSHOrElseAnOrder(t *testing.T) { // R4, R37
 func (w *world) repeatsUpkeepWhileAway(far *lab.Host, broken signedBuild, version string) {
 	whileAway := func(do func()) {
 		w.sh(far, "root", "systemctl stop user@$(id -u dana)")
-		w.must("fleet", "wait", "far", "--for", "stopped", "--timeout", "1m")
+		w.must("fleet", "wait", "far", "--for", "stopped", "--timeout", longTimeout)
 		do()
 		if n := w.show("far").Orders.Waiting; n != 1 {
 			w.t.Errorf("%d orders wait, want 1", n)

@@ -20,23 +20,33 @@ func TestOrderWaitsForReboot(t *testing.T) {
 	w.must("fleet", "order", "submit", "box", "--wait", "--", "true")
 	w.sh(h, "root", "shutdown -r +10")
 	w.must("fleet", "order", "submit", "box", "--id", "held", "--", "true")
-	w.poll("a reason for waiting", func() error {
-		if r := w.run("fleet", "order", "show", "held", "--json"); !strings.Contains(r.out, wire.OrderShuttingDown) {
-			return errors.New(r.String())
-		}
-		return nil
-	})
+	w.awaitHeldByShutdown("held")
 	w.sh(h, "root", "shutdown -c")
-	w.must("fleet", "order", "wait", "held", "--timeout", "2m")
+	w.must("fleet", "order", "wait", "held", "--timeout", longTimeout)
 
-	// Like a database, this service needs a while to stop, and the account's services end only after it.
-	w.sh(h, "root", `systemd-run -q -p After=user@$(id -u dana).service -p RemainAfterExit=yes -p ExecStop="/bin/sleep 5" true`)
+	// Like a database, this service needs a while to stop, and the account's services end only after it. The test
+	// decides how long that takes.
+	w.sh(h, "root", `systemd-run -q -p After=user@$(id -u dana).service -p RemainAfterExit=yes -p TimeoutStopSec=infinity \
+-p ExecStop='/bin/sh -c "until [ -e /run/flushed ]; do sleep 0.1; done"' true`)
 	w.must("fleet", "order", "submit", "box", "--id", "long", "--", "sh", "-c", `trap "exit 0" TERM; sleep 1001`)
 	w.waitForSleeps(h, 1001, 1)
 	w.must("fleet", "order", "submit", "box", "--id", "reboot", "--wait", "--", "sudo", "systemctl", "reboot")
 	w.must("fleet", "order", "submit", "box", "--id", "after", "--", "sh", "-c", `[ "$(systemctl is-system-running)" != stopping ]`)
-	w.must("fleet", "order", "wait", "after", "--timeout", "2m")
+	w.awaitHeldByShutdown("after")
+	h.Exec(t.Context(), "root", "touch", "/run/flushed") // the reboot can end this command, so its result says nothing
+	w.must("fleet", "order", "wait", "after", "--timeout", longTimeout)
 	w.wantCutOff("long", wire.OrderShutDown)
+}
+
+// awaitHeldByShutdown waits until the plane names the shutdown as the reason why an order waits.
+func (w *world) awaitHeldByShutdown(order string) {
+	w.t.Helper()
+	w.poll("a reason for waiting", func() error {
+		if r := w.run("fleet", "order", "show", order, "--json"); !strings.Contains(r.out, wire.OrderShuttingDown) {
+			return errors.New(r.String())
+		}
+		return nil
+	})
 }
 
 func TestOrdersStartInSpiteOfFailedProbe(t *testing.T) { // R15, R30
@@ -52,8 +62,8 @@ func TestOrdersStartInSpiteOfFailedProbe(t *testing.T) { // R15, R30
 		return nil
 	})
 	w.must("fleet", "order", "submit", "box", "--id", "repair", "--", "sh", "-c", "chmod 755 "+dataGlob+"/current/fleet-probe-host")
-	w.must("fleet", "order", "wait", "repair", "--timeout", "1m")
-	w.must("fleet", "wait", "box", "--for", "ready", "--timeout", "1m")
+	w.must("fleet", "order", "wait", "repair", "--timeout", longTimeout)
+	w.must("fleet", "wait", "box", "--for", "ready", "--timeout", longTimeout)
 }
 
 func TestOrdersGetLoginOfEnrollment(t *testing.T) {

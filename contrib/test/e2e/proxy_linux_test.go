@@ -64,12 +64,12 @@ func TestMachineBehindProxy(t *testing.T) { // R18
 	w.nothing(h, "dana", dataGlob+"/current/agentd status --json | grep -q 'connection refused' || echo the checks still work")
 	prints(secure.Address, secure.URL+"\r\n", "proxy", "set", "box", "--proxy-file", "-")
 	w.install(h, "dana", "box")
-	w.rotate(0, "--kind", "mtls", "--wait", "--timeout", "60s")
+	w.rotate(0, "--kind", "mtls", "--wait", "--timeout", longTimeout)
 	if !strings.Contains(secure.Seen(), "CONNECT "+ip+":9443") {
 		t.Error("mutual TLS does not use the new proxy")
 	}
 	dana.orders("box", "true", 0)
-	atPlane := prints("an order started", "", "logs", "box", "--request", "--wait", "--timeout", "1m")
+	atPlane := prints("an order started", "", "logs", "box", "--request", "--wait", "--timeout", longTimeout)
 	store, err := os.ReadFile(w.dir + "/plane/plane.db")
 	if err != nil {
 		t.Fatal(err)

@@ -47,6 +47,8 @@ func TestJoinOnHostWithHistory(t *testing.T) { // R6, R29
 	// The record of an older version has no start command, so agentd asks the plugin.
 	w.sh(h, "dana", `sed -i 's/"start":/"unused":/' /var/lib/fleet-agent/dana/service.json`)
 	root.types("rm /etc/sudoers.d/dana", 0, "")
+	// fleet stop returns before the agent has exited, and an agent that still runs could be started without sudo.
+	w.nothing(h, "root", "systemctl is-active fleet-agent@dana | grep -vx inactive")
 	w.fails(1, "sudo systemctl start fleet-agent@dana.service", "start", "system")
 	w.sh(h, "dana", "test -e /var/lib/fleet-agent/dana/latch") // a failed start leaves the agent stopped
 

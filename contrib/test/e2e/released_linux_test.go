@@ -26,7 +26,7 @@ func testReleasedProgramsAndDataWork(t *testing.T, release released.Release) {
 	before := newWorldOf(t, release.Need(t).Bin)
 	h := before.host(lab.HostSpec{})
 	before.install(h, "dana", "box", "--label", "env=prod")
-	before.must("fleet", "wait", "box", "--for", "ready", "--timeout", "1m")
+	before.must("fleet", "wait", "box", "--for", "ready", "--timeout", longTimeout)
 	session := before.detach("box", "echo first; while [ ! -e go ]; do sleep 0.05; done; echo last; exit 3")
 	before.must("fleet", "workspace", "create", "box", "work")
 

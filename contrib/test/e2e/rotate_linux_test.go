@@ -41,7 +41,7 @@ func TestRotateCredential(t *testing.T) { // R16, R20, R21
 	}
 	w.poll("generation 2", generation(2))
 
-	if doc := w.rotate(0, "--wait", "--timeout", "60s"); doc.Status != wire.StatusDone || doc.Generation != 3 || doc.RequestedAt != nil {
+	if doc := w.rotate(0, "--wait", "--timeout", longTimeout); doc.Status != wire.StatusDone || doc.Generation != 3 || doc.RequestedAt != nil {
 		t.Errorf("want a finished rotation to generation 3, got %+v", doc)
 	}
 	w.must("fleet", "exec", "box", "--", "true") // the data path still works
@@ -51,7 +51,7 @@ func TestRotateCredential(t *testing.T) { // R16, R20, R21
 			t.Errorf("want generation 3 without a new request, got %+v", doc)
 		}
 		w.poll("generation 3 to be 2 s old", func() error {
-			if doc := w.rotate(0, "--older-than", "2s", "--wait", "--timeout", "60s"); doc.Generation != 4 {
+			if doc := w.rotate(0, "--older-than", "2s", "--wait", "--timeout", longTimeout); doc.Generation != 4 {
 				return fmt.Errorf("%+v", doc)
 			}
 			return nil
@@ -60,7 +60,7 @@ func TestRotateCredential(t *testing.T) { // R16, R20, R21
 
 	t.Run("a stopped machine rotates once after its start", func(t *testing.T) {
 		w.must("fleet", "stop", "box")
-		w.must("fleet", "wait", "box", "--for", "stopped", "--timeout", "60s")
+		w.must("fleet", "wait", "box", "--for", "stopped", "--timeout", longTimeout)
 		first := w.rotate(0)
 		second := w.rotate(0)
 		if first.Status != wire.StatusRequested || second.RequestedAt == nil || !second.RequestedAt.Equal(first.RequestedAt.Time) || !strings.Contains(first.Detail, "stopped") {
@@ -70,7 +70,7 @@ func TestRotateCredential(t *testing.T) { // R16, R20, R21
 			t.Errorf("want a pending request, got %+v", doc)
 		}
 		w.must("fleet", "start", "box")
-		if doc := w.rotate(0, "--wait", "--timeout", "60s"); doc.Generation != 5 {
+		if doc := w.rotate(0, "--wait", "--timeout", longTimeout); doc.Generation != 5 {
 			// If the machine finishes the first rotation before this request arrives, the
 			// request causes a second rotation.
 			w.poll("one generation per request", generation(doc.Generation))
@@ -96,6 +96,7 @@ func TestRotateCredential(t *testing.T) { // R16, R20, R21
 
 	t.Run("a machine that cannot write its credential rotates later", func(t *testing.T) {
 		before := w.show("box").Credential.Generation
+		w.awaitRotated(h, "dana")
 		w.sh(h, "dana", "chmod 500 ~/.local/share/fleet-agent/*/")
 		defer w.sh(h, "dana", "chmod 700 ~/.local/share/fleet-agent/*/")
 		w.poll("the rotation to be deferred", func() error {
@@ -124,7 +125,7 @@ func TestRotateCredential(t *testing.T) { // R16, R20, R21
 		w.must("fleet", "token", "add", "rotator", "--scope", "read,rotate", "--expires", "1h", "--out", token)
 		w.must("fleet", "token", "add", "reader", "--scope", "read", "--expires", "1h", "--out", less)
 		w.fails(9, "not allowed", "--token-file", less, "rotate", "box") // R8
-		out := w.must("fleet", "--token-file", token, "rotate", "--all", "--wait", "--timeout", "60s", "--jsonl")
+		out := w.must("fleet", "--token-file", token, "rotate", "--all", "--wait", "--timeout", longTimeout, "--jsonl")
 		lines := bufio.NewScanner(strings.NewReader(out))
 		var res wire.Result
 		var sum wire.Summary

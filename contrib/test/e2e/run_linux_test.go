@@ -28,11 +28,12 @@ func (w *world) saveScript(name, content string) string {
 func TestRunChangesMachinesInSteps(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t)
+	w.tolerateLateChecks()
 	hosts := map[string]*lab.Host{}
 	for _, name := range []string{"one", "two"} {
 		hosts[name] = w.host(lab.HostSpec{Name: name})
 		w.install(hosts[name], "dana", name)
-		w.must("fleet", "wait", name, "--for", "ready", "--timeout", "1m")
+		w.must("fleet", "wait", name, "--for", "ready", "--timeout", longTimeout)
 	}
 
 	t.Run("one machine", func(t *testing.T) {
@@ -100,6 +101,7 @@ func TestRunWorksWithReleasedPrograms(t *testing.T) {
 	t.Parallel()
 	lab.Need(t)
 	before := newWorldOf(t, released.Second.Need(t).Bin)
+	before.tolerateLateChecks()
 	h := before.host(lab.HostSpec{})
 	before.install(h, "dana", "box")
 	now := *before

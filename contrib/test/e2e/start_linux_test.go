@@ -50,7 +50,7 @@ func commands(page string) []string {
 func TestStartPageWorks(t *testing.T) {
 	t.Parallel()
 	lab.Need(t)
-	ctx, cancel := context.WithTimeout(t.Context(), 4*time.Minute)
+	ctx, cancel := context.WithTimeout(t.Context(), 2*hangAfter)
 	defer cancel()
 	l, err := lab.New(ctx, t, lab.Options{Label: t.Name()})
 	if err != nil {

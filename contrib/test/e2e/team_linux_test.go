@@ -76,6 +76,7 @@ type teamOfThree struct {
 func TestTeamSharesMachinesUntilPersonLeaves(t *testing.T) { // R2, R37, R46
 	t.Parallel()
 	w := newWorld(t)
+	w.tolerateLateChecks()
 	dana := &computer{world: w, key: w.lab.KeyPath(), checkout: w.dir + "/home/team"}
 	team := &teamOfThree{t: t, dana: dana, mo: w.newComputer("mo"), ira: w.newComputer("ira"), ci: w.newComputer("ci")}
 	team.starts()
@@ -122,7 +123,7 @@ func (team *teamOfThree) starts() {
 		}
 	}
 	dana.sh(team.kiosk, "dana", "cd; sh fleet-join.sh --admission kiosk.admission")
-	dana.must("fleet", "wait", "--all", "--for", "ready", "--timeout", "2m")
+	dana.must("fleet", "wait", "--all", "--for", "ready", "--timeout", longTimeout)
 	dana.must("fleet", "team", "save")
 
 	dana.push()
@@ -191,6 +192,7 @@ func (team *teamOfThree) changesReachColleagues() {
 	// A new host key stops the person who has pinned the old one. The others follow the team.
 	dana.sh(team.web, "root", `key=$(sshd -T | sed -n 's/^hostkey \(.*ed25519.*\)/\1/p'); rm "$key"; ssh-keygen -q -t ed25519 -N "" -f "$key"; systemctl restart ssh`)
 	fingerprint := strings.Fields(dana.sh(team.web, "root", `ssh-keygen -lf "$(sshd -T | sed -n 's/^hostkey \(.*ed25519.*\)/\1/p').pub"`))[1]
+	dana.awaitSSHD(team.web, "22")
 	ira.fails(255, "host key changed", "exec", "www", "--", "true")
 	ira.must("fleet", "trust", "www", "--fingerprint", fingerprint)
 	ira.push()
@@ -264,7 +266,7 @@ func (team *teamOfThree) iraLeaves() {
 	again := dana.fails(8, "is still accepted by: ", "team", "rm", "ira")
 	_, script, _ := strings.Cut(again.err, "  fleet run --all -- sh -c '")
 	script, _, _ = strings.Cut(script, "'\n")
-	dana.must("fleet", "wait", "www", "--for", "present", "--timeout", "2m")
+	dana.must("fleet", "wait", "www", "--for", "present", "--timeout", longTimeout)
 	dana.must("fleet", "run", "www", "--", "sh", "-c", script)
 	ira.fails(255, "", "exec", "www", "--", "true")
 	if !strings.Contains(r.err, "you now vouch for the entries that the key had signed: www") {

@@ -86,12 +86,13 @@ func (w *world) sys(name string, args ...string) {
 	}
 }
 
-// w.runs waits until the machine is present and runs the given version of agentd.
+// w.runs waits until the machine is present and runs the given version of agentd. An agent that has stopped for an update
+// stays present for a moment, so the lifecycle counts too.
 func (w *world) runs(name, version string) {
 	w.t.Helper()
 	w.poll(name+" with version "+version, func() error {
-		if m := w.show(name); m.Agent.Version != version || m.Presence != wire.Present {
-			return fmt.Errorf("%s, %s", m.Agent.Version, m.Presence)
+		if m := w.show(name); m.Agent.Version != version || m.Presence != wire.Present || m.Lifecycle.State != wire.LifecycleRunning {
+			return fmt.Errorf("%s, %s, %s", m.Agent.Version, m.Presence, m.Lifecycle.State)
 		}
 		return nil
 	})
@@ -193,7 +194,7 @@ func TestUpdateAndRollback(t *testing.T) { // R3, R4, R29, R34
 
 	// The latch survives update and rollback.
 	w.must("fleet", "stop", "box")
-	w.must("fleet", "wait", "box", "--for", "stopped", "--timeout", "30s")
+	w.must("fleet", "wait", "box", "--for", "stopped", "--timeout", longTimeout)
 	w.nothing(h, "dana", "pgrep -x agentd") // wait for the exit, because the agent answers requests until then
 	for _, verb := range []string{"update", "rollback", "restart"} {
 		w.fails(9, "stopped by a person", verb, "box")
@@ -241,14 +242,12 @@ func TestMachineRecoversFromInterruptedUpdate(t *testing.T) { // R4, R29
 	}
 	current := func() string { return w.sh(h, "dana", "readlink "+dataGlob+"/current") }
 	former := current()
-	ctx, cancel := context.WithTimeout(t.Context(), 3*time.Minute)
-	defer cancel()
 	// cutOff runs fleet, and kills it as soon as tried() reports that the machine is running another version on
 	// trial.
 	cutOff := func(tried func() error, args ...string) {
 		t.Helper()
 		before := current()
-		c := w.cmd(ctx, "fleet", args...)
+		c := w.cmd(t.Context(), "fleet", args...)
 		if err := c.Start(); err != nil {
 			t.Fatal(err)
 		}
@@ -261,6 +260,8 @@ func TestMachineRecoversFromInterruptedUpdate(t *testing.T) { // R4, R29
 	}
 	powerCut := func() {
 		t.Helper()
+		ctx, cancel := context.WithTimeout(t.Context(), hangAfter)
+		defer cancel()
 		if err := h.PowerCut(ctx); err != nil {
 			t.Fatal(err)
 		}
@@ -287,12 +288,16 @@ func TestMachineRecoversFromInterruptedUpdate(t *testing.T) { // R4, R29
 agentd=$(echo `+dataGlob+`/current/agentd)
 printf 'POST /v1/update HTTP/1.1\r\nHost: a\r\nAuthorization: Bearer %s\r\nContent-Length: %d\r\nConnection: close\r\n\r\n%s' "$($agentd token)" ${#body} "$body" | $agentd bridge`)
 	w.poll("the new version", tried)
+	began := time.Now()
 	w.poll("the former version", func() error {
 		if tried() == nil {
 			return errors.New("the new version still runs")
 		}
 		return nil
 	})
+	if took := time.Since(began); took > time.Minute { // without a limit in the request, the trial takes 90 seconds
+		t.Errorf("the trial of ten seconds took %v", took)
+	}
 	if held := strings.TrimSpace(w.sh(h, "dana", "cat "+dataGlob+"/held")); held != mute.id {
 		t.Errorf("the file held contains %q", held)
 	}
@@ -316,17 +321,24 @@ printf 'POST /v1/update HTTP/1.1\r\nHost: a\r\nAuthorization: Bearer %s\r\nConte
 		return nil
 	}, "rollback", "box")
 	powerCut()
+	booted := time.Now()
 	w.startPlane()
+	w.poll("a check after the boot", func() error { // until then, the plane shows what it knew before it was stopped
+		if last := w.show("box").LastCheck; last.Before(booted) {
+			return fmt.Errorf("the last one was at %v", last)
+		}
+		return nil
+	})
 	w.runs("box", "v2-next")
 	w.must("fleet", "rollback", "box")
 	w.runs("box", was)
 }
 
-// w.versions lists the versions on the machine, and the links to them. It leaves out the copies of files, which the agent
-// writes and removes at any moment.
+// w.versions lists the versions on the machine, and the links to them. It leaves out copies and temporary files in the
+// data directory, which the agent writes and removes at any moment.
 func (w *world) versions(h *lab.Host) string {
 	w.t.Helper()
-	return w.sh(h, "dana", "cd "+dataGlob+" && readlink current previous; ls -A . versions | grep -vF .copy; cat held 2>/dev/null; true")
+	return w.sh(h, "dana", "cd "+dataGlob+" && readlink current previous; ls -A -I '*.copy' -I '.*.fleet-tmp-*'; ls -A versions; cat held 2>/dev/null; true")
 }
 
 // refusedUpdates tries updates that are refused or undone. The machine has the same version
@@ -359,9 +371,10 @@ func (w *world) refusedUpdates(h *lab.Host) {
 	}
 
 	// Simulate an update that was interrupted and left a version that does not run. A
-	// person can roll it back.
+	// person can roll it back. The program ends by SIGKILL, which the guard does not count as a crash. Otherwise, the guard
+	// could leave the version first.
 	w.sh(h, "dana", "cd "+dataGlob+` && was=$(readlink current) && bad=versions/$(printf 'b%.0s' $(seq 64)) && cp -a $was $bad &&
-rm $bad/agentd && printf '#!/bin/sh\nexit 1\n' > $bad/agentd && chmod 755 $bad/agentd && ln -sfn $was previous && ln -sfn $bad current`)
+rm $bad/agentd && printf '#!/bin/sh\nkill -KILL $$\n' > $bad/agentd && chmod 755 $bad/agentd && ln -sfn $was previous && ln -sfn $bad current`)
 	w.sh(h, "dana", "XDG_RUNTIME_DIR=/run/user/$(id -u) systemctl --user restart 'fleet-agent*' || true")
 	w.must("fleet", "rollback", "box")
 	w.runs("box", "v2-next")

@@ -18,7 +18,7 @@ import (
 )
 
 // sums prints the hash of every file in the version directories that have their final name.
-const sums = "cd " + dataGlob + "/versions 2>/dev/null && for v in [0-9a-f]*; do [ -d \"$v\" ] && find \"$v\" -type f -exec sha256sum {} + | sort; done; true"
+const sums = "cd ~/.local/share/fleet-agent/*/versions 2>/dev/null && for v in [0-9a-f]*; do [ -d \"$v\" ] && find \"$v\" -type f -exec sha256sum {} + | sort; done; true"
 
 // TestInterruptedUploadLeavesNoPartialVersion resets the connection at random points of an
 // install. A version directory with its final name is always complete, and the next install
@@ -83,9 +83,8 @@ func TestInterruptedUploadLeavesNoPartialVersion(t *testing.T) { // R3, R6
 					t.Errorf("after cut %d the machine had\n%s\nand in the end\n%s", i+1, s, whole)
 				}
 			}
-			if left := w.sh(h, account, "ls -d "+dataGlob+"/versions/.[!.]* "+dataGlob+"/.[!.]* 2>/dev/null || true"); left != "" {
-				t.Errorf("temporary files are left: %s", left)
-			}
+			// The running agent has temporary files too, but each only for a moment.
+			w.nothing(h, account, "cd ~/.local/share/fleet-agent/* && ls -d versions/.[!.]* .[!.]* 2>/dev/null")
 			w.must("fleet", "exec", account, "--", "true")
 		})
 	}

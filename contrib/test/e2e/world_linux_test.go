@@ -12,6 +12,7 @@ import (
 	"os/exec"
 	"path/filepath"
 	"runtime"
+	"slices"
 	"strings"
 	"sync"
 	"syscall"
@@ -29,6 +30,13 @@ var bin string
 // hangAfter is how long a command may run before a test treats it as hung. When the whole suite runs on two cores,
 // a command can take twenty times as long as usual.
 const hangAfter = 5 * time.Minute
+
+// pollLimit is how long a test waits for a condition, and longTimeout is the same time as a value of --timeout. Some
+// conditions take 45 seconds even on an idle computer.
+const (
+	pollLimit   = 3 * time.Minute
+	longTimeout = "3m"
+)
 
 func TestMain(m *testing.M) {
 	programs.ActAsSSH()
@@ -169,6 +177,17 @@ func (w *world) startPlane() {
 	})
 }
 
+// tolerateLateChecks restarts the plane so that a machine stays present for twelve seconds after a check. Tests of
+// fleet run and --or-order need this, because these commands do not wait for a machine that is absent for a moment.
+func (w *world) tolerateLateChecks() {
+	w.t.Helper()
+	w.stopPlane()
+	for _, option := range []string{"--test-floor", "--check-interval"} {
+		w.args[slices.Index(w.args, option)+1] = "1s"
+	}
+	w.startPlane()
+}
+
 func (w *world) stopPlane() { w.endPlane(syscall.SIGTERM) }
 
 func (w *world) endPlane(sig syscall.Signal) {
@@ -182,7 +201,7 @@ func (w *world) endPlane(sig syscall.Signal) {
 
 func (w *world) poll(what string, f func() error) {
 	w.t.Helper()
-	ctx, cancel := context.WithTimeout(context.WithoutCancel(w.t.Context()), 60*time.Second)
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(w.t.Context()), pollLimit)
 	defer cancel()
 	if err := lab.Poll(ctx, f); err != nil {
 		w.t.Fatalf("waiting for %s: %v", what, err)
@@ -298,6 +317,19 @@ func (w *world) sh(h *lab.Host, account, script string) string {
 func (w *world) damageBeyondRepair(h *lab.Host, data, file, script string) {
 	w.t.Helper()
 	w.sh(h, "dana", "cd "+data+" && flock credential.lock sh -c 'rm -f "+file+".copy; "+script+"'")
+}
+
+// awaitRotated waits until the account's agent has rotated its credential, and has no rotation under way. The plane shows
+// a new generation before the agent has renamed its files.
+func (w *world) awaitRotated(h *lab.Host, account string) {
+	w.t.Helper()
+	w.nothing(h, account, "cd ~/.local/share/fleet-agent/* && [ -e credential.previous ] && [ ! -e credential.next ] || echo the rotation has not ended")
+}
+
+// awaitSSHD waits until the host's SSH server listens on the port, because systemctl restart returns earlier.
+func (w *world) awaitSSHD(h *lab.Host, port string) {
+	w.t.Helper()
+	w.nothing(h, "root", "ss -Hltn 'sport = :"+port+"' | grep -q . || echo sshd does not listen")
 }
 
 func (w *world) fingerprint(h *lab.Host) string {
