@@ -124,7 +124,7 @@ type Agent struct {
 	unwritable  atomic.Pointer[wire.Blocker] // set while the data directory is read-only or over quota
 	loopErr     atomic.Pointer[string]
 	proxy       atomic.Pointer[proxyState]
-	signers     atomic.Pointer[signerReport] // nil until the signers have been read
+	signers     atomic.Pointer[signerReport] // never nil after setUp
 	ordersErr   atomic.Pointer[string]       // why this machine cannot run orders; nil if it can
 	loopback    atomic.Pointer[string]       // address on which the loopback port is served
 	handingOver atomic.Bool                  // the socket files must stay, because the next agentd process will use them
@@ -364,6 +364,7 @@ func (a *Agent) setUp(ctx context.Context) error {
 	// if the latch exists. A latch found here is then a new stop request, which stopIfLatched handles.
 	a.latched.Store(a.staysWhenStopped() && latch.Stop(a.Dirs).Present())
 	a.loadProxy()
+	a.readSigners() // for the first check; findings reports an error
 	a.store = credential.Open(credential.Dir(a.Dirs.Data))
 	a.certs = certificate.Open(credential.Dir(a.Dirs.Data), a.store.Machine)
 	a.tokens = &token.Set{}

@@ -81,10 +81,8 @@ func (a *Agent) body() wire.CheckBody {
 	b.Capacity = a.capacity.Last()
 	b.Facts = a.facts.Last() // after the capacity: to the plane, a capacity without facts means that there are none
 	b.Readiness, b.Own = a.probes.Snapshot()
-	b.SignerKinds = &wire.SignerKinds{Incomplete: true}
-	if s := a.signers.Load(); s != nil {
-		b.Signers, b.SignerKinds = s.fingerprints, s.kinds
-	}
+	signers := a.signers.Load()
+	b.Signers, b.SignerKinds = signers.fingerprints, signers.kinds
 	st := a.store.Status()
 	if b.Have = st.Have; st.Gate > 0 {
 		if b.Have == nil {

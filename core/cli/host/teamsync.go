@@ -181,7 +181,7 @@ type teamSync struct {
 // difference returns what the list changes on a machine, as far as its last report tells.
 func (s *teamSync) difference(id string) string {
 	report := s.reports[id]
-	if report.AgeS == nil {
+	if report.AgeS == nil || report.Incomplete {
 		return "the signers are not known"
 	}
 	var added, removed, kept []string

@@ -1,0 +1,27 @@
+package agent
+
+import (
+	"os"
+	"path/filepath"
+	"testing"
+
+	"github.com/hashicorp/go-hclog"
+
+	"fleet.example/fleet/core/place"
+)
+
+func TestFirstCheckReportsSigners(t *testing.T) {
+	a := &Agent{Log: hclog.NewNullLogger(), Getenv: func(string) string { return "" }}
+	a.Dirs.Data, a.Dirs.Runtime = t.TempDir(), t.TempDir()
+	key := "ssh-ed25519 AAAAC3NzaC1lZDI1NTE5AAAAIAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAA dana\n"
+	if err := os.WriteFile(filepath.Join(a.Dirs.Data, place.SignersFile), []byte(key), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	if err := a.setUp(t.Context()); err != nil {
+		t.Fatal(err)
+	}
+	defer a.sessions.Close()
+	if b := a.body(); len(b.Signers) != 1 || b.SignerKinds.Incomplete {
+		t.Errorf("want a complete report with one key, got %v and %+v", b.Signers, b.SignerKinds)
+	}
+}
