@@ -14,9 +14,30 @@ import (
 	"syscall"
 	"testing"
 
+	"fleet.example/fleet/contrib/test/fakeplane"
 	"fleet.example/fleet/core/agentclient"
 	"fleet.example/fleet/core/wire"
 )
+
+// lastCheck returns the check that an agent has sent last in its only run. That is not always the last request of the
+// plane, because one that the agent has cancelled can be recorded at any later time.
+func lastCheck(t *testing.T, p *fakeplane.Plane) (last seen) {
+	t.Helper()
+	for _, s := range p.Seen() {
+		if s.Path == wire.PathCheck && s.Mark.Seq > last.Mark.Seq {
+			last = s
+		}
+	}
+	if last.Path == "" {
+		t.Fatal("the agent has sent no check")
+	}
+	return last
+}
+
+// isFromLaterRun matches the checks of every run of agentd except the first, which has sent `first`.
+func isFromLaterRun(first seen) func(seen) bool {
+	return func(s seen) bool { return s.Path == wire.PathCheck && s.Mark.Instance != first.Mark.Instance }
+}
 
 func TestOnlyStartRemovesLatch(t *testing.T) { // R11, R12, R29
 	m, p, _ := installed(t)
@@ -42,8 +63,7 @@ func TestOnlyStartRemovesLatch(t *testing.T) { // R11, R12, R29
 	if json.Unmarshal([]byte(out), &st) != nil || st.State != "stopped" || !st.Latched {
 		t.Fatalf("%s", out)
 	}
-	all := p.Seen()
-	last := all[len(all)-1]
+	last := lastCheck(t, p)
 	if r := last.Body.Lifecycle.Reason; last.Body.Lifecycle.State != wire.SaidStopping || r == nil || *r != wire.ReasonPerson {
 		t.Fatalf("the last check says %+v", last.Body.Lifecycle)
 	}
@@ -54,7 +74,7 @@ func TestOnlyStartRemovesLatch(t *testing.T) { // R11, R12, R29
 			t.Fatalf("with the latch agentd run exits %d", exit)
 		}
 	}
-	if n := len(p.Seen()); n != len(all) {
+	if slices.ContainsFunc(p.Seen(), isFromLaterRun(last)) {
 		t.Fatal("a latched agent made a check")
 	}
 	m.must("", "start")
@@ -64,7 +84,7 @@ func TestOnlyStartRemovesLatch(t *testing.T) { // R11, R12, R29
 	if proc, err := os.FindProcess(pid); err == nil && pid > 1 {
 		defer proc.Kill()
 	}
-	p.Await(t, "a check after start", func(s seen) bool { return isCheck(s) && s.At.After(last.At) && s.Mark.Instance != last.Mark.Instance })
+	p.Await(t, "a check after start", func(s seen) bool { return isCheck(s) && isFromLaterRun(last)(s) })
 	if one, err := m.client().Session(ctx(t), s.ID); err != nil || one.State != wire.SessionRunning { // R34
 		t.Fatalf("%+v %v", one, err)
 	}
@@ -133,18 +153,17 @@ func TestStoppedAgentThatStaysUpSendsNoChecks(t *testing.T) { // R29
 	m.start()
 	p.Await(t, "generation 2", isRotated)
 	m.must("", "stop")
-	p.Await(t, "the last check", func(s seen) bool { return s.Body.Lifecycle.State == wire.SaidStopping })
+	last := p.Await(t, "the last check", func(s seen) bool { return s.Body.Lifecycle.State == wire.SaidStopping })
 	m.kill()
-	n := len(p.Seen())
 	m.start()
 	if s := m.status(); s.State != "stopped" || !m.running() {
 		t.Fatalf("%+v", s)
 	}
-	if len(p.Seen()) != n {
+	if slices.ContainsFunc(p.Seen(), isFromLaterRun(last)) {
 		t.Fatal("a stopped agent made a check")
 	}
 	m.must("", "start")
-	p.Await(t, "a check after start", func(s seen) bool { return len(p.Seen()) > n && isCheck(s) })
+	p.Await(t, "a check after start", func(s seen) bool { return isCheck(s) && isFromLaterRun(last)(s) })
 	if s := m.status(); s.State != "running" || s.Latched {
 		t.Fatalf("%+v", s)
 	}
@@ -163,8 +182,7 @@ func TestLastCheckContainsReasonOfStop(t *testing.T) { // R11
 		if exit := m.terminate(); exit != 0 {
 			t.Fatalf("exit %d", exit)
 		}
-		all := p.Seen()
-		if l := all[len(all)-1].Body.Lifecycle; l.Reason == nil || *l.Reason != reason {
+		if l := lastCheck(t, p).Body.Lifecycle; l.Reason == nil || *l.Reason != reason {
 			t.Fatalf("%+v, want %s", l, reason)
 		}
 	}
