@@ -88,6 +88,7 @@ func TestOnlyStartRemovesLatch(t *testing.T) { // R11, R12, R29
 	if one, err := m.client().Session(ctx(t), s.ID); err != nil || one.State != wire.SessionRunning { // R34
 		t.Fatalf("%+v %v", one, err)
 	}
+	m.client().Signal(ctx(t), s.ID, "KILL")
 	m.must("", "stop")
 }
 
