@@ -11,36 +11,20 @@ import (
 	"golang.org/x/crypto/ssh"
 
 	"fleet.example/fleet/agentd/credential"
+	"fleet.example/fleet/contrib/test/damage"
 	"fleet.example/fleet/core/wire"
 )
 
-// damages are the faults of one file.
-var damages = map[string]func(file string, content []byte) error{
-	"empty":   func(file string, _ []byte) error { return os.Truncate(file, 0) },
-	"cut":     func(file string, content []byte) error { return os.Truncate(file, int64(len(content)/2)) },
-	"missing": func(file string, _ []byte) error { return os.Remove(file) },
-	"flipped": func(file string, content []byte) error {
-		f, err := os.OpenFile(file, os.O_WRONLY, 0)
-		if err != nil {
-			return err
-		}
-		defer f.Close()
-		middle := len(content) / 2
-		_, err = f.WriteAt([]byte{content[middle] ^ 1}, int64(middle))
-		return err
-	},
-}
-
 // eachDamage runs a subtest for each kind of damage.
 func eachDamage(t *testing.T, test func(t *testing.T, how string)) {
-	for how := range damages {
+	for how := range damage.Kinds {
 		t.Run(how, func(t *testing.T) { test(t, how) })
 	}
 }
 
 func (m *machine) damage(name, how string) {
 	m.t.Helper()
-	if err := damages[how](filepath.Join(m.data, name), []byte(m.stored(name))); err != nil {
+	if err := damage.Kinds[how](filepath.Join(m.data, name), []byte(m.stored(name))); err != nil {
 		m.t.Fatal(err)
 	}
 }
@@ -93,7 +77,7 @@ func TestAgentStartsWithDamagedHostFile(t *testing.T) { // R20
 	m.kill()
 	m.store("shared", "")
 	want := m.stored("host")
-	for how := range damages {
+	for how := range damage.Kinds {
 		m.damage("host", how)
 		m.startAndCheck("file_repaired")
 		m.kill()
@@ -138,7 +122,7 @@ func TestServiceScriptIsRepairedUnlessServiceHasChanged(t *testing.T) { // R20
 		m.store(name, script)
 		m.startAndCheck()
 		m.kill()
-		for how := range damages {
+		for how := range damage.Kinds {
 			m.damage(name, how)
 			m.startAndCheck("file_repaired")
 			m.kill()

@@ -8,25 +8,15 @@ import (
 	"strings"
 	"testing"
 
+	"fleet.example/fleet/contrib/test/damage"
 	"fleet.example/fleet/contrib/test/released"
 	"fleet.example/fleet/core/wire"
 )
 
-// damages are the faults of one file. A flip hits the lowest bit of the middle byte, which often leaves a text that parses.
-var damages = map[string]func(file string, content []byte) error{
-	"empty":   func(file string, _ []byte) error { return os.Truncate(file, 0) },
-	"cut":     func(file string, content []byte) error { return os.Truncate(file, int64(len(content)/2)) },
-	"missing": func(file string, _ []byte) error { return os.Remove(file) },
-	"flipped": func(file string, content []byte) error {
-		content[len(content)/2] ^= 1
-		return os.WriteFile(file, content, 0o600)
-	},
-}
-
 func (a *agent) damage(name, how string) {
 	a.w.t.Helper()
 	file := filepath.Join(a.data, name)
-	if err := damages[how](file, []byte(readFile(a.w.t, file))); err != nil {
+	if err := damage.Kinds[how](file, []byte(readFile(a.w.t, file))); err != nil {
 		a.w.t.Fatal(err)
 	}
 }
@@ -62,7 +52,7 @@ func (a *agent) ready() {
 // must get that file back. In each case, it must check in, and either be ready or name the fault.
 func TestDamagedFileLosesNoMachine(t *testing.T) { // R20, R37, R38
 	t.Parallel()
-	for how := range damages {
+	for how := range damage.Kinds {
 		t.Run(how, func(t *testing.T) {
 			t.Parallel()
 			testDamagedFiles(t, how)
