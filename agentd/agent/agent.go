@@ -56,10 +56,10 @@ import (
 	"fleet.example/fleet/agentd/token"
 	"fleet.example/fleet/agentd/upload"
 	"fleet.example/fleet/agentd/workspace"
-	"fleet.example/fleet/core/durable"
-	"fleet.example/fleet/core/filelock"
-	"fleet.example/fleet/core/place"
-	"fleet.example/fleet/core/wire"
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/system/durable"
+	"fleet.example/fleet/core/system/filelock"
+	"fleet.example/fleet/core/system/place"
 	"fleet.example/fleet/plugins/sdk/timesync"
 )
 

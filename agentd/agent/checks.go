@@ -15,7 +15,7 @@ import (
 	"fleet.example/fleet/agentd/clock"
 	"fleet.example/fleet/agentd/credential"
 	"fleet.example/fleet/agentd/plane"
-	"fleet.example/fleet/core/wire"
+	"fleet.example/fleet/core/protocol/wire"
 )
 
 // checks is a running check loop.

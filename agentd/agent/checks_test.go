@@ -7,7 +7,7 @@ import (
 
 	"github.com/hashicorp/go-hclog"
 
-	"fleet.example/fleet/core/place"
+	"fleet.example/fleet/core/system/place"
 )
 
 func TestFirstCheckReportsSigners(t *testing.T) {

@@ -6,8 +6,8 @@ import (
 	"path/filepath"
 	"syscall"
 
-	"fleet.example/fleet/core/place"
-	"fleet.example/fleet/core/wire"
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/system/place"
 )
 
 // errReplaced is the error that Run returns if the data directory now belongs to a new installation.

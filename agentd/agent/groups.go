@@ -8,8 +8,8 @@ import (
 	"reflect"
 	"strings"
 
-	"fleet.example/fleet/core/place"
-	"fleet.example/fleet/core/wire"
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/system/place"
 )
 
 // underSystemd reports whether systemd has started this process, in the given scope.

@@ -11,10 +11,10 @@ import (
 	"time"
 
 	"fleet.example/fleet/agentd/enroll"
-	"fleet.example/fleet/core/artifact"
-	"fleet.example/fleet/core/guard"
-	"fleet.example/fleet/core/place"
-	"fleet.example/fleet/core/wire"
+	"fleet.example/fleet/core/install/artifact"
+	"fleet.example/fleet/core/install/guard"
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/system/place"
 )
 
 const (

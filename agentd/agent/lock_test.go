@@ -10,7 +10,7 @@ import (
 
 	"github.com/hashicorp/go-hclog"
 
-	"fleet.example/fleet/core/place"
+	"fleet.example/fleet/core/system/place"
 )
 
 func TestAgentStartsWithoutUsableLockFile(t *testing.T) { // R29

@@ -6,9 +6,9 @@ import (
 	"path/filepath"
 	"time"
 
-	"fleet.example/fleet/core/durable"
-	"fleet.example/fleet/core/place"
-	"fleet.example/fleet/core/wire"
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/system/durable"
+	"fleet.example/fleet/core/system/place"
 )
 
 // A new journal of orders has a new key, so the machine refuses all orders until people know that key. It announces the

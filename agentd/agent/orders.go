@@ -12,9 +12,9 @@ import (
 	"fleet.example/fleet/agentd/order"
 	"fleet.example/fleet/agentd/plane"
 	"fleet.example/fleet/agentd/signers"
-	address "fleet.example/fleet/core/order"
-	"fleet.example/fleet/core/place"
-	"fleet.example/fleet/core/wire"
+	address "fleet.example/fleet/core/protocol/order"
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/system/place"
 )
 
 // clockMatters is the clock difference between machine and plane at which the machine stops starting orders.

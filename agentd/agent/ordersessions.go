@@ -14,7 +14,7 @@ import (
 	"fleet.example/fleet/agentd/upload"
 	"fleet.example/fleet/agentd/workspace"
 	"fleet.example/fleet/core/depot"
-	"fleet.example/fleet/core/wire"
+	"fleet.example/fleet/core/protocol/wire"
 )
 
 // orderSessions runs orders as sessions. It implements order.Sessions.

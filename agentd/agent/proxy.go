@@ -3,7 +3,7 @@ package agent
 import (
 	"os"
 
-	"fleet.example/fleet/core/proxy"
+	"fleet.example/fleet/core/client/proxy"
 )
 
 // proxyState is the proxy setting in use. It is in memory, because a check must not wait for the disk

@@ -11,10 +11,10 @@ import (
 
 	"fleet.example/fleet/agentd/logfile"
 	"fleet.example/fleet/agentd/plane"
-	"fleet.example/fleet/core/durable"
-	"fleet.example/fleet/core/place"
-	"fleet.example/fleet/core/wire"
-	"fleet.example/fleet/core/wire/logtext"
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/protocol/wire/logtext"
+	"fleet.example/fleet/core/system/durable"
+	"fleet.example/fleet/core/system/place"
 )
 
 // answeredKinds lists the kinds of plane request and the features that this agent supports. Every check sends the list in

@@ -16,10 +16,10 @@ import (
 	"fleet.example/fleet/agentd/credential"
 	"fleet.example/fleet/agentd/enroll"
 	"fleet.example/fleet/agentd/spare"
-	"fleet.example/fleet/core/place"
-	"fleet.example/fleet/core/proxy"
-	"fleet.example/fleet/core/signerfile"
-	"fleet.example/fleet/core/wire"
+	"fleet.example/fleet/core/client/proxy"
+	"fleet.example/fleet/core/protocol/signerfile"
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/system/place"
 )
 
 // spared lists the files that have a copy. The gate token needs none, because the machine can fetch it again. The journal

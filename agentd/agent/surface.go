@@ -16,9 +16,9 @@ import (
 	"fleet.example/fleet/agentd/files"
 	"fleet.example/fleet/agentd/latch"
 	"fleet.example/fleet/agentd/watch"
-	"fleet.example/fleet/core/durable"
-	"fleet.example/fleet/core/place"
-	"fleet.example/fleet/core/wire"
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/system/durable"
+	"fleet.example/fleet/core/system/place"
 )
 
 const sockRetry = 15 * time.Second

@@ -3,7 +3,7 @@ package agent
 import (
 	"fleet.example/fleet/agentd/upload"
 	"fleet.example/fleet/core/depot"
-	"fleet.example/fleet/core/wire"
+	"fleet.example/fleet/core/protocol/wire"
 )
 
 // depotRoute returns the machine's current way to a depot.

@@ -48,9 +48,9 @@ import (
 	"fleet.example/fleet/agentd/token"
 	"fleet.example/fleet/agentd/watch"
 	"fleet.example/fleet/agentd/workspace"
+	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/secret"
-	"fleet.example/fleet/core/socket/loopback"
-	"fleet.example/fleet/core/wire"
+	"fleet.example/fleet/core/system/socket/loopback"
 )
 
 // Agent is the part of the agent that the API controls.

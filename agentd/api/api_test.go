@@ -20,7 +20,7 @@ import (
 	"fleet.example/fleet/agentd/session"
 	"fleet.example/fleet/agentd/token"
 	"fleet.example/fleet/agentd/watch"
-	"fleet.example/fleet/core/wire"
+	"fleet.example/fleet/core/protocol/wire"
 )
 
 type fakeAgent struct{ stopped string }

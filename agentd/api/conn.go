@@ -10,8 +10,8 @@ import (
 	"sync"
 	"time"
 
-	"fleet.example/fleet/core/socket/loopback"
-	"fleet.example/fleet/core/wire"
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/system/socket/loopback"
 )
 
 // stream is the set of methods that UNIX and TCP connections share.

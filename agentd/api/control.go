@@ -9,7 +9,7 @@ import (
 
 	"fleet.example/fleet/agentd/login"
 	"fleet.example/fleet/agentd/token"
-	"fleet.example/fleet/core/wire"
+	"fleet.example/fleet/core/protocol/wire"
 )
 
 func (s *Server) identity(w http.ResponseWriter, _ *http.Request) error {

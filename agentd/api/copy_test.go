@@ -9,7 +9,7 @@ import (
 
 	"fleet.example/fleet/agentd/files"
 	"fleet.example/fleet/agentd/token"
-	"fleet.example/fleet/core/wire"
+	"fleet.example/fleet/core/protocol/wire"
 )
 
 // Invalid requests are refused before any file is opened.

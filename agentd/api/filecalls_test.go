@@ -14,7 +14,7 @@ import (
 
 	"fleet.example/fleet/agentd/files"
 	"fleet.example/fleet/agentd/token"
-	"fleet.example/fleet/core/wire"
+	"fleet.example/fleet/core/protocol/wire"
 )
 
 // pipeListener is a listener for connections within the process.

@@ -14,8 +14,8 @@ import (
 	"time"
 
 	"fleet.example/fleet/agentd/files"
-	"fleet.example/fleet/core/tree"
-	"fleet.example/fleet/core/wire"
+	"fleet.example/fleet/core/protocol/tree"
+	"fleet.example/fleet/core/protocol/wire"
 )
 
 const (

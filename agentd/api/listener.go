@@ -12,9 +12,9 @@ import (
 	"time"
 
 	"fleet.example/fleet/agentd/installation"
-	"fleet.example/fleet/core/place"
-	"fleet.example/fleet/core/socket"
-	"fleet.example/fleet/core/socket/loopback"
+	"fleet.example/fleet/core/system/place"
+	"fleet.example/fleet/core/system/socket"
+	"fleet.example/fleet/core/system/socket/loopback"
 )
 
 // maxSockPath is the longest socket path that fits into sun_path on every system, without

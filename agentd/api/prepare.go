@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"fleet.example/fleet/agentd/workspace"
-	"fleet.example/fleet/core/wire"
+	"fleet.example/fleet/core/protocol/wire"
 )
 
 const (

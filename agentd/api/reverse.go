@@ -7,8 +7,8 @@ import (
 	"net/url"
 	"strings"
 
-	"fleet.example/fleet/core/socket"
-	"fleet.example/fleet/core/wire"
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/system/socket"
 )
 
 // listenReverse listens on a port or socket on this machine until the client disconnects.

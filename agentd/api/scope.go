@@ -7,7 +7,7 @@ import (
 
 	"fleet.example/fleet/agentd/files"
 	"fleet.example/fleet/agentd/login"
-	"fleet.example/fleet/core/wire"
+	"fleet.example/fleet/core/protocol/wire"
 )
 
 // scopeKey is the context key for the token's scope: the workspace to which the token is limited.

@@ -17,11 +17,11 @@ import (
 	"testing"
 	"time"
 
-	"fleet.example/fleet/core/agentclient"
+	"fleet.example/fleet/core/client/agentclient"
 	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/protocol/tree"
+	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/secret"
-	"fleet.example/fleet/core/tree"
-	"fleet.example/fleet/core/wire"
 )
 
 // swapEnv is the environment variable that makes the test program call swap(). Its value is the

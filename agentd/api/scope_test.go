@@ -17,8 +17,8 @@ import (
 	"fleet.example/fleet/agentd/files"
 	"fleet.example/fleet/agentd/token"
 	"fleet.example/fleet/agentd/workspace"
+	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/secret"
-	"fleet.example/fleet/core/wire"
 )
 
 // scopeTest is a server with the workspaces "mine" and "other", and a token for "mine".

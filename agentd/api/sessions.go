@@ -14,9 +14,9 @@ import (
 	"time"
 
 	"fleet.example/fleet/agentd/session"
-	"fleet.example/fleet/core/backoff"
-	"fleet.example/fleet/core/wire"
-	"fleet.example/fleet/core/wire/frame"
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/protocol/wire/frame"
+	"fleet.example/fleet/core/system/backoff"
 )
 
 func (s *Server) listSessions(w http.ResponseWriter, r *http.Request) error {

@@ -7,7 +7,7 @@ import (
 	"strings"
 
 	"fleet.example/fleet/agentd/installation"
-	"fleet.example/fleet/core/wire"
+	"fleet.example/fleet/core/protocol/wire"
 )
 
 // lendSSHAgent forwards the client's ssh-agent to a session until the client disconnects.

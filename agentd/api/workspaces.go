@@ -5,7 +5,7 @@ import (
 	"net/http"
 
 	"fleet.example/fleet/agentd/workspace"
-	"fleet.example/fleet/core/wire"
+	"fleet.example/fleet/core/protocol/wire"
 )
 
 func (s *Server) listWorkspaces(w http.ResponseWriter, r *http.Request) error {

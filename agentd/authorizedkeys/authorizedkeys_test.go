@@ -7,7 +7,7 @@ import (
 	"strings"
 	"testing"
 
-	"fleet.example/fleet/core/signerfile"
+	"fleet.example/fleet/core/protocol/signerfile"
 )
 
 const (

@@ -17,7 +17,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"fleet.example/fleet/core/wire"
+	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/plugins/sdk/floor"
 )
 

@@ -6,7 +6,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"fleet.example/fleet/core/wire"
+	"fleet.example/fleet/core/protocol/wire"
 )
 
 func reader(c *wire.Capacity) (r *Reader, crossed *int) {

@@ -29,12 +29,12 @@ import (
 	"time"
 
 	"fleet.example/fleet/agentd/shim"
+	"fleet.example/fleet/core/client/proxy"
 	"fleet.example/fleet/core/depot"
 	"fleet.example/fleet/core/depot/parcel"
-	"fleet.example/fleet/core/durable"
-	"fleet.example/fleet/core/proxy"
+	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/secret"
-	"fleet.example/fleet/core/wire"
+	"fleet.example/fleet/core/system/durable"
 )
 
 // ExitNoFiles is the exit code of an order whose files have not arrived. env(1) has it for its own failures too.

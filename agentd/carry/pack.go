@@ -12,7 +12,7 @@ import (
 
 	"fleet.example/fleet/agentd/shim"
 	"fleet.example/fleet/core/depot/parcel"
-	"fleet.example/fleet/core/wire"
+	"fleet.example/fleet/core/protocol/wire"
 )
 
 // fits returns an error unless a directory's file system has space for "size" bytes, and for as many again up to 256 MiB.

@@ -13,7 +13,7 @@ import (
 	"errors"
 	"time"
 
-	"fleet.example/fleet/core/wire"
+	"fleet.example/fleet/core/protocol/wire"
 )
 
 // Names of the files.

@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"fleet.example/fleet/agentd/credential"
-	"fleet.example/fleet/core/wire"
+	"fleet.example/fleet/core/protocol/wire"
 )
 
 // renewAt returns when to renew a certificate, as a fraction of its lifetime. The fraction is random, so that

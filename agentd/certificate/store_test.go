@@ -16,7 +16,7 @@ import (
 	"testing"
 	"time"
 
-	"fleet.example/fleet/core/wire"
+	"fleet.example/fleet/core/protocol/wire"
 )
 
 const machine = "m_aaaaaaaaaaaaaaaaaaaaaaaaaa"

@@ -7,7 +7,7 @@ import (
 
 	"fleet.example/fleet/agentd/credential"
 	"fleet.example/fleet/agentd/plane"
-	"fleet.example/fleet/core/wire"
+	"fleet.example/fleet/core/protocol/wire"
 )
 
 // awaitCertificate is called instead of a check when the machine has no valid certificate to

@@ -14,7 +14,7 @@ import (
 	"fleet.example/fleet/agentd/certificate"
 	"fleet.example/fleet/agentd/credential"
 	"fleet.example/fleet/agentd/plane"
-	"fleet.example/fleet/core/wire"
+	"fleet.example/fleet/core/protocol/wire"
 )
 
 // listener returns the URL to use for mutual TLS. Normally this is `named`, the URL that came with the

@@ -4,7 +4,7 @@ import (
 	"testing"
 	"time"
 
-	"fleet.example/fleet/core/wire"
+	"fleet.example/fleet/core/protocol/wire"
 )
 
 func TestFurtherConnectionPresentsAcceptedCredential(t *testing.T) { // R27

@@ -14,8 +14,8 @@ import (
 
 	"fleet.example/fleet/agentd/credential"
 	"fleet.example/fleet/agentd/plane"
+	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/secret"
-	"fleet.example/fleet/core/wire"
 )
 
 // hostile is an attacker who gives random answers in place of the plane. The plane's record of the

@@ -11,7 +11,7 @@ import (
 	"fleet.example/fleet/agentd/certificate"
 	"fleet.example/fleet/agentd/credential"
 	"fleet.example/fleet/agentd/plane"
-	"fleet.example/fleet/core/wire"
+	"fleet.example/fleet/core/protocol/wire"
 )
 
 // Certifier requests a client certificate. It authenticates with a bearer token.

@@ -24,8 +24,8 @@ import (
 	"fleet.example/fleet/agentd/certificate"
 	"fleet.example/fleet/agentd/credential"
 	"fleet.example/fleet/agentd/plane"
+	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/secret"
-	"fleet.example/fleet/core/wire"
 )
 
 // row is the record of one machine in an in-memory plane with two listeners. It follows the rules

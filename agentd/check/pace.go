@@ -5,8 +5,8 @@ import (
 	"time"
 
 	"fleet.example/fleet/agentd/clock"
-	"fleet.example/fleet/core/backoff"
-	"fleet.example/fleet/core/wire"
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/system/backoff"
 )
 
 const (

@@ -4,7 +4,7 @@ import (
 	"testing"
 	"time"
 
-	"fleet.example/fleet/core/wire"
+	"fleet.example/fleet/core/protocol/wire"
 )
 
 // initSteady initializes l so that the wait before its second check is a normal interval, not a random part of one.

@@ -13,9 +13,9 @@ import (
 	"fleet.example/fleet/agentd/latch"
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
-	"fleet.example/fleet/core/order"
-	"fleet.example/fleet/core/place"
-	"fleet.example/fleet/core/wire"
+	"fleet.example/fleet/core/protocol/order"
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/system/place"
 )
 
 type idOptions struct {

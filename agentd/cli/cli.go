@@ -15,8 +15,8 @@ import (
 	"fleet.example/fleet/agentd/installation"
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
-	"fleet.example/fleet/core/place"
-	"fleet.example/fleet/core/wire"
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/system/place"
 )
 
 // Main runs one command and returns its exit code.

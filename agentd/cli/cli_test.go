@@ -13,8 +13,8 @@ import (
 	"fleet.example/fleet/agentd/credential"
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
-	"fleet.example/fleet/core/place"
-	"fleet.example/fleet/core/wire"
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/system/place"
 )
 
 func TestEnrollNamesMissingSignerFile(t *testing.T) {

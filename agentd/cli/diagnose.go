@@ -7,8 +7,8 @@ import (
 	"fleet.example/fleet/agentd/logfile"
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
-	"fleet.example/fleet/core/place"
-	"fleet.example/fleet/core/wire"
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/system/place"
 )
 
 func probeCommand() *command.Command {

@@ -7,11 +7,11 @@ import (
 	"fleet.example/fleet/agentd/credential"
 	"fleet.example/fleet/agentd/enroll"
 	"fleet.example/fleet/agentd/plane"
-	"fleet.example/fleet/core/artifact"
-	"fleet.example/fleet/core/durable"
 	"fleet.example/fleet/core/fault"
-	"fleet.example/fleet/core/join"
-	"fleet.example/fleet/core/textfile"
+	"fleet.example/fleet/core/install/artifact"
+	"fleet.example/fleet/core/protocol/join"
+	"fleet.example/fleet/core/system/durable"
+	"fleet.example/fleet/core/text/textfile"
 )
 
 // readAdmission reads the file of --admission, if one is given. The file's plane takes the place of --plane and

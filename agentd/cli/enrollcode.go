@@ -10,11 +10,11 @@ import (
 	"github.com/mdp/qrterminal/v3"
 
 	"fleet.example/fleet/agentd/enroll"
+	"fleet.example/fleet/core/client/planeclient"
 	"fleet.example/fleet/core/command"
-	"fleet.example/fleet/core/join"
-	"fleet.example/fleet/core/planeclient"
+	"fleet.example/fleet/core/protocol/join"
+	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/secret"
-	"fleet.example/fleet/core/wire"
 )
 
 // awaitApproval gets a credential with a code that a person approves.

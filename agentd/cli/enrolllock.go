@@ -8,9 +8,9 @@ import (
 	"path/filepath"
 
 	"fleet.example/fleet/core/fault"
-	"fleet.example/fleet/core/filelock"
 	"fleet.example/fleet/core/install/lock"
-	"fleet.example/fleet/core/wire"
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/system/filelock"
 )
 
 // enrollLock keeps installs, updates, uninstalls and other enrollments away from the data directory. It holds the

@@ -7,9 +7,9 @@ import (
 	"testing"
 
 	"fleet.example/fleet/core/fault"
-	"fleet.example/fleet/core/filelock"
 	"fleet.example/fleet/core/install/lock"
-	"fleet.example/fleet/core/wire"
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/system/filelock"
 )
 
 // installCanLock reports whether the shell of an install gets the lock. The shell ends at once.

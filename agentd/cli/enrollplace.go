@@ -5,10 +5,10 @@ import (
 	"path/filepath"
 
 	"fleet.example/fleet/agentd/installation"
-	"fleet.example/fleet/core/artifact"
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
-	"fleet.example/fleet/core/place"
+	"fleet.example/fleet/core/install/artifact"
+	"fleet.example/fleet/core/system/place"
 )
 
 // findDirs finds the directories of the installation.

@@ -7,10 +7,10 @@ import (
 
 	"fleet.example/fleet/agentd/authorizedkeys"
 	"fleet.example/fleet/agentd/signers"
-	"fleet.example/fleet/core/artifact"
 	"fleet.example/fleet/core/fault"
-	"fleet.example/fleet/core/signerfile"
-	"fleet.example/fleet/core/wire"
+	"fleet.example/fleet/core/install/artifact"
+	"fleet.example/fleet/core/protocol/signerfile"
+	"fleet.example/fleet/core/protocol/wire"
 )
 
 // readSigners returns the keys from the --signers file, or nil if no file is

@@ -14,12 +14,12 @@ import (
 	"syscall"
 	"time"
 
+	"fleet.example/fleet/core/client/mint"
 	"fleet.example/fleet/core/fault"
-	"fleet.example/fleet/core/mint"
-	"fleet.example/fleet/core/place"
+	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/secret"
-	"fleet.example/fleet/core/socket"
-	"fleet.example/fleet/core/wire"
+	"fleet.example/fleet/core/system/place"
+	"fleet.example/fleet/core/system/socket"
 )
 
 // local is a client for a socket of the running agent.

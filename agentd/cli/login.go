@@ -8,8 +8,8 @@ import (
 
 	"fleet.example/fleet/agentd/login"
 	"fleet.example/fleet/core/command"
-	"fleet.example/fleet/core/place"
-	"fleet.example/fleet/core/wire"
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/system/place"
 )
 
 // restartTimeout is how long `agentd login` waits for an agent that has announced its restart.

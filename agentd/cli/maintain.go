@@ -16,11 +16,11 @@ import (
 
 	"fleet.example/fleet/agentd/account"
 	"fleet.example/fleet/agentd/installation"
-	"fleet.example/fleet/core/artifact"
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
-	"fleet.example/fleet/core/place"
-	"fleet.example/fleet/core/wire"
+	"fleet.example/fleet/core/install/artifact"
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/system/place"
 )
 
 // sessionEnv is the environment variable that tells a command its session ID.

@@ -10,8 +10,8 @@ import (
 	"fleet.example/fleet/agentd/installation"
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
-	"fleet.example/fleet/core/place"
-	"fleet.example/fleet/core/wire"
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/system/place"
 )
 
 // leaveToOtherHost reports whether the installation belongs to another host, in which case agentd must not run. Hosts

@@ -22,9 +22,9 @@ import (
 	"fleet.example/fleet/agentd/logfile"
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
-	"fleet.example/fleet/core/guard"
-	"fleet.example/fleet/core/place"
-	"fleet.example/fleet/core/printable"
+	"fleet.example/fleet/core/install/guard"
+	"fleet.example/fleet/core/system/place"
+	"fleet.example/fleet/core/text/printable"
 )
 
 type runOptions struct {

@@ -12,10 +12,10 @@ import (
 	"fleet.example/fleet/agentd/signers"
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
-	"fleet.example/fleet/core/place"
-	"fleet.example/fleet/core/printable"
-	"fleet.example/fleet/core/signerfile"
-	"fleet.example/fleet/core/wire"
+	"fleet.example/fleet/core/protocol/signerfile"
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/system/place"
+	"fleet.example/fleet/core/text/printable"
 )
 
 const maxKeyFile = 1 << 20

@@ -12,8 +12,8 @@ import (
 	"fleet.example/fleet/agentd/signers"
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
-	"fleet.example/fleet/core/signerfile"
-	"fleet.example/fleet/core/wire"
+	"fleet.example/fleet/core/protocol/signerfile"
+	"fleet.example/fleet/core/protocol/wire"
 )
 
 type signersSyncOptions struct {

@@ -15,12 +15,12 @@ import (
 
 	"fleet.example/fleet/agentd/installation"
 	"fleet.example/fleet/agentd/latch"
-	"fleet.example/fleet/core/artifact"
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
-	"fleet.example/fleet/core/filelock"
-	"fleet.example/fleet/core/place"
-	"fleet.example/fleet/core/wire"
+	"fleet.example/fleet/core/install/artifact"
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/system/filelock"
+	"fleet.example/fleet/core/system/place"
 )
 
 const (

@@ -18,10 +18,10 @@ import (
 	"fleet.example/fleet/agentd/agent"
 	"fleet.example/fleet/agentd/logfile"
 	"fleet.example/fleet/core/command"
-	"fleet.example/fleet/core/durable"
-	"fleet.example/fleet/core/place"
-	"fleet.example/fleet/core/printable"
-	"fleet.example/fleet/core/wire"
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/system/durable"
+	"fleet.example/fleet/core/system/place"
+	"fleet.example/fleet/core/text/printable"
 )
 
 // An update is provisional until the new version has checked in with the plane.

@@ -7,10 +7,10 @@ import (
 
 	"fleet.example/fleet/agentd/enroll"
 	"fleet.example/fleet/agentd/installation"
-	"fleet.example/fleet/core/artifact"
 	"fleet.example/fleet/core/command"
-	"fleet.example/fleet/core/place"
-	"fleet.example/fleet/core/wire"
+	"fleet.example/fleet/core/install/artifact"
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/system/place"
 )
 
 type updateOptions struct {

@@ -6,8 +6,8 @@ import (
 	"fmt"
 	"time"
 
+	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/secret"
-	"fleet.example/fleet/core/wire"
 )
 
 // Advance continues a rotation after an accepted check. It promotes credential.next if the plane accepted it,

@@ -11,10 +11,10 @@ import (
 	"path/filepath"
 	"time"
 
-	"fleet.example/fleet/core/durable"
-	"fleet.example/fleet/core/filelock"
+	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/secret"
-	"fleet.example/fleet/core/wire"
+	"fleet.example/fleet/core/system/durable"
+	"fleet.example/fleet/core/system/filelock"
 )
 
 // maxFile is the largest file that is read, in bytes.

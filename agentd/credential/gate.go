@@ -6,7 +6,7 @@ import (
 	"fmt"
 	"io/fs"
 
-	"fleet.example/fleet/core/wire"
+	"fleet.example/fleet/core/protocol/wire"
 )
 
 // All machines share the gate token, and the plane tells them which version to use. A new version is written to

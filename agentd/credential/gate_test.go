@@ -9,8 +9,8 @@ import (
 	"strings"
 	"testing"
 
+	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/secret"
-	"fleet.example/fleet/core/wire"
 )
 
 // gatePlane is a plane that distributes one version of the gate token and accepts one credential.

@@ -10,8 +10,8 @@ import (
 	"net/url"
 
 	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/secret"
-	"fleet.example/fleet/core/wire"
 )
 
 // maxDocument is the largest credential document that an install reads, in bytes.

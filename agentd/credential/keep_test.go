@@ -6,8 +6,8 @@ import (
 	"testing"
 	"time"
 
+	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/secret"
-	"fleet.example/fleet/core/wire"
 )
 
 // rotatedOnce returns a machine that was installed and rotated once, on a disk of

@@ -5,7 +5,7 @@ import (
 	"testing"
 	"time"
 
-	"fleet.example/fleet/core/wire"
+	"fleet.example/fleet/core/protocol/wire"
 )
 
 func TestRootsThatWereMissedAtThePreviousURLAreAccepted(t *testing.T) { // R26

@@ -12,10 +12,10 @@ import (
 	"strings"
 	"time"
 
-	"fleet.example/fleet/core/artifact"
-	"fleet.example/fleet/core/place"
-	"fleet.example/fleet/core/signerfile"
-	"fleet.example/fleet/core/wire"
+	"fleet.example/fleet/core/install/artifact"
+	"fleet.example/fleet/core/protocol/signerfile"
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/system/place"
 )
 
 // This file updates the plane URL and the trust roots that a machine uses.

@@ -20,8 +20,8 @@ import (
 	"golang.org/x/crypto/ssh"
 	"pgregory.net/rapid"
 
-	"fleet.example/fleet/core/artifact"
-	"fleet.example/fleet/core/wire"
+	"fleet.example/fleet/core/install/artifact"
+	"fleet.example/fleet/core/protocol/wire"
 )
 
 func signer(t testing.TB) ssh.Signer {

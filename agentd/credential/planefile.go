@@ -10,7 +10,7 @@ import (
 	"syscall"
 	"time"
 
-	"fleet.example/fleet/core/wire"
+	"fleet.example/fleet/core/protocol/wire"
 )
 
 // planeFile is the content of plane.json.

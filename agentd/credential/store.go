@@ -12,7 +12,7 @@ import (
 	"syscall"
 	"time"
 
-	"fleet.example/fleet/core/wire"
+	"fleet.example/fleet/core/protocol/wire"
 )
 
 // Names of files in the data directory.

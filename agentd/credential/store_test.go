@@ -10,8 +10,8 @@ import (
 
 	"pgregory.net/rapid"
 
+	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/secret"
-	"fleet.example/fleet/core/wire"
 )
 
 // disk is a simulated directory. It can simulate a full disk and a crash. After a crash, files that were not synced

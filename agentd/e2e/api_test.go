@@ -15,8 +15,8 @@ import (
 	"testing"
 	"time"
 
-	"fleet.example/fleet/core/place"
-	"fleet.example/fleet/core/wire"
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/system/place"
 )
 
 func TestNoSecretInArgvEnvironmentOrLog(t *testing.T) { // R1, R31, R39

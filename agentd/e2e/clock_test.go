@@ -9,7 +9,7 @@ import (
 
 	"fleet.example/fleet/contrib/test/fakeplane"
 	"fleet.example/fleet/contrib/test/programs"
-	"fleet.example/fleet/core/wire"
+	"fleet.example/fleet/core/protocol/wire"
 )
 
 // withProbes installs the first-party probes.

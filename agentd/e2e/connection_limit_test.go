@@ -12,7 +12,7 @@ import (
 	"testing"
 	"time"
 
-	"fleet.example/fleet/core/wire"
+	"fleet.example/fleet/core/protocol/wire"
 )
 
 // openIdleConns opens connections. Half of them send nothing, and the others only the

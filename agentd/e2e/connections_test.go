@@ -9,8 +9,8 @@ import (
 	"slices"
 	"sync"
 
+	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/secret"
-	"fleet.example/fleet/core/wire"
 )
 
 // cuttingDialer connects to the agent. It closes the i-th connection after cuts[i] bytes have been read from it.

@@ -15,7 +15,7 @@ import (
 	"fleet.example/fleet/core/cli/agentcmd"
 	"fleet.example/fleet/core/cli/reach"
 	"fleet.example/fleet/core/command"
-	"fleet.example/fleet/core/operator/fanout"
+	"fleet.example/fleet/core/workstation/fanout"
 )
 
 // On a terminal, fleet shows the progress of a copy, with the total size for a single file,

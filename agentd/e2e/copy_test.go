@@ -10,7 +10,7 @@ import (
 	"strings"
 	"testing"
 
-	"fleet.example/fleet/core/wire"
+	"fleet.example/fleet/core/protocol/wire"
 )
 
 func TestCopyCommand(t *testing.T) {

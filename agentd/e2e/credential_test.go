@@ -13,7 +13,7 @@ import (
 	"time"
 
 	"fleet.example/fleet/contrib/test/fakeplane"
-	"fleet.example/fleet/core/wire"
+	"fleet.example/fleet/core/protocol/wire"
 )
 
 type seen = fakeplane.Seen

@@ -12,7 +12,7 @@ import (
 
 	"fleet.example/fleet/agentd/credential"
 	"fleet.example/fleet/contrib/test/damage"
-	"fleet.example/fleet/core/wire"
+	"fleet.example/fleet/core/protocol/wire"
 )
 
 // eachDamage runs a subtest for each kind of damage.

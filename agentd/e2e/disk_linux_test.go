@@ -10,9 +10,9 @@ import (
 	"testing"
 
 	"fleet.example/fleet/contrib/test/fakeplane"
-	"fleet.example/fleet/core/agentclient"
+	"fleet.example/fleet/core/client/agentclient"
 	"fleet.example/fleet/core/fault"
-	"fleet.example/fleet/core/wire"
+	"fleet.example/fleet/core/protocol/wire"
 )
 
 // onSmallDisk returns a machine whose data directory is on a small file system.

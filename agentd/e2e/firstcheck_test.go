@@ -4,7 +4,7 @@ import (
 	"sync"
 	"testing"
 
-	"fleet.example/fleet/core/wire"
+	"fleet.example/fleet/core/protocol/wire"
 )
 
 func TestIdentitySaysThatFirstCheckIsUnderWay(t *testing.T) { // R5

@@ -14,7 +14,7 @@ import (
 	"testing"
 	"time"
 
-	"fleet.example/fleet/core/wire"
+	"fleet.example/fleet/core/protocol/wire"
 )
 
 func TestForwardToAgentNeedsCallersToken(t *testing.T) { // R24, R31

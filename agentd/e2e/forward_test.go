@@ -17,7 +17,7 @@ import (
 	"time"
 
 	"fleet.example/fleet/core/fault"
-	"fleet.example/fleet/core/wire"
+	"fleet.example/fleet/core/protocol/wire"
 )
 
 // serveReversed accepts connections, reads each one to its end, and sends the same bytes

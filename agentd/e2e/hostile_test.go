@@ -19,7 +19,7 @@ import (
 	"testing"
 	"time"
 
-	"fleet.example/fleet/core/wire"
+	"fleet.example/fleet/core/protocol/wire"
 )
 
 // A plane that was taken over asks the machine to use mutual TLS at another host, with a

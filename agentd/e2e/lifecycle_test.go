@@ -15,8 +15,8 @@ import (
 	"testing"
 
 	"fleet.example/fleet/contrib/test/fakeplane"
-	"fleet.example/fleet/core/agentclient"
-	"fleet.example/fleet/core/wire"
+	"fleet.example/fleet/core/client/agentclient"
+	"fleet.example/fleet/core/protocol/wire"
 )
 
 // lastCheck returns the check that an agent has sent last in its only run. That is not always the last request of the

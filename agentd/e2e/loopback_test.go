@@ -10,7 +10,7 @@ import (
 	"testing"
 	"time"
 
-	"fleet.example/fleet/core/wire"
+	"fleet.example/fleet/core/protocol/wire"
 )
 
 func TestLoopbackPortNeedsToken(t *testing.T) { // R24, R31

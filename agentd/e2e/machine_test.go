@@ -20,9 +20,9 @@ import (
 
 	"fleet.example/fleet/contrib/test/fakeplane"
 	"fleet.example/fleet/contrib/test/programs"
-	"fleet.example/fleet/core/agentclient"
+	"fleet.example/fleet/core/client/agentclient"
+	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/secret"
-	"fleet.example/fleet/core/wire"
 )
 
 var bin string

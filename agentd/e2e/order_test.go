@@ -16,10 +16,10 @@ import (
 	"golang.org/x/crypto/ssh"
 
 	"fleet.example/fleet/contrib/test/fakeplane"
-	"fleet.example/fleet/core/agentclient"
-	"fleet.example/fleet/core/artifact"
-	"fleet.example/fleet/core/order"
-	"fleet.example/fleet/core/wire"
+	"fleet.example/fleet/core/client/agentclient"
+	"fleet.example/fleet/core/install/artifact"
+	"fleet.example/fleet/core/protocol/order"
+	"fleet.example/fleet/core/protocol/wire"
 )
 
 // orderPlane hands out the orders of its queue one after the other, regardless of what the machine reports about

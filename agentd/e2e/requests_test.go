@@ -14,8 +14,8 @@ import (
 	"time"
 
 	"fleet.example/fleet/contrib/test/fakeplane"
-	"fleet.example/fleet/core/wire"
-	"fleet.example/fleet/core/wire/logtext"
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/protocol/wire/logtext"
 )
 
 func askForLog(p *fakeplane.Plane) {

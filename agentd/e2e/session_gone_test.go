@@ -8,9 +8,9 @@ import (
 	"syscall"
 	"testing"
 
-	"fleet.example/fleet/core/agentclient"
+	"fleet.example/fleet/core/client/agentclient"
 	"fleet.example/fleet/core/fault"
-	"fleet.example/fleet/core/wire"
+	"fleet.example/fleet/core/protocol/wire"
 )
 
 // startInWorkspace starts a session in a new workspace and waits until it has written a file

@@ -11,9 +11,9 @@ import (
 	"testing"
 
 	"fleet.example/fleet/agentd/shim"
-	"fleet.example/fleet/core/agentclient"
+	"fleet.example/fleet/core/client/agentclient"
 	"fleet.example/fleet/core/fault"
-	"fleet.example/fleet/core/wire"
+	"fleet.example/fleet/core/protocol/wire"
 )
 
 // sessionHosts returns the PIDs of the machine's session hosts.

@@ -11,8 +11,8 @@ import (
 	"testing"
 	"time"
 
-	"fleet.example/fleet/core/agentclient"
-	"fleet.example/fleet/core/wire"
+	"fleet.example/fleet/core/client/agentclient"
+	"fleet.example/fleet/core/protocol/wire"
 )
 
 // streamEnv is the environment variable that makes the test program write the expected stream. Its

@@ -12,10 +12,10 @@ import (
 	"testing"
 	"time"
 
-	"fleet.example/fleet/core/agentclient"
+	"fleet.example/fleet/core/client/agentclient"
 	"fleet.example/fleet/core/fault"
-	"fleet.example/fleet/core/wire"
-	"fleet.example/fleet/core/wire/frame"
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/protocol/wire/frame"
 )
 
 func ctx(t *testing.T) context.Context {

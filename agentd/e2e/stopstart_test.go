@@ -6,7 +6,7 @@ import (
 	"testing"
 
 	"fleet.example/fleet/contrib/test/fakeplane"
-	"fleet.example/fleet/core/wire"
+	"fleet.example/fleet/core/protocol/wire"
 )
 
 func TestStartDuringLastCheckIsNotLost(t *testing.T) { // R29

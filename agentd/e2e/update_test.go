@@ -10,7 +10,7 @@ import (
 	"testing"
 
 	"fleet.example/fleet/core/fault"
-	"fleet.example/fleet/core/wire"
+	"fleet.example/fleet/core/protocol/wire"
 )
 
 // addVersion installs another version. If program is not empty, it is the text of a script that

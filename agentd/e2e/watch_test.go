@@ -13,9 +13,9 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"fleet.example/fleet/core/agentclient"
+	"fleet.example/fleet/core/client/agentclient"
 	"fleet.example/fleet/core/fault"
-	"fleet.example/fleet/core/wire"
+	"fleet.example/fleet/core/protocol/wire"
 )
 
 var errEnough = errors.New("enough events")

@@ -7,10 +7,10 @@ import (
 	"syscall"
 	"testing"
 
-	"fleet.example/fleet/core/agentclient"
+	"fleet.example/fleet/core/client/agentclient"
 	"fleet.example/fleet/core/fault"
-	"fleet.example/fleet/core/wire"
-	"fleet.example/fleet/core/wire/frame"
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/protocol/wire/frame"
 )
 
 // createBlockedWorkspace creates a workspace whose prepare script waits. started() returns how

@@ -9,11 +9,11 @@ import (
 
 	"fleet.example/fleet/agentd/credential"
 	"fleet.example/fleet/agentd/plane"
-	"fleet.example/fleet/core/backoff"
 	"fleet.example/fleet/core/fault"
-	"fleet.example/fleet/core/join"
+	"fleet.example/fleet/core/protocol/join"
+	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/secret"
-	"fleet.example/fleet/core/wire"
+	"fleet.example/fleet/core/system/backoff"
 )
 
 // joinWithin is how long Join tries to reach the plane. At a first boot, the network can come up late.

@@ -12,11 +12,11 @@ import (
 	"path/filepath"
 	"runtime"
 
-	"fleet.example/fleet/core/artifact"
-	"fleet.example/fleet/core/durable"
 	"fleet.example/fleet/core/fault"
-	"fleet.example/fleet/core/place"
+	"fleet.example/fleet/core/install/artifact"
 	"fleet.example/fleet/core/secret"
+	"fleet.example/fleet/core/system/durable"
+	"fleet.example/fleet/core/system/place"
 )
 
 // Bundle is an unpacked artifact in a directory, with its manifest and signature. The running

@@ -27,12 +27,12 @@ import (
 	"errors"
 	"fmt"
 
+	"fleet.example/fleet/core/client/planeclient"
 	"fleet.example/fleet/core/fault"
-	"fleet.example/fleet/core/join"
-	"fleet.example/fleet/core/order"
-	"fleet.example/fleet/core/planeclient"
+	"fleet.example/fleet/core/protocol/join"
+	"fleet.example/fleet/core/protocol/order"
+	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/secret"
-	"fleet.example/fleet/core/wire"
 )
 
 // Request describes the machine that asks to be admitted.

@@ -17,13 +17,13 @@ import (
 
 	"golang.org/x/crypto/ssh"
 
-	"fleet.example/fleet/core/artifact"
+	"fleet.example/fleet/core/client/planeclient"
 	"fleet.example/fleet/core/fault"
-	"fleet.example/fleet/core/join"
-	"fleet.example/fleet/core/place"
-	"fleet.example/fleet/core/planeclient"
+	"fleet.example/fleet/core/install/artifact"
+	"fleet.example/fleet/core/protocol/join"
+	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/secret"
-	"fleet.example/fleet/core/wire"
+	"fleet.example/fleet/core/system/place"
 )
 
 const id = "m_aaaaaaaaaaaaaaaaaaaaaaaaaa"

@@ -5,10 +5,10 @@ import (
 	"testing"
 	"testing/synctest"
 
-	"fleet.example/fleet/core/join"
-	"fleet.example/fleet/core/order"
+	"fleet.example/fleet/core/protocol/join"
+	"fleet.example/fleet/core/protocol/order"
+	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/secret"
-	"fleet.example/fleet/core/wire"
 )
 
 // sealingPlane approves at the first poll.

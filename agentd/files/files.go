@@ -35,8 +35,8 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"fleet.example/fleet/core/durable"
-	"fleet.example/fleet/core/wire"
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/system/durable"
 )
 
 // Tree is the set of files that can be accessed. It is implemented by *os.Root, Confined and

@@ -15,7 +15,7 @@ import (
 	"testing"
 	"time"
 
-	"fleet.example/fleet/core/wire"
+	"fleet.example/fleet/core/protocol/wire"
 )
 
 func newFiles(t *testing.T) (*Files, string) {

@@ -10,8 +10,8 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"fleet.example/fleet/core/tree"
-	"fleet.example/fleet/core/wire"
+	"fleet.example/fleet/core/protocol/tree"
+	"fleet.example/fleet/core/protocol/wire"
 )
 
 // maxHeldBack is how much content a write in place receives before it changes the file. A lost connection therefore

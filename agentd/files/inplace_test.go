@@ -6,7 +6,7 @@ import (
 	"os"
 	"testing"
 
-	"fleet.example/fleet/core/wire"
+	"fleet.example/fleet/core/protocol/wire"
 )
 
 func TestWriteInPlaceKeepsTheFile(t *testing.T) {

@@ -9,7 +9,7 @@ import (
 	"os"
 	"unicode/utf8"
 
-	"fleet.example/fleet/core/wire"
+	"fleet.example/fleet/core/protocol/wire"
 )
 
 const (

@@ -16,8 +16,8 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"fleet.example/fleet/core/durable"
-	"fleet.example/fleet/core/wire"
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/system/durable"
 )
 
 // Content is the new content of a file, with the conditions for writing it.

@@ -10,9 +10,9 @@ import (
 	"slices"
 	"time"
 
-	"fleet.example/fleet/core/durable"
 	"fleet.example/fleet/core/fault"
-	"fleet.example/fleet/core/place"
+	"fleet.example/fleet/core/system/durable"
+	"fleet.example/fleet/core/system/place"
 )
 
 // surveyTimeout is how long place.SurveyScript may run.

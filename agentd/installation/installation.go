@@ -1,5 +1,5 @@
 // Package installation finds an installation's directories on this machine. It collects the facts that
-// core/place needs, such as the account and the OS machine ID, and reads the service record. It also records
+// core/system/place needs, such as the account and the OS machine ID, and reads the service record. It also records
 // which host an installation belongs to. It knows nothing else about the directories' contents.
 package installation
 
@@ -19,9 +19,9 @@ import (
 	"time"
 
 	"fleet.example/fleet/agentd/account"
-	"fleet.example/fleet/core/durable"
-	"fleet.example/fleet/core/place"
-	"fleet.example/fleet/core/wire"
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/system/durable"
+	"fleet.example/fleet/core/system/place"
 )
 
 // Local returns the facts about this machine that place.Resolve needs to find a user-scope installation.

@@ -17,8 +17,8 @@ import (
 	"time"
 
 	"fleet.example/fleet/agentd/installation"
-	"fleet.example/fleet/core/durable"
-	"fleet.example/fleet/core/place"
+	"fleet.example/fleet/core/system/durable"
+	"fleet.example/fleet/core/system/place"
 )
 
 // Latch is a flag that is on while its file exists in either the data directory or the fallback directory.

@@ -6,7 +6,7 @@ import (
 	"runtime"
 	"testing"
 
-	"fleet.example/fleet/core/place"
+	"fleet.example/fleet/core/system/place"
 )
 
 func TestTemporaryLatchMovesToRepairedDisk(t *testing.T) { // R29

@@ -11,7 +11,7 @@ import (
 	"path/filepath"
 	"sync"
 
-	"fleet.example/fleet/core/wire/logtext"
+	"fleet.example/fleet/core/protocol/wire/logtext"
 )
 
 // Limit is the size in bytes at which the log file is rotated. Together with the rotated file, the log takes up

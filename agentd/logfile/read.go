@@ -9,7 +9,7 @@ import (
 	"os"
 	"time"
 
-	"fleet.example/fleet/core/wire/logtext"
+	"fleet.example/fleet/core/protocol/wire/logtext"
 )
 
 // pollEvery is how often Print looks for new lines.

@@ -7,7 +7,7 @@ import (
 	"slices"
 	"strings"
 
-	"fleet.example/fleet/core/textfile"
+	"fleet.example/fleet/core/text/textfile"
 )
 
 // addEnvironmentD appends the variables from the *.conf files in dirs, in file name order. A file overrides one

@@ -11,7 +11,7 @@ import (
 	"sync"
 	"sync/atomic"
 
-	"fleet.example/fleet/core/durable"
+	"fleet.example/fleet/core/system/durable"
 )
 
 // Groups detects when the account's groups differ from those of this process. A running process keeps its

@@ -22,9 +22,9 @@ import (
 	"strings"
 	"syscall"
 
-	"fleet.example/fleet/core/durable"
-	"fleet.example/fleet/core/place"
-	"fleet.example/fleet/core/wire"
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/system/durable"
+	"fleet.example/fleet/core/system/place"
 )
 
 // maxEnv is the maximum total size of a login's environment variables, in bytes.

@@ -10,8 +10,8 @@ import (
 	"syscall"
 	"testing"
 
-	"fleet.example/fleet/core/place"
-	"fleet.example/fleet/core/wire"
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/system/place"
 )
 
 func TestPathKeepsDirectoriesOfService(t *testing.T) {

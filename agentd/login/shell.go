@@ -7,7 +7,7 @@ import (
 	"slices"
 	"strings"
 
-	"fleet.example/fleet/core/wire"
+	"fleet.example/fleet/core/protocol/wire"
 )
 
 // systemEnvironment is the file from which pam_env(8) sets the variables of every login.

@@ -3,10 +3,10 @@ package order
 import (
 	"errors"
 
-	"fleet.example/fleet/core/artifact"
-	"fleet.example/fleet/core/order"
-	"fleet.example/fleet/core/signerfile"
-	"fleet.example/fleet/core/wire"
+	"fleet.example/fleet/core/install/artifact"
+	"fleet.example/fleet/core/protocol/order"
+	"fleet.example/fleet/core/protocol/signerfile"
+	"fleet.example/fleet/core/protocol/wire"
 )
 
 // Gate checks that an encrypted order is meant for this machine and signed by one of its signers.

@@ -7,7 +7,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"fleet.example/fleet/core/wire"
+	"fleet.example/fleet/core/protocol/wire"
 )
 
 // bench is a runner with a plane that knows batches. It exists only in a synctest bubble.

@@ -8,7 +8,7 @@ import (
 	"slices"
 	"time"
 
-	"fleet.example/fleet/core/wire"
+	"fleet.example/fleet/core/protocol/wire"
 )
 
 // busy describes the orders that are currently running or starting.

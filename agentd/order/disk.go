@@ -1,6 +1,6 @@
 package order
 
-import "fleet.example/fleet/core/durable"
+import "fleet.example/fleet/core/system/durable"
 
 // maxFile limits the size of the journal's file, in bytes. A journal with maxOrders orders is smaller.
 const maxFile = 16 << 20

@@ -10,9 +10,9 @@ import (
 	"sync"
 	"time"
 
-	"fleet.example/fleet/core/order"
+	"fleet.example/fleet/core/protocol/order"
+	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/secret"
-	"fleet.example/fleet/core/wire"
 )
 
 const (

@@ -7,8 +7,8 @@ import (
 	"testing"
 	"time"
 
-	"fleet.example/fleet/core/order"
-	"fleet.example/fleet/core/wire"
+	"fleet.example/fleet/core/protocol/order"
+	"fleet.example/fleet/core/protocol/wire"
 )
 
 func openJournal(t testing.TB, w *world) *Journal {

@@ -6,7 +6,7 @@ import (
 	"slices"
 	"time"
 
-	"fleet.example/fleet/core/wire"
+	"fleet.example/fleet/core/protocol/wire"
 )
 
 // confine returns a NotStarted error unless the signer may give this order. It changes the two fields that a signer with

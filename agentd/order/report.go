@@ -5,7 +5,7 @@ import (
 	"maps"
 	"time"
 
-	"fleet.example/fleet/core/wire"
+	"fleet.example/fleet/core/protocol/wire"
 )
 
 // answer is the report about an order that did not start.

@@ -11,7 +11,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"fleet.example/fleet/core/wire"
+	"fleet.example/fleet/core/protocol/wire"
 )
 
 // recorder is a plane that records the requests and hands out the orders in the queue.

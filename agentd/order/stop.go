@@ -8,7 +8,7 @@ import (
 	"errors"
 	"maps"
 
-	"fleet.example/fleet/core/wire"
+	"fleet.example/fleet/core/protocol/wire"
 )
 
 // pendingStop is a verified stop, and the receipt that the plane gets when the stop is carried out.

@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"fleet.example/fleet/agentd/credential"
-	"fleet.example/fleet/core/wire"
+	"fleet.example/fleet/core/protocol/wire"
 )
 
 // uploadTimeout is the timeout for a log upload. It is long enough for a slow connection.

@@ -14,8 +14,8 @@ import (
 	"testing"
 
 	"fleet.example/fleet/agentd/credential"
-	"fleet.example/fleet/core/proxy"
-	"fleet.example/fleet/core/wire"
+	"fleet.example/fleet/core/client/proxy"
+	"fleet.example/fleet/core/protocol/wire"
 )
 
 func numberedCertificate(t *testing.T, serial int64) *tls.Certificate {

@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"fleet.example/fleet/agentd/credential"
-	"fleet.example/fleet/core/wire"
+	"fleet.example/fleet/core/protocol/wire"
 )
 
 // claimTimeout is the timeout for claiming an order. It is generous, because the answer contains the whole

@@ -8,7 +8,7 @@ import (
 	"testing"
 
 	"fleet.example/fleet/contrib/test/fakeplane"
-	"fleet.example/fleet/core/wire"
+	"fleet.example/fleet/core/protocol/wire"
 )
 
 func TestOnlyClaimMayHaveLongAnswer(t *testing.T) { // R17

@@ -28,10 +28,10 @@ import (
 	"time"
 
 	"fleet.example/fleet/agentd/credential"
-	"fleet.example/fleet/core/proxy"
-	"fleet.example/fleet/core/retryafter"
-	"fleet.example/fleet/core/wire"
-	"fleet.example/fleet/core/wire/privacy"
+	"fleet.example/fleet/core/client/proxy"
+	"fleet.example/fleet/core/client/retryafter"
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/protocol/wire/privacy"
 )
 
 // Timeouts and limits for a single request.

@@ -17,9 +17,9 @@ import (
 	"fleet.example/fleet/agentd/credential"
 	"fleet.example/fleet/contrib/test/fakeplane"
 	"fleet.example/fleet/contrib/test/port"
-	"fleet.example/fleet/core/proxy"
+	"fleet.example/fleet/core/client/proxy"
+	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/secret"
-	"fleet.example/fleet/core/wire"
 )
 
 func connect(t *testing.T, p *fakeplane.Plane) *Client {

@@ -7,7 +7,7 @@ import (
 	"sync"
 
 	"fleet.example/fleet/agentd/credential"
-	"fleet.example/fleet/core/wire"
+	"fleet.example/fleet/core/protocol/wire"
 )
 
 // fullAfterFailure is how many checks are sent in full after a short one has failed. A replica or a proxy that

@@ -9,7 +9,7 @@ import (
 	"testing"
 
 	"fleet.example/fleet/agentd/credential"
-	"fleet.example/fleet/core/wire"
+	"fleet.example/fleet/core/protocol/wire"
 )
 
 // formPlane accepts every full check, and records the form of each request as F or s.

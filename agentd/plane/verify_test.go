@@ -9,7 +9,7 @@ import (
 	"testing"
 	"time"
 
-	"fleet.example/fleet/core/roothint"
+	"fleet.example/fleet/core/protocol/roothint"
 )
 
 // selfSigned returns a certificate for plane.example that is valid for an hour from now, and a pool that trusts it.

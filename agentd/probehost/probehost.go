@@ -28,11 +28,11 @@ import (
 
 	"github.com/hashicorp/go-hclog"
 
-	"fleet.example/fleet/core/place"
 	"fleet.example/fleet/core/plugin"
 	"fleet.example/fleet/core/plugin/localhost"
-	"fleet.example/fleet/core/printable"
-	"fleet.example/fleet/core/wire"
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/system/place"
+	"fleet.example/fleet/core/text/printable"
 	"fleet.example/fleet/plugins/sdk"
 )
 

@@ -16,9 +16,9 @@ import (
 	"time"
 
 	"fleet.example/fleet/contrib/test/programs"
-	"fleet.example/fleet/core/place"
 	"fleet.example/fleet/core/plugin"
-	"fleet.example/fleet/core/wire"
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/system/place"
 	"fleet.example/fleet/plugins/sdk"
 )
 

@@ -21,9 +21,9 @@ import (
 	"syscall"
 	"time"
 
-	"fleet.example/fleet/core/place"
-	"fleet.example/fleet/core/socket"
-	"fleet.example/fleet/core/wire"
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/system/place"
+	"fleet.example/fleet/core/system/socket"
 )
 
 const (

@@ -4,7 +4,7 @@ import (
 	"encoding/json"
 	"strings"
 
-	"fleet.example/fleet/core/wire"
+	"fleet.example/fleet/core/protocol/wire"
 )
 
 // Size limits for JSON-encoded command arguments, in bytes.

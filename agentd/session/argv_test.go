@@ -6,7 +6,7 @@ import (
 	"strings"
 	"testing"
 
-	"fleet.example/fleet/core/wire"
+	"fleet.example/fleet/core/protocol/wire"
 )
 
 func TestLongCommandIsCut(t *testing.T) {

@@ -10,7 +10,7 @@ import (
 
 	"fleet.example/fleet/agentd/cgroup"
 	"fleet.example/fleet/agentd/shim"
-	"fleet.example/fleet/core/wire"
+	"fleet.example/fleet/core/protocol/wire"
 )
 
 // Each command runs in a cgroup that has the session's ID as its name, below the cgroup of agentd's service. The

@@ -11,10 +11,10 @@ import (
 	"time"
 
 	"fleet.example/fleet/agentd/shim"
-	"fleet.example/fleet/core/backoff"
-	"fleet.example/fleet/core/socket"
-	"fleet.example/fleet/core/wire"
-	"fleet.example/fleet/core/wire/frame"
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/protocol/wire/frame"
+	"fleet.example/fleet/core/system/backoff"
+	"fleet.example/fleet/core/system/socket"
 )
 
 // dial connects to a session host and sends the Hello frame. If the session host's socket was deleted, dial

@@ -15,9 +15,9 @@ import (
 	"time"
 
 	"fleet.example/fleet/agentd/shim"
-	"fleet.example/fleet/core/place"
+	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/secret"
-	"fleet.example/fleet/core/wire"
+	"fleet.example/fleet/core/system/place"
 )
 
 // failure describes a failed attempt to start a session.

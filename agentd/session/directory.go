@@ -13,8 +13,8 @@ import (
 	"golang.org/x/sys/unix"
 
 	"fleet.example/fleet/agentd/installation"
-	"fleet.example/fleet/core/place"
-	"fleet.example/fleet/core/wire"
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/system/place"
 )
 
 // People need a session to repair a disk that is full or read-only. If a session's directory cannot be created

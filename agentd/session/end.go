@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"fleet.example/fleet/agentd/shim"
-	"fleet.example/fleet/core/wire"
+	"fleet.example/fleet/core/protocol/wire"
 )
 
 // shutdownFile is an empty file in a session's directory. It says that the machine began to shut down while the

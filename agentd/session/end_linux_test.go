@@ -16,7 +16,7 @@ import (
 	"fleet.example/fleet/agentd/shim"
 	"fleet.example/fleet/contrib/test/programs"
 	"fleet.example/fleet/contrib/test/released"
-	"fleet.example/fleet/core/wire"
+	"fleet.example/fleet/core/protocol/wire"
 )
 
 var bin string

@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"fleet.example/fleet/agentd/shim"
-	"fleet.example/fleet/core/wire"
+	"fleet.example/fleet/core/protocol/wire"
 )
 
 // maxQueries is how many session hosts List queries concurrently.

@@ -30,8 +30,8 @@ import (
 	"fleet.example/fleet/agentd/account"
 	"fleet.example/fleet/agentd/login"
 	"fleet.example/fleet/agentd/shim"
-	"fleet.example/fleet/core/durable"
-	"fleet.example/fleet/core/wire"
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/system/durable"
 )
 
 const (

@@ -16,7 +16,7 @@ import (
 
 	"fleet.example/fleet/agentd/account"
 	"fleet.example/fleet/agentd/shim"
-	"fleet.example/fleet/core/wire"
+	"fleet.example/fleet/core/protocol/wire"
 )
 
 // newManager returns a manager whose session hosts run a shell script. The script has the

@@ -9,7 +9,7 @@ import (
 
 	"fleet.example/fleet/agentd/shim"
 	"fleet.example/fleet/agentd/spool"
-	"fleet.example/fleet/core/wire"
+	"fleet.example/fleet/core/protocol/wire"
 )
 
 // Order holds the extra settings, beyond wire.SessionRequest, for a session that runs an order.

@@ -8,7 +8,7 @@ import (
 	"testing"
 
 	"fleet.example/fleet/agentd/shim"
-	"fleet.example/fleet/core/wire"
+	"fleet.example/fleet/core/protocol/wire"
 )
 
 func TestEndedOrderBlocksNoSessionWhileItsHostExits(t *testing.T) {

@@ -10,7 +10,7 @@ import (
 
 	"fleet.example/fleet/agentd/login"
 	"fleet.example/fleet/agentd/shim"
-	"fleet.example/fleet/core/wire"
+	"fleet.example/fleet/core/protocol/wire"
 )
 
 const (

@@ -7,7 +7,7 @@ import (
 	"testing"
 	"time"
 
-	"fleet.example/fleet/core/wire"
+	"fleet.example/fleet/core/protocol/wire"
 )
 
 // The less free space there is, the more sessions are deleted, oldest first. The newest sessions are kept even if no

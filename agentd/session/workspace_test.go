@@ -5,7 +5,7 @@ import (
 	"path/filepath"
 	"testing"
 
-	"fleet.example/fleet/core/wire"
+	"fleet.example/fleet/core/protocol/wire"
 )
 
 // If the record of a session cannot be read, the session could belong to any workspace. RunningIn must therefore

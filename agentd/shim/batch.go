@@ -8,7 +8,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"fleet.example/fleet/agentd/spool"
-	"fleet.example/fleet/core/wire/frame"
+	"fleet.example/fleet/core/protocol/wire/frame"
 )
 
 // slotSize is the size of one batch slot: a frame header plus a full record of output.

@@ -16,7 +16,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"fleet.example/fleet/agentd/cgroup"
-	"fleet.example/fleet/core/wire"
+	"fleet.example/fleet/core/protocol/wire"
 )
 
 // Background processes can keep the command's output open after the command exits. The session host stops

@@ -6,7 +6,7 @@ import (
 	"errors"
 	"io"
 
-	"fleet.example/fleet/core/wire"
+	"fleet.example/fleet/core/protocol/wire"
 )
 
 // readyFD is the file descriptor on which the session host reports to agentd. The session host writes '+' when the

@@ -8,10 +8,10 @@ import (
 	"sync/atomic"
 	"time"
 
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/protocol/wire/frame"
 	"fleet.example/fleet/core/secret"
-	"fleet.example/fleet/core/socket"
-	"fleet.example/fleet/core/wire"
-	"fleet.example/fleet/core/wire/frame"
+	"fleet.example/fleet/core/system/socket"
 )
 
 const (

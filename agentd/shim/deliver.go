@@ -5,8 +5,8 @@ import (
 	"time"
 
 	"fleet.example/fleet/agentd/spool"
-	"fleet.example/fleet/core/wire"
-	"fleet.example/fleet/core/wire/frame"
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/protocol/wire/frame"
 )
 
 // Output reaches a client in one of two ways. If the client has received everything so far,

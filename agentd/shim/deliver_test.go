@@ -12,8 +12,8 @@ import (
 	"time"
 
 	"fleet.example/fleet/agentd/spool"
+	"fleet.example/fleet/core/protocol/wire/frame"
 	"fleet.example/fleet/core/secret"
-	"fleet.example/fleet/core/wire/frame"
 )
 
 // newTestSession returns a session without a command. Its output is what the test passes to

@@ -20,11 +20,11 @@ import (
 	"pgregory.net/rapid"
 
 	"fleet.example/fleet/agentd/spool"
-	"fleet.example/fleet/core/agentclient"
+	"fleet.example/fleet/core/client/agentclient"
 	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/protocol/wire/frame"
 	"fleet.example/fleet/core/secret"
-	"fleet.example/fleet/core/wire"
-	"fleet.example/fleet/core/wire/frame"
 )
 
 // scenario describes one test run: what the session's command writes, and which clients follow the

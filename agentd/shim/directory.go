@@ -14,9 +14,9 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"fleet.example/fleet/core/durable"
-	"fleet.example/fleet/core/filelock"
-	"fleet.example/fleet/core/wire"
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/system/durable"
+	"fleet.example/fleet/core/system/filelock"
 )
 
 // Files in a session's directory.

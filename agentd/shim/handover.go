@@ -10,7 +10,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"fleet.example/fleet/core/wire/frame"
+	"fleet.example/fleet/core/protocol/wire/frame"
 )
 
 // fdConn wraps a UNIX connection and saves any file descriptor that arrives with the data (SCM_RIGHTS). A plain

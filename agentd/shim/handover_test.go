@@ -7,8 +7,8 @@ import (
 	"testing"
 
 	"fleet.example/fleet/agentd/shim"
-	"fleet.example/fleet/core/wire"
-	"fleet.example/fleet/core/wire/frame"
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/protocol/wire/frame"
 )
 
 // The session host gets the client's connection, together with the data that was already read from

@@ -7,7 +7,7 @@ import (
 	"sync"
 	"time"
 
-	"fleet.example/fleet/core/wire/frame"
+	"fleet.example/fleet/core/protocol/wire/frame"
 )
 
 // maxWriters limits how many writers (clients that send input) a session tracks. At the limit, the session

@@ -7,7 +7,7 @@ import (
 	"testing"
 	"time"
 
-	"fleet.example/fleet/core/wire/frame"
+	"fleet.example/fleet/core/protocol/wire/frame"
 )
 
 type recordingWriter struct {

@@ -7,7 +7,7 @@ import (
 	"os/exec"
 	"syscall"
 
-	"fleet.example/fleet/core/wire"
+	"fleet.example/fleet/core/protocol/wire"
 )
 
 // limitsArg is the flag that makes agentd-shim set resource limits and then execute a command. The session host

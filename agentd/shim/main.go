@@ -11,8 +11,8 @@ import (
 	"syscall"
 
 	"fleet.example/fleet/agentd/cgroup"
-	"fleet.example/fleet/core/wire"
-	"fleet.example/fleet/core/wire/frame"
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/protocol/wire/frame"
 )
 
 // A session host is reused for at most maxSessions sessions. It is not reused after a

@@ -19,8 +19,8 @@ import (
 
 	"fleet.example/fleet/agentd/shim"
 	"fleet.example/fleet/contrib/test/programs"
-	"fleet.example/fleet/core/wire"
-	"fleet.example/fleet/core/wire/frame"
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/protocol/wire/frame"
 )
 
 var bin string

@@ -7,7 +7,7 @@ import (
 	"testing"
 
 	"fleet.example/fleet/agentd/shim"
-	"fleet.example/fleet/core/wire/frame"
+	"fleet.example/fleet/core/protocol/wire/frame"
 )
 
 func TestExecutableFilesStartAsInAShell(t *testing.T) {

@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"fleet.example/fleet/agentd/spool"
-	"fleet.example/fleet/core/wire/frame"
+	"fleet.example/fleet/core/protocol/wire/frame"
 )
 
 // blockingWriter accepts each piece only when the test says so.

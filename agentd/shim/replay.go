@@ -6,8 +6,8 @@ import (
 	"time"
 
 	"fleet.example/fleet/agentd/spool"
-	"fleet.example/fleet/core/wire"
-	"fleet.example/fleet/core/wire/frame"
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/protocol/wire/frame"
 )
 
 // Replay sends a client the output stored in dir, after the session host has exited. If there is no exit

@@ -8,8 +8,8 @@ import (
 
 	"fleet.example/fleet/agentd/credential"
 	"fleet.example/fleet/agentd/spare"
-	"fleet.example/fleet/core/signerfile"
-	"fleet.example/fleet/core/wire"
+	"fleet.example/fleet/core/protocol/signerfile"
+	"fleet.example/fleet/core/protocol/wire"
 )
 
 // Set gives each of the keys exactly the rights that it names, whatever rights the key had. It returns the keys that

@@ -11,9 +11,9 @@ import (
 	"slices"
 	"time"
 
-	"fleet.example/fleet/core/durable"
-	"fleet.example/fleet/core/place"
-	"fleet.example/fleet/core/wire"
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/system/durable"
+	"fleet.example/fleet/core/system/place"
 )
 
 // Number says where a change of the signers stands among all changes. It is the time at which a person asked for

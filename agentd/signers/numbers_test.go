@@ -8,7 +8,7 @@ import (
 
 	"golang.org/x/crypto/ssh"
 
-	"fleet.example/fleet/core/place"
+	"fleet.example/fleet/core/system/place"
 )
 
 func TestOlderAdditionDoesNotUndoRemoval(t *testing.T) { // R37

@@ -10,11 +10,11 @@ import (
 	"slices"
 	"time"
 
-	"fleet.example/fleet/core/durable"
-	"fleet.example/fleet/core/filelock"
-	"fleet.example/fleet/core/place"
-	"fleet.example/fleet/core/signerfile"
-	"fleet.example/fleet/core/wire"
+	"fleet.example/fleet/core/protocol/signerfile"
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/system/durable"
+	"fleet.example/fleet/core/system/filelock"
+	"fleet.example/fleet/core/system/place"
 )
 
 // teamLockWithin is how long a sync waits for another one.

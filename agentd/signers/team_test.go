@@ -7,9 +7,9 @@ import (
 	"slices"
 	"testing"
 
-	"fleet.example/fleet/core/place"
-	"fleet.example/fleet/core/signerfile"
-	"fleet.example/fleet/core/wire"
+	"fleet.example/fleet/core/protocol/signerfile"
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/system/place"
 )
 
 type teamMachine struct {

@@ -13,7 +13,7 @@ import (
 	"path/filepath"
 	"syscall"
 
-	"fleet.example/fleet/core/durable"
+	"fleet.example/fleet/core/system/durable"
 )
 
 // Suffix ends the name of each copy.

@@ -6,7 +6,7 @@ import (
 	"fmt"
 	"path/filepath"
 
-	"fleet.example/fleet/core/durable"
+	"fleet.example/fleet/core/system/durable"
 )
 
 // File describes a file that has a copy.

@@ -8,7 +8,7 @@ import (
 	"slices"
 	"testing"
 
-	"fleet.example/fleet/core/durable"
+	"fleet.example/fleet/core/system/durable"
 )
 
 type directory struct {

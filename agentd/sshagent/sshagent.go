@@ -14,8 +14,8 @@ import (
 	"sync"
 	"time"
 
-	"fleet.example/fleet/core/socket"
-	"fleet.example/fleet/core/wire"
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/system/socket"
 )
 
 const (

@@ -8,7 +8,7 @@ import (
 	"path/filepath"
 	"testing"
 
-	"fleet.example/fleet/core/wire"
+	"fleet.example/fleet/core/protocol/wire"
 )
 
 func TestNewestLenderAnswers(t *testing.T) {

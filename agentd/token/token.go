@@ -8,8 +8,8 @@ import (
 	"sync"
 	"time"
 
+	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/secret"
-	"fleet.example/fleet/core/wire"
 )
 
 // defaultLifetime applies if the client requests no lifetime. MaxLifetime is the longest lifetime

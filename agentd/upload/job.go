@@ -12,9 +12,9 @@ import (
 
 	"fleet.example/fleet/agentd/shim"
 	"fleet.example/fleet/agentd/spool"
-	"fleet.example/fleet/core/backoff"
 	"fleet.example/fleet/core/depot"
-	"fleet.example/fleet/core/durable"
+	"fleet.example/fleet/core/system/backoff"
+	"fleet.example/fleet/core/system/durable"
 )
 
 // The pause between two looks at a running order is a twentieth of the time since its upload began, within these

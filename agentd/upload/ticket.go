@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"fleet.example/fleet/core/depot"
-	"fleet.example/fleet/core/wire"
+	"fleet.example/fleet/core/protocol/wire"
 )
 
 // Ticket is the state of one order's upload.

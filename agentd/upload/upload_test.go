@@ -16,7 +16,7 @@ import (
 	"fleet.example/fleet/agentd/shim"
 	"fleet.example/fleet/agentd/spool"
 	"fleet.example/fleet/core/depot"
-	"fleet.example/fleet/core/wire"
+	"fleet.example/fleet/core/protocol/wire"
 )
 
 // machine has one session, and a depot that keeps the first copy of each object.

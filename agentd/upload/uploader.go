@@ -7,7 +7,7 @@ import (
 	"github.com/hashicorp/go-hclog"
 
 	"fleet.example/fleet/core/depot"
-	"fleet.example/fleet/core/wire"
+	"fleet.example/fleet/core/protocol/wire"
 )
 
 // Sessions gives access to the sessions that have a ticket. Its methods are safe for concurrent use.

@@ -7,7 +7,7 @@ import (
 	"strconv"
 	"sync"
 
-	"fleet.example/fleet/core/wire"
+	"fleet.example/fleet/core/protocol/wire"
 )
 
 const (

@@ -14,8 +14,8 @@ import (
 
 	"github.com/fsnotify/fsnotify"
 
-	"fleet.example/fleet/core/wire"
-	"fleet.example/fleet/core/wire/privacy"
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/protocol/wire/privacy"
 )
 
 // nameScan watches a tree by name, for systems without inotify. It can miss a directory that is

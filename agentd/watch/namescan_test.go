@@ -7,7 +7,7 @@ import (
 	"os"
 	"testing"
 
-	"fleet.example/fleet/core/wire"
+	"fleet.example/fleet/core/protocol/wire"
 )
 
 // The scan for systems without inotify reports new and deleted entries, also in new

@@ -9,7 +9,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"fleet.example/fleet/core/wire"
+	"fleet.example/fleet/core/protocol/wire"
 )
 
 // pairWait is how long to wait for IN_MOVED_TO after IN_MOVED_FROM. The kernel queues both during one rename

@@ -7,7 +7,7 @@ import (
 	"os"
 	"testing"
 
-	"fleet.example/fleet/core/wire"
+	"fleet.example/fleet/core/protocol/wire"
 )
 
 func TestWatchEndsWhenItsPathLeadsElsewhere(t *testing.T) { // R35

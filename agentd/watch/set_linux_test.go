@@ -14,7 +14,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"fleet.example/fleet/contrib/test/programs"
-	"fleet.example/fleet/core/wire"
+	"fleet.example/fleet/core/protocol/wire"
 )
 
 // If a client stops reading, the queues fill up to their limits, and further changes are lost. When

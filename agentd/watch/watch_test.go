@@ -11,7 +11,7 @@ import (
 	"strings"
 	"time"
 
-	"fleet.example/fleet/core/wire"
+	"fleet.example/fleet/core/protocol/wire"
 )
 
 // patience limits every wait.

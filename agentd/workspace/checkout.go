@@ -15,7 +15,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"fleet.example/fleet/agentd/login"
-	"fleet.example/fleet/core/wire"
+	"fleet.example/fleet/core/protocol/wire"
 )
 
 // checkRepo returns an error if a workspace is not allowed to use this repository.

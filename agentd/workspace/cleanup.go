@@ -10,7 +10,7 @@ import (
 	"strconv"
 	"strings"
 
-	"fleet.example/fleet/core/wire"
+	"fleet.example/fleet/core/protocol/wire"
 )
 
 // Clean runs the cleanup script and keeps the workspace, which stays usable. If the script fails, so does Clean.

@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"fleet.example/fleet/contrib/test/programs"
-	"fleet.example/fleet/core/wire"
+	"fleet.example/fleet/core/protocol/wire"
 )
 
 func TestCleanRunsTheScriptAndKeepsTheFiles(t *testing.T) {

@@ -3,7 +3,7 @@ package workspace
 import (
 	"testing"
 
-	"fleet.example/fleet/core/wire"
+	"fleet.example/fleet/core/protocol/wire"
 )
 
 func TestWorkspaceMovesWithDataDirectory(t *testing.T) {

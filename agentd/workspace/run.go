@@ -19,8 +19,8 @@ import (
 	"fleet.example/fleet/agentd/installation"
 	"fleet.example/fleet/agentd/login"
 	"fleet.example/fleet/agentd/shim"
-	"fleet.example/fleet/core/place"
-	"fleet.example/fleet/core/wire"
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/system/place"
 )
 
 const (

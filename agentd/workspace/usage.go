@@ -9,7 +9,7 @@ import (
 	"syscall"
 	"time"
 
-	"fleet.example/fleet/core/wire"
+	"fleet.example/fleet/core/protocol/wire"
 )
 
 const (

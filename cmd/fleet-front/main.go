@@ -8,7 +8,7 @@ import (
 
 	"fleet.example/fleet/core/cli"
 	"fleet.example/fleet/core/command"
-	"fleet.example/fleet/core/single"
+	"fleet.example/fleet/core/system/single"
 )
 
 // version is set by the build.

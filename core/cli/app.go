@@ -13,8 +13,8 @@ import (
 	"fleet.example/fleet/core/cli/reach"
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
-	"fleet.example/fleet/core/mux"
-	"fleet.example/fleet/core/operator"
+	"fleet.example/fleet/core/workstation/mux"
+	"fleet.example/fleet/core/workstation/operator"
 )
 
 // Main runs fleet-front and returns its exit code.

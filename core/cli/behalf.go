@@ -6,8 +6,8 @@ import (
 
 	"fleet.example/fleet/core/cli/reach"
 	"fleet.example/fleet/core/command"
-	"fleet.example/fleet/core/operator"
 	"fleet.example/fleet/core/ssh/sshconfig"
+	"fleet.example/fleet/core/workstation/operator"
 )
 
 // RunFor runs a command for a client process, using fleet-host's connections, and returns the exit code. args,

@@ -14,8 +14,8 @@ import (
 
 	"fleet.example/fleet/core/cli/clitest"
 	"fleet.example/fleet/core/fault"
-	"fleet.example/fleet/core/operator"
-	"fleet.example/fleet/core/wire"
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/workstation/operator"
 )
 
 // seal sets the hash of an entry.

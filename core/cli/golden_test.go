@@ -9,7 +9,7 @@ import (
 	"unicode"
 
 	"fleet.example/fleet/core/cli/clitest"
-	"fleet.example/fleet/core/printable"
+	"fleet.example/fleet/core/text/printable"
 )
 
 // People and scripts rely on the output. A golden file shows every change to it.

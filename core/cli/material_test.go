@@ -8,7 +8,7 @@ import (
 	"testing"
 
 	"fleet.example/fleet/core/cli/clitest"
-	"fleet.example/fleet/core/wire"
+	"fleet.example/fleet/core/protocol/wire"
 )
 
 // sampleRotation returns a rotation with two stragglers: a machine, and an unidentified caller of the enroll

@@ -7,7 +7,7 @@ import (
 	"testing"
 
 	"fleet.example/fleet/core/cli/clitest"
-	"fleet.example/fleet/core/wire"
+	"fleet.example/fleet/core/protocol/wire"
 )
 
 // persons serves the requests about persons.

@@ -18,8 +18,8 @@ import (
 	"fleet.example/fleet/core/cli/host"
 	"fleet.example/fleet/core/cli/planecmd"
 	"fleet.example/fleet/core/command"
-	"fleet.example/fleet/core/operator"
-	"fleet.example/fleet/core/wire"
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/workstation/operator"
 )
 
 // fakePlane is a plane with fixed data.

@@ -7,7 +7,7 @@ import (
 	"sync/atomic"
 	"testing"
 
-	"fleet.example/fleet/core/wire"
+	"fleet.example/fleet/core/protocol/wire"
 )
 
 // idle returns a value for fakePlane.rotates that reports that no URL rotation is running.

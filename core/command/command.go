@@ -23,8 +23,8 @@ import (
 	"golang.org/x/term"
 
 	"fleet.example/fleet/core/fault"
-	"fleet.example/fleet/core/textfile"
-	"fleet.example/fleet/core/wire"
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/text/textfile"
 )
 
 // App describes a command-line program: its commands, global flags and help.

@@ -9,7 +9,7 @@ import (
 	"time"
 	"unicode/utf8"
 
-	"fleet.example/fleet/core/printable"
+	"fleet.example/fleet/core/text/printable"
 )
 
 // This file implements shell completion. Command and flag names come from the command table, so new ones are

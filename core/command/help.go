@@ -8,7 +8,7 @@ import (
 	"unicode/utf8"
 
 	"fleet.example/fleet/core/fault"
-	"fleet.example/fleet/core/printable"
+	"fleet.example/fleet/core/text/printable"
 )
 
 // allCommands is the argument of `help` that lists every command.

@@ -9,7 +9,7 @@ import (
 	"syscall"
 
 	"fleet.example/fleet/core/fault"
-	"fleet.example/fleet/core/interrupt"
+	"fleet.example/fleet/core/system/interrupt"
 )
 
 // runInterruptible runs a command with a context that is canceled on SIGINT or SIGTERM. A canceled command can

@@ -8,7 +8,7 @@ import (
 	"unicode/utf8"
 
 	"fleet.example/fleet/core/fault"
-	"fleet.example/fleet/core/printable"
+	"fleet.example/fleet/core/text/printable"
 )
 
 // All programs share these completion scripts. The placeholder PROGRAM is replaced with the program's name.

@@ -11,7 +11,7 @@ import (
 	"text/tabwriter"
 	"unicode/utf8"
 
-	"fleet.example/fleet/core/printable"
+	"fleet.example/fleet/core/text/printable"
 )
 
 // This file makes text from other computers safe to print. Planes, machines and SSH servers can send names,

@@ -8,7 +8,7 @@ import (
 	"testing"
 
 	"fleet.example/fleet/core/fault"
-	"fleet.example/fleet/core/printable"
+	"fleet.example/fleet/core/text/printable"
 )
 
 // hostile has every kind of character that can control a terminal or hide text.

@@ -9,8 +9,8 @@ import (
 	"strings"
 	"time"
 
+	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/secret"
-	"fleet.example/fleet/core/wire"
 )
 
 // BuiltIn is the Storage for the built-in depot.

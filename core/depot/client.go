@@ -17,9 +17,9 @@ import (
 	"strings"
 	"time"
 
-	"fleet.example/fleet/core/printable"
-	"fleet.example/fleet/core/proxy"
+	"fleet.example/fleet/core/client/proxy"
 	"fleet.example/fleet/core/secret"
+	"fleet.example/fleet/core/text/printable"
 )
 
 // Place says where a depot is, and how to recognize it.

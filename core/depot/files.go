@@ -13,9 +13,9 @@ import (
 	"strings"
 	"time"
 
-	"fleet.example/fleet/core/backoff"
+	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/secret"
-	"fleet.example/fleet/core/wire"
+	"fleet.example/fleet/core/system/backoff"
 )
 
 // The streams that carry files. The bodies of Files and of Fetched are consecutive pieces of a tar archive.

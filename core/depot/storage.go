@@ -4,7 +4,7 @@ import (
 	"context"
 	"time"
 
-	"fleet.example/fleet/core/wire"
+	"fleet.example/fleet/core/protocol/wire"
 )
 
 // Storage is a depot as a person's computer uses it. Its methods are safe for concurrent use.

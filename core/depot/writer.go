@@ -6,7 +6,7 @@ import (
 	"mime/multipart"
 	"net/http"
 
-	"fleet.example/fleet/core/wire"
+	"fleet.example/fleet/core/protocol/wire"
 )
 
 // Writer writes to one slot. The caller must close it.

@@ -9,10 +9,10 @@ import (
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/install/lock"
-	"fleet.example/fleet/core/printable"
+	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/secret"
 	"fleet.example/fleet/core/ssh"
-	"fleet.example/fleet/core/wire"
+	"fleet.example/fleet/core/text/printable"
 )
 
 // admit creates or finds the machine record. The plane gets only the digests of the installation ID

@@ -6,12 +6,12 @@ import (
 	"fmt"
 	"time"
 
-	"fleet.example/fleet/core/backoff"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/install/register"
-	"fleet.example/fleet/core/place"
+	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/ssh"
-	"fleet.example/fleet/core/wire"
+	"fleet.example/fleet/core/system/backoff"
+	"fleet.example/fleet/core/system/place"
 )
 
 // Agent is the part of agentd's API that an install needs.

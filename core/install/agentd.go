@@ -4,10 +4,10 @@ import (
 	"context"
 
 	"fleet.example/fleet/core/fault"
-	"fleet.example/fleet/core/operator"
-	"fleet.example/fleet/core/place"
-	"fleet.example/fleet/core/signerfile"
+	"fleet.example/fleet/core/protocol/signerfile"
 	"fleet.example/fleet/core/ssh"
+	"fleet.example/fleet/core/system/place"
+	"fleet.example/fleet/core/workstation/operator"
 )
 
 // Agentd runs an agentd command on a linked machine over SSH, and returns its output. `in` is the standard

@@ -3,8 +3,8 @@ package install
 import (
 	"context"
 
-	"fleet.example/fleet/core/agentclient"
-	"fleet.example/fleet/core/wire"
+	"fleet.example/fleet/core/client/agentclient"
+	"fleet.example/fleet/core/protocol/wire"
 )
 
 // AgentOf adapts a client to the Agent interface.

@@ -6,8 +6,8 @@ import (
 	"slices"
 
 	"fleet.example/fleet/core/fault"
-	"fleet.example/fleet/core/operator"
-	"fleet.example/fleet/core/place"
+	"fleet.example/fleet/core/system/place"
+	"fleet.example/fleet/core/workstation/operator"
 )
 
 // A host with a cloned disk has the same identity as the original. Installing on the clone must not overwrite

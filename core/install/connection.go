@@ -9,12 +9,12 @@ import (
 	"slices"
 	"time"
 
-	"fleet.example/fleet/core/artifact"
+	"fleet.example/fleet/core/install/artifact"
 	"fleet.example/fleet/core/install/lock"
-	"fleet.example/fleet/core/operator"
-	"fleet.example/fleet/core/place"
 	"fleet.example/fleet/core/ssh"
 	"fleet.example/fleet/core/ssh/sshconfig"
+	"fleet.example/fleet/core/system/place"
+	"fleet.example/fleet/core/workstation/operator"
 )
 
 // connection is a way to reach a machine. ownedSSH, borrowedSSH and localConnection implement it.

@@ -9,8 +9,8 @@ import (
 	"strings"
 
 	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/ssh"
-	"fleet.example/fleet/core/wire"
 )
 
 // credentialAndProxy runs the "credential" step: it delivers the credential, and then configures the proxy.

@@ -3,15 +3,15 @@ package install
 import (
 	"context"
 
-	"fleet.example/fleet/core/artifact"
+	"fleet.example/fleet/core/client/proxy"
+	"fleet.example/fleet/core/install/artifact"
 	"fleet.example/fleet/core/install/register"
-	"fleet.example/fleet/core/operator"
 	"fleet.example/fleet/core/plugin"
-	"fleet.example/fleet/core/proxy"
-	"fleet.example/fleet/core/signerfile"
+	"fleet.example/fleet/core/protocol/signerfile"
+	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/ssh"
 	"fleet.example/fleet/core/ssh/sshconfig"
-	"fleet.example/fleet/core/wire"
+	"fleet.example/fleet/core/workstation/operator"
 )
 
 // Plane is the part of the plane's API that an install needs.

@@ -7,9 +7,9 @@ import (
 	"strings"
 
 	"fleet.example/fleet/core/fault"
-	"fleet.example/fleet/core/operator"
-	"fleet.example/fleet/core/place"
 	"fleet.example/fleet/core/ssh"
+	"fleet.example/fleet/core/system/place"
+	"fleet.example/fleet/core/workstation/operator"
 )
 
 // An account can have two installations on one host, one in each scope. Each is a separate machine, so an

@@ -7,7 +7,7 @@ import (
 	"testing"
 
 	"fleet.example/fleet/core/fault"
-	"fleet.example/fleet/core/operator"
+	"fleet.example/fleet/core/workstation/operator"
 )
 
 func TestLocateChoosesInstallationOfMachine(t *testing.T) {

@@ -5,9 +5,9 @@ import (
 
 	gossh "golang.org/x/crypto/ssh"
 
+	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/ssh"
 	"fleet.example/fleet/core/ssh/hostkey"
-	"fleet.example/fleet/core/wire"
 )
 
 // firstContact has the steps "connect" and "host-key" of the operations that may meet a host for the first time.

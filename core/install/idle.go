@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"fleet.example/fleet/core/fault"
-	"fleet.example/fleet/core/wire"
+	"fleet.example/fleet/core/protocol/wire"
 )
 
 // requireIdle returns an error with the code CodeDeferred while sessions run or a workspace is being changed (R4).

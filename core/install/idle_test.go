@@ -7,9 +7,9 @@ import (
 	"testing/synctest"
 	"time"
 
-	"fleet.example/fleet/core/artifact"
-	"fleet.example/fleet/core/place"
-	"fleet.example/fleet/core/wire"
+	"fleet.example/fleet/core/install/artifact"
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/system/place"
 )
 
 // toAgent is a connection that reaches only an agent.

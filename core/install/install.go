@@ -10,12 +10,12 @@ import (
 	"strings"
 	"time"
 
-	"fleet.example/fleet/core/agentclient"
-	"fleet.example/fleet/core/artifact"
+	"fleet.example/fleet/core/client/agentclient"
 	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/install/artifact"
+	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/secret"
 	"fleet.example/fleet/core/ssh/hostkey"
-	"fleet.example/fleet/core/wire"
 	"fleet.example/fleet/plugins/sdk"
 )
 

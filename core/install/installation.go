@@ -10,15 +10,15 @@ import (
 	"strings"
 	"time"
 
-	"fleet.example/fleet/core/artifact"
 	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/install/artifact"
 	"fleet.example/fleet/core/install/lock"
 	"fleet.example/fleet/core/install/register"
-	"fleet.example/fleet/core/operator"
-	"fleet.example/fleet/core/place"
+	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/secret"
 	"fleet.example/fleet/core/ssh"
-	"fleet.example/fleet/core/wire"
+	"fleet.example/fleet/core/system/place"
+	"fleet.example/fleet/core/workstation/operator"
 	"fleet.example/fleet/plugins/sdk"
 )
 

@@ -9,9 +9,9 @@ import (
 	"strings"
 
 	"fleet.example/fleet/core/install/register"
-	"fleet.example/fleet/core/place"
+	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/ssh"
-	"fleet.example/fleet/core/wire"
+	"fleet.example/fleet/core/system/place"
 )
 
 // A session cannot exceed the agent's hard resource limits. A user service gets its limits from PAM, as a login does.

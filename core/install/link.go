@@ -3,8 +3,8 @@ package install
 import (
 	"context"
 
-	"fleet.example/fleet/core/operator"
 	"fleet.example/fleet/core/ssh/sshconfig"
+	"fleet.example/fleet/core/workstation/operator"
 )
 
 // Link verifies that the host is the given machine (R5), and then stores its SSH destination. If the agent is

@@ -4,14 +4,14 @@ import (
 	"context"
 	"strings"
 
-	"fleet.example/fleet/core/agentclient"
+	"fleet.example/fleet/core/client/agentclient"
 	"fleet.example/fleet/core/fault"
-	"fleet.example/fleet/core/operator"
-	"fleet.example/fleet/core/order"
-	"fleet.example/fleet/core/printable"
+	"fleet.example/fleet/core/protocol/order"
+	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/ssh"
 	"fleet.example/fleet/core/ssh/sshconfig"
-	"fleet.example/fleet/core/wire"
+	"fleet.example/fleet/core/text/printable"
+	"fleet.example/fleet/core/workstation/operator"
 )
 
 // linked is the installation of a machine that has a link. All operations on such a machine begin with its steps

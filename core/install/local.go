@@ -4,12 +4,12 @@ import (
 	"context"
 	"runtime"
 
-	"fleet.example/fleet/core/artifact"
 	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/install/artifact"
 	"fleet.example/fleet/core/install/register"
-	"fleet.example/fleet/core/place"
+	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/ssh"
-	"fleet.example/fleet/core/wire"
+	"fleet.example/fleet/core/system/place"
 )
 
 // Local updates or removes an installation on the machine on which this program runs. It uses the

@@ -6,12 +6,12 @@ import (
 	"path"
 	"time"
 
-	"fleet.example/fleet/core/agentclient"
-	"fleet.example/fleet/core/mint"
-	"fleet.example/fleet/core/place"
+	"fleet.example/fleet/core/client/agentclient"
+	"fleet.example/fleet/core/client/mint"
+	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/secret"
-	"fleet.example/fleet/core/socket"
-	"fleet.example/fleet/core/wire"
+	"fleet.example/fleet/core/system/place"
+	"fleet.example/fleet/core/system/socket"
 )
 
 // openAgent connects to the local agentd.

@@ -5,7 +5,7 @@ import (
 	"context"
 	"fmt"
 
-	"fleet.example/fleet/core/artifact"
+	"fleet.example/fleet/core/install/artifact"
 	"fleet.example/fleet/core/install/lock"
 	"fleet.example/fleet/core/ssh"
 )

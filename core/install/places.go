@@ -7,9 +7,9 @@ import (
 	"slices"
 
 	"fleet.example/fleet/core/fault"
-	"fleet.example/fleet/core/place"
-	"fleet.example/fleet/core/printable"
 	"fleet.example/fleet/core/ssh"
+	"fleet.example/fleet/core/system/place"
+	"fleet.example/fleet/core/text/printable"
 )
 
 func hostOf(f *ssh.Facts) place.Host {

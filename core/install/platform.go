@@ -10,9 +10,9 @@ import (
 	"strings"
 
 	"fleet.example/fleet/core/fault"
-	"fleet.example/fleet/core/operator"
-	"fleet.example/fleet/core/place"
 	"fleet.example/fleet/core/ssh"
+	"fleet.example/fleet/core/system/place"
+	"fleet.example/fleet/core/workstation/operator"
 )
 
 // The free space and inodes that an install needs. They cover the archive, two unpacked copies and a safety

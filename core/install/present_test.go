@@ -6,7 +6,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"fleet.example/fleet/core/wire"
+	"fleet.example/fleet/core/protocol/wire"
 )
 
 // latePlane reports a machine as absent until its next check.

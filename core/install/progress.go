@@ -4,7 +4,7 @@ import (
 	"context"
 	"time"
 
-	"fleet.example/fleet/core/wire"
+	"fleet.example/fleet/core/protocol/wire"
 )
 
 // stepTimeout is the time limit for one step. The "admit" step gets admitTimeout instead, because it may wait

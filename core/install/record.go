@@ -8,9 +8,9 @@ import (
 	"strings"
 
 	"fleet.example/fleet/core/install/register"
-	"fleet.example/fleet/core/place"
+	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/ssh"
-	"fleet.example/fleet/core/wire"
+	"fleet.example/fleet/core/system/place"
 )
 
 // The service record describes how the agent was registered with a service manager. The service may still

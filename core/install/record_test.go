@@ -3,9 +3,9 @@ package install
 import (
 	"testing"
 
-	"fleet.example/fleet/core/place"
+	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/ssh"
-	"fleet.example/fleet/core/wire"
+	"fleet.example/fleet/core/system/place"
 )
 
 func TestRecordedRuntimeDirectoryWinsWhileUsable(t *testing.T) {

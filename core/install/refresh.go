@@ -3,7 +3,7 @@ package install
 import (
 	"context"
 
-	"fleet.example/fleet/core/guard"
+	"fleet.example/fleet/core/install/guard"
 )
 
 // refreshService adds the guard to a service that an older version has registered. It never stops the agent. `pending`

@@ -8,9 +8,9 @@ import (
 
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/install/register"
-	"fleet.example/fleet/core/place"
+	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/ssh"
-	"fleet.example/fleet/core/wire"
+	"fleet.example/fleet/core/system/place"
 )
 
 // openToRemove finds and locks what there is to remove. If the data directory is gone but its service is left,

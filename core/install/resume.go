@@ -11,11 +11,11 @@ import (
 	"strings"
 	"time"
 
-	"fleet.example/fleet/core/artifact"
 	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/install/artifact"
 	"fleet.example/fleet/core/install/lock"
+	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/ssh"
-	"fleet.example/fleet/core/wire"
 )
 
 // An upload continues on a new connection if its connection is lost.

@@ -4,11 +4,11 @@ import (
 	"cmp"
 	"context"
 
-	"fleet.example/fleet/core/artifact"
 	"fleet.example/fleet/core/fault"
-	"fleet.example/fleet/core/operator"
+	"fleet.example/fleet/core/install/artifact"
+	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/ssh"
-	"fleet.example/fleet/core/wire"
+	"fleet.example/fleet/core/workstation/operator"
 )
 
 // Rollback returns to the version before the last update. Unlike Update, it does not wait for sessions to end,

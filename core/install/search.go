@@ -5,9 +5,9 @@ import (
 	"context"
 
 	"fleet.example/fleet/core/fault"
-	"fleet.example/fleet/core/operator"
-	"fleet.example/fleet/core/place"
 	"fleet.example/fleet/core/ssh"
+	"fleet.example/fleet/core/system/place"
+	"fleet.example/fleet/core/workstation/operator"
 )
 
 // search finds an account's installations on a host that is reached over SSH.

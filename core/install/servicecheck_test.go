@@ -4,7 +4,7 @@ import (
 	"strings"
 	"testing"
 
-	"fleet.example/fleet/core/wire"
+	"fleet.example/fleet/core/protocol/wire"
 )
 
 func TestSELinuxProblemsAreNamed(t *testing.T) {

@@ -15,13 +15,13 @@ import (
 	gossh "golang.org/x/crypto/ssh"
 
 	"fleet.example/fleet/contrib/test/lab/loopback"
-	"fleet.example/fleet/core/durable"
-	"fleet.example/fleet/core/place"
+	"fleet.example/fleet/core/protocol/signerfile"
 	"fleet.example/fleet/core/secret"
-	"fleet.example/fleet/core/signerfile"
 	"fleet.example/fleet/core/ssh"
 	"fleet.example/fleet/core/ssh/hostkey"
 	"fleet.example/fleet/core/ssh/sshconfig"
+	"fleet.example/fleet/core/system/durable"
+	"fleet.example/fleet/core/system/place"
 )
 
 // machineOnLoopback returns an install whose target machine is this computer. It connects

@@ -4,7 +4,7 @@ import (
 	"context"
 	"testing"
 
-	"fleet.example/fleet/core/wire"
+	"fleet.example/fleet/core/protocol/wire"
 )
 
 // planeOfDana is a plane on which dana owns every machine.

@@ -5,8 +5,8 @@ import (
 	"context"
 
 	"fleet.example/fleet/core/fault"
-	"fleet.example/fleet/core/operator"
-	"fleet.example/fleet/core/wire"
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/workstation/operator"
 )
 
 // hostUninstaller is one uninstall at an SSH destination in progress.

@@ -5,13 +5,13 @@ import (
 	"errors"
 	"path"
 
-	"fleet.example/fleet/core/artifact"
 	"fleet.example/fleet/core/fault"
-	"fleet.example/fleet/core/guard"
-	"fleet.example/fleet/core/operator"
-	"fleet.example/fleet/core/place"
+	"fleet.example/fleet/core/install/artifact"
+	"fleet.example/fleet/core/install/guard"
+	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/ssh"
-	"fleet.example/fleet/core/wire"
+	"fleet.example/fleet/core/system/place"
+	"fleet.example/fleet/core/workstation/operator"
 )
 
 // Update installs the workstation's agent artifact on a machine. The old version is kept for Rollback, and is

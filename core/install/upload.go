@@ -7,10 +7,10 @@ import (
 	"fmt"
 	"path"
 
-	"fleet.example/fleet/core/artifact"
 	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/install/artifact"
+	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/ssh"
-	"fleet.example/fleet/core/wire"
 )
 
 // flushing defines the shell function flush, which syncs files and directories. If the

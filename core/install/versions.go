@@ -6,9 +6,9 @@ import (
 	"path"
 
 	"fleet.example/fleet/core/fault"
-	"fleet.example/fleet/core/place"
+	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/ssh"
-	"fleet.example/fleet/core/wire"
+	"fleet.example/fleet/core/system/place"
 )
 
 // swapping defines the shell function swap, which atomically replaces a symlink in the working directory.

@@ -11,7 +11,7 @@ import (
 	"syscall"
 	"time"
 
-	"fleet.example/fleet/core/socket"
+	"fleet.example/fleet/core/system/socket"
 	"fleet.example/fleet/plugins/sdk"
 )
 

@@ -14,8 +14,8 @@ import (
 	"github.com/hashicorp/go-hclog"
 
 	"fleet.example/fleet/core/fault"
-	"fleet.example/fleet/core/place/workstation"
 	"fleet.example/fleet/core/plugin/lock"
+	"fleet.example/fleet/core/system/place/workstation"
 	"fleet.example/fleet/plugins/sdk"
 )
 

@@ -13,11 +13,11 @@ import (
 	"syscall"
 	"time"
 
-	"fleet.example/fleet/core/durable"
 	"fleet.example/fleet/core/fault"
-	"fleet.example/fleet/core/filelock"
-	"fleet.example/fleet/core/place/workstation"
 	"fleet.example/fleet/core/plugin/lock"
+	"fleet.example/fleet/core/system/durable"
+	"fleet.example/fleet/core/system/filelock"
+	"fleet.example/fleet/core/system/place/workstation"
 	"fleet.example/fleet/plugins/sdk"
 )
 

@@ -10,7 +10,7 @@ import (
 	"strings"
 	"syscall"
 
-	"fleet.example/fleet/core/filelock"
+	"fleet.example/fleet/core/system/filelock"
 	"fleet.example/fleet/plugins/sdk"
 )
 

@@ -13,7 +13,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"fleet.example/fleet/core/durable"
+	"fleet.example/fleet/core/system/durable"
 )
 
 // verifiedImage returns a private copy of a plugin, whose hash is the one in the lock file.

@@ -4,7 +4,7 @@ import (
 	"strings"
 	"testing"
 
-	"fleet.example/fleet/core/place"
+	"fleet.example/fleet/core/system/place"
 )
 
 // Another account could listen on a socket in /tmp. fleet must reach such a socket through the bridge program on the

@@ -9,8 +9,8 @@ import (
 	"testing"
 
 	"fleet.example/fleet/core/fault"
-	"fleet.example/fleet/core/place"
 	fleetssh "fleet.example/fleet/core/ssh"
+	"fleet.example/fleet/core/system/place"
 )
 
 // The server has MaxSessions 1. Dial can therefore succeed only if it uses a single SSH session both to check the

@@ -16,10 +16,10 @@ import (
 	"golang.org/x/crypto/ssh"
 
 	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/protocol/wire/privacy"
 	"fleet.example/fleet/core/ssh/hostkey"
 	"fleet.example/fleet/core/ssh/sshconfig"
-	"fleet.example/fleet/core/wire"
-	"fleet.example/fleet/core/wire/privacy"
 	"fleet.example/fleet/plugins/sdk/sshlogin"
 )
 

@@ -10,8 +10,8 @@ import (
 	"testing"
 
 	"fleet.example/fleet/core/fault"
-	"fleet.example/fleet/core/place"
 	fleetssh "fleet.example/fleet/core/ssh"
+	"fleet.example/fleet/core/system/place"
 )
 
 // serveMint answers one client on mint.sock after it has read all requests.

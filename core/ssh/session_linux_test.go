@@ -19,8 +19,8 @@ import (
 	"golang.org/x/sys/unix"
 
 	"fleet.example/fleet/core/fault"
-	"fleet.example/fleet/core/place"
 	fleetssh "fleet.example/fleet/core/ssh"
+	"fleet.example/fleet/core/system/place"
 )
 
 // The error names the program that runs instead of a shell, and its output.

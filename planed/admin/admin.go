@@ -21,8 +21,8 @@ import (
 	"time"
 
 	"fleet.example/fleet/core/fault"
-	"fleet.example/fleet/core/socket"
-	"fleet.example/fleet/core/wire"
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/system/socket"
 )
 
 // Status is the output of `planed status` (schema fleet.plane-status/v1).

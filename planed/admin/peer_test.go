@@ -7,7 +7,7 @@ import (
 	"testing"
 
 	"fleet.example/fleet/contrib/test/foreign"
-	"fleet.example/fleet/core/socket"
+	"fleet.example/fleet/core/system/socket"
 )
 
 func TestPlaneOfAnotherAccountIsNotAsked(t *testing.T) {

@@ -5,7 +5,7 @@ import (
 	"maps"
 	"slices"
 
-	"fleet.example/fleet/core/wire"
+	"fleet.example/fleet/core/protocol/wire"
 )
 
 // Replica is the latest status reported by one of the planed processes that share a PostgreSQL database.

@@ -4,7 +4,7 @@ import (
 	"strconv"
 	"time"
 
-	"fleet.example/fleet/core/wire"
+	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/planed/store"
 )
 

@@ -1,6 +1,6 @@
 package api
 
-import "fleet.example/fleet/core/wire"
+import "fleet.example/fleet/core/protocol/wire"
 
 // callerClass is a group of callers with its own limit on concurrent requests. The limits are independent, so a wave
 // of reconnecting machines cannot lock out people, and a flood of logins cannot lock out machines (R19).

@@ -11,7 +11,7 @@ import (
 	"testing"
 	"time"
 
-	"fleet.example/fleet/core/wire"
+	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/planed/ca"
 	"fleet.example/fleet/planed/identity"
 	"fleet.example/fleet/planed/machine"

@@ -5,8 +5,8 @@ import (
 	"net/http"
 	"time"
 
+	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/secret"
-	"fleet.example/fleet/core/wire"
 	"fleet.example/fleet/planed/enroll"
 	"fleet.example/fleet/planed/store"
 )

@@ -13,8 +13,8 @@ import (
 	"testing"
 	"time"
 
+	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/secret"
-	"fleet.example/fleet/core/wire"
 	"fleet.example/fleet/planed/enroll"
 	"fleet.example/fleet/planed/machine"
 	"fleet.example/fleet/planed/vouch"

@@ -8,7 +8,7 @@ import (
 	"strconv"
 	"strings"
 
-	"fleet.example/fleet/core/wire"
+	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/planed/store"
 )
 

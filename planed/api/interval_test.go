@@ -4,7 +4,7 @@ import (
 	"net/http"
 	"testing"
 
-	"fleet.example/fleet/core/wire"
+	"fleet.example/fleet/core/protocol/wire"
 )
 
 func TestLabelChoosesInterval(t *testing.T) { // R9

@@ -5,7 +5,7 @@ import (
 	"slices"
 	"strings"
 
-	"fleet.example/fleet/core/wire"
+	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/planed/machine"
 	"fleet.example/fleet/planed/store"
 )

@@ -3,9 +3,9 @@ package api
 import (
 	"time"
 
-	"fleet.example/fleet/core/redact"
-	"fleet.example/fleet/core/wire"
-	"fleet.example/fleet/core/wire/logtext"
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/protocol/wire/logtext"
+	"fleet.example/fleet/core/text/redact"
 	"fleet.example/fleet/planed/store"
 )
 

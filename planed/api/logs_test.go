@@ -7,8 +7,8 @@ import (
 	"testing"
 	"time"
 
-	"fleet.example/fleet/core/wire"
-	"fleet.example/fleet/core/wire/logtext"
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/protocol/wire/logtext"
 	"fleet.example/fleet/planed/machine"
 )
 

@@ -5,9 +5,9 @@ import (
 	"net/http"
 	"time"
 
-	"fleet.example/fleet/core/naming"
+	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/secret"
-	"fleet.example/fleet/core/wire"
+	"fleet.example/fleet/core/text/naming"
 	"fleet.example/fleet/planed/identity"
 	"fleet.example/fleet/planed/machine"
 	"fleet.example/fleet/planed/store"

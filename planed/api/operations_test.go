@@ -1,6 +1,6 @@
 package api
 
-import "fleet.example/fleet/core/wire"
+import "fleet.example/fleet/core/protocol/wire"
 
 // operation holds the facts about a route that the OpenAPI document needs and that Routes lacks.
 type operation struct {

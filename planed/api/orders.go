@@ -10,8 +10,8 @@ import (
 	"strconv"
 	"time"
 
+	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/secret"
-	"fleet.example/fleet/core/wire"
 	"fleet.example/fleet/planed/order"
 	"fleet.example/fleet/planed/store"
 )

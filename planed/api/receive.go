@@ -10,7 +10,7 @@ import (
 	"sync"
 	"time"
 
-	"fleet.example/fleet/core/wire"
+	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/planed/identity"
 	"fleet.example/fleet/planed/store"
 )

@@ -6,8 +6,8 @@ import (
 	"net/http"
 	"time"
 
-	"fleet.example/fleet/core/naming"
-	"fleet.example/fleet/core/wire"
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/text/naming"
 	"fleet.example/fleet/planed/identity"
 	"fleet.example/fleet/planed/login"
 	"fleet.example/fleet/planed/machine"

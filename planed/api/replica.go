@@ -5,7 +5,7 @@ import (
 	"errors"
 	"net/http"
 
-	"fleet.example/fleet/core/wire"
+	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/planed/login"
 	"fleet.example/fleet/planed/store"
 )

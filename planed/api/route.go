@@ -3,7 +3,7 @@ package api
 import (
 	"net/http"
 
-	"fleet.example/fleet/core/wire"
+	"fleet.example/fleet/core/protocol/wire"
 )
 
 // Who is the kind of caller that is allowed to use a route.

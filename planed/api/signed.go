@@ -10,7 +10,7 @@ import (
 	"net/url"
 	"slices"
 
-	"fleet.example/fleet/core/wire"
+	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/planed/login"
 	"fleet.example/fleet/planed/rotation"
 	"fleet.example/fleet/planed/signed"

@@ -10,7 +10,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"fleet.example/fleet/core/wire"
+	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/planed/machine"
 )
 

@@ -7,8 +7,8 @@ import (
 	"net/http"
 	"sync"
 
-	"fleet.example/fleet/core/redact"
-	"fleet.example/fleet/core/wire"
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/text/redact"
 )
 
 // list is a JSON array that is being streamed to the client.

@@ -3,8 +3,8 @@ package api
 import (
 	"errors"
 
-	"fleet.example/fleet/core/printable"
-	"fleet.example/fleet/core/wire"
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/text/printable"
 	"fleet.example/fleet/planed/login"
 	"fleet.example/fleet/planed/machine"
 	"fleet.example/fleet/planed/store"

@@ -11,7 +11,7 @@ import (
 	"fmt"
 	"time"
 
-	"fleet.example/fleet/core/wire"
+	"fleet.example/fleet/core/protocol/wire"
 )
 
 // Event describes a change to be recorded in the audit log.

@@ -8,8 +8,8 @@ import (
 	"fmt"
 	"io"
 
-	"fleet.example/fleet/core/textfile"
-	"fleet.example/fleet/core/wire"
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/text/textfile"
 )
 
 // maxLine is the maximum line length in an exported audit log, in bytes.

@@ -6,7 +6,7 @@ import (
 	"testing"
 	"time"
 
-	"fleet.example/fleet/core/wire"
+	"fleet.example/fleet/core/protocol/wire"
 )
 
 // copyOf returns n entries of a chain in the format of a copy.

@@ -14,7 +14,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"fleet.example/fleet/core/wire"
+	"fleet.example/fleet/core/protocol/wire"
 )
 
 // Source provides the entries for a sink.

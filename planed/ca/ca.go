@@ -46,8 +46,8 @@ import (
 	"sync"
 	"time"
 
-	"fleet.example/fleet/core/roothint"
-	"fleet.example/fleet/core/textfile"
+	"fleet.example/fleet/core/protocol/roothint"
+	"fleet.example/fleet/core/text/textfile"
 )
 
 const (

@@ -15,7 +15,7 @@ import (
 	"strings"
 	"time"
 
-	"fleet.example/fleet/core/wire"
+	"fleet.example/fleet/core/protocol/wire"
 )
 
 // machineBackdate is how far a machine certificate is backdated. Without backdating, a verifier whose

@@ -8,7 +8,7 @@ import (
 	"net/url"
 	"time"
 
-	"fleet.example/fleet/core/wire"
+	"fleet.example/fleet/core/protocol/wire"
 )
 
 // Try tests the CA. It issues a throwaway server certificate and machine certificate, and verifies both against

@@ -11,7 +11,7 @@ import (
 	"testing"
 	"time"
 
-	"fleet.example/fleet/core/wire"
+	"fleet.example/fleet/core/protocol/wire"
 )
 
 // Without HTTP/2, clients cannot flood the plane with HTTP/2 resets, settings or

@@ -10,8 +10,8 @@ import (
 	"time"
 
 	"fleet.example/fleet/core/command"
-	"fleet.example/fleet/core/durable"
 	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/system/durable"
 	"fleet.example/fleet/planed/admin"
 	"fleet.example/fleet/planed/datadir"
 	"fleet.example/fleet/planed/restore"

@@ -18,7 +18,7 @@ import (
 	"time"
 
 	"fleet.example/fleet/contrib/test/programs"
-	"fleet.example/fleet/core/wire"
+	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/planed/ca"
 )
 

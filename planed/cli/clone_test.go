@@ -5,8 +5,8 @@ import (
 	"testing"
 	"time"
 
-	"fleet.example/fleet/core/planeclient"
-	"fleet.example/fleet/core/wire"
+	"fleet.example/fleet/core/client/planeclient"
+	"fleet.example/fleet/core/protocol/wire"
 )
 
 // If two machines share one identity, the plane suspects a clone after at most three checks from each, and the

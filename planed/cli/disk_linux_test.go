@@ -8,8 +8,8 @@ import (
 	"testing"
 
 	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/secret"
-	"fleet.example/fleet/core/wire"
 )
 
 // On a full disk, the plane refuses changes and still answers plain checks.

@@ -9,7 +9,7 @@ import (
 	"syscall"
 	"testing"
 
-	"fleet.example/fleet/core/wire"
+	"fleet.example/fleet/core/protocol/wire"
 )
 
 // valueOf reads a gate file.

@@ -11,7 +11,7 @@ import (
 	"syscall"
 	"testing"
 
-	"fleet.example/fleet/core/wire"
+	"fleet.example/fleet/core/protocol/wire"
 )
 
 func statusOfGet(t *testing.T, c *http.Client, url string) int {

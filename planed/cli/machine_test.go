@@ -6,11 +6,11 @@ import (
 	"strings"
 	"testing"
 
+	"fleet.example/fleet/core/client/planeclient"
 	"fleet.example/fleet/core/fault"
-	"fleet.example/fleet/core/operator/fanout"
-	"fleet.example/fleet/core/planeclient"
+	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/secret"
-	"fleet.example/fleet/core/wire"
+	"fleet.example/fleet/core/workstation/fanout"
 )
 
 func exitOf(err error) int {

@@ -19,8 +19,8 @@ import (
 	"testing"
 	"time"
 
-	"fleet.example/fleet/core/planeclient"
-	"fleet.example/fleet/core/wire"
+	"fleet.example/fleet/core/client/planeclient"
+	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/planed/ca"
 	"fleet.example/fleet/planed/datadir"
 )

@@ -14,11 +14,11 @@ import (
 	"sync"
 	"testing"
 
-	"fleet.example/fleet/core/durable"
+	"fleet.example/fleet/core/client/planeclient"
 	"fleet.example/fleet/core/fault"
-	"fleet.example/fleet/core/planeclient"
+	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/secret"
-	"fleet.example/fleet/core/wire"
+	"fleet.example/fleet/core/system/durable"
 )
 
 // aKey is a public key that belongs to nobody.

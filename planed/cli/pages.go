@@ -4,7 +4,7 @@ import (
 	"net"
 
 	"fleet.example/fleet/core/fault"
-	"fleet.example/fleet/core/wire"
+	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/planed/server"
 )
 

@@ -11,8 +11,8 @@ import (
 	"testing"
 
 	"fleet.example/fleet/contrib/test/programs"
+	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/secret"
-	"fleet.example/fleet/core/wire"
 )
 
 // proxied is a plane behind a proxy that listens on two ports of loopback, with a certificate that the "system" trusts.

@@ -13,10 +13,10 @@ import (
 	"golang.org/x/crypto/ssh"
 
 	"fleet.example/fleet/contrib/test/pgtest"
+	"fleet.example/fleet/core/client/planeclient"
 	"fleet.example/fleet/core/fault"
-	"fleet.example/fleet/core/planeclient"
+	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/secret"
-	"fleet.example/fleet/core/wire"
 	"fleet.example/fleet/planed/restore"
 )
 

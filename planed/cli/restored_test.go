@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"fleet.example/fleet/core/command"
-	"fleet.example/fleet/core/wire"
+	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/planed/restore"
 )
 

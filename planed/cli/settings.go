@@ -6,7 +6,7 @@ import (
 	"strings"
 
 	"fleet.example/fleet/core/fault"
-	"fleet.example/fleet/core/textfile"
+	"fleet.example/fleet/core/text/textfile"
 )
 
 // settingsVariable names the file with the settings.

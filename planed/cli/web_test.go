@@ -17,8 +17,8 @@ import (
 	"testing"
 	"time"
 
+	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/secret"
-	"fleet.example/fleet/core/wire"
 )
 
 // A person signs in with a link and approves a waiting machine, which collects the

@@ -20,8 +20,8 @@ import (
 	"sync"
 	"time"
 
-	"fleet.example/fleet/core/durable"
-	"fleet.example/fleet/core/textfile"
+	"fleet.example/fleet/core/system/durable"
+	"fleet.example/fleet/core/text/textfile"
 )
 
 const (

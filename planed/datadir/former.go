@@ -9,7 +9,7 @@ import (
 	"slices"
 	"strings"
 
-	"fleet.example/fleet/core/durable"
+	"fleet.example/fleet/core/system/durable"
 	"fleet.example/fleet/planed/ca"
 )
 

@@ -5,8 +5,8 @@ import (
 	"os"
 
 	"fleet.example/fleet/core/fault"
-	"fleet.example/fleet/core/filelock"
-	"fleet.example/fleet/core/wire"
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/system/filelock"
 )
 
 // Lock prevents a second `planed serve` from using the directory. The lock on plane.db is not enough for that,

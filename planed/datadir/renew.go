@@ -12,7 +12,7 @@ import (
 	"path/filepath"
 	"time"
 
-	"fleet.example/fleet/core/durable"
+	"fleet.example/fleet/core/system/durable"
 	"fleet.example/fleet/planed/ca"
 	"fleet.example/fleet/planed/keystore"
 )

@@ -9,9 +9,9 @@ import (
 	"path/filepath"
 	"time"
 
-	"fleet.example/fleet/core/durable"
 	"fleet.example/fleet/core/fault"
-	"fleet.example/fleet/core/wire"
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/system/durable"
 	"fleet.example/fleet/planed/ca"
 )
 

@@ -8,7 +8,7 @@ import (
 	"testing"
 	"time"
 
-	"fleet.example/fleet/core/durable"
+	"fleet.example/fleet/core/system/durable"
 	"fleet.example/fleet/planed/ca"
 )
 

@@ -51,8 +51,8 @@ import (
 	"crypto/rand"
 	"time"
 
+	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/secret"
-	"fleet.example/fleet/core/wire"
 	"fleet.example/fleet/planed/machine"
 )
 

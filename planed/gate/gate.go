@@ -27,17 +27,17 @@ import (
 	"sync/atomic"
 	"syscall"
 
-	"fleet.example/fleet/core/durable"
+	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/secret"
-	"fleet.example/fleet/core/textfile"
-	"fleet.example/fleet/core/wire"
+	"fleet.example/fleet/core/system/durable"
+	"fleet.example/fleet/core/text/textfile"
 	"fleet.example/fleet/planed/rotation"
 )
 
 const (
 	prefix  = "fg_"
 	maxFile = 4 << 10
-	// maxValue is the maximum length of a token in bytes, as in core/wire.
+	// maxValue is the maximum length of a token in bytes, as in core/protocol/wire.
 	maxValue = 256
 )
 

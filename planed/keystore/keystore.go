@@ -19,9 +19,9 @@ import (
 	"fmt"
 	"strings"
 
-	"fleet.example/fleet/core/durable"
 	"fleet.example/fleet/core/fault"
-	"fleet.example/fleet/core/textfile"
+	"fleet.example/fleet/core/system/durable"
+	"fleet.example/fleet/core/text/textfile"
 	"fleet.example/fleet/planed/ca"
 )
 

@@ -9,8 +9,8 @@ import (
 	"github.com/hiddeco/sshsig"
 	"golang.org/x/crypto/ssh"
 
-	"fleet.example/fleet/core/artifact"
-	"fleet.example/fleet/core/wire"
+	"fleet.example/fleet/core/install/artifact"
+	"fleet.example/fleet/core/protocol/wire"
 )
 
 // One key signs the message of each protocol under each namespace. Each verifier

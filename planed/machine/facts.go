@@ -6,8 +6,8 @@ import (
 	"regexp"
 	"slices"
 
-	"fleet.example/fleet/core/redact"
-	"fleet.example/fleet/core/wire"
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/text/redact"
 )
 
 // facts makes the facts that a machine reported safe to store (R18, R44). It drops a fact with a bad key or an

@@ -6,8 +6,8 @@ import (
 	"strings"
 	"time"
 
-	"fleet.example/fleet/core/redact"
-	"fleet.example/fleet/core/wire"
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/text/redact"
 	"fleet.example/fleet/planed/audit"
 	"fleet.example/fleet/planed/identity"
 )

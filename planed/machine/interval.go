@@ -3,8 +3,8 @@ package machine
 import (
 	"time"
 
-	"fleet.example/fleet/core/naming"
-	"fleet.example/fleet/core/wire"
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/text/naming"
 )
 
 // OwnInterval is a machine's own check interval in minutes, or 0 if it has none.

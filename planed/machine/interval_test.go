@@ -5,8 +5,8 @@ import (
 	"testing"
 	"time"
 
-	"fleet.example/fleet/core/naming"
-	"fleet.example/fleet/core/wire"
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/text/naming"
 )
 
 func FuzzParseOwnInterval(f *testing.F) { // R9

@@ -4,7 +4,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"fleet.example/fleet/core/wire"
+	"fleet.example/fleet/core/protocol/wire"
 )
 
 // Floor is the minimum time between two checks of one machine (R9).

@@ -18,9 +18,9 @@ import (
 	"maps"
 	"time"
 
-	"fleet.example/fleet/core/naming"
+	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/secret"
-	"fleet.example/fleet/core/wire"
+	"fleet.example/fleet/core/text/naming"
 	"fleet.example/fleet/planed/audit"
 	"fleet.example/fleet/planed/identity"
 	"fleet.example/fleet/planed/vouch"
@@ -119,7 +119,7 @@ type Uses struct {
 }
 
 // Told is what the machine last reported about itself. Stores persist it as JSON, and the API returns the embedded
-// wire types unchanged. To add a field, you therefore only need to edit core/wire and Row.tell, and to increment
+// wire types unchanged. To add a field, you therefore only need to edit core/protocol/wire and Row.tell, and to increment
 // bodyFormat.
 type Told struct {
 	Instance string     `json:"instance,omitempty"` // identifies one run of agentd

@@ -5,7 +5,7 @@ import (
 	"strings"
 	"testing"
 
-	"fleet.example/fleet/core/wire"
+	"fleet.example/fleet/core/protocol/wire"
 )
 
 func TestChangesOfSignersAndVersionAreAudited(t *testing.T) {

@@ -5,7 +5,7 @@ import (
 	"sort"
 	"time"
 
-	"fleet.example/fleet/core/wire"
+	"fleet.example/fleet/core/protocol/wire"
 )
 
 // Traits is a bit set of the facts that, together with presence, determine a machine's State. Traits change

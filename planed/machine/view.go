@@ -3,7 +3,7 @@ package machine
 import (
 	"time"
 
-	"fleet.example/fleet/core/wire"
+	"fleet.example/fleet/core/protocol/wire"
 )
 
 // View returns what the API shows about the machine.

@@ -30,9 +30,9 @@ import (
 	"time"
 
 	"fleet.example/fleet/core/command"
-	"fleet.example/fleet/core/durable"
 	"fleet.example/fleet/core/fault"
-	"fleet.example/fleet/core/wire"
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/system/durable"
 	"fleet.example/fleet/planed/datadir"
 	"fleet.example/fleet/planed/store/bolt"
 	"fleet.example/fleet/planed/store/postgres"

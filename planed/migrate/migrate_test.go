@@ -15,8 +15,8 @@ import (
 
 	"fleet.example/fleet/contrib/test/golden"
 	"fleet.example/fleet/contrib/test/pgtest"
+	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/secret"
-	"fleet.example/fleet/core/wire"
 	"fleet.example/fleet/planed/audit"
 	"fleet.example/fleet/planed/datadir"
 	"fleet.example/fleet/planed/enroll"

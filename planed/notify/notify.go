@@ -27,8 +27,8 @@ import (
 
 	"github.com/hashicorp/go-hclog"
 
-	"fleet.example/fleet/core/redact"
-	"fleet.example/fleet/core/wire"
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/text/redact"
 	"fleet.example/fleet/planed/expiry"
 	"fleet.example/fleet/planed/machine"
 	"fleet.example/fleet/planed/order"

@@ -14,7 +14,7 @@ import (
 
 	"github.com/hashicorp/go-hclog"
 
-	"fleet.example/fleet/core/wire"
+	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/planed/expiry"
 	"fleet.example/fleet/planed/machine"
 	"fleet.example/fleet/planed/order"

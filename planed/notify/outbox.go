@@ -5,7 +5,7 @@ import (
 	"slices"
 	"time"
 
-	"fleet.example/fleet/core/wire"
+	"fleet.example/fleet/core/protocol/wire"
 )
 
 // queued is an event that is not about one machine. It waits in the saved state until it is sent.

@@ -10,7 +10,7 @@ import (
 	"syscall"
 	"testing"
 
-	"fleet.example/fleet/core/wire"
+	"fleet.example/fleet/core/protocol/wire"
 )
 
 func script(t *testing.T, body string) Program {

@@ -7,8 +7,8 @@ import (
 	"io/fs"
 	"os"
 
-	"fleet.example/fleet/core/durable"
-	"fleet.example/fleet/core/wire"
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/system/durable"
 )
 
 // state is the content of Config.File.

@@ -8,7 +8,7 @@ import (
 	"strings"
 	"testing"
 
-	"fleet.example/fleet/core/wire"
+	"fleet.example/fleet/core/protocol/wire"
 )
 
 func TestWebhook(t *testing.T) {

@@ -6,7 +6,7 @@ import (
 	"strconv"
 	"time"
 
-	"fleet.example/fleet/core/wire"
+	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/planed/audit"
 	"fleet.example/fleet/planed/machine"
 )

@@ -9,7 +9,7 @@ import (
 
 	"pgregory.net/rapid"
 
-	"fleet.example/fleet/core/wire"
+	"fleet.example/fleet/core/protocol/wire"
 )
 
 // model simulates a plane with one machine. Answers get lost, and some requests arrive again later.

@@ -6,7 +6,7 @@ import (
 	"testing"
 	"time"
 
-	"fleet.example/fleet/core/wire"
+	"fleet.example/fleet/core/protocol/wire"
 )
 
 // ruledQueue is like queue, and also knows the words for the terms and the batch of an order.

@@ -4,7 +4,7 @@ import (
 	"slices"
 	"time"
 
-	"fleet.example/fleet/core/wire"
+	"fleet.example/fleet/core/protocol/wire"
 )
 
 // Holds returns the Claim.Holds that the machine sent last. A store keeps it in the Terms of the oldest waiting order,

@@ -6,8 +6,8 @@ import (
 	"errors"
 	"io/fs"
 
-	"fleet.example/fleet/core/durable"
-	"fleet.example/fleet/core/textfile"
+	"fleet.example/fleet/core/system/durable"
+	"fleet.example/fleet/core/text/textfile"
 )
 
 // File returns an Update that stores the Pacer's state in a file. No other process may write that file.

@@ -16,10 +16,10 @@ import (
 
 	"golang.org/x/crypto/chacha20poly1305"
 
-	"fleet.example/fleet/core/durable"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/secret"
-	"fleet.example/fleet/core/textfile"
+	"fleet.example/fleet/core/system/durable"
+	"fleet.example/fleet/core/text/textfile"
 	"fleet.example/fleet/planed/datadir"
 	"fleet.example/fleet/planed/store"
 )

@@ -12,7 +12,7 @@ import (
 
 	"github.com/hashicorp/go-hclog"
 
-	"fleet.example/fleet/core/wire"
+	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/planed/admin"
 	"fleet.example/fleet/planed/rotation"
 	"fleet.example/fleet/planed/store"

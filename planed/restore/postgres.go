@@ -6,9 +6,9 @@ import (
 	"os"
 	"path/filepath"
 
-	"fleet.example/fleet/core/durable"
 	"fleet.example/fleet/core/fault"
-	"fleet.example/fleet/core/wire"
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/system/durable"
 	"fleet.example/fleet/planed/datadir"
 	"fleet.example/fleet/planed/store/bolt"
 	"fleet.example/fleet/planed/store/postgres"

@@ -36,11 +36,11 @@ import (
 	"strings"
 	"time"
 
-	"fleet.example/fleet/core/durable"
 	"fleet.example/fleet/core/fault"
-	"fleet.example/fleet/core/filelock"
-	"fleet.example/fleet/core/textfile"
-	"fleet.example/fleet/core/wire"
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/system/durable"
+	"fleet.example/fleet/core/system/filelock"
+	"fleet.example/fleet/core/text/textfile"
 	"fleet.example/fleet/planed/audit"
 	"fleet.example/fleet/planed/datadir"
 )

@@ -7,8 +7,8 @@ import (
 	"strings"
 	"time"
 
+	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/secret"
-	"fleet.example/fleet/core/wire"
 )
 
 // Follower is a Material that gets values from other replicas.

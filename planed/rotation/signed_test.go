@@ -5,8 +5,8 @@ import (
 	"errors"
 	"testing"
 
+	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/secret"
-	"fleet.example/fleet/core/wire"
 )
 
 func says(version int64, value string) Signing {

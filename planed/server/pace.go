@@ -8,7 +8,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"fleet.example/fleet/core/wire"
+	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/planed/datadir"
 	"fleet.example/fleet/planed/machine"
 	"fleet.example/fleet/planed/pace"

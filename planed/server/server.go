@@ -22,11 +22,11 @@ import (
 
 	"github.com/coreos/go-systemd/v22/daemon"
 
-	"fleet.example/fleet/core/durable"
 	"fleet.example/fleet/core/fault"
-	"fleet.example/fleet/core/redact"
+	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/secret"
-	"fleet.example/fleet/core/wire"
+	"fleet.example/fleet/core/system/durable"
+	"fleet.example/fleet/core/text/redact"
 	"fleet.example/fleet/planed/admin"
 	"fleet.example/fleet/planed/api"
 	"fleet.example/fleet/planed/audit"

@@ -5,7 +5,7 @@ import (
 	"crypto/tls"
 	"slices"
 
-	"fleet.example/fleet/core/wire"
+	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/planed/admin"
 	"fleet.example/fleet/planed/datadir"
 	"fleet.example/fleet/planed/machine"

@@ -31,8 +31,8 @@ import (
 	"crypto/sha256"
 	"fmt"
 
+	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/secret"
-	"fleet.example/fleet/core/wire"
 	"fleet.example/fleet/planed/rotation"
 )
 

@@ -11,8 +11,8 @@ import (
 	"sync/atomic"
 	"time"
 
+	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/secret"
-	"fleet.example/fleet/core/wire"
 	"fleet.example/fleet/planed/ca"
 	"fleet.example/fleet/planed/datadir"
 	"fleet.example/fleet/planed/rotation"

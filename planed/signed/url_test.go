@@ -9,7 +9,7 @@ import (
 	"testing"
 	"time"
 
-	"fleet.example/fleet/core/wire"
+	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/planed/datadir"
 	"fleet.example/fleet/planed/rotation"
 )

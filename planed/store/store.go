@@ -38,8 +38,8 @@ import (
 	"io"
 	"time"
 
+	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/secret"
-	"fleet.example/fleet/core/wire"
 	"fleet.example/fleet/planed/audit"
 	"fleet.example/fleet/planed/identity"
 	"fleet.example/fleet/planed/machine"

@@ -8,8 +8,8 @@ import (
 	"strings"
 	"time"
 
-	"fleet.example/fleet/core/naming"
-	"fleet.example/fleet/core/wire"
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/text/naming"
 	"fleet.example/fleet/planed/enroll"
 	"fleet.example/fleet/planed/machine"
 	"fleet.example/fleet/planed/store"

@@ -6,7 +6,7 @@ import (
 	"net/http"
 	"strconv"
 
-	"fleet.example/fleet/core/wire"
+	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/planed/store"
 )
 

@@ -44,8 +44,8 @@ import (
 
 	"github.com/hashicorp/go-hclog"
 
+	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/secret"
-	"fleet.example/fleet/core/wire"
 	"fleet.example/fleet/planed/enroll"
 	"fleet.example/fleet/planed/expiry"
 	"fleet.example/fleet/planed/machine"

@@ -19,7 +19,7 @@ import (
 	"time"
 
 	"fleet.example/fleet/contrib/test/port"
-	"fleet.example/fleet/core/wire"
+	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/planed/datadir"
 )
 

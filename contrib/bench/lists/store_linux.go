@@ -8,8 +8,8 @@ import (
 	"slices"
 	"time"
 
+	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/secret"
-	"fleet.example/fleet/core/wire"
 	"fleet.example/fleet/planed/audit"
 	"fleet.example/fleet/planed/machine"
 	"fleet.example/fleet/planed/store/bolt"

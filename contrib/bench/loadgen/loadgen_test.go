@@ -15,7 +15,7 @@ import (
 
 	"fleet.example/fleet/contrib/bench/swarm"
 	"fleet.example/fleet/contrib/test/pgtest"
-	"fleet.example/fleet/core/wire"
+	"fleet.example/fleet/core/protocol/wire"
 )
 
 // small runs a scenario with twelve machines, and returns the saved report. A wrong machine state in the report does

@@ -8,7 +8,7 @@ import (
 
 	agent "fleet.example/fleet/agentd/plane"
 	"fleet.example/fleet/contrib/bench/swarm"
-	"fleet.example/fleet/core/wire"
+	"fleet.example/fleet/core/protocol/wire"
 )
 
 const samplesPerInterval = 10

@@ -12,10 +12,10 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"fleet.example/fleet/contrib/bench/swarm"
-	"fleet.example/fleet/core/artifact"
-	"fleet.example/fleet/core/planeclient"
+	"fleet.example/fleet/core/client/planeclient"
+	"fleet.example/fleet/core/install/artifact"
+	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/secret"
-	"fleet.example/fleet/core/wire"
 )
 
 // each calls f for the numbers below n, with up to "parallel" calls at once. It stops at the first error.

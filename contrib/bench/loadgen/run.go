@@ -9,8 +9,8 @@ import (
 	"time"
 
 	"fleet.example/fleet/contrib/bench/swarm"
-	"fleet.example/fleet/core/planeclient"
-	"fleet.example/fleet/core/wire"
+	"fleet.example/fleet/core/client/planeclient"
+	"fleet.example/fleet/core/protocol/wire"
 )
 
 // run is one scenario in progress. Its "interval" option is replaced by the interval that the plane chose.

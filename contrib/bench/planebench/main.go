@@ -39,8 +39,8 @@ import (
 	"fleet.example/fleet/contrib/bench/swarm"
 	"fleet.example/fleet/contrib/test/pgtest"
 	"fleet.example/fleet/contrib/test/port"
+	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/secret"
-	"fleet.example/fleet/core/wire"
 	"fleet.example/fleet/planed/datadir"
 )
 

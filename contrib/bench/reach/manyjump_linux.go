@@ -6,7 +6,7 @@ import (
 	"os/exec"
 	"time"
 
-	"fleet.example/fleet/core/wire"
+	"fleet.example/fleet/core/protocol/wire"
 )
 
 // behindJumpHost opens c.behind connections through one jump host, under `ulimit -n 1024`. One computer cannot hold so

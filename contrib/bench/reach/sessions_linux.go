@@ -16,13 +16,13 @@ import (
 
 	"fleet.example/fleet/contrib/test/lab"
 	"fleet.example/fleet/contrib/test/lab/wan"
-	"fleet.example/fleet/core/agentclient"
-	"fleet.example/fleet/core/mint"
-	"fleet.example/fleet/core/operator"
-	"fleet.example/fleet/core/place"
+	"fleet.example/fleet/core/client/agentclient"
+	"fleet.example/fleet/core/client/mint"
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/protocol/wire/frame"
 	"fleet.example/fleet/core/secret"
-	"fleet.example/fleet/core/wire"
-	"fleet.example/fleet/core/wire/frame"
+	"fleet.example/fleet/core/system/place"
+	"fleet.example/fleet/core/workstation/operator"
 )
 
 const (

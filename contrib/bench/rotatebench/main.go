@@ -16,7 +16,7 @@ import (
 	"time"
 
 	"fleet.example/fleet/contrib/bench/swarm"
-	"fleet.example/fleet/core/wire"
+	"fleet.example/fleet/core/protocol/wire"
 )
 
 type result struct {

@@ -13,8 +13,8 @@ import (
 	"testing"
 	"time"
 
-	"fleet.example/fleet/core/planeclient"
-	"fleet.example/fleet/core/wire"
+	"fleet.example/fleet/core/client/planeclient"
+	"fleet.example/fleet/core/protocol/wire"
 )
 
 // gated creates a plane with a gate token and n machines that have it.

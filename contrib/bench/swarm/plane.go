@@ -16,10 +16,10 @@ import (
 	"sync"
 	"time"
 
-	"fleet.example/fleet/core/operator"
-	"fleet.example/fleet/core/planeclient"
+	"fleet.example/fleet/core/client/planeclient"
+	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/secret"
-	"fleet.example/fleet/core/wire"
+	"fleet.example/fleet/core/workstation/operator"
 	"fleet.example/fleet/planed/datadir"
 	"fleet.example/fleet/planed/machine"
 	"fleet.example/fleet/planed/store"

@@ -11,7 +11,7 @@ import (
 	"time"
 
 	"fleet.example/fleet/contrib/test/port"
-	"fleet.example/fleet/core/backoff"
+	"fleet.example/fleet/core/system/backoff"
 )
 
 // Migrate moves the stopped plane in dir to an empty PostgreSQL database. It returns the file with the DSN.

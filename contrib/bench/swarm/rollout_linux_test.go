@@ -20,10 +20,10 @@ import (
 	"fleet.example/fleet/contrib/test/lab"
 	"fleet.example/fleet/contrib/test/pgtest"
 	"fleet.example/fleet/contrib/test/programs"
-	"fleet.example/fleet/core/artifact"
-	"fleet.example/fleet/core/operator"
-	"fleet.example/fleet/core/planeclient"
-	"fleet.example/fleet/core/wire"
+	"fleet.example/fleet/core/client/planeclient"
+	"fleet.example/fleet/core/install/artifact"
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/workstation/operator"
 )
 
 // rollout is a swarm that takes orders, its plane, and a person with the real fleet.

@@ -12,11 +12,11 @@ import (
 	"fleet.example/fleet/agentd/check"
 	"fleet.example/fleet/agentd/order"
 	agent "fleet.example/fleet/agentd/plane"
-	"fleet.example/fleet/core/artifact"
-	address "fleet.example/fleet/core/order"
+	"fleet.example/fleet/core/install/artifact"
+	address "fleet.example/fleet/core/protocol/order"
+	"fleet.example/fleet/core/protocol/signerfile"
+	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/secret"
-	"fleet.example/fleet/core/signerfile"
-	"fleet.example/fleet/core/wire"
 )
 
 // Orders makes the machines of a swarm decrypt and verify their orders with the agent's own runner.

@@ -17,8 +17,8 @@ import (
 	"fleet.example/fleet/agentd/check"
 	"fleet.example/fleet/agentd/credential"
 	agent "fleet.example/fleet/agentd/plane"
-	"fleet.example/fleet/core/proxy"
-	"fleet.example/fleet/core/wire"
+	"fleet.example/fleet/core/client/proxy"
+	"fleet.example/fleet/core/protocol/wire"
 )
 
 // Machine is one machine of a swarm.

@@ -8,8 +8,8 @@ import (
 
 	"fleet.example/fleet/agentd/check"
 	agent "fleet.example/fleet/agentd/plane"
-	"fleet.example/fleet/core/wire"
-	"fleet.example/fleet/core/wire/logtext"
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/protocol/wire/logtext"
 )
 
 // work is the state of a machine's orders. A machine sends the same requests as agentd, but it neither

@@ -6,7 +6,7 @@ import (
 	"testing"
 
 	"fleet.example/fleet/contrib/test/lab"
-	"fleet.example/fleet/core/wire"
+	"fleet.example/fleet/core/protocol/wire"
 )
 
 // requestSessions returns a shell command that asks an agent for its sessions, with the

@@ -18,7 +18,7 @@ import (
 
 	"fleet.example/fleet/contrib/test/fakeplane"
 	"fleet.example/fleet/contrib/test/lab"
-	"fleet.example/fleet/core/wire"
+	"fleet.example/fleet/core/protocol/wire"
 )
 
 // pinOf returns the pin of a root certificate.

@@ -10,7 +10,7 @@ import (
 	"testing"
 
 	"fleet.example/fleet/contrib/test/lab"
-	"fleet.example/fleet/core/wire"
+	"fleet.example/fleet/core/protocol/wire"
 )
 
 // installAccounts installs n machines on one host, with the label env=prod. Each has an account of its name.

@@ -15,7 +15,7 @@ import (
 
 	"fleet.example/fleet/contrib/test/lab"
 	"fleet.example/fleet/contrib/test/lab/wan"
-	"fleet.example/fleet/core/wire"
+	"fleet.example/fleet/core/protocol/wire"
 )
 
 // TestCommandsSurviveBrokenConnection resets and stalls the connection of several running

@@ -8,7 +8,7 @@ import (
 	"testing"
 
 	"fleet.example/fleet/contrib/test/lab"
-	"fleet.example/fleet/core/wire"
+	"fleet.example/fleet/core/protocol/wire"
 )
 
 func TestMachineReportsCapacityAndAnswersRequests(t *testing.T) { // R16, R30, R39

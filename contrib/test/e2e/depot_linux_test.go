@@ -14,7 +14,7 @@ import (
 
 	"fleet.example/fleet/contrib/test/fakeproxy"
 	"fleet.example/fleet/contrib/test/lab"
-	"fleet.example/fleet/core/wire"
+	"fleet.example/fleet/core/protocol/wire"
 )
 
 // startDepot runs fleet depot serve. It returns the arguments of the command that the depot prints.

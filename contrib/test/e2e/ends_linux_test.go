@@ -9,7 +9,7 @@ import (
 
 	"fleet.example/fleet/contrib/test/lab"
 	"fleet.example/fleet/contrib/test/released"
-	"fleet.example/fleet/core/wire"
+	"fleet.example/fleet/core/protocol/wire"
 )
 
 // scattered starts `sleep N` four times: below timeout, in a POSIX session of its own, as an orphan, and in the

@@ -11,7 +11,7 @@ import (
 	"time"
 
 	"fleet.example/fleet/contrib/test/lab"
-	"fleet.example/fleet/core/wire"
+	"fleet.example/fleet/core/protocol/wire"
 )
 
 // carry copies the unpacked artifact to a host, with its manifest, its signature and the

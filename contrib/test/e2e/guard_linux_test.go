@@ -10,7 +10,7 @@ import (
 
 	"fleet.example/fleet/contrib/test/lab"
 	"fleet.example/fleet/contrib/test/released"
-	"fleet.example/fleet/core/wire"
+	"fleet.example/fleet/core/protocol/wire"
 )
 
 // TestFailingVersionIsLeft starts with services that the released fleet has registered, so it also shows how they get

@@ -13,7 +13,7 @@ import (
 	"time"
 
 	"fleet.example/fleet/contrib/test/lab"
-	"fleet.example/fleet/core/wire"
+	"fleet.example/fleet/core/protocol/wire"
 )
 
 // doAtStep runs fleet and returns its result. As soon as fleet reports the given step, doAtStep

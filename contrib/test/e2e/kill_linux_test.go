@@ -16,7 +16,7 @@ import (
 	"time"
 
 	"fleet.example/fleet/contrib/test/lab"
-	"fleet.example/fleet/core/wire"
+	"fleet.example/fleet/core/protocol/wire"
 )
 
 // killRounds is the default number of rounds of TestKilledAtRandom. FLEET_KILL_ROUNDS

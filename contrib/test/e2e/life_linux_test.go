@@ -18,7 +18,7 @@ import (
 	"time"
 
 	"fleet.example/fleet/contrib/test/lab"
-	"fleet.example/fleet/core/wire"
+	"fleet.example/fleet/core/protocol/wire"
 )
 
 // TestLifeOfAMachine uses a machine from its install to its uninstall.

@@ -10,7 +10,7 @@ import (
 	"testing"
 
 	"fleet.example/fleet/contrib/test/lab"
-	"fleet.example/fleet/core/wire"
+	"fleet.example/fleet/core/protocol/wire"
 )
 
 // prints runs fleet and compares its output.

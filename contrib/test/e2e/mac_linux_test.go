@@ -10,7 +10,7 @@ import (
 	"testing"
 
 	"fleet.example/fleet/contrib/test/lab"
-	"fleet.example/fleet/core/wire"
+	"fleet.example/fleet/core/protocol/wire"
 )
 
 // imitateMac gives a host stand-ins for the programs of macOS, and removes those that a Mac lacks. The SSH server gets

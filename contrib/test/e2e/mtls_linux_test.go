@@ -12,7 +12,7 @@ import (
 	"time"
 
 	"fleet.example/fleet/contrib/test/lab"
-	"fleet.example/fleet/core/wire"
+	"fleet.example/fleet/core/protocol/wire"
 )
 
 // TestMoveBetweenBearerAndMTLS moves a machine from its bearer token to mutual TLS and back

@@ -11,7 +11,7 @@ import (
 	"testing"
 
 	"fleet.example/fleet/contrib/test/lab"
-	"fleet.example/fleet/core/wire"
+	"fleet.example/fleet/core/protocol/wire"
 )
 
 // TestPowerCutLosesNothingThatWasReported cuts the power right after each command. It waits for the machine without an

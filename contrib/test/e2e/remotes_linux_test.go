@@ -10,8 +10,8 @@ import (
 	"testing"
 
 	"fleet.example/fleet/contrib/test/lab"
+	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/ssh"
-	"fleet.example/fleet/core/wire"
 )
 
 // remote is an account on which an install is difficult, because of its shell, its files or its

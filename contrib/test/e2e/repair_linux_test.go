@@ -6,7 +6,7 @@ import (
 	"testing"
 
 	"fleet.example/fleet/contrib/test/lab"
-	"fleet.example/fleet/core/wire"
+	"fleet.example/fleet/core/protocol/wire"
 )
 
 func TestRepairWorksOnBrokenDisk(t *testing.T) { // R29, R34

@@ -12,7 +12,7 @@ import (
 	"fleet.example/fleet/contrib/test/lab"
 	"fleet.example/fleet/contrib/test/pgtest"
 	"fleet.example/fleet/contrib/test/port"
-	"fleet.example/fleet/core/wire"
+	"fleet.example/fleet/core/protocol/wire"
 )
 
 // A load balancer sends each request of fleet and agentd to the next of three replicas in turn.

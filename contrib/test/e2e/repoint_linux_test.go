@@ -8,7 +8,7 @@ import (
 	"testing"
 
 	"fleet.example/fleet/contrib/test/lab"
-	"fleet.example/fleet/core/wire"
+	"fleet.example/fleet/core/protocol/wire"
 )
 
 func TestInstallRepairsOutdatedRootAndDamagedSigners(t *testing.T) { // R26

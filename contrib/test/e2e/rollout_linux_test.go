@@ -13,7 +13,7 @@ import (
 	"testing"
 
 	"fleet.example/fleet/contrib/test/lab"
-	"fleet.example/fleet/core/wire"
+	"fleet.example/fleet/core/protocol/wire"
 )
 
 // w.shell runs a script on the workstation, in w.dir. The script must succeed and print exactly want.

@@ -17,7 +17,7 @@ import (
 	"testing"
 
 	"fleet.example/fleet/contrib/test/lab"
-	"fleet.example/fleet/core/socket"
+	"fleet.example/fleet/core/system/socket"
 )
 
 // socksServer is a SOCKS5 proxy on the loopback interface. It requires the login dana:secret, and connects only to IPv4

@@ -18,7 +18,7 @@ import (
 	"time"
 
 	"fleet.example/fleet/contrib/test/lab"
-	"fleet.example/fleet/core/wire"
+	"fleet.example/fleet/core/protocol/wire"
 )
 
 // signedBuild is a copy of the built artifact with another agentd. It is signed with a key that

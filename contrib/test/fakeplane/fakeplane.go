@@ -25,8 +25,8 @@ import (
 	"testing"
 	"time"
 
+	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/secret"
-	"fleet.example/fleet/core/wire"
 )
 
 // Seen is one request that the plane received, and how the plane answered it.

@@ -80,7 +80,7 @@ type rule struct {
 }
 
 var rules = []rule{
-	{from: []string{"core/wire"}, may: []string{"core/wire"}, why: "agentd and planed share it, so it depends only on the standard library"},
+	{from: []string{"core/protocol/wire"}, may: []string{"core/protocol/wire"}, why: "agentd and planed share it, so it depends only on the standard library"},
 	{from: []string{"plugins/proto"}, may: []string{"plugins/proto"}, why: "vendors import it without the rest of fleet"},
 	{from: []string{"plugins/sdk"}, may: []string{"plugins/sdk", "plugins/proto"}, why: "vendors import it without the rest of fleet"},
 	{from: []string{"contrib/vendorplugin"}, may: []string{"plugins/sdk", "plugins/proto", "contrib/vendorplugin"}, why: "the vendor template uses only what vendors can use"},
@@ -116,15 +116,15 @@ func TestImportsGoInOneDirection(t *testing.T) {
 
 func TestWireImportsOnlyStandardLibrary(t *testing.T) {
 	for _, p := range ours(t) {
-		if !below(p.ImportPath, module+"core/wire") {
+		if !below(p.ImportPath, module+"core/protocol/wire") {
 			continue
 		}
 		for _, imp := range p.Imports {
-			if below(imp, module+"core/wire") {
+			if below(imp, module+"core/protocol/wire") {
 				continue
 			}
 			if first, _, _ := strings.Cut(imp, "/"); strings.Contains(first, ".") || imp == "net/http" {
-				t.Errorf("core/wire imports %s; want only the standard library, without net/http", imp)
+				t.Errorf("core/protocol/wire imports %s; want only the standard library, without net/http", imp)
 			}
 		}
 	}

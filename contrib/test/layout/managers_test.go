@@ -21,7 +21,7 @@ var mayNameManager = map[string]string{
 	"agentd/probehost/probehost.go":      "old service records lack their needs",
 	"agentd/shutdown/shutdown.go":        "asks whether the machine shuts down",
 	"core/cli/clitest/samples.go":        "sample data",
-	"core/guard/guard.go":                "old services lack the guard",
+	"core/install/guard/guard.go":        "old services lack the guard",
 	"core/install/register/name.go":      "finds and refreshes the units of older versions",
 	"core/plugin/localhost/localhost.go": "names process 1",
 }

@@ -11,7 +11,7 @@ import (
 
 	"golang.org/x/crypto/ssh"
 
-	"fleet.example/fleet/core/artifact"
+	"fleet.example/fleet/core/install/artifact"
 )
 
 // TestBuildsAreReproducible builds and packs agentd-shim, the smallest program for machines, twice with the

@@ -16,8 +16,8 @@ import (
 	"pgregory.net/rapid"
 
 	"fleet.example/fleet/agentd/credential"
+	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/secret"
-	"fleet.example/fleet/core/wire"
 	"fleet.example/fleet/planed/api"
 	"fleet.example/fleet/planed/audit"
 	"fleet.example/fleet/planed/gate"

@@ -12,7 +12,7 @@ import (
 
 	"pgregory.net/rapid"
 
-	"fleet.example/fleet/core/wire"
+	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/planed/store"
 )
 

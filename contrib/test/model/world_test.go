@@ -18,8 +18,8 @@ import (
 
 	"fleet.example/fleet/agentd/check"
 	"fleet.example/fleet/agentd/credential"
+	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/secret"
-	"fleet.example/fleet/core/wire"
 	"fleet.example/fleet/planed/identity"
 	"fleet.example/fleet/planed/machine"
 	"fleet.example/fleet/planed/store"

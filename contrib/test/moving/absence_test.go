@@ -15,7 +15,7 @@ import (
 	"time"
 
 	"fleet.example/fleet/contrib/test/released"
-	"fleet.example/fleet/core/wire"
+	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/planed/ca"
 )
 

@@ -8,9 +8,9 @@ import (
 	"syscall"
 	"testing"
 
-	"fleet.example/fleet/core/operator"
-	"fleet.example/fleet/core/planeclient"
-	"fleet.example/fleet/core/wire"
+	"fleet.example/fleet/core/client/planeclient"
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/workstation/operator"
 	"fleet.example/fleet/planed/admin"
 	"fleet.example/fleet/planed/datadir"
 )

@@ -10,7 +10,7 @@ import (
 
 	"fleet.example/fleet/contrib/test/damage"
 	"fleet.example/fleet/contrib/test/released"
-	"fleet.example/fleet/core/wire"
+	"fleet.example/fleet/core/protocol/wire"
 )
 
 func (a *agent) damage(name, how string) {

@@ -12,8 +12,8 @@ import (
 
 	"fleet.example/fleet/agentd/readiness"
 	"fleet.example/fleet/contrib/test/released"
-	"fleet.example/fleet/core/artifact"
-	"fleet.example/fleet/core/wire"
+	"fleet.example/fleet/core/install/artifact"
+	"fleet.example/fleet/core/protocol/wire"
 )
 
 // probePeriod is the mean time between two runs of the probes. The agent adds up to a tenth as jitter.

@@ -5,7 +5,7 @@ import (
 	"testing"
 
 	"fleet.example/fleet/contrib/test/released"
-	"fleet.example/fleet/core/wire"
+	"fleet.example/fleet/core/protocol/wire"
 )
 
 func TestMachineWithOwnIntervalStaysPresent(t *testing.T) { // R9

@@ -10,7 +10,7 @@ import (
 	"testing"
 
 	"fleet.example/fleet/contrib/test/programs"
-	"fleet.example/fleet/core/wire"
+	"fleet.example/fleet/core/protocol/wire"
 )
 
 // rotations is the model: a plane, its machines, and the steps that an owner can take.

@@ -15,10 +15,10 @@ import (
 	"time"
 
 	"fleet.example/fleet/contrib/test/programs"
-	"fleet.example/fleet/core/artifact"
-	"fleet.example/fleet/core/operator"
-	"fleet.example/fleet/core/order"
-	"fleet.example/fleet/core/wire"
+	"fleet.example/fleet/core/install/artifact"
+	"fleet.example/fleet/core/protocol/order"
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/workstation/operator"
 )
 
 // ask sends a request about an order to the plane, as the person who is logged in. It returns the order

@@ -7,8 +7,8 @@ import (
 	"testing"
 
 	"fleet.example/fleet/contrib/test/released"
-	"fleet.example/fleet/core/place"
-	"fleet.example/fleet/core/wire"
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/system/place"
 )
 
 // TestMTLSWorksWithReleasedPrograms changes a machine to mutual TLS and back, once with the released

@@ -12,7 +12,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"fleet.example/fleet/contrib/test/released"
-	"fleet.example/fleet/core/wire"
+	"fleet.example/fleet/core/protocol/wire"
 )
 
 const (

@@ -8,7 +8,7 @@ import (
 	"syscall"
 	"testing"
 
-	"fleet.example/fleet/core/wire"
+	"fleet.example/fleet/core/protocol/wire"
 )
 
 // postCheck sends an empty check to a URL without verifying the server, and returns the

@@ -24,10 +24,10 @@ import (
 
 	"fleet.example/fleet/contrib/test/port"
 	"fleet.example/fleet/contrib/test/programs"
-	"fleet.example/fleet/core/operator"
-	"fleet.example/fleet/core/planeclient"
+	"fleet.example/fleet/core/client/planeclient"
+	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/secret"
-	"fleet.example/fleet/core/wire"
+	"fleet.example/fleet/core/workstation/operator"
 )
 
 var bin string

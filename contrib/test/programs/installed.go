@@ -7,7 +7,7 @@ import (
 	"strings"
 	"testing"
 
-	"fleet.example/fleet/core/place/workstation"
+	"fleet.example/fleet/core/system/place/workstation"
 )
 
 // emptySystem is a value of workstation.SystemRoot below which nothing is installed.
@@ -19,7 +19,7 @@ func IgnoreInstalled() { workstation.SystemRoot = emptySystem }
 
 // withEmptySystem extends the flags of go build so that they do for a program what IgnoreInstalled does for a test.
 func withEmptySystem(flags []string) []string {
-	const set = "-X fleet.example/fleet/core/place/workstation.SystemRoot=" + emptySystem
+	const set = "-X fleet.example/fleet/core/system/place/workstation.SystemRoot=" + emptySystem
 	flags = slices.Clone(flags)
 	at := slices.Index(flags, "-ldflags")
 	if at < 0 {

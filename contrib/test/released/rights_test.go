@@ -17,9 +17,9 @@ import (
 	"golang.org/x/crypto/ssh"
 
 	"fleet.example/fleet/contrib/test/port"
-	"fleet.example/fleet/core/operator"
+	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/secret"
-	"fleet.example/fleet/core/wire"
+	"fleet.example/fleet/core/workstation/operator"
 	"fleet.example/fleet/planed/store"
 	"fleet.example/fleet/planed/store/bolt"
 )

@@ -12,7 +12,7 @@ import (
 	"time"
 
 	"fleet.example/fleet/contrib/test/pgtest"
-	"fleet.example/fleet/core/wire"
+	"fleet.example/fleet/core/protocol/wire"
 )
 
 const disconnect = "SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE usename = 'fleet' AND datname = current_database();"

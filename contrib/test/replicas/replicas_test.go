@@ -19,9 +19,9 @@ import (
 
 	"fleet.example/fleet/contrib/test/pgtest"
 	"fleet.example/fleet/contrib/test/programs"
-	"fleet.example/fleet/core/artifact"
+	"fleet.example/fleet/core/install/artifact"
+	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/secret"
-	"fleet.example/fleet/core/wire"
 )
 
 func TestChangesHoldOnAllReplicasAtOnce(t *testing.T) { // R23, R25

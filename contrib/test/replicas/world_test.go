@@ -19,7 +19,7 @@ import (
 	"fleet.example/fleet/contrib/test/pgtest"
 	"fleet.example/fleet/contrib/test/port"
 	"fleet.example/fleet/contrib/test/programs"
-	"fleet.example/fleet/core/wire"
+	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/planed/admin"
 )
 

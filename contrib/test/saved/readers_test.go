@@ -5,11 +5,11 @@ import (
 	"os"
 	"testing"
 
-	"fleet.example/fleet/core/artifact"
-	"fleet.example/fleet/core/operator"
-	"fleet.example/fleet/core/signerfile"
+	"fleet.example/fleet/core/install/artifact"
+	"fleet.example/fleet/core/protocol/signerfile"
+	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/ssh/hostkey"
-	"fleet.example/fleet/core/wire"
+	"fleet.example/fleet/core/workstation/operator"
 	"fleet.example/fleet/planed/audit"
 )
 

@@ -16,8 +16,8 @@ import (
 	"fleet.example/fleet/contrib/bench/swarm"
 	"fleet.example/fleet/contrib/test/programs"
 	"fleet.example/fleet/contrib/test/wallclock"
-	"fleet.example/fleet/core/planeclient"
-	"fleet.example/fleet/core/wire"
+	"fleet.example/fleet/core/client/planeclient"
+	"fleet.example/fleet/core/protocol/wire"
 )
 
 var bin string

@@ -7,8 +7,8 @@ import (
 	"fleet.example/fleet/core/cli/reach"
 	"fleet.example/fleet/core/cli/view"
 	"fleet.example/fleet/core/command"
-	"fleet.example/fleet/core/operator/fanout"
-	"fleet.example/fleet/core/wire"
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/workstation/fanout"
 )
 
 // This file has what stop, start, restart, drain and undrain share.

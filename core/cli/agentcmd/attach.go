@@ -3,13 +3,13 @@ package agentcmd
 import (
 	"context"
 
-	"fleet.example/fleet/core/agentclient"
 	"fleet.example/fleet/core/cli/attach"
 	"fleet.example/fleet/core/cli/reach"
+	"fleet.example/fleet/core/client/agentclient"
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
-	"fleet.example/fleet/core/wire"
-	"fleet.example/fleet/core/wire/frame"
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/protocol/wire/frame"
 )
 
 type attachOptions struct {

@@ -4,7 +4,7 @@ import (
 	"fleet.example/fleet/core/cli/reach"
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
-	"fleet.example/fleet/core/operator/fanout"
+	"fleet.example/fleet/core/workstation/fanout"
 )
 
 // Commands returns the commands that connect to the agent of a machine.

@@ -7,8 +7,8 @@ import (
 
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
-	"fleet.example/fleet/core/operator/fanout"
-	"fleet.example/fleet/core/tree"
+	"fleet.example/fleet/core/protocol/tree"
+	"fleet.example/fleet/core/workstation/fanout"
 )
 
 // copyPlace is a SRC or DST argument of fleet cp.

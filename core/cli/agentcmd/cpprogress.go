@@ -11,7 +11,7 @@ import (
 	"github.com/vbauerster/mpb/v8/decor"
 
 	"fleet.example/fleet/core/command"
-	"fleet.example/fleet/core/operator"
+	"fleet.example/fleet/core/workstation/operator"
 )
 
 // copyProgress shows the progress of a copy on the last line of a terminal. It removes that line

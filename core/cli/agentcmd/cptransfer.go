@@ -9,14 +9,14 @@ import (
 	"sync"
 	"time"
 
-	"fleet.example/fleet/core/agentclient"
-	"fleet.example/fleet/core/backoff"
 	"fleet.example/fleet/core/cli/reach"
+	"fleet.example/fleet/core/client/agentclient"
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
-	"fleet.example/fleet/core/socket"
-	"fleet.example/fleet/core/tree"
-	"fleet.example/fleet/core/wire"
+	"fleet.example/fleet/core/protocol/tree"
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/system/backoff"
+	"fleet.example/fleet/core/system/socket"
 )
 
 // copyEnd is the source or the destination of a transfer.

@@ -8,7 +8,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"fleet.example/fleet/core/agentclient"
+	"fleet.example/fleet/core/client/agentclient"
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
 )

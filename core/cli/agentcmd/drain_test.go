@@ -11,10 +11,10 @@ import (
 	"testing/synctest"
 	"time"
 
-	"fleet.example/fleet/core/agentclient"
+	"fleet.example/fleet/core/client/agentclient"
 	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/secret"
-	"fleet.example/fleet/core/wire"
 )
 
 // statusAgent answers every request with the same status. If status is nil, the connection fails as

@@ -10,15 +10,15 @@ import (
 	"syscall"
 	"time"
 
-	"fleet.example/fleet/core/agentclient"
 	"fleet.example/fleet/core/cli/attach"
 	"fleet.example/fleet/core/cli/reach"
+	"fleet.example/fleet/core/client/agentclient"
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
-	"fleet.example/fleet/core/mux/quick"
-	"fleet.example/fleet/core/operator/fanout"
-	"fleet.example/fleet/core/wire"
-	"fleet.example/fleet/core/wire/frame"
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/protocol/wire/frame"
+	"fleet.example/fleet/core/workstation/fanout"
+	"fleet.example/fleet/core/workstation/mux/quick"
 )
 
 type execOptions struct {

@@ -7,7 +7,7 @@ import (
 
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
-	"fleet.example/fleet/core/printable"
+	"fleet.example/fleet/core/text/printable"
 )
 
 // maxSharedInput is the size limit, in bytes, for standard input when fleet exec runs on several machines. The

@@ -7,10 +7,10 @@ import (
 	"strings"
 	"syscall"
 
-	"fleet.example/fleet/core/agentclient"
+	"fleet.example/fleet/core/client/agentclient"
 	"fleet.example/fleet/core/fault"
-	"fleet.example/fleet/core/mux/quick"
-	"fleet.example/fleet/core/wire"
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/workstation/mux/quick"
 )
 
 // resumePoint says where to continue a command that fleet-host started but did not finish. It is zero for a new

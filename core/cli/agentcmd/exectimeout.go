@@ -5,10 +5,10 @@ import (
 	"sync"
 	"time"
 
-	"fleet.example/fleet/core/agentclient"
+	"fleet.example/fleet/core/client/agentclient"
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
-	"fleet.example/fleet/core/wire/frame"
+	"fleet.example/fleet/core/protocol/wire/frame"
 )
 
 // signalGrace is how long a command has to end after each signal of --timeout.

@@ -4,12 +4,12 @@ import (
 	"context"
 	"fmt"
 
-	"fleet.example/fleet/core/agentclient"
 	"fleet.example/fleet/core/cli/reach"
 	"fleet.example/fleet/core/cli/view"
+	"fleet.example/fleet/core/client/agentclient"
 	"fleet.example/fleet/core/command"
-	"fleet.example/fleet/core/operator/fanout"
-	"fleet.example/fleet/core/wire"
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/workstation/fanout"
 )
 
 type fileWatchOptions struct {

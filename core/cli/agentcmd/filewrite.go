@@ -5,11 +5,11 @@ import (
 	"context"
 	"strconv"
 
-	"fleet.example/fleet/core/agentclient"
 	"fleet.example/fleet/core/cli/reach"
+	"fleet.example/fleet/core/client/agentclient"
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
-	"fleet.example/fleet/core/wire"
+	"fleet.example/fleet/core/protocol/wire"
 )
 
 type fileWriteOptions struct {

@@ -10,14 +10,14 @@ import (
 	"sync"
 	"time"
 
-	"fleet.example/fleet/core/agentclient"
 	"fleet.example/fleet/core/cli/reach"
+	"fleet.example/fleet/core/client/agentclient"
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
-	"fleet.example/fleet/core/operator/fanout"
+	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/secret"
-	"fleet.example/fleet/core/socket"
-	"fleet.example/fleet/core/wire"
+	"fleet.example/fleet/core/system/socket"
+	"fleet.example/fleet/core/workstation/fanout"
 )
 
 type forwardOptions struct {

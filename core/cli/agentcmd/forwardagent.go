@@ -15,10 +15,10 @@ import (
 	"fleet.example/fleet/core/cli/reach"
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/secret"
-	"fleet.example/fleet/core/socket/loopback"
-	"fleet.example/fleet/core/textfile"
-	"fleet.example/fleet/core/wire"
+	"fleet.example/fleet/core/system/socket/loopback"
+	"fleet.example/fleet/core/text/textfile"
 )
 
 // This file serves the agent's API on a local port, for programs that cannot use a UNIX socket. The program

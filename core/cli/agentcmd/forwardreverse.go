@@ -10,11 +10,11 @@ import (
 	"strings"
 	"syscall"
 
-	"fleet.example/fleet/core/agentclient"
+	"fleet.example/fleet/core/client/agentclient"
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
-	"fleet.example/fleet/core/place"
-	"fleet.example/fleet/core/wire"
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/system/place"
 )
 
 // reverseSpec is one argument of fleet forward --reverse.

@@ -7,8 +7,8 @@ import (
 	"strings"
 
 	"fleet.example/fleet/core/fault"
-	"fleet.example/fleet/core/place"
-	"fleet.example/fleet/core/printable"
+	"fleet.example/fleet/core/system/place"
+	"fleet.example/fleet/core/text/printable"
 )
 
 // forwardSpec is one argument of the form [[BIND:]PORT:]TARGET.

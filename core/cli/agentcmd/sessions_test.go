@@ -6,7 +6,7 @@ import (
 	"testing"
 
 	"fleet.example/fleet/core/command"
-	"fleet.example/fleet/core/wire"
+	"fleet.example/fleet/core/protocol/wire"
 )
 
 // If fleet remembered every session, a machine could fill the memory of the workstation.

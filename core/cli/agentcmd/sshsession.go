@@ -7,8 +7,8 @@ import (
 	"net"
 	"time"
 
-	"fleet.example/fleet/core/agentclient"
 	"fleet.example/fleet/core/cli/reach"
+	"fleet.example/fleet/core/client/agentclient"
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
 )

@@ -9,9 +9,9 @@ import (
 	"fleet.example/fleet/core/cli/reach"
 	"fleet.example/fleet/core/cli/view"
 	"fleet.example/fleet/core/command"
-	"fleet.example/fleet/core/operator/fanout"
-	"fleet.example/fleet/core/printable"
-	"fleet.example/fleet/core/wire"
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/text/printable"
+	"fleet.example/fleet/core/workstation/fanout"
 )
 
 var workspaceLsSpec = fanout.Spec{Does: "list its workspaces", ReadsOnly: true, Linked: true}

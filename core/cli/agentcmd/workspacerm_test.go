@@ -3,7 +3,7 @@ package agentcmd
 import (
 	"testing"
 
-	"fleet.example/fleet/core/wire"
+	"fleet.example/fleet/core/protocol/wire"
 )
 
 func TestUnsavedWorkIsNamed(t *testing.T) {

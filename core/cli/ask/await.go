@@ -6,11 +6,11 @@ import (
 	"strings"
 	"time"
 
-	"fleet.example/fleet/core/backoff"
 	"fleet.example/fleet/core/cli/view"
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
-	"fleet.example/fleet/core/wire"
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/system/backoff"
 )
 
 // Until polls the machine's record until test() returns true. It keeps retrying if the plane is unreachable.

@@ -5,8 +5,8 @@ import (
 	"testing"
 	"time"
 
-	"fleet.example/fleet/core/team"
-	"fleet.example/fleet/core/wire"
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/workstation/team"
 )
 
 func TestMachineMayAcceptKeyUntilItReportsWithoutIt(t *testing.T) { // R46

@@ -6,9 +6,9 @@ import (
 	"slices"
 
 	"fleet.example/fleet/core/cli/view"
-	"fleet.example/fleet/core/operator"
-	"fleet.example/fleet/core/planeclient"
-	"fleet.example/fleet/core/wire"
+	"fleet.example/fleet/core/client/planeclient"
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/workstation/operator"
 )
 
 // Namesake is a machine with the same name as another one. A duplicate name is not an error, because

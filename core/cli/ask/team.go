@@ -6,7 +6,7 @@ import (
 
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
-	"fleet.example/fleet/core/operator"
+	"fleet.example/fleet/core/workstation/operator"
 )
 
 // WithTeams returns the function for command.App.Around. It lets each command read the team's directory, and saves what

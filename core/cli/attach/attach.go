@@ -12,12 +12,12 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"fleet.example/fleet/core/agentclient"
 	"fleet.example/fleet/core/cli/reach"
+	"fleet.example/fleet/core/client/agentclient"
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
-	"fleet.example/fleet/core/interrupt"
-	"fleet.example/fleet/core/wire/frame"
+	"fleet.example/fleet/core/protocol/wire/frame"
+	"fleet.example/fleet/core/system/interrupt"
 )
 
 // Streams selects what this process forwards to a session. The session's output is always received.

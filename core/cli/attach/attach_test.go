@@ -9,12 +9,12 @@ import (
 	"testing/synctest"
 	"time"
 
-	"fleet.example/fleet/core/agentclient"
 	"fleet.example/fleet/core/cli/reach"
+	"fleet.example/fleet/core/client/agentclient"
 	"fleet.example/fleet/core/command"
-	"fleet.example/fleet/core/interrupt"
-	"fleet.example/fleet/core/operator/fanout"
-	"fleet.example/fleet/core/wire/frame"
+	"fleet.example/fleet/core/protocol/wire/frame"
+	"fleet.example/fleet/core/system/interrupt"
+	"fleet.example/fleet/core/workstation/fanout"
 )
 
 // named is a Target that has only a name.

@@ -12,7 +12,7 @@ import (
 
 	"golang.org/x/term"
 
-	"fleet.example/fleet/core/agentclient"
+	"fleet.example/fleet/core/client/agentclient"
 	"fleet.example/fleet/core/command"
 )
 

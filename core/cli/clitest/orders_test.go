@@ -16,10 +16,10 @@ import (
 
 	"golang.org/x/crypto/ssh"
 
-	"fleet.example/fleet/core/operator"
-	"fleet.example/fleet/core/order"
+	"fleet.example/fleet/core/protocol/order"
+	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/secret"
-	"fleet.example/fleet/core/wire"
+	"fleet.example/fleet/core/workstation/operator"
 )
 
 // cmdOrder is the script command `order MACHINE ID [CONTENT]`. It submits an order as the person

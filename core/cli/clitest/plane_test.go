@@ -22,10 +22,10 @@ import (
 	"golang.org/x/crypto/ssh"
 
 	"fleet.example/fleet/contrib/test/port"
-	"fleet.example/fleet/core/operator"
-	"fleet.example/fleet/core/planeclient"
+	"fleet.example/fleet/core/client/planeclient"
+	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/secret"
-	"fleet.example/fleet/core/wire"
+	"fleet.example/fleet/core/workstation/operator"
 )
 
 // plane is a running planed with its own data directory, and a person's login session. Its

@@ -5,7 +5,7 @@ import (
 	"strings"
 	"time"
 
-	"fleet.example/fleet/core/wire"
+	"fleet.example/fleet/core/protocol/wire"
 )
 
 // The IDs of the machines that Machines returns.

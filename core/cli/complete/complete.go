@@ -9,11 +9,11 @@ import (
 	"fleet.example/fleet/core/cli/agentcmd"
 	"fleet.example/fleet/core/cli/localcmd"
 	"fleet.example/fleet/core/cli/reach"
+	"fleet.example/fleet/core/client/planeclient"
 	"fleet.example/fleet/core/command"
-	"fleet.example/fleet/core/operator"
-	"fleet.example/fleet/core/operator/fanout"
-	"fleet.example/fleet/core/planeclient"
-	"fleet.example/fleet/core/wire"
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/workstation/fanout"
+	"fleet.example/fleet/core/workstation/operator"
 )
 
 // This file provides shell completion for values that are stored at the plane or on this computer. The

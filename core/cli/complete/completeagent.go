@@ -6,11 +6,11 @@ import (
 	"path"
 	"strings"
 
-	"fleet.example/fleet/core/agentclient"
 	"fleet.example/fleet/core/cli/agentcmd"
 	"fleet.example/fleet/core/cli/reach"
+	"fleet.example/fleet/core/client/agentclient"
 	"fleet.example/fleet/core/command"
-	"fleet.example/fleet/core/wire"
+	"fleet.example/fleet/core/protocol/wire"
 )
 
 // This file provides shell completion for values that only a machine knows. It uses only SSH connections that

@@ -7,10 +7,10 @@ import (
 	"strings"
 
 	"fleet.example/fleet/core/cli/localcmd"
+	"fleet.example/fleet/core/client/planeclient"
 	"fleet.example/fleet/core/command"
-	"fleet.example/fleet/core/operator"
-	"fleet.example/fleet/core/planeclient"
-	"fleet.example/fleet/core/wire"
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/workstation/operator"
 )
 
 // namesPerson reports whether the argument NAME of a command is a person who exists.

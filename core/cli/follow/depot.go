@@ -7,12 +7,12 @@ import (
 	"io"
 	"time"
 
-	"fleet.example/fleet/core/backoff"
 	"fleet.example/fleet/core/depot"
-	"fleet.example/fleet/core/operator"
-	"fleet.example/fleet/core/operator/fanout"
-	"fleet.example/fleet/core/order"
-	"fleet.example/fleet/core/wire"
+	"fleet.example/fleet/core/protocol/order"
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/system/backoff"
+	"fleet.example/fleet/core/workstation/fanout"
+	"fleet.example/fleet/core/workstation/operator"
 )
 
 // Storage is a connection to a depot. Its method is safe for concurrent use.

@@ -10,9 +10,9 @@ import (
 
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/depot"
-	"fleet.example/fleet/core/operator"
-	"fleet.example/fleet/core/operator/fanout"
-	"fleet.example/fleet/core/wire"
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/workstation/fanout"
+	"fleet.example/fleet/core/workstation/operator"
 )
 
 // shelf is a depot and a plane for one order that has two objects of output.

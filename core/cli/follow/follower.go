@@ -7,7 +7,7 @@ import (
 	"fleet.example/fleet/core/cli/ask"
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
-	"fleet.example/fleet/core/wire"
+	"fleet.example/fleet/core/protocol/wire"
 )
 
 // Plane is the part of the plane's API that a Follower needs.

@@ -7,12 +7,12 @@ import (
 	"sync"
 	"time"
 
-	"fleet.example/fleet/core/agentclient"
 	"fleet.example/fleet/core/cli/reach"
+	"fleet.example/fleet/core/client/agentclient"
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
-	"fleet.example/fleet/core/operator/fanout"
-	"fleet.example/fleet/core/wire"
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/workstation/fanout"
 )
 
 // Source gets the output of orders. Its methods are safe for concurrent use.

@@ -7,7 +7,7 @@ import (
 	"fleet.example/fleet/core/cli/view"
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
-	"fleet.example/fleet/core/wire"
+	"fleet.example/fleet/core/protocol/wire"
 )
 
 // Exit returns the exit code of a finished order. It returns an error if the command did not run or the

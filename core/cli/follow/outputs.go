@@ -4,10 +4,10 @@ import (
 	"context"
 	"fmt"
 
-	"fleet.example/fleet/core/agentclient"
+	"fleet.example/fleet/core/client/agentclient"
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/depot"
-	"fleet.example/fleet/core/operator/fanout"
+	"fleet.example/fleet/core/workstation/fanout"
 )
 
 // DepotAdvice tells a person without a depot how to get one.

@@ -9,9 +9,9 @@ import (
 	"fleet.example/fleet/core/cli/view"
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
-	"fleet.example/fleet/core/operator/fanout"
-	"fleet.example/fleet/core/printable"
-	"fleet.example/fleet/core/wire"
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/text/printable"
+	"fleet.example/fleet/core/workstation/fanout"
 )
 
 // report prints what a Watch finds, as text, as JSON Lines or as one document. Only the goroutine of the watch calls

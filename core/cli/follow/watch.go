@@ -7,11 +7,11 @@ import (
 	"sync"
 	"time"
 
-	"fleet.example/fleet/core/backoff"
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
-	"fleet.example/fleet/core/operator/fanout"
-	"fleet.example/fleet/core/wire"
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/system/backoff"
+	"fleet.example/fleet/core/workstation/fanout"
 )
 
 // Member is a machine of a batch.

@@ -14,9 +14,9 @@ import (
 
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
-	"fleet.example/fleet/core/operator"
-	"fleet.example/fleet/core/operator/fanout"
-	"fleet.example/fleet/core/wire"
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/workstation/fanout"
+	"fleet.example/fleet/core/workstation/operator"
 )
 
 // fakeFleet is a plane with one batch, and the agents of its machines. An agent starts its order when it is told to,

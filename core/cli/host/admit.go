@@ -13,12 +13,12 @@ import (
 
 	"fleet.example/fleet/core/cli/ask"
 	"fleet.example/fleet/core/command"
-	"fleet.example/fleet/core/durable"
 	"fleet.example/fleet/core/fault"
-	"fleet.example/fleet/core/join"
-	"fleet.example/fleet/core/operator"
+	"fleet.example/fleet/core/protocol/join"
+	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/secret"
-	"fleet.example/fleet/core/wire"
+	"fleet.example/fleet/core/system/durable"
+	"fleet.example/fleet/core/workstation/operator"
 )
 
 type admitOptions struct {

@@ -5,9 +5,9 @@ import (
 
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/install"
-	"fleet.example/fleet/core/operator"
-	"fleet.example/fleet/core/operator/fanout"
-	"fleet.example/fleet/core/wire"
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/workstation/fanout"
+	"fleet.example/fleet/core/workstation/operator"
 )
 
 // agentdCall is a command of agentd that fleet runs over SSH on each selected machine.

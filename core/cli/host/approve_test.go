@@ -21,8 +21,8 @@ import (
 	sshagent "golang.org/x/crypto/ssh/agent"
 
 	"fleet.example/fleet/core/command"
-	"fleet.example/fleet/core/operator"
-	"fleet.example/fleet/core/wire"
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/workstation/operator"
 )
 
 // token is an ssh-agent with a simulated security key (OpenSSH's PROTOCOL.u2f), which needs no

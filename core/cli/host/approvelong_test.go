@@ -6,10 +6,10 @@ import (
 	"net/http"
 	"testing"
 
-	"fleet.example/fleet/core/join"
-	"fleet.example/fleet/core/operator"
-	"fleet.example/fleet/core/order"
-	"fleet.example/fleet/core/wire"
+	"fleet.example/fleet/core/protocol/join"
+	"fleet.example/fleet/core/protocol/order"
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/workstation/operator"
 )
 
 // waits lets a machine with the address hostileAddress wait at the plane, and returns its long code.

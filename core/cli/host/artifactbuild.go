@@ -12,9 +12,9 @@ import (
 	"runtime"
 	"slices"
 
-	"fleet.example/fleet/core/artifact"
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/install/artifact"
 	"fleet.example/fleet/core/plugin/lock"
 	"fleet.example/fleet/plugins/firstparty"
 	"fleet.example/fleet/plugins/sdk"

@@ -11,7 +11,7 @@ import (
 	"net/http/httptest"
 	"testing"
 
-	"fleet.example/fleet/core/planeclient"
+	"fleet.example/fleet/core/client/planeclient"
 )
 
 func TestBundlePinsRootThatPlaneUses(t *testing.T) {

@@ -3,8 +3,8 @@ package host
 import (
 	"context"
 
-	"fleet.example/fleet/core/artifact"
 	"fleet.example/fleet/core/command"
+	"fleet.example/fleet/core/install/artifact"
 )
 
 func artifactVerifyCommand(b Build) *command.Command {

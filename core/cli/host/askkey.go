@@ -8,7 +8,7 @@ import (
 
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/ssh/hostkey"
-	"fleet.example/fleet/core/textfile"
+	"fleet.example/fleet/core/text/textfile"
 )
 
 // askHostKey returns a function that asks the person to confirm a host key. The prompt shows the key and any

@@ -12,7 +12,7 @@ import (
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/depot"
 	"fleet.example/fleet/core/fault"
-	"fleet.example/fleet/core/operator"
+	"fleet.example/fleet/core/workstation/operator"
 )
 
 type depotUseOptions struct {

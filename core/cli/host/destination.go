@@ -5,11 +5,11 @@ import (
 
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
-	"fleet.example/fleet/core/operator"
-	"fleet.example/fleet/core/place"
 	"fleet.example/fleet/core/ssh"
 	"fleet.example/fleet/core/ssh/hostkey"
 	"fleet.example/fleet/core/ssh/sshconfig"
+	"fleet.example/fleet/core/system/place"
+	"fleet.example/fleet/core/workstation/operator"
 )
 
 // destinationOptions holds the flags that say how to reach a HOST, and how its host key is confirmed.

@@ -10,22 +10,22 @@ import (
 
 	"github.com/hashicorp/go-hclog"
 
-	"fleet.example/fleet/core/agentclient"
-	"fleet.example/fleet/core/artifact"
+	"fleet.example/fleet/core/client/agentclient"
+	"fleet.example/fleet/core/client/planeclient"
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/install"
+	"fleet.example/fleet/core/install/artifact"
 	"fleet.example/fleet/core/install/register"
-	"fleet.example/fleet/core/operator"
-	"fleet.example/fleet/core/place"
-	"fleet.example/fleet/core/place/workstation"
-	"fleet.example/fleet/core/planeclient"
 	"fleet.example/fleet/core/plugin"
+	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/secret"
 	"fleet.example/fleet/core/ssh"
 	"fleet.example/fleet/core/ssh/hostkey"
 	"fleet.example/fleet/core/ssh/sshconfig"
-	"fleet.example/fleet/core/team/directory"
-	"fleet.example/fleet/core/wire"
+	"fleet.example/fleet/core/system/place"
+	"fleet.example/fleet/core/system/place/workstation"
+	"fleet.example/fleet/core/workstation/operator"
+	"fleet.example/fleet/core/workstation/team/directory"
 )
 
 // env holds the dependencies that fleet-host's commands share.

@@ -4,7 +4,7 @@ import (
 	"testing"
 
 	"fleet.example/fleet/contrib/test/golden"
-	"fleet.example/fleet/core/wire"
+	"fleet.example/fleet/core/protocol/wire"
 )
 
 func TestDocuments(t *testing.T) {

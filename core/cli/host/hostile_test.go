@@ -26,10 +26,10 @@ import (
 	"fleet.example/fleet/core/cli"
 	"fleet.example/fleet/core/cli/reach"
 	"fleet.example/fleet/core/command"
-	"fleet.example/fleet/core/operator"
-	"fleet.example/fleet/core/operator/fanout"
+	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/secret"
-	"fleet.example/fleet/core/wire"
+	"fleet.example/fleet/core/workstation/fanout"
+	"fleet.example/fleet/core/workstation/operator"
 )
 
 const (

@@ -20,11 +20,11 @@ import (
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/install"
-	"fleet.example/fleet/core/nameset"
+	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/ssh/hostkey"
 	"fleet.example/fleet/core/ssh/sshconfig"
-	"fleet.example/fleet/core/textfile"
-	"fleet.example/fleet/core/wire"
+	"fleet.example/fleet/core/text/nameset"
+	"fleet.example/fleet/core/text/textfile"
 )
 
 const (

@@ -18,9 +18,9 @@ import (
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/install"
-	"fleet.example/fleet/core/nameset"
-	"fleet.example/fleet/core/naming"
-	"fleet.example/fleet/core/wire"
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/text/nameset"
+	"fleet.example/fleet/core/text/naming"
 )
 
 // This file reads hosts from an Ansible inventory. ansible-inventory parses it, because only Ansible knows all of its

@@ -9,10 +9,10 @@ import (
 	"fleet.example/fleet/core/cli/ask"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/install"
-	"fleet.example/fleet/core/operator"
-	"fleet.example/fleet/core/operator/fanout"
+	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/ssh/sshconfig"
-	"fleet.example/fleet/core/wire"
+	"fleet.example/fleet/core/workstation/fanout"
+	"fleet.example/fleet/core/workstation/operator"
 )
 
 // manyHosts tells package fanout how to run fleet install --hosts.

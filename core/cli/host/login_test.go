@@ -16,8 +16,8 @@ import (
 	"golang.org/x/crypto/ssh"
 
 	"fleet.example/fleet/core/command"
-	"fleet.example/fleet/core/operator"
-	"fleet.example/fleet/core/wire"
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/workstation/operator"
 )
 
 func TestLoginNamesOtherOwnerOfKey(t *testing.T) {

@@ -10,9 +10,9 @@ import (
 	"golang.org/x/crypto/ssh"
 
 	"fleet.example/fleet/core/fault"
-	"fleet.example/fleet/core/operator"
 	fleetssh "fleet.example/fleet/core/ssh"
-	"fleet.example/fleet/core/textfile"
+	"fleet.example/fleet/core/text/textfile"
+	"fleet.example/fleet/core/workstation/operator"
 )
 
 // loginKey returns the key to log in with. In order of preference, that is the key in the file "named", the

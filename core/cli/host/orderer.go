@@ -12,9 +12,9 @@ import (
 	"fleet.example/fleet/core/cli/view"
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
-	"fleet.example/fleet/core/nameset"
-	"fleet.example/fleet/core/operator"
-	"fleet.example/fleet/core/operator/fanout"
+	"fleet.example/fleet/core/text/nameset"
+	"fleet.example/fleet/core/workstation/fanout"
+	"fleet.example/fleet/core/workstation/operator"
 )
 
 // orderer holds what the commands that sign orders share. The caller must close it.

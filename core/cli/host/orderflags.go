@@ -15,8 +15,8 @@ import (
 	"fleet.example/fleet/core/cli/submit"
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
-	"fleet.example/fleet/core/operator"
-	"fleet.example/fleet/core/wire"
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/workstation/operator"
 )
 
 // orderOptions holds the flags that fleet run and fleet order submit share.

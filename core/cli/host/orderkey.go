@@ -6,10 +6,10 @@ import (
 
 	"golang.org/x/crypto/ssh"
 
-	"fleet.example/fleet/core/artifact"
 	"fleet.example/fleet/core/fault"
-	"fleet.example/fleet/core/operator"
-	"fleet.example/fleet/core/wire"
+	"fleet.example/fleet/core/install/artifact"
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/workstation/operator"
 )
 
 // orderKey implements submit.Key. It is not safe for concurrent use.

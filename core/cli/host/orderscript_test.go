@@ -5,7 +5,7 @@ import (
 	"testing"
 
 	"fleet.example/fleet/core/fault"
-	"fleet.example/fleet/core/wire"
+	"fleet.example/fleet/core/protocol/wire"
 )
 
 func TestScriptRunsAsTheEditorShowsIt(t *testing.T) {

@@ -4,9 +4,9 @@ import (
 	"strings"
 	"testing"
 
-	"fleet.example/fleet/core/operator"
-	"fleet.example/fleet/core/operator/fanout"
-	"fleet.example/fleet/core/wire"
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/workstation/fanout"
+	"fleet.example/fleet/core/workstation/operator"
 )
 
 func TestDryRunPromisesNoOrderToAnOldAgent(t *testing.T) {

@@ -6,8 +6,8 @@ import (
 	"fleet.example/fleet/core/cli/follow"
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
-	"fleet.example/fleet/core/operator/fanout"
-	"fleet.example/fleet/core/wire"
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/workstation/fanout"
 )
 
 // sshPart is the part of a command with --or-order that uses SSH. It paces its machines as the plane paces a batch.

@@ -13,9 +13,9 @@ import (
 
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/install"
-	"fleet.example/fleet/core/operator"
+	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/ssh/hostkey"
-	"fleet.example/fleet/core/wire"
+	"fleet.example/fleet/core/workstation/operator"
 )
 
 // progress prints one line for each step on standard error. On a terminal, the last line also shows a progress

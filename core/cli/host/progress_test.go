@@ -15,7 +15,7 @@ import (
 	"github.com/creack/pty"
 
 	"fleet.example/fleet/core/command"
-	"fleet.example/fleet/core/wire"
+	"fleet.example/fleet/core/protocol/wire"
 )
 
 // terminal is the other end of a pty. It stores the output.

@@ -6,10 +6,10 @@ import (
 	"errors"
 	"slices"
 
+	"fleet.example/fleet/core/client/proxy/proxyflag"
 	"fleet.example/fleet/core/command"
-	"fleet.example/fleet/core/operator/fanout"
-	"fleet.example/fleet/core/proxy/proxyflag"
-	"fleet.example/fleet/core/wire"
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/workstation/fanout"
 )
 
 var proxySpec = fanout.Spec{Does: "read or change its proxy", Linked: true}

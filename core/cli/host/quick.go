@@ -8,12 +8,12 @@ import (
 	"strings"
 
 	"fleet.example/fleet/core/cli"
+	"fleet.example/fleet/core/client/planeclient"
 	"fleet.example/fleet/core/command"
-	"fleet.example/fleet/core/mux/quick"
-	"fleet.example/fleet/core/mux/server"
-	"fleet.example/fleet/core/place/workstation"
-	"fleet.example/fleet/core/planeclient"
 	"fleet.example/fleet/core/ssh/sshconfig"
+	"fleet.example/fleet/core/system/place/workstation"
+	"fleet.example/fleet/core/workstation/mux/quick"
+	"fleet.example/fleet/core/workstation/mux/server"
 )
 
 // commands runs command lines on behalf of the "fleet" launcher, using this process's connections.

@@ -6,11 +6,11 @@ import (
 	"slices"
 
 	"fleet.example/fleet/core/cli/ask"
+	"fleet.example/fleet/core/client/planeclient"
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/install"
-	"fleet.example/fleet/core/operator"
-	"fleet.example/fleet/core/planeclient"
-	"fleet.example/fleet/core/wire"
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/workstation/operator"
 )
 
 // question prints the given lines, the last of which is a prompt, and waits for a yes or no answer.

@@ -12,10 +12,10 @@ import (
 
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
-	"fleet.example/fleet/core/filelock"
-	"fleet.example/fleet/core/operator"
-	"fleet.example/fleet/core/team"
-	"fleet.example/fleet/core/team/directory"
+	"fleet.example/fleet/core/system/filelock"
+	"fleet.example/fleet/core/workstation/operator"
+	"fleet.example/fleet/core/workstation/team"
+	"fleet.example/fleet/core/workstation/team/directory"
 )
 
 func teamCommand(b Build) *command.Command {

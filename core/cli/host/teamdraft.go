@@ -11,15 +11,15 @@ import (
 	"strconv"
 	"strings"
 
+	"fleet.example/fleet/core/client/planeclient"
 	"fleet.example/fleet/core/fault"
-	"fleet.example/fleet/core/operator"
-	"fleet.example/fleet/core/planeclient"
+	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/ssh"
 	"fleet.example/fleet/core/ssh/hostkey"
 	"fleet.example/fleet/core/ssh/sshconfig"
-	"fleet.example/fleet/core/team"
-	"fleet.example/fleet/core/team/directory"
-	"fleet.example/fleet/core/wire"
+	"fleet.example/fleet/core/workstation/operator"
+	"fleet.example/fleet/core/workstation/team"
+	"fleet.example/fleet/core/workstation/team/directory"
 )
 
 // teamDraft is a team's entries with this computer's changes. A change replaces only the part of an entry that it

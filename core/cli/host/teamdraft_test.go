@@ -4,8 +4,8 @@ import (
 	"maps"
 	"testing"
 
-	"fleet.example/fleet/core/operator"
 	"fleet.example/fleet/core/ssh/sshconfig"
+	"fleet.example/fleet/core/workstation/operator"
 )
 
 func TestSharedLinkCarriesTransport(t *testing.T) {

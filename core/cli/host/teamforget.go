@@ -8,7 +8,7 @@ import (
 
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
-	"fleet.example/fleet/core/operator"
+	"fleet.example/fleet/core/workstation/operator"
 )
 
 func teamForgetCommand(b Build) *command.Command {

@@ -9,12 +9,12 @@ import (
 	"golang.org/x/crypto/ssh"
 
 	"fleet.example/fleet/core/command"
-	"fleet.example/fleet/core/durable"
 	"fleet.example/fleet/core/fault"
-	"fleet.example/fleet/core/operator"
 	"fleet.example/fleet/core/ssh/hostkey"
-	"fleet.example/fleet/core/team"
-	"fleet.example/fleet/core/team/directory"
+	"fleet.example/fleet/core/system/durable"
+	"fleet.example/fleet/core/workstation/operator"
+	"fleet.example/fleet/core/workstation/team"
+	"fleet.example/fleet/core/workstation/team/directory"
 )
 
 // teamAcceptedFile holds a directory.Accepted. The other files of a team's state are derived from it.

@@ -11,10 +11,10 @@ import (
 	"fleet.example/fleet/core/cli/ask"
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
-	"fleet.example/fleet/core/operator"
+	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/ssh/hostkey"
-	"fleet.example/fleet/core/team"
-	"fleet.example/fleet/core/wire"
+	"fleet.example/fleet/core/workstation/operator"
+	"fleet.example/fleet/core/workstation/team"
 )
 
 type teamRemoveOptions struct {

@@ -3,8 +3,8 @@ package host
 import (
 	"testing"
 
-	"fleet.example/fleet/core/signerfile"
-	"fleet.example/fleet/core/wire"
+	"fleet.example/fleet/core/protocol/signerfile"
+	"fleet.example/fleet/core/protocol/wire"
 )
 
 func TestSyncShowsNoDifferenceToIncompleteReport(t *testing.T) {

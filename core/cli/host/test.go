@@ -8,8 +8,8 @@ import (
 	"strings"
 
 	"fleet.example/fleet/core/command"
+	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/ssh"
-	"fleet.example/fleet/core/wire"
 	"fleet.example/fleet/plugins/sdk"
 )
 

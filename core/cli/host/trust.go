@@ -5,10 +5,10 @@ import (
 	"strings"
 
 	"fleet.example/fleet/core/command"
-	"fleet.example/fleet/core/operator"
+	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/ssh"
 	"fleet.example/fleet/core/ssh/hostkey"
-	"fleet.example/fleet/core/wire"
+	"fleet.example/fleet/core/workstation/operator"
 )
 
 type trustOptions struct {

@@ -4,8 +4,8 @@ import (
 	"context"
 
 	"fleet.example/fleet/core/command"
+	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/ssh/hostkey"
-	"fleet.example/fleet/core/wire"
 )
 
 func trustListCommand(b Build) *command.Command {

@@ -8,8 +8,8 @@ import (
 
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
-	"fleet.example/fleet/core/operator"
 	"fleet.example/fleet/core/ssh/hostkey"
+	"fleet.example/fleet/core/workstation/operator"
 )
 
 type trustRemoveOptions struct {

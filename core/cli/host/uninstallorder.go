@@ -7,9 +7,9 @@ import (
 
 	"fleet.example/fleet/core/cli/follow"
 	"fleet.example/fleet/core/cli/view"
+	"fleet.example/fleet/core/client/planeclient"
 	"fleet.example/fleet/core/fault"
-	"fleet.example/fleet/core/planeclient"
-	"fleet.example/fleet/core/wire"
+	"fleet.example/fleet/core/protocol/wire"
 )
 
 // removedWithin is how long fleet waits for agents to stop after their order to uninstall has succeeded.

@@ -9,8 +9,8 @@ import (
 	"time"
 
 	"fleet.example/fleet/core/cli/clitest"
-	"fleet.example/fleet/core/planeclient"
-	"fleet.example/fleet/core/wire"
+	"fleet.example/fleet/core/client/planeclient"
+	"fleet.example/fleet/core/protocol/wire"
 )
 
 func TestShutdownIsNotTakenForUninstall(t *testing.T) {

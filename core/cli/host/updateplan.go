@@ -7,12 +7,12 @@ import (
 	"path/filepath"
 	"strings"
 
-	"fleet.example/fleet/core/artifact"
 	"fleet.example/fleet/core/cli/view"
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
-	"fleet.example/fleet/core/operator/fanout"
-	"fleet.example/fleet/core/wire"
+	"fleet.example/fleet/core/install/artifact"
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/workstation/fanout"
 )
 
 // versionStep says from which version to which an update takes a machine.

@@ -6,14 +6,14 @@ import (
 	"fmt"
 	"time"
 
-	"fleet.example/fleet/core/artifact"
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/install"
-	"fleet.example/fleet/core/mux/server"
-	"fleet.example/fleet/core/operator"
-	"fleet.example/fleet/core/printable"
-	"fleet.example/fleet/core/wire"
+	"fleet.example/fleet/core/install/artifact"
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/text/printable"
+	"fleet.example/fleet/core/workstation/mux/server"
+	"fleet.example/fleet/core/workstation/operator"
 )
 
 // The shared fleet-host server runs automatic updates in the background, so they never delay a command or affect its

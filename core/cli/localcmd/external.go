@@ -14,8 +14,8 @@ import (
 	"time"
 
 	"fleet.example/fleet/core/command"
-	"fleet.example/fleet/core/operator"
-	"fleet.example/fleet/core/wire"
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/workstation/operator"
 )
 
 // As in git, a program named fleet-NAME on PATH becomes the command "fleet NAME". fleet starts the program

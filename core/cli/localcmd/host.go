@@ -2,7 +2,7 @@ package localcmd
 
 import (
 	"fleet.example/fleet/core/command"
-	"fleet.example/fleet/core/operator"
+	"fleet.example/fleet/core/workstation/operator"
 )
 
 func hostCommand() *command.Command {

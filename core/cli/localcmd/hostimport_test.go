@@ -4,7 +4,7 @@ import (
 	"testing"
 
 	"fleet.example/fleet/core/cli/clitest"
-	"fleet.example/fleet/core/wire"
+	"fleet.example/fleet/core/protocol/wire"
 )
 
 func FuzzParseLinks(f *testing.F) {

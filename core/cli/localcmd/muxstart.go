@@ -4,7 +4,7 @@ import (
 	"context"
 
 	"fleet.example/fleet/core/command"
-	"fleet.example/fleet/core/mux"
+	"fleet.example/fleet/core/workstation/mux"
 )
 
 func muxStartCommand() *command.Command {

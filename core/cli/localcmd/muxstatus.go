@@ -8,9 +8,9 @@ import (
 
 	"fleet.example/fleet/core/cli/view"
 	"fleet.example/fleet/core/command"
-	"fleet.example/fleet/core/mux"
-	"fleet.example/fleet/core/printable"
-	"fleet.example/fleet/core/wire"
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/text/printable"
+	"fleet.example/fleet/core/workstation/mux"
 )
 
 func muxStatusCommand() *command.Command {

@@ -5,8 +5,8 @@ import (
 
 	"fleet.example/fleet/core/cli/view"
 	"fleet.example/fleet/core/command"
-	"fleet.example/fleet/core/mux"
-	"fleet.example/fleet/core/wire"
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/workstation/mux"
 )
 
 func muxStopCommand() *command.Command {

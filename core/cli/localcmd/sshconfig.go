@@ -6,8 +6,8 @@ import (
 	"strings"
 
 	"fleet.example/fleet/core/command"
-	"fleet.example/fleet/core/operator"
 	"fleet.example/fleet/core/ssh/sshconfig"
+	"fleet.example/fleet/core/workstation/operator"
 )
 
 type sshConfigOptions struct {

@@ -4,8 +4,8 @@ import (
 	"testing"
 
 	"fleet.example/fleet/core/cli/clitest"
-	"fleet.example/fleet/core/operator"
-	"fleet.example/fleet/core/wire"
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/workstation/operator"
 )
 
 func TestTablesAtDifferentWidths(t *testing.T) {

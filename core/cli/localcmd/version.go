@@ -5,7 +5,7 @@ import (
 	"runtime"
 
 	"fleet.example/fleet/core/command"
-	"fleet.example/fleet/core/wire"
+	"fleet.example/fleet/core/protocol/wire"
 )
 
 // versionDoc is the JSON document with the schema fleet.version/v1.

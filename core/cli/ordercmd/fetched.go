@@ -14,9 +14,9 @@ import (
 	"fleet.example/fleet/core/depot"
 	"fleet.example/fleet/core/depot/parcel"
 	"fleet.example/fleet/core/fault"
-	"fleet.example/fleet/core/operator"
-	"fleet.example/fleet/core/operator/fanout"
-	"fleet.example/fleet/core/wire"
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/workstation/fanout"
+	"fleet.example/fleet/core/workstation/operator"
 )
 
 // fetchedAtOnce limits the downloads, because each holds an object in memory.

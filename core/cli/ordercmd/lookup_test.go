@@ -3,7 +3,7 @@ package ordercmd
 import (
 	"testing"
 
-	"fleet.example/fleet/core/wire"
+	"fleet.example/fleet/core/protocol/wire"
 )
 
 func FuzzReference(f *testing.F) {

@@ -8,7 +8,7 @@ import (
 
 	"fleet.example/fleet/core/cli/view"
 	"fleet.example/fleet/core/command"
-	"fleet.example/fleet/core/wire"
+	"fleet.example/fleet/core/protocol/wire"
 )
 
 // watchOrders shows the list until the context ends. If the plane does not answer, it reports this once and tries

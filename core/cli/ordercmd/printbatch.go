@@ -9,7 +9,7 @@ import (
 
 	"fleet.example/fleet/core/cli/view"
 	"fleet.example/fleet/core/command"
-	"fleet.example/fleet/core/wire"
+	"fleet.example/fleet/core/protocol/wire"
 )
 
 // Describe returns the document for several orders. The counts are those of the orders, so that both agree.

@@ -4,7 +4,7 @@ import (
 	"strconv"
 
 	"fleet.example/fleet/core/fault"
-	"fleet.example/fleet/core/wire"
+	"fleet.example/fleet/core/protocol/wire"
 )
 
 // auditChain verifies a plane's audit log by recomputing the hash of every entry. The log must contain the

@@ -4,7 +4,7 @@ import (
 	"strings"
 	"testing"
 
-	"fleet.example/fleet/core/wire"
+	"fleet.example/fleet/core/protocol/wire"
 )
 
 // auditLog returns a log with n entries. through is a sequence number or "". If it is a number, the

@@ -4,10 +4,10 @@ import (
 	"context"
 	"fmt"
 
+	"fleet.example/fleet/core/client/planeclient"
 	"fleet.example/fleet/core/command"
-	"fleet.example/fleet/core/operator"
-	"fleet.example/fleet/core/planeclient"
-	"fleet.example/fleet/core/wire"
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/workstation/operator"
 )
 
 type auditVerifyOptions struct {

@@ -8,7 +8,7 @@ import (
 	"fleet.example/fleet/core/cli/view"
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
-	"fleet.example/fleet/core/wire"
+	"fleet.example/fleet/core/protocol/wire"
 )
 
 // drillBack is the extra time, beyond --timeout, that fleet allows for a drill to restore the old gate token.

@@ -5,12 +5,12 @@ import (
 	"strings"
 
 	"fleet.example/fleet/core/cli/ask"
+	"fleet.example/fleet/core/client/planeclient"
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
-	"fleet.example/fleet/core/naming"
-	"fleet.example/fleet/core/operator/fanout"
-	"fleet.example/fleet/core/planeclient"
-	"fleet.example/fleet/core/wire"
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/text/naming"
+	"fleet.example/fleet/core/workstation/fanout"
 )
 
 var labelSpec = fanout.Spec{Does: "label", Trailing: isLabelChange}

@@ -7,7 +7,7 @@ import (
 	"strings"
 
 	"fleet.example/fleet/core/command"
-	"fleet.example/fleet/core/wire"
+	"fleet.example/fleet/core/protocol/wire"
 )
 
 // printInventory prints the machines as an inventory for Ansible, in its INI format. Each label becomes a group.

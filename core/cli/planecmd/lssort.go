@@ -9,9 +9,9 @@ import (
 	"slices"
 
 	"fleet.example/fleet/core/fault"
-	"fleet.example/fleet/core/printable"
-	"fleet.example/fleet/core/quickjson"
-	"fleet.example/fleet/core/wire"
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/text/printable"
+	"fleet.example/fleet/core/text/quickjson"
 )
 
 // sortKey computes the number by which a machine is sorted. The highest number comes first.

@@ -6,9 +6,9 @@ import (
 	"strings"
 
 	"fleet.example/fleet/core/cli/view"
+	"fleet.example/fleet/core/client/planeclient"
 	"fleet.example/fleet/core/command"
-	"fleet.example/fleet/core/planeclient"
-	"fleet.example/fleet/core/wire"
+	"fleet.example/fleet/core/protocol/wire"
 )
 
 // watchMachines shows the list until the context ends. If the plane does not answer, watchMachines

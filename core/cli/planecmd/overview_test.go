@@ -6,7 +6,7 @@ import (
 	"testing"
 
 	"fleet.example/fleet/core/cli/clitest"
-	"fleet.example/fleet/core/wire"
+	"fleet.example/fleet/core/protocol/wire"
 )
 
 func TestOverviewFitsInTenLines(t *testing.T) {

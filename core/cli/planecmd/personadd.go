@@ -9,10 +9,10 @@ import (
 	"time"
 
 	"fleet.example/fleet/core/cli/ask"
+	"fleet.example/fleet/core/client/planeclient"
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
-	"fleet.example/fleet/core/planeclient"
-	"fleet.example/fleet/core/wire"
+	"fleet.example/fleet/core/protocol/wire"
 )
 
 type personAddOptions struct {

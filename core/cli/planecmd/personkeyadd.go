@@ -12,7 +12,7 @@ import (
 	"fleet.example/fleet/core/cli/view"
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
-	"fleet.example/fleet/core/textfile"
+	"fleet.example/fleet/core/text/textfile"
 )
 
 // maxKey is the maximum size of a public key file, in bytes.

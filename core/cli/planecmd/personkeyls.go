@@ -7,8 +7,8 @@ import (
 	"fleet.example/fleet/core/cli/ask"
 	"fleet.example/fleet/core/cli/view"
 	"fleet.example/fleet/core/command"
-	"fleet.example/fleet/core/printable"
-	"fleet.example/fleet/core/wire"
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/text/printable"
 )
 
 func personKeyLsCommand() *command.Command {

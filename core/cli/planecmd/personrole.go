@@ -6,7 +6,7 @@ import (
 	"fleet.example/fleet/core/cli/ask"
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
-	"fleet.example/fleet/core/wire"
+	"fleet.example/fleet/core/protocol/wire"
 )
 
 type personRoleOptions struct {

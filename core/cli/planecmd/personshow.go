@@ -9,7 +9,7 @@ import (
 	"fleet.example/fleet/core/cli/ask"
 	"fleet.example/fleet/core/cli/view"
 	"fleet.example/fleet/core/command"
-	"fleet.example/fleet/core/wire"
+	"fleet.example/fleet/core/protocol/wire"
 )
 
 func personShowCommand() *command.Command {

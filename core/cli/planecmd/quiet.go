@@ -10,7 +10,7 @@ import (
 	"fleet.example/fleet/core/cli/view"
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
-	"fleet.example/fleet/core/operator/fanout"
+	"fleet.example/fleet/core/workstation/fanout"
 )
 
 // Cron mails whatever a job prints, and ignores its exit code. With --quiet, a rotation therefore prints only its error.

@@ -6,9 +6,9 @@ import (
 	"path/filepath"
 
 	"fleet.example/fleet/core/command"
-	"fleet.example/fleet/core/durable"
 	"fleet.example/fleet/core/fault"
-	"fleet.example/fleet/core/operator"
+	"fleet.example/fleet/core/system/durable"
+	"fleet.example/fleet/core/workstation/operator"
 )
 
 // secretOutput is the value of --out, which says where a command writes a new secret.

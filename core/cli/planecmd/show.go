@@ -11,11 +11,11 @@ import (
 
 	"fleet.example/fleet/core/cli/ask"
 	"fleet.example/fleet/core/cli/view"
+	"fleet.example/fleet/core/client/planeclient"
 	"fleet.example/fleet/core/command"
-	"fleet.example/fleet/core/operator/fanout"
-	"fleet.example/fleet/core/planeclient"
-	"fleet.example/fleet/core/printable"
-	"fleet.example/fleet/core/wire"
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/text/printable"
+	"fleet.example/fleet/core/workstation/fanout"
 )
 
 type showOptions struct {

@@ -9,7 +9,7 @@ import (
 	"fleet.example/fleet/core/cli/ask"
 	"fleet.example/fleet/core/cli/clitest"
 	"fleet.example/fleet/core/fault"
-	"fleet.example/fleet/core/wire"
+	"fleet.example/fleet/core/protocol/wire"
 )
 
 func TestWaitAsksAtGrowingIntervals(t *testing.T) {

@@ -11,9 +11,9 @@ import (
 	"github.com/mdp/qrterminal/v3"
 
 	"fleet.example/fleet/core/cli/ask"
+	"fleet.example/fleet/core/client/planeclient"
 	"fleet.example/fleet/core/command"
-	"fleet.example/fleet/core/planeclient"
-	"fleet.example/fleet/core/wire"
+	"fleet.example/fleet/core/protocol/wire"
 )
 
 // maxQR is the maximum length of a URL that is shown as a QR code. The encoder panics on oversized input.

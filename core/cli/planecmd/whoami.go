@@ -7,7 +7,7 @@ import (
 
 	"fleet.example/fleet/core/cli/ask"
 	"fleet.example/fleet/core/command"
-	"fleet.example/fleet/core/wire"
+	"fleet.example/fleet/core/protocol/wire"
 )
 
 func whoamiCommand() *command.Command {

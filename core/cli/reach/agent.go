@@ -3,10 +3,10 @@ package reach
 import (
 	"context"
 
-	"fleet.example/fleet/core/agentclient"
+	"fleet.example/fleet/core/client/agentclient"
 	"fleet.example/fleet/core/command"
-	"fleet.example/fleet/core/operator/fanout"
 	"fleet.example/fleet/core/ssh/sshconfig"
+	"fleet.example/fleet/core/workstation/fanout"
 )
 
 // Agent is a client for the agent of one machine. It connects at the first request. The caller must close it.

@@ -6,8 +6,8 @@ import (
 	"os"
 	"strings"
 
-	"fleet.example/fleet/core/agentclient"
-	"fleet.example/fleet/core/wire"
+	"fleet.example/fleet/core/client/agentclient"
+	"fleet.example/fleet/core/protocol/wire"
 )
 
 // Behalf represents the client process on whose behalf fleet-host runs a command (see package

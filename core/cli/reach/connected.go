@@ -5,12 +5,12 @@ import (
 	"net"
 	"slices"
 
-	"fleet.example/fleet/core/agentclient"
+	"fleet.example/fleet/core/client/agentclient"
 	"fleet.example/fleet/core/command"
-	"fleet.example/fleet/core/mux"
-	"fleet.example/fleet/core/operator"
-	"fleet.example/fleet/core/operator/fanout"
-	"fleet.example/fleet/core/wire"
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/workstation/fanout"
+	"fleet.example/fleet/core/workstation/mux"
+	"fleet.example/fleet/core/workstation/operator"
 )
 
 // IfConnected calls ask() with a client for the machine's agent, but only if the shared fleet-host is already

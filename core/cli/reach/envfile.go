@@ -8,7 +8,7 @@ import (
 
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
-	"fleet.example/fleet/core/textfile"
+	"fleet.example/fleet/core/text/textfile"
 )
 
 // maxEnvFile is the maximum size of an --env-file, in bytes.

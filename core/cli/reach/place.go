@@ -3,7 +3,7 @@ package reach
 import (
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
-	"fleet.example/fleet/core/wire"
+	"fleet.example/fleet/core/protocol/wire"
 )
 
 // Place holds the flags that say where a process runs on a machine.

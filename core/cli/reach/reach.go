@@ -7,12 +7,12 @@ import (
 	"sync"
 
 	"fleet.example/fleet/core/command"
-	"fleet.example/fleet/core/mux"
-	"fleet.example/fleet/core/operator"
-	"fleet.example/fleet/core/operator/fanout"
+	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/secret"
 	"fleet.example/fleet/core/ssh/sshconfig"
-	"fleet.example/fleet/core/wire"
+	"fleet.example/fleet/core/workstation/fanout"
+	"fleet.example/fleet/core/workstation/mux"
+	"fleet.example/fleet/core/workstation/operator"
 )
 
 // OverLinks returns a Reach that connects to machines using the links stored on this computer.

@@ -5,9 +5,9 @@ import (
 
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
-	"fleet.example/fleet/core/join"
-	"fleet.example/fleet/core/operator"
-	"fleet.example/fleet/core/operator/fanout"
+	"fleet.example/fleet/core/protocol/join"
+	"fleet.example/fleet/core/workstation/fanout"
+	"fleet.example/fleet/core/workstation/operator"
 )
 
 // OpenAdmitted stores the address of a machine that this computer admitted in advance, if the machine has joined.

@@ -8,13 +8,13 @@ import (
 
 	"fleet.example/fleet/core/cli/reach"
 	"fleet.example/fleet/core/cli/view"
+	"fleet.example/fleet/core/client/planeclient"
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
-	"fleet.example/fleet/core/operator"
-	"fleet.example/fleet/core/operator/fanout"
-	"fleet.example/fleet/core/order"
-	"fleet.example/fleet/core/planeclient"
-	"fleet.example/fleet/core/wire"
+	"fleet.example/fleet/core/protocol/order"
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/workstation/fanout"
+	"fleet.example/fleet/core/workstation/operator"
 )
 
 // Submitter holds what all submissions of one command line share.

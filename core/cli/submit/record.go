@@ -4,8 +4,8 @@ import (
 	"slices"
 	"time"
 
-	"fleet.example/fleet/core/operator"
-	"fleet.example/fleet/core/wire"
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/workstation/operator"
 )
 
 // record is the local record of one job.

@@ -12,8 +12,8 @@ import (
 	"fleet.example/fleet/core/depot"
 	"fleet.example/fleet/core/depot/parcel"
 	"fleet.example/fleet/core/fault"
-	"fleet.example/fleet/core/operator"
-	"fleet.example/fleet/core/wire"
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/workstation/operator"
 )
 
 // outputLife is how long a depot accepts and keeps objects after the order's expiry time.

@@ -7,8 +7,8 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"fleet.example/fleet/core/fault"
-	"fleet.example/fleet/core/operator/fanout"
-	"fleet.example/fleet/core/wire"
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/workstation/fanout"
 )
 
 // seal encrypts the signed order for its machine.

@@ -6,8 +6,8 @@ import (
 
 	"fleet.example/fleet/core/cli/view"
 	"fleet.example/fleet/core/fault"
-	"fleet.example/fleet/core/order"
-	"fleet.example/fleet/core/wire"
+	"fleet.example/fleet/core/protocol/order"
+	"fleet.example/fleet/core/protocol/wire"
 )
 
 // Key is the person's SSH key.

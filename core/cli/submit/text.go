@@ -8,7 +8,7 @@ import (
 	"strings"
 	"time"
 
-	"fleet.example/fleet/core/wire"
+	"fleet.example/fleet/core/protocol/wire"
 )
 
 // StemFor returns the ID of the first orders of a batch whose ID a person chose. It differs from person to person, so

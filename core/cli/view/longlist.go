@@ -5,7 +5,7 @@ import (
 	"encoding/json"
 
 	"fleet.example/fleet/core/command"
-	"fleet.example/fleet/core/wire"
+	"fleet.example/fleet/core/protocol/wire"
 )
 
 // A long table is aligned and printed in batches. A batch ends after tableRows rows, or when its rows need

@@ -4,7 +4,7 @@ import (
 	"fmt"
 	"strings"
 
-	"fleet.example/fleet/core/wire"
+	"fleet.example/fleet/core/protocol/wire"
 )
 
 // OrderName returns MACHINE/ID.

@@ -16,8 +16,8 @@ import (
 	"path/filepath"
 	"time"
 
-	"fleet.example/fleet/core/durable"
 	"fleet.example/fleet/core/secret"
+	"fleet.example/fleet/core/system/durable"
 )
 
 // identityFile holds the depot's private key and its certificate.

@@ -11,9 +11,9 @@ import (
 	"time"
 
 	"fleet.example/fleet/core/depot"
+	"fleet.example/fleet/core/protocol/signerfile"
+	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/secret"
-	"fleet.example/fleet/core/signerfile"
-	"fleet.example/fleet/core/wire"
 )
 
 const (

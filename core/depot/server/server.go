@@ -17,7 +17,7 @@ import (
 	"golang.org/x/net/netutil"
 
 	"fleet.example/fleet/core/depot"
-	"fleet.example/fleet/core/filelock"
+	"fleet.example/fleet/core/system/filelock"
 )
 
 const (

@@ -7,10 +7,10 @@ import (
 
 	"golang.org/x/crypto/ssh"
 
-	"fleet.example/fleet/core/artifact"
 	"fleet.example/fleet/core/depot"
-	"fleet.example/fleet/core/signerfile"
-	"fleet.example/fleet/core/wire"
+	"fleet.example/fleet/core/install/artifact"
+	"fleet.example/fleet/core/protocol/signerfile"
+	"fleet.example/fleet/core/protocol/wire"
 )
 
 func TestDepotFollowsTeamList(t *testing.T) { // R46

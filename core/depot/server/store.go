@@ -13,7 +13,7 @@ import (
 	"time"
 
 	"fleet.example/fleet/core/depot"
-	"fleet.example/fleet/core/durable"
+	"fleet.example/fleet/core/system/durable"
 )
 
 // store keeps each slot in DIR/slots/NAME, and unfinished uploads in DIR/incoming. It is safe for concurrent use.

@@ -20,12 +20,12 @@ import (
 	"strings"
 	"syscall"
 
-	"fleet.example/fleet/core/artifact"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/install"
+	"fleet.example/fleet/core/install/artifact"
 	"fleet.example/fleet/core/install/register"
-	"fleet.example/fleet/core/printable"
-	"fleet.example/fleet/core/wire"
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/text/printable"
 )
 
 // Verb is the argument that makes fleet-plugins run Main.

@@ -6,7 +6,7 @@ import (
 	"io/fs"
 	"path"
 
-	"fleet.example/fleet/core/guard"
+	"fleet.example/fleet/core/install/guard"
 	"fleet.example/fleet/plugins/sdk"
 )
 

@@ -4,8 +4,8 @@ import (
 	"strings"
 	"testing"
 
-	"fleet.example/fleet/core/place"
 	"fleet.example/fleet/core/plugin"
+	"fleet.example/fleet/core/system/place"
 )
 
 func TestNoManagerSaysWhy(t *testing.T) {

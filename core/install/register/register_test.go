@@ -7,7 +7,7 @@ import (
 	"strings"
 	"testing"
 
-	"fleet.example/fleet/core/place"
+	"fleet.example/fleet/core/system/place"
 	"fleet.example/fleet/plugins/sdk"
 )
 

@@ -12,11 +12,11 @@ import (
 	"sync"
 	"time"
 
-	"fleet.example/fleet/core/backoff"
 	"fleet.example/fleet/core/fault"
-	"fleet.example/fleet/core/place"
 	"fleet.example/fleet/core/plugin"
-	"fleet.example/fleet/core/wire"
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/system/backoff"
+	"fleet.example/fleet/core/system/place"
 	"fleet.example/fleet/plugins/sdk"
 	"fleet.example/fleet/plugins/sdk/startcommand"
 )

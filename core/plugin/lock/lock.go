@@ -21,7 +21,7 @@ import (
 	"slices"
 	"strings"
 
-	"fleet.example/fleet/core/durable"
+	"fleet.example/fleet/core/system/durable"
 	"fleet.example/fleet/plugins/sdk"
 )
 

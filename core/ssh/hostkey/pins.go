@@ -24,9 +24,9 @@ import (
 
 	"golang.org/x/crypto/ssh"
 
-	"fleet.example/fleet/core/durable"
 	"fleet.example/fleet/core/fault"
-	"fleet.example/fleet/core/wire"
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/system/durable"
 )
 
 // Place is the identity under which a server's keys are pinned. It consists of the host key name

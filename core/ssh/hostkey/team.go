@@ -8,8 +8,8 @@ import (
 	"strings"
 
 	"fleet.example/fleet/core/command"
-	"fleet.example/fleet/core/durable"
 	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/system/durable"
 )
 
 // TeamPinsFile is the name of the file with a team's pins, in that team's directory of the state. It holds a list of

@@ -13,7 +13,7 @@ import (
 	"strings"
 	"time"
 
-	"fleet.example/fleet/core/durable"
+	"fleet.example/fleet/core/system/durable"
 )
 
 const (

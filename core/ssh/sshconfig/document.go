@@ -5,7 +5,7 @@ import (
 	"slices"
 	"strings"
 
-	"fleet.example/fleet/core/wire"
+	"fleet.example/fleet/core/protocol/wire"
 )
 
 // Fields returns the output lines of `ssh -G` in their original order, with tokens, variables and ~ expanded.

@@ -8,7 +8,7 @@ import (
 	"strings"
 
 	"fleet.example/fleet/core/fault"
-	"fleet.example/fleet/core/printable"
+	"fleet.example/fleet/core/text/printable"
 )
 
 // The names of fleet's own transports.

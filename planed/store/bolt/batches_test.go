@@ -9,7 +9,7 @@ import (
 
 	"go.etcd.io/bbolt"
 
-	"fleet.example/fleet/core/wire"
+	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/planed/order"
 	"fleet.example/fleet/planed/store"
 	"fleet.example/fleet/planed/store/ledger"

@@ -10,7 +10,7 @@ import (
 	"testing"
 	"time"
 
-	"fleet.example/fleet/core/wire"
+	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/planed/audit"
 	"fleet.example/fleet/planed/store/ledger"
 	"fleet.example/fleet/planed/store/storetest"

@@ -5,7 +5,7 @@ import (
 	"path/filepath"
 	"testing"
 
-	"fleet.example/fleet/core/wire"
+	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/planed/store"
 )
 

@@ -4,8 +4,8 @@ import (
 	"errors"
 	"testing"
 
+	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/secret"
-	"fleet.example/fleet/core/wire"
 	"fleet.example/fleet/planed/machine"
 	"fleet.example/fleet/planed/store"
 	"fleet.example/fleet/planed/store/ledger"

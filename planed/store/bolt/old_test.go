@@ -16,8 +16,8 @@ import (
 
 	"go.etcd.io/bbolt"
 
+	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/secret"
-	"fleet.example/fleet/core/wire"
 	"fleet.example/fleet/planed/audit"
 	"fleet.example/fleet/planed/machine"
 	"fleet.example/fleet/planed/rotation"
@@ -155,7 +155,7 @@ func TestFormat2StoreSupportsRotation(t *testing.T) { // R26
 	}
 }
 
-// The JSON field names in a record are part of format 4. Some of them come from types in core/wire that machine.Told
+// The JSON field names in a record are part of format 4. Some of them come from types in core/protocol/wire that machine.Told
 // uses. A change to those types must not make data in old files unreadable.
 func TestFormat4RecordKeepsReports(t *testing.T) {
 	r, _, err := ledger.DecodeMachine("m_aaaaaaaaaaaaaaaaaaaaaaaaaa", []byte(`{"index":3,"owner":"mo","admitted_at":"2026-01-02T03:04:05Z","credential":{"generation":1,"current":"`+strings.Repeat("0", 64)+`","issued_at":"2026-01-02T03:04:05Z"},

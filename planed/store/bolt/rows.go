@@ -6,7 +6,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"fleet.example/fleet/core/wire"
+	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/planed/machine"
 	"fleet.example/fleet/planed/store"
 	"fleet.example/fleet/planed/store/ledger"

@@ -3,7 +3,7 @@ package index
 import (
 	"slices"
 
-	"fleet.example/fleet/core/wire"
+	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/planed/machine"
 )
 

@@ -21,7 +21,7 @@ import (
 	"sort"
 	"sync"
 
-	"fleet.example/fleet/core/wire"
+	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/planed/machine"
 )
 

@@ -15,8 +15,8 @@ import (
 	"sync"
 	"time"
 
+	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/secret"
-	"fleet.example/fleet/core/wire"
 	"fleet.example/fleet/planed/audit"
 	"fleet.example/fleet/planed/enroll"
 	"fleet.example/fleet/planed/machine"

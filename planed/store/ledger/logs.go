@@ -6,7 +6,7 @@ import (
 	"errors"
 	"time"
 
-	"fleet.example/fleet/core/wire"
+	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/planed/identity"
 	"fleet.example/fleet/planed/machine"
 	"fleet.example/fleet/planed/store"

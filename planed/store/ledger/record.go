@@ -5,9 +5,9 @@ import (
 	"fmt"
 	"time"
 
-	"fleet.example/fleet/core/quickjson"
+	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/secret"
-	"fleet.example/fleet/core/wire"
+	"fleet.example/fleet/core/text/quickjson"
 	"fleet.example/fleet/planed/identity"
 	"fleet.example/fleet/planed/machine"
 )

@@ -3,9 +3,9 @@ package ledger
 import (
 	"testing"
 
-	"fleet.example/fleet/core/quickjson"
+	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/secret"
-	"fleet.example/fleet/core/wire"
+	"fleet.example/fleet/core/text/quickjson"
 	"fleet.example/fleet/planed/machine"
 	"fleet.example/fleet/planed/store/storetest"
 )

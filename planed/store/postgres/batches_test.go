@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"fleet.example/fleet/contrib/test/pgtest"
-	"fleet.example/fleet/core/wire"
+	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/planed/machine"
 	"fleet.example/fleet/planed/order"
 	"fleet.example/fleet/planed/store"

@@ -9,9 +9,9 @@ import (
 
 	"github.com/jackc/pgx/v5/pgxpool"
 
-	"fleet.example/fleet/core/durable"
 	"fleet.example/fleet/core/secret"
-	"fleet.example/fleet/core/textfile"
+	"fleet.example/fleet/core/system/durable"
+	"fleet.example/fleet/core/text/textfile"
 )
 
 // ReadDSN reads a connection string from a file that only its owner can read. Its errors never contain the

@@ -13,7 +13,7 @@ import (
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgconn"
 
-	"fleet.example/fleet/core/redact"
+	"fleet.example/fleet/core/text/redact"
 	"fleet.example/fleet/planed/store"
 )
 

@@ -11,7 +11,7 @@ import (
 	"strings"
 	"time"
 
-	"fleet.example/fleet/core/durable"
+	"fleet.example/fleet/core/system/durable"
 	"fleet.example/fleet/planed/audit"
 	"fleet.example/fleet/planed/machine"
 	"fleet.example/fleet/planed/order"

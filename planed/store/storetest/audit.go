@@ -6,7 +6,7 @@ import (
 	"sync"
 	"testing"
 
-	"fleet.example/fleet/core/wire"
+	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/planed/audit"
 	"fleet.example/fleet/planed/store"
 )

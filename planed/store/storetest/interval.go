@@ -4,8 +4,8 @@ import (
 	"testing"
 	"time"
 
-	"fleet.example/fleet/core/naming"
-	"fleet.example/fleet/core/wire"
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/text/naming"
 	"fleet.example/fleet/planed/machine"
 	"fleet.example/fleet/planed/store"
 )

@@ -1,0 +1,545 @@
+package agentclient
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"math"
+	"net/http"
+	"net/http/httptrace"
+	"sync"
+	"time"
+
+	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/protocol/wire/frame"
+	"fleet.example/fleet/core/system/backoff"
+)
+
+// Size is the size of a terminal in characters.
+type Size struct{ Rows, Cols uint16 }
+
+// Attachment holds the streams, options and callbacks for attaching to a session. Every field is optional.
+type Attachment struct {
+	Machine string    // the machine's name for hints, quoted for the shell
+	Stdin   io.Reader // the command's input; it ends at EOF, or at any read error except ErrDetached
+	Stdout  io.Writer
+	Stderr  io.Writer
+	Signals <-chan string // signal names without SIG, such as TERM
+	Sizes   <-chan Size   // changes of the terminal's size
+	Size    Size          // the terminal's size when the client attaches
+	// Terminal is true if the output goes to a terminal. Attach then strips terminal queries from replayed
+	// output, so that the terminal does not answer them again.
+	Terminal bool
+	// StderrTerminal is like Terminal, but applies only to Stderr.
+	StderrTerminal bool
+
+	// From is the offset of the first output byte that Run writes. Set it when resuming an existing session.
+	From int64
+	// Input is set only when this process takes over a command from an earlier client process. It is the
+	// number of input bytes that the earlier process read. Stdin supplies the rest.
+	Input int64
+	// Unsent holds the last input bytes read by the client process that this one replaces. Run resends those
+	// that the session has not received. If earlier bytes are missing too, Run fails with CodeInputLost.
+	Unsent []byte
+	// Patience is how long to keep trying after the connection is lost. Zero selects DefaultPatience, and a
+	// negative value disables reconnecting.
+	Patience time.Duration
+	// Notice is called with a message for the user when the connection is lost and when it is restored.
+	Notice func(text string)
+	// Connected is called with true each time the client connects to the session, and with false each time it
+	// loses the connection.
+	Connected func(bool)
+	// Lost is called if the machine has deleted output before this client received it. The arguments are
+	// the start and end offsets of the gap.
+	Lost func(from, to int64)
+	// Settle flushes buffered output. The client calls it before waiting for more output, and treats an error as
+	// a write error.
+	Settle func() error
+}
+
+// DefaultPatience is the default reconnect timeout. It is long enough for a laptop to change networks.
+const DefaultPatience = 2 * time.Minute
+
+// lastAck limits how long the client tries to send its last acknowledgement before it disconnects.
+const lastAck = 100 * time.Millisecond
+
+// readTimeout is how long the client waits for more data after a failed write before it closes the
+// connection.
+const readTimeout = 5 * time.Second
+
+// ErrDetached means that the client detached. The session continues.
+var ErrDetached = errors.New("detached; the session goes on")
+
+// ErrOutput means that the client could not write the session's output.
+var ErrOutput = errors.New("cannot write output")
+
+// CodeInputLost is the error code that Run returns if it takes over from another client process and finds that input
+// is missing: that process read bytes that never reached the session and are not in Attachment.Unsent.
+const CodeInputLost = "input_forgotten"
+
+// These errors report a signal that arrived while there was no connection to the session. Such a
+// signal interrupts the client. It is not forwarded, because it could reach the command after an unknown
+// delay.
+var (
+	ErrInterrupted = errors.New("interrupted; the session goes on")
+	ErrNotBegun    = errors.New("interrupted; no command was started")
+	ErrUnknown     = errors.New("interrupted; the session may have started")
+)
+
+// Run starts a session and stays attached until it ends. If the answer to the request is lost, Run cannot
+// know whether the session has started, so it repeats the request with the same ID. If Run returns both an
+// ID and an error, the session may exist.
+func (c *Client) Run(ctx context.Context, req wire.SessionRequest, a Attachment) (id string, exit *frame.ExitStatus, err error) {
+	req.Stdin = req.Stdin || a.Stdin != nil
+	if req.ID == "" {
+		req.ID = wire.NewSessionID()
+	}
+	f := newFollower(a, a.From)
+	// Use the session ID as the writer ID, so that a client process that takes over counts as the same writer of
+	// input.
+	f.input.writer = req.ID
+	f.input.base, f.input.former = a.Input-int64(len(a.Unsent)), a.Input
+	if len(a.Unsent) > 0 {
+		f.Stdin = io.MultiReader(bytes.NewReader(a.Unsent), a.Stdin)
+	}
+	req.First = f.attach()
+	id, s, err := c.begin(ctx, req, f)
+	if err != nil {
+		return id, nil, err
+	}
+	exit, _, err = c.follow(ctx, s, id, f)
+	return id, exit, err
+}
+
+// begin asks the agent to start the session, and retries with the same ID if the connection breaks. Retries
+// are safe: the agent waits for any workspace preparation in progress and returns the existing session. If
+// begin returns both an ID and an error, the session may exist.
+func (c *Client) begin(ctx context.Context, req wire.SessionRequest, f *follower) (id string, _ *Stream, _ error) {
+	for said := ""; ; {
+		sent, s, err := c.askFor(ctx, req, f, said != "")
+		if !sent.IsZero() {
+			id = req.ID
+		}
+		prepared := req.Workspace != "" && !sent.IsZero() && time.Since(sent) > usefulAfter
+		known, refused := fault.Of(err), new(Error)
+		switch {
+		case err == nil:
+			return req.ID, s, nil
+		case errors.Is(err, ErrInterrupted):
+			return id, nil, err
+		case errors.Is(err, context.Canceled), ctx.Err() != nil:
+			if id == "" {
+				return "", nil, ErrNotBegun
+			}
+			return id, nil, ErrUnknown
+		case id == "", errors.As(err, &refused) && refused.Detail.Code != wire.CodeCannotTell && (said == "" || refused.Status != http.StatusServiceUnavailable):
+			return "", nil, err
+		case f.back.patience < 0, known != nil && known.Exit == fault.Refused: // another attempt would not help, for example because a person stopped the agent
+			return id, nil, err
+		case LoginRefused(err):
+			return id, nil, f.startUnknown(id, err)
+		case said == "", prepared:
+			f.back.restart()
+		case time.Now().After(f.back.deadline):
+			return id, nil, f.startUnknown(id, err)
+		}
+		if why := err.Error(); why != said {
+			said = why
+			f.notice("no answer (" + why + "), trying again")
+		}
+	}
+}
+
+func (f *follower) startUnknown(id string, err error) error {
+	return fault.New(fault.Unreachable, "connection_lost", "cannot find out whether session %s started: %w", id, err).
+		WithHint("to see whether the session exists, run: fleet sessions %s", cmp.Or(f.Machine, "MACHINE"))
+}
+
+// askFor sends the request once, after a pause if this is a retry. It returns the time at which it obtained
+// a connection, or the zero time if it never did. From that time on, the agent may have received the
+// request.
+//
+// A signal that arrives before that time interrupts the client. A later signal is kept and then sent to the
+// command. Requests with a workspace are different: every signal interrupts the client, because preparing a
+// workspace can be slow. The agent cancels the preparation when the client disconnects.
+func (c *Client) askFor(ctx context.Context, req wire.SessionRequest, f *follower, again bool) (sent time.Time, s *Stream, err error) {
+	var at time.Time
+	connected := make(chan struct{})
+	onItsWay := connected
+	if req.Workspace != "" {
+		onItsWay = nil
+	}
+	asking, settled := f.apart(ctx, onItsWay)
+	if again {
+		err = f.back.pauses.Wait(asking)
+	}
+	if err == nil {
+		var once sync.Once
+		s, err = c.Exec(httptrace.WithClientTrace(asking, &httptrace.ClientTrace{GotConn: func(httptrace.GotConnInfo) {
+			once.Do(func() {
+				at = time.Now()
+				close(connected)
+			})
+		}}), req)
+	}
+	if settled() {
+		if err == nil {
+			s.Close()
+			return at, nil, ErrInterrupted
+		}
+		err = context.Canceled
+	}
+	select {
+	case <-connected:
+		sent = at
+	default:
+	}
+	return sent, s, err
+}
+
+func isMissing(err error) bool {
+	var refused *Error
+	return errors.As(err, &refused) && refused.Detail.Code == wire.CodeNotFound
+}
+
+// Attach stays attached to a session until the session ends, and reconnects if the connection is
+// lost. It writes the output from the given offset on, or only new output if the offset is -1. It
+// returns the offset up to which it has written.
+func (c *Client) Attach(ctx context.Context, id string, from int64, a Attachment) (*frame.ExitStatus, int64, error) {
+	s, err := c.Open(ctx, id)
+	if err != nil {
+		return nil, from, err
+	}
+	f := newFollower(a, from)
+	if a.Terminal || a.StderrTerminal {
+		f.replay = &replay{}
+	}
+	return c.follow(ctx, s, id, f)
+}
+
+// follower holds the state of one attachment across reconnects.
+type follower struct {
+	Attachment
+	at    int64 // the offset of the next output byte, or -1 if it is not known yet
+	wrote bool  // true if output was written since the last call to Settle
+	input *sendBuffer
+	back  redial
+	use   bool      // true once the session host has accepted the current connection
+	begun sync.Once // starts reading the input
+
+	pending pendingSignals
+	giveUp  time.Time // deadline for reconnecting while a signal is pending; zero while connected
+
+	replay      *replay // strips terminal queries from replayed output; nil if not needed
+	replayEnd   int64   // offset at which replayed output ends and live output begins
+	reconnected bool    // true after a reconnect; output missed in between is treated as replayed
+}
+
+// redial paces reconnect attempts. Its deadline and pauses are reset after a connection that delivered output
+// or lasted at least usefulAfter.
+type redial struct {
+	patience time.Duration
+	deadline time.Time
+	pauses   backoff.Pauses
+}
+
+// usefulAfter is how long a connection without output must last to reset the backoff.
+const usefulAfter = 5 * time.Second
+
+// newRedial starts the deadline. A patience of zero means DefaultPatience.
+func newRedial(patience time.Duration) redial {
+	r := redial{
+		patience: cmp.Or(patience, DefaultPatience),
+		pauses:   backoff.Pauses{First: 50 * time.Millisecond, Limit: 3 * time.Second},
+	}
+	r.restart()
+	return r
+}
+
+// restart resets the deadline and the pause between attempts.
+func (r *redial) restart() {
+	r.deadline = time.Now().Add(r.patience)
+	r.pauses.Reset()
+}
+
+func (f *follower) connected(is bool) {
+	if f.Connected != nil {
+		f.Connected(is)
+	}
+}
+
+func newFollower(a Attachment, from int64) *follower {
+	f := &follower{Attachment: a, at: from, input: newSendBuffer()}
+	f.back = newRedial(a.Patience)
+	return f
+}
+
+// attach returns the Attach frame, which is the first frame on each connection.
+func (f *follower) attach() []byte {
+	req := frame.AttachRequest{From: f.at, Client: f.input.writer, Rows: f.Size.Rows, Cols: f.Size.Cols}
+	if f.Stdin != nil {
+		req.Writer = f.input.writer
+	}
+	return frame.AppendJSON(nil, frame.Attach, req)
+}
+
+// follow copies the session's output from s to the attachment's writers, reconnecting as needed.
+func (c *Client) follow(ctx context.Context, s *Stream, id string, f *follower) (*frame.ExitStatus, int64, error) {
+	defer f.input.stop()
+	for {
+		begun, at := time.Now(), f.at
+		exit, err := f.serve(ctx, s)
+		if exit != nil || err == nil {
+			return exit, f.at, nil
+		}
+		var final *finalError
+		switch {
+		case ctx.Err() != nil:
+			return nil, f.at, ctx.Err()
+		case errors.As(err, &final):
+			return nil, f.at, final.err
+		case f.back.patience < 0:
+			return nil, f.at, f.connectionLost(id, err)
+		}
+		f.connected(false)
+		f.notice("connection lost (" + err.Error() + "), reconnecting")
+		useless := !f.use || f.at == at && time.Since(begun) < usefulAfter
+		switch {
+		case !useless:
+			f.back.restart()
+		case time.Now().After(f.back.deadline):
+			return nil, f.at, f.connectionLost(id, err)
+		}
+		apart, settled := f.apart(ctx, nil)
+		if useless {
+			err = f.back.pauses.Wait(apart)
+		}
+		if !useless || err == nil {
+			s, err = c.reopen(apart, id, f)
+		}
+		if settled() {
+			if err == nil {
+				s.Close()
+			}
+			return nil, f.at, ErrInterrupted
+		}
+		if err != nil {
+			return nil, f.at, err
+		}
+		f.reconnected = true
+		f.notice("reconnected")
+	}
+}
+
+func (f *follower) connectionLost(id string, err error) error {
+	return fault.New(fault.Unreachable, "connection_lost", "lost the connection to session %s: %w", id, err).
+		WithHint("the session goes on; to see the rest of its output, run: fleet attach %s %s", cmp.Or(f.Machine, "MACHINE"), id)
+}
+
+// reopen reconnects to the session, retrying until the deadline. It notifies the user whenever the cause of
+// the failure changes.
+func (c *Client) reopen(ctx context.Context, id string, f *follower) (*Stream, error) {
+	said := ""
+	for {
+		s, err := c.Open(ctx, id)
+		switch {
+		case err == nil:
+			return s, nil
+		case isMissing(err):
+			return nil, err
+		case LoginRefused(err), time.Now().After(f.back.deadline):
+			return nil, f.connectionLost(id, err)
+		}
+		if why := err.Error(); why != said && ctx.Err() == nil {
+			said = why
+			f.notice("not reconnected yet: " + why)
+		}
+		if err := f.back.pauses.Wait(ctx); err != nil {
+			return nil, err
+		}
+	}
+}
+
+func (f *follower) notice(text string) {
+	if f.Notice != nil {
+		f.Notice(text)
+	}
+}
+
+// finalError is an error that a new connection would not fix.
+type finalError struct{ err error }
+
+func (e *finalError) Error() string { return e.err.Error() }
+
+// serve relays input and output over s until the connection breaks or the session ends.
+func (f *follower) serve(ctx context.Context, s *Stream) (*frame.ExitStatus, error) {
+	stop := context.AfterFunc(ctx, func() {
+		limit := time.AfterFunc(lastAck, func() { s.Close() })
+		defer limit.Stop()
+		s.Write(frame.AppendOffset(nil, frame.Ack, math.MaxInt64)) // tells the session host to keep no output for this client
+		s.Close()
+	})
+	defer stop()
+	defer s.Close()
+	f.use = false
+	if !s.begun {
+		if _, err := s.Write(f.attach()); err != nil {
+			return nil, err
+		}
+	}
+	t, p, err := s.Next()
+	if err != nil {
+		return nil, err
+	}
+	if t == frame.Error {
+		return nil, refusedFrame(p)
+	}
+	var attached frame.AttachedAnswer
+	if t != frame.Attached || frame.ParseJSON(p, &attached) != nil {
+		return nil, &finalError{frame.ErrMalformed}
+	}
+	if f.at < 0 {
+		f.at = attached.End
+	}
+	if f.at > attached.End {
+		return nil, &finalError{fault.New(fault.NotFound, "output_missing", "cannot start at offset %d: the output of the session ends at offset %d", f.at, attached.End).
+			WithHint("to see all output that still exists, run fleet attach without --from")}
+	}
+	if attached.State != wire.SessionExited && f.input.forgotten(attached.Stdin) { // a session that has ended needs no input
+		return nil, &finalError{fault.New(fault.Failure, CodeInputLost, "the session missed some input, and fleet can no longer resend it")}
+	}
+	if f.Terminal && attached.PTY && f.reconnected && f.replay == nil {
+		f.replay = &replay{}
+	}
+	f.use, f.replayEnd = true, attached.End
+	f.giveUp = time.Time{}
+	f.connected(true)
+	f.begun.Do(func() {
+		if f.Stdin != nil {
+			go f.input.fill(f.Stdin) // a read of stdin cannot be interrupted, so this goroutine may never exit
+		}
+	})
+	up := &uplink{f: f, s: s, acks: make(chan int64, 1), done: make(chan struct{})}
+	var wg sync.WaitGroup
+	defer func() {
+		close(up.done)
+		s.Close() // unblocks the uplink if it is stuck in a write
+		wg.Wait()
+	}()
+	wg.Go(func() {
+		if up.run(attached.Stdin) != nil {
+			up.closeWhenSilent()
+		}
+	})
+	return f.receive(s, up, max(attached.AckEvery, frame.MaxData))
+}
+
+func refusedFrame(p []byte) error {
+	var e frame.ErrorDetail
+	if err := frame.ParseJSON(p, &e); err != nil {
+		return &finalError{err}
+	}
+	return &finalError{fault.New(fault.Failure, e.Code, "the session host refused the connection: %s", e.Message)}
+}
+
+// receive writes the output until the session ends.
+func (f *follower) receive(s *Stream, up *uplink, ackEvery int64) (*frame.ExitStatus, error) {
+	acked := f.at
+	for {
+		if !s.Whole() {
+			if err := f.settle(); err != nil {
+				return nil, err
+			}
+		}
+		up.reads.Add(1)
+		t, p, err := s.Next()
+		up.reads.Add(1)
+		if err != nil {
+			if err == io.EOF {
+				err = io.ErrUnexpectedEOF
+			}
+			return nil, err
+		}
+		switch t {
+		case frame.Stdout, frame.Stderr:
+			offset, data, err := frame.ParseData(p)
+			if err != nil {
+				return nil, &finalError{err}
+			}
+			if offset != f.at {
+				return nil, &finalError{fmt.Errorf("%w: the output starts at offset %d instead of %d", frame.ErrMalformed, offset, f.at)}
+			}
+			w := f.Stdout
+			if t == frame.Stderr {
+				w = f.Stderr
+			}
+			if w != nil {
+				f.wrote = true
+				shown := data
+				if f.Terminal || t == frame.Stderr {
+					shown = f.withoutQueries(data)
+				}
+				if _, err := w.Write(shown); err != nil {
+					return nil, &finalError{unwritten(err)}
+				}
+			}
+			f.at += int64(len(data))
+		case frame.Lost:
+			from, to, err := frame.ParseLost(p)
+			if err != nil || from != f.at {
+				return nil, &finalError{frame.ErrMalformed}
+			}
+			if f.Lost != nil {
+				f.Lost(from, to)
+			}
+			f.at = to
+		case frame.StdinAck:
+			offset, err := frame.ParseOffset(p)
+			if err != nil {
+				return nil, &finalError{err}
+			}
+			f.input.acknowledged(offset)
+		case frame.Pong:
+			f.pending.confirm()
+		case frame.Exit:
+			var exit frame.ExitStatus
+			if err := frame.ParseJSON(p, &exit); err != nil {
+				return nil, &finalError{err}
+			}
+			return &exit, f.settle()
+		case frame.Error:
+			return nil, refusedFrame(p)
+		}
+		if f.at-acked >= ackEvery {
+			acked = f.at
+			up.ack(acked)
+		}
+	}
+}
+
+// settle calls Settle if output was written since the last call.
+func (f *follower) settle() error {
+	if f.Settle == nil || !f.wrote {
+		return nil
+	}
+	f.wrote = false
+	if err := f.Settle(); err != nil {
+		return &finalError{unwritten(err)}
+	}
+	return nil
+}
+
+// unwritten returns an ErrOutput for a failed write. It leaves out the path of the file, because
+// that is always /dev/stdout or /dev/stderr.
+func unwritten(err error) error {
+	var path *fs.PathError
+	if errors.As(err, &path) {
+		err = path.Err
+	}
+	return fmt.Errorf("%w: %w", ErrOutput, err)
+}

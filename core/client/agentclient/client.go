@@ -1,0 +1,499 @@
+// Package agentclient is a client for the agent's socket API. It works over any connection: a UNIX
+// socket, an SSH channel or a helper program. If the agent refuses a token, the client gets a new
+// one and sends the request once more. It stays attached to a session when connections break,
+// without losing or repeating a byte (see Attach), and it runs one attempt of a copy (see Copy).
+//
+// A compromised machine can send anything. Every answer, line and event therefore has a size limit, as does
+// the output of Logs. The only unlimited streams are command output, file contents, copies, watches and
+// FollowLogs.
+//
+// The package knows nothing about SSH, links or how tokens are made.
+package agentclient
+
+import (
+	"bytes"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"net"
+	"net/http"
+	"net/http/httptrace"
+	"net/url"
+	"strconv"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/protocol/wire/frame"
+	"fleet.example/fleet/core/secret"
+)
+
+// Dialer connects to the agent of one machine and provides tokens for it.
+type Dialer interface {
+	// Dial opens a connection to agent.sock.
+	Dial(ctx context.Context) (net.Conn, error)
+	// Token returns a token for the agent's API. If `renew` is true, the agent rejected the previous token, and
+	// the method must get a new one.
+	Token(ctx context.Context, renew bool) (secret.Text, error)
+}
+
+const (
+	maxAnswer   = 4 << 20 // in bytes; a decoded answer can need a hundred times as much memory
+	callTimeout = 60 * time.Second
+)
+
+// errNoAnswer means that a request timed out. Such a request is not retried, to avoid doubling the wait.
+var errNoAnswer = errors.New("no answer")
+
+// Client is a client for one machine's agent. It is safe for concurrent use.
+type Client struct {
+	// Machine is the machine's name, quoted for the shell. Hints use it in the commands that they suggest. Set it
+	// before the first request, or leave it empty.
+	Machine string
+
+	dialer Dialer
+	http   *http.Client
+	tr     *http.Transport
+
+	answered atomic.Bool // true once this client has received a response
+
+	mu    sync.Mutex
+	token secret.Text
+}
+
+// New returns a client. It does not connect yet.
+func New(d Dialer) *Client {
+	tr := &http.Transport{
+		DialContext:           func(ctx context.Context, _, _ string) (net.Conn, error) { return d.Dial(ctx) },
+		MaxIdleConnsPerHost:   2,
+		IdleConnTimeout:       time.Minute,
+		ResponseHeaderTimeout: scriptTimeout,
+		DisableCompression:    true,
+	}
+	return &Client{dialer: d, tr: tr, http: &http.Client{Transport: tr,
+		CheckRedirect: func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse }}}
+}
+
+// Close closes idle connections.
+func (c *Client) Close() { c.tr.CloseIdleConnections() }
+
+// Ready fetches a token in advance, so that the next request does not have to wait for one.
+func (c *Client) Ready(ctx context.Context) error {
+	_, err := c.currentToken(ctx, false)
+	return err
+}
+
+// Error is an error response from the agent.
+type Error struct {
+	Status int
+	Detail wire.ErrorDetail
+}
+
+func (e *Error) Error() string {
+	if e.Detail.Message != "" {
+		return e.Detail.Message
+	}
+	return "the agent refused the request: " + e.Detail.Code
+}
+
+// asFault converts the refusal to an error that carries the matching exit code.
+func (e *Error) asFault() error {
+	exit := fault.Failure
+	switch e.Detail.Code {
+	case wire.CodeNotFound, wire.CodeWorkspaceMissing, wire.CodeWatchGone:
+		exit = fault.NotFound
+	case wire.CodeDeferred:
+		exit = fault.NotYet
+	case wire.CodeNoVersion, wire.CodeWorkspaceBusy, wire.CodeWorkspaceFailed, wire.CodeToolMissing,
+		wire.CodeDraining, wire.CodeConflict, wire.CodeForbidden, wire.CodeUnauthorized, wire.CodeSessionUnusable, wire.CodeBusy,
+		wire.CodeExists, wire.CodeNoListener, wire.CodePrecondition, wire.CodeNotEmpty, wire.CodeNotAFile, wire.CodeNotADir, wire.CodeWatchLimit:
+		exit = fault.Refused
+	case wire.CodeBadRequest, wire.CodeTooLarge, wire.CodeNotJSON, wire.CodeBadRange:
+		exit = fault.Usage
+	}
+	f := fault.New(exit, e.Detail.Code, "%w", e)
+	f.Hint = fault.SuggestedBy("the machine", e.Detail.Hint)
+	return f
+}
+
+// request sends a request and returns the response with an open body. If the agent refuses the
+// token (401), request gets a new one and tries again once. If the connection ends without a
+// response, for example because the agent restarts, request also tries again once, but only if
+// repeating the request is harmless.
+func (c *Client) request(ctx context.Context, method, path string, in any, upgrade string) (*http.Response, error) {
+	var body []byte
+	if in != nil {
+		var err error
+		if body, err = json.Marshal(in); err != nil {
+			return nil, err
+		}
+	}
+	mint, renewed, again := false, false, false
+	for {
+		tok, err := c.currentToken(ctx, mint)
+		if err != nil {
+			return nil, err
+		}
+		mint = false
+		resp, err := c.send(ctx, method, path, tok, body, upgrade, patience(in))
+		if err != nil {
+			if repeatable(method, in) && !again && connectionEnded(ctx, err) && !errors.Is(err, errNoAnswer) {
+				again = true
+				continue
+			}
+			return nil, unreached(ctx, err)
+		}
+		c.answered.Store(true)
+		if resp.StatusCode < 300 {
+			return resp, nil
+		}
+		refused := refusal(resp)
+		if resp.StatusCode == http.StatusUnauthorized && !renewed {
+			mint, renewed = true, true
+			continue
+		}
+		if c.Machine != "" {
+			refused.Detail.Hint = fault.ForMachine(refused.Detail.Hint, c.Machine)
+		}
+		return resp, refused.asFault()
+	}
+}
+
+// repeatable reports whether a request is safe to send twice.
+func repeatable(method string, in any) bool {
+	switch r := in.(type) {
+	case wire.SessionRequest:
+		return r.ID != ""
+	case wire.TreeRequest: // the agent cancels the earlier attempt of the same copy
+		return r.Op != wire.TreeLane
+	case wire.WorkspaceRequest: // the agent returns the existing workspace
+		return true
+	}
+	return method == http.MethodGet
+}
+
+// connectionEnded reports whether a request has failed in a way that a new connection can fix.
+func connectionEnded(ctx context.Context, err error) bool {
+	return err != nil && ctx.Err() == nil && !errors.As(err, new(*fault.Error))
+}
+
+// LoginRefused reports whether an SSH server has refused the login. Nothing may try again then, because servers ban an
+// address after a few refusals.
+func LoginRefused(err error) bool {
+	return err != nil && fault.Of(err).Code == wire.CodeAuthFailed
+}
+
+// unreached returns the error to report for a request that got no response.
+func unreached(ctx context.Context, err error) error {
+	var ue *url.Error // unwrap url.Error, whose text would show an internal URL
+	if errors.As(err, &ue) {
+		err = ue.Err
+	}
+	switch {
+	case ctx.Err() != nil:
+		return ctx.Err()
+	case errors.As(err, new(*fault.Error)):
+		return err
+	}
+	return fault.New(fault.Unreachable, "agent_unreachable", "cannot reach the agent: %w", err)
+}
+
+// refusal decodes an error response and closes its body.
+func refusal(resp *http.Response) *Error {
+	b, _ := io.ReadAll(io.LimitReader(steady(resp.Body), 64<<10))
+	resp.Body.Close()
+	e := &Error{Status: resp.StatusCode}
+	var doc wire.Error
+	if json.Unmarshal(b, &doc) == nil {
+		e.Detail = doc.Error
+	}
+	if e.Detail.Code == "" {
+		e.Detail = wire.ErrorDetail{Code: wire.CodeInternal, Message: fmt.Sprintf("the agent answered with HTTP status %d", resp.StatusCode)}
+	}
+	return e
+}
+
+func (c *Client) send(ctx context.Context, method, path string, token secret.Text, body []byte, upgrade string, wait time.Duration) (*http.Response, error) {
+	if upgrade != "" || wait > callTimeout {
+		return c.ask(ctx, method, path, token, body, upgrade, wait)
+	}
+	req, err := http.NewRequestWithContext(ctx, method, "http://agent"+path, bytes.NewReader(body))
+	if err != nil {
+		return nil, err
+	}
+	req.Header.Set("Authorization", "Bearer "+token.Reveal())
+	return c.soon(req, callTimeout)
+}
+
+// soon sends a request, and cancels it if the response does not start within the given time.
+func (c *Client) soon(req *http.Request, within time.Duration) (*http.Response, error) {
+	ctx, cancel := context.WithCancelCause(req.Context())
+	late := time.AfterFunc(within, func() { cancel(fmt.Errorf("%w in %v", errNoAnswer, within)) })
+	defer late.Stop()
+	resp, err := c.http.Do(req.WithContext(ctx))
+	if err != nil {
+		cancel(nil)
+		return nil, err
+	}
+	resp.Body = &bounded{resp.Body, cancel}
+	return resp, nil
+}
+
+// bounded is a response body with its own context. Close cancels the context.
+type bounded struct {
+	io.ReadCloser
+	end context.CancelCauseFunc
+}
+
+func (b *bounded) Close() error {
+	defer b.end(nil)
+	return b.ReadCloser.Close()
+}
+
+// steady adds an idle timeout to a response body: the request is canceled if no data arrives for callTimeout.
+// Otherwise a compromised agent could block the command forever.
+func steady(body io.ReadCloser) io.Reader {
+	if b, ok := body.(*bounded); ok {
+		return steadyBody{b}
+	}
+	return body
+}
+
+type steadyBody struct{ body *bounded }
+
+func (s steadyBody) Read(p []byte) (int, error) {
+	late := time.AfterFunc(callTimeout, func() { s.body.end(fmt.Errorf("no data in %v", callTimeout)) })
+	defer late.Stop()
+	return s.body.Read(p)
+}
+
+// steadily sends an upload request with an idle timeout: it cancels the request if the agent reads nothing for
+// callTimeout. Time spent reading the local source is excluded. The last 4 KiB and the response get the longer
+// scriptTimeout, because net/http does not report when the agent has read the last bytes.
+func (c *Client) steadily(req *http.Request) (*http.Response, error) {
+	ctx, cancel := context.WithCancelCause(req.Context())
+	late := time.AfterFunc(callTimeout, func() { cancel(fmt.Errorf("the upload stalled: the agent has read no data for %v", callTimeout)) })
+	defer late.Stop()
+	req = req.WithContext(httptrace.WithClientTrace(ctx, &httptrace.ClientTrace{
+		WroteRequest: func(httptrace.WroteRequestInfo) { late.Reset(scriptTimeout) }}))
+	if req.Body != nil {
+		req.Body = &steadyContent{req.Body, late}
+	}
+	resp, err := c.http.Do(req)
+	if err != nil {
+		cancel(nil)
+		return nil, err
+	}
+	resp.Body = &bounded{resp.Body, cancel}
+	return resp, nil
+}
+
+// steadyContent is a request body that limits how long the agent may take to consume each chunk. Its timer
+// runs from the end of one Read to the start of the next.
+type steadyContent struct {
+	io.ReadCloser
+	late *time.Timer
+}
+
+func (s *steadyContent) Read(p []byte) (int, error) {
+	s.late.Stop()
+	defer s.late.Reset(callTimeout)
+	return s.ReadCloser.Read(p)
+}
+
+func (c *Client) currentToken(ctx context.Context, renew bool) (secret.Text, error) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.token.Empty() || renew {
+		t, err := c.dialer.Token(ctx, renew)
+		var f *fault.Error
+		switch {
+		case err == nil:
+		case errors.As(err, &f) || ctx.Err() != nil:
+			return secret.Text{}, err
+		default:
+			return secret.Text{}, fault.New(fault.Unreachable, "agent_unreachable", "cannot get a token for the agent: %w", err)
+		}
+		c.token = t
+	}
+	return c.token, nil
+}
+
+func (c *Client) call(ctx context.Context, method, path string, in, out any) error {
+	// Test the connection before a potentially slow request. Also test it if this is the client's first request and
+	// is not safe to repeat, because such a request cannot be retried if the connection turns out to be broken.
+	if patience(in) > callTimeout || !repeatable(method, in) && !c.answered.Load() {
+		if _, err := c.Identity(ctx); err != nil {
+			return err
+		}
+	}
+	// This limit covers two attempts and reading the body. Each attempt also has its own limit.
+	ctx, cancel := context.WithTimeout(ctx, 3*patience(in))
+	defer cancel()
+	resp, err := c.request(ctx, method, path, in, "")
+	if err != nil {
+		return err
+	}
+	defer resp.Body.Close()
+	b, err := io.ReadAll(io.LimitReader(resp.Body, maxAnswer+1))
+	if err != nil {
+		return fault.New(fault.Unreachable, "agent_unreachable", "the agent's answer is incomplete: %w", err)
+	}
+	if len(b) > maxAnswer {
+		return fault.New(fault.Failure, wire.CodeTooLarge, "the agent's answer is longer than %d bytes", maxAnswer)
+	}
+	if out == nil {
+		return nil
+	}
+	if err := json.Unmarshal(b, out); err != nil {
+		return fmt.Errorf("cannot read the agent's answer: %w", err)
+	}
+	return nil
+}
+
+// Identity returns the agent's machine ID and account, and the machine record that the plane has
+// confirmed for the agent's credential.
+func (c *Client) Identity(ctx context.Context) (*wire.Identity, error) {
+	var v wire.Identity
+	return &v, c.call(ctx, http.MethodGet, wire.PathIdentity, nil, &v)
+}
+
+// Status returns the status of the agent.
+func (c *Client) Status(ctx context.Context) (*wire.AgentStatus, error) {
+	var v wire.AgentStatus
+	return &v, c.call(ctx, http.MethodGet, wire.PathStatus, nil, &v)
+}
+
+// Sessions lists the machine's sessions, including those that have ended.
+func (c *Client) Sessions(ctx context.Context) (*wire.Sessions, error) {
+	var v wire.Sessions
+	return &v, c.call(ctx, http.MethodGet, wire.PathSessions, nil, &v)
+}
+
+// Session describes one session.
+func (c *Client) Session(ctx context.Context, id string) (*wire.Session, error) {
+	var v wire.Session
+	return &v, c.call(ctx, http.MethodGet, sessionPath(id), nil, &v)
+}
+
+// Create starts a session without attaching to it.
+func (c *Client) Create(ctx context.Context, req wire.SessionRequest) (*wire.Session, error) {
+	if req.ID == "" {
+		req.ID = wire.NewSessionID()
+	}
+	var v wire.Session
+	return &v, c.call(ctx, http.MethodPost, wire.PathSessions, req, &v)
+}
+
+// Signal sends a signal to a session's process group. signal is its name without SIG, such as TERM.
+func (c *Client) Signal(ctx context.Context, id, signal string) (*wire.Session, error) {
+	var v wire.Session
+	return &v, c.call(ctx, http.MethodPost, sessionPath(id)+"/signal", wire.SignalRequest{Signal: signal}, &v)
+}
+
+// Stop sends a stop request. With wire.ReasonPerson, the agent stops. With wire.ReasonUpdate or
+// wire.ReasonRestart, the agent only records the reason, and the service manager does the stopping.
+func (c *Client) Stop(ctx context.Context, reason string) (*wire.AgentStatus, error) {
+	return c.act(ctx, wire.PathStop, wire.StopRequest{Reason: reason})
+}
+
+// Start undoes an explicit stop by removing the latch file. It works only while the agent process is running.
+func (c *Client) Start(ctx context.Context) (*wire.AgentStatus, error) {
+	return c.act(ctx, wire.PathStart, nil)
+}
+
+// Restart makes the agent exec the installed version, keeping its process ID.
+func (c *Client) Restart(ctx context.Context) (*wire.AgentStatus, error) {
+	return c.act(ctx, wire.PathRestart, nil)
+}
+
+// Update makes the agent switch to another version that is installed on the machine.
+func (c *Client) Update(ctx context.Context, req wire.UpdateRequest) (*wire.AgentStatus, error) {
+	return c.act(ctx, wire.PathUpdate, req)
+}
+
+// Drain stops the machine from starting new sessions.
+func (c *Client) Drain(ctx context.Context) (*wire.AgentStatus, error) {
+	return c.act(ctx, wire.PathDrain, nil)
+}
+
+// Undrain lets the machine start new sessions again.
+func (c *Client) Undrain(ctx context.Context) (*wire.AgentStatus, error) {
+	return c.act(ctx, wire.PathUndrain, nil)
+}
+
+// Probe runs the machine's probes now and returns the status with their findings.
+func (c *Client) Probe(ctx context.Context) (*wire.AgentStatus, error) {
+	return c.act(ctx, wire.PathProbe, nil)
+}
+
+// PickUpOrders tells the agent to ask the plane for orders now. It returns the session of the order with this ID, or ""
+// if that order has not started. An agent without wire.FeatureBatches refuses the request.
+func (c *Client) PickUpOrders(ctx context.Context, order string) (session string, err error) {
+	var answer wire.OrderPickedUp
+	err = c.call(ctx, "POST", wire.PathOrderPickup, wire.OrderPickup{Order: order}, &answer)
+	return answer.Session, err
+}
+
+// act sends a control request, such as stop or drain, and returns the agent's resulting status.
+func (c *Client) act(ctx context.Context, path string, in any) (*wire.AgentStatus, error) {
+	var v wire.AgentStatus
+	return &v, c.call(ctx, http.MethodPost, path, in, &v)
+}
+
+func sessionPath(id string) string { return wire.PathSessions + "/" + url.PathEscape(id) }
+
+// Stream is one connection to a session.
+type Stream struct {
+	Session string
+	rw      io.ReadWriteCloser
+	begun   bool // true if the Attach frame was already sent along with the HTTP request
+	*frame.Reader
+}
+
+// Write sends encoded frames.
+func (s *Stream) Write(b []byte) (int, error) { return s.rw.Write(b) }
+
+// Close closes the connection. The session continues.
+func (s *Stream) Close() error { return s.rw.Close() }
+
+// Open connects to a session's stream. The caller has to send frame.Attach first.
+func (c *Client) Open(ctx context.Context, id string) (*Stream, error) {
+	return c.stream(ctx, http.MethodGet, sessionPath(id)+"/stream", nil)
+}
+
+// Exec starts a session and connects to its stream in one round trip.
+func (c *Client) Exec(ctx context.Context, req wire.SessionRequest) (*Stream, error) {
+	req.Attached = true
+	if req.ID == "" {
+		req.ID = wire.NewSessionID()
+	}
+	return c.stream(ctx, http.MethodPost, wire.PathSessions, req)
+}
+
+func (c *Client) stream(ctx context.Context, method, path string, in any) (*Stream, error) {
+	resp, err := c.upgrade(ctx, method, path, in, wire.UpgradeSession)
+	if err != nil {
+		return nil, err
+	}
+	rw, ok := resp.Body.(io.ReadWriteCloser)
+	if !ok {
+		resp.Body.Close()
+		return nil, errors.New("the agent did not upgrade the connection")
+	}
+	n, _ := strconv.Atoi(resp.Header.Get(wire.HeaderFirst))
+	return &Stream{Session: resp.Header.Get(wire.HeaderSession), rw: rw, begun: n > 0, Reader: frame.NewReader(rw)}, nil
+}
+
+func (c *Client) upgrade(ctx context.Context, method, path string, in any, protocol string) (*http.Response, error) {
+	resp, err := c.request(ctx, method, path, in, protocol)
+	if err == nil && resp.StatusCode != http.StatusSwitchingProtocols {
+		resp.Body.Close()
+		return nil, errors.New("the agent did not upgrade the connection")
+	}
+	return resp, err
+}

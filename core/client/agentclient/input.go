@@ -1,0 +1,204 @@
+package agentclient
+
+import (
+	"crypto/rand"
+	"errors"
+	"io"
+	"runtime"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"fleet.example/fleet/core/protocol/wire/frame"
+)
+
+// uplink sends input, signals, terminal sizes and acknowledgements on one connection.
+type uplink struct {
+	f     *follower
+	s     *Stream
+	acks  chan int64
+	done  chan struct{}
+	reads atomic.Int64 // incremented before and after each read, so it is odd while a read is in progress
+}
+
+// ack queues an acknowledgement. It replaces an earlier acknowledgement that was not sent yet.
+func (u *uplink) ack(offset int64) {
+	select {
+	case <-u.acks:
+	default:
+	}
+	u.acks <- offset
+}
+
+// run sends queued input and control frames until u.done is closed or a write fails. "sent" is the number of
+// input bytes that the session host already has.
+func (u *uplink) run(sent int64) error {
+	buf := u.f.pending.frames()
+	if buf != nil {
+		if _, err := u.s.Write(buf); err != nil {
+			return err
+		}
+	}
+	eofSent := false
+	for {
+		chunk, eof, more := u.f.input.from(sent)
+		buf = buf[:0]
+		switch {
+		case len(chunk) > 0:
+			buf = frame.AppendData(buf, frame.Stdin, sent, chunk)
+			sent += int64(len(chunk))
+			buf = u.small(buf) // interleave control frames, so that a long input does not delay them
+		case eof && !eofSent:
+			buf = frame.AppendOffset(buf, frame.StdinEOF, sent)
+			eofSent = true
+		default:
+			select {
+			case <-u.done:
+				return nil
+			case <-more:
+				continue
+			case offset := <-u.acks:
+				buf = frame.AppendOffset(buf, frame.Ack, offset)
+			case sig := <-u.f.Signals:
+				buf = u.f.pending.add(buf, sig)
+			case size := <-u.f.Sizes:
+				u.f.Size = size
+				buf = frame.AppendResize(buf, size.Rows, size.Cols)
+			}
+		}
+		if _, err := u.s.Write(buf); err != nil {
+			return err
+		}
+	}
+}
+
+// closeWhenSilent is called after a write to the connection has failed. If the session has ended, its last output and
+// its exit code can still arrive. closeWhenSilent therefore closes the connection only after a single read has been
+// blocked for readTimeout. Time between reads does not count, because writing to the local output can be slow.
+func (u *uplink) closeWhenSilent() {
+	tick := time.NewTicker(readTimeout)
+	defer tick.Stop()
+	for before := int64(0); ; {
+		select {
+		case <-u.done:
+			return
+		case <-tick.C:
+		}
+		reads := u.reads.Load()
+		if reads == before && reads%2 == 1 {
+			u.s.Close()
+			return
+		}
+		before = reads
+	}
+}
+
+// small appends all queued acknowledgements, signals and terminal sizes to buf.
+func (u *uplink) small(buf []byte) []byte {
+	for {
+		select {
+		case offset := <-u.acks:
+			buf = frame.AppendOffset(buf, frame.Ack, offset)
+		case sig := <-u.f.Signals:
+			buf = u.f.pending.add(buf, sig)
+		case size := <-u.f.Sizes:
+			u.f.Size = size
+			buf = frame.AppendResize(buf, size.Rows, size.Cols)
+		default:
+			return buf
+		}
+	}
+}
+
+// sendBuffer holds the input that the session host has not acknowledged yet.
+type sendBuffer struct {
+	writer string // identifies this client after a reconnect
+
+	former int64 // input bytes read by the client process that this one replaces (see Attachment.Input)
+
+	mu      sync.Mutex
+	skip    int64 // bytes that fill() must drop, because the session host already has them
+	base    int64 // offset of buf[0]
+	buf     []byte
+	eof     bool
+	stopped bool
+	changed chan struct{} // closed and replaced after every change
+}
+
+func newSendBuffer() *sendBuffer {
+	return &sendBuffer{writer: rand.Text()[:16], changed: make(chan struct{})}
+}
+
+func (b *sendBuffer) signal() {
+	close(b.changed)
+	b.changed = make(chan struct{})
+}
+
+// fill copies r into the buffer. It pauses while frame.Window bytes are unacknowledged.
+func (b *sendBuffer) fill(r io.Reader) {
+	p := make([]byte, frame.MaxData)
+	for {
+		n, err := r.Read(p)
+		b.mu.Lock()
+		for len(b.buf)+n > frame.Window && !b.stopped {
+			ch := b.changed
+			b.mu.Unlock()
+			<-ch
+			b.mu.Lock()
+		}
+		if b.stopped {
+			b.mu.Unlock()
+			return
+		}
+		skip := min(b.skip, int64(n))
+		b.skip -= skip
+		b.buf = append(b.buf, p[skip:n]...)
+		b.eof = err != nil && !errors.Is(err, ErrDetached)
+		b.signal()
+		b.mu.Unlock()
+		if err != nil {
+			return
+		}
+		// Yield so that the sending goroutine runs immediately. Otherwise each keystroke is delayed until the
+		// runtime notices the blocking read and wakes another thread.
+		runtime.Gosched()
+	}
+}
+
+// from returns a chunk of the input that begins at offset, whether the input has ended, and a
+// channel that is closed after the next change.
+func (b *sendBuffer) from(offset int64) (chunk []byte, eof bool, more <-chan struct{}) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	if at := offset - b.base; at >= 0 && at < int64(len(b.buf)) {
+		chunk = append([]byte(nil), b.buf[at:min(at+frame.MaxData, int64(len(b.buf)))]...)
+	}
+	return chunk, b.eof, b.changed
+}
+
+// forgotten reports whether the input at offset `taken` has already been discarded from the buffer.
+func (b *sendBuffer) forgotten(taken int64) bool {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	return taken < b.base
+}
+
+func (b *sendBuffer) acknowledged(offset int64) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	n := offset - b.base
+	if n <= 0 || n > int64(len(b.buf)) && offset > b.former {
+		return
+	}
+	b.skip += max(0, n-int64(len(b.buf))) // bytes that an earlier process sent and that fill() has yet to read
+	b.buf = append(b.buf[:0], b.buf[min(n, int64(len(b.buf))):]...)
+	b.base = offset
+	b.signal()
+}
+
+func (b *sendBuffer) stop() {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	b.stopped = true
+	b.signal()
+}

@@ -1,0 +1,118 @@
+package agentclient
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"io"
+	"net/http"
+	"net/url"
+	"strconv"
+	"time"
+
+	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/protocol/wire"
+)
+
+// Logs writes the last n lines of the agent's log to w.
+func (c *Client) Logs(ctx context.Context, n int, w io.Writer) error {
+	resp, err := c.request(ctx, http.MethodGet, wire.PathLogs+"?n="+strconv.Itoa(n), nil, "")
+	if err != nil {
+		return err
+	}
+	defer resp.Body.Close()
+	size, err := io.Copy(w, io.LimitReader(steady(resp.Body), maxLog))
+	switch {
+	case err != nil && ctx.Err() != nil:
+		return ctx.Err()
+	case err != nil:
+		return cutShort("log", err)
+	case size == maxLog:
+		return fault.New(fault.Failure, wire.CodeTooLarge, "the agent sent more than %d bytes of its log", maxLog)
+	}
+	return nil
+}
+
+// maxLog is the maximum number of bytes that Logs reads. A genuine agent log is always smaller.
+const maxLog = 64 << 20
+
+// FollowLogs writes the last n lines of the agent's log to w, and then new lines until the context ends or
+// w fails. If the connection is lost, for example because the agent restarts, it reconnects and continues
+// after the last byte that it received. It reports each reconnect through notice(), and warns that lines
+// may be missing if the agent cannot find the position in its log.
+func (c *Client) FollowLogs(ctx context.Context, n int, notice func(string), w io.Writer) error {
+	p := &persistent{notice: notice}
+	seen := &lastLine{w: w}
+	return p.run(ctx, func() (bool, error) {
+		q := url.Values{"follow": {"1"}, "n": {strconv.Itoa(n)}}
+		if len(seen.b) > 0 {
+			q.Set("n", "0")
+			q.Set("after", string(seen.b))
+		}
+		resp, err := c.request(ctx, http.MethodGet, wire.PathLogs+"?"+q.Encode(), nil, "")
+		if err != nil {
+			return false, refusedFinally(err)
+		}
+		defer resp.Body.Close()
+		again := p.begun
+		p.connected()
+		if again && resp.Header.Get(wire.HeaderAfter) == "" && (len(seen.b) > 0 || n == 0) {
+			p.say("some log lines may be missing")
+		}
+		out := &written{w: seen}
+		came, err := io.Copy(out, resp.Body)
+		switch {
+		case out.err != nil:
+			return true, &finalError{out.err}
+		case err == nil:
+			err = errHungUp
+		}
+		return came > 0, cutShort("log", err)
+	})
+}
+
+var errHungUp = errors.New("the agent closed the connection")
+
+// maxAfter limits the text that lastLine keeps, in bytes, because this text becomes part of a URL.
+const maxAfter = 1 << 10
+
+// lastLine copies a log to w and remembers its tail, from the start of the last complete line. After a
+// reconnect, the agent searches its log for that tail to find where to resume.
+type lastLine struct {
+	w io.Writer
+	b []byte
+}
+
+func (l *lastLine) Write(p []byte) (int, error) {
+	n, err := l.w.Write(p)
+	l.b = append(l.b, p[:n]...)
+	end := max(bytes.LastIndexByte(l.b, '\n'), 0)
+	from := max(bytes.LastIndexByte(l.b[:end], '\n')+1, len(l.b)-maxAfter)
+	l.b = append([]byte(nil), l.b[from:]...)
+	return n, err
+}
+
+// WatchSessions requests the list of the machine's sessions at regular intervals, and calls each() with the
+// list. It returns when the context ends or each() fails. If the connection is lost, it reconnects, and
+// reports that through notice().
+func (c *Client) WatchSessions(ctx context.Context, every time.Duration, notice func(string), each func(*wire.Sessions) error) error {
+	p := &persistent{notice: notice}
+	return p.run(ctx, func() (useful bool, err error) {
+		for {
+			list, err := c.Sessions(ctx)
+			if err != nil {
+				return useful, refusedFinally(err)
+			}
+			p.connected()
+			useful = true
+			if err := each(list); err != nil {
+				return true, &finalError{err}
+			}
+			select {
+			case <-ctx.Done():
+				return true, ctx.Err()
+			case <-time.After(every):
+			}
+		}
+	})
+}

@@ -1,0 +1,24 @@
+package agentclient
+
+import (
+	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/protocol/wire"
+)
+
+// Match verifies that the client has reached the intended machine (R5). The agent must run as uid, the account
+// that SSH authenticated; a negative uid skips this check. The plane must also have confirmed that the agent's
+// credential belongs to `machine`. The SSH connection has already verified the host key.
+func Match(id wire.Identity, machine string, uid int) error {
+	switch {
+	case uid >= 0 && id.UID != uid:
+		return fault.New(fault.Refused, "account_mismatch", "the agent runs as uid %d, but SSH logged in as uid %d", id.UID, uid)
+	case id.Credential == wire.CredentialRevoked:
+		return fault.New(fault.Refused, wire.CodeRevoked, "the machine was deleted from the plane").WithHint("to admit the machine again, run fleet install HOST")
+	case id.Row == nil:
+		return fault.New(fault.Refused, "no_row", "the agent has not checked in with the plane yet")
+	case id.Row.Machine != machine:
+		return fault.New(fault.Refused, "row_mismatch", "the agent at this SSH destination is machine %s, not %s", id.Row.Machine, machine).
+			WithHint("to set the right destination, run: fleet host link %s HOST", machine)
+	}
+	return nil
+}

@@ -1,0 +1,72 @@
+package agentclient
+
+import (
+	"context"
+	"encoding/base64"
+	"io"
+	"net/http"
+	"sync"
+	"time"
+
+	"fleet.example/fleet/core/protocol/wire"
+)
+
+// prepareSilence is how long the client waits for a first response before it assumes that the agent is too
+// old to support wire.HeaderPrepare.
+const prepareSilence = 3 * time.Second
+
+type prepareKey struct{}
+
+// prepareFollower receives the output of a prepare script.
+type prepareFollower struct {
+	out    io.Writer
+	silent func()
+}
+
+// FollowPrepare returns a context that makes Run and Create copy the output of the workspace's prepare script
+// to "out". Both methods call silent() once if the agent seems too old to send that output.
+func FollowPrepare(ctx context.Context, out io.Writer, silent func()) context.Context {
+	return context.WithValue(ctx, prepareKey{}, &prepareFollower{out, sync.OnceFunc(silent)})
+}
+
+// prepareFollowerOf returns the follower for a request, or nil.
+func prepareFollowerOf(ctx context.Context, path string) *prepareFollower {
+	if f, ok := ctx.Value(prepareKey{}).(*prepareFollower); ok && path == wire.PathSessions {
+		return f
+	}
+	return nil
+}
+
+// header returns the HTTP header line that requests the script's output.
+func (f *prepareFollower) header() string {
+	if f == nil {
+		return ""
+	}
+	return wire.HeaderPrepare + ": follow\r\n"
+}
+
+// final calls next() until it gets the final HTTP response. Interim (1xx) responses carry the prepare script's
+// output, which is copied to f.out.
+func (f *prepareFollower) final(next func() (*http.Response, error)) (*http.Response, error) {
+	if f == nil {
+		return next()
+	}
+	late := time.AfterFunc(prepareSilence, f.silent)
+	resp, err := next()
+	if !late.Stop() {
+		// The timer has fired. silent is a sync.OnceFunc, so this call only waits until the timer's call has
+		// finished.
+		f.silent()
+	}
+	last := byte('\n')
+	for ; err == nil && resp.StatusCode == http.StatusProcessing; resp, err = next() {
+		if piece, _ := base64.StdEncoding.DecodeString(resp.Header.Get(wire.HeaderPrepare)); len(piece) > 0 {
+			f.out.Write(piece) // a write error must not prevent the session from starting
+			last = piece[len(piece)-1]
+		}
+	}
+	if last != '\n' {
+		io.WriteString(f.out, "\n")
+	}
+	return resp, err
+}

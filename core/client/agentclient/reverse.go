@@ -1,0 +1,121 @@
+package agentclient
+
+import (
+	"context"
+	"crypto/rand"
+	"errors"
+	"io"
+	"net"
+	"net/http"
+	"net/url"
+	"sync"
+	"time"
+
+	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/protocol/wire"
+)
+
+// ErrNoReverse means that agentd is too old for reverse forwards.
+var ErrNoReverse = errors.New("the machine's agent is too old for a reverse forward")
+
+// reversePatience is how long a Listener keeps trying to reconnect. It is long so that a reverse forward
+// survives a laptop's sleep, as a local forward does.
+const reversePatience = 30 * 24 * time.Hour
+
+// Listener is a port or socket on a machine. Connections to it are forwarded to this client.
+type Listener struct {
+	// Address is the listening address, as reported by the machine.
+	Address string
+
+	client *Client
+	path   string
+	first  net.Conn
+}
+
+// Listen opens a listener on the machine, at a loopback address with a port or at the path of a UNIX
+// socket. The caller must call Serve, which closes the listener when it returns.
+func (c *Client) Listen(ctx context.Context, address string) (l *Listener, err error) {
+	l = &Listener{client: c, path: wire.PathReverse + "/" + rand.Text()}
+	if l.first, l.Address, err = l.open(ctx, address); err != nil {
+		return nil, err
+	}
+	return l, nil
+}
+
+func (l *Listener) open(ctx context.Context, address string) (_ net.Conn, chosen string, _ error) {
+	conn, header, err := l.client.connect(ctx, l.path+"?"+url.Values{"listen": {address}}.Encode(), wire.UpgradeReverse)
+	if isMissing(err) {
+		err = ErrNoReverse
+	}
+	chosen, _ = url.PathUnescape(header.Get(wire.HeaderListen))
+	return conn, chosen, err
+}
+
+// Serve runs until the context ends. It calls arrived() whenever a new connection is ready for Accept. After
+// a lost connection, Serve listens again at the same address, and tells the person through notice().
+func (l *Listener) Serve(ctx context.Context, notice func(text string), arrived func()) error {
+	p := persistent{patience: reversePatience, notice: notice}
+	return p.run(ctx, func() (_ bool, err error) {
+		conn := l.first
+		if l.first = nil; conn == nil {
+			conn, _, err = l.open(ctx, l.Address)
+		}
+		if err != nil {
+			if errors.Is(err, ErrNoReverse) || fault.Of(err).Exit == fault.HostKey {
+				return false, &finalError{err}
+			}
+			return false, refusedFinally(err)
+		}
+		p.connected()
+		return false, awaitArrivals(ctx, conn, arrived)
+	})
+}
+
+// awaitArrivals calls arrived() for each incoming connection that the agent announces on conn (see
+// wire.UpgradeReverse). It returns when conn fails or ctx is done.
+func awaitArrivals(ctx context.Context, conn net.Conn, arrived func()) error {
+	ctx, cancel := context.WithCancel(ctx)
+	var wg sync.WaitGroup
+	defer wg.Wait()
+	defer cancel()
+	wg.Go(func() {
+		<-ctx.Done()
+		conn.Close()
+	})
+	wg.Go(func() {
+		for {
+			select {
+			case <-ctx.Done():
+				return
+			case <-time.After(wire.ReverseHeartbeat):
+				conn.Write([]byte{0}) // a write error also makes the next read fail
+			}
+		}
+	})
+	for one := make([]byte, 1); ; arrived() {
+		if _, err := io.ReadFull(conn, one); err != nil {
+			return err
+		}
+	}
+}
+
+// Accept returns one connection that is already waiting at the listener. Canceling ctx does not close the
+// returned connection.
+func (l *Listener) Accept(ctx context.Context) (net.Conn, error) {
+	conn, _, err := l.client.connect(ctx, l.path+wire.PathAccept, wire.UpgradeForward)
+	return conn, err
+}
+
+// connect sends an HTTP Upgrade request, and returns the upgraded connection and the response header.
+func (c *Client) connect(ctx context.Context, path, protocol string) (net.Conn, http.Header, error) {
+	resp, err := c.upgrade(ctx, http.MethodGet, path, nil, protocol)
+	if err != nil {
+		return nil, nil, err
+	}
+	conn, ok := resp.Body.(net.Conn)
+	if !ok {
+		resp.Body.Close()
+		return nil, nil, errors.New("the agent did not upgrade the connection")
+	}
+	return conn, resp.Header, nil
+}

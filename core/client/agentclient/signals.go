@@ -1,0 +1,104 @@
+package agentclient
+
+import (
+	"context"
+	"errors"
+	"sync"
+	"time"
+
+	"fleet.example/fleet/core/protocol/wire/frame"
+)
+
+// signalPatience is how long a disconnected client holds a signal for the remote command. If there is still no
+// connection after that, the signal interrupts the client itself.
+const signalPatience = 5 * time.Second
+
+// pendingSignals holds the signals that the session host has not confirmed.
+//
+// The invariant: a signal reaches the command, or the client ends with an error. A write can succeed
+// on a lost connection, and a Signal frame has no answer. A Ping therefore follows each signal, and
+// its Pong confirms the signal. Each new connection repeats the pending signals. If only the Pong is
+// lost, the command gets the signal twice.
+type pendingSignals struct {
+	mu    sync.Mutex
+	names []string
+}
+
+// add records a signal, and appends its frames to buf.
+func (p *pendingSignals) add(buf []byte, name string) []byte {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.names = append(p.names, name)
+	return appendSignal(buf, name)
+}
+
+// confirm removes the oldest signal.
+func (p *pendingSignals) confirm() {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if len(p.names) > 0 {
+		p.names = p.names[1:]
+	}
+}
+
+// frames returns the frames of all pending signals, or nil.
+func (p *pendingSignals) frames() (buf []byte) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	for _, name := range p.names {
+		buf = appendSignal(buf, name)
+	}
+	return buf
+}
+
+func appendSignal(buf []byte, name string) []byte {
+	return frame.Append(frame.Append(buf, frame.Signal, []byte(name)), frame.Ping, nil)
+}
+
+// apart handles signals during a connection attempt. The caller closes onItsWay as soon as the request could
+// reach the agent. Until then, a signal cancels the returned context immediately. Afterwards, the signal is
+// queued for the remote command and cancels the context only after signalPatience. The caller must call
+// settled() after the attempt. It stops signal handling and reports whether a signal canceled the context.
+func (f *follower) apart(ctx context.Context, onItsWay <-chan struct{}) (_ context.Context, settled func() bool) {
+	ctx, cancel := context.WithCancelCause(ctx)
+	done, ended := make(chan struct{}), make(chan struct{})
+	go func() { // this goroutine ends when settled() is called
+		defer close(ended)
+		if f.awaitInterrupt(onItsWay, done) {
+			cancel(ErrInterrupted)
+		}
+	}()
+	return ctx, func() bool {
+		close(done)
+		<-ended
+		interrupted := errors.Is(context.Cause(ctx), ErrInterrupted)
+		cancel(nil)
+		return interrupted
+	}
+}
+
+// awaitInterrupt reports whether a signal interrupts the client before "done" is closed.
+func (f *follower) awaitInterrupt(onItsWay, done <-chan struct{}) bool {
+	for {
+		var late <-chan time.Time
+		if f.pending.frames() != nil {
+			if f.giveUp.IsZero() {
+				f.giveUp = time.Now().Add(signalPatience)
+			}
+			late = time.After(time.Until(f.giveUp))
+		}
+		select {
+		case <-done:
+			return false
+		case <-late:
+			return true
+		case sig := <-f.Signals:
+			select {
+			case <-onItsWay:
+				f.pending.add(nil, sig)
+			default:
+				return true
+			}
+		}
+	}
+}

@@ -1,0 +1,40 @@
+package agentclient
+
+import (
+	"context"
+	"errors"
+	"net"
+	"net/http"
+
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/system/socket"
+)
+
+// TreeAnswer is the agent's answer to a wire.TreeRequest.
+type TreeAnswer struct {
+	As  string // where a receiving agent puts the copy: wire.TreeInside or wire.TreeNamed; empty if the agent sends
+	Sum string // the agent's checksum algorithm, as in wire.TreeRequest
+}
+
+// Tree opens a connection for a copy. ctx limits only the time to connect. Canceling it later does not
+// close the returned connection.
+func (c *Client) Tree(ctx context.Context, req wire.TreeRequest) (net.Conn, TreeAnswer, error) {
+	var a TreeAnswer
+	resp, err := c.upgrade(ctx, http.MethodPost, wire.PathTree, req, wire.UpgradeTree)
+	if err != nil {
+		return nil, a, orTooOld(err, unknownTreeOp, "--in-place")
+	}
+	conn, ok := resp.Body.(net.Conn)
+	if !ok {
+		resp.Body.Close()
+		return nil, a, errors.New("the agent did not upgrade the connection")
+	}
+	if r, ok := conn.(*buffered); ok {
+		socket.WidenBuffer(r.Conn)
+	}
+	a.As, a.Sum = resp.Header.Get(wire.HeaderTreeAs), resp.Header.Get(wire.HeaderTreeSum)
+	return conn, a, nil
+}
+
+// Refusal converts error details from the agent to an error with the matching exit code.
+func Refusal(d wire.ErrorDetail) error { return (&Error{Detail: d}).asFault() }

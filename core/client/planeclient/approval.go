@@ -1,0 +1,111 @@
+package planeclient
+
+import (
+	"context"
+	"errors"
+	"time"
+
+	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/secret"
+)
+
+// Approver is the part of Client that AwaitApproval uses.
+type Approver interface {
+	Enroll(ctx context.Context, r wire.EnrollRequest) (wire.EnrollAnswer, error)
+	// PollEnroll returns an error with the code wire.CodeUnauthorized if the request ended without
+	// approval.
+	PollEnroll(ctx context.Context, poll secret.Text) (wire.EnrollPollAnswer, error)
+}
+
+// ErrNoApprovals means that the plane refused the enrollment request because the gate token is
+// missing or wrong.
+var ErrNoApprovals = errors.New("the plane does not accept enrollment requests without its gate token")
+
+// ApprovalRequest asks a person to admit a machine.
+type ApprovalRequest struct {
+	Installation, Credential secret.Digest
+	Report                   wire.EnrollReport
+	SealedAddress            []byte // see wire.EnrollRequest
+	// Show displays the approval code to a person.
+	Show func(wire.EnrollAnswer)
+	// Notice tells the person about problems while AwaitApproval waits.
+	Notice func(format string, args ...any)
+}
+
+const (
+	// The plane chooses how often to poll and how long the request is valid. The client clamps both values to
+	// these limits.
+	minPoll = time.Second
+	maxPoll = time.Minute
+	maxLife = time.Hour
+	// ApprovalOvertime is how long AwaitApproval keeps polling after the request expires, to allow for clock
+	// skew and a late response.
+	ApprovalOvertime = 30 * time.Second
+)
+
+// AwaitApproval sends an enrollment request and waits until a person has approved or denied it, or until the
+// request has expired.
+func AwaitApproval(ctx context.Context, p Approver, r ApprovalRequest) (wire.EnrollPollAnswer, error) {
+	poll := secret.New("fp_")
+	a, err := p.Enroll(ctx, wire.EnrollRequest{InstallationDigest: r.Installation.Hex(), CredentialDigest: r.Credential.Hex(),
+		PollDigest: poll.Digest().Hex(), Report: r.Report, SealedAddress: r.SealedAddress})
+	if err != nil && fault.Of(err).Code == wire.CodeUnauthorized {
+		return wire.EnrollPollAnswer{}, ErrNoApprovals
+	}
+	if err != nil {
+		return wire.EnrollPollAnswer{}, err
+	}
+	r.Show(a)
+	life := min(time.Duration(a.ExpiresS*float64(time.Second)), maxLife)
+	ctx, cancel := context.WithTimeoutCause(ctx, life+ApprovalOvertime, errRanOut)
+	defer cancel()
+	every := between(a.PollS)
+	failed := false // the last poll got no response
+	for {
+		select {
+		case <-ctx.Done():
+			if errors.Is(context.Cause(ctx), errRanOut) {
+				return wire.EnrollPollAnswer{}, errRanOut
+			}
+			return wire.EnrollPollAnswer{}, ctx.Err()
+		case <-time.After(every):
+		}
+		got, err := p.PollEnroll(ctx, poll)
+		var f *fault.Error
+		switch {
+		case err == nil && got.Status == wire.EnrollApproved:
+			if !wire.IsMachineID(got.Machine) || got.Generation < 1 {
+				return wire.EnrollPollAnswer{}, errors.New("the plane approved the request but did not name the machine")
+			}
+			return got, nil
+		case err == nil:
+			failed = false
+			if got.PollS > 0 {
+				every = between(got.PollS)
+			}
+		case ctx.Err() != nil:
+		case errors.As(err, &f) && f.Code == wire.CodeUnauthorized && failed:
+			return wire.EnrollPollAnswer{}, errOver.WithHint("a response from the plane was lost on the way; even if the machine was already approved, run this command again and approve the new code")
+		case errors.As(err, &f) && f.Code == wire.CodeUnauthorized:
+			return wire.EnrollPollAnswer{}, errOver
+		default:
+			if !failed {
+				r.Notice("%s; trying again", err)
+			}
+			failed = true
+		}
+	}
+}
+
+func between(s float64) time.Duration {
+	return min(max(time.Duration(s*float64(time.Second)), minPoll), maxPoll)
+}
+
+// The plane does not say whether a request was denied or has expired, so errOver covers both.
+var (
+	errOver = fault.New(fault.NeedPerson, "not_approved", "the enrollment request was refused or has expired").
+		WithHint("run this command again to get a new code")
+	errRanOut = fault.New(fault.NeedPerson, "not_approved", "nobody approved the machine in time").
+			WithHint("run this command again to get a new code")
+)

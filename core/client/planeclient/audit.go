@@ -1,0 +1,146 @@
+package planeclient
+
+import (
+	"context"
+	"errors"
+	"net/url"
+	"strconv"
+	"time"
+
+	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/protocol/wire"
+)
+
+// AuditFilter selects audit entries. An entry must match every non-zero field.
+type AuditFilter struct {
+	Since   time.Time
+	Machine string // a machine ID
+	After   uint64 // only entries whose Seq is higher than this
+}
+
+const (
+	// auditPage is how many entries one request asks for.
+	auditPage = 1000
+	// auditFor limits the total time spent fetching the pages of one audit query. A plane could otherwise send
+	// new entries forever.
+	auditFor = time.Hour
+)
+
+// Audit returns all selected entries.
+func (c *Client) Audit(ctx context.Context, f AuditFilter) (wire.Audit, error) {
+	all := wire.Audit{Schema: wire.SchemaAudit}
+	memory := 0
+	var err error
+	all.Head, err = c.EachEntry(ctx, f, func(e wire.AuditEntry, size int) error {
+		memory += size
+		all.Entries = append(all.Entries, e)
+		return kept(memory, "select fewer entries with --since, or print them with fleet audit --jsonl")
+	})
+	return all, err
+}
+
+// EachEntry calls each() for every selected entry, in the order of Seq. `memory` is the entry's approximate size in
+// bytes. EachEntry sends as many requests as necessary, and holds one page of entries in memory. It returns the head
+// of the audit log from the last response. This head is never older than the last entry passed to each().
+func (c *Client) EachEntry(ctx context.Context, f AuditFilter, each func(e wire.AuditEntry, memory int) error) (wire.AuditHead, error) {
+	return c.eachEntry(ctx, f, func(_ wire.AuditHead, e *entry) error { return each(e.AuditEntry, e.memory) })
+}
+
+var errPastHead = errors.New("the entry is newer than the head")
+
+// EachEntryUpToHead is like EachEntry, but first calls begin() with the current head of the audit log. It
+// skips entries that are appended after that head.
+func (c *Client) EachEntryUpToHead(ctx context.Context, f AuditFilter, begin func(wire.AuditHead), each func(e *wire.AuditEntry, memory int) error) error {
+	var first *wire.AuditHead
+	last, err := c.eachEntry(ctx, f, func(head wire.AuditHead, e *entry) error {
+		if first == nil {
+			first = new(head)
+			begin(head)
+		}
+		if head != *first && e.Seq > first.Seq {
+			return errPastHead
+		}
+		return each(&e.AuditEntry, e.memory)
+	})
+	if err != nil && !errors.Is(err, errPastHead) {
+		return err
+	}
+	if first == nil {
+		begin(last)
+	}
+	return nil
+}
+
+// eachEntry passes every entry to each(), along with the audit head from the same response.
+func (c *Client) eachEntry(ctx context.Context, f AuditFilter, each func(wire.AuditHead, *entry) error) (wire.AuditHead, error) {
+	for left := auditFor; ; {
+		began := time.Now()
+		page, err := c.auditPage(ctx, f, min(left, requestFor))
+		if err != nil {
+			return page.Head, err
+		}
+		// Time spent in each() does not count toward the limit, because each() may block while a person reads
+		// the output.
+		if left -= time.Since(began); left <= 0 {
+			return page.Head, fault.New(fault.Failure, wire.CodeTooLarge, "the plane has not sent the whole audit log within %s", auditFor).
+				WithHint("select fewer entries with fleet audit --since")
+		}
+		for _, e := range page.entries {
+			if e.Seq <= f.After {
+				return page.Head, fault.New(fault.Failure, "audit_broken", "the audit log is not valid: the plane sent entry %d after entry %d", e.Seq, f.After)
+			}
+			if err := each(page.Head, &e); err != nil {
+				return page.Head, err
+			}
+			f.After = e.Seq
+		}
+		if len(page.entries) < auditPage {
+			return page.Head, nil
+		}
+	}
+}
+
+type page struct {
+	wire.Audit
+	entries []entry
+}
+
+type entry struct {
+	wire.AuditEntry
+	memory int
+}
+
+// auditPage requests one page of entries.
+func (c *Client) auditPage(ctx context.Context, f AuditFilter, limit time.Duration) (p page, err error) {
+	q := url.Values{"limit": {strconv.Itoa(auditPage)}}
+	if !f.Since.IsZero() {
+		q.Set("since", f.Since.UTC().Format(time.RFC3339Nano))
+	}
+	if f.Machine != "" {
+		q.Set("machine", f.Machine)
+	}
+	if f.After > 0 {
+		q.Set("after", strconv.FormatUint(f.After, 10))
+	}
+	ctx, cancel := context.WithTimeout(ctx, limit)
+	defer cancel()
+	memory := 0
+	err = rows(ctx, c, wire.PathAudit+"?"+q.Encode(), "entries", &p.Audit, func(e wire.AuditEntry, size int) error {
+		if len(p.entries) == auditPage {
+			return fault.New(fault.Failure, "audit_broken", "the plane sent more than the %d audit entries that fleet asked for", auditPage)
+		}
+		size += 256 + 64*len(e.Detail)
+		memory += size
+		p.entries = append(p.entries, entry{e, size})
+		if memory > maxPage {
+			return tooLarge("a page of the plane's audit log", maxPage)
+		}
+		return nil
+	})
+	return p, err
+}
+
+// AuditHead returns the sequence number and hash of the last audit entry.
+func (c *Client) AuditHead(ctx context.Context) (wire.AuditHead, error) {
+	return ask[wire.AuditHead](ctx, c, "GET", wire.PathAuditHead, nil)
+}

@@ -1,0 +1,118 @@
+package planeclient
+
+import (
+	"context"
+	"net/http"
+	"net/url"
+	"slices"
+
+	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/protocol/wire"
+)
+
+// CodeNoBatches is the code of the error for a plane that is too old for batches.
+const CodeNoBatches = "no_batches"
+
+// withoutBatches replaces the "not found" error of a path that every plane with batches has.
+func (c *Client) withoutBatches(err error) error {
+	if err == nil || fault.Of(err).Code != wire.CodeNotFound {
+		return err
+	}
+	return fault.New(fault.Refused, CodeNoBatches, "the plane %s is too old for batches", c.url).WithHint("ask the operator of the plane to update planed")
+}
+
+func batchPath(submitter, id string) string {
+	return wire.PathBatches + "/" + url.PathEscape(submitter) + "/" + url.PathEscape(id)
+}
+
+// OlderAgents returns those of the machines whose agents lack wire.FeatureBatches.
+func (c *Client) OlderAgents(ctx context.Context, machines []string) (map[string]bool, error) {
+	older := map[string]bool{}
+	for part := range slices.Chunk(machines, wire.MaxOrderSupport) {
+		answer, err := ask[wire.OrderSupport](ctx, c, "POST", wire.PathOrderSupport, wire.OrderSupportRequest{Machines: part})
+		if err != nil {
+			return nil, c.withoutBatches(err)
+		}
+		for _, id := range answer.Older {
+			older[id] = true
+		}
+	}
+	return older, nil
+}
+
+// SubmitBatch sends one part of a batch, and returns one result for each of its orders. It retries once if no answer
+// arrives, which is safe because the plane recognizes the orders by their IDs.
+func (c *Client) SubmitBatch(ctx context.Context, s *wire.BatchSubmission) ([]wire.OrderResult, error) {
+	answer, err := ask[wire.BatchSubmitted](ctx, c, "POST", wire.PathBatches, s)
+	if err != nil && fault.Of(err).Code == codeUnreachable && ctx.Err() == nil {
+		answer, err = ask[wire.BatchSubmitted](ctx, c, "POST", wire.PathBatches, s)
+	}
+	if err != nil {
+		return nil, c.withoutBatches(err)
+	}
+	return answer.Results, c.checkResults(answer.Results, len(s.Orders), func(i int) (string, string) { return s.Orders[i].Machine, s.Orders[i].ID })
+}
+
+// SubmitStops sends at most wire.MaxBatchPart stops, and returns one result for each.
+func (c *Client) SubmitStops(ctx context.Context, stops []wire.SealedStop) ([]wire.OrderResult, error) {
+	answer, err := ask[wire.StopsSubmitted](ctx, c, "POST", wire.PathOrderStops, wire.StopSubmissions{Stops: stops})
+	if err != nil {
+		return nil, c.withoutBatches(err)
+	}
+	return answer.Results, c.checkResults(answer.Results, len(stops), func(i int) (string, string) { return stops[i].Machine, stops[i].Order })
+}
+
+// ResultError returns the error of one order of a request, or nil. It is the error that a request for that order alone
+// would return.
+func (c *Client) ResultError(r wire.OrderResult) error {
+	if r.Error == nil {
+		return nil
+	}
+	status := http.StatusConflict
+	switch r.Error.Code {
+	case wire.CodeNotFound:
+		status = http.StatusNotFound
+	case wire.CodeDeleted:
+		status = http.StatusGone
+	case wire.CodeBadRequest:
+		status = http.StatusBadRequest
+	case wire.CodeInternal:
+		status = http.StatusInternalServerError
+	}
+	return c.refused(&http.Response{StatusCode: status}, *r.Error)
+}
+
+// checkResults refuses an answer that is about other orders than the request.
+func (c *Client) checkResults(results []wire.OrderResult, want int, sent func(i int) (machine, id string)) error {
+	mismatch := fault.New(fault.Unreachable, "not_a_plane", "the response from the plane %s is not about the orders that fleet has sent", c.url)
+	if len(results) != want {
+		return mismatch
+	}
+	for i, r := range results {
+		machine, id := sent(i)
+		if r.Error == nil && (r.Order == nil || r.Order.Machine != machine || r.Order.ID != id) {
+			return mismatch
+		}
+	}
+	return nil
+}
+
+// Batches returns the batches with this ID that the caller may see, the latest first. An empty ID selects all.
+func (c *Client) Batches(ctx context.Context, id string) ([]wire.Batch, error) {
+	path := wire.PathBatches
+	if id != "" {
+		path += "?" + url.Values{"id": {id}}.Encode()
+	}
+	answer, err := ask[wire.Batches](ctx, c, "GET", path, nil)
+	return answer.Batches, c.withoutBatches(err)
+}
+
+// Batch returns one batch.
+func (c *Client) Batch(ctx context.Context, submitter, id string) (wire.Batch, error) {
+	return ask[wire.Batch](ctx, c, "GET", batchPath(submitter, id), nil)
+}
+
+// CancelBatch cancels the waiting orders of a batch.
+func (c *Client) CancelBatch(ctx context.Context, submitter, id string) (wire.BatchCancelAnswer, error) {
+	return ask[wire.BatchCancelAnswer](ctx, c, "POST", batchPath(submitter, id)+"/cancel", struct{}{})
+}

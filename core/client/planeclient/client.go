@@ -1,0 +1,391 @@
+// Package planeclient calls the plane's API on behalf of a person or an automation token. It has one method for
+// each endpoint that such callers may use. It can also wait until a person approves a machine (AwaitApproval).
+// Machines use a separate client, which is part of agentd.
+//
+// The client follows no redirects. Planes never send them, and a captive portal must not receive the session
+// token. If a response does not come from a plane, the error says so.
+//
+// A compromised plane must not be able to exhaust the workstation's memory or keep a command busy forever:
+//
+//   - Every wait has a deadline.
+//   - Every response has a size limit. Compressed responses are refused, because a short one can expand to any
+//     amount of data.
+//   - Long lists are read row by row (see rows). Each row has a size limit. If the client returns
+//     the whole list at once, the list has a size limit too.
+//   - Every page of a list must make progress. For example, audit sequence numbers must increase.
+//
+// The package stores nothing, leaves signatures to its caller (SignWith), and does not import SSH.
+package planeclient
+
+import (
+	"bytes"
+	"context"
+	"crypto/tls"
+	"crypto/x509"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"net"
+	"net/http"
+	"net/url"
+	"os"
+	"runtime"
+	"slices"
+	"strings"
+	"syscall"
+	"time"
+
+	"fleet.example/fleet/core/client/proxy"
+	"fleet.example/fleet/core/client/retryafter"
+	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/protocol/roothint"
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/protocol/wire/privacy"
+	"fleet.example/fleet/core/secret"
+	"fleet.example/fleet/core/text/printable"
+)
+
+// SystemRoots selects the trust store of the operating system.
+const SystemRoots = wire.SystemRoots
+
+const (
+	connectFor = 10 * time.Second
+	headerFor  = 30 * time.Second
+	requestFor = time.Minute
+	listFor    = 10 * time.Minute
+
+	maxAnswer  = 4 << 20  // size limit for a successful response, in bytes
+	maxRefusal = 64 << 10 // size limit for an error response, in bytes
+)
+
+// Options configures a Client.
+type Options struct {
+	URL      string      // in any form that wire.PlaneURL accepts
+	RootsPEM string      // PEM certificates; SystemRoots or "" selects the operating system's trust store
+	Token    secret.Text // the token of a login session, or an automation token; can be empty
+	// Automation means that Token comes from a token file. Logging in again does not renew such a token.
+	Automation bool
+	Gate       secret.Text // the gate token, sent when enrolling a machine; can be empty
+	// Context optionally carries a shared connection pool (see Connections.With). It is not used for
+	// cancellation.
+	Context context.Context
+	// Proxy, if set, overrides HTTPS_PROXY and NO_PROXY. Do not use it with shared connections.
+	Proxy *proxy.Setting
+}
+
+// Client is a client for one plane. It is safe for concurrent use.
+type Client struct {
+	url   string
+	token secret.Text
+	auto  bool // the token comes from a token file (Options.Automation)
+	gate  secret.Text
+	http  *http.Client
+	kept  bool // the HTTP transport is shared with other clients (see Connections)
+
+	signer *signer // signs changes to access rights; nil unless SignWith was called
+	signed string  // the signature for a single request; change() sets it on a copy of the client
+}
+
+// New returns a client. It does not connect yet.
+func New(o Options) (*Client, error) {
+	u, err := wire.PlaneURL(o.URL)
+	if err != nil {
+		return nil, fault.Usagef("%q: %s", o.URL, err)
+	}
+	conf := &tls.Config{MinVersion: tls.VersionTLS13}
+	if o.RootsPEM != "" && o.RootsPEM != SystemRoots {
+		conf.RootCAs = x509.NewCertPool()
+		if !conf.RootCAs.AppendCertsFromPEM([]byte(o.RootsPEM)) {
+			return nil, errors.New("the plane's trust roots contain no certificate")
+		}
+	}
+	t, kept := transport(o.Context, u, o.RootsPEM, func() *http.Transport {
+		via := proxy.FromEnv(os.Getenv)
+		if o.Proxy != nil {
+			via = *o.Proxy
+		}
+		conf.NextProtos = slices.Concat(personProtocols, roothint.OfRoots(o.RootsPEM))
+		return via.Apply(&http.Transport{
+			DialContext:            (&net.Dialer{Timeout: connectFor, KeepAlive: 15 * time.Second}).DialContext,
+			TLSClientConfig:        conf,
+			TLSHandshakeTimeout:    connectFor,
+			ResponseHeaderTimeout:  headerFor,
+			IdleConnTimeout:        90 * time.Second,
+			MaxIdleConnsPerHost:    128, // one command sends up to this many requests at the same time
+			MaxResponseHeaderBytes: 64 << 10,
+			DisableCompression:     true,
+		}, o.RootsPEM)
+	})
+	return &Client{url: u, token: o.Token, auto: o.Automation, gate: o.Gate, kept: kept, http: &http.Client{
+		Transport:     t,
+		CheckRedirect: func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse },
+	}}, nil
+}
+
+// URL returns the plane's URL in the form that wire.PlaneURL returns. Login signatures cover the URL in this
+// form.
+func (c *Client) URL() string { return c.url }
+
+// At returns a copy of the client that reaches the plane at a different URL.
+func (c *Client) At(plane string) (*Client, error) {
+	u, err := wire.PlaneURL(plane)
+	if err != nil {
+		return nil, fault.Usagef("%q: %s", plane, err)
+	}
+	n := *c
+	n.url = u
+	return &n, nil
+}
+
+// As returns a copy of the client that authenticates with a different token.
+func (c *Client) As(token secret.Text) *Client {
+	n := *c
+	n.token = token
+	return &n
+}
+
+// Close closes idle connections, unless other clients use them too.
+func (c *Client) Close() {
+	if !c.kept {
+		c.http.CloseIdleConnections()
+	}
+}
+
+// do sends a request and decodes the response into out.
+func (c *Client) do(ctx context.Context, method, path string, in, out any) error {
+	ctx, cancel := context.WithTimeout(ctx, requestFor)
+	defer cancel()
+	resp, err := c.open(ctx, method, path, in)
+	if err != nil {
+		return err
+	}
+	defer resp.Body.Close()
+	r := &io.LimitedReader{R: resp.Body, N: maxAnswer}
+	if out == nil {
+		io.Copy(io.Discard, r)
+		return nil
+	}
+	if err := json.NewDecoder(r).Decode(out); err != nil {
+		if r.N <= 0 {
+			return tooLarge("the plane's response", maxAnswer)
+		}
+		return c.unreadable(ctx, resp, err)
+	}
+	readEnd(resp.Body)
+	return c.checkComplete(out)
+}
+
+// readEnd drains any bytes after the JSON document, because net/http reuses a connection only if the response
+// body was read to EOF.
+func readEnd(body io.Reader) { io.CopyN(io.Discard, body, 64) }
+
+// ask is like do, but returns the response as a T.
+func ask[T any](ctx context.Context, c *Client, method, path string, in any) (answer T, err error) {
+	err = c.do(ctx, method, path, in, &answer)
+	return answer, err
+}
+
+// open sends a request and returns the successful response with an open body. The caller sets the
+// time limit through ctx.
+func (c *Client) open(ctx context.Context, method, path string, in any) (*http.Response, error) {
+	var body io.Reader
+	if in != nil {
+		b, err := json.Marshal(in)
+		if err != nil {
+			return nil, err
+		}
+		body = bytes.NewReader(b)
+	}
+	req, err := http.NewRequestWithContext(ctx, method, c.url+path, body)
+	if err != nil {
+		return nil, err
+	}
+	req.Header.Set("Accept", "application/json")
+	req.Header.Set("Accept-Encoding", "identity")
+	if in != nil {
+		req.Header.Set("Content-Type", "application/json")
+	}
+	if !c.gate.Empty() {
+		req.Header.Set(wire.HeaderGate, c.gate.Reveal())
+	}
+	if c.signed != "" {
+		req.Header.Set(wire.HeaderSignature, c.signed)
+	}
+	if !c.token.Empty() {
+		req.Header.Set("Authorization", "Bearer "+c.token.Reveal())
+	}
+	resp, err := c.send(req)
+	if err != nil {
+		return nil, c.unreachable(err)
+	}
+	if err := c.accept(resp); err != nil {
+		resp.Body.Close()
+		return nil, err
+	}
+	return resp, nil
+}
+
+// accept returns an error unless the response comes from a plane and reports success.
+func (c *Client) accept(resp *http.Response) error {
+	if !isJSON(resp) {
+		return c.notAPlane(resp)
+	}
+	if e := resp.Header.Get("Content-Encoding"); e != "" && e != "identity" {
+		return fault.New(fault.Unreachable, "not_a_plane", "the server at %s compressed its response (%.20s) although fleet does not accept that", c.url, e).
+			WithHint("a plane never compresses its responses, so check for a proxy between this computer and the plane")
+	}
+	if resp.StatusCode == http.StatusOK {
+		return nil
+	}
+	var e wire.Error
+	if err := json.NewDecoder(io.LimitReader(resp.Body, maxRefusal)).Decode(&e); err != nil || e.Error.Code == "" {
+		return c.notAPlane(resp)
+	}
+	return c.refused(resp, e.Error)
+}
+
+func tooLarge(what string, limit int) *fault.Error {
+	return fault.New(fault.Failure, wire.CodeTooLarge, "%s is larger than %d bytes", what, limit)
+}
+
+// unreadable returns the error for a successful response that cannot be decoded.
+func (c *Client) unreadable(ctx context.Context, resp *http.Response, err error) error {
+	if ctx.Err() != nil || errors.Is(err, io.ErrUnexpectedEOF) || isNet(err) {
+		return c.unreachable(fmt.Errorf("the response was cut off: %w", err))
+	}
+	return c.notAPlane(resp)
+}
+
+func (c *Client) checkComplete(out any) error {
+	if complete(out) {
+		return nil
+	}
+	return c.incomplete()
+}
+
+func (c *Client) incomplete() error {
+	return fault.New(fault.Unreachable, "not_a_plane", "the server at %s is not a plane: its response is incomplete", c.url).
+		WithHint("a captive portal or a proxy may have answered, or the plane may be faulty; nothing was stored")
+}
+
+func isNet(err error) bool {
+	var ne net.Error
+	return errors.As(err, &ne)
+}
+
+func isJSON(r *http.Response) bool {
+	t, _, _ := strings.Cut(r.Header.Get("Content-Type"), ";")
+	return strings.TrimSpace(t) == "application/json"
+}
+
+// codeUnreachable is the error code for a request that got no complete response.
+const codeUnreachable = "plane_unreachable"
+
+// unreachable returns the error for a request that got no complete response. Its text contains the
+// cause.
+func (c *Client) unreachable(err error) error {
+	var ue *url.Error
+	if errors.As(err, &ue) {
+		err = ue.Err
+	}
+	if errors.Is(err, context.Canceled) {
+		return err
+	}
+	if cause := proxy.Failure(err); cause != nil {
+		err = cause
+	}
+	e := fault.New(fault.Unreachable, codeUnreachable, "cannot reach the plane %s: %w", c.url, err)
+	e.Hint = privacy.NetworkHint(runtime.GOOS, err)
+	var unknown x509.UnknownAuthorityError
+	var host x509.HostnameError
+	var invalid x509.CertificateInvalidError
+	switch {
+	case errors.Is(err, syscall.ECONNREFUSED):
+		e.Hint = "on the plane's host, check that planed is running: planed status --data DIR"
+	case errors.As(err, &unknown):
+		e.Code = "plane_untrusted"
+		e.Hint = "the certificate is not signed by this plane's root: another server may have answered; if the root has changed, log in again with --ca-pin"
+	case errors.As(err, &host):
+		e.Code = "plane_untrusted"
+		e.Hint = "the certificate is for another host name; use the URL that was given to planed init"
+	case errors.As(err, &invalid) && invalid.Reason == x509.Expired:
+		e.Code = "plane_untrusted"
+		e.Hint = "compare the clock of this computer with the plane's clock"
+	}
+	return e
+}
+
+// notAPlane returns the error for a response that does not come from a plane, such as a captive portal page, a
+// proxy error or a redirect.
+func (c *Client) notAPlane(resp *http.Response) error {
+	what := resp.Header.Get("Content-Type")
+	if what == "" {
+		what = "no content type"
+	}
+	if resp.StatusCode >= 300 && resp.StatusCode < 400 {
+		what = "a redirect"
+	}
+	return fault.New(fault.Unreachable, "not_a_plane", "the server at %s is not a plane: HTTP %d, %.80s", c.url, resp.StatusCode, what).
+		WithHint("a captive portal or a proxy may have answered; open a web page in a browser, or ask the network's administrator")
+}
+
+// DeletedError reports that a machine was deleted, when, and by whom. Requests about a deleted machine fail
+// with an error that wraps a DeletedError.
+type DeletedError struct{ Deleted wire.Deleted }
+
+func (e *DeletedError) Error() string {
+	d := e.Deleted
+	name := d.Machine
+	if d.Name != "" {
+		name = d.Name + " (" + d.Machine + ")"
+	}
+	last := "its credential was never used"
+	if d.LastPresented != nil {
+		last = "its credential was last used at " + d.LastPresented.String()
+	}
+	return fmt.Sprintf("%s was deleted at %s by %s; %s", name, d.At, d.By, last)
+}
+
+// refused converts the plane's error response to an error with an exit code.
+func (c *Client) refused(resp *http.Response, d wire.ErrorDetail) error {
+	msg := d.Message
+	if msg == "" {
+		msg = d.Code
+	}
+	e := &fault.Error{Code: d.Code, Msg: "the plane refused the request: " + msg, Hint: fault.SuggestedBy("the plane", d.Hint), Exit: fault.Failure}
+	switch resp.StatusCode {
+	case http.StatusUnauthorized:
+		e.Code, e.Exit = wire.CodeLoginRequired, fault.NeedPerson
+		e.Msg = "the plane " + c.url + " does not accept this session or token: it is unknown or has expired"
+		e.Hint = "fleet login " + printable.Shell(c.url)
+		if c.auto {
+			e.Msg = "the plane " + c.url + " does not accept this token: it is unknown or has expired"
+			e.Hint = "fleet token add NAME --scope read --expires 30d --out FILE"
+		}
+	case http.StatusNotFound:
+		e.Exit, e.Msg = fault.NotFound, "the plane answered: "+msg
+	case http.StatusGone:
+		e.Exit, e.Msg = fault.NotFound, "the plane answered: "+msg
+		if d.Deleted != nil {
+			gone := &DeletedError{*d.Deleted}
+			e.Msg, e.Err = gone.Error(), gone
+		}
+	case http.StatusForbidden, http.StatusConflict:
+		e.Exit = fault.Refused
+	case http.StatusBadRequest:
+		e.Exit = fault.Usage
+	case http.StatusTooManyRequests, http.StatusServiceUnavailable:
+		e.Exit = fault.Unreachable
+		e.Msg = "the plane cannot answer now: " + msg
+		if s := int(retryafter.Of(resp.Header, 24*time.Hour).Seconds()); s > 0 && e.Hint == "" {
+			e.Hint = fmt.Sprintf("try again in %d seconds", s)
+		}
+	}
+	return e
+}
+
+// Version returns the version of the plane. It needs no token.
+func (c *Client) Version(ctx context.Context) (wire.Version, error) {
+	return ask[wire.Version](ctx, c, "GET", wire.PathVersion, nil)
+}

@@ -1,0 +1,79 @@
+package planeclient
+
+import (
+	"context"
+	"errors"
+	"net/url"
+	"strings"
+
+	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/secret"
+)
+
+// Enroll sends an enrollment request for a machine that is not admitted yet. It needs no token.
+func (c *Client) Enroll(ctx context.Context, r wire.EnrollRequest) (a wire.EnrollAnswer, err error) {
+	err = c.do(ctx, "POST", wire.PathEnroll, r, &a)
+	var f *fault.Error
+	if errors.As(err, &f) && f.Code == wire.CodeLoginRequired {
+		// This request needs no login, so "unauthorized" can only mean a missing or wrong gate
+		// token.
+		err = fault.New(fault.Refused, wire.CodeUnauthorized, "the plane refused the enrollment request: the gate token is missing or wrong")
+	}
+	if err != nil {
+		return a, err
+	}
+	// Do not trust the URL and the approval code that the plane sent, because people will open the URL and paste the
+	// code into a shell.
+	a.URL = c.own(a.URL)
+	code, ok := wire.NormalCode(a.Code)
+	if !ok {
+		return a, c.incomplete()
+	}
+	a.Code = wire.ShowCode(code)
+	return a, nil
+}
+
+// longestPage limits the path and query of a plane-supplied URL, in bytes, so that the URL fits in a QR code.
+const longestPage = 1024
+
+// own rewrites a URL from the plane to point at the host that this client uses, so that a compromised plane
+// cannot send a person elsewhere.
+func (c *Client) own(link string) string {
+	u, err := url.Parse(link)
+	if err != nil || !strings.HasPrefix(u.Path, "/") {
+		return c.url
+	}
+	page := (&url.URL{Path: u.Path, RawPath: u.RawPath, RawQuery: u.RawQuery}).RequestURI()
+	if len(page) > longestPage {
+		return c.url
+	}
+	return c.url + page
+}
+
+// PollEnroll asks whether a person has approved an enrollment request. `poll` is the secret of that request. If
+// the request ended without approval, the error has the code wire.CodeUnauthorized.
+func (c *Client) PollEnroll(ctx context.Context, poll secret.Text) (a wire.EnrollPollAnswer, err error) {
+	as := c.As(poll)
+	err = as.do(ctx, "POST", wire.PathEnrollPoll, struct{}{}, &a)
+	var f *fault.Error
+	if errors.As(err, &f) && f.Code == wire.CodeLoginRequired {
+		err = fault.New(fault.NeedPerson, wire.CodeUnauthorized, "the plane does not know the enrollment request")
+	}
+	return a, err
+}
+
+// LookAtCode returns the enrollment request with this code.
+func (c *Client) LookAtCode(ctx context.Context, code string) (wire.Enrollment, error) {
+	return ask[wire.Enrollment](ctx, c, "POST", wire.PathEnrollmentLook, wire.CodeRequest{Code: code})
+}
+
+// Approve admits the machine whose enrollment request has this code.
+func (c *Client) Approve(ctx context.Context, r wire.CodeRequest) (wire.Enrolled, error) {
+	return ask[wire.Enrolled](ctx, c, "POST", wire.PathEnrollmentApprove, r)
+}
+
+// Deny refuses the enrollment request with this code.
+func (c *Client) Deny(ctx context.Context, code string) (wire.Enrolled, error) {
+	return ask[wire.Enrolled](ctx, c, "POST", wire.PathEnrollmentDeny, wire.CodeRequest{Code: code})
+}

@@ -1,0 +1,199 @@
+package planeclient
+
+import (
+	"context"
+	"net/url"
+	"slices"
+	"strconv"
+	"strings"
+	"sync"
+	"time"
+
+	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/protocol/wire"
+)
+
+// Machines returns the machines that the filter selects, sorted by name and then by ID.
+func (c *Client) Machines(ctx context.Context, f wire.MachineFilter) (wire.Machines, error) {
+	all := []wire.Machine{} // an empty list must encode as [], not null
+	memory := 0
+	m, err := c.EachMachine(ctx, f, func(one wire.Machine, size int) error {
+		memory += size
+		all = append(all, one)
+		return kept(memory, selectFewer)
+	})
+	if err != nil {
+		return wire.Machines{}, err
+	}
+	SortMachines(all)
+	m.Machines = all
+	return m, nil
+}
+
+// Places returns only the names and IDs of the machines that the filter selects.
+func (c *Client) Places(ctx context.Context, f wire.MachineFilter) (all []wire.MachinePlace, err error) {
+	memory := 0
+	_, err = c.EachMachine(ctx, f, func(m wire.Machine, _ int) error {
+		memory += 128 + len(m.Name)
+		all = append(all, wire.MachinePlace{Name: strings.Clone(m.Name), ID: strings.Clone(m.ID)}) // clone the strings, so that they do not keep the whole JSON row in memory
+		return kept(memory, selectFewer)
+	})
+	return all, err
+}
+
+const selectFewer = "select fewer machines, for example with --selector"
+
+// SortMachines sorts machines by name and then by ID.
+func SortMachines(m []wire.Machine) {
+	slices.SortFunc(m, func(a, b wire.Machine) int {
+		return wire.MachinePlace{Name: a.Name, ID: a.ID}.Compare(wire.MachinePlace{Name: b.Name, ID: b.ID})
+	})
+}
+
+// EachMachine is like EachPage, but calls each() once per machine. `memory` is the machine record's approximate
+// size in bytes. `head` is the last response without its list of machines.
+func (c *Client) EachMachine(ctx context.Context, f wire.MachineFilter, each func(m wire.Machine, memory int) error) (head wire.Machines, err error) {
+	err = c.eachPage(ctx, f, func(p *machinePage) error {
+		for _, m := range p.Machines.Machines {
+			if err := each(m, p.memory/len(p.Machines.Machines)); err != nil {
+				return err
+			}
+		}
+		head = p.Machines
+		head.Machines = nil
+		return nil
+	})
+	return head, err
+}
+
+// EachPage passes the selected machines to each() one page at a time, sorted by name and ID. There is always at
+// least one page. A machine that is renamed during the listing can appear twice or not at all. `memory` is the
+// page's approximate size in bytes.
+//
+// Older planes neither paginate nor sort by name. EachPage then sorts the machines itself, in batches of about
+// 100,000.
+func (c *Client) EachPage(ctx context.Context, f wire.MachineFilter, each func(page wire.Machines, memory int) error) error {
+	return c.eachPage(ctx, f, func(p *machinePage) error {
+		doc := p.Machines
+		doc.Paged, doc.Next = false, ""
+		return each(doc, p.memory)
+	})
+}
+
+// sortMemory is the memory limit, in bytes, for sorting machines locally when the plane is too old to sort
+// them.
+const sortMemory = 256 << 20
+
+// machinePage is one fetched page of the machine list.
+type machinePage struct {
+	wire.Machines
+	memory int // approximate size of the page in memory, in bytes
+	took   time.Duration
+	err    error
+}
+
+// eachPage fetches the next page while each() handles the current one. Time spent in each(), for example while it
+// writes to a pager, does not count toward the time limit for the requests.
+func (c *Client) eachPage(ctx context.Context, f wire.MachineFilter, each func(*machinePage) error) error {
+	var ahead sync.WaitGroup
+	defer ahead.Wait()
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	basic, full := machineQueries(f)
+	page := c.fetchPage(ctx, f, full, listFor, each)
+	if e := fault.Of(page.err); e != nil && e.Exit == fault.Usage && page.Schema == "" && len(full) > len(basic) {
+		page = c.fetchPage(ctx, f, basic, listFor, each) // an older plane refuses unknown parameters
+	}
+	var after wire.MachinePlace
+	for left := listFor; page.err == nil; ahead.Wait() {
+		current := page
+		if current.Next == "" {
+			return each(current)
+		}
+		next, ok := wire.ParseMachinePlace(current.Next)
+		if !ok || next.Compare(after) <= 0 {
+			return fault.New(fault.Unreachable, "not_a_plane", "the plane %s sent pages that are not in ascending order", c.url)
+		}
+		after, left = next, left-current.took
+		full.Set("after", current.Next)
+		ahead.Go(func() { page = c.fetchPage(ctx, f, full, left, nil) })
+		if err := each(current); err != nil {
+			return err
+		}
+	}
+	return page.err
+}
+
+// machineQueries returns two queries for the first request. Every plane accepts `basic`. `full` adds pagination
+// and the filters that only newer planes support.
+func machineQueries(f wire.MachineFilter) (basic, full url.Values) {
+	basic, full = url.Values{}, url.Values{}
+	selector, _, _ := wire.SplitSelector(f.Selector) // fetchPage reports the error
+	for k, v := range map[string]string{
+		"match": f.Match, "selector": selector, "presence": f.Presence,
+		"lifecycle": f.Lifecycle, "blocker": f.Blocker, "agent_version": f.AgentVersion,
+	} {
+		if v != "" {
+			basic.Set(k, v)
+			full.Set(k, v)
+		}
+	}
+	if f.Owner != "" {
+		full.Set("owner", f.Owner)
+	}
+	if f.Readiness != "" {
+		full.Set("readiness", f.Readiness)
+	}
+	if f.Accepting != nil {
+		full.Set("accepting", strconv.FormatBool(*f.Accepting))
+	}
+	if f.Match == "" {
+		full.Set("limit", strconv.Itoa(wire.MaxPage))
+	}
+	return basic, full
+}
+
+// fetchPage sends one request. If an older plane answers with a list that exceeds sortMemory, fetchPage splits
+// the list into batches, returns the last batch and passes the earlier ones to overflow(). If overflow is nil,
+// the response must fit within maxPage.
+func (c *Client) fetchPage(ctx context.Context, f wire.MachineFilter, q url.Values, limit time.Duration, overflow func(*machinePage) error) *machinePage {
+	local, err := newLocalFilter(f)
+	if err != nil {
+		return &machinePage{err: err}
+	}
+	ctx, cancel := context.WithTimeout(ctx, limit)
+	defer cancel()
+	p, began := &machinePage{}, time.Now()
+	list := &p.Machines.Machines
+	if q.Has("after") {
+		*list = make([]wire.Machine, 0, wire.MaxPage)
+	}
+	p.err = rows(ctx, c, strings.TrimSuffix(wire.PathMachines+"?"+q.Encode(), "?"), "machines", &p.Machines, func(m wire.Machine, size int) error {
+		if !complete(&m) {
+			return c.incomplete()
+		}
+		if !local.match(&m) {
+			return nil
+		}
+		*list = append(*list, m)
+		p.memory += memoryOf(&m, size)
+		if p.memory > maxPage && (p.Paged || overflow == nil) {
+			return tooLarge("a page of the plane's list", maxPage)
+		}
+		if p.memory < sortMemory {
+			return nil
+		}
+		SortMachines(*list)
+		err := overflow(p)
+		*list, p.memory = nil, 0
+		return err
+	})
+	SortMachines(*list)
+	p.took = time.Since(began)
+	return p
+}
+
+// memoryOf estimates how many bytes m occupies in memory. `size` is the length of its JSON.
+func memoryOf(m *wire.Machine, size int) int {
+	return size + 1<<10 + 128*(len(m.Labels)+len(m.Facts)+len(m.Readiness.Blockers)) + 16*len(m.Agent.Answers)
+}

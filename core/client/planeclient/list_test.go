@@ -1,0 +1,63 @@
+package planeclient
+
+import (
+	"encoding/json"
+	"fmt"
+	"net/http"
+	"sync"
+	"testing"
+
+	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/protocol/wire"
+)
+
+func TestPagesMustMakeProgress(t *testing.T) {
+	for _, next := range []string{"web/" + oneID, "nonsense"} {
+		c := &Client{url: "https://plane", http: &http.Client{Transport: answering(fmt.Sprintf(`{"schema":%q,"paged":true,"machines":[],"next":%q}`, wire.SchemaMachines, next))}}
+		if _, err := c.Machines(t.Context(), wire.MachineFilter{}); err == nil || fault.Of(err).Code != "not_a_plane" {
+			t.Errorf("%s: %v", next, err)
+		}
+	}
+}
+
+func TestResolveRefusesAnotherMachine(t *testing.T) {
+	for word, ok := range map[string]bool{"web": true, oneID: true, "db": false, otherID: false} {
+		doc := fmt.Sprintf(`{"schema":%q,"found":[{"word":%q,"machine":{"id":%q,"name":"web"}}]}`, wire.SchemaResolved, word, oneID)
+		c := &Client{url: "https://plane", http: &http.Client{Transport: answering(doc)}}
+		if _, err := c.Resolve(t.Context(), []string{word}); (err == nil) != ok {
+			t.Errorf("%s: %v", word, err)
+		}
+	}
+}
+
+func TestDeleterReportsEachMachine(t *testing.T) {
+	d := client(t, func(w http.ResponseWriter, r *http.Request) {
+		w.Header().Set("Content-Type", "application/json")
+		var req wire.DeletionsRequest
+		if json.NewDecoder(r.Body).Decode(&req) != nil || len(req.Machines) > wire.MaxDeletions {
+			w.WriteHeader(http.StatusForbidden)
+			fmt.Fprint(w, `{"error":{"code":"forbidden"}}`)
+			return
+		}
+		var doc wire.Deletions
+		for _, id := range req.Machines {
+			if id != otherID {
+				doc.Deleted = append(doc.Deleted, wire.DeleteAnswer{Machine: id})
+			}
+		}
+		json.NewEncoder(w).Encode(doc)
+	}).Deleter()
+	var group sync.WaitGroup
+	defer group.Wait()
+	for range 3 * wire.MaxDeletions {
+		group.Go(func() {
+			id := wire.NewMachineID()
+			if a, err := d.Delete(t.Context(), id); err != nil || a.Machine != id {
+				t.Error(a, err)
+			}
+		})
+	}
+	if _, err := d.Delete(t.Context(), otherID); err == nil || fault.Of(err).Exit != fault.Refused {
+		t.Error(err)
+	}
+}

@@ -1,0 +1,67 @@
+package planeclient
+
+import (
+	"slices"
+	"strings"
+
+	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/text/nameset"
+)
+
+// localFilter is the part of a filter that the client applies, because some or all planes do not.
+type localFilter struct {
+	wire.MachineFilter
+	facts         wire.Selector
+	sets          []wire.LabelSet
+	names, except NameSet
+}
+
+func newLocalFilter(f wire.MachineFilter) (*localFilter, error) {
+	l := &localFilter{MachineFilter: f, names: NewNameSet(strings.Fields(f.Names)), except: NewNameSet(strings.Fields(f.Except))}
+	var err error
+	if l.facts, err = wire.ParseFactConditions(f.Facts); err != nil {
+		return nil, fault.Usagef("--fact: %s", err)
+	}
+	if _, l.sets, err = wire.SplitSelector(f.Selector); err != nil {
+		return nil, fault.Usagef("--selector: %s", err)
+	}
+	return l, nil
+}
+
+func (l *localFilter) match(m *wire.Machine) bool {
+	switch {
+	case l.Accepting != nil && m.Accepting != *l.Accepting,
+		l.Owner != "" && m.Owner != l.Owner,
+		l.Readiness != "" && m.Readiness.State != l.Readiness,
+		l.Names != "" && !l.names.Has(m.Name, m.ID),
+		l.except.Has(m.Name, m.ID),
+		slices.ContainsFunc(l.sets, func(s wire.LabelSet) bool { return !s.Match(m.Labels) }):
+		return false
+	}
+	return l.facts.Match(m.Facts)
+}
+
+// NameSet holds exact names, IDs, and patterns for names.
+type NameSet struct {
+	exact    map[string]bool
+	patterns []string
+}
+
+// NewNameSet returns the set of the results of nameset.Expand.
+func NewNameSet(words []string) NameSet {
+	s := NameSet{exact: map[string]bool{}}
+	for _, word := range words {
+		if nameset.IsPattern(word) {
+			s.patterns = append(s.patterns, word)
+		} else {
+			s.exact[word] = true
+		}
+	}
+	return s
+}
+
+// Has reports whether a machine is in the set.
+func (s NameSet) Has(name, id string) bool {
+	return s.exact[name] || s.exact[id] || slices.ContainsFunc(s.patterns, func(p string) bool { return nameset.Match(p, name) })
+}

@@ -1,0 +1,49 @@
+package planeclient
+
+import (
+	"context"
+	"errors"
+
+	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/protocol/wire"
+)
+
+// Challenge returns the nonce that is needed to sign a login or a change to access rights.
+func (c *Client) Challenge(ctx context.Context) (wire.ChallengeAnswer, error) {
+	return ask[wire.ChallengeAnswer](ctx, c, "POST", wire.PathChallenge, nil)
+}
+
+// Login starts a login session with a signed challenge.
+func (c *Client) Login(ctx context.Context, r wire.LoginRequest) (a wire.LoginAnswer, err error) {
+	err = c.do(ctx, "POST", wire.PathLogin, r, &a)
+	var f *fault.Error
+	if errors.As(err, &f) && f.Code == wire.CodeLoginRequired {
+		f.Code = wire.CodeUnauthorized
+		f.Msg = "the plane " + c.url + " does not know this key"
+		f.Hint = "ask an owner for an invitation and log in with --invite-file"
+		if r.Invite != "" {
+			f.Hint = "the invitation is unknown, has expired or was used already; ask for a new one"
+		}
+	}
+	return a, err
+}
+
+// Logout ends the client's login session.
+func (c *Client) Logout(ctx context.Context) error {
+	return c.do(ctx, "POST", wire.PathLogout, nil, nil)
+}
+
+// Whoami returns the authenticated caller: a person or an automation token.
+func (c *Client) Whoami(ctx context.Context) (wire.Whoami, error) {
+	return ask[wire.Whoami](ctx, c, "GET", wire.PathWhoami, nil)
+}
+
+// WebLink returns a single-use link that signs the person in to the plane's web pages.
+func (c *Client) WebLink(ctx context.Context) (wire.WebLink, error) {
+	l, err := ask[wire.WebLink](ctx, c, "POST", wire.PathWebLinks, struct{}{})
+	if err == nil {
+		l.URL = c.own(l.URL)
+		l.PagesURL, _ = wire.PlaneURL(l.PagesURL) // "" unless it is a valid URL
+	}
+	return l, err
+}

@@ -1,0 +1,89 @@
+package planeclient
+
+import (
+	"context"
+	"errors"
+	"net/url"
+	"time"
+
+	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/protocol/wire"
+)
+
+// Admit registers a machine with the plane.
+func (c *Client) Admit(ctx context.Context, r wire.AdmitRequest) (wire.AdmitAnswer, error) {
+	return ask[wire.AdmitAnswer](ctx, c, "POST", wire.PathMachines, r)
+}
+
+func machinePath(id string) string { return wire.PathMachines + "/" + url.PathEscape(id) }
+
+// askMachine sends a request about one machine and returns the machine. It refuses a response about
+// another machine, because fleet could otherwise run the person's next command on that machine.
+func (c *Client) askMachine(ctx context.Context, method, id, action string, in any) (wire.Machine, error) {
+	m, err := ask[wire.Machine](ctx, c, method, machinePath(id)+action, in)
+	return m, c.checkMachine(id, m.ID, err)
+}
+
+func (c *Client) checkMachine(asked, got string, err error) error {
+	var gone *DeletedError
+	if errors.As(err, &gone) { // verify the ID in a "deleted" error too, because that error makes fleet remove a link
+		got = gone.Deleted.Machine
+	}
+	if (err == nil || gone != nil) && got != asked {
+		err = fault.New(fault.Unreachable, "not_a_plane", "the response from the plane %s is about machine %s, not %s", c.url, got, asked)
+	}
+	return err
+}
+
+// Machine returns one machine by its ID. If the machine was deleted, the error wraps a
+// *DeletedError.
+func (c *Client) Machine(ctx context.Context, id string) (wire.Machine, error) {
+	return c.askMachine(ctx, "GET", id, "", nil)
+}
+
+// Rename sets the display name of a machine.
+func (c *Client) Rename(ctx context.Context, id, name string) (wire.Machine, error) {
+	return c.askMachine(ctx, "POST", id, "/rename", wire.RenameRequest{Name: name})
+}
+
+// Label sets and removes labels of a machine.
+func (c *Client) Label(ctx context.Context, id string, r wire.LabelRequest) (wire.Machine, error) {
+	return c.askMachine(ctx, "POST", id, "/labels", r)
+}
+
+// Ask queues a request for a machine. The plane delivers it at the machine's next check. `kind` is one of the
+// wire.Request constants.
+func (c *Client) Ask(ctx context.Context, id, kind string) (wire.Machine, error) {
+	return c.askMachine(ctx, "POST", id, "/requests", wire.AskRequest{Kind: kind})
+}
+
+// AskForLog asks a machine to upload the last lines of its log.
+func (c *Client) AskForLog(ctx context.Context, id string, lines int) (wire.Machine, error) {
+	return c.askMachine(ctx, "POST", id, "/requests", wire.AskRequest{Kind: wire.RequestLogs, Lines: lines})
+}
+
+// Log returns the machine's most recently uploaded log.
+func (c *Client) Log(ctx context.Context, id string) (wire.Log, error) {
+	log, err := ask[wire.Log](ctx, c, "GET", machinePath(id)+"/log", nil)
+	return log, c.checkMachine(id, log.Machine, err)
+}
+
+// AskToRotate asks a machine to rotate its credential. If a rotation request is already pending, the plane
+// keeps it. If the credential is younger than olderThan, the plane stores no request. `kind` is "bearer" or
+// "mtls", or "" to keep the current credential kind.
+func (c *Client) AskToRotate(ctx context.Context, id string, olderThan time.Duration, kind string) (wire.Machine, error) {
+	return c.askMachine(ctx, "POST", id, "/requests", wire.AskRequest{Kind: wire.ScopeRotate, OlderThanS: olderThan.Seconds(), CredentialKind: kind})
+}
+
+// Delete deletes a machine. The plane no longer accepts the machine's credential. The machine can
+// be admitted again.
+func (c *Client) Delete(ctx context.Context, id string) (wire.DeleteAnswer, error) {
+	a, err := ask[wire.DeleteAnswer](ctx, c, "DELETE", machinePath(id), nil)
+	return a, c.checkMachine(id, a.Machine, err)
+}
+
+// Transfer changes a machine's owner.
+func (c *Client) Transfer(ctx context.Context, id string, r wire.TransferRequest) (wire.Machine, error) {
+	m, err := askChange[wire.Machine](ctx, c, "POST", machinePath(id)+"/transfer", r)
+	return m, c.checkMachine(id, m.ID, err)
+}

@@ -1,0 +1,91 @@
+package planeclient
+
+import (
+	"context"
+	"net/url"
+	"slices"
+	"strings"
+
+	"fleet.example/fleet/core/protocol/wire"
+)
+
+// Names returns up to wire.MaxPage machine names that start with prefix, in sorted order. Invalid names are
+// dropped, so the result is safe to use in a shell. Older planes answer with wire.CodeNotFound.
+func (c *Client) Names(ctx context.Context, prefix string) (wire.Words, error) {
+	return c.words(ctx, wire.PathNames, prefix, func(word string) bool { return wire.CheckName(word) == nil })
+}
+
+// Labels returns the label keys that start with prefix. If prefix contains "=", it returns KEY=VALUE pairs
+// instead. The same limits apply as for Names.
+func (c *Client) Labels(ctx context.Context, prefix string) (wire.Words, error) {
+	return c.words(ctx, wire.PathLabels, prefix, func(word string) bool {
+		key, value, _ := strings.Cut(word, "=")
+		return wire.CheckName(key) == nil && wire.CheckLabelValue(value) == nil
+	})
+}
+
+func (c *Client) words(ctx context.Context, path, prefix string, valid func(string) bool) (wire.Words, error) {
+	w, err := ask[wire.Words](ctx, c, "GET", path+"?prefix="+url.QueryEscape(prefix), nil)
+	w.Words = slices.DeleteFunc(w.Words, func(word string) bool { return !valid(word) })
+	return w, err
+}
+
+// Resolve looks up many machines at once. Each word is an ID, a name or a name prefix. The result contains
+// only the words that match exactly one machine. Long lists are split into requests of wire.MaxResolve words.
+// Older planes answer with wire.CodeNotFound.
+func (c *Client) Resolve(ctx context.Context, words []string) (map[string]wire.Machine, error) {
+	ctx, cancel := context.WithTimeout(ctx, requestFor)
+	defer cancel()
+	found, memory := make(map[string]wire.Machine, len(words)), 0
+	for part := range slices.Chunk(words, wire.MaxResolve) {
+		resp, err := c.open(ctx, "POST", wire.PathResolve, wire.ResolveRequest{Words: part})
+		if err != nil {
+			return nil, err
+		}
+		err = readRows(ctx, c, resp, "found", new(wire.Resolved), func(r wire.ResolvedWord, size int) error {
+			m := r.Machine
+			if fits := m.ID == r.Word || !wire.IsMachineID(r.Word) && strings.HasPrefix(m.Name, r.Word); !fits || !complete(&m) {
+				return c.incomplete()
+			}
+			found[r.Word] = m
+			memory += memoryOf(&m, size)
+			return kept(memory, "name fewer machines")
+		})
+		if err != nil {
+			return nil, err
+		}
+	}
+	return found, nil
+}
+
+// Overview summarizes the problems that need a person's attention. Older planes answer with wire.CodeNotFound.
+func (c *Client) Overview(ctx context.Context) (wire.Overview, error) {
+	return ask[wire.Overview](ctx, c, "GET", wire.PathOverview, nil)
+}
+
+// Signers returns what the machines with these IDs last reported about their signers, by ID. It omits the machines
+// that the plane does not know. Older planes answer with wire.CodeBadRequest or wire.CodeNotFound.
+func (c *Client) Signers(ctx context.Context, ids []string) (map[string]wire.MachineSigners, error) {
+	ctx, cancel := context.WithTimeout(ctx, requestFor)
+	defer cancel()
+	found := make(map[string]wire.MachineSigners, len(ids))
+	memory := 0
+	for part := range slices.Chunk(ids, wire.MaxResolve) {
+		resp, err := c.open(ctx, "POST", wire.PathResolve, wire.ResolveRequest{Words: part, Signers: true})
+		if err != nil {
+			return nil, err
+		}
+		err = readRows(ctx, c, resp, "found", new(wire.Resolved), func(r wire.ResolvedWord, size int) error {
+			if r.Machine.ID != r.Word || r.Signers == nil {
+				return c.incomplete()
+			}
+			found[r.Word] = *r.Signers
+			memory += memoryOf(&r.Machine, size)
+			return kept(memory, "name fewer machines")
+		})
+		if err != nil {
+			return nil, err
+		}
+	}
+	return found, nil
+}

@@ -1,0 +1,123 @@
+package planeclient
+
+import (
+	"context"
+	"math"
+	"net/url"
+	"strconv"
+
+	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/protocol/wire"
+)
+
+func orderPath(machine, id string) string {
+	return wire.PathOrders + "/" + url.PathEscape(machine) + "/" + url.PathEscape(id)
+}
+
+// SubmitOrder submits an order to the plane, and retries once if no answer arrives. The retry is safe, because
+// the plane recognizes a repeated order by its ID and returns the existing record.
+func (c *Client) SubmitOrder(ctx context.Context, s *wire.OrderSubmission) (wire.OrderRecord, error) {
+	for again := false; ; again = true {
+		o, err := c.askOrder(ctx, "POST", wire.PathOrders, s, s.Machine, s.ID)
+		if f := fault.Of(err); err == nil || again || f.Code != codeUnreachable || ctx.Err() != nil {
+			return o, err
+		}
+	}
+}
+
+// Order returns one order.
+func (c *Client) Order(ctx context.Context, machine, id string) (wire.OrderRecord, error) {
+	return c.askOrder(ctx, "GET", orderPath(machine, id), nil, machine, id)
+}
+
+// CancelOrder cancels an order that is still waiting.
+func (c *Client) CancelOrder(ctx context.Context, machine, id string) (wire.OrderRecord, error) {
+	return c.askOrder(ctx, "POST", orderPath(machine, id)+"/cancel", struct{}{}, machine, id)
+}
+
+// askOrder sends a request about one order. It refuses an answer about another order.
+func (c *Client) askOrder(ctx context.Context, method, path string, in any, machine, id string) (wire.OrderRecord, error) {
+	o, err := ask[wire.OrderRecord](ctx, c, method, path, in)
+	if err == nil && (o.Machine != machine || o.ID != id) {
+		return o, fault.New(fault.Unreachable, "not_a_plane", "the response from the plane %s is about order %s of machine %s, not about order %s of machine %s",
+			c.url, o.ID, o.Machine, id, machine)
+	}
+	return o, c.withoutOrders(ctx, err)
+}
+
+// withoutOrders replaces a "not found" error with a clearer one if the plane is too old to support orders.
+// Otherwise it returns err unchanged.
+func (c *Client) withoutOrders(ctx context.Context, err error) error {
+	if f := fault.Of(err); err == nil || f.Code != wire.CodeNotFound {
+		return err
+	}
+	if _, lerr := c.ordersPage(ctx, wire.OrderFilter{ID: "any"}, func(wire.OrderRecord, int) error { return nil }); lerr == nil || fault.Of(lerr).Code != wire.CodeNotFound {
+		return err
+	}
+	return errNoOrders(c.url)
+}
+
+func errNoOrders(url string) error {
+	return fault.New(fault.Refused, "no_orders", "the plane %s is too old for orders", url).WithHint("ask the operator of the plane to update planed")
+}
+
+// EachOrder calls each() for every order that the filter selects, newest first. `memory` is the order's
+// approximate size in bytes.
+func (c *Client) EachOrder(ctx context.Context, f wire.OrderFilter, each func(o wire.OrderRecord, memory int) error) error {
+	ctx, cancel := context.WithTimeout(ctx, listFor)
+	defer cancel()
+	for before := uint64(math.MaxUint64); ; {
+		next, err := c.ordersPage(ctx, f, each)
+		number, _ := strconv.ParseUint(next, 10, 64) // a malformed value gives 0 or MaxUint64; both are refused below
+		switch {
+		case err != nil && fault.Of(err).Code == wire.CodeNotFound:
+			return errNoOrders(c.url)
+		case err != nil || next == "":
+			return err
+		case number == 0 || number >= before:
+			return fault.New(fault.Unreachable, "not_a_plane", "the plane %s sent pages of orders that are not in descending order", c.url)
+		}
+		before, f.After = number, next
+	}
+}
+
+func (c *Client) ordersPage(ctx context.Context, f wire.OrderFilter, each func(o wire.OrderRecord, memory int) error) (next string, err error) {
+	q := url.Values{}
+	for k, v := range map[string]string{"machine": f.Machine, "id": f.ID, "state": f.State, "submitter": f.Submitter, "batch": f.Batch, "after": f.After} {
+		if v != "" {
+			q.Set(k, v)
+		}
+	}
+	if !f.Since.IsZero() {
+		q.Set("since", f.Since.String())
+	}
+	if !f.EndedSince.IsZero() {
+		q.Set("ended_since", f.EndedSince.String())
+	}
+	if f.Failed {
+		q.Set("failed", "true")
+	}
+	path := wire.PathOrders
+	if len(q) > 0 {
+		path += "?" + q.Encode()
+	}
+	var head wire.Orders
+	err = rows(ctx, c, path, "orders", &head, func(o wire.OrderRecord, size int) error {
+		if err := c.checkComplete(&o); err != nil {
+			return err
+		}
+		return each(o, size+1<<10)
+	})
+	return head.Next, err
+}
+
+// Orders returns all orders that the filter selects, newest first.
+func (c *Client) Orders(ctx context.Context, f wire.OrderFilter) ([]wire.OrderRecord, error) {
+	all, memory := []wire.OrderRecord{}, 0
+	err := c.EachOrder(ctx, f, func(o wire.OrderRecord, size int) error {
+		memory += size
+		all = append(all, o)
+		return kept(memory, "select fewer orders, for example with --since, or print them with --jsonl")
+	})
+	return all, err
+}

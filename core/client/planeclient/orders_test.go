@@ -1,0 +1,76 @@
+package planeclient
+
+import (
+	"fmt"
+	"net/http"
+	"testing"
+
+	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/protocol/wire"
+)
+
+func orderJSON(machine, id string) string {
+	return fmt.Sprintf(`{"id":%q,"machine":%q,"state":"waiting"}`, id, machine)
+}
+
+func TestOrderIsSentAgainAfterLostAnswer(t *testing.T) {
+	requests := 0
+	c := client(t, func(w http.ResponseWriter, _ *http.Request) {
+		if requests++; requests == 1 {
+			panic(http.ErrAbortHandler) // simulate a connection that breaks after the plane has stored the order
+		}
+		w.Header().Set("Content-Type", "application/json")
+		fmt.Fprint(w, orderJSON(oneID, "nightly"))
+	})
+	o, err := c.SubmitOrder(t.Context(), &wire.OrderSubmission{Machine: oneID, ID: "nightly"})
+	if err != nil || o.State != wire.OrderWaiting || requests != 2 {
+		t.Errorf("%+v, %v, %d requests", o, err, requests)
+	}
+}
+
+func TestAnswerAboutAnotherOrderIsRefused(t *testing.T) {
+	answer := ""
+	c := client(t, func(w http.ResponseWriter, _ *http.Request) {
+		w.Header().Set("Content-Type", "application/json")
+		fmt.Fprint(w, answer)
+	})
+	for _, answer = range []string{orderJSON(otherID, "nightly"), orderJSON(oneID, "weekly"), orderJSON(oneID, "x; reboot"), `{}`} {
+		if _, err := c.Order(t.Context(), oneID, "nightly"); err == nil || fault.Of(err).Code != "not_a_plane" {
+			t.Errorf("%s: %v", answer, err)
+		}
+	}
+}
+
+func TestPlaneWithoutOrdersIsNamed(t *testing.T) {
+	c := client(t, func(w http.ResponseWriter, _ *http.Request) {
+		w.Header().Set("Content-Type", "application/json")
+		w.WriteHeader(http.StatusNotFound)
+		fmt.Fprint(w, `{"error":{"code":"not_found","message":"no such path"}}`)
+	})
+	_, show := c.Order(t.Context(), oneID, "nightly")
+	_, list := c.Orders(t.Context(), wire.OrderFilter{})
+	_, submit := c.SubmitOrder(t.Context(), &wire.OrderSubmission{Machine: oneID, ID: "nightly"})
+	for _, err := range []error{show, list, submit} {
+		if fault.Of(err) == nil || fault.Of(err).Code != "no_orders" {
+			t.Error(err)
+		}
+	}
+}
+
+func TestOrdersOfAllPagesAreListed(t *testing.T) {
+	next := map[string]string{"": "7", "7": "3", "3": ""}
+	c := client(t, func(w http.ResponseWriter, r *http.Request) {
+		after := r.URL.Query().Get("after")
+		w.Header().Set("Content-Type", "application/json")
+		fmt.Fprintf(w, `{"schema":%q,"next":%q,"orders":[%s]}`, wire.SchemaOrders, next[after], orderJSON(oneID, "after-"+after))
+	})
+	all, err := c.Orders(t.Context(), wire.OrderFilter{})
+	if err != nil || len(all) != 3 || all[2].ID != "after-3" {
+		t.Errorf("%+v, %v", all, err)
+	}
+	for _, next["3"] = range []string{"7", "3", "8", "x"} {
+		if _, err := c.Orders(t.Context(), wire.OrderFilter{}); err == nil {
+			t.Errorf("page %q is accepted after page 3", next["3"])
+		}
+	}
+}

@@ -1,0 +1,167 @@
+package planeclient
+
+import (
+	"cmp"
+	"context"
+	"crypto/sha256"
+	"crypto/subtle"
+	"crypto/tls"
+	"crypto/x509"
+	"encoding/hex"
+	"encoding/pem"
+	"errors"
+	"fmt"
+	"net"
+	"net/http"
+	"os"
+	"slices"
+	"strings"
+	"sync/atomic"
+
+	"fleet.example/fleet/core/client/proxy"
+	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/protocol/roothint"
+	"fleet.example/fleet/core/protocol/wire"
+)
+
+// ParsePin parses a pin of the form sha256:HEX.
+func ParsePin(s string) ([sha256.Size]byte, error) {
+	var pin [sha256.Size]byte
+	digits, ok := strings.CutPrefix(strings.TrimSpace(s), "sha256:")
+	b, err := hex.DecodeString(digits)
+	if !ok || err != nil || len(b) != len(pin) {
+		return pin, fault.Usagef("%q is not a pin of the form sha256:HEX with 64 hexadecimal digits", s)
+	}
+	copy(pin[:], b)
+	return pin, nil
+}
+
+// VerifyPin connects to a plane for the first time, trusting only the pin (hash) of its root key. The plane's
+// certificate chain must include the pinned root, verify against it, and be valid for the URL's host. VerifyPin
+// returns the root certificate as PEM, for later connections.
+func VerifyPin(ctx context.Context, plane, pin string) (rootsPEM string, err error) {
+	return VerifyPinVia(ctx, plane, pin, proxy.FromEnv(os.Getenv))
+}
+
+// VerifyPinVia is like VerifyPin, but ignores HTTPS_PROXY and NO_PROXY and uses the given setting.
+func VerifyPinVia(ctx context.Context, plane, pin string, via proxy.Setting) (rootsPEM string, err error) {
+	rootsPEM, err = verifyPin(ctx, plane, pin, via, personProtocols)
+	if f := fault.Of(err); f == nil || f.Code != "plane_pin_mismatch" {
+		return rootsPEM, err
+	}
+	// A plane with --tls-cert presents the certificate of its own CA only on request.
+	own, ownErr := verifyPin(ctx, plane, pin, via, slices.Concat(personProtocols, []string{roothint.Any}))
+	if ownErr != nil {
+		return "", err
+	}
+	return own, nil
+}
+
+func verifyPin(ctx context.Context, plane, pin string, via proxy.Setting, protocols []string) (rootsPEM string, err error) {
+	plane, err = wire.PlaneURL(plane)
+	if err != nil {
+		return "", fault.Usagef("%s", err)
+	}
+	want, err := ParsePin(pin)
+	if err != nil {
+		return "", err
+	}
+	ctx, cancel := context.WithTimeout(ctx, 2*connectFor)
+	defer cancel()
+	req, err := http.NewRequestWithContext(ctx, http.MethodGet, plane+wire.PathHealthz, nil)
+	if err != nil {
+		return "", err
+	}
+	var root atomic.Pointer[x509.Certificate]
+	t := via.Apply(&http.Transport{
+		DialContext:            (&net.Dialer{Timeout: connectFor}).DialContext,
+		TLSHandshakeTimeout:    connectFor,
+		MaxResponseHeaderBytes: 64 << 10,
+		DisableKeepAlives:      true,
+		TLSClientConfig: &tls.Config{
+			MinVersion: tls.VersionTLS13,
+			NextProtos: protocols,
+			// Skip the default verification. VerifyConnection checks the chain against the pinned root instead.
+			InsecureSkipVerify: true,
+			VerifyConnection: func(cs tls.ConnectionState) error {
+				found, err := pinned(cs.PeerCertificates, want, req.URL.Hostname())
+				root.Store(found)
+				return err
+			},
+		},
+	}, "")
+	defer t.CloseIdleConnections()
+	resp, err := t.RoundTrip(req) // only the TLS handshake matters; the HTTP status is ignored
+	if err != nil {
+		var f *fault.Error
+		if errors.As(err, &f) {
+			return "", f
+		}
+		return "", fault.New(fault.Unreachable, codeUnreachable, "cannot reach the plane %s: %w", plane, cmp.Or(proxy.Failure(err), err))
+	}
+	resp.Body.Close()
+	return string(pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: root.Load().Raw})), nil
+}
+
+// pinned searches the chain for the pinned root certificate, and verifies the chain against that root alone.
+func pinned(chain []*x509.Certificate, want [sha256.Size]byte, host string) (*x509.Certificate, error) {
+	if len(chain) == 0 {
+		return nil, errors.New("the plane presented no certificate")
+	}
+	var root *x509.Certificate
+	inter := x509.NewCertPool()
+	for _, c := range chain[1:] {
+		sum := sha256.Sum256(c.RawSubjectPublicKeyInfo)
+		if subtle.ConstantTimeCompare(sum[:], want[:]) == 1 && c.IsCA {
+			root = c
+			continue
+		}
+		inter.AddCert(c)
+	}
+	if root == nil {
+		last := sha256.Sum256(chain[len(chain)-1].RawSubjectPublicKeyInfo)
+		return nil, fault.New(fault.Refused, "plane_pin_mismatch",
+			"the plane does not present the pinned root: expected sha256:%x, got sha256:%x", want, last).
+			WithHint("another server may have answered; compare the pin with the output of planed init")
+	}
+	roots := x509.NewCertPool()
+	roots.AddCert(root)
+	if _, err := chain[0].Verify(x509.VerifyOptions{Roots: roots, Intermediates: inter, DNSName: host}); err != nil {
+		return nil, fmt.Errorf("cannot verify the plane's certificate: %w", err)
+	}
+	return root, nil
+}
+
+// OneRoot parses PEM data that must contain exactly one root certificate. It returns only the PEM block,
+// without any other text. A wire.Statement contains the certificate in this form.
+func OneRoot(b []byte) (string, error) {
+	block, rest := pem.Decode(b)
+	if block == nil || block.Type != "CERTIFICATE" {
+		return "", fault.Usagef("the file contains no PEM certificate")
+	}
+	if more, _ := pem.Decode(rest); more != nil {
+		return "", fault.Usagef("the file contains more than one certificate")
+	}
+	c, err := x509.ParseCertificate(block.Bytes)
+	if err != nil || !c.IsCA {
+		return "", fault.Usagef("the certificate in the file is not a CA certificate")
+	}
+	return string(pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: c.Raw})), nil
+}
+
+// HasRoot reports whether `roots` contains the certificate `one`. Both arguments are PEM-encoded.
+func HasRoot(roots, one string) bool {
+	want, _ := pem.Decode([]byte(one))
+	if want == nil {
+		return false
+	}
+	for rest := []byte(roots); ; {
+		var block *pem.Block
+		if block, rest = pem.Decode(rest); block == nil {
+			return false
+		}
+		if subtle.ConstantTimeCompare(block.Bytes, want.Bytes) == 1 {
+			return true
+		}
+	}
+}

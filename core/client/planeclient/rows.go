@@ -1,0 +1,120 @@
+package planeclient
+
+import (
+	"bufio"
+	"cmp"
+	"context"
+	"encoding/json"
+	"errors"
+	"io"
+	"net/http"
+	"strings"
+
+	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/text/quickjson"
+)
+
+const (
+	// maxRow is the maximum JSON size of a list row, in bytes.
+	maxRow = 1 << 20
+	// maxPage limits the memory for one page of a list, in bytes.
+	maxPage = 64 << 20
+	// maxKept limits the memory, in bytes, for a list that is returned as a whole. A list that is read
+	// row by row has no such limit.
+	maxKept = 512 << 20
+)
+
+// rows fetches a JSON object and streams the array named `field`. It calls each() for every element as it
+// arrives, passing the approximate length of the element's JSON in bytes. All other fields are decoded into
+// `head`. The fields that complete() requires must precede the array. If the response is cut off, rows returns
+// an error, but each() may already have been called.
+func rows[T any](ctx context.Context, c *Client, path, field string, head any, each func(row T, size int) error) error {
+	resp, err := c.open(ctx, "GET", path, nil)
+	if err != nil {
+		return err
+	}
+	return readRows(ctx, c, resp, field, head, each)
+}
+
+// readRows is like rows, but reads from an existing response. It closes the body.
+func readRows[T any](ctx context.Context, c *Client, resp *http.Response, field string, head any, each func(row T, size int) error) error {
+	defer resp.Body.Close()
+	in := &values{r: bufio.NewReader(resp.Body)}
+	var refused error // the error from each() or checkComplete, which is returned unchanged
+	var row T
+	element := func() error {
+		if err := decodeNext(in, &row); err != nil {
+			return err
+		}
+		refused = each(row, len(in.value))
+		return refused
+	}
+	fields := 0
+	err := in.list('{', '}', func() error {
+		name, err := fieldName(in)
+		if fields++; err != nil || fields > maxOthers+1 {
+			return cmp.Or(err, errSyntax)
+		}
+		if !strings.EqualFold(name, field) { // ignore case, as encoding/json does
+			return decodeField(in, head)
+		}
+		if refused = c.checkComplete(head); refused != nil {
+			return refused
+		}
+		if first, _ := in.peek(); first == 'n' { // the plane can send null for an empty list
+			return decodeNext(in, new(*bool))
+		}
+		return in.list('[', ']', element)
+	})
+	switch {
+	case refused != nil:
+		return refused
+	case errors.Is(err, errLongRow):
+		return tooLarge("a row of the plane's list", maxRow)
+	case errors.Is(err, io.EOF):
+		return c.unreadable(ctx, resp, io.ErrUnexpectedEOF)
+	case err != nil:
+		return c.unreadable(ctx, resp, err)
+	}
+	readEnd(resp.Body)
+	return c.checkComplete(head)
+}
+
+func decodeNext[T any](in *values, v *T) error {
+	text, err := in.next()
+	if err != nil {
+		return err
+	}
+	return quickjson.Decode(text, v)
+}
+
+// fieldName reads a JSON object key and the colon after it.
+func fieldName(in *values) (name string, err error) {
+	if err := decodeNext(in, &name); err != nil {
+		return "", err
+	}
+	return name, in.expect(':')
+}
+
+// decodeField decodes the current field's value into `head`. Call it right after fieldName.
+func decodeField(in *values, head any) error {
+	start := "{" + string(in.value) + ":"
+	text, err := in.next()
+	if err != nil {
+		return err
+	}
+	return json.Unmarshal([]byte(start+string(text)+"}"), head)
+}
+
+// maxOthers limits how many fields a response can have in addition to its list.
+const maxOthers = 32
+
+// kept returns an error if a list needs more than maxKept bytes of memory. hint tells the person
+// how to get a shorter list.
+func kept(memory int, hint string) error {
+	if memory <= maxKept {
+		return nil
+	}
+	return fault.New(fault.Failure, wire.CodeTooLarge, "the plane's list needs more than %d bytes of memory", maxKept).WithHint("%s", hint)
+}

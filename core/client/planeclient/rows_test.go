@@ -1,0 +1,126 @@
+package planeclient
+
+import (
+	"bytes"
+	"compress/gzip"
+	"encoding/json"
+	"fmt"
+	"io"
+	"net/http"
+	"reflect"
+	"strings"
+	"testing"
+
+	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/protocol/wire"
+)
+
+func TestCompressedResponsesAreRefused(t *testing.T) {
+	c := client(t, func(w http.ResponseWriter, r *http.Request) {
+		if got := r.Header.Get("Accept-Encoding"); got != "identity" {
+			t.Errorf("the request accepts the encoding %q", got)
+		}
+		w.Header().Set("Content-Type", "application/json")
+		w.Header().Set("Content-Encoding", "gzip")
+		z := gzip.NewWriter(w)
+		fmt.Fprintf(z, `{"schema":%q,"machines":[]}`, wire.SchemaMachines)
+		z.Close()
+	})
+	_, err := c.Machines(t.Context(), wire.MachineFilter{})
+	if f := fault.Of(err); f == nil || f.Exit != fault.Unreachable || !strings.Contains(f.Msg, "compressed") {
+		t.Error(err)
+	}
+}
+
+// pages answers every request with audit entries that have the given sequence numbers. After ten requests it sends no
+// more entries, so that the test ends even if the client accepts repeated numbers.
+func pages(numbers ...uint64) http.HandlerFunc {
+	requests := 0
+	return func(w http.ResponseWriter, _ *http.Request) {
+		a := wire.Audit{Schema: wire.SchemaAudit, Head: wire.AuditHead{Seq: 1 << 40}}
+		if requests++; requests <= 10 {
+			for _, n := range numbers {
+				a.Entries = append(a.Entries, wire.AuditEntry{Seq: n})
+			}
+		}
+		w.Header().Set("Content-Type", "application/json")
+		json.NewEncoder(w).Encode(a)
+	}
+}
+
+func upTo(n uint64) (numbers []uint64) {
+	for i := range n {
+		numbers = append(numbers, i+1)
+	}
+	return numbers
+}
+
+func TestAuditLogMustMakeProgress(t *testing.T) {
+	for name, numbers := range map[string][]uint64{
+		"a repeated page":  upTo(auditPage),
+		"a repeated entry": {1, 1},
+		"a falling number": {2, 1},
+		"an endless page":  upTo(auditPage + 1),
+	} {
+		a, err := client(t, pages(numbers...)).Audit(t.Context(), AuditFilter{})
+		if f := fault.Of(err); f == nil || f.Code != "audit_broken" {
+			t.Errorf("%s: %d entries, %v", name, len(a.Entries), err)
+		}
+	}
+}
+
+func TestLongRowsAreRefused(t *testing.T) {
+	c := client(t, func(w http.ResponseWriter, _ *http.Request) {
+		w.Header().Set("Content-Type", "application/json")
+		fmt.Fprintf(w, `{"schema":%q,"machines":[{"id":%q},{"id":"%s"}]}`, wire.SchemaMachines, oneID, strings.Repeat("x", 2*maxRow))
+	})
+	n := 0
+	err := rows(t.Context(), c, wire.PathMachines, "machines", new(wire.Machines), func(wire.Machine, int) error { n++; return nil })
+	if f := fault.Of(err); f == nil || f.Code != wire.CodeTooLarge || n != 1 {
+		t.Errorf("%d rows, %v", n, err)
+	}
+}
+
+func TestListThatNeedsTooMuchMemoryIsRefused(t *testing.T) {
+	if f := fault.Of(kept(maxKept+1, "use --since")); f == nil || f.Code != wire.CodeTooLarge || f.Hint != "use --since" {
+		t.Error(f)
+	}
+	if err := kept(maxKept, ""); err != nil {
+		t.Error(err)
+	}
+}
+
+// answering is a transport that always returns the same JSON.
+type answering []byte
+
+func (a answering) RoundTrip(r *http.Request) (*http.Response, error) {
+	return &http.Response{StatusCode: 200, Header: http.Header{"Content-Type": {"application/json"}}, Body: io.NopCloser(bytes.NewReader(a)), Request: r}, nil
+}
+
+// FuzzRows checks that rows() returns the same result as json.Unmarshal.
+func FuzzRows(f *testing.F) {
+	head := `{"schema":"` + wire.SchemaMachines + `",`
+	for _, s := range []string{
+		head + `"machines":[{"id":"` + oneID + `"},{"id":"` + otherID + `"}]}`, head + `"machines":null}`, head + `"machines":{}}`, head + `"machines":[1]}`,
+		head + `"machines":[{}],"machines":[{}]}`, `{"machines":[{}],` + head[1:] + `"x":1}`, `[]`, `{}`, head, head + `"machines":[{}`, "",
+		head + `"machines" : [ {"name":"\\\"]},"} , {} ] }`, head + `"machines":[{},]}`, head + `"machines":[{]]}`, head + `null:1}`, head + `"machines":nul}`,
+	} {
+		f.Add([]byte(s))
+	}
+	f.Fuzz(func(t *testing.T, b []byte) {
+		c := &Client{url: "https://plane", http: &http.Client{Transport: answering(b)}}
+		var got []wire.Machine
+		var m wire.Machines
+		err := rows(t.Context(), c, wire.PathMachines, "machines", &m, func(m wire.Machine, _ int) error { got = append(got, m); return nil })
+		if err != nil {
+			return
+		}
+		var want wire.Machines
+		if err := json.NewDecoder(bytes.NewReader(b)).Decode(&want); err != nil {
+			t.Fatalf("%q is accepted, but %v", b, err)
+		}
+		if m.Schema != want.Schema || bytes.Count(bytes.ToLower(b), []byte(`machines"`)) == 1 && len(want.Machines)+len(got) > 0 && !reflect.DeepEqual(got, want.Machines) {
+			t.Errorf("%q: got %+v, want %+v", b, got, want.Machines)
+		}
+	})
+}

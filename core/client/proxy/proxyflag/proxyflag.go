@@ -1,0 +1,76 @@
+// Package proxyflag defines the proxy flags that fleet and agentd share. It only parses them, and leaves
+// applying the setting to the caller.
+package proxyflag
+
+import (
+	"fmt"
+	"io"
+	"strings"
+
+	"fleet.example/fleet/core/client/proxy"
+	"fleet.example/fleet/core/command"
+	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/secret"
+	"fleet.example/fleet/core/text/textfile"
+)
+
+// Options holds the values of the proxy flags.
+type Options struct {
+	url, file, direct          string
+	urlSet, fileSet, directSet bool
+}
+
+// Flags returns the proxy flags. Read interprets them.
+func (o *Options) Flags() command.Flags {
+	return command.Flags{
+		command.String(&o.url, "proxy", "", "`URL` of the machine's proxy, or 'off' for no proxy, or 'login' to take HTTPS_PROXY from the account's login environment").WasSet(&o.urlSet),
+		command.String(&o.file, "proxy-file", "", "`FILE` with a proxy URL that contains a password, or - for standard input").WasSet(&o.fileSet),
+		command.String(&o.direct, "no-proxy", "", "`HOSTS` that the machine reaches directly; overrides NO_PROXY from the account's login environment").WasSet(&o.directSet),
+	}
+}
+
+// ReadsInput reports whether Read takes the URL from standard input.
+func (o *Options) ReadsInput() bool { return o.file == "-" }
+
+// Force returns the --force flag, which stores a proxy setting without testing it.
+func Force(into *bool) command.Flag {
+	return command.Bool(into, "force", "store the setting even if the plane does not answer")
+}
+
+// Read parses the proxy flags. If "required" is true, it is an error to omit them.
+func (o *Options) Read(c *command.Call, required bool) (choice proxy.Choice, err error) {
+	text := o.url
+	switch {
+	case o.fileSet && o.urlSet:
+		return choice, fault.Usagef("use either --proxy or --proxy-file")
+	case o.fileSet:
+		if text, err = readFile(c, o.file); err != nil {
+			return choice, fmt.Errorf("cannot read the proxy's URL: %w", err)
+		}
+	case strings.Contains(text, "@"):
+		return choice, fault.Usagef("--proxy must not contain a user or a password, because other accounts can see command-line arguments").
+			WithHint("write the URL into a file, and use --proxy-file FILE")
+	case o.urlSet:
+	case required || o.directSet:
+		return choice, fault.Usagef("--proxy or --proxy-file is missing")
+	default:
+		return choice, nil
+	}
+	choice.Value = secret.Of(strings.TrimSpace(text))
+	if o.directSet {
+		choice.NoProxy = new(o.direct)
+	}
+	if _, err := proxy.Parse(choice.Value); err != nil { // proxy.Off and proxy.Login are accepted too, because they parse as host names
+		return choice, fault.Usagef("%s", err)
+	}
+	return choice, nil
+}
+
+func readFile(c *command.Call, name string) (string, error) {
+	if name == "-" {
+		b, err := io.ReadAll(io.LimitReader(textfile.NewReader(c.Input()), proxy.MaxText+1))
+		return string(b), err
+	}
+	b, err := textfile.ReadFile(c.File(name), proxy.MaxText)
+	return string(b), err
+}

@@ -1,0 +1,115 @@
+package artifact
+
+import (
+	"archive/tar"
+	"bytes"
+	"crypto/sha256"
+	"encoding/hex"
+	"fmt"
+	"os"
+	"path/filepath"
+	"sort"
+	"time"
+
+	"github.com/klauspost/compress/gzip"
+	"golang.org/x/crypto/ssh"
+
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/system/durable"
+)
+
+// Build packs programs into an artifact. The same input always gives the same bytes.
+type Build struct {
+	OS, Arch string
+	Version  string
+	Files    map[string][]byte // name → content
+	Links    map[string]string // name of a symbolic link → name of a file
+	Out      string            // output directory for the archive, manifest and signature
+}
+
+// epoch is the modification time of every file in the archive. A fixed time makes builds reproducible.
+var epoch = time.Unix(0, 0)
+
+// Write packs, signs and writes the artifact, and returns its content hash.
+func (b Build) Write(signer ssh.Signer) (id string, err error) {
+	m := &Manifest{Schema: wire.SchemaArtifact, Version: b.Version, OS: b.OS, Arch: b.Arch}
+	for name, content := range b.Files {
+		mode := uint32(0o755)
+		if name == Lock {
+			mode = 0o644
+		} else if b.OS == "darwin" {
+			if err := checkMachO(name, b.Arch, content); err != nil {
+				return "", err
+			}
+		}
+		sum := sha256.Sum256(content)
+		m.Files = append(m.Files, File{Path: name, Mode: mode, Size: int64(len(content)), SHA256: hex.EncodeToString(sum[:])})
+	}
+	for name, to := range b.Links {
+		m.Files = append(m.Files, File{Path: name, Link: to})
+	}
+	sort.Slice(m.Files, func(i, j int) bool { return m.Files[i].Path < m.Files[j].Path })
+
+	archive, err := b.pack(m)
+	if err != nil {
+		return "", fmt.Errorf("cannot pack artifact: %w", err)
+	}
+	sum := sha256.Sum256(archive)
+	m.Archive = Archive{SHA256: hex.EncodeToString(sum[:]), Size: int64(len(archive))}
+	manifest, err := m.Encode()
+	if err != nil {
+		return "", err
+	}
+	if _, err := ParseManifest(manifest); err != nil {
+		return "", fmt.Errorf("cannot build artifact: %w", err)
+	}
+	sig, err := Sign(manifest, signer, wire.NamespaceArtifact)
+	if err != nil {
+		return "", err
+	}
+	if err := os.MkdirAll(b.Out, 0o755); err != nil {
+		return "", fmt.Errorf("cannot write artifact: %w", err)
+	}
+	base := filepath.Join(b.Out, BaseName(b.OS, b.Arch))
+	// The manifest is written last. Open compares the archive and the signature with the manifest, so it
+	// refuses the files that an interrupted Write leaves behind.
+	for _, f := range []struct {
+		path string
+		b    []byte
+	}{{base + ".tar.gz", archive}, {base + ".json.sig", sig}, {base + ".json", manifest}} {
+		if err := durable.WriteFile(f.path, f.b, 0o644); err != nil {
+			return "", fmt.Errorf("cannot write artifact: %w", err)
+		}
+	}
+	return ID(manifest), nil
+}
+
+func (b Build) pack(m *Manifest) ([]byte, error) {
+	var out bytes.Buffer
+	z, err := gzip.NewWriterLevel(&out, 7) // level 9 takes several times as long and saves little
+	if err != nil {
+		return nil, err
+	}
+	w := tar.NewWriter(z)
+	for _, f := range m.Files {
+		h := &tar.Header{Name: f.Path, ModTime: epoch, Format: tar.FormatUSTAR, Uname: "root", Gname: "root"}
+		if f.Link != "" {
+			h.Typeflag, h.Linkname, h.Mode = tar.TypeSymlink, f.Link, 0o777
+		} else {
+			h.Typeflag, h.Size, h.Mode = tar.TypeReg, f.Size, int64(f.Mode)
+		}
+		if err := w.WriteHeader(h); err != nil {
+			return nil, err
+		}
+		if _, err := w.Write(b.Files[f.Path]); err != nil {
+			return nil, err
+		}
+	}
+	if err := w.Close(); err != nil {
+		return nil, err
+	}
+	if err := z.Close(); err != nil {
+		return nil, err
+	}
+	return out.Bytes(), nil
+}

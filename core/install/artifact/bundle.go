@@ -1,0 +1,140 @@
+package artifact
+
+import (
+	"archive/tar"
+	"bufio"
+	"bytes"
+	_ "embed"
+	"errors"
+	"fmt"
+	"io"
+	"strconv"
+	"strings"
+
+	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/protocol/signerfile"
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/text/textfile"
+)
+
+// Bundle is one file with everything that a machine needs to join a plane: the script join.sh,
+// followed by a tar archive. A bundle contains no secret.
+//
+// Only the artifact in a bundle is signed. A person who runs the script must therefore verify the file's
+// SHA-256 first. OpenBundle runs nothing and ignores the keys in the file, so a tampered bundle cannot make an
+// installed agent accept an untrusted artifact (R3).
+type Bundle struct {
+	Artifact        *Artifact
+	PlaneURL        string
+	Pin             string        // sha256:HEX of the plane's root key; "" if the plane has a public certificate
+	ArtifactSigners Signers       // the keys whose artifacts the machine accepts
+	Signers         []wire.Signer // the keys whose orders and statements the machine accepts
+	// Team is the list that the signers come from, or nil.
+	Team *signerfile.TeamList
+}
+
+//go:embed join.sh
+var joinScript string
+
+const (
+	scriptEnd     = "# fleet.bundle/v1\n" // the last line of join.sh
+	maxScript     = 64 << 10              // bytes
+	bundleArchive = "agent.tar.gz"
+)
+
+// Encode returns the content of the file. The same input always gives the same bytes.
+func (b Bundle) Encode() ([]byte, error) {
+	a := b.Artifact
+	archive, err := a.ReadArchive()
+	if err != nil {
+		return nil, err
+	}
+	signers := signerfile.Format(b.Signers)
+	if b.Team != nil {
+		signers = b.Team.Format()
+	}
+	var payload bytes.Buffer
+	w := tar.NewWriter(&payload)
+	for _, f := range []struct {
+		name    string
+		content []byte
+	}{
+		{ManifestFile, a.Bytes}, {SignatureFile, a.Signature}, {bundleArchive, archive}, // readBundle needs this order
+		{"artifact-signers", b.ArtifactSigners.Format()}, {"signers", signers},
+	} {
+		if err := w.WriteHeader(&tar.Header{Name: f.name, Size: int64(len(f.content)), Mode: 0o600, ModTime: epoch, Format: tar.FormatUSTAR}); err != nil {
+			return nil, err
+		}
+		if _, err := w.Write(f.content); err != nil {
+			return nil, err
+		}
+	}
+	if err := w.Close(); err != nil {
+		return nil, err
+	}
+	script := strings.NewReplacer(
+		"@VERSION@", shellWord(a.Manifest.Version), "@PLATFORM@", shellWord(a.Manifest.OS+"/"+a.Manifest.Arch),
+		"@PLANE@", shellWord(b.PlaneURL), "@PIN@", shellWord(b.Pin),
+		"@LINES@", strconv.Itoa(strings.Count(joinScript, "\n")), "@SIZE@", strconv.Itoa(payload.Len()),
+	).Replace(joinScript)
+	return append([]byte(script), payload.Bytes()...), nil
+}
+
+// shellWord quotes a value for sh. It replaces line breaks with spaces, because the script locates the
+// archive by counting lines.
+func shellWord(s string) string {
+	return "'" + strings.NewReplacer("'", `'\''`, "\n", " ").Replace(s) + "'"
+}
+
+// OpenBundle reads the artifact in a bundle, and verifies its signature and the hash of its archive.
+func OpenBundle(path string, signers Signers) (*Artifact, error) {
+	f, err := textfile.Open(path)
+	if err != nil {
+		return nil, fmt.Errorf("cannot open the bundle: %w", err)
+	}
+	defer f.Close()
+	return readBundle(path, f, signers)
+}
+
+func readBundle(path string, r io.Reader, signers Signers) (*Artifact, error) {
+	in := bufio.NewReaderSize(r, maxScript)
+	head, err := in.Peek(maxScript)
+	if err != nil && !errors.Is(err, io.EOF) {
+		return nil, fmt.Errorf("cannot read the bundle: %w", err)
+	}
+	at := bytes.Index(head, []byte("\n"+scriptEnd))
+	if at < 0 {
+		return nil, fault.New(fault.Refused, "artifact_refused", "%s is not a bundle", path).
+			WithHint("create a bundle with fleet artifact bundle, and copy the file without changing it")
+	}
+	in.Discard(at + 1 + len(scriptEnd))
+	files := tar.NewReader(in)
+	next := func(name string, limit int64) ([]byte, error) {
+		if h, err := files.Next(); err == nil && h.Name == name && h.Size <= limit {
+			b := make([]byte, h.Size)
+			if _, err := io.ReadFull(files, b); err == nil {
+				return b, nil
+			}
+		}
+		return nil, refusal(path, "the bundle is incomplete or damaged: cannot read %s from it", name).WithHint("copy the file again, and compare its SHA-256")
+	}
+	manifest, err := next(ManifestFile, maxManifest)
+	if err != nil {
+		return nil, err
+	}
+	signature, err := next(SignatureFile, maxSignature)
+	if err != nil {
+		return nil, err
+	}
+	a, err := verified(path, manifest, signature, signers)
+	if err != nil {
+		return nil, err
+	}
+	if a.archive, err = next(bundleArchive, a.Manifest.Archive.Size); err != nil {
+		return nil, err
+	}
+	if err := a.checkArchive(path, bytes.NewReader(a.archive)); err != nil {
+		return nil, err
+	}
+	return a, nil
+}

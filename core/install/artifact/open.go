@@ -1,0 +1,139 @@
+package artifact
+
+import (
+	"bytes"
+	"crypto/sha256"
+	"encoding/hex"
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"strings"
+
+	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/text/textfile"
+)
+
+// Artifact holds a verified manifest and gives access to the archive that it describes.
+type Artifact struct {
+	Manifest  *Manifest
+	Bytes     []byte // the signed bytes of the manifest
+	Signature []byte // armored SSHSIG
+	ID        string // the content hash
+	SignedBy  string // fingerprint of the key that signed the manifest
+	Path      string // the path of the archive; "" for an artifact that is unpacked or in a bundle
+	archive   []byte // the verified archive, if the artifact comes from a bundle
+}
+
+// Find searches dirs in order and opens the first artifact for the platform. If there is none, the error lists
+// the directories searched.
+func Find(dirs []string, goos, goarch string, signers Signers) (*Artifact, error) {
+	if !SupportedPlatform(goos, goarch) {
+		return nil, Unsupported(goos + "/" + goarch)
+	}
+	for _, dir := range dirs {
+		a, err := Open(filepath.Join(dir, BaseName(goos, goarch)+".json"), signers)
+		if errors.Is(err, fs.ErrNotExist) {
+			continue
+		}
+		return a, err
+	}
+	return nil, fault.New(fault.Failure, "no_artifact", "no artifact for %s/%s in %s", goos, goarch, strings.Join(dirs, ", ")).
+		WithHint("build the artifacts with make artifacts, or set FLEET_ARTIFACT_DIR to their directory")
+}
+
+// Open reads a manifest, and verifies its signature and the hash of the archive in the
+// same directory.
+func Open(manifest string, signers Signers) (*Artifact, error) {
+	a, err := OpenManifest(manifest, signers)
+	if err != nil {
+		return nil, err
+	}
+	a.Path = strings.TrimSuffix(manifest, ".json") + ".tar.gz"
+	f, err := os.Open(a.Path)
+	if err != nil {
+		// Use %v instead of %w: if Find saw fs.ErrNotExist, it would mistake a missing archive for a missing artifact.
+		return nil, fmt.Errorf("cannot open artifact: %v", err)
+	}
+	defer f.Close()
+	if err := a.checkArchive(manifest, f); err != nil {
+		return nil, err
+	}
+	return a, nil
+}
+
+// OpenManifest is like Open, for an artifact that is already unpacked. The result has no archive.
+// The caller must compare the unpacked files with the manifest.
+func OpenManifest(manifest string, signers Signers) (*Artifact, error) {
+	b, err := ReadFile(manifest, maxManifest)
+	if err != nil {
+		return nil, fmt.Errorf("cannot open artifact: %w", err)
+	}
+	sig, err := ReadFile(manifest+".sig", maxSignature)
+	if errors.Is(err, fs.ErrNotExist) {
+		return nil, refusal(manifest, "it is not signed")
+	}
+	if err != nil {
+		return nil, fmt.Errorf("cannot open artifact: %w", err)
+	}
+	return verified(manifest, b, sig, signers)
+}
+
+// verified checks the signature of a manifest, and then parses the manifest. `path` is used only in error
+// messages.
+func verified(path string, manifest, signature []byte, signers Signers) (*Artifact, error) {
+	by, err := signers.Verify(manifest, signature)
+	if err != nil {
+		return nil, refusal(path, "%w", err)
+	}
+	m, err := ParseManifest(manifest)
+	if err != nil {
+		return nil, refusal(path, "%w", err)
+	}
+	return &Artifact{Manifest: m, Bytes: manifest, Signature: signature, ID: ID(manifest), SignedBy: by}, nil
+}
+
+// checkArchive verifies that an archive has the hash given in the manifest. `path` is used only in error messages.
+func (a *Artifact) checkArchive(path string, archive io.Reader) error {
+	h := sha256.New()
+	n, err := io.Copy(h, io.LimitReader(archive, maxArchive+1))
+	if err != nil {
+		return fmt.Errorf("cannot read artifact: %w", err)
+	}
+	if n != a.Manifest.Archive.Size || hex.EncodeToString(h.Sum(nil)) != a.Manifest.Archive.SHA256 {
+		return refusal(path, "the archive is not the one that was signed")
+	}
+	return nil
+}
+
+// ReadArchive returns the verified content of the archive.
+func (a *Artifact) ReadArchive() ([]byte, error) {
+	if a.archive != nil {
+		return a.archive, nil
+	}
+	b, err := ReadFile(a.Path, maxArchive)
+	if err != nil {
+		return nil, fmt.Errorf("cannot read the archive of version %s: %w", a.Manifest.Version, err)
+	}
+	return b, a.checkArchive(a.Path, bytes.NewReader(b)) // the file may have changed since Open
+}
+
+func refusal(path, format string, args ...any) *fault.Error {
+	return fault.New(fault.Refused, "artifact_refused", "artifact refused: %s: "+format, append([]any{path}, args...)...)
+}
+
+// ReadFile reads a file. It fails if the file is longer than `limit` bytes.
+func ReadFile(path string, limit int64) ([]byte, error) {
+	f, err := textfile.Open(path)
+	if err != nil {
+		return nil, err
+	}
+	defer f.Close()
+	b, err := io.ReadAll(io.LimitReader(f, limit+1))
+	if err == nil && int64(len(b)) > limit {
+		err = fmt.Errorf("%s is longer than %d bytes", path, limit)
+	}
+	return b, err
+}

@@ -1,0 +1,166 @@
+package join
+
+import (
+	"bytes"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"time"
+
+	"filippo.io/age"
+
+	"fleet.example/fleet/core/protocol/order"
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/secret"
+)
+
+const schemaAdmission = "fleet.admission/v1"
+
+// MaxAdmission limits an admission file, in bytes.
+const MaxAdmission = 256 << 10
+
+// Admission is the content of the private file with which one machine joins while nobody is there.
+type Admission struct {
+	Machine   string
+	Name      string
+	ExpiresAt time.Time // for display; the plane decides by its own clock
+	Plane     wire.CredentialPlane
+	Gate      *wire.CredentialGate // nil if the plane has no gate token
+	// Credential is generation 1 of the machine's credential. The plane accepts it only to stage generation 2.
+	Credential secret.Text
+	Signer     string      // the public key of the admitting person, in the format of authorized_keys
+	Secret     secret.Text // Opener.Secret
+	Recipient  string      // the public half of Opener.Key
+}
+
+// admissionFile is the JSON form of an Admission.
+type admissionFile struct {
+	Schema     string               `json:"schema"`
+	Machine    string               `json:"machine"`
+	Name       string               `json:"name"`
+	ExpiresAt  wire.Time            `json:"expires_at"`
+	Plane      wire.CredentialPlane `json:"plane"`
+	Gate       *wire.CredentialGate `json:"gate"`
+	Credential string               `json:"credential"`
+	Signer     string               `json:"signer"`
+	Secret     string               `json:"secret"`
+	Recipient  string               `json:"recipient"`
+}
+
+// Encode returns the content of the file, which contains the secrets.
+func (a *Admission) Encode() ([]byte, error) {
+	b, err := json.Marshal(admissionFile{
+		Schema: schemaAdmission, Machine: a.Machine, Name: a.Name, ExpiresAt: wire.Time{Time: a.ExpiresAt}, Plane: a.Plane, Gate: a.Gate,
+		Credential: a.Credential.Reveal(), Signer: a.Signer, Secret: a.Secret.Reveal(), Recipient: a.Recipient,
+	})
+	return append(b, '\n'), err
+}
+
+// ParseAdmission reads what Encode wrote. It skips unknown fields. Its errors never quote the input.
+func ParseAdmission(b []byte) (*Admission, error) {
+	if len(b) > MaxAdmission {
+		return nil, fmt.Errorf("it is longer than %d bytes", MaxAdmission)
+	}
+	var f admissionFile
+	if json.Unmarshal(b, &f) != nil || f.Schema != schemaAdmission {
+		return nil, errors.New("it is not a file from fleet admit, or it is cut short")
+	}
+	if field := f.malformed(); field != "" {
+		return nil, fmt.Errorf("its field %q is malformed", field)
+	}
+	return &Admission{
+		Machine: f.Machine, Name: f.Name, ExpiresAt: f.ExpiresAt.Time, Plane: f.Plane, Gate: f.Gate,
+		Credential: secret.Of(f.Credential), Signer: f.Signer, Secret: secret.Of(f.Secret), Recipient: f.Recipient,
+	}, nil
+}
+
+// malformed returns the name of a field that cannot be used, or "".
+func (f *admissionFile) malformed() string {
+	url, urlErr := wire.PlaneURL(f.Plane.URL)
+	_, recipientErr := age.ParseX25519Recipient(f.Recipient)
+	switch {
+	case !wire.IsMachineID(f.Machine):
+		return "machine"
+	case wire.CheckName(f.Name) != nil:
+		return "name"
+	case urlErr != nil, url != f.Plane.URL, f.Plane.RootsPEM == "":
+		return "plane"
+	case f.Gate != nil && f.Gate.Check() != nil:
+		return "gate"
+	case !isSecret(f.Credential):
+		return "credential"
+	case !isSecret(f.Secret):
+		return "secret"
+	case recipientErr != nil:
+		return "recipient"
+	}
+	return ""
+}
+
+// isSecret reports whether s can be a result of secret.New.
+func isSecret(s string) bool {
+	for _, c := range s {
+		if c <= ' ' || c > '~' {
+			return false
+		}
+	}
+	return len(s) >= 32 && len(s) <= 256
+}
+
+func admissionPurpose(machine string) string { return "fleet-admission-address@v1 " + machine }
+
+// SealAddress seals the machine's order address for the computer that wrote the admission.
+func (a *Admission) SealAddress(address order.Address) ([]byte, error) {
+	inner, err := seal(a.Secret, admissionPurpose(a.Machine), address.String())
+	if err != nil {
+		return nil, err
+	}
+	recipient, err := age.ParseX25519Recipient(a.Recipient)
+	if err != nil {
+		return nil, err
+	}
+	var sealed bytes.Buffer
+	w, err := age.Encrypt(&sealed, recipient)
+	if err != nil {
+		return nil, err
+	}
+	_, err = w.Write(inner)
+	err = errors.Join(err, w.Close())
+	return sealed.Bytes(), err
+}
+
+// Opener is what the admitting computer keeps to open the address of one machine.
+type Opener struct {
+	Secret secret.Text // also in the admission file; proves who sealed the address
+	Key    secret.Text // a private age key that never leaves the computer
+}
+
+// NewOpener returns a new Opener, and the value for Admission.Recipient.
+func NewOpener() (o Opener, recipient string, err error) {
+	key, err := age.GenerateX25519Identity()
+	if err != nil {
+		return o, "", fmt.Errorf("cannot create a key for the admission: %w", err)
+	}
+	return Opener{Secret: secret.New("fj_"), Key: secret.Of(key.String())}, key.Recipient().String(), nil
+}
+
+// OpenAddress opens the result of Admission.SealAddress for this machine ID.
+func (o Opener) OpenAddress(machine string, sealed []byte) (order.Address, error) {
+	key, err := age.ParseX25519Identity(o.Key.Reveal())
+	if err != nil {
+		return order.Address{}, errors.New("the stored key of the admission is damaged") // err might contain the key
+	}
+	if len(sealed) > wire.MaxSealedAddress {
+		return order.Address{}, ErrForged
+	}
+	r, err := age.Decrypt(bytes.NewReader(sealed), key)
+	if err != nil {
+		return order.Address{}, ErrForged
+	}
+	inner, err := io.ReadAll(r)
+	if err != nil {
+		return order.Address{}, ErrForged
+	}
+	return openAddress(o.Secret, admissionPurpose(machine), inner)
+}

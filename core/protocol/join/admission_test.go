@@ -1,0 +1,148 @@
+package join
+
+import (
+	"bytes"
+	"errors"
+	"fmt"
+	"reflect"
+	"strings"
+	"testing"
+	"time"
+
+	"fleet.example/fleet/contrib/test/golden"
+	"fleet.example/fleet/core/protocol/order"
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/secret"
+)
+
+func must[T any](v T, err error) T {
+	if err != nil {
+		panic(err)
+	}
+	return v
+}
+
+func newAddress() order.Address {
+	return order.Address{Audience: secret.New("").Digest().Hex(), Recipient: must(order.NewKey()).Recipient()}
+}
+
+func newAdmission(t testing.TB) (*Admission, Opener) {
+	t.Helper()
+	opener, recipient, err := NewOpener()
+	if err != nil {
+		t.Fatal(err)
+	}
+	return &Admission{Machine: wire.NewMachineID(), Name: "box", ExpiresAt: time.Date(2026, 1, 2, 3, 4, 5, 0, time.UTC),
+		Plane: wire.CredentialPlane{URL: "https://plane.example:8443", RootsPEM: "system"}, Credential: secret.New("fm_"),
+		Signer: "ssh-ed25519 AAAA", Secret: opener.Secret, Recipient: recipient}, opener
+}
+
+func TestDocuments(t *testing.T) {
+	golden.Documents(t, map[string]any{"admission": admissionFile{Schema: schemaAdmission}})
+}
+
+func TestAdmittingComputerOpensAddress(t *testing.T) {
+	written, opener := newAdmission(t)
+	file := must(ParseAdmission(must(written.Encode())))
+	address := newAddress()
+	sealed := must(file.SealAddress(address))
+	got, err := opener.OpenAddress(file.Machine, sealed)
+	if err != nil || got != address {
+		t.Fatalf("got %v, %v; want %v", got, err, address)
+	}
+}
+
+func TestPlaneCannotSubstituteAddress(t *testing.T) { // R7, R37
+	file, opener := newAdmission(t)
+	sealed := must(file.SealAddress(newAddress()))
+	otherSecret := *file
+	otherSecret.Secret = secret.New("fj_")
+	otherMachine := *file
+	otherMachine.Machine = wire.NewMachineID()
+	otherFile, _ := newAdmission(t)
+	forged := map[string][]byte{
+		"empty":           nil,
+		"cut short":       sealed[:len(sealed)-1],
+		"another secret":  must(otherSecret.SealAddress(newAddress())),
+		"another machine": must(otherMachine.SealAddress(newAddress())),
+		"another file":    must(otherFile.SealAddress(newAddress())),
+	}
+	for i := range sealed {
+		altered := bytes.Clone(sealed)
+		altered[i] ^= 1
+		forged[fmt.Sprint("altered byte ", i)] = altered
+	}
+	for name, b := range forged {
+		if _, err := opener.OpenAddress(file.Machine, b); !errors.Is(err, ErrForged) {
+			t.Errorf("%s: got %v, want ErrForged", name, err)
+		}
+	}
+}
+
+func TestLeakedFileOpensNoAddress(t *testing.T) { // R7
+	file, opener := newAdmission(t)
+	if bytes.Contains(must(file.Encode()), []byte(opener.Key.Reveal())) {
+		t.Fatal("the file contains the private key")
+	}
+	_, thief := newAdmission(t)
+	thief.Secret = file.Secret
+	if _, err := thief.OpenAddress(file.Machine, must(file.SealAddress(newAddress()))); !errors.Is(err, ErrForged) {
+		t.Fatalf("got %v, want ErrForged", err)
+	}
+}
+
+func TestMalformedAdmissionIsRefused(t *testing.T) {
+	file, _ := newAdmission(t)
+	good := string(must(file.Encode()))
+	for words, text := range map[string]string{
+		"cut short":    good[:len(good)/2],
+		"not a file":   strings.Replace(good, schemaAdmission, wire.SchemaCredential, 1),
+		"longer than":  good + strings.Repeat(" ", MaxAdmission),
+		`"machine"`:    strings.Replace(good, file.Machine, "../m", 1),
+		`"name"`:       strings.Replace(good, `"box"`, `"a\u001bb"`, 1),
+		`"plane"`:      strings.Replace(good, "https:", "http:", 1),
+		`"gate"`:       strings.Replace(good, `"gate":null`, `"gate":{}`, 1),
+		`"credential"`: strings.Replace(good, "fm_", "fm_ ", 1),
+		`"secret"`:     strings.Replace(good, file.Secret.Reveal(), "", 1),
+		`"recipient"`:  strings.Replace(good, file.Recipient, "age1", 1),
+	} {
+		_, err := ParseAdmission([]byte(text))
+		if err == nil || !strings.Contains(err.Error(), words) {
+			t.Errorf("got %v, want an error with %s", err, words)
+		}
+	}
+}
+
+func FuzzParseAdmission(f *testing.F) {
+	file, _ := newAdmission(f)
+	f.Add(must(file.Encode()))
+	f.Add([]byte(`{"schema":"fleet.admission/v1","gate":{}}`))
+	address := newAddress()
+	f.Fuzz(func(t *testing.T, b []byte) {
+		a, err := ParseAdmission(b)
+		if err != nil {
+			return
+		}
+		again, err := ParseAdmission(must(a.Encode()))
+		if err != nil || again.Credential != a.Credential || !reflect.DeepEqual(again.Gate, a.Gate) {
+			t.Fatalf("the admission changed when it was written and read again: %v", err)
+		}
+		sealed, _ := a.SealAddress(address)
+		if len(sealed) > wire.MaxSealedAddress {
+			t.Fatalf("the sealed address has %d bytes", len(sealed))
+		}
+	})
+}
+
+func FuzzOpenAddress(f *testing.F) {
+	file, opener := newAdmission(f)
+	address := newAddress()
+	f.Add(must(file.SealAddress(address)))
+	f.Add([]byte("age-encryption.org/v1\n"))
+	f.Fuzz(func(t *testing.T, sealed []byte) {
+		got, err := opener.OpenAddress(file.Machine, sealed)
+		if err == nil && got != address {
+			t.Fatalf("opened %v, which nobody sealed", got)
+		}
+	})
+}

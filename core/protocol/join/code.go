@@ -1,0 +1,78 @@
+package join
+
+import (
+	"crypto/rand"
+	"slices"
+	"strings"
+
+	"fleet.example/fleet/core/protocol/order"
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/secret"
+)
+
+// secretLength is the number of characters in the secret part of a long code: 100 bits. The plane has a sealed value,
+// so it can try secrets without limit.
+const secretLength = 20
+
+// LongCodeLength is the number of characters in a long code.
+const LongCodeLength = wire.CodeLength + secretLength
+
+const (
+	codeAddressPurpose = "fleet-code-address@v1"
+	codeSignerPurpose  = "fleet-code-signer@v1"
+)
+
+// Code is an enrollment code. A long code has both parts, and a short code only the first.
+type Code struct {
+	Short  string      // finds the request at the plane; in the form that wire.NormalCode returns
+	Secret secret.Text // created by the machine, and never sent
+}
+
+// NewCode returns a code with a new secret. The plane chooses Code.Short.
+func NewCode() Code {
+	var b [secretLength]byte
+	rand.Read(b[:]) // rand.Read never returns an error
+	for i, c := range b {
+		b[i] = wire.CodeAlphabet[c%32] // 256 is a multiple of 32, so all characters are equally likely
+	}
+	return Code{Secret: secret.Of(string(b[:]))}
+}
+
+// ParseCode reads a short or a long code, with the same tolerance as wire.NormalCode.
+func ParseCode(typed string) (c Code, ok bool) {
+	letters, ok := wire.CodeLetters(typed)
+	if !ok || len(letters) != wire.CodeLength && len(letters) != LongCodeLength {
+		return Code{}, false
+	}
+	return Code{Short: letters[:wire.CodeLength], Secret: secret.Of(letters[wire.CodeLength:])}, true
+}
+
+// IsLong reports whether the code has a secret part.
+func (c Code) IsLong() bool { return !c.Secret.Empty() }
+
+// Reveal returns the whole code in groups of four characters, for the screen of the machine.
+func (c Code) Reveal() string {
+	var groups []string
+	for group := range slices.Chunk([]byte(c.Short+c.Secret.Reveal()), 4) {
+		groups = append(groups, string(group))
+	}
+	return strings.Join(groups, "-")
+}
+
+// SealAddress seals the machine's order address for the person who enters the long code.
+func (c Code) SealAddress(a order.Address) ([]byte, error) {
+	return seal(c.Secret, codeAddressPurpose, a.String())
+}
+
+// OpenAddress opens the result of SealAddress.
+func (c Code) OpenAddress(sealed []byte) (order.Address, error) {
+	return openAddress(c.Secret, codeAddressPurpose, sealed)
+}
+
+// SealSigner seals the approver's public key for the machine that shows the long code.
+func (c Code) SealSigner(key string) ([]byte, error) { return seal(c.Secret, codeSignerPurpose, key) }
+
+// OpenSigner opens the result of SealSigner.
+func (c Code) OpenSigner(sealed []byte) (key string, err error) {
+	return open(c.Secret, codeSignerPurpose, sealed)
+}

@@ -1,0 +1,216 @@
+// Package order encrypts orders for their machines and decrypts them there.
+//
+// An order is a signed text (wire.Order). The workstation encrypts the text and its signature for the
+// machine, so the plane cannot read them. The plane still needs to know which orders are equal, which ones
+// replace each other, and which ones must not run at the same time. For that, it gets digests of the relevant
+// fields. Each digest is keyed with the machine's audience (Address.Audience), which the plane never
+// learns. The plane therefore cannot recover these fields by hashing likely guesses.
+//
+// The package knows neither planes nor SSH.
+package order
+
+import (
+	"bytes"
+	"crypto/hmac"
+	"crypto/sha256"
+	"encoding/hex"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"strings"
+
+	"filippo.io/age"
+
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/secret"
+)
+
+// Address is what a workstation must know about a machine to send it orders. It comes from the
+// machine over SSH, or from `agentd id`, but never from the plane (R37).
+type Address struct {
+	Audience  string // wire.Identity.OrderAudience
+	Recipient string // the machine's public age key
+}
+
+var errAddress = errors.New("it is not a valid address for orders; agentd id --audience prints the machine's address")
+
+// ParseAddress reads the format produced by Address.String.
+func ParseAddress(s string) (Address, error) {
+	audience, recipient, _ := strings.Cut(s, ".")
+	a := Address{audience, recipient}
+	b, err := hex.DecodeString(audience)
+	if err != nil || len(b) != sha256.Size || audience != strings.ToLower(audience) {
+		return Address{}, errAddress
+	}
+	if r, err := age.ParseX25519Recipient(recipient); err != nil || r.String() != recipient {
+		return Address{}, errAddress
+	}
+	return a, nil
+}
+
+func (a Address) String() string { return a.Audience + "." + a.Recipient }
+
+// announcementPrefix begins the result of Address.Announcement.
+const announcementPrefix = "renewed-"
+
+// Announcement returns a text with which a machine can tell its new key through the plane. It is authenticated with the
+// audience, which the plane does not know. The plane can only repeat an earlier text, whose key decrypts nothing for it.
+func (a Address) Announcement() string {
+	return announcementPrefix + a.Recipient + "-" + a.digest("new recipient", []byte(a.Recipient))[:32]
+}
+
+// IsAnnouncement reports whether the text has the form of an Announcement.
+func IsAnnouncement(text string) bool { return strings.HasPrefix(text, announcementPrefix) }
+
+// Renewed returns the address with the key from an Announcement of the same machine.
+func (a Address) Renewed(announcement string) (Address, error) {
+	recipient, _, _ := strings.Cut(strings.TrimPrefix(announcement, announcementPrefix), "-")
+	next, err := ParseAddress(a.Audience + "." + recipient)
+	if err != nil || !hmac.Equal([]byte(next.Announcement()), []byte(announcement)) {
+		return Address{}, errors.New("it is incomplete, or it does not come from this machine")
+	}
+	return next, nil
+}
+
+// AddressOf returns the address in an agent's identity as a string, or "" if the agent is too old to
+// support orders.
+func AddressOf(id wire.Identity) string {
+	if id.OrderRecipient == "" {
+		return ""
+	}
+	return Address{id.OrderAudience, id.OrderRecipient}.String()
+}
+
+// digest returns a digest of the value, keyed with a.Audience so that the plane cannot compute it.
+func (a Address) digest(purpose string, value []byte) string {
+	h := hmac.New(sha256.New, []byte(a.Audience))
+	h.Write([]byte(purpose + "\x00"))
+	h.Write(value)
+	return hex.EncodeToString(h.Sum(nil))
+}
+
+// Submission encrypts an order for the machine. `text` is the order as it was signed, or a Batch.Member. The order's Audience and
+// Recipient must match a.
+func (a Address) Submission(o *wire.Order, text, signature []byte) (*wire.OrderSubmission, error) {
+	if o.Audience != a.Audience || o.Recipient != a.Recipient {
+		return nil, errors.New("the order was signed for another address")
+	}
+	sealed, err := a.seal(text, signature)
+	if err != nil {
+		return nil, err
+	}
+	s := &wire.OrderSubmission{Machine: o.Machine, ID: o.ID, Alone: o.Alone, ExpiresAt: wire.Time(o.ExpiresAt), Sealed: sealed}
+	s.InTurn = o.InTurn
+	s.Repair = o.Repair
+	s.NotBefore = wire.Time(o.NotBefore)
+	// Clear the fields that vary between submissions, so that a resubmitted order has the same content digest.
+	same := *o
+	same.SignedAt, same.ExpiresAt, same.Recipient = wire.HashedTime{}, wire.HashedTime{}, ""
+	same.NotBefore = wire.HashedTime{} // a person can give it relative to the time of signing
+	same.Depot = o.Depot.Content()
+	b, err := json.Marshal(same)
+	if err != nil {
+		return nil, err
+	}
+	s.Content = a.digest("content", b)
+	s.WorkspaceDigest = a.WorkspaceDigest(o)
+	if o.Replaces != "" {
+		s.Replaces = a.digest("replaces", []byte(o.Replaces))
+	}
+	return s, nil
+}
+
+// SealStop encrypts a stop for the machine. `member` is the stop's Batch.Member.
+func (a Address) SealStop(s *wire.OrderStop, member, signature []byte) (wire.SealedStop, error) {
+	sealed, err := a.seal(member, signature)
+	if err == nil && len(sealed) > wire.MaxSealedStop {
+		err = fmt.Errorf("the encrypted request to stop has %d bytes (limit %d)", len(sealed), wire.MaxSealedStop)
+	}
+	return wire.SealedStop{Machine: s.Machine, Order: s.Order, Sealed: sealed}, err
+}
+
+// WorkspaceDigest returns a keyed digest of the order's workspace name, or "" if the order has no workspace.
+func (a Address) WorkspaceDigest(o *wire.Order) string {
+	if o.Workspace == "" {
+		return ""
+	}
+	return a.digest("lane", []byte(o.Workspace))
+}
+
+func (a Address) seal(text, signature []byte) ([]byte, error) {
+	r, err := age.ParseX25519Recipient(a.Recipient)
+	if err != nil {
+		return nil, errAddress
+	}
+	var b bytes.Buffer
+	w, err := age.Encrypt(&b, r)
+	if err != nil {
+		return nil, fmt.Errorf("cannot encrypt the order: %w", err)
+	}
+	for _, part := range [][]byte{bytes.TrimSpace(signature), {'\n'}, text} {
+		if _, err := w.Write(part); err != nil {
+			return nil, fmt.Errorf("cannot encrypt the order: %w", err)
+		}
+	}
+	if err := w.Close(); err != nil {
+		return nil, fmt.Errorf("cannot encrypt the order: %w", err)
+	}
+	if b.Len() > wire.MaxSealedOrder {
+		return nil, fmt.Errorf("the encrypted order has %d bytes (limit %d)", b.Len(), wire.MaxSealedOrder)
+	}
+	return b.Bytes(), nil
+}
+
+// Key is the machine's private key for orders.
+type Key struct{ id *age.X25519Identity }
+
+// NewKey generates a key pair for encrypting orders.
+func NewKey() (*Key, error) {
+	id, err := age.GenerateX25519Identity()
+	if err != nil {
+		return nil, fmt.Errorf("cannot create a key for orders: %w", err)
+	}
+	return &Key{id}, nil
+}
+
+// ParseKey parses a private key in the format produced by Key.Secret.
+func ParseKey(s secret.Text) (*Key, error) {
+	id, err := age.ParseX25519Identity(strings.TrimSpace(s.Reveal()))
+	if err != nil {
+		return nil, errors.New("the key for orders is damaged") // do not wrap err, because its text might contain the key
+	}
+	return &Key{id}, nil
+}
+
+// Secret returns the private key in text form, for storage in a private file.
+func (k *Key) Secret() secret.Text { return secret.Of(k.id.String()) }
+
+// Recipient returns the public key, which is used as Address.Recipient.
+func (k *Key) Recipient() string { return k.id.Recipient().String() }
+
+// ErrUnreadable means that an order is damaged or encrypted for another key.
+var ErrUnreadable = errors.New("the order is damaged or encrypted for another key")
+
+const endOfSignature = "-----END SSH SIGNATURE-----\n"
+
+// Open decrypts an order. It does not check the signature.
+func (k *Key) Open(sealed []byte) (text, signature []byte, err error) {
+	if len(sealed) > wire.MaxSealedOrder {
+		return nil, nil, ErrUnreadable
+	}
+	r, err := age.Decrypt(bytes.NewReader(sealed), k.id)
+	if err != nil {
+		return nil, nil, ErrUnreadable
+	}
+	b, err := io.ReadAll(r)
+	if err != nil {
+		return nil, nil, ErrUnreadable
+	}
+	i := bytes.Index(b, []byte(endOfSignature))
+	if i < 0 {
+		return nil, nil, ErrUnreadable
+	}
+	i += len(endOfSignature)
+	return b[i:], b[:i], nil
+}

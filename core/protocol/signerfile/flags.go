@@ -1,0 +1,116 @@
+package signerfile
+
+import (
+	"fmt"
+	"io"
+	"path/filepath"
+	"slices"
+	"time"
+
+	"fleet.example/fleet/core/command"
+	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/text/textfile"
+)
+
+// Narrowing holds the flags with which fleet and agentd narrow the keys that they add.
+type Narrowing struct {
+	ordersOnly bool
+	commands   []string
+	scripts    []string
+	until      string
+	untilSet   bool
+}
+
+// Flags returns the flags.
+func (n *Narrowing) Flags() command.Flags {
+	return command.Flags{
+		command.Strings(&n.commands, "allow", "let the keys run only this `COMMAND` with exactly these arguments; can be repeated"),
+		command.Strings(&n.scripts, "allow-script", "let the keys run only the script that `FILE` has now, without arguments; can be repeated"),
+		command.String(&n.until, "until", "", "accept the keys only before `DATE`: 2027-03-31, 2027-03-31T18:00 or RFC 3339").WasSet(&n.untilSet),
+		command.Bool(&n.ordersOnly, "orders-only", "let the keys sign any order, but not a new URL or root certificate of the plane"),
+	}
+}
+
+// Apply returns the keys with the rights that the flags give. It refuses a key whose line has limits too, if the two
+// would have to be merged.
+func (n *Narrowing) Apply(keys []wire.Signer, now time.Time) ([]wire.Signer, error) {
+	flags, err := n.limits(now)
+	if err != nil {
+		return nil, err
+	}
+	keys = slices.Clone(keys)
+	for i := range keys {
+		key := &keys[i]
+		key.OrdersOnly = key.OrdersOnly || n.ordersOnly || flags != nil
+		if flags == nil {
+			continue
+		}
+		if key.Limits != nil {
+			return nil, fault.Usagef("the line of the key %s has limits, so --allow, --allow-script and --until cannot be used", key.Fingerprint)
+		}
+		key.Limits = flags
+	}
+	return keys, nil
+}
+
+// limits returns the limits that the flags give, or nil.
+func (n *Narrowing) limits(now time.Time) (*wire.SignerLimits, error) {
+	if len(n.commands) == 0 && len(n.scripts) == 0 && !n.untilSet {
+		return nil, nil
+	}
+	limits := new(wire.SignerLimits)
+	for _, text := range n.commands {
+		argv, err := ParseCommand(text)
+		if err != nil {
+			return nil, fault.Usagef("--allow: %w", err)
+		}
+		limits.Commands = append(limits.Commands, argv)
+	}
+	for _, file := range n.scripts {
+		script, err := allowScript(file)
+		if err != nil {
+			return nil, fault.Usagef("--allow-script: %w", err)
+		}
+		limits.Scripts = append(limits.Scripts, script)
+	}
+	if n.untilSet {
+		until, err := parseDate(n.until)
+		if err != nil {
+			return nil, fault.Usagef("--until: %w", err)
+		}
+		if !until.After(now) {
+			return nil, fault.Usagef("--until: %s is in the past", n.until)
+		}
+		limits.Until = wire.Time{Time: until}
+	}
+	return limits, nil
+}
+
+// parseDate reads a time. A date alone means the start of that day in the local time zone, as it does for sshd.
+func parseDate(text string) (time.Time, error) {
+	for _, layout := range []string{time.DateOnly, "2006-01-02T15:04", "2006-01-02 15:04", time.DateTime, "2006-01-02T15:04:05", time.RFC3339} {
+		t, err := time.ParseInLocation(layout, text, time.Local)
+		if err == nil && t.UTC().Year() <= 9999 {
+			return t.UTC().Truncate(time.Second), nil
+		}
+	}
+	return time.Time{}, fmt.Errorf("%q is not a date such as 2027-03-31 or 2027-03-31T18:00", text)
+}
+
+// allowScript returns the limit that allows the script in a file, as fleet run --script sends it.
+func allowScript(file string) (wire.AllowedScript, error) {
+	f, err := textfile.Open(file)
+	if err != nil {
+		return wire.AllowedScript{}, err
+	}
+	defer f.Close()
+	saved, err := io.ReadAll(io.LimitReader(f, wire.MaxOrderInput+1))
+	switch {
+	case err != nil:
+		return wire.AllowedScript{}, err
+	case len(saved) == 0 || len(saved) > wire.MaxOrderInput:
+		return wire.AllowedScript{}, fmt.Errorf("%s is empty or longer than %d KiB", file, wire.MaxOrderInput>>10)
+	}
+	return wire.AllowedScript{SHA256: wire.ScriptDigest(textfile.DecodeScript(saved)), Name: ScriptName(filepath.Base(file))}, nil
+}

@@ -1,0 +1,152 @@
+// Package signerfile reads and writes lists of signers with their rights (R37).
+//
+// The format is that of authorized_keys. The options command=, script=, expiry-time= and orders-only narrow a key.
+//
+// A program that knows no limits ignores options, and would give such a key all rights. Format therefore begins the
+// line of a narrowed key with one more word, which makes the line invalid for such a program. A list can then go to an
+// agent of any version: the agent applies the limits or refuses the list.
+//
+// The package must know nothing about orders, or about where a machine keeps its lists.
+package signerfile
+
+import (
+	"bytes"
+	"fmt"
+	"slices"
+	"strings"
+
+	"golang.org/x/crypto/ssh"
+
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/text/textfile"
+)
+
+// MaxSize is the maximum size of a list, in bytes.
+const MaxSize = 1 << 20
+
+// Marker begins the line of a narrowed key. The key's fingerprint follows it without a space, so that a shell script
+// can find the line.
+const Marker = "narrowed:"
+
+// Parse reads a list. A key can occur several times. Each warning names an option that narrows a key for sshd, but not
+// for a machine's agent.
+func Parse(text []byte) (keys []wire.Signer, warnings []string, err error) {
+	if len(text) > MaxSize {
+		return nil, nil, fmt.Errorf("the list of signers is too large (limit %d bytes)", MaxSize)
+	}
+	for n, line := range bytes.Split(textfile.Decode(text), []byte("\n")) {
+		line = bytes.TrimSpace(line)
+		if len(line) == 0 || line[0] == '#' {
+			continue
+		}
+		if bytes.HasPrefix(line, []byte("---- BEGIN SSH2 PUBLIC KEY")) {
+			return nil, nil, fmt.Errorf("line %d is not a public key in OpenSSH's format; convert the file with ssh-keygen -i -f FILE", n+1)
+		}
+		if bytes.HasPrefix(line, []byte(Marker)) {
+			_, line, _ = bytes.Cut(line, []byte(" "))
+		}
+		key, comment, options, _, err := ssh.ParseAuthorizedKey(line)
+		if err != nil {
+			return nil, nil, fmt.Errorf("line %d is not a public key", n+1)
+		}
+		signer := Of(key)
+		signer.Comment = comment
+		ignored, err := applyOptions(&signer, options)
+		if err != nil {
+			return nil, nil, fmt.Errorf("line %d: %w", n+1, err)
+		}
+		if len(ignored) > 0 {
+			warnings = append(warnings, fmt.Sprintf("line %d: a machine ignores %s, and accepts the key without that restriction", n+1, strings.Join(ignored, ", ")))
+		}
+		keys = append(keys, signer)
+	}
+	return keys, warnings, nil
+}
+
+// Read is Parse for a list that a person wrote. It returns each key once, and refuses a list that gives one key
+// different rights.
+func Read(text []byte) (keys []wire.Signer, warnings []string, err error) {
+	all, warnings, err := Parse(text)
+	if err != nil {
+		return nil, nil, err
+	}
+	for _, s := range all {
+		switch first, found := Find(keys, s.Fingerprint); {
+		case !found:
+			keys = append(keys, s)
+		case !first.SameRights(s):
+			return nil, nil, fmt.Errorf("the key %s is listed twice with different rights; give it one line, with a command= for each command", s.Fingerprint)
+		}
+	}
+	return keys, warnings, nil
+}
+
+// Of returns a signer with all rights.
+func Of(key ssh.PublicKey) wire.Signer {
+	return wire.Signer{Fingerprint: ssh.FingerprintSHA256(key), Key: strings.TrimSpace(string(ssh.MarshalAuthorizedKey(key)))}
+}
+
+// Find returns the first signer with this fingerprint.
+func Find(keys []wire.Signer, fingerprint string) (wire.Signer, bool) {
+	i := slices.IndexFunc(keys, func(s wire.Signer) bool { return s.Fingerprint == fingerprint })
+	if i < 0 {
+		return wire.Signer{}, false
+	}
+	return keys[i], true
+}
+
+// Format returns a list that Parse reads.
+func Format(keys []wire.Signer) []byte {
+	var b bytes.Buffer
+	for _, s := range keys {
+		if s.Kind() != wire.SignerFull {
+			fmt.Fprintf(&b, "%s%s %s ", Marker, s.Fingerprint, formatOptions(s.Limits))
+		}
+		b.WriteString(plainLine(s))
+	}
+	return b.Bytes()
+}
+
+// FormatPlain returns the keys without their rights, in a form that agents of all versions read.
+func FormatPlain(keys []wire.Signer) []byte {
+	var b bytes.Buffer
+	for _, s := range keys {
+		b.WriteString(plainLine(s))
+	}
+	return b.Bytes()
+}
+
+func plainLine(s wire.Signer) string {
+	comment := strings.NewReplacer("\n", " ", "\r", " ").Replace(s.Comment)
+	return strings.TrimSpace(s.Key+" "+comment) + "\n"
+}
+
+// OfKind returns the signers of one kind.
+func OfKind(keys []wire.Signer, kind wire.SignerKind) []wire.Signer {
+	return slices.DeleteFunc(slices.Clone(keys), func(s wire.Signer) bool { return s.Kind() != kind })
+}
+
+// PublicKeys returns the keys of the signers.
+func PublicKeys(signers []wire.Signer) ([]ssh.PublicKey, error) {
+	var keys []ssh.PublicKey
+	for _, s := range signers {
+		key, _, _, _, err := ssh.ParseAuthorizedKey([]byte(s.Key))
+		if err != nil {
+			return nil, fmt.Errorf("cannot read the key %s: %w", s.Fingerprint, err)
+		}
+		keys = append(keys, key)
+	}
+	return keys, nil
+}
+
+// Names lists the fingerprints of the signers, and the kinds of the narrowed ones.
+func Names(keys []wire.Signer) string {
+	names := make([]string, len(keys))
+	for i, s := range keys {
+		names[i] = s.Fingerprint
+		if s.Kind() != wire.SignerFull {
+			names[i] += " (" + string(s.Kind()) + ")"
+		}
+	}
+	return strings.Join(names, ", ")
+}

@@ -1,0 +1,89 @@
+package signerfile
+
+import (
+	"reflect"
+	"slices"
+	"strings"
+	"testing"
+
+	"golang.org/x/crypto/ssh"
+
+	"fleet.example/fleet/core/protocol/wire"
+)
+
+const key = "ssh-ed25519 AAAAC3NzaC1lZDI1NTE5AAAAIAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAA"
+
+func TestOptionsNarrowKey(t *testing.T) { // R37
+	for options, want := range map[string]string{
+		``:                                     "orders, plane",
+		`pty`:                                  "orders, plane",
+		`orders-only`:                          "orders",
+		`command="backup --all"`:               "only backup --all",
+		`COMMAND="echo \"a, b\"",command="id"`: "only echo 'a, b'; id",
+		`command="df | head"`:                  "only sh -c 'df | head'",
+		`expiry-time="20270102Z"`:              "orders, until 2027-01-02T00:00:00Z",
+		`expiry-time="202701020304Z",expiry-time="20280101Z",command="id"`: "only id, until 2027-01-02T03:04:00Z",
+	} {
+		keys, warnings, err := Read([]byte(options + " " + key + " ci\n"))
+		if err != nil || len(warnings) > 0 || Describe(keys[0]) != want || keys[0].Comment != "ci" {
+			t.Errorf("%s: %+v, %q, %v", options, keys, warnings, err)
+		}
+	}
+}
+
+func TestLimitThatCannotBeReadRefusesList(t *testing.T) {
+	for _, options := range []string{`command=""`, `command=id`, `command`, `command="echo 'a"`, `expiry-time="soon"`, `expiry-time="00010101Z"`, `script="abc x"`} {
+		if keys, _, err := Read([]byte(options + " " + key)); err == nil {
+			t.Errorf("%s: %+v", options, keys)
+		}
+	}
+	if keys, _, err := Read([]byte(`command="id" ` + key + "\n" + key)); err == nil {
+		t.Errorf("one key with two rights: %+v", keys)
+	}
+}
+
+func TestIgnoredOptionsCauseWarning(t *testing.T) {
+	_, warnings, err := Read([]byte("# team\n" + `from="10.0.0.1",verify-required ` + key))
+	if err != nil || len(warnings) != 1 || !strings.Contains(warnings[0], `line 2: a machine ignores "from", "verify-required"`) {
+		t.Error(warnings, err)
+	}
+}
+
+func TestParseCommand(t *testing.T) {
+	for text, want := range map[string][]string{
+		`  a  'b c' "d \" \e" f\ g '' `: {"a", "b c", `d " \e`, "f g", ""},
+		`dd if=x '$HOME' a~`:            {"dd", "if=x", "$HOME", "a~"},
+		`echo "$HOME"`:                  {"sh", "-c", `echo "$HOME"`},
+		`~/backup`:                      {"sh", "-c", `~/backup`},
+		`A=1 env`:                       {"sh", "-c", `A=1 env`},
+	} {
+		if got, err := ParseCommand(text); err != nil || !slices.Equal(got, want) {
+			t.Errorf("%s: %q, %v", text, got, err)
+		}
+	}
+}
+
+// A list must keep its rights when it is stored, and a reader that ignores options must refuse a narrowed key.
+func FuzzFormat(f *testing.F) {
+	for _, options := range []string{``, `orders-only`, `from="a"`, `command="a '\\"' b\\\\ c"`, `command="a | b",expiry-time="20270102"`,
+		`command="echo ` + key + `"`, `script="` + strings.Repeat("ab", 32) + ` run.sh"`} {
+		f.Add(options + " " + key + " a comment\r\n")
+	}
+	f.Fuzz(func(t *testing.T, text string) {
+		keys, _, err := Parse([]byte(text))
+		if err != nil {
+			return
+		}
+		for _, s := range keys {
+			line := Format([]wire.Signer{s})
+			again, _, err := Parse(line)
+			if err != nil || len(again) != 1 || again[0].Key != s.Key || !reflect.DeepEqual(again[0].Limits, s.Limits) || again[0].Kind() != s.Kind() {
+				t.Errorf("%q becomes %q: %+v, %v", text, line, again, err)
+			}
+			_, _, _, _, err = ssh.ParseAuthorizedKey(line)
+			if (err == nil) != (s.Kind() == wire.SignerFull) {
+				t.Errorf("an older agent reads %q with the error %v", line, err)
+			}
+		}
+	})
+}

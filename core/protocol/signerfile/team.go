@@ -1,0 +1,115 @@
+package signerfile
+
+import (
+	"bytes"
+	"errors"
+	"fmt"
+	"slices"
+	"strconv"
+	"strings"
+
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/text/textfile"
+)
+
+// TeamList is a team's list of members as a machine gets it. Its text is a list of signers that begins with comments,
+// so a program that knows no teams reads it too.
+type TeamList struct {
+	Team   string // the team's ID
+	Number int64
+	Former []string // the fingerprints of the keys that the team has removed
+	// Returned has the fingerprints of the keys that an administrator has added again after their removal.
+	Returned []string
+	Keys     []wire.Signer
+	// AuthorizedKeys asks a machine to keep the keys in authorized_keys too.
+	AuthorizedKeys bool
+}
+
+// TeamRecord is what a machine remembers of the latest list.
+type TeamRecord struct {
+	Number int64    `json:"number"`
+	Former []string `json:"former,omitempty"`
+}
+
+// Record returns what a machine remembers of the list.
+func (l TeamList) Record() TeamRecord { return TeamRecord{Number: l.Number, Former: l.Former} }
+
+// ErrOlderList means that a list would undo a later one.
+var ErrOlderList = errors.New("it has a later list of the team")
+
+// CheckFollows returns an error if the list is older than the recorded one. Two administrators can write different lists
+// with the same number, so it also refuses a list that has a removed key without saying that the key has returned.
+func (l TeamList) CheckFollows(last TeamRecord) error {
+	if last.Number > l.Number {
+		return fmt.Errorf("%w: it has list %d, and this is list %d", ErrOlderList, last.Number, l.Number)
+	}
+	for _, key := range l.Keys {
+		returned := l.Number > last.Number && slices.Contains(l.Returned, key.Fingerprint)
+		if slices.Contains(last.Former, key.Fingerprint) && !returned {
+			return fmt.Errorf("%w: its list %d has removed the key %s, which this list does not know", ErrOlderList, last.Number, key.Fingerprint)
+		}
+	}
+	return nil
+}
+
+const (
+	teamLine     = "# fleet-team "
+	formerLine   = "# former "
+	returnedLine = "# returned "
+	loginsLine   = "# authorized-keys"
+)
+
+// ErrNoTeam means that a list of signers is not a team's.
+var ErrNoTeam = errors.New("the list does not name a team")
+
+// Format returns the text that ParseTeam reads.
+func (l TeamList) Format() []byte {
+	text := fmt.Appendf(nil, "%s%s %d\n", teamLine, l.Team, l.Number)
+	for _, fingerprint := range l.Former {
+		text = fmt.Appendf(text, "%s%s\n", formerLine, fingerprint)
+	}
+	for _, fingerprint := range l.Returned {
+		text = fmt.Appendf(text, "%s%s\n", returnedLine, fingerprint)
+	}
+	if l.AuthorizedKeys {
+		text = fmt.Appendf(text, "%s\n", loginsLine)
+	}
+	return append(text, Format(l.Keys)...)
+}
+
+// ParseTeam reads a team's list. It refuses a list without a full signer.
+func ParseTeam(text []byte) (l TeamList, err error) {
+	if l.Keys, _, err = Read(text); err != nil {
+		return l, err
+	}
+	first, rest, _ := bytes.Cut(textfile.Decode(text), []byte("\n"))
+	head, isTeam := strings.CutPrefix(string(first), teamLine)
+	if !isTeam {
+		return l, ErrNoTeam
+	}
+	id, number, _ := strings.Cut(head, " ")
+	l.Team = id
+	l.Number, err = strconv.ParseInt(number, 10, 64)
+	if err != nil || l.Number < 1 || wire.CheckName(id) != nil {
+		return l, errors.New("line 1 does not have the ID of a team and the number of its list")
+	}
+	for line := range strings.Lines(string(rest)) {
+		line = strings.TrimSpace(line)
+		l.AuthorizedKeys = l.AuthorizedKeys || line == loginsLine
+		if fingerprint, returned := strings.CutPrefix(line, returnedLine); returned {
+			l.Returned = append(l.Returned, fingerprint)
+		}
+		fingerprint, isFormer := strings.CutPrefix(line, formerLine)
+		if !isFormer {
+			continue
+		}
+		if _, listed := Find(l.Keys, fingerprint); listed || !wire.IsFingerprint(fingerprint) {
+			return l, fmt.Errorf("%q is malformed, or is both a former and a current key", fingerprint)
+		}
+		l.Former = append(l.Former, fingerprint)
+	}
+	if len(OfKind(l.Keys, wire.SignerFull)) == 0 {
+		return l, errors.New("the list has no full signer")
+	}
+	return l, nil
+}

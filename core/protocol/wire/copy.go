@@ -1,0 +1,94 @@
+package wire
+
+const (
+	// PathTree starts the agent's part of a copy. The client sends a TreeRequest with POST. After
+	// the HTTP Upgrade, both sides speak the UpgradeTree protocol, which package core/protocol/tree implements.
+	PathTree    = "/v1/tree"
+	UpgradeTree = "fleet-tree/1"
+)
+
+// Values of TreeRequest.Op.
+const (
+	TreeSend    = "send"
+	TreeReceive = "receive"
+	TreeLane    = "lane" // adds a connection to a copy that already runs
+	// TreeReceiveInPlace is like TreeReceive, but writes into existing files. Older agents refuse it.
+	TreeReceiveInPlace = "receive-in-place"
+)
+
+// Values of HeaderTreeAs, in which a receiving agent reports where it writes the files. On a retry, the
+// client sends the value back in TreeRequest.As. Otherwise the agent could nest the copy inside the directory
+// that the first attempt created.
+const (
+	TreeInside   = "inside" // the copy is in the directory Path and has the source's name
+	TreeNamed    = "named"  // the copy is created at Path itself
+	HeaderTreeAs = "Fleet-Tree-As"
+)
+
+// TreeSumXXH64 requests XXH64 checksums instead of SHA-256. Each is sent as eight big-endian bytes, followed
+// by 24 zero bytes. An agent that supports XXH64 sets HeaderTreeSum in its answer; other agents use SHA-256.
+const (
+	TreeSumXXH64  = "xxh64"
+	HeaderTreeSum = "Fleet-Tree-Sum"
+)
+
+// TreeRequest asks an agent to send or receive its part of a copy.
+type TreeRequest struct {
+	Op   string `json:"op"`
+	ID   string `json:"id"` // the copy's ID: 32 hexadecimal digits that the client chooses
+	Path Bytes  `json:"path,omitempty"`
+	// Base is the source's base name. It is used when copying into an existing directory.
+	Base Bytes `json:"base,omitempty"`
+	// The "from" field is set in the TreeReceive request of a machine-to-machine copy. It holds the ID of the
+	// matching send request. If both requests go to the same agent, the agent uses it to detect an attempt to
+	// copy a directory into itself.
+	From string `json:"from,omitempty"`
+	// The "as" field is empty on the first attempt. On a retry, it repeats HeaderTreeAs from the agent's first
+	// answer, so that the files go to the same place.
+	As        string `json:"as,omitempty"`
+	Recursive bool   `json:"recursive,omitempty"` // copies directories too
+	// The "again" field is true if the client is retrying after a lost connection. If the previous attempt
+	// still runs, the agent ends it first.
+	Again bool `json:"again,omitempty"`
+	// Sum selects the checksum algorithm: TreeSumXXH64, or empty for SHA-256.
+	Sum string `json:"sum,omitempty"`
+}
+
+// IsTreeID reports whether s has the form of a copy's ID.
+func IsTreeID(s string) bool {
+	if len(s) != 32 {
+		return false
+	}
+	for _, c := range []byte(s) {
+		if (c < '0' || c > '9') && (c < 'a' || c > 'f') {
+			return false
+		}
+	}
+	return true
+}
+
+// SchemaCopy is the schema of Copy.
+const SchemaCopy = "fleet.copy/v1"
+
+// CopyProblem describes why a file or directory was not copied.
+type CopyProblem struct {
+	Path    Bytes  `json:"path"` // the path on the computer where the problem occurred
+	Code    string `json:"code"`
+	Message string `json:"message"`
+}
+
+// Copy is the result of fleet cp.
+type Copy struct {
+	Schema      string        `json:"schema"`
+	Source      Bytes         `json:"source"`            // the first argument of fleet cp, as the person typed it
+	Sources     []Bytes       `json:"sources,omitempty"` // all sources, if there are several
+	Destination Bytes         `json:"destination"`       // the last argument of fleet cp, as the person typed it
+	Files       int64         `json:"files"`
+	Directories int64         `json:"directories"`
+	Symlinks    int64         `json:"symlinks"`
+	Bytes       int64         `json:"bytes"`      // the size of all copied files
+	KeptBytes   int64         `json:"kept_bytes"` // the part of Bytes that an interrupted attempt had already copied
+	Failed      int64         `json:"failed"`     // the number of files and directories that were not copied
+	Problems    []CopyProblem `json:"problems"`   // up to 1000 of the files and directories that were not copied
+	ElapsedS    float64       `json:"elapsed_s"`
+}

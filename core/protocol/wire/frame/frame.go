@@ -1,0 +1,377 @@
+// Package frame is the protocol of a session's stream, fleet-session/1. A client and
+// the session host speak it after the HTTP Upgrade. agentd either hands the client's
+// connection to the session host, or copies the bytes between them.
+//
+// A frame is one type byte, a four-byte length, and a payload of that many bytes, at
+// most MaxPayload. All numbers are big-endian.
+//
+//	client → session host
+//	  Attach    JSON AttachRequest; once, as the first frame
+//	  Stdin     u64 offset, bytes of input
+//	  StdinEOF  u64 offset
+//	  Signal    name without SIG, such as TERM
+//	  Resize    u16 rows, u16 columns
+//	  Ack       u64 offset: this client has all output below it
+//	  Ping      up to 64 bytes, which Pong returns
+//	session host → client
+//	  Attached  JSON AttachedAnswer; answers Attach
+//	  Stdout    u64 offset, bytes of output
+//	  Stderr    u64 offset, bytes of output
+//	  Lost      u64 from, u64 to: this output was deleted
+//	  StdinAck  u64 offset: the session host has all input below it
+//	  Exit      JSON ExitStatus; the last frame after the command ended
+//	  Error     JSON ErrorDetail; the last frame of a refused stream
+//	  Pong      the bytes of a Ping
+//
+// Output offsets count the bytes of stdout and stderr together, in the order in which
+// the session host read them. A client that has all output below N attaches again
+// with From N, and gets the rest byte for byte.
+//
+// Each client that sends input has its own Writer ID (AttachRequest.Writer), so two clients can
+// type into the same session. Input offsets count the bytes of one Writer. After a lost connection,
+// the client sends the unacknowledged input again, and the session host drops the bytes that it
+// already has. The client sends at most Window bytes of input ahead of the acknowledgments.
+//
+// The protocol is frozen, because a session host outlives the agentd that started it. Only new
+// frame types can be added, because a receiver skips types that it does not know.
+//
+// The package knows nothing about sockets, processes or files.
+package frame
+
+import (
+	"encoding/binary"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+
+	"fleet.example/fleet/core/protocol/wire"
+)
+
+// Type is a frame's first byte.
+type Type byte
+
+// Frames that a client sends to the session host.
+const (
+	Attach   Type = 'A'
+	Stdin    Type = 'i'
+	StdinEOF Type = 'e'
+	Signal   Type = 's'
+	Resize   Type = 'r'
+	Ack      Type = 'k'
+	Ping     Type = 'p'
+)
+
+// Frames between agentd and the session host. A client must not send them.
+//
+// Hello is the first frame on each connection that agentd opens. Its payload is the session's
+// token, which proves to the session host that the peer is agentd. The next frame is one of these:
+//
+//   - Query asks for the state of the session. The session host answers with Info, whose
+//     payload is the JSON of an InfoAnswer.
+//   - Signal sends a signal to the command. The session host answers with Done or Error.
+//   - Attach starts the stream of a client whose bytes agentd relays on this connection.
+//   - Take hands over the client's own connection. agentd sends the file descriptor of that
+//     connection with the frame (unix(7), SCM_RIGHTS). The payload is the bytes that agentd
+//     has already read from the client, which start with Attach. The session host answers
+//     with Done. From then on, only the session host uses the client's connection.
+const (
+	Hello Type = 'H'
+	Query Type = 'q'
+	Info  Type = 'I'
+	Done  Type = 'd'
+	Take  Type = 'T'
+)
+
+// Frames that the session host sends to a client.
+const (
+	Attached Type = 'a'
+	Stdout   Type = '1'
+	Stderr   Type = '2'
+	Lost     Type = 'l'
+	StdinAck Type = 'K'
+	Exit     Type = 'X'
+	Error    Type = 'E'
+	Pong     Type = 'P'
+)
+
+// MaxPayload is the longest payload of a frame, in bytes.
+const MaxPayload = 64 << 10
+
+// MaxData is the maximum number of data bytes in one Stdin, Stdout or Stderr frame.
+const MaxData = 32 << 10
+
+// Window is the maximum number of unacknowledged input bytes that a client may have in flight.
+const Window = 256 << 10
+
+const headerLen = 5
+
+// DataRoom is how many bytes the caller of PutData must leave free before the data.
+const DataRoom = headerLen + 8
+
+// AttachRequest is the payload of Attach.
+type AttachRequest struct {
+	// The "from" field is the output offset to start at. Use 0 for all output that still exists, or -1 for new
+	// output only.
+	From int64 `json:"from"`
+	// Writer is an ID of 1 to 32 characters that identifies this client's input across reconnects. It is
+	// empty if the client sends no input.
+	Writer string `json:"writer,omitempty"`
+	// Client is an optional ID of 1 to 32 characters that identifies this client across reconnects. When the
+	// same ID attaches again, the session host closes the previous connection, which may be dead but still look
+	// open.
+	Client string `json:"client,omitempty"`
+	Rows   uint16 `json:"rows,omitempty"` // the client's terminal size in characters, or 0 if unknown
+	Cols   uint16 `json:"cols,omitempty"`
+}
+
+// AttachedAnswer is the payload of Attached.
+type AttachedAnswer struct {
+	Session string `json:"session"`
+	State   string `json:"state"`           // wire.SessionRunning or SessionExited
+	Oldest  int64  `json:"oldest"`          // the offset of the oldest output that still exists
+	End     int64  `json:"end"`             // the offset after the newest output
+	Stdin   int64  `json:"stdin"`           // the session host has received this Writer's input up to this offset
+	PTY     bool   `json:"pty,omitempty"`   // the command has a terminal
+	Input   bool   `json:"input,omitempty"` // clients can write to the command's standard input
+	// AckEvery is how many bytes of output the client may receive before it must send an Ack. 0 means
+	// MaxData.
+	AckEvery int64 `json:"ack_every,omitempty"`
+}
+
+// InfoAnswer is the payload of Info.
+type InfoAnswer struct {
+	State   string `json:"state"`   // wire.SessionRunning or SessionExited
+	PID     int    `json:"pid"`     // the command's process ID, or 0 if it is not running
+	Clients int    `json:"clients"` // attached clients
+	Oldest  int64  `json:"oldest"`  // the offset of the oldest output that still exists
+	End     int64  `json:"end"`     // the offset after the newest output
+	Lost    int64  `json:"lost"`    // how much output was deleted, in bytes
+}
+
+// ErrorDetail is the payload of Error.
+type ErrorDetail struct {
+	Code    string `json:"code"` // one of the Code constants of package wire
+	Message string `json:"message"`
+}
+
+// ExitStatus is the payload of Exit.
+type ExitStatus struct {
+	End int64 `json:"end"` // the length of the whole output, in bytes
+	wire.SessionExit
+	// Gone is true if the exit status is unknown, because the session host died before recording it.
+	Gone bool `json:"gone,omitempty"`
+}
+
+// ErrMalformed is wrapped by every error about invalid bytes from the peer.
+var ErrMalformed = errors.New("malformed session frame")
+
+// Reader reads frames. It reads ahead as much as its buffer can hold. It is not safe
+// for concurrent use.
+type Reader struct {
+	r        io.Reader
+	buf      []byte
+	from, to int // buf[from:to] was read, but not returned yet
+}
+
+const (
+	firstBuffer = 4 << 10
+	// mostBuffer is the maximum size of a Reader's buffer. Any single frame fits into it, and so do
+	// several data frames.
+	mostBuffer = 4 * (headerLen + MaxPayload)
+)
+
+// NewReader returns a Reader for r. Its buffer starts small and grows as needed.
+func NewReader(r io.Reader) *Reader { return &Reader{r: r, buf: make([]byte, firstBuffer)} }
+
+// Next returns the next frame. The payload is valid until the next call. If the stream
+// ends between two frames, the error is io.EOF. If it ends within a frame, the error is
+// io.ErrUnexpectedEOF.
+func (r *Reader) Next() (Type, []byte, error) {
+	if err := r.fill(headerLen); err != nil {
+		return 0, nil, err
+	}
+	t, n := Type(r.buf[r.from]), int(binary.BigEndian.Uint32(r.buf[r.from+1:]))
+	if n > MaxPayload || n < 0 {
+		return 0, nil, fmt.Errorf("%w: a payload of %d bytes is too long", ErrMalformed, uint32(n))
+	}
+	if err := r.fill(headerLen + n); err != nil {
+		return 0, nil, err
+	}
+	p := r.buf[r.from+headerLen : r.from+headerLen+n]
+	r.from += headerLen + n
+	return t, p, nil
+}
+
+// fill reads until the buffer holds at least n bytes.
+func (r *Reader) fill(n int) error {
+	for r.to-r.from < n {
+		switch {
+		case r.from == r.to:
+			r.from, r.to = 0, 0
+		case r.from+n > len(r.buf):
+			r.to = copy(r.buf, r.buf[r.from:r.to])
+			r.from = 0
+		}
+		if n > len(r.buf) {
+			r.grow(n)
+		}
+		m, err := r.r.Read(r.buf[r.to:])
+		if r.to += m; r.to == len(r.buf) && m > 0 && r.to-r.from < mostBuffer { // the read filled the buffer, so more data is probably waiting
+			r.grow(min(2*len(r.buf), mostBuffer))
+		}
+		if err != nil && r.to-r.from < n {
+			if err == io.EOF && r.to > r.from {
+				err = io.ErrUnexpectedEOF
+			}
+			return err
+		}
+	}
+	return nil
+}
+
+func (r *Reader) grow(n int) {
+	if n > len(r.buf) {
+		buf := make([]byte, n)
+		r.from, r.to, r.buf = 0, copy(buf, r.buf[r.from:r.to]), buf
+	}
+}
+
+// Ahead returns the buffered bytes that Next has not consumed yet. The slice is valid until the next call to
+// Next.
+func (r *Reader) Ahead() []byte { return r.buf[r.from:r.to] }
+
+// Whole reports whether the buffer holds a complete frame. If it does, Next returns without
+// waiting.
+func (r *Reader) Whole() bool {
+	b := r.Ahead()
+	if len(b) < headerLen {
+		return false
+	}
+	n := binary.BigEndian.Uint32(b[1:])
+	return n <= MaxPayload && len(b)-headerLen >= int(n)
+}
+
+// Append appends a frame to b. It panics if the payload is longer than MaxPayload.
+func Append(b []byte, t Type, payload []byte) []byte {
+	if len(payload) > MaxPayload {
+		panic("frame: payload too long")
+	}
+	b = append(b, byte(t))
+	b = binary.BigEndian.AppendUint32(b, uint32(len(payload)))
+	return append(b, payload...)
+}
+
+// AppendData appends a Stdin, Stdout or Stderr frame. It panics if the data is longer
+// than MaxData.
+func AppendData(b []byte, t Type, offset int64, data []byte) []byte {
+	if len(data) > MaxData {
+		panic("frame: data too long")
+	}
+	b = append(b, byte(t))
+	b = binary.BigEndian.AppendUint32(b, uint32(8+len(data)))
+	b = binary.BigEndian.AppendUint64(b, uint64(offset))
+	return append(b, data...)
+}
+
+// PutData turns b into a data frame without copying. The data must already be in b[DataRoom:].
+// PutData writes the header before the data.
+func PutData(b []byte, t Type, offset int64) {
+	if len(b)-DataRoom > MaxData {
+		panic("frame: data too long")
+	}
+	b[0] = byte(t)
+	binary.BigEndian.PutUint32(b[1:], uint32(len(b)-headerLen))
+	binary.BigEndian.PutUint64(b[headerLen:], uint64(offset))
+}
+
+// AppendOffset appends a StdinEOF, Ack or StdinAck frame.
+func AppendOffset(b []byte, t Type, offset int64) []byte {
+	return Append(b, t, binary.BigEndian.AppendUint64(nil, uint64(offset)))
+}
+
+// AppendLost appends a Lost frame for the output in [from, to).
+func AppendLost(b []byte, from, to int64) []byte {
+	p := binary.BigEndian.AppendUint64(nil, uint64(from))
+	return Append(b, Lost, binary.BigEndian.AppendUint64(p, uint64(to)))
+}
+
+// AppendResize appends a Resize frame.
+func AppendResize(b []byte, rows, cols uint16) []byte {
+	p := binary.BigEndian.AppendUint16(nil, rows)
+	return Append(b, Resize, binary.BigEndian.AppendUint16(p, cols))
+}
+
+// AppendJSON appends a frame whose payload is the JSON of v.
+func AppendJSON(b []byte, t Type, v any) []byte {
+	p, err := json.Marshal(v)
+	if err != nil {
+		panic(err) // cannot happen: payloads contain only strings and numbers
+	}
+	return Append(b, t, p)
+}
+
+// ParseData reads the payload of Stdin, Stdout and Stderr.
+func ParseData(p []byte) (offset int64, data []byte, err error) {
+	offset, err = parseOffset(p)
+	if err != nil {
+		return 0, nil, err
+	}
+	if len(p)-8 > MaxData {
+		return 0, nil, fmt.Errorf("%w: a data frame has %d bytes of data, which is too long", ErrMalformed, len(p)-8)
+	}
+	return offset, p[8:], nil
+}
+
+// ParseOffset reads the payload of StdinEOF, Ack and StdinAck.
+func ParseOffset(p []byte) (int64, error) {
+	if len(p) != 8 {
+		return 0, fmt.Errorf("%w: an offset has %d bytes, not 8", ErrMalformed, len(p))
+	}
+	return parseOffset(p)
+}
+
+// ParseLost reads the payload of Lost.
+func ParseLost(p []byte) (from, to int64, err error) {
+	if len(p) != 16 {
+		return 0, 0, fmt.Errorf("%w: a Lost frame has %d bytes, not 16", ErrMalformed, len(p))
+	}
+	if from, err = parseOffset(p); err != nil {
+		return 0, 0, err
+	}
+	if to, err = parseOffset(p[8:]); err != nil {
+		return 0, 0, err
+	}
+	if to < from {
+		return 0, 0, fmt.Errorf("%w: the range in a Lost frame ends before it starts", ErrMalformed)
+	}
+	return from, to, nil
+}
+
+// ParseResize reads the payload of Resize.
+func ParseResize(p []byte) (rows, cols uint16, err error) {
+	if len(p) != 4 {
+		return 0, 0, fmt.Errorf("%w: a Resize frame has %d bytes, not 4", ErrMalformed, len(p))
+	}
+	return binary.BigEndian.Uint16(p), binary.BigEndian.Uint16(p[2:]), nil
+}
+
+// ParseJSON reads a JSON payload into v. It skips unknown fields.
+func ParseJSON(p []byte, v any) error {
+	if err := json.Unmarshal(p, v); err != nil {
+		return fmt.Errorf("%w: %v", ErrMalformed, err)
+	}
+	return nil
+}
+
+// parseOffset reads the offset at the start of p.
+func parseOffset(p []byte) (int64, error) {
+	if len(p) < 8 {
+		return 0, fmt.Errorf("%w: a payload is too short for an offset", ErrMalformed)
+	}
+	v := int64(binary.BigEndian.Uint64(p))
+	if v < 0 {
+		return 0, fmt.Errorf("%w: an offset is negative", ErrMalformed)
+	}
+	return v, nil
+}

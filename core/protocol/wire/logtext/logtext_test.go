@@ -1,0 +1,50 @@
+package logtext
+
+import (
+	"bytes"
+	"math/rand/v2"
+	"strings"
+	"testing"
+
+	"fleet.example/fleet/core/protocol/wire"
+)
+
+func TestPackKeepsNewestWholeLines(t *testing.T) {
+	full := strings.Repeat("1234567\n", wire.MaxLog/8)
+	for name, c := range map[string]struct {
+		in, want  string
+		truncated bool
+	}{
+		"empty":               {},
+		"unfinished line":     {"a\nb", "a\n", false},
+		"exactly the limit":   {full, full, false},
+		"one line too many":   {"old\n" + full, full, true},
+		"limit inside a line": {full + "new\n", full[8:] + "new\n", true},
+		"one long line":       {strings.Repeat("x", wire.MaxLog) + "\n", "", true},
+	} {
+		packed, truncated := Pack([]byte(c.in))
+		if got, err := Unpack(packed); err != nil || string(got) != c.want || truncated != c.truncated {
+			t.Errorf("%s: %d bytes, truncated %t, %v", name, len(got), truncated, err)
+		}
+	}
+}
+
+func TestPackedNoiseFitsLimit(t *testing.T) {
+	noise := make([]byte, 2*wire.MaxLog)
+	rand.NewChaCha8([32]byte{}).Read(noise)
+	if packed, _ := Pack(noise); len(packed) > wire.MaxLog {
+		t.Fatalf("%d bytes", len(packed))
+	}
+}
+
+func FuzzUnpack(f *testing.F) {
+	packed, _ := Pack(bytes.Repeat([]byte("\n"), wire.MaxLog))
+	f.Add(packed)
+	f.Add(packed[:20])
+	f.Add(bytes.Repeat(packed, 3))
+	f.Fuzz(func(t *testing.T, in []byte) {
+		if text, _ := Unpack(in); len(text) > wire.MaxLog {
+			t.Fatalf("%d bytes", len(text))
+		}
+	})
+}

@@ -1,0 +1,127 @@
+package wire
+
+const (
+	// PathSessions lists sessions (GET) and creates one (POST SessionRequest). With
+	// an HTTP Upgrade, the POST also attaches to the new session.
+	PathSessions = "/v1/sessions"
+
+	// UpgradeSession is the HTTP Upgrade protocol name for a session's stream. Package core/protocol/wire/frame defines
+	// the protocol.
+	UpgradeSession = "fleet-session/1"
+
+	// HeaderSession contains the session's ID in the answer to a POST with Upgrade.
+	HeaderSession = "Fleet-Session"
+
+	// HeaderFirst says how many bytes of SessionRequest.First the agent consumed. Older agents ignore that
+	// field and omit the header.
+	HeaderFirst = "Fleet-First"
+)
+
+// Schema names for the JSON documents that describe sessions.
+const (
+	SchemaSession  = "fleet.session/v1"
+	SchemaSessions = "fleet.sessions/v1"
+)
+
+// SessionRequest is the body of POST /v1/sessions. In JSON, Argv and Env can hold
+// any bytes: see MarshalJSON.
+type SessionRequest struct {
+	// ID identifies the new session. If the client chooses it with NewSessionID, the request is safe to
+	// repeat, because the agent then returns the existing session. If ID is empty, the agent generates one.
+	ID        string            `json:"id,omitempty"`
+	Argv      []string          `json:"argv"`                // the command and its arguments, which no shell interprets; empty if Shell is set
+	Shell     bool              `json:"shell,omitempty"`     // runs the account's login shell
+	Env       map[string]string `json:"env,omitempty"`       // added to the agent's clean environment
+	Dir       string            `json:"dir,omitempty"`       // the working directory; "" and "~" mean the home directory
+	Workspace string            `json:"workspace,omitempty"` // the workspace to run in
+	Stdin     bool              `json:"stdin,omitempty"`     // if false, standard input is /dev/null
+	PTY       *PTY              `json:"pty,omitempty"`       // omit to run without a terminal
+	// Attached tells the agent that a client will read the output from the start. It only affects the default
+	// for Spool.Policy.
+	Attached bool         `json:"attached,omitempty"`
+	Spool    *SpoolPolicy `json:"spool,omitempty"`
+	// HangUp says that nobody can return to the session. When its client is gone for good, the machine closes the
+	// command's input and output, as sshd does. Older agents ignore the field.
+	HangUp bool `json:"hang_up,omitempty"`
+	// The "first" field holds the initial bytes that the client sends on the stream. Sending them here saves a
+	// round trip.
+	First []byte `json:"first,omitempty"`
+}
+
+// PTY requests a pseudo-terminal.
+type PTY struct {
+	Term string `json:"term"` // the value of TERM
+	Rows uint16 `json:"rows"` // in characters
+	Cols uint16 `json:"cols"`
+}
+
+// Values of SpoolPolicy.Policy: what happens when unread output reaches the limit.
+const (
+	SpoolBlock      = "block"       // the command waits until a client has read output
+	SpoolDropOldest = "drop_oldest" // the oldest output is deleted and counted in Session.LostBytes
+)
+
+// SpoolPolicy limits how much output of a session the machine keeps on disk.
+type SpoolPolicy struct {
+	LimitBytes int64  `json:"limit_bytes,omitempty"` // 0 selects the agent's default
+	Policy     string `json:"policy,omitempty"`      // defaults to SpoolBlock if SessionRequest.Attached is set, and to SpoolDropOldest otherwise
+}
+
+// States of a session.
+const (
+	SessionStarting = "starting"
+	SessionRunning  = "running"
+	SessionExited   = "exited"
+	SessionGone     = "gone"    // the session host is gone, and the command's result is unknown
+	SessionUnclear  = "unclear" // the agent cannot tell whether the session host is alive
+)
+
+// Session describes one session.
+type Session struct {
+	Schema    string       `json:"schema,omitempty"`
+	ID        string       `json:"id"`
+	Machine   string       `json:"machine"`
+	Host      string       `json:"host"`            // the machine's host name
+	Workspace string       `json:"workspace"`       // empty if the session runs outside a workspace
+	Order     string       `json:"order,omitempty"` // the ID of the order that started the session, if any
+	Argv0     string       `json:"argv0"`           // the command without its arguments
+	State     string       `json:"state"`           // SessionStarting, SessionRunning, SessionExited, …
+	StartedAt Time         `json:"started_at"`
+	UptimeS   float64      `json:"uptime_s"` // how long the command has been running, or how long it ran
+	Clients   int          `json:"clients"`  // the number of attached clients
+	PTY       bool         `json:"pty"`
+	PID       int          `json:"pid"`        // the command's process ID, or 0 if it is not running
+	LostBytes int64        `json:"lost_bytes"` // output that SpoolDropOldest deleted
+	Exit      *SessionExit `json:"exit"`       // null unless the state is SessionExited
+	// Argv is the command with its arguments. It is hidden from clients with a workspace-scoped token,
+	// because arguments can contain secrets. It is also omitted for shells, and by older agents.
+	Argv    []string `json:"argv,omitempty"`
+	ArgvCut bool     `json:"argv_cut,omitempty"` // Argv was truncated because the command is very long
+	// CutOff says why the session's job was told to end: OrderTimedOut, OrderStopped, OrderKilled or OrderShutDown.
+	CutOff string `json:"cut_off,omitempty"`
+	// Survivors means that the session still runs, because SIGKILL has not ended all processes of its job.
+	Survivors bool `json:"survivors,omitempty"`
+}
+
+// SessionExit tells how a session's command ended.
+type SessionExit struct {
+	Code    int     `json:"code"`             // the exit code, or 128 plus the signal's number
+	Signal  string  `json:"signal,omitempty"` // the signal that ended the command, without SIG: KILL, TERM, …
+	Core    bool    `json:"core,omitempty"`   // the command left a core dump
+	At      Time    `json:"at"`
+	UserS   float64 `json:"user_s"`          // CPU time in user mode
+	SystemS float64 `json:"system_s"`        // CPU time in the kernel
+	MaxRSS  int64   `json:"max_rss_bytes"`   // the peak resident memory of the largest process
+	Error   string  `json:"error,omitempty"` // why the command could not start
+}
+
+// Sessions answers GET /v1/sessions.
+type Sessions struct {
+	Schema   string    `json:"schema"`
+	Sessions []Session `json:"sessions"`
+}
+
+// SignalRequest is the body of POST /v1/sessions/{id}/signal.
+type SignalRequest struct {
+	Signal string `json:"signal"` // without SIG: TERM, KILL, …
+}

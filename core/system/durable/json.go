@@ -1,0 +1,80 @@
+package durable
+
+import (
+	"bytes"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"syscall"
+	"time"
+
+	"fleet.example/fleet/core/system/filelock"
+)
+
+// maxFile limits the size of a state file, in bytes.
+const maxFile = 64 << 20
+
+// ReadJSON reads a private JSON file into v. A missing file is not an error and leaves v
+// unchanged. Unknown fields are an error: a newer version of fleet wrote them, and UpdateJSON
+// would delete them.
+func ReadJSON(path string, v any) error {
+	b, err := ReadPrivate(path, maxFile)
+	if errors.Is(err, fs.ErrNotExist) {
+		return nil
+	}
+	if err != nil {
+		return fmt.Errorf("cannot read state: %w", err)
+	}
+	dec := json.NewDecoder(bytes.NewReader(b))
+	dec.DisallowUnknownFields()
+	if err := dec.Decode(v); err != nil {
+		return fmt.Errorf("cannot read state: %s: %w", path, err)
+	}
+	return nil
+}
+
+// lockWait is how long an update waits for another process to release the lock.
+const lockWait = 10 * time.Second
+
+// UpdateJSON reads the file into v, calls change(), and writes v back. It holds a lock that all
+// fleet processes use for this file. If change() returns an error, nothing is written.
+func UpdateJSON(ctx context.Context, path string, v any, change func() error) error {
+	unlock, err := lock(ctx, path+".lock")
+	if err != nil {
+		return err
+	}
+	defer unlock()
+	if err := ReadJSON(path, v); err != nil {
+		return err
+	}
+	if err := change(); err != nil {
+		return err
+	}
+	b, err := json.MarshalIndent(v, "", "  ")
+	if err != nil {
+		return err
+	}
+	if err := WriteFile(path, append(b, '\n'), 0o600); err != nil {
+		return fmt.Errorf("cannot write state: %w", err)
+	}
+	return nil
+}
+
+func lock(ctx context.Context, path string) (unlock func(), err error) {
+	f, err := os.OpenFile(path, os.O_CREATE|os.O_RDWR|syscall.O_NOFOLLOW, 0o600)
+	if err != nil {
+		return nil, fmt.Errorf("cannot lock state: %w", err)
+	}
+	err = filelock.Wait(ctx, f, lockWait, 5*time.Millisecond)
+	if err == nil {
+		return func() { f.Close() }, nil
+	}
+	f.Close()
+	if errors.Is(err, filelock.ErrHeld) || ctx.Err() != nil {
+		return nil, fmt.Errorf("cannot lock state: %s is held by another fleet process", path)
+	}
+	return nil, fmt.Errorf("cannot lock state: %s: %w", path, err)
+}

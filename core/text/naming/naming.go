@@ -1,0 +1,92 @@
+// Package naming has the plane's rules for the names and labels that people give to machines. fleet applies them too,
+// so that it refuses a list of hosts before it has changed any of them.
+//
+// The package must know nothing about how a machine is stored.
+package naming
+
+import (
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+	"time"
+
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/text/redact"
+)
+
+// MaxLabels is the maximum number of labels of one machine.
+const MaxLabels = 64
+
+// ErrTooManyLabels is the error for a change that would give a machine more than MaxLabels labels.
+var ErrTooManyLabels = errors.New("a machine can have at most 64 labels")
+
+// IntervalLabel is the key of the label that chooses a longer check interval for a machine (R9). The prefix keeps a
+// label that means something else from slowing a machine down.
+const IntervalLabel = "fleet.interval"
+
+// CheckName validates a machine's name.
+func CheckName(name string) error {
+	if err := wire.CheckName(name); err != nil {
+		return fmt.Errorf("name: %w", err)
+	}
+	return checkNoAddress(name)
+}
+
+// CheckLabels validates a machine's labels.
+func CheckLabels(labels map[string]string) error {
+	if len(labels) > MaxLabels {
+		return ErrTooManyLabels
+	}
+	for _, key := range slices.Sorted(maps.Keys(labels)) {
+		if wire.CheckName(key) != nil || wire.CheckLabelValue(labels[key]) != nil {
+			return fmt.Errorf("label %.64q: %w", key, wire.ErrName)
+		}
+		if err := checkNoAddress(labels[key]); err != nil {
+			return fmt.Errorf("label %s: %w", key, err)
+		}
+	}
+	if _, err := AllowedSilence(labels); err != nil {
+		return err
+	}
+	if value, ok := labels[IntervalLabel]; ok {
+		_, err := ParseInterval(value)
+		return err
+	}
+	return nil
+}
+
+// ParseInterval parses the value of IntervalLabel. It returns 0 with an error.
+func ParseInterval(value string) (time.Duration, error) {
+	d, err := time.ParseDuration(value)
+	if err != nil || d < time.Minute || d > wire.MaxInterval || d%time.Minute != 0 {
+		return 0, fmt.Errorf("label %s: the value must be whole minutes from 1m to 1h, not %.64q", IntervalLabel, value)
+	}
+	return d, nil
+}
+
+func checkNoAddress(word string) error {
+	if !redact.LooksLikeAddress(word) {
+		return nil
+	}
+	problem := fmt.Sprintf("%q looks like a network address, which the plane does not store", word)
+	if other := respell(word); other != "" {
+		problem += fmt.Sprintf("; if it is none, write it as %q", other)
+	}
+	return errors.New(problem)
+}
+
+// respell returns the word with an "r" after as few of its last separators as it takes, or "".
+func respell(word string) string {
+	for i := len(word) - 1; i >= 0; i-- {
+		if !strings.ContainsRune(".-_", rune(word[i])) {
+			continue
+		}
+		word = word[:i+1] + "r" + word[i+1:]
+		if !redact.LooksLikeAddress(word) && wire.CheckLabelValue(word) == nil {
+			return word
+		}
+	}
+	return ""
+}

@@ -1,0 +1,70 @@
+package fanout
+
+import (
+	"context"
+	"strings"
+
+	"fleet.example/fleet/core/client/planeclient"
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/workstation/operator"
+)
+
+// batch lets all machine lookups of one command share a single request to the plane and a single read of
+// the links file. It is stored in the context, because commands wrap this package's lookups in their own
+// Find functions. Only one goroutine uses a batch.
+//
+// A batch is only an optimization and reports no errors. If a name or ID is not in the batch, AtPlane looks it
+// up separately.
+type batch struct {
+	words []string
+	asked bool
+	found map[string]wire.Machine
+	links []operator.Link // nil until the links file has been read
+}
+
+type batchKey struct{}
+
+func withBatch(ctx context.Context, words []string) context.Context {
+	return context.WithValue(ctx, batchKey{}, &batch{words: words})
+}
+
+// fromBatch returns the machine with the name or ID in "word". The first call resolves all the command's
+// arguments in one request. The lookup is lazy, so a command whose machines all have links never contacts the
+// plane.
+func fromBatch(ctx context.Context, p *planeclient.Client, word string, exact bool) (wire.Machine, bool) {
+	b, _ := ctx.Value(batchKey{}).(*batch)
+	if b == nil || len(b.words) < 2 {
+		return wire.Machine{}, false
+	}
+	if !b.asked {
+		b.asked = true
+		b.found, _ = p.Resolve(ctx, b.words)
+	}
+	m, ok := b.found[word]
+	return m, ok && (!exact || m.ID == word || m.Name == word)
+}
+
+// linksOf is like p.Links, but caches the result in the context's batch, if there is one.
+func linksOf(ctx context.Context, p *operator.Plane) (_ []operator.Link, err error) {
+	b, _ := ctx.Value(batchKey{}).(*batch)
+	if b == nil {
+		return p.Links()
+	}
+	if b.links == nil {
+		b.links, err = p.Links()
+	}
+	return b.links, err
+}
+
+// didYouMean returns a hint that suggests names similar to "word", followed by the text of the parameter "then".
+func didYouMean(word string, names []string, then string) string {
+	exists := make(map[string]bool, len(names))
+	for _, name := range names {
+		exists[name] = true
+	}
+	similar := wire.SimilarNames(word, func(name string) bool { return exists[name] })
+	if len(similar) == 0 {
+		return then
+	}
+	return strings.TrimSpace("did you mean " + strings.Join(similar, " or ") + "?\n" + then)
+}

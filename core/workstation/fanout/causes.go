@@ -1,0 +1,172 @@
+package fanout
+
+import (
+	"fmt"
+	"regexp"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"fleet.example/fleet/core/command"
+	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/text/nameset"
+	"fleet.example/fleet/core/text/printable"
+)
+
+// Failure is why a command failed on one machine.
+type Failure struct {
+	Machine
+	Label         string // how the command names the machine
+	Message, Hint string
+}
+
+// FailureOf returns the failure of a machine that goes by its name.
+func FailureOf(m Machine, err error) Failure {
+	f := fault.Of(err)
+	return Failure{Machine: m, Label: m.Label(), Message: f.Msg, Hint: f.Hint}
+}
+
+// CausesOn returns Causes that print on a command's standard error.
+func CausesOn(c *command.Call) *Causes {
+	return &Causes{Print: func(text []byte) { c.Stderr.Raw().Write(text) }}
+}
+
+// gatherFor is how long a failure waits for others with the same cause.
+const gatherFor = 2 * time.Second
+
+// Causes prints each cause of failures once, with the names of its machines. A new cause appears after gatherFor, so that
+// a person can stop a long command. The machines that it hits later are named at the end.
+//
+// It is safe for concurrent use. The caller must call Flush.
+type Causes struct {
+	// Print writes whole lines. It must not call a method of Causes.
+	Print func(text []byte)
+
+	mu    sync.Mutex
+	byKey map[string]*cause
+	timer *time.Timer
+}
+
+type cause struct {
+	failures []Failure // those that are not printed yet
+	printed  bool
+}
+
+// Add reports a failure.
+func (c *Causes) Add(f Failure) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	key := f.generalize(f.Message + "\n" + f.Hint)
+	if c.byKey[key] == nil {
+		if c.byKey == nil {
+			c.byKey = map[string]*cause{}
+		}
+		c.byKey[key] = &cause{}
+	}
+	same := c.byKey[key]
+	same.failures = append(same.failures, f)
+	if !same.printed && c.timer == nil {
+		c.timer = time.AfterFunc(gatherFor, func() { c.print(false) })
+	}
+}
+
+// Flush prints the failures that are not printed yet.
+func (c *Causes) Flush() { c.print(true) }
+
+func (c *Causes) print(all bool) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.timer != nil {
+		c.timer.Stop()
+		c.timer = nil
+	}
+	byLabel := func(a, b Failure) int { return nameset.Compare(a.Label, b.Label) }
+	var due [][]Failure
+	for _, same := range c.byKey {
+		if len(same.failures) > 0 && (all || !same.printed) {
+			slices.SortFunc(same.failures, byLabel)
+			due = append(due, same.failures)
+			same.failures = nil
+			same.printed = true
+		}
+	}
+	slices.SortFunc(due, func(a, b []Failure) int { return byLabel(a[0], b[0]) })
+	for _, failures := range due {
+		c.Print(describe(failures))
+	}
+}
+
+// token matches the parts of a message that can name a machine or a host.
+var token = sync.OnceValue(func() *regexp.Regexp { return regexp.MustCompile(`[\w@\[][\w.@:\[\]%-]*[\w\]]|\w`) })
+
+var address = sync.OnceValue(func() *regexp.Regexp { return regexp.MustCompile(`@|^\[.*\]|^\d+\.\d+\.\d+\.\d+|:\d+$`) })
+
+// placeholder returns the word that stands for a token in a message about several machines, or the token itself.
+func (f Failure) placeholder(word string) string {
+	switch {
+	case word == f.ID || word == f.Name || word == f.Label:
+		return "MACHINE"
+	case f.Link != nil && word == f.Link.Host, address().MatchString(word):
+		return "HOST"
+	case strings.HasPrefix(word, "s_"), strings.HasPrefix(word, "o_"):
+		return "ID"
+	}
+	return word
+}
+
+func (f Failure) generalize(text string) string {
+	return token().ReplaceAllStringFunc(text, f.placeholder)
+}
+
+// commonText returns the text of the first failure, with a placeholder for each token in which the failures differ.
+func commonText(failures []Failure, text func(Failure) string) string {
+	first := failures[0]
+	tokens := token().FindAllString(text(first), -1)
+	differs := make([]bool, len(tokens))
+	for _, f := range failures[1:] {
+		for i, word := range token().FindAllString(text(f), len(tokens)) {
+			differs[i] = differs[i] || word != tokens[i]
+		}
+	}
+	i := -1
+	return token().ReplaceAllStringFunc(text(first), func(word string) string {
+		i++
+		if differs[i] {
+			return first.placeholder(word)
+		}
+		return word
+	})
+}
+
+// namesInMessage is how many folded names a message has at most.
+const namesInMessage = 50
+
+func describe(failures []Failure) []byte {
+	var labels []string
+	for _, f := range failures {
+		labels = append(labels, f.Label)
+	}
+	message := commonText(failures, func(f Failure) string { return f.Message })
+	text := command.Wrap(Counted(labels)+": "+oneLine(message), "  ") + "\n"
+	start := "  hint: "
+	for line := range strings.Lines(commonText(failures, func(f Failure) string { return f.Hint })) { // a command in a hint must stay on one line
+		text += start + oneLine(line) + "\n"
+		start = "        "
+	}
+	return []byte(text)
+}
+
+// Counted returns folded names, and their number if there are several: web-[1-3,5] (4).
+func Counted(labels []string) string {
+	if len(labels) == 1 {
+		return labels[0]
+	}
+	words := nameset.Fold(labels)
+	if len(words) > namesInMessage {
+		words = append(words[:namesInMessage], "…")
+	}
+	return fmt.Sprintf("%s (%d)", strings.Join(words, ","), len(labels))
+}
+
+func oneLine(s string) string { return printable.Line(strings.Join(strings.Fields(s), " ")) }

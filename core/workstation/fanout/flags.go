@@ -1,0 +1,173 @@
+package fanout
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+	"strings"
+
+	"fleet.example/fleet/core/command"
+	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/protocol/wire"
+)
+
+// Pace holds the flags that control how a command proceeds through its machines.
+type Pace struct {
+	DryRun bool
+	// Parallel is the number of machines on which the command works at once.
+	Parallel int
+	// MaxFailed is the number of failures after which the command starts on no further machine. 0 means no limit.
+	MaxFailed int
+	// ParallelGiven and MaxFailedGiven are true if the command line sets the flag. The configuration does not count.
+	ParallelGiven, MaxFailedGiven bool
+}
+
+func (p Pace) check(cheap bool) error {
+	if !cheap && p.Parallel < 1 || p.MaxFailed < 0 {
+		return fault.Usagef("--parallel must be at least 1, and --max-failed at least 0")
+	}
+	return nil
+}
+
+// options holds the values of Spec.Flags, except for the filter.
+type options struct {
+	all       bool
+	yes       bool
+	reachable bool
+	Pace
+}
+
+// Flags returns the flags of a command that can run on many machines. Parse reads them.
+func (s Spec) Flags() command.Flags { return SelectFlags().With(s.flags(new(options))...) }
+
+func (s Spec) flags(o *options) command.Flags {
+	flags := command.Flags{allFlag(&o.all)}
+	if s.Linked {
+		flags = append(flags, command.Bool(&o.reachable, "reachable", "leave out the machines that have no link"))
+	}
+	if s.Destructive {
+		flags = append(flags, command.Bool(&o.yes, "yes", "confirm the command when you use a selector or --all"))
+	}
+	flags = append(flags, command.Bool(&o.DryRun, "dry-run", "only list the machines"))
+	if s.Paced {
+		return flags
+	}
+	if s.Cheap {
+		return append(flags, command.Int(&o.MaxFailed, "max-failed", 0, "stop after `N` failures; 0 means no limit").WasGiven(&o.MaxFailedGiven))
+	}
+	return append(flags,
+		command.Int(&o.Parallel, "parallel", DefaultParallel, "work on `N` machines at once").WasGiven(&o.ParallelGiven),
+		command.Int(&o.MaxFailed, "max-failed", 0, "skip the remaining machines after `N` failures; 0 means no limit").WasGiven(&o.MaxFailedGiven))
+}
+
+func allFlag(into *bool) command.Flag { return command.Bool(into, "all", "select every machine") }
+
+// Selectors returns the flags that select machines instead of a MACHINE argument.
+func Selectors() command.Flags { return SelectFlags().With(allFlag(new(bool))) }
+
+// SelectFlags returns the flags that select machines by labels, facts or state. Filter reads them.
+func SelectFlags() command.Flags { return new(filterOptions).flags() }
+
+// filterOptions holds the values of SelectFlags.
+type filterOptions struct {
+	labels, facts, except                                        []string
+	owner, presence, lifecycle, readiness, blocker, agentVersion filterValue
+	accepting, acceptingSet                                      bool
+}
+
+// filterValue is the value of a flag that must not be empty if it is set.
+type filterValue struct {
+	text string
+	set  bool
+}
+
+func (v *filterValue) flag(name, usage string) command.Flag {
+	return command.String(&v.text, name, "", usage).WasSet(&v.set)
+}
+
+// check rejects a value that is not one of the allowed words, if there are any. It also rejects an empty value, which
+// may come from an unset shell variable and would select every machine.
+func (v filterValue) check(name string, allowed ...string) error {
+	switch {
+	case !v.set:
+	case allowed != nil && !slices.Contains(allowed, v.text):
+		return fault.Usagef("--%s must be one of %s, not %q", name, strings.Join(allowed, ", "), v.text)
+	case v.text == "":
+		return fault.Usagef("--%s is empty", name).WithHint("give it a value, or use --all to select every machine")
+	}
+	return nil
+}
+
+func (o *filterOptions) flags() command.Flags {
+	return command.Flags{
+		command.Strings(&o.labels, "selector", "select by labels, `K=V,K2!=V2` or 'K in (A,B)'").Alias("l"),
+		command.Strings(&o.except, "except", "leave out `MACHINE`, which can be a range or a pattern"),
+		command.Strings(&o.facts, "fact", "select by what machines say about themselves, `K=V` or K!=V"),
+		o.owner.flag("owner", "select the machines of `PERSON`"),
+		o.presence.flag("presence", "select by presence `STATE`: present, absent or never"),
+		o.lifecycle.flag("lifecycle", "select by lifecycle `STATE`: running, stopped, unknown or never"),
+		o.readiness.flag("readiness", "select by readiness `STATE`: ready, blocked or unknown"),
+		o.blocker.flag("blocker", "select by the `CODE` of a blocker"),
+		o.agentVersion.flag("agent-version", "select by the `VERSION` of the agent"),
+		command.Bool(&o.accepting, "accepting", "select the machines that accept work").WasSet(&o.acceptingSet),
+	}
+}
+
+// Filter builds a machine filter from the flags that SelectFlags defines.
+func Filter(c *command.Call) (wire.MachineFilter, error) {
+	var o filterOptions
+	c.Bind(o.flags())
+	selector := filterValue{text: strings.Join(o.labels, ","), set: len(o.labels) > 0} // repeated -l flags are combined with AND
+	facts := filterValue{text: strings.Join(o.facts, "\n"), set: len(o.facts) > 0}
+	f := wire.MachineFilter{
+		Facts:        facts.text,
+		Selector:     selector.text,
+		Owner:        o.owner.text,
+		Presence:     o.presence.text,
+		Lifecycle:    o.lifecycle.text,
+		Readiness:    o.readiness.text,
+		Blocker:      o.blocker.text,
+		AgentVersion: o.agentVersion.text,
+	}
+	if o.acceptingSet {
+		f.Accepting = &o.accepting
+	}
+	err := cmp.Or(
+		selector.check("selector"),
+		facts.check("fact"),
+		o.presence.check("presence", wire.Present, wire.Absent, wire.Never),
+		o.lifecycle.check("lifecycle", wire.LifecycleRunning, wire.LifecycleStopped, wire.LifecycleUnknown, wire.LifecycleNever),
+		o.readiness.check("readiness", wire.Ready, wire.Blocked, wire.ReadinessUnknown),
+		o.owner.check("owner"),
+		o.blocker.check("blocker"),
+		o.agentVersion.check("agent-version"),
+	)
+	if err != nil {
+		return f, err
+	}
+	plain, _, err := wire.SplitSelector(f.Selector)
+	if err == nil {
+		_, err = wire.ParseSelector(plain)
+	}
+	if err != nil {
+		return f, fault.Usagef("--selector: %s", err)
+	}
+	var except Words
+	for _, set := range o.except {
+		if err := except.add(set); err != nil {
+			return f, fmt.Errorf("--except: %w", err)
+		}
+	}
+	f.Except = strings.Join(slices.Concat(except.Exact, except.Patterns), " ")
+	if _, err := wire.ParseFactConditions(f.Facts); err != nil {
+		return f, fault.Usagef("--fact: %s", err)
+	}
+	return f, nil
+}
+
+// NoteFacts warns a person who is about to change the machines that a filter selects by their facts (R44).
+func NoteFacts(c *command.Call, f wire.MachineFilter) {
+	if f.Facts != "" {
+		c.Notef("the machines chose themselves: a machine can claim any fact, while only people set labels")
+	}
+}

@@ -1,0 +1,129 @@
+package fanout
+
+import (
+	"bytes"
+	"cmp"
+	"crypto/sha256"
+	"fmt"
+	"hash"
+	"io"
+	"maps"
+	"slices"
+	"strings"
+	"sync"
+
+	"fleet.example/fleet/core/command"
+	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/text/nameset"
+)
+
+// GroupFlag returns --group.
+func GroupFlag(into *bool) command.Flag {
+	return command.Bool(into, "group", "print each different output once, at the end, under the names of its machines")
+}
+
+// CheckGroup returns an error if --group cannot be used.
+func CheckGroup(c *command.Call, group bool) error {
+	if group && c.WantsJSON() {
+		return fault.Usagef("--group prints text, so it does not work with --json or --jsonl")
+	}
+	return nil
+}
+
+// Limits for the output that a Group keeps, in bytes. It compares all of the output, also what it does not keep.
+const (
+	maxGrouped      = 4 << 20 // of one machine
+	maxGroupedTotal = 256 << 20
+)
+
+// Group collects one stream of many machines, and prints each different output once. It is safe for concurrent use.
+type Group struct {
+	mu      sync.Mutex
+	kept    int
+	outputs map[[sha256.Size]byte]*groupedOutput
+}
+
+type groupedOutput struct {
+	group  *Group
+	labels []string
+	digest hash.Hash
+	data   []byte
+	size   int64
+}
+
+// Writer returns the stream of one machine. Its output counts after Flush.
+func (g *Group) Writer(label string) LineWriter {
+	return &groupedOutput{group: g, labels: []string{label}, digest: sha256.New()}
+}
+
+func (o *groupedOutput) Write(p []byte) (int, error) {
+	g := o.group
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	o.digest.Write(p)
+	if o.size == int64(len(o.data)) { // the kept part has no gap
+		n := min(len(p), maxGrouped-len(o.data), maxGroupedTotal-g.kept)
+		o.data = append(o.data, p[:n]...)
+		g.kept += n
+	}
+	o.size += int64(len(p))
+	return len(p), nil
+}
+
+func (o *groupedOutput) Flush() error {
+	g := o.group
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	key := [sha256.Size]byte(o.digest.Sum(nil))
+	switch same := g.outputs[key]; {
+	case o.size == 0:
+	case same != nil:
+		same.labels = append(same.labels, o.labels...)
+		g.kept -= len(o.data)
+	case g.outputs == nil:
+		g.outputs = map[[sha256.Size]byte]*groupedOutput{key: o}
+	default:
+		g.outputs[key] = o
+	}
+	return nil
+}
+
+const groupRule = "---------------\n"
+
+// Print writes the outputs, the most common one first. "note" follows the names, and can be "".
+func (g *Group) Print(w io.Writer, note string) error {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	outputs := slices.Collect(maps.Values(g.outputs))
+	for _, o := range outputs {
+		slices.SortFunc(o.labels, nameset.Compare)
+	}
+	slices.SortFunc(outputs, func(a, b *groupedOutput) int {
+		return cmp.Or(cmp.Compare(len(b.labels), len(a.labels)), nameset.Compare(a.labels[0], b.labels[0]))
+	})
+	for _, o := range outputs {
+		names := strings.Join(nameset.Fold(o.labels), ",")
+		if len(o.labels) > 1 {
+			names += fmt.Sprintf(" (%d)", len(o.labels))
+		}
+		text := append([]byte(groupRule+names+note+"\n"+groupRule), o.data...)
+		if !bytes.HasSuffix(text, []byte("\n")) {
+			text = append(text, '\n')
+		}
+		if missing := o.size - int64(len(o.data)); missing > 0 {
+			text = fmt.Appendf(text, "[%d more bytes; --group keeps at most 4 MiB of each output]\n", missing)
+		}
+		if _, err := w.Write(text); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// Groups has a Group for standard output and one for standard error.
+type Groups struct{ Out, Err Group }
+
+// Print writes each group to its stream.
+func (g *Groups) Print(stdout, stderr io.Writer) error {
+	return cmp.Or(g.Out.Print(stdout, ""), g.Err.Print(stderr, ", standard error"))
+}

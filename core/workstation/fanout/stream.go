@@ -1,0 +1,155 @@
+package fanout
+
+import (
+	"bytes"
+	"io"
+	"sync"
+	"unicode/utf8"
+
+	"fleet.example/fleet/core/command"
+	"fleet.example/fleet/core/protocol/wire"
+)
+
+const (
+	// maxLine is the maximum number of bytes buffered for an unfinished line. A longer line is written in
+	// parts.
+	maxLine = 64 << 10
+	// maxBatch is how many bytes of whole lines are collected before they are written.
+	maxBatch = 256 << 10
+)
+
+// lines is a writer that buffers its input and passes on only whole lines, so that machines cannot garble each
+// other's output. It is safe for concurrent use.
+type lines struct {
+	render func(dst, line []byte) []byte
+	out    io.Writer // receives only whole lines
+
+	mu   sync.Mutex
+	kept []byte // the unfinished last line; shorter than maxLine
+	err  error
+}
+
+func (l *lines) Write(p []byte) (int, error) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	var batch []byte
+	pass := func(line []byte) {
+		if batch = l.render(batch, line); len(batch) >= maxBatch {
+			l.pass(batch)
+			batch = batch[:0]
+		}
+	}
+	n := len(p)
+	for len(p) > 0 && l.err == nil {
+		line, whole := p, false
+		if i := bytes.IndexByte(p, '\n'); i >= 0 {
+			line, whole = p[:i+1], true
+		}
+		if room := maxLine - len(l.kept); len(line) > room {
+			line, whole = line[:room], true
+		}
+		p = p[len(line):]
+		if len(l.kept) > 0 || !whole {
+			l.kept = append(l.kept, line...)
+			line = l.kept
+		}
+		if !whole && len(line) < maxLine {
+			break
+		}
+		cut := len(line)
+		if line[cut-1] != '\n' {
+			cut = wholeRunes(line)
+		}
+		pass(line[:cut])
+		l.kept = append(l.kept[:0], line[cut:]...)
+	}
+	if len(batch) > 0 {
+		l.pass(batch)
+	}
+	if l.err != nil {
+		return 0, l.err
+	}
+	return n, nil
+}
+
+func (l *lines) pass(b []byte) {
+	if l.err == nil {
+		_, l.err = l.out.Write(b)
+	}
+}
+
+// Flush writes the unfinished last line, if there is one.
+func (l *lines) Flush() error {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if len(l.kept) > 0 {
+		l.pass(l.render(nil, l.kept))
+		l.kept = nil
+	}
+	return l.err
+}
+
+// wholeRunes returns the length of b, excluding any incomplete UTF-8 sequence at the end.
+func wholeRunes(b []byte) int {
+	for i := 1; i < utf8.UTFMax && i < len(b); i++ {
+		if at := len(b) - i; utf8.RuneStart(b[at]) {
+			if !utf8.FullRune(b[at:]) {
+				return at
+			}
+			break
+		}
+	}
+	return len(b)
+}
+
+// LineWriter passes on a machine's output in whole lines. Flush writes the unfinished last line.
+type LineWriter interface {
+	io.Writer
+	Flush() error
+}
+
+// PrefixedLines returns a writer that starts each line with the label.
+func PrefixedLines(out io.Writer, label string) LineWriter {
+	return &lines{render: prefixed(label), out: out}
+}
+
+// JSONLines returns a writer that turns each line into a wire.Output document.
+func JSONLines(out io.Writer, m Machine, stream string) LineWriter {
+	return &lines{render: outputs(m, stream), out: out}
+}
+
+// asItIs is the renderer for JSON output. It appends the line unchanged.
+func asItIs(dst, line []byte) []byte { return append(dst, line...) }
+
+// prefixed returns a renderer that starts each line with the machine's label.
+func prefixed(label string) func(dst, line []byte) []byte {
+	return func(dst, line []byte) []byte {
+		dst = append(append(append(dst, label...), ": "...), line...)
+		if line[len(line)-1] != '\n' {
+			dst = append(dst, '\n')
+		}
+		return dst
+	}
+}
+
+// outputs returns a renderer that wraps each line in a wire.Output document.
+func outputs(m Machine, stream string) func(dst, line []byte) []byte {
+	return func(dst, line []byte) []byte {
+		o := wire.Output{Machine: m.ID, Name: m.Name, Stream: stream}
+		if utf8.Valid(line) {
+			o.Data = string(line)
+		} else {
+			o.DataB64 = line
+		}
+		return appendJSON(dst, o)
+	}
+}
+
+// appendJSON appends v to dst as one line of JSON.
+func appendJSON(dst []byte, v any) []byte {
+	b := bytes.NewBuffer(dst)
+	if err := command.WriteJSON(b, v, false); err != nil {
+		panic(err) // cannot happen: documents contain only strings and numbers
+	}
+	return b.Bytes()
+}

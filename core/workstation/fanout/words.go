@@ -1,0 +1,167 @@
+package fanout
+
+import (
+	"context"
+	"io"
+	"slices"
+	"strings"
+
+	"fleet.example/fleet/core/client/planeclient"
+	"fleet.example/fleet/core/command"
+	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/text/nameset"
+	"fleet.example/fleet/core/text/printable"
+	"fleet.example/fleet/core/text/textfile"
+)
+
+// CheckWord returns a usage error if the argument is not a well-formed machine name or ID.
+func CheckWord(word string) error {
+	if !wire.IsMachineID(word) && wire.CheckName(word) != nil {
+		f := fault.Usagef("%q is not a machine ID or name: %s", printable.Line(word), wire.ErrName)
+		if _, err := wire.ParseSelector(word); err == nil && word != "" {
+			return f.WithHint("to select machines by label, use -l %s (only in commands that accept several machines)", command.Quote(word))
+		}
+		return f
+	}
+	return nil
+}
+
+// fromInput is the argument that stands for the names on standard input.
+const fromInput = "-"
+
+// maxInput limits the list on standard input, in bytes.
+const maxInput = 16 << 20
+
+// IsSet reports whether an argument can stand for several machines.
+func IsSet(word string) bool {
+	return word == fromInput || nameset.IsSet(word) && !strings.Contains(word, "=")
+}
+
+// NamesOne reports whether the arguments name one machine, and nothing else selects machines.
+func NamesOne(c *command.Call) bool {
+	return len(c.Args) == 1 && !IsSet(c.Args[0]) && c.FirstGiven(Selectors()) == ""
+}
+
+// Words are MACHINE arguments, sorted by how they find machines.
+type Words struct {
+	Typed    []string // an ID, a name or a prefix
+	Exact    []string // an ID or a name, from a range or a list; web-[1-2] must never mean web-10
+	Patterns []string
+	Input    bool // standard input has more words
+}
+
+// ParseWords expands the ranges and lists in the arguments. It does not read standard input.
+func ParseWords(args []string) (Words, error) {
+	var w Words
+	for _, arg := range args {
+		var err error
+		switch {
+		case arg == fromInput:
+			w.Input = true
+		case IsSet(arg):
+			err = w.add(arg)
+		default:
+			err = CheckWord(arg)
+			w.Typed = append(w.Typed, arg)
+		}
+		if err != nil {
+			return w, err
+		}
+	}
+	return w, nil
+}
+
+func (w *Words) add(set string) error {
+	names, err := nameset.Expand(set)
+	if err != nil {
+		return fault.Usagef("cannot expand %q: %s", command.Fit(printable.Line(set), 80), err)
+	}
+	for _, name := range names {
+		if err := CheckWord(strings.NewReplacer("*", "x", "?", "x").Replace(name)); err != nil {
+			return fault.Usagef("%q is not a machine ID, a name or a pattern: %s", printable.Line(name), wire.ErrName)
+		}
+		if nameset.IsPattern(name) {
+			w.Patterns = append(w.Patterns, name)
+		} else {
+			w.Exact = append(w.Exact, name)
+		}
+	}
+	if len(w.Exact)+len(w.Patterns) > nameset.MaxNames {
+		return fault.Usagef("more than %d machines are named", nameset.MaxNames)
+	}
+	return nil
+}
+
+// ReadInput adds the words on standard input, if an argument asks for them. It skips comments, and the heading that
+// fleet ls -o name and -o id print.
+func (w *Words) ReadInput(c *command.Call) error {
+	if !w.Input {
+		return nil
+	}
+	saved, err := io.ReadAll(io.LimitReader(c.Input(), maxInput+1))
+	if err != nil {
+		return fault.Of(err)
+	}
+	if len(saved) > maxInput {
+		return fault.Usagef("the list of machines is longer than %d bytes", maxInput)
+	}
+	lines := strings.Split(string(textfile.Decode(saved)), "\n")
+	if heading := strings.TrimSpace(lines[0]); heading == "NAME" || heading == "ID" {
+		lines = lines[1:]
+	}
+	for _, line := range lines {
+		line, _, _ = strings.Cut(line, "#")
+		for _, word := range strings.Fields(line) {
+			if err := w.add(word); err != nil {
+				return err
+			}
+		}
+	}
+	return nil
+}
+
+// OnlyPatterns reports whether the words can narrow a selector.
+func (w Words) OnlyPatterns() bool { return len(w.Typed)+len(w.Exact) == 0 && !w.Input }
+
+// checkInputIsFree returns an error if a flag reads standard input too.
+func checkInputIsFree(c *command.Call) error {
+	reads := func(f command.TypedFlag) bool { return f.Value == "-" || f.Name == "i" && !f.Valued }
+	if slices.ContainsFunc(c.Typed(), reads) {
+		return fault.Usagef("the list of machines and a flag cannot both read standard input")
+	}
+	return nil
+}
+
+// NoteSelector warns about the label keys of a selector that no machine has. A condition such as name!=web-1 would
+// otherwise select every machine without a word. "found" is the number of selected machines.
+func NoteSelector(ctx context.Context, c *command.Call, client *planeclient.Client, f wire.MachineFilter, found int) {
+	plain, sets, _ := wire.SplitSelector(f.Selector) // Filter has checked it
+	terms, _ := wire.ParseSelector(plain)
+	for _, set := range sets {
+		terms = append(terms, wire.SelectorTerm{Key: set.Key, Not: set.Not})
+	}
+	terms = slices.DeleteFunc(terms, func(t wire.SelectorTerm) bool { return found > 0 && !t.Not }) // a selected machine has the key
+	if len(terms) == 0 {
+		return
+	}
+	keys, err := client.Labels(ctx, "")
+	if err != nil || keys.More {
+		return // the warning is only a help
+	}
+	for _, term := range terms {
+		if slices.Contains(keys.Words, term.Key) {
+			continue
+		}
+		advice := ""
+		switch near := command.Nearest(term.Key, keys.Words); {
+		case term.Key == "name" && term.Not:
+			advice = "; to leave out a machine by its name, use --except"
+		case term.Key == "name":
+			advice = "; give names as arguments"
+		case len(near) > 0:
+			advice = "; did you mean " + strings.Join(near, " or ") + "?"
+		}
+		c.Notef("warning: no machine has the label %s%s", term.Key, advice)
+	}
+}

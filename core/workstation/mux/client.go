@@ -1,0 +1,220 @@
+package mux
+
+import (
+	"context"
+	"errors"
+	"io"
+	"net"
+	"os"
+	"sync"
+	"time"
+
+	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/ssh/sshconfig"
+	"fleet.example/fleet/core/system/socket"
+)
+
+// Server is a client's handle to a running fleet-host. Its methods are safe for concurrent use.
+type Server struct {
+	build  Build
+	note   func(string)                            // receives messages for the person; may be nil
+	stderr io.Writer                               // receives the diagnostic output in Answer.Said; may be nil
+	again  func(context.Context) (net.Conn, error) // connects to another fleet-host after this one has ended; may be nil
+
+	command string // see Hello.Command
+
+	mu     sync.Mutex
+	socket string
+	own    *private // the private fleet-host, or nil if a shared one is used
+	ready  net.Conn // an open connection that no request has used yet
+}
+
+// Shared reports whether this fleet-host process is shared with other commands, rather than private.
+func (s *Server) Shared() bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.own == nil
+}
+
+func (s *Server) where() string {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.socket
+}
+
+// Close ends a private fleet-host and its connections. A shared fleet-host keeps running.
+func (s *Server) Close() error {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.ready != nil {
+		s.ready.Close()
+		s.ready = nil
+	}
+	if s.own != nil {
+		return s.own.close()
+	}
+	return nil
+}
+
+func (s *Server) dial(ctx context.Context) (net.Conn, error) {
+	s.mu.Lock()
+	conn := s.ready
+	s.ready = nil
+	s.mu.Unlock()
+	if conn != nil {
+		return conn, nil
+	}
+	return connect(ctx, s.where())
+}
+
+// connect connects to fleet-host, and verifies that it runs under the same account. The socket's directory has
+// already been checked by operator.Dirs.
+func connect(ctx context.Context, path string) (net.Conn, error) {
+	conn, err := new(net.Dialer).DialContext(ctx, "unix", path)
+	if err != nil {
+		return nil, err
+	}
+	if err := socket.CheckServer(conn.(*net.UnixConn), os.Getuid()); err != nil {
+		conn.Close()
+		return nil, fault.New(fault.Refused, "mux_foreign", "cannot use the shared connections: %w", err).
+			WithHint("set XDG_RUNTIME_DIR to a new directory that only you can open")
+	}
+	return conn, nil
+}
+
+// Route is a callback that returns a host's resolved SSH configuration. It is called only if fleet-host needs
+// the configuration.
+type Route func() *sshconfig.Chain
+
+// errGone means that fleet-host ended before it accepted the request. fleet-host has done nothing,
+// so the request can be sent to another fleet-host.
+var errGone = errors.New("fleet-host ended")
+
+// Do sends a Hello and returns the final Answer. For OpStream, it also returns the
+// connection. An Answer.Error is returned as a fault.Error. If a shared fleet-host has ended or is
+// older than this program, Do starts another one, at most twice.
+func (s *Server) Do(ctx context.Context, h Hello, route Route) (net.Conn, *Answer, error) {
+	h.Build = s.build
+	h.Command = s.command
+	h.Verbose = s.note != nil
+	h.Hears = s.stderr != nil
+	conn, err := s.dial(ctx)
+	for try := 0; ; try++ {
+		var a *Answer
+		if err == nil {
+			a, err = s.ask(ctx, conn, h, route)
+			if err == nil {
+				return conn, a, nil
+			}
+			conn.Close()
+			if !errors.Is(err, errGone) {
+				return nil, nil, err
+			}
+		}
+		if ctx.Err() != nil {
+			return nil, nil, ctx.Err()
+		}
+		if try > 1 || s.again == nil {
+			return nil, nil, fault.New(fault.Unreachable, "mux", "cannot reach fleet-host: %w", err)
+		}
+		conn, err = s.again(ctx)
+	}
+}
+
+// ask sends the Hello request and returns the final Answer. It gives up if the context ends or if a shared
+// fleet-host stops responding.
+func (s *Server) ask(parent context.Context, conn net.Conn, h Hello, route Route) (*Answer, error) {
+	ctx, cancel := context.WithCancel(parent)
+	defer cancel()
+	slow := time.AfterFunc(frozenAfter, func() {
+		if s.Shared() && s.frozen(ctx) {
+			cancel()
+		}
+	})
+	defer slow.Stop()
+	stop := context.AfterFunc(ctx, func() { conn.SetDeadline(time.Unix(1, 0)) })
+	a, err := s.exchange(conn, h, route)
+	switch {
+	case stop():
+		return a, err
+	case parent.Err() != nil:
+		return nil, parent.Err()
+	}
+	return nil, fault.New(fault.Unreachable, "mux", "the background process for shared connections (fleet-host) does not answer").
+		WithHint("use --no-mux to run the command without shared connections")
+}
+
+// frozenAfter is how long a request waits before the client checks whether fleet-host is frozen. It is also
+// the timeout for that check.
+const frozenAfter = 5 * time.Second
+
+// frozen reports whether fleet-host fails to answer a status request in time. Other requests can take
+// minutes, but a status request never waits for a machine.
+func (s *Server) frozen(ctx context.Context) bool {
+	conn, err := connect(ctx, s.where())
+	if err != nil {
+		return false
+	}
+	defer conn.Close()
+	conn.SetDeadline(time.Now().Add(frozenAfter))
+	if err = WriteMessage(conn, Hello{Op: OpStatus}); err == nil {
+		_, err = conn.Read(make([]byte, 1))
+	}
+	return errors.Is(err, os.ErrDeadlineExceeded)
+}
+
+func (s *Server) exchange(conn net.Conn, h Hello, route Route) (*Answer, error) {
+	if WriteMessage(conn, h) != nil {
+		return nil, errGone
+	}
+	for first := true; ; first = false {
+		var a Answer
+		err := ReadMessage(conn, &a)
+		switch {
+		case err != nil && first:
+			return nil, errGone
+		case errors.Is(err, io.EOF), errors.Is(err, io.ErrUnexpectedEOF):
+			return nil, fault.New(fault.Unreachable, "mux", "fleet-host ended before it answered")
+		case err != nil:
+			return nil, fault.New(fault.Unreachable, "mux", "cannot read the answer from fleet-host: %w", err)
+		case a.Superseded:
+			return nil, errGone
+		case a.Note != "":
+			if s.note != nil {
+				s.note(a.Note)
+			}
+		case len(a.Said) > 0:
+			if s.stderr != nil {
+				s.stderr.Write(a.Said)
+			}
+		case a.Need:
+			if route == nil {
+				return nil, fault.New(fault.Failure, "mux", "fleet-host asked for an SSH configuration that this command has not resolved")
+			}
+			if err := WriteMessage(conn, route()); err != nil {
+				return nil, fault.New(fault.Unreachable, "mux", "fleet-host ended before it answered")
+			}
+		case a.Error != nil:
+			e := a.Error
+			return nil, &fault.Error{Code: e.Code, Exit: e.Exit, Msg: e.Message, Hint: e.Hint}
+		default:
+			return &a, nil
+		}
+	}
+}
+
+// Call is like Do, but for requests that need only an Answer and no stream.
+func (s *Server) Call(ctx context.Context, h Hello) (*Answer, error) {
+	conn, a, err := s.Do(ctx, h, nil)
+	if err != nil {
+		return nil, err
+	}
+	return a, conn.Close()
+}
+
+// AskAsIs is like Call, but never replaces an older fleet-host. It modifies s, so the caller must not
+// use s for another request.
+func (s *Server) AskAsIs(ctx context.Context, h Hello) (*Answer, error) {
+	s.build, s.again = Build{}, nil
+	return s.Call(ctx, h)
+}

@@ -1,0 +1,265 @@
+package mux
+
+import (
+	"bufio"
+	"context"
+	"crypto/rand"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"net"
+	"os"
+	"os/exec"
+	"strings"
+	"sync"
+	"syscall"
+	"time"
+
+	"golang.org/x/sys/unix"
+
+	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/system/filelock"
+	"fleet.example/fleet/core/system/socket"
+)
+
+// Options tells Open how to find or start a fleet-host process.
+type Options struct {
+	Program string // the path of fleet-host
+	Version string // the version of the client
+	Socket  string // the socket of the shared fleet-host (see workstation.MuxSocket)
+	// Former is the socket path that earlier releases used. Open removes that socket after it starts a new shared
+	// fleet-host. If an older fleet-host still listens there, it then finishes its work and exits.
+	Former string
+
+	// Private starts a fleet-host for this process only. That fleet-host ends together with this
+	// process.
+	Private bool
+	// MayStart decides what Open starts if no shared fleet-host is running: a shared one if true, a private
+	// one if false.
+	MayStart bool
+
+	// Stderr receives the error output from a private fleet-host, and from helper programs such as a
+	// ProxyCommand.
+	Stderr  io.Writer
+	Verbose bool         // starts a private fleet-host with --verbose
+	Note    func(string) // receives messages for -v; may be nil
+}
+
+// LockOf returns the path of the lock file for a socket. A process holds the lock while it starts a
+// fleet-host or removes the socket.
+func LockOf(socket string) string { return strings.TrimSuffix(socket, ".sock") + ".lock" }
+
+// Open returns the running shared fleet-host. If none runs, it starts a shared or a
+// private one, as the options allow.
+func Open(ctx context.Context, o Options) (*Server, error) {
+	s := &Server{build: BuildOf(o.Program, o.Version), note: o.Note, stderr: o.Stderr, command: rand.Text()}
+	if o.Private {
+		return s, s.startPrivate(ctx, o)
+	}
+	s.socket = o.Socket
+	conn, err := connect(ctx, s.socket)
+	switch {
+	case err == nil:
+		s.ready = conn
+	case ctx.Err() != nil:
+		return nil, ctx.Err()
+	case errors.Is(err, socket.ErrForeign):
+		return nil, err
+	case !o.MayStart:
+		return s, s.startPrivate(ctx, o)
+	default:
+		if s.ready, err = o.startShared(ctx, s.socket); err != nil {
+			return nil, err
+		}
+	}
+	if o.MayStart {
+		s.again = func(ctx context.Context) (net.Conn, error) { return o.startShared(ctx, s.socket) }
+		return s, nil
+	}
+	var instead sync.Mutex // held while a goroutine starts the private fleet-host, so that only one is started
+	s.again = func(ctx context.Context) (net.Conn, error) {
+		instead.Lock()
+		defer instead.Unlock()
+		if s.Shared() {
+			if err := s.startPrivate(ctx, o); err != nil {
+				return nil, err
+			}
+		}
+		return connect(ctx, s.where())
+	}
+	return s, nil
+}
+
+// Running connects to the shared fleet-host. It returns nil if none runs.
+func Running(ctx context.Context, o Options) (*Server, error) {
+	s := &Server{build: BuildOf(o.Program, o.Version), socket: o.Socket}
+	conn, err := connect(ctx, s.socket)
+	if errors.Is(err, os.ErrNotExist) || errors.Is(err, syscall.ECONNREFUSED) {
+		return nil, nil
+	}
+	s.ready = conn
+	return s, err
+}
+
+const (
+	// startTimeout is how long to wait until a new fleet-host listens.
+	startTimeout = 10 * time.Second
+	// lockTimeout is how long to wait while another command starts fleet-host.
+	lockTimeout = startTimeout + 5*time.Second
+	// waitDelay is how long to keep reading a private fleet-host's standard error after it exits.
+	waitDelay = time.Second
+)
+
+// Ready is the message that fleet-host sends at startup. It holds either the socket that fleet-host
+// listens on, or the reason why it cannot listen.
+type Ready struct {
+	Socket string `json:"socket,omitempty"`
+	Error  string `json:"error,omitempty"`
+}
+
+// startShared starts a shared fleet-host, unless another command has just done so. Only the holder
+// of the lock is allowed to start one.
+func (o Options) startShared(ctx context.Context, path string) (net.Conn, error) {
+	unlock, err := lock(ctx, LockOf(path))
+	if err != nil {
+		return nil, err
+	}
+	defer unlock()
+	if conn, err := connect(ctx, path); err == nil || errors.Is(err, socket.ErrForeign) {
+		return conn, err
+	}
+	cmd := exec.Command(o.Program, "mux", "serve", "--shared", path)
+	cmd.Args[0] = "fleet-host"
+	cmd.Dir = "/"                                        // so that fleet-host does not keep the current directory in use
+	cmd.SysProcAttr = &syscall.SysProcAttr{Setsid: true} // so that fleet-host outlives this terminal
+	out, err := cmd.StdoutPipe()
+	if err != nil {
+		return nil, err
+	}
+	if err := cmd.Start(); err != nil {
+		return nil, fmt.Errorf("cannot start %s: %w", o.Program, err)
+	}
+	r, err := ready(ctx, out)
+	if err != nil {
+		cmd.Process.Kill()
+		cmd.Wait()
+		return nil, err
+	}
+	cmd.Process.Release() // this process does not wait for fleet-host to exit
+	if o.Former != "" {
+		os.Remove(o.Former)
+	}
+	return connect(ctx, r.Socket)
+}
+
+// lock takes an exclusive lock on the file at path, waiting up to lockTimeout.
+func lock(ctx context.Context, path string) (unlock func(), err error) {
+	f, err := os.OpenFile(path, os.O_RDWR|os.O_CREATE|unix.O_NOFOLLOW|unix.O_CLOEXEC, 0o600)
+	if err != nil {
+		return nil, fmt.Errorf("cannot lock the shared connections: %w", err)
+	}
+	err = filelock.Wait(ctx, f, lockTimeout, 5*time.Millisecond)
+	if err == nil {
+		return func() { f.Close() }, nil
+	}
+	f.Close()
+	switch {
+	case errors.Is(err, filelock.ErrHeld), errors.Is(err, context.DeadlineExceeded):
+		return nil, fault.New(fault.Unreachable, "mux", "another command has been starting fleet-host for more than %s", lockTimeout).
+			WithHint("use --no-mux to run the command without shared connections")
+	case errors.Is(err, context.Canceled):
+		return nil, err
+	}
+	return nil, fmt.Errorf("cannot lock the shared connections: %w", err)
+}
+
+// ready reads the Ready message of a fleet-host that was just started.
+func ready(ctx context.Context, out io.Reader) (*Ready, error) {
+	type said struct {
+		b   []byte
+		err error
+	}
+	got := make(chan said, 1)
+	go func() { // returns once fleet-host prints a line or exits
+		b, err := bufio.NewReaderSize(io.LimitReader(out, MaxMessage), 4096).ReadBytes('\n')
+		got <- said{b, err}
+	}()
+	timer := time.NewTimer(startTimeout)
+	defer timer.Stop()
+	select {
+	case l := <-got:
+		var r Ready
+		switch {
+		case l.err != nil || json.Unmarshal(l.b, &r) != nil:
+			return nil, errors.New("cannot start fleet-host: it ended before it was ready")
+		case r.Socket == "":
+			return nil, fmt.Errorf("cannot start fleet-host: %s", r.Error)
+		}
+		return &r, nil
+	case <-timer.C:
+		return nil, errors.New("cannot start fleet-host: it was not ready in time")
+	case <-ctx.Done():
+		return nil, ctx.Err()
+	}
+}
+
+// private is a fleet-host that serves only this process. Its standard input is a pipe from this process. When
+// this process exits, fleet-host reads EOF and exits too.
+type private struct {
+	cmd   *exec.Cmd
+	death io.Closer
+	once  sync.Once
+}
+
+func (s *Server) startPrivate(ctx context.Context, o Options) error {
+	args := []string{"mux", "serve"}
+	if o.Verbose {
+		args = append(args, "--verbose")
+	}
+	cmd := exec.Command(o.Program, args...)
+	cmd.Args[0] = "fleet-host"
+	cmd.Stderr = o.Stderr
+	death, err := cmd.StdinPipe()
+	if err != nil {
+		return err
+	}
+	out, err := cmd.StdoutPipe()
+	if err != nil {
+		return err
+	}
+	// A Ctrl-C at the terminal must not reach fleet-host, because this process decides whether the
+	// connection ends.
+	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}
+	// Programs that fleet-host has started can keep its standard error open after fleet-host has
+	// ended. WaitDelay limits how long Wait keeps reading that output.
+	cmd.WaitDelay = waitDelay
+	if err := cmd.Start(); err != nil {
+		return fmt.Errorf("cannot start %s: %w", o.Program, err)
+	}
+	p := &private{cmd: cmd, death: death}
+	r, err := ready(ctx, out)
+	if err != nil {
+		p.close()
+		return err
+	}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.socket, s.own = r.Socket, p
+	return nil
+}
+
+func (p *private) close() error {
+	p.once.Do(func() {
+		p.death.Close()
+		done := make(chan struct{})
+		go func() { p.cmd.Wait(); close(done) }()
+		select {
+		case <-done:
+		case <-time.After(3 * time.Second):
+			p.cmd.Process.Kill()
+			<-done
+		}
+	})
+	return nil
+}

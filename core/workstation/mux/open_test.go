@@ -1,0 +1,30 @@
+package mux
+
+import (
+	"errors"
+	"os"
+	"path/filepath"
+	"testing"
+
+	"fleet.example/fleet/contrib/test/foreign"
+	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/system/socket"
+)
+
+func TestFleetHostOfAnotherAccountIsRefused(t *testing.T) {
+	dir, err := os.MkdirTemp("", "mx")
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer os.RemoveAll(dir)
+	o := Options{Program: "/nonexistent", Socket: filepath.Join(dir, "s")}
+	foreign.Listen(t, o.Socket)
+	for _, o.MayStart = range []bool{false, true} {
+		if _, err := Open(t.Context(), o); !errors.Is(err, socket.ErrForeign) || fault.Of(err).Hint == "" {
+			t.Errorf("Open, which may start fleet-host: %t: %v", o.MayStart, err)
+		}
+	}
+	if _, err := Running(t.Context(), o); !errors.Is(err, socket.ErrForeign) {
+		t.Errorf("Running: %v", err)
+	}
+}

@@ -1,0 +1,28 @@
+package mux
+
+import (
+	"fmt"
+	"os"
+
+	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/system/place/workstation"
+)
+
+// Executable returns the path of fleet-host.
+func Executable() (string, error) {
+	self, err := os.Executable()
+	if err != nil {
+		return "", fmt.Errorf("cannot find fleet's own directory: %w", err)
+	}
+	program, found, searched := workstation.FindProgram(self, "fleet-host")
+	if !found {
+		return "", fault.New(fault.Failure, "no_fleet_host", "cannot find fleet-host in %s", searched).
+			WithHint("install fleet's programs into one directory")
+	}
+	return program, nil
+}
+
+// BuildOf identifies the fleet-host executable at the given path, which was installed together with a program of this version.
+func BuildOf(program, version string) Build {
+	return Build{Version: version, Program: workstation.BuildOf(program)}
+}

@@ -1,0 +1,454 @@
+// Package quick implements the program fleet, and its protocol with fleet-host. A short command spends
+// most of its time on program startup, as library code is paged in. fleet therefore links almost no
+// libraries, and hands the command to fleet-host, which is already running and has open connections.
+// fleet itself only connects the command to the person's terminal:
+//
+//  1. fleet sends its arguments, environment and working directory to fleet-host, together with the
+//     writing end of a pipe.
+//  2. fleet-host prepares the command. If it cannot do exactly what fleet-front would do for this
+//     person, it declines. fleet then starts fleet-front with the same arguments.
+//  3. fleet-host sends Begin and starts the session. A command that only reads, such as `fleet ls`,
+//     has no session. For it, fleet-host sends Begin when the output is ready.
+//  4. fleet-host writes the output to the pipe, and after it the exit code. fleet moves the output
+//     to standard output and standard error. It forwards signals to fleet-host, and sends standard
+//     input when fleet-host asks for it.
+//
+// The package guarantees the following:
+//
+//   - No session starts before Begin. If fleet-host does not send Begin, for example because the
+//     command has failed, fleet-front runs the command from the start and reports its errors.
+//   - After Begin, a session runs to its end, and only once. fleet chooses the session ID in advance.
+//     If fleet-host exits at any point, fleet-front attaches to the session with this ID. A command
+//     that only reads runs again if fleet has not printed any of its output yet, and fails otherwise.
+//   - If fleet-host ends, everything that it wrote is still in the pipe, and fleet prints that
+//     before it starts fleet-front. fleet-front therefore continues the session's output after the
+//     bytes that fleet has printed and the gaps that fleet-host has reported. Messages from fleet-host
+//     itself have their own kind of frame and do not advance this offset.
+//   - Standard output and standard error come through one pipe, so fleet writes them in the same
+//     order as fleet-host.
+//   - fleet-host never gets fleet's file descriptors 0 to 2. If the person suspends fleet with Ctrl-Z,
+//     the output therefore waits in the pipe. If fleet cannot write output, it writes no more of it,
+//     and reports the error to fleet-host.
+//   - fleet reads standard input only when fleet-host asks for it. A line that the person types for
+//     the next command therefore reaches the shell. fleet also keeps a copy of the last input. If
+//     fleet-host ends, fleet-front sends the part that the session has not received, so no input is
+//     repeated or lost.
+//   - fleet catches signals before it sends the frame quick.Go, which allows the session to start.
+//     If no session starts, fleet stops catching signals and re-raises those that it has caught, so
+//     that none is lost.
+//   - Every wait has a deadline, except waiting for the command to end and waiting for the person's
+//     terminal.
+//
+// The package does not import fmt or any other package that is slow to start. It does not know
+// machines, planes or SSH.
+package quick
+
+import (
+	"errors"
+	"io"
+	"os"
+	"os/signal"
+	"slices"
+	"strconv"
+	"sync"
+	"sync/atomic"
+	"syscall"
+	"time"
+
+	"fleet.example/fleet/core/protocol/wire/sessionid"
+	"fleet.example/fleet/core/system/interrupt"
+	"fleet.example/fleet/core/system/place/workstation"
+)
+
+// First is how long this program waits for Begin before it hands the command to fleet-front. Unlike this
+// program, fleet-front can show the reason for a delay.
+const First = 3 * time.Second
+
+const (
+	// patience is how long this program waits for fleet-host after a second interrupt, before it exits and
+	// leaves the remote command running.
+	patience    = 2 * time.Second
+	interrupted = 130 // the same as fault.Interrupted
+	failure     = 1   // the same as fault.Failure
+	// bulk is a threshold in bytes. Output of at least this size is spliced directly from the pipe to its
+	// destination. Smaller output is copied through a buffer.
+	bulk = 16 << 10
+	// pipeSize is the pipe capacity, in bytes, for a command with a lot of output. fleet-host can then
+	// write a whole batch of output without waiting for fleet.
+	pipeSize = 512 << 10
+	// keptInput is how many bytes of recent input fleet keeps for fleet-front to resend. It exceeds the
+	// most that can be lost when fleet-host exits: one session window (frame.Window) plus the input in
+	// transit.
+	keptInput = 512 << 10
+)
+
+// Try runs the command through fleet-host if possible. If "done" is false, the caller must run fleet-front
+// with the command line in goOn. The callback widen() raises GOMAXPROCS when more threads are needed.
+func Try(args []string, widen func()) (exit int, done bool, goOn []string) {
+	exe, err := os.Executable()
+	if err != nil {
+		return 0, false, args
+	}
+	uid := os.Getuid()
+	dir := workstation.SocketDir(os.Getenv, uid)
+	host, found, _ := workstation.FindProgram(exe, "fleet-host")
+	if !found || !workstation.IsPrivate(dir, uid) {
+		return 0, false, args
+	}
+	socket, err := dial(workstation.MuxSocket(os.Getenv, dir, host))
+	if err != nil {
+		return 0, false, args
+	}
+	// Nothing is closed here, because this process soon ends or executes fleet-front.
+	a := attempt{socket: socket, args: args, stdin: os.Stdin, stdout: os.Stdout, stderr: os.Stderr, widen: widen}
+	return a.run(workstation.BuildOf(host))
+}
+
+type attempt struct {
+	socket                file
+	pipe                  file // the read end of the pipe that carries the command's output
+	args                  []string
+	stdin, stdout, stderr *os.File
+	widen                 func()
+
+	session  string
+	begun    atomic.Bool
+	at       int64         // the offset of the next byte of the session's output
+	failed   syscall.Errno // why writing the output failed, or 0
+	enlarged bool          // the pipe has been enlarged to pipeSize
+
+	reading sync.Mutex // held while standard input is read
+	read    int64      // how many bytes of standard input were read
+	input   []byte     // recent standard input; at least the last keptInput bytes are kept
+
+	sending sync.Mutex
+	frames  atomic.Int64     // the number of frames received so far
+	caught  atomic.Int32     // the last signal that was caught
+	early   []syscall.Signal // signals caught before the Begin frame arrived
+	last    syscall.Signal   // the last signal that was sent to fleet-host
+	lastAt  int64            // the value of "frames" when the last signal was sent
+}
+
+func (a *attempt) run(built int64) (exit int, done bool, goOn []string) {
+	if a.ask(built) != nil {
+		return 0, false, a.args
+	}
+	signals := make(chan os.Signal, 4)
+	// SIGPIPE is caught too, because a write to a closed pipe would otherwise end this process.
+	signal.Notify(signals, append(interrupt.Signals(), syscall.SIGPIPE)...)
+	relayed := make(chan struct{})
+	go func() {
+		defer close(relayed)
+		a.relay(signals)
+	}()
+	err := errDeclined
+	if a.send(Go, 0, nil) == nil {
+		if exit, err = a.follow(); err == nil {
+			if exit == interrupted {
+				interrupt.StopScript(syscall.Signal(a.caught.Load()))
+			}
+			return exit, true, nil
+		}
+	}
+	signal.Stop(signals)
+	close(signals)
+	<-relayed // wait for relay to return, so that a.last is safe to read
+	if !a.begun.Load() {
+		for _, s := range a.early {
+			syscall.Kill(syscall.Getpid(), s)
+		}
+		if errors.Is(err, errDeclined) {
+			return 0, false, a.args
+		}
+	}
+	if a.at > 0 && !a.isExec() {
+		a.stderr.WriteString("fleet: fleet-host ended before the output was complete\nhint: run the command again\n")
+		return failure, true, nil
+	}
+	return 0, false, a.rejoin()
+}
+
+// RejoinFlag names the `fleet exec` flag that makes fleet-front resume a command after fleet-host has died.
+// The value is SESSION@OFFSET:SIGNAL:INPUT:FILE. SESSION is the ID of a session that may have started. OFFSET
+// is where its output continues. SIGNAL is the number of a signal that may not have reached the command, or 0.
+// INPUT is how many bytes of standard input were read. FILE is the descriptor of an open file that holds the
+// tail of that input, or 0.
+const RejoinFlag = "rejoin"
+
+// isExec reports whether the command is `fleet exec`. Of the commands that fleet-host runs, only exec starts a
+// session.
+func (a *attempt) isExec() bool {
+	end := slices.Index(a.args, "--")
+	return end > 0 && slices.Contains(a.args[:end], "exec")
+}
+
+// rejoin returns the command line that makes fleet-front resume this command (see RejoinFlag).
+func (a *attempt) rejoin() []string {
+	if !a.isExec() {
+		return a.args
+	}
+	a.reading.Lock() // never unlocked: feed must read nothing more, so that fleet-front gets the rest of the input
+	sig := syscall.Signal(0)
+	// If no frame arrived after the last signal was sent, fleet-host may have exited before it forwarded
+	// that signal. fleet-front then sends the signal again.
+	if a.lastAt == a.frames.Load() {
+		sig = a.last
+	}
+	state := a.session + "@" + strconv.FormatInt(a.at, 10) + ":" + strconv.Itoa(int(sig)) + ":" + strconv.FormatInt(a.read, 10) + ":" + strconv.Itoa(a.handInput())
+	return slices.Insert(slices.Clone(a.args), slices.Index(a.args, "--"), "--"+RejoinFlag, state)
+}
+
+// handInput writes a.input to an unlinked file. It returns a descriptor that fleet-front inherits, or 0
+// if there is no input or the file cannot be written.
+func (a *attempt) handInput() int {
+	if len(a.input) == 0 {
+		return 0
+	}
+	path := workstation.SocketDir(os.Getenv, os.Getuid()) + "/input-" + a.session
+	f, err := os.OpenFile(path, os.O_RDWR|os.O_CREATE|os.O_EXCL, 0o600)
+	if err != nil {
+		return 0
+	}
+	defer f.Close()
+	os.Remove(path)
+	if _, err := f.Write(a.input); err != nil {
+		return 0
+	}
+	fd, err := syscall.Dup(int(f.Fd())) // unlike f, the copy stays open across exec
+	if err != nil {
+		return 0
+	}
+	return fd
+}
+
+// ask sends the command to fleet-host, together with the writing end of a pipe for the output.
+func (a *attempt) ask(built int64) error {
+	dir, err := os.Getwd()
+	if err != nil {
+		dir = "/"
+	}
+	a.session = sessionid.New()
+	request := Request{Session: a.session, Dir: dir, Width: width(int(a.stdout.Fd())), Args: a.args, Environ: os.Environ()}.message()
+	if len(request) > MaxRequest {
+		return errRequest
+	}
+	var ends [2]int
+	if err := syscall.Pipe(ends[:]); err != nil {
+		return err
+	}
+	a.pipe = file(ends[0])
+	syscall.CloseOnExec(ends[0])
+	err = syscall.SetNonblock(ends[1], true) // so that fleet-host can poll the pipe
+	if err == nil {
+		_, err = a.socket.Write(hello(built))
+	}
+	if err == nil {
+		request = append([]byte{0}, request...) // this byte carries the pipe's descriptor; see mux.Take
+		var n int
+		if n, err = syscall.SendmsgN(int(a.socket), request, syscall.UnixRights(ends[1]), nil, 0); err == nil {
+			_, err = a.socket.Write(request[n:])
+		}
+	}
+	syscall.Close(ends[1])
+	return err
+}
+
+// send writes a frame header to fleet-host, followed by the payload p.
+func (a *attempt) send(kind byte, n int64, p []byte) error {
+	a.sending.Lock()
+	defer a.sending.Unlock()
+	_, err := a.socket.Write(append(AppendFrame(nil, kind, n), p...))
+	return err
+}
+
+// relay forwards signals to fleet-host until the channel is closed. fleet-host applies the same interrupt.Rule. relay
+// exits this process if fleet-host takes too long to disconnect, or if the output stalls after the first signal.
+func (a *attempt) relay(signals <-chan os.Signal) {
+	done := make(chan struct{})
+	defer close(done)
+	var rule interrupt.Rule
+	disconnecting := false
+	for s := range signals {
+		sig, ok := s.(syscall.Signal)
+		if !ok || sig == syscall.SIGPIPE {
+			continue
+		}
+		action := rule.Next(sig)
+		if action == interrupt.Ignore {
+			continue
+		}
+		previous := a.caught.Swap(int32(sig))
+		if previous == 0 {
+			go a.exitIfStalled(done, sig)
+		}
+		if !a.begun.Load() {
+			a.early = append(a.early, sig)
+		}
+		if action == interrupt.Disconnect && !disconnecting {
+			disconnecting = true
+			time.AfterFunc(patience, func() { a.abandon(sig) })
+		}
+		a.last = sig
+		a.lastAt = a.frames.Load()
+		// An error here means that fleet-host is gone. follow() notices that too, and returns an error.
+		a.send(Signal, int64(sig), nil)
+	}
+}
+
+// exitIfStalled exits this process if nobody reads its output. It returns when "done" is closed.
+func (a *attempt) exitIfStalled(done <-chan struct{}, sig syscall.Signal) {
+	if interrupt.AwaitStall(done, a.stdout, a.stderr) {
+		interrupt.StopScript(sig)
+		os.Exit(interrupted)
+	}
+}
+
+// abandon exits this process without waiting for fleet-host.
+func (a *attempt) abandon(sig syscall.Signal) {
+	if a.begun.Load() {
+		a.stderr.WriteString("fleet: interrupted; the session goes on\n")
+	} else {
+		a.stderr.WriteString("fleet: interrupted; the session may have started\n")
+	}
+	interrupt.StopScript(sig)
+	os.Exit(interrupted)
+}
+
+// errDeclined means that fleet-host declined the command without starting it.
+var errDeclined = errors.New("declined")
+
+// follow waits for the Begin frame, and then prints the command's output until the exit code arrives.
+func (a *attempt) follow() (exit int, err error) {
+	answer := make([]byte, 1)
+	_, err = a.socket.Read(answer)
+	switch {
+	case errors.Is(err, io.EOF), errors.Is(err, syscall.ECONNRESET):
+		return 0, errDeclined
+	case err != nil:
+		return 0, err
+	case answer[0] == 0: // a zero byte starts a mux.Answer, which fleet-host sends here only to report an error
+		return 0, errDeclined
+	case answer[0] == BeginRead:
+		a.widen() // one thread waits for input, and another for output
+		go a.feed()
+	case answer[0] != Begin:
+		return 0, errFrame
+	}
+	a.begun.Store(true)
+	buf := make([]byte, bulk)
+	for {
+		kind, n, err := ReadFrame(a.pipe)
+		if err != nil {
+			return 0, err
+		}
+		a.frames.Add(1)
+		switch kind {
+		case Stdout, Stderr, Notice:
+			err = a.write(kind, n, buf)
+		case Gap:
+			a.at += n
+		case Exit:
+			if n == 0 && a.failed != 0 { // the command exited with 0, but some of its output could not be written
+				return a.unwritten()
+			}
+			return int(byte(n)), nil
+		default:
+			err = errFrame
+		}
+		if err != nil {
+			return 0, err
+		}
+	}
+}
+
+// write moves n bytes from the pipe to standard output or standard error, depending on kind. After
+// a write has failed, it reads and drops the session's output.
+func (a *attempt) write(kind byte, n int64, buf []byte) error {
+	to := a.stderr
+	if kind == Stdout {
+		to = a.stdout
+	}
+	if n >= bulk && a.at > pipeSize && !a.enlarged {
+		a.enlarged = true
+		enlarge(int(a.pipe), pipeSize)
+	}
+	for n > 0 {
+		if n >= bulk && kind != Notice && a.failed == 0 {
+			if moved, _ := move(int(a.pipe), int(to.Fd()), n); moved > 0 {
+				n -= moved
+				a.at += moved
+				continue
+			}
+			// Splicing failed. Some files support only write(2), so fall back to that below, and report an
+			// error only if the fallback fails too.
+		}
+		m, err := a.pipe.Read(buf[:min(n, int64(len(buf)))])
+		if err != nil {
+			return err
+		}
+		n -= int64(m)
+		switch {
+		case kind == Notice:
+			to.Write(buf[:m])
+		case a.failed == 0:
+			written, err := to.Write(buf[:m])
+			a.at += int64(written)
+			a.failed = errno(err)
+			if a.failed != 0 {
+				a.send(Failed, int64(a.failed), nil) // ignore an error: it means that fleet-host is gone, and the next read reports that
+			}
+		}
+	}
+	return nil
+}
+
+// errno returns the error number of a failed write, and EIO if the error has none.
+func errno(err error) syscall.Errno {
+	if err == nil {
+		return 0
+	}
+	var n syscall.Errno
+	if errors.As(err, &n) && n > 0 {
+		return n
+	}
+	return syscall.EIO
+}
+
+// unwritten decides what happens after writing the output has failed. If the reader closed the pipe, as
+// head(1) does, the result is the exit code for SIGPIPE. For other failures, unwritten returns the error so
+// that fleet-front takes over. If fleet-front cannot continue the command, unwritten prints the error itself.
+func (a *attempt) unwritten() (exit int, err error) {
+	exec := a.isExec()
+	if a.failed == syscall.EPIPE && (exec || a.at > 0) {
+		return 128 + int(syscall.SIGPIPE), nil
+	}
+	if exec || a.at == 0 {
+		return 0, a.failed
+	}
+	a.stderr.WriteString("fleet: write /dev/stdout: " + a.failed.Error() + "\n")
+	return failure, nil
+}
+
+// feed sends standard input to fleet-host, which requests each piece by writing one byte to the socket.
+// Waiting for input cannot be interrupted, so this goroutine may run until the process exits.
+func (a *attempt) feed() {
+	a.socket.patient()
+	buf := make([]byte, MaxInput)
+	for {
+		if _, err := a.socket.Read(buf[:1]); err != nil {
+			return
+		}
+		await(int(a.stdin.Fd()))
+		a.reading.Lock()
+		n, _ := a.stdin.Read(buf) // an error is treated as end of input, which is sent as an empty frame
+		a.read += int64(n)
+		if len(a.input) >= 2*keptInput {
+			a.input = append(a.input[:0], a.input[len(a.input)-keptInput:]...)
+		}
+		a.input = append(a.input, buf[:n]...)
+		a.reading.Unlock()
+		if a.send(Input, int64(n), buf[:n]) != nil {
+			return
+		}
+	}
+}

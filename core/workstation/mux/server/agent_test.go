@@ -1,0 +1,64 @@
+package server
+
+import (
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/secret"
+)
+
+func TestWarningShowsNoNegativeAge(t *testing.T) {
+	if got := confirmed(90); got != "at most 1m30s ago" {
+		t.Error(got)
+	}
+	if got := confirmed(-90); strings.Contains(got, "ago") {
+		t.Error(got)
+	}
+}
+
+func TestClientGetsNoOutdatedWarning(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		g := &agent{server: new(Server), token: secret.Of("token"), warning: "the plane is silent", matched: time.Now()}
+		checks := 0
+		recheck := func() {
+			time.Sleep(warningHolds / 2)
+			checks++
+			g.warning = ""
+			g.checking = false
+		}
+		for range 2 {
+			time.Sleep(2 * warningHolds)
+			g.refreshWarning(t.Context(), recheck)
+			if checks != 1 {
+				t.Errorf("%d checks, want one, and none without a warning", checks)
+			}
+		}
+	})
+}
+
+func TestNoWarningDuringFirstCheck(t *testing.T) { // R5
+	machine := wire.NewMachineID()
+	g := &agent{server: new(Server), machine: machine}
+	for _, first := range []bool{true, false} {
+		id := &wire.Identity{Machine: machine, Credential: wire.CredentialUnproven, Row: &wire.IdentityRow{Machine: machine, FirstCheck: first}}
+		warning, err := g.match(id)
+		if err != nil || (warning == "") != first {
+			t.Errorf("first check %t: %q, %v", first, warning, err)
+		}
+	}
+}
+
+func TestIdentityFromFirstCheckIsCheckedAgain(t *testing.T) { // R5
+	synctest.Test(t, func(t *testing.T) {
+		g := &agent{server: new(Server), token: secret.Of("token"), early: true, matched: time.Now()}
+		time.Sleep(2 * warningHolds)
+		checked := false
+		g.refreshWarning(t.Context(), func() { checked = true })
+		if !checked {
+			t.Error("a failure of the first check would go unmentioned")
+		}
+	})
+}

@@ -1,0 +1,130 @@
+package server
+
+import (
+	"io"
+	"net"
+	"sync"
+	"time"
+
+	"fleet.example/fleet/core/ssh"
+	"fleet.example/fleet/core/system/socket"
+)
+
+// A network can drop a connection without telling either end, for example after a sleep or when a NAT mapping
+// expires. Keepalives need up to 45 seconds to notice this. That is too long to wait. So when a command starts
+// or sends input and the host does not respond promptly, the server dials a second connection.
+//
+// The old connection is replaced only if it stays silent until the new one has logged in. A connection is
+// therefore never dropped merely because the command or the network is slow. If the dial fails, the old
+// connection is kept.
+
+const (
+	// pingAfter is how long a connection can be silent before the server sends a keepalive. The answer
+	// distinguishes a slow agent from a lost connection.
+	pingAfter = 200 * time.Millisecond
+	// standbyAfter is how long the server waits for the keepalive reply before dialing a second connection. On
+	// a slow network, the wait is extended to three round trips.
+	standbyAfter = 800 * time.Millisecond
+)
+
+// expectAnswer watches conn in the background, and dials a replacement if no data arrives soon. The caller
+// holds w.mu.
+func (s *Server) expectAnswer(w *sharedConn, conn *ssh.Conn, a *requester) {
+	arrival := conn.NextArrival()
+	if w.awaited == arrival {
+		return // an earlier command is already watching this connection
+	}
+	w.awaited = arrival
+	silentFor := func(d time.Duration) bool {
+		select {
+		case <-arrival:
+		case <-conn.Done():
+		case <-time.After(d):
+			return true
+		}
+		return false
+	}
+	s.wg.Go(func() {
+		if !silentFor(pingAfter) {
+			return
+		}
+		s.wg.Go(conn.Ping)
+		if silentFor(max(standbyAfter, 3*conn.RoundTrip())) {
+			s.dialStandby(w, conn, a, arrival)
+		}
+	})
+}
+
+// dialStandby dials a second connection while the silent one stays open. It cancels the dial if the
+// silent connection receives data, or if that connection ends and no client waits for a new one.
+func (s *Server) dialStandby(w *sharedConn, silent *ssh.Conn, a *requester, arrival <-chan struct{}) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	if w.live() == silent && w.attempt == nil {
+		t := s.dial(w, a)
+		t.waiting++
+		w.mu.Unlock()
+		select {
+		case <-t.done:
+		case <-arrival:
+		case <-silent.Done():
+		}
+		w.mu.Lock()
+		w.stopWaiting(t)
+	}
+	if w.awaited == arrival {
+		w.awaited = nil // if the dial has failed, the next command tries again
+	}
+}
+
+// watchedStream is a stream to an agent. It calls expectAnswer if the connection stays silent after a write.
+// It uses a timer, because starting a goroutine for each write would delay the echo of keystrokes.
+type watchedStream struct {
+	net.Conn
+	agent  *agent
+	client *requester
+
+	mu sync.Mutex
+	// used is set by the first write. That write needs no timer, because Server.up already watches for a reply.
+	used    bool
+	arrival <-chan struct{} // closed when data arrives after the last write; nil if no check is due
+}
+
+func (s *watchedStream) Write(p []byte) (int, error) {
+	arrival := s.agent.conn.NextArrival()
+	n, err := s.Conn.Write(p)
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.used {
+		if s.arrival == nil {
+			time.AfterFunc(standbyAfter, s.check)
+		}
+		s.arrival = arrival
+	}
+	s.used = true
+	return n, err
+}
+
+func (s *watchedStream) check() {
+	s.mu.Lock()
+	arrival := s.arrival
+	s.arrival = nil
+	s.mu.Unlock()
+	select {
+	case <-arrival:
+		return
+	default:
+	}
+	w, conn := s.agent.sharedConn, s.agent.conn
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	if w.live() == conn && w.clients > 0 && !conn.Uploading() {
+		w.server.expectAnswer(w, conn, s.client)
+	}
+}
+
+// WriteTo lets io.Copy read directly from the stream.
+func (s *watchedStream) WriteTo(w io.Writer) (int64, error) { return socket.Copy(w, s.Conn) }
+
+// CloseWrite shuts down the sending side of the stream.
+func (s *watchedStream) CloseWrite() error { return closeWrite(s.Conn) }

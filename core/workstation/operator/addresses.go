@@ -1,0 +1,127 @@
+package operator
+
+import (
+	"cmp"
+	"fmt"
+	"maps"
+	"os"
+	"path/filepath"
+	"slices"
+
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/system/durable"
+)
+
+// Address is the local record of a machine's order address, which fleet needs to sign and encrypt orders for that
+// machine. It is never taken from the plane (R37). Each machine's address is in a separate file, because fleet reads
+// it on every connection and there may be thousands of machines.
+type Address struct {
+	Name string `json:"name,omitempty"` // the machine's name; not set if the address was learned over SSH
+	// Value is an order.Address in string form. It is empty if the agent is too old to support orders.
+	Value   string `json:"value"`
+	Version string `json:"version,omitempty"` // the version of the agent that reported the address; empty if a person entered it
+}
+
+const addressDir = "addresses"
+
+// Address returns a machine's stored order address, or else the team's. The Value field is empty if there is none.
+func (p *Plane) Address(machine string) (a Address, err error) {
+	if !wire.IsMachineID(machine) {
+		return a, nil
+	}
+	if err := durable.ReadJSON(p.file(addressDir, machine), &a); err != nil || a.Value != "" && a.Name != "" {
+		return a, err
+	}
+	shared, err := p.sharedMachines()
+	a.Name = cmp.Or(a.Name, shared[machine].Name)
+	a.Value = cmp.Or(a.Value, shared[machine].Address)
+	return a, err
+}
+
+// FindAddressed looks up a machine by its exact name or ID. It searches only machines that have a stored order
+// address. Only the fields Machine and Name of the result are set.
+func (p *Plane) FindAddressed(word string) (l Link, found bool, err error) {
+	files, err := os.ReadDir(p.file(addressDir))
+	if err != nil && !os.IsNotExist(err) {
+		return l, false, err
+	}
+	shared, err := p.sharedMachines()
+	if err != nil {
+		return l, false, err
+	}
+	ids := slices.Collect(maps.Keys(shared))
+	for _, f := range files {
+		ids = append(ids, f.Name())
+	}
+	slices.Sort(ids)
+	var all []Link
+	for _, id := range slices.Compact(ids) {
+		a, err := p.Address(id)
+		if err != nil {
+			return l, false, err
+		}
+		all = append(all, Link{Machine: id, Name: a.Name})
+	}
+	return FindLink(all, word, true)
+}
+
+// KeepAddress stores a machine's order address. It skips the write if the address is unchanged.
+func (p *Plane) KeepAddress(machine string, a Address) error {
+	if !wire.IsMachineID(machine) {
+		return fmt.Errorf("%q is not a machine ID", machine)
+	}
+	old, err := p.Address(machine)
+	if err == nil && old == a {
+		return nil
+	}
+	if a.Value != old.Value || a.Name != old.Name {
+		if err := p.NoteForTeam(TeamChange{Kind: ChangeAddress, Subject: machine}); err != nil {
+			return err
+		}
+	}
+	return p.writeAddress(machine, a)
+}
+
+func (p *Plane) writeAddress(machine string, a Address) error {
+	dir, err := p.subdir(addressDir)
+	if err != nil {
+		return err
+	}
+	return writeJSON(filepath.Join(dir, machine), a)
+}
+
+// LearnAddress stores the order address and agent version that a machine reported over a verified SSH connection. An
+// empty address overwrites the stored one only if the version has changed, because an agent that has just started
+// also reports an empty address.
+func (p *Plane) LearnAddress(machine, value, version string) (Address, error) {
+	known, err := p.Address(machine)
+	if err != nil {
+		return known, err
+	}
+	if value != "" || known.Version != version {
+		known.Value, known.Version = value, version
+	}
+	return known, p.KeepAddress(machine, known)
+}
+
+// copyAddresses copies order addresses from another Plane's state, without overwriting existing ones. It
+// continues after a failure and returns the first error.
+func (p *Plane) copyAddresses(from *Plane) error {
+	all, err := os.ReadDir(from.file(addressDir))
+	if os.IsNotExist(err) {
+		return nil
+	}
+	for _, e := range all {
+		if !wire.IsMachineID(e.Name()) || Exists(p.file(addressDir, e.Name())) {
+			continue
+		}
+		a, rerr := from.Address(e.Name())
+		if rerr == nil {
+			rerr = p.writeAddress(e.Name(), a)
+		}
+		if err == nil {
+			err = rerr
+		}
+	}
+	return cmp.Or(err, p.copyAdmissions(from))
+}

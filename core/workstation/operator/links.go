@@ -1,0 +1,193 @@
+package operator
+
+import (
+	"context"
+	"errors"
+	"io/fs"
+	"maps"
+	"os"
+	"slices"
+	"sort"
+	"strings"
+
+	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/system/durable"
+)
+
+// Link records a machine's SSH destination. Links are never sent to the plane.
+type Link struct {
+	Machine  string        `json:"machine"`
+	Name     string        `json:"name"` // the last known name of the machine
+	Host     string        `json:"host"` // the SSH destination, as the person typed it
+	SSHArgs  []string      `json:"ssh_args,omitempty"`
+	Account  string        `json:"account"`
+	DataDir  string        `json:"data_dir"`
+	Runtime  string        `json:"runtime_dir"`
+	Scope    string        `json:"scope"`
+	Manager  string        `json:"service_manager"`
+	Artifact string        `json:"artifact"`       // content hash of the version last installed
+	Last     string        `json:"last,omitempty"` // result of the last connection: ok | host_key_changed | unreachable
+	At       wire.TimeText `json:"at,omitempty"`   // when the result in "Last" was recorded, in RFC 3339 format
+	Audience string        `json:"audience,omitempty"`
+}
+
+// Place identifies the host and the data directory that a link points to.
+func (l Link) Place() [3]string {
+	return [3]string{l.DataDir, l.Host, strings.Join(l.SSHArgs, "\x00")}
+}
+
+type linkFile struct {
+	Links map[string]Link `json:"links"` // the key is the machine ID
+}
+
+// Links returns all links, sorted by name and ID.
+func (p *Plane) Links() ([]Link, error) {
+	var f linkFile
+	if err := durable.ReadJSON(p.file("links.json"), &f); err != nil {
+		return nil, err
+	}
+	out := make([]Link, 0, len(f.Links))
+	for _, l := range f.Links {
+		out = append(out, l)
+	}
+	sort.Slice(out, func(i, j int) bool {
+		if out[i].Name != out[j].Name {
+			return out[i].Name < out[j].Name
+		}
+		return out[i].Machine < out[j].Machine
+	})
+	return out, nil
+}
+
+// Link returns the link of a machine. Repeated calls parse the file only after it has changed.
+func (p *Plane) Link(machine string) (l Link, found bool, err error) {
+	f, err := p.linkCache.Read(p.file("links.json"))
+	l, found = f.Links[machine]
+	l.SSHArgs = slices.Clone(l.SSHArgs)
+	return l, found, err
+}
+
+// SaveLink adds or replaces the link of l.Machine. It removes any other link that points to the same host
+// and data directory, because a directory holds only one machine.
+func (p *Plane) SaveLink(ctx context.Context, l Link) error { return p.SaveLinks(ctx, []Link{l}) }
+
+// SaveLinks is like SaveLink for each link in turn, with one write.
+func (p *Plane) SaveLinks(ctx context.Context, links []Link) error {
+	ids := make([]string, len(links))
+	for i, l := range links {
+		ids[i] = l.Machine
+	}
+	if err := p.noteMachines(ChangeLink, ids); err != nil {
+		return err
+	}
+	return p.updateLinks(ctx, func(m map[string]Link) {
+		holder := map[[3]string]string{}
+		for _, l := range links {
+			m[l.Machine], holder[l.Place()] = l, l.Machine
+		}
+		maps.DeleteFunc(m, func(machine string, l Link) bool {
+			last, taken := holder[l.Place()]
+			return l.DataDir != "" && taken && last != machine
+		})
+	})
+}
+
+// UpdateLink applies change() to a machine's link. It does nothing if the machine is not linked.
+func (p *Plane) UpdateLink(ctx context.Context, machine string, change func(*Link)) error {
+	return p.updateLinks(ctx, func(m map[string]Link) {
+		if l, ok := m[machine]; ok {
+			change(&l)
+			m[machine] = l
+		}
+	})
+}
+
+// copyLinks copies links from another Plane's state, without overwriting existing ones.
+func (p *Plane) copyLinks(ctx context.Context, from *Plane) error {
+	links, err := from.Links()
+	if err != nil || len(links) == 0 {
+		return err
+	}
+	return p.updateLinks(ctx, func(m map[string]Link) {
+		for _, l := range links {
+			if _, ok := m[l.Machine]; !ok {
+				m[l.Machine] = l
+			}
+		}
+	})
+}
+
+// ForgetMachines removes the links, addresses and unused admissions of machines that were deleted at the plane.
+func (p *Plane) ForgetMachines(ctx context.Context, machines ...string) error {
+	if err := p.noteMachines(ChangeDeleted, machines); err != nil {
+		return err
+	}
+	for _, dir := range []string{admissionDir, addressDir} {
+		for _, id := range machines {
+			if !wire.IsMachineID(id) {
+				continue
+			}
+			if err := os.Remove(p.file(dir, id)); err != nil && !errors.Is(err, fs.ErrNotExist) {
+				return err
+			}
+		}
+	}
+	return p.RemoveLinks(ctx, machines...)
+}
+
+// RemoveLinks removes the links of machines from this computer, with one write.
+func (p *Plane) RemoveLinks(ctx context.Context, machines ...string) error {
+	return p.updateLinks(ctx, func(m map[string]Link) {
+		for _, id := range machines {
+			delete(m, id)
+		}
+	})
+}
+
+// FindLink looks up a link by machine ID or name. Unless "exact" is set, a unique prefix also matches. If
+// several links match, FindLink returns a usage error.
+func FindLink(links []Link, machine string, exact bool) (l Link, found bool, err error) {
+	matches := []func(*Link) bool{
+		func(l *Link) bool { return l.Machine == machine },
+		func(l *Link) bool { return l.Name == machine },
+		func(l *Link) bool { return strings.HasPrefix(l.Machine, machine) || strings.HasPrefix(l.Name, machine) },
+	}
+	if exact {
+		matches = matches[:2]
+	}
+	for _, match := range matches {
+		var fit []Link
+		for i := range links {
+			if match(&links[i]) {
+				fit = append(fit, links[i])
+			}
+		}
+		switch {
+		case len(fit) == 1:
+			return fit[0], true, nil
+		case len(fit) > 1:
+			names := make([]string, len(fit))
+			for i, l := range fit {
+				names[i] = l.Name + " (" + l.Machine + ")"
+				if l.Account != "" {
+					names[i] += " of account " + l.Account
+				}
+			}
+			return Link{}, false, fault.New(fault.Usage, "ambiguous", "%q matches %d machines: %s", machine, len(fit), strings.Join(names, ", "))
+		}
+	}
+	return Link{}, false, nil
+}
+
+// UninstallAtHost returns a `fleet uninstall` command line that names the SSH destination instead of the machine, and
+// therefore keeps the machine record. The destination is written so that fleet cannot mistake it for a machine name.
+func (l Link) UninstallAtHost() []string {
+	args := append([]string{"fleet", "uninstall", l.Host}, l.SSHArgs...)
+	if l.Scope != "" {
+		args = append(args, "--scope", l.Scope)
+	} else if !strings.ContainsAny(l.Host, "@:") {
+		args[2] = "ssh://" + l.Host
+	}
+	return args
+}

@@ -1,0 +1,62 @@
+// Package operator holds what all workstation commands share: the settings (flags, then FLEET_* variables,
+// then the person's config.toml, then /etc/fleet/config.toml), and the state that fleet keeps between two
+// commands. The state consists of the known planes, their login sessions, each machine's SSH destination,
+// and the last audit entry seen. Every file is private and is replaced as a whole.
+//
+// The package links neither SSH nor gRPC, so that fleet-front starts quickly.
+package operator
+
+import (
+	"errors"
+
+	"fleet.example/fleet/core/client/planeclient"
+	"fleet.example/fleet/core/command"
+	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/secret"
+)
+
+// Connect returns the selected plane and a client for it. The client authenticates with the token in
+// --token-file if that flag is set, and otherwise with the stored login session.
+func Connect(c *command.Call) (*Plane, *planeclient.Client, error) {
+	p, err := CurrentPlane(c)
+	if err != nil {
+		return nil, nil, err
+	}
+	var token secret.Text
+	if f := GlobalsOf(c).TokenFile; f != "" {
+		token, err = TokenFile(c.File(f))
+	} else {
+		token, err = p.Session()
+	}
+	if err != nil {
+		return nil, nil, err
+	}
+	client, err := planeclient.New(planeclient.Options{URL: p.URL(), RootsPEM: p.RootsPEM(), Token: token, Automation: GlobalsOf(c).TokenFile != "", Context: c.Context()})
+	return p, client, err
+}
+
+// CurrentPlane returns the plane selected by the flags and settings. It works without a login session. If the plane
+// has a team, CurrentPlane first takes over the changes in the team's directory.
+func CurrentPlane(c *command.Call) (*Plane, error) {
+	globals := GlobalsOf(c)
+	if globals.Team != "" {
+		return planeOfTeam(c, globals)
+	}
+	p, err := selectedPlane(c, globals)
+	if err != nil {
+		return nil, err
+	}
+	return p, p.followChosenTeam(c)
+}
+
+func selectedPlane(c *command.Call, g Globals) (*Plane, error) {
+	d := DirsOf(c.Getenv)
+	if g.CAPin != "" {
+		return d.openPinned(c.Context(), g.Plane, g.CAPin, g.TokenFile != "")
+	}
+	p, err := d.OpenPlane(g.Plane)
+	if errors.Is(err, ErrNoPlane) && g.TokenFile != "" {
+		err = fault.Of(err).WithHint("to use the token without a login, set FLEET_PLANE to the plane's URL and FLEET_CA_PIN to the pin that planed status prints")
+	}
+	return p, err
+}

@@ -1,0 +1,379 @@
+package operator
+
+import (
+	"context"
+	"crypto/sha256"
+	"encoding/hex"
+	"encoding/pem"
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"time"
+
+	"fleet.example/fleet/core/client/planeclient"
+	"fleet.example/fleet/core/command"
+	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/secret"
+	"fleet.example/fleet/core/system/durable"
+	"fleet.example/fleet/core/text/textfile"
+)
+
+// Plane is the local state for one plane. Each plane has its own directory, with the files "plane.json",
+// "session" and "links.json".
+type Plane struct {
+	dir string
+	rec planeRecord
+	// noState is nil unless the plane has no state directory, and then gives the reason. Such a plane reads no files,
+	// and each write fails with this error.
+	noState error
+
+	linkWriter linkWriter
+	linkCache  durable.Cached[linkFile]
+	team       planeTeam
+}
+
+type planeRecord struct {
+	URL      string `json:"url"`
+	RootsPEM string `json:"roots_pem"` // trusted root certificates, or "system" for those of the OS
+	Person   string `json:"person"`
+	Key      string `json:"key"` // fingerprint of the key that last logged in
+	// PublicKey is the key used for the last login, in authorized_keys format. It becomes a signer on newly
+	// installed machines.
+	PublicKey string `json:"public_key,omitempty"`
+	Expires   string `json:"session_expires"`
+	// AuditSeq and AuditHash name the last audit entry that was verified.
+	AuditSeq  uint64 `json:"audit_seq"`
+	AuditHash string `json:"audit_hash"`
+}
+
+// NormalURL validates and normalizes a plane URL. The result uses https, has a lowercase host and no path, and
+// omits the default port 443.
+func NormalURL(s string) (string, error) {
+	u, err := wire.PlaneURL(s)
+	if err != nil {
+		return "", fault.Usagef("%q is not the URL of a plane, such as https://fleet.example.org:8443", s)
+	}
+	return u, nil
+}
+
+func (d Dirs) planeDir(url string) (string, error) {
+	st, err := d.State()
+	if err != nil {
+		return "", err
+	}
+	sum := sha256.Sum256([]byte(url))
+	if _, err := d.private(filepath.Join(st, "planes")); err != nil {
+		return "", err
+	}
+	return d.private(filepath.Join(st, "planes", hex.EncodeToString(sum[:8])))
+}
+
+// ErrNoPlane means that this computer has no stored login for the plane.
+var ErrNoPlane = errors.New("no login is stored on this computer")
+
+// firstLogin returns a hint that explains how to log in to a plane for the first time.
+func firstLogin(url string) string {
+	return "log in with fleet login " + command.Quote(url) + "; the first login may need --ca-pin and --invite-file (fleet help login)"
+}
+
+// OpenPlane returns the plane with the given URL. An empty URL selects the plane that the person last logged
+// in to.
+func (d Dirs) OpenPlane(url string) (*Plane, error) {
+	if url == "" {
+		st, err := d.State()
+		if err != nil {
+			return nil, err
+		}
+		b, err := durable.ReadPrivate(filepath.Join(st, "default-plane"), 4096)
+		if errors.Is(err, fs.ErrNotExist) {
+			return nil, fault.New(fault.NeedPerson, wire.CodeLoginRequired, "%w", ErrNoPlane).WithHint("%s", firstLogin("URL"))
+		}
+		if err != nil {
+			return nil, fmt.Errorf("cannot read state: %w", err)
+		}
+		url = strings.TrimSpace(string(b))
+	}
+	url, err := NormalURL(url)
+	if err != nil {
+		return nil, err
+	}
+	dir, err := d.planeDir(url)
+	if err != nil {
+		return nil, err
+	}
+	p := &Plane{dir: dir}
+	if err := durable.ReadJSON(p.file("plane.json"), &p.rec); err != nil {
+		return nil, err
+	}
+	if p.rec.URL != url {
+		return nil, fault.New(fault.NeedPerson, wire.CodeLoginRequired, "cannot use the plane %s: %w", url, ErrNoPlane).WithHint("%s", firstLogin(url))
+	}
+	return p, nil
+}
+
+// SaveLogin stores a login and makes its plane the default. It also copies any state that is stored under the plane's
+// other URLs, because the plane may have moved.
+func (d Dirs) SaveLogin(ctx context.Context, url, rootsPEM, key string, a wire.LoginAnswer) (*Plane, error) {
+	dir, err := d.planeDir(url)
+	if err != nil {
+		return nil, err
+	}
+	p := &Plane{dir: dir}
+	first := !Exists(p.file("plane.json"))
+	err = p.update(ctx, "plane.json", &p.rec, func() error {
+		if err := p.retireSession(); err != nil {
+			return err
+		}
+		p.rec.URL, p.rec.RootsPEM, p.rec.Person, p.rec.Key, p.rec.Expires = url, rootsPEM, a.Person, key, a.ExpiresAt.String()
+		return durable.WriteFile(p.file("session"), []byte(a.Token+"\n"), 0o600)
+	})
+	if err != nil {
+		return nil, err
+	}
+	p.inherit(ctx, first)
+	return p, d.SetDefaultPlane(url)
+}
+
+// inherit copies the state that is stored under the plane's other URLs. On a conflict, the state from the most
+// recent login wins. "first" is true for the first login at p's URL. Errors are ignored, because the login
+// works without this state.
+func (p *Plane) inherit(ctx context.Context, first bool) {
+	others, hasLinks := p.otherLogins(), Exists(p.file("links.json"))
+	slices.SortFunc(others, func(a, b *Plane) int { return strings.Compare(b.rec.Expires, a.rec.Expires) })
+	for _, other := range others {
+		if !hasLinks { // copy the links only once, so that deleted links do not reappear
+			p.copyLinks(ctx, other)
+			p.copyTeam(other)
+		}
+		p.copyAddresses(other)
+		p.copySubmitted(other)
+		if !first {
+			continue
+		}
+		var u URLs
+		if durable.ReadJSON(other.file("urls.json"), &u) == nil && len(u.Known) > 0 {
+			p.KeepURLs(ctx, "", u.Known...)
+		}
+		if p.rec.AuditSeq == 0 { // keep the last verified entry, so that changing the URL cannot hide a rewritten audit log
+			p.SetAuditHead(ctx, other.AuditHead())
+		}
+	}
+}
+
+// file returns the path of one of the plane's files. Without a directory, it returns "", which names no file.
+func (p *Plane) file(names ...string) string {
+	if p.noState != nil {
+		return ""
+	}
+	return filepath.Join(p.dir, filepath.Join(names...))
+}
+
+// update is durable.UpdateJSON for one of the plane's files.
+func (p *Plane) update(ctx context.Context, name string, v any, change func() error) error {
+	if p.noState != nil {
+		return p.noState
+	}
+	return durable.UpdateJSON(ctx, p.file(name), v, change)
+}
+
+// URL returns the plane's normalized URL.
+func (p *Plane) URL() string { return p.rec.URL }
+
+// RootsPEM returns the root certificates with which fleet verifies the plane. The text "system"
+// stands for the root certificates of the operating system.
+func (p *Plane) RootsPEM() string { return p.rec.RootsPEM }
+
+// Person returns the name of the person who logged in last.
+func (p *Plane) Person() string { return p.rec.Person }
+
+// Key returns the fingerprint of the key with which the person last logged in.
+func (p *Plane) Key() string { return p.rec.Key }
+
+// PublicKey returns the last login's public key in authorized_keys format. It returns "" if that login used an
+// old version of fleet, which did not store the key.
+func (p *Plane) PublicKey() string { return p.rec.PublicKey }
+
+// KeepKey stores the public key that was used to log in, in authorized_keys format.
+func (p *Plane) KeepKey(ctx context.Context, authorized string) error {
+	return p.update(ctx, "plane.json", &p.rec, func() error {
+		p.rec.PublicKey = authorized
+		return nil
+	})
+}
+
+// KeyFile returns the path that was given with --key at the last login, or "" if there was none.
+func (p *Plane) KeyFile() string {
+	b, err := durable.ReadPrivate(p.file("login-key"), 4096)
+	if err != nil {
+		return "" // ignore the error: the person can still pass --key
+	}
+	return strings.TrimSuffix(string(b), "\n")
+}
+
+// SetKeyFile remembers the path to the login key, or forgets it if the path is empty. The path is in a file
+// of its own, because older versions of fleet refuse unknown fields in plane.json.
+func (p *Plane) SetKeyFile(path string) error {
+	if path == "" {
+		return durable.Remove(p.file("login-key"))
+	}
+	return durable.WriteFile(p.file("login-key"), []byte(path+"\n"), 0o600)
+}
+
+// Session returns the login session's token. If the session is missing or expired, the error tells the person
+// to log in.
+func (p *Plane) Session() (secret.Text, error) {
+	need := func(format string) error {
+		return fault.New(fault.NeedPerson, wire.CodeLoginRequired, format, p.rec.URL).WithHint("fleet login %s", command.Quote(p.rec.URL))
+	}
+	b, err := durable.ReadPrivate(p.file("session"), 4096)
+	if errors.Is(err, fs.ErrNotExist) {
+		return secret.Text{}, need("not logged in to the plane %s")
+	}
+	if err != nil {
+		return secret.Text{}, fmt.Errorf("cannot read the login session: %w", err)
+	}
+	if at, err := time.Parse(time.RFC3339Nano, p.rec.Expires); err == nil && time.Now().After(at) {
+		return secret.Text{}, need("the login session at the plane %s has expired")
+	}
+	return secret.Of(string(b)), nil
+}
+
+// ReadSecret reads a secret from a file. It fails if other accounts can access the file, and suggests the
+// chmod command that fixes this.
+func ReadSecret(path string) ([]byte, error) {
+	b, err := durable.ReadSecret(path, 4096)
+	if st, serr := os.Stat(path); errors.Is(err, durable.ErrNotPrivate) && serr == nil && st.Mode().Perm()&0o077 != 0 {
+		err = fault.New(fault.Failure, fault.CodeFailure, "%w", err).WithHint("chmod 600 %s", command.Quote(path))
+	}
+	return textfile.Decode(b), err
+}
+
+// TokenFile reads an automation token from a private file.
+func TokenFile(path string) (secret.Text, error) {
+	b, err := ReadSecret(path)
+	if err != nil {
+		return secret.Text{}, fmt.Errorf("cannot read the token file: %w", err)
+	}
+	t := secret.Of(string(b))
+	if t.Empty() {
+		return t, fmt.Errorf("cannot read the token file: %s is empty", path)
+	}
+	return t, nil
+}
+
+// AuditHead returns the last audit entry that was verified on this computer. Seq is 0 if
+// there is none.
+func (p *Plane) AuditHead() wire.AuditHead {
+	return wire.AuditHead{Seq: p.rec.AuditSeq, Hash: p.rec.AuditHash}
+}
+
+// SetAuditHead stores the last verified audit entry.
+func (p *Plane) SetAuditHead(ctx context.Context, h wire.AuditHead) error {
+	return p.update(ctx, "plane.json", &p.rec, func() error {
+		p.rec.AuditSeq, p.rec.AuditHash = h.Seq, h.Hash
+		return nil
+	})
+}
+
+// AddRoots adds root certificates to those that fleet trusts for this plane.
+func (p *Plane) AddRoots(ctx context.Context, pem string) error {
+	return p.update(ctx, "plane.json", &p.rec, func() error {
+		if !strings.Contains(p.rec.RootsPEM, strings.TrimSpace(pem)) {
+			p.rec.RootsPEM = strings.TrimRight(p.rec.RootsPEM, "\n") + "\n" + pem
+		}
+		return nil
+	})
+}
+
+// SetRoots replaces the roots that fleet trusts for this plane. They can be planeclient.SystemRoots.
+func (p *Plane) SetRoots(ctx context.Context, roots string) error {
+	err := p.update(ctx, "plane.json", &p.rec, func() error {
+		p.rec.RootsPEM = roots
+		return nil
+	})
+	if err != nil {
+		return err
+	}
+	return p.NoteForTeam(TeamChange{Kind: ChangePlane})
+}
+
+// KeepOnlyRoots stops trusting the root certificates that are not in the given PEM text. It adds none, and changes
+// nothing if none would be left.
+func (p *Plane) KeepOnlyRoots(ctx context.Context, valid string) error {
+	before := p.rec.RootsPEM
+	err := p.update(ctx, "plane.json", &p.rec, func() error {
+		kept := ""
+		for block, rest := pem.Decode([]byte(p.rec.RootsPEM)); block != nil; block, rest = pem.Decode(rest) {
+			if root := string(pem.EncodeToMemory(block)); planeclient.HasRoot(valid, root) {
+				kept += root
+			}
+		}
+		if kept != "" {
+			p.rec.RootsPEM = kept
+		}
+		return nil
+	})
+	if err != nil || p.rec.RootsPEM == before {
+		return err
+	}
+	return p.NoteForTeam(TeamChange{Kind: ChangePlane})
+}
+
+// Follow switches to the plane's new URL and makes it the default. It copies the plane's local state,
+// including the login session, links and submitted orders, to the new URL's directory. The old directory is
+// kept.
+func (p *Plane) Follow(ctx context.Context, d Dirs, url string) error {
+	dir, err := d.planeDir(url)
+	if err != nil {
+		return err
+	}
+	n := &Plane{dir: dir}
+	for _, name := range []string{"links.json", "session", retiredFile, "login-key", "urls.json"} {
+		b, err := durable.ReadPrivate(p.file(name), maxMoved)
+		if errors.Is(err, fs.ErrNotExist) {
+			continue
+		}
+		if err == nil {
+			err = durable.WriteFile(n.file(name), b, 0o600)
+		}
+		if err != nil {
+			return fmt.Errorf("cannot copy the local state for the plane's new URL: %w", err)
+		}
+	}
+	if err := n.copyAddresses(p); err != nil {
+		return fmt.Errorf("cannot copy the stored order addresses for the plane's new URL: %w", err)
+	}
+	if err := n.copyTeam(p); err != nil {
+		return fmt.Errorf("cannot copy the choice of a team for the plane's new URL: %w", err)
+	}
+	n.copySubmitted(p) // ignore errors: fleet can show an order without its recorded command
+	if err := n.update(ctx, "plane.json", &n.rec, func() error {
+		n.rec = p.rec
+		n.rec.URL = url
+		return nil
+	}); err != nil {
+		return err
+	}
+	n.team.call = p.team.call
+	if err := n.NoteForTeam(TeamChange{Kind: ChangePlane}); err != nil {
+		return err
+	}
+	return d.SetDefaultPlane(url)
+}
+
+// SetDefaultPlane selects the plane for commands that name none.
+func (d Dirs) SetDefaultPlane(url string) error {
+	st, err := d.State()
+	if err != nil {
+		return err
+	}
+	return durable.WriteFile(filepath.Join(st, "default-plane"), []byte(url+"\n"), 0o600)
+}
+
+// maxMoved is the largest file that Follow copies, in bytes.
+const maxMoved = 64 << 20

@@ -1,0 +1,179 @@
+package operator
+
+import (
+	"context"
+	"path/filepath"
+	"reflect"
+	"slices"
+
+	"fleet.example/fleet/core/ssh/sshconfig"
+	"fleet.example/fleet/core/system/durable"
+	"fleet.example/fleet/core/workstation/team"
+)
+
+// The team's machines become ordinary links, so that every command and the mux use them. applyMachines compares three
+// things: the team's entry, the entry as it was last applied, and the local link. A link that the person has made stays
+// until the team's link changes. A local change that is not saved yet always stays.
+//
+// The links are written before the record of what was applied. After a crash in between, a link of the team counts as
+// the person's own, which is harmless.
+
+// sharedMachine is a team's entry as it was last applied.
+type sharedMachine struct {
+	Name    string     `json:"name,omitempty"`
+	Address string     `json:"address,omitempty"`
+	Link    *team.Link `json:"link,omitempty"`
+	// Imported is the destination of the local link that was made from Link, or nil if the person has another one.
+	Imported []string `json:"imported,omitempty"`
+	// Personal has the ssh flags of the person's last link. They outlast a link that waits for a confirmation.
+	Personal []string `json:"personal,omitempty"`
+}
+
+// TeamMachines returns the accepted entries of a team, with the deleted ones.
+func (d Dirs) TeamMachines(v *team.View) (machines []team.Machine, err error) {
+	state, err := d.TeamState(v.List.Team)
+	if err != nil {
+		return nil, err
+	}
+	err = durable.ReadJSON(filepath.Join(state, TeamMachinesFile), &machines)
+	return machines, err
+}
+
+// sharedMachines returns the applied entries by ID. The caller must not change them.
+func (p *Plane) sharedMachines() (map[string]sharedMachine, error) {
+	p.team.mu.Lock()
+	defer p.team.mu.Unlock()
+	if p.team.shared != nil {
+		return p.team.shared, nil
+	}
+	shared := map[string]sharedMachine{}
+	if err := durable.ReadJSON(p.file(teamSharedFile), &shared); err != nil {
+		return nil, err
+	}
+	p.team.shared = shared
+	return shared, nil
+}
+
+func (l Link) destination() []string { return append([]string{l.Host}, l.SSHArgs...) }
+
+// application is one run of applyMachines.
+type application struct {
+	choice  TeamChoice
+	unsaved map[string]bool // the machines with a local change that the team does not have yet
+	before  map[string]sharedMachine
+	after   map[string]sharedMachine
+}
+
+func (p *Plane) applyMachines(ctx context.Context, choice TeamChoice, machines []team.Machine) error {
+	a := application{choice: choice, unsaved: map[string]bool{}, before: map[string]sharedMachine{}, after: map[string]sharedMachine{}}
+	if err := durable.ReadJSON(p.file(teamSharedFile), &a.before); err != nil {
+		return err
+	}
+	changes, err := p.TeamChanges()
+	if err != nil {
+		return err
+	}
+	for _, change := range changes {
+		a.unsaved[change.Subject] = a.unsaved[change.Subject] || change.Kind != ChangeAddress
+	}
+	if err := p.updateLinks(ctx, func(links map[string]Link) { a.applyLinks(links, machines) }); err != nil {
+		return err
+	}
+	for _, m := range machines {
+		if err := p.applyAddress(m, a.before[m.ID], a.unsaved[m.ID]); err != nil {
+			return err
+		}
+	}
+	p.team.mu.Lock()
+	defer p.team.mu.Unlock()
+	p.team.shared = nil
+	return writeJSON(p.file(teamSharedFile), a.after)
+}
+
+func (a *application) applyLinks(links map[string]Link, machines []team.Machine) {
+	for _, m := range machines {
+		if m.Deleted {
+			delete(links, m.ID)
+			continue
+		}
+		shared := sharedMachine{Name: m.Name, Address: m.Address, Link: m.Link, Personal: a.before[m.ID].Personal}
+		if local, linked := links[m.ID]; linked {
+			shared.Personal = local.SSHArgs
+		}
+		shared.Imported = a.applyLink(links, m, shared.Personal)
+		a.after[m.ID] = shared
+	}
+	for id, was := range a.before {
+		_, stays := a.after[id]
+		if !stays && slices.Equal(links[id].destination(), was.Imported) {
+			delete(links, id) // its signer has left, or the person has left the team
+		}
+	}
+}
+
+// applyLink brings one local link up to date, and returns the new value of sharedMachine.Imported.
+func (a *application) applyLink(links map[string]Link, m team.Machine, personal []string) []string {
+	was := a.before[m.ID]
+	local, linked := links[m.ID]
+	if a.unsaved[m.ID] {
+		return was.Imported
+	}
+	own := linked && !slices.Equal(local.destination(), was.Imported)
+	moved := was.Link != nil && !reflect.DeepEqual(was.Link, m.Link)
+	if own && !moved {
+		if m.Name != "" {
+			local.Name = m.Name
+		}
+		links[m.ID] = local
+		return nil
+	}
+	if m.Link == nil || !a.choice.allows(m.Link) {
+		delete(links, m.ID)
+		return nil
+	}
+	host, flags := m.Link.Destination()
+	if len(a.choice.SSHArgs) > 0 {
+		personal = a.choice.SSHArgs
+	}
+	kept, _ := sshconfig.FlagsOf(personal) // fleet has written them
+	flags.ConfigFile = kept.ConfigFile
+	flags.Identities = kept.Identities
+	link := Link{Machine: m.ID, Name: m.Name, Host: host, SSHArgs: flags.Args(), Account: m.Link.Account,
+		DataDir: m.Link.DataDir, Runtime: m.Link.RuntimeDir, Scope: m.Link.Scope, Manager: m.Link.Manager}
+	if slices.Equal(link.destination(), local.destination()) {
+		link.Last, link.At = local.Last, local.At
+	}
+	links[m.ID] = link
+	return link.destination()
+}
+
+// allows reports whether a link runs no program, or one that the person has confirmed.
+func (choice TeamChoice) allows(l *team.Link) bool {
+	return l.Program() == "" || slices.Contains(choice.Allowed, l.Program())
+}
+
+// applyAddress keeps a local address from hiding a change of the team's. Address reads the team's by itself.
+func (p *Plane) applyAddress(m team.Machine, was sharedMachine, unsaved bool) error {
+	path := p.file(addressDir, m.ID)
+	if unsaved || !Exists(path) {
+		return nil
+	}
+	if m.Deleted {
+		return durable.Remove(path)
+	}
+	var local Address
+	if err := durable.ReadJSON(path, &local); err != nil {
+		return err
+	}
+	changed := local
+	if m.Name != "" && local.Name != "" {
+		changed.Name = m.Name
+	}
+	if was.Address != "" && m.Address != "" && was.Address != m.Address {
+		changed.Value = m.Address
+	}
+	if changed == local {
+		return nil
+	}
+	return p.writeAddress(m.ID, changed)
+}

@@ -1,0 +1,144 @@
+package operator
+
+import (
+	"crypto/sha256"
+	"encoding/hex"
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"strings"
+
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/system/durable"
+)
+
+// TeamChange is a local change that the team's directory does not have yet. Saving it needs a signature, which can
+// fail. A command therefore notes the change first, and fleet team save removes the note after it has written the entry.
+type TeamChange struct {
+	Kind    string `json:"kind"`
+	Subject string `json:"subject,omitempty"` // a machine's ID, or for ChangePin a host as fleet trust ls shows it
+	Name    string `json:"name,omitempty"`    // the new name, for ChangeName
+	On      bool   `json:"on,omitempty"`      // the new value of team.Settings.AuthorizedKeys, for ChangeLogins
+}
+
+// Values of TeamChange.Kind.
+const (
+	ChangeLink    = "link"
+	ChangeAddress = "address"
+	ChangeName    = "name"
+	ChangeDeleted = "deleted"
+	ChangePin     = "pin"
+	ChangePlane   = "plane"
+	ChangeDepot   = "depot"
+	ChangeLogins  = "logins"
+)
+
+func (c TeamChange) file() string {
+	sum := sha256.Sum256([]byte(c.Subject))
+	return c.Kind + "-" + hex.EncodeToString(sum[:16])
+}
+
+// NoteForTeam notes changes. It does nothing if the plane has no team.
+func (p *Plane) NoteForTeam(changes ...TeamChange) error {
+	if len(changes) == 0 || !Exists(p.file(teamChoiceFile)) {
+		return nil
+	}
+	dir, err := p.subdir(teamPendingDir)
+	if err != nil {
+		return err
+	}
+	for _, change := range changes {
+		if err := writeJSON(filepath.Join(dir, change.file()), change); err != nil {
+			return err
+		}
+	}
+	if call := p.team.call; call != nil {
+		call.mu.Lock()
+		defer call.mu.Unlock()
+		call.changed = p
+	}
+	return nil
+}
+
+func (p *Plane) noteMachines(kind string, ids []string) error {
+	changes := make([]TeamChange, len(ids))
+	for i, id := range ids {
+		changes[i] = TeamChange{Kind: kind, Subject: id}
+	}
+	return p.NoteForTeam(changes...)
+}
+
+// TeamChanges returns the noted changes, sorted by kind.
+func (p *Plane) TeamChanges() ([]TeamChange, error) {
+	entries, err := os.ReadDir(p.file(teamPendingDir))
+	if err != nil && !errors.Is(err, fs.ErrNotExist) {
+		return nil, fmt.Errorf("cannot read state: %w", err)
+	}
+	var changes []TeamChange
+	for _, e := range entries {
+		if strings.HasPrefix(e.Name(), ".") {
+			continue // it is being written
+		}
+		var change TeamChange
+		if err := durable.ReadJSON(p.file(teamPendingDir, e.Name()), &change); err != nil {
+			return nil, err
+		}
+		if change.Kind != "" { // another command may just have saved it
+			changes = append(changes, change)
+		}
+	}
+	return changes, nil
+}
+
+// HasTeamChange reports whether a change is noted.
+func (p *Plane) HasTeamChange(change TeamChange) bool {
+	return Exists(p.file(teamPendingDir, change.file()))
+}
+
+// DropTeamChanges removes notes, because the changes are saved or are not meant for the team.
+func (p *Plane) DropTeamChanges(changes ...TeamChange) error {
+	for _, change := range changes {
+		err := os.Remove(p.file(teamPendingDir, change.file()))
+		if err != nil && !errors.Is(err, fs.ErrNotExist) {
+			return fmt.Errorf("cannot write state: %w", err)
+		}
+	}
+	return nil
+}
+
+// Unshared returns the changes that would give the team the links and addresses that only this computer has.
+func (p *Plane) Unshared() ([]TeamChange, error) {
+	shared, err := p.sharedMachines()
+	if err != nil {
+		return nil, err
+	}
+	links, err := p.Links()
+	if err != nil {
+		return nil, err
+	}
+	var changes []TeamChange
+	for _, l := range links {
+		if shared[l.Machine].Link == nil {
+			changes = append(changes, TeamChange{Kind: ChangeLink, Subject: l.Machine})
+		}
+	}
+	for _, id := range p.machinesIn(addressDir) {
+		if shared[id].Address == "" {
+			changes = append(changes, TeamChange{Kind: ChangeAddress, Subject: id})
+		}
+	}
+	return changes, nil
+}
+
+// machinesIn returns the IDs that have a file in one of the plane's directories.
+func (p *Plane) machinesIn(dir string) (ids []string) {
+	entries, _ := os.ReadDir(p.file(dir)) // the directory is created with its first file
+	for _, e := range entries {
+		if wire.IsMachineID(e.Name()) {
+			ids = append(ids, e.Name())
+		}
+	}
+	return ids
+}

@@ -1,0 +1,163 @@
+package operator
+
+import (
+	"context"
+	"errors"
+	"io/fs"
+	"os"
+	"slices"
+	"sync"
+
+	"fleet.example/fleet/core/command"
+	"fleet.example/fleet/core/system/durable"
+	"fleet.example/fleet/core/workstation/team"
+)
+
+// A plane's files that concern its team.
+const (
+	teamChoiceFile = "team.json"
+	teamSharedFile = "team-machines.json"
+	teamPendingDir = "team-pending"
+)
+
+// TeamChoice is what a person has decided about the team of a plane.
+type TeamChoice struct {
+	Team string `json:"team,omitempty"` // the team's ID
+	Dir  string `json:"dir,omitempty"`  // empty if only --team has named the directory
+	// SSHArgs are the person's own -i and -F for the team's links.
+	SSHArgs []string `json:"ssh_args,omitempty"`
+	// Allowed has the values of team.Link.Program that the person has confirmed.
+	Allowed []string `json:"allowed,omitempty"`
+	// Unconfirmed has the IDs of the machines whose link runs a program that is not allowed.
+	Unconfirmed []string `json:"unconfirmed,omitempty"`
+	// Applied is the team.View.Revision that the plane's links and addresses reflect.
+	Applied string `json:"applied,omitempty"`
+}
+
+// planeTeam is the part of a Plane that concerns its team.
+type planeTeam struct {
+	view *team.View // nil if the command uses no team
+	call *TeamCall  // nil outside a command
+
+	mu     sync.Mutex
+	shared map[string]sharedMachine // nil until it has been read
+}
+
+// Team returns the plane's team, or nil.
+func (p *Plane) Team() *team.View { return p.team.view }
+
+// TeamChoice returns the person's decisions. They are empty if the plane has no team.
+func (p *Plane) TeamChoice() (choice TeamChoice, err error) {
+	err = durable.ReadJSON(p.file(teamChoiceFile), &choice)
+	return choice, err
+}
+
+// AwaitsConfirmation reports whether the team's link of a machine runs a program that the person has not confirmed.
+func (p *Plane) AwaitsConfirmation(machine string) bool {
+	choice, _ := p.TeamChoice() // the answer only improves a hint
+	return slices.Contains(choice.Unconfirmed, machine)
+}
+
+// ChooseTeam changes the person's decisions, and applies the team's machines again.
+func (p *Plane) ChooseTeam(c *command.Call, v *team.View, change func(*TeamChoice)) error {
+	var choice TeamChoice
+	err := p.update(c.Context(), teamChoiceFile, &choice, func() error {
+		change(&choice)
+		choice.Applied = ""
+		return nil
+	})
+	if err != nil {
+		return err
+	}
+	return p.FollowTeam(c, v)
+}
+
+// FollowTeam takes over a view that the command has just stored. The rest of the command uses that view.
+func (p *Plane) FollowTeam(c *command.Call, v *team.View) error {
+	call := teamCallOf(c)
+	call.mu.Lock()
+	call.views[v.Dir] = v
+	call.mu.Unlock()
+	return p.follow(c, call, v)
+}
+
+func (p *Plane) followChosenTeam(c *command.Call) error {
+	choice, err := p.TeamChoice()
+	if err != nil || choice.Dir == "" {
+		return err
+	}
+	call := teamCallOf(c)
+	v, err := call.view(c, choice.Dir)
+	if err != nil {
+		return err
+	}
+	if s := v.Settings; s != nil && (s.Plane != p.URL() || !p.HasPin(s.Pin)) && !c.WantsJSON() {
+		call.moved.Do(func() { p.noteMove(c, v) })
+	}
+	return p.follow(c, call, v)
+}
+
+// noteMove says that a colleague has rotated the plane's URL or root, unless this computer is ahead of the directory.
+func (p *Plane) noteMove(c *command.Call, v *team.View) {
+	urls, _ := p.URLs() // without them, the note may be needless
+	ahead := v.Settings.Plane != p.URL() && slices.Contains(urls.Known, v.Settings.Plane) || p.HasTeamChange(TeamChange{Kind: ChangePlane})
+	if !ahead {
+		c.Notef("fleet: the team's directory has another URL or root for the plane; to follow it, run: fleet team use %s", command.Quote(v.Dir))
+	}
+}
+
+func (p *Plane) follow(c *command.Call, call *TeamCall, v *team.View) error {
+	p.team.view = v
+	p.team.call = call
+	choice, err := p.TeamChoice()
+	if err != nil || choice.Applied == v.Revision {
+		return err
+	}
+	machines, err := DirsOf(c.Getenv).TeamMachines(v)
+	if err != nil {
+		return err
+	}
+	return p.update(c.Context(), teamChoiceFile, &choice, func() error {
+		choice.Team = v.List.Team
+		choice.Applied = v.Revision
+		choice.Unconfirmed = nil
+		for _, m := range machines {
+			if m.Link != nil && !choice.allows(m.Link) {
+				choice.Unconfirmed = append(choice.Unconfirmed, m.ID)
+			}
+		}
+		return p.applyMachines(c.Context(), choice, machines)
+	})
+}
+
+// ForgetTeam removes the links and addresses that came from the team, and the person's decisions.
+func (p *Plane) ForgetTeam(ctx context.Context) error {
+	if err := os.RemoveAll(p.file(teamPendingDir)); err != nil {
+		return err
+	}
+	if err := p.applyMachines(ctx, TeamChoice{}, nil); err != nil {
+		return err
+	}
+	return errors.Join(durable.Remove(p.file(teamSharedFile)), durable.Remove(p.file(teamChoiceFile)))
+}
+
+// copyTeam copies the team's files from the state under another URL of the plane.
+func (p *Plane) copyTeam(from *Plane) error {
+	for _, name := range []string{teamSharedFile, teamChoiceFile} {
+		b, err := durable.ReadPrivate(from.file(name), maxMoved)
+		if errors.Is(err, fs.ErrNotExist) {
+			return nil
+		}
+		if err == nil {
+			err = durable.WriteFile(p.file(name), b, 0o600)
+		}
+		if err != nil {
+			return err
+		}
+	}
+	changes, err := from.TeamChanges()
+	if err != nil {
+		return err
+	}
+	return p.NoteForTeam(changes...)
+}
