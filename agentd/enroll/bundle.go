@@ -17,6 +17,7 @@ import (
 	"fleet.example/fleet/core/secret"
 	"fleet.example/fleet/core/system/durable"
 	"fleet.example/fleet/core/system/place"
+	"fleet.example/fleet/core/system/rmtree"
 )
 
 // Bundle is an unpacked artifact in a directory, with its manifest and signature. The running
@@ -173,7 +174,7 @@ func (b *Bundle) copy(versions, final string) (err error) {
 	if err := os.Mkdir(tmp, 0o700); err != nil {
 		return fmt.Errorf("cannot create a version directory: %w", err)
 	}
-	defer os.RemoveAll(tmp)
+	defer rmtree.Remove(tmp)
 	for _, f := range b.manifest.Files {
 		if f.Link != "" {
 			err = os.Symlink(f.Link, filepath.Join(tmp, f.Path))
@@ -197,7 +198,7 @@ func (b *Bundle) copy(versions, final string) (err error) {
 		if err := os.Rename(final, aside); err != nil {
 			return fmt.Errorf("cannot replace an installed version whose files were altered: %w", err)
 		}
-		defer os.RemoveAll(aside)
+		defer rmtree.Remove(aside)
 	}
 	if err := os.Rename(tmp, final); err != nil {
 		return fmt.Errorf("cannot rename the new version's directory: %w", err)

@@ -120,14 +120,6 @@ func (c *Confined) Remove(name string) error {
 	return r.Remove(rel)
 }
 
-func (c *Confined) RemoveAll(name string) error {
-	r, rel, err := c.find("remove", name)
-	if err != nil {
-		return err
-	}
-	return r.RemoveAll(rel)
-}
-
 func (c *Confined) Link(from, to string) error {
 	return c.both("link", from, to, (*os.Root).Link)
 }

@@ -37,6 +37,7 @@ import (
 
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/system/durable"
+	"fleet.example/fleet/core/system/rmtree"
 )
 
 // Tree is the set of files that can be accessed. It is implemented by *os.Root, Confined and
@@ -49,7 +50,6 @@ type Tree interface {
 	Link(from, to string) error
 	Rename(from, to string) error
 	Remove(name string) error
-	RemoveAll(name string) error
 }
 
 // Everything is a Tree of all files that the account can access.
@@ -64,7 +64,6 @@ func (Everything) Readlink(name string) (string, error) { return os.Readlink(nam
 func (Everything) Link(from, to string) error           { return os.Link(from, to) }
 func (Everything) Rename(from, to string) error         { return os.Rename(from, to) }
 func (Everything) Remove(name string) error             { return os.Remove(name) }
-func (Everything) RemoveAll(name string) error          { return os.RemoveAll(name) }
 
 // Files gives access to the files in one Tree. It is safe for concurrent use.
 type Files struct {
@@ -341,7 +340,7 @@ func (f *Files) containsHome(at string) bool {
 }
 
 // Remove removes a file, a symlink or an empty directory. If `all` is true, it also removes a non-empty
-// directory. If `tag` is not empty, the file must have this ETag.
+// directory, but stops at mount points. If `tag` is not empty, the file must have this ETag.
 func (f *Files) Remove(p, tag string, all bool) error {
 	at, err := f.resolve(p)
 	if err != nil {
@@ -362,11 +361,27 @@ func (f *Files) Remove(p, tag string, all bool) error {
 	if tag != "" && etag(st) != tag {
 		return etagMismatch(at)
 	}
-	remove := f.Tree.Remove
-	if all {
-		remove = f.Tree.RemoveAll
+	name := strings.TrimRight(at, "/")
+	err = f.Tree.Remove(name)
+	if all && (errors.Is(err, syscall.ENOTEMPTY) || errors.Is(err, syscall.EEXIST) || errors.Is(err, syscall.EBUSY)) {
+		err = f.removeTree(name)
 	}
-	return refusal(remove(strings.TrimRight(at, "/")), at)
+	return refusal(err, at)
+}
+
+// removeTree removes a directory with its contents, except for mount points.
+func (f *Files) removeTree(name string) error {
+	above, base := path.Split(name)
+	parent, err := f.Tree.OpenFile(above+".", os.O_RDONLY|syscall.O_DIRECTORY, 0)
+	if err != nil {
+		return err
+	}
+	defer parent.Close()
+	err = rmtree.RemoveIn(parent, base, name)
+	if mounted := new(rmtree.MountError); errors.As(err, &mounted) {
+		return wire.Refuse(wire.CodeConflict, "%v", mounted)
+	}
+	return err
 }
 
 func etagMismatch(at string) error {

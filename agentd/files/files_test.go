@@ -361,8 +361,7 @@ func TestListReturnsEveryEntry(t *testing.T) {
 // readOnlyTree deletes nothing, so that the test does no harm if Remove wrongly accepts the home directory.
 type readOnlyTree struct{ Everything }
 
-func (readOnlyTree) Remove(string) error    { return errors.New("removed") }
-func (readOnlyTree) RemoveAll(string) error { return errors.New("removed") }
+func (readOnlyTree) Remove(string) error { return errors.New("removed") }
 
 func TestRemoveRefusesHomeAndItsParents(t *testing.T) {
 	f, dir := newFiles(t)

@@ -95,5 +95,7 @@ func (m *Manager) clearAbandoned(id string) {
 	if group := m.cgroupOf(id); group != "" {
 		cgroup.Kill(group)
 	}
-	shim.RemoveWorkFiles(dir)
+	if err := shim.RemoveWorkFiles(dir); err != nil {
+		m.Log.Warn("cannot remove the files of an order", "session", id, "error", err)
+	}
 }

@@ -18,6 +18,7 @@ import (
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/secret"
 	"fleet.example/fleet/core/system/place"
+	"fleet.example/fleet/core/system/rmtree"
 )
 
 // failure describes a failed attempt to start a session.
@@ -175,7 +176,7 @@ func (m *Manager) removeFailed(dir string) bool {
 	if shim.StateOf(aside) != shim.Gone && os.Rename(aside, dir) == nil {
 		return false
 	}
-	os.RemoveAll(aside)
+	rmtree.Remove(aside)
 	return true
 }
 

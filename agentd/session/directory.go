@@ -15,6 +15,7 @@ import (
 	"fleet.example/fleet/agentd/installation"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/system/place"
+	"fleet.example/fleet/core/system/rmtree"
 )
 
 // People need a session to repair a disk that is full or read-only. If a session's directory cannot be created
@@ -75,7 +76,7 @@ func (m *Manager) socketOf(dir string) string {
 func (m *Manager) remove(id string) error {
 	dir := m.dirOf(id)
 	os.Remove(m.socketOf(dir))
-	return os.RemoveAll(dir)
+	return rmtree.Remove(dir)
 }
 
 // ids lists all sessions.
@@ -155,7 +156,7 @@ func (m *Manager) makeDirIn(parent string, r record) (string, error) {
 		}
 	}
 	if err != nil {
-		os.RemoveAll(dir)
+		rmtree.Remove(dir)
 	}
 	return dir, err
 }

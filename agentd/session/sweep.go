@@ -11,6 +11,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"fleet.example/fleet/agentd/shim"
+	"fleet.example/fleet/core/system/rmtree"
 )
 
 // keepShare limits the disk use of ended sessions to 1/keepShare of (free space + their own size).
@@ -115,15 +116,18 @@ func (m *Manager) sweepFailed(parent string) {
 	for _, dir := range left {
 		id := strings.TrimSuffix(filepath.Base(dir), failedSuffix)
 		if !m.isStarting(id) && shim.StateOf(dir) == shim.Gone {
-			os.RemoveAll(dir)
+			rmtree.Remove(dir)
 		}
 	}
 }
 
 // usage returns the size of a session in bytes. An archive that waits for its upload does not count, because it alone can
-// exceed all limits.
+// exceed all limits. Neither does what is left of the command's directories, where the machine's data may be mounted.
 func usage(dir string) (n int64) {
 	filepath.WalkDir(dir, func(_ string, d fs.DirEntry, err error) error {
+		if err == nil && d.IsDir() && (d.Name() == shim.FilesDir || d.Name() == shim.ScriptDir) {
+			return fs.SkipDir
+		}
 		if err == nil && d.Type().IsRegular() && d.Name() != shim.FetchedFile {
 			if st, err := d.Info(); err == nil {
 				n += st.Size()

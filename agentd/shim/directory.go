@@ -17,6 +17,7 @@ import (
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/system/durable"
 	"fleet.example/fleet/core/system/filelock"
+	"fleet.example/fleet/core/system/rmtree"
 )
 
 // Files in a session's directory.
@@ -36,23 +37,13 @@ const (
 	FetchedFile = "fetched" // the archive of the files to fetch, until it is uploaded
 )
 
-// RemoveWorkFiles removes what a session needs only while its command runs.
-func RemoveWorkFiles(dir string) {
+// RemoveWorkFiles removes what a session needs only while its command runs. The error says what stays.
+func RemoveWorkFiles(dir string) error {
+	var errs []error
 	for _, name := range []string{ScriptDir, CarryFile, FilesDir, PackingFile} {
-		path := filepath.Join(dir, name)
-		if os.RemoveAll(path) != nil {
-			filepath.WalkDir(path, makeWritable)
-			os.RemoveAll(path)
-		}
+		errs = append(errs, rmtree.Remove(filepath.Join(dir, name)))
 	}
-}
-
-// makeWritable lets the account empty a directory that a command has made read-only.
-func makeWritable(path string, entry fs.DirEntry, err error) error {
-	if err == nil && entry.IsDir() {
-		os.Chmod(path, 0o700)
-	}
-	return nil
+	return errors.Join(errs...)
 }
 
 // PID returns the ID of the process that holds the session lock in dir. The ID is valid only while StateOf

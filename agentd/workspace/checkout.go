@@ -16,6 +16,7 @@ import (
 
 	"fleet.example/fleet/agentd/login"
 	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/system/rmtree"
 )
 
 // checkRepo returns an error if a workspace is not allowed to use this repository.
@@ -133,7 +134,7 @@ func (g *git) clone(ctx context.Context, p wire.WorkspaceRepo, at string) (err e
 	if err != nil {
 		return wire.Refuse(wire.CodeWorkspaceFailed, "cannot create a checkout: %v", err)
 	}
-	defer func() { err = errors.Join(err, removeAll(tmp)) }()
+	defer func() { err = errors.Join(err, rmtree.Remove(tmp)) }()
 	failed := func(err error, tail string) error {
 		if ctx.Err() != nil {
 			return ctx.Err()
@@ -194,7 +195,7 @@ func sweep(dir, name string) {
 	}
 	for _, p := range left {
 		if st, err := os.Lstat(p); err == nil && time.Since(st.ModTime()) > abandonedAfter {
-			removeAll(p)
+			rmtree.Remove(p)
 		}
 	}
 }

@@ -37,6 +37,7 @@ import (
 	"fleet.example/fleet/agentd/account"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/system/durable"
+	"fleet.example/fleet/core/system/rmtree"
 )
 
 const (
@@ -271,7 +272,7 @@ func (m *Manager) Create(ctx context.Context, req wire.WorkspaceRequest) (*wire.
 		return nil, err
 	}
 	if err := m.ensureCheckouts(ctx, r, req.Env); err != nil {
-		return nil, errors.Join(err, removeAll(r.Path), durable.Remove(m.recordPath(r.Name)))
+		return nil, errors.Join(err, rmtree.Remove(r.Path), durable.Remove(m.recordPath(r.Name)))
 	}
 	m.Log.Info("workspace created", "workspace", r.Name)
 	return r.describe(), nil
@@ -493,7 +494,7 @@ func (m *Manager) Remove(ctx context.Context, name string, env map[string]string
 			return nil, err
 		}
 	}
-	if err := removeAll(r.Path); err != nil {
+	if err := rmtree.Remove(r.Path); err != nil {
 		return nil, fmt.Errorf("cannot remove the workspace: %w", err)
 	}
 	if err := forget(); err != nil {
@@ -528,18 +529,4 @@ func (m *Manager) remaining(ctx context.Context, running func() (int, error)) (i
 		case <-time.After(20 * time.Millisecond):
 		}
 	}
-}
-
-// removeAll removes a tree that can contain read-only directories, such as a Go module cache.
-func removeAll(path string) error {
-	if err := os.RemoveAll(path); err == nil || !errors.Is(err, fs.ErrPermission) {
-		return err
-	}
-	filepath.WalkDir(path, func(p string, d fs.DirEntry, err error) error {
-		if d != nil && d.IsDir() {
-			os.Chmod(p, 0o700) // if this fails, RemoveAll below reports the error
-		}
-		return nil
-	})
-	return os.RemoveAll(path)
 }

@@ -17,13 +17,15 @@ case $PREFIX in
 esac
 root=${DESTDIR:-}$PREFIX
 list=$root/lib/fleet/installed
+# shellcheck source=/dev/null
+. "$here/../../core/system/rmtree/rmtree.sh"
 work=$(mktemp -d)
 : >"$work/files"
 cleanup() {
   while IFS= read -r file; do
     if [ -e "$root/$file.new" ] || [ -L "$root/$file.new" ]; then rm -f "$root/$file.new"; fi
   done <"$work/files"
-  rm -rf "$work"
+  remove_tree "$work"
 }
 trap cleanup EXIT
 trap 'exit 130' INT TERM HUP

@@ -11,6 +11,7 @@ import (
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/ssh"
 	"fleet.example/fleet/core/system/place"
+	"fleet.example/fleet/core/system/rmtree"
 )
 
 // openToRemove finds and locks what there is to remove. If the data directory is gone but its service is left,
@@ -166,14 +167,11 @@ func (inst *installation) removeFiles(ctx context.Context) (bool, string, error)
 	if path.Base(path.Dir(inst.dirs.Runtime)) != "fleet-agent" && !strings.HasPrefix(path.Base(inst.dirs.Runtime), "fleet-agent-") {
 		inst.dirs.Runtime = inst.dirs.Data
 	}
-	s := ssh.Script{Args: []string{inst.dirs.Data, inst.dirs.Runtime, fallback}, Body: ownFallback + flushing + `
+	s := ssh.Script{Args: []string{inst.dirs.Data, inst.dirs.Runtime, fallback}, Body: ownFallback + flushing + rmtree.Shell + `
 case $1 in */fleet-agent/?*) ;; *) echo "refusing to remove $1" >&2; exit 1;; esac
-rm -rf -- "$1" "$2" 2>/dev/null || {
-  # Some directories, such as those of Go's module cache, are not writable for their owner.
-  find "$1" -type d ! -perm -700 -exec chmod u+rwx {} \; 2>/dev/null
-  rm -rf -- "$1" "$2" || exit 1
-}
-[ -z "$3" ] || rm -rf -- "$3" 2>/dev/null
+# The data directory may be a mount point itself. Its contents are the agent's all the same.
+[ -L "$1" ] || remove_tree "$1"/* "$1"/.[!.]* 2>/dev/null
+remove_tree "$1" "$2" "$3" || exit 1
 p=$(dirname "$1")
 ! rmdir -- "$p" 2>/dev/null || p=$(dirname "$p")
 [ ! -d "$p" ] || flush "$p"`}

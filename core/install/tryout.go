@@ -20,6 +20,7 @@ import (
 	"fleet.example/fleet/core/install/register"
 	"fleet.example/fleet/core/ssh"
 	"fleet.example/fleet/core/system/place"
+	"fleet.example/fleet/core/system/rmtree"
 	"fleet.example/fleet/plugins/sdk"
 )
 
@@ -230,7 +231,7 @@ func (t *Tryout) Clean(ctx context.Context) error {
 	lines := append([]string{t.name, t.inst.dirs.Data, t.inst.dirs.Runtime, t.inst.facts.Home}, t.dirs...)
 	out, err := t.inst.remote.RunOK(ctx, t.inst.scope == place.System, ssh.Script{
 		Input: []byte(strings.Join(lines, "\n") + "\n"),
-		Body: `
+		Body: rmtree.Shell + `
 read -r name
 set --
 while IFS= read -r d; do set -- "$@" "$d"; done
@@ -242,13 +243,13 @@ if [ -n "$left" ]; then
   printf '%s\n' "$left" | while read -r pid args; do kill -KILL "$pid"; printf 'this process was still running and had to be killed: %s\n' "$args"; done
   sleep 1
 fi
-rm -rf -- "$1" "$2" || exit 1
+remove_tree "$1" "$2" || exit 1
 home=$3
 shift 3
 for d; do rmdir -- "$d" 2>/dev/null; done
 find /etc/ /var/ /opt/ /srv/ /usr/local/ "$home/" -maxdepth 3 -xdev -type d -name "*$name*" -prune 2>/dev/null | while IFS= read -r d; do
   [ ! -d "$d" ] || printf 'this directory was left and had to be removed: %s\n' "$d"
-  rm -rf -- "$d"
+  remove_tree "$d"
 done
 for d; do rmdir -- "$d" 2>/dev/null || [ ! -d "$d" ] || printf 'this directory is not empty and stays: %s\n' "$d"; done
 true`})

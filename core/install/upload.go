@@ -11,6 +11,7 @@ import (
 	"fleet.example/fleet/core/install/artifact"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/ssh"
+	"fleet.example/fleet/core/system/rmtree"
 )
 
 // flushing defines the shell function flush, which syncs files and directories. If the
@@ -88,7 +89,7 @@ func archivePath(data string, art *artifact.Artifact) string {
 // send removes what earlier uploads have left, and sends the archive.
 func (inst *installation) send(ctx context.Context, art *artifact.Artifact) (how string, err error) {
 	_, err = inst.remote.RunOK(ctx, false, ssh.Script{Args: []string{path.Join(inst.dirs.Data, "versions")},
-		Body: `umask 077; mkdir -p "$1" && rm -rf "$1"/.incoming-* "$1"/.unpack-*`})
+		Body: rmtree.Shell + `umask 077; mkdir -p "$1" && remove_tree "$1"/.incoming-* "$1"/.unpack-*`})
 	if err != nil {
 		return "", fmt.Errorf("cannot create the versions directory on the machine: %w", err)
 	}
@@ -103,7 +104,7 @@ func (inst *installation) unpack(ctx context.Context, art *artifact.Artifact) er
 		Args: append([]string{path.Join(inst.dirs.Data, "versions"), art.ID, archivePath(inst.dirs.Data, art), hex.EncodeToString(nonce[:]), art.Manifest.Archive.SHA256},
 			links(art.Manifest)...),
 		Input: []byte(art.Manifest.Sums()),
-		Body: hashing + `
+		Body: hashing + rmtree.Shell + `
 umask 022
 u=$1/.unpack-$4
 v=$1/$2
@@ -112,7 +113,7 @@ w=$5
 n=$4
 d=$1
 shift 5
-trap 'rm -rf "$u" "$a"' EXIT
+trap 'remove_tree "$u" "$a"' EXIT
 mkdir "$u" && chmod 700 "$u" || exit 1
 cd "$u" || exit 1
 e=$({ LC_ALL=C gzip -dc < "$a" | LC_ALL=C tar -xf -; } 2>&1) || case $e in
@@ -124,7 +125,7 @@ esac
 check_links "$@" || { echo "a link in the archive differs from the signed one" >&2; exit 93; }
 check_sums || { echo "a file in the archive differs from the signed one" >&2; exit 93; }
 flush * .
-if [ -e "$v" ]; then mv "$v" "$d/.unpack-old-$n" && mv "$u" "$v" && rm -rf "$d/.unpack-old-$n"
+if [ -e "$v" ]; then mv "$v" "$d/.unpack-old-$n" && mv "$u" "$v" && remove_tree "$d/.unpack-old-$n"
 else mv "$u" "$v"; fi || exit 1
 flush "$d"`})
 	if err != nil {

@@ -9,6 +9,7 @@ import (
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/ssh"
 	"fleet.example/fleet/core/system/place"
+	"fleet.example/fleet/core/system/rmtree"
 )
 
 // swapping defines the shell function swap, which atomically replaces a symlink in the working directory.
@@ -113,12 +114,12 @@ func (inst *installation) prune(ctx context.Context) {
 	if st, err := inst.status(ctx); err != nil || st.Sessions > 0 {
 		return
 	}
-	_, err := inst.remote.RunOK(ctx, false, ssh.Script{Args: []string{inst.dirs.Data}, Body: `
+	_, err := inst.remote.RunOK(ctx, false, ssh.Script{Args: []string{inst.dirs.Data}, Body: rmtree.Shell + `
 cd "$1/versions" || exit 1
 c=$(readlink ../current) && [ -n "$c" ] || exit 1
 p=$(readlink ../previous)
 for v in *; do
-  [ "versions/$v" = "$c" ] || [ "versions/$v" = "$p" ] || rm -rf -- "$v" || exit 1
+  [ "versions/$v" = "$c" ] || [ "versions/$v" = "$p" ] || remove_tree "$v" || exit 1
 done`})
 	if err != nil {
 		inst.env.Notef("cannot remove old versions on the machine: %v", err)

@@ -18,6 +18,7 @@ import (
 	"fleet.example/fleet/core/system/durable"
 	"fleet.example/fleet/core/system/filelock"
 	"fleet.example/fleet/core/system/place/workstation"
+	"fleet.example/fleet/core/system/rmtree"
 	"fleet.example/fleet/plugins/sdk"
 )
 
@@ -245,7 +246,7 @@ func (c *Catalog) Install(ctx context.Context, path string) (PluginDoc, error) {
 	if err != nil {
 		return PluginDoc{}, fmt.Errorf("cannot create the plugin directory: %w", err)
 	}
-	defer os.RemoveAll(staged)
+	defer rmtree.Remove(staged)
 	tmp := filepath.Join(staged, file)
 	if err := durable.WriteFile(tmp, b, 0o755); err != nil {
 		return PluginDoc{}, fmt.Errorf("cannot copy the plugin: %w", err)

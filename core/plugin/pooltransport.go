@@ -8,6 +8,7 @@ import (
 	"os"
 	"sync"
 
+	"fleet.example/fleet/core/system/rmtree"
 	"fleet.example/fleet/plugins/sdk"
 )
 
@@ -32,7 +33,7 @@ func (p *Pool) Transport(ctx context.Context, name string, th sdk.TransportHost)
 	}
 	id := rand.Text()
 	m.hosts.byConnection.Store(id, th)
-	end := func() error { return errors.Join(m.hangUp(id), os.RemoveAll(sockets), m.release()) }
+	end := func() error { return errors.Join(m.hangUp(id), rmtree.Remove(sockets), m.release()) }
 	return &Transport{Process: m.process, connection: id, sockets: sockets, end: sync.OnceValue(end)}, nil
 }
 

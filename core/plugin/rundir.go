@@ -11,6 +11,7 @@ import (
 	"syscall"
 
 	"fleet.example/fleet/core/system/filelock"
+	"fleet.example/fleet/core/system/rmtree"
 	"fleet.example/fleet/plugins/sdk"
 )
 
@@ -51,7 +52,7 @@ func (c *Catalog) newRunDir() (*runDir, error) {
 		}
 	}
 	if err != nil {
-		os.RemoveAll(path)
+		rmtree.Remove(path)
 		return nil, fmt.Errorf("cannot lock %s: %w", path, err)
 	}
 	return &runDir{path: path, held: f}, nil
@@ -72,7 +73,7 @@ func (c *Catalog) makeRunDir() (string, error) {
 }
 
 func (d *runDir) remove() error {
-	return errors.Join(os.RemoveAll(d.path), d.held.Close())
+	return errors.Join(rmtree.Remove(d.path), d.held.Close())
 }
 
 // FitsRunBase reports whether a path is short enough for Catalog.RunBase.
@@ -134,7 +135,7 @@ func sweepRunDirs(base string) {
 			continue
 		}
 		if filelock.Try(f) == nil {
-			_ = os.RemoveAll(dir)
+			_ = rmtree.Remove(dir)
 		}
 		f.Close()
 	}

@@ -1,6 +1,7 @@
 package sdk
 
 import (
+	"errors"
 	"fmt"
 	"os"
 	"os/signal"
@@ -71,6 +72,19 @@ func watchHost() error {
 // directory whose base name starts with RunDirPrefix.
 func removeRunDir(dir string) {
 	if filepath.IsAbs(dir) && strings.HasPrefix(filepath.Base(dir), RunDirPrefix) {
-		_ = os.RemoveAll(dir) // the host is gone, so nobody can see the error
+		removeTree(dir)
 	}
+}
+
+// removeTree enters only directories that the kernel calls not empty, and a mount point is called busy instead. It
+// reports no error, because the host is gone and nobody would see it.
+func removeTree(path string) {
+	if !errors.Is(os.Remove(path), syscall.ENOTEMPTY) {
+		return
+	}
+	entries, _ := os.ReadDir(path)
+	for _, entry := range entries {
+		removeTree(filepath.Join(path, entry.Name()))
+	}
+	_ = os.Remove(path)
 }

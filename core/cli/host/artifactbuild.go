@@ -16,6 +16,7 @@ import (
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/install/artifact"
 	"fleet.example/fleet/core/plugin/lock"
+	"fleet.example/fleet/core/system/rmtree"
 	"fleet.example/fleet/plugins/firstparty"
 	"fleet.example/fleet/plugins/sdk"
 )
@@ -64,7 +65,7 @@ func (opts *artifactBuildOptions) run(ctx context.Context, b Build, c *command.C
 	if err != nil {
 		return err
 	}
-	defer os.RemoveAll(tmp)
+	defer rmtree.Remove(tmp)
 	files := map[string][]byte{}
 	take := func(path string) error {
 		content, err := artifact.ReadFile(path, math.MaxInt32)

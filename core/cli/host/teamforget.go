@@ -4,10 +4,10 @@ import (
 	"cmp"
 	"context"
 	"errors"
-	"os"
 
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/system/rmtree"
 	"fleet.example/fleet/core/workstation/operator"
 )
 
@@ -54,7 +54,7 @@ func runTeamForget(ctx context.Context, e *env, c *command.Call) error {
 	if err != nil {
 		return err
 	}
-	return os.RemoveAll(state)
+	return rmtree.Remove(state)
 }
 
 // forgottenDir returns the directory that the person has typed, or else that of the current plane's team.

@@ -15,6 +15,7 @@ import (
 	"fleet.example/fleet/core/depot/parcel"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/system/rmtree"
 	"fleet.example/fleet/core/workstation/fanout"
 	"fleet.example/fleet/core/workstation/operator"
 )
@@ -92,7 +93,7 @@ func storeArchive(ctx context.Context, source *follow.Depot, one *fanout.One, or
 	if err != nil {
 		return "", err
 	}
-	defer os.RemoveAll(unfinished)
+	defer rmtree.Remove(unfinished)
 	contents, err := parcel.Unpack(archive, unfinished, false)
 	if errors.Is(err, follow.ErrNotUploaded) {
 		return "", fault.New(fault.NotFound, "not_uploaded", "cannot get the files: %w", err).WithHint("only an order with --fetch uploads files; a large upload may need more time")

@@ -14,6 +14,7 @@ import (
 
 	"fleet.example/fleet/core/depot"
 	"fleet.example/fleet/core/system/durable"
+	"fleet.example/fleet/core/system/rmtree"
 )
 
 // store keeps each slot in DIR/slots/NAME, and unfinished uploads in DIR/incoming. It is safe for concurrent use.
@@ -41,7 +42,7 @@ var (
 
 func openStore(dir string, limit int64) (*store, error) {
 	s := &store{slots: filepath.Join(dir, "slots"), incoming: filepath.Join(dir, "incoming"), limit: limit, seed: maphash.MakeSeed()}
-	if err := os.RemoveAll(s.incoming); err != nil {
+	if err := rmtree.Remove(s.incoming); err != nil {
 		return nil, err
 	}
 	if err := errors.Join(os.MkdirAll(s.slots, 0o700), os.Mkdir(s.incoming, 0o700)); err != nil {
@@ -153,7 +154,7 @@ func (s *store) removeExpired(slot string, now time.Time) error {
 	if err != nil || now.Before(record.Until) {
 		return err
 	}
-	if err := os.RemoveAll(filepath.Join(s.slots, slot)); err != nil {
+	if err := rmtree.Remove(filepath.Join(s.slots, slot)); err != nil {
 		return err
 	}
 	s.used.Add(-record.UsedBytes)

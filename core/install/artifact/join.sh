@@ -32,7 +32,10 @@ done
 [ "$(($(payload | wc -c)))" = "$size" ] || damaged
 
 dir=
-trap '[ -z "$dir" ] || rm -rf "$dir"' EXIT
+# The archives have no directories, so nothing here is removed recursively.
+# shellcheck disable=SC2317 # the trap calls it
+clean() { [ -z "$dir" ] || { rm -f "$dir"/* && rmdir "$dir"; } || true; }
+trap clean EXIT
 trap 'exit 129' HUP
 trap 'exit 130' INT
 trap 'exit 143' TERM
@@ -47,7 +50,7 @@ unpack() {
 payload | tar -tf - >/dev/null || damaged
 for base in "${TMPDIR:-/tmp}" "${HOME:-/var/tmp}"; do
   unpack "$base" && break
-  [ -z "$dir" ] || rm -rf "$dir"
+  clean
   dir=
 done
 [ -n "$dir" ] ||

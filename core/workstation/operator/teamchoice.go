@@ -4,12 +4,12 @@ import (
 	"context"
 	"errors"
 	"io/fs"
-	"os"
 	"slices"
 	"sync"
 
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/system/durable"
+	"fleet.example/fleet/core/system/rmtree"
 	"fleet.example/fleet/core/workstation/team"
 )
 
@@ -132,7 +132,7 @@ func (p *Plane) follow(c *command.Call, call *TeamCall, v *team.View) error {
 
 // ForgetTeam removes the links and addresses that came from the team, and the person's decisions.
 func (p *Plane) ForgetTeam(ctx context.Context) error {
-	if err := os.RemoveAll(p.file(teamPendingDir)); err != nil {
+	if err := rmtree.Remove(p.file(teamPendingDir)); err != nil {
 		return err
 	}
 	if err := p.applyMachines(ctx, TeamChoice{}, nil); err != nil {

@@ -104,7 +104,7 @@ func (h *Host) Close() error {
 		h.agent.Close()
 	}
 	h.wg.Wait()
-	return os.RemoveAll(h.dir)
+	return os.Remove(h.dir) // closing the listener has removed its socket
 }
 
 // Hops returns the jump hosts, starting with the one to connect to first.
