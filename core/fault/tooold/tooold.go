@@ -1,0 +1,32 @@
+// Package tooold builds the error for a program that lacks a feature. The error names the program, and its hint is the
+// command that updates it. A new feature needs nothing else for older programs.
+//
+// The package does not know how a caller has found out.
+package tooold
+
+import (
+	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/text/printable"
+)
+
+// The codes of the errors.
+const (
+	CodeAgent = "agent_too_old"
+	CodePlane = "plane_too_old"
+)
+
+// Agent returns the error "the agent of MACHINE is too old WHAT". `what` begins with "for" or "to". `machine` is a word
+// that `fleet update` accepts, or "" if the caller does not know the machine.
+func Agent(machine, what string) *fault.Error {
+	if machine == "" {
+		return fault.New(fault.Refused, CodeAgent, "the agent is too old %s", what).WithHint("update the agent with fleet update")
+	}
+	return fault.New(fault.Refused, CodeAgent, "the agent of %s is too old %s", printable.Line(machine), what).
+		WithHint("fleet update %s", printable.Shell(machine))
+}
+
+// Plane returns the error "the plane is too old WHAT". `what` begins with "for" or "to".
+func Plane(what string) *fault.Error {
+	return fault.New(fault.Refused, CodePlane, "the plane is too old %s", what).
+		WithHint("ask the operator of the plane to update planed on all replicas: install the new version, and run systemctl restart planed")
+}
