@@ -50,7 +50,7 @@ func TestClockOffByOneDayOnlyCausesBlocker(t *testing.T) { // R22, R27, R30
 			p.Unlock()
 			p.Await(t, "more checks", func(seen) bool { return len(p.Seen()) >= n+5 })
 			for _, s := range p.Seen()[n:] {
-				if s.Status != 200 || s.Generation != 2 {
+				if isCheck(s) && (s.Status != 200 || s.Generation != 2) { // a slow claim can still have the old credential
 					t.Errorf("%+v", s)
 				}
 			}

@@ -100,10 +100,11 @@ type Runner struct {
 	began  time.Time
 	spawn  func(func()) // runs a function in the background
 
-	// The next two fields are atomic because the Checked method sets them and must not block. It cannot take
+	// The next three fields are atomic because the Checked method sets them and must not block. It cannot take
 	// mu, which is held while the journal is written to disk.
-	reached   atomic.Bool // the plane has accepted a check since the last failed request
-	announced atomic.Bool // the plane may have an order for this machine
+	checks    atomic.Uint64 // the number of accepted checks
+	reached   atomic.Bool   // the plane has accepted a check since the last failed request began
+	announced atomic.Bool   // the plane may have an order for this machine
 
 	mu            sync.Mutex
 	askAt         time.Time            // when to ask for orders even if the plane has announced none; zero means now
@@ -157,6 +158,7 @@ func (r *Runner) Checked(announced bool) {
 	if announced {
 		r.announced.Store(true)
 	}
+	r.checks.Add(1)
 	r.reached.Store(true)
 	r.poke()
 }
@@ -215,6 +217,7 @@ func (r *Runner) step(ctx context.Context) (running bool) {
 	if !r.due() {
 		return running
 	}
+	checks := r.checks.Load()
 	p, err := r.Dial()
 	if err == nil {
 		defer p.Close()
@@ -226,6 +229,11 @@ func (r *Runner) step(ctx context.Context) (running bool) {
 	if err != nil {
 		r.reached.Store(false)
 		r.announced.Store(true) // the lost answer may have contained an order
+		// A check that has overtaken the request counts as the next one. It may be the very cause of the failure, if it
+		// was the first with a new credential.
+		if r.checks.Load() != checks {
+			r.reached.Store(true)
+		}
 	}
 	r.warn("cannot exchange orders with the plane; trying again after the next check", err)
 	return running
