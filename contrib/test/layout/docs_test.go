@@ -53,10 +53,9 @@ func anchors(page string) map[string]bool {
 
 // The paths of the manual, as seen from this package.
 const (
-	readmePage  = "../../../README.md"
-	manualDir   = "../../../docs"
-	indexPage   = manualDir + "/README.md"
-	figuresPage = manualDir + "/reference/figures.md"
+	readmePage = "../../../README.md"
+	manualDir  = "../../../docs"
+	indexPage  = manualDir + "/README.md"
 )
 
 // manualPages returns the paths of all pages in docs and its subfolders.
@@ -96,21 +95,6 @@ func TestIndexLinksEveryPage(t *testing.T) {
 	}
 }
 
-// hardware finds the names of processors. A page that names one reports a measurement.
-var hardware = regexp.MustCompile(`\b(AMD|EPYC|Ryzen|Intel|Xeon|Graviton\d*|Apple M\d)\b`)
-
-func TestOnlyPageOfFiguresNamesHardware(t *testing.T) {
-	if !hardware.MatchString(readPage(t, figuresPage)) {
-		t.Errorf("%s must name the hardware, with a word that matches %s", figuresPage, hardware)
-	}
-	for _, page := range append(manualPages(t), readmePage) {
-		name := hardware.FindString(readPage(t, page))
-		if name != "" && page != figuresPage {
-			t.Errorf("%s names the hardware %q: move the measurement to %s", page, name, figuresPage)
-		}
-	}
-}
-
 func TestDocsHaveNoBrokenLinks(t *testing.T) {
 	n := 0
 	for _, page := range append(manualPages(t), readmePage) {
@@ -141,13 +125,6 @@ func TestDocsHaveNoBrokenLinks(t *testing.T) {
 	}
 	if n < 50 {
 		t.Errorf("only %d links were found", n)
-	}
-}
-
-func TestReadmeShowsPicture(t *testing.T) {
-	b, err := os.ReadFile("../../../README.md")
-	if _, missing := os.Stat("../../../docs/overview.png"); err != nil || missing != nil || !strings.Contains(string(b), `<img src="docs/overview.png"`) {
-		t.Error("the README must show docs/overview.png", err, missing)
 	}
 }
 

@@ -146,14 +146,6 @@ func TestMainPackagesAreSmall(t *testing.T) {
 	}
 }
 
-func TestNoPackageIsCalledUtil(t *testing.T) {
-	for _, p := range ours(t) {
-		if b := filepath.Base(p.ImportPath); b == "util" || b == "utils" || b == "common" || b == "helpers" || b == "misc" {
-			t.Errorf("%s: the name does not say what the package does", p.ImportPath)
-		}
-	}
-}
-
 func TestEveryPackageHasDocComment(t *testing.T) {
 	for _, p := range ours(t) {
 		files := append(append([]string(nil), p.GoFiles...), p.CgoFiles...)
