@@ -9,7 +9,7 @@ import (
 	"fleet.example/fleet/core/protocol/wire"
 )
 
-// confine returns a NotStarted error unless the signer may give this order. It changes the two fields that a signer with
+// confine returns a NotStarted error unless the signer may give this order. It changes the names and the tag that a signer with
 // a list of commands may set, but must not choose freely.
 //
 // Such a signer decides when an allowed command runs, for how long, and where its output goes. Nothing else in the order
@@ -20,16 +20,22 @@ func confine(o *wire.Order, by wire.Signer) error {
 	}
 	choosesSurroundings := len(o.Env) > 0 || len(o.Input) > 0 || o.Workspace != "" || o.Dir != ""
 	carriesFiles := o.Depot.Content() != nil
-	if choosesSurroundings || carriesFiles || o.Alone || o.Repair {
+	if choosesSurroundings || carriesFiles || o.Alone || o.Repair { // a reboot requires Alone
 		return refused(wire.OrderNotAllowed)
 	}
-	if len(o.Script) > 0 {
-		digest := wire.ScriptDigest(o.Script)
-		i := slices.IndexFunc(by.Limits.Scripts, func(s wire.AllowedScript) bool { return s.SHA256 == digest })
-		if i < 0 || len(o.Argv) > 1 {
+	for _, script := range o.Phases.Scripts() {
+		name, allowed := allowedName(by.Limits, script.Content)
+		if !allowed {
 			return refused(wire.OrderNotAllowed)
 		}
-		o.Argv = []wire.Exact{wire.Exact(by.Limits.Scripts[i].Name)}
+		script.Name = name
+	}
+	if len(o.Script) > 0 {
+		name, allowed := allowedName(by.Limits, o.Script)
+		if !allowed || len(o.Argv) > 1 {
+			return refused(wire.OrderNotAllowed)
+		}
+		o.Argv = []wire.Exact{name}
 	} else if !allowsCommand(by.Limits, o.Argv) {
 		return refused(wire.OrderNotAllowed)
 	}
@@ -38,6 +44,16 @@ func confine(o *wire.Order, by wire.Signer) error {
 		o.Replaces = hex.EncodeToString(sum[:])
 	}
 	return nil
+}
+
+// allowedName returns the name under which the limits allow a script.
+func allowedName(limits *wire.SignerLimits, script []byte) (name wire.Exact, allowed bool) {
+	digest := wire.ScriptDigest(script)
+	i := slices.IndexFunc(limits.Scripts, func(s wire.AllowedScript) bool { return s.SHA256 == digest })
+	if i < 0 {
+		return "", false
+	}
+	return wire.Exact(limits.Scripts[i].Name), true
 }
 
 func allowsCommand(limits *wire.SignerLimits, argv []wire.Exact) bool {

@@ -32,6 +32,8 @@ func TestLimitedKeyRunsOnlyWhatIsAllowed(t *testing.T) { // R37
 		"repair":           func(o *wire.Order) { o.Repair = true },
 		"files":            func(o *wire.Order) { o.Depot = &wire.OrderDepot{Files: &wire.OrderFiles{}} },
 		"fetch":            func(o *wire.Order) { o.Depot = &wire.OrderDepot{Fetch: []wire.Exact{".ssh"}} },
+		"other verify":     func(o *wire.Order) { o.Phases = &wire.OrderPhases{Verify: &wire.OrderScript{Content: []byte("id")}} },
+		"other undo":       func(o *wire.Order) { o.Phases = &wire.OrderPhases{Undo: &wire.OrderScript{Content: []byte("id")}} },
 		"script as true":   func(o *wire.Order) { o.Script = []byte("id\n") },
 		"script arguments": func(o *wire.Order) { o.Script, o.Argv = allowedScript, []wire.Exact{"df", "-h"} },
 	} {
@@ -49,12 +51,17 @@ func TestLimitedKeyRunsOnlyWhatIsAllowed(t *testing.T) { // R37
 	if err := confine(script, limitedKey("ci")); err != nil || script.Argv[0] != "hello.sh" {
 		t.Error(script.Argv, err)
 	}
+	script.Phases = &wire.OrderPhases{Undo: &wire.OrderScript{Name: "chosen name", Content: allowedScript}}
+	if err := confine(script, limitedKey("ci")); err != nil || script.Phases.Undo.Name != "hello.sh" {
+		t.Error(script.Phases.Undo.Name, err)
+	}
 }
 
 func TestEveryOrderFieldIsJudged(t *testing.T) {
 	judged := []string{"Schema", "ID", "Machine", "Audience", "Recipient", "Argv", "Env", "Input", "Workspace", "Dir", "TimeoutS", "Replaces",
-		"Alone", "Script", "InTurn", "Repair", "NotBefore", "Depot", "SignedAt", "ExpiresAt", "DepotGrant", "Readers", "Files", "Fetch"}
-	for _, document := range []reflect.Type{reflect.TypeFor[wire.Order](), reflect.TypeFor[wire.OrderDepot]()} {
+		"Alone", "Script", "InTurn", "Repair", "NotBefore", "Depot", "SignedAt", "ExpiresAt", "DepotGrant", "Readers", "Files", "Fetch",
+		"Phases", "Verify", "Undo", "WithinS", "SoakS", "Reboot"}
+	for _, document := range []reflect.Type{reflect.TypeFor[wire.Order](), reflect.TypeFor[wire.OrderDepot](), reflect.TypeFor[wire.OrderPhases]()} {
 		for i := range document.NumField() {
 			if name := document.Field(i).Name; !slices.Contains(judged, name) {
 				t.Errorf("decide in confine whether a limited key may set %s.%s", document.Name(), name)

@@ -56,7 +56,7 @@ type Order struct {
 	EndedAt     time.Time `json:"ended_at,omitzero"`
 	RetryAt     time.Time `json:"retry_at,omitzero"` // the machine does not get the order again before this time
 
-	RenewedAt time.Time `json:"-"` // when the machine last reported that it has the order; kept in memory only
+	RenewedAt time.Time `json:"-"` // when the machine last reported that it has the order, plus Grace
 	Unheard   bool      `json:"-"` // the batch has found the machine silent, and it has not reported since
 	Terms     Terms     `json:"-"` // stored separately
 	Waits     []string  `json:"-"` // why the queue or the batch holds the order back; set by Explain
@@ -134,6 +134,16 @@ func (o *Order) Silent(now, opened time.Time) bool {
 	return o.Held() && (o.Unheard || now.Sub(last) > Lease)
 }
 
+// Grace returns how much longer than Lease the machine can be away without being silent. A store adds it to the time of
+// each renewal. A change can reboot the machine, or cut its network until wire.DefaultWithin has passed and the undo has
+// run. The order must keep its place in the batch meanwhile, also on a replica that does not know phases.
+func (o *Order) Grace() time.Duration {
+	if wire.PhaseRank(o.Terms.Phase) >= wire.PhaseRank(wire.PhaseScript) {
+		return wire.DefaultWithin
+	}
+	return 0
+}
+
 // Claim records that the order was delivered to its machine. Only the first delivery is audited, because a
 // machine can return and reclaim an order many times.
 func (o *Order) Claim(now time.Time) []audit.Event {
@@ -191,6 +201,10 @@ func (o *Order) Report(r *wire.OrderReport, now time.Time) (changed bool, events
 			o.Code = r.Code
 			changed = true
 		}
+		if wire.PhaseRank(r.Phase) > wire.PhaseRank(o.Terms.Phase) { // for the same reason, the phase only advances
+			o.Terms.Phase = r.Phase
+			changed = true
+		}
 		return changed, nil
 	}
 	state, code := r.State, ""
@@ -202,6 +216,10 @@ func (o *Order) Report(r *wire.OrderReport, now time.Time) (changed bool, events
 		code = machine.Code(r.Code)
 	case state == wire.OrderDone:
 		o.Exit = r.Exit
+		o.Terms.Phase = ""
+		if wire.PhaseRank(r.Phase) > 0 {
+			o.Terms.Phase = r.Phase
+		}
 		if r.Code != "" {
 			code = machine.Code(r.Code)
 		}
@@ -280,6 +298,9 @@ func (o *Order) View(m *wire.Machine, name string, now, opened time.Time) wire.O
 		Code: o.Code, Exit: o.Exit, SubmittedAt: wire.Time{Time: o.SubmittedAt}, StartedAt: wire.TimeOf(o.StartedAt),
 		EndedAt: wire.TimeOf(o.EndedAt), ExpiresAt: wire.Time{Time: o.ExpiresAt}, SizeBytes: o.Size, Alone: o.Alone,
 		Batch: o.Terms.Batch, Retried: o.Terms.Retried, Repair: o.Terms.Repair, NotBefore: wire.TimeOf(o.Terms.NotBefore), Stop: o.Terms.Stop}
+	if !o.Succeeded() { // an older planed takes a result and leaves the phase as it is
+		v.Phase = o.Terms.Phase
+	}
 	switch {
 	case v.State == wire.OrderWaiting:
 		v.WaitsFor = o.waitsFor(m)

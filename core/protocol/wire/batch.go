@@ -138,4 +138,6 @@ type OrderSupportRequest struct {
 type OrderSupport struct {
 	// Older lists the machines whose agents have not reported FeatureBatches, and those that the plane does not know.
 	Older []string `json:"older"`
+	// WithoutPhases does the same for FeaturePhases. It is null if the plane does not know that feature.
+	WithoutPhases []string `json:"without_phases"`
 }

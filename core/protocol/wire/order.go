@@ -16,7 +16,7 @@ const SchemaOrderText = "fleet.order-text/v1"
 
 // Size and time limits for orders.
 const (
-	MaxOrderInput = 256 << 10 // standard input and script together, in bytes
+	MaxOrderInput = 256 << 10 // standard input and scripts together, in bytes
 	MaxOrderText  = 512 << 10 // the signed text, in bytes
 	// MaxSealedOrder is the maximum size of an encrypted order in bytes, including the signature and the
 	// encryption overhead.
@@ -67,6 +67,9 @@ type Order struct {
 	// Depot, if set, gets a copy of the output, and carries files. A failed upload does not change the order's result.
 	Depot *OrderDepot `json:"depot,omitempty"`
 
+	// Phases, if set, make the machine verify the command. An agent without FeaturePhases refuses the order.
+	Phases *OrderPhases `json:"phases,omitempty"`
+
 	SignedAt  HashedTime `json:"signed_at"`
 	ExpiresAt HashedTime `json:"expires_at"` // the machine must claim the order before this time
 }
@@ -80,7 +83,7 @@ var (
 	errOrderCommand  = errors.New("the order has no command")
 	errOrderZeroByte = errors.New("an argument or a variable contains a zero byte")
 	errOrderEnv      = errors.New("the name of a variable is empty or contains '='")
-	errOrderInput    = fmt.Errorf("the input and the script of an order are longer than %d KiB", MaxOrderInput>>10)
+	errOrderInput    = fmt.Errorf("the input and the scripts of an order are longer than %d KiB", MaxOrderInput>>10)
 	errOrderTimeout  = errors.New("the timeout of an order is negative")
 	errOrderWindow   = errors.New("the order expires before it may start")
 	errOrderRepair   = errors.New("an order that repairs cannot wait for other orders")
@@ -151,7 +154,7 @@ func (o *Order) Check() error {
 		return errOrderKey
 	case len(o.Argv) == 0 || o.Argv[0] == "":
 		return errOrderCommand
-	case len(o.Input)+len(o.Script) > MaxOrderInput:
+	case len(o.Input)+len(o.Script)+o.Phases.Size() > MaxOrderInput:
 		return errOrderInput
 	case o.TimeoutS < 0:
 		return errOrderTimeout
@@ -177,12 +180,12 @@ func (o *Order) Check() error {
 			return errOrderZeroByte
 		}
 	}
-	return nil
+	return o.Phases.check(o.Alone)
 }
 
 // NeedsBatches reports whether only an agent with FeatureBatches understands the order.
 func (o *Order) NeedsBatches() bool {
-	return len(o.Script) > 0 || o.InTurn || o.Repair || !o.NotBefore.IsZero() || o.Depot != nil
+	return len(o.Script) > 0 || o.InTurn || o.Repair || !o.NotBefore.IsZero() || o.Depot != nil || o.Phases != nil
 }
 
 // NewOrderID returns a new random ID for an order.

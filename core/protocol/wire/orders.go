@@ -181,6 +181,9 @@ type OrderRecord struct {
 	// Stop is empty unless a person has asked to end the running order. It is then StopSent, StopAccepted, or the
 	// code with which the machine refused, such as OrderSignerUnknown.
 	Stop string `json:"stop,omitempty"`
+	// Phase is the phase of a running order that has files or Order.Phases, as far as its machine could report it. If
+	// such an order has failed, it is the phase that failed first.
+	Phase string `json:"phase,omitempty"`
 	// Argv is the command, which the plane never sees. fleet fills in this field if the order was submitted
 	// from this workstation, or after fetching the command from the machine.
 	Argv []Exact `json:"argv,omitempty"`
@@ -274,6 +277,8 @@ type OrderReport struct {
 	Claim int64  `json:"claim,omitempty"`
 	Code  string `json:"code,omitempty"` // why the order was refused, postponed or cut off; or OrderSurvivors
 	Exit  *int   `json:"exit,omitempty"` // the command's exit code; set only if State is OrderDone
+	// Phase is as in OrderRecord. Older planes ignore it.
+	Phase string `json:"phase,omitempty"`
 }
 
 // OrderLease is the plane's response when a machine renews its claim on an order or reports the order's state.

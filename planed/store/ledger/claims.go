@@ -291,7 +291,7 @@ func (s *Ledger) ReportOrder(ctx context.Context, req store.MachineRequest, id s
 			t.refund = true
 		}
 		if !o.Ended() {
-			t.Renew(o.Number, req.At)
+			t.Renew(o.Number, req.At.Add(o.Grace()))
 		}
 		return out, nil
 	})
