@@ -3,10 +3,7 @@ package agent
 import (
 	"context"
 	"crypto/tls"
-	"os"
 	"runtime"
-	"strings"
-	"sync"
 
 	"github.com/hashicorp/go-hclog"
 
@@ -15,6 +12,7 @@ import (
 	"fleet.example/fleet/agentd/clock"
 	"fleet.example/fleet/agentd/credential"
 	"fleet.example/fleet/agentd/plane"
+	"fleet.example/fleet/agentd/shutdown"
 	"fleet.example/fleet/core/protocol/wire"
 )
 
@@ -73,7 +71,7 @@ func (c *checks) stop(log hclog.Logger, reason string) {
 
 // body returns the content of a check. It reads only memory, never the disk (R17).
 func (a *Agent) body() wire.CheckBody {
-	b := wire.CheckBody{Boot: bootID(), Name: a.host, Version: a.Version, OS: runtime.GOOS, Arch: runtime.GOARCH,
+	b := wire.CheckBody{Boot: shutdown.BootID(), Name: a.host, Version: a.Version, OS: runtime.GOOS, Arch: runtime.GOARCH,
 		Scope: a.record.Scope, ServiceManager: a.record.Manager, Answers: answeredKinds, Proxy: a.usesProxy()}
 	// Read the acknowledgements (Echo) before the probe results. Otherwise a check could acknowledge a probe
 	// request but carry results from before that request.
@@ -92,14 +90,6 @@ func (a *Agent) body() wire.CheckBody {
 	}
 	return b
 }
-
-var bootID = sync.OnceValue(func() string {
-	b, err := os.ReadFile("/proc/sys/kernel/random/boot_id")
-	if err != nil {
-		return ""
-	}
-	return strings.TrimSpace(string(b))
-})
 
 // checkSoon schedules a check for as soon as the minimum time between checks has passed (R10).
 func (a *Agent) checkSoon() {

@@ -75,7 +75,7 @@ func (a *Agent) returnBlocker() *wire.Blocker {
 	if to, _ := os.Readlink(previous); strings.HasPrefix(filepath.Base(to), r.From) {
 		left = cmp.Or(enroll.VersionIn(previous), left)
 	}
-	b := &wire.Blocker{Code: "version_failed", Severity: wire.SeverityWarn,
+	b := &wire.Blocker{Code: wire.CodeVersionFailed, Severity: wire.SeverityWarn,
 		Detail: "version " + left + " kept crashing, so the machine returned to version " + a.Version,
 		Remedy: "look for the cause in the service's log, then run fleet update MACHINE with a version that works"}
 	if r.Damaged {

@@ -11,6 +11,7 @@ import (
 
 	"fleet.example/fleet/agentd/order"
 	"fleet.example/fleet/agentd/plane"
+	"fleet.example/fleet/agentd/shutdown"
 	"fleet.example/fleet/agentd/signers"
 	address "fleet.example/fleet/core/protocol/order"
 	"fleet.example/fleet/core/protocol/wire"
@@ -28,7 +29,7 @@ func (a *Agent) runOrders(ctx context.Context) {
 		return
 	}
 	r := &order.Runner{Journal: j, Sessions: &orderSessions{a.sessions, a.workspaces, a.uploads, a.depotRoute, a.Dirs.Data}, Dial: a.dialForOrders, Holds: a.holdsOrders,
-		Now: time.Now, Log: a.Log,
+		Now: time.Now, Log: a.Log, ShutdownPending: func() bool { return shutdown.Pending(time.Now()) }, Check: a.checkSoon,
 		Gate: &order.Gate{Machine: a.store.Machine, Key: j,
 			Address:   address.Address{Audience: OrderAudience(a.Dirs.Data), Recipient: j.Recipient()},
 			Signature: order.SignedBy(func() ([]wire.Signer, error) { return signers.Readable(a.Dirs.Data) })}}

@@ -229,3 +229,29 @@ func TestPickUpReturnsSessionOfOrder(t *testing.T) {
 		}
 	})
 }
+
+func TestResultSaysWhetherShutdownIsPending(t *testing.T) {
+	for pending, want := range map[bool]string{true: "a done 0 before a shutdown", false: "a done 0"} {
+		onBench(t, func(b bench) {
+			b.r.ShutdownPending = func() bool { return pending }
+			b.expect(b.hand("a", ordinary), "a running")
+			b.sessionOf("a").state = wire.SessionExited
+			b.expect(b.settle(), want)
+		})
+	}
+}
+
+func TestCanaryChecksWhenPlaneAsks(t *testing.T) {
+	onBench(t, func(b bench) {
+		checked := make(chan time.Time, 1)
+		b.r.Check = func() { checked <- time.Now() }
+		b.plane.checkInS = 15
+		b.hand("a", ordinary)
+		b.sessionOf("a").state = wire.SessionExited
+		b.settle()
+		ended := time.Now()
+		if after := (<-checked).Sub(ended); after != 15*time.Second {
+			t.Errorf("the machine checks after %s", after)
+		}
+	})
+}

@@ -43,15 +43,40 @@ func (r *Runner) report(ctx context.Context, p Plane) error {
 		var err error
 		if e.State == wire.OrderRunning {
 			err = r.reportRunning(ctx, p, n)
-		} else if _, err = p.ReportOrder(ctx, n.ID, wire.OrderReport{State: e.State, Exit: e.Exit, Code: e.Code}); err == nil || rejected(err) {
-			r.Journal.Confirm(n, true) // if the write fails and agentd restarts, agentd reports the result again
-			err = nil
+		} else {
+			err = r.reportResult(ctx, p, n, e)
 		}
 		if err != nil {
 			return err
 		}
 	}
 	return nil
+}
+
+// reportResult reports how an order has ended. It asks about a shutdown only now, because a result that is reported
+// after the reboot must not make the plane wait for another one.
+func (r *Runner) reportResult(ctx context.Context, p Plane, n Name, e Entry) error {
+	report := wire.OrderReport{State: e.State, Exit: e.Exit, Code: e.Code}
+	report.ShutdownPending = e.State != wire.OrderRefused && r.ShutdownPending != nil && r.ShutdownPending()
+	lease, err := p.ReportOrder(ctx, n.ID, report)
+	if err != nil && !rejected(err) {
+		return err
+	}
+	r.Journal.Confirm(n, true) // if the write fails and agentd restarts, agentd reports the result again
+	if err == nil && lease.CheckInS > 0 && r.Check != nil {
+		r.checkAfter(within(lease.CheckInS, 0, minAskAfter))
+	}
+	return nil
+}
+
+// checkAfter schedules a check in place of the one that it has scheduled before.
+func (r *Runner) checkAfter(d time.Duration) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if r.checkTimer != nil {
+		r.checkTimer.Stop()
+	}
+	r.checkTimer = time.AfterFunc(d, r.Check)
 }
 
 // reportRunning reports the start of an order, or renews its claim.

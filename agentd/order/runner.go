@@ -93,6 +93,10 @@ type Runner struct {
 	Holds func() string
 	Now   func() time.Time // the wall clock
 	Log   hclog.Logger
+	// ShutdownPending reports whether the machine is shutting down, or will soon. Check makes the machine check in, and
+	// must not block. Both can be nil.
+	ShutdownPending func() bool
+	Check           func()
 
 	once   sync.Once
 	wake   chan struct{}
@@ -116,6 +120,7 @@ type Runner struct {
 	receipts      []wire.StopReceipt   // for the next claim
 	toldHolds     string               // wire.OrderClaim.Holds of the last claim
 	oldPlaneUntil time.Time            // until then, the plane is taken not to know wire.OrderClaim.Holds
+	checkTimer    *time.Timer          // calls Check; nil until the plane has asked for that
 	steps         stepCount
 	logged        map[string]string // for each log message, the error that was logged last
 }

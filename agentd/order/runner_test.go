@@ -21,8 +21,9 @@ type recorder struct {
 	said  []string
 	fails bool
 	// If "batches" is true, the plane knows batches. It then records what holds the orders, the receipts and the codes.
-	batches bool
-	nextS   float64
+	batches  bool
+	nextS    float64
+	checkInS float64 // the answer to a result
 }
 
 func (p *recorder) Close() {}
@@ -78,7 +79,10 @@ func (p *recorder) ReportOrder(_ context.Context, id string, r wire.OrderReport)
 	if p.batches && r.Exit != nil {
 		text += fmt.Sprint(" ", *r.Exit)
 	}
-	return &wire.OrderLease{LeaseS: 300}, p.note("%s", text)
+	if r.ShutdownPending {
+		text += " before a shutdown"
+	}
+	return &wire.OrderLease{LeaseS: 300, CheckInS: p.checkInS}, p.note("%s", text)
 }
 
 // running starts a Runner. The caller must be in a synctest bubble. The returned function hands(ID…) adds new orders

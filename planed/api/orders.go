@@ -354,6 +354,9 @@ func (a *API) takeReport(c *call, r *wire.OrderReport) error {
 		if !o.Ended() && o.State != wire.OrderWaiting {
 			out.LeaseS = order.Lease.Seconds()
 		}
+		if left := o.Terms.Return.UpAt.Sub(from.At); left > 0 {
+			out.CheckInS = left.Seconds()
+		}
 	}
 	return c.answer(out)
 }

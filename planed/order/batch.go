@@ -46,8 +46,9 @@ type Batch struct {
 	ClosedAt time.Time `json:"closed_at,omitzero"`
 	ClosedBy string    `json:"closed_by,omitempty"` // the actor, as in the audit log
 
-	// The next three fields are kept only for a paced batch. The counts begin at 0 in each round.
+	// The next four fields are kept only for a paced batch. The counts begin at 0 in each round.
 	Flight    []Place `json:"flight,omitempty"`
+	Holds     []Hold  `json:"holds,omitempty"`
 	Succeeded int     `json:"succeeded,omitempty"`
 	Failed    int     `json:"failed,omitempty"`
 
@@ -123,6 +124,10 @@ func (b *Batch) beginRound(round int) {
 	for i, p := range b.Flight {
 		b.Flight[i].Excused = p.Excused || p.SilentAt != 0
 	}
+	b.Holds = slices.DeleteFunc(b.Holds, func(h Hold) bool { return h.SilentAt != 0 })
+	for i := range b.Holds {
+		b.Holds[i].Succeeded, b.Holds[i].Failed = false, false
+	}
 }
 
 func (b *Batch) event(now time.Time, actor, action string) audit.Event {
@@ -132,7 +137,7 @@ func (b *Batch) event(now time.Time, actor, action string) audit.Event {
 
 // paces reports whether the pacing can still hold back an order in this round.
 func (b *Batch) paces() bool {
-	return b.Pacing.Parallel > 0 || b.Pacing.MaxFailed > 0 || b.Succeeded < b.Pacing.Canary
+	return b.Pacing.Parallel > 0 || b.Pacing.MaxFailed > 0 || b.inCanaries()
 }
 
 func (b *Batch) place(number uint64) int {
@@ -164,7 +169,13 @@ func (b *Batch) Note(o *Order, now time.Time) []audit.Event {
 	if excused || !b.paces() {
 		return nil
 	}
-	return b.count(o, now)
+	failed := b.Failed
+	events := b.count(o, now)
+	if o.Ended() && o.Terms.Return != (Return{}) {
+		b.Holds = append(b.Holds, Hold{Number: o.Number, Machine: o.Machine, EndedAt: o.EndedAt, Return: o.Terms.Return,
+			Succeeded: o.Succeeded(), Failed: b.Failed > failed})
+	}
+	return events
 }
 
 // Forget takes an order whose record was deleted out of the batch. "current" says that no retry has replaced it.
@@ -182,6 +193,7 @@ func (b *Batch) Forget(number uint64, terms Terms, current bool) {
 // Release frees the place of an order without counting a result.
 func (b *Batch) Release(number uint64) {
 	b.Flight = slices.DeleteFunc(b.Flight, func(p Place) bool { return p.Number == number })
+	b.Holds = slices.DeleteFunc(b.Holds, func(h Hold) bool { return h.Number == number })
 }
 
 // count adds the result of an order, if it has one, and closes the batch if the pacing says so.
@@ -195,6 +207,10 @@ func (b *Batch) count(o *Order, now time.Time) []audit.Event {
 	case o.State == wire.OrderRefused && (o.Code == wire.OrderExpiredCode || o.Code == wire.OrderReplaced):
 		return nil // the machine has done what the plane does when it expires or cancels an order
 	}
+	return b.countFailure(now)
+}
+
+func (b *Batch) countFailure(now time.Time) []audit.Event {
 	b.Failed++
 	if b.Closed != "" || !b.tooMany(b.Failed) {
 		return nil
@@ -205,7 +221,7 @@ func (b *Batch) count(o *Order, now time.Time) []audit.Event {
 
 // tooMany reports whether this number of failures stops the batch.
 func (b *Batch) tooMany(failures int) bool {
-	return failures > 0 && b.Succeeded < b.Pacing.Canary || b.Pacing.MaxFailed > 0 && failures >= b.Pacing.MaxFailed
+	return failures > 0 && b.inCanaries() || b.Pacing.MaxFailed > 0 && failures >= b.Pacing.MaxFailed
 }
 
 func (b *Batch) close(state, actor string, now time.Time) {
@@ -266,10 +282,11 @@ func (b *Batch) Listen(renewed func(number uint64) time.Time, now, opened time.T
 	return changed
 }
 
-// Silent reports whether Listen has found the machine of this order silent.
+// Silent reports whether Listen or Observe has found the machine of this order silent.
 func (b *Batch) Silent(number uint64) bool {
 	i := b.place(number)
-	return i >= 0 && b.Flight[i].SilentAt != 0
+	return i >= 0 && b.Flight[i].SilentAt != 0 ||
+		slices.ContainsFunc(b.Holds, func(h Hold) bool { return h.Number == number && h.SilentAt != 0 })
 }
 
 // Gate returns why the pacing holds back the waiting orders, or "" if one more can be handed out. It does not consider
@@ -284,15 +301,23 @@ func (b *Batch) Gate() string {
 			silent++
 		}
 	}
-	pacing := b.Pacing
+	for _, h := range b.Holds {
+		switch {
+		case h.SilentAt == 0:
+			occupied++
+		case !h.Failed:
+			silent++
+		}
+	}
+	pacing, proven := b.Pacing, b.proven()
 	switch {
 	case b.tooMany(b.Failed + silent):
 		return wire.OrderWaitsSilent
-	case b.Succeeded < pacing.Canary && b.Succeeded+occupied >= pacing.Canary:
+	case proven < pacing.Canary && proven+occupied >= pacing.Canary:
 		return wire.OrderWaitsCanary
 	case pacing.Parallel > 0 && occupied >= pacing.Parallel:
 		return wire.OrderWaitsPlace
-	case pacing.Parallel == 0 && pacing.MaxFailed > 0 && occupied+silent+b.Failed >= max(pacing.Canary, pacing.MaxFailed+b.Succeeded):
+	case pacing.Parallel == 0 && pacing.MaxFailed > 0 && occupied+silent+b.Failed >= max(pacing.Canary, pacing.MaxFailed+proven):
 		return wire.OrderWaitsPlace
 	}
 	return ""

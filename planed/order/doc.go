@@ -1,5 +1,5 @@
 // Package order decides how the state of an order or a batch changes, and which order a machine gets next. Its
-// functions are pure, like those of planed/machine: they do no I/O and read no clock. A store reads
+// functions do no I/O and read no clock, like those of planed/machine. A store reads
 // an Order, calls one method, and writes the Order, its Batch and the returned audit events in one transaction.
 //
 // # Invariants of an order
@@ -22,6 +22,10 @@
 //     in the same step, and therefore once.
 //   - Silence frees a place and can pause a batch, but never closes it. A machine that reports again has its place
 //     back, so more orders than Pacing.Parallel can run for a while. No order is handed out during that time.
+//   - A machine that must return after its order (see Return) keeps its place in Batch.Holds, and its success opens no
+//     gate until then. Only the machine's row says whether it has returned, so a check knows nothing about batches, and
+//     it does not matter which replica or which version of the agent the check comes from.
+//   - Lines only says when a machine asks. It never decides who gets a place, so losing it costs only time.
 //   - Closing a batch is one write. Its waiting orders are cancelled afterwards, in several transactions. If a crash
 //     interrupts that, the next claim of each machine, the next read of the batch or the hourly cleanup does the rest.
 //
@@ -35,6 +39,11 @@
 //     another table. At worst, it then cancels the order.
 //   - A store compares Batch.Flight with the orders' records before it asks Batch.Gate. A result that only such a planed
 //     has seen therefore counts before the next order is handed out.
+//
+// # Beside a planed without holds
+//
+// Such a planed drops Batch.Holds and Terms.Return when it rewrites a record. A result is included in Batch.Succeeded or
+// Batch.Failed at once, so the batch then goes on as if the machine had returned, and no result is lost or counted twice.
 //
 // The package must not know HTTP, stores, or what is in an order.
 package order

@@ -46,6 +46,11 @@ func (e *Entry) Expired(now time.Time) bool { return !e.Claimed && !now.Before(e
 
 func (e *Entry) early(now time.Time) bool { return !e.Claimed && now.Before(e.Terms.NotBefore) }
 
+// ready reports whether the order waits, and only its batch or other orders can hold it back.
+func (e *Entry) ready(c Claim, now time.Time) bool {
+	return !e.Claimed && !e.early(now) && !now.Before(e.RetryAt) && !c.Refuses(e)
+}
+
 // inLine reports whether other orders can have to wait for this one.
 func (e *Entry) inLine(now time.Time) bool {
 	return !e.Terms.Repair && !e.early(now) && !e.Expired(now)
@@ -141,7 +146,7 @@ func RetryIn(queue []Entry, now time.Time) time.Duration {
 func Invites(queue []Entry, c Claim, now time.Time) bool {
 	for i := range queue {
 		e := &queue[i]
-		if !e.Small || e.Claimed || e.early(now) || now.Before(e.RetryAt) || c.Refuses(e) {
+		if !e.Small || !e.ready(c, now) {
 			continue
 		}
 		if e.Gate != "" || e.Terms.InTurn && behind(queue, e, now) {

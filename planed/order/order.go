@@ -58,6 +58,7 @@ type Order struct {
 
 	RenewedAt time.Time `json:"-"` // when the machine last reported that it has the order, plus Grace
 	Unheard   bool      `json:"-"` // the batch has found the machine silent, and it has not reported since
+	Awaits    string    `json:"-"` // see Return.Awaits; set by the store
 	Terms     Terms     `json:"-"` // stored separately
 	Waits     []string  `json:"-"` // why the queue or the batch holds the order back; set by Explain
 }
@@ -121,10 +122,14 @@ func (o *Order) Failed(now time.Time) bool {
 	return wire.OrderEnded(state) && state != wire.OrderCancelled && (o.Exit == nil || *o.Exit != 0)
 }
 
-// Silent reports whether the machine has the order, but has not reported about it within Lease.
+// Silent reports whether the machine has the order, but has not reported about it within Lease, or
+// has not returned within ReturnWithin after the order's end.
 // "opened" is when the plane started. Silence before then is ignored, because the plane could not
 // receive reports. However, an order that was found silent before then stays silent (see Order.Unheard).
 func (o *Order) Silent(now, opened time.Time) bool {
+	if o.Awaits != "" {
+		return o.Unheard || overdueReturn(o.EndedAt, now, opened)
+	}
 	last := o.ClaimedAt
 	for _, t := range []time.Time{o.RenewedAt, opened} {
 		if t.After(last) {
@@ -297,7 +302,8 @@ func (o *Order) View(m *wire.Machine, name string, now, opened time.Time) wire.O
 	v := wire.OrderRecord{ID: o.GivenID(), Machine: o.Machine, MachineName: name, Submitter: o.Submitter, State: o.StateAt(now), Silent: o.Silent(now, opened),
 		Code: o.Code, Exit: o.Exit, SubmittedAt: wire.Time{Time: o.SubmittedAt}, StartedAt: wire.TimeOf(o.StartedAt),
 		EndedAt: wire.TimeOf(o.EndedAt), ExpiresAt: wire.Time{Time: o.ExpiresAt}, SizeBytes: o.Size, Alone: o.Alone,
-		Batch: o.Terms.Batch, Retried: o.Terms.Retried, Repair: o.Terms.Repair, NotBefore: wire.TimeOf(o.Terms.NotBefore), Stop: o.Terms.Stop}
+		Batch: o.Terms.Batch, Retried: o.Terms.Retried, Repair: o.Terms.Repair, NotBefore: wire.TimeOf(o.Terms.NotBefore), Stop: o.Terms.Stop,
+		ShutdownPending: o.Terms.Return.Shutdown, Awaits: o.Awaits}
 	if !o.Succeeded() { // an older planed takes a result and leaves the phase as it is
 		v.Phase = o.Terms.Phase
 	}

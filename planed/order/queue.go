@@ -31,6 +31,7 @@ type Entry struct {
 	Gate   string // see Batch.Gate
 	Closed bool   // the batch is closed
 	Small  bool   // see Batch.Small
+	Seats  int    // see Batch.Seats
 }
 
 // Digest is one of the digests in wire.OrderSubmission, truncated to 16 bytes. It is zero if the

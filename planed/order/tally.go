@@ -28,7 +28,8 @@ func (t *Tally) Add(o *Order, now, opened time.Time) {
 		t.Counts.Succeeded++
 	case o.Failed(now):
 		t.Counts.Failed++
-	case o.Silent(now, opened):
+	}
+	if o.Silent(now, opened) {
 		t.Counts.Silent++
 	}
 	if state == wire.OrderDone && o.Exit != nil {

@@ -40,6 +40,8 @@ type Terms struct {
 	Holds string `json:"holds,omitempty"` // see Holds
 	Stop  string `json:"stop,omitempty"`  // see wire.OrderRecord.Stop
 	Phase string `json:"phase,omitempty"` // see wire.OrderRecord.Phase
+
+	Return Return `json:"return,omitzero"` // set with the result
 }
 
 // never is the stored RetryAt of a guarded order. A planed without batches skips such an order in a claim, but still

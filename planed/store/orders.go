@@ -57,8 +57,10 @@ type BatchFilter struct {
 	// EndedSince selects the batches that have failed, were cancelled or were found ended at this time or later. The
 	// store reads every batch for this. The audit actions batch.fail, batch.cancel and batch.end say the same.
 	EndedSince time.Time
-	Limit      int // the maximum number of batches; it must be set
-	Now        time.Time
+	// Paused selects the batches that are paused. A batch is found only after a claim or a read has noticed the silence.
+	Paused bool
+	Limit  int // the maximum number of batches; it must be set
+	Now    time.Time
 }
 
 // OrderReported is the result of ReportOrder.

@@ -26,12 +26,16 @@ const (
 // fields of Order for which Order.NeedsBatches returns true.
 const FeatureBatches = "batches"
 
+// FeatureStayUp is in CheckBody.Answers if `agentd update` knows --stay-up.
+const FeatureStayUp = "stay_up"
+
 // Pacing limits how quickly the plane hands out the orders of a batch. A field that is 0 sets no limit. The machines
 // do not know the pacing, so a plane that was taken over can ignore it.
 //
 // An order occupies a place from its claim until it ends, its machine gives it back, or its machine goes silent. An
 // order that is refused, interrupted, or done with an exit code other than 0 has failed. A silent one counts as failed
-// until its machine reports: it can pause the batch, but does not end it.
+// until its machine reports: it can pause the batch, but does not end it. An order that has ended keeps its place, and
+// is no success yet, while OrderRecord.Awaits is set.
 type Pacing struct {
 	// Canary is the number of orders that must succeed before any other one is handed out. A failure among them ends
 	// the batch.
@@ -110,7 +114,7 @@ type BatchCounts struct {
 	All       int `json:"all"`
 	Succeeded int `json:"succeeded"`
 	Failed    int `json:"failed"` // see OrderRecord.Failed
-	Silent    int `json:"silent"`
+	Silent    int `json:"silent"` // see OrderRecord.Silent; such an order can also have a result
 	// States counts by OrderRecord.State, and Exits counts the orders that are done by their exit codes.
 	States map[string]int `json:"states"`
 	Exits  map[int]int    `json:"exits"`

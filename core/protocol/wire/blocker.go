@@ -6,6 +6,12 @@ const (
 	SeverityWarn  = "warn"
 )
 
+// Codes of the warnings that need a person's attention.
+const (
+	CodeVersionFailed = "version_failed" // the machine has returned to the previous version of its agent
+	CodeHealthFailing = "health_failing" // one of the machine's own health checks fails
+)
+
 // Limits on the blockers in one check, so that they fit into MaxCheckBody. Both the machine and the plane
 // enforce them.
 const (

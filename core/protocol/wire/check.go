@@ -130,7 +130,7 @@ const (
 // CheckBody is the body of POST /v1/check. It is informational: the plane never uses it to authenticate or
 // authorize the caller (R13).
 type CheckBody struct {
-	Boot           string          `json:"boot,omitempty"` // the kernel's boot ID
+	Boot           string          `json:"boot,omitempty"` // differs after each boot; empty if the machine cannot tell
 	Name           string          `json:"name,omitempty"` // the host name: a suggestion for the display name (R14)
 	Version        string          `json:"version,omitempty"`
 	OS             string          `json:"os,omitempty"`              // as in GOOS
@@ -153,7 +153,7 @@ type CheckBody struct {
 	SignerKinds *SignerKinds `json:"signer_kinds,omitempty"`
 	Capacity    *Capacity    `json:"capacity,omitempty"` // omitted until the first measurement
 	// The "answers" field lists the optional requests that this agent supports: RequestLogs and RequestProbe.
-	// It also has FeatureBatches. Older agents support fewer of them, or none.
+	// It also has features, such as FeatureBatches. Older agents support fewer of them, or none.
 	Answers []string `json:"answers,omitempty"`
 	// Proxy is true if the machine reaches the plane through a proxy. The proxy's address is never sent
 	// (R18).

@@ -101,13 +101,17 @@ type MachineCounts struct {
 type Overview struct {
 	Schema   string        `json:"schema"`
 	Machines MachineCounts `json:"machines"`
+	// Concerns says which machines need attention, the most urgent kind first. Older planes omit it.
+	Concerns []Concern `json:"concerns,omitzero"`
+	// PausedBatches has up to MaxPausedBatches batches that the caller may see and that wait for silent machines.
+	PausedBatches []Batch `json:"paused_batches,omitempty"`
 	// These lists name up to OverviewNames machines in each state.
 	Silent  []MachinePlace `json:"silent,omitempty"`
 	Blocked []MachinePlace `json:"blocked,omitempty"`
 	Clones  []MachinePlace `json:"clone_suspected,omitempty"`
 	Never   []MachinePlace `json:"never,omitempty"`
 	// FailedOrders is the number of orders that failed in the last 24 hours, capped at MaxPage. It includes
-	// only orders that the caller may see.
+	// only orders that the caller may see, and none that a person has stopped.
 	FailedOrders int `json:"failed_orders"`
 	// StuckOrders is the number of machines that are present, but whose orders do not proceed: one has survivors, or
 	// one has waited for StuckAfter because of a blocker or of another order. Stuck names up to OverviewNames of them.
@@ -122,6 +126,28 @@ type Overview struct {
 	Expiring    []Expiry `json:"expiring,omitempty"`
 	CannotWrite bool     `json:"cannot_write"` // the last write to the store failed
 }
+
+// Concern names the machines that need attention for one reason.
+type Concern struct {
+	Kind  string         `json:"kind"`
+	Count int            `json:"count"`
+	First []MachinePlace `json:"first"` // the first few machines by name
+}
+
+// Values of Concern.Kind. A machine within the silence that its label allows has neither of the first two.
+const (
+	ConcernSilent  = "silent" // absent, although the agent did not say that it stops
+	ConcernDown    = "down"   // absent after a shutdown, a reboot or a restart of the agent
+	ConcernBlocked = "blocked"
+	ConcernClone   = "clone_suspected"
+	ConcernVersion = CodeVersionFailed
+	ConcernHealth  = CodeHealthFailing
+	ConcernNever   = "never"
+	ConcernStuck   = "stuck" // see Overview.StuckOrders
+)
+
+// MaxPausedBatches limits Overview.PausedBatches.
+const MaxPausedBatches = 100
 
 // StuckAfter is how long an order must have waited on a machine that is present to count as stuck.
 const StuckAfter = 15 * time.Minute

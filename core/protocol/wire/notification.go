@@ -10,6 +10,10 @@ const (
 	NotifyBlocked      = "machine.blocked"
 	NotifyUnblocked    = "machine.unblocked"
 	NotifyClone        = "machine.clone_suspected"
+	NotifyWarning      = "machine.warning" // see ConcernVersion and ConcernHealth
+	NotifyRecovered    = "machine.recovered"
+	NotifyStuck        = "machine.stuck"
+	NotifyBatchPaused  = "batch.paused"
 	NotifyOrderFailed  = "order.failed"
 	NotifyManyAbsent   = "machines.absent"
 	NotifyManyReturned = "machines.returned"
@@ -29,7 +33,7 @@ type Notification struct {
 	Machine Machine      `json:"machine"`
 	Order   *OrderRecord `json:"order"` // null unless Event is NotifyOrderFailed
 	// Batch is set if the event stands for all failures of a batch of several machines. Machine and Order then
-	// describe the first failure.
+	// describe the first failure. It is also set for NotifyBatchPaused. Machine is then empty.
 	Batch *Batch `json:"batch,omitempty"`
 	// Group is set for NotifyManyAbsent and NotifyManyReturned. Machine is then empty.
 	Group *MachineGroup `json:"group,omitempty"`

@@ -161,7 +161,8 @@ type OrderRecord struct {
 	State       string `json:"state"`
 	// WaitsFor lists the reasons why the order has not started, as codes such as disk_floor.
 	WaitsFor []string `json:"waits_for,omitempty"`
-	// Silent means that the machine has claimed the order, but has not renewed its claim in time.
+	// Silent means that the machine has claimed the order, but has not renewed its claim in time. If Awaits is set, it
+	// means that the plane has waited for ten minutes.
 	Silent      bool   `json:"silent,omitempty"`
 	Code        string `json:"code,omitempty"` // why the order was refused, cancelled or cut off; or OrderSurvivors
 	Exit        *int   `json:"exit"`           // the exit code; null unless the state is OrderDone
@@ -184,6 +185,10 @@ type OrderRecord struct {
 	// Phase is the phase of a running order that has files or Order.Phases, as far as its machine could report it. If
 	// such an order has failed, it is the phase that failed first.
 	Phase string `json:"phase,omitempty"`
+	// ShutdownPending means that the machine was about to shut down when it reported the result.
+	ShutdownPending bool `json:"shutdown_pending,omitempty"`
+	// Awaits is AwaitsBoot or AwaitsCheck if the order has ended, and the plane has yet to see that the machine is well.
+	Awaits string `json:"awaits,omitempty"`
 	// Argv is the command, which the plane never sees. fleet fills in this field if the order was submitted
 	// from this workstation, or after fetching the command from the machine.
 	Argv []Exact `json:"argv,omitempty"`
@@ -197,6 +202,15 @@ const (
 	StopSent     = "sent"     // the machine has not fetched the stop
 	StopAccepted = "accepted" // the machine is ending the order
 )
+
+// Values of OrderRecord.Awaits.
+const (
+	AwaitsBoot  = "boot"  // a shutdown was pending, and the machine has not checked in from a new boot
+	AwaitsCheck = "check" // the order is a canary, and the machine has not shown that it still runs
+)
+
+// Settled reports whether the order has ended, and the plane awaits nothing more from its machine.
+func (o *OrderRecord) Settled() bool { return OrderEnded(o.State) && o.Awaits == "" }
 
 // Succeeded reports whether the command has run to its end with exit code 0.
 func (o *OrderRecord) Succeeded() bool { return o.State == OrderDone && o.Exit != nil && *o.Exit == 0 }
@@ -279,11 +293,15 @@ type OrderReport struct {
 	Exit  *int   `json:"exit,omitempty"` // the command's exit code; set only if State is OrderDone
 	// Phase is as in OrderRecord. Older planes ignore it.
 	Phase string `json:"phase,omitempty"`
+	// ShutdownPending means that the machine is shutting down, or will soon. It is set only with a result.
+	ShutdownPending bool `json:"shutdown_pending,omitempty"`
 }
 
 // OrderLease is the plane's response when a machine renews its claim on an order or reports the order's state.
 type OrderLease struct {
 	LeaseS float64 `json:"lease_s"` // seconds until the plane marks the order as silent, unless the claim is renewed; 0 if no more reports are expected
+	// CheckInS, if not 0, asks for one more check after this many seconds. It answers the result of a canary.
+	CheckInS float64 `json:"check_in_s,omitempty"`
 }
 
 // OrderPickup tells an agent, over its socket, to ask the plane for orders now (POST PathOrderPickup).

@@ -85,7 +85,7 @@ func (s *Ledger) Batches(ctx context.Context, f store.BatchFilter, by machine.By
 		if err != nil {
 			return nil, err
 		}
-		if v.Counts.All > 0 {
+		if v.Counts.All > 0 && (!f.Paused || v.State == wire.BatchPaused) {
 			all = append(all, v)
 		}
 	}
@@ -97,6 +97,9 @@ func findBatches(t Reader, f store.BatchFilter, by machine.By) (found []*order.B
 	var hint []byte
 	if !by.ManagesAll() {
 		hint = mustJSON(by.Person)
+	}
+	if f.Paused {
+		hint = []byte(`"silent_at":`)
 	}
 	consider := func(k, v []byte) error {
 		if len(found) == 2*f.Limit { // allow for batches in which the person sees no order after all
@@ -110,6 +113,7 @@ func findBatches(t Reader, f store.BatchFilter, by machine.By) (found []*order.B
 			return err
 		}
 		selected := (f.Submitter == "" || b.Submitter == f.Submitter) && (f.EndedSince.IsZero() || b.EndedSince(f.EndedSince))
+		selected = selected && (!f.Paused || b.Closed == "" && b.Result == nil && b.Gate() == wire.OrderWaitsSilent)
 		if selected && (b.SeesAll(by) || slices.Contains(b.Owners, by.Person)) {
 			found = append(found, b)
 		}

@@ -29,6 +29,7 @@ type book struct {
 	changed  map[uint64]bool
 	leftover map[uint64]bool // batches with an order that is unnoted, or that waits although the batch is closed
 	failed   []*order.Batch  // the batches that have failed in this operation
+	events   []audit.Event   // of the reviews
 	now      time.Time       // the time of the operation, as far as a review or the end of an order has shown it
 }
 
@@ -156,6 +157,28 @@ func (b *book) review(batch *order.Batch, now time.Time) error {
 	if batch.Listen(b.Renewed, now, b.opened) {
 		b.changed[batch.Number] = true
 	}
+	return b.observe(batch, now)
+}
+
+// observe compares the holds of a batch with the rows of their machines.
+func (b *book) observe(batch *order.Batch, now time.Time) error {
+	var machines []string
+	for _, h := range batch.Holds {
+		machines = append(machines, h.Machine)
+	}
+	rows, err := b.Machines(machines)
+	if err != nil {
+		return err
+	}
+	open := batch.Closed == ""
+	changed, events := batch.Observe(rows, now, b.opened)
+	if changed {
+		b.changed[batch.Number] = true
+	}
+	if open && batch.Closed != "" {
+		b.failed = append(b.failed, batch)
+	}
+	b.events = append(b.events, events...)
 	return nil
 }
 
@@ -185,6 +208,7 @@ func (b *book) pacedQueue(machine string, now time.Time) ([]order.Entry, error) 
 			return nil, err
 		}
 		e.Small = batch.Small()
+		e.Seats = batch.Seats()
 		e.Closed = batch.Closed != ""
 		switch {
 		case !e.Closed:
@@ -199,7 +223,10 @@ func (b *book) pacedQueue(machine string, now time.Time) ([]order.Entry, error) 
 
 // recall fills in what order.Order.Silent needs.
 func (b *book) recall(orders []*order.Order, now time.Time) error {
-	held := slices.DeleteFunc(slices.Clone(orders), func(o *order.Order) bool { return !o.Held() })
+	if err := b.findAwaited(orders); err != nil {
+		return err
+	}
+	held := slices.DeleteFunc(slices.Clone(orders), func(o *order.Order) bool { return !o.Held() && o.Awaits == "" })
 	var numbers, batches []uint64
 	for _, o := range held {
 		numbers, batches = append(numbers, o.Number), append(batches, o.Terms.BatchNumber)
@@ -221,6 +248,18 @@ func (b *book) recall(orders []*order.Order, now time.Time) error {
 		o.Unheard = batch.Silent(o.Number)
 	}
 	return nil
+}
+
+// findAwaited sets Order.Awaits.
+func (b *book) findAwaited(orders []*order.Order) error {
+	expected := slices.DeleteFunc(slices.Clone(orders), func(o *order.Order) bool { return o.Terms.Return == order.Return{} })
+	rows, err := b.Machines(machinesOf(expected))
+	for _, o := range expected {
+		if r := rows[o.Machine]; r != nil && r.Deleted == nil {
+			o.Awaits = o.Terms.Return.Awaits(r, o.EndedAt)
+		}
+	}
+	return err
 }
 
 // describe fills in what a view of these orders needs besides their records: when their machines last reported, and for
@@ -304,7 +343,7 @@ func (s *Ledger) putBatches(t *tx) error {
 		}
 		t.Put(Batches, SeqKey(number), mustJSON(b))
 	}
-	return nil
+	return t.Append(t.book.events...)
 }
 
 func (t *tx) dropBatch(b *order.Batch) {

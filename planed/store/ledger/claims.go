@@ -24,7 +24,7 @@ func (s *Ledger) ClaimOrder(ctx context.Context, req store.MachineRequest, c ord
 	}
 	if unchanged {
 		next, err := Result(ctx, s.backend.ViewMachine, func(t Reader) (time.Duration, error) { return s.emptyClaim(t, req, c) })
-		if next == order.Soon {
+		if next != 0 && next < max(req.Gap, 2*order.Soon) {
 			// Refund most of the price, so that a machine can follow the invitation but cannot ask without limit.
 			s.refund(ctx, req, req.Gap*3/4)
 		}
@@ -58,15 +58,15 @@ func (s *Ledger) emptyClaim(t Reader, req store.MachineRequest, c order.Claim) (
 	if work {
 		return 0, nil
 	}
-	return nextClaim(t, queue, req, c), nil
+	return s.nextClaim(t, queue, req, c), nil
 }
 
 // nextClaim returns how long the machine should wait before it asks again.
-func nextClaim(t Reader, queue []order.Entry, req store.MachineRequest, c order.Claim) time.Duration {
+func (s *Ledger) nextClaim(t Reader, queue []order.Entry, req store.MachineRequest, c order.Claim) time.Duration {
 	if order.Invites(queue, c, req.At) || invitedAt(t.Get(Invited, []byte(req.Machine)), req.At) {
 		return order.Soon
 	}
-	return max(order.Soon, order.RetryIn(queue, req.At))
+	return max(order.Soon, min(order.RetryIn(queue, req.At), s.lines.Join(queue, c, req.At)))
 }
 
 // invitedAt reports whether a value from the table Invited is in effect. One that is too far ahead is not, because the
@@ -174,7 +174,7 @@ func (s *Ledger) claimOrder(t *tx, r *machine.Row, req store.MachineRequest, c o
 		c.Have = append(slices.Clone(c.Have), out.Order.ID)
 	}
 	out.More = len(out.Stops) > 0 || order.Next(queue, c, req.At) >= 0
-	out.Next = nextClaim(t, queue, req, c)
+	out.Next = s.nextClaim(t, queue, req, c)
 	if !changed && !acknowledged {
 		return nil
 	}
@@ -203,6 +203,7 @@ func (s *Ledger) handOut(t *tx, r *machine.Row, number uint64, now time.Time, ou
 	out.Order, out.Sealed = o, bytes.Clone(sealed)
 	events := o.Claim(now)
 	t.Renew(number, now)
+	s.lines.Leave(o)
 	return errors.Join(s.putOrder(t, o, events...), s.invite(t, o, now))
 }
 
@@ -261,7 +262,8 @@ func (s *Ledger) ReportOrder(ctx context.Context, req store.MachineRequest, id s
 		return store.OrderReported{Standing: standing}, err
 	}
 	return doPaid(ctx, s, req, s.backend.UpdateMachine, func(t *tx) (out store.OrderReported, err error) {
-		_, out.Standing, err = s.use(t, req.Machine, req.Presented, req.At)
+		var r *machine.Row
+		r, out.Standing, err = s.use(t, req.Machine, req.Presented, req.At)
 		if err != nil || !accepted(out.Standing) {
 			return out, err
 		}
@@ -274,7 +276,7 @@ func (s *Ledger) ReportOrder(ctx context.Context, req store.MachineRequest, id s
 		}
 		out.Order = o
 		if report != nil {
-			if out.Changed, err = s.applyReport(t, o, report, req.At); err != nil {
+			if out.Changed, err = s.applyReport(t, o, report, r, req); err != nil {
 				return out, err
 			}
 		}
@@ -299,7 +301,8 @@ func (s *Ledger) ReportOrder(ctx context.Context, req store.MachineRequest, id s
 
 // applyReport writes what a report changes. An order that the machine gives back is cancelled if its batch is closed or
 // a person has asked to stop it.
-func (s *Ledger) applyReport(t *tx, o *order.Order, report *wire.OrderReport, now time.Time) (changed bool, err error) {
+func (s *Ledger) applyReport(t *tx, o *order.Order, report *wire.OrderReport, r *machine.Row, req store.MachineRequest) (changed bool, err error) {
+	now := req.At
 	changed, events := o.Report(report, now)
 	if !changed {
 		return false, nil
@@ -310,6 +313,7 @@ func (s *Ledger) applyReport(t *tx, o *order.Order, report *wire.OrderReport, no
 	}
 	switch {
 	case o.Ended():
+		o.Expect(report, r, b, req.Gap)
 		err = s.invite(t, o, now)
 	case o.Held():
 	case b != nil && b.Closed != "":

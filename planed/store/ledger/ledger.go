@@ -114,6 +114,8 @@ type Ledger struct {
 	backend Backend
 	mu      sync.Mutex
 	used    map[string]time.Time // when each token was last used; FlushTokens writes and removes the entries
+	// lines is the only thing that an operation changes outside its transaction. Doing so twice does no harm.
+	lines order.Lines
 }
 
 // New returns the ledger of a store.

@@ -125,8 +125,8 @@ func smallBatchInvitesMachine(t *testing.T, f Fixture) {
 	b := r.boxes[0]
 	r.submit(0, r.boxes...)
 	r.gets(b, "up")
-	if next := r.offer(r.boxes[1], order.Claim{Idle: true}).Next; next != order.Every {
-		t.Errorf("a machine that a large batch holds asks again after %s", next)
+	if next := r.offer(r.boxes[1], order.Claim{Idle: true}).Next; next != order.Soon {
+		t.Errorf("the first machine that a large batch holds asks again after %s", next)
 	}
 	r.exits(b, "up", 0)
 	if next := r.offer(b, order.Claim{Idle: true}).Next; next != order.Every {

@@ -1,0 +1,94 @@
+package order
+
+import (
+	"math/rand/v2"
+	"slices"
+	"testing"
+	"time"
+
+	"fleet.example/fleet/core/protocol/wire"
+)
+
+// simulate plays a batch whose machines ask after each check and when Lines tells them to. It returns when the last
+// order has ended, and how many claims were invited. The first checks are spread over "spread".
+func simulate(machines, parallel int, work, spread time.Duration) (took time.Duration, invited int) {
+	const interval, tick = 30 * time.Second, 50 * time.Millisecond
+	type box struct {
+		number     uint64
+		check, ask time.Duration
+	}
+	random := rand.New(rand.NewPCG(1, 2))
+	var waiting []*box
+	for i := range machines {
+		waiting = append(waiting, &box{uint64(i + 1), time.Duration(random.Int64N(int64(spread))), Every})
+	}
+	var lines Lines
+	var ends []time.Duration
+	seats := (&Batch{Pacing: wire.Pacing{Parallel: parallel}}).Seats()
+	for ; len(waiting)+len(ends) > 0; took += tick {
+		ends = slices.DeleteFunc(ends, func(end time.Duration) bool { return end <= took })
+		waiting = slices.DeleteFunc(waiting, func(b *box) bool {
+			switch {
+			case took >= b.check:
+				b.check += interval
+			case took >= b.ask:
+				invited++
+			default:
+				return false
+			}
+			if len(ends) < parallel {
+				ends = append(ends, took+work)
+				lines.Leave(&Order{Number: b.number})
+				return true
+			}
+			queue := []Entry{{Number: b.number, Gate: wire.OrderWaitsPlace, Seats: seats, ExpiresAt: now.Add(time.Hour)}}
+			b.ask = took + lines.Join(queue, Claim{}, now.Add(took))
+			return false
+		})
+	}
+	return took, invited
+}
+
+func TestLineLeavesNoPlaceIdleAtBoundedCost(t *testing.T) {
+	for _, c := range []struct {
+		machines, parallel int
+		work, spread       time.Duration
+	}{
+		{12, 2, time.Second, 30 * time.Second},
+		{200, 10, time.Second, 30 * time.Second},
+		{200, 10, time.Second, time.Millisecond}, // all machines check at the same moment
+		{200, 10, 20 * time.Second, 30 * time.Second},
+		{200, 1, time.Second, 30 * time.Second},
+		{2000, 50, time.Second, 30 * time.Second},
+	} {
+		took, invited := simulate(c.machines, c.parallel, c.work, c.spread)
+		steps := time.Duration(c.machines / c.parallel)
+		if goal := c.spread + steps*(c.work+Soon); took > goal {
+			t.Errorf("%+v: the batch takes %s, want at most %s", c, took, goal)
+		}
+		if limit := max(c.parallel, SmallBatch) * int(took/Soon+1) * 5 / 4; invited > limit {
+			t.Errorf("%+v: %d invited claims in %s, want at most %d", c, invited, took, limit)
+		}
+	}
+}
+
+func TestLineForgetsMachinesThatStopAsking(t *testing.T) {
+	var lines Lines
+	join := func(number uint64, gate string, at time.Time) time.Duration {
+		return lines.Join([]Entry{{Number: number, Gate: gate, Seats: SmallBatch, ExpiresAt: now.Add(time.Hour)}}, Claim{}, at)
+	}
+	for number := range uint64(lineDepth * SmallBatch) {
+		if wait := join(number, wire.OrderWaitsPlace, now); wait >= time.Minute {
+			t.Fatalf("machine %d must wait for %s", number, wait)
+		}
+	}
+	if wait := join(999, wire.OrderWaitsPlace, now); wait != Every {
+		t.Errorf("a full line invites a machine after %s", wait)
+	}
+	if wait := join(999, wire.OrderWaitsCanary, now.Add(time.Minute)); wait != Soon {
+		t.Errorf("the only machine that asks must wait for %s", wait)
+	}
+	if wait := join(999, wire.OrderWaitsSilent, now.Add(time.Minute)); wait != Every {
+		t.Errorf("a paused batch invites a machine after %s", wait)
+	}
+}
