@@ -1,20 +1,14 @@
 package api
 
 import (
-	"maps"
-	"slices"
-	"time"
-
 	"fleet.example/fleet/core/protocol/wire"
-	"fleet.example/fleet/planed/machine"
-	"fleet.example/fleet/planed/order"
-	"fleet.example/fleet/planed/store"
+	"fleet.example/fleet/planed/attention"
 )
 
-// overview handles GET /v1/overview. It reads only the rows of machines that have unfinished orders.
+// overview handles GET /v1/overview.
 func (a *API) overview(c *call) error {
 	doc := wire.Overview{Schema: wire.SchemaOverview, GateRefused: a.gateRefused(), CannotWrite: a.Store.Stats().WriteError != ""}
-	for _, add := range []func(*call, *wire.Overview) error{a.addMachines, a.addOrders, a.addStuck, a.addStragglers, a.addExpiring} {
+	for _, add := range []func(*call, *wire.Overview) error{a.addMachines, a.addOrders, a.addStragglers, a.addExpiring} {
 		if err := add(c, &doc); err != nil {
 			return err
 		}
@@ -22,44 +16,48 @@ func (a *API) overview(c *call) error {
 	return c.answer(doc)
 }
 
+func (a *API) survey(c *call) attention.Survey {
+	return attention.Survey{Orders: a.Store, Policy: a.Policy, By: c.by(), Now: a.Now()}
+}
+
 func (a *API) addMachines(c *call, doc *wire.Overview) error {
+	survey := a.survey(c)
 	all := a.selection()
+	all.Now = survey.Now
 	census, err := a.Store.Census(c.ctx(), all, "")
-	doc.Machines = wire.MachineCounts(census.Counts)
-	first := func(count int, sel store.Selection) (places []wire.MachinePlace) {
-		if err == nil {
-			sel.Policy, sel.Now = all.Policy, all.Now
-			places, err = a.Store.FindMachines(c.ctx(), sel, wire.MachinePlace{}, min(count, wire.OverviewNames))
-		}
-		return places
+	if err != nil {
+		return err
 	}
-	doc.Silent = first(census.Silent, store.Selection{Lifecycle: wire.LifecycleUnknown})
-	doc.Blocked = first(census.Blocked, store.Selection{Readiness: wire.Blocked})
-	doc.Clones = first(census.Clones, store.Selection{CloneSuspected: true})
-	doc.Never = first(census.Never, store.Selection{Presence: wire.Never})
+	doc.Machines = wire.MachineCounts(census.Counts)
+	if doc.Concerns, err = survey.Concerns(c.ctx(), a.Store, census, wire.OverviewNames); err != nil {
+		return err
+	}
+	for _, concern := range doc.Concerns {
+		switch concern.Kind {
+		case wire.ConcernBlocked:
+			doc.Blocked = concern.First
+		case wire.ConcernClone:
+			doc.Clones = concern.First
+		case wire.ConcernNever:
+			doc.Never = concern.First
+		case wire.ConcernStuck:
+			doc.StuckOrders, doc.Stuck = concern.Count, concern.First
+		}
+	}
+	// Like its count, this list includes the machines that are allowed to be silent.
+	all.Lifecycle = wire.LifecycleUnknown
+	doc.Silent, err = a.Store.FindMachines(c.ctx(), all, wire.MachinePlace{}, min(census.Silent, wire.OverviewNames))
 	return err
 }
 
 func (a *API) addOrders(c *call, doc *wire.Overview) error {
-	now := a.Now()
-	orders, _, err := a.Store.Orders(c.ctx(), store.OrderFilter{Failed: true, EndedSince: now.Add(-24 * time.Hour), Limit: wire.MaxPage, Now: now}, c.by())
-	doc.FailedOrders = len(orders)
-	return err
-}
-
-func (a *API) addStuck(c *call, doc *wire.Overview) error {
-	present := a.selection()
-	present.Presence = wire.Present
-	stuck := map[wire.MachinePlace]bool{}
-	err := a.Store.OverdueOrders(c.ctx(), present, c.by(), func(o *order.Order, r *machine.Row) {
-		m := a.view(r)
-		if o.Stuck(&m, present.Now) {
-			stuck[wire.MachinePlace{Name: m.Name, ID: m.ID}] = true
-		}
-	})
-	places := slices.SortedFunc(maps.Keys(stuck), wire.MachinePlace.Compare)
-	doc.StuckOrders = len(places)
-	doc.Stuck = places[:min(len(places), wire.OverviewNames)]
+	survey := a.survey(c)
+	failed, err := survey.FailedOrders(c.ctx(), wire.MaxPage)
+	if err != nil {
+		return err
+	}
+	doc.FailedOrders = len(failed)
+	doc.PausedBatches, err = survey.PausedBatches(c.ctx())
 	return err
 }
 

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/planed/attention"
 	"fleet.example/fleet/planed/order"
 	"fleet.example/fleet/planed/store"
 )
@@ -51,7 +52,9 @@ func (n *Notifier) failedBatchOf(ctx context.Context, o *order.Order, now time.T
 		return nil, err
 	}
 	// An order that has expired has no end until the store has noticed that.
-	failed = slices.DeleteFunc(failed, func(o *order.Order) bool { return o.EndedAt.IsZero() || o.Terms.Round != doc.Round })
+	failed = slices.DeleteFunc(failed, func(o *order.Order) bool {
+		return o.EndedAt.IsZero() || o.Terms.Round != doc.Round || !attention.Failure(o, now)
+	})
 	if len(failed) > 0 {
 		b.first = slices.MinFunc(failed, func(x, y *order.Order) int {
 			return cmp.Or(x.EndedAt.Compare(y.EndedAt), cmp.Compare(x.Number, y.Number))

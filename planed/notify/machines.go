@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"fleet.example/fleet/core/protocol/wire"
-	"fleet.example/fleet/core/text/naming"
+	"fleet.example/fleet/planed/attention"
 	"fleet.example/fleet/planed/machine"
 	"fleet.example/fleet/planed/store"
 )
@@ -20,10 +20,19 @@ const (
 	absent trouble = 1 << iota
 	blocked
 	cloned
+	versionFailed
+	unhealthy
+	stuck
 )
 
-// kinds maps each kind of trouble to the selection that finds the affected machines.
-var kinds = map[trouble]store.Selection{absent: {Presence: wire.Absent}, blocked: {Readiness: wire.Blocked}, cloned: {CloneSuspected: true}}
+// kinds maps each kind of trouble to the selection that finds the affected machines. Notifier.stuck has the rest.
+var kinds = map[trouble]store.Selection{
+	absent:        {Presence: wire.Absent},
+	blocked:       attention.Candidates(wire.ConcernBlocked),
+	cloned:        attention.Candidates(wire.ConcernClone),
+	versionFailed: attention.Candidates(wire.ConcernVersion),
+	unhealthy:     attention.Candidates(wire.ConcernHealth),
+}
 
 // condition is one kind of trouble on one machine.
 type condition struct {
@@ -61,13 +70,16 @@ func (n *Notifier) compare(ctx context.Context, now time.Time) error {
 			current[m.ID] |= kind
 		}
 	}
+	for _, m := range n.stuck {
+		current[m.ID] |= stuck
+	}
 	waiting := map[condition]*scheduled{}
 	for id, has := range current {
 		differs := has ^ n.state.Reported[id]
 		if has&absent != 0 {
-			differs &^= blocked // report no change of an absent machine's blockers, because they are outdated
+			differs &^= blocked | versionFailed | unhealthy // report no change of an absent machine's blockers, because they are outdated
 		}
-		for kind := range kinds {
+		for kind := absent; kind <= stuck; kind <<= 1 {
 			if c := (condition{id, kind}); differs&kind != 0 {
 				waiting[c] = cmp.Or(n.waiting[c], &scheduled{noticed: now, due: now.Add(n.settling(kind, has&kind != 0))})
 			}
@@ -144,11 +156,8 @@ func (n *Notifier) ripen(ctx context.Context, c condition, s *scheduled, now tim
 	}
 	var wait time.Duration
 	if n.begins(c) {
-		allowed, _ := naming.AllowedSilence(row.Labels) // ignore a bad value, which an older planed accepts
-		if allowed > 0 {
-			// Look again from time to time, because the label can change.
-			wait = min(allowed-max(0, now.Sub(row.LastCheck)), n.Policy.Silence())
-		}
+		// Look again from time to time, because the label can change.
+		wait = min(attention.Grace(row, now), n.Policy.Silence())
 	} else {
 		wait = n.untilSettled(row, s.noticed, now)
 	}
@@ -181,7 +190,11 @@ func describe(doc *wire.Notification, kind trouble, begins bool) bool {
 	switch {
 	case kind == absent && begins:
 		doc.Event, doc.Summary = wire.NotifyAbsent, name+" is absent"
-		if m.Lifecycle.State == wire.LifecycleStopped {
+		switch reason := m.Lifecycle.Reason; {
+		case m.Lifecycle.State != wire.LifecycleStopped:
+		case reason == nil || attention.Down(*reason):
+			doc.Summary += ": it is not back from a shutdown"
+		default:
 			doc.Summary += ": its agent was stopped"
 		}
 	case kind == absent:
@@ -196,6 +209,12 @@ func describe(doc *wire.Notification, kind trouble, begins bool) bool {
 		doc.Event, doc.Summary = wire.NotifyBlocked, name+" is blocked: "+strings.Join(codes, ", ")
 	case kind == blocked:
 		doc.Event, doc.Summary = wire.NotifyUnblocked, name+" is no longer blocked"
+	case kinds[kind].Blocker != "" && begins:
+		doc.Event, doc.Summary = wire.NotifyWarning, name+" has the warning "+kinds[kind].Blocker
+	case kinds[kind].Blocker != "":
+		doc.Event, doc.Summary = wire.NotifyRecovered, name+" no longer has the warning "+kinds[kind].Blocker
+	case kind == stuck && begins:
+		doc.Event, doc.Summary = wire.NotifyStuck, name+" has orders that do not proceed"
 	case begins:
 		doc.Event, doc.Summary = wire.NotifyClone, "two machines seem to use the credential of "+name
 	}

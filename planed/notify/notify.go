@@ -1,4 +1,4 @@
-// Package notify tells the operator about machines and orders that need attention.
+// Package notify tells the operator about machines and orders that need attention. Package attention says which do.
 //
 // # Invariants
 //
@@ -29,9 +29,9 @@ import (
 
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/text/redact"
+	"fleet.example/fleet/planed/attention"
 	"fleet.example/fleet/planed/expiry"
 	"fleet.example/fleet/planed/machine"
-	"fleet.example/fleet/planed/order"
 	"fleet.example/fleet/planed/store"
 )
 
@@ -39,8 +39,7 @@ import (
 type Store interface {
 	FindMachines(ctx context.Context, sel store.Selection, after wire.MachinePlace, limit int) ([]wire.MachinePlace, error)
 	Machine(ctx context.Context, id string) (*machine.Row, error)
-	Epoch() machine.Epoch
-	Orders(ctx context.Context, f store.OrderFilter, by machine.By) ([]*order.Order, uint64, error)
+	attention.Orders
 	Batch(ctx context.Context, submitter, id string, by machine.By, now time.Time) (wire.Batch, error)
 	Audit(ctx context.Context, f store.AuditFilter) (wire.Audit, error)
 	AuditHead(ctx context.Context) (wire.AuditHead, error)
@@ -74,6 +73,8 @@ type Notifier struct {
 	changed    bool                       // the state has unsaved changes
 	waiting    map[condition]*scheduled   // conditions whose start or end has not been reported yet
 	expiryRead time.Time                  // when reportExpiring last looked
+	stuckRead  time.Time                  // when findStuck last looked
+	stuck      []wire.MachinePlace        // the machines that it found
 	batches    map[batchName]*failedBatch // the batches that were read in this round
 }
 
@@ -121,7 +122,7 @@ func (n *Notifier) Run(ctx context.Context) {
 		if !n.onDuty(ctx) {
 			continue
 		}
-		if err := errors.Join(n.reportExpiring(ctx), n.reportMachines(ctx), n.reportOrders(ctx)); err != nil && ctx.Err() == nil {
+		if err := errors.Join(n.reportExpiring(ctx), n.findStuck(ctx), n.reportMachines(ctx), n.reportOrders(ctx)); err != nil && ctx.Err() == nil {
 			n.Log.Error("cannot read the store for notifications", "error", err.Error())
 		}
 		n.save()

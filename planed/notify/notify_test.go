@@ -38,6 +38,7 @@ type plane struct {
 	labels  map[string]map[string]string
 	offline bool // all sending fails
 	watch   *expiry.Watch
+	reason  string // why every agent has stopped; "" if they run
 }
 
 func withPlane(t *testing.T, test func(*plane)) {
@@ -103,7 +104,8 @@ func (p *plane) FindMachines(_ context.Context, sel store.Selection, _ wire.Mach
 		if last, silent := p.last[id]; silent && sel.Now.Sub(last) > sel.Policy.Silence() {
 			t |= absent
 		}
-		if t&absent == 0 && sel.Presence == wire.Present || t&absent != 0 && sel.Presence == wire.Absent || t&blocked != 0 && sel.Readiness == wire.Blocked || t&cloned != 0 && sel.CloneSuspected {
+		warned := t&versionFailed != 0 && sel.Blocker == wire.CodeVersionFailed || t&unhealthy != 0 && sel.Blocker == wire.CodeHealthFailing
+		if warned || t&absent == 0 && sel.Presence == wire.Present || t&absent != 0 && sel.Presence == wire.Absent || t&blocked != 0 && sel.Readiness == wire.Blocked || t&cloned != 0 && sel.CloneSuspected {
 			found = append(found, wire.MachinePlace{ID: id})
 		}
 	}
@@ -116,7 +118,11 @@ func (p *plane) Machine(_ context.Context, id string) (*machine.Row, error) {
 	if _, ok := p.trouble[id]; !ok {
 		return nil, &store.GoneError{Deleted: &wire.Deleted{Machine: id}}
 	}
-	return &machine.Row{ID: id, Labels: p.labels[id], LastCheck: cmp.Or(p.last[id], time.Now()), Told: machine.Told{Interval: p.own, Blockers: []wire.Blocker{{Code: "disk_floor"}, {Code: "clock_skew", Severity: wire.SeverityWarn}}}}, nil
+	told := machine.Told{Interval: p.own, Blockers: []wire.Blocker{{Code: "disk_floor"}, {Code: "clock_skew", Severity: wire.SeverityWarn}}}
+	if p.reason != "" {
+		told.Said, told.Reason = wire.SaidStopping, p.reason
+	}
+	return &machine.Row{ID: id, Labels: p.labels[id], LastCheck: cmp.Or(p.last[id], time.Now()), Told: told}, nil
 }
 
 func (p *plane) Epoch() machine.Epoch { return machine.Epoch{} }

@@ -15,6 +15,7 @@ type queued struct {
 	Summary string             `json:"summary"`
 	Group   *wire.MachineGroup `json:"group,omitempty"`
 	Expiry  *wire.Expiry       `json:"expiry,omitempty"`
+	Batch   *wire.Batch        `json:"batch,omitempty"`
 	scheduled
 }
 
@@ -36,7 +37,7 @@ func (n *Notifier) sendOutbox(ctx context.Context) {
 	for len(n.state.Outbox) > 0 && ctx.Err() == nil && time.Since(started) <= roundLimit {
 		q := &n.state.Outbox[0]
 		doc := &wire.Notification{Schema: wire.SchemaNotification, Event: q.Event, At: wire.Time{Time: q.At}, Plane: n.URL(),
-			Summary: q.Summary, Group: q.Group, Expiry: q.Expiry}
+			Summary: q.Summary, Group: q.Group, Expiry: q.Expiry, Batch: q.Batch}
 		if started.Before(q.due) || !n.attempt(ctx, doc, &q.scheduled) {
 			return
 		}

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"io/fs"
 	"os"
+	"time"
 
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/system/durable"
@@ -19,6 +20,7 @@ type state struct {
 	// An older planed ignores the following fields.
 	Outbox []queued      `json:"outbox,omitempty"`
 	Warned []wire.Expiry `json:"warned,omitempty"` // the expiries that were put into Outbox and still apply
+	Paused []string      `json:"paused,omitempty"` // the same for paused batches, as SUBMITTER/ID
 }
 
 // maxState is the maximum size of the state file, in bytes. A million absent machines need 33 MB.
@@ -52,6 +54,7 @@ func (n *Notifier) load(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+	n.stuckRead = time.Time{}
 	n.state, n.waiting, n.changed = state{}, nil, n.Duty != nil && b == nil
 	if b == nil {
 		b, err = durable.ReadPrivate(n.File, maxState)

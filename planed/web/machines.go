@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/planed/attention"
 	"fleet.example/fleet/planed/machine"
 	"fleet.example/fleet/planed/store"
 )
@@ -28,6 +29,9 @@ var states = []state{
 	{"clone", "Suspected clones", store.Selection{CloneSuspected: true}},
 	{"never", "Never checked", store.Selection{Presence: wire.Never}},
 	{"stopped", "Stopped", store.Selection{Lifecycle: wire.LifecycleStopped}},
+	{"down", "Stopped and absent", attention.Candidates(wire.ConcernDown)},
+	{wire.ConcernVersion, "Failed version", attention.Candidates(wire.ConcernVersion)},
+	{wire.ConcernHealth, "Failing health check", attention.Candidates(wire.ConcernHealth)},
 }
 
 // stateOf returns the most important state of a machine as one word.

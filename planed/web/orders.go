@@ -4,13 +4,11 @@ import (
 	"cmp"
 	"context"
 	"errors"
-	"maps"
 	"net/http"
-	"slices"
 	"strconv"
+	"time"
 
 	"fleet.example/fleet/core/protocol/wire"
-	"fleet.example/fleet/planed/machine"
 	"fleet.example/fleet/planed/order"
 	"fleet.example/fleet/planed/store"
 )
@@ -48,11 +46,15 @@ func (p *Pages) orders(r *http.Request, v visitor) (any, error) {
 func (p *Pages) findOrders(ctx context.Context, f store.OrderFilter, v visitor) (shown []shownOrder, next uint64, err error) {
 	f.Now = p.Now()
 	all, next, err := p.Store.Orders(ctx, f, v.by())
+	return p.showOrders(ctx, all, f.Now), next, err
+}
+
+func (p *Pages) showOrders(ctx context.Context, all []*order.Order, now time.Time) (shown []shownOrder) {
 	for _, o := range all {
 		m, name := p.machineOf(ctx, o.Machine)
-		shown = append(shown, shownOrder{o.View(m, name, f.Now, p.Store.Epoch().Opened), o.Failed(f.Now)})
+		shown = append(shown, shownOrder{o.View(m, name, now, p.Store.Epoch().Opened), o.Failed(now)})
 	}
-	return shown, next, err
+	return shown
 }
 
 // machineOf returns a machine and its name. If the machine was deleted, it returns only the name. The name falls back
@@ -66,17 +68,4 @@ func (p *Pages) machineOf(ctx context.Context, id string) (*wire.Machine, string
 		return nil, id
 	}
 	return new(row.View(p.Policy, p.Store.Epoch(), p.Now())), cmp.Or(row.Name, id)
-}
-
-// stuckMachines returns the first few machines whose orders do not proceed.
-func (p *Pages) stuckMachines(ctx context.Context, v visitor) ([]wire.MachinePlace, error) {
-	now := p.Now()
-	stuck := map[wire.MachinePlace]bool{}
-	err := p.Store.OverdueOrders(ctx, p.selection(store.Selection{Presence: wire.Present}), v.by(), func(o *order.Order, row *machine.Row) {
-		if m := row.View(p.Policy, p.Store.Epoch(), now); o.Stuck(&m, now) {
-			stuck[wire.MachinePlace{Name: m.Name, ID: m.ID}] = true
-		}
-	})
-	places := slices.SortedFunc(maps.Keys(stuck), wire.MachinePlace.Compare)
-	return places[:min(len(places), cardRows)], err
 }

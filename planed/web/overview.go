@@ -7,9 +7,9 @@ import (
 	"net/url"
 	"slices"
 	"strings"
-	"time"
 
 	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/planed/attention"
 	"fleet.example/fleet/planed/store"
 )
 
@@ -26,6 +26,7 @@ type overviewPage struct {
 	Stragglers map[string][]wire.Machine // by the kind of material
 	Failed     []shownOrder
 	Stuck      []wire.MachinePlace
+	Paused     []wire.Batch
 	Expiring   []wire.Expiry
 	By         string   // the label key to group by
 	Keys       []string // the labels in use
@@ -57,21 +58,25 @@ func (p *Pages) overview(r *http.Request, v visitor) (_ any, err error) {
 	if out.By == "" && len(out.Keys) > 0 {
 		out.By = out.Keys[max(0, slices.Index(out.Keys, "env"))]
 	}
-	census, err := p.Store.Census(ctx, p.selection(store.Selection{}), out.By)
+	all := p.selection(store.Selection{})
+	census, err := p.Store.Census(ctx, all, out.By)
 	if err != nil {
 		return nil, err
 	}
 	out.Counts = census.Counts
-	if out.Attention, err = p.attention(ctx, census.Counts); err != nil {
+	survey := attention.Survey{Orders: p.Store, Policy: p.Policy, By: v.by(), Now: all.Now}
+	if err := p.addConcerns(ctx, out, survey, census); err != nil {
 		return nil, err
 	}
 	if out.Stragglers, err = p.stragglers(ctx); err != nil {
 		return nil, err
 	}
-	if out.Failed, _, err = p.findOrders(ctx, store.OrderFilter{Failed: true, EndedSince: p.Now().Add(-24 * time.Hour), Limit: cardRows}, v); err != nil {
+	failed, err := survey.FailedOrders(ctx, cardRows)
+	if err != nil {
 		return nil, err
 	}
-	if out.Stuck, err = p.stuckMachines(ctx, v); err != nil {
+	out.Failed = p.showOrders(ctx, failed, survey.Now)
+	if out.Paused, err = survey.PausedBatches(ctx); err != nil {
 		return nil, err
 	}
 	if out.Expiring, err = p.Expiry.Soon(ctx, v.by(), p.Now()); err != nil {
@@ -81,19 +86,35 @@ func (p *Pages) overview(r *http.Request, v visitor) (_ any, err error) {
 	return out, err
 }
 
-func (p *Pages) attention(ctx context.Context, n store.Counts) (cards []card, _ error) {
-	counts := map[string]int{"silent": n.Silent, "blocked": n.Blocked, "clone": n.Clones, "never": n.Never}
-	for _, s := range states {
-		if counts[s.Key] == 0 {
+// concernTitles has the title of the card for each kind of concern, and the state that its link selects.
+var concernTitles = map[string]struct{ title, state string }{
+	wire.ConcernSilent:  {"Silent", "silent"},
+	wire.ConcernDown:    {"Not back from a shutdown", "down"},
+	wire.ConcernBlocked: {"Blocked", "blocked"},
+	wire.ConcernClone:   {"Suspected clones", "clone"},
+	wire.ConcernVersion: {"Failed versions", wire.ConcernVersion},
+	wire.ConcernHealth:  {"Failing health checks", wire.ConcernHealth},
+	wire.ConcernNever:   {"Never checked", "never"},
+}
+
+func (p *Pages) addConcerns(ctx context.Context, out *overviewPage, survey attention.Survey, census store.Census) error {
+	concerns, err := survey.Concerns(ctx, p.Store, census, cardRows)
+	if err != nil {
+		return err
+	}
+	for _, concern := range concerns {
+		if concern.Kind == wire.ConcernStuck {
+			out.Stuck = concern.First
 			continue
 		}
-		c, err := p.card(ctx, s.Title, counts[s.Key], s.selection, url.Values{"state": {s.Key}})
-		if err != nil {
-			return nil, err
+		words := concernTitles[concern.Kind]
+		c := card{Title: words.title, Link: "/machines?state=" + words.state, Count: concern.Count}
+		if c.Machines, err = p.read(ctx, store.Selection{}, concern.First); err != nil {
+			return err
 		}
-		cards = append(cards, c)
+		out.Attention = append(out.Attention, c)
 	}
-	return cards, nil
+	return nil
 }
 
 // stragglers returns, for each rotation in progress, the first few machines that still use the old version.

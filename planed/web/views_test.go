@@ -182,3 +182,12 @@ func TestMachinePageShowsFactsAsUnverified(t *testing.T) { // R44
 	b.signIn("dana")
 	b.do("GET", "/machines/"+s.running("box", "prod"), nil).shows(t, 200, "Nobody has verified it. app &lt;script&gt;")
 }
+
+func TestOverviewNamesFailedVersionsAndHealthChecks(t *testing.T) {
+	s := newSite(t)
+	s.running("web-1", "prod", wire.Blocker{Code: wire.CodeVersionFailed, Severity: wire.SeverityWarn})
+	s.running("web-2", "prod", wire.Blocker{Code: wire.CodeHealthFailing, Severity: wire.SeverityWarn})
+	b := s.signedIn("dana")
+	b.do("GET", "/", nil).shows(t, 200, "Needs attention Failed versions 1 web-1", "Failing health checks 1 web-2")
+	b.do("GET", "/machines?state=health_failing", nil).shows(t, 200, "web-2")
+}

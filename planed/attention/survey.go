@@ -1,0 +1,158 @@
+package attention
+
+import (
+	"context"
+	"maps"
+	"math"
+	"slices"
+	"time"
+
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/text/naming"
+	"fleet.example/fleet/planed/machine"
+	"fleet.example/fleet/planed/order"
+	"fleet.example/fleet/planed/store"
+)
+
+// Orders is the part of the plane's store that Survey.Stuck, FailedOrders and PausedBatches read.
+type Orders interface {
+	Epoch() machine.Epoch
+	Orders(ctx context.Context, f store.OrderFilter, by machine.By) ([]*order.Order, uint64, error)
+	OverdueOrders(ctx context.Context, sel store.Selection, by machine.By, f func(*order.Order, *machine.Row)) error
+	Batches(ctx context.Context, f store.BatchFilter, by machine.By) ([]wire.Batch, error)
+}
+
+// Survey finds what needs attention at one moment. It considers only the orders and batches that By may see.
+type Survey struct {
+	Orders Orders
+	Policy machine.Policy
+	By     machine.By
+	Now    time.Time
+}
+
+const (
+	// failedFor is how long a failed order needs attention.
+	failedFor = 24 * time.Hour
+	// maxPages limits how many pages of stopped orders FailedOrders skips.
+	maxPages = 10
+)
+
+func (s Survey) selection(sel store.Selection) store.Selection {
+	sel.Policy, sel.Now = s.Policy, s.Now
+	return sel
+}
+
+// Concerns returns each kind of concern that a machine has, with up to "names" machines. The result is never nil. The
+// census must count all machines.
+func (s Survey) Concerns(ctx context.Context, lists store.Lists, census store.Census, names int) ([]wire.Concern, error) {
+	atMost := map[string]int{wire.ConcernSilent: census.Silent, wire.ConcernDown: census.Stopped, wire.ConcernBlocked: census.Blocked,
+		wire.ConcernClone: census.Clones, wire.ConcernNever: census.Never,
+		wire.ConcernVersion: census.Blockers[wire.CodeVersionFailed], wire.ConcernHealth: census.Blockers[wire.CodeHealthFailing]}
+	concerns := []wire.Concern{}
+	for _, kind := range kinds {
+		if atMost[kind] == 0 {
+			continue
+		}
+		c, err := s.concern(ctx, lists, kind, atMost[kind], names)
+		if err != nil {
+			return nil, err
+		}
+		if c.Count > 0 {
+			concerns = append(concerns, c)
+		}
+	}
+	stuck, err := s.Stuck(ctx)
+	if len(stuck) > 0 {
+		concerns = append(concerns, concernOf(wire.ConcernStuck, stuck, len(stuck), names))
+	}
+	return concerns, err
+}
+
+func concernOf(kind string, places []wire.MachinePlace, count, names int) wire.Concern {
+	return wire.Concern{Kind: kind, Count: count, First: places[:min(len(places), names)]}
+}
+
+// concern reads the rows of only those machines that may have an excuse.
+func (s Survey) concern(ctx context.Context, lists store.Lists, kind string, count, names int) (wire.Concern, error) {
+	sel := s.selection(Candidates(kind))
+	if kind == wire.ConcernDown {
+		down, err := matching(ctx, lists, sel, func(r *machine.Row) bool { return Down(r.Told.Reason) && Grace(r, s.Now) == 0 })
+		return concernOf(kind, down, len(down), names), err
+	}
+	excused := map[wire.MachinePlace]bool{}
+	if kind == wire.ConcernSilent {
+		if err := s.findSleepers(ctx, lists, sel, excused); err != nil {
+			return wire.Concern{}, err
+		}
+	}
+	first, err := lists.FindMachines(ctx, sel, wire.MachinePlace{}, names+len(excused))
+	first = slices.DeleteFunc(first, func(p wire.MachinePlace) bool { return excused[p] })
+	return concernOf(kind, first, count-len(excused), names), err
+}
+
+// findSleepers adds the selected machines that are within their allowed silence to the set.
+func (s Survey) findSleepers(ctx context.Context, lists store.Lists, sel store.Selection, set map[wire.MachinePlace]bool) error {
+	const prefix = naming.SilenceLabel + "="
+	labels, err := lists.Labels(ctx, prefix, store.MaxGroups)
+	if err != nil {
+		return err
+	}
+	for _, label := range labels {
+		sel.Labels = wire.Selector{{Key: naming.SilenceLabel, Value: label[len(prefix):]}}
+		asleep, err := matching(ctx, lists, sel, func(r *machine.Row) bool { return Grace(r, s.Now) > 0 })
+		if err != nil {
+			return err
+		}
+		for _, place := range asleep {
+			set[place] = true
+		}
+	}
+	return nil
+}
+
+// matching returns the selected machines whose rows pass a test, sorted by name.
+func matching(ctx context.Context, lists store.Lists, sel store.Selection, test func(*machine.Row) bool) (found []wire.MachinePlace, err error) {
+	places, err := lists.FindMachines(ctx, sel, wire.MachinePlace{}, math.MaxInt)
+	if err != nil {
+		return nil, err
+	}
+	err = lists.ReadMachines(ctx, sel, places, func(r *machine.Row) error {
+		if test(r) {
+			found = append(found, wire.MachinePlace{Name: r.Name, ID: r.ID})
+		}
+		return nil
+	})
+	return found, err
+}
+
+// Stuck returns the machines that are present, but whose orders do not proceed, sorted by name.
+func (s Survey) Stuck(ctx context.Context) ([]wire.MachinePlace, error) {
+	stuck := map[wire.MachinePlace]bool{}
+	err := s.Orders.OverdueOrders(ctx, s.selection(store.Selection{Presence: wire.Present}), s.By, func(o *order.Order, r *machine.Row) {
+		if m := r.View(s.Policy, s.Orders.Epoch(), s.Now); o.Stuck(&m, s.Now) {
+			stuck[wire.MachinePlace{Name: m.Name, ID: m.ID}] = true
+		}
+	})
+	return slices.SortedFunc(maps.Keys(stuck), wire.MachinePlace.Compare), err
+}
+
+// FailedOrders returns up to "limit" orders that have become a Failure within a day, the latest first.
+func (s Survey) FailedOrders(ctx context.Context, limit int) (failed []*order.Order, err error) {
+	f := store.OrderFilter{Failed: true, EndedSince: s.Now.Add(-failedFor), Limit: wire.MaxPage, Now: s.Now}
+	for range maxPages {
+		var page []*order.Order
+		if page, f.Before, err = s.Orders.Orders(ctx, f, s.By); err != nil {
+			return nil, err
+		}
+		failed = append(failed, slices.DeleteFunc(page, func(o *order.Order) bool { return !Failure(o, s.Now) })...)
+		if f.Before == 0 || len(failed) >= limit {
+			break
+		}
+	}
+	return failed[:min(len(failed), limit)], nil
+}
+
+// PausedBatches returns the batches that wait for silent machines, the latest first.
+func (s Survey) PausedBatches(ctx context.Context) ([]wire.Batch, error) {
+	return s.Orders.Batches(ctx, store.BatchFilter{Paused: true, Limit: wire.MaxPausedBatches, Now: s.Now}, s.By)
+}

@@ -1,0 +1,81 @@
+package attention_test
+
+import (
+	"fmt"
+	"path/filepath"
+	"slices"
+	"testing"
+	"time"
+
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/secret"
+	"fleet.example/fleet/core/text/naming"
+	"fleet.example/fleet/planed/attention"
+	"fleet.example/fleet/planed/machine"
+	"fleet.example/fleet/planed/store"
+	"fleet.example/fleet/planed/store/bolt"
+	"fleet.example/fleet/planed/store/storetest"
+)
+
+func TestOnlyUnexcusedMachinesNeedAttention(t *testing.T) {
+	s, err := bolt.Open(filepath.Join(t.TempDir(), "plane.db"), bolt.Options{Create: true})
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer s.Close()
+	ctx, began := t.Context(), time.Now()
+	now := began.Add(2 * time.Hour)
+	warned := func(code string) wire.CheckBody {
+		body := storetest.Running(code)
+		body.Readiness.Blockers[0].Severity = wire.SeverityWarn
+		return body
+	}
+	for _, m := range []struct {
+		name, silence string
+		body          wire.CheckBody
+		at            time.Time
+	}{
+		{"asleep", "3d", storetest.Running(), began},
+		{"asleep-for-good", "forever", storetest.Running(), began},
+		{"overslept", "1h", storetest.Running(), began},
+		{"silent", "", storetest.Running(), began},
+		{"rebooted", "", storetest.Stopping(wire.ReasonSignal), began},
+		{"updated", "", storetest.Stopping(wire.ReasonUpdate), began},
+		{"rebooting", "", storetest.Stopping(wire.ReasonSignal), now},
+		{"off-for-the-night", "3d", storetest.Stopping(wire.ReasonSignal), began},
+		{"stopped", "", storetest.Stopping(wire.ReasonPerson), began},
+		{"uninstalled", "", storetest.Stopping(wire.ReasonUninstall), began},
+		{"fell-back", "", warned(wire.CodeVersionFailed), now},
+		{"sick", "", warned(wire.CodeHealthFailing), now},
+		{"skewed", "", warned("clock_skew"), now},
+		{"full", "", storetest.Running("disk_floor"), now},
+	} {
+		key := secret.Of(m.name).Digest()
+		admission := machine.Admission{By: storetest.Owner, Name: m.name, Installation: secret.New("").Digest(), Credential: key}
+		if m.silence != "" {
+			admission.Labels = map[string]string{naming.SilenceLabel: m.silence}
+		}
+		admitted, err := s.Admit(ctx, admission, began)
+		if err != nil {
+			t.Fatal(err)
+		}
+		check := machine.Check{Presented: machine.Bearer(key), Mark: wire.CheckHeader{Instance: "i", Seq: 1}, Digest: [16]byte{1}, At: m.at}
+		if _, err := s.Check(ctx, store.Check{Machine: admitted.Row.ID, Check: check, Body: func() (*wire.CheckBody, error) { return &m.body, nil }}); err != nil {
+			t.Fatal(err)
+		}
+	}
+	survey := attention.Survey{Orders: s, Policy: machine.Policy{Interval: 30 * time.Second}, By: storetest.Owner, Now: now}
+	census, err := s.Census(ctx, store.Selection{Policy: survey.Policy, Now: now}, "")
+	if err != nil {
+		t.Fatal(err)
+	}
+	concerns, err := survey.Concerns(ctx, s, census, 1)
+	var got []string
+	for _, c := range concerns {
+		got = append(got, fmt.Sprint(c.Kind, " ", c.Count, " ", c.First[0].Name))
+	}
+	want := []string{"silent 2 overslept", "down 2 rebooted", "blocked 1 full", "version_failed 1 fell-back", "health_failing 1 sick"}
+	if err != nil || !slices.Equal(got, want) {
+		t.Errorf("got %q, want %q: %v", got, want, err)
+	}
+}

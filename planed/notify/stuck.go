@@ -1,0 +1,51 @@
+package notify
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"time"
+
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/planed/attention"
+)
+
+// stuckEvery is how often the Notifier looks for work that does not proceed, in rounds. That reads every unfinished
+// order.
+const stuckEvery = 6
+
+// findStuck updates n.stuck, and queues one event for each batch that has paused.
+func (n *Notifier) findStuck(ctx context.Context) error {
+	now := time.Now()
+	if now.Sub(n.stuckRead) < stuckEvery*n.Policy.MinGap() {
+		return nil
+	}
+	survey := attention.Survey{Orders: n.Store, Policy: n.Policy, By: asOwner, Now: now}
+	machines, err := survey.Stuck(ctx)
+	if err != nil {
+		return err
+	}
+	batches, err := survey.PausedBatches(ctx)
+	if err != nil {
+		return err
+	}
+	n.stuckRead = now
+	n.stuck = machines
+	var paused []string
+	for _, b := range batches {
+		name := b.Submitter + "/" + b.ID
+		known := slices.Contains(n.state.Paused, name)
+		if !known && len(n.state.Outbox) >= maxOutbox {
+			continue
+		}
+		if !known {
+			b.Schema = wire.SchemaBatch
+			summary := fmt.Sprintf("batch %s of %s is paused, because %d of %d machines went silent", b.ID, b.Submitter, b.Counts.Silent, b.Counts.All)
+			n.enqueue(queued{Event: wire.NotifyBatchPaused, At: now, Summary: summary, Batch: &b})
+		}
+		paused = append(paused, name)
+	}
+	n.changed = n.changed || len(paused) != len(n.state.Paused)
+	n.state.Paused = paused
+	return nil
+}
