@@ -13,12 +13,12 @@ import (
 	"fleet.example/fleet/core/protocol/wire"
 )
 
-// TestFailingVersionIsLeft starts with services that the released fleet has registered, so it also shows how they get
+// TestFailingVersionIsLeft starts with services that the second release has registered, so it also shows how they get
 // the guard.
 func TestFailingVersionIsLeft(t *testing.T) { // R4, R29
 	t.Parallel()
 	lab.Need(t)
-	before := newWorldOf(t, released.Latest.Need(t).Bin)
+	before := newWorldOf(t, released.Second.Need(t).Bin)
 	h := before.host(lab.HostSpec{Accounts: []lab.Account{{Name: "dana"}, {Name: "erin"}}})
 	oldest := before.install(h, "dana", "box").Artifact.Version
 	before.install(h, "erin", "by-cron", "--service-manager", "plain")

@@ -86,8 +86,14 @@ func testReleasedProgramsAndDataWork(t *testing.T, release released.Release) {
 	job := now.addLimitedKey()
 	before.must("fleet", "rollback", "box")
 	both("with the released agent again")
-	if release != released.First {
+	switch release {
+	case released.First:
+	case released.Second:
 		now.checkReleasedAgentWidensNoKey(h, job)
+		now.checkReleasedAgentFollowsTeam(h)
+	default:
+		now.must("fleet", "order", "submit", "box", "--wait", "--sign-key", job, "--", "true")
+		now.fails(255, "refused", "order", "submit", "box", "--wait", "--sign-key", job, "--", "id")
 		now.checkReleasedAgentFollowsTeam(h)
 	}
 

@@ -139,7 +139,7 @@ func testDamagedFiles(t *testing.T, how string) {
 // TestCopyDoesNotUndoWhatAReleasedAgentDid rolls back to an agent that knows no copies, and lets it rotate the credential.
 func TestCopyDoesNotUndoWhatAReleasedAgentDid(t *testing.T) { // R20
 	t.Parallel()
-	released.Each(t, released.All, func(t *testing.T, release released.Release) {
+	released.Each(t, released.Before(released.Third), func(t *testing.T, release released.Release) {
 		w := newWorld(t)
 		a := w.agent("box", readFile(t, w.data+"/root.pem"))
 		rotate := func() {

@@ -10,7 +10,7 @@ import (
 
 func TestMachineWithOwnIntervalStaysPresent(t *testing.T) { // R9
 	t.Parallel()
-	for name, agentd := range map[string]string{"new agent": "agentd", "released agent": released.Latest.Need(t).Agentd()} {
+	for name, agentd := range map[string]string{"new agent": "agentd", "released agent": released.Second.Need(t).Agentd()} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			w := newWorldOf(t, "planed", agentd)

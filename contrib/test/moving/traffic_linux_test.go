@@ -24,7 +24,7 @@ const (
 // BenchmarkIdleTraffic counts the IP bytes that idle machines send and receive at the default interval. One iteration
 // is one check of each machine. The mean includes the checks whose body changed, so it needs an idle computer.
 func BenchmarkIdleTraffic(b *testing.B) {
-	old := released.Latest.Need(b)
+	old := released.Second.Need(b)
 	agentd := withoutBlockers(b, bin)
 	meters := map[string]*meter{}
 	for name, w := range map[string]*world{
@@ -73,7 +73,7 @@ func TestIdleCheckFitsBudget(t *testing.T) { // R45
 
 func TestShortChecksSurviveRollbackOfPlane(t *testing.T) { // R45
 	t.Parallel()
-	old := released.Latest.Need(t)
+	old := released.Second.Need(t)
 	w := newWorldOf(t, old.Planed(), withoutBlockers(t, bin))
 	w.agent("box", readFile(t, w.data+"/root.pem"))
 	w.planed = "planed"

@@ -6,10 +6,10 @@ import (
 	"testing"
 )
 
-// TestAdmissionsInAdvanceAcrossVersions asks a released plane for an admission in advance, upgrades the plane, and rolls
+// TestAdmissionsInAdvanceAcrossVersions asks a plane that lacks them for an admission in advance, upgrades the plane, and rolls
 // it back with an unused admission in its store.
 func TestAdmissionsInAdvanceAcrossVersions(t *testing.T) {
-	Each(t, All, testAdmissionsInAdvanceAcrossVersions)
+	Each(t, Before(Third), testAdmissionsInAdvanceAcrossVersions)
 }
 
 func testAdmissionsInAdvanceAcrossVersions(t *testing.T, release Release) {

@@ -13,9 +13,9 @@ import (
 	"fleet.example/fleet/plugins/sdk"
 )
 
-// The released transports stand for those that vendors have built with the released SDK.
+// The transports of the second release stand for those that vendors have built with its SDK.
 func TestReleasedTransportGetsProcessForEachConnection(t *testing.T) {
-	pool := &plugin.Pool{Catalog: plugin.ForMachine(released.Latest.Need(t).Fleet(), "")}
+	pool := &plugin.Pool{Catalog: plugin.ForMachine(released.Second.Need(t).Fleet(), "")}
 	pool.Catalog.Limits.Start = time.Minute
 	defer pool.Close()
 	ctx, cancel := context.WithTimeout(t.Context(), 3*time.Minute)

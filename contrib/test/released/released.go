@@ -29,6 +29,7 @@ type Release struct {
 var All = []Release{
 	{Commit: "d764ad5c439c97bcee815c7cfcad32d112020993", Version: "0.1.0-442-gd764ad5"},
 	{Commit: "1edeeb834dac2cb6d1c1febd5c6dc24b85d6d6a8", Version: "0.1.0-1400-g1edeeb83"},
+	{Commit: "93ec24a9056335ce8fc70c287f3738991db66e3b", Version: "0.1.0-1614-g93ec24a9"},
 }
 
 var (
@@ -36,12 +37,17 @@ var (
 	First = All[0]
 	// Second adds orders, pruning of the audit log (plane.db format 5) and replicas (PostgreSQL schema 1).
 	Second = All[1]
+	// Third adds batches, teams, depots, admission files, bundles, limited keys, short checks and the guard.
+	Third = All[2]
 	// Latest is the release from which most people upgrade.
 	Latest = All[len(All)-1]
 )
 
 // Since returns oldest and all later releases. Tests use it for a feature that the earlier releases lack.
 func Since(oldest Release) []Release { return All[slices.Index(All, oldest):] }
+
+// Before returns the releases that are older than `oldest`, and so lack its features.
+func Before(oldest Release) []Release { return All[:slices.Index(All, oldest)] }
 
 // Each runs test as a subtest for each of the releases.
 func Each(t *testing.T, releases []Release, test func(t *testing.T, release Release)) {

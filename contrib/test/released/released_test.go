@@ -90,23 +90,33 @@ func programs(t *testing.T, root string) string {
 // TestCommandsAndFlagsStay compares the help of all programs with the help of the released ones. Every released
 // command and flag must still exist, because people's scripts use them.
 func TestCommandsAndFlagsStay(t *testing.T) {
-	Each(t, All, testCommandsAndFlagsStay)
-}
-
-func testCommandsAndFlagsStay(t *testing.T, release Release) {
-	old, now := release.Need(t), programs(t, "../../..")
-	agent := t.TempDir()
+	Latest.Need(t)
+	now, agent := programs(t, "../../.."), t.TempDir()
 	if out, err := exec.Command("go", "build", "-o", agent, "fleet.example/fleet/cmd/agentd").CombinedOutput(); err != nil {
 		t.Fatalf("cannot build agentd: %v: %s", err, out)
 	}
-	for name, programs := range map[string][2]string{
-		"fleet":      {old.Fleet(), filepath.Join(now, "fleet")},
-		"fleet-host": {filepath.Join(old.Bin, "fleet-host"), filepath.Join(now, "fleet-host")},
-		"planed":     {old.Planed(), filepath.Join(now, "planed")},
-		"agentd":     {old.Agentd(), filepath.Join(agent, "agentd")},
-	} {
-		before, after := crawl(t, programs[0]), crawl(t, programs[1])
-		if len(before) < 8 {
+	current := map[string]map[string]page{"agentd": crawl(t, filepath.Join(agent, "agentd"))}
+	for _, name := range []string{"fleet", "fleet-host", "planed", "depotd"} {
+		current[name] = crawl(t, filepath.Join(now, name))
+	}
+	Each(t, All, func(t *testing.T, release Release) { testCommandsAndFlagsStay(t, release, current) })
+}
+
+// testCommandsAndFlagsStay compares one release with `current`, which has the help pages of each program.
+func testCommandsAndFlagsStay(t *testing.T, release Release, current map[string]map[string]page) {
+	old := release.Need(t)
+	for name, after := range current {
+		program, least := filepath.Join(old.Bin, name), 8
+		switch {
+		case name == "agentd":
+			program = old.Agentd()
+		case name == "depotd" && slices.Contains(Before(Third), release):
+			continue
+		case name == "depotd":
+			least = 1
+		}
+		before := crawl(t, program)
+		if len(before) < least {
 			t.Errorf("%s had only %d commands: %v", name, len(before), slices.Collect(maps.Keys(before)))
 		}
 		for command, was := range before {

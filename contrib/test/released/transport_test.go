@@ -14,9 +14,9 @@ import (
 	"fleet.example/fleet/core/workstation/mux"
 )
 
-// A released mux knows no chosen transport. It must refuse the request, and not connect directly.
+// The mux of the second release knows no chosen transport. It must refuse the request, and not connect directly.
 func TestReleasedMuxRefusesChosenTransport(t *testing.T) {
-	program := filepath.Join(released.Latest.Need(t).Bin, "fleet-host")
+	program := filepath.Join(released.Second.Need(t).Bin, "fleet-host")
 	for _, name := range []string{"HOME", "XDG_STATE_HOME", "XDG_CACHE_HOME", "XDG_CONFIG_HOME", "XDG_DATA_HOME"} {
 		t.Setenv(name, t.TempDir())
 	}

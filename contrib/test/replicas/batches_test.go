@@ -13,7 +13,7 @@ import (
 	"fleet.example/fleet/core/secret"
 )
 
-// mixed is a plane with a replica that knows batches and one that does not.
+// mixed is a plane with a current replica and a released one.
 type mixed struct {
 	*world
 	current, old string // the URLs of the two replicas
@@ -145,4 +145,42 @@ func (w *mixed) cancelAndTransferCount() {
 	w.offers(w.current, m[2], "gone")
 	w.tellsOld(m[2], "gone", wire.OrderReport{State: wire.OrderDone, Exit: new(0)})
 	w.batchIs("gone", wire.BatchDone, "cancelled:2 done:1")
+}
+
+// TestBatchesContinueAcrossVersions lets a released replica and a current one take turns in the same batches.
+func TestBatchesContinueAcrossVersions(t *testing.T) { // R42
+	slow(t)
+	released.Each(t, released.Since(released.Third), func(t *testing.T, release released.Release) {
+		planed := release.Need(t).Planed()
+		w := &mixed{world: newWorldOf(t, planed, pgtest.NewDatabase(t), patient)}
+		w.current = w.b.url
+		before := w.startBatch("before")
+		w.a.replace(bin + "/planed")
+		w.current, w.old = w.a.url, w.b.url
+		w.finishBatch("before", before)
+
+		after := w.startBatch("after")
+		w.current, w.old = w.old, w.current
+		w.finishBatch("after", after)
+		w.must(planed, "check", "--data", w.b.dir)
+		w.must("planed", "check", "--data", w.a.dir)
+	})
+}
+
+// startBatch submits a batch for three machines at w.current, and hands out its first order there.
+func (w *mixed) startBatch(id string) []*machine {
+	m := w.submit(id, 3, wire.Pacing{Parallel: 1, MaxFailed: 1}, nil)
+	w.offers(w.current, m[0], id)
+	return m
+}
+
+// finishBatch continues the batch of startBatch at w.current, while w.old hears the results.
+func (w *mixed) finishBatch(id string, m []*machine) {
+	w.offers(w.current, m[1], "")
+	w.tellsOld(m[0], id, wire.OrderReport{State: wire.OrderDone, Exit: new(0)})
+	w.offers(w.current, m[1], id)
+	w.offers(w.old, m[2], "")
+	w.tellsOld(m[1], id, wire.OrderReport{State: wire.OrderDone, Exit: new(1)})
+	w.offers(w.current, m[2], "")
+	w.batchIs(id, wire.BatchFailed, "cancelled:1 done:2")
 }
