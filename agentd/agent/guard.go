@@ -64,20 +64,26 @@ func (a *Agent) isCurrent() bool {
 	return err == nil && filepath.Base(to) == filepath.Base(a.programs)
 }
 
-// returnBlocker returns a warning if this version runs because the guard has left another one.
+// returnBlocker returns a warning if this version runs because the guard or a failed update has left another one.
 func (a *Agent) returnBlocker() *wire.Blocker {
 	r := guard.LastReturn(a.Dirs.Data)
 	if r == nil || !a.isCurrent() {
 		return nil
 	}
 	left := r.From
-	previous := filepath.Join(a.Dirs.Data, place.PreviousLink)
-	if to, _ := os.Readlink(previous); strings.HasPrefix(filepath.Base(to), r.From) {
-		left = cmp.Or(enroll.VersionIn(previous), left)
+	versions := filepath.Join(a.Dirs.Data, place.VersionsDir)
+	installed, _ := os.ReadDir(versions) // without the directory, the warning has the version's hash
+	for _, dir := range installed {
+		if strings.HasPrefix(dir.Name(), r.From) {
+			left = cmp.Or(enroll.VersionIn(filepath.Join(versions, dir.Name())), left)
+		}
 	}
 	b := &wire.Blocker{Code: wire.CodeVersionFailed, Severity: wire.SeverityWarn,
 		Detail: "version " + left + " kept crashing, so the machine returned to version " + a.Version,
 		Remedy: "look for the cause in the service's log, then run fleet update MACHINE with a version that works"}
+	if r.Ended {
+		b.Detail = "version " + left + " did not keep running after its update, so the machine returned to version " + a.Version
+	}
 	if r.Damaged {
 		b.Detail = "the program of version " + left + " is damaged, so the machine returned to version " + a.Version
 		b.Remedy = "check the machine's disk, then run fleet update MACHINE"

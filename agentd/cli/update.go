@@ -3,7 +3,9 @@ package cli
 import (
 	"context"
 	"path/filepath"
+	"slices"
 	"strconv"
+	"time"
 
 	"fleet.example/fleet/agentd/enroll"
 	"fleet.example/fleet/agentd/installation"
@@ -16,6 +18,7 @@ import (
 type updateOptions struct {
 	signedBy    string
 	noDowngrade bool
+	stayUp      time.Duration
 }
 
 func updateCommand() *command.Command {
@@ -32,16 +35,17 @@ While sessions run, the update is deferred (exit code 8). The command can run as
 order: its own session does not count.`,
 		Flags: command.JSONFlags(false).With(
 			command.String(&opts.signedBy, "signed-by", "", "trust the public `KEY` for this update, instead of the keys that the machine trusts"),
-			command.Bool(&opts.noDowngrade, "no-downgrade", "refuse a version that is older than the one that runs")),
+			command.Bool(&opts.noDowngrade, "no-downgrade", "refuse a version that is older than the one that runs"),
+			command.Duration(&opts.stayUp, "stay-up", 0, "return to the previous version unless the new one keeps running for `D`")),
 		Run: inInstallation(opts.run)}
 }
 
 func (opts *updateOptions) run(ctx context.Context, c *command.Call, d place.Dirs) error {
 	doc, err := maintain(ctx, c, d, "--artifact-signers", filepath.Join(d.Data, enroll.SignersFile),
-		"--signed-by", opts.signedBy, "--no-downgrade="+strconv.FormatBool(opts.noDowngrade), "update", c.Arg(0))
+		"--signed-by", opts.signedBy, "--no-downgrade="+strconv.FormatBool(opts.noDowngrade), "--stay-up", opts.stayUp.String(), "update", c.Arg(0))
 	return c.Show(doc, err, func() error {
 		words := "updated to"
-		if doc.Steps[len(doc.Steps)-1].Status == wire.StepSkipped {
+		if !slices.ContainsFunc(doc.Steps, func(s wire.Step) bool { return s.Name == "restart" }) {
 			words = "already runs"
 		}
 		_, err := c.Stdout.Println(words, doc.Artifact.Version)

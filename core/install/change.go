@@ -30,8 +30,13 @@ func (c versionChange) restart(ctx context.Context, become func(context.Context)
 		return err
 	}
 	return c.progress.require(ctx, "first-check", func(ctx context.Context) error {
-		_, err := c.inst.awaitCheck(ctx, begin)
-		return err
+		if _, err := c.inst.awaitCheck(ctx, begin); err != nil {
+			return err
+		}
+		if c.to != "" && !c.inst.runsVersion(ctx, c.to) { // it has crashed, and the check came from the former version
+			return errVersionEnded(c.to)
+		}
+		return nil
 	})
 }
 
@@ -47,7 +52,7 @@ func (c versionChange) finish(ctx context.Context, restartErr error) error {
 	return nil
 }
 
-// undo returns to the former version after the new one has failed to complete a check.
+// undo returns to the former version after the new one has failed to complete a check, or to keep running.
 func (c versionChange) undo(ctx context.Context, why error) error {
 	if c.from == "" || ctx.Err() != nil {
 		return why
@@ -58,6 +63,9 @@ func (c versionChange) undo(ctx context.Context, why error) error {
 		c.inst.setHeld(ctx, c.to)
 		if err := c.inst.setCurrent(ctx, c.from); err != nil {
 			return false, "", err
+		}
+		if hasCode(why, codeVersionEnded) {
+			c.inst.noteReturn(ctx, c.to, c.from)
 		}
 		// setCurrent may have pointed the "previous" symlink at the failed version. Restore its old target, so that a
 		// later rollback does not return to the failed version.

@@ -2,6 +2,7 @@ package install
 
 import (
 	"context"
+	"time"
 
 	"fleet.example/fleet/core/client/proxy"
 	"fleet.example/fleet/core/install/artifact"
@@ -55,6 +56,9 @@ type Env struct {
 
 	// Open connects to agentd on a machine.
 	Open OpenAgent
+
+	// StayUp is how long a new version must run without a restart before its update has succeeded. It can be 0.
+	StayUp time.Duration
 
 	// AcceptLostWork lets Uninstall proceed even if the machine still has workspaces or running sessions.
 	AcceptLostWork bool

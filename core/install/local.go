@@ -3,6 +3,7 @@ package install
 import (
 	"context"
 	"runtime"
+	"time"
 
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/install/artifact"
@@ -23,7 +24,8 @@ type Local struct {
 	Session string // the ID of the session in which this program runs, or ""
 	// NoDowngrade makes Update refuse a version that is older than the one that runs.
 	NoDowngrade bool
-	// Launch, Report and Notef have the same meaning as in Env.
+	// The other fields have the same meaning as in Env.
+	StayUp time.Duration
 	Launch func(ctx context.Context, name string) (register.Manager, error)
 	Report func(wire.Step)
 	Notef  func(format string, args ...any)
@@ -71,7 +73,7 @@ func (l Local) find(ctx context.Context, env *Env) (*installation, error) {
 }
 
 func (l Local) newProgress() *progress {
-	env := &Env{Launch: l.Launch, Report: l.Report, Notice: func(string, ...any) {}}
+	env := &Env{StayUp: l.StayUp, Launch: l.Launch, Report: l.Report, Notice: func(string, ...any) {}}
 	env.Notef = l.Notef
 	return env.newProgress("")
 }

@@ -144,7 +144,11 @@ func (op *updater) run(ctx context.Context) (changed bool, err error) {
 			return false, err
 		}
 		op.progress.doc.Artifact = &wire.InstallArtifact{Version: op.art.Manifest.Version, SHA256: op.art.ID}
-		return false, op.progress.step(ctx, "verify", func(context.Context) (bool, string, error) { return true, "already runs this version", nil })
+		err := op.progress.step(ctx, "verify", func(context.Context) (bool, string, error) { return true, "already runs this version", nil })
+		if err != nil {
+			return false, err
+		}
+		return false, op.stayUp(ctx, true)
 	}
 	if err := op.placeVersion(ctx); err != nil {
 		return false, err
@@ -202,7 +206,8 @@ func (op *updater) verify(ctx context.Context) (bool, string, error) {
 	return false, "signed by " + op.art.SignedBy, op.inst.unpack(ctx, op.art)
 }
 
-// switchVersion restarts agentd as the new version, and returns to the former one if no check succeeds.
+// switchVersion restarts agentd as the new version, and returns to the former one if no check succeeds, or if
+// it does not stay up.
 func (op *updater) switchVersion(ctx context.Context) error {
 	inst := op.inst
 	change := versionChange{progress: op.progress, inst: inst, from: inst.found.current, to: op.art.ID, agentDown: op.agentDown}
@@ -219,5 +224,11 @@ func (op *updater) switchVersion(ctx context.Context) error {
 		inst.setHeld(ctx, inst.found.held)
 		return err
 	}
-	return change.finish(ctx, err)
+	if err := change.finish(ctx, err); err != nil {
+		return err
+	}
+	if err := op.stayUp(ctx, false); err != nil {
+		return change.undo(ctx, err)
+	}
+	return nil
 }

@@ -5,7 +5,7 @@ import (
 	"fmt"
 	"path"
 
-	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/install/guard"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/ssh"
 	"fleet.example/fleet/core/system/place"
@@ -48,6 +48,14 @@ flush .`})
 		return fmt.Errorf("cannot set the previous version on the machine: %w", err)
 	}
 	return nil
+}
+
+// noteReturn makes the agent warn that the machine has left a version which did not keep running (see guard.LastReturn).
+func (inst *installation) noteReturn(ctx context.Context, left, runs string) {
+	args := []string{inst.dirs.Data, guard.EndedReturn(left, runs), guard.ReturnLink}
+	if _, err := inst.remote.RunOK(ctx, false, ssh.Script{Args: args, Body: `cd "$1" && ln -sf "$2" "$3"`}); err != nil {
+		inst.env.Notef("cannot record that the version has failed: %v", err)
+	}
 }
 
 // setHeld records on the machine that a version must not be installed automatically. The
@@ -103,7 +111,7 @@ func (inst *installation) switchWithoutTrial(ctx context.Context, id string) err
 // running, because after a crash the former version takes over and may have sent that check.
 func (inst *installation) makeCurrent(ctx context.Context, id string) error {
 	if !inst.runsVersion(ctx, id) {
-		return fault.New(fault.Failure, "version_ended", "version %.12s started but did not keep running", id)
+		return errVersionEnded(id)
 	}
 	return inst.setCurrent(ctx, id)
 }

@@ -173,7 +173,7 @@ func capacity(c *wire.Capacity) *wire.Capacity {
 
 // answers filters the request kinds and features that an agent reports, and keeps those that this plane supports.
 func answers(reported []string) (known []string) {
-	for _, kind := range []string{wire.RequestLogs, wire.RequestProbe, wire.FeatureBatches, wire.FeaturePhases, wire.FeatureStayUp} {
+	for _, kind := range []string{wire.RequestLogs, wire.RequestProbe, wire.FeatureBatches, wire.FeaturePhases} {
 		if slices.Contains(reported, kind) {
 			known = append(known, kind)
 		}

@@ -22,6 +22,7 @@ package guard
 import (
 	"bytes"
 	_ "embed"
+	"fmt"
 	"os"
 	"path/filepath"
 	"strings"
@@ -72,11 +73,15 @@ func NoteExit(data string) { os.Remove(filepath.Join(data, startedLink)) }
 // script takes the crash of that version for one of the current version.
 func ForgetCrashes(data string) { os.Remove(filepath.Join(data, crashesLink)) }
 
-// Return is a change to the previous version that the script has made.
+// Return is a change to the previous version that the script or an update has made.
 type Return struct {
-	Damaged  bool   // the program was damaged; otherwise it kept crashing
+	Damaged  bool   // the program was damaged
+	Ended    bool   // the version ended during its update; if neither is true, it kept crashing
 	From, To string // the first digits of the content hashes of the versions
 }
+
+// EndedReturn returns the content of ReturnLink after an update has left a version that did not keep running.
+func EndedReturn(from, to string) string { return fmt.Sprintf("ended %.12s %.12s", from, to) }
 
 // LastReturn returns the change that led to the current version, or nil. It removes the record of a change that a
 // later update or rollback has outdated.
@@ -92,5 +97,5 @@ func LastReturn(data string) *Return {
 		os.Remove(link)
 		return nil
 	}
-	return &Return{Damaged: words[0] == "damaged", From: words[1], To: words[2]}
+	return &Return{Damaged: words[0] == "damaged", Ended: words[0] == "ended", From: words[1], To: words[2]}
 }

@@ -59,6 +59,7 @@ func Main(args []string, version string, stdout, stderr io.Writer) int {
 	f.StringVar(&o.signers, "artifact-signers", "", "`file` with the public keys that verify artifacts")
 	f.StringVar(&o.signedBy, "signed-by", "", "public `key` that replaces those of --artifact-signers")
 	f.BoolVar(&o.local.NoDowngrade, "no-downgrade", false, "refuse an older version")
+	f.DurationVar(&o.local.StayUp, "stay-up", 0, "how `long` the new version must keep running")
 	f.BoolVar(&o.acceptLostWork, "accept-lost-work", false, "uninstall even if workspaces and running sessions are lost")
 	if f.Parse(args) != nil || !filepath.IsAbs(o.local.Dirs.Data) || !filepath.IsAbs(o.local.Dirs.Runtime) {
 		fmt.Fprintln(stderr, "usage: maintain --data DIR --runtime DIR [FLAGS] update FILE | switch MANIFEST | rollback | refresh | start-command | check-uninstall | uninstall")
@@ -118,6 +119,9 @@ func (o options) run(ctx context.Context, action, file string) (*wire.Install, e
 }
 
 func (o options) update(ctx context.Context, open func(string, artifact.Signers) (*artifact.Artifact, error), file string) (*wire.Install, error) {
+	if o.local.StayUp < 0 || o.local.StayUp > install.MaxStayUp {
+		return nil, fault.Usagef("--stay-up must be between 0 and %s", install.MaxStayUp)
+	}
 	signers, err := artifact.LoadSigners(o.signers)
 	if o.signedBy != "" {
 		signers, err = artifact.ParseSigners([]byte(o.signedBy))

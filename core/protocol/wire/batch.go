@@ -26,9 +26,6 @@ const (
 // fields of Order for which Order.NeedsBatches returns true.
 const FeatureBatches = "batches"
 
-// FeatureStayUp is in CheckBody.Answers if `agentd update` knows --stay-up.
-const FeatureStayUp = "stay_up"
-
 // Pacing limits how quickly the plane hands out the orders of a batch. A field that is 0 sets no limit. The machines
 // do not know the pacing, so a plane that was taken over can ignore it.
 //
