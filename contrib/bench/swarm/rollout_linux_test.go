@@ -261,3 +261,35 @@ func BenchmarkSubmitBatch(b *testing.B) {
 		})
 	}
 }
+
+// BenchmarkPacedBatch measures fleet run with a command of one second, from the start of the program to its end. The
+// plane has the default interval, and SSH reaches no machine. The machines start within one second, so that their checks
+// come in bursts. The goal is one interval, plus the work and two seconds for each step.
+func BenchmarkPacedBatch(b *testing.B) {
+	const interval, work = 30 * time.Second, time.Second
+	for _, c := range []struct {
+		name               string
+		machines, replicas int
+		flags              []string
+	}{
+		{"200/file", 200, 0, []string{"--parallel", "10"}},
+		{"200/postgres", 200, 2, []string{"--parallel", "10"}},
+		{"12/canary", 12, 0, []string{"--canary", "1", "--parallel", "2"}},
+	} {
+		b.Run(c.name, func(b *testing.B) {
+			r := newRollout(b, c.machines, c.replicas, interval, func(context.Context, *Machine, *wire.Order) int {
+				time.Sleep(work)
+				return 0
+			})
+			before := r.swarm.Claims.Load()
+			for b.Loop() {
+				if out, err := r.fleetRun(append(c.flags, "--", "true")...).CombinedOutput(); err != nil {
+					b.Fatalf("%v: %s", err, out)
+				}
+			}
+			b.ReportMetric(0, "ns/op")
+			b.ReportMetric(b.Elapsed().Seconds()/float64(b.N), "s/batch")
+			b.ReportMetric(float64(r.swarm.Claims.Load()-before)/b.Elapsed().Seconds(), "claims/s")
+		})
+	}
+}

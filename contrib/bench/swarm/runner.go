@@ -65,14 +65,26 @@ func (s *Swarm) newRunner(ctx context.Context, m *Machine, loop *check.Loop) *or
 			if err != nil {
 				return nil, err
 			}
-			return agent.Orders{Client: plane.(*counted).Client, Credential: cred}, nil
+			return countedOrders{agent.Orders{Client: plane.(*counted).Client, Credential: cred}, s}, nil
 		},
 		Holds: func() string { return "" },
+		Check: loop.Kick,
 		Now:   time.Now,
 		Log:   hclog.NewNullLogger(),
 	}
 	r.Sessions = &sessions{ctx: ctx, swarm: s, machine: m, ended: r.SessionEnded}
 	return r
+}
+
+// countedOrders is the connection of one machine for orders. It also counts the claims.
+type countedOrders struct {
+	agent.Orders
+	swarm *Swarm
+}
+
+func (c countedOrders) ClaimOrder(ctx context.Context, claim wire.OrderClaim) (*wire.OrderOffer, error) {
+	c.swarm.Claims.Add(1)
+	return c.Orders.ClaimOrder(ctx, claim)
 }
 
 // sessions runs Orders.Run in place of commands. It implements order.Sessions.

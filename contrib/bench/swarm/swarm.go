@@ -44,6 +44,8 @@ type Swarm struct {
 	Answered, Failed atomic.Int64
 	// Doubled counts the orders that the plane offered again after it had accepted their result.
 	Doubled atomic.Int64
+	// Claims counts the requests for an order, if the swarm has Options.Orders.
+	Claims atomic.Int64
 
 	options   Options
 	checks    chan struct{} // contains one element for each running check
