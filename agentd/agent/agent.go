@@ -45,6 +45,7 @@ import (
 	"fleet.example/fleet/agentd/check"
 	"fleet.example/fleet/agentd/credential"
 	"fleet.example/fleet/agentd/facts"
+	"fleet.example/fleet/agentd/health"
 	"fleet.example/fleet/agentd/installation"
 	"fleet.example/fleet/agentd/latch"
 	"fleet.example/fleet/agentd/logfile"
@@ -111,6 +112,7 @@ type Agent struct {
 	probes      *readiness.Keeper
 	capacity    *capacity.Reader
 	facts       *facts.Reader
+	health      *health.Keeper
 	sessions    *session.Manager
 	workspaces  *workspace.Manager
 	orders      atomic.Pointer[order.Runner] // nil until the journal of orders has been opened
@@ -192,6 +194,7 @@ func (a *Agent) Run(ctx context.Context) (err error) {
 	var wg sync.WaitGroup
 	wg.Go(func() { a.capacity.Run(rctx) })
 	wg.Go(func() { a.probes.Run(rctx) })
+	wg.Go(func() { a.health.Serve(rctx) })
 	wg.Go(func() { a.answerProbes(rctx) })
 	wg.Go(func() { a.answerLogs(rctx) })
 	wg.Go(func() { a.serve(rctx) })
@@ -236,6 +239,7 @@ func (a *Agent) Run(ctx context.Context) (err error) {
 				a.probes.Soon() // each probe run tests whether the disk is writable again
 			}
 			a.capacity.Soon()
+			a.health.Look()
 			a.probes.Recheck()
 			latch.Stop(a.Dirs).Persist()
 			latch.Drain(a.Dirs).Persist()
@@ -382,6 +386,7 @@ func (a *Agent) setUp(ctx context.Context) error {
 	if err := os.Mkdir(a.facts.Dir, 0o700); err != nil && !errors.Is(err, fs.ErrExist) {
 		a.Log.Warn("cannot create the directory for facts", "error", err)
 	}
+	a.setUpHealth()
 	a.capacity = &capacity.Reader{Measure: a.measure, Crossed: func() { a.probes.Soon() }}
 	a.capacity.Init()
 	a.sessions = &session.Manager{Dir: filepath.Join(a.Dirs.Data, place.SessionsDir), Run: a.Dirs.Runtime,
@@ -407,7 +412,7 @@ func (a *Agent) setUp(ctx context.Context) error {
 
 // findings returns the blockers that agentd itself detects (R30).
 func (a *Agent) findings() []wire.Blocker {
-	out := a.fileBlockers()
+	out := append(a.fileBlockers(), a.health.Blockers()...)
 	add := func(code, severity, detail, remedy string) {
 		out = append(out, wire.Blocker{Code: code, Severity: severity, Detail: detail, Remedy: remedy})
 	}

@@ -91,7 +91,7 @@ func (a *Agent) dialForOrders() (order.Plane, error) {
 		c.Close()
 		return nil, errors.New("this connection does not support orders")
 	}
-	return plane.Orders{Client: client, Credential: cred}, nil
+	return withFacts{plane.Orders{Client: client, Credential: cred}, a}, nil
 }
 
 // pauseOrders suspends all requests about orders until the plane accepts another check.

@@ -80,7 +80,7 @@ func (a *Agent) answerProbes(ctx context.Context) {
 			return
 		}
 		ran[oldest], oldest = time.Now(), (oldest+1)%len(ran)
-		if a.probes.Now(ctx) == nil {
+		if a.probeNow(ctx) == nil {
 			a.probeRequests.echo.Store(&r.at)
 			a.checkSoon()
 		}

@@ -328,7 +328,7 @@ func (a *Agent) Draining() bool { return a.draining.Load() }
 // Probe runs the probes and waits for them. It then triggers a check to send the results to the plane.
 func (a *Agent) Probe(ctx context.Context) error {
 	defer a.checkSoon()
-	return a.probes.Now(ctx)
+	return a.probeNow(ctx)
 }
 
 // Reload rereads the credential files and the proxy setting, and then triggers a check.

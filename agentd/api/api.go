@@ -67,6 +67,7 @@ type Agent interface {
 	Drain(on bool) error
 	Draining() bool
 	Probe(ctx context.Context) error
+	HealthChecks() wire.HealthChecks
 	// PickUpOrders asks the plane for orders now. It returns the session of the named order, or "".
 	PickUpOrders(ctx context.Context, order string) (session string)
 	Reload()
@@ -162,6 +163,7 @@ var mintRoutes = []route{
 	{"POST", wire.PathRestart, noToken, (*Server).restart},
 	{"POST", wire.PathReload, noToken, (*Server).reload},
 	{"POST", wire.PathProbe, noToken, (*Server).probe},
+	{"GET", wire.PathHealthChecks, noToken, (*Server).healthChecks},
 }
 
 func (s *Server) mux(routes []route) http.Handler {

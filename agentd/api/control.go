@@ -111,6 +111,10 @@ func (s *Server) probe(w http.ResponseWriter, r *http.Request) error {
 	return s.answerStatus(w, s.Agent.Probe(ctx))
 }
 
+func (s *Server) healthChecks(w http.ResponseWriter, _ *http.Request) error {
+	return answer(w, s.Agent.HealthChecks())
+}
+
 // pickupWait is how long a client waits for its order to start (see wire.OrderPickup).
 const pickupWait = 5 * time.Second
 

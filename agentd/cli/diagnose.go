@@ -12,7 +12,7 @@ import (
 )
 
 func probeCommand() *command.Command {
-	return &command.Command{Name: "probe", Summary: "run the readiness probes now, and show the blockers",
+	return &command.Command{Name: "probe", Summary: "run the probes and health checks now, and show the blockers",
 		Help:  "The plane gets the result with the next check. The exit code is 0 even if the machine is blocked.",
 		Flags: command.JSONFlags(false), Run: inInstallation(probe)}
 }

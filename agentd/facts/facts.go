@@ -29,7 +29,8 @@ type Reader struct {
 	Dir string // the directory of the custom facts
 	Log hclog.Logger
 
-	last atomic.Pointer[map[string]string]
+	last       atomic.Pointer[map[string]string]
+	refreshing atomic.Bool // a Read that Fresh has started has not returned
 
 	mu      sync.Mutex // held during Read
 	boot    time.Time
@@ -42,6 +43,26 @@ func (r *Reader) Last() map[string]string {
 		return *facts
 	}
 	return nil
+}
+
+// Fresh collects and returns the facts. It returns nil if that takes longer than `limit`, or if an earlier call still
+// waits for the disk.
+func (r *Reader) Fresh(limit time.Duration) map[string]string {
+	if r.refreshing.Swap(true) {
+		return nil
+	}
+	done := make(chan struct{})
+	go func() { // nobody can wait for a disk that hangs; r.refreshing keeps this goroutine the only one
+		r.Read()
+		r.refreshing.Store(false)
+		close(done)
+	}()
+	select {
+	case <-done:
+		return r.Last()
+	case <-time.After(limit):
+		return nil
+	}
 }
 
 // Read collects the facts. It may block on disk I/O.

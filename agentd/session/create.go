@@ -91,9 +91,8 @@ func (m *Manager) create(ctx context.Context, req wire.SessionRequest, o Order) 
 	cfg.Tied = o.ID != ""
 	cfg.Cgroup = m.cgroupOf(id)
 	cfg.ID, cfg.Token = id, rec.Token
-	data := filepath.Dir(m.Dir)
-	cfg.Env = append(cfg.Env, "FLEET_SESSION="+id, "FLEET_AGENTD="+filepath.Join(data, place.CurrentLink, "agentd"),
-		"FLEET_FACTS="+filepath.Join(data, place.FactsDir))
+	cfg.Env = append(cfg.Env, "FLEET_SESSION="+id)
+	cfg.Env = append(cfg.Env, Variables(filepath.Dir(m.Dir))...)
 	if cfg.Dir, err = m.makeDir(rec); err != nil {
 		return "", err
 	}
@@ -263,5 +262,14 @@ func (m *Manager) startOn(ctx context.Context, h *sessionHost, config []byte, en
 		return errors.New("session host exited before it was ready")
 	default:
 		return fmt.Errorf("session host does not answer: %w", err)
+	}
+}
+
+// Variables returns the variables that name places in the data directory, as K=V.
+func Variables(data string) []string {
+	return []string{
+		"FLEET_AGENTD=" + filepath.Join(data, place.CurrentLink, "agentd"),
+		"FLEET_FACTS=" + filepath.Join(data, place.FactsDir),
+		"FLEET_CHECKS=" + filepath.Join(data, place.ChecksDir),
 	}
 }

@@ -54,3 +54,14 @@ func isKernelRelease(s string) bool {
 	_, err := netip.ParseAddr(s)
 	return err != nil && kernelRelease.MatchString(s)
 }
+
+// HearFacts stores the facts that came with the result of an order, and reports whether the row must be written. It
+// then forgets the digest of the last body, because the row no longer matches that body.
+func (r *Row) HearFacts(reported map[string]string) bool {
+	heard := facts(reported)
+	if heard == nil || maps.Equal(heard, r.Told.Facts) {
+		return false
+	}
+	r.Told.Facts, r.Told.Digest = heard, BodyDigest{}
+	return true
+}

@@ -52,3 +52,24 @@ func TestFactsSayWhatRunsWhere(t *testing.T) { // R18, R44
 	w.fails(2, "--fact is empty", "stop", "--fact", "")
 	w.fails(2, "not a condition", "ls", "--fact", "kernel")
 }
+
+func TestFactsArriveWithResult(t *testing.T) {
+	t.Parallel()
+	w := newWorld(t)
+	w.tolerateLateChecks()
+	w.install(w.host(lab.HostSpec{}), "dana", "shop")
+	w.must("fleet", "wait", "shop", "--for", "ready", "--timeout", longTimeout)
+	w.must("fleet", "label", "shop", "fleet.interval=10m") // no check brings the facts
+	w.poll("the long interval", func() error {
+		if m := w.show("shop"); m.IntervalS != 600 {
+			return fmt.Errorf("the interval is %g s", m.IntervalS)
+		}
+		return nil
+	})
+	for _, version := range []string{"1", "2"} {
+		w.must("fleet", "run", "shop", "--", "sh", "-c", `echo app=$0 >"$FLEET_FACTS/app"`, version)
+		if got := w.show("shop").Facts["app"]; got != version {
+			t.Errorf("after the order, the plane has version %q, want %s", got, version)
+		}
+	}
+}

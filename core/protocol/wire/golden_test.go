@@ -24,6 +24,7 @@ func TestDocumentsKeepTheirFields(t *testing.T) {
 		"install":           wire.Install{Schema: wire.SchemaInstall},
 		"log":               wire.Log{Schema: wire.SchemaLog},
 		"log-receipt":       wire.LogReceipt{},
+		"health-checks":     wire.HealthChecks{Schema: wire.SchemaHealthChecks},
 		"probed":            wire.Probed{Schema: wire.SchemaProbed},
 		"machine":           wire.Machine{Schema: wire.SchemaMachine},
 		"overview":          wire.Overview{Schema: wire.SchemaOverview},

@@ -295,7 +295,12 @@ type OrderReport struct {
 	Phase string `json:"phase,omitempty"`
 	// ShutdownPending means that the machine is shutting down, or will soon. It is set only with a result.
 	ShutdownPending bool `json:"shutdown_pending,omitempty"`
+	// Facts is as in CheckBody. It is set only with a result, and only up to MaxReportedFacts. Older planes ignore it.
+	Facts map[string]string `json:"facts,omitempty"`
 }
+
+// MaxReportedFacts is the longest JSON text of OrderReport.Facts, in bytes. Planes refuse a report of more than 8 KiB.
+const MaxReportedFacts = 7 << 10
 
 // OrderLease is the plane's response when a machine renews its claim on an order or reports the order's state.
 type OrderLease struct {

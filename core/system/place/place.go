@@ -90,6 +90,8 @@ const (
 	ServiceLogFile     = "log/service.log" // the agent's output, if the service manager keeps no log
 	FactsFile          = "facts.json"      // what agentd tells its probes
 	FactsDir           = "facts.d"         // files with K=V lines, which the machine reports to the plane
+	ChecksDir          = "checks.d"        // the machine's own health checks
+	FailingChecksFile  = "failing-checks"  // the names of the health checks that have a warning
 	HeldFile           = "held"            // names a failed or rolled-back version, which automatic updates skip
 	GuardFile          = "guard"           // the script that the service runs around agentd; see package guard
 	ListenFile         = "listen"          // the loopback address of the agent's API, if it has one

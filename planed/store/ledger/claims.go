@@ -280,6 +280,11 @@ func (s *Ledger) ReportOrder(ctx context.Context, req store.MachineRequest, id s
 				return out, err
 			}
 		}
+		if out.Changed && o.Ended() && report.Facts != nil {
+			if err := t.hearFacts(req.Machine, report.Facts); err != nil {
+				return out, err
+			}
+		}
 		// Repeat the announcement of a stop, because a planed without batches drops it when it changes the queue.
 		if out.Changed || o.Held() && o.Terms.Stop == wire.StopSent {
 			if err := s.requeue(t, req.Machine); err != nil {
@@ -297,6 +302,15 @@ func (s *Ledger) ReportOrder(ctx context.Context, req store.MachineRequest, id s
 		}
 		return out, nil
 	})
+}
+
+// hearFacts stores the facts that came with a result.
+func (t *tx) hearFacts(machine string, facts map[string]string) error {
+	r, err := t.Machine(machine)
+	if err == nil && r.HearFacts(facts) {
+		t.PutMachine(r)
+	}
+	return err
 }
 
 // applyReport writes what a report changes. An order that the machine gives back is cancelled if its batch is closed or

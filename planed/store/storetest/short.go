@@ -35,3 +35,20 @@ func shortChecks(t *testing.T, f Fixture) { // R45
 		t.Errorf("the last check was at %s, want %s; the digest is %x, want %x", r.LastCheck, accepted, r.Told.Digest, stored)
 	}
 }
+
+func resultBringsFacts(t *testing.T, f Fixture) { // R18, R45
+	r := newRollout(t, f, 1, wire.Pacing{})
+	b := r.boxes[0]
+	b.Body.Facts = map[string]string{"till": "1"}
+	b.send(t, r.s, b.Secret, r.now)
+	r.single(b, "deploy", Owner, nil)
+	r.gets(b, "deploy")
+	r.report(b, "deploy", &wire.OrderReport{State: wire.OrderDone, Exit: new(0), Facts: map[string]string{"till": "2", "peer": "192.0.2.7"}})
+	if got := row(t, r.s, b.ID).Told.Facts; got["till"] != "2" || got["peer"] != "[address]" {
+		t.Errorf("after the result, the facts are %v", got)
+	}
+	b.send(t, r.s, b.Secret, r.now.Add(time.Minute)) // the same body as before, as after a change that was taken back
+	if got := row(t, r.s, b.ID).Told.Facts; got["till"] != "1" {
+		t.Errorf("after the next check, the facts are %v", got)
+	}
+}

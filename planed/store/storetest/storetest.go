@@ -50,6 +50,7 @@ func Run(t *testing.T, fresh func(t *testing.T) Fixture) {
 		{"LateCheckChangesNothing", sequence},
 		{"PresenceFollowsOwnInterval", ownInterval},
 		{"ShortCheckCountsOnlyWithStoredBody", shortChecks},
+		{"ResultBringsFacts", resultBringsFacts},
 		{"OnlyOwnersChangeMachine", ownership},
 		{"FirstUseOfNextSecretPromotesIt", rotation},
 		{"MachineMovesToMutualTLSAndBack", credentialKinds},

@@ -1,0 +1,57 @@
+package agent
+
+import (
+	"context"
+	"errors"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"time"
+
+	"fleet.example/fleet/agentd/health"
+	"fleet.example/fleet/agentd/login"
+	"fleet.example/fleet/agentd/session"
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/system/place"
+)
+
+// healthWait is how long a person who asks for the probes waits for the health checks.
+const healthWait = 10 * time.Second
+
+func (a *Agent) setUpHealth() {
+	a.health = &health.Keeper{
+		Dir:    filepath.Join(a.Dirs.Data, place.ChecksDir),
+		Note:   filepath.Join(a.Dirs.Data, place.FailingChecksFile),
+		Run:    a.runHealthCheck,
+		Paused: a.latched.Load,
+		Changed: func() {
+			a.probes.Recheck()
+			a.checkSoon() // Recheck compares only codes, and all checks have the same
+		},
+		Log: a.Log,
+	}
+	if err := os.Mkdir(a.health.Dir, 0o700); err != nil && !errors.Is(err, fs.ErrExist) {
+		a.Log.Warn("cannot create the directory for health checks", "error", err)
+	}
+	a.health.Init()
+}
+
+// runHealthCheck runs a check with the variables that an order gets.
+func (a *Agent) runHealthCheck(ctx context.Context, path string) health.Outcome {
+	kept, _ := login.Kept(a.Dirs.Data) // orders log this error
+	env := login.Environ(login.With(ctx, kept), a.Account.Environ(a.Getenv))
+	return health.Execute(ctx, path, "/", append(env, session.Variables(a.Dirs.Data)...))
+}
+
+// probeNow runs the health checks and the probes, and waits for them.
+func (a *Agent) probeNow(ctx context.Context) error {
+	limited, cancel := context.WithTimeout(ctx, healthWait)
+	defer cancel()
+	a.health.Now(limited)
+	return a.probes.Now(ctx)
+}
+
+// HealthChecks implements api.Agent.
+func (a *Agent) HealthChecks() wire.HealthChecks {
+	return wire.HealthChecks{Schema: wire.SchemaHealthChecks, Dir: a.health.Dir, Checks: a.health.Results()}
+}

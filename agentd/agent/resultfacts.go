@@ -1,0 +1,32 @@
+package agent
+
+import (
+	"context"
+	"encoding/json"
+	"time"
+
+	"fleet.example/fleet/agentd/order"
+	"fleet.example/fleet/core/protocol/wire"
+)
+
+// factsWait is how long a result waits for the facts.
+const factsWait = 2 * time.Second
+
+// withFacts is a connection that adds the machine's facts to the result of each order, so that a person who has seen the
+// result also sees what the order has changed.
+type withFacts struct {
+	order.Plane
+	agent *Agent
+}
+
+// ReportOrder implements order.Plane.
+func (p withFacts) ReportOrder(ctx context.Context, id string, r wire.OrderReport) (*wire.OrderLease, error) {
+	if r.State == wire.OrderDone || r.State == wire.OrderInterrupted {
+		r.Facts = p.agent.facts.Fresh(factsWait)
+		if text, _ := json.Marshal(r.Facts); len(text) > wire.MaxReportedFacts {
+			r.Facts = nil
+			p.agent.checkSoon()
+		}
+	}
+	return p.Plane.ReportOrder(ctx, id, r)
+}

@@ -1,0 +1,50 @@
+package cli
+
+import (
+	"context"
+	"fmt"
+	"strings"
+	"time"
+
+	"fleet.example/fleet/core/command"
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/system/place"
+)
+
+func healthCommand() *command.Command {
+	return &command.Command{Name: "health", Summary: "show the last result and output of each health check",
+		Help: `A health check is an executable in the directory $FLEET_CHECKS. The agent runs it every minute, and
+agentd probe runs it now. The exit code is 0 even if a check fails.`,
+		Flags: command.JSONFlags(false), Run: inInstallation(showHealth)}
+}
+
+func showHealth(ctx context.Context, c *command.Call, d place.Dirs) error {
+	var doc wire.HealthChecks
+	err := newLocal(d.Runtime).call(ctx, "GET", wire.PathHealthChecks, nil, &doc)
+	return c.Show(doc, err, func() error {
+		if len(doc.Checks) == 0 {
+			c.Notef("the agent has found no health checks in %s", doc.Dir)
+		}
+		for _, check := range doc.Checks {
+			c.Stdout.Printf("%s: %s\n", check.Name, healthWords(check))
+			for line := range strings.Lines(check.Output) {
+				c.Stdout.Printf("  %s\n", strings.TrimRight(line, "\r\n"))
+			}
+		}
+		return nil
+	})
+}
+
+func healthWords(check wire.HealthCheck) string {
+	words := check.State
+	if check.At != nil {
+		words += fmt.Sprintf(" %v ago", time.Since(check.At.Time).Round(time.Second))
+	}
+	if check.Failures > 1 {
+		words += fmt.Sprintf(", %d failures in a row", check.Failures)
+	}
+	if check.Reason != "" {
+		words += " (" + check.Reason + ")"
+	}
+	return words
+}

@@ -1,0 +1,61 @@
+package health
+
+import (
+	"fmt"
+	"io"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"syscall"
+)
+
+// maxFiles limits the entries of the directory, including those that are no checks.
+const maxFiles = 256
+
+// file is an entry of the directory.
+type file struct {
+	name    string
+	skipped string // why it is no check, or ""
+}
+
+// list returns the entries of dir, sorted by name. A link to nothing is a check, so that it fails when somebody removes
+// the program behind it.
+func list(dir string) ([]file, error) {
+	d, err := os.OpenFile(dir, os.O_RDONLY|syscall.O_DIRECTORY, 0)
+	if err != nil {
+		return nil, err
+	}
+	defer d.Close()
+	names, err := d.Readdirnames(maxFiles + 1)
+	if err != nil && err != io.EOF {
+		return nil, err
+	}
+	if len(names) > maxFiles {
+		return nil, fmt.Errorf("%s has more than %d files", dir, maxFiles)
+	}
+	slices.Sort(names)
+	var files []file
+	for _, name := range names {
+		if !strings.HasPrefix(name, ".") {
+			files = append(files, file{name, whySkipped(dir, name)})
+		}
+	}
+	return files, nil
+}
+
+func whySkipped(dir, name string) string {
+	if strings.HasSuffix(name, "~") || strings.HasPrefix(name, "#") || slices.Contains([]string{".bak", ".old", ".orig"}, filepath.Ext(name)) {
+		return "its name is that of a backup"
+	}
+	info, err := os.Stat(filepath.Join(dir, name))
+	switch {
+	case err != nil:
+		return ""
+	case !info.Mode().IsRegular():
+		return "it is not a regular file"
+	case info.Mode()&0o111 == 0:
+		return "it is not executable"
+	}
+	return ""
+}

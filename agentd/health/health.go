@@ -1,0 +1,296 @@
+// Package health runs the machine's own health checks: the executables in one directory, with the exit codes of Nagios
+// plugins. It must not know the plane or the orders.
+//
+// The invariants:
+//  1. Blockers and Results read only memory, so a check or a disk that hangs delays nothing else (R17).
+//  2. A blocker has the name of the file, and nothing that the check has printed (R39).
+//  3. A file has at most one process. If that process cannot be ended, each further turn counts as a failure.
+//  4. A warning ends only when its check passes or is removed. The names of the failing checks are on the disk, so that a
+//     restart of agentd does not report a recovery. That file is written only when the names change.
+package health
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io/fs"
+	"maps"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/hashicorp/go-hclog"
+
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/system/durable"
+)
+
+const (
+	every = time.Minute
+	// failuresToWarn is how many failures in a row cause the warning.
+	failuresToWarn = 3
+	// stagger is how long a check runs alone before the next one starts beside it.
+	stagger     = time.Second
+	maxChecks   = 32
+	maxNoteSize = 64 << 10
+)
+
+const remedy = `to see its last output, run: fleet run MACHINE -- sh -c '"$FLEET_AGENTD" health'`
+
+// Keeper runs the checks and keeps their results. It is safe for concurrent use.
+type Keeper struct {
+	Dir  string // the directory of the checks
+	Note string // the file with the names of the failing checks
+	// Run runs one check. After the context has ended, it should return soon.
+	Run func(ctx context.Context, path string) Outcome
+	// Paused reports whether no check may start. Changed is called when the result of Blockers has changed.
+	Paused  func() bool
+	Changed func()
+	Log     hclog.Logger
+
+	look chan struct{}
+	now  chan chan struct{}
+
+	mu      sync.Mutex
+	results map[string]wire.HealthCheck // by name
+	running map[string]bool
+	problem string // why the directory is not run as a whole, or ""
+
+	telling sync.Mutex     // held during tell
+	told    []wire.Blocker // the blockers at the last call of Changed
+	noted   []string       // the names in the file Note
+}
+
+// Init reads which checks were failing when agentd last ran. It must be called before any other method.
+func (k *Keeper) Init() {
+	k.look = make(chan struct{}, 1)
+	k.now = make(chan chan struct{})
+	k.results = map[string]wire.HealthCheck{}
+	k.running = map[string]bool{}
+	text, err := durable.ReadPrivate(k.Note, maxNoteSize)
+	if err != nil || json.Unmarshal(text, &k.noted) != nil { // without the file, the warnings take three minutes to return
+		return
+	}
+	for _, name := range k.noted[:min(len(k.noted), maxChecks)] {
+		k.results[name] = wire.HealthCheck{Name: name, State: wire.HealthPending, Failures: failuresToWarn}
+	}
+	k.told = k.Blockers()
+}
+
+// Serve runs the checks every minute, until the context ends. While there are none, it has no timer, and reads the
+// directory only after a call of Look or Now.
+func (k *Keeper) Serve(ctx context.Context) {
+	var asked chan struct{}
+	for ctx.Err() == nil {
+		next, look := time.After(every), k.look
+		if k.round(ctx) {
+			look = nil
+		} else {
+			next = nil
+		}
+		if asked != nil {
+			close(asked)
+			asked = nil
+		}
+		select {
+		case <-ctx.Done():
+		case <-next:
+		case <-look:
+		case asked = <-k.now:
+		}
+	}
+}
+
+// Look makes a Keeper without checks read its directory. It does not wait.
+func (k *Keeper) Look() {
+	select {
+	case k.look <- struct{}{}:
+	default:
+	}
+}
+
+// Now runs all checks, and waits until they have ended or the context ends.
+func (k *Keeper) Now(ctx context.Context) {
+	done := make(chan struct{})
+	select {
+	case k.now <- done:
+	case <-ctx.Done():
+	}
+	select {
+	case <-done:
+	case <-ctx.Done():
+	}
+}
+
+// round runs each check once, and reports whether there are any.
+func (k *Keeper) round(ctx context.Context) bool {
+	if k.Paused() {
+		return false
+	}
+	files, err := list(k.Dir)
+	if err != nil && !errors.Is(err, fs.ErrNotExist) {
+		k.cannotList(err)
+		return false
+	}
+	names := k.adopt(files)
+	k.tell()
+	var all sync.WaitGroup
+	for _, name := range names {
+		ended := make(chan struct{})
+		all.Go(func() {
+			defer close(ended)
+			outcome := k.turn(ctx, name)
+			if ctx.Err() == nil {
+				k.record(name, outcome)
+				k.tell()
+			}
+		})
+		select {
+		case <-ended:
+		case <-time.After(stagger):
+		}
+	}
+	all.Wait()
+	return len(names) > 0
+}
+
+// cannotList keeps the results, because nothing says that the checks have been removed.
+func (k *Keeper) cannotList(err error) {
+	k.mu.Lock()
+	k.problem = "cannot run the health checks: " + err.Error()
+	k.mu.Unlock()
+	k.tell()
+}
+
+// adopt makes the results match the files, and returns the names of the checks to run.
+func (k *Keeper) adopt(files []file) (names []string) {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	before := k.results
+	k.results, k.problem = map[string]wire.HealthCheck{}, ""
+	for _, f := range files {
+		if f.skipped == "" && len(names) == maxChecks {
+			f.skipped = fmt.Sprintf("only the first %d checks run", maxChecks)
+			k.problem = "there are too many health checks; " + f.skipped
+		}
+		result, known := before[f.name]
+		switch {
+		case f.skipped != "":
+			k.results[f.name] = wire.HealthCheck{Name: f.name, State: wire.HealthSkipped, Reason: f.skipped}
+			continue
+		case !known || result.State == wire.HealthSkipped:
+			result = wire.HealthCheck{Name: f.name, State: wire.HealthPending}
+		}
+		k.results[f.name] = result
+		names = append(names, f.name)
+	}
+	return names
+}
+
+// turn runs one check within its time limit.
+func (k *Keeper) turn(ctx context.Context, name string) Outcome {
+	stuck := Outcome{State: wire.HealthUnknown, Reason: "it has passed its time limit, and cannot be ended"}
+	if ctx.Err() != nil || k.setRunning(name, true) {
+		return stuck
+	}
+	ctx, cancel := context.WithTimeout(ctx, timeLimit)
+	defer cancel()
+	outcome := make(chan Outcome, 1)
+	go func() { // nobody can wait for this goroutine if its process hangs in the kernel; k.running keeps it the only one
+		o := k.Run(ctx, k.Dir+"/"+name)
+		k.setRunning(name, false)
+		outcome <- o
+	}()
+	select {
+	case o := <-outcome:
+		return o
+	case <-ctx.Done():
+	}
+	select {
+	case o := <-outcome:
+		return o
+	case <-time.After(2 * killAfter):
+		return stuck
+	}
+}
+
+func (k *Keeper) setRunning(name string, running bool) (was bool) {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	was = k.running[name]
+	if running {
+		k.running[name] = true
+	} else {
+		delete(k.running, name)
+	}
+	return was
+}
+
+func (k *Keeper) record(name string, o Outcome) {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	result := wire.HealthCheck{Name: name, State: o.State, Reason: o.Reason, Output: o.Output, At: wire.TimeOf(time.Now())}
+	if o.State != wire.HealthOK {
+		result.Failures = k.results[name].Failures + 1
+	}
+	k.results[name] = result
+}
+
+// tell passes on a change of the blockers, and saves the names of the failing checks.
+func (k *Keeper) tell() {
+	k.telling.Lock()
+	defer k.telling.Unlock()
+	if blockers := k.Blockers(); !slices.Equal(blockers, k.told) {
+		k.told = blockers
+		k.Log.Info("the warnings of the health checks have changed", "warnings", len(blockers))
+		k.Changed()
+	}
+	failing := k.failing()
+	if slices.Equal(failing, k.noted) {
+		return
+	}
+	text, _ := json.Marshal(failing)
+	if durable.WriteFile(k.Note, text, 0o600) == nil { // other blockers report a disk that cannot be written
+		k.noted = failing
+	}
+}
+
+// failing returns the sorted names of the checks that have a warning.
+func (k *Keeper) failing() []string {
+	names := []string{}
+	for _, result := range k.Results() {
+		if result.Failures >= failuresToWarn {
+			names = append(names, result.Name)
+		}
+	}
+	return names
+}
+
+// Results returns the last result of each file, sorted by name.
+func (k *Keeper) Results() []wire.HealthCheck {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	results := []wire.HealthCheck{}
+	for _, name := range slices.Sorted(maps.Keys(k.results)) {
+		results = append(results, k.results[name])
+	}
+	return results
+}
+
+// Blockers returns a warning for each failing check. Its text stays the same while the check fails, so that the plane
+// has nothing to write.
+func (k *Keeper) Blockers() (blockers []wire.Blocker) {
+	warn := func(detail, remedy string) {
+		blockers = append(blockers, wire.Blocker{Code: wire.CodeHealthFailing, Severity: wire.SeverityWarn, Detail: detail, Remedy: remedy})
+	}
+	for _, name := range k.failing() {
+		warn("the health check "+name+" fails", remedy)
+	}
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	if k.problem != "" {
+		warn(k.problem, fmt.Sprintf("make $FLEET_CHECKS a readable directory with at most %d checks", maxChecks))
+	}
+	return blockers
+}

@@ -1,0 +1,184 @@
+package health
+
+import (
+	"context"
+	"fmt"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/hashicorp/go-hclog"
+
+	"fleet.example/fleet/core/protocol/wire"
+)
+
+// machine has checks whose content is their state, or "slow" or "stuck".
+type machine struct {
+	*Keeper
+	t             *testing.T
+	runs, changes atomic.Int64
+	paused        atomic.Bool
+	unstick       chan struct{}
+	stop          func()
+}
+
+func newMachine(t *testing.T, checks ...string) *machine {
+	m := &machine{t: t, unstick: make(chan struct{}), Keeper: &Keeper{Dir: t.TempDir(), Note: t.TempDir() + "/note"}}
+	t.Cleanup(func() { close(m.unstick) })
+	for _, check := range checks {
+		name, content, _ := strings.Cut(check, "=")
+		m.write(name, content)
+	}
+	m.start()
+	return m
+}
+
+func (m *machine) start() {
+	m.Keeper = &Keeper{Dir: m.Dir, Note: m.Note, Run: m.run, Paused: m.paused.Load, Changed: func() { m.changes.Add(1) }, Log: hclog.NewNullLogger()}
+	m.Init()
+	ctx, cancel := context.WithCancel(m.t.Context())
+	var serving sync.WaitGroup
+	serving.Go(func() { m.Serve(ctx) })
+	m.stop = func() {
+		cancel()
+		serving.Wait()
+	}
+	m.t.Cleanup(m.stop)
+	synctest.Wait()
+}
+
+func (m *machine) run(ctx context.Context, path string) Outcome {
+	m.runs.Add(1)
+	content, _ := os.ReadFile(path)
+	switch string(content) {
+	case "slow":
+		<-ctx.Done()
+	case "stuck":
+		<-m.unstick
+	}
+	return Outcome{State: string(content), Output: "confidential"}
+}
+
+func (m *machine) write(name, content string) {
+	if err := os.WriteFile(filepath.Join(m.Dir, name), []byte(content), 0o700); err != nil {
+		m.t.Fatal(err)
+	}
+}
+
+// after lets time pass, and checks which files have a warning then.
+func (m *machine) after(d time.Duration, failing ...string) {
+	m.t.Helper()
+	time.Sleep(d)
+	synctest.Wait()
+	var want []wire.Blocker
+	for _, name := range failing {
+		want = append(want, wire.Blocker{Code: "health_failing", Severity: "warn", Detail: "the health check " + name + " fails", Remedy: remedy})
+	}
+	if got := m.Blockers(); !slices.Equal(got, want) {
+		m.t.Errorf("want warnings for %q, got %+v", failing, got)
+	}
+}
+
+func TestThirdFailureInARowWarnsAndFirstSuccessRecovers(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		m := newMachine(t, "disk=ok", "till=critical")
+		m.after(time.Minute)
+		m.write("till", "ok")
+		m.after(time.Minute)
+		m.write("till", "warning")
+		m.after(2 * time.Minute)
+		m.write("till", "unknown")
+		m.after(time.Minute, "till")
+		m.after(time.Hour, "till")
+		m.write("till", "ok")
+		m.after(time.Minute)
+		if runs, changes := m.runs.Load(), m.changes.Load(); runs != 2*67 || changes != 2 {
+			t.Errorf("%d runs and %d changes", runs, changes)
+		}
+	})
+}
+
+func TestRestartReportsNoRecovery(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		m := newMachine(t, "a=critical", "b=critical")
+		m.after(2*time.Minute, "a", "b")
+		m.stop()
+		m.write("a", "slow")
+		m.start()
+		m.after(0, "a", "b")
+		os.Remove(m.Dir + "/b")
+		m.after(2*time.Minute, "a")
+		m.stop()
+		os.WriteFile(m.Note, []byte(`["a`), 0o600)
+		m.start()
+		m.after(0)
+	})
+}
+
+func TestHangingChecksDelayNoOtherAndDoNotPileUp(t *testing.T) { // R17
+	synctest.Test(t, func(t *testing.T) {
+		m := newMachine(t, "a=stuck", "b=slow", "c=critical")
+		m.after(2*time.Minute+2*stagger, "a", "c")
+		m.after(timeLimit, "a", "b", "c")
+		if runs := m.runs.Load(); runs != 1+3+3 {
+			t.Errorf("%d runs", runs)
+		}
+	})
+}
+
+func TestMachineWithoutChecksWaitsForLook(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		m := newMachine(t)
+		m.write("till", "critical")
+		m.after(time.Hour)
+		if _, err := os.Stat(m.Note); m.runs.Load() > 0 || err == nil {
+			t.Error("the keeper has worked by itself")
+		}
+		m.Look()
+		m.after(0)
+		m.Look() // this must not shorten the minute
+		m.after(time.Minute)
+		m.Now(t.Context())
+		m.after(0, "till")
+		m.paused.Store(true)
+		m.after(time.Hour, "till")
+		if runs := m.runs.Load(); runs != 3 {
+			t.Errorf("%d runs", runs)
+		}
+	})
+}
+
+func TestOtherFilesAreSkippedWithAReason(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		m := newMachine(t, ".hidden=critical", "till~=critical", "till.bak=critical", "plain=critical")
+		os.Chmod(m.Dir+"/plain", 0o600)
+		os.Mkdir(m.Dir+"/lib", 0o700)
+		os.Symlink("/nonexistent", m.Dir+"/gone")
+		m.after(3*time.Minute, "gone")
+		results := m.Results()
+		for _, r := range results[1:] {
+			if r.State != wire.HealthSkipped || r.Reason == "" || len(results) != 5 {
+				t.Errorf("%+v among %d files", r, len(results))
+			}
+		}
+	})
+}
+
+func TestTooManyChecksCauseAWarning(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var checks []string
+		for i := range maxChecks + 1 {
+			checks = append(checks, fmt.Sprint(i, "=ok"))
+		}
+		m := newMachine(t, checks...)
+		if b := m.Blockers(); len(b) != 1 || !strings.Contains(b[0].Detail, "too many") || m.runs.Load() != maxChecks {
+			t.Errorf("%d runs, and %+v", m.runs.Load(), b)
+		}
+	})
+}

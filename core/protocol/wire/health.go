@@ -1,0 +1,34 @@
+package wire
+
+// PathHealthChecks returns HealthChecks (GET). The agent serves it on mint.sock.
+const PathHealthChecks = "/v1/health-checks"
+
+// SchemaHealthChecks is the schema of HealthChecks.
+const SchemaHealthChecks = "fleet.health-checks/v1"
+
+// HealthChecks has the last results of a machine's own health checks. The plane never gets it.
+type HealthChecks struct {
+	Schema string        `json:"schema"`
+	Dir    string        `json:"dir"`    // the value of $FLEET_CHECKS
+	Checks []HealthCheck `json:"checks"` // sorted by name
+}
+
+// HealthCheck is the last result of one file.
+type HealthCheck struct {
+	Name     string `json:"name"`
+	State    string `json:"state"`
+	Reason   string `json:"reason,omitempty"` // why the file has no exit code of a Nagios plugin
+	Failures int    `json:"failures"`         // how many runs in a row were not HealthOK
+	At       *Time  `json:"at"`               // null if the file has not run since agentd started
+	Output   string `json:"output"`           // the beginning of standard output and standard error
+}
+
+// Values of HealthCheck.State. The first four stand for the exit codes 0 to 3.
+const (
+	HealthOK       = "ok"
+	HealthWarning  = "warning"
+	HealthCritical = "critical"
+	HealthUnknown  = "unknown"
+	HealthPending  = "pending" // it has not run yet
+	HealthSkipped  = "skipped" // the file is no check
+)
