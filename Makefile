@@ -41,7 +41,7 @@ help: ## list the targets
 
 build: $(SIGN_KEY) ## build the programs for this machine into bin/
 	@mkdir -p $(BIN) .cache/new
-	$(BUILD) -o .cache/new/ ./cmd/fleet ./cmd/fleet-front ./cmd/planed ./cmd/depotd ./cmd/fleet-plugins
+	$(BUILD) -o .cache/new/ ./cmd/fleet ./cmd/planed ./cmd/depotd ./cmd/fleet-plugins
 	$(BUILD) $(SIGNER) -o .cache/new/ ./cmd/fleet-host
 	@mv -f .cache/new/fleet-* .cache/new/planed .cache/new/depotd $(BIN)/
 	@mv -f .cache/new/fleet $(BIN)/
@@ -73,7 +73,7 @@ OTHER_CLIS = $(filter-out $(shell $(GO) env GOHOSTOS)-$(shell $(GO) env GOHOSTAR
 
 cli-%: build
 	@mkdir -p $(CROSS)/cli-$*
-	$(FOR_PERSON) ./cmd/fleet ./cmd/fleet-front ./cmd/fleet-plugins
+	$(FOR_PERSON) ./cmd/fleet ./cmd/fleet-plugins
 	$(FOR_PERSON) $(SIGNER) ./cmd/fleet-host
 	$(BIN)/fleet-plugins lock $(CROSS)/cli-$*
 

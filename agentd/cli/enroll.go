@@ -71,7 +71,7 @@ older agent is installed, the command updates it, as agentd update does.`,
 		Flags: command.JSONFlags(true).With(opts.proxy.Flags()...).With(
 			command.String(&opts.plane, "plane", "", "the plane's `URL`"),
 			command.String(&opts.caPin, "ca-pin", "", "`sha256:HEX` of the plane's root key, as printed by planed init"),
-			command.String(&opts.artifactSigners, "artifact-signers", "", "`FILE` with the public keys that verify artifacts").WasSet(&opts.artifactSignersSet),
+			command.String(&opts.artifactSigners, "artifact-signers", "", "`FILE` with the public keys that verify artifacts").SetAnywhere(&opts.artifactSignersSet),
 			command.String(&opts.signers, "signers", "", "`FILE` with the public keys that verify orders and changes to the plane's URL or trust roots"),
 			command.String(&opts.initialSigners, "initial-signers", "", "like --signers, but `FILE` is used only if the machine is not admitted yet and --signers is not given"),
 			command.String(&opts.gateTokenFile, "gate-token-file", "", "private `FILE` with the gate token, if the plane requires one"),

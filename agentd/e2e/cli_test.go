@@ -9,17 +9,22 @@ import (
 	"os"
 	"os/user"
 	"path/filepath"
+	"slices"
 	"strings"
 	"sync"
 	"syscall"
 	"testing"
 
-	"fleet.example/fleet/core/cli/agentcmd"
-	"fleet.example/fleet/core/cli/reach"
+	"fleet.example/fleet/core/cli/agent"
+	"fleet.example/fleet/core/cli/file"
+	"fleet.example/fleet/core/cli/session"
+	"fleet.example/fleet/core/cli/workspace"
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/workstation/env"
 	"fleet.example/fleet/core/workstation/fanout"
+	"fleet.example/fleet/core/workstation/reach"
 )
 
 // fleet runs a data path command of the CLI against this machine's sockets.
@@ -47,7 +52,9 @@ func (m *machine) fleetTo(out io.Writer, to reach.Target, stdin string, args ...
 
 // fleetApp returns the CLI with only the data path commands.
 func (m *machine) fleetApp(to reach.Target) *command.App {
-	return &command.App{Name: "fleet", Summary: "x", Version: "1", Commands: agentcmd.Commands(reachOver(to))}
+	via := reachOver(to)
+	commands := slices.Concat(agent.Commands(env.Build{}, via), file.Commands(via), session.Commands(via), []*command.Command{workspace.Command(via)})
+	return &command.App{Name: "fleet", Summary: "x", Version: "1", Commands: commands}
 }
 
 // reachOver connects to the target, whatever machine is named.
@@ -243,7 +250,7 @@ func TestRestartStopAndStartCommands(t *testing.T) { // R29
 	}
 	m.start()
 	p.Await(t, "a check", isCheck)
-	restart := agentcmd.Restart(reachOver(cliTarget{m}))
+	restart := agent.Restart(reachOver(cliTarget{m}))
 	quiet := &command.Call{Stdout: command.NewText(io.Discard), Stderr: command.NewText(io.Discard)}
 	if outcome, err := restart(ctx(t), fanout.Alone(quiet, fanout.Machine{ID: "m_x"})); err != nil || outcome.Words != "running" {
 		t.Fatal(outcome, err)

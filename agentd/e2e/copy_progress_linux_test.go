@@ -12,10 +12,10 @@ import (
 
 	"github.com/creack/pty"
 
-	"fleet.example/fleet/core/cli/agentcmd"
-	"fleet.example/fleet/core/cli/reach"
+	"fleet.example/fleet/core/cli/file"
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/workstation/fanout"
+	"fleet.example/fleet/core/workstation/reach"
 )
 
 // On a terminal, fleet shows the progress of a copy, with the total size for a single file,
@@ -45,7 +45,7 @@ func TestCopyShowsProgressOnTerminal(t *testing.T) {
 		var drawn sync.WaitGroup
 		drawn.Go(func() { io.Copy(&shown, outer) }) // this goroutine ends when the terminal is closed
 		dialer := &pausingDialer{cliTarget: cliTarget{m}, left: 4 << 20, paused: make(chan struct{}), resume: make(chan struct{})}
-		app := &command.App{Name: "fleet", Summary: "x", Version: "1", Commands: agentcmd.Commands(reach.Reach{
+		app := &command.App{Name: "fleet", Summary: "x", Version: "1", Commands: file.Commands(reach.Reach{
 			Find: func(_ context.Context, _ *command.Call, word string) (fanout.Machine, error) {
 				return fanout.Machine{ID: "m_x", Name: word}, nil
 			},

@@ -1,11 +1,15 @@
-// Command fleet-host runs the fleet commands that need SSH or plugins.
+// Command fleet-host runs every command of fleet, and the process that shares SSH connections. The small launcher
+// "fleet" starts it.
 package main
 
 import (
 	"os"
+	"time"
 
-	"fleet.example/fleet/core/cli/host"
+	"fleet.example/fleet/core/cli"
 	"fleet.example/fleet/core/command"
+	"fleet.example/fleet/core/system/single"
+	"fleet.example/fleet/core/workstation/env"
 )
 
 // version and artifactSigner are set by the build.
@@ -15,5 +19,11 @@ var (
 )
 
 func main() {
-	os.Exit(host.Main(os.Args, command.OS(), host.Build{Version: version, ArtifactSigner: artifactSigner}))
+	widen := time.AfterFunc(20*time.Millisecond, single.Widen)
+	std := command.OS()
+	std.Typing = func() { // with more processors, each keystroke would wake a second thread
+		widen.Stop()
+		single.Narrow()
+	}
+	os.Exit(cli.Main(os.Args, std, env.Build{Version: version, ArtifactSigner: artifactSigner}))
 }

@@ -1,5 +1,5 @@
 // Command fleet manages machines that accept no inbound connections. This program is a small launcher. It
-// passes the command line to a running fleet-host if possible, and otherwise execs fleet-front.
+// passes the command line to the running mux if possible, and otherwise execs fleet-host.
 package main
 
 import (

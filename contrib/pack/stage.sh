@@ -26,7 +26,7 @@ case $package in
 fleet)
   program=fleet
   programs=${PROGRAMS:-$bin}
-  put 755 lib/fleet "$programs/fleet" "$programs/fleet-front" "$programs/fleet-host" "$programs/fleet-plugins"
+  put 755 lib/fleet "$programs/fleet" "$programs/fleet-host" "$programs/fleet-plugins"
   put 644 lib/fleet "$programs/plugins.lock"
   for link in "$programs"/fleet-*; do
     if [ "$(readlink "$link")" = fleet-plugins ]; then ln -s fleet-plugins "$dir/lib/fleet/${link##*/}"; fi

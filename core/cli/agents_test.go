@@ -9,20 +9,24 @@ import (
 	"net"
 	"net/http"
 	"net/http/httptest"
+	"slices"
 	"strings"
 	"sync"
 	"testing"
 	"time"
 
-	"fleet.example/fleet/core/cli/agentcmd"
+	"fleet.example/fleet/core/cli/agent"
 	"fleet.example/fleet/core/cli/clitest"
-	"fleet.example/fleet/core/cli/reach"
+	"fleet.example/fleet/core/cli/file"
+	"fleet.example/fleet/core/cli/session"
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/secret"
+	"fleet.example/fleet/core/workstation/env"
 	"fleet.example/fleet/core/workstation/fanout"
 	"fleet.example/fleet/core/workstation/operator"
+	"fleet.example/fleet/core/workstation/reach"
 )
 
 func init() { time.Local = time.UTC } // the expected output has times in UTC
@@ -143,7 +147,7 @@ func (a *fakeAgents) open(_ context.Context, c *command.Call, m fanout.Machine) 
 
 func (a *fakeAgents) run(args ...string) (out, errOut string, exit int) {
 	a.t.Helper()
-	app := &command.App{Name: "fleet", Flags: operator.CommonFlags(), Commands: agentcmd.Commands(reach.Reach{Find: fanout.Linked, Open: a.open})}
+	app := &command.App{Name: "fleet", Flags: operator.CommonFlags(), Commands: agentCommands(reach.Reach{Find: fanout.Linked, Open: a.open})}
 	var o, e bytes.Buffer
 	exit = app.Main(append([]string{"fleet"}, args...), command.IO{Stdin: strings.NewReader(""), Stdout: &o, Stderr: &e, Getenv: a.getenv})
 	return o.String(), e.String(), exit
@@ -295,4 +299,8 @@ func TestStaleLinkNameIsNotUninstalled(t *testing.T) {
 	if _, err := find("db-9"); fault.Of(err) == nil || fault.Of(err).Exit != fault.Unreachable {
 		t.Error("a name that only the link vouches for was taken: ", err)
 	}
+}
+
+func agentCommands(via reach.Reach) []*command.Command {
+	return slices.Concat(agent.Commands(env.Build{}, via), file.Commands(via), session.Commands(via))
 }

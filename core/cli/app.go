@@ -1,34 +1,51 @@
 package cli
 
 import (
-	"os"
 	"slices"
-	"syscall"
 
-	"fleet.example/fleet/core/cli/agentcmd"
-	"fleet.example/fleet/core/cli/ask"
-	"fleet.example/fleet/core/cli/localcmd"
-	"fleet.example/fleet/core/cli/ordercmd"
-	"fleet.example/fleet/core/cli/planecmd"
-	"fleet.example/fleet/core/cli/reach"
+	"fleet.example/fleet/core/cli/agent"
+	"fleet.example/fleet/core/cli/artifact"
+	"fleet.example/fleet/core/cli/audit"
+	"fleet.example/fleet/core/cli/complete"
+	"fleet.example/fleet/core/cli/depot"
+	"fleet.example/fleet/core/cli/file"
+	"fleet.example/fleet/core/cli/host"
+	"fleet.example/fleet/core/cli/install"
+	"fleet.example/fleet/core/cli/machine"
+	"fleet.example/fleet/core/cli/mux"
+	"fleet.example/fleet/core/cli/order"
+	"fleet.example/fleet/core/cli/people"
+	"fleet.example/fleet/core/cli/plugin"
+	"fleet.example/fleet/core/cli/rotate"
+	"fleet.example/fleet/core/cli/session"
+	"fleet.example/fleet/core/cli/signers"
+	"fleet.example/fleet/core/cli/team"
+	"fleet.example/fleet/core/cli/trust"
+	"fleet.example/fleet/core/cli/workspace"
 	"fleet.example/fleet/core/command"
-	"fleet.example/fleet/core/fault"
-	"fleet.example/fleet/core/workstation/mux"
+	"fleet.example/fleet/core/workstation/env"
 	"fleet.example/fleet/core/workstation/operator"
+	"fleet.example/fleet/core/workstation/reach"
+	teams "fleet.example/fleet/core/workstation/team"
 )
 
-// Main runs fleet-front and returns its exit code.
-func Main(args []string, std command.IO, version string) int {
-	args = planecmd.OrGreeting(args)
-	app := App(std.Getenv, version, Commands(version, reach.OverLinks()))
-	if !app.Has(args) {
-		return becomeHost(args, std)
-	}
-	return app.Main(args, std)
+// Main runs a command line of fleet and returns its exit code.
+func Main(args []string, std command.IO, b env.Build) int {
+	return App(std.Getenv, b).Main(machine.OrGreeting(args), std)
 }
 
-// App returns the program fleet with the given commands.
-func App(getenv func(string) string, version string, commands []*command.Command) *command.App {
+// App returns the program fleet with its help, its completion and the programs on PATH.
+func App(getenv func(string) string, b env.Build) *command.App {
+	app := program(getenv, b.Version, arrange(commands(b, reach.OverLinks())))
+	app.External = func() []*command.Command { return externalCommands(getenv("PATH")) }
+	itself := func() *command.App { return app }
+	completer := command.Completer{Values: complete.Values, External: completeExternal}
+	app.Commands = append(app.Commands, command.ManualCommand(itself, "1"), command.CompleteCommand(itself, completer))
+	return app
+}
+
+// program returns the program fleet with only the given commands.
+func program(getenv func(string) string, version string, commands []*command.Command) *command.App {
 	return &command.App{
 		Name:      "fleet",
 		Summary:   "manage machines that accept no inbound connections",
@@ -39,30 +56,36 @@ func App(getenv func(string) string, version string, commands []*command.Command
 		Examples:  examples,
 		ShortHelp: true,
 		Signals:   true,
-		Around:    ask.WithTeams(ask.ReadTeam),
+		Around:    teams.Around,
 		Config:    func() (map[string]string, error) { return operator.LoadSettings(operator.DirsOf(getenv)) },
 	}
 }
 
-// Commands returns the commands that need neither SSH nor plugins. Package host adds the others, and decides their
-// places in the help.
-func Commands(version string, via reach.Reach) []*command.Command {
+// commands returns the table of commands. sections.go decides their places in the help.
+func commands(b env.Build, via reach.Reach) []*command.Command {
 	return slices.Concat(
-		agentcmd.Commands(via),
-		planecmd.Commands(),
-		localcmd.Commands(version),
-		[]*command.Command{ordercmd.Command(via)},
+		agent.Commands(b, via),
+		file.Commands(via),
+		host.Commands(b),
+		install.Commands(b),
+		machine.Commands(),
+		order.Commands(via),
+		people.Commands(),
+		rotate.Commands(),
+		session.Commands(via),
+		[]*command.Command{
+			artifact.Command(b),
+			audit.Command(),
+			command.CompletionCommand(""),
+			configCommand(),
+			depot.Command(b),
+			mux.Command(b, runFor),
+			plugin.Command(b),
+			signers.Command(b),
+			team.Command(b),
+			trust.Command(b),
+			versionCommand(b.Version),
+			workspace.Command(via),
+		},
 	)
-}
-
-// becomeHost replaces this process with fleet-host, and passes the arguments on. It returns only if that fails.
-func becomeHost(args []string, std command.IO) (exit int) {
-	program, err := mux.Executable()
-	if err == nil {
-		err = syscall.Exec(program, append([]string{"fleet-host"}, args[1:]...), os.Environ())
-	}
-	f := fault.Of(err)
-	f.Msg = "cannot run fleet-host: " + f.Msg
-	command.PrintError(std.Stderr, "fleet", f)
-	return f.Exit
 }

@@ -4,29 +4,29 @@ import (
 	"context"
 	"errors"
 
-	"fleet.example/fleet/core/cli/reach"
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/ssh/sshconfig"
+	"fleet.example/fleet/core/workstation/env"
 	"fleet.example/fleet/core/workstation/operator"
+	"fleet.example/fleet/core/workstation/reach"
 )
 
-// RunFor runs a command for a client process, using fleet-host's connections, and returns the exit code. args,
-// std and p are the client's arguments, streams and SSH environment. If RunFor returns without calling Begin,
-// the client must run the command itself.
-func RunFor(ctx context.Context, client reach.Behalf, p sshconfig.Person, args []string, std command.IO) int {
-	commands := Commands("", reach.ForClient(client, p))
-	runForClient(client, commands)
-	return App(std.Getenv, "", commands).MainContext(ctx, args, std)
+// runFor implements mux.RunFor.
+func runFor(ctx context.Context, client reach.Behalf, p sshconfig.Person, args []string, std command.IO) int {
+	all := commands(env.Build{}, reach.ForClient(client, p))
+	runForClient(client, all)
+	return program(std.Getenv, "", all).MainContext(ctx, args, std)
 }
 
 // errDeclined makes the client run the command itself. Nobody sees the text.
-var errDeclined = errors.New("fleet-host does not run this command")
+var errDeclined = errors.New("the mux does not run this command")
 
 // runForClient makes each command follow the rule that it declares in its field Mux.
 func runForClient(client reach.Behalf, commands []*command.Command) {
 	for _, cmd := range commands {
 		runForClient(client, cmd.Sub)
 		runForClient(client, cmd.Verbs)
+		cmd.Raw = nil
 		rule, run := cmd.Mux, cmd.Run
 		cmd.Run = func(ctx context.Context, c *command.Call) error {
 			if !allows(rule, c) {
@@ -44,7 +44,7 @@ func runForClient(client reach.Behalf, commands []*command.Command) {
 	}
 }
 
-// allows reports whether fleet-host may run this call of a command.
+// allows reports whether the mux may run this call of a command.
 func allows(rule command.Mux, c *command.Call) bool {
 	globals := operator.GlobalsOf(c)
 	switch {

@@ -8,8 +8,9 @@ import (
 	"strings"
 	"testing"
 
-	"fleet.example/fleet/core/cli/reach"
 	"fleet.example/fleet/core/command"
+	"fleet.example/fleet/core/workstation/env"
+	"fleet.example/fleet/core/workstation/reach"
 )
 
 // inMux lists the commands that the mux may run. Do not extend it: a command in the mux shares a process with all
@@ -40,7 +41,7 @@ func byPath(parent string, commands []*command.Command) map[string]*command.Comm
 
 func TestOnlyListedCommandsDeclareMux(t *testing.T) {
 	declared := map[string]command.Begins{}
-	for path, cmd := range byPath("", Commands("", reach.Reach{})) {
+	for path, cmd := range byPath("", commands(env.Build{}, reach.Reach{})) {
 		if cmd.Mux.Begins != command.NotInMux {
 			declared[path] = cmd.Mux.Begins
 		}
@@ -61,8 +62,8 @@ func (idleClient) Begin(ctx context.Context, _ bool) (string, context.Context, e
 
 func TestOrderOfCommandsDoesNotChangeWhatMuxRuns(t *testing.T) {
 	for _, reversed := range []bool{false, true} {
-		commands := Commands("", reach.Reach{})
-		all := byPath("", commands)
+		table := commands(env.Build{}, reach.Reach{})
+		all := byPath("", table)
 		var ran []string
 		for path, cmd := range all {
 			cmd.Run = func(context.Context, *command.Call) error {
@@ -75,9 +76,9 @@ func TestOrderOfCommandsDoesNotChangeWhatMuxRuns(t *testing.T) {
 			}
 		}
 		if reversed {
-			slices.Reverse(commands)
+			slices.Reverse(table)
 		}
-		runForClient(idleClient{}, commands)
+		runForClient(idleClient{}, table)
 		for _, cmd := range all {
 			cmd.Run(t.Context(), &command.Call{Args: []string{"box"}, Stdout: command.NewText(io.Discard)})
 		}

@@ -1,6 +1,7 @@
-// Package cli is the program fleet-front. It runs the commands that need neither SSH nor plugins, and starts in a few
-// milliseconds because it links neither. It leaves everything else to fleet-host, which has the whole table of
-// commands: the other commands, the list of commands in the help, completion, and programs on PATH.
+// Package cli is the program fleet-host, which runs every command of fleet. It has the table of commands, and the few
+// commands about fleet itself.
 //
-// The commands are in the packages below this one. Each is a file of its name.
+// Each package below this one has the commands of one subject. A command is the file of its name: fleet order retry is
+// order/retry.go, and fleet person add is people/personadd.go. These packages read flags and print results. The packages
+// below core/workstation make the decisions.
 package cli

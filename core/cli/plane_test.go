@@ -14,11 +14,11 @@ import (
 	"testing/synctest"
 	"time"
 
+	"fleet.example/fleet/core/cli"
 	"fleet.example/fleet/core/cli/clitest"
-	"fleet.example/fleet/core/cli/host"
-	"fleet.example/fleet/core/cli/planecmd"
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/workstation/env"
 	"fleet.example/fleet/core/workstation/operator"
 )
 
@@ -273,7 +273,7 @@ func (p *fakePlane) run(args ...string) (out, errOut string, exit int) {
 func (p *fakePlane) runOnFakeClock(args ...string) (out, errOut string, exit int) {
 	p.t.Helper()
 	p.Config.SetKeepAlivesEnabled(false) // the clock stands still while a connection is open
-	app := host.App(p.getenv, host.Build{Version: "1.2.3"})
+	app := cli.App(p.getenv, env.Build{Version: "1.2.3"})
 	app.Signals = false // os/signal does not work inside synctest
 	var o, e bytes.Buffer
 	synctest.Test(p.t, func(*testing.T) {
@@ -285,7 +285,7 @@ func (p *fakePlane) runOnFakeClock(args ...string) (out, errOut string, exit int
 func (p *fakePlane) runWith(stdin string, args ...string) (out, errOut string, exit int) {
 	p.t.Helper()
 	var o, e bytes.Buffer
-	exit = host.Main(planecmd.OrGreeting(append([]string{"fleet"}, args...)), command.IO{Stdin: strings.NewReader(stdin), Stdout: &o, Stderr: &e, Getenv: p.getenv}, host.Build{Version: "1.2.3"})
+	exit = cli.Main(append([]string{"fleet"}, args...), command.IO{Stdin: strings.NewReader(stdin), Stdout: &o, Stderr: &e, Getenv: p.getenv}, env.Build{Version: "1.2.3"})
 	return o.String(), e.String(), exit
 }
 

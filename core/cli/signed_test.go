@@ -38,11 +38,10 @@ func TestFleetSignsOnlyKnownURLs(t *testing.T) { // R26
 	if exit != 9 || !strings.Contains(errOut, "does not know: https://other.example\n") || !strings.Contains(errOut, "fleet rotate url --to https://new.example --also https://other.example\n") {
 		t.Error(exit, errOut)
 	}
-	// signs checks that fleet gets as far as signing. The tests have no fleet-host, so an error that mentions
-	// fleet-host shows that fleet tried to sign.
+	// signs checks that fleet gets as far as signing. The test has no key, so signing fails.
 	signs := func(args ...string) {
 		t.Helper()
-		if _, errOut, _ := p.run(args...); !strings.Contains(errOut, "fleet-host") {
+		if _, errOut, _ := p.run(args...); !strings.Contains(errOut, "was not signed") {
 			t.Error(args, errOut)
 		}
 	}

@@ -80,7 +80,7 @@ func (a *App) external() []*Command {
 	}
 	return slices.DeleteFunc(a.External(), func(c *Command) bool {
 		own := find(a.Commands, c.Name)
-		return c.Name == "help" || own != nil && !own.Yields
+		return c.Name == "help" || own != nil && !own.Replaceable
 	})
 }
 
@@ -92,7 +92,7 @@ func (a *App) topLevel() []*Command {
 }
 
 // replaced reports whether an external command takes the place of a built-in one.
-func (a *App) replaced(c *Command) bool { return c.Yields && find(a.external(), c.Name) != nil }
+func (a *App) replaced(c *Command) bool { return c.Replaceable && find(a.external(), c.Name) != nil }
 
 // builtIn returns the program without its external commands.
 func (a *App) builtIn() *App {

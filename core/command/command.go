@@ -49,7 +49,7 @@ type App struct {
 	// neither the command line nor the environment sets the flag.
 	Config func() (map[string]string, error)
 	// External, if set, returns commands that other programs implement. It is called only for help, completion,
-	// unknown commands and commands that yield. Only the flags before an external command's name are parsed. The command
+	// unknown commands and replaceable commands. Only the flags before an external command's name are parsed. The command
 	// receives those flags in Call.Args, followed by all words after its name.
 	External func() []*Command
 	// Around, if set, runs each command by calling run(). The command gets the context that run() is given.
@@ -82,10 +82,10 @@ type Command struct {
 	// all arguments.
 	Positional []*string
 	Rest       Rest
-	// Instead lists flags that take the place of the arguments before `--`. For example, --all replaces a machine
+	// ArgFlags lists flags that take the place of the arguments before `--`. For example, --all replaces a machine
 	// name. If one of these flags is set, no argument is allowed before `--`. The field applies only if Rest is
 	// RestRequired.
-	Instead Flags
+	ArgFlags Flags
 	// Program lists flags that name the program to run, so that the words after `--` are optional. The field applies only
 	// if Rest is RestRequired.
 	Program Flags
@@ -96,10 +96,10 @@ type Command struct {
 	Hidden bool // omit the command from the help
 	// Basic marks a command that a person needs in the first week (see App.ShortHelp).
 	Basic bool
-	// Yields lets an external command of the same name take this command's place (see App.External). Set it for every
+	// Replaceable lets an external command of the same name take this command's place (see App.External). Set it for every
 	// top-level command whose name was free in a release, so that a person's own program keeps working.
-	Yields bool
-	Mux    Mux
+	Replaceable bool
+	Mux         Mux
 
 	Run func(ctx context.Context, c *Call) error
 	// Raw is used instead of Run if another program parses the arguments. "args" holds all words after the

@@ -274,7 +274,7 @@ func TestGivenIgnoresConfiguration(t *testing.T) {
 		var num int
 		var given, set bool
 		app := &App{Name: "fleet", Config: func() (map[string]string, error) { return map[string]string{"num": "3"}, nil },
-			Commands: []*Command{{Name: "do", Flags: Flags{Int(&num, "num", 2, "").WasGiven(&given).WasSet(&set)}, Run: func(_ context.Context, c *Call) error {
+			Commands: []*Command{{Name: "do", Flags: Flags{Int(&num, "num", 2, "").SetOutsideConfig(&given).SetAnywhere(&set)}, Run: func(_ context.Context, c *Call) error {
 				if given != (len(args) > 1) || !set || num != 3+len(args)/3 {
 					t.Errorf("%v: given %t, set %t, %d", args, given, set, num)
 				}
@@ -354,7 +354,7 @@ func TestChoiceFlagFromEverySource(t *testing.T) {
 func TestMisplacedDashesAndFlagsGetHint(t *testing.T) {
 	selectors := Flags{Bool(new(bool), "all", ""), String(new(string), "selector", "", "").Alias("l")}
 	app := &App{Name: "t", Flags: Flags{String(new(string), "plane", "", "")}, Commands: []*Command{
-		{Name: "exec", Args: "M -- CMD", Max: 1, Rest: RestRequired, Instead: selectors, Flags: append(JSONFlags(false), append(selectors, Bool(new(bool), "t", ""))...)},
+		{Name: "exec", Args: "M -- CMD", Max: 1, Rest: RestRequired, ArgFlags: selectors, Flags: append(JSONFlags(false), append(selectors, Bool(new(bool), "t", ""))...)},
 		{Name: "show", Max: 1, Flags: append(JSONFlags(false), Int(new(int), "n", 0, ""))},
 		{Name: "group", Sub: []*Command{{Name: "ls", Flags: JSONFlags(false)}}}}}
 	const dashes = "t: `--` is missing before the command to run\nhint: "

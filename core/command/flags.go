@@ -113,21 +113,21 @@ func (f Flag) KeepSpace() Flag {
 	return f
 }
 
-// WasSet records whether the command line, the environment or the configuration sets the flag.
-func (f Flag) WasSet(into *bool) Flag {
+// SetAnywhere records whether the command line, the environment or the configuration sets the flag.
+func (f Flag) SetAnywhere(into *bool) Flag {
 	f.set = into
 	return f
 }
 
-// WasGiven records whether the command line or the environment sets the flag. The configuration does not count,
+// SetOutsideConfig records whether the command line or the environment sets the flag. The configuration does not count,
 // because it holds defaults for all commands.
-func (f Flag) WasGiven(into *bool) Flag {
+func (f Flag) SetOutsideConfig(into *bool) Flag {
 	f.given = into
 	return f
 }
 
-// WasTyped records whether the command line sets the flag.
-func (f Flag) WasTyped(into *bool) Flag {
+// SetOnCommandLine records whether the command line sets the flag.
+func (f Flag) SetOnCommandLine(into *bool) Flag {
 	f.typed = into
 	return f
 }

@@ -29,13 +29,6 @@ type invocation struct {
 	lacksValue *Flag // set if the line ends with a flag that still needs its value
 }
 
-// Has reports whether the arguments name one of the program's own commands. It is false for a group without a
-// subcommand. args[0] is the program's name.
-func (a *App) Has(args []string) bool {
-	inv, _ := a.resolve(args[1:])
-	return inv.leaf != nil && len(inv.leaf.Sub) == 0
-}
-
 // resolve finds the command and normalizes the flags. Global flags can come before the command's name.
 func (a *App) resolve(line []string) (*invocation, error) {
 	return a.resolveInto(&invocation{flags: a.Flags}, line)
@@ -151,7 +144,7 @@ func program(words []string) []string {
 // most returns the maximum number of arguments before `--`.
 func (inv *invocation) most() int {
 	switch {
-	case inv.typed(inv.leaf.Instead):
+	case inv.typed(inv.leaf.ArgFlags):
 		return 0
 	case inv.leaf.Max < 0:
 		return math.MaxInt

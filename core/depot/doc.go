@@ -40,5 +40,5 @@
 // A person who has a machine's address and also controls the depot can forge that machine's output.
 //
 // The package must know neither the plane nor SSH, and must not link a library for any kind of storage, because agentd
-// and fleet-front link it.
+// links it.
 package depot

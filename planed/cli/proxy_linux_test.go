@@ -25,7 +25,7 @@ type proxied struct {
 
 const pagesURL = "https://pages.example.org"
 
-var buildFleet = sync.OnceValue(func() error { return programs.Build(bin, nil, "fleet", "fleet-front", "fleet-host") })
+var buildFleet = sync.OnceValue(func() error { return programs.Build(bin, nil, "fleet", "fleet-host") })
 
 func newProxied(t *testing.T, proxy string) (p *proxied, program string) {
 	program, err := exec.LookPath(proxy)

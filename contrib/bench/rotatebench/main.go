@@ -59,7 +59,7 @@ func measure(ctx context.Context, n, connections int, interval time.Duration) (*
 	if err != nil {
 		return nil, err
 	}
-	if _, err := swarm.Build(ctx, dir, "fleet-front"); err != nil {
+	if _, err := swarm.Build(ctx, dir, "fleet-host"); err != nil {
 		return nil, err
 	}
 	fleet, err := swarm.Build(ctx, dir, "fleet")

@@ -46,7 +46,7 @@ func (r *rollout) ok(err error) {
 // newRollout starts n machines. With replicas, the plane runs on PostgreSQL behind a balancer.
 func newRollout(t testing.TB, n, replicas int, interval time.Duration, run func(context.Context, *Machine, *wire.Order) int) *rollout {
 	r := &rollout{TB: t, dir: t.TempDir()}
-	r.ok(programs.Build(r.dir, nil, "fleet", "fleet-front", "fleet-host", "planed"))
+	r.ok(programs.Build(r.dir, nil, "fleet", "fleet-host", "planed"))
 	var err error
 	r.plane, err = Prepare(t.Context(), r.dir+"/planed", r.dir+"/data", n, "--test-floor", min(interval/2, 10*time.Second).String(), "--check-interval", interval.String())
 	r.ok(err)

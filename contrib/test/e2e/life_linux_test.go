@@ -459,8 +459,8 @@ func TestNothingLeaks(t *testing.T) { // R1, R18
 			}
 		}
 	}
-	if !strings.Contains(text, "fleet-host") {
-		t.Error("no command line of fleet-host was recorded")
+	if !strings.Contains(text, "fleet\x00install\x00") {
+		t.Error("no command line of fleet install was recorded")
 	}
 	if tcp := w.sh(h, "root", "ss -ltnp | grep agentd || true"); tcp != "" {
 		t.Errorf("agentd listens on TCP: %s", tcp)

@@ -68,14 +68,14 @@ func (w *world) sshConnections(h *lab.Host) int {
 }
 
 // runsItself reports whether the process of a command is still the program fleet. If it is, fleet has passed the
-// command to the mux. Otherwise, fleet has replaced itself with fleet-front to run the command.
+// command to the mux. Otherwise, fleet has replaced itself with fleet-host to run the command.
 func runsItself(c *exec.Cmd) bool {
 	program, err := os.Readlink(fmt.Sprintf("/proc/%d/exe", c.Process.Pid))
 	return err == nil && filepath.Base(program) == "fleet"
 }
 
 // late reports whether a command has run so long that fleet may have stopped waiting for the mux. fleet then hands the
-// command to fleet-front.
+// command to fleet-host.
 func late(began time.Time) bool { return time.Since(began) >= quick.First }
 
 func TestCommandsShareOneConnection(t *testing.T) { // R5, R31, R32
@@ -122,7 +122,7 @@ func TestCommandsShareOneConnection(t *testing.T) { // R5, R31, R32
 		return nil
 	})
 	if !runsItself(told) && !late(began) {
-		t.Error("fleet-front runs the command, although there is a mux")
+		t.Error("fleet-host runs the command, although there is a mux")
 	}
 	told.Process.Signal(syscall.SIGTERM)
 	if told.Wait(); told.ProcessState.ExitCode() != 9 || said.String() != "ready\ncaught\n" {
@@ -186,7 +186,7 @@ func TestCommandsShareOneConnection(t *testing.T) { // R5, R31, R32
 		return nil
 	})
 	if !runsItself(reading) && !late(began) {
-		t.Error("fleet-front runs the command that reads input, although there is a mux")
+		t.Error("fleet-host runs the command that reads input, although there is a mux")
 	}
 	// A watch, an attached session and a forward also survive a killed mux.
 	w.sh(h, "dana", "mkdir watched")
@@ -329,8 +329,8 @@ func TestCommandsShareOneConnection(t *testing.T) { // R5, R31, R32
 	})
 }
 
-// TestMuxRunsCommandsForFleet replaces fleet-front by a program that fails, while the mux is running. The commands
-// that the mux runs must still work, and all others must fail. Without any fleet-front, fleet would look for an
+// TestMuxRunsCommandsForFleet replaces fleet-host by a program that fails, while the mux is running. The commands
+// that the mux runs must still work, and all others must fail. Without any fleet-host, fleet would look for an
 // installed one.
 func TestMuxRunsCommandsForFleet(t *testing.T) { // R32
 	t.Parallel()
@@ -342,14 +342,14 @@ func TestMuxRunsCommandsForFleet(t *testing.T) { // R32
 	w.bin, w.env = own, append(w.env, "PATH="+own+":/usr/bin:/bin:/usr/sbin:/sbin")
 	w.startMux()
 	w.must("fleet", "exec", "box", "--", "sh", "-c", "echo text >note")
-	front := filepath.Join(own, "fleet-front")
-	if err := os.Rename(front, front+".away"); err != nil {
+	host := filepath.Join(own, "fleet-host")
+	const started = "fleet-host was started"
+	if err := programs.WriteExecutable(host+".fails", []byte("#!/bin/sh\necho "+started+" >&2\nexit 1\n")); err != nil {
 		t.Fatal(err)
 	}
-	const started = "fleet-front was started"
-	if err := programs.WriteExecutable(front, []byte("#!/bin/sh\necho "+started+" >&2\nexit 1\n")); err != nil {
-		t.Fatal(err)
-	}
+	w.sys("touch", "-r", host, host+".fails") // the mux serves only the build that it belongs to
+	w.sys("ln", host, host+".away")
+	w.sys("mv", host+".fails", host)
 	for _, line := range []string{"exec box -- true", "exec --no-input -i --env A=b --dir / box -- true", "exec --detach box -- true",
 		"ls", "ls --json", "show box", "sessions box", "logs -n 5 box", "file ls box:", "file cat box:note", "audit", "host ls", "mux status"} {
 		w.poll("the mux to answer in time", func() error {
@@ -367,7 +367,7 @@ func TestMuxRunsCommandsForFleet(t *testing.T) { // R32
 	for _, line := range []string{"ls --watch", "exec --jsonl box -- true", "exec --no-mux box -- true", "exec --all -- true", "show nobox", "whoami"} {
 		w.fails(1, started, strings.Fields(line)...)
 	}
-	if err := os.Rename(front+".away", front); err != nil {
+	if err := os.Rename(host+".away", host); err != nil {
 		t.Fatal(err)
 	}
 }

@@ -161,7 +161,7 @@ archive=$(echo fleet-*-darwin-arm64.tar.gz)
 grep -F -A1 "/$archive" fleet.rb | grep "$(sha256sum <$archive | cut -c-64)"
 mkdir mac
 tar -xf $archive -C mac --strip-components 1
-for program in bin/fleet lib/fleet/fleet-front lib/fleet/fleet-host lib/fleet/fleet-service-launchd; do
+for program in bin/fleet lib/fleet/fleet-host lib/fleet/fleet-service-launchd; do
 	test "$(od -An -tx1 -N8 mac/$program | tr -d ' ')" = cffaedfe0c000001 # Mach-O for arm64
 done
 grep "$(sha256sum <mac/lib/fleet/fleet-plugins | cut -c-64)" mac/lib/fleet/plugins.lock

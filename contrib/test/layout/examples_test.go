@@ -9,23 +9,18 @@ import (
 
 	agentd "fleet.example/fleet/agentd/cli"
 	"fleet.example/fleet/core/cli"
-	"fleet.example/fleet/core/cli/host"
 	"fleet.example/fleet/core/command"
+	"fleet.example/fleet/core/workstation/env"
 	planed "fleet.example/fleet/planed/cli"
 )
 
 func noVariables(string) string { return "" }
 
 func TestEveryCommandHasExamplesThatParse(t *testing.T) {
-	for dir, app := range map[string]*command.App{"core": host.App(noVariables, host.Build{Version: "1"}), "planed": planed.App("1"), "agentd": agentd.App("1")} {
+	for dir, app := range map[string]*command.App{"core": cli.App(noVariables, env.Build{Version: "1"}), "planed": planed.App("1"), "agentd": agentd.App("1")} {
 		if err := app.CheckExamples(t.Context()); err != nil {
 			t.Errorf("correct %s/cli/examples.txt:\n%v", dir, err)
 		}
-	}
-	var front strings.Builder
-	cli.Main([]string{"fleet", "help", "exec"}, command.IO{Stdout: &front, Getenv: noVariables}, "1")
-	if whole := help(t, "fleet", "exec"); front.String() != whole || !strings.Contains(whole, "\nExamples:\n") {
-		t.Errorf("want the same page with examples from both programs, got:\n%s\n%s", &front, whole)
 	}
 }
 

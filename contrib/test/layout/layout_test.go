@@ -179,7 +179,6 @@ var lean = []struct {
 	why     string
 }{
 	{"cmd/fleet", []string{"fmt", "reflect", "net", "crypto", "encoding", "github.com"}, "fleet starts with every call"},
-	{"cmd/fleet-front", []string{"google.golang.org/grpc", "google.golang.org/protobuf", "golang.org/x/crypto/ssh", "github.com/hashicorp/go-plugin", "github.com/minio"}, "fleet-front starts with nearly every call"},
 	{"cmd/agentd", []string{"google.golang.org/grpc", "google.golang.org/protobuf", "github.com/hashicorp/go-plugin", "github.com/minio"}, "agentd always runs on the machine"},
 	{"cmd/agentd-shim", []string{"google.golang.org/grpc", "google.golang.org/protobuf", "net/http", "crypto/tls"}, "agentd-shim runs for every session"},
 	{"cmd/planed", []string{"google.golang.org/grpc", "github.com/hashicorp/go-plugin", module + "agentd", module + "core/depot"}, "planed has no plugins, and does not know of depots"},

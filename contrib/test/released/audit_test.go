@@ -18,7 +18,7 @@ import (
 // planed refuses to open the store.
 func TestFirstReleaseRefusesLogWithRemovedEntries(t *testing.T) {
 	old, now, dir := First.Need(t).Bin, t.TempDir(), t.TempDir()
-	if err := build.Build(now, nil, "planed", "fleet", "fleet-front", "fleet-host"); err != nil {
+	if err := build.Build(now, nil, "planed", "fleet", "fleet-host"); err != nil {
 		t.Fatal(err)
 	}
 	run := func(bin, home, name string, args ...string) (string, int) {

@@ -28,7 +28,7 @@ var bin string
 func TestMain(m *testing.M) {
 	flag.Set("test.parallel", "5") // the tests mostly wait; the command line can still change this
 	os.Exit(programs.Main(m, &bin, func(dir string) error {
-		return programs.Build(dir, []string{"-trimpath"}, "planed", "fleet", "fleet-front", "fleet-host")
+		return programs.Build(dir, []string{"-trimpath"}, "planed", "fleet", "fleet-host")
 	}))
 }
 

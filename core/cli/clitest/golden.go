@@ -8,7 +8,7 @@ import (
 	"testing"
 	"unicode/utf8"
 
-	"fleet.example/fleet/core/cli/view"
+	"fleet.example/fleet/core/workstation/view"
 )
 
 var update = flag.Bool("update", false, "write the golden files anew")

@@ -20,11 +20,12 @@ import (
 // binaries is the directory of the tested programs: the real fleet, its helpers, and planed.
 var binaries string
 
-// withSayingHost is a directory with the real fleet and fleet-front, and a fleet-host that prints its arguments.
-// Scripts find it in $SAYING.
+// withSayingHost is a directory with the real fleet, and a fleet-host that prints its arguments instead of starting a
+// mux. With $SAY_ALL, it does so for every command. Scripts find the directory in $SAYING.
 var withSayingHost string
 
 const sayingHost = `#!/bin/sh
+[ -n "$SAY_ALL" ] || [ "$1 $2" = "mux serve" ] || exec "$SAYING/real" "$@"
 echo "fleet-host: $*"
 exit 42
 `
@@ -35,15 +36,15 @@ func TestMain(m *testing.M) {
 		panic(err)
 	}
 	binaries = dir
-	if err := programs.Build(dir, []string{"-ldflags", "-s -X main.version=1.2.3"}, "fleet", "fleet-front", "fleet-host", "planed"); err != nil {
+	if err := programs.Build(dir, []string{"-ldflags", "-s -X main.version=1.2.3"}, "fleet", "fleet-host", "planed"); err != nil {
 		panic(err)
 	}
 	withSayingHost = filepath.Join(dir, "saying")
 	if err := os.Mkdir(withSayingHost, 0o755); err != nil {
 		panic(err)
 	}
-	for _, name := range []string{"fleet", "fleet-front"} {
-		if err := os.Link(bin(name), filepath.Join(withSayingHost, name)); err != nil {
+	for name, link := range map[string]string{"fleet": "fleet", "fleet-host": "real"} {
+		if err := os.Link(bin(name), filepath.Join(withSayingHost, link)); err != nil {
 			panic(err)
 		}
 	}

@@ -5,15 +5,15 @@ import (
 	"os"
 	"slices"
 	"strings"
+	"time"
 
-	"fleet.example/fleet/core/cli/agentcmd"
-	"fleet.example/fleet/core/cli/localcmd"
-	"fleet.example/fleet/core/cli/reach"
+	"fleet.example/fleet/core/cli/file"
 	"fleet.example/fleet/core/client/planeclient"
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/workstation/fanout"
 	"fleet.example/fleet/core/workstation/operator"
+	"fleet.example/fleet/core/workstation/reach"
 )
 
 // This file provides shell completion for values that are stored at the plane or on this computer. The
@@ -74,7 +74,7 @@ func wordsAtPlane(ctx context.Context, c *command.Call, ask func(*planeclient.Cl
 		return nil, err
 	}
 	defer client.Close()
-	ctx, cancel := context.WithTimeout(ctx, localcmd.LookUpWithin)
+	ctx, cancel := context.WithTimeout(ctx, LookUpWithin)
 	defer cancel()
 	w, err := ask(client, ctx, prefix)
 	if w.More { // the list is incomplete, so add a dummy word to stop the shell from inserting the list's common prefix
@@ -130,7 +130,7 @@ func completePlace(ctx context.Context, c *command.Call, word string) []command.
 // normally left to the shell. If the word could also be the start of a machine name, completeCopyPlace returns
 // both the matching machines and the matching files.
 func completeCopyPlace(ctx context.Context, c *command.Call, word string) (found []command.Candidate, files bool) {
-	if agentcmd.MachineOfPath(word) != "" {
+	if file.MachineOfPath(word) != "" {
 		return completePlace(ctx, c, word), false
 	}
 	if strings.Contains(word, "/") {
@@ -157,3 +157,7 @@ func completeCopyPlace(ctx context.Context, c *command.Call, word string) (found
 func fitsName(name, typed string) bool {
 	return strings.HasPrefix(name, typed) && (typed != "" || !strings.HasPrefix(name, ".")) && !strings.Contains(name, "/")
 }
+
+// LookUpWithin is the timeout for fetching completions from the plane or another program. It is shorter than
+// the overall completion timeout, to leave time for falling back to locally linked machines.
+const LookUpWithin = 700 * time.Millisecond

@@ -6,11 +6,11 @@ import (
 	"path"
 	"strings"
 
-	"fleet.example/fleet/core/cli/agentcmd"
-	"fleet.example/fleet/core/cli/reach"
+	"fleet.example/fleet/core/cli/file"
 	"fleet.example/fleet/core/client/agentclient"
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/workstation/reach"
 )
 
 // This file provides shell completion for values that only a machine knows. It uses only SSH connections that
@@ -31,7 +31,7 @@ func completeSessions(ctx context.Context, c *command.Call) (found []command.Can
 func completeWorkspaces(ctx context.Context, c *command.Call) (found []command.Candidate) {
 	machine := c.Arg(0)
 	for _, arg := range c.Args {
-		if named := agentcmd.MachineOfPath(arg); named != "" {
+		if named := file.MachineOfPath(arg); named != "" {
 			machine = named
 		}
 	}

@@ -6,7 +6,6 @@ import (
 	"slices"
 	"strings"
 
-	"fleet.example/fleet/core/cli/localcmd"
 	"fleet.example/fleet/core/client/planeclient"
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/protocol/wire"
@@ -25,7 +24,7 @@ func atPlane(ctx context.Context, c *command.Call, ask func(context.Context, *op
 		return
 	}
 	defer client.Close()
-	ctx, cancel := context.WithTimeout(ctx, localcmd.LookUpWithin)
+	ctx, cancel := context.WithTimeout(ctx, LookUpWithin)
 	defer cancel()
 	ask(ctx, p, client)
 }

@@ -27,7 +27,7 @@ func (n *Narrowing) Flags() command.Flags {
 	return command.Flags{
 		command.Strings(&n.commands, "allow", "let the keys run only this `COMMAND` with exactly these arguments; can be repeated"),
 		command.Strings(&n.scripts, "allow-script", "let the keys run only the script that `FILE` has now, without arguments; can be repeated"),
-		command.String(&n.until, "until", "", "accept the keys only before `DATE`: 2027-03-31, 2027-03-31T18:00 or RFC 3339").WasSet(&n.untilSet),
+		command.String(&n.until, "until", "", "accept the keys only before `DATE`: 2027-03-31, 2027-03-31T18:00 or RFC 3339").SetAnywhere(&n.untilSet),
 		command.Bool(&n.ordersOnly, "orders-only", "let the keys sign any order, but not a new URL or root certificate of the plane"),
 	}
 }

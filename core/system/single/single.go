@@ -15,3 +15,6 @@ func init() { runtime.MemProfileRate = 0 }
 
 // Widen lets the program use all available processors.
 func Widen() { runtime.GOMAXPROCS(all) }
+
+// Narrow returns to one processor.
+func Narrow() { runtime.GOMAXPROCS(1) }

@@ -22,6 +22,7 @@ package fanout
 
 import (
 	"context"
+	"errors"
 	"io"
 	"strings"
 
@@ -170,4 +171,30 @@ func withoutSSHHint(c *command.Call, machines string) string {
 		}
 	}
 	return ""
+}
+
+// ExitOutcome converts the result of a command that has printed its output, including its exit code, to a
+// fanout.Outcome.
+func ExitOutcome(err error) (Outcome, error) {
+	var exit *command.Exit
+	if errors.As(err, &exit) {
+		return Outcome{Exit: exit.Status, Printed: true}, nil
+	}
+	return Outcome{Printed: true}, err
+}
+
+// InWords returns an outcome that is printed in the same form for one machine as for many.
+func InWords(o *One, words string) Outcome {
+	return Outcome{Words: words, Show: func(c *command.Call) error {
+		_, err := c.Stdout.Printf("%s  %s\n", o.Label(), words)
+		return err
+	}}
+}
+
+func IDs(machines []Machine) []string {
+	ids := make([]string, len(machines))
+	for i, m := range machines {
+		ids[i] = m.ID
+	}
+	return ids
 }

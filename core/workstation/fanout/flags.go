@@ -53,11 +53,11 @@ func (s Spec) flags(o *options) command.Flags {
 		return flags
 	}
 	if s.Cheap {
-		return append(flags, command.Int(&o.MaxFailed, "max-failed", 0, "stop after `N` failures; 0 means no limit").WasGiven(&o.MaxFailedGiven))
+		return append(flags, command.Int(&o.MaxFailed, "max-failed", 0, "stop after `N` failures; 0 means no limit").SetOutsideConfig(&o.MaxFailedGiven))
 	}
 	return append(flags,
-		command.Int(&o.Parallel, "parallel", DefaultParallel, "work on `N` machines at once").WasGiven(&o.ParallelGiven),
-		command.Int(&o.MaxFailed, "max-failed", 0, "skip the remaining machines after `N` failures; 0 means no limit").WasGiven(&o.MaxFailedGiven))
+		command.Int(&o.Parallel, "parallel", DefaultParallel, "work on `N` machines at once").SetOutsideConfig(&o.ParallelGiven),
+		command.Int(&o.MaxFailed, "max-failed", 0, "skip the remaining machines after `N` failures; 0 means no limit").SetOutsideConfig(&o.MaxFailedGiven))
 }
 
 func allFlag(into *bool) command.Flag { return command.Bool(into, "all", "select every machine") }
@@ -82,7 +82,7 @@ type filterValue struct {
 }
 
 func (v *filterValue) flag(name, usage string) command.Flag {
-	return command.String(&v.text, name, "", usage).WasSet(&v.set)
+	return command.String(&v.text, name, "", usage).SetAnywhere(&v.set)
 }
 
 // check rejects a value that is not one of the allowed words, if there are any. It also rejects an empty value, which
@@ -109,7 +109,7 @@ func (o *filterOptions) flags() command.Flags {
 		o.readiness.flag("readiness", "select by readiness `STATE`: ready, blocked or unknown"),
 		o.blocker.flag("blocker", "select by the `CODE` of a blocker"),
 		o.agentVersion.flag("agent-version", "select by the `VERSION` of the agent"),
-		command.Bool(&o.accepting, "accepting", "select the machines that accept work").WasSet(&o.acceptingSet),
+		command.Bool(&o.accepting, "accepting", "select the machines that accept work").SetAnywhere(&o.acceptingSet),
 	}
 }
 

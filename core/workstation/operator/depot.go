@@ -6,7 +6,10 @@ import (
 	"io/fs"
 	"path/filepath"
 
+	"fleet.example/fleet/core/client/proxy"
+	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/depot"
+	"fleet.example/fleet/core/depot/s3"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/secret"
 	"fleet.example/fleet/core/system/durable"
@@ -108,4 +111,47 @@ func DepotFault(err error) error {
 		return fault.New(fault.Refused, "depot_refused", "%w", err)
 	}
 	return err
+}
+
+// DepotAt returns a connection to a depot, which the caller must close. It does not connect yet.
+func DepotAt(c *command.Call, place depot.Place) (*Depot, error) {
+	key, err := DirsOf(c.Getenv).DepotKey()
+	if err != nil {
+		return nil, err
+	}
+	d := &Depot{Route: depot.Route{Proxy: proxy.FromEnv(c.Getenv)}, Key: key}
+	if place.Bucket == "" {
+		d.Storage = depot.BuiltIn{Client: depot.NewClient(place.URL, place.Pin, d.Route)}
+		return d, nil
+	}
+	if d.Storage, err = s3.Open(place, d.Route, c.Getenv); err != nil {
+		return nil, err
+	}
+	return d, nil
+}
+
+// DepotPlace returns the team's depot, or else the one that the person has chosen, or nil. A choice that is not in the
+// team's directory yet counts first.
+func DepotPlace(c *command.Call) (*depot.Place, error) {
+	p, err := KnownPlane(c)
+	if err == nil && p.Team() != nil && !p.HasTeamChange(DepotChange) {
+		if s := p.Team().Settings; s != nil && s.Depot != nil {
+			return new(s.Depot.Place()), nil
+		}
+	}
+	return DirsOf(c.Getenv).Depot()
+}
+
+var DepotChange = TeamChange{Kind: ChangeDepot}
+
+// ChosenDepot returns a connection to the chosen depot, or nil. Orders work without a depot, so a failure is only a note.
+func ChosenDepot(c *command.Call) (d *Depot) {
+	place, err := DepotPlace(c)
+	if err == nil && place != nil {
+		d, err = DepotAt(c, *place)
+	}
+	if err != nil {
+		c.Notef("fleet: cannot use the depot: %s", err)
+	}
+	return d
 }

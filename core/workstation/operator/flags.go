@@ -31,8 +31,8 @@ func GlobalsOf(c *command.Call) Globals {
 
 func (g *Globals) flags() command.Flags {
 	return command.Flags{
-		command.String(&g.Plane, planeFlag, "", "`URL` of the plane (default: the plane of the last login)").Env("FLEET_PLANE").WasGiven(&g.PlaneGiven),
-		command.String(&g.CAPin, "ca-pin", "", "`sha256:HEX` of the plane's root key, as printed by planed init; use the word system if the plane has a public certificate").Env("FLEET_CA_PIN").WasTyped(&g.CAPinTyped),
+		command.String(&g.Plane, planeFlag, "", "`URL` of the plane (default: the plane of the last login)").Env("FLEET_PLANE").SetOutsideConfig(&g.PlaneGiven),
+		command.String(&g.CAPin, "ca-pin", "", "`sha256:HEX` of the plane's root key, as printed by planed init; use the word system if the plane has a public certificate").Env("FLEET_CA_PIN").SetOnCommandLine(&g.CAPinTyped),
 		command.String(&g.TokenFile, "token-file", "", "private `FILE` with an automation token, to use instead of a login session").Env("FLEET_TOKEN_FILE"),
 		command.String(&g.Team, "team", "", "read the team's directory `DIR` (default: that of fleet team use)").Env("FLEET_TEAM"),
 		command.String(&g.TeamAdmin, "team-admin", "", "confirm a new team by the `FINGERPRINT` of its administrator's key").Env("FLEET_TEAM_ADMIN"),
@@ -70,3 +70,10 @@ func SSHFlags(into *sshconfig.Flags) command.Flags {
 
 // PortFlag returns the flag -p, which is one of SSHFlags.
 func PortFlag(into *int) command.Flag { return command.Int(into, "p", 0, "`PORT`") }
+
+// Verbosef prints a line on standard error if -v is set.
+func Verbosef(c *command.Call, format string, args ...any) {
+	if GlobalsOf(c).Verbose {
+		c.Notef(format, args...)
+	}
+}

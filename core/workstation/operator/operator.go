@@ -2,8 +2,6 @@
 // then the person's config.toml, then /etc/fleet/config.toml), and the state that fleet keeps between two
 // commands. The state consists of the known planes, their login sessions, each machine's SSH destination,
 // and the last audit entry seen. Every file is private and is replaced as a whole.
-//
-// The package links neither SSH nor gRPC, so that fleet-front starts quickly.
 package operator
 
 import (
@@ -37,8 +35,16 @@ func Connect(c *command.Call) (*Plane, *planeclient.Client, error) {
 
 // CurrentPlane returns the plane selected by the flags and settings. It works without a login session. If the plane
 // has a team, CurrentPlane first takes over the changes in the team's directory.
-func CurrentPlane(c *command.Call) (*Plane, error) {
+func CurrentPlane(c *command.Call) (*Plane, error) { return planeFor(c, GlobalsOf(c)) }
+
+// PlaneAt is like CurrentPlane, for the plane with this URL.
+func PlaneAt(c *command.Call, url string) (*Plane, error) {
 	globals := GlobalsOf(c)
+	globals.Plane = url
+	return planeFor(c, globals)
+}
+
+func planeFor(c *command.Call, globals Globals) (*Plane, error) {
 	if globals.Team != "" {
 		return planeOfTeam(c, globals)
 	}

@@ -70,7 +70,7 @@ func TestCommandsOfOldOrdersAreRemoved(t *testing.T) {
 }
 
 func submissionOf(batch, machine string, argv []wire.Exact) *Submission {
-	return &Submission{Batch: batch, Submitter: "dana", At: time.Now(), Stem: batch, Order: batch, Machines: []string{machine}, Work: Work{Argv: argv}}
+	return &Submission{Batch: batch, Submitter: "dana", At: time.Now(), FirstOrder: batch, Order: batch, Machines: []string{machine}, Work: Work{Argv: argv}}
 }
 
 func commandOf(p *Plane, machine, id string) []wire.Exact {

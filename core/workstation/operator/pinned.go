@@ -6,6 +6,8 @@ import (
 	"crypto/x509"
 	"encoding/pem"
 	"errors"
+	"fmt"
+	"slices"
 
 	"fleet.example/fleet/core/client/planeclient"
 	"fleet.example/fleet/core/fault"
@@ -101,4 +103,27 @@ func hasPin(roots, pin string) (bool, error) {
 func (p *Plane) HasPin(pin string) bool {
 	has, _ := hasPin(p.RootsPEM(), pin) // a malformed pin matches nothing
 	return has
+}
+
+// CurrentPin returns the pin of the plane's root certificate, or "" if the plane uses a publicly trusted
+// certificate. If this computer trusts several roots, as it does after a rotation, currentPin connects to the
+// plane to find out which one is in use.
+func CurrentPin(ctx context.Context, url, rootsPEM string) (_ string, err error) {
+	var pins []string
+	for block, rest := pem.Decode([]byte(rootsPEM)); block != nil; block, rest = pem.Decode(rest) {
+		root, err := x509.ParseCertificate(block.Bytes)
+		if err != nil {
+			return "", fmt.Errorf("cannot read the plane's stored root certificate: %w", err)
+		}
+		pins = append(pins, fmt.Sprintf("sha256:%x", sha256.Sum256(root.RawSubjectPublicKeyInfo)))
+	}
+	if len(pins) == 1 {
+		return pins[0], nil
+	}
+	for _, pin := range slices.Backward(pins) {
+		if _, err = planeclient.VerifyPin(ctx, url, pin); err == nil {
+			return pin, nil
+		}
+	}
+	return "", err
 }

@@ -22,9 +22,9 @@ type Submission struct {
 	Batch     string    `json:"batch"`
 	Submitter string    `json:"submitter"`
 	At        time.Time `json:"at"`
-	// Stem is the ID of the orders in the first round of the batch, and Order is their ID in this submission.
-	Stem  string `json:"stem"`
-	Order string `json:"order"`
+	// FirstOrder is the ID of the orders in the first round of the batch, and Order is their ID in this submission.
+	FirstOrder string `json:"stem"`
+	Order      string `json:"order"`
 	// Machines has the IDs of the machines whose orders the plane has, or may have. Missed lists the other selected
 	// machines.
 	Machines []string            `json:"machines"`

@@ -13,13 +13,12 @@ import (
 
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/protocol/teamdir"
 	"fleet.example/fleet/core/system/durable"
-	"fleet.example/fleet/core/workstation/team"
 )
 
-// A computer keeps what it has accepted of a team's directory in teams/ID of its state. Only fleet-host writes there,
-// because verifying needs the SSH library. Every command compares the directory's stamp with the stored one, and has
-// the directory read again if they differ.
+// A computer keeps what it has accepted of a team's directory in teams/ID of its state. Every command compares
+// the directory's stamp with the stored one, and has the directory read again if they differ.
 const (
 	TeamsDir         = "teams"
 	TeamViewFile     = "view.json"     // a team.View; it is written last
@@ -36,15 +35,15 @@ type TeamCall struct {
 	moved sync.Once // says that the plane has moved
 
 	mu      sync.Mutex
-	views   map[string]*team.View // by directory
-	changed *Plane                // the plane for which the command has noted a change
+	views   map[string]*teamdir.View // by directory
+	changed *Plane                   // the plane for which the command has noted a change
 }
 
 type teamCallKey struct{}
 
 // WithTeams returns the context for one command. Without it, a command uses what was accepted earlier.
 func WithTeams(ctx context.Context, read ReadTeam) (context.Context, *TeamCall) {
-	call := &TeamCall{read: read, views: map[string]*team.View{}}
+	call := &TeamCall{read: read, views: map[string]*teamdir.View{}}
 	return context.WithValue(ctx, teamCallKey{}, call), call
 }
 
@@ -52,7 +51,7 @@ func teamCallOf(c *command.Call) *TeamCall {
 	if call, found := c.Context().Value(teamCallKey{}).(*TeamCall); found {
 		return call
 	}
-	return &TeamCall{views: map[string]*team.View{}}
+	return &TeamCall{views: map[string]*teamdir.View{}}
 }
 
 // Changed returns the plane for which the command has changed something that its team shares, or nil.
@@ -63,7 +62,7 @@ func (t *TeamCall) Changed() *Plane {
 }
 
 // view returns what this computer accepts of a directory. It looks at the directory once for each command.
-func (t *TeamCall) view(c *command.Call, dir string) (*team.View, error) {
+func (t *TeamCall) view(c *command.Call, dir string) (*teamdir.View, error) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if v := t.views[dir]; v != nil {
@@ -74,7 +73,7 @@ func (t *TeamCall) view(c *command.Call, dir string) (*team.View, error) {
 	if err != nil {
 		return nil, err
 	}
-	if t.read != nil && (v == nil || v.Stamp != team.Stamp(dir)) {
+	if t.read != nil && (v == nil || v.Stamp != teamdir.Stamp(dir)) {
 		if err := t.read(c.Context(), c, dir, GlobalsOf(c).TeamAdmin); err != nil {
 			return nil, err
 		}
@@ -91,7 +90,7 @@ func (t *TeamCall) view(c *command.Call, dir string) (*team.View, error) {
 }
 
 // NoteTeamProblems tells the person that files of a directory were refused. v can be nil.
-func NoteTeamProblems(c *command.Call, v *team.View) {
+func NoteTeamProblems(c *command.Call, v *teamdir.View) {
 	if v == nil || len(v.Problems) == 0 || c.WantsJSON() {
 		return
 	}
@@ -111,7 +110,7 @@ func (d Dirs) TeamState(id string) (string, error) {
 }
 
 // TeamAt returns the team that this computer has last read in a directory, or nil.
-func (d Dirs) TeamAt(dir string) (*team.View, error) {
+func (d Dirs) TeamAt(dir string) (*teamdir.View, error) {
 	teams, err := d.stateFile(TeamsDir)
 	if err != nil {
 		return nil, err
@@ -121,7 +120,7 @@ func (d Dirs) TeamAt(dir string) (*team.View, error) {
 		return nil, fmt.Errorf("cannot read state: %w", err)
 	}
 	for _, e := range entries {
-		var v team.View
+		var v teamdir.View
 		if err := durable.ReadJSON(filepath.Join(teams, e.Name(), TeamViewFile), &v); err != nil {
 			return nil, err
 		}
@@ -159,9 +158,9 @@ func planeOfTeam(c *command.Call, g Globals) (*Plane, error) {
 
 // OpenTeamPlane returns the plane that the flags select, with the team's plane as the default. The team's pin applies
 // only without a login, because only fleet login replaces the root of a login.
-func OpenTeamPlane(c *command.Call, g Globals, v *team.View) (*Plane, error) {
+func OpenTeamPlane(c *command.Call, g Globals, v *teamdir.View) (*Plane, error) {
 	if v.Settings == nil {
-		return nil, fault.New(fault.Refused, "team_invalid", "the team's directory %s has no valid file %q", v.Dir, team.SettingsFile).
+		return nil, fault.New(fault.Refused, "team_invalid", "the team's directory %s has no valid file %q", v.Dir, teamdir.SettingsFile).
 			WithHint("update your copy of the directory, or ask a member to run: fleet team save --all")
 	}
 	url, err := NormalURL(cmp.Or(g.Plane, v.Settings.Plane))
@@ -193,7 +192,7 @@ func KnownPlane(c *command.Call) (*Plane, error) {
 func PlaneWithoutTeam(c *command.Call) (*Plane, error) { return selectedPlane(c, GlobalsOf(c)) }
 
 // PlanesOfTeam returns the planes that use the team in a directory. v is that team, or nil.
-func (d Dirs) PlanesOfTeam(dir string, v *team.View) ([]*Plane, error) {
+func (d Dirs) PlanesOfTeam(dir string, v *teamdir.View) ([]*Plane, error) {
 	planes, err := d.stateFile("planes")
 	if err != nil {
 		return nil, err

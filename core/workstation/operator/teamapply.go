@@ -6,9 +6,9 @@ import (
 	"reflect"
 	"slices"
 
+	"fleet.example/fleet/core/protocol/teamdir"
 	"fleet.example/fleet/core/ssh/sshconfig"
 	"fleet.example/fleet/core/system/durable"
-	"fleet.example/fleet/core/workstation/team"
 )
 
 // The team's machines become ordinary links, so that every command and the mux use them. applyMachines compares three
@@ -20,9 +20,9 @@ import (
 
 // sharedMachine is a team's entry as it was last applied.
 type sharedMachine struct {
-	Name    string     `json:"name,omitempty"`
-	Address string     `json:"address,omitempty"`
-	Link    *team.Link `json:"link,omitempty"`
+	Name    string        `json:"name,omitempty"`
+	Address string        `json:"address,omitempty"`
+	Link    *teamdir.Link `json:"link,omitempty"`
 	// Imported is the destination of the local link that was made from Link, or nil if the person has another one.
 	Imported []string `json:"imported,omitempty"`
 	// Personal has the ssh flags of the person's last link. They outlast a link that waits for a confirmation.
@@ -30,7 +30,7 @@ type sharedMachine struct {
 }
 
 // TeamMachines returns the accepted entries of a team, with the deleted ones.
-func (d Dirs) TeamMachines(v *team.View) (machines []team.Machine, err error) {
+func (d Dirs) TeamMachines(v *teamdir.View) (machines []teamdir.Machine, err error) {
 	state, err := d.TeamState(v.List.Team)
 	if err != nil {
 		return nil, err
@@ -64,7 +64,7 @@ type application struct {
 	after   map[string]sharedMachine
 }
 
-func (p *Plane) applyMachines(ctx context.Context, choice TeamChoice, machines []team.Machine) error {
+func (p *Plane) applyMachines(ctx context.Context, choice TeamChoice, machines []teamdir.Machine) error {
 	a := application{choice: choice, unsaved: map[string]bool{}, before: map[string]sharedMachine{}, after: map[string]sharedMachine{}}
 	if err := durable.ReadJSON(p.file(teamSharedFile), &a.before); err != nil {
 		return err
@@ -90,7 +90,7 @@ func (p *Plane) applyMachines(ctx context.Context, choice TeamChoice, machines [
 	return writeJSON(p.file(teamSharedFile), a.after)
 }
 
-func (a *application) applyLinks(links map[string]Link, machines []team.Machine) {
+func (a *application) applyLinks(links map[string]Link, machines []teamdir.Machine) {
 	for _, m := range machines {
 		if m.Deleted {
 			delete(links, m.ID)
@@ -112,7 +112,7 @@ func (a *application) applyLinks(links map[string]Link, machines []team.Machine)
 }
 
 // applyLink brings one local link up to date, and returns the new value of sharedMachine.Imported.
-func (a *application) applyLink(links map[string]Link, m team.Machine, personal []string) []string {
+func (a *application) applyLink(links map[string]Link, m teamdir.Machine, personal []string) []string {
 	was := a.before[m.ID]
 	local, linked := links[m.ID]
 	if a.unsaved[m.ID] {
@@ -148,12 +148,12 @@ func (a *application) applyLink(links map[string]Link, m team.Machine, personal 
 }
 
 // allows reports whether a link runs no program, or one that the person has confirmed.
-func (choice TeamChoice) allows(l *team.Link) bool {
+func (choice TeamChoice) allows(l *teamdir.Link) bool {
 	return l.Program() == "" || slices.Contains(choice.Allowed, l.Program())
 }
 
 // applyAddress keeps a local address from hiding a change of the team's. Address reads the team's by itself.
-func (p *Plane) applyAddress(m team.Machine, was sharedMachine, unsaved bool) error {
+func (p *Plane) applyAddress(m teamdir.Machine, was sharedMachine, unsaved bool) error {
 	path := p.file(addressDir, m.ID)
 	if unsaved || !Exists(path) {
 		return nil

@@ -4,7 +4,7 @@ import (
 	"slices"
 	"testing"
 
-	"fleet.example/fleet/core/workstation/team"
+	"fleet.example/fleet/core/protocol/teamdir"
 )
 
 const teamMachineID = "m_aaaaaaaaaaaaaaaaaaaaaaaaaa"
@@ -22,12 +22,12 @@ func newPlaneWithTeam(t *testing.T) planeWithTeam {
 	return p
 }
 
-func entryAt(host string) team.Machine {
-	return team.Machine{ID: teamMachineID, Name: "web", Address: "of-the-team", Link: &team.Link{Host: host, Account: "ops"}}
+func entryAt(host string) teamdir.Machine {
+	return teamdir.Machine{ID: teamMachineID, Name: "web", Address: "of-the-team", Link: &teamdir.Link{Host: host, Account: "ops"}}
 }
 
 // wantAfter applies the entries, and compares the destination of the link. An empty "want" means no link.
-func (p planeWithTeam) wantAfter(entries []team.Machine, want ...string) {
+func (p planeWithTeam) wantAfter(entries []teamdir.Machine, want ...string) {
 	p.t.Helper()
 	if err := p.applyMachines(p.t.Context(), TeamChoice{}, entries); err != nil {
 		p.t.Fatal(err)
@@ -51,17 +51,17 @@ func (p planeWithTeam) link(host string, args ...string) {
 func TestOwnLinkStaysUntilTeamsLinkChanges(t *testing.T) {
 	p := newPlaneWithTeam(t)
 	p.link("my-alias", "-i", "/my/key", "-p", "2222")
-	p.wantAfter([]team.Machine{entryAt("a")}, "my-alias", "-i", "/my/key", "-p", "2222")
-	p.wantAfter([]team.Machine{entryAt("b")}, "my-alias", "-i", "/my/key", "-p", "2222") // the link is not saved yet
+	p.wantAfter([]teamdir.Machine{entryAt("a")}, "my-alias", "-i", "/my/key", "-p", "2222")
+	p.wantAfter([]teamdir.Machine{entryAt("b")}, "my-alias", "-i", "/my/key", "-p", "2222") // the link is not saved yet
 	p.DropTeamChanges(TeamChange{Kind: ChangeLink, Subject: teamMachineID})
-	p.wantAfter([]team.Machine{entryAt("b")}, "my-alias", "-i", "/my/key", "-p", "2222")
-	p.wantAfter([]team.Machine{entryAt("c")}, "ops@c", "-i", "/my/key")
+	p.wantAfter([]teamdir.Machine{entryAt("b")}, "my-alias", "-i", "/my/key", "-p", "2222")
+	p.wantAfter([]teamdir.Machine{entryAt("c")}, "ops@c", "-i", "/my/key")
 }
 
 func TestTeamsLinkAndAddressGoWithTheirEntry(t *testing.T) {
-	for name, last := range map[string][]team.Machine{"deleted": {{ID: teamMachineID, Deleted: true}}, "dropped": nil} {
+	for name, last := range map[string][]teamdir.Machine{"deleted": {{ID: teamMachineID, Deleted: true}}, "dropped": nil} {
 		p := newPlaneWithTeam(t)
-		p.wantAfter([]team.Machine{entryAt("a")}, "ops@a")
+		p.wantAfter([]teamdir.Machine{entryAt("a")}, "ops@a")
 		if a, _ := p.Address(teamMachineID); a.Value != "of-the-team" || a.Name != "web" {
 			t.Errorf("the team's address is not used: %+v", a)
 		}
@@ -77,14 +77,14 @@ func TestChangedProxyCommandNeedsNewConfirmation(t *testing.T) { // R46
 	entry := entryAt("a")
 	entry.Link.ProxyCommand = "relay 100%"
 	choice := TeamChoice{Allowed: []string{"relay 100%"}}
-	if err := p.applyMachines(t.Context(), choice, []team.Machine{entry}); err != nil {
+	if err := p.applyMachines(t.Context(), choice, []teamdir.Machine{entry}); err != nil {
 		t.Fatal(err)
 	}
 	if links, _ := p.Links(); len(links) != 1 || !slices.Equal(links[0].SSHArgs, []string{"-o", "ProxyCommand=relay 100%%"}) {
 		t.Errorf("the confirmed command is not used: %+v", links)
 	}
 	entry.Link.ProxyCommand = "something else"
-	if err := p.applyMachines(t.Context(), choice, []team.Machine{entry}); err != nil {
+	if err := p.applyMachines(t.Context(), choice, []teamdir.Machine{entry}); err != nil {
 		t.Fatal(err)
 	}
 	if links, _ := p.Links(); len(links) != 0 {
@@ -97,10 +97,10 @@ func TestTeamsTransportNeedsConfirmationOfItsOptions(t *testing.T) { // R46
 	entry := entryAt("a")
 	entry.Link.Transport = "socks5"
 	entry.Link.TransportOptions = map[string]string{"proxy": "gate:1080"}
-	p.wantAfter([]team.Machine{entry})
+	p.wantAfter([]teamdir.Machine{entry})
 
 	choice := TeamChoice{Allowed: []string{entry.Link.Program()}}
-	if err := p.applyMachines(t.Context(), choice, []team.Machine{entry}); err != nil {
+	if err := p.applyMachines(t.Context(), choice, []teamdir.Machine{entry}); err != nil {
 		t.Fatal(err)
 	}
 	want := []string{"--transport", "socks5", "--transport-option", "proxy=gate:1080"}
@@ -108,7 +108,7 @@ func TestTeamsTransportNeedsConfirmationOfItsOptions(t *testing.T) { // R46
 		t.Errorf("the confirmed transport is not used: %+v", links)
 	}
 	entry.Link.TransportOptions["password-file"] = "/etc/secret"
-	if err := p.applyMachines(t.Context(), choice, []team.Machine{entry}); err != nil {
+	if err := p.applyMachines(t.Context(), choice, []teamdir.Machine{entry}); err != nil {
 		t.Fatal(err)
 	}
 	if links, _ := p.Links(); len(links) != 0 {

@@ -8,9 +8,9 @@ import (
 	"sync"
 
 	"fleet.example/fleet/core/command"
+	"fleet.example/fleet/core/protocol/teamdir"
 	"fleet.example/fleet/core/system/durable"
 	"fleet.example/fleet/core/system/rmtree"
-	"fleet.example/fleet/core/workstation/team"
 )
 
 // A plane's files that concern its team.
@@ -36,15 +36,15 @@ type TeamChoice struct {
 
 // planeTeam is the part of a Plane that concerns its team.
 type planeTeam struct {
-	view *team.View // nil if the command uses no team
-	call *TeamCall  // nil outside a command
+	view *teamdir.View // nil if the command uses no team
+	call *TeamCall     // nil outside a command
 
 	mu     sync.Mutex
 	shared map[string]sharedMachine // nil until it has been read
 }
 
 // Team returns the plane's team, or nil.
-func (p *Plane) Team() *team.View { return p.team.view }
+func (p *Plane) Team() *teamdir.View { return p.team.view }
 
 // TeamChoice returns the person's decisions. They are empty if the plane has no team.
 func (p *Plane) TeamChoice() (choice TeamChoice, err error) {
@@ -59,7 +59,7 @@ func (p *Plane) AwaitsConfirmation(machine string) bool {
 }
 
 // ChooseTeam changes the person's decisions, and applies the team's machines again.
-func (p *Plane) ChooseTeam(c *command.Call, v *team.View, change func(*TeamChoice)) error {
+func (p *Plane) ChooseTeam(c *command.Call, v *teamdir.View, change func(*TeamChoice)) error {
 	var choice TeamChoice
 	err := p.update(c.Context(), teamChoiceFile, &choice, func() error {
 		change(&choice)
@@ -73,7 +73,7 @@ func (p *Plane) ChooseTeam(c *command.Call, v *team.View, change func(*TeamChoic
 }
 
 // FollowTeam takes over a view that the command has just stored. The rest of the command uses that view.
-func (p *Plane) FollowTeam(c *command.Call, v *team.View) error {
+func (p *Plane) FollowTeam(c *command.Call, v *teamdir.View) error {
 	call := teamCallOf(c)
 	call.mu.Lock()
 	call.views[v.Dir] = v
@@ -98,7 +98,7 @@ func (p *Plane) followChosenTeam(c *command.Call) error {
 }
 
 // noteMove says that a colleague has rotated the plane's URL or root, unless this computer is ahead of the directory.
-func (p *Plane) noteMove(c *command.Call, v *team.View) {
+func (p *Plane) noteMove(c *command.Call, v *teamdir.View) {
 	urls, _ := p.URLs() // without them, the note may be needless
 	ahead := v.Settings.Plane != p.URL() && slices.Contains(urls.Known, v.Settings.Plane) || p.HasTeamChange(TeamChange{Kind: ChangePlane})
 	if !ahead {
@@ -106,7 +106,7 @@ func (p *Plane) noteMove(c *command.Call, v *team.View) {
 	}
 }
 
-func (p *Plane) follow(c *command.Call, call *TeamCall, v *team.View) error {
+func (p *Plane) follow(c *command.Call, call *TeamCall, v *teamdir.View) error {
 	p.team.view = v
 	p.team.call = call
 	choice, err := p.TeamChoice()

@@ -36,7 +36,7 @@ func dial(path string) (file, error) {
 	if err == nil {
 		var uid int
 		if uid, err = peerUID(fd); err == nil && uid != os.Getuid() {
-			err = errForeign // not printed here; the command falls back to fleet-front, which reports it
+			err = errForeign // not printed here; the command falls back to fleet-host, which reports it
 		}
 	}
 	if err == nil {

@@ -7,12 +7,12 @@ import (
 	"fleet.example/fleet/core/system/place/workstation"
 )
 
-// Main runs the command through fleet-host if possible (see Try). Otherwise it replaces this process with
-// fleet-front, passing the same arguments. It returns the exit code. The callback widen() raises GOMAXPROCS
+// Main runs the command through the mux if possible (see Try). Otherwise it replaces this process with
+// fleet-host, passing the same arguments. It returns the exit code. The callback widen() raises GOMAXPROCS
 // when more threads are needed.
 func Main(args []string, version string, widen func()) int {
 	askVersion := len(args) == 2 && args[1] == "version"
-	completes := len(args) > 1 && args[1] == "__complete" // shell completion must not hang on a stuck fleet-host
+	completes := len(args) > 1 && args[1] == "__complete" // shell completion must not hang on a stuck mux
 	if !askVersion && !completes {
 		exit, done, goOn := Try(args, widen)
 		if done {
@@ -24,18 +24,18 @@ func Main(args []string, version string, widen func()) int {
 	if err != nil {
 		return fail("cannot find fleet's own directory: "+err.Error(), "")
 	}
-	front, found, searched := workstation.FindProgram(exe, "fleet-front")
+	host, found, searched := workstation.FindProgram(exe, "fleet-host")
 	if !found {
-		return fail("cannot find fleet-front in "+searched, "install fleet's programs into one directory")
+		return fail("cannot find fleet-host in "+searched, "install fleet's programs into one directory")
 	}
-	// Handle `fleet version` only after locating fleet-front, so that it fails on an incomplete installation.
+	// Handle `fleet version` only after locating fleet-host, so that it fails on an incomplete installation.
 	if askVersion {
 		if _, err := os.Stdout.WriteString("fleet " + version + "\n"); err == nil {
 			return 0
 		}
 	}
-	err = syscall.Exec(front, args, os.Environ())
-	return fail("cannot run "+front+": "+err.Error(), "")
+	err = syscall.Exec(host, args, os.Environ())
+	return fail("cannot run "+host+": "+err.Error(), "")
 }
 
 func fail(what, hint string) (exit int) {

@@ -1,37 +1,37 @@
-// Package quick implements the program fleet, and its protocol with fleet-host. A short command spends
+// Package quick implements the program fleet, and its protocol with the mux. A short command spends
 // most of its time on program startup, as library code is paged in. fleet therefore links almost no
-// libraries, and hands the command to fleet-host, which is already running and has open connections.
+// libraries, and hands the command to the mux, a fleet-host that is already running and has open connections.
 // fleet itself only connects the command to the person's terminal:
 //
-//  1. fleet sends its arguments, environment and working directory to fleet-host, together with the
+//  1. fleet sends its arguments, environment and working directory to the mux, together with the
 //     writing end of a pipe.
-//  2. fleet-host prepares the command. If it cannot do exactly what fleet-front would do for this
-//     person, it declines. fleet then starts fleet-front with the same arguments.
-//  3. fleet-host sends Begin and starts the session. A command that only reads, such as `fleet ls`,
-//     has no session. For it, fleet-host sends Begin when the output is ready.
-//  4. fleet-host writes the output to the pipe, and after it the exit code. fleet moves the output
-//     to standard output and standard error. It forwards signals to fleet-host, and sends standard
-//     input when fleet-host asks for it.
+//  2. The mux prepares the command. If it cannot do exactly what fleet-host would do for this
+//     person, it declines. fleet then starts fleet-host with the same arguments.
+//  3. The mux sends Begin and starts the session. A command that only reads, such as `fleet ls`,
+//     has no session. For it, the mux sends Begin when the output is ready.
+//  4. The mux writes the output to the pipe, and after it the exit code. fleet moves the output
+//     to standard output and standard error. It forwards signals to the mux, and sends standard
+//     input when the mux asks for it.
 //
 // The package guarantees the following:
 //
-//   - No session starts before Begin. If fleet-host does not send Begin, for example because the
-//     command has failed, fleet-front runs the command from the start and reports its errors.
+//   - No session starts before Begin. If the mux does not send Begin, for example because the
+//     command has failed, fleet-host runs the command from the start and reports its errors.
 //   - After Begin, a session runs to its end, and only once. fleet chooses the session ID in advance.
-//     If fleet-host exits at any point, fleet-front attaches to the session with this ID. A command
+//     If the mux exits at any point, fleet-host attaches to the session with this ID. A command
 //     that only reads runs again if fleet has not printed any of its output yet, and fails otherwise.
-//   - If fleet-host ends, everything that it wrote is still in the pipe, and fleet prints that
-//     before it starts fleet-front. fleet-front therefore continues the session's output after the
-//     bytes that fleet has printed and the gaps that fleet-host has reported. Messages from fleet-host
+//   - If the mux ends, everything that it wrote is still in the pipe, and fleet prints that
+//     before it starts fleet-host. fleet-host therefore continues the session's output after the
+//     bytes that fleet has printed and the gaps that the mux has reported. Messages from the mux
 //     itself have their own kind of frame and do not advance this offset.
 //   - Standard output and standard error come through one pipe, so fleet writes them in the same
-//     order as fleet-host.
-//   - fleet-host never gets fleet's file descriptors 0 to 2. If the person suspends fleet with Ctrl-Z,
+//     order as the mux.
+//   - The mux never gets fleet's file descriptors 0 to 2. If the person suspends fleet with Ctrl-Z,
 //     the output therefore waits in the pipe. If fleet cannot write output, it writes no more of it,
-//     and reports the error to fleet-host.
-//   - fleet reads standard input only when fleet-host asks for it. A line that the person types for
+//     and reports the error to the mux.
+//   - fleet reads standard input only when the mux asks for it. A line that the person types for
 //     the next command therefore reaches the shell. fleet also keeps a copy of the last input. If
-//     fleet-host ends, fleet-front sends the part that the session has not received, so no input is
+//     the mux ends, fleet-host sends the part that the session has not received, so no input is
 //     repeated or lost.
 //   - fleet catches signals before it sends the frame quick.Go, which allows the session to start.
 //     If no session starts, fleet stops catching signals and re-raises those that it has caught, so
@@ -60,12 +60,12 @@ import (
 	"fleet.example/fleet/core/system/place/workstation"
 )
 
-// First is how long this program waits for Begin before it hands the command to fleet-front. Unlike this
-// program, fleet-front can show the reason for a delay.
+// First is how long this program waits for Begin before it hands the command to fleet-host. Unlike this
+// program, fleet-host can show the reason for a delay.
 const First = 3 * time.Second
 
 const (
-	// patience is how long this program waits for fleet-host after a second interrupt, before it exits and
+	// patience is how long this program waits for the mux after a second interrupt, before it exits and
 	// leaves the remote command running.
 	patience    = 2 * time.Second
 	interrupted = 130 // the same as fault.Interrupted
@@ -73,16 +73,16 @@ const (
 	// bulk is a threshold in bytes. Output of at least this size is spliced directly from the pipe to its
 	// destination. Smaller output is copied through a buffer.
 	bulk = 16 << 10
-	// pipeSize is the pipe capacity, in bytes, for a command with a lot of output. fleet-host can then
+	// pipeSize is the pipe capacity, in bytes, for a command with a lot of output. The mux can then
 	// write a whole batch of output without waiting for fleet.
 	pipeSize = 512 << 10
-	// keptInput is how many bytes of recent input fleet keeps for fleet-front to resend. It exceeds the
-	// most that can be lost when fleet-host exits: one session window (frame.Window) plus the input in
+	// keptInput is how many bytes of recent input fleet keeps for fleet-host to resend. It exceeds the
+	// most that can be lost when the mux exits: one session window (frame.Window) plus the input in
 	// transit.
 	keptInput = 512 << 10
 )
 
-// Try runs the command through fleet-host if possible. If "done" is false, the caller must run fleet-front
+// Try runs the command through the mux if possible. If "done" is false, the caller must run fleet-host
 // with the command line in goOn. The callback widen() raises GOMAXPROCS when more threads are needed.
 func Try(args []string, widen func()) (exit int, done bool, goOn []string) {
 	exe, err := os.Executable()
@@ -99,7 +99,7 @@ func Try(args []string, widen func()) (exit int, done bool, goOn []string) {
 	if err != nil {
 		return 0, false, args
 	}
-	// Nothing is closed here, because this process soon ends or executes fleet-front.
+	// Nothing is closed here, because this process soon ends or executes fleet-host.
 	a := attempt{socket: socket, args: args, stdin: os.Stdin, stdout: os.Stdout, stderr: os.Stderr, widen: widen}
 	return a.run(workstation.BuildOf(host))
 }
@@ -125,7 +125,7 @@ type attempt struct {
 	frames  atomic.Int64     // the number of frames received so far
 	caught  atomic.Int32     // the last signal that was caught
 	early   []syscall.Signal // signals caught before the Begin frame arrived
-	last    syscall.Signal   // the last signal that was sent to fleet-host
+	last    syscall.Signal   // the last signal that was sent to the mux
 	lastAt  int64            // the value of "frames" when the last signal was sent
 }
 
@@ -168,29 +168,29 @@ func (a *attempt) run(built int64) (exit int, done bool, goOn []string) {
 	return 0, false, a.rejoin()
 }
 
-// RejoinFlag names the `fleet exec` flag that makes fleet-front resume a command after fleet-host has died.
+// RejoinFlag names the `fleet exec` flag that makes fleet-host resume a command after the mux has died.
 // The value is SESSION@OFFSET:SIGNAL:INPUT:FILE. SESSION is the ID of a session that may have started. OFFSET
 // is where its output continues. SIGNAL is the number of a signal that may not have reached the command, or 0.
 // INPUT is how many bytes of standard input were read. FILE is the descriptor of an open file that holds the
 // tail of that input, or 0.
 const RejoinFlag = "rejoin"
 
-// isExec reports whether the command is `fleet exec`. Of the commands that fleet-host runs, only exec starts a
+// isExec reports whether the command is `fleet exec`. Of the commands that the mux runs, only exec starts a
 // session.
 func (a *attempt) isExec() bool {
 	end := slices.Index(a.args, "--")
 	return end > 0 && slices.Contains(a.args[:end], "exec")
 }
 
-// rejoin returns the command line that makes fleet-front resume this command (see RejoinFlag).
+// rejoin returns the command line that makes fleet-host resume this command (see RejoinFlag).
 func (a *attempt) rejoin() []string {
 	if !a.isExec() {
 		return a.args
 	}
-	a.reading.Lock() // never unlocked: feed must read nothing more, so that fleet-front gets the rest of the input
+	a.reading.Lock() // never unlocked: feed must read nothing more, so that fleet-host gets the rest of the input
 	sig := syscall.Signal(0)
-	// If no frame arrived after the last signal was sent, fleet-host may have exited before it forwarded
-	// that signal. fleet-front then sends the signal again.
+	// If no frame arrived after the last signal was sent, the mux may have exited before it forwarded
+	// that signal. fleet-host then sends the signal again.
 	if a.lastAt == a.frames.Load() {
 		sig = a.last
 	}
@@ -198,7 +198,7 @@ func (a *attempt) rejoin() []string {
 	return slices.Insert(slices.Clone(a.args), slices.Index(a.args, "--"), "--"+RejoinFlag, state)
 }
 
-// handInput writes a.input to an unlinked file. It returns a descriptor that fleet-front inherits, or 0
+// handInput writes a.input to an unlinked file. It returns a descriptor that fleet-host inherits, or 0
 // if there is no input or the file cannot be written.
 func (a *attempt) handInput() int {
 	if len(a.input) == 0 {
@@ -221,7 +221,7 @@ func (a *attempt) handInput() int {
 	return fd
 }
 
-// ask sends the command to fleet-host, together with the writing end of a pipe for the output.
+// ask sends the command to the mux, together with the writing end of a pipe for the output.
 func (a *attempt) ask(built int64) error {
 	dir, err := os.Getwd()
 	if err != nil {
@@ -238,7 +238,7 @@ func (a *attempt) ask(built int64) error {
 	}
 	a.pipe = file(ends[0])
 	syscall.CloseOnExec(ends[0])
-	err = syscall.SetNonblock(ends[1], true) // so that fleet-host can poll the pipe
+	err = syscall.SetNonblock(ends[1], true) // so that the mux can poll the pipe
 	if err == nil {
 		_, err = a.socket.Write(hello(built))
 	}
@@ -253,7 +253,7 @@ func (a *attempt) ask(built int64) error {
 	return err
 }
 
-// send writes a frame header to fleet-host, followed by the payload p.
+// send writes a frame header to the mux, followed by the payload p.
 func (a *attempt) send(kind byte, n int64, p []byte) error {
 	a.sending.Lock()
 	defer a.sending.Unlock()
@@ -261,8 +261,8 @@ func (a *attempt) send(kind byte, n int64, p []byte) error {
 	return err
 }
 
-// relay forwards signals to fleet-host until the channel is closed. fleet-host applies the same interrupt.Rule. relay
-// exits this process if fleet-host takes too long to disconnect, or if the output stalls after the first signal.
+// relay forwards signals to the mux until the channel is closed. The mux applies the same interrupt.Rule. relay
+// exits this process if the mux takes too long to disconnect, or if the output stalls after the first signal.
 func (a *attempt) relay(signals <-chan os.Signal) {
 	done := make(chan struct{})
 	defer close(done)
@@ -290,7 +290,7 @@ func (a *attempt) relay(signals <-chan os.Signal) {
 		}
 		a.last = sig
 		a.lastAt = a.frames.Load()
-		// An error here means that fleet-host is gone. follow() notices that too, and returns an error.
+		// An error here means that the mux is gone. follow() notices that too, and returns an error.
 		a.send(Signal, int64(sig), nil)
 	}
 }
@@ -303,7 +303,7 @@ func (a *attempt) exitIfStalled(done <-chan struct{}, sig syscall.Signal) {
 	}
 }
 
-// abandon exits this process without waiting for fleet-host.
+// abandon exits this process without waiting for the mux.
 func (a *attempt) abandon(sig syscall.Signal) {
 	if a.begun.Load() {
 		a.stderr.WriteString("fleet: interrupted; the session goes on\n")
@@ -314,7 +314,7 @@ func (a *attempt) abandon(sig syscall.Signal) {
 	os.Exit(interrupted)
 }
 
-// errDeclined means that fleet-host declined the command without starting it.
+// errDeclined means that the mux declined the command without starting it.
 var errDeclined = errors.New("declined")
 
 // follow waits for the Begin frame, and then prints the command's output until the exit code arrives.
@@ -326,7 +326,7 @@ func (a *attempt) follow() (exit int, err error) {
 		return 0, errDeclined
 	case err != nil:
 		return 0, err
-	case answer[0] == 0: // a zero byte starts a mux.Answer, which fleet-host sends here only to report an error
+	case answer[0] == 0: // a zero byte starts a mux.Answer, which the mux sends here only to report an error
 		return 0, errDeclined
 	case answer[0] == BeginRead:
 		a.widen() // one thread waits for input, and another for output
@@ -395,7 +395,7 @@ func (a *attempt) write(kind byte, n int64, buf []byte) error {
 			a.at += int64(written)
 			a.failed = errno(err)
 			if a.failed != 0 {
-				a.send(Failed, int64(a.failed), nil) // ignore an error: it means that fleet-host is gone, and the next read reports that
+				a.send(Failed, int64(a.failed), nil) // ignore an error: it means that the mux is gone, and the next read reports that
 			}
 		}
 	}
@@ -416,7 +416,7 @@ func errno(err error) syscall.Errno {
 
 // unwritten decides what happens after writing the output has failed. If the reader closed the pipe, as
 // head(1) does, the result is the exit code for SIGPIPE. For other failures, unwritten returns the error so
-// that fleet-front takes over. If fleet-front cannot continue the command, unwritten prints the error itself.
+// that fleet-host takes over. If fleet-host cannot continue the command, unwritten prints the error itself.
 func (a *attempt) unwritten() (exit int, err error) {
 	exec := a.isExec()
 	if a.failed == syscall.EPIPE && (exec || a.at > 0) {
@@ -429,7 +429,7 @@ func (a *attempt) unwritten() (exit int, err error) {
 	return failure, nil
 }
 
-// feed sends standard input to fleet-host, which requests each piece by writing one byte to the socket.
+// feed sends standard input to the mux, which requests each piece by writing one byte to the socket.
 // Waiting for input cannot be interrupted, so this goroutine may run until the process exits.
 func (a *attempt) feed() {
 	a.socket.patient()

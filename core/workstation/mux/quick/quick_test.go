@@ -25,7 +25,7 @@ var words = []string{"fleet", "exec", "box", "--env", "A=b", "--", "echo", "--re
 // id is the fixed session ID that served() puts into its results in place of the random one.
 const id = "s_abcdefghij"
 
-// host is a fake fleet-host that serves one command.
+// host is a fake the mux that serves one command.
 type host struct {
 	t *testing.T
 	*net.UnixConn
@@ -101,7 +101,7 @@ type client struct {
 	out, errOut string
 }
 
-// served runs a command through a fake fleet-host.
+// served runs a command through a fake the mux.
 func served(t *testing.T, serve func(h *host), change ...func(*attempt)) (c client) {
 	t.Helper()
 	l, err := net.ListenUnix("unix", &net.UnixAddr{Name: filepath.Join(t.TempDir(), "s"), Net: "unix"})
@@ -157,7 +157,7 @@ func served(t *testing.T, serve func(h *host), change ...func(*attempt)) (c clie
 	return c
 }
 
-// rejoined returns the command line with which fleet-front continues the command.
+// rejoined returns the command line with which fleet-host continues the command.
 func rejoined(state string) []string {
 	return []string{"fleet", "exec", "box", "--env", "A=b", "--rejoin", id + "@" + state + ":0", "--", "echo", "--rejoin", "a b"}
 }
@@ -193,7 +193,7 @@ func TestCommandWithoutBeginGoesToFleetFront(t *testing.T) {
 	}
 }
 
-// The command may or may not have started. fleet-front then joins the session if it exists, and otherwise starts it
+// The command may or may not have started. fleet-host then joins the session if it exists, and otherwise starts it
 // with the same ID.
 func TestCommandThatMayHaveStartedIsRejoined(t *testing.T) {
 	c := served(t, func(h *host) { io.Copy(io.Discard, h) }, func(a *attempt) { limit(int(a.socket), syscall.SO_RCVTIMEO, time.Millisecond) })
@@ -253,7 +253,7 @@ func TestReadingCommandRunsAgainOnlyWithoutOutput(t *testing.T) {
 	}
 }
 
-// fleet reads standard input only when fleet-host asks for it. If fleet-host ends, fleet tells fleet-front how many
+// fleet reads standard input only when the mux asks for it. If the mux ends, fleet tells fleet-host how many
 // bytes it has already read.
 func TestInputIsReadOnlyOnRequest(t *testing.T) {
 	in, err := os.CreateTemp(t.TempDir(), "")
@@ -292,14 +292,14 @@ func TestInputIsReadOnlyOnRequest(t *testing.T) {
 	if c.done || err != nil || !strings.HasSuffix(state, "@") {
 		t.Fatalf("%v, %q", c.done, c.goOn)
 	}
-	// fleet-front gets a file with the input, so that it can send the part that the session has not received.
+	// fleet-host gets a file with the input, so that it can send the part that the session has not received.
 	kept := os.NewFile(uintptr(fd), "kept")
 	defer kept.Close()
 	if b, err := io.ReadAll(io.NewSectionReader(kept, 0, 100)); err != nil || string(b) != "input" {
-		t.Errorf("fleet-front gets the input %q, %v", b, err)
+		t.Errorf("fleet-host gets the input %q, %v", b, err)
 	}
 	if flags, _, _ := syscall.Syscall(syscall.SYS_FCNTL, uintptr(fd), syscall.F_GETFD, 0); flags != 0 {
-		t.Error("the file is closed when fleet-front starts")
+		t.Error("the file is closed when fleet-host starts")
 	}
 }
 
@@ -389,7 +389,7 @@ func signalled(t *testing.T) *exec.Cmd {
 	return cmd
 }
 
-// fleet-host may have ended before it forwarded the last signal, so fleet-front sends that signal again.
+// The mux may have ended before it forwarded the last signal, so fleet-host sends that signal again.
 func TestLastSignalIsRepeatedAfterRejoin(t *testing.T) {
 	if os.Getenv("QUICK_TEST_SIGNALLED") == "" { // use another process, because the signal would also reach the commands of other tests
 		if out, err := signalled(t).CombinedOutput(); err != nil {

@@ -8,7 +8,7 @@ import (
 	"strings"
 )
 
-// OpRun is the operation (mux.Hello.Op) that asks fleet-host to run a command.
+// OpRun is the operation (mux.Hello.Op) that asks the mux to run a command.
 const OpRun = "run"
 
 // hello returns the mux.Hello that comes before the Request, encoded as a message. "built" identifies
@@ -17,14 +17,14 @@ func hello(built int64) []byte {
 	return message(`{"op":"` + OpRun + `","build":{"program":` + strconv.FormatInt(built, 10) + `}}`)
 }
 
-// These are fleet-host's answers to a Request. Each answer is one byte. If fleet-host disconnects
+// These are the mux's answers to a Request. Each answer is one byte. If the mux disconnects
 // without an answer, it has started nothing.
 const (
-	Begin     = 'b' // fleet-host starts the session now
+	Begin     = 'b' // the mux starts the session now
 	BeginRead = 'i' // like Begin, but the command also reads standard input
 )
 
-// These are the frame kinds that fleet-host writes to the pipe. Each frame also carries an integer, whose
+// These are the frame kinds that the mux writes to the pipe. Each frame also carries an integer, whose
 // meaning is given below. Output and notice frames are followed by their data.
 const (
 	Stdout = 'o' // length of the session output that follows, in bytes
@@ -76,10 +76,10 @@ func ReadFrame(r io.Reader) (kind byte, n int64, err error) {
 var errFrame = errors.New("malformed frame")
 
 // MaxRequest is the maximum size of a Request, in bytes. A command whose arguments and environment do not fit
-// runs in fleet-front instead.
+// runs in fleet-host instead.
 const MaxRequest = 512 << 10
 
-// Request describes a command that fleet asks fleet-host to run.
+// Request describes a command that fleet asks the mux to run.
 type Request struct {
 	Session string // the ID for the new session
 	Dir     string // the working directory

@@ -32,7 +32,7 @@ const (
 	frameRoom = 9
 )
 
-// Call is a command that fleet-host runs for its client, the program fleet. Package quick describes
+// Call is a command that the mux runs for its client, the program fleet. Package quick describes
 // how the two programs work together.
 type Call struct {
 	*quick.Request
@@ -101,8 +101,8 @@ func (s *Server) call(ctx context.Context, h mux.Hello, conn net.Conn) {
 	}
 }
 
-// runGuarded calls Config.Run, and returns ok=false if Run panics. It logs the panic. fleet-host's other commands
-// keep running, and fleet-front takes over the one that panicked.
+// runGuarded calls Config.Run, and returns ok=false if Run panics. It logs the panic. The mux's other commands
+// keep running, and fleet-host takes over the one that panicked.
 func (s *Server) runGuarded(ctx context.Context, c *Call) (exit int, ok bool) {
 	defer func() {
 		value := recover()
@@ -210,7 +210,7 @@ func (c *Call) Stream() {
 func (c *Call) Stderr() io.Writer { return c.Writer(quick.Stderr) }
 
 // errDown means that the command has not begun and there is no SSH connection to the machine. The command is
-// then left to fleet-front, which can show messages to the person while it connects.
+// then left to fleet-host, which can show messages to the person while it connects.
 var errDown = errors.New("there is no connection")
 
 // Do is the in-process equivalent of mux.Server.Do. h.Key must be the digest of the SSH configuration that
@@ -269,7 +269,7 @@ func (c *Call) Gap(n int64) {
 
 // Writer returns a writer for one of the client's streams: quick.Stdout, quick.Stderr or quick.Notice. Before
 // Begin, up to maxEarly bytes are buffered. If Begin is never called, this buffer is discarded, because
-// fleet-front reruns the command. After Begin, notices are written at once, and other output is buffered until
+// fleet-host reruns the command. After Begin, notices are written at once, and other output is buffered until
 // Flush is called or maxCollected is reached.
 func (c *Call) Writer(kind byte) io.Writer { return writer{c, kind} }
 

@@ -195,7 +195,7 @@ func TestPanicEndsOnlyItsCommand(t *testing.T) {
 	})
 	c.send(quick.Go, 0, "")
 	c.hears(quick.Begin)
-	if b, err := io.ReadAll(c.pipe); len(b) > 0 || err != nil { // there must be no frame with an exit code, so that fleet-front continues the command
+	if b, err := io.ReadAll(c.pipe); len(b) > 0 || err != nil { // there must be no frame with an exit code, so that fleet-host continues the command
 		t.Errorf("%q %v", b, err)
 	}
 }

@@ -259,7 +259,7 @@ func (s *Server) client(ctx context.Context, c net.Conn) {
 	}
 	c.SetDeadline(time.Time{})
 	// A client with a newer build replaces this server, except with OpRun. That request is declined instead, and
-	// fleet-front then replaces the server.
+	// fleet-host then replaces the server.
 	if h.Op != mux.OpRun && supersedes(h.Build, s.Build) && s.retire() {
 		mux.WriteMessage(c, mux.Answer{Superseded: true})
 		return

@@ -1,0 +1,97 @@
+package cli
+
+import (
+	"bytes"
+	"encoding/json"
+	"encoding/pem"
+	"net/http"
+	"net/http/httptest"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+	"time"
+
+	"fleet.example/fleet/core/command"
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/workstation/env"
+	"fleet.example/fleet/core/workstation/operator"
+)
+
+// joinPlane is a plane whose answers a test chooses, and a computer that is logged in there.
+type joinPlane struct {
+	t     *testing.T
+	mux   *http.ServeMux
+	home  string
+	state *operator.Plane
+}
+
+const loginKeyLine = "ssh-ed25519 AAAAC3NzaC1lZDI1NTE5AAAAIKNkeriseWCSOXTGgKmkA9utUvx1vF6MQvo7g+3D0YDs"
+
+func newJoinPlane(t *testing.T) *joinPlane {
+	p := &joinPlane{t: t, mux: http.NewServeMux(), home: t.TempDir()}
+	p.answer("GET "+wire.PathMachines, http.StatusOK, wire.Machines{Schema: wire.SchemaMachines})
+	srv := httptest.NewTLSServer(p.mux)
+	t.Cleanup(srv.Close)
+	roots := pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: srv.Certificate().Raw})
+	login := wire.LoginAnswer{Token: "fs_x", Person: "dana", Role: wire.RoleOwner, ExpiresAt: wire.Time{Time: time.Now().Add(time.Hour)}}
+	var err error
+	if p.state, err = operator.DirsOf(p.getenv).SaveLogin(t.Context(), srv.URL, string(roots), "SHA256:key", login); err != nil {
+		t.Fatal(err)
+	}
+	if err := p.state.KeepKey(t.Context(), loginKeyLine); err != nil {
+		t.Fatal(err)
+	}
+	return p
+}
+
+func (p *joinPlane) getenv(name string) string { return map[string]string{"HOME": p.home}[name] }
+
+func (p *joinPlane) answer(pattern string, status int, document any) {
+	p.mux.HandleFunc(pattern, func(w http.ResponseWriter, _ *http.Request) {
+		w.Header().Set("Content-Type", "application/json")
+		w.WriteHeader(status)
+		json.NewEncoder(w).Encode(document)
+	})
+}
+
+// fleet runs a command, which must end with this exit code and print these words.
+func (p *joinPlane) fleet(exit int, words string, args ...string) {
+	p.t.Helper()
+	var out bytes.Buffer
+	got := Main(append([]string{"fleet"}, args...), command.IO{Stdin: strings.NewReader(""), Stdout: &out, Stderr: &out, Getenv: p.getenv}, env.Build{Version: "1"})
+	if got != exit || !strings.Contains(out.String(), words) {
+		p.t.Errorf("%v: want exit %d and %q, got %d: %s", args, exit, words, got, &out)
+	}
+}
+
+func TestAdmitRefusesBadInput(t *testing.T) {
+	p := newJoinPlane(t)
+	if err := os.WriteFile(filepath.Join(p.home, "old.admission"), nil, 0o600); err != nil {
+		t.Fatal(err)
+	}
+	p.fleet(2, "--out DIR is required", "admit", "box")
+	p.fleet(2, "../box", "admit", "../box", "--out", p.home)
+	p.fleet(2, "given twice", "admit", "a", "b", "a", "--out", p.home)
+	p.fleet(2, "90 days", "admit", "box", "--expires", "2400h", "--out", p.home)
+	p.fleet(2, "KEY=VALUE", "admit", "box", "--label", "web", "--out", p.home)
+	p.fleet(2, "not a directory", "admit", "box", "--out", filepath.Join(p.home, "old.admission"))
+	p.fleet(9, "already exists", "admit", "new", "old", "--out", p.home)
+}
+
+func TestAdmitNamesOldPlane(t *testing.T) {
+	p := newJoinPlane(t)
+	p.answer("POST "+wire.PathMachines, http.StatusBadRequest,
+		wire.Error{Error: wire.ErrorDetail{Code: wire.CodeBadRequest, Message: `cannot decode the body of the request: unknown field "expires_s"`}})
+	p.fleet(9, "too old", "admit", "box", "--out", p.home)
+}
+
+func TestAdmitRefusesIDOfKnownMachine(t *testing.T) { // R37
+	p := newJoinPlane(t)
+	p.answer("POST "+wire.PathMachines, http.StatusOK, wire.AdmitAnswer{Machine: wire.NewMachineID(), Generation: 1, Status: wire.AdmitNew})
+	p.fleet(9, "belongs to another machine", "admit", "vault", "kiosk", "--out", p.home)
+	files, _ := filepath.Glob(filepath.Join(p.home, "*.admission"))
+	if len(files) != 1 || filepath.Base(files[0]) != "vault.admission" {
+		t.Errorf("got the files %v, want only that of the first machine", files)
+	}
+}

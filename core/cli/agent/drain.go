@@ -1,0 +1,91 @@
+package agent
+
+import (
+	"context"
+	"time"
+
+	"fleet.example/fleet/core/client/agentclient"
+	"fleet.example/fleet/core/command"
+	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/workstation/fanout"
+	"fleet.example/fleet/core/workstation/reach"
+	"fleet.example/fleet/core/workstation/view"
+)
+
+type drainOptions struct {
+	wait       bool
+	timeout    time.Duration
+	timeoutSet bool
+}
+
+var drainSpec = fanout.Spec{Does: "drain", Linked: true}
+
+func drainCommand(via reach.Reach) *command.Command {
+	var opts drainOptions
+	return &command.Command{
+		Name:    "drain",
+		Args:    "MACHINE…|SELECTOR",
+		Summary: "refuse new sessions on a machine",
+		Help: `Running sessions continue, and fleet attach still works. The machine refuses new sessions from
+everybody until fleet undrain. Files, copies and forwards still work. The machine keeps
+draining after a restart or reboot.
+
+With --wait, the command returns when no session runs and no workspace is being created, prepared
+or removed. If --timeout ends first, the exit code is 8, and the machine keeps draining.`,
+		Max: -1,
+		Flags: command.JSONFlags(true).With(
+			command.Bool(&opts.wait, "wait", "wait until no session runs"),
+			command.Duration(&opts.timeout, "timeout", 0, "with --wait, give up on a machine after `D`; 0 means no limit").SetAnywhere(&opts.timeoutSet),
+		).With(drainSpec.Flags()...),
+		Run: func(ctx context.Context, c *command.Call) error { return runDrain(ctx, c, via, opts) },
+	}
+}
+
+func runDrain(ctx context.Context, c *command.Call, via reach.Reach, opts drainOptions) error {
+	if opts.timeoutSet && !opts.wait {
+		return fault.Usagef("--timeout needs --wait")
+	}
+	return changeState(ctx, c, via, drainSpec, opts.drainAgent)
+}
+
+func (opts *drainOptions) drainAgent(ctx context.Context, agent *reach.Agent) (*wire.AgentStatus, error) {
+	status, err := agent.Drain(ctx)
+	if err != nil || !opts.wait {
+		return status, err
+	}
+	return awaitIdle(ctx, agent.Client, opts.timeout)
+}
+
+// awaitIdle waits until nothing runs on the machine. A limit of 0 means no limit.
+func awaitIdle(ctx context.Context, a *agentclient.Client, limit time.Duration) (*wire.AgentStatus, error) {
+	if limit > 0 {
+		var cancel context.CancelFunc
+		ctx, cancel = context.WithTimeout(ctx, limit)
+		defer cancel()
+	}
+	busy := ""
+	for {
+		s, err := a.Status(ctx)
+		switch {
+		case err == nil && s.Sessions > 0:
+			busy = view.Count(s.Sessions, "session still runs", "sessions still run")
+		case err == nil && s.Workspaces > 0: // a workspace that is being prepared may still start a session requested before the drain
+			busy = view.Count(s.Workspaces, "workspace is", "workspaces are") + " still being created, prepared or removed"
+		case err == nil:
+			return s, nil
+		case ctx.Err() == nil && !reach.Unreachable(err):
+			return nil, err
+		case busy == "":
+			busy = "the agent does not answer"
+		}
+		select {
+		case <-ctx.Done():
+			if limit > 0 && ctx.Err() == context.DeadlineExceeded {
+				return nil, fault.New(fault.NotYet, "not_yet", "%s after %v", busy, limit)
+			}
+			return nil, ctx.Err()
+		case <-time.After(time.Second):
+		}
+	}
+}

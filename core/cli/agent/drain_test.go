@@ -1,0 +1,56 @@
+package agent
+
+import (
+	"bufio"
+	"context"
+	"encoding/json"
+	"fmt"
+	"net"
+	"net/http"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"fleet.example/fleet/core/client/agentclient"
+	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/secret"
+)
+
+// statusAgent answers every request with the same status. If status is nil, the connection fails as
+// if no agent ran.
+type statusAgent struct{ status *wire.AgentStatus }
+
+func (a statusAgent) Token(context.Context, bool) (secret.Text, error) { return secret.Of("t"), nil }
+
+func (a statusAgent) Dial(context.Context) (net.Conn, error) {
+	if a.status == nil {
+		return nil, fault.New(fault.Unreachable, "agent_down", "no agent runs")
+	}
+	client, agent := net.Pipe()
+	go func() { // this goroutine ends with the request
+		defer agent.Close()
+		if _, err := http.ReadRequest(bufio.NewReader(agent)); err != nil {
+			return
+		}
+		b, _ := json.Marshal(a.status)
+		fmt.Fprintf(agent, "HTTP/1.1 200 OK\r\nConnection: close\r\nContent-Length: %d\r\n\r\n%s", len(b), b)
+	}()
+	return client, nil
+}
+
+func TestDrainTimeoutNamesWhatStillRuns(t *testing.T) {
+	for want, status := range map[string]*wire.AgentStatus{
+		"1 session still runs after 1m0s":                                      {Sessions: 1, Workspaces: 3},
+		"2 workspaces are still being created, prepared or removed after 1m0s": {Workspaces: 2},
+		"the agent does not answer after 1m0s":                                 nil,
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			client := agentclient.New(statusAgent{status})
+			defer client.Close()
+			if _, err := awaitIdle(t.Context(), client, time.Minute); err == nil || err.Error() != want || fault.Of(err).Exit != fault.NotYet {
+				t.Errorf("%v, want %s", err, want)
+			}
+		})
+	}
+}

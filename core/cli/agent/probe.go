@@ -1,0 +1,123 @@
+package agent
+
+import (
+	"context"
+	"errors"
+	"slices"
+	"time"
+
+	"fleet.example/fleet/core/command"
+	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/workstation/ask"
+	"fleet.example/fleet/core/workstation/fanout"
+	"fleet.example/fleet/core/workstation/reach"
+	"fleet.example/fleet/core/workstation/view"
+)
+
+type probeOptions struct {
+	throughPlane bool
+	timeout      time.Duration
+}
+
+var probeSpec = fanout.Spec{Does: "probe", ReadsOnly: true}
+
+func probeCommand(via reach.Reach) *command.Command {
+	var opts probeOptions
+	return &command.Command{
+		Name:    "probe",
+		Args:    "MACHINE…|SELECTOR",
+		Summary: "check now whether something blocks work on a machine",
+		Help: `The machine runs its probes, and fleet prints the blockers with their remedies. The exit code is 0
+even if the machine is blocked. fleet wait --for ready fails in that case.
+
+fleet reaches the machine over SSH. Without a link, or with --request, fleet asks through the plane
+and waits for the machine's next checks.`,
+		Max: -1,
+		Flags: command.JSONFlags(true).With(
+			command.Bool(&opts.throughPlane, "request", "ask through the plane, even if the machine has a link"),
+			command.Duration(&opts.timeout, "timeout", ask.AnswerWait, "give up on a machine after `D`; 0 means no limit"),
+		).With(probeSpec.Flags()...),
+		Run: func(ctx context.Context, c *command.Call) error { return runProbe(ctx, c, via, opts) },
+	}
+}
+
+func runProbe(ctx context.Context, c *command.Call, via reach.Reach, opts probeOptions) error {
+	selection, err := probeSpec.Parse(c)
+	if err != nil {
+		return err
+	}
+	machines, err := selection.Machines(ctx, c, via.Find)
+	if err != nil {
+		return err
+	}
+	probe := func(ctx context.Context, one *fanout.One) (fanout.Outcome, error) {
+		if one.Link == nil || opts.throughPlane {
+			return probeThroughPlane(ctx, one, opts.timeout)
+		}
+		return probeOverSSH(ctx, one, via, opts.timeout)
+	}
+	return selection.Each(ctx, c, machines, probe, nil)
+}
+
+func probeOverSSH(ctx context.Context, one *fanout.One, via reach.Reach, limit time.Duration) (fanout.Outcome, error) {
+	agent, err := via.AgentOf(ctx, one)
+	if err != nil {
+		return fanout.Outcome{}, err
+	}
+	defer agent.Close()
+	if limit > 0 {
+		var cancel context.CancelFunc
+		ctx, cancel = context.WithTimeout(ctx, limit)
+		defer cancel()
+	}
+	status, err := agent.Probe(ctx)
+	if err != nil {
+		if errors.Is(ctx.Err(), context.DeadlineExceeded) {
+			err = fault.New(fault.NotYet, "not_yet", "%s has not answered within %v", one.Label(), limit)
+		}
+		return fanout.Outcome{}, err
+	}
+	readiness := wire.MachineReadiness{State: wire.ReadinessUnknown, Blockers: status.Blockers}
+	if slices.ContainsFunc(status.Blockers, wire.Blocker.Blocks) {
+		readiness.State = wire.Blocked
+	} else if status.Probed {
+		readiness.State = wire.Ready
+	}
+	return probed(one, readiness), nil
+}
+
+func probeThroughPlane(ctx context.Context, one *fanout.One, limit time.Duration) (fanout.Outcome, error) {
+	plane, err := ask.Connect(one.Call)
+	if err != nil {
+		return fanout.Outcome{}, err
+	}
+	defer plane.Close()
+	if err := ask.RequireAnswers(ctx, plane, one.ID, wire.RequestProbe); err != nil {
+		return fanout.Outcome{}, err
+	}
+	latest, err := plane.Ask(ctx, one.ID, wire.RequestProbe)
+	if err != nil {
+		return fanout.Outcome{}, err
+	}
+	answered := func(m wire.Machine) bool { return m.Requests.Probe == nil }
+	fetch := func(ctx context.Context) (wire.Machine, error) {
+		var err error
+		latest, err = plane.Machine(ctx, one.ID)
+		return latest, err
+	}
+	if err := ask.AwaitAnswer(ctx, one, latest, limit, answered, fetch); err != nil {
+		return fanout.Outcome{}, err
+	}
+	return probed(one, latest.Readiness), nil
+}
+
+func probed(one *fanout.One, r wire.MachineReadiness) fanout.Outcome {
+	doc := wire.Probed{Schema: wire.SchemaProbed, Machine: one.ID, State: r.State, Blockers: append([]wire.Blocker{}, r.Blockers...)}
+	return fanout.Outcome{Document: doc, Words: view.Clean(view.ReadinessWords(r)), Show: func(c *command.Call) error {
+		w, flush := c.Stdout.Buffered()
+		w.Printf("%s  %s\n", one.Label(), r.State)
+		view.PrintBlockers(w, one.Label(), r.Blockers)
+		return flush()
+	}}
+}

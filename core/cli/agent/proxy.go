@@ -1,0 +1,92 @@
+package agent
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"slices"
+
+	"fleet.example/fleet/core/client/proxy/proxyflag"
+	"fleet.example/fleet/core/command"
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/workstation/env"
+	"fleet.example/fleet/core/workstation/fanout"
+	"fleet.example/fleet/core/workstation/upkeep"
+)
+
+var proxySpec = fanout.Spec{Does: "read or change its proxy", Linked: true}
+
+func proxyCommand(b env.Build) *command.Command {
+	return &command.Command{
+		Name:    "proxy",
+		Summary: "manage the proxy through which machines reach the plane",
+		Help: `The plane does not know the address of a proxy, so these commands connect over SSH,
+unless set has --or-order. On this computer, fleet uses HTTPS_PROXY and NO_PROXY.`,
+		Sub: []*command.Command{proxyShowCommand(b), proxySetCommand(b)},
+	}
+}
+
+func proxyShowCommand(b env.Build) *command.Command {
+	return &command.Command{
+		Name:    "show",
+		Args:    "MACHINE…|SELECTOR",
+		Summary: "print the stored proxy of machines, without its password",
+		Max:     -1,
+		Flags:   command.JSONFlags(true).With(proxySpec.Flags()...),
+		Run:     env.With(b, runProxyShow),
+	}
+}
+
+func runProxyShow(ctx context.Context, e *env.Env, c *command.Call) error {
+	call := upkeep.AgentdCall{Spec: proxySpec, Args: []string{"proxy", "show", "--json"}, Outcome: proxyOutcome}
+	return call.Run(ctx, e, c)
+}
+
+type proxySetOptions struct {
+	proxy   proxyflag.Options
+	force   bool
+	orOrder upkeep.Options
+}
+
+func proxySetCommand(b env.Build) *command.Command {
+	opts := new(proxySetOptions)
+	return &command.Command{
+		Name:    "set",
+		Args:    "MACHINE…|SELECTOR --proxy URL",
+		Summary: "change the proxy of machines",
+		Help: `Each machine first tests the new setting, and keeps its old one if the plane does not
+answer. The agent uses the new setting at once. Sessions continue.
+
+` + upkeep.Help,
+		Max:   -1,
+		Flags: slices.Concat(command.JSONFlags(true), opts.proxy.Flags().With(proxyflag.Force(&opts.force)), proxySpec.Flags(), opts.orOrder.Flags()),
+		Run:   env.With(b, opts.run),
+	}
+}
+
+func (opts *proxySetOptions) run(ctx context.Context, e *env.Env, c *command.Call) error {
+	choice, err := opts.proxy.Read(c, true)
+	if err != nil {
+		return err
+	}
+	args, input := choice.Command()
+	if opts.force {
+		args = append(args, "--force")
+	}
+	call := upkeep.AgentdCall{Spec: proxySpec, Args: append(args, "--json"), Input: input, Outcome: proxyOutcome}
+	call.OrOrder = &opts.orOrder
+	call.AsOrder = func(wire.MachineAgent) (upkeep.Order, error) { return upkeep.AgentdOrder(args...), nil }
+	call.OrderInput = input
+	return call.Run(ctx, e, c)
+}
+
+func proxyOutcome(out []byte, err error, _ bool) (fanout.Outcome, error) {
+	if err != nil {
+		return fanout.Outcome{}, err
+	}
+	var doc wire.Proxy
+	if err := json.Unmarshal(out, &doc); err != nil || doc.Schema != wire.SchemaProxy {
+		return fanout.Outcome{}, errors.New("the machine did not send its proxy setting")
+	}
+	return fanout.Outcome{Document: doc, Words: doc.Words()}, nil
+}

@@ -1,0 +1,104 @@
+package agent
+
+import (
+	"context"
+	"slices"
+	"time"
+
+	"fleet.example/fleet/core/client/agentclient"
+	"fleet.example/fleet/core/command"
+	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/workstation/env"
+	"fleet.example/fleet/core/workstation/fanout"
+	"fleet.example/fleet/core/workstation/reach"
+	"fleet.example/fleet/core/workstation/upkeep"
+)
+
+type restartOptions struct {
+	orOrder upkeep.Options
+	via     reach.Reach
+}
+
+var RestartSpec = fanout.Spec{Does: "restart", Linked: true}
+
+func restartCommand(b env.Build, via reach.Reach) *command.Command {
+	opts := &restartOptions{via: via}
+	return &command.Command{
+		Name:    "restart",
+		Args:    "MACHINE…|SELECTOR",
+		Summary: "restart the agent of a machine",
+		Help:    "Running sessions continue. If the agent is not running, fleet starts it, unless a person stopped it. In that case, use fleet start.\n\n" + upkeep.Help,
+		Max:     -1,
+		Flags:   slices.Concat(command.JSONFlags(true), RestartSpec.Flags(), opts.orOrder.Flags()),
+		Run:     env.With(b, opts.run),
+	}
+}
+
+func (opts *restartOptions) run(ctx context.Context, e *env.Env, c *command.Call) error {
+	if err := opts.orOrder.Check(c); err != nil {
+		return err
+	}
+	restart := Restart(opts.via)
+	if opts.orOrder.On {
+		return opts.orOrder.Run(ctx, e, upkeep.Chore{Spec: RestartSpec, OverSSH: restart, AsOrder: RestartOrder})
+	}
+	selection, err := RestartSpec.Parse(c)
+	if err != nil {
+		return err
+	}
+	machines, err := selection.Machines(ctx, c, opts.via.Find)
+	if err != nil {
+		return err
+	}
+	return selection.Each(ctx, c, machines, restart, nil)
+}
+
+// RestartOrder is a repair, because an order that hangs is a usual reason for a restart.
+func RestartOrder(agent wire.MachineAgent) (upkeep.Order, error) {
+	order := upkeep.AgentdOrder("restart")
+	order.InTurn = false
+	order.Repair = true
+	return order, upkeep.RequireNewAgent(agent)
+}
+
+// Restart returns the work of fleet restart on one machine.
+func Restart(via reach.Reach) fanout.Do {
+	return func(ctx context.Context, one *fanout.One) (fanout.Outcome, error) {
+		return changeStateOf(ctx, one, via, restartAgent)
+	}
+}
+
+func restartAgent(ctx context.Context, agent *reach.Agent) (*wire.AgentStatus, error) {
+	before, err := agent.Restart(ctx)
+	if f := fault.Of(err); reach.Unreachable(err) && f.Code != "stopped" { // the agent does not answer, and no person has stopped it
+		return agent.Target.Control(ctx, "restart")
+	}
+	if err != nil {
+		return nil, err
+	}
+	return awaitRestart(ctx, agent.Client, before)
+}
+
+// restartWait is how long fleet waits for a restarted agent.
+const restartWait = 30 * time.Second
+
+// awaitRestart waits until the new agent process answers.
+func awaitRestart(ctx context.Context, a *agentclient.Client, before *wire.AgentStatus) (*wire.AgentStatus, error) {
+	ctx, cancel := context.WithTimeout(ctx, restartWait)
+	defer cancel()
+	for {
+		s, err := a.Status(ctx)
+		if err == nil && s.RestartedSince(before) {
+			return s, nil
+		}
+		if agentclient.LoginRefused(err) {
+			return nil, err
+		}
+		select {
+		case <-ctx.Done():
+			return nil, fault.New(fault.NotYet, "not_restarted", "the agent does not answer after the restart")
+		case <-time.After(100 * time.Millisecond):
+		}
+	}
+}

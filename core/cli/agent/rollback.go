@@ -1,0 +1,57 @@
+package agent
+
+import (
+	"context"
+	"slices"
+
+	"fleet.example/fleet/core/command"
+	"fleet.example/fleet/core/install"
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/workstation/env"
+	"fleet.example/fleet/core/workstation/fanout"
+	"fleet.example/fleet/core/workstation/operator"
+	"fleet.example/fleet/core/workstation/upkeep"
+)
+
+var rollbackSpec = fanout.Spec{Does: "roll back", Linked: true}
+
+type rollbackOptions struct {
+	orOrder upkeep.Options
+}
+
+func rollbackCommand(b env.Build) *command.Command {
+	opts := new(rollbackOptions)
+	return &command.Command{
+		Name:    "rollback",
+		Args:    "MACHINE…|SELECTOR",
+		Summary: "return machines to the version before the last update",
+		Help: `Running sessions continue. If the previous version does not check in, the machine
+returns to the current one by itself. A second rollback undoes the first.
+
+` + upkeep.Help,
+		Max:   -1,
+		Flags: slices.Concat(command.JSONFlags(true), rollbackSpec.Flags(), opts.orOrder.Flags()),
+		Run:   env.With(b, opts.run),
+	}
+}
+
+func (opts *rollbackOptions) run(ctx context.Context, e *env.Env, c *command.Call) error {
+	if err := opts.orOrder.Check(c); err != nil {
+		return err
+	}
+	if opts.orOrder.On {
+		return upkeep.ChangeOrOrder(ctx, e, &opts.orOrder, upkeep.Chore{Spec: rollbackSpec, AsOrder: rollbackOrder}, "rolled back", rollBack)
+	}
+	return upkeep.ChangeMachines(ctx, e, c, rollbackSpec, "rolled back", rollBack)
+}
+
+func rollBack(ctx context.Context, in *install.Env, link operator.Link) (*wire.Install, error) {
+	return in.Rollback(ctx, link)
+}
+
+// rollbackOrder replaces a rollback that still waits, because the second one would undo the first.
+func rollbackOrder(agent wire.MachineAgent) (upkeep.Order, error) {
+	order := upkeep.AgentdOrder("rollback")
+	order.Replaces = "fleet-rollback"
+	return order, upkeep.RequireNewAgent(agent)
+}

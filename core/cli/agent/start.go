@@ -1,0 +1,26 @@
+package agent
+
+import (
+	"context"
+
+	"fleet.example/fleet/core/command"
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/workstation/fanout"
+	"fleet.example/fleet/core/workstation/reach"
+)
+
+func startCommand(via reach.Reach) *command.Command {
+	spec := fanout.Spec{Does: "start", Linked: true}
+	return &command.Command{
+		Name:    "start",
+		Args:    "MACHINE…|SELECTOR",
+		Summary: "start the agent of a machine after a stop",
+		Max:     -1,
+		Flags:   command.JSONFlags(true).With(spec.Flags()...),
+		Run:     func(ctx context.Context, c *command.Call) error { return changeState(ctx, c, via, spec, startAgent) },
+	}
+}
+
+func startAgent(ctx context.Context, agent *reach.Agent) (*wire.AgentStatus, error) {
+	return agent.Target.Control(ctx, "start")
+}

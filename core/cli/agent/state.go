@@ -1,0 +1,54 @@
+package agent
+
+import (
+	"context"
+	"fmt"
+
+	"fleet.example/fleet/core/command"
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/workstation/fanout"
+	"fleet.example/fleet/core/workstation/reach"
+	"fleet.example/fleet/core/workstation/view"
+)
+
+// This file has what stop, start, restart, drain and undrain share.
+
+// stateChange changes the state of an agent, and returns the new state.
+type stateChange func(ctx context.Context, agent *reach.Agent) (*wire.AgentStatus, error)
+
+// changeState makes a change on every machine that the command line selects, and prints the state of each agent.
+func changeState(ctx context.Context, c *command.Call, via reach.Reach, spec fanout.Spec, change stateChange) error {
+	selection, err := spec.Parse(c)
+	if err != nil {
+		return err
+	}
+	machines, err := selection.Machines(ctx, c, via.Find)
+	if err != nil {
+		return err
+	}
+	changeOne := func(ctx context.Context, one *fanout.One) (fanout.Outcome, error) {
+		return changeStateOf(ctx, one, via, change)
+	}
+	return selection.Each(ctx, c, machines, changeOne, nil)
+}
+
+func changeStateOf(ctx context.Context, one *fanout.One, via reach.Reach, change stateChange) (fanout.Outcome, error) {
+	agent, err := via.AgentOf(ctx, one)
+	if err != nil {
+		return fanout.Outcome{}, err
+	}
+	defer agent.Close()
+	status, err := change(ctx, agent)
+	if err != nil {
+		return fanout.Outcome{}, err
+	}
+	return fanout.Outcome{Document: status, Words: stateWords(status)}, nil
+}
+
+// stateWords describes the state of an agent.
+func stateWords(s *wire.AgentStatus) string {
+	if s.Draining {
+		return fmt.Sprintf("draining, %s", view.Count(s.Sessions, "session runs", "sessions run"))
+	}
+	return s.State
+}

@@ -1,0 +1,31 @@
+package agent
+
+import (
+	"context"
+
+	"fleet.example/fleet/core/command"
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/workstation/fanout"
+	"fleet.example/fleet/core/workstation/reach"
+)
+
+func stopCommand(via reach.Reach) *command.Command {
+	spec := fanout.Spec{Does: "stop", Linked: true}
+	return &command.Command{
+		Name:    "stop",
+		Args:    "MACHINE…|SELECTOR",
+		Summary: "stop the agent of a machine",
+		Help:    "The agent tells the plane that it is stopping. It stays stopped until fleet start, even after a reboot, a login, an install or an update. Running sessions continue.",
+		Max:     -1,
+		Flags:   command.JSONFlags(true).With(spec.Flags()...),
+		Run:     func(ctx context.Context, c *command.Call) error { return changeState(ctx, c, via, spec, stopAgent) },
+	}
+}
+
+func stopAgent(ctx context.Context, agent *reach.Agent) (*wire.AgentStatus, error) {
+	status, err := agent.Stop(ctx, wire.ReasonPerson)
+	if reach.Unreachable(err) {
+		return agent.Target.Control(ctx, "stop") // records the stop even if the agent is not running
+	}
+	return status, err
+}

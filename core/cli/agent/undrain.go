@@ -1,0 +1,26 @@
+package agent
+
+import (
+	"context"
+
+	"fleet.example/fleet/core/command"
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/workstation/fanout"
+	"fleet.example/fleet/core/workstation/reach"
+)
+
+func undrainCommand(via reach.Reach) *command.Command {
+	spec := fanout.Spec{Does: "undrain", Linked: true}
+	return &command.Command{
+		Name:    "undrain",
+		Args:    "MACHINE…|SELECTOR",
+		Summary: "allow new sessions on a machine again",
+		Max:     -1,
+		Flags:   command.JSONFlags(true).With(spec.Flags()...),
+		Run:     func(ctx context.Context, c *command.Call) error { return changeState(ctx, c, via, spec, undrainAgent) },
+	}
+}
+
+func undrainAgent(ctx context.Context, agent *reach.Agent) (*wire.AgentStatus, error) {
+	return agent.Undrain(ctx)
+}

@@ -1,0 +1,145 @@
+package agent
+
+import (
+	"context"
+	"slices"
+	"time"
+
+	"fleet.example/fleet/core/command"
+	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/install"
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/system/backoff"
+	"fleet.example/fleet/core/workstation/env"
+	"fleet.example/fleet/core/workstation/fanout"
+	"fleet.example/fleet/core/workstation/operator"
+	"fleet.example/fleet/core/workstation/upkeep"
+)
+
+type updateOptions struct {
+	wait       bool
+	yes        bool
+	timeout    time.Duration
+	timeoutSet bool
+	orOrder    upkeep.Options
+}
+
+var updateSpec = fanout.Spec{Does: "update", Linked: true, Previews: true}
+
+func updateCommand(b env.Build) *command.Command {
+	opts := new(updateOptions)
+	return &command.Command{
+		Name:    "update",
+		Args:    "MACHINE…|SELECTOR",
+		Summary: "update the agent on machines",
+		Help: `The machine gets the version that this fleet has. The previous version stays there for
+fleet rollback. If the new version does not check in, the machine returns to the
+previous one by itself. While sessions run on a machine, its update is deferred;
+--wait waits until they end.
+
+--dry-run shows from which version to which each machine would go. If the version of this
+fleet is older than that of a machine, fleet warns, and on a terminal it asks first.
+
+` + upkeep.Help + ` The orders need a depot (fleet help depot), and wait until
+nothing else runs on their machines.
+
+fleet also updates machines automatically. When you connect to a machine that runs an
+older version, the process that shares SSH connections (fleet help mux) updates it
+after its sessions, forwards and copies end. The next command reports the update on
+standard error, and fleet mux status shows it. An automatic update never installs a
+version that failed on the machine, that was rolled back, or that fleet cannot compare
+with the current one. fleet update does.
+
+--updates notice only reports that a newer version exists, and --updates never turns
+automatic updates off. You can also set FLEET_UPDATES, or updates in the configuration.`,
+		Max: -1,
+		Flags: slices.Concat(command.JSONFlags(true), updateSpec.Flags(), opts.orOrder.Flags(), command.Flags{
+			command.Bool(&opts.wait, "wait", "wait until no session runs"),
+			command.Bool(&opts.yes, "yes", "do not ask before a downgrade"),
+			command.Duration(&opts.timeout, "timeout", 5*time.Minute, "with --wait, give up after `D`; 0 means no limit").SetAnywhere(&opts.timeoutSet),
+		}),
+		Run: env.With(b, opts.run),
+	}
+}
+
+func (opts *updateOptions) run(ctx context.Context, e *env.Env, c *command.Call) error {
+	if opts.timeoutSet && !opts.wait {
+		return fault.Usagef("--timeout needs --wait")
+	}
+	if err := opts.orOrder.Check(c); err != nil {
+		return err
+	}
+	if opts.orOrder.On {
+		return opts.updateOrOrder(ctx, e, c)
+	}
+	sel, machines, err := upkeep.SelectLinked(ctx, c, updateSpec)
+	if err != nil {
+		return err
+	}
+	var plan updatePlan
+	agents, err := reportedAgents(ctx, e, machines)
+	if err == nil {
+		err = plan.load(e, agents)
+	}
+	if err != nil && sel.DryRun { // a real update goes on, and reports its own errors
+		c.Notef("cannot tell the versions: %s", fault.Of(err).Msg)
+	}
+	if sel.DryRun {
+		return sel.Each(ctx, c, machines, plan.preview, nil)
+	}
+	if err := plan.confirmDowngrades(ctx, c, machines, opts.yes); err != nil {
+		return err
+	}
+	return upkeep.ChangeSelected(ctx, e, c, sel, machines, "updated", opts.update)
+}
+
+func (opts *updateOptions) updateOrOrder(ctx context.Context, e *env.Env, c *command.Call) error {
+	plan := new(updatePlan)
+	ch := upkeep.Chore{Spec: updateSpec, AsOrder: plan.order, Preview: plan.describe}
+	ch.Load = func(agents map[string]wire.MachineAgent) error { return plan.load(e, agents) }
+	ch.Confirm = func(ctx context.Context, machines []fanout.Machine) error {
+		return plan.confirmDowngrades(ctx, c, machines, opts.yes)
+	}
+	return upkeep.ChangeOrOrder(ctx, e, &opts.orOrder, ch, "updated", opts.update)
+}
+
+func (opts *updateOptions) update(ctx context.Context, in *install.Env, link operator.Link) (*wire.Install, error) {
+	if !opts.wait {
+		return in.Update(ctx, link)
+	}
+	return whenIdle(ctx, in, opts.timeout, func(ctx context.Context) (*wire.Install, error) { return in.Update(ctx, link) })
+}
+
+// deferredEvery is how often fleet retries an update that is deferred because sessions are running.
+const deferredEvery = 3 * time.Second
+
+// whenIdle calls do() to update a machine. It retries while the update is deferred because of running sessions,
+// for at most "limit" unless that is 0. It prints the reason for waiting once, and hides the steps of the retries.
+func whenIdle(ctx context.Context, in *install.Env, limit time.Duration, do func(context.Context) (*wire.Install, error)) (*wire.Install, error) {
+	report := in.Report
+	waiting := false
+	in.Report = func(s wire.Step) {
+		if s.Name == "idle" {
+			if s.Status == wire.StepFailed {
+				return // do not print the step, because the command's error repeats its text
+			}
+			waiting = false
+		}
+		if !waiting {
+			report(s)
+		}
+	}
+	for end := time.Now().Add(limit); ; {
+		doc, err := do(ctx)
+		if err == nil || fault.Of(err).Code != wire.CodeDeferred || limit > 0 && time.Now().After(end) {
+			return doc, err
+		}
+		if !waiting {
+			waiting = true
+			report(wire.Step{Name: "idle", Status: "waiting", Detail: fault.Of(err).Msg})
+		}
+		if !backoff.Sleep(ctx, deferredEvery) {
+			return doc, err
+		}
+	}
+}

@@ -1,0 +1,34 @@
+package agent
+
+import (
+	"context"
+	"slices"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/install"
+	"fleet.example/fleet/core/protocol/wire"
+)
+
+func TestUpdateThatWaitsShowsEachStepOnce(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var shown []string
+		in := &install.Env{Report: func(s wire.Step) { shown = append(shown, s.Name+" "+s.Status) }}
+		attempts := 0
+		_, err := whenIdle(t.Context(), in, time.Minute, func(context.Context) (*wire.Install, error) {
+			in.Report(wire.Step{Name: "connect", Status: wire.StepOK})
+			if attempts++; attempts < 4 {
+				in.Report(wire.Step{Name: "idle", Status: wire.StepFailed})
+				return nil, fault.New(fault.NotYet, wire.CodeDeferred, "deferred while a session runs")
+			}
+			in.Report(wire.Step{Name: "idle", Status: wire.StepOK})
+			in.Report(wire.Step{Name: "upload", Status: wire.StepOK})
+			return nil, nil
+		})
+		if want := []string{"connect ok", "idle waiting", "idle ok", "upload ok"}; err != nil || !slices.Equal(shown, want) {
+			t.Errorf("%v, %q", err, shown)
+		}
+	})
+}

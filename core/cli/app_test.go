@@ -1,0 +1,51 @@
+package cli
+
+import (
+	"strings"
+	"testing"
+
+	"fleet.example/fleet/core/command"
+	"fleet.example/fleet/core/workstation/env"
+)
+
+func noVariables(string) string { return "" }
+
+func TestEveryCommandIsInASection(t *testing.T) {
+	for _, c := range App(noVariables, env.Build{}).Commands {
+		if c.Group == "" && !c.Hidden {
+			t.Errorf("add %q to a section in sections.go", c.Name)
+		}
+	}
+}
+
+func help(t *testing.T, words ...string) string {
+	t.Helper()
+	var out strings.Builder
+	if exit := Main(append([]string{"fleet", "help"}, words...), command.IO{Stdout: &out, Stderr: &out, Getenv: noVariables}, env.Build{}); exit != 0 {
+		t.Fatalf("exit %d: %s", exit, &out)
+	}
+	return out.String()
+}
+
+func TestHelpFitsOnOneScreen(t *testing.T) {
+	short, all := help(t), help(t, "all")
+	if n := strings.Count(short, "\n"); n > 23 {
+		t.Errorf("fleet help has %d lines:\n%s", n, short)
+	}
+	if !strings.Contains(short, "fleet help all") {
+		t.Errorf("fleet help does not name fleet help all:\n%s", short)
+	}
+	for _, c := range App(noVariables, env.Build{}).Commands {
+		entry := "\n  " + c.Name + " "
+		if strings.Contains(short, entry) != c.Basic || strings.Contains(all, entry) == c.Hidden {
+			t.Errorf("%s is in the wrong list", c.Name)
+		}
+	}
+}
+
+func TestHelpShowsExamplesBeforeFlags(t *testing.T) {
+	before, _, found := strings.Cut(help(t, "exec"), "\nFlags:\n")
+	if !found || !strings.Contains(before, "\nExamples:\n") {
+		t.Errorf("the page starts with:\n%s", before)
+	}
+}

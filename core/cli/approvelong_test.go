@@ -1,0 +1,86 @@
+package cli
+
+import (
+	"bytes"
+	"io"
+	"net/http"
+	"testing"
+
+	"fleet.example/fleet/core/protocol/join"
+	"fleet.example/fleet/core/protocol/order"
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/workstation/operator"
+)
+
+// waits lets a machine with the address hostileAddress wait at the plane, and returns its long code.
+func (p *joinPlane) waits() join.Code {
+	p.t.Helper()
+	code := join.NewCode()
+	code.Short = "ABCDEFGH"
+	address, err := order.ParseAddress(hostileAddress)
+	if err != nil {
+		p.t.Fatal(err)
+	}
+	sealed, err := code.SealAddress(address)
+	if err != nil {
+		p.t.Fatal(err)
+	}
+	p.answer("POST "+wire.PathEnrollmentLook, http.StatusOK, wire.Enrollment{Schema: wire.SchemaEnrollment, Code: "ABCD-EFGH", SealedAddress: sealed})
+	return code
+}
+
+func (p *joinPlane) wantAddress(machine, want string) {
+	p.t.Helper()
+	got, err := p.state.Address(machine)
+	if err != nil || got.Value != want {
+		p.t.Errorf("the stored address is %q, %v; want %q", got.Value, err, want)
+	}
+}
+
+func TestApproveKeepsSecretPartFromPlane(t *testing.T) { // R7
+	p := newJoinPlane(t)
+	code := p.waits()
+	id := wire.NewMachineID()
+	p.mux.HandleFunc("POST "+wire.PathEnrollmentApprove, func(w http.ResponseWriter, r *http.Request) {
+		body, _ := io.ReadAll(r.Body)
+		if !bytes.HasPrefix(body, []byte(`{"code":"ABCDEFGH",`)) || bytes.Contains(body, []byte(code.Secret.Reveal())) {
+			t.Errorf("the plane received %s", body)
+		}
+		answerJSON(w, wire.Enrolled{Schema: wire.SchemaEnrolled, Status: wire.AdmitNew, Machine: id})
+	})
+	p.fleet(0, "admitted", "approve", code.Reveal(), "--yes")
+	p.wantAddress(id, hostileAddress)
+}
+
+func TestApproveReplacesNoKnownAddress(t *testing.T) { // R37
+	p := newJoinPlane(t)
+	vault := wire.NewMachineID()
+	if err := p.state.KeepAddress(vault, operator.Address{Value: "the address of the vault"}); err != nil {
+		t.Fatal(err)
+	}
+	p.answer("POST "+wire.PathEnrollmentApprove, http.StatusOK, wire.Enrolled{Schema: wire.SchemaEnrolled, Status: wire.AdmitNew, Machine: vault})
+	p.fleet(0, "belongs to another machine", "approve", p.waits().Reveal(), "--yes")
+	p.wantAddress(vault, "the address of the vault")
+}
+
+func TestApproveRefusesWrongSecretPart(t *testing.T) {
+	p := newJoinPlane(t)
+	code := p.waits()
+	p.fleet(2, "is not a code", "approve", code.Reveal()[:20], "--yes")
+	code.Secret = join.NewCode().Secret
+	p.fleet(9, "do not match", "approve", code.Reveal(), "--yes")
+}
+
+func TestLongCodeNamesOldPlane(t *testing.T) {
+	t.Run("the plane has dropped the address", func(t *testing.T) {
+		p := newJoinPlane(t)
+		p.answer("POST "+wire.PathEnrollmentLook, http.StatusOK, wire.Enrollment{Schema: wire.SchemaEnrollment, Code: "ABCD-EFGH"})
+		p.fleet(9, "fleet approve ABCD-EFGH\n", "approve", "ABCDEFGH"+join.NewCode().Secret.Reveal(), "--yes")
+	})
+	t.Run("an old replica gets the approval", func(t *testing.T) {
+		p := newJoinPlane(t)
+		p.answer("POST "+wire.PathEnrollmentApprove, http.StatusBadRequest,
+			wire.Error{Error: wire.ErrorDetail{Code: wire.CodeBadRequest, Message: `cannot decode the body of the request: unknown field "sealed_signer"`}})
+		p.fleet(9, "fleet approve ABCD-EFGH\n", "approve", p.waits().Reveal(), "--yes")
+	})
+}

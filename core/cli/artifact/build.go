@@ -1,0 +1,204 @@
+package artifact
+
+import (
+	"context"
+	"crypto/sha256"
+	"encoding/hex"
+	"fmt"
+	"io/fs"
+	"math"
+	"os"
+	"path/filepath"
+	"runtime"
+	"slices"
+
+	"fleet.example/fleet/core/command"
+	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/install/artifact"
+	"fleet.example/fleet/core/plugin/lock"
+	"fleet.example/fleet/core/system/rmtree"
+	"fleet.example/fleet/core/workstation/env"
+	"fleet.example/fleet/plugins/firstparty"
+	"fleet.example/fleet/plugins/sdk"
+)
+
+type buildOptions struct {
+	dir           string
+	goos, goarch  string
+	version       string
+	out           string
+	vendorPlugins []string
+	signKey       string
+}
+
+func buildCommand(b env.Build) *command.Command {
+	opts := new(buildOptions)
+	return &command.Command{
+		Name:       "build",
+		Args:       "DIR",
+		Summary:    "pack the programs in DIR into a signed artifact",
+		Help:       "DIR contains agentd, agentd-shim and fleet-plugins, built for one platform.",
+		Min:        1,
+		Max:        1,
+		Positional: []*string{&opts.dir},
+		Flags: command.JSONFlags(false).With(
+			command.String(&opts.goos, "os", "", "`GOOS` of the programs: linux or darwin").Required(),
+			command.String(&opts.goarch, "arch", "", "`GOARCH` of the programs: amd64, arm64 or arm").Required(),
+			command.String(&opts.version, "as", b.Version, "`VERSION` of the artifact"),
+			command.String(&opts.out, "out", "artifacts", "`DIR` to write to"),
+			command.Strings(&opts.vendorPlugins, "with", "add the vendor's probe or service manager plugin in `FILE`; may be given more than once"),
+			command.String(&opts.signKey, "sign-key", "", "sign with the private key `FILE`").Env("FLEET_SIGN_KEY").Required(),
+		),
+		Run: func(ctx context.Context, c *command.Call) error { return opts.run(ctx, b, c) },
+	}
+}
+
+func (opts *buildOptions) run(ctx context.Context, b env.Build, c *command.Call) error {
+	if !artifact.SupportedPlatform(opts.goos, opts.goarch) {
+		return artifact.Unsupported(opts.goos + "/" + opts.goarch)
+	}
+	signer, err := artifact.LoadSignKey(opts.signKey)
+	if err != nil {
+		return err
+	}
+	// Work on a copy, because a build may still be writing to DIR.
+	tmp, err := os.MkdirTemp("", "fleet-artifact-")
+	if err != nil {
+		return err
+	}
+	defer rmtree.Remove(tmp)
+	files := map[string][]byte{}
+	take := func(path string) error {
+		content, err := artifact.ReadFile(path, math.MaxInt32)
+		if err != nil {
+			return fmt.Errorf("cannot pack artifact: %w", err)
+		}
+		files[filepath.Base(path)] = content
+		return os.WriteFile(filepath.Join(tmp, filepath.Base(path)), content, 0o755)
+	}
+	for _, name := range []string{artifact.Agent, artifact.Shim, artifact.Plugins} {
+		if err := take(filepath.Join(opts.dir, name)); err != nil {
+			return err
+		}
+	}
+	for _, path := range opts.vendorPlugins {
+		if err := take(path); err != nil {
+			return err
+		}
+	}
+	ask := func(ctx context.Context, path string) (sdk.Description, string, error) {
+		e, err := env.New(b, c)
+		if err != nil {
+			return sdk.Description{}, "", err
+		}
+		return e.Catalog.Describe(ctx, path)
+	}
+	links, err := lockAndLink(ctx, tmp, opts.version, opts.goos+"/"+opts.goarch, opts.vendorPlugins, files, ask)
+	if err != nil {
+		return err
+	}
+	if files[artifact.Lock], err = os.ReadFile(filepath.Join(tmp, artifact.Lock)); err != nil {
+		return err
+	}
+	id, err := artifact.Build{OS: opts.goos, Arch: opts.goarch, Version: opts.version,
+		Files: files, Links: links, Out: opts.out}.Write(signer)
+	if err != nil {
+		return err
+	}
+	base := filepath.Join(opts.out, artifact.BaseName(opts.goos, opts.goarch))
+	if c.WantsJSON() {
+		return c.Print(builtDoc{schemaBuilt, id, base + ".json"})
+	}
+	c.Stdout.Printf("%s.json  %s\n", base, id)
+	return nil
+}
+
+const schemaBuilt = "fleet.artifact-built/v1"
+
+// builtDoc is the JSON document with the schema fleet.artifact-built/v1.
+type builtDoc struct {
+	Schema   string `json:"schema"`
+	ID       string `json:"id"`
+	Manifest string `json:"manifest"`
+}
+
+// onMachine reports whether a plugin runs on machines. Transport plugins run only on
+// workstations.
+func onMachine(d sdk.Description) bool { return d.Kind != sdk.KindTransport }
+
+// lockAndLink creates symbolic links and a lock file for the first-party plugins in dir. It then adds the vendor
+// plugins to the lock file. It returns the symbolic links as a map from name to target.
+func lockAndLink(ctx context.Context, dir, version, platform string, vendors []string, files map[string][]byte, ask describes) (map[string]string, error) {
+	own := slices.DeleteFunc(firstparty.Descriptions(version), func(d sdk.Description) bool { return !onMachine(d) })
+	if err := lock.Link(dir, firstparty.Program, own); err != nil {
+		return nil, err
+	}
+	path := filepath.Join(dir, lock.FileName)
+	l, err := lock.Read(path)
+	if err != nil {
+		return nil, err
+	}
+	for _, v := range vendors {
+		entry, err := describeVendor(ctx, ask, v, platform, files[filepath.Base(v)])
+		if err != nil {
+			return nil, err
+		}
+		if _, taken := l.Get(entry.File); taken {
+			return nil, fault.Usagef("--with %s: the artifact already has a plugin with this name", v)
+		}
+		l = l.With(entry)
+	}
+	if err := lock.Write(path, l); err != nil {
+		return nil, err
+	}
+	links := map[string]string{artifact.Probes: artifact.Plugins}
+	entries, err := os.ReadDir(dir)
+	if err != nil {
+		return nil, err
+	}
+	for _, e := range entries {
+		if e.Type()&fs.ModeSymlink == 0 {
+			continue
+		}
+		to, err := os.Readlink(filepath.Join(dir, e.Name()))
+		if err != nil {
+			return nil, err
+		}
+		links[e.Name()] = filepath.Base(to)
+	}
+	return links, nil
+}
+
+// describes is the type of a function that runs a plugin to get its description and SHA-256 hash.
+type describes func(ctx context.Context, path string) (sdk.Description, string, error)
+
+// describeVendor returns the lock file entry for a vendor plugin. "content" holds the plugin's executable. To
+// get the description, describeVendor runs the plugin with time and output limits. If the plugin is built for
+// another platform, the description is read from PATH.describe.json instead.
+func describeVendor(ctx context.Context, ask describes, path, platform string, content []byte) (lock.Entry, error) {
+	hash := sha256.Sum256(content)
+	e := lock.Entry{File: filepath.Base(path), SHA256: hex.EncodeToString(hash[:])}
+	if platform == runtime.GOOS+"/"+runtime.GOARCH {
+		d, sum, err := ask(ctx, path)
+		if err != nil {
+			return e, err
+		}
+		if sum != e.SHA256 {
+			return e, fault.New(fault.Failure, fault.CodeFailure, "cannot pack artifact: %s changed during the build", path)
+		}
+		e.Description = d
+	} else {
+		b, err := os.ReadFile(path + ".describe.json")
+		if err != nil {
+			return e, fault.New(fault.Usage, "no_description", "%s is built for %s, so fleet cannot run it here to get its description", path, platform).
+				WithHint("run it on that platform with the argument describe, and save the output as %s.describe.json", path)
+		}
+		if e.Description, err = sdk.ParseDescription(b); err != nil {
+			return e, fmt.Errorf("cannot pack artifact: %s: %w", path, err)
+		}
+	}
+	if d := e.Description; !onMachine(d) || d.FileName() != e.File {
+		return e, fault.Usagef("the plugin in %s reports its name as %s; --with accepts only a probe or a service manager whose file name is the reported name", path, d.FileName())
+	}
+	return e, nil
+}

@@ -1,0 +1,115 @@
+package artifact
+
+import (
+	"context"
+	"crypto/sha256"
+	"fmt"
+	"os"
+
+	"fleet.example/fleet/core/command"
+	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/install/artifact"
+	"fleet.example/fleet/core/protocol/signerfile"
+	"fleet.example/fleet/core/protocol/teamdir"
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/system/durable"
+	"fleet.example/fleet/core/workstation/env"
+	"fleet.example/fleet/core/workstation/keyring"
+	"fleet.example/fleet/core/workstation/operator"
+)
+
+type bundleOptions struct {
+	goos, goarch string
+	out          string
+	signersFile  string
+}
+
+func bundleCommand(b env.Build) *command.Command {
+	opts := new(bundleOptions)
+	return &command.Command{
+		Name:    "bundle",
+		Summary: "write one file that enrolls or updates a machine without SSH",
+		Help: `The file is a shell archive with the agent, the URL and pin of your plane, and public
+keys. It contains no secret, and works for any number of machines. The command prints
+the SHA-256 of the file, as sha256sum does.
+
+Copy the file to the machine, compare its SHA-256 there, and run sh fleet-join.sh. The
+machine shows a code for fleet approve. On an installed machine, agentd update
+fleet-join.sh updates the agent.`,
+		Flags: command.JSONFlags(false).With(
+			command.String(&opts.goos, "os", "linux", "`GOOS` of the machine: linux or darwin"),
+			command.String(&opts.goarch, "arch", "amd64", "`GOARCH` of the machine: amd64, arm64 or arm"),
+			command.String(&opts.out, "out", "fleet-join.sh", "`FILE` to write"),
+			command.String(&opts.signersFile, "signers", "", "`FILE` with the public keys whose signatures a new machine accepts (default: your team's keys, or the key of your login)"),
+		),
+		Run: env.With(b, opts.run),
+	}
+}
+
+const schemaBundle = "fleet.artifact-bundle/v1"
+
+// bundleDoc is the JSON document with the schema fleet.artifact-bundle/v1.
+type bundleDoc struct {
+	Schema  string `json:"schema"`
+	File    string `json:"file"`
+	SHA256  string `json:"sha256"` // hash of the bundle file
+	Version string `json:"version"`
+	OS      string `json:"os"`
+	Arch    string `json:"arch"`
+	Plane   string `json:"plane"`
+	CAPin   string `json:"ca_pin"`
+}
+
+func (opts *bundleOptions) run(ctx context.Context, e *env.Env, c *command.Call) error {
+	out := opts.out
+	if st, err := os.Lstat(out); out == "" || out == "-" || err == nil && !st.Mode().IsRegular() {
+		return fault.Usagef("--out must name a regular file, not %q", out)
+	}
+	p, err := operator.CurrentPlane(c)
+	if err != nil {
+		return err
+	}
+	b := artifact.Bundle{PlaneURL: p.URL()}
+	if p.Team() != nil && opts.signersFile == "" {
+		b.Team = new(teamdir.ForMachines(p.Team()))
+		b.Signers = b.Team.Keys
+	} else if b.Signers, err = bundleSigners(c, opts.signersFile, p); err != nil {
+		return err
+	}
+	if b.ArtifactSigners, err = e.Signers(); err != nil {
+		return err
+	}
+	if b.Artifact, err = artifact.Find(e.ArtifactDirs(), opts.goos, opts.goarch, b.ArtifactSigners); err != nil {
+		return err
+	}
+	if b.Pin, err = operator.CurrentPin(ctx, p.URL(), p.RootsPEM()); err != nil {
+		return err
+	}
+	content, err := b.Encode()
+	if err != nil {
+		return err
+	}
+	if err := durable.WriteFile(out, content, 0o644); err != nil {
+		return fmt.Errorf("cannot write the bundle: %w", err)
+	}
+	m := b.Artifact.Manifest
+	doc := bundleDoc{schemaBundle, out, fmt.Sprintf("%x", sha256.Sum256(content)), m.Version, m.OS, m.Arch, b.PlaneURL, b.Pin}
+	return c.Show(doc, nil, func() error {
+		c.Notef("agent    %s for %s/%s\nplane    %s\nsigners  %s", m.Version, m.OS, m.Arch, b.PlaneURL, signerfile.Names(b.Signers))
+		c.Notef("Copy the file to the machine, compare its SHA-256 there, and run it with sh.")
+		_, err := c.Stdout.Printf("%s  %s\n", doc.SHA256, out)
+		return err
+	})
+}
+
+// bundleSigners returns the keys in --signers, or else the key with which the person logged in.
+func bundleSigners(c *command.Call, file string, p *operator.Plane) ([]wire.Signer, error) {
+	if file != "" {
+		return keyring.ReadSigners(c, file)
+	}
+	if p.PublicKey() == "" {
+		return nil, fault.Usagef("this computer has not stored your public login key").WithHint("log in again, or name the signers with --signers FILE")
+	}
+	keys, _, err := signerfile.Read([]byte(p.PublicKey()))
+	return keys, err
+}

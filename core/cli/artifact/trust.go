@@ -1,0 +1,49 @@
+package artifact
+
+import (
+	"context"
+	"fmt"
+
+	"golang.org/x/crypto/ssh"
+
+	"fleet.example/fleet/core/command"
+	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/install/artifact"
+	"fleet.example/fleet/core/system/durable"
+	"fleet.example/fleet/core/workstation/env"
+	"fleet.example/fleet/core/workstation/keyring"
+)
+
+func trustCommand(b env.Build) *command.Command {
+	return &command.Command{
+		Name:    "trust",
+		Args:    "PUBLIC-KEY-FILE",
+		Summary: "trust the artifacts that are signed with a key",
+		Min:     1,
+		Max:     1,
+		Run:     env.With(b, runTrust),
+	}
+}
+
+func runTrust(_ context.Context, e *env.Env, c *command.Call) error {
+	text, err := artifact.ReadFile(c.Arg(0), keyring.MaxFile)
+	if err != nil {
+		return fmt.Errorf("cannot read the key: %w", err)
+	}
+	add, err := artifact.ParseSigners(text)
+	if err != nil {
+		return fault.Usagef("%s: %s", c.Arg(0), err)
+	}
+	if len(add) == 0 {
+		return fault.Usagef("%s contains no public key", c.Arg(0))
+	}
+	have, err := artifact.LoadSigners(e.SignersFile())
+	if err != nil {
+		return err
+	}
+	for _, k := range add {
+		have = have.Add(k)
+		c.Stdout.Printf("trusted for artifacts: %s %s\n", k.Type(), ssh.FingerprintSHA256(k))
+	}
+	return durable.WriteFile(e.SignersFile(), have.Format(), 0o600)
+}

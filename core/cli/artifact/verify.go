@@ -1,0 +1,37 @@
+package artifact
+
+import (
+	"context"
+
+	"fleet.example/fleet/core/command"
+	"fleet.example/fleet/core/install/artifact"
+	"fleet.example/fleet/core/workstation/env"
+)
+
+func verifyCommand(b env.Build) *command.Command {
+	return &command.Command{
+		Name:    "verify",
+		Args:    "MANIFEST",
+		Summary: "verify the signature and the archive of an artifact",
+		Min:     1,
+		Max:     1,
+		Flags:   command.JSONFlags(false),
+		Run:     env.With(b, runVerify),
+	}
+}
+
+func runVerify(_ context.Context, e *env.Env, c *command.Call) error {
+	signers, err := e.Signers()
+	if err != nil {
+		return err
+	}
+	a, err := artifact.Open(c.Arg(0), signers)
+	if err != nil {
+		return err
+	}
+	if c.WantsJSON() {
+		return c.Print(a.Manifest)
+	}
+	_, err = c.Stdout.Printf("%s/%s %s\n%s\nsigned by %s\n", a.Manifest.OS, a.Manifest.Arch, a.Manifest.Version, a.ID, a.SignedBy)
+	return err
+}

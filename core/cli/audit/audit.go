@@ -1,0 +1,123 @@
+package audit
+
+import (
+	"context"
+	"fmt"
+	"strings"
+	"time"
+
+	"fleet.example/fleet/core/client/planeclient"
+	"fleet.example/fleet/core/command"
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/workstation/ask"
+	"fleet.example/fleet/core/workstation/fanout"
+	"fleet.example/fleet/core/workstation/view"
+)
+
+type auditOptions struct {
+	since      time.Duration
+	machine    string
+	machineSet bool
+}
+
+// Command returns fleet audit.
+func Command() *command.Command {
+	var opts auditOptions
+	return &command.Command{
+		Name:    "audit",
+		Summary: "show the plane's audit log, or verify it",
+		Flags: command.JSONFlags(true).With(
+			command.Duration(&opts.since, "since", 0, "only entries that are newer than `D`, such as 24h"),
+			command.String(&opts.machine, "machine", "", "only entries about `MACHINE`; for a deleted machine, give its ID").SetAnywhere(&opts.machineSet),
+		),
+		Verbs: []*command.Command{verifyCommand()},
+		Mux:   command.Mux{Begins: command.BeginsWithOutput},
+		Run:   func(ctx context.Context, c *command.Call) error { return runAudit(ctx, c, opts) },
+	}
+}
+
+func (o auditOptions) check() error {
+	if o.machineSet {
+		return fanout.CheckWord(o.machine)
+	}
+	return nil
+}
+
+func runAudit(ctx context.Context, c *command.Call, opts auditOptions) error {
+	if err := opts.check(); err != nil {
+		return err
+	}
+	client, err := ask.Connect(c)
+	if err != nil {
+		return err
+	}
+	defer client.Close()
+
+	filter := planeclient.AuditFilter{Machine: opts.machine}
+	if opts.since > 0 {
+		filter.Since = time.Now().Add(-opts.since)
+	}
+	if opts.machine != "" && !wire.IsMachineID(opts.machine) {
+		m, err := fanout.Undisputed(ctx, c, client, opts.machine)
+		if err != nil {
+			return err
+		}
+		filter.Machine = m.ID
+	}
+
+	names := auditNames{}
+	out := view.NewLongList(c, func(entries []wire.AuditEntry) *view.Grid {
+		names.learn(ctx, client, entries)
+		return auditGrid(entries, names)
+	})
+	setHead := func(head wire.AuditHead) {
+		out.Head = wire.Audit{Schema: wire.SchemaAudit, Head: head, Entries: []wire.AuditEntry{}}
+	}
+	err = client.EachEntryUpToHead(ctx, filter, setHead, out.Add)
+	return out.End(err, "no entries")
+}
+
+// machinePrefix begins an actor or a subject that is a machine.
+const machinePrefix = "machine:"
+
+// auditNames holds the present names of machines, by ID. A deleted machine has none.
+type auditNames map[string]string
+
+// learn asks the plane for the machines of the entries. If that fails, the table shows their IDs.
+func (n auditNames) learn(ctx context.Context, client *planeclient.Client, entries []wire.AuditEntry) {
+	var ids []string
+	for _, e := range entries {
+		for _, party := range []string{e.Actor, e.Subject} {
+			id, isMachine := strings.CutPrefix(party, machinePrefix)
+			if _, asked := n[id]; isMachine && !asked && wire.IsMachineID(id) {
+				n[id] = ""
+				ids = append(ids, id)
+			}
+		}
+	}
+	found, _ := client.Resolve(ctx, ids)
+	for id, m := range found {
+		n[id] = m.Name
+	}
+}
+
+// auditGrid formats audit entries as a table. A machine keeps its ID if it has no name, or shares it with another one.
+func auditGrid(entries []wire.AuditEntry, names auditNames) *view.Grid {
+	bearers := map[string]int{}
+	for _, name := range names {
+		bearers[name]++
+	}
+	show := func(party string) string {
+		id, isMachine := strings.CutPrefix(party, machinePrefix)
+		if name := names[id]; isMachine && name != "" && bearers[name] == 1 {
+			return machinePrefix + name
+		}
+		return party
+	}
+	g := &view.Grid{Head: []string{"SEQ", "AT", "ACTOR", "ACTION", "SUBJECT", "DETAIL"}, Flex: []int{2, 4}, Spare: []int{5}}
+	for _, e := range entries {
+		g.Add(view.Words(fmt.Sprint(e.Seq), e.At.UTC().Format("2006-01-02T15:04:05Z"), show(e.Actor), e.Action,
+			strings.TrimPrefix(show(e.Subject), machinePrefix), view.Pairs(e.Detail))...)
+	}
+	return g
+}

@@ -1,0 +1,2 @@
+// Package audit has fleet audit, which shows and verifies the plane's audit log.
+package audit

@@ -1,0 +1,66 @@
+package cli
+
+import (
+	"cmp"
+	"context"
+	"slices"
+	"strings"
+
+	"fleet.example/fleet/core/command"
+	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/workstation/fanout"
+	"fleet.example/fleet/core/workstation/operator"
+)
+
+type configOptions struct {
+	key string
+}
+
+// parallelFlag declares the only configuration key that is not a global flag. operator.Settings reads its value.
+func parallelFlag() command.Flag {
+	return command.Int(new(int), "parallel", fanout.DefaultParallel, "").Hidden()
+}
+
+func configCommand() *command.Command {
+	var opts configOptions
+	return &command.Command{
+		Name:    "config",
+		Args:    "[KEY]",
+		Summary: "show each setting and where its value comes from",
+		Help: `With KEY, fleet prints only the value. To change a setting, edit ~/.config/fleet/config.toml.
+fleet help environment lists the keys and variables. This command does not contact the plane.`,
+		Flags:      command.JSONFlags(false).With(parallelFlag()),
+		Max:        1,
+		Positional: []*string{&opts.key},
+		Run:        func(_ context.Context, c *command.Call) error { return runConfig(c, opts) },
+	}
+}
+
+func runConfig(c *command.Call, opts configOptions) error {
+	settings, err := operator.Settings(c, parallelFlag())
+	if err != nil {
+		return err
+	}
+	oneKey := len(c.Args) > 0
+	if oneKey {
+		key := strings.ReplaceAll(opts.key, "-", "_")
+		settings = slices.DeleteFunc(settings, func(s wire.Setting) bool { return s.Key != key })
+		if len(settings) == 0 {
+			return fault.Usagef("unknown key %q", opts.key).WithHint("fleet config lists the keys")
+		}
+	}
+
+	if c.WantsJSON() {
+		return c.Print(wire.Config{Schema: wire.SchemaConfig, Settings: settings, Files: operator.DirsOf(c.Getenv).ConfigFiles()})
+	}
+	if oneKey {
+		_, err := c.Stdout.Println(settings[0].Value)
+		return err
+	}
+	rows := [][]string{{"KEY", "VALUE", "SOURCE"}}
+	for _, s := range settings {
+		rows = append(rows, []string{s.Key, cmp.Or(s.Value, "-"), strings.TrimSpace(s.Source + " " + s.From)})
+	}
+	return c.Stdout.Columns(rows)
+}

@@ -1,0 +1,116 @@
+package depot
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"os"
+	"os/exec"
+	"path"
+	"syscall"
+
+	"fleet.example/fleet/core/command"
+	"fleet.example/fleet/core/depot"
+	"fleet.example/fleet/core/depot/serveflag"
+	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/system/place/workstation"
+	"fleet.example/fleet/core/workstation/env"
+	"fleet.example/fleet/core/workstation/operator"
+	"fleet.example/fleet/core/workstation/team"
+)
+
+// Command returns fleet depot.
+func Command(b env.Build) *command.Command {
+	return &command.Command{
+		Name:    "depot",
+		Summary: "exchange output and files with machines that SSH does not reach",
+		Help: `A depot is storage that you and your machines both reach by outbound HTTPS. Machines upload the
+output of their orders to it, encrypted for your computer and your team's. fleet run and fleet order output read
+it there if SSH does not reach a machine. Machines need no setting, and the plane does not know
+of the depot. It also carries the files of fleet run --file and --fetch.
+
+Run fleet depot serve on a server, and then the command that it prints on your computer. An
+S3-compatible bucket works too: see fleet help depot use.`,
+		Replaceable: true,
+		Sub:         []*command.Command{useCommand(b), showCommand(), forgetCommand(), serveflag.Command(runServe)},
+	}
+}
+
+type depotDoc struct {
+	Schema string `json:"schema"`
+	depot.Place
+	Reader string `json:"reader"` // this computer's public age key
+}
+
+const schemaDepot = "fleet.depot/v1"
+
+func showCommand() *command.Command {
+	return &command.Command{
+		Name:    "show",
+		Summary: "show the chosen depot and this computer's public key",
+		Help:    "The exit code is 5 if no depot is chosen. To test the depot, run fleet depot use again.",
+		Flags:   command.JSONFlags(false),
+		Run:     runShow,
+	}
+}
+
+func runShow(_ context.Context, c *command.Call) error {
+	place, err := operator.DepotPlace(c)
+	if err != nil {
+		return err
+	}
+	if place == nil {
+		return fault.New(fault.NotFound, wire.CodeNotFound, "no depot is chosen").WithHint("fleet help depot")
+	}
+	return printDepot(c, *place)
+}
+
+func printDepot(c *command.Call, place depot.Place) error {
+	key, err := operator.DirsOf(c.Getenv).DepotKey()
+	if err != nil {
+		return err
+	}
+	if c.WantsJSON() {
+		return c.Print(depotDoc{Schema: schemaDepot, Place: place, Reader: key.Reader()})
+	}
+	where := place.URL
+	if place.Bucket != "" {
+		where = fmt.Sprintf("s3://%s at %s (%s)", path.Join(place.Bucket, place.Prefix), place.URL, place.Region)
+	}
+	_, err = c.Stdout.Printf("depot   %s\npin     %s\nreader  %s\n", where, cmp.Or(place.Pin, "none"), key.Reader())
+	return err
+}
+
+func forgetCommand() *command.Command {
+	return &command.Command{
+		Name:    "forget",
+		Summary: "stop using the chosen depot",
+		Help: `Orders that are already submitted still upload their output. This computer keeps its key, so it
+can read that output if you choose the depot again. In a team, the team stops using the depot.`,
+		Run: runForget,
+	}
+}
+
+func runForget(_ context.Context, c *command.Call) error {
+	if err := operator.DirsOf(c.Getenv).ForgetDepot(); err != nil {
+		return err
+	}
+	return team.Note(c, operator.DepotChange)
+}
+
+// runServe replaces this process with depotd.
+func runServe(_ context.Context, _ *command.Call, opts *serveflag.Options) error {
+	self, err := os.Executable()
+	if err != nil {
+		return err
+	}
+	program, found, _ := workstation.FindProgram(self, "depotd")
+	if !found {
+		program, err = exec.LookPath("depotd")
+	}
+	if err != nil {
+		return fault.New(fault.Failure, "no_depotd", "cannot find the program depotd").WithHint("install the package fleet-plane")
+	}
+	return syscall.Exec(program, append([]string{"depotd"}, opts.Args()...), os.Environ())
+}

@@ -1,0 +1,13 @@
+package depot
+
+import (
+	"testing"
+
+	"fleet.example/fleet/contrib/test/golden"
+)
+
+func TestDocuments(t *testing.T) {
+	golden.Documents(t, map[string]any{
+		"depot": depotDoc{Schema: schemaDepot},
+	})
+}

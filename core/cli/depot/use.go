@@ -1,0 +1,147 @@
+package depot
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"regexp"
+	"strings"
+	"time"
+
+	"fleet.example/fleet/core/command"
+	"fleet.example/fleet/core/depot"
+	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/workstation/batch"
+	"fleet.example/fleet/core/workstation/env"
+	"fleet.example/fleet/core/workstation/keyring"
+	"fleet.example/fleet/core/workstation/operator"
+)
+
+type useOptions struct {
+	url, pin, signKey string
+	endpoint, region  string
+}
+
+func useCommand(b env.Build) *command.Command {
+	opts := new(useOptions)
+	return &command.Command{
+		Name:    "use",
+		Args:    "URL|s3://BUCKET[/PREFIX]",
+		Summary: "test a depot and choose it for this computer or your team",
+		Help: `fleet makes room in the depot, stores a small object and reads it back. If that works, all later
+orders from this computer upload their output there. The test cannot tell whether your machines
+reach the depot.
+
+The built-in depot needs --pin, and must know your login key. For a bucket, fleet reads
+AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, or ~/.aws/credentials, at each command. It does not
+store them, and machines never get the secret key. Give the bucket a lifecycle rule, because
+nothing else removes old objects.`,
+		Min:        1,
+		Max:        1,
+		Positional: []*string{&opts.url},
+		Flags: append(command.JSONFlags(false),
+			command.String(&opts.pin, "pin", "", "accept only the certificate with this `PIN`, which fleet depot serve prints"),
+			command.String(&opts.endpoint, "endpoint", "", "the https:// `URL` of the S3 server (default: that of AWS)"),
+			command.String(&opts.region, "region", "", "the bucket's `REGION` (default: us-east-1)"),
+			command.String(&opts.signKey, "sign-key", "", "sign with the SSH key in `FILE` instead of your login key"),
+		),
+		Run: env.With(b, opts.run),
+	}
+}
+
+func (opts *useOptions) place() (place depot.Place, err error) {
+	if bucket, isBucket := strings.CutPrefix(opts.url, "s3://"); isBucket {
+		return opts.bucket(bucket)
+	}
+	if opts.endpoint != "" || opts.region != "" {
+		return place, fault.Usagef("--endpoint and --region need s3://BUCKET")
+	}
+	if place.URL, err = depot.ParseURL(opts.url); err != nil {
+		return place, fault.Usagef("%w", err)
+	}
+	if place.Pin, err = depot.ParsePin(opts.pin); err != nil {
+		return place, fault.Usagef("cannot use --pin: %w", err).WithHint("fleet depot serve prints the pin when it starts")
+	}
+	return place, nil
+}
+
+// bucket returns the place for BUCKET[/PREFIX].
+func (opts *useOptions) bucket(name string) (place depot.Place, err error) {
+	place.Bucket, place.Prefix, _ = strings.Cut(strings.TrimSuffix(name, "/"), "/")
+	place.Region = cmp.Or(opts.region, "us-east-1")
+	plain, _ := regexp.MatchString(`^[\w-][\w.-]*(/[\w-][\w.-]*)*/?$`, name)
+	if !plain {
+		return place, fault.Usagef("the bucket and each part of the prefix can have only letters, digits, '.', '_' and '-'")
+	}
+	if place.URL, err = depot.ParseURL(cmp.Or(opts.endpoint, "https://s3.amazonaws.com")); err != nil {
+		return place, fault.Usagef("cannot use --endpoint: %w", err)
+	}
+	if opts.pin == "" {
+		return place, nil
+	}
+	if place.Pin, err = depot.ParsePin(opts.pin); err != nil {
+		return place, fault.Usagef("cannot use --pin: %w", err)
+	}
+	return place, nil
+}
+
+func (opts *useOptions) run(ctx context.Context, e *env.Env, c *command.Call) error {
+	place, err := opts.place()
+	if err != nil {
+		return err
+	}
+	plane, err := operator.CurrentPlane(c)
+	if err != nil {
+		return err
+	}
+	key := keyring.Key{Call: e.Call, Plane: plane, File: opts.signKey}
+	defer key.Close()
+	d, err := operator.DepotAt(c, place)
+	if err != nil {
+		return err
+	}
+	defer d.Close()
+	if err := testDepot(ctx, c, d, &key); err != nil {
+		return operator.DepotFault(err)
+	}
+	if err := operator.DirsOf(c.Getenv).KeepDepot(place); err != nil {
+		return err
+	}
+	if err := plane.NoteForTeam(operator.DepotChange); err != nil {
+		return err
+	}
+	return printDepot(c, place)
+}
+
+// testDepot does what a submission, a machine and a reader do.
+func testDepot(ctx context.Context, c *command.Call, d *operator.Depot, key batch.Key) error {
+	// The depot accepts a clock that is an hour behind its own.
+	room, err := batch.Reserve(ctx, c, d, key, depot.Need{Until: time.Now().Add(2 * time.Hour), LimitBytes: depot.MaxObject})
+	if err != nil {
+		return err
+	}
+	ctx, cancel := context.WithTimeout(ctx, time.Minute)
+	defer cancel()
+	object := depot.Object{Slot: depot.RandomSlot(), Stream: depot.Output}
+	data, err := object.Seal([]string{d.Key.Reader()}, nil, true)
+	if err != nil {
+		return err
+	}
+	grant, err := room.Grant(object.Slot)
+	if err != nil {
+		return err
+	}
+	writer := depot.NewWriter(&grant, d.Route)
+	defer writer.Close()
+	if err := writer.Put(ctx, object, data); err != nil {
+		return err
+	}
+	if writer.Put(ctx, depot.Object{Slot: depot.RandomSlot(), Stream: depot.Output}, data) == nil {
+		return errors.New("the depot does not confine a machine to its own objects")
+	}
+	if data, err = d.Get(ctx, object); err != nil {
+		return err
+	}
+	_, _, err = object.Open(d.Key, data)
+	return err
+}

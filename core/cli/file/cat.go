@@ -1,0 +1,61 @@
+package file
+
+import (
+	"context"
+
+	"fleet.example/fleet/core/command"
+	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/workstation/reach"
+)
+
+type catOptions struct {
+	path     remotePath
+	from     int64
+	bytes    int64
+	bytesSet bool
+}
+
+func catCommand(via reach.Reach) *command.Command {
+	var opts catOptions
+	return &command.Command{
+		Name:    "cat",
+		Args:    "MACHINE:PATH",
+		Summary: "print a file",
+		Help:    "After a lost connection, fleet connects again and continues. It fails if the file changes while it is read. Of a log that only grows, fleet prints what was there at the start.",
+		Min:     1, Max: 1,
+		Positional: []*string{&opts.path.word},
+		Flags: command.Flags{
+			command.Int(&opts.from, "from", 0, "start at byte `N`"),
+			command.Int(&opts.bytes, "bytes", -1, "print at most `N` bytes").SetAnywhere(&opts.bytesSet),
+			opts.path.workspace.Flag(),
+		},
+		Mux: command.Mux{Begins: command.BeginsOnSuccess}, // fleet-host prints a large file, because it can resume
+		Run: func(ctx context.Context, c *command.Call) error { return runCat(ctx, c, via, opts) },
+	}
+}
+
+func (opts *catOptions) check(c *command.Call) error {
+	if err := opts.path.check(false); err != nil {
+		return err
+	}
+	if opts.from < 0 {
+		return fault.Usagef("--from must be at least 0, not %d", opts.from)
+	}
+	if opts.bytesSet && opts.bytes < 0 {
+		return fault.Usagef("--bytes must be at least 0, not %d", opts.bytes)
+	}
+	return opts.path.checkNamesFile(c)
+}
+
+func runCat(ctx context.Context, c *command.Call, via reach.Reach, opts catOptions) error {
+	if err := opts.check(c); err != nil {
+		return err
+	}
+	agent, path, err := opts.path.open(ctx, c, via)
+	if err != nil {
+		return err
+	}
+	defer agent.Close()
+	_, err = agent.Read(ctx, path, opts.from, opts.bytes, c.Stdout.Raw())
+	return quietOnClosedPipe(err)
+}

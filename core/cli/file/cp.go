@@ -1,0 +1,302 @@
+package file
+
+import (
+	"context"
+	"os"
+	"path"
+	"slices"
+	"strings"
+	"time"
+
+	"fleet.example/fleet/core/client/agentclient"
+	"fleet.example/fleet/core/command"
+	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/workstation/fanout"
+	"fleet.example/fleet/core/workstation/reach"
+	"fleet.example/fleet/core/workstation/view"
+)
+
+// A command is split into copies, each with one source and one destination. cptransfer.go runs one such copy.
+//
+// With several sources, the destination must be an existing directory, and the sources must have different
+// names so that they do not overwrite each other. fleet checks the arguments and the local files before the
+// first copy. After that, if a machine refuses one source, the remaining sources are still copied.
+
+type cpOptions struct {
+	recursive bool
+	inPlace   bool
+	workspace reach.WorkspaceFlag
+}
+
+var cpSpec = fanout.Spec{Does: "copy to it", Linked: true}
+
+func cpCommand(via reach.Reach) *command.Command {
+	var opts cpOptions
+	return &command.Command{
+		Name:    "cp",
+		Args:    "SRC… DST",
+		Summary: "copy files to, from and between machines",
+		Help: `SRC and DST are MACHINE:PATH or a local path. At least one must be on a machine. On a
+machine, a relative path starts in the account's home directory, and MACHINE: is that
+directory. Write ./ before a local path that has a colon before the first slash.
+
+If DST is a directory, the copy goes into it under the last name of SRC. Otherwise DST is
+the name of the copy. If SRC ends with /., the contents of the directory are copied.
+Several sources need an existing directory as DST.
+
+DST can name several machines. With a selector or --all, it is :PATH:
+
+  fleet cp app.conf 'web-[1-3],db:app.conf'
+  fleet cp -l env=prod app.conf :app.conf
+
+New files and directories get the times of SRC, and its permissions without setuid, setgid
+and sticky bits. An overwritten file keeps its mode, owner and attributes. With -r, fleet
+copies symbolic links as links. It reports FIFOs, sockets and devices and leaves them out. A
+file appears whole or not at all, except with --in-place. Of a log that grows, fleet copies
+what was there at the start.
+
+If the connection is lost, fleet connects again and continues. If you interrupt the copy of
+a large file, the same command continues it later.`,
+		Min: 2, Max: -1,
+		Flags: command.JSONFlags(true).With(
+			opts.workspace.Flag(),
+			command.Bool(&opts.recursive, "r", "copy directories with all their contents").Alias("recursive"),
+			inPlaceFlag(&opts.inPlace),
+		).With(cpSpec.Flags()...),
+		Run: func(ctx context.Context, c *command.Call) error { return runCp(ctx, c, via, opts) },
+	}
+}
+
+func runCp(ctx context.Context, c *command.Call, via reach.Reach, opts cpOptions) error {
+	args := slices.Clone(c.Args)
+	last := len(args) - 1
+	set := MachineOfPath(args[last])
+	if fanout.IsSet(set) {
+		args[last] = strings.TrimPrefix(args[last], set)
+	} else {
+		set = ""
+	}
+	argsFor := func(set string) []string { return append(slices.Clone(args[:last]), set+args[last]) }
+	selection, err := cpSpec.ParseSelector(c, set, argsFor)
+	if err != nil {
+		return err
+	}
+	sources, dst, err := copyArguments(args, selection != nil, opts.recursive)
+	if err != nil {
+		return err
+	}
+	if err := opts.workspace.Check(); err != nil {
+		return err
+	}
+	plan := &copyPlan{via: via, opts: opts, sources: sources, dst: dst}
+	if selection == nil {
+		return plan.toNamedDestination(ctx, c)
+	}
+	machines, err := selection.Machines(ctx, c, via.Find)
+	if err != nil {
+		return err
+	}
+	return selection.Each(ctx, c, machines, plan.toSelectedMachine, nil)
+}
+
+// copyPlan is a checked command line of fleet cp.
+type copyPlan struct {
+	via     reach.Reach
+	opts    cpOptions
+	sources []copyPlace
+	dst     copyPlace
+}
+
+// toNamedDestination copies the sources to the one place that DST names.
+func (p *copyPlan) toNamedDestination(ctx context.Context, c *command.Call) error {
+	copier := &copier{copyPlan: p, call: c}
+	summary, err := copier.copyAll(ctx)
+	if summary != nil && c.WantsJSON() {
+		if err := c.Print(summary); err != nil {
+			return err
+		}
+	}
+	return err
+}
+
+// toSelectedMachine copies the sources to one of the machines that a selector matches.
+func (p *copyPlan) toSelectedMachine(ctx context.Context, one *fanout.One) (fanout.Outcome, error) {
+	copier := &copier{copyPlan: p, call: one.Call, selected: one.Machine}
+	copier.returnsProblem = len(p.sources) == 1 && !p.opts.recursive
+	summary, err := copier.copyAll(ctx)
+	if summary == nil {
+		return fanout.ExitOutcome(err)
+	}
+	return fanout.Outcome{Document: summary, Words: "copied " + view.DiskSize(summary.Bytes)}, err
+}
+
+// copier copies all sources to one destination. It connects once to each machine.
+type copier struct {
+	*copyPlan
+	call     *command.Call
+	selected fanout.Machine          // the machine for which selectedMachine stands
+	agents   map[string]*reach.Agent // by copyPlace.machine
+	// returnsProblem makes the problem of a single file an error instead of a note, so that many machines share one message.
+	returnsProblem bool
+}
+
+// copyAll copies all sources and returns a summary. The summary is nil if the whole copy failed.
+func (cp *copier) copyAll(ctx context.Context) (*wire.Copy, error) {
+	began := time.Now()
+	cp.agents = map[string]*reach.Agent{}
+	defer cp.closeAgents()
+
+	var sources []copyEnd
+	for _, place := range cp.sources {
+		src, err := cp.open(ctx, place)
+		if err != nil {
+			return nil, err
+		}
+		sources = append(sources, src)
+	}
+	dst, err := cp.open(ctx, cp.dst)
+	if err != nil {
+		return nil, err
+	}
+	if len(sources) > 1 {
+		if err := checkDirectory(ctx, dst); err != nil {
+			return nil, err
+		}
+		dst.placement = wire.TreeInside
+	}
+
+	summary := cp.emptySummary()
+	for _, src := range sources {
+		if err := cp.copyOne(ctx, src, dst, summary); err != nil {
+			return nil, err
+		}
+	}
+	summary.ElapsedS = time.Since(began).Seconds()
+	return cp.conclude(summary)
+}
+
+// open connects to the machine of a place, if it has one, and resolves its path against the workspace.
+func (cp *copier) open(ctx context.Context, place copyPlace) (copyEnd, error) {
+	if place.isLocal() {
+		return copyEnd{copyPlace: place, resolved: place.path}, nil
+	}
+	agent, err := cp.agentOf(ctx, place.machine)
+	if err != nil {
+		return copyEnd{}, err
+	}
+	resolved, err := cp.opts.workspace.Resolve(ctx, agent, place.path)
+	return copyEnd{copyPlace: place, agent: agent, resolved: resolved}, err
+}
+
+// agentOf returns the agent of the machine that the word names, and opens it on first use.
+func (cp *copier) agentOf(ctx context.Context, word string) (agent *reach.Agent, err error) {
+	if known := cp.agents[word]; known != nil {
+		return known, nil
+	}
+	if word == selectedMachine {
+		agent, err = cp.via.AgentOf(ctx, fanout.Alone(cp.call, cp.selected))
+	} else {
+		agent, err = cp.via.Agent(ctx, cp.call, word)
+	}
+	if err != nil {
+		return nil, err
+	}
+	cp.agents[word] = agent
+	return agent, nil
+}
+
+func (cp *copier) closeAgents() {
+	for _, agent := range cp.agents {
+		agent.Close()
+	}
+}
+
+// checkDirectory returns an error unless dst is a directory, as required for copying several sources.
+func checkDirectory(ctx context.Context, dst copyEnd) error {
+	notDirectory := fault.New(fault.Refused, wire.CodeNotADir, "cannot copy several sources: %q is not a directory", dst.word)
+	if dst.isLocal() {
+		info, err := os.Stat(dst.path)
+		if err != nil || !info.IsDir() {
+			return notDirectory
+		}
+		return nil
+	}
+	info, err := dst.agent.Stat(ctx, dst.resolved, true)
+	if err != nil && fault.Of(err).Code != wire.CodeNotFound {
+		return err
+	}
+	if err != nil || info.Type != wire.FileDirectory {
+		return notDirectory
+	}
+	return nil
+}
+
+func (cp *copier) emptySummary() *wire.Copy {
+	summary := &wire.Copy{
+		Schema:      wire.SchemaCopy,
+		Source:      wire.Bytes(cp.sources[0].word),
+		Destination: wire.Bytes(cp.dst.word),
+		Problems:    []wire.CopyProblem{},
+	}
+	if len(cp.sources) > 1 {
+		for _, src := range cp.sources {
+			summary.Sources = append(summary.Sources, wire.Bytes(src.word))
+		}
+	}
+	return summary
+}
+
+// copyOne copies one source, and adds the result to the summary.
+func (cp *copier) copyOne(ctx context.Context, src, dst copyEnd, summary *wire.Copy) error {
+	t := newTransfer(cp.call, src, dst, cp.opts.recursive)
+	t.inPlace = cp.opts.inPlace
+	t.hidesProblems = cp.returnsProblem
+	result, err := t.run(ctx)
+	err = explainPattern(err, src, dst)
+	if f := fault.Of(err); f != nil {
+		onlyThisSource := f.Exit == fault.NotFound || f.Exit == fault.Refused || f.Exit == fault.Usage
+		if len(cp.sources) == 1 || !onlyThisSource {
+			return err
+		}
+		t.addProblem(wire.CopyProblem{Path: wire.Bytes(src.resolved), Code: f.Code, Message: f.Msg})
+	}
+	summary.Files += result.Files
+	summary.Directories += result.Directories
+	summary.Symlinks += result.Links
+	summary.Bytes += result.Bytes
+	summary.KeptBytes += result.Kept
+	summary.Failed += t.failed
+	listed := min(len(t.problems), maxProblems-len(summary.Problems))
+	summary.Problems = append(summary.Problems, t.problems[:listed]...)
+	return nil
+}
+
+// explainPattern adds a hint if a missing source on a machine looks like a pattern, which scp would expand.
+func explainPattern(err error, src, dst copyEnd) error {
+	f := fault.Of(err)
+	if f == nil || f.Code != wire.CodeNotFound || src.isLocal() || !strings.ContainsAny(src.path, "*?[") || !strings.Contains(f.Msg, path.Base(src.path)) {
+		return err
+	}
+	if !dst.isLocal() || src.resolved != src.path {
+		return f.WithHint("fleet cp does not expand patterns on a machine")
+	}
+	return f.WithHint("fleet cp does not expand patterns on a machine, but rsync does:\n%s", command.Quote("rsync", "-a", "-e", "fleet rsh", src.word, dst.word))
+}
+
+// conclude returns the results of copyAll for a finished summary.
+func (cp *copier) conclude(summary *wire.Copy) (*wire.Copy, error) {
+	copied := summary.Files + summary.Directories + summary.Symlinks
+	switch {
+	case summary.Failed == 1 && copied == 0: // there was only one file to copy, so report its error instead of a partial copy
+		problem := summary.Problems[0]
+		err := agentclient.Refusal(wire.ErrorDetail{Code: problem.Code, Message: problem.Message})
+		if cp.call.WantsJSON() || cp.returnsProblem {
+			return nil, err
+		}
+		return nil, &command.Exit{Status: fault.Of(err).Exit} // transfer.addProblem has printed the message
+	case summary.Failed > 0:
+		return summary, fault.New(fault.Partial, "partial", "%d of %d files and directories were not copied", summary.Failed, summary.Failed+copied)
+	}
+	return summary, nil
+}

@@ -1,0 +1,141 @@
+package file
+
+import (
+	"cmp"
+	"path"
+	"strings"
+
+	"fleet.example/fleet/core/command"
+	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/protocol/tree"
+	"fleet.example/fleet/core/workstation/fanout"
+)
+
+// copyPlace is a SRC or DST argument of fleet cp.
+type copyPlace struct {
+	word    string // the argument as the person typed it
+	machine string // "" for a local path
+	path    string
+}
+
+// selectedMachine is a placeholder in copyPlace.machine that stands for each machine matched by a selector. It
+// cannot collide with a real machine name.
+const selectedMachine = "*"
+
+// parsePlace distinguishes MACHINE:PATH from a local path, as scp does.
+func parsePlace(word string) copyPlace {
+	colon := strings.IndexByte(word, ':')
+	slash := strings.IndexByte(word, '/')
+	if colon <= 0 || slash >= 0 && slash < colon {
+		return copyPlace{word: word, path: word}
+	}
+	return copyPlace{word: word, machine: word[:colon], path: word[colon+1:]}
+}
+
+// MachineOfPath returns the machine of an argument MACHINE:PATH, and "" for a local path.
+func MachineOfPath(word string) string { return parsePlace(word).machine }
+
+func (p copyPlace) isLocal() bool { return p.machine == "" }
+
+// base returns the last element of the path, or "." if only the directory's contents are to be copied. The
+// result depends only on the command line, so a machine cannot influence it.
+func (p copyPlace) base() string {
+	trimmed := strings.TrimRight(p.path, "/")
+	last := path.Base(trimmed) // "." for an empty path
+	isHome := !p.isLocal() && trimmed == "~"
+	if last == ".." || isHome {
+		return "."
+	}
+	return last
+}
+
+// copyArguments parses and checks SRC… and DST. It does not contact any machine.
+func copyArguments(args []string, bySelector, recursive bool) (sources []copyPlace, dst copyPlace, err error) {
+	sourceWords := args[:len(args)-1]
+	dst = parsePlace(args[len(args)-1])
+	if bySelector {
+		if dst, err = selectedDestination(sourceWords, dst); err != nil {
+			return nil, dst, err
+		}
+	}
+	byName := map[string]string{}
+	for _, word := range sourceWords {
+		src := parsePlace(word)
+		if err := checkPlaces(src, dst, recursive); err != nil {
+			return nil, dst, err
+		}
+		name := src.base()
+		if other, taken := byName[name]; taken && name != "." {
+			return nil, dst, fault.Usagef("%q and %q would have the same name in %q", other, word, dst.word)
+		}
+		byName[name] = word
+		sources = append(sources, src)
+	}
+	return sources, dst, nil
+}
+
+// selectedDestination checks that DST, and no source, has the form :PATH. It returns DST as a place on
+// selectedMachine.
+func selectedDestination(sourceWords []string, dst copyPlace) (copyPlace, error) {
+	for _, word := range sourceWords {
+		if strings.HasPrefix(word, ":") {
+			return dst, fault.Usagef("cannot copy from %q: a selector chooses only the machines to copy to", word).
+				WithHint("name one machine as the source: %s", command.Quote("MACHINE"+word))
+		}
+	}
+	path, ok := strings.CutPrefix(dst.word, ":")
+	if !ok {
+		return dst, fault.Usagef("with a selector, DST must be :PATH, not %q", dst.word).
+			WithHint("to copy to this path on each selected machine, use %s", command.Quote(":"+dst.path))
+	}
+	return copyPlace{word: dst.word, machine: selectedMachine, path: path}, nil
+}
+
+// checkPlaces checks the arguments and the local files before fleet connects to a machine.
+func checkPlaces(src, dst copyPlace, recursive bool) error {
+	if src.isLocal() && dst.isLocal() {
+		return fault.Usagef("neither %q nor %q is on a machine", src.word, dst.word).WithHint("write MACHINE:PATH for a file on a machine")
+	}
+	if err := cmp.Or(src.checkForm(), dst.checkForm()); err != nil {
+		return err
+	}
+	switch {
+	case src.isLocal():
+		source, err := tree.OpenSource(tree.Local{}, src.path, recursive)
+		if err != nil {
+			return localError(err)
+		}
+		source.Close()
+	case dst.isLocal():
+		destination, err := tree.OpenDestination(tree.Local{}, dst.path, src.base(), "")
+		if err != nil {
+			return localError(err)
+		}
+		destination.Close()
+	}
+	return nil
+}
+
+func (p copyPlace) checkForm() error {
+	switch {
+	case p.isLocal() && p.path == "":
+		return fault.Usagef("a path is empty")
+	case p.isLocal(), strings.HasPrefix(p.word, ":"):
+		return nil
+	}
+	return fanout.CheckWord(p.machine)
+}
+
+// localError gives an error about a local file the general exit code 1. Exit code 5 (not found) is reserved
+// for things that are missing at the plane or on a machine.
+func localError(err error) error {
+	final := permanentError(err)
+	if final == nil {
+		return err
+	}
+	if f := fault.Of(final); f.Exit == fault.NotFound {
+		f.Exit = fault.Failure
+		return f
+	}
+	return final
+}

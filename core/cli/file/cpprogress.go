@@ -1,0 +1,89 @@
+package file
+
+import (
+	"fmt"
+	"io"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/vbauerster/mpb/v8"
+	"github.com/vbauerster/mpb/v8/decor"
+
+	"fleet.example/fleet/core/command"
+	"fleet.example/fleet/core/workstation/operator"
+)
+
+// copyProgress shows the progress of a copy on the last line of a terminal. It removes that line
+// before anything else is printed. Its methods are safe for concurrent use.
+type copyProgress struct {
+	w     io.Writer // the terminal, or nil to print nothing
+	began time.Time
+
+	// The goroutine that draws the progress bar reads these fields.
+	size         atomic.Int64 // total bytes when copying a single file; negative if unknown
+	files, bytes atomic.Int64
+
+	mu    sync.Mutex
+	shown *mpb.Progress
+	bar   *mpb.Bar
+}
+
+func newCopyProgress(c *command.Call) *copyProgress {
+	p := &copyProgress{began: time.Now()}
+	p.size.Store(-1)
+	if command.IsTerminal(c.Stderr) && c.Getenv("TERM") != "dumb" && !operator.GlobalsOf(c).Verbose && !c.WantsJSON() {
+		p.w = c.Stderr.Raw()
+	}
+	return p
+}
+
+// total sets the size of the copy, which is known only if a single file is copied.
+func (p *copyProgress) total(size int64) { p.size.Store(size) }
+
+// at records how many files and bytes have been copied so far, and updates the display.
+func (p *copyProgress) at(files, bytes int64) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.files.Store(files)
+	p.bytes.Store(bytes)
+	if p.w == nil {
+		return
+	}
+	size := p.size.Load()
+	if p.shown == nil {
+		p.shown = mpb.New(mpb.WithOutput(p.w), mpb.WithRefreshRate(100*time.Millisecond))
+		if size > 0 {
+			p.bar = p.shown.New(size, mpb.BarStyle().Lbound("[").Filler("=").Tip(">").Padding(" ").Rbound("]"),
+				mpb.BarWidth(36), mpb.BarRemoveOnComplete(), mpb.PrependDecorators(decor.Name("  ")),
+				mpb.AppendDecorators(decor.Any(p.words), decor.Percentage(decor.WC{W: 6})))
+		} else {
+			p.bar = p.shown.New(0, mpb.SpinnerStyle("|", "/", "-", "\\").PositionLeft(), mpb.BarWidth(4), mpb.BarFillerTrim(),
+				mpb.PrependDecorators(decor.Name("  ")), mpb.AppendDecorators(decor.Any(p.words)))
+		}
+	}
+	if size > 0 {
+		p.bar.SetCurrent(min(bytes, size-1)) // stay below 100%, because the library removes a full progress bar
+	}
+}
+
+func (p *copyProgress) words(decor.Statistics) string {
+	bytes, size := p.bytes.Load(), p.size.Load()
+	rate := decor.SizeB1024(float64(bytes) / max(time.Since(p.began).Seconds(), 0.1))
+	if size > 0 {
+		return fmt.Sprintf(" % .1f / % .1f  % .1f/s", decor.SizeB1024(bytes), decor.SizeB1024(size), rate)
+	}
+	return fmt.Sprintf(" %d files  % .1f  % .1f/s", p.files.Load(), decor.SizeB1024(bytes), rate)
+}
+
+// done erases the progress line.
+func (p *copyProgress) done() {
+	p.mu.Lock()
+	shown, bar := p.shown, p.bar
+	p.shown, p.bar = nil, nil
+	p.mu.Unlock()
+	if shown != nil {
+		bar.Abort(true)
+		shown.Wait()
+	}
+}

@@ -1,0 +1,300 @@
+package file
+
+import (
+	"context"
+	"crypto/rand"
+	"encoding/hex"
+	"errors"
+	"net"
+	"sync"
+	"time"
+
+	"fleet.example/fleet/core/client/agentclient"
+	"fleet.example/fleet/core/command"
+	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/protocol/tree"
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/system/backoff"
+	"fleet.example/fleet/core/system/socket"
+	"fleet.example/fleet/core/workstation/reach"
+)
+
+// copyEnd is the source or the destination of a transfer.
+type copyEnd struct {
+	copyPlace
+	agent     *reach.Agent // nil for a local path
+	resolved  string       // the path, resolved against the workspace if -w is set
+	id        string       // wire.TreeRequest.ID; differs between source and destination, which may be on the same machine
+	placement string       // wire.TreeInside or wire.TreeNamed; "" until the destination has been examined
+}
+
+// maxProblems limits how many problems the JSON output lists.
+const maxProblems = 1000
+
+// transfer copies one source to one destination, in as many attempts as the connection needs.
+type transfer struct {
+	call      *command.Call
+	src, dst  copyEnd
+	recursive bool
+	inPlace   bool
+	display   *copyProgress
+	// hidesProblems says that the caller reports the problems.
+	hidesProblems bool
+
+	mu       sync.Mutex
+	failed   int64
+	problems []wire.CopyProblem
+	printed  map[wire.CopyProblem]bool // problems already printed, so that a retry does not repeat them
+	reached  int64                     // the progress of this attempt: copied files plus copied bytes
+	furthest int64                     // the highest value of "reached" in any earlier attempt
+}
+
+func newTransfer(c *command.Call, src, dst copyEnd, recursive bool) *transfer {
+	if !src.isLocal() {
+		src.id = newTransferID()
+	}
+	if !dst.isLocal() {
+		dst.id = newTransferID()
+	}
+	return &transfer{call: c, src: src, dst: dst, recursive: recursive, display: newCopyProgress(c), printed: map[wire.CopyProblem]bool{}}
+}
+
+func newTransferID() string {
+	id := make([]byte, 16)
+	rand.Read(id)
+	return hex.EncodeToString(id)
+}
+
+// run returns when the copy is complete or refused, or has made no progress for too long.
+func (t *transfer) run(ctx context.Context) (tree.Result, error) {
+	defer t.display.done()
+	switch {
+	case t.src.isLocal():
+		return t.repeat(ctx, t.upload)
+	case t.dst.isLocal():
+		return t.repeat(ctx, t.download)
+	}
+	return t.repeat(ctx, t.relay)
+}
+
+// copyAttempt tries a copy once. "again" says that an earlier attempt has failed.
+type copyAttempt func(ctx context.Context, again bool) (agentclient.CopyOutcome, error)
+
+// uselessTries is the minimum number of consecutive attempts without progress before fleet gives up. A timeout alone
+// could expire too early, because each attempt first spends time comparing the files already copied.
+const uselessTries = 5
+
+// repeat makes a new attempt whenever the connection is lost.
+func (t *transfer) repeat(ctx context.Context, attempt copyAttempt) (tree.Result, error) {
+	var lastProgress time.Time
+	useless := 0
+	pauses := backoff.Pauses{First: 200 * time.Millisecond, Limit: 5 * time.Second}
+	for again := false; ; again = true {
+		t.resetCounters()
+		outcome, err := attempt(ctx, again)
+		switch {
+		case err == nil:
+			return outcome.Result, nil
+		case ctx.Err() != nil:
+			return outcome.Result, ctx.Err()
+		}
+		if final := permanentError(err); final != nil {
+			return outcome.Result, final
+		}
+		if !again && !outcome.Begun {
+			return outcome.Result, err
+		}
+		useless++
+		gotFurther := t.recordFurthest()
+		if gotFurther || !again {
+			lastProgress = time.Now()
+			useless = 0
+			t.note("connection lost, connecting again: " + err.Error())
+		}
+		if time.Since(lastProgress) > agentclient.DefaultPatience && useless >= uselessTries {
+			return outcome.Result, fault.New(fault.Unreachable, "agent_unreachable", "copy interrupted: %w", err).
+				WithHint("run the same command again to resume the copy")
+		}
+		if err := pauses.Wait(ctx); err != nil {
+			return outcome.Result, err
+		}
+	}
+}
+
+// permanentError returns the error to report if err is permanent, or nil if a retry might succeed.
+func permanentError(err error) error {
+	if e := new(wire.Refusal); errors.As(err, &e) {
+		return fault.Of(agentclient.Refusal(wire.ErrorDetail{Code: e.Code, Message: e.Msg})).WithHint("%s", e.Hint)
+	}
+	if errors.Is(err, tree.ErrMalformed) {
+		return fault.New(fault.Failure, wire.CodeBadRequest, "%w", err)
+	}
+	var f *fault.Error
+	if errors.As(err, &f) && f.Exit != fault.Unreachable || agentclient.LoginRefused(err) {
+		return err
+	}
+	return nil
+}
+
+// upload tries once to copy from this computer to a machine.
+func (t *transfer) upload(ctx context.Context, again bool) (agentclient.CopyOutcome, error) {
+	source, err := tree.OpenSource(tree.Local{}, t.src.path, t.recursive)
+	if err != nil {
+		return agentclient.CopyOutcome{}, err
+	}
+	defer source.Close()
+	t.display.total(source.Size())
+	upload := agentclient.Copy{Request: t.receiveRequest(again), Source: source, Trouble: t.addProblem, Progress: t.setProgress}
+	outcome, err := upload.Run(ctx, t.dst.agent.Client)
+	if outcome.As != "" {
+		t.dst.placement = outcome.As
+	}
+	return outcome, err
+}
+
+// download tries once to copy from a machine to this computer.
+func (t *transfer) download(ctx context.Context, again bool) (agentclient.CopyOutcome, error) {
+	destination, err := tree.OpenDestination(tree.Local{}, t.dst.path, t.src.base(), t.dst.placement)
+	if err != nil {
+		return agentclient.CopyOutcome{}, err
+	}
+	defer destination.Close()
+	t.dst.placement = destination.As()
+	download := agentclient.Copy{Request: t.sendRequest(again), Destination: destination, InPlace: t.inPlace, Trouble: t.addProblem, Progress: t.setProgress}
+	return download.Run(ctx, t.src.agent.Client)
+}
+
+// relay tries once to copy from one machine to another. The data passes through this process.
+func (t *transfer) relay(ctx context.Context, again bool) (agentclient.CopyOutcome, error) {
+	ctx, cancel := context.WithCancel(ctx)
+	var wg sync.WaitGroup
+	defer wg.Wait()
+	defer cancel()
+	from, to, err := t.connectBoth(ctx, again)
+	if err != nil {
+		return agentclient.CopyOutcome{}, err
+	}
+	ends := []agentclient.CopyPlace{{Client: t.src.agent.Client, ID: t.src.id}, {Client: t.dst.agent.Client, ID: t.dst.id}}
+	joinLane := func(streams []net.Conn) error {
+		wg.Go(func() { splice(ctx, streams[0], streams[1]) })
+		return nil
+	}
+	addLanes := func() {
+		wg.Go(func() { agentclient.WidenCopy(ctx, ends, joinLane) })
+	}
+	result, err := tree.Relay(ctx, from, to, tree.RelayOptions{Trouble: t.addProblem, Progress: t.setProgress, WantsLanes: addLanes})
+	return agentclient.CopyOutcome{Result: result, Begun: true}, err
+}
+
+// connectBoth opens a stream to the sending and to the receiving agent, with a checksum that both support.
+func (t *transfer) connectBoth(ctx context.Context, again bool) (from, to net.Conn, err error) {
+	sum := wire.TreeSumXXH64
+	for {
+		send := t.sendRequest(again)
+		send.Sum = sum
+		from, sender, err := t.src.agent.Tree(ctx, send)
+		if err != nil {
+			return nil, nil, err
+		}
+		receive := t.receiveRequest(again)
+		receive.Sum = sender.Sum
+		to, receiver, err := t.dst.agent.Tree(ctx, receive)
+		if err != nil {
+			from.Close()
+			return nil, nil, err
+		}
+		t.dst.placement = receiver.As
+		if receiver.Sum == sender.Sum {
+			return from, to, nil
+		}
+		from.Close()
+		to.Close()
+		sum = "" // the receiver does not support XXH64; try again with SHA-256
+	}
+}
+
+// splice joins two streams until they or the context end, and closes them.
+func splice(ctx context.Context, a, b net.Conn) {
+	closeBoth := func() {
+		a.Close()
+		b.Close()
+	}
+	stop := context.AfterFunc(ctx, closeBoth)
+	defer stop()
+	defer closeBoth()
+	socket.Splice(a, b)
+}
+
+// sendRequest returns the request for the agent at the source.
+func (t *transfer) sendRequest(again bool) wire.TreeRequest {
+	return t.request(t.src, wire.TreeSend, again)
+}
+
+// receiveRequest returns the request for the agent at the destination.
+func (t *transfer) receiveRequest(again bool) wire.TreeRequest {
+	request := t.request(t.dst, wire.TreeReceive, again)
+	if t.inPlace {
+		request.Op = wire.TreeReceiveInPlace
+	}
+	request.Base = wire.Bytes(t.src.base())
+	return request
+}
+
+func (t *transfer) request(end copyEnd, op string, again bool) wire.TreeRequest {
+	return wire.TreeRequest{
+		Op:        op,
+		ID:        end.id,
+		Path:      wire.Bytes(end.resolved),
+		As:        end.placement,
+		From:      t.src.id,
+		Recursive: t.recursive,
+		Again:     again,
+	}
+}
+
+// resetCounters forgets the progress and the problems of the last attempt.
+func (t *transfer) resetCounters() {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	t.reached = 0
+	t.failed = 0
+	t.problems = t.problems[:0]
+}
+
+// recordFurthest reports whether the last attempt got further than all earlier ones.
+func (t *transfer) recordFurthest() bool {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	further := t.reached > t.furthest
+	t.furthest = max(t.furthest, t.reached)
+	return further
+}
+
+// addProblem records and reports that a file could not be copied.
+func (t *transfer) addProblem(p wire.CopyProblem) {
+	t.mu.Lock()
+	t.failed++
+	if len(t.problems) < maxProblems {
+		t.problems = append(t.problems, p)
+	}
+	first := !t.printed[p] && len(t.printed) < maxProblems
+	if first {
+		t.printed[p] = true
+	}
+	t.mu.Unlock()
+	if first && !t.call.WantsJSON() && !t.hidesProblems {
+		t.note(p.Message)
+	}
+}
+
+func (t *transfer) note(text string) {
+	t.display.done()
+	t.call.Notef("fleet cp: %s", text)
+}
+
+func (t *transfer) setProgress(files, bytes int64) {
+	t.mu.Lock()
+	t.reached = files + bytes
+	t.mu.Unlock()
+	t.display.at(files, bytes)
+}

@@ -1,0 +1,108 @@
+package file
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"strings"
+	"syscall"
+
+	"fleet.example/fleet/core/command"
+	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/text/printable"
+	"fleet.example/fleet/core/workstation/fanout"
+	"fleet.example/fleet/core/workstation/reach"
+)
+
+func fileCommand(via reach.Reach) *command.Command {
+	return &command.Command{
+		Name:    "file",
+		Summary: "read and write the files of a machine",
+		Help: "A relative path starts in the account's home directory, as does a path that begins with ~/. With -w, a relative path starts in the workspace. " +
+			"A file is written completely or not at " +
+			"all: after an interruption or on a full disk, it keeps its old content.",
+		Sub: []*command.Command{
+			lsCommand(via),
+			catCommand(via),
+			writeCommand(via),
+			rmCommand(via),
+			watchCommand(via),
+		},
+	}
+}
+
+// remotePath holds what every subcommand of fleet file takes: MACHINE:PATH and -w.
+type remotePath struct {
+	word      string
+	workspace reach.WorkspaceFlag
+}
+
+func (p remotePath) split() (machine, path string, ok bool) {
+	machine, path, ok = strings.Cut(p.word, ":")
+	return machine, path, ok && machine != ""
+}
+
+// check checks the argument and -w. mayBeHome says that the command accepts an empty PATH, and selects the hint.
+func (p remotePath) check(mayBeHome bool) error {
+	machine, _, ok := p.split()
+	if ok {
+		return cmp.Or(fanout.CheckWord(machine), p.workspace.Check())
+	}
+	word := strings.Trim(p.word, ":")
+	f := fault.Usagef("%q is not MACHINE:PATH", p.word)
+	if mayBeHome {
+		return f.WithHint("for the home directory on the machine, add a colon after the machine's name (%s:)", printable.Line(word))
+	}
+	return f.WithHint("write MACHINE:PATH, such as %s", command.Quote("box:"+word))
+}
+
+// checkNamesFile rejects an empty PATH, which would refer to the home directory instead of a file.
+func (p remotePath) checkNamesFile(c *command.Call) error {
+	if _, path, _ := p.split(); path == "" {
+		return fault.Usagef("%q: PATH is missing", p.word).WithHint("usage: %s", c.Usage)
+	}
+	return nil
+}
+
+// open returns the machine's agent, which the caller must close, and the path resolved against the workspace.
+func (p remotePath) open(ctx context.Context, c *command.Call, via reach.Reach) (*reach.Agent, string, error) {
+	machine, path, _ := p.split()
+	agent, err := via.Agent(ctx, c, machine)
+	if err != nil {
+		return nil, "", err
+	}
+	path, err = p.workspace.Resolve(ctx, agent, path)
+	if err != nil {
+		agent.Close()
+		return nil, "", err
+	}
+	return agent, path, nil
+}
+
+// matchFlag is the value of --if-match.
+type matchFlag struct {
+	etag string
+	set  bool
+}
+
+func (m *matchFlag) flag() command.Flag {
+	const usage = "only if the file still has this `ETAG`, which ls and write print with --json; * matches any existing file"
+	return command.String(&m.etag, "if-match", "", usage).SetAnywhere(&m.set)
+}
+
+// check rejects an empty --if-match, which a script might pass after failing to get an ETag. Without this check, fleet
+// would change the file unconditionally.
+func (m matchFlag) check() error {
+	if m.set && m.etag == "" {
+		return fault.Usagef("--if-match is empty")
+	}
+	return nil
+}
+
+// quietOnClosedPipe replaces the error for a closed output pipe with the exit code for SIGPIPE.
+func quietOnClosedPipe(err error) error {
+	if errors.Is(err, syscall.EPIPE) {
+		return &command.Exit{Status: 128 + int(syscall.SIGPIPE)}
+	}
+	return err
+}

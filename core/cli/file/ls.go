@@ -1,0 +1,147 @@
+package file
+
+import (
+	"cmp"
+	"context"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"fleet.example/fleet/core/command"
+	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/workstation/reach"
+	"fleet.example/fleet/core/workstation/view"
+)
+
+type lsOptions struct {
+	path            remotePath
+	directoryItself bool
+}
+
+// listAtMost is the maximum number of directory entries that --json can list. They are all held in memory.
+const listAtMost = 1 << 20
+
+// sortAtMost limits how many directory entries are sorted. A longer listing is printed unsorted as it arrives.
+const sortAtMost = 20_000
+
+// listBytes and sortBytes limit the memory, in bytes, for a --json listing and for a sorted listing. Limiting
+// the number of entries is not enough, because a compromised machine can send very long names.
+const (
+	listBytes = 512 << 20
+	sortBytes = 64 << 20
+)
+
+func lsCommand(via reach.Reach) *command.Command {
+	var opts lsOptions
+	return &command.Command{
+		Name:    "ls",
+		Args:    "MACHINE:[PATH]",
+		Summary: "list a directory, or show the attributes of a file",
+		Help:    "With --jsonl, or with " + strconv.Itoa(sortAtMost) + " entries or more, the list is not sorted.",
+		Min:     1, Max: 1,
+		Positional: []*string{&opts.path.word},
+		Flags: command.JSONFlags(true).With(
+			command.Bool(&opts.directoryItself, "d", "show the attributes of a directory, not its entries").Alias("directory"),
+			opts.path.workspace.Flag(),
+		),
+		Mux: command.Mux{Begins: command.BeginsWithOutput},
+		Run: func(ctx context.Context, c *command.Call) error { return runLs(ctx, c, via, opts) },
+	}
+}
+
+func runLs(ctx context.Context, c *command.Call, via reach.Reach, opts lsOptions) error {
+	if err := opts.path.check(true); err != nil {
+		return err
+	}
+	agent, path, err := opts.path.open(ctx, c, via)
+	if err != nil {
+		return err
+	}
+	defer agent.Close()
+	info, err := agent.Stat(ctx, path, !opts.directoryItself)
+	if err != nil {
+		return err
+	}
+	if opts.directoryItself || info.Type != wire.FileDirectory {
+		if c.WantsJSON() {
+			return c.Print(info)
+		}
+		return printFiles(c, []wire.FileInfo{*info})
+	}
+
+	list := &listing{call: c, held: []wire.FileInfo{}}
+	if err := agent.List(ctx, path, list.add); err != nil {
+		return err
+	}
+	if c.JSONLines {
+		return nil
+	}
+	if !list.printedSome {
+		slices.SortFunc(list.held, func(a, b wire.FileInfo) int { return strings.Compare(string(a.Name), string(b.Name)) })
+	}
+	if c.JSON {
+		return c.Print(wire.Files{Schema: wire.SchemaFiles, Machine: agent.One.ID, Path: info.Path, Files: list.held})
+	}
+	return printFiles(c, list.held)
+}
+
+// listing collects the entries of a directory.
+type listing struct {
+	call        *command.Call
+	held        []wire.FileInfo // the entries that are not printed yet
+	heldBytes   int
+	printedSome bool
+}
+
+// add holds an entry back for sorting. It prints at once with --jsonl, and when the entries are too many to sort.
+func (l *listing) add(entry wire.FileInfo) error {
+	if l.call.JSONLines {
+		entry.Schema = wire.SchemaFile
+		return l.call.Print(entry)
+	}
+	l.held = append(l.held, entry)
+	l.heldBytes += memoryOf(entry)
+	if len(l.held) > listAtMost || l.heldBytes > listBytes {
+		return fault.New(fault.Failure, wire.CodeTooLarge, "the directory has more than %d entries, or its listing is too large", listAtMost).WithHint("use --jsonl")
+	}
+	if l.call.JSON || len(l.held) < sortAtMost && l.heldBytes < sortBytes {
+		return nil
+	}
+	err := printFiles(l.call, l.held)
+	l.held = nil
+	l.heldBytes = 0
+	l.printedSome = true
+	return err
+}
+
+// memoryOf estimates the memory of an entry, in bytes.
+func memoryOf(i wire.FileInfo) int {
+	return 256 + len(i.Schema) + len(i.Name) + len(i.Path) + len(i.Type) + len(i.Mode) + len(i.Target) + len(i.ETag) + len(i.User) + len(i.Group)
+}
+
+func printFiles(c *command.Call, list []wire.FileInfo) error {
+	if len(list) == 0 {
+		return nil
+	}
+	g := &view.Grid{Head: []string{"MODE", "OWNER", "SIZE", "MODIFIED", "NAME"}, Flex: []int{4}}
+	for _, i := range list {
+		name := string(i.Name)
+		shade := view.Plain
+		switch i.Type {
+		case wire.FileDirectory:
+			name += "/"
+		case wire.FileSymlink:
+			name += " -> " + string(i.Target)
+		case wire.FileRegular:
+		default:
+			shade = view.Warning
+			name += " (" + i.Type + ")"
+		}
+		owner := cmp.Or(i.User, strconv.Itoa(i.UID)) + ":" + cmp.Or(i.Group, strconv.Itoa(i.GID))
+		g.Add(view.Cell{Text: i.Mode}, view.Cell{Text: command.Fit(owner, 65)}, view.Cell{Text: strconv.FormatInt(i.Size, 10)},
+			view.Cell{Text: i.ModifiedAt.Local().Format(time.DateTime)}, view.Cell{Text: name, Shade: shade})
+	}
+	return g.Write(view.ScreenOf(c))
+}

@@ -1,0 +1,58 @@
+package file
+
+import (
+	"cmp"
+	"context"
+
+	"fleet.example/fleet/core/command"
+	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/workstation/reach"
+)
+
+type rmOptions struct {
+	path      remotePath
+	recursive bool
+	match     matchFlag
+}
+
+func rmCommand(via reach.Reach) *command.Command {
+	var opts rmOptions
+	return &command.Command{
+		Name:    "rm",
+		Args:    "MACHINE:PATH",
+		Summary: "remove a file, a link or an empty directory",
+		Min:     1, Max: 1,
+		Positional: []*string{&opts.path.word},
+		Flags: command.Flags{
+			command.Bool(&opts.recursive, "r", "remove a directory with all its contents").Alias("recursive"),
+			opts.match.flag(),
+			opts.path.workspace.Flag(),
+		},
+		Run: func(ctx context.Context, c *command.Call) error { return runRm(ctx, c, via, opts) },
+	}
+}
+
+func (opts *rmOptions) check(c *command.Call) error {
+	return cmp.Or(opts.path.check(false), opts.match.check(), opts.path.checkNamesFile(c))
+}
+
+func runRm(ctx context.Context, c *command.Call, via reach.Reach, opts rmOptions) error {
+	if err := opts.check(c); err != nil {
+		return err
+	}
+	agent, path, err := opts.path.open(ctx, c, via)
+	if err != nil {
+		return err
+	}
+	defer agent.Close()
+	err = agent.Remove(ctx, path, opts.match.etag, opts.recursive)
+	if f := fault.Of(err); f != nil && f.Code == wire.CodeNotEmpty {
+		args := []string{opts.path.word}
+		if workspace := opts.path.workspace; workspace.Set {
+			args = []string{"-w", workspace.Name, opts.path.word}
+		}
+		return f.WithHint("to remove the directory with all its contents, run: fleet file rm -r %s", command.Quote(args...))
+	}
+	return err
+}

@@ -1,0 +1,114 @@
+package file
+
+import (
+	"context"
+	"fmt"
+
+	"fleet.example/fleet/core/client/agentclient"
+	"fleet.example/fleet/core/command"
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/workstation/fanout"
+	"fleet.example/fleet/core/workstation/reach"
+	"fleet.example/fleet/core/workstation/view"
+)
+
+type watchOptions struct {
+	path    remotePath
+	initial bool
+	shallow bool
+	from    string
+}
+
+func watchCommand(via reach.Reach) *command.Command {
+	var opts watchOptions
+	return &command.Command{
+		Name:    "watch",
+		Args:    "MACHINE:[PATH]",
+		Summary: "watch a directory or a file, and print its changes",
+		Help: `fleet prints a line for each change: created, modified, written (a file that was open for
+writing was closed), attributes, removed, or renamed. It prints changes in order, and misses
+none after it prints "ready" on standard error. When you read a line, the file may have changed
+again. --json means the same as --jsonl, because a watch does not end.
+
+A line with overflow means that changes were lost, because there were too many or because the
+connection was lost for too long. After the next "ready", read all files again. With
+--initial, fleet first prints each existing file as exists, and does so again after an
+overflow.
+
+After a lost connection, fleet connects again. The agent keeps the changes for two minutes.
+--from continues after an event, which --jsonl prints with its token.
+
+Each directory uses one of the watches of the account (fs.inotify.max_user_watches). The
+kernel does not report changes through a memory mapping, or changes that another computer
+makes on a shared file system.`,
+		Min: 1, Max: 1,
+		Positional: []*string{&opts.path.word},
+		Flags: command.Flags{
+			command.Bool(new(bool), "jsonl", "print JSON Lines, one for each change").Alias("json"), // see command.Call.JSONLines
+			command.Bool(&opts.initial, "initial", "first print the existing files"),
+			command.Bool(&opts.shallow, "shallow", "do not watch subdirectories"),
+			command.String(&opts.from, "from", "", "continue after the event with this `TOKEN`"),
+			opts.path.workspace.Flag(),
+		},
+		Run: func(ctx context.Context, c *command.Call) error { return runWatch(ctx, c, via, opts) },
+	}
+}
+
+func runWatch(ctx context.Context, c *command.Call, via reach.Reach, opts watchOptions) error {
+	if err := opts.path.check(true); err != nil {
+		return err
+	}
+	agent, path, err := opts.path.open(ctx, c, via)
+	if err != nil {
+		return err
+	}
+	defer agent.Close()
+	printer := eventPrinter{agent.One}
+	watching := agentclient.Watching{Path: path, Shallow: opts.shallow, Initial: opts.initial, From: opts.from, Notice: printer.note}
+	err = agent.Watch(ctx, watching, printer.print)
+	return quietOnClosedPipe(err)
+}
+
+// eventPrinter prints the events of a watch on one machine.
+type eventPrinter struct{ one *fanout.One }
+
+func (p eventPrinter) note(text string) {
+	p.one.Notef("fleet: %s: %s", view.MachineName(p.one.Name, p.one.ID), text)
+}
+
+func (p eventPrinter) print(ev wire.WatchEvent) error {
+	if p.one.JSONLines {
+		ev.Schema = wire.SchemaWatch
+		ev.Machine = p.one.ID
+		return command.WriteJSON(p.one.Stdout.Raw(), ev, false)
+	}
+	switch ev.Event {
+	case wire.WatchReady:
+		p.note("ready: watching " + string(ev.Root))
+		return nil
+	case wire.WatchEnded:
+		return nil // the error is printed when the command ends
+	}
+	_, err := p.one.Stdout.Println(eventText(ev))
+	return err
+}
+
+// eventText formats an event as a line of text.
+func eventText(ev wire.WatchEvent) string {
+	path := string(ev.Path)
+	if path == "" {
+		path = "."
+	}
+	if ev.Directory {
+		path += "/"
+	}
+	switch {
+	case ev.Event == wire.WatchOverflow:
+		return fmt.Sprintf("%-10s  (%s) changes were lost: read all files again", ev.Event, ev.Reason)
+	case ev.Event == wire.WatchUnwatched:
+		return fmt.Sprintf("%-10s  %s (%s)", ev.Event, path, ev.Reason)
+	case ev.From != "":
+		return fmt.Sprintf("%-10s  %s -> %s", ev.Event, string(ev.From), path)
+	}
+	return fmt.Sprintf("%-10s  %s", ev.Event, path)
+}

@@ -1,0 +1,83 @@
+package file
+
+import (
+	"cmp"
+	"context"
+	"strconv"
+
+	"fleet.example/fleet/core/client/agentclient"
+	"fleet.example/fleet/core/command"
+	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/workstation/reach"
+)
+
+type writeOptions struct {
+	path       remotePath
+	mode       string
+	modeSet    bool
+	onConflict string
+	inPlace    bool
+	match      matchFlag
+}
+
+func writeCommand(via reach.Reach) *command.Command {
+	var opts writeOptions
+	return &command.Command{
+		Name:    "write",
+		Args:    "MACHINE:PATH",
+		Summary: "write standard input to a file",
+		Help: "An existing file keeps its mode, owner and attributes. If PATH is a symbolic link, its target is written. " +
+			"With --on-conflict merge-json, the input's top-level JSON keys are added to the file; a key that already exists gets the new value. If the input or the file " +
+			"is not a JSON object, nothing changes.",
+		Min: 1, Max: 1,
+		Positional: []*string{&opts.path.word},
+		Flags: command.JSONFlags(false).With(
+			command.String(&opts.mode, "mode", "", "set the octal `MODE`").SetAnywhere(&opts.modeSet),
+			command.Choice(&opts.onConflict, "on-conflict", wire.ConflictReplace, "`WHAT` to do if the file exists: replace, merge-json or fail",
+				wire.ConflictReplace, wire.ConflictMergeJSON, wire.ConflictFail),
+			inPlaceFlag(&opts.inPlace),
+			opts.match.flag(),
+			opts.path.workspace.Flag(),
+		),
+		Run: func(ctx context.Context, c *command.Call) error { return runWrite(ctx, c, via, opts) },
+	}
+}
+
+// inPlaceFlag returns --in-place for the commands that write files.
+func inPlaceFlag(value *bool) command.Flag {
+	return command.Bool(value, "in-place", "write into an existing file, such as a bind-mounted one, instead of replacing it; not atomic")
+}
+
+func (opts *writeOptions) check(c *command.Call) error {
+	if err := opts.path.check(false); err != nil {
+		return err
+	}
+	if opts.inPlace && opts.onConflict != wire.ConflictReplace {
+		return fault.Usagef("--in-place and --on-conflict %s exclude each other", opts.onConflict)
+	}
+	if opts.modeSet {
+		mode, err := strconv.ParseUint(opts.mode, 8, 16)
+		if err != nil || mode > 0o7777 {
+			return fault.Usagef("--mode must be an octal mode such as 0644, not %q", opts.mode)
+		}
+	}
+	return cmp.Or(opts.match.check(), opts.path.checkNamesFile(c))
+}
+
+func runWrite(ctx context.Context, c *command.Call, via reach.Reach, opts writeOptions) error {
+	if err := opts.check(c); err != nil {
+		return err
+	}
+	agent, path, err := opts.path.open(ctx, c, via)
+	if err != nil {
+		return err
+	}
+	defer agent.Close()
+	put := agentclient.Put{Mode: opts.mode, OnConflict: opts.onConflict, Match: opts.match.etag}
+	if opts.inPlace {
+		put.OnConflict = wire.ConflictInPlace
+	}
+	info, err := agent.Write(ctx, path, put, c.Input())
+	return c.Show(info, err, nil)
+}

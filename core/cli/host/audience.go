@@ -1,0 +1,82 @@
+package host
+
+import (
+	"context"
+	"strings"
+
+	"fleet.example/fleet/core/command"
+	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/protocol/order"
+	"fleet.example/fleet/core/workstation/env"
+	"fleet.example/fleet/core/workstation/fanout"
+	"fleet.example/fleet/core/workstation/operator"
+)
+
+func audienceCommand(b env.Build) *command.Command {
+	return &command.Command{
+		Name:    "audience",
+		Args:    "MACHINE VALUE",
+		Summary: "record the address at which a machine accepts orders",
+		Help: `fleet needs this address to submit orders. It learns the address by itself when it connects to
+the machine over SSH. For a machine that SSH does not reach, run agentd id --audience there,
+and pass the text that it prints as VALUE. MACHINE must be an exact ID or name.
+
+A machine that has lost its journal of orders has a new address. fleet show MACHINE then prints
+this command with a VALUE that begins with renewed-. fleet verifies that value with the old
+address, so nobody has to go to the machine.`,
+		Min: 2,
+		Max: 2,
+		Run: env.With(b, runAudience),
+	}
+}
+
+// runAudience runs `fleet host audience`. It records an order address that a person has looked up on the
+// machine itself.
+func runAudience(ctx context.Context, e *env.Env, c *command.Call) error {
+	if err := fanout.CheckWord(c.Arg(0)); err != nil {
+		return err
+	}
+	value := strings.TrimSpace(c.Arg(1))
+	a, err := order.ParseAddress(value)
+	if err != nil && !order.IsAnnouncement(value) {
+		return fault.Usagef("cannot use VALUE: %s", err)
+	}
+	p, client, err := e.Plane()
+	if err != nil {
+		return err
+	}
+	defer client.Close()
+	m, err := fanout.AtPlane(ctx, client, c.Arg(0), true)
+	if err != nil {
+		return err
+	}
+	if order.IsAnnouncement(value) {
+		a, err = renewedAddress(p, m.ID, value)
+		if err != nil {
+			return err
+		}
+	}
+	if err := p.KeepAddress(m.ID, operator.Address{Name: m.Name, Value: a.String()}); err != nil {
+		return err
+	}
+	_, err = c.Stdout.Printf("%s  %s  accepts orders at this address\n", m.ID, m.Name)
+	return err
+}
+
+// renewedAddress verifies a machine's announcement of a new key with the address that this computer has for it.
+func renewedAddress(p *operator.Plane, machine, announcement string) (order.Address, error) {
+	known, err := p.Address(machine)
+	if err != nil {
+		return order.Address{}, err
+	}
+	old, err := order.ParseAddress(known.Value)
+	if err != nil {
+		return old, fault.New(fault.Refused, "no_address", "cannot verify VALUE: this computer has no earlier address of the machine").
+			WithHint("run the command on a computer that has sent orders to the machine, or use the output of agentd id --audience")
+	}
+	next, err := old.Renewed(announcement)
+	if err != nil {
+		return next, fault.New(fault.Refused, "address_unverified", "cannot use VALUE: %s", err)
+	}
+	return next, nil
+}

@@ -1,0 +1,25 @@
+package host
+
+import (
+	"context"
+
+	"fleet.example/fleet/core/command"
+	"fleet.example/fleet/core/protocol/wire"
+)
+
+func exportCommand() *command.Command {
+	return &command.Command{Name: "export", Summary: "print all links as one JSON document", Run: runExport}
+}
+
+// runExport prints the links. It omits each link's last connection result, which is meaningless on another
+// computer.
+func runExport(_ context.Context, c *command.Call) error {
+	plane, links, err := loadLinks(c)
+	if err != nil {
+		return err
+	}
+	for i := range links {
+		links[i].Last, links[i].At = "", ""
+	}
+	return command.WriteJSON(c.Stdout.Raw(), linksDoc{wire.SchemaLinks, plane.URL(), links}, true)
+}

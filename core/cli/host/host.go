@@ -1,0 +1,32 @@
+package host
+
+import (
+	"fleet.example/fleet/core/command"
+	"fleet.example/fleet/core/workstation/env"
+	"fleet.example/fleet/core/workstation/operator"
+)
+
+func hostCommand(b env.Build) *command.Command {
+	return &command.Command{
+		Name:    "host",
+		Summary: "manage links: the SSH destinations of machines, kept on this computer",
+		Sub:     []*command.Command{linkCommand(b), audienceCommand(b), lsCommand(), unlinkCommand(), exportCommand(), importCommand()},
+	}
+}
+
+// linksDoc is the JSON document with the schema fleet.links/v1.
+type linksDoc struct {
+	Schema string          `json:"schema"`
+	Plane  string          `json:"plane"`
+	Links  []operator.Link `json:"links"`
+}
+
+// loadLinks returns the selected plane, and the links to its machines.
+func loadLinks(c *command.Call) (*operator.Plane, []operator.Link, error) {
+	plane, err := operator.CurrentPlane(c)
+	if err != nil {
+		return nil, nil, err
+	}
+	links, err := plane.Links()
+	return plane, links, err
+}

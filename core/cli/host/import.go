@@ -1,0 +1,142 @@
+package host
+
+import (
+	"bytes"
+	"context"
+	"encoding/json"
+	"fmt"
+	"io"
+	"slices"
+	"strings"
+
+	"fleet.example/fleet/core/command"
+	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/text/textfile"
+	"fleet.example/fleet/core/workstation/operator"
+	"fleet.example/fleet/core/workstation/view"
+)
+
+// maxImport is the maximum size of an imported document, in bytes.
+const maxImport = 64 << 20
+
+type importOptions struct {
+	file string // "" and "-" mean standard input
+}
+
+func importCommand() *command.Command {
+	var opts importOptions
+	return &command.Command{
+		Name:       "import",
+		Args:       "[FILE|-]",
+		Summary:    "add the links of an exported document; existing links stay",
+		Help:       "Import links only from people you trust, because the SSH options in a link can run programs. The document contains no host keys; pin them with fleet trust.",
+		Max:        1,
+		Positional: []*string{&opts.file},
+		Run:        func(ctx context.Context, c *command.Call) error { return runImport(ctx, c, opts) },
+	}
+}
+
+func runImport(ctx context.Context, c *command.Call, opts importOptions) error {
+	b, err := readImport(c, opts.file)
+	if err != nil {
+		return fmt.Errorf("cannot read links: %w", err)
+	}
+	doc, err := parseLinks(b)
+	if err != nil {
+		return err
+	}
+
+	plane, links, err := loadLinks(c)
+	if err != nil {
+		return err
+	}
+	urls, err := plane.URLs()
+	if err != nil {
+		return err
+	}
+	if !slices.Contains(urls.Known, doc.Plane) {
+		return fault.Usagef("these links belong to the plane %q", doc.Plane).WithHint("add --plane %s", command.Quote(doc.Plane))
+	}
+
+	added, existed := newLinks(c, links, doc.Links)
+	if err := plane.SaveLinks(ctx, added); err != nil {
+		return err
+	}
+	c.Notef("%d links imported, %d existed already", len(added), existed)
+	return nil
+}
+
+// newLinks returns the given links that can be saved without replacing another one. An old document can point to a
+// directory that holds a newer machine, and newLinks names such links.
+func newLinks(c *command.Call, existing, given []operator.Link) (added []operator.Link, existed int) {
+	linked := map[string]bool{}
+	holders := map[[3]string]string{}
+	for _, l := range existing {
+		linked[l.Machine] = true
+		holders[l.Place()] = l.Machine
+	}
+	for _, l := range given {
+		holder, taken := holders[l.Place()]
+		switch {
+		case linked[l.Machine]:
+			existed++
+		case taken && l.DataDir != "":
+			c.Notef("%s is not imported: its directory at %s is linked to the machine %s", view.MachineName(l.Name, l.Machine), l.Host, holder)
+		default:
+			holders[l.Place()] = l.Machine
+			added = append(added, l)
+		}
+	}
+	return added, existed
+}
+
+// readImport reads at most one byte more than maxImport, so that parseLinks notices a document that is too large.
+func readImport(c *command.Call, file string) ([]byte, error) {
+	in := c.Input()
+	if file != "" && file != "-" {
+		f, err := textfile.Open(file)
+		if err != nil {
+			return nil, err
+		}
+		defer f.Close()
+		in = f
+	}
+	return io.ReadAll(io.LimitReader(in, maxImport+1))
+}
+
+// parseLinks parses and checks a fleet.links/v1 document.
+func parseLinks(b []byte) (doc linksDoc, err error) {
+	invalid := func(format string, args ...any) error {
+		return fault.Usagef("this is not a %s document: "+format, append([]any{wire.SchemaLinks}, args...)...)
+	}
+	if len(b) > maxImport {
+		return doc, invalid("it is larger than %d bytes", maxImport)
+	}
+	dec := json.NewDecoder(bytes.NewReader(textfile.Decode(b)))
+	dec.DisallowUnknownFields()
+	if err := dec.Decode(&doc); err != nil {
+		return doc, invalid("%s", err)
+	}
+	if _, err := dec.Token(); err != io.EOF {
+		return doc, invalid("the input has extra data after the JSON value")
+	}
+	if doc.Schema != wire.SchemaLinks {
+		return doc, invalid("its schema is %q", doc.Schema)
+	}
+	seen := map[string]bool{}
+	for i := range doc.Links {
+		l := &doc.Links[i]
+		switch {
+		case !wire.IsMachineID(l.Machine) || seen[l.Machine]:
+			return doc, invalid("link %d: the machine ID %q is invalid or appears twice", i+1, l.Machine)
+		case l.Name != "" && wire.CheckName(l.Name) != nil:
+			return doc, invalid("link %d: %q: %s", i+1, l.Name, wire.ErrName)
+		case l.Host == "" || strings.HasPrefix(l.Host, "-") || view.Clean(l.Host) != l.Host:
+			return doc, invalid("link %d: %q is not an SSH destination", i+1, l.Host)
+		}
+		seen[l.Machine] = true
+		l.Last, l.At = "", ""
+	}
+	return doc, nil
+}

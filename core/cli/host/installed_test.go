@@ -1,5 +1,0 @@
-package host
-
-import "fleet.example/fleet/contrib/test/programs"
-
-func init() { programs.IgnoreInstalled() }

@@ -1,0 +1,100 @@
+package host
+
+import (
+	"context"
+	"slices"
+	"time"
+
+	"fleet.example/fleet/core/command"
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/workstation/env"
+	"fleet.example/fleet/core/workstation/fanout"
+	"fleet.example/fleet/core/workstation/mux"
+	"fleet.example/fleet/core/workstation/operator"
+)
+
+type linkOptions struct {
+	machine, host string
+	destination   env.Destination
+	local         bool
+}
+
+func linkCommand(b env.Build) *command.Command {
+	opts := new(linkOptions)
+	return &command.Command{
+		Name:    "link",
+		Args:    "MACHINE HOST",
+		Summary: "record the SSH destination of a machine",
+		Help: `fleet connects to HOST and writes the link only if three facts agree: the account that
+SSH authenticated, the pinned host key, and the plane's record for the agent there.
+
+In a team, the link replaces the team's, unless --local is given.`,
+		Min:        2,
+		Max:        2,
+		Positional: []*string{&opts.machine, &opts.host},
+		Flags: command.JSONFlags(false).With(opts.destination.SshFlags()...).
+			With(command.Bool(&opts.local, "local", "keep the link out of the team's directory")),
+		Run: env.With(b, opts.run),
+	}
+}
+
+func (opts *linkOptions) run(ctx context.Context, e *env.Env, c *command.Call) error {
+	if err := fanout.CheckWord(opts.machine); err != nil {
+		return err
+	}
+	if err := opts.destination.Check(c, opts.host); err != nil {
+		return err
+	}
+	p, client, err := e.Plane()
+	if err != nil {
+		return err
+	}
+	defer client.Close()
+	in, err := e.Installer(p, client)
+	if err != nil {
+		return err
+	}
+	m, err := fanout.AtPlane(ctx, client, opts.machine, false)
+	if err != nil {
+		return err
+	}
+	l, err := in.Link(ctx, m.ID, opts.host, opts.destination.Ssh.Absolute())
+	if err == nil && opts.local {
+		err = p.DropTeamChanges(operator.TeamChange{Kind: operator.ChangeLink, Subject: m.ID})
+	}
+	return c.Show(linkDoc{wire.SchemaLink, l}, err, func() error {
+		c.Stdout.Printf("%s  %s  %s\n", l.Machine, l.Name, l.Host)
+		for _, old := range attachedElsewhere(ctx, c, l) {
+			c.Notef("running commands still use the connection to %s (clients: %d); new commands use %s", old.Host, old.Clients, l.Host)
+		}
+		return nil
+	})
+}
+
+// attachedElsewhere returns the active shared connections that reach l's machine through a different SSH
+// destination.
+func attachedElsewhere(ctx context.Context, c *command.Call, l operator.Link) []wire.MuxConnection {
+	ctx, cancel := context.WithTimeout(ctx, 5*time.Second)
+	defer cancel()
+	o, err := mux.OptionsOf(c)
+	if err != nil {
+		return nil
+	}
+	s, err := mux.Running(ctx, o)
+	if s == nil || err != nil {
+		return nil
+	}
+	a, err := s.AskAsIs(ctx, mux.Hello{Op: mux.OpStatus})
+	if err != nil {
+		return nil
+	}
+	return slices.DeleteFunc(a.Mux.Connections, func(w wire.MuxConnection) bool {
+		return w.Clients == 0 || w.Host == l.Host || !slices.Contains(w.Machines, l.Machine)
+	})
+}
+
+// linkDoc is the JSON document with the schema fleet.link/v1.
+type linkDoc struct {
+	Schema string `json:"schema"`
+	operator.Link
+}

@@ -1,0 +1,73 @@
+package host
+
+import (
+	"context"
+	"time"
+
+	"fleet.example/fleet/core/command"
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/text/printable"
+	"fleet.example/fleet/core/workstation/operator"
+	"fleet.example/fleet/core/workstation/view"
+)
+
+func lsCommand() *command.Command {
+	return &command.Command{
+		Name:    "ls",
+		Summary: "list the links",
+		Flags:   command.JSONFlags(true),
+		Mux:     command.Mux{Begins: command.BeginsWithOutput},
+		Run:     runLs,
+	}
+}
+
+func runLs(_ context.Context, c *command.Call) error {
+	plane, links, err := loadLinks(c)
+	if err != nil {
+		return err
+	}
+	switch {
+	case c.JSONLines:
+		for _, l := range links {
+			doc := struct {
+				Schema string `json:"schema"`
+				operator.Link
+			}{wire.SchemaLink, l}
+			if err := c.Print(doc); err != nil {
+				return err
+			}
+		}
+		return nil
+	case c.JSON:
+		return c.Print(linksDoc{wire.SchemaLinks, plane.URL(), links})
+	}
+	if len(links) == 0 {
+		c.Notef("no links; fleet install and fleet host link create them")
+		return nil
+	}
+	if err := linkGrid(links, time.Now()).Write(view.ScreenOf(c)); err != nil {
+		return err
+	}
+	for _, l := range links {
+		if l.Last == "host_key_changed" {
+			c.Notef("hint: the host key of %s changed; to see and pin the new key:\n      fleet trust %s", l.Name, command.Quote(append([]string{l.Host}, l.SSHArgs...)...))
+		}
+	}
+	return nil
+}
+
+func linkGrid(links []operator.Link, now time.Time) *view.Grid {
+	g := &view.Grid{Head: []string{"NAME", "HOST", "LAST", "WHEN", "MACHINE"}, Flex: []int{0, 1, 4}}
+	for _, l := range links {
+		when := "-"
+		shade := view.Bad
+		if at, err := time.Parse(time.RFC3339Nano, string(l.At)); err == nil {
+			when = printable.Age(now.Sub(at))
+		}
+		if l.Last == "ok" || l.Last == "" {
+			shade = view.Good
+		}
+		g.Add(view.Cell{Text: l.Name}, view.Cell{Text: l.Host}, view.Cell{Text: l.Last, Shade: shade}, view.Cell{Text: when}, view.Cell{Text: l.Machine})
+	}
+	return g
+}

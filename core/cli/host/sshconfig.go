@@ -1,0 +1,69 @@
+package host
+
+import (
+	"bytes"
+	"context"
+	"strings"
+
+	"fleet.example/fleet/core/command"
+	"fleet.example/fleet/core/ssh/sshconfig"
+	"fleet.example/fleet/core/workstation/operator"
+)
+
+type sshConfigOptions struct {
+	host string
+	ssh  sshconfig.Flags
+}
+
+func sshConfigCommand() *command.Command {
+	var opts sshConfigOptions
+	return &command.Command{
+		Name:    "ssh-config",
+		Args:    "HOST",
+		Summary: "show the SSH configuration for a host",
+		Help: `fleet asks your OpenSSH for the configuration (ssh -G), and expands the tokens, variables and
+~ in it, as ssh does when it connects. With --json, each keyword is a field. Keywords that can
+have several values are lists.
+
+The command does not connect, and writes no files of OpenSSH. With -v, it lists the settings
+that fleet ignores on standard error. The transport is not part of this configuration;
+fleet test -v shows it.`,
+		Flags: command.JSONFlags(false).With(operator.SSHFlags(&opts.ssh)...).With(
+			command.String(&opts.ssh.User, "l", "", "log in as `USER`"),
+		),
+		Min:        1,
+		Max:        1,
+		Positional: []*string{&opts.host},
+		Run:        func(ctx context.Context, c *command.Call) error { return runSSHConfig(ctx, c, opts) },
+	}
+}
+
+func runSSHConfig(ctx context.Context, c *command.Call, opts sshConfigOptions) error {
+	h, err := operator.FindHost(ctx, c, strings.TrimSpace(opts.host), opts.ssh)
+	if err != nil {
+		return err
+	}
+	conf, err := operator.SSHResolver(c.Getenv).Inspect(ctx, h.Destination, h.Flags)
+	if err != nil {
+		return err
+	}
+	for _, w := range conf.Warnings() {
+		c.Notef("ssh: %s", w)
+	}
+	if operator.GlobalsOf(c).Verbose {
+		c.Notef("%s", conf.Origin())
+		for _, l := range conf.NotHonoured() {
+			c.Notef("ignored: %s %s", l.Keyword, l.Value)
+		}
+	}
+	if c.WantsJSON() {
+		return c.Print(conf.Document())
+	}
+	var b bytes.Buffer
+	text := command.NewText(&b)
+	for _, l := range conf.Fields() {
+		text.Printf("%s %s\n", l.Keyword, l.Value)
+	}
+	_, err = b.WriteTo(c.Stdout.Raw())
+	return err
+}

@@ -1,0 +1,46 @@
+package host
+
+import (
+	"context"
+
+	"fleet.example/fleet/core/command"
+	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/workstation/fanout"
+	"fleet.example/fleet/core/workstation/operator"
+)
+
+type unlinkOptions struct {
+	machine string
+}
+
+func unlinkCommand() *command.Command {
+	var opts unlinkOptions
+	return &command.Command{
+		Name:       "unlink",
+		Args:       "MACHINE",
+		Summary:    "remove a link",
+		Help:       "This concerns only your computer. A link of your team returns with the next change of the team's directory.",
+		Min:        1,
+		Max:        1,
+		Positional: []*string{&opts.machine},
+		Run:        func(ctx context.Context, c *command.Call) error { return runUnlink(ctx, c, opts) },
+	}
+}
+
+func runUnlink(ctx context.Context, c *command.Call, opts unlinkOptions) error {
+	if err := fanout.CheckWord(opts.machine); err != nil {
+		return err
+	}
+	plane, links, err := loadLinks(c)
+	if err != nil {
+		return err
+	}
+	l, found, err := operator.FindLink(links, opts.machine, true)
+	if err != nil {
+		return err
+	}
+	if !found {
+		return fault.New(fault.NotFound, "no_destination", "no SSH destination is known for %q", opts.machine)
+	}
+	return plane.RemoveLinks(ctx, l.Machine)
+}

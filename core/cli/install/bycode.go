@@ -1,0 +1,97 @@
+package install
+
+import (
+	"context"
+	"errors"
+	"maps"
+	"slices"
+	"strings"
+
+	"fleet.example/fleet/core/client/planeclient"
+	"fleet.example/fleet/core/command"
+	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/secret"
+	"fleet.example/fleet/core/workstation/operator"
+)
+
+// byCode stands in for the plane client during an install without a login session. It shows a code, and the
+// plane admits the machine when a logged-in person approves that code (R7). Every machine is therefore
+// still admitted by a logged-in person (R8).
+type byCode struct {
+	client *planeclient.Client
+	call   *command.Call
+	pause  func() // removes the progress line before a message
+	report wire.EnrollReport
+	got    wire.EnrollPollAnswer
+}
+
+// withoutSession returns the selected plane and an unauthenticated client, so that an install can be approved with a
+// code. "was" is the error from the attempt to connect normally. withoutSession returns that error unchanged if fleet
+// cannot prompt, or if the problem is anything other than a missing login.
+func withoutSession(c *command.Call, was error) (*operator.Plane, *planeclient.Client, error) {
+	f := fault.Of(was)
+	if f == nil || f.Code != wire.CodeLoginRequired || operator.GlobalsOf(c).TokenFile != "" || !c.Interactive() {
+		return nil, nil, was
+	}
+	p, err := operator.CurrentPlane(c)
+	if err != nil {
+		return nil, nil, was
+	}
+	client, err := planeclient.New(planeclient.Options{URL: p.URL(), RootsPEM: p.RootsPEM()})
+	return p, client, err
+}
+
+// Introduce stores the machine's description of itself, which is shown to the approver.
+func (b *byCode) Introduce(r wire.EnrollReport) { b.report = r }
+
+// Admit prints an approval code and waits until a logged-in person approves it.
+func (b *byCode) Admit(ctx context.Context, r wire.AdmitRequest) (wire.AdmitAnswer, error) {
+	installation, err := secret.ParseDigest(r.InstallationDigest)
+	if err != nil {
+		return wire.AdmitAnswer{}, err
+	}
+	credential, err := secret.ParseDigest(r.CredentialDigest)
+	if err != nil {
+		return wire.AdmitAnswer{}, err
+	}
+	approve := "fleet approve "
+	b.got, err = planeclient.AwaitApproval(ctx, b.client, planeclient.ApprovalRequest{Installation: installation, Credential: credential, Report: b.report,
+		Show: func(a wire.EnrollAnswer) {
+			b.pause()
+			args := []string{a.Code}
+			if r.Name != "" {
+				args = append(args, "--name", r.Name)
+			}
+			for _, k := range slices.Sorted(maps.Keys(r.Labels)) {
+				args = append(args, "--label", k+"="+r.Labels[k])
+			}
+			b.call.Notef("You are not logged in. Somebody who is logged in must approve the machine, and will become its owner.")
+			b.call.Notef("open  %s", a.URL)
+			b.call.Notef("code  %s   (or: %s%s)", a.Code, approve, strings.Join(args, " "))
+			b.call.Notef("The code is valid for %d minutes. Waiting …", int(a.ExpiresS/60))
+		},
+		Notice: func(format string, args ...any) { b.pause(); b.call.Notef(format, args...) }})
+	if errors.Is(err, planeclient.ErrNoApprovals) {
+		return wire.AdmitAnswer{}, fault.New(fault.NeedPerson, wire.CodeLoginRequired, "the plane accepts approval requests only with a gate token").
+			WithHint("log in with fleet login %s, or copy an artifact to the machine and run agentd enroll --gate-token-file FILE there", command.Quote(b.client.URL()))
+	}
+	if err != nil {
+		return wire.AdmitAnswer{}, err
+	}
+	return wire.AdmitAnswer{Machine: b.got.Machine, Generation: b.got.Generation, Status: wire.AdmitNew, Name: b.got.Name, Owner: b.got.Owner}, nil
+}
+
+// Machine builds a machine record from the approval response, because fetching the real record would need a
+// login session. The installer checks that the agent reports the same machine.
+func (b *byCode) Machine(_ context.Context, id string) (wire.Machine, error) {
+	if id != b.got.Machine || id == "" {
+		return wire.Machine{}, fault.New(fault.NeedPerson, wire.CodeLoginRequired, "not logged in").WithHint("fleet login %s", command.Quote(b.client.URL()))
+	}
+	return wire.Machine{Schema: wire.SchemaMachine, ID: id, Name: b.got.Name, Owner: b.got.Owner, Labels: map[string]string{}, Presence: wire.Present}, nil
+}
+
+// Delete always fails, because deleting a machine needs a login session.
+func (b *byCode) Delete(context.Context, string) (wire.DeleteAnswer, error) {
+	return wire.DeleteAnswer{}, fault.New(fault.NeedPerson, wire.CodeLoginRequired, "not logged in").WithHint("fleet login %s", command.Quote(b.client.URL()))
+}

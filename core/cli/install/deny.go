@@ -1,0 +1,37 @@
+package install
+
+import (
+	"context"
+
+	"fleet.example/fleet/core/command"
+	"fleet.example/fleet/core/workstation/env"
+)
+
+func denyCommand(b env.Build) *command.Command {
+	return &command.Command{
+		Name:    "deny",
+		Args:    "CODE",
+		Summary: "refuse the machine that shows CODE",
+		Min:     1,
+		Max:     1,
+		Flags:   command.JSONFlags(false),
+		Run:     env.With(b, runDeny),
+	}
+}
+
+func runDeny(ctx context.Context, e *env.Env, c *command.Call) error {
+	code, err := parseCode(c.Arg(0))
+	if err != nil {
+		return err
+	}
+	_, client, err := e.Plane()
+	if err != nil {
+		return err
+	}
+	defer client.Close()
+	did, err := client.Deny(ctx, code.Short)
+	return c.Show(did, err, func() error {
+		_, err := c.Stdout.Printf("denied; the machine reported: %s\n", describeReport(did.Report))
+		return err
+	})
+}

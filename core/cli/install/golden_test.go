@@ -1,0 +1,13 @@
+package install
+
+import (
+	"testing"
+
+	"fleet.example/fleet/contrib/test/golden"
+)
+
+func TestDocuments(t *testing.T) {
+	golden.Documents(t, map[string]any{
+		"admissions": admissionsDoc{Schema: schemaAdmissions},
+	})
+}

@@ -1,0 +1,284 @@
+package install
+
+import (
+	"bufio"
+	"bytes"
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"maps"
+	"net/netip"
+	"os"
+	"regexp"
+	"slices"
+	"strings"
+	"sync"
+	"unicode"
+
+	"fleet.example/fleet/core/command"
+	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/install"
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/ssh/hostkey"
+	"fleet.example/fleet/core/ssh/sshconfig"
+	"fleet.example/fleet/core/text/nameset"
+	"fleet.example/fleet/core/text/textfile"
+)
+
+const (
+	// maxHosts is the maximum number of hosts in a hosts file.
+	maxHosts = 100_000
+	// maxHostErrors is the maximum number of errors that fleet reports for a hosts file.
+	maxHostErrors = 50
+)
+
+// hostList collects the hosts of a file in any format. Its error lists all mistakes, so that a person can correct the
+// file in one go, and comes before any host is changed.
+type hostList struct {
+	base           install.Options
+	hosts          []install.Options
+	mistakes       []string
+	hostAt, nameAt map[string]string // where each host and each name was seen
+}
+
+func newHostList(base install.Options) *hostList {
+	return &hostList{base: base, hostAt: map[string]string{}, nameAt: map[string]string{}}
+}
+
+// refuse records a mistake. "where" is a place such as "line 3".
+func (l *hostList) refuse(where string, err error) {
+	l.mistakes = append(l.mistakes, fmt.Sprintf("%s of the hosts file: %s", where, err))
+}
+
+// full reports whether reading on is useless.
+func (l *hostList) full() bool { return len(l.mistakes) > maxHostErrors || len(l.hosts) > maxHosts }
+
+// add adds the hosts of a line: HOST [fingerprint=…] [name=…] [label.k=v]. A range in HOST stands for several hosts. The
+// name can have a range of the same length. "identity" is a key file for these hosts, or "".
+func (l *hostList) add(where string, words []string, identity string) {
+	hosts, err := expandHost(words[0])
+	if err != nil {
+		l.refuse(where, err)
+		return
+	}
+	options := slices.Clone(words[1:])
+	var names []string
+	at := slices.IndexFunc(options, func(w string) bool { return strings.HasPrefix(strings.ToLower(w), "name=") && strings.Contains(w, "[") })
+	if at >= 0 {
+		if names, err = nameset.Expand(options[at]); err != nil || len(names) != len(hosts) {
+			l.refuse(where, fmt.Errorf("the range in %q does not have one name for each of the %d hosts", options[at], len(hosts)))
+			return
+		}
+	}
+	before := len(l.mistakes)
+	for i := 0; i < len(hosts) && len(l.mistakes) == before; i++ { // the other hosts would repeat the mistakes
+		if at >= 0 {
+			options[at] = names[i]
+		}
+		l.addOne(where, hosts[i], options, identity)
+	}
+}
+
+// hostRange matches a range. No IPv6 address in brackets has this form.
+var hostRange = sync.OnceValue(func() *regexp.Regexp {
+	return regexp.MustCompile(`\[(\d+:\d+|[a-z]:[a-z]|\d+([-,]\d+)+)\]`)
+})
+
+func expandHost(word string) ([]string, error) {
+	if !hostRange().MatchString(word) {
+		return []string{word}, nil
+	}
+	hosts, err := nameset.Expand(word)
+	if err != nil {
+		return nil, fmt.Errorf("cannot expand %q: %w", word, err)
+	}
+	return hosts, nil
+}
+
+func (l *hostList) addOne(where, host string, options []string, identity string) {
+	o := l.base
+	o.Host = host
+	o.Labels = maps.Clone(l.base.Labels)
+	if identity != "" {
+		o.SSH.Identities = []string{identity}
+		o.SSH = o.SSH.Absolute()
+	}
+	if err := checkHost(host); err != nil {
+		l.refuse(where, err)
+	} else if first := l.hostAt[host]; first != "" {
+		l.refuse(where, fmt.Errorf("%s is a duplicate of %s", host, first))
+	}
+	given := map[string]bool{}
+	for _, w := range options {
+		key, _, _ := strings.Cut(w, "=")
+		if err := setHostOption(&o, w); err != nil {
+			l.refuse(where, err)
+		} else if given[key] && !strings.EqualFold(key, "fingerprint") {
+			l.refuse(where, fmt.Errorf("%s is given twice", key))
+		}
+		given[key] = true
+	}
+	if err := checkNaming(o.Name, o.Labels); err != nil {
+		l.refuse(where, err)
+	}
+	if first := l.nameAt[o.Name]; o.Name != "" && first != "" {
+		l.refuse(where, fmt.Errorf("%s already uses the name %s", first, o.Name))
+	}
+	l.hostAt[host] = where
+	l.nameAt[o.Name] = where
+	l.hosts = append(l.hosts, o)
+}
+
+func (l *hostList) result() ([]install.Options, error) {
+	if len(l.mistakes) > maxHostErrors {
+		l.mistakes = append(l.mistakes[:maxHostErrors], "the file has more errors")
+	}
+	switch {
+	case len(l.hosts) > maxHosts:
+		return nil, fault.Usagef("more than %d hosts", maxHosts)
+	case len(l.mistakes) > 0:
+		return nil, fault.Usagef("%s", strings.Join(l.mistakes, "\n"))
+	case len(l.hosts) == 0:
+		return nil, fault.Usagef("the hosts file contains no host")
+	}
+	return l.hosts, nil
+}
+
+// parseHosts parses fleet's own format, with one host on each line.
+func parseHosts(r io.Reader, base install.Options) ([]install.Options, error) {
+	list := newHostList(base)
+	s := bufio.NewScanner(textfile.NewReader(r))
+	n := 1
+	for ; !list.full() && s.Scan(); n++ {
+		where := fmt.Sprintf("line %d", n)
+		words, err := hostWords(s.Text())
+		if err != nil {
+			list.refuse(where, err)
+		}
+		if len(words) > 0 {
+			list.add(where, words, "")
+		}
+	}
+	switch err := s.Err(); {
+	case errors.Is(err, bufio.ErrTooLong):
+		list.mistakes = append(list.mistakes, fmt.Sprintf("line %d of the hosts file is longer than %d bytes", n, bufio.MaxScanTokenSize))
+	case errors.Is(err, textfile.ErrEncoding):
+		return nil, fault.Usagef("cannot read the hosts file: %s", err)
+	case err != nil:
+		return nil, fmt.Errorf("cannot read the hosts file: %w", err)
+	}
+	return list.result()
+}
+
+// checkHost validates the first word of a line. It rejects invalid SSH destinations and syntax from other
+// inventory formats.
+func checkHost(word string) error {
+	d, err := sshconfig.ParseDestination(word)
+	switch {
+	case err != nil:
+		return err
+	case strings.ContainsFunc(word, func(c rune) bool { return !unicode.IsPrint(c) }):
+		return fmt.Errorf("%q contains an invisible character", word)
+	case strings.ContainsAny(d.Host, ",="):
+		return fmt.Errorf("%q is not a host: start the line with the host, and separate the options with spaces", word)
+	case word == "["+d.Host+"]":
+		if _, err := netip.ParseAddr(d.Host); err != nil {
+			return fmt.Errorf("%q is not a host: a hosts file cannot have [group] sections; to group hosts, add label.KEY=VALUE to their lines", word)
+		}
+	}
+	return nil
+}
+
+// hostWords splits a line at white space, and strips quotes and any trailing comment. Backslashes are kept,
+// because they appear in names such as DOMAIN\name@host.
+func hostWords(line string) (words []string, err error) {
+	var word strings.Builder
+	var quote, last rune
+	for _, c := range line + " " {
+		switch {
+		case c == 0 || c == unicode.ReplacementChar:
+			return nil, textfile.ErrEncoding
+		case c == quote:
+			quote = 0
+		case quote != 0:
+			word.WriteRune(c)
+		case (c == '"' || c == '\'') && (word.Len() == 0 || last == '='):
+			quote = c
+		case c == '#' && word.Len() == 0:
+			return words, nil
+		case !unicode.IsSpace(c):
+			word.WriteRune(c)
+		case word.Len() > 0:
+			words = append(words, word.String())
+			word.Reset()
+		}
+		last = c
+	}
+	if quote != 0 {
+		return nil, fmt.Errorf("the closing %c is missing", quote)
+	}
+	return words, nil
+}
+
+// setHostOption applies one KEY=VALUE option from the hosts file. Option names are case-insensitive. Values
+// and label keys are case-sensitive.
+func setHostOption(o *install.Options, word string) error {
+	k, v, ok := strings.Cut(word, "=")
+	kind, label, _ := strings.Cut(k, ".")
+	switch {
+	case ok && strings.EqualFold(k, "fingerprint"):
+		o.Confirm.Fingerprints = append(slices.Clip(o.Confirm.Fingerprints), hostkey.Fingerprint{Value: v})
+		return hostkey.CheckFingerprint(v)
+	case ok && strings.EqualFold(k, "name"):
+		if err := wire.CheckName(v); err != nil {
+			return fmt.Errorf("invalid name %q: %w", v, err)
+		}
+		o.Name = v
+	case ok && strings.EqualFold(kind, "label") && label != "":
+		if err := cmp.Or(wire.CheckName(label), wire.CheckLabelValue(v)); err != nil {
+			return fmt.Errorf("invalid label %q: %w", label+"="+v, err)
+		}
+		o.Labels[label] = v
+	default:
+		return fmt.Errorf("invalid option %q: use fingerprint=SHA256:…, name=NAME or label.KEY=VALUE", word)
+	}
+	return nil
+}
+
+// maxHostsFile limits a hosts file, and the output of ansible-inventory, in bytes.
+const maxHostsFile = 64 << 20
+
+// readHosts parses the --hosts file, in the format that its content shows.
+func readHosts(ctx context.Context, c *command.Call, o install.Options, file string) ([]install.Options, error) {
+	if info, err := os.Stat(file); err == nil && info.IsDir() {
+		return readInventory(ctx, c, o, file)
+	}
+	in := c.Input()
+	if file != "-" {
+		f, err := textfile.Open(file)
+		if err != nil {
+			return nil, fmt.Errorf("cannot read the hosts file: %w", err)
+		}
+		defer f.Close()
+		in = f
+	}
+	saved, err := io.ReadAll(io.LimitReader(in, maxHostsFile+1))
+	if err != nil {
+		return nil, fmt.Errorf("cannot read the hosts file: %w", err)
+	}
+	if len(saved) > maxHostsFile {
+		return nil, fault.Usagef("the hosts file is longer than %d bytes", maxHostsFile)
+	}
+	text := textfile.Decode(saved)
+	switch {
+	case bytes.HasPrefix(bytes.TrimSpace(text), []byte("{")):
+		return parseInventory(c, o, text)
+	case isTable(file, text):
+		return parseTable(c, o, text)
+	case isInventory(text):
+		return readInventory(ctx, c, o, file)
+	}
+	return parseHosts(bytes.NewReader(saved), o)
+}

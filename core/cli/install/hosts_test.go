@@ -1,0 +1,109 @@
+package install
+
+import (
+	"maps"
+	"slices"
+	"strings"
+	"testing"
+
+	"fleet.example/fleet/contrib/test/saved"
+	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/install"
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/ssh"
+	"fleet.example/fleet/core/ssh/hostkey"
+	"fleet.example/fleet/core/ssh/sshconfig"
+)
+
+const aFingerprint = "SHA256:47DEQpj8HBSa+/TImW+5JCeuQeRkm5NMpJWZG3hSuFU"
+
+func TestParseHosts(t *testing.T) {
+	base := install.Options{Labels: map[string]string{"env": "prod"}, Confirm: ssh.Confirmation{Fingerprints: make([]hostkey.Fingerprint, 0, 4)}}
+	got, err := parseHosts(strings.NewReader("# ours\n\nbox label.env=test label.rack=7\r\ndana@[::1]:2222  name=six fingerprint="+aFingerprint+"\n"), base)
+	if err != nil || len(got) != 2 {
+		t.Fatal(got, err)
+	}
+	if got[0].Host != "box" || !maps.Equal(got[0].Labels, map[string]string{"env": "test", "rack": "7"}) || len(got[0].Confirm.Fingerprints) != 0 {
+		t.Errorf("%+v", got[0])
+	}
+	if got[1].Name != "six" || !slices.Equal(got[1].Confirm.Fingerprints, []hostkey.Fingerprint{{Value: aFingerprint}}) || got[1].Labels["env"] != "prod" {
+		t.Errorf("%+v", got[1])
+	}
+	for text, words := range map[string]string{
+		"":                                  "contains no host",
+		"# none\n":                          "contains no host",
+		"a\na\n":                            "line 2 of the hosts file: a is a duplicate",
+		"a\n\nb nam=x\n":                    `line 3 of the hosts file: invalid option "nam=x"`,
+		"dana@a,box,prod\n":                 "is not a host",
+		"[web]\n":                           "cannot have [group] sections",
+		"\u200bdana@a\n":                    "invisible character",
+		"a label.k=1 label.k=2\n":           "label.k is given twice",
+		"a name=a/b\n":                      "line 1 of the hosts file",
+		"a fingerprint=MD5:x\n":             "line 1 of the hosts file",
+		"a\n" + strings.Repeat("b", 70_000): "line 2 of the hosts file is longer than",
+	} {
+		got, err := parseHosts(strings.NewReader(text), base)
+		if err == nil || !strings.Contains(err.Error(), words) || fault.Of(err).Exit != fault.Usage {
+			t.Errorf("%.20q: %v, %v", text, got, err)
+		}
+	}
+}
+
+// FuzzHosts checks that accepted lines have different destinations, and valid names and labels. A
+// line must not change the options of other lines.
+func FuzzHosts(f *testing.F) {
+	for _, s := range []string{"box", "a\nb name=x label.k=v\n", "a fingerprint=" + aFingerprint, "ssh://dana@x:22 label.=", "-oProxyCommand=x", "a\x00b", "a\xff name=\xff", "a label.k=v label.k=w"} {
+		f.Add(s)
+	}
+	f.Fuzz(func(t *testing.T, text string) {
+		base := install.Options{Labels: map[string]string{"env": "prod"}, Confirm: ssh.Confirmation{Fingerprints: make([]hostkey.Fingerprint, 1, 8)}}
+		got, err := parseHosts(strings.NewReader(text), base)
+		if !maps.Equal(base.Labels, map[string]string{"env": "prod"}) {
+			t.Fatalf("the labels of all became %v", base.Labels)
+		}
+		if err != nil {
+			if fault.Of(err).Exit != fault.Usage {
+				t.Fatal(err)
+			}
+			return
+		}
+		seen := map[string]bool{}
+		for _, o := range got {
+			if _, err := sshconfig.ParseDestination(o.Host); err != nil || seen[o.Host] {
+				t.Fatalf("%q: %v", o.Host, err)
+			}
+			seen[o.Host] = true
+			if o.Name != "" && wire.CheckName(o.Name) != nil {
+				t.Fatalf("name %q", o.Name)
+			}
+			for k, v := range o.Labels {
+				if wire.CheckName(k) != nil || wire.CheckLabelValue(v) != nil {
+					t.Fatalf("label %q=%q", k, v)
+				}
+			}
+			said := strings.Count(text, "=")
+			if len(o.Confirm.Fingerprints) < 1 || len(o.Confirm.Fingerprints) > 1+said {
+				t.Fatalf("%q", o.Confirm.Fingerprints)
+			}
+		}
+	})
+}
+
+func TestHostsFileAsPeopleSaveIt(t *testing.T) {
+	for name, form := range saved.Forms("a\tName=\"web\" Label.Rack='7' # Dana's\n\"b\"\n") {
+		got, err := parseHosts(strings.NewReader(form), install.Options{Labels: map[string]string{}})
+		if err != nil || len(got) != 2 || got[0].Host != "a" || got[0].Name != "web" || got[0].Labels["Rack"] != "7" || got[1].Host != "b" {
+			t.Errorf("%s: %+v, %v", name, got, err)
+		}
+	}
+}
+
+func TestHostsFileListsAllErrors(t *testing.T) {
+	_, err := parseHosts(strings.NewReader("a name=x\nb name=x label.k=\"1 2\"\nc name='y\ncaf\xe9\n"+strings.Repeat("a\n", 99)), install.Options{})
+	for _, want := range []string{"line 2 of the hosts file: line 1 already uses the name x", `line 2 of the hosts file: invalid label "k=1 2"`,
+		"line 3 of the hosts file: the closing ' is missing", "line 4 of the hosts file: the text is neither", "has more errors"} {
+		if err == nil || !strings.Contains(err.Error(), want) {
+			t.Errorf("%q is missing in: %v", want, err)
+		}
+	}
+}

@@ -1,0 +1,118 @@
+package install
+
+import (
+	"cmp"
+	"fmt"
+	"io"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"fleet.example/fleet/contrib/test/saved"
+	"fleet.example/fleet/core/command"
+	"fleet.example/fleet/core/install"
+	"fleet.example/fleet/core/workstation/view"
+)
+
+// hostsIn reads a hosts file, and returns one line for each host, or the error. The notes follow.
+func hostsIn(t testing.TB, name string, content []byte) string {
+	file := filepath.Join(t.TempDir(), name)
+	if err := os.WriteFile(file, content, 0o600); err != nil {
+		t.Fatal(err)
+	}
+	var got, notes strings.Builder
+	c := &command.Call{Stdin: strings.NewReader(""), Stderr: command.NewText(&notes)}
+	hosts, err := readHosts(t.Context(), c, install.Options{Labels: map[string]string{}}, file)
+	if err != nil {
+		return err.Error()
+	}
+	for _, h := range hosts {
+		fmt.Fprintln(&got, strings.Join(strings.Fields(h.Host+" "+h.Name+" "+view.Pairs(h.Labels)+" "+strings.Join(h.SSH.Identities, " ")), " "))
+	}
+	return got.String() + notes.String()
+}
+
+func TestHostsFileTakesRanges(t *testing.T) {
+	for text, want := range map[string]string{
+		"ops@web[09:10].lan:2222 name=shop-[1-2] label.a=b\n[fe80::1]:22\n": "ops@web09.lan:2222 shop-1 a=b\nops@web10.lan:2222 shop-2 a=b\n[fe80::1]:22\n",
+		"web[1:3] name=shop[1:2]\n":                                         "does not have one name for each of the 3 hosts",
+		"web[1:3] name=shop\n":                                              "already uses the name shop",
+		"web[3:1]\n":                                                        "cannot expand",
+		"host\n":                                                            "host\n",
+	} {
+		if got := hostsIn(t, "hosts", []byte(text)); !strings.Contains(got, want) {
+			t.Errorf("%q: got %q, want %q", text, got, want)
+		}
+	}
+}
+
+func TestHostsFileAsSpreadsheetsSaveIt(t *testing.T) {
+	const table = "Name,Host,User,Port,label.env,Notes\nweb-1,10.0.0.5,ops,2222,prod,\"first, and\nsecond\"\n,,,,,\ndb,::1,,22,,\n"
+	const want = "ops@10.0.0.5:2222 web-1 env=prod\n[::1]:22 db\nthe column \"Notes\" is ignored; for a label, name it label.KEY\n"
+	for _, text := range []string{table, strings.ReplaceAll(table, ",", ";"), strings.ReplaceAll(table, ",", "\t"), "sep=;\n" + strings.ReplaceAll(table, ",", ";")} {
+		for name, content := range saved.Forms(text) {
+			if got := hostsIn(t, "hosts.txt", []byte(content)); got != want {
+				t.Errorf("%s: got %q", name, got)
+			}
+		}
+	}
+	if got := hostsIn(t, "hosts.csv", []byte("host,name\n,web\na,b,c\n")); !strings.Contains(got, "line 2 of the hosts file: the host is missing") || !strings.Contains(got, "line 3") {
+		t.Errorf("got %q", got)
+	}
+}
+
+func TestHostsFileFromAnsible(t *testing.T) {
+	if _, err := exec.LookPath("ansible-inventory"); err != nil {
+		t.Skip("needs ansible-inventory")
+	}
+	const inventory = `here ansible_connection=local
+[web]
+web[1:2] ansible_port=2222
+[db]
+main ansible_host=10.0.0.9 ansible_ssh_private_key_file=/keys/db ansible_password=hushed
+10.0.0.10
+[prod:children]
+web
+[all:vars]
+ansible_user=ops
+`
+	const want = `ops@10.0.0.10 group.db=yes
+ops@10.0.0.9 main group.db=yes /keys/db
+ops@web1:2222 web1 group.prod=yes group.web=yes
+ops@web2:2222 web2 group.prod=yes group.web=yes
+left out, because Ansible does not reach them over SSH: here
+`
+	t.Setenv("HOME", t.TempDir())
+	t.Setenv("LC_ALL", "C.UTF-8")
+	if got := hostsIn(t, "hosts", []byte(inventory)); strings.ReplaceAll(got, "yes,", "yes ") != want {
+		t.Errorf("got\n%s", got)
+	}
+}
+
+const listedInventory = `{"_meta": {"hostvars": {"a": {"ansible_host": "{{ lookup }}"}}}, "all": {"children": ["g"]}, "g": {"hosts": ["a"], "children": ["all"]}}`
+
+func TestInventoryWithTemplateIsRefused(t *testing.T) {
+	if got := hostsIn(t, "hosts.json", []byte(listedInventory)); !strings.Contains(got, "the host a of the hosts file: ansible_host is a template") {
+		t.Errorf("got %q", got)
+	}
+}
+
+func FuzzHostsFormats(f *testing.F) {
+	f.Add(listedInventory)
+	f.Add("host;name\nweb[1:3];w[1:3]\n")
+	f.Fuzz(func(t *testing.T, text string) {
+		c := &command.Call{Stderr: command.NewText(io.Discard)}
+		base := install.Options{Labels: map[string]string{}}
+		hosts, _ := parseInventory(c, base, []byte(text))
+		if isTable("hosts.csv", []byte(text)) {
+			hosts, _ = parseTable(c, base, []byte(text))
+		}
+		for _, h := range hosts {
+			if err := cmp.Or(checkHost(h.Host), checkNaming(h.Name, h.Labels)); err != nil {
+				t.Errorf("%q is accepted: %v", h.Host, err)
+			}
+		}
+	})
+}

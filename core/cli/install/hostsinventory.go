@@ -1,0 +1,174 @@
+package install
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"maps"
+	"os/exec"
+	"regexp"
+	"slices"
+	"strings"
+	"time"
+
+	"fleet.example/fleet/core/command"
+	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/install"
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/text/nameset"
+	"fleet.example/fleet/core/text/naming"
+)
+
+// This file reads hosts from an Ansible inventory. ansible-inventory parses it, because only Ansible knows all of its
+// formats, its ranges and its group_vars.
+
+// isInventory reports whether a text has a line that only an inventory has: a section, a variable of Ansible, or YAML.
+// Every such line is a mistake in fleet's own format.
+func isInventory(text []byte) bool {
+	return regexp.MustCompile(`(?m)^\s*(\[[A-Za-z_][\w.-]*(:vars|:children)?\]\s*$|[^#\n]*\sansible_\w+=|---\s*$|(hosts|children|plugin):)`).Match(text)
+}
+
+const inventoryWithin = 2 * time.Minute
+
+func readInventory(ctx context.Context, c *command.Call, base install.Options, file string) ([]install.Options, error) {
+	program, err := exec.LookPath("ansible-inventory")
+	if err != nil || file == "-" {
+		return nil, fault.Usagef("the hosts file is an Ansible inventory, which fleet reads only from a file, and only with ansible-inventory").
+			WithHint("where Ansible is installed, convert it, and give fleet the result: ansible-inventory -i FILE --list >hosts.json")
+	}
+	ctx, cancel := context.WithTimeout(ctx, inventoryWithin)
+	defer cancel()
+	cmd := exec.CommandContext(ctx, program, "--list", "--inventory="+file)
+	// Otherwise Ansible only warns about a source that it cannot parse, and lists the rest.
+	cmd.Env = append(cmd.Environ(), "ANSIBLE_INVENTORY_ANY_UNPARSED_IS_FAILED=true", "ANSIBLE_NOCOLOR=true")
+	cmd.Stderr = c.Stderr.Lines()
+	cmd.WaitDelay = time.Second
+	out, err := cmd.StdoutPipe()
+	if err == nil {
+		err = cmd.Start()
+	}
+	if err != nil {
+		return nil, fmt.Errorf("cannot run ansible-inventory: %w", err)
+	}
+	text, readErr := io.ReadAll(io.LimitReader(out, maxHostsFile+1))
+	if len(text) > maxHostsFile {
+		readErr = fmt.Errorf("its output is longer than %d bytes", maxHostsFile)
+		cancel()
+	}
+	if err := cmp.Or(readErr, cmd.Wait()); err != nil {
+		return nil, fault.Usagef("ansible-inventory cannot read %s: %s", file, err)
+	}
+	return parseInventory(c, base, text)
+}
+
+// inventoryGroup is a member of the output of ansible-inventory --list. Only the member _meta has variables.
+type inventoryGroup struct {
+	Hosts     []string                      `json:"hosts"`
+	Children  []string                      `json:"children"`
+	Variables map[string]inventoryVariables `json:"hostvars"`
+}
+
+// inventoryVariables are a host's variables. They can be secrets, so fleet reads only those that it needs.
+type inventoryVariables map[string]json.RawMessage
+
+// text returns the first of the variables that is set.
+func (v inventoryVariables) text(names ...string) (string, error) {
+	for _, name := range names {
+		raw, set := v[name]
+		if !set || string(raw) == "null" {
+			continue
+		}
+		var text string
+		var number json.Number
+		if json.Unmarshal(raw, &text) != nil && json.Unmarshal(raw, &number) != nil || strings.Contains(text, "{{") {
+			return "", fmt.Errorf("%s is a template or is encrypted, so only Ansible knows its value", name)
+		}
+		return cmp.Or(text, number.String()), nil
+	}
+	return "", nil
+}
+
+// parseInventory reads the output of ansible-inventory --list. Each group of a host becomes the label group.NAME=yes.
+func parseInventory(c *command.Call, base install.Options, text []byte) ([]install.Options, error) {
+	var groups map[string]inventoryGroup
+	if err := json.NewDecoder(bytes.NewReader(text)).Decode(&groups); err != nil {
+		return nil, fault.Usagef("the hosts file is not the output of ansible-inventory --list: %s", err)
+	}
+	memberships := groupsOfHosts(groups)
+	list := newHostList(base)
+	var skipped, withOptions []string
+	for _, host := range slices.SortedFunc(maps.Keys(memberships), nameset.Compare) {
+		variables := groups["_meta"].Variables[host]
+		connection, _ := variables.text("ansible_connection")
+		if connection != "" && !strings.HasSuffix(connection, "ssh") && connection != "paramiko" && connection != "smart" {
+			skipped = append(skipped, host)
+			continue
+		}
+		if variables["ansible_ssh_common_args"] != nil || variables["ansible_ssh_extra_args"] != nil {
+			withOptions = append(withOptions, host)
+		}
+		if err := addInventoryHost(list, host, variables, memberships[host]); err != nil {
+			list.refuse("the host "+host, err)
+		}
+		if list.full() {
+			break
+		}
+	}
+	if len(skipped) > 0 {
+		c.Notef("left out, because Ansible does not reach them over SSH: %s", nameset.Text(skipped, 20))
+	}
+	if len(withOptions) > 0 {
+		c.Notef("fleet ignores the inventory's ssh arguments; give them with -J or -o, or in your SSH configuration: %s", nameset.Text(withOptions, 20))
+	}
+	return list.result()
+}
+
+func addInventoryHost(list *hostList, host string, variables inventoryVariables, groups []string) error {
+	address, addressErr := variables.text("ansible_host", "ansible_ssh_host")
+	user, userErr := variables.text("ansible_user", "ansible_ssh_user")
+	port, portErr := variables.text("ansible_port", "ansible_ssh_port")
+	identity, identityErr := variables.text("ansible_ssh_private_key_file", "ansible_private_key_file")
+	if err := errors.Join(addressErr, userErr, portErr, identityErr); err != nil {
+		return err
+	}
+	words := []string{destinationOf(user, cmp.Or(address, host), port)}
+	if naming.CheckName(host) == nil { // a host that goes by its address gets its own host name
+		words = append(words, "name="+host)
+	}
+	for _, group := range groups {
+		if wire.CheckName("group."+group) == nil {
+			words = append(words, "label.group."+group+"=yes")
+		}
+	}
+	list.add("the host "+host, words, identity)
+	return nil
+}
+
+// groupsOfHosts returns each host with its groups and their parents, without those that every inventory has.
+func groupsOfHosts(groups map[string]inventoryGroup) map[string][]string {
+	memberships := map[string][]string{}
+	for _, name := range slices.Sorted(maps.Keys(groups)) {
+		seen := map[string]bool{name: true}
+		hosts := map[string]bool{}
+		for todo := []string{name}; len(todo) > 0; todo = todo[1:] {
+			for _, host := range groups[todo[0]].Hosts {
+				hosts[host] = true
+			}
+			for _, child := range groups[todo[0]].Children {
+				if !seen[child] {
+					seen[child] = true
+					todo = append(todo, child)
+				}
+			}
+		}
+		for host := range hosts {
+			memberships[host] = append(memberships[host], name)
+			memberships[host] = slices.DeleteFunc(memberships[host], func(g string) bool { return g == "all" || g == "ungrouped" })
+		}
+	}
+	return memberships
+}

@@ -1,0 +1,131 @@
+package install
+
+import (
+	"bytes"
+	"encoding/csv"
+	"errors"
+	"fmt"
+	"io"
+	"net"
+	"slices"
+	"strings"
+
+	"fleet.example/fleet/core/command"
+	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/install"
+)
+
+// This file reads hosts from a CSV file with a header, as spreadsheets save it.
+
+// tableColumn returns what a heading means: host, user, port, name, fingerprint, label.KEY, or "" for another column.
+func tableColumn(heading string) string {
+	heading = strings.TrimSpace(heading)
+	switch lower := strings.ToLower(heading); {
+	case slices.Contains([]string{"host", "hostname", "address", "ip", "ip address"}, lower):
+		return "host"
+	case slices.Contains([]string{"user", "username", "account"}, lower):
+		return "user"
+	case slices.Contains([]string{"port", "name", "fingerprint"}, lower):
+		return lower
+	case strings.HasPrefix(lower, "label."):
+		return "label." + heading[len("label."):]
+	}
+	return ""
+}
+
+// openTable returns a reader that has read the header, and the header. It chooses the separator, which depends on the
+// language of the spreadsheet. The header is nil if no separator gives a column for the host.
+func openTable(text []byte) (*csv.Reader, []string) {
+	for _, separator := range []rune{',', ';', '\t'} {
+		r := csv.NewReader(bytes.NewReader(text))
+		r.Comma = separator
+		r.FieldsPerRecord = -1
+		r.Comment = '#'
+		header, err := r.Read()
+		if err == nil && strings.HasPrefix(header[0], "sep=") { // Excel's line that names the separator
+			header, err = r.Read()
+		}
+		if err == nil && slices.ContainsFunc(header, func(h string) bool { return tableColumn(h) == "host" }) {
+			return r, header
+		}
+	}
+	return nil, nil
+}
+
+// isTable reports whether a hosts file is a table. A host named "host" in fleet's own format is none.
+func isTable(file string, text []byte) bool {
+	_, header := openTable(text)
+	hasOption := slices.ContainsFunc(header, func(h string) bool { return strings.Contains(h, "=") })
+	return len(header) > 1 && !hasOption || header != nil && strings.HasSuffix(strings.ToLower(file), ".csv")
+}
+
+func parseTable(c *command.Call, base install.Options, text []byte) ([]install.Options, error) {
+	r, header := openTable(text)
+	columns := make([]string, len(header))
+	for i, heading := range header {
+		columns[i] = tableColumn(heading)
+		switch {
+		case columns[i] == "" && strings.TrimSpace(heading) != "":
+			c.Notef("the column %q is ignored; for a label, name it label.KEY", heading)
+		case columns[i] != "" && slices.Contains(columns[:i], columns[i]):
+			return nil, fault.Usagef("the hosts file has two columns for the %s; rename one of them", columns[i])
+		}
+	}
+	list := newHostList(base)
+	for !list.full() {
+		cells, err := r.Read()
+		if errors.Is(err, io.EOF) {
+			break
+		}
+		if err != nil {
+			return nil, fault.Usagef("cannot read the hosts file: %s", err)
+		}
+		line, _ := r.FieldPos(0)
+		where := fmt.Sprintf("line %d", line)
+		switch words, err := rowWords(columns, cells); {
+		case err != nil:
+			list.refuse(where, err)
+		case words != nil:
+			list.add(where, words, "")
+		}
+	}
+	return list.result()
+}
+
+// rowWords returns a row as the words of a line in fleet's own format, or nil for an empty row.
+func rowWords(columns, cells []string) ([]string, error) {
+	value := map[string]string{}
+	var options []string
+	for i, cell := range cells {
+		switch cell = strings.TrimSpace(cell); {
+		case cell == "":
+		case i >= len(columns):
+			return nil, errors.New("the row has more cells than the header")
+		case slices.Contains([]string{"host", "user", "port"}, columns[i]):
+			value[columns[i]] = cell
+		case columns[i] != "":
+			options = append(options, columns[i]+"="+cell)
+		}
+	}
+	switch {
+	case len(value)+len(options) == 0:
+		return nil, nil
+	case value["host"] == "":
+		return nil, errors.New("the host is missing")
+	}
+	return append([]string{destinationOf(value["user"], value["host"], value["port"])}, options...), nil
+}
+
+// destinationOf returns an SSH destination. The user and the port can be empty.
+func destinationOf(user, host, port string) string {
+	switch {
+	case port != "" && hostRange().MatchString(host):
+		host += ":" + port
+	case port != "":
+		host = net.JoinHostPort(strings.Trim(host, "[]"), port)
+	}
+	if user != "" {
+		return user + "@" + host
+	}
+	return host
+}

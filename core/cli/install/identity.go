@@ -1,0 +1,52 @@
+package install
+
+import (
+	"strings"
+
+	"fleet.example/fleet/core/command"
+	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/text/naming"
+)
+
+// identityOptions holds the flags that name and label a machine that is admitted.
+type identityOptions struct {
+	name   string
+	labels []string
+}
+
+func (o *identityOptions) flags() command.Flags {
+	return command.Flags{
+		command.String(&o.name, "name", "", "`NAME` of the machine (default for a new machine: its host name)"),
+		o.labelFlag(),
+	}
+}
+
+func (o *identityOptions) labelFlag() command.Flag {
+	return command.Strings(&o.labels, "label", "label `K=V`; may be given more than once")
+}
+
+func (o *identityOptions) parseLabels() (map[string]string, error) {
+	out := map[string]string{}
+	for _, a := range o.labels {
+		k, v, ok := strings.Cut(a, "=")
+		if !ok || wire.CheckName(k) != nil || wire.CheckLabelValue(v) != nil {
+			return nil, fault.Usagef("label %q is not KEY=VALUE", a)
+		}
+		out[k] = v
+	}
+	if err := checkNaming("", out); err != nil {
+		return nil, fault.Usagef("%w", err)
+	}
+	return out, nil
+}
+
+// checkNaming applies the plane's rules to a name, which can be empty, and to labels.
+func checkNaming(name string, labels map[string]string) error {
+	if name != "" {
+		if err := naming.CheckName(name); err != nil {
+			return err
+		}
+	}
+	return naming.CheckLabels(labels)
+}

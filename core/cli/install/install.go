@@ -1,0 +1,240 @@
+package install
+
+import (
+	"cmp"
+	"context"
+	"slices"
+	"strings"
+
+	"fleet.example/fleet/core/client/proxy/proxyflag"
+	"fleet.example/fleet/core/command"
+	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/install"
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/system/place"
+	"fleet.example/fleet/core/workstation/ask"
+	"fleet.example/fleet/core/workstation/env"
+	"fleet.example/fleet/core/workstation/fanout"
+	"fleet.example/fleet/core/workstation/keyring"
+)
+
+type installOptions struct {
+	host           string
+	destination    env.Destination
+	identity       identityOptions
+	proxy          proxyflag.Options
+	scope          string
+	serviceManager string
+	signersFile    string
+	listen         string
+	replace        bool
+	yes            bool
+
+	hostsFile string
+	pace      fanout.Pace
+}
+
+func installCommand(b env.Build) *command.Command {
+	opts := new(installOptions)
+	return &command.Command{
+		Name:    "install",
+		Args:    "HOST",
+		Summary: "install the agent on a machine over SSH",
+		Help: `An install has ten steps: connect, host-key, platform, admit, upload, verify,
+credential, service, first-check, match. You can interrupt it and run it again at any
+time.
+
+If the host key is not pinned yet, fleet shows it and waits until you confirm it: at
+the prompt, with --fingerprint, or with --trust.
+
+The machine accepts orders (fleet order), and a new URL or root certificate of the plane
+(fleet rotate url, fleet rotate ca), only if a key in --signers signed them. Without
+--signers, a machine that you admit gets your key, and a machine that is already admitted
+keeps its signers. The plane cannot change them; fleet signers can.
+
+The machine reaches the plane through the proxy in --proxy, or else through HTTPS_PROXY
+of the account's login. fleet proxy changes the proxy later.
+
+With --listen, programs on the machine that cannot use a UNIX socket reach the agent
+through a loopback port. Each request needs a token, which agentd token creates on the
+machine. The agent refuses browsers.
+
+If you are not logged in, fleet shows a short code on the terminal and waits until
+somebody who is logged in approves it, with fleet approve CODE or on the plane's web
+page. The machine then belongs to that person.
+
+--replace moves a machine from another plane to this one. It also deletes your old machine
+of the same name, such as that of a wiped account. On a terminal, fleet asks first, except
+with --yes, --json or --hosts.
+
+With --hosts, each line of FILE is HOST [fingerprint=SHA256:…] [name=NAME]
+[label.KEY=VALUE]. Each host has one result, as described in fleet help selectors.
+Without --json, the results are lines of text on a terminal and JSON Lines elsewhere.
+A machine that is already admitted gets the name and the labels of its line. Its other
+labels stay. HOST and NAME can have a range, such as web[01:12]. FILE can also be an
+Ansible inventory, or a CSV file with the columns host, user, port, name, fingerprint
+and label.KEY. fleet checks the whole file before it connects.`,
+		Max:        1,
+		Positional: []*string{&opts.host},
+		Flags: slices.Concat(command.JSONFlags(true), opts.destination.Flags(), opts.proxy.Flags(), opts.identity.flags(),
+			command.Flags{
+				env.ScopeFlag(&opts.scope),
+				command.String(&opts.serviceManager, "service-manager", "auto", "service manager plugin `NAME`"),
+				command.String(&opts.signersFile, "signers", "", "`FILE` with the public keys whose signatures the machine accepts"),
+				command.String(&opts.listen, "listen", "", "also serve the agent's API at the loopback address `ADDR`, such as 127.0.0.1:7750; use off to disable it"),
+				command.Bool(&opts.replace, "replace", "move the machine from another plane to this one; after a reinstall, delete the old machine of the same name"),
+				command.Bool(&opts.yes, "yes", "do not ask whether to replace a machine; replace it only if --replace is given"),
+				command.String(&opts.hostsFile, "hosts", "", "install on every host in `FILE`, or - for standard input"),
+			},
+			opts.paceFlags()),
+		Run: env.With(b, opts.run),
+	}
+}
+
+// paceFlags returns the flags that need --hosts.
+func (opts *installOptions) paceFlags() command.Flags {
+	return command.Flags{
+		command.Int(&opts.pace.Parallel, "parallel", fanout.DefaultParallel, "with --hosts, install on `N` hosts at once"),
+		command.Int(&opts.pace.MaxFailed, "max-failed", 0, "with --hosts, start no more installs after `N` failures; 0 means no limit"),
+		command.Bool(&opts.pace.DryRun, "dry-run", "with --hosts, only list the hosts, and the names and labels that would change"),
+	}
+}
+
+func (opts *installOptions) run(ctx context.Context, e *env.Env, c *command.Call) error {
+	opts.host = strings.TrimSpace(opts.host)
+	request, err := opts.request(c)
+	if err != nil {
+		return err
+	}
+	if err := opts.check(c); err != nil {
+		return err
+	}
+	if opts.hostsFile != "" {
+		return installMany(ctx, e, request, opts.hostsFile, opts.pace)
+	}
+	return opts.installOne(ctx, e, c, request)
+}
+
+// request translates the options for the installer. It reads the files that they name.
+func (opts *installOptions) request(c *command.Call) (install.Options, error) {
+	o := install.Options{
+		Host:    opts.host,
+		SSH:     opts.destination.Ssh.Absolute(),
+		Name:    opts.identity.name,
+		Scope:   opts.scope,
+		Manager: opts.serviceManager,
+		Listen:  opts.listen,
+		Replace: opts.replace,
+	}
+	var err error
+	if o.Confirm, err = opts.destination.Confirmation(c); err != nil {
+		return o, err
+	}
+	if opts.hostsFile == "-" && opts.proxy.ReadsInput() {
+		return o, fault.Usagef("--hosts - and --proxy-file - cannot both read standard input")
+	}
+	if o.Proxy, err = opts.proxy.Read(c, false); err != nil {
+		return o, err
+	}
+	if o.Labels, err = opts.identity.parseLabels(); err != nil {
+		return o, err
+	}
+	if opts.signersFile != "" {
+		o.StatementSigners, err = keyring.ReadSigners(c, opts.signersFile)
+	}
+	return o, err
+}
+
+func (opts *installOptions) check(c *command.Call) error {
+	if err := env.CheckScope(opts.scope); err != nil {
+		return err
+	}
+	name := opts.identity.name
+	if name != "" && wire.CheckName(name) != nil {
+		return fault.Usagef("--name %q: %s", name, wire.ErrName)
+	}
+	if err := checkNaming(name, nil); err != nil {
+		return fault.Usagef("--name: %w", err)
+	}
+	if opts.listen != "" && opts.listen != "off" {
+		if _, err := place.Loopback(opts.listen); err != nil {
+			return fault.Usagef("--listen: %s", err)
+		}
+	}
+	switch {
+	case opts.hostsFile == "" && opts.host == "":
+		return fault.Usagef("HOST or --hosts is missing").WithHint("usage: %s", c.Usage)
+	case opts.serviceManager != "" && wire.CheckName(opts.serviceManager) != nil:
+		return fault.Usagef("--service-manager %q: %s", opts.serviceManager, wire.ErrName)
+	case opts.hostsFile != "" && (opts.host != "" || name != "" || len(opts.destination.Fingerprints) > 0):
+		return fault.Usagef("HOST, --name and --fingerprint cannot be used with --hosts; put them in the hosts file")
+	case opts.hostsFile != "":
+		return opts.destination.Check(c)
+	}
+	if err := opts.destination.Check(c, opts.host); err != nil {
+		return err
+	}
+	switch flag := c.FirstGiven(opts.paceFlags()); {
+	case flag == "":
+		return nil
+	case opts.pace.DryRun:
+		return fault.Usagef("--dry-run needs --hosts").WithHint("to check a single host: fleet test %s", command.Quote(opts.host))
+	default:
+		return fault.Usagef("%s needs --hosts", flag)
+	}
+}
+
+// installOne installs on the host that the argument names. The ten steps are in package install.
+func (opts *installOptions) installOne(ctx context.Context, e *env.Env, c *command.Call, o install.Options) error {
+	plane, client, err := e.Plane()
+	loggedIn := err == nil
+	if !loggedIn {
+		plane, client, err = withoutSession(c, err)
+	}
+	if err != nil {
+		return err
+	}
+	// Look up IDs only, never names. Otherwise a machine could name itself after a new host, and receive the
+	// install that is meant for that host.
+	if wire.IsMachineID(o.Host) {
+		h, err := opts.destination.Find(ctx, c, o.Host)
+		if err != nil {
+			return err
+		}
+		o.Host = h.Destination
+		o.SSH = h.Flags
+		o.Scope = cmp.Or(o.Scope, h.Scope)
+	}
+
+	installer, err := e.Installer(plane, client)
+	if err != nil {
+		return err
+	}
+	progress := env.ShowProgress(c, installer)
+	if !loggedIn {
+		installer.Plane = &byCode{client: client, call: c, pause: progress.Done}
+	}
+	if c.Interactive() && !c.WantsJSON() {
+		installer.Ask = progress.Ask(c)
+	}
+	installer.Agree = asker(c, opts.yes, progress.Done)
+	namesakes := replacer{plane: plane, client: client, links: ask.KnownLinks(plane), ask: installer.Agree}
+
+	doc, err := installer.Install(ctx, o)
+	progress.Done()
+	if c.WantsJSON() { // the document shows the steps of a failed install too
+		if err := c.Print(doc); err != nil {
+			return err
+		}
+	}
+	if err != nil {
+		return err
+	}
+	if !c.WantsJSON() {
+		c.Stdout.Printf("%s  %s  %s\n", doc.Machine.ID, doc.Machine.Name, doc.Machine.Presence)
+	}
+	if !loggedIn {
+		return nil // fleet approve reports duplicate names
+	}
+	return namesakes.settle(ctx, *doc.Machine, o, c.Notef)
+}

@@ -1,0 +1,168 @@
+package install
+
+import (
+	"context"
+	"maps"
+	"slices"
+	"strings"
+
+	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/install"
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/ssh/sshconfig"
+	"fleet.example/fleet/core/workstation/ask"
+	"fleet.example/fleet/core/workstation/env"
+	"fleet.example/fleet/core/workstation/fanout"
+	"fleet.example/fleet/core/workstation/operator"
+)
+
+// manyHosts tells package fanout how to run fleet install --hosts.
+var manyHosts = fanout.Spec{Does: "install", Previews: true}
+
+// hostsRun holds the state of one `fleet install --hosts` run.
+//
+// A machine gets its name and labels from the hosts file only after the install has verified its identity
+// (R5). Names and labels that the file omits are left unchanged. A run that fails halfway can be repeated.
+type hostsRun struct {
+	replacer
+	env    *env.Env
+	byHost map[string][]operator.Link
+}
+
+// installMany installs on every host in the file and prints the results. base holds the options for all hosts.
+func installMany(ctx context.Context, e *env.Env, base install.Options, file string, pace fanout.Pace) error {
+	base.Confirm.Command = nil // hints can suggest --fingerprint only for a single host
+	hosts, err := readHosts(ctx, e.Call, base, file)
+	if err != nil {
+		return err
+	}
+	p, client, err := e.Plane()
+	if err != nil {
+		return err
+	}
+	todo := map[string]install.Options{}
+	var list []fanout.Machine
+	for _, one := range hosts {
+		one.CallerRenames = true
+		todo[one.Host] = one // each host is listed once, because parseHosts refuses duplicates
+		list = append(list, fanout.Machine{Name: one.Host})
+	}
+	r := hostsRun{replacer{plane: p, client: client, links: ask.KnownLinks(p)}, e, map[string][]operator.Link{}}
+	for _, l := range r.links {
+		r.byHost[l.Host] = append(r.byHost[l.Host], l)
+	}
+	return manyHosts.Over(ctx, e.Call, pace, list, func(ctx context.Context, at *fanout.One) (fanout.Outcome, error) {
+		if pace.DryRun {
+			return r.preview(ctx, at, todo[at.Name])
+		}
+		return r.install(ctx, at, todo[at.Name])
+	})
+}
+
+func (r hostsRun) install(ctx context.Context, at *fanout.One, o install.Options) (fanout.Outcome, error) {
+	in, err := r.env.Installer(r.plane, r.client)
+	if err != nil {
+		return fanout.Outcome{}, err
+	}
+	doc, err := in.Install(ctx, o)
+	what := fanout.Outcome{Document: doc}
+	if err != nil {
+		return what, err
+	}
+	m := doc.Machine
+	// If the hosts file renames m, --replace must not delete another machine that already has the new name.
+	o.Replace = o.Replace && (o.Name == "" || o.Name == m.Name)
+	what.Changes, err = r.apply(ctx, m, o)
+	what.Machine, what.Words = &fanout.Machine{ID: m.ID, Name: m.Name}, o.Host+"  "+m.Presence+changeWords("; changed ", what.Changes)+keptWords(*m, o)
+	if f := fault.Of(err); f != nil {
+		return what, fault.New(f.Exit, f.Code, "the agent is installed, but fleet cannot set its name and labels: %w", err).WithHint("%s", f.Hint)
+	}
+	return what, r.settle(ctx, *m, o, at.Notef)
+}
+
+// apply gives m the name and labels from the hosts file. It returns the changes that it has made.
+func (r hostsRun) apply(ctx context.Context, m *wire.Machine, o install.Options) (made []wire.FieldChange, _ error) {
+	name, labels := differences(*m, o)
+	if name != nil {
+		if _, err := ask.Rename(ctx, r.plane, r.client, m.ID, o.Name); err != nil {
+			return nil, err
+		}
+		m.Name = o.Name
+	}
+	if labels != nil {
+		now, err := r.client.Label(ctx, m.ID, wire.LabelRequest{Set: o.Labels})
+		if err != nil {
+			return name, err
+		}
+		m.Labels = now.Labels
+	}
+	return append(name, labels...), nil
+}
+
+// preview reports what an install would change. It does not connect to the host, so it recognizes only
+// linked machines.
+func (r hostsRun) preview(ctx context.Context, at *fanout.One, o install.Options) (fanout.Outcome, error) {
+	for _, l := range r.byHost[o.Host] {
+		flags, err := sshconfig.FlagsOf(l.SSHArgs)
+		flags.Identities = o.SSH.Identities // ignore -i: the key does not affect which machine is reached
+		if err != nil || !slices.Equal(flags.Args(), o.SSH.Args()) || o.Scope != "" && o.Scope != l.Scope {
+			continue
+		}
+		m, err := r.client.Machine(ctx, l.Machine)
+		if err != nil && fault.Of(err).Exit == fault.NotFound {
+			continue
+		}
+		if err != nil {
+			return fanout.Outcome{}, err
+		}
+		changes := slices.Concat(differences(m, o))
+		if o.Name != m.Name {
+			r.noteNamesakes(ctx, at, o.Name)
+		}
+		return fanout.Outcome{Changes: changes, Words: "already installed as " + m.Name + "; would repeat the install" + changeWords(" and change ", changes) + keptWords(m, o)}, nil
+	}
+	changes := slices.Concat(differences(wire.Machine{}, o))
+	r.noteNamesakes(ctx, at, o.Name)
+	return fanout.Outcome{Changes: changes, Words: "would install" + changeWords(" with ", changes)}, nil
+}
+
+// noteNamesakes warns if other machines already have this name.
+func (r hostsRun) noteNamesakes(ctx context.Context, at *fanout.One, name string) {
+	for _, other := range ask.Namesakes(ctx, r.client, r.links, "", name) {
+		at.Notef("%s", other.String())
+	}
+}
+
+// differences compares a machine with its entry in the hosts file.
+func differences(m wire.Machine, o install.Options) (name, labels []wire.FieldChange) {
+	if o.Name != "" && o.Name != m.Name {
+		name = []wire.FieldChange{{Field: "name", From: m.Name, To: o.Name}}
+	}
+	for _, k := range slices.Sorted(maps.Keys(o.Labels)) {
+		if was, ok := m.Labels[k]; !ok || was != o.Labels[k] {
+			labels = append(labels, wire.FieldChange{Field: "label." + k, From: was, To: o.Labels[k]})
+		}
+	}
+	return name, labels
+}
+
+// changeWords formats the changes as a list that starts with "intro". It returns "" if there are no changes.
+func changeWords(intro string, changes []wire.FieldChange) string {
+	var b strings.Builder
+	for _, c := range changes {
+		b.WriteString(intro + c.Field + "=" + c.To)
+		if intro = ", "; c.From != "" {
+			b.WriteString(" (was " + c.From + ")")
+		}
+	}
+	return b.String()
+}
+
+// keptWords lists the machine's labels that the hosts file does not mention.
+func keptWords(m wire.Machine, o install.Options) string {
+	kept := slices.DeleteFunc(slices.Sorted(maps.Keys(m.Labels)), func(k string) bool { _, listed := o.Labels[k]; return listed })
+	if len(kept) == 0 {
+		return ""
+	}
+	return "; keeps the labels " + strings.Join(kept, ", ") + " (to remove them, use fleet label)"
+}

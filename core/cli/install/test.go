@@ -1,0 +1,105 @@
+package install
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"strings"
+
+	"fleet.example/fleet/core/command"
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/ssh"
+	"fleet.example/fleet/core/workstation/env"
+	"fleet.example/fleet/plugins/sdk"
+)
+
+type testOptions struct {
+	host        string
+	destination env.Destination
+	scope       string
+}
+
+func testCommand(b env.Build) *command.Command {
+	opts := new(testOptions)
+	return &command.Command{
+		Name:    "test",
+		Args:    "HOST",
+		Summary: "check whether the agent can be installed on a host",
+		Help: `The test changes nothing. Exit code 0 means that an install can succeed, once the host
+key is confirmed. Exit code 9 means that a step failed; its remedy is shown.
+
+The host key of HOST need not be confirmed yet. The host key of a jump host must be,
+because fleet logs in there: pin it with fleet trust, or confirm it with --fingerprint
+HOP=SHA256:… or --trust. Otherwise the exit code is 6. The test pins no host key.`,
+		Min:        1,
+		Max:        1,
+		Positional: []*string{&opts.host},
+		Flags:      command.JSONFlags(false).With(opts.destination.Flags()...).With(env.ScopeFlag(&opts.scope)),
+		Run:        env.With(b, opts.run),
+	}
+}
+
+func (opts *testOptions) run(ctx context.Context, e *env.Env, c *command.Call) error {
+	host := strings.TrimSpace(opts.host)
+	if err := env.CheckScope(opts.scope); err != nil {
+		return err
+	}
+	if err := opts.destination.Check(c, host); err != nil {
+		return err
+	}
+	by, err := opts.destination.Confirmation(c)
+	if err != nil {
+		return err
+	}
+	h, err := opts.destination.Find(ctx, c, host)
+	if err != nil {
+		return err
+	}
+	in, err := e.Installer(nil, nil)
+	if err != nil {
+		return err
+	}
+	if !c.WantsJSON() {
+		in.Report = func(s wire.Step) {
+			c.Stdout.Printf("%-16s %-8s %5d ms  %s\n", s.Name, s.Status, s.MS, s.Detail)
+			if s.Remedy != "" {
+				c.Stdout.Printf("%36s%s\n", "", command.Paragraph{Text: s.Remedy, Indent: strings.Repeat(" ", 36)})
+			}
+		}
+	}
+	probe := func(ctx context.Context, remote *ssh.Remote) (map[string][]sdk.Finding, error) {
+		return runProbes(ctx, e, remote)
+	}
+	doc, err := in.Test(ctx, h.Destination, h.Flags, by, cmp.Or(opts.scope, h.Scope), probe)
+	if c.WantsJSON() {
+		if perr := c.Print(doc); perr != nil {
+			return perr
+		}
+	}
+	return err
+}
+
+// runProbes runs the locally installed probe plugins on a remote host.
+func runProbes(ctx context.Context, e *env.Env, h *ssh.Remote) (map[string][]sdk.Finding, error) {
+	names, err := e.Catalog.Named(sdk.KindProbe)
+	if err != nil {
+		return nil, err
+	}
+	out := map[string][]sdk.Finding{}
+	var problems []error
+	for _, name := range names {
+		p, err := e.Catalog.LaunchProbe(ctx, name)
+		if err != nil {
+			problems = append(problems, err)
+			continue
+		}
+		found, err := p.Probe(ctx, h.For(p.Description()))
+		if err != nil {
+			problems = append(problems, fmt.Errorf("probe %s failed: %w", name, err))
+		}
+		out[name] = found
+		problems = append(problems, p.Close())
+	}
+	return out, errors.Join(problems...)
+}

@@ -1,0 +1,126 @@
+package install
+
+import (
+	"cmp"
+	"context"
+	"slices"
+	"strings"
+
+	"fleet.example/fleet/core/command"
+	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/install"
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/workstation/env"
+	"fleet.example/fleet/core/workstation/fanout"
+	"fleet.example/fleet/core/workstation/operator"
+	"fleet.example/fleet/core/workstation/upkeep"
+)
+
+type uninstallOptions struct {
+	destination    env.Destination
+	scope          string
+	acceptLostWork bool
+	orOrder        upkeep.Options
+}
+
+var uninstallSpec = fanout.Spec{Does: "uninstall", Linked: true, Destructive: true}
+
+func uninstallCommand(b env.Build) *command.Command {
+	opts := new(uninstallOptions)
+	return &command.Command{
+		Name:    "uninstall",
+		Args:    "MACHINE…|SELECTOR|HOST",
+		Summary: "remove the agent from machines, and delete them at the plane",
+		Help: `MACHINE must be an exact ID or name. --all and selectors require --yes.
+
+With HOST, fleet needs neither a link nor the plane, for example after fleet delete. The
+argument is a HOST if it contains @ or a colon, as in ssh://ALIAS, or if you give an ssh flag,
+--fingerprint, --trust or --scope.
+
+fleet refuses to uninstall a machine with workspaces or running sessions. Remove them
+with fleet workspace rm and fleet kill. With --accept-lost-work, fleet deletes the
+workspaces with everything in them, including commits that were not pushed, and runs no
+cleanup scripts. It keeps the files of workspaces that were created with --root. The
+commands of running sessions continue, but nobody can reach them.
+
+` + upkeep.Help,
+		Max: -1,
+		Flags: slices.Concat(command.JSONFlags(true), uninstallSpec.Flags(), opts.hostFlags(), opts.orOrder.Flags(), command.Flags{
+			command.Bool(&opts.acceptLostWork, "accept-lost-work", "uninstall even if workspaces and running sessions are lost"),
+		}),
+		Run: env.With(b, opts.run),
+	}
+}
+
+// hostFlags returns the flags that apply only to a HOST.
+func (opts *uninstallOptions) hostFlags() command.Flags {
+	return opts.destination.Flags().With(env.ScopeFlag(&opts.scope))
+}
+
+// run treats the argument as an SSH destination only if it contains @ or :, or if a flag for SSH destinations is given,
+// such as -p. A mistyped machine name therefore never makes fleet connect to an unrelated host.
+func (opts *uninstallOptions) run(ctx context.Context, e *env.Env, c *command.Call) error {
+	if err := opts.orOrder.Check(c); err != nil {
+		return err
+	}
+	isHost := strings.ContainsAny(c.Arg(0), "@:") || c.FirstGiven(opts.hostFlags()) != ""
+	switch {
+	case isHost && opts.orOrder.On:
+		return fault.Usagef("--or-order needs a MACHINE, not a HOST")
+	case isHost:
+		return opts.uninstallHost(ctx, e, c)
+	case opts.orOrder.On:
+		ch := upkeep.Chore{Spec: uninstallSpec, AsOrder: opts.order, After: deleteUninstalled}
+		return upkeep.ChangeOrOrder(ctx, e, &opts.orOrder, ch, "uninstalled", opts.uninstallMachine)
+	}
+	return upkeep.ChangeMachines(ctx, e, c, uninstallSpec, "uninstalled", opts.uninstallMachine)
+}
+
+func (opts *uninstallOptions) uninstallMachine(ctx context.Context, in *install.Env, link operator.Link) (*wire.Install, error) {
+	in.AcceptLostWork = opts.acceptLostWork
+	return in.Uninstall(ctx, link)
+}
+
+func (opts *uninstallOptions) uninstallHost(ctx context.Context, e *env.Env, c *command.Call) error {
+	if _, err := fanout.Filter(c); err != nil {
+		return err
+	}
+	// These are the flags that select and pace machines, without --yes.
+	forMachines := fanout.Spec{}.Flags()
+	if len(c.Args) != 1 || c.FirstGiven(forMachines) != "" {
+		return fault.Usagef("an uninstall by SSH destination takes one HOST, and does not accept a selector, --parallel, --max-failed or --dry-run")
+	}
+	o := install.Options{Host: strings.TrimSpace(c.Arg(0)), SSH: opts.destination.Ssh.Absolute(), Scope: opts.scope}
+	var err error
+	if o.Confirm, err = opts.destination.Confirmation(c); err != nil {
+		return err
+	}
+	if err := cmp.Or(env.CheckScope(o.Scope), opts.destination.Check(c, o.Host)); err != nil {
+		return err
+	}
+	p, client, err := e.Plane()
+	if err == nil {
+		defer client.Close()
+	} else { // continue without a login; the "delete" step will report that the machine record was kept
+		p, client = nil, nil
+	}
+	in, err := e.Installer(p, client)
+	if err != nil {
+		return err
+	}
+	in.AcceptLostWork = opts.acceptLostWork
+	progress := env.ShowProgress(c, in)
+	if c.Interactive() && !c.WantsJSON() {
+		in.Ask = progress.Ask(c)
+	}
+	doc, err := in.UninstallHost(ctx, o)
+	progress.Done()
+	if c.WantsJSON() {
+		return cmp.Or(c.Print(doc), err)
+	}
+	if err != nil {
+		return err
+	}
+	_, err = c.Stdout.Printf("%s  uninstalled\n", o.Host)
+	return err
+}

@@ -1,0 +1,79 @@
+package install
+
+import (
+	"cmp"
+	"context"
+	"time"
+
+	"fleet.example/fleet/core/client/planeclient"
+	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/system/backoff"
+	"fleet.example/fleet/core/workstation/batch"
+	"fleet.example/fleet/core/workstation/batch/follow"
+	"fleet.example/fleet/core/workstation/upkeep"
+	"fleet.example/fleet/core/workstation/view"
+)
+
+// removedWithin is how long fleet waits for agents to stop after their order to uninstall has succeeded.
+const removedWithin = time.Minute
+
+func (opts *uninstallOptions) order(wire.MachineAgent) (upkeep.Order, error) {
+	if opts.acceptLostWork {
+		return upkeep.AgentdOrder("uninstall", "--accept-lost-work"), nil
+	}
+	return upkeep.AgentdOrder("uninstall"), nil
+}
+
+// deleteUninstalled deletes the records of the machines that their orders have uninstalled. It fails if a record stays
+// although the order has not failed. A machine removes its agent only after its order has ended, and that can fail.
+// fleet therefore also waits until the agent says that it is being uninstalled, because a deleted machine could not be
+// reached again.
+func deleteUninstalled(ctx context.Context, o *batch.Client, ordered []follow.Member) error {
+	c := o.Call
+	end := time.Now().Add(removedWithin)
+	var left []string
+	var failure error
+	for _, m := range ordered {
+		if m.Err != nil {
+			continue
+		}
+		order, err := o.Client.Order(ctx, m.ID, m.Order.ID)
+		if err == nil && order.Failed() {
+			continue
+		}
+		if err != nil || order.State != wire.OrderDone || !awaitUninstall(ctx, o.Client, m.ID, end) {
+			left = append(left, m.Label())
+			continue
+		}
+		if _, err := o.Client.Delete(ctx, m.ID); err != nil {
+			c.Notef("%s: the agent is uninstalled, but the machine cannot be deleted: %s", m.Label(), fault.Of(err).Msg)
+			f := fault.Of(err)
+			failure = fault.New(f.Exit, f.Code, "the credential of %s is still valid", m.Label()).WithHint("fleet delete %s", m.ID)
+			continue
+		}
+		if err := o.Plane.ForgetMachines(ctx, m.ID); err != nil {
+			c.Notef("%s: cannot remove the link: %s", m.Label(), fault.Of(err).Msg)
+		}
+		c.Notef("%s: deleted at the plane", m.Label())
+	}
+	if len(left) > 0 {
+		c.Notef("not deleted at the plane: %s", view.Names(left))
+		failure = cmp.Or[error](failure, fault.New(fault.NotYet, "not_yet", "not every agent has confirmed that it is uninstalled").
+			WithHint("run fleet delete when you know that the agent is gone; with an older agent or plane, an uninstall looks like a shutdown"))
+	}
+	return failure
+}
+
+// awaitUninstall waits until the agent has stopped, and reports whether an uninstall was the reason.
+func awaitUninstall(ctx context.Context, client *planeclient.Client, id string, end time.Time) bool {
+	for {
+		m, err := client.Machine(ctx, id)
+		if err == nil && m.Lifecycle.State == wire.LifecycleStopped {
+			return m.Lifecycle.Reason != nil && *m.Lifecycle.Reason == wire.ReasonUninstall
+		}
+		if time.Now().After(end) || !backoff.Sleep(ctx, 500*time.Millisecond) {
+			return false
+		}
+	}
+}

@@ -1,0 +1,19 @@
+// Package machine has the commands for the plane's records of machines: overview, ls, show, wait, rename, label,
+// transfer and delete.
+package machine
+
+import "fleet.example/fleet/core/command"
+
+// Commands returns the commands of this package.
+func Commands() []*command.Command {
+	return []*command.Command{
+		deleteCommand(),
+		labelCommand(),
+		lsCommand(),
+		overviewCommand(),
+		renameCommand(),
+		showCommand(),
+		transferCommand(),
+		waitCommand(),
+	}
+}

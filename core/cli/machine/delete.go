@@ -1,0 +1,165 @@
+package machine
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"slices"
+	"sync"
+
+	"fleet.example/fleet/core/client/planeclient"
+	"fleet.example/fleet/core/command"
+	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/workstation/fanout"
+	"fleet.example/fleet/core/workstation/operator"
+	"fleet.example/fleet/core/workstation/view"
+)
+
+// deleteSingly is the maximum number of machines to delete one by one. Larger selections are deleted in
+// batches.
+const deleteSingly = 100
+
+var deleteSpec = fanout.Spec{Does: "delete", Destructive: true}
+
+func deleteCommand() *command.Command {
+	return &command.Command{
+		Name:    "delete",
+		Args:    "MACHINE…|SELECTOR",
+		Summary: "delete machines at the plane",
+		Help: `The machine's credential stops working at once, and fleet removes its link on this
+computer. With its next check, the agent learns that the machine is deleted, and stops
+checking. The agent and its files stay on the machine until you run fleet uninstall HOST.
+
+MACHINE must be an exact ID or name. --all and selectors require --yes. fleet deletes more
+than 100 machines in groups of up to 256, unless --parallel or --max-failed is set.`,
+		Flags: command.JSONFlags(true).With(deleteSpec.Flags()...),
+		Max:   -1,
+		Run:   runDelete,
+	}
+}
+
+func runDelete(ctx context.Context, c *command.Call) error {
+	selection, err := deleteSpec.Parse(c)
+	if err != nil {
+		return err
+	}
+	plane, client, err := operator.Connect(c)
+	if err != nil {
+		return err
+	}
+	defer client.Close()
+
+	d := &deletion{plane: plane, client: client, dryRun: selection.DryRun, remove: client.Delete}
+	machines, err := selection.Machines(ctx, c, d.find)
+	if err != nil {
+		return err
+	}
+	links, _ := linksByMachine(c) // the links only improve the uninstall hint, so ignore errors
+	if len(machines) > deleteSingly && !selection.ParallelGiven && selection.MaxFailed == 0 {
+		d.remove = client.Deleter().Delete
+		selection.Parallel = 2 * wire.MaxDeletions // fill the next batch while the current one is being sent
+	}
+	var rows map[string]wire.Machine
+	if !c.WantsJSON() && !selection.DryRun {
+		rows = unlinkedRows(ctx, client, machines, links)
+	}
+	deleteErr := selection.Each(ctx, c, machines, d.deleteOne, nil)
+
+	deleted := slices.DeleteFunc(machines, d.stillExists)
+	unlinkErr := unlinkDeleted(ctx, plane, deleted)
+	if !c.WantsJSON() {
+		for _, m := range deleted {
+			if rows[m.ID].Admission != nil {
+				c.Notef("%s had not joined, and its admission is withdrawn", m.Label())
+				continue
+			}
+			c.Notef("the agent is still on %s; to remove it, %s", m.Label(), howToUninstall(links, m.ID))
+		}
+	}
+	return cmp.Or(unlinkErr, deleteErr)
+}
+
+// unlinkedRows returns the records of the machines without a link, which include the unused admissions. They only improve
+// a hint, so it ignores errors.
+func unlinkedRows(ctx context.Context, client *planeclient.Client, machines []fanout.Machine, links map[string]operator.Link) map[string]wire.Machine {
+	var ids []string
+	for _, m := range machines {
+		if _, linked := links[m.ID]; !linked {
+			ids = append(ids, m.ID)
+		}
+	}
+	if len(ids) == 0 {
+		return nil
+	}
+	rows, _ := client.Resolve(ctx, ids)
+	return rows
+}
+
+// deletion holds the state of a running fleet delete command.
+type deletion struct {
+	plane   *operator.Plane
+	client  *planeclient.Client
+	dryRun  bool
+	remove  func(ctx context.Context, id string) (wire.DeleteAnswer, error)
+	deleted sync.Map // the keys are the IDs of the machines that were deleted
+}
+
+// find looks up an exact ID or name. If that machine is already deleted, find removes its link.
+func (d *deletion) find(ctx context.Context, _ *command.Call, idOrName string) (fanout.Machine, error) {
+	m, err := fanout.AtPlane(ctx, d.client, idOrName, true)
+	if err == nil {
+		err = fanout.CheckPlaneName(ctx, d.plane, d.client, idOrName, m)
+	}
+	if err != nil && !d.dryRun {
+		err = errors.Join(err, forgetDeleted(ctx, d.plane, err))
+	}
+	return fanout.Machine{ID: m.ID, Name: m.Name}, err
+}
+
+func (d *deletion) deleteOne(ctx context.Context, one *fanout.One) (fanout.Outcome, error) {
+	if _, err := d.remove(ctx, one.ID); err != nil {
+		return fanout.Outcome{}, err
+	}
+	d.deleted.Store(one.ID, true)
+	return fanout.Outcome{Words: "deleted", Show: view.ShowResult(one.ID, one.Name, "deleted")}, nil
+}
+
+func (d *deletion) stillExists(m fanout.Machine) bool {
+	_, deleted := d.deleted.Load(m.ID)
+	return !deleted
+}
+
+// forgetDeleted removes a machine's link if err reports that the machine has already been deleted.
+func forgetDeleted(ctx context.Context, p *operator.Plane, err error) error {
+	var gone *planeclient.DeletedError
+	if !errors.As(err, &gone) {
+		return nil
+	}
+	return p.ForgetMachines(ctx, gone.Deleted.Machine)
+}
+
+// unlinkDeleted removes the local SSH links of deleted machines in one write, even if ctx is canceled. Links
+// that remain because fleet was killed are harmless: the same happens when somebody else deletes a machine.
+func unlinkDeleted(ctx context.Context, p *operator.Plane, machines []fanout.Machine) error {
+	if len(machines) == 0 {
+		return nil
+	}
+	ids := make([]string, len(machines))
+	for i, m := range machines {
+		ids[i] = m.ID
+	}
+	if err := p.ForgetMachines(ctx, ids...); err != nil {
+		return fault.New(fault.Failure, fault.CodeFailure, "cannot remove the links of the deleted machines: %w", err).
+			WithHint("remove each link with a command such as: fleet host unlink %s", ids[0])
+	}
+	return nil
+}
+
+// howToUninstall returns instructions for removing the agent from a deleted machine.
+func howToUninstall(links map[string]operator.Link, id string) string {
+	if link, ok := links[id]; ok {
+		return "run: " + command.Quote(link.UninstallAtHost()...)
+	}
+	return "run fleet uninstall ACCOUNT@HOST, or agentd uninstall on the machine"
+}

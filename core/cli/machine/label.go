@@ -1,0 +1,89 @@
+package machine
+
+import (
+	"context"
+	"strings"
+
+	"fleet.example/fleet/core/client/planeclient"
+	"fleet.example/fleet/core/command"
+	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/text/naming"
+	"fleet.example/fleet/core/workstation/ask"
+	"fleet.example/fleet/core/workstation/fanout"
+)
+
+var labelSpec = fanout.Spec{Does: "label", Trailing: isLabelChange}
+
+func isLabelChange(arg string) bool {
+	return strings.Contains(arg, "=") || arg != "-" && strings.HasSuffix(arg, "-")
+}
+
+func labelCommand() *command.Command {
+	return &command.Command{
+		Name:    "label",
+		Args:    "MACHINE…|SELECTOR K=V… K-…",
+		Summary: "set labels with K=V, or remove them with K-",
+		Help:    "With --all or a selector, omit MACHINE.",
+		Flags:   command.JSONFlags(true).With(labelSpec.Flags()...),
+		Max:     -1,
+		Run:     runLabel,
+	}
+}
+
+func runLabel(ctx context.Context, c *command.Call) error {
+	selection, err := labelSpec.Parse(c)
+	if err != nil {
+		return err
+	}
+	req, err := labelRequest(selection.Rest)
+	if err != nil {
+		return err
+	}
+	client, err := ask.Connect(c)
+	if err != nil {
+		return err
+	}
+	defer client.Close()
+
+	machines, err := selection.Machines(ctx, c, ask.FindAtPlane(client))
+	if err != nil {
+		return err
+	}
+	return selection.Each(ctx, c, machines, func(ctx context.Context, one *fanout.One) (fanout.Outcome, error) {
+		return labelOne(ctx, client, one.ID, req)
+	}, nil)
+}
+
+// labelRequest parses the arguments K=V and K-.
+func labelRequest(args []string) (wire.LabelRequest, error) {
+	req := wire.LabelRequest{Set: map[string]string{}}
+	if len(args) == 0 {
+		return req, fault.Usagef("a label is missing: KEY=VALUE sets a label, KEY- removes it")
+	}
+	for _, a := range args {
+		k, v, set := strings.Cut(a, "=")
+		switch {
+		case set && wire.CheckName(k) == nil && wire.CheckLabelValue(v) == nil:
+			req.Set[k] = v
+		case !set && strings.HasSuffix(a, "-") && wire.CheckName(strings.TrimSuffix(a, "-")) == nil:
+			req.Remove = append(req.Remove, strings.TrimSuffix(a, "-"))
+		default:
+			return req, fault.Usagef("label %q is neither KEY=VALUE nor KEY-", a)
+		}
+	}
+	if err := naming.CheckLabels(req.Set); err != nil {
+		return req, fault.Usagef("%w", err)
+	}
+	return req, nil
+}
+
+func labelOne(ctx context.Context, client *planeclient.Client, id string, req wire.LabelRequest) (fanout.Outcome, error) {
+	m, err := client.Label(ctx, id, req)
+	if err != nil {
+		return fanout.Outcome{}, err
+	}
+	m.Schema = wire.SchemaMachine
+	show := func(c *command.Call) error { return describeMachine(c.Stdout, m) }
+	return fanout.Outcome{Document: m, Words: "labelled", Show: show}, nil
+}

@@ -1,0 +1,191 @@
+package machine
+
+import (
+	"cmp"
+	"context"
+	"slices"
+	"strings"
+
+	"fleet.example/fleet/core/command"
+	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/workstation/ask"
+	"fleet.example/fleet/core/workstation/fanout"
+	"fleet.example/fleet/core/workstation/view"
+)
+
+type lsOptions struct {
+	sortBy    string
+	output    string
+	outputSet bool
+	countBy   string
+	counts    bool
+	watch     bool
+}
+
+func lsCommand() *command.Command {
+	var opts lsOptions
+	return &command.Command{
+		Name:    "ls",
+		Args:    "[MACHINE…]",
+		Summary: "list the machines that the plane knows",
+		Help: `PRESENCE says whether the plane has heard from the machine recently. LIFECYCLE says whether
+its agent runs. READINESS says whether something blocks work.
+
+A stopped agent has a reason: person (fleet stop), signal (a shutdown, a reboot, a logout or kill),
+update, restart, handoff (a restart as another version) or revoked (the plane reported a deletion).
+
+-o wide adds the rounded capacity from the last check, the agent's version, the account and host of
+your link, and the labels. On a narrow terminal, they continue in further tables. --sort puts the machine with the most room first, or with age, the
+one that has been silent for the longest time.
+
+-o also takes columns, such as name,label.env,fact.kernel, and --count-by counts the machines that
+have the same values in them. A fact is what a machine said about itself in its last check; fleet
+show lists them. -o ansible prints an inventory with a group for each label.
+
+MACHINE lists all machines with this ID or name, or else with this prefix. If machines share a name,
+the table adds the start of each ID, which works as MACHINE, and the account of your link.`,
+		Flags: command.JSONFlags(true).With(fanout.SelectFlags()...).With(
+			command.String(&opts.output, "output", "", "`FORMAT`: wide, ansible, or columns separated by commas").Alias("o").SetAnywhere(&opts.outputSet),
+			command.String(&opts.countBy, "count-by", "", "count the machines by their values in `COLUMNS`").SetAnywhere(&opts.counts),
+			command.String(&opts.sortBy, "sort", "name", "sort by `KEY`: "+sortNames),
+			command.Bool(&opts.watch, "watch", "keep the list up to date; with --jsonl, print each change").Alias("w"),
+		),
+		Max: -1,
+		Mux: command.Mux{
+			Begins: command.BeginsWithOutput,
+			Only:   func(c *command.Call) bool { return !opts.watch && !slices.Contains(c.Args, "-") },
+		},
+		Run: func(ctx context.Context, c *command.Call) error { return runLs(ctx, c, opts) },
+	}
+}
+
+func (o lsOptions) wide() bool    { return o.output == "wide" }
+func (o lsOptions) ansible() bool { return o.output == "ansible" }
+
+// columns returns the columns of -o or --count-by, or nil if the command line chooses none.
+func (o lsOptions) columns() ([]column, error) {
+	switch {
+	case o.counts:
+		return parseColumns("--count-by", o.countBy)
+	case !o.outputSet || o.wide() || o.ansible():
+		return nil, nil
+	case o.output == "json" || o.output == "yaml" || o.output == "":
+		return nil, fault.Usagef("-o must be wide, ansible or a list of columns, not %q", o.output).WithHint("--json and --jsonl print JSON")
+	}
+	return parseColumns("-o", o.output)
+}
+
+func (o lsOptions) check(c *command.Call) error {
+	_, knownKey := sortKeys[o.sortBy]
+	switch {
+	case o.watch && c.JSON:
+		return fault.Usagef("--watch does not end, so it cannot print one JSON document").WithHint("use --jsonl")
+	case !knownKey:
+		return fault.Usagef("--sort must be %s, not %q", sortNames, o.sortBy)
+	case o.outputSet && c.WantsJSON():
+		return fault.Usagef("-o prints text, so it does not work with --json or --jsonl")
+	case o.counts && (o.outputSet || o.watch || o.sortBy != "name"):
+		return fault.Usagef("--count-by does not work with -o, --sort or --watch")
+	case o.ansible() && (o.watch || o.sortBy != "name"):
+		return fault.Usagef("-o ansible does not work with --sort or --watch")
+	}
+	return nil
+}
+
+func runLs(ctx context.Context, c *command.Call, opts lsOptions) error {
+	filter, words, err := listFilter(c)
+	if err != nil {
+		return err
+	}
+	if err := opts.check(c); err != nil {
+		return err
+	}
+	layout, err := newListLayout(c, opts)
+	if err != nil {
+		return err
+	}
+	plane, client, err := ask.ConnectPlane(c)
+	if err != nil {
+		return err
+	}
+	defer client.Close()
+
+	var source machineSource = filteredMachines{client: client, filter: filter}
+	if !words.OnlyPatterns() {
+		source = &namedMachines{client: client, words: words, except: filter.Except}
+	}
+	switch {
+	case opts.counts:
+		return printCounts(ctx, c, layout.columns, source)
+	case opts.ansible():
+		return printInventory(ctx, c, source)
+	case opts.watch:
+		return watchMachines(ctx, c, layout, source.all)
+	}
+	names := fanout.NewNameCheck(plane)
+	defer names.Report(ctx, c)
+	listed := &checkedMachines{machineSource: source, names: names}
+	if err := printMachines(ctx, c, layout, listed); err != nil {
+		return err
+	}
+	fanout.NoteSelector(ctx, c, client, filter, listed.count)
+	return nil
+}
+
+// listFilter validates the arguments of fleet ls, and builds a filter from the flags and the patterns.
+func listFilter(c *command.Call) (wire.MachineFilter, fanout.Words, error) {
+	f, filterErr := fanout.Filter(c)
+	words, wordsErr := fanout.ParseWords(c.Args)
+	switch {
+	case filterErr != nil || wordsErr != nil:
+		return f, words, cmp.Or(filterErr, wordsErr)
+	case !words.OnlyPatterns() && f != (wire.MachineFilter{Except: f.Except}):
+		return f, words, fault.Usagef("use MACHINE arguments or a selector, not both")
+	}
+	f.Names = strings.Join(words.Patterns, " ")
+	err := words.ReadInput(c)
+	return f, words, err
+}
+
+// printMachines prints a machine list page by page, as the pages arrive. The plane sorts by name. For any other order,
+// the machines first pass through a listSorter.
+func printMachines(ctx context.Context, c *command.Call, layout listLayout, source machineSource) error {
+	out := view.NewLongList(c, layout.sortedGrid)
+	sorter := &listSorter{key: layout.key, dir: c.Getenv("TMPDIR")}
+	defer sorter.close()
+	add := out.Add
+	if layout.key != nil {
+		add = func(m *wire.Machine, _ int) error { return sorter.add(m) }
+	}
+
+	addPage := func(page wire.Machines, memory int) error {
+		if out.Head == nil {
+			noteRefused(c, page)
+			out.Head = wire.Machines{Schema: wire.SchemaMachines, PlaneTime: page.PlaneTime, GateRefused: page.GateRefused, Machines: []wire.Machine{}}
+		}
+		for i := range page.Machines {
+			m := &page.Machines[i]
+			if c.JSONLines {
+				m.Schema = wire.SchemaMachine
+			}
+			if err := add(m, memory/len(page.Machines)); err != nil {
+				return err
+			}
+		}
+		return nil
+	}
+	err := source.eachPage(ctx, addPage)
+	if err == nil {
+		err = sorter.each(out.Add)
+	}
+	return out.End(err, "no machines")
+}
+
+// noteRefused reports how many requests the plane has refused because their gate token was wrong. This
+// explains why some running machines may be listed as absent.
+func noteRefused(c *command.Call, list wire.Machines) {
+	if g := list.GateRefused; g != nil {
+		c.Notef("%[1]s refused because of a wrong gate token (counted since %[2]s); machines with a wrong token are listed as absent", view.Count(int(g.Requests), "request was", "requests were"), g.Since)
+	}
+}

@@ -1,0 +1,88 @@
+package machine
+
+import (
+	"cmp"
+	"maps"
+	"slices"
+	"strings"
+
+	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/workstation/view"
+)
+
+// column is a column that a person chose with -o or --count-by.
+type column struct {
+	name  string
+	value func(*wire.Machine) string // returns "" if the machine has no value
+}
+
+// plainColumns holds every column except label.KEY and fact.KEY.
+var plainColumns = map[string]func(*wire.Machine) string{
+	"name":      func(m *wire.Machine) string { return view.MachineName(m.Name, m.ID) },
+	"id":        func(m *wire.Machine) string { return m.ID },
+	"presence":  func(m *wire.Machine) string { return m.Presence },
+	"age":       func(m *wire.Machine) string { return view.Age(m.LastCheckAgeS) },
+	"lifecycle": func(m *wire.Machine) string { return m.Lifecycle.State },
+	"readiness": func(m *wire.Machine) string { return m.Readiness.State },
+	"owner":     func(m *wire.Machine) string { return m.Owner },
+	"version":   func(m *wire.Machine) string { return m.Agent.Version },
+	"os":        func(m *wire.Machine) string { return m.Agent.OS },
+	"arch":      func(m *wire.Machine) string { return m.Agent.Arch },
+	"labels":    func(m *wire.Machine) string { return view.Pairs(m.Labels) },
+	"facts":     func(m *wire.Machine) string { return view.Pairs(m.Facts) },
+}
+
+// parseColumns reads the value of a flag: the names of columns, separated by commas.
+func parseColumns(flag, names string) ([]column, error) {
+	var columns []column
+	for name := range strings.SplitSeq(names, ",") {
+		value := columnValue(name)
+		if value == nil {
+			known := strings.Join(slices.Sorted(maps.Keys(plainColumns)), ", ")
+			return nil, fault.Usagef("%s: there is no column %q", flag, name).WithHint("the columns are %s, label.KEY and fact.KEY", known)
+		}
+		columns = append(columns, column{name: name, value: value})
+	}
+	return columns, nil
+}
+
+// columnValue returns the function that computes a column, or nil if there is no such column.
+func columnValue(name string) func(*wire.Machine) string {
+	kind, key, _ := strings.Cut(name, ".")
+	switch {
+	case wire.CheckName(key) != nil:
+		return plainColumns[name]
+	case kind == "label":
+		return func(m *wire.Machine) string { return m.Labels[key] }
+	case kind == "fact":
+		return func(m *wire.Machine) string { return m.Facts[key] }
+	}
+	return nil
+}
+
+func (c column) head() string { return strings.ToUpper(c.name) }
+
+// cellText makes the value of a column ready for a table.
+func cellText(value string) string { return cmp.Or(view.Clean(value), "-") }
+
+// columnTexts returns what a table shows about m in each column.
+func columnTexts(columns []column, m *wire.Machine) []string {
+	texts := make([]string, len(columns))
+	for i, c := range columns {
+		texts[i] = cellText(c.value(m))
+	}
+	return texts
+}
+
+// columnGrid returns a table of the chosen columns. No value is shortened.
+func columnGrid(columns []column, machines []wire.Machine) *view.Grid {
+	g := &view.Grid{}
+	for _, c := range columns {
+		g.Head = append(g.Head, c.head())
+	}
+	for i := range machines {
+		g.Add(view.Words(columnTexts(columns, &machines[i])...)...)
+	}
+	return g
+}

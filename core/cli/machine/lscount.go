@@ -1,0 +1,96 @@
+package machine
+
+import (
+	"cmp"
+	"context"
+	"maps"
+	"slices"
+	"strconv"
+	"strings"
+
+	"fleet.example/fleet/core/command"
+	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/workstation/view"
+)
+
+// maxGroupBytes limits the memory for the groups of --count-by.
+const maxGroupBytes = 256 << 20
+
+// machineCounter counts the machines that have the same values in some columns.
+type machineCounter struct {
+	columns []column
+	groups  map[string]*wire.Count // by the quoted values
+	memory  int                    // approximate size of the groups, in bytes
+}
+
+// printCounts prints the result of --count-by.
+func printCounts(ctx context.Context, c *command.Call, columns []column, source machineSource) error {
+	counter := &machineCounter{columns: columns, groups: map[string]*wire.Count{}}
+	if err := eachListed(ctx, source, counter.add); err != nil {
+		return err
+	}
+	counts := counter.result()
+	switch {
+	case c.WantsJSON():
+		return c.Print(counts)
+	case len(counts.Counts) == 0:
+		c.Notef("no machines")
+		return nil
+	}
+	return countGrid(columns, counts.Counts).Write(view.ScreenOf(c))
+}
+
+func (mc *machineCounter) add(m *wire.Machine) error {
+	values := map[string]string{}
+	var key []byte
+	for _, c := range mc.columns {
+		value := c.value(m)
+		key = strconv.AppendQuote(key, value)
+		if value != "" {
+			values[c.name] = strings.Clone(value) // the copy does not keep the whole JSON row in memory
+		}
+	}
+	group := mc.groups[string(key)]
+	if group == nil {
+		group = &wire.Count{Values: values}
+		mc.groups[string(key)] = group
+		mc.memory += 400 + 2*len(key)
+	}
+	group.Machines++
+	if m.Presence == wire.Present {
+		group.Present++
+	}
+	if mc.memory > maxGroupBytes {
+		return fault.New(fault.Failure, wire.CodeTooLarge, "the machines have too many different values to count").
+			WithHint("select fewer machines, or list the values with -o")
+	}
+	return nil
+}
+
+// result returns the groups. The largest comes first, and groups of one size are sorted by their values.
+func (mc *machineCounter) result() wire.Counts {
+	doc := wire.Counts{Schema: wire.SchemaCounts, Counts: []wire.Count{}}
+	for _, c := range mc.columns {
+		doc.By = append(doc.By, c.name)
+	}
+	for _, key := range slices.Sorted(maps.Keys(mc.groups)) {
+		doc.Counts = append(doc.Counts, *mc.groups[key])
+	}
+	slices.SortStableFunc(doc.Counts, func(a, b wire.Count) int { return cmp.Compare(b.Machines, a.Machines) })
+	return doc
+}
+
+func countGrid(columns []column, counts []wire.Count) *view.Grid {
+	g := columnGrid(columns, nil)
+	g.Head = append(g.Head, "MACHINES", "PRESENT")
+	for _, group := range counts {
+		var texts []string
+		for _, c := range columns {
+			texts = append(texts, cellText(group.Values[c.name]))
+		}
+		texts = append(texts, strconv.Itoa(group.Machines), strconv.Itoa(group.Present))
+		g.Add(view.Words(texts...)...)
+	}
+	return g
+}

@@ -1,0 +1,151 @@
+package machine
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+	"strconv"
+	"sync"
+
+	"fleet.example/fleet/core/command"
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/text/nameset"
+	"fleet.example/fleet/core/text/printable"
+	"fleet.example/fleet/core/workstation/operator"
+	"fleet.example/fleet/core/workstation/view"
+)
+
+// listLayout holds the sort order and the columns of fleet ls.
+type listLayout struct {
+	key     sortKey // if nil, machines are sorted by name
+	wide    bool
+	columns []column                                 // if nil, the table has its usual columns
+	links   func() (map[string]operator.Link, error) // returns the links, keyed by machine ID; loads them once
+}
+
+func newListLayout(c *command.Call, opts lsOptions) (listLayout, error) {
+	columns, err := opts.columns()
+	if err != nil {
+		return listLayout{}, err
+	}
+	layout := listLayout{key: sortKeys[opts.sortBy], wide: opts.wide(), columns: columns}
+	layout.links = sync.OnceValues(func() (map[string]operator.Link, error) { return linksByMachine(c) })
+	if !layout.wide {
+		return layout, nil
+	}
+	_, err = layout.links()
+	return layout, err
+}
+
+func linksByMachine(c *command.Call) (map[string]operator.Link, error) {
+	p, err := operator.CurrentPlane(c)
+	if err != nil {
+		return nil, err
+	}
+	links, err := p.Links()
+	by := make(map[string]operator.Link, len(links))
+	for _, l := range links {
+		by[l.Machine] = l
+	}
+	return by, err
+}
+
+// link returns a machine's link, or a zero Link if the machine has none.
+func (l listLayout) link(id string) operator.Link {
+	links, _ := l.links() // an error matters only for -o wide, where newListLayout has already reported it
+	return links[id]
+}
+
+// sort orders the machines according to --sort, breaking ties by name.
+func (l listLayout) sort(machines []wire.Machine) {
+	sortByName(machines)
+	if l.key == nil {
+		return
+	}
+	slices.SortStableFunc(machines, func(a, b wire.Machine) int { return cmp.Compare(l.key(&b), l.key(&a)) })
+}
+
+func sortByName(machines []wire.Machine) {
+	slices.SortFunc(machines, func(a, b wire.Machine) int { return cmp.Or(nameset.Compare(a.Name, b.Name), cmp.Compare(a.ID, b.ID)) })
+}
+
+// sortedGrid is grid for a part of a list that is in the plane's order, which has web-10 before web-2.
+func (l listLayout) sortedGrid(machines []wire.Machine) *view.Grid {
+	if l.key == nil {
+		sortByName(machines)
+	}
+	return l.grid(machines)
+}
+
+func (l listLayout) grid(machines []wire.Machine) *view.Grid {
+	if l.columns != nil {
+		return columnGrid(l.columns, machines)
+	}
+	g := machineGrid(machines)
+	extend := func(values func(wire.Machine) []string, head ...string) {
+		g.Head = append(g.Head, head...)
+		for i, m := range machines {
+			for _, text := range values(m) {
+				g.Rows[i] = append(g.Rows[i], view.Cell{Text: view.Clean(text)})
+			}
+		}
+	}
+	if l.wide {
+		g.Flex = nil
+		g.Continues = true
+		extend(l.wideColumns, "CPUS", "LOAD", "FREE-MEMORY", "FREE-DISK", "SESSIONS", "ORDERS", "VERSION", "ACCOUNT", "HOST", "LABELS")
+	}
+	if shareName(machines) {
+		extend(func(m wire.Machine) []string { return []string{m.ID[:min(len(m.ID), shortID)]} }, "ID")
+		if !l.wide {
+			extend(func(m wire.Machine) []string { return []string{cmp.Or(l.link(m.ID).Account, "-")} }, "ACCOUNT")
+		}
+	}
+	return g
+}
+
+// machineGrid returns the columns that every table of machines has.
+func machineGrid(machines []wire.Machine) *view.Grid {
+	g := &view.Grid{Head: []string{"NAME", "PRESENCE", "AGE", "LIFECYCLE", "READINESS", "OWNER"}, Flex: []int{0, 4, 5}}
+	for _, m := range machines {
+		g.Add(
+			view.Cell{Text: view.MachineName(m.Name, m.ID)},
+			view.Cell{Text: m.Presence, Shade: view.ShadeOf(m.Presence)},
+			view.Cell{Text: view.Age(m.LastCheckAgeS)},
+			view.Cell{Text: cmp.Or(view.AdmissionWords(m.Admission), view.LifecycleWords(m.Lifecycle)), Shade: view.ShadeOf(m.Lifecycle.State)},
+			view.Cell{Text: view.ReadinessWords(m.Readiness), Shade: view.ShadeOf(m.Readiness.State)},
+			view.Cell{Text: m.Owner},
+		)
+	}
+	return g
+}
+
+// shortID is the length of an abbreviated machine ID in a table. Such a prefix contains 40 random bits.
+const shortID = 10
+
+// shareName reports whether any two machines have the same name, which is common for machines on the same host.
+func shareName(machines []wire.Machine) bool {
+	seen := make(map[string]bool, len(machines))
+	for i := range machines {
+		name := machines[i].Name
+		if seen[name] {
+			return true
+		}
+		seen[name] = name != ""
+	}
+	return false
+}
+
+// wideColumns returns the values that -o wide adds. An unknown value is "-".
+func (l listLayout) wideColumns(m wire.Machine) []string {
+	out := make([]string, 6)
+	if c := m.Capacity; c != nil {
+		out = []string{strconv.Itoa(c.CPUs), fmt.Sprintf("%.1f", c.Load), printable.Size(c.MemoryBytes), printable.Size(c.DiskBytes), strconv.Itoa(c.Sessions), strconv.Itoa(c.Orders)}
+	}
+	link := l.link(m.ID)
+	out = append(out, m.Agent.Version, link.Account, link.Host, view.Pairs(m.Labels))
+	for i := range out {
+		out[i] = cmp.Or(out[i], "-")
+	}
+	return out
+}

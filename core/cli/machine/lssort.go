@@ -1,0 +1,132 @@
+package machine
+
+import (
+	"bytes"
+	"cmp"
+	"fmt"
+	"math"
+	"os"
+	"slices"
+
+	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/text/printable"
+	"fleet.example/fleet/core/text/quickjson"
+)
+
+// sortKey computes the number by which a machine is sorted. The highest number comes first.
+type sortKey func(*wire.Machine) float64
+
+const sortNames = "name, age, free-memory, free-disk, cpus or load"
+
+// sortKeys maps each --sort value to a function that computes a machine's sort key.
+var sortKeys = map[string]sortKey{
+	"name":        nil,
+	"age":         byAge,
+	"free-memory": byCapacity(func(c *wire.Capacity) float64 { return float64(c.MemoryBytes) }),
+	"free-disk":   byCapacity(func(c *wire.Capacity) float64 { return float64(c.DiskBytes) }),
+	"cpus":        byCapacity(func(c *wire.Capacity) float64 { return float64(c.CPUs) }),
+	"load":        byCapacity(func(c *wire.Capacity) float64 { return -c.Load / float64(max(1, c.CPUs)) }),
+}
+
+// byAge puts the oldest check first. It uses the time of the check rather than its age, because each page of a long
+// list computes the ages at a different moment. A machine that has never checked comes last.
+func byAge(m *wire.Machine) float64 {
+	if m.LastCheck == nil {
+		return math.Inf(-1)
+	}
+	return -float64(m.LastCheck.UnixMilli())
+}
+
+// byCapacity puts the machine with the most room first. A machine with unknown capacity comes last.
+func byCapacity(room func(*wire.Capacity) float64) sortKey {
+	return func(m *wire.Machine) float64 {
+		if m.Capacity == nil {
+			return math.Inf(-1)
+		}
+		return room(m.Capacity)
+	}
+}
+
+// Size limits for the JSON rows that a listSorter holds, in bytes.
+const (
+	sortInMemory = 4 << 20
+	sortInFile   = 8 << 30
+)
+
+// listSorter sorts machines by a number, such as their free memory. The plane cannot paginate in this order,
+// because the numbers change between requests. A long list spills to an unlinked temporary file, and only 24
+// bytes per row stay in memory.
+type listSorter struct {
+	key     sortKey
+	dir     string // directory for the temporary file; "" means the system default
+	rows    []sortedRow
+	file    *os.File     // nil as long as all rows fit in memory
+	written int64        // the size of the file
+	rest    bytes.Buffer // the rows that have not been written to the file yet
+}
+
+type sortedRow struct {
+	key        float64
+	start, end int64
+}
+
+func (s *listSorter) add(m *wire.Machine) error {
+	start := s.written + int64(s.rest.Len())
+	if start > sortInFile {
+		return fault.New(fault.Failure, wire.CodeTooLarge, "the list is too long to sort (limit %s)", printable.Size(sortInFile)).
+			WithHint("select fewer machines, for example with --selector")
+	}
+	b := m.AppendJSON(s.rest.AvailableBuffer())
+	s.rows = append(s.rows, sortedRow{s.key(m), start, start + int64(len(b))})
+	s.rest.Write(b)
+	if s.rest.Len() < sortInMemory {
+		return nil
+	}
+	if err := s.spill(); err != nil {
+		return fault.New(fault.Failure, fault.CodeFailure, "cannot sort the list: %w", err).WithHint("set TMPDIR to a directory with free space, or select fewer machines")
+	}
+	return nil
+}
+
+func (s *listSorter) spill() (err error) {
+	if s.file == nil {
+		s.file, err = os.CreateTemp(s.dir, "fleet-sort-") // CreateTemp uses mode 0600
+		if err != nil {
+			return err
+		}
+		if err := os.Remove(s.file.Name()); err != nil {
+			return err
+		}
+	}
+	n, err := s.rest.WriteTo(s.file)
+	s.written += n
+	return err
+}
+
+// each calls f for every machine, starting with the highest key. Ties keep their original order.
+func (s *listSorter) each(f func(m *wire.Machine, size int) error) error {
+	slices.SortFunc(s.rows, func(a, b sortedRow) int { return cmp.Or(cmp.Compare(b.key, a.key), cmp.Compare(a.start, b.start)) })
+	var m wire.Machine
+	for _, row := range s.rows {
+		b := make([]byte, row.end-row.start)
+		if row.start >= s.written {
+			copy(b, s.rest.Bytes()[row.start-s.written:])
+		} else if _, err := s.file.ReadAt(b, row.start); err != nil {
+			return fmt.Errorf("cannot sort the list: %w", err)
+		}
+		if err := quickjson.Decode(b, &m); err != nil {
+			return err
+		}
+		if err := f(&m, len(b)); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+func (s *listSorter) close() {
+	if s.file != nil {
+		s.file.Close()
+	}
+}

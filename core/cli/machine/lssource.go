@@ -1,0 +1,123 @@
+package machine
+
+import (
+	"cmp"
+	"context"
+	"slices"
+	"strings"
+
+	"fleet.example/fleet/core/client/planeclient"
+	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/workstation/fanout"
+)
+
+// machineSource fetches the machines that fleet ls lists.
+type machineSource interface {
+	all(ctx context.Context) (wire.Machines, error)
+	// eachPage calls f for each part of the list. "memory" is the approximate size of that part in bytes.
+	eachPage(ctx context.Context, f func(page wire.Machines, memory int) error) error
+}
+
+// filteredMachines fetches the machines that match the selector flags.
+type filteredMachines struct {
+	client *planeclient.Client
+	filter wire.MachineFilter
+}
+
+func (s filteredMachines) all(ctx context.Context) (wire.Machines, error) {
+	return s.client.Machines(ctx, s.filter)
+}
+
+func (s filteredMachines) eachPage(ctx context.Context, f func(wire.Machines, int) error) error {
+	return s.client.EachPage(ctx, s.filter, f)
+}
+
+// namedMachines fetches the machines that are named as arguments.
+type namedMachines struct {
+	client   *planeclient.Client
+	words    fanout.Words
+	except   string // as in wire.MachineFilter
+	watching bool   // set after the first successful fetch; from then on, a missing machine is not an error
+}
+
+func (n *namedMachines) all(ctx context.Context) (list wire.Machines, err error) {
+	if exact := slices.Concat(n.words.Exact, n.words.Patterns); len(exact) > 0 || len(n.words.Typed) == 0 {
+		if list, err = n.exactly(ctx, exact); err != nil {
+			return list, err
+		}
+	}
+	// Resolve all arguments but the first in one batch. The first needs its own request, because the response to a
+	// batch lacks the PlaneTime and GateRefused fields. If the batch fails, each argument gets its own request.
+	names := n.words.Typed
+	unique, _ := n.client.Resolve(ctx, names[min(1, len(names)):])
+	for i, name := range names {
+		if m, ok := unique[name]; ok && i > 0 {
+			list.Machines = append(list.Machines, m)
+			continue
+		}
+		found, err := n.client.Machines(ctx, wire.MachineFilter{Match: name})
+		switch {
+		case err == nil && len(found.Machines) == 0:
+			err = fanout.NoMachine(name, found.Similar)
+		case found.More > 0:
+			err = fault.New(fault.Usage, "ambiguous", "%q matches %d machines (limit %d per argument)", name, len(found.Machines)+found.More, len(found.Machines)).
+				WithHint("use a longer prefix, or a selector")
+		}
+		if err != nil && (!n.watching || fault.Of(err).Exit != fault.NotFound) {
+			return list, err
+		}
+		list.PlaneTime = found.PlaneTime
+		list.GateRefused = found.GateRefused
+		list.Machines = append(list.Machines, found.Machines...)
+	}
+	n.watching = true
+	except := planeclient.NewNameSet(strings.Fields(n.except))
+	list.Machines = slices.DeleteFunc(list.Machines, func(m wire.Machine) bool { return except.Has(m.Name, m.ID) })
+	planeclient.SortMachines(list.Machines)
+	list.Machines = slices.CompactFunc(list.Machines, func(a, b wire.Machine) bool { return a.ID == b.ID })
+	return list, nil
+}
+
+// exactly returns the machines of a set. Like a pattern, a range lists the machines that exist.
+func (n *namedMachines) exactly(ctx context.Context, words []string) (wire.Machines, error) {
+	const nobody = "/" // an empty list must not select every machine
+	return n.client.Machines(ctx, wire.MachineFilter{Names: cmp.Or(strings.Join(words, " "), nobody)})
+}
+
+func (n *namedMachines) eachPage(ctx context.Context, f func(wire.Machines, int) error) error {
+	list, err := n.all(ctx)
+	if err != nil {
+		return err
+	}
+	return f(list, 0) // the whole list is in memory already
+}
+
+// checkedMachines shows each page of a source to a NameCheck.
+type checkedMachines struct {
+	machineSource
+	names *fanout.NameCheck
+	count int
+}
+
+func (s *checkedMachines) eachPage(ctx context.Context, f func(wire.Machines, int) error) error {
+	return s.machineSource.eachPage(ctx, func(page wire.Machines, more int) error {
+		for i := range page.Machines {
+			s.names.See(&page.Machines[i])
+		}
+		s.count += len(page.Machines)
+		return f(page, more)
+	})
+}
+
+// eachListed calls f for each machine of the source.
+func eachListed(ctx context.Context, source machineSource, f func(*wire.Machine) error) error {
+	return source.eachPage(ctx, func(page wire.Machines, _ int) error {
+		for i := range page.Machines {
+			if err := f(&page.Machines[i]); err != nil {
+				return err
+			}
+		}
+		return nil
+	})
+}

@@ -1,0 +1,255 @@
+package machine
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"fleet.example/fleet/core/client/planeclient"
+	"fleet.example/fleet/core/command"
+	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/workstation/ask"
+	"fleet.example/fleet/core/workstation/operator"
+	"fleet.example/fleet/core/workstation/team"
+	"fleet.example/fleet/core/workstation/view"
+)
+
+type overviewOptions struct {
+	greet bool // fleet was started without arguments
+}
+
+func overviewCommand() *command.Command {
+	var opts overviewOptions
+	return &command.Command{
+		Name:    "overview",
+		Summary: "show what needs attention now",
+		Help: `fleet counts the machines that are silent, blocked, suspected to be clones or have never
+checked, the machines whose orders are stuck, the orders that failed within a day, and the
+machines that a rotation waits for. A silent machine is absent although its agent did not say
+that it stops. Orders are stuck if the machine is present, and one has waited 15 minutes for a
+blocker or for another order, or has processes that the agent cannot end. In a team, fleet also names
+the machines that may still accept a key that the team has removed.
+
+fleet without arguments prints the same. It waits only three seconds for the plane, and its
+exit code is 0 even without a login or a plane.`,
+		Flags: command.JSONFlags(false).With(command.Bool(&opts.greet, "greet", "").Hidden()),
+		Run:   func(ctx context.Context, c *command.Call) error { return runOverview(ctx, c, opts) },
+	}
+}
+
+// OrGreeting turns a bare "fleet" into "fleet overview --greet". It returns other command lines unchanged.
+func OrGreeting(args []string) []string {
+	if len(args) == 1 {
+		return []string{args[0], "overview", "--greet"}
+	}
+	return args
+}
+
+func runOverview(ctx context.Context, c *command.Call, opts overviewOptions) error {
+	if opts.greet {
+		return greet(ctx, c)
+	}
+	return printOverview(ctx, c)
+}
+
+// greetWithin is how long a bare "fleet" command waits for the plane.
+const greetWithin = 3 * time.Second
+
+// greet prints the overview. If that fails, it explains why and suggests what to do next.
+func greet(ctx context.Context, c *command.Call) error {
+	within, cancel := context.WithTimeout(ctx, greetWithin)
+	defer cancel()
+	err := printOverview(within, c)
+	switch {
+	case err == nil:
+	case ctx.Err() != nil:
+		return ctx.Err()
+	case errors.Is(err, operator.ErrNoPlane):
+		c.Stdout.Printf(`fleet manages machines that accept no inbound connections. You are not logged in.
+
+  create a plane:  planed init --data DIR --url URL
+  log in:          fleet login URL --ca-pin PIN --invite-file FILE
+  add a machine:   fleet install HOST
+
+`)
+	default:
+		f := fault.Of(err)
+		if within.Err() != nil {
+			f = fault.New(fault.Unreachable, f.Code, "the plane has not answered within %s", greetWithin).WithHint("to wait longer, run: fleet overview")
+		}
+		command.PrintError(c.Stdout.Raw(), "fleet", f)
+		c.Stdout.Printf("You can still use linked machines without the plane. To list them: fleet host ls\n")
+	}
+	_, err = c.Stdout.Printf("fleet help lists the commands.\n")
+	return err
+}
+
+func printOverview(ctx context.Context, c *command.Call) error {
+	plane, client, err := ask.ConnectPlane(c)
+	if err != nil {
+		return err
+	}
+	defer client.Close()
+
+	doc, err := client.Overview(ctx)
+	if f := fault.Of(err); f != nil && f.Code == wire.CodeNotFound {
+		c.Notef("this plane is too old for a full overview, so orders and rotations are not counted")
+		doc, err = overviewOfList(ctx, client)
+	}
+	if err != nil {
+		return err
+	}
+	former, err := team.ReportedFormerKeys(ctx, c, plane, client)
+	if err != nil {
+		return err
+	}
+	if c.WantsJSON() {
+		return c.Print(overviewDoc{doc, former})
+	}
+	n := doc.Machines
+	c.Stdout.Printf("%s: %s, %d accepting work, %d stopped\n", client.URL(), view.Count(n.All, "machine", "machines"), n.Accepting, n.Stopped)
+	return c.Stdout.Columns(concerns(doc, teamConcerns(plane, former)))
+}
+
+// overviewDoc adds to the plane's overview what only the person's computer knows.
+type overviewDoc struct {
+	wire.Overview
+	FormerKeys []team.FormerKey `json:"former_keys,omitempty"`
+}
+
+// teamConcerns returns at most two table rows.
+func teamConcerns(plane *operator.Plane, former []team.FormerKey) (rows [][]string) {
+	v := plane.Team()
+	if v == nil {
+		return nil
+	}
+	var machines []string
+	for _, f := range former {
+		machines = slices.Concat(machines, f.Still, f.Maybe)
+	}
+	slices.Sort(machines)
+	if machines = slices.Compact(machines); len(machines) > 0 {
+		problem := fmt.Sprintf("%d may accept a removed key: %s", len(machines), strings.Join(machines, ", "))
+		rows = append(rows, []string{"  " + view.Fit(problem, 46), "fleet team status"})
+	}
+	if i := slices.IndexFunc(former, func(f team.FormerKey) bool { return f.Plane != "" }); i >= 0 && rows == nil {
+		rows = append(rows, []string{"  " + view.Fit(view.Clean(former[i].Plane)+" can log in with a removed key", 46), "fleet team status"})
+	}
+	if unsaved, _ := plane.TeamChanges(); len(unsaved) > 0 || len(v.Problems) > 0 {
+		rows = append(rows, []string{"  the team's directory is not up to date", "fleet team status"})
+	}
+	return rows
+}
+
+// overviewOfList computes the overview from the machine list, for older planes that have no overview endpoint.
+func overviewOfList(ctx context.Context, p *planeclient.Client) (wire.Overview, error) {
+	doc := wire.Overview{Schema: wire.SchemaOverview}
+	head, err := p.EachMachine(ctx, wire.MachineFilter{}, func(m wire.Machine, _ int) error {
+		count := func(applies bool, n *int, first *[]wire.MachinePlace) {
+			if !applies {
+				return
+			}
+			*n++
+			if first != nil && *n <= wire.OverviewNames {
+				*first = append(*first, wire.MachinePlace{Name: m.Name, ID: m.ID})
+			}
+		}
+		n := &doc.Machines
+		n.All++
+		count(m.Accepting, &n.Accepting, nil)
+		count(m.Presence == wire.Present, &n.Present, nil)
+		count(m.Presence == wire.Absent, &n.Absent, nil)
+		count(m.Presence == wire.Never, &n.Never, &doc.Never)
+		count(m.Lifecycle.State == wire.LifecycleStopped, &n.Stopped, nil)
+		count(m.Lifecycle.State == wire.LifecycleUnknown, &n.Silent, &doc.Silent)
+		count(m.Readiness.State == wire.Blocked, &n.Blocked, &doc.Blocked)
+		count(m.CloneSuspected, &n.Clones, &doc.Clones)
+		return nil
+	})
+	doc.GateRefused = head.GateRefused
+	return doc, err
+}
+
+// stuckCommand returns the command that shows why orders are stuck.
+func stuckCommand(doc wire.Overview) string {
+	if doc.StuckOrders == 1 && len(doc.Stuck) == 1 {
+		return command.Quote("fleet", "order", "ls", "--machine", view.MachineName(doc.Stuck[0].Name, doc.Stuck[0].ID))
+	}
+	return "fleet order ls --state waiting"
+}
+
+// expiryRow returns the table row for what expires soon. It names a certificate before a token, because every machine
+// depends on it.
+func expiryRow(soon []wire.Expiry) []string {
+	i := slices.IndexFunc(soon, func(e wire.Expiry) bool { return e.Kind != wire.ExpiryToken })
+	first := soon[max(i, 0)]
+	problem := "  " + view.Fit(view.Clean(first.Summary()), 52)
+	if len(soon) > 1 {
+		problem += fmt.Sprintf(" (+%d)", len(soon)-1)
+	}
+	if first.Kind == wire.ExpiryToken {
+		return []string{problem, "fleet token ls"}
+	}
+	return []string{problem, "planed status --data DIR"}
+}
+
+// maxConcerns keeps the overview within ten lines.
+const maxConcerns = 8
+
+// concerns returns at most maxConcerns table rows. Each names a problem and a command for investigating it. The
+// rows about the team come on top.
+func concerns(doc wire.Overview, ofTeam [][]string) (rows [][]string) {
+	add := func(applies bool, problem, next string) {
+		if applies {
+			rows = append(rows, []string{"  " + problem, next})
+		}
+	}
+	machines := func(n int, state string, first []wire.MachinePlace, next string) {
+		var names []string
+		for _, m := range first[:min(len(first), wire.OverviewNames)] {
+			names = append(names, view.MachineName(m.Name, m.ID))
+		}
+		if n > len(names) {
+			names = append(names, "…")
+		}
+		add(n > 0, view.Fit(fmt.Sprintf("%d %s: %s", n, state, strings.Join(names, ", ")), 46), next)
+	}
+	add(doc.CannotWrite, "the plane cannot write to its disk", "planed status --data DIR")
+	if len(doc.Expiring) > 0 {
+		rows = append(rows, expiryRow(doc.Expiring))
+	}
+	machines(doc.Machines.Silent, "silent", doc.Silent, "fleet ls --lifecycle unknown")
+	machines(doc.Machines.Blocked, "blocked", doc.Blocked, "fleet ls --readiness blocked")
+	if len(doc.Clones) > 0 {
+		machines(doc.Machines.Clones, "possibly cloned", doc.Clones, command.Quote("fleet", "show", doc.Clones[0].ID))
+	}
+	leastUrgent := len(rows)
+	machines(doc.Machines.Never, "never checked", doc.Never, "fleet ls --presence never")
+	machines(doc.StuckOrders, "with stuck orders", doc.Stuck, stuckCommand(doc))
+	add(doc.FailedOrders > 0, view.Count(doc.FailedOrders, "order", "orders")+" failed in the last 24 hours", "fleet order ls --failed")
+	for _, kind := range []string{wire.MaterialGate, wire.MaterialURL, wire.MaterialTrust} {
+		if n := doc.Stragglers[kind]; n > 0 {
+			add(true, "a rotation waits for "+view.Count(n, "machine", "machines"), "fleet rotate "+view.RotateVerb(kind)+" --status")
+			break
+		}
+	}
+	if g := doc.GateRefused; g != nil {
+		add(true, view.Count(int(g.Requests), "request", "requests")+" had a wrong gate token", "fleet rotate gate --status")
+	}
+	if excess := len(rows) - maxConcerns; excess > 0 { // only if nearly every row applies
+		rows = slices.Delete(rows, leastUrgent, leastUrgent+excess)
+	}
+	rows = append(ofTeam, rows...)
+	add(doc.Machines.All == 0, "add the first machine", "fleet install HOST")
+	if n := doc.Machines.All - doc.Machines.Accepting - doc.Machines.Stopped; len(rows) == 0 && n > 0 {
+		return [][]string{{fmt.Sprintf("Nothing needs attention. Still starting: %d.", n)}}
+	}
+	if len(rows) == 0 {
+		return [][]string{{"Nothing needs attention."}}
+	}
+	return rows
+}

@@ -1,0 +1,65 @@
+package machine
+
+import (
+	"context"
+
+	"fleet.example/fleet/core/command"
+	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/workstation/ask"
+	"fleet.example/fleet/core/workstation/fanout"
+	"fleet.example/fleet/core/workstation/operator"
+)
+
+type renameOptions struct {
+	machine, name string
+}
+
+func renameCommand() *command.Command {
+	var opts renameOptions
+	return &command.Command{
+		Name:       "rename",
+		Args:       "MACHINE NAME",
+		Summary:    "rename a machine",
+		Help:       "The new name overrides the default name, which is the machine's host name. Names need not be unique. If another machine has the same name, fleet says so, and you must then use the machine ID in commands.",
+		Flags:      command.JSONFlags(false),
+		Min:        2,
+		Max:        2,
+		Positional: []*string{&opts.machine, &opts.name},
+		Run:        func(ctx context.Context, c *command.Call) error { return runRename(ctx, c, opts) },
+	}
+}
+
+func (o renameOptions) check() error {
+	if err := fanout.CheckWord(o.machine); err != nil {
+		return err
+	}
+	if err := wire.CheckName(o.name); err != nil {
+		return fault.Usagef("%q: %s", o.name, err)
+	}
+	return nil
+}
+
+func runRename(ctx context.Context, c *command.Call, opts renameOptions) error {
+	if err := opts.check(); err != nil {
+		return err
+	}
+	plane, client, err := operator.Connect(c)
+	if err != nil {
+		return err
+	}
+	defer client.Close()
+
+	m, err := fanout.Undisputed(ctx, c, client, opts.machine)
+	if err != nil {
+		return err
+	}
+	m, err = ask.Rename(ctx, plane, client, m.ID, opts.name)
+	if err != nil {
+		return err
+	}
+	for _, other := range ask.Namesakes(ctx, client, ask.KnownLinks(plane), m.ID, m.Name) {
+		c.Notef("fleet: %s", other.Advice())
+	}
+	return printMachine(c, m)
+}

@@ -1,0 +1,175 @@
+package machine
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+	"time"
+
+	"fleet.example/fleet/core/client/planeclient"
+	"fleet.example/fleet/core/command"
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/text/printable"
+	"fleet.example/fleet/core/workstation/ask"
+	"fleet.example/fleet/core/workstation/fanout"
+	"fleet.example/fleet/core/workstation/view"
+)
+
+type showOptions struct {
+	machine string
+}
+
+func showCommand() *command.Command {
+	var opts showOptions
+	return &command.Command{
+		Name:       "show",
+		Args:       "MACHINE",
+		Summary:    "show what the plane knows about a machine",
+		Help:       "For the ID of a deleted machine, fleet shows who deleted it and when, and when its credential was last used. The exit code is then 5.",
+		Flags:      command.JSONFlags(false),
+		Min:        1,
+		Max:        1,
+		Positional: []*string{&opts.machine},
+		Mux:        command.Mux{Begins: command.BeginsWithOutput},
+		Run:        func(ctx context.Context, c *command.Call) error { return runShow(ctx, c, opts) },
+	}
+}
+
+func runShow(ctx context.Context, c *command.Call, opts showOptions) error {
+	if err := fanout.CheckWord(opts.machine); err != nil {
+		return err
+	}
+	client, err := ask.Connect(c)
+	if err != nil {
+		return err
+	}
+	defer client.Close()
+
+	m, err := fanout.Undisputed(ctx, c, client, opts.machine)
+	var gone *planeclient.DeletedError
+	if errors.As(err, &gone) && c.WantsJSON() {
+		doc := wire.DeletedMachine{Schema: wire.SchemaDeleted, State: wire.CodeDeleted, Deleted: gone.Deleted}
+		if err := c.Print(doc); err != nil {
+			return err
+		}
+	}
+	if err != nil {
+		return err
+	}
+	return printMachine(c, m)
+}
+
+// printMachine prints a machine's record as JSON or as text.
+func printMachine(c *command.Call, m wire.Machine) error {
+	if c.WantsJSON() {
+		m.Schema = wire.SchemaMachine
+		return c.Print(m)
+	}
+	return describeMachine(c.Stdout, m)
+}
+
+func describeMachine(out *command.Text, m wire.Machine) error {
+	w, flush := out.Buffered()
+	row := func(k, format string, args ...any) { w.Printf("%-12s %s\n", k+":", fmt.Sprintf(format, args...)) }
+	row("id", "%s", m.ID)
+	if m.Name != "" {
+		row("name", "%s", m.Name)
+	}
+	row("owner", "%s", m.Owner)
+	if len(m.Labels) > 0 {
+		row("labels", "%s", view.Pairs(m.Labels))
+	}
+	if m.LastCheckAgeS == nil {
+		row("presence", "%s", m.Presence)
+	} else {
+		row("presence", "%s (last check %s ago, interval %gs)", m.Presence, view.Age(m.LastCheckAgeS), m.IntervalS)
+	}
+	life := m.Lifecycle.State
+	if m.Lifecycle.Said != nil && *m.Lifecycle.Said != life {
+		life += ", last reported " + *m.Lifecycle.Said
+	}
+	if m.Lifecycle.Reason != nil {
+		life += " (" + *m.Lifecycle.Reason + ")"
+	}
+	row("lifecycle", "%s", life)
+	if a := m.Admission; a != nil {
+		row("admission", "%s, valid until %s", view.AdmissionWords(a), a.ExpiresAt.Local().Format(time.DateTime))
+	}
+	row("readiness", "%s", m.Readiness.State)
+	view.PrintBlockers(w, view.MachineName(m.Name, m.ID), m.Readiness.Blockers)
+	row("accepting", "%t", m.Accepting)
+	if c := m.Capacity; c != nil {
+		row("capacity", "%s, load %.1f, %s of memory and %s of disk free", view.Count(c.CPUs, "processor", "processors"), c.Load, printable.Size(c.MemoryBytes), printable.Size(c.DiskBytes))
+		row("running", "%s, %s", view.Count(c.Sessions, "session", "sessions"), view.Count(c.Orders, "order", "orders"))
+	}
+	heading := "facts:"
+	for _, key := range slices.Sorted(maps.Keys(m.Facts)) {
+		w.Printf("%-12s %s=%s\n", heading, view.Clean(key), view.Clean(m.Facts[key]))
+		heading = ""
+	}
+	cred := fmt.Sprintf("%s, generation %d", m.Credential.Kind, m.Credential.Generation)
+	if at := m.Credential.ExpiresAt; at != nil {
+		cred += ", certificate until " + at.String()
+	}
+	if m.Credential.NextPending {
+		cred += ", next generation pending"
+	}
+	if m.Requests.Rotate != nil {
+		cred += ", asked to rotate"
+		if to := m.Requests.RotateKind; to != nil && *to != m.Credential.Kind {
+			cred += " to " + *to
+		}
+	}
+	if usedOldBearer(m) {
+		cred += "; since the last check, somebody used the machine's old bearer token instead of its certificate"
+	}
+	if view.UsedOldGeneration(m) {
+		cred += "; since the last check, somebody used an older generation of the credential"
+	}
+	row("credential", "%s", cred)
+	if words := agentWords(m.Agent); words != "" {
+		row("agent", "%s", words)
+	}
+	if at := m.Agent.CheckURL; at != "" {
+		row("checks", "sent to %s, according to the machine", at)
+	}
+	if m.Agent.Proxy {
+		row("proxy", "in use; for its address, run: fleet proxy show %s", m.ID)
+	}
+	if n := m.Orders; n.Waiting+n.Running > 0 {
+		row("orders", "%d waiting, %d running", n.Waiting, n.Running)
+	}
+	if at := m.Requests.Logs; at != nil {
+		row("log", "requested at %s, not uploaded yet", at)
+	}
+	if m.CloneSuspected {
+		row("clone", "two machines use this credential, probably from a copied disk. Run fleet rotate.")
+		w.Printf("%-12s %s\n", "", "The first machine to check in keeps the credential. Install the other one again.")
+	}
+	return flush()
+}
+
+// agentWords returns what the machine has reported about its agent, on one line.
+func agentWords(a wire.MachineAgent) string {
+	var parts []string
+	add := func(part string, given ...string) {
+		if strings.Join(given, "") != "" {
+			parts = append(parts, part)
+		}
+	}
+	add(a.Version, a.Version)
+	add(a.OS+"/"+a.Arch, a.OS, a.Arch)
+	add(a.Scope+" scope", a.Scope)
+	add(a.ServiceManager, a.ServiceManager)
+	return strings.Join(parts, ", ")
+}
+
+// usedOldBearer reports whether the machine's old bearer token has been used since its last check, although the machine has
+// switched to a certificate. This means that the machine lost its key, or that somebody else has the token.
+func usedOldBearer(m wire.Machine) bool {
+	at := m.Credential.BarredAt
+	return at != nil && (m.LastCheck == nil || at.After(m.LastCheck.Time))
+}

@@ -1,0 +1,87 @@
+package machine
+
+import (
+	"context"
+
+	"fleet.example/fleet/core/client/planeclient"
+	"fleet.example/fleet/core/command"
+	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/workstation/ask"
+	"fleet.example/fleet/core/workstation/fanout"
+	"fleet.example/fleet/core/workstation/operator"
+	"fleet.example/fleet/core/workstation/view"
+)
+
+type transferOptions struct {
+	to         string
+	keepOrders bool
+}
+
+var transferSpec = fanout.Spec{Does: "transfer"}
+
+func transferCommand() *command.Command {
+	var opts transferOptions
+	return &command.Command{
+		Name:    "transfer",
+		Args:    "MACHINE…|SELECTOR --to PERSON",
+		Summary: "give machines to another person",
+		Help: `The credential, name and labels of a machine stay. Its signers stay too, until the new owner
+replaces them with fleet signers. A member can transfer their own machines, and an owner
+can transfer all machines. The plane cancels orders that wait for a machine, unless you add
+--keep-orders.`,
+		Flags: command.JSONFlags(true).With(
+			command.String(&opts.to, "to", "", "`PERSON` who becomes the owner"),
+			command.Bool(&opts.keepOrders, "keep-orders", "do not cancel the waiting orders of the machines"),
+		).With(transferSpec.Flags()...),
+		Max: -1,
+		Run: func(ctx context.Context, c *command.Call) error { return runTransfer(ctx, c, opts) },
+	}
+}
+
+func (o transferOptions) check(c *command.Call) error {
+	switch {
+	case o.to == "":
+		return fault.Usagef("--to is missing").WithHint("usage: %s", c.Usage)
+	case wire.CheckName(o.to) != nil:
+		return fault.Usagef("--to %q: %s", view.Clean(o.to), wire.ErrName)
+	}
+	return nil
+}
+
+func runTransfer(ctx context.Context, c *command.Call, opts transferOptions) error {
+	selection, err := transferSpec.Parse(c)
+	if err != nil {
+		return err
+	}
+	if err := opts.check(c); err != nil {
+		return err
+	}
+	plane, client, err := ask.ConnectPlane(c)
+	if err != nil {
+		return err
+	}
+	defer client.Close()
+
+	machines, err := selection.Machines(ctx, c, ask.FindAtPlane(client))
+	if err != nil {
+		return err
+	}
+	links := ask.KnownLinks(plane)
+	return selection.Each(ctx, c, machines, func(ctx context.Context, one *fanout.One) (fanout.Outcome, error) {
+		return transferOne(ctx, client, links, one, opts)
+	}, nil)
+}
+
+func transferOne(ctx context.Context, client *planeclient.Client, links []operator.Link, one *fanout.One, opts transferOptions) (fanout.Outcome, error) {
+	m, err := client.Transfer(ctx, one.ID, wire.TransferRequest{To: opts.to, KeepOrders: opts.keepOrders})
+	if err != nil {
+		return fanout.Outcome{}, ask.UnknownPerson(ctx, client, opts.to, err)
+	}
+	for _, other := range ask.Namesakes(ctx, client, links, m.ID, m.Name) {
+		one.Notef("%s", other.Advice())
+	}
+	m.Schema = wire.SchemaMachine
+	result := "belongs to " + view.Clean(m.Owner)
+	return fanout.Outcome{Document: m, Words: result, Show: view.ShowResult(one.ID, one.Name, result)}, nil
+}

@@ -1,0 +1,143 @@
+package machine
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"time"
+
+	"fleet.example/fleet/core/client/planeclient"
+	"fleet.example/fleet/core/command"
+	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/workstation/ask"
+	"fleet.example/fleet/core/workstation/fanout"
+	"fleet.example/fleet/core/workstation/reach"
+	"fleet.example/fleet/core/workstation/view"
+)
+
+type waitOptions struct {
+	state   string
+	timeout time.Duration
+}
+
+var waitSpec = fanout.Spec{Does: "wait for it", ReadsOnly: true, Cheap: true}
+
+func waitCommand() *command.Command {
+	var opts waitOptions
+	return &command.Command{
+		Name:    "wait",
+		Args:    "MACHINE…|SELECTOR",
+		Summary: "wait until a machine reaches a state",
+		Help: `A machine is ready if it is present, its agent runs, and nothing blocks work. Selectors are
+evaluated once, at the start. If --timeout ends first, the exit code is 8.
+
+With --for ready, fleet asks a blocked machine to run its probes again, if you manage that machine.
+After a restart or an update, only the new agent's probes count.`,
+		Flags: command.JSONFlags(true).With(
+			command.String(&opts.state, "for", wire.Present, "`STATE`: present, ready, stopped or absent"),
+			command.Duration(&opts.timeout, "timeout", 0, "give up after `D`; 0 means no limit"),
+		).With(waitSpec.Flags()...),
+		Max: -1,
+		Run: func(ctx context.Context, c *command.Call) error { return runWait(ctx, c, opts) },
+	}
+}
+
+// stateTests maps each value of --for to a function that reports whether a machine is in that state.
+var stateTests = map[string]func(wire.Machine) bool{
+	"present": func(m wire.Machine) bool { return m.Presence == wire.Present },
+	"absent":  func(m wire.Machine) bool { return m.Presence == wire.Absent },
+	"stopped": func(m wire.Machine) bool { return m.Lifecycle.State == wire.LifecycleStopped },
+	"ready": func(m wire.Machine) bool {
+		return m.Presence == wire.Present && m.Lifecycle.State == wire.LifecycleRunning && m.Readiness.State == wire.Ready
+	},
+}
+
+func (o waitOptions) check() error {
+	if stateTests[o.state] == nil {
+		return fault.Usagef("--for must be one of present, ready, stopped, absent, not %q", o.state)
+	}
+	return nil
+}
+
+func runWait(ctx context.Context, c *command.Call, opts waitOptions) error {
+	if err := opts.check(); err != nil {
+		return err
+	}
+	selection, err := waitSpec.Parse(c)
+	if err != nil {
+		return err
+	}
+	client, err := ask.Connect(c)
+	if err != nil {
+		return err
+	}
+	defer client.Close()
+
+	machines, err := selection.Machines(ctx, c, ask.FindAtPlane(client))
+	if err != nil {
+		return err
+	}
+	w := &waiter{
+		opts:       opts,
+		client:     client,
+		fetch:      ask.NewFetcher(client, selection, machines),
+		probeSlots: make(chan struct{}, maxProbeRequests),
+	}
+	return selection.Each(ctx, c, machines, w.waitForOne, nil)
+}
+
+// maxProbeRequests limits the number of concurrent probe requests from fleet wait.
+const maxProbeRequests = 16
+
+// waiter holds the state of a running fleet wait command.
+type waiter struct {
+	opts       waitOptions
+	client     *planeclient.Client
+	fetch      ask.Fetcher
+	probeSlots chan struct{} // semaphore that limits concurrent requests to maxProbeRequests
+}
+
+func (w *waiter) waitForOne(ctx context.Context, one *fanout.One) (fanout.Outcome, error) {
+	probed := false
+	poll := func(ctx context.Context) (wire.Machine, error) {
+		m, err := w.fetch(ctx, one.ID)
+		if err == nil && w.opts.state == wire.Ready && !probed {
+			probed = w.probeIfBlocked(ctx, m)
+		}
+		return m, err
+	}
+	m, err := poll(ctx)
+	if err != nil {
+		return fanout.Outcome{}, err
+	}
+	m, err = ask.Until(ctx, m, stateTests[w.opts.state], w.opts.state, w.opts.timeout, poll)
+	if err != nil {
+		return fanout.Outcome{}, err
+	}
+
+	m.Schema = wire.SchemaMachine
+	states := fmt.Sprintf("%s  %s  %s", m.Presence, m.Lifecycle.State, m.Readiness.State)
+	show := func(c *command.Call) error {
+		_, err := c.Stdout.Printf("%s  %s\n", view.MachineName(m.Name, m.ID), states)
+		return err
+	}
+	return fanout.Outcome{Document: m, Words: states, Show: show}, nil
+}
+
+// probeIfBlocked asks a blocked machine to rerun its probes, and reports whether the request reached the plane. If the
+// plane refuses the request, the error is ignored: fleet wait must work with read-only access, and a blocked machine
+// reruns its probes anyway.
+func (w *waiter) probeIfBlocked(ctx context.Context, m wire.Machine) bool {
+	if m.Readiness.State != wire.Blocked || !slices.Contains(m.Agent.Answers, wire.RequestProbe) {
+		return false
+	}
+	select {
+	case w.probeSlots <- struct{}{}:
+	case <-ctx.Done():
+		return false
+	}
+	_, err := w.client.Ask(ctx, m.ID, wire.RequestProbe)
+	<-w.probeSlots
+	return !reach.Unreachable(err)
+}

@@ -1,0 +1,71 @@
+package machine
+
+import (
+	"context"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"fleet.example/fleet/core/cli/clitest"
+	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/workstation/ask"
+)
+
+func TestWaitAsksAtGrowingIntervals(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		asked, start := 0, time.Now()
+		m := wire.Machine{ID: clitest.IDWeb, Name: "web", Presence: wire.Absent}
+		fetch := func(context.Context) (wire.Machine, error) {
+			asked++
+			switch d := time.Since(start); {
+			case d < time.Minute:
+				return m, nil
+			case d < 2*time.Minute:
+				return m, fault.New(fault.Unreachable, "plane_unreachable", "no plane")
+			}
+			return wire.Machine{ID: clitest.IDWeb, Presence: wire.Present}, nil
+		}
+		got, err := ask.Until(t.Context(), m, stateTests["present"], "present", 0, fetch)
+		if err != nil || got.Presence != wire.Present || asked > 40 {
+			t.Error(got, err, asked)
+		}
+		start = time.Now()
+		_, err = ask.Until(t.Context(), m, stateTests["stopped"], "stopped", 30*time.Second, fetch)
+		if f := fault.Of(err); f == nil || f.Exit != fault.NotYet || time.Since(start) != 30*time.Second {
+			t.Error(err, time.Since(start))
+		}
+		// Simulate an interrupt: end the context with the cause context.Canceled. await must not report this as a
+		// timeout.
+		ctx, cancel := context.WithTimeoutCause(t.Context(), time.Second, context.Canceled)
+		defer cancel()
+		if _, err = ask.Until(ctx, m, stateTests["stopped"], "stopped", time.Hour, fetch); fault.Of(err).Exit == fault.NotYet {
+			t.Error(err)
+		}
+		gone := func(context.Context) (wire.Machine, error) {
+			return m, fault.New(fault.NotFound, wire.CodeDeleted, "deleted")
+		}
+		if _, err = ask.Until(t.Context(), m, stateTests["present"], "present", time.Hour, gone); fault.Of(err).Exit != fault.NotFound {
+			t.Error(err)
+		}
+	})
+}
+
+func TestAbsentMachineIsNotReady(t *testing.T) {
+	m := clitest.Machines()[0]
+	if !stateTests["ready"](m) {
+		t.Error("ready")
+	}
+	for _, change := range []func(*wire.Machine){
+		func(m *wire.Machine) { m.Presence = wire.Absent },
+		func(m *wire.Machine) { m.Lifecycle.State = wire.LifecycleStopped },
+		func(m *wire.Machine) { m.Readiness.State = wire.ReadinessUnknown }, // R15
+		func(m *wire.Machine) { m.Readiness.State = wire.Blocked },
+	} {
+		not := m
+		change(&not)
+		if stateTests["ready"](not) {
+			t.Errorf("%+v", not)
+		}
+	}
+}

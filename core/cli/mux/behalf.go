@@ -1,0 +1,58 @@
+package mux
+
+import (
+	"context"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+
+	"fleet.example/fleet/core/client/planeclient"
+	"fleet.example/fleet/core/command"
+	"fleet.example/fleet/core/ssh/sshconfig"
+	"fleet.example/fleet/core/system/place/workstation"
+	"fleet.example/fleet/core/workstation/mux/quick"
+	"fleet.example/fleet/core/workstation/mux/server"
+	"fleet.example/fleet/core/workstation/reach"
+)
+
+// RunFor runs a command line for a client process, using the mux's connections, and returns the exit code. args, std
+// and p are the client's arguments, streams and SSH environment. If it returns without calling Begin, the client must
+// run the command itself.
+type RunFor func(ctx context.Context, client reach.Behalf, p sshconfig.Person, args []string, std command.IO) int
+
+// commands runs command lines on behalf of the "fleet" launcher, using this process's connections.
+type commands struct {
+	runFor RunFor
+	socket string   // path of the socket on which this process listens
+	own    []string // this process's output-related settings; see processSettings()
+	planes planeclient.Connections
+}
+
+func (r *commands) run(ctx context.Context, c *server.Call) int {
+	self, err := os.Executable()
+	if err != nil || workstation.MuxSocket(c.Getenv, filepath.Dir(r.socket), self) != r.socket || !slices.Equal(processSettings(c.Environ), r.own) {
+		return 0 // the command has not begun, so the client runs it itself and ignores this exit code
+	}
+	std := command.IO{Stdin: c.Input(), Stdout: c.Writer(quick.Stdout), Stderr: c.Writer(quick.Notice), Getenv: c.Getenv, Notify: c.Notify, Dir: c.Dir}
+	return r.runFor(r.planes.With(ctx), c, sshconfig.Person{Environ: c.Environ, Dir: c.Dir}, c.Args, std)
+}
+
+// processSettings returns the process-wide settings that can affect a command's output: the environment variables that
+// libraries read directly, and the modification time of /etc/localtime. The mux runs a command for a client
+// only if these settings are the same for both processes.
+func processSettings(environ []string) (out []string) {
+	for _, kv := range environ {
+		name, _, _ := strings.Cut(kv, "=")
+		switch {
+		case strings.HasPrefix(name, "FLEET_"), strings.HasPrefix(name, "SSL_CERT_"), strings.HasPrefix(name, "LC_"),
+			strings.HasSuffix(strings.ToUpper(name), "_PROXY"), slices.Contains([]string{"USER", "LANG", "TZ", "GODEBUG"}, name):
+			out = append(out, kv)
+		}
+	}
+	if st, err := os.Lstat("/etc/localtime"); err == nil {
+		out = append(out, st.ModTime().String())
+	}
+	slices.Sort(out)
+	return out
+}

@@ -1,0 +1,43 @@
+package mux
+
+import (
+	"context"
+
+	"fleet.example/fleet/core/command"
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/workstation/env"
+	"fleet.example/fleet/core/workstation/mux"
+)
+
+// Command returns fleet mux.
+func Command(b env.Build, runFor RunFor) *command.Command {
+	return &command.Command{
+		Name:    "mux",
+		Summary: "manage shared SSH connections",
+		Help: "A command that connects to a machine from a terminal starts a background process. That process keeps the SSH " +
+			"connection for the next commands, and ends after ten idle minutes. Without a terminal, for example under cron, a " +
+			"command uses that process if it is running, but does not start it. --no-mux turns sharing off for one command. The process also " +
+			"updates machines; see fleet help update.",
+		Sub: []*command.Command{serveCommand(b, runFor), startCommand(), statusCommand(), stopCommand()},
+	}
+}
+
+// askMux sends a request to the process that shares SSH connections. If none is running, askMux returns a status
+// with Running set to false.
+func askMux(ctx context.Context, c *command.Call, op string) (*wire.Mux, error) {
+	none := &wire.Mux{Schema: wire.SchemaMux, Connections: []wire.MuxConnection{}}
+	o, err := mux.OptionsOf(c)
+	if err != nil {
+		return nil, err
+	}
+	s, err := mux.Running(ctx, o)
+	if s == nil || err != nil {
+		return none, err
+	}
+	// Use AskAsIs, because Call would replace a server that runs an older version.
+	a, err := s.AskAsIs(ctx, mux.Hello{Op: op})
+	if err != nil {
+		return nil, err
+	}
+	return a.Mux, nil
+}

@@ -1,0 +1,289 @@
+package mux
+
+import (
+	"context"
+	"crypto/rand"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"path/filepath"
+	"runtime"
+	"runtime/debug"
+	"strings"
+	"sync"
+	"time"
+
+	"golang.org/x/sys/unix"
+
+	"fleet.example/fleet/core/command"
+	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/protocol/order"
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/ssh"
+	"fleet.example/fleet/core/ssh/sshconfig"
+	"fleet.example/fleet/core/system/socket"
+	"fleet.example/fleet/core/text/printable"
+	"fleet.example/fleet/core/workstation/env"
+	"fleet.example/fleet/core/workstation/mux"
+	"fleet.example/fleet/core/workstation/mux/server"
+	"fleet.example/fleet/core/workstation/operator"
+)
+
+// muxIdle is how long an idle shared connection stays open, and how long the process keeps running after
+// the last connection closes.
+const muxIdle = 10 * time.Minute
+
+// muxBallast is how many bytes the mux can allocate between two garbage collections, at least.
+const muxBallast = 12 << 20
+
+// serveCommand returns the hidden command with which other commands start the mux.
+func serveCommand(b env.Build, runFor RunFor) *command.Command {
+	var socket string
+	return &command.Command{
+		Name:    "serve",
+		Summary: "run until standard input ends; with --shared, run until idle for ten minutes",
+		Hidden:  true,
+		Flags:   command.Flags{command.String(&socket, "shared", "", "listen on `SOCKET`, and serve all fleet commands of this user")},
+		Run: func(ctx context.Context, c *command.Call) error {
+			err := runMux(ctx, b, c, socket, runFor)
+			if err != nil {
+				json.NewEncoder(c.Stdout.Raw()).Encode(mux.Ready{Error: fault.Of(err).Msg})
+			}
+			return err
+		},
+	}
+}
+
+// runMux serves on the socket "shared". If that is "", it serves only the parent process.
+func runMux(ctx context.Context, b env.Build, c *command.Call, shared string, runFor RunFor) error {
+	base, err := env.New(b, c)
+	if err != nil {
+		return err
+	}
+	e := &muxEnv{Env: base}
+	defer e.Close()
+	path := shared
+	if path == "" {
+		dir, err := e.Dirs.Runtime()
+		if err != nil {
+			return err
+		}
+		path = filepath.Join(dir, "mux-"+rand.Text()[:12])
+	}
+	// The parent process holds the lock for this path, so any existing socket there must be left over from a
+	// dead server.
+	l, err := socket.ListenPrivate(path)
+	if err != nil {
+		return err
+	}
+	defer l.Close()
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	conf := server.Config{
+		Dial: func(ctx context.Context, route *sshconfig.Chain, note func(string, ...any), output io.Writer) (*ssh.Conn, error) {
+			if shared == "" {
+				output = c.Stderr.Raw() // a private server has only one client, so it can keep writing to that client's stderr
+			}
+			return e.connectRoute(ctx, route, note, output)
+		},
+		Trusted: e.stillTrusted, Outcome: e.recordOutcome, Build: programBuild(b),
+		Matched: func(h mux.Hello, id wire.Identity) { e.recordAddress(h.Plane, h.Machine, id) },
+		Status:  wire.Mux{PID: os.Getpid(), Version: b.Version, Socket: path, Since: wire.TimeOf(time.Now().UTC())},
+	}
+	if shared == "" {
+		// The client's exit closes standard input, which tells this process to exit too.
+		go func() { // this goroutine ends when standard input ends, or when the process ends
+			io.Copy(io.Discard, c.Stdin)
+			cancel()
+		}()
+	} else {
+		l.SetUnlinkOnClose(false) // when this listener closes, the socket at the path may already belong to another server
+		own, err := os.Lstat(path)
+		if err != nil {
+			return err
+		}
+		conf.Upkeep = newAutoUpdater(e).attend
+		conf.Idle, conf.Retire = muxIdle, func() bool { return removeSocket(path, own) }
+		conf.Reachable = func() bool {
+			st, err := os.Lstat(path)
+			return err == nil && os.SameFile(st, own)
+		}
+		defer removeSocket(path, own)
+		if log, err := openPanicLog(e.Dirs); err == nil { // sharing works without a log
+			defer log.Close()
+			conf.PanicLog = log
+			debug.SetCrashOutput(log, debug.CrashOptions{}) // for the panics that end this process
+		}
+	}
+	// x/crypto/ssh allocates memory for each packet, so a small heap would be collected all the time. The ballast
+	// delays each collection by its size, and needs no memory because it is never touched. A higher GOGC would also
+	// multiply the memory of every connection.
+	ballast := make([]byte, muxBallast)
+	defer runtime.KeepAlive(ballast)
+	conf.Run = (&commands{runFor: runFor, socket: path, own: processSettings(os.Environ())}).run
+	if err := json.NewEncoder(c.Stdout.Raw()).Encode(mux.Ready{Socket: path}); err != nil {
+		return err
+	}
+	if shared != "" {
+		if err := letGo(c.Stdout.Raw()); err != nil {
+			return err
+		}
+	}
+	return server.New(conf).Serve(ctx, l)
+}
+
+// maxPanicLog is the size, in bytes, above which a starting mux empties its log.
+const maxPanicLog = 1 << 20
+
+// openPanicLog opens the file for the panics of a shared mux, whose standard error is /dev/null.
+func openPanicLog(dirs operator.Dirs) (*os.File, error) {
+	state, err := dirs.State()
+	if err != nil {
+		return nil, err
+	}
+	path := filepath.Join(state, "mux-panics.log")
+	flags := os.O_WRONLY | os.O_CREATE | os.O_APPEND | unix.O_NOFOLLOW
+	if info, err := os.Lstat(path); err == nil && info.Size() > maxPanicLog {
+		flags |= os.O_TRUNC
+	}
+	return os.OpenFile(path, flags, 0o600)
+}
+
+// letGo closes the pipe to the parent process by redirecting standard output to /dev/null. Simply closing
+// standard output would let the next connection reuse file descriptor 1.
+func letGo(w io.Writer) error {
+	f, ok := w.(*os.File)
+	if !ok {
+		return nil
+	}
+	null, err := os.OpenFile(os.DevNull, os.O_WRONLY, 0)
+	if err != nil {
+		return err
+	}
+	defer null.Close()
+	return unix.Dup2(int(null.Fd()), int(f.Fd()))
+}
+
+// removeSocket deletes the shared socket, unless another process has replaced it. The result is false if the
+// deletion fails, or if another command is starting a new fleet-host at the same path.
+func removeSocket(path string, own os.FileInfo) bool {
+	f, err := os.OpenFile(mux.LockOf(path), os.O_RDWR|os.O_CREATE|unix.O_NOFOLLOW, 0o600)
+	if err != nil {
+		return errors.Is(err, os.ErrNotExist) // if the directory does not exist, there is nothing to delete
+	}
+	defer f.Close()
+	if unix.Flock(int(f.Fd()), unix.LOCK_EX|unix.LOCK_NB) != nil {
+		return false
+	}
+	st, err := os.Lstat(path)
+	return err != nil || !os.SameFile(st, own) || os.Remove(path) == nil
+}
+
+// programBuild returns the build ID of this program.
+func programBuild(b env.Build) mux.Build {
+	self, _ := os.Executable() // without it, the version alone identifies the build
+	return mux.BuildOf(self, b.Version)
+}
+
+// muxEnv answers the server's questions about host keys and links.
+type muxEnv struct {
+	*env.Env
+	planes sync.Map // see linksOf
+}
+
+// connectRoute dials a resolved destination whose host keys are pinned.
+func (e *muxEnv) connectRoute(ctx context.Context, route *sshconfig.Chain, note func(string, ...any), output io.Writer) (*ssh.Conn, error) {
+	connector := e.Connector()
+	connector.Refusals = e.Refusals.Of(server.CommandOf(ctx))
+	connector.Notef, connector.Output = note, printable.Lines(output)
+	c, err := connector.ConnectChain(ctx, route, nil)
+	if err != nil {
+		return nil, err
+	}
+	if !c.Pinned {
+		err := ssh.Unconfirmed(c)
+		c.Close()
+		return nil, err
+	}
+	return c, nil
+}
+
+// stillTrusted reports whether the pinned host keys along the route are unchanged since conn was opened. It also
+// returns a snapshot, which the caller passes as `seen` in the next call. The snapshot holds the version of the pin
+// file and the pins of the jump hosts. Only the transport saw the keys that the jump hosts presented, so their pins
+// are compared with the previous snapshot instead.
+func (e *muxEnv) stillTrusted(conn *ssh.Conn, route *sshconfig.Chain, seen string) (string, bool) {
+	stamp := e.Pins.Stamp()
+	before, jumps, _ := strings.Cut(seen, "\n")
+	if stamp == before {
+		return seen, true
+	}
+	var said strings.Builder
+	places := ssh.PlacesOf(route)
+	for _, place := range places[:len(places)-1] {
+		pins, err := e.Pins.Pins(place)
+		if err != nil {
+			return seen, false
+		}
+		for _, p := range pins {
+			fmt.Fprintf(&said, "%s %s %s\n", place, p.Type, p.Key)
+		}
+	}
+	return stamp + "\n" + said.String(), conn.StillPinned() && (seen == "" || said.String() == jumps)
+}
+
+// recordOutcome stores the result and time of a connection attempt in the machine's link record. It skips the
+// write if both this attempt and the previous one succeeded.
+func (e *muxEnv) recordOutcome(h mux.Hello, err error) {
+	p, perr := e.linksOf(h.Plane)
+	if perr != nil {
+		return
+	}
+	last := "ok"
+	if f := fault.Of(err); f != nil {
+		switch {
+		case errors.Is(err, context.Canceled):
+			return
+		case f.Exit == fault.HostKey:
+			last = "host_key_changed"
+		default:
+			last = "unreachable"
+		}
+	}
+	l, linked, lerr := p.Link(h.Machine)
+	if lerr != nil || !linked || l.Last == last && last == "ok" {
+		return
+	}
+	ctx, cancel := context.WithTimeout(context.Background(), 5*time.Second)
+	defer cancel()
+	err = p.UpdateLink(ctx, l.Machine, func(l *operator.Link) {
+		l.Last, l.At = last, wire.TimeTextOf(time.Now())
+	})
+	if err != nil {
+		e.Notef("%v", err)
+	}
+}
+
+// linksOf returns the same Plane for all connections of the mux, so that they read its links once and combine their
+// writes. Only the links of the result are up to date.
+func (e *muxEnv) linksOf(plane string) (*operator.Plane, error) {
+	p, err := e.Dirs.OpenPlane(plane)
+	if err != nil {
+		return nil, err
+	}
+	first, _ := e.planes.LoadOrStore(plane, p)
+	return first.(*operator.Plane), nil
+}
+
+// recordAddress saves a machine's order address. The caller must have verified the machine's identity (R5).
+func (e *muxEnv) recordAddress(plane, machine string, id wire.Identity) {
+	p, err := e.Dirs.OpenPlane(plane)
+	if err != nil {
+		return
+	}
+	if _, err := p.LearnAddress(machine, order.AddressOf(id), id.Version); err != nil {
+		e.Notef("cannot record the order address: %v", err)
+	}
+}

@@ -1,0 +1,35 @@
+package mux
+
+import (
+	"context"
+
+	"fleet.example/fleet/core/command"
+	"fleet.example/fleet/core/workstation/mux"
+)
+
+func startCommand() *command.Command {
+	return &command.Command{
+		Name:    "start",
+		Summary: "start the process that shares connections",
+		Flags:   command.JSONFlags(false),
+		Run:     runStart,
+	}
+}
+
+func runStart(ctx context.Context, c *command.Call) error {
+	o, err := mux.OptionsOf(c)
+	if err != nil {
+		return err
+	}
+	o.Private = false
+	o.MayStart = true
+	s, err := mux.Open(ctx, o)
+	if err != nil {
+		return err
+	}
+	a, err := s.Call(ctx, mux.Hello{Op: mux.OpStatus})
+	if err != nil {
+		return err
+	}
+	return showMux(c, a.Mux)
+}

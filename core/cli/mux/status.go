@@ -1,0 +1,86 @@
+package mux
+
+import (
+	"context"
+	"fmt"
+	"strconv"
+	"time"
+
+	"fleet.example/fleet/core/command"
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/text/printable"
+	"fleet.example/fleet/core/workstation/mux"
+	"fleet.example/fleet/core/workstation/view"
+)
+
+func statusCommand() *command.Command {
+	return &command.Command{
+		Name:    "status",
+		Summary: "show the shared connections",
+		Flags:   command.JSONFlags(false),
+		Mux:     command.Mux{Begins: command.BeginsWithOutput},
+		Run:     runStatus,
+	}
+}
+
+func runStatus(ctx context.Context, c *command.Call) error {
+	m, err := askMux(ctx, c, mux.OpStatus)
+	if err != nil {
+		return err
+	}
+	return showMux(c, m)
+}
+
+func showMux(c *command.Call, m *wire.Mux) error {
+	if c.WantsJSON() {
+		return c.Print(m)
+	}
+	if !m.Running {
+		c.Notef("no shared connections")
+		return nil
+	}
+	c.Notef("process %d, fleet %s, since %s", m.PID, m.Version, m.Since.Local().Format(time.DateTime))
+	if len(m.Connections) == 0 {
+		c.Notef("no open connections")
+		return nil
+	}
+	if err := muxGrid(m, time.Now()).Write(view.ScreenOf(c)); err != nil {
+		return err
+	}
+	for _, w := range m.Connections {
+		for _, u := range w.Updates {
+			c.Notef("%s: %s", u.Machine, updateWords(u))
+		}
+	}
+	return nil
+}
+
+// updateWords describes the state of an automatic update.
+func updateWords(u wire.MuxUpdate) string {
+	words := map[string]string{
+		wire.UpdateAvailable: "runs %s; fleet update installs %s",
+		wire.UpdateDeferred:  "the update from %s to %s is deferred",
+		wire.UpdateRunning:   "is being updated from %s%.0s",
+		wire.UpdateDone:      "was updated from %s to %s",
+		wire.UpdateHeld:      "runs %s; the update to %s failed or was rolled back; use fleet update or fleet install to retry it",
+		wire.UpdateFailed:    "cannot be updated from %s to %s",
+	}[u.State]
+	if words == "" {
+		return u.State
+	}
+	text := fmt.Sprintf(words, u.From, u.To)
+	if u.Detail != "" && (u.State == wire.UpdateFailed || u.State == wire.UpdateDeferred) {
+		text += ": " + u.Detail
+	}
+	return text
+}
+
+func muxGrid(m *wire.Mux, now time.Time) *view.Grid {
+	g := &view.Grid{Head: []string{"HOST", "DESTINATION", "STATE", "FOR", "CLIENTS", "ERROR"}, Flex: []int{0, 1, 5}}
+	for _, w := range m.Connections {
+		shade := map[string]view.Shade{wire.MuxConnected: view.Good, wire.MuxReconnecting: view.Warning, wire.MuxDown: view.Bad}[w.State]
+		g.Add(view.Cell{Text: w.Host}, view.Cell{Text: w.Destination}, view.Cell{Text: w.State, Shade: shade}, view.Cell{Text: printable.Age(now.Sub(w.Since.Time))},
+			view.Cell{Text: strconv.Itoa(w.Clients)}, view.Cell{Text: w.Error})
+	}
+	return g
+}

@@ -1,0 +1,47 @@
+package mux
+
+import (
+	"context"
+
+	"fleet.example/fleet/core/command"
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/workstation/mux"
+	"fleet.example/fleet/core/workstation/view"
+)
+
+func stopCommand() *command.Command {
+	return &command.Command{
+		Name:    "stop",
+		Summary: "close all shared connections",
+		Flags:   command.JSONFlags(false),
+		Run:     runStop,
+	}
+}
+
+func runStop(ctx context.Context, c *command.Call) error {
+	m, err := askMux(ctx, c, mux.OpStop)
+	if err != nil {
+		return err
+	}
+	if c.WantsJSON() {
+		m.Running = false
+		m.Connections = []wire.MuxConnection{}
+		return c.Print(m)
+	}
+	switch clients := countClients(m); {
+	case !m.Running:
+		c.Notef("no shared connections")
+	case clients > 0:
+		c.Notef("stopped; %s again automatically", view.Count(clients, "client connects", "clients connect"))
+	default:
+		c.Notef("stopped")
+	}
+	return nil
+}
+
+func countClients(m *wire.Mux) (clients int) {
+	for _, w := range m.Connections {
+		clients += w.Clients
+	}
+	return clients
+}

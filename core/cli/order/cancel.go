@@ -1,0 +1,130 @@
+package order
+
+import (
+	"cmp"
+	"context"
+
+	"fleet.example/fleet/core/client/planeclient"
+	"fleet.example/fleet/core/command"
+	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/workstation/batch"
+	"fleet.example/fleet/core/workstation/batch/follow"
+	"fleet.example/fleet/core/workstation/keyring"
+	"fleet.example/fleet/core/workstation/reach"
+	"fleet.example/fleet/core/workstation/view"
+)
+
+type cancelOptions struct {
+	order   string
+	running bool
+	signKey string
+}
+
+func cancelCommand(via reach.Reach) *command.Command {
+	opts := new(cancelOptions)
+	return &command.Command{
+		Name:    "cancel",
+		Args:    "ORDER",
+		Summary: "cancel an order or a batch",
+		Help: `fleet cancels the orders that wait. Orders that their machines have claimed go on, and the exit
+code is then 9.
+
+With --running, fleet also signs a request to stop those orders, which the machines fetch from
+the plane. A machine obeys if you are one of its signers: the whole job gets SIGTERM, and
+SIGKILL ten seconds later. fleet waits up to 20 seconds, and then prints for each order whether
+it has ended, or whether the stop was sent, accepted or refused. The exit code is 0 if all
+orders have ended, 8 if some have yet to end, and 9 if a stop was refused or cannot be sent.`,
+		Min:        1,
+		Max:        1,
+		Positional: []*string{&opts.order},
+		Flags: command.JSONFlags(false).With(
+			command.Bool(&opts.running, "running", "also end the orders that run"),
+			keyring.Flag(&opts.signKey),
+		),
+		Run: func(ctx context.Context, c *command.Call) error { return runCancel(ctx, c, via, opts) },
+	}
+}
+
+func runCancel(ctx context.Context, c *command.Call, via reach.Reach, opts *cancelOptions) error {
+	o, err := batch.Open(c, via, opts.signKey)
+	if err != nil {
+		return err
+	}
+	defer o.Close()
+	found, err := o.Find(ctx, opts.order)
+	if err != nil {
+		return err
+	}
+	if found.Single() && !opts.running {
+		return cancelOrder(ctx, c, o.Client, found.Orders[0])
+	}
+
+	if err := batch.CancelWaiting(ctx, o.Client, found); err != nil {
+		return err
+	}
+	after, err := o.Find(ctx, opts.order)
+	if err != nil {
+		return err
+	}
+	cancellation := batch.NewCancellation(found, after)
+	if opts.running && len(cancellation.Claimed) > 0 {
+		err = cancellation.Stop(ctx, c, o)
+	}
+	if printErr := printCancellation(c, cancellation, o.Finder); printErr != nil || err != nil {
+		return cmp.Or(err, printErr)
+	}
+	return cancellation.Verdict(opts.running)
+}
+
+// cancelOrder cancels a single order that waits.
+func cancelOrder(ctx context.Context, c *command.Call, client *planeclient.Client, o wire.OrderRecord) error {
+	name := view.OrderName(o)
+	hint := "to end it: fleet order cancel --running " + command.Quote(name)
+	if o.State == wire.OrderRunning {
+		return fault.New(fault.Refused, wire.CodeConflict, "cannot cancel the order %s, because it is already running", name).WithHint("%s", hint)
+	}
+	cancelled, err := client.CancelOrder(ctx, o.Machine, o.ID)
+	if batch.IsConflict(err) && o.State == wire.OrderClaimed {
+		return fault.Of(err).WithHint("%s", hint)
+	}
+	if err != nil {
+		return err
+	}
+	cancelled.Argv = o.Argv
+	if c.WantsJSON() {
+		return PrintOrder(c, cancelled)
+	}
+	_, err = c.Stdout.Printf("%s  %s\n", name, cancelled.State)
+	return err
+}
+
+func printCancellation(c *command.Call, s *batch.Cancellation, finder *batch.Finder) error {
+	latest := map[string]wire.OrderRecord{}
+	for _, o := range s.Claimed {
+		latest[o.Machine] = o
+		if err := s.Unsent[o.Machine]; err != nil && s.Refused(o) {
+			follow.NoteFailure(c, view.MachineName(o.MachineName, o.Machine), err)
+		}
+	}
+	for i, o := range s.Found.Orders {
+		if newer, has := latest[o.Machine]; has {
+			s.Found.Orders[i] = newer
+		}
+	}
+	lines := s.Claimed
+	switch {
+	case c.WantsJSON() && s.Found.Single():
+		return PrintOrder(c, s.Found.Orders[0])
+	case c.WantsJSON():
+		return c.Print(finder.Describe(s.Found))
+	case s.Found.Single():
+		lines = s.Found.Orders
+	default:
+		c.Stdout.Printf("%s  %s cancelled\n", s.Found.Name, view.Count(s.Cancelled, "order", "orders"))
+	}
+	for _, o := range lines {
+		c.Stdout.Printf("%s  %s\n", view.OrderName(o), view.OrderState(o))
+	}
+	return nil
+}

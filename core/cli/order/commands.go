@@ -1,0 +1,15 @@
+// Package order has fleet run and fleet order. Package batch decides what they submit, retry and cancel.
+package order
+
+import (
+	"fleet.example/fleet/core/command"
+	"fleet.example/fleet/core/workstation/reach"
+)
+
+// Commands returns the commands of this package.
+func Commands(via reach.Reach) []*command.Command {
+	return []*command.Command{
+		orderCommand(via),
+		runCommand(via),
+	}
+}

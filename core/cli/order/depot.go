@@ -1,0 +1,92 @@
+package order
+
+import (
+	"context"
+	"errors"
+	"io"
+
+	"fleet.example/fleet/core/command"
+	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/workstation/batch"
+	"fleet.example/fleet/core/workstation/batch/follow"
+	"fleet.example/fleet/core/workstation/fanout"
+	"fleet.example/fleet/core/workstation/operator"
+	"fleet.example/fleet/core/workstation/reach"
+)
+
+// outputReader gets output for fleet order output.
+type outputReader struct {
+	group bool // print each different output of a batch once
+	via   reach.Reach
+	depot *operator.Depot // nil if the person has not chosen one
+}
+
+func (r outputReader) outputs(finder *batch.Finder) follow.Outputs {
+	return follow.Outputs{Links: follow.NewLinks(r.via), Depot: follow.NewDepot(r.depot, finder.Client, finder.Plane)}
+}
+
+// withDepot prints the output of one order over SSH or from the depot. It reports whether that settles the matter.
+// Otherwise it has printed no output, and the caller tries SSH with all its patience.
+func (r outputReader) withDepot(ctx context.Context, c *command.Call, finder *batch.Finder, o wire.OrderRecord) (settled bool, err error) {
+	if r.depot == nil {
+		return false, nil
+	}
+	machines, err := finder.Machines([]wire.OrderRecord{o})
+	if err != nil {
+		return true, err
+	}
+	outputs := r.outputs(finder)
+	defer outputs.Links.Close()
+	if !outputs.Depot.Reaches(machines[0]) {
+		return false, nil
+	}
+	if o.State == wire.OrderWaiting || wire.OrderEnded(o.State) && o.StartedAt == nil {
+		return true, noOutput(o)
+	}
+	one := fanout.Alone(c, machines[0])
+	printed := false
+	one.Out = noticing{one.Out, &printed}
+	one.Err = noticing{one.Err, &printed}
+	err = r.explain(outputs.Print(ctx, one, o.ID), one, o.ID)
+	gaveUpOnSSH := one.Link != nil && !outputs.Links.Reaches(one.Machine)
+	if err == nil || ctx.Err() != nil || printed || !gaveUpOnSSH {
+		return true, err
+	}
+	follow.NoteFailure(c, one.Label(), err)
+	c.Notef("fleet: trying SSH again")
+	return false, nil
+}
+
+// noticing is a writer that records whether it was used.
+type noticing struct {
+	io.Writer
+	used *bool
+}
+
+func (n noticing) Write(p []byte) (int, error) {
+	*n.used = true
+	return n.Writer.Write(p)
+}
+
+// explain adds to an error what the person can do to get the output.
+func (r outputReader) explain(err error, one *fanout.One, order string) error {
+	switch f := fault.Of(err); {
+	case err == nil:
+		return nil
+	case errors.Is(err, follow.ErrNotUploaded):
+		again := command.Quote("fleet", "run", one.Label(), "--", "sh", "-c", `"$FLEET_AGENTD" output `+order)
+		return fault.New(fault.NotFound, "not_uploaded", "cannot get all of the output: %w", err).
+			WithHint("a machine repeats a failed upload for about a week\nto get the output that stays on it: %s", again)
+	case r.depot != nil && f.Code == "no_destination":
+		return f.WithHint("%s\nthe depot works only if this computer has the machine's address for orders: fleet help host audience", f.Hint)
+	case r.depot != nil:
+		return operator.DepotFault(err)
+	case f.Code != "no_destination" && f.Exit != fault.Unreachable:
+		return err
+	case f.Hint == "":
+		return f.WithHint("%s", follow.DepotAdvice)
+	default:
+		return f.WithHint("%s\n%s", f.Hint, follow.DepotAdvice)
+	}
+}

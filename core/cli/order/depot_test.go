@@ -1,0 +1,18 @@
+package order
+
+import (
+	"strings"
+	"testing"
+
+	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/workstation/fanout"
+	"fleet.example/fleet/core/workstation/operator"
+)
+
+func TestOutputNamesTheMissingAddress(t *testing.T) {
+	noLink := fault.New(fault.NotFound, "no_destination", "no SSH destination is known")
+	err := outputReader{depot: new(operator.Depot)}.explain(noLink, new(fanout.One), "o_1")
+	if hint := fault.Of(err).Hint; !strings.Contains(hint, "host audience") {
+		t.Errorf("the hint does not say how to get the address: %q", hint)
+	}
+}

@@ -1,0 +1,225 @@
+package order
+
+import (
+	"cmp"
+	"fmt"
+	"io"
+	"os"
+	"path/filepath"
+	"slices"
+	"time"
+
+	"fleet.example/fleet/core/command"
+	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/workstation/batch"
+	"fleet.example/fleet/core/workstation/keyring"
+	"fleet.example/fleet/core/workstation/operator"
+	"fleet.example/fleet/core/workstation/reach"
+)
+
+// orderOptions holds the flags that fleet run and fleet order submit share.
+type orderOptions struct {
+	id, replaces       string
+	idSet, replacesSet bool
+	script             string
+	scriptSet          bool
+	files, fetch       []string
+	alone, repair      bool
+	place              reach.Place
+	values             valueOptions
+	timeout            time.Duration
+	timeoutSet         bool
+	window             batch.Window
+	pacing             pacingOptions
+	signKey            string
+}
+
+func (o *orderOptions) scriptFlag() command.Flag {
+	return command.String(&o.script, "script", "", "run the local `FILE` on the machine; the words after -- are its arguments").SetAnywhere(&o.scriptSet)
+}
+
+// flags returns the flags. "timeout" is the default time limit.
+func (o *orderOptions) flags(timeout time.Duration, timeoutUsage string) command.Flags {
+	return slices.Concat(
+		command.Flags{
+			o.scriptFlag(),
+			command.Strings(&o.files, "file", "bring the local file or directory `PATH` to the machine, through the depot"),
+			command.Strings(&o.fetch, "fetch", "bring `PATH` back after the command, for fleet order output --to"),
+			command.String(&o.id, "id", "", "`ID` of the batch (default: a random one)").SetAnywhere(&o.idSet),
+			command.String(&o.replaces, "replaces", "", "cancel the waiting orders that were submitted with the same --replaces `KEY`").SetAnywhere(&o.replacesSet),
+			command.Bool(&o.alone, "alone", "run only while nothing else runs on the machine"),
+			command.Bool(&o.repair, "repair", "start beside hung and --alone orders, and although disk or memory is low"),
+		},
+		o.place.Flags(),
+		o.values.flags(),
+		command.Flags{command.Duration(&o.timeout, "timeout", timeout, timeoutUsage).SetAnywhere(&o.timeoutSet)},
+		o.window.Flags(),
+		o.pacing.flags(),
+		command.Flags{keyring.Flag(&o.signKey)},
+	)
+}
+
+func (o *orderOptions) check() error {
+	switch {
+	case o.idSet && !wire.IsOrderID(o.id):
+		return fault.Usagef("--id %q: %s", o.id, batch.IDForm)
+	case o.replacesSet && !wire.IsOrderID(o.replaces):
+		return fault.Usagef("--replaces %q: %s", o.replaces, batch.IDForm)
+	case o.scriptSet && o.script == "":
+		return fault.Usagef("--script is empty")
+	case o.script == "-" && (o.values.input || o.values.variables.ReadsStdin()):
+		return fault.Usagef("--script - reads standard input, so -i and --env-file - cannot")
+	case o.timeout > 0 && o.timeout < time.Second:
+		return fault.Usagef("--timeout must be at least 1s")
+	case slices.Contains(o.files, "") || slices.Contains(o.fetch, ""):
+		return fault.Usagef("--file and --fetch need a path")
+	case len(o.fetch) > wire.MaxOrderFetch:
+		return fault.Usagef("too many paths for --fetch: %d (limit %d)", len(o.fetch), wire.MaxOrderFetch)
+	case o.repair && o.alone:
+		return fault.Usagef("--repair and --alone exclude each other")
+	}
+	return cmp.Or(o.pacing.check(), o.place.Check())
+}
+
+// job reads the script, the variables and standard input, and returns the job without its machines and the ID of its orders.
+func (o *orderOptions) job(c *command.Call, now time.Time) (batch.Job, error) {
+	job := batch.Job{Work: operator.Work{
+		Workspace: o.place.Workspace,
+		Dir:       o.place.Dir,
+		Replaces:  o.replaces,
+		Alone:     o.alone,
+		Repair:    o.repair,
+		TimeoutS:  int64((o.timeout + time.Second - 1) / time.Second),
+	}}
+	job.ExpiryChosen = o.window.ExpiresSet
+	err := o.window.Apply(&job.Work, now)
+	if err != nil {
+		return job, err
+	}
+	if err := o.addPaths(&job.Work); err != nil {
+		return job, err
+	}
+	if o.scriptSet {
+		if job.Work.Script, err = readScript(c, o.script); err != nil {
+			return job, err
+		}
+		job.Work.Argv = []wire.Exact{scriptName(o.script)}
+	}
+	for _, word := range c.Rest {
+		job.Work.Argv = append(job.Work.Argv, wire.Exact(word))
+	}
+	if job.Values, err = o.values.read(c); err != nil {
+		return job, err
+	}
+	if !o.scriptSet && isForeignScript(c.Rest, job.Values.Input) {
+		noteForeignScript(c)
+	}
+	return job, nil
+}
+
+// addPaths stores the paths of --file and --fetch. A retry may run in another directory, so the local ones are absolute.
+func (o *orderOptions) addPaths(work *operator.Work) error {
+	for _, path := range o.files {
+		whole, err := filepath.Abs(path)
+		if err == nil {
+			_, err = os.Stat(path)
+		}
+		if err != nil {
+			return fault.Usagef("cannot use --file: %w", err)
+		}
+		work.Files = append(work.Files, wire.Exact(whole))
+	}
+	for _, path := range o.fetch {
+		work.Fetch = append(work.Fetch, wire.Exact(path))
+	}
+	return nil
+}
+
+// newFlag returns the first given flag that a plane without batches cannot serve, or "".
+func (o *orderOptions) newFlag() string {
+	switch {
+	case o.scriptSet:
+		return "--script"
+	case len(o.files) > 0 || len(o.fetch) > 0:
+		return "--file and --fetch"
+	case o.repair:
+		return "--repair"
+	case o.window.NotBeforeSet:
+		return "--not-before"
+	case o.pacing.value() != wire.Pacing{}:
+		return "--canary, --parallel and --max-failed"
+	}
+	return ""
+}
+
+// pacingOptions holds the flags for wire.Pacing.
+type pacingOptions struct {
+	canary, parallel, maxFailed int
+	// parallelTyped excludes the configuration, whose key "parallel" limits connections and must not pace a batch.
+	parallelTyped  bool
+	maxFailedGiven bool
+}
+
+func (o *pacingOptions) flags() command.Flags {
+	return command.Flags{
+		command.Int(&o.canary, "canary", 0, "start no other machine until `N` have succeeded"),
+		command.Int(&o.parallel, "parallel", 0, "run on at most `N` machines at once (default: all)").SetOnCommandLine(&o.parallelTyped),
+		command.Int(&o.maxFailed, "max-failed", 0, "cancel the rest after `N` failures; 0 means no limit").SetOutsideConfig(&o.maxFailedGiven),
+	}
+}
+
+func (o *pacingOptions) check() error {
+	if o.canary < 0 || o.maxFailed < 0 || o.parallelTyped && o.parallel < 1 {
+		return fault.Usagef("--parallel must be at least 1, and --canary and --max-failed at least 0")
+	}
+	return nil
+}
+
+func (o *pacingOptions) value() wire.Pacing {
+	pacing := wire.Pacing{Canary: o.canary, MaxFailed: o.maxFailed}
+	if o.parallelTyped {
+		pacing.Parallel = o.parallel
+	}
+	return pacing
+}
+
+// valueOptions holds the flags for submit.Values.
+type valueOptions struct {
+	variables reach.Variables
+	input     bool
+}
+
+func (o *valueOptions) flags() command.Flags {
+	return o.variables.Flags().With(command.Bool(&o.input, "i", "put standard input into the order"))
+}
+
+func (o *valueOptions) read(c *command.Call) (batch.Values, error) {
+	var values batch.Values
+	variables, err := o.variables.Read(c, o.input)
+	if err != nil {
+		return values, err
+	}
+	if len(variables) > 0 {
+		values.Env = make(map[string]wire.Exact, len(variables))
+		for name, value := range variables {
+			values.Env[name] = wire.Exact(value)
+		}
+	}
+	if o.input {
+		values.Input, err = readOrderPart(c.Input(), "standard input")
+	}
+	return values, err
+}
+
+// readOrderPart reads a script or standard input. "what" names it in errors.
+func readOrderPart(r io.Reader, what string) ([]byte, error) {
+	data, err := io.ReadAll(io.LimitReader(r, wire.MaxOrderInput+1))
+	if err != nil {
+		return nil, fmt.Errorf("cannot read %s: %w", what, err)
+	}
+	if len(data) > wire.MaxOrderInput {
+		return nil, fault.Usagef("%s is longer than %d KiB, the limit for an order", what, wire.MaxOrderInput>>10)
+	}
+	return data, nil
+}

@@ -1,0 +1,226 @@
+package order
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"time"
+
+	"fleet.example/fleet/core/client/planeclient"
+	"fleet.example/fleet/core/command"
+	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/text/printable"
+	"fleet.example/fleet/core/workstation/batch"
+	"fleet.example/fleet/core/workstation/fanout"
+	"fleet.example/fleet/core/workstation/view"
+)
+
+type listOptions struct {
+	state                              string
+	machine, submitter, batch          string
+	machineSet, submitterSet, batchSet bool
+	since                              time.Duration
+	failed, watch                      bool
+}
+
+func listCommand() *command.Command {
+	opts := new(listOptions)
+	return &command.Command{Name: "ls", Summary: "list orders, the latest first",
+		Help: `You see the orders that you submitted and those for your machines. An owner of the plane sees
+all orders. The plane keeps an order for 30 days after it has ended.
+
+STATE names in parentheses what an order waits for, or why it did not run.
+
+--batch lists the current order of each machine in a batch. --failed lists the orders that
+ended without success and were not cancelled, unless a retry has succeeded.
+
+With --watch, fleet redraws the list on a terminal. Otherwise it prints an order again whenever
+it changes.`,
+		Flags: append(append(command.JSONFlags(true),
+			command.Choice(&opts.state, "state", "", "only orders in `STATE`", wire.OrderWaiting, wire.OrderClaimed, wire.OrderRunning, wire.OrderDone, wire.OrderRefused, wire.OrderInterrupted, wire.OrderCancelled, wire.OrderExpired),
+			command.String(&opts.batch, "batch", "", "only orders of the batch `ID`, or PERSON:ID").SetAnywhere(&opts.batchSet),
+			command.Bool(&opts.failed, "failed", "only orders that have failed"),
+			command.String(&opts.machine, "machine", "", "only orders for `MACHINE`").SetAnywhere(&opts.machineSet),
+			command.String(&opts.submitter, "submitter", "", "only orders that `PERSON` submitted").SetAnywhere(&opts.submitterSet),
+			command.Duration(&opts.since, "since", 0, "only orders that were submitted within the last `D`"),
+			command.Bool(&opts.watch, "watch", "keep the list up to date until you interrupt fleet")), fanout.SelectFlags()...),
+		Run: opts.run}
+}
+
+// check returns the part of the filter that needs no request.
+func (opts *listOptions) check(c *command.Call, selected bool) (wire.OrderFilter, error) {
+	f := wire.OrderFilter{State: opts.state, Submitter: opts.submitter, Failed: opts.failed}
+	switch {
+	case opts.machineSet && selected:
+		return f, fault.Usagef("--machine and selectors exclude each other")
+	case opts.submitterSet && wire.CheckName(f.Submitter) != nil:
+		return f, fault.Usagef("--submitter %q: %s", f.Submitter, wire.ErrName)
+	case opts.watch && c.JSON:
+		return f, fault.Usagef("--watch and --json exclude each other").WithHint("use --jsonl")
+	}
+	if opts.since > 0 {
+		f.Since.Time = time.Now().Add(-opts.since)
+	}
+	if !opts.batchSet {
+		return f, nil
+	}
+	ref, err := batch.ParseReference(opts.batch)
+	switch {
+	case err != nil:
+		return f, err
+	case ref.Machine != "":
+		return f, fault.Usagef("--batch takes no machine; use --machine")
+	case ref.Person != "" && opts.submitterSet:
+		return f, fault.Usagef("--batch PERSON:ID and --submitter exclude each other")
+	}
+	f.Batch = ref.Id
+	f.Submitter = cmp.Or(ref.Person, f.Submitter)
+	return f, nil
+}
+
+func (opts *listOptions) run(ctx context.Context, c *command.Call) error {
+	machines, err := fanout.Filter(c)
+	if err != nil {
+		return err
+	}
+	filter, err := opts.check(c, machines != (wire.MachineFilter{}))
+	if err != nil {
+		return err
+	}
+	finder, err := batch.NewFinder(c)
+	if err != nil {
+		return err
+	}
+	defer finder.Client.Close()
+	if opts.machineSet {
+		if filter.Machine, err = batch.OrderMachine(ctx, finder.Plane, finder.Client, opts.machine); err != nil {
+			return err
+		}
+	}
+	if filter.Batch != "" && filter.Submitter == "" {
+		batch, err := finder.Batch(ctx, batch.Reference{Id: filter.Batch})
+		if err != nil {
+			return err
+		}
+		if batch != nil {
+			filter.Submitter = batch.Submitter
+		}
+	}
+	list := orderList{finder: finder, filter: filter}
+	if list.machines, err = selectedMachines(ctx, c, finder.Client, machines); err != nil {
+		return err
+	}
+	switch {
+	case opts.watch:
+		return watchOrders(ctx, c, list.all)
+	case c.JSONLines:
+		return list.each(ctx, func(o wire.OrderRecord, _ int) error { return PrintOrder(c, o) })
+	}
+	orders, err := list.all(ctx)
+	switch {
+	case err != nil:
+		return err
+	case c.JSON:
+		return c.Print(wire.Orders{Schema: wire.SchemaOrders, Orders: orders})
+	case len(orders) == 0:
+		c.Notef("no orders")
+		return nil
+	}
+	return orderGrid(orders, time.Now()).Write(view.ScreenOf(c))
+}
+
+// orderList is the list that a command line asks for.
+type orderList struct {
+	finder   *batch.Finder
+	filter   wire.OrderFilter
+	machines map[string]bool // nil selects all
+}
+
+// each calls visit() for each order of the list, like planeclient.Client.EachOrder.
+func (l orderList) each(ctx context.Context, visit func(o wire.OrderRecord, memory int) error) error {
+	local := l.finder.Plane.Submissions()
+	begun := false
+	selected := func(o wire.OrderRecord, memory int) error {
+		begun = true
+		if l.machines != nil && !l.machines[o.Machine] || l.filter.Failed && !o.Failed() {
+			return nil
+		}
+		o.Argv = local.Command(o)
+		return visit(o, memory)
+	}
+	err := l.finder.Client.EachOrder(ctx, l.filter, selected)
+	if err == nil || begun || fault.Of(err).Exit != fault.Usage {
+		return err
+	}
+	// A plane without batches refuses their filters. Its orders have the ID of their submission, and no retries.
+	older := l.filter
+	older.ID = older.Batch
+	older.Batch = ""
+	older.Failed = false
+	return l.finder.Client.EachOrder(ctx, older, selected)
+}
+
+func (l orderList) all(ctx context.Context) ([]wire.OrderRecord, error) {
+	orders := []wire.OrderRecord{}
+	memory := 0
+	err := l.each(ctx, func(o wire.OrderRecord, size int) error {
+		orders = append(orders, o)
+		memory += size
+		if memory > maxOrderTable {
+			return fault.New(fault.Failure, wire.CodeTooLarge, "the list of orders is too long (limit %s)", printable.Size(maxOrderTable)).
+				WithHint("select fewer orders, for example with --since 1d, or print them with --jsonl")
+		}
+		return nil
+	})
+	return orders, err
+}
+
+// maxOrderTable limits the memory, in bytes, for the orders that are collected for a table or a JSON document. It is
+// enough for more than 100,000 typical orders.
+const maxOrderTable = 160 << 20
+
+// selectedMachines returns the IDs of the machines that a filter selects, or nil for an empty filter.
+func selectedMachines(ctx context.Context, c *command.Call, client *planeclient.Client, f wire.MachineFilter) (map[string]bool, error) {
+	if f == (wire.MachineFilter{}) {
+		return nil, nil
+	}
+	places, err := client.Places(ctx, f)
+	if err == nil {
+		fanout.NoteSelector(ctx, c, client, f, len(places))
+	}
+	ids := map[string]bool{}
+	for _, p := range places {
+		ids[p.ID] = true
+	}
+	return ids, err
+}
+
+func orderGrid(list []wire.OrderRecord, now time.Time) *view.Grid {
+	g := &view.Grid{Head: []string{"ORDER", "MACHINE", "STATE", "EXIT", "AGE", "BY", "COMMAND"}, Flex: []int{0, 1, 2, 5, 6}}
+	for _, o := range list {
+		exit := "-"
+		if o.Exit != nil {
+			exit = fmt.Sprint(*o.Exit)
+		}
+		text := "-"
+		if len(o.Argv) > 0 {
+			text = view.Fit(commandLine(o.Argv), 60)
+		}
+		g.Add(view.Cell{Text: o.ID}, view.Cell{Text: view.MachineName(o.MachineName, o.Machine)}, view.Cell{Text: view.OrderState(o), Shade: orderShade(o)}, view.Cell{Text: exit},
+			view.Cell{Text: printable.Age(now.Sub(o.SubmittedAt.Time))}, view.Cell{Text: o.Submitter}, view.Cell{Text: text})
+	}
+	return g
+}
+
+func orderShade(o wire.OrderRecord) view.Shade {
+	switch {
+	case o.Silent || o.State == wire.OrderCancelled:
+		return view.Warning
+	case o.State == wire.OrderRunning, o.State == wire.OrderDone && o.Exit != nil && *o.Exit == 0:
+		return view.Good
+	case wire.OrderEnded(o.State):
+		return view.Bad
+	}
+	return view.Plain
+}

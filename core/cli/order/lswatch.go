@@ -1,0 +1,50 @@
+package order
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"time"
+
+	"fleet.example/fleet/core/command"
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/workstation/view"
+)
+
+// watchOrders shows the list until the context ends. If the plane does not answer, it reports this once and tries
+// again.
+func watchOrders(ctx context.Context, c *command.Call, fetch func(context.Context) ([]wire.OrderRecord, error)) error {
+	draw := changedOrders(c)
+	if !c.JSONLines && view.CanRedraw(c) {
+		draw = func(orders []wire.OrderRecord) error { return view.Redraw(c, orderGrid(orders, time.Now())) }
+	}
+	return view.Watch(ctx, c, fetch, draw)
+}
+
+// changedOrders returns a function that prints the orders that are new or have changed, the oldest first.
+func changedOrders(c *command.Call) func([]wire.OrderRecord) error {
+	before := map[[2]string]string{}
+	return func(orders []wire.OrderRecord) error {
+		now := make(map[[2]string]string, len(orders))
+		for _, o := range slices.Backward(orders) {
+			key := [2]string{o.Machine, o.ID}
+			now[key] = view.OrderState(o)
+			if o.Exit != nil {
+				now[key] += fmt.Sprintf("  %d", *o.Exit)
+			}
+			var err error
+			switch {
+			case before[key] == now[key]:
+			case c.JSONLines:
+				err = PrintOrder(c, o)
+			default:
+				_, err = c.Stdout.Printf("%s  %s\n", view.OrderName(o), now[key])
+			}
+			if err != nil {
+				return err
+			}
+		}
+		before = now
+		return nil
+	}
+}

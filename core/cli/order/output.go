@@ -1,0 +1,216 @@
+package order
+
+import (
+	"context"
+	"errors"
+	"slices"
+	"time"
+
+	"fleet.example/fleet/core/command"
+	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/workstation/attach"
+	"fleet.example/fleet/core/workstation/batch"
+	"fleet.example/fleet/core/workstation/batch/follow"
+	"fleet.example/fleet/core/workstation/fanout"
+	"fleet.example/fleet/core/workstation/operator"
+	"fleet.example/fleet/core/workstation/reach"
+	"fleet.example/fleet/core/workstation/view"
+)
+
+func outputCommand(via reach.Reach) *command.Command {
+	var to string
+	var toGiven, group bool
+	return &command.Command{Name: "output", Args: "ORDER", Summary: "print the output of an order or a batch", Min: 1, Max: 1,
+		Help: `fleet gets the output from the machine over SSH, or else from the depot (fleet help depot). If
+the command still runs, fleet follows its output until the end. An interrupt ends only this
+command.
+
+For a batch, each line starts with the name of its machine. fleet skips the orders that have
+not started. The exit code is 3 if it cannot get the output of some machines.
+
+With --to, fleet prints no output. It stores the files that --fetch has brought back, in a new
+directory DIR/MACHINE for each machine.
+
+With MACHINE/ID and SSH, fleet does not need the plane. The machine keeps the output as long as
+that of other sessions: see fleet help attach.`,
+		Flags: command.Flags{command.String(&to, "to", "", "store the fetched files below `DIR`").SetOutsideConfig(&toGiven), fanout.GroupFlag(&group)},
+		Run: func(ctx context.Context, c *command.Call) error {
+			if toGiven && to == "" {
+				return fault.Usagef("--to needs a directory")
+			}
+			r := outputReader{via: via, depot: operator.ChosenDepot(c), group: group}
+			defer r.depot.Close()
+			return r.run(ctx, c, to)
+		}}
+}
+
+func (r outputReader) run(ctx context.Context, c *command.Call, to string) error {
+	ref, err := batch.ParseReference(c.Arg(0))
+	if err != nil {
+		return err
+	}
+	if to != "" {
+		return r.storeFetched(ctx, c, c.Arg(0), to)
+	}
+	if ref.Machine != "" {
+		return r.onMachine(ctx, c, ref)
+	}
+	finder, err := batch.NewFinder(c)
+	if err != nil {
+		return err
+	}
+	defer finder.Client.Close()
+	found, err := finder.Find(ctx, c.Arg(0))
+	if err != nil {
+		return err
+	}
+	if !found.Single() {
+		return r.ofBatch(ctx, c, finder, found)
+	}
+	o := found.Orders[0]
+	if o.State == wire.OrderWaiting || wire.OrderEnded(o.State) && o.StartedAt == nil {
+		return noOutput(o)
+	}
+	if settled, err := r.withDepot(ctx, c, finder, o); settled {
+		return err
+	}
+	m, err := r.via.Find(ctx, c, o.Machine)
+	if err != nil {
+		return err
+	}
+	err = r.overSSH(ctx, c, m, o.ID)
+	if errors.Is(err, follow.ErrNoSession) {
+		return noOutput(o)
+	}
+	return err
+}
+
+// askWithin is how long onMachine waits for the plane before it goes on without it.
+const askWithin = 2 * time.Second
+
+// onMachine prints the output for MACHINE/ID. If the plane does not say which order the ID stands for, the local
+// record does.
+func (r outputReader) onMachine(ctx context.Context, c *command.Call, ref batch.Reference) error {
+	m, err := r.via.Find(ctx, c, ref.Machine)
+	if err != nil {
+		return err
+	}
+	ref.Machine = m.ID
+	var o wire.OrderRecord
+	finder, planeErr := batch.NewFinder(c)
+	if planeErr == nil {
+		defer finder.Client.Close()
+		o, planeErr = askBriefly(ctx, finder, ref)
+	}
+	switch {
+	case planeErr == nil:
+		if settled, err := r.withDepot(ctx, c, finder, o); settled {
+			return err
+		}
+	case m.Link == nil && r.depot != nil:
+		return planeErr // fleet finds output in the depot only with the plane's record
+	default:
+		o.ID = latestSubmitted(c, ref)
+	}
+	err = r.overSSH(ctx, c, m, o.ID)
+	switch {
+	case !errors.Is(err, follow.ErrNoSession):
+		return err
+	case planeErr == nil:
+		return noOutput(o)
+	}
+	return fault.New(fault.NotFound, wire.CodeNotFound, "%s has no output for the order %s", m.Label(), ref.Id)
+}
+
+func askBriefly(ctx context.Context, finder *batch.Finder, ref batch.Reference) (wire.OrderRecord, error) {
+	ctx, cancel := context.WithTimeout(ctx, askWithin)
+	defer cancel()
+	return finder.OnMachine(ctx, ref)
+}
+
+// latestSubmitted returns the ID of the last order that this computer has submitted to a machine in a batch. Without
+// such an order, it returns the ID in the reference.
+func latestSubmitted(c *command.Call, ref batch.Reference) string {
+	id := ref.Id
+	p, err := operator.CurrentPlane(c)
+	if err != nil {
+		return id
+	}
+	for _, s := range p.Submissions().Of(ref.Id) {
+		if slices.Contains(s.Machines, ref.Machine) && (ref.Person == "" || ref.Person == s.Submitter) {
+			id = s.Order
+		}
+	}
+	return id
+}
+
+func (r outputReader) overSSH(ctx context.Context, c *command.Call, m fanout.Machine, id string) error {
+	one := fanout.Alone(c, m)
+	agent, err := r.via.AgentOf(ctx, one)
+	if err != nil {
+		return r.explain(err, one, id)
+	}
+	defer agent.Close()
+	session, err := follow.Session(ctx, agent, id)
+	if err != nil {
+		return r.explain(err, one, id)
+	}
+	err = attach.Follow(ctx, agent, session.ID)
+	if errors.As(err, new(*command.Exit)) {
+		return nil // the order's exit code does not matter, because the person asked only for the output
+	}
+	return err
+}
+
+// startedOrders returns the orders that have started, or an error if there is none.
+func startedOrders(c *command.Call, found *batch.Found) ([]wire.OrderRecord, error) {
+	started := slices.DeleteFunc(slices.Clone(found.Orders), func(o wire.OrderRecord) bool { return o.StartedAt == nil })
+	switch skipped := len(found.Orders) - len(started); {
+	case len(started) > 0 && skipped > 0:
+		c.Notef("fleet: %s not started", view.Count(skipped, "order has", "orders have"))
+	case len(started) > 0:
+	case slices.ContainsFunc(found.Orders, func(o wire.OrderRecord) bool { return !wire.OrderEnded(o.State) }):
+		return nil, fault.New(fault.NotYet, "not_yet", "no order of the batch %s has started", found.Name).WithHint("fleet order wait %s", command.Quote(found.Name))
+	default:
+		return nil, fault.New(fault.NotFound, wire.CodeNotFound, "no order of the batch %s has run", found.Name)
+	}
+	return started, nil
+}
+
+func (r outputReader) ofBatch(ctx context.Context, c *command.Call, finder *batch.Finder, found *batch.Found) error {
+	started, err := startedOrders(c, found)
+	if err != nil {
+		return err
+	}
+	machines, err := finder.Machines(started)
+	if err != nil {
+		return err
+	}
+	ids := map[string]string{}
+	for _, o := range started {
+		ids[o.Machine] = o.ID
+	}
+	outputs := r.outputs(finder)
+	defer outputs.Links.Close()
+	printOne := func(ctx context.Context, one *fanout.One) (fanout.Outcome, error) {
+		err := outputs.Print(ctx, one, ids[one.ID])
+		return fanout.Outcome{Printed: true}, r.explain(err, one, ids[one.ID])
+	}
+	selection := fanout.Spec{Streams: true, Ends: true, Counts: "reading the output"}.List()
+	selection.Group = r.group
+	return selection.Each(ctx, c, machines, printOne, nil)
+}
+
+// noOutput returns the error for an order that has no session on its machine.
+func noOutput(o wire.OrderRecord) error {
+	name := view.OrderName(o)
+	switch {
+	case !wire.OrderEnded(o.State):
+		return fault.New(fault.NotYet, "not_yet", "the order %s has not started: it is %s", name, view.OrderState(o)).
+			WithHint("fleet order wait %s", command.Quote(name))
+	case o.StartedAt == nil:
+		return fault.New(fault.NotFound, wire.CodeNotFound, "the order %s did not run: it is %s", name, view.OrderState(o))
+	}
+	return fault.New(fault.NotFound, wire.CodeNotFound, "the machine has removed the output of the order %s", name)
+}

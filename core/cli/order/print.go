@@ -1,0 +1,67 @@
+package order
+
+import (
+	"fmt"
+	"strings"
+
+	"fleet.example/fleet/core/command"
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/workstation/view"
+)
+
+// PrintOrder prints the details of one order.
+func PrintOrder(c *command.Call, o wire.OrderRecord) error {
+	if c.WantsJSON() {
+		o.Schema = wire.SchemaOrder
+		return c.Print(o)
+	}
+	w, flush := c.Stdout.Buffered()
+	row := func(k, format string, args ...any) { w.Printf("%-10s %s\n", k+":", fmt.Sprintf(format, args...)) }
+	row("id", "%s", o.ID)
+	if o.Batch != "" && o.Batch != o.ID {
+		row("batch", "%s", o.Batch)
+	}
+	row("machine", "%s", strings.TrimSpace(o.MachineName+"  "+o.Machine))
+	row("state", "%s", view.OrderState(o))
+	if o.Exit != nil {
+		row("exit", "%d", *o.Exit)
+	}
+	switch {
+	case o.ArgvCut:
+		row("command", "%s…", commandLine(o.Argv))
+	case len(o.Argv) > 0:
+		row("command", "%s", commandLine(o.Argv))
+	}
+	row("submitted", "%s by %s", o.SubmittedAt, o.Submitter)
+	for _, t := range []struct {
+		name string
+		at   *wire.Time
+	}{{"claimed", o.ClaimedAt}, {"started", o.StartedAt}, {"ended", o.EndedAt}} {
+		if t.at != nil {
+			row(t.name, "%s", t.at)
+		}
+	}
+	if o.NotBefore != nil {
+		row("earliest", "%s", o.NotBefore)
+	}
+	if o.State == wire.OrderWaiting {
+		row("expires", "%s", o.ExpiresAt)
+	}
+	if o.Alone {
+		row("alone", "nothing else runs at the same time")
+	}
+	if o.Repair {
+		row("repair", "starts beside other orders, and in spite of some blockers")
+	}
+	row("size", "%d bytes", o.SizeBytes)
+	return flush()
+}
+
+// commandLine joins argv into a shell-quoted command line.
+func commandLine(argv []wire.Exact) string {
+	words := make([]string, len(argv))
+	for i, a := range argv {
+		words[i] = string(a)
+	}
+	return command.Quote(words...)
+}

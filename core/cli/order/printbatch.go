@@ -1,0 +1,87 @@
+package order
+
+import (
+	"fmt"
+	"maps"
+	"slices"
+	"strconv"
+	"strings"
+
+	"fleet.example/fleet/core/command"
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/workstation/view"
+)
+
+func printBatch(c *command.Call, b wire.Batch) error {
+	if c.WantsJSON() {
+		return c.Print(b)
+	}
+	w, flush := c.Stdout.Buffered()
+	row := func(name, value string) {
+		if value != "" {
+			w.Printf("%-10s %s\n", name+":", value)
+		}
+	}
+	row("batch", b.ID)
+	row("state", b.State)
+	switch {
+	case b.Script != "":
+		row("script", commandLine(b.Argv))
+	case len(b.Argv) > 0:
+		row("command", commandLine(b.Argv))
+	case slices.ContainsFunc(b.Orders, func(o wire.OrderRecord) bool { return len(o.Argv) > 0 }):
+		row("command", "not the same for all machines")
+	}
+	row("pacing", pacingWords(b.Pacing))
+	row("submitted", fmt.Sprintf("%s by %s", b.SubmittedAt, b.Submitter))
+	if b.Round > 0 {
+		row("retries", strconv.Itoa(b.Round))
+	}
+	if b.EndedAt != nil {
+		row("ended", b.EndedAt.String())
+	}
+	row("machines", machineWords(b))
+	var exits []string
+	for _, exit := range slices.Sorted(maps.Keys(b.Counts.Exits)) {
+		exits = append(exits, fmt.Sprintf("%d on %s", exit, view.Count(b.Counts.Exits[exit], "machine", "machines")))
+	}
+	row("exit", strings.Join(exits, ", "))
+	printGroups(w, b.Orders)
+	return flush()
+}
+
+func pacingWords(p wire.Pacing) string {
+	var flags []string
+	add := func(flag string, n int) {
+		if n > 0 {
+			flags = append(flags, fmt.Sprintf("%s %d", flag, n))
+		}
+	}
+	add("--canary", p.Canary)
+	add("--parallel", p.Parallel)
+	add("--max-failed", p.MaxFailed)
+	return strings.Join(flags, " ")
+}
+
+func machineWords(b wire.Batch) string {
+	text := fmt.Sprintf("%d: %d ok, %d failed", b.Counts.All, b.Counts.Succeeded, b.Counts.Failed)
+	if missing := b.Size - b.Counts.All; missing > 0 {
+		text += fmt.Sprintf("; the plane lacks the orders for %d more", missing)
+	}
+	return text
+}
+
+// printGroups prints one line for each outcome, with the number of its orders and their machines.
+func printGroups(w *command.Text, orders []wire.OrderRecord) {
+	groups := map[string][]string{}
+	for _, o := range orders {
+		outcome := view.OrderState(o)
+		if o.Exit != nil {
+			outcome += fmt.Sprintf(", exit %d", *o.Exit)
+		}
+		groups[outcome] = append(groups[outcome], view.MachineName(o.MachineName, o.Machine))
+	}
+	for _, outcome := range slices.Sorted(maps.Keys(groups)) {
+		w.Printf("  %d %s: %s\n", len(groups[outcome]), outcome, view.Names(groups[outcome]))
+	}
+}

@@ -1,0 +1,116 @@
+package order
+
+import (
+	"context"
+	"slices"
+	"strings"
+
+	"fleet.example/fleet/core/command"
+	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/workstation/batch"
+	"fleet.example/fleet/core/workstation/batch/follow"
+	"fleet.example/fleet/core/workstation/keyring"
+	"fleet.example/fleet/core/workstation/reach"
+	"fleet.example/fleet/core/workstation/view"
+)
+
+type retryOptions struct {
+	order   string
+	addNew  bool
+	values  valueOptions
+	window  batch.Window
+	signKey string
+	wait    bool
+}
+
+func retryCommand(via reach.Reach) *command.Command {
+	opts := new(retryOptions)
+	return &command.Command{
+		Name:    "retry",
+		Args:    "ORDER",
+		Summary: "submit a batch again to the machines that failed",
+		Help: `fleet submits the same command with the same options. It covers the machines that failed, those
+that got no order, and those whose orders the plane cancelled because of failures. MACHINE/ID
+covers only that machine. The new orders replace the old ones in the batch, and the pacing
+starts again. A successful retry clears the failure from fleet overview.
+
+--new adds the machines that match the selector of the batch now, and are not in the batch.
+
+The plane does not know the command, so run this on the computer that submitted the batch. That
+computer keeps the command and the script for 30 days, but neither variables nor standard
+input. Give them again with --env, --env-file and -i; fleet checks that they are the same. If
+the window of the batch has closed, choose a new one with --expires.
+
+fleet prints the ID of the batch. With --wait, it follows the new orders as fleet run does, and
+has the same exit codes.`,
+		Min:        1,
+		Max:        1,
+		Positional: []*string{&opts.order},
+		Flags: slices.Concat(
+			command.JSONFlags(true),
+			command.Flags{command.Bool(&opts.addNew, "new", "add the machines that match the selector now")},
+			opts.values.flags(),
+			opts.window.Flags(),
+			command.Flags{
+				keyring.Flag(&opts.signKey),
+				command.Bool(&opts.wait, "wait", "wait for the machines that are present, and print their output"),
+			},
+		),
+		Run: func(ctx context.Context, c *command.Call) error { return runRetry(ctx, c, via, opts) },
+	}
+}
+
+func runRetry(ctx context.Context, c *command.Call, via reach.Reach, opts *retryOptions) error {
+	if opts.addNew && strings.Contains(opts.order, "/") {
+		return fault.Usagef("--new needs a whole batch, not MACHINE/ID")
+	}
+	values, err := opts.values.read(c)
+	if err != nil {
+		return err
+	}
+	o, err := batch.Open(c, via, opts.signKey)
+	if err != nil {
+		return err
+	}
+	defer o.Close()
+	r, err := batch.FindRetry(ctx, o, opts.order)
+	if err != nil {
+		return err
+	}
+	if opts.addNew {
+		if err := r.AddNew(ctx, c, o.Client); err != nil {
+			return err
+		}
+	}
+	request, err := r.Request(o.Plane, values, &opts.window)
+	if err != nil {
+		return err
+	}
+	if len(request.Jobs) == 0 {
+		c.Notef("fleet: nothing to retry: no machine of %s has failed", opts.order)
+		if !c.WantsJSON() {
+			return nil
+		}
+		return o.Follow(ctx, request.Batch, nil, false, true)
+	}
+	members, err := o.Submit(ctx, request)
+	if err != nil {
+		return err
+	}
+	if !opts.wait && !c.WantsJSON() {
+		noteRetried(c, members)
+	}
+	return o.Follow(ctx, request.Batch, members, len(request.Members) > 1 || len(members) > 1, !opts.wait)
+}
+
+func noteRetried(c *command.Call, members []follow.Member) {
+	var names []string
+	for _, m := range members {
+		if m.Err == nil {
+			names = append(names, m.Label())
+		}
+	}
+	if len(names) > 0 {
+		c.Notef("submitted again to %s", view.Names(names))
+	}
+}

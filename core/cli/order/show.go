@@ -1,0 +1,83 @@
+package order
+
+import (
+	"context"
+	"errors"
+	"time"
+
+	"fleet.example/fleet/core/command"
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/workstation/batch"
+	"fleet.example/fleet/core/workstation/batch/follow"
+	"fleet.example/fleet/core/workstation/fanout"
+	"fleet.example/fleet/core/workstation/reach"
+)
+
+func showCommand(via reach.Reach) *command.Command {
+	return &command.Command{
+		Name:    "show",
+		Args:    "ORDER",
+		Summary: "show an order or a batch",
+		Help: `For a batch, fleet counts the orders by state and by exit code, and names the machines that failed or still
+wait. fleet order ls --batch lists every order.
+
+The plane does not know the command of an order. The computer on which the order was submitted keeps the
+command for 30 days. Another computer can read the command from the machine over SSH if it has a link to the machine.
+The machine keeps up to 8 KiB of the command until it removes the order's output.`,
+		Min:   1,
+		Max:   1,
+		Flags: command.JSONFlags(false),
+		Run:   func(ctx context.Context, c *command.Call) error { return runShow(ctx, c, via) },
+	}
+}
+
+func runShow(ctx context.Context, c *command.Call, via reach.Reach) error {
+	finder, err := batch.NewFinder(c)
+	if err != nil {
+		return err
+	}
+	defer finder.Client.Close()
+	found, err := finder.Find(ctx, c.Arg(0))
+	if err != nil {
+		return err
+	}
+	if !found.Single() {
+		return printBatch(c, finder.Describe(found))
+	}
+	o := found.Orders[0]
+	if len(o.Argv) == 0 && o.StartedAt != nil {
+		err := askForCommand(ctx, c, via, &o)
+		if ctx.Err() != nil {
+			return ctx.Err()
+		}
+		if err != nil {
+			c.Notef("cannot ask the machine for the command of the order: %s", err)
+		}
+	}
+	return PrintOrder(c, o)
+}
+
+// askForCommand asks the machine over SSH which command a started order runs, and stores the answer in o. The timeout
+// is short, because the machine may be offline.
+func askForCommand(ctx context.Context, c *command.Call, via reach.Reach, o *wire.OrderRecord) error {
+	ctx, cancel := context.WithTimeout(ctx, 10*time.Second)
+	defer cancel()
+	m, err := via.Find(ctx, c, o.Machine)
+	if err != nil || m.Link == nil {
+		return nil // the machine was deleted, or has no SSH link
+	}
+	agent, err := via.AgentOf(ctx, fanout.Alone(c, m))
+	if err != nil {
+		return err
+	}
+	defer agent.Close()
+	session, err := follow.Session(ctx, agent, o.ID)
+	if errors.Is(err, follow.ErrNoSession) {
+		return nil
+	}
+	o.ArgvCut = session.ArgvCut
+	for _, word := range session.Argv {
+		o.Argv = append(o.Argv, wire.Exact(word))
+	}
+	return err
+}

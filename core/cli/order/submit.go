@@ -1,0 +1,138 @@
+package order
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"slices"
+	"time"
+
+	"fleet.example/fleet/core/command"
+	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/workstation/batch"
+	"fleet.example/fleet/core/workstation/fanout"
+	"fleet.example/fleet/core/workstation/reach"
+)
+
+type submitOptions struct {
+	orderOptions
+	wait bool
+}
+
+var orderSubmitSpec = fanout.Spec{Does: "submit the order", Cheap: true, Paced: true}
+
+func submitCommand(via reach.Reach) *command.Command {
+	opts := new(submitOptions)
+	return &command.Command{
+		Name:    "submit",
+		Args:    "MACHINE…|SELECTOR -- CMD…",
+		Summary: "leave a command for a machine",
+		Help: `fleet signs the order with the SSH key of your login, or with --sign-key, and encrypts it for
+the machine. It prints the ID of the order. A selector submits a batch, with one order for each
+machine. Unlike with fleet run, an order has no time limit and does not wait for earlier orders.
+
+The machine starts CMD without a shell, in the environment of a session. With --script, it runs
+the file with its #! line, or else with sh. With -i, the order contains standard input. The
+script and the input can have 256 KiB together. To run a script with an argument:
+
+  fleet order submit laptop --script backup.sh -- /home
+
+--expires is the time by which the machine must have fetched the order. TIME is a duration from
+now, a local date and time, or RFC 3339. --timeout limits how long the command runs: it gets
+SIGTERM, and SIGKILL ten seconds later.
+
+With --id, you can repeat the command safely: a machine has only one order with this ID. If
+you submit it again with another command, the plane refuses it. If the order was refused or
+cancelled or has expired, repeating it is an error.
+
+With --replaces, an order cancels the waiting orders with the same KEY. A nightly job
+therefore runs once after the machine was off for a week. With --alone, an order waits until
+nothing else runs on the machine. Until it ends, only an order with --repair can start there.
+
+The plane applies --canary, --parallel and --max-failed, also after fleet has ended: see fleet
+help run.
+
+With --wait, fleet waits until the command has ended. The exit code is then that of the
+command, or 255 if it did not run or fleet itself failed.`,
+		Max:      -1,
+		Rest:     command.RestRequired,
+		ArgFlags: fanout.Selectors(),
+		Program:  command.Flags{opts.scriptFlag()},
+		Flags: slices.Concat(
+			command.JSONFlags(true),
+			opts.flags(0, "end the command after it has run for `D`"),
+			command.Flags{command.Bool(&opts.wait, "wait", "wait until the command has ended")},
+			orderSubmitSpec.Flags(),
+		),
+		Run: func(ctx context.Context, c *command.Call) error {
+			return opts.ownFailure(runSubmit(ctx, c, via, opts))
+		},
+	}
+}
+
+// ownFailure distinguishes fleet's own errors from the exit code of the order's command, if fleet waits for that.
+func (opts *submitOptions) ownFailure(err error) error {
+	f := fault.Of(err)
+	if err == nil || !opts.wait || errors.As(err, new(*command.Exit)) || f.Exit == fault.Usage || f.Exit == fault.Interrupted {
+		return err
+	}
+	f.Exit = fault.ExecFailure
+	return f
+}
+
+// check rejects conflicting flags. "many" says that a selector chooses the machines.
+func (opts *submitOptions) check(many bool) error {
+	switch {
+	case opts.timeoutSet && opts.timeout == 0:
+		return fault.Usagef("--timeout must be at least 1s")
+	case !many && opts.pacing.maxFailedGiven:
+		return fault.Usagef("--max-failed needs a selector or --all")
+	case !many && opts.pacing.value() != wire.Pacing{}:
+		return fault.Usagef("--canary and --parallel need a selector or --all")
+	}
+	return opts.orderOptions.check()
+}
+
+func runSubmit(ctx context.Context, c *command.Call, via reach.Reach, opts *submitOptions) error {
+	spec := orderSubmitSpec
+	if opts.wait {
+		spec.FailureExit = fault.ExecFailure
+	}
+	selection, err := spec.Parse(c)
+	if err != nil {
+		return err
+	}
+	if err := opts.check(selection.Many()); err != nil {
+		return err
+	}
+	job, err := opts.job(c, time.Now())
+	if err != nil {
+		return err
+	}
+	o, err := batch.Open(c, via, opts.signKey)
+	if err != nil {
+		return err
+	}
+	defer o.Close()
+	if job.Machines, err = selection.Machines(ctx, c, o.FindMachine); err != nil {
+		return err
+	}
+	if selection.DryRun || len(job.Machines) == 0 {
+		return selection.Each(ctx, c, job.Machines, nil, nil)
+	}
+
+	id := cmp.Or(opts.id, wire.NewOrderID())
+	job.FirstOrder = id
+	job.Filter = selection.Filter()
+	plan, err := o.Prepare(ctx, batch.Request{Batch: id, Pacing: opts.pacing.value(), Needs: opts.newFlag(), Jobs: []batch.Job{job}})
+	if err != nil {
+		return err
+	}
+	if err := plan.Send(ctx); err != nil {
+		for _, entry := range plan.Entries {
+			entry.Err = cmp.Or(entry.Err, err)
+		}
+	}
+	return printSubmitted(ctx, c, o.Client, selection, plan.Entries, opts.wait)
+}

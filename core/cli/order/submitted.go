@@ -1,0 +1,129 @@
+package order
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"sync"
+	"sync/atomic"
+
+	"fleet.example/fleet/core/command"
+	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/workstation/batch"
+	"fleet.example/fleet/core/workstation/batch/follow"
+	"fleet.example/fleet/core/workstation/fanout"
+	"fleet.example/fleet/core/workstation/view"
+)
+
+// submitted prints the results of fleet order submit.
+type submitted struct {
+	entries map[string]*batch.Entry // by machine ID
+	many    bool
+
+	// The following fields are set only with --wait.
+	ended    map[string]chan wire.OrderRecord // gets the last record, or is closed if fleet stops waiting
+	stopped  error                            // why fleet has stopped waiting; set before the channels are closed
+	notBegun atomic.Bool
+}
+
+// printSubmitted prints one result for each machine. With "wait", a result is the end of the order.
+func printSubmitted(ctx context.Context, c *command.Call, plane follow.Plane, selection *fanout.Selection, entries []*batch.Entry, wait bool) error {
+	s := &submitted{entries: map[string]*batch.Entry{}, many: selection.Many()}
+	var machines []fanout.Machine
+	var orders []wire.OrderRecord
+	for _, e := range entries {
+		s.entries[e.ID] = e
+		machines = append(machines, e.Machine)
+		if e.Err == nil {
+			orders = append(orders, e.Order)
+		}
+	}
+	if wait && len(orders) > 0 {
+		stop := s.await(ctx, follow.New(c, plane, orders))
+		defer stop()
+	}
+	// After an interrupt, Each would call the remaining machines not begun, although their orders are at the plane.
+	err := selection.Each(context.WithoutCancel(ctx), c, machines, s.result, nil)
+	switch {
+	case err != nil && s.many && ctx.Err() != nil && len(orders) > 0:
+		return follow.Interrupted("batch", cmp.Or(orders[0].Batch, orders[0].ID))
+	case err != nil && s.many && ctx.Err() != nil:
+		return ctx.Err()
+	case err == nil && s.notBegun.Load(): // the failures are on machines of another submission to the batch
+		return &command.Exit{Status: fault.Partial}
+	}
+	return err
+}
+
+// await follows the orders in the background, until they have ended or stop() is called.
+func (s *submitted) await(ctx context.Context, follower *follow.Follower) (stop func()) {
+	s.ended = map[string]chan wire.OrderRecord{}
+	for _, o := range follower.Orders() {
+		s.ended[o.Machine] = make(chan wire.OrderRecord, 1)
+	}
+	ctx, cancel := context.WithCancel(ctx)
+	var following sync.WaitGroup
+	following.Go(func() {
+		s.stopped = follower.Await(ctx, func(o wire.OrderRecord) { s.ended[o.Machine] <- o })
+		for _, ended := range s.ended {
+			close(ended)
+		}
+	})
+	return func() {
+		cancel()
+		following.Wait()
+	}
+}
+
+// result is the fanout.Do of one machine.
+func (s *submitted) result(ctx context.Context, at *fanout.One) (fanout.Outcome, error) {
+	e := s.entries[at.ID]
+	o := e.Order
+	if o.ID == "" {
+		return fanout.Outcome{}, e.Err
+	}
+	if e.Err == nil && e.Known && o.State != wire.OrderWaiting {
+		at.Notef("fleet: %s: the order %s was already submitted; its state is %s", at.Label(), o.ID, o.State)
+	}
+	done := fanout.Outcome{Words: o.ID, Show: func(c *command.Call) error {
+		_, err := c.Stdout.Println(o.ID)
+		return err
+	}}
+	err := e.Err
+	if err == nil && s.ended != nil {
+		if !s.many && !at.WantsJSON() {
+			if err := done.Show(at.Call); err != nil {
+				return done, err
+			}
+			done.Printed = true
+		}
+		done.Exit, err = s.exit(ctx, &o)
+	}
+	o.Schema = wire.SchemaOrder
+	done.Document = o
+	return done, err
+}
+
+// exit waits for the end of an order, updates its record, and returns its exit code.
+func (s *submitted) exit(ctx context.Context, o *wire.OrderRecord) (int, error) {
+	var last wire.OrderRecord
+	var ended bool
+	select {
+	case last, ended = <-s.ended[o.Machine]:
+	case <-ctx.Done():
+		return 0, ctx.Err()
+	}
+	switch {
+	case !ended && errors.Is(s.stopped, context.Canceled):
+		return 0, follow.Interrupted("order", view.OrderName(*o))
+	case !ended:
+		return 0, s.stopped
+	}
+	*o = last
+	if err := follow.NotBegun(last); err != nil && s.many {
+		s.notBegun.Store(true)
+		return 0, err
+	}
+	return follow.Exit(last)
+}

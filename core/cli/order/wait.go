@@ -1,0 +1,93 @@
+package order
+
+import (
+	"context"
+	"time"
+
+	"fleet.example/fleet/core/command"
+	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/workstation/batch"
+	"fleet.example/fleet/core/workstation/batch/follow"
+	"fleet.example/fleet/core/workstation/fanout"
+	"fleet.example/fleet/core/workstation/view"
+)
+
+type waitOptions struct {
+	order   string
+	timeout time.Duration
+}
+
+func waitCommand() *command.Command {
+	opts := new(waitOptions)
+	return &command.Command{Name: "wait", Args: "ORDER", Summary: "wait until an order or a batch has ended", Min: 1, Max: 1, FailureExit: fault.ExecFailure,
+		Help: `For one order, the exit code is that of the command, or 255 if the command did not run.
+
+For a batch, fleet prints each result as it arrives, and waits for absent machines too. The exit
+code is 0 if all orders succeeded, 3 if some failed or were cancelled, and 8 if none failed and
+some have not ended at the --timeout. --json and --jsonl print what they print for fleet run.
+
+The exit code is 255 if fleet itself failed. An interrupt ends only this command. The orders stay.`,
+		Flags:      append(command.JSONFlags(true), command.Duration(&opts.timeout, "timeout", 0, "give up after `D`; 0 means no limit")),
+		Positional: []*string{&opts.order},
+		Run:        opts.run}
+}
+
+func (opts *waitOptions) run(ctx context.Context, c *command.Call) error {
+	finder, err := batch.NewFinder(c)
+	if err != nil {
+		return err
+	}
+	defer finder.Client.Close()
+	found, err := finder.Find(ctx, opts.order)
+	if err != nil {
+		return err
+	}
+	if found.Single() {
+		return opts.waitForOrder(ctx, c, finder, found.Orders[0])
+	}
+	members := make([]follow.Member, len(found.Orders))
+	for i, o := range found.Orders {
+		members[i] = follow.Member{Machine: fanout.Machine{ID: o.Machine, Name: o.MachineName}, Order: o}
+	}
+	watch := follow.Watch{Call: c, Plane: finder.Client, Batch: found.Name, Patient: true, Limit: opts.timeout}
+	if err := watch.Run(ctx, members); err != nil || found.Batch == nil {
+		return err
+	}
+	if missing := found.Batch.Size - len(members); missing > 0 {
+		c.Notef("fleet: the plane lacked the orders for %s of this batch", view.Count(missing, "more machine", "more machines"))
+		return &command.Exit{Status: fault.Partial}
+	}
+	return nil
+}
+
+func (opts *waitOptions) waitForOrder(ctx context.Context, c *command.Call, finder *batch.Finder, o wire.OrderRecord) error {
+	within := ctx
+	if opts.timeout > 0 {
+		var cancel context.CancelFunc
+		within, cancel = context.WithTimeout(ctx, opts.timeout)
+		defer cancel()
+	}
+	follower := follow.New(c, finder.Client, []wire.OrderRecord{o})
+	err := follower.Await(within, nil)
+	o = follower.Order(o.Machine)
+	switch {
+	case err == nil:
+	case ctx.Err() != nil:
+		return follow.Interrupted("order", view.OrderName(o))
+	case within.Err() != nil:
+		return fault.New(fault.NotYet, "not_yet", "the order %s has not ended within %v: it is %s", view.OrderName(o), opts.timeout, view.OrderState(o))
+	default:
+		return err
+	}
+	if c.WantsJSON() {
+		if err := PrintOrder(c, o); err != nil {
+			return err
+		}
+	}
+	exit, err := follow.Exit(o)
+	if err == nil && exit != 0 {
+		return &command.Exit{Status: exit}
+	}
+	return err
+}

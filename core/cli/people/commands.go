@@ -1,0 +1,17 @@
+// Package people has the commands for logins, people and tokens at the plane: login, logout, whoami, web, person and
+// token.
+package people
+
+import "fleet.example/fleet/core/command"
+
+// Commands returns the commands of this package.
+func Commands() []*command.Command {
+	return []*command.Command{
+		loginCommand(),
+		logoutCommand(),
+		personCommand(),
+		tokenCommand(),
+		webCommand(),
+		whoamiCommand(),
+	}
+}

@@ -1,0 +1,223 @@
+package people
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"path/filepath"
+	"strings"
+	"time"
+
+	"golang.org/x/crypto/ssh"
+
+	"fleet.example/fleet/core/client/planeclient"
+	"fleet.example/fleet/core/command"
+	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/install/artifact"
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/secret"
+	"fleet.example/fleet/core/text/textfile"
+	"fleet.example/fleet/core/workstation/keyring"
+	"fleet.example/fleet/core/workstation/operator"
+)
+
+type Login struct {
+	url        string
+	InviteFile string
+	KeyFile    string
+	Pin        string // replaces the stored root, as --ca-pin does
+}
+
+func loginCommand() *command.Command {
+	opts := new(Login)
+	return &command.Command{
+		Name:    "login",
+		Args:    "[URL]",
+		Summary: "log in to a plane with your SSH key",
+		Help: `Without URL, fleet logs in to the plane that --plane names, or else to the plane of
+the last login.
+
+fleet signs with the key that --key names, or else with the key of the last login to
+this plane, or else with the only key in the ssh-agent and ~/.ssh.
+
+The first login to a private plane needs --ca-pin, with the pin that planed init
+printed. fleet then remembers the plane's root certificate. A key that the plane does
+not know needs an invitation in --invite-file. planed init and fleet person add write
+invitations.
+
+The login session ends after 12 hours.`,
+		Max:        1,
+		Positional: []*string{&opts.url},
+		Flags: command.JSONFlags(false).With(
+			command.String(&opts.InviteFile, "invite-file", "", "`FILE` with the invitation for this key, or - for standard input"),
+			command.String(&opts.KeyFile, "key", "", keyring.Usage),
+		),
+		Run: opts.run,
+	}
+}
+
+func (opts *Login) run(ctx context.Context, c *command.Call) error {
+	url, err := opts.planeURL(c)
+	if err != nil {
+		return err
+	}
+	me, err := opts.LogIn(ctx, c, url)
+	return c.Show(me, err, func() error {
+		c.Stdout.Printf("logged in to %s as %s (%s), until %s\n", url, me.Name, me.Role, me.ExpiresAt.Local().Format(time.DateTime))
+		return nil
+	})
+}
+
+// LogIn starts a login session at a plane, and stores it.
+func (opts *Login) LogIn(ctx context.Context, c *command.Call, url string) (*wire.Whoami, error) {
+	known, err := operator.DirsOf(c.Getenv).OpenPlane(url)
+	if err != nil && !errors.Is(err, operator.ErrNoPlane) {
+		return nil, err
+	}
+	roots := planeclient.SystemRoots
+	switch pin := operator.GlobalsOf(c).CAPin; {
+	case opts.Pin != "":
+		if roots, err = operator.RootsOfPin(ctx, url, opts.Pin); err != nil {
+			return nil, err
+		}
+	case pin != "" && (known == nil || operator.GlobalsOf(c).CAPinTyped): // for a known plane, ignore a pin from the environment: it may be for another plane
+		if roots, err = operator.RootsOfPin(ctx, url, pin); err != nil {
+			return nil, err
+		}
+	case known != nil:
+		roots = known.RootsPEM()
+	}
+	invite, err := readInvite(c, opts.InviteFile)
+	if err != nil {
+		return nil, err
+	}
+	key, done, err := keyring.Login(c, "--key", opts.KeyFile, known)
+	if err != nil {
+		return nil, err
+	}
+	defer done()
+	client, err := planeclient.New(planeclient.Options{URL: url, RootsPEM: roots})
+	if err != nil {
+		return nil, err
+	}
+	defer client.Close()
+	challenge, err := client.Challenge(ctx)
+	if err != nil {
+		return nil, err
+	}
+	sig, err := artifact.Sign(wire.LoginMessage(challenge.Nonce, url), key, wire.NamespaceLogin)
+	if err != nil {
+		return nil, err
+	}
+	answer, err := client.Login(ctx, wire.LoginRequest{Nonce: challenge.Nonce, URL: url,
+		PublicKey: strings.TrimSpace(string(ssh.MarshalAuthorizedKey(key.PublicKey()))), Signature: string(sig), Invite: invite.Reveal()})
+	if err != nil {
+		return nil, err
+	}
+	if known != nil && known.Person() != "" && known.Person() != answer.Person {
+		// Warn if the account has changed: anybody can add someone else's public key to their own account.
+		c.Notef("this key belongs to %s, but your last login here was as %s", answer.Person, known.Person())
+	}
+	fp := ssh.FingerprintSHA256(key.PublicKey())
+	saved, err := operator.DirsOf(c.Getenv).SaveLogin(ctx, url, roots, fp, answer)
+	if err != nil {
+		return nil, err
+	}
+	if err := saved.KeepKey(ctx, strings.TrimSpace(string(ssh.MarshalAuthorizedKey(key.PublicKey())))); err != nil {
+		return nil, err
+	}
+	if known != nil && known.Person() != answer.Person {
+		// Another person's session must not stay on this computer.
+		if err := saved.EndSessions(ctx); err != nil {
+			c.Notef("cannot end the login session of %s: %s; fleet logout tries again", known.Person(), fault.Of(err).Msg)
+		}
+	}
+	if named := opts.KeyFile; named != "" || known == nil || known.Key() != fp {
+		if named != "" {
+			if named, err = filepath.Abs(named); err != nil {
+				return nil, err
+			}
+		}
+		if err := saved.SetKeyFile(named); err != nil {
+			return nil, err
+		}
+	}
+	if !c.WantsJSON() {
+		nameNewKeys(ctx, c, client.As(secret.Of(answer.Token)), answer.Person, fp)
+	}
+	return &wire.Whoami{Schema: wire.SchemaWhoami, Plane: url, Kind: "person", Name: answer.Person, Role: answer.Role, Key: fp, ExpiresAt: &answer.ExpiresAt}, nil
+}
+
+// nameNewKeys warns about keys that were added to the person's account within the last hour. Such keys
+// cannot sign changes yet, so the person has time to remove one that an attacker added.
+func nameNewKeys(ctx context.Context, c *command.Call, client *planeclient.Client, person, own string) {
+	ctx, cancel := context.WithTimeout(ctx, 10*time.Second)
+	defer cancel()
+	p, err := client.Person(ctx, person)
+	if err != nil {
+		return // this error is not reported, because the login itself has succeeded
+	}
+	for _, k := range p.Keys {
+		if k.VouchesAt != nil && time.Now().Before(k.VouchesAt.Time) && k.Fingerprint != own {
+			c.Notef("a key was added to your account at %s; if you did not add it, remove it: fleet person key rm %s", k.AddedAt, command.Quote(person, k.Fingerprint))
+		}
+	}
+}
+
+// planeURL returns the URL of the plane to log in to.
+func (opts *Login) planeURL(c *command.Call) (string, error) {
+	given, selected := opts.url, operator.GlobalsOf(c).Plane
+	switch {
+	case given != "" && selected != "" && operator.GlobalsOf(c).PlaneGiven:
+		a, err := operator.NormalURL(given)
+		if err != nil {
+			return "", err
+		}
+		if b, err := operator.NormalURL(selected); err != nil || a != b {
+			return "", fault.Usagef("URL is %s, but --plane is %s", given, selected)
+		}
+		return a, nil
+	case given != "":
+		return operator.NormalURL(given)
+	case selected != "":
+		return operator.NormalURL(selected)
+	}
+	p, err := operator.DirsOf(c.Getenv).OpenPlane("")
+	if errors.Is(err, operator.ErrNoPlane) {
+		return "", fault.Usagef("the first login needs a URL").WithHint("usage: %s", c.Usage)
+	}
+	if err != nil {
+		return "", err
+	}
+	c.Notef("logging in to %s, the plane of the last login", p.URL())
+	return p.URL(), nil
+}
+
+func readInvite(c *command.Call, f string) (secret.Text, error) {
+	switch f {
+	case "":
+		return secret.Text{}, nil
+	case "-":
+		b, err := io.ReadAll(io.LimitReader(c.Input(), 4096))
+		if err != nil {
+			return secret.Text{}, fmt.Errorf("cannot read the invitation: %w", err)
+		}
+		return secret.Of(string(textfile.Decode(b))), nil
+	default:
+		b, err := operator.ReadSecret(f)
+		if errors.Is(err, fs.ErrNotExist) {
+			return secret.Text{}, fault.New(fault.Failure, fault.CodeFailure, "cannot read the invitation: %w", err).
+				WithHint("copy the file to this computer: planed init writes it on the plane's host, and fleet person add writes it on the computer of the person who invited you")
+		}
+		if errors.Is(err, fs.ErrPermission) {
+			return secret.Text{}, fault.New(fault.Failure, fault.CodeFailure, "cannot read the invitation: %w", err).
+				WithHint("read the file as root, and keep your other arguments: sudo cat %s | fleet login --invite-file - …", command.Quote(f))
+		}
+		if err != nil {
+			return secret.Text{}, fmt.Errorf("cannot read the invitation: %w", err)
+		}
+		return secret.Of(string(b)), nil
+	}
+}

@@ -1,0 +1,61 @@
+package people
+
+import (
+	"context"
+	"time"
+
+	"fleet.example/fleet/core/command"
+	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/workstation/mux"
+	"fleet.example/fleet/core/workstation/operator"
+)
+
+func logoutCommand() *command.Command {
+	return &command.Command{
+		Name:    "logout",
+		Summary: "log out of the plane",
+		Help: `fleet ends all login sessions that this computer has opened at the plane, and their browser
+sessions. If the plane does not confirm this, the command fails. fleet then uses the sessions
+for nothing but the next fleet logout.`,
+		Run: runLogout,
+	}
+}
+
+func runLogout(ctx context.Context, c *command.Call) error {
+	if operator.GlobalsOf(c).TokenFile != "" {
+		return fault.Usagef("--token-file selects an automation token, not a login session").WithHint("fleet token rm removes a token")
+	}
+	plane, err := operator.CurrentPlane(c)
+	if err != nil {
+		return err
+	}
+	if err := plane.Logout(ctx); err != nil {
+		return err
+	}
+	sharedErr := closeSharedConnections(ctx, c, plane.URL())
+	if err := plane.EndSessions(ctx); err != nil {
+		f := fault.Of(err)
+		return fault.New(f.Exit, f.Code, "logged out on this computer, but not at the plane: %w", err).
+			WithHint("the login session stays valid for up to 12 hours; to end it, run fleet logout again")
+	}
+	if sharedErr != nil {
+		return fault.New(fault.Failure, fault.CodeFailure, "logged out, but cannot close the shared SSH connections: %w", sharedErr).WithHint("fleet mux stop")
+	}
+	return nil
+}
+
+// closeSharedConnections closes any shared SSH connections to the given plane's machines.
+func closeSharedConnections(ctx context.Context, c *command.Call, plane string) error {
+	ctx, cancel := context.WithTimeout(ctx, 30*time.Second)
+	defer cancel()
+	o, err := mux.OptionsOf(c)
+	if err != nil {
+		return nil // without these options, no command can have shared a connection
+	}
+	s, err := mux.Running(ctx, o)
+	if s == nil || err != nil {
+		return err
+	}
+	_, err = s.AskAsIs(ctx, mux.Hello{Op: mux.OpForget, Plane: plane})
+	return err
+}

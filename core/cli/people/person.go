@@ -1,0 +1,81 @@
+package people
+
+import (
+	"strings"
+
+	"fleet.example/fleet/core/command"
+	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/workstation/view"
+)
+
+func personCommand() *command.Command {
+	return &command.Command{
+		Name:    "person",
+		Summary: "manage the persons who can log in, and their keys",
+		Help: `A member sees all machines and manages their own. An operator manages all machines and sees
+all orders. An owner also manages persons and the rotations of the plane.
+
+The last owner who can log in cannot be locked or removed. If all owners have lost their keys,
+run planed recover-owner on the plane's host.`,
+		Sub: []*command.Command{
+			personAddCommand(),
+			personLsCommand(),
+			personShowCommand(),
+			personRoleCommand(),
+			personLockCommand(),
+			personUnlockCommand(),
+			personRmCommand(),
+			personKeyCommand(),
+		},
+	}
+}
+
+// personOptions are the options of the subcommands that take only a NAME.
+type personOptions struct {
+	name string
+}
+
+// checkName returns a usage error if the name of a person or token is malformed.
+func checkName(name string) error {
+	if wire.CheckName(name) != nil {
+		return fault.Usagef("%q: %s", view.Clean(name), wire.ErrName)
+	}
+	return nil
+}
+
+// printPersonChange prints the result of a change to a person's account, including any revoked sessions, tokens and
+// invitations.
+func printPersonChange(c *command.Call, change wire.PersonChanged) error {
+	if c.WantsJSON() {
+		return c.Print(change)
+	}
+	if _, err := c.Stdout.Printf("%s  %s\n", change.Name, strings.ReplaceAll(change.Change, "_", " ")); err != nil {
+		return err
+	}
+	if len(change.Keys) > 0 {
+		c.Notef("removed keys: %s", strings.Join(change.Keys, ", "))
+	}
+	if change.Sessions > 0 {
+		c.Notef("ended login sessions: %d", change.Sessions)
+	}
+	if len(change.Tokens) > 0 {
+		c.Notef("ended tokens: %s", strings.Join(change.Tokens, ", "))
+	}
+	if change.Invitations > 0 {
+		c.Notef("revoked invitations: %d", change.Invitations)
+	}
+	if change.Orders > 0 {
+		c.Notef("cancelled orders: %d", change.Orders)
+	}
+	for _, s := range change.SignerOn {
+		c.Notef("%s still accepts orders signed with the key %s; to remove this signer:\n  fleet signers rm %[3]s --key %[2]s", view.MachineName(s.Name, s.Machine), s.Key, command.Quote(view.MachineName(s.Name, s.Machine)))
+	}
+	if change.MoreSignerOn > 0 {
+		c.Notef("%d more machines still accept orders signed with this person's keys; fleet signers ls lists the keys of a machine", change.MoreSignerOn)
+	}
+	if change.Machines > 0 {
+		c.Notef("machines that this person still owns: %d; to give them to somebody else, use fleet transfer", change.Machines)
+	}
+	return nil
+}

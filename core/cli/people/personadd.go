@@ -1,0 +1,117 @@
+package people
+
+import (
+	"context"
+	"crypto/sha256"
+	"crypto/x509"
+	"encoding/pem"
+	"fmt"
+	"time"
+
+	"fleet.example/fleet/core/client/planeclient"
+	"fleet.example/fleet/core/command"
+	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/workstation/ask"
+)
+
+type personAddOptions struct {
+	name    string
+	role    string
+	roleSet bool
+	expires time.Duration
+	out     secretOutput
+}
+
+func personAddCommand() *command.Command {
+	var opts personAddOptions
+	return &command.Command{
+		Name:    "add",
+		Args:    "NAME",
+		Summary: "invite a person",
+		Help:    "fleet writes the invitation to --out. For an existing person, the invitation adds a key, and can raise the role. Only fleet person role lowers it.",
+		Flags: command.Flags{
+			command.String(&opts.role, "role", "member", "`ROLE`: member, operator or owner").SetAnywhere(&opts.roleSet),
+			command.Duration(&opts.expires, "expires", 0, "the invitation expires after `D`"),
+			opts.out.flag(),
+		},
+		Min:        1,
+		Max:        1,
+		Positional: []*string{&opts.name},
+		Run:        func(ctx context.Context, c *command.Call) error { return runPersonAdd(ctx, c, opts) },
+	}
+}
+
+func (o personAddOptions) check(c *command.Call) error {
+	switch {
+	case wire.CheckName(o.name) != nil:
+		return fault.Usagef("%q: %s", o.name, wire.ErrName)
+	case !wire.IsRole(o.role):
+		return fault.Usagef("--role must be member, operator or owner, not %q", o.role)
+	}
+	return o.out.check(c)
+}
+
+func runPersonAdd(ctx context.Context, c *command.Call, opts personAddOptions) error {
+	if err := opts.check(c); err != nil {
+		return err
+	}
+	plane, client, err := ask.ConnectPlane(c)
+	if err != nil {
+		return err
+	}
+	defer client.Close()
+
+	role, err := opts.roleAfterLogin(ctx, client)
+	if err != nil {
+		return err
+	}
+	invited, err := client.Invite(ctx, wire.PersonRequest{Name: opts.name, Role: opts.role, ExpiresS: opts.expires.Seconds()})
+	if err != nil {
+		return err
+	}
+	if err := opts.out.write(c, invited.Invitation); err != nil {
+		return err
+	}
+	c.Notef("%[1]s is invited as %[2]s. The invitation expires at %[3]s. To log in, %[1]s runs:", invited.Name, role, invited.ExpiresAt)
+	c.Notef("  fleet login %s%s --invite-file %s", command.Quote(plane.URL()), pinFlag(plane.RootsPEM()), command.Quote(opts.out.path))
+	if v := plane.Team(); v != nil {
+		c.Notef("  fleet team use DIR --team-admin %s", v.ListSigner)
+		if v.List.Member(invited.Name) == nil {
+			c.Notef("%[1]s is not in the team yet. With %[1]s's public key in FILE, run: fleet team add %[1]s --key FILE", invited.Name)
+		}
+	}
+	return nil
+}
+
+// roleAfterLogin returns the role that the person has after using the invitation. An invitation never lowers a role,
+// so it is an error if --role asks for that.
+func (o personAddOptions) roleAfterLogin(ctx context.Context, client *planeclient.Client) (string, error) {
+	person, err := client.Person(ctx, o.name)
+	switch {
+	case err != nil && fault.Of(err).Exit == fault.NotFound:
+		return o.role, nil
+	case err != nil:
+		return "", err
+	case !wire.Outranks(person.Role, o.role):
+		return o.role, nil
+	case o.roleSet:
+		return "", fault.New(fault.Refused, wire.CodeConflict, "%s has the role %s, and an invitation cannot lower it", o.name, person.Role).
+			WithHint("fleet person role %s", command.Quote(o.name, o.role))
+	}
+	return person.Role, nil
+}
+
+// pinFlag returns the --ca-pin flag that a person needs for their first login to this plane. It returns "" if
+// the plane has a publicly trusted certificate.
+func pinFlag(rootsPEM string) string {
+	block, _ := pem.Decode([]byte(rootsPEM))
+	if block == nil {
+		return ""
+	}
+	root, err := x509.ParseCertificate(block.Bytes)
+	if err != nil {
+		return ""
+	}
+	return fmt.Sprintf(" --ca-pin sha256:%x", sha256.Sum256(root.RawSubjectPublicKeyInfo))
+}

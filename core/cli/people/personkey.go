@@ -1,0 +1,23 @@
+package people
+
+import (
+	"fleet.example/fleet/core/command"
+	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/workstation/view"
+)
+
+func personKeyCommand() *command.Command {
+	return &command.Command{
+		Name:    "key",
+		Summary: "manage SSH keys: your own or, as an owner, those of all persons",
+		Sub:     []*command.Command{personKeyAddCommand(), personKeyLsCommand(), personKeyRmCommand()},
+	}
+}
+
+func checkFingerprint(fp, person string) error {
+	if !wire.IsFingerprint(fp) {
+		return fault.Usagef("%q is not a fingerprint of the form SHA256:…", view.Clean(fp)).WithHint("fleet person key ls %s lists them", person)
+	}
+	return nil
+}

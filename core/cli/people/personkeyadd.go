@@ -1,0 +1,98 @@
+package people
+
+import (
+	"bytes"
+	"context"
+	"encoding/base64"
+	"fmt"
+	"io"
+	"strings"
+
+	"fleet.example/fleet/core/command"
+	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/text/textfile"
+	"fleet.example/fleet/core/workstation/ask"
+	"fleet.example/fleet/core/workstation/view"
+)
+
+// maxKey is the maximum size of a public key file, in bytes.
+const maxKey = 16 << 10
+
+type personKeyAddOptions struct {
+	name string
+	file string // "-" means standard input
+}
+
+func personKeyAddCommand() *command.Command {
+	var opts personKeyAddOptions
+	return &command.Command{
+		Name:       "add",
+		Args:       "NAME FILE",
+		Summary:    "add the public key in FILE; use - for standard input",
+		Flags:      command.JSONFlags(false),
+		Min:        2,
+		Max:        2,
+		Positional: []*string{&opts.name, &opts.file},
+		Run:        func(ctx context.Context, c *command.Call) error { return runPersonKeyAdd(ctx, c, opts) },
+	}
+}
+
+func runPersonKeyAdd(ctx context.Context, c *command.Call, opts personKeyAddOptions) error {
+	if err := checkName(opts.name); err != nil {
+		return err
+	}
+	key, err := readPublicKey(c, opts.file)
+	if err != nil {
+		return err
+	}
+	client, err := ask.Connect(c)
+	if err != nil {
+		return err
+	}
+	defer client.Close()
+
+	change, err := client.AddKey(ctx, opts.name, key)
+	if err != nil {
+		return ask.UnknownPerson(ctx, client, opts.name, err)
+	}
+	return printPersonChange(c, change)
+}
+
+func readPublicKey(c *command.Call, file string) (string, error) {
+	in := c.Input()
+	if file != "-" {
+		f, err := textfile.Open(file)
+		if err != nil {
+			return "", fmt.Errorf("cannot read the public key: %w", err)
+		}
+		defer f.Close()
+		in = f
+	}
+	b, err := io.ReadAll(io.LimitReader(in, maxKey+1))
+	if err != nil {
+		return "", fmt.Errorf("cannot read the public key: %w", err)
+	}
+	key := string(textfile.Decode(b))
+	name := view.Clean(file)
+	switch {
+	case len(b) > maxKey:
+		return "", fault.Usagef("%s is not a public key: it is larger than %d bytes", name, maxKey)
+	case strings.Contains(key, "PRIVATE KEY"): // never send a private key to the plane
+		return "", fault.Usagef("%s is a private key", name).WithHint("use the public key, usually %s.pub", name)
+	case !isPublicKey(key):
+		return "", fault.Usagef("%s is not an SSH public key", name).WithHint("it must contain a line such as ssh-ed25519 AAAA…")
+	}
+	return key, nil
+}
+
+// isPublicKey reports whether the text looks like an authorized_keys line. Full parsing is left to the plane.
+func isPublicKey(text string) bool {
+	words := strings.Fields(text)
+	for i := 1; i < len(words); i++ {
+		// The key data starts with a 4-byte length, followed by the name of the key type.
+		if b, err := base64.StdEncoding.DecodeString(words[i]); err == nil && len(b) > 4 && bytes.HasPrefix(b[4:], []byte(words[i-1])) {
+			return true
+		}
+	}
+	return false
+}

@@ -1,0 +1,58 @@
+package people
+
+import (
+	"context"
+	"time"
+
+	"fleet.example/fleet/core/command"
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/text/printable"
+	"fleet.example/fleet/core/workstation/ask"
+	"fleet.example/fleet/core/workstation/view"
+)
+
+func personKeyLsCommand() *command.Command {
+	var opts personOptions
+	return &command.Command{
+		Name:       "ls",
+		Args:       "NAME",
+		Summary:    "list a person's keys",
+		Flags:      command.JSONFlags(false),
+		Min:        1,
+		Max:        1,
+		Positional: []*string{&opts.name},
+		Run:        func(ctx context.Context, c *command.Call) error { return runPersonKeyLs(ctx, c, opts) },
+	}
+}
+
+func runPersonKeyLs(ctx context.Context, c *command.Call, opts personOptions) error {
+	if err := checkName(opts.name); err != nil {
+		return err
+	}
+	client, err := ask.Connect(c)
+	if err != nil {
+		return err
+	}
+	defer client.Close()
+
+	person, err := client.Person(ctx, opts.name)
+	if err != nil {
+		return ask.UnknownPerson(ctx, client, opts.name, err)
+	}
+	if c.WantsJSON() {
+		return c.Print(person)
+	}
+	return keyGrid(person.Keys, time.Now()).Write(view.ScreenOf(c))
+}
+
+func keyGrid(list []wire.PersonKey, now time.Time) *view.Grid {
+	g := &view.Grid{Head: []string{"FINGERPRINT", "TYPE", "ADDED", "LAST USED"}, Flex: []int{0, 1}}
+	for _, k := range list {
+		used := "never"
+		if k.LastUsed != nil {
+			used = printable.Age(now.Sub(k.LastUsed.Time)) + " ago"
+		}
+		g.Add(view.Cell{Text: k.Fingerprint}, view.Cell{Text: k.Type}, view.Cell{Text: printable.Age(now.Sub(k.AddedAt.Time)) + " ago"}, view.Cell{Text: used})
+	}
+	return g
+}

@@ -1,0 +1,50 @@
+package people
+
+import (
+	"context"
+
+	"fleet.example/fleet/core/command"
+	"fleet.example/fleet/core/workstation/ask"
+)
+
+type personKeyRmOptions struct {
+	name, fingerprint string
+}
+
+func personKeyRmCommand() *command.Command {
+	var opts personKeyRmOptions
+	return &command.Command{
+		Name:       "rm",
+		Args:       "NAME FINGERPRINT",
+		Summary:    "remove a key, and end the login sessions that were started with it",
+		Flags:      command.JSONFlags(false),
+		Min:        2,
+		Max:        2,
+		Positional: []*string{&opts.name, &opts.fingerprint},
+		Run:        func(ctx context.Context, c *command.Call) error { return runPersonKeyRm(ctx, c, opts) },
+	}
+}
+
+func (o personKeyRmOptions) check() error {
+	if err := checkName(o.name); err != nil {
+		return err
+	}
+	return checkFingerprint(o.fingerprint, o.name)
+}
+
+func runPersonKeyRm(ctx context.Context, c *command.Call, opts personKeyRmOptions) error {
+	if err := opts.check(); err != nil {
+		return err
+	}
+	client, err := ask.Connect(c)
+	if err != nil {
+		return err
+	}
+	defer client.Close()
+
+	change, err := client.RemoveKey(ctx, opts.name, opts.fingerprint)
+	if err != nil {
+		return err
+	}
+	return printPersonChange(c, change)
+}

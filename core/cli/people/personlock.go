@@ -1,0 +1,42 @@
+package people
+
+import (
+	"context"
+
+	"fleet.example/fleet/core/command"
+	"fleet.example/fleet/core/workstation/ask"
+)
+
+func personLockCommand() *command.Command {
+	var opts personOptions
+	return &command.Command{
+		Name:    "lock",
+		Args:    "NAME",
+		Summary: "lock a person out at once",
+		Help: `The person's login sessions and tokens end, and the plane refuses their keys. Invitations that
+they made or received become invalid. Their machines stay. After fleet person unlock, they
+can log in again and need new tokens.`,
+		Flags:      command.JSONFlags(false),
+		Min:        1,
+		Max:        1,
+		Positional: []*string{&opts.name},
+		Run:        func(ctx context.Context, c *command.Call) error { return runPersonLock(ctx, c, opts) },
+	}
+}
+
+func runPersonLock(ctx context.Context, c *command.Call, opts personOptions) error {
+	if err := checkName(opts.name); err != nil {
+		return err
+	}
+	client, err := ask.Connect(c)
+	if err != nil {
+		return err
+	}
+	defer client.Close()
+
+	change, err := client.LockPerson(ctx, opts.name)
+	if err != nil {
+		return ask.UnknownPerson(ctx, client, opts.name, err)
+	}
+	return printPersonChange(c, change)
+}

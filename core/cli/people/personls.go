@@ -1,0 +1,62 @@
+package people
+
+import (
+	"context"
+	"strconv"
+	"time"
+
+	"fleet.example/fleet/core/command"
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/text/printable"
+	"fleet.example/fleet/core/workstation/ask"
+	"fleet.example/fleet/core/workstation/view"
+)
+
+func personLsCommand() *command.Command {
+	return &command.Command{
+		Name:    "ls",
+		Summary: "list persons and open invitations",
+		Flags:   command.JSONFlags(false),
+		Run:     runPersonLs,
+	}
+}
+
+func runPersonLs(ctx context.Context, c *command.Call) error {
+	client, err := ask.Connect(c)
+	if err != nil {
+		return err
+	}
+	defer client.Close()
+
+	list, err := client.Persons(ctx)
+	if err != nil {
+		return err
+	}
+	if c.WantsJSON() {
+		return c.Print(list)
+	}
+	if err := personGrid(list.Persons, time.Now()).Write(view.ScreenOf(c)); err != nil {
+		return err
+	}
+	for _, i := range list.Invitations {
+		c.Notef("%s is invited as %s by %s; the invitation expires at %s", i.Name, i.Role, i.By, i.ExpiresAt)
+	}
+	return nil
+}
+
+func personGrid(list []wire.Person, now time.Time) *view.Grid {
+	g := &view.Grid{Head: []string{"NAME", "ROLE", "STATE", "KEYS", "SESSIONS", "TOKENS", "LAST LOGIN"}, Flex: []int{0}}
+	for _, p := range list {
+		state := view.Cell{Text: "active"}
+		last := "never"
+		if p.Locked {
+			state = view.Cell{Text: "locked", Shade: view.Bad}
+		}
+		if p.LastLogin != nil {
+			last = printable.Age(now.Sub(p.LastLogin.Time)) + " ago"
+		}
+		g.Add(view.Cell{Text: p.Name}, view.Cell{Text: p.Role}, state, view.Cell{Text: strconv.Itoa(len(p.Keys))},
+			view.Cell{Text: strconv.Itoa(p.Sessions)}, view.Cell{Text: strconv.Itoa(len(p.Tokens))}, view.Cell{Text: last})
+	}
+	return g
+}

@@ -1,0 +1,40 @@
+package people
+
+import (
+	"context"
+
+	"fleet.example/fleet/core/command"
+	"fleet.example/fleet/core/workstation/ask"
+)
+
+func personRmCommand() *command.Command {
+	var opts personOptions
+	return &command.Command{
+		Name:       "rm",
+		Args:       "NAME",
+		Summary:    "remove a person, or an open invitation",
+		Help:       "First give the person's machines to somebody else with fleet transfer.",
+		Flags:      command.JSONFlags(false),
+		Min:        1,
+		Max:        1,
+		Positional: []*string{&opts.name},
+		Run:        func(ctx context.Context, c *command.Call) error { return runPersonRm(ctx, c, opts) },
+	}
+}
+
+func runPersonRm(ctx context.Context, c *command.Call, opts personOptions) error {
+	if err := checkName(opts.name); err != nil {
+		return err
+	}
+	client, err := ask.Connect(c)
+	if err != nil {
+		return err
+	}
+	defer client.Close()
+
+	change, err := client.RemovePerson(ctx, opts.name)
+	if err != nil {
+		return ask.UnknownPerson(ctx, client, opts.name, err)
+	}
+	return printPersonChange(c, change)
+}

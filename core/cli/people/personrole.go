@@ -1,0 +1,51 @@
+package people
+
+import (
+	"context"
+
+	"fleet.example/fleet/core/command"
+	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/workstation/ask"
+)
+
+type personRoleOptions struct {
+	name, role string
+}
+
+func personRoleCommand() *command.Command {
+	var opts personRoleOptions
+	return &command.Command{
+		Name:    "role",
+		Args:    "NAME member|operator|owner",
+		Summary: "give a person another role",
+		Help: `The role applies at once, also to the person's tokens. A lower role ends their login
+sessions. Unless the role is owner, invitations that they made or received become invalid.
+Their machines, their orders and their SSH access stay.`,
+		Flags:      command.JSONFlags(false),
+		Min:        2,
+		Max:        2,
+		Positional: []*string{&opts.name, &opts.role},
+		Run:        func(ctx context.Context, c *command.Call) error { return runPersonRole(ctx, c, opts) },
+	}
+}
+
+func runPersonRole(ctx context.Context, c *command.Call, opts personRoleOptions) error {
+	if err := checkName(opts.name); err != nil {
+		return err
+	}
+	if !wire.IsRole(opts.role) {
+		return fault.Usagef("the role must be member, operator or owner, not %q", opts.role)
+	}
+	client, err := ask.Connect(c)
+	if err != nil {
+		return err
+	}
+	defer client.Close()
+
+	change, err := client.SetRole(ctx, opts.name, opts.role)
+	if err != nil {
+		return ask.UnknownPerson(ctx, client, opts.name, err)
+	}
+	return printPersonChange(c, change)
+}

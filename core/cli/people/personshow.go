@@ -1,0 +1,79 @@
+package people
+
+import (
+	"context"
+	"fmt"
+	"strings"
+	"time"
+
+	"fleet.example/fleet/core/command"
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/workstation/ask"
+	"fleet.example/fleet/core/workstation/view"
+)
+
+func personShowCommand() *command.Command {
+	var opts personOptions
+	return &command.Command{
+		Name:       "show",
+		Args:       "NAME",
+		Summary:    "show the keys, sessions, tokens and machines of a person",
+		Flags:      command.JSONFlags(false),
+		Min:        1,
+		Max:        1,
+		Positional: []*string{&opts.name},
+		Run:        func(ctx context.Context, c *command.Call) error { return runPersonShow(ctx, c, opts) },
+	}
+}
+
+func runPersonShow(ctx context.Context, c *command.Call, opts personOptions) error {
+	if err := checkName(opts.name); err != nil {
+		return err
+	}
+	client, err := ask.Connect(c)
+	if err != nil {
+		return err
+	}
+	defer client.Close()
+
+	person, err := client.Person(ctx, opts.name)
+	if err != nil {
+		return ask.UnknownPerson(ctx, client, opts.name, err)
+	}
+	if c.WantsJSON() {
+		return c.Print(person)
+	}
+	return describePerson(c.Stdout, person)
+}
+
+func describePerson(out *command.Text, p wire.Person) error {
+	w, flush := out.Buffered()
+	row := func(k, format string, args ...any) { w.Printf("%-12s %s\n", k+":", fmt.Sprintf(format, args...)) }
+	row("name", "%s", view.Clean(p.Name))
+	row("role", "%s", view.Clean(p.Role))
+	if p.LockedAt != nil {
+		row("locked", "at %s by %s", p.LockedAt, view.Clean(p.LockedBy))
+	}
+	row("since", "%s", p.CreatedAt)
+	if p.LastLogin != nil {
+		row("last login", "%s", p.LastLogin)
+	}
+	row("sessions", "%d", p.Sessions)
+	if len(p.Tokens) > 0 {
+		row("tokens", "%s", view.Clean(strings.Join(p.Tokens, ", ")))
+	}
+	if p.Machines != nil {
+		row("machines", "%d", *p.Machines)
+	}
+	for _, k := range p.Keys {
+		used := "never used"
+		if k.LastUsed != nil {
+			used = "last used " + k.LastUsed.String()
+		}
+		if k.VouchesAt != nil && time.Now().Before(k.VouchesAt.Time) {
+			used += ", cannot sign changes until " + k.VouchesAt.String()
+		}
+		row("key", "%s %s, %s", view.Clean(k.Type), view.Clean(k.Fingerprint), used)
+	}
+	return flush()
+}

@@ -1,0 +1,160 @@
+package people
+
+import (
+	"context"
+	"slices"
+	"time"
+
+	"fleet.example/fleet/core/client/planeclient"
+	"fleet.example/fleet/core/command"
+	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/workstation/ask"
+	"fleet.example/fleet/core/workstation/view"
+)
+
+type personUnlockOptions struct {
+	name  string
+	since string   // in the format of pointInTime
+	keep  []string // fingerprints
+}
+
+func personUnlockCommand() *command.Command {
+	var opts personUnlockOptions
+	return &command.Command{
+		Name:    "unlock",
+		Args:    "NAME",
+		Summary: "let a locked person log in again",
+		Help: `All keys of the person stay, and fleet lists them. If a thief may have added keys, use --since
+with the time of the theft. It removes the keys that were added after that time, before the
+person is unlocked. --keep names keys that stay nevertheless.
+
+--since also works for a person who is not locked. It then also ends the tokens that were
+created after that time, and their open invitations.`,
+		Flags: command.JSONFlags(false).With(
+			command.String(&opts.since, "since", "", "remove the keys that were added since `TIME`: 2d, or 2026-01-31T08:00:00Z"),
+			command.Strings(&opts.keep, "keep", "with --since, keep the key with this `FINGERPRINT`; may be given more than once"),
+		),
+		Min:        1,
+		Max:        1,
+		Positional: []*string{&opts.name},
+		Run:        func(ctx context.Context, c *command.Call) error { return runPersonUnlock(ctx, c, opts) },
+	}
+}
+
+// check validates the options. It returns the time that --since names, or the zero time without that flag.
+func (o personUnlockOptions) check(now time.Time) (since time.Time, err error) {
+	if err := checkName(o.name); err != nil {
+		return since, err
+	}
+	since, err = pointInTime(o.since, now)
+	switch {
+	case err != nil:
+		return since, err
+	case since.After(now):
+		return since, fault.Usagef("--since: %s is in the future", view.Clean(o.since))
+	case len(o.keep) > 0 && since.IsZero():
+		return since, fault.Usagef("--keep needs --since")
+	}
+	for _, fingerprint := range o.keep {
+		if err := checkFingerprint(fingerprint, o.name); err != nil {
+			return since, err
+		}
+	}
+	return since, nil
+}
+
+func runPersonUnlock(ctx context.Context, c *command.Call, opts personUnlockOptions) error {
+	since, err := opts.check(time.Now())
+	if err != nil {
+		return err
+	}
+	client, err := ask.Connect(c)
+	if err != nil {
+		return err
+	}
+	defer client.Close()
+
+	before, err := client.Person(ctx, opts.name)
+	if err != nil {
+		return ask.UnknownPerson(ctx, client, opts.name, err)
+	}
+	change, err := unlockPerson(ctx, client, opts.name, since, opts.keep)
+	if err != nil {
+		return ask.UnknownPerson(ctx, client, opts.name, err)
+	}
+	if err := printPersonChange(c, change); err != nil {
+		return err
+	}
+	if !c.WantsJSON() {
+		showKeysLeft(c, opts.name, before, change.Keys)
+	}
+	return nil
+}
+
+// unlockPerson unlocks a person. Unless "since" is zero, the plane first removes the keys that were added after it.
+func unlockPerson(ctx context.Context, client *planeclient.Client, name string, since time.Time, keep []string) (wire.PersonChanged, error) {
+	if since.IsZero() {
+		return client.UnlockPerson(ctx, name)
+	}
+	change, err := client.UnlockPersonSince(ctx, name, since, keep)
+	if f := fault.Of(err); f != nil && f.Exit == fault.NotFound && personExists(ctx, client, name) {
+		return change, fault.New(fault.Refused, wire.CodeConflict, "this plane is too old for --since; nothing was changed").
+			WithHint("remove the keys with fleet person key rm %s FINGERPRINT, and then run fleet person unlock %s", name, name)
+	}
+	return change, err
+}
+
+// personExists reports whether the plane has a person with this name.
+func personExists(ctx context.Context, p *planeclient.Client, name string) bool {
+	_, err := p.Person(ctx, name)
+	return err == nil
+}
+
+// pointInTime parses a timestamp, or a duration such as "2d" (two days ago). For "", it returns the zero time.
+func pointInTime(text string, now time.Time) (time.Time, error) {
+	if text == "" {
+		return time.Time{}, nil
+	}
+	if d, err := command.ParseSpan(text); err == nil {
+		return now.Add(-d), nil
+	}
+	if t, err := time.Parse(time.RFC3339, text); err == nil {
+		return t, nil
+	}
+	for _, layout := range []string{"2006-01-02T15:04", "2006-01-02 15:04", time.DateTime, time.DateOnly} {
+		if t, err := time.ParseInLocation(layout, text, time.Local); err == nil {
+			return t, nil
+		}
+	}
+	return time.Time{}, fault.Usagef("--since: %q is neither a duration such as 2d nor a time such as 2026-01-31T08:00:00Z", view.Clean(text))
+}
+
+// suspicious is the length of the period before an account was locked in which new keys count as suspicious. fleet
+// warns about such keys, because an attacker may have added them.
+const suspicious = 24 * time.Hour
+
+// showKeysLeft lists a person's remaining SSH keys after their account is unlocked. It also prints a removal
+// command for each key that was added shortly before the account was locked.
+func showKeysLeft(c *command.Call, name string, p wire.Person, removed []string) {
+	left := slices.DeleteFunc(slices.Clone(p.Keys), func(k wire.PersonKey) bool { return slices.Contains(removed, k.Fingerprint) })
+	if len(left) == 0 {
+		c.Notef("%s has no key left; invite them again: fleet person add %s --out %s.invite", name, name, name)
+		return
+	}
+	c.Notef("keys of %s:", name)
+	var late []string
+	for _, k := range left {
+		c.Notef("  %s %s, added at %s", k.Type, k.Fingerprint, k.AddedAt)
+		if p.LockedAt != nil && k.AddedAt.After(p.LockedAt.Add(-suspicious)) && len(removed) == 0 {
+			late = append(late, k.Fingerprint)
+		}
+	}
+	if len(late) == 0 {
+		return
+	}
+	c.Notef("the following keys were added less than a day before the lock; remove any that %s did not add:", name)
+	for _, fp := range late {
+		c.Notef("  fleet person key rm %s %s", name, command.Quote(fp))
+	}
+}

@@ -1,0 +1,94 @@
+package people
+
+import (
+	"context"
+	"errors"
+	"slices"
+	"strings"
+	"time"
+
+	"fleet.example/fleet/core/command"
+	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/workstation/ask"
+	"fleet.example/fleet/core/workstation/view"
+)
+
+// tokenScopes lists the valid token scopes.
+var tokenScopes = []string{"read", "rotate", "order", "logs"}
+
+type tokenAddOptions struct {
+	name       string
+	scopeLists []string // each is a comma-separated list
+	expires    time.Duration
+	out        secretOutput
+}
+
+func tokenAddCommand() *command.Command {
+	var opts tokenAddOptions
+	return &command.Command{
+		Name:    "add",
+		Args:    "NAME",
+		Summary: "create a token, and write its secret to --out",
+		Flags: command.JSONFlags(false).With(
+			command.Strings(&opts.scopeLists, "scope", "`SCOPE`: read, rotate, order or logs; for several, use commas or repeat the flag"),
+			command.Duration(&opts.expires, "expires", 0, "the token expires after `D`"),
+			opts.out.flag(),
+		),
+		Min:        1,
+		Max:        1,
+		Positional: []*string{&opts.name},
+		Run:        func(ctx context.Context, c *command.Call) error { return runTokenAdd(ctx, c, opts) },
+	}
+}
+
+func (o tokenAddOptions) scopes() (scopes []string) {
+	for _, list := range o.scopeLists {
+		scopes = append(scopes, strings.Split(list, ",")...)
+	}
+	return scopes
+}
+
+func (o tokenAddOptions) check(c *command.Call) error {
+	if wire.CheckName(o.name) != nil {
+		return fault.Usagef("%q: %s", o.name, wire.ErrName)
+	}
+	if len(o.scopeLists) == 0 {
+		return fault.Usagef("a token needs at least one --scope")
+	}
+	for _, scope := range o.scopes() {
+		if !slices.Contains(tokenScopes, scope) {
+			return fault.Usagef("--scope: %q is not one of %s", view.Clean(scope), strings.Join(tokenScopes, ", "))
+		}
+	}
+	if o.expires <= 0 {
+		return fault.Usagef("a token needs --expires")
+	}
+	return o.out.check(c)
+}
+
+func runTokenAdd(ctx context.Context, c *command.Call, opts tokenAddOptions) error {
+	if err := opts.check(c); err != nil {
+		return err
+	}
+	client, err := ask.Connect(c)
+	if err != nil {
+		return err
+	}
+	defer client.Close()
+
+	created, err := client.CreateToken(ctx, wire.TokenRequest{Name: opts.name, Scopes: opts.scopes(), ExpiresS: opts.expires.Seconds()})
+	if err != nil {
+		return err
+	}
+	if err := opts.out.write(c, created.Secret); err != nil {
+		// Delete the token, which is useless without its secret.
+		_, notDeleted := client.DeleteToken(context.WithoutCancel(ctx), created.Name)
+		return errors.Join(err, notDeleted)
+	}
+	if c.WantsJSON() {
+		created.Token.Schema = wire.SchemaToken
+		return c.Print(created.Token)
+	}
+	return nil
+}

@@ -1,0 +1,57 @@
+package people
+
+import (
+	"context"
+	"strings"
+	"time"
+
+	"fleet.example/fleet/core/command"
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/text/printable"
+	"fleet.example/fleet/core/workstation/ask"
+	"fleet.example/fleet/core/workstation/view"
+)
+
+func tokenLsCommand() *command.Command {
+	return &command.Command{Name: "ls", Summary: "list tokens", Flags: command.JSONFlags(false), Run: runTokenLs}
+}
+
+func runTokenLs(ctx context.Context, c *command.Call) error {
+	client, err := ask.Connect(c)
+	if err != nil {
+		return err
+	}
+	defer client.Close()
+
+	list, err := client.Tokens(ctx)
+	if err != nil {
+		return err
+	}
+	if list.Tokens == nil {
+		list.Tokens = []wire.Token{}
+	}
+	if c.WantsJSON() {
+		return c.Print(list)
+	}
+	if len(list.Tokens) == 0 {
+		c.Notef("no tokens")
+		return nil
+	}
+	return tokenGrid(list.Tokens, time.Now()).Write(view.ScreenOf(c))
+}
+
+func tokenGrid(list []wire.Token, now time.Time) *view.Grid {
+	g := &view.Grid{Head: []string{"NAME", "OWNER", "SCOPES", "ENDS IN", "LAST USED"}, Flex: []int{0, 1, 2}}
+	for _, k := range list {
+		used := "never"
+		ends := view.Cell{Text: "ended", Shade: view.Bad}
+		if k.LastUsed != nil {
+			used = printable.Age(now.Sub(k.LastUsed.Time)) + " ago"
+		}
+		if left := k.ExpiresAt.Sub(now); left > 0 {
+			ends = view.Cell{Text: printable.Age(left)}
+		}
+		g.Add(view.Cell{Text: k.Name}, view.Cell{Text: k.Owner}, view.Cell{Text: strings.Join(k.Scopes, ",")}, ends, view.Cell{Text: used})
+	}
+	return g
+}

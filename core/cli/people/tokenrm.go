@@ -1,0 +1,41 @@
+package people
+
+import (
+	"context"
+
+	"fleet.example/fleet/core/command"
+	"fleet.example/fleet/core/workstation/ask"
+)
+
+type tokenRmOptions struct {
+	name string
+}
+
+func tokenRmCommand() *command.Command {
+	var opts tokenRmOptions
+	return &command.Command{
+		Name:       "rm",
+		Args:       "NAME",
+		Summary:    "remove a token",
+		Min:        1,
+		Max:        1,
+		Positional: []*string{&opts.name},
+		Run:        func(ctx context.Context, c *command.Call) error { return runTokenRm(ctx, c, opts) },
+	}
+}
+
+func runTokenRm(ctx context.Context, c *command.Call, opts tokenRmOptions) error {
+	if err := checkName(opts.name); err != nil {
+		return err
+	}
+	client, err := ask.Connect(c)
+	if err != nil {
+		return err
+	}
+	defer client.Close()
+	deleted, err := client.DeleteToken(ctx, opts.name)
+	if deleted.Orders > 0 {
+		c.Notef("cancelled orders: %d", deleted.Orders)
+	}
+	return err
+}

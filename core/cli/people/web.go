@@ -1,0 +1,89 @@
+package people
+
+import (
+	"context"
+	"crypto/sha256"
+	"crypto/tls"
+	"crypto/x509"
+	"net/http/httptrace"
+	"strings"
+
+	"github.com/mdp/qrterminal/v3"
+
+	"fleet.example/fleet/core/client/planeclient"
+	"fleet.example/fleet/core/command"
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/workstation/ask"
+)
+
+// maxQR is the maximum length of a URL that is shown as a QR code. The encoder panics on oversized input.
+const maxQR = 500
+
+type webOptions struct {
+	noQR     bool
+	pagesURL string
+}
+
+func webCommand() *command.Command {
+	var opts webOptions
+	return &command.Command{
+		Name:    "web",
+		Summary: "print a link to log in to the plane's web pages",
+		Help: `The link works once, within two minutes. It logs the browser in as you for one hour, so do not
+share it. The pages show machines, orders, the audit log and persons. You can also approve a
+machine there. On a terminal, fleet shows the link as a QR code too.`,
+		Flags: command.JSONFlags(false).With(command.Bool(&opts.noQR, "no-qr", "do not show the QR code"),
+			command.String(&opts.pagesURL, "pages-url", "", "use `URL` for the link, if the plane has this second name for its pages").Env("FLEET_PAGES_URL")),
+		Run: func(ctx context.Context, c *command.Call) error { return runWeb(ctx, c, opts) },
+	}
+}
+
+func runWeb(ctx context.Context, c *command.Call, opts webOptions) error {
+	plane, client, err := ask.ConnectPlane(c)
+	if err != nil {
+		return err
+	}
+	defer client.Close()
+
+	link, certificate, err := requestWebLink(ctx, client)
+	if err != nil {
+		return err
+	}
+	// A compromised plane must not be able to send a person elsewhere, so the person has to name the URL too.
+	confirmed, _ := wire.PlaneURL(opts.pagesURL)
+	secondName := link.PagesURL != "" && link.PagesURL == confirmed
+	if secondName {
+		link.URL = link.PagesURL + strings.TrimPrefix(link.URL, client.URL())
+	}
+	if c.WantsJSON() {
+		return c.Print(link)
+	}
+	if command.IsTerminal(c.Stderr) && !opts.noQR && len(link.URL) <= maxQR {
+		qrterminal.GenerateHalfBlock(link.URL, qrterminal.L, c.Stderr.Raw())
+	}
+	if link.PagesURL != "" && !secondName {
+		c.Notef("the plane reports %s as a second name of its pages; if that URL belongs to your plane, use fleet web --pages-url %s", link.PagesURL, command.Quote(link.PagesURL))
+	} else if opts.pagesURL != "" && !secondName {
+		c.Notef("ignoring --pages-url, because this plane has no second name for its pages")
+	}
+	if plane.RootsPEM() != planeclient.SystemRoots && certificate != nil && !secondName {
+		c.Notef("The plane has its own certificate authority, so your browser will warn you. View the certificate in")
+		c.Notef("the browser, and continue only if its SHA-256 fingerprint is:")
+		c.Notef("  %x", sha256.Sum256(certificate.Raw))
+	}
+	c.Notef("open this link in your browser before it expires at %s:", link.ExpiresAt)
+	_, err = c.Stdout.Println(link.URL)
+	return err
+}
+
+// requestWebLink returns a new link, and the verified certificate that the plane presented for the request.
+func requestWebLink(ctx context.Context, client *planeclient.Client) (wire.WebLink, *x509.Certificate, error) {
+	var certificate *x509.Certificate
+	trace := &httptrace.ClientTrace{GotConn: func(got httptrace.GotConnInfo) {
+		if conn, ok := got.Conn.(*tls.Conn); ok {
+			certificate = conn.ConnectionState().PeerCertificates[0]
+		}
+	}}
+	link, err := client.WebLink(httptrace.WithClientTrace(ctx, trace))
+	return link, certificate, err
+}

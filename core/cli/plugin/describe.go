@@ -1,0 +1,56 @@
+package plugin
+
+import (
+	"context"
+	"strings"
+
+	"fleet.example/fleet/core/command"
+	"fleet.example/fleet/core/workstation/env"
+	"fleet.example/fleet/plugins/sdk"
+)
+
+func describeCommand(b env.Build) *command.Command {
+	return &command.Command{
+		Name:    "describe",
+		Args:    "PLUGIN|FILE",
+		Summary: "show what a plugin reports about itself",
+		Min:     1,
+		Max:     1,
+		Flags:   command.JSONFlags(false),
+		Run:     env.With(b, runDescribe),
+	}
+}
+
+func runDescribe(ctx context.Context, e *env.Env, c *command.Call) error {
+	path, found, err := pluginPath(e, c.Arg(0))
+	if err != nil {
+		return err
+	}
+	var d sdk.Description
+	if found != nil && found.Entry.File != "" {
+		d = found.Entry.Description // the lock file contains the description, so the plugin does not have to run
+	} else if d, _, err = e.Catalog.Describe(ctx, path); err != nil {
+		return err
+	}
+	if c.WantsJSON() {
+		return c.Print(d)
+	}
+	return printDescription(c.Stdout, path, d)
+}
+
+func printDescription(out *command.Text, path string, d sdk.Description) error {
+	targets := strings.Join(d.Targets, ", ")
+	if targets == "" {
+		targets = "any system"
+	}
+	rows := [][]string{{"plugin", d.FileName() + " " + d.Version}, {"file", path}, {"summary", d.Summary},
+		{"protocols", strings.Join(d.Protocols, ", ")}, {"systems", targets}}
+	for i, c := range d.Commands {
+		label := ""
+		if i == 0 {
+			label = "may run"
+		}
+		rows = append(rows, []string{label, strings.Join(c, " ")})
+	}
+	return out.Columns(rows)
+}

@@ -1,0 +1,2 @@
+// Package plugin has fleet plugin, which manages and tests plugins.
+package plugin

@@ -1,0 +1,45 @@
+package plugin
+
+import (
+	"context"
+	"fmt"
+
+	"fleet.example/fleet/core/command"
+	"fleet.example/fleet/core/plugin"
+	"fleet.example/fleet/core/workstation/env"
+)
+
+func listCommand(b env.Build) *command.Command {
+	return &command.Command{
+		Name:    "ls",
+		Summary: "list the paths searched for plugins, and why each file was accepted or rejected",
+		Flags:   command.JSONFlags(false),
+		Run:     env.With(b, runList),
+	}
+}
+
+func runList(_ context.Context, e *env.Env, c *command.Call) error {
+	doc, err := e.Catalog.List()
+	if err != nil {
+		return fmt.Errorf("cannot list plugins: %w", err)
+	}
+	if c.WantsJSON() {
+		return c.Print(doc)
+	}
+	rows := [][]string{{"PATH", "STATE", "WHY"}}
+	version := map[string]string{}
+	for _, p := range doc.Plugins {
+		version[p.Path] = p.Version
+	}
+	for _, p := range doc.Paths {
+		why := p.Why
+		switch p.State {
+		case plugin.StateTaken:
+			why = version[p.Path]
+		case plugin.StateSearched, plugin.StateAbsent:
+			why = p.Source
+		}
+		rows = append(rows, []string{p.Path, p.State, why})
+	}
+	return c.Stdout.Columns(rows)
+}

@@ -1,0 +1,76 @@
+package plugin
+
+import (
+	"fmt"
+	"os"
+	"path/filepath"
+	"strings"
+
+	"fleet.example/fleet/core/command"
+	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/plugin"
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/workstation/env"
+)
+
+// Command returns fleet plugin.
+func Command(b env.Build) *command.Command {
+	return &command.Command{
+		Name:    "plugin",
+		Summary: "manage plugins",
+		Help: `fleet looks for plugins in $FLEET_PLUGIN_DIR, in $XDG_DATA_HOME/fleet/plugins, beside
+its own programs, and in /usr/lib/fleet/plugins, but never in PATH. Other users must not
+be able to write to a plugin or to a directory above it.
+
+fleet runs its own plugins if they match the file plugins.lock beside its programs. It
+runs a vendor's plugin only after fleet plugin install has recorded its SHA-256.
+
+To connect with a vendor's transport, add --transport NAME and --transport-option KEY=VALUE
+to fleet install or fleet host link. The machine's link keeps them. A rule in
+~/.config/fleet/config.toml chooses a transport for many hosts:
+
+  [[transport]]
+  name = "socks5"
+  hosts = ["*.plant.example.org"]
+  options = { proxy = "127.0.0.1:1080" }
+
+PLUGIN is NAME, KIND-NAME or fleet-KIND-NAME, such as runit or service-runit.`,
+		Sub: []*command.Command{
+			listCommand(b), installCommand(b), removeCommand(b), describeCommand(b), testCommand(b), relayCommand(),
+		},
+	}
+}
+
+const systemFlag = "system"
+
+// catalogToChange returns the person's plugin catalog, or the system-wide catalog if --system is set.
+func catalogToChange(b env.Build, c *command.Call, system bool) (*plugin.Catalog, error) {
+	if !system {
+		e, err := env.New(b, c)
+		if err != nil {
+			return nil, err
+		}
+		return e.Catalog, nil
+	}
+	if os.Geteuid() != 0 {
+		return nil, fault.New(fault.Refused, wire.CodeForbidden, "only root can change the plugins of all users").
+			WithHint("sudo %s --system", command.Quote(c.Without(systemFlag)...))
+	}
+	self, err := os.Executable()
+	if err != nil {
+		return nil, fmt.Errorf("cannot find the fleet executable: %w", err)
+	}
+	plugins := plugin.ForSystem(self, plugin.SystemDir)
+	plugins.Version = b.Version
+	return plugins, nil
+}
+
+// pluginPath resolves a path or a plugin name to the plugin's executable.
+func pluginPath(e *env.Env, what string) (path string, found *plugin.Found, err error) {
+	if strings.ContainsRune(what, filepath.Separator) {
+		path, err = filepath.Abs(what)
+		return path, nil, err
+	}
+	f, err := e.Catalog.Lookup(what)
+	return f.Path, &f, err
+}

@@ -1,0 +1,37 @@
+package plugin
+
+import (
+	"context"
+	"io"
+	"net"
+
+	"fleet.example/fleet/core/command"
+	"fleet.example/fleet/core/fault"
+)
+
+func relayCommand() *command.Command {
+	return &command.Command{
+		Name:    "relay",
+		Args:    "HOST PORT",
+		Summary: "connect standard input and output to a TCP address",
+		Min:     2,
+		Max:     2,
+		Hidden:  true,
+		Run:     runRelay,
+	}
+}
+
+// runRelay connects standard input and output to a TCP address, as an SSH proxy command does.
+func runRelay(ctx context.Context, c *command.Call) error {
+	conn, err := new(net.Dialer).DialContext(ctx, "tcp", net.JoinHostPort(c.Arg(0), c.Arg(1)))
+	if err != nil {
+		return fault.New(fault.Unreachable, "unreachable", "%w", err)
+	}
+	defer conn.Close()
+	go func() { // this goroutine ends when standard input ends, or when the process ends
+		_, _ = io.Copy(conn, c.Stdin)
+		_ = conn.(*net.TCPConn).CloseWrite()
+	}()
+	_, err = io.Copy(c.Stdout.Raw(), conn)
+	return err
+}

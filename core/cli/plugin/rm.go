@@ -1,0 +1,35 @@
+package plugin
+
+import (
+	"context"
+
+	"fleet.example/fleet/core/command"
+	"fleet.example/fleet/core/workstation/env"
+)
+
+type removeOptions struct {
+	plugin string
+	system bool
+}
+
+func removeCommand(b env.Build) *command.Command {
+	opts := new(removeOptions)
+	return &command.Command{
+		Name:       "rm",
+		Args:       "PLUGIN",
+		Summary:    "remove a vendor's plugin",
+		Min:        1,
+		Max:        1,
+		Positional: []*string{&opts.plugin},
+		Flags:      command.Flags{command.Bool(&opts.system, systemFlag, "remove a plugin that is installed for all users; needs root")},
+		Run:        func(_ context.Context, c *command.Call) error { return opts.run(b, c) },
+	}
+}
+
+func (opts *removeOptions) run(b env.Build, c *command.Call) error {
+	plugins, err := catalogToChange(b, c, opts.system)
+	if err != nil {
+		return err
+	}
+	return plugins.Remove(opts.plugin)
+}

@@ -1,0 +1,193 @@
+package plugin
+
+import (
+	"context"
+	"fmt"
+	"os"
+	"slices"
+	"strings"
+
+	"fleet.example/fleet/core/command"
+	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/install"
+	"fleet.example/fleet/core/plugin"
+	"fleet.example/fleet/core/plugin/localhost"
+	"fleet.example/fleet/core/ssh/sshconfig"
+	"fleet.example/fleet/core/workstation/env"
+	"fleet.example/fleet/core/workstation/operator"
+	"fleet.example/fleet/plugins/sdk"
+	"fleet.example/fleet/plugins/sdk/conformance"
+	"fleet.example/fleet/plugins/sdk/conformance/hops"
+)
+
+type testOptions struct {
+	plugin      string
+	destination env.Destination
+	host        string
+	scope       string
+}
+
+func testCommand(b env.Build) *command.Command {
+	opts := new(testOptions)
+	return &command.Command{
+		Name:    "test",
+		Args:    "PLUGIN|FILE",
+		Summary: "run the conformance suite on a plugin",
+		Help: `Without --host, the plugin runs against this computer and changes nothing. The exit
+code is 1 if a check failed.
+
+With --host, the plugin runs against a machine over SSH, after the host key is
+confirmed. A service manager plugin registers, starts, stops and removes a test service
+there. The test service has its own name and no credential, and it needs an artifact for
+the machine's platform. fleet removes everything at the end. A probe changes nothing. A
+transport plugin carries SSH to the machine in every way that it supports; fleet
+provides the jump hosts and proxy commands for that. The transport gets the values of
+--transport-option.`,
+		Min:        1,
+		Max:        1,
+		Positional: []*string{&opts.plugin},
+		Flags: slices.Concat(command.JSONFlags(false), opts.destination.Flags(), command.Flags{
+			command.String(&opts.host, "host", "", "run against `HOST` over SSH"),
+			command.String(&opts.scope, "scope", "", "`SCOPE` of the test service: user or system"),
+		}),
+		Run: env.With(b, opts.run),
+	}
+}
+
+func (opts *testOptions) run(ctx context.Context, e *env.Env, c *command.Call) error {
+	path, _, err := pluginPath(e, opts.plugin)
+	if err != nil {
+		return err
+	}
+	o := install.Options{Host: opts.host, SSH: opts.destination.Ssh.Absolute(), Scope: opts.scope}
+	if o.Confirm, err = opts.destination.Confirmation(c); err != nil {
+		return err
+	}
+	if err := env.CheckScope(o.Scope); err != nil {
+		return err
+	}
+	options, err := sshconfig.ParseTransportOptions(o.SSH.TransportOptions)
+	if err != nil {
+		return err
+	}
+	if o.SSH.Transport == "" { // the options are only for the tested plugin
+		o.SSH.TransportOptions = nil
+	}
+	var doc plugin.TestDoc
+	switch {
+	case o.Host != "":
+		doc, err = testThere(ctx, e, path, o, options)
+	case o.Scope != "" || o.Confirm.Trust != "" || len(o.Confirm.Fingerprints) > 0 || len(o.SSH.Args()) > 0:
+		return fault.Usagef("--scope, --fingerprint, --trust and the ssh flags need --host")
+	default:
+		doc, err = testHere(ctx, e, path, options)
+	}
+	if err != nil {
+		return err
+	}
+	return printTest(e, doc)
+}
+
+// testHere runs the read-only conformance checks for a plugin on this computer.
+func testHere(ctx context.Context, e *env.Env, path string, options map[string]string) (plugin.TestDoc, error) {
+	facts, err := localhost.Gather()
+	if err != nil {
+		return plugin.TestDoc{}, err
+	}
+	facts.Phase, facts.DataDir = sdk.PhaseUnconfirmed, facts.Home
+	return e.Catalog.Test(ctx, path, plugin.Ground{Host: &localhost.Host{F: facts}, Hops: jumpHosts, Relay: relay, Options: options})
+}
+
+// testThere tests a plugin on a machine over SSH.
+func testThere(ctx context.Context, e *env.Env, path string, o install.Options, options map[string]string) (plugin.TestDoc, error) {
+	h, err := operator.FindHost(ctx, e.Call, o.Host, o.SSH)
+	if err != nil {
+		return plugin.TestDoc{}, err
+	}
+	o.Host, o.SSH = h.Destination, h.Flags
+	in, err := e.Installer(nil, nil)
+	if err != nil {
+		return plugin.TestDoc{}, err
+	}
+	show := env.ShowProgress(e.Call, in)
+	defer show.Done()
+	if e.Call.Interactive() && !e.Call.WantsJSON() {
+		in.Ask = show.Ask(e.Call)
+	}
+	t, err := in.Tryout(ctx, o)
+	if err != nil {
+		return plugin.TestDoc{}, err
+	}
+	defer t.Close()
+	return e.Catalog.Test(ctx, path, plugin.Ground{
+		Name: o.Host, Host: t.Host(), Hops: jumpHosts, Relay: relay, Options: options,
+		Service: func(ctx context.Context, m *plugin.Service) (env conformance.ServiceEnv, err error) {
+			if err := t.FitScope(ctx, m); err != nil {
+				return env, err
+			}
+			env.Host = t.Host()
+			if env.Spec, err = t.Prepare(ctx); err != nil {
+				return env, err
+			}
+			env.Live = true
+			env.Write = func(f []sdk.File) error { return t.Write(ctx, f) }
+			env.Remove = func(f []sdk.File) error { return t.Remove(ctx, f) }
+			env.SetLatch = func(on bool) error { return t.SetLatch(ctx, on) }
+			env.Facts, err = env.Host.Facts(ctx)
+			return env, err
+		},
+		Clean: t.Clean,
+		Reach: func(ctx context.Context, d conformance.Dialer) error {
+			return t.Reach(ctx, d.Dial)
+		},
+	})
+}
+
+// jumpHosts starts jump hosts to test a transport plugin.
+func jumpHosts() (plugin.Hops, error) {
+	h, err := hops.New(2)
+	if err != nil {
+		return nil, err // return an untyped nil, because an interface that holds a nil pointer is not nil
+	}
+	return h, nil
+}
+
+// relay returns an SSH proxyCommand that connects to the host and port through this program.
+func relay(host string, port int) string {
+	self, err := os.Executable()
+	if err != nil {
+		self = "fleet-host"
+	}
+	return fmt.Sprintf("'%s' plugin relay '%s' %d", strings.ReplaceAll(self, "'", `'\''`), host, port)
+}
+
+func printTest(e *env.Env, doc plugin.TestDoc) error {
+	if e.Call.WantsJSON() {
+		if err := e.Call.Print(doc); err != nil {
+			return err
+		}
+	}
+	failed := 0
+	for _, k := range doc.Checks {
+		if k.Status == "failed" {
+			failed++
+		}
+		if e.Call.WantsJSON() {
+			continue
+		}
+		line := fmt.Sprintf("%-8s%s", k.Status, k.Name)
+		if k.Detail != "" {
+			line += ": " + k.Detail
+		}
+		if _, err := e.Call.Stdout.Println(line); err != nil {
+			return err
+		}
+	}
+	if failed > 0 {
+		return fault.New(fault.Failure, "plugin_nonconforming", "%d of %d checks failed", failed, len(doc.Checks))
+	}
+	if doc.Host == "" && doc.Plugin != nil && doc.Plugin.Kind == string(sdk.KindService) && !e.Call.WantsJSON() {
+		e.Call.Notef("This test did not start a service, so the plugin may still fail on a machine.\nhint: fleet plugin test %s --host HOST", command.Quote(e.Call.Arg(0)))
+	}
+	return nil
+}

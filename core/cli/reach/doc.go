@@ -1,5 +1,0 @@
-// Package reach connects a command to the agents of machines, over the SSH connections that fleet-host keeps. It also has
-// the flags that say where and with which variables a process runs on a machine.
-//
-// The package must not link SSH, and must not know what a command asks of an agent.
-package reach

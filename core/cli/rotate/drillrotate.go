@@ -1,0 +1,70 @@
+package rotate
+
+import (
+	"context"
+	"time"
+
+	"fleet.example/fleet/core/command"
+	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/workstation/ask"
+	"fleet.example/fleet/core/workstation/view"
+)
+
+// drillBack is the extra time, beyond --timeout, that fleet allows for a drill to restore the old gate token.
+const drillBack = 10 * time.Minute
+
+type drillRotateOptions struct {
+	timeout time.Duration
+	quiet   bool
+}
+
+func drillRotateCommand() *command.Command {
+	var opts drillRotateOptions
+	return &command.Command{
+		Name:    "rotate",
+		Summary: "rehearse a rotation of the gate token, and list the stragglers",
+		Help: `Machines fetch and use a temporary version of the token, and then return to the current one.
+fleet lists the machines that did not take part. They would delay a real rotation. The exit
+code is 3 if there are any.
+
+The drill never locks out a machine, so it can run from cron. A second drill joins one that
+is already running.`,
+		Flags: command.JSONFlags(true).With(command.Duration(&opts.timeout, "timeout", 10*time.Minute, "end the drill after `D` at the latest"), quietFlag(&opts.quiet)),
+		Run:   func(ctx context.Context, c *command.Call) error { return runDrillRotate(ctx, c, opts) },
+	}
+}
+
+func runDrillRotate(ctx context.Context, c *command.Call, opts drillRotateOptions) error {
+	if opts.timeout <= 0 {
+		return fault.Usagef("--timeout must be more than 0")
+	}
+	c = silenced(c, opts.quiet)
+	client, err := ask.Connect(c)
+	if err != nil {
+		return err
+	}
+	defer client.Close()
+
+	r, err := client.SteerRotation(ctx, wire.MaterialGate, wire.RotationRequest{Action: wire.RotationStart, Drill: true, DrillS: opts.timeout.Seconds()})
+	if err != nil {
+		return err
+	}
+	r, err = watchRotation(ctx, c, client, r, opts.timeout+drillBack, gateMover{})
+	if err != nil {
+		return explainTimeout(c, r, err)
+	}
+
+	if err := showRotation(c, r); err != nil {
+		return err
+	}
+	switch {
+	case r.State != wire.RotationDrilled:
+		return fault.New(fault.Refused, "aborted", "the drill ended early: its state is %s", r.State)
+	case len(r.Missed) > 0:
+		count := view.Count(len(r.Missed), "machine or other client", "machines or other clients")
+		return fault.New(fault.Partial, "stragglers", "%s did not take part in the drill: %s", count, stragglerNames(r.Missed)).
+			WithHint("a real rotation would wait for them, unless you skip them with --leave")
+	}
+	return nil
+}

@@ -1,0 +1,65 @@
+package rotate
+
+import (
+	"context"
+	"io"
+	"slices"
+	"strings"
+	"sync"
+
+	"fleet.example/fleet/core/command"
+	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/workstation/fanout"
+	"fleet.example/fleet/core/workstation/view"
+)
+
+// Cron mails whatever a job prints, and ignores its exit code. With --quiet, a rotation therefore prints only its error.
+
+func quietFlag(into *bool) command.Flag {
+	return command.Bool(into, "quiet", "print nothing on success, and one summary on failure; JSON is still printed")
+}
+
+// silenced returns a call that drops all text if "quiet" is set.
+func silenced(c *command.Call, quiet bool) *command.Call {
+	if !quiet {
+		return c
+	}
+	silent := *c
+	silent.Stderr = command.NewText(io.Discard)
+	if !c.WantsJSON() {
+		silent.Stdout = command.NewText(io.Discard)
+	}
+	return &silent
+}
+
+// maxSummarized is how many failures a summary describes.
+const maxSummarized = 20
+
+// failureLog collects the errors of a command on many machines. It is safe for concurrent use.
+type failureLog struct {
+	mu    sync.Mutex
+	lines []string
+}
+
+// around returns a function that calls do(), and records its error.
+func (l *failureLog) around(do fanout.Do) fanout.Do {
+	return func(ctx context.Context, one *fanout.One) (fanout.Outcome, error) {
+		outcome, err := do(ctx, one)
+		if err != nil && ctx.Err() == nil {
+			l.mu.Lock()
+			defer l.mu.Unlock()
+			l.lines = append(l.lines, one.Label()+": "+view.Clean(err.Error()))
+		}
+		return outcome, err
+	}
+}
+
+// summary returns the error for the failures among this number of machines.
+func (l *failureLog) summary(machines int) error {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	slices.Sort(l.lines)
+	shown := l.lines[:min(len(l.lines), maxSummarized)]
+	return fault.New(fault.Partial, "not_rotated", "%d of %d machines have not rotated", len(l.lines), machines).
+		WithHint("%s\nwithout --quiet, the command prints the result of each machine", strings.Join(shown, "\n"))
+}

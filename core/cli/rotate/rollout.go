@@ -1,0 +1,305 @@
+package rotate
+
+import (
+	"context"
+	"errors"
+	"slices"
+	"strings"
+	"time"
+
+	"fleet.example/fleet/core/client/planeclient"
+	"fleet.example/fleet/core/command"
+	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/workstation/fanout"
+	"fleet.example/fleet/core/workstation/view"
+)
+
+// This file has what fleet rotate gate, url and ca share. Each rolls out a new version of some material that all
+// machines hold: the gate token, the plane's URL or its root certificate. The plane runs the rotation. The command
+// starts, joins or aborts it, and follows it.
+
+const (
+	// rolloutWait is the default value for --timeout.
+	rolloutWait = 15 * time.Minute
+	// rolloutPoll is the pause between two requests for the state of a rotation.
+	rolloutPoll = time.Second
+)
+
+type rolloutOptions struct {
+	status, resume, abort bool
+	quiet                 bool
+	leave                 []string
+	timeout               time.Duration
+	timeoutSet            bool
+	toSet                 bool // --to is given; only signedOptions declares that flag
+}
+
+func (o *rolloutOptions) flags() command.Flags {
+	return command.Flags{
+		command.Bool(&o.status, "status", "show the current or last rotation, and change nothing"),
+		command.Bool(&o.resume, "resume", "wait for the current rotation, and start no new one"),
+		command.Bool(&o.abort, "abort", "return to the previous version"),
+		command.Strings(&o.leave, "leave", "do not wait for `MACHINE`, an exact ID or name, or a selector such as kind=laptop; more can follow as arguments"),
+		quietFlag(&o.quiet),
+		command.Duration(&o.timeout, "timeout", rolloutWait, "give up after `D`; 0 means no limit").SetAnywhere(&o.timeoutSet),
+	}
+}
+
+func (o rolloutOptions) check(c *command.Call, kind string) error {
+	modes := 0
+	for _, set := range []bool{o.status, o.resume, o.abort} {
+		if set {
+			modes++
+		}
+	}
+	switch {
+	case len(c.Args) > 0 && len(o.leave) == 0:
+		return fault.Usagef("unexpected argument %q: name machines with --leave", c.Args[0])
+	case modes > 1:
+		return fault.Usagef("--status, --resume and --abort exclude each other")
+	case modes > 0 && o.toSet:
+		return fault.Usagef("--to cannot be used with --status, --resume or --abort")
+	case modes == 0 && kind != wire.MaterialGate && !o.toSet && len(o.leave) == 0:
+		return fault.Usagef("--to is missing").WithHint("fleet rotate %s --status shows the current or last rotation", view.RotateVerb(kind))
+	case len(o.leave) > 0 && (o.status || o.abort):
+		return fault.Usagef("--leave has no effect with --status or --abort")
+	case o.status && o.quiet:
+		return fault.Usagef("--quiet has no effect with --status")
+	case o.status && o.timeoutSet:
+		return fault.Usagef("--timeout has no effect with --status")
+	}
+	for _, name := range o.skipped(c) {
+		if isEndpoint(name) {
+			continue
+		}
+		if isSelector(name) {
+			if _, err := wire.ParseSelector(name); err != nil {
+				return fault.Usagef("--leave: %s", err)
+			}
+			continue
+		}
+		if err := fanout.CheckWord(name); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// skipped returns the machines and endpoints that the rotation should not wait for: the values of --leave, and the
+// arguments.
+func (o rolloutOptions) skipped(c *command.Call) []string { return slices.Concat(o.leave, c.Args) }
+
+// isEndpoint reports whether a value of --leave is the path of an endpoint of the plane. A path stands for all callers
+// of that endpoint that the plane cannot identify.
+func isEndpoint(name string) bool { return strings.HasPrefix(name, "/") }
+
+// isSelector reports whether a value of --leave selects machines by their labels. No name contains this character.
+func isSelector(name string) bool { return strings.Contains(name, "=") }
+
+// resumes reports whether the command continues a running rotation instead of starting one. That is the case
+// with --resume, and for `fleet rotate url` and `fleet rotate ca` when neither --to nor --abort is given.
+func (o rolloutOptions) resumes(kind string) bool {
+	return o.resume || kind != wire.MaterialGate && !o.abort && !o.toSet
+}
+
+// fetchRotation returns the current state of a rotation.
+type fetchRotation func() (wire.MaterialRotation, error)
+
+// mover implements the steps that differ between rotating the gate token, the plane's URL and its root certificate.
+type mover interface {
+	kind() string
+	// begin and abort fill in req before it is sent. Both can call current() to get the rotation's current state.
+	// begin returns true if a rotation to the same value is already running.
+	begin(ctx context.Context, current fetchRotation, req *wire.RotationRequest) (joins bool, err error)
+	abort(ctx context.Context, current fetchRotation, req *wire.RotationRequest) error
+	// record updates what this computer trusts. It is called when the plane has accepted the request, and again when the
+	// rotation has ended.
+	record(ctx context.Context, r wire.MaterialRotation) error
+	// observe is called with the rotation's state every second, and once more after the rotation ends.
+	observe(ctx context.Context, r wire.MaterialRotation)
+}
+
+func runRollout(ctx context.Context, c *command.Call, client *planeclient.Client, m mover, opts rolloutOptions) error {
+	if opts.status {
+		r, err := client.MaterialRotation(ctx, m.kind())
+		if err != nil {
+			return err
+		}
+		return showRotation(c, r)
+	}
+
+	leave, err := resolveSkipped(ctx, client, opts.skipped(c))
+	if err != nil {
+		return err
+	}
+	r, err := steerRotation(ctx, client, m, opts, leave)
+	if err != nil {
+		return err
+	}
+	if err := m.record(context.WithoutCancel(ctx), r); err != nil {
+		return err
+	}
+	r, err = watchRotation(ctx, c, client, r, opts.timeout, m)
+	if err != nil {
+		return explainTimeout(c, r, err)
+	}
+	if err := m.record(ctx, r); err != nil {
+		return err
+	}
+	m.observe(ctx, r)
+
+	if err := showRotation(c, r); err != nil {
+		return err
+	}
+	if r.State != wire.RotationDone && !opts.abort {
+		return fault.New(fault.Refused, "aborted", "the rotation of the %s was aborted: version %d remains valid", materialName(m.kind()), r.Version)
+	}
+	return nil
+}
+
+// resolveSkipped replaces names and selectors by the IDs of their machines. Endpoints stay as they are.
+func resolveSkipped(ctx context.Context, client *planeclient.Client, names []string) (resolved []string, err error) {
+	for _, name := range names {
+		if isEndpoint(name) {
+			resolved = append(resolved, name)
+			continue
+		}
+		if isSelector(name) {
+			ids, err := selectSkipped(ctx, client, name)
+			if err != nil {
+				return nil, err
+			}
+			resolved = append(resolved, ids...)
+			continue
+		}
+		m, err := fanout.AtPlane(ctx, client, name, true)
+		if err != nil {
+			return nil, err
+		}
+		resolved = append(resolved, m.ID)
+	}
+	return resolved, nil
+}
+
+// maxSkipped is how many machines the plane leaves out of one rotation.
+const maxSkipped = 1000
+
+// selectSkipped returns the IDs of the machines that a selector matches. If they are too many, it returns the absent ones.
+func selectSkipped(ctx context.Context, client *planeclient.Client, selector string) (ids []string, err error) {
+	machines, err := client.Places(ctx, wire.MachineFilter{Selector: selector})
+	if err == nil && len(machines) > maxSkipped {
+		machines, err = client.Places(ctx, wire.MachineFilter{Selector: selector, Presence: wire.Absent})
+	}
+	for _, m := range machines {
+		ids = append(ids, m.ID)
+	}
+	return ids, err
+}
+
+// steerRotation aborts, starts or joins a rotation, as the options ask, and returns its state.
+func steerRotation(ctx context.Context, client *planeclient.Client, m mover, opts rolloutOptions, leave []string) (r wire.MaterialRotation, err error) {
+	kind := m.kind()
+	current := func() (wire.MaterialRotation, error) { return client.MaterialRotation(ctx, kind) }
+	req := wire.RotationRequest{Leave: leave}
+	if opts.abort {
+		req.Action = wire.RotationAbort
+		if err := m.abort(ctx, current, &req); err != nil {
+			return r, err
+		}
+		return client.SteerRotation(ctx, kind, req)
+	}
+	if !opts.resumes(kind) {
+		req.Action = wire.RotationStart
+		joins, err := m.begin(ctx, current, &req)
+		if err != nil {
+			return r, err
+		}
+		if !joins {
+			return client.SteerRotation(ctx, kind, req)
+		}
+	}
+
+	// Join the rotation that is running.
+	r, err = current()
+	switch {
+	case err != nil:
+		return r, err
+	case opts.resumes(kind) && r.State != wire.RotationRunning:
+		to := map[string]string{wire.MaterialURL: " --to URL", wire.MaterialTrust: " --to PIN"}[kind]
+		return r, fault.New(fault.Refused, wire.CodeConflict, "no rotation of the %s is running", materialName(kind)).
+			WithHint("fleet rotate %s%s starts one", view.RotateVerb(kind), to)
+	case len(leave) == 0:
+		return r, nil
+	}
+	req.Action = wire.RotationLeave
+	return client.SteerRotation(ctx, kind, req)
+}
+
+// errTimedOut is the context's cancellation cause when --timeout expires.
+var errTimedOut = errors.New("timed out")
+
+// watchRotation prints each step until the rotation ends. It keeps retrying if the plane is unreachable. It
+// returns the last known state even on error.
+func watchRotation(ctx context.Context, c *command.Call, p *planeclient.Client, r wire.MaterialRotation, limit time.Duration, m mover) (wire.MaterialRotation, error) {
+	if limit > 0 {
+		var cancel context.CancelFunc
+		ctx, cancel = context.WithTimeoutCause(ctx, limit, errTimedOut)
+		defer cancel()
+	}
+	var lastStep, trouble string // what was printed last
+	for {
+		if step := stepLine(r); step != lastStep && r.State == wire.RotationRunning {
+			lastStep = step
+			switch {
+			case c.JSONLines:
+				if err := c.Print(r); err != nil {
+					return r, err
+				}
+			case !c.WantsJSON():
+				c.Notef("%s", step)
+			}
+		}
+		if r.State != wire.RotationRunning {
+			return r, nil
+		}
+		m.observe(ctx, r)
+		select {
+		case <-ctx.Done():
+			return r, context.Cause(ctx)
+		case <-time.After(rolloutPoll):
+		}
+		next, err := p.MaterialRotation(ctx, r.Kind)
+		switch {
+		case err == nil:
+			r = next
+			trouble = ""
+		case ctx.Err() != nil:
+			return r, context.Cause(ctx)
+		case fault.Of(err).Exit != fault.Unreachable && fault.Of(err).Code != wire.CodeBusy:
+			return r, err
+		case err.Error() != trouble:
+			trouble = err.Error()
+			c.Notef("%s; trying again", trouble)
+		}
+	}
+}
+
+// explainTimeout shows the state of a rotation that did not end before --timeout.
+func explainTimeout(c *command.Call, r wire.MaterialRotation, err error) error {
+	if !errors.Is(err, errTimedOut) {
+		return err
+	}
+	if err := showRotation(c, r); err != nil {
+		return err
+	}
+	words := "waiting for " + r.Waiting
+	if held := blockingStragglers(r.Stragglers); len(held) > 0 {
+		words = "waiting for stragglers: " + stragglerNames(held)
+	}
+	if r.Problem != "" {
+		words = r.Problem
+	}
+	return fault.New(fault.NotYet, "not_yet", "the rotation of the %s is in step %s: %s", materialName(r.Kind), r.Step, view.Clean(words)).
+		WithHint("fleet rotate %s --resume continues to wait; --leave skips a straggler; --abort returns to the previous version", view.RotateVerb(r.Kind))
+}

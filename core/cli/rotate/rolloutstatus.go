@@ -1,0 +1,127 @@
+package rotate
+
+import (
+	"fmt"
+	"strings"
+
+	"fleet.example/fleet/core/command"
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/workstation/view"
+)
+
+func showRotation(c *command.Call, r wire.MaterialRotation) error {
+	if c.WantsJSON() {
+		return c.Print(r)
+	}
+	w := c.Stdout
+	w.Println(stepLine(r))
+	if r.State == wire.RotationIdle {
+		return nil
+	}
+	if r.State != wire.RotationRunning {
+		w.Printf("from version %d to %d, started by %s at %s\n", r.From, r.To, r.By, r.StartedAt)
+	}
+	if r.Retiring != 0 && r.State == wire.RotationRunning {
+		last := "never"
+		if r.Uses.LastAt != nil {
+			last = r.Uses.LastAt.String()
+		}
+		w.Printf("uses of version %d: %d, last use: %s\n", r.Retiring, r.Uses.Count, last)
+	}
+	if r.Waiting != "" {
+		w.Printf("waiting for %s\n", r.Waiting)
+	}
+	if r.ProvedAt != nil {
+		w.Printf("a self-test at %s confirmed that the plane refuses the old version\n", r.ProvedAt)
+	}
+	showStragglers(w, "straggler", r.Stragglers)
+	showStragglers(w, "missed", r.Missed)
+	return nil
+}
+
+// stepLine describes a rotation on one line.
+func stepLine(r wire.MaterialRotation) string {
+	if r.State != wire.RotationRunning {
+		return fmt.Sprintf("%s: %s, version %d", view.RotateVerb(r.Kind), r.State, r.Version)
+	}
+	from, to := r.From, r.To
+	if r.Back {
+		from, to = to, from
+	}
+	var b strings.Builder
+	fmt.Fprintf(&b, "%s: %s, version %d to %d", view.RotateVerb(r.Kind), r.Step, from, to)
+	switch {
+	case r.Drill && r.Back:
+		b.WriteString(" (drill, returning to the previous version)")
+	case r.Drill:
+		b.WriteString(" (drill)")
+	case r.Back:
+		b.WriteString(" (returning to the previous version)")
+	}
+	fmt.Fprintf(&b, ", %d of %d machines have switched", r.Machines.Moved, r.Machines.All)
+	if r.Problem != "" {
+		b.WriteString(": " + r.Problem)
+	}
+	return b.String()
+}
+
+func showStragglers(w *command.Text, heading string, all []wire.RotationStraggler) {
+	for _, s := range all {
+		w.Printf("%s: %s", heading, stragglerName(s))
+		if s.Machine != "" {
+			w.Printf("  %s  %s  version %d", s.Machine, s.Presence, s.Version)
+		}
+		if s.LastCheck != nil {
+			w.Printf(", last check %s", s.LastCheck)
+		}
+		if s.Uses > 0 {
+			w.Printf(", %s of the version that is being replaced", view.Count(int(s.Uses), "use", "uses"))
+		}
+		if s.Left {
+			w.Printf("  (named with --leave)")
+		}
+		w.Println()
+	}
+}
+
+// blockingStragglers returns the stragglers that block the rotation: all except those skipped with --leave.
+func blockingStragglers(all []wire.RotationStraggler) (held []wire.RotationStraggler) {
+	for _, s := range all {
+		if !s.Left {
+			held = append(held, s)
+		}
+	}
+	return held
+}
+
+const maxNames = 10
+
+// stragglerNames lists up to maxNames stragglers on one line.
+func stragglerNames(all []wire.RotationStraggler) string {
+	var words []string
+	for _, s := range all[:min(len(all), maxNames)] {
+		words = append(words, stragglerName(s))
+	}
+	if more := len(all) - len(words); more > 0 {
+		words = append(words, fmt.Sprintf("and %d more", more))
+	}
+	return strings.Join(words, ", ")
+}
+
+func stragglerName(s wire.RotationStraggler) string {
+	if s.Endpoint != "" {
+		return "unknown callers of " + view.Clean(s.Endpoint)
+	}
+	return view.MachineName(s.Name, s.Machine)
+}
+
+// materialName returns the human-readable name of a material kind, such as "gate token".
+func materialName(kind string) string {
+	switch kind {
+	case wire.MaterialGate:
+		return "gate token"
+	case wire.MaterialURL:
+		return "URL"
+	}
+	return "root certificate"
+}

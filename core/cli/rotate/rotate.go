@@ -1,0 +1,259 @@
+package rotate
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	"fleet.example/fleet/core/client/planeclient"
+	"fleet.example/fleet/core/command"
+	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/workstation/ask"
+	"fleet.example/fleet/core/workstation/fanout"
+	"fleet.example/fleet/core/workstation/view"
+)
+
+// rotateWait is the default value for --timeout.
+const rotateWait = 5 * time.Minute
+
+// askAtOnce limits the number of concurrent rotation requests. The plane batches concurrent requests into one
+// write. The limit does not apply to --wait, which polls all machines with a single request.
+const askAtOnce = 128
+
+type rotateOptions struct {
+	kind       string
+	kindSet    bool
+	olderThan  time.Duration
+	wait       bool
+	quiet      bool
+	timeout    time.Duration
+	timeoutSet bool
+}
+
+var rotateSpec = fanout.Spec{Does: "rotate its credential", Cheap: true}
+
+func rotateCommand() *command.Command {
+	var opts rotateOptions
+	return &command.Command{
+		Name:    "rotate",
+		Args:    "MACHINE…|SELECTOR",
+		Summary: "rotate the credentials of machines",
+		Help: `With its next check, a machine learns that it must rotate, and creates its new secret itself.
+The old secret works until the machine uses the new one. An absent or stopped machine rotates
+when it is back. A second request joins the first, so the command can run from cron.
+
+--kind mtls changes machines to client certificates. The plane issues them for a few hours at a
+time, and the private key never leaves the machine. --kind bearer changes machines back to a
+secret. The old credential works until the new one does.
+
+The status of a result is one of these:
+
+  done       the machine has rotated
+  requested  the machine has not answered yet
+  deferred   the machine cannot rotate yet, for example because its disk is full
+             or it does not reach the plane's listener for certificates; it
+             keeps trying
+  failed     the request failed
+
+With --wait, the exit code is 8 if --timeout ends first. A token needs the scopes read and
+rotate.`,
+		Flags: command.JSONFlags(true).With(
+			command.String(&opts.kind, "kind", "", "change the credential to `KIND`: bearer or mtls").SetAnywhere(&opts.kindSet),
+			command.Duration(&opts.olderThan, "older-than", 0, "only credentials that are at least `D` old"),
+			command.Bool(&opts.wait, "wait", "wait until the machines have rotated"),
+			command.Duration(&opts.timeout, "timeout", rotateWait, "with --wait, give up after `D`; 0 means no limit").SetAnywhere(&opts.timeoutSet),
+			quietFlag(&opts.quiet),
+		).With(rotateSpec.Flags()...),
+		Max:   -1,
+		Verbs: []*command.Command{gateCommand(), uRLCommand(), cACommand()},
+		Run:   func(ctx context.Context, c *command.Call) error { return runRotate(ctx, c, opts) },
+	}
+}
+
+func (o rotateOptions) check() error {
+	switch {
+	case o.timeoutSet && !o.wait:
+		return fault.Usagef("--timeout needs --wait")
+	case o.kindSet && o.kind != wire.KindBearer && o.kind != wire.KindMTLS:
+		return fault.Usagef("--kind must be %s or %s, not %q", wire.KindBearer, wire.KindMTLS, o.kind)
+	}
+	return nil
+}
+
+func runRotate(ctx context.Context, c *command.Call, opts rotateOptions) error {
+	if err := opts.check(); err != nil {
+		return err
+	}
+	c = silenced(c, opts.quiet)
+	selection, err := rotateSpec.Parse(c)
+	if err != nil {
+		return err
+	}
+	client, err := ask.Connect(c)
+	if err != nil {
+		return err
+	}
+	defer client.Close()
+
+	machines, err := selection.Machines(ctx, c, ask.FindAtPlane(client))
+	if err != nil {
+		return err
+	}
+	r := &credentialRotation{
+		opts:   opts,
+		client: client,
+		fetch:  ask.NewFetcher(client, selection, machines),
+		slots:  make(chan struct{}, askAtOnce),
+	}
+	var failures failureLog
+	err = selection.Each(ctx, c, machines, failures.around(r.rotateOne), nil)
+	var exit *command.Exit
+	if opts.quiet && errors.As(err, &exit) && exit.Status == fault.Partial {
+		return failures.summary(len(machines))
+	}
+	return err
+}
+
+// credentialRotation holds the state of a running fleet rotate command.
+type credentialRotation struct {
+	opts   rotateOptions
+	client *planeclient.Client
+	fetch  ask.Fetcher
+	slots  chan struct{} // semaphore that limits concurrent requests to askAtOnce
+}
+
+// rotateOne asks a single machine to rotate its credential and, with --wait, waits until it has done so.
+func (r *credentialRotation) rotateOne(ctx context.Context, one *fanout.One) (fanout.Outcome, error) {
+	failed := fanout.Outcome{Status: wire.StatusFailed}
+	m, err := r.request(ctx, one.ID)
+	if err != nil {
+		return failed, err
+	}
+	asked := m.Requests.Rotate
+	if asked == nil {
+		return rotated(m, "not old enough to rotate"), nil
+	}
+	if !r.opts.wait {
+		return unrotated(m, asked), nil
+	}
+
+	answered := func(m wire.Machine) bool { return !isPending(m, asked) }
+	poll := func(ctx context.Context) (wire.Machine, error) { return r.fetch(ctx, one.ID) }
+	m, err = ask.Until(ctx, m, answered, "rotated", r.opts.timeout, poll)
+	switch {
+	case err == nil && r.opts.kind != "" && m.Credential.Kind != r.opts.kind:
+		return failed, fault.New(fault.Failure, wire.CodeConflict, "another rotation request replaced yours: %s now has a credential of kind %s",
+			view.MachineName(m.Name, m.ID), m.Credential.Kind)
+	case err == nil:
+		return rotated(m, ""), nil
+	case ctx.Err() != nil || fault.Of(err).Exit != fault.NotYet:
+		return failed, err
+	}
+	return unrotated(m, asked), notRotated(m, r.opts.timeout)
+}
+
+// request stores a rotation request at the plane, and returns the machine's record.
+func (r *credentialRotation) request(ctx context.Context, id string) (wire.Machine, error) {
+	select {
+	case r.slots <- struct{}{}:
+	case <-ctx.Done():
+		return wire.Machine{}, ctx.Err()
+	}
+	defer func() { <-r.slots }()
+	return r.client.AskToRotate(ctx, id, r.opts.olderThan, r.opts.kind)
+}
+
+// isPending reports whether the rotation request made at the given time is still pending. Once the machine has
+// rotated, its record holds either no request or a newer one.
+func isPending(m wire.Machine, asked *wire.Time) bool {
+	return m.Requests.Rotate != nil && m.Requests.Rotate.Equal(asked.Time)
+}
+
+// rotated returns the outcome for a machine whose credential is up to date. If the rotation was skipped, `why`
+// gives the reason.
+func rotated(m wire.Machine, why string) fanout.Outcome {
+	words := fmt.Sprintf("generation %d", m.Credential.Generation)
+	if m.Credential.Kind == wire.KindMTLS {
+		words += ", client certificate"
+	}
+	if at := m.Credential.IssuedAt; at != nil {
+		words += ", issued at " + at.Format(time.RFC3339)
+	}
+	if why != "" {
+		words += ": " + why
+	}
+	return rotationOutcome(m, wire.StatusDone, nil, words, why)
+}
+
+// unrotated returns the outcome for a machine that has not rotated yet.
+func unrotated(m wire.Machine, asked *wire.Time) fanout.Outcome {
+	status := wire.StatusRequested
+	if rotationBlocker(m) != nil {
+		status = wire.StatusDeferred
+	}
+	words, _ := reasonForDelay(m)
+	return rotationOutcome(m, status, asked, words, words)
+}
+
+func rotationOutcome(m wire.Machine, status string, asked *wire.Time, words, detail string) fanout.Outcome {
+	doc := wire.Rotation{
+		Schema:      wire.SchemaRotation,
+		Machine:     m.ID,
+		Name:        m.Name,
+		Status:      status,
+		Kind:        m.Credential.Kind,
+		Generation:  m.Credential.Generation,
+		IssuedAt:    m.Credential.IssuedAt,
+		RequestedAt: asked,
+		Detail:      detail,
+	}
+	words = status + ": " + words
+	return fanout.Outcome{Document: doc, Status: status, Words: words, Show: view.ShowResult(m.ID, m.Name, words)}
+}
+
+// rotationBlocker returns the blocker that prevents the machine from rotating its credential. It returns nil if there
+// is none, or if the machine is not present.
+func rotationBlocker(m wire.Machine) *wire.Blocker {
+	i := slices.IndexFunc(m.Readiness.Blockers, func(b wire.Blocker) bool {
+		return b.Code == "credential_unwritable" || b.Code == "certificate_unusable"
+	})
+	if i < 0 || m.Presence != wire.Present {
+		return nil
+	}
+	return &m.Readiness.Blockers[i]
+}
+
+const requestStaysOpen = "the request stays open; fleet show displays it"
+
+// reasonForDelay returns the reason why a machine has not rotated yet, and a hint for the person.
+func reasonForDelay(m wire.Machine) (words, hint string) {
+	name := command.Quote(view.MachineName(m.Name, m.ID))
+	switch b := rotationBlocker(m); {
+	case b != nil && b.Code == "certificate_unusable":
+		return "it " + b.Detail, view.RemedyOf(*b, view.MachineName(m.Name, m.ID))
+	case b != nil:
+		return "it cannot save its new credential: " + b.Detail, view.RemedyOf(*b, view.MachineName(m.Name, m.ID))
+	case view.UsedOldGeneration(m):
+		return "it uses an outdated credential: its disk was restored or copied",
+			fmt.Sprintf("restore the credential files in its data directory, or run fleet delete %s and install it again", name)
+	case m.Lifecycle.State == wire.LifecycleStopped:
+		return "it is stopped and will rotate after it is started", "fleet start " + name
+	case m.Presence == wire.Never:
+		return "it has never checked in and will rotate after its first check", requestStaysOpen
+	case m.Presence != wire.Present:
+		return "it is absent and will rotate when it is back", requestStaysOpen
+	}
+	return "it will rotate during one of its next checks", requestStaysOpen
+}
+
+func notRotated(m wire.Machine, limit time.Duration) error {
+	words, hint := reasonForDelay(m)
+	code := "not_yet"
+	if view.UsedOldGeneration(m) {
+		code = wire.CodeBehind
+	}
+	return fault.New(fault.NotYet, code, "%[2]s has not rotated within %[1]v: %[3]s", limit, view.MachineName(m.Name, m.ID), view.Clean(words)).WithHint("%s", view.Clean(hint))
+}

@@ -1,0 +1,83 @@
+package rotate
+
+import (
+	"context"
+	"encoding/json"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"fleet.example/fleet/core/command"
+	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/workstation/keyring"
+	"fleet.example/fleet/core/workstation/view"
+)
+
+// This file creates the signed statements that announce a plane's new URL or root certificate.
+//
+// Invariant: a compromised plane cannot obtain a signature that is harmful to other planes, or that stays
+// harmful after the compromise has ended. The plane supplies two parts of a statement: the version, and the
+// plane URLs that the statement applies to. fleet therefore checks both before signing.
+
+// sign creates a statement and signs it.
+func (s *signedMover) sign(ctx context.Context, r wire.MaterialRotation, value string, req *wire.RotationRequest) error {
+	now := time.Now()
+	st := wire.Statement{Schema: wire.SchemaStatement, Kind: s.material, Version: r.Next, Planes: r.Planes, SignedAt: wire.HashedTime{Time: now.UTC().Truncate(time.Second)}}
+	if s.material == wire.MaterialURL {
+		st.URL = value
+	} else {
+		st.RootsPEM = value
+	}
+	if err := st.Check(); err != nil {
+		return fmt.Errorf("cannot sign the statement: %w", err)
+	}
+	if err := s.checkReported(&st, now); err != nil {
+		return err
+	}
+	b, err := json.Marshal(st)
+	if err != nil {
+		return err
+	}
+	signature, err := keyring.SignStatement(s.call, s.plane, s.opts.key, b)
+	if f := fault.Of(err); f != nil {
+		return fault.New(f.Exit, "not_signed", "the statement was not signed: %s", f.Msg).WithHint("%s", f.Hint)
+	}
+	req.Statement = string(b)
+	req.Signature = signature
+	s.signed = &st
+	return nil
+}
+
+// checkReported validates the two statement fields that the plane supplied: the version and the URLs.
+func (s *signedMover) checkReported(st *wire.Statement, now time.Time) error {
+	if !slices.Contains(st.Planes, s.plane.URL()) {
+		return fault.New(fault.Refused, wire.CodeConflict, "the plane does not list %s as its URL, so no machine would accept the statement", s.plane.URL())
+	}
+	if most := wire.HighestVersion(now); st.Version > most {
+		return fault.New(fault.Refused, wire.CodeConflict, "the plane asks for a statement with version %d, but the highest version that fleet can sign at this time is %d", st.Version, most).
+			WithHint("check the clock of this computer, and try again in a minute; if the error persists, the plane may have been taken over")
+	}
+	known, err := s.plane.URLs()
+	if err != nil {
+		return err
+	}
+	confirmed, err := s.opts.confirmedURLs()
+	if err != nil {
+		return err
+	}
+	var unknown []string
+	again := s.call.Without("") // the whole command line
+	for _, u := range st.Planes {
+		if !slices.Contains(known.Known, u) && !slices.Contains(confirmed, u) && u != st.URL {
+			unknown = append(unknown, u)
+			again = append(again, "--also", u)
+		}
+	}
+	if len(unknown) > 0 {
+		return fault.New(fault.Refused, "plane_url_unknown", "the plane reports URLs that fleet does not know: %s", view.Clean(strings.Join(unknown, ", "))).
+			WithHint("if they all belong to your plane, run %s", command.Quote(again...))
+	}
+	return nil
+}

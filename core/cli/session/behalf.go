@@ -1,0 +1,31 @@
+package session
+
+import (
+	"fleet.example/fleet/core/client/agentclient"
+	"fleet.example/fleet/core/command"
+	"fleet.example/fleet/core/workstation/fanout"
+	"fleet.example/fleet/core/workstation/reach"
+)
+
+// fitsMux reports whether the mux may run the call. The mux has neither the person's terminal nor their file
+// descriptors. --jsonl buffers partial lines, which would be lost if the mux exited.
+func (opts *execOptions) fitsMux(c *command.Call) bool {
+	for _, name := range opts.variables.Files {
+		if name != "" && !reach.SameEverywhere(c.File(name)) {
+			return false
+		}
+	}
+	return fanout.NamesOne(c) && !opts.terminal && !c.JSONLines && opts.timeout == 0
+}
+
+// reportToClient lets the client of the mux count every byte of the session's output, including the missing ones. The
+// client needs that offset to continue the command if the mux ends.
+func reportToClient(client reach.Behalf, local *agentclient.Attachment) {
+	local.Stderr = client.Stderr()
+	local.Settle = client.Flush
+	noteLoss := local.Lost
+	local.Lost = func(from, to int64) {
+		client.Gap(to - from)
+		noteLoss(from, to)
+	}
+}

@@ -1,0 +1,195 @@
+package session
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"slices"
+	"time"
+
+	"fleet.example/fleet/core/command"
+	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/workstation/fanout"
+	"fleet.example/fleet/core/workstation/mux/quick"
+	"fleet.example/fleet/core/workstation/reach"
+)
+
+type execOptions struct {
+	terminal  bool
+	input     bool
+	detach    bool
+	sshAgent  sshAgentFlag
+	place     reach.Place
+	variables reach.Variables
+	group     bool
+	timeout   time.Duration
+	rejoin    string
+}
+
+var execSpec = fanout.Spec{Does: "run the command", Linked: true, Ends: true, FailureExit: fault.ExecFailure}
+
+func execCommand(via reach.Reach) *command.Command {
+	var opts execOptions
+	return &command.Command{
+		Name:    "exec",
+		Args:    "MACHINE…|SELECTOR -- CMD…",
+		Summary: "run a command on a machine",
+		Help: `fleet starts CMD without a shell and passes its arguments unchanged. For pipes and other shell
+syntax, use sh -c 'CMD'. Without -i, standard input is /dev/null.
+
+The exit code is that of the command, or 128 plus the number of the signal that ended it, or
+255 if fleet itself failed. Background processes that the command leaves behind continue,
+but their output is discarded from a second after the command ends.
+
+The command continues if the connection is lost. It gets SIGTERM if nobody reads its output
+any more, as in a pipe to head.
+
+With several machines, each line of output starts with the machine's name, and the exit code
+is 3 if some failed. The first interrupt is passed to the command on every machine, and fleet
+starts no further machine. The second interrupt leaves the commands running. With -i, fleet
+first reads all input, up to 64 MiB, and then gives it to every machine. On a terminal, fleet
+shows for which machines it waits.
+
+At --timeout, fleet sends SIGTERM to the command and all that it has started, and SIGKILL five
+seconds later. The time counts for each machine, from when fleet starts to connect. fleet itself
+enforces it: for a limit that holds without a connection, use fleet run.
+
+With --jsonl, output is {"machine","name","stream","data"}, with data_b64 instead of data if
+it is not UTF-8. The result of a machine, with the exit code, follows its output.`,
+		Max:         -1,
+		Rest:        command.RestRequired,
+		ArgFlags:    fanout.Selectors(),
+		FailureExit: fault.ExecFailure,
+		Flags: slices.Concat(
+			command.JSONFlags(true),
+			command.Flags{
+				command.Bool(&opts.terminal, "t", "run the command in a terminal; implies -i"),
+				command.Bool(&opts.input, "i", "pass standard input to the command"),
+				opts.sshAgent.flag(),
+			},
+			opts.place.Flags(),
+			opts.variables.Flags(),
+			command.Flags{
+				fanout.GroupFlag(&opts.group),
+				command.Duration(&opts.timeout, "timeout", 0, "end the command after `D`; 0 means no limit"),
+				command.Bool(&opts.detach, "detach", "print the session ID and do not wait"),
+				command.String(&opts.rejoin, quick.RejoinFlag, "", "reattach at `SESSION@OFFSET` to a session that this command has already started").Hidden(),
+			},
+			execSpec.Flags(),
+		),
+		Mux: command.Mux{Begins: command.BeginsItself, Only: opts.fitsMux},
+		Run: func(ctx context.Context, c *command.Call) error { return runExec(ctx, c, via, opts) },
+	}
+}
+
+// check rejects conflicting flags. "many" says that the command line selects a list of machines.
+func (opts *execOptions) check(c *command.Call, many bool) error {
+	switch {
+	case opts.terminal && opts.detach:
+		return fault.Usagef("-t and --detach exclude each other")
+	case opts.input && opts.detach:
+		return fault.Usagef("-i and --detach exclude each other")
+	case opts.sshAgent.forward && opts.detach:
+		return fault.Usagef("-A and --detach exclude each other")
+	case opts.timeout != 0 && opts.detach:
+		return fault.Usagef("--timeout and --detach exclude each other").WithHint("fleet run --detach --timeout sets a limit that the machine enforces")
+	case opts.timeout < 0:
+		return fault.Usagef("--timeout must not be negative")
+	case opts.group && opts.detach:
+		return fault.Usagef("--group and --detach exclude each other")
+	case many && opts.terminal:
+		return fault.Usagef("-t works with a single machine only")
+	case opts.terminal && c.JSONLines:
+		return fault.Usagef("-t and --jsonl exclude each other")
+	case many && c.JSON && !opts.detach:
+		return fault.Usagef("--json cannot show the output of several machines").WithHint("use --jsonl to print the output while the commands run")
+	}
+	return cmp.Or(fanout.CheckGroup(c, opts.group), opts.place.Check())
+}
+
+func runExec(ctx context.Context, c *command.Call, via reach.Reach, opts execOptions) error {
+	spec := execSpec
+	spec.Streams = !opts.detach
+	selection, err := spec.Parse(c)
+	if err != nil {
+		return err
+	}
+	if err := opts.check(c, selection.Many()); err != nil {
+		return err
+	}
+	selection.Group = opts.group
+	request, err := execRequest(c, opts)
+	if err != nil {
+		return err
+	}
+	machines, err := selection.Machines(ctx, c, via.Find)
+	if err != nil {
+		return err
+	}
+
+	run := &execRun{call: c, via: via, opts: opts, request: request, many: selection.Many()}
+	if run.many && !request.Stdin && !c.WantsJSON() && !selection.ReadsInput() && hasUnreadFile(c) {
+		c.Notef("fleet: the machines do not get your standard input; add -i to send it")
+	}
+	if run.many && request.Stdin && len(machines) > 0 && !selection.DryRun {
+		if run.input, err = sharedInput(c); err != nil {
+			return err
+		}
+	}
+	return selection.Each(ctx, c, machines, run.onMachine, nil)
+}
+
+// execRequest returns the part of the request that is the same for all machines.
+func execRequest(c *command.Call, opts execOptions) (wire.SessionRequest, error) {
+	request := wire.SessionRequest{
+		Argv:      c.Rest,
+		Workspace: opts.place.Workspace,
+		Dir:       opts.place.Dir,
+		Stdin:     opts.input || opts.terminal,
+	}
+	if opts.terminal {
+		request.PTY = &wire.PTY{Term: c.Getenv("TERM")}
+	}
+	var err error
+	request.Env, err = opts.variables.Read(c, request.Stdin)
+	return request, err
+}
+
+// execRun holds what all machines of one fleet exec share.
+type execRun struct {
+	call    *command.Call
+	via     reach.Reach
+	opts    execOptions
+	request wire.SessionRequest
+	many    bool
+	input   []byte // the standard input for each machine, if many is true
+}
+
+// onMachine runs the command on one machine.
+func (r *execRun) onMachine(ctx context.Context, one *fanout.One) (fanout.Outcome, error) {
+	agent, err := r.via.AgentOf(ctx, one)
+	if err != nil {
+		return fanout.Outcome{}, err
+	}
+	defer agent.Close()
+	if r.many {
+		one.Stdin = bytes.NewReader(r.input)
+	}
+	resume, err := parseRejoin(r.opts.rejoin)
+	if err != nil {
+		return fanout.Outcome{}, err
+	}
+	ctx = reach.ShowPrepare(ctx, r.call, one, r.request.Workspace)
+	session := newRemoteCommand(agent, r.request, r.opts.sshAgent)
+	session.behalf = r.via.Behalf
+	session.timeout = r.opts.timeout
+	if resume.session != "" {
+		session.request.ID = resume.session
+		session.resume = resume
+	}
+	if r.opts.detach {
+		return session.startDetached(ctx)
+	}
+	return fanout.ExitOutcome(session.run(ctx))
+}

@@ -1,0 +1,47 @@
+package session
+
+import (
+	"fmt"
+	"io"
+	"os"
+
+	"fleet.example/fleet/core/command"
+	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/text/printable"
+)
+
+// maxSharedInput is the size limit, in bytes, for standard input when fleet exec runs on several machines. The
+// input may be secret, so it is buffered in memory and not in a temporary file.
+const maxSharedInput = 64 << 20
+
+// sharedInput reads the standard input that fleet sends to several machines. It reads everything before any
+// command starts, so that no machine runs half a script.
+func sharedInput(c *command.Call) ([]byte, error) {
+	if command.IsTerminal(c.Stdin) {
+		c.Notef("fleet: type the input for all machines, and end it with Ctrl-D")
+	}
+	input, err := io.ReadAll(io.LimitReader(c.Input(), maxSharedInput+1))
+	if err != nil {
+		return nil, fmt.Errorf("cannot read standard input: %w", err)
+	}
+	if len(input) > maxSharedInput {
+		return nil, fault.Usagef("the input is too large for several machines (limit %s); no command was started", printable.Size(maxSharedInput)).
+			WithHint("fleet cp copies a file of any size to many machines")
+	}
+	return input, nil
+}
+
+// hasUnreadFile reports whether standard input is a non-empty file that is still at offset 0. This is true for
+// "fleet exec … <script", but not inside a "while read" loop.
+func hasUnreadFile(c *command.Call) bool {
+	f, ok := c.Stdin.(*os.File)
+	if !ok {
+		return false
+	}
+	st, err := f.Stat()
+	if err != nil || !st.Mode().IsRegular() || st.Size() == 0 {
+		return false
+	}
+	at, err := f.Seek(0, io.SeekCurrent)
+	return err == nil && at == 0
+}

@@ -1,0 +1,80 @@
+package session
+
+import (
+	"fmt"
+	"os"
+	"strconv"
+	"strings"
+	"syscall"
+
+	"fleet.example/fleet/core/client/agentclient"
+	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/workstation/mux/quick"
+)
+
+// resumePoint says where to continue a command that the mux started but did not finish. It is zero for a new
+// command.
+type resumePoint struct {
+	session string
+	output  int64 // the output offset at which to continue
+	signal  syscall.Signal
+	input   int64  // how many bytes of standard input were read
+	unsent  []byte // the most recently read input, which may not have reached the session
+}
+
+// maxUnsent is the maximum length of resumePoint.unsent, in bytes.
+const maxUnsent = 2 << 20
+
+// parseRejoin parses the value of --rejoin (see quick.RejoinFlag).
+func parseRejoin(value string) (resumePoint, error) {
+	if value == "" {
+		return resumePoint{}, nil
+	}
+	malformed := fault.Usagef("--%s takes SESSION@OFFSET:SIGNAL:INPUT:FILE", quick.RejoinFlag)
+	session, rest, _ := strings.Cut(value, "@")
+	var numbers [4]int64
+	for i, text := range strings.SplitN(rest, ":", len(numbers)) {
+		n, err := strconv.ParseInt(text, 10, 64)
+		if err != nil || n < 0 {
+			return resumePoint{}, malformed
+		}
+		numbers[i] = n
+	}
+	if !wire.IsSessionID(session) || numbers[1] > 127 {
+		return resumePoint{}, malformed
+	}
+	point := resumePoint{session: session, output: numbers[0], signal: syscall.Signal(numbers[1]), input: numbers[2]}
+	var err error
+	if descriptor := numbers[3]; descriptor > 0 {
+		point.unsent, err = readUnsent(uintptr(descriptor), min(maxUnsent, point.input))
+	}
+	return point, err
+}
+
+// readUnsent reads and closes the inherited file that holds the unsent input.
+func readUnsent(descriptor uintptr, limit int64) ([]byte, error) {
+	f := os.NewFile(descriptor, "input")
+	defer f.Close()
+	st, err := f.Stat()
+	if err != nil || !st.Mode().IsRegular() || st.Size() > limit {
+		return nil, fault.Usagef("--%s names a file descriptor that does not hold the unsent input", quick.RejoinFlag)
+	}
+	unsent := make([]byte, st.Size())
+	if _, err := f.ReadAt(unsent, 0); err != nil {
+		return nil, fmt.Errorf("cannot read the input that was not sent: %w", err)
+	}
+	return unsent, nil
+}
+
+// apply makes an attachment continue at this point. The signal handler of package attach must be installed already.
+func (p resumePoint) apply(local *agentclient.Attachment) {
+	local.From = p.output
+	local.Input = p.input
+	local.Unsent = p.unsent
+	if p.signal != 0 {
+		// This signal arrived before the mux died, and may not have reached the command. Raise it again, so
+		// that this process's handler forwards it.
+		syscall.Kill(os.Getpid(), p.signal)
+	}
+}

@@ -1,0 +1,51 @@
+package session
+
+import (
+	"context"
+	"sync"
+	"time"
+
+	"fleet.example/fleet/core/client/agentclient"
+	"fleet.example/fleet/core/command"
+	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/protocol/wire/frame"
+)
+
+// signalGrace is how long a command has to end after each signal of --timeout.
+const signalGrace = 5 * time.Second
+
+const codeTimedOut = "timed_out"
+
+// transferWithin is transfer with the time limit. It fails after the limit even if the command then exits with 0,
+// because the command has not done its work.
+func (r *remoteCommand) transferWithin(ctx context.Context, local agentclient.Attachment) (*frame.ExitStatus, error) {
+	within, stop := context.WithCancel(ctx)
+	var enforcer sync.WaitGroup
+	expired := false
+	enforcer.Go(func() {
+		defer stop()
+		select {
+		case <-within.Done():
+			return
+		case <-time.After(r.timeout):
+		}
+		expired = true
+		for _, signal := range []string{"TERM", "KILL"} {
+			grace, cancel := context.WithTimeout(within, signalGrace)
+			r.agent.Signal(grace, r.request.ID, signal) // only the end of the transfer shows that a signal has worked
+			<-grace.Done()
+			cancel()
+		}
+	})
+	exit, err := r.transfer(within, local)
+	stop()
+	enforcer.Wait()
+	switch {
+	case !expired || ctx.Err() != nil:
+		return exit, err
+	case err == nil:
+		return nil, fault.New(fault.NotYet, codeTimedOut, "the command was ended after %s (--timeout)", r.timeout)
+	}
+	return nil, fault.New(fault.NotYet, codeTimedOut, "the machine has not confirmed the end of the command after %s (--timeout), so it may still run", r.timeout).
+		WithHint("fleet sessions %s --running", command.Quote(r.agent.One.Label()))
+}

@@ -1,0 +1,312 @@
+package session
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net"
+	"slices"
+	"strconv"
+	"sync"
+	"time"
+
+	"fleet.example/fleet/core/client/agentclient"
+	"fleet.example/fleet/core/command"
+	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/secret"
+	"fleet.example/fleet/core/system/socket"
+	"fleet.example/fleet/core/workstation/fanout"
+	"fleet.example/fleet/core/workstation/reach"
+)
+
+type forwardOptions struct {
+	machine    string
+	reverse    bool
+	session    string
+	sessionSet bool
+}
+
+func forwardCommand(via reach.Reach) *command.Command {
+	var opts forwardOptions
+	return &command.Command{
+		Name:    "forward",
+		Args:    "MACHINE [[BIND:]PORT:]TARGET…",
+		Summary: "forward a local port to a machine, or a machine's port to this computer",
+		Help: `TARGET is a TCP port on the machine's loopback interface, the path of a UNIX socket on the
+machine, or agent. PORT is the local port. 0 means any free port, which fleet prints. Without
+PORT, both ports are the same. BIND is a local loopback address, by default 127.0.0.1. Every
+user of this computer can connect to the port.
+
+  8080                                    the same port on both sides
+  0:8080                                  any free local port
+  5432:/run/postgresql/.s.PGSQL.5432      from a port to a socket
+  0:agent                                 the agent's API; see below
+
+The forward runs until you interrupt it. If the connection to the machine is lost, open
+connections through the port are lost too. New connections reach the machine again. With
+--session, the forward ends when that session ends.
+
+With --reverse, PORT is on the machine's loopback interface, and TARGET is a loopback port or
+a UNIX socket of this computer. Every account on the machine can connect to the port. To admit
+only the machine's own account, give the path of a new socket instead of PORT:
+
+  fleet forward --reverse box 3000
+  fleet forward --reverse box '~/mcp.sock:3000'
+
+PORT:agent serves the agent's API to programs that cannot use its UNIX socket. Create a token
+of at least 32 characters and write it to the standard input of this command. Each request
+must then have the header "Authorization: Bearer TOKEN". All other requests, and all requests
+of browsers, are refused.`,
+		Min: 2, Max: -1,
+		Positional: []*string{&opts.machine},
+		Flags: command.JSONFlags(false).With(
+			command.Bool(&opts.reverse, "reverse", "listen on the machine, and connect to TARGET on this computer").Alias("R"),
+			command.String(&opts.session, "session", "", "stop forwarding when `SESSION` on the machine ends").SetAnywhere(&opts.sessionSet),
+		),
+		Run: func(ctx context.Context, c *command.Call) error { return runForward(ctx, c, via, opts) },
+	}
+}
+
+func (opts *forwardOptions) check() error {
+	if err := fanout.CheckWord(opts.machine); err != nil {
+		return err
+	}
+	if opts.sessionSet {
+		return checkSession(opts.session)
+	}
+	return nil
+}
+
+func runForward(ctx context.Context, c *command.Call, via reach.Reach, opts forwardOptions) error {
+	plan, err := parseForwards(c.Args[1:], opts.reverse)
+	if err != nil {
+		return err
+	}
+	if err := opts.check(); err != nil {
+		return err
+	}
+	if slices.ContainsFunc(plan.local, func(s forwardSpec) bool { return s.target == agentTarget }) {
+		if plan.caller, err = callerToken(c); err != nil {
+			return err
+		}
+	}
+	agent, err := via.Agent(ctx, c, opts.machine)
+	if err != nil {
+		return err
+	}
+	defer agent.Close()
+	if opts.session != "" {
+		session, err := agent.Session(ctx, opts.session)
+		if err != nil {
+			return err
+		}
+		if sessionEnded(*session) {
+			return fault.New(fault.Refused, wire.CodeConflict, "session %s has ended", opts.session)
+		}
+	}
+	return forwardAll(ctx, agent, plan, opts.session)
+}
+
+// forwardPlan lists the forwards of one command.
+type forwardPlan struct {
+	local   []forwardSpec
+	reverse []reverseSpec
+	caller  secret.Digest // the token for the forwards to agentTarget, if there are any
+}
+
+func parseForwards(words []string, reverse bool) (forwardPlan, error) {
+	var plan forwardPlan
+	for _, word := range words {
+		if reverse {
+			spec, err := parseReverse(word)
+			if err != nil {
+				return plan, err
+			}
+			plan.reverse = append(plan.reverse, spec)
+			continue
+		}
+		spec, err := parseForward(word)
+		if err != nil {
+			return plan, err
+		}
+		plan.local = append(plan.local, spec)
+	}
+	return plan, nil
+}
+
+const (
+	// maxForwarded limits the concurrent connections of one fleet forward command.
+	maxForwarded = 512
+	// sessionEvery is how often fleet checks whether the session named by --session is still running.
+	sessionEvery = 2 * time.Second
+	// forwardIn is the timeout for connecting to the target.
+	forwardIn = 30 * time.Second
+)
+
+// forwardAll opens a listener for each forward. It forwards connections until the context is canceled or the session
+// ends. The session can be "".
+func forwardAll(ctx context.Context, agent *reach.Agent, plan forwardPlan, session string) error {
+	one := agent.One
+	f := &forwarding{call: one.Call, name: one.Label(), client: agent.Client, slots: make(chan struct{}, maxForwarded)}
+	defer f.wg.Wait()
+	ctx, cancel := context.WithCancelCause(ctx)
+	defer cancel(nil)
+
+	listeners, err := listenAll(plan.local)
+	if err != nil {
+		return err
+	}
+	port := newAgentPort(agent.Target, plan.caller)
+	for i, listener := range listeners {
+		target := plan.local[i].target
+		context.AfterFunc(ctx, func() { listener.Close() })
+		if target == agentTarget {
+			f.wg.Go(func() { port.serve(ctx, listener) })
+		} else {
+			f.wg.Go(func() { f.accept(ctx, listener, target) })
+		}
+		if err := f.announce(listener, target, one.ID); err != nil {
+			return err
+		}
+	}
+	for _, spec := range plan.reverse {
+		if err := f.reverse(ctx, spec, one.ID, cancel); err != nil {
+			return err
+		}
+	}
+	if session != "" {
+		f.wg.Go(func() { f.follow(ctx, session, cancel) })
+	}
+	<-ctx.Done()
+	if cause := context.Cause(ctx); !errors.Is(cause, context.Canceled) {
+		return cause
+	}
+	return ctx.Err()
+}
+
+// listenAll opens the local port of each forward, or none.
+func listenAll(specs []forwardSpec) ([]net.Listener, error) {
+	var listeners []net.Listener
+	for _, spec := range specs {
+		listener, err := net.Listen("tcp", net.JoinHostPort(spec.bind, strconv.Itoa(int(spec.port))))
+		if err != nil {
+			for _, opened := range listeners {
+				opened.Close()
+			}
+			return nil, fmt.Errorf("cannot listen: %w", err)
+		}
+		listeners = append(listeners, listener)
+	}
+	return listeners, nil
+}
+
+// forwarding holds the state of a running fleet forward command.
+type forwarding struct {
+	call   *command.Call
+	name   string
+	client *agentclient.Client
+	slots  chan struct{}
+	wg     sync.WaitGroup
+
+	mu          sync.Mutex
+	lastProblem string // the last error printed, to suppress repeats
+}
+
+func (f *forwarding) announce(l net.Listener, target, machine string) error {
+	at := l.Addr().(*net.TCPAddr)
+	if f.call.WantsJSON() {
+		return f.call.Print(wire.Forward{Schema: wire.SchemaForward, Machine: machine, Listen: at.String(), Port: at.Port, Target: target})
+	}
+	_, err := f.call.Stdout.Printf("%s -> %s:%s\n", at, f.name, target)
+	return err
+}
+
+func (f *forwarding) accept(ctx context.Context, l net.Listener, target string) {
+	for {
+		conn, err := l.Accept()
+		if err != nil {
+			if ctx.Err() != nil {
+				return
+			}
+			f.trouble(err) // Accept failed, for example because too many files are open; existing connections continue
+			select {
+			case <-ctx.Done():
+				return
+			case <-time.After(100 * time.Millisecond):
+			}
+			continue
+		}
+		select {
+		case f.slots <- struct{}{}:
+		default:
+			f.trouble(fmt.Errorf("too many open connections (limit %d)", maxForwarded))
+			conn.Close()
+			continue
+		}
+		f.wg.Go(func() {
+			defer func() { <-f.slots }()
+			f.pass(ctx, conn, func(ctx context.Context) (net.Conn, error) { return f.client.Forward(ctx, target) })
+		})
+	}
+}
+
+// pass forwards one connection.
+func (f *forwarding) pass(ctx context.Context, conn net.Conn, dial func(context.Context) (net.Conn, error)) {
+	stop := context.AfterFunc(ctx, func() { conn.Close() })
+	defer stop()
+	defer conn.Close()
+	dialing, cancel := context.WithTimeout(ctx, forwardIn)
+	far, err := dial(dialing)
+	cancel()
+	if err != nil {
+		if ctx.Err() == nil {
+			f.trouble(err)
+		}
+		return
+	}
+	f.trouble(nil)
+	stopFar := context.AfterFunc(ctx, func() { far.Close() })
+	defer stopFar()
+	defer far.Close()
+	socket.Splice(conn, far)
+}
+
+// trouble prints a problem, unless it is the same as the last printed one.
+func (f *forwarding) trouble(err error) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	words := ""
+	if err != nil {
+		words = fault.Of(err).Msg
+	}
+	if words == f.lastProblem {
+		return
+	}
+	f.lastProblem = words
+	if words != "" {
+		f.call.Notef("fleet: %s: %s", f.name, words)
+	}
+}
+
+// follow stops forwarding when the session ends. If the machine is unreachable, follow keeps waiting.
+func (f *forwarding) follow(ctx context.Context, id string, end context.CancelCauseFunc) {
+	tick := time.NewTicker(sessionEvery)
+	defer tick.Stop()
+	for {
+		select {
+		case <-ctx.Done():
+			return
+		case <-tick.C:
+		}
+		s, err := f.client.Session(ctx, id)
+		switch {
+		case err != nil && fault.Of(err).Code == wire.CodeNotFound, err == nil && sessionEnded(*s):
+			end(fault.New(fault.Failure, "session_ended", "session %s has ended, so the forward ends too", id))
+			return
+		case agentclient.LoginRefused(err):
+			end(err)
+			return
+		}
+	}
+}

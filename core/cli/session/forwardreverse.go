@@ -1,0 +1,105 @@
+package session
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net"
+	"net/netip"
+	"strconv"
+	"strings"
+	"syscall"
+
+	"fleet.example/fleet/core/client/agentclient"
+	"fleet.example/fleet/core/command"
+	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/system/place"
+)
+
+// reverseSpec is one argument of fleet forward --reverse.
+//
+// Invariant: only the command line determines which local address fleet connects to. The machine can only
+// announce that a new connection is waiting.
+type reverseSpec struct {
+	listen string // on the machine: a loopback address with a port, or the path of a socket
+	target string // on this computer: a port, or the absolute path of a socket
+}
+
+// parseReverse parses [[BIND:]PORT:]TARGET or SOCKET:TARGET.
+func parseReverse(word string) (reverseSpec, error) {
+	bad := func(why string) (reverseSpec, error) {
+		return reverseSpec{}, fault.Usagef("cannot forward %q: %s", word, why).WithHint("examples: 8080, 0:8080, '~/mcp.sock:3000', 5432:/run/db.sock")
+	}
+	s := reverseSpec{listen: word, target: word}
+	if colon := strings.LastIndexByte(word, ':'); colon >= 0 {
+		s = reverseSpec{listen: word[:colon], target: word[colon+1:]}
+	}
+	if port, err := strconv.ParseUint(s.target, 10, 16); (err != nil || port == 0) && !strings.HasPrefix(s.target, "/") {
+		return bad("TARGET must be a port from 1 to 65535, or the absolute path of a UNIX socket on this computer")
+	}
+	if strings.HasPrefix(s.listen, "/") || strings.HasPrefix(s.listen, "~/") {
+		if strings.Contains(s.listen, ":") {
+			return bad("TARGET is always on this computer, so omit the host")
+		}
+		return s, nil
+	}
+	s.listen = strings.TrimPrefix(s.listen, "localhost:")
+	if !strings.Contains(s.listen, ":") {
+		s.listen = "127.0.0.1:" + s.listen
+	}
+	if _, err := place.Loopback(s.listen); err != nil {
+		return bad("the machine can listen only on a loopback port or a socket, and TARGET must not include a host")
+	}
+	return s, nil
+}
+
+// dial connects to the target on this computer.
+func (s reverseSpec) dial(ctx context.Context) (conn net.Conn, err error) {
+	var d net.Dialer
+	if strings.HasPrefix(s.target, "/") {
+		conn, err = d.DialContext(ctx, "unix", s.target)
+	} else if conn, err = d.DialContext(ctx, "tcp", "127.0.0.1:"+s.target); errors.Is(err, syscall.ECONNREFUSED) {
+		if six, err := d.DialContext(ctx, "tcp", "[::1]:"+s.target); err == nil { // some programs listen only on IPv6
+			return six, nil
+		}
+	}
+	if err != nil {
+		return nil, fmt.Errorf("cannot connect to %s on this computer: %w", s.target, err)
+	}
+	return conn, nil
+}
+
+// reverse opens a listener on the machine, and forwards incoming connections in the background until the
+// context ends. It calls end() if the listener fails permanently.
+func (f *forwarding) reverse(ctx context.Context, s reverseSpec, machine string, end context.CancelCauseFunc) error {
+	l, err := f.client.Listen(ctx, s.listen)
+	if errors.Is(err, agentclient.ErrNoReverse) {
+		return fault.New(fault.Refused, "agent_too_old", "%w", err).WithHint("fleet update %s", command.Quote(f.name))
+	}
+	if err != nil {
+		return err
+	}
+	arrived := func() {
+		select {
+		case <-ctx.Done():
+			return
+		case f.slots <- struct{}{}:
+		}
+		f.wg.Go(func() {
+			defer func() { <-f.slots }()
+			if conn, err := l.Accept(ctx); err == nil {
+				f.pass(ctx, conn, s.dial)
+			} else if ctx.Err() == nil {
+				f.trouble(err)
+			}
+		})
+	}
+	f.wg.Go(func() { end(l.Serve(ctx, func(text string) { f.trouble(errors.New(text)) }, arrived)) })
+	at, _ := netip.ParseAddrPort(l.Address) // for a UNIX socket, parsing fails and the port stays 0
+	doc := wire.Forward{Schema: wire.SchemaForward, Machine: machine, Listen: l.Address, Port: int(at.Port()), Target: s.target, Reverse: true}
+	return f.call.Show(doc, nil, func() error {
+		_, err := f.call.Stdout.Printf("%s:%s -> %s\n", f.name, l.Address, s.target)
+		return err
+	})
+}

@@ -1,0 +1,89 @@
+package session
+
+import (
+	"fmt"
+	"net"
+	"strconv"
+	"strings"
+
+	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/system/place"
+	"fleet.example/fleet/core/text/printable"
+)
+
+// forwardSpec is one argument of the form [[BIND:]PORT:]TARGET.
+type forwardSpec struct {
+	bind   string // a loopback address
+	port   uint16 // the local port, or 0 for any free port
+	target string // a port or socket on the machine, or agentTarget
+}
+
+func parseForward(word string) (forwardSpec, error) {
+	bad := func(why string) (forwardSpec, error) {
+		return forwardSpec{}, fault.Usagef("cannot forward %q: %s", printable.Line(word), why).
+			WithHint("examples: 8080, 0:8080, 5432:/run/db.sock, 0:agent")
+	}
+	s := forwardSpec{bind: "127.0.0.1"}
+	rest := word
+	number := func(t string) (uint16, bool) {
+		n, err := strconv.ParseUint(t, 10, 16)
+		return uint16(n), err == nil && t[0] != '+'
+	}
+	isTarget := func(t string) bool {
+		n, ok := number(t)
+		return t == agentTarget || strings.HasPrefix(t, "/") || strings.HasPrefix(t, "~/") || ok && n != 0
+	}
+	if isTarget(rest) {
+		n, ok := number(rest)
+		if !ok && rest != agentTarget {
+			return bad("a socket path must be preceded by a local PORT, as in 0:" + rest)
+		}
+		s.port, s.target = n, rest
+		return s, nil
+	}
+	first, after, ok := strings.Cut(rest, ":")
+	if strings.HasPrefix(rest, "[") {
+		first, after, ok = strings.Cut(rest[1:], "]:")
+	}
+	if !ok {
+		return bad(notTarget(rest))
+	}
+	if n, isPort := number(first); isPort && !strings.HasPrefix(rest, "[") {
+		s.port, rest = n, after
+	} else {
+		s.bind = first
+		if s.bind == "localhost" {
+			s.bind = "127.0.0.1"
+		}
+		if _, err := place.Loopback(net.JoinHostPort(s.bind, "0")); err != nil {
+			return bad("BIND must be a loopback address")
+		}
+		port, target, ok := strings.Cut(after, ":")
+		n, isPort := number(port)
+		if !ok || !isPort {
+			return bad("BIND must be followed by a PORT from 0 to 65535")
+		}
+		s.port, rest = n, target
+	}
+	if !isTarget(rest) {
+		return bad(notTarget(rest))
+	}
+	s.target = rest
+	return s, nil
+}
+
+// notTarget returns the reason why a word is not a valid TARGET.
+func notTarget(t string) string {
+	host, port, ok := strings.Cut(t, ":")
+	_, err := strconv.ParseUint(port, 10, 64)
+	_, notNumber := strconv.ParseUint(t, 10, 64)
+	switch {
+	case t == "":
+		return "TARGET is missing"
+	case notNumber == nil:
+		return "TARGET must be a port from 1 to 65535, not " + t
+	case ok && host != "" && err == nil:
+		return fmt.Sprintf("TARGET is always on the machine itself, so omit the host %q", host)
+	}
+	return fmt.Sprintf("TARGET %q is invalid: it must be a port, the path of a UNIX socket, or the word agent", t)
+}

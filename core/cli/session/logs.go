@@ -1,0 +1,250 @@
+package session
+
+import (
+	"context"
+	"io"
+	"time"
+
+	"fleet.example/fleet/core/client/planeclient"
+	"fleet.example/fleet/core/command"
+	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/protocol/wire/logtext"
+	"fleet.example/fleet/core/text/printable"
+	"fleet.example/fleet/core/workstation/ask"
+	"fleet.example/fleet/core/workstation/fanout"
+	"fleet.example/fleet/core/workstation/reach"
+)
+
+type logsOptions struct {
+	follow       bool
+	lines        int
+	linesSet     bool
+	request      bool
+	wait         bool
+	timeout      time.Duration
+	timeoutGiven bool
+	uploaded     bool
+}
+
+var logsSpec = fanout.Spec{Does: "show its log", ReadsOnly: true, Linked: true, Streams: true}
+
+func logsCommand(via reach.Reach) *command.Command {
+	var opts logsOptions
+	return &command.Command{
+		Name:    "logs",
+		Args:    "MACHINE…|SELECTOR",
+		Summary: "show the log of the agent",
+		Help: "With several machines, each line starts with the machine's name. With --jsonl, each line is an object with the text in its data field, " +
+			"or in data_b64 if the text is not UTF-8. Each machine's result follows its last line. With -f, fleet connects " +
+			"again after a lost connection or a restart of the agent, and continues where the log stopped.\n\n" +
+			"--request needs no SSH. The machine uploads at most 256 KiB of its log to the plane after its next check. " +
+			"For 24 hours, the machine's owner and the plane's operators and owners can read that log with --uploaded.",
+		Max: -1,
+		Flags: command.Flags{
+			command.Bool(&opts.follow, "f", "keep printing new lines").Alias("follow"),
+			command.Int(&opts.lines, "n", 100, "start with the last `N` lines").Alias("lines").SetAnywhere(&opts.linesSet),
+			command.Bool(new(bool), "jsonl", "print JSON Lines"), // see command.Call.JSONLines
+			command.Bool(&opts.request, "request", "ask the machine to upload its log to the plane"),
+			command.Bool(&opts.wait, "wait", "with --request, wait for the upload and print it"),
+			command.Duration(&opts.timeout, "timeout", ask.AnswerWait, "with --wait, give up on a machine after `D`; 0 means no limit").SetOutsideConfig(&opts.timeoutGiven),
+			command.Bool(&opts.uploaded, "uploaded", "print the log that the machine uploaded last"),
+		}.With(logsSpec.Flags()...),
+		Mux: command.Mux{Begins: command.BeginsWithOutput, Only: opts.fitsMux},
+		Run: func(ctx context.Context, c *command.Call) error { return runLogs(ctx, c, via, opts) },
+	}
+}
+
+func (opts *logsOptions) fitsMux(c *command.Call) bool {
+	return fanout.NamesOne(c) && !opts.follow && !opts.request && !opts.uploaded
+}
+
+func (opts *logsOptions) check() error {
+	switch {
+	case opts.request && (opts.lines < 1 || opts.lines > wire.MaxLogLines):
+		return fault.Usagef("with --request, -n must be from 1 to %d, not %d", wire.MaxLogLines, opts.lines)
+	case opts.lines < 0:
+		return fault.Usagef("-n must be at least 0, not %d", opts.lines)
+	case opts.request && opts.uploaded:
+		return fault.Usagef("--request and --uploaded exclude each other").WithHint("--request --wait asks for the log and prints it")
+	case opts.follow && (opts.request || opts.uploaded):
+		return fault.Usagef("-f needs SSH, so it does not work with --request or --uploaded")
+	case opts.wait && !opts.request:
+		return fault.Usagef("--wait needs --request")
+	case opts.timeoutGiven && !opts.wait:
+		return fault.Usagef("--timeout needs --wait")
+	}
+	return nil
+}
+
+func runLogs(ctx context.Context, c *command.Call, via reach.Reach, opts logsOptions) error {
+	if err := opts.check(); err != nil {
+		return err
+	}
+	if opts.request || opts.uploaded {
+		return logsAtPlane(ctx, c, opts)
+	}
+	selection, err := logsSpec.Parse(c)
+	if err != nil {
+		return err
+	}
+	machines, err := selection.Machines(ctx, c, via.Find)
+	if err != nil {
+		return err
+	}
+	if opts.follow {
+		if err := checkAllAtOnce(selection, "logs -f", machines); err != nil {
+			return err
+		}
+	}
+	show := func(ctx context.Context, one *fanout.One) (fanout.Outcome, error) {
+		return logOverSSH(ctx, one, via, opts)
+	}
+	return selection.Each(ctx, c, machines, show, nil)
+}
+
+func logOverSSH(ctx context.Context, one *fanout.One, via reach.Reach, opts logsOptions) (fanout.Outcome, error) {
+	agent, err := via.AgentOf(ctx, one)
+	if err != nil {
+		return fanout.Outcome{}, err
+	}
+	defer agent.Close()
+	if opts.follow {
+		err = agent.FollowLogs(ctx, opts.lines, agent.NoteConnection, logOutput(one))
+	} else {
+		err = agent.Logs(ctx, opts.lines, logOutput(one))
+	}
+	return fanout.Outcome{Printed: true}, err
+}
+
+// logOutput returns the writer for the lines of a log. It escapes control characters, because the
+// log contains text from the plane and from plugins.
+func logOutput(one *fanout.One) io.Writer {
+	if one.JSONLines {
+		return one.Out
+	}
+	return printable.Lines(one.Out)
+}
+
+// logsAtPlane implements fleet logs --request and fleet logs --uploaded.
+func logsAtPlane(ctx context.Context, c *command.Call, opts logsOptions) error {
+	spec := fanout.Spec{Does: "show its uploaded log", ReadsOnly: true, Streams: true}
+	if opts.request {
+		spec = fanout.Spec{Does: "ask for its log", Streams: opts.wait}
+	}
+	selection, err := spec.Parse(c)
+	if err != nil {
+		return err
+	}
+	plane, err := ask.Connect(c)
+	if err != nil {
+		return err
+	}
+	defer plane.Close()
+	machines, err := selection.Machines(ctx, c, ask.FindAtPlane(plane))
+	if err != nil {
+		return err
+	}
+	show := func(ctx context.Context, one *fanout.One) (fanout.Outcome, error) {
+		if opts.request {
+			return requestLog(ctx, one, plane, opts)
+		}
+		return showUploaded(ctx, one, plane, opts)
+	}
+	return selection.Each(ctx, c, machines, show, nil)
+}
+
+func requestLog(ctx context.Context, one *fanout.One, plane *planeclient.Client, opts logsOptions) (fanout.Outcome, error) {
+	if err := ask.RequireAnswers(ctx, plane, one.ID, wire.RequestLogs); err != nil {
+		return fanout.Outcome{}, err
+	}
+	m, err := plane.AskForLog(ctx, one.ID, opts.lines)
+	if err != nil {
+		return fanout.Outcome{}, err
+	}
+	if !opts.wait {
+		m.Schema = wire.SchemaMachine
+		return fanout.Outcome{Document: m, Words: "requested", Show: func(c *command.Call) error {
+			c.Notef("%s: the log is requested; %s", one.Label(), ask.WhenAnswered(m))
+			c.Notef("to read the log, run fleet logs %s --uploaded", command.Quote(one.Label()))
+			return nil
+		}}, nil
+	}
+	log, err := awaitLog(ctx, one, plane, m, opts.timeout)
+	if err != nil {
+		return fanout.Outcome{}, err
+	}
+	return printLog(one, log, opts.lines)
+}
+
+// awaitLog waits until the machine uploads its log. If somebody else requests the log in the meantime, the
+// upload for that request is accepted too.
+func awaitLog(ctx context.Context, one *fanout.One, plane *planeclient.Client, m wire.Machine, limit time.Duration) (log wire.Log, err error) {
+	asked := m.Requests.Logs
+	name := command.Quote(one.Label())
+	lost := fault.New(fault.Failure, "request_lost", "the plane has no pending log request and no new log for %s", one.Label()).
+		WithHint("fleet logs %s --request --wait", name)
+	if asked == nil {
+		return log, lost
+	}
+	arrived := false
+	fetch := func(ctx context.Context) (wire.Machine, error) {
+		m, err := plane.Machine(ctx, one.ID)
+		pending := m.Requests.Logs
+		if err != nil || pending != nil && pending.Equal(asked.Time) {
+			return m, err
+		}
+		log, err = plane.Log(ctx, one.ID)
+		if err != nil && fault.Of(err).Code != wire.CodeNotFound {
+			return m, err
+		}
+		arrived = err == nil && !log.RequestedAt.Before(asked.Time)
+		if !arrived && pending == nil {
+			return m, lost
+		}
+		return m, nil
+	}
+	err = ask.AwaitAnswer(ctx, one, m, limit, func(wire.Machine) bool { return arrived }, fetch)
+	if f := fault.Of(err); f != nil && f.Exit == fault.NotYet {
+		err = f.WithHint("the request stays open; to read the log later, run fleet logs %s --uploaded", name)
+	}
+	return log, err
+}
+
+func showUploaded(ctx context.Context, one *fanout.One, plane *planeclient.Client, opts logsOptions) (fanout.Outcome, error) {
+	m, err := plane.Machine(ctx, one.ID)
+	if err != nil {
+		return fanout.Outcome{}, err
+	}
+	log, err := plane.Log(ctx, one.ID)
+	if f := fault.Of(err); f != nil && f.Code == wire.CodeNotFound {
+		if err := ask.RequireAnswers(ctx, plane, one.ID, wire.RequestLogs); err != nil {
+			return fanout.Outcome{}, err
+		}
+		if m.Requests.Logs != nil {
+			f = fault.New(fault.NotYet, "not_yet", "%s has not uploaded its log yet: %s", one.Label(), ask.WhenAnswered(m))
+		}
+		err = f.WithHint("fleet logs %s --request --wait", command.Quote(one.Label()))
+	}
+	if err != nil {
+		return fanout.Outcome{}, err
+	}
+	one.Notef("uploaded at %s", log.UploadedAt)
+	if m.Requests.Logs != nil {
+		one.Notef("a request for a newer log is pending; %s", ask.WhenAnswered(m))
+	}
+	if opts.linesSet {
+		return printLog(one, log, opts.lines)
+	}
+	return printLog(one, log, wire.MaxLogLines)
+}
+
+// printLog prints the last n lines of an uploaded log. The upload can have more lines if somebody else requested it.
+func printLog(one *fanout.One, log wire.Log, n int) (fanout.Outcome, error) {
+	text := logtext.Tail([]byte(log.Text), n)
+	if log.Truncated && len(text) == len(log.Text) {
+		one.Notef("older lines are missing, because uploads are limited to %d KiB", wire.MaxLog>>10)
+	}
+	_, err := logOutput(one).Write(text)
+	return fanout.Outcome{Printed: true}, err
+}

@@ -1,0 +1,122 @@
+package session
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"syscall"
+	"time"
+
+	"fleet.example/fleet/core/client/agentclient"
+	"fleet.example/fleet/core/command"
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/protocol/wire/frame"
+	"fleet.example/fleet/core/workstation/attach"
+	"fleet.example/fleet/core/workstation/fanout"
+	"fleet.example/fleet/core/workstation/reach"
+)
+
+// remoteCommand is one command on one machine, for fleet exec and fleet rsh. The agent runs it as a session.
+type remoteCommand struct {
+	agent    *reach.Agent
+	request  wire.SessionRequest
+	sshAgent sshAgentFlag
+	// behalf is set if the mux runs the command for the process that the person started.
+	behalf reach.Behalf
+	// resume is set if this process continues a command that the mux has started.
+	resume resumePoint
+	// timeout is the command's time limit, or 0.
+	timeout time.Duration
+}
+
+func newRemoteCommand(agent *reach.Agent, request wire.SessionRequest, sshAgent sshAgentFlag) *remoteCommand {
+	request.ID = wire.NewSessionID()
+	request.Env = sessionEnv(agent, request.Env)
+	return &remoteCommand{agent: agent, request: request, sshAgent: sshAgent}
+}
+
+// startDetached starts the session without attaching to it. The outcome is the session ID.
+func (r *remoteCommand) startDetached(ctx context.Context) (fanout.Outcome, error) {
+	if r.behalf != nil {
+		if _, err := reach.Begin(ctx, r.behalf, r.agent.Client, &r.request); err != nil {
+			return fanout.Outcome{}, err
+		}
+	}
+	session, err := r.agent.Create(ctx, r.request)
+	if err != nil {
+		return fanout.Outcome{}, err
+	}
+	printID := func(c *command.Call) error {
+		_, err := c.Stdout.Println(session.ID)
+		return err
+	}
+	return fanout.Outcome{Document: session, Words: session.ID, Show: printID}, nil
+}
+
+// run connects the person's streams and signals to the session, and waits for its end. An exit code other than 0 is
+// returned as a *command.Exit.
+func (r *remoteCommand) run(ctx context.Context) error {
+	streams := attach.Streams{
+		Session:  &r.request.ID,
+		Input:    r.request.Stdin,
+		Pty:      r.request.PTY != nil,
+		Signals:  true,
+		HangUp:   r.request.HangUp,
+		SSHAgent: r.sshAgent.forward,
+	}
+	if r.timeout > 0 {
+		return attach.Run(ctx, r.agent, streams, r.transferWithin)
+	}
+	return attach.Run(ctx, r.agent, streams, r.transfer)
+}
+
+// transfer starts the session, and carries its input and output until it ends.
+func (r *remoteCommand) transfer(ctx context.Context, local agentclient.Attachment) (*frame.ExitStatus, error) {
+	if pty := r.request.PTY; pty != nil {
+		pty.Rows = local.Size.Rows
+		pty.Cols = local.Size.Cols
+	}
+	r.resume.apply(&local)
+	sessionCtx := ctx
+	if r.behalf != nil {
+		var err error
+		if sessionCtx, err = reach.Begin(ctx, r.behalf, r.agent.Client, &r.request); err != nil {
+			return nil, err
+		}
+		reportToClient(r.behalf, &local)
+	}
+	stopSSHAgent, err := r.sshAgent.lend(sessionCtx, r.agent, r.request.ID, r.request.Env)
+	if err != nil {
+		return nil, err
+	}
+	defer stopSSHAgent()
+
+	id, exit, err := r.agent.Run(sessionCtx, r.request, local)
+	if cause := context.Cause(sessionCtx); err != nil && errors.Is(cause, agentclient.ErrOutput) {
+		err = cause
+	}
+	if attach.OutputClosed(err) {
+		return endUnread(ctx, r.agent.Client, id)
+	}
+	return exit, err
+}
+
+// unreadPatience is the timeout for terminating a command after fleet's output pipe has been closed.
+const unreadPatience = 10 * time.Second
+
+// endUnread terminates the remote command after fleet's output pipe has been closed, and returns the exit code
+// that a shell would report for SIGPIPE. It sends SIGTERM instead of SIGPIPE. Many programs ignore SIGPIPE and
+// rely on a write error, but the remote command's writes still succeed.
+func endUnread(ctx context.Context, a *agentclient.Client, id string) (*frame.ExitStatus, error) {
+	ctx, cancel := context.WithTimeout(ctx, unreadPatience)
+	defer cancel()
+	if _, err := a.Signal(ctx, id, "TERM"); err != nil {
+		var refused *agentclient.Error
+		if !errors.As(err, &refused) { // if the agent refuses the signal, the command has ended already
+			return nil, fmt.Errorf("cannot end session %s after the output pipe was closed: %w", id, err)
+		}
+	}
+	var exit frame.ExitStatus
+	exit.Code = 128 + int(syscall.SIGPIPE)
+	return &exit, nil
+}

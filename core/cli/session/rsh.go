@@ -1,0 +1,166 @@
+package session
+
+import (
+	"cmp"
+	"context"
+	"slices"
+	"strings"
+
+	"fleet.example/fleet/core/command"
+	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/workstation/fanout"
+	"fleet.example/fleet/core/workstation/operator"
+	"fleet.example/fleet/core/workstation/reach"
+)
+
+type rshOptions struct {
+	destination string // [USER@]MACHINE
+	user        string
+	userSet     bool
+	noInput     bool
+	terminal    bool
+	noTerminal  bool
+	sshOptions  []string
+	checkOnly   bool
+	sshAgent    sshAgentFlag
+	noSSHAgent  bool
+	workspace   reach.WorkspaceFlag
+}
+
+func rshCommand(via reach.Reach) *command.Command {
+	var opts rshOptions
+	flags := command.Flags{
+		command.String(&opts.user, "l", "", "fail unless the machine's account is `USER`").SetAnywhere(&opts.userSet),
+		command.Bool(&opts.noInput, "n", "do not read standard input"),
+		command.Bool(&opts.terminal, "t", "run the command in a terminal"),
+		command.Bool(&opts.noTerminal, "T", "never use a terminal"),
+		command.Strings(&opts.sshOptions, "o", "`OPTION` of ssh; only User, SendEnv and ForwardAgent=no have an effect"),
+		command.Bool(&opts.checkOnly, "G", "only check the arguments; git uses this flag to recognize ssh"),
+		opts.sshAgent.flag(),
+		command.Bool(&opts.noSSHAgent, "a", "do not forward your ssh-agent"),
+		opts.workspace.FlagWithUsage("run in `WORKSPACE`"),
+	}
+	for _, ignored := range []string{"4", "6", "C", "q", "x"} {
+		flags = append(flags, command.Bool(new(bool), ignored, "").Hidden())
+	}
+	return &command.Command{
+		Name:    "rsh",
+		Args:    "[USER@]MACHINE [CMD…]",
+		Summary: "run a command as ssh does, for rsync and git",
+		Help: `fleet joins the words of CMD with spaces, and the account's shell runs that line. The command
+gets standard input. Without CMD, fleet starts the login shell. The exit codes are those of
+fleet exec. If fleet ends before the command, the machine closes the command's input and
+output, as sshd does.
+
+The link of the machine decides how fleet connects. fleet therefore ignores the flags -4, -6,
+-C, -q and -x of ssh, and refuses -p, -i, -F and -J.
+
+  rsync -a -e 'fleet rsh' site/ box:www/
+  GIT_SSH_COMMAND='fleet rsh' git clone box:src/app`,
+		Min: 1, Max: 1,
+		Positional:  []*string{&opts.destination},
+		Rest:        command.RestFollows,
+		FailureExit: fault.ExecFailure,
+		Flags:       flags,
+		Run:         func(ctx context.Context, c *command.Call) error { return runRsh(ctx, c, via, opts) },
+	}
+}
+
+func runRsh(ctx context.Context, c *command.Call, via reach.Reach, opts rshOptions) error {
+	request, users := rshRequest(c, opts)
+	word := opts.destination
+	if at := strings.LastIndexByte(word, '@'); at >= 0 {
+		users = append(users, word[:at])
+		word = word[at+1:]
+	}
+	if err := cmp.Or(fanout.CheckWord(word), opts.workspace.Check()); err != nil {
+		return err
+	}
+	if opts.checkOnly {
+		return nil
+	}
+	machine, err := via.Find(ctx, c, word)
+	if err != nil {
+		return err
+	}
+	if err := checkRshMachine(machine, word, users); err != nil {
+		return err
+	}
+	agent, err := via.AgentOf(ctx, fanout.Alone(c, machine))
+	if err != nil {
+		return err
+	}
+	defer agent.Close()
+	ctx = reach.ShowPrepare(ctx, c, agent.One, request.Workspace)
+	return newRemoteCommand(agent, request, opts.forwarding()).run(ctx)
+}
+
+// forwarding returns the choice of -A, unless another argument turns forwarding off.
+func (opts rshOptions) forwarding() sshAgentFlag {
+	if opts.noSSHAgent || slices.ContainsFunc(opts.sshOptions, withholdsSSHAgent) {
+		return sshAgentFlag{set: true}
+	}
+	return opts.sshAgent
+}
+
+// withholdsSSHAgent reports whether an option of ssh means that the machine must not get the ssh-agent.
+func withholdsSSHAgent(option string) bool {
+	switch strings.ToLower(strings.Join(optionWords(option), " ")) {
+	case "forwardagent no", "forwardagent false", "identityagent none":
+		return true
+	}
+	return false
+}
+
+// optionWords splits a value of -o into the keyword and its arguments.
+func optionWords(option string) []string {
+	return strings.FieldsFunc(option, func(r rune) bool { return strings.ContainsRune("= \t\"'", r) })
+}
+
+// checkRshMachine checks that the word is the machine's full name or ID, and that each user is its account.
+func checkRshMachine(m fanout.Machine, word string, users []string) error {
+	if word != m.Name && word != m.ID { // no prefix matching: if web1 is gone, rsync --delete must not run on web10 instead
+		return fault.New(fault.NotFound, wire.CodeNotFound, "no machine has the exact name %q", word).WithHint("did you mean %s?", m.Label())
+	}
+	for _, user := range users {
+		if m.Link != nil && user != m.Link.Account {
+			return fault.Usagef("%s runs as the account %q, not %q", m.Label(), m.Link.Account, user).
+				WithHint("omit the user; fleet treats each account as a separate machine")
+		}
+	}
+	return nil
+}
+
+// rshRequest builds the session request from the command line. It also returns the user names given with -l or
+// -o User.
+func rshRequest(c *command.Call, opts rshOptions) (req wire.SessionRequest, users []string) {
+	req = wire.SessionRequest{Shell: len(c.Rest) == 0, Stdin: !opts.noInput, Workspace: opts.workspace.Name, Env: map[string]string{}}
+	if !req.Shell { // rely on $SHELL, which even old agents set to the login shell
+		req.Argv = []string{"/bin/sh", "-c", `exec "$SHELL" -c "$1"`, "sh", strings.Join(c.Rest, " ")}
+	}
+	wantsTerminal := opts.terminal || req.Shell && command.IsTerminal(c.Stdin)
+	if wantsTerminal && req.Stdin && !opts.noTerminal {
+		req.PTY = &wire.PTY{Term: c.Getenv("TERM")}
+	}
+	req.HangUp = req.PTY == nil || !command.IsTerminal(c.Stdin) // only a person at a terminal can return
+	if opts.userSet {
+		users = append(users, opts.user)
+	}
+	for _, option := range opts.sshOptions {
+		words := optionWords(option)
+		switch {
+		case len(words) > 1 && strings.EqualFold(words[0], "User"):
+			users = append(users, strings.Join(words[1:], " "))
+		case len(words) > 1 && strings.EqualFold(words[0], "SendEnv"):
+			for _, name := range words[1:] {
+				if value := c.Getenv(name); value != "" {
+					req.Env[name] = value
+				}
+			}
+		case operator.GlobalsOf(c).Verbose && !withholdsSSHAgent(option):
+			c.Notef("ignored: -o %s", option)
+		}
+	}
+	return req, users
+}

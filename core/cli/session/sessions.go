@@ -1,0 +1,212 @@
+package session
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"fleet.example/fleet/core/command"
+	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/workstation/fanout"
+	"fleet.example/fleet/core/workstation/reach"
+	"fleet.example/fleet/core/workstation/view"
+)
+
+type sessionsOptions struct {
+	running bool
+	watch   bool
+}
+
+var sessionsSpec = fanout.Spec{Does: "list its sessions", ReadsOnly: true, Linked: true}
+
+func sessionsCommand(via reach.Reach) *command.Command {
+	var opts sessionsOptions
+	return &command.Command{
+		Name:    "sessions",
+		Args:    "MACHINE…|SELECTOR",
+		Summary: "list the running and ended sessions of a machine",
+		Help: `COMMAND has the arguments too, except for orders. A terminal shows as much as fits; a pipe
+and --json get the whole command.
+
+With several machines, --json prints one result for each machine, with its sessions in the field
+document. --jsonl prints the sessions of a machine, one per line, and then its result.`,
+		Max: -1,
+		Flags: command.JSONFlags(true).With(
+			command.Bool(&opts.running, "running", "leave out the sessions that have ended"),
+			command.Bool(&opts.watch, "watch", "keep running and print changes"),
+		).With(sessionsSpec.Flags()...),
+		Mux: command.Mux{Begins: command.BeginsWithOutput, Only: opts.fitsMux},
+		Run: func(ctx context.Context, c *command.Call) error { return runSessions(ctx, c, via, opts) },
+	}
+}
+
+func (opts *sessionsOptions) fitsMux(c *command.Call) bool { return fanout.NamesOne(c) && !opts.watch }
+
+func runSessions(ctx context.Context, c *command.Call, via reach.Reach, opts sessionsOptions) error {
+	selection, err := sessionsSpec.Parse(c)
+	if err != nil {
+		return err
+	}
+	if opts.watch && c.JSON {
+		return fault.Usagef("--watch does not end, so it cannot print one JSON document").WithHint("use --jsonl")
+	}
+	machines, err := selection.Machines(ctx, c, via.Find)
+	if err != nil {
+		return err
+	}
+	if opts.watch {
+		if err := checkAllAtOnce(selection, "sessions --watch", machines); err != nil {
+			return err
+		}
+	}
+	list := func(ctx context.Context, one *fanout.One) (fanout.Outcome, error) {
+		return listSessions(ctx, one, via, opts)
+	}
+	table := func(done []fanout.Done) error { return printSessions(c, done, true) }
+	return selection.Each(ctx, c, machines, list, table)
+}
+
+func listSessions(ctx context.Context, one *fanout.One, via reach.Reach, opts sessionsOptions) (fanout.Outcome, error) {
+	agent, err := via.AgentOf(ctx, one)
+	if err != nil {
+		return fanout.Outcome{}, err
+	}
+	defer agent.Close()
+	if opts.watch {
+		err := agent.WatchSessions(ctx, view.WatchInterval, agent.NoteConnection, changePrinter(one.Call, opts.running))
+		return fanout.Outcome{Printed: true}, err
+	}
+	list, err := agent.Sessions(ctx)
+	if err != nil {
+		return fanout.Outcome{}, err
+	}
+	if opts.running {
+		list.Sessions = slices.DeleteFunc(list.Sessions, sessionEnded)
+	}
+	if one.JSONLines {
+		for _, s := range list.Sessions {
+			s.Schema = wire.SchemaSession
+			if err := one.Print(s); err != nil {
+				return fanout.Outcome{}, err
+			}
+		}
+		return fanout.Outcome{Printed: true}, nil
+	}
+	outcome := fanout.Outcome{Document: list}
+	outcome.Show = func(c *command.Call) error {
+		return printSessions(c, []fanout.Done{{Machine: one.Machine, Outcome: outcome}}, false)
+	}
+	return outcome, nil
+}
+
+// printSessions prints a table with the sessions of one or many machines.
+func printSessions(c *command.Call, done []fanout.Done, many bool) error {
+	g := &view.Grid{Head: []string{"SESSION", "STATE", "EXIT", "UP", "CLIENTS", "WORKSPACE", "COMMAND"}, Flex: []int{5, 6}}
+	if many {
+		g.Head = append([]string{"NAME"}, g.Head...)
+		g.Flex = []int{0, 6, 7}
+	}
+	for _, d := range done {
+		list, ok := d.Document.(*wire.Sessions)
+		if !ok {
+			continue
+		}
+		for _, s := range list.Sessions {
+			row := view.Words(sessionWords(s)...)
+			if many {
+				row = append(view.Words(d.Label()), row...)
+			}
+			g.Add(row...)
+		}
+	}
+	if len(g.Rows) == 0 {
+		c.Notef("no sessions")
+		return nil
+	}
+	return g.Write(view.ScreenOf(c))
+}
+
+func sessionEnded(s wire.Session) bool {
+	return s.State == wire.SessionExited || s.State == wire.SessionGone
+}
+
+func sessionWords(s wire.Session) []string {
+	exit := "-"
+	if s.Exit != nil {
+		exit = fmt.Sprint(s.Exit.Code)
+		if s.Exit.Signal != "" {
+			exit = "SIG" + s.Exit.Signal
+		}
+	}
+	up := (time.Duration(s.UptimeS) * time.Second).String()
+	text := view.Fit(s.Argv0, 28)
+	if len(s.Argv) > 0 {
+		text = command.Quote(s.Argv...)
+	}
+	if s.ArgvCut {
+		text += "…"
+	}
+	if s.Order != "" {
+		text += " (order " + s.Order + ")"
+	}
+	switch {
+	case s.Survivors:
+		text += " (" + s.CutOff + ", but some processes survive)"
+	case s.CutOff != "" && s.Exit != nil:
+		text += " (" + s.CutOff + ")"
+	}
+	return []string{s.ID, s.State, exit, up, fmt.Sprint(s.Clients), cmp.Or(s.Workspace, "-"), text}
+}
+
+// changePrinter returns a function that prints each session that has changed. The comparison ignores the uptime.
+func changePrinter(c *command.Call, onlyRunning bool) func(*wire.Sessions) error {
+	shown := map[string]string{} // the state of each session in the last list, by session ID
+	return func(list *wire.Sessions) error {
+		before := shown
+		shown = make(map[string]string, len(list.Sessions))
+		for _, s := range list.Sessions {
+			if onlyRunning && sessionEnded(s) && before[s.ID] == "" { // skip ended sessions, unless they were printed while running
+				continue
+			}
+			still := s
+			still.UptimeS = 0
+			still.Exit = nil // Exit is a pointer, so compare its value separately
+			now := fmt.Sprintf("%+v %+v", still, s.Exit)
+			shown[s.ID] = now
+			if before[s.ID] == now {
+				continue
+			}
+			if c.WantsJSON() {
+				s.Schema = wire.SchemaSession
+				if err := c.Print(s); err != nil {
+					return err
+				}
+			} else if _, err := c.Stdout.Println(strings.Join(sessionWords(s), "  ")); err != nil {
+				return err
+			}
+		}
+		return nil
+	}
+}
+
+// checkSession refuses an argument that is not a session ID.
+func checkSession(word string) error {
+	if !wire.IsSessionID(word) {
+		return fault.Usagef("%q is not a session ID such as s_a2b3c4d5e6", word).WithHint("fleet sessions lists the sessions of a machine")
+	}
+	return nil
+}
+
+// checkAllAtOnce checks that all selected machines can run at once under --parallel. Commands that run until
+// interrupted need this check, because queued machines would never start.
+func checkAllAtOnce(selection *fanout.Selection, what string, machines []fanout.Machine) error {
+	if selection.Many() && !selection.DryRun && len(machines) > selection.Parallel {
+		return fault.Usagef("%s runs until it is interrupted, so --parallel must be at least %d", what, len(machines)).
+			WithHint("add --parallel %d", len(machines))
+	}
+	return nil
+}

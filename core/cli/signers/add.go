@@ -1,0 +1,183 @@
+package signers
+
+import (
+	"context"
+	"fmt"
+	"io"
+	"slices"
+	"strings"
+	"time"
+
+	"fleet.example/fleet/core/command"
+	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/install"
+	"fleet.example/fleet/core/install/artifact"
+	"fleet.example/fleet/core/protocol/signerfile"
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/workstation/env"
+	"fleet.example/fleet/core/workstation/fanout"
+	"fleet.example/fleet/core/workstation/keyring"
+	"fleet.example/fleet/core/workstation/operator"
+	"fleet.example/fleet/core/workstation/upkeep"
+)
+
+type addOptions struct {
+	keyFile    string
+	keyFileSet bool
+	narrowing  signerfile.Narrowing
+	orOrder    upkeep.Options
+}
+
+func addCommand(b env.Build) *command.Command {
+	opts := new(addOptions)
+	return &command.Command{
+		Name:    "add",
+		Args:    "MACHINE…|SELECTOR",
+		Summary: "add your login key, or the keys in a file",
+		Help: `A key that the machine has already gets exactly the rights of this command, wider or narrower.
+
+With --allow or --allow-script, the key is limited. The machine runs only these commands and
+scripts for it, without variables, input, files, a directory or a workspace. It refuses all else
+as not_allowed, also --fetch, --repair, --alone and stops of other signers' orders. COMMAND is
+split into words as by a shell. If it needs a shell, as a pipeline does, the machine allows
+sh -c COMMAND. A date without a time is the start of that day on this computer.
+
+The options command= and expiry-time= in the file of --key act as --allow and --until.
+
+--orders-only and --until alone guard only against mistakes: such a key can run any command,
+including one that gives it all rights.
+
+` + upkeep.Help,
+		Max: -1,
+		Flags: signersFlags(
+			command.String(&opts.keyFile, "key", "", "public keys in `FILE`, one per line, or - for standard input").SetAnywhere(&opts.keyFileSet),
+		).With(opts.narrowing.Flags()...).With(opts.orOrder.Flags()...),
+		Run: env.With(b, opts.run),
+	}
+}
+
+func (opts *addOptions) run(ctx context.Context, e *env.Env, c *command.Call) error {
+	keys, err := opts.keys(c)
+	if err != nil {
+		return err
+	}
+	if keys, err = opts.narrowing.Apply(keys, time.Now()); err != nil {
+		return err
+	}
+	add := signersAddition{keys: keys, number: upkeep.ChangeNumber()}
+	call := upkeep.AgentdCall{Spec: signersSpec, OverSSH: add.overSSH, Outcome: add.outcome, OrOrder: &opts.orOrder, AsOrder: add.order}
+	return call.Run(ctx, e, c)
+}
+
+// signersAddition gives keys their rights on machines. An older agent must not grant more than was asked for. It cannot
+// read the line of a limited key. It does accept --orders-only, but leaves a full signer as it is, so the result is checked.
+type signersAddition struct {
+	keys   []wire.Signer
+	number string
+}
+
+// command returns the arguments and the input of agentd.
+func (a signersAddition) command() (args []string, input []byte) {
+	if a.allOrdersOnly() {
+		return []string{"signers", "add", "--orders-only"}, signerfile.FormatPlain(a.keys)
+	}
+	return []string{"signers", "add"}, signerfile.Format(a.keys)
+}
+
+func (a signersAddition) allOrdersOnly() bool {
+	return len(signerfile.OfKind(a.keys, wire.SignerOrdersOnly)) == len(a.keys)
+}
+
+// needsLimits reports whether only an agent that knows limits can read the input.
+func (a signersAddition) needsLimits() bool {
+	return !a.allOrdersOnly() && len(signerfile.OfKind(a.keys, wire.SignerFull)) < len(a.keys)
+}
+
+func (a signersAddition) overSSH(ctx context.Context, installer *install.Env, link operator.Link) ([]byte, error) {
+	args, input := a.command()
+	_, err := installer.Agentd(ctx, link, input, args...)
+	if err != nil && a.needsLimits() && strings.HasSuffix(fault.Of(err).Msg, " is not a public key") {
+		return nil, upkeep.AgentTooOld(link, "for limited keys")
+	}
+	if err != nil || !a.allOrdersOnly() {
+		return nil, err
+	}
+	have, err := signersOverSSH(ctx, installer, link)
+	if err != nil {
+		return nil, err
+	}
+	for _, key := range a.keys {
+		if got, _ := signerfile.Find(have, key.Fingerprint); !got.OrdersOnly {
+			return nil, upkeep.AgentTooOld(link, "to narrow a key, so "+key.Fingerprint+" is still a full signer")
+		}
+	}
+	return nil, nil
+}
+
+// addScript adds the keys in $1, and checks that the fingerprints in $2 are orders-only keys. The keys are an argument,
+// so that fleet order retry has them.
+const addScript = `keys=$1 narrowed=$2; shift 2
+printf %s "$keys" | "$FLEET_AGENTD" "$@" || exit
+for key in $narrowed; do
+  "$FLEET_AGENTD" signers ls | grep -qF "$key  orders only" && continue
+  echo "this agent is too old to narrow a key, so $key is still a full signer" >&2; exit 1
+done`
+
+// limitsGuard explains why an older agent refuses a limited key.
+const limitsGuard = `"$FLEET_AGENTD" help signers add | grep -q -e --allow-script || { echo "this agent is too old for limited keys" >&2; exit 1; }
+`
+
+func (a signersAddition) order(agent wire.MachineAgent) (upkeep.Order, error) {
+	args, input := a.command()
+	script := addScript
+	if a.needsLimits() {
+		script = limitsGuard + script
+	}
+	var narrowed []string
+	for _, key := range signerfile.OfKind(a.keys, wire.SignerOrdersOnly) {
+		narrowed = append(narrowed, key.Fingerprint)
+	}
+	words := slices.Concat([]string{string(input), strings.Join(narrowed, " ")}, args, []string{a.number})
+	return upkeep.ShellOrder(script, words...), upkeep.RequireNewAgent(agent)
+}
+
+func (a signersAddition) outcome(_ []byte, err error, _ bool) (fanout.Outcome, error) {
+	if err != nil {
+		return fanout.Outcome{}, err
+	}
+	if len(a.keys) > 1 {
+		return fanout.Outcome{Words: "accepts the keys " + signerfile.Names(a.keys)}, nil
+	}
+	return fanout.Outcome{Words: "accepts the key (" + signerfile.Describe(a.keys[0]) + ")"}, nil
+}
+
+// keys returns the public keys from the file that --key names. Without --key, it returns
+// the public key with which the person logged in.
+func (opts *addOptions) keys(c *command.Call) ([]wire.Signer, error) {
+	file := opts.keyFile
+	if !opts.keyFileSet {
+		p, err := operator.CurrentPlane(c)
+		if err != nil {
+			return nil, err
+		}
+		if p.PublicKey() == "" {
+			return nil, fault.Usagef("--key is missing, and this computer does not know your login key")
+		}
+		keys, _, err := signerfile.Read([]byte(p.PublicKey()))
+		return keys, err
+	}
+	var b []byte
+	var err error
+	if file == "-" {
+		b, err = io.ReadAll(io.LimitReader(c.Input(), keyring.MaxFile+1))
+	} else {
+		b, err = artifact.ReadFile(file, keyring.MaxFile)
+	}
+	if err != nil {
+		return nil, fmt.Errorf("cannot read the public keys: %w", err)
+	}
+	if len(b) > keyring.MaxFile {
+		return nil, fault.Usagef("--key: the public keys are longer than %d bytes", keyring.MaxFile)
+	}
+	return keyring.ParseSigners(c, "--key", file, b)
+}

@@ -1,0 +1,243 @@
+package signers
+
+import (
+	"cmp"
+	"context"
+	"encoding/json"
+	"errors"
+	"maps"
+	"strings"
+	"sync"
+	"time"
+
+	"fleet.example/fleet/core/command"
+	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/install"
+	"fleet.example/fleet/core/protocol/signerfile"
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/workstation/env"
+	"fleet.example/fleet/core/workstation/fanout"
+	"fleet.example/fleet/core/workstation/operator"
+	"fleet.example/fleet/core/workstation/upkeep"
+	"fleet.example/fleet/core/workstation/view"
+)
+
+// signersDoc is what fleet signers ls prints for one machine. It extends wire.Signers.
+type signersDoc struct {
+	Schema  string         `json:"schema"`
+	Signers []listedSigner `json:"signers"`
+	// Reported means that the list comes from the plane. It then has no keys, comments and limits.
+	Reported   bool     `json:"reported"`
+	AgeS       *float64 `json:"age_s"`      // 0 over SSH; null if the machine has never sent a check
+	Incomplete bool     `json:"incomplete"` // the machine may accept other keys too
+}
+
+type listedSigner struct {
+	wire.Signer
+	Kind   wire.SignerKind `json:"kind"`
+	Person string          `json:"person,omitempty"`
+}
+
+type listOptions struct {
+	reported bool
+}
+
+var signersListSpec = fanout.Spec{Does: "list its signers", ReadsOnly: true}
+
+func listCommand(b env.Build) *command.Command {
+	opts := new(listOptions)
+	return &command.Command{
+		Name:    "ls",
+		Args:    "MACHINE…|SELECTOR",
+		Summary: "list the signers of machines",
+		Help: `fleet asks each machine over SSH. For a machine that SSH does not reach, it shows what the
+machine last reported to the plane, and how long ago that was. A report says that a key is
+limited, but not what it may run. The names of people come from your team and the plane.`,
+		Max:   -1,
+		Flags: signersFlags(command.Bool(&opts.reported, "reported", "show only what the machines reported to the plane, without trying SSH")),
+		Run:   env.With(b, opts.run),
+	}
+}
+
+// signersLister lists the signers of the machines of one command. It asks the plane at most once for each thing.
+type signersLister struct {
+	installer *install.Env // nil with --reported
+	reports   func() (map[string]wire.MachineSigners, error)
+	people    func() map[string]string
+}
+
+func (opts *listOptions) run(ctx context.Context, e *env.Env, c *command.Call) error {
+	sel, err := signersListSpec.Parse(c)
+	if err != nil {
+		return err
+	}
+	p, err := operator.CurrentPlane(c)
+	if err != nil {
+		return err
+	}
+	machines, err := sel.Machines(ctx, c, fanout.Linked)
+	if err != nil {
+		return err
+	}
+	lister := signersLister{
+		reports: sync.OnceValues(func() (map[string]wire.MachineSigners, error) {
+			return upkeep.ReportedSigners(ctx, c, fanout.IDs(machines))
+		}),
+		people: sync.OnceValue(func() map[string]string { return peopleByKey(ctx, c) }),
+	}
+	if !opts.reported {
+		if lister.installer, err = e.Installer(p, nil); err != nil {
+			return err
+		}
+	}
+	return sel.Each(ctx, c, machines, lister.list, func(done []fanout.Done) error { return printSigners(c, done, true) })
+}
+
+func (l signersLister) list(ctx context.Context, o *fanout.One) (fanout.Outcome, error) {
+	doc, err := l.read(ctx, o)
+	if err != nil {
+		return fanout.Outcome{}, err
+	}
+	for i, s := range doc.Signers {
+		doc.Signers[i].Person = l.people()[s.Fingerprint]
+	}
+	what := fanout.Outcome{Document: doc}
+	what.Show = func(c *command.Call) error {
+		return printSigners(c, []fanout.Done{{Machine: o.Machine, Outcome: what}}, false)
+	}
+	return what, nil
+}
+
+// read asks the machine, or else the plane.
+func (l signersLister) read(ctx context.Context, o *fanout.One) (signersDoc, error) {
+	if l.installer == nil || o.Link == nil {
+		return l.fromPlane(o.ID)
+	}
+	keys, err := signersOverSSH(ctx, l.installer, *o.Link)
+	if err == nil {
+		doc := signersDoc{Schema: wire.SchemaSigners, Signers: []listedSigner{}, AgeS: new(float64)}
+		for _, s := range keys {
+			doc.Signers = append(doc.Signers, listedSigner{Signer: s, Kind: s.Kind()})
+		}
+		return doc, nil
+	}
+	if exit := fault.Of(err).Exit; exit != fault.Unreachable && exit != fault.NeedPerson {
+		return signersDoc{}, err
+	}
+	doc, planeErr := l.fromPlane(o.ID)
+	if planeErr != nil {
+		return signersDoc{}, err
+	}
+	o.Notef("SSH failed, so this is the last report: %s", fault.Of(err).Msg)
+	return doc, nil
+}
+
+func (l signersLister) fromPlane(id string) (signersDoc, error) {
+	reports, err := l.reports()
+	if err != nil {
+		return signersDoc{}, err
+	}
+	report, found := reports[id]
+	if !found {
+		return signersDoc{}, fault.New(fault.NotFound, wire.CodeNotFound, "the plane does not know the machine %s", id)
+	}
+	doc := signersDoc{Schema: wire.SchemaSigners, Signers: []listedSigner{}, Reported: true, AgeS: report.AgeS, Incomplete: report.Incomplete}
+	for _, s := range report.Signers {
+		narrowed := s.Kind == wire.SignerOrdersOnly || s.Kind == wire.SignerLimited
+		doc.Signers = append(doc.Signers, listedSigner{Signer: wire.Signer{Fingerprint: s.Fingerprint, OrdersOnly: narrowed}, Kind: s.Kind})
+	}
+	return doc, nil
+}
+
+// signersOverSSH returns the signers of a linked machine.
+func signersOverSSH(ctx context.Context, installer *install.Env, link operator.Link) ([]wire.Signer, error) {
+	out, err := installer.Agentd(ctx, link, nil, "signers", "ls", "--json")
+	if err != nil {
+		return nil, err
+	}
+	var list wire.Signers
+	if err := json.Unmarshal(out, &list); err != nil || list.Schema != wire.SchemaSigners {
+		return nil, errors.New("the machine did not send its signers")
+	}
+	return list.Signers, nil
+}
+
+// peopleWait is how long a list of signers waits for the names of people.
+const peopleWait = 5 * time.Second
+
+// peopleByKey returns the names of people by the fingerprints of their keys. The names are only for display. Without a team,
+// there are none if the plane does not answer, or if the caller has a token, which may not list people.
+func peopleByKey(ctx context.Context, c *command.Call) map[string]string {
+	names := map[string]string{}
+	if plane, err := operator.CurrentPlane(c); err == nil && plane.Team() != nil {
+		defer maps.Copy(names, plane.Team().Names()) // the team's names are signed, so they win
+	}
+	_, client, err := operator.Connect(c)
+	if err != nil {
+		return names
+	}
+	defer client.Close()
+	ctx, cancel := context.WithTimeout(ctx, peopleWait)
+	defer cancel()
+	list, err := client.Persons(ctx)
+	if err != nil {
+		return names
+	}
+	for _, person := range list.Persons {
+		for _, key := range person.Keys {
+			names[key.Fingerprint] = person.Name
+		}
+	}
+	return names
+}
+
+// printSigners prints a table with the signers of one or many machines. The document of each outcome
+// must be a signersDoc.
+func printSigners(c *command.Call, done []fanout.Done, many bool) error {
+	g := &view.Grid{Head: []string{"PERSON", "MAY SIGN", "AS OF", "FINGERPRINT", "COMMENT"}, Flex: []int{4}}
+	if many {
+		g.Head = append([]string{"NAME"}, g.Head...)
+		g.Flex = []int{0, 5}
+	}
+	for _, d := range done {
+		doc, _ := d.Document.(signersDoc)
+		switch {
+		case doc.AgeS == nil:
+			c.Notef("%s has never reported its signers", d.Label())
+		case doc.Incomplete:
+			c.Notef("%s may accept more keys than it has reported (as of %s)", d.Label(), doc.asOf())
+		case len(doc.Signers) == 0:
+			c.Notef("%s has no signers (as of %s)", d.Label(), doc.asOf())
+		}
+		for _, s := range doc.Signers {
+			row := view.Words(cmp.Or(s.Person, "-"), s.rights(), doc.asOf(), s.Fingerprint, strings.TrimSpace(s.Comment))
+			if many {
+				row = append(view.Words(d.Label()), row...)
+			}
+			g.Add(row...)
+		}
+	}
+	if len(g.Rows) == 0 {
+		return nil
+	}
+	return g.Write(view.ScreenOf(c))
+}
+
+func (d signersDoc) asOf() string {
+	if !d.Reported {
+		return "now"
+	}
+	return view.Age(d.AgeS) + " ago"
+}
+
+func (s listedSigner) rights() string {
+	switch {
+	case s.Kind == wire.SignerLimited && s.Limits == nil:
+		return "limited orders"
+	case s.Kind != s.Signer.Kind(): // an older agent does not report the kinds
+		return "orders, maybe plane"
+	case s.Expired(time.Now()):
+		return "expired: " + signerfile.Describe(s.Signer)
+	}
+	return signerfile.Describe(s.Signer)
+}

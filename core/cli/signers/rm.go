@@ -1,0 +1,78 @@
+package signers
+
+import (
+	"cmp"
+	"context"
+	"strings"
+
+	"fleet.example/fleet/core/command"
+	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/install"
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/ssh/hostkey"
+	"fleet.example/fleet/core/workstation/env"
+	"fleet.example/fleet/core/workstation/fanout"
+	"fleet.example/fleet/core/workstation/operator"
+	"fleet.example/fleet/core/workstation/upkeep"
+)
+
+type removeOptions struct {
+	fingerprints []string
+	orOrder      upkeep.Options
+}
+
+func removeCommand(b env.Build) *command.Command {
+	opts := new(removeOptions)
+	return &command.Command{
+		Name:    "rm",
+		Args:    "MACHINE…|SELECTOR --key FINGERPRINT",
+		Summary: "remove a signer from machines",
+		Help: "Orders that the key signed are refused from now on, including those that are already waiting.\n" +
+			"An order that runs continues: fleet order cancel --running ends it.\n\n" + upkeep.Help +
+			"\n\nWithout --expires, an order to remove a key waits for 30 days.",
+		Max:   -1,
+		Flags: signersFlags(command.Strings(&opts.fingerprints, "key", "`FINGERPRINT` of the key, SHA256:…; may be given more than once")).With(opts.orOrder.Flags()...),
+		Run:   env.With(b, opts.run),
+	}
+}
+
+func (opts *removeOptions) run(ctx context.Context, e *env.Env, c *command.Call) error {
+	if len(opts.fingerprints) == 0 {
+		return fault.Usagef("--key is missing").WithHint("fleet signers ls %s lists the fingerprints", command.Quote(cmp.Or(c.Arg(0), "MACHINE")))
+	}
+	for i, k := range opts.fingerprints {
+		if err := hostkey.CheckFingerprint(k); err != nil {
+			return fault.Usagef("--key: %s", err)
+		}
+		opts.fingerprints[i] = strings.TrimSuffix(k, "=") // an older agent would not find a padded fingerprint
+	}
+	call := upkeep.AgentdCall{Spec: signersSpec, Outcome: opts.outcome}
+	number := upkeep.ChangeNumber()
+	call.OverSSH = func(ctx context.Context, installer *install.Env, link operator.Link) ([]byte, error) {
+		return nil, installer.RemoveSigners(ctx, link, number, opts.fingerprints)
+	}
+	call.OrOrder = &opts.orOrder
+	call.AsOrder = func(agent wire.MachineAgent) (upkeep.Order, error) { return opts.order(agent, number), nil }
+	return call.Run(ctx, e, c)
+}
+
+// order returns the order for one machine. Where the agent allows it, the order is a repair, so that it need not wait
+// for the orders that the key has signed. A machine that lacks the key has not failed.
+func (opts *removeOptions) order(agent wire.MachineAgent, number string) upkeep.Order {
+	order := upkeep.ShellOrder(upkeep.RemoveSignersOrder, append([]string{number}, opts.fingerprints...)...)
+	order.Repair = upkeep.IsNewAgent(agent)
+	order.InTurn = false
+	order.Life = wire.MaxOrderLife
+	return order
+}
+
+// outcome does not report a machine that lacks a key as failed, if the key is removed from several machines.
+func (opts *removeOptions) outcome(_ []byte, err error, many bool) (fanout.Outcome, error) {
+	switch missing := upkeep.MissingSigners(err); {
+	case err != nil && (missing == 0 || !many):
+		return fanout.Outcome{}, err
+	case missing == len(opts.fingerprints):
+		return fanout.Outcome{Words: "nothing to remove"}, nil
+	}
+	return fanout.Outcome{Words: "does not accept " + strings.Join(opts.fingerprints, ", ") + " any more"}, nil
+}

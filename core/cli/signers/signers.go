@@ -1,0 +1,32 @@
+package signers
+
+import (
+	"slices"
+
+	"fleet.example/fleet/core/command"
+	"fleet.example/fleet/core/workstation/env"
+	"fleet.example/fleet/core/workstation/fanout"
+)
+
+var signersSpec = fanout.Spec{Does: "read or change its signers", Linked: true}
+
+// Command returns fleet signers.
+func Command(b env.Build) *command.Command {
+	return &command.Command{
+		Name:    "signers",
+		Summary: "manage the SSH keys that may sign orders for machines",
+		Help: `A machine runs an order only if one of its signers signed it. A signer that may run any command
+has the agent's account, and can change the signers too. Give a script, a CI job or a coding
+agent a limited key: fleet signers add --allow.
+
+A full signer can also sign a new URL or root certificate of the plane (fleet rotate url, fleet
+rotate ca). The plane cannot change the signers, so add and rm connect over SSH, or leave a signed
+order with --or-order.`,
+		Sub: []*command.Command{listCommand(b), addCommand(b), removeCommand(b)},
+	}
+}
+
+// signersFlags returns the flags of a subcommand that has these flags of its own.
+func signersFlags(own ...command.Flag) command.Flags {
+	return slices.Concat(command.JSONFlags(true), own, signersSpec.Flags())
+}

@@ -1,0 +1,61 @@
+package team
+
+import (
+	"context"
+
+	"fleet.example/fleet/core/command"
+	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/workstation/env"
+	"fleet.example/fleet/core/workstation/keyring"
+	"fleet.example/fleet/core/workstation/team"
+)
+
+type addKeyOptions struct {
+	file string
+	sync team.Sync
+}
+
+func addKeyCommand(b env.Build) *command.Command {
+	opts := new(addKeyOptions)
+	return &command.Command{
+		Name:    "add-key",
+		Args:    "FILE",
+		Summary: "add the public key of your new computer",
+		Help: `Run this on a computer that you already use. fleet adds the key to the team's directory, to your
+account at the plane, and to the signers of all machines. Commit the directory, and run the
+command that fleet prints on the new computer. You need not be an administrator.
+
+The exit code is that of fleet team sync.`,
+		Min:        1,
+		Max:        1,
+		Positional: []*string{&opts.file},
+		Flags:      command.JSONFlags(true).With(keyring.Flag(&opts.sync.OrOrder.SignKey)),
+		Run:        env.With(b, opts.run),
+	}
+}
+
+func (opts *addKeyOptions) run(ctx context.Context, e *env.Env, c *command.Call) error {
+	keys, err := keyring.ReadKeyFile(c, "FILE", opts.file)
+	if err != nil {
+		return err
+	}
+	if len(keys) != 1 || keys[0].Kind() != wire.SignerFull {
+		return fault.Usagef("%s must contain one public key without options", opts.file)
+	}
+	p, err := team.Plane(c)
+	if err != nil {
+		return err
+	}
+	if err := team.AddKeyAtPlane(ctx, c, keys[0]); err != nil {
+		return err
+	}
+	if err := team.AddOwnKey(ctx, c, p, opts.sync.OrOrder.SignKey, keys[0]); err != nil {
+		return err
+	}
+	syncErr := opts.sync.RunOnAll(ctx, e, p)
+	if !c.WantsJSON() {
+		c.Notef("Commit the directory. On the new computer, check it out as DIR, and run:\n  fleet team use DIR --team-admin %s", p.Team().ListSigner)
+	}
+	return syncErr
+}

@@ -1,0 +1,79 @@
+package team
+
+import (
+	"context"
+	"slices"
+
+	"fleet.example/fleet/core/command"
+	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/protocol/teamdir"
+	"fleet.example/fleet/core/workstation/operator"
+	"fleet.example/fleet/core/workstation/team"
+)
+
+type allowOptions struct {
+	yes bool
+}
+
+func allowCommand() *command.Command {
+	opts := new(allowOptions)
+	return &command.Command{
+		Name:    "allow",
+		Args:    "[MACHINE…]",
+		Summary: "confirm the programs that the team's links run on this computer",
+		Help: `A link with a ProxyCommand or a transport runs that program on your computer, so fleet does not
+use the link until you have confirmed the command. If the command or an option of the transport
+changes, you confirm it again. Orders work without a link.`,
+		Max:   -1,
+		Flags: command.JSONFlags(false).With(command.Bool(&opts.yes, "yes", "allow the commands without a prompt")),
+		Run:   opts.run,
+	}
+}
+
+func (opts *allowOptions) run(ctx context.Context, c *command.Call) error {
+	p, err := team.Plane(c)
+	if err != nil {
+		return err
+	}
+	waiting, err := team.UnconfirmedLinks(c, p)
+	if err != nil {
+		return err
+	}
+	for _, word := range c.Args {
+		if !slices.ContainsFunc(waiting, func(m teamdir.Machine) bool { return m.Name == word || m.ID == word }) {
+			return fault.New(fault.NotFound, "not_found", "no link of %q waits for a confirmation", word).WithHint("fleet team status")
+		}
+	}
+	var commands []string
+	for _, m := range waiting {
+		if len(c.Args) == 0 || slices.Contains(c.Args, m.Name) || slices.Contains(c.Args, m.ID) {
+			c.Notef("%s: %s", m.Label(), m.Link.Program())
+			commands = append(commands, m.Link.Program())
+		}
+	}
+	if len(commands) == 0 {
+		return printTeam(c, p, "No link waits for a confirmation.")
+	}
+	if err := opts.confirm(ctx, c); err != nil {
+		return err
+	}
+	err = p.ChooseTeam(c, p.Team(), func(choice *operator.TeamChoice) { choice.Allowed = append(choice.Allowed, commands...) })
+	if err != nil {
+		return err
+	}
+	return printTeam(c, p, "")
+}
+
+func (opts *allowOptions) confirm(ctx context.Context, c *command.Call) error {
+	if opts.yes {
+		return nil
+	}
+	if !c.Interactive() {
+		return fault.Usagef("cannot prompt for a confirmation").WithHint("to allow these commands, add --yes")
+	}
+	agreed, err := c.Confirm(ctx, "Run these commands on this computer when you connect (yes/no)? ")
+	if err != nil || agreed {
+		return err
+	}
+	return fault.New(fault.Refused, "not_confirmed", "no command was allowed")
+}

@@ -1,0 +1,13 @@
+package team
+
+import (
+	"testing"
+
+	"fleet.example/fleet/contrib/test/golden"
+)
+
+func TestDocuments(t *testing.T) {
+	golden.Documents(t, map[string]any{
+		"team": teamDoc{Schema: schemaTeam},
+	})
+}

@@ -1,0 +1,46 @@
+package team
+
+import (
+	"context"
+
+	"fleet.example/fleet/core/command"
+	"fleet.example/fleet/core/workstation/keyring"
+	"fleet.example/fleet/core/workstation/operator"
+	"fleet.example/fleet/core/workstation/team"
+)
+
+type initOptions struct {
+	dir     string
+	signKey string
+}
+
+func initCommand() *command.Command {
+	opts := new(initOptions)
+	return &command.Command{
+		Name:    "init",
+		Args:    "DIR",
+		Summary: "start a team, with you as its administrator",
+		Help: `fleet writes your plane, your depot and the machines that this computer knows into DIR, and uses
+DIR from then on. Commit the directory, and add your colleagues with fleet team add.`,
+		Min:        1,
+		Max:        1,
+		Positional: []*string{&opts.dir},
+		Flags:      command.JSONFlags(false).With(keyring.Flag(&opts.signKey)),
+		Run:        opts.run,
+	}
+}
+
+func (opts *initOptions) run(ctx context.Context, c *command.Call) error {
+	dir, err := operator.TeamDir(c, opts.dir)
+	if err != nil {
+		return err
+	}
+	p, err := operator.PlaneWithoutTeam(c)
+	if err != nil {
+		return err
+	}
+	if err := team.Start(ctx, c, p, dir, opts.signKey); err != nil {
+		return err
+	}
+	return printTeam(c, p, "Commit the directory. To add a colleague, run: fleet team add NAME --key FILE")
+}

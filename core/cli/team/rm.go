@@ -1,0 +1,91 @@
+package team
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"strings"
+
+	"fleet.example/fleet/core/command"
+	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/protocol/teamdir"
+	"fleet.example/fleet/core/ssh/hostkey"
+	"fleet.example/fleet/core/workstation/env"
+	"fleet.example/fleet/core/workstation/keyring"
+	"fleet.example/fleet/core/workstation/team"
+)
+
+func removeCommand(b env.Build) *command.Command {
+	opts := new(team.Removal)
+	return &command.Command{
+		Name:    "rm",
+		Args:    "NAME",
+		Summary: "remove a member or a key everywhere, as an administrator",
+		Help: `fleet removes the member from the list, locks the person at the plane, and runs fleet team sync on
+all machines. With --key, it removes only that key, and the keys that were added with it. If one
+step fails, fleet does the others, and you can run the command again.
+
+fleet names the entries that the member had signed, and signs them with your key. With --distrust,
+it drops the links and pins that the member had chosen.
+
+SSH connections that are open stay open. fleet prints the command that ends them.
+
+The exit code is 0 if no machine accepts the keys any more, and 8 if some machines have not said so
+yet. fleet and fleet team status name those machines until there are none.`,
+		Min:        1,
+		Max:        1,
+		Positional: []*string{&opts.Name},
+		Flags: command.JSONFlags(true).With(
+			command.String(&opts.Fingerprint, "key", "", "remove only the key with this `FINGERPRINT`"),
+			command.Bool(&opts.Distrust, "distrust", "drop the links and pins that the keys have chosen"),
+			authorizedKeysFlag(&opts.Sync),
+			keyring.Flag(&opts.Sync.OrOrder.SignKey),
+		),
+		Run: env.With(b, func(ctx context.Context, e *env.Env, c *command.Call) error { return runRemove(ctx, e, c, opts) }),
+	}
+}
+
+func runRemove(ctx context.Context, e *env.Env, c *command.Call, opts *team.Removal) error {
+	if opts.Fingerprint != "" {
+		if err := hostkey.CheckFingerprint(opts.Fingerprint); err != nil {
+			return fault.Usagef("--key: %s", err)
+		}
+		opts.Fingerprint = strings.TrimSuffix(opts.Fingerprint, "=")
+	}
+	p, err := team.Plane(c)
+	if err != nil {
+		return err
+	}
+	if err := opts.RemoveFromList(ctx, c, p); err != nil {
+		return err
+	}
+	planeErr := opts.RemoveAtPlane(ctx, c, p.Team())
+	syncErr := opts.Sync.RunOnAll(ctx, e, p)
+	if ctx.Err() != nil {
+		return syncErr
+	}
+	remaining, reportErr := opts.AwaitReports(ctx, c, p, syncErr == nil)
+	if !c.WantsJSON() {
+		printFormerKeys(c.Stderr, remaining)
+		noteLeft(c, p.Team(), opts)
+	}
+	switch {
+	case planeErr != nil:
+		return fmt.Errorf("the removal is not complete, so run this command again: the plane may still accept %s: %w", opts.Name, planeErr)
+	case syncErr == nil && len(remaining) > 0:
+		return &command.Exit{Status: fault.NotYet}
+	}
+	return cmp.Or(syncErr, reportErr)
+}
+
+// disconnectScript ends the account's SSH connections. Only the process of a connection has "@" in its title. fleet's
+// sessions survive that.
+const disconnectScript = `pkill -u "$(id -u)" -f "^sshd(-session)?: .*@"; [ $? -le 1 ]`
+
+func noteLeft(c *command.Call, v *teamdir.View, opts *team.Removal) {
+	c.Notef("Commit the directory. SSH connections that are open stay open, also %s's. This ends everybody's:", opts.Name)
+	c.Notef("  fleet run --all -- sh -c %s", command.Quote(disconnectScript))
+	if v.Settings != nil && v.Settings.Depot != nil && v.Settings.Depot.Bucket != "" {
+		c.Notef("End %s's credentials for the bucket %s yourself.", opts.Name, v.Settings.Depot.Bucket)
+	}
+}

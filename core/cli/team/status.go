@@ -1,0 +1,171 @@
+package team
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"strings"
+
+	"fleet.example/fleet/core/command"
+	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/protocol/teamdir"
+	"fleet.example/fleet/core/workstation/operator"
+	"fleet.example/fleet/core/workstation/team"
+	"fleet.example/fleet/core/workstation/view"
+)
+
+func statusCommand() *command.Command {
+	return &command.Command{
+		Name:    "status",
+		Summary: "show the team, and what is left to do",
+		Help: `fleet shows the members, the files that it ignores, and the changes that are not saved. It also
+names the machines that still accept a key that the team has removed, and those that may, because
+they have not reported since. It checks the plane and the built-in depot too. The exit code is 8
+while any of them may accept such a key.`,
+		Flags: command.JSONFlags(false),
+		Run:   runStatus,
+	}
+}
+
+const schemaTeam = "fleet.team/v1"
+
+// teamDoc is the JSON document with the schema fleet.team/v1.
+type teamDoc struct {
+	Schema string `json:"schema"`
+	Dir    string `json:"dir"`
+	Plane  string `json:"plane"`
+	List   int64  `json:"list"`
+	// Admin is the value of --team-admin for a new computer.
+	Admin       string           `json:"admin"`
+	People      []teamdir.Person `json:"people"`
+	Machines    int              `json:"machines"`
+	Ignored     []string         `json:"ignored,omitempty"`
+	Unsaved     int              `json:"unsaved"`
+	Unconfirmed []string         `json:"unconfirmed,omitempty"` // the machines whose ProxyCommand or transport is not allowed
+	FormerKeys  []team.FormerKey `json:"former_keys,omitempty"`
+}
+
+func describeTeam(c *command.Call, p *operator.Plane) (teamDoc, error) {
+	v := p.Team()
+	doc := teamDoc{Schema: schemaTeam, Dir: v.Dir, Plane: p.URL(), List: v.List.Number, Admin: v.ListSigner, People: v.People, Ignored: v.Problems}
+	machines, err := operator.DirsOf(c.Getenv).TeamMachines(v)
+	if err != nil {
+		return doc, err
+	}
+	doc.Machines = len(slices.DeleteFunc(machines, func(m teamdir.Machine) bool { return m.Deleted }))
+	unsaved, err := p.TeamChanges()
+	if err != nil {
+		return doc, err
+	}
+	doc.Unsaved = len(unsaved)
+	waiting, err := team.UnconfirmedLinks(c, p)
+	for _, m := range waiting {
+		doc.Unconfirmed = append(doc.Unconfirmed, m.Label())
+	}
+	return doc, err
+}
+
+// printTeam prints the result of a command that has changed the team. "next" says what the person does next, or is "".
+func printTeam(c *command.Call, p *operator.Plane, next string) error {
+	doc, err := describeTeam(c, p)
+	return c.Show(doc, err, func() error {
+		c.Stdout.Printf("%s\n", doc.summary())
+		doc.noteUnconfirmed(c)
+		for line := range strings.Lines(next) {
+			c.Notef("%s", strings.TrimSuffix(line, "\n"))
+		}
+		return nil
+	})
+}
+
+func (doc teamDoc) summary() string {
+	return fmt.Sprintf("%s: list %d, %s, %s", doc.Dir, doc.List, view.Count(len(doc.People), "member", "members"), view.Count(doc.Machines, "machine", "machines"))
+}
+
+func (doc teamDoc) noteUnconfirmed(c *command.Call) {
+	if len(doc.Unconfirmed) > 0 {
+		c.Notef("the links of %s run a program on this computer; to see and confirm it, run: fleet team allow", view.Names(doc.Unconfirmed))
+	}
+}
+
+func runStatus(ctx context.Context, c *command.Call) error {
+	p, err := team.Plane(c)
+	if err != nil {
+		return err
+	}
+	doc, err := describeTeam(c, p)
+	if err != nil {
+		return err
+	}
+	var planeErr error
+	doc.FormerKeys, planeErr = team.FormerKeys(ctx, c, p)
+	if err := c.Show(doc, nil, func() error { return doc.print(c, p.Team()) }); err != nil {
+		return err
+	}
+	switch {
+	case planeErr != nil:
+		return fmt.Errorf("cannot tell which machines accept a removed key: %w", planeErr)
+	case len(doc.FormerKeys) > 0:
+		return &command.Exit{Status: fault.NotYet}
+	}
+	return nil
+}
+
+func (doc teamDoc) print(c *command.Call, v *teamdir.View) error {
+	c.Stdout.Printf("%s\nA new computer joins with: fleet team use DIR --team-admin %s\n\n", doc.summary(), doc.Admin)
+	rows := [][]string{{"NAME", "ROLE", "COMPUTERS", "KEY"}}
+	for _, person := range doc.People {
+		for _, key := range person.Keys {
+			rows = append(rows, []string{person.Name, roleOf(person, key), fmt.Sprint(len(person.Readers)), key.Fingerprint})
+		}
+	}
+	if err := c.Stdout.Columns(rows); err != nil {
+		return err
+	}
+	for _, problem := range doc.Ignored {
+		c.Stdout.Printf("ignored: %s\n", problem)
+	}
+	switch {
+	case v.Behind && operator.Exists(v.Dir):
+		c.Stdout.Printf("Update your copy of the directory. If another administrator's list has won a merge, run fleet team forget, and join again.\n")
+	case !v.Behind && len(doc.Ignored) > 0:
+		c.Stdout.Printf("Update your copy of the directory. To write the entries that this computer has accepted, run: fleet team save --all\n")
+	}
+	if doc.Unsaved > 0 {
+		c.Stdout.Printf("%s not saved; run: fleet team save\n", view.Count(doc.Unsaved, "change is", "changes are"))
+	}
+	doc.noteUnconfirmed(c)
+	printFormerKeys(c.Stdout, doc.FormerKeys)
+	return nil
+}
+
+func roleOf(person teamdir.Person, key teamdir.Key) string {
+	switch {
+	case key.Limited:
+		return "limited"
+	case person.Admin && key.AddedWith == "":
+		return "administrator"
+	}
+	return "member"
+}
+
+// printFormerKeys names every machine, because a list with gaps would make a person stop too early.
+func printFormerKeys(out *command.Text, keys []team.FormerKey) {
+	for _, key := range keys {
+		if len(key.Still) > 0 {
+			out.Printf("%s's key %s is still accepted by: %s\n", key.Person, key.Fingerprint, strings.Join(key.Still, ", "))
+		}
+		if len(key.Maybe) > 0 {
+			out.Printf("%s's key %s may be accepted by (no report since its removal): %s\n", key.Person, key.Fingerprint, strings.Join(key.Maybe, ", "))
+		}
+		if key.Depot {
+			out.Printf("%s's key %s may be accepted by the depot\n", key.Person, key.Fingerprint)
+		}
+		if key.Plane != "" {
+			out.Printf("%s's key %s still logs in to the plane; as an owner, run: fleet person lock %s\n", key.Person, key.Fingerprint, command.Quote(key.Plane))
+		}
+	}
+	if slices.ContainsFunc(keys, func(key team.FormerKey) bool { return len(key.Still)+len(key.Maybe) > 0 || key.Depot }) {
+		out.Printf("To send the team's list again, run: fleet team sync\n")
+	}
+}

@@ -1,0 +1,62 @@
+package team
+
+import (
+	"context"
+	"slices"
+
+	"fleet.example/fleet/core/command"
+	"fleet.example/fleet/core/workstation/env"
+	"fleet.example/fleet/core/workstation/keyring"
+	"fleet.example/fleet/core/workstation/team"
+)
+
+func syncCommand(b env.Build) *command.Command {
+	opts := new(team.Sync)
+	return &command.Command{
+		Name:    "sync",
+		Args:    "[MACHINE…|SELECTOR]",
+		Summary: "make the signers of machines follow the team's list",
+		Help: `Each machine gets the keys of the members, and loses the keys that the team has removed. Other
+signers stay, unless --exact is given. A machine refuses a list that is older than one it has, and
+never removes its last full signer. Without a selector, fleet works on all machines. The
+built-in depot gets the list too.
+
+fleet first shows the difference to what the machines have reported, and asks on a terminal. It
+uses SSH where that works, and leaves an order for the other machines. The exit code is 8 while
+some orders wait.
+
+With --authorized-keys, the members can also log in to the agent's account. The machine keeps their
+keys in a marked block of ~/.ssh/authorized_keys, and removes the team's former keys from the whole
+file. It does so at every later sync, until you delete the block. If you sync all machines, the team
+remembers the flag, so that new machines get the block too. --authorized-keys=false ends that.
+
+If the plane does not answer, fleet still changes the machines that SSH reaches, and then fails.`,
+		Max: -1,
+		Flags: slices.Concat(command.JSONFlags(true), command.Flags{
+			command.Bool(&opts.Exact, "exact", "also remove the signers that are not in the team"),
+			authorizedKeysFlag(opts),
+			command.Bool(&opts.Yes, "yes", "do not ask before the change"),
+			keyring.Flag(&opts.OrOrder.SignKey),
+		}, team.SyncSpec.Flags()),
+		Run: env.With(b, func(ctx context.Context, e *env.Env, c *command.Call) error { return runSync(ctx, e, c, opts) }),
+	}
+}
+
+func authorizedKeysFlag(opts *team.Sync) command.Flag {
+	return command.Bool(&opts.AuthorizedKeys, "authorized-keys", "also keep the members' keys in the account's authorized_keys").
+		SetAnywhere(&opts.AuthorizedKeysSet)
+}
+
+func runSync(ctx context.Context, e *env.Env, c *command.Call, opts *team.Sync) error {
+	p, err := team.Plane(c)
+	if err != nil {
+		return err
+	}
+	spec := team.SyncSpec
+	spec.Previews = true
+	machines, err := spec.Parse(c)
+	if err != nil {
+		return err
+	}
+	return opts.Run(ctx, e, p, machines)
+}

@@ -1,0 +1,132 @@
+package team
+
+import (
+	"context"
+
+	"fleet.example/fleet/core/cli/people"
+	"fleet.example/fleet/core/client/planeclient"
+	"fleet.example/fleet/core/command"
+	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/protocol/teamdir"
+	"fleet.example/fleet/core/ssh/sshconfig"
+	"fleet.example/fleet/core/workstation/keyring"
+	"fleet.example/fleet/core/workstation/operator"
+	"fleet.example/fleet/core/workstation/team"
+)
+
+type useOptions struct {
+	dir   string
+	ssh   sshconfig.Flags
+	login people.Login
+}
+
+func useCommand() *command.Command {
+	opts := new(useOptions)
+	return &command.Command{
+		Name:    "use",
+		Args:    "DIR",
+		Summary: "work with the machines of the team in DIR",
+		Help: `A computer confirms a team once, by the fingerprint of an administrator's key. Get it from the
+administrator and not from the directory, and give it with --team-admin. On a terminal, fleet can
+also show the fingerprint and ask.
+
+fleet logs you in if necessary, also after the team's plane has moved or has a new root. If you are a member, it adds this computer's public key for output
+to the directory; commit that. From then on, every command reads DIR in place.
+
+A script needs no fleet team use. It sets FLEET_TEAM and FLEET_TEAM_ADMIN.`,
+		Min:        1,
+		Max:        1,
+		Positional: []*string{&opts.dir},
+		Flags: command.JSONFlags(false).With(
+			command.String(&opts.login.KeyFile, "key", "", keyring.Usage),
+			command.String(&opts.login.InviteFile, "invite-file", "", "`FILE` with your invitation to the plane, if you have never logged in"),
+			command.Strings(&opts.ssh.Identities, "i", "identity `FILE` for the team's machines; may be given more than once"),
+			command.String(&opts.ssh.ConfigFile, "F", "", "ssh configuration `FILE` for the team's machines"),
+		),
+		Run: opts.run,
+	}
+}
+
+func (opts *useOptions) run(ctx context.Context, c *command.Call) error {
+	dir, err := operator.TeamDir(c, opts.dir)
+	if err != nil {
+		return err
+	}
+	v, err := team.Confirm(ctx, c, dir)
+	if err != nil {
+		return err
+	}
+	operator.NoteTeamProblems(c, v)
+	p, err := opts.openPlane(ctx, c, v)
+	if err != nil {
+		return err
+	}
+	earlier := team.EarlierChoice(c, v)
+	err = p.ChooseTeam(c, v, func(choice *operator.TeamChoice) {
+		if choice.Team == "" { // the plane may have moved
+			choice.SSHArgs = earlier.SSHArgs
+			choice.Allowed = earlier.Allowed
+		}
+		choice.Dir = dir
+		if args := opts.ssh.Absolute().Args(); len(args) > 0 {
+			choice.SSHArgs = args
+		}
+	})
+	if err != nil {
+		return err
+	}
+	if err := operator.DirsOf(c.Getenv).SetDefaultPlane(p.URL()); err != nil {
+		return err
+	}
+	next := ""
+	switch _, key := v.Holder(p.Key()); {
+	case p.Key() == "":
+	case key == nil:
+		next = "Your key " + p.Key() + " is not in the team, so machines refuse your orders. Ask an administrator to add it, and then run this command again."
+	case !key.Limited && !v.Behind:
+		if err := team.AddComputer(ctx, c, p, ""); err != nil {
+			return err
+		}
+	}
+	return printTeam(c, p, next)
+}
+
+// openPlane returns the team's plane. It logs the person in, unless there is a session or a token.
+func (opts *useOptions) openPlane(ctx context.Context, c *command.Call, v *teamdir.View) (*operator.Plane, error) {
+	globals := operator.GlobalsOf(c)
+	p, err := operator.OpenTeamPlane(c, globals, v)
+	if err != nil {
+		return nil, err
+	}
+	if err := team.CheckOneTeam(c, p, v.Dir, v.List.Team); err != nil {
+		return nil, err
+	}
+	if globals.TokenFile != "" {
+		return p, nil
+	}
+	if p.URL() == v.Settings.Plane && !p.HasPin(v.Settings.Pin) { // the plane has a new root
+		opts.login.Pin = v.Settings.Pin
+	}
+	if opts.login == (people.Login{}) && hasSession(ctx, p) {
+		return p, nil
+	}
+	if _, err := opts.login.LogIn(ctx, c, p.URL()); err != nil {
+		return nil, err
+	}
+	return operator.DirsOf(c.Getenv).OpenPlane(p.URL())
+}
+
+// hasSession reports whether the person's session is valid. If the plane does not answer, a stored session counts.
+func hasSession(ctx context.Context, p *operator.Plane) bool {
+	token, err := p.Session()
+	if err != nil {
+		return false
+	}
+	client, err := planeclient.New(planeclient.Options{URL: p.URL(), RootsPEM: p.RootsPEM(), Token: token})
+	if err != nil {
+		return false
+	}
+	defer client.Close()
+	_, err = client.Whoami(ctx)
+	return err == nil || fault.Of(err).Exit != fault.NeedPerson
+}

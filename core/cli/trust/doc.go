@@ -1,0 +1,2 @@
+// Package trust has fleet trust, which manages the pins of host keys.
+package trust

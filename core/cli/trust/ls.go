@@ -1,0 +1,40 @@
+package trust
+
+import (
+	"context"
+
+	"fleet.example/fleet/core/command"
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/ssh/hostkey"
+	"fleet.example/fleet/core/workstation/env"
+)
+
+func listCommand(b env.Build) *command.Command {
+	return &command.Command{
+		Name:    "ls",
+		Summary: "list the pinned host keys",
+		// A released version accepts the hidden flags and ignores them, so they must not become errors.
+		Flags: command.JSONFlags(false).With(new(env.Destination).Flags().Hidden()...),
+		Run:   env.With(b, runList),
+	}
+}
+
+func runList(_ context.Context, e *env.Env, c *command.Call) error {
+	pins, err := e.Pins.List()
+	if err != nil {
+		return err
+	}
+	if c.WantsJSON() {
+		if pins == nil {
+			pins = []hostkey.Entry{}
+		}
+		return c.Print(trustDoc{wire.SchemaTrust, pins})
+	}
+	var rows [][]string
+	for _, p := range pins {
+		for _, k := range p.Keys {
+			rows = append(rows, []string{hostkey.Place{Name: p.Name, Chain: p.Chain}.String(), k.Type, k.Fingerprint, k.By})
+		}
+	}
+	return c.Stdout.Columns(rows)
+}

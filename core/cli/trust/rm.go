@@ -1,0 +1,92 @@
+package trust
+
+import (
+	"cmp"
+	"context"
+	"slices"
+	"strings"
+
+	"fleet.example/fleet/core/command"
+	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/ssh/hostkey"
+	"fleet.example/fleet/core/workstation/env"
+	"fleet.example/fleet/core/workstation/operator"
+	"fleet.example/fleet/core/workstation/team"
+)
+
+type removeOptions struct {
+	host        string
+	destination env.Destination
+}
+
+func removeCommand(b env.Build) *command.Command {
+	opts := new(removeOptions)
+	return &command.Command{
+		Name:    "rm",
+		Args:    "HOST",
+		Summary: "remove the pin of a host",
+		Help: `HOST is an SSH destination, or a host as fleet trust ls shows it.
+
+If your team has pinned the same key, fleet removes the team's pin too. If the team has pinned
+another key, fleet removes only yours, and the team's counts from then on.`,
+		Min:        1,
+		Max:        1,
+		Positional: []*string{&opts.host},
+		// A released version accepts the hidden flags and ignores them, so they must not become errors.
+		Flags: slices.Concat(command.JSONFlags(false), opts.destination.SshFlags(), opts.destination.ConfirmFlags().Hidden()),
+		Run:   env.With(b, opts.run),
+	}
+}
+
+// run removes a pin. The argument is an SSH destination, or a host as listed by `fleet trust ls`.
+func (opts *removeOptions) run(ctx context.Context, e *env.Env, c *command.Call) error {
+	if err := opts.destination.Check(c); err != nil {
+		return err
+	}
+	name, chain, _ := strings.Cut(opts.host, hostkey.Via)
+	err := removePin(ctx, e, hostkey.Place{Name: name, Chain: chain})
+	if err == nil || fault.Of(err).Exit != fault.NotFound || chain != "" {
+		return err
+	}
+	h, err := opts.destination.Find(ctx, c, opts.host)
+	if err != nil {
+		return err
+	}
+	place, err := placeOf(ctx, e, h)
+	if err != nil {
+		return err
+	}
+	return removePin(ctx, e, place)
+}
+
+// removePin removes the person's pin. It fails if a team's pin keeps the same key trusted.
+func removePin(ctx context.Context, e *env.Env, place hostkey.Place) error {
+	p, planeErr := operator.KnownPlane(e.Call) // this also brings the team's pins up to date
+	own, ownErr := e.Pins.OwnPins(place)
+	shared, sharedErr := e.Pins.TeamPins(place)
+	if err := cmp.Or(ownErr, sharedErr); err != nil {
+		return err
+	}
+	if len(own) > 0 || len(shared) == 0 {
+		if err := e.Pins.Remove(ctx, place); err != nil || len(shared) == 0 {
+			return err
+		}
+	}
+	if len(own) > 0 && !slices.ContainsFunc(shared, func(pin hostkey.Pin) bool { return pin.Key == own[0].Key }) {
+		e.Call.Notef("removed your pin; the team's pin %s counts from now on", shared[0].Fingerprint)
+		return nil
+	}
+	if planeErr == nil && p.Team() != nil {
+		if err := p.NoteForTeam(pinChange(place)); err != nil {
+			return err
+		}
+		if err := team.Save(ctx, e.Call, p, ""); err != nil {
+			return err
+		}
+	}
+	if shared, err := e.Pins.TeamPins(place); err != nil || len(shared) == 0 {
+		return err
+	}
+	return fault.New(fault.Refused, "team_pin", "a team that this command does not use has pinned the key of %s", place).
+		WithHint("repeat the command with --team DIR, or leave that team with fleet team forget")
+}

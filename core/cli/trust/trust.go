@@ -1,0 +1,141 @@
+package trust
+
+import (
+	"context"
+	"strings"
+
+	"fleet.example/fleet/core/command"
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/ssh"
+	"fleet.example/fleet/core/ssh/hostkey"
+	"fleet.example/fleet/core/workstation/env"
+	"fleet.example/fleet/core/workstation/operator"
+	"fleet.example/fleet/core/workstation/team"
+)
+
+type trustOptions struct {
+	host        string
+	destination env.Destination
+}
+
+// Command returns fleet trust.
+func Command(b env.Build) *command.Command {
+	opts := new(trustOptions)
+	return &command.Command{
+		Name:    "trust",
+		Args:    "HOST",
+		Summary: "pin the host key of an SSH server",
+		Help: `fleet connects, shows the host key, and pins it when you confirm it: at the prompt,
+with --fingerprint, or with --trust. The new pin replaces the old one. fleet does not
+log in to HOST.
+
+Here and in test and ssh-config, HOST can be the name of a linked machine, unless
+your SSH configuration has a host of that name. ssh://NAME never means a machine.
+
+A pin belongs to a host, its port, and the jump hosts on the way to it. fleet first
+asks you to confirm the keys of jump hosts that are not pinned yet. To pin the new key
+of a jump host, name the jump host as HOST, and name the jump hosts before it with -J.
+Behind a proxyCommand, fleet trust ls shows the host as "via proxyCommand".
+
+fleet reads the known_hosts files of OpenSSH as evidence and never writes them. With
+--trust cert-authority, it pins the key in the host certificate, and does not check the
+certificate again.
+
+In a team, the new pin also replaces the team's pin of this host.`,
+		Min:        1,
+		Max:        1,
+		Positional: []*string{&opts.host},
+		Flags:      command.JSONFlags(false).With(opts.destination.Flags()...),
+		Verbs:      []*command.Command{listCommand(b), removeCommand(b)},
+		Run:        env.With(b, opts.run),
+	}
+}
+
+func (opts *trustOptions) run(ctx context.Context, e *env.Env, c *command.Call) error {
+	host := strings.TrimSpace(opts.host)
+	if err := opts.destination.Check(c, host); err != nil {
+		return err
+	}
+	by, err := opts.destination.Confirmation(c)
+	if err != nil {
+		return err
+	}
+	h, err := opts.destination.Find(ctx, c, host)
+	if err != nil {
+		return err
+	}
+	return trustHost(ctx, e, h, by)
+}
+
+// trustDoc is the JSON document with the schema fleet.trust/v1.
+type trustDoc struct {
+	Schema string          `json:"schema"`
+	Pins   []hostkey.Entry `json:"pins"`
+}
+
+// placeOf returns the lookup key for a destination's pinned host key.
+func placeOf(ctx context.Context, e *env.Env, h operator.HostArgument) (hostkey.Place, error) {
+	chain, err := e.Resolver.Chain(ctx, h.Destination, h.Flags)
+	if err != nil {
+		return hostkey.Place{}, err
+	}
+	places := ssh.PlacesOf(chain)
+	return places[len(places)-1], nil
+}
+
+func trustHost(ctx context.Context, e *env.Env, h operator.HostArgument, by ssh.Confirmation) error {
+	connector := e.Connector()
+	if e.Call.Interactive() && !e.Call.WantsJSON() {
+		connector.Ask = env.AskHostKey(e.Call)
+	}
+	// Ignore any existing pin for the target, because the person is about to confirm its current key. Jump hosts
+	// must still match their pins.
+	place, err := placeOf(ctx, e, h)
+	if err != nil {
+		return err
+	}
+	old, err := e.Pins.OwnPins(place)
+	if err != nil {
+		return err
+	}
+	by.Replace = true
+	connector.JumpKey = func(m hostkey.SeenKey, how string, err error) {
+		if err == nil && how != "" && !e.Call.WantsJSON() {
+			e.Call.Stdout.Printf("pinned: %s %s\n", m.Place, hostkey.Describe(m.Key))
+		}
+	}
+	peer, err := connector.HostKey(ctx, h.Destination, h.Flags, by)
+	if err != nil {
+		return err
+	}
+	if ok, err := hostkey.Check(place, old, peer.Key); ok && err == nil {
+		return trusted(e, peer, "already pinned")
+	}
+	how, err := connector.Decide(ctx, peer.SeenKey(), by)
+	if err != nil {
+		return err
+	}
+	if err := peer.Confirm(ctx, how); err != nil {
+		return err
+	}
+	return trusted(e, peer, "pinned")
+}
+
+func trusted(e *env.Env, peer *ssh.Peer, what string) error {
+	if err := team.Note(e.Call, pinChange(peer.Place)); err != nil {
+		return err
+	}
+	if e.Call.WantsJSON() {
+		pins, err := e.Pins.OwnPins(peer.Place)
+		if err != nil {
+			return err
+		}
+		return e.Call.Print(trustDoc{wire.SchemaTrust, []hostkey.Entry{{Name: peer.Place.Name, Chain: peer.Place.Chain, Keys: pins}}})
+	}
+	e.Call.Stdout.Printf("%s: %s %s\n", what, peer.Place, hostkey.Describe(peer.Key))
+	return nil
+}
+
+func pinChange(place hostkey.Place) operator.TeamChange {
+	return operator.TeamChange{Kind: operator.ChangePin, Subject: place.String()}
+}

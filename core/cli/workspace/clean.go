@@ -1,0 +1,49 @@
+package workspace
+
+import (
+	"context"
+
+	"fleet.example/fleet/core/command"
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/workstation/reach"
+)
+
+type cleanOptions struct {
+	machine, name string
+	variables     reach.Variables
+}
+
+func cleanCommand(via reach.Reach) *command.Command {
+	var opts cleanOptions
+	return &command.Command{
+		Name:    "clean",
+		Args:    "MACHINE NAME",
+		Summary: "run the cleanup script, and keep the workspace with its files",
+		Help: "The script does not run while a session runs in the workspace. If the script fails, so does this command. " +
+			"The workspace stays usable, and fleet workspace rm runs the script again.",
+		Min: 2, Max: 2,
+		Positional: []*string{&opts.machine, &opts.name},
+		Flags:      command.JSONFlags(false).With(scriptVariablesFlag(&opts.variables)),
+		Run:        func(ctx context.Context, c *command.Call) error { return runClean(ctx, c, via, opts) },
+	}
+}
+
+func runClean(ctx context.Context, c *command.Call, via reach.Reach, opts cleanOptions) error {
+	if err := checkWorkspaceName(opts.name); err != nil {
+		return err
+	}
+	env, err := readScriptVariables(c, opts.variables)
+	if err != nil {
+		return err
+	}
+	agent, err := via.Agent(ctx, c, opts.machine)
+	if err != nil {
+		return err
+	}
+	defer agent.Close()
+	kept, err := agent.CleanWorkspace(ctx, opts.name, wire.WorkspaceRemoval{Env: env})
+	if err == nil && !kept.Cleanup {
+		c.Notef("fleet: workspace %s has no cleanup script", opts.name)
+	}
+	return c.Show(kept, err, nil)
+}

@@ -1,0 +1,239 @@
+package workspace
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"path"
+	"slices"
+	"strings"
+	"time"
+
+	"fleet.example/fleet/core/command"
+	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/text/textfile"
+	"fleet.example/fleet/core/workstation/reach"
+)
+
+type createOptions struct {
+	machine, name    string
+	repos            []string
+	branch           string
+	prepare, cleanup pathFlag
+	binds            []string
+	root, shell      pathFlag
+	timeout          time.Duration
+	variables        reach.Variables
+}
+
+// pathFlag is the value of a flag that must not be empty if it is set.
+type pathFlag struct {
+	path string
+	set  bool
+}
+
+func (p *pathFlag) flag(name, usage string) command.Flag {
+	return command.String(&p.path, name, "", usage).SetAnywhere(&p.set)
+}
+
+func (p pathFlag) empty() bool { return p.set && p.path == "" }
+
+func createCommand(via reach.Reach) *command.Command {
+	var opts createOptions
+	return &command.Command{
+		Name:    "create",
+		Args:    "MACHINE NAME",
+		Summary: "create a workspace and its checkouts",
+		Help: `The first repository is checked out in the workspace itself. Each other one gets a directory with its name,
+or NAME-BRANCH if the same repository is given more than once. fleet creates a branch that the repository does
+not have.
+
+If the workspace exists with the same repositories and directories, fleet creates what is missing in it and
+replaces its scripts.
+
+The prepare script runs before each command, so it must be safe to repeat. The cleanup script runs when the
+workspace is removed. Both run in the workspace, with the variables FLEET_WORKSPACE, FLEET_WORKSPACE_PATH,
+FLEET_REPO and FLEET_BRANCH. git and all tools for the scripts must be installed on the machine.`,
+		Min: 2, Max: 2,
+		Positional: []*string{&opts.machine, &opts.name},
+		Flags: command.JSONFlags(false).With(
+			command.Strings(&opts.repos, "repo", "check out `URL[#BRANCH]`; may be given more than once"),
+			command.String(&opts.branch, "branch", "", "`BRANCH` for repositories without #BRANCH"),
+			opts.prepare.flag("prepare", "script `FILE` to run before each command, or - for standard input"),
+			opts.cleanup.flag("cleanup", "script `FILE` to run when the workspace is removed"),
+			command.Strings(&opts.binds, "bind", "add the existing `DIR` on the machine to the workspace; may be given more than once"),
+			opts.root.flag("root", "create the workspace in `DIR` on the machine"),
+			opts.shell.flag("shell", "run the scripts with the shell at `PATH`, instead of the account's shell"),
+			command.Duration(&opts.timeout, "timeout", 0, "stop a script after `D` (default 10m)"),
+			scriptVariablesFlag(&opts.variables),
+		),
+		Run: func(ctx context.Context, c *command.Call) error { return runCreate(ctx, c, via, opts) },
+	}
+}
+
+func (opts *createOptions) check() error {
+	if err := checkWorkspaceName(opts.name); err != nil {
+		return err
+	}
+	switch {
+	case opts.root.empty():
+		return fault.Usagef("--root is empty")
+	case opts.shell.empty():
+		return fault.Usagef("--shell is empty")
+	case opts.prepare.empty():
+		return fault.Usagef("--prepare is empty")
+	case opts.cleanup.empty():
+		return fault.Usagef("--cleanup is empty")
+	case slices.Contains(opts.binds, ""):
+		return fault.Usagef("--bind is empty")
+	case slices.Contains(opts.variables.Files, ""):
+		return fault.Usagef("--env-file is empty")
+	case opts.prepare.path == "-" && opts.variables.ReadsStdin():
+		return fault.Usagef("--prepare - and --env-file - cannot both read standard input")
+	}
+	return nil
+}
+
+func runCreate(ctx context.Context, c *command.Call, via reach.Reach, opts createOptions) error {
+	if err := opts.check(); err != nil {
+		return err
+	}
+	request, err := workspaceRequest(c, opts)
+	if err != nil {
+		return err
+	}
+	agent, err := via.Agent(ctx, c, opts.machine)
+	if err != nil {
+		return err
+	}
+	defer agent.Close()
+	workspace, err := agent.CreateWorkspace(ctx, *request)
+	if err != nil {
+		return err
+	}
+	if c.WantsJSON() {
+		return c.Print(workspace)
+	}
+	_, err = c.Stdout.Println(workspace.Path)
+	return err
+}
+
+// workspaceRequest reads the local files that the options name, and builds the request.
+func workspaceRequest(c *command.Call, opts createOptions) (*wire.WorkspaceRequest, error) {
+	req := &wire.WorkspaceRequest{
+		Name:     opts.name,
+		Root:     opts.root.path,
+		Binds:    opts.binds,
+		Shell:    opts.shell.path,
+		TimeoutS: opts.timeout.Seconds(),
+	}
+	var err error
+	if req.Env, err = readScriptVariables(c, opts.variables); err != nil {
+		return nil, err
+	}
+	if req.Prepare, err = readScript(c, "prepare", opts.prepare.path); err != nil {
+		return nil, err
+	}
+	if req.Cleanup, err = readScript(c, "cleanup", opts.cleanup.path); err != nil {
+		return nil, err
+	}
+	req.Repos, err = workspaceRepos(opts.repos, opts.branch)
+	return req, err
+}
+
+// maxScript is the maximum size of a prepare or cleanup script, in bytes.
+const maxScript = 1 << 20
+
+// readScript reads the script that a flag names. Only the flag "prepare" accepts "-" for standard input.
+func readScript(c *command.Call, flag, name string) (string, error) {
+	if name == "" {
+		return "", nil
+	}
+	r := c.Input()
+	if name != "-" || flag != "prepare" {
+		f, err := textfile.Open(name)
+		if err != nil {
+			return "", fmt.Errorf("cannot read the %s script: %w", flag, err)
+		}
+		defer f.Close()
+		r = f
+	}
+	b, err := io.ReadAll(io.LimitReader(r, maxScript+1))
+	switch {
+	case err != nil:
+		return "", fmt.Errorf("cannot read the %s script: %w", flag, err)
+	case len(b) > maxScript:
+		return "", fault.Usagef("%s: the script is larger than %d bytes", name, maxScript)
+	}
+	text := string(textfile.Decode(b))
+	if text == "" {
+		return "", fault.Usagef("%s: the script is empty", name)
+	}
+	for i, line := range strings.Split(text, "\n") {
+		if textfile.Check(line) != nil && !strings.HasPrefix(strings.TrimSpace(line), "#") {
+			c.Notef("line %d of the %s script %s", i+1, flag, notUTF8)
+			break
+		}
+	}
+	return text, nil
+}
+
+// workspaceRepos parses URL[#BRANCH] arguments. The first repository is checked out in the workspace itself.
+// Each additional repository goes into a subdirectory named after it.
+func workspaceRepos(words []string, branch string) ([]wire.WorkspaceRepo, error) {
+	if branch != "" && len(words) == 0 {
+		return nil, fault.Usagef("--branch needs --repo")
+	}
+	var repos []wire.WorkspaceRepo
+	times := map[string]int{}
+	for _, w := range words {
+		u, b, _ := strings.Cut(w, "#")
+		if b == "" {
+			b = branch
+		}
+		if u == "" {
+			return nil, fault.Usagef("--repo must be URL[#BRANCH]")
+		}
+		repo := wire.WorkspaceRepo{URL: u, Branch: b}
+		err := repo.Check()
+		if errors.Is(err, wire.ErrRepoSecret) {
+			return nil, fault.Usagef("--repo: %s", err).WithHint("%s", wire.RepoSecretHint)
+		}
+		if err != nil {
+			return nil, fault.Usagef("--repo: %s", err)
+		}
+		repos = append(repos, repo)
+		times[repoName(u)]++
+	}
+	taken := map[string]bool{}
+	for i := range repos {
+		if i == 0 {
+			continue
+		}
+		r := &repos[i]
+		r.Dir = repoName(r.URL)
+		if times[r.Dir] > 1 && r.Branch != "" {
+			r.Dir += "-" + strings.ReplaceAll(r.Branch, "/", "-")
+		}
+		if r.Dir == "" {
+			return nil, fault.Usagef("--repo: cannot derive a directory name from %q", r.URL)
+		}
+		if taken[r.Dir] {
+			return nil, fault.Usagef("two repositories would use the directory %q", r.Dir).WithHint("give each of them a different #BRANCH")
+		}
+		taken[r.Dir] = true
+	}
+	return repos, nil
+}
+
+// repoName returns the directory name that git clone uses.
+func repoName(url string) string {
+	url = strings.TrimRight(url, "/")
+	url = strings.TrimSuffix(url, "/.git")
+	if i := strings.LastIndexByte(url, ':'); i > strings.LastIndexByte(url, '/') {
+		url = url[i+1:]
+	}
+	return strings.TrimSuffix(path.Base(url), ".git")
+}

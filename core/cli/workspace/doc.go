@@ -1,0 +1,2 @@
+// Package workspace has fleet workspace, which manages workspaces on a machine.
+package workspace

@@ -1,0 +1,125 @@
+package workspace
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"time"
+
+	"fleet.example/fleet/core/command"
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/text/printable"
+	"fleet.example/fleet/core/workstation/fanout"
+	"fleet.example/fleet/core/workstation/reach"
+	"fleet.example/fleet/core/workstation/view"
+)
+
+var workspaceLsSpec = fanout.Spec{Does: "list its workspaces", ReadsOnly: true, Linked: true}
+
+func lsCommand(via reach.Reach) *command.Command {
+	return &command.Command{
+		Name:    "ls",
+		Args:    "MACHINE…|SELECTOR",
+		Summary: "list workspaces with their size and last use",
+		Help: `SIZE is the disk space of the workspace, without bound directories. USED is the time since a
+command last started there or a file last changed. A machine measures for ten seconds at most.
+A > before the size means that the machine has not seen all files.
+
+With several machines, --json prints one result for each machine, with its workspaces in the
+field document. --jsonl prints the workspaces of a machine, one per line, and then its result.`,
+		Max:   -1,
+		Flags: command.JSONFlags(true).With(workspaceLsSpec.Flags()...),
+		Run:   func(ctx context.Context, c *command.Call) error { return runLs(ctx, c, via) },
+	}
+}
+
+func runLs(ctx context.Context, c *command.Call, via reach.Reach) error {
+	selection, err := workspaceLsSpec.Parse(c)
+	if err != nil {
+		return err
+	}
+	machines, err := selection.Machines(ctx, c, via.Find)
+	if err != nil {
+		return err
+	}
+	list := func(ctx context.Context, one *fanout.One) (fanout.Outcome, error) {
+		return listWorkspaces(ctx, one, via)
+	}
+	table := func(done []fanout.Done) error { return printWorkspaces(c, done, true) }
+	return selection.Each(ctx, c, machines, list, table)
+}
+
+func listWorkspaces(ctx context.Context, one *fanout.One, via reach.Reach) (fanout.Outcome, error) {
+	agent, err := via.AgentOf(ctx, one)
+	if err != nil {
+		return fanout.Outcome{}, err
+	}
+	defer agent.Close()
+	list, err := agent.MeasuredWorkspaces(ctx)
+	if err != nil {
+		return fanout.Outcome{}, err
+	}
+	if len(list.Workspaces) > 0 && list.Workspaces[0].Usage == nil && !one.WantsJSON() {
+		one.Notef("the agent is too old to report size and last use; run: fleet update %s", command.Quote(one.Label()))
+	}
+	for i := range list.Workspaces {
+		list.Workspaces[i].Machine = one.ID
+	}
+	if one.JSONLines {
+		for _, w := range list.Workspaces {
+			w.Schema = wire.SchemaWorkspace
+			if err := one.Print(w); err != nil {
+				return fanout.Outcome{}, err
+			}
+		}
+		return fanout.Outcome{Printed: true}, nil
+	}
+	outcome := fanout.Outcome{Document: list}
+	outcome.Show = func(c *command.Call) error {
+		return printWorkspaces(c, []fanout.Done{{Machine: one.Machine, Outcome: outcome}}, false)
+	}
+	return outcome, nil
+}
+
+// printWorkspaces prints a table with the workspaces of one or many machines.
+func printWorkspaces(c *command.Call, done []fanout.Done, many bool) error {
+	g := &view.Grid{Head: []string{"WORKSPACE", "SESSIONS", "SIZE", "USED", "REPOSITORY", "BRANCH", "PATH"}, Flex: []int{4, 6}}
+	if many {
+		g.Head = append([]string{"NAME"}, g.Head...)
+		g.Flex = []int{0, 5, 7}
+	}
+	for _, d := range done {
+		for _, w := range d.Document.(*wire.Workspaces).Workspaces {
+			row := workspaceCells(w)
+			if many {
+				row = append(view.Words(d.Label()), row...)
+			}
+			g.Add(row...)
+		}
+	}
+	if len(g.Rows) == 0 {
+		c.Notef("no workspaces")
+		return nil
+	}
+	return g.Write(view.ScreenOf(c))
+}
+
+func workspaceCells(w wire.Workspace) []view.Cell {
+	size, used := "-", "-"
+	if u := w.Usage; u != nil {
+		size = view.DiskSize(u.SizeBytes)
+		used = printable.Age(time.Duration(u.IdleS) * time.Second)
+		if u.Partial {
+			size = ">" + size
+		}
+	}
+	repo, branch := "-", "-"
+	if len(w.Repos) > 0 {
+		repo = w.Repos[0].URL
+		branch = cmp.Or(w.Repos[0].Branch, "-")
+	}
+	if len(w.Repos) > 1 {
+		repo += fmt.Sprintf(" +%d", len(w.Repos)-1)
+	}
+	return view.Words(w.Name, fmt.Sprint(w.Sessions), size, used, repo, branch, w.Path)
+}

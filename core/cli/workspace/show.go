@@ -1,0 +1,75 @@
+package workspace
+
+import (
+	"context"
+	"fmt"
+
+	"fleet.example/fleet/core/command"
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/workstation/reach"
+)
+
+type showOptions struct {
+	machine, name string
+}
+
+func showCommand(via reach.Reach) *command.Command {
+	var opts showOptions
+	return &command.Command{
+		Name:    "show",
+		Args:    "MACHINE NAME",
+		Summary: "show a workspace",
+		Min:     2, Max: 2,
+		Positional: []*string{&opts.machine, &opts.name},
+		Flags:      command.JSONFlags(false),
+		Run:        func(ctx context.Context, c *command.Call) error { return runShow(ctx, c, via, opts) },
+	}
+}
+
+func runShow(ctx context.Context, c *command.Call, via reach.Reach, opts showOptions) error {
+	if err := checkWorkspaceName(opts.name); err != nil {
+		return err
+	}
+	agent, err := via.Agent(ctx, c, opts.machine)
+	if err != nil {
+		return err
+	}
+	defer agent.Close()
+	workspace, err := agent.Workspace(ctx, opts.name)
+	if err != nil {
+		return err
+	}
+	if c.WantsJSON() {
+		return c.Print(workspace)
+	}
+	return showWorkspace(c, workspace)
+}
+
+func showWorkspace(c *command.Call, w *wire.Workspace) error {
+	yes := map[bool]string{true: "yes", false: "no"}
+	rows := [][2]string{{"workspace", w.Name}, {"path", w.Path}}
+	for _, r := range w.Repos {
+		text := r.URL
+		if r.Branch != "" {
+			text += " #" + r.Branch
+		}
+		if r.Dir != "" {
+			text += " at " + r.Dir
+		}
+		rows = append(rows, [2]string{"repository", text})
+	}
+	for _, b := range w.Binds {
+		rows = append(rows, [2]string{"bound", b})
+	}
+	rows = append(rows, [2]string{"shell", w.Shell}, [2]string{"prepare", yes[w.Prepare]}, [2]string{"cleanup", yes[w.Cleanup]},
+		[2]string{"sessions", fmt.Sprint(w.Sessions)}, [2]string{"created", w.CreatedAt.Local().Format("2006-01-02 15:04:05")})
+	if w.Removing {
+		rows = append(rows, [2]string{"removing", "not finished; run fleet workspace rm again"})
+	}
+	for _, r := range rows {
+		if _, err := c.Stdout.Printf("%-12s %s\n", r[0], r[1]); err != nil {
+			return err
+		}
+	}
+	return nil
+}

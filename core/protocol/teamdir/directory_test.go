@@ -1,0 +1,367 @@
+package teamdir
+
+import (
+	"bytes"
+	"crypto/ed25519"
+	"errors"
+	"os"
+	"path/filepath"
+	"reflect"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"filippo.io/age"
+	"golang.org/x/crypto/ssh"
+
+	"fleet.example/fleet/core/install/artifact"
+	"fleet.example/fleet/core/protocol/signerfile"
+)
+
+const (
+	web = "m_aaaaaaaaaaaaaaaaaaaaaaaaaa"
+	db  = "m_bbbbbbbbbbbbbbbbbbbbbbbbba"
+)
+
+type person struct {
+	ssh.Signer
+	name string
+}
+
+func newPerson(t testing.TB, name string) person {
+	signer, err := ssh.NewSignerFromKey(ed25519.NewKeyFromSeed([]byte((name + strings.Repeat(" ", 32))[:32])))
+	must(t, err)
+	return person{signer, name}
+}
+
+func (p person) fingerprint() string { return ssh.FingerprintSHA256(p.PublicKey()) }
+func (p person) line() string        { return KeyLine(signerfile.Of(p.PublicKey()), p.name) }
+func (p person) member() Member      { return Member{Name: p.name, Keys: []string{p.line()}} }
+
+type keyOf struct{ person }
+
+func (k keyOf) Sign(message []byte, namespace string) ([]byte, error) {
+	return artifact.Sign(message, k.Signer, namespace)
+}
+
+func must(t testing.TB, err error) {
+	t.Helper()
+	if err != nil {
+		t.Fatal(err)
+	}
+}
+
+// fixture is a team with the administrator dana and the member mo, and one computer that has accepted everything.
+type fixture struct {
+	t                  testing.TB
+	dir                string
+	dana, mo, stranger person
+	accepted           *Accepted
+}
+
+func newFixture(t testing.TB) *fixture {
+	f := &fixture{t: t, dir: t.TempDir(), dana: newPerson(t, "dana"), mo: newPerson(t, "mo"), stranger: newPerson(t, "stranger")}
+	admin := f.dana.member()
+	admin.Admin = true
+	must(t, Create(f.dir, admin, keyOf{f.dana}))
+	f.accepted = Unconfirmed(f.dana.fingerprint())
+	f.read()
+	f.changeList(f.dana, true, func(l *List) { l.Members = append(l.Members, f.mo.member()) })
+	must(t, f.as(f.dana).Settings(Settings{Plane: "https://plane.example", Pin: "system"}))
+	must(t, f.as(f.dana).Machine(machine(db, "db.example")))
+	must(t, f.as(f.mo).Machine(machine(web, "web.example")))
+	f.wantProblem("")
+	return f
+}
+
+func machine(id, host string) Machine {
+	return Machine{ID: id, Name: "box", Link: &Link{Host: host, Account: "ops", DataDir: "/d", RuntimeDir: "/r", Scope: "user", Manager: "systemd"}}
+}
+
+func (f *fixture) as(p person) Writer { return Writer{Accepted: f.accepted, Key: keyOf{p}} }
+
+func (f *fixture) read() {
+	f.t.Helper()
+	next, err := Read(f.dir, f.accepted)
+	must(f.t, err)
+	f.accepted = next
+}
+
+func (f *fixture) changeList(by person, adopt bool, edit func(*List)) {
+	f.t.Helper()
+	list := f.accepted.View.List.Clone()
+	edit(&list)
+	change, err := f.as(by).Prepare(list)
+	must(f.t, err)
+	must(f.t, change.Write(adopt))
+	f.read()
+}
+
+func (f *fixture) removeMo(l *List) {
+	l.Members = l.Members[:1]
+	l.Former = append(l.Former, Former{Name: "mo", Fingerprint: f.mo.fingerprint(), At: time.Unix(1, 0).UTC()})
+}
+
+// wantProblem reads the directory. It must refuse a file with these words, or none if "words" is empty.
+func (f *fixture) wantProblem(words string) {
+	f.t.Helper()
+	f.read()
+	if got := strings.Join(f.accepted.View.Problems, "\n"); !strings.Contains(got, words) || words == "" && got != "" {
+		f.t.Errorf("want the problem %q, got %q", words, got)
+	}
+}
+
+func (f *fixture) path(name string) string { return filepath.Join(f.dir, name) }
+
+func (f *fixture) content(name string) []byte {
+	b, err := os.ReadFile(f.path(name))
+	must(f.t, err)
+	return b
+}
+
+func (f *fixture) replace(name, old, new string) {
+	must(f.t, os.WriteFile(f.path(name), bytes.ReplaceAll(f.content(name), []byte(old), []byte(new)), 0o644))
+}
+
+// snapshot returns a function that puts the directory back into its present state, as a revert does.
+func (f *fixture) snapshot() (revert func()) {
+	saved := f.t.TempDir()
+	must(f.t, os.CopyFS(saved, os.DirFS(f.dir)))
+	return func() {
+		must(f.t, os.RemoveAll(f.dir))
+		must(f.t, os.CopyFS(f.dir, os.DirFS(saved)))
+	}
+}
+
+func TestSomebodyWhoCanPushChangesNothing(t *testing.T) { // R46
+	for name, test := range map[string]struct {
+		push    func(f *fixture)
+		problem string
+	}{
+		"edits an entry": {func(f *fixture) { f.replace(machineFile(web), "web.example", "evil.example") }, "changed after it was signed"},
+		"edits the list": {func(f *fixture) { f.replace(listFile(2), `"mo"`, `"ma"`) }, "changed after it was signed"},
+		"signs an entry": {func(f *fixture) { must(f.t, f.as(f.stranger).Machine(machine(web, "evil.example"))) }, "may not sign"},
+		"signs settings": {func(f *fixture) { must(f.t, f.as(f.stranger).Settings(Settings{Plane: "https://evil.example"})) }, "may not sign"},
+		"adds a key":     {func(f *fixture) { must(f.t, f.as(f.stranger).Add("mo", KindKey, f.stranger.line())) }, "may not add a key"},
+		"copies a file":  {func(f *fixture) { os.WriteFile(f.path(machineFile(web)), f.content(machineFile(db)), 0o644) }, "it is the entry of"},
+		"changes a kind": {func(f *fixture) { os.WriteFile(f.path(machineFile(web)), f.content(listFile(2)), 0o644) }, "of the kind"},
+		"removes files":  {func(f *fixture) { os.RemoveAll(f.dir) }, "it is missing"},
+		"leaves a conflict": {func(f *fixture) {
+			f.replace(machineFile(web), "kind =", "<<<<<<< HEAD\nkind =")
+		}, "merge conflict"},
+		"links a file": {func(f *fixture) {
+			os.Remove(f.path(machineFile(web)))
+			os.Symlink("/dev/zero", f.path(machineFile(web)))
+		}, "symbolic links"},
+		"puts in another team": {func(f *fixture) {
+			other := newFixture(f.t) // it even has the same people
+			os.RemoveAll(f.dir)
+			must(f.t, os.CopyFS(f.dir, os.DirFS(other.dir)))
+		}, "belongs to another team"},
+		"signs a list as a member": {func(f *fixture) {
+			f.changeList(f.mo, true, func(l *List) { l.Members[1].Admin = true })
+		}, "may not sign"},
+		"adds a key to a colleague": {func(f *fixture) { must(f.t, f.as(f.mo).Add("dana", KindKey, f.stranger.line())) }, "may not add a key"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			f := newFixture(t)
+			before := f.accepted
+			test.push(f)
+			f.wantProblem(test.problem)
+			after := f.accepted
+			if !reflect.DeepEqual(before.Machines, after.Machines) || !reflect.DeepEqual(before.Settings, after.Settings) || !reflect.DeepEqual(before.View.People, after.View.People) {
+				t.Errorf("the computer has accepted a change: %+v", after)
+			}
+		})
+	}
+}
+
+func TestRevertBringsNothingBack(t *testing.T) { // R46
+	f := newFixture(t)
+	revert := f.snapshot()
+	must(t, f.as(f.dana).Machine(Machine{ID: db, Deleted: true}))
+	f.read()
+	f.changeList(f.dana, true, f.removeMo)
+	revert()
+	f.wantProblem("ends with list 2, but this computer has accepted list 3")
+	v := f.accepted.View
+	if holder, _ := v.Holder(f.mo.fingerprint()); holder != nil || !v.Behind || !f.accepted.Machines[db].Value.Deleted {
+		t.Errorf("the revert has brought something back: %+v", f.accepted)
+	}
+}
+
+func TestEntriesOfPersonWhoLeaves(t *testing.T) { // R46
+	for _, adopt := range []bool{true, false} {
+		f := newFixture(t)
+		f.accepted.Latest[machineFile(web)] = Header{List: 2, Number: maxNumber - 1} // she uses up the numbers
+		must(t, f.as(f.mo).Machine(machine(web, "web.example")))
+		f.read()
+		colleague := f.accepted
+		f.changeList(f.dana, adopt, f.removeMo)
+		f.accepted = colleague
+		f.wantProblem("")
+		if got := f.accepted.Machines[web]; got.Signer != f.dana.fingerprint() || (got.Value.Link != nil) != adopt {
+			t.Errorf("adopt %v: the entry is %+v", adopt, got)
+		}
+		must(t, f.as(f.mo).Machine(machine(web, "evil.example")))
+		f.wantProblem("may not sign")
+	}
+}
+
+func TestWithheldListShowsInLaterEntries(t *testing.T) {
+	f := newFixture(t)
+	f.changeList(f.dana, true, f.removeMo)
+	must(t, os.Remove(f.path(listFile(3))))
+	f.accepted = Unconfirmed(f.dana.fingerprint())
+	f.wantProblem("signed under list 3, which is missing")
+}
+
+func TestNewComputerNeedsAdministratorsFingerprint(t *testing.T) { // R46
+	f := newFixture(t)
+	for _, admin := range []string{"", f.mo.fingerprint(), f.stranger.fingerprint()} {
+		if _, err := Read(f.dir, Unconfirmed(admin)); !errors.Is(err, ErrNotConfirmed) {
+			t.Errorf("with %q: %v", admin, err)
+		}
+	}
+}
+
+func TestFormerAdministratorCannotForkList(t *testing.T) { // R46
+	f := newFixture(t)
+	f.changeList(f.dana, true, func(l *List) { l.Members[1].Admin = true })
+	revert, atFork := f.snapshot(), f.accepted
+	f.changeList(f.mo, true, func(l *List) { l.Members = l.Members[1:] })
+	honest := f.accepted
+
+	revert()
+	f.accepted = atFork
+	f.changeList(f.dana, true, func(l *List) { l.Members = l.Members[:1] })
+	f.changeList(f.dana, true, func(l *List) { l.Members = append(l.Members, f.stranger.member()) })
+	f.accepted = honest
+	f.wantProblem("has accepted another list with this number")
+	if f.accepted.View.ListDigest != honest.View.ListDigest {
+		t.Error("the computer has accepted the fork")
+	}
+	if _, err := Read(f.dir, Unconfirmed(honest.View.ListSigner)); !errors.Is(err, ErrNotConfirmed) {
+		t.Errorf("a new computer with the present administrator's fingerprint: %v", err)
+	}
+}
+
+func TestAddedKeyAndComputerEndWithTheirSigner(t *testing.T) {
+	f := newFixture(t)
+	laptop := newPerson(t, "laptop")
+	identity, err := age.GenerateX25519Identity()
+	must(t, err)
+	must(t, f.as(f.mo).Add("mo", KindKey, laptop.line()))
+	f.read()
+	must(t, f.as(laptop).Add("mo", KindComputer, identity.Recipient().String()))
+	f.read()
+	must(t, os.Remove(f.path(personFile("mo")))) // withholding must not end them
+	f.wantProblem("")
+	if v := f.accepted.View; len(ForMachines(&v).Keys) != 3 || !slices.Equal(v.Readers(), []string{identity.Recipient().String()}) {
+		t.Fatalf("want three keys and one reader: %+v", v.People)
+	}
+	f.changeList(f.dana, true, func(l *List) { l.Former = []Former{{Name: "mo", Fingerprint: laptop.fingerprint()}} })
+	if v := f.accepted.View; len(ForMachines(&v).Keys) != 2 || len(v.Readers()) != 0 {
+		t.Errorf("the removed laptop still counts: %+v", v.People)
+	}
+}
+
+func TestCheckoutWithOtherLineEndsIsValid(t *testing.T) {
+	f := newFixture(t)
+	for _, name := range []string{listFile(1), listFile(2), SettingsFile, machineFile(web)} {
+		f.replace(name, "\n", "\r\n")
+	}
+	f.accepted = Unconfirmed(f.dana.fingerprint())
+	f.wantProblem("")
+	if len(f.accepted.Machines) != 2 {
+		t.Errorf("want two machines, got %+v", f.accepted.Machines)
+	}
+}
+
+func TestWriterRefusesUnsafeLinksAndPlaces(t *testing.T) {
+	f := newFixture(t)
+	for _, host := range []string{"-oProxyCommand=id", "a$(id)", "a b", "a\n", ""} {
+		if err := f.as(f.dana).Machine(machine(web, host)); err == nil {
+			t.Errorf("the host %q is accepted", host)
+		}
+	}
+	elsewhere := t.TempDir()
+	must(t, os.RemoveAll(f.path(MachinesDir)))
+	must(t, os.Symlink(elsewhere, f.path(MachinesDir)))
+	err := f.as(f.dana).Machine(machine(web, "web.example"))
+	if written, _ := os.ReadDir(elsewhere); err == nil || len(written) > 0 {
+		t.Errorf("fleet has followed a symbolic link: %v, %v", err, written)
+	}
+}
+
+func TestLinkKeepsWellFormedTransport(t *testing.T) {
+	f := newFixture(t)
+	m := machine(web, "web.example")
+	m.Link.Transport = "socks5"
+	m.Link.TransportOptions = map[string]string{"proxy": "gate:1080"}
+	must(t, f.as(f.dana).Machine(m))
+	f.wantProblem("")
+	if got := f.accepted.Machines[web].Value.Link; got.Program() != m.Link.Program() || got.DataDir != "/d" {
+		t.Errorf("got %+v", got)
+	}
+	m.Link.TransportOptions["proxy"] = "gate\x1b[2K"
+	if err := f.as(f.dana).Machine(m); err == nil {
+		t.Error("an option with a control character is accepted")
+	}
+}
+
+// FuzzRead signs the input, so that it reaches the decoder, and also uses it as it is.
+func FuzzRead(f *testing.F) {
+	start := newFixture(f)
+	files := []string{listFile(3), SettingsFile, machineFile(web), personFile("mo")}
+	for _, name := range []string{listFile(2), SettingsFile, machineFile(web)} {
+		text, _, _ := bytes.Cut(start.content(name), []byte(signatureBegins))
+		f.Add(text)
+		f.Add(start.content(name))
+	}
+	f.Fuzz(func(t *testing.T, text []byte) {
+		signature, err := keyOf{start.dana}.Sign(text, "fleet-team@v1")
+		must(t, err)
+		for _, content := range [][]byte{text, slices.Concat(text, signature)} {
+			dir := t.TempDir()
+			must(t, os.CopyFS(dir, os.DirFS(start.dir)))
+			must(t, os.Mkdir(filepath.Join(dir, PeopleDir), 0o755))
+			for _, name := range files {
+				must(t, os.WriteFile(filepath.Join(dir, name), content, 0o644))
+			}
+			got, err := Read(dir, start.accepted)
+			must(t, err)
+			for id, m := range got.Machines {
+				must(t, checkMachine(&m.Value, id))
+			}
+		}
+	})
+}
+
+func TestDistrustKeepsLinkThatMemberHasChosen(t *testing.T) {
+	f := newFixture(t)
+	renamed := f.accepted.Machines[db].Value
+	renamed.Name = "renamed"
+	must(t, f.as(f.mo).Machine(renamed))
+	f.read()
+	f.changeList(f.dana, false, f.removeMo)
+	if f.accepted.Machines[db].Value.Link == nil || f.accepted.Machines[web].Value.Link != nil {
+		t.Errorf("want only dana's link, got %+v", f.accepted.Machines)
+	}
+}
+
+func TestRestoreGivesNewComputerLostEntries(t *testing.T) {
+	f := newFixture(t)
+	must(t, os.Remove(f.path(SettingsFile)))
+	must(t, f.as(f.stranger).Machine(machine(web, "evil.example")))
+	f.read()
+	if n, err := f.as(f.dana).Restore(); n != 2 || err != nil {
+		t.Fatalf("restored %d files: %v", n, err)
+	}
+	f.accepted = Unconfirmed(f.dana.fingerprint())
+	f.wantProblem("")
+	if f.accepted.Settings == nil || f.accepted.Machines[web].Value.Link.Host != "web.example" {
+		t.Errorf("got %+v", f.accepted)
+	}
+}

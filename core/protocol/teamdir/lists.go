@@ -1,0 +1,171 @@
+package teamdir
+
+import (
+	"errors"
+	"fmt"
+	"io/fs"
+	"path/filepath"
+	"regexp"
+	"slices"
+
+	"fleet.example/fleet/core/protocol/wire"
+)
+
+func listFile(number int64) string { return filepath.Join(ListsDir, fmt.Sprintf("%04d", number)) }
+
+// signedList is a list with the digest by which the next list names it.
+type signedList struct {
+	List
+	signer string
+	digest string
+}
+
+// Origin is what a directory says about itself. Nothing confirms it yet.
+type Origin struct {
+	Team        string // the team's ID
+	Admin       string // the name of the first administrator
+	Fingerprint string // of the key that signed the first list
+}
+
+// ErrNoTeam means that a directory has no list of members.
+var ErrNoTeam = errors.New("it is not the directory of a team")
+
+// Identify reads the first list of a directory.
+func Identify(dir string) (Origin, error) {
+	first, err := readList(dir, nil)
+	if errors.Is(err, fs.ErrNotExist) {
+		return Origin{}, ErrNoTeam
+	}
+	if err != nil {
+		return Origin{}, fmt.Errorf("%s: %w", listFile(1), err)
+	}
+	return Origin{Team: first.Team, Admin: adminWith(&first.List, first.signer), Fingerprint: first.signer}, nil
+}
+
+// adminWith returns the name of the administrator who has this key in the list, or "".
+func adminWith(list *List, fingerprint string) string {
+	isKey := func(line string) bool {
+		key, err := ParseKey(line)
+		return err == nil && !key.Limited && key.Fingerprint == fingerprint
+	}
+	for _, m := range list.Members {
+		if m.Admin && slices.ContainsFunc(m.Keys, isKey) {
+			return m.Name
+		}
+	}
+	return ""
+}
+
+// readList reads the list that follows "previous", or the first list if "previous" is nil.
+func readList(dir string, previous *signedList) (*signedList, error) {
+	number := int64(1)
+	if previous != nil {
+		number = previous.Number + 1
+	}
+	b, err := readBlock(dir, listFile(number))
+	if err != nil {
+		return nil, err
+	}
+	signed, err := open[List](b, func(signer string) bool { return previous == nil || adminWith(&previous.List, signer) != "" })
+	if err != nil {
+		return nil, err
+	}
+	list := &signedList{List: signed.Value, signer: signed.Signer, digest: digestOf(b.text)}
+	switch {
+	case list.Number != number:
+		return nil, fmt.Errorf("it has the number %d", list.Number)
+	case previous == nil && adminWith(&list.List, list.signer) == "":
+		return nil, errors.New("its signer is not one of its administrators")
+	case previous != nil && (list.Previous != previous.digest || list.Team != previous.Team):
+		return nil, errors.New("it does not follow the list before it")
+	}
+	return list, checkList(&list.List)
+}
+
+func checkList(list *List) error {
+	if err := checkHeader(list.Header, KindList, list.Team); err != nil {
+		return err
+	}
+	if plain, _ := regexp.MatchString(`^[A-Z2-7]{26}$`, list.Team); !plain {
+		return errors.New("the ID of its team is malformed")
+	}
+	seen := map[string]bool{} // names and fingerprints
+	hasAdmin := false
+	for _, m := range list.Members {
+		if wire.CheckName(m.Name) != nil || seen[m.Name] || len(m.Keys) == 0 {
+			return fmt.Errorf("the member %q is misspelled, appears twice or has no key", m.Name)
+		}
+		seen[m.Name] = true
+		for _, line := range m.Keys {
+			key, err := ParseKey(line)
+			if err != nil {
+				return fmt.Errorf("%s: %w", m.Name, err)
+			}
+			if seen[key.Fingerprint] || list.IsFormer(key.Fingerprint) {
+				return fmt.Errorf("the key %s appears twice", key.Fingerprint)
+			}
+			seen[key.Fingerprint] = true
+			hasAdmin = hasAdmin || m.Admin && !key.Limited
+		}
+	}
+	for _, f := range list.Former {
+		if wire.CheckName(f.Name) != nil || !wire.IsFingerprint(f.Fingerprint) {
+			return fmt.Errorf("the former member %q is malformed", f.Name)
+		}
+	}
+	if slices.ContainsFunc(list.Returned, func(f string) bool { return !wire.IsFingerprint(f) }) {
+		return errors.New("the fingerprint of a returned key is malformed")
+	}
+	if !hasAdmin {
+		return errors.New("the team would have no administrator")
+	}
+	return nil
+}
+
+// ErrNotConfirmed means that the key that a person named has signed none of the lists.
+var ErrNotConfirmed = errors.New("no list of members is signed with this key")
+
+// followLists puts the last list that counts into the view (invariant 1).
+func (r *reader) followLists() error {
+	v := &r.next.View
+	accepted := v.List.Number // 0 for a computer that has accepted nothing
+	confirmed := false
+	var last *signedList
+	var broken error
+	for {
+		list, err := readList(r.dir, last)
+		if err != nil {
+			broken = err
+			break
+		}
+		last = list
+		if accepted > 0 {
+			confirmed = confirmed || list.digest == v.ListDigest
+		} else {
+			confirmed = confirmed || list.signer == v.Anchor
+		}
+	}
+	reached := int64(0)
+	if last != nil {
+		reached = last.Number
+	}
+	if !errors.Is(broken, fs.ErrNotExist) {
+		r.refuse(listFile(reached+1), broken)
+	}
+	v.Behind = !confirmed
+	switch {
+	case confirmed:
+		v.List = last.List
+		v.ListDigest = last.digest
+		v.ListSigner = last.signer
+	case accepted == 0:
+		return ErrNotConfirmed
+	case reached == 0 && errors.Is(broken, fs.ErrNotExist):
+		r.refuse(ListsDir, errors.New("it is missing; if you have moved the directory, run fleet team use with its new path"))
+	case reached < accepted:
+		r.refuse(ListsDir, fmt.Errorf("it ends with list %d, but this computer has accepted list %d", reached, accepted))
+	default:
+		r.refuse(listFile(accepted), errors.New("this computer has accepted another list with this number"))
+	}
+	return nil
+}

@@ -1,0 +1,158 @@
+package teamdir
+
+import (
+	"errors"
+	"fmt"
+	"path"
+	"regexp"
+	"slices"
+	"strconv"
+	"strings"
+
+	"fleet.example/fleet/core/protocol/order"
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/ssh/sshconfig"
+	"fleet.example/fleet/core/text/printable"
+)
+
+// Machine says how the team reaches one machine.
+type Machine struct {
+	Header
+	ID   string `toml:"id" json:"id"`
+	Name string `toml:"name,omitempty" json:"name,omitempty"`
+	// Deleted replaces the file's removal, which would carry no signature.
+	Deleted bool   `toml:"deleted,omitempty" json:"deleted,omitempty"`
+	Address string `toml:"address,omitempty" json:"address,omitempty"` // for orders
+	Link    *Link  `toml:"link,omitempty" json:"link,omitempty"`
+	Pins    []Pin  `toml:"pin,omitempty" json:"pins,omitempty"` // of the machine and of its jump hosts
+}
+
+// Link is an SSH destination that needs nobody's SSH configuration. It has a fixed set of options, because an arbitrary
+// option can run a program or read a file.
+type Link struct {
+	Host         string `toml:"host" json:"host"`
+	Port         int    `toml:"port,omitzero" json:"port,omitempty"`
+	Account      string `toml:"account" json:"account"`
+	Jump         string `toml:"jump,omitempty" json:"jump,omitempty"` // as for ssh -J
+	HostKeyAlias string `toml:"host_key_alias,omitempty" json:"host_key_alias,omitempty"`
+	ProxyCommand string `toml:"proxy_command,omitempty" json:"proxy_command,omitempty"` // with its tokens expanded
+
+	Transport        string            `toml:"transport,omitempty" json:"transport,omitempty"` // the name of a plugin
+	TransportOptions map[string]string `toml:"transport_options,omitempty" json:"transport_options,omitempty"`
+
+	DataDir    string `toml:"data_dir" json:"data_dir"`
+	RuntimeDir string `toml:"runtime_dir" json:"runtime_dir"`
+	Scope      string `toml:"scope" json:"scope"`
+	Manager    string `toml:"service_manager" json:"service_manager"`
+}
+
+// Pin is the host key of an SSH server.
+type Pin struct {
+	Host string `toml:"host" json:"host"`
+	Via  string `toml:"via,omitempty" json:"via,omitempty"` // the jump hosts before it
+	Key  string `toml:"key" json:"key"`                     // as in authorized_keys; empty after fleet trust rm
+}
+
+func (l *Link) transport() sshconfig.Transport {
+	return sshconfig.Transport{Name: l.Transport, Options: l.TransportOptions}
+}
+
+// Program describes what the link runs on a person's computer: its ProxyCommand, or its transport with all options. It is
+// empty if the link runs nothing. Links that pass Check have the same text only if they run the same.
+func (l *Link) Program() string {
+	if l.Transport == "" {
+		return l.ProxyCommand
+	}
+	text := "--transport " + l.Transport
+	for _, pair := range l.transport().Pairs() {
+		text += " --transport-option " + strconv.Quote(pair)
+	}
+	return text
+}
+
+// Destination returns the link as an argument and flags of ssh.
+func (l *Link) Destination() (string, sshconfig.Flags) {
+	flags := sshconfig.Flags{Port: l.Port, Jump: l.Jump, Transport: l.Transport, TransportOptions: l.transport().Pairs()}
+	if l.HostKeyAlias != "" {
+		flags.Options = append(flags.Options, "HostKeyAlias="+l.HostKeyAlias)
+	}
+	if l.ProxyCommand != "" {
+		flags.Options = append(flags.Options, "ProxyCommand="+strings.ReplaceAll(l.ProxyCommand, "%", "%%"))
+	}
+	host := l.Host
+	if strings.Contains(host, ":") {
+		host = "[" + host + "]"
+	}
+	if l.Port != 0 && l.Port != 22 { // lists of links show only the destination
+		host += ":" + strconv.Itoa(l.Port)
+		flags.Port = 0
+	}
+	return l.Account + "@" + host, flags
+}
+
+// isWord reports whether a text is safe in a shell. ssh puts names into a person's own ProxyCommand without quotes.
+func isWord(text string) bool {
+	matches, _ := regexp.MatchString(`^[\w\[][\w.:@\[\]-]*$`, text)
+	return matches
+}
+
+// Check returns an error if a computer must not use the link.
+func (l *Link) Check() error {
+	words := []string{l.Host, l.Account, l.Scope, l.Manager}
+	if l.Jump != "" {
+		words = append(words, strings.Split(l.Jump, ",")...)
+	}
+	if l.HostKeyAlias != "" {
+		words = append(words, l.HostKeyAlias)
+	}
+	for _, word := range words {
+		if !isWord(word) {
+			return fmt.Errorf("%q is not a plain name", word)
+		}
+	}
+	unprintable := func(text string) bool { return printable.Line(text) != text }
+	switch {
+	case l.Port < 0 || l.Port > 65535:
+		return fmt.Errorf("%d is not a port", l.Port)
+	case !path.IsAbs(l.DataDir) || !path.IsAbs(l.RuntimeDir):
+		return errors.New("the agent's directories are not absolute paths")
+	case slices.ContainsFunc([]string{l.ProxyCommand, l.DataDir, l.RuntimeDir}, unprintable):
+		return errors.New("the link contains a control character")
+	case l.ProxyCommand != "" && l.Jump != "":
+		return errors.New("the link has both a jump host and a ProxyCommand")
+	case l.ProxyCommand != "" && l.Transport != "":
+		return errors.New("the link has both a transport and a ProxyCommand")
+	case strings.HasPrefix(l.ProxyCommand, "-"):
+		return errors.New("the link's ProxyCommand starts with a dash")
+	case l.Transport != "" || len(l.TransportOptions) > 0:
+		return l.transport().Check()
+	}
+	return nil
+}
+
+// Check returns an error if a computer must not use the entry. It does not parse the keys of the pins.
+func (m *Machine) Check() error {
+	if !wire.IsMachineID(m.ID) {
+		return fmt.Errorf("%q is not a machine ID", m.ID)
+	}
+	if m.Name != "" && wire.CheckName(m.Name) != nil {
+		return fmt.Errorf("%q: %w", m.Name, wire.ErrName)
+	}
+	if m.Address != "" {
+		if _, err := order.ParseAddress(m.Address); err != nil {
+			return errors.New("the address for orders is malformed")
+		}
+	}
+	if m.Link == nil {
+		return nil
+	}
+	return m.Link.Check()
+}
+
+// Label returns the machine's name, or its ID if it has none.
+func (m *Machine) Label() string {
+	if m.Name == "" {
+		return m.ID
+	}
+	return m.Name
+}

@@ -1,0 +1,111 @@
+package teamdir
+
+import (
+	"bytes"
+	"cmp"
+	"errors"
+	"fmt"
+	"io/fs"
+	"path/filepath"
+	"slices"
+
+	"filippo.io/age"
+)
+
+// maxComputers is how many computers of one person can read output. The latest ones count.
+const maxComputers = 16
+
+func personFile(name string) string { return filepath.Join(PeopleDir, name) }
+
+// readPeople puts the members into the view, each with the additions that count.
+func (r *reader) readPeople() {
+	v := &r.next.View
+	for _, m := range v.List.Members {
+		person := Person{Name: m.Name, Admin: m.Admin}
+		for _, line := range m.Keys {
+			key, _ := ParseKey(line) // checkList has parsed it
+			person.Keys = append(person.Keys, key)
+		}
+		v.People = append(v.People, person)
+	}
+	for i := range v.People {
+		r.applyAdditions(&v.People[i], r.additionsOf(v.People[i].Name))
+	}
+}
+
+// additionsOf returns the additions in a person's file and those accepted before, in the order of their numbers.
+func (r *reader) additionsOf(name string) []Signed[Addition] {
+	var all []Signed[Addition]
+	for _, a := range r.previous.Additions {
+		if a.Value.Person == name {
+			all = append(all, a)
+		}
+	}
+	blocks, err := readBlocks(r.dir, personFile(name))
+	if err != nil && !errors.Is(err, fs.ErrNotExist) {
+		r.refuse(personFile(name), err)
+	}
+	for _, b := range blocks {
+		digest := b.digest()
+		if slices.ContainsFunc(all, func(a Signed[Addition]) bool { return a.Digest == digest }) {
+			continue
+		}
+		found, err := open[Addition](b, func(string) bool { return true }) // applyAdditions judges the signer
+		if err == nil {
+			err = checkAddition(&found.Value, r.next.View.List.Team, name)
+		}
+		if err != nil {
+			r.refuse(personFile(name), err)
+			continue
+		}
+		all = append(all, found)
+	}
+	slices.SortStableFunc(all, func(a, b Signed[Addition]) int { return cmp.Compare(a.Value.Number, b.Value.Number) })
+	return all
+}
+
+func checkAddition(a *Addition, id, person string) error {
+	if a.Person != person {
+		return fmt.Errorf("it has a key of %q", a.Person)
+	}
+	if a.Kind == KindKey {
+		_, err := ParseKey(a.Key)
+		return cmp.Or(checkHeader(a.Header, KindKey, id), err)
+	}
+	if _, err := age.ParseX25519Recipient(a.Key); err != nil {
+		return errors.New("the key of a computer is not an age key")
+	}
+	return checkHeader(a.Header, KindComputer, id)
+}
+
+// applyAdditions gives a person the additions that one of the person's own keys has signed. A key is always added
+// before it signs, so one pass suffices.
+func (r *reader) applyAdditions(person *Person, additions []Signed[Addition]) {
+	v := &r.next.View
+	for _, a := range additions {
+		holder, signer := v.Holder(a.Signer)
+		if holder != person || signer.Limited {
+			if !v.List.IsFormer(a.Signer) && holder != person {
+				r.refuse(personFile(person.Name), fmt.Errorf("the signer %s may not add a key", a.Signer))
+			}
+			continue
+		}
+		r.next.Additions = append(r.next.Additions, a)
+		if a.Value.Kind == KindComputer {
+			person.Readers = append(person.Readers, a.Value.Key)
+			continue
+		}
+		key, _ := ParseKey(a.Value.Key) // checkAddition has parsed it
+		key.AddedWith = a.Signer
+		if other, _ := v.Holder(key.Fingerprint); other == nil && !v.List.IsFormer(key.Fingerprint) {
+			person.Keys = append(person.Keys, key)
+		}
+	}
+	person.Readers = person.Readers[max(0, len(person.Readers)-maxComputers):]
+}
+
+// HasComputer reports whether a person's file has an age key. A computer can know an addition that the file has lost.
+func HasComputer(dir, person, reader string) bool {
+	blocks, _ := readBlocks(dir, personFile(person)) // a file that is not valid has nothing
+	return slices.ContainsFunc(blocks, func(b block) bool { return bytes.Contains(b.text, []byte(reader)) })
+}

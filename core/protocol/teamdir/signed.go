@@ -1,0 +1,188 @@
+package teamdir
+
+import (
+	"bytes"
+	"crypto/sha256"
+	"encoding/hex"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"path/filepath"
+	"strings"
+	"syscall"
+
+	"github.com/BurntSushi/toml"
+	"github.com/hiddeco/sshsig"
+
+	"fleet.example/fleet/core/install/artifact"
+	"fleet.example/fleet/core/protocol/signerfile"
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/text/textfile"
+)
+
+const (
+	maxFile   = 256 << 10 // bytes
+	maxFiles  = 200_000   // in one subdirectory
+	maxNumber = 1 << 40
+
+	signatureBegins = "-----BEGIN SSH SIGNATURE-----\n"
+	signatureEnds   = "-----END SSH SIGNATURE-----\n"
+)
+
+// document is a text that a directory holds.
+type document interface {
+	List | Settings | Machine | Addition
+}
+
+// Signed is a document whose signature is correct. That does not say that its signer counts.
+type Signed[T document] struct {
+	Value  T      `json:"value"`
+	Signer string `json:"signer"` // a fingerprint
+	Digest string `json:"digest"` // of the text and its signature
+}
+
+// block is a text and its signature.
+type block struct{ text, signature []byte }
+
+func (b block) digest() string { return digestOf(bytes.Join([][]byte{b.text, b.signature}, nil)) }
+
+func digestOf(b []byte) string {
+	sum := sha256.Sum256(b)
+	return hex.EncodeToString(sum[:])
+}
+
+// split returns the blocks of a file.
+func split(content []byte) ([]block, error) {
+	rest := append(bytes.TrimSpace(textfile.Decode(content)), '\n')
+	if bytes.HasPrefix(rest, []byte("<<<<<<< ")) || bytes.Contains(rest, []byte("\n<<<<<<< ")) {
+		return nil, errors.New("it has an unresolved merge conflict")
+	}
+	var blocks []block
+	for len(rest) > 0 {
+		text, after, begins := bytes.Cut(rest, []byte(signatureBegins))
+		signature, after, ends := bytes.Cut(after, []byte(signatureEnds))
+		if !begins || !ends {
+			return nil, errors.New("it has no signature")
+		}
+		blocks = append(blocks, block{text, []byte(signatureBegins + string(signature) + signatureEnds)})
+		rest = bytes.TrimLeft(after, "\n")
+	}
+	return blocks, nil
+}
+
+// open verifies a block with the key that its signature names. If "accepts" refuses that key, nothing is decoded.
+func open[T document](b block, accepts func(fingerprint string) bool) (Signed[T], error) {
+	var signed Signed[T]
+	signature, err := sshsig.Unarmor(b.signature)
+	if err != nil {
+		return signed, errors.New("its signature is malformed")
+	}
+	signed.Signer, err = artifact.Signers{signature.PublicKey}.VerifyIn(wire.NamespaceTeam, b.text, b.signature)
+	if err != nil {
+		return signed, errors.New("it was changed after it was signed")
+	}
+	if !accepts(signed.Signer) {
+		return signed, fmt.Errorf("its signer %s may not sign it", signed.Signer)
+	}
+	// The decoder needs a deep stack for deeply nested values, and no document has them.
+	if bytes.Count(b.text, []byte("["))+bytes.Count(b.text, []byte("{")) > 10_000 {
+		return signed, errors.New("it has too many values")
+	}
+	if _, err := toml.Decode(string(b.text), &signed.Value); err != nil {
+		return signed, err
+	}
+	signed.Digest = b.digest()
+	return signed, nil
+}
+
+func checkHeader(h Header, kind, id string) error {
+	switch {
+	case h.Kind != kind:
+		return fmt.Errorf("it is of the kind %q", h.Kind)
+	case h.Team != id:
+		return errors.New("it belongs to another team")
+	case h.Number < 1 || h.Number > maxNumber:
+		return fmt.Errorf("its number %d is out of range", h.Number)
+	}
+	return nil
+}
+
+// readBlocks reads one file. A repository can hold symbolic links, so it follows none.
+func readBlocks(dir, name string) ([]block, error) {
+	f, err := os.OpenFile(filepath.Join(dir, name), os.O_RDONLY|syscall.O_NOFOLLOW|syscall.O_NONBLOCK, 0)
+	if err != nil {
+		return nil, errors.Unwrap(err) // the caller names the file
+	}
+	defer f.Close()
+	content, err := io.ReadAll(io.LimitReader(f, maxFile+1))
+	if err != nil {
+		return nil, errors.Unwrap(err)
+	}
+	if len(content) > maxFile {
+		return nil, fmt.Errorf("it is larger than %d bytes", maxFile)
+	}
+	return split(content)
+}
+
+// readBlock reads a file that has one block.
+func readBlock(dir, name string) (block, error) {
+	blocks, err := readBlocks(dir, name)
+	if err != nil {
+		return block{}, err
+	}
+	if len(blocks) != 1 {
+		return block{}, errors.New("it has more than one signature")
+	}
+	return blocks[0], nil
+}
+
+// names returns the names of the files in a subdirectory, without hidden files. A missing directory is empty.
+func names(dir, sub string) ([]string, error) {
+	entries, err := os.ReadDir(filepath.Join(dir, sub))
+	if err != nil && !os.IsNotExist(err) {
+		return nil, err
+	}
+	if len(entries) > maxFiles {
+		return nil, fmt.Errorf("it has more than %d files", maxFiles)
+	}
+	var all []string
+	for _, e := range entries {
+		if !strings.HasPrefix(e.Name(), ".") {
+			all = append(all, e.Name())
+		}
+	}
+	return all, nil
+}
+
+// ParseKey parses one line of a file of signers.
+func ParseKey(line string) (Key, error) {
+	keys, _, err := signerfile.Parse([]byte(line))
+	if err != nil || len(keys) != 1 || strings.ContainsAny(line, "\r\n") {
+		return Key{}, errors.New("a key is not an SSH public key")
+	}
+	return Key{Fingerprint: keys[0].Fingerprint, Line: line, Limited: keys[0].Kind() != wire.SignerFull}, nil
+}
+
+// KeyLine returns the line for a key of a person. It replaces the comment, which often names a computer.
+func KeyLine(key wire.Signer, person string) string {
+	key.Comment = person
+	return strings.TrimSpace(string(signerfile.Format([]wire.Signer{key})))
+}
+
+// ForMachines returns the list that the team's machines get.
+func ForMachines(v *View) signerfile.TeamList {
+	list := signerfile.TeamList{Team: v.List.Team, Number: v.List.Number, Returned: v.List.Returned}
+	list.AuthorizedKeys = v.Settings != nil && v.Settings.AuthorizedKeys
+	for _, f := range v.List.Former {
+		list.Former = append(list.Former, f.Fingerprint)
+	}
+	for _, person := range v.People {
+		for _, key := range person.Keys {
+			parsed, _, _ := signerfile.Parse([]byte(key.Line)) // ParseKey has accepted it
+			parsed[0].Comment = person.Name
+			list.Keys = append(list.Keys, parsed[0])
+		}
+	}
+	return list
+}

@@ -1,0 +1,94 @@
+package teamdir
+
+import (
+	"crypto/sha256"
+	"encoding/hex"
+	"fmt"
+	"os"
+	"path/filepath"
+	"slices"
+	"syscall"
+)
+
+// The names in a team's directory.
+const (
+	ListsDir     = "members"
+	PeopleDir    = "people"
+	MachinesDir  = "machines"
+	SettingsFile = "plane"
+)
+
+// View is what a computer has accepted of a team's directory, without the machines. Every command reads it.
+type View struct {
+	Dir   string `json:"dir"`
+	Stamp string `json:"stamp"` // the result of Stamp before the directory was read
+	// Revision changes whenever the accepted machines change.
+	Revision string `json:"revision"`
+
+	List       List   `json:"list"`
+	ListDigest string `json:"list_digest"`
+	ListSigner string `json:"list_signer"` // the fingerprint with which a new computer confirms the team
+	// Anchor is the fingerprint of the administrator's key with which this computer confirmed the team.
+	Anchor string `json:"anchor"`
+	// Behind is true if the directory does not end with List. This computer then writes nothing into it.
+	Behind bool `json:"behind,omitempty"`
+
+	People   []Person  `json:"people"`
+	Settings *Settings `json:"settings,omitempty"`
+	Problems []string  `json:"problems,omitempty"` // the files that were refused, and why
+}
+
+// Holder returns the person who has this key, and the key. Both are nil if nobody in the team has it.
+func (v *View) Holder(fingerprint string) (*Person, *Key) {
+	for i := range v.People {
+		keys := v.People[i].Keys
+		j := slices.IndexFunc(keys, func(k Key) bool { return k.Fingerprint == fingerprint })
+		if j >= 0 {
+			return &v.People[i], &keys[j]
+		}
+	}
+	return nil, nil
+}
+
+// Names returns the names of the people by the fingerprints of their keys. It marks the keys that were removed.
+func (v *View) Names() map[string]string {
+	names := map[string]string{}
+	for _, f := range v.List.Former {
+		names[f.Fingerprint] = f.Name + " (removed)"
+	}
+	for _, p := range v.People {
+		for _, key := range p.Keys {
+			names[key.Fingerprint] = p.Name
+		}
+	}
+	return names
+}
+
+// Readers returns the age keys of all computers.
+func (v *View) Readers() []string {
+	var readers []string
+	for _, p := range v.People {
+		readers = append(readers, p.Readers...)
+	}
+	return readers
+}
+
+// Stamp returns a value that changes whenever a file of the directory does. It reads no content.
+func Stamp(dir string) string {
+	h := sha256.New()
+	add := func(name string) {
+		info, err := os.Lstat(filepath.Join(dir, name))
+		if err != nil {
+			return
+		}
+		fmt.Fprintln(h, name, info.Size(), info.Mode(), info.ModTime().UnixNano(), info.Sys().(*syscall.Stat_t).Ino)
+	}
+	add(SettingsFile)
+	for _, sub := range []string{ListsDir, PeopleDir, MachinesDir} {
+		entries, _ := os.ReadDir(filepath.Join(dir, sub)) // the reader of the directory reports the error
+		for _, e := range entries {
+			add(filepath.Join(sub, e.Name()))
+		}
+	}
+	return hex.EncodeToString(h.Sum(nil))
+}

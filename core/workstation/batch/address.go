@@ -1,0 +1,88 @@
+package batch
+
+import (
+	"context"
+	"time"
+
+	"golang.org/x/sync/errgroup"
+
+	"fleet.example/fleet/core/command"
+	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/protocol/order"
+	"fleet.example/fleet/core/text/printable"
+	"fleet.example/fleet/core/workstation/fanout"
+	"fleet.example/fleet/core/workstation/operator"
+)
+
+// fetchWithin limits the wait for one machine's address.
+const fetchWithin = 30 * time.Second
+
+// findAddresses sets the address or the error of each entry. It returns an error only after an interrupt.
+func (s *Submitter) findAddresses(ctx context.Context, entries []*Entry) error {
+	var group errgroup.Group
+	group.SetLimit(fanout.DefaultParallel)
+	for _, e := range entries {
+		group.Go(func() error {
+			e.address, e.Err = s.address(ctx, e.Machine)
+			return nil
+		})
+	}
+	group.Wait()
+	return ctx.Err()
+}
+
+// address returns the address needed to send orders to a machine. If none is stored locally, it is fetched
+// over SSH, provided that the machine is linked.
+func (s *Submitter) address(ctx context.Context, m fanout.Machine) (order.Address, error) {
+	known, err := s.Plane.Address(m.ID)
+	if err != nil {
+		return order.Address{}, err
+	}
+	if known.Value == "" && m.Link == nil {
+		known, err = s.openAdmitted(ctx, m, known)
+		if err != nil {
+			return order.Address{}, err
+		}
+	}
+	if known.Value == "" && m.Link != nil {
+		known, err = s.fetchAddress(ctx, m, known)
+	}
+	name := command.Quote(m.Label())
+	switch {
+	case known.Value != "":
+		return order.ParseAddress(known.Value)
+	case ctx.Err() != nil:
+		return order.Address{}, ctx.Err()
+	case known.Version != "":
+		return order.Address{}, fault.New(fault.Refused, codeAgentTooOld, "the agent of %s is too old for orders: it has version %s", m.Label(), known.Version).
+			WithHint("fleet update %s", name)
+	}
+	// An old agent cannot print its order address, so suggest an update instead.
+	if row, err := s.Client.Machine(ctx, m.ID); err == nil && row.Agent.Version != "" && len(row.Agent.Answers) == 0 {
+		return order.Address{}, fault.New(fault.Refused, codeAgentTooOld, "the agent of %s (version %s) or the plane is too old for orders", m.Label(), printable.Line(row.Agent.Version)).
+			WithHint("fleet update %s", name)
+	}
+	why := "its SSH destination is not known"
+	if err != nil {
+		why = err.Error()
+	}
+	return order.Address{}, fault.New(fault.Refused, "no_address", "an order for %s needs the output of agentd id --audience, and fleet cannot fetch it over SSH: %s", m.Label(), why).
+		WithHint("run agentd id --audience on the machine, and then run this on your computer, with that output as VALUE: fleet host audience %s VALUE", name)
+}
+
+// fetchAddress asks the agent for its address, and stores the answer. The connection verifies the machine against its
+// SSH account, host key and machine record (R5). After a failure, it returns "known" unchanged.
+func (s *Submitter) fetchAddress(ctx context.Context, m fanout.Machine, known operator.Address) (operator.Address, error) {
+	ctx, cancel := context.WithTimeout(ctx, fetchWithin)
+	defer cancel()
+	agent, err := s.Via.AgentOf(ctx, fanout.Alone(s.Call, m))
+	if err != nil {
+		return known, err
+	}
+	defer agent.Close()
+	id, err := agent.Identity(ctx)
+	if err != nil {
+		return known, err
+	}
+	return s.Plane.LearnAddress(m.ID, order.AddressOf(*id), id.Version)
+}

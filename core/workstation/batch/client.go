@@ -1,0 +1,149 @@
+package batch
+
+import (
+	"context"
+	"slices"
+	"time"
+
+	"fleet.example/fleet/core/command"
+	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/text/nameset"
+	"fleet.example/fleet/core/workstation/batch/follow"
+	"fleet.example/fleet/core/workstation/fanout"
+	"fleet.example/fleet/core/workstation/keyring"
+	"fleet.example/fleet/core/workstation/operator"
+	"fleet.example/fleet/core/workstation/reach"
+	"fleet.example/fleet/core/workstation/view"
+)
+
+// Client holds what the commands that sign orders share. The caller must close it.
+type Client struct {
+	*Finder
+	Call      *command.Call
+	submitter Submitter
+	key       keyring.Key
+	depot     *follow.Depot   // nil if the person has not chosen one
+	links     []operator.Link // nil until findMachine has read them
+	Group     bool            // Follow prints each different output once
+}
+
+func Open(c *command.Call, via reach.Reach, signKey string) (*Client, error) {
+	finder, err := NewFinder(c)
+	if err != nil {
+		return nil, err
+	}
+	o := &Client{Finder: finder, Call: c, key: keyring.Key{Call: c, Plane: finder.Plane, File: signKey}}
+	o.submitter = Submitter{Call: c, Plane: o.Plane, Client: o.Client, Key: &o.key, Via: via}
+	o.submitter.Depot = operator.ChosenDepot(c)
+	o.depot = follow.NewDepot(o.submitter.Depot, o.Client, o.Plane)
+	return o, nil
+}
+
+func (o *Client) Close() {
+	o.key.Close()
+	o.submitter.Depot.Close()
+	o.Client.Close()
+}
+
+// FindMachine returns the machine that an argument names. Names come from the plane, so a compromised plane could
+// reassign a name to another machine. findMachine therefore returns an error if this computer knows the machine by
+// another name.
+func (o *Client) FindMachine(ctx context.Context, _ *command.Call, word string) (fanout.Machine, error) {
+	var err error
+	if o.links == nil {
+		if o.links, err = o.Plane.Links(); err != nil {
+			return fanout.Machine{}, err
+		}
+	}
+	l, found, err := operator.FindLink(o.links, word, true)
+	if err != nil {
+		return fanout.Machine{}, err
+	}
+	if found {
+		if word != l.Machine {
+			err = fanout.CheckLinkName(ctx, o.Plane, o.Client, l)
+		}
+		return fanout.Machine{ID: l.Machine, Name: l.Name, Link: &l}, err
+	}
+	m, err := MachineForOrders(ctx, o.Plane, o.Client, word)
+	if err != nil {
+		return m, err
+	}
+	a, err := o.Plane.Address(m.ID)
+	if err != nil {
+		return m, err
+	}
+	known := a.Name
+	if l, found, _ := operator.FindLink(o.links, m.ID, true); found {
+		known = l.Name
+		m.Link = &l
+	}
+	if known != "" && known != m.Name && word != m.ID {
+		return m, fault.New(fault.Refused, "renamed", "the machine %s is named %q at the plane, but this computer knows it as %q", m.ID, m.Name, known).
+			WithHint("if somebody has renamed the machine, use its ID instead of the name")
+	}
+	return m, nil
+}
+
+// Prepare removes old local records, and prepares the request.
+func (o *Client) Prepare(ctx context.Context, request Request) (*Plan, error) {
+	if err := o.Plane.SweepSubmitted(time.Now()); err != nil {
+		operator.Verbosef(o.Call, "cannot remove the saved commands of old orders: %v", err)
+	}
+	return o.submitter.Prepare(ctx, request)
+}
+
+// Submit submits a request for fleet run or fleet order retry, and returns its machines for a follow.Watch. It
+// names the machines without an address before anything is signed.
+func (o *Client) Submit(ctx context.Context, request Request) ([]follow.Member, error) {
+	c := o.Call
+	plan, err := o.Prepare(ctx, request)
+	if err != nil {
+		return nil, err
+	}
+	causes := fanout.CausesOn(c)
+	for _, e := range plan.Entries {
+		if e.Err != nil && !c.WantsJSON() {
+			causes.Add(fanout.FailureOf(e.Machine, e.Err))
+			e.Err = follow.Named(e.Err)
+		}
+	}
+	causes.Flush()
+	if err := plan.Send(ctx); err != nil {
+		return nil, err
+	}
+	if ctx.Err() != nil {
+		return nil, follow.Interrupted("batch", request.Batch)
+	}
+	var members []follow.Member
+	known := 0
+	for _, e := range plan.Entries {
+		members = append(members, follow.Member{Machine: e.Machine, Order: e.Order, Err: e.Err})
+		if o.depot != nil {
+			o.depot.Skip[e.ID] = !e.Uploads()
+		}
+		if e.Known && e.Err == nil {
+			known++
+		}
+	}
+	if known > 0 && !c.WantsJSON() {
+		c.Notef("fleet: %s already submitted, and no machine runs an order twice", view.Count(known, "order was", "orders were"))
+	}
+	slices.SortStableFunc(members, func(a, b follow.Member) int { return nameset.Compare(a.Name, b.Name) })
+	return members, nil
+}
+
+// Follow reports on a batch that was just submitted. Unless "detach" is set, it waits for the machines that are present
+// and prints their output.
+func (o *Client) Follow(ctx context.Context, batch string, members []follow.Member, prefixed, detach bool) error {
+	watch := follow.Watch{Call: o.Call, Plane: o.Client, Batch: batch, Prefixed: prefixed, Group: o.Group && prefixed}
+	if detach {
+		return watch.Detach(members)
+	}
+	links := follow.NewLinks(o.submitter.Via)
+	defer links.Close()
+	watch.Source = follow.Outputs{Links: links, Depot: o.depot}
+	watch.SuggestDepot = o.depot == nil
+	watch.Waker = links
+	return watch.Run(ctx, members)
+}

@@ -1,0 +1,15 @@
+// Package batch decides what the commands do with orders. It turns commands and machines into signed, encrypted orders,
+// and hands them to the plane as a batch. It also finds, retries, cancels and stops them.
+//
+// # Invariants
+//
+//   - Nothing is signed before every address is known or has failed, and before fleet knows which agents understand the
+//     orders. Nothing is sent before everything is signed. A refusal or an untouched key therefore submits nothing.
+//   - The address of a machine never comes from the plane (R37). The plane only says which agents are older. If it
+//     lies, a machine refuses its order, or gets a form of it that does the same.
+//   - The local record is written before the first request, so that it survives a killed fleet. It is corrected
+//     afterwards, because a refused ID may belong to another command.
+//   - An order for an older agent has no depot. If the depot fails, an order without files is submitted without it.
+//
+// The package must not open an SSH connection itself. Package follow waits for the results.
+package batch

@@ -1,0 +1,177 @@
+package follow
+
+import (
+	"context"
+	"errors"
+	"slices"
+	"sync"
+	"time"
+
+	"fleet.example/fleet/core/client/agentclient"
+	"fleet.example/fleet/core/command"
+	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/workstation/fanout"
+	"fleet.example/fleet/core/workstation/reach"
+)
+
+// Source gets the output of orders. Its methods are safe for concurrent use.
+type Source interface {
+	// Reaches reports whether it is worth calling Print for the machine.
+	Reaches(m fanout.Machine) bool
+	// Print writes the output of an order that has started to one.Out and one.Err, until the command ends.
+	Print(ctx context.Context, one *fanout.One, order string) error
+}
+
+const (
+	// connectWithin is how long fleet waits for a machine over SSH. The order does not depend on the connection.
+	connectWithin = 4 * time.Second
+	// answerWithin limits a request to a connected agent. An agent answers a pickup within five seconds.
+	answerWithin = 8 * time.Second
+	// reconnectWithin is how long fleet tries to get the rest of the output after the connection is lost.
+	reconnectWithin = 15 * time.Second
+)
+
+// Links gets output from the machines that the person's SSH reaches. It can also tell their agents to pick up orders. It
+// tries each machine only until a connection fails. The caller must close it.
+type Links struct {
+	via        reach.Reach
+	connecting chan struct{} // limits the connections that are being opened
+
+	mu        sync.Mutex
+	unreached map[string]bool
+	// first stays open, so that a fleet-host that serves only this command keeps its connections between the requests.
+	first *reach.Agent
+}
+
+// NewLinks returns a Links that connects with via.
+func NewLinks(via reach.Reach) *Links {
+	return &Links{via: via, connecting: make(chan struct{}, fanout.DefaultParallel), unreached: map[string]bool{}}
+}
+
+// Close releases the connections. No other method may be running.
+func (l *Links) Close() {
+	if l.first != nil {
+		l.first.Close()
+	}
+}
+
+// Reaches implements Waker.
+func (l *Links) Reaches(m fanout.Machine) bool {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return m.Link != nil && !l.unreached[m.ID]
+}
+
+// connect returns the machine's agent, and the function that releases it.
+func (l *Links) connect(ctx context.Context, one *fanout.One) (agent *reach.Agent, release func(), err error) {
+	select {
+	case l.connecting <- struct{}{}:
+		defer func() { <-l.connecting }()
+	case <-ctx.Done():
+		return nil, nil, ctx.Err()
+	}
+	agent, err = l.via.AgentOf(ctx, one)
+	if err == nil {
+		err = awaitReady(ctx, agent)
+	}
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	switch {
+	case err != nil:
+		l.unreached[one.ID] = true
+		return nil, nil, err
+	case l.first == nil:
+		l.first = agent
+		return agent, func() {}, nil
+	}
+	return agent, agent.Close, nil
+}
+
+// awaitReady waits until the agent is connected. It closes the agent if that fails.
+func awaitReady(ctx context.Context, agent *reach.Agent) error {
+	within, cancel := context.WithTimeout(ctx, connectWithin)
+	defer cancel()
+	err := agent.Ready(within)
+	if err == nil {
+		return nil
+	}
+	agent.Close()
+	if ctx.Err() == nil && within.Err() != nil {
+		return fault.New(fault.Unreachable, "unreachable", "SSH has not reached %s within %v", agent.One.Label(), connectWithin)
+	}
+	return err
+}
+
+// PickUp tells the machine's agent to ask the plane for orders now, and reports whether the order has started. An older
+// agent refuses the request.
+func (l *Links) PickUp(ctx context.Context, one *fanout.One, order string) (started bool, err error) {
+	agent, release, err := l.connect(ctx, one)
+	if err != nil {
+		return false, err
+	}
+	defer release()
+	ctx, cancel := context.WithTimeout(ctx, answerWithin)
+	defer cancel()
+	session, err := agent.PickUpOrders(ctx, order)
+	return session != "", err
+}
+
+// Unblocked implements Waker.
+func (l *Links) Unblocked(ctx context.Context, one *fanout.One) bool {
+	agent, release, err := l.connect(ctx, one)
+	if err != nil {
+		return false
+	}
+	defer release()
+	ctx, cancel := context.WithTimeout(ctx, answerWithin)
+	defer cancel()
+	status, err := agent.Status(ctx)
+	return err == nil && !slices.ContainsFunc(status.Blockers, func(b wire.Blocker) bool { return b.Blocks() && wire.HoldsOrders(b.Code) })
+}
+
+// ErrNoSession means that the machine has no session for an order.
+var ErrNoSession = errors.New("the machine has no output for the order")
+
+// Session returns the session of an order.
+func Session(ctx context.Context, agent *reach.Agent, order string) (wire.Session, error) {
+	ctx, cancel := context.WithTimeout(ctx, answerWithin)
+	defer cancel()
+	list, err := agent.Sessions(ctx)
+	if err != nil {
+		return wire.Session{}, err
+	}
+	i := slices.IndexFunc(list.Sessions, func(s wire.Session) bool { return s.Order == order })
+	if i < 0 {
+		return wire.Session{}, ErrNoSession
+	}
+	return list.Sessions[i], nil
+}
+
+// print writes the output of an order, and returns the offset up to which it has written.
+func (l *Links) print(ctx context.Context, one *fanout.One, order string) (at int64, err error) {
+	agent, release, err := l.connect(ctx, one)
+	if err != nil {
+		return 0, err
+	}
+	defer release()
+	session, err := Session(ctx, agent, order)
+	if err != nil {
+		return 0, err
+	}
+	exit, at, err := agent.Attach(ctx, session.ID, 0, agentclient.Attachment{
+		Machine:        command.Quote(one.Label()),
+		Stdout:         one.Out,
+		Stderr:         one.Err,
+		Terminal:       command.IsTerminal(one.Stdout),
+		StderrTerminal: command.IsTerminal(one.Stderr),
+		Patience:       reconnectWithin,
+		Lost: func(from, to int64) {
+			one.Notef("fleet: %d bytes of output are missing, because the machine has deleted them", to-from)
+		},
+	})
+	if err == nil && exit.Error != "" {
+		one.Notef("fleet: %s", exit.Error)
+	}
+	return at, err
+}

@@ -1,0 +1,111 @@
+package follow
+
+import (
+	"cmp"
+	"slices"
+
+	"fleet.example/fleet/core/command"
+	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/workstation/view"
+)
+
+// Exit returns the exit code of a finished order. It returns an error if the command did not run or the
+// exit code is unknown.
+func Exit(o wire.OrderRecord) (int, error) {
+	if o.State == wire.OrderDone && o.Exit != nil {
+		return *o.Exit, nil
+	}
+	code := cmp.Or(o.Code, o.State)
+	f := fault.New(fault.Refused, code, "the order %s did not run: it is %s", view.OrderName(o), view.OrderState(o))
+	if o.State == wire.OrderInterrupted || o.State == wire.OrderDone {
+		f = fault.New(fault.Failure, code, "the order %s is %s, and its exit code is not known", view.OrderName(o), view.OrderState(o))
+	}
+	f.Hint = remedy(o)
+	return 0, f
+}
+
+// remedy returns a hint for an order that the machine refused, or "" if there is no useful hint.
+func remedy(o wire.OrderRecord) string {
+	name := command.Quote(view.MachineName(o.MachineName, o.Machine))
+	switch o.Code {
+	case wire.OrderSignerUnknown:
+		return "the machine does not accept the key that signed the order; to accept yours: fleet signers add " + name
+	case wire.OrderNotAllowed:
+		return "the key is limited: it runs only its allowed commands and scripts, with exactly their arguments, and without variables, input, " +
+			"files, a directory, a workspace, --alone or --repair\nto see what it may run: fleet signers ls " + name
+	case wire.OrderSignerExpired:
+		return "the time for which the machine accepts the key has run out; a signer can extend it with fleet signers add " + name + ", the same limits and a later --until"
+	case wire.OrderUnreadable, wire.OrderNotForMachine, wire.OrderJournalLost:
+		return "the machine was installed again or lost its key for orders; connect to it once, for example with fleet sessions " + name + ", and submit the order again with a new ID\n" +
+			"if the machine has the blocker journal_lost, fleet show " + name + " prints a command that needs no connection\n" +
+			"without SSH: run agentd id --audience on the machine, and then run this on your computer, with that output as VALUE: fleet host audience " + name + " VALUE"
+	case wire.OrderWorkspaceMissing:
+		return "fleet workspace ls " + name + " lists the workspaces"
+	}
+	return ""
+}
+
+// NotBegun returns the error for an order that the pacing has cancelled, and nil for any other order.
+func NotBegun(o wire.OrderRecord) error {
+	if o.State != wire.OrderCancelled || o.Code != wire.OrderBatchFailed {
+		return nil
+	}
+	return fault.New(fault.NotYet, wire.StatusNotBegun, "not begun: the plane has cancelled the order, because too many machines failed")
+}
+
+// Interrupted returns the error for an interrupt while fleet follows a batch or an order with this name.
+func Interrupted(what, name string) error {
+	return fault.New(fault.Interrupted, fault.CodeCanceled, "interrupted; the %s was not cancelled", what).
+		WithHint("to follow it: fleet order wait %[1]s\nto cancel it: fleet order cancel --running %[1]s", command.Quote(name))
+}
+
+// Stalled reports whether an order that has not ended needs more than patience: its machine is absent, blocked or
+// silent, its time has not come, or silent machines have paused its batch.
+func Stalled(o wire.OrderRecord) bool {
+	if o.State != wire.OrderWaiting {
+		return o.Silent
+	}
+	return slices.ContainsFunc(o.WaitsFor, func(reason string) bool {
+		return !passes(reason) && !(o.Repair && wire.YieldsToRepair(reason))
+	})
+}
+
+// machineHolds reports whether an order is stalled only by what the plane last heard of its machine: that it is away,
+// or has a blocker.
+func machineHolds(o wire.OrderRecord) bool {
+	other := func(reason string) bool {
+		away := reason == wire.Absent || reason == wire.Never || reason == wire.LifecycleStopped
+		return !away && !wire.HoldsOrders(reason) && !passes(reason)
+	}
+	return o.State == wire.OrderWaiting && Stalled(o) && !slices.ContainsFunc(o.WaitsFor, other)
+}
+
+// passes reports whether a reason for waiting ends by itself, as other work proceeds.
+func passes(reason string) bool {
+	switch reason {
+	case wire.OrderWaitsCheck, wire.OrderWaitsTurn, wire.OrderWaitsCanary, wire.OrderWaitsPlace,
+		wire.CodeBusy, wire.CodeOrderAlone, wire.CodeWorkspaceBusy, wire.OrderNotProbed:
+		return true
+	}
+	return false
+}
+
+// delay returns what the person is told, once, about orders that take their time for this reason, or "".
+func delay(reason string) string {
+	switch reason {
+	case wire.OrderWaitsCanary:
+		return "the other machines wait until the canaries have succeeded"
+	case wire.OrderWaitsPlace:
+		return "the other machines wait for a place in the batch"
+	case wire.OrderWaitsTurn:
+		return "waiting for an earlier order"
+	case wire.CodeBusy, wire.CodeOrderAlone, wire.CodeWorkspaceBusy:
+		return "waiting for other work to end"
+	case wire.OrderNotProbed:
+		return "waiting for the first probes of the agent"
+	case wire.OrderSurvivors:
+		return "the order was cut off, but has processes that the agent cannot end"
+	}
+	return ""
+}

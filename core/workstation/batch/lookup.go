@@ -1,0 +1,285 @@
+package batch
+
+import (
+	"cmp"
+	"context"
+	"slices"
+	"strings"
+
+	"fleet.example/fleet/core/client/planeclient"
+	"fleet.example/fleet/core/command"
+	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/text/nameset"
+	"fleet.example/fleet/core/workstation/fanout"
+	"fleet.example/fleet/core/workstation/operator"
+	"fleet.example/fleet/core/workstation/view"
+)
+
+// IDForm describes a valid ID of an order or a batch.
+const IDForm = "it must have 1 to 64 characters of A-Z a-z 0-9 . _ - and begin with a letter or digit"
+
+// Reference is an ORDER argument: [MACHINE/][PERSON:]ID.
+type Reference struct{ Machine, Person, Id string }
+
+func ParseReference(word string) (Reference, error) {
+	ref := Reference{Id: word}
+	if machine, rest, named := strings.Cut(ref.Id, "/"); named {
+		if err := fanout.CheckWord(machine); err != nil {
+			return ref, err
+		}
+		ref.Machine = machine
+		ref.Id = rest
+	}
+	if person, rest, named := strings.Cut(ref.Id, ":"); named {
+		if err := wire.CheckName(person); err != nil {
+			return ref, fault.Usagef("%q is not the name of a person: %s", person, err)
+		}
+		ref.Person = person
+		ref.Id = rest
+	}
+	if !wire.IsOrderID(ref.Id) {
+		return ref, fault.Usagef("%q is not the ID of an order: %s", ref.Id, IDForm)
+	}
+	return ref, nil
+}
+
+// Finder finds the orders that an ORDER argument names.
+type Finder struct {
+	Plane  *operator.Plane
+	Client *planeclient.Client
+
+	person string // see Person; empty until it is known
+}
+
+// NewFinder returns a Finder for the selected plane. The caller must close its client.
+func NewFinder(c *command.Call) (*Finder, error) {
+	p, client, err := operator.Connect(c)
+	if err != nil {
+		return nil, err
+	}
+	f := &Finder{Plane: p, Client: client}
+	if operator.GlobalsOf(c).TokenFile == "" {
+		f.person = p.Person()
+	}
+	return f, nil
+}
+
+// Person returns the name under which the plane stores the caller's orders. An older plane does not tell a token that
+// name, and the result is then the name of the token.
+func (f *Finder) Person(ctx context.Context) (string, error) {
+	if f.person != "" {
+		return f.person, nil
+	}
+	who, err := f.Client.Whoami(ctx)
+	f.person = cmp.Or(who.Person, who.Name)
+	return f.person, err
+}
+
+// Found is what an ORDER argument stands for.
+type Found struct {
+	// Name is an ORDER argument for the same orders.
+	Name string
+	// Batch is nil if the argument names one machine's order, or orders that are no batch.
+	Batch *wire.Batch
+	// Orders is sorted by the machines' names, and has one order for each machine. Argv is set if this computer knows it.
+	Orders []wire.OrderRecord
+}
+
+// Single reports whether the argument stands for exactly one order.
+func (f *Found) Single() bool { return len(f.Orders) == 1 }
+
+// Find looks up an ORDER argument.
+func (f *Finder) Find(ctx context.Context, word string) (*Found, error) {
+	ref, err := ParseReference(word)
+	if err != nil {
+		return nil, err
+	}
+	found := &Found{Name: word}
+	if ref.Machine != "" {
+		o, err := f.OnMachine(ctx, ref)
+		if err != nil {
+			return nil, err
+		}
+		found.Orders = []wire.OrderRecord{o}
+	} else if found.Batch, found.Orders, err = f.onAllMachines(ctx, ref); err != nil {
+		return nil, err
+	}
+	slices.SortFunc(found.Orders, func(a, b wire.OrderRecord) int {
+		return cmp.Or(nameset.Compare(a.MachineName, b.MachineName), strings.Compare(a.Machine, b.Machine))
+	})
+	local := f.Plane.Submissions()
+	for i, o := range found.Orders {
+		found.Orders[i].Argv = local.Command(o)
+	}
+	return found, nil
+}
+
+func placeOf(o wire.OrderRecord) wire.MachinePlace {
+	return wire.MachinePlace{Name: o.MachineName, ID: o.Machine}
+}
+
+// Machines returns the machine of each order, with its link.
+func (f *Finder) Machines(orders []wire.OrderRecord) ([]fanout.Machine, error) {
+	places := make([]wire.MachinePlace, len(orders))
+	for i, o := range orders {
+		places[i] = placeOf(o)
+	}
+	return fanout.WithLinks(f.Plane, places)
+}
+
+// onAllMachines returns the batch that a reference names with its current orders, or else the orders with that ID.
+func (f *Finder) onAllMachines(ctx context.Context, ref Reference) (*wire.Batch, []wire.OrderRecord, error) {
+	batch, err := f.Batch(ctx, ref)
+	if err != nil {
+		return nil, nil, err
+	}
+	if batch != nil {
+		orders, err := f.Client.Orders(ctx, wire.OrderFilter{Batch: batch.ID, Submitter: batch.Submitter})
+		return batch, orders, err
+	}
+	orders, err := f.Client.Orders(ctx, wire.OrderFilter{ID: ref.Id, Submitter: ref.Person})
+	if err != nil {
+		return nil, nil, err
+	}
+	if len(orders) == 0 {
+		return nil, nil, fault.New(fault.NotFound, wire.CodeNotFound, "no order %q", ref.Id).WithHint("fleet order ls lists the orders")
+	}
+	orders, err = f.ofOnePerson(ctx, ref, orders)
+	return nil, orders, err
+}
+
+// Batch returns the batch that a reference names, or nil if there is none.
+func (f *Finder) Batch(ctx context.Context, ref Reference) (*wire.Batch, error) {
+	batches, err := f.Client.Batches(ctx, ref.Id)
+	if err != nil && fault.Of(err).Code != planeclient.CodeNoBatches {
+		return nil, err
+	}
+	var submitters []string
+	for _, b := range batches {
+		submitters = append(submitters, b.Submitter)
+	}
+	submitter, err := f.choose(ctx, ref, submitters)
+	if i := slices.Index(submitters, submitter); err == nil && i >= 0 {
+		return &batches[i], nil
+	}
+	return nil, err
+}
+
+// ofOnePerson returns the orders of the submitter whom a reference means.
+func (f *Finder) ofOnePerson(ctx context.Context, ref Reference, orders []wire.OrderRecord) ([]wire.OrderRecord, error) {
+	var submitters []string
+	for _, o := range orders {
+		submitters = append(submitters, o.Submitter)
+	}
+	submitter, err := f.choose(ctx, ref, submitters)
+	return slices.DeleteFunc(orders, func(o wire.OrderRecord) bool { return o.Submitter != submitter }), err
+}
+
+// choose returns the submitter whom a reference means: the person that it names, or the caller, or the only one.
+func (f *Finder) choose(ctx context.Context, ref Reference, submitters []string) (string, error) {
+	submitters = slices.Compact(slices.Sorted(slices.Values(submitters)))
+	switch {
+	case ref.Person != "" || len(submitters) == 0:
+		return ref.Person, nil
+	case len(submitters) == 1:
+		return submitters[0], nil
+	}
+	caller, err := f.Person(ctx)
+	if err != nil || slices.Contains(submitters, caller) {
+		return caller, err
+	}
+	example := submitters[0] + ":" + ref.Id
+	if ref.Machine != "" {
+		example = ref.Machine + "/" + example
+	}
+	return "", fault.New(fault.Usage, "ambiguous", "%d people have submitted %q: %s", len(submitters), ref.Id, view.Names(submitters)).
+		WithHint("name the person too, for example %s", command.Quote(example))
+}
+
+// OnMachine returns the order that MACHINE/ID names: the machine's current order in a batch with this ID, or else its
+// order with this ID.
+func (f *Finder) OnMachine(ctx context.Context, ref Reference) (wire.OrderRecord, error) {
+	machine, err := OrderMachine(ctx, f.Plane, f.Client, ref.Machine)
+	if err != nil {
+		return wire.OrderRecord{}, err
+	}
+	exact, exactErr := f.Client.Order(ctx, machine, ref.Id)
+	if exactErr != nil && fault.Of(exactErr).Exit != fault.NotFound {
+		return exact, exactErr
+	}
+	if exactErr == nil && ref.Person != "" && exact.Submitter != ref.Person {
+		exactErr = fault.New(fault.NotFound, wire.CodeNotFound, "%s has no order %q of %s", ref.Machine, ref.Id, ref.Person)
+	}
+	if exactErr == nil && exact.Batch != ref.Id {
+		return exact, nil
+	}
+	current, err := f.Client.Orders(ctx, wire.OrderFilter{Machine: machine, Batch: ref.Id, Submitter: ref.Person})
+	if err != nil && fault.Of(err).Exit != fault.Usage { // a plane without batches refuses the filter
+		return exact, err
+	}
+	current, err = f.ofOnePerson(ctx, ref, current)
+	if err != nil || len(current) == 0 {
+		return exact, cmp.Or(err, exactErr)
+	}
+	return current[0], nil
+}
+
+// Describe returns the document for several orders. The counts are those of the orders, so that both agree.
+func (f *Finder) Describe(found *Found) wire.Batch {
+	var b wire.Batch
+	if found.Batch != nil {
+		b = *found.Batch
+	} else {
+		b = asBatch(found.Orders)
+	}
+	b.Schema = wire.SchemaBatch
+	b.Orders = found.Orders
+	b.Counts = countOrders(found.Orders)
+	b.Argv = nil
+	b.Script = ""
+	differs := func(o wire.OrderRecord) bool { return !slices.Equal(o.Argv, b.Orders[0].Argv) }
+	if len(b.Orders) > 0 && !slices.ContainsFunc(b.Orders, differs) {
+		b.Argv = b.Orders[0].Argv
+		if s := f.Plane.Submissions().OfOrder(b.Orders[0]); s != nil && len(s.Work.Script) > 0 {
+			b.Script = string(s.Work.Argv[0])
+		}
+	}
+	return b
+}
+
+// asBatch describes orders that have the same ID and submitter, but are no batch at the plane.
+func asBatch(orders []wire.OrderRecord) wire.Batch {
+	first := slices.MinFunc(orders, func(a, b wire.OrderRecord) int { return a.SubmittedAt.Compare(b.SubmittedAt.Time) })
+	b := wire.Batch{ID: first.ID, Submitter: first.Submitter, State: wire.BatchDone, Size: len(orders), SubmittedAt: first.SubmittedAt}
+	for _, o := range orders {
+		if o.EndedAt == nil {
+			b.State = wire.BatchActive
+			b.EndedAt = nil
+			break
+		}
+		if b.EndedAt == nil || o.EndedAt.After(b.EndedAt.Time) {
+			b.EndedAt = o.EndedAt
+		}
+	}
+	return b
+}
+
+func countOrders(orders []wire.OrderRecord) wire.BatchCounts {
+	n := wire.BatchCounts{All: len(orders), States: map[string]int{}, Exits: map[int]int{}}
+	for _, o := range orders {
+		n.States[o.State]++
+		if o.State == wire.OrderDone && o.Exit != nil {
+			n.Exits[*o.Exit]++
+		}
+		switch {
+		case o.Succeeded():
+			n.Succeeded++
+		case o.Failed():
+			n.Failed++
+		case o.Silent:
+			n.Silent++
+		}
+	}
+	return n
+}

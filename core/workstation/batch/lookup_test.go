@@ -1,0 +1,29 @@
+package batch
+
+import (
+	"testing"
+
+	"fleet.example/fleet/core/protocol/wire"
+)
+
+func FuzzReference(f *testing.F) {
+	for _, seed := range []string{"nightly", "box/nightly", "mo:nightly", "box/mo:nightly", "/x", ":x", "a/b/c", "mo:box/x", ""} {
+		f.Add(seed)
+	}
+	f.Fuzz(func(t *testing.T, word string) {
+		ref, err := ParseReference(word)
+		if err != nil {
+			return
+		}
+		again := ref.Id
+		if ref.Person != "" {
+			again = ref.Person + ":" + again
+		}
+		if ref.Machine != "" {
+			again = ref.Machine + "/" + again
+		}
+		if again != word || !wire.IsOrderID(ref.Id) {
+			t.Errorf("%q is read as %+v", word, ref)
+		}
+	})
+}

@@ -1,0 +1,238 @@
+package batch
+
+import (
+	"context"
+	"fmt"
+	"strings"
+	"time"
+
+	"fleet.example/fleet/core/client/planeclient"
+	"fleet.example/fleet/core/command"
+	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/protocol/order"
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/workstation/fanout"
+	"fleet.example/fleet/core/workstation/operator"
+	"fleet.example/fleet/core/workstation/reach"
+	"fleet.example/fleet/core/workstation/view"
+)
+
+// Submitter holds what all submissions of one command line share.
+type Submitter struct {
+	Call   *command.Call
+	Plane  *operator.Plane
+	Client *planeclient.Client
+	Key    Key
+	Depot  *operator.Depot // nil if the person has not chosen one
+	Via    reach.Reach     // fetches missing addresses
+}
+
+// Request describes one round of a batch.
+type Request struct {
+	Batch  string
+	Round  int
+	Pacing wire.Pacing
+	// Members has the IDs of the machines that are in the batch already, as far as the caller knows.
+	Members map[string]bool
+	// Needs names the command or flag that a plane without batches cannot serve. If it is empty, such a plane gets the
+	// orders one by one.
+	Needs string
+	// Jobs has more than one element only in a retry of a batch with different commands. No machine is in two jobs.
+	Jobs []Job
+}
+
+// Job is one command for some machines.
+type Job struct {
+	FirstOrder string // see operator.Submission
+	Work       operator.Work
+	Values     Values
+	Machines   []fanout.Machine
+	// ExpiryChosen means that the expiry in Work is no default.
+	ExpiryChosen bool
+	Filter       *wire.MachineFilter // see operator.Submission
+}
+
+// Entry is the state of one machine of a request.
+type Entry struct {
+	fanout.Machine
+	// Order is the plane's record. Its ID is empty unless the plane has the order.
+	Order wire.OrderRecord
+	// Known means that the plane had the order already.
+	Known bool
+	// Err says why the order was not submitted, or why it will never run.
+	Err error
+
+	job     *Job
+	address order.Address
+	older   bool // the agent or the plane does not know batches
+	order   *wire.Order
+	signed  signed
+	lost    bool // the plane's answer did not arrive
+}
+
+// Plan is a request that is ready to be signed.
+type Plan struct {
+	// Entries has one element for each machine, in the sequence of the request. Prepare sets Err for the machines
+	// without an address, and Send for the others.
+	Entries []*Entry
+
+	by         *Submitter
+	request    Request
+	olderPlane bool
+}
+
+// Prepare finds out how each machine can get its order. It returns an error if the plane or an agent cannot understand
+// the request.
+func (s *Submitter) Prepare(ctx context.Context, r Request) (*Plan, error) {
+	if err := s.checkDepot(r.Jobs); err != nil {
+		return nil, err
+	}
+	p := &Plan{by: s, request: r}
+	for i := range r.Jobs {
+		for _, m := range r.Jobs[i].Machines {
+			p.Entries = append(p.Entries, &Entry{Machine: m, job: &r.Jobs[i]})
+		}
+	}
+	var err error
+	p.olderPlane, err = s.markOlder(ctx, p.Entries)
+	if err != nil {
+		return nil, err
+	}
+	if p.olderPlane && r.Needs != "" {
+		return nil, s.planeTooOld(r.Needs)
+	}
+	if err := checkAgents(p.Entries); err != nil {
+		return nil, err
+	}
+	return p, s.findAddresses(ctx, p.Entries)
+}
+
+// markOlder sets Entry.older. It reports whether the plane itself is too old for batches.
+func (s *Submitter) markOlder(ctx context.Context, entries []*Entry) (olderPlane bool, err error) {
+	ids := make([]string, len(entries))
+	for i, e := range entries {
+		ids[i] = e.ID
+	}
+	older, err := s.Client.OlderAgents(ctx, ids)
+	olderPlane = err != nil && fault.Of(err).Code == planeclient.CodeNoBatches
+	if err != nil && !olderPlane {
+		return false, err
+	}
+	for _, e := range entries {
+		e.older = olderPlane || older[e.ID]
+	}
+	return olderPlane, nil
+}
+
+func (s *Submitter) planeTooOld(needs string) error {
+	return fault.New(fault.Refused, planeclient.CodeNoBatches, "the plane %s is too old for %s; nothing was submitted", s.Client.URL(), needs).
+		WithHint("ask the operator of the plane to update planed")
+}
+
+// checkAgents returns an error that names the machines whose agents cannot understand their orders.
+func checkAgents(entries []*Entry) error {
+	var names []string
+	var needs string
+	for _, e := range entries {
+		if flag := e.job.needsNewAgent(); e.older && flag != "" {
+			names = append(names, e.Label())
+			needs = flag
+		}
+	}
+	if len(names) == 0 {
+		return nil
+	}
+	update := "fleet update MACHINE"
+	if len(names) == 1 {
+		update = command.Quote("fleet", "update", names[0])
+	}
+	return fault.New(fault.Refused, codeAgentTooOld, "nothing was submitted, because %s needs a newer agent on %s", needs, view.Names(names)).
+		WithHint("%s\nwithout SSH: create a bundle with fleet artifact bundle, then run it on the machine\na machine that has never checked counts as too old", update)
+}
+
+const codeAgentTooOld = "agent_too_old"
+
+// Send signs the orders and submits them. If it returns an error, nothing was submitted.
+func (p *Plan) Send(ctx context.Context) error {
+	ready := withoutError(p.Entries)
+	if len(ready) == 0 {
+		return nil
+	}
+	now := time.Now().UTC().Truncate(time.Millisecond) // signed orders store times with millisecond precision
+	if err := p.sign(ctx, ready, now); err != nil {
+		return err
+	}
+	records := p.keepRecords(now)
+	if p.olderPlane {
+		p.sendOneByOne(ctx, ready)
+	} else {
+		p.sendInParts(ctx, ready)
+	}
+	p.correctRecords(records)
+	p.followRetries(ctx, ready)
+	for _, e := range withoutError(ready) {
+		e.Order.Argv = e.job.Work.Argv
+		e.Err = p.neverRuns(e)
+	}
+	return nil
+}
+
+// followRetries replaces the orders that a retry has replaced, so that a repeated submission reports the latest result
+// of each machine.
+func (p *Plan) followRetries(ctx context.Context, entries []*Entry) {
+	retried := map[string]*Entry{}
+	filter := wire.OrderFilter{Batch: p.request.Batch}
+	for _, e := range withoutError(entries) {
+		if e.Order.Retried {
+			retried[e.ID] = e
+			filter.Submitter = e.Order.Submitter
+		}
+	}
+	if len(retried) == 0 {
+		return
+	}
+	current, err := p.by.Client.Orders(ctx, filter)
+	if err != nil {
+		for _, e := range retried {
+			e.Err = fmt.Errorf("cannot read the retry of the order %s: %w", view.OrderName(e.Order), err)
+		}
+		return
+	}
+	for _, o := range current {
+		if e := retried[o.Machine]; e != nil {
+			e.Order = o
+		}
+	}
+}
+
+func withoutError(entries []*Entry) (ready []*Entry) {
+	for _, e := range entries {
+		if e.Err == nil {
+			ready = append(ready, e)
+		}
+	}
+	return ready
+}
+
+// neverRuns returns an error if the submission was accepted, but will not make the command run.
+func (p *Plan) neverRuns(e *Entry) error {
+	o := e.Order
+	dead := o.State == wire.OrderCancelled || o.State == wire.OrderExpired || o.State == wire.OrderRefused
+	if !dead {
+		return nil
+	}
+	code := o.Code
+	if code == "" {
+		code = o.State
+	}
+	hints := []string{"submit the command with another --id"}
+	if !p.olderPlane && (o.Failed() || o.Code == wire.OrderBatchFailed) {
+		hints = append(hints, "or repeat it on the machines that failed: fleet order retry "+p.request.Batch)
+	}
+	why := fmt.Sprintf("the batch %s has ended", p.request.Batch)
+	if e.Known {
+		why = "it was already submitted"
+	}
+	return fault.New(fault.Refused, code, "the order %s does not run, because %s: it is %s", view.OrderName(o), why, view.OrderState(o)).
+		WithHint("%s", strings.Join(hints, "\n"))
+}

@@ -1,0 +1,88 @@
+package batch
+
+import (
+	"slices"
+	"time"
+
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/workstation/operator"
+)
+
+// record is the local record of one job.
+type record struct {
+	*operator.Submission
+	entries []*Entry
+	// taken has the machines for which an earlier record claims the same order. That record stays right unless the plane
+	// accepts the new order.
+	taken map[string]bool
+}
+
+// keepRecords writes the record of each job, as it will be if the plane accepts all orders.
+func (p *Plan) keepRecords(now time.Time) []*record {
+	plane := p.by.Plane
+	earlier := plane.Submissions()
+	var records []*record
+	for i := range p.request.Jobs {
+		job := &p.request.Jobs[i]
+		r := &record{taken: map[string]bool{}, Submission: &operator.Submission{
+			Batch:      p.request.Batch,
+			Submitter:  plane.Person(),
+			At:         now,
+			FirstOrder: job.FirstOrder,
+			Order:      orderID(job.FirstOrder, p.request.Round),
+			Filter:     job.Filter,
+			Work:       job.Work,
+		}}
+		job.Values.describe(r.Submission)
+		r.entries = slices.DeleteFunc(slices.Clone(p.Entries), func(e *Entry) bool { return e.job != job })
+		for _, s := range earlier.Of(r.Batch) {
+			for _, machine := range s.Machines {
+				r.taken[machine] = r.taken[machine] || s.Order == r.Order
+			}
+		}
+		r.sort(func(e *Entry) bool { return e.Err == nil && !r.taken[e.ID] })
+		p.keep(r)
+		records = append(records, r)
+	}
+	return records
+}
+
+// correctRecords rewrites the records that the plane's answers contradict.
+func (p *Plan) correctRecords(records []*record) {
+	for _, r := range records {
+		before := *r.Submission
+		r.sort(func(e *Entry) bool { return e.Order.ID != "" || e.lost && !r.taken[e.ID] })
+		for _, e := range r.entries {
+			if e.Order.ID != "" {
+				r.Submitter = e.Order.Submitter // a token may act for another person than the one who logged in
+			}
+		}
+		if r.Submitter != before.Submitter || !slices.Equal(r.Machines, before.Machines) {
+			p.keep(r)
+		}
+	}
+}
+
+// sort divides the machines into those that have the order and those that were missed.
+func (r *record) sort(hasOrder func(*Entry) bool) {
+	r.Machines = nil
+	r.Missed = nil
+	for _, e := range r.entries {
+		if hasOrder(e) {
+			r.Machines = append(r.Machines, e.ID)
+		} else {
+			r.Missed = append(r.Missed, wire.MachinePlace{Name: e.Name, ID: e.ID})
+		}
+	}
+}
+
+// keep writes a record, or removes it if it has no machine. A failure does not stop the submission.
+func (p *Plan) keep(r *record) {
+	write := p.by.Plane.KeepSubmission
+	if len(r.Machines) == 0 {
+		write = p.by.Plane.DropSubmission
+	}
+	if err := write(r.Submission); err != nil {
+		p.by.Call.Notef("fleet: cannot save the command of this batch, so fleet order show will not print it and fleet order retry cannot repeat it: %s", err)
+	}
+}

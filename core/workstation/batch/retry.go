@@ -1,0 +1,175 @@
+package batch
+
+import (
+	"cmp"
+	"context"
+	"slices"
+	"time"
+
+	"fleet.example/fleet/core/client/planeclient"
+	"fleet.example/fleet/core/command"
+	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/workstation/batch/follow"
+	"fleet.example/fleet/core/workstation/fanout"
+	"fleet.example/fleet/core/workstation/operator"
+	"fleet.example/fleet/core/workstation/view"
+)
+
+// retry collects the machines of a new round.
+type retry struct {
+	batch   wire.Batch
+	members map[string]bool        // the machines that are in the batch
+	records []*operator.Submission // the local records of the batch, the oldest first
+	// again has the machines of the round, each with the record of the command that it gets.
+	again map[string]repeated
+}
+
+type repeated struct {
+	wire.MachinePlace
+	record *operator.Submission
+}
+
+// FindRetry returns the retry for the failed machines that an ORDER argument names.
+func FindRetry(ctx context.Context, o *Client, word string) (*retry, error) {
+	found, err := o.Find(ctx, word)
+	if err != nil {
+		return nil, err
+	}
+	whole := found
+	if found.Batch == nil && found.Orders[0].Batch != "" {
+		if whole, err = o.Find(ctx, found.Orders[0].Submitter+":"+found.Orders[0].Batch); err != nil {
+			return nil, err
+		}
+	}
+	if whole.Batch == nil {
+		return nil, fault.New(fault.Refused, planeclient.CodeNoBatches, "cannot retry %s, because the plane did not know batches when it was submitted", word).
+			WithHint("submit the command again with another --id")
+	}
+	r := &retry{batch: *whole.Batch, members: map[string]bool{}, again: map[string]repeated{}}
+	local := o.Plane.Submissions()
+	if err := r.readRecords(ctx, o, local); err != nil {
+		return nil, err
+	}
+	for _, order := range whole.Orders {
+		r.members[order.Machine] = true
+	}
+	if found == whole {
+		r.addMissed()
+	}
+	for _, order := range found.Orders {
+		if !needsRetry(order) {
+			continue
+		}
+		record := local.OfOrder(order)
+		if record == nil {
+			record = r.latestFor(order.Machine) // another computer has submitted a later round
+		}
+		if record == nil {
+			return nil, r.notHere("the order " + view.OrderName(order))
+		}
+		r.again[order.Machine] = repeated{wire.MachinePlace{Name: order.MachineName, ID: order.Machine}, record}
+	}
+	return r, nil
+}
+
+func needsRetry(o wire.OrderRecord) bool {
+	return !o.Retried && o.Code != wire.OrderMachineDeleted && (o.Failed() || follow.NotBegun(o) != nil)
+}
+
+func (r *retry) readRecords(ctx context.Context, o *Client, local *operator.Submissions) error {
+	person, err := o.Person(ctx)
+	if err != nil {
+		return err
+	}
+	if person != r.batch.Submitter {
+		return fault.New(fault.Refused, wire.CodeForbidden, "only %s can retry the batch %s", r.batch.Submitter, r.batch.ID).
+			WithHint("ask %s to run fleet order retry %s on the computer that submitted it", command.Quote(r.batch.Submitter), r.batch.ID)
+	}
+	for _, s := range local.Of(r.batch.ID) {
+		if s.Submitter == person {
+			r.records = append(r.records, s)
+		}
+	}
+	if len(r.records) == 0 {
+		return r.notHere("the batch " + r.batch.ID)
+	}
+	return nil
+}
+
+func (r *retry) notHere(what string) error {
+	return fault.New(fault.NotFound, "no_record", "this computer does not have the command of %s", what).
+		WithHint("run fleet order retry %s on the computer that submitted it at %s; that computer keeps the command for 30 days", r.batch.ID, r.batch.SubmittedAt)
+}
+
+func (r *retry) latestFor(machine string) *operator.Submission {
+	for _, s := range slices.Backward(r.records) {
+		if slices.Contains(s.Machines, machine) {
+			return s
+		}
+	}
+	return nil
+}
+
+// addMissed adds the machines that were selected, but never got their order.
+func (r *retry) addMissed() {
+	for _, s := range r.records {
+		for _, m := range s.Missed {
+			if !r.members[m.ID] {
+				r.again[m.ID] = repeated{m, s}
+			}
+		}
+	}
+}
+
+// AddNew adds the machines that match a selector of the batch, and are not in it. If several selectors match a machine,
+// the latest one decides.
+func (r *retry) AddNew(ctx context.Context, c *command.Call, client *planeclient.Client) error {
+	asked := false
+	for _, s := range slices.Backward(r.records) {
+		if s.Filter == nil {
+			continue
+		}
+		places, err := client.Places(ctx, *s.Filter)
+		if err != nil {
+			return err
+		}
+		asked = true
+		fanout.NoteFacts(c, *s.Filter)
+		for _, m := range places {
+			if _, has := r.again[m.ID]; !has && !r.members[m.ID] {
+				r.again[m.ID] = repeated{m, s}
+			}
+		}
+	}
+	if !asked {
+		return fault.Usagef("--new needs a batch that was submitted with a selector or --all")
+	}
+	return nil
+}
+
+// Request returns the new round, with one job for each record.
+func (r *retry) Request(p *operator.Plane, values Values, window *Window) (Request, error) {
+	request := Request{Batch: r.batch.ID, Round: r.batch.Round + 1, Pacing: r.batch.Pacing, Members: r.members, Needs: "fleet order retry"}
+	places := map[*operator.Submission][]wire.MachinePlace{}
+	for _, m := range r.again {
+		places[m.record] = append(places[m.record], m.MachinePlace)
+	}
+	now := time.Now()
+	for _, s := range r.records {
+		if len(places[s]) == 0 {
+			continue
+		}
+		job := Job{FirstOrder: s.FirstOrder, Work: s.Work, Values: values, ExpiryChosen: window.ExpiresSet}
+		err := cmp.Or(values.Match(s), window.Apply(&job.Work, now))
+		if err != nil {
+			return request, err
+		}
+		slices.SortFunc(places[s], wire.MachinePlace.Compare)
+		if job.Machines, err = fanout.WithLinks(p, places[s]); err != nil {
+			return request, err
+		}
+		request.Jobs = append(request.Jobs, job)
+	}
+	return request, nil
+}

@@ -1,0 +1,166 @@
+package batch
+
+import (
+	"context"
+	"fmt"
+	"io"
+	"slices"
+	"sync"
+	"time"
+
+	"fleet.example/fleet/core/command"
+	"fleet.example/fleet/core/depot"
+	"fleet.example/fleet/core/depot/parcel"
+	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/workstation/operator"
+)
+
+// outputLife is how long a depot accepts and keeps objects after the order's expiry time.
+const outputLife = 7 * 24 * time.Hour
+
+// Reserve makes room in a depot, with at most one signature.
+func Reserve(ctx context.Context, c *command.Call, d depot.Storage, key Key, need depot.Need) (depot.Reservation, error) {
+	touch, err := key.NeedsTouch()
+	if err != nil {
+		return nil, err
+	}
+	need.Touch = touch
+	need.Sign = func(message []byte) ([]byte, error) {
+		if touch {
+			c.Notef("touch your security key to make room in the depot")
+		}
+		return key.Sign(message, wire.NamespaceRoom)
+	}
+	return d.Reserve(ctx, need)
+}
+
+// carriesFiles reports whether the job cannot run without a depot.
+func (j *Job) carriesFiles() bool { return len(j.Work.Files) > 0 || len(j.Work.Fetch) > 0 }
+
+// checkDepot returns an error if a job needs a depot, and the person has none.
+func (s *Submitter) checkDepot(jobs []Job) error {
+	if s.Depot != nil || !slices.ContainsFunc(jobs, func(j Job) bool { return j.carriesFiles() }) {
+		return nil
+	}
+	return fault.New(fault.Refused, "no_depot", "--file and --fetch need a depot; nothing was submitted").WithHint("fleet help depot")
+}
+
+// addDepot gives the orders of the entries their part of the depot. If no files travel, the orders work without it, and
+// a failure is only a note.
+func (p *Plan) addDepot(ctx context.Context, entries []*Entry) error {
+	s := p.by
+	if s.Depot == nil || len(entries) == 0 {
+		return nil
+	}
+	withFiles := slices.ContainsFunc(entries, func(e *Entry) bool { return e.job.carriesFiles() })
+	err := s.grant(ctx, entries, withFiles)
+	switch {
+	case ctx.Err() != nil:
+		return ctx.Err()
+	case err != nil && withFiles:
+		return fmt.Errorf("%w; nothing was submitted", operator.DepotFault(err))
+	case err != nil:
+		s.Call.Notef("fleet: %s; the output of this batch stays on the machines", err)
+	}
+	return nil
+}
+
+func (s *Submitter) grant(ctx context.Context, entries []*Entry, withFiles bool) error {
+	latest := slices.MaxFunc(entries, func(a, b *Entry) int { return a.order.ExpiresAt.Compare(b.order.ExpiresAt.Time) })
+	need := depot.Need{Until: latest.order.ExpiresAt.Add(outputLife), LimitBytes: depot.OutputLimit, Files: withFiles}
+	if withFiles {
+		need.LimitBytes += depot.FilesLimit
+	}
+	room, err := Reserve(ctx, s.Call, s.Depot, s.Key, need)
+	if err != nil {
+		return err
+	}
+	for _, e := range entries {
+		if err := e.expireBefore(room.Until()); err != nil {
+			return err
+		}
+	}
+	readers := s.readers()
+	files := map[*Job]*wire.OrderFiles{}
+	for _, e := range entries {
+		if len(e.job.Work.Files) > 0 && files[e.job] == nil {
+			if files[e.job], err = s.sendFiles(ctx, room, &e.job.Work); err != nil {
+				return err
+			}
+		}
+		o := e.order
+		grant, err := room.Grant(depot.SlotOf(o.Audience, o.Machine, o.ID, o.ExpiresAt.Time))
+		if err != nil {
+			return err
+		}
+		o.Depot = &wire.OrderDepot{DepotGrant: grant, Readers: readers, Files: files[e.job], Fetch: e.job.Work.Fetch}
+	}
+	return nil
+}
+
+// readers returns the keys for which machines seal their output: this computer's, and those of the team.
+func (s *Submitter) readers() []string {
+	own := s.Depot.Key.Reader()
+	readers := []string{own}
+	if v := s.Plane.Team(); v != nil {
+		readers = append(readers, slices.DeleteFunc(v.Readers(), func(r string) bool { return r == own })...)
+	}
+	if len(readers) > wire.MaxDepotReaders {
+		s.Call.Notef("fleet: only %d of the team's computers can read the output", wire.MaxDepotReaders)
+		return readers[:wire.MaxDepotReaders]
+	}
+	return readers
+}
+
+// transferTime is how long the links of an order with files last after its expiry time, at least.
+const transferTime = 24 * time.Hour
+
+// expireBefore makes an order with files expire while its links still work. It shortens only a default.
+func (e *Entry) expireBefore(linksEnd time.Time) error {
+	o := e.order
+	latest := linksEnd.Add(-transferTime)
+	if !e.job.carriesFiles() || !o.ExpiresAt.After(latest) {
+		return nil
+	}
+	if e.job.ExpiryChosen || !e.job.Work.Until.IsZero() || !o.NotBefore.Before(latest) {
+		return fault.Usagef("an order with files in this depot must expire by %s", latest.Local().Format(time.DateTime)).
+			WithHint("S3 signs for seven days at most; choose an earlier --expires and --not-before")
+	}
+	o.ExpiresAt.Time = latest
+	return nil
+}
+
+// sendFiles uploads the files of a job, and records their digest. In a retry, they must have the recorded digest.
+func (s *Submitter) sendFiles(ctx context.Context, room depot.Reservation, work *operator.Work) (*wire.OrderFiles, error) {
+	defer depot.CollectEarly()()
+	archive, packed := io.Pipe()
+	var packing sync.WaitGroup
+	defer packing.Wait()
+	defer archive.Close()
+	packing.Go(func() { packed.CloseWithError(pack(packed, work.Files)) })
+	files, err := depot.SendFiles(ctx, room, s.Depot.Route, archive)
+	if err != nil {
+		return nil, fmt.Errorf("cannot upload the files: %w", err)
+	}
+	if work.FilesSHA256 != "" && work.FilesSHA256 != files.SHA256 {
+		return nil, fault.Usagef("the files of the batch have changed").WithHint("to send other files, submit a new batch")
+	}
+	work.FilesSHA256 = files.SHA256
+	return files, nil
+}
+
+func pack(w io.Writer, paths []wire.Exact) error {
+	packer := parcel.NewPacker(w)
+	packer.Links = true
+	for _, path := range paths {
+		if err := packer.Add(string(path)); err != nil {
+			return err
+		}
+	}
+	return packer.Close()
+}
+
+// Uploads reports whether the machine may upload the output of its order. For an order that the plane had already,
+// fleet does not know.
+func (e *Entry) Uploads() bool { return e.Known || e.order != nil && e.order.Depot != nil }

@@ -1,0 +1,108 @@
+package batch
+
+import (
+	"context"
+	"time"
+
+	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/protocol/order"
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/workstation/view"
+)
+
+// Key is the person's SSH key.
+type Key interface {
+	// NeedsTouch reports whether the person must touch the key for each signature.
+	NeedsTouch() (bool, error)
+	Sign(message []byte, namespace string) ([]byte, error)
+}
+
+// signed is a text with its signature. It is either member "index" of a tree, or a text with a signature of its own.
+type signed struct {
+	text      []byte
+	tree      *order.Batch
+	index     int
+	signature []byte
+}
+
+// content returns what is encrypted together with the signature.
+func (s signed) content() []byte {
+	if s.tree == nil {
+		return s.text
+	}
+	return s.tree.Member(s.index)
+}
+
+// sign signs the orders: once for all agents that know batches, and once for each of the others.
+func (p *Plan) sign(ctx context.Context, entries []*Entry, now time.Time) error {
+	var together, alone []*Entry
+	for _, e := range entries {
+		e.order = orderFor(e, p.request.Round, now)
+		if err := e.order.Check(); err != nil {
+			return fault.Usagef("%w", err)
+		}
+		if e.older {
+			alone = append(alone, e)
+		} else {
+			together = append(together, e)
+		}
+	}
+	s := p.by
+	touch, err := s.Key.NeedsTouch()
+	if err != nil {
+		return err
+	}
+	if err := p.addDepot(ctx, together); err != nil {
+		return err
+	}
+	for _, e := range entries {
+		if e.signed.text, err = e.order.Text(); err != nil {
+			return fault.Usagef("%w", err)
+		}
+	}
+	if touches := len(alone) + min(len(together), 1); touch && touches > 1 {
+		s.Call.Notef("fleet: this takes %d touches of your security key, because an older agent or plane needs a signature for each order", touches)
+	}
+	if err := s.signTogether(together, "the order for", touch); err != nil {
+		return err
+	}
+	for _, e := range alone {
+		if err := ctx.Err(); err != nil {
+			return err
+		}
+		if touch {
+			s.Call.Notef("touch your security key to sign the order for %s", e.Label())
+		}
+		if e.signed.signature, err = s.Key.Sign(e.signed.text, wire.NamespaceOrder); err != nil {
+			return err
+		}
+	}
+	return ctx.Err()
+}
+
+// signTogether signs the texts of all entries with one signature. "what" describes the texts to a person who must touch
+// the key.
+func (s *Submitter) signTogether(entries []*Entry, what string, touch bool) error {
+	if len(entries) == 0 {
+		return nil
+	}
+	texts := make([][]byte, len(entries))
+	for i, e := range entries {
+		texts[i] = e.signed.text
+	}
+	tree, err := order.NewBatch(texts)
+	if err != nil {
+		return err
+	}
+	if touch {
+		s.Call.Notef("touch your security key to sign %s %s", what, view.Count(len(entries), "machine", "machines"))
+	}
+	signature, err := s.Key.Sign(tree.Message(), wire.NamespaceBatch)
+	if err != nil {
+		return err
+	}
+	for i, e := range entries {
+		e.signed = signed{tree: tree, index: i, signature: signature}
+	}
+	return nil
+}

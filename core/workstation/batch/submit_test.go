@@ -1,0 +1,254 @@
+package batch
+
+import (
+	"bytes"
+	"encoding/json"
+	"encoding/pem"
+	"errors"
+	"fmt"
+	"io"
+	"net/http"
+	"net/http/httptest"
+	"os"
+	"os/exec"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"fleet.example/fleet/core/client/planeclient"
+	"fleet.example/fleet/core/command"
+	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/protocol/order"
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/secret"
+	"fleet.example/fleet/core/workstation/fanout"
+	"fleet.example/fleet/core/workstation/operator"
+)
+
+// securityKey counts its touches.
+type securityKey struct {
+	namespaces []string
+	untouched  int // the signature that fails, counted from 1
+}
+
+func (k *securityKey) NeedsTouch() (bool, error) { return true, nil }
+
+func (k *securityKey) Sign(_ []byte, namespace string) ([]byte, error) {
+	k.namespaces = append(k.namespaces, namespace)
+	if len(k.namespaces) == k.untouched {
+		return nil, errors.New("not touched")
+	}
+	return []byte("-----END SSH SIGNATURE-----\n"), nil
+}
+
+// bench is a submitter with a fake plane. All machines have the same key for orders.
+type bench struct {
+	Submitter
+	key        securityKey
+	machineKey *order.Key
+	machines   []fanout.Machine
+	notes      bytes.Buffer
+
+	older    []string
+	parts    []wire.BatchSubmission
+	largest  int // the size of the largest request, in bytes
+	downFrom int // the first part that the plane does not answer, counted from 1
+}
+
+func newBench(t *testing.T, machines int) *bench {
+	b := new(bench)
+	server := httptest.NewTLSServer(b)
+	t.Cleanup(server.Close)
+	roots := string(pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: server.Certificate().Raw}))
+	env := map[string]string{"HOME": t.TempDir()}
+	dirs := operator.DirsOf(func(name string) string { return env[name] })
+	plane, loginErr := dirs.SaveLogin(t.Context(), server.URL, roots, "SHA256:x", wire.LoginAnswer{Token: "fs_x", Person: "dana"})
+	client, clientErr := planeclient.New(planeclient.Options{URL: server.URL, RootsPEM: roots, Token: secret.Of("fs_x")})
+	key, keyErr := order.NewKey()
+	if err := errors.Join(loginErr, clientErr, keyErr); err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(client.Close)
+	b.machineKey = key
+	b.Submitter = Submitter{Call: &command.Call{Stderr: command.NewText(&b.notes)}, Plane: plane, Client: client, Key: &b.key}
+	address := order.Address{Audience: strings.Repeat("a1", 32), Recipient: key.Recipient()}
+	for i := range machines {
+		m := fanout.Machine{ID: wire.NewMachineID(), Name: fmt.Sprint("box", i)}
+		b.machines = append(b.machines, m)
+		if err := plane.KeepAddress(m.ID, operator.Address{Value: address.String()}); err != nil {
+			t.Fatal(err)
+		}
+	}
+	return b
+}
+
+func (b *bench) ServeHTTP(w http.ResponseWriter, r *http.Request) {
+	w.Header().Set("Content-Type", "application/json")
+	if r.URL.Path == wire.PathOrderSupport {
+		json.NewEncoder(w).Encode(wire.OrderSupport{Older: b.older})
+		return
+	}
+	body, _ := io.ReadAll(r.Body)
+	if len(b.parts)+1 == b.downFrom {
+		w.WriteHeader(http.StatusServiceUnavailable)
+		json.NewEncoder(w).Encode(wire.Error{Error: wire.ErrorDetail{Code: wire.CodeBusy}})
+		return
+	}
+	var part wire.BatchSubmission
+	json.Unmarshal(body, &part)
+	b.parts = append(b.parts, part)
+	b.largest = max(b.largest, len(body))
+	var answer wire.BatchSubmitted
+	for _, s := range part.Orders {
+		o := wire.OrderRecord{ID: s.ID, Machine: s.Machine, Batch: part.ID, Submitter: "dana", State: wire.OrderWaiting}
+		answer.Results = append(answer.Results, wire.OrderResult{Order: &o})
+	}
+	json.NewEncoder(w).Encode(answer)
+}
+
+func (b *bench) submit(t *testing.T, script string) (*Plan, error) {
+	work := operator.Work{Argv: []wire.Exact{"up.sh"}, Script: []byte(script), InTurn: true, Life: time.Hour}
+	plan, err := b.Prepare(t.Context(), Request{Batch: "b", Jobs: []Job{{FirstOrder: "b", Work: work, Machines: b.machines}}})
+	if err != nil {
+		t.Fatal(err)
+	}
+	return plan, plan.Send(t.Context())
+}
+
+func TestBatchIsSignedOnceAndOlderAgentsGetWhatTheyUnderstand(t *testing.T) {
+	b := newBench(t, 5)
+	b.older = []string{b.machines[1].ID, b.machines[3].ID}
+	if _, err := b.submit(t, "true\n"); err != nil {
+		t.Fatal(err)
+	}
+	if !slices.Equal(b.key.namespaces, []string{wire.NamespaceBatch, wire.NamespaceOrder, wire.NamespaceOrder}) ||
+		!strings.HasPrefix(b.notes.String(), "fleet: this takes 3 touches") {
+		t.Errorf("signed %q, and said:\n%s", b.key.namespaces, &b.notes)
+	}
+	for _, s := range b.parts[0].Orders {
+		older := slices.Contains(b.older, s.Machine)
+		text, _, err := b.machineKey.Open(s.Sealed)
+		if err == nil && !older {
+			text, _, err = order.ParseMember(text)
+		}
+		if err != nil {
+			t.Fatal(err)
+		}
+		o, err := wire.ParseOrder(text)
+		if err != nil || o.Machine != s.Machine || o.NeedsBatches() == older || !s.InTurn {
+			t.Errorf("older agent: %v, in turn at the plane: %v, order: %s, %v", older, s.InTurn, text, err)
+		}
+	}
+}
+
+func TestNothingIsSubmittedUnlessEverythingIsSigned(t *testing.T) {
+	b := newBench(t, 2)
+	b.older = []string{b.machines[1].ID}
+	b.key.untouched = 2
+	if _, err := b.submit(t, "true\n"); err == nil || len(b.parts) > 0 || len(b.Plane.Submissions().Of("b")) > 0 {
+		t.Errorf("%d requests after %v", len(b.parts), err)
+	}
+}
+
+func TestLargeBatchIsSentInParts(t *testing.T) {
+	for name, x := range map[string]struct{ machines, script int }{
+		"many orders":  {wire.MaxBatchPart + 1, 1},
+		"large orders": {12, wire.MaxOrderInput},
+	} {
+		t.Run(name, func(t *testing.T) {
+			b := newBench(t, x.machines)
+			if _, err := b.submit(t, strings.Repeat("#", x.script)); err != nil {
+				t.Fatal(err)
+			}
+			if len(b.parts) != 2 || len(b.parts[0].Orders)+len(b.parts[1].Orders) != x.machines || b.parts[0].Size != x.machines || b.largest > wire.MaxBatchPartBytes {
+				t.Errorf("%d parts of at most %d bytes", len(b.parts), b.largest)
+			}
+			if records := b.Plane.Submissions().Of("b"); len(records) != 1 || len(records[0].Machines) != x.machines {
+				t.Errorf("%d local records", len(records))
+			}
+		})
+	}
+}
+
+func TestSubmissionThatIsCutOffSaysHowToCompleteIt(t *testing.T) {
+	b := newBench(t, 20)
+	b.downFrom = 2
+	plan, err := b.submit(t, strings.Repeat("#", wire.MaxOrderInput))
+	if err != nil {
+		t.Fatal(err)
+	}
+	accepted := len(b.parts[0].Orders)
+	for i, e := range plan.Entries {
+		if (e.Err == nil) != (i < accepted) || e.Err != nil && !strings.Contains(fault.Of(e.Err).Hint, "--id b") {
+			t.Errorf("machine %d: %v", i, e.Err)
+		}
+	}
+	// The plane may have the second part, but not the third.
+	if record := b.Plane.Submissions().Of("b")[0]; len(record.Machines) != 2*accepted || len(record.Missed) != 20-2*accepted {
+		t.Errorf("the record has %d machines and misses %d", len(record.Machines), len(record.Missed))
+	}
+}
+
+func TestWrappedScriptRunsWholeAndIsRemoved(t *testing.T) {
+	for name, x := range map[string]struct {
+		script, want string
+		exit         int
+	}{
+		"no interpreter":      {"cat\necho \"$1\"\nexit 9\n", "it's\n", 9},
+		"interpreter's flags": {"#! /bin/sh  -e \necho \"$#\"\nfalse\necho more\n", "1\n", 1},
+	} {
+		t.Run(name, func(t *testing.T) {
+			var argv []string
+			for _, word := range wrappedScript([]byte(x.script), []wire.Exact{"up.sh", "it's"}) {
+				argv = append(argv, string(word))
+			}
+			temp := t.TempDir()
+			cmd := exec.Command(argv[0], argv[1:]...)
+			cmd.Env = append(os.Environ(), "TMPDIR="+temp)
+			cmd.Stdin = strings.NewReader(x.script)
+			out, err := cmd.Output()
+			left, _ := os.ReadDir(temp)
+			if string(out) != x.want || cmd.ProcessState.ExitCode() != x.exit || len(left) > 0 {
+				t.Errorf("printed %q, left %v: %v", out, left, err)
+			}
+		})
+	}
+}
+
+func TestLongIDsStayValidAndDifferent(t *testing.T) {
+	long := strings.Repeat("x", 63)
+	seen := map[string]bool{}
+	for _, batch := range []string{"nightly", long + "a", long + "b"} {
+		for _, first := range []string{batch, FirstOrderID(batch, "dana"), FirstOrderID(batch, "mo")} {
+			for _, round := range []int{0, 1, 1000} {
+				id := orderID(first, round)
+				if !wire.IsOrderID(id) || seen[id] {
+					t.Errorf("%q is invalid or taken", id)
+				}
+				seen[id] = true
+			}
+		}
+	}
+}
+
+func TestRetryNeedsSameValues(t *testing.T) {
+	env := map[string]wire.Exact{"WORD": "hushed"}
+	input := []byte("hushed")
+	record := &operator.Submission{Batch: "b"}
+	Values{env, input}.describe(record)
+	for want, values := range map[string]Values{
+		"":                         {env, input},
+		"must set WORD; -i must":   {},
+		"did not set MORE":         {map[string]wire.Exact{"WORD": "hushed", "MORE": ""}, input},
+		"of the variables differ":  {map[string]wire.Exact{"WORD": "other"}, input},
+		": standard input differs": {env, []byte("hushed\x00")},
+	} {
+		if err := values.Match(record); (err == nil) != (want == "") || err != nil && !strings.Contains(err.Error(), want) {
+			t.Errorf("want %q, got %v", want, err)
+		}
+	}
+	if printed := fmt.Sprintf("%s %+v", Values{env, input}, Job{Values: Values{env, input}}); strings.Contains(printed, "hushed") {
+		t.Errorf("the values are printed: %s", printed)
+	}
+}

@@ -1,0 +1,118 @@
+package batch
+
+import (
+	"bytes"
+	"crypto/sha256"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"fleet.example/fleet/core/protocol/wire"
+)
+
+// FirstOrderID returns the ID of the first orders of a batch whose ID a person chose. It differs from person to person, so
+// that two batches with the same ID can reach the same machine.
+func FirstOrderID(batch, person string) string {
+	sum := sha256.Sum256([]byte(person))
+	return withSuffix(batch, fmt.Sprintf(".%x", sum[:3]))
+}
+
+// orderID returns the ID of the orders of one round.
+func orderID(first string, round int) string {
+	if round == 0 {
+		return first
+	}
+	return withSuffix(first, fmt.Sprintf(".r%d", round))
+}
+
+// withSuffix returns a valid order ID that ends in the suffix. If the result would be too long, a digest replaces the
+// end of id, so that different IDs stay different.
+func withSuffix(id, suffix string) string {
+	if wire.IsOrderID(id + suffix) {
+		return id + suffix
+	}
+	sum := sha256.Sum256([]byte(id))
+	return fmt.Sprintf("%.32s-%x%s", id, sum[:4], suffix)
+}
+
+// needsNewAgent returns the flags for which an older agent has no equivalent, or "".
+func (j *Job) needsNewAgent() string {
+	switch {
+	case j.carriesFiles():
+		return "--file or --fetch"
+	case j.Work.Repair:
+		return "--repair"
+	case !j.Work.NotBefore.IsZero():
+		return "--not-before"
+	case len(j.Work.Script) > 0 && len(j.Values.Input) > 0:
+		return "--script with -i"
+	}
+	return ""
+}
+
+// orderFor returns the order for one machine, in a form that its agent understands.
+func orderFor(e *Entry, round int, now time.Time) *wire.Order {
+	work := e.job.Work
+	o := &wire.Order{
+		Schema:    wire.SchemaOrderText,
+		ID:        orderID(e.job.FirstOrder, round),
+		Machine:   e.ID,
+		Audience:  e.address.Audience,
+		Recipient: e.address.Recipient,
+		Argv:      work.Argv,
+		Env:       e.job.Values.Env,
+		Input:     e.job.Values.Input,
+		Workspace: work.Workspace,
+		Dir:       work.Dir,
+		TimeoutS:  work.TimeoutS,
+		Replaces:  work.Replaces,
+		Alone:     work.Alone,
+		Script:    work.Script,
+		InTurn:    work.InTurn && !e.older, // the plane alone keeps the sequence for an older agent
+		Repair:    work.Repair,
+		SignedAt:  wire.HashedTime{Time: now},
+		NotBefore: wire.HashedTime{Time: work.NotBefore.UTC().Truncate(time.Millisecond)},
+		ExpiresAt: wire.HashedTime{Time: now.Add(work.Life)},
+	}
+	if !work.Until.IsZero() {
+		o.ExpiresAt.Time = work.Until.UTC().Truncate(time.Millisecond)
+	}
+	if e.older && len(o.Script) > 0 {
+		o.Argv = wrappedScript(work.Script, work.Argv)
+		o.Input = work.Script
+		o.Script = nil
+	}
+	return o
+}
+
+// scriptWrapper saves its standard input in a private file, and runs that file with an interpreter (%s). The traps
+// remove the file, also after a time limit.
+const scriptWrapper = `f=$(mktemp) || exit 126; trap 'rm -f "$f"' EXIT; trap 'exit 143' TERM; cat >"$f" || exit 126; %s "$f" "$@" </dev/null`
+
+// wrappedScript returns the command with which an agent that does not know wire.Order.Script runs a script from its
+// standard input. argv has the script's name and arguments. The command names the interpreter itself, because the
+// temporary directory may not allow programs.
+func wrappedScript(script []byte, argv []wire.Exact) []wire.Exact {
+	var quoted []string
+	for _, word := range interpreter(script) {
+		quoted = append(quoted, "'"+strings.ReplaceAll(word, "'", `'\''`)+"'")
+	}
+	wrapper := fmt.Sprintf(scriptWrapper, strings.Join(quoted, " "))
+	return slices.Concat([]wire.Exact{"sh", "-c", wire.Exact(wrapper)}, argv)
+}
+
+// interpreter returns the program in a script's #! line, or sh. As on Linux, the rest of the line is one argument.
+func interpreter(script []byte) []string {
+	first, _, _ := bytes.Cut(script, []byte("\n"))
+	line, named := strings.CutPrefix(string(first), "#!")
+	line = strings.Trim(line, " \t")
+	if !named || line == "" {
+		return []string{"sh"}
+	}
+	end := strings.IndexAny(line, " \t")
+	if end < 0 {
+		return []string{line}
+	}
+	return []string{line[:end], strings.TrimLeft(line[end:], " \t")}
+}

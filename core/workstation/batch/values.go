@@ -1,0 +1,97 @@
+package batch
+
+import (
+	"bytes"
+	"crypto/pbkdf2"
+	"crypto/rand"
+	"crypto/sha256"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+
+	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/workstation/operator"
+)
+
+// Values are the parts of an order that may be secrets. fleet never stores them.
+type Values struct {
+	Env   map[string]wire.Exact
+	Input []byte
+}
+
+// Format implements fmt.Formatter, so that the values cannot be printed by mistake.
+func (Values) Format(f fmt.State, _ rune) { fmt.Fprint(f, "[values]") }
+
+// describe stores the names of the variables and the digests in a record.
+func (v Values) describe(s *operator.Submission) {
+	if len(v.Env) == 0 && len(v.Input) == 0 {
+		return
+	}
+	s.Salt = []byte(rand.Text())
+	s.Variables = slices.Sorted(maps.Keys(v.Env))
+	s.VariablesDigest = digest(s.Salt, v.variables())
+	s.InputDigest = digest(s.Salt, v.Input)
+}
+
+// Match returns a usage error unless these are the values of the recorded submission.
+func (v Values) Match(s *operator.Submission) error {
+	var missing, added []string
+	for _, name := range s.Variables {
+		if _, given := v.Env[name]; !given {
+			missing = append(missing, name)
+		}
+	}
+	for _, name := range slices.Sorted(maps.Keys(v.Env)) {
+		if !slices.Contains(s.Variables, name) {
+			added = append(added, name)
+		}
+	}
+	var problems []string
+	switch {
+	case len(missing) > 0:
+		problems = append(problems, "--env or --env-file must set "+strings.Join(missing, ", "))
+	case len(added) > 0:
+		problems = append(problems, "the batch did not set "+strings.Join(added, ", "))
+	case !bytes.Equal(digest(s.Salt, v.variables()), s.VariablesDigest):
+		problems = append(problems, "the values of the variables differ")
+	}
+	switch {
+	case len(v.Input) == 0 && len(s.InputDigest) > 0:
+		problems = append(problems, "-i must pass the same standard input")
+	case len(v.Input) > 0 && len(s.InputDigest) == 0:
+		problems = append(problems, "the batch had no standard input")
+	case !bytes.Equal(digest(s.Salt, v.Input), s.InputDigest):
+		problems = append(problems, "standard input differs")
+	}
+	if len(problems) == 0 {
+		return nil
+	}
+	return fault.Usagef("cannot repeat the batch %s: %s", s.Batch, strings.Join(problems, "; ")).
+		WithHint("fleet does not store variables and standard input, so a retry needs the same ones again; to change them, submit a new batch")
+}
+
+// variables returns the variables as one text. Names and values contain no zero byte.
+func (v Values) variables() (text []byte) {
+	for _, name := range slices.Sorted(maps.Keys(v.Env)) {
+		text = fmt.Appendf(text, "%s=%s\x00", name, v.Env[name])
+	}
+	return text
+}
+
+// digestRounds makes it slow to guess a short password from its digest, and costs a submission some milliseconds.
+const digestRounds = 100_000
+
+// digest returns a salted digest, or nil for an empty value.
+func digest(salt, value []byte) []byte {
+	if len(value) == 0 {
+		return nil
+	}
+	sum := sha256.Sum256(value) // HMAC pads a short key with zero bytes, so two different values could be the same key
+	key, err := pbkdf2.Key(sha256.New, string(sum[:]), salt, digestRounds, sha256.Size)
+	if err != nil {
+		panic(err) // cannot happen: the lengths are valid
+	}
+	return key
+}

@@ -1,0 +1,120 @@
+package batch
+
+import (
+	"fmt"
+	"time"
+
+	"fleet.example/fleet/core/command"
+	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/workstation/operator"
+)
+
+// usualExpiry is how long an order waits for its machine without --expires.
+const usualExpiry = 7 * 24 * time.Hour
+
+// Window holds the flags that say when an order may start.
+type Window struct {
+	notBefore, expires       string
+	NotBeforeSet, ExpiresSet bool
+}
+
+func (o *Window) Flags() command.Flags {
+	return command.Flags{
+		command.String(&o.notBefore, "not-before", "", "do not start before `TIME`, such as 2h or 2027-01-31T22:00").SetAnywhere(&o.NotBeforeSet),
+		o.ExpiresFlag(),
+	}
+}
+
+func (o *Window) ExpiresFlag() command.Flag {
+	return command.String(&o.expires, "expires", "", "drop the order if the machine has not fetched it by `TIME` (default: 7d, at most 30d)").SetAnywhere(&o.ExpiresSet)
+}
+
+// Apply stores the window in w. For a retry, w has the window of the earlier round, and the flags override it.
+func (o *Window) Apply(w *operator.Work, now time.Time) error {
+	var err error
+	if o.NotBeforeSet {
+		if w.NotBefore, _, err = parseTime(o.notBefore, now); err != nil {
+			return fault.Usagef("--not-before: %s", err)
+		}
+		if err := o.checkPassed(w.NotBefore, now); err != nil {
+			return err
+		}
+	}
+	if !w.NotBefore.After(now) {
+		w.NotBefore = time.Time{}
+	}
+	if err := o.applyExpiry(w, now); err != nil {
+		return err
+	}
+	end := w.Until
+	if end.IsZero() {
+		end = now.Add(w.Life)
+	}
+	if !w.NotBefore.Before(end) {
+		return fault.Usagef("the order would expire at %s, before it may start at %s", end.Format(time.DateTime), w.NotBefore.Format(time.DateTime)).
+			WithHint("--expires counts from now, like --not-before, and is at most %dd", maxOrderDays)
+	}
+	return nil
+}
+
+// justPassed is how long ago --not-before may be without a window. It allows for a script that passes the present time.
+const justPassed = 5 * time.Minute
+
+// checkPassed refuses a start that has passed, because a wrong date would run at once what was meant for the night. If
+// --expires names a time too, the two describe a window that is open.
+func (o *Window) checkPassed(start, now time.Time) error {
+	_, relative, err := parseTime(o.expires, now)
+	if now.Sub(start) <= justPassed || err == nil && !relative {
+		return nil
+	}
+	return fault.Usagef("--not-before: %s has passed; it is %s", start.In(now.Location()).Format(time.DateTime), now.Format(time.DateTime)).
+		WithHint("to start now, omit --not-before")
+}
+
+const maxOrderDays = int(wire.MaxOrderLife / (24 * time.Hour))
+
+func (o *Window) applyExpiry(w *operator.Work, now time.Time) error {
+	if !o.ExpiresSet {
+		if !w.Until.IsZero() && !w.Until.After(now) {
+			return fault.Usagef("the window of the batch closed at %s", w.Until.Local().Format(time.DateTime)).
+				WithHint("choose a new one with --expires and, if you like, --not-before")
+		}
+		if w.Life == 0 || o.NotBeforeSet {
+			w.Life = min(max(w.NotBefore.Sub(now), 0)+usualExpiry, wire.MaxOrderLife)
+		}
+		return nil
+	}
+	end, relative, err := parseTime(o.expires, now)
+	if err != nil {
+		return fault.Usagef("--expires: %s", err)
+	}
+	w.Life = end.Sub(now)
+	if w.Life <= 0 || w.Life > wire.MaxOrderLife {
+		return fault.Usagef("--expires must be more than 0 and at most %dd from now", maxOrderDays)
+	}
+	w.Until = end
+	if relative && !o.NotBeforeSet {
+		w.Until = time.Time{} // no window, so a retry gets the same time again
+	}
+	return nil
+}
+
+// timeLayouts are the forms of a time. Those without a zone are in the zone of this computer.
+var timeLayouts = []string{
+	time.RFC3339, "2006-01-02T15:04Z07:00",
+	"2006-01-02 15:04:05", "2006-01-02T15:04:05", "2006-01-02 15:04", "2006-01-02T15:04", time.DateOnly,
+}
+
+// parseTime reads a duration from now, a time in the format of RFC 3339, or a local date with an optional time.
+func parseTime(text string, now time.Time) (t time.Time, relative bool, err error) {
+	if d, err := command.ParseSpan(text); err == nil {
+		return now.Add(d), true, nil
+	}
+	for _, layout := range timeLayouts {
+		if t, err := time.ParseInLocation(layout, text, now.Location()); err == nil {
+			return t, false, nil
+		}
+	}
+	return t, false, fmt.Errorf("%q is neither a duration such as 90s, 12h or 30d, nor a time such as '2027-01-31 22:00' or 2027-01-31T22:00:00Z", text)
+}

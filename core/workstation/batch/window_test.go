@@ -1,0 +1,86 @@
+package batch
+
+import (
+	"strings"
+	"testing"
+	"time"
+
+	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/workstation/operator"
+)
+
+var noon = time.Date(2027, 1, 31, 12, 0, 0, 0, time.FixedZone("", 2*60*60))
+
+func window(notBefore, expires string) *Window {
+	return &Window{notBefore: notBefore, NotBeforeSet: notBefore != "", expires: expires, ExpiresSet: expires != ""}
+}
+
+func TestNotBeforeHasThreeForms(t *testing.T) {
+	for _, text := range []string{"10h", "2027-01-31 22:00", "2027-01-31T22:00:00", "2027-01-31T20:00:00Z", "2027-01-31T21:00+01:00"} {
+		var w operator.Work
+		err := window(text, "").Apply(&w, noon)
+		if err != nil || w.NotBefore.Sub(noon) != 10*time.Hour || w.Life != 10*time.Hour+usualExpiry {
+			t.Errorf("%q: %+v, %v", text, w, err)
+		}
+	}
+}
+
+func TestImpossibleWindowIsRefused(t *testing.T) {
+	for want, o := range map[string]*Window{
+		"before it may start": window("2h", "1h"),
+		"is at most":          window("31d", ""),
+		"more than 0":         window("", "2027-01-30"),
+		"has passed":          window("2027-01-31T02:00", "12h"),
+		"omit --not-before":   window("2026-02-01", ""),
+		"neither a duration":  window("tonight", ""),
+	} {
+		f := fault.Of(o.Apply(new(operator.Work), noon))
+		if f == nil || f.Exit != fault.Usage || !strings.Contains(f.Msg+f.Hint, want) {
+			t.Errorf("%+v: %v", o, f)
+		}
+	}
+}
+
+func TestOpenWindowStartsAtOnce(t *testing.T) {
+	for _, o := range []*Window{window("2027-01-31T02:00", "2027-01-31T14:00"), window("2027-01-31T11:59", ""), window("0", "")} {
+		var w operator.Work
+		err := o.Apply(&w, noon)
+		if err != nil || !w.NotBefore.IsZero() {
+			t.Errorf("%+v: %+v, %v", o, w, err)
+		}
+	}
+}
+
+func TestRetryStaysInWindow(t *testing.T) {
+	var first operator.Work
+	if err := window("1h", "3h").Apply(&first, noon); err != nil {
+		t.Fatal(err)
+	}
+	inside := first
+	if err := window("", "").Apply(&inside, noon.Add(2*time.Hour)); err != nil || !inside.Until.Equal(noon.Add(3*time.Hour)) {
+		t.Errorf("inside the window: %+v, %v", inside, err)
+	}
+	late := first
+	if err := window("", "").Apply(&late, noon.Add(4*time.Hour)); err == nil {
+		t.Errorf("a retry after the window is accepted: %+v", late)
+	}
+	if err := window("", "1d").Apply(&late, noon.Add(4*time.Hour)); err != nil || !late.Until.IsZero() || late.Life != 24*time.Hour {
+		t.Errorf("with a new --expires: %+v, %v", late, err)
+	}
+}
+
+func FuzzWindow(f *testing.F) {
+	f.Add("8h", "10h")
+	f.Add("2027-02-01", "65535d")
+	f.Add("0001-01-01T00:00:00Z", "2027-02-01 03:00")
+	f.Fuzz(func(t *testing.T, notBefore, expires string) {
+		var w operator.Work
+		if window(notBefore, expires).Apply(&w, noon) != nil {
+			return
+		}
+		if w.Life <= 0 || w.Life > wire.MaxOrderLife || !w.NotBefore.Before(noon.Add(w.Life)) {
+			t.Errorf("%+v", w)
+		}
+	})
+}

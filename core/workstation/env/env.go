@@ -1,0 +1,224 @@
+package env
+
+import (
+	"context"
+	"fmt"
+	"os"
+	"path/filepath"
+	"strings"
+	"sync"
+
+	"github.com/hashicorp/go-hclog"
+
+	"fleet.example/fleet/core/client/agentclient"
+	"fleet.example/fleet/core/client/planeclient"
+	"fleet.example/fleet/core/command"
+	"fleet.example/fleet/core/install"
+	"fleet.example/fleet/core/install/artifact"
+	"fleet.example/fleet/core/install/register"
+	"fleet.example/fleet/core/plugin"
+	"fleet.example/fleet/core/protocol/teamdir"
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/secret"
+	"fleet.example/fleet/core/ssh"
+	"fleet.example/fleet/core/ssh/hostkey"
+	"fleet.example/fleet/core/ssh/sshconfig"
+	"fleet.example/fleet/core/system/place"
+	"fleet.example/fleet/core/system/place/workstation"
+	"fleet.example/fleet/core/workstation/keyring"
+	"fleet.example/fleet/core/workstation/operator"
+)
+
+// Env holds the dependencies that fleet-host's commands share.
+type Env struct {
+	build     Build
+	Call      *command.Call
+	Dirs      operator.Dirs
+	stateDir  string
+	Catalog   *plugin.Catalog
+	plugins   *plugin.Pool // the running transports and service managers
+	Refusals  ssh.Refusals
+	artifacts sync.Map // see env.artifact
+	Resolver  sshconfig.Resolver
+	Pins      *hostkey.Store
+}
+
+// With returns the Run function for a command that needs the person's directories. If the first argument turns out
+// to be an unknown host name, the error suggests machines with similar names.
+func With(b Build, run func(context.Context, *Env, *command.Call) error) func(context.Context, *command.Call) error {
+	return func(ctx context.Context, c *command.Call) error {
+		e, err := New(b, c)
+		if err != nil {
+			return err
+		}
+		defer e.Close()
+		err = run(ctx, e, c)
+		return operator.ExplainHost(c, strings.TrimSpace(c.Arg(0)), err)
+	}
+}
+
+func New(b Build, c *command.Call) (*Env, error) {
+	e := &Env{build: b, Call: c, Dirs: operator.DirsOf(c.Getenv), Resolver: operator.SSHResolver(c.Getenv)}
+	var err error
+	if e.stateDir, err = e.Dirs.State(); err != nil {
+		return nil, err
+	}
+	e.Pins = hostkey.OpenStore(e.stateDir)
+	run, err := e.Dirs.Runtime()
+	if err != nil {
+		return nil, err
+	}
+	self, err := os.Executable()
+	if err != nil {
+		return nil, fmt.Errorf("cannot find the fleet executable: %w", err)
+	}
+	log := hclog.NewNullLogger()
+	if operator.GlobalsOf(c).Verbose {
+		log = hclog.New(&hclog.LoggerOptions{Name: "plugin", Output: c.Stderr.Lines(), Level: hclog.Info, DisableTime: true})
+	}
+	e.Catalog = plugin.ForPerson(plugin.Environment{Getenv: c.Getenv, Executable: self, StateDir: e.stateDir, RunBase: run})
+	e.Catalog.Version, e.Catalog.Log = b.Version, log
+	e.plugins = &plugin.Pool{Catalog: e.Catalog}
+	return e, nil
+}
+
+// Close stops the plugins.
+func (e *Env) Close() {
+	if err := e.plugins.Close(); err != nil {
+		e.Notef("cannot stop a plugin: %v", err)
+	}
+}
+
+// serviceManager returns a service manager plugin. One process serves all machines of a command.
+func (e *Env) serviceManager(ctx context.Context, name string) (register.Manager, error) {
+	s, err := e.plugins.Service(ctx, name)
+	if err != nil {
+		return nil, err // returning s would produce a non-nil interface that holds a nil pointer
+	}
+	return s, nil
+}
+
+// Notef prints a message only if -v is set.
+func (e *Env) Notef(format string, args ...any) { operator.Verbosef(e.Call, format, args...) }
+
+// Signers returns the keys that are trusted to sign artifacts: the built-in key, and those that the person
+// added.
+func (e *Env) Signers() (artifact.Signers, error) {
+	s, err := artifact.LoadSigners(e.SignersFile())
+	if err != nil {
+		return nil, err
+	}
+	if e.build.ArtifactSigner != "" {
+		own, err := artifact.ParseSigners([]byte(e.build.ArtifactSigner))
+		if err != nil {
+			return nil, fmt.Errorf("cannot read the built-in signer: %w", err)
+		}
+		for _, k := range own {
+			s = s.Add(k)
+		}
+	}
+	return s, nil
+}
+
+func (e *Env) SignersFile() string { return filepath.Join(e.stateDir, "artifact-signers") }
+
+// artifact returns the artifact for a platform. A command verifies it once, for all of its machines. Each machine
+// compares what it receives with the signed manifest.
+func (e *Env) artifact(goos, goarch string, signers artifact.Signers) (*artifact.Artifact, error) {
+	find := sync.OnceValues(func() (*artifact.Artifact, error) { return artifact.Find(e.ArtifactDirs(), goos, goarch, signers) })
+	first, _ := e.artifacts.LoadOrStore(goos+"/"+goarch, find)
+	return first.(func() (*artifact.Artifact, error))()
+}
+
+// ArtifactDirs returns the directories to search for artifacts, in order.
+func (e *Env) ArtifactDirs() []string {
+	var dirs []string
+	if d := e.Call.Getenv("FLEET_ARTIFACT_DIR"); d != "" {
+		dirs = append(dirs, d)
+	}
+	if d, err := e.Dirs.Data(); err == nil {
+		dirs = append(dirs, filepath.Join(d, "artifacts"))
+	}
+	if self, err := os.Executable(); err == nil {
+		for _, place := range workstation.ProgramDirs(self) {
+			dirs = append(dirs, filepath.Join(place, "artifacts"))
+		}
+	}
+	return dirs
+}
+
+// ownCommand identifies the command of this process in env.refusals. The mux serves other commands.
+const ownCommand = "own"
+
+// Connector returns a Connector for machines whose host keys are pinned. To let a person confirm
+// new host keys, the caller sets Connector.Ask.
+func (e *Env) Connector() ssh.Connector {
+	return ssh.Connector{Resolver: e.Resolver, Pins: e.Pins, Transport: e.transport, Refusals: e.Refusals.Of(ownCommand),
+		Output: e.Call.Stderr.Lines(), Notef: e.Notef}
+}
+
+// Installer returns the environment for an install. For commands that change nothing, p and client
+// can be nil.
+func (e *Env) Installer(p *operator.Plane, client *planeclient.Client) (*install.Env, error) {
+	signers, err := e.Signers()
+	if err != nil {
+		return nil, err
+	}
+	plugins, _, err := e.Catalog.Discover()
+	if err != nil {
+		return nil, err
+	}
+	in := &install.Env{Connector: e.Connector(),
+		Managers: func(goos, goarch string) plugin.Managers { return plugin.ServiceManagers(plugins, goos, goarch) },
+		Launch:   e.serviceManager,
+		Artifact: func(goos, goarch string) (*artifact.Artifact, error) {
+			return e.artifact(goos, goarch, signers)
+		},
+		Signers: signers, Open: e.openAgent,
+		Report: func(wire.Step) {}, Notice: func(string, ...any) {}, Sent: func(int64, int64) {}}
+	if p != nil {
+		in.Links, in.PlaneURL, in.RootsPEM = p, p.URL(), p.RootsPEM()
+		if client != nil {
+			in.Plane, in.Whoami = keyring.Admitter{Client: client, Call: e.Call, Plane: p}, client.Whoami
+		}
+		in.PersonKey = p.PublicKey()
+		if p.Team() != nil {
+			in.Team = new(teamdir.ForMachines(p.Team()))
+		}
+	}
+	return in, nil
+}
+
+// openAgent connects to the agent on a machine.
+func (e *Env) openAgent(ctx context.Context, c *ssh.Conn, d place.Dirs) (install.Agent, error) {
+	a := ssh.NewAgentSocket(c, d, "", e.Notef)
+	t, err := a.Mint(ctx, "")
+	if err != nil {
+		return nil, err
+	}
+	return install.AgentOf(agentclient.New(dialerOf{a, t})), nil
+}
+
+// dialerOf connects to an agent, and gets a new token if the old one is refused.
+type dialerOf struct {
+	*ssh.AgentSocket
+	token secret.Text
+}
+
+func (d dialerOf) Token(ctx context.Context, renew bool) (secret.Text, error) {
+	if renew {
+		return d.Mint(ctx, "")
+	}
+	return d.token, nil
+}
+
+// Plane returns the selected plane and an authenticated client for it.
+func (e *Env) Plane() (*operator.Plane, *planeclient.Client, error) { return operator.Connect(e.Call) }
+
+// Build holds the values that the linker sets in this program.
+type Build struct {
+	Version string
+	// ArtifactSigner is a public key in authorized_keys format, or "". fleet trusts artifacts that are
+	// signed with this key, or with a key that the person added.
+	ArtifactSigner string
+}

@@ -1,0 +1,52 @@
+package keyring
+
+import (
+	"bytes"
+	"fmt"
+	"strings"
+
+	"github.com/hiddeco/sshsig"
+	"golang.org/x/crypto/ssh"
+
+	"fleet.example/fleet/core/command"
+	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/workstation/operator"
+)
+
+// SignChange signs a request that changes rights at the plane, and returns the value for wire.HeaderSignature. The
+// nonce comes from the plane. With "touch", a security key signs.
+func SignChange(c *command.Call, p *operator.Plane, nonce string, change wire.Change, touch bool) (string, error) {
+	if strings.ContainsFunc(change.Method+change.Path+nonce, unprintable) {
+		return "", fault.Usagef("cannot sign: the request or the plane's nonce has an unprintable character")
+	}
+	key, done, err := changeKey(c, p, touch)
+	if err != nil {
+		return "", err
+	}
+	defer done()
+	sig, err := sshsig.Sign(bytes.NewReader(wire.ChangeMessage(nonce, p.URL(), change)), key, sshsig.HashSHA512, wire.NamespaceChange)
+	if err != nil {
+		return "", fmt.Errorf("the key %s did not sign: %w", ssh.FingerprintSHA256(key.PublicKey()), err)
+	}
+	return wire.ChangeSignature{Nonce: nonce, Signature: sig.Marshal()}.String(), nil
+}
+
+func unprintable(r rune) bool { return r <= ' ' || r > '~' }
+
+// changeKey returns the key for signing permission changes: a security key if "touch" is set, and otherwise
+// the login key.
+func changeKey(c *command.Call, p *operator.Plane, touch bool) (ssh.Signer, func(), error) {
+	if touch {
+		return securityKey(c, p)
+	}
+	key, done, err := Login(c, "--key", "", p)
+	if err == nil && ssh.FingerprintSHA256(key.PublicKey()) == p.Key() {
+		return key, done, nil
+	}
+	if err == nil {
+		done()
+	}
+	return nil, nil, fault.New(fault.NeedPerson, wire.CodeSignatureRequired, "cannot sign this change: your login key %s is neither in the ssh-agent nor in ~/.ssh", p.Key()).
+		WithHint("log in with fleet login %s --key FILE, and run the command again within ten minutes", command.Quote(p.URL()))
+}

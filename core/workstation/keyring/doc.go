@@ -1,0 +1,5 @@
+// Package keyring finds the person's SSH keys where ssh finds them, and signs with them: logins, changes of rights,
+// statements about the plane, and orders. It also reads files with other people's public keys.
+//
+// The package must not connect to a machine.
+package keyring

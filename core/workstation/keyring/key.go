@@ -1,0 +1,82 @@
+package keyring
+
+import (
+	"strings"
+	"time"
+
+	"golang.org/x/crypto/ssh"
+
+	"fleet.example/fleet/core/command"
+	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/install/artifact"
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/workstation/operator"
+)
+
+// Key implements submit.Key. It is not safe for concurrent use.
+type Key struct {
+	Call  *command.Call
+	Plane *operator.Plane
+	File  string // --sign-key, or "" for the login key
+
+	Signer ssh.Signer
+	done   func() // closes the connection to the ssh-agent
+	since  time.Time
+}
+
+// keyFor is how long orderKey uses a connection to the ssh-agent before reconnecting. Each connection has a
+// deadline, which could otherwise expire while fleet signs orders for many machines.
+const keyFor = 30 * time.Second
+
+func (k *Key) NeedsTouch() (bool, error) {
+	if k.Signer == nil || time.Since(k.since) > keyFor {
+		k.Close()
+		if err := k.open(); err != nil {
+			return false, err
+		}
+	}
+	return strings.HasPrefix(k.Signer.PublicKey().Type(), "sk-"), nil
+}
+
+func (k *Key) Sign(message []byte, namespace string) ([]byte, error) {
+	touch, err := k.NeedsTouch()
+	if err != nil {
+		return nil, err
+	}
+	if touch {
+		defer k.Close() // reconnect for the next signature, because waiting for the touch can use up the connection's deadline
+	}
+	return artifact.Sign(message, k.Signer, namespace)
+}
+
+func (k *Key) open() error {
+	signer, done, err := Login(k.Call, "--sign-key", k.File, k.Plane)
+	if err != nil {
+		return err
+	}
+	// Do not fall back to a different key. If the machine does not accept that key, the person would find out
+	// only when the machine fetches the order.
+	if fp := k.Plane.Key(); k.File == "" && fp != "" && fp != ssh.FingerprintSHA256(signer.PublicKey()) {
+		done()
+		return fault.New(fault.NeedPerson, wire.CodeSignatureRequired, "cannot sign the order: your login key %s is neither in the ssh-agent nor in ~/.ssh", fp).
+			WithHint("name the key with --sign-key FILE")
+	}
+	k.Signer = signer
+	k.done = done
+	k.since = time.Now()
+	return nil
+}
+
+func (k *Key) Close() {
+	if k.done != nil {
+		k.done()
+	}
+	k.Signer, k.done = nil, nil
+}
+
+// Usage is the help text of a flag that names a key to sign with.
+const Usage = "private key `FILE`, or the public half of a key that the ssh-agent holds"
+
+func Flag(into *string) command.Flag {
+	return command.String(into, "sign-key", "", Usage+" (default: your login key)")
+}

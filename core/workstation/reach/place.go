@@ -1,0 +1,35 @@
+package reach
+
+import (
+	"fleet.example/fleet/core/command"
+	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/protocol/wire"
+)
+
+// Place holds the flags that say where a process runs on a machine.
+type Place struct {
+	Workspace, Dir string
+
+	dirSet bool
+}
+
+// Flags returns -w and --dir.
+func (p *Place) Flags() command.Flags {
+	return command.Flags{
+		command.String(&p.Workspace, "w", "", "run in `WORKSPACE`").Alias("workspace"),
+		command.String(&p.Dir, "dir", "", "run in `DIR`, relative to the home directory or, with -w, to the workspace").SetAnywhere(&p.dirSet),
+	}
+}
+
+// Check rejects an invalid workspace name and an empty --dir.
+func (p *Place) Check() error {
+	if p.Workspace != "" {
+		if err := wire.CheckWorkspaceName(p.Workspace); err != nil {
+			return fault.Usagef("-w: %s", err)
+		}
+	}
+	if p.dirSet && p.Dir == "" {
+		return fault.Usagef("--dir is empty")
+	}
+	return nil
+}

@@ -1,0 +1,257 @@
+package reach
+
+import (
+	"context"
+	"errors"
+	"net"
+	"sync"
+
+	"fleet.example/fleet/core/command"
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/secret"
+	"fleet.example/fleet/core/ssh/sshconfig"
+	"fleet.example/fleet/core/workstation/fanout"
+	"fleet.example/fleet/core/workstation/mux"
+	"fleet.example/fleet/core/workstation/operator"
+)
+
+// OverLinks returns a Reach that connects to machines using the links stored on this computer.
+func OverLinks() Reach {
+	s := &server{resolver: operator.SSHResolver}
+	return Reach{Find: fanout.Linked, Open: s.link}
+}
+
+// server is a reference-counted handle to the mux, shared by all of a command's targets.
+type server struct {
+	resolver func(getenv func(string) string) sshconfig.Resolver
+	behalf   Behalf // set only when the mux itself runs the command for a client
+
+	mu    sync.Mutex
+	host  *mux.Server
+	users int
+}
+
+// Connector is the part of the mux that opens streams to agents.
+type Connector interface {
+	Do(ctx context.Context, h mux.Hello, route mux.Route) (net.Conn, *mux.Answer, error)
+}
+
+// take acquires a reference to the mux, and connects to it on first use.
+func (s *server) take(ctx context.Context, c *command.Call) (Connector, error) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.behalf != nil {
+		return s.behalf, nil
+	}
+	if s.host == nil {
+		o, err := mux.OptionsOf(c)
+		if err != nil {
+			return nil, err
+		}
+		if s.host, err = mux.Open(ctx, o); err != nil {
+			s.host = nil
+			return nil, err
+		}
+		// The command itself holds a reference. Otherwise a private fleet-host would end between two machines, together
+		// with its logins at jump hosts and its knowledge of refused ones.
+		s.users++
+		c.AtEnd(func() { s.leave() })
+	}
+	s.users++
+	return s.host, nil
+}
+
+// leave releases a reference acquired by take. Releasing the last one closes the connection to the mux.
+func (s *server) leave() error {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.behalf != nil {
+		return nil
+	}
+	s.users--
+	if s.users > 0 {
+		return nil
+	}
+	host := s.host
+	s.host = nil
+	return host.Close()
+}
+
+// link returns a Target that reaches m through the SSH destination stored for it.
+func (s *server) link(ctx context.Context, c *command.Call, m fanout.Machine) (Target, error) {
+	if m.Link == nil {
+		return nil, fanout.NoDestination(c, m)
+	}
+	p, err := operator.CurrentPlane(c)
+	if err != nil {
+		return nil, err
+	}
+	l := m.Link
+	flags, err := sshconfig.FlagsOf(l.SSHArgs)
+	if err != nil {
+		return nil, err
+	}
+	if s.behalf != nil {
+		if d, err := sshconfig.ParseDestination(l.Host); err != nil || !s.behalf.Connected(d.Host) {
+			return nil, errors.New("there is no connection to " + l.Host)
+		}
+	}
+	route, err := s.resolver(c.Getenv).Chain(ctx, l.Host, flags)
+	if err != nil {
+		return nil, err
+	}
+	explainRoute(c, route)
+	key, err := mux.KeyOf(route)
+	if err != nil {
+		return nil, err
+	}
+	host, err := s.take(ctx, c)
+	if err != nil {
+		return nil, err
+	}
+	hello := mux.Hello{
+		Key:       key,
+		Host:      l.Host,
+		Plane:     p.URL(),
+		Machine:   l.Machine,
+		DataDir:   l.DataDir,
+		Runtime:   l.Runtime,
+		Updates:   operator.GlobalsOf(c).Updates,
+		Artifacts: c.Getenv("FLEET_ARTIFACT_DIR"),
+	}
+	return &linked{server: s, host: host, m: m, stderr: c.Stderr, route: route, resolver: s.resolver(c.Getenv), hello: hello}, nil
+}
+
+// explainRoute explains the SSH configuration if -v is set: where it comes from, and which settings fleet
+// ignores.
+func explainRoute(c *command.Call, route *sshconfig.Chain) {
+	if !operator.GlobalsOf(c).Verbose {
+		return
+	}
+	for _, hop := range route.Hops() {
+		for _, line := range hop.Explain() {
+			c.Notef("%s", line)
+		}
+	}
+}
+
+// linked is a Target that connects to a machine over its SSH link.
+type linked struct {
+	server   *server
+	host     Connector
+	m        fanout.Machine
+	hello    mux.Hello
+	route    *sshconfig.Chain
+	resolver sshconfig.Resolver
+	stderr   *command.Text
+
+	mu    sync.Mutex
+	ahead net.Conn // an unused stream that Token opened, kept for the next Dial
+	// dialed is true after the first Dial. Later calls ask the mux for a new stream, because a stream that it
+	// opened in advance may be dead.
+	dialed bool
+	warned bool
+}
+
+func (t *linked) ID() string   { return t.m.ID }
+func (t *linked) Name() string { return t.m.Name }
+
+func (t *linked) do(ctx context.Context, h mux.Hello) (net.Conn, *mux.Answer, error) {
+	return t.host.Do(ctx, h, func() *sshconfig.Chain { return t.route })
+}
+
+func (t *linked) Dial(ctx context.Context) (net.Conn, error) {
+	t.mu.Lock()
+	conn := t.ahead
+	fresh := t.dialed
+	t.ahead = nil
+	t.dialed = true
+	t.mu.Unlock()
+	if conn != nil {
+		return conn, nil
+	}
+	conn, _, err := t.stream(ctx, fresh)
+	return conn, err
+}
+
+func (t *linked) stream(ctx context.Context, fresh bool) (net.Conn, secret.Text, error) {
+	h := t.hello
+	h.Op = mux.OpStream
+	h.Fresh = fresh
+	conn, a, err := t.do(ctx, h)
+	if err != nil {
+		return nil, secret.Text{}, err
+	}
+	t.warn(a.Warning)
+	return conn, secret.Of(a.Token), nil
+}
+
+// Token gets an API token by opening a stream to the agent. The next Dial reuses that stream.
+func (t *linked) Token(ctx context.Context, renew bool) (secret.Text, error) {
+	if !renew {
+		conn, tok, err := t.stream(ctx, false)
+		if err != nil {
+			return secret.Text{}, err
+		}
+		t.mu.Lock()
+		defer t.mu.Unlock()
+		if t.ahead != nil {
+			t.ahead.Close()
+		}
+		t.ahead = conn
+		return tok, nil
+	}
+	h := t.hello
+	h.Op = mux.OpToken
+	h.Renew = true
+	conn, a, err := t.do(ctx, h)
+	if err != nil {
+		return secret.Text{}, err
+	}
+	t.warn(a.Warning)
+	if conn != nil {
+		conn.Close() // the caller needs only the token
+	}
+	return secret.Of(a.Token), nil
+}
+
+func (t *linked) warn(text string) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if text != "" && !t.warned {
+		t.warned = true
+		t.stderr.Printf("fleet: %s\n", text)
+	}
+}
+
+func (t *linked) Control(ctx context.Context, verb string) (*wire.AgentStatus, error) {
+	h := t.hello
+	h.Op = mux.OpControl
+	h.Verb = verb
+	conn, a, err := t.do(ctx, h)
+	if err != nil {
+		return nil, err
+	}
+	return a.Status, conn.Close()
+}
+
+func (t *linked) Close() error {
+	t.mu.Lock()
+	if t.ahead != nil {
+		t.ahead.Close()
+		t.ahead = nil
+	}
+	t.mu.Unlock()
+	return t.server.leave()
+}
+
+// ForClient returns the Reach for a command that the mux runs for a client process. It uses only the connections
+// that the mux has open. p is the client's SSH environment.
+func ForClient(b Behalf, p sshconfig.Person) Reach {
+	s := &server{behalf: b, resolver: func(getenv func(string) string) sshconfig.Resolver {
+		r := operator.SSHResolver(getenv)
+		r.Person = &p
+		return r
+	}}
+	return Reach{Find: fanout.Linked, Open: s.link, Behalf: b}
+}

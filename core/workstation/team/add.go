@@ -1,0 +1,105 @@
+package team
+
+import (
+	"cmp"
+	"context"
+	"slices"
+
+	"fleet.example/fleet/core/command"
+	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/protocol/teamdir"
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/workstation/ask"
+	"fleet.example/fleet/core/workstation/operator"
+)
+
+// Addition gives a member further keys or another role. A member who is new joins the team.
+type Addition struct {
+	Name     string
+	Admin    bool
+	AdminSet bool // Admin counts
+}
+
+// NextList returns the list after the addition of these keys.
+func (a Addition) NextList(v *teamdir.View, keys []wire.Signer) (teamdir.List, error) {
+	list := v.List.Clone()
+	if list.Member(a.Name) == nil {
+		if len(keys) == 0 {
+			return list, noMember(a.Name)
+		}
+		list.Members = append(list.Members, teamdir.Member{Name: a.Name})
+	}
+	member := list.Member(a.Name)
+	if a.AdminSet {
+		member.Admin = a.Admin
+	}
+	for _, key := range keys {
+		if holder, _ := v.Holder(key.Fingerprint); holder != nil && holder.Name != a.Name {
+			return list, fault.New(fault.Refused, wire.CodeConflict, "the key %s belongs to %s", key.Fingerprint, holder.Name)
+		}
+		if list.IsFormer(key.Fingerprint) && !slices.Contains(list.Returned, key.Fingerprint) {
+			list.Returned = append(list.Returned, key.Fingerprint)
+		}
+		list.Former = slices.DeleteFunc(list.Former, func(f teamdir.Former) bool { return f.Fingerprint == key.Fingerprint })
+		line := teamdir.KeyLine(key, a.Name)
+		if i := slices.IndexFunc(member.Keys, isLineOf(key.Fingerprint)); i >= 0 {
+			member.Keys[i] = line
+		} else {
+			member.Keys = append(member.Keys, line)
+		}
+	}
+	return list, nil
+}
+
+// isLineOf returns a function that reports whether a line has the key with this fingerprint.
+func isLineOf(fingerprint string) func(line string) bool {
+	return func(line string) bool {
+		key, _ := teamdir.ParseKey(line)
+		return key.Fingerprint == fingerprint
+	}
+}
+
+func noMember(name string) error {
+	return fault.New(fault.NotFound, wire.CodeNotFound, "the team has no member %q", name).WithHint("fleet team status lists the members")
+}
+
+// AddKeyAtPlane adds a key to the person's account, unless it is there already.
+func AddKeyAtPlane(ctx context.Context, c *command.Call, key wire.Signer) error {
+	p, client, err := ask.ConnectPlane(c)
+	if err != nil {
+		return err
+	}
+	defer client.Close()
+	me, err := client.Person(ctx, p.Person())
+	if err != nil || slices.ContainsFunc(me.Keys, func(k wire.PersonKey) bool { return k.Fingerprint == key.Fingerprint }) {
+		return err
+	}
+	_, err = client.AddKey(ctx, p.Person(), key.Key)
+	return err
+}
+
+// AddOwnKey adds a further key of the member who signs to the directory.
+func AddOwnKey(ctx context.Context, c *command.Call, p *operator.Plane, signKey string, key wire.Signer) error {
+	editor, err := Edit(ctx, c, p, signKey)
+	if err != nil {
+		return err
+	}
+	defer editor.Close()
+	v := &editor.Accepted.View
+	name := editor.me.Name
+	line := teamdir.KeyLine(key, name)
+	switch holder, _ := v.Holder(key.Fingerprint); {
+	case holder != nil && holder.Name == name:
+		return nil
+	case holder != nil:
+		return fault.New(fault.Refused, wire.CodeConflict, "the key %s belongs to %s", key.Fingerprint, holder.Name)
+	case v.List.IsFormer(key.Fingerprint):
+		return fault.New(fault.Refused, wire.CodeConflict, "an administrator has removed the key %s from the team", key.Fingerprint).
+			WithHint("create a new key with ssh-keygen -t ed25519")
+	case editor.RequireAdmin() == nil: // the new computer can then sign lists too
+		list := v.List.Clone()
+		list.Member(name).Keys = append(list.Member(name).Keys, line)
+		return editor.ReplaceList(ctx, list, true)
+	}
+	return cmp.Or(editor.Add(name, teamdir.KindKey, line), editor.reread(ctx))
+}

@@ -1,0 +1,43 @@
+package team
+
+import (
+	"context"
+
+	"fleet.example/fleet/core/command"
+	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/workstation/operator"
+)
+
+// Around is the function for command.App.Around. It lets each command read the team's directory, and saves what the
+// command has changed there, also after a failure.
+//
+// If saving fails, Around only warns. The command has done its work, and the changes stay noted.
+func Around(ctx context.Context, c *command.Call, run func(context.Context) error) error {
+	ctx, teams := operator.WithTeams(ctx, Read)
+	err := run(ctx)
+	if changed := teams.Changed(); changed != nil {
+		if saveErr := saveAfterCommand(ctx, c, changed); saveErr != nil {
+			command.PrintError(c.Stderr.Raw(), "fleet", fault.Of(saveErr))
+			c.Notef("fleet: the team's directory does not have this change yet; to try again, run: fleet team save")
+		}
+	}
+	return err
+}
+
+// saveAfterCommand opens the plane again, because the command may have moved it to another URL or given it a new login.
+func saveAfterCommand(ctx context.Context, c *command.Call, changed *operator.Plane) error {
+	if changes, err := changed.TeamChanges(); err == nil && len(changes) == 0 {
+		return nil
+	}
+	text := *c // the notes of Save are for a person, also if the command has printed JSON
+	text.JSON = false
+	text.JSONLines = false
+	p, err := operator.PlaneAt(&text, changed.URL())
+	if err != nil {
+		return err
+	}
+	if p.Team() == nil {
+		return errNoTeam(p)
+	}
+	return Save(ctx, &text, p, "")
+}

@@ -1,0 +1,209 @@
+package team
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"net"
+	"os/user"
+	"slices"
+	"strconv"
+	"strings"
+
+	"fleet.example/fleet/core/client/planeclient"
+	"fleet.example/fleet/core/command"
+	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/protocol/teamdir"
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/ssh"
+	"fleet.example/fleet/core/ssh/hostkey"
+	"fleet.example/fleet/core/ssh/sshconfig"
+	"fleet.example/fleet/core/workstation/operator"
+)
+
+// draft is a team's entries with this computer's changes. A change replaces only the part of an entry that it
+// concerns, so a rename does not publish a personal link.
+type draft struct {
+	call     *command.Call
+	pins     *hostkey.Store
+	plane    *operator.Plane
+	links    map[string]operator.Link
+	settings teamdir.Settings
+	machines map[string]*teamdir.Machine
+}
+
+func newDraft(c *command.Call, p *operator.Plane, accepted *teamdir.Accepted) (*draft, error) {
+	state, err := operator.DirsOf(c.Getenv).State()
+	if err != nil {
+		return nil, err
+	}
+	links, err := linksByID(p)
+	d := &draft{call: c, pins: hostkey.OpenStore(state), plane: p, links: links, machines: map[string]*teamdir.Machine{}}
+	if accepted.Settings != nil {
+		d.settings = accepted.Settings.Value
+	}
+	for _, m := range accepted.All() {
+		m.Pins = slices.Clone(m.Pins)
+		d.machines[m.ID] = &m
+	}
+	return d, err
+}
+
+func (d *draft) apply(ctx context.Context, change operator.TeamChange) error {
+	switch change.Kind {
+	case operator.ChangePlane:
+		return d.setPlane(ctx)
+	case operator.ChangeDepot:
+		return d.setDepot()
+	case operator.ChangeLogins:
+		d.settings.AuthorizedKeys = change.On
+		return nil
+	case operator.ChangePin:
+		return d.setPin(change.Subject)
+	}
+	id := change.Subject
+	if d.machines[id] == nil {
+		d.machines[id] = &teamdir.Machine{ID: id}
+	}
+	m := d.machines[id]
+	if change.Kind == operator.ChangeDeleted || m.Deleted { // a plane never uses an ID again
+		*m = teamdir.Machine{Header: m.Header, ID: id, Name: m.Name, Deleted: true}
+		return nil
+	}
+	address, err := d.plane.Address(id)
+	if err != nil {
+		return err
+	}
+	link, linked := d.links[id]
+	switch change.Kind {
+	case operator.ChangeName:
+		m.Name = change.Name
+	case operator.ChangeAddress:
+		m.Address = cmp.Or(address.Value, m.Address)
+		m.Name = cmp.Or(m.Name, link.Name, address.Name)
+	case operator.ChangeLink:
+		m.Address = cmp.Or(m.Address, address.Value)
+		m.Name = cmp.Or(link.Name, m.Name)
+		if linked {
+			err = d.setLink(ctx, m, link)
+		}
+	}
+	if wire.CheckName(m.Name) != nil { // names come from the plane, and an invalid one must not block other changes
+		m.Name = ""
+	}
+	return err
+}
+
+func (d *draft) setPlane(ctx context.Context) error {
+	pin, err := operator.CurrentPin(ctx, d.plane.URL(), d.plane.RootsPEM())
+	d.settings.Plane = d.plane.URL()
+	d.settings.Pin = cmp.Or(pin, planeclient.SystemRoots)
+	return err
+}
+
+func (d *draft) setDepot() error {
+	place, err := operator.DirsOf(d.call.Getenv).Depot()
+	d.settings.Depot = (*teamdir.Depot)(place)
+	return err
+}
+
+// setPin gives every entry that leads through a host the person's pin of it, or none.
+func (d *draft) setPin(host string) error {
+	name, chain, _ := strings.Cut(host, hostkey.Via)
+	own, err := d.pins.OwnPins(hostkey.Place{Name: name, Chain: chain})
+	if err != nil {
+		return err
+	}
+	for _, m := range d.machines {
+		for i, pin := range m.Pins {
+			if pin.Host == name && pin.Via == chain {
+				m.Pins[i].Key = keyLine(own)
+			}
+		}
+	}
+	return nil
+}
+
+func keyLine(pins []hostkey.Pin) string {
+	if len(pins) == 0 {
+		return ""
+	}
+	return pins[0].Type + " " + pins[0].Key
+}
+
+// setLink puts a link and the pins along its route into an entry. A link that others cannot use stays personal.
+func (d *draft) setLink(ctx context.Context, m *teamdir.Machine, l operator.Link) error {
+	c := d.call
+	flags, err := sshconfig.FlagsOf(l.SSHArgs)
+	if err != nil {
+		return err
+	}
+	route, err := operator.SSHResolver(c.Getenv).Chain(ctx, l.Host, flags)
+	var shared *teamdir.Link
+	if err == nil {
+		shared, err = sharedLink(l, route, c.Getenv("HOME"))
+	}
+	if ctx.Err() != nil {
+		return ctx.Err()
+	}
+	if err != nil {
+		c.Notef("fleet: the team gets no link for %s: %s", m.Label(), fault.Of(err).Msg)
+		return nil
+	}
+	if shared.Program() != "" && (m.Link == nil || m.Link.Program() != shared.Program()) {
+		c.Notef("fleet: the team's link for %s has this command; do not commit it if it contains a secret: %s", m.Label(), shared.Program())
+	}
+	m.Link = shared
+	m.Pins = nil
+	for _, place := range ssh.PlacesOf(route) {
+		own, ownErr := d.pins.OwnPins(place)
+		teams, teamsErr := d.pins.TeamPins(place)
+		if err := cmp.Or(ownErr, teamsErr); err != nil {
+			return err
+		}
+		m.Pins = append(m.Pins, teamdir.Pin{Host: place.Name, Via: place.Chain, Key: keyLine(append(own, teams...))})
+	}
+	return nil
+}
+
+// sharedLink returns a link as the person's SSH configuration resolves it, without the person's keys and files.
+func sharedLink(l operator.Link, route *sshconfig.Chain, home string) (*teamdir.Link, error) {
+	target := route.Target
+	link := &teamdir.Link{Host: target.HostName, Port: target.Port, Account: target.User, HostKeyAlias: target.HostKeyAlias,
+		DataDir: l.DataDir, RuntimeDir: l.Runtime, Scope: l.Scope, Manager: l.Manager}
+	var jumps []string
+	for _, hop := range route.Jumps {
+		if hop.ProxyCommand != "" || hop.HostKeyAlias != "" {
+			return nil, fmt.Errorf("the jump host %s needs your SSH configuration", hop.Alias)
+		}
+		jumps = append(jumps, jumpOf(hop))
+	}
+	link.Jump = strings.Join(jumps, ",")
+	if len(jumps) == 0 {
+		link.ProxyCommand = target.ProxyCommand
+	}
+	if link.ProxyCommand != "" && (target.ProxyFD || len(home) > 1 && strings.Contains(link.ProxyCommand, home+"/")) {
+		return nil, errors.New("its ProxyCommand names a file in your home directory, or needs ProxyUseFdpass")
+	}
+	if t := target.Transport; t != nil {
+		link.Transport = t.Name
+		link.TransportOptions = t.Options
+	}
+	for key, value := range link.TransportOptions {
+		if len(home) > 1 && strings.Contains(value, home+"/") {
+			return nil, fmt.Errorf("its transport option %s names a file in your home directory", key)
+		}
+	}
+	return link, link.Check()
+}
+
+// jumpOf returns a jump host for ssh -J. It leaves out an account that has the person's own name, because each colleague
+// then has an account too.
+func jumpOf(hop *sshconfig.Config) string {
+	address := net.JoinHostPort(hop.HostName, strconv.Itoa(hop.Port))
+	if me, err := user.Current(); err == nil && me.Username == hop.User {
+		return address
+	}
+	return hop.User + "@" + address
+}

@@ -1,0 +1,145 @@
+package team
+
+import (
+	"context"
+	"slices"
+	"strings"
+	"time"
+
+	"fleet.example/fleet/core/command"
+	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/protocol/teamdir"
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/system/backoff"
+	"fleet.example/fleet/core/workstation/ask"
+	"fleet.example/fleet/core/workstation/operator"
+)
+
+// Removal takes a member, or one key of a member, out of a team.
+type Removal struct {
+	Name        string
+	Fingerprint string // the key, or "" for all keys of the member
+	Distrust    bool   // drop the links and pins that the keys have chosen
+	Sync        Sync
+}
+
+// RemoveFromList does nothing if an earlier run has removed the member or the key.
+func (r *Removal) RemoveFromList(ctx context.Context, c *command.Call, p *operator.Plane) error {
+	editor, err := Edit(ctx, c, p, r.Sync.OrOrder.SignKey)
+	if err != nil {
+		return err
+	}
+	defer editor.Close()
+	if err := editor.RequireAdmin(); err != nil {
+		return err
+	}
+	v := &editor.Accepted.View
+	keys := r.keys(v)
+	switch {
+	case len(keys) > 0:
+	case len(r.formerKeys(v)) > 0:
+		return nil
+	case r.Fingerprint != "":
+		return fault.New(fault.NotFound, wire.CodeNotFound, "%s has no key %s", r.Name, r.Fingerprint).WithHint("fleet team status lists the keys")
+	default:
+		return noMember(r.Name)
+	}
+	list := v.List.Clone()
+	member := list.Member(r.Name)
+	list.Returned = slices.DeleteFunc(list.Returned, func(fingerprint string) bool { return slices.Contains(keys, fingerprint) })
+	for _, fingerprint := range keys {
+		member.Keys = slices.DeleteFunc(member.Keys, isLineOf(fingerprint))
+		list.Former = append(list.Former, teamdir.Former{Name: r.Name, Fingerprint: fingerprint, At: time.Now().UTC().Truncate(time.Millisecond)})
+	}
+	list.Members = slices.DeleteFunc(list.Members, func(m teamdir.Member) bool { return len(m.Keys) == 0 })
+	if r.Fingerprint != "" && list.Member(r.Name) == nil {
+		return fault.New(fault.Refused, wire.CodeConflict, "%s would have no key left", r.Name).
+			WithHint("first add the key that stays, with fleet team add %[1]s --key FILE, or remove the member: fleet team rm %[1]s", r.Name)
+	}
+	if err := editor.ReplaceList(ctx, list, !r.Distrust); err != nil {
+		return err
+	}
+	if !c.WantsJSON() {
+		c.Notef("list %d removes these keys of %s: %s", list.Number+1, r.Name, strings.Join(keys, ", "))
+	}
+	return nil
+}
+
+// keys returns the fingerprints to remove. A key that was added with a removed key goes too, because a thief may have
+// added it.
+func (r *Removal) keys(v *teamdir.View) (keys []string) {
+	for _, person := range v.People {
+		for _, key := range person.Keys {
+			chosen := r.Fingerprint == "" || key.Fingerprint == r.Fingerprint || slices.Contains(keys, key.AddedWith)
+			if person.Name == r.Name && chosen {
+				keys = append(keys, key.Fingerprint)
+			}
+		}
+	}
+	return keys
+}
+
+// formerKeys returns the removed keys of the member. With --key, there are none unless that key is among them.
+func (r *Removal) formerKeys(v *teamdir.View) (keys []string) {
+	for _, f := range v.List.Former {
+		if f.Name == r.Name {
+			keys = append(keys, f.Fingerprint)
+		}
+	}
+	if r.Fingerprint != "" && !slices.Contains(keys, r.Fingerprint) {
+		return nil
+	}
+	return keys
+}
+
+// RemoveAtPlane locks the person, or removes the keys. It finds the person by name and by key, because the names in the
+// team and at the plane can differ.
+func (r *Removal) RemoveAtPlane(ctx context.Context, c *command.Call, v *teamdir.View) error {
+	client, err := ask.Connect(c)
+	if err != nil {
+		return err
+	}
+	defer client.Close()
+	persons, err := client.Persons(ctx)
+	if err != nil {
+		return err
+	}
+	if r.Fingerprint == "" && !slices.ContainsFunc(persons.Persons, func(p wire.Person) bool { return p.Name == r.Name }) {
+		c.Notef("the plane has no person %s; if it is a job with a token, end that too: fleet token ls", r.Name)
+	}
+	former := r.formerKeys(v)
+	for _, person := range persons.Persons {
+		if r.Fingerprint == "" && person.Name == r.Name {
+			if _, err := client.LockPerson(ctx, person.Name); err != nil {
+				return fault.Of(err).WithHint("as an owner of the plane, run: fleet person lock %s", r.Name)
+			}
+			c.Notef("locked %s at the plane", person.Name)
+			continue
+		}
+		for _, key := range person.Keys {
+			if !slices.Contains(former, key.Fingerprint) {
+				continue
+			}
+			if _, err := client.RemoveKey(ctx, person.Name, key.Fingerprint); err != nil {
+				return err
+			}
+			c.Notef("removed the key %s of %s at the plane", key.Fingerprint, person.Name)
+		}
+	}
+	return nil
+}
+
+// reportsWithin is how long fleet waits for the reports of machines that have just changed their signers.
+const reportsWithin = 20 * time.Second
+
+// AwaitReports returns where the removed keys are still accepted. It waits only if every machine has the list.
+func (r *Removal) AwaitReports(ctx context.Context, c *command.Call, p *operator.Plane, wait bool) ([]FormerKey, error) {
+	end := time.Now().Add(reportsWithin)
+	for {
+		all, err := FormerKeys(ctx, c, p)
+		remaining := slices.DeleteFunc(all, func(key FormerKey) bool { return key.Person != r.Name })
+		if err != nil || len(remaining) == 0 || !wait || time.Now().After(end) || !backoff.Sleep(ctx, 500*time.Millisecond) {
+			return remaining, err
+		}
+	}
+}

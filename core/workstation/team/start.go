@@ -1,0 +1,69 @@
+package team
+
+import (
+	"context"
+	"errors"
+	"fmt"
+
+	"fleet.example/fleet/core/command"
+	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/protocol/signerfile"
+	"fleet.example/fleet/core/protocol/teamdir"
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/workstation/keyring"
+	"fleet.example/fleet/core/workstation/operator"
+)
+
+// Start creates a team in a directory, with the person as its administrator and with all that this computer knows.
+func Start(ctx context.Context, c *command.Call, p *operator.Plane, dir, signKey string) error {
+	if err := checkNewTeam(c, p, dir); err != nil {
+		return err
+	}
+	admin, err := createList(c, p, dir, signKey)
+	if err != nil {
+		return err
+	}
+	if err := Read(ctx, c, dir, admin); err != nil {
+		return err
+	}
+	v, err := operator.DirsOf(c.Getenv).TeamAt(dir)
+	if err != nil {
+		return err
+	}
+	if err := p.ChooseTeam(c, v, func(choice *operator.TeamChoice) { choice.Dir = dir }); err != nil {
+		return err
+	}
+	if err := NoteEverything(p); err != nil {
+		return err
+	}
+	if err := Save(ctx, c, p, signKey); err != nil {
+		return fault.Of(err).WithHint("the team exists, but its directory is not complete; to finish it, run: fleet team save")
+	}
+	return AddComputer(ctx, c, p, signKey)
+}
+
+func checkNewTeam(c *command.Call, p *operator.Plane, dir string) error {
+	if wire.CheckName(p.Person()) != nil {
+		return fault.New(fault.NeedPerson, wire.CodeLoginRequired, "only a person who has logged in can start a team").WithHint("fleet login %s", command.Quote(p.URL()))
+	}
+	if _, err := teamdir.Identify(dir); !errors.Is(err, teamdir.ErrNoTeam) {
+		return fault.New(fault.Refused, "exists", "%s already has a team", dir).WithHint("to join it, run: fleet team use %s", command.Quote(dir))
+	}
+	return CheckOneTeam(c, p, dir, "")
+}
+
+// createList writes the first list, and returns the fingerprint of the key that has signed it.
+func createList(c *command.Call, p *operator.Plane, dir, signKey string) (string, error) {
+	key := &signingKey{keyring.Key{Call: c, Plane: p, File: signKey}}
+	defer key.Close()
+	public, err := key.public()
+	if err != nil {
+		return "", err
+	}
+	signer := signerfile.Of(public)
+	admin := teamdir.Member{Name: p.Person(), Admin: true, Keys: []string{teamdir.KeyLine(signer, p.Person())}}
+	if err := teamdir.Create(dir, admin, key); err != nil {
+		return "", fmt.Errorf("cannot create the team's directory: %w", err)
+	}
+	return signer.Fingerprint, nil
+}

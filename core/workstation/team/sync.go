@@ -1,0 +1,249 @@
+package team
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+
+	"fleet.example/fleet/core/client/proxy"
+	"fleet.example/fleet/core/command"
+	"fleet.example/fleet/core/depot"
+	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/install"
+	"fleet.example/fleet/core/protocol/signerfile"
+	"fleet.example/fleet/core/protocol/teamdir"
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/workstation/env"
+	"fleet.example/fleet/core/workstation/fanout"
+	"fleet.example/fleet/core/workstation/keyring"
+	"fleet.example/fleet/core/workstation/operator"
+	"fleet.example/fleet/core/workstation/upkeep"
+	"fleet.example/fleet/core/workstation/view"
+)
+
+type Sync struct {
+	Exact             bool
+	AuthorizedKeys    bool
+	AuthorizedKeysSet bool
+	Yes               bool
+	OrOrder           upkeep.Options
+}
+
+var SyncSpec = fanout.Spec{Does: "give it the team's list", AllByDefault: true}
+
+// RunOnAll is the last step of a command that the person has already agreed to.
+func (opts *Sync) RunOnAll(ctx context.Context, e *env.Env, p *operator.Plane) error {
+	opts.Yes = true
+	return opts.Run(ctx, e, p, SyncSpec.List())
+}
+
+func (opts *Sync) Run(ctx context.Context, e *env.Env, p *operator.Plane, machines *fanout.Selection) error {
+	installer, err := e.Installer(p, nil)
+	if err != nil {
+		return err
+	}
+	s := &syncRun{opts: opts, call: e.Call, installer: installer, list: teamdir.ForMachines(p.Team()), names: p.Team().Names(), number: upkeep.ChangeNumber()}
+	if opts.AuthorizedKeysSet {
+		s.list.AuthorizedKeys = opts.AuthorizedKeys
+	}
+	load := func(agents map[string]wire.MachineAgent) error {
+		s.reports, _ = upkeep.ReportedSigners(ctx, e.Call, slices.Collect(maps.Keys(agents))) // without a report, the difference is unknown
+		return nil
+	}
+	// The depot comes first, because it takes the output of the orders.
+	var depotErr error
+	begun := false
+	confirm := func(ctx context.Context, selected []fanout.Machine) error {
+		if err := s.confirm(ctx, selected); err != nil {
+			return err
+		}
+		begun = true
+		depotErr = opts.sendToDepot(ctx, e, p, s.list)
+		if machines.All() && s.list.AuthorizedKeys != teamdir.ForMachines(p.Team()).AuthorizedKeys {
+			return p.NoteForTeam(operator.TeamChange{Kind: operator.ChangeLogins, On: s.list.AuthorizedKeys})
+		}
+		return nil
+	}
+	err = opts.OrOrder.Run(ctx, e, upkeep.Chore{Spec: SyncSpec, Machines: machines, MayBeEmpty: machines.All(),
+		OverSSH: s.overSSH, AsOrder: s.order, Load: load, Preview: s.preview, Confirm: confirm})
+	if f := fault.Of(err); f != nil && f.Exit == fault.Unreachable && !begun && !machines.DryRun && ctx.Err() == nil {
+		s.withoutPlane(ctx, p, machines, confirm)
+		return fault.New(f.Exit, f.Code, "the machines that SSH does not reach have no order: %w", err).WithHint("when the plane is back, run the command again")
+	}
+	if depotErr != nil && ctx.Err() == nil {
+		return operator.DepotFault(fmt.Errorf("the depot does not have the team's list: %w", depotErr))
+	}
+	return err
+}
+
+// withoutPlane gives the list to the selected machines that have a link. It prints their results.
+func (s *syncRun) withoutPlane(ctx context.Context, p *operator.Plane, selection *fanout.Selection, confirm func(context.Context, []fanout.Machine) error) {
+	var machines []fanout.Machine
+	links, err := p.Links()
+	if selection.All() {
+		for _, l := range links {
+			machines = append(machines, fanout.Machine{ID: l.Machine, Name: l.Name, Link: &l})
+		}
+	} else {
+		machines, err = selection.Machines(ctx, s.call, fanout.Linked)
+	}
+	if err == nil && confirm(ctx, machines) == nil && len(machines) > 0 {
+		selection.Each(ctx, s.call, machines, s.overSSH, nil)
+	}
+}
+
+// builtInDepot returns a client that the caller must close, or nil if the team has no built-in depot.
+func builtInDepot(c *command.Call, v *teamdir.View) *depot.BuiltIn {
+	if v.Settings == nil || v.Settings.Depot == nil || v.Settings.Depot.Bucket != "" {
+		return nil
+	}
+	place := v.Settings.Depot
+	return &depot.BuiltIn{Client: depot.NewClient(place.URL, place.Pin, depot.Route{Proxy: proxy.FromEnv(c.Getenv)})}
+}
+
+// sendToDepot does nothing unless the team has a built-in depot. A bucket knows no SSH keys.
+func (opts *Sync) sendToDepot(ctx context.Context, e *env.Env, p *operator.Plane, list signerfile.TeamList) error {
+	client := builtInDepot(e.Call, p.Team())
+	if client == nil {
+		return nil
+	}
+	key := &signingKey{keyring.Key{Call: e.Call, Plane: p, File: opts.OrOrder.SignKey}}
+	defer key.Close()
+	defer client.Close()
+	sign := func(message []byte) ([]byte, error) { return key.Sign(message, wire.NamespaceDepotTeam) }
+	return client.SendTeam(ctx, list.Format(), sign)
+}
+
+// syncRun is one run of fleet team sync. It sends the list also to machines that report no difference, because the
+// reports come from the plane.
+type syncRun struct {
+	opts      *Sync
+	call      *command.Call
+	installer *install.Env
+	list      signerfile.TeamList
+	names     map[string]string // of people, by fingerprint
+	number    string
+	reports   map[string]wire.MachineSigners
+}
+
+// difference returns what the list changes on a machine, as far as its last report tells.
+func (s *syncRun) difference(id string) string {
+	report := s.reports[id]
+	if report.AgeS == nil || report.Incomplete {
+		return "the signers are not known"
+	}
+	var added, removed, kept []string
+	for _, key := range s.list.Keys {
+		has := func(r wire.ReportedSigner) bool {
+			return r.Fingerprint == key.Fingerprint && (r.Kind == key.Kind() || r.Kind == wire.SignerUnstated)
+		}
+		if !slices.ContainsFunc(report.Signers, has) {
+			added = append(added, key.Comment)
+		}
+	}
+	for _, r := range report.Signers {
+		_, listed := signerfile.Find(s.list.Keys, r.Fingerprint)
+		name := cmp.Or(strings.TrimSuffix(s.names[r.Fingerprint], " (removed)"), r.Fingerprint)
+		switch {
+		case listed:
+		case s.opts.Exact || slices.Contains(s.list.Former, r.Fingerprint):
+			removed = append(removed, name)
+		default:
+			kept = append(kept, name)
+		}
+	}
+	var parts []string
+	for i, names := range [][]string{added, removed, kept} {
+		if len(names) > 0 {
+			parts = append(parts, []string{"add ", "remove ", "keep the other signer "}[i]+strings.Join(names, ", "))
+		}
+	}
+	return cmp.Or(strings.Join(parts, "; "), "no difference")
+}
+
+func (s *syncRun) preview(m fanout.Machine) (string, []wire.FieldChange) {
+	difference := s.difference(m.ID)
+	return difference, []wire.FieldChange{{Field: "signers", To: difference}}
+}
+
+// confirm prints each difference once, with its machines.
+func (s *syncRun) confirm(ctx context.Context, machines []fanout.Machine) error {
+	c := s.call
+	if c.WantsJSON() || len(machines) == 0 {
+		return nil
+	}
+	byDifference := map[string][]string{}
+	for _, m := range machines {
+		difference := s.difference(m.ID)
+		byDifference[difference] = append(byDifference[difference], m.Label())
+	}
+	c.Notef("list %d, compared with the last reports:", s.list.Number)
+	for _, difference := range slices.Sorted(maps.Keys(byDifference)) {
+		c.Notef("  %s: %s", view.Names(byDifference[difference]), difference)
+	}
+	if s.opts.Yes || !c.Interactive() {
+		return nil
+	}
+	agreed, err := c.Confirm(ctx, "Give the machines this list (yes/no)? ")
+	if err != nil || agreed {
+		return err
+	}
+	return fault.New(fault.Refused, "not_confirmed", "nothing was changed")
+}
+
+func (s *syncRun) args() []string {
+	args := []string{"signers", "sync"}
+	if s.opts.Exact {
+		args = append(args, "--exact")
+	}
+	return args
+}
+
+func (s *syncRun) overSSH(ctx context.Context, o *fanout.One) (fanout.Outcome, error) {
+	out, err := s.installer.Agentd(ctx, *o.Link, s.list.Format(), s.args()...)
+	if fault.CodeOf(err) == "agent_too_old" {
+		return s.overSSHWithOlderAgent(ctx, *o.Link)
+	}
+	changes := strings.ReplaceAll(strings.TrimSpace(string(out)), "\n", ", ")
+	return fanout.Outcome{Words: cmp.Or(changes, "unchanged")}, err
+}
+
+// overSSHWithOlderAgent adds and removes what an agent without teams can. It fails if that is not everything.
+func (s *syncRun) overSSHWithOlderAgent(ctx context.Context, link operator.Link) (fanout.Outcome, error) {
+	full := signerfile.OfKind(s.list.Keys, wire.SignerFull)
+	if _, err := s.installer.Agentd(ctx, link, signerfile.FormatPlain(full), "signers", "add"); err != nil {
+		return fanout.Outcome{}, err
+	}
+	if len(s.list.Former) > 0 {
+		err := s.installer.RemoveSigners(ctx, link, s.number, s.list.Former)
+		if err != nil && upkeep.MissingSigners(err) == 0 {
+			return fanout.Outcome{}, err
+		}
+	}
+	if s.opts.Exact || s.list.AuthorizedKeys || len(full) < len(s.list.Keys) {
+		return fanout.Outcome{}, upkeep.AgentTooOld(link, "for --exact, --authorized-keys and limited keys; it has the other changes")
+	}
+	return fanout.Outcome{Words: "has the team's keys; its agent is too old to refuse an older list, or to look at authorized_keys"}, nil
+}
+
+// syncScript gives an agent the list in $1. Its other arguments are the words of the command, the number, and the
+// former keys. An agent without teams only removes these keys, because it could not refuse a late addition.
+const syncScript = `list=$1 words=$2; shift 2
+if "$FLEET_AGENTD" signers sync --help 2>/dev/null | grep -q -e --exact; then
+  printf %s "$list" | "$FLEET_AGENTD" $words "$1"; exit
+fi
+[ $# = 1 ] || (` + upkeep.RemoveSignersOrder + `) || exit
+echo "this agent is too old for a team's list, so it has only lost the former keys; update it" >&2; exit 1`
+
+// order returns a repair where the agent allows it, so that it need not wait for the orders that a former key has signed.
+func (s *syncRun) order(agent wire.MachineAgent) (upkeep.Order, error) {
+	args := slices.Concat([]string{string(s.list.Format()), strings.Join(s.args(), " "), s.number}, s.list.Former)
+	order := upkeep.ShellOrder(syncScript, args...)
+	order.Repair = upkeep.IsNewAgent(agent)
+	order.InTurn = false
+	order.Life = wire.MaxOrderLife
+	return order, nil
+}

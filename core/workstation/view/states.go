@@ -1,0 +1,88 @@
+package view
+
+import (
+	"fmt"
+
+	"fleet.example/fleet/core/command"
+	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/protocol/wire"
+)
+
+// AdmissionWords returns the state of an unused admission, or "" if there is none.
+func AdmissionWords(a *wire.MachineAdmission) string {
+	switch {
+	case a == nil:
+		return ""
+	case a.Expired:
+		return "expired"
+	}
+	return "unused"
+}
+
+// LifecycleWords returns the state of an agent, and the reason if the agent is stopped.
+func LifecycleWords(l wire.MachineLifecycle) string {
+	if l.State == wire.LifecycleStopped && l.Reason != nil {
+		return l.State + " (" + *l.Reason + ")"
+	}
+	return l.State
+}
+
+// ReadinessWords summarizes the blockers if the machine is blocked. Otherwise it returns the readiness state.
+func ReadinessWords(r wire.MachineReadiness) string {
+	if r.State == wire.Blocked && len(r.Blockers) > 0 {
+		return blockerSummary(r.Blockers)
+	}
+	return r.State
+}
+
+// blockerSummary returns the first blocker's code, followed by "+N" if there are N more. It skips warnings.
+func blockerSummary(b []wire.Blocker) string {
+	n, first := 0, ""
+	for _, x := range b {
+		if x.Severity == wire.SeverityWarn {
+			continue
+		}
+		n++
+		if first == "" {
+			first = x.Code
+		}
+	}
+	if n > 1 {
+		return fmt.Sprintf("%s +%d", first, n-1)
+	}
+	return first
+}
+
+// PrintBlockers prints the blockers of the named machine, each with its remedy.
+func PrintBlockers(w *command.Text, name string, all []wire.Blocker) {
+	for _, x := range all {
+		severity := x.Severity
+		if severity == "" {
+			severity = wire.SeverityBlock
+		}
+		w.Printf("  %s %s: %s\n", severity, x.Code, x.Detail)
+		if remedy := RemedyOf(x, name); remedy != "" {
+			w.Printf("    %s\n", remedy)
+		}
+	}
+}
+
+// RemedyOf returns the remedy of a blocker as a hint for the named machine, or "" if it has none.
+func RemedyOf(b wire.Blocker, name string) string {
+	return fault.ForMachine(fault.SuggestedBy("the machine", b.Remedy), command.Quote(name))
+}
+
+// RotateVerb maps a material kind to its `fleet rotate` subcommand: gate, url or ca.
+func RotateVerb(kind string) string {
+	if kind == wire.MaterialTrust {
+		return "ca"
+	}
+	return kind
+}
+
+// UsedOldGeneration reports whether an outdated credential has been used since the machine last checked in. This suggests
+// that its disk was restored or copied.
+func UsedOldGeneration(m wire.Machine) bool {
+	at := m.Credential.BehindAt
+	return at != nil && (m.LastCheck == nil || at.After(m.LastCheck.Time))
+}
