@@ -15,6 +15,7 @@ import (
 	"fleet.example/fleet/agentd/api"
 	"fleet.example/fleet/agentd/files"
 	"fleet.example/fleet/agentd/latch"
+	"fleet.example/fleet/agentd/shutdown"
 	"fleet.example/fleet/agentd/watch"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/system/durable"
@@ -256,6 +257,9 @@ func (a *Agent) reason() string {
 	}
 	if latch.Stop(a.Dirs).Present() { // `agentd stop` creates the latch before the service manager sends the signal
 		return wire.ReasonPerson
+	}
+	if shutdown.Rebooting() {
+		return wire.ReasonReboot
 	}
 	return wire.ReasonSignal
 }

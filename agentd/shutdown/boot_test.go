@@ -1,10 +1,6 @@
 package shutdown
 
-import (
-	"os"
-	"path/filepath"
-	"testing"
-)
+import "testing"
 
 func TestBootIDChangesWithKernelAndFirstProcess(t *testing.T) {
 	const stat = "1 (a b) c) S 0 1 1 0 -1 4194560 9 9 9 9 1 1 1 1 20 0 1 0 4711 170000384 3000"
@@ -13,18 +9,27 @@ func TestBootIDChangesWithKernelAndFirstProcess(t *testing.T) {
 		{"k\n", "", "k"}, // hidepid hides the first process
 		{"", stat, ""},
 	} {
-		m := machine{root: t.TempDir()}
-		for name, text := range map[string]string{"proc/sys/kernel/random/boot_id": c.kernel, "proc/1/stat": c.stat} {
-			file := filepath.Join(m.root, name)
-			if err := os.MkdirAll(filepath.Dir(file), 0o700); err != nil {
-				t.Fatal(err)
-			}
-			if err := os.WriteFile(file, []byte(text), 0o600); err != nil {
-				t.Fatal(err)
-			}
-		}
+		m := machineWith(t, map[string]string{"proc/sys/kernel/random/boot_id": c.kernel, "proc/1/stat": c.stat}, nil)
 		if got := m.bootID(); got != c.want {
 			t.Errorf("got %q, want %q", got, c.want)
+		}
+	}
+}
+
+func TestRebootIsToldFromPowerOff(t *testing.T) {
+	for _, c := range []struct {
+		file, text, program, answer string
+		want                        bool
+	}{
+		{"run/systemd/system/x", "", "systemctl", "412 reboot.target start waiting", true},
+		{"run/systemd/system/x", "", "systemctl", "", false},
+		{"run/openrc/softlevel", "reboot", "", "", true},
+		{"run/openrc/softlevel", "shutdown", "", "", false},
+		{"run/initctl", "", "runlevel", "2 6", true},
+		{"run/initctl", "", "runlevel", "2 0", false},
+	} {
+		if got := machineWith(t, map[string]string{c.file: c.text}, map[string]string{c.program: c.answer}).rebooting(); got != c.want {
+			t.Errorf("%+v: got %v", c, got)
 		}
 	}
 }

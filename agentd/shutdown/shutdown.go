@@ -77,11 +77,17 @@ func (m machine) underwayWithoutSystemd(now time.Time) bool {
 			return true
 		}
 	}
-	if _, err := os.Stat(filepath.Join(m.root, "run/initctl")); err != nil { // only sysvinit has run levels
-		return false
+	level := m.runLevel()
+	return level == "0" || level == "6"
+}
+
+// runLevel returns the current run level, or "" without sysvinit.
+func (m machine) runLevel() string {
+	if _, err := os.Stat(filepath.Join(m.root, "run/initctl")); err != nil {
+		return ""
 	}
-	levels := m.ask(filepath.Join(m.root, "sbin/runlevel"))
-	return strings.HasSuffix(levels, " 0") || strings.HasSuffix(levels, " 6")
+	_, current, _ := strings.Cut(m.ask(filepath.Join(m.root, "sbin/runlevel")), " ")
+	return current
 }
 
 // parseSchedule returns the time in logind's file of a scheduled shutdown. A dry run (shutdown -k) does not count.

@@ -8,6 +8,21 @@ import (
 	"time"
 )
 
+// machineWith returns a machine with these files, whose programs print these answers.
+func machineWith(t *testing.T, files, answers map[string]string) machine {
+	m := machine{root: t.TempDir(), ask: func(argv ...string) string { return answers[filepath.Base(argv[0])] }}
+	for file, text := range files {
+		file = filepath.Join(m.root, file)
+		if err := os.MkdirAll(filepath.Dir(file), 0o700); err != nil {
+			t.Fatal(err)
+		}
+		if err := os.WriteFile(file, []byte(text), 0o600); err != nil {
+			t.Fatal(err)
+		}
+	}
+	return m
+}
+
 func TestPending(t *testing.T) {
 	now := time.Now()
 	schedule := func(in time.Duration, mode string) map[string]string {
@@ -37,16 +52,7 @@ func TestPending(t *testing.T) {
 		"old nologin":             {files: map[string]string{"etc/nologin": ""}, later: time.Hour},
 	} {
 		t.Run(name, func(t *testing.T) {
-			m := machine{root: t.TempDir(), ask: func(argv ...string) string { return c.answers[filepath.Base(argv[0])] }}
-			for file, text := range c.files {
-				file = filepath.Join(m.root, file)
-				if err := os.MkdirAll(filepath.Dir(file), 0o700); err != nil {
-					t.Fatal(err)
-				}
-				if err := os.WriteFile(file, []byte(text), 0o600); err != nil {
-					t.Fatal(err)
-				}
-			}
+			m := machineWith(t, c.files, c.answers)
 			if got := m.pending(now.Add(c.later)); got != c.want {
 				t.Errorf("got %v", got)
 			}

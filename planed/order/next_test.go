@@ -121,3 +121,20 @@ func TestGuardSurvivesStorage(t *testing.T) {
 		t.Errorf("the order is held back until %s, and its entry until %s", stored.RetryAt, e.RetryAt)
 	}
 }
+
+func TestOrderWaitsForRebootForTenMinutes(t *testing.T) {
+	for _, c := range []struct {
+		reason string
+		after  time.Duration
+		want   string
+	}{
+		{wire.ReasonReboot, ReturnWithin, wire.OrderWaitsBoot},
+		{wire.ReasonReboot, ReturnWithin + time.Second, wire.LifecycleStopped},
+		{wire.ReasonSignal, 0, wire.LifecycleStopped},
+	} {
+		m := &wire.Machine{Lifecycle: wire.MachineLifecycle{State: wire.LifecycleStopped, Reason: &c.reason, Since: wire.TimeOf(now)}}
+		if got := new(Order).waitsFor(m, now.Add(c.after)); !slices.Equal(got, []string{c.want}) {
+			t.Errorf("%+v: the order waits for %q", c, got)
+		}
+	}
+}

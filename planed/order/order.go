@@ -309,7 +309,7 @@ func (o *Order) View(m *wire.Machine, name string, now, opened time.Time) wire.O
 	}
 	switch {
 	case v.State == wire.OrderWaiting:
-		v.WaitsFor = o.waitsFor(m)
+		v.WaitsFor = o.waitsFor(m, now)
 	case v.State == wire.OrderExpired:
 		v.EndedAt = wire.TimeOf(o.ExpiresAt)
 	default:

@@ -26,9 +26,11 @@ func CanaryWatch(gap time.Duration) time.Duration { return gap * 3 / 2 }
 
 // Return is what a machine must show after its order has ended. The zero value asks for nothing.
 type Return struct {
-	Shutdown bool      `json:"shutdown,omitempty"` // see wire.OrderReport.ShutdownPending
-	Boot     string    `json:"boot,omitempty"`     // the boot that this shutdown ends
-	UpAt     time.Time `json:"up_at,omitzero"`     // for a canary: the machine must check at this time or later
+	Shutdown bool   `json:"shutdown,omitempty"` // see wire.OrderReport.ShutdownPending
+	Boot     string `json:"boot,omitempty"`     // the boot that this shutdown ends
+	// Optional means that no place depends on the machine, so it is not expected back from a power-off.
+	Optional bool      `json:"optional,omitempty"`
+	UpAt     time.Time `json:"up_at,omitzero"` // for a canary: the machine must check at this time or later
 }
 
 // bootOf names the boot of a machine. If the machine cannot tell, a new run of its agent counts as a new boot.
@@ -39,7 +41,7 @@ func bootOf(r *machine.Row) string { return cmp.Or(r.Told.Boot, r.Told.Instance)
 func (o *Order) Expect(report *wire.OrderReport, r *machine.Row, b *Batch, gap time.Duration) {
 	o.Terms.Return = Return{}
 	if report.ShutdownPending {
-		o.Terms.Return = Return{Shutdown: true, Boot: bootOf(r)}
+		o.Terms.Return = Return{Shutdown: true, Boot: bootOf(r), Optional: b == nil || !b.paces()}
 	}
 	if b != nil && b.inCanaries() && o.Succeeded() && gap > 0 {
 		o.Terms.Return.UpAt = o.EndedAt.Add(CanaryWatch(gap))
@@ -52,6 +54,7 @@ func (w Return) Awaits(r *machine.Row, ended time.Time) string {
 	stopped := r.Told.Said == wire.SaidStopping
 	switch {
 	case stopped && r.Told.Reason == wire.ReasonUninstall:
+	case stopped && r.Told.Reason != wire.ReasonReboot && w.Optional:
 	case w.Shutdown && bootOf(r) == w.Boot && r.LastCheck.Sub(ended) < calledOffAfter:
 		return wire.AwaitsBoot
 	case r.LastCheck.Before(w.UpAt), stopped && r.Told.Since.Before(w.UpAt.Add(slowShutdown)):

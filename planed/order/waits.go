@@ -90,7 +90,7 @@ func (o *Order) Explain(queue []Entry, now time.Time) {
 }
 
 // waitsFor returns why the machine cannot start the order now.
-func (o *Order) waitsFor(m *wire.Machine) (codes []string) {
+func (o *Order) waitsFor(m *wire.Machine, now time.Time) (codes []string) {
 	add := func(code string) {
 		if code != "" && !slices.Contains(codes, code) {
 			codes = append(codes, code)
@@ -98,6 +98,8 @@ func (o *Order) waitsFor(m *wire.Machine) (codes []string) {
 	}
 	if m != nil {
 		switch {
+		case rebooting(m.Lifecycle, now):
+			add(wire.OrderWaitsBoot)
 		case m.Lifecycle.State == wire.LifecycleStopped:
 			add(wire.LifecycleStopped)
 		case m.Presence != wire.Present:
@@ -122,6 +124,11 @@ func (o *Order) waitsFor(m *wire.Machine) (codes []string) {
 	return codes
 }
 
+// rebooting reports whether a machine has stopped for a reboot, and can still be expected back.
+func rebooting(l wire.MachineLifecycle, now time.Time) bool {
+	return l.Reason != nil && *l.Reason == wire.ReasonReboot && l.Since != nil && now.Sub(l.Since.Time) <= ReturnWithin
+}
+
 // Overdue reports whether the order is stuck if its machine is present and holds it back (see Stuck).
 func (o *Order) Overdue(now time.Time) bool {
 	if o.State == wire.OrderRunning {
@@ -140,5 +147,5 @@ func (o *Order) Stuck(m *wire.Machine, now time.Time) bool {
 		return true
 	}
 	planned := []string{wire.OrderWaitsCheck, wire.OrderWaitsCanary, wire.OrderWaitsPlace, wire.OrderWaitsSilent}
-	return !slices.ContainsFunc(o.waitsFor(m), func(code string) bool { return slices.Contains(planned, code) })
+	return !slices.ContainsFunc(o.waitsFor(m, now), func(code string) bool { return slices.Contains(planned, code) })
 }

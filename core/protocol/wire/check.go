@@ -122,7 +122,8 @@ const (
 	ReasonUpdate    = "update"    // an update or a rollback starts another version
 	ReasonRestart   = "restart"   // the same version starts again
 	ReasonHandoff   = "handoff"   // agentd restarts into a different version, for example after a failed update
-	ReasonSignal    = "signal"    // a shutdown, a reboot, a logout or another process ended the agent
+	ReasonSignal    = "signal"    // a shutdown, a logout or another process ended the agent
+	ReasonReboot    = "reboot"    // the machine reboots; older agents and planes say ReasonSignal instead
 	ReasonUninstall = "uninstall" // agentd uninstall removes the agent; an older plane stores ReasonSignal instead
 	ReasonRevoked   = "revoked"   // the plane reported that the machine was deleted
 )

@@ -119,6 +119,7 @@ const (
 	OrderWaitsPlace  = "batch_parallel"  // all places of the batch are occupied
 	OrderWaitsSilent = "batch_paused"    // see BatchPaused
 	OrderWaitsPaused = "earlier_paused"  // an earlier order on the same machine waits for its paused batch
+	OrderWaitsBoot   = "rebooting"       // the machine has begun a reboot within the last ten minutes; replaces LifecycleStopped
 	OrderWaitsCheck  = "next_check"      // nothing holds the order back, and the machine has yet to ask for it
 )
 

@@ -27,6 +27,7 @@ func runBatches(t *testing.T, fresh func(t *testing.T) Fixture) {
 		{"MachineThatStaysDownPausesBatch", machineThatStaysDownPausesBatch},
 		{"FailedMachineKeepsItsPlaceWhileItReboots", failedMachineKeepsItsPlaceWhileItReboots},
 		{"CancelledShutdownFreesPlace", cancelledShutdownFreesPlace},
+		{"WithoutPacingOnlyRebootIsAwaited", withoutPacingOnlyRebootIsAwaited},
 		{"CanaryMustStillRun", canaryMustStillRun},
 		{"DeletedCanaryFailsBatch", deletedCanaryFailsBatch},
 		{"RetryExcusesMachineThatStaysDown", retryExcusesMachineThatStaysDown},

@@ -124,6 +124,17 @@ func cancelledShutdownFreesPlace(t *testing.T, f Fixture) {
 	r.gets(b[1], "up")
 }
 
+func withoutPacingOnlyRebootIsAwaited(t *testing.T, f Fixture) {
+	r, b := startedRollout(t, f, 2, wire.Pacing{})
+	r.ends(b[0], 0, true)
+	r.gets(b[1], "up")
+	r.ends(b[1], 0, true)
+	r.checks(b[0], "first", Stopping(wire.ReasonReboot))
+	r.checks(b[1], "first", Stopping(wire.ReasonSignal))
+	r.awaits(b[0], wire.AwaitsBoot, false)
+	r.awaits(b[1], "", false)
+}
+
 func canaryMustStillRun(t *testing.T, f Fixture) {
 	r, b := startedRollout(t, f, 3, wire.Pacing{Canary: 1})
 	r.ends(b[0], 0, false)
