@@ -24,6 +24,7 @@ import (
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/workstation/env"
 	"fleet.example/fleet/core/workstation/fanout"
+	"fleet.example/fleet/core/workstation/operator"
 	"fleet.example/fleet/core/workstation/reach"
 )
 
@@ -61,7 +62,7 @@ func (m *machine) fleetApp(to reach.Target) *command.App {
 func reachOver(to reach.Target) reach.Reach {
 	return reach.Reach{
 		Find: func(_ context.Context, _ *command.Call, word string) (fanout.Machine, error) {
-			return fanout.Machine{ID: "m_x", Name: word}, nil
+			return fanout.Machine{ID: "m_x", Name: word, Link: new(operator.Link)}, nil
 		},
 		Open: func(context.Context, *command.Call, fanout.Machine) (reach.Target, error) { return to, nil },
 	}
@@ -250,10 +251,8 @@ func TestRestartStopAndStartCommands(t *testing.T) { // R29
 	}
 	m.start()
 	p.Await(t, "a check", isCheck)
-	restart := agent.Restart(reachOver(cliTarget{m}))
-	quiet := &command.Call{Stdout: command.NewText(io.Discard), Stderr: command.NewText(io.Discard)}
-	if outcome, err := restart(ctx(t), fanout.Alone(quiet, fanout.Machine{ID: "m_x"})); err != nil || outcome.Words != "running" {
-		t.Fatal(outcome, err)
+	if _, errOut, exit := m.fleet("", "restart", "box"); exit != 0 || !strings.Contains(errOut, "box: running") {
+		t.Fatal(exit, errOut)
 	}
 	if _, errOut, exit := m.fleet("", "stop", "box"); exit != 0 || !strings.Contains(errOut, "box: stopped") {
 		t.Fatal(exit, errOut)

@@ -14,7 +14,7 @@ func Commands(b env.Build, via reach.Reach) []*command.Command {
 		drainCommand(via),
 		probeCommand(via),
 		proxyCommand(b),
-		restartCommand(b, via),
+		restartCommand(via),
 		rollbackCommand(b),
 		startCommand(via),
 		stopCommand(via),

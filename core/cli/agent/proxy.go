@@ -8,6 +8,7 @@ import (
 
 	"fleet.example/fleet/core/client/proxy/proxyflag"
 	"fleet.example/fleet/core/command"
+	"fleet.example/fleet/core/install"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/workstation/env"
 	"fleet.example/fleet/core/workstation/fanout"
@@ -38,8 +39,15 @@ func proxyShowCommand(b env.Build) *command.Command {
 }
 
 func runProxyShow(ctx context.Context, e *env.Env, c *command.Call) error {
-	call := upkeep.AgentdCall{Spec: proxySpec, Args: []string{"proxy", "show", "--json"}, Outcome: proxyOutcome}
-	return call.Run(ctx, e, c)
+	sel, err := proxySpec.Parse(c)
+	if err != nil {
+		return err
+	}
+	installer, err := e.LinkInstaller()
+	if err != nil {
+		return err
+	}
+	return new(upkeep.Options).Run(ctx, c, sel, proxyCall{installer: installer, args: []string{"proxy", "show"}})
 }
 
 type proxySetOptions struct {
@@ -73,14 +81,32 @@ func (opts *proxySetOptions) run(ctx context.Context, e *env.Env, c *command.Cal
 	if opts.force {
 		args = append(args, "--force")
 	}
-	call := upkeep.AgentdCall{Spec: proxySpec, Args: append(args, "--json"), Input: input, Outcome: proxyOutcome}
-	call.OrOrder = &opts.orOrder
-	call.AsOrder = func(wire.MachineAgent) (upkeep.Order, error) { return upkeep.AgentdOrder(args...), nil }
-	call.OrderInput = input
-	return call.Run(ctx, e, c)
+	sel, err := opts.orOrder.Parse(c, proxySpec)
+	if err != nil {
+		return err
+	}
+	installer, err := e.LinkInstaller()
+	if err != nil {
+		return err
+	}
+	return opts.orOrder.Run(ctx, c, sel, proxyCall{installer: installer, args: args, input: input})
 }
 
-func proxyOutcome(out []byte, err error, _ bool) (fanout.Outcome, error) {
+// proxyCall runs agentd proxy on a machine. It implements upkeep.Change.
+type proxyCall struct {
+	installer *install.Env
+	args      []string
+	input     []byte
+}
+
+func (p proxyCall) AsOrder(wire.MachineAgent) (upkeep.Order, error) {
+	order := upkeep.AgentdOrder(p.args...)
+	order.Input = p.input
+	return order, nil
+}
+
+func (p proxyCall) OverSSH(ctx context.Context, one *fanout.One) (fanout.Outcome, error) {
+	out, err := p.installer.Agentd(ctx, *one.Link, p.input, slices.Concat(p.args, []string{"--json"})...)
 	if err != nil {
 		return fanout.Outcome{}, err
 	}

@@ -9,7 +9,6 @@ import (
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/protocol/wire"
-	"fleet.example/fleet/core/workstation/env"
 	"fleet.example/fleet/core/workstation/fanout"
 	"fleet.example/fleet/core/workstation/reach"
 	"fleet.example/fleet/core/workstation/upkeep"
@@ -20,53 +19,42 @@ type restartOptions struct {
 	via     reach.Reach
 }
 
-var RestartSpec = fanout.Spec{Does: "restart", Linked: true}
+var restartSpec = fanout.Spec{Does: "restart", Linked: true}
 
-func restartCommand(b env.Build, via reach.Reach) *command.Command {
-	opts := &restartOptions{via: via}
+func restartCommand(via reach.Reach) *command.Command {
+	opts := &restartOptions{via: via, orOrder: upkeep.Options{Find: via.Find}}
 	return &command.Command{
 		Name:    "restart",
 		Args:    "MACHINE…|SELECTOR",
 		Summary: "restart the agent of a machine",
 		Help:    "Running sessions continue. If the agent is not running, fleet starts it, unless a person stopped it. In that case, use fleet start.\n\n" + upkeep.Help,
 		Max:     -1,
-		Flags:   slices.Concat(command.JSONFlags(true), RestartSpec.Flags(), opts.orOrder.Flags()),
-		Run:     env.With(b, opts.run),
+		Flags:   slices.Concat(command.JSONFlags(true), restartSpec.Flags(), opts.orOrder.Flags()),
+		Run:     opts.run,
 	}
 }
 
-func (opts *restartOptions) run(ctx context.Context, e *env.Env, c *command.Call) error {
-	if err := opts.orOrder.Check(c); err != nil {
-		return err
-	}
-	restart := Restart(opts.via)
-	if opts.orOrder.On {
-		return opts.orOrder.Run(ctx, e, upkeep.Chore{Spec: RestartSpec, OverSSH: restart, AsOrder: RestartOrder})
-	}
-	selection, err := RestartSpec.Parse(c)
+func (opts *restartOptions) run(ctx context.Context, c *command.Call) error {
+	sel, err := opts.orOrder.Parse(c, restartSpec)
 	if err != nil {
 		return err
 	}
-	machines, err := selection.Machines(ctx, c, opts.via.Find)
-	if err != nil {
-		return err
-	}
-	return selection.Each(ctx, c, machines, restart, nil)
+	return opts.orOrder.Run(ctx, c, sel, restart{opts.via})
 }
 
-// RestartOrder is a repair, because an order that hangs is a usual reason for a restart.
-func RestartOrder(agent wire.MachineAgent) (upkeep.Order, error) {
+// restart implements upkeep.Change.
+type restart struct{ via reach.Reach }
+
+func (r restart) OverSSH(ctx context.Context, one *fanout.One) (fanout.Outcome, error) {
+	return changeStateOf(ctx, one, r.via, restartAgent)
+}
+
+// AsOrder returns a repair, because an order that hangs is a usual reason for a restart.
+func (restart) AsOrder(agent wire.MachineAgent) (upkeep.Order, error) {
 	order := upkeep.AgentdOrder("restart")
 	order.InTurn = false
 	order.Repair = true
 	return order, upkeep.RequireNewAgent(agent)
-}
-
-// Restart returns the work of fleet restart on one machine.
-func Restart(via reach.Reach) fanout.Do {
-	return func(ctx context.Context, one *fanout.One) (fanout.Outcome, error) {
-		return changeStateOf(ctx, one, via, restartAgent)
-	}
 }
 
 func restartAgent(ctx context.Context, agent *reach.Agent) (*wire.AgentStatus, error) {

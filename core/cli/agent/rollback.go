@@ -36,21 +36,31 @@ returns to the current one by itself. A second rollback undoes the first.
 }
 
 func (opts *rollbackOptions) run(ctx context.Context, e *env.Env, c *command.Call) error {
-	if err := opts.orOrder.Check(c); err != nil {
+	sel, err := opts.orOrder.Parse(c, rollbackSpec)
+	if err != nil {
 		return err
 	}
-	if opts.orOrder.On {
-		return upkeep.ChangeOrOrder(ctx, e, &opts.orOrder, upkeep.Chore{Spec: rollbackSpec, AsOrder: rollbackOrder}, "rolled back", rollBack)
+	installer, err := opts.orOrder.NewInstaller(e, sel)
+	if err != nil {
+		return err
 	}
-	return upkeep.ChangeMachines(ctx, e, c, rollbackSpec, "rolled back", rollBack)
+	defer installer.Close()
+	return opts.orOrder.Run(ctx, c, sel, rollback{installer})
+}
+
+// rollback implements upkeep.Change.
+type rollback struct{ installer *upkeep.Installer }
+
+func (r rollback) OverSSH(ctx context.Context, one *fanout.One) (fanout.Outcome, error) {
+	return r.installer.Do(ctx, one, "rolled back", rollBack)
 }
 
 func rollBack(ctx context.Context, in *install.Env, link operator.Link) (*wire.Install, error) {
 	return in.Rollback(ctx, link)
 }
 
-// rollbackOrder replaces a rollback that still waits, because the second one would undo the first.
-func rollbackOrder(agent wire.MachineAgent) (upkeep.Order, error) {
+// AsOrder replaces a rollback that still waits, because the second one would undo the first.
+func (rollback) AsOrder(agent wire.MachineAgent) (upkeep.Order, error) {
 	order := upkeep.AgentdOrder("rollback")
 	order.Replaces = "fleet-rollback"
 	return order, upkeep.RequireNewAgent(agent)

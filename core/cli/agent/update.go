@@ -24,7 +24,7 @@ type updateOptions struct {
 	orOrder    upkeep.Options
 }
 
-var updateSpec = fanout.Spec{Does: "update", Linked: true, Previews: true}
+var updateSpec = fanout.Spec{Does: "update", Linked: true}
 
 func updateCommand(b env.Build) *command.Command {
 	opts := new(updateOptions)
@@ -66,41 +66,16 @@ func (opts *updateOptions) run(ctx context.Context, e *env.Env, c *command.Call)
 	if opts.timeoutSet && !opts.wait {
 		return fault.Usagef("--timeout needs --wait")
 	}
-	if err := opts.orOrder.Check(c); err != nil {
-		return err
-	}
-	if opts.orOrder.On {
-		return opts.updateOrOrder(ctx, e, c)
-	}
-	sel, machines, err := upkeep.SelectLinked(ctx, c, updateSpec)
+	sel, err := opts.orOrder.Parse(c, updateSpec)
 	if err != nil {
 		return err
 	}
-	var plan updatePlan
-	agents, err := reportedAgents(ctx, e, machines)
-	if err == nil {
-		err = plan.load(e, agents)
-	}
-	if err != nil && sel.DryRun { // a real update goes on, and reports its own errors
-		c.Notef("cannot tell the versions: %s", fault.Of(err).Msg)
-	}
-	if sel.DryRun {
-		return sel.Each(ctx, c, machines, plan.preview, nil)
-	}
-	if err := plan.confirmDowngrades(ctx, c, machines, opts.yes); err != nil {
+	installer, err := opts.orOrder.NewInstaller(e, sel)
+	if err != nil {
 		return err
 	}
-	return upkeep.ChangeSelected(ctx, e, c, sel, machines, "updated", opts.update)
-}
-
-func (opts *updateOptions) updateOrOrder(ctx context.Context, e *env.Env, c *command.Call) error {
-	plan := new(updatePlan)
-	ch := upkeep.Chore{Spec: updateSpec, AsOrder: plan.order, Preview: plan.describe}
-	ch.Load = func(agents map[string]wire.MachineAgent) error { return plan.load(e, agents) }
-	ch.Confirm = func(ctx context.Context, machines []fanout.Machine) error {
-		return plan.confirmDowngrades(ctx, c, machines, opts.yes)
-	}
-	return upkeep.ChangeOrOrder(ctx, e, &opts.orOrder, ch, "updated", opts.update)
+	defer installer.Close()
+	return opts.orOrder.Run(ctx, c, sel, &updatePlan{opts: opts, env: e, installer: installer})
 }
 
 func (opts *updateOptions) update(ctx context.Context, in *install.Env, link operator.Link) (*wire.Install, error) {

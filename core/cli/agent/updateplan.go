@@ -7,7 +7,6 @@ import (
 	"path/filepath"
 	"strings"
 
-	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/install/artifact"
 	"fleet.example/fleet/core/protocol/wire"
@@ -25,8 +24,12 @@ type versionStep struct {
 
 func (s versionStep) downgrades() bool { return artifact.Newer(s.from, s.to) }
 
-// updatePlan knows the versions of an update before it starts. The zero value knows none.
+// updatePlan implements upkeep.Planned. It knows the versions of an update once Plan has succeeded.
 type updatePlan struct {
+	opts      *updateOptions
+	env       *env.Env
+	installer *upkeep.Installer
+
 	agents  map[string]wire.MachineAgent // by machine ID
 	signers artifact.Signers
 	targets map[string]updateTarget // by platform
@@ -38,36 +41,27 @@ type updateTarget struct {
 	err error
 }
 
-// load finds the artifacts for the agents, without connecting to a machine.
-func (p *updatePlan) load(e *env.Env, agents map[string]wire.MachineAgent) error {
-	signers, err := e.Signers()
+// Plan finds the artifacts for the agents, without connecting to a machine.
+func (p *updatePlan) Plan(_ context.Context, agents map[string]wire.MachineAgent) error {
+	signers, err := p.env.Signers()
 	if err != nil {
 		return err
 	}
-	*p = updatePlan{agents: agents, signers: signers, targets: map[string]updateTarget{}}
+	p.agents = agents
+	p.signers = signers
+	p.targets = map[string]updateTarget{}
 	for _, agent := range agents {
 		platform := platformOf(agent)
 		if _, known := p.targets[platform]; known || !artifact.SupportedPlatform(agent.OS, agent.Arch) {
 			continue
 		}
-		found, err := artifact.Find(e.ArtifactDirs(), agent.OS, agent.Arch, signers)
+		found, err := artifact.Find(p.env.ArtifactDirs(), agent.OS, agent.Arch, signers)
 		p.targets[platform] = updateTarget{found, err}
 	}
 	return nil
 }
 
 func platformOf(agent wire.MachineAgent) string { return agent.OS + "/" + agent.Arch }
-
-// reportedAgents returns what the machines have told the plane about their agents, by ID.
-func reportedAgents(ctx context.Context, e *env.Env, machines []fanout.Machine) (map[string]wire.MachineAgent, error) {
-	_, client, err := e.Plane()
-	if err != nil {
-		return nil, err
-	}
-	defer client.Close()
-	rows, err := client.Resolve(ctx, fanout.IDs(machines))
-	return upkeep.AgentsOf(rows), err
-}
 
 // step returns the versions for a machine with this agent. If the error is nil, both are known.
 func (p *updatePlan) step(agent wire.MachineAgent) (versionStep, error) {
@@ -99,19 +93,12 @@ func (p *updatePlan) words(m fanout.Machine) string {
 	return fmt.Sprintf("would update from %s to %s", step.from, step.to)
 }
 
-// preview returns the result of a dry run for one machine.
-func (p *updatePlan) preview(_ context.Context, o *fanout.One) (fanout.Outcome, error) {
-	if o.Link == nil {
-		return fanout.Outcome{}, fanout.NoDestination(o.Call, o.Machine)
-	}
-	words, changes := p.describe(o.Machine)
-	outcome := fanout.InWords(o, words)
-	outcome.Changes = changes
-	return outcome, nil
+func (p *updatePlan) OverSSH(ctx context.Context, one *fanout.One) (fanout.Outcome, error) {
+	return p.installer.Do(ctx, one, "updated", p.opts.update)
 }
 
-// describe says what a dry run would do to a machine, in words and for JSON.
-func (p *updatePlan) describe(m fanout.Machine) (string, []wire.FieldChange) {
+// Preview says what a dry run would do to a machine, in words and for JSON.
+func (p *updatePlan) Preview(m fanout.Machine) (string, []wire.FieldChange) {
 	step, _ := p.step(p.agents[m.ID])
 	if step.from == step.to {
 		return p.words(m), nil
@@ -119,11 +106,11 @@ func (p *updatePlan) describe(m fanout.Machine) (string, []wire.FieldChange) {
 	return p.words(m), []wire.FieldChange{{Field: "version", From: step.from, To: step.to}}
 }
 
-// order returns the order that updates a machine with this agent. The artifact travels through the depot.
+// AsOrder returns the order that updates a machine with this agent. The artifact travels through the depot.
 //
 // This computer has verified the artifact, as for an update over SSH, so the order names the keys that it trusts. The
 // plane can deliver the order after a later update, so the machine refuses a downgrade that nobody has asked for.
-func (p *updatePlan) order(agent wire.MachineAgent) (upkeep.Order, error) {
+func (p *updatePlan) AsOrder(agent wire.MachineAgent) (upkeep.Order, error) {
 	step, err := p.step(agent)
 	if err != nil {
 		return upkeep.Order{}, err
@@ -155,9 +142,10 @@ func (p *updatePlan) order(agent wire.MachineAgent) (upkeep.Order, error) {
 // namedDowngrades is the most machines that the warning about a downgrade names.
 const namedDowngrades = 5
 
-// confirmDowngrades warns if the update takes machines to an older version, and asks a person at a terminal whether
+// Confirm warns if the update takes machines to an older version, and asks a person at a terminal whether
 // to go on. A script cannot be asked, and gets only the warning.
-func (p *updatePlan) confirmDowngrades(ctx context.Context, c *command.Call, machines []fanout.Machine, yes bool) error {
+func (p *updatePlan) Confirm(ctx context.Context, machines []fanout.Machine) error {
+	c := p.env.Call
 	var older []string
 	for _, m := range machines {
 		if step, _ := p.step(p.agents[m.ID]); step.downgrades() {
@@ -172,7 +160,7 @@ func (p *updatePlan) confirmDowngrades(ctx context.Context, c *command.Call, mac
 		named += ", …"
 	}
 	c.Notef("this takes %s to an older version: %s", view.Count(len(older), "machine", "machines"), named)
-	if yes || !c.Interactive() || c.WantsJSON() {
+	if p.opts.yes || !c.Interactive() || c.WantsJSON() {
 		return nil
 	}
 	agreed, err := c.Confirm(ctx, "Downgrade (yes/no)? ")

@@ -69,15 +69,31 @@ func (opts *uninstallOptions) run(ctx context.Context, e *env.Env, c *command.Ca
 		return fault.Usagef("--or-order needs a MACHINE, not a HOST")
 	case isHost:
 		return opts.uninstallHost(ctx, e, c)
-	case opts.orOrder.On:
-		ch := upkeep.Chore{Spec: uninstallSpec, AsOrder: opts.order, After: deleteUninstalled}
-		return upkeep.ChangeOrOrder(ctx, e, &opts.orOrder, ch, "uninstalled", opts.uninstallMachine)
 	}
-	return upkeep.ChangeMachines(ctx, e, c, uninstallSpec, "uninstalled", opts.uninstallMachine)
+	sel, err := uninstallSpec.Parse(c)
+	if err != nil {
+		return err
+	}
+	installer, err := opts.orOrder.NewInstaller(e, sel)
+	if err != nil {
+		return err
+	}
+	defer installer.Close()
+	return opts.orOrder.Run(ctx, c, sel, uninstall{installer: installer, acceptLostWork: opts.acceptLostWork})
 }
 
-func (opts *uninstallOptions) uninstallMachine(ctx context.Context, in *install.Env, link operator.Link) (*wire.Install, error) {
-	in.AcceptLostWork = opts.acceptLostWork
+// uninstall implements upkeep.Change and upkeep.Finisher.
+type uninstall struct {
+	installer      *upkeep.Installer
+	acceptLostWork bool
+}
+
+func (u uninstall) OverSSH(ctx context.Context, one *fanout.One) (fanout.Outcome, error) {
+	return u.installer.Do(ctx, one, "uninstalled", u.steps)
+}
+
+func (u uninstall) steps(ctx context.Context, in *install.Env, link operator.Link) (*wire.Install, error) {
+	in.AcceptLostWork = u.acceptLostWork
 	return in.Uninstall(ctx, link)
 }
 

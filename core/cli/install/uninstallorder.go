@@ -18,18 +18,18 @@ import (
 // removedWithin is how long fleet waits for agents to stop after their order to uninstall has succeeded.
 const removedWithin = time.Minute
 
-func (opts *uninstallOptions) order(wire.MachineAgent) (upkeep.Order, error) {
-	if opts.acceptLostWork {
+func (u uninstall) AsOrder(wire.MachineAgent) (upkeep.Order, error) {
+	if u.acceptLostWork {
 		return upkeep.AgentdOrder("uninstall", "--accept-lost-work"), nil
 	}
 	return upkeep.AgentdOrder("uninstall"), nil
 }
 
-// deleteUninstalled deletes the records of the machines that their orders have uninstalled. It fails if a record stays
+// Finish deletes the records of the machines that their orders have uninstalled. It fails if a record stays
 // although the order has not failed. A machine removes its agent only after its order has ended, and that can fail.
 // fleet therefore also waits until the agent says that it is being uninstalled, because a deleted machine could not be
 // reached again.
-func deleteUninstalled(ctx context.Context, o *batch.Client, ordered []follow.Member) error {
+func (uninstall) Finish(ctx context.Context, o *batch.Client, ordered []follow.Member) error {
 	c := o.Call
 	end := time.Now().Add(removedWithin)
 	var left []string

@@ -91,7 +91,7 @@ func runRetry(ctx context.Context, c *command.Call, via reach.Reach, opts *retry
 		if !c.WantsJSON() {
 			return nil
 		}
-		return o.Follow(ctx, request.Batch, nil, false, true)
+		return o.Follow(ctx, follow.NewReport(c, nil, false, false), request.Batch, nil, true)
 	}
 	members, err := o.Submit(ctx, request)
 	if err != nil {
@@ -100,7 +100,8 @@ func runRetry(ctx context.Context, c *command.Call, via reach.Reach, opts *retry
 	if !opts.wait && !c.WantsJSON() {
 		noteRetried(c, members)
 	}
-	return o.Follow(ctx, request.Batch, members, len(request.Members) > 1 || len(members) > 1, !opts.wait)
+	report := follow.NewReport(c, follow.MachinesOf(members), len(request.Members) > 1 || len(members) > 1, false)
+	return o.Follow(ctx, report, request.Batch, members, !opts.wait)
 }
 
 func noteRetried(c *command.Call, members []follow.Member) {

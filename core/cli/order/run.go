@@ -7,17 +7,22 @@ import (
 	"time"
 
 	"fleet.example/fleet/core/command"
-	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/workstation/batch"
+	"fleet.example/fleet/core/workstation/batch/follow"
 	"fleet.example/fleet/core/workstation/fanout"
 	"fleet.example/fleet/core/workstation/reach"
 )
 
+// runOptions holds the flags of fleet run and fleet order submit.
 type runOptions struct {
 	orderOptions
 	detach bool
 	group  bool
+	wait   bool // only for fleet order submit
+	// submitOnly is set for fleet order submit. Its orders do not wait for earlier ones and have the ID of their batch, and
+	// its results say whether they were submitted.
+	submitOnly bool
 }
 
 var runSpec = fanout.Spec{Does: "run the command", Cheap: true, Paced: true}
@@ -71,7 +76,7 @@ as this command.`,
 			command.Flags{command.Bool(&opts.detach, "detach", "print the ID of the batch and do not wait"), fanout.GroupFlag(&opts.group)},
 			runSpec.Flags(),
 		),
-		Run: func(ctx context.Context, c *command.Call) error { return runRun(ctx, c, via, opts) },
+		Run: func(ctx context.Context, c *command.Call) error { return opts.run(ctx, c, via, runSpec) },
 	}
 }
 
@@ -83,51 +88,66 @@ func hiddenRunCommand(via reach.Reach) *command.Command {
 	return cmd
 }
 
-func runRun(ctx context.Context, c *command.Call, via reach.Reach, opts *runOptions) error {
-	selection, err := runSpec.Parse(c)
+func (opts *runOptions) run(ctx context.Context, c *command.Call, via reach.Reach, spec fanout.Spec) error {
+	selection, err := spec.Parse(c)
 	if err != nil {
 		return err
 	}
-	if err := cmp.Or(opts.check(), fanout.CheckGroup(c, opts.group)); err != nil {
+	if err := cmp.Or(opts.checkSubmit(selection.Many()), opts.check(), fanout.CheckGroup(c, opts.group)); err != nil {
 		return err
 	}
 	job, err := opts.job(c, time.Now())
 	if err != nil {
 		return err
 	}
-	o, err := batch.Open(c, via, opts.signKey)
+	client, err := batch.Open(c, via, opts.signKey)
 	if err != nil {
 		return err
 	}
-	defer o.Close()
-	if job.Machines, err = selection.Machines(ctx, c, o.FindMachine); err != nil {
+	defer client.Close()
+	if job.Machines, err = selection.Machines(ctx, c, client.FindMachine); err != nil {
 		return err
 	}
-	if len(job.Machines) == 0 {
-		return fault.New(fault.NotFound, wire.CodeNotFound, "the selector matches no machine").WithHint("fleet ls lists the machines")
+	if len(job.Machines) == 0 && !opts.submitOnly {
+		return fanout.ErrNoMatch()
 	}
-	if selection.DryRun {
+	if selection.DryRun || len(job.Machines) == 0 {
 		return selection.Each(ctx, c, job.Machines, nil, nil)
 	}
-
-	id := cmp.Or(opts.id, wire.NewOrderID())
-	job.FirstOrder = id
-	if opts.idSet {
-		person, err := o.Person(ctx)
-		if err != nil {
-			return err
-		}
-		job.FirstOrder = batch.FirstOrderID(id, person)
-	}
 	job.Filter = selection.Filter()
-	job.Work.InTurn = !opts.repair
-	members, err := o.Submit(ctx, batch.Request{Batch: id, Pacing: opts.pacing.value(), Needs: "fleet run", Jobs: []batch.Job{job}})
+	request, err := opts.request(ctx, client, job)
+	if err != nil {
+		return err
+	}
+	if opts.submitOnly {
+		return submitAndList(ctx, c, client, selection, request, opts.wait)
+	}
+	members, err := client.Submit(ctx, request)
 	if err != nil {
 		return err
 	}
 	if len(opts.fetch) > 0 && !c.WantsJSON() {
-		c.Notef("fleet: to store the fetched files: fleet order output %s --to DIR", command.Quote(id))
+		c.Notef("fleet: to store the fetched files: fleet order output %s --to DIR", command.Quote(request.Batch))
 	}
-	o.Group = opts.group
-	return o.Follow(ctx, id, members, selection.Many(), opts.detach)
+	report := follow.NewReport(c, follow.MachinesOf(members), selection.Many(), opts.group)
+	return client.Follow(ctx, report, request.Batch, members, opts.detach)
+}
+
+// request returns the batch that consists of the job.
+func (opts *runOptions) request(ctx context.Context, client *batch.Client, job batch.Job) (batch.Request, error) {
+	request := batch.Request{Batch: cmp.Or(opts.id, wire.NewOrderID()), Pacing: opts.pacing.value(), Needs: opts.newFlag()}
+	job.FirstOrder = request.Batch
+	if !opts.submitOnly {
+		request.Needs = "fleet run"
+		job.Work.InTurn = !opts.repair
+	}
+	if !opts.submitOnly && opts.idSet {
+		person, err := client.Person(ctx)
+		if err != nil {
+			return request, err
+		}
+		job.FirstOrder = batch.FirstOrderID(request.Batch, person)
+	}
+	request.Jobs = []batch.Job{job}
+	return request, nil
 }

@@ -1,29 +1,21 @@
 package order
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"slices"
-	"time"
 
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/protocol/wire"
-	"fleet.example/fleet/core/workstation/batch"
 	"fleet.example/fleet/core/workstation/fanout"
 	"fleet.example/fleet/core/workstation/reach"
 )
 
-type submitOptions struct {
-	orderOptions
-	wait bool
-}
-
 var orderSubmitSpec = fanout.Spec{Does: "submit the order", Cheap: true, Paced: true}
 
 func submitCommand(via reach.Reach) *command.Command {
-	opts := new(submitOptions)
+	opts := &runOptions{submitOnly: true}
 	return &command.Command{
 		Name:    "submit",
 		Args:    "MACHINE…|SELECTOR -- CMD…",
@@ -66,13 +58,17 @@ command, or 255 if it did not run or fleet itself failed.`,
 			orderSubmitSpec.Flags(),
 		),
 		Run: func(ctx context.Context, c *command.Call) error {
-			return opts.ownFailure(runSubmit(ctx, c, via, opts))
+			spec := orderSubmitSpec
+			if opts.wait {
+				spec.FailureExit = fault.ExecFailure
+			}
+			return opts.ownFailure(opts.run(ctx, c, via, spec))
 		},
 	}
 }
 
 // ownFailure distinguishes fleet's own errors from the exit code of the order's command, if fleet waits for that.
-func (opts *submitOptions) ownFailure(err error) error {
+func (opts *runOptions) ownFailure(err error) error {
 	f := fault.Of(err)
 	if err == nil || !opts.wait || errors.As(err, new(*command.Exit)) || f.Exit == fault.Usage || f.Exit == fault.Interrupted {
 		return err
@@ -81,9 +77,10 @@ func (opts *submitOptions) ownFailure(err error) error {
 	return f
 }
 
-// check rejects conflicting flags. "many" says that a selector chooses the machines.
-func (opts *submitOptions) check(many bool) error {
+// checkSubmit rejects what only fleet order submit does not allow. "many" says that a selector chooses the machines.
+func (opts *runOptions) checkSubmit(many bool) error {
 	switch {
+	case !opts.submitOnly:
 	case opts.timeoutSet && opts.timeout == 0:
 		return fault.Usagef("--timeout must be at least 1s")
 	case !many && opts.pacing.maxFailedGiven:
@@ -91,48 +88,5 @@ func (opts *submitOptions) check(many bool) error {
 	case !many && opts.pacing.value() != wire.Pacing{}:
 		return fault.Usagef("--canary and --parallel need a selector or --all")
 	}
-	return opts.orderOptions.check()
-}
-
-func runSubmit(ctx context.Context, c *command.Call, via reach.Reach, opts *submitOptions) error {
-	spec := orderSubmitSpec
-	if opts.wait {
-		spec.FailureExit = fault.ExecFailure
-	}
-	selection, err := spec.Parse(c)
-	if err != nil {
-		return err
-	}
-	if err := opts.check(selection.Many()); err != nil {
-		return err
-	}
-	job, err := opts.job(c, time.Now())
-	if err != nil {
-		return err
-	}
-	o, err := batch.Open(c, via, opts.signKey)
-	if err != nil {
-		return err
-	}
-	defer o.Close()
-	if job.Machines, err = selection.Machines(ctx, c, o.FindMachine); err != nil {
-		return err
-	}
-	if selection.DryRun || len(job.Machines) == 0 {
-		return selection.Each(ctx, c, job.Machines, nil, nil)
-	}
-
-	id := cmp.Or(opts.id, wire.NewOrderID())
-	job.FirstOrder = id
-	job.Filter = selection.Filter()
-	plan, err := o.Prepare(ctx, batch.Request{Batch: id, Pacing: opts.pacing.value(), Needs: opts.newFlag(), Jobs: []batch.Job{job}})
-	if err != nil {
-		return err
-	}
-	if err := plan.Send(ctx); err != nil {
-		for _, entry := range plan.Entries {
-			entry.Err = cmp.Or(entry.Err, err)
-		}
-	}
-	return printSubmitted(ctx, c, o.Client, selection, plan.Entries, opts.wait)
+	return nil
 }

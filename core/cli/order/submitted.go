@@ -16,7 +16,7 @@ import (
 	"fleet.example/fleet/core/workstation/view"
 )
 
-// submitted prints the results of fleet order submit.
+// submitted turns the orders of fleet order submit into results.
 type submitted struct {
 	entries map[string]*batch.Entry // by machine ID
 	many    bool
@@ -27,12 +27,18 @@ type submitted struct {
 	notBegun atomic.Bool
 }
 
-// printSubmitted prints one result for each machine. With "wait", a result is the end of the order.
-func printSubmitted(ctx context.Context, c *command.Call, plane follow.Plane, selection *fanout.Selection, entries []*batch.Entry, wait bool) error {
+// submitAndList submits a batch, and prints one result for each machine. With "wait", a result is the end of the order.
+func submitAndList(ctx context.Context, c *command.Call, client *batch.Client, selection *fanout.Selection, request batch.Request, wait bool) error {
+	plan, err := client.Prepare(ctx, request)
+	if err != nil {
+		return err
+	}
+	sendErr := plan.Send(ctx)
 	s := &submitted{entries: map[string]*batch.Entry{}, many: selection.Many()}
 	var machines []fanout.Machine
 	var orders []wire.OrderRecord
-	for _, e := range entries {
+	for _, e := range plan.Entries {
+		e.Err = cmp.Or(e.Err, sendErr)
 		s.entries[e.ID] = e
 		machines = append(machines, e.Machine)
 		if e.Err == nil {
@@ -40,11 +46,11 @@ func printSubmitted(ctx context.Context, c *command.Call, plane follow.Plane, se
 		}
 	}
 	if wait && len(orders) > 0 {
-		stop := s.await(ctx, follow.New(c, plane, orders))
+		stop := s.await(ctx, follow.New(c, client.Client, orders))
 		defer stop()
 	}
 	// After an interrupt, Each would call the remaining machines not begun, although their orders are at the plane.
-	err := selection.Each(context.WithoutCancel(ctx), c, machines, s.result, nil)
+	err = selection.Each(context.WithoutCancel(ctx), c, machines, s.result, nil)
 	switch {
 	case err != nil && s.many && ctx.Err() != nil && len(orders) > 0:
 		return follow.Interrupted("batch", cmp.Or(orders[0].Batch, orders[0].ID))

@@ -50,7 +50,8 @@ func (opts *waitOptions) run(ctx context.Context, c *command.Call) error {
 	for i, o := range found.Orders {
 		members[i] = follow.Member{Machine: fanout.Machine{ID: o.Machine, Name: o.MachineName}, Order: o}
 	}
-	watch := follow.Watch{Call: c, Plane: finder.Client, Batch: found.Name, Patient: true, Limit: opts.timeout}
+	report := follow.NewReport(c, follow.MachinesOf(members), true, false)
+	watch := follow.Watch{Report: report, Plane: finder.Client, Batch: found.Name, Patient: true, Limit: opts.timeout}
 	if err := watch.Run(ctx, members); err != nil || found.Batch == nil {
 		return err
 	}

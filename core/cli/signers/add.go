@@ -64,16 +64,23 @@ func (opts *addOptions) run(ctx context.Context, e *env.Env, c *command.Call) er
 	if keys, err = opts.narrowing.Apply(keys, time.Now()); err != nil {
 		return err
 	}
-	add := signersAddition{keys: keys, number: upkeep.ChangeNumber()}
-	call := upkeep.AgentdCall{Spec: signersSpec, OverSSH: add.overSSH, Outcome: add.outcome, OrOrder: &opts.orOrder, AsOrder: add.order}
-	return call.Run(ctx, e, c)
+	sel, err := opts.orOrder.Parse(c, signersSpec)
+	if err != nil {
+		return err
+	}
+	installer, err := e.LinkInstaller()
+	if err != nil {
+		return err
+	}
+	return opts.orOrder.Run(ctx, c, sel, signersAddition{installer: installer, keys: keys, number: upkeep.ChangeNumber()})
 }
 
 // signersAddition gives keys their rights on machines. An older agent must not grant more than was asked for. It cannot
 // read the line of a limited key. It does accept --orders-only, but leaves a full signer as it is, so the result is checked.
 type signersAddition struct {
-	keys   []wire.Signer
-	number string
+	installer *install.Env
+	keys      []wire.Signer
+	number    string
 }
 
 // command returns the arguments and the input of agentd.
@@ -93,25 +100,25 @@ func (a signersAddition) needsLimits() bool {
 	return !a.allOrdersOnly() && len(signerfile.OfKind(a.keys, wire.SignerFull)) < len(a.keys)
 }
 
-func (a signersAddition) overSSH(ctx context.Context, installer *install.Env, link operator.Link) ([]byte, error) {
+func (a signersAddition) add(ctx context.Context, link operator.Link) error {
 	args, input := a.command()
-	_, err := installer.Agentd(ctx, link, input, args...)
+	_, err := a.installer.Agentd(ctx, link, input, args...)
 	if err != nil && a.needsLimits() && strings.HasSuffix(fault.Of(err).Msg, " is not a public key") {
-		return nil, upkeep.AgentTooOld(link, "for limited keys")
+		return upkeep.AgentTooOld(link, "for limited keys")
 	}
 	if err != nil || !a.allOrdersOnly() {
-		return nil, err
+		return err
 	}
-	have, err := signersOverSSH(ctx, installer, link)
+	have, err := signersOverSSH(ctx, a.installer, link)
 	if err != nil {
-		return nil, err
+		return err
 	}
 	for _, key := range a.keys {
 		if got, _ := signerfile.Find(have, key.Fingerprint); !got.OrdersOnly {
-			return nil, upkeep.AgentTooOld(link, "to narrow a key, so "+key.Fingerprint+" is still a full signer")
+			return upkeep.AgentTooOld(link, "to narrow a key, so "+key.Fingerprint+" is still a full signer")
 		}
 	}
-	return nil, nil
+	return nil
 }
 
 // addScript adds the keys in $1, and checks that the fingerprints in $2 are orders-only keys. The keys are an argument,
@@ -127,7 +134,7 @@ done`
 const limitsGuard = `"$FLEET_AGENTD" help signers add | grep -q -e --allow-script || { echo "this agent is too old for limited keys" >&2; exit 1; }
 `
 
-func (a signersAddition) order(agent wire.MachineAgent) (upkeep.Order, error) {
+func (a signersAddition) AsOrder(agent wire.MachineAgent) (upkeep.Order, error) {
 	args, input := a.command()
 	script := addScript
 	if a.needsLimits() {
@@ -141,8 +148,8 @@ func (a signersAddition) order(agent wire.MachineAgent) (upkeep.Order, error) {
 	return upkeep.ShellOrder(script, words...), upkeep.RequireNewAgent(agent)
 }
 
-func (a signersAddition) outcome(_ []byte, err error, _ bool) (fanout.Outcome, error) {
-	if err != nil {
+func (a signersAddition) OverSSH(ctx context.Context, one *fanout.One) (fanout.Outcome, error) {
+	if err := a.add(ctx, *one.Link); err != nil {
 		return fanout.Outcome{}, err
 	}
 	if len(a.keys) > 1 {

@@ -12,7 +12,6 @@ import (
 	"fleet.example/fleet/core/ssh/hostkey"
 	"fleet.example/fleet/core/workstation/env"
 	"fleet.example/fleet/core/workstation/fanout"
-	"fleet.example/fleet/core/workstation/operator"
 	"fleet.example/fleet/core/workstation/upkeep"
 )
 
@@ -46,33 +45,44 @@ func (opts *removeOptions) run(ctx context.Context, e *env.Env, c *command.Call)
 		}
 		opts.fingerprints[i] = strings.TrimSuffix(k, "=") // an older agent would not find a padded fingerprint
 	}
-	call := upkeep.AgentdCall{Spec: signersSpec, Outcome: opts.outcome}
-	number := upkeep.ChangeNumber()
-	call.OverSSH = func(ctx context.Context, installer *install.Env, link operator.Link) ([]byte, error) {
-		return nil, installer.RemoveSigners(ctx, link, number, opts.fingerprints)
+	sel, err := opts.orOrder.Parse(c, signersSpec)
+	if err != nil {
+		return err
 	}
-	call.OrOrder = &opts.orOrder
-	call.AsOrder = func(agent wire.MachineAgent) (upkeep.Order, error) { return opts.order(agent, number), nil }
-	return call.Run(ctx, e, c)
+	installer, err := e.LinkInstaller()
+	if err != nil {
+		return err
+	}
+	removal := signersRemoval{installer: installer, fingerprints: opts.fingerprints, number: upkeep.ChangeNumber(), many: sel.Many()}
+	return opts.orOrder.Run(ctx, c, sel, removal)
 }
 
-// order returns the order for one machine. Where the agent allows it, the order is a repair, so that it need not wait
+// signersRemoval implements upkeep.Change.
+type signersRemoval struct {
+	installer    *install.Env
+	fingerprints []string
+	number       string
+	many         bool // the command line can select more than one machine
+}
+
+// AsOrder returns the order for one machine. Where the agent allows it, the order is a repair, so that it need not wait
 // for the orders that the key has signed. A machine that lacks the key has not failed.
-func (opts *removeOptions) order(agent wire.MachineAgent, number string) upkeep.Order {
-	order := upkeep.ShellOrder(upkeep.RemoveSignersOrder, append([]string{number}, opts.fingerprints...)...)
+func (r signersRemoval) AsOrder(agent wire.MachineAgent) (upkeep.Order, error) {
+	order := upkeep.ShellOrder(upkeep.RemoveSignersOrder, append([]string{r.number}, r.fingerprints...)...)
 	order.Repair = upkeep.IsNewAgent(agent)
 	order.InTurn = false
 	order.Life = wire.MaxOrderLife
-	return order
+	return order, nil
 }
 
-// outcome does not report a machine that lacks a key as failed, if the key is removed from several machines.
-func (opts *removeOptions) outcome(_ []byte, err error, many bool) (fanout.Outcome, error) {
+// OverSSH does not report a machine that lacks a key as failed, if the key is removed from several machines.
+func (r signersRemoval) OverSSH(ctx context.Context, one *fanout.One) (fanout.Outcome, error) {
+	err := r.installer.RemoveSigners(ctx, *one.Link, r.number, r.fingerprints)
 	switch missing := upkeep.MissingSigners(err); {
-	case err != nil && (missing == 0 || !many):
+	case err != nil && (missing == 0 || !r.many):
 		return fanout.Outcome{}, err
-	case missing == len(opts.fingerprints):
+	case missing == len(r.fingerprints):
 		return fanout.Outcome{Words: "nothing to remove"}, nil
 	}
-	return fanout.Outcome{Words: "does not accept " + strings.Join(opts.fingerprints, ", ") + " any more"}, nil
+	return fanout.Outcome{Words: "does not accept " + strings.Join(r.fingerprints, ", ") + " any more"}, nil
 }

@@ -52,9 +52,7 @@ func runSync(ctx context.Context, e *env.Env, c *command.Call, opts *team.Sync) 
 	if err != nil {
 		return err
 	}
-	spec := team.SyncSpec
-	spec.Previews = true
-	machines, err := spec.Parse(c)
+	machines, err := team.SyncSpec.Parse(c)
 	if err != nil {
 		return err
 	}

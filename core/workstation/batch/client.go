@@ -24,7 +24,6 @@ type Client struct {
 	key       keyring.Key
 	depot     *follow.Depot   // nil if the person has not chosen one
 	links     []operator.Link // nil until findMachine has read them
-	Group     bool            // Follow prints each different output once
 }
 
 func Open(c *command.Call, via reach.Reach, signKey string) (*Client, error) {
@@ -135,8 +134,8 @@ func (o *Client) Submit(ctx context.Context, request Request) ([]follow.Member, 
 
 // Follow reports on a batch that was just submitted. Unless "detach" is set, it waits for the machines that are present
 // and prints their output.
-func (o *Client) Follow(ctx context.Context, batch string, members []follow.Member, prefixed, detach bool) error {
-	watch := follow.Watch{Call: o.Call, Plane: o.Client, Batch: batch, Prefixed: prefixed, Group: o.Group && prefixed}
+func (o *Client) Follow(ctx context.Context, report *fanout.Report, batch string, members []follow.Member, detach bool) error {
+	watch := follow.Watch{Report: report, Plane: o.Client, Batch: batch}
 	if detach {
 		return watch.Detach(members)
 	}

@@ -222,3 +222,12 @@ type Build struct {
 	// signed with this key, or with a key that the person added.
 	ArtifactSigner string
 }
+
+// LinkInstaller returns an installer that runs commands of agentd over the links of the selected plane. It needs no login.
+func (e *Env) LinkInstaller() (*install.Env, error) {
+	p, err := operator.CurrentPlane(e.Call)
+	if err != nil {
+		return nil, err
+	}
+	return e.Installer(p, nil)
+}

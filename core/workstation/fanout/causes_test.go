@@ -78,9 +78,9 @@ func TestGroupComparesOutputBeyondItsLimit(t *testing.T) {
 
 func TestProgressLineNamesMachinesThatRun(t *testing.T) {
 	terminal := &wideTerminal{}
-	r := &run{sel: Spec{Streams: true, Ends: true}.List(), call: callOn(terminal), results: make([]result, 3)}
-	r.sel.Parallel = 1
-	r.all(t.Context(), machines(3), func(context.Context, *One) (Outcome, error) { return Outcome{}, nil })
+	selection := Spec{Streams: true, Ends: true}.List()
+	selection.Parallel = 1
+	selection.Each(t.Context(), callOn(terminal), machines(3), func(context.Context, *One) (Outcome, error) { return Outcome{}, nil }, nil)
 	if !strings.Contains(terminal.String(), "2 of 3, waiting for box-2") {
 		t.Errorf("got %q", terminal.String())
 	}

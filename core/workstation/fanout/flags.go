@@ -18,6 +18,9 @@ type Pace struct {
 	Parallel int
 	// MaxFailed is the number of failures after which the command starts on no further machine. 0 means no limit.
 	MaxFailed int
+	// Canary is the number of machines that must succeed before any other one starts. A failure among them ends the
+	// command.
+	Canary int
 	// ParallelGiven and MaxFailedGiven are true if the command line sets the flag. The configuration does not count.
 	ParallelGiven, MaxFailedGiven bool
 }

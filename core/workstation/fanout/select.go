@@ -19,11 +19,11 @@ import (
 type Selection struct {
 	// Rest holds the arguments after the machines, if Spec.Trailing is set.
 	Rest []string
-	// Pace and Group can be changed until Each is called.
+	// Spec, Pace and Group can be changed until Each is called.
+	Spec Spec
 	Pace
 	Group bool // print each different output once
 
-	spec      Spec
 	filter    wire.MachineFilter // without Names and Except
 	words     Words
 	except    []string // names, IDs and patterns
@@ -63,7 +63,7 @@ func (s *Selection) Filter() *wire.MachineFilter {
 
 // List returns a Selection that prints a list of results, for a command that finds its machines by itself.
 func (s Spec) List() *Selection {
-	return &Selection{Pace: Pace{Parallel: DefaultParallel}, spec: s, all: true, many: true}
+	return &Selection{Pace: Pace{Parallel: DefaultParallel}, Spec: s, all: true, many: true}
 }
 
 // Parse reads the arguments and flags that select machines. It does not connect.
@@ -95,7 +95,7 @@ func (s Spec) parse(c *command.Call, args []string) (*Selection, error) {
 	}
 	var o options
 	c.Bind(s.flags(&o))
-	sel := &Selection{Pace: o.Pace, spec: s, filter: f, except: strings.Fields(f.Except), all: o.all, reachable: o.reachable}
+	sel := &Selection{Pace: o.Pace, Spec: s, filter: f, except: strings.Fields(f.Except), all: o.all, reachable: o.reachable}
 	sel.filter.Except = ""
 	sel.all = sel.all || s.AllByDefault && !sel.bySelector() && len(args) == 0
 	if sel.words, err = ParseWords(args); err != nil {
@@ -201,7 +201,7 @@ func (s *Selection) listed(ctx context.Context, c *command.Call) ([]Machine, err
 		return nil, err
 	}
 	NoteSelector(ctx, c, client, s.filter, len(list))
-	if !s.spec.ReadsOnly && len(list) > 0 {
+	if !s.Spec.ReadsOnly && len(list) > 0 {
 		NoteFacts(c, s.filter)
 	}
 	for _, pattern := range s.words.Patterns {
@@ -260,4 +260,9 @@ func (s *Selection) withoutUnlinked(c *command.Call, machines []Machine) []Machi
 		c.Notef("without SSH: %s", instead)
 	}
 	return machines
+}
+
+// ErrNoMatch returns the error of a command that needs at least one machine.
+func ErrNoMatch() error {
+	return fault.New(fault.NotFound, wire.CodeNotFound, "the selector matches no machine").WithHint("fleet ls lists the machines")
 }

@@ -108,16 +108,6 @@ type LineWriter interface {
 	Flush() error
 }
 
-// PrefixedLines returns a writer that starts each line with the label.
-func PrefixedLines(out io.Writer, label string) LineWriter {
-	return &lines{render: prefixed(label), out: out}
-}
-
-// JSONLines returns a writer that turns each line into a wire.Output document.
-func JSONLines(out io.Writer, m Machine, stream string) LineWriter {
-	return &lines{render: outputs(m, stream), out: out}
-}
-
 // asItIs is the renderer for JSON output. It appends the line unchanged.
 func asItIs(dst, line []byte) []byte { return append(dst, line...) }
 

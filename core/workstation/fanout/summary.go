@@ -1,124 +1,111 @@
 package fanout
 
 import (
-	"context"
+	"cmp"
 	"fmt"
-	"maps"
-	"slices"
-	"strings"
-	"time"
 
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/protocol/wire"
-	"fleet.example/fleet/core/text/nameset"
 )
 
-// maxRepeat limits the list of machines in a suggested command, in bytes.
-const maxRepeat = 4096
-
-// printSummary names the machines that are left to do. The counts come last, where scripts expect them.
-func (r *run) printSummary() {
-	var failed, notBegun []string
-	unlinked := false
-	for _, done := range r.results {
-		switch {
-		case done.res.Status == wire.StatusNotBegun:
-			notBegun = append(notBegun, r.label(done.m))
-		case !done.res.OK:
-			failed = append(failed, r.label(done.m))
-			unlinked = unlinked || done.res.Error != nil && done.res.Error.Code == codeNoDestination
-		}
-	}
-	if len(failed) > 0 {
-		r.call.Notef("failed: %s", Counted(failed))
-	}
-	if len(notBegun) > 0 {
-		r.call.Notef("not begun: %s", Counted(notBegun))
-	}
-	if unlinked && r.sel.spec.Linked {
-		r.call.Notef("--reachable leaves out the machines without a link")
-	}
-	if line := r.sel.lineFor(r.call, slices.Concat(failed, notBegun)); line != "" && !r.dry {
-		r.call.Notef("to repeat it for them: %s", line)
-		if slices.ContainsFunc(r.call.Typed(), setsVariable) {
-			r.call.Notef("replace each … in --env with its value first")
-		}
-	}
-	r.call.Notef("%s", r.counts())
+// Ending is what a command adds to its summary.
+type Ending struct {
+	// Batch is the name of the batch that has the command's orders, or "".
+	Batch string
+	// Text prints the summary for a person.
+	Text func(c *command.Call, left Left) error
 }
 
-// lineFor returns the command line for other machines, or "" if there is none.
-func (s *Selection) lineFor(c *command.Call, labels []string) string {
-	set := strings.Join(nameset.Fold(labels), ",")
-	if s.argsFor == nil || set == "" || len(set) > maxRepeat {
-		return ""
-	}
-	selectors := Selectors()
-	flags := slices.DeleteFunc(c.Typed(), func(f command.TypedFlag) bool { return selectors.Has(f.Name) })
-	for i, f := range flags {
-		if setsVariable(f) {
-			name, _, _ := strings.Cut(f.Value, "=")
-			flags[i].Value = name + "=…" // the value may be a secret, and this line ends up in logs
-		}
-	}
-	return command.Quote(c.Line(s.argsFor(set), flags)...)
+// Left has the labels of the machines that have not succeeded.
+type Left struct {
+	Failed, NotBegun []string
+	Waiting          []string // each with its reason
+	Unlinked         bool     // a machine has failed because it has no link
+	// Counts is the number of results of each kind, such as "3 ok, 1 failed".
+	Counts string
 }
 
-func setsVariable(f command.TypedFlag) bool { return f.Name == "env" && strings.Contains(f.Value, "=") }
-
-func (r *run) counts() string {
-	if len(r.results) == 0 {
-		return "no machines"
+// PrintFailed names the machines that have failed or were not begun.
+func (left Left) PrintFailed(c *command.Call) {
+	if len(left.Failed) > 0 {
+		c.Notef("failed: %s", Counted(left.Failed))
 	}
-	text := fmt.Sprintf("%d ok, %d failed", r.sum.OK, r.sum.Failed)
-	if r.sum.NotBegun > 0 {
-		text += fmt.Sprintf(", %d not begun", r.sum.NotBegun)
+	if len(left.NotBegun) > 0 {
+		c.Notef("not begun: %s", Counted(left.NotBegun))
 	}
-	if counts := r.sel.spec.Counts; counts != "" {
-		text = counts + ": " + text
-	}
-	if r.dry {
-		text = "dry run, nothing was done: " + text
-	}
-	return text
 }
 
-// survivorsAfter is how long the machines have to end after an interrupt, before fleet names them.
-const survivorsAfter = 2 * time.Second
+// Conclude prints the summary after all machines have their results. It fails if the output could not be written.
+func (r *Report) Conclude(end Ending) error {
+	r.Flush()
+	if err := r.Broken(); err != nil {
+		return err
+	}
+	c := r.Notes()
+	sum := r.Counts()
+	sum.Batch = end.Batch
+	var err error
+	switch {
+	case c.JSONLines:
+		err = c.Print(sum)
+	case c.JSON:
+		err = c.Print(wire.Results{Schema: wire.SchemaResults, Results: r.Results(), OK: sum.OK, Failed: sum.Failed,
+			NotBegun: sum.NotBegun, Waiting: sum.Waiting, Batch: sum.Batch})
+	default:
+		err = end.Text(c, r.left())
+	}
+	return cmp.Or(r.Broken(), err)
+}
 
-// nameSurvivors names the machines that still run shortly after an interrupt. A caller such as timeout(1) sends SIGKILL
-// next, and then no summary appears.
-func (r *run) nameSurvivors(ctx context.Context, finished <-chan struct{}) {
-	select {
-	case <-finished:
-		return
-	case <-ctx.Done():
-	}
-	select {
-	case <-finished:
-		return
-	case <-time.After(survivorsAfter):
-	}
+// Results returns the result of each machine, with the output that --json has collected.
+func (r *Report) Results() []wire.Result {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if len(r.running) > 0 {
-		r.note([]byte("fleet: interrupted, and still waiting for " + Counted(slices.Collect(maps.Values(r.running))) + "\n"))
+	results := make([]wire.Result, len(r.rows))
+	for i, row := range r.rows {
+		results[i] = row.result
+		if output := row.output; output != nil {
+			results[i].Stdout = wire.Exact(output[0].data)
+			results[i].Stderr = wire.Exact(output[1].data)
+			results[i].OutputCut = output[0].cut || output[1].cut
+		}
 	}
+	return results
 }
 
-// namesInMeter is how many running machines the progress line names at most.
-const namesInMeter = 64
+// successes returns the machines that have succeeded.
+func (r *Report) successes() (done []Done) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	for _, row := range r.rows {
+		if row.result.OK {
+			done = append(done, Done{row.machine, row.outcome})
+		}
+	}
+	return done
+}
 
-// updateMeter computes the progress line. The caller holds the mutex.
-func (r *run) updateMeter() {
-	finished := r.sum.OK + r.sum.Failed + r.sum.NotBegun
-	r.meterText = ""
-	if !r.progress || finished == len(r.results) {
-		return
+func (r *Report) left() Left {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	left := Left{Counts: fmt.Sprintf("%d ok, %d failed", r.sum.OK, r.sum.Failed)}
+	if r.sum.NotBegun > 0 {
+		left.Counts += fmt.Sprintf(", %d not begun", r.sum.NotBegun)
 	}
-	text := fmt.Sprintf("%d of %d", finished, len(r.results))
-	if n := len(r.running); n > 0 && n <= namesInMeter {
-		text += ", waiting for " + strings.Join(nameset.Fold(slices.Collect(maps.Values(r.running))), ",")
+	if r.sum.Waiting > 0 {
+		left.Counts += fmt.Sprintf(", %d waiting", r.sum.Waiting)
 	}
-	r.meterText = command.Fit(text, max(command.TerminalWidth(r.call.Stderr)-1, 20)) // a wrapped line could not be erased
+	for _, row := range r.rows {
+		switch label := r.Label(row.machine); {
+		case row.result.OK:
+		case row.result.Status == wire.StatusWaiting:
+			left.Waiting = append(left.Waiting, label+" "+row.outcome.Words)
+		case row.result.Status == wire.StatusNotBegun:
+			left.NotBegun = append(left.NotBegun, label)
+		default:
+			left.Failed = append(left.Failed, label)
+			left.Unlinked = left.Unlinked || row.result.Error != nil && row.result.Error.Code == codeNoDestination
+		}
+	}
+	return left
 }

@@ -45,44 +45,28 @@ func (opts *Sync) Run(ctx context.Context, e *env.Env, p *operator.Plane, machin
 	if err != nil {
 		return err
 	}
-	s := &syncRun{opts: opts, call: e.Call, installer: installer, list: teamdir.ForMachines(p.Team()), names: p.Team().Names(), number: upkeep.ChangeNumber()}
+	s := &syncRun{opts: opts, call: e.Call, plane: p, selection: machines,
+		installer: installer, list: teamdir.ForMachines(p.Team()), names: p.Team().Names(), number: upkeep.ChangeNumber()}
 	if opts.AuthorizedKeysSet {
 		s.list.AuthorizedKeys = opts.AuthorizedKeys
 	}
-	load := func(agents map[string]wire.MachineAgent) error {
-		s.reports, _ = upkeep.ReportedSigners(ctx, e.Call, slices.Collect(maps.Keys(agents))) // without a report, the difference is unknown
-		return nil
-	}
-	// The depot comes first, because it takes the output of the orders.
-	var depotErr error
-	begun := false
-	confirm := func(ctx context.Context, selected []fanout.Machine) error {
-		if err := s.confirm(ctx, selected); err != nil {
-			return err
-		}
-		begun = true
-		depotErr = opts.sendToDepot(ctx, e, p, s.list)
-		if machines.All() && s.list.AuthorizedKeys != teamdir.ForMachines(p.Team()).AuthorizedKeys {
-			return p.NoteForTeam(operator.TeamChange{Kind: operator.ChangeLogins, On: s.list.AuthorizedKeys})
-		}
-		return nil
-	}
-	err = opts.OrOrder.Run(ctx, e, upkeep.Chore{Spec: SyncSpec, Machines: machines, MayBeEmpty: machines.All(),
-		OverSSH: s.overSSH, AsOrder: s.order, Load: load, Preview: s.preview, Confirm: confirm})
-	if f := fault.Of(err); f != nil && f.Exit == fault.Unreachable && !begun && !machines.DryRun && ctx.Err() == nil {
-		s.withoutPlane(ctx, p, machines, confirm)
+	opts.OrOrder.On = true
+	err = opts.OrOrder.Run(ctx, e.Call, machines, s)
+	if f := fault.Of(err); f != nil && f.Exit == fault.Unreachable && !s.begun && !machines.DryRun && ctx.Err() == nil {
+		s.withoutPlane(ctx)
 		return fault.New(f.Exit, f.Code, "the machines that SSH does not reach have no order: %w", err).WithHint("when the plane is back, run the command again")
 	}
-	if depotErr != nil && ctx.Err() == nil {
-		return operator.DepotFault(fmt.Errorf("the depot does not have the team's list: %w", depotErr))
+	if s.depotErr != nil && ctx.Err() == nil {
+		return operator.DepotFault(fmt.Errorf("the depot does not have the team's list: %w", s.depotErr))
 	}
 	return err
 }
 
 // withoutPlane gives the list to the selected machines that have a link. It prints their results.
-func (s *syncRun) withoutPlane(ctx context.Context, p *operator.Plane, selection *fanout.Selection, confirm func(context.Context, []fanout.Machine) error) {
+func (s *syncRun) withoutPlane(ctx context.Context) {
+	selection := s.selection
 	var machines []fanout.Machine
-	links, err := p.Links()
+	links, err := s.plane.Links()
 	if selection.All() {
 		for _, l := range links {
 			machines = append(machines, fanout.Machine{ID: l.Machine, Name: l.Name, Link: &l})
@@ -90,8 +74,8 @@ func (s *syncRun) withoutPlane(ctx context.Context, p *operator.Plane, selection
 	} else {
 		machines, err = selection.Machines(ctx, s.call, fanout.Linked)
 	}
-	if err == nil && confirm(ctx, machines) == nil && len(machines) > 0 {
-		selection.Each(ctx, s.call, machines, s.overSSH, nil)
+	if err == nil && s.Confirm(ctx, machines) == nil && len(machines) > 0 {
+		selection.Each(ctx, s.call, machines, upkeep.WithLink(s.OverSSH), nil)
 	}
 }
 
@@ -105,28 +89,33 @@ func builtInDepot(c *command.Call, v *teamdir.View) *depot.BuiltIn {
 }
 
 // sendToDepot does nothing unless the team has a built-in depot. A bucket knows no SSH keys.
-func (opts *Sync) sendToDepot(ctx context.Context, e *env.Env, p *operator.Plane, list signerfile.TeamList) error {
-	client := builtInDepot(e.Call, p.Team())
+func (s *syncRun) sendToDepot(ctx context.Context) error {
+	client := builtInDepot(s.call, s.plane.Team())
 	if client == nil {
 		return nil
 	}
-	key := &signingKey{keyring.Key{Call: e.Call, Plane: p, File: opts.OrOrder.SignKey}}
+	key := &signingKey{keyring.Key{Call: s.call, Plane: s.plane, File: s.opts.OrOrder.SignKey}}
 	defer key.Close()
 	defer client.Close()
 	sign := func(message []byte) ([]byte, error) { return key.Sign(message, wire.NamespaceDepotTeam) }
-	return client.SendTeam(ctx, list.Format(), sign)
+	return client.SendTeam(ctx, s.list.Format(), sign)
 }
 
-// syncRun is one run of fleet team sync. It sends the list also to machines that report no difference, because the
+// syncRun is one run of fleet team sync, and implements upkeep.Planned.
+// It sends the list also to machines that report no difference, because the
 // reports come from the plane.
 type syncRun struct {
 	opts      *Sync
 	call      *command.Call
+	plane     *operator.Plane
+	selection *fanout.Selection
 	installer *install.Env
 	list      signerfile.TeamList
 	names     map[string]string // of people, by fingerprint
 	number    string
 	reports   map[string]wire.MachineSigners
+	begun     bool // the person has confirmed the change
+	depotErr  error
 }
 
 // difference returns what the list changes on a machine, as far as its last report tells.
@@ -164,13 +153,31 @@ func (s *syncRun) difference(id string) string {
 	return cmp.Or(strings.Join(parts, "; "), "no difference")
 }
 
-func (s *syncRun) preview(m fanout.Machine) (string, []wire.FieldChange) {
+func (s *syncRun) Preview(m fanout.Machine) (string, []wire.FieldChange) {
 	difference := s.difference(m.ID)
 	return difference, []wire.FieldChange{{Field: "signers", To: difference}}
 }
 
-// confirm prints each difference once, with its machines.
-func (s *syncRun) confirm(ctx context.Context, machines []fanout.Machine) error {
+func (s *syncRun) Plan(ctx context.Context, agents map[string]wire.MachineAgent) error {
+	s.reports, _ = upkeep.ReportedSigners(ctx, s.call, slices.Collect(maps.Keys(agents))) // without a report, the difference is unknown
+	return nil
+}
+
+// Confirm also gives the depot the list. The depot comes first, because it takes the output of the orders.
+func (s *syncRun) Confirm(ctx context.Context, machines []fanout.Machine) error {
+	if err := s.ask(ctx, machines); err != nil {
+		return err
+	}
+	s.begun = true
+	s.depotErr = s.sendToDepot(ctx)
+	if s.selection.All() && s.list.AuthorizedKeys != teamdir.ForMachines(s.plane.Team()).AuthorizedKeys {
+		return s.plane.NoteForTeam(operator.TeamChange{Kind: operator.ChangeLogins, On: s.list.AuthorizedKeys})
+	}
+	return nil
+}
+
+// ask prints each difference once, with its machines, and asks at a terminal.
+func (s *syncRun) ask(ctx context.Context, machines []fanout.Machine) error {
 	c := s.call
 	if c.WantsJSON() || len(machines) == 0 {
 		return nil
@@ -202,7 +209,7 @@ func (s *syncRun) args() []string {
 	return args
 }
 
-func (s *syncRun) overSSH(ctx context.Context, o *fanout.One) (fanout.Outcome, error) {
+func (s *syncRun) OverSSH(ctx context.Context, o *fanout.One) (fanout.Outcome, error) {
 	out, err := s.installer.Agentd(ctx, *o.Link, s.list.Format(), s.args()...)
 	if fault.CodeOf(err) == "agent_too_old" {
 		return s.overSSHWithOlderAgent(ctx, *o.Link)
@@ -238,8 +245,8 @@ fi
 [ $# = 1 ] || (` + upkeep.RemoveSignersOrder + `) || exit
 echo "this agent is too old for a team's list, so it has only lost the former keys; update it" >&2; exit 1`
 
-// order returns a repair where the agent allows it, so that it need not wait for the orders that a former key has signed.
-func (s *syncRun) order(agent wire.MachineAgent) (upkeep.Order, error) {
+// AsOrder returns a repair where the agent allows it, so that it need not wait for the orders that a former key has signed.
+func (s *syncRun) AsOrder(agent wire.MachineAgent) (upkeep.Order, error) {
 	args := slices.Concat([]string{string(s.list.Format()), strings.Join(s.args(), " "), s.number}, s.list.Former)
 	order := upkeep.ShellOrder(syncScript, args...)
 	order.Repair = upkeep.IsNewAgent(agent)

@@ -13,105 +13,64 @@ import (
 	"fleet.example/fleet/core/workstation/operator"
 )
 
-// machineChange performs an update, a rollback or an uninstall on one machine. "in" belongs to this call alone.
-type machineChange func(ctx context.Context, in *install.Env, link operator.Link) (*wire.Install, error)
-
-// ChangeMachines calls change() for every selected machine. The `done` argument is the success message, such as "updated".
-func ChangeMachines(ctx context.Context, e *env.Env, c *command.Call, spec fanout.Spec, done string, change machineChange) error {
-	sel, machines, err := SelectLinked(ctx, c, spec)
-	if err != nil {
-		return err
-	}
-	if sel.DryRun {
-		return sel.Each(ctx, c, machines, nil, nil)
-	}
-	return ChangeSelected(ctx, e, c, sel, machines, done, change)
-}
-
-// SelectLinked returns the machines that the command line selects.
-func SelectLinked(ctx context.Context, c *command.Call, spec fanout.Spec) (*fanout.Selection, []fanout.Machine, error) {
-	sel, err := spec.Parse(c)
-	if err != nil {
-		return nil, nil, err
-	}
-	find := fanout.Linked
-	if spec.Destructive {
-		find = fanout.LinkedExactly
-	}
-	machines, err := sel.Machines(ctx, c, find)
-	return sel, machines, err
-}
-
-func ChangeSelected(ctx context.Context, e *env.Env, c *command.Call, sel *fanout.Selection, machines []fanout.Machine, done string, change machineChange) error {
-	changer, err := newChanger(e, done, change)
-	if err != nil {
-		return err
-	}
-	defer changer.client.Close()
-	changer.showsSteps = !sel.Many()
-	return sel.Each(ctx, c, machines, changer.do, nil)
-}
-
-// ChangeOrOrder is like changeMachines, for --or-order.
-func ChangeOrOrder(ctx context.Context, e *env.Env, opts *Options, ch Chore, done string, change machineChange) error {
-	changer, err := newChanger(e, done, change)
-	if err != nil {
-		return err
-	}
-	defer changer.client.Close()
-	ch.OverSSH = func(ctx context.Context, o *fanout.One) (fanout.Outcome, error) {
-		outcome, err := changer.do(ctx, o)
-		doc, _ := outcome.Document.(*wire.Install)
-		if f := fault.Of(err); f != nil && f.Exit == fault.Unreachable && doc != nil && len(doc.Steps) > 1 {
-			// The connection worked at first, so the change may have happened. A second rollback would undo it.
-			err = fault.New(fault.Failure, f.Code, "%s", f.Msg).WithHint("the machine gets no order, because SSH has reached it; fleet show %s prints its state", command.Quote(o.Label()))
-		}
-		return outcome, err
-	}
-	return opts.Run(ctx, e, ch)
-}
-
-// changer applies a machineChange over SSH. The caller must close its client.
-type changer struct {
-	client     *planeclient.Client
-	installer  *install.Env
-	change     machineChange
-	done       string
+// Installer runs the steps of an update, a rollback or an uninstall over SSH. The caller must close it.
+type Installer struct {
+	client     *planeclient.Client // nil in a dry run
+	env        *install.Env
+	orOrder    bool
 	showsSteps bool
 }
 
-func newChanger(e *env.Env, done string, change machineChange) (*changer, error) {
+// Steps changes one machine. "in" belongs to this call alone.
+type Steps func(ctx context.Context, in *install.Env, link operator.Link) (*wire.Install, error)
+
+// NewInstaller returns an Installer for the selected machines. A dry run needs no login.
+func (o *Options) NewInstaller(e *env.Env, sel *fanout.Selection) (*Installer, error) {
+	in := &Installer{orOrder: o.On, showsSteps: !o.On && !sel.Many()}
+	if sel.DryRun {
+		return in, nil
+	}
 	p, client, err := e.Plane()
 	if err != nil {
 		return nil, err
 	}
-	installer, err := e.Installer(p, client)
-	if err != nil {
+	if in.env, err = e.Installer(p, client); err != nil {
 		client.Close()
 		return nil, err
 	}
-	return &changer{client: client, installer: installer, change: change, done: done}, nil
+	in.client = client
+	return in, nil
 }
 
-func (ch *changer) do(ctx context.Context, o *fanout.One) (fanout.Outcome, error) {
-	if o.Link == nil {
-		return fanout.Outcome{}, fanout.NoDestination(o.Call, o.Machine)
+// Close closes the connection to the plane.
+func (in *Installer) Close() {
+	if in.client != nil {
+		in.client.Close()
 	}
-	installer := *ch.installer
-	if ch.showsSteps {
-		progress := env.ShowProgress(o.Call, &installer)
+}
+
+// Do runs the steps on one machine. "done" is the word for a success, such as "updated".
+func (in *Installer) Do(ctx context.Context, one *fanout.One, done string, steps Steps) (fanout.Outcome, error) {
+	own := *in.env
+	if in.showsSteps {
+		progress := env.ShowProgress(one.Call, &own)
 		defer progress.Done()
 	}
-	doc, err := ch.change(ctx, &installer, *o.Link)
+	doc, err := steps(ctx, &own, *one.Link)
+	if f := fault.Of(err); f != nil && in.orOrder && f.Exit == fault.Unreachable && doc != nil && len(doc.Steps) > 1 {
+		// The connection worked at first, so the change may have happened. A second rollback would undo it.
+		err = fault.New(fault.Failure, f.Code, "%s", f.Msg).
+			WithHint("the machine gets no order, because SSH has reached it; fleet show %s prints its state", command.Quote(one.Label()))
+	}
 	if err != nil {
 		return fanout.Outcome{Document: doc}, err
 	}
 	if a := doc.Artifact; a != nil && a.Version == "" { // the rollback of an interrupted update does not report the version
-		if m, err := ch.client.Machine(ctx, o.ID); err == nil {
+		if m, err := in.client.Machine(ctx, one.ID); err == nil {
 			a.Version = m.Agent.Version
 		}
 	}
-	outcome := fanout.InWords(o, doneWords(ch.done, doc))
+	outcome := fanout.InWords(one, doneWords(done, doc))
 	outcome.Document = doc
 	return outcome, nil
 }

@@ -3,6 +3,7 @@ package follow
 import (
 	"context"
 	"errors"
+	"fmt"
 	"slices"
 	"sync"
 	"time"
@@ -20,26 +21,6 @@ type Member struct {
 	Order wire.OrderRecord
 	// Err says why the machine has no order that can run. Order is then ignored, except in JSON.
 	Err error
-
-	direct *wire.Result // see Direct
-}
-
-// Direct returns a member whose result is known without an order, so that one summary covers all machines of a
-// command. If the call prints text, Direct prints the result, and a failure through "causes".
-func Direct(c *command.Call, causes *fanout.Causes, m fanout.Machine, outcome fanout.Outcome, err error) Member {
-	result := &wire.Result{Machine: m.ID, Name: m.Name, OK: err == nil, Status: outcome.Status, Document: outcome.Document}
-	if f := fault.Of(err); f != nil {
-		result.Exit = f.Exit
-		result.Error = &wire.CLIErrorDetail{Code: f.Code, Message: f.Msg, Hint: f.Hint, Exit: f.Exit}
-	}
-	switch {
-	case c.WantsJSON(), outcome.Status == wire.StatusNotBegun:
-	case err != nil:
-		causes.Add(fanout.FailureOf(m, err))
-	default:
-		c.Notef("%s: %s", m.Label(), outcome.Words)
-	}
-	return Member{Machine: m, direct: result}
 }
 
 // Waker tells agents to pick up their orders. Its methods are safe for concurrent use.
@@ -56,13 +37,10 @@ type Waker interface {
 // for each machine, and is never queued: a task starts when there is room and the record still calls for it. A result
 // is printed after the machine's output.
 type Watch struct {
-	Call  *command.Call
-	Plane Plane
-	Batch string // the name of the batch in commands that the person can type
-	// Prefixed starts each line of output with the machine's name.
-	Prefixed bool
-	// Group prints each different output once, at the end.
-	Group bool
+	// Report has the members among its machines. All others already have their results.
+	Report *fanout.Report
+	Plane  Plane
+	Batch  string // the name of the batch in commands that the person can type
 	// Patient makes the watch wait for stalled orders too.
 	Patient bool
 	// Limit, if not 0, ends the watch after this time.
@@ -87,6 +65,7 @@ const (
 // watched is the state of one member.
 type watched struct {
 	Member
+	index    int  // in the report
 	busy     bool // a task runs
 	started  bool // the agent has said that the order runs; the plane may not know it yet
 	fetched  bool // the output was printed, or fleet has given up on it
@@ -113,8 +92,11 @@ type task struct {
 type watching struct {
 	*Watch
 	follower *Follower
-	report   *report
 	members  []*watched
+	single   bool // the report has one machine
+	json     bool
+	detached bool            // the orders were only submitted
+	said     map[string]bool // the notes that are printed only once
 
 	tasks            sync.WaitGroup
 	finished         chan task
@@ -137,8 +119,7 @@ func (w *Watch) Run(ctx context.Context, members []Member) error {
 	timedOut := within.Err() != nil
 	cancel()
 	s.tasks.Wait()
-	s.report.hideCount()
-	s.report.flush()
+	s.Report.Flush()
 	switch {
 	case ctx.Err() != nil && err != nil:
 		return Interrupted("batch", w.Batch)
@@ -161,41 +142,36 @@ func leftRunning(err error, batch string) error {
 // Detach reports the members as they are, without asking the plane. Orders that have not ended are no error.
 func (w *Watch) Detach(members []Member) error {
 	s := w.begin(members)
-	s.report.detached = true
+	s.detached = true
 	return s.conclude()
 }
 
 func (w *Watch) begin(members []Member) *watching {
-	s := &watching{Watch: w, report: newReport(w, members), finished: make(chan task, pickUpsAtOnce+outputsAtOnce), progressed: time.Now()}
+	indexes := w.Report.Indexes()
+	notes := w.Report.Notes()
+	s := &watching{
+		Watch:      w,
+		single:     len(indexes) == 1,
+		json:       notes.WantsJSON(),
+		said:       map[string]bool{},
+		finished:   make(chan task, pickUpsAtOnce+outputsAtOnce),
+		progressed: time.Now(),
+	}
 	var orders []wire.OrderRecord
 	for _, m := range members {
-		if m.direct != nil {
-			s.report.result(m)
-			continue
-		}
-		s.members = append(s.members, &watched{Member: m, pauses: backoff.Pauses{First: 50 * time.Millisecond, Limit: 10 * time.Second}})
+		s.members = append(s.members, &watched{Member: m, index: indexes[m.ID], pauses: backoff.Pauses{First: 50 * time.Millisecond, Limit: 10 * time.Second}})
 		if m.Err == nil {
 			orders = append(orders, m.Order)
 		}
 	}
-	s.follower = New(w.Call, w.Plane, orders)
-	s.follower.call = s.report.notes()
+	s.follower = New(notes, w.Plane, orders)
 	return s
-}
-
-func (s *watching) conclude() error {
-	for _, m := range s.members {
-		if !m.reported {
-			s.report.result(m.Member)
-		}
-	}
-	return s.report.conclude()
 }
 
 func (s *watching) follow(ctx context.Context) error {
 	for {
 		done := s.step(ctx)
-		if err := s.report.broken(); err != nil || done {
+		if err := s.Report.Broken(); err != nil || done {
 			return err
 		}
 		select {
@@ -232,18 +208,18 @@ func (s *watching) step(ctx context.Context) (done bool) {
 		switch {
 		case m.Err == nil && !wire.OrderEnded(m.Order.State):
 			proceeds = proceeds || s.Patient || !Stalled(m.Order) || machineHolds(m.Order) && time.Now().Before(m.outdatedUntil)
-			s.report.explainDelay(m.Member)
+			s.explainDelay(m.Member)
 			if m.Order.State == wire.OrderWaiting {
 				waiting++
 			} else {
 				running++
 			}
 		case !m.busy && !s.wantsOutput(m):
-			m.reported = true
-			s.report.result(m.Member)
+			s.report(m)
 		}
 	}
-	s.report.showCount(running, waiting)
+	sum := s.Report.Counts()
+	s.Report.SetCount(fmt.Sprintf("%d ok, %d failed, %d running, %d waiting", sum.OK, sum.Failed, running, waiting))
 	if proceeds {
 		s.progressed = time.Now()
 	}
@@ -261,7 +237,7 @@ func (s *watching) startTask(ctx context.Context, m *watched) {
 		s.pickUps++
 		m.busy = true
 		m.woken = true
-		one := fanout.Alone(s.report.notes(), m.Machine)
+		one := fanout.Alone(s.Report.Notes(), m.Machine)
 		order := m.Order
 		s.tasks.Go(func() {
 			started, err := s.Waker.PickUp(ctx, one, order.ID)
@@ -279,7 +255,7 @@ func (s *watching) startOutput(ctx context.Context, m *watched) {
 	hopeless := s.failedTasks >= pickUpsAtOnce && time.Since(s.progressed) > giveUpAfter
 	if hopeless || !s.Source.Reaches(m.Machine) {
 		m.fetched = true
-		s.report.outputStays(m.Member)
+		s.noteOutputStays(m.Member)
 		return
 	}
 	if s.outputs == outputsAtOnce {
@@ -287,7 +263,8 @@ func (s *watching) startOutput(ctx context.Context, m *watched) {
 	}
 	s.outputs++
 	m.busy = true
-	one, flush := s.report.streams(m.Machine)
+	one, flush := s.Report.One(m.index)
+	one.Stdout = s.Report.Notes().Stdout // tells the source whether the output ends on a terminal
 	order := m.Order.ID
 	s.tasks.Go(func() {
 		err := s.Source.Print(ctx, one, order)
@@ -339,10 +316,10 @@ func (s *watching) finish(t task) {
 	s.outputs--
 	m.fetched = true
 	switch {
-	case t.err == nil, s.report.broken() != nil:
+	case t.err == nil, s.Report.Broken() != nil:
 	case !s.Source.Reaches(m.Machine):
-		s.report.outputStays(m.Member)
+		s.noteOutputStays(m.Member)
 	default:
-		s.report.outputFailed(m.Member, t.err)
+		s.notef("fleet: %s: cannot get all of the output: %s", s.Report.Label(m.Machine), t.err)
 	}
 }

@@ -161,7 +161,7 @@ type watchResult struct {
 func (f *fakeFleet) watch(ctx context.Context, links bool) watchResult {
 	var out, errOut bytes.Buffer
 	c := &command.Call{Stdout: command.NewText(&out), Stderr: command.NewText(&errOut), Getenv: func(string) string { return "" }}
-	w := Watch{Call: c, Plane: f, Batch: "b", Prefixed: true}
+	w := Watch{Plane: f, Batch: "b"}
 	if links {
 		w.Source = f
 		w.Waker = f
@@ -172,6 +172,7 @@ func (f *fakeFleet) watch(ctx context.Context, links bool) watchResult {
 			members = append(members, Member{Machine: fanout.Machine{ID: o.Machine, Name: o.MachineName, Link: new(operator.Link)}, Order: o})
 		}
 	})
+	w.Report = NewReport(c, MachinesOf(members), true, false)
 	began := time.Now()
 	err := w.Run(ctx, members)
 	r := watchResult{took: time.Since(began)}

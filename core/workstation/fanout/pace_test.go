@@ -1,4 +1,4 @@
-package upkeep
+package fanout
 
 import (
 	"context"
@@ -11,7 +11,6 @@ import (
 
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
-	"fleet.example/fleet/core/workstation/fanout"
 	"fleet.example/fleet/core/workstation/operator"
 )
 
@@ -33,29 +32,33 @@ func TestPartOverSSHKeepsItsPace(t *testing.T) {
 		{machines: "fsssn", maxFailed: 1, tried: 1, ordered: 0, seconds: 1},
 	} {
 		synctest.Test(t, func(t *testing.T) {
-			var machines []fanout.Machine
+			var machines []Machine
+			var order []int
 			for kind := range strings.SplitSeq(c.machines, "") {
-				m := fanout.Machine{Name: kind, Link: &operator.Link{}}
+				m := Machine{Name: kind, Link: &operator.Link{}}
 				if kind == "n" {
 					m.Link = nil
 				}
+				order = append(order, len(machines))
 				machines = append(machines, m)
 			}
 			var mu sync.Mutex
 			tried := 0
-			do := func(_ context.Context, o *fanout.One) (fanout.Outcome, error) {
+			do := func(_ context.Context, o *One) (Outcome, error) {
 				mu.Lock()
 				tried++
 				mu.Unlock()
 				<-time.After(time.Second)
-				return fanout.Outcome{}, map[string]error{"f": io.EOF, "u": fault.New(fault.Unreachable, "down", "down")}[o.Name]
+				return Outcome{}, map[string]error{"f": io.EOF, "u": fault.New(fault.Unreachable, "down", "down")}[o.Name]
 			}
 			call := &command.Call{Stdout: command.NewText(io.Discard), Stderr: command.NewText(io.Discard)}
-			part := sshPart{call: call, do: do, canary: c.canary, pace: fanout.Pace{Parallel: 8, MaxFailed: c.maxFailed}}
+			report := NewReport(call, machines, Layout{})
+			selection := &Selection{Pace: Pace{Parallel: 8, MaxFailed: c.maxFailed, Canary: c.canary}}
 			began := time.Now()
-			finished, unreached := part.run(t.Context(), machines)
+			unreached := selection.WhereReached(t.Context(), report, order, do)
+			sum := report.Counts()
 			took := int(time.Since(began).Seconds())
-			if tried != c.tried || len(unreached) != c.ordered || took != c.seconds || len(finished)+len(unreached) != len(machines) {
+			if tried != c.tried || len(unreached) != c.ordered || took != c.seconds || sum.OK+sum.Failed+sum.NotBegun+len(unreached) != len(machines) {
 				t.Errorf("%+v: tried %d, ordered %d, took %d s", c, tried, len(unreached), took)
 			}
 		})

@@ -1,4 +1,4 @@
-package follow
+package fanout
 
 import (
 	"fmt"
@@ -13,6 +13,8 @@ import (
 type console struct {
 	call *command.Call
 	live bool // show the count; everything that is written must then end with a line break
+	// onBroken, if set, is called once, when standard output cannot be written.
+	onBroken func()
 
 	mu    sync.Mutex
 	count string // the count that is on the screen
@@ -35,29 +37,37 @@ func (s consoleStream) Write(p []byte) (int, error) {
 	c := s.console
 	c.mu.Lock()
 	defer c.mu.Unlock()
+	isOutput := s.text == c.call.Stdout
+	if isOutput && c.err != nil {
+		return 0, c.err
+	}
 	count := c.count
 	c.draw("")
 	defer c.draw(count)
 	n, err := s.text.Raw().Write(p)
-	if err != nil && s.text == c.call.Stdout && c.err == nil {
-		c.err = fmt.Errorf("cannot write output: %w", err)
+	if err == nil || !isOutput {
+		return len(p), nil // a failed note must not end the work on a machine
 	}
-	return n, err
+	c.err = fmt.Errorf("cannot write output: %w", err)
+	if c.onBroken != nil {
+		c.onBroken()
+	}
+	return n, c.err
 }
 
-// broken returns an error if standard output cannot be written.
-func (c *console) broken() error {
+// Broken returns an error if standard output cannot be written.
+func (c *console) Broken() error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	return c.err
 }
 
-// setCount replaces the live count. An empty text removes it.
-func (c *console) setCount(text string) {
+// SetCount replaces the live count, which only a terminal shows. An empty text removes it.
+func (c *console) SetCount(text string) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if c.live {
-		c.draw(text)
+		c.draw(command.Fit(text, max(command.TerminalWidth(c.call.Stderr)-1, 20))) // a wrapped line could not be erased
 	}
 }
 

@@ -1,0 +1,80 @@
+package fanout
+
+import "math"
+
+// verdict is how the work on one machine counts for the pace.
+type verdict int
+
+const (
+	succeeded verdict = iota
+	failed
+	uncounted // the machine was not reached, or its work was cancelled
+)
+
+// pacer decides when the work on each machine starts. It is the only pacer of the workstation. The plane paces orders
+// by the same rules (see wire.Pacing). Only the goroutine that calls start and wait uses a pacer.
+type pacer struct {
+	Pace
+	// gradual starts on only MaxFailed machines, and on one more for each success.
+	gradual bool
+	// onStop, if set, is called when failures have ended the command.
+	onStop func()
+
+	ended                      chan verdict
+	running, succeeded, failed int
+	canaryFailed               bool
+}
+
+// noLimit is the value of Pace.Parallel that starts all machines at once.
+const noLimit = math.MaxInt
+
+// awaitPlace waits until a further machine may start. It returns false if none may start any more.
+func (p *pacer) awaitPlace() bool {
+	for p.running > 0 && (len(p.ended) > 0 || !p.hasPlace()) {
+		p.receive()
+	}
+	return !p.stopped()
+}
+
+// start runs work in a goroutine, for which wait waits. The capacity of p.ended must cover all calls.
+func (p *pacer) start(work func() verdict) {
+	p.running++
+	go func() { p.ended <- work() }()
+}
+
+// wait returns when all work has ended.
+func (p *pacer) wait() {
+	for p.running > 0 {
+		p.receive()
+	}
+}
+
+func (p *pacer) receive() {
+	v := <-p.ended
+	p.running--
+	switch v {
+	case succeeded:
+		p.succeeded++
+	case failed:
+		p.failed++
+		p.canaryFailed = p.canaryFailed || p.succeeded < p.Canary // no other machine starts before all canaries have succeeded
+	}
+	if p.stopped() && p.onStop != nil {
+		p.onStop()
+	}
+}
+
+func (p *pacer) hasPlace() bool {
+	if p.succeeded < p.Canary && p.succeeded+p.running >= p.Canary {
+		return false
+	}
+	if p.gradual && p.MaxFailed > 0 && p.running >= max(p.Canary, p.MaxFailed+p.succeeded) {
+		return false
+	}
+	return p.running < p.Parallel
+}
+
+// stopped reports whether a canary has failed, or too many machines.
+func (p *pacer) stopped() bool {
+	return p.canaryFailed || p.MaxFailed > 0 && p.failed >= p.MaxFailed
+}

@@ -1,0 +1,46 @@
+package upkeep
+
+import (
+	"slices"
+	"time"
+
+	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/workstation/operator"
+)
+
+// Order is the order for one machine.
+type Order struct {
+	operator.Work
+	Input    []byte // the standard input
+	Needless string // says why the machine needs no order, unless Work replaces one that waits
+}
+
+// orderLimit is the time limit of an order that changes an agent.
+const orderLimit = time.Hour
+
+// AgentdOrder returns an order that runs the agentd of the machine.
+func AgentdOrder(args ...string) Order {
+	return ShellOrder(`exec "$FLEET_AGENTD" "$@"`, args...)
+}
+
+// ShellOrder returns an order that runs a script with these arguments.
+func ShellOrder(script string, args ...string) Order {
+	work := operator.Work{InTurn: true, TimeoutS: int64(orderLimit.Seconds())}
+	for _, word := range append([]string{"/bin/sh", "-c", script, "agentd"}, args...) {
+		work.Argv = append(work.Argv, wire.Exact(word))
+	}
+	return Order{Work: work}
+}
+
+func IsNewAgent(agent wire.MachineAgent) bool {
+	return slices.Contains(agent.Answers, wire.FeatureBatches)
+}
+
+func RequireNewAgent(agent wire.MachineAgent) error {
+	if IsNewAgent(agent) {
+		return nil
+	}
+	return fault.New(fault.Refused, "agent_too_old", "SSH does not reach the machine, and its agent is too old to do this as an order").
+		WithHint("create a bundle with fleet artifact bundle, then run it on the machine")
+}

@@ -1,0 +1,235 @@
+package upkeep
+
+import (
+	"cmp"
+	"context"
+	"reflect"
+	"slices"
+	"time"
+
+	"fleet.example/fleet/core/command"
+	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/text/nameset"
+	"fleet.example/fleet/core/workstation/batch"
+	"fleet.example/fleet/core/workstation/batch/follow"
+	"fleet.example/fleet/core/workstation/fanout"
+	"fleet.example/fleet/core/workstation/operator"
+	"fleet.example/fleet/core/workstation/reach"
+)
+
+// orOrder is one command with --or-order.
+type orOrder struct {
+	opts   *Options
+	call   *command.Call
+	sel    *fanout.Selection
+	change Change
+
+	client *batch.Client
+	rows   map[string]wire.Machine // by ID
+	// awaitsAlone has the machines for which an order waits that runs alone, as that of an update does.
+	awaitsAlone map[string]bool
+	window      operator.Work // holds only the expiry time
+}
+
+func (r *orOrder) run(ctx context.Context) (err error) {
+	if err := r.opts.window.Apply(&r.window, time.Now()); err != nil {
+		return err
+	}
+	if r.client, err = batch.Open(r.call, reach.OverLinks(), r.opts.SignKey); err != nil {
+		return err
+	}
+	defer r.client.Close()
+	machines, err := r.sel.Machines(ctx, r.call, r.findMachine)
+	if err != nil {
+		return err
+	}
+	if len(machines) == 0 && !(r.sel.Spec.AllByDefault && r.sel.All()) {
+		return fanout.ErrNoMatch()
+	}
+	if r.rows, err = r.client.Client.Resolve(ctx, fanout.IDs(machines)); err != nil {
+		return err
+	}
+	planned, isPlanned := r.change.(Planned)
+	if isPlanned {
+		if err := planned.Plan(ctx, agentsOf(r.rows)); err != nil {
+			return err
+		}
+	}
+	if err := r.findWaiting(ctx); err != nil {
+		return err
+	}
+	if r.sel.DryRun {
+		r.sel.Spec.Previews = true
+		return r.sel.Each(ctx, r.call, machines, r.wouldDo, nil)
+	}
+	if isPlanned {
+		if err := planned.Confirm(ctx, machines); err != nil {
+			return err
+		}
+	}
+	if len(machines) == 0 {
+		return nil
+	}
+	return r.carryOut(ctx, machines)
+}
+
+func (r *orOrder) findMachine(ctx context.Context, c *command.Call, word string) (fanout.Machine, error) {
+	m, err := r.client.FindMachine(ctx, c, word)
+	if err == nil && r.sel.Spec.Destructive && word != m.Name && word != m.ID {
+		err = fault.New(fault.NotFound, wire.CodeNotFound, "no machine %q; this command does not accept an abbreviated name", word)
+	}
+	return m, err
+}
+
+// findWaiting fills awaitsAlone, if a machine seems to need no order and has orders that wait.
+func (r *orOrder) findWaiting(ctx context.Context) error {
+	r.awaitsAlone = map[string]bool{}
+	for _, m := range r.rows {
+		if order, _ := r.change.AsOrder(m.Agent); order.Needless == "" || m.Orders.Waiting == 0 {
+			continue
+		}
+		return r.client.Client.EachOrder(ctx, wire.OrderFilter{State: wire.OrderWaiting}, func(o wire.OrderRecord, _ int) error {
+			if _, selected := r.rows[o.Machine]; selected && o.Alone {
+				r.awaitsAlone[o.Machine] = true
+			}
+			return nil
+		})
+	}
+	return nil
+}
+
+// orderFor returns the order for a machine. A machine that has the wanted version still needs one if an earlier update
+// may be waiting, because that update would take it to another version.
+func (r *orOrder) orderFor(id string) (Order, error) {
+	m := r.rows[id]
+	order, err := r.change.AsOrder(m.Agent)
+	if err != nil && m.Presence == wire.Never {
+		return order, fault.New(fault.Refused, "never_checked", "the machine has never checked in, so fleet does not know its agent").
+			WithHint("fleet wait %s --for present", command.Quote(m.Name))
+	}
+	if order.Replaces != "" && r.awaitsAlone[id] {
+		order.Needless = ""
+	}
+	return order, err
+}
+
+func (r *orOrder) wouldDo(_ context.Context, o *fanout.One) (fanout.Outcome, error) {
+	words := "would " + r.sel.Spec.Does
+	var changes []wire.FieldChange
+	if planned, ok := r.change.(Planned); ok {
+		words, changes = planned.Preview(o.Machine)
+	}
+	order, err := r.orderFor(o.ID)
+	switch {
+	case err != nil && o.Link == nil:
+		return fanout.Outcome{}, err
+	case err != nil:
+		words += ", only if SSH works"
+	case order.Needless != "":
+	case o.Link != nil:
+		words += ", over SSH or else as an order"
+	default:
+		words += ", as an order"
+	}
+	outcome := fanout.InWords(o, words)
+	outcome.Changes = changes
+	return outcome, nil
+}
+
+// carryOut uses SSH first, and then leaves one batch of orders for the other machines. One report covers both parts.
+func (r *orOrder) carryOut(ctx context.Context, machines []fanout.Machine) error {
+	slices.SortStableFunc(machines, func(a, b fanout.Machine) int { return nameset.Compare(a.Name, b.Name) })
+	report := follow.NewReport(r.call, machines, r.sel.Many(), false)
+	r.sel.Canary = r.opts.canary
+	unreached := r.sel.WhereReached(ctx, report, r.presentFirst(machines), r.change.OverSSH)
+	report.Flush()
+	if ctx.Err() != nil {
+		return ctx.Err()
+	}
+	failedOverSSH := report.Counts().Failed
+	jobs := r.jobs(report, machines, unreached)
+	report.Flush()
+	id := ""
+	var ordered []follow.Member
+	if len(jobs) > 0 {
+		id = wire.NewOrderID()
+		ordered = r.submit(ctx, id, jobs, failedOverSSH)
+	}
+	if ctx.Err() != nil {
+		return follow.Interrupted("batch", id)
+	}
+	err := r.client.Follow(ctx, report, id, ordered, false)
+	if finisher, ok := r.change.(Finisher); ok && ctx.Err() == nil {
+		err = cmp.Or(err, finisher.Finish(ctx, r.client, ordered))
+	}
+	return err
+}
+
+// presentFirst returns the indexes of the machines. It keeps those that are away from holding the places of the canaries
+// while SSH times out.
+func (r *orOrder) presentFirst(machines []fanout.Machine) []int {
+	var present, away []int
+	for i, m := range machines {
+		if r.rows[m.ID].Presence == wire.Present {
+			present = append(present, i)
+		} else {
+			away = append(away, i)
+		}
+	}
+	return append(present, away...)
+}
+
+// jobs returns one job for each different order of the unreached machines. It reports those that get no order.
+func (r *orOrder) jobs(report *fanout.Report, machines []fanout.Machine, unreached []int) (jobs []batch.Job) {
+	slices.Sort(unreached)
+	for _, index := range unreached {
+		m := machines[index]
+		order, err := r.orderFor(m.ID)
+		if err != nil || order.Needless != "" {
+			report.Add(index, fanout.Result{Outcome: fanout.Outcome{Words: order.Needless}, Err: err})
+			continue
+		}
+		work := order.Work
+		if work.Life == 0 || r.opts.window.ExpiresSet {
+			work.Life = r.window.Life
+			work.Until = r.window.Until
+		}
+		i := slices.IndexFunc(jobs, func(j batch.Job) bool { return reflect.DeepEqual(j.Work, work) })
+		if i < 0 {
+			i = len(jobs)
+			jobs = append(jobs, batch.Job{Work: work, Values: batch.Values{Input: order.Input}})
+		}
+		m.Link = nil // SSH has just failed, so nothing waits for it again
+		jobs[i].Machines = append(jobs[i].Machines, m)
+	}
+	return jobs
+}
+
+// submit returns the machines of the jobs. If the batch cannot be submitted, they have failed. The failures over SSH
+// count for --max-failed.
+func (r *orOrder) submit(ctx context.Context, id string, jobs []batch.Job, failed int) []follow.Member {
+	pacing := wire.Pacing{Canary: r.opts.canary}
+	if r.sel.ParallelGiven {
+		pacing.Parallel = r.sel.Parallel
+	}
+	if r.sel.MaxFailed > 0 {
+		pacing.MaxFailed = r.sel.MaxFailed - failed
+	}
+	for i := range jobs {
+		jobs[i].FirstOrder = id
+	}
+	members, err := r.client.Submit(ctx, batch.Request{Batch: id, Pacing: pacing, Needs: "--or-order", Jobs: jobs})
+	if err == nil || ctx.Err() != nil {
+		return members
+	}
+	if !r.call.WantsJSON() {
+		follow.NoteFailure(r.call, "fleet", err)
+	}
+	for _, job := range jobs {
+		for _, m := range job.Machines {
+			members = append(members, follow.Member{Machine: m, Err: follow.Named(err)})
+		}
+	}
+	return members
+}
