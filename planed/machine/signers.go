@@ -7,6 +7,7 @@ import (
 
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/planed/audit"
+	"fleet.example/fleet/planed/compat"
 )
 
 // maxAuditedSigners is how many keys one detail of an audit entry names.
@@ -31,13 +32,12 @@ func (t *Told) tellSigners(b *wire.CheckBody) {
 	}
 }
 
-// knowsSigners reports whether a check without signers means that the machine has none. An older agent also omits them
-// until it has read them.
+// knowsSigners reports whether a check without signers means that the machine has none.
 func knowsSigners(b *wire.CheckBody) bool {
 	if b.SignerKinds != nil {
 		return !b.SignerKinds.Incomplete
 	}
-	return b.Readiness != nil && len(b.Own) == 0 && !slices.ContainsFunc(b.Readiness.Blockers, isSignersUnreadable)
+	return compat.HasReadSigners(b)
 }
 
 func isSignersUnreadable(b wire.Blocker) bool { return b.Code == wire.OrderSignersUnreadable }

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/planed/compat"
 	"fleet.example/fleet/planed/machine"
 )
 
@@ -68,7 +69,7 @@ func (e Entry) MarshalBinary() ([]byte, error) {
 		flags |= flagAlone
 	}
 	if e.Guarded {
-		e.RetryAt = never
+		e.RetryAt = compat.GuardedRetryAt
 	}
 	b := append(make([]byte, 0, fixedBytes+1+len(e.ID)+len(e.Submitter)), flags)
 	b = binary.BigEndian.AppendUint64(b, uint64(e.Size))
@@ -89,7 +90,7 @@ func (e *Entry) UnmarshalBinary(b []byte) error {
 	at := func(i int) uint64 { return binary.BigEndian.Uint64(b[1+8*i:]) }
 	e.Claimed, e.Alone, e.Size = b[0]&flagClaimed != 0, b[0]&flagAlone != 0, int64(at(0))
 	e.ExpiresAt, e.RetryAt = fromMilli(int64(at(1))), fromMilli(int64(at(2)))
-	e.Guarded = e.RetryAt.Equal(never)
+	e.Guarded = e.RetryAt.Equal(compat.GuardedRetryAt)
 	if e.Guarded {
 		e.RetryAt = time.Time{}
 	}

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/planed/compat"
 	"fleet.example/fleet/planed/machine"
 )
 
@@ -44,17 +45,13 @@ type Terms struct {
 	Return Return `json:"return,omitzero"` // set with the result
 }
 
-// never is the stored RetryAt of a guarded order. A planed without batches skips such an order in a claim, but still
-// announces it, so that the machine asks again.
-var never = time.Date(9000, 1, 1, 0, 0, 0, 0, time.UTC)
-
 // Stored returns the order as a store must write it, together with its Terms.
 func (o *Order) Stored() Order {
 	stored := *o
 	stored.Terms.RetryAt = time.Time{}
 	if o.Terms.Guarded && !o.Ended() {
 		stored.Terms.RetryAt = o.RetryAt
-		stored.RetryAt = never
+		stored.RetryAt = compat.GuardedRetryAt
 	}
 	return stored
 }
@@ -62,7 +59,7 @@ func (o *Order) Stored() Order {
 // Attach completes an order that was read from a store. It reverses Stored.
 func (o *Order) Attach(t Terms) {
 	o.Terms = t
-	if o.RetryAt.Equal(never) {
+	if o.RetryAt.Equal(compat.GuardedRetryAt) {
 		o.RetryAt = t.RetryAt
 	}
 }

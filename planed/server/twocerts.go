@@ -7,6 +7,7 @@ import (
 
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/planed/admin"
+	"fleet.example/fleet/planed/compat"
 	"fleet.example/fleet/planed/datadir"
 	"fleet.example/fleet/planed/machine"
 	"fleet.example/fleet/planed/signed"
@@ -15,13 +16,12 @@ import (
 
 // Invariant: --tls-cert takes no certificate away from a machine that has pinned a root of the plane's own CA.
 //
-// Such a machine names its root in the TLS hello (roothint.Of). An older agent names nothing, whatever it trusts. It
-// differs from browsers, from fleet and from newer agents in that it offers no application protocol at all, and it gets
-// the certificate that the plane's machines got before.
+// Such a machine names its root in the TLS hello (roothint.Of). An agent that cannot do so gets the certificate
+// that the plane's machines got before.
 
 // wantsOwnCertificate reports whether a client needs the certificate of the plane's own CA.
 func (s *Server) wantsOwnCertificate(hello *tls.ClientHelloInfo) bool {
-	if len(hello.SupportedProtos) == 0 {
+	if compat.CannotNameRoot(hello.SupportedProtos) {
 		return s.presented == datadir.PresentedBoth
 	}
 	return slices.ContainsFunc(hello.SupportedProtos, s.authority.Current().Answers)

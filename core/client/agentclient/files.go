@@ -17,6 +17,7 @@ import (
 	"sync"
 	"time"
 
+	"fleet.example/fleet/core/client/compat"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/secret"
@@ -227,7 +228,7 @@ func (c *Client) Write(ctx context.Context, p string, how Put, r io.Reader) (*wi
 		return nil, fmt.Errorf("cannot read the new content: %w", own)
 	}
 	if err != nil && how.OnConflict == wire.ConflictInPlace {
-		return nil, orTooOld(err, unknownConflict, "--in-place")
+		return nil, orTooOld(err, compat.UnknownConflict, "--in-place")
 	}
 	if err != nil {
 		return nil, err

@@ -6,6 +6,7 @@ import (
 	"net"
 	"net/http"
 
+	"fleet.example/fleet/core/client/compat"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/system/socket"
 )
@@ -22,7 +23,7 @@ func (c *Client) Tree(ctx context.Context, req wire.TreeRequest) (net.Conn, Tree
 	var a TreeAnswer
 	resp, err := c.upgrade(ctx, http.MethodPost, wire.PathTree, req, wire.UpgradeTree)
 	if err != nil {
-		return nil, a, orTooOld(err, unknownTreeOp, "--in-place")
+		return nil, a, orTooOld(err, compat.UnknownTreeOp, "--in-place")
 	}
 	conn, ok := resp.Body.(net.Conn)
 	if !ok {

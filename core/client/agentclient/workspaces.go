@@ -7,6 +7,7 @@ import (
 	"net/url"
 	"time"
 
+	"fleet.example/fleet/core/client/compat"
 	"fleet.example/fleet/core/protocol/wire"
 )
 
@@ -59,14 +60,14 @@ func (c *Client) RemoveWorkspace(ctx context.Context, name string, req wire.Work
 func (c *Client) CleanWorkspace(ctx context.Context, name string, req wire.WorkspaceRemoval) (*wire.Workspace, error) {
 	var out wire.Workspace
 	err := c.call(ctx, http.MethodPost, workspacePath(name)+wire.PathWorkspaceCleanup, req, &out)
-	return &out, orTooOld(err, unknownPath, "fleet workspace clean")
+	return &out, orTooOld(err, compat.UnknownPath, "fleet workspace clean")
 }
 
 // UnsavedInWorkspace lists the work that a removal of the workspace would lose.
 func (c *Client) UnsavedInWorkspace(ctx context.Context, name string) ([]wire.UnsavedCheckout, error) {
 	var out wire.WorkspaceUnsaved
 	err := c.call(ctx, http.MethodGet, workspacePath(name)+wire.PathWorkspaceUnsaved, nil, &out)
-	return out.Checkouts, orTooOld(err, unknownPath, "this check")
+	return out.Checkouts, orTooOld(err, compat.UnknownPath, "this check")
 }
 
 func workspacePath(name string) string { return wire.PathWorkspaces + "/" + url.PathEscape(name) }

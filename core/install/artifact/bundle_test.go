@@ -18,7 +18,7 @@ const awkwardURL = `https://plane.example/'$(exit 1) @PIN@`
 func sampleBundle(t testing.TB) (Bundle, []byte) {
 	t.Helper()
 	k, build := key(t), sample(t.TempDir())
-	build.Files[Agent] = []byte("#!/bin/sh\n[ $1 != enroll ] && exec echo --initial-signers\nprintf '<%s>' \"$@\"; exit 4\n")
+	build.Files[Agent] = []byte("#!/bin/sh\ncase \"$*\" in version | *--help) exit 0; esac\nprintf '<%s>' \"$@\"; exit 4\n")
 	if _, err := build.Write(k); err != nil {
 		t.Fatal(err)
 	}

@@ -55,7 +55,7 @@ for base in "${TMPDIR:-/tmp}" "${HOME:-/var/tmp}"; do
 done
 [ -n "$dir" ] ||
   fail 1 "cannot unpack and run agentd $version; set TMPDIR to a directory with 64 MiB of free space in which programs can run"
-"$dir/agentd" help enroll | grep -q -e --initial-signers ||
+"$dir/agentd" enroll --initial-signers - --help >/dev/null 2>&1 || # an unknown flag is a usage error
   fail 9 "agentd $version is too old to enroll from a bundle; write the bundle with a newer artifact"
 
 [ -z "$pin" ] || set -- --ca-pin "$pin" "$@"
