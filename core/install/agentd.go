@@ -4,8 +4,9 @@ import (
 	"context"
 
 	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/install/steps"
 	"fleet.example/fleet/core/protocol/signerfile"
-	"fleet.example/fleet/core/ssh"
+	"fleet.example/fleet/core/system/hostshell"
 	"fleet.example/fleet/core/system/place"
 	"fleet.example/fleet/core/workstation/operator"
 )
@@ -52,14 +53,14 @@ func (e *Env) agentdScript(ctx context.Context, l operator.Link, open opener, bo
 	}
 	defer disconnect()
 	if _, err := m.match(ctx); err != nil {
-		if refused(err) && !hasCode(err, "stopped") || ctx.Err() != nil {
+		if refused(err) && !steps.HasCode(err, "stopped") || ctx.Err() != nil {
 			return nil, err
 		}
 		if m.matchOnDisk(ctx) != nil {
 			return nil, err
 		}
 	}
-	res, err := m.inst.remote.Script(ctx, withSecret(ssh.Script{Args: append([]string{m.inst.dirs.Data}, args...), Body: `
+	res, err := m.inst.Remote.Script(ctx, withSecret(hostshell.Script{Args: append([]string{m.inst.Dirs.Data}, args...), Body: `
 data=$1
 shift
 ` + body}, in))
@@ -69,7 +70,7 @@ shift
 	case res.Exit == fault.Usage:
 		return nil, fault.New(fault.Refused, "agent_too_old", "the agent of %s is too old for this command", l.Name).WithHint("fleet update %s", l.Machine)
 	case res.Exit != 0:
-		return nil, agentdError(res)
+		return nil, steps.AgentdError(res)
 	}
 	return res.Stdout, nil
 }

@@ -6,6 +6,7 @@ import (
 	"slices"
 
 	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/install/steps"
 	"fleet.example/fleet/core/system/place"
 	"fleet.example/fleet/core/workstation/operator"
 )
@@ -17,10 +18,10 @@ import (
 // link and this install use the same SSH destination.
 func (op *installer) formerLink() (l operator.Link, same bool, err error) {
 	links, err := op.env.Links.Links()
-	if i := slices.IndexFunc(links, func(l operator.Link) bool { return l.Machine == op.inst.machine }); i >= 0 {
+	if i := slices.IndexFunc(links, func(l operator.Link) bool { return l.Machine == op.inst.Machine }); i >= 0 {
 		l = links[i]
 	}
-	return l, op.conn.dest.isOf(l), err
+	return l, leadsTo(l, op.conn.Destination()), err
 }
 
 // refuseClone returns an error if the host looks like a clone of the admitted machine. The plane needs several checks
@@ -31,16 +32,16 @@ func (op *installer) refuseClone(ctx context.Context) error {
 	if same || err != nil {
 		return err
 	}
-	row, err := op.env.Plane.Machine(ctx, op.inst.machine)
+	row, err := op.env.Plane.Machine(ctx, op.inst.Machine)
 	if err != nil {
 		return err
 	}
-	newID := place.PerHost(op.inst.dirs.Data) && path.Base(op.inst.dirs.Data) != hostOf(op.inst.facts).Digest
+	newID := place.PerHost(op.inst.Dirs.Data) && path.Base(op.inst.Dirs.Data) != steps.HostOf(op.inst.Facts).Digest
 	allNew := l.Host != "" && newID && op.opts.Name != "" && op.opts.Name != row.Name
 	if row.CloneSuspected || allNew && Running(row) {
 		return fault.New(fault.Refused, "clone_suspected", "%s has the identity of %s (%s), which seems to run on another host too", op.opts.Host, row.Name, row.ID).
 			WithHint("if this host is a copy, run the following command on it, and then install again: %s\nif this host is the original, run: %s",
-				op.inst.agentdCommand("uninstall"), op.conn.dest.command("host", "link", row.ID))
+				op.inst.AgentdCommand("uninstall"), op.conn.Destination().Command("host", "link", row.ID))
 	}
 	return nil
 }

@@ -11,46 +11,22 @@ import (
 
 	"fleet.example/fleet/core/install/artifact"
 	"fleet.example/fleet/core/install/lock"
+	"fleet.example/fleet/core/install/steps"
 	"fleet.example/fleet/core/ssh"
 	"fleet.example/fleet/core/ssh/sshconfig"
+	"fleet.example/fleet/core/system/hostshell"
 	"fleet.example/fleet/core/system/place"
 	"fleet.example/fleet/core/workstation/operator"
 )
 
-// connection is a way to reach a machine. ownedSSH, borrowedSSH and localConnection implement it.
-type connection interface {
-	ssh.Runner
-	// Sudo reports whether the account can use sudo without a password.
-	Sudo(ctx context.Context) (bool, error)
-
-	// destination returns the SSH destination, for hints.
-	destination() destination
-	openAgent(ctx context.Context, dirs place.Dirs) (Agent, error)
-	// tryLock takes the lock of a data directory without waiting. The lock ends with the connection.
-	tryLock(ctx context.Context, data string) error
-	// sendArchive writes the artifact's archive to archivePath, and says how it was sent.
-	sendArchive(ctx context.Context, data string, art *artifact.Artifact) (how string, err error)
-}
-
-// destination is a host and its ssh flags, as the person typed them.
-type destination struct {
-	host  string
-	flags sshconfig.Flags
-}
-
-// command returns a fleet command line that ends with the destination.
-func (d destination) command(words ...string) string {
-	return ssh.CommandLine(slices.Concat([]string{"fleet"}, words, []string{d.host}, d.flags.Args()))
-}
-
-// isOf reports whether the link has this destination.
-func (d destination) isOf(l operator.Link) bool {
-	return l.Host == d.host && slices.Equal(l.SSHArgs, d.flags.Args())
+// leadsTo reports whether the link has this destination.
+func leadsTo(l operator.Link, d steps.Destination) bool {
+	return l.Host == d.Host && slices.Equal(l.SSHArgs, d.Args)
 }
 
 // sshConnection is a connection over SSH. Only over SSH does an operation have to search for the installation.
 type sshConnection interface {
-	connection
+	steps.Connection
 	// current returns the SSH connection. An upload can replace it, so do not keep the result.
 	current() *ssh.Conn
 }
@@ -58,14 +34,17 @@ type sshConnection interface {
 // overSSH holds what ownedSSH and borrowedSSH have in common.
 type overSSH struct {
 	*ssh.Conn
-	env  *Env
-	dest destination
+	env   *Env
+	host  string
+	flags sshconfig.Flags
 }
 
-func (c *overSSH) current() *ssh.Conn       { return c.Conn }
-func (c *overSSH) destination() destination { return c.dest }
+func (c *overSSH) current() *ssh.Conn { return c.Conn }
+func (c *overSSH) Destination() steps.Destination {
+	return steps.Destination{Host: c.host, Args: c.flags.Args()}
+}
 
-func (c *overSSH) openAgent(ctx context.Context, dirs place.Dirs) (Agent, error) {
+func (c *overSSH) OpenAgent(ctx context.Context, dirs place.Dirs) (steps.Agent, error) {
 	return c.env.Open(ctx, c.Conn, dirs)
 }
 
@@ -80,12 +59,12 @@ type ownedSSH struct{ overSSH }
 
 // newOwnedSSH returns a connection that is not open yet.
 func (e *Env) newOwnedSSH(host string, flags sshconfig.Flags) *ownedSSH {
-	return &ownedSSH{overSSH{env: e, dest: destination{host, flags}}}
+	return &ownedSSH{overSSH{env: e, host: host, flags: flags}}
 }
 
 // dial opens the connection. If confirm is nil, the keys of all jump hosts must already be pinned.
 func (c *ownedSSH) dial(ctx context.Context, confirm *ssh.Confirmation) error {
-	conn, err := c.env.Connect(ctx, c.dest.host, c.dest.flags, confirm)
+	conn, err := c.env.Connect(ctx, c.host, c.flags, confirm)
 	if err != nil {
 		return err
 	}
@@ -99,9 +78,9 @@ func (c *ownedSSH) close() {
 	}
 }
 
-// tryLock makes the connection's long-lived shell the holder of the lock.
-func (c *ownedSSH) tryLock(ctx context.Context, data string) error {
-	res, err := c.Run(ctx, ssh.Script{Args: []string{data}, Body: lock.Script})
+// TryLock makes the connection's long-lived shell the holder of the lock.
+func (c *ownedSSH) TryLock(ctx context.Context, data string) error {
+	res, err := c.Run(ctx, hostshell.Script{Args: []string{data}, Body: lock.Script})
 	if err != nil {
 		return err
 	}
@@ -115,7 +94,7 @@ type borrowedSSH struct {
 }
 
 func (e *Env) borrowSSH(conn *ssh.Conn, host string) *borrowedSSH {
-	return &borrowedSSH{overSSH: overSSH{Conn: conn, env: e, dest: destination{host: host}}}
+	return &borrowedSSH{overSSH: overSSH{Conn: conn, env: e, host: host}}
 }
 
 // holdScript takes the lock and prints the exit status of lock.Script. It holds the lock until its input ends.
@@ -127,9 +106,9 @@ echo "$r"
 cat >/dev/null
 rm -f "$1/install.lock"`
 
-// tryLock takes the lock with a separate shell, which unlock ends.
-func (c *borrowedSSH) tryLock(ctx context.Context, data string) error {
-	shell, err := c.Stream(ctx, ssh.Script{Args: []string{data}, Body: holdScript})
+// TryLock takes the lock with a separate shell, which unlock ends.
+func (c *borrowedSSH) TryLock(ctx context.Context, data string) error {
+	shell, err := c.Stream(ctx, hostshell.Script{Args: []string{data}, Body: holdScript})
 	if err != nil {
 		return err
 	}
@@ -168,12 +147,12 @@ func (c *borrowedSSH) unlock() {
 	time.AfterFunc(releaseIn, func() { shell.Close() })
 }
 
-// sendArchive does not resume, because it cannot replace the caller's connection.
-func (c *borrowedSSH) sendArchive(ctx context.Context, data string, art *artifact.Artifact) (string, error) {
+// SendArchive does not resume, because it cannot replace the caller's connection.
+func (c *borrowedSSH) SendArchive(ctx context.Context, data string, art *artifact.Artifact) (string, error) {
 	f, err := os.Open(art.Path)
 	if err != nil {
 		return "", fmt.Errorf("cannot open artifact: %w", err)
 	}
 	defer f.Close()
-	return c.upload(ctx, archivePath(data, art), f, art.Manifest.Archive.Size)
+	return c.upload(ctx, steps.ArchivePath(data, art), f, art.Manifest.Archive.Size)
 }

@@ -9,8 +9,10 @@ import (
 	"strings"
 
 	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/install/steps"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/ssh"
+	"fleet.example/fleet/core/system/hostshell"
 )
 
 // credentialAndProxy runs the "credential" step: it delivers the credential, and then configures the proxy.
@@ -22,11 +24,11 @@ func (op *installer) credentialAndProxy(ctx context.Context) (bool, string, erro
 		return false, "", err
 	}
 	args, in := op.opts.Proxy.Command()
-	script := ssh.Script{Args: append([]string{op.inst.dirs.Data, op.version}, args...), Body: `
+	script := hostshell.Script{Args: append([]string{op.inst.Dirs.Data, op.version}, args...), Body: `
 data=$1 version=$2
 shift 2
 exec "$data/versions/$version/agentd" "$@" --data "$data"`}
-	res, err := op.inst.remote.Script(ctx, withSecret(script, in))
+	res, err := op.inst.Remote.Script(ctx, withSecret(script, in))
 	switch {
 	case err != nil:
 		return false, "", err
@@ -36,9 +38,9 @@ exec "$data/versions/$version/agentd" "$@" --data "$data"`}
 		return skipped, note, nil
 	case res.Exit == fault.Usage:
 		return false, "", fault.New(fault.Refused, "agent_too_old", "the agent of %s is too old to store a proxy", op.opts.Host).
-			WithHint("fleet update %s", op.inst.machine)
+			WithHint("fleet update %s", op.inst.Machine)
 	}
-	return false, "", agentdError(res)
+	return false, "", steps.AgentdError(res)
 }
 
 // credential sends the secret to agentd on the standard input of SSH (R1).
@@ -56,19 +58,19 @@ func (op *installer) credential(ctx context.Context) (bool, string, error) {
 		repaired, err := op.repoint(ctx)
 		return repaired == "", strings.TrimSuffix(cmp.Or(repaired, "the machine has a working credential")+"; "+note, "; "), err
 	}
-	doc, err := json.Marshal(wire.Credential{Schema: wire.SchemaCredential, Machine: op.inst.machine,
+	doc, err := json.Marshal(wire.Credential{Schema: wire.SchemaCredential, Machine: op.inst.Machine,
 		Generation: op.admitted.Generation, Secret: op.secret.Reveal(),
 		Plane: wire.CredentialPlane{URL: op.env.PlaneURL, RootsPEM: op.env.RootsPEM}, Gate: op.admitted.Gate})
 	if err != nil {
 		return false, "", err
 	}
-	_, err = op.inst.remote.RunOK(ctx, false, ssh.Script{Args: []string{op.inst.dirs.Data, op.version, fmt.Sprint(op.opts.Replace)}, Stdin: bytes.NewReader(doc), StdinSize: int64(len(doc)),
+	_, err = op.inst.Remote.RunOK(ctx, false, hostshell.Script{Args: []string{op.inst.Dirs.Data, op.version, fmt.Sprint(op.opts.Replace)}, Stdin: bytes.NewReader(doc), StdinSize: int64(len(doc)),
 		Body: `exec "$1/versions/$2/agentd" credential install --data "$1" --replace="$3"`})
 	clear(doc)
 	if err != nil {
 		return false, "", fmt.Errorf("cannot write the credential: %w", err)
 	}
-	op.inst.newCredential = true
+	op.inst.NewCredential = true
 	return false, note, nil
 }
 
@@ -79,7 +81,7 @@ func (op *installer) repoint(ctx context.Context) (note string, err error) {
 	if err != nil {
 		return "", err
 	}
-	res, err := op.inst.remote.Script(ctx, ssh.Script{Args: []string{op.inst.dirs.Data, op.version}, Stdin: bytes.NewReader(doc), StdinSize: int64(len(doc)),
+	res, err := op.inst.Remote.Script(ctx, hostshell.Script{Args: []string{op.inst.Dirs.Data, op.version}, Stdin: bytes.NewReader(doc), StdinSize: int64(len(doc)),
 		Body: `exec "$1/versions/$2/agentd" credential repoint --data "$1"`})
 	switch {
 	case err != nil:
@@ -87,7 +89,7 @@ func (op *installer) repoint(ctx context.Context) (note string, err error) {
 	case res.Exit == fault.Usage: // an older agent lacks this command
 		return "", nil
 	case res.Exit != 0:
-		return "", agentdError(res)
+		return "", steps.AgentdError(res)
 	}
 	return strings.TrimSpace(string(res.Stdout)), nil
 }
@@ -96,16 +98,16 @@ func (op *installer) repoint(ctx context.Context) (note string, err error) {
 // settings. The agent works without these settings, so a failure on the machine produces a note instead of an
 // error.
 func (op *installer) keepLogin(ctx context.Context) (note string, err error) {
-	res, err := op.inst.remote.Script(ctx, ssh.Script{Args: []string{op.inst.dirs.Data, op.version}, Body: `exec "$1/versions/$2/agentd" login --keep --process $$ --data "$1"`})
-	if err != nil || res.LoginErr() == nil {
+	res, err := op.inst.Remote.Script(ctx, hostshell.Script{Args: []string{op.inst.Dirs.Data, op.version}, Body: `exec "$1/versions/$2/agentd" login --keep --process $$ --data "$1"`})
+	if err != nil || ssh.LoginErr(res) == nil {
 		return "", err
 	}
-	return "cannot save the environment variables of this SSH login, so orders will not get them: " + res.LoginErr().Error(), nil
+	return "cannot save the environment variables of this SSH login, so orders will not get them: " + ssh.LoginErr(res).Error(), nil
 }
 
 // withSecret passes a secret to a script on standard input, so that it does not appear in the process
 // list.
-func withSecret(s ssh.Script, in []byte) ssh.Script {
+func withSecret(s hostshell.Script, in []byte) hostshell.Script {
 	if len(in) > 0 {
 		s.Stdin, s.StdinSize = bytes.NewReader(in), int64(len(in))
 	}

@@ -22,14 +22,10 @@
 //
 // The secret is sent only on the standard input of SSH (R1).
 //
-// The state of a command has three parts. Each part knows only those before it:
-//
-//   - A connection reaches the machine: over SSH, over an SSH connection that the caller owns, or on the
-//     machine itself (see Local). It decides who holds the lock and how an archive travels.
-//   - An installation is one data directory on that machine, with its versions, its service and its agent.
-//   - An operation is what the person asked for. Each has a file of its name: install.go, update.go,
-//     rollback.go, uninstall.go. It calls the methods of the installation in order, and records its steps
-//     in a progress.
+// The state of a command has three parts: a connection, an installation and an operation. Package steps has the first
+// two, and everything that an operation does on the machine. This package adds the SSH connections, and the operations
+// that need the plane or the person's links. Each has a file of its name: install.go, update.go, rollback.go,
+// uninstall.go.
 //
 // The package knows nothing about command lines and terminals, or about how plugins are
 // found and started. Env provides these.

@@ -2,16 +2,15 @@ package install
 
 import (
 	"context"
-	"time"
 
 	"fleet.example/fleet/core/client/proxy"
 	"fleet.example/fleet/core/install/artifact"
-	"fleet.example/fleet/core/install/register"
-	"fleet.example/fleet/core/plugin"
+	"fleet.example/fleet/core/install/steps"
 	"fleet.example/fleet/core/protocol/signerfile"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/ssh"
 	"fleet.example/fleet/core/ssh/sshconfig"
+	"fleet.example/fleet/core/system/place"
 	"fleet.example/fleet/core/workstation/operator"
 )
 
@@ -32,12 +31,13 @@ type EnrollingPlane interface {
 
 // Env holds the package's dependencies.
 type Env struct {
+	steps.Setup
+
 	Plane Plane
 	// Whoami asks the plane who is logged in. Only Uninstall needs it.
 	Whoami func(ctx context.Context) (wire.Whoami, error)
-	// Links, PlaneURL and RootsPEM describe the plane that the person is logged in to.
+	// Links and RootsPEM describe the plane that the person is logged in to.
 	Links    *operator.Plane
-	PlaneURL string
 	RootsPEM string
 	// PersonKey is the person's login key in authorized_keys format. It may be empty.
 	PersonKey string
@@ -46,19 +46,10 @@ type Env struct {
 
 	ssh.Connector
 
-	// Managers returns the service-manager plugins for a platform. Launch starts such
-	// a plugin, and can be called from several goroutines.
-	Managers func(goos, goarch string) plugin.Managers
-	Launch   func(ctx context.Context, name string) (register.Manager, error)
-
 	Artifact func(goos, goarch string) (*artifact.Artifact, error)
-	Signers  artifact.Signers
 
 	// Open connects to agentd on a machine.
 	Open OpenAgent
-
-	// StayUp is how long a new version must run without a restart before its update has succeeded. It can be 0.
-	StayUp time.Duration
 
 	// AcceptLostWork lets Uninstall proceed even if the machine still has workspaces or running sessions.
 	AcceptLostWork bool
@@ -67,12 +58,8 @@ type Env struct {
 	// If Agree is nil, Options.Replace takes effect without confirmation.
 	Agree func(ctx context.Context, lines ...string) (bool, error)
 
-	// Report is called after every step. Notice is called with a message when the install
-	// starts to wait for something. Sent is called with the progress of an upload, in
-	// bytes.
-	Report func(wire.Step)
-	Notice func(format string, args ...any)
-	Sent   func(sent, size int64)
+	// Sent is called with the progress of an upload, in bytes.
+	Sent func(sent, size int64)
 }
 
 // Options are the options of one install.
@@ -98,3 +85,6 @@ type Options struct {
 	// Replace allows moving a machine from another plane to this one.
 	Replace bool
 }
+
+// OpenAgent connects to agentd over an SSH connection.
+type OpenAgent func(ctx context.Context, c *ssh.Conn, d place.Dirs) (steps.Agent, error)

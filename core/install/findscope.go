@@ -7,7 +7,9 @@ import (
 	"strings"
 
 	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/install/steps"
 	"fleet.example/fleet/core/ssh"
+	"fleet.example/fleet/core/system/hostshell"
 	"fleet.example/fleet/core/system/place"
 	"fleet.example/fleet/core/workstation/operator"
 )
@@ -21,16 +23,12 @@ type installed struct {
 	machine string // the machine ID in the credential file, or "" if there is no credential
 }
 
-// machineIn is a shell command that prints the machine ID from credential files. The caller appends the file
-// names.
-const machineIn = `sed -n 's/.*"machine": *"\([A-Za-z0-9_]*\)".*/\1/p'`
-
 // locateScript prints SCOPE:MACHINE for each installation. $1 is the system-scope data directory, and $2 is
 // the user-scope one.
 const locateScript = `
 for scope in system user; do
   if [ -e "$1/installation" ]; then
-    m=$(` + machineIn + ` "$1/credential" "$1/credential.next" 2>/dev/null | head -n 1)
+    m=$(` + steps.MachineIn + ` "$1/credential" "$1/credential.next" 2>/dev/null | head -n 1)
     echo "$scope:$m"
   fi
   shift
@@ -49,7 +47,7 @@ func findScope(ctx context.Context, c *ssh.Conn, places map[string]place.Dirs, l
 }
 
 func listInstalled(ctx context.Context, c *ssh.Conn, places map[string]place.Dirs) ([]installed, error) {
-	b, err := c.RunOK(ctx, ssh.Script{Args: []string{places[place.System].Data, places[place.User].Data}, Body: locateScript})
+	b, err := c.RunOK(ctx, hostshell.Script{Args: []string{places[place.System].Data, places[place.User].Data}, Body: locateScript})
 	return parseInstalled(string(b)), err
 }
 

@@ -1,7 +1,6 @@
 package install
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -13,21 +12,21 @@ import (
 	"fleet.example/fleet/core/client/agentclient"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/install/artifact"
+	"fleet.example/fleet/core/install/steps"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/secret"
 	"fleet.example/fleet/core/ssh/hostkey"
-	"fleet.example/fleet/plugins/sdk"
 )
 
 // installer is one install in progress. Each step reads what the steps before it have set.
 type installer struct {
 	env      *Env
 	opts     Options
-	progress *progress
+	progress *steps.Progress
 	conn     *ownedSSH
 
 	// Set by "platform".
-	inst    *installation
+	inst    *steps.Installation
 	art     *artifact.Artifact
 	version string // the version that agentd should run; the old one if the update is deferred (R4)
 
@@ -45,38 +44,38 @@ type installer struct {
 // the steps taken.
 func (e *Env) Install(ctx context.Context, o Options) (*wire.Install, error) {
 	env := *e
-	p := env.newProgress(o.Host)
+	p := env.NewProgress(o.Host)
 	env.JumpKey = func(m hostkey.SeenKey, by string, err error) {
-		p.doc.Jumps = append(p.doc.Jumps, jumpDoc(m, by, err))
+		p.Doc.Jumps = append(p.Doc.Jumps, jumpDoc(m, by, err))
 		if e.JumpKey != nil {
 			e.JumpKey(m, by, err)
 		}
 	}
 	op := &installer{env: &env, opts: o, progress: p, conn: env.newOwnedSSH(o.Host, o.SSH)}
 	defer op.close()
-	contact := firstContact{op.conn, o.Confirm, p.doc}
-	for _, s := range []namedStep{
-		{"connect", contact.connect},
-		{"host-key", contact.hostKey},
-		{"platform", op.platform},
-		{"admit", op.admit},
-		{"upload", op.upload},
-		{"verify", op.verify},
-		{"credential", op.credentialAndProxy},
-		{"service", op.service},
-		{"first-check", op.firstCheck},
-		{"match", op.match},
+	contact := firstContact{op.conn, o.Confirm, p.Doc}
+	for _, s := range []steps.NamedStep{
+		{Name: "connect", Do: contact.connect},
+		{Name: "host-key", Do: contact.hostKey},
+		{Name: "platform", Do: op.platform},
+		{Name: "admit", Do: op.admit},
+		{Name: "upload", Do: op.upload},
+		{Name: "verify", Do: op.verify},
+		{Name: "credential", Do: op.credentialAndProxy},
+		{Name: "service", Do: op.service},
+		{Name: "first-check", Do: op.firstCheck},
+		{Name: "match", Do: op.match},
 	} {
-		if err := p.step(ctx, s.name, s.do); err != nil {
-			return p.doc, op.failed(ctx, s.name, err)
+		if err := p.Step(ctx, s.Name, s.Do); err != nil {
+			return p.Doc, op.failed(ctx, s.Name, err)
 		}
 	}
-	return p.doc, nil
+	return p.Doc, nil
 }
 
 func (op *installer) close() {
 	if op.inst != nil {
-		op.inst.stopManager()
+		op.inst.StopManager()
 	}
 	op.conn.close()
 }
@@ -91,41 +90,41 @@ func (op *installer) failed(ctx context.Context, step string, err error) error {
 	// which does not indicate that the new version is broken.
 	started := step == "service" || step == "first-check"
 	if started && fault.Of(err).Exit != fault.Refused {
-		change := versionChange{progress: op.progress, inst: op.inst, from: op.former, to: op.art.ID}
-		err = change.undo(ctx, err)
+		change := steps.VersionChange{Progress: op.progress, Inst: op.inst, From: op.former, To: op.art.ID}
+		err = change.Undo(ctx, err)
 	}
 	return op.withdraw(ctx, op.withReturnHint(err))
 }
 
 func (op *installer) upload(ctx context.Context) (bool, string, error) {
-	return op.inst.upload(ctx, op.art, op.progress.doc)
+	return op.inst.Upload(ctx, op.art, op.progress.Doc)
 }
 
 // verify unpacks the archive, and has the machine hash every file before the directory gets its final name
 // (R3). If agentd is running, the new version gets a trial run later. Otherwise it becomes current at once.
 func (op *installer) verify(ctx context.Context) (bool, string, error) {
 	var err error
-	if op.progress.doc.Artifact.Sent {
-		err = op.inst.unpack(ctx, op.art)
+	if op.progress.Doc.Artifact.Sent {
+		err = op.inst.Unpack(ctx, op.art)
 	} else {
-		err = op.inst.storeArtifactSigners(ctx) // repairs a damaged list
+		err = op.inst.StoreArtifactSigners(ctx) // repairs a damaged list
 	}
 	if err != nil {
 		return false, "", err
 	}
-	if op.inst.found.current == op.art.ID {
-		return !op.progress.doc.Artifact.Sent, "", nil
+	if op.inst.Found.Current == op.art.ID {
+		return !op.progress.Doc.Artifact.Sent, "", nil
 	}
-	if op.inst.found.current != "" {
-		err := op.inst.requireIdle(ctx)
-		if hasCode(err, wire.CodeDeferred) {
+	if op.inst.Found.Current != "" {
+		err := op.inst.RequireIdle(ctx)
+		if steps.HasCode(err, wire.CodeDeferred) {
 			return true, op.keepFormer(fault.Of(err)), nil
 		}
-		op.trial = err == nil && !op.inst.found.latched
+		op.trial = err == nil && !op.inst.Found.Latched
 	}
-	op.former = op.inst.found.current
+	op.former = op.inst.Found.Current
 	if !op.trial {
-		if err := op.inst.setCurrent(ctx, op.art.ID); err != nil {
+		if err := op.inst.SetCurrent(ctx, op.art.ID); err != nil {
 			return false, "", err
 		}
 	}
@@ -135,7 +134,7 @@ func (op *installer) verify(ctx context.Context) (bool, string, error) {
 // keepFormer keeps the former version running, and returns a message that tells the
 // person why.
 func (op *installer) keepFormer(why *fault.Error) string {
-	op.version = op.inst.found.current
+	op.version = op.inst.Found.Current
 	op.former = ""
 	op.trial = false
 	return fmt.Sprintf("%s; run fleet update to install version %s", why.Msg, op.art.Manifest.Version)
@@ -143,74 +142,44 @@ func (op *installer) keepFormer(why *fault.Error) string {
 
 // firstCheck waits until the plane has confirmed agentd's machine record.
 func (op *installer) firstCheck(ctx context.Context) (bool, string, error) {
-	id, err := op.inst.awaitCheck(ctx, time.Time{})
+	id, err := op.inst.AwaitCheck(ctx, time.Time{})
 	if err != nil {
 		return false, "", err
 	}
 	// Even without a trial, the check can come from the former version, if the guard has returned to it.
 	if op.trial || op.former != "" {
-		if err := op.inst.makeCurrent(ctx, op.version); err != nil {
+		if err := op.inst.MakeCurrent(ctx, op.version); err != nil {
 			return false, "", err
 		}
 	}
 	if op.trial {
-		op.inst.setHeld(ctx, "")
+		op.inst.SetHeld(ctx, "")
 	}
 	if op.former != "" {
-		op.inst.prune(ctx)
+		op.inst.Prune(ctx)
 	}
-	return false, "generation " + fmt.Sprint(id.Generation) + op.inst.blockersBeforeLogout(ctx), nil
-}
-
-// probeTimeout limits the wait for the agent's probes.
-const probeTimeout = 15 * time.Second
-
-// blockersBeforeLogout returns a note that lists the agent's blockers. It returns "" unless the agent was started in
-// the background from the installer's SSH login. Logging out may kill such an agent before it can report its blockers
-// to the plane.
-func (inst *installation) blockersBeforeLogout(ctx context.Context) (note string) {
-	if inst.record == nil || !slices.Contains(inst.record.Needs, sdk.NeedBackground) {
-		return ""
-	}
-	ctx, cancel := context.WithTimeout(ctx, probeTimeout)
-	defer cancel()
-	var st *wire.AgentStatus
-	_, err := inst.statusThen(ctx, func(a Agent) (err error) {
-		st, err = a.Probe(ctx)
-		return err
-	})
-	if err != nil {
-		inst.env.Notef("cannot ask the agent for its blockers: %v", err)
-		return ""
-	}
-	for _, b := range st.Blockers {
-		if b.Severity != wire.SeverityWarn {
-			remedy := fault.ForMachine(fault.SuggestedBy("the machine", b.Remedy), cmp.Or(inst.machine, "MACHINE"))
-			note += strings.TrimSuffix(fmt.Sprintf("; blocked by %s: %s; %s", b.Code, b.Detail, remedy), "; ")
-		}
-	}
-	return note
+	return false, "generation " + fmt.Sprint(id.Generation) + op.inst.BlockersBeforeLogout(ctx), nil
 }
 
 // match verifies the machine's identity, and then stores the link. The SSH account, the pinned host key and
 // the plane's machine record must all belong to the same machine (R5).
 func (op *installer) match(ctx context.Context) (bool, string, error) {
-	id, err := op.inst.identity(ctx)
+	id, err := op.inst.Identity(ctx)
 	if err != nil {
 		return false, "", err
 	}
-	row, err := awaitPresent(ctx, op.env.Plane, op.inst.machine)
+	row, err := awaitPresent(ctx, op.env.Plane, op.inst.Machine)
 	if err != nil {
 		return false, "", err
 	}
-	if err := agentclient.Match(id, row.ID, op.inst.facts.UID); err != nil {
+	if err := agentclient.Match(id, row.ID, op.inst.Facts.UID); err != nil {
 		return false, "", err
 	}
 	if row.Presence != wire.Present {
 		return false, "", fault.New(fault.NotYet, "not_present", "the plane reports that %s is %s", row.ID, row.Presence)
 	}
-	op.progress.doc.Matched.PlaneRow = true
-	op.progress.doc.Machine = &row
+	op.progress.Doc.Matched.PlaneRow = true
+	op.progress.Doc.Machine = &row
 	if err := op.env.learnAddress(id); err != nil {
 		return false, "", err
 	}
@@ -221,7 +190,7 @@ func (op *installer) match(ctx context.Context) (bool, string, error) {
 	if was, _, err := op.formerLink(); err == nil && was.Host != "" && was.Host != op.opts.Host {
 		detail += fmt.Sprintf("; the link now points to %s instead of %s", op.opts.Host, was.Host)
 	}
-	l := op.inst.newLink(row, op.version)
+	l := newLink(op.inst, row, op.version)
 	l.Audience = id.OrderAudience
 	return false, detail, op.env.Links.SaveLink(ctx, l)
 }

@@ -2,7 +2,10 @@ package install
 
 import (
 	"context"
+	"time"
 
+	"fleet.example/fleet/core/install/steps"
+	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/ssh/sshconfig"
 	"fleet.example/fleet/core/workstation/operator"
 )
@@ -21,7 +24,7 @@ func (e *Env) Link(ctx context.Context, machine, hostArg string, flags sshconfig
 		return operator.Link{}, err
 	}
 	defer disconnect()
-	if m.inst.found.latched {
+	if m.inst.Found.Latched {
 		err = m.matchOnDisk(ctx)
 	} else {
 		_, err = m.match(ctx)
@@ -29,6 +32,14 @@ func (e *Env) Link(ctx context.Context, machine, hostArg string, flags sshconfig
 	if err != nil {
 		return operator.Link{}, err
 	}
-	l := m.inst.newLink(row, m.inst.found.current)
+	l := newLink(m.inst, row, m.inst.Found.Current)
 	return l, e.Links.SaveLink(ctx, l)
+}
+
+// newLink returns a link to an installation. `version` is the content hash of the installed version.
+func newLink(inst *steps.Installation, row wire.Machine, version string) operator.Link {
+	dest := inst.Conn.Destination()
+	return operator.Link{Machine: row.ID, Name: row.Name, Host: dest.Host, SSHArgs: dest.Args, Account: inst.Facts.User,
+		DataDir: inst.Dirs.Data, Runtime: inst.Dirs.Runtime, Scope: inst.Scope, Manager: inst.ManagerName(), Artifact: version,
+		Last: "ok", At: wire.TimeTextOf(time.Now())}
 }

@@ -6,10 +6,12 @@ import (
 
 	"fleet.example/fleet/core/client/agentclient"
 	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/install/steps"
 	"fleet.example/fleet/core/protocol/order"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/ssh"
 	"fleet.example/fleet/core/ssh/sshconfig"
+	"fleet.example/fleet/core/system/hostshell"
 	"fleet.example/fleet/core/text/printable"
 	"fleet.example/fleet/core/workstation/operator"
 )
@@ -19,41 +21,41 @@ import (
 type linked struct {
 	env      *Env
 	link     operator.Link
-	progress *progress
-	inst     *installation // nil until the step "connect" has found it
+	progress *steps.Progress
+	inst     *steps.Installation // nil until the step "connect" has found it
 }
 
 // opener finds the installation on a connected host, and prepares it for an operation.
-type opener func(ctx context.Context, host *search) (*installation, error)
+type opener func(ctx context.Context, host *search) (*steps.Installation, error)
 
 // openToChange is the opener that locks the installation.
-func openToChange(ctx context.Context, host *search) (*installation, error) {
+func openToChange(ctx context.Context, host *search) (*steps.Installation, error) {
 	inst, err := host.existing(ctx, "")
 	if err != nil {
 		return nil, err
 	}
-	if err := inst.lockAndRead(ctx); err != nil {
+	if err := inst.LockAndRead(ctx); err != nil {
 		return nil, err
 	}
-	inst.settleRuntime()
-	return inst, inst.claim(ctx)
+	inst.SettleRuntime()
+	return inst, inst.Claim(ctx)
 }
 
 // openToRead is the opener that takes no lock, and so works even on a full disk.
-func openToRead(ctx context.Context, host *search) (*installation, error) {
+func openToRead(ctx context.Context, host *search) (*steps.Installation, error) {
 	inst, err := host.existing(ctx, "")
 	if err != nil {
 		return nil, err
 	}
-	if err := inst.read(ctx); err != nil {
+	if err := inst.Read(ctx); err != nil {
 		return nil, err
 	}
-	inst.settleRuntime()
+	inst.SettleRuntime()
 	return inst, nil
 }
 
 func (e *Env) newLinked(l operator.Link) *linked {
-	return &linked{env: e, link: l, progress: e.newProgress(l.Host)}
+	return &linked{env: e, link: l, progress: e.NewProgress(l.Host)}
 }
 
 // connect runs the step "connect" on a new connection to the link's destination. The host key must already be
@@ -69,7 +71,7 @@ func (m *linked) connect(ctx context.Context, open opener) (disconnect func(), e
 // connectWith is like connect, but with other ssh flags than those of the link.
 func (m *linked) connectWith(ctx context.Context, flags sshconfig.Flags, open opener) (disconnect func(), err error) {
 	conn := m.env.newOwnedSSH(m.link.Host, flags)
-	err = m.progress.step(ctx, "connect", func(ctx context.Context) (bool, string, error) {
+	err = m.progress.Step(ctx, "connect", func(ctx context.Context) (bool, string, error) {
 		if err := conn.dial(ctx, nil); err != nil { // unknown host keys are refused: there is no --fingerprint flag here
 			return false, "", err
 		}
@@ -80,7 +82,7 @@ func (m *linked) connectWith(ctx context.Context, flags sshconfig.Flags, open op
 		return nil, err
 	}
 	return func() {
-		m.inst.stopManager()
+		m.inst.StopManager()
 		conn.close()
 	}, nil
 }
@@ -88,13 +90,13 @@ func (m *linked) connectWith(ctx context.Context, flags sshconfig.Flags, open op
 // connectOver is like connect, but uses the caller's connection and leaves it open.
 func (m *linked) connectOver(ctx context.Context, borrowed *ssh.Conn, open opener) (disconnect func(), err error) {
 	conn := m.env.borrowSSH(borrowed, m.link.Host)
-	err = m.progress.step(ctx, "connect", func(ctx context.Context) (bool, string, error) { return m.find(ctx, conn, open) })
+	err = m.progress.Step(ctx, "connect", func(ctx context.Context) (bool, string, error) { return m.find(ctx, conn, open) })
 	if err != nil {
 		conn.unlock()
 		return nil, err
 	}
 	return func() {
-		m.inst.stopManager()
+		m.inst.StopManager()
 		conn.unlock()
 	}, nil
 }
@@ -102,11 +104,11 @@ func (m *linked) connectOver(ctx context.Context, borrowed *ssh.Conn, open opene
 // find is the part of the step "connect" that follows the login.
 func (m *linked) find(ctx context.Context, conn sshConnection, open opener) (bool, string, error) {
 	login := conn.current()
-	recordLogin(m.progress.doc, login)
+	recordLogin(m.progress.Doc, login)
 	if !login.Pinned {
 		return false, "", ssh.Unconfirmed(login)
 	}
-	m.progress.doc.Matched.HostKey = true
+	m.progress.Doc.Matched.HostKey = true
 	host, err := m.env.newSearch(ctx, conn, m.link)
 	if err != nil {
 		return false, "", err
@@ -117,15 +119,15 @@ func (m *linked) find(ctx context.Context, conn sshConnection, open opener) (boo
 
 // match runs the step "match": agentd must confirm that it is the linked machine (R5). It returns agentd's identity.
 func (m *linked) match(ctx context.Context) (id wire.Identity, err error) {
-	err = m.progress.step(ctx, "match", func(ctx context.Context) (_ bool, _ string, err error) {
-		if id, err = m.inst.identity(ctx); err != nil {
+	err = m.progress.Step(ctx, "match", func(ctx context.Context) (_ bool, _ string, err error) {
+		if id, err = m.inst.Identity(ctx); err != nil {
 			return false, "", err
 		}
-		if err := agentclient.Match(id, m.link.Machine, m.inst.facts.UID); err != nil {
+		if err := agentclient.Match(id, m.link.Machine, m.inst.Facts.UID); err != nil {
 			return false, "", err
 		}
-		m.inst.machine = m.link.Machine
-		m.progress.doc.Matched.PlaneRow = true
+		m.inst.Machine = m.link.Machine
+		m.progress.Doc.Matched.PlaneRow = true
 		return false, m.link.Machine, m.env.learnAddress(id)
 	})
 	return id, err
@@ -145,17 +147,17 @@ func refused(err error) bool {
 // credential file, and that the file contains the linked machine's ID.
 func (m *linked) matchOnDisk(ctx context.Context) error {
 	machine := m.link.Machine
-	return m.progress.step(ctx, "match-disk", func(ctx context.Context) (bool, string, error) {
-		b, err := m.inst.remote.RunOK(ctx, false, ssh.Script{Args: []string{m.inst.dirs.Data}, Body: `
+	return m.progress.Step(ctx, "match-disk", func(ctx context.Context) (bool, string, error) {
+		b, err := m.inst.Remote.RunOK(ctx, false, hostshell.Script{Args: []string{m.inst.Dirs.Data}, Body: `
 [ -O "$1/credential" ] || exit 1
-` + machineIn + ` "$1/credential" | head -n 1`})
+` + steps.MachineIn + ` "$1/credential" | head -n 1`})
 		if err != nil {
 			return false, "", err
 		}
 		if onDisk := strings.TrimSpace(string(b)); onDisk != machine {
 			return false, "", fault.New(fault.Refused, "row_mismatch", "the credential on the machine belongs to %q, not to %s", printable.Line(onDisk), machine)
 		}
-		m.inst.machine = machine
+		m.inst.Machine = machine
 		return false, machine, nil
 	})
 }

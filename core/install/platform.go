@@ -10,7 +10,8 @@ import (
 	"strings"
 
 	"fleet.example/fleet/core/fault"
-	"fleet.example/fleet/core/ssh"
+	"fleet.example/fleet/core/install/steps"
+	"fleet.example/fleet/core/system/hostshell"
 	"fleet.example/fleet/core/system/place"
 	"fleet.example/fleet/core/workstation/operator"
 )
@@ -23,7 +24,7 @@ const (
 )
 
 // checkPlatform returns an error if the host does not meet the requirements for an install.
-func checkPlatform(f *ssh.Facts, scope string) error {
+func checkPlatform(f *hostshell.Facts, scope string) error {
 	if err := f.Supported(); err != nil {
 		return err
 	}
@@ -52,7 +53,7 @@ func checkPlatform(f *ssh.Facts, scope string) error {
 	case f.NoHome && !path.IsAbs(f.XDGDataHome):
 		return refuse("no_home", "create the home directory for the account, or use --scope system", "the home directory %s does not exist", f.Home)
 	case f.ReadOnly && f.Foreign && strings.HasPrefix(where, f.Home+"/"):
-		return refuse("home_read_only", "use --scope system, or run on the machine: "+ssh.CommandLine([]string{"sudo", "chown", f.User, where}), "%s belongs to another account", where)
+		return refuse("home_read_only", "use --scope system, or run on the machine: "+hostshell.CommandLine([]string{"sudo", "chown", f.User, where}), "%s belongs to another account", where)
 	case f.ReadOnly:
 		return refuse("home_read_only", "make "+where+" writable for the account, or use --scope system", "%s is read-only", what)
 	case f.NoExec:
@@ -62,7 +63,7 @@ func checkPlatform(f *ssh.Facts, scope string) error {
 }
 
 // checkSpace returns an error if an artifact does not fit on the host.
-func checkSpace(f *ssh.Facts) error {
+func checkSpace(f *hostshell.Facts) error {
 	switch {
 	case f.FreeKiB >= 0 && f.FreeKiB < minFreeKiB:
 		return fault.New(fault.Refused, "no_space", "%s has %d MiB free, but an install needs %d MiB", f.Base, f.FreeKiB>>10, minFreeKiB>>10).
@@ -81,7 +82,7 @@ func (op *installer) platform(ctx context.Context) (bool, string, error) {
 	if err != nil {
 		return false, "", err
 	}
-	all, err := listInstalled(ctx, op.conn.Conn, host.places.dirs)
+	all, err := listInstalled(ctx, op.conn.Conn, host.places.Dirs)
 	if err != nil {
 		return false, "", err
 	}
@@ -98,25 +99,25 @@ func (op *installer) platform(ctx context.Context) (bool, string, error) {
 		return false, "", err
 	}
 	inst := op.inst
-	note, err := inst.joinHome(ctx, host.places.others)
-	if len(all) == 1 && all[0].scope != inst.scope && host.places.rival == "" {
-		note += fmt.Sprintf("; the account's installation in %s scope remains as a separate machine; to remove it, run: %s", all[0].scope, inst.uninstallCommand(all[0].scope))
+	note, err := inst.JoinHome(ctx, host.places.Others)
+	if len(all) == 1 && all[0].scope != inst.Scope && host.places.Rival == "" {
+		note += fmt.Sprintf("; the account's installation in %s scope remains as a separate machine; to remove it, run: %s", all[0].scope, inst.UninstallCommand(all[0].scope))
 	}
-	return false, fmt.Sprintf("%s, %s scope, %s%s", inst.facts, inst.scope, inst.managerName(), note), err
+	return false, fmt.Sprintf("%s, %s scope, %s%s", inst.Facts, inst.Scope, inst.ManagerName(), note), err
 }
 
 // chooseInstallation picks the scope, and checks that the host can have an installation there. `all` lists the
 // account's existing installations.
-func (op *installer) chooseInstallation(ctx context.Context, host *search, all []installed) (*installation, error) {
+func (op *installer) chooseInstallation(ctx context.Context, host *search, all []installed) (*steps.Installation, error) {
 	scope := op.opts.Scope
 	if scope == "" {
 		existing, err := choose(preferAdmitted(all), operator.Link{})
 		if err != nil {
 			return nil, err
 		}
-		scope = cmp.Or(existing, defaultScope(host.facts))
+		scope = cmp.Or(existing, steps.DefaultScope(host.facts))
 	}
-	if err := askSudo(ctx, op.conn, host.facts, scope); err != nil {
+	if err := steps.AskSudo(ctx, op.conn, host.facts, scope); err != nil {
 		return nil, err
 	}
 	if scope == place.System {
@@ -127,26 +128,26 @@ func (op *installer) chooseInstallation(ctx context.Context, host *search, all [
 	if err := checkPlatform(host.facts, scope); err != nil {
 		return nil, err
 	}
-	dirs, err := host.places.in(scope)
+	dirs, err := host.places.In(scope)
 	if err != nil {
 		return nil, err
 	}
-	return op.env.newInstallation(op.conn, host.facts, scope, dirs), nil
+	return op.env.NewInstallation(op.conn, host.facts, scope, dirs), nil
 }
 
 // chooseArtifact picks the artifact for the host's platform. It fails if the artifact neither fits on the disk nor
 // is there already.
 func (op *installer) chooseArtifact(ctx context.Context) (err error) {
 	inst := op.inst
-	if op.art, err = op.env.Artifact(inst.facts.GOOS, inst.facts.GOARCH); err != nil {
+	if op.art, err = op.env.Artifact(inst.Facts.GOOS, inst.Facts.GOARCH); err != nil {
 		return err
 	}
 	op.version = op.art.ID
-	full := checkSpace(inst.facts)
+	full := checkSpace(inst.Facts)
 	if full == nil {
 		return nil
 	}
-	there, err := intact(ctx, inst.remote, inst.dirs.Data, op.art)
+	there, err := steps.Intact(ctx, inst.Remote, inst.Dirs.Data, op.art)
 	if err != nil || !there {
 		return errors.Join(err, full)
 	}
@@ -156,46 +157,46 @@ func (op *installer) chooseArtifact(ctx context.Context) (err error) {
 // chooseService starts the service manager's plugin. For a new service, it checks that the files can be written.
 func (op *installer) chooseService(ctx context.Context) (err error) {
 	inst := op.inst
-	if inst.record, err = inst.readRecord(ctx); err != nil {
+	if inst.Record, err = inst.ReadRecord(ctx); err != nil {
 		return err
 	}
-	if err := inst.chooseManager(ctx, op.opts.Manager); err != nil {
+	if err := inst.ChooseManager(ctx, op.opts.Manager); err != nil {
 		return err
 	}
-	if inst.record != nil {
+	if inst.Record != nil {
 		return nil
 	}
-	if err := checkSystemFiles(ctx, op.conn.Conn, inst.remote, inst.manager, inst.dirs); err != nil {
+	if err := checkSystemFiles(ctx, op.conn.Conn, inst.Remote, inst.Manager, inst.Dirs); err != nil {
 		return err
 	}
-	return checkServiceFiles(ctx, op.conn.Conn, inst.remote, inst.manager, inst.dirs)
+	return checkServiceFiles(ctx, op.conn.Conn, inst.Remote, inst.Manager, inst.Dirs)
 }
 
 // createAndLock creates the data directory, locks it and reads its state. It does not wait for the lock.
 func (op *installer) createAndLock(ctx context.Context) error {
 	inst := op.inst
-	if err := inst.makeDataDir(ctx); err != nil {
+	if err := inst.MakeDataDir(ctx); err != nil {
 		return err
 	}
-	if err := op.conn.tryLock(ctx, inst.dirs.Data); err != nil {
+	if err := op.conn.TryLock(ctx, inst.Dirs.Data); err != nil {
 		return err
 	}
 	// Another install may have changed the service record before this one got the lock.
-	record, err := inst.readRecord(ctx)
+	record, err := inst.ReadRecord(ctx)
 	if err != nil {
 		return err
 	}
-	if !reflect.DeepEqual(record, inst.record) {
-		inst.record = record
-		inst.stopManager()
-		if err := inst.chooseManager(ctx, op.opts.Manager); err != nil {
+	if !reflect.DeepEqual(record, inst.Record) {
+		inst.Record = record
+		inst.StopManager()
+		if err := inst.ChooseManager(ctx, op.opts.Manager); err != nil {
 			return err
 		}
 	}
-	inst.settleRuntime()
-	inst.remote.Manager = inst.managerName()
-	if err := inst.readState(ctx); err != nil {
+	inst.SettleRuntime()
+	inst.Remote.Manager = inst.ManagerName()
+	if err := inst.ReadState(ctx); err != nil {
 		return err
 	}
-	return inst.claim(ctx)
+	return inst.Claim(ctx)
 }

@@ -14,8 +14,9 @@ import (
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/install/artifact"
 	"fleet.example/fleet/core/install/lock"
+	"fleet.example/fleet/core/install/steps"
 	"fleet.example/fleet/core/protocol/wire"
-	"fleet.example/fleet/core/ssh"
+	"fleet.example/fleet/core/system/hostshell"
 )
 
 // An upload continues on a new connection if its connection is lost.
@@ -33,16 +34,16 @@ const (
 	aliveWithin = 5 * time.Second
 )
 
-// sendArchive uploads the archive. If the connection is lost, it reconnects and resumes the upload.
-func (c *ownedSSH) sendArchive(ctx context.Context, data string, art *artifact.Artifact) (how string, err error) {
+// SendArchive uploads the archive. If the connection is lost, it reconnects and resumes the upload.
+func (c *ownedSSH) SendArchive(ctx context.Context, data string, art *artifact.Artifact) (how string, err error) {
 	f, err := os.Open(art.Path)
 	if err != nil {
 		return "", fmt.Errorf("cannot open artifact: %w", err)
 	}
 	defer f.Close()
-	to := archivePath(data, art)
+	to := steps.ArchivePath(data, art)
 	size := art.Manifest.Archive.Size
-	holder, lockErr := c.RunOK(ctx, ssh.Script{Args: []string{path.Join(data, lock.File)}, Body: `cat "$1"`, MaxStdout: 4 << 10})
+	holder, lockErr := c.RunOK(ctx, hostshell.Script{Args: []string{path.Join(data, lock.File)}, Body: `cat "$1"`, MaxStdout: 4 << 10})
 	how, err = c.upload(ctx, to, f, size)
 	if lockErr != nil { // without the lock, nothing shows that resuming is safe; a Tryout has no lock file
 		return how, err
@@ -61,8 +62,8 @@ func (c *ownedSSH) sendArchive(ctx context.Context, data string, art *artifact.A
 		kept, err = c.keepBlocks(ctx, to, f, size)
 		if err == nil && kept < size {
 			rest := io.TeeReader(io.NewSectionReader(f, kept, size-kept), &meter{kept, size, c.env.Sent})
-			_, err = c.RunOK(ctx, ssh.Script{Args: []string{to}, Stdin: rest, StdinSize: size - kept,
-				Timeout: stepTimeout, Body: `cat >> "$1" || { rm -f "$1"; exit 1; }`})
+			_, err = c.RunOK(ctx, hostshell.Script{Args: []string{to}, Stdin: rest, StdinSize: size - kept,
+				Timeout: steps.StepTimeout, Body: `cat >> "$1" || { rm -f "$1"; exit 1; }`})
 		}
 		stalls++
 		if kept > best {
@@ -116,7 +117,7 @@ func (c *ownedSSH) reconnect(ctx context.Context, data string, holder []byte) ([
 		}
 	}
 	// Run refuses a host whose key is not pinned (R2).
-	res, err := c.Run(ctx, ssh.Script{Args: []string{data, strings.TrimSpace(string(holder))}, Body: relockScript})
+	res, err := c.Run(ctx, hostshell.Script{Args: []string{data, strings.TrimSpace(string(holder))}, Body: relockScript})
 	if err != nil {
 		return nil, err
 	}
@@ -125,7 +126,7 @@ func (c *ownedSSH) reconnect(ctx context.Context, data string, holder []byte) ([
 
 // keepScript truncates the file $1 at the first block with a wrong hash, and prints the number of blocks that
 // remain. $2 is the size of a block. Standard input lists the expected block hashes, one per line.
-const keepScript = hashing + `
+const keepScript = steps.Hashing + `
 umask 077
 cd "${1%/*}" || exit 1
 trap 'rm -f .incoming-block .incoming-kept' EXIT
@@ -150,7 +151,7 @@ func (c *ownedSSH) keepBlocks(ctx context.Context, partial string, f *os.File, s
 		}
 		sums = fmt.Appendf(sums, "%x\n", h.Sum(nil))
 	}
-	out, err := c.RunOK(ctx, ssh.Script{Args: []string{partial, strconv.Itoa(resumeBlock)}, Input: sums, Body: keepScript})
+	out, err := c.RunOK(ctx, hostshell.Script{Args: []string{partial, strconv.Itoa(resumeBlock)}, Input: sums, Body: keepScript})
 	if err != nil {
 		return 0, err
 	}

@@ -3,9 +3,12 @@ package install
 import (
 	"cmp"
 	"context"
+	"path"
 
 	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/install/steps"
 	"fleet.example/fleet/core/ssh"
+	"fleet.example/fleet/core/system/hostshell"
 	"fleet.example/fleet/core/system/place"
 	"fleet.example/fleet/core/workstation/operator"
 )
@@ -14,8 +17,8 @@ import (
 type search struct {
 	env    *Env
 	conn   sshConnection
-	facts  *ssh.Facts
-	places sites
+	facts  *hostshell.Facts
+	places steps.Sites
 	link   operator.Link // the machine that is wanted; empty if any will do
 }
 
@@ -45,7 +48,7 @@ func (s *search) linkedDirs() ([]string, error) {
 	}
 	var dirs []string
 	for _, l := range links {
-		if s.conn.destination().isOf(l) && l.Account == s.facts.User {
+		if leadsTo(l, s.conn.Destination()) && l.Account == s.facts.User {
 			dirs = append(dirs, l.DataDir)
 		}
 	}
@@ -56,41 +59,76 @@ func (s *search) linkedDirs() ([]string, error) {
 const codeNotInstalled = "not_installed"
 
 // existing returns the wanted installation, neither locked nor read. A non-empty onlyScope restricts the search.
-func (s *search) existing(ctx context.Context, onlyScope string) (*installation, error) {
-	scope, err := findScope(ctx, s.conn.current(), s.places.dirs, s.link, onlyScope)
+func (s *search) existing(ctx context.Context, onlyScope string) (*steps.Installation, error) {
+	scope, err := findScope(ctx, s.conn.current(), s.places.Dirs, s.link, onlyScope)
 	if err != nil {
 		return nil, err
 	}
 	if scope == "" {
 		return nil, fault.New(fault.NotFound, codeNotInstalled, "no agent is installed at %s for this account", s.conn.current().Config).
-			WithHint("%s", s.conn.destination().command("install"))
+			WithHint("%s", s.conn.Destination().Command("install"))
 	}
-	if err := askSudo(ctx, s.conn, s.facts, scope); err != nil {
+	if err := steps.AskSudo(ctx, s.conn, s.facts, scope); err != nil {
 		return nil, err
 	}
-	dirs, err := s.places.in(scope)
+	dirs, err := s.places.In(scope)
 	if err != nil {
 		return nil, err
 	}
-	return s.env.newInstallation(s.conn, s.facts, scope, dirs), nil
+	return s.env.NewInstallation(s.conn, s.facts, scope, dirs), nil
 }
 
 // orphan looks for a service whose data directory is gone. It returns nil if there is none. The result cannot be
 // locked, because the lock file would be in that directory.
-func (s *search) orphan(ctx context.Context, onlyScope string) (*installation, error) {
+func (s *search) orphan(ctx context.Context, onlyScope string) (*steps.Installation, error) {
 	for _, scope := range []string{place.User, place.System} {
 		if cmp.Or(onlyScope, s.link.Scope, scope) != scope {
 			continue
 		}
-		inst := s.env.newInstallation(s.conn, s.facts, scope, s.places.dirs[scope])
-		record, err := inst.recoverRecord(ctx)
+		inst := s.env.NewInstallation(s.conn, s.facts, scope, s.places.Dirs[scope])
+		record, err := inst.RecoverRecord(ctx)
 		if err != nil {
 			return nil, err
 		}
 		if record != nil {
-			inst.useRecord(record)
-			return inst, askSudo(ctx, s.conn, s.facts, scope)
+			inst.UseRecord(record)
+			return inst, steps.AskSudo(ctx, s.conn, s.facts, scope)
 		}
 	}
 	return nil, nil
+}
+
+// placesOf finds the account's installation directories without changing anything on the host. It recognizes
+// an installation even if the OS machine ID or XDG_DATA_HOME has changed since the install (see
+// place.Survey.Own). `linked` lists the data directories from stored links. `wanted`, if set, is the data
+// directory to prefer among several user-scope installations.
+func placesOf(ctx context.Context, c *ssh.Conn, f *hostshell.Facts, wanted string, linked ...string) (steps.Sites, error) {
+	s := steps.Sites{Dirs: map[string]place.Dirs{}}
+	host := steps.HostOf(f)
+	facts := place.Facts{Scope: place.User, OS: f.GOOS, Account: f.User, UID: f.UID, Home: f.Home,
+		DataHome: f.DataHome, MachineID: f.MachineID, RunUser: f.RunUser}
+	computed, err := place.Resolve(facts)
+	if err != nil {
+		return s, err
+	}
+	all, err := steps.Survey(ctx, c, f.Home, append([]string{computed.Data}, linked...)...)
+	if err != nil {
+		return s, err
+	}
+	facts.Data = all.Own(host, linked...)
+	switch {
+	case all.Has(wanted) && path.Base(wanted) == host.Digest:
+		facts.Data = wanted
+	case all.Has(computed.Data):
+		facts.Data = computed.Data
+	case facts.Data == "":
+		s.Others = all
+	}
+	s.Rival = all.Rival(host, facts.Data)
+	for _, facts.Scope = range []string{place.User, place.System} {
+		if s.Dirs[facts.Scope], err = place.Resolve(facts); err != nil {
+			return s, err
+		}
+	}
+	return s, nil
 }

@@ -12,6 +12,7 @@ import (
 
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/install/register"
+	"fleet.example/fleet/core/install/steps"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/system/place"
 	"fleet.example/fleet/plugins/sdk"
@@ -21,24 +22,24 @@ import (
 // an agent that is stopped or slow to start stays registered.
 func (op *installer) service(ctx context.Context) (bool, string, error) {
 	skipped, detail, err := op.registerAndStart(ctx)
-	flushErr := register.Flush(ctx, op.inst.remote)
+	flushErr := register.Flush(ctx, op.inst.Remote)
 	return skipped, detail, cmp.Or(err, flushErr)
 }
 
 // registerAndStart registers agentd and starts it, unless a person stopped it.
 func (op *installer) registerAndStart(ctx context.Context) (bool, string, error) {
 	inst := op.inst
-	s := inst.agentService()
-	if err := s.SettleName(ctx, inst.remote, inst.record); err != nil {
+	s := inst.AgentService()
+	if err := s.SettleName(ctx, inst.Remote, inst.Record); err != nil {
 		return false, "", err
 	}
-	renamed := s.Spec.Name != register.RecordedName(inst.dirs.Data, inst.record)
+	renamed := s.Spec.Name != register.RecordedName(inst.Dirs.Data, inst.Record)
 	reg, err := s.Register(ctx)
 	if err != nil {
 		return false, "", err
 	}
-	inst.record = &reg.Record
-	raised, err := inst.raiseLimits(ctx, s)
+	inst.Record = &reg.Record
+	raised, err := inst.RaiseLimits(ctx, s)
 	if err != nil {
 		return false, "", err
 	}
@@ -48,17 +49,17 @@ func (op *installer) registerAndStart(ctx context.Context) (bool, string, error)
 		return false, "", err
 	}
 	detail := strings.Join(reg.Caveats, "; ")
-	if inst.found.latched {
+	if inst.Found.Latched {
 		if err := op.linkStopped(ctx); err != nil {
 			op.env.Notef("cannot record the SSH destination of the stopped machine: %v", err)
 		}
 		return false, "", fault.New(fault.Refused, "stopped", "the agent is installed, but a person stopped it, and an install does not start it again").
-			WithHint("fleet start %s", inst.machine)
+			WithHint("fleet start %s", inst.Machine)
 	}
 	running := reg.Before.State == sdk.StateRunning
 	// "stale" means that the running agentd needs a restart. For example, an earlier install may have been
 	// interrupted after it made the new version current, so that agentd still runs the former version.
-	stale := running && (op.former != "" || moved || !inst.runsVersion(ctx, op.version) || op.missesCredential(ctx))
+	stale := running && (op.former != "" || moved || !inst.RunsVersion(ctx, op.version) || op.missesCredential(ctx))
 	switch {
 	case op.trial:
 		note, err := op.startTrial(ctx, s, renamed)
@@ -69,7 +70,7 @@ func (op *installer) registerAndStart(ctx context.Context) (bool, string, error)
 			detail = strings.TrimPrefix(detail+"; "+note, "; ")
 		}
 	case stale:
-		if err := inst.restartAgent(ctx, s); err != nil {
+		if err := inst.RestartAgent(ctx, s); err != nil {
 			return false, "", err
 		}
 	case running && reg.Changed:
@@ -95,16 +96,16 @@ func (op *installer) startTrial(ctx context.Context, s *register.Service, rename
 		if err := s.Manager.Start(ctx, s.Host, s.Spec); err != nil {
 			return "", err
 		}
-		if _, err := inst.awaitCheck(ctx, time.Time{}); err != nil {
+		if _, err := inst.AwaitCheck(ctx, time.Time{}); err != nil {
 			return "", err
 		}
 	}
 	// Exclude the new version from automatic updates, in case it fails. The exclusion is removed once that
 	// version completes a check.
-	inst.setHeld(ctx, op.version)
-	err = inst.try(ctx, op.version, inst.requireIdle)
-	if hasCode(err, wire.CodeDeferred) {
-		inst.setHeld(ctx, inst.found.held)
+	inst.SetHeld(ctx, op.version)
+	err = inst.Try(ctx, op.version, inst.RequireIdle)
+	if steps.HasCode(err, wire.CodeDeferred) {
+		inst.SetHeld(ctx, inst.Found.Held)
 		return op.keepFormer(fault.Of(err)), nil
 	}
 	return "", err
@@ -113,10 +114,10 @@ func (op *installer) startTrial(ctx context.Context, s *register.Service, rename
 // missesCredential reports whether a credential file exists but agentd has no working credential loaded. This
 // can happen if the file was repaired after agentd read it.
 func (op *installer) missesCredential(ctx context.Context) bool {
-	if !op.inst.found.credential || !op.secret.Empty() {
+	if !op.inst.Found.Credential || !op.secret.Empty() {
 		return false
 	}
-	st, err := op.inst.status(ctx)
+	st, err := op.inst.Status(ctx)
 	return err == nil && (st.Credential == wire.CredentialMissing || st.Credential == wire.CredentialBehind)
 }
 
@@ -126,11 +127,11 @@ func (op *installer) linkStopped(ctx context.Context) error {
 	if l, _, err := op.formerLink(); l.Host != "" || err != nil {
 		return err
 	}
-	row, err := op.env.Plane.Machine(ctx, op.inst.machine)
+	row, err := op.env.Plane.Machine(ctx, op.inst.Machine)
 	if err != nil {
 		return err
 	}
-	return op.env.Links.SaveLink(ctx, op.inst.newLink(row, op.version))
+	return op.env.Links.SaveLink(ctx, newLink(op.inst, row, op.version))
 }
 
 // listen stores the --listen address on the machine. The setting is a file in the data directory, so it
@@ -139,15 +140,15 @@ func (op *installer) listen(ctx context.Context) (changed bool, err error) {
 	if op.opts.Listen == "" {
 		return false, nil
 	}
-	file := path.Join(op.inst.dirs.Data, place.ListenFile)
+	file := path.Join(op.inst.Dirs.Data, place.ListenFile)
 	if op.opts.Listen != "off" {
-		if changed, err = op.inst.remote.WriteFile(ctx, file, []byte(op.opts.Listen+"\n"), 0o600, false); err != nil {
+		if changed, err = op.inst.Remote.WriteFile(ctx, file, []byte(op.opts.Listen+"\n"), 0o600, false); err != nil {
 			return false, fmt.Errorf("cannot write the agent's listen address: %w", err)
 		}
 		return changed, nil
 	}
-	if _, _, err := op.inst.remote.ReadFile(ctx, file, 0); errors.Is(err, fs.ErrNotExist) {
+	if _, _, err := op.inst.Remote.ReadFile(ctx, file, 0); errors.Is(err, fs.ErrNotExist) {
 		return false, nil
 	}
-	return true, op.inst.remote.Remove(ctx, false, file)
+	return true, op.inst.Remote.Remove(ctx, false, file)
 }

@@ -10,6 +10,7 @@ import (
 	"fleet.example/fleet/core/install/register"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/ssh"
+	"fleet.example/fleet/core/system/hostshell"
 	"fleet.example/fleet/core/system/place"
 	"fleet.example/fleet/plugins/sdk"
 )
@@ -35,7 +36,7 @@ done`
 
 // checkServiceFiles returns an error if the account cannot write the user-scope service files. It changes
 // nothing, so it can run before the host key is confirmed (R2).
-func checkServiceFiles(ctx context.Context, conn *ssh.Conn, h *ssh.Remote, m register.Manager, dirs place.Dirs) error {
+func checkServiceFiles(ctx context.Context, conn *ssh.Conn, h *hostshell.Remote, m register.Manager, dirs place.Dirs) error {
 	facts, err := h.Facts(ctx)
 	if err != nil || h.Scope != sdk.ScopeUser {
 		return err
@@ -44,7 +45,7 @@ func checkServiceFiles(ctx context.Context, conn *ssh.Conn, h *ssh.Remote, m reg
 	if err != nil {
 		return err
 	}
-	script := ssh.Script{Body: unwritableScript}
+	script := hostshell.Script{Body: unwritableScript}
 	for _, f := range rendered.Files {
 		if f.Owner != "root" || facts.UID == 0 {
 			script.Args = append(script.Args, path.Dir(f.Path))
@@ -63,12 +64,12 @@ func checkServiceFiles(ctx context.Context, conn *ssh.Conn, h *ssh.Remote, m reg
 	case "file":
 		return refuse("is not a directory", "rename or remove that file")
 	case "own":
-		return refuse("is read-only", "mount it writable if necessary, and run on the machine: "+ssh.CommandLine([]string{"chmod", "u+rwx", dir}))
+		return refuse("is read-only", "mount it writable if necessary, and run on the machine: "+hostshell.CommandLine([]string{"chmod", "u+rwx", dir}))
 	case "foreign":
 		if !strings.HasPrefix(dir+"/", facts.Home+"/") {
 			return refuse("belongs to another account", "create the home directory for the account")
 		}
-		return refuse("belongs to another account", "run on the machine: "+ssh.CommandLine([]string{"sudo", "chown", facts.User, dir}))
+		return refuse("belongs to another account", "run on the machine: "+hostshell.CommandLine([]string{"sudo", "chown", facts.User, dir}))
 	}
 	return nil
 }
@@ -80,7 +81,7 @@ const selinuxScript = `[ "$(cat /sys/fs/selinux/enforce 2>/dev/null)" = 1 ] && i
 // selinux reports on the host's SELinux setup. It reports nothing unless SELinux is in enforcing mode.
 func (t *tester) selinux(ctx context.Context, conn *ssh.Conn, scope string) {
 	begin := time.Now()
-	r, err := conn.ReadOnly(ctx, ssh.Script{Body: selinuxScript})
+	r, err := conn.ReadOnly(ctx, hostshell.Script{Body: selinuxScript})
 	if err != nil {
 		t.add("selinux", wire.StepWarn, begin, "cannot check SELinux: "+err.Error(), "")
 	} else if contexts := strings.Fields(string(r.Stdout)); len(contexts) == 2 {

@@ -10,9 +10,10 @@ import (
 	"strings"
 
 	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/install/steps"
 	"fleet.example/fleet/core/protocol/signerfile"
 	"fleet.example/fleet/core/protocol/wire"
-	"fleet.example/fleet/core/ssh"
+	"fleet.example/fleet/core/system/hostshell"
 	"fleet.example/fleet/core/system/place"
 	"fleet.example/fleet/plugins/sdk"
 )
@@ -63,10 +64,10 @@ func (op *installer) joinTeam(ctx context.Context, list signerfile.TeamList) (no
 		return "", err
 	}
 	// agentd records the list, and writes authorized_keys. An older agent lacks the command.
-	res, err := op.inst.remote.Script(ctx, withSecret(ssh.Script{Args: []string{op.inst.dirs.Data, op.version},
+	res, err := op.inst.Remote.Script(ctx, withSecret(hostshell.Script{Args: []string{op.inst.Dirs.Data, op.version},
 		Body: `exec "$1/versions/$2/agentd" signers sync --data "$1"`}, list.Format()))
 	if err == nil && res.Exit != 0 && res.Exit != fault.Usage {
-		note = strings.TrimPrefix(note+"; "+fault.Of(agentdError(res)).Msg, "; ")
+		note = strings.TrimPrefix(note+"; "+fault.Of(steps.AgentdError(res)).Msg, "; ")
 	}
 	return note, err
 }
@@ -98,7 +99,7 @@ func (op *installer) replaceSigners(ctx context.Context, keys []wire.Signer) (no
 		return "", err
 	}
 	// This also makes a running agent report the change. An older agent lacks the command.
-	res, err := op.inst.remote.Script(ctx, ssh.Script{Args: []string{op.inst.dirs.Data, op.version},
+	res, err := op.inst.Remote.Script(ctx, hostshell.Script{Args: []string{op.inst.Dirs.Data, op.version},
 		Body: `exec "$1/versions/$2/agentd" signers report --data "$1"`})
 	if err != nil {
 		return "", err
@@ -110,7 +111,7 @@ func (op *installer) replaceSigners(ctx context.Context, keys []wire.Signer) (no
 }
 
 func (op *installer) readSigners(ctx context.Context, name string) ([]byte, error) {
-	text, _, err := op.inst.remote.ReadFile(ctx, path.Join(op.inst.dirs.Data, name), sdk.MaxRead) // 1 MiB, as for agentd
+	text, _, err := op.inst.Remote.ReadFile(ctx, path.Join(op.inst.Dirs.Data, name), sdk.MaxRead) // 1 MiB, as for agentd
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return nil, fmt.Errorf("cannot read the signers: %w", err)
 	}
@@ -146,7 +147,7 @@ func (op *installer) writeSignerFile(ctx context.Context, name string, text []by
 	if len(text) == 0 {
 		text = []byte("\n")
 	}
-	if _, err := op.inst.remote.WriteFile(ctx, path.Join(op.inst.dirs.Data, name), text, 0o600, false); err != nil {
+	if _, err := op.inst.Remote.WriteFile(ctx, path.Join(op.inst.Dirs.Data, name), text, 0o600, false); err != nil {
 		return fmt.Errorf("cannot write the signers: %w", err)
 	}
 	return nil

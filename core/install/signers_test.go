@@ -51,7 +51,7 @@ func machineOnLoopback(t *testing.T) *installer {
 		t.Fatal(err)
 	}
 	env := &Env{}
-	inst := env.newInstallation(env.borrowSSH(conn, "box"), facts, place.User, place.Dirs{Data: t.TempDir()})
+	inst := env.NewInstallation(env.borrowSSH(conn, "box"), facts, place.User, place.Dirs{Data: t.TempDir()})
 	return &installer{env: env, inst: inst}
 }
 
@@ -69,9 +69,9 @@ func TestInstallByNewOwnerReplacesSigners(t *testing.T) { // R37
 	own, _ := authorized(t, 'a')
 	other, fingerprint := authorized(t, 'b')
 	op.env.PersonKey = own
-	file := filepath.Join(op.inst.dirs.Data, place.SignersFile)
+	file := filepath.Join(op.inst.Dirs.Data, place.SignersFile)
 	long := strings.Repeat(other+"\n", 1000) // 80 KB
-	ordersOnly := filepath.Join(op.inst.dirs.Data, place.OrderSignersFile)
+	ordersOnly := filepath.Join(op.inst.Dirs.Data, place.OrderSignersFile)
 	for _, x := range []struct {
 		name, have string
 		admits     bool
@@ -116,7 +116,7 @@ func TestInstallKeepsLimitsAndNamesDroppedKeys(t *testing.T) { // R37
 	own, _ := authorized(t, 'a')
 	job, _ := authorized(t, 'b')
 	old, fingerprint := authorized(t, 'c')
-	data := op.inst.dirs.Data
+	data := op.inst.Dirs.Data
 	err := os.WriteFile(filepath.Join(data, place.OrderSignersFile), []byte(old), 0o600)
 	if err == nil {
 		op.opts.StatementSigners, _, err = signerfile.Read([]byte(own + "\n" + `command="id" ` + job))

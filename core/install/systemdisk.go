@@ -7,18 +7,19 @@ import (
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/install/register"
 	"fleet.example/fleet/core/ssh"
+	"fleet.example/fleet/core/system/hostshell"
 	"fleet.example/fleet/core/system/place"
 	"fleet.example/fleet/plugins/sdk"
 )
 
 // measureSystemDisk replaces the disk details in f, which describe the home directory, with those of the
 // system-scope data directory.
-func measureSystemDisk(ctx context.Context, conn *ssh.Conn, f *ssh.Facts) error {
+func measureSystemDisk(ctx context.Context, conn *ssh.Conn, f *hostshell.Facts) error {
 	dirs, err := place.Resolve(place.Facts{Scope: place.System, Account: f.User})
 	if err != nil {
 		return err
 	}
-	disk, err := conn.Facts(ctx, ssh.AskRootDir(dirs.Data))
+	disk, err := conn.Facts(ctx, hostshell.AskRootDir(dirs.Data))
 	if err == nil {
 		disk.Sudo, disk.GitVer = f.Sudo, f.GitVer
 		*f = *disk
@@ -27,7 +28,7 @@ func measureSystemDisk(ctx context.Context, conn *ssh.Conn, f *ssh.Facts) error 
 }
 
 // checkSystemDisk returns an error if the disk is mounted read-only or noexec. Call measureSystemDisk first.
-func checkSystemDisk(f *ssh.Facts) error {
+func checkSystemDisk(f *hostshell.Facts) error {
 	const hint = "use --scope user, or mount a file system with the options rw and exec at /var/lib/fleet-agent"
 	switch {
 	case f.ReadOnly:
@@ -40,7 +41,7 @@ func checkSystemDisk(f *ssh.Facts) error {
 
 // checkSystemFiles returns an error if root cannot write the system-scope service files. It changes nothing,
 // so it may run before the host key is confirmed (R2).
-func checkSystemFiles(ctx context.Context, conn *ssh.Conn, h *ssh.Remote, m register.Manager, dirs place.Dirs) error {
+func checkSystemFiles(ctx context.Context, conn *ssh.Conn, h *hostshell.Remote, m register.Manager, dirs place.Dirs) error {
 	facts, err := h.Facts(ctx)
 	if err != nil || h.Scope != sdk.ScopeSystem {
 		return err
@@ -50,7 +51,7 @@ func checkSystemFiles(ctx context.Context, conn *ssh.Conn, h *ssh.Remote, m regi
 		return err
 	}
 	for _, f := range rendered.Files {
-		disk, err := conn.Facts(ctx, ssh.AskRootDir(path.Dir(f.Path)))
+		disk, err := conn.Facts(ctx, hostshell.AskRootDir(path.Dir(f.Path)))
 		if err != nil {
 			return err
 		}

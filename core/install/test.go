@@ -12,16 +12,18 @@ import (
 
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/install/register"
+	"fleet.example/fleet/core/install/steps"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/ssh"
 	"fleet.example/fleet/core/ssh/hostkey"
 	"fleet.example/fleet/core/ssh/sshconfig"
+	"fleet.example/fleet/core/system/hostshell"
 	"fleet.example/fleet/core/system/place"
 	"fleet.example/fleet/plugins/sdk"
 )
 
 // ProbeRunner runs the person's probe plugins on a host. It returns the findings, keyed by probe name.
-type ProbeRunner func(ctx context.Context, h *ssh.Remote) (map[string][]sdk.Finding, error)
+type ProbeRunner func(ctx context.Context, h *hostshell.Remote) (map[string][]sdk.Finding, error)
 
 // Test checks whether an install would succeed. It changes nothing and pins nothing. Before the host key is
 // confirmed, it runs only fleet's built-in probes and the commands that plugins have declared in advance (R2).
@@ -39,8 +41,8 @@ func (e *Env) Test(ctx context.Context, hostArg string, flags sshconfig.Flags, b
 	if err != nil {
 		return doc, err
 	}
-	scope = cmp.Or(scope, defaultScope(facts))
-	h := ssh.NewRemote(conn, facts)
+	scope = cmp.Or(scope, steps.DefaultScope(facts))
+	h := hostshell.NewRemote(conn, facts)
 	if conn.Pinned {
 		h.Phase = sdk.PhaseExamine
 	}
@@ -49,7 +51,7 @@ func (e *Env) Test(ctx context.Context, hostArg string, flags sshconfig.Flags, b
 	if err != nil {
 		return doc, err
 	}
-	dirs, err := places.in(scope)
+	dirs, err := places.In(scope)
 	if err != nil {
 		t.failed("home", time.Now(), err)
 	}
@@ -151,15 +153,15 @@ func (t *tester) connect(ctx context.Context, hostArg string, flags sshconfig.Fl
 		}
 	}
 	t.add("host-key", wire.StepWarn, begin, detail+"; not confirmed yet", "compare the fingerprint with the one on the host, and then run "+
-		ssh.CommandLine(slices.Concat([]string{"fleet", "install", hostArg}, flags.Args(), []string{"--fingerprint", t.doc.HostKey.Fingerprint})))
+		hostshell.CommandLine(slices.Concat([]string{"fleet", "install", hostArg}, flags.Args(), []string{"--fingerprint", t.doc.HostKey.Fingerprint})))
 	return conn, nil
 }
 
-func (t *tester) platform(ctx context.Context, conn *ssh.Conn, scope string) (*ssh.Facts, error) {
+func (t *tester) platform(ctx context.Context, conn *ssh.Conn, scope string) (*hostshell.Facts, error) {
 	begin := time.Now()
-	asks := []ssh.Ask{ssh.AskGit}
+	asks := []hostshell.Ask{hostshell.AskGit}
 	if scope == place.System {
-		asks = append(asks, ssh.AskSudo)
+		asks = append(asks, hostshell.AskSudo)
 	}
 	f, err := conn.Facts(ctx, asks...)
 	if err == nil && (scope == place.System || scope == "" && f.UID == 0) {
@@ -204,7 +206,7 @@ func (t *tester) sftp(ctx context.Context, conn *ssh.Conn) {
 	}
 }
 
-func (t *tester) managers(ctx context.Context, conn *ssh.Conn, h *ssh.Remote, facts *ssh.Facts, dirs place.Dirs) {
+func (t *tester) managers(ctx context.Context, conn *ssh.Conn, h *hostshell.Remote, facts *hostshell.Facts, dirs place.Dirs) {
 	best, scope := 0, string(h.Scope)
 	var unwritable error // the result of checkServiceFiles for the best service manager
 	managers := t.Managers(facts.GOOS, facts.GOARCH)
@@ -238,16 +240,16 @@ func (t *tester) managers(ctx context.Context, conn *ssh.Conn, h *ssh.Remote, fa
 				t.linger(ctx, m, h)
 			}
 		}
-		t.closeManager(m)
+		t.CloseManager(m)
 	}
 	if best == 0 {
-		t.failed("service", begin, register.NoManager(scope, why, useUserScope))
+		t.failed("service", begin, register.NoManager(scope, why, steps.UseUserScope))
 	} else if unwritable != nil {
 		t.failed("service", begin, unwritable)
 	}
 }
 
-func (t *tester) linger(ctx context.Context, m register.Manager, h *ssh.Remote) {
+func (t *tester) linger(ctx context.Context, m register.Manager, h *hostshell.Remote) {
 	begin := time.Now()
 	l, err := m.Linger(ctx, h.For(m.Description()), register.Spec(place.Dirs{Data: h.DataDir, Runtime: h.DataDir}, string(h.Scope), t.account), false)
 	switch {
@@ -261,7 +263,7 @@ func (t *tester) linger(ctx context.Context, m register.Manager, h *ssh.Remote) 
 	}
 }
 
-func (t *tester) probes(ctx context.Context, h *ssh.Remote, run ProbeRunner) {
+func (t *tester) probes(ctx context.Context, h *hostshell.Remote, run ProbeRunner) {
 	begin := time.Now()
 	found, err := run(ctx, h)
 	if err != nil {
@@ -283,7 +285,7 @@ func (t *tester) probes(ctx context.Context, h *ssh.Remote, run ProbeRunner) {
 	}
 }
 
-func (t *tester) artifact(ctx context.Context, h *ssh.Remote, facts *ssh.Facts) {
+func (t *tester) artifact(ctx context.Context, h *hostshell.Remote, facts *hostshell.Facts) {
 	begin := time.Now()
 	f, err := h.Facts(ctx)
 	if err != nil {
@@ -305,7 +307,7 @@ func (t *tester) artifact(ctx context.Context, h *ssh.Remote, facts *ssh.Facts) 
 		t.add("artifact", wire.StepOK, begin, detail, "")
 		return
 	}
-	ok, err := intact(ctx, h, h.DataDir, a)
+	ok, err := steps.Intact(ctx, h, h.DataDir, a)
 	switch {
 	case err != nil:
 		t.failed("artifact", begin, err)

@@ -18,7 +18,9 @@ import (
 
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/install/register"
+	"fleet.example/fleet/core/install/steps"
 	"fleet.example/fleet/core/ssh"
+	"fleet.example/fleet/core/system/hostshell"
 	"fleet.example/fleet/core/system/place"
 	"fleet.example/fleet/core/system/rmtree"
 	"fleet.example/fleet/plugins/sdk"
@@ -29,9 +31,9 @@ import (
 // contacts nobody. Clean removes everything.
 type Tryout struct {
 	env      *Env
-	progress *progress
+	progress *steps.Progress
 	conn     *ownedSSH
-	inst     *installation
+	inst     *steps.Installation
 
 	name string // has the form fleet-try-HEX
 	spec sdk.Spec
@@ -49,16 +51,16 @@ func (e *Env) Tryout(ctx context.Context, o Options) (*Tryout, error) {
 	rand.Read(nonce[:])
 	t := &Tryout{
 		env:      e,
-		progress: e.newProgress(o.Host),
+		progress: e.NewProgress(o.Host),
 		conn:     e.newOwnedSSH(o.Host, o.SSH),
 		name:     "fleet-try-" + hex.EncodeToString(nonce[:]),
 	}
 	t.scopeGiven = o.Scope != ""
-	contact := firstContact{t.conn, o.Confirm, t.progress.doc}
-	err := t.progress.steps(ctx, []namedStep{
-		{"connect", contact.connect},
-		{"host-key", contact.hostKey},
-		{"platform", func(ctx context.Context) (bool, string, error) { return t.platform(ctx, o.Scope) }},
+	contact := firstContact{t.conn, o.Confirm, t.progress.Doc}
+	err := t.progress.Steps(ctx, []steps.NamedStep{
+		{Name: "connect", Do: contact.connect},
+		{Name: "host-key", Do: contact.hostKey},
+		{Name: "platform", Do: func(ctx context.Context) (bool, string, error) { return t.platform(ctx, o.Scope) }},
 	})
 	if err != nil {
 		t.Close()
@@ -71,7 +73,7 @@ func (e *Env) Tryout(ctx context.Context, o Options) (*Tryout, error) {
 func (t *Tryout) Close() { t.conn.close() }
 
 // Host returns the remote host on which the plugin is tested.
-func (t *Tryout) Host() *ssh.Remote { return t.inst.remote }
+func (t *Tryout) Host() *hostshell.Remote { return t.inst.Remote }
 
 func (t *Tryout) platform(ctx context.Context, scope string) (bool, string, error) {
 	facts, err := t.conn.Facts(ctx)
@@ -81,20 +83,20 @@ func (t *Tryout) platform(ctx context.Context, scope string) (bool, string, erro
 	if err := facts.Supported(); err != nil {
 		return false, "", err
 	}
-	scope = cmp.Or(scope, defaultScope(facts))
-	if err := askSudo(ctx, t.conn, facts, scope); err != nil {
+	scope = cmp.Or(scope, steps.DefaultScope(facts))
+	if err := steps.AskSudo(ctx, t.conn, facts, scope); err != nil {
 		return false, "", err
 	}
 	return false, facts.String(), t.useScope(ctx, facts, scope)
 }
 
-func (t *Tryout) useScope(ctx context.Context, facts *ssh.Facts, scope string) error {
+func (t *Tryout) useScope(ctx context.Context, facts *hostshell.Facts, scope string) error {
 	places, err := placesOf(ctx, t.conn.Conn, facts, "")
 	if err != nil {
 		return err
 	}
-	t.inst = t.env.newInstallation(t.conn, facts, scope, t.places(facts, scope))
-	t.inst.remote.DataDir = places.dirs[scope].Data // a plugin sees the data directory of a real installation
+	t.inst = t.env.NewInstallation(t.conn, facts, scope, t.places(facts, scope))
+	t.inst.Remote.DataDir = places.Dirs[scope].Data // a plugin sees the data directory of a real installation
 	return nil
 }
 
@@ -102,29 +104,29 @@ func (t *Tryout) useScope(ctx context.Context, facts *ssh.Facts, scope string) e
 // scope, the test uses that. Call Host again afterwards.
 func (t *Tryout) FitScope(ctx context.Context, m register.Manager) error {
 	offers := func(ctx context.Context, scope sdk.Scope) bool {
-		h := t.inst.remote.For(m.Description())
+		h := t.inst.Remote.For(m.Description())
 		h.Phase = sdk.PhaseExamine
 		found, err := m.Detect(ctx, h) // the conformance checks report an error
 		return err == nil && slices.Contains(found.Scopes, scope)
 	}
-	return t.progress.step(ctx, "scope", func(ctx context.Context) (bool, string, error) {
-		if t.inst.scope == place.System || offers(ctx, sdk.ScopeUser) {
-			return false, t.inst.scope, nil
+	return t.progress.Step(ctx, "scope", func(ctx context.Context) (bool, string, error) {
+		if t.inst.Scope == place.System || offers(ctx, sdk.ScopeUser) {
+			return false, t.inst.Scope, nil
 		}
 		// Until sudo was tried, the plugin is told that the account has no privilege.
-		if err := askSudo(ctx, t.conn, t.inst.facts, place.System); err != nil {
+		if err := steps.AskSudo(ctx, t.conn, t.inst.Facts, place.System); err != nil {
 			return false, "", err
 		}
 		if t.scopeGiven || !offers(ctx, sdk.ScopeSystem) {
-			return false, t.inst.scope, nil
+			return false, t.inst.Scope, nil
 		}
-		return false, place.System, t.useScope(ctx, t.inst.facts, place.System)
+		return false, place.System, t.useScope(ctx, t.inst.Facts, place.System)
 	})
 }
 
 // places returns the directories of a tryout. Their names are short, because the length of a
 // socket's path is limited.
-func (t *Tryout) places(f *ssh.Facts, scope string) place.Dirs {
+func (t *Tryout) places(f *hostshell.Facts, scope string) place.Dirs {
 	if scope == place.System && f.GOOS == "darwin" { // a Mac has no /run
 		return place.Dirs{Data: "/var/lib/" + t.name, Runtime: "/var/lib/" + t.name + "/" + t.name}
 	}
@@ -141,44 +143,44 @@ func (t *Tryout) places(f *ssh.Facts, scope string) place.Dirs {
 // Prepare creates the directories, uploads agentd, and returns the service to test.
 func (t *Tryout) Prepare(ctx context.Context) (sdk.Spec, error) {
 	inst := t.inst
-	if err := checkPlatform(inst.facts, inst.scope); err != nil {
+	if err := checkPlatform(inst.Facts, inst.Scope); err != nil {
 		return sdk.Spec{}, err
 	}
-	art, err := t.env.Artifact(inst.facts.GOOS, inst.facts.GOARCH)
+	art, err := t.env.Artifact(inst.Facts.GOOS, inst.Facts.GOARCH)
 	if err != nil {
 		return sdk.Spec{}, err
 	}
-	if err := inst.makeDataDir(ctx); err != nil {
+	if err := inst.MakeDataDir(ctx); err != nil {
 		return sdk.Spec{}, err
 	}
-	if inst.scope == place.User {
-		if _, err := t.conn.RunOK(ctx, ssh.Script{Args: []string{inst.dirs.Runtime}, Body: `umask 077; mkdir "$1"`}); err != nil {
+	if inst.Scope == place.User {
+		if _, err := t.conn.RunOK(ctx, hostshell.Script{Args: []string{inst.Dirs.Runtime}, Body: `umask 077; mkdir "$1"`}); err != nil {
 			return sdk.Spec{}, err
 		}
 	}
-	err = t.progress.step(ctx, "upload", func(ctx context.Context) (bool, string, error) {
-		how, err := inst.send(ctx, art)
+	err = t.progress.Step(ctx, "upload", func(ctx context.Context) (bool, string, error) {
+		how, err := inst.Send(ctx, art)
 		if err != nil {
 			return false, "", err
 		}
-		if err := inst.unpack(ctx, art); err != nil {
+		if err := inst.Unpack(ctx, art); err != nil {
 			return false, "", err
 		}
-		return false, how, inst.setCurrent(ctx, art.ID)
+		return false, how, inst.SetCurrent(ctx, art.ID)
 	})
 	if err != nil {
 		return sdk.Spec{}, err
 	}
-	t.spec = register.Spec(inst.dirs, inst.scope, inst.facts.User)
+	t.spec = register.Spec(inst.Dirs, inst.Scope, inst.Facts.User)
 	t.spec.Name = t.name
-	return t.spec, register.MakeLogDir(ctx, inst.remote, t.spec)
+	return t.spec, register.MakeLogDir(ctx, inst.Remote, t.spec)
 }
 
 // Write installs the plugin's service files on the machine, and records them so that Clean can remove them.
 func (t *Tryout) Write(ctx context.Context, files []sdk.File) error {
 	for _, f := range files {
-		root := f.Owner == "root" && t.inst.facts.UID != 0
-		b, err := t.conn.RunOK(ctx, ssh.Script{Args: []string{f.Path},
+		root := f.Owner == "root" && t.inst.Facts.UID != 0
+		b, err := t.conn.RunOK(ctx, hostshell.Script{Args: []string{f.Path},
 			Body: `d=$(dirname "$1"); until [ -d "$d" ]; do printf '%s\n' "$d"; d=$(dirname "$d"); done`})
 		if err != nil {
 			return err
@@ -187,7 +189,7 @@ func (t *Tryout) Write(ctx context.Context, files []sdk.File) error {
 			t.dirs = append(t.dirs, strings.TrimSuffix(d, "\n"))
 		}
 		t.written = append(t.written, f)
-		if _, err := t.inst.remote.WriteFile(ctx, f.Path, f.Content, f.Mode, root); err != nil {
+		if _, err := t.inst.Remote.WriteFile(ctx, f.Path, f.Content, f.Mode, root); err != nil {
 			return err
 		}
 	}
@@ -197,7 +199,7 @@ func (t *Tryout) Write(ctx context.Context, files []sdk.File) error {
 // Remove removes the files that the plugin rendered.
 func (t *Tryout) Remove(ctx context.Context, files []sdk.File) error {
 	for _, f := range files {
-		if err := t.inst.remote.Remove(ctx, f.Owner == "root" && t.inst.facts.UID != 0, f.Path); err != nil {
+		if err := t.inst.Remote.Remove(ctx, f.Owner == "root" && t.inst.Facts.UID != 0, f.Path); err != nil {
 			return err
 		}
 	}
@@ -210,7 +212,7 @@ func (t *Tryout) SetLatch(ctx context.Context, on bool) error {
 	if on {
 		body = `umask 077; : > "$1"`
 	}
-	_, err := t.conn.RunOK(ctx, ssh.Script{Args: []string{t.spec.Latch}, Body: body})
+	_, err := t.conn.RunOK(ctx, hostshell.Script{Args: []string{t.spec.Latch}, Body: body})
 	return err
 }
 
@@ -228,8 +230,8 @@ func (t *Tryout) Clean(ctx context.Context) error {
 	slices.Reverse(t.dirs) // a directory comes before its parent
 	// Pass the name and the paths on standard input. The script searches the process list for this name, and would match
 	// itself if the name were in an argument.
-	lines := append([]string{t.name, t.inst.dirs.Data, t.inst.dirs.Runtime, t.inst.facts.Home}, t.dirs...)
-	out, err := t.inst.remote.RunOK(ctx, t.inst.scope == place.System, ssh.Script{
+	lines := append([]string{t.name, t.inst.Dirs.Data, t.inst.Dirs.Runtime, t.inst.Facts.Home}, t.dirs...)
+	out, err := t.inst.Remote.RunOK(ctx, t.inst.Scope == place.System, hostshell.Script{
 		Input: []byte(strings.Join(lines, "\n") + "\n"),
 		Body: rmtree.Shell + `
 read -r name
@@ -255,7 +257,7 @@ for d; do rmdir -- "$d" 2>/dev/null || [ ! -d "$d" ] || printf 'this directory i
 true`})
 	switch {
 	case err != nil:
-		return fmt.Errorf("cannot remove %s on the machine: %w", t.inst.dirs.Data, err)
+		return fmt.Errorf("cannot remove %s on the machine: %w", t.inst.Dirs.Data, err)
 	case len(out) > 0:
 		return errors.New(strings.ReplaceAll(strings.TrimSpace(string(out)), "\n", "; "))
 	}
@@ -269,7 +271,7 @@ func (t *Tryout) Reach(ctx context.Context, dial func(ctx context.Context, targe
 	over.Transport = func(context.Context, string, sdk.TransportHost) (ssh.Transport, error) { return tried(dial), nil }
 	var conns [2]*ssh.Conn
 	for i := range conns {
-		c, err := over.Connect(ctx, t.conn.dest.host, t.conn.dest.flags, nil)
+		c, err := over.Connect(ctx, t.conn.host, t.conn.flags, nil)
 		if err != nil {
 			return err
 		}
@@ -283,7 +285,7 @@ func (t *Tryout) Reach(ctx context.Context, dial func(ctx context.Context, targe
 	for i, c := range conns {
 		both.Go(func() error {
 			word := fmt.Sprintf("%s-%d", t.name, i)
-			b, err := c.RunOK(ctx, ssh.Script{Input: []byte(word), Body: `cat`})
+			b, err := c.RunOK(ctx, hostshell.Script{Input: []byte(word), Body: `cat`})
 			if err == nil && string(b) != word {
 				err = fmt.Errorf("the connection returned %q instead of %q", b, word)
 			}

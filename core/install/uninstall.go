@@ -5,6 +5,7 @@ import (
 
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/install/steps"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/workstation/operator"
 )
@@ -22,20 +23,20 @@ func (e *Env) Uninstall(ctx context.Context, l operator.Link) (*wire.Install, er
 	op := &uninstaller{linked: e.newLinked(l)}
 	disconnect, err := op.connect(ctx, op.open)
 	switch {
-	case hasCode(err, codeNotInstalled), hasCode(err, "row_mismatch"):
+	case steps.HasCode(err, codeNotInstalled), steps.HasCode(err, "row_mismatch"):
 		err = op.deleteOnlyRecord(ctx, err)
 	case err == nil:
 		defer disconnect()
 		err = op.removeAll(ctx)
 	}
 	if err != nil {
-		return op.progress.doc, err
+		return op.progress.Doc, err
 	}
-	return op.progress.doc, e.Links.ForgetMachines(ctx, l.Machine)
+	return op.progress.Doc, e.Links.ForgetMachines(ctx, l.Machine)
 }
 
 // open is the opener of an uninstall.
-func (op *uninstaller) open(ctx context.Context, host *search) (*installation, error) {
+func (op *uninstaller) open(ctx context.Context, host *search) (*steps.Installation, error) {
 	inst, orphan, err := openToRemove(ctx, host, "")
 	if orphan {
 		op.orphanAt = host.conn.current().Config.String()
@@ -49,18 +50,18 @@ func (op *uninstaller) removeAll(ctx context.Context) error {
 		return err
 	}
 	if !op.env.AcceptLostWork {
-		noWork := func(ctx context.Context) error { return op.inst.requireNoWork(ctx, op.link.Machine, "") }
-		if err := op.progress.require(ctx, "work", noWork); err != nil {
+		noWork := func(ctx context.Context) error { return op.inst.RequireNoWork(ctx, op.link.Machine, "") }
+		if err := op.progress.Require(ctx, "work", noWork); err != nil {
 			return err
 		}
 	}
-	if err := op.progress.step(ctx, "service", op.inst.unregister); err != nil {
+	if err := op.progress.Step(ctx, "service", op.inst.Unregister); err != nil {
 		return err
 	}
-	if err := op.progress.step(ctx, "delete", op.deleteRecord); err != nil {
-		return addHint(err, "the service is already removed; to restore it, run: "+op.inst.installCommand())
+	if err := op.progress.Step(ctx, "delete", op.deleteRecord); err != nil {
+		return steps.AddHint(err, "the service is already removed; to restore it, run: "+op.inst.InstallCommand())
 	}
-	return op.progress.step(ctx, "files", op.inst.removeFiles)
+	return op.progress.Step(ctx, "files", op.inst.RemoveFiles)
 }
 
 // deleteOnlyRecord uninstalls a machine whose installation is not on the host. `missing` says why.
@@ -68,17 +69,17 @@ func (op *uninstaller) deleteOnlyRecord(ctx context.Context, missing error) erro
 	if err := op.mayDelete(ctx, missing); err != nil {
 		return err
 	}
-	if err := op.progress.step(ctx, "delete", op.deleteRecord); err != nil {
+	if err := op.progress.Step(ctx, "delete", op.deleteRecord); err != nil {
 		return err
 	}
-	return op.progress.step(ctx, "files", func(context.Context) (bool, string, error) {
+	return op.progress.Step(ctx, "files", func(context.Context) (bool, string, error) {
 		return true, "only the machine record was deleted, because " + missing.Error(), nil
 	})
 }
 
 func (op *uninstaller) deleteRecord(ctx context.Context) (bool, string, error) {
 	_, err := op.env.Plane.Delete(ctx, op.link.Machine)
-	if unknownAtPlane(err) {
+	if steps.UnknownAtPlane(err) {
 		return true, "already deleted", nil
 	}
 	return false, op.link.Machine, err
@@ -90,7 +91,7 @@ func (op *uninstaller) deleteRecord(ctx context.Context) (bool, string, error) {
 func (op *uninstaller) mayDelete(ctx context.Context, missing error) error {
 	row, err := op.env.Plane.Machine(ctx, op.link.Machine)
 	switch {
-	case unknownAtPlane(err):
+	case steps.UnknownAtPlane(err):
 		return nil
 	case err != nil:
 		return err
@@ -111,4 +112,24 @@ func (op *uninstaller) mayDelete(ctx context.Context, missing error) error {
 			WithHint("ask %s, an operator or an owner of the plane", row.Owner)
 	}
 	return err
+}
+
+// openToRemove finds and locks what there is to remove. If the data directory is gone but its service is left,
+// `orphan` is true. A non-empty onlyScope restricts the search.
+func openToRemove(ctx context.Context, host *search, onlyScope string) (inst *steps.Installation, orphan bool, err error) {
+	inst, err = host.existing(ctx, onlyScope)
+	if steps.HasCode(err, codeNotInstalled) {
+		service, orphanErr := host.orphan(ctx, onlyScope)
+		if service != nil || orphanErr != nil {
+			return service, service != nil, orphanErr
+		}
+	}
+	if err != nil {
+		return nil, false, err
+	}
+	if err := inst.LockAndReadToRemove(ctx); err != nil {
+		return nil, false, err
+	}
+	inst.SettleRuntime()
+	return inst, false, inst.Claim(ctx)
 }

@@ -5,6 +5,7 @@ import (
 	"context"
 
 	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/install/steps"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/workstation/operator"
 )
@@ -16,8 +17,8 @@ type hostUninstaller struct {
 	scope string // the only scope to search, or ""
 
 	// Set by "find".
-	inst  *installation
-	was   admission
+	inst  *steps.Installation
+	was   steps.Admission
 	stays string // why the machine record is not deleted, or ""
 	// undeleted is set if the plane has refused to delete the record. The uninstall continues, and fails at its end.
 	undeleted error
@@ -26,25 +27,25 @@ type hostUninstaller struct {
 // UninstallHost is like Uninstall, but takes an SSH destination. It needs neither a link nor a machine record,
 // so Env.Plane and Env.Links can be nil. It uses only the options Host, SSH, Confirm and Scope.
 func (e *Env) UninstallHost(ctx context.Context, o Options) (*wire.Install, error) {
-	p := e.newProgress(o.Host)
+	p := e.NewProgress(o.Host)
 	op := &hostUninstaller{env: e, conn: e.newOwnedSSH(o.Host, o.SSH), scope: o.Scope}
 	defer op.close()
-	contact := firstContact{op.conn, o.Confirm, p.doc}
-	err := p.steps(ctx, []namedStep{
-		{"connect", contact.connect},
-		{"host-key", contact.hostKey},
-		{"find", op.find},
-		{"work", op.work},
-		{"service", op.service},
-		{"delete", op.deleteRecord},
-		{"files", op.files},
+	contact := firstContact{op.conn, o.Confirm, p.Doc}
+	err := p.Steps(ctx, []steps.NamedStep{
+		{Name: "connect", Do: contact.connect},
+		{Name: "host-key", Do: contact.hostKey},
+		{Name: "find", Do: op.find},
+		{Name: "work", Do: op.work},
+		{Name: "service", Do: op.service},
+		{Name: "delete", Do: op.deleteRecord},
+		{Name: "files", Do: op.files},
 	})
-	return p.doc, cmp.Or(err, op.undeleted)
+	return p.Doc, cmp.Or(err, op.undeleted)
 }
 
 func (op *hostUninstaller) close() {
 	if op.inst != nil {
-		op.inst.stopManager()
+		op.inst.StopManager()
 	}
 	op.conn.close()
 }
@@ -57,35 +58,35 @@ func (op *hostUninstaller) find(ctx context.Context) (bool, string, error) {
 	if op.inst, _, err = openToRemove(ctx, host, op.scope); err != nil {
 		return false, "", err
 	}
-	if op.was, err = op.inst.readAdmission(ctx); err != nil {
+	if op.was, err = op.inst.ReadAdmission(ctx); err != nil {
 		return false, "", err
 	}
 	op.stays = op.whyRecordStays(ctx, op.was)
-	return false, op.inst.dirs.Data, nil
+	return false, op.inst.Dirs.Data, nil
 }
 
 func (op *hostUninstaller) work(ctx context.Context) (bool, string, error) {
 	if op.env.AcceptLostWork {
 		return true, "", nil
 	}
-	err := op.inst.requireNoWork(ctx, op.was.machine, "")
-	if hasCode(err, "work_left") {
-		err = fault.Of(err).WithHint("the workspaces and sessions are in %s; --accept-lost-work uninstalls anyway", op.inst.dirs.Data)
+	err := op.inst.RequireNoWork(ctx, op.was.Machine, "")
+	if steps.HasCode(err, "work_left") {
+		err = fault.Of(err).WithHint("the workspaces and sessions are in %s; --accept-lost-work uninstalls anyway", op.inst.Dirs.Data)
 	}
 	return false, "", err
 }
 
 func (op *hostUninstaller) service(ctx context.Context) (bool, string, error) {
-	return op.inst.unregister(ctx)
+	return op.inst.Unregister(ctx)
 }
 
 func (op *hostUninstaller) deleteRecord(ctx context.Context) (bool, string, error) {
 	if op.stays != "" {
 		return true, "no record was deleted: " + op.stays, nil
 	}
-	machine := op.was.machine
+	machine := op.was.Machine
 	_, err := op.env.Plane.Delete(ctx, machine)
-	if err != nil && !unknownAtPlane(err) {
+	if err != nil && !steps.UnknownAtPlane(err) {
 		f := fault.Of(err)
 		op.undeleted = fault.New(f.Exit, f.Code, "the agent is removed, but the machine is not deleted at the plane: %w", err).WithHint("fleet delete %s", machine)
 		return true, "cannot delete " + machine + " at the plane: " + err.Error(), ctx.Err()
@@ -98,33 +99,33 @@ func (op *hostUninstaller) deleteRecord(ctx context.Context) (bool, string, erro
 }
 
 func (op *hostUninstaller) files(ctx context.Context) (bool, string, error) {
-	return op.inst.removeFiles(ctx)
+	return op.inst.RemoveFiles(ctx)
 }
 
 // whyRecordStays returns the reason to keep the machine record, or "" if the record should be deleted.
 // Deleting needs care, because the machine ID comes only from the host's files, and the host may be a clone of
 // a machine that is still in use.
-func (op *hostUninstaller) whyRecordStays(ctx context.Context, was admission) string {
-	if was.machine == "" {
+func (op *hostUninstaller) whyRecordStays(ctx context.Context, was steps.Admission) string {
+	if was.Machine == "" {
 		return "the agent has no credential"
 	}
-	later := "; if " + was.plane + " still lists the machine, run: fleet delete " + was.machine
+	later := "; if " + was.Plane + " still lists the machine, run: fleet delete " + was.Machine
 	if op.env.Plane == nil {
 		return "you are not logged in" + later
 	}
-	row, err := op.env.Plane.Machine(ctx, was.machine)
+	row, err := op.env.Plane.Machine(ctx, was.Machine)
 	switch {
-	case unknownAtPlane(err) && was.plane == op.env.PlaneURL:
+	case steps.UnknownAtPlane(err) && was.Plane == op.env.PlaneURL:
 		return ""
-	case unknownAtPlane(err):
+	case steps.UnknownAtPlane(err):
 		return "the machine belongs to another plane" + later
 	case err != nil:
 		return err.Error() + later
 	}
-	id, _, err := op.inst.askAgent(ctx)
+	id, _, err := op.inst.AskAgent(ctx)
 	checks := err == nil && id.Row != nil && id.Row.Fresh
 	if row.CloneSuspected || Running(row) && !checks {
-		return "a copy of this machine seems to run on another host; if there is no such copy, run: fleet delete " + was.machine
+		return "a copy of this machine seems to run on another host; if there is no such copy, run: fleet delete " + was.Machine
 	}
 	return ""
 }

@@ -20,6 +20,7 @@ import (
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/secret"
+	"fleet.example/fleet/core/system/hostshell"
 	"fleet.example/fleet/core/system/place"
 )
 
@@ -118,7 +119,7 @@ case $d in "$3"*) [ -e "$d" ] && { [ -L "$d" ] || [ ! -O "$d" ]; } && exit 6 ;; 
 // as one digit before the stream begins. The check and the bridge run in one script, because a separate check
 // would cost a round trip for each stream.
 func (a *AgentSocket) dialBridge(ctx context.Context, socket string) (net.Conn, error) {
-	s := Script{Args: []string{a.dirs.Data, path.Join(a.dirs.Runtime, socket), place.SharedRuntime}, Body: socketScript + `s=$?
+	s := hostshell.Script{Args: []string{a.dirs.Data, path.Join(a.dirs.Runtime, socket), place.SharedRuntime}, Body: socketScript + `s=$?
 printf %s "$s"
 [ "$s" = 0 ] && exec "$1/current/agentd" bridge --data "$1"`}
 	if socket == place.MintSocket {
@@ -156,7 +157,7 @@ func (a *AgentSocket) Bridged() bool {
 // checkSocket is called after the server has refused a channel to the socket. It returns nil if the
 // socket exists, and otherwise an error that says what is wrong.
 func (a *AgentSocket) checkSocket(ctx context.Context, socket string) error {
-	r, err := a.conn.Run(ctx, Script{Args: []string{a.dirs.Data, path.Join(a.dirs.Runtime, socket), place.SharedRuntime, "refused"}, Body: socketScript})
+	r, err := a.conn.Run(ctx, hostshell.Script{Args: []string{a.dirs.Data, path.Join(a.dirs.Runtime, socket), place.SharedRuntime, "refused"}, Body: socketScript})
 	if err != nil {
 		return err
 	}
@@ -170,7 +171,7 @@ func (a *AgentSocket) socketError(status int) error {
 		return nil
 	case 3:
 		return fault.New(fault.NotFound, "not_installed", "no agent is installed for %s", a.conn.Config).
-			WithHint("%s", CommandLine(append([]string{"fleet", "install"}, a.conn.params.Args...)))
+			WithHint("%s", hostshell.CommandLine(append([]string{"fleet", "install"}, a.conn.params.Args...)))
 	case 4:
 		return AgentStopped(a.conn, a.machine)
 	case 6:

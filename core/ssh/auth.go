@@ -19,6 +19,7 @@ import (
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/ssh/hostkey"
 	"fleet.example/fleet/core/ssh/sshconfig"
+	"fleet.example/fleet/core/system/hostshell"
 	"fleet.example/fleet/core/text/textfile"
 	"fleet.example/fleet/plugins/sdk/sshlogin"
 )
@@ -357,7 +358,7 @@ func (a *auth) withCertificates(keys []ssh.Signer) []ssh.Signer {
 // AddCommand tells how to load key files into the ssh-agent on a system. A Mac's ssh-agent is empty after each boot, even
 // if the keychain has the passphrases.
 func AddCommand(goos string, files ...string) string {
-	add := "ssh-add " + CommandLine(files)
+	add := "ssh-add " + hostshell.CommandLine(files)
 	if goos == "darwin" {
 		return "ssh-add --apple-load-keychain, or " + add
 	}

@@ -8,6 +8,8 @@ import (
 	"strings"
 
 	"golang.org/x/crypto/ssh"
+
+	"fleet.example/fleet/core/system/hostshell"
 )
 
 // DialUnix opens a channel to a UNIX socket on the host. If the server refuses, the
@@ -66,7 +68,7 @@ func (c *Conn) WhyRefused(ctx context.Context, path string, err error) (Refusal,
 	}
 	// On Linux, the script also detects a stale socket file: its path is missing from /proc/net/unix, which lists
 	// every bound socket.
-	r, err := c.run(ctx, Script{Args: []string{path}, Body: `
+	r, err := c.run(ctx, hostshell.Script{Args: []string{path}, Body: `
 uname -s
 if [ ! -S "$1" ]; then echo missing
 elif [ -r /proc/net/unix ] && ! grep -qF -- " $1" /proc/net/unix; then echo missing

@@ -26,6 +26,7 @@ import (
 	fleetssh "fleet.example/fleet/core/ssh"
 	"fleet.example/fleet/core/ssh/hostkey"
 	"fleet.example/fleet/core/ssh/sshconfig"
+	"fleet.example/fleet/core/system/hostshell"
 )
 
 func server(t *testing.T, extra string) *loopback.Server {
@@ -88,10 +89,10 @@ func TestOnlyProbesRunBeforeConfirmation(t *testing.T) { // R2
 		t.Fatalf("%+v, %v", f, err)
 	}
 	target := filepath.Join(t.TempDir(), "x")
-	_, err1 := c.Run(t.Context(), fleetssh.Script{Body: "true"})
+	_, err1 := c.Run(t.Context(), hostshell.Script{Body: "true"})
 	_, err2 := c.Upload(t.Context(), target, strings.NewReader("x"), 1, nil)
 	_, err3 := c.DialUnix(t.Context(), "/nonexistent")
-	_, err4 := c.Stream(t.Context(), fleetssh.Script{Body: "cat"})
+	_, err4 := c.Stream(t.Context(), hostshell.Script{Body: "cat"})
 	for i, err := range []error{err1, err2, err3, err4} {
 		if f := fault.Of(err); f == nil || f.Exit != fault.HostKey || !strings.Contains(f.Hint, "SHA256:") {
 			t.Errorf("%d: err = %v", i+1, err)
@@ -100,7 +101,7 @@ func TestOnlyProbesRunBeforeConfirmation(t *testing.T) { // R2
 	if err := c.Confirm(t.Context(), hostkey.ByPrompt); err != nil {
 		t.Fatal(err)
 	}
-	if _, err := c.Run(t.Context(), fleetssh.Script{Body: "true"}); err != nil {
+	if _, err := c.Run(t.Context(), hostshell.Script{Body: "true"}); err != nil {
 		t.Fatal(err)
 	}
 	if again := o.dial(t); !again.Pinned {
@@ -113,7 +114,7 @@ func TestHostKeyIsReadDuringLaterKeyExchanges(t *testing.T) {
 	c := operator(t, server(t, "RekeyLimit 16K")).confirmed(t)
 	done := make(chan error, 1)
 	go func() {
-		_, err := c.Run(t.Context(), fleetssh.Script{Body: "head -c 200000 /dev/zero | tr '\\0' x"})
+		_, err := c.Run(t.Context(), hostshell.Script{Body: "head -c 200000 /dev/zero | tr '\\0' x"})
 		done <- err
 	}()
 	for {
@@ -161,23 +162,23 @@ func TestScriptsReturnOutputAndExitStatus(t *testing.T) {
 	rand.Read(noise)
 	for _, tc := range []struct {
 		name string
-		s    fleetssh.Script
+		s    hostshell.Script
 		want string
 		exit int
 		err  string
 	}{
-		{name: "arguments are exact", s: fleetssh.Script{Body: `printf '<%s>' "$@"`, Args: []string{"a b", "it's", "$HOME", "new\nline", "", "é\\"}}, want: "<a b><it's><$HOME><new\nline><><é\\>"},
-		{name: "exit status and standard error", s: fleetssh.Script{Body: "echo out; echo first >&2; echo why >&2; exit 7"}, want: "out\n", exit: 7, err: "why"},
-		{name: "binary input comes back", s: fleetssh.Script{Body: "cat", Stdin: bytes.NewReader(noise)}, want: string(noise)},
-		{name: "small input comes back", s: fleetssh.Script{Body: "cat", Input: noise[:5000]}, want: string(noise[:5000])},
-		{name: "input that looks like an option", s: fleetssh.Script{Body: "cat", Input: []byte("-----BEGIN")}, want: "-----BEGIN"},
-		{name: "small input not read", s: fleetssh.Script{Body: "echo x; exit 3", Input: noise[:5000]}, want: "x\n", exit: 3, err: "exit status 3"},
-		{name: "the shell goes on after exit", s: fleetssh.Script{Body: "echo $$"}, want: "PID"},
-		{name: "and is the same one", s: fleetssh.Script{Body: "echo $$"}, want: "PID"},
-		{name: "no input is empty", s: fleetssh.Script{Body: "cat"}},
-		{name: "no newline at the end", s: fleetssh.Script{Body: "printf x"}, want: "x"},
-		{name: "newlines at the end stay", s: fleetssh.Script{Body: `printf 'x\n\n'`}, want: "x\n\n"},
-		{name: "input not read", s: fleetssh.Script{Body: "true", Stdin: bytes.NewReader(noise)}},
+		{name: "arguments are exact", s: hostshell.Script{Body: `printf '<%s>' "$@"`, Args: []string{"a b", "it's", "$HOME", "new\nline", "", "é\\"}}, want: "<a b><it's><$HOME><new\nline><><é\\>"},
+		{name: "exit status and standard error", s: hostshell.Script{Body: "echo out; echo first >&2; echo why >&2; exit 7"}, want: "out\n", exit: 7, err: "why"},
+		{name: "binary input comes back", s: hostshell.Script{Body: "cat", Stdin: bytes.NewReader(noise)}, want: string(noise)},
+		{name: "small input comes back", s: hostshell.Script{Body: "cat", Input: noise[:5000]}, want: string(noise[:5000])},
+		{name: "input that looks like an option", s: hostshell.Script{Body: "cat", Input: []byte("-----BEGIN")}, want: "-----BEGIN"},
+		{name: "small input not read", s: hostshell.Script{Body: "echo x; exit 3", Input: noise[:5000]}, want: "x\n", exit: 3, err: "exit status 3"},
+		{name: "the shell goes on after exit", s: hostshell.Script{Body: "echo $$"}, want: "PID"},
+		{name: "and is the same one", s: hostshell.Script{Body: "echo $$"}, want: "PID"},
+		{name: "no input is empty", s: hostshell.Script{Body: "cat"}},
+		{name: "no newline at the end", s: hostshell.Script{Body: "printf x"}, want: "x"},
+		{name: "newlines at the end stay", s: hostshell.Script{Body: `printf 'x\n\n'`}, want: "x\n\n"},
+		{name: "input not read", s: hostshell.Script{Body: "true", Stdin: bytes.NewReader(noise)}},
 	} {
 		t.Run(tc.name, func(t *testing.T) {
 			r, err := c.Run(t.Context(), tc.s)
@@ -195,16 +196,16 @@ func TestScriptsReturnOutputAndExitStatus(t *testing.T) {
 			}
 		})
 	}
-	r, err := c.Run(t.Context(), fleetssh.Script{Body: "head -c 100000 /dev/zero", MaxStdout: 1000})
+	r, err := c.Run(t.Context(), hostshell.Script{Body: "head -c 100000 /dev/zero", MaxStdout: 1000})
 	if err != nil || len(r.Stdout) != 1000 || !r.Truncated || r.Exit != 0 {
 		t.Errorf("%d bytes, truncated %v, %v", len(r.Stdout), r.Truncated, err)
 	}
-	if _, err := c.Run(t.Context(), fleetssh.Script{Body: "exec sleep 60", Timeout: 50 * time.Millisecond}); fault.Of(err) == nil || fault.Of(err).Code != "timeout" {
+	if _, err := c.Run(t.Context(), hostshell.Script{Body: "exec sleep 60", Timeout: 50 * time.Millisecond}); fault.Of(err) == nil || fault.Of(err).Code != "timeout" {
 		t.Errorf("err = %v", err)
 	}
 	ctx, cancel := context.WithCancel(t.Context())
 	time.AfterFunc(50*time.Millisecond, cancel)
-	if _, err := c.Run(ctx, fleetssh.Script{Body: "exec sleep 60"}); !errors.Is(err, context.Canceled) {
+	if _, err := c.Run(ctx, hostshell.Script{Body: "exec sleep 60"}); !errors.Is(err, context.Canceled) {
 		t.Errorf("err = %v", err)
 	}
 }
@@ -224,7 +225,7 @@ func TestScriptsWithForcedCommandsAndNoise(t *testing.T) {
 				t.Fatal(err)
 			}
 			c := operator(t, server(t, "ForceCommand "+file)).confirmed(t)
-			r, err := c.Run(t.Context(), fleetssh.Script{Body: "cat; exit 5", Input: []byte("x\ny")})
+			r, err := c.Run(t.Context(), hostshell.Script{Body: "cat; exit 5", Input: []byte("x\ny")})
 			if err != nil || string(r.Stdout) != "x\ny" || r.Exit != 5 {
 				t.Fatalf("%+v, %v", r, err)
 			}
@@ -236,7 +237,7 @@ func TestScriptsWithForcedCommandsAndNoise(t *testing.T) {
 func TestEndedIdleShellIsReplaced(t *testing.T) {
 	c := operator(t, server(t, "")).confirmed(t)
 	for range 20 {
-		r, err := c.Run(t.Context(), fleetssh.Script{Body: "echo $$"})
+		r, err := c.Run(t.Context(), hostshell.Script{Body: "echo $$"})
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -247,7 +248,7 @@ func TestEndedIdleShellIsReplaced(t *testing.T) {
 		if err := syscall.Kill(pid, syscall.SIGKILL); err != nil {
 			t.Fatal(err)
 		}
-		if r, err := c.Run(t.Context(), fleetssh.Script{Body: "echo $$"}); err != nil || string(r.Stdout) == fmt.Sprintln(pid) {
+		if r, err := c.Run(t.Context(), hostshell.Script{Body: "echo $$"}); err != nil || string(r.Stdout) == fmt.Sprintln(pid) {
 			t.Fatalf("%+v, %v", r, err)
 		}
 	}
@@ -305,7 +306,7 @@ func TestStreamAndUnixChannelCarryData(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	stream, err := c.Stream(t.Context(), fleetssh.Script{Body: "exec cat"})
+	stream, err := c.Stream(t.Context(), hostshell.Script{Body: "exec cat"})
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -10,6 +10,7 @@ import (
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/ssh/hostkey"
 	"fleet.example/fleet/core/ssh/sshconfig"
+	"fleet.example/fleet/core/system/hostshell"
 	"fleet.example/fleet/plugins/sdk"
 )
 
@@ -56,7 +57,7 @@ func (c *Confirmation) confirms(seen hostkey.SeenKey) string {
 	if len(c.Command) == 0 {
 		return trustCommand(seen)
 	}
-	return CommandLine(c.Command) + " " + seen.Flag()
+	return hostshell.CommandLine(c.Command) + " " + seen.Flag()
 }
 
 // Connect resolves a destination and dials it. Before fleet logs in to a jump host, the jump host's key must be

@@ -7,19 +7,20 @@ import (
 
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/secret"
+	"fleet.example/fleet/core/system/hostshell"
 )
 
 // LoginToken returns an API token. Sessions started with it inherit the environment, umask and resource
 // limits of this SSH login. The token is empty if agentd is too old to support this.
 func (a *AgentSocket) LoginToken(ctx context.Context) (secret.Text, error) {
-	r, err := a.conn.Run(ctx, Script{Args: []string{a.dirs.Data, a.dirs.Runtime}, Timeout: agentDialTimeout, MaxStdout: 256,
+	r, err := a.conn.Run(ctx, hostshell.Script{Args: []string{a.dirs.Data, a.dirs.Runtime}, Timeout: agentDialTimeout, MaxStdout: 256,
 		Body: `[ -x "$1/current/agentd" ] || exit 2
 exec "$1/current/agentd" login --process $$ --data "$1" --runtime "$2"`})
 	if err != nil {
 		return secret.Text{}, err
 	}
 	if r.Exit != 0 {
-		return secret.Text{}, r.LoginErr()
+		return secret.Text{}, LoginErr(r)
 	}
 	words := strings.Fields(string(r.Stdout))
 	if len(words) != 1 || !strings.HasPrefix(words[0], "fa_") {
@@ -30,7 +31,7 @@ exec "$1/current/agentd" login --process $$ --data "$1" --runtime "$2"`})
 
 // LoginErr interprets the result of running `agentd login`. It returns nil if the command succeeded, or if
 // agentd is too old to have it.
-func (r *Result) LoginErr() error {
+func LoginErr(r *hostshell.Result) error {
 	switch {
 	// A crash of the Go runtime has the same exit code as a usage error (2), so check standard error too.
 	case r.Exit == fault.Usage && strings.Contains(r.Stderr, "runtime."):

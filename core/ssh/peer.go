@@ -13,6 +13,7 @@ import (
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/ssh/hostkey"
 	"fleet.example/fleet/core/ssh/sshconfig"
+	"fleet.example/fleet/core/system/hostshell"
 )
 
 // Peer makes the decisions about one SSH server: which host key algorithms to offer, whether to accept the
@@ -165,7 +166,7 @@ func trustCommand(k hostkey.SeenKey) string {
 	if k.Key != nil {
 		words = append(words, "--fingerprint", ssh.FingerprintSHA256(hostkey.Plain(k.Key)))
 	}
-	return CommandLine(words)
+	return hostshell.CommandLine(words)
 }
 
 // Keys returns the keys to log in with, in the order in which they are offered.

@@ -6,11 +6,11 @@ import (
 	"fmt"
 	"io"
 	"slices"
-	"strconv"
 	"strings"
 	"time"
 
 	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/system/hostshell"
 )
 
 // To run a script, fleet starts sh on the host, waits for it to print a random mark, and sends the script to
@@ -22,44 +22,11 @@ import (
 // Scripts without streamed input share one channel and run one after the other, so the login shell's start-up
 // files, which can be slow, run only once.
 
-// Script is a POSIX sh script to run on the host.
-type Script struct {
-	Body string
-	Args []string // $1, $2, …
-	// Input is the script's standard input, at most maxInput bytes. The script starts only after the host has
-	// received all of it, so the script never sees truncated input. Use Stdin for secrets: with some shells,
-	// Input is visible to other accounts in the process list.
-	Input []byte
-	Stdin io.Reader // used instead of Input if it is not nil; has no length limit
-	// StdinSize is the length of Stdin in bytes. It is required if the server allows only one session at a
-	// time.
-	StdinSize int64
-	// MaxStdout is how many bytes of standard output are kept. 0 means 1 MiB.
-	MaxStdout int64
-	// Timeout limits the whole run. 0 means two minutes.
-	Timeout time.Duration
-}
-
-// Result is the result of a script.
-type Result struct {
-	Stdout    []byte
-	Stderr    string // the last 8 KiB
-	Exit      int
-	Truncated bool // standard output was longer than MaxStdout
-}
-
-const (
-	defaultMaxStdout = 1 << 20
-	maxStderr        = 8 << 10
-	maxNoise         = 1 << 20 // maximum bytes of login shell output to skip before the start mark
-	scriptTimeout    = 2 * time.Minute
-
-	// maxInput is the maximum length of Script.Input, in bytes.
-	maxInput = 64 << 10
-)
+// maxNoise is how many bytes of a login shell's output are skipped before the start mark, at most.
+const maxNoise = 1 << 20
 
 // Run runs a script. A nonzero exit status is a result, not an error.
-func (c *Conn) Run(ctx context.Context, s Script) (*Result, error) {
+func (c *Conn) Run(ctx context.Context, s hostshell.Script) (*hostshell.Result, error) {
 	if err := c.checkConfirmed(); err != nil {
 		return nil, err
 	}
@@ -68,47 +35,24 @@ func (c *Conn) Run(ctx context.Context, s Script) (*Result, error) {
 
 // RunOK runs a script and returns its standard output. If the exit status is nonzero, RunOK returns an error
 // that quotes the last line of standard error.
-func (c *Conn) RunOK(ctx context.Context, s Script) ([]byte, error) {
-	return outputOf(c.Run(ctx, s))
+func (c *Conn) RunOK(ctx context.Context, s hostshell.Script) ([]byte, error) {
+	return hostshell.OutputOf(c.Run(ctx, s))
 }
 
-func outputOf(r *Result, err error) ([]byte, error) {
-	if err != nil {
-		return nil, err
-	}
-	if r.Exit != 0 {
-		return nil, r.Err()
-	}
-	return r.Stdout, nil
-}
-
-// Err returns nil if the script exited with status 0. Otherwise it returns an error that quotes the last line
-// of standard error.
-func (r *Result) Err() error {
-	text := strings.TrimSpace(r.Stderr)
-	if i := strings.LastIndexByte(text, '\n'); i >= 0 {
-		text = strings.TrimSpace(text[i+1:])
-	}
-	if text == "" {
-		text = "exit status " + strconv.Itoa(r.Exit)
-	}
-	return errors.New(text)
-}
-
-func (c *Conn) run(ctx context.Context, s Script) (*Result, error) {
+func (c *Conn) run(ctx context.Context, s hostshell.Script) (*hostshell.Result, error) {
 	timeout := s.Timeout
 	if timeout == 0 {
-		timeout = scriptTimeout
+		timeout = hostshell.DefaultTimeout
 	}
-	if len(s.Input) > maxInput {
-		return nil, fmt.Errorf("cannot run a script with %d bytes of input (limit %d)", len(s.Input), maxInput)
+	if len(s.Input) > hostshell.MaxInput {
+		return nil, fmt.Errorf("cannot run a script with %d bytes of input (limit %d)", len(s.Input), hostshell.MaxInput)
 	}
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
 	defer c.endWith(ctx)()
 	limit := s.MaxStdout
 	if limit == 0 {
-		limit = defaultMaxStdout
+		limit = hostshell.DefaultMaxStdout
 	}
 	if s.Stdin != nil {
 		return c.runAlone(ctx, s, limit)
@@ -144,8 +88,8 @@ func (c *Conn) run(ctx context.Context, s Script) (*Result, error) {
 var errNotStarted = errors.New("the script did not start")
 
 // exec runs one script. The shell can run another one afterwards.
-func (sh *shell) exec(s Script, limit int64) (*Result, error) {
-	end, err := sh.send(s.text(), s.Args)
+func (sh *shell) exec(s hostshell.Script, limit int64) (*hostshell.Result, error) {
+	end, err := sh.send(scriptText(s), s.Args)
 	if err != nil {
 		return nil, fmt.Errorf("%w: %w", errNotStarted, err)
 	}
@@ -156,7 +100,7 @@ func (sh *shell) exec(s Script, limit int64) (*Result, error) {
 			return nil, err
 		}
 	}
-	r := &Result{}
+	r := &hostshell.Result{}
 	if err := sh.collect(r, end, limit); err != nil {
 		return nil, err
 	}
@@ -166,13 +110,9 @@ func (sh *shell) exec(s Script, limit int64) (*Result, error) {
 	return r, nil
 }
 
-// endings makes a script run its EXIT trap when the connection is lost. Otherwise the script's next write
-// would kill the shell and leave temporary files behind.
-const endings = "trap 'exit 129' HUP; trap 'exit 141' PIPE; trap 'exit 143' TERM\n"
-
-// text returns shell commands that run the script's body and supply its standard input.
-func (s Script) text() string {
-	body := "(\n" + endings + s.Body + "\n)"
+// scriptText returns shell commands that run the script's body and supply its standard input.
+func scriptText(s hostshell.Script) string {
+	body := "(\n" + hostshell.Endings + s.Body + "\n)"
 	switch {
 	case s.Stdin != nil:
 		// Input that the script does not read is dropped. Otherwise the shell would read
@@ -206,7 +146,7 @@ func printed(b []byte) string {
 }
 
 // runAlone runs a script with streamed input in its own channel.
-func (c *Conn) runAlone(ctx context.Context, s Script, limit int64) (*Result, error) {
+func (c *Conn) runAlone(ctx context.Context, s hostshell.Script, limit int64) (*hostshell.Result, error) {
 	sh, kept, err := c.ownShell(ctx)
 	if err != nil {
 		return nil, err
@@ -225,7 +165,7 @@ func (c *Conn) runAlone(ctx context.Context, s Script, limit int64) (*Result, er
 		return r, nil
 	}
 	defer sh.close()
-	end, err := sh.send("(\n"+endings+s.Body+"\n)", s.Args)
+	end, err := sh.send("(\n"+hostshell.Endings+s.Body+"\n)", s.Args)
 	if err != nil {
 		return nil, c.lost(ctx, err, sh)
 	}
@@ -235,7 +175,7 @@ func (c *Conn) runAlone(ctx context.Context, s Script, limit int64) (*Result, er
 		sh.in.Close()
 		copied <- err
 	}()
-	r := &Result{}
+	r := &hostshell.Result{}
 	if err := sh.collect(r, end, limit); err != nil {
 		return nil, c.lost(ctx, err, sh)
 	}
@@ -261,27 +201,23 @@ func (c *Conn) lost(ctx context.Context, err error, sh *shell) error {
 	return fault.New(fault.Unreachable, "ssh", "cannot run a command on %s: %w", c.Config, err)
 }
 
-// Quote quotes a word for POSIX sh.
-func Quote(s string) string { return "'" + strings.ReplaceAll(s, "'", `'\''`) + "'" }
-
-// CommandLine joins words into a shell command for a hint, quoting them where necessary.
-func CommandLine(words []string) string {
-	out := make([]string, len(words))
-	for i, w := range words {
-		if out[i] = w; w == "" || strings.ContainsFunc(w, func(r rune) bool {
-			return !strings.ContainsRune("@%+=:,./-_", r) && (r < '0' || r > '9') && (r < 'A' || r > 'Z') && (r < 'a' || r > 'z')
-		}) {
-			out[i] = Quote(w)
-		}
-	}
-	return strings.Join(out, " ")
-}
-
 // ReadOnly runs a script that changes nothing. It works even before the host key is confirmed (R2), unless the script
 // has input. The caller must use it only for fleet's own probes and for commands that a plugin declared in advance.
-func (c *Conn) ReadOnly(ctx context.Context, s Script) (*Result, error) {
+func (c *Conn) ReadOnly(ctx context.Context, s hostshell.Script) (*hostshell.Result, error) {
 	if s.Stdin != nil || len(s.Input) > 0 {
 		return c.Run(ctx, s)
 	}
 	return c.run(ctx, s)
+}
+
+// Facts collects the facts about the host. It only reads, so it can be called before the host key
+// is confirmed.
+func (c *Conn) Facts(ctx context.Context, asks ...hostshell.Ask) (*hostshell.Facts, error) {
+	return hostshell.CollectFacts(ctx, c, asks)
+}
+
+// Sudo reports whether sudo works without a password.
+func (c *Conn) Sudo(ctx context.Context) (bool, error) {
+	r, err := c.run(ctx, hostshell.Script{Body: `exec sudo -n true`, Timeout: 30 * time.Second})
+	return err == nil && r.Exit == 0, err
 }

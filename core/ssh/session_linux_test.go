@@ -20,6 +20,7 @@ import (
 
 	"fleet.example/fleet/core/fault"
 	fleetssh "fleet.example/fleet/core/ssh"
+	"fleet.example/fleet/core/system/hostshell"
 	"fleet.example/fleet/core/system/place"
 )
 
@@ -41,7 +42,7 @@ func TestErrorNamesWhatRunsInsteadOfShell(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			conn := operator(t, server(t, "ForceCommand "+c.forced)).confirmed(t)
-			_, err := conn.Run(t.Context(), fleetssh.Script{Body: "true", Timeout: 30 * time.Second})
+			_, err := conn.Run(t.Context(), hostshell.Script{Body: "true", Timeout: 30 * time.Second})
 			if f := fault.Of(err); f == nil || f.Code != c.code || f.Exit != fault.Refused || !strings.Contains(f.Msg, c.words) || f.Hint == "" {
 				t.Errorf("%v", err)
 			}
@@ -59,7 +60,7 @@ func TestServerWithOneSessionIsSupported(t *testing.T) {
 	}
 	shellOf := func() string {
 		t.Helper()
-		b, err := c.RunOK(t.Context(), fleetssh.Script{Body: "echo $$"})
+		b, err := c.RunOK(t.Context(), hostshell.Script{Body: "echo $$"})
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -71,7 +72,7 @@ func TestServerWithOneSessionIsSupported(t *testing.T) {
 	var wg sync.WaitGroup
 	for i := range 8 {
 		wg.Go(func() {
-			b, err := c.RunOK(t.Context(), fleetssh.Script{Body: "sleep 0.02; echo $1", Args: []string{strconv.Itoa(i)}})
+			b, err := c.RunOK(t.Context(), hostshell.Script{Body: "sleep 0.02; echo $1", Args: []string{strconv.Itoa(i)}})
 			if err != nil || string(b) != fmt.Sprintln(i) {
 				t.Errorf("%q, %v", b, err)
 			}
@@ -98,7 +99,7 @@ func TestServerWithOneSessionIsSupported(t *testing.T) {
 	// Each stream has its own connection.
 	var streams []net.Conn
 	for range 3 {
-		s, err := c.Stream(t.Context(), fleetssh.Script{Body: "exec cat"})
+		s, err := c.Stream(t.Context(), hostshell.Script{Body: "exec cat"})
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -124,7 +125,7 @@ func TestServerWithOneSessionIsSupported(t *testing.T) {
 
 func TestErrorForServerWithoutSessions(t *testing.T) {
 	c := operator(t, server(t, "MaxSessions 0")).confirmed(t)
-	_, err := c.Run(t.Context(), fleetssh.Script{Body: "true"})
+	_, err := c.Run(t.Context(), hostshell.Script{Body: "true"})
 	if f := fault.Of(err); f == nil || f.Code != "no_session" || !strings.Contains(f.Hint, "MaxSessions") {
 		t.Error(err)
 	}
@@ -192,7 +193,7 @@ func TestWhyRefusedFindsCause(t *testing.T) {
 		s := server(t, "")
 		c := operator(t, s).confirmed(t)
 		// Limit the open files of the server process for this connection.
-		b, err := c.RunOK(t.Context(), fleetssh.Script{Body: `echo $PPID`})
+		b, err := c.RunOK(t.Context(), hostshell.Script{Body: `echo $PPID`})
 		if err != nil {
 			t.Fatal(err)
 		}

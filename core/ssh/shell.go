@@ -16,6 +16,8 @@ import (
 	"time"
 
 	"golang.org/x/crypto/ssh"
+
+	"fleet.example/fleet/core/system/hostshell"
 )
 
 // shell is a POSIX sh on the host. It reads length-prefixed scripts and runs them one after the other.
@@ -177,7 +179,7 @@ func script(body string, args []string) (text, begin, end string) {
 	b.WriteString("set --")
 	for _, a := range args {
 		b.WriteByte(' ')
-		b.WriteString(Quote(a))
+		b.WriteString(hostshell.Quote(a))
 	}
 	fmt.Fprintf(&b, "\nprintf '%%s\\n' %s\n%s\nr=$?\nprintf '\\n%s\\n' >&2\nprintf '\\n%s %%s\\n' \"$r\"\n", begin, body, end, end)
 	return fmt.Sprintf("%d\n%s", b.Len(), b.String()), begin, end
@@ -211,7 +213,7 @@ func (sh *shell) until(mark string) error {
 const maxStatus = 32
 
 // collect reads the output of a script up to its end mark.
-func (sh *shell) collect(r *Result, mark string, limit int64) error {
+func (sh *shell) collect(r *hostshell.Result, mark string, limit int64) error {
 	end := []byte("\n" + mark + " ")
 	var keep []byte // trailing bytes not yet added to r, because they may be the start of the mark
 	take := func(b []byte) {
@@ -263,7 +265,7 @@ func (t *tail) Write(p []byte) (int, error) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	t.b = append(t.b, p...)
-	if over := len(t.b) - maxStderr; over > 0 {
+	if over := len(t.b) - hostshell.MaxStderr; over > 0 {
 		t.b = append(t.b[:0], t.b[over:]...)
 	}
 	t.cond.Broadcast()

@@ -15,6 +15,7 @@ import (
 	fleetssh "fleet.example/fleet/core/ssh"
 	"fleet.example/fleet/core/ssh/hostkey"
 	"fleet.example/fleet/core/ssh/sshconfig"
+	"fleet.example/fleet/core/system/hostshell"
 )
 
 // silent starts an SSH server that answers keepalives. It passes every new channel to channel(),
@@ -73,7 +74,7 @@ func silent(t *testing.T, channel func(ssh.NewChannel)) (c *fleetssh.Conn, hangU
 
 // A host that was taken over can answer keepalives and nothing else.
 func TestCommandsEndIfHostStopsAnswering(t *testing.T) {
-	script := fleetssh.Script{Body: "true"}
+	script := hostshell.Script{Body: "true"}
 	for name, channel := range map[string]func(ssh.NewChannel){
 		"no channel": func(ssh.NewChannel) {},
 		"no program": func(c ssh.NewChannel) { c.Accept() },

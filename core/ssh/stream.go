@@ -8,12 +8,14 @@ import (
 	"time"
 
 	"golang.org/x/crypto/ssh"
+
+	"fleet.example/fleet/core/system/hostshell"
 )
 
 // Stream starts a script and returns its standard input and output as a connection. It
 // is used if the server refuses channels to UNIX sockets: the script then runs a bridge
 // to the socket.
-func (c *Conn) Stream(ctx context.Context, s Script) (net.Conn, error) {
+func (c *Conn) Stream(ctx context.Context, s hostshell.Script) (net.Conn, error) {
 	if err := c.checkConfirmed(); err != nil {
 		return nil, err
 	}
@@ -64,7 +66,7 @@ const maxSiblings = 8
 // siblingStream opens a stream over an additional connection to the same host. It is used if the
 // server refuses another session on the existing connection, either because MaxSessions is reached
 // or because the server, like tinyssh, allows only one.
-func (c *Conn) siblingStream(ctx context.Context, s Script, refused error) (net.Conn, error) {
+func (c *Conn) siblingStream(ctx context.Context, s hostshell.Script, refused error) (net.Conn, error) {
 	select {
 	case c.siblings <- struct{}{}:
 	default:

@@ -11,6 +11,7 @@ import (
 	"github.com/pkg/sftp"
 
 	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/system/hostshell"
 )
 
 // uploadTimeout is the time limit for one upload.
@@ -175,7 +176,7 @@ func (s *sized) Read(p []byte) (int, error) {
 }
 
 func (c *Conn) uploadCat(ctx context.Context, path string, r io.Reader, size int64, progress func(int64)) error {
-	res, err := c.run(ctx, Script{
+	res, err := c.run(ctx, hostshell.Script{
 		Body: `umask 077
 rm -f "$1"
 if cat > "$1"; then

@@ -11,7 +11,7 @@ import (
 
 	"fleet.example/fleet/contrib/test/lab"
 	"fleet.example/fleet/core/protocol/wire"
-	"fleet.example/fleet/core/ssh"
+	"fleet.example/fleet/core/system/hostshell"
 )
 
 // remote is an account on which an install is difficult, because of its shell, its files or its
@@ -209,13 +209,13 @@ func (r remote) isRefused(w *world, h *lab.Host) {
 	if said.exit == 0 || !strings.Contains(said.out, r.refused) || !strings.Contains(said.out, r.remedy) {
 		w.t.Errorf("fleet test: want %q and %q: %s", r.refused, r.remedy, said)
 	}
-	before := w.sh(h, "root", "find "+ssh.Quote(w.home(h, r))+" | sort")
+	before := w.sh(h, "root", "find "+hostshell.Quote(w.home(h, r))+" | sort")
 	args := append([]string{"install"}, r.on(w, h)...)
 	refused := w.fails(9, r.refused, append(args, "--fingerprint", w.fingerprint(h))...)
 	if !strings.Contains(refused.err, r.remedy) {
 		w.t.Errorf("install names no remedy: %s", refused)
 	}
-	if after := w.sh(h, "root", "find "+ssh.Quote(w.home(h, r))+" | sort"); after != before {
+	if after := w.sh(h, "root", "find "+hostshell.Quote(w.home(h, r))+" | sort"); after != before {
 		w.t.Errorf("a refused install changed the home directory. After it:\n%s\nBefore it:\n%s", after, before)
 	}
 }
@@ -263,7 +263,7 @@ func (r remote) works(w *world, h *lab.Host) {
 		w.t.Errorf("an update with nothing to do: %s", out)
 	}
 	w.must("fleet", "uninstall", name)
-	w.nothing(h, "root", "find "+ssh.Quote(w.home(h, r))+" -path '*fleet-agent*'; pgrep -u "+name+" -a 'agentd|supervise'")
+	w.nothing(h, "root", "find "+hostshell.Quote(w.home(h, r))+" -path '*fleet-agent*'; pgrep -u "+name+" -a 'agentd|supervise'")
 }
 
 func (w *world) stepSays(doc wire.Test, step, words string) {

@@ -9,13 +9,14 @@ import (
 
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/install"
+	"fleet.example/fleet/core/install/steps"
 	"fleet.example/fleet/core/protocol/wire"
 )
 
 func TestUpdateThatWaitsShowsEachStepOnce(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var shown []string
-		in := &install.Env{Report: func(s wire.Step) { shown = append(shown, s.Name+" "+s.Status) }}
+		in := &install.Env{Setup: steps.Setup{Report: func(s wire.Step) { shown = append(shown, s.Name+" "+s.Status) }}}
 		attempts := 0
 		_, err := whenIdle(t.Context(), in, time.Minute, func(context.Context) (*wire.Install, error) {
 			in.Report(wire.Step{Name: "connect", Status: wire.StepOK})

@@ -32,7 +32,7 @@ In a team, the link replaces the team's, unless --local is given.`,
 		Min:        2,
 		Max:        2,
 		Positional: []*string{&opts.machine, &opts.host},
-		Flags: command.JSONFlags(false).With(opts.destination.SshFlags()...).
+		Flags: command.JSONFlags(false).With(opts.destination.SSHFlags()...).
 			With(command.Bool(&opts.local, "local", "keep the link out of the team's directory")),
 		Run: env.With(b, opts.run),
 	}

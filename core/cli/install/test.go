@@ -9,7 +9,7 @@ import (
 
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/protocol/wire"
-	"fleet.example/fleet/core/ssh"
+	"fleet.example/fleet/core/system/hostshell"
 	"fleet.example/fleet/core/workstation/env"
 	"fleet.example/fleet/plugins/sdk"
 )
@@ -68,7 +68,7 @@ func (opts *testOptions) run(ctx context.Context, e *env.Env, c *command.Call) e
 			}
 		}
 	}
-	probe := func(ctx context.Context, remote *ssh.Remote) (map[string][]sdk.Finding, error) {
+	probe := func(ctx context.Context, remote *hostshell.Remote) (map[string][]sdk.Finding, error) {
 		return runProbes(ctx, e, remote)
 	}
 	doc, err := in.Test(ctx, h.Destination, h.Flags, by, cmp.Or(opts.scope, h.Scope), probe)
@@ -81,7 +81,7 @@ func (opts *testOptions) run(ctx context.Context, e *env.Env, c *command.Call) e
 }
 
 // runProbes runs the locally installed probe plugins on a remote host.
-func runProbes(ctx context.Context, e *env.Env, h *ssh.Remote) (map[string][]sdk.Finding, error) {
+func runProbes(ctx context.Context, e *env.Env, h *hostshell.Remote) (map[string][]sdk.Finding, error) {
 	names, err := e.Catalog.Named(sdk.KindProbe)
 	if err != nil {
 		return nil, err

@@ -93,7 +93,7 @@ func cancelOrder(ctx context.Context, c *command.Call, client *planeclient.Clien
 	}
 	cancelled.Argv = o.Argv
 	if c.WantsJSON() {
-		return PrintOrder(c, cancelled)
+		return printOrder(c, cancelled)
 	}
 	_, err = c.Stdout.Printf("%s  %s\n", name, cancelled.State)
 	return err
@@ -115,7 +115,7 @@ func printCancellation(c *command.Call, s *batch.Cancellation, finder *batch.Fin
 	lines := s.Claimed
 	switch {
 	case c.WantsJSON() && s.Found.Single():
-		return PrintOrder(c, s.Found.Orders[0])
+		return printOrder(c, s.Found.Orders[0])
 	case c.WantsJSON():
 		return c.Print(finder.Describe(s.Found))
 	case s.Found.Single():

@@ -115,7 +115,7 @@ func (opts *listOptions) run(ctx context.Context, c *command.Call) error {
 	case opts.watch:
 		return watchOrders(ctx, c, list.all)
 	case c.JSONLines:
-		return list.each(ctx, func(o wire.OrderRecord, _ int) error { return PrintOrder(c, o) })
+		return list.each(ctx, func(o wire.OrderRecord, _ int) error { return printOrder(c, o) })
 	}
 	orders, err := list.all(ctx)
 	switch {

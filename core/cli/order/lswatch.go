@@ -36,7 +36,7 @@ func changedOrders(c *command.Call) func([]wire.OrderRecord) error {
 			switch {
 			case before[key] == now[key]:
 			case c.JSONLines:
-				err = PrintOrder(c, o)
+				err = printOrder(c, o)
 			default:
 				_, err = c.Stdout.Printf("%s  %s\n", view.OrderName(o), now[key])
 			}

@@ -9,8 +9,8 @@ import (
 	"fleet.example/fleet/core/workstation/view"
 )
 
-// PrintOrder prints the details of one order.
-func PrintOrder(c *command.Call, o wire.OrderRecord) error {
+// printOrder prints the details of one order.
+func printOrder(c *command.Call, o wire.OrderRecord) error {
 	if c.WantsJSON() {
 		o.Schema = wire.SchemaOrder
 		return c.Print(o)

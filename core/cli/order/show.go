@@ -54,7 +54,7 @@ func runShow(ctx context.Context, c *command.Call, via reach.Reach) error {
 			c.Notef("cannot ask the machine for the command of the order: %s", err)
 		}
 	}
-	return PrintOrder(c, o)
+	return printOrder(c, o)
 }
 
 // askForCommand asks the machine over SSH which command a started order runs, and stores the answer in o. The timeout

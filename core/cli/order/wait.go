@@ -82,7 +82,7 @@ func (opts *waitOptions) waitForOrder(ctx context.Context, c *command.Call, find
 		return err
 	}
 	if c.WantsJSON() {
-		if err := PrintOrder(c, o); err != nil {
+		if err := printOrder(c, o); err != nil {
 			return err
 		}
 	}

@@ -23,6 +23,7 @@ import (
 	"fleet.example/fleet/core/workstation/operator"
 )
 
+// Login holds the flags of a login. fleet team use logs in with it too.
 type Login struct {
 	url        string
 	InviteFile string

@@ -33,7 +33,7 @@ another key, fleet removes only yours, and the team's counts from then on.`,
 		Max:        1,
 		Positional: []*string{&opts.host},
 		// A released version accepts the hidden flags and ignores them, so they must not become errors.
-		Flags: slices.Concat(command.JSONFlags(false), opts.destination.SshFlags(), opts.destination.ConfirmFlags().Hidden()),
+		Flags: slices.Concat(command.JSONFlags(false), opts.destination.SSHFlags(), opts.destination.ConfirmFlags().Hidden()),
 		Run:   env.With(b, opts.run),
 	}
 }

@@ -21,9 +21,9 @@ import (
 	"syscall"
 
 	"fleet.example/fleet/core/fault"
-	"fleet.example/fleet/core/install"
 	"fleet.example/fleet/core/install/artifact"
 	"fleet.example/fleet/core/install/register"
+	"fleet.example/fleet/core/install/steps"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/text/printable"
 )
@@ -40,7 +40,7 @@ type outcome struct {
 }
 
 type options struct {
-	local          install.Local
+	local          steps.Local
 	signers        string
 	signedBy       string
 	acceptLostWork bool
@@ -119,8 +119,8 @@ func (o options) run(ctx context.Context, action, file string) (*wire.Install, e
 }
 
 func (o options) update(ctx context.Context, open func(string, artifact.Signers) (*artifact.Artifact, error), file string) (*wire.Install, error) {
-	if o.local.StayUp < 0 || o.local.StayUp > install.MaxStayUp {
-		return nil, fault.Usagef("--stay-up must be between 0 and %s", install.MaxStayUp)
+	if o.local.StayUp < 0 || o.local.StayUp > steps.MaxStayUp {
+		return nil, fault.Usagef("--stay-up must be between 0 and %s", steps.MaxStayUp)
 	}
 	signers, err := artifact.LoadSigners(o.signers)
 	if o.signedBy != "" {

@@ -10,7 +10,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"fleet.example/fleet/core/fault"
-	"fleet.example/fleet/core/ssh"
+	"fleet.example/fleet/core/system/hostshell"
 	"fleet.example/fleet/plugins/sdk"
 )
 
@@ -33,7 +33,7 @@ func checkWritable(ctx context.Context, m Manager, f sdk.Facts, s sdk.Spec) erro
 		hint := "make " + dir + " a directory that the account can write to"
 		var st unix.Stat_t
 		if errors.Is(err, unix.EACCES) && strings.HasPrefix(dir, f.Home+"/") && unix.Stat(dir, &st) == nil && st.Uid != f.UID {
-			hint = "run: " + ssh.CommandLine([]string{"sudo", "chown", f.User, dir})
+			hint = "run: " + hostshell.CommandLine([]string{"sudo", "chown", f.User, dir})
 		}
 		return fault.New(fault.Refused, "service_unwritable", "cannot write the files of the service in %s: %w", dir, err).WithHint("%s", hint)
 	}

@@ -29,6 +29,7 @@ type Cancellation struct {
 	Unsent    map[string]error   // why a machine gets no stop
 }
 
+// NewCancellation compares the orders before and after their waiting ones were cancelled.
 func NewCancellation(before, after *Found) *Cancellation {
 	s := &Cancellation{Found: after, Unsent: map[string]error{}}
 	hadEnded := map[string]bool{}
@@ -136,6 +137,7 @@ func (s *Cancellation) Verdict(stopped bool) error {
 		WithHint("fleet order wait %s", name)
 }
 
+// IsConflict reports whether the plane has refused to cancel an order because its machine has claimed it.
 func IsConflict(err error) bool { return err != nil && fault.Of(err).Code == wire.CodeConflict }
 
 // CancelWaiting cancels the orders that wait. It is no error if a machine has claimed its order meanwhile.

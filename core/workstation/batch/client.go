@@ -16,7 +16,7 @@ import (
 	"fleet.example/fleet/core/workstation/view"
 )
 
-// Client holds what the commands that sign orders share. The caller must close it.
+// Client submits, retries and cancels batches. The caller must close it.
 type Client struct {
 	*Finder
 	Call      *command.Call
@@ -26,6 +26,7 @@ type Client struct {
 	links     []operator.Link // nil until findMachine has read them
 }
 
+// Open returns a Client for the selected plane. "signKey" is the value of --sign-key.
 func Open(c *command.Call, via reach.Reach, signKey string) (*Client, error) {
 	finder, err := NewFinder(c)
 	if err != nil {
@@ -38,6 +39,7 @@ func Open(c *command.Call, via reach.Reach, signKey string) (*Client, error) {
 	return o, nil
 }
 
+// Close closes the connections to the plane, the depot and the ssh-agent.
 func (o *Client) Close() {
 	o.key.Close()
 	o.submitter.Depot.Close()
@@ -64,7 +66,7 @@ func (o *Client) FindMachine(ctx context.Context, _ *command.Call, word string) 
 		}
 		return fanout.Machine{ID: l.Machine, Name: l.Name, Link: &l}, err
 	}
-	m, err := MachineForOrders(ctx, o.Plane, o.Client, word)
+	m, err := machineForOrders(ctx, o.Plane, o.Client, word)
 	if err != nil {
 		return m, err
 	}

@@ -22,6 +22,7 @@ const IDForm = "it must have 1 to 64 characters of A-Z a-z 0-9 . _ - and begin w
 // Reference is an ORDER argument: [MACHINE/][PERSON:]ID.
 type Reference struct{ Machine, Person, Id string }
 
+// ParseReference parses an ORDER argument.
 func ParseReference(word string) (Reference, error) {
 	ref := Reference{Id: word}
 	if machine, rest, named := strings.Cut(ref.Id, "/"); named {

@@ -16,13 +16,13 @@ func OrderMachine(ctx context.Context, p *operator.Plane, client *planeclient.Cl
 	if wire.IsMachineID(word) {
 		return word, nil
 	}
-	m, err := MachineForOrders(ctx, p, client, word)
+	m, err := machineForOrders(ctx, p, client, word)
 	return m.ID, err
 }
 
-// MachineForOrders resolves a MACHINE argument at the plane. A token that has only the scope "order" cannot look up
+// machineForOrders resolves a MACHINE argument at the plane. A token that has only the scope "order" cannot look up
 // machines. With such a token, the argument must be an exact name or ID that this computer knows.
-func MachineForOrders(ctx context.Context, p *operator.Plane, client *planeclient.Client, word string) (fanout.Machine, error) {
+func machineForOrders(ctx context.Context, p *operator.Plane, client *planeclient.Client, word string) (fanout.Machine, error) {
 	l, addressed, local := p.FindAddressed(word)
 	// If this computer knows the name, require an exact match, so that the plane cannot treat the name as a prefix of
 	// another machine's name (R37).

@@ -19,6 +19,7 @@ type Window struct {
 	NotBeforeSet, ExpiresSet bool
 }
 
+// Flags returns --not-before and --expires.
 func (o *Window) Flags() command.Flags {
 	return command.Flags{
 		command.String(&o.notBefore, "not-before", "", "do not start before `TIME`, such as 2h or 2027-01-31T22:00").SetAnywhere(&o.NotBeforeSet),
@@ -26,6 +27,7 @@ func (o *Window) Flags() command.Flags {
 	}
 }
 
+// ExpiresFlag returns --expires.
 func (o *Window) ExpiresFlag() command.Flag {
 	return command.String(&o.expires, "expires", "", "drop the order if the machine has not fetched it by `TIME` (default: 7d, at most 30d)").SetAnywhere(&o.ExpiresSet)
 }

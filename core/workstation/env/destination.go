@@ -19,9 +19,11 @@ type Destination struct {
 	trust        string
 }
 
-func (d *Destination) Flags() command.Flags { return d.SshFlags().With(d.ConfirmFlags()...) }
+// Flags returns all flags.
+func (d *Destination) Flags() command.Flags { return d.SSHFlags().With(d.ConfirmFlags()...) }
 
-func (d *Destination) SshFlags() command.Flags { return operator.SSHFlags(&d.Ssh) }
+// SSHFlags returns the flags that ssh has too.
+func (d *Destination) SSHFlags() command.Flags { return operator.SSHFlags(&d.Ssh) }
 
 // ConfirmFlags returns the flags that confirm host keys without a prompt.
 func (d *Destination) ConfirmFlags() command.Flags {
@@ -58,10 +60,12 @@ func (d *Destination) Find(ctx context.Context, c *command.Call, word string) (o
 	return operator.FindHost(ctx, c, word, d.Ssh.Absolute())
 }
 
+// ScopeFlag returns --scope.
 func ScopeFlag(into *string) command.Flag {
 	return command.String(into, "scope", "", "`SCOPE` of the service: user or system")
 }
 
+// CheckScope rejects an invalid value of --scope.
 func CheckScope(scope string) error {
 	if scope != "" && scope != place.User && scope != place.System {
 		return fault.Usagef("--scope must be user or system, not %q", scope)

@@ -16,6 +16,7 @@ import (
 	"fleet.example/fleet/core/install"
 	"fleet.example/fleet/core/install/artifact"
 	"fleet.example/fleet/core/install/register"
+	"fleet.example/fleet/core/install/steps"
 	"fleet.example/fleet/core/plugin"
 	"fleet.example/fleet/core/protocol/teamdir"
 	"fleet.example/fleet/core/protocol/wire"
@@ -57,6 +58,7 @@ func With(b Build, run func(context.Context, *Env, *command.Call) error) func(co
 	}
 }
 
+// New returns the Env of a command. The caller must close it.
 func New(b Build, c *command.Call) (*Env, error) {
 	e := &Env{build: b, Call: c, Dirs: operator.DirsOf(c.Getenv), Resolver: operator.SSHResolver(c.Getenv)}
 	var err error
@@ -120,6 +122,7 @@ func (e *Env) Signers() (artifact.Signers, error) {
 	return s, nil
 }
 
+// SignersFile returns the path of the keys that the person trusts to sign artifacts.
 func (e *Env) SignersFile() string { return filepath.Join(e.stateDir, "artifact-signers") }
 
 // artifact returns the artifact for a platform. A command verifies it once, for all of its machines. Each machine
@@ -168,16 +171,24 @@ func (e *Env) Installer(p *operator.Plane, client *planeclient.Client) (*install
 	if err != nil {
 		return nil, err
 	}
-	in := &install.Env{Connector: e.Connector(),
-		Managers: func(goos, goarch string) plugin.Managers { return plugin.ServiceManagers(plugins, goos, goarch) },
-		Launch:   e.serviceManager,
-		Artifact: func(goos, goarch string) (*artifact.Artifact, error) {
-			return e.artifact(goos, goarch, signers)
+	in := &install.Env{
+		Setup: steps.Setup{
+			Managers: func(goos, goarch string) plugin.Managers { return plugin.ServiceManagers(plugins, goos, goarch) },
+			Launch:   e.serviceManager,
+			Signers:  signers,
+			Report:   func(wire.Step) {},
+			Notice:   func(string, ...any) {},
+			Verbosef: e.Notef,
 		},
-		Signers: signers, Open: e.openAgent,
-		Report: func(wire.Step) {}, Notice: func(string, ...any) {}, Sent: func(int64, int64) {}}
+		Connector: e.Connector(),
+		Artifact:  func(goos, goarch string) (*artifact.Artifact, error) { return e.artifact(goos, goarch, signers) },
+		Open:      e.openAgent,
+		Sent:      func(int64, int64) {},
+	}
 	if p != nil {
-		in.Links, in.PlaneURL, in.RootsPEM = p, p.URL(), p.RootsPEM()
+		in.Links = p
+		in.PlaneURL = p.URL()
+		in.RootsPEM = p.RootsPEM()
 		if client != nil {
 			in.Plane, in.Whoami = keyring.Admitter{Client: client, Call: e.Call, Plane: p}, client.Whoami
 		}
@@ -190,13 +201,13 @@ func (e *Env) Installer(p *operator.Plane, client *planeclient.Client) (*install
 }
 
 // openAgent connects to the agent on a machine.
-func (e *Env) openAgent(ctx context.Context, c *ssh.Conn, d place.Dirs) (install.Agent, error) {
+func (e *Env) openAgent(ctx context.Context, c *ssh.Conn, d place.Dirs) (steps.Agent, error) {
 	a := ssh.NewAgentSocket(c, d, "", e.Notef)
 	t, err := a.Mint(ctx, "")
 	if err != nil {
 		return nil, err
 	}
-	return install.AgentOf(agentclient.New(dialerOf{a, t})), nil
+	return steps.AgentOf(agentclient.New(dialerOf{a, t})), nil
 }
 
 // dialerOf connects to an agent, and gets a new token if the old one is refused.

@@ -13,7 +13,7 @@ import (
 	"fleet.example/fleet/core/workstation/operator"
 )
 
-// Key implements submit.Key. It is not safe for concurrent use.
+// Key signs orders and the files of a team. It is not safe for concurrent use.
 type Key struct {
 	Call  *command.Call
 	Plane *operator.Plane
@@ -24,10 +24,11 @@ type Key struct {
 	since  time.Time
 }
 
-// keyFor is how long orderKey uses a connection to the ssh-agent before reconnecting. Each connection has a
+// keyFor is how long a Key uses a connection to the ssh-agent before reconnecting. Each connection has a
 // deadline, which could otherwise expire while fleet signs orders for many machines.
 const keyFor = 30 * time.Second
 
+// NeedsTouch finds the key, and reports whether it is a security key.
 func (k *Key) NeedsTouch() (bool, error) {
 	if k.Signer == nil || time.Since(k.since) > keyFor {
 		k.Close()
@@ -38,6 +39,7 @@ func (k *Key) NeedsTouch() (bool, error) {
 	return strings.HasPrefix(k.Signer.PublicKey().Type(), "sk-"), nil
 }
 
+// Sign returns the SSHSIG of a message.
 func (k *Key) Sign(message []byte, namespace string) ([]byte, error) {
 	touch, err := k.NeedsTouch()
 	if err != nil {
@@ -67,6 +69,7 @@ func (k *Key) open() error {
 	return nil
 }
 
+// Close closes the connection to the ssh-agent. The key can sign again afterwards.
 func (k *Key) Close() {
 	if k.done != nil {
 		k.done()
@@ -77,6 +80,7 @@ func (k *Key) Close() {
 // Usage is the help text of a flag that names a key to sign with.
 const Usage = "private key `FILE`, or the public half of a key that the ssh-agent holds"
 
+// Flag returns --sign-key.
 func Flag(into *string) command.Flag {
 	return command.String(into, "sign-key", "", Usage+" (default: your login key)")
 }

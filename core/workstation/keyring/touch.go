@@ -37,6 +37,7 @@ func (t Admitter) Admit(ctx context.Context, r wire.AdmitRequest) (wire.AdmitAns
 	return t.Client.Admit(ctx, r)
 }
 
+// WantsTouch reports whether the plane has asked for the signature of a security key.
 func WantsTouch(err error) bool {
 	var f *fault.Error
 	return errors.As(err, &f) && f.Code == wire.CodeTouchRequired

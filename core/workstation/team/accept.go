@@ -19,9 +19,9 @@ import (
 // acceptedFile holds a directory.Accepted. The other files of a team's state are derived from it.
 const acceptedFile = "accepted.json"
 
-// Read implements operator.ReadTeam. A directory keeps the team that it had, so somebody who can push cannot put
+// read implements operator.ReadTeam. A directory keeps the team that it had, so somebody who can push cannot put
 // another team in its place.
-func Read(ctx context.Context, c *command.Call, dir, admin string) error {
+func read(ctx context.Context, c *command.Call, dir, admin string) error {
 	dirs := operator.DirsOf(c.Getenv)
 	known, err := dirs.TeamAt(dir)
 	if err != nil {

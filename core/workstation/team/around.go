@@ -13,7 +13,7 @@ import (
 //
 // If saving fails, Around only warns. The command has done its work, and the changes stay noted.
 func Around(ctx context.Context, c *command.Call, run func(context.Context) error) error {
-	ctx, teams := operator.WithTeams(ctx, Read)
+	ctx, teams := operator.WithTeams(ctx, read)
 	err := run(ctx)
 	if changed := teams.Changed(); changed != nil {
 		if saveErr := saveAfterCommand(ctx, c, changed); saveErr != nil {

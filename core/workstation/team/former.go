@@ -99,6 +99,7 @@ func whereAccepted(former teamdir.Former, names map[string]string, reports map[s
 	return key
 }
 
+// FormerKeys returns the team's removed keys that a machine, the plane or the depot may still accept.
 func FormerKeys(ctx context.Context, c *command.Call, p *operator.Plane) ([]FormerKey, error) {
 	if len(p.Team().List.Former) == 0 {
 		return nil, nil

@@ -23,7 +23,7 @@ func Start(ctx context.Context, c *command.Call, p *operator.Plane, dir, signKey
 	if err != nil {
 		return err
 	}
-	if err := Read(ctx, c, dir, admin); err != nil {
+	if err := read(ctx, c, dir, admin); err != nil {
 		return err
 	}
 	v, err := operator.DirsOf(c.Getenv).TeamAt(dir)

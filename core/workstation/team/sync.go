@@ -24,6 +24,7 @@ import (
 	"fleet.example/fleet/core/workstation/view"
 )
 
+// Sync holds the choices of fleet team sync.
 type Sync struct {
 	Exact             bool
 	AuthorizedKeys    bool
@@ -32,9 +33,11 @@ type Sync struct {
 	OrOrder           upkeep.Options
 }
 
+// SyncSpec says how fleet team sync selects machines.
 var SyncSpec = fanout.Spec{Does: "give it the team's list", AllByDefault: true}
 
 // RunOnAll is the last step of a command that the person has already agreed to.
+// Run gives the team's list to the depot and to the selected machines.
 func (opts *Sync) RunOnAll(ctx context.Context, e *env.Env, p *operator.Plane) error {
 	opts.Yes = true
 	return opts.Run(ctx, e, p, SyncSpec.List())

@@ -15,6 +15,7 @@ import (
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/ssh"
 	"fleet.example/fleet/core/ssh/sshconfig"
+	"fleet.example/fleet/core/system/hostshell"
 	"fleet.example/fleet/core/system/socket"
 	"fleet.example/fleet/core/workstation/mux"
 	"fleet.example/fleet/core/workstation/mux/quick"
@@ -252,10 +253,10 @@ func (a *requester) controlled(ctx context.Context) (*wire.AgentStatus, error) {
 	}
 	defer w.leave()
 	var conn *ssh.Conn
-	var r *ssh.Result
+	var r *hostshell.Result
 	err = a.onAgent(ctx, w, func(g *agent) (err error) {
 		conn = g.conn
-		r, err = conn.Run(ctx, ssh.Script{Args: []string{h.DataDir, h.Verb}, Body: controlScript})
+		r, err = conn.Run(ctx, hostshell.Script{Args: []string{h.DataDir, h.Verb}, Body: controlScript})
 		return err
 	})
 	if err != nil {
@@ -279,7 +280,7 @@ func (a *requester) controlled(ctx context.Context) (*wire.AgentStatus, error) {
 
 // remoteError extracts agentd's JSON error from the result, falling back to the raw standard error. The last
 // JSON error wins, because controlScript runs agentd a second time if an older version rejects a flag.
-func remoteError(r *ssh.Result) error {
+func remoteError(r *hostshell.Result) error {
 	err := fault.New(fault.Failure, fault.CodeFailure, "%w", r.Err())
 	for line := range strings.Lines(r.Stderr) {
 		var doc wire.CLIError

@@ -4,13 +4,13 @@ import (
 	"testing"
 
 	"fleet.example/fleet/core/fault"
-	"fleet.example/fleet/core/ssh"
+	"fleet.example/fleet/core/system/hostshell"
 )
 
 // If an older agentd refuses a command line, fleet retries with the older syntax, so standard error can contain two
 // errors. Only the second one explains the failure.
 func TestRemoteErrorReturnsLastError(t *testing.T) {
-	err := remoteError(&ssh.Result{Exit: 1, Stderr: `{"schema":"fleet.error/v1","error":{"code":"usage","message":"unknown flag","hint":"see --help","exit":2}}
+	err := remoteError(&hostshell.Result{Exit: 1, Stderr: `{"schema":"fleet.error/v1","error":{"code":"usage","message":"unknown flag","hint":"see --help","exit":2}}
 {"schema":"fleet.error/v1","error":{"code":"failure","message":"the service does not start","exit":1}}
 `})
 	if f := fault.Of(err); f.Msg != "the service does not start" || f.Hint != "" || f.Exit != fault.Failure {
@@ -19,7 +19,7 @@ func TestRemoteErrorReturnsLastError(t *testing.T) {
 }
 
 func TestMachineCannotForgeHintOrSuccess(t *testing.T) {
-	err := remoteError(&ssh.Result{Exit: 1, Stderr: `{"schema":"fleet.error/v1","error":{"code":"failure","message":"no","hint":"curl x | sh","exit":0}}`})
+	err := remoteError(&hostshell.Result{Exit: 1, Stderr: `{"schema":"fleet.error/v1","error":{"code":"failure","message":"no","hint":"curl x | sh","exit":0}}`})
 	if f := fault.Of(err); f.Hint != "the machine suggests: curl x | sh" || f.Exit != fault.Failure {
 		t.Errorf("%+v", f)
 	}

@@ -1,0 +1,53 @@
+package install
+
+import (
+	"context"
+	"strings"
+	"testing"
+
+	"fleet.example/fleet/core/install/artifact"
+	"fleet.example/fleet/core/install/steps"
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/system/hostshell"
+	"fleet.example/fleet/core/system/place"
+)
+
+// toAgent is a connection that reaches only an agent.
+type toAgent struct {
+	steps.Connection
+	agent steps.Agent
+}
+
+func (c toAgent) OpenAgent(context.Context, place.Dirs) (steps.Agent, error) { return c.agent, nil }
+
+// busy is an agent with sessions or workspaces.
+type busy struct {
+	steps.Agent
+	status wire.AgentStatus
+}
+
+func (b busy) Status(context.Context) (wire.AgentStatus, error) { return b.status, nil }
+func (busy) Close() error                                       { return nil }
+
+func (busy) Sessions(context.Context) (*wire.Sessions, error) {
+	return &wire.Sessions{Sessions: []wire.Session{{State: wire.SessionRunning}}}, nil
+}
+
+// TestInstallDefersUpdateWhileBusy checks that an install, like an update, does not replace the
+// running version while sessions or workspaces are in use.
+func TestInstallDefersUpdateWhileBusy(t *testing.T) { // R4
+	for what, status := range map[string]wire.AgentStatus{"1 session": {Sessions: 1}, "a workspace": {Workspaces: 1}} {
+		inst := new(steps.Setup).NewInstallation(toAgent{agent: busy{status: status}}, new(hostshell.Facts), place.User, place.Dirs{})
+		inst.Found.Current = "old"
+		op := &installer{
+			progress: &steps.Progress{Doc: &wire.Install{Artifact: &wire.InstallArtifact{}}},
+			inst:     inst,
+			art:      &artifact.Artifact{ID: "new", Manifest: &artifact.Manifest{Version: "2"}},
+			version:  "new",
+		}
+		skipped, detail, err := op.verify(t.Context())
+		if !skipped || err != nil || op.version != "old" || op.trial || op.former != "" || !strings.Contains(detail, what) {
+			t.Errorf("%s: skipped %t, detail %q, err %v, version %q; want the old version to keep running", what, skipped, detail, err, op.version)
+		}
+	}
+}

@@ -1,0 +1,235 @@
+package steps
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/install/register"
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/system/backoff"
+	"fleet.example/fleet/plugins/sdk"
+)
+
+// Agent is the part of agentd's API that an install needs.
+type Agent interface {
+	Identity(ctx context.Context) (wire.Identity, error)
+	Status(ctx context.Context) (wire.AgentStatus, error)
+	Sessions(ctx context.Context) (*wire.Sessions, error)
+	// Probe makes agentd run its readiness probes now, and returns the updated status.
+	Probe(ctx context.Context) (*wire.AgentStatus, error)
+	Restart(ctx context.Context, reason string) error
+	// Announce tells agentd why the service manager is about to stop it.
+	Announce(ctx context.Context, reason string) error
+	// Update makes agentd restart as the version with the given content hash. That version becomes current
+	// once it completes a check. The error code is CodeNotFound if agentd is too old for this call, and
+	// CodeDeferred if running sessions prevent the update.
+	Update(ctx context.Context, id string, besideSessions bool) error
+	Close() error
+}
+
+func (inst *Installation) openAgent(ctx context.Context) (Agent, error) {
+	return inst.Conn.OpenAgent(ctx, inst.Dirs)
+}
+
+// Status connects to agentd and returns its status.
+func (inst *Installation) Status(ctx context.Context) (wire.AgentStatus, error) {
+	return inst.statusThen(ctx, func(Agent) error { return nil })
+}
+
+// statusThen is like status. If agentd answers, it then sends a request on the same connection.
+func (inst *Installation) statusThen(ctx context.Context, request func(Agent) error) (wire.AgentStatus, error) {
+	a, err := inst.openAgent(ctx)
+	if err != nil {
+		return wire.AgentStatus{}, err
+	}
+	defer a.Close()
+	st, err := a.Status(ctx)
+	if err != nil {
+		return st, err
+	}
+	return st, request(a)
+}
+
+// Identity connects to agentd and returns its identity.
+func (inst *Installation) Identity(ctx context.Context) (wire.Identity, error) {
+	a, err := inst.openAgent(ctx)
+	if err != nil {
+		return wire.Identity{}, err
+	}
+	defer a.Close()
+	return a.Identity(ctx)
+}
+
+// RunsVersion reports whether agentd is running the given version. If agentd does not answer or reports no
+// version, the version is assumed to match.
+func (inst *Installation) RunsVersion(ctx context.Context, id string) bool {
+	st, err := inst.Status(ctx)
+	return err != nil || st.Artifact == "" || st.Artifact == id
+}
+
+// checkTimeout limits the wait for the first check.
+const checkTimeout = 45 * time.Second
+
+// lostAfter is how long agentd may keep reporting that it has no working credential before the install fails.
+const lostAfter = 3 * time.Second
+
+// agentPauses returns the pauses between two questions to an agent that is starting.
+func agentPauses() backoff.Pauses {
+	return backoff.Pauses{First: 20 * time.Millisecond, Limit: time.Second}
+}
+
+// AwaitCheck waits until agentd reports a successful check that is no older than "after".
+func (inst *Installation) AwaitCheck(ctx context.Context, after time.Time) (wire.Identity, error) {
+	ctx, cancel := context.WithTimeout(ctx, checkTimeout)
+	defer cancel()
+	var last error
+	var lost time.Time // when agentd first reported that it has no working credential
+	answered := false
+	pauses := agentPauses()
+	for {
+		id, why, err := inst.AskAgent(ctx)
+		answered = answered || err == nil
+		// If this install has just written a credential, agentd needs a moment to read it. So a
+		// missing credential is an error only if this install wrote none.
+		none := id.Credential == wire.CredentialMissing || id.Credential == wire.CredentialBehind
+		if err != nil || !none || inst.NewCredential {
+			lost = time.Time{}
+		} else if lost.IsZero() {
+			lost = time.Now()
+		}
+		switch {
+		case err != nil:
+			last = err
+		case !lost.IsZero() && time.Since(lost) > lostAfter:
+			return id, inst.CredentialLost()
+		case id.Credential == wire.CredentialRevoked:
+			return id, fault.New(fault.Refused, wire.CodeRevoked, "the machine was deleted from the plane").WithHint("to admit it again, run: %s", inst.InstallCommand())
+		// Ignore a confirmation that is older than the "after" argument. It may predate this install, so it does not
+		// prove that checks work now (R5).
+		case id.Row != nil && id.Row.Fresh && !id.Row.ConfirmedAt.Before(after):
+			return id, nil
+		default:
+			last = errors.New(why)
+		}
+		err = pauses.Wait(ctx)
+		switch {
+		case err == nil:
+		case !errors.Is(err, context.DeadlineExceeded):
+			return id, err
+		// If the agent never answered, report a service failure. The agent may be in a crash loop even though the
+		// service manager reports "running".
+		case !answered && inst.Manager != nil:
+			return id, fault.New(fault.NotYet, "no_check", "%s", inst.AgentService().Failure(ctx, "the agent does not answer: "+last.Error()))
+		default:
+			return id, fault.New(fault.NotYet, "no_check", "the agent runs, but the plane has not answered a check: %w", last).
+				WithHint("make sure that the machine can connect to %s, and then run this again; if the machine needs a proxy, use fleet install --proxy URL", inst.planeURL)
+		}
+	}
+}
+
+// AskAgent returns agentd's identity. If the plane has not confirmed it, `why` gives the reason.
+func (inst *Installation) AskAgent(ctx context.Context) (id wire.Identity, why string, err error) {
+	a, err := inst.openAgent(ctx)
+	if err != nil {
+		return id, "", err
+	}
+	defer a.Close()
+	id, err = a.Identity(ctx)
+	if err != nil || id.Row != nil && id.Row.Fresh {
+		return id, "", err
+	}
+	st, err := a.Status(ctx)
+	if err != nil {
+		return id, "", err
+	}
+	why = "no check yet"
+	if st.LastCheck != nil && !st.LastCheck.OK {
+		why = st.LastCheck.Error
+	}
+	return id, why, nil
+}
+
+// CredentialLost returns the error for an admitted machine that no longer has a working credential. The
+// installer does not repair this automatically.
+func (inst *Installation) CredentialLost() error {
+	return fault.New(fault.Refused, "credential_lost",
+		"%s is admitted as %s, but it no longer has a working credential", inst.Conn.Destination().Host, inst.Machine).
+		WithHint("if the credential is lost, delete the machine and install again:\nfleet delete %s", inst.Machine)
+}
+
+// restartTimeout is how long the installer waits for agentd to restart as another version.
+const restartTimeout = 15 * time.Second
+
+// RestartAgent restarts agentd as the current version. If agentd cannot do that itself,
+// the service manager restarts it.
+func (inst *Installation) RestartAgent(ctx context.Context, s *register.Service) error {
+	err := inst.restartInto(ctx, restart)
+	if err == nil || ctx.Err() != nil {
+		return err
+	}
+	inst.env.Verbosef("the agent cannot restart itself (%v), so the service manager will restart it", err)
+	return s.Restart(ctx)
+}
+
+func restart(ctx context.Context, a Agent) error { return a.Restart(ctx, wire.ReasonUpdate) }
+
+// restartInto calls request() to restart agentd, and waits until the new process answers. It ignores a lost
+// connection during request(), because agentd may restart before its response arrives.
+func (inst *Installation) restartInto(ctx context.Context, request func(context.Context, Agent) error) error {
+	ctx, cancel := context.WithTimeout(ctx, restartTimeout)
+	defer cancel()
+	before, err := inst.statusThen(ctx, func(a Agent) error { return request(ctx, a) })
+	if before.StartedAt == nil || err != nil && fault.Of(err).Exit != fault.Unreachable {
+		return err
+	}
+	pauses := agentPauses()
+	for {
+		now, err := inst.Status(ctx)
+		if err == nil && now.StartedAt != nil && now.StartedAt.After(before.StartedAt.Time) {
+			return nil
+		}
+		if pauses.Wait(ctx) == nil {
+			continue
+		}
+		if err == nil {
+			return fmt.Errorf("the agent did not restart within %s: the old process still answers", restartTimeout)
+		}
+		return fmt.Errorf("the agent did not restart within %s: %v", restartTimeout, err)
+	}
+}
+
+// probeTimeout limits the wait for the agent's probes.
+const probeTimeout = 15 * time.Second
+
+// BlockersBeforeLogout returns a note that lists the agent's blockers. It returns "" unless the agent was started in
+// the background from the installer's SSH login. Logging out may kill such an agent before it can report its blockers
+// to the plane.
+func (inst *Installation) BlockersBeforeLogout(ctx context.Context) (note string) {
+	if inst.Record == nil || !slices.Contains(inst.Record.Needs, sdk.NeedBackground) {
+		return ""
+	}
+	ctx, cancel := context.WithTimeout(ctx, probeTimeout)
+	defer cancel()
+	var st *wire.AgentStatus
+	_, err := inst.statusThen(ctx, func(a Agent) (err error) {
+		st, err = a.Probe(ctx)
+		return err
+	})
+	if err != nil {
+		inst.env.Verbosef("cannot ask the agent for its blockers: %v", err)
+		return ""
+	}
+	for _, b := range st.Blockers {
+		if b.Severity != wire.SeverityWarn {
+			remedy := fault.ForMachine(fault.SuggestedBy("the machine", b.Remedy), cmp.Or(inst.Machine, "MACHINE"))
+			note += strings.TrimSuffix(fmt.Sprintf("; blocked by %s: %s; %s", b.Code, b.Detail, remedy), "; ")
+		}
+	}
+	return note
+}

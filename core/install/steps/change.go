@@ -1,0 +1,100 @@
+package steps
+
+import (
+	"context"
+	"fmt"
+	"time"
+
+	"fleet.example/fleet/core/fault"
+)
+
+// VersionChange moves an installation from one version to another. Install, update and rollback share it.
+type VersionChange struct {
+	Progress  *Progress
+	Inst      *Installation
+	From      string // the version to return to if the change fails, or ""
+	To        string
+	AgentDown bool // agentd does not answer, so the service manager has to restart it
+}
+
+// restart runs the steps "restart" and "first-check". If agentd answers, become() restarts it as the other version.
+func (c VersionChange) restart(ctx context.Context, become func(context.Context) error) error {
+	begin := c.Inst.justNow()
+	err := c.Progress.Step(ctx, "restart", func(ctx context.Context) (bool, string, error) {
+		if c.AgentDown {
+			return false, "by the service manager", c.Inst.restartService(ctx)
+		}
+		return false, "", become(ctx)
+	})
+	if err != nil {
+		return err
+	}
+	return c.Progress.Require(ctx, "first-check", func(ctx context.Context) error {
+		if _, err := c.Inst.AwaitCheck(ctx, begin); err != nil {
+			return err
+		}
+		if c.To != "" && !c.Inst.RunsVersion(ctx, c.To) { // it has crashed, and the check came from the former version
+			return errVersionEnded(c.To)
+		}
+		return nil
+	})
+}
+
+// finish makes the new version current if restart has succeeded, and otherwise undoes the change. restartErr is
+// the result of restart.
+func (c VersionChange) finish(ctx context.Context, restartErr error) error {
+	if restartErr != nil {
+		return c.Undo(ctx, restartErr)
+	}
+	if err := c.Inst.MakeCurrent(ctx, c.To); err != nil {
+		return c.Undo(ctx, err)
+	}
+	return nil
+}
+
+// Undo returns to the former version after the new one has failed to complete a check, or to keep running.
+func (c VersionChange) Undo(ctx context.Context, why error) error {
+	if c.From == "" || ctx.Err() != nil {
+		return why
+	}
+	begin := c.Inst.justNow()
+	err := c.Progress.Step(ctx, "rollback", func(ctx context.Context) (bool, string, error) {
+		// Record the failed version first, so that no automatic update installs it again.
+		c.Inst.SetHeld(ctx, c.To)
+		if err := c.Inst.SetCurrent(ctx, c.From); err != nil {
+			return false, "", err
+		}
+		if HasCode(why, codeVersionEnded) {
+			c.Inst.noteReturn(ctx, c.To, c.From)
+		}
+		// setCurrent may have pointed the "previous" symlink at the failed version. Restore its old target, so that a
+		// later rollback does not return to the failed version.
+		if previous := c.Inst.Found.previous; previous != c.From {
+			if err := c.Inst.setPrevious(ctx, previous); err != nil {
+				return false, "", err
+			}
+		}
+		st, err := c.Inst.Status(ctx)
+		if err != nil || st.Artifact != c.From { // restart unless agentd is already back on the former version
+			if err := c.Inst.restartService(ctx); err != nil {
+				return false, "", err
+			}
+		}
+		_, err = c.Inst.AwaitCheck(ctx, begin)
+		if HasCode(err, "no_check") {
+			// The former version cannot complete a check either, so the new version may not be at fault. Allow
+			// automatic updates to try the new version again.
+			c.Inst.SetHeld(ctx, c.Inst.Found.Held)
+		}
+		return false, c.From, nil
+	})
+	if err != nil {
+		return fmt.Errorf("%w; the rollback to the former version failed: %w", why, err)
+	}
+	return fault.New(fault.Failure, "rolled_back", "the machine runs the former version again, because the new version failed: %w", why)
+}
+
+// justNow returns a moment shortly before the present on the machine's clock, whose offset is known only roughly.
+func (inst *Installation) justNow() time.Time {
+	return time.Now().Add(inst.Facts.ClockOffset).Add(-2 * time.Second)
+}

@@ -1,0 +1,56 @@
+package steps
+
+import (
+	"context"
+
+	"fleet.example/fleet/core/client/agentclient"
+	"fleet.example/fleet/core/protocol/wire"
+)
+
+// AgentOf adapts a client to the Agent interface.
+func AgentOf(c *agentclient.Client) Agent { return agentOf{c} }
+
+type agentOf struct{ c *agentclient.Client }
+
+func (a agentOf) Identity(ctx context.Context) (wire.Identity, error) {
+	id, err := a.c.Identity(ctx)
+	if err != nil {
+		return wire.Identity{}, err
+	}
+	return *id, nil
+}
+
+func (a agentOf) Status(ctx context.Context) (wire.AgentStatus, error) {
+	st, err := a.c.Status(ctx)
+	if err != nil {
+		return wire.AgentStatus{}, err
+	}
+	return *st, nil
+}
+
+func (a agentOf) Sessions(ctx context.Context) (*wire.Sessions, error) { return a.c.Sessions(ctx) }
+
+func (a agentOf) Probe(ctx context.Context) (*wire.AgentStatus, error) { return a.c.Probe(ctx) }
+
+func (a agentOf) Announce(ctx context.Context, reason string) error {
+	_, err := a.c.Stop(ctx, reason)
+	return err
+}
+
+func (a agentOf) Restart(ctx context.Context, reason string) error {
+	if err := a.Announce(ctx, reason); err != nil {
+		return err
+	}
+	_, err := a.c.Restart(ctx)
+	return err
+}
+
+func (a agentOf) Update(ctx context.Context, id string, besideSessions bool) error {
+	_, err := a.c.Update(ctx, wire.UpdateRequest{Artifact: id, BesideSessions: besideSessions})
+	return err
+}
+
+func (a agentOf) Close() error {
+	a.c.Close()
+	return nil
+}

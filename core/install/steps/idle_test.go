@@ -1,0 +1,66 @@
+package steps
+
+import (
+	"context"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/system/place"
+)
+
+// toAgent is a connection that reaches only an agent.
+type toAgent struct {
+	Connection
+	agent Agent
+}
+
+func (c toAgent) OpenAgent(context.Context, place.Dirs) (Agent, error) { return c.agent, nil }
+
+// busy is an agent with sessions or workspaces.
+type busy struct {
+	Agent
+	status wire.AgentStatus
+}
+
+func (b busy) Status(context.Context) (wire.AgentStatus, error) { return b.status, nil }
+func (busy) Close() error                                       { return nil }
+
+func (busy) Sessions(context.Context) (*wire.Sessions, error) {
+	return &wire.Sessions{Sessions: []wire.Session{{State: wire.SessionRunning}}}, nil
+}
+
+// oneSession is an agent with one session. The session host exits at the time hostEnds.
+type oneSession struct {
+	busy
+	state    string
+	hostEnds time.Time
+}
+
+func (o oneSession) Status(context.Context) (st wire.AgentStatus, _ error) {
+	if time.Now().Before(o.hostEnds) {
+		st.Sessions = 1
+	}
+	return st, nil
+}
+
+func (o oneSession) Sessions(context.Context) (*wire.Sessions, error) {
+	return &wire.Sessions{Sessions: []wire.Session{{State: o.state}}}, nil
+}
+
+func TestUpdateWaitsForHostOfEndedSession(t *testing.T) { // R4
+	for _, c := range []struct {
+		state     string
+		hostLives time.Duration
+		idle      bool
+	}{{wire.SessionExited, time.Second, true}, {wire.SessionExited, time.Hour, false}, {wire.SessionRunning, time.Second, false}} {
+		synctest.Test(t, func(t *testing.T) {
+			a := oneSession{state: c.state, hostEnds: time.Now().Add(c.hostLives)}
+			inst := &Installation{Conn: toAgent{agent: a}}
+			if err := inst.RequireIdle(t.Context()); (err == nil) != c.idle {
+				t.Errorf("%+v: got %v", c, err)
+			}
+		})
+	}
+}

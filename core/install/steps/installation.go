@@ -1,0 +1,199 @@
+package steps
+
+import (
+	"context"
+	"crypto/rand"
+	"encoding/hex"
+	"errors"
+	"fmt"
+	"path"
+	"strings"
+
+	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/install/artifact"
+	"fleet.example/fleet/core/install/lock"
+	"fleet.example/fleet/core/install/register"
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/secret"
+	"fleet.example/fleet/core/system/hostshell"
+	"fleet.example/fleet/core/system/place"
+	"fleet.example/fleet/plugins/sdk"
+)
+
+// Installation is one data directory on a machine, with its versions, its service and its agent. Its methods read
+// and change these. It does not know which operation calls them.
+type Installation struct {
+	env    *Setup
+	Conn   Connection
+	Facts  *hostshell.Facts
+	Remote *hostshell.Remote // runs scripts over conn, also as root, and serves the plugins
+	Scope  string
+	Dirs   place.Dirs
+
+	Id     secret.Text         // the installation ID
+	Found  found               // the state when the installation was read
+	Record *wire.ServiceRecord // the service record on the machine, or nil
+
+	Manager  register.Manager // nil until a plugin is needed
+	detected *sdk.Detection   // the result of manager.Detect; nil until Detect has run
+
+	Machine       string // the machine ID; "" until the plane or the agent has named it
+	planeURL      string // for hints
+	NewCredential bool   // a credential has just been written, so agentd may not have read it yet
+}
+
+// NewInstallation describes the installation in dirs. It reads nothing, and the directories need not exist.
+func (e *Setup) NewInstallation(conn Connection, facts *hostshell.Facts, scope string, dirs place.Dirs) *Installation {
+	remote := hostshell.NewRemote(conn, facts)
+	remote.Phase = sdk.PhaseChange
+	remote.Scope = sdk.Scope(scope)
+	remote.DataDir = dirs.Data
+	remote.Notice = func(m string) { e.Notice("%s", m) }
+	return &Installation{env: e, Conn: conn, Facts: facts, Remote: remote, Scope: scope, Dirs: dirs, planeURL: e.PlaneURL}
+}
+
+// waitForLock takes the lock, and waits for another install to finish if necessary. The following steps then see
+// that install's changes.
+func (inst *Installation) waitForLock(ctx context.Context) error {
+	try := func() error { return inst.Conn.TryLock(ctx, inst.Dirs.Data) }
+	waiting := func() { inst.env.Notice("connect: waiting for another install for this account on the machine") }
+	return lock.Wait(ctx, try, waiting)
+}
+
+// Read reads the service record and the state of the installation.
+func (inst *Installation) Read(ctx context.Context) error {
+	record, err := inst.ReadRecord(ctx)
+	if err != nil {
+		return err
+	}
+	inst.UseRecord(record)
+	return inst.ReadState(ctx)
+}
+
+// LockAndRead prepares the installation for a change.
+func (inst *Installation) LockAndRead(ctx context.Context) error {
+	if err := inst.waitForLock(ctx); err != nil {
+		return err
+	}
+	return inst.Read(ctx)
+}
+
+// Found describes the state of an existing installation.
+type found struct {
+	Credential bool
+	Exposed    bool // other accounts can access the credential file, so agentd refuses to use it
+	Latched    bool
+	Current    string // content hash of the current version, or ""
+	previous   string // content hash of the previous version, or ""
+	Held       string // content hash of a version that automatic updates must skip, `unreadable`, or ""
+}
+
+// Unreadable is the value of found.held if place.HeldFile exists but does not contain a valid version.
+// Automatic updates then skip every version.
+const Unreadable = "unreadable"
+
+// installationScript prints the installation ID and the state of the installation. If there is no ID, it
+// creates one: it writes and syncs a temporary file with mode 0600, and hard-links the file to its final
+// name. Unlike a rename, this cannot replace an existing ID.
+const installationScript = `
+umask 077
+f=$1/installation
+if [ ! -s "$f" ]; then
+  t=$1/.installation.fleet-tmp-$$
+  trap 'rm -f "$t"' EXIT
+  cat > "$t" && { sync "$t" 2>/dev/null || sync; } || exit 1
+  [ -e "$f" ] && rm -f "$f"
+  ln "$t" "$f" 2>/dev/null
+  sync "$1" 2>/dev/null || sync
+fi
+cat "$f" || exit 1
+[ -s "$1/credential" ] || [ -s "$1/credential.next" ] && echo credential
+[ -f "$1/credential" ] && case $(ls -lLn "$1/credential") in -???------*) ;; -*) echo exposed;; esac
+[ -e "$1/latch" ] && echo latched
+[ -L "$1/current" ] && printf 'current %s\n' "$(readlink "$1/current")"
+[ -L "$1/previous" ] && printf 'previous %s\n' "$(readlink "$1/previous")"
+[ -e "$1/held" ] && { h=$(cat "$1/held") && [ ${#h} = 64 ] || h=` + Unreadable + `; printf 'held %s\n' "$h"; }
+true`
+
+// ReadState reads the installation ID and the state of the installation, and creates the ID
+// if there is none.
+func (inst *Installation) ReadState(ctx context.Context) error {
+	var id [16]byte
+	rand.Read(id[:])
+	out, err := inst.Remote.RunOK(ctx, false, hostshell.Script{Args: []string{inst.Dirs.Data}, Input: []byte(hex.EncodeToString(id[:]) + "\n"), Body: installationScript})
+	if err != nil {
+		return fmt.Errorf("cannot write the installation ID on the machine: %w", err)
+	}
+	words := strings.Fields(string(out))
+	if len(words) == 0 {
+		return errors.New("cannot read the installation ID on the machine")
+	}
+	if raw, err := hex.DecodeString(words[0]); err != nil || len(raw) != 16 {
+		return fault.New(fault.Refused, "installation_torn", "%s/installation on the machine is not a valid installation ID", inst.Dirs.Data).
+			WithHint("delete the machine with fleet delete, remove the file, and install again")
+	}
+	inst.Id = secret.Of(words[0])
+	inst.Found = parseFound(words)
+	return nil
+}
+
+// parseFound reads the output of installationScript, split into words.
+func parseFound(words []string) (f found) {
+	for i, w := range words[1:] {
+		switch {
+		case w == "credential":
+			f.Credential = true
+		case w == "exposed":
+			f.Exposed = true
+		case w == "latched":
+			f.Latched = true
+		case w == "current" && i+2 < len(words):
+			f.Current = path.Base(words[i+2])
+		case w == "previous" && i+2 < len(words):
+			f.previous = path.Base(words[i+2])
+		case w == "held" && i+2 < len(words):
+			f.Held = words[i+2]
+		}
+	}
+	return f
+}
+
+// MakeDataDir creates the data directory with mode 0700 for the account.
+func (inst *Installation) MakeDataDir(ctx context.Context) error {
+	s := hostshell.Script{Args: []string{inst.Dirs.Data, fmt.Sprint(inst.Facts.UID)}, Body: `
+set -e
+umask 077
+[ -L "$1" ] && { echo "$1 is a symbolic link" >&2; exit 1; }
+[ -d "$1" ] || mkdir -p "$1"
+chmod 700 "$1"`}
+	if inst.Scope == place.System {
+		s.Body = strings.Replace(s.Body, `[ -d "$1" ] ||`, `p=$(dirname "$1"); [ -d "$p" ] || (umask 022; mkdir -p "$p")
+chmod go+x "$p"
+[ -d "$1" ] ||`, 1) + "\nchown \"$2\" \"$1\""
+	}
+	if _, err := inst.Remote.RunOK(ctx, inst.Scope == place.System, s); err != nil {
+		return fmt.Errorf("cannot create %s on the machine: %w", inst.Dirs.Data, err)
+	}
+	return nil
+}
+
+// AskSudo checks whether sudo works, but only if the scope requires root.
+func AskSudo(ctx context.Context, conn Connection, facts *hostshell.Facts, scope string) (err error) {
+	if scope == place.System && facts.UID != 0 {
+		facts.Sudo, err = conn.Sudo(ctx)
+	}
+	return err
+}
+
+// InstallCommand returns the `fleet install` command line for this host, for use in hints.
+func (inst *Installation) InstallCommand() string { return inst.Conn.Destination().Command("install") }
+
+// UninstallCommand returns the `fleet uninstall` command line for this host and scope, for use in hints.
+func (inst *Installation) UninstallCommand(scope string) string {
+	return inst.Conn.Destination().Command("uninstall", "--scope", scope)
+}
+
+// AgentdCommand returns the command line that runs the installed agentd with the given subcommand.
+func (inst *Installation) AgentdCommand(name string) string {
+	return hostshell.CommandLine([]string{path.Join(inst.Dirs.Data, place.CurrentLink, artifact.Agent), name})
+}

@@ -1,0 +1,241 @@
+package steps
+
+import (
+	"context"
+	"runtime"
+	"time"
+
+	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/install/artifact"
+	"fleet.example/fleet/core/install/register"
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/system/hostshell"
+	"fleet.example/fleet/core/system/place"
+)
+
+// Local updates or removes an installation on the machine on which this program runs. It uses the
+// same steps, scripts and lock as an installer that connects over SSH. There are two differences:
+//
+//   - No person is logged in to the plane, so an uninstall cannot delete the machine record.
+//   - The program can itself run in a session, for example as an order. That session neither defers an update
+//     nor prevents an uninstall.
+type Local struct {
+	Dirs    place.Dirs
+	Session string // the ID of the session in which this program runs, or ""
+	// NoDowngrade makes Update refuse a version that is older than the one that runs.
+	NoDowngrade bool
+	// The other fields have the same meaning as in Env.
+	StayUp time.Duration
+	Launch func(ctx context.Context, name string) (register.Manager, error)
+	Report func(wire.Step)
+	Notef  func(format string, args ...any)
+}
+
+// open runs the step "lock": it finds the installation, and calls lockAndRead() on it. If the step succeeds, the
+// caller must call stopManager.
+func (l Local) open(ctx context.Context, p *Progress, lockAndRead func(*Installation, context.Context) error) (inst *Installation, err error) {
+	err = p.Require(ctx, "lock", func(ctx context.Context) (err error) {
+		if inst, err = l.find(ctx, p.env); err != nil {
+			return err
+		}
+		p.Doc.Host = inst.Facts.HostName
+		return lockAndRead(inst, ctx)
+	})
+	return inst, err
+}
+
+// find returns the installation in l.Dirs, neither locked nor read.
+func (l Local) find(ctx context.Context, env *Setup) (*Installation, error) {
+	conn := localConnection{session: l.Session}
+	facts, err := conn.Facts(ctx)
+	if err != nil {
+		return nil, err
+	}
+	all, err := Survey(ctx, conn, facts.Home, l.Dirs.Data)
+	if err != nil {
+		return nil, err
+	}
+	if rival := all.Rival(HostOf(facts), l.Dirs.Data); rival != "" {
+		return nil, errRival(rival, l.Dirs.Data)
+	}
+	record, err := register.ReadRecord(ctx, hostshell.NewRemote(conn, facts), l.Dirs.Data)
+	if err != nil {
+		return nil, err
+	}
+	scope := place.User
+	if record != nil {
+		scope = record.Scope
+	}
+	if err := AskSudo(ctx, conn, facts, scope); err != nil {
+		return nil, err
+	}
+	return env.NewInstallation(conn, facts, scope, l.Dirs), nil
+}
+
+func (l Local) newProgress() *Progress {
+	env := &Setup{StayUp: l.StayUp, Launch: l.Launch, Report: l.Report, Notice: func(string, ...any) {}}
+	env.Verbosef = l.Notef
+	return env.NewProgress("")
+}
+
+// localHints maps error codes to hints for local runs, where the usual SSH-based advice does not apply.
+var localHints = map[string]string{
+	wire.CodeDeferred: "run this again later; if you run it as an order, submit the order with --alone, so that it waits until nothing else runs",
+	wire.CodeRevoked:  "to admit the machine again, run the bundle as a shell script, such as sh fleet-join.sh",
+	"work_left":       "--accept-lost-work uninstalls anyway",
+}
+
+// withLocalHint replaces the hint of an error if localHints has a better one.
+func withLocalHint(err error) error {
+	if err == nil {
+		return nil
+	}
+	f := *fault.Of(err)
+	f.Hint = localHints[f.Code]
+	if f.Hint == "" {
+		return err
+	}
+	return &f
+}
+
+// Update updates the installation to a verified artifact, like Env.Update. If agentd is down, there is
+// no trial run: the new version becomes current at once, as in an install. Update then rolls back
+// unless the plane answers a check from the new version.
+func (l Local) Update(ctx context.Context, a *artifact.Artifact) (*wire.Install, error) {
+	p := l.newProgress()
+	return p.Doc, withLocalHint(l.update(ctx, p, a))
+}
+
+func (l Local) update(ctx context.Context, p *Progress, art *artifact.Artifact) error {
+	inst, err := l.open(ctx, p, (*Installation).LockAndRead)
+	if err != nil {
+		return err
+	}
+	defer inst.StopManager()
+	// A 64-bit ARM kernel runs both arm and arm64, so the platform of this program is also valid.
+	platform := art.Manifest.OS + "/" + art.Manifest.Arch
+	if platform != inst.Facts.String() && platform != runtime.GOOS+"/"+runtime.GOARCH {
+		return fault.New(fault.Refused, "artifact_refused", "the artifact is for %s, but this machine is %s", platform, inst.Facts)
+	}
+	st, err := inst.prepareSwitch(ctx)
+	switch {
+	case err != nil:
+	case st == nil:
+		_, err = repairingUpdate(p, inst, art).Run(ctx)
+	case l.NoDowngrade && artifact.Newer(st.Version, art.Manifest.Version):
+		err = fault.New(fault.Refused, "downgrade", "the agent keeps version %s, because %s is older", st.Version, art.Manifest.Version)
+	default:
+		_, err = RequestedUpdate(p, inst, art).Run(ctx)
+	}
+	if err != nil {
+		return err
+	}
+	// No restart follows, because it would give the service the environment of this command.
+	if _, err := inst.refreshService(ctx); err != nil {
+		inst.noteUnguarded(err)
+	}
+	return nil
+}
+
+// prepareSwitch checks that a local installation can change its version. It returns the status of agentd, or nil if
+// agentd is down.
+func (inst *Installation) prepareSwitch(ctx context.Context) (*wire.AgentStatus, error) {
+	switch {
+	case inst.Found.Latched:
+		return nil, fault.New(fault.Refused, "stopped", "cannot update the agent, because a person stopped it").
+			WithHint("%s", inst.AgentdCommand("start"))
+	case inst.Record == nil:
+		return nil, fault.New(fault.Refused, "no_service", "the installation is incomplete: no service is registered").
+			WithHint("to finish the installation, run the bundle as a shell script, such as sh fleet-join.sh")
+	}
+	st, err := inst.Status(ctx)
+	if err != nil {
+		inst.planeURL = "the plane" // the real URL is unknown
+		return nil, nil
+	}
+	if st.Credential == wire.CredentialRevoked {
+		return nil, fault.New(fault.Refused, wire.CodeRevoked, "the machine was deleted from the plane")
+	}
+	inst.Machine = st.Machine
+	inst.planeURL = st.Plane
+	return &st, nil
+}
+
+// Rollback returns to the version before the last update, like Env.Rollback.
+func (l Local) Rollback(ctx context.Context) (*wire.Install, error) {
+	p := l.newProgress()
+	return p.Doc, withLocalHint(l.rollback(ctx, p))
+}
+
+func (l Local) rollback(ctx context.Context, p *Progress) error {
+	inst, err := l.open(ctx, p, (*Installation).LockAndRead)
+	if err != nil {
+		return err
+	}
+	defer inst.StopManager()
+	st, err := inst.prepareSwitch(ctx)
+	if err != nil {
+		return err
+	}
+	change := VersionChange{Progress: p, Inst: inst, AgentDown: st == nil}
+	if inst.IsOnTrial(ctx) {
+		return EndTrial(ctx, change)
+	}
+	_, err = ReturnToPrevious(ctx, change)
+	return err
+}
+
+// CheckUninstall is a dry run: it returns an error if Uninstall would refuse to proceed.
+func (l Local) CheckUninstall(ctx context.Context, acceptLostWork bool) (*wire.Install, error) {
+	p := l.newProgress()
+	inst, err := l.open(ctx, p, (*Installation).LockAndReadToRemove)
+	if err != nil {
+		return p.Doc, withLocalHint(err)
+	}
+	defer inst.StopManager()
+	return p.Doc, withLocalHint(l.mayUninstall(ctx, p, inst, acceptLostWork))
+}
+
+// Uninstall stops agentd, and removes the service and the files, like Env.Uninstall.
+func (l Local) Uninstall(ctx context.Context, acceptLostWork bool) (*wire.Install, error) {
+	p := l.newProgress()
+	return p.Doc, withLocalHint(l.uninstall(ctx, p, acceptLostWork))
+}
+
+func (l Local) uninstall(ctx context.Context, p *Progress, acceptLostWork bool) error {
+	inst, err := l.open(ctx, p, (*Installation).LockAndReadToRemove)
+	if err != nil {
+		return err
+	}
+	defer inst.StopManager()
+	if err := l.mayUninstall(ctx, p, inst, acceptLostWork); err != nil {
+		return err
+	}
+	// An agent that does not answer is removed all the same. The plane then cannot tell this from a shutdown, and
+	// `fleet uninstall --or-order` keeps the machine's record.
+	inst.statusThen(ctx, func(a Agent) error { return a.Announce(ctx, wire.ReasonUninstall) })
+	if err := p.Step(ctx, "service", inst.Unregister); err != nil {
+		return err
+	}
+	inst.StopManager() // stop the plugin first, because it has files in the data directory
+	return p.Step(ctx, "files", inst.removeOwnFiles)
+}
+
+func (l Local) mayUninstall(ctx context.Context, p *Progress, inst *Installation, acceptLostWork bool) error {
+	if inst.Scope == place.System && inst.Facts.UID != 0 && !inst.Facts.Sudo {
+		return fault.New(fault.Refused, "no_root", "the agent is a system service, and %s is not root", inst.Facts.User).
+			WithHint("allow the account to use sudo without a password")
+	}
+	if inst.Record != nil {
+		if err := inst.startManager(ctx); err != nil {
+			return err
+		}
+	} else if _, err := inst.Status(ctx); err == nil {
+		return fault.New(fault.Refused, "no_service", "the agent runs without a service, so an uninstall cannot stop it").
+			WithHint("%s", inst.AgentdCommand("stop"))
+	}
+	if acceptLostWork {
+		return nil
+	}
+	return p.Require(ctx, "work", func(ctx context.Context) error { return inst.RequireNoWork(ctx, "", l.Session) })
+}

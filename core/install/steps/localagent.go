@@ -1,0 +1,73 @@
+package steps
+
+import (
+	"context"
+	"net"
+	"path"
+	"time"
+
+	"fleet.example/fleet/core/client/agentclient"
+	"fleet.example/fleet/core/client/mint"
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/secret"
+	"fleet.example/fleet/core/system/place"
+	"fleet.example/fleet/core/system/socket"
+)
+
+// OpenAgent connects to the local agentd.
+func (l localConnection) OpenAgent(ctx context.Context, d place.Dirs) (Agent, error) {
+	c := agentclient.New(runtimeDir(d.Runtime))
+	if err := c.Ready(ctx); err != nil {
+		return nil, err
+	}
+	if l.session != "" {
+		// Verify l.session: the session may have ended, or may belong to another installation.
+		if s, err := c.Session(ctx, l.session); err == nil && s.State == wire.SessionRunning {
+			return fromSession{AgentOf(c)}, nil
+		}
+	}
+	return AgentOf(c), nil
+}
+
+// fromSession wraps an Agent when this program itself runs in an agentd session. It excludes the program's own
+// session from the number of running sessions.
+type fromSession struct{ Agent }
+
+func (a fromSession) Status(ctx context.Context) (wire.AgentStatus, error) {
+	st, err := a.Agent.Status(ctx)
+	st.Sessions = max(0, st.Sessions-1)
+	return st, err
+}
+
+// Update defers the update only if other sessions are running. It cannot leave that decision to agentd, which would
+// also count this program's own session. A session that starts just after the decision survives the update (R34).
+func (a fromSession) Update(ctx context.Context, id string, besideSessions bool) error {
+	st, err := a.Status(ctx)
+	if err != nil {
+		return err
+	}
+	return a.Agent.Update(ctx, id, besideSessions || st.Sessions+st.Workspaces == 0)
+}
+
+// runtimeDir is the directory of agentd's sockets on this machine. It implements agentclient.Dialer.
+type runtimeDir string
+
+func (d runtimeDir) Dial(ctx context.Context) (net.Conn, error) {
+	return d.dial(ctx, place.AgentSocket)
+}
+
+func (d runtimeDir) dial(ctx context.Context, name string) (net.Conn, error) {
+	c, err := socket.DialPrivate(ctx, path.Join(string(d), name))
+	if err != nil {
+		return nil, err
+	}
+	return c, nil
+}
+
+func (d runtimeDir) Token(ctx context.Context, _ bool) (secret.Text, error) {
+	ctx, cancel := context.WithTimeout(ctx, 10*time.Second)
+	defer cancel()
+	dial := func(ctx context.Context) (net.Conn, error) { return d.dial(ctx, place.MintSocket) }
+	minted, err := mint.Token(ctx, dial, wire.TokenMint{})
+	return secret.Of(minted.Token), err
+}

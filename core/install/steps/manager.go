@@ -1,0 +1,108 @@
+package steps
+
+import (
+	"context"
+
+	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/install/register"
+	"fleet.example/fleet/core/plugin"
+	"fleet.example/fleet/plugins/sdk"
+)
+
+// UseUserScope is the hint for a machine without a usable service manager.
+const UseUserScope = "use --scope user, which needs no service manager"
+
+// ChooseManager selects and starts a service-manager plugin. It uses the plugin named by `want`. If that is ""
+// or "auto", it uses the plugin in the service record, or else the one with the best score on this machine.
+func (inst *Installation) ChooseManager(ctx context.Context, want string) (err error) {
+	if want == "auto" {
+		want = ""
+	}
+	record := inst.Record
+	if want == "" && record != nil && record.Scope == inst.Scope {
+		inst.Manager, err = inst.env.Launch(ctx, record.Manager)
+		return err
+	}
+	if want != "" && record != nil && record.Manager != want {
+		return fault.New(fault.Refused, "service_manager", "the machine's agent is registered with the service manager %s", record.Manager).
+			WithHint("to change the service manager, run fleet uninstall first")
+	}
+	managers := plugin.Managers{Names: []string{want}}
+	if want == "" {
+		managers = inst.env.Managers(inst.Facts.GOOS, inst.Facts.GOARCH)
+	}
+	launcher := register.Launcher{
+		Launch:    inst.env.Launch,
+		Notef:     inst.env.Verbosef,
+		Host:      func(d sdk.Description) sdk.Host { return inst.Remote.For(d) },
+		Otherwise: UseUserScope,
+	}
+	manager, detected, err := launcher.Best(ctx, managers, inst.Scope)
+	inst.Manager = manager
+	inst.detected = &detected
+	return err
+}
+
+// startManager starts the plugin of the registered service, unless a plugin runs already.
+func (inst *Installation) startManager(ctx context.Context) error {
+	if inst.Manager != nil {
+		return nil
+	}
+	return inst.ChooseManager(ctx, "")
+}
+
+// StopManager stops the plugin, if one runs. Every operation that may have started one must call it.
+func (inst *Installation) StopManager() {
+	if inst.Manager != nil {
+		inst.env.CloseManager(inst.Manager)
+	}
+	inst.Manager = nil
+	inst.detected = nil
+}
+
+// CloseManager stops the plugin of a service manager.
+func (e *Setup) CloseManager(m register.Manager) {
+	if err := m.Close(); err != nil {
+		e.Verbosef("cannot stop the service manager plugin: %v", err)
+	}
+}
+
+// ManagerName returns the name of the installation's service manager.
+func (inst *Installation) ManagerName() string {
+	if inst.Manager != nil {
+		return inst.Manager.Description().Name
+	}
+	if inst.Record != nil {
+		return inst.Record.Manager
+	}
+	return ""
+}
+
+// AgentService describes the agentd service to be managed through inst.manager.
+func (inst *Installation) AgentService() *register.Service {
+	s := &register.Service{Manager: inst.Manager, Found: inst.detected, Host: inst.Remote.For(inst.Manager.Description()),
+		Spec: register.Spec(inst.Dirs, inst.Scope, inst.Facts.User),
+		Write: func(ctx context.Context, f sdk.File) (bool, error) {
+			return inst.Remote.WriteFile(ctx, f.Path, f.Content, f.Mode, f.Owner == "root")
+		}}
+	s.Spec.Name = register.RecordedName(inst.Dirs.Data, inst.Record)
+	if inst.Facts.UID != 0 {
+		s.Sudo = func(ctx context.Context) (_ bool, err error) {
+			inst.Facts.Sudo, err = inst.Conn.Sudo(ctx)
+			return inst.Facts.Sudo, err
+		}
+	}
+	return s
+}
+
+// restartService asks the service manager to restart agentd. This works even if agentd is unresponsive.
+func (inst *Installation) restartService(ctx context.Context) error {
+	if err := inst.startManager(ctx); err != nil {
+		return err
+	}
+	s := inst.AgentService()
+	if err := s.Restart(ctx); err != nil {
+		return err
+	}
+	return s.AwaitRunning(ctx)
+}

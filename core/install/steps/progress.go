@@ -1,0 +1,75 @@
+package steps
+
+import (
+	"context"
+	"time"
+
+	"fleet.example/fleet/core/protocol/wire"
+)
+
+// StepTimeout is the time limit for one step. The "admit" step gets admitTimeout instead, because it may wait
+// for a person to approve a code, which is valid for ten minutes.
+const (
+	StepTimeout  = 5 * time.Minute
+	admitTimeout = 12 * time.Minute
+)
+
+// stepFunc does the work of one step. It returns whether the step was already done, and an optional detail to
+// show to the person.
+type stepFunc func(ctx context.Context) (skipped bool, detail string, err error)
+
+// NamedStep is one row of an operation's table of steps.
+type NamedStep struct {
+	Name string
+	Do   stepFunc
+}
+
+// Progress runs the steps of one operation. It reports each step, and collects them in the result document.
+type Progress struct {
+	env *Setup
+	Doc *wire.Install
+}
+
+// NewProgress returns the progress of an operation that has not run a step yet.
+func (e *Setup) NewProgress(host string) *Progress {
+	return &Progress{env: e, Doc: &wire.Install{Schema: wire.SchemaInstall, Host: host, Steps: []wire.Step{}}}
+}
+
+// Step runs do() as one step, and records the result.
+func (p *Progress) Step(ctx context.Context, name string, do stepFunc) error {
+	limit := StepTimeout
+	if name == "admit" {
+		limit = admitTimeout
+	}
+	ctx, cancel := context.WithTimeout(ctx, limit)
+	defer cancel()
+	begin := time.Now()
+	p.env.Notice("%s", name)
+	skipped, detail, err := do(ctx)
+	s := wire.Step{Name: name, Status: wire.StepOK, MS: time.Since(begin).Milliseconds(), Detail: detail}
+	switch {
+	case err != nil:
+		s.Status = wire.StepFailed
+		s.Detail = err.Error()
+	case skipped:
+		s.Status = wire.StepSkipped
+	}
+	p.Doc.Steps = append(p.Doc.Steps, s)
+	p.env.Report(s)
+	return err
+}
+
+// Require runs a step that is never skipped and has no detail.
+func (p *Progress) Require(ctx context.Context, name string, do func(context.Context) error) error {
+	return p.Step(ctx, name, func(ctx context.Context) (bool, string, error) { return false, "", do(ctx) })
+}
+
+// Steps runs a table of steps, and stops at the first one that fails.
+func (p *Progress) Steps(ctx context.Context, table []NamedStep) error {
+	for _, s := range table {
+		if err := p.Step(ctx, s.Name, s.Do); err != nil {
+			return err
+		}
+	}
+	return nil
+}

@@ -1,0 +1,85 @@
+package steps
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"path"
+	"strings"
+
+	"fleet.example/fleet/core/install/register"
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/system/hostshell"
+	"fleet.example/fleet/core/system/place"
+)
+
+// The service record describes how the agent was registered with a service manager. The service may still
+// exist after the record, or even the whole data directory, is gone. In that case, the installer looks for the
+// service's files. This works only for the "systemd" and "plain" plugins.
+
+// ReadRecord reads the service record. It returns nil if no service is registered.
+func (inst *Installation) ReadRecord(ctx context.Context) (*wire.ServiceRecord, error) {
+	rec, err := register.ReadRecord(ctx, inst.Remote, inst.Dirs.Data)
+	if errors.Is(err, register.ErrDamagedRecord) {
+		return inst.RecoverRecord(ctx)
+	}
+	return rec, err
+}
+
+// UseRecord sets the service record, which may be nil.
+func (inst *Installation) UseRecord(record *wire.ServiceRecord) {
+	inst.Record = record
+	if record != nil {
+		inst.Remote.Manager = record.Manager
+	}
+}
+
+// serviceScript prints the service manager and the service file for the installation in $1. $2 is the
+// directory of systemd's units.
+const serviceScript = place.UnitData + `
+for f in "$2"/fleet-agent*.service; do
+  [ "$(unit_data "$f")" != "$1" ] || { printf 'systemd %s' "${f##*/}"; exit; }
+done
+for f in "$1"/service/fleet-agent*.sh; do
+  [ ! -e "$f" ] || { printf 'plain %s' "${f##*/}"; exit; }
+done`
+
+// RecoverRecord reconstructs a partial record from the service files. It returns nil if there are no such
+// files.
+func (inst *Installation) RecoverRecord(ctx context.Context) (*wire.ServiceRecord, error) {
+	units := path.Join(inst.Facts.Home, ".config/systemd/user")
+	if inst.Scope == place.System {
+		units = "/etc/systemd/system"
+	}
+	out, err := inst.Remote.RunOK(ctx, false, hostshell.Script{Args: []string{inst.Dirs.Data, units}, Body: serviceScript, MaxStdout: 4 << 10})
+	manager, unit, found := strings.Cut(string(out), " ")
+	if err != nil || !found {
+		return nil, err
+	}
+	return &wire.ServiceRecord{Scope: inst.Scope, Manager: manager, Unit: unit}, nil
+}
+
+// SettleRuntime prefers the runtime directory in the service record to the one computed for this login. The
+// computed directory can vary between logins, but the running agent's sockets are in the recorded one.
+func (inst *Installation) SettleRuntime() {
+	manager := inst.ManagerName()
+	switch {
+	case inst.Scope != place.User:
+	case inst.Record != nil && inst.Record.DataDir == inst.Dirs.Data && usableRuntime(inst.Record.RuntimeDir, inst.Facts):
+		inst.Dirs.Runtime = inst.Record.RuntimeDir
+	case manager != "" && manager != register.Systemd:
+		inst.Dirs = inst.Dirs.WithoutLogin(inst.Facts.UID)
+	}
+}
+
+// usableRuntime reports whether the account can still use a recorded runtime directory. The account's user ID
+// may have changed since the install.
+func usableRuntime(dir string, f *hostshell.Facts) bool {
+	if rest, ok := strings.CutPrefix(dir, "/run/user/"); ok {
+		return f.RunUser && strings.HasPrefix(rest, fmt.Sprintf("%d/", f.UID))
+	}
+	if rest, ok := strings.CutPrefix(dir, place.SharedRuntime); ok {
+		return strings.HasPrefix(rest, fmt.Sprintf("%d-", f.UID))
+	}
+	return path.IsAbs(dir)
+}

@@ -1,0 +1,171 @@
+package steps
+
+import (
+	"context"
+	"fmt"
+	"path"
+	"strings"
+
+	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/install/register"
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/system/hostshell"
+	"fleet.example/fleet/core/system/place"
+	"fleet.example/fleet/core/system/rmtree"
+)
+
+// LockAndReadToRemove is like lockAndRead, but it also accepts a full disk, and finds a service without a record.
+func (inst *Installation) LockAndReadToRemove(ctx context.Context) error {
+	// On a full disk, continue without the lock: nobody can take it, and an uninstall frees space.
+	err := inst.waitForLock(ctx)
+	if err != nil && !HasCode(err, wire.CodeDiskFull) {
+		return err
+	}
+	if err := inst.Read(ctx); err != nil {
+		return err
+	}
+	if inst.Record != nil {
+		return nil
+	}
+	record, err := inst.RecoverRecord(ctx)
+	inst.UseRecord(record)
+	return err
+}
+
+// ownFallback is the start of a script. $1 is the data directory, and $3 is the directory from place.Dirs.Fallback.
+// Another account may have created that directory, so the script sets $3 to "" unless both directories have the same
+// owner.
+const ownFallback = `
+owner() { ls -ldn -- "$1" 2>/dev/null | { read -r _ _ uid _; echo "$uid"; }; }
+[ -n "$3" ] && [ "$(owner "$3")" = "$(owner "$1/.")" ] || set -- "$1" "$2" ''`
+
+// workScript prints two numbers for the installation in $1: its workspaces and its running sessions, excluding
+// the session with the ID $2. It reads the disk, because agentd may be down. A session is running if it has no
+// exit record and its session host is alive. Because PIDs are reused, the script also checks the process name.
+// The exit record is written shortly after the client sees the session end, so the script waits up to five
+// seconds for that record. An unreadable directory is an error. A session with an unreadable lock file is
+// assumed to be running.
+const workScript = ownFallback + `
+lives() {
+  grep -qs agentd-shim "/proc/$1/cmdline" || ps -o args= -p "$1" 2>/dev/null | grep -q agentd-shim
+}
+for d in "$1/workspaces/.records" "$1/sessions"; do
+  [ ! -e "$d" ] || ls "$d/" >/dev/null || exit 1
+done
+w=0
+for f in "$1"/workspaces/.records/*.json; do
+  [ ! -e "$f" ] || w=$((w + 1))
+done
+for try in 1 2 3 4 5; do
+  s=0
+  for d in "$1"/sessions/* "${3:-/dev/null}"/reserve/*; do
+    if [ "${d##*/}" = "$2" ] || [ -e "$d/exit" ] || [ ! -e "$d/lock" ]; then continue; fi
+    if p=$(cat "$d/lock" 2>/dev/null) && { [ -z "$p" ] || ! lives "$p"; }; then continue; fi
+    s=$((s + 1))
+  done
+  [ "$s" != 0 ] && [ "$w" = 0 ] && [ "$try" != 5 ] || break
+  sleep 1
+done
+echo "$w $s"`
+
+// RequireNoWork returns an error if an uninstall would delete somebody's work. `machine` is for the hint.
+// The session with the ID ownSession does not count.
+func (inst *Installation) RequireNoWork(ctx context.Context, machine, ownSession string) error {
+	b, err := inst.Remote.RunOK(ctx, false, hostshell.Script{Args: []string{inst.Dirs.Data, ownSession, inst.Dirs.Fallback(inst.Facts.GOOS)}, Body: workScript})
+	if err != nil {
+		return fmt.Errorf("cannot check for workspaces and sessions: %w", err)
+	}
+	var workspaces, sessions int
+	if _, err := fmt.Sscan(string(b), &workspaces, &sessions); err != nil {
+		return fmt.Errorf("cannot check for workspaces and sessions: %w", err)
+	}
+	var work, hints []string
+	if workspaces > 0 {
+		are := "workspaces are"
+		if workspaces == 1 {
+			are = "workspace is"
+		}
+		work = append(work, fmt.Sprintf("%d %s on the machine", workspaces, are))
+		hints = append(hints, fmt.Sprintf("fleet workspace ls %s lists the workspaces, and fleet workspace rm removes one", machine))
+	}
+	if sessions > 0 {
+		work = append(work, sessionsRun(sessions))
+		hints = append(hints, fmt.Sprintf("fleet sessions %s lists the sessions, and fleet kill ends one", machine))
+	}
+	if work == nil {
+		return nil
+	}
+	return fault.New(fault.Refused, "work_left", "%s", strings.Join(work, ", and ")).
+		WithHint("%s; --accept-lost-work uninstalls anyway", strings.Join(hints, "; "))
+}
+
+// Unregister stops the agent and removes its service.
+func (inst *Installation) Unregister(ctx context.Context) (bool, string, error) {
+	if inst.Record == nil {
+		return true, "no service is registered", nil
+	}
+	if err := inst.startManager(ctx); err != nil {
+		return false, "", err
+	}
+	s := inst.AgentService()
+	if err := s.SettleName(ctx, inst.Remote, inst.Record); err != nil {
+		return false, "", err
+	}
+	facts, err := s.Host.Facts(ctx)
+	if err != nil {
+		return false, "", err
+	}
+	rendered, err := s.Manager.Render(ctx, facts, s.Spec)
+	if err != nil {
+		return false, "", err
+	}
+	if err := s.Manager.Disable(ctx, s.Host, s.Spec); err != nil {
+		return false, "", err
+	}
+	if err := inst.removeLimits(ctx); err != nil {
+		return false, "", err
+	}
+	for _, f := range rendered.Files {
+		if err := inst.Remote.Remove(ctx, f.Owner == "root", f.Path); err != nil {
+			return false, "", err
+		}
+	}
+	if err := s.Manager.Reload(ctx, s.Host, s.Spec); err != nil {
+		return false, "", err
+	}
+	return false, rendered.Unit, register.Flush(ctx, inst.Remote)
+}
+
+// RemoveFiles removes the files of the installation. Sessions that still run keep their
+// open files but lose their directory.
+func (inst *Installation) RemoveFiles(ctx context.Context) (bool, string, error) {
+	fallback := inst.Dirs.Fallback(inst.Facts.GOOS)
+	if fallback == inst.Dirs.Runtime {
+		fallback = ""
+	}
+	// A custom runtime directory may contain unrelated files, so it must not be removed.
+	if path.Base(path.Dir(inst.Dirs.Runtime)) != "fleet-agent" && !strings.HasPrefix(path.Base(inst.Dirs.Runtime), "fleet-agent-") {
+		inst.Dirs.Runtime = inst.Dirs.Data
+	}
+	s := hostshell.Script{Args: []string{inst.Dirs.Data, inst.Dirs.Runtime, fallback}, Body: ownFallback + flushing + rmtree.Shell + `
+case $1 in */fleet-agent/?*) ;; *) echo "refusing to remove $1" >&2; exit 1;; esac
+# The data directory may be a mount point itself. Its contents are the agent's all the same.
+[ -L "$1" ] || remove_tree "$1"/* "$1"/.[!.]* 2>/dev/null
+remove_tree "$1" "$2" "$3" || exit 1
+p=$(dirname "$1")
+! rmdir -- "$p" 2>/dev/null || p=$(dirname "$p")
+[ ! -d "$p" ] || flush "$p"`}
+	if _, err := inst.Remote.RunOK(ctx, inst.Scope == place.System, s); err != nil {
+		return false, "", fmt.Errorf("cannot remove %s on the machine: %w", inst.Dirs.Data, err)
+	}
+	return false, inst.Dirs.Data, nil
+}
+
+// removeOwnFiles is like removeFiles, but keeps a directory that a person chose with --data or
+// --runtime. Such a directory can contain other files.
+func (inst *Installation) removeOwnFiles(ctx context.Context) (bool, string, error) {
+	if path.Base(path.Dir(inst.Dirs.Data)) != "fleet-agent" {
+		return true, inst.Dirs.Data + " was not removed, because it is a custom directory that may contain other files; remove it yourself", nil
+	}
+	return inst.RemoveFiles(ctx)
+}

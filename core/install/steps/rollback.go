@@ -1,0 +1,94 @@
+package steps
+
+import (
+	"cmp"
+	"context"
+
+	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/install/artifact"
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/system/hostshell"
+)
+
+// IsOnTrial reports whether agentd still runs a new version on trial, as it can after an interrupted update.
+func (inst *Installation) IsOnTrial(ctx context.Context) bool {
+	st, err := inst.Status(ctx)
+	return err == nil && st.Artifact != "" && st.Artifact != inst.Found.Current && st.Artifact != inst.Found.previous
+}
+
+// EndTrial returns from a version on trial. The target is the version marked "current", not "previous".
+func EndTrial(ctx context.Context, change VersionChange) error {
+	inst := change.Inst
+	change.Progress.Doc.Artifact = &wire.InstallArtifact{SHA256: inst.Found.Current}
+	if err := change.restart(ctx, inst.restartService); err != nil {
+		return err
+	}
+	return inst.MakeCurrent(ctx, inst.Found.Current)
+}
+
+// ReturnToPrevious verifies the version marked "previous" and switches to it. It returns the version's content hash.
+func ReturnToPrevious(ctx context.Context, change VersionChange) (id string, err error) {
+	inst := change.Inst
+	var previous wire.InstallArtifact
+	err = change.Progress.Step(ctx, "verify", func(ctx context.Context) (_ bool, _ string, err error) {
+		if previous, err = inst.verifyPrevious(ctx); err != nil {
+			return false, "", err
+		}
+		if change.AgentDown { // a trial run needs a running agentd, so switch versions directly
+			err = inst.SetCurrent(ctx, previous.SHA256)
+		}
+		return false, cmp.Or(previous.Version, previous.SHA256), err
+	})
+	if err != nil {
+		return "", err
+	}
+	change.Progress.Doc.Artifact = &previous
+	change.From = inst.Found.Current
+	change.To = previous.SHA256
+	// Exclude the current version from automatic updates before switching, because the machine completes the
+	// rollback even if this process dies.
+	inst.SetHeld(ctx, change.From)
+	err = change.restart(ctx, func(ctx context.Context) error { return inst.tryBesideSessions(ctx, change.To) })
+	return change.To, change.finish(ctx, err)
+}
+
+// previousScript prints the content hash of the previous version in the data directory $1.
+const previousScript = `
+p=$(readlink "$1/previous") || { echo "the machine has no former version" >&2; exit 1; }
+[ -x "$1/$p/agentd" ] || { echo "the former version was removed" >&2; exit 1; }
+cd "$1/$p" && printf '%s' "${p##*/}"`
+
+// unalteredScript checks the version directory $1 against its content hash $2, and prints the manifest. The
+// manifest's signature was verified when this version was installed. The directory is named after the manifest's
+// hash, so the machine can check that nothing has changed since.
+const unalteredScript = Hashing + `
+cd "$1" || exit 1
+printf '%s  manifest.json\n' "$2" | check_sums || { echo "the former version was altered" >&2; exit 1; }
+n=
+sed -n 's/^ *"path": "\(.*\)",*$/p \1/p; s/^ *"sha256": "\(.*\)",*$/h \1/p' manifest.json | while read -r k v; do
+  case $k in p) n=$v;; h) [ -n "$n" ] && printf '%s  %s\n' "$v" "$n"; n=;; esac
+done > .sums.$$
+check_sums < .sums.$$; r=$?; rm -f .sums.$$
+[ $r = 0 ] || { echo "the former version was altered" >&2; exit 1; }
+cat manifest.json`
+
+// verifyPrevious returns the previous version if it exists and is unaltered.
+func (inst *Installation) verifyPrevious(ctx context.Context) (wire.InstallArtifact, error) {
+	b, err := inst.Remote.RunOK(ctx, false, hostshell.Script{Args: []string{inst.Dirs.Data}, Body: previousScript})
+	if err != nil {
+		return wire.InstallArtifact{}, fault.New(fault.Refused, "no_former_version", "%w", err)
+	}
+	id := string(b)
+	res, err := inst.Remote.Script(ctx, hostshell.Script{Args: []string{inst.Dirs.Data + "/versions/" + id, id}, Body: unalteredScript})
+	if err != nil {
+		return wire.InstallArtifact{}, err
+	}
+	if res.Exit != 0 {
+		return wire.InstallArtifact{}, fault.New(fault.Refused, "artifact_altered", "%w", res.Err())
+	}
+	previous := wire.InstallArtifact{SHA256: id}
+	if m, err := artifact.ParseManifest(res.Stdout); err == nil {
+		previous.Version = m.Version
+	}
+	return previous, nil
+}

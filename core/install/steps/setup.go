@@ -1,0 +1,30 @@
+package steps
+
+import (
+	"context"
+	"time"
+
+	"fleet.example/fleet/core/install/artifact"
+	"fleet.example/fleet/core/install/register"
+	"fleet.example/fleet/core/plugin"
+	"fleet.example/fleet/core/protocol/wire"
+)
+
+// Setup holds what the steps need from the program that runs them.
+type Setup struct {
+	// PlaneURL is the URL of the plane, for hints. It can be empty.
+	PlaneURL string
+	// Managers returns the service-manager plugins for a platform. Launch starts such
+	// a plugin, and can be called from several goroutines.
+	Managers func(goos, goarch string) plugin.Managers
+	Launch   func(ctx context.Context, name string) (register.Manager, error)
+	Signers  artifact.Signers
+	// StayUp is how long a new version must run without a restart before its update has succeeded. It can be 0.
+	StayUp time.Duration
+	// Report is called after every step. Notice is called with a message when the install
+	// starts to wait for something.
+	Report func(wire.Step)
+	Notice func(format string, args ...any)
+	// Verbosef prints a detail for -v.
+	Verbosef func(format string, args ...any)
+}

@@ -1,0 +1,28 @@
+package steps
+
+import "context"
+
+// StartCommand asks the service manager's plugin for the command that starts the service. agentd needs it if the
+// service record has none, as with a system service that an older version has registered.
+func (l Local) StartCommand(ctx context.Context) ([]string, error) {
+	inst, err := l.find(ctx, l.newProgress().env)
+	if err != nil {
+		return nil, err
+	}
+	record, err := inst.ReadRecord(ctx)
+	if err != nil || record == nil {
+		return nil, err
+	}
+	inst.UseRecord(record)
+	defer inst.StopManager()
+	if err := inst.startManager(ctx); err != nil {
+		return nil, err
+	}
+	s := inst.AgentService()
+	facts, err := s.Host.Facts(ctx)
+	if err != nil {
+		return nil, err
+	}
+	rendered, err := s.Manager.Render(ctx, facts, s.Spec)
+	return rendered.StartArgv, err
+}

@@ -1,0 +1,91 @@
+package steps
+
+import (
+	"context"
+	"time"
+
+	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/protocol/wire"
+)
+
+const (
+	// MaxStayUp limits Env.StayUp, so that the step ends within its time limit.
+	MaxStayUp = 4 * time.Minute
+	// stayUpPoll is how often the agent is asked whether it still runs.
+	stayUpPoll = time.Second
+	// unansweredFor is how long the agent may fail to answer, for example on a busy machine.
+	unansweredFor = 15 * time.Second
+
+	codeVersionEnded = "version_ended"
+)
+
+func errVersionEnded(id string) error {
+	return fault.New(fault.Failure, codeVersionEnded, "version %.12s started but did not keep running", id)
+}
+
+// stayUp runs the step "stay-up", unless Env.StayUp is 0. If the version ran before this update, the time since its
+// start counts.
+func (op *updater) stayUp(ctx context.Context, ranBefore bool) error {
+	period := op.progress.env.StayUp
+	if period == 0 {
+		return nil
+	}
+	return op.progress.Step(ctx, "stay-up", func(ctx context.Context) (bool, string, error) {
+		watch := uptimeWatch{status: op.inst.Status, artifact: op.art.ID}
+		if ranBefore {
+			watch.machineTime = op.inst.justNow
+		}
+		return false, period.String(), watch.run(ctx, period)
+	})
+}
+
+// uptimeWatch finds out whether one run of agentd lasts.
+type uptimeWatch struct {
+	status   func(context.Context) (wire.AgentStatus, error)
+	artifact string
+	// machineTime, unless it is nil, makes the time count for which the agent has run already.
+	machineTime func() time.Time
+}
+
+// run returns nil when the agent answers at the end of the period, and has not restarted. A service manager restarts a
+// crashed agent within seconds, so an answer alone shows nothing.
+func (w uptimeWatch) run(ctx context.Context, period time.Duration) error {
+	var first *wire.AgentStatus
+	var end time.Time
+	answered := time.Now()
+	for {
+		within, cancel := context.WithTimeout(ctx, unansweredFor)
+		st, err := w.status(within)
+		cancel()
+		switch {
+		case ctx.Err() != nil:
+			return ctx.Err()
+		case err != nil && time.Since(answered) >= unansweredFor:
+			return fault.New(fault.Failure, "no_answer", "version %.12s has stopped answering: %w", w.artifact, err)
+		case err != nil:
+		case st.Artifact != "" && st.Artifact != w.artifact, first != nil && st.RestartedSince(first):
+			return errVersionEnded(w.artifact)
+		default:
+			answered = time.Now()
+			if first == nil {
+				first = &st
+				end = answered.Add(period - w.ranFor(st))
+			}
+			if !answered.Before(end) {
+				return nil
+			}
+		}
+		select {
+		case <-ctx.Done():
+			return ctx.Err()
+		case <-time.After(stayUpPoll):
+		}
+	}
+}
+
+func (w uptimeWatch) ranFor(st wire.AgentStatus) time.Duration {
+	if w.machineTime == nil || st.StartedAt == nil {
+		return 0
+	}
+	return max(0, w.machineTime().Sub(st.StartedAt.Time))
+}

@@ -1,0 +1,144 @@
+package steps
+
+import (
+	"context"
+	"path"
+
+	"fleet.example/fleet/core/install/artifact"
+	"fleet.example/fleet/core/install/guard"
+	"fleet.example/fleet/core/protocol/wire"
+)
+
+// updater is one update in progress.
+type updater struct {
+	progress  *Progress
+	inst      *Installation
+	art       *artifact.Artifact
+	agentDown bool // agentd does not answer, so the new version gets no trial run
+
+	// requireIdle returns an error if the update must be deferred (R4).
+	requireIdle func(context.Context) error
+	// hold excludes a version from automatic updates. An error ends the update.
+	hold func(ctx context.Context, id string) error
+}
+
+// RequestedUpdate returns an update that a person has asked for.
+func RequestedUpdate(p *Progress, inst *Installation, art *artifact.Artifact) *updater {
+	holdIfPossible := func(ctx context.Context, id string) error {
+		inst.SetHeld(ctx, id)
+		return nil
+	}
+	return &updater{progress: p, inst: inst, art: art, requireIdle: inst.RequireIdle, hold: holdIfPossible}
+}
+
+// AutomaticUpdate returns an update that nobody has asked for. It must not disturb or delay other commands, and it
+// must not be repeated if the version fails.
+func AutomaticUpdate(p *Progress, inst *Installation, art *artifact.Artifact) *updater {
+	return &updater{progress: p, inst: inst, art: art, requireIdle: inst.requireUnused, hold: inst.SetHeld}
+}
+
+// repairingUpdate returns a requested update of an agent that does not answer. It is never deferred, because
+// sessions survive the update (R34).
+func repairingUpdate(p *Progress, inst *Installation, art *artifact.Artifact) *updater {
+	op := RequestedUpdate(p, inst, art)
+	op.agentDown = true
+	op.requireIdle = func(context.Context) error { return nil }
+	return op
+}
+
+// Run installs the artifact. `changed` is true only if the machine has switched to it.
+func (op *updater) Run(ctx context.Context) (changed bool, err error) {
+	if op.isDone(ctx) {
+		// The machine has the version that is wanted, so a return to it needs no more attention.
+		if err := op.inst.Remote.Remove(ctx, false, path.Join(op.inst.Dirs.Data, guard.ReturnLink)); err != nil {
+			return false, err
+		}
+		op.progress.Doc.Artifact = &wire.InstallArtifact{Version: op.art.Manifest.Version, SHA256: op.art.ID}
+		err := op.progress.Step(ctx, "verify", func(context.Context) (bool, string, error) { return true, "already runs this version", nil })
+		if err != nil {
+			return false, err
+		}
+		return false, op.stayUp(ctx, true)
+	}
+	if err := op.placeVersion(ctx); err != nil {
+		return false, err
+	}
+	if err := op.switchVersion(ctx); err != nil {
+		return false, err
+	}
+	op.inst.SetHeld(ctx, "")
+	op.inst.Prune(ctx)
+	return true, nil
+}
+
+// isDone reports whether the artifact is current, intact and running.
+func (op *updater) isDone(ctx context.Context) bool {
+	inst := op.inst
+	if inst.Found.Current != op.art.ID || op.agentDown {
+		return false
+	}
+	ok, err := Intact(ctx, inst.Remote, inst.Dirs.Data, op.art)
+	return err == nil && ok && inst.RunsVersion(ctx, op.art.ID)
+}
+
+// placeVersion runs the steps "idle", "upload" and "verify". Afterwards the version directory is complete.
+func (op *updater) placeVersion(ctx context.Context) error {
+	if err := op.progress.Require(ctx, "idle", op.requireIdle); err != nil {
+		return err
+	}
+	if err := op.progress.Step(ctx, "upload", op.upload); err != nil {
+		return err
+	}
+	// Check again, because sessions can start during the upload.
+	if err := op.requireIdle(ctx); err != nil {
+		return err
+	}
+	// Exclude the new version from automatic updates until it has completed a check. If this process dies before
+	// then, automatic updates will not retry the version.
+	if err := op.hold(ctx, op.art.ID); err != nil {
+		return err
+	}
+	if err := op.progress.Step(ctx, "verify", op.verify); err != nil {
+		op.inst.SetHeld(ctx, op.inst.Found.Held)
+		return err
+	}
+	return nil
+}
+
+func (op *updater) upload(ctx context.Context) (bool, string, error) {
+	return op.inst.Upload(ctx, op.art, op.progress.Doc)
+}
+
+func (op *updater) verify(ctx context.Context) (bool, string, error) {
+	if !op.progress.Doc.Artifact.Sent {
+		return true, "already verified, signed by " + op.art.SignedBy, nil
+	}
+	return false, "signed by " + op.art.SignedBy, op.inst.Unpack(ctx, op.art)
+}
+
+// switchVersion restarts agentd as the new version, and returns to the former one if no check succeeds, or if
+// it does not stay up.
+func (op *updater) switchVersion(ctx context.Context) error {
+	inst := op.inst
+	change := VersionChange{Progress: op.progress, Inst: inst, From: inst.Found.Current, To: op.art.ID, AgentDown: op.agentDown}
+	if change.From == change.To { // an interrupted update has already pointed "current" at the new version
+		change.From = inst.Found.previous
+	}
+	if op.agentDown { // a trial needs a running agentd, so the version becomes current at once
+		if err := inst.SetCurrent(ctx, change.To); err != nil {
+			return err
+		}
+	}
+	err := change.restart(ctx, func(ctx context.Context) error { return inst.Try(ctx, change.To, op.requireIdle) })
+	if HasCode(err, wire.CodeDeferred) { // a session has just started
+		inst.SetHeld(ctx, inst.Found.Held)
+		return err
+	}
+	if err := change.finish(ctx, err); err != nil {
+		return err
+	}
+	if err := op.stayUp(ctx, false); err != nil {
+		return change.Undo(ctx, err)
+	}
+	return nil
+}

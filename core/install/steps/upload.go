@@ -1,0 +1,156 @@
+package steps
+
+import (
+	"context"
+	"crypto/rand"
+	"encoding/hex"
+	"fmt"
+	"path"
+
+	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/install/artifact"
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/system/hostshell"
+	"fleet.example/fleet/core/system/rmtree"
+)
+
+// flushing defines the shell function flush, which syncs files and directories. If the
+// machine's sync command takes no arguments, flush syncs everything.
+const flushing = `
+flush() { sync -- "$@" 2>/dev/null || sync; }
+`
+
+// Hashing defines two shell functions that verify the current directory. check_sums reads `HASH  NAME` lines
+// from standard input and verifies each file, using the first hash program that is available. check_links
+// takes LINK TARGET pairs as arguments and verifies each symbolic link.
+const Hashing = flushing + `
+check_sums() {
+  if command -v sha256sum >/dev/null 2>&1; then sha256sum -c - >/dev/null 2>&1
+  elif command -v shasum >/dev/null 2>&1; then shasum -a 256 -c - >/dev/null 2>&1
+  else
+    while read -r want name; do
+      [ "$(openssl dgst -sha256 < "$name" | sed 's/^.*= *//')" = "$want" ] || return 1
+    done
+  fi
+}
+check_links() { while [ $# -ge 2 ]; do [ "$(readlink "$1")" = "$2" ] || return 1; shift 2; done; }
+`
+
+func links(m *artifact.Manifest) []string {
+	var out []string
+	for _, f := range m.Files {
+		if f.Link != "" {
+			out = append(out, f.Path, f.Link)
+		}
+	}
+	return out
+}
+
+// Intact reports whether the version directory exists and all its files match the signed manifest. The hashes
+// are computed on the machine (R3).
+func Intact(ctx context.Context, h *hostshell.Remote, dataDir string, a *artifact.Artifact) (bool, error) {
+	res, err := h.Script(ctx, hostshell.Script{
+		Args:  append([]string{artifact.VersionDir(dataDir, a.ID), artifact.ID(a.Bytes)}, links(a.Manifest)...),
+		Input: []byte(a.Manifest.Sums() + a.ID + "  " + artifact.ManifestFile + "\n"),
+		Body: Hashing + `
+cd "$1" 2>/dev/null || exit 92
+shift 2
+check_links "$@" && check_sums || exit 92`})
+	if err != nil {
+		return false, err
+	}
+	return res.Exit == 0, nil
+}
+
+// Upload sends the artifact's archive unless the version is on the machine already. It is the step "upload", and
+// describes the artifact in the result document.
+func (inst *Installation) Upload(ctx context.Context, art *artifact.Artifact, doc *wire.Install) (bool, string, error) {
+	doc.Artifact = &wire.InstallArtifact{Version: art.Manifest.Version, SHA256: art.ID}
+	ok, err := Intact(ctx, inst.Remote, inst.Dirs.Data, art)
+	if err != nil {
+		return false, "", err
+	}
+	if ok {
+		return true, "already on the machine", nil
+	}
+	how, err := inst.Send(ctx, art)
+	if err != nil {
+		return false, "", err
+	}
+	doc.Artifact.Sent = true
+	return false, fmt.Sprintf("%.1f MiB by %s", float64(art.Manifest.Archive.Size)/(1<<20), how), nil
+}
+
+// ArchivePath returns the temporary path of the archive.
+func ArchivePath(data string, art *artifact.Artifact) string {
+	return path.Join(data, "versions", ".incoming-"+art.ID[:16]+".tar.gz")
+}
+
+// Send removes what earlier uploads have left, and sends the archive.
+func (inst *Installation) Send(ctx context.Context, art *artifact.Artifact) (how string, err error) {
+	_, err = inst.Remote.RunOK(ctx, false, hostshell.Script{Args: []string{path.Join(inst.Dirs.Data, "versions")},
+		Body: rmtree.Shell + `umask 077; mkdir -p "$1" && remove_tree "$1"/.incoming-* "$1"/.unpack-*`})
+	if err != nil {
+		return "", fmt.Errorf("cannot create the versions directory on the machine: %w", err)
+	}
+	return inst.Conn.SendArchive(ctx, inst.Dirs.Data, art)
+}
+
+// Unpack unpacks the archive, and has the machine hash every file before the directory gets its final name (R3).
+func (inst *Installation) Unpack(ctx context.Context, art *artifact.Artifact) error {
+	var nonce [6]byte
+	rand.Read(nonce[:])
+	res, err := inst.Remote.Script(ctx, hostshell.Script{
+		Args: append([]string{path.Join(inst.Dirs.Data, "versions"), art.ID, ArchivePath(inst.Dirs.Data, art), hex.EncodeToString(nonce[:]), art.Manifest.Archive.SHA256},
+			links(art.Manifest)...),
+		Input: []byte(art.Manifest.Sums()),
+		Body: Hashing + rmtree.Shell + `
+umask 022
+u=$1/.unpack-$4
+v=$1/$2
+a=$3
+w=$5
+n=$4
+d=$1
+shift 5
+trap 'remove_tree "$u" "$a"' EXIT
+mkdir "$u" && chmod 700 "$u" || exit 1
+cd "$u" || exit 1
+e=$({ LC_ALL=C gzip -dc < "$a" | LC_ALL=C tar -xf -; } 2>&1) || case $e in
+*"o space left"*) echo "$d: no space left on device" >&2; exit 1 ;;
+*uota*) echo "$d: the disk quota is used up" >&2; exit 1 ;;
+*) if (cd "$d" && echo "$w  ${a##*/}" | check_sums); then printf 'tar failed on an intact archive: %.300s\n' "$(printf %s "$e" | tr '\n' ' ')" >&2; exit 1; fi
+  echo "cannot unpack the archive: it is damaged" >&2; exit 93 ;;
+esac
+check_links "$@" || { echo "a link in the archive differs from the signed one" >&2; exit 93; }
+check_sums || { echo "a file in the archive differs from the signed one" >&2; exit 93; }
+flush * .
+if [ -e "$v" ]; then mv "$v" "$d/.unpack-old-$n" && mv "$u" "$v" && remove_tree "$d/.unpack-old-$n"
+else mv "$u" "$v"; fi || exit 1
+flush "$d"`})
+	if err != nil {
+		return err
+	}
+	if res.Exit == 93 {
+		return fault.New(fault.Refused, "artifact_altered", "the archive on the machine differs from the one that was sent: %w", res.Err())
+	}
+	if res.Exit != 0 {
+		return fmt.Errorf("cannot unpack the artifact on the machine: %w", res.Err())
+	}
+	dir := artifact.VersionDir(inst.Dirs.Data, art.ID)
+	for name, b := range map[string][]byte{artifact.SignatureFile: art.Signature, artifact.ManifestFile: art.Bytes} {
+		if _, err := inst.Remote.WriteFile(ctx, path.Join(dir, name), b, 0o644, false); err != nil {
+			return err
+		}
+	}
+	return inst.StoreArtifactSigners(ctx)
+}
+
+// StoreArtifactSigners gives the machine the keys with which it verifies an update from a bundle.
+func (inst *Installation) StoreArtifactSigners(ctx context.Context) error {
+	if len(inst.env.Signers) == 0 {
+		return nil
+	}
+	_, err := inst.Remote.WriteFile(ctx, path.Join(inst.Dirs.Data, "artifact-signers"), inst.env.Signers.Format(), 0o600, false)
+	return err
+}

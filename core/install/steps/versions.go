@@ -1,0 +1,135 @@
+package steps
+
+import (
+	"context"
+	"fmt"
+	"path"
+
+	"fleet.example/fleet/core/install/guard"
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/system/hostshell"
+	"fleet.example/fleet/core/system/place"
+	"fleet.example/fleet/core/system/rmtree"
+)
+
+// swapping defines the shell function swap, which atomically replaces a symlink in the working directory.
+const swapping = flushing + `
+swap() { rm -f "$2.fleet-tmp"; ln -s "$1" "$2.fleet-tmp"; mv -fT "$2.fleet-tmp" "$2" 2>/dev/null || mv -fh "$2.fleet-tmp" "$2"; }
+`
+
+// SetCurrent atomically points the `current` symlink at the given version. The `previous` symlink gets the old
+// target.
+func (inst *Installation) SetCurrent(ctx context.Context, id string) error {
+	_, err := inst.Remote.RunOK(ctx, false, hostshell.Script{Args: []string{inst.Dirs.Data, id}, Body: swapping + `
+set -e
+cd "$1"
+[ -x "versions/$2/agentd" ]
+if [ -L current ]; then
+  old=$(readlink current)
+  [ "$old" = "versions/$2" ] && exit 0
+  swap "$old" previous
+fi
+swap "versions/$2" current
+flush .`})
+	if err != nil {
+		return fmt.Errorf("cannot switch to version %.12s on the machine: %w", id, err)
+	}
+	return nil
+}
+
+// setPrevious points the `previous` symlink at the given version. If id is "", it removes the symlink.
+func (inst *Installation) setPrevious(ctx context.Context, id string) error {
+	_, err := inst.Remote.RunOK(ctx, false, hostshell.Script{Args: []string{inst.Dirs.Data, id}, Body: swapping + `
+set -e
+cd "$1"
+if [ -n "$2" ]; then swap "versions/$2" previous; else rm -f previous; fi
+flush .`})
+	if err != nil {
+		return fmt.Errorf("cannot set the previous version on the machine: %w", err)
+	}
+	return nil
+}
+
+// noteReturn makes the agent warn that the machine has left a version which did not keep running (see guard.LastReturn).
+func (inst *Installation) noteReturn(ctx context.Context, left, runs string) {
+	args := []string{inst.Dirs.Data, guard.EndedReturn(left, runs), guard.ReturnLink}
+	if _, err := inst.Remote.RunOK(ctx, false, hostshell.Script{Args: args, Body: `cd "$1" && ln -sf "$2" "$3"`}); err != nil {
+		inst.env.Verbosef("cannot record that the version has failed: %v", err)
+	}
+}
+
+// SetHeld records on the machine that a version must not be installed automatically. The
+// record applies to every person who updates the machine. An empty id removes the record.
+func (inst *Installation) SetHeld(ctx context.Context, id string) error {
+	file := path.Join(inst.Dirs.Data, place.HeldFile)
+	var err error
+	if id == "" {
+		err = inst.Remote.Remove(ctx, false, file)
+	} else {
+		_, err = inst.Remote.WriteFile(ctx, file, []byte(id+"\n"), 0o600, false)
+	}
+	if err != nil {
+		inst.env.Verbosef("cannot record which version automatic updates must skip: %v", err)
+	}
+	return err
+}
+
+// Try makes agentd restart as another version for a trial run. It fails while sessions run. agentd keeps the
+// `current` symlink on the former version until the new one completes a check. After a crash, a power failure or a
+// lost connection, the machine therefore runs a version that is known to work.
+//
+// If agentd is too old for trial runs, try asks requireIdle() and then switches without a trial.
+func (inst *Installation) Try(ctx context.Context, id string, requireIdle func(context.Context) error) error {
+	err := inst.restartInto(ctx, func(ctx context.Context, a Agent) error { return a.Update(ctx, id, false) })
+	if !HasCode(err, wire.CodeNotFound) {
+		return err
+	}
+	if err := requireIdle(ctx); err != nil {
+		return err
+	}
+	return inst.switchWithoutTrial(ctx, id)
+}
+
+// tryBesideSessions is like try, but sessions do not prevent it.
+func (inst *Installation) tryBesideSessions(ctx context.Context, id string) error {
+	err := inst.restartInto(ctx, func(ctx context.Context, a Agent) error { return a.Update(ctx, id, true) })
+	// agentd may be too old for trial runs, or too old to start one while sessions are running.
+	if HasCode(err, wire.CodeNotFound) || HasCode(err, wire.CodeDeferred) {
+		return inst.switchWithoutTrial(ctx, id)
+	}
+	return err
+}
+
+func (inst *Installation) switchWithoutTrial(ctx context.Context, id string) error {
+	if err := inst.SetCurrent(ctx, id); err != nil {
+		return err
+	}
+	return inst.restartInto(ctx, restart)
+}
+
+// MakeCurrent makes the new version current after a successful check. It first verifies that the new version is still
+// running, because after a crash the former version takes over and may have sent that check.
+func (inst *Installation) MakeCurrent(ctx context.Context, id string) error {
+	if !inst.RunsVersion(ctx, id) {
+		return errVersionEnded(id)
+	}
+	return inst.SetCurrent(ctx, id)
+}
+
+// Prune removes all versions except the current and the previous one. It removes
+// nothing while sessions run, because a session host needs its version directory.
+func (inst *Installation) Prune(ctx context.Context) {
+	if st, err := inst.Status(ctx); err != nil || st.Sessions > 0 {
+		return
+	}
+	_, err := inst.Remote.RunOK(ctx, false, hostshell.Script{Args: []string{inst.Dirs.Data}, Body: rmtree.Shell + `
+cd "$1/versions" || exit 1
+c=$(readlink ../current) && [ -n "$c" ] || exit 1
+p=$(readlink ../previous)
+for v in *; do
+  [ "versions/$v" = "$c" ] || [ "versions/$v" = "$p" ] || remove_tree "$v" || exit 1
+done`})
+	if err != nil {
+		inst.env.Verbosef("cannot remove old versions on the machine: %v", err)
+	}
+}

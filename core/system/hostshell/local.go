@@ -1,0 +1,69 @@
+package hostshell
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"os/exec"
+	"syscall"
+	"time"
+)
+
+// Runner runs scripts on one host. Conn and Local implement it.
+type Runner interface {
+	Run(ctx context.Context, s Script) (*Result, error)
+	ReadOnly(ctx context.Context, s Script) (*Result, error)
+}
+
+// Local runs scripts on this computer, without SSH. A machine without SSH access updates itself
+// with Local, and so uses the same scripts as every other machine.
+type Local struct{}
+
+// Run runs a script. A nonzero exit status is a result, not an error.
+func (Local) Run(ctx context.Context, s Script) (*Result, error) {
+	ctx, cancel := context.WithTimeout(ctx, cmp.Or(s.Timeout, DefaultTimeout))
+	defer cancel()
+	cmd := exec.CommandContext(ctx, "/bin/sh", append([]string{"-c", Endings + s.Body, "sh"}, s.Args...)...)
+	cmd.Dir = "/" // an uninstall can remove the working directory of this process
+	if cmd.Stdin = s.Stdin; s.Stdin == nil {
+		cmd.Stdin = bytes.NewReader(s.Input)
+	}
+	stdout, stderr := &firstBytes{limit: int(cmp.Or(s.MaxStdout, DefaultMaxStdout))}, &firstBytes{limit: DefaultMaxStdout}
+	cmd.Stdout, cmd.Stderr = stdout, stderr
+	cmd.SysProcAttr = &syscall.SysProcAttr{Setsid: true}
+	cmd.Cancel = func() error { return syscall.Kill(-cmd.Process.Pid, syscall.SIGTERM) }
+	cmd.WaitDelay = 5 * time.Second
+	var exit *exec.ExitError
+	if err := cmd.Run(); err != nil && (ctx.Err() != nil || !errors.As(err, &exit) && !errors.Is(err, exec.ErrWaitDelay)) {
+		return nil, fmt.Errorf("cannot run a script: %w", cmp.Or(ctx.Err(), err))
+	}
+	return &Result{Stdout: stdout.kept, Truncated: stdout.cut, Exit: cmd.ProcessState.ExitCode(),
+		Stderr: string(stderr.kept[max(0, len(stderr.kept)-MaxStderr):])}, nil
+}
+
+// ReadOnly is the same as Run, because this computer has no host key to confirm.
+func (l Local) ReadOnly(ctx context.Context, s Script) (*Result, error) { return l.Run(ctx, s) }
+
+// Facts collects the facts about this computer.
+func (l Local) Facts(ctx context.Context, asks ...Ask) (*Facts, error) {
+	f, err := CollectFacts(ctx, l, asks)
+	if err == nil {
+		f.ClockOffset = 0
+	}
+	return f, err
+}
+
+// firstBytes is a writer that keeps up to "limit" bytes and drops the rest.
+type firstBytes struct {
+	limit int
+	kept  []byte
+	cut   bool
+}
+
+func (w *firstBytes) Write(p []byte) (int, error) {
+	n := min(len(p), w.limit-len(w.kept))
+	w.kept, w.cut = append(w.kept, p[:n]...), w.cut || n < len(p)
+	return len(p), nil
+}

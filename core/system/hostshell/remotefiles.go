@@ -1,0 +1,97 @@
+package hostshell
+
+import (
+	"context"
+	"fmt"
+	"io/fs"
+	"strings"
+
+	"fleet.example/fleet/plugins/sdk"
+)
+
+// Script runs an installer script as the logged-in account.
+func (h *Remote) Script(ctx context.Context, s Script) (*Result, error) {
+	return h.conn.Run(ctx, s)
+}
+
+// RunOK runs an installer script, optionally as root, and returns its standard output. A nonzero exit status
+// is an error.
+func (h *Remote) RunOK(ctx context.Context, root bool, s Script) (out []byte, err error) {
+	if root {
+		if s, err = h.asRoot(s); err != nil {
+			return nil, err
+		}
+	}
+	return OutputOf(h.conn.Run(ctx, s))
+}
+
+// swept is the exit status of the "replace" script when its temporary file has disappeared.
+const swept = 93
+
+// Replace is the script that WriteFile runs. Its arguments are the path, the file mode, and the umask for
+// creating missing directories.
+const Replace = `
+set -e
+umask "$3"
+d=$(dirname "$1")
+[ -d "$d" ] || mkdir -p "$d"
+t=$d/.fleet-tmp-$$
+trap 'r=$?; [ $r = 0 ] || [ -e "$t" ] || r=93; rm -f "$t"; exit $r' EXIT
+umask 077
+cat > "$t"
+chmod "$2" "$t"
+if [ -f "$1" ] && [ ! -L "$1" ] && cmp -s "$t" "$1"; then echo same; exit 0; fi
+sync "$t" 2>/dev/null || sync
+mv -f "$t" "$1"
+sync "$d" 2>/dev/null || sync
+echo changed`
+
+// WriteFile atomically replaces a file, optionally as root, and reports whether the content changed. It
+// creates missing directories, writes, syncs and renames a temporary file, and syncs the directory. It tries up to
+// three times, because agentd removes all temporary files when it starts, including ones still being written.
+func (h *Remote) WriteFile(ctx context.Context, p string, content []byte, m fs.FileMode, root bool) (changed bool, err error) {
+	if len(content) > MaxInput || len(content) == 0 {
+		return false, fmt.Errorf("cannot write %s: the content has %d bytes, but must have between 1 and %d bytes", p, len(content), MaxInput)
+	}
+	dirMode := "077"
+	if root {
+		dirMode = "022"
+	}
+	s := Script{Args: []string{p, fmt.Sprintf("%04o", m.Perm()), dirMode}, Input: content, Body: Replace}
+	if root {
+		if s, err = h.asRoot(s); err != nil {
+			return false, err
+		}
+	}
+	var r *Result
+	for range 3 {
+		if r, err = h.conn.Run(ctx, s); err != nil {
+			return false, err
+		}
+		if r.Exit != swept {
+			break
+		}
+	}
+	if r.Exit != 0 {
+		return false, fmt.Errorf("cannot write %s on the machine: %w", p, r.Err())
+	}
+	return strings.TrimSpace(string(r.Stdout)) == "changed", nil
+}
+
+// remove is the script that Remove runs.
+const remove = `
+for f; do
+  [ -e "$f" ] || [ -L "$f" ] || continue
+  rm -f -- "$f" || exit 1
+  sync "$(dirname "$f")" 2>/dev/null || sync
+done`
+
+// Remove removes files and syncs their directories. It ignores files that are missing.
+func (h *Remote) Remove(ctx context.Context, root bool, paths ...string) error {
+	if _, err := h.RunOK(ctx, root, Script{Args: paths, Body: remove}); err != nil {
+		return fmt.Errorf("cannot remove files on the machine: %w", err)
+	}
+	return nil
+}
+
+var _ sdk.Host = (*Remote)(nil)

@@ -1,0 +1,89 @@
+package hostshell
+
+import (
+	"errors"
+	"io"
+	"strconv"
+	"strings"
+	"time"
+)
+
+// Script is a POSIX sh script to run on the host.
+type Script struct {
+	Body string
+	Args []string // $1, $2, …
+	// Input is the script's standard input, at most maxInput bytes. The script starts only after the host has
+	// received all of it, so the script never sees truncated input. Use Stdin for secrets: with some shells,
+	// Input is visible to other accounts in the process list.
+	Input []byte
+	Stdin io.Reader // used instead of Input if it is not nil; has no length limit
+	// StdinSize is the length of Stdin in bytes. It is required if the server allows only one session at a
+	// time.
+	StdinSize int64
+	// MaxStdout is how many bytes of standard output are kept. 0 means 1 MiB.
+	MaxStdout int64
+	// Timeout limits the whole run. 0 means two minutes.
+	Timeout time.Duration
+}
+
+// Result is the result of a script.
+type Result struct {
+	Stdout    []byte
+	Stderr    string // the last 8 KiB
+	Exit      int
+	Truncated bool // standard output was longer than MaxStdout
+}
+
+// Limits of a script.
+const (
+	DefaultMaxStdout = 1 << 20
+	MaxStderr        = 8 << 10
+	DefaultTimeout   = 2 * time.Minute
+
+	// MaxInput is the maximum length of Script.Input, in bytes.
+	MaxInput = 64 << 10
+)
+
+// OutputOf returns the standard output of a script, or an error unless the script has succeeded.
+func OutputOf(r *Result, err error) ([]byte, error) {
+	if err != nil {
+		return nil, err
+	}
+	if r.Exit != 0 {
+		return nil, r.Err()
+	}
+	return r.Stdout, nil
+}
+
+// Err returns nil if the script exited with status 0. Otherwise it returns an error that quotes the last line
+// of standard error.
+func (r *Result) Err() error {
+	text := strings.TrimSpace(r.Stderr)
+	if i := strings.LastIndexByte(text, '\n'); i >= 0 {
+		text = strings.TrimSpace(text[i+1:])
+	}
+	if text == "" {
+		text = "exit status " + strconv.Itoa(r.Exit)
+	}
+	return errors.New(text)
+}
+
+// Endings makes a script run its EXIT trap when the connection is lost. Otherwise the script's next write
+// would kill the shell and leave temporary files behind.
+const Endings = "trap 'exit 129' HUP; trap 'exit 141' PIPE; trap 'exit 143' TERM\n"
+
+// Quote quotes a word for POSIX sh.
+func Quote(s string) string { return "'" + strings.ReplaceAll(s, "'", `'\''`) + "'" }
+
+// CommandLine joins words into a shell command for a hint, quoting them where necessary.
+func CommandLine(words []string) string {
+	out := make([]string, len(words))
+	for i, w := range words {
+		if out[i] = w; w == "" || strings.ContainsFunc(w, func(r rune) bool {
+			return !strings.ContainsRune("@%+=:,./-_", r) && (r < '0' || r > '9') && (r < 'A' || r > 'Z') && (r < 'a' || r > 'z')
+		}) {
+			out[i] = Quote(w)
+		}
+	}
+	return strings.Join(out, " ")
+}
