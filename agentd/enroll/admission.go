@@ -10,6 +10,7 @@ import (
 	"fleet.example/fleet/agentd/credential"
 	"fleet.example/fleet/agentd/plane"
 	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/fault/tooold"
 	"fleet.example/fleet/core/protocol/join"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/secret"
@@ -59,7 +60,7 @@ func Join(ctx context.Context, p *plane.Client, file *join.Admission, r Request)
 // finalRefusal explains a failure that another try cannot change. It returns nil for other failures.
 func finalRefusal(failure error, file *join.Admission) error {
 	if errors.Is(failure, plane.ErrNotJoined) {
-		return fault.New(fault.Refused, "plane_too_old", "%w", failure).WithHint("update planed on all replicas, and admit the machine again")
+		return fault.New(fault.Refused, tooold.CodePlane, "%w", failure).WithHint("update planed on all replicas, and admit the machine again")
 	}
 	var r *plane.Refusal
 	if !errors.As(failure, &r) {

@@ -2,12 +2,14 @@ package install
 
 import (
 	"context"
+	"slices"
+	"strings"
 
+	"fleet.example/fleet/core/client/compat"
 	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/fault/tooold"
 	"fleet.example/fleet/core/install/steps"
-	"fleet.example/fleet/core/protocol/signerfile"
 	"fleet.example/fleet/core/system/hostshell"
-	"fleet.example/fleet/core/system/place"
 	"fleet.example/fleet/core/workstation/operator"
 )
 
@@ -23,25 +25,28 @@ func (e *Env) Agentd(ctx context.Context, l operator.Link, in []byte, args ...st
 	return e.agentdScript(ctx, l, open, `exec "$data/current/agentd" "$@" --data "$data"`, in, args)
 }
 
-// RemoveSignersScript removes signers from the agent in $data. Its arguments are the flag --number and the
-// fingerprints. It works with an agent of any version: an older one lacks the flag, and leaves a limited key in its file,
-// where the next update would find it.
-const RemoveSignersScript = `number=$1; shift
-"$data/current/agentd" help signers rm | grep -q -e --number || number=
-"$data/current/agentd" signers rm $number "$@" --data "$data"
-code=$?
-file=$data/` + place.LimitedSignersFile + `
-for key; do
-  grep -qsF "` + signerfile.Marker + `$key " "$file" || continue
-  (umask 077; grep -vF "` + signerfile.Marker + `$key " "$file" >"$file.$$"; [ $? -le 1 ]) && mv "$file.$$" "$file" && continue
-  rm -f "$file.$$"; echo "cannot remove $key from $file" >&2; exit 1
-done
-exit $code`
+// NotSignersError says that a machine lacked some of the keys that it was to remove. It has lost the others.
+type NotSignersError struct {
+	Fingerprints []string
+}
 
-// RemoveSigners runs RemoveSignersScript on a linked machine. "number" is the flag, with its value.
+func (e *NotSignersError) Error() string {
+	return "not a signer of this machine: " + strings.Join(e.Fingerprints, ", ")
+}
+
+// RemoveSigners removes keys from a linked machine. "number" is the flag --number, with its value. The error can wrap a
+// *NotSignersError.
 func (e *Env) RemoveSigners(ctx context.Context, l operator.Link, number string, fingerprints []string) error {
-	_, err := e.agentdScript(ctx, l, openToChange, "set +e\n"+RemoveSignersScript, nil, append([]string{number}, fingerprints...))
-	return err
+	_, err := e.agentdScript(ctx, l, openToChange, "set +e\n"+compat.RemoveSignersScript, nil, append([]string{number}, fingerprints...))
+	// Whatever fleet does not find on its way to the script has a code of its own.
+	if fault.CodeOf(err) != fault.CodeFailure || fault.Of(err).Exit != fault.NotFound {
+		return err
+	}
+	missing := slices.DeleteFunc(slices.Clone(fingerprints), func(key string) bool { return !strings.Contains(err.Error(), key) })
+	if len(missing) == 0 {
+		return err
+	}
+	return fault.New(fault.NotFound, fault.CodeFailure, "%w", &NotSignersError{missing})
 }
 
 // agentdScript runs a script that ends as agentd does. The script finds the data directory in $data.
@@ -68,7 +73,7 @@ shift
 	case err != nil:
 		return nil, err
 	case res.Exit == fault.Usage:
-		return nil, fault.New(fault.Refused, "agent_too_old", "the agent of %s is too old for this command", l.Name).WithHint("fleet update %s", l.Machine)
+		return nil, tooold.Agent(l.Name, "for this command").WithHint("fleet update %s", l.Machine)
 	case res.Exit != 0:
 		return nil, steps.AgentdError(res)
 	}

@@ -9,6 +9,7 @@ import (
 	"strings"
 
 	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/fault/tooold"
 	"fleet.example/fleet/core/install/steps"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/ssh"
@@ -37,8 +38,7 @@ exec "$data/versions/$version/agentd" "$@" --data "$data"`}
 	case in == nil: // no proxy was requested, so ignore the failure; older agents lack this command
 		return skipped, note, nil
 	case res.Exit == fault.Usage:
-		return false, "", fault.New(fault.Refused, "agent_too_old", "the agent of %s is too old to store a proxy", op.opts.Host).
-			WithHint("fleet update %s", op.inst.Machine)
+		return false, "", tooold.Agent(op.inst.Machine, "to store a proxy")
 	}
 	return false, "", steps.AgentdError(res)
 }

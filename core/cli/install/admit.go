@@ -8,11 +8,12 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
-	"strings"
 	"time"
 
+	"fleet.example/fleet/core/client/compat"
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/fault/tooold"
 	"fleet.example/fleet/core/protocol/join"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/secret"
@@ -161,8 +162,8 @@ func (opts *admitOptions) admit(ctx context.Context, plane keyring.Admitter, nam
 	// The installation digest is a placeholder. The machine creates its installation ID, and names it when it joins.
 	answer, err := plane.Admit(ctx, wire.AdmitRequest{InstallationDigest: secret.New("").Digest().Hex(), CredentialDigest: file.Credential.Digest().Hex(),
 		Name: name, Labels: labels, ExpiresS: opts.expires.Seconds()})
-	if rejectsField(err, "expires_s") {
-		return admissionDoc{}, fault.New(fault.Refused, "plane_too_old", "the plane is too old to admit machines in advance").
+	if compat.RejectsField(err, "expires_s") {
+		return admissionDoc{}, tooold.Plane("to admit machines in advance").
 			WithHint("update planed, or let the machine show a code for fleet approve")
 	}
 	if err != nil {
@@ -227,9 +228,4 @@ func refuseKnown(p *operator.Plane, machine string) error {
 		return nil
 	}
 	return fault.New(fault.Refused, "machine_known", "the plane gave the new machine the ID %q, which is malformed or belongs to another machine", machine)
-}
-
-// rejectsField reports whether an older plane has refused a request because it does not know this field.
-func rejectsField(err error, field string) bool {
-	return err != nil && strings.Contains(err.Error(), `unknown field "`+field+`"`)
 }

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"time"
 
+	"fleet.example/fleet/core/client/compat"
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/install"
@@ -84,7 +85,7 @@ func (opts *approveOptions) run(ctx context.Context, e *env.Env, c *command.Call
 		}
 		did, err = client.Approve(ctx, req)
 	}
-	if rejectsField(err, "sealed_signer") {
+	if compat.RejectsField(err, "sealed_signer") {
 		return longCodeUnsupported(code)
 	}
 	if err == nil {

@@ -3,6 +3,7 @@ package install
 import (
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/fault/tooold"
 	"fleet.example/fleet/core/protocol/join"
 	"fleet.example/fleet/core/protocol/order"
 	"fleet.example/fleet/core/protocol/wire"
@@ -37,7 +38,7 @@ func openExchange(p *operator.Plane, code join.Code, waits wire.Enrollment) (x e
 }
 
 func longCodeUnsupported(code join.Code) error {
-	return fault.New(fault.Refused, "plane_too_old", "the plane does not pass on what a long code needs; it or one of its replicas may be too old").
+	return fault.New(fault.Refused, tooold.CodePlane, "the plane does not pass on what a long code needs; it or one of its replicas may be too old").
 		WithHint("approve with the short code, and record the address that the machine then prints: fleet approve %s", wire.ShowCode(code.Short))
 }
 

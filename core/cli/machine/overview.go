@@ -8,6 +8,7 @@ import (
 	"strings"
 	"time"
 
+	"fleet.example/fleet/core/client/compat"
 	"fleet.example/fleet/core/client/planeclient"
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
@@ -149,25 +150,7 @@ func teamConcerns(plane *operator.Plane, former []team.FormerKey) (rows [][]stri
 func overviewOfList(ctx context.Context, p *planeclient.Client) (wire.Overview, error) {
 	doc := wire.Overview{Schema: wire.SchemaOverview}
 	head, err := p.EachMachine(ctx, wire.MachineFilter{}, func(m wire.Machine, _ int) error {
-		count := func(applies bool, n *int, first *[]wire.MachinePlace) {
-			if !applies {
-				return
-			}
-			*n++
-			if first != nil && *n <= wire.OverviewNames {
-				*first = append(*first, wire.MachinePlace{Name: m.Name, ID: m.ID})
-			}
-		}
-		n := &doc.Machines
-		n.All++
-		count(m.Accepting, &n.Accepting, nil)
-		count(m.Presence == wire.Present, &n.Present, nil)
-		count(m.Presence == wire.Absent, &n.Absent, nil)
-		count(m.Presence == wire.Never, &n.Never, &doc.Never)
-		count(m.Lifecycle.State == wire.LifecycleStopped, &n.Stopped, nil)
-		count(m.Lifecycle.State == wire.LifecycleUnknown, &n.Silent, &doc.Silent)
-		count(m.Readiness.State == wire.Blocked, &n.Blocked, &doc.Blocked)
-		count(m.CloneSuspected, &n.Clones, &doc.Clones)
+		compat.CountInOverview(&doc, m)
 		return nil
 	})
 	doc.GateRefused = head.GateRefused

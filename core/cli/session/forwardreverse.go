@@ -11,8 +11,8 @@ import (
 	"syscall"
 
 	"fleet.example/fleet/core/client/agentclient"
-	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/fault/tooold"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/system/place"
 )
@@ -75,7 +75,7 @@ func (s reverseSpec) dial(ctx context.Context) (conn net.Conn, err error) {
 func (f *forwarding) reverse(ctx context.Context, s reverseSpec, machine string, end context.CancelCauseFunc) error {
 	l, err := f.client.Listen(ctx, s.listen)
 	if errors.Is(err, agentclient.ErrNoReverse) {
-		return fault.New(fault.Refused, "agent_too_old", "%w", err).WithHint("fleet update %s", command.Quote(f.name))
+		return tooold.Agent(f.name, "for a reverse forward")
 	}
 	if err != nil {
 		return err

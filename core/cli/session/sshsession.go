@@ -10,6 +10,7 @@ import (
 	"fleet.example/fleet/core/client/agentclient"
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/fault/tooold"
 	"fleet.example/fleet/core/workstation/reach"
 )
 
@@ -59,7 +60,7 @@ func (f sshAgentFlag) lend(ctx context.Context, agent *reach.Agent, session stri
 		if !f.forward {
 			return func() {}, nil
 		}
-		return nil, fault.New(fault.Refused, "agent_too_old", "%w", err).WithHint("fleet update %s", command.Quote(agent.Target.Name()))
+		return nil, tooold.Agent(agent.Target.Name(), "to forward an ssh-agent")
 	}
 	if _, given := env["SSH_AUTH_SOCK"]; !given {
 		env["SSH_AUTH_SOCK"] = remoteSocket

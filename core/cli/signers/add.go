@@ -5,11 +5,12 @@ import (
 	"fmt"
 	"io"
 	"slices"
-	"strings"
 	"time"
 
+	"fleet.example/fleet/core/client/compat"
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/fault/tooold"
 	"fleet.example/fleet/core/install"
 	"fleet.example/fleet/core/install/artifact"
 	"fleet.example/fleet/core/protocol/signerfile"
@@ -75,8 +76,7 @@ func (opts *addOptions) run(ctx context.Context, e *env.Env, c *command.Call) er
 	return opts.orOrder.Run(ctx, c, sel, signersAddition{installer: installer, keys: keys, number: upkeep.ChangeNumber()})
 }
 
-// signersAddition gives keys their rights on machines. An older agent must not grant more than was asked for. It cannot
-// read the line of a limited key. It does accept --orders-only, but leaves a full signer as it is, so the result is checked.
+// signersAddition gives keys their rights on machines. An older agent must not grant more than was asked for.
 type signersAddition struct {
 	installer *install.Env
 	keys      []wire.Signer
@@ -102,8 +102,11 @@ func (a signersAddition) needsLimits() bool {
 
 func (a signersAddition) add(ctx context.Context, link operator.Link) error {
 	args, input := a.command()
+	if a.needsLimits() {
+		args = append(args, compat.RefusedWithoutLimits)
+	}
 	_, err := a.installer.Agentd(ctx, link, input, args...)
-	if err != nil && a.needsLimits() && strings.HasSuffix(fault.Of(err).Msg, " is not a public key") {
+	if a.needsLimits() && fault.CodeOf(err) == tooold.CodeAgent {
 		return upkeep.AgentTooOld(link, "for limited keys")
 	}
 	if err != nil || !a.allOrdersOnly() {
@@ -113,39 +116,24 @@ func (a signersAddition) add(ctx context.Context, link operator.Link) error {
 	if err != nil {
 		return err
 	}
-	for _, key := range a.keys {
-		if got, _ := signerfile.Find(have, key.Fingerprint); !got.OrdersOnly {
-			return upkeep.AgentTooOld(link, "to narrow a key, so "+key.Fingerprint+" is still a full signer")
-		}
+	if key := compat.NotNarrowed(a.keys, have); key != "" {
+		return upkeep.AgentTooOld(link, "to narrow a key, so "+key+" is still a full signer")
 	}
 	return nil
 }
 
-// addScript adds the keys in $1, and checks that the fingerprints in $2 are orders-only keys. The keys are an argument,
-// so that fleet order retry has them.
-const addScript = `keys=$1 narrowed=$2; shift 2
-printf %s "$keys" | "$FLEET_AGENTD" "$@" || exit
-for key in $narrowed; do
-  "$FLEET_AGENTD" signers ls | grep -qF "$key  orders only" && continue
-  echo "this agent is too old to narrow a key, so $key is still a full signer" >&2; exit 1
-done`
-
-// limitsGuard explains why an older agent refuses a limited key.
-const limitsGuard = `"$FLEET_AGENTD" help signers add | grep -q -e --allow-script || { echo "this agent is too old for limited keys" >&2; exit 1; }
-`
+// addScript runs agentd with the keys in $1 as its input. The keys are an argument, so that fleet order retry has them.
+// A usage error comes from an agent that a rollback has brought back, and that does not know the flag --number.
+const addScript = `keys=$1; shift
+printf %s "$keys" | "$FLEET_AGENTD" "$@"
+code=$?
+[ $code = 2 ] || exit $code
+echo "this agent is too old to add keys by an order; update it" >&2; exit 1`
 
 func (a signersAddition) AsOrder(agent wire.MachineAgent) (upkeep.Order, error) {
 	args, input := a.command()
-	script := addScript
-	if a.needsLimits() {
-		script = limitsGuard + script
-	}
-	var narrowed []string
-	for _, key := range signerfile.OfKind(a.keys, wire.SignerOrdersOnly) {
-		narrowed = append(narrowed, key.Fingerprint)
-	}
-	words := slices.Concat([]string{string(input), strings.Join(narrowed, " ")}, args, []string{a.number})
-	return upkeep.ShellOrder(script, words...), upkeep.RequireNewAgent(agent)
+	words := slices.Concat([]string{string(input)}, args, []string{a.number})
+	return upkeep.ShellOrder(addScript, words...), upkeep.RequireNewAgent(agent)
 }
 
 func (a signersAddition) OverSSH(ctx context.Context, one *fanout.One) (fanout.Outcome, error) {

@@ -8,6 +8,7 @@ import (
 	"fleet.example/fleet/core/client/planeclient"
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/fault/tooold"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/workstation/fanout"
 	"fleet.example/fleet/core/workstation/view"
@@ -24,7 +25,7 @@ func RequireAnswers(ctx context.Context, p *planeclient.Client, id, kind string)
 		return err
 	}
 	name := view.MachineName(m.Name, m.ID)
-	return fault.New(fault.Refused, "agent_too_old", "the agent of %s (version %s) or the plane is too old for this request", name, view.Clean(m.Agent.Version)).
+	return fault.New(fault.Refused, tooold.CodeAgent, "the agent of %s (version %s) or the plane is too old for this request", name, view.Clean(m.Agent.Version)).
 		WithHint("fleet update %s", command.Quote(name))
 }
 

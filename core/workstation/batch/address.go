@@ -8,6 +8,7 @@ import (
 
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/fault/tooold"
 	"fleet.example/fleet/core/protocol/order"
 	"fleet.example/fleet/core/text/printable"
 	"fleet.example/fleet/core/workstation/fanout"
@@ -54,12 +55,11 @@ func (s *Submitter) address(ctx context.Context, m fanout.Machine) (order.Addres
 	case ctx.Err() != nil:
 		return order.Address{}, ctx.Err()
 	case known.Version != "":
-		return order.Address{}, fault.New(fault.Refused, codeAgentTooOld, "the agent of %s is too old for orders: it has version %s", m.Label(), known.Version).
-			WithHint("fleet update %s", name)
+		return order.Address{}, tooold.Agent(m.Label(), "for orders: it has version "+known.Version)
 	}
 	// An old agent cannot print its order address, so suggest an update instead.
 	if row, err := s.Client.Machine(ctx, m.ID); err == nil && row.Agent.Version != "" && len(row.Agent.Answers) == 0 {
-		return order.Address{}, fault.New(fault.Refused, codeAgentTooOld, "the agent of %s (version %s) or the plane is too old for orders", m.Label(), printable.Line(row.Agent.Version)).
+		return order.Address{}, fault.New(fault.Refused, tooold.CodeAgent, "the agent of %s (version %s) or the plane is too old for orders", m.Label(), printable.Line(row.Agent.Version)).
 			WithHint("fleet update %s", name)
 	}
 	why := "its SSH destination is not known"

@@ -9,6 +9,7 @@ import (
 	"fleet.example/fleet/core/client/planeclient"
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/fault/tooold"
 	"fleet.example/fleet/core/protocol/order"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/workstation/fanout"
@@ -146,11 +147,9 @@ func checkAgents(entries []*Entry) error {
 	if len(names) == 1 {
 		update = command.Quote("fleet", "update", names[0])
 	}
-	return fault.New(fault.Refused, codeAgentTooOld, "nothing was submitted, because %s needs a newer agent on %s", needs, view.Names(names)).
+	return fault.New(fault.Refused, tooold.CodeAgent, "nothing was submitted, because %s needs a newer agent on %s", needs, view.Names(names)).
 		WithHint("%s\nwithout SSH: create a bundle with fleet artifact bundle, then run it on the machine\na machine that has never checked counts as too old", update)
 }
-
-const codeAgentTooOld = "agent_too_old"
 
 // Send signs the orders and submits them. If it returns an error, nothing was submitted.
 func (p *Plan) Send(ctx context.Context) error {

@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"fleet.example/fleet/core/command"
-	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/fault/tooold"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/workstation/fanout"
 )
@@ -28,7 +28,7 @@ func (s *Submitter) Stop(ctx context.Context, machines []fanout.Machine, orders 
 	}
 	for _, e := range entries {
 		if e.older {
-			e.Err = fault.New(fault.Refused, codeAgentTooOld, "the agent of %s is too old for --running, so the order goes on", e.Label()).
+			e.Err = tooold.Agent(e.Label(), "for --running, so the order goes on").
 				WithHint("fleet sessions %s shows its session, and fleet kill ends it", command.Quote(e.Label()))
 		}
 	}

@@ -8,10 +8,12 @@ import (
 	"slices"
 	"strings"
 
+	"fleet.example/fleet/core/client/compat"
 	"fleet.example/fleet/core/client/proxy"
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/depot"
 	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/fault/tooold"
 	"fleet.example/fleet/core/install"
 	"fleet.example/fleet/core/protocol/signerfile"
 	"fleet.example/fleet/core/protocol/teamdir"
@@ -214,7 +216,7 @@ func (s *syncRun) args() []string {
 
 func (s *syncRun) OverSSH(ctx context.Context, o *fanout.One) (fanout.Outcome, error) {
 	out, err := s.installer.Agentd(ctx, *o.Link, s.list.Format(), s.args()...)
-	if fault.CodeOf(err) == "agent_too_old" {
+	if fault.CodeOf(err) == tooold.CodeAgent {
 		return s.overSSHWithOlderAgent(ctx, *o.Link)
 	}
 	changes := strings.ReplaceAll(strings.TrimSpace(string(out)), "\n", ", ")
@@ -223,35 +225,30 @@ func (s *syncRun) OverSSH(ctx context.Context, o *fanout.One) (fanout.Outcome, e
 
 // overSSHWithOlderAgent adds and removes what an agent without teams can. It fails if that is not everything.
 func (s *syncRun) overSSHWithOlderAgent(ctx context.Context, link operator.Link) (fanout.Outcome, error) {
-	full := signerfile.OfKind(s.list.Keys, wire.SignerFull)
-	if _, err := s.installer.Agentd(ctx, link, signerfile.FormatPlain(full), "signers", "add"); err != nil {
+	add := func(keys []byte) error {
+		_, err := s.installer.Agentd(ctx, link, keys, "signers", "add")
+		return err
+	}
+	remove := func(fingerprints []string) error {
+		if err := s.installer.RemoveSigners(ctx, link, s.number, fingerprints); upkeep.MissingSigners(err) == 0 {
+			return err
+		}
+		return nil
+	}
+	whole, err := compat.SyncWithoutTeams(s.list, add, remove)
+	if err != nil {
 		return fanout.Outcome{}, err
 	}
-	if len(s.list.Former) > 0 {
-		err := s.installer.RemoveSigners(ctx, link, s.number, s.list.Former)
-		if err != nil && upkeep.MissingSigners(err) == 0 {
-			return fanout.Outcome{}, err
-		}
-	}
-	if s.opts.Exact || s.list.AuthorizedKeys || len(full) < len(s.list.Keys) {
+	if s.opts.Exact || !whole {
 		return fanout.Outcome{}, upkeep.AgentTooOld(link, "for --exact, --authorized-keys and limited keys; it has the other changes")
 	}
 	return fanout.Outcome{Words: "has the team's keys; its agent is too old to refuse an older list, or to look at authorized_keys"}, nil
 }
 
-// syncScript gives an agent the list in $1. Its other arguments are the words of the command, the number, and the
-// former keys. An agent without teams only removes these keys, because it could not refuse a late addition.
-const syncScript = `list=$1 words=$2; shift 2
-if "$FLEET_AGENTD" signers sync --help 2>/dev/null | grep -q -e --exact; then
-  printf %s "$list" | "$FLEET_AGENTD" $words "$1"; exit
-fi
-[ $# = 1 ] || (` + upkeep.RemoveSignersOrder + `) || exit
-echo "this agent is too old for a team's list, so it has only lost the former keys; update it" >&2; exit 1`
-
 // AsOrder returns a repair where the agent allows it, so that it need not wait for the orders that a former key has signed.
 func (s *syncRun) AsOrder(agent wire.MachineAgent) (upkeep.Order, error) {
 	args := slices.Concat([]string{string(s.list.Format()), strings.Join(s.args(), " "), s.number}, s.list.Former)
-	order := upkeep.ShellOrder(syncScript, args...)
+	order := upkeep.ShellOrder(compat.SyncSignersOrder, args...)
 	order.Repair = upkeep.IsNewAgent(agent)
 	order.InTurn = false
 	order.Life = wire.MaxOrderLife

@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/fault/tooold"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/workstation/operator"
 )
@@ -33,6 +34,7 @@ func ShellOrder(script string, args ...string) Order {
 	return Order{Work: work}
 }
 
+// IsNewAgent reports whether the agent can run a repair, and change itself in an order.
 func IsNewAgent(agent wire.MachineAgent) bool {
 	return slices.Contains(agent.Answers, wire.FeatureBatches)
 }
@@ -41,6 +43,6 @@ func RequireNewAgent(agent wire.MachineAgent) error {
 	if IsNewAgent(agent) {
 		return nil
 	}
-	return fault.New(fault.Refused, "agent_too_old", "SSH does not reach the machine, and its agent is too old to do this as an order").
+	return fault.New(fault.Refused, tooold.CodeAgent, "SSH does not reach the machine, and its agent is too old to do this as an order").
 		WithHint("create a bundle with fleet artifact bundle, then run it on the machine")
 }

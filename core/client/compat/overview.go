@@ -1,0 +1,28 @@
+package compat
+
+import "fleet.example/fleet/core/protocol/wire"
+
+// CountInOverview adds a machine of the list to an overview.
+//
+// It serves the plane of d764ad5, which has no route for the overview.
+func CountInOverview(doc *wire.Overview, m wire.Machine) {
+	count := func(applies bool, n *int, first *[]wire.MachinePlace) {
+		if !applies {
+			return
+		}
+		*n++
+		if first != nil && *n <= wire.OverviewNames {
+			*first = append(*first, wire.MachinePlace{Name: m.Name, ID: m.ID})
+		}
+	}
+	n := &doc.Machines
+	n.All++
+	count(m.Accepting, &n.Accepting, nil)
+	count(m.Presence == wire.Present, &n.Present, nil)
+	count(m.Presence == wire.Absent, &n.Absent, nil)
+	count(m.Presence == wire.Never, &n.Never, &doc.Never)
+	count(m.Lifecycle.State == wire.LifecycleStopped, &n.Stopped, nil)
+	count(m.Lifecycle.State == wire.LifecycleUnknown, &n.Silent, &doc.Silent)
+	count(m.Readiness.State == wire.Blocked, &n.Blocked, &doc.Blocked)
+	count(m.CloneSuspected, &n.Clones, &doc.Clones)
+}
