@@ -454,6 +454,9 @@ func (a *Agent) findings() []wire.Blocker {
 	if b := a.journalBlocker(); b != nil {
 		out = append(out, *b)
 	}
+	if b := a.leftoverBlocker(); b != nil {
+		out = append(out, *b)
+	}
 	if b := a.groupBlocker(); b != nil {
 		out = append(out, *b)
 	}

@@ -31,7 +31,7 @@ func App(version string) *command.App {
 		Flags: new(globalOptions).flags(),
 		Commands: []*command.Command{
 			runCommand(version), enrollCommand(version), credentialCommand(), idCommand(), signersCommand(), proxyCommand(), tokenCommand(), loginCommand(), bridgeCommand(),
-			stopCommand(version), startCommand(version), statusCommand(version), probeCommand(), healthCommand(), logsCommand(), outputCommand(),
+			stopCommand(version), startCommand(version), statusCommand(version), probeCommand(), healthCommand(), cleanCommand(), logsCommand(), outputCommand(),
 			sessionsCommand(), restartCommand(), rollbackCommand(),
 			updateCommand(), uninstallCommand(), versionCommand(version), carryCommand(), overseeCommand(), finishUninstallCommand(),
 		},

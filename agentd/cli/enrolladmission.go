@@ -3,14 +3,17 @@ package cli
 import (
 	"context"
 	"fmt"
+	"path/filepath"
 
 	"fleet.example/fleet/agentd/credential"
 	"fleet.example/fleet/agentd/enroll"
 	"fleet.example/fleet/agentd/plane"
+	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/install/artifact"
 	"fleet.example/fleet/core/protocol/join"
 	"fleet.example/fleet/core/system/durable"
+	"fleet.example/fleet/core/system/place"
 	"fleet.example/fleet/core/text/textfile"
 )
 
@@ -44,7 +47,8 @@ func (e *enrolling) refuseOtherAdmission(machine string) error {
 		return nil
 	}
 	return fault.New(fault.Refused, "credential_lives", "this machine is already admitted as %s, so it cannot join as %s", machine, e.admission.Name).
-		WithHint("a disk image must not contain a machine that has joined; to replace this machine, first run: fleet delete %s", machine)
+		WithHint("remove the old installation, and join again: %s\nthat leaves %s at the plane, where it may be the original of this disk; a disk image must not contain a machine that has joined",
+			command.Quote(filepath.Join(e.dirs.Data, place.CurrentLink, "agentd"), "uninstall"), machine)
 }
 
 // useAdmission gets a credential with the admission file.

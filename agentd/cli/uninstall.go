@@ -80,6 +80,9 @@ func (opts *uninstallOptions) uninstall(ctx context.Context, c *command.Call, d 
 	asOrder := orderUnreported(d, c.Getenv(sessionEnv))
 	if asOrder {
 		action, words = "check-uninstall", "the agent will be uninstalled when this order has ended"
+		if err := removeLeftovers(d); err != nil { // later, nobody would hear that the removal has failed
+			return err
+		}
 	}
 	doc, err := maintain(ctx, c, d, opts.lostWorkArg(), action)
 	if err == nil && asOrder {
@@ -88,7 +91,7 @@ func (opts *uninstallOptions) uninstall(ctx context.Context, c *command.Call, d 
 	return c.Show(doc, err, func() error {
 		c.Stdout.Println(words)
 		if machine != "" {
-			c.Notef("to delete the machine at the plane, run on your own computer: fleet delete %s", machine)
+			c.Notef("unless this disk is a copy of a machine that still runs, delete the machine at the plane from your own computer: fleet delete %s", machine)
 		}
 		return nil
 	})

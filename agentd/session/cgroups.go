@@ -95,7 +95,7 @@ func (m *Manager) clearAbandoned(id string) {
 	if group := m.cgroupOf(id); group != "" {
 		cgroup.Kill(group)
 	}
-	if err := shim.RemoveWorkFiles(dir); err != nil {
-		m.Log.Warn("cannot remove the files of an order", "session", id, "error", err)
+	if shim.RemoveWorkFiles(dir) != nil { // the error has names that the command has chosen (R39)
+		m.Log.Warn("cannot remove all files of an order", "session", id)
 	}
 }

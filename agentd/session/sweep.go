@@ -100,7 +100,8 @@ func (m *Manager) sweep(now time.Time, free int64) {
 		if age < keepAge && (fits || last) || awaitsUpload {
 			continue
 		}
-		if err := m.remove(e.id); err != nil {
+		// Leftovers reports the files of an order, without the names that its command has chosen (R39).
+		if err := m.remove(e.id); err != nil && !shim.Marked(m.dirOf(e.id), shim.FilesDir) {
 			m.Log.Warn("cannot remove session", "session", e.id, "error", err)
 		}
 	}

@@ -2,6 +2,7 @@ package e2e
 
 import (
 	"errors"
+	"io"
 	"os"
 	"path/filepath"
 	"strings"
@@ -60,7 +61,12 @@ func TestJoinWithAdmission(t *testing.T) { // R1, R7, R37
 		t.Errorf("after the first check: %+v", m)
 	}
 	dana.types("sh fleet-join.sh --admission box.admission", 0, "already admitted")
-	dana.types("sh fleet-join.sh --admission spare.admission", 9, "cannot join as spare")
+	// This disk could be a copy of box, so the hint must not delete box.
+	said := dana.types("sh fleet-join.sh --admission spare.admission", 9, "cannot join as spare")
+	if !strings.Contains(said, "/current/agentd uninstall") || strings.Contains(said, "fleet delete") {
+		t.Errorf("want a remedy on this machine alone, got\n%s", said)
+	}
+	w.declinesToDelete("box")
 
 	root.types("sh fleet-join.sh --admission box.admission", 9, "already used")
 	w.fails(0, "spare had not joined", "delete", "spare")
@@ -80,4 +86,15 @@ func TestJoinWithAdmission(t *testing.T) { // R1, R7, R37
 	if got := w.show("box").ID; got != id {
 		t.Errorf("the install has created the record %s beside %s", got, id)
 	}
+}
+
+// declinesToDelete answers the question about a present machine that has no link.
+func (w *world) declinesToDelete(name string) {
+	w.t.Helper()
+	w.present(name)
+	a := w.atTerminal("delete", name)
+	w.screen(&a.screen, "Delete (yes/no)?")
+	io.WriteString(a.keys, "no\n")
+	w.screen(&a.screen, "nothing was deleted")
+	w.present(name)
 }

@@ -37,3 +37,27 @@ echo 'dana ALL=(ALL) NOPASSWD: ALL' >/etc/sudoers.d/dana`)
 	wantData("an uninstall")
 	w.nothing(h, "dana", "find . -name 'credential*' -o -name versions")
 }
+
+func TestFilesOfRootCauseWarningWithRemedy(t *testing.T) {
+	t.Parallel()
+	w := newWorld(t)
+	w.tolerateLateChecks()
+	h := w.host(lab.HostSpec{})
+	w.install(h, "dana", "till")
+	w.sh(h, "root", `mkdir /srv/data && touch /srv/data/db; echo 'dana ALL=(ALL) NOPASSWD: ALL' >/etc/sudoers.d/dana`)
+	use, _ := w.startDepot()
+	w.must("fleet", use...)
+	w.fails(0, "some files of the order remain", "run", "till", "--file", w.saveScript("app", "x"), "--",
+		"sudo", "sh", "-c", "mkdir -p unpacked/root && touch unpacked/big && mount --bind /srv/data unpacked/root")
+	_, remedy, _ := strings.Cut(w.must("fleet", "probe", "till"), "unmount what is mounted there, and run: fleet ")
+	remedy, _, _ = strings.Cut(remedy, "\n")
+	w.fails(9, "cannot remove all that orders have left", "run", "till", "--", "sh", "-c", `"$FLEET_AGENTD" uninstall`)
+
+	w.fails(9, "/unpacked/root is a mount point", strings.Fields(remedy)...)
+	w.sh(h, "root", "test -e /srv/data/db && umount ~dana/.local/share/fleet-agent/*/sessions/*/files/unpacked/root")
+	w.must("fleet", strings.Fields(remedy)...)
+	if out := w.must("fleet", "probe", "till"); strings.Contains(out, "files_left") {
+		t.Errorf("the warning has outlasted its remedy:\n%s", out)
+	}
+	w.nothing(h, "root", "find ~dana -name unpacked")
+}

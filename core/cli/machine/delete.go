@@ -31,6 +31,9 @@ func deleteCommand() *command.Command {
 computer. With its next check, the agent learns that the machine is deleted, and stops
 checking. The agent and its files stay on the machine until you run fleet uninstall HOST.
 
+At a terminal, fleet asks before it deletes a present machine that has no link, unless you
+give --yes.
+
 MACHINE must be an exact ID or name. --all and selectors require --yes. fleet deletes more
 than 100 machines in groups of up to 256, unless --parallel or --max-failed is set.`,
 		Flags: command.JSONFlags(true).With(deleteSpec.Flags()...),
@@ -61,8 +64,14 @@ func runDelete(ctx context.Context, c *command.Call) error {
 		selection.Parallel = 2 * wire.MaxDeletions // fill the next batch while the current one is being sent
 	}
 	var rows map[string]wire.Machine
-	if !c.WantsJSON() && !selection.DryRun {
+	asks := c.Interactive() && !selection.Confirmed
+	if (asks || !c.WantsJSON()) && !selection.DryRun {
 		rows = unlinkedRows(ctx, client, machines, links)
+	}
+	if asks {
+		if err := confirmOutOfReach(ctx, c, machines, rows); err != nil {
+			return err
+		}
 	}
 	deleteErr := selection.Each(ctx, c, machines, d.deleteOne, nil)
 
@@ -80,8 +89,29 @@ func runDelete(ctx context.Context, c *command.Call) error {
 	return cmp.Or(unlinkErr, deleteErr)
 }
 
+// confirmOutOfReach asks before present machines without a link are deleted, because somebody must go to them to
+// bring them back.
+func confirmOutOfReach(ctx context.Context, c *command.Call, machines []fanout.Machine, unlinked map[string]wire.Machine) error {
+	var names []string
+	for _, m := range machines {
+		if unlinked[m.ID].Presence == wire.Present {
+			names = append(names, m.Label())
+		}
+	}
+	if len(names) == 0 {
+		return nil
+	}
+	c.Notef("present, and without an SSH link on this computer: %s", view.Names(names))
+	c.Notef("a deleted machine takes no more orders, so somebody may have to go there to let it join again")
+	agreed, err := c.Confirm(ctx, "Delete (yes/no)? ")
+	if err != nil || agreed {
+		return err
+	}
+	return fault.New(fault.Refused, "not_confirmed", "nothing was deleted")
+}
+
 // unlinkedRows returns the records of the machines without a link, which include the unused admissions. They only improve
-// a hint, so it ignores errors.
+// a hint and a question, so it ignores errors.
 func unlinkedRows(ctx context.Context, client *planeclient.Client, machines []fanout.Machine, links map[string]operator.Link) map[string]wire.Machine {
 	var ids []string
 	for _, m := range machines {

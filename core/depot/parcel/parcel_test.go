@@ -6,6 +6,7 @@ import (
 	"errors"
 	"os"
 	"path/filepath"
+	"syscall"
 	"testing"
 	"time"
 )
@@ -95,4 +96,23 @@ func FuzzUnpackStaysInDirectory(f *testing.F) {
 			t.Errorf("the parent has %v", entries)
 		}
 	})
+}
+
+func TestOnlyTrustedArchiveOverridesUmask(t *testing.T) {
+	from := filepath.Join(t.TempDir(), "site")
+	must(t, errors.Join(os.Mkdir(from, 0o700), os.WriteFile(from+"/page", nil, 0o600), os.Chmod(from, 0o755), os.Chmod(from+"/page", 0o664)))
+	archive := packed(t, from)
+	defer syscall.Umask(syscall.Umask(0o077))
+	for trusted, want := range map[bool][2]os.FileMode{true: {0o755, 0o664}, false: {0o700, 0o600}} {
+		to := t.TempDir()
+		_, err := Unpack(bytes.NewReader(archive), to, trusted)
+		must(t, err)
+		for i, name := range []string{"site", "site/page"} {
+			info, err := os.Stat(filepath.Join(to, name))
+			must(t, err)
+			if info.Mode().Perm() != want[i] {
+				t.Errorf("trusted is %v: %s has the mode %v, want %v", trusted, name, info.Mode(), want[i])
+			}
+		}
+	}
 }

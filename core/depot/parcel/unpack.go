@@ -22,9 +22,10 @@ const (
 	maxNoteSize = 1 << 10
 )
 
-// Unpack creates the archive's entries in an empty directory. It accepts symbolic links only if "links" is set. It reads
-// r to its end, so that the reader can say if something is missing.
-func Unpack(r io.Reader, dir string, links bool) (Contents, error) {
+// Unpack creates the archive's entries in an empty directory. Only if the archive is "trusted" does it accept symbolic
+// links, and give the entries their modes whatever the umask. It reads r to its end, so that the reader can say
+// if something is missing.
+func Unpack(r io.Reader, dir string, trusted bool) (Contents, error) {
 	var contents Contents
 	root, err := os.OpenRoot(dir)
 	if err != nil {
@@ -41,14 +42,18 @@ func Unpack(r io.Reader, dir string, links bool) (Contents, error) {
 		if err != nil {
 			return contents, err
 		}
-		mode := fs.FileMode(header.Mode).Perm() &^ 0o022
+		mode := fs.FileMode(header.Mode).Perm()
+		if !trusted {
+			mode &^= 0o022
+		}
 		switch {
 		case header.Typeflag == tar.TypeXGlobalHeader:
 			contents.Skipped = withNote(contents.Skipped, header.PAXRecords[recordSkipped])
 			contents.Failed = withNote(contents.Failed, header.PAXRecords[recordFailed])
 		case header.Typeflag == tar.TypeDir:
-			err = root.Mkdir(header.Name, mode|0o700)
-		case header.Typeflag == tar.TypeSymlink && links:
+			mode |= 0o700
+			err = root.Mkdir(header.Name, mode)
+		case header.Typeflag == tar.TypeSymlink && trusted:
 			err = root.Symlink(header.Linkname, header.Name)
 		case header.Typeflag != tar.TypeReg:
 			err = fmt.Errorf("%q is neither a regular file nor a directory", header.Name)
@@ -57,7 +62,11 @@ func Unpack(r io.Reader, dir string, links bool) (Contents, error) {
 		default:
 			contents.Files++
 			contents.Bytes += header.Size
+			mode |= 0o400
 			err = createFile(root, header.Name, mode, archive)
+		}
+		if err == nil && trusted && (header.Typeflag == tar.TypeDir || header.Typeflag == tar.TypeReg) {
+			err = root.Chmod(header.Name, mode)
 		}
 		if err != nil {
 			return contents, err
@@ -74,7 +83,7 @@ func withNote(notes []string, text string) []string {
 }
 
 func createFile(root *os.Root, name string, mode fs.FileMode, content io.Reader) error {
-	file, err := root.OpenFile(name, os.O_WRONLY|os.O_CREATE|os.O_EXCL, mode|0o400)
+	file, err := root.OpenFile(name, os.O_WRONLY|os.O_CREATE|os.O_EXCL, mode)
 	if err != nil {
 		return err
 	}

@@ -23,6 +23,8 @@ type Selection struct {
 	Spec Spec
 	Pace
 	Group bool // print each different output once
+	// Confirmed is true if a destructive command has --yes.
+	Confirmed bool
 
 	filter    wire.MachineFilter // without Names and Except
 	words     Words
@@ -102,6 +104,7 @@ func (s Spec) parse(c *command.Call, args []string) (*Selection, error) {
 		return nil, err
 	}
 	sel.many = sel.bySelector() || len(args) > 1 || slices.ContainsFunc(args, IsSet) || len(sel.except) > 0 || o.reachable
+	sel.Confirmed = o.yes
 	unnamed := sel.bySelector() || len(sel.words.Patterns) > 0 || sel.words.Input
 	switch {
 	case sel.all && sel.filter != (wire.MachineFilter{}):

@@ -1,0 +1,31 @@
+package agent
+
+import (
+	"fmt"
+	"path/filepath"
+
+	"fleet.example/fleet/agentd/session"
+	"fleet.example/fleet/agentd/shim"
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/system/place"
+	"fleet.example/fleet/core/text/printable"
+)
+
+// leftoverBlocker returns a warning if orders have left files. It names only the agent's own directory (R39).
+func (a *Agent) leftoverBlocker() *wire.Blocker {
+	dirs := session.Leftovers(a.sessions.Dir)
+	if len(dirs) == 0 {
+		return nil
+	}
+	detail := "mount points or files of other accounts remain in " + filepath.Join(dirs[0], shim.FilesDir)
+	if len(dirs) > 1 {
+		detail += fmt.Sprintf(", and in the directories of %d more orders", len(dirs)-1)
+	}
+	return &wire.Blocker{Code: "files_left", Severity: wire.SeverityWarn, Detail: detail,
+		Remedy: "unmount what is mounted there, and run: fleet run MACHINE -- " + CleanCommand(a.Dirs.Data)}
+}
+
+// CleanCommand returns the shell command that removes what orders have left. Unlike `sudo rm`, it stops at mount points.
+func CleanCommand(data string) string {
+	return printable.Shell("sudo", filepath.Join(data, place.CurrentLink, "agentd"), "clean", "--data", data)
+}
