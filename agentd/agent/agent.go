@@ -396,6 +396,7 @@ func (a *Agent) setUp(ctx context.Context) error {
 	a.uploads = &upload.Uploader{Sessions: a.sessions, Dial: a.dialDepot, Paused: a.latched.Load, Log: a.Log}
 	a.uploads.Init()
 	a.sessions.Delegated = a.underSystemd("user") || a.underSystemd("system")
+	a.sessions.Halted = a.haltsOrders
 	a.sessions.Adopt(a.Children)
 	a.sessions.SweepSoon()
 	a.sessions.Resume()

@@ -33,6 +33,7 @@ func (a *Agent) runOrders(ctx context.Context) {
 		Gate: &order.Gate{Machine: a.store.Machine, Key: j,
 			Address:   address.Address{Audience: OrderAudience(a.Dirs.Data), Recipient: j.Recipient()},
 			Signature: order.SignedBy(func() ([]wire.Signer, error) { return signers.Readable(a.Dirs.Data) })}}
+	a.continueOrders(j)
 	a.orders.Store(r)
 	if a.journalLostAt.Load() != nil {
 		a.probes.Recheck()

@@ -1,6 +1,7 @@
 package agent
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"math"
@@ -55,6 +56,12 @@ func (s *orderSessions) Start(ctx context.Context, o *wire.Order, id string, beg
 		req.Dir, req.Env = workspace.Inside(ws, s.workspaces.Account.Expand(req.Dir)), workspace.Variables(ws, req.Env)
 	}
 	timeout := time.Duration(min(o.TimeoutS, int64(math.MaxInt64/time.Second))) * time.Second
+	if o.Phases != nil && o.Phases.Reboot {
+		if err := shutdown.CanReboot(ctx); err != nil {
+			s.sessions.Log.Warn("the agent's account cannot reboot this machine", "order", o.ID)
+			return cmp.Or(ctx.Err(), error(&order.NotStarted{State: wire.OrderRefused, Code: wire.OrderCannotReboot}))
+		}
+	}
 	// Ask only here and not before each claim, because the question starts programs.
 	if shutdown.Pending(time.Now()) {
 		return &order.NotStarted{State: wire.OrderWaiting, Code: wire.OrderShuttingDown}
@@ -68,6 +75,7 @@ func (s *orderSessions) Start(ctx context.Context, o *wire.Order, id string, beg
 		Repair:  o.Repair,
 		Upload:  upload.TicketFor(o),
 		Carry:   carry.PlanFor(o, s.route()),
+		Phased:  o.Phases != nil,
 		Begin:   begin,
 	})
 	if o.Depot != nil {
@@ -120,9 +128,9 @@ func notStarted(err error) error {
 // Look implements order.Sessions.
 func (s *orderSessions) Look(id string) order.Outcome { return order.Outcome(s.sessions.Outcome(id)) }
 
-// Terminate implements order.Sessions.
-func (s *orderSessions) Terminate(ctx context.Context, id string) error {
-	return s.sessions.Terminate(ctx, id)
+// Stop implements order.Sessions.
+func (s *orderSessions) Stop(ctx context.Context, id string, signedAt time.Time) error {
+	return s.sessions.Stop(ctx, id, signedAt)
 }
 
 // Idle implements order.Sessions.

@@ -19,7 +19,7 @@ import (
 
 // answeredKinds lists the kinds of plane request and the features that this agent supports. Every check sends the list in
 // wire.CheckBody.Answers.
-var answeredKinds = []string{wire.RequestLogs, wire.RequestProbe, wire.FeatureBatches}
+var answeredKinds = []string{wire.RequestLogs, wire.RequestProbe, wire.FeatureBatches, wire.FeaturePhases}
 
 // answerer handles one kind of request from the plane (R16).
 //

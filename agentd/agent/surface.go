@@ -298,6 +298,9 @@ func (a *Agent) Update(artifact string, within time.Duration) error {
 	if err != nil || !st.Mode().IsRegular() || st.Mode()&0o100 == 0 {
 		return fmt.Errorf("version %s is not installed on this machine", artifact[:12])
 	}
+	if err := a.canFinishOrders(artifact); err != nil {
+		return err
+	}
 	a.send(action{kind: actionRestart, reason: wire.ReasonUpdate, trial: Trial{artifact, within}})
 	return nil
 }

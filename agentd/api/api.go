@@ -70,6 +70,8 @@ type Agent interface {
 	HealthChecks() wire.HealthChecks
 	// PickUpOrders asks the plane for orders now. It returns the session of the named order, or "".
 	PickUpOrders(ctx context.Context, order string) (session string)
+	// ReachPlane returns nil if the plane has answered on a new connection: see wire.PathOrderReach.
+	ReachPlane(ctx context.Context) error
 	Reload()
 }
 
@@ -164,6 +166,7 @@ var mintRoutes = []route{
 	{"POST", wire.PathReload, noToken, (*Server).reload},
 	{"POST", wire.PathProbe, noToken, (*Server).probe},
 	{"GET", wire.PathHealthChecks, noToken, (*Server).healthChecks},
+	{"POST", wire.PathOrderReach, noToken, (*Server).reachPlane},
 }
 
 func (s *Server) mux(routes []route) http.Handler {

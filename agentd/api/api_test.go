@@ -35,6 +35,7 @@ func (*fakeAgent) Drain(bool) error                            { return nil }
 func (*fakeAgent) Draining() bool                              { return false }
 func (*fakeAgent) HealthChecks() wire.HealthChecks             { return wire.HealthChecks{} }
 func (*fakeAgent) Probe(context.Context) error                 { return nil }
+func (*fakeAgent) ReachPlane(context.Context) error            { return nil }
 func (*fakeAgent) PickUpOrders(context.Context, string) string { return "" }
 func (*fakeAgent) Reload()                                     {}
 

@@ -2,6 +2,7 @@ package api
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"net/http"
 	"strconv"
@@ -99,7 +100,11 @@ func (s *Server) update(w http.ResponseWriter, r *http.Request) error {
 	if !req.BesideSessions && s.Sessions.Running()+s.Workspaces.Held() > 0 {
 		return refuse(http.StatusConflict, wire.CodeDeferred, "the update is deferred, because sessions are running or workspaces are being prepared")
 	}
-	if err := s.Agent.Update(req.Artifact, time.Duration(req.WithinS*float64(time.Second))); err != nil {
+	err := s.Agent.Update(req.Artifact, time.Duration(req.WithinS*float64(time.Second)))
+	if why, refused := errors.AsType[*wire.Refusal](err); refused {
+		return refuse(http.StatusConflict, why.Code, err.Error())
+	}
+	if err != nil {
 		return refuse(http.StatusConflict, wire.CodeNoVersion, err.Error())
 	}
 	return answer(w, s.Agent.Status())
@@ -129,6 +134,13 @@ func (s *Server) pickUpOrders(w http.ResponseWriter, r *http.Request) error {
 	ctx, cancel := context.WithTimeout(r.Context(), pickupWait)
 	defer cancel()
 	return answer(w, wire.OrderPickedUp{Session: s.Agent.PickUpOrders(ctx, req.Order)})
+}
+
+func (s *Server) reachPlane(w http.ResponseWriter, r *http.Request) error {
+	if err := s.Agent.ReachPlane(r.Context()); err != nil {
+		return refuse(http.StatusServiceUnavailable, wire.CodeCannotTell, err.Error())
+	}
+	return s.answerStatus(w, nil)
 }
 
 func (s *Server) reload(w http.ResponseWriter, _ *http.Request) error {

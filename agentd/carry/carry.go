@@ -1,26 +1,13 @@
-// Package carry brings the files of an order before its command, and packs the files to fetch after it. It runs as a
-// process of its own in the order's session, in place of the command.
-//
-// # Invariants
-//
-//  1. The command starts only after all files have arrived, and each object has the hash that the signed order names.
-//     Otherwise the order ends with ExitNoFiles.
-//  2. The transfer is part of the job. The time limit and a stop end it, a restart of agentd does not, and it uses none
-//     of agentd's memory.
-//  3. The files to fetch are packed before the session ends, so a later order cannot change them. The archive appears
-//     as a whole and never changes, which lets package upload continue at any object.
-//  4. Fetching does not change the command's exit code. The archive itself says what is missing from it.
-//
-// The package must know neither the plane nor how sessions are created.
 package carry
 
 import (
+	"cmp"
 	"context"
+	"crypto/rand"
 	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
-	"io/fs"
 	"os"
 	"os/exec"
 	"os/signal"
@@ -28,95 +15,215 @@ import (
 	"syscall"
 	"time"
 
+	"fleet.example/fleet/agentd/clock"
 	"fleet.example/fleet/agentd/shim"
+	"fleet.example/fleet/agentd/shutdown"
 	"fleet.example/fleet/core/client/proxy"
 	"fleet.example/fleet/core/depot"
 	"fleet.example/fleet/core/depot/parcel"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/secret"
+	"fleet.example/fleet/core/system/backoff"
 	"fleet.example/fleet/core/system/durable"
+	"fleet.example/fleet/core/system/rmtree"
 )
 
-// ExitNoFiles is the exit code of an order whose files have not arrived. env(1) has it for its own failures too.
-const ExitNoFiles = 125
+// ExitNotRun is the exit code of an order whose command has not run, for example because its files have not arrived.
+// env(1) has it for its own failures too.
+const ExitNotRun = 125
 
-// plan is the content of shim.CarryFile.
+// Question is the argument with which the carrier of any version says whether it knows phases: it exits with 0 if so.
+const Question = "--knows-phases"
+
+// maxPlan limits the size of shim.CarryFile, in bytes.
+const maxPlan = 4 << 20
+
+// plan is the content of shim.CarryFile. Later versions of agentd must be able to read it.
 type plan struct {
-	URL        string           `json:"url"`
-	Pin        string           `json:"pin"`
-	Proxy      string           `json:"proxy"`
-	NoProxy    string           `json:"no_proxy"`
-	ProxyRoots string           `json:"proxy_roots"`
-	Files      *wire.OrderFiles `json:"files"`
-	Enter      bool             `json:"enter"` // the command starts in the directory of the files
-	Fetch      []wire.Exact     `json:"fetch"`
+	URL        string            `json:"url"`
+	Pin        string            `json:"pin"`
+	Proxy      string            `json:"proxy"`
+	NoProxy    string            `json:"no_proxy"`
+	ProxyRoots string            `json:"proxy_roots"`
+	Files      *wire.OrderFiles  `json:"files"`
+	Enter      bool              `json:"enter"` // the command starts in the directory of the files
+	Fetch      []wire.Exact      `json:"fetch"`
+	Phases     *wire.OrderPhases `json:"phases"`
+	StartBy    time.Time         `json:"start_by,omitzero"` // see conductor
 }
 
 // Format implements fmt.Formatter, because a plan contains secrets.
 func (plan) Format(f fmt.State, _ rune) { fmt.Fprint(f, "[plan]") }
 
-// PlanFor returns the content of shim.CarryFile for an order, or nil if no files travel with it.
+// PlanFor returns the content of shim.CarryFile for an order, or nil if the order has neither files nor phases.
 func PlanFor(o *wire.Order, route depot.Route) []byte {
-	d := o.Depot
-	if d.Content() == nil {
+	if o.Depot.Content() == nil && o.Phases == nil {
 		return nil
 	}
-	text, err := json.Marshal(plan{
-		URL:        d.URL,
-		Pin:        d.Pin,
-		Proxy:      route.Proxy.URL.Reveal(),
-		NoProxy:    route.Proxy.NoProxy,
-		ProxyRoots: route.ProxyRoots,
-		Files:      d.Files,
-		Enter:      o.Dir == "" && o.Workspace == "",
-		Fetch:      d.Fetch,
-	})
+	p := plan{Phases: o.Phases, Enter: o.Dir == "" && o.Workspace == ""}
+	if d := o.Depot; d != nil {
+		p.URL = d.URL
+		p.Pin = d.Pin
+		p.Proxy = route.Proxy.URL.Reveal()
+		p.NoProxy = route.Proxy.NoProxy
+		p.ProxyRoots = route.ProxyRoots
+		p.Files = d.Files
+		p.Fetch = d.Fetch
+	}
+	if o.Phases != nil || !o.NotBefore.IsZero() { // for other orders, the expiry limits only the claim
+		p.StartBy = o.ExpiresAt.Time
+	}
+	text, err := json.Marshal(p)
 	if err != nil {
-		panic(err) // cannot happen: the plan has only strings and numbers
+		panic(err) // cannot happen: the plan has only strings, numbers and a time that comes from JSON
 	}
 	return text
 }
 
-// Main runs the command of the session in dir, and returns its exit code. It may replace the process instead.
-func Main(ctx context.Context, dir string, argv []string, stderr io.Writer) int {
-	var p plan
-	path := filepath.Join(dir, shim.CarryFile)
-	err := errors.Join(durable.ReadJSON(path, &p), os.Remove(path))
-	if err == nil && p.Files != nil {
-		err = p.bring(ctx, filepath.Join(dir, shim.FilesDir))
+// Session is the session in which a carrier runs.
+type Session struct {
+	Dir    string
+	Cgroup string // the directory of the session's cgroup, or ""
+	Stderr io.Writer
+	// Reach asks agentd to report the order's phase and to try the plane (see wire.PathOrderReach).
+	Reach func(context.Context) error
+}
+
+// Main carries out the order of a session, and returns its exit code. It may replace the process instead.
+func Main(s Session) int {
+	h := &host{Session: s, clock: clock.New(clock.Machine())}
+	if err := h.open(); err != nil {
+		h.say("cannot read the order: %v", err)
+		return ExitNotRun // without a result, so agentd tries again and then gives the order up
 	}
+	defer h.stopOnInterrupt()()
+	c := conductor{state: h.load(), machine: h, phases: h.plan.Phases, startBy: h.plan.StartBy}
+	c.timeout = time.Duration(h.config.TimeoutS * float64(time.Second))
+	c.boot = cmp.Or(shutdown.BootID(), rand.Text()) // without an ID, every new carrier counts as a boot
+	result := c.conduct()
+	if result == nil {
+		return h.runCommand()
+	}
+	if len(h.plan.Fetch) > 0 && c.Phase != wire.PhaseDownload {
+		if err := os.Chdir(h.cwd()); err != nil {
+			h.say("cannot fetch: %v", err)
+		} else {
+			pack(h.Dir, h.plan.Fetch, h.Stderr)
+		}
+	}
+	if result.Phase == wire.PhaseDownload && h.plan.Files == nil {
+		result.Phase = ""
+	}
+	shim.FlushOutput(h.Dir)
+	pauses := backoff.Pauses{First: 100 * time.Millisecond, Limit: 30 * time.Second}
+	for result.Write(filepath.Join(h.Dir, shim.ResultFile)) != nil && shim.Unfinished(h.Dir) {
+		time.Sleep(pauses.Next())
+	}
+	return result.Exit
+}
+
+// open reads the order, and completes the environment.
+func (h *host) open() error {
+	text, err := durable.ReadPrivate(filepath.Join(h.Dir, shim.CarryFile), maxPlan)
 	if err != nil {
-		fmt.Fprintf(stderr, "agentd: the command has not run, because its files have not arrived: %v\n", err)
-		return ExitNoFiles
+		return err
+	}
+	if json.Unmarshal(text, &h.plan) != nil {
+		return errors.New("it is damaged")
+	}
+	if h.config, err = shim.ReadSaved(h.Dir); err != nil {
+		return err
+	}
+	self, err := os.Executable()
+	if err != nil {
+		return err
+	}
+	h.shim = filepath.Join(filepath.Dir(self), "agentd-shim")
+	if h.plan.Files != nil {
+		os.Setenv("FLEET_FILES", filepath.Join(h.Dir, shim.FilesDir))
+	}
+	if h.plan.Files != nil && h.plan.Enter {
+		os.Setenv("PWD", h.cwd())
+	}
+	h.env = os.Environ()
+	if h.plan.Phases != nil { // package shutdown must find its programs, whatever PATH the order has
+		os.Setenv("PATH", "/usr/sbin:/usr/bin:/sbin:/bin:"+os.Getenv("PATH"))
+	}
+	return nil
+}
+
+// stopOnInterrupt takes the interrupt of an attached client for a request to stop, until release() is called.
+func (h *host) stopOnInterrupt() (release func()) {
+	interrupts := make(chan os.Signal, 1)
+	signal.Notify(interrupts, syscall.SIGINT, syscall.SIGQUIT)
+	done := make(chan struct{})
+	go func() {
+		defer close(done)
+		for range interrupts {
+			shim.RecordStop(h.Dir, wire.OrderKilled, time.Now())
+		}
+	}()
+	return func() {
+		signal.Stop(interrupts)
+		close(interrupts)
+		<-done
+	}
+}
+
+// runCommand runs the command of an order without phases.
+func (h *host) runCommand() int {
+	if err := errors.Join(shim.BeginCommand(h.Dir), os.Remove(filepath.Join(h.Dir, shim.CarryFile))); err != nil {
+		h.say("the command has not run, because its start cannot be recorded: %v", err)
+		return ExitNotRun
+	}
+	if stops := h.stops(); len(stops) > 0 {
+		shim.RecordCutOff(h.Dir, stops[0])
+		return wire.ExitCutOff
+	}
+	if h.plan.Files != nil {
+		h.save(state{Phase: wire.PhaseScript}) // only for the report
+	}
+	status, failure := h.startCommand()
+	if failure != nil {
+		h.say("cannot start %s: %v", h.config.Argv[0], failure)
+	}
+	if len(h.plan.Fetch) > 0 {
+		pack(h.Dir, h.plan.Fetch, h.Stderr)
+	}
+	if failure != nil {
+		return failure.exit()
+	}
+	return exitLike(status)
+}
+
+// startCommand replaces this process with the command, unless files must be fetched after it.
+func (h *host) startCommand() (status syscall.WaitStatus, _ *cannotStart) {
+	argv, failure := h.command(wire.PhaseScript)
+	if failure != nil {
+		return 0, failure
+	}
+	if err := os.Chdir(h.cwd()); err != nil {
+		return 0, &cannotStart{err}
 	}
 	program, err := exec.LookPath(argv[0])
 	if errors.Is(err, exec.ErrDot) { // the order's PATH asks for it
 		err = nil
 	}
-	if err == nil && len(p.Fetch) == 0 {
+	if err == nil && len(h.plan.Fetch) == 0 {
 		err = shim.StartLikeShell(program, argv, shim.Exec)
 	}
-	var status syscall.WaitStatus
 	if err == nil {
 		status, err = run(program, argv)
 	}
 	if err != nil {
-		fmt.Fprintf(stderr, "agentd: cannot start %s: %v\n", argv[0], err)
+		return 0, &cannotStart{err}
 	}
-	if len(p.Fetch) > 0 {
-		pack(dir, p.Fetch, stderr)
-	}
-	switch {
-	case errors.Is(err, fs.ErrNotExist), errors.Is(err, exec.ErrNotFound):
-		return 127
-	case err != nil:
-		return 126
-	}
-	return exitLike(status)
+	return status, nil
 }
 
+// bring downloads the files into dir, in place of what an earlier carrier has left.
 func (p *plan) bring(ctx context.Context, dir string) error {
-	if err := os.Mkdir(dir, 0o700); err != nil {
+	if err := errors.Join(rmtree.Remove(dir), os.Mkdir(dir, 0o700)); err != nil {
 		return err
 	}
 	if err := fits(dir, p.Files.SizeBytes); err != nil {
@@ -131,13 +238,8 @@ func (p *plan) bring(ctx context.Context, dir string) error {
 		return err
 	}
 	defer archive.Close()
-	if _, err := parcel.Unpack(archive, dir, true); err != nil {
-		return err
-	}
-	if err := os.Setenv("FLEET_FILES", dir); err != nil || !p.Enter {
-		return err
-	}
-	return errors.Join(os.Chdir(dir), os.Setenv("PWD", dir))
+	_, err = parcel.Unpack(archive, dir, true)
+	return err
 }
 
 // run waits for the command. A signal that ends the job reaches the command by itself, and must leave this process

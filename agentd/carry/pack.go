@@ -32,6 +32,7 @@ func fits(dir string, size int64) error {
 func pack(dir string, paths []wire.Exact, stderr io.Writer) {
 	failed := func(err error) { fmt.Fprintf(stderr, "agentd: cannot fetch: %v\n", err) }
 	unfinished := filepath.Join(dir, shim.PackingFile)
+	os.Remove(unfinished) // an earlier carrier may have left it
 	err := writeArchive(unfinished, paths, failed)
 	if err == nil {
 		err = os.Rename(unfinished, filepath.Join(dir, shim.FetchedFile))

@@ -1,10 +1,13 @@
 package check
 
 import (
+	"context"
 	"crypto/tls"
 	"errors"
 
 	"fleet.example/fleet/agentd/credential"
+	"fleet.example/fleet/agentd/plane"
+	"fleet.example/fleet/core/protocol/wire"
 )
 
 var errNotAccepted = errors.New("the plane has not accepted a check yet")
@@ -19,10 +22,36 @@ func (l *Loop) Connect() (Plane, credential.Credential, error) {
 	if cred.Machine == "" || stopped || p == nil {
 		return nil, cred, errNotAccepted
 	}
-	if cert := l.known(); cert != nil {
-		c, err := l.MutualTLS.Dial(*p, gate, listener(cert.URL, p, l.Store.Previous()), func() *tls.Certificate { return cert.TLS })
-		return c, cred, err
-	}
-	c, err := l.Dial(*p, gate)
+	c, err := l.connect(p, gate)
 	return c, cred, err
+}
+
+func (l *Loop) connect(p *credential.Plane, gate *wire.CredentialGate) (Plane, error) {
+	if cert := l.known(); cert != nil {
+		return l.MutualTLS.Dial(*p, gate, listener(cert.URL, p, l.Store.Previous()), func() *tls.Certificate { return cert.TLS })
+	}
+	return l.Dial(*p, gate)
+}
+
+// Reach opens a new connection the way that checks take. It returns nil after any answer, also a refusal: the server has
+// then shown the plane's certificate, so the way is open.
+func (l *Loop) Reach(ctx context.Context) error {
+	p, gate := l.Store.Plane()
+	if p == nil {
+		return errors.New("this machine has no credential")
+	}
+	c, err := l.connect(p, gate)
+	if err != nil {
+		return err
+	}
+	defer c.Close()
+	client, ok := c.(interface{ Reach(context.Context) error })
+	if !ok {
+		return errors.New("this connection cannot be tested")
+	}
+	err = client.Reach(ctx)
+	if _, answered := errors.AsType[*plane.Refusal](err); answered {
+		return nil
+	}
+	return err
 }

@@ -7,20 +7,26 @@ import (
 	"fleet.example/fleet/agentd/shim"
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/protocol/wire"
 )
 
-// carryCommand returns the command that a session host starts for an order with files.
+// carryCommand returns the command that a session host starts for an order with files or phases.
 func carryCommand() *command.Command {
 	return &command.Command{
 		Name:    shim.CarryVerb,
-		Args:    "DIR CMD…",
-		Summary: "transfer the files of an order, and run its command",
+		Args:    "DIR RUNTIME CGROUP",
+		Summary: "transfer the files of an order, and run its phases",
 		Hidden:  true,
-		Raw: func(ctx context.Context, std command.IO, args []string) int {
-			if len(args) < 2 {
+		Raw: func(_ context.Context, std command.IO, args []string) int {
+			if len(args) == 1 && args[0] == carry.Question {
+				return 0
+			}
+			if len(args) != 3 {
 				return fault.Usage
 			}
-			return carry.Main(ctx, args[0], args[1:], std.Stderr)
+			agent := newLocal(args[1])
+			reach := func(ctx context.Context) error { return agent.call(ctx, "POST", wire.PathOrderReach, nil, nil) }
+			return carry.Main(carry.Session{Dir: args[0], Cgroup: args[2], Stderr: std.Stderr, Reach: reach})
 		},
 	}
 }

@@ -142,6 +142,12 @@ func (w *Watch) Look() Change {
 	return c
 }
 
+// Slept reports whether the machine has slept since the previous reading. Without a boot clock, a step forward counts too.
+func (w *Watch) Slept() bool {
+	c := w.Look()
+	return c.Slept > matters || c.Stepped > matters && w.src.Read().Boot == 0
+}
+
 // Hold returns 0 if the caller is allowed to open connections. Otherwise, the caller must wait for the returned
 // time and call Hold again. The total wait never exceeds `most`. Callers pass Settle, or a shorter time in a
 // test lab.

@@ -28,6 +28,7 @@ type orderPlane struct {
 	*fakeplane.Plane
 	queue   []wire.OrderOffer
 	reports []string // ID, state and code of each report
+	batches bool     // see wire.OrderOffer
 }
 
 func (p *orderPlane) answerOrders(w http.ResponseWriter, r *http.Request) bool {
@@ -44,6 +45,7 @@ func (p *orderPlane) answerOrders(w http.ResponseWriter, r *http.Request) bool {
 			offer, p.queue = p.queue[0], p.queue[1:]
 		}
 		p.OrdersWaiting = len(p.queue) > 0
+		offer.Batches = p.batches
 		offer.More, answer = p.OrdersWaiting, offer
 	} else if id, ok := strings.CutSuffix(id, "/state"); ok {
 		var report wire.OrderReport

@@ -255,3 +255,13 @@ func TestCanaryChecksWhenPlaneAsks(t *testing.T) {
 		}
 	})
 }
+
+func withPhases(o *wire.Order) { o.Phases = &wire.OrderPhases{WithinS: 1} }
+
+func TestOnlyRepairsStartBesideOrderWithPhases(t *testing.T) { // R47
+	onBench(t, func(b bench) {
+		b.hand("change", withPhases)
+		b.expect(b.hand("next", ordinary), "holds order_alone", "next waiting order_alone")
+		b.expect(b.hand("fix", repair), "fix running")
+	})
+}

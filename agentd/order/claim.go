@@ -152,7 +152,7 @@ func (r *Runner) accept(ctx context.Context, offer *wire.OrderOffer) bool {
 		return r.refuse(offer.ID, offer.Claim, err)
 	}
 	n := Name{o.Machine, o.ID}
-	s := start{workspaceDigest: r.Gate.Address.WorkspaceDigest(o), alone: o.Alone, repair: o.Repair, claim: offer.Claim, fetched: r.Now(), by: by}
+	s := start{workspaceDigest: r.Gate.Address.WorkspaceDigest(o), alone: excludesOthers(o), repair: o.Repair, claim: offer.Claim, fetched: r.Now(), by: by}
 	b := r.busy()
 	err = r.Journal.Check(o, s.fetched)
 	switch {
@@ -174,6 +174,10 @@ func (r *Runner) accept(ctx context.Context, offer *wire.OrderOffer) bool {
 	r.spawn(func() { r.start(ctx, o, n, s) })
 	return true
 }
+
+// excludesOthers reports whether only repairs can start while the order runs. Another order could spoil the verification
+// of a change, or build on a change that is then undone.
+func excludesOthers(o *wire.Order) bool { return o.Alone || o.Phases != nil }
 
 // blocked returns a NotStarted error if a blocker holds this order.
 func (r *Runner) blocked(o *wire.Order) error {

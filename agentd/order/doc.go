@@ -11,6 +11,8 @@
 //     acknowledged stop.
 //  5. An order that was cut off never has the exit code 0.
 //  6. A key with a list of commands starts only these, and ends only the running orders that it has signed.
+//  7. An order with phases stays running, and lets only repairs start, until its session has a result. Nothing that
+//     holds new orders holds its verification or its undo, because the runner takes no part in them.
 //
 // # Why an order starts at most once
 //
@@ -24,6 +26,10 @@
 //     order ends as interrupted. It is not retried, even though its command never ran.
 //   - After the session was created: the session continues without agentd. The next agentd finds it
 //     by its ID.
+//
+// The session of an order with files or phases is on the disk before the write, and also continues after a boot, so it
+// is never missing. Its phase is a file of its own, because released agents drop what they do not know from the journal.
+// Package carry explains why its command still starts at most once.
 //
 // If the session was certainly not created, the machine removes the order from the journal and gives it
 // back to the plane. If the session may exist, the order stays in the journal.

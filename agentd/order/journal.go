@@ -75,10 +75,11 @@ type Entry struct {
 	Exit            *int   `json:"exit,omitempty"`
 	Confirmed       bool   `json:"confirmed,omitempty"` // the plane knows how the order ended
 	WorkspaceDigest string `json:"lane,omitempty"`      // see wire.OrderSubmission
-	Alone           bool   `json:"alone,omitempty"`
+	Alone           bool   `json:"alone,omitempty"`     // see excludesOthers
 	Replaces        string `json:"replaces,omitempty"`
-	// Released agents ignore the next three fields, and drop them when they write the journal.
-	Code      string    `json:"code,omitempty"` // why the order was cut off or refused
+	// Released agents ignore the next four fields, and drop them when they write the journal.
+	Code      string    `json:"code,omitempty"`  // why the order was cut off or refused
+	Phase     string    `json:"phase,omitempty"` // the phase in which it has failed
 	Repair    bool      `json:"repair,omitempty"`
 	Signer    string    `json:"signer,omitempty"` // the fingerprint of the key, if it may end only its own orders
 	SignedAt  wire.Time `json:"signed_at"`
@@ -281,7 +282,7 @@ func (j *Journal) Start(o *wire.Order, by wire.Signer, workspaceDigest, session 
 		return err
 	}
 	n := Name{o.Machine, o.ID}
-	j.orders[n] = Entry{Session: session, State: wire.OrderRunning, WorkspaceDigest: workspaceDigest, Alone: o.Alone, Repair: o.Repair, Replaces: o.Replaces,
+	j.orders[n] = Entry{Session: session, State: wire.OrderRunning, WorkspaceDigest: workspaceDigest, Alone: excludesOthers(o), Repair: o.Repair, Replaces: o.Replaces,
 		Signer: ownerOf(by), SignedAt: wire.Time(o.SignedAt), ExpiresAt: wire.Time(o.ExpiresAt)}
 	if err := j.save(); err != nil {
 		delete(j.orders, n)
@@ -295,15 +296,22 @@ func (j *Journal) Abandon(n Name) error {
 	return j.change(func() { delete(j.orders, n) })
 }
 
-// End records how an order ended, and why it was cut off if it was. If the write fails, the next Save retries it. If agentd exits before that,
+// Ending has the fields of Entry that say how an order ended.
+type Ending struct {
+	State       string
+	Exit        *int
+	Code, Phase string
+}
+
+// End records how an order ended. If the write fails, the next Save retries it. If agentd exits before that,
 // the next agentd reads the result from the session's files again.
-func (j *Journal) End(n Name, state string, exit *int, cutOff string) error {
+func (j *Journal) End(n Name, how Ending) error {
 	return j.change(func() {
 		e, ok := j.orders[n]
 		if !ok || e.State != wire.OrderRunning {
 			return
 		}
-		j.orders[n] = Entry{Session: e.Session, State: state, Exit: exit, Code: cutOff, Replaces: e.Replaces, SignedAt: e.SignedAt, ExpiresAt: e.ExpiresAt}
+		j.orders[n] = Entry{Session: e.Session, State: how.State, Exit: how.Exit, Code: how.Code, Phase: how.Phase, Replaces: e.Replaces, SignedAt: e.SignedAt, ExpiresAt: e.ExpiresAt}
 	})
 }
 

@@ -42,7 +42,7 @@ func TestJournalRemembersOrderUntilItCannotRun(t *testing.T) { // R38
 	if err := j.Start(first, wire.Signer{}, "", "s", w.now); err != nil {
 		t.Fatal(err)
 	}
-	j.End(Name{thisMachine, "a"}, wire.OrderDone, new(int), "")
+	j.End(Name{thisMachine, "a"}, Ending{State: wire.OrderDone, Exit: new(int)})
 	day := 24 * time.Hour
 	for _, after := range []time.Duration{2 * day, 19 * day, 30*day + time.Hour} {
 		j.Forget(w.now.Add(after))
@@ -77,7 +77,7 @@ func TestOnlyNewestOrderWithKeyStarts(t *testing.T) { // R38
 	if err := j.Start(tuesday, wire.Signer{}, "", "s", w.now); err != nil {
 		t.Fatal(err)
 	}
-	j.End(Name{thisMachine, "tue"}, wire.OrderDone, new(int), "")
+	j.End(Name{thisMachine, "tue"}, Ending{State: wire.OrderDone, Exit: new(int)})
 	j.Forget(w.now.Add(20 * 24 * time.Hour)) // the newer order has expired, the older one has not
 	if got := code(j.Check(monday, w.now.Add(20*24*time.Hour))); got != wire.OrderReplaced {
 		t.Errorf("a replaced order can start: %q", got)

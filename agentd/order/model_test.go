@@ -48,6 +48,7 @@ type session struct {
 	exit      int
 	cutOff    string
 	survivors bool
+	phase     string
 }
 
 type plane interface {
@@ -144,11 +145,11 @@ func (w *world) Look(id string) Outcome {
 	if s == nil {
 		return Outcome{State: wire.SessionGone}
 	}
-	return Outcome{State: s.state, Exit: s.exit, CutOff: s.cutOff, Survivors: s.survivors}
+	return Outcome{State: s.state, Exit: s.exit, CutOff: s.cutOff, Survivors: s.survivors, Phase: s.phase}
 }
 
-// Terminate marks the session. The test decides when it ends.
-func (w *world) Terminate(_ context.Context, id string) error {
+// Stop marks the session. The test decides when it ends.
+func (w *world) Stop(_ context.Context, id string, _ time.Time) error {
 	w.op()
 	s := w.sessions[id]
 	if s == nil {

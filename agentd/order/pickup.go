@@ -49,3 +49,27 @@ func (r *Runner) PickUp(ctx context.Context, id string) (session string) {
 	}
 	return ""
 }
+
+// Report makes the runner look at its sessions and report what has changed. It returns when the runner has done so, or
+// when the context ends. It returns false at once if the runner sends nothing before the next check.
+func (r *Runner) Report(ctx context.Context) (sends bool) {
+	r.init()
+	r.mu.Lock()
+	before := r.steps.begun
+	r.mu.Unlock()
+	r.poke()
+	for r.reached.Load() {
+		r.mu.Lock()
+		steps := r.steps
+		r.mu.Unlock()
+		if steps.finished > before {
+			return true
+		}
+		select {
+		case <-steps.changed:
+		case <-ctx.Done():
+			return true
+		}
+	}
+	return false
+}

@@ -56,7 +56,7 @@ func (r *Runner) report(ctx context.Context, p Plane) error {
 // reportResult reports how an order has ended. It asks about a shutdown only now, because a result that is reported
 // after the reboot must not make the plane wait for another one.
 func (r *Runner) reportResult(ctx context.Context, p Plane, n Name, e Entry) error {
-	report := wire.OrderReport{State: e.State, Exit: e.Exit, Code: e.Code}
+	report := wire.OrderReport{State: e.State, Exit: e.Exit, Code: e.Code, Phase: e.Phase}
 	report.ShutdownPending = e.State != wire.OrderRefused && r.ShutdownPending != nil && r.ShutdownPending()
 	lease, err := p.ReportOrder(ctx, n.ID, report)
 	if err != nil && !rejected(err) {
@@ -86,8 +86,8 @@ func (r *Runner) reportRunning(ctx context.Context, p Plane, n Name) error {
 	}
 	r.mu.Lock()
 	_, told := r.renewAt[n]
-	report := wire.OrderReport{State: wire.OrderRunning}
-	if r.survivors[n] {
+	report := wire.OrderReport{State: wire.OrderRunning, Phase: r.progress[n].phase}
+	if r.progress[n].survivors {
 		report.Code = wire.OrderSurvivors
 	}
 	r.mu.Unlock()

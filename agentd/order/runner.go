@@ -1,6 +1,7 @@
 package order
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -61,8 +62,9 @@ type Sessions interface {
 	// the session does not exist and never will.
 	Start(ctx context.Context, o *wire.Order, session string, begin func() error) error
 	Look(session string) Outcome
-	// Terminate makes the session's whole job end soon, also if agentd exits meanwhile. It can be repeated.
-	Terminate(ctx context.Context, session string) error
+	// Stop makes the session's whole job end soon, also if agentd exits meanwhile. An order with phases starts its undo
+	// instead, and ends at the second stop. A repetition with the same time of signing changes nothing.
+	Stop(ctx context.Context, session string, signedAt time.Time) error
 	// Idle reports whether no session is running or starting.
 	Idle() bool
 }
@@ -73,6 +75,7 @@ type Outcome struct {
 	Exit      int
 	CutOff    string // "", or a code such as wire.OrderTimedOut
 	Survivors bool   // the session was cut off, and still runs because some processes cannot be ended
+	Phase     string // see wire.OrderRecord.Phase
 }
 
 // ErrUnclear means that the session may or may not have been created.
@@ -115,7 +118,7 @@ type Runner struct {
 	starting      map[Name]start       // claimed orders that are not in the journal yet
 	answers       []answer             // reports about orders that did not start
 	renewAt       map[Name]time.Time   // when to renew the claims of running orders
-	survivors     map[Name]bool        // the running orders that have survivors
+	progress      map[Name]progress    // what the reports about running orders say
 	stops         map[Name]pendingStop // verified stops that are not carried out yet
 	receipts      []wire.StopReceipt   // for the next claim
 	toldHolds     string               // wire.OrderClaim.Holds of the last claim
@@ -143,7 +146,7 @@ func (r *Runner) init() {
 		r.wake = make(chan struct{}, 1)
 		r.starting = map[Name]start{}
 		r.renewAt = map[Name]time.Time{}
-		r.survivors = map[Name]bool{}
+		r.progress = map[Name]progress{}
 		r.stops = map[Name]pendingStop{}
 		r.logged = map[string]string{}
 		r.steps.changed = make(chan struct{})
@@ -296,11 +299,11 @@ func (r *Runner) look() (running bool) {
 			if o.CutOff != "" && o.Exit == 0 {
 				o.Exit = wire.ExitCutOff // programs that do not know the code must not see a success
 			}
-			r.end(n, wire.OrderDone, &o.Exit, o.CutOff)
+			r.end(n, Ending{State: wire.OrderDone, Exit: &o.Exit, Code: o.CutOff, Phase: o.Phase})
 		case o.State == wire.SessionGone && time.Since(r.began) >= lostAfter:
-			r.end(n, wire.OrderInterrupted, nil, "")
+			r.end(n, Ending{State: wire.OrderInterrupted})
 		default:
-			r.noteSurvivors(n, o.Survivors)
+			r.noteProgress(n, o)
 			running = true
 		}
 	}
@@ -320,22 +323,29 @@ func (r *Runner) orders() map[Name]Entry {
 	return all
 }
 
-// noteSurvivors makes the runner report a running order again when it gets survivors.
-func (r *Runner) noteSurvivors(n Name, survivors bool) {
+// progress is how far a running order has come.
+type progress struct {
+	phase     string
+	survivors bool
+}
+
+// noteProgress makes the runner report a running order again when it gets survivors or another phase.
+func (r *Runner) noteProgress(n Name, o Outcome) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if survivors && !r.survivors[n] {
-		r.survivors[n] = true
+	was := r.progress[n]
+	if now := (progress{cmp.Or(o.Phase, was.phase), o.Survivors || was.survivors}); now != was {
+		r.progress[n] = now
 		delete(r.renewAt, n)
 	}
 }
 
-func (r *Runner) end(n Name, state string, exit *int, cutOff string) {
-	r.Journal.End(n, state, exit, cutOff) // if this cannot write the journal, look() writes it later
-	r.Log.Info("an order ended", "order", n.ID, "state", state)
+func (r *Runner) end(n Name, how Ending) {
+	r.Journal.End(n, how) // if this cannot write the journal, look() writes it later
+	r.Log.Info("an order ended", "order", n.ID, "state", how.State)
 	r.mu.Lock()
 	delete(r.renewAt, n)
-	delete(r.survivors, n)
+	delete(r.progress, n)
 	r.mu.Unlock()
 	r.announced.Store(true) // another order may have been waiting for this one to finish
 }

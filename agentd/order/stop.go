@@ -83,7 +83,7 @@ func (r *Runner) obey(ctx context.Context, n Name, stop pendingStop) (refusal st
 		return wire.OrderExpiredCode, nil
 	case known && e.State == wire.OrderRunning:
 		r.Log.Info("a person has stopped an order", "order", n.ID)
-		return "", r.Sessions.Terminate(ctx, e.Session)
+		return "", r.Sessions.Stop(ctx, e.Session, stop.SignedAt.Time)
 	case ended:
 		r.reportAgain(n) // the plane seems to have missed the end
 		return "", nil

@@ -75,7 +75,7 @@ func (m *Manager) sweepCgroups() {
 	}
 	entries, _ := os.ReadDir(parent)
 	for _, e := range entries {
-		if id := e.Name(); wire.IsSessionID(id) && !m.isStarting(id) && shim.StateOf(m.dirOf(id)) == shim.Gone {
+		if id := e.Name(); wire.IsSessionID(id) && !m.isStarting(id) && stateOf(m.dirOf(id)) == shim.Gone {
 			m.clearAbandoned(id)
 			cgroup.Remove(filepath.Join(parent, id))
 		}
@@ -86,13 +86,13 @@ func (m *Manager) sweepCgroups() {
 // process group then (see shim.Config.Tied), and the script is still stored.
 func (m *Manager) clearAbandoned(id string) {
 	dir := m.dirOf(id)
-	if m.isStarting(id) || shim.StateOf(dir) != shim.Gone || shim.Marked(dir, shim.ExitFile) {
+	if m.isStarting(id) || stateOf(dir) != shim.Gone || shim.Marked(dir, shim.ExitFile) {
 		return
 	}
 	if r, err := m.load(id); err != nil || r.Order == "" {
 		return
 	}
-	if group := m.cgroupOf(id); group != "" {
+	if group := m.cgroupOf(id); group != "" && !shim.Marked(dir, shim.ResultFile) {
 		cgroup.Kill(group)
 	}
 	if shim.RemoveWorkFiles(dir) != nil { // the error has names that the command has chosen (R39)

@@ -186,6 +186,9 @@ func (m *Manager) Connect(ctx context.Context, id string) (*HostConn, error) {
 	if err == nil {
 		return &HostConn{nc, r.AcceptsHandover}, nil
 	}
+	if shim.Unfinished(m.dirOf(id)) { // its next session host is about to start
+		return nil, ErrUnclear
+	}
 	switch shim.StateOf(m.dirOf(id)) {
 	case shim.Gone:
 		return nil, nil

@@ -38,7 +38,7 @@ func (m *Manager) Create(ctx context.Context, req wire.SessionRequest) (string, 
 	return m.create(ctx, req, Order{})
 }
 
-func (m *Manager) create(ctx context.Context, req wire.SessionRequest, o Order) (_ string, err error) {
+func (m *Manager) create(ctx context.Context, req wire.SessionRequest, o Order) (string, error) {
 	cfg, argv0, err := m.configure(ctx, req)
 	if err != nil {
 		return "", err
@@ -64,28 +64,11 @@ func (m *Manager) create(ctx context.Context, req wire.SessionRequest, o Order) 
 	if err := m.admit(id, o, others); err != nil {
 		return "", err
 	}
-	if o.Begin != nil {
-		if err := o.Begin(); err != nil {
-			return "", err
-		}
-	}
-	defer func() {
-		var now *failure
-		if err != nil {
-			now = &failure{err.Error(), time.Now()}
-		}
-		if old := m.failed.Swap(now); (old == nil) != (now == nil) && m.Changed != nil {
-			m.background.Go(m.Changed)
-		}
-	}()
 	token := secret.New("fx_")
 	rec := record{ID: id, Argv0: argv0, Workspace: req.Workspace, StartedAt: wire.Time{Time: time.Now()}, PTY: req.PTY != nil,
 		Token: token.Reveal(), AcceptsHandover: true, Order: o.ID, Alone: o.Alone && !o.Repair}
 	rec.Argv, rec.ArgvCut = shownArgv(req.Argv, maxShownArgv)
 	rec.files = map[string][]byte{shim.UploadFile: o.Upload, shim.CarryFile: o.Carry}
-	if len(o.Carry) > 0 {
-		cfg.Carrier = filepath.Join(filepath.Dir(m.Shim), "agentd")
-	}
 	cfg.Input, cfg.Script = o.Input, o.Script
 	cfg.TimeoutS = o.Timeout.Seconds()
 	cfg.Tied = o.ID != ""
@@ -93,15 +76,10 @@ func (m *Manager) create(ctx context.Context, req wire.SessionRequest, o Order) 
 	cfg.ID, cfg.Token = id, rec.Token
 	cfg.Env = append(cfg.Env, "FLEET_SESSION="+id)
 	cfg.Env = append(cfg.Env, Variables(filepath.Dir(m.Dir))...)
-	if cfg.Dir, err = m.makeDir(rec); err != nil {
-		return "", err
-	}
-	err = m.startIn(ctx, cfg)
-	if lackedSpace(err) && !m.inReserve(cfg.Dir) { // the record may fit in the quota while the other files do not
-		if dir, ok := m.makeDirInReserve(rec); ok {
-			cfg.Dir = dir
-			err = m.startIn(ctx, cfg)
-		}
+	if len(o.Carry) > 0 {
+		err = m.startCarried(ctx, rec, cfg, o)
+	} else {
+		err = m.startPlain(ctx, rec, cfg, o)
 	}
 	if err != nil {
 		return "", err
@@ -112,6 +90,38 @@ func (m *Manager) create(ctx context.Context, req wire.SessionRequest, o Order) 
 		m.Started()
 	}
 	return id, nil
+}
+
+// startPlain starts a session without a carrier.
+func (m *Manager) startPlain(ctx context.Context, rec record, cfg *shim.Config, o Order) (err error) {
+	if o.Begin != nil {
+		if err := o.Begin(); err != nil {
+			return err
+		}
+	}
+	defer func() { m.noteStart(err) }()
+	if cfg.Dir, err = m.makeDir(rec); err != nil {
+		return err
+	}
+	err = m.startIn(ctx, cfg)
+	if lackedSpace(err) && !m.inReserve(cfg.Dir) { // the record may fit in the quota while the other files do not
+		if dir, ok := m.makeDirInReserve(rec); ok {
+			cfg.Dir = dir
+			err = m.startIn(ctx, cfg)
+		}
+	}
+	return err
+}
+
+// noteStart remembers whether the most recent session has started: see Unusable.
+func (m *Manager) noteStart(err error) {
+	var now *failure
+	if err != nil {
+		now = &failure{err.Error(), time.Now()}
+	}
+	if old := m.failed.Swap(now); (old == nil) != (now == nil) && m.Changed != nil {
+		m.background.Go(m.Changed)
+	}
 }
 
 // startIn starts a session in cfg.Dir. After any error but ErrUnclear, the command has not run and the directory

@@ -148,7 +148,7 @@ func (m *Manager) makeDirIn(parent string, r record) (string, error) {
 	if err := os.Mkdir(dir, 0o700); err != nil {
 		return "", err
 	}
-	// The record is not synced: a power failure ends the session anyway.
+	// The record is not synced: a power failure ends the session anyway, unless shim.Save follows.
 	err = os.WriteFile(filepath.Join(dir, recordFile), b, 0o600)
 	for name, content := range r.files {
 		if err == nil && len(content) > 0 {

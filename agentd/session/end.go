@@ -3,6 +3,7 @@ package session
 import (
 	"context"
 	"errors"
+	"fmt"
 	"os"
 	"path/filepath"
 	"time"
@@ -26,21 +27,25 @@ type Outcome struct {
 	State string // wire.SessionRunning, SessionExited, SessionGone or SessionUnclear
 	Exit  int    // the command's own exit code, if State is wire.SessionExited; it can be 0 after a cut-off
 	// CutOff is "", wire.OrderTimedOut, wire.OrderStopped, wire.OrderKilled or wire.OrderShutDown. It can be set while
-	// the session still runs.
+	// the session still runs. For an order with phases, it can also be a code such as wire.OrderUndone.
 	CutOff string
 	// Survivors means that the job was cut off, but SIGKILL has not ended all its processes. The session runs until
 	// they are gone.
 	Survivors bool
+	Phase     string // see wire.OrderRecord.Phase
 }
 
 // Outcome returns the outcome of a session. Unlike Get, it does not ask the session host.
 func (m *Manager) Outcome(id string) Outcome {
 	dir := m.dirOf(id)
 	starting := m.isStarting(id)
-	life := shim.StateOf(dir)
+	life := stateOf(dir)
 	exit, err := shim.ReadExit(dir)
 	o := Outcome{CutOff: shim.ReadCutOff(dir)} // read last, because it is written before the exit record
+	result, carried := shim.ReadResult(filepath.Join(dir, shim.ResultFile))
 	switch {
+	case carried && (err == nil || life == shim.Gone): // the carrier's result counts, however its process has ended
+		return Outcome{State: wire.SessionExited, Exit: result.Exit, CutOff: result.Code, Phase: result.Phase}
 	case err == nil:
 		o.State, o.Exit = wire.SessionExited, exit.Code
 		if o.CutOff == "" && exit.Signal != "" && shim.Marked(dir, shutdownFile) {
@@ -49,6 +54,7 @@ func (m *Manager) Outcome(id string) Outcome {
 	case starting || life == shim.Alive:
 		o.State = wire.SessionRunning
 		o.Survivors = shim.Marked(dir, shim.SurvivorsFile)
+		o.Phase = shim.ReadPhase(dir)
 	case life == shim.Unclear:
 		o.State = wire.SessionUnclear
 	case shim.Marked(dir, shutdownFile): // the shutdown killed the session host together with the command
@@ -70,10 +76,25 @@ func (m *Manager) Signal(ctx context.Context, id, name string) error {
 	if err != nil {
 		return err
 	}
-	if shim.EndsJob(name) {
+	switch {
+	case shim.EndsJob(name):
+		if asked, err := m.askToStop(id, wire.OrderKilled, time.Now()); asked {
+			return err
+		}
 		return m.cutOff(ctx, r, wire.OrderKilled, name)
+	case shim.Unfinished(m.dirOf(id)):
+		return fmt.Errorf("%w: an order with phases takes only the signals that end it", ErrBadSignal)
 	}
 	return m.sendSignal(ctx, r, name)
+}
+
+// Stop carries out a request to stop an order. An unfinished session decides itself what that means, and counts the
+// requests by the times at which they were signed. Any other session is terminated.
+func (m *Manager) Stop(ctx context.Context, id string, signedAt time.Time) error {
+	if asked, err := m.askToStop(id, wire.OrderStopped, signedAt); asked {
+		return err
+	}
+	return m.Terminate(ctx, id)
 }
 
 // Terminate ends the whole job of a session with the cause wire.OrderStopped. The job gets SIGTERM at once, and

@@ -69,6 +69,8 @@ type Manager struct {
 	Started func()
 	// Ended, if it is not nil, is called after the session of an order has ended. It must not block.
 	Ended func()
+	// Halted, if it is not nil, reports whether unfinished sessions must wait before they continue.
+	Halted func() bool
 
 	mu         sync.Mutex
 	starting   map[string]bool
@@ -166,7 +168,7 @@ func (m *Manager) describe(ctx context.Context, r *record) *wire.Session {
 	}
 	s.UptimeS = time.Since(r.StartedAt.Time).Seconds()
 	starting := m.isStarting(r.ID)
-	switch life := shim.StateOf(dir); {
+	switch life := stateOf(dir); {
 	case life == shim.Alive:
 		if info, err := m.query(ctx, r); err == nil {
 			s.State, s.PID, s.Clients, s.LostBytes = info.State, info.PID, info.Clients, info.Lost
@@ -199,7 +201,7 @@ func (m *Manager) countRunning(starting map[string]bool) int {
 	for _, id := range ids {
 		switch {
 		case starting[id]:
-		case shim.StateOf(m.dirOf(id)) != shim.Gone:
+		case stateOf(m.dirOf(id)) != shim.Gone:
 			n++
 		default:
 			m.mu.Lock()

@@ -29,6 +29,8 @@ type Order struct {
 	Upload []byte
 	// Carry, if it is not empty, is stored as shim.CarryFile, and makes agentd's carrier start the command.
 	Carry []byte
+	// Phased means that the session must survive a boot, so it needs room in the data directory.
+	Phased bool
 	// Begin is called just before the session is created. If it returns an error, the session is not
 	// created.
 	Begin func() error
@@ -74,7 +76,7 @@ func (m *Manager) enterAlone(id string, o Order) error {
 		// The order stops excluding other sessions once its exit record exists, even if its session host is still
 		// alive, because from then on the order is reported as ended.
 		dir := m.dirOf(a.session)
-		if _, err := shim.ReadExit(dir); err != nil && (m.starting[a.session] || shim.StateOf(dir) != shim.Gone) {
+		if _, err := shim.ReadExit(dir); err != nil && (m.starting[a.session] || stateOf(dir) != shim.Gone) {
 			return &AloneError{a.order}
 		}
 		m.alone = nil
@@ -100,7 +102,7 @@ func (m *Manager) enterAlone(id string, o Order) error {
 // findAlone sets m.alone if the session `id` must run alone and may still be running. It is called for the
 // sessions that existed before this process started. The caller holds the mutex.
 func (m *Manager) findAlone(id string) {
-	if shim.StateOf(m.dirOf(id)) == shim.Gone {
+	if stateOf(m.dirOf(id)) == shim.Gone {
 		return
 	}
 	if r, err := m.load(id); err == nil && r.Alone {

@@ -69,7 +69,7 @@ func (m *Manager) sweep(now time.Time, free int64) {
 	var all []ended
 	for _, id := range ids {
 		dir := m.dirOf(id)
-		if m.isStarting(id) || shim.StateOf(dir) != shim.Gone {
+		if m.isStarting(id) || stateOf(dir) != shim.Gone {
 			continue
 		}
 		e := ended{id: id, size: usage(dir)}

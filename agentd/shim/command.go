@@ -48,8 +48,10 @@ func startFailure(err error) wire.SessionExit {
 // program returns the file to execute and its arguments.
 func program(c *Config) (path string, argv []string, err error) {
 	switch {
+	case c.Carrier != "":
+		return c.Carrier, []string{c.Carrier, CarryVerb, c.Dir, c.Runtime, c.Cgroup}, nil
 	case len(c.Script) > 0:
-		return scriptCommand(c)
+		return ScriptCommand(c.Script, scriptPath(c), c.Argv, c.Cwd)
 	case c.Path != "":
 		return c.Path, c.Argv, nil
 	}
@@ -57,29 +59,13 @@ func program(c *Config) (path string, argv []string, err error) {
 	return path, c.Argv, err
 }
 
-// CarryVerb is the command of agentd that transfers an order's files. Its arguments are the session's directory and the
-// order's command.
+// CarryVerb is the command of agentd that carries out an order with files or phases. Its arguments are Config.Dir,
+// Config.Runtime and Config.Cgroup.
 const CarryVerb = "carry"
-
-// carried is like program, but puts Config.Carrier before the command. The carrier looks for the command's program
-// itself, because that may be among the files.
-func carried(c *Config) (path string, argv []string, err error) {
-	if c.Carrier == "" {
-		return program(c)
-	}
-	argv = c.Argv
-	if len(c.Script) > 0 {
-		if path, argv, err = scriptCommand(c); err != nil {
-			return "", nil, err
-		}
-		argv[0] = path
-	}
-	return c.Carrier, append([]string{c.Carrier, CarryVerb, c.Dir}, argv...), nil
-}
 
 // start starts the command of a session, in a cgroup of its own if that is possible.
 func start(c *Config) (*command, error) {
-	path, argv, err := carried(c)
+	path, argv, err := program(c)
 	if err != nil {
 		return nil, err
 	}

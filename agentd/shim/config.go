@@ -21,8 +21,8 @@ const (
 const maxConfig = 4 << 20
 
 // Config describes one session. agentd writes it to the session host's standard input, as one line
-// of JSON. It is never in argv, the environment or a file, because it contains the command's
-// environment, which can include secrets.
+// of JSON. It is never in argv or the environment, because it contains the command's environment, which can
+// include secrets. It is in a file only while the session must survive a boot (see SavedFile).
 type Config struct {
 	ID     string      `json:"id"`
 	Dir    string      `json:"dir"`    // the session's directory
@@ -47,6 +47,9 @@ type Config struct {
 	Carrier  string  `json:"carrier,omitempty"`   // the path of agentd, if it must start the command: see CarryVerb
 	TimeoutS float64 `json:"timeout_s,omitempty"` // the command's time limit, or 0 for no limit
 	Tied     bool    `json:"tied,omitempty"`      // kill the command's process group if the session host is killed
+
+	Runtime   string `json:"runtime,omitempty"`   // the directory of agentd's sockets, for the carrier
+	Continues bool   `json:"continues,omitempty"` // the session is Unfinished, and has lost its session host
 }
 
 // byteStrings is a list of strings that are not always valid UTF-8. They are encoded in base64, because JSON

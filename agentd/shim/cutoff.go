@@ -91,9 +91,13 @@ func (s *session) recordProgress(p progress) {
 		return
 	}
 	RecordCutOff(s.cfg.Dir, p.cause)
-	if p.survivors {
-		Mark(s.cfg.Dir, SurvivorsFile)
+	markSurvivors(s.cfg.Dir, p.survivors)
+}
+
+func markSurvivors(dir string, survivors bool) {
+	if survivors {
+		Mark(dir, SurvivorsFile)
 	} else {
-		os.Remove(filepath.Join(s.cfg.Dir, SurvivorsFile))
+		os.Remove(filepath.Join(dir, SurvivorsFile))
 	}
 }

@@ -39,6 +39,8 @@ type job struct {
 	leader int    // the command's PID, which is also the ID of its process group
 	cgroup string // the directory of the job's cgroup, or ""
 	wake   chan struct{}
+	// unfinished is nil unless the command is a carrier. The job's time limit then begins with beginSignal.
+	unfinished func() bool
 
 	mu         sync.Mutex
 	exit       *wire.SessionExit // how the command ended; nil until it is reaped
@@ -159,7 +161,7 @@ type progress struct {
 // report() whenever the progress has changed.
 func (j *job) wait(from signals, limit time.Duration, report func(progress)) (_ wire.SessionExit, cause string) {
 	var timeout, again <-chan time.Time
-	if limit > 0 {
+	if limit > 0 && j.unfinished == nil {
 		timeout = time.After(limit)
 	}
 	var reported progress
@@ -183,6 +185,10 @@ func (j *job) wait(from signals, limit time.Duration, report func(progress)) (_ 
 		case <-from.children:
 		case <-from.terms:
 			warned = time.Now()
+		case <-from.begun:
+			if limit > 0 && timeout == nil {
+				timeout = time.After(limit)
+			}
 		case <-timeout:
 			j.terminate(wire.OrderTimedOut)
 		case <-j.wake:
@@ -201,6 +207,9 @@ func (j *job) advance() (_ progress, pause time.Duration, over bool) {
 			j.exit = &exit
 		}
 	})
+	if j.exit != nil && j.cause == "" && j.unfinished != nil && j.unfinished() {
+		j.cause = abandoned
+	}
 	now := progress{cause: j.cause}
 	if j.exit != nil {
 		if j.cause == "" || !anyLeft(j.leader, hasChildren) {

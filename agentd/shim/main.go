@@ -28,6 +28,9 @@ func Main() int {
 	if len(os.Args) > 4 && os.Args[1] == limitsArg {
 		return execLimited(os.Args[2], os.Args[3], os.Args[4:])
 	}
+	if len(os.Args) > 3 && os.Args[1] == stepArg {
+		return stepMain(os.Args[2], os.Args[3:])
+	}
 	debug.SetGCPercent(10)
 	debug.SetMemoryLimit(16 << 20)
 	caught := catchSignals()
@@ -51,7 +54,7 @@ func Main() int {
 			fmt.Fprintf(ready, "-%s", err)
 			return 1
 		}
-		caught.forgetTerm()
+		caught.forget()
 		s.signals = caught
 		s.startCommand()
 		ready.Write([]byte{'+'}) // ignore the error: if agentd has exited, the next agentd finds the session on disk
@@ -98,6 +101,7 @@ type signals struct {
 	// The system sends SIGTERM to all processes when it shuts down. The command gets its own SIGTERM, and this process
 	// must live on to record how and why the command ends.
 	terms chan os.Signal
+	begun chan os.Signal // see beginSignal
 }
 
 // catchSignals installs the signal handlers. Signals that have no effect are caught and not set to SIG_IGN, because
@@ -112,13 +116,15 @@ func catchSignals() signals {
 		return c
 	}
 	catch(syscall.SIGINT, syscall.SIGQUIT, syscall.SIGPIPE, syscall.SIGTTIN, syscall.SIGTTOU, syscall.SIGTSTP)
-	return signals{hangups: catch(syscall.SIGHUP), children: catch(syscall.SIGCHLD), terms: catch(syscall.SIGTERM)}
+	return signals{hangups: catch(syscall.SIGHUP), children: catch(syscall.SIGCHLD), terms: catch(syscall.SIGTERM), begun: catch(beginSignal)}
 }
 
-// forgetTerm discards a SIGTERM that arrived before the current session.
-func (s signals) forgetTerm() {
-	select {
-	case <-s.terms:
-	default:
+// forget discards the signals that were meant for an earlier session.
+func (s signals) forget() {
+	for _, c := range []chan os.Signal{s.terms, s.begun} {
+		select {
+		case <-c:
+		default:
+		}
 	}
 }

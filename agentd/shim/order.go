@@ -22,9 +22,9 @@ func (in *input) feed(data []byte) {
 	}
 }
 
-// flushOutput writes the session's files to disk, so that the output of an order that has an exit record survives a
+// FlushOutput writes the session's files to disk, so that the output of an order that has an exit record survives a
 // power cut. It ignores errors, because the order's result must not depend on its output.
-func flushOutput(dir string) {
+func FlushOutput(dir string) {
 	flush := func(path string) {
 		if f, err := os.Open(path); err == nil {
 			f.Sync()

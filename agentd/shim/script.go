@@ -21,14 +21,16 @@ const (
 	byteOrderMark      = "\xef\xbb\xbf"
 )
 
-// scriptPath returns where the script is stored. The file keeps the script's name, because interpreters print it in
-// their messages and some choose the language by its extension.
-func scriptPath(c *Config) string {
-	name := filepath.Base(c.Argv[0])
+func scriptPath(c *Config) string { return filepath.Join(c.Dir, ScriptDir, ScriptName(c.Argv[0])) }
+
+// ScriptName returns the name of the file that stores a script. The file keeps the script's name, because interpreters
+// print it in their messages and some choose the language by its extension.
+func ScriptName(given string) string {
+	name := filepath.Base(given)
 	if name == "." || name == ".." || name == "/" || len(name) > maxFileName {
 		name = "script"
 	}
-	return filepath.Join(c.Dir, ScriptDir, name)
+	return name
 }
 
 // storeScript writes the session's script, if it has one, to a file that only the account can read.
@@ -42,26 +44,27 @@ func storeScript(c *Config) error {
 	return os.WriteFile(scriptPath(c), c.Script, 0o700)
 }
 
-// scriptCommand returns the program and the arguments that run the stored script. It starts the interpreter itself,
-// because the kernel refuses to execute a script on a file system that is mounted noexec.
-func scriptCommand(c *Config) (program string, argv []string, err error) {
-	argv, err = interpreter(c.Script)
+// ScriptCommand returns the program and the arguments that run a script which is stored at `path`. `given` has the
+// script's name and arguments. The program is the interpreter, because the kernel refuses to execute a script on a file
+// system that is mounted noexec.
+func ScriptCommand(script []byte, path string, given []string, cwd string) (program string, argv []string, err error) {
+	argv, err = interpreter(script)
 	if err != nil {
-		return "", nil, fmt.Errorf("%s: %w", c.Argv[0], err)
+		return "", nil, fmt.Errorf("%s: %w", given[0], err)
 	}
 	program = argv[0]
 	if !filepath.IsAbs(program) { // the kernel does not search PATH for an interpreter
 		program = "./" + program
 	}
-	program, err = lookPath(program, c.Cwd, nil)
+	program, err = lookPath(program, cwd, nil)
 	if errors.Is(err, exec.ErrNotFound) {
 		err = fs.ErrNotExist
 	}
 	if err != nil {
-		return "", nil, fmt.Errorf("%s: cannot run its interpreter %q: %w", c.Argv[0], argv[0], err)
+		return "", nil, fmt.Errorf("%s: cannot run its interpreter %q: %w", given[0], argv[0], err)
 	}
-	argv = append(argv, scriptPath(c))
-	return program, append(argv, c.Argv[1:]...), nil
+	argv = append(argv, path)
+	return program, append(argv, given[1:]...), nil
 }
 
 // interpreter returns the program that a script's #! line names, or /bin/sh if it names none. As on Linux, the rest

@@ -14,7 +14,8 @@
 // of the last segment. The one exception is a disk that cannot be written: see memory.go.
 //
 // Records are not synced to disk. The spool has to survive the end of any process, but not a
-// power failure, which ends the session anyway. The session host of an order syncs them at its end.
+// power failure, which ends most sessions anyway. The session host of an order syncs them at its end, and
+// every second if the order goes on after a boot (see Reopen).
 //
 // The package knows nothing about sockets, clients or processes.
 package spool
@@ -104,8 +105,7 @@ func Create(dir string, limit int64, drop bool) (*Spool, error) {
 	if err := os.Mkdir(dir, 0o700); err != nil {
 		return nil, err
 	}
-	limit = max(limit, MinLimit)
-	s := &Spool{dir: dir, limit: limit, segSize: min(max(limit/8, 8<<10), 4<<20), drop: drop, stop: make(chan struct{})}
+	s := newSpool(dir, limit, drop)
 	f, err := os.OpenFile(s.path(0), os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o600)
 	if err != nil {
 		return nil, err
@@ -113,6 +113,11 @@ func Create(dir string, limit int64, drop bool) (*Spool, error) {
 	reserve(f, reserved)
 	s.file, s.segs = f, []segment{{}}
 	return s, nil
+}
+
+func newSpool(dir string, limit int64, drop bool) *Spool {
+	limit = max(limit, MinLimit)
+	return &Spool{dir: dir, limit: limit, segSize: min(max(limit/8, 8<<10), 4<<20), drop: drop, stop: make(chan struct{})}
 }
 
 // reserved is how much disk space the first segment allocates in advance, in bytes. If a command fills the

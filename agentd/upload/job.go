@@ -168,6 +168,9 @@ func (j *job) sendOutput(ctx context.Context) (more bool, err error) {
 		if state := stored.State(); !t.fix(state.Oldest, state.End, j.ended) {
 			return false, nil
 		}
+		if shim.Unfinished(j.dir) { // after a power cut, other output must not get the offsets that the depot has
+			shim.FlushOutput(j.dir)
+		}
 		j.keepTicket()
 	}
 	next := t.Next

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/protocol/wire"
 )
 
 // VersionChange moves an installation from one version to another. Install, update and rollback share it.
@@ -43,6 +44,11 @@ func (c VersionChange) restart(ctx context.Context, become func(context.Context)
 // finish makes the new version current if restart has succeeded, and otherwise undoes the change. restartErr is
 // the result of restart.
 func (c VersionChange) finish(ctx context.Context, restartErr error) error {
+	if restartErr != nil && fault.Of(restartErr).Code == wire.CodeConflict { // agentd has refused, so nothing has changed
+		c.Inst.SetHeld(ctx, c.Inst.Found.Held)
+		return fault.New(fault.Refused, wire.CodeConflict, "%w", restartErr).
+			WithHint("try again when the order has ended; fleet order ls --state running names it")
+	}
 	if restartErr != nil {
 		return c.Undo(ctx, restartErr)
 	}

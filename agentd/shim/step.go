@@ -1,0 +1,138 @@
+package shim
+
+import (
+	"context"
+	"encoding/json"
+	"fmt"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"strconv"
+	"syscall"
+	"time"
+
+	"fleet.example/fleet/agentd/cgroup"
+	"fleet.example/fleet/core/protocol/wire"
+)
+
+// stepArg is the flag that makes agentd-shim run a Step.
+const stepArg = "--step"
+
+// stopFD is a pipe from the carrier to the process of a step. Its end terminates the step.
+const stopFD = 3
+
+// Step is one run of a script in an order with phases. It is a job inside the session's job, with a process of
+// agentd-shim at its root. A time limit or a stop therefore ends all processes of the step, and none that an earlier
+// step has left running.
+type Step struct {
+	Dir     string        // the session's directory
+	Name    string        // the name of the step's Result in PhasesDir
+	Cgroup  string        // the session's cgroup, or ""
+	Timeout time.Duration // 0 means no limit
+}
+
+func (s Step) resultPath() string { return filepath.Join(s.Dir, PhasesDir, s.Name+".result") }
+
+// Result returns how the last run has ended. The step records this itself, because the shutdown that a script requests
+// can kill the carrier a moment later.
+func (s Step) Result() (r Result, found bool) { return ReadResult(s.resultPath()) }
+
+// Forget removes the result of the last run.
+func (s Step) Forget() { os.Remove(s.resultPath()) }
+
+// Run runs the command that cmd describes with its Args, Dir, Env and standard files. `program` is the path of
+// agentd-shim. The end of the context terminates the step, and Run returns when its job has ended.
+func (s Step) Run(ctx context.Context, program string, cmd *exec.Cmd) Result {
+	s.Forget()
+	if s.Cgroup != "" { // a new one each time, because an earlier run may have left processes
+		s.Cgroup = filepath.Join(s.Cgroup, s.Name+"-"+strconv.FormatInt(time.Now().UnixNano(), 36))
+		defer cgroup.Remove(s.Cgroup)
+	}
+	text, _ := json.Marshal(s) // never fails: it has only numbers and strings
+	name := cmd.Args[0]
+	cmd.Path = program
+	cmd.Args = append([]string{program, stepArg, string(text)}, cmd.Args...)
+	theirs, stop, err := os.Pipe()
+	if err == nil {
+		defer stop.Close()
+		cmd.ExtraFiles = []*os.File{theirs}
+		err = cmd.Start()
+		theirs.Close()
+	}
+	if err != nil {
+		fmt.Fprintf(cmd.Stderr, "agentd: cannot start %s: %v\n", name, err)
+		return Result{Exit: 126, Unstarted: true}
+	}
+	defer context.AfterFunc(ctx, func() { stop.Close() })()
+	cmd.Wait()
+	if r, found := s.Result(); found {
+		return r
+	}
+	if code := cmd.ProcessState.ExitCode(); code >= 0 { // the disk has refused the result
+		return Result{Exit: code}
+	}
+	if s.Cgroup != "" {
+		cgroup.Kill(s.Cgroup)
+	}
+	return Result{Exit: wire.ExitCutOff, Code: abandoned}
+}
+
+// stepMain is the process of a step. It returns Result.Exit.
+func stepMain(text string, argv []string) (exit int) {
+	var s Step
+	if json.Unmarshal([]byte(text), &s) != nil {
+		return 126
+	}
+	r := s.supervise(argv)
+	r.Write(s.resultPath()) // see Run for a failure
+	return r.Exit
+}
+
+func (s Step) supervise(argv []string) Result {
+	caught := catchSignals()
+	adoptOrphans()
+	syscall.CloseOnExec(stopFD)
+	j, err := s.start(argv)
+	if err != nil {
+		fmt.Fprintf(os.Stderr, "agentd: cannot start %s: %v\n", argv[0], err)
+		return Result{Exit: startFailure(err).Code, Unstarted: true}
+	}
+	defer tie(j.leader)()
+	go func() { // ends with the process
+		os.NewFile(stopFD, "stop").Read(make([]byte, 1))
+		j.terminate(wire.OrderStopped)
+	}()
+	exit, cause := j.wait(caught, s.Timeout, func(p progress) { markSurvivors(s.Dir, p.survivors) })
+	if cause != "" && exit.Code == 0 {
+		exit.Code = wire.ExitCutOff
+	}
+	return Result{Exit: exit.Code, Code: cause}
+}
+
+// start starts the command with the standard files of this process, in the step's cgroup if that is possible.
+func (s Step) start(argv []string) (j *job, err error) {
+	path, err := lookPath(argv[0], ".", os.Environ())
+	if err != nil {
+		return nil, err
+	}
+	launch := func(path string, argv []string, attr *syscall.SysProcAttr, group string) error {
+		process, err := os.StartProcess(path, argv, &os.ProcAttr{Files: []*os.File{os.Stdin, os.Stdout, os.Stderr}, Sys: attr})
+		if err != nil {
+			return err
+		}
+		j = newJob(process.Pid, group)
+		return process.Release() // the job reaps the process
+	}
+	err = StartLikeShell(path, argv, func(path string, argv []string) error {
+		if group, err := cgroup.Create(s.Cgroup); err == nil {
+			defer group.Close()
+			attr := &syscall.SysProcAttr{Setsid: true}
+			cgroup.StartIn(attr, group)
+			if launch(path, argv, attr, s.Cgroup) == nil {
+				return nil
+			}
+		}
+		return launch(path, argv, &syscall.SysProcAttr{Setsid: true}, "")
+	})
+	return j, err
+}

@@ -1,0 +1,213 @@
+package shim
+
+import (
+	"encoding/json"
+	"errors"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"strconv"
+	"syscall"
+	"time"
+
+	"fleet.example/fleet/agentd/cgroup"
+	"fleet.example/fleet/agentd/spool"
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/system/durable"
+)
+
+// A session with Config.Carrier can outlive its session host: see Unfinished, and package carry for the whole argument.
+
+// Files in the directory of such a session.
+const (
+	// PhasesDir is below ScriptDir, because every version of agentd removes that directory when it gives a session up.
+	// An order that an agent without phases has ended therefore never continues.
+	PhasesDir = ScriptDir + "/.phases"
+	// SavedFile has the session's Config. The session is unfinished only while this file exists.
+	SavedFile = PhasesDir + "/session"
+	// StopsDir has a symbolic link for each request to stop. Its target is the cause, such as wire.OrderStopped.
+	StopsDir = PhasesDir + "/stops"
+	// PhaseFile is the carrier's state: a JSON object with the member "phase". It exists before anything is changed.
+	PhaseFile = "phase"
+	// ResultFile holds the Result of the whole order.
+	ResultFile = "result"
+)
+
+// Unfinished reports whether the session in dir must get another session host if its current one is gone. The session
+// host of such a session writes no exit record, and keeps all files.
+func Unfinished(dir string) bool {
+	return Marked(dir, SavedFile) && !Marked(dir, ResultFile) && !Marked(dir, ExitFile)
+}
+
+// ReadSaved returns the content of SavedFile.
+func ReadSaved(dir string) (*Config, error) {
+	b, err := durable.ReadPrivate(filepath.Join(dir, SavedFile), maxConfig)
+	if err != nil {
+		return nil, err
+	}
+	var c Config
+	if json.Unmarshal(b, &c) != nil || len(c.Argv) == 0 {
+		return nil, errors.New("the saved configuration of the session is damaged")
+	}
+	return &c, nil
+}
+
+// Save flushes the files of a new session, and then makes it Unfinished.
+func Save(dir string, c *Config) error {
+	b, err := json.Marshal(c)
+	if err != nil {
+		return err
+	}
+	if err := os.MkdirAll(filepath.Join(dir, StopsDir), 0o700); err != nil {
+		return err
+	}
+	sessions := filepath.Dir(dir)
+	if err := errors.Join(FlushTree(dir), durable.SyncDir(sessions), durable.SyncDir(filepath.Dir(sessions))); err != nil {
+		return err
+	}
+	return durable.WriteFile(filepath.Join(dir, SavedFile), b, 0o600)
+}
+
+// FlushTree writes the files and directories at and below a path to disk.
+func FlushTree(root string) error {
+	return filepath.WalkDir(root, func(path string, entry fs.DirEntry, err error) error {
+		switch {
+		case err != nil:
+			return err
+		case entry.IsDir():
+			return durable.SyncDir(path)
+		case !entry.Type().IsRegular():
+			return nil
+		}
+		f, err := os.Open(path)
+		if err != nil {
+			return err
+		}
+		defer f.Close()
+		return f.Sync()
+	})
+}
+
+// ReadPhase returns the phase in PhaseFile, or "".
+func ReadPhase(dir string) string {
+	var state struct {
+		Phase string `json:"phase"`
+	}
+	b, err := durable.ReadPrivate(filepath.Join(dir, PhaseFile), 4<<10)
+	if err != nil || json.Unmarshal(b, &state) != nil {
+		return ""
+	}
+	return state.Phase
+}
+
+// RecordStop durably adds a request to stop. A request that is repeated with the same time counts once.
+func RecordStop(dir, cause string, at time.Time) error {
+	stops := filepath.Join(dir, StopsDir)
+	err := os.Symlink(cause, filepath.Join(stops, strconv.FormatInt(at.UnixMilli(), 10)))
+	if err != nil && !errors.Is(err, fs.ErrExist) {
+		return err
+	}
+	return durable.SyncDir(stops)
+}
+
+// ReadStops returns the causes of the requests to stop, the earliest first.
+func ReadStops(dir string) (causes []string) {
+	stops := filepath.Join(dir, StopsDir)
+	entries, _ := os.ReadDir(stops)
+	for _, e := range entries {
+		if cause, err := os.Readlink(filepath.Join(stops, e.Name())); err == nil {
+			causes = append(causes, cause)
+		}
+	}
+	return causes
+}
+
+// Result says how a Step or a whole order has ended. It is stored as the target of a symbolic link, which appears as a
+// whole and, being short, needs no data block on a full disk.
+type Result struct {
+	Exit      int    `json:"x"`
+	Code      string `json:"c,omitempty"` // why it was cut off, or a code such as wire.OrderUndone
+	Phase     string `json:"p,omitempty"` // the phase in which an order has failed first
+	Unstarted bool   `json:"u,omitempty"` // the program could not be started
+}
+
+// Write stores the result durably. An earlier result stays.
+func (r Result) Write(path string) error {
+	text, _ := json.Marshal(r) // never fails: it has only numbers and strings
+	if err := os.Symlink(string(text), path); err != nil && !errors.Is(err, fs.ErrExist) {
+		return err
+	}
+	return durable.SyncDir(filepath.Dir(path))
+}
+
+// ReadResult returns the result that Write has stored.
+func ReadResult(path string) (r Result, found bool) {
+	text, err := os.Readlink(path)
+	return r, err == nil && json.Unmarshal([]byte(text), &r) == nil
+}
+
+// beginSignal tells a session host that the command begins, and with it the time limit.
+const beginSignal = syscall.SIGUSR1
+
+// BeginCommand makes an unfinished session an ordinary one, which ends with its command and never continues. The
+// carrier calls it right before it starts the command.
+func BeginCommand(dir string) error {
+	if err := durable.Remove(filepath.Join(dir, SavedFile)); err != nil {
+		return err
+	}
+	return syscall.Kill(os.Getppid(), beginSignal)
+}
+
+// openSpool creates the session's spool. For a session that continues, it first removes the traces of the former job.
+// The caller holds the session's lock.
+func openSpool(c *Config) (*spool.Spool, error) {
+	dir := filepath.Join(c.Dir, SpoolDir)
+	if !c.Continues {
+		return spool.Create(dir, c.Limit, c.Drop)
+	}
+	if !Unfinished(c.Dir) {
+		return nil, errors.New("the session has ended")
+	}
+	for _, name := range []string{CutOffFile, SurvivorsFile} {
+		os.Remove(filepath.Join(c.Dir, name))
+	}
+	for deadline := time.Now().Add(survivorsAfter); c.Cgroup != "" && time.Now().Before(deadline); time.Sleep(firstRepeat) {
+		if cgroup.Remove(c.Cgroup); cgroup.Kill(c.Cgroup) != nil { // it is gone, or this kernel cannot kill it
+			break
+		}
+	}
+	return spool.Reopen(dir, c.Limit, c.Drop)
+}
+
+// unfinished reports whether another session host will continue the session after this one.
+func (s *session) unfinished() bool { return s.cfg.Carrier != "" && Unfinished(s.cfg.Dir) }
+
+// flushEvery is how much output of an unfinished session a power cut can take.
+const flushEvery = time.Second
+
+// keepOutput flushes new output of an unfinished session until the channel is closed.
+func (s *session) keepOutput(ended <-chan struct{}) {
+	flushed := s.spool.State().End
+	for s.unfinished() {
+		select {
+		case <-ended:
+			return
+		case <-time.After(flushEvery):
+		}
+		if end := s.spool.State().End; end != flushed {
+			flushed = end
+			FlushOutput(s.cfg.Dir)
+		}
+	}
+}
+
+// pause takes the place of finish for an unfinished session. Its clients get no exit, so they connect again.
+func (s *session) pause() {
+	s.spool.Close()
+	s.paused.Store(true)
+	FlushOutput(s.cfg.Dir)
+}
+
+// abandoned is the cause of a job whose carrier has ended without a result. The job is cut off, so that none of its
+// processes runs beside the next carrier.
+const abandoned = wire.OrderInterrupted
