@@ -34,7 +34,9 @@ With --running, fleet also signs a request to stop those orders, which the machi
 the plane. A machine obeys if you are one of its signers: the whole job gets SIGTERM, and
 SIGKILL ten seconds later. fleet waits up to 20 seconds, and then prints for each order whether
 it has ended, or whether the stop was sent, accepted or refused. The exit code is 0 if all
-orders have ended, 8 if some have yet to end, and 9 if a stop was refused or cannot be sent.`,
+orders have ended, 8 if some have yet to end, and 9 if a stop was refused or cannot be sent.
+
+If an order has --undo, the first request to stop starts the undo, and a second one ends it.`,
 		Min:        1,
 		Max:        1,
 		Positional: []*string{&opts.order},

@@ -32,6 +32,7 @@ type orderOptions struct {
 	timeoutSet         bool
 	window             batch.Window
 	pacing             pacingOptions
+	phases             phaseOptions
 	signKey            string
 }
 
@@ -51,6 +52,7 @@ func (o *orderOptions) flags(timeout time.Duration, timeoutUsage string) command
 			command.Bool(&o.alone, "alone", "run only while nothing else runs on the machine"),
 			command.Bool(&o.repair, "repair", "start beside hung and --alone orders, and although disk or memory is low"),
 		},
+		o.phases.flags(),
 		o.place.Flags(),
 		o.values.flags(),
 		command.Flags{command.Duration(&o.timeout, "timeout", timeout, timeoutUsage).SetAnywhere(&o.timeoutSet)},
@@ -79,7 +81,7 @@ func (o *orderOptions) check() error {
 	case o.repair && o.alone:
 		return fault.Usagef("--repair and --alone exclude each other")
 	}
-	return cmp.Or(o.pacing.check(), o.place.Check())
+	return cmp.Or(o.phases.check(o.repair), o.pacing.check(), o.place.Check())
 }
 
 // job reads the script, the variables and standard input, and returns the job without its machines and the ID of its orders.
@@ -90,7 +92,7 @@ func (o *orderOptions) job(c *command.Call, now time.Time) (batch.Job, error) {
 		Replaces:  o.replaces,
 		Alone:     o.alone,
 		Repair:    o.repair,
-		TimeoutS:  int64((o.timeout + time.Second - 1) / time.Second),
+		TimeoutS:  wholeSeconds(o.timeout),
 	}}
 	job.ExpiryChosen = o.window.ExpiresSet
 	err := o.window.Apply(&job.Work, now)
@@ -115,7 +117,8 @@ func (o *orderOptions) job(c *command.Call, now time.Time) (batch.Job, error) {
 	if !o.scriptSet && isForeignScript(c.Rest, job.Values.Input) {
 		noteForeignScript(c)
 	}
-	return job, nil
+	err = o.phases.addTo(c, &job.Work, job.Values.Input)
+	return job, err
 }
 
 // addPaths stores the paths of --file and --fetch. A retry may run in another directory, so the local ones are absolute.

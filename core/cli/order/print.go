@@ -26,6 +26,9 @@ func printOrder(c *command.Call, o wire.OrderRecord) error {
 	if o.Exit != nil {
 		row("exit", "%d", *o.Exit)
 	}
+	if o.Phase != "" && wire.OrderEnded(o.State) {
+		row("failed in", "%s", o.Phase)
+	}
 	switch {
 	case o.ArgvCut:
 		row("command", "%s…", commandLine(o.Argv))

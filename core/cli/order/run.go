@@ -47,6 +47,8 @@ take the ID of the batch.
 a private directory, $FLEET_FILES, which is removed at the end. The command starts there, unless
 --dir or -w is given. If they do not arrive, the exit code is 125.
 
+` + phasesHelp + `
+
 The plane paces the batch, also after fleet has ended. A failed canary cancels the rest. Without
 --parallel, --max-failed N starts on N machines, and allows one more for each success. An absent
 machine takes no place. One that goes silent counts as failed until it reports.
@@ -135,7 +137,7 @@ func (opts *runOptions) run(ctx context.Context, c *command.Call, via reach.Reac
 
 // request returns the batch that consists of the job.
 func (opts *runOptions) request(ctx context.Context, client *batch.Client, job batch.Job) (batch.Request, error) {
-	request := batch.Request{Batch: cmp.Or(opts.id, wire.NewOrderID()), Pacing: opts.pacing.value(), Needs: opts.newFlag()}
+	request := batch.Request{Batch: cmp.Or(opts.id, wire.NewOrderID()), Pacing: opts.batchPacing(), Needs: opts.newFlag()}
 	job.FirstOrder = request.Batch
 	if !opts.submitOnly {
 		request.Needs = "fleet run"

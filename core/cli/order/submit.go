@@ -43,7 +43,7 @@ therefore runs once after the machine was off for a week. With --alone, an order
 nothing else runs on the machine. Until it ends, only an order with --repair can start there.
 
 The plane applies --canary, --parallel and --max-failed, also after fleet has ended: see fleet
-help run.
+help run, which also explains --verify, --soak, --undo and --reboot.
 
 With --wait, fleet waits until the command has ended. The exit code is then that of the
 command, or 255 if it did not run or fleet itself failed.`,

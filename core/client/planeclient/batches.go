@@ -25,17 +25,27 @@ func batchPath(submitter, id string) string {
 	return wire.PathBatches + "/" + url.PathEscape(submitter) + "/" + url.PathEscape(id)
 }
 
-// OlderAgents returns those of the machines whose agents lack wire.FeatureBatches.
-func (c *Client) OlderAgents(ctx context.Context, machines []string) (map[string]bool, error) {
-	older := map[string]bool{}
+// Older says which programs lack a feature of orders. The keys are machine IDs.
+type Older struct {
+	WithoutBatches, WithoutPhases map[string]bool
+	PlaneWithoutPhases            bool
+}
+
+// OlderAgents returns what the agents of these machines lack.
+func (c *Client) OlderAgents(ctx context.Context, machines []string) (Older, error) {
+	older := Older{WithoutBatches: map[string]bool{}, WithoutPhases: map[string]bool{}}
 	for part := range slices.Chunk(machines, wire.MaxOrderSupport) {
 		answer, err := ask[wire.OrderSupport](ctx, c, "POST", wire.PathOrderSupport, wire.OrderSupportRequest{Machines: part})
 		if err != nil {
-			return nil, c.withoutBatches(err)
+			return Older{}, c.withoutBatches(err)
 		}
 		for _, id := range answer.Older {
-			older[id] = true
+			older.WithoutBatches[id] = true
 		}
+		for _, id := range answer.WithoutPhases {
+			older.WithoutPhases[id] = true
+		}
+		older.PlaneWithoutPhases = older.PlaneWithoutPhases || answer.WithoutPhases == nil
 	}
 	return older, nil
 }

@@ -107,11 +107,14 @@ func (s *Cancellation) Refused(o wire.OrderRecord) bool {
 
 // Verdict returns an error unless all orders have ended. "stopped" says that the person gave --running.
 func (s *Cancellation) Verdict(stopped bool) error {
-	var open, refused int
+	var open, refused, undoing int
 	hint := ""
 	for _, o := range s.Claimed {
 		if !wire.OrderEnded(o.State) {
 			open++
+			if wire.PhaseRank(o.Phase) >= wire.PhaseRank(wire.PhaseUndo) {
+				undoing++
+			}
 		}
 		if s.Refused(o) {
 			refused++
@@ -132,6 +135,9 @@ func (s *Cancellation) Verdict(stopped bool) error {
 			WithHint("to end them too: fleet order cancel --running %s", name)
 	case refused > 0:
 		return fault.New(fault.Refused, "not_stopped", "%s not stopped", view.Count(refused, "order was", "orders were")).WithHint("%s", hint)
+	case undoing > 0:
+		return fault.New(fault.NotYet, "not_yet", "%s being undone; another --running would end the undo", view.Count(undoing, "order is", "orders are")).
+			WithHint("fleet order wait %s", name)
 	}
 	return fault.New(fault.NotYet, "not_yet", "%s not ended yet; a machine gets its stop after its next check", view.Count(open, "order has", "orders have")).
 		WithHint("fleet order wait %s", name)

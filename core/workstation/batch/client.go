@@ -143,7 +143,7 @@ func (o *Client) Follow(ctx context.Context, report *fanout.Report, batch string
 	}
 	links := follow.NewLinks(o.submitter.Via)
 	defer links.Close()
-	watch.Source = follow.Outputs{Links: links, Depot: o.depot}
+	watch.Source = follow.Outputs{Plane: o.Client, Links: links, Depot: o.depot}
 	watch.SuggestDepot = o.depot == nil
 	watch.Waker = links
 	return watch.Run(ctx, members)

@@ -63,13 +63,19 @@ type Entry struct {
 	// Err says why the order was not submitted, or why it will never run.
 	Err error
 
-	job     *Job
-	address order.Address
-	older   bool // the agent or the plane does not know batches
-	order   *wire.Order
-	signed  signed
-	lost    bool // the plane's answer did not arrive
+	job           *Job
+	address       order.Address
+	older         bool // the agent or the plane does not know batches
+	withoutPhases bool // the agent does not know phases
+	order         *wire.Order
+	signed        signed
+	lost          bool // the plane's answer did not arrive
 }
+
+// phaseFlags names the flags that give an order phases.
+const phaseFlags = "--verify, --within, --soak, --undo or --reboot"
+
+func (e *Entry) hasPhases() bool { return e.job != nil && e.job.Work.Phases != nil }
 
 // Plan is a request that is ready to be signed.
 type Plan struct {
@@ -108,7 +114,8 @@ func (s *Submitter) Prepare(ctx context.Context, r Request) (*Plan, error) {
 	return p, s.findAddresses(ctx, p.Entries)
 }
 
-// markOlder sets Entry.older. It reports whether the plane itself is too old for batches.
+// markOlder sets Entry.older and Entry.withoutPhases. It reports whether the plane itself is too old for batches, and
+// returns an error if it is too old for the phases of an order.
 func (s *Submitter) markOlder(ctx context.Context, entries []*Entry) (olderPlane bool, err error) {
 	ids := make([]string, len(entries))
 	for i, e := range entries {
@@ -120,7 +127,11 @@ func (s *Submitter) markOlder(ctx context.Context, entries []*Entry) (olderPlane
 		return false, err
 	}
 	for _, e := range entries {
-		e.older = olderPlane || older[e.ID]
+		e.older = olderPlane || older.WithoutBatches[e.ID]
+		e.withoutPhases = older.WithoutPhases[e.ID]
+		if e.hasPhases() && (olderPlane || older.PlaneWithoutPhases) {
+			return false, tooold.Plane("for " + phaseFlags + "; nothing was submitted")
+		}
 	}
 	return olderPlane, nil
 }
@@ -135,7 +146,10 @@ func checkAgents(entries []*Entry) error {
 	var names []string
 	var needs string
 	for _, e := range entries {
-		if flag := e.job.needsNewAgent(); e.older && flag != "" {
+		if e.hasPhases() && e.withoutPhases {
+			names = append(names, e.Label())
+			needs = phaseFlags
+		} else if flag := e.job.needsNewAgent(); e.older && flag != "" {
 			names = append(names, e.Label())
 			needs = flag
 		}

@@ -71,6 +71,7 @@ func orderFor(e *Entry, round int, now time.Time) *wire.Order {
 		Script:    work.Script,
 		InTurn:    work.InTurn && !e.older, // the plane alone keeps the sequence for an older agent
 		Repair:    work.Repair,
+		Phases:    work.Phases,
 		SignedAt:  wire.HashedTime{Time: now},
 		NotBefore: wire.HashedTime{Time: work.NotBefore.UTC().Truncate(time.Millisecond)},
 		ExpiresAt: wire.HashedTime{Time: now.Add(work.Life)},

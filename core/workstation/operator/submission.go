@@ -59,6 +59,8 @@ type Work struct {
 	Files       []wire.Exact `json:"files,omitempty"`
 	FilesSHA256 string       `json:"files_sha256,omitempty"`
 	Fetch       []wire.Exact `json:"fetch,omitempty"` // see wire.OrderDepot
+	// Phases makes a fleet without phases skip the whole record, so that it cannot retry a change without its undo.
+	Phases *wire.OrderPhases `json:"phases,omitempty"`
 	// Until is the end of a window that the person chose. If it is zero, an order expires Life after it is signed.
 	Until time.Time     `json:"until,omitzero"`
 	Life  time.Duration `json:"life_ns,omitempty"`

@@ -23,6 +23,9 @@ func OrderState(o wire.OrderRecord) string {
 	case o.Code != "":
 		why = []string{o.Code}
 	}
+	if o.Phase != "" && o.State == wire.OrderRunning {
+		why = append([]string{o.Phase}, why...)
+	}
 	if o.Stop != "" && !wire.OrderEnded(o.State) {
 		why = append(why[:len(why):len(why)], StopWords(o.Stop))
 	}

@@ -132,7 +132,8 @@ func (d *download) patience() time.Duration {
 func (d *download) read(ctx context.Context) (body []byte, last bool, err error) {
 	pauses := backoff.Pauses{First: 25 * time.Millisecond, Limit: 500 * time.Millisecond}
 	due := time.Now()
-	// The first object of the output comes when the order starts. Its absence shows an order without a depot.
+	// The first object of the output comes when the order starts. Its absence shows an order without a depot, unless
+	// the order has phases: it may have cut the network before that upload, and will undo that.
 	awaitsOrder := d.next.Number > 0 || d.next.Stream != depot.Output
 	for {
 		data, err := d.Storage.Get(ctx, d.next)
@@ -142,7 +143,7 @@ func (d *download) read(ctx context.Context) (body []byte, last bool, err error)
 			return body, last, err
 		}
 		missing := errors.Is(err, depot.ErrMissing)
-		if missing && awaitsOrder && d.runs(ctx) {
+		if missing && d.runs(ctx) && (awaitsOrder || d.record.Phase != "") {
 			due = time.Now()
 		}
 		switch {

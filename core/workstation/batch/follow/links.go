@@ -39,14 +39,15 @@ type Links struct {
 	connecting chan struct{} // limits the connections that are being opened
 
 	mu        sync.Mutex
-	unreached map[string]bool
+	unreached map[string]bool // the last attempt has failed
+	reached   map[string]bool // any attempt has succeeded
 	// first stays open, so that a fleet-host that serves only this command keeps its connections between the requests.
 	first *reach.Agent
 }
 
 // NewLinks returns a Links that connects with via.
 func NewLinks(via reach.Reach) *Links {
-	return &Links{via: via, connecting: make(chan struct{}, fanout.DefaultParallel), unreached: map[string]bool{}}
+	return &Links{via: via, connecting: make(chan struct{}, fanout.DefaultParallel), unreached: map[string]bool{}, reached: map[string]bool{}}
 }
 
 // Close releases the connections. No other method may be running.
@@ -63,6 +64,12 @@ func (l *Links) Reaches(m fanout.Machine) bool {
 	return m.Link != nil && !l.unreached[m.ID]
 }
 
+func (l *Links) hasReached(machine string) bool {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return l.reached[machine]
+}
+
 // connect returns the machine's agent, and the function that releases it.
 func (l *Links) connect(ctx context.Context, one *fanout.One) (agent *reach.Agent, release func(), err error) {
 	select {
@@ -77,9 +84,10 @@ func (l *Links) connect(ctx context.Context, one *fanout.One) (agent *reach.Agen
 	}
 	l.mu.Lock()
 	defer l.mu.Unlock()
+	l.unreached[one.ID] = err != nil
+	l.reached[one.ID] = l.reached[one.ID] || err == nil
 	switch {
 	case err != nil:
-		l.unreached[one.ID] = true
 		return nil, nil, err
 	case l.first == nil:
 		l.first = agent
@@ -148,18 +156,18 @@ func Session(ctx context.Context, agent *reach.Agent, order string) (wire.Sessio
 	return list.Sessions[i], nil
 }
 
-// print writes the output of an order, and returns the offset up to which it has written.
-func (l *Links) print(ctx context.Context, one *fanout.One, order string) (at int64, err error) {
+// print writes the output of an order from an offset on, and returns the offset up to which it has written.
+func (l *Links) print(ctx context.Context, one *fanout.One, order string, from int64) (at int64, err error) {
 	agent, release, err := l.connect(ctx, one)
 	if err != nil {
-		return 0, err
+		return from, err
 	}
 	defer release()
 	session, err := Session(ctx, agent, order)
 	if err != nil {
-		return 0, err
+		return from, err
 	}
-	exit, at, err := agent.Attach(ctx, session.ID, 0, agentclient.Attachment{
+	exit, at, err := agent.Attach(ctx, session.ID, from, agentclient.Attachment{
 		Machine:        command.Quote(one.Label()),
 		Stdout:         one.Out,
 		Stderr:         one.Err,

@@ -33,13 +33,15 @@ func remedy(o wire.OrderRecord) string {
 		return "the machine does not accept the key that signed the order; to accept yours: fleet signers add " + name
 	case wire.OrderNotAllowed:
 		return "the key is limited: it runs only its allowed commands and scripts, with exactly their arguments, and without variables, input, " +
-			"files, a directory, a workspace, --alone or --repair\nto see what it may run: fleet signers ls " + name
+			"files, a directory, a workspace, --alone, --reboot or --repair\nto see what it may run: fleet signers ls " + name
 	case wire.OrderSignerExpired:
 		return "the time for which the machine accepts the key has run out; a signer can extend it with fleet signers add " + name + ", the same limits and a later --until"
 	case wire.OrderUnreadable, wire.OrderNotForMachine, wire.OrderJournalLost:
 		return "the machine was installed again or lost its key for orders; connect to it once, for example with fleet sessions " + name + ", and submit the order again with a new ID\n" +
 			"if the machine has the blocker journal_lost, fleet show " + name + " prints a command that needs no connection\n" +
 			"without SSH: run agentd id --audience on the machine, and then run this on your computer, with that output as VALUE: fleet host audience " + name + " VALUE"
+	case wire.OrderCannotReboot:
+		return "--reboot needs an agent that runs as root, or a rule in sudoers such as: ACCOUNT ALL=(root) NOPASSWD: /sbin/reboot"
 	case wire.OrderWorkspaceMissing:
 		return "fleet workspace ls " + name + " lists the workspaces"
 	}

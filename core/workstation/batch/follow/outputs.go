@@ -16,6 +16,7 @@ const DepotAdvice = "to get output without SSH, see fleet help depot"
 // Outputs is the Source that uses SSH where it works, and the depot otherwise. If a connection is lost, the depot
 // continues at the byte where it ended.
 type Outputs struct {
+	Plane Plane
 	Links *Links
 	Depot *Depot // nil if the person has not chosen one
 }
@@ -25,11 +26,14 @@ func (o Outputs) Reaches(m fanout.Machine) bool { return o.Links.Reaches(m) || o
 
 // Print implements Source.
 func (o Outputs) Print(ctx context.Context, one *fanout.One, order string) error {
-	if o.Depot.Reaches(one.Machine) && !o.Links.Reaches(one.Machine) {
+	if !o.Depot.Reaches(one.Machine) {
+		return o.printAcrossBoots(ctx, one, order)
+	}
+	if !o.Links.Reaches(one.Machine) {
 		return o.Depot.print(ctx, one, order, 0)
 	}
-	at, err := o.Links.print(ctx, one, order)
-	if err == nil || ctx.Err() != nil || !o.Depot.Reaches(one.Machine) {
+	at, err := o.Links.print(ctx, one, order, 0)
+	if err == nil || ctx.Err() != nil {
 		return err
 	}
 	if depotErr := o.Depot.print(ctx, one, order, at); depotErr != nil {

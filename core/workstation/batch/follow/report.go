@@ -92,6 +92,7 @@ func (s *watching) report(m *watched) {
 	default:
 		result.Exit, result.Err = Exit(m.Order)
 		result.Code = m.Order.Code
+		result.Cause = failedPhase(m.Order, s.Batch)
 		result.Quiet = s.single && result.Err == nil && m.Order.Code == "" // fleet has the command's exit code
 		if !s.single && !s.Report.Grouped() {
 			result.Words = "ok"

@@ -209,6 +209,7 @@ func (s *watching) step(ctx context.Context) (done bool) {
 		case m.Err == nil && !wire.OrderEnded(m.Order.State):
 			proceeds = proceeds || s.Patient || !Stalled(m.Order) || machineHolds(m.Order) && time.Now().Before(m.outdatedUntil)
 			s.explainDelay(m.Member)
+			s.notePhase(m.Member)
 			if m.Order.State == wire.OrderWaiting {
 				waiting++
 			} else {

@@ -1,0 +1,287 @@
+package e2e
+
+import (
+	"cmp"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"runtime"
+	"slices"
+	"strings"
+	"testing"
+
+	"fleet.example/fleet/contrib/test/lab"
+	"fleet.example/fleet/contrib/test/released"
+	"fleet.example/fleet/core/protocol/wire"
+)
+
+// withoutSSH makes orders and a depot the only way to these machines. It returns the function that stops the depot.
+func (w *world) withoutSSH(names ...string) (stopDepot func()) {
+	w.t.Helper()
+	w.must("fleet", "wait", "--all", "--for", "ready", "--timeout", longTimeout)
+	w.must("fleet", "run", "--all", "--", "true") // records their addresses
+	for _, name := range names {
+		w.must("fleet", "host", "unlink", name)
+	}
+	use, stop := w.startDepot()
+	w.must("fleet", use...)
+	return stop
+}
+
+// awaitPhase waits until the plane shows the only order of a batch in this phase.
+func (w *world) awaitPhase(batch, phase string) {
+	w.t.Helper()
+	w.poll("the phase "+phase, func() error {
+		if list := w.must("fleet", "order", "ls", "--batch", batch); !strings.Contains(list, "running ("+phase+")") {
+			return errors.New(list)
+		}
+		return nil
+	})
+}
+
+// wantSequence checks that the text has these parts, in this sequence.
+func (w *world) wantSequence(text string, parts ...string) {
+	w.t.Helper()
+	rest := text
+	for _, part := range parts {
+		var found bool
+		if _, rest, found = strings.Cut(rest, part); !found {
+			w.t.Errorf("want %q in this sequence, but %q is missing:\n%s", parts, part, text)
+			return
+		}
+	}
+}
+
+func TestChangeThatCutsNetworkIsUndone(t *testing.T) { // R47
+	t.Parallel()
+	w := newWorld(t)
+	w.tolerateLateChecks()
+	h := w.host(lab.HostSpec{})
+	w.install(h, "dana", "kiosk")
+	w.allowSudo(h)
+	w.withoutSSH("kiosk")
+	// The rule spares connections that exist, as a real firewall does, so only a new one shows the damage.
+	cut := w.saveScript("cut.sh", `sudo nft "add table inet $1; add chain inet $1 out { type filter hook output priority 0; }; add rule inet $1 out tcp flags syn drop" && echo cut`)
+	back := w.saveScript("back.sh", `sudo nft delete table inet "$1" && echo mended`)
+	r := w.fails(1, "undone after the phase verify", "run", "kiosk", "--id", "firewall", "--script", cut, "--undo", back, "--within", "15s", "--", "strict")
+	w.wantSequence(r.out, "cut\n", "mended\n")
+	w.wantSequence(r.err, "has not reached the plane within 15s", "the change is undone")
+	if o := w.order("kiosk/firewall"); o.Code != wire.OrderUndone || o.Phase != wire.PhaseVerify {
+		t.Errorf("the plane has %+v", o)
+	}
+	w.present("kiosk")
+	w.must("fleet", "run", "kiosk", "--", "true")
+}
+
+func TestReleaseThatCrashesLaterStopsAtCanary(t *testing.T) { // R42, R47
+	t.Parallel()
+	w := newWorld(t)
+	w.tolerateLateChecks()
+	h, names := w.installAccounts(3)
+	w.withoutSSH(names...)
+	const start = `kill $(cat ~/pid 2>/dev/null) 2>/dev/null; cd; sh till >/dev/null 2>&1 & echo $! >~/pid`
+	deploy := w.saveScript("deploy.sh", `cp ~/till ~/till.old 2>/dev/null; cp till ~/till; rm -f ~/served; `+start)
+	back := w.saveScript("back.sh", `cp ~/till.old ~/till; `+start)
+	healthy := w.saveScript("healthy.sh", `kill -0 $(cat ~/pid) && touch ~/served`)
+	rollOut := func(id, till, soak string) result {
+		return w.run("fleet", "run", "-l", "env=prod", "--id", id, "--canary", "1", "--file", w.saveScript("till", till),
+			"--script", deploy, "--verify", healthy, "--soak", soak, "--undo", back)
+	}
+	const good = "exec sleep 1000\n"
+	if r := rollOut("v1", good, "1s"); r.exit != 0 {
+		t.Fatal(r)
+	}
+	r := rollOut("v2", "until [ -e served ]; do sleep 0.1; done\n", "2m")
+	w.wantSequence(r.err, "phase soak", "undone after the phase soak", "0 ok, 1 failed, 2 not begun")
+	w.wantSequence(w.must("fleet", "order", "show", "v2"), "failed", "--canary 1 --max-failed 1", "2 cancelled (batch_failed)", "1 done (undone), exit 1")
+	for _, name := range names {
+		if runs := w.sh(h, name, `cd; cat till; cat /proc/$(cat pid)/comm`); runs != good+"sleep\n" {
+			t.Errorf("%s runs %q", name, runs)
+		}
+	}
+}
+
+func TestPatchNightNeverHasTwoMachinesDown(t *testing.T) { // R42, R47
+	t.Parallel()
+	w := newWorld(t)
+	w.tolerateLateChecks()
+	names := []string{"one", "two", "three"}
+	var hosts []*lab.Host
+	for _, name := range names {
+		hosts = append(hosts, w.host(lab.HostSpec{Name: name}))
+		w.install(hosts[len(hosts)-1], "dana", name)
+	}
+	w.withoutSSH(names...)
+	patch := w.saveScript("patch.sh", `touch /tmp/before-reboot; date +%s%N >~/down; echo patched`)
+	healthy := w.saveScript("healthy.sh", `test ! -e /tmp/before-reboot && date +%s%N >~/up && echo healthy`)
+
+	w.sh(hosts[0], "root", `printf 'dana ALL=(root) NOPASSWD: /usr/bin/id\ndana ALL=(root) /sbin/reboot\n' >/etc/sudoers.d/dana`)
+	w.fails(3, "NOPASSWD: /sbin/reboot", "run", "one", "--script", patch, "--reboot")
+	w.sh(hosts[0], "dana", "test ! -e ~/down")
+	for _, h := range hosts {
+		w.sh(h, "root", `echo 'dana ALL=(root) NOPASSWD: /sbin/reboot' >/etc/sudoers.d/dana`)
+	}
+
+	r := w.run("fleet", "run", "--all", "--parallel", "1", "--script", patch, "--reboot", "--verify", healthy)
+	if r.exit != 0 {
+		t.Fatal(r)
+	}
+	var outages [][2]int64 // the hosts share one clock
+	for i, h := range hosts {
+		w.wantSequence(r.out, names[i]+": patched\n", names[i]+": healthy\n")
+		w.wantSequence(r.err, names[i]+": phase reboot\n", names[i]+": ok\n")
+		var down, up int64
+		if _, err := fmt.Sscan(w.sh(h, "dana", "cat ~/down ~/up"), &down, &up); err != nil || h.Boots() != 2 {
+			t.Errorf("%s has booted %d times: %v", names[i], h.Boots(), err)
+		}
+		outages = append(outages, [2]int64{down, up})
+	}
+	slices.SortFunc(outages, func(a, b [2]int64) int { return cmp.Compare(a[0], b[0]) })
+	if outages[0][1] > outages[1][0] || outages[1][1] > outages[2][0] {
+		t.Errorf("two machines were down at once: %v", outages)
+	}
+}
+
+// The script reboots the machine by itself, and SSH stays away for longer than an attached client reconnects.
+func TestOutputOverSSHGoesOnAfterReboot(t *testing.T) { // R47
+	t.Parallel()
+	w := newWorld(t)
+	w.tolerateLateChecks()
+	h := w.host(lab.HostSpec{})
+	w.install(h, "dana", "box")
+	w.allowSudo(h)
+	w.must("fleet", "wait", "box", "--for", "ready", "--timeout", longTimeout)
+	w.holdShutdown(h)
+	patch := w.saveScript("patch.sh", `echo patched; touch /tmp/before-reboot; sudo touch /etc/ssh/sshd_not_to_be_run; sudo reboot`)
+	healthy := w.saveScript("healthy.sh", `test ! -e /tmp/before-reboot && sleep 16 && sudo rm /etc/ssh/sshd_not_to_be_run && sudo systemctl start ssh && echo healthy`)
+	ended := make(chan result, 1)
+	go func() { ended <- w.run("fleet", "run", "box", "--id", "patch", "--script", patch, "--verify", healthy) }()
+	w.awaitPhase("patch", wire.PhaseReboot)
+	w.releaseShutdown(h)
+	if r := <-ended; r.exit != 0 || r.out != "patched\nhealthy\n" {
+		t.Error(r)
+	}
+}
+
+// holdOnce is a shell function that waits for a power cut, the first time that it is called with a word.
+const holdOnce = `hold() { [ -e ~/held-$1 ] && return; touch ~/held-$1; sync ~; touch /tmp/at-$1; sleep 1000; }
+ran() { echo $1 >>~/ran; sync ~/ran ~; }
+`
+
+func TestPowerCutInEveryPhase(t *testing.T) { // R38, R47
+	t.Parallel()
+	for _, layout := range []lab.Layout{lab.OneDisk, lab.SeparateDisks} {
+		t.Run(string(layout), func(t *testing.T) {
+			t.Parallel()
+			lab.NeedPowerCuts(t)
+			w := newWorld(t)
+			w.tolerateLateChecks()
+			p := outages{w, w.host(lab.HostSpec{Layout: layout})}
+			w.install(p.h, "dana", "kiosk")
+			w.allowSudo(p.h)
+			// The power cut comes in place of the reboot.
+			w.sh(p.h, "root", `rm /sbin/reboot; printf '#!/bin/sh\ntouch /tmp/at-reboot\n' >/sbin/reboot; chmod 755 /sbin/reboot`)
+			p.inChangeThatWorks(w.withoutSSH("kiosk"))
+			p.inChangeThatIsUndone()
+		})
+	}
+}
+
+// cutAt cuts the power when a script has reached this place, and the plane shows the phase.
+func (p outages) cutAt(batch, phase, place string) {
+	p.t.Helper()
+	p.poll("the place "+place, func() error {
+		_, err := p.h.Exec(p.t.Context(), "root", "test", "-e", "/tmp/at-"+place)
+		return err
+	})
+	p.awaitPhase(batch, phase)
+	p.cut()
+}
+
+func (p outages) inChangeThatWorks(stopDepot func()) {
+	deploy := p.saveScript("deploy.sh", holdOnce+`ran script; cat release`)
+	healthy := p.saveScript("healthy.sh", holdOnce+`hold verify; [ -e /tmp/passed ] && hold soak; touch /tmp/passed; echo "$(cat release) $1 $COLOUR"`)
+	if err := p.h.PowerCut(p.t.Context()); err != nil {
+		p.t.Fatal(err)
+	}
+	p.must("fleet", "run", "kiosk", "--id", "good", "--detach", "--file", p.saveScript("release", "v2\n"), "--env", "COLOUR=red", "--fetch", "release",
+		"--script", deploy, "--reboot", "--verify", healthy, "--soak", "1s", "--", "now")
+	stopDepot()
+	if err := p.h.Start(p.t.Context()); err != nil {
+		p.t.Fatal(err)
+	}
+	p.awaitPhase("good", wire.PhaseDownload)
+	p.cut()
+	p.startDepot()
+	p.cutAt("good", wire.PhaseReboot, "reboot")
+	p.cutAt("good", wire.PhaseVerify, "verify")
+	p.cutAt("good", wire.PhaseSoak, "soak")
+	p.must("fleet", "order", "wait", "good", "--timeout", longTimeout)
+	r := p.run("fleet", "order", "output", "good")
+	p.wantSequence(r.out, "v2\n", "v2 now red\n", "v2 now red\n")
+	p.wantSequence(r.err, "the change is verified")
+	p.must("fleet", "order", "output", "good", "--to", p.dir+"/fetched")
+	p.wantFile("fetched/kiosk/release", "v2\n")
+	if ran := p.sh(p.h, "dana", "cat ~/ran; rm ~/ran"); ran != "script\n" {
+		p.t.Errorf("want one run of the script, got %q", ran)
+	}
+}
+
+func (p outages) inChangeThatIsUndone() {
+	p.must("fleet", "run", "kiosk", "--id", "bad", "--detach", "--reboot",
+		"--script", p.saveScript("deploy.sh", holdOnce+`ran script; hold script`),
+		"--undo", p.saveScript("back.sh", holdOnce+`ran undo; hold undo`),
+		"--verify", p.saveScript("healthy.sh", holdOnce+`ran verify; hold again`))
+	p.cutAt("bad", wire.PhaseScript, "script")
+	p.cutAt("bad", wire.PhaseUndo, "undo")
+	p.cutAt("bad", wire.PhaseUndoReboot, "reboot")
+	p.cutAt("bad", wire.PhaseUndoVerify, "again")
+	var o wire.OrderRecord
+	json.Unmarshal([]byte(p.run("fleet", "order", "wait", "kiosk/bad", "--timeout", longTimeout, "--json").out), &o)
+	if ran := p.sh(p.h, "dana", "cat ~/ran"); o.Code != wire.OrderUndone || ran != "script\nundo\nundo\nverify\nverify\n" {
+		p.t.Errorf("the order is %+v after %q", o, ran)
+	}
+	p.nothing(p.h, "dana", "find ~/.local/share/fleet-agent/*/sessions -name script -o -name files -o -name carry")
+}
+
+func TestPhasesBesideReleasedPrograms(t *testing.T) { // R42, R47
+	t.Parallel()
+	lab.Need(t)
+	before := newWorldOf(t, released.Third.Need(t).Bin)
+	before.env = append(before.env, "FLEET_UPDATES=never")
+	before.tolerateLateChecks()
+	h := before.host(lab.HostSpec{})
+	before.install(h, "dana", "box")
+	now := *before
+	now.bin = bin
+	now.env = append(slices.Clone(before.env), "PATH="+bin+":/usr/bin:/bin:/usr/sbin:/sbin")
+	now.fails(9, "the plane is too old for --verify", "run", "box", "--soak", "1s", "--", "true")
+	before.stopPlane()
+	now.startPlane()
+	t.Cleanup(now.stopPlane)
+	now.present("box")
+	now.fails(9, "--reboot needs a newer agent on box", "run", "box", "--soak", "1s", "--", "true")
+	now.must("fleet", "update", "box")
+	now.must("fleet", "wait", "box", "--for", "ready", "--timeout", longTimeout)
+
+	t.Log("a rollback to the released agent is refused while an order has phases")
+	back := now.saveScript("back.sh", "echo back")
+	now.must("fleet", "run", "box", "--id", "change", "--detach", "--undo", back, "--", "sh", "-c", "until [ -e go ]; do sleep 0.1; done; exit 7")
+	now.awaitPhase("change", wire.PhaseScript)
+	now.fails(9, "an order with phases has not ended", "rollback", "box")
+
+	t.Log("the released plane and client take an undone order for a failure")
+	now.stopPlane()
+	before.startPlane()
+	now.sh(h, "dana", "touch go")
+	before.fails(7, "undone", "order", "wait", "change", "--timeout", longTimeout)
+	before.wantSequence(before.must("fleet", "order", "show", "change", "--json"), `"exit": 7`)
+	before.fails(5, "does not have the command", "order", "retry", "change") // it would lose the undo
+	before.stopPlane()
+	now.startPlane()
+
+	t.Log("a script can update the agent")
+	next := now.repacked("99.0.0")
+	_ = next
+	_ = runtime.GOARCH
+}

@@ -1,0 +1,103 @@
+package order
+
+import (
+	"fmt"
+	"time"
+
+	"fleet.example/fleet/core/command"
+	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/workstation/operator"
+)
+
+// phasesHelp explains the flags of phaseOptions in the help of fleet run.
+const phasesHelp = `With --verify, --soak, --undo, --within or --reboot, the machine proves that the change has worked.
+After the command, and after the reboot, it must reach the plane again and pass --verify, which is
+tried every 5 seconds. It has --within for both. Then --verify must keep passing for --soak. If
+anything fails, the machine runs --undo by itself and verifies again. The order then fails with the
+code undone, undo_failed or, without --undo, unverified. It goes on after a power cut. Both scripts
+get the files and variables of the order, and the arguments of --script. These flags imply
+--max-failed 1. --reboot implies --alone, and needs root or sudo without a password.`
+
+// phaseOptions holds the flags for wire.OrderPhases.
+type phaseOptions struct {
+	verify, undo       string
+	verifySet, undoSet bool
+	within, soak       time.Duration
+	withinSet, soakSet bool
+	reboot             bool
+}
+
+func (o *phaseOptions) flags() command.Flags {
+	return command.Flags{
+		command.String(&o.verify, "verify", "", "succeed only if the local script `FILE` then passes on the machine").SetAnywhere(&o.verifySet),
+		command.Duration(&o.within, "within", wire.DefaultWithin, "give the machine `D` to reach the plane again and to pass --verify").SetAnywhere(&o.withinSet),
+		command.Duration(&o.soak, "soak", 0, "succeed only if --verify keeps passing for `D`").SetAnywhere(&o.soakSet),
+		command.String(&o.undo, "undo", "", "run the local script `FILE` on the machine if the command or its verification fails").SetAnywhere(&o.undoSet),
+		command.Bool(&o.reboot, "reboot", "reboot after the command and after an undo, and verify after the boot"),
+	}
+}
+
+func (o *phaseOptions) given() bool {
+	return o.verifySet || o.undoSet || o.withinSet || o.soakSet || o.reboot
+}
+
+// check rejects bad values. "repair" is the value of --repair.
+func (o *phaseOptions) check(repair bool) error {
+	switch {
+	case o.verifySet && (o.verify == "" || o.verify == "-"), o.undoSet && (o.undo == "" || o.undo == "-"):
+		return fault.Usagef("--verify and --undo need the name of a file")
+	case o.within < time.Second:
+		return fault.Usagef("--within must be at least 1s")
+	case o.soak < 0 || max(o.within, o.soak) > wire.MaxPhaseTime:
+		return fault.Usagef("--within and --soak can be at most %.0fh", wire.MaxPhaseTime.Hours())
+	case o.reboot && repair:
+		return fault.Usagef("--repair and --reboot exclude each other")
+	}
+	return nil
+}
+
+// addTo reads the scripts, and adds the phases to the work. "input" is the order's standard input.
+func (o *phaseOptions) addTo(c *command.Call, work *operator.Work, input []byte) (err error) {
+	if !o.given() {
+		return nil
+	}
+	phases := &wire.OrderPhases{WithinS: wholeSeconds(o.within), SoakS: wholeSeconds(o.soak), Reboot: o.reboot}
+	if phases.Verify, err = readPhaseScript(c, "--verify", o.verify); err != nil {
+		return err
+	}
+	if phases.Undo, err = readPhaseScript(c, "--undo", o.undo); err != nil {
+		return err
+	}
+	if len(work.Script)+len(input)+phases.Size() > wire.MaxOrderInput {
+		return fault.Usagef("the scripts and the input are longer than %d KiB together, the limit for an order", wire.MaxOrderInput>>10).
+			WithHint("bring large data with --file")
+	}
+	work.Phases = phases
+	work.Alone = work.Alone || o.reboot
+	return nil
+}
+
+// readPhaseScript returns the script in a file, or nil if the name is empty.
+func readPhaseScript(c *command.Call, flag, file string) (*wire.OrderScript, error) {
+	if file == "" {
+		return nil, nil
+	}
+	content, err := readScript(c, file)
+	if err != nil {
+		return nil, fmt.Errorf("%s: %w", flag, err)
+	}
+	return &wire.OrderScript{Name: scriptName(file), Content: content}, nil
+}
+
+// wholeSeconds rounds up.
+func wholeSeconds(d time.Duration) int64 { return int64((d + time.Second - 1) / time.Second) }
+
+// batchPacing returns the pacing of the batch. A change that verifies itself stops at its first failure by default.
+func (o *orderOptions) batchPacing() wire.Pacing {
+	pacing := o.pacing.value()
+	if o.phases.given() && !o.pacing.maxFailedGiven {
+		pacing.MaxFailed = 1
+	}
+	return pacing
+}

@@ -1,0 +1,68 @@
+package follow
+
+import (
+	"context"
+	"errors"
+	"time"
+
+	"fleet.example/fleet/core/command"
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/workstation/fanout"
+)
+
+const (
+	// reconnectEvery is the pause between two attempts to reach a machine that an order has taken away.
+	reconnectEvery = 2 * time.Second
+	// triesAfterEnd is how many attempts follow the end of such an order. The agent can be back before the SSH server.
+	triesAfterEnd = 3
+)
+
+// printAcrossBoots is like Links.print. If SSH loses a machine whose order has phases, it keeps trying until the order has
+// ended or the machine is silent, because a reboot or an undo is likely to bring the machine back.
+func (o Outputs) printAcrossBoots(ctx context.Context, one *fanout.One, order string) error {
+	at, err := o.Links.print(ctx, one, order, 0)
+	hasPhases := false
+	for left := triesAfterEnd; err != nil && !errors.Is(err, ErrNoSession) && left > 0 && o.Links.hasReached(one.ID); {
+		record, unknown := o.Plane.Order(ctx, one.ID, order)
+		hasPhases = hasPhases || record.Phase != ""
+		if !hasPhases || record.Silent {
+			break
+		}
+		if unknown != nil || wire.OrderEnded(record.State) {
+			left--
+		}
+		select {
+		case <-ctx.Done():
+			return ctx.Err()
+		case <-time.After(reconnectEvery):
+		}
+		at, err = o.Links.print(ctx, one, order, at)
+	}
+	return err
+}
+
+// notePhase says that an order has gone beyond its script, once for each phase.
+func (s *watching) notePhase(m Member) {
+	phase := m.Order.Phase
+	if s.json || s.Report.Grouped() || wire.PhaseRank(phase) <= wire.PhaseRank(wire.PhaseScript) {
+		return
+	}
+	if s.first("phase " + m.ID + " " + phase) {
+		s.notef("fleet: %s: phase %s", s.Report.Label(m.Machine), phase)
+	}
+}
+
+// failedPhase explains the exit code of an order that has failed in one of its phases.
+func failedPhase(o wire.OrderRecord, batch string) (cause fanout.ExitCause) {
+	if o.Phase == "" || o.Code == "" {
+		return cause
+	}
+	cause.Message = o.Code + " after the phase " + o.Phase
+	switch o.Code {
+	case wire.OrderUndoFailed:
+		cause.Hint = "the machine may be in any state; fleet order output " + command.Quote(batch) + " says what has failed"
+	case wire.OrderUnverified:
+		cause.Hint = "the change stays, because the order has no --undo"
+	}
+	return cause
+}
