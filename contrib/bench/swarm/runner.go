@@ -122,8 +122,8 @@ func (s *sessions) Look(session string) order.Outcome {
 	return state.outcomes[session]
 }
 
-func (s *sessions) Terminate(context.Context, string) error { return errors.ErrUnsupported }
-func (s *sessions) Idle() bool                              { return true }
+func (s *sessions) Stop(context.Context, string, time.Time) error { return errors.ErrUnsupported }
+func (s *sessions) Idle() bool                                    { return true }
 
 // journalFile is a file in memory. The journal serializes its calls.
 type journalFile struct{ content []byte }

@@ -5,7 +5,6 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
-	"runtime"
 	"slices"
 	"strings"
 	"testing"
@@ -142,7 +141,7 @@ func TestPatchNightNeverHasTwoMachinesDown(t *testing.T) { // R42, R47
 	}
 }
 
-// The script reboots the machine by itself, and SSH stays away for longer than an attached client reconnects.
+// The script schedules a reboot, and SSH stays away for longer than an attached client reconnects.
 func TestOutputOverSSHGoesOnAfterReboot(t *testing.T) { // R47
 	t.Parallel()
 	w := newWorld(t)
@@ -151,13 +150,14 @@ func TestOutputOverSSHGoesOnAfterReboot(t *testing.T) { // R47
 	w.install(h, "dana", "box")
 	w.allowSudo(h)
 	w.must("fleet", "wait", "box", "--for", "ready", "--timeout", longTimeout)
-	w.holdShutdown(h)
-	patch := w.saveScript("patch.sh", `echo patched; touch /tmp/before-reboot; sudo touch /etc/ssh/sshd_not_to_be_run; sudo reboot`)
+	patch := w.saveScript("patch.sh", `echo patched; touch /tmp/before-reboot; sudo touch /etc/ssh/sshd_not_to_be_run; sudo shutdown -r +10`)
 	healthy := w.saveScript("healthy.sh", `test ! -e /tmp/before-reboot && sleep 16 && sudo rm /etc/ssh/sshd_not_to_be_run && sudo systemctl start ssh && echo healthy`)
 	ended := make(chan result, 1)
 	go func() { ended <- w.run("fleet", "run", "box", "--id", "patch", "--script", patch, "--verify", healthy) }()
 	w.awaitPhase("patch", wire.PhaseReboot)
-	w.releaseShutdown(h)
+	if err := h.Reboot(t.Context()); err != nil {
+		t.Fatal(err)
+	}
 	if r := <-ended; r.exit != 0 || r.out != "patched\nhealthy\n" {
 		t.Error(r)
 	}
@@ -281,7 +281,9 @@ func TestPhasesBesideReleasedPrograms(t *testing.T) { // R42, R47
 	now.startPlane()
 
 	t.Log("a script can update the agent")
-	next := now.repacked("99.0.0")
-	_ = next
-	_ = runtime.GOARCH
+	console{&now, h, "dana", dataGlob}.gets("next.sh", now.repacked("900.0.0"))
+	update := now.saveScript("update.sh", `"$FLEET_AGENTD" update --signed-by "$1" next.sh`)
+	now.present("box")
+	now.must("fleet", "run", "box", "--script", update, "--undo", back, "--soak", "1s", "--", now.readFile("artifact-key.pub"))
+	now.runs("box", "900.0.0")
 }
