@@ -124,7 +124,11 @@ func (h *host) prepare(ctx context.Context) error {
 	return nil
 }
 
+// save also flushes the output so far, which says why the phase has changed.
 func (h *host) save(s state) error {
+	if h.plan.Phases != nil {
+		shim.FlushOutput(h.Dir)
+	}
 	text, _ := json.Marshal(s) // never fails: it has only numbers and strings
 	return durable.WriteFile(filepath.Join(h.Dir, shim.PhaseFile), text, 0o600)
 }

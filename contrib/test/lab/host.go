@@ -314,6 +314,9 @@ func (h *Host) runOnce(b *boot) (int, error) {
 		"--machine="+fmt.Sprintf("%s-%s", h.lab.linkName(), h.spec.Name), "--hostname="+h.spec.Name,
 		"--network-namespace-path="+h.lab.namespace(fmt.Sprintf("h%d", h.n)),
 		"-D", h.root())
+	if h.spec.NetAdmin {
+		cmd.Args = append(cmd.Args, "--capability=CAP_NET_ADMIN")
+	}
 	if h.spec.NoSystemd {
 		cmd.Args = append(cmd.Args, "/"+initPath, "init")
 	} else {

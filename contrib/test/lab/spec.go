@@ -34,6 +34,8 @@ type HostSpec struct {
 	// IPv6Only gives the host no IPv4 address. The host reaches the plane at PlaneAddr6. Hidden,
 	// From, and the methods of Lab that change a host's network do not work with it.
 	IPv6Only bool
+	// NetAdmin lets root on the host change the firewall and the routes of the host's own network namespace.
+	NetAdmin bool
 	// Hidden blocks connections from the operator. Only the hosts in From reach this host.
 	Hidden bool
 	// From contains the names of the hosts that can reach this one. They must already exist in
