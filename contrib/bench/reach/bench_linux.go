@@ -6,6 +6,7 @@
 //   - connect: commands that first have to open a connection to the host
 //   - jumps: new connections through two jump hosts
 //   - many: installs and commands on many machines, compared with pdsh, clush and pssh, and behind a jump host
+//   - links: commands among few and many links
 //   - copies: copies of large and small files
 //   - watches: reports of changed files
 //   - sessions: session starts, memory of session hosts, keystrokes and output
@@ -65,7 +66,7 @@ func run(ctx context.Context, bin, part string, size manySize) error {
 		name string
 		do   func(context.Context, *bench) error
 	}{{"warm", warm}, {"connect", connect}, {"jumps", jumps}, {"many", size.measure},
-		{"copies", copies}, {"watches", watches}, {"sessions", sessions}, {"orders", orders}} {
+		{"links", links}, {"copies", copies}, {"watches", watches}, {"sessions", sessions}, {"orders", orders}} {
 		if part != "" && part != p.name {
 			continue
 		}

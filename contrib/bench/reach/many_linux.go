@@ -29,22 +29,8 @@ type crowd struct {
 
 // measure installs the machines, compares fleet with its peers, and then moves the machines behind a jump host.
 func (size manySize) measure(ctx context.Context, b *bench) error {
-	spec := lab.HostSpec{Name: "box", SSHDConfig: "MaxStartups 1000\n"}
-	for i := range size.machines {
-		spec.Accounts = append(spec.Accounts, lab.Account{Name: fmt.Sprintf("u%03d", i+1)})
-	}
-	c := &crowd{bench: b, manySize: size, names: names(spec.Accounts), controls: b.dir + "/cm"}
-	spec.Accounts = append(spec.Accounts, lab.Account{Name: "jump"})
-	var err error
-	c.host, err = b.lab.Host(ctx, spec)
+	c, err := size.boot(ctx, b)
 	if err != nil {
-		return err
-	}
-	if err := c.configure(""); err != nil {
-		return err
-	}
-	b.pace = nil // at the default interval, the agents' checks hardly disturb the measurements
-	if err := b.plane(ctx); err != nil {
 		return err
 	}
 	defer b.do("fleet", "mux", "stop")
@@ -61,13 +47,37 @@ func (size manySize) measure(ctx context.Context, b *bench) error {
 	return c.behindJumpHost()
 }
 
-// configure writes the ssh configuration. `options` are further lines for the machines.
+// boot starts the host and a plane.
+func (size manySize) boot(ctx context.Context, b *bench) (*crowd, error) {
+	spec := lab.HostSpec{Name: "box", SSHDConfig: "MaxStartups 1000\n"}
+	for i := range size.machines {
+		spec.Accounts = append(spec.Accounts, lab.Account{Name: fmt.Sprintf("u%03d", i+1)})
+	}
+	c := &crowd{bench: b, manySize: size, names: names(spec.Accounts), controls: b.dir + "/cm"}
+	spec.Accounts = append(spec.Accounts, lab.Account{Name: "jump"})
+	var err error
+	c.host, err = b.lab.Host(ctx, spec)
+	if err != nil {
+		return nil, err
+	}
+	if err := c.configure(""); err != nil {
+		return nil, err
+	}
+	b.pace = nil // at the default interval, the agents' checks hardly disturb the measurements
+	if err := b.plane(ctx); err != nil {
+		return nil, err
+	}
+	return c, nil
+}
+
+// configure writes the ssh configuration. `options` are further lines for the machines. All tools get the same
+// key exchange, because ssh's default is much slower than fleet's.
 func (c *crowd) configure(options string) (err error) {
 	text := fmt.Sprintf("Host u*\n  HostName %s\n%sHost jump\n  HostName %[1]s\n  User jump\n", c.host.Addr(), options)
 	for _, name := range c.names {
 		text += fmt.Sprintf("Host %s\n  User %[1]s\n", name)
 	}
-	c.file, err = c.config(text+"Host *\n  ControlPath "+c.controls+"/%n\n", c.host.KnownHosts()+"\n")
+	c.file, err = c.config(text+"Host *\n  KexAlgorithms curve25519-sha256\n  ControlPath "+c.controls+"/%n\n", c.host.KnownHosts()+"\n")
 	return err
 }
 

@@ -81,6 +81,8 @@ func runMux(ctx context.Context, b env.Build, c *command.Call, shared string, ru
 	defer l.Close()
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
+	attempts := &attemptLog{env: e, private: shared == ""}
+	defer attempts.flush()
 	conf := server.Config{
 		Dial: func(ctx context.Context, route *sshconfig.Chain, note func(string, ...any), output io.Writer) (*ssh.Conn, error) {
 			if shared == "" {
@@ -88,7 +90,7 @@ func runMux(ctx context.Context, b env.Build, c *command.Call, shared string, ru
 			}
 			return e.connectRoute(ctx, route, note, output)
 		},
-		Trusted: e.stillTrusted, Outcome: e.recordOutcome, Build: programBuild(b),
+		Trusted: e.stillTrusted, Outcome: attempts.record, Build: programBuild(b),
 		Matched: func(h mux.Hello, id wire.Identity) { e.recordAddress(h.Plane, h.Machine, id) },
 		Status:  wire.Mux{PID: os.Getpid(), Version: b.Version, Socket: path, Since: wire.TimeOf(time.Now().UTC())},
 	}
@@ -122,7 +124,11 @@ func runMux(ctx context.Context, b env.Build, c *command.Call, shared string, ru
 	// multiply the memory of every connection.
 	ballast := make([]byte, muxBallast)
 	defer runtime.KeepAlive(ballast)
-	conf.Run = (&commands{runFor: runFor, socket: path, own: processSettings(os.Environ())}).run
+	runner := &commands{runFor: runFor, socket: path, own: processSettings(os.Environ())}
+	conf.Run = func(ctx context.Context, c *server.Call) int {
+		attempts.flush() // the command may show the links
+		return runner.run(ctx, c)
+	}
 	if err := json.NewEncoder(c.Stdout.Raw()).Encode(mux.Ready{Socket: path}); err != nil {
 		return err
 	}
@@ -232,38 +238,6 @@ func (e *muxEnv) stillTrusted(conn *ssh.Conn, route *sshconfig.Chain, seen strin
 		}
 	}
 	return stamp + "\n" + said.String(), conn.StillPinned() && (seen == "" || said.String() == jumps)
-}
-
-// recordOutcome stores the result and time of a connection attempt in the machine's link record. It skips the
-// write if both this attempt and the previous one succeeded.
-func (e *muxEnv) recordOutcome(h mux.Hello, err error) {
-	p, perr := e.linksOf(h.Plane)
-	if perr != nil {
-		return
-	}
-	last := "ok"
-	if f := fault.Of(err); f != nil {
-		switch {
-		case errors.Is(err, context.Canceled):
-			return
-		case f.Exit == fault.HostKey:
-			last = "host_key_changed"
-		default:
-			last = "unreachable"
-		}
-	}
-	l, linked, lerr := p.Link(h.Machine)
-	if lerr != nil || !linked || l.Last == last && last == "ok" {
-		return
-	}
-	ctx, cancel := context.WithTimeout(context.Background(), 5*time.Second)
-	defer cancel()
-	err = p.UpdateLink(ctx, l.Machine, func(l *operator.Link) {
-		l.Last, l.At = last, wire.TimeTextOf(time.Now())
-	})
-	if err != nil {
-		e.Notef("%v", err)
-	}
 }
 
 // linksOf returns the same Plane for all connections of the mux, so that they read its links once and combine their

@@ -11,14 +11,19 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+	"sync"
+	"sync/atomic"
 	"time"
 
 	"fleet.example/fleet/core/system/durable"
 )
 
 const (
-	// maxKept is the maximum number of cached answers. Each takes a few kilobytes.
-	maxKept = 256
+	// maxKept is the maximum number of cached answers. Each takes a few kilobytes. If a command has more hosts,
+	// it runs ssh for nearly all of them.
+	maxKept = 10000
+	// pruneEvery is after how many new answers a process looks for old ones again.
+	pruneEvery = 100
 	// abandoned is the age after which a temporary file is assumed to be left over from a crash, and is
 	// removed.
 	abandoned = time.Hour
@@ -27,13 +32,18 @@ const (
 // Cache stores answers from ssh -G in a private directory, keyed by a digest of their inputs. Several
 // processes can use it at once. The methods do nothing on a nil Cache.
 type Cache struct {
-	dir string
-	now func() time.Time
+	dir   string
+	now   func() time.Time
+	limit int // of answers
+	puts  atomic.Int64
+
+	scanning sync.Mutex
+	scanned  map[string]*scanned // by path
 }
 
 // NewCache returns a cache in the directory dir. The caller must make sure that no other account
 // can write there, because that account could make fleet run any ProxyCommand.
-func NewCache(dir string) *Cache { return &Cache{dir: dir, now: time.Now} }
+func NewCache(dir string) *Cache { return &Cache{dir: dir, now: time.Now, limit: maxKept} }
 
 const cacheHead = "fleet-ssh-config "
 
@@ -80,6 +90,9 @@ func (c *Cache) put(key, text string) error {
 		os.Remove(f.Name())
 		return fmt.Errorf("cannot write the cache: %w", err)
 	}
+	if c.puts.Add(1)%pruneEvery != 1 {
+		return nil
+	}
 	return c.prune()
 }
 
@@ -97,7 +110,7 @@ func (c *Cache) prune() error {
 	var all []kept
 	for _, e := range entries {
 		temporary := strings.HasPrefix(e.Name(), ".new-")
-		if !temporary && len(entries) <= maxKept {
+		if !temporary && len(entries) <= c.limit {
 			continue
 		}
 		st, err := e.Info()
@@ -111,11 +124,11 @@ func (c *Cache) prune() error {
 			os.Remove(filepath.Join(c.dir, e.Name()))
 		}
 	}
-	if len(all) <= maxKept {
+	if len(all) <= c.limit {
 		return nil
 	}
 	slices.SortFunc(all, func(a, b kept) int { return a.at.Compare(b.at) })
-	for _, k := range all[:len(all)-maxKept*3/4] {
+	for _, k := range all[:len(all)-c.limit*3/4] {
 		if err := os.Remove(filepath.Join(c.dir, k.name)); err != nil && !errors.Is(err, fs.ErrNotExist) {
 			return err
 		}

@@ -353,13 +353,15 @@ func TestCacheIsPrivateAndLimited(t *testing.T) {
 	if err := os.Chtimes(left, old, old); err != nil {
 		t.Fatal(err)
 	}
-	for i := range maxKept + 50 {
+	c.limit = 256
+	const answers = 3*pruneEvery + 1
+	for i := range answers {
 		if err := c.put(fmt.Sprintf("k%04d", i), "user u\n"); err != nil {
 			t.Fatal(err)
 		}
 	}
 	entries, err := os.ReadDir(c.dir)
-	if err != nil || len(entries) > maxKept || len(entries) < maxKept/2 {
+	if err != nil || len(entries) > c.limit || len(entries) < c.limit/2 {
 		t.Fatal(len(entries), err)
 	}
 	for _, e := range entries {
@@ -370,7 +372,7 @@ func TestCacheIsPrivateAndLimited(t *testing.T) {
 	if _, err := os.Stat(left); !errors.Is(err, fs.ErrNotExist) {
 		t.Error("the temporary file of a crashed writer still exists")
 	}
-	if _, ok := c.get(fmt.Sprintf("k%04d", maxKept+49)); !ok {
+	if _, ok := c.get(fmt.Sprintf("k%04d", answers-1)); !ok {
 		t.Error("the newest answer is gone")
 	}
 }

@@ -49,6 +49,7 @@ type inputs struct {
 	stamps   map[string]stamp // metadata of each file and directory that was read, by path
 	logLevel bool             // the configuration or an option sets LogLevel
 
+	cache     *Cache
 	sum       hash.Hash
 	environ   []string
 	reads     int       // how many configuration files were read, counting repeats
@@ -103,6 +104,7 @@ func (v *inputs) digest() string { return hex.EncodeToString(v.sum.Sum(nil)) }
 // readInputs reads and hashes everything that ssh's answer for a host depends on.
 func (r Resolver) readInputs(program, host string, f Flags) *inputs {
 	v := newInputs(r.environ())
+	v.cache = r.Cache
 	if r.Cache == nil {
 		v.why = "there is no cache"
 		return v
@@ -260,26 +262,24 @@ func (v *inputs) file(path string, in source) error {
 	if v.reads++; in.depth > maxDepth || v.reads > maxFiles {
 		return errNotCached("there are too many configuration files")
 	}
-	content, err := v.read(path)
-	if err != nil || content == nil {
+	text, err := v.read(path)
+	if err != nil || text == nil {
 		return err
 	}
 	id := v.stamps[path].id
 	f := &file{optional: in.optional && (v.files[id] == nil || v.files[id].optional)}
 	v.files[id] = f
-	for n := 1; len(content) > 0; n++ {
-		var line []byte
-		line, content, _ = bytes.Cut(content, []byte("\n"))
-		if err := v.line(string(line), in, f); err != nil {
-			return fmt.Errorf("%s line %d: %w", path, n, err)
+	for _, line := range text.lines {
+		if err := v.line(line.text, in, f); err != nil {
+			return fmt.Errorf("%s line %d: %w", path, line.number, err)
 		}
 	}
 	return nil
 }
 
-// read returns a file's content, and adds the content, owner and mode to the digest. A missing file is
+// read scans a file, and adds its content, owner and mode to the digest. A missing file is
 // recorded in the digest too.
-func (v *inputs) read(path string) ([]byte, error) {
+func (v *inputs) read(path string) (*scanned, error) {
 	if path == "/dev/null" {
 		v.add("empty", path)
 		return nil, nil
@@ -297,31 +297,13 @@ func (v *inputs) read(path string) ([]byte, error) {
 	if !st.Mode().IsRegular() {
 		return nil, errNotCached(path + " is not a regular file")
 	}
-	f, err := os.OpenFile(path, os.O_RDONLY|syscall.O_NONBLOCK, 0)
+	text, err := v.cache.scan(path, st)
 	if err != nil {
-		return nil, errNotCached("cannot read " + path)
-	}
-	defer f.Close()
-	if st, err = f.Stat(); err != nil {
 		return nil, err
 	}
-	s, ok := stampOf(st)
-	if !ok {
-		return nil, errNotCached("this file system does not report inode numbers")
-	}
-	content, err := io.ReadAll(io.LimitReader(f, maxFile+1))
-	switch {
-	case err != nil:
-		return nil, errNotCached("cannot read " + path)
-	case len(content) > maxFile:
-		return nil, errNotCached(path + " is too large")
-	case bytes.IndexByte(content, 0) >= 0:
-		return nil, errNotCached(path + " contains a NUL byte")
-	}
-	v.stamps[path] = s
-	sys := st.Sys().(*syscall.Stat_t)
-	v.add("file", path, st.Mode().String(), strconv.Itoa(int(sys.Uid)), string(content))
-	return append(content, '\n'), nil
+	v.stamps[path] = text.stamp
+	v.add("file", path, text.digest)
+	return text, nil
 }
 
 // oldEnough reports whether every file was last changed more than settleTime ago. A newer file could be

@@ -19,7 +19,10 @@ type Cached[T any] struct {
 }
 
 // Read returns the content of the file. Callers share the result, and must not change it.
-func (c *Cached[T]) Read(path string) (T, error) {
+func (c *Cached[T]) Read(path string) (T, error) { return c.ReadAndPrepare(path, func(*T) {}) }
+
+// ReadAndPrepare is like Read, and calls prepare() once for each version of the file that it parses.
+func (c *Cached[T]) ReadAndPrepare(path string, prepare func(*T)) (T, error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if c.held != nil {
@@ -35,6 +38,7 @@ func (c *Cached[T]) Read(path string) (T, error) {
 	var value T
 	if openErr != nil {
 		err := ReadJSON(path, &value)
+		prepare(&value)
 		return value, err
 	}
 	info, err := held.Stat()
@@ -45,6 +49,7 @@ func (c *Cached[T]) Read(path string) (T, error) {
 		held.Close()
 		return value, err
 	}
+	prepare(&value)
 	c.held, c.info = held, info
 	c.value = value
 	return value, nil

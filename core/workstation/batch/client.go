@@ -22,8 +22,7 @@ type Client struct {
 	Call      *command.Call
 	submitter Submitter
 	key       keyring.Key
-	depot     *follow.Depot   // nil if the person has not chosen one
-	links     []operator.Link // nil until findMachine has read them
+	depot     *follow.Depot // nil if the person has not chosen one
 }
 
 // Open returns a Client for the selected plane. "signKey" is the value of --sign-key.
@@ -50,13 +49,7 @@ func (o *Client) Close() {
 // reassign a name to another machine. findMachine therefore returns an error if this computer knows the machine by
 // another name.
 func (o *Client) FindMachine(ctx context.Context, _ *command.Call, word string) (fanout.Machine, error) {
-	var err error
-	if o.links == nil {
-		if o.links, err = o.Plane.Links(); err != nil {
-			return fanout.Machine{}, err
-		}
-	}
-	l, found, err := operator.FindLink(o.links, word, true)
+	l, found, err := o.Plane.FindLink(word, true)
 	if err != nil {
 		return fanout.Machine{}, err
 	}
@@ -75,7 +68,7 @@ func (o *Client) FindMachine(ctx context.Context, _ *command.Call, word string) 
 		return m, err
 	}
 	known := a.Name
-	if l, found, _ := operator.FindLink(o.links, m.ID, true); found {
+	if l, found, _ := o.Plane.FindLink(m.ID, true); found {
 		known = l.Name
 		m.Link = &l
 	}

@@ -34,10 +34,7 @@ func machineForOrders(ctx context.Context, p *operator.Plane, client *planeclien
 		return fanout.Machine{ID: m.ID, Name: m.Name}, err
 	}
 	if !addressed && local == nil {
-		var links []operator.Link
-		if links, local = p.Links(); local == nil {
-			l, addressed, local = operator.FindLink(links, word, true)
-		}
+		l, addressed, local = p.FindLink(word, true)
 	}
 	if !addressed && local == nil {
 		local = fault.Of(err).WithHint("a token needs --scope read to look up machines; without that scope, use the exact name of a machine that is linked or was recorded with fleet host audience")

@@ -6,11 +6,10 @@ import (
 
 	"fleet.example/fleet/core/client/planeclient"
 	"fleet.example/fleet/core/protocol/wire"
-	"fleet.example/fleet/core/workstation/operator"
 )
 
-// batch lets all machine lookups of one command share a single request to the plane and a single read of
-// the links file. It is stored in the context, because commands wrap this package's lookups in their own
+// batch lets all machine lookups of one command share a single request to the plane.
+// It is stored in the context, because commands wrap this package's lookups in their own
 // Find functions. Only one goroutine uses a batch.
 //
 // A batch is only an optimization and reports no errors. If a name or ID is not in the batch, AtPlane looks it
@@ -19,7 +18,6 @@ type batch struct {
 	words []string
 	asked bool
 	found map[string]wire.Machine
-	links []operator.Link // nil until the links file has been read
 }
 
 type batchKey struct{}
@@ -42,18 +40,6 @@ func fromBatch(ctx context.Context, p *planeclient.Client, word string, exact bo
 	}
 	m, ok := b.found[word]
 	return m, ok && (!exact || m.ID == word || m.Name == word)
-}
-
-// linksOf is like p.Links, but caches the result in the context's batch, if there is one.
-func linksOf(ctx context.Context, p *operator.Plane) (_ []operator.Link, err error) {
-	b, _ := ctx.Value(batchKey{}).(*batch)
-	if b == nil {
-		return p.Links()
-	}
-	if b.links == nil {
-		b.links, err = p.Links()
-	}
-	return b.links, err
 }
 
 // didYouMean returns a hint that suggests names similar to "word", followed by the text of the parameter "then".

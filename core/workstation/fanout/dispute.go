@@ -36,8 +36,7 @@ func CheckPlaneName(ctx context.Context, p *operator.Plane, client *planeclient.
 	if m.Name != word {
 		return nil
 	}
-	links, _ := linksOf(ctx, p) // unreadable links lead no command anywhere
-	l, found, _ := operator.FindLink(links, word, true)
+	l, found, _ := p.FindLink(word, true) // unreadable links lead no command anywhere
 	if !found {
 		return nil
 	}

@@ -37,11 +37,11 @@ func WithLinks(p *operator.Plane, rows []wire.MachinePlace) ([]Machine, error) {
 // has priority over a prefix match. If the plane does not answer, Linked refuses a prefix match, because the argument
 // may be the full name of another machine that only the plane knows.
 func Linked(ctx context.Context, c *command.Call, word string) (Machine, error) {
-	links, err := known(ctx, c)
+	p, err := operator.CurrentPlane(c)
 	if err != nil {
 		return Machine{}, err
 	}
-	l, found, err := operator.FindLink(links, word, true)
+	l, found, err := p.FindLink(word, true)
 	if err != nil {
 		return Machine{}, err
 	}
@@ -51,20 +51,20 @@ func Linked(ctx context.Context, c *command.Call, word string) (Machine, error) 
 	if found {
 		return ofLink(l), nil
 	}
-	l, found, several := operator.FindLink(links, word, false)
+	l, found, several := p.FindLink(word, false)
 	begins := found || several != nil
 	_, client, err := operator.Connect(c)
 	if err != nil {
 		if begins {
 			return Machine{}, unsure(word, l, several, err)
 		}
-		return Machine{}, unlinked(word, links, err)
+		return Machine{}, unlinked(word, p, err)
 	}
 	defer client.Close()
 	m, err := AtPlane(ctx, client, word, begins)
 	switch f := fault.Of(err); {
 	case err == nil:
-		return withLink(links, m), nil
+		return withLink(p, m), nil
 	case ctx.Err() != nil:
 		return Machine{}, ctx.Err()
 	case several != nil && f.Exit == fault.NotFound:
@@ -76,11 +76,12 @@ func Linked(ctx context.Context, c *command.Call, word string) (Machine, error) 
 	case f.Exit == fault.NotFound || f.Exit == fault.Usage:
 		return Machine{}, err
 	}
-	return Machine{}, unlinked(word, links, err)
+	return Machine{}, unlinked(word, p, err)
 }
 
 // unlinked returns the error for a name that matches no link and could not be looked up at the plane.
-func unlinked(word string, links []operator.Link, err error) error {
+func unlinked(word string, p *operator.Plane, err error) error {
+	links, _ := p.Links() // the caller has read them
 	names := make([]string, len(links))
 	for i, l := range links {
 		names[i] = l.Name
@@ -100,24 +101,16 @@ func unsure(word string, l operator.Link, several, err error) error {
 		word, ofLink(l).Label(), f.Msg).WithHint("use the full name: %s", ofLink(l).Label())
 }
 
-func known(ctx context.Context, c *command.Call) ([]operator.Link, error) {
-	p, err := operator.CurrentPlane(c)
-	if err != nil {
-		return nil, err
-	}
-	return linksOf(ctx, p)
-}
-
 func ofLink(l operator.Link) Machine { return Machine{ID: l.Machine, Name: l.Name, Link: &l} }
 
 // LinkedExactly is like Linked, but for commands that cannot be undone. It requires a full name or ID. Names are
 // checked with the plane, because the locally stored name may be outdated.
 func LinkedExactly(ctx context.Context, c *command.Call, word string) (Machine, error) {
-	links, err := known(ctx, c)
+	p, err := operator.CurrentPlane(c)
 	if err != nil {
 		return Machine{}, err
 	}
-	l, found, err := operator.FindLink(links, word, true)
+	l, found, err := p.FindLink(word, true)
 	if err != nil {
 		return Machine{}, err
 	}
@@ -129,7 +122,7 @@ func LinkedExactly(ctx context.Context, c *command.Call, word string) (Machine, 
 		if found {
 			return Machine{}, err
 		}
-		return Machine{}, unlinked(word, links, err)
+		return Machine{}, unlinked(word, p, err)
 	}
 	defer client.Close()
 	m, err := AtPlane(ctx, client, word, true)
@@ -143,7 +136,7 @@ func LinkedExactly(ctx context.Context, c *command.Call, word string) (Machine, 
 	case found:
 		return Machine{}, err
 	case err == nil:
-		return withLink(links, m), nil
+		return withLink(p, m), nil
 	case ctx.Err() != nil:
 		return Machine{}, ctx.Err()
 	case f.Code == wire.CodeNotFound:
@@ -151,17 +144,15 @@ func LinkedExactly(ctx context.Context, c *command.Call, word string) (Machine, 
 	case f.Exit == fault.NotFound || f.Exit == fault.Usage:
 		return Machine{}, err
 	}
-	return Machine{}, unlinked(word, links, err)
+	return Machine{}, unlinked(word, p, err)
 }
 
 // withLink combines a machine record with the machine's link, if there is one. It uses the name from the
 // record, because the link's name may be outdated.
-func withLink(links []operator.Link, m wire.Machine) Machine {
+func withLink(p *operator.Plane, m wire.Machine) Machine {
 	out := Machine{ID: m.ID, Name: m.Name}
-	for i := range links {
-		if links[i].Machine == m.ID {
-			out.Link = &links[i]
-		}
+	if l, found, _ := p.Link(m.ID); found { // the caller has read the links
+		out.Link = &l
 	}
 	return out
 }

@@ -7,6 +7,7 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+	"sync"
 
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/system/durable"
@@ -41,13 +42,37 @@ func (p *Plane) Address(machine string) (a Address, err error) {
 // FindAddressed looks up a machine by its exact name or ID. It searches only machines that have a stored order
 // address. Only the fields Machine and Name of the result are set.
 func (p *Plane) FindAddressed(word string) (l Link, found bool, err error) {
+	x := &p.addressed
+	x.mu.Lock()
+	defer x.mu.Unlock()
+	if x.byWord == nil {
+		all, err := p.readAddressed()
+		if err != nil {
+			return l, false, err
+		}
+		x.byWord = map[string][]Link{}
+		for _, l := range all {
+			x.byWord[l.Machine] = append(x.byWord[l.Machine], l)
+			x.byWord[l.Name] = append(x.byWord[l.Name], l)
+		}
+	}
+	return FindLink(x.byWord[word], word, true)
+}
+
+// addressIndex lets a command read the addresses once for all of its names.
+type addressIndex struct {
+	mu     sync.Mutex
+	byWord map[string][]Link // by ID and by name; nil until the addresses are read, and after a write
+}
+
+func (p *Plane) readAddressed() ([]Link, error) {
 	files, err := os.ReadDir(p.file(addressDir))
 	if err != nil && !os.IsNotExist(err) {
-		return l, false, err
+		return nil, err
 	}
 	shared, err := p.sharedMachines()
 	if err != nil {
-		return l, false, err
+		return nil, err
 	}
 	ids := slices.Collect(maps.Keys(shared))
 	for _, f := range files {
@@ -58,11 +83,11 @@ func (p *Plane) FindAddressed(word string) (l Link, found bool, err error) {
 	for _, id := range slices.Compact(ids) {
 		a, err := p.Address(id)
 		if err != nil {
-			return l, false, err
+			return nil, err
 		}
 		all = append(all, Link{Machine: id, Name: a.Name})
 	}
-	return FindLink(all, word, true)
+	return all, nil
 }
 
 // KeepAddress stores a machine's order address. It skips the write if the address is unchanged.
@@ -87,7 +112,11 @@ func (p *Plane) writeAddress(machine string, a Address) error {
 	if err != nil {
 		return err
 	}
-	return writeJSON(filepath.Join(dir, machine), a)
+	err = writeJSON(filepath.Join(dir, machine), a)
+	p.addressed.mu.Lock()
+	defer p.addressed.mu.Unlock()
+	p.addressed.byWord = nil
+	return err
 }
 
 // LearnAddress stores the order address and agent version that a machine reported over a verified SSH connection. An

@@ -1,13 +1,13 @@
 package operator
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"io/fs"
 	"maps"
 	"os"
 	"slices"
-	"sort"
 	"strings"
 
 	"fleet.example/fleet/core/fault"
@@ -41,29 +41,69 @@ type linkFile struct {
 	Links map[string]Link `json:"links"` // the key is the machine ID
 }
 
-// Links returns all links, sorted by name and ID.
-func (p *Plane) Links() ([]Link, error) {
-	var f linkFile
-	if err := durable.ReadJSON(p.file("links.json"), &f); err != nil {
-		return nil, err
-	}
-	out := make([]Link, 0, len(f.Links))
-	for _, l := range f.Links {
-		out = append(out, l)
-	}
-	sort.Slice(out, func(i, j int) bool {
-		if out[i].Name != out[j].Name {
-			return out[i].Name < out[j].Name
-		}
-		return out[i].Machine < out[j].Machine
-	})
-	return out, nil
+// linkStore has the links of a plane in memory. All uses of a plane in one command share it, so the command parses
+// the file once, and again only after a change.
+type linkStore struct {
+	writer linkWriter
+	file   durable.Cached[linkIndex]
 }
 
-// Link returns the link of a machine. Repeated calls parse the file only after it has changed.
+// linkIndex is the content of links.json, prepared for lookups. Nobody changes it.
+type linkIndex struct {
+	linkFile
+	sorted []Link // by name and ID
+}
+
+func (x *linkIndex) sort() {
+	x.sorted = slices.SortedFunc(maps.Values(x.Links), func(a, b Link) int {
+		return cmp.Or(strings.Compare(a.Name, b.Name), strings.Compare(a.Machine, b.Machine))
+	})
+}
+
+func (p *Plane) linkStore() *linkStore {
+	if p.sharedLinks != nil {
+		return p.sharedLinks
+	}
+	return &p.ownLinks
+}
+
+func (p *Plane) linkIndex() (linkIndex, error) {
+	return p.linkStore().file.ReadAndPrepare(p.file("links.json"), (*linkIndex).sort)
+}
+
+// Links returns all links, sorted by name and ID.
+func (p *Plane) Links() ([]Link, error) {
+	x, err := p.linkIndex()
+	if err != nil {
+		return nil, err
+	}
+	return append([]Link{}, x.sorted...), nil
+}
+
+// FindLink is the function FindLink on all links. A full name or ID needs no search.
+func (p *Plane) FindLink(word string, exact bool) (l Link, found bool, err error) {
+	x, err := p.linkIndex()
+	if err != nil {
+		return l, false, err
+	}
+	if l, found := x.Links[word]; found {
+		return l, true, nil
+	}
+	first, _ := slices.BinarySearchFunc(x.sorted, word, func(l Link, name string) int { return strings.Compare(l.Name, name) })
+	end := first
+	for end < len(x.sorted) && x.sorted[end].Name == word {
+		end++
+	}
+	if exact || end > first {
+		return FindLink(x.sorted[first:end], word, true)
+	}
+	return FindLink(x.sorted, word, false)
+}
+
+// Link returns the link of a machine.
 func (p *Plane) Link(machine string) (l Link, found bool, err error) {
-	f, err := p.linkCache.Read(p.file("links.json"))
-	l, found = f.Links[machine]
+	x, err := p.linkIndex()
+	l, found = x.Links[machine]
 	l.SSHArgs = slices.Clone(l.SSHArgs)
 	return l, found, err
 }
@@ -90,6 +130,25 @@ func (p *Plane) SaveLinks(ctx context.Context, links []Link) error {
 			last, taken := holder[l.Place()]
 			return l.DataDir != "" && taken && last != machine
 		})
+	})
+}
+
+// Attempt is the result of a connection to a machine, as Link.Last and Link.At have it.
+type Attempt struct {
+	Last string
+	At   wire.TimeText
+}
+
+// RecordAttempts stores the attempts of linked machines, by ID, with one write.
+func (p *Plane) RecordAttempts(ctx context.Context, attempts map[string]Attempt) error {
+	return p.updateLinks(ctx, func(m map[string]Link) {
+		for id, attempt := range attempts {
+			if l, ok := m[id]; ok {
+				l.Last = attempt.Last
+				l.At = attempt.At
+				m[id] = l
+			}
+		}
 	})
 }
 

@@ -25,7 +25,7 @@ var errUnchanged = errors.New("no link has changed")
 
 // updateLinks applies change() to the links, and saves them if anything changed.
 func (p *Plane) updateLinks(ctx context.Context, change func(map[string]Link)) error {
-	w, own := &p.linkWriter, &linkChange{apply: change}
+	w, own := &p.linkStore().writer, &linkChange{apply: change}
 	w.mu.Lock()
 	w.waiting = append(w.waiting, own)
 	w.mu.Unlock()

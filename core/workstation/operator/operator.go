@@ -56,6 +56,15 @@ func planeFor(c *command.Call, globals Globals) (*Plane, error) {
 }
 
 func selectedPlane(c *command.Call, g Globals) (*Plane, error) {
+	p, err := openSelected(c, g)
+	if err == nil && p.noState == nil {
+		store, _ := callStateOf(c).links.LoadOrStore(p.dir, new(linkStore))
+		p.sharedLinks = store.(*linkStore)
+	}
+	return p, err
+}
+
+func openSelected(c *command.Call, g Globals) (*Plane, error) {
 	d := DirsOf(c.Getenv)
 	if g.CAPin != "" {
 		return d.openPinned(c.Context(), g.Plane, g.CAPin, g.TokenFile != "")

@@ -32,9 +32,10 @@ type Plane struct {
 	// and each write fails with this error.
 	noState error
 
-	linkWriter linkWriter
-	linkCache  durable.Cached[linkFile]
-	team       planeTeam
+	ownLinks    linkStore
+	sharedLinks *linkStore // replaces ownLinks within a command
+	addressed   addressIndex
+	team        planeTeam
 }
 
 type planeRecord struct {

@@ -29,40 +29,41 @@ const (
 // confirms a team which is new to this computer, or "".
 type ReadTeam func(ctx context.Context, c *command.Call, dir, admin string) error
 
-// TeamCall is what one command knows about teams. It is safe for concurrent use.
-type TeamCall struct {
+// CallState is what one command knows about teams and links. It is safe for concurrent use.
+type CallState struct {
 	read  ReadTeam
 	moved sync.Once // says that the plane has moved
 
 	mu      sync.Mutex
 	views   map[string]*teamdir.View // by directory
+	links   sync.Map                 // a *linkStore for each directory of a plane
 	changed *Plane                   // the plane for which the command has noted a change
 }
 
-type teamCallKey struct{}
+type callStateKey struct{}
 
 // WithTeams returns the context for one command. Without it, a command uses what was accepted earlier.
-func WithTeams(ctx context.Context, read ReadTeam) (context.Context, *TeamCall) {
-	call := &TeamCall{read: read, views: map[string]*teamdir.View{}}
-	return context.WithValue(ctx, teamCallKey{}, call), call
+func WithTeams(ctx context.Context, read ReadTeam) (context.Context, *CallState) {
+	call := &CallState{read: read, views: map[string]*teamdir.View{}}
+	return context.WithValue(ctx, callStateKey{}, call), call
 }
 
-func teamCallOf(c *command.Call) *TeamCall {
-	if call, found := c.Context().Value(teamCallKey{}).(*TeamCall); found {
+func callStateOf(c *command.Call) *CallState {
+	if call, found := c.Context().Value(callStateKey{}).(*CallState); found {
 		return call
 	}
-	return &TeamCall{views: map[string]*teamdir.View{}}
+	return &CallState{views: map[string]*teamdir.View{}}
 }
 
 // Changed returns the plane for which the command has changed something that its team shares, or nil.
-func (t *TeamCall) Changed() *Plane {
+func (t *CallState) Changed() *Plane {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	return t.changed
 }
 
 // view returns what this computer accepts of a directory. It looks at the directory once for each command.
-func (t *TeamCall) view(c *command.Call, dir string) (*teamdir.View, error) {
+func (t *CallState) view(c *command.Call, dir string) (*teamdir.View, error) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if v := t.views[dir]; v != nil {
@@ -140,7 +141,7 @@ func planeOfTeam(c *command.Call, g Globals) (*Plane, error) {
 	if err != nil {
 		return nil, err
 	}
-	call := teamCallOf(c)
+	call := callStateOf(c)
 	v, err := call.view(c, dir)
 	if err != nil {
 		return nil, err

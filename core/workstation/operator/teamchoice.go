@@ -37,7 +37,7 @@ type TeamChoice struct {
 // planeTeam is the part of a Plane that concerns its team.
 type planeTeam struct {
 	view *teamdir.View // nil if the command uses no team
-	call *TeamCall     // nil outside a command
+	call *CallState    // nil outside a command
 
 	mu     sync.Mutex
 	shared map[string]sharedMachine // nil until it has been read
@@ -74,7 +74,7 @@ func (p *Plane) ChooseTeam(c *command.Call, v *teamdir.View, change func(*TeamCh
 
 // FollowTeam takes over a view that the command has just stored. The rest of the command uses that view.
 func (p *Plane) FollowTeam(c *command.Call, v *teamdir.View) error {
-	call := teamCallOf(c)
+	call := callStateOf(c)
 	call.mu.Lock()
 	call.views[v.Dir] = v
 	call.mu.Unlock()
@@ -86,7 +86,7 @@ func (p *Plane) followChosenTeam(c *command.Call) error {
 	if err != nil || choice.Dir == "" {
 		return err
 	}
-	call := teamCallOf(c)
+	call := callStateOf(c)
 	v, err := call.view(c, choice.Dir)
 	if err != nil {
 		return err
@@ -106,7 +106,7 @@ func (p *Plane) noteMove(c *command.Call, v *teamdir.View) {
 	}
 }
 
-func (p *Plane) follow(c *command.Call, call *TeamCall, v *teamdir.View) error {
+func (p *Plane) follow(c *command.Call, call *CallState, v *teamdir.View) error {
 	p.team.view = v
 	p.team.call = call
 	choice, err := p.TeamChoice()

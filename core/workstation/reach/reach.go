@@ -23,12 +23,23 @@ func OverLinks() Reach {
 
 // server is a reference-counted handle to the mux, shared by all of a command's targets.
 type server struct {
-	resolver func(getenv func(string) string) sshconfig.Resolver
-	behalf   Behalf // set only when the mux itself runs the command for a client
+	resolver  func(getenv func(string) string) sshconfig.Resolver
+	resolving sync.Once
+	shared    sshconfig.Resolver // see server.resolverFor
+	behalf    Behalf             // set only when the mux itself runs the command for a client
 
 	mu    sync.Mutex
 	host  *mux.Server
 	users int
+}
+
+// resolverFor returns the same resolver for all machines of a command, so that it reads the configuration once.
+func (s *server) resolverFor(c *command.Call) sshconfig.Resolver {
+	s.resolving.Do(func() {
+		s.shared = s.resolver(c.Getenv)
+		s.shared.TransportRules = sync.OnceValues(s.shared.TransportRules)
+	})
+	return s.shared
 }
 
 // Connector is the part of the mux that opens streams to agents.
@@ -96,7 +107,7 @@ func (s *server) link(ctx context.Context, c *command.Call, m fanout.Machine) (T
 			return nil, errors.New("there is no connection to " + l.Host)
 		}
 	}
-	route, err := s.resolver(c.Getenv).Chain(ctx, l.Host, flags)
+	route, err := s.resolverFor(c).Chain(ctx, l.Host, flags)
 	if err != nil {
 		return nil, err
 	}
@@ -119,7 +130,7 @@ func (s *server) link(ctx context.Context, c *command.Call, m fanout.Machine) (T
 		Updates:   operator.GlobalsOf(c).Updates,
 		Artifacts: c.Getenv("FLEET_ARTIFACT_DIR"),
 	}
-	return &linked{server: s, host: host, m: m, stderr: c.Stderr, route: route, resolver: s.resolver(c.Getenv), hello: hello}, nil
+	return &linked{server: s, host: host, m: m, stderr: c.Stderr, route: route, resolver: s.resolverFor(c), hello: hello}, nil
 }
 
 // explainRoute explains the SSH configuration if -v is set: where it comes from, and which settings fleet

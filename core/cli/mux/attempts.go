@@ -1,0 +1,92 @@
+package mux
+
+import (
+	"context"
+	"errors"
+	"sync"
+	"time"
+
+	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/workstation/mux"
+	"fleet.example/fleet/core/workstation/operator"
+)
+
+// gatherAttemptsFor is how long a shared mux waits for further attempts before it writes.
+const gatherAttemptsFor = 2 * time.Second
+
+// attemptLog stores the result of each connection attempt in the machine's link. A write replaces the file with all
+// links, so the log gathers the attempts of a command. A private mux writes once, when it ends. A shared one writes
+// the first attempt of a command at once, and the others when no more arrive.
+//
+// A killed mux loses the attempts that it has gathered. They are only shown, and decide nothing.
+type attemptLog struct {
+	env     *muxEnv
+	private bool
+
+	mu       sync.Mutex
+	command  string                                 // the last command whose first attempt was written
+	gathered map[string]map[string]operator.Attempt // by plane and machine
+	timer    *time.Timer
+}
+
+// record skips an attempt that has succeeded like the one before it.
+func (l *attemptLog) record(h mux.Hello, err error) {
+	attempt := operator.Attempt{Last: "ok", At: wire.TimeTextOf(time.Now())}
+	switch f := fault.Of(err); {
+	case errors.Is(err, context.Canceled):
+		return
+	case f != nil && f.Exit == fault.HostKey:
+		attempt.Last = "host_key_changed"
+	case f != nil:
+		attempt.Last = "unreachable"
+	}
+	p, err := l.env.linksOf(h.Plane)
+	if err != nil {
+		return
+	}
+	link, linked, _ := p.Link(h.Machine)
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	_, pending := l.gathered[h.Plane][h.Machine]
+	if !linked || !pending && link.Last == "ok" && attempt.Last == "ok" {
+		return
+	}
+	if l.gathered == nil {
+		l.gathered = map[string]map[string]operator.Attempt{}
+	}
+	if l.gathered[h.Plane] == nil {
+		l.gathered[h.Plane] = map[string]operator.Attempt{}
+	}
+	l.gathered[h.Plane][h.Machine] = attempt
+	switch {
+	case l.private:
+	case h.Command != l.command:
+		l.command = h.Command
+		l.write()
+	case l.timer == nil:
+		l.timer = time.AfterFunc(gatherAttemptsFor, l.flush)
+	default:
+		l.timer.Reset(gatherAttemptsFor)
+	}
+}
+
+// flush writes the gathered attempts.
+func (l *attemptLog) flush() {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.write()
+}
+
+func (l *attemptLog) write() {
+	for plane, attempts := range l.gathered {
+		p, err := l.env.linksOf(plane)
+		if err == nil {
+			err = p.RecordAttempts(context.Background(), attempts) // the write has its own deadline
+		}
+		if err != nil {
+			l.env.Notef("%v", err)
+		}
+	}
+	l.gathered = nil
+}

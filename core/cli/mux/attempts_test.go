@@ -1,0 +1,57 @@
+package mux
+
+import (
+	"fmt"
+	"io"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/workstation/env"
+	"fleet.example/fleet/core/workstation/mux"
+	"fleet.example/fleet/core/workstation/operator"
+)
+
+func TestAttemptsOfOneCommandAreWrittenTogether(t *testing.T) {
+	home := t.TempDir()
+	dirs := operator.DirsOf(func(name string) string { return map[string]string{"HOME": home}[name] })
+	p, err := dirs.SaveLogin(t.Context(), "https://plane.example", "", "", wire.LoginAnswer{Token: "fs_x"})
+	if err != nil {
+		t.Fatal(err)
+	}
+	var links []operator.Link
+	for i := range 5 {
+		links = append(links, operator.Link{Machine: fmt.Sprint("m_", i)})
+	}
+	recorded := func() (n int) {
+		stored, _ := p.Links()
+		for _, l := range stored {
+			if l.Last == "unreachable" {
+				n++
+			}
+		}
+		return n
+	}
+	for private, atOnce := range map[bool]int{true: 0, false: 1} {
+		if err := p.SaveLinks(t.Context(), links); err != nil {
+			t.Fatal(err)
+		}
+		synctest.Test(t, func(t *testing.T) {
+			log := &attemptLog{env: &muxEnv{Env: &env.Env{Dirs: dirs}}, private: private}
+			for _, l := range links {
+				log.record(mux.Hello{Plane: p.URL(), Machine: l.Machine, Command: "one"}, io.EOF)
+			}
+			if got := recorded(); got != atOnce {
+				t.Errorf("private %t: %d attempts were written at once, want %d", private, got, atOnce)
+			}
+			if private {
+				log.flush()
+			}
+			<-time.After(2 * gatherAttemptsFor)
+			if got := recorded(); got != len(links) {
+				t.Errorf("private %t: %d attempts were written in the end, want all", private, got)
+			}
+		})
+	}
+}

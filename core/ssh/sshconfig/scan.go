@@ -1,0 +1,86 @@
+package sshconfig
+
+import (
+	"bytes"
+	"crypto/sha256"
+	"fmt"
+	"io"
+	"io/fs"
+	"os"
+	"strings"
+	"syscall"
+)
+
+// scanned is what the cache key needs of a configuration file.
+type scanned struct {
+	stamp  stamp
+	digest string         // of the content, the owner and the mode
+	lines  []numberedLine // those that matter beyond their text
+}
+
+type numberedLine struct {
+	number int
+	text   string
+}
+
+// scan is like scanFile, but reads a file only once for all hosts of a command. "now" is the file's current metadata.
+func (c *Cache) scan(path string, now fs.FileInfo) (*scanned, error) {
+	if c == nil {
+		return scanFile(path)
+	}
+	c.scanning.Lock()
+	defer c.scanning.Unlock()
+	current, _ := stampOf(now)
+	if known := c.scanned[path]; known != nil && known.stamp == current {
+		return known, nil
+	}
+	settled := c.now().Add(-settleTime).UnixNano()
+	text, err := scanFile(path)
+	if err == nil && max(text.stamp.ctime, text.stamp.mtime) <= settled { // a newer file can change and keep its stamp
+		if c.scanned == nil || len(c.scanned) >= maxFiles {
+			c.scanned = map[string]*scanned{}
+		}
+		c.scanned[path] = text
+	}
+	return text, err
+}
+
+// matters reports whether inputs.line has anything to do with a line.
+func matters(line string) bool {
+	bare := strings.ToLower(strings.TrimLeft(unquote.Replace(line), blank+"="))
+	return strings.ContainsAny(bare, "$~") || strings.HasPrefix(bare, "match") || strings.HasPrefix(bare, "include") || strings.HasPrefix(bare, "loglevel")
+}
+
+// scanFile reads a regular file.
+func scanFile(path string) (*scanned, error) {
+	f, err := os.OpenFile(path, os.O_RDONLY|syscall.O_NONBLOCK, 0)
+	if err != nil {
+		return nil, errNotCached("cannot read " + path)
+	}
+	defer f.Close()
+	st, err := f.Stat()
+	if err != nil {
+		return nil, err
+	}
+	s, ok := stampOf(st)
+	if !ok {
+		return nil, errNotCached("this file system does not report inode numbers")
+	}
+	content, err := io.ReadAll(io.LimitReader(f, maxFile+1))
+	switch {
+	case err != nil:
+		return nil, errNotCached("cannot read " + path)
+	case len(content) > maxFile:
+		return nil, errNotCached(path + " is too large")
+	case bytes.IndexByte(content, 0) >= 0:
+		return nil, errNotCached(path + " contains a NUL byte")
+	}
+	sum := sha256.Sum256(content)
+	text := &scanned{stamp: s, digest: fmt.Sprintf("%s %d %x", st.Mode(), st.Sys().(*syscall.Stat_t).Uid, sum)}
+	for i, line := range strings.Split(string(content), "\n") {
+		if matters(line) {
+			text.lines = append(text.lines, numberedLine{number: i + 1, text: line})
+		}
+	}
+	return text, nil
+}
