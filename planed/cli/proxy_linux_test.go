@@ -136,8 +136,14 @@ func TestPlaneWorksBehindNginx(t *testing.T) {
 func TestPlaneWorksBehindCaddy(t *testing.T) {
 	p, caddy := newProxied(t, "caddy")
 	head := fmt.Sprintf("localhost:%s, localhost:%s {\nbind 127.0.0.1\ntls %s/cert %[3]s/key\n", p.first, p.second, p.work)
+	changes := []string{"fleet.example.org {\n", head}
+	modules, err := exec.Command(caddy, "list-modules").Output()
+	succeed(t, err)
+	if !strings.Contains(string(modules), "tls.ca_pool.source.file") { // as the file's comment says
+		changes = append(changes, "tls_trust_pool file", "tls_trusted_ca_certs")
+	}
 	file := filepath.Join(p.work, "Caddyfile")
-	succeed(t, os.WriteFile(file, []byte("{\nadmin off\nauto_https off\nservers {\nprotocols h1 h2\n}\n}\n"+p.configure("Caddyfile", "fleet.example.org {\n", head)), 0o600))
+	succeed(t, os.WriteFile(file, []byte("{\nadmin off\nauto_https off\nservers {\nprotocols h1 h2\n}\n}\n"+p.configure("Caddyfile", changes...)), 0o600))
 	p.background(caddy, "run", "--config", file)
 	p.use()
 }
