@@ -172,8 +172,8 @@ func (c *Client) fetchPage(ctx context.Context, f wire.MachineFilter, q url.Valu
 		if !complete(&m) {
 			return c.incomplete()
 		}
-		if !local.match(&m) {
-			return nil
+		if selected, err := local.match(&m); !selected {
+			return err
 		}
 		*list = append(*list, m)
 		p.memory += memoryOf(&m, size)

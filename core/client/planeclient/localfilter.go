@@ -1,12 +1,14 @@
 package planeclient
 
 import (
+	"cmp"
 	"slices"
 	"strings"
 
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/text/nameset"
+	"fleet.example/fleet/core/text/redact"
 )
 
 // localFilter is the part of a filter that the client applies, because some or all planes do not.
@@ -29,7 +31,8 @@ func newLocalFilter(f wire.MachineFilter) (*localFilter, error) {
 	return l, nil
 }
 
-func (l *localFilter) match(m *wire.Machine) bool {
+// match returns an error if it cannot tell whether the filter selects the machine.
+func (l *localFilter) match(m *wire.Machine) (bool, error) {
 	switch {
 	case l.Accepting != nil && m.Accepting != *l.Accepting,
 		l.Owner != "" && m.Owner != l.Owner,
@@ -37,9 +40,25 @@ func (l *localFilter) match(m *wire.Machine) bool {
 		l.Names != "" && !l.names.Has(m.Name, m.ID),
 		l.except.Has(m.Name, m.ID),
 		slices.ContainsFunc(l.sets, func(s wire.LabelSet) bool { return !s.Match(m.Labels) }):
-		return false
+		return false, nil
 	}
-	return l.facts.Match(m.Facts)
+	var unknown error
+	for _, condition := range l.facts {
+		switch {
+		case mayHide(m.Facts[condition.Key], condition.Value):
+			unknown = fault.New(fault.Usage, "fact_hidden", "cannot tell whether the fact %s of %s is %q, because the plane hides values that look like an address",
+				condition.Key, cmp.Or(m.Name, m.ID), condition.Value).
+				WithHint("select by a label, or let the machine report the value in another form, such as 2.14.1+0 for 2.14.1.0")
+		case !(wire.Selector{condition}).Match(m.Facts):
+			return false, nil
+		}
+	}
+	return unknown == nil, unknown
+}
+
+// mayHide reports whether the plane may have made the stored value of a fact out of this one (R18).
+func mayHide(stored, value string) bool {
+	return stored != value && (stored == redact.Addresses(value) || stored == redact.Mark && redact.LooksLikeAddress(value))
 }
 
 // NameSet holds exact names, IDs, and patterns for names.
