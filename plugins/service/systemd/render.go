@@ -91,7 +91,7 @@ func (Manager) Render(_ context.Context, f sdk.Facts, s sdk.Spec) (sdk.Rendered,
 	line("Restart=always")
 	line("RestartSec=2")
 	line("KillMode=process")
-	line("Delegate=yes")
+	line("Delegate=")
 	line("TimeoutStartSec=%d", wholeSeconds(s.StartTimeout, 90))
 	line("TimeoutStopSec=%d", wholeSeconds(s.StopTimeout, 30))
 	if s.Scope == sdk.ScopeSystem {

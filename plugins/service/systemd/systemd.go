@@ -3,8 +3,10 @@
 //
 // These settings of the unit keep sessions running and respect the latch:
 //
-//   - KillMode=process and Delegate=yes let sessions continue when the agent exits.
-//   - Delegate=yes also implies OOMPolicy=continue, which keeps the agent running when the kernel kills a
+//   - KillMode=process and Delegate= let sessions continue when the agent exits. The empty value delegates the cgroup
+//     without a controller. The CPU controller would take real-time scheduling from other services on kernels with
+//     CONFIG_RT_GROUP_SCHED.
+//   - Delegation also implies OOMPolicy=continue, which keeps the agent running when the kernel kills a
 //     session for lack of memory. systemd 239 has no OOMPolicy but behaves the same way by default.
 //   - Restart=always together with ConditionPathExists=! restarts the agent after any
 //     failure, but not after a person has stopped it.
