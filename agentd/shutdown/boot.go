@@ -1,8 +1,6 @@
 package shutdown
 
 import (
-	"os"
-	"path/filepath"
 	"strings"
 	"sync"
 )
@@ -21,15 +19,4 @@ func (m machine) bootID() string {
 		return kernel
 	}
 	return kernel + "." + fields[startTime]
-}
-
-// Rebooting reports whether the machine is shutting down in order to boot again. It is false if the system does not say.
-func Rebooting() bool { return thisMachine().rebooting() }
-
-func (m machine) rebooting() bool {
-	if _, err := os.Stat(filepath.Join(m.root, "run/systemd/system")); err == nil {
-		jobs := m.ask("systemctl", "list-jobs", "--no-legend", "reboot.target", "kexec.target", "soft-reboot.target")
-		return strings.Contains(jobs, ".target")
-	}
-	return m.read("run/openrc/softlevel") == "reboot" || m.runLevel() == "6"
 }

@@ -81,6 +81,17 @@ func (m machine) underwayWithoutSystemd(now time.Time) bool {
 	return level == "0" || level == "6"
 }
 
+// Rebooting reports whether the machine is shutting down in order to boot again. It is false if the system does not say.
+func Rebooting() bool { return thisMachine().rebooting() }
+
+func (m machine) rebooting() bool {
+	if _, err := os.Stat(filepath.Join(m.root, "run/systemd/system")); err == nil {
+		jobs := m.ask("systemctl", "list-jobs", "--no-legend", "reboot.target", "kexec.target", "soft-reboot.target")
+		return strings.Contains(jobs, ".target")
+	}
+	return m.read("run/openrc/softlevel") == "reboot" || m.runLevel() == "6"
+}
+
 // runLevel returns the current run level, or "" without sysvinit.
 func (m machine) runLevel() string {
 	if _, err := os.Stat(filepath.Join(m.root, "run/initctl")); err != nil {

@@ -53,7 +53,8 @@ at the start.
   --reachable     leave out the machines that have no link
   --yes           confirm the selection, for commands that cannot be undone
   --dry-run       list the machines and connect to none
-  --parallel N    work on N machines at once (default 16)
+  --parallel N    work on N machines at once (default 16), or on a
+                  percentage of them, such as 20%
   --max-failed N  start no more after N failures; work that has begun is
                   finished, and the other machines count as not begun
 

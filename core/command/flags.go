@@ -39,6 +39,7 @@ const (
 	stringsFlag
 	intFlag
 	durationFlag
+	shareFlag
 	choiceFlag
 )
 
@@ -72,6 +73,12 @@ func Int[N int | int64](into *N, name string, initial N, usage string) Flag {
 func Duration(into *time.Duration, name string, initial time.Duration, usage string) Flag {
 	return Flag{kind: durationFlag, name: name, usage: usage, initial: (&span{initial}).String(),
 		store: func(v *cli.Context) { *into = v.Generic(name).(*span).d }}
+}
+
+// NumberOrPercent declares a flag that takes a whole number, or a percentage such as 20%.
+func NumberOrPercent(into *Share, name string, initial int, usage string) Flag {
+	return Flag{kind: shareFlag, name: name, usage: usage, initial: formatInt(int64(initial)),
+		store: func(v *cli.Context) { *into = *v.Generic(name).(*Share) }}
 }
 
 // Choice declares a flag that takes one of the allowed words. Any other word is a usage error, whether it comes from

@@ -52,6 +52,9 @@ func (f *Flag) define() cli.Flag {
 	case intFlag:
 		initial, _ := strconv.ParseInt(f.initial, 10, 64) // "" means 0
 		return &cli.Int64Flag{Name: f.name, EnvVars: variables, Value: initial}
+	case shareFlag:
+		initial, _ := strconv.Atoi(f.initial) // "" stands for 0
+		return &cli.GenericFlag{Name: f.name, EnvVars: variables, Value: &Share{N: initial}}
 	case durationFlag:
 		initial, _ := ParseSpan(f.initial) // "" means 0
 		return &cli.GenericFlag{Name: f.name, EnvVars: variables, Value: &span{initial}}

@@ -95,7 +95,7 @@ func TestUpkeepUsesSSHOrElseAnOrder(t *testing.T) { // R4, R37
 	w.must("fleet", "wait", "--all", "--for", "ready", "--timeout", longTimeout)
 	was := w.show("far").Agent.Version
 	atFar := console{w, far, "dana", dataGlob}
-	w.fails(2, "--canary needs --or-order", "update", "--all", "--canary", "1")
+	w.fails(2, "--expires needs --or-order", "update", "--all", "--expires", "1h")
 
 	next := w.repacked("900.0.0")
 	w.with(next, func() { w.fails(3, "need a depot", "update", "far", "--or-order") })
@@ -111,7 +111,7 @@ func TestUpkeepUsesSSHOrElseAnOrder(t *testing.T) { // R4, R37
 		if out := w.must("fleet", "update", "far", "--or-order", "--dry-run", "--jsonl"); !strings.Contains(out, `"to":"900.0.0"`) {
 			t.Errorf("the dry run does not name the version: %s", out)
 		}
-		w.fails(0, "2 ok, 0 failed", "update", "--all", "--or-order", "--canary", "1")
+		w.fails(0, "2 ok, 0 failed", "update", "--all", "--or-order", "--canary", "1", "--test-stay-up", "2s")
 		w.runs("near", "900.0.0")
 		w.runs("far", "900.0.0")
 		w.fails(0, "far: already runs 900.0.0", "update", "far", "--or-order")

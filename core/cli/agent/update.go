@@ -21,6 +21,7 @@ type updateOptions struct {
 	yes        bool
 	timeout    time.Duration
 	timeoutSet bool
+	stayUp     time.Duration // how long a new version must run; 0 without --canary and --max-failed
 	orOrder    upkeep.Options
 }
 
@@ -36,6 +37,9 @@ func updateCommand(b env.Build) *command.Command {
 fleet rollback. If the new version does not check in, the machine returns to the
 previous one by itself. While sessions run on a machine, its update is deferred;
 --wait waits until they end.
+
+With --canary or --max-failed, a machine counts as updated only when the new version has
+run for a minute without a restart. Otherwise it returns to the previous one.
 
 --dry-run shows from which version to which each machine would go. If the version of this
 fleet is older than that of a machine, fleet warns, and on a terminal it asks first.
@@ -57,6 +61,7 @@ automatic updates off. You can also set FLEET_UPDATES, or updates in the configu
 			command.Bool(&opts.wait, "wait", "wait until no session runs"),
 			command.Bool(&opts.yes, "yes", "do not ask before a downgrade"),
 			command.Duration(&opts.timeout, "timeout", 5*time.Minute, "with --wait, give up after `D`; 0 means no limit").SetAnywhere(&opts.timeoutSet),
+			command.Duration(&opts.stayUp, "test-stay-up", time.Minute, "for test labs: replace the minute with `D`").Hidden(),
 		}),
 		Run: env.With(b, opts.run),
 	}
@@ -70,6 +75,9 @@ func (opts *updateOptions) run(ctx context.Context, e *env.Env, c *command.Call)
 	if err != nil {
 		return err
 	}
+	if !opts.orOrder.HasCanaries() && sel.MaxFailed == 0 {
+		opts.stayUp = 0
+	}
 	installer, err := opts.orOrder.NewInstaller(e, sel)
 	if err != nil {
 		return err
@@ -79,6 +87,7 @@ func (opts *updateOptions) run(ctx context.Context, e *env.Env, c *command.Call)
 }
 
 func (opts *updateOptions) update(ctx context.Context, in *install.Env, link operator.Link) (*wire.Install, error) {
+	in.StayUp = opts.stayUp
 	if !opts.wait {
 		return in.Update(ctx, link)
 	}

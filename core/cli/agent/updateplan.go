@@ -106,6 +106,14 @@ func (p *updatePlan) Preview(m fanout.Machine) (string, []wire.FieldChange) {
 	return p.words(m), []wire.FieldChange{{Field: "version", From: step.from, To: step.to}}
 }
 
+// watchedUpdate is the script of an update whose new version must stay up for $1. An agent without --stay-up installs the
+// new version, which then watches itself.
+const watchedUpdate = `period=$1; shift
+watches() { "$FLEET_AGENTD" help update | grep -q -e --stay-up; }
+watches || "$FLEET_AGENTD" update "$@" || exit
+watches || exit 0
+exec "$FLEET_AGENTD" update --stay-up "$period" "$@"`
+
 // AsOrder returns the order that updates a machine with this agent. The artifact travels through the depot.
 //
 // This computer has verified the artifact, as for an update over SSH, so the order names the keys that it trusts. The
@@ -127,11 +135,15 @@ func (p *updatePlan) AsOrder(agent wire.MachineAgent) (upkeep.Order, error) {
 		return upkeep.Order{}, err
 	}
 	manifest := strings.TrimSuffix(archive, ".tar.gz") + ".json"
-	args := []string{"update", "--signed-by", string(p.signers.Format())}
+	args := []string{"--signed-by", string(p.signers.Format())}
 	if !step.downgrades() {
 		args = append(args, "--no-downgrade")
 	}
-	order := upkeep.AgentdOrder(append(args, filepath.Base(manifest))...)
+	args = append(args, filepath.Base(manifest))
+	order := upkeep.AgentdOrder(append([]string{"update"}, args...)...)
+	if p.opts.stayUp > 0 {
+		order = upkeep.ShellOrder(watchedUpdate, append([]string{p.opts.stayUp.String()}, args...)...)
+	}
 	order.Files = []wire.Exact{wire.Exact(manifest), wire.Exact(manifest + ".sig"), wire.Exact(archive)}
 	order.Alone = true
 	order.Replaces = "fleet-update"

@@ -94,7 +94,7 @@ and label.KEY. fleet checks the whole file before it connects.`,
 // paceFlags returns the flags that need --hosts.
 func (opts *installOptions) paceFlags() command.Flags {
 	return command.Flags{
-		command.Int(&opts.pace.Parallel, "parallel", fanout.DefaultParallel, "with --hosts, install on `N` hosts at once"),
+		command.NumberOrPercent(&opts.pace.ParallelShare, "parallel", fanout.DefaultParallel, "with --hosts, install on `N` hosts at once, or on N% of them"),
 		command.Int(&opts.pace.MaxFailed, "max-failed", 0, "with --hosts, start no more installs after `N` failures; 0 means no limit"),
 		command.Bool(&opts.pace.DryRun, "dry-run", "with --hosts, only list the hosts, and the names and labels that would change"),
 	}

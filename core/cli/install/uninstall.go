@@ -103,8 +103,8 @@ func (opts *uninstallOptions) uninstallHost(ctx context.Context, e *env.Env, c *
 	}
 	// These are the flags that select and pace machines, without --yes.
 	forMachines := fanout.Spec{}.Flags()
-	if len(c.Args) != 1 || c.FirstGiven(forMachines) != "" {
-		return fault.Usagef("an uninstall by SSH destination takes one HOST, and does not accept a selector, --parallel, --max-failed or --dry-run")
+	if len(c.Args) != 1 || c.FirstGiven(forMachines) != "" || opts.orOrder.HasCanaries() {
+		return fault.Usagef("an uninstall by SSH destination takes one HOST, and does not accept a selector, --canary, --parallel, --max-failed or --dry-run")
 	}
 	o := install.Options{Host: strings.TrimSpace(c.Arg(0)), SSH: opts.destination.Ssh.Absolute(), Scope: opts.scope}
 	var err error

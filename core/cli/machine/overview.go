@@ -28,12 +28,16 @@ func overviewCommand() *command.Command {
 	return &command.Command{
 		Name:    "overview",
 		Summary: "show what needs attention now",
-		Help: `fleet counts the machines that are silent, blocked, suspected to be clones or have never
-checked, the machines whose orders are stuck, the orders that failed within a day, and the
-machines that a rotation waits for. A silent machine is absent although its agent did not say
-that it stops. Orders are stuck if the machine is present, and one has waited 15 minutes for a
-blocker or for another order, or has processes that the agent cannot end. In a team, fleet also names
-the machines that may still accept a key that the team has removed.
+		Help: `fleet counts the machines that are silent, not back from a shutdown, blocked, suspected to be
+clones or have never checked, and those with a failed version, a failing health check or stuck
+orders. It also counts paused batches, the orders that failed within a day, and the machines that
+a rotation waits for. A machine within its label fleet.silence does not count, nor does an order
+that a person has stopped.
+
+A silent machine is absent although its agent did not say that it stops. Orders are stuck if the
+machine is present, and one has waited 15 minutes for a blocker or for another order, or has
+processes that the agent cannot end. In a team, fleet also names the machines that may still
+accept a key that the team has removed.
 
 fleet without arguments prints the same. It waits only three seconds for the plane, and its
 exit code is 0 even without a login or a plane.`,
@@ -157,12 +161,62 @@ func overviewOfList(ctx context.Context, p *planeclient.Client) (wire.Overview, 
 	return doc, err
 }
 
-// stuckCommand returns the command that shows why orders are stuck.
-func stuckCommand(doc wire.Overview) string {
-	if doc.StuckOrders == 1 && len(doc.Stuck) == 1 {
-		return command.Quote("fleet", "order", "ls", "--machine", view.MachineName(doc.Stuck[0].Name, doc.Stuck[0].ID))
+// concernsOf returns the machines that need attention. For an older plane, it derives them from the counts.
+func concernsOf(doc wire.Overview) []wire.Concern {
+	if doc.Concerns != nil {
+		return doc.Concerns
 	}
-	return "fleet order ls --state waiting"
+	return slices.DeleteFunc([]wire.Concern{
+		{Kind: wire.ConcernSilent, Count: doc.Machines.Silent, First: doc.Silent},
+		{Kind: wire.ConcernBlocked, Count: doc.Machines.Blocked, First: doc.Blocked},
+		{Kind: wire.ConcernClone, Count: doc.Machines.Clones, First: doc.Clones},
+		{Kind: wire.ConcernNever, Count: doc.Machines.Never, First: doc.Never},
+		{Kind: wire.ConcernStuck, Count: doc.StuckOrders, First: doc.Stuck},
+	}, func(c wire.Concern) bool { return c.Count == 0 })
+}
+
+// concernRow returns the table row for one kind of concern.
+func concernRow(c wire.Concern) []string {
+	var names []string
+	for _, m := range c.First[:min(len(c.First), wire.OverviewNames)] {
+		names = append(names, view.MachineName(m.Name, m.ID))
+	}
+	state, next := view.Clean(c.Kind), "fleet ls" // a newer plane can know more kinds
+	switch c.Kind {
+	case wire.ConcernSilent:
+		next = "fleet ls --lifecycle unknown"
+	case wire.ConcernDown:
+		state, next = "not back from a shutdown", "fleet ls --lifecycle stopped"
+	case wire.ConcernBlocked:
+		next = "fleet ls --readiness blocked"
+	case wire.ConcernClone:
+		state = "possibly cloned"
+		if len(c.First) > 0 {
+			next = command.Quote("fleet", "show", c.First[0].ID)
+		}
+	case wire.ConcernVersion:
+		state, next = "with a failed version", "fleet ls --blocker "+wire.CodeVersionFailed
+	case wire.ConcernHealth:
+		state, next = "failing a health check", "fleet ls --blocker "+wire.CodeHealthFailing
+	case wire.ConcernNever:
+		state, next = "never checked", "fleet ls --presence never"
+	case wire.ConcernStuck:
+		state, next = "with stuck orders", "fleet order ls --state waiting"
+		if c.Count == 1 && len(names) == 1 {
+			next = command.Quote("fleet", "order", "ls", "--machine", names[0])
+		}
+	}
+	if c.Count > len(names) {
+		names = append(names, "…")
+	}
+	return []string{"  " + view.Fit(fmt.Sprintf("%d %s: %s", c.Count, state, strings.Join(names, ", ")), 46), next}
+}
+
+// pausedRow returns the table row for the paused batches, of which it names the latest.
+func pausedRow(paused []wire.Batch) []string {
+	b := paused[0]
+	problem := fmt.Sprintf("%s paused: %s", view.Count(len(paused), "batch is", "batches are"), view.Clean(b.ID))
+	return []string{"  " + view.Fit(problem, 46), command.Quote("fleet", "order", "show", view.Clean(b.Submitter+":"+b.ID))}
 }
 
 // expiryRow returns the table row for what expires soon. It names a certificate before a token, because every machine
@@ -191,28 +245,16 @@ func concerns(doc wire.Overview, ofTeam [][]string) (rows [][]string) {
 			rows = append(rows, []string{"  " + problem, next})
 		}
 	}
-	machines := func(n int, state string, first []wire.MachinePlace, next string) {
-		var names []string
-		for _, m := range first[:min(len(first), wire.OverviewNames)] {
-			names = append(names, view.MachineName(m.Name, m.ID))
-		}
-		if n > len(names) {
-			names = append(names, "…")
-		}
-		add(n > 0, view.Fit(fmt.Sprintf("%d %s: %s", n, state, strings.Join(names, ", ")), 46), next)
-	}
 	add(doc.CannotWrite, "the plane cannot write to its disk", "planed status --data DIR")
 	if len(doc.Expiring) > 0 {
 		rows = append(rows, expiryRow(doc.Expiring))
 	}
-	machines(doc.Machines.Silent, "silent", doc.Silent, "fleet ls --lifecycle unknown")
-	machines(doc.Machines.Blocked, "blocked", doc.Blocked, "fleet ls --readiness blocked")
-	if len(doc.Clones) > 0 {
-		machines(doc.Machines.Clones, "possibly cloned", doc.Clones, command.Quote("fleet", "show", doc.Clones[0].ID))
+	if len(doc.PausedBatches) > 0 {
+		rows = append(rows, pausedRow(doc.PausedBatches))
 	}
-	leastUrgent := len(rows)
-	machines(doc.Machines.Never, "never checked", doc.Never, "fleet ls --presence never")
-	machines(doc.StuckOrders, "with stuck orders", doc.Stuck, stuckCommand(doc))
+	for _, c := range concernsOf(doc) {
+		rows = append(rows, concernRow(c))
+	}
 	add(doc.FailedOrders > 0, view.Count(doc.FailedOrders, "order", "orders")+" failed in the last 24 hours", "fleet order ls --failed")
 	for _, kind := range []string{wire.MaterialGate, wire.MaterialURL, wire.MaterialTrust} {
 		if n := doc.Stragglers[kind]; n > 0 {
@@ -223,12 +265,13 @@ func concerns(doc wire.Overview, ofTeam [][]string) (rows [][]string) {
 	if g := doc.GateRefused; g != nil {
 		add(true, view.Count(int(g.Requests), "request", "requests")+" had a wrong gate token", "fleet rotate gate --status")
 	}
-	if excess := len(rows) - maxConcerns; excess > 0 { // only if nearly every row applies
-		rows = slices.Delete(rows, leastUrgent, leastUrgent+excess)
+	if excess := len(rows) - maxConcerns; excess > 0 {
+		rows = append(rows[:maxConcerns-1], []string{fmt.Sprintf("  and %d more", excess+1), "fleet overview --json"})
 	}
 	rows = append(ofTeam, rows...)
 	add(doc.Machines.All == 0, "add the first machine", "fleet install HOST")
-	if n := doc.Machines.All - doc.Machines.Accepting - doc.Machines.Stopped; len(rows) == 0 && n > 0 {
+	// The machines that are still counted as silent are allowed to be.
+	if n := doc.Machines.All - doc.Machines.Accepting - doc.Machines.Stopped - doc.Machines.Silent; len(rows) == 0 && n > 0 {
 		return [][]string{{fmt.Sprintf("Nothing needs attention. Still starting: %d.", n)}}
 	}
 	if len(rows) == 0 {

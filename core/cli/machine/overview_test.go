@@ -34,3 +34,21 @@ func TestOverviewNamesExpiringCertificateBeforeToken(t *testing.T) {
 		t.Error(rows)
 	}
 }
+
+func TestOverviewFollowsConcernsOfPlane(t *testing.T) {
+	kiosk := []wire.MachinePlace{{Name: "kiosk", ID: clitest.IDWeb}}
+	asleep := wire.Overview{Machines: wire.MachineCounts{All: 1, Silent: 1}, Silent: kiosk, Concerns: []wire.Concern{}}
+	if rows := concerns(asleep, nil); rows[0][0] != "Nothing needs attention." {
+		t.Errorf("a machine that may be silent gives %q", rows)
+	}
+	rows := concerns(wire.Overview{Machines: wire.MachineCounts{All: 2, Stopped: 1}, PausedBatches: []wire.Batch{{ID: "patch", Submitter: "dana"}},
+		Concerns: []wire.Concern{{Kind: wire.ConcernDown, Count: 1, First: kiosk}, {Kind: wire.ConcernHealth, Count: 2, First: kiosk}}}, nil)
+	want := [][]string{
+		{"  1 batch is paused: patch", "fleet order show dana:patch"},
+		{"  1 not back from a shutdown: kiosk", "fleet ls --lifecycle stopped"},
+		{"  2 failing a health check: kiosk, …", "fleet ls --blocker health_failing"},
+	}
+	if !slices.EqualFunc(rows, want, slices.Equal) {
+		t.Errorf("got %q", rows)
+	}
+}

@@ -150,41 +150,10 @@ func (o *orderOptions) newFlag() string {
 		return "--repair"
 	case o.window.NotBeforeSet:
 		return "--not-before"
-	case o.pacing.value() != wire.Pacing{}:
+	case o.pacing.paces():
 		return "--canary, --parallel and --max-failed"
 	}
 	return ""
-}
-
-// pacingOptions holds the flags for wire.Pacing.
-type pacingOptions struct {
-	canary, parallel, maxFailed int
-	// parallelTyped excludes the configuration, whose key "parallel" limits connections and must not pace a batch.
-	parallelTyped  bool
-	maxFailedGiven bool
-}
-
-func (o *pacingOptions) flags() command.Flags {
-	return command.Flags{
-		command.Int(&o.canary, "canary", 0, "start no other machine until `N` have succeeded"),
-		command.Int(&o.parallel, "parallel", 0, "run on at most `N` machines at once (default: all)").SetOnCommandLine(&o.parallelTyped),
-		command.Int(&o.maxFailed, "max-failed", 0, "cancel the rest after `N` failures; 0 means no limit").SetOutsideConfig(&o.maxFailedGiven),
-	}
-}
-
-func (o *pacingOptions) check() error {
-	if o.canary < 0 || o.maxFailed < 0 || o.parallelTyped && o.parallel < 1 {
-		return fault.Usagef("--parallel must be at least 1, and --canary and --max-failed at least 0")
-	}
-	return nil
-}
-
-func (o *pacingOptions) value() wire.Pacing {
-	pacing := wire.Pacing{Canary: o.canary, MaxFailed: o.maxFailed}
-	if o.parallelTyped {
-		pacing.Parallel = o.parallel
-	}
-	return pacing
 }
 
 // valueOptions holds the flags for submit.Values.

@@ -32,7 +32,8 @@ func retryCommand(via reach.Reach) *command.Command {
 		Help: `fleet submits the same command with the same options. It covers the machines that failed, those
 that got no order, and those whose orders the plane cancelled because of failures. MACHINE/ID
 covers only that machine. The new orders replace the old ones in the batch, and the pacing
-starts again. A successful retry clears the failure from fleet overview.
+starts again. A successful retry clears the failure from fleet overview. If a later batch has
+run on a machine, fleet names it.
 
 --new adds the machines that match the selector of the batch now, and are not in the batch.
 
@@ -92,6 +93,9 @@ func runRetry(ctx context.Context, c *command.Call, via reach.Reach, opts *retry
 			return nil
 		}
 		return o.Follow(ctx, follow.NewReport(c, nil, false, false), request.Batch, nil, true)
+	}
+	if err := r.NoteLater(ctx, c, o.Client); err != nil {
+		return err
 	}
 	members, err := o.Submit(ctx, request)
 	if err != nil {

@@ -51,7 +51,9 @@ a private directory, $FLEET_FILES, which is removed at the end. The command star
 
 The plane paces the batch, also after fleet has ended. A failed canary cancels the rest. Without
 --parallel, --max-failed N starts on N machines, and allows one more for each success. An absent
-machine takes no place. One that goes silent counts as failed until it reports.
+machine takes no place. One that goes silent counts as failed until it reports. One that
+reboots keeps its place until it is back, and fleet waits for it, for up to ten minutes. A canary
+counts only if its machine still runs 15 seconds after the end.
 
 TIME is a duration from now, a local date and time, or RFC 3339. The machine itself checks
 --not-before and --expires. --repair overrides disk_floor, memory_floor and groups_changed, but
@@ -137,7 +139,7 @@ func (opts *runOptions) run(ctx context.Context, c *command.Call, via reach.Reac
 
 // request returns the batch that consists of the job.
 func (opts *runOptions) request(ctx context.Context, client *batch.Client, job batch.Job) (batch.Request, error) {
-	request := batch.Request{Batch: cmp.Or(opts.id, wire.NewOrderID()), Pacing: opts.batchPacing(), Needs: opts.newFlag()}
+	request := batch.Request{Batch: cmp.Or(opts.id, wire.NewOrderID()), Pacing: opts.batchPacing(len(job.Machines)), Needs: opts.newFlag()}
 	job.FirstOrder = request.Batch
 	if !opts.submitOnly {
 		request.Needs = "fleet run"
@@ -151,5 +153,9 @@ func (opts *runOptions) request(ctx context.Context, client *batch.Client, job b
 		job.FirstOrder = batch.FirstOrderID(request.Batch, person)
 	}
 	request.Jobs = []batch.Job{job}
-	return request, nil
+	if !opts.idSet {
+		return request, nil
+	}
+	err := opts.pacing.keepPercentages(ctx, client, &request)
+	return request, err
 }

@@ -7,7 +7,6 @@ import (
 
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
-	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/workstation/fanout"
 	"fleet.example/fleet/core/workstation/reach"
 )
@@ -85,7 +84,7 @@ func (opts *runOptions) checkSubmit(many bool) error {
 		return fault.Usagef("--timeout must be at least 1s")
 	case !many && opts.pacing.maxFailedGiven:
 		return fault.Usagef("--max-failed needs a selector or --all")
-	case !many && opts.pacing.value() != wire.Pacing{}:
+	case !many && opts.pacing.paces():
 		return fault.Usagef("--canary and --parallel need a selector or --all")
 	}
 	return nil

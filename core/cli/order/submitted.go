@@ -6,6 +6,7 @@ import (
 	"errors"
 	"sync"
 	"sync/atomic"
+	"time"
 
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
@@ -90,7 +91,7 @@ func (s *submitted) result(ctx context.Context, at *fanout.One) (fanout.Outcome,
 		return fanout.Outcome{}, e.Err
 	}
 	if e.Err == nil && e.Known && o.State != wire.OrderWaiting {
-		at.Notef("fleet: %s: the order %s was already submitted; its state is %s", at.Label(), o.ID, o.State)
+		at.Notef("fleet: %s: the order %s was already submitted; its state is %s%s", at.Label(), o.ID, o.State, ranWhen(o))
 	}
 	done := fanout.Outcome{Words: o.ID, Show: func(c *command.Call) error {
 		_, err := c.Stdout.Println(o.ID)
@@ -132,4 +133,12 @@ func (s *submitted) exit(ctx context.Context, o *wire.OrderRecord) (int, error) 
 		return 0, err
 	}
 	return follow.Exit(last)
+}
+
+// ranWhen continues a sentence with the time of an order, if it has started.
+func ranWhen(o wire.OrderRecord) string {
+	if o.StartedAt == nil {
+		return ""
+	}
+	return ", and it " + view.OrderTime(o, time.Now())
 }

@@ -9,7 +9,9 @@ import (
 )
 
 const (
-	// MaxStayUp limits Env.StayUp, so that the step ends within its time limit.
+	// StepStayUp is the name of the step that watches a new version.
+	StepStayUp = "stay-up"
+	// MaxStayUp limits Setup.StayUp, so that the step ends within its time limit.
 	MaxStayUp = 4 * time.Minute
 	// stayUpPoll is how often the agent is asked whether it still runs.
 	stayUpPoll = time.Second
@@ -23,14 +25,14 @@ func errVersionEnded(id string) error {
 	return fault.New(fault.Failure, codeVersionEnded, "version %.12s started but did not keep running", id)
 }
 
-// stayUp runs the step "stay-up", unless Env.StayUp is 0. If the version ran before this update, the time since its
+// stayUp runs the step "stay-up", unless Setup.StayUp is 0. If the version ran before this update, the time since its
 // start counts.
 func (op *updater) stayUp(ctx context.Context, ranBefore bool) error {
 	period := op.progress.env.StayUp
 	if period == 0 {
 		return nil
 	}
-	return op.progress.Step(ctx, "stay-up", func(ctx context.Context) (bool, string, error) {
+	return op.progress.Step(ctx, StepStayUp, func(ctx context.Context) (bool, string, error) {
 		watch := uptimeWatch{status: op.inst.Status, artifact: op.art.ID}
 		if ranBefore {
 			watch.machineTime = op.inst.justNow

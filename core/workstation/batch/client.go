@@ -112,7 +112,7 @@ func (o *Client) Submit(ctx context.Context, request Request) ([]follow.Member, 
 	var members []follow.Member
 	known := 0
 	for _, e := range plan.Entries {
-		members = append(members, follow.Member{Machine: e.Machine, Order: e.Order, Err: e.Err})
+		members = append(members, follow.Member{Machine: e.Machine, Order: e.Order, Err: e.Err, Earlier: e.Known && e.Order.StartedAt != nil})
 		if o.depot != nil {
 			o.depot.Skip[e.ID] = !e.Uploads()
 		}

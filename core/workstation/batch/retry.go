@@ -3,6 +3,7 @@ package batch
 import (
 	"cmp"
 	"context"
+	"maps"
 	"slices"
 	"time"
 
@@ -10,6 +11,7 @@ import (
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/text/nameset"
 	"fleet.example/fleet/core/workstation/batch/follow"
 	"fleet.example/fleet/core/workstation/fanout"
 	"fleet.example/fleet/core/workstation/operator"
@@ -172,4 +174,44 @@ func (r *retry) Request(p *operator.Plane, values Values, window *Window) (Reque
 		request.Jobs = append(request.Jobs, job)
 	}
 	return request, nil
+}
+
+// askedByMachine is the number of machines up to which NoteLater asks for the orders of each instead of listing all.
+const askedByMachine = 10
+
+// NoteLater names the later batches that have run on the machines of the round, because the retry may overwrite their
+// work.
+func (r *retry) NoteLater(ctx context.Context, c *command.Call, client *planeclient.Client) error {
+	filters := []wire.OrderFilter{{Since: r.batch.SubmittedAt}}
+	if len(r.again) <= askedByMachine {
+		filters = nil
+		for machine := range r.again {
+			filters = append(filters, wire.OrderFilter{Machine: machine, Since: r.batch.SubmittedAt})
+		}
+	}
+	latest := map[string]wire.OrderRecord{} // by machine
+	for _, f := range filters {
+		err := client.EachOrder(ctx, f, func(o wire.OrderRecord, _ int) error {
+			_, retried := r.again[o.Machine]
+			_, found := latest[o.Machine] // the list begins with the latest order
+			own := o.Batch == r.batch.ID && o.Submitter == r.batch.Submitter
+			if retried && !found && !own && o.StartedAt != nil {
+				latest[o.Machine] = o
+			}
+			return nil
+		})
+		if err != nil {
+			return err
+		}
+	}
+	machines := map[string][]string{} // by batch
+	for _, o := range latest {
+		name := o.Submitter + ":" + cmp.Or(o.Batch, o.ID)
+		machines[name] = append(machines[name], view.MachineName(o.MachineName, o.Machine))
+	}
+	for _, name := range slices.Sorted(maps.Keys(machines)) {
+		slices.SortFunc(machines[name], nameset.Compare)
+		c.Notef("fleet: warning: the later batch %s has run on %s; this retry runs after it", name, view.Names(machines[name]))
+	}
+	return nil
 }

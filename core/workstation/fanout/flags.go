@@ -23,10 +23,20 @@ type Pace struct {
 	Canary int
 	// ParallelGiven and MaxFailedGiven are true if the command line sets the flag. The configuration does not count.
 	ParallelGiven, MaxFailedGiven bool
+	// ParallelShare and CanaryShare are the values of the flags. They replace Parallel and Canary as soon as the number of
+	// machines is known.
+	ParallelShare, CanaryShare command.Share
+}
+
+// resolve turns the shares into numbers. Further calls change nothing.
+func (p *Pace) resolve(machines int) {
+	p.Parallel = cmp.Or(p.ParallelShare.Of(machines), p.Parallel)
+	p.Canary = cmp.Or(p.CanaryShare.Of(machines), p.Canary)
+	p.ParallelShare, p.CanaryShare = command.Share{}, command.Share{}
 }
 
 func (p Pace) check(cheap bool) error {
-	if !cheap && p.Parallel < 1 || p.MaxFailed < 0 {
+	if !cheap && cmp.Or(p.ParallelShare.N, p.Parallel) < 1 || p.MaxFailed < 0 {
 		return fault.Usagef("--parallel must be at least 1, and --max-failed at least 0")
 	}
 	return nil
@@ -59,7 +69,7 @@ func (s Spec) flags(o *options) command.Flags {
 		return append(flags, command.Int(&o.MaxFailed, "max-failed", 0, "stop after `N` failures; 0 means no limit").SetOutsideConfig(&o.MaxFailedGiven))
 	}
 	return append(flags,
-		command.Int(&o.Parallel, "parallel", DefaultParallel, "work on `N` machines at once").SetOutsideConfig(&o.ParallelGiven),
+		command.NumberOrPercent(&o.ParallelShare, "parallel", DefaultParallel, "work on `N` machines at once, or on N% of them").SetOutsideConfig(&o.ParallelGiven),
 		command.Int(&o.MaxFailed, "max-failed", 0, "skip the remaining machines after `N` failures; 0 means no limit").SetOutsideConfig(&o.MaxFailedGiven))
 }
 

@@ -30,6 +30,7 @@ type run struct {
 }
 
 func (s *Selection) newRun(report *Report, do Do) *run {
+	s.resolve(len(report.rows))
 	return &run{sel: s, report: report, do: do, running: map[int]string{}, pacer: pacer{Pace: s.Pace, ended: make(chan verdict, len(report.rows))}}
 }
 

@@ -301,7 +301,7 @@ func TestInvalidSelectionsAreUsageErrors(t *testing.T) {
 		{one, "", "MACHINE is missing"}, {one, "a -l x=y", "not both"}, {one, "a --all", "not both"}, {one, "--all -l x=y", "exclude each other"},
 		{one, "a[3-1]", "cannot expand"}, {one, "a,b/c", "not a machine ID, a name or a pattern"}, {one, "--except a", "MACHINE is missing"},
 		{one, "a,b -l k=v", "not both"}, {one, "--all --except a/b", "--except: "},
-		{one, "--all --parallel 0", "--parallel must be at least 1"}, {one, "--all --max-failed -1", "--max-failed at least 0"}, {one, "--all --parallel x", `--parallel takes a whole number, not "x"`},
+		{one, "--all --parallel 0", "--parallel must be at least 1"}, {one, "--all --max-failed -1", "--max-failed at least 0"}, {one, "--all --parallel x", `--parallel: "x" is neither a whole number nor a percentage`},
 		{gone, "--all", "needs --yes"}, {gone, "-l x=y", "needs --yes"}, {one, "--all --yes", "unknown flag --yes"}, {wait, "--all --parallel 2", "unknown flag"},
 		{one, "--presence lost", "--presence must be one of present, absent, never"}, {one, "--lifecycle dead", "--lifecycle must be one of"},
 		// An empty variable in a script must not select every machine.

@@ -176,7 +176,9 @@ func (s *Selection) Machines(ctx context.Context, c *command.Call, find Find) ([
 	if out, err = s.withoutExceptions(ctx, c, out, find); err != nil {
 		return nil, err
 	}
-	return s.withoutUnlinked(c, out), nil
+	out = s.withoutUnlinked(c, out)
+	s.resolve(len(out))
+	return out, nil
 }
 
 // checkExact turns the result for an abbreviation into an error.

@@ -49,6 +49,7 @@ func (o *Options) Parse(c *command.Call, spec fanout.Spec) (*fanout.Selection, e
 
 // Run makes a change on the selected machines, and prints the results.
 func (o *Options) Run(ctx context.Context, c *command.Call, sel *fanout.Selection, change Change) error {
+	sel.CanaryShare = o.canary
 	if o.On {
 		r := &orOrder{opts: o, call: c, sel: sel, change: change}
 		return r.run(ctx)

@@ -2,11 +2,13 @@ package upkeep
 
 import (
 	"context"
+	"slices"
 
 	"fleet.example/fleet/core/client/planeclient"
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/install"
+	"fleet.example/fleet/core/install/steps"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/workstation/env"
 	"fleet.example/fleet/core/workstation/fanout"
@@ -50,13 +52,13 @@ func (in *Installer) Close() {
 }
 
 // Do runs the steps on one machine. "done" is the word for a success, such as "updated".
-func (in *Installer) Do(ctx context.Context, one *fanout.One, done string, steps Steps) (fanout.Outcome, error) {
+func (in *Installer) Do(ctx context.Context, one *fanout.One, done string, change Steps) (fanout.Outcome, error) {
 	own := *in.env
 	if in.showsSteps {
 		progress := env.ShowProgress(one.Call, &own)
 		defer progress.Done()
 	}
-	doc, err := steps(ctx, &own, *one.Link)
+	doc, err := change(ctx, &own, *one.Link)
 	if f := fault.Of(err); f != nil && in.orOrder && f.Exit == fault.Unreachable && doc != nil && len(doc.Steps) > 1 {
 		// The connection worked at first, so the change may have happened. A second rollback would undo it.
 		err = fault.New(fault.Failure, f.Code, "%s", f.Msg).
@@ -77,8 +79,9 @@ func (in *Installer) Do(ctx context.Context, one *fanout.One, done string, steps
 
 // doneWords returns the result line for one machine. `done` is the text to use if the machine was changed.
 func doneWords(done string, doc *wire.Install) string {
-	if n := len(doc.Steps); n > 0 && doc.Steps[n-1].Status == wire.StepSkipped && doc.Steps[n-1].Detail != "" {
-		return doc.Steps[n-1].Detail
+	own := slices.DeleteFunc(slices.Clone(doc.Steps), func(s wire.Step) bool { return s.Name == steps.StepStayUp })
+	if n := len(own); n > 0 && own[n-1].Status == wire.StepSkipped && own[n-1].Detail != "" {
+		return own[n-1].Detail
 	}
 	if doc.Artifact != nil && doc.Artifact.Version != "" {
 		return done + " to " + doc.Artifact.Version

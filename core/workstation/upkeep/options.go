@@ -15,24 +15,26 @@ const Help = `With --or-order, fleet first uses SSH where it works. It then leav
 other machines, and follows it as fleet run does. Each of the two parts has its own canaries. If
 the first part fails, fleet submits nothing.`
 
-// Options holds --or-order and the flags that depend on it.
+// Options holds --canary, --or-order and the flags that depend on it.
 type Options struct {
 	On      bool
-	canary  int
+	canary  command.Share
 	window  batch.Window
 	SignKey string
 	// Find, if set, looks up the machines of a command without --or-order.
 	Find fanout.Find
 }
 
-// Flags returns --or-order and the flags that depend on it.
+// Flags returns --canary, --or-order and the flags that depend on it.
 func (o *Options) Flags() command.Flags {
-	return command.Flags{command.Bool(&o.On, "or-order", "leave an order for machines that SSH does not reach")}.With(o.dependentFlags()...)
+	return command.Flags{
+		command.NumberOrPercent(&o.canary, "canary", 0, "start no other machine until `N`, or N%, have succeeded"),
+		command.Bool(&o.On, "or-order", "leave an order for machines that SSH does not reach"),
+	}.With(o.dependentFlags()...)
 }
 
 func (o *Options) dependentFlags() command.Flags {
 	return command.Flags{
-		command.Int(&o.canary, "canary", 0, "with --or-order, start no other machine until `N` have succeeded"),
 		o.window.ExpiresFlag(),
 		keyring.Flag(&o.SignKey),
 	}
@@ -43,8 +45,11 @@ func (o *Options) Check(c *command.Call) error {
 	if flag := c.FirstGiven(o.dependentFlags()); flag != "" && !o.On {
 		return fault.Usagef("--%s needs --or-order", strings.TrimLeft(flag, "-"))
 	}
-	if o.canary < 0 {
+	if o.canary.N < 0 {
 		return fault.Usagef("--canary must be at least 0")
 	}
 	return nil
 }
+
+// HasCanaries reports whether the command line asks for canaries.
+func (o *Options) HasCanaries() bool { return o.canary.N > 0 }

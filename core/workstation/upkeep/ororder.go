@@ -141,7 +141,6 @@ func (r *orOrder) wouldDo(_ context.Context, o *fanout.One) (fanout.Outcome, err
 func (r *orOrder) carryOut(ctx context.Context, machines []fanout.Machine) error {
 	slices.SortStableFunc(machines, func(a, b fanout.Machine) int { return nameset.Compare(a.Name, b.Name) })
 	report := follow.NewReport(r.call, machines, r.sel.Many(), false)
-	r.sel.Canary = r.opts.canary
 	unreached := r.sel.WhereReached(ctx, report, r.presentFirst(machines), r.change.OverSSH)
 	report.Flush()
 	if ctx.Err() != nil {
@@ -209,7 +208,7 @@ func (r *orOrder) jobs(report *fanout.Report, machines []fanout.Machine, unreach
 // submit returns the machines of the jobs. If the batch cannot be submitted, they have failed. The failures over SSH
 // count for --max-failed.
 func (r *orOrder) submit(ctx context.Context, id string, jobs []batch.Job, failed int) []follow.Member {
-	pacing := wire.Pacing{Canary: r.opts.canary}
+	pacing := wire.Pacing{Canary: r.sel.Canary}
 	if r.sel.ParallelGiven {
 		pacing.Parallel = r.sel.Parallel
 	}

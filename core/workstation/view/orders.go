@@ -3,8 +3,10 @@ package view
 import (
 	"fmt"
 	"strings"
+	"time"
 
 	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/text/printable"
 )
 
 // OrderName returns MACHINE/ID.
@@ -16,6 +18,8 @@ func OrderName(o wire.OrderRecord) string {
 func OrderState(o wire.OrderRecord) string {
 	var why []string
 	switch {
+	case o.Silent && o.Awaits != "":
+		return o.State + ", machine has not returned"
 	case o.Silent:
 		return o.State + ", machine silent"
 	case o.State == wire.OrderWaiting:
@@ -29,10 +33,23 @@ func OrderState(o wire.OrderRecord) string {
 	if o.Stop != "" && !wire.OrderEnded(o.State) {
 		why = append(why[:len(why):len(why)], StopWords(o.Stop))
 	}
+	if o.Awaits != "" {
+		why = append(why, "awaits "+o.Awaits)
+	}
 	if len(why) == 0 {
 		return o.State
 	}
 	return o.State + " (" + strings.Join(why, ", ") + ")"
+}
+
+// OrderTime says when an order ran, as in "ran 3h ago, at 2027-03-01 02:00:00 CET". The order must have started.
+func OrderTime(o wire.OrderRecord, now time.Time) string {
+	verb := "began"
+	if wire.OrderEnded(o.State) {
+		verb = "ran"
+	}
+	at := o.StartedAt.Time
+	return fmt.Sprintf("%s %s ago, at %s", verb, printable.Age(max(0, now.Sub(at))), at.Local().Format(time.DateTime+" MST"))
 }
 
 // StopWords describes a value of wire.OrderRecord.Stop.

@@ -32,7 +32,7 @@ const (
 )
 
 // Follower keeps the records of some orders up to date. The orders belong to one batch, or have the same ID, and no
-// machine has two of them. A record that has ended does not change again. A Follower is not safe for concurrent use.
+// machine has two of them. A record that has settled does not change again. A Follower is not safe for concurrent use.
 type Follower struct {
 	call   *command.Call
 	plane  Plane
@@ -146,7 +146,7 @@ func (f *Follower) refresh(ctx context.Context) error {
 	unseen := map[string]bool{}
 	var sample wire.OrderRecord
 	for _, o := range f.orders {
-		if !wire.OrderEnded(o.State) {
+		if !o.Settled() {
 			unseen[o.Machine] = true
 			sample = o
 		}
@@ -192,7 +192,7 @@ func (f *Follower) update(o wire.OrderRecord) (stored bool) {
 	if known.ID != o.ID {
 		return false
 	}
-	if known.State != o.State || known.Stop != o.Stop {
+	if known.State != o.State || known.Stop != o.Stop || known.Awaits != o.Awaits {
 		f.hurry()
 	}
 	if o.EndedAt != nil && o.EndedAt.After(f.latest.Time) {

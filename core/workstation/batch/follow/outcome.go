@@ -62,7 +62,12 @@ func Interrupted(what, name string) error {
 		WithHint("to follow it: fleet order wait %[1]s\nto cancel it: fleet order cancel --running %[1]s", command.Quote(name))
 }
 
-// Stalled reports whether an order that has not ended needs more than patience: its machine is absent, blocked or
+// isOpen reports whether an order has no result to report yet. A success has none until its machine has returned.
+func isOpen(o wire.OrderRecord) bool {
+	return !wire.OrderEnded(o.State) || o.Succeeded() && o.Awaits != ""
+}
+
+// Stalled reports whether an open order needs more than patience: its machine is absent, blocked or
 // silent, its time has not come, or silent machines have paused its batch.
 func Stalled(o wire.OrderRecord) bool {
 	if o.State != wire.OrderWaiting {
@@ -87,7 +92,7 @@ func machineHolds(o wire.OrderRecord) bool {
 func passes(reason string) bool {
 	switch reason {
 	case wire.OrderWaitsCheck, wire.OrderWaitsTurn, wire.OrderWaitsCanary, wire.OrderWaitsPlace,
-		wire.CodeBusy, wire.CodeOrderAlone, wire.CodeWorkspaceBusy, wire.OrderNotProbed:
+		wire.CodeBusy, wire.CodeOrderAlone, wire.CodeWorkspaceBusy, wire.OrderNotProbed, wire.OrderShuttingDown, wire.OrderWaitsBoot:
 		return true
 	}
 	return false
@@ -104,6 +109,10 @@ func delay(reason string) string {
 		return "waiting for an earlier order"
 	case wire.CodeBusy, wire.CodeOrderAlone, wire.CodeWorkspaceBusy:
 		return "waiting for other work to end"
+	case wire.AwaitsBoot, wire.OrderWaitsBoot, wire.OrderShuttingDown:
+		return "waiting for the machine to return from a shutdown"
+	case wire.AwaitsCheck:
+		return "a canary counts when its machine shows that it still runs"
 	case wire.OrderNotProbed:
 		return "waiting for the first probes of the agent"
 	case wire.OrderSurvivors:

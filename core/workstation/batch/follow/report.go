@@ -3,6 +3,7 @@ package follow
 import (
 	"errors"
 	"strings"
+	"time"
 
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
@@ -54,17 +55,24 @@ func (s *watching) noteOutputStays(m Member) {
 	}
 }
 
+// noteEarlier says when an old result ran, before its output is printed. JSON has that time in the order.
+func (s *watching) noteEarlier(m Member) {
+	if m.Earlier && !s.json && s.first("earlier "+m.ID) {
+		s.notef("fleet: %s: this order %s", s.Report.Label(m.Machine), view.OrderTime(m.Order, time.Now()))
+	}
+}
+
 // explainDelay says why fleet keeps waiting, once for each reason.
 func (s *watching) explainDelay(m Member) {
 	o := m.Order
 	if s.json || Stalled(o) {
 		return
 	}
-	for _, reason := range append([]string{o.Code}, o.WaitsFor...) {
+	for _, reason := range append([]string{o.Code, o.Awaits}, o.WaitsFor...) {
 		text := delay(reason)
 		switch {
 		case text == "" || !s.first(text):
-		case reason == wire.OrderWaitsCanary || reason == wire.OrderWaitsPlace:
+		case reason == wire.AwaitsCheck || reason == wire.OrderWaitsCanary || reason == wire.OrderWaitsPlace:
 			s.notef("fleet: %s", text)
 		default:
 			name := s.Report.Label(m.Machine)
@@ -83,7 +91,7 @@ func (s *watching) report(m *watched) {
 	}
 	switch {
 	case m.Err != nil:
-	case !wire.OrderEnded(m.Order.State):
+	case isOpen(m.Order):
 		result.Status = wire.StatusWaiting
 		result.Exit = fault.NotYet
 		result.Words = whyOpen(m.Order)

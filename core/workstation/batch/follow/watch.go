@@ -21,6 +21,8 @@ type Member struct {
 	Order wire.OrderRecord
 	// Err says why the machine has no order that can run. Order is then ignored, except in JSON.
 	Err error
+	// Earlier means that the order had started before this command submitted it again.
+	Earlier bool
 }
 
 // Waker tells agents to pick up their orders. Its methods are safe for concurrent use.
@@ -203,11 +205,13 @@ func (s *watching) step(ctx context.Context) (done bool) {
 			if slices.Contains(m.Order.WaitsFor, wire.OrderWaitsPlace) {
 				m.pauses.Reset() // another machine was quicker, which says nothing about this one
 			}
+			s.noteEarlier(m.Member)
 			s.startTask(ctx, m)
 		}
 		switch {
-		case m.Err == nil && !wire.OrderEnded(m.Order.State):
-			proceeds = proceeds || s.Patient || !Stalled(m.Order) || machineHolds(m.Order) && time.Now().Before(m.outdatedUntil)
+		case m.Err == nil && isOpen(m.Order):
+			patient := s.Patient && m.Order.Awaits == "" // a machine that has its result may be switched off for good
+			proceeds = proceeds || patient || !Stalled(m.Order) || machineHolds(m.Order) && time.Now().Before(m.outdatedUntil)
 			s.explainDelay(m.Member)
 			s.notePhase(m.Member)
 			if m.Order.State == wire.OrderWaiting {

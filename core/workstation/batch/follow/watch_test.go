@@ -312,3 +312,39 @@ func TestLargeBatchIsRarelyListedWhole(t *testing.T) {
 		}
 	})
 }
+
+func TestWatchWaitsForMachinesThatReboot(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		f := newFakeFleet(wire.OrderWaitsCheck, wire.OrderWaitsBoot, wire.OrderShuttingDown)
+		f.after(time.Second, func() {
+			f.end(0, 0)
+			f.orders[0].Awaits = wire.AwaitsBoot
+		})
+		f.after(time.Minute, func() {
+			f.end(1, 0)
+			f.end(2, 0)
+		})
+		f.after(5*time.Minute, func() { f.orders[0].Awaits = "" })
+		if r := f.watch(t.Context(), false); r.exit != 0 || r.took < 5*time.Minute || !strings.Contains(r.errOut, "to return from a shutdown") {
+			t.Errorf("%+v", r)
+		}
+	})
+}
+
+func TestMachineThatDoesNotReturnIsNotOK(t *testing.T) {
+	for exit, want := range map[int]string{0: "still waiting: m0 (done, machine has not returned)", 1: "1 ok, 1 failed"} {
+		synctest.Test(t, func(t *testing.T) {
+			f := newFakeFleet(present(2)...)
+			f.after(time.Second, func() {
+				f.end(0, exit)
+				f.end(1, 0)
+				f.orders[0].Awaits = wire.AwaitsBoot
+			})
+			f.after(10*time.Minute, func() { f.orders[0].Silent = true })
+			r := f.watch(t.Context(), false)
+			if r.exit == 0 || !strings.Contains(r.errOut, want) || (exit == 0) != (r.took >= 10*time.Minute) {
+				t.Errorf("%+v", r)
+			}
+		})
+	}
+}

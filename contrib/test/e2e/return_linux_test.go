@@ -1,0 +1,171 @@
+package e2e
+
+import (
+	"encoding/json"
+	"fmt"
+	"slices"
+	"strings"
+	"testing"
+
+	"fleet.example/fleet/contrib/test/lab"
+	"fleet.example/fleet/core/protocol/wire"
+)
+
+// holdShutdown makes the next shutdown of a host wait, with the agent still running, until releaseShutdown.
+func (w *world) holdShutdown(h *lab.Host) {
+	w.t.Helper()
+	w.sh(h, "root", `systemd-run -q -p After=user@$(id -u dana).service -p RemainAfterExit=yes -p TimeoutStopSec=infinity \
+-p ExecStop='/bin/sh -c "until [ -e /run/flushed ]; do sleep 0.1; done"' true`)
+}
+
+func (w *world) releaseShutdown(h *lab.Host) {
+	h.Exec(w.t.Context(), "root", "touch", "/run/flushed") // the reboot can end this command, so its result says nothing
+}
+
+// orderThat waits until an order of a batch passes a test, and returns it.
+func (w *world) orderThat(batch, what string, is func(wire.OrderRecord) bool) (found wire.OrderRecord) {
+	w.t.Helper()
+	w.poll("an order that "+what, func() error {
+		var list wire.Orders
+		r := w.run("fleet", "order", "ls", "--batch", batch, "--json")
+		json.Unmarshal([]byte(r.out), &list) // without a list, no order passes
+		i := slices.IndexFunc(list.Orders, is)
+		if i < 0 {
+			return fmt.Errorf("%s", r)
+		}
+		found = list.Orders[i]
+		return nil
+	})
+	return found
+}
+
+// awaitOverview waits until a bare fleet prints these words.
+func (w *world) awaitOverview(words string) {
+	w.t.Helper()
+	w.poll("the overview", func() error {
+		if out := w.must("fleet"); !strings.Contains(out, words) {
+			return fmt.Errorf("want %q: %s", words, out)
+		}
+		return nil
+	})
+}
+
+func TestRebootKeepsItsPlaceOnHosts(t *testing.T) { // R42
+	t.Parallel()
+	w := newWorld(t)
+	w.tolerateLateChecks()
+	hosts := map[string]*lab.Host{}
+	for _, name := range []string{"one", "two"} {
+		hosts[name] = w.host(lab.HostSpec{Name: name})
+		w.install(hosts[name], "dana", name)
+		w.allowSudo(hosts[name])
+		w.holdShutdown(hosts[name])
+	}
+	w.must("fleet", "wait", "--all", "--for", "ready", "--timeout", longTimeout)
+	awaitsBoot := func(o wire.OrderRecord) bool { return o.Succeeded() && o.Awaits == wire.AwaitsBoot }
+	waitsFor := func(code string) func(wire.OrderRecord) bool {
+		return func(o wire.OrderRecord) bool { return slices.Contains(o.WaitsFor, code) }
+	}
+
+	t.Log("one machine reboots at a time, and fleet run waits for the last one")
+	patched := make(chan result, 1)
+	go func() {
+		patched <- w.run("fleet", "run", "--all", "--id", "patch", "--parallel", "50%", "--", "sudo", "systemctl", "reboot")
+	}()
+	first := w.orderThat("patch", "awaits a boot", awaitsBoot)
+	second := w.orderThat("patch", "waits for its place", waitsFor(wire.OrderWaitsPlace))
+	w.releaseShutdown(hosts[first.MachineName])
+	w.orderThat("patch", "awaits the second boot", func(o wire.OrderRecord) bool { return o.Machine == second.Machine && awaitsBoot(o) })
+	select {
+	case r := <-patched:
+		t.Fatalf("fleet run has ended before the last reboot: %s", r)
+	default:
+	}
+	w.releaseShutdown(hosts[second.MachineName])
+	if r := <-patched; r.exit != 0 || !strings.Contains(r.err, "2 ok") {
+		t.Fatal(r)
+	}
+	for name, h := range hosts {
+		if err := h.ReadyAfter(t.Context(), 1); err != nil {
+			t.Fatalf("%s: %v", name, err)
+		}
+		w.holdShutdown(h)
+	}
+
+	t.Log("old results say when they ran, and a percentage keeps the number of its batch")
+	w.fails(0, "one: this order ran ", "run", "--all", "--id", "patch", "--parallel", "100%", "--", "sudo", "systemctl", "reboot")
+	w.fails(3, "2 failed", "run", "--all", "--id", "early", "--", "false")
+	w.must("fleet", "run", "two", "--id", "late", "--", "true")
+	w.fails(3, "the later batch dana:late has run on two;", "order", "retry", "early", "--wait")
+
+	t.Log("a change that breaks the next boot stops at the canary")
+	w.must("fleet", "run", "--all", "--id", "kernel", "--canary", "1", "--detach", "--", "sh", "-c",
+		`systemctl --user -q disable fleet-agent && touch ~/changed && sudo systemctl reboot`)
+	canary := w.orderThat("kernel", "awaits a boot", awaitsBoot).MachineName
+	w.releaseShutdown(hosts[canary])
+	w.awaitOverview("1 not back from a shutdown: " + canary)
+	other := w.orderThat("kernel", "waits for the canary", waitsFor(wire.OrderWaitsCanary))
+	w.nothing(hosts[other.MachineName], "dana", "ls ~/changed 2>/dev/null || true")
+	w.must("fleet", "order", "cancel", "kernel")
+
+	t.Log("fleet run waits for a machine that is rebooting")
+	later := make(chan result, 1)
+	go func() { later <- w.run("fleet", "run", canary, "--id", "later", "--", "true") }()
+	w.orderThat("later", "waits for the reboot", waitsFor(wire.OrderWaitsBoot))
+	if err := hosts[canary].ReadyAfter(t.Context(), 2); err != nil {
+		t.Fatal(err)
+	}
+	w.sh(hosts[canary], "dana", "XDG_RUNTIME_DIR=/run/user/$(id -u) systemctl --user enable --now fleet-agent")
+	if r := <-later; r.exit != 0 {
+		t.Error(r)
+	}
+}
+
+// crashVersion kills the agent of an account a few seconds after each start, for as long as this version is current.
+func (w *world) crashVersion(h *lab.Host, account string, b signedBuild) {
+	w.t.Helper()
+	script := fmt.Sprintf(`while sleep 3; do
+  for pid in $(pgrep -u %[1]s -x agentd); do
+    grep -qaw run /proc/$pid/cmdline && readlink /proc/$pid/exe | grep -q %[2]s &&
+      readlink /home/%[1]s/.local/share/fleet-agent/*/current | grep -q %[2]s && kill -ABRT $pid && touch /run/crashed.%[1]s
+  done
+done`, account, b.id)
+	if _, err := h.ExecInput(w.t.Context(), "root", strings.NewReader(script), "sh", "-c", `cat >/run/$0.sh && systemd-run -q sh /run/$0.sh`, "crash-"+account); err != nil {
+		w.t.Fatal(err)
+	}
+}
+
+func TestVersionThatCrashesStopsAtCanary(t *testing.T) { // R4
+	t.Parallel()
+	w := newWorld(t)
+	w.tolerateLateChecks()
+	h, names := w.installAccounts(2)
+	was := w.show(names[0]).Agent.Version
+	bad := w.repacked("900.0.0")
+	for _, name := range names {
+		w.crashVersion(h, name, bad)
+	}
+	stopsAtCanary := func(args ...string) {
+		t.Helper()
+		w.must("fleet", "wait", "--all", "--for", "ready", "--timeout", longTimeout)
+		w.with(bad, func() { w.fails(3, "1 failed, 1 not begun", append([]string{"update", "--all", "--canary", "1"}, args...)...) })
+		crashed := strings.Fields(w.sh(h, "root", "cd /run && ls crashed.* && rm crashed.*"))
+		if len(crashed) != 1 {
+			t.Fatalf("want one machine that has run the version, got %q", crashed)
+		}
+		canary := strings.TrimPrefix(crashed[0], "crashed.")
+		w.runs(canary, was)
+		w.awaitOverview("with a failed version")
+		if out := w.must("fleet", "ls", "--blocker", wire.CodeVersionFailed); !strings.Contains(out, canary) {
+			t.Errorf("%s has no warning: %s", canary, out)
+		}
+	}
+	stopsAtCanary()
+	w.must("fleet", "update", "--all") // this removes the warning
+	w.awaitOverview("Nothing needs attention")
+
+	use, _ := w.startDepot()
+	w.must("fleet", use...)
+	w.sh(h, "root", "systemctl disable --now ssh")
+	stopsAtCanary("--or-order")
+}

@@ -1,0 +1,44 @@
+package command
+
+import (
+	"fmt"
+	"strconv"
+	"strings"
+)
+
+// Share is a number of machines, or a percentage of them. The zero value is the number 0.
+type Share struct {
+	N       int
+	Percent bool
+}
+
+// Of returns the number that the share stands for. A percentage is rounded down, but to at least 1.
+func (s Share) Of(total int) int {
+	if !s.Percent {
+		return s.N
+	}
+	return max(1, total*s.N/100)
+}
+
+// Set parses a whole number, or a percentage from 1% to 100%.
+func (s *Share) Set(v string) error {
+	digits, percent := strings.CutSuffix(v, "%")
+	base := 0 // as for an Int flag
+	if percent {
+		base = 10
+	}
+	n, err := strconv.ParseInt(digits, base, 0)
+	if err != nil || percent && (n < 1 || n > 100) {
+		return fmt.Errorf("%q is neither a whole number nor a percentage from 1%% to 100%%", v)
+	}
+	*s = Share{int(n), percent}
+	return nil
+}
+
+// String returns "" for the zero value.
+func (s *Share) String() string {
+	if s.Percent {
+		return strconv.Itoa(s.N) + "%"
+	}
+	return formatInt(int64(s.N))
+}
