@@ -72,7 +72,7 @@ func (c *checks) stop(log hclog.Logger, reason string) {
 // body returns the content of a check. It reads only memory, never the disk (R17).
 func (a *Agent) body() wire.CheckBody {
 	b := wire.CheckBody{Boot: shutdown.BootID(), Name: a.host, Version: a.Version, OS: runtime.GOOS, Arch: runtime.GOARCH,
-		Scope: a.record.Scope, ServiceManager: a.record.Manager, Answers: answeredKinds, Proxy: a.usesProxy()}
+		Scope: a.record.Scope, ServiceManager: a.record.Manager, Answers: wire.AgentFeatures, Proxy: a.usesProxy()}
 	// Read the acknowledgements (Echo) before the probe results. Otherwise a check could acknowledge a probe
 	// request but carry results from before that request.
 	b.Echo.Probe, b.Echo.Logs = a.probeRequests.echo.Load(), a.logRequests.echo.Load()

@@ -4,12 +4,11 @@ import (
 	"cmp"
 	"context"
 	"os"
-	"os/exec"
 	"path/filepath"
 	"strings"
-	"syscall"
 	"time"
 
+	"fleet.example/fleet/agentd/compat"
 	"fleet.example/fleet/agentd/enroll"
 	"fleet.example/fleet/core/install/artifact"
 	"fleet.example/fleet/core/install/guard"
@@ -17,16 +16,11 @@ import (
 	"fleet.example/fleet/core/system/place"
 )
 
-const (
-	// trialPoll is how often a version on trial looks whether it has become current.
-	trialPoll = 2 * time.Second
-	// refreshTimeout limits the rewriting of the service files, including the wait for an update to end.
-	refreshTimeout = 5 * time.Minute
-)
+// trialPoll is how often a version on trial looks whether it has become current.
+const trialPoll = 2 * time.Second
 
-// keepGuard repairs the guard's script, and adds the guard to a service that was started without it. An older fleet,
-// or an order that an older agent runs, installs this version but leaves the service files as they are. A version on
-// trial changes nothing.
+// keepGuard repairs the guard's script, and adds the guard to a service that was started without it. A version on trial
+// changes nothing.
 func (a *Agent) keepGuard(ctx context.Context) {
 	installed := filepath.Base(filepath.Dir(a.programs)) == place.VersionsDir
 	if a.record.Manager == "" || !installed {
@@ -47,14 +41,9 @@ func (a *Agent) keepGuard(ctx context.Context) {
 	if guard.Active(a.Dirs.Data) || needsRoot || !guard.RunBy(a.record.Manager) {
 		return
 	}
-	refresh, cancel := context.WithTimeout(ctx, refreshTimeout)
-	defer cancel()
-	cmd := exec.CommandContext(refresh, filepath.Join(a.programs, artifact.Plugins), "maintain", "--data", a.Dirs.Data, "--runtime", a.Dirs.Runtime, "refresh")
-	cmd.Env = a.Account.Environ(a.Getenv)
-	cmd.Cancel = func() error { return cmd.Process.Signal(syscall.SIGTERM) }
-	cmd.WaitDelay = 2 * time.Second
-	if out, err := cmd.Output(); err != nil && ctx.Err() == nil {
-		a.Log.Warn("cannot add the guard to the service; fleet install adds it", "error", err, "output", clip(string(out), 512))
+	err := compat.AddGuard(ctx, filepath.Join(a.programs, artifact.Plugins), a.Dirs.Data, a.Dirs.Runtime, a.Account.Environ(a.Getenv))
+	if err != nil && ctx.Err() == nil {
+		a.Log.Warn("cannot add the guard to the service; fleet install adds it", "error", err)
 	}
 }
 

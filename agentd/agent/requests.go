@@ -17,10 +17,6 @@ import (
 	"fleet.example/fleet/core/system/place"
 )
 
-// answeredKinds lists the kinds of plane request and the features that this agent supports. Every check sends the list in
-// wire.CheckBody.Answers.
-var answeredKinds = []string{wire.RequestLogs, wire.RequestProbe, wire.FeatureBatches, wire.FeaturePhases}
-
 // answerer handles one kind of request from the plane (R16).
 //
 // The check loop only passes the request on, so disk access, probes and uploads never delay a check (R17). The

@@ -103,10 +103,7 @@ func versionCommand(version string) *command.Command {
 	return &command.Command{Name: "version", Summary: "print the version", Flags: command.JSONFlags(false),
 		Run: func(_ context.Context, c *command.Call) error {
 			if c.WantsJSON() {
-				return c.Print(struct {
-					Schema  string `json:"schema"`
-					Version string `json:"version"`
-				}{wire.SchemaVersion, version})
+				return c.Print(wire.Version{Schema: wire.SchemaVersion, Version: version, Features: wire.AgentFeatures})
 			}
 			c.Stdout.Printf("agentd %s\n", version)
 			return nil

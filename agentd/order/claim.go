@@ -75,7 +75,7 @@ func (r *Runner) mayClaim() bool {
 	r.mu.Lock()
 	wanted := r.announced.Load() || !time.Now().Before(r.askAt)
 	told := r.toldHolds
-	oldPlane := time.Now().Before(r.oldPlaneUntil)
+	oldPlane := r.deafPlane.Likely()
 	r.mu.Unlock()
 	if !wanted && told == "" {
 		return false
@@ -119,10 +119,7 @@ func (r *Runner) claim(ctx context.Context, p Plane) error {
 	r.mu.Lock()
 	r.askAt = time.Now().Add(askAfter(offer))
 	r.toldHolds = request.Holds
-	r.oldPlaneUntil = time.Time{}
-	if !offer.Batches {
-		r.oldPlaneUntil = time.Now().Add(maxAskAfter)
-	}
+	r.deafPlane.Heard(offer.Batches)
 	r.mu.Unlock()
 	r.takeStops(ctx, offer.Stops)
 	if wire.IsOrderID(offer.ID) && r.accept(ctx, offer) && offer.More {

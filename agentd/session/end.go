@@ -8,6 +8,7 @@ import (
 	"path/filepath"
 	"time"
 
+	"fleet.example/fleet/agentd/compat"
 	"fleet.example/fleet/agentd/shim"
 	"fleet.example/fleet/core/protocol/wire"
 )
@@ -141,26 +142,21 @@ func (m *Manager) cutOff(ctx context.Context, r *record, cause, signal string) e
 	return err
 }
 
-// killLater finishes Terminate for an older session host, which neither continues a stopped command nor knows
-// shim.StopFile. Any other session host does both by itself, and the repetition is harmless.
+// killLater finishes Terminate for a released session host, which does not know shim.StopFile.
 func (m *Manager) killLater(r *record) {
-	ctx := context.Background() // each request has its own deadline
-	m.sendSignal(ctx, r, "CONT")
 	deadline := time.Now().Add(shim.KillAfter)
 	if st, err := os.Lstat(filepath.Join(m.dirOf(r.ID), shim.StopFile)); err == nil && st.ModTime().Before(time.Now()) {
 		deadline = time.Now().Add(time.Until(st.ModTime().Add(shim.KillAfter)))
 	}
-	killed := false
-	for m.stillRuns(r.ID) {
-		if !killed && time.Now().After(deadline) {
-			err := m.sendSignal(ctx, r, "KILL")
-			refused := errors.Is(err, ErrBadSignal) // all processes belong to other accounts
-			if refused {
-				shim.Mark(m.dirOf(r.ID), shim.SurvivorsFile)
-			}
-			killed = err == nil || refused
+	signal := func(name string) bool {
+		err := m.sendSignal(context.Background(), r, name) // each request has its own deadline
+		refused := errors.Is(err, ErrBadSignal)            // all processes belong to other accounts
+		if refused && name == "KILL" {
+			shim.Mark(m.dirOf(r.ID), shim.SurvivorsFile)
 		}
+		return err == nil || refused
 	}
+	compat.FinishStop(compat.Job{Signal: signal, StillRuns: func() bool { return m.stillRuns(r.ID) }}, deadline)
 	m.terminating.Delete(r.ID)
 }
 

@@ -112,9 +112,9 @@ func (r *Row) Hear(c Check, body *wire.CheckBody) Heard {
 	return h
 }
 
-// bodyFormat is mixed into every BodyDigest. Increment it whenever Row.tell starts to read another field.
+// bodyFormat is mixed into every BodyDigest. Increment it whenever Row.tell starts to read another field or feature.
 // Otherwise, an updated plane would skip a body that it had seen before the update, and miss that field.
-const bodyFormat = 6
+const bodyFormat = 7
 
 func (r *Row) tell(c Check, b *wire.CheckBody) {
 	t, now := &r.Told, c.At.UTC()
@@ -173,7 +173,7 @@ func capacity(c *wire.Capacity) *wire.Capacity {
 
 // answers filters the request kinds and features that an agent reports, and keeps those that this plane supports.
 func answers(reported []string) (known []string) {
-	for _, kind := range []string{wire.RequestLogs, wire.RequestProbe, wire.FeatureBatches, wire.FeaturePhases} {
+	for _, kind := range wire.AgentFeatures {
 		if slices.Contains(reported, kind) {
 			known = append(known, kind)
 		}

@@ -22,10 +22,6 @@ const (
 	MaxOrderSupport   = 5000    // machines
 )
 
-// FeatureBatches is in CheckBody.Answers if the agent understands a signature for a whole batch, an OrderStop, and the
-// fields of Order for which Order.NeedsBatches returns true.
-const FeatureBatches = "batches"
-
 // Pacing limits how quickly the plane hands out the orders of a batch. A field that is 0 sets no limit. The machines
 // do not know the pacing, so a plane that was taken over can ignore it.
 //

@@ -153,8 +153,7 @@ type CheckBody struct {
 	// SignerKinds is omitted only by older agents.
 	SignerKinds *SignerKinds `json:"signer_kinds,omitempty"`
 	Capacity    *Capacity    `json:"capacity,omitempty"` // omitted until the first measurement
-	// The "answers" field lists the optional requests that this agent supports: RequestLogs and RequestProbe.
-	// It also has features, such as FeatureBatches. Older agents support fewer of them, or none.
+	// Answers is the AgentFeatures of the agent's version.
 	Answers []string `json:"answers,omitempty"`
 	// Proxy is true if the machine reaches the plane through a proxy. The proxy's address is never sent
 	// (R18).

@@ -102,7 +102,7 @@ type MachineAgent struct {
 	ServiceManager string `json:"service_manager"` // a plugin's name, such as systemd
 	// CheckURL is the URL that the machine sends checks to: the plane's main or mutual TLS address.
 	CheckURL string   `json:"check_url,omitempty"`
-	Answers  []string `json:"answers,omitempty"` // the optional request kinds that the agent supports
+	Answers  []string `json:"answers,omitempty"` // what the agent can do; see AgentFeatures
 	Proxy    bool     `json:"proxy,omitempty"`   // the machine reaches the plane through a proxy
 }
 

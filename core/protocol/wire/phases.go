@@ -7,9 +7,6 @@ import (
 	"time"
 )
 
-// FeaturePhases is in CheckBody.Answers if the agent understands Order.Phases.
-const FeaturePhases = "phases"
-
 // Limits of OrderPhases.
 const (
 	DefaultWithin = 5 * time.Minute

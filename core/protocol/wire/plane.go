@@ -13,6 +13,8 @@ const SchemaVersion = "fleet.version/v1"
 type Version struct {
 	Schema  string `json:"schema"`
 	Version string `json:"version"`
+	// Features is the PlaneFeatures or AgentFeatures of the program. Released programs omit it.
+	Features []string `json:"features,omitempty"`
 }
 
 // SchemaPlane is the schema of Plane.

@@ -1,0 +1,75 @@
+// Package compat has what the agent needs only because of released programs. Each piece names the releases that it
+// serves, and can go when they do. The package knows neither orders nor how a session host is reached.
+//
+// A new feature adds nothing here. It is named in wire.AgentFeatures or wire.PlaneFeatures, and package tooold reports a
+// program that lacks it.
+package compat
+
+import (
+	"context"
+	"fmt"
+	"os/exec"
+	"syscall"
+	"time"
+)
+
+// Job is a session that has been told to end.
+type Job struct {
+	// Signal sends a signal by its name. It returns false if it should be tried again.
+	Signal func(name string) (settled bool)
+	// StillRuns waits for a moment, and reports whether the job may be running.
+	StillRuns func() bool
+}
+
+// FinishStop continues a job that may be stopped, and kills it if it still runs at the deadline. It returns when the job
+// has ended. Later session hosts do both by themselves, and the repetition is harmless.
+//
+// It serves the session hosts of d764ad5 and 1edeeb83.
+func FinishStop(job Job, deadline time.Time) {
+	job.Signal("CONT")
+	killed := false
+	for job.StillRuns() {
+		if !killed && time.Now().After(deadline) {
+			killed = job.Signal("KILL")
+		}
+	}
+}
+
+// refreshTimeout limits the rewriting of the service files, including the wait for an update to end.
+const refreshTimeout = 5 * time.Minute
+
+// AddGuard lets the installer, the program at `plugins`, add the guard to the service of an installation.
+//
+// It serves fleet and the agents of d764ad5 and 1edeeb83, which install a version but leave the service files as they are.
+func AddGuard(ctx context.Context, plugins, data, runtime string, env []string) error {
+	ctx, cancel := context.WithTimeout(ctx, refreshTimeout)
+	defer cancel()
+	cmd := exec.CommandContext(ctx, plugins, "maintain", "--data", data, "--runtime", runtime, "refresh")
+	cmd.Env = env
+	cmd.Cancel = func() error { return cmd.Process.Signal(syscall.SIGTERM) }
+	cmd.WaitDelay = 2 * time.Second
+	if out, err := cmd.Output(); err != nil {
+		return fmt.Errorf("%w: %.512s", err, out)
+	}
+	return nil
+}
+
+// DeafPlane remembers that the plane ignores wire.OrderClaim.Holds. A machine that cannot start orders must not ask
+// such a plane, which would hand it one. The zero value assumes a plane that listens.
+//
+// It serves the planed of 1edeeb83.
+type DeafPlane struct{ until time.Time }
+
+// deafFor is how long a plane is taken not to have been updated.
+const deafFor = time.Hour
+
+// Heard notes wire.OrderOffer.Batches of the plane's latest answer.
+func (p *DeafPlane) Heard(batches bool) {
+	p.until = time.Time{}
+	if !batches {
+		p.until = time.Now().Add(deafFor)
+	}
+}
+
+// Likely reports whether the plane probably still ignores the field.
+func (p *DeafPlane) Likely() bool { return time.Now().Before(p.until) }

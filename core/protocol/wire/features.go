@@ -1,0 +1,23 @@
+package wire
+
+// Programs state what they can do, so that nobody has to guess it from a version, a help text or an error. A name never
+// changes its meaning, and is never removed. A program that states nothing is a released one.
+const (
+	// FeatureBatches means that an agent understands a signature for a whole batch, an OrderStop, and the fields of Order
+	// for which Order.NeedsBatches returns true. Such an agent also knows limited keys and a team's list. A plane with it
+	// paces batches.
+	FeatureBatches = "batches"
+	// FeaturePhases means that an agent understands Order.Phases, or that a plane keeps OrderRecord.Phase.
+	FeaturePhases = "phases"
+	// FeatureHealth means that an agent runs the machine's own health checks.
+	FeatureHealth = "health"
+	// FeatureAdmissions means that a plane admits machines in advance, and passes on what a long code needs.
+	FeatureAdmissions = "admissions"
+)
+
+// AgentFeatures is what this version of the agent sends as CheckBody.Answers: the optional requests that it answers, and
+// its features. The plane stores only these names. Nobody may change the slice.
+var AgentFeatures = []string{RequestLogs, RequestProbe, FeatureBatches, FeaturePhases, FeatureHealth}
+
+// PlaneFeatures is what this version of the plane sends as Version.Features. Nobody may change the slice.
+var PlaneFeatures = []string{FeatureBatches, FeaturePhases, FeatureAdmissions}
