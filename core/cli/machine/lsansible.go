@@ -17,18 +17,27 @@ func printInventory(ctx context.Context, c *command.Call, source machineSource) 
 	if err != nil {
 		return err
 	}
+	return writeInventory(c, list.Machines)
+}
+
+func writeInventory(c *command.Call, machines []wire.Machine) error {
+	// A machine chooses its own first name. With the name of a group or of Ansible's own computer, it would get their plays.
+	taken := map[string]bool{"all": true, "ungrouped": true, "localhost": true}
 	namesakes := map[string]int{}
-	for _, m := range list.Machines {
+	for _, m := range machines {
 		namesakes[m.Name]++
+		for key, value := range m.Labels {
+			taken[groupName(key, value)] = true
+		}
 	}
 	w, flush := c.Stdout.Buffered()
 	groups := map[string][]string{}
-	for _, m := range list.Machines {
+	for _, m := range machines {
 		if !wire.IsMachineID(m.ID) { // any other text could set variables in the inventory
 			continue
 		}
 		host := m.Name
-		if wire.CheckName(host) != nil || namesakes[host] > 1 {
+		if wire.CheckName(host) != nil || namesakes[host] > 1 || taken[host] {
 			host = m.ID
 		}
 		w.Printf("%s ansible_host=%s\n", host, m.ID)

@@ -14,6 +14,7 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
+	"strings"
 	"syscall"
 )
 
@@ -21,10 +22,16 @@ import (
 const (
 	MaxBytes   = 2 << 30 // the contents of all files
 	MaxEntries = 100_000
+	// MaxDepth limits the levels of a fetched archive, because many tools cannot remove a much deeper tree.
+	MaxDepth = 100
 )
 
 // ErrTooLarge means that files exceed MaxBytes or MaxEntries.
 var ErrTooLarge = errors.New("the files exceed the limit of 2 GiB or 100,000 entries")
+
+var errTooDeep = fmt.Errorf("the path has more than %d levels", MaxDepth)
+
+func isTooDeep(name string) bool { return strings.Count(name, "/") >= MaxDepth }
 
 // The records of a PAX global header that say what is not in the archive.
 const (
@@ -92,6 +99,9 @@ func (p *Packer) note(record, text string) error {
 func (p *Packer) add(path, name string, info fs.FileInfo) error {
 	if p.entries >= MaxEntries {
 		return ErrTooLarge
+	}
+	if p.Failed != nil && isTooDeep(name) {
+		return p.Fail(fmt.Errorf("%s: %w", path, errTooDeep))
 	}
 	header := &tar.Header{Name: name, Mode: int64(info.Mode().Perm())}
 	switch {

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"os"
 	"path/filepath"
+	"strings"
 	"syscall"
 	"testing"
 	"time"
@@ -113,6 +114,26 @@ func TestOnlyTrustedArchiveOverridesUmask(t *testing.T) {
 			if info.Mode().Perm() != want[i] {
 				t.Errorf("trusted is %v: %s has the mode %v, want %v", trusted, name, info.Mode(), want[i])
 			}
+		}
+	}
+}
+
+func TestFetchedArchiveKeepsToItsLimits(t *testing.T) {
+	nested := func(levels int) *bytes.Buffer {
+		var archive bytes.Buffer
+		w := tar.NewWriter(&archive)
+		for level := range levels {
+			must(t, w.WriteHeader(&tar.Header{Name: "d" + strings.Repeat("/d", level), Typeflag: tar.TypeDir, Mode: 0o700}))
+		}
+		must(t, w.Close())
+		return &archive
+	}
+	for _, c := range []struct {
+		levels, maxEntries int
+		want               error
+	}{{MaxDepth, MaxDepth, nil}, {MaxDepth + 1, MaxEntries, errTooDeep}, {11, 10, ErrTooLarge}} {
+		if _, err := unpack(nested(c.levels), t.TempDir(), false, c.maxEntries); !errors.Is(err, c.want) {
+			t.Errorf("%d levels with a limit of %d entries: got %v, want %v", c.levels, c.maxEntries, err, c.want)
 		}
 	}
 }

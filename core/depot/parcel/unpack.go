@@ -26,6 +26,10 @@ const (
 // links, and give the entries their modes whatever the umask. It reads r to its end, so that the reader can say
 // if something is missing.
 func Unpack(r io.Reader, dir string, trusted bool) (Contents, error) {
+	return unpack(r, dir, trusted, MaxEntries)
+}
+
+func unpack(r io.Reader, dir string, trusted bool, maxEntries int) (Contents, error) {
 	var contents Contents
 	root, err := os.OpenRoot(dir)
 	if err != nil {
@@ -33,7 +37,8 @@ func Unpack(r io.Reader, dir string, trusted bool) (Contents, error) {
 	}
 	defer root.Close()
 	archive := tar.NewReader(r)
-	for range 2 * MaxEntries { // a packer's notes can go beyond MaxEntries
+	created := 0
+	for range 2 * maxEntries { // a packer's notes can go beyond MaxEntries
 		header, err := archive.Next()
 		if err == io.EOF {
 			_, err = io.Copy(io.Discard, io.LimitReader(r, 1<<20))
@@ -46,7 +51,14 @@ func Unpack(r io.Reader, dir string, trusted bool) (Contents, error) {
 		if !trusted {
 			mode &^= 0o022
 		}
+		if header.Typeflag != tar.TypeXGlobalHeader {
+			created++
+		}
 		switch {
+		case created > maxEntries:
+			err = ErrTooLarge
+		case !trusted && isTooDeep(header.Name):
+			err = errTooDeep
 		case header.Typeflag == tar.TypeXGlobalHeader:
 			contents.Skipped = withNote(contents.Skipped, header.PAXRecords[recordSkipped])
 			contents.Failed = withNote(contents.Failed, header.PAXRecords[recordFailed])

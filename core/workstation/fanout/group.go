@@ -106,9 +106,9 @@ func (g *Group) Print(w io.Writer, note string) error {
 		if len(o.labels) > 1 {
 			names += fmt.Sprintf(" (%d)", len(o.labels))
 		}
-		text := append([]byte(groupRule+names+note+"\n"+groupRule), o.data...)
-		if !bytes.HasSuffix(text, []byte("\n")) {
-			text = append(text, '\n')
+		text := []byte(groupRule + names + note + "\n" + groupRule)
+		for line := range bytes.Lines(o.data) {
+			text = appendConfined(text, line, "")
 		}
 		if missing := o.size - int64(len(o.data)); missing > 0 {
 			text = fmt.Appendf(text, "[%d more bytes; --group keeps at most 4 MiB of each output]\n", missing)

@@ -113,13 +113,8 @@ func asItIs(dst, line []byte) []byte { return append(dst, line...) }
 
 // prefixed returns a renderer that starts each line with the machine's label.
 func prefixed(label string) func(dst, line []byte) []byte {
-	return func(dst, line []byte) []byte {
-		dst = append(append(append(dst, label...), ": "...), line...)
-		if line[len(line)-1] != '\n' {
-			dst = append(dst, '\n')
-		}
-		return dst
-	}
+	prefix := label + ": "
+	return func(dst, line []byte) []byte { return appendConfined(append(dst, prefix...), line, prefix) }
 }
 
 // outputs returns a renderer that wraps each line in a wire.Output document.
