@@ -14,6 +14,7 @@ import (
 	"unicode/utf8"
 
 	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/text/textfile"
 )
 
 const (
@@ -30,7 +31,7 @@ func readCustom(dir string) (facts map[string]string, ignored []string) {
 		return facts, []string{err.Error()}
 	}
 	for _, name := range names {
-		if strings.HasPrefix(name, ".") || strings.HasSuffix(name, "~") {
+		if strings.HasPrefix(name, ".") || textfile.IsBackup(name) {
 			continue
 		}
 		path := filepath.Join(dir, name)

@@ -29,11 +29,12 @@ func write(t *testing.T, path, text string) {
 func TestBadLinesAndFilesHideNoOtherFact(t *testing.T) {
 	dir := t.TempDir()
 	for name, text := range map[string]string{
-		"10-app":  "\ufeff# from Windows\r\napp = 1.2, beta\r\nsite=old\r\ngone=1",
-		"20-site": "hunter2\nkernel=9.9\nsite=new\ngone=\nbell=\a\nlong=" + strings.Repeat("x", wire.MaxFactValue+1),
-		"30-huge": strings.Repeat("a=b\n", maxFileSize),
-		".hidden": "site=hidden",
-		"90-old~": "site=backup",
+		"10-app":      "\ufeff# from Windows\r\napp = 1.2, beta\r\nsite=old\r\ngone=1",
+		"20-site":     "hunter2\nkernel=9.9\nsite=new\ngone=\nbell=\a\nlong=" + strings.Repeat("x", wire.MaxFactValue+1),
+		"30-huge":     strings.Repeat("a=b\n", maxFileSize),
+		".hidden":     "site=hidden",
+		"20-site.bak": "site=backup",
+		"90-old~":     "site=backup",
 	} {
 		write(t, filepath.Join(dir, name), text)
 	}

@@ -8,6 +8,8 @@ import (
 	"slices"
 	"strings"
 	"syscall"
+
+	"fleet.example/fleet/core/text/textfile"
 )
 
 // maxFiles limits the entries of the directory, including those that are no checks.
@@ -45,7 +47,7 @@ func list(dir string) ([]file, error) {
 }
 
 func whySkipped(dir, name string) string {
-	if strings.HasSuffix(name, "~") || strings.HasPrefix(name, "#") || slices.Contains([]string{".bak", ".old", ".orig"}, filepath.Ext(name)) {
+	if textfile.IsBackup(name) {
 		return "its name is that of a backup"
 	}
 	info, err := os.Stat(filepath.Join(dir, name))

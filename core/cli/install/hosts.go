@@ -274,7 +274,7 @@ func readHosts(ctx context.Context, c *command.Call, o install.Options, file str
 	text := textfile.Decode(saved)
 	switch {
 	case bytes.HasPrefix(bytes.TrimSpace(text), []byte("{")):
-		return parseInventory(c, o, text)
+		return parseInventory(c, o, text, ansibleDefaults{})
 	case isTable(file, text):
 		return parseTable(c, o, text)
 	case isInventory(text):

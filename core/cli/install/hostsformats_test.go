@@ -105,7 +105,7 @@ func FuzzHostsFormats(f *testing.F) {
 	f.Fuzz(func(t *testing.T, text string) {
 		c := &command.Call{Stderr: command.NewText(io.Discard)}
 		base := install.Options{Labels: map[string]string{}}
-		hosts, _ := parseInventory(c, base, []byte(text))
+		hosts, _ := parseInventory(c, base, []byte(text), ansibleDefaults{})
 		if isTable("hosts.csv", []byte(text)) {
 			hosts, _ = parseTable(c, base, []byte(text))
 		}
@@ -115,4 +115,34 @@ func FuzzHostsFormats(f *testing.F) {
 			}
 		}
 	})
+}
+
+func TestJoinedExportsGiveNoHostCalledHost(t *testing.T) {
+	const first = "host,user\na,bob\n"
+	if got, want := hostsIn(t, "hosts.csv", []byte(first+"\ufeffHost,User\nb,mo\n")), hostsIn(t, "hosts.csv", []byte(first+"b,mo\n")); got != want {
+		t.Errorf("got\n%swant\n%s", got, want)
+	}
+	if got := hostsIn(t, "hosts.csv", []byte(first+"user,host\nmo,b\n")); !strings.Contains(got, "line 3 of the hosts file: the row is another header") {
+		t.Errorf("with swapped columns: got %q", got)
+	}
+}
+
+func TestInventoryGivesTheAccountThatAnsibleUses(t *testing.T) {
+	const listed = `{"_meta": {"hostvars": {"a": {"ansible_user": "root", "ansible_ssh_user": "bob", "ansible_host": {"__ansible_unsafe": "10.0.0.9"}}}}, "all": {"hosts": ["a"]}}`
+	if got := hostsIn(t, "hosts.json", []byte(listed)); !strings.HasPrefix(got, "bob@10.0.0.9 a") {
+		t.Errorf("got %q", got)
+	}
+	if _, err := exec.LookPath("ansible-inventory"); err != nil {
+		t.Skip("needs ansible-inventory")
+	}
+	home := t.TempDir()
+	if err := os.WriteFile(home+"/.ansible.cfg", []byte("[defaults]\nremote_user = deploy\nremote_port = 2222\n"), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	t.Setenv("HOME", home)
+	t.Setenv("LC_ALL", "C.UTF-8")
+	got := hostsIn(t, "hosts", []byte("[web]\na\nb ansible_user=bob\n"))
+	if !strings.Contains(got, "deploy@a:2222 a") || !strings.Contains(got, "bob@b:2222 b") {
+		t.Errorf("with ansible.cfg: got\n%s", got)
+	}
 }

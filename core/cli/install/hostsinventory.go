@@ -10,6 +10,7 @@ import (
 	"io"
 	"maps"
 	"os/exec"
+	"path/filepath"
 	"regexp"
 	"slices"
 	"strings"
@@ -40,11 +41,24 @@ func readInventory(ctx context.Context, c *command.Call, base install.Options, f
 		return nil, fault.Usagef("the hosts file is an Ansible inventory, which fleet reads only from a file, and only with ansible-inventory").
 			WithHint("where Ansible is installed, convert it, and give fleet the result: ansible-inventory -i FILE --list >hosts.json")
 	}
+	text, err := runAnsible(ctx, c, program, "--list", "--inventory="+file)
+	if err != nil {
+		return nil, fault.Usagef("ansible-inventory cannot read %s: %s", file, err)
+	}
+	settings, err := runAnsible(ctx, c, filepath.Join(filepath.Dir(program), "ansible-config"), "dump", "--only-changed")
+	if err != nil {
+		return nil, fault.Usagef("cannot tell which account Ansible uses, because ansible-config fails: %s", err)
+	}
+	return parseInventory(c, base, text, parseAnsibleDefaults(settings))
+}
+
+// runAnsible returns the output of one of Ansible's programs.
+func runAnsible(ctx context.Context, c *command.Call, program string, args ...string) ([]byte, error) {
 	ctx, cancel := context.WithTimeout(ctx, inventoryWithin)
 	defer cancel()
-	cmd := exec.CommandContext(ctx, program, "--list", "--inventory="+file)
+	cmd := exec.CommandContext(ctx, program, args...)
 	// Otherwise Ansible only warns about a source that it cannot parse, and lists the rest.
-	cmd.Env = append(cmd.Environ(), "ANSIBLE_INVENTORY_ANY_UNPARSED_IS_FAILED=true", "ANSIBLE_NOCOLOR=true")
+	cmd.Env = append(cmd.Environ(), "ANSIBLE_INVENTORY_ANY_UNPARSED_IS_FAILED=true", "ANSIBLE_NOCOLOR=true", "PAGER=cat", "ANSIBLE_PAGER=cat")
 	cmd.Stderr = c.Stderr.Lines()
 	cmd.WaitDelay = time.Second
 	out, err := cmd.StdoutPipe()
@@ -52,17 +66,29 @@ func readInventory(ctx context.Context, c *command.Call, base install.Options, f
 		err = cmd.Start()
 	}
 	if err != nil {
-		return nil, fmt.Errorf("cannot run ansible-inventory: %w", err)
+		return nil, err
 	}
 	text, readErr := io.ReadAll(io.LimitReader(out, maxHostsFile+1))
 	if len(text) > maxHostsFile {
 		readErr = fmt.Errorf("its output is longer than %d bytes", maxHostsFile)
 		cancel()
 	}
-	if err := cmp.Or(readErr, cmd.Wait()); err != nil {
-		return nil, fault.Usagef("ansible-inventory cannot read %s: %s", file, err)
+	return text, cmp.Or(readErr, cmd.Wait())
+}
+
+// ansibleDefaults are the settings of ansible.cfg and of Ansible's variables for the hosts that have none of their own.
+type ansibleDefaults struct{ user, port, identity string }
+
+// parseAnsibleDefaults reads the lines "NAME(SOURCE) = VALUE" of ansible-config dump.
+func parseAnsibleDefaults(dump []byte) ansibleDefaults {
+	setting := func(name string) string {
+		found := regexp.MustCompile(`(?m)^` + name + `\(.*?\) = (.*)$`).FindSubmatch(dump)
+		if found == nil {
+			return ""
+		}
+		return string(found[1])
 	}
-	return parseInventory(c, base, text)
+	return ansibleDefaults{user: setting("DEFAULT_REMOTE_USER"), port: setting("DEFAULT_REMOTE_PORT"), identity: setting("DEFAULT_PRIVATE_KEY_FILE")}
 }
 
 // inventoryGroup is a member of the output of ansible-inventory --list. Only the member _meta has variables.
@@ -82,6 +108,12 @@ func (v inventoryVariables) text(names ...string) (string, error) {
 		if !set || string(raw) == "null" {
 			continue
 		}
+		var wrapped struct {
+			Value json.RawMessage `json:"__ansible_unsafe"`
+		}
+		if json.Unmarshal(raw, &wrapped) == nil && wrapped.Value != nil { // since Ansible 2.20, for the values of a plugin
+			raw = wrapped.Value
+		}
 		var text string
 		var number json.Number
 		if json.Unmarshal(raw, &text) != nil && json.Unmarshal(raw, &number) != nil || strings.Contains(text, "{{") {
@@ -93,7 +125,7 @@ func (v inventoryVariables) text(names ...string) (string, error) {
 }
 
 // parseInventory reads the output of ansible-inventory --list. Each group of a host becomes the label group.NAME=yes.
-func parseInventory(c *command.Call, base install.Options, text []byte) ([]install.Options, error) {
+func parseInventory(c *command.Call, base install.Options, text []byte, defaults ansibleDefaults) ([]install.Options, error) {
 	var groups map[string]inventoryGroup
 	if err := json.NewDecoder(bytes.NewReader(text)).Decode(&groups); err != nil {
 		return nil, fault.Usagef("the hosts file is not the output of ansible-inventory --list: %s", err)
@@ -111,7 +143,7 @@ func parseInventory(c *command.Call, base install.Options, text []byte) ([]insta
 		if variables["ansible_ssh_common_args"] != nil || variables["ansible_ssh_extra_args"] != nil {
 			withOptions = append(withOptions, host)
 		}
-		if err := addInventoryHost(list, host, variables, memberships[host]); err != nil {
+		if err := addInventoryHost(list, host, variables, defaults, memberships[host]); err != nil {
 			list.refuse("the host "+host, err)
 		}
 		if list.full() {
@@ -127,15 +159,16 @@ func parseInventory(c *command.Call, base install.Options, text []byte) ([]insta
 	return list.result()
 }
 
-func addInventoryHost(list *hostList, host string, variables inventoryVariables, groups []string) error {
-	address, addressErr := variables.text("ansible_host", "ansible_ssh_host")
-	user, userErr := variables.text("ansible_user", "ansible_ssh_user")
-	port, portErr := variables.text("ansible_port", "ansible_ssh_port")
+// addInventoryHost prefers the variables in the sequence in which Ansible's connection plugin ssh does.
+func addInventoryHost(list *hostList, host string, variables inventoryVariables, defaults ansibleDefaults, groups []string) error {
+	address, addressErr := variables.text("ansible_ssh_host", "ansible_host")
+	user, userErr := variables.text("ansible_ssh_user", "ansible_user")
+	port, portErr := variables.text("ansible_ssh_port", "ansible_port")
 	identity, identityErr := variables.text("ansible_ssh_private_key_file", "ansible_private_key_file")
 	if err := errors.Join(addressErr, userErr, portErr, identityErr); err != nil {
 		return err
 	}
-	words := []string{destinationOf(user, cmp.Or(address, host), port)}
+	words := []string{destinationOf(cmp.Or(user, defaults.user), cmp.Or(address, host), cmp.Or(port, defaults.port))}
 	if naming.CheckName(host) == nil { // a host that goes by its address gets its own host name
 		words = append(words, "name="+host)
 	}
@@ -144,7 +177,7 @@ func addInventoryHost(list *hostList, host string, variables inventoryVariables,
 			words = append(words, "label.group."+group+"=yes")
 		}
 	}
-	list.add("the host "+host, words, identity)
+	list.add("the host "+host, words, cmp.Or(identity, defaults.identity))
 	return nil
 }
 

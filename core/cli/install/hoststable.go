@@ -19,7 +19,7 @@ import (
 
 // tableColumn returns what a heading means: host, user, port, name, fingerprint, label.KEY, or "" for another column.
 func tableColumn(heading string) string {
-	heading = strings.TrimSpace(heading)
+	heading = strings.TrimSpace(strings.TrimPrefix(heading, "\ufeff")) // a joined export has a byte order mark of its own
 	switch lower := strings.ToLower(heading); {
 	case slices.Contains([]string{"host", "hostname", "address", "ip", "ip address"}, lower):
 		return "host"
@@ -83,6 +83,9 @@ func parseTable(c *command.Call, base install.Options, text []byte) ([]install.O
 		line, _ := r.FieldPos(0)
 		where := fmt.Sprintf("line %d", line)
 		switch words, err := rowWords(columns, cells); {
+		case strings.HasPrefix(cells[0], "sep="), sameHeader(columns, cells): // two exports were joined
+		case isHeader(cells):
+			list.refuse(where, errors.New("the row is another header; all rows must have the columns of the first line"))
 		case err != nil:
 			list.refuse(where, err)
 		case words != nil:
@@ -90,6 +93,21 @@ func parseTable(c *command.Call, base install.Options, text []byte) ([]install.O
 		}
 	}
 	return list.result()
+}
+
+// sameHeader reports whether a row has the headings of these columns.
+func sameHeader(columns, cells []string) bool {
+	return slices.EqualFunc(columns, cells, func(column, cell string) bool { return column == tableColumn(cell) })
+}
+
+// isHeader reports whether a row has the heading for the host, and another heading.
+func isHeader(cells []string) bool {
+	headings := map[string]bool{}
+	for _, cell := range cells {
+		headings[tableColumn(cell)] = true
+	}
+	delete(headings, "")
+	return headings["host"] && len(headings) > 1
 }
 
 // rowWords returns a row as the words of a line in fleet's own format, or nil for an empty row.

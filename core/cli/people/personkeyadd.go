@@ -10,6 +10,7 @@ import (
 
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/protocol/signerfile"
 	"fleet.example/fleet/core/text/textfile"
 	"fleet.example/fleet/core/workstation/ask"
 	"fleet.example/fleet/core/workstation/view"
@@ -81,6 +82,8 @@ func readPublicKey(c *command.Call, file string) (string, error) {
 		return "", fault.Usagef("%s is a private key", name).WithHint("use the public key, usually %s.pub", name)
 	case !isPublicKey(key):
 		return "", fault.Usagef("%s is not an SSH public key", name).WithHint("it must contain a line such as ssh-ed25519 AAAA…")
+	case signerfile.CountKeys(key) > 1:
+		return "", fault.Usagef("%s has more than one key", name).WithHint("give each key in a file of its own")
 	}
 	return key, nil
 }

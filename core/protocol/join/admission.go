@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"strings"
 	"time"
 
 	"filippo.io/age"
@@ -63,6 +64,9 @@ func ParseAdmission(b []byte) (*Admission, error) {
 		return nil, fmt.Errorf("it is longer than %d bytes", MaxAdmission)
 	}
 	var f admissionFile
+	if !json.Valid(b) {
+		b = unwrap(b)
+	}
 	if json.Unmarshal(b, &f) != nil || f.Schema != schemaAdmission {
 		return nil, errors.New("it is not a file from fleet admit, or it is cut short")
 	}
@@ -73,6 +77,18 @@ func ParseAdmission(b []byte) (*Admission, error) {
 		Machine: f.Machine, Name: f.Name, ExpiresAt: f.ExpiresAt.Time, Plane: f.Plane, Gate: f.Gate,
 		Credential: secret.Of(f.Credential), Signer: f.Signer, Secret: secret.Of(f.Secret), Recipient: f.Recipient,
 	}, nil
+}
+
+// unwrap joins the lines of an admission that mail has wrapped. A line break may have taken the place of a space, and the
+// only spaces in an admission are those in the lines of a PEM block and after the type of a key.
+func unwrap(b []byte) []byte {
+	joined := strings.Join(strings.Fields(string(b)), "")
+	joined = strings.NewReplacer("BEGINCERTIFICATE", "BEGIN CERTIFICATE", "ENDCERTIFICATE", "END CERTIFICATE").Replace(joined)
+	before, signer, found := strings.Cut(joined, `"signer":"`)
+	if !found {
+		return []byte(joined)
+	}
+	return []byte(before + `"signer":"` + strings.Replace(signer, "AAAA", " AAAA", 1)) // the data of every key begins so
 }
 
 // malformed returns the name of a field that cannot be used, or "".

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"reflect"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -145,4 +146,19 @@ func FuzzOpenAddress(f *testing.F) {
 			t.Fatalf("opened %v, which nobody sealed", got)
 		}
 	})
+}
+
+func TestAdmissionThatMailHasWrappedIsRead(t *testing.T) {
+	written, _ := newAdmission(t)
+	written.Plane.RootsPEM = "-----BEGIN CERTIFICATE-----\nMIIB\n-----END CERTIFICATE-----\n"
+	text := must(written.Encode())
+	for name, wrapped := range map[string][]byte{
+		"at column 72":  bytes.Join(slices.Collect(slices.Chunk(text, 72)), []byte("\r\n")),
+		"at each space": bytes.ReplaceAll(text, []byte(" "), []byte("\n")),
+	} {
+		read, err := ParseAdmission(wrapped)
+		if err != nil || !bytes.Equal(must(read.Encode()), text) {
+			t.Errorf("%s: the admission differs: %v", name, err)
+		}
+	}
 }

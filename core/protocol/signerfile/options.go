@@ -1,9 +1,11 @@
 package signerfile
 
 import (
+	"cmp"
 	"encoding/hex"
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
 	"time"
 
@@ -18,6 +20,24 @@ const (
 
 	expiryLayout = "20060102150405"
 )
+
+// The options of sshd that mean nothing to a machine's agent.
+var (
+	permitting  = []string{"agent-forwarding", "port-forwarding", "pty", "user-rc", "x11-forwarding", "no-touch-required", "no-verify-required"}
+	restricting = []string{"cert-authority", "environment", "from", "no-agent-forwarding", "no-port-forwarding", "no-pty", "no-user-rc",
+		"no-x11-forwarding", "permitlisten", "permitopen", "principals", "restrict", "touch-required", "tunnel", "verify-required"}
+)
+
+// unknownOption returns the name of the first option that neither sshd nor fleet knows, or "".
+func unknownOption(options []string) string {
+	known := slices.Concat(permitting, restricting, []string{optionCommand, optionScript, optionExpiry, optionOrdersOnly})
+	for _, option := range options {
+		if name, _, _ := strings.Cut(option, "="); !slices.Contains(known, strings.ToLower(name)) {
+			return cmp.Or(name, option)
+		}
+	}
+	return ""
+}
 
 // applyOptions narrows a signer by the options of its line (sshd(8), AUTHORIZED_KEYS FILE FORMAT). It returns the names
 // of the options that it ignores, except for those that only permit something.
@@ -35,9 +55,10 @@ func applyOptions(s *wire.Signer, options []string) (ignored []string, err error
 			s.OrdersOnly = true
 		case optionOrdersOnly:
 			s.OrdersOnly = true
-		case "agent-forwarding", "port-forwarding", "pty", "user-rc", "x11-forwarding", "no-touch-required":
 		default:
-			ignored = append(ignored, fmt.Sprintf("%.64q", name))
+			if !slices.Contains(permitting, name) {
+				ignored = append(ignored, fmt.Sprintf("%.64q", name))
+			}
 		}
 	}
 	return ignored, nil

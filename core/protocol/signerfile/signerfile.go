@@ -11,6 +11,7 @@ package signerfile
 
 import (
 	"bytes"
+	"encoding/base64"
 	"fmt"
 	"slices"
 	"strings"
@@ -30,7 +31,10 @@ const Marker = "narrowed:"
 
 // Parse reads a list. A key can occur several times. Each warning names an option that narrows a key for sshd, but not
 // for a machine's agent.
-func Parse(text []byte) (keys []wire.Signer, warnings []string, err error) {
+func Parse(text []byte) (keys []wire.Signer, warnings []string, err error) { return parse(text, false) }
+
+// parse also refuses what is probably a mistake, if "strict" is set. A stored list must open in spite of that.
+func parse(text []byte, strict bool) (keys []wire.Signer, warnings []string, err error) {
 	if len(text) > MaxSize {
 		return nil, nil, fmt.Errorf("the list of signers is too large (limit %d bytes)", MaxSize)
 	}
@@ -49,6 +53,12 @@ func Parse(text []byte) (keys []wire.Signer, warnings []string, err error) {
 		if err != nil {
 			return nil, nil, fmt.Errorf("line %d is not a public key", n+1)
 		}
+		if strict && CountKeys(comment) > 0 {
+			return nil, nil, fmt.Errorf("line %d has more than one key; put each key on a line of its own", n+1)
+		}
+		if name := unknownOption(options); strict && name != "" {
+			return nil, nil, fmt.Errorf("line %d: sshd has no option %.64q; correct or remove it, because the key would get all rights", n+1, name)
+		}
 		signer := Of(key)
 		signer.Comment = comment
 		ignored, err := applyOptions(&signer, options)
@@ -63,10 +73,10 @@ func Parse(text []byte) (keys []wire.Signer, warnings []string, err error) {
 	return keys, warnings, nil
 }
 
-// Read is Parse for a list that a person wrote. It returns each key once, and refuses a list that gives one key
-// different rights.
+// Read is Parse for a list that a person wrote. It returns each key once. It refuses a list that gives one key
+// different rights, has two keys on one line, or has an option that neither sshd nor fleet knows.
 func Read(text []byte) (keys []wire.Signer, warnings []string, err error) {
-	all, warnings, err := Parse(text)
+	all, warnings, err := parse(text, true)
 	if err != nil {
 		return nil, nil, err
 	}
@@ -79,6 +89,20 @@ func Read(text []byte) (keys []wire.Signer, warnings []string, err error) {
 		}
 	}
 	return keys, warnings, nil
+}
+
+// CountKeys returns how many words of a text are the data of a public key.
+func CountKeys(text string) (n int) {
+	for word := range strings.FieldsSeq(text) {
+		data, err := base64.StdEncoding.DecodeString(word)
+		if err == nil {
+			_, err = ssh.ParsePublicKey(data)
+		}
+		if err == nil {
+			n++
+		}
+	}
+	return n
 }
 
 // Of returns a signer with all rights.

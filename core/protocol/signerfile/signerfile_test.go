@@ -87,3 +87,19 @@ func FuzzFormat(f *testing.F) {
 		}
 	})
 }
+
+func TestLikelyMistakeRefusesListButStoredListOpens(t *testing.T) { // R37
+	for text, cause := range map[string]string{
+		key + " one@laptop" + key + " two@laptop": "more than one key",
+		key + " " + key:                     "more than one key",
+		`comand="uptime" ` + key:            `no option "comand"`,
+		`restrict,expiry="20270101" ` + key: `no option "expiry"`,
+	} {
+		if keys, _, err := Read([]byte(text)); err == nil || !strings.Contains(err.Error(), cause) {
+			t.Errorf("%s: got %+v and %v", text, keys, err)
+		}
+		if keys, _, err := Parse([]byte(text)); err != nil || len(keys) != 1 {
+			t.Errorf("%s, as a stored list: got %+v and %v", text, keys, err)
+		}
+	}
+}

@@ -22,6 +22,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"slices"
 	"strings"
 	"unicode/utf8"
 )
@@ -143,4 +144,11 @@ func (e *ending) Read(p []byte) (n int, _ error) {
 		n, e.err = e.in.Read(p)
 	}
 	return n, e.err
+}
+
+// IsBackup reports whether a file's name is one that editors, patch and package managers give to an old or unfinished
+// version. Code that reads all files of a directory skips these.
+func IsBackup(name string) bool {
+	endings := []string{"~", ".bak", ".old", ".orig", ".rej", ".save", ".swp", ".tmp", ".dpkg-old", ".dpkg-new", ".dpkg-dist", ".ucf-old", ".rpmnew", ".rpmsave"}
+	return strings.HasPrefix(name, "#") || slices.ContainsFunc(endings, func(ending string) bool { return strings.HasSuffix(name, ending) })
 }
