@@ -1,6 +1,7 @@
 package e2e
 
 import (
+	"errors"
 	"os"
 	"path/filepath"
 	"strings"
@@ -11,6 +12,7 @@ import (
 
 	"fleet.example/fleet/core/install/artifact"
 	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/system/place"
 )
 
 // No order in this file sets wire.OrderPhases.Reboot, because its machine is the computer that runs the tests. Package
@@ -166,6 +168,30 @@ func TestFirstStopStartsUndoAndSecondEndsIt(t *testing.T) { // R43
 	c.awaitFile("went")
 	c.stop(first.Add(time.Second))
 	c.expect("done undo_failed 143")
+}
+
+func TestKillStartsUndo(t *testing.T) { // R43
+	c := newChange(t)
+	c.send(`echo $FLEET_SESSION >id; mv id session; sleep 1000`, "true", "echo back", nil)
+	c.awaitFile("session")
+	session, _ := os.ReadFile(c.work + "/session")
+	if _, err := c.client().Signal(ctx(t), strings.TrimSpace(string(session)), "TERM"); err != nil {
+		t.Fatal(err)
+	}
+	c.expect("done undone 143", "back")
+}
+
+func TestDrainAndRemovedKeyHoldNeitherUndoNorVerification(t *testing.T) { // R47
+	c := newChange(t)
+	c.send("touch began; sleep 1000", "echo verify", "echo undo", nil)
+	c.awaitFile("began")
+	c.kill()
+	c.killSessionHosts()
+	if err := errors.Join(os.WriteFile(filepath.Join(c.data, place.DrainFile), nil, 0o600), os.Remove(filepath.Join(c.data, place.OrderSignersFile))); err != nil {
+		t.Fatal(err)
+	}
+	c.start()
+	c.expect("done undone 143", "undo", "verify")
 }
 
 func TestVersionWithoutPhasesIsRefusedUntilOrderEnds(t *testing.T) { // R47

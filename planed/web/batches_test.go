@@ -29,8 +29,8 @@ func (s *site) rollout(names ...string) {
 	for i, report := range []wire.OrderReport{
 		{State: wire.OrderDone, Exit: new(0)},
 		{State: wire.OrderDone, Exit: new(0)},
-		{State: wire.OrderDone, Exit: new(wire.ExitCutOff), Code: wire.OrderTimedOut},
-		{State: wire.OrderRunning},
+		{State: wire.OrderDone, Exit: new(wire.ExitCutOff), Code: wire.OrderUndone, Phase: wire.PhaseScript},
+		{State: wire.OrderRunning, Phase: wire.PhaseSoak},
 	} {
 		from := store.MachineRequest{Machine: ids[names[i]], Presented: machine.Bearer(secret.Of(names[i]).Digest()), At: now}
 		_, err = s.store.ClaimOrder(ctx, from, order.Claim{Idle: true})
@@ -48,7 +48,7 @@ func TestPagesShowProgressOfBatch(t *testing.T) {
 	const progress = "2 succeeded, 1 failed , 1 running, 3 waiting" // the end of a tag leaves a space
 	b.do("GET", "/batches", nil).shows(t, http.StatusOK, "release-42 active "+progress)
 	b.do("GET", "/batches/dana/release-42", nil).shows(t, http.StatusOK, progress, "2 canaries, 1 at a time, stops after 3 failures",
-		"kiosk-1 done exit code 143, timed_out", "kiosk-2 waiting (absent", "db-1 waiting (disk_floor", "laptop waiting (batch_parallel)")
+		"kiosk-1 done exit code 143, undone after the phase script", "kiosk-3 running (soak)", "kiosk-2 waiting (absent", "db-1 waiting (disk_floor", "laptop waiting (batch_parallel)")
 	b.do("GET", "/batches/dana/other", nil).shows(t, http.StatusNotFound, "no such batch")
 	b.do("GET", "/batches/dana/%3Cb%3E", nil).shows(t, http.StatusBadRequest, "valid batch")
 }

@@ -8,6 +8,7 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"time"
 
 	"fleet.example/fleet/contrib/test/lab"
 	"fleet.example/fleet/contrib/test/released"
@@ -69,7 +70,9 @@ func TestChangeThatCutsNetworkIsUndone(t *testing.T) { // R47
 		t.Errorf("the plane has %+v", o)
 	}
 	w.present("kiosk")
-	w.must("fleet", "run", "kiosk", "--", "true")
+	direct := w.saveScript("direct.sh", `"$FLEET_AGENTD" proxy set --proxy off`)
+	w.fails(1, "undone after the phase verify", "run", "kiosk", "--undo", direct, "--within", "10s", "--",
+		"sh", "-c", `"$FLEET_AGENTD" proxy set --force --proxy http://127.0.0.1:1`)
 }
 
 func TestReleaseThatCrashesLaterStopsAtCanary(t *testing.T) { // R42, R47
@@ -242,6 +245,35 @@ func (p outages) inChangeThatIsUndone() {
 		p.t.Errorf("the order is %+v after %q", o, ran)
 	}
 	p.nothing(p.h, "dana", "find ~/.local/share/fleet-agent/*/sessions -name script -o -name files -o -name carry")
+}
+
+// The orders have no phases. The machine's firewall keeps it from the depot until the window of the second has closed.
+func TestDownloadIsNoPartOfCommand(t *testing.T) { // R39
+	t.Parallel()
+	w := newWorld(t)
+	w.tolerateLateChecks()
+	p := outages{w, w.host(lab.HostSpec{NetAdmin: true})}
+	w.install(p.h, "dana", "kiosk")
+	w.withoutSSH("kiosk")
+	w.sh(p.h, "root", `nft "add table inet f; add chain inet f out { type filter hook output priority 0; }; add rule inet f out tcp dport 8444 reject with tcp reset"`)
+	menu := w.saveScript("menu", "soup\n")
+	w.must("fleet", "order", "submit", "kiosk", "--id", "slow", "--file", menu, "--timeout", "10s", "--", "cat", "menu")
+	w.must("fleet", "order", "submit", "kiosk", "--id", "late", "--file", menu, "--not-before", "1s", "--expires", "40s", "--", "cat", "menu")
+	w.awaitPhase("slow", wire.PhaseDownload)
+	w.awaitPhase("late", wire.PhaseDownload)
+	p.cut()
+	w.poll("the end of the window", func() error {
+		if o := w.order("kiosk/late"); time.Now().Before(o.ExpiresAt.Time) {
+			return fmt.Errorf("it is open until %s", o.ExpiresAt)
+		}
+		return nil
+	})
+	w.sh(p.h, "root", "nft delete table inet f")
+	w.must("fleet", "order", "wait", "kiosk/slow", "--timeout", longTimeout)
+	w.fails(125, "", "order", "wait", "kiosk/late", "--timeout", longTimeout)
+	if code := w.order("kiosk/late").Code; code != wire.OrderExpiredCode {
+		t.Errorf("the late order has the code %q", code)
+	}
 }
 
 func TestPhasesBesideReleasedPrograms(t *testing.T) { // R42, R47
