@@ -2,7 +2,6 @@ package e2e
 
 import (
 	"cmp"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"slices"
@@ -239,10 +238,9 @@ func (p outages) inChangeThatIsUndone() {
 	p.cutAt("bad", wire.PhaseUndo, "undo")
 	p.cutAt("bad", wire.PhaseUndoReboot, "reboot")
 	p.cutAt("bad", wire.PhaseUndoVerify, "again")
-	var o wire.OrderRecord
-	json.Unmarshal([]byte(p.run("fleet", "order", "wait", "kiosk/bad", "--timeout", longTimeout, "--json").out), &o)
-	if ran := p.sh(p.h, "dana", "cat ~/ran"); o.Code != wire.OrderUndone || ran != "script\nundo\nundo\nverify\nverify\n" {
-		p.t.Errorf("the order is %+v after %q", o, ran)
+	p.fails(143, "undone after the phase script", "order", "wait", "kiosk/bad", "--timeout", longTimeout)
+	if ran := p.sh(p.h, "dana", "cat ~/ran"); ran != "script\nundo\nundo\nverify\nverify\n" {
+		p.t.Errorf("these scripts have run: %q", ran)
 	}
 	p.nothing(p.h, "dana", "find ~/.local/share/fleet-agent/*/sessions -name script -o -name files -o -name carry")
 }

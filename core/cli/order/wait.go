@@ -86,6 +86,7 @@ func (opts *waitOptions) waitForOrder(ctx context.Context, c *command.Call, find
 			return err
 		}
 	}
+	follow.NoteFailedPhase(c, o)
 	exit, err := follow.Exit(o)
 	if err == nil && exit != 0 {
 		return &command.Exit{Status: exit}

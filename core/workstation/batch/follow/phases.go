@@ -6,8 +6,10 @@ import (
 	"time"
 
 	"fleet.example/fleet/core/command"
+	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/workstation/fanout"
+	"fleet.example/fleet/core/workstation/view"
 )
 
 const (
@@ -52,15 +54,24 @@ func (s *watching) notePhase(m Member) {
 	}
 }
 
-// failedPhase explains the exit code of an order that has failed in one of its phases.
-func failedPhase(o wire.OrderRecord, batch string) (cause fanout.ExitCause) {
+// NoteFailedPhase says what has become of a change that has failed, because its exit code does not. It prints nothing
+// for any other order.
+func NoteFailedPhase(c *command.Call, o wire.OrderRecord) {
+	if cause := failedPhase(o, view.OrderName(o)); cause.Message != "" && !c.WantsJSON() {
+		NoteFailure(c, view.OrderName(o), fault.New(fault.Failure, o.Code, "%s", cause.Message).WithHint("%s", cause.Hint))
+	}
+}
+
+// failedPhase explains the exit code of an order that has failed in one of its phases. "name" names the order or its
+// batch in the hint.
+func failedPhase(o wire.OrderRecord, name string) (cause fanout.ExitCause) {
 	if o.Phase == "" || o.Code == "" {
 		return cause
 	}
 	cause.Message = o.Code + " after the phase " + o.Phase
 	switch o.Code {
 	case wire.OrderUndoFailed:
-		cause.Hint = "the machine may be in any state; fleet order output " + command.Quote(batch) + " says what has failed"
+		cause.Hint = "the machine may be in any state; fleet order output " + command.Quote(name) + " says what has failed"
 	case wire.OrderUnverified:
 		cause.Hint = "the change stays, because the order has no --undo"
 	}
