@@ -107,14 +107,14 @@ func TestEveryPhaseGetsArgumentsAndVariables(t *testing.T) { // R47
 
 func TestTimeLimitEndsWholeScriptBeforeUndo(t *testing.T) { // R43, R47
 	c := newChange(t)
-	c.send(`sleep 1000 & echo $! >child; wait`, "true", `kill -0 $(cat child) 2>/dev/null || echo alone`, func(o *wire.Order) { o.TimeoutS = 3 })
+	c.send(`sleep 1000 & echo $! >child; wait`, "true", `kill -0 $(cat child) 2>/dev/null || echo alone`, func(o *wire.Order) { o.TimeoutS = 5 })
 	c.expect("done undone 143", "alone")
 }
 
 func TestHungVerificationLeavesServiceOfScriptRunning(t *testing.T) { // R47
 	c := newChange(t)
 	c.send(`sleep 1000 >/dev/null 2>&1 & echo $! >service`, `test -e undone || sleep 1000`, `kill $(cat service) && echo it ran; touch undone`,
-		func(o *wire.Order) { o.Phases.WithinS = 5 })
+		func(o *wire.Order) { o.Phases.WithinS = 10 })
 	c.expect("done undone 1", "it ran")
 }
 

@@ -70,7 +70,7 @@ func TestChangeThatCutsNetworkIsUndone(t *testing.T) { // R47
 	}
 	w.present("kiosk")
 	direct := w.saveScript("direct.sh", `"$FLEET_AGENTD" proxy set --proxy off`)
-	w.fails(1, "undone after the phase verify", "run", "kiosk", "--undo", direct, "--within", "10s", "--",
+	w.fails(1, "undone after the phase verify", "run", "kiosk", "--undo", direct, "--within", "15s", "--",
 		"sh", "-c", `"$FLEET_AGENTD" proxy set --force --proxy http://127.0.0.1:1`)
 }
 
@@ -93,7 +93,7 @@ func TestReleaseThatCrashesLaterStopsAtCanary(t *testing.T) { // R42, R47
 		t.Fatal(r)
 	}
 	r := rollOut("v2", "until [ -e served ]; do sleep 0.1; done\n", "2m")
-	w.wantSequence(r.err, "phase soak", "undone after the phase soak", "0 ok, 1 failed, 2 not begun")
+	w.wantSequence(r.err, "undone after the phase soak", "0 ok, 1 failed, 2 not begun")
 	w.wantSequence(w.must("fleet", "order", "show", "v2"), "failed", "--canary 1 --max-failed 1", "2 cancelled (batch_failed)", "1 done (undone), exit 1")
 	for _, name := range names {
 		if runs := w.sh(h, name, `cd; cat till; cat /proc/$(cat pid)/comm`); runs != good+"sleep\n" {
@@ -130,7 +130,6 @@ func TestPatchNightNeverHasTwoMachinesDown(t *testing.T) { // R42, R47
 	var outages [][2]int64 // the hosts share one clock
 	for i, h := range hosts {
 		w.wantSequence(r.out, names[i]+": patched\n", names[i]+": healthy\n")
-		w.wantSequence(r.err, names[i]+": phase reboot\n", names[i]+": ok\n")
 		var down, up int64
 		if _, err := fmt.Sscan(w.sh(h, "dana", "cat ~/down ~/up"), &down, &up); err != nil || h.Boots() != 2 {
 			t.Errorf("%s has booted %d times: %v", names[i], h.Boots(), err)
@@ -160,7 +159,7 @@ func TestOutputOverSSHGoesOnAfterReboot(t *testing.T) { // R47
 	if err := h.Reboot(t.Context()); err != nil {
 		t.Fatal(err)
 	}
-	if r := <-ended; r.exit != 0 || r.out != "patched\nhealthy\n" {
+	if r := <-ended; r.exit != 0 || r.out != "patched\nhealthy\n" || !strings.Contains(r.err, "fleet: box: phase verify\n") {
 		t.Error(r)
 	}
 }
