@@ -34,8 +34,12 @@ func (a *Agent) runOrders(ctx context.Context) {
 			Address:   address.Address{Audience: OrderAudience(a.Dirs.Data), Recipient: j.Recipient()},
 			Signature: order.SignedBy(func() ([]wire.Signer, error) { return signers.Readable(a.Dirs.Data) })}}
 	a.continueOrders(j)
+	lostAt := a.journalLostAt.Load()
+	if lostAt != nil {
+		r.JournalLostAt = *lostAt
+	}
 	a.orders.Store(r)
-	if a.journalLostAt.Load() != nil {
+	if lostAt != nil {
 		a.probes.Recheck()
 	}
 	r.Run(ctx)

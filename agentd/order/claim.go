@@ -105,6 +105,7 @@ func (r *Runner) claim(ctx context.Context, p Plane) error {
 		Idle:    b.orders == 0 && r.Sessions.Idle(),
 		Holds:   r.holds(b),
 		Stopped: r.takeReceipts(),
+		Recalls: true,
 	}
 	if request.Holds == "" { // so the clock is right
 		r.Journal.Forget(r.Now())
@@ -122,6 +123,7 @@ func (r *Runner) claim(ctx context.Context, p Plane) error {
 	r.deafPlane.Heard(offer.Batches)
 	r.mu.Unlock()
 	r.takeStops(ctx, offer.Stops)
+	r.recall(offer.Recalls)
 	if wire.IsOrderID(offer.ID) && r.accept(ctx, offer) && offer.More {
 		r.announced.Store(true)
 	}

@@ -332,6 +332,13 @@ func (j *Journal) Forbid(s *wire.OrderStop) error {
 	return j.save()
 }
 
+// Floor returns a time by which every order that the journal has forgotten had expired.
+func (j *Journal) Floor() time.Time {
+	j.mu.Lock()
+	defer j.mu.Unlock()
+	return j.floor
+}
+
 // Lookup returns what the journal remembers about an order.
 func (j *Journal) Lookup(n Name) (e Entry, known bool) {
 	j.mu.Lock()

@@ -97,6 +97,8 @@ type Runner struct {
 	Holds func() string
 	Now   func() time.Time // the wall clock
 	Log   hclog.Logger
+	// JournalLostAt is when a new journal has last replaced a lost one, or zero.
+	JournalLostAt time.Time
 	// ShutdownPending reports whether the machine is shutting down, or will soon. Check makes the machine check in, and
 	// must not block. Both can be nil.
 	ShutdownPending func() bool

@@ -15,12 +15,13 @@ type Claim struct {
 	Idle    bool
 	Holds   string
 	Stopped []wire.StopReceipt
+	Recalls bool
 	soon    bool // also consider orders whose retry delay has not passed yet
 }
 
 // ClaimOf converts a machine's claim request from its wire format.
 func ClaimOf(c *wire.OrderClaim) Claim {
-	out := Claim{Have: c.Have, Idle: c.Idle, Stopped: c.Stopped}
+	out := Claim{Have: c.Have, Idle: c.Idle, Stopped: c.Stopped, Recalls: c.Recalls}
 	if c.Holds != "" {
 		out.Holds = machine.Code(c.Holds)
 	}

@@ -1,6 +1,7 @@
 package order
 
 import (
+	"cmp"
 	"errors"
 	"time"
 
@@ -172,12 +173,15 @@ func (o *Order) TakeBack() { o.State = wire.OrderWaiting }
 func (o *Order) final() bool {
 	switch o.State {
 	case wire.OrderCancelled, wire.OrderExpired:
-		return o.Claims == 0
+		return o.Claims == 0 && !o.MayHaveRun()
 	case wire.OrderInterrupted:
 		return o.Code == ""
 	}
 	return o.Ended()
 }
+
+// MayHaveRun reports whether only the machine knows what became of the order: see wire.OrderRecord.MayHaveRun.
+func (o *Order) MayHaveRun() bool { return o.Code == wire.OrderPlaneRestored }
 
 // Report applies a status report from the machine. It ignores duplicates. It also ignores a "not started"
 // report that belongs to an earlier claim of this order (see wire.OrderReport.Claim).
@@ -214,6 +218,13 @@ func (o *Order) Report(r *wire.OrderReport, now time.Time) (changed bool, events
 	}
 	state, code := r.State, ""
 	switch {
+	case state == wire.OrderRefused && r.Code == wire.OrderJournalLost && o.MayHaveRun():
+		return false, nil // the machine does not know either
+	case state == wire.OrderRefused && r.Code == wire.OrderNotRun && o.StartedAt.IsZero():
+		if !o.MayHaveRun() {
+			return false, nil // a duplicate
+		}
+		state, code = wire.OrderCancelled, wire.OrderNotRun
 	case state == wire.OrderRefused && !o.StartedAt.IsZero():
 		// The machine did start this order, but no longer has a record of it because its journal was lost.
 		state = wire.OrderInterrupted
@@ -232,7 +243,7 @@ func (o *Order) Report(r *wire.OrderReport, now time.Time) (changed bool, events
 			o.Exit = new(wire.ExitCutOff)
 		}
 		if o.StartedAt.IsZero() { // the report of the start was lost
-			o.StartedAt = o.ClaimedAt
+			o.StartedAt = cmp.Or(o.ClaimedAt, now.UTC()) // after a restore, the claim can be lost too
 		}
 	}
 	return true, o.end(state, code, "machine:"+o.Machine, now)

@@ -41,6 +41,7 @@ type OrderOffer struct {
 	More     bool              // another order can start now, too
 	Next     time.Duration     // how long the machine should wait before it polls for orders again
 	Stops    []wire.SealedStop // if there are any, Order is nil
+	Recalls  []wire.OrderRecall
 }
 
 // OrderResult is the result for one order of SubmitBatch or StopOrders. It has either an order or an error.

@@ -166,7 +166,14 @@ func (r outputReader) overSSH(ctx context.Context, c *command.Call, m fanout.Mac
 // startedOrders returns the orders that have started, or an error if there is none.
 func startedOrders(c *command.Call, found *batch.Found) ([]wire.OrderRecord, error) {
 	started := slices.DeleteFunc(slices.Clone(found.Orders), func(o wire.OrderRecord) bool { return o.StartedAt == nil })
-	switch skipped := len(found.Orders) - len(started); {
+	unsure := slices.DeleteFunc(slices.Clone(found.Orders), func(o wire.OrderRecord) bool { return o.StartedAt != nil || !o.MayHaveRun() })
+	if len(unsure) > 0 && len(started) == 0 {
+		return nil, follow.MayHaveRun(unsure[0])
+	}
+	if len(unsure) > 0 {
+		c.Notef("fleet: %s may have run; the plane was restored, and their machines have not said", view.Count(len(unsure), "order", "orders"))
+	}
+	switch skipped := len(found.Orders) - len(started) - len(unsure); {
 	case len(started) > 0 && skipped > 0:
 		c.Notef("fleet: %s not started", view.Count(skipped, "order has", "orders have"))
 	case len(started) > 0:
@@ -209,6 +216,8 @@ func noOutput(o wire.OrderRecord) error {
 	case !wire.OrderEnded(o.State):
 		return fault.New(fault.NotYet, "not_yet", "the order %s has not started: it is %s", name, view.OrderState(o)).
 			WithHint("fleet order wait %s", command.Quote(name))
+	case o.StartedAt == nil && o.MayHaveRun():
+		return follow.MayHaveRun(o)
 	case o.StartedAt == nil:
 		return fault.New(fault.NotFound, wire.CodeNotFound, "the order %s did not run: it is %s", name, view.OrderState(o))
 	}

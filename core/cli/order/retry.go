@@ -87,6 +87,7 @@ func runRetry(ctx context.Context, c *command.Call, via reach.Reach, opts *retry
 	if err != nil {
 		return err
 	}
+	r.NoteUnsure(c)
 	if len(request.Jobs) == 0 {
 		c.Notef("fleet: nothing to retry: no machine of %s has failed", opts.order)
 		if !c.WantsJSON() {

@@ -106,8 +106,10 @@ const (
 	OrderBatchFailed    = "batch_failed"    // a canary has failed, or the batch has reached Pacing.MaxFailed
 	OrderIDTaken        = "id_taken"        // the submitter is no signer of the machine, and another person needs the ID
 	// OrderPlaneRestored means that the plane was restored from a backup. It cannot know whether the order ran or was
-	// cancelled after the backup was made.
+	// cancelled after the backup was made, and asks the machine (see OrderOffer.Recalls).
 	OrderPlaneRestored = "plane_restored"
+	// OrderNotRun replaces OrderPlaneRestored when the machine has answered that it never started the order.
+	OrderNotRun = "not_run"
 )
 
 // Values of OrderRecord.WaitsFor. Other possible values are the codes of blockers, and the
@@ -213,6 +215,9 @@ const (
 // Settled reports whether the order has ended, and the plane awaits nothing more from its machine.
 func (o *OrderRecord) Settled() bool { return OrderEnded(o.State) && o.Awaits == "" }
 
+// MayHaveRun reports whether a restore has ended the order, and its machine has not said what became of it.
+func (o *OrderRecord) MayHaveRun() bool { return o.Code == OrderPlaneRestored }
+
 // Succeeded reports whether the command has run to its end with exit code 0.
 func (o *OrderRecord) Succeeded() bool { return o.State == OrderDone && o.Exit != nil && *o.Exit == 0 }
 
@@ -259,6 +264,8 @@ type OrderClaim struct {
 	Holds string `json:"holds,omitempty"`
 	// Stopped acknowledges the stops of the previous OrderOffer.
 	Stopped []StopReceipt `json:"stopped,omitempty"`
+	// Recalls is true if the agent answers OrderOffer.Recalls.
+	Recalls bool `json:"recalls,omitempty"`
 }
 
 // OrderOffer answers an OrderClaim.
@@ -277,6 +284,19 @@ type OrderOffer struct {
 	// Stops are requests to end orders of this machine. An offer with stops has no order. The plane repeats each stop
 	// until OrderClaim.Stopped acknowledges it or the order ends.
 	Stops []SealedStop `json:"stops,omitempty"`
+	// Recalls asks what became of up to MaxRecalls orders. The machine answers each with an OrderReport. If it has no
+	// record of the order, the report is a refusal with OrderNotRun, or with OrderJournalLost if a record may be lost.
+	Recalls []OrderRecall `json:"recalls,omitempty"`
+}
+
+// MaxRecalls limits OrderOffer.Recalls.
+const MaxRecalls = 16
+
+// OrderRecall names an order whose outcome the plane has lost.
+type OrderRecall struct {
+	ID          string `json:"id"`
+	SubmittedAt Time   `json:"submitted_at"`
+	ExpiresAt   Time   `json:"expires_at"`
 }
 
 // MinNextS is the shortest OrderOffer.NextS that a machine follows.

@@ -12,6 +12,7 @@ import (
 	"fleet.example/fleet/core/fault/tooold"
 	"fleet.example/fleet/core/protocol/order"
 	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/workstation/batch/follow"
 	"fleet.example/fleet/core/workstation/fanout"
 	"fleet.example/fleet/core/workstation/operator"
 	"fleet.example/fleet/core/workstation/reach"
@@ -230,6 +231,9 @@ func withoutError(entries []*Entry) (ready []*Entry) {
 // neverRuns returns an error if the submission was accepted, but will not make the command run.
 func (p *Plan) neverRuns(e *Entry) error {
 	o := e.Order
+	if o.MayHaveRun() {
+		return follow.MayHaveRun(o)
+	}
 	dead := o.State == wire.OrderCancelled || o.State == wire.OrderExpired || o.State == wire.OrderRefused
 	if !dead {
 		return nil
@@ -239,7 +243,7 @@ func (p *Plan) neverRuns(e *Entry) error {
 		code = o.State
 	}
 	hints := []string{"submit the command with another --id"}
-	if !p.olderPlane && (o.Failed() || o.Code == wire.OrderBatchFailed) {
+	if !p.olderPlane && (o.Failed() || o.Code == wire.OrderBatchFailed || o.Code == wire.OrderNotRun) {
 		hints = append(hints, "or repeat it on the machines that failed: fleet order retry "+p.request.Batch)
 	}
 	why := fmt.Sprintf("the batch %s has ended", p.request.Batch)

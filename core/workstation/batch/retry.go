@@ -24,7 +24,8 @@ type retry struct {
 	members map[string]bool        // the machines that are in the batch
 	records []*operator.Submission // the local records of the batch, the oldest first
 	// again has the machines of the round, each with the record of the command that it gets.
-	again map[string]repeated
+	again  map[string]repeated
+	unsure []string // the names of the machines on which the order may have run
 }
 
 type repeated struct {
@@ -60,6 +61,10 @@ func FindRetry(ctx context.Context, o *Client, word string) (*retry, error) {
 		r.addMissed()
 	}
 	for _, order := range found.Orders {
+		if order.MayHaveRun() && found == whole { // only MACHINE/ID repeats such an order
+			r.unsure = append(r.unsure, view.MachineName(order.MachineName, order.Machine))
+			continue
+		}
 		if !needsRetry(order) {
 			continue
 		}
@@ -76,7 +81,8 @@ func FindRetry(ctx context.Context, o *Client, word string) (*retry, error) {
 }
 
 func needsRetry(o wire.OrderRecord) bool {
-	return !o.Retried && o.Code != wire.OrderMachineDeleted && (o.Failed() || follow.NotBegun(o) != nil)
+	return !o.Retried && o.Code != wire.OrderMachineDeleted &&
+		(o.Failed() || follow.NotBegun(o) != nil || o.MayHaveRun() || o.Code == wire.OrderNotRun)
 }
 
 func (r *retry) readRecords(ctx context.Context, o *Client, local *operator.Submissions) error {
@@ -174,6 +180,15 @@ func (r *retry) Request(p *operator.Plane, values Values, window *Window) (Reque
 		request.Jobs = append(request.Jobs, job)
 	}
 	return request, nil
+}
+
+// NoteUnsure names the machines that the round leaves out because their orders may have run.
+func (r *retry) NoteUnsure(c *command.Call) {
+	if len(r.unsure) > 0 {
+		slices.SortFunc(r.unsure, nameset.Compare)
+		c.Notef("fleet: left out, because the order may have run before the plane was restored: %s", view.Names(r.unsure))
+		c.Notef("fleet: try again when they have answered, or repeat the order on one of them with fleet order retry MACHINE/%s", r.batch.ID)
+	}
 }
 
 // askedByMachine is the number of machines up to which NoteLater asks for the orders of each instead of listing all.

@@ -18,6 +18,8 @@ func OrderName(o wire.OrderRecord) string {
 func OrderState(o wire.OrderRecord) string {
 	var why []string
 	switch {
+	case o.MayHaveRun():
+		why = []string{o.Code, "may have run"}
 	case o.Silent && o.Awaits != "":
 		return o.State + ", machine has not returned"
 	case o.Silent:

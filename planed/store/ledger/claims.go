@@ -53,7 +53,11 @@ func (s *Ledger) emptyClaim(t Reader, req store.MachineRequest, c order.Claim) (
 	if err != nil {
 		return 0, err
 	}
-	work := len(b.stale()) > 0 || order.Next(queue, c, req.At) >= 0 || len(order.Remember(queue, c.Holds)) > 0 ||
+	asked, err := recalled(t, req.Machine)
+	if err != nil {
+		return 0, err
+	}
+	work := len(asked) > 0 || len(b.stale()) > 0 || order.Next(queue, c, req.At) >= 0 || len(order.Remember(queue, c.Holds)) > 0 ||
 		slices.ContainsFunc(queue, func(e order.Entry) bool { return untidy(&e, c, req.At) || e.Terms.Stop == wire.StopSent })
 	if work {
 		return 0, nil
@@ -175,7 +179,11 @@ func (s *Ledger) claimOrder(t *tx, r *machine.Row, req store.MachineRequest, c o
 	}
 	out.More = len(out.Stops) > 0 || order.Next(queue, c, req.At) >= 0
 	out.Next = s.nextClaim(t, queue, req, c)
-	if !changed && !acknowledged {
+	var dropped bool
+	if out.Recalls, dropped, err = t.recalls(r.ID, c); err != nil {
+		return err
+	}
+	if !changed && !acknowledged && !dropped {
 		return nil
 	}
 	return s.requeue(t, r.ID)
@@ -275,6 +283,10 @@ func (s *Ledger) ReportOrder(ctx context.Context, req store.MachineRequest, id s
 			return out, err
 		}
 		out.Order = o
+		answered := report != nil && o.MayHaveRun()
+		if answered {
+			t.Delete(Recalls, openKey(req.Machine, o.Number))
+		}
 		if report != nil {
 			if out.Changed, err = s.applyReport(t, o, report, r, req); err != nil {
 				return out, err
@@ -286,7 +298,7 @@ func (s *Ledger) ReportOrder(ctx context.Context, req store.MachineRequest, id s
 			}
 		}
 		// Repeat the announcement of a stop, because a planed without batches drops it when it changes the queue.
-		if out.Changed || o.Held() && o.Terms.Stop == wire.StopSent {
+		if out.Changed || answered || o.Held() && o.Terms.Stop == wire.StopSent {
 			if err := s.requeue(t, req.Machine); err != nil {
 				return out, err
 			}

@@ -173,6 +173,7 @@ func prefetchQueues(t Reader, machines []string) (keys [][]byte, err error) {
 		prefixes[i] = []byte(id)
 	}
 	t.PrefetchPrefixes(OpenOrders, prefixes)
+	t.PrefetchPrefixes(Recalls, prefixes)
 	for _, id := range machines {
 		err := EachOpen(t, id, func(_ string, e order.Entry) error {
 			keys = append(keys, SeqKey(e.Number))
@@ -192,8 +193,17 @@ func (s *Ledger) requeue(t *tx, machine string) error {
 	if err != nil {
 		return err
 	}
-	t.Requeue(machine, QueuedOf(queue))
-	return nil
+	queued, err := Summarize(t.Tx, machine, queue)
+	t.Requeue(machine, queued)
+	return err
+}
+
+// Summarize is like QueuedOf, but also announces the questions about a machine's former orders.
+func Summarize(t Reader, machine string, queue []order.Entry) (Queued, error) {
+	queued := QueuedOf(queue)
+	asked, err := recalled(t, machine)
+	queued.Announce = queued.Announce || len(asked) > 0
+	return queued, err
 }
 
 // sealedTable returns the table that has the order's encrypted text.
@@ -238,6 +248,9 @@ func (s *Ledger) putOrder(t *tx, o *order.Order, events ...audit.Event) error {
 		t.Hold(o.Submitter, -o.Size)
 	}
 	t.Delete(sealedTable(o), SeqKey(o.Number))
+	if was && o.MayHaveRun() {
+		t.Put(Recalls, open, []byte(o.ID))
+	}
 	if o.Terms.Stop == wire.StopSent {
 		t.Delete(OrderStops, open)
 	}

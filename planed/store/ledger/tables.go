@@ -35,6 +35,7 @@ const (
 	OrderTerms    Table = "order_terms"   // number → order.Terms
 	GuardedOrders Table = "guarded_order" // number → encrypted text of a guarded order, in place of SealedOrders
 	OrderStops    Table = "order_stop"    // machine ID and number → encrypted stop, until the machine has it
+	Recalls       Table = "order_recall"  // machine ID and number → order ID, until the machine has said whether the order ran
 	Invited       Table = "order_soon"    // machine ID → until when it may ask for orders often, in Unix milliseconds
 	Batches       Table = "batch"         // number → order.Batch
 	BatchIDs      Table = "batch_id"      // ID, "/" and submitter → number
@@ -43,7 +44,7 @@ const (
 
 // Tables lists the tables above.
 var Tables = []Table{Installations, Persons, Keys, RemovedKeys, Sessions, Invitations, Tokens, Approvals, Guesses, Rotations,
-	Logs, LogTexts, Orders, OrderIDs, OpenOrders, SealedOrders, OrderTerms, GuardedOrders, OrderStops, Invited, Batches, BatchIDs, BatchOrders}
+	Logs, LogTexts, Orders, OrderIDs, OpenOrders, SealedOrders, OrderTerms, GuardedOrders, OrderStops, Recalls, Invited, Batches, BatchIDs, BatchOrders}
 
 // SeqKey returns the key of an order or audit entry with this number.
 func SeqKey(n uint64) []byte { return binary.BigEndian.AppendUint64(nil, n) }

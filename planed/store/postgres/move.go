@@ -160,6 +160,7 @@ func (l *loader) load(t *tx, group []ledger.Item) error {
 	rows, held := map[table][]args{}, map[string]int64{}
 	queues := map[string][]order.Entry{}
 	var stopping [][]byte // machines that have a stop to fetch
+	var recalled [][]byte // machines that have a question to answer
 	add := func(to table, values args) { rows[to] = append(rows[to], values) }
 	for _, item := range group {
 		if err := t.loadItem(item, add); err != nil {
@@ -167,6 +168,9 @@ func (l *loader) load(t *tx, group []ledger.Item) error {
 		}
 		if item.Table == ledger.OrderStops {
 			stopping = append(stopping, item.Key[:max(0, len(item.Key)-8)])
+		}
+		if item.Table == ledger.Recalls {
+			recalled = append(recalled, item.Key[:max(0, len(item.Key)-8)])
 		}
 		if item.Table != ledger.OpenOrders {
 			continue
@@ -193,6 +197,7 @@ func (l *loader) load(t *tx, group []ledger.Item) error {
 		t.Requeue(id, ledger.QueuedOf(queue))
 	}
 	t.write(`UPDATE machine SET announce = true WHERE id = ANY($1) AND claimed > 0`, stopping)
+	t.write(`UPDATE machine SET announce = true WHERE id = ANY($1)`, recalled)
 	for submitter, size := range held {
 		t.Hold(submitter, size)
 	}

@@ -28,6 +28,7 @@ func runBatches(t *testing.T, fresh func(t *testing.T) Fixture) {
 		{"FailedMachineKeepsItsPlaceWhileItReboots", failedMachineKeepsItsPlaceWhileItReboots},
 		{"CancelledShutdownFreesPlace", cancelledShutdownFreesPlace},
 		{"WithoutPacingOnlyRebootIsAwaited", withoutPacingOnlyRebootIsAwaited},
+		{"MachinesSayWhatRanBeforeRestore", machinesSayWhatRanBeforeRestore},
 		{"CanaryMustStillRun", canaryMustStillRun},
 		{"DeletedCanaryFailsBatch", deletedCanaryFailsBatch},
 		{"RetryExcusesMachineThatStaysDown", retryExcusesMachineThatStaysDown},

@@ -16,6 +16,9 @@ func Exit(o wire.OrderRecord) (int, error) {
 	if o.State == wire.OrderDone && o.Exit != nil {
 		return *o.Exit, nil
 	}
+	if o.MayHaveRun() {
+		return 0, MayHaveRun(o)
+	}
 	code := cmp.Or(o.Code, o.State)
 	f := fault.New(fault.Refused, code, "the order %s did not run: it is %s", view.OrderName(o), view.OrderState(o))
 	if o.State == wire.OrderInterrupted || o.State == wire.OrderDone {
@@ -23,6 +26,13 @@ func Exit(o wire.OrderRecord) (int, error) {
 	}
 	f.Hint = remedy(o)
 	return 0, f
+}
+
+// MayHaveRun returns the error for an order whose outcome was lost in a restore.
+func MayHaveRun(o wire.OrderRecord) error {
+	name := view.OrderName(o)
+	return fault.New(fault.Failure, o.Code, "the order %s may have run: the plane was restored from a backup, and the machine has not said", name).
+		WithHint("the plane asks the machine at its next check; to see the answer: fleet order show %s", command.Quote(name))
 }
 
 // remedy returns a hint for an order that the machine refused, or "" if there is no useful hint.

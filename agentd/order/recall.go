@@ -1,0 +1,30 @@
+package order
+
+import "fleet.example/fleet/core/protocol/wire"
+
+// recall queues the answers to a plane that was restored from a backup. It starts nothing.
+func (r *Runner) recall(asked []wire.OrderRecall) {
+	for _, a := range asked[:min(len(asked), wire.MaxRecalls)] {
+		n := Name{r.Gate.Machine(), a.ID}
+		r.mu.Lock()
+		_, starts := r.starting[n]
+		_, known := r.Journal.Lookup(n)
+		r.mu.Unlock()
+		switch {
+		case !wire.IsOrderID(a.ID), starts: // the plane asks again if the start fails
+		case known:
+			r.reportAgain(n)
+		case r.mayHaveForgotten(a):
+			r.refuse(a.ID, 0, refused(wire.OrderJournalLost))
+		default:
+			r.refuse(a.ID, 0, refused(wire.OrderNotRun))
+		}
+	}
+}
+
+// mayHaveForgotten reports whether the order may have run although the journal does not have it.
+func (r *Runner) mayHaveForgotten(a wire.OrderRecall) bool {
+	// The clocks of the plane and the machine can differ.
+	lostSince := !r.JournalLostAt.IsZero() && r.JournalLostAt.Add(wire.MaxOrderAhead).After(a.SubmittedAt.Time)
+	return lostSince || !a.ExpiresAt.After(r.Journal.Floor())
+}

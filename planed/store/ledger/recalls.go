@@ -1,0 +1,58 @@
+package ledger
+
+import (
+	"encoding/binary"
+	"errors"
+
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/planed/order"
+)
+
+// A restore ends every unfinished order, although some have run since the backup. The table Recalls lists them until
+// their machines have answered. A machine's checks announce its records there like waiting orders.
+
+// recalled returns the numbers of the first orders about which a machine has yet to be asked.
+func recalled(t Reader, machine string) (numbers []uint64, err error) {
+	err = t.Scan(Recalls, Range{Prefix: []byte(machine)}, func(k, _ []byte) error {
+		if len(numbers) == wire.MaxRecalls || len(k) != len(machine)+8 {
+			return errEnough
+		}
+		numbers = append(numbers, binary.BigEndian.Uint64(k[len(machine):]))
+		return nil
+	})
+	if errors.Is(err, errEnough) {
+		err = nil
+	}
+	return numbers, err
+}
+
+// EachRecalled calls f for the machine of each record in Recalls.
+func EachRecalled(t Reader, f func(machine string)) error {
+	return t.Scan(Recalls, Range{}, func(k, _ []byte) error {
+		f(string(k[:max(0, len(k)-8)]))
+		return nil
+	})
+}
+
+// recalls returns the questions for a machine. It drops those that the agent cannot answer, and those that a planed
+// without this table has settled.
+func (t *tx) recalls(machine string, c order.Claim) (asked []wire.OrderRecall, dropped bool, err error) {
+	numbers, err := recalled(t, machine)
+	if err != nil {
+		return nil, false, err
+	}
+	orders, err := ordersAt(t, numbers)
+	open := map[uint64]bool{}
+	for _, o := range orders {
+		if c.Recalls && o.MayHaveRun() {
+			open[o.Number] = true
+			asked = append(asked, wire.OrderRecall{ID: o.ID, SubmittedAt: wire.Time{Time: o.SubmittedAt}, ExpiresAt: wire.Time{Time: o.ExpiresAt}})
+		}
+	}
+	for _, number := range numbers {
+		if !open[number] {
+			t.Delete(Recalls, openKey(machine, number))
+		}
+	}
+	return asked, len(asked) < len(numbers), err
+}

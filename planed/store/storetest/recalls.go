@@ -1,0 +1,56 @@
+package storetest
+
+import (
+	"context"
+	"testing"
+	"time"
+
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/planed/order"
+	"fleet.example/fleet/planed/store"
+)
+
+// voider is the part of a store that a restore uses to end the orders.
+type voider interface {
+	VoidOrders(ctx context.Context, actor string, now time.Time) (int, error)
+}
+
+func machinesSayWhatRanBeforeRestore(t *testing.T, f Fixture) { // R38
+	r, b := startedRollout(t, f, 5, wire.Pacing{Parallel: 1})
+	if _, err := r.s.(voider).VoidOrders(t.Context(), "local:restore", r.now); err != nil {
+		t.Fatal(err)
+	}
+	f.Crash(t, r.s)
+	r.s = f.Open(t)
+	refusal := func(code string) *wire.OrderReport { return &wire.OrderReport{State: wire.OrderRefused, Code: code} }
+	for i, c := range []struct {
+		answer *wire.OrderReport // nil for an agent that cannot answer
+		want   string
+	}{
+		{refusal(wire.OrderNotRun), "cancelled not_run"}, // it was claimed, but the offer was lost
+		{&wire.OrderReport{State: wire.OrderDone, Exit: new(0)}, "done "},
+		{refusal(wire.OrderNotRun), "cancelled not_run"},
+		{refusal(wire.OrderJournalLost), "cancelled plane_restored"},
+		{nil, "cancelled plane_restored"},
+	} {
+		if !r.tell(b[i]).Orders {
+			t.Errorf("machine %d is not told to ask", i)
+		}
+		offer := r.offer(b[i], order.Claim{Idle: true, Recalls: c.answer != nil})
+		if offer.Order != nil || (len(offer.Recalls) == 1) != (c.answer != nil) {
+			t.Fatalf("machine %d gets %+v", i, offer)
+		}
+		for range 2 { // the first answer of the plane is lost
+			r.report(b[i], "up", c.answer)
+		}
+		o := r.orders(store.OrderFilter{Machine: b[i].ID}, Owner)[0]
+		if got := o.State + " " + o.Code; got != c.want || o.Succeeded() == o.StartedAt.IsZero() {
+			t.Errorf("machine %d: the order is %q and began at %s, want %q", i, got, o.StartedAt, c.want)
+		}
+		if r.tell(b[i]).Orders {
+			t.Errorf("machine %d is still told to ask", i)
+		}
+	}
+	r.is(wire.BatchDone, "cancelled:4 done:1")
+	clean(t, r.s)
+}
