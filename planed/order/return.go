@@ -43,7 +43,9 @@ func (o *Order) Expect(report *wire.OrderReport, r *machine.Row, b *Batch, gap t
 	if report.ShutdownPending {
 		o.Terms.Return = Return{Shutdown: true, Boot: bootOf(r), Optional: b == nil || !b.paces()}
 	}
-	if b != nil && b.inCanaries() && o.Succeeded() && gap > 0 {
+	// An agent without batches does not say that it is being uninstalled, so that canary would never count.
+	watched := slices.Contains(r.Told.Answers, wire.FeatureBatches)
+	if watched && b != nil && b.inCanaries() && o.Succeeded() && gap > 0 {
 		o.Terms.Return.UpAt = o.EndedAt.Add(CanaryWatch(gap))
 	}
 }

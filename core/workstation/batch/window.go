@@ -2,6 +2,7 @@ package batch
 
 import (
 	"fmt"
+	"strings"
 	"time"
 
 	"fleet.example/fleet/core/command"
@@ -115,8 +116,28 @@ func parseTime(text string, now time.Time) (t time.Time, relative bool, err erro
 	}
 	for _, layout := range timeLayouts {
 		if t, err := time.ParseInLocation(layout, text, now.Location()); err == nil {
-			return t, false, nil
+			return t, false, checkLocal(t, layout, text)
 		}
 	}
 	return t, false, fmt.Errorf("%q is neither a duration such as 90s, 12h or 30d, nor a time such as '2027-01-31 22:00' or 2027-01-31T22:00:00Z", text)
+}
+
+// checkLocal refuses a local time that a change of the clocks skips or repeats. Package time would choose a moment
+// without saying so.
+func checkLocal(t time.Time, layout, text string) error {
+	if strings.HasSuffix(layout, "Z07:00") {
+		return nil
+	}
+	typed, _ := time.Parse(layout, text) // the caller has parsed it
+	showsTyped := func(at time.Time) bool { return at.Format(time.DateTime) == typed.Format(time.DateTime) }
+	moments := 0
+	for shift := -2 * time.Hour; shift <= 2*time.Hour; shift += 30 * time.Minute {
+		if showsTyped(t.Add(shift)) {
+			moments++
+		}
+	}
+	if moments == 1 {
+		return nil
+	}
+	return fmt.Errorf("the clocks skip or repeat %q in this time zone; add the offset, as in %s", text, t.Format(time.RFC3339))
 }

@@ -84,3 +84,18 @@ func FuzzWindow(f *testing.F) {
 		}
 	})
 }
+
+func TestLocalTimeMustNameOneMoment(t *testing.T) {
+	berlin, err := time.LoadLocation("Europe/Berlin")
+	if err != nil {
+		t.Skip("this computer has no time zones:", err)
+	}
+	for text, valid := range map[string]bool{
+		"2027-03-28T02:30": false, "2027-10-31 02:30": false,
+		"2027-03-28T03:00": true, "2027-10-31 03:00": true, "2027-10-31": true, "2027-10-31T02:30+02:00": true,
+	} {
+		if _, _, err := parseTime(text, time.Now().In(berlin)); (err == nil) != valid {
+			t.Errorf("%s: %v", text, err)
+		}
+	}
+}

@@ -30,6 +30,7 @@ func runBatches(t *testing.T, fresh func(t *testing.T) Fixture) {
 		{"WithoutPacingOnlyRebootIsAwaited", withoutPacingOnlyRebootIsAwaited},
 		{"MachinesSayWhatRanBeforeRestore", machinesSayWhatRanBeforeRestore},
 		{"CanaryMustStillRun", canaryMustStillRun},
+		{"UninstalledCanaryCounts", uninstalledCanaryCounts},
 		{"DeletedCanaryFailsBatch", deletedCanaryFailsBatch},
 		{"RetryExcusesMachineThatStaysDown", retryExcusesMachineThatStaysDown},
 		{"PhaseOnlyAdvances", phaseOnlyAdvances},

@@ -25,6 +25,7 @@ func (r *rollout) checks(b *Box, boot string, body wire.CheckBody) {
 	r.Helper()
 	b.Body = body
 	b.Body.Boot = boot
+	b.Body.Answers = []string{wire.FeatureBatches}
 	b.send(r.T, r.s, b.Secret, r.now)
 }
 
@@ -154,6 +155,18 @@ func canaryMustStillRun(t *testing.T, f Fixture) {
 	r.awaits(b[1], "", false) // it is no canary
 	r.checks(b[0], "second", Stopping(wire.ReasonSignal))
 	r.awaits(b[0], "", false) // a later shutdown has nothing to do with the order
+	r.gets(b[2], "up")
+}
+
+func uninstalledCanaryCounts(t *testing.T, f Fixture) {
+	r, b := startedRollout(t, f, 3, wire.Pacing{Canary: 2})
+	b[1].Body = Running() // an agent without batches
+	b[1].send(t, r.s, b[1].Secret, r.now)
+	r.gets(b[1], "up")
+	r.ends(b[0], 0, false)
+	r.ends(b[1], 0, false)
+	r.gets(b[2], "")
+	r.checks(b[0], "first", Stopping(wire.ReasonUninstall))
 	r.gets(b[2], "up")
 }
 
