@@ -125,6 +125,7 @@ func (s *station) checkUpgraded() {
 	s.t.Helper()
 	s.as("root", `cmp "$(command -v planed)" "/proc/$(systemctl show -P MainPID planed)/exe"
 rm /etc/systemd/system/planed.service
+rm -f /usr/lib/fleet/fleet-front /usr/local/lib/fleet/fleet-front # copied by hand, and replaced by no file of this version
 systemctl daemon-reload
 systemctl reenable planed`)
 	s.as("dana", `export FLEET_UPDATES=never
