@@ -38,6 +38,9 @@ chmod +x backup other`))
 		w.must("fleet", "probe", "till")
 	}
 	failing("till\n")
+	if overview := w.run("fleet"); !strings.Contains(overview.out, "health") {
+		t.Errorf("the overview does not name the failing check: %s", overview)
+	}
 	shown := w.must("fleet", "show", "till")
 	if !strings.Contains(shown, "the health check backup fails") || strings.Contains(shown, "check other") {
 		t.Errorf("want a warning for one file:\n%s", shown)
