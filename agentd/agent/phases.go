@@ -46,7 +46,9 @@ func (a *Agent) ReachPlane(ctx context.Context) error {
 	}
 	ctx, cancel := context.WithTimeout(ctx, reportWithin)
 	defer cancel()
-	if r := a.orders.Load(); r != nil && !r.Report(ctx) {
+	r := a.orders.Load()
+	paused := r != nil && !r.Report(ctx)
+	if last := loop.Status(); paused || last != nil && !last.OK {
 		a.checkSoon() // the way is open again, but failed checks have made the pause long
 	}
 	return nil
