@@ -148,7 +148,9 @@ func TestVersionThatCrashesStopsAtCanary(t *testing.T) { // R4
 	stopsAtCanary := func(args ...string) {
 		t.Helper()
 		w.must("fleet", "wait", "--all", "--for", "ready", "--timeout", longTimeout)
-		w.with(bad, func() { w.fails(3, "1 failed, 1 not begun", append([]string{"update", "--all", "--canary", "1"}, args...)...) })
+		w.with(bad, func() {
+			w.fails(3, "1 failed, 1 not begun", append([]string{"update", "--all", "--canary", "1"}, args...)...)
+		})
 		crashed := strings.Fields(w.sh(h, "root", "cd /run && ls crashed.* && rm crashed.*"))
 		if len(crashed) != 1 {
 			t.Fatalf("want one machine that has run the version, got %q", crashed)
