@@ -8,6 +8,7 @@ import (
 	"testing"
 
 	"fleet.example/fleet/contrib/test/lab"
+	"fleet.example/fleet/contrib/test/released"
 	"fleet.example/fleet/core/protocol/wire"
 )
 
@@ -170,4 +171,29 @@ func TestVersionThatCrashesStopsAtCanary(t *testing.T) { // R4
 	w.must("fleet", use...)
 	w.sh(h, "root", "systemctl disable --now ssh")
 	stopsAtCanary("--or-order")
+}
+
+// The released agent has no --stay-up, so the version that it installs watches itself.
+func TestReleasedAgentStopsCrashingVersionAtCanary(t *testing.T) { // R4
+	t.Parallel()
+	w := newWorld(t)
+	w.tolerateLateChecks()
+	before := *w
+	before.bin = released.Third.Need(t).Bin
+	before.env = append(slices.Clone(w.env), "PATH="+before.bin+":/usr/bin:/bin:/usr/sbin:/sbin")
+	h, names := before.installAccounts(2)
+	bad := w.repacked("900.0.0")
+	for _, name := range names {
+		w.crashVersion(h, name, bad)
+	}
+	use, _ := w.startDepot()
+	w.must("fleet", use...)
+	w.sh(h, "root", "systemctl disable --now ssh")
+	w.must("fleet", "wait", "--all", "--for", "ready", "--timeout", longTimeout)
+	w.with(bad, func() {
+		r := w.fails(3, "1 failed, 1 not begun", "update", "--all", "--or-order", "--canary", "1")
+		if !strings.Contains(r.err, "stay-up") {
+			t.Errorf("the update has failed for another reason: %s", r)
+		}
+	})
 }
