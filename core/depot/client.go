@@ -126,7 +126,7 @@ func (c *Client) Close() { c.transport.CloseIdleConnections() }
 // Follow returns the bytes behind a link (see Reservation.Link), which are not verified yet, or ErrMissing.
 func (c *Client) Follow(ctx context.Context, link string) ([]byte, error) {
 	data, err := c.do(ctx, request{method: http.MethodGet, path: link, limit: MaxObject})
-	if refusal, refused := errors.AsType[*Refusal](err); refused && refusal.Status == http.StatusNotFound {
+	if missing(err) {
 		return nil, ErrMissing
 	}
 	return data, err
@@ -199,13 +199,4 @@ func (c *Client) unreachable(ctx context.Context, err error) error {
 		err = errors.New(printable.Line(err.Error()))
 	}
 	return fmt.Errorf("%w %s: %w", ErrUnreachable, c.url, err)
-}
-
-// reasonIn returns the printable reason in the body of a refusal. Of an S3 error, it returns only the code, because the
-// rest can repeat the signed request.
-func reasonIn(body string) string {
-	if _, code, found := strings.Cut(body, "<Code>"); found {
-		body, _, _ = strings.Cut(code, "<")
-	}
-	return printable.Line(strings.TrimSpace(body))
 }

@@ -1,19 +1,14 @@
 package depot
 
 import (
-	"cmp"
 	"context"
-	"fmt"
 	"os"
 	"os/exec"
-	"path"
 	"syscall"
 
 	"fleet.example/fleet/core/command"
-	"fleet.example/fleet/core/depot"
 	"fleet.example/fleet/core/depot/serveflag"
 	"fleet.example/fleet/core/fault"
-	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/system/place/workstation"
 	"fleet.example/fleet/core/workstation/env"
 	"fleet.example/fleet/core/workstation/operator"
@@ -35,51 +30,6 @@ S3-compatible bucket works too: see fleet help depot use.`,
 		Replaceable: true,
 		Sub:         []*command.Command{useCommand(b), showCommand(), forgetCommand(), serveflag.Command(runServe)},
 	}
-}
-
-type depotDoc struct {
-	Schema string `json:"schema"`
-	depot.Place
-	Reader string `json:"reader"` // this computer's public age key
-}
-
-const schemaDepot = "fleet.depot/v1"
-
-func showCommand() *command.Command {
-	return &command.Command{
-		Name:    "show",
-		Summary: "show the chosen depot and this computer's public key",
-		Help:    "The exit code is 5 if no depot is chosen. To test the depot, run fleet depot use again.",
-		Flags:   command.JSONFlags(false),
-		Run:     runShow,
-	}
-}
-
-func runShow(_ context.Context, c *command.Call) error {
-	place, err := operator.DepotPlace(c)
-	if err != nil {
-		return err
-	}
-	if place == nil {
-		return fault.New(fault.NotFound, wire.CodeNotFound, "no depot is chosen").WithHint("fleet help depot")
-	}
-	return printDepot(c, *place)
-}
-
-func printDepot(c *command.Call, place depot.Place) error {
-	key, err := operator.DirsOf(c.Getenv).DepotKey()
-	if err != nil {
-		return err
-	}
-	if c.WantsJSON() {
-		return c.Print(depotDoc{Schema: schemaDepot, Place: place, Reader: key.Reader()})
-	}
-	where := place.URL
-	if place.Bucket != "" {
-		where = fmt.Sprintf("s3://%s at %s (%s)", path.Join(place.Bucket, place.Prefix), place.URL, place.Region)
-	}
-	_, err = c.Stdout.Printf("depot   %s\npin     %s\nreader  %s\n", where, cmp.Or(place.Pin, "none"), key.Reader())
-	return err
 }
 
 func forgetCommand() *command.Command {

@@ -110,7 +110,7 @@ func (opts *useOptions) run(ctx context.Context, e *env.Env, c *command.Call) er
 	if err := plane.NoteForTeam(operator.DepotChange); err != nil {
 		return err
 	}
-	return printDepot(c, place)
+	return printDepot(c, depotDoc{Place: place})
 }
 
 // testDepot does what a submission, a machine and a reader do.

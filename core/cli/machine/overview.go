@@ -11,6 +11,7 @@ import (
 	"fleet.example/fleet/core/client/compat"
 	"fleet.example/fleet/core/client/planeclient"
 	"fleet.example/fleet/core/command"
+	"fleet.example/fleet/core/depot"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/workstation/ask"
@@ -37,7 +38,7 @@ that a person has stopped.
 A silent machine is absent although its agent did not say that it stops. Orders are stuck if the
 machine is present, and one has waited 15 minutes for a blocker or for another order, or has
 processes that the agent cannot end. In a team, fleet also names the machines that may still
-accept a key that the team has removed.
+accept a key that the team has removed. A built-in depot needs attention when it is 75% full.
 
 fleet without arguments prints the same. It waits only three seconds for the plane, and its
 exit code is 0 even without a login or a plane.`,
@@ -112,18 +113,34 @@ func printOverview(ctx context.Context, c *command.Call) error {
 	if err != nil {
 		return err
 	}
+	within, cancel := context.WithTimeout(ctx, usageWithin)
+	defer cancel()
+	usage := operator.DepotUsage(within, c)
 	if c.WantsJSON() {
-		return c.Print(overviewDoc{doc, former})
+		return c.Print(overviewDoc{doc, former, usage})
 	}
 	n := doc.Machines
-	c.Stdout.Printf("%s: %s, %d accepting work, %d stopped\n", client.URL(), view.Count(n.All, "machine", "machines"), n.Accepting, n.Stopped)
-	return c.Stdout.Columns(concerns(doc, teamConcerns(plane, former)))
+	head := fmt.Sprintf("%s: %s, %d accepting work, %d stopped", client.URL(), view.Count(n.All, "machine", "machines"), n.Accepting, n.Stopped)
+	local := teamConcerns(plane, former)
+	if usage != nil && usage.Percent() >= fullDepot {
+		local = append(local, []string{fmt.Sprintf("  the depot is %d%% full", usage.Percent()), "fleet depot show"})
+	} else if usage != nil {
+		head += fmt.Sprintf("; depot %d%% full", usage.Percent())
+	}
+	c.Stdout.Printf("%s\n", head)
+	return c.Stdout.Columns(concerns(doc, local))
 }
+
+const (
+	usageWithin = 2 * time.Second // how long the overview waits for the depot
+	fullDepot   = 75              // the percentage from which the depot needs attention
+)
 
 // overviewDoc adds to the plane's overview what only the person's computer knows.
 type overviewDoc struct {
 	wire.Overview
 	FormerKeys []team.FormerKey `json:"former_keys,omitempty"`
+	Depot      *depot.Usage     `json:"depot,omitempty"`
 }
 
 // teamConcerns returns at most two table rows.
@@ -238,7 +255,7 @@ func expiryRow(soon []wire.Expiry) []string {
 const maxConcerns = 8
 
 // concerns returns at most maxConcerns table rows. Each names a problem and a command for investigating it. The
-// rows about the team come on top.
+// rows about the team and the depot come on top.
 func concerns(doc wire.Overview, ofTeam [][]string) (rows [][]string) {
 	add := func(applies bool, problem, next string) {
 		if applies {

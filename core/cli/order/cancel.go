@@ -36,7 +36,10 @@ SIGKILL ten seconds later. fleet waits up to 20 seconds, and then prints for eac
 it has ended, or whether the stop was sent, accepted or refused. The exit code is 0 if all
 orders have ended, 8 if some have yet to end, and 9 if a stop was refused or cannot be sent.
 
-If an order has --undo, the first request to stop starts the undo, and a second one ends it.`,
+If an order has --undo, the first request to stop starts the undo, and a second one ends it.
+
+Once all orders of a batch have ended, fleet frees the files that this computer has put into the
+built-in depot for it.`,
 		Min:        1,
 		Max:        1,
 		Positional: []*string{&opts.order},
@@ -58,6 +61,7 @@ func runCancel(ctx context.Context, c *command.Call, via reach.Reach, opts *canc
 	if err != nil {
 		return err
 	}
+	defer o.FreeCancelled(ctx, found)
 	if found.Single() && !opts.running {
 		return cancelOrder(ctx, c, o.Client, found.Orders[0])
 	}

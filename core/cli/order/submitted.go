@@ -47,6 +47,7 @@ func submitAndList(ctx context.Context, c *command.Call, client *batch.Client, s
 		}
 	}
 	if wait && len(orders) > 0 {
+		defer client.TryToFree(ctx, c, request.Batch)
 		stop := s.await(ctx, follow.New(c, client.Client, orders))
 		defer stop()
 	}

@@ -43,6 +43,9 @@ func (opts *waitOptions) run(ctx context.Context, c *command.Call) error {
 	if err != nil {
 		return err
 	}
+	if len(found.Orders) > 0 && found.Orders[0].Batch != "" {
+		defer finder.TryToFree(ctx, c, found.Orders[0].Batch)
+	}
 	if found.Single() {
 		return opts.waitForOrder(ctx, c, finder, found.Orders[0])
 	}

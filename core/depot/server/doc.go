@@ -8,6 +8,7 @@
 //   - An object is on disk before its upload is acknowledged. It appears as a whole, and never changes.
 //   - A slot's record is written before each of its objects. After a crash, a slot may therefore count an object that
 //     it does not have, but no object is without an end or outside the limits.
+//   - Files, also fetched ones, never take the last tenth of the depot. Only the holder of a receipt removes a slot early.
 //   - An expired object is not returned, even if it is still on disk.
 //
 // The package must know nothing about the plane, machines or orders, and has no key that opens an object.

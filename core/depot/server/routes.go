@@ -43,6 +43,8 @@ func (s *Server) routes() http.Handler {
 	mux.Handle("GET "+depot.PathTeam+"/{id}", s.handle(s.getFormer))        // everybody who knows the team's ID
 	mux.Handle("PUT "+depot.PathObjects+"{name...}", s.handle(s.putObject)) // the holder of the slot's token
 	mux.Handle("GET "+depot.PathObjects+"{name...}", s.handle(s.getObject)) // everybody who knows the name
+	mux.Handle("GET "+depot.PathUsage, s.handle(s.getUsage))                // everybody
+	mux.Handle("DELETE "+depot.PathSlots+"{slot}", s.handle(s.deleteSlot))  // the holder of the slot's receipt
 	return mux
 }
 
@@ -84,7 +86,7 @@ func (s *Server) makeRoom(w http.ResponseWriter, r *http.Request) error {
 		return refusal{http.StatusBadRequest, "its clock and yours differ by more than an hour"}
 	case !request.Until.After(now) || request.Until.Sub(now) > maxRoomLife || request.LimitBytes <= 0:
 		return refusal{http.StatusBadRequest, "a room needs a limit, and an end within 45 days"}
-	case s.store.used.Load()+depot.MaxObject > s.store.limit:
+	case s.store.used.Load()+depot.MaxPart > s.store.limit:
 		return refusal{http.StatusInsufficientStorage, errDepotFull.Error()}
 	}
 	s.log.Info("made room", "signer", signer, "until", request.Until)

@@ -8,6 +8,7 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -80,11 +81,22 @@ func (s *store) open(slot, object string, now time.Time) (*os.File, error) {
 	return os.Open(filepath.Join(s.slots, slot, object))
 }
 
+// filesLimit is how full the depot can be for files. The last tenth is for output.
+func (s *store) filesLimit() int64 { return s.limit - s.limit/10 }
+
+// limitFor returns how full the depot can be with this object in it.
+func (s *store) limitFor(object string) int64 {
+	if strings.HasPrefix(object, depot.Output) {
+		return s.limit
+	}
+	return s.filesLimit()
+}
+
 // put stores an object of exactly "size" bytes, unless it exists.
 func (s *store) put(slot, object string, terms depot.Terms, body io.Reader, size int64) error {
 	cost := depot.Cost(size)
 	defer s.used.Add(-cost)
-	if s.used.Add(cost) > s.limit {
+	if s.used.Add(cost) > s.limitFor(object) {
 		return errDepotFull
 	}
 	file, err := os.CreateTemp(s.incoming, "")

@@ -84,6 +84,9 @@ func (o *Client) Prepare(ctx context.Context, request Request) (*Plan, error) {
 	if err := o.Plane.SweepSubmitted(time.Now()); err != nil {
 		operator.Verbosef(o.Call, "cannot remove the saved commands of old orders: %v", err)
 	}
+	if slices.ContainsFunc(request.Jobs, func(j Job) bool { return j.carriesFiles() }) {
+		o.TryToFree(ctx, o.Call, "")
+	}
 	return o.submitter.Prepare(ctx, request)
 }
 
@@ -139,5 +142,6 @@ func (o *Client) Follow(ctx context.Context, report *fanout.Report, batch string
 	watch.Source = follow.Outputs{Plane: o.Client, Links: links, Depot: o.depot}
 	watch.SuggestDepot = o.depot == nil
 	watch.Waker = links
+	defer o.TryToFree(ctx, o.Call, watch.Batch)
 	return watch.Run(ctx, members)
 }

@@ -3,6 +3,7 @@ package batch
 import (
 	"context"
 	"fmt"
+	"slices"
 	"strings"
 	"time"
 
@@ -87,6 +88,7 @@ type Plan struct {
 	by         *Submitter
 	request    Request
 	olderPlane bool
+	shipments  []shipment
 }
 
 // Prepare finds out how each machine can get its order. It returns an error if the plane or an agent cannot understand
@@ -171,6 +173,14 @@ func (p *Plan) Send(ctx context.Context) error {
 	ready := withoutError(p.Entries)
 	if len(ready) == 0 {
 		return nil
+	}
+	if slices.ContainsFunc(ready, func(e *Entry) bool { return len(e.job.Work.Files) > 0 }) {
+		unlock, err := p.by.Plane.UseUploads(ctx)
+		if err != nil {
+			return err
+		}
+		defer unlock()
+		defer p.settleUploads(ctx)
 	}
 	now := time.Now().UTC().Truncate(time.Millisecond) // signed orders store times with millisecond precision
 	if err := p.sign(ctx, ready, now); err != nil {

@@ -3,14 +3,11 @@ package batch
 import (
 	"context"
 	"fmt"
-	"io"
 	"slices"
-	"sync"
 	"time"
 
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/depot"
-	"fleet.example/fleet/core/depot/parcel"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/workstation/operator"
@@ -54,7 +51,7 @@ func (p *Plan) addDepot(ctx context.Context, entries []*Entry) error {
 		return nil
 	}
 	withFiles := slices.ContainsFunc(entries, func(e *Entry) bool { return e.job.carriesFiles() })
-	err := s.grant(ctx, entries, withFiles)
+	err := p.grant(ctx, entries, withFiles)
 	switch {
 	case ctx.Err() != nil:
 		return ctx.Err()
@@ -66,7 +63,8 @@ func (p *Plan) addDepot(ctx context.Context, entries []*Entry) error {
 	return nil
 }
 
-func (s *Submitter) grant(ctx context.Context, entries []*Entry, withFiles bool) error {
+func (p *Plan) grant(ctx context.Context, entries []*Entry, withFiles bool) error {
+	s := p.by
 	latest := slices.MaxFunc(entries, func(a, b *Entry) int { return a.order.ExpiresAt.Compare(b.order.ExpiresAt.Time) })
 	need := depot.Need{Until: latest.order.ExpiresAt.Add(outputLife), LimitBytes: depot.OutputLimit, Files: withFiles}
 	if withFiles {
@@ -85,7 +83,7 @@ func (s *Submitter) grant(ctx context.Context, entries []*Entry, withFiles bool)
 	files := map[*Job]*wire.OrderFiles{}
 	for _, e := range entries {
 		if len(e.job.Work.Files) > 0 && files[e.job] == nil {
-			if files[e.job], err = s.sendFiles(ctx, room, &e.job.Work); err != nil {
+			if files[e.job], err = p.filesFor(ctx, room, e.job, entries); err != nil {
 				return err
 			}
 		}
@@ -113,13 +111,16 @@ func (s *Submitter) readers() []string {
 	return readers
 }
 
-// transferTime is how long the links of an order with files last after its expiry time, at least.
-const transferTime = 24 * time.Hour
+// latestExpiry returns when an order must expire to have time for its transfers: a day before its links end, or a
+// seventh of their life if that is shorter.
+func latestExpiry(linksEnd time.Time) time.Time {
+	return linksEnd.Add(-min(24*time.Hour, time.Until(linksEnd)/7)).Truncate(time.Second)
+}
 
 // expireBefore makes an order with files expire while its links still work. It shortens only a default.
 func (e *Entry) expireBefore(linksEnd time.Time) error {
 	o := e.order
-	latest := linksEnd.Add(-transferTime)
+	latest := latestExpiry(linksEnd)
 	if !e.job.carriesFiles() || !o.ExpiresAt.After(latest) {
 		return nil
 	}
@@ -129,36 +130,6 @@ func (e *Entry) expireBefore(linksEnd time.Time) error {
 	}
 	o.ExpiresAt.Time = latest
 	return nil
-}
-
-// sendFiles uploads the files of a job, and records their digest. In a retry, they must have the recorded digest.
-func (s *Submitter) sendFiles(ctx context.Context, room depot.Reservation, work *operator.Work) (*wire.OrderFiles, error) {
-	defer depot.CollectEarly()()
-	archive, packed := io.Pipe()
-	var packing sync.WaitGroup
-	defer packing.Wait()
-	defer archive.Close()
-	packing.Go(func() { packed.CloseWithError(pack(packed, work.Files)) })
-	files, err := depot.SendFiles(ctx, room, s.Depot.Route, archive)
-	if err != nil {
-		return nil, fmt.Errorf("cannot upload the files: %w", err)
-	}
-	if work.FilesSHA256 != "" && work.FilesSHA256 != files.SHA256 {
-		return nil, fault.Usagef("the files of the batch have changed").WithHint("to send other files, submit a new batch")
-	}
-	work.FilesSHA256 = files.SHA256
-	return files, nil
-}
-
-func pack(w io.Writer, paths []wire.Exact) error {
-	packer := parcel.NewPacker(w)
-	packer.Links = true
-	for _, path := range paths {
-		if err := packer.Add(string(path)); err != nil {
-			return err
-		}
-	}
-	return packer.Close()
 }
 
 // Uploads reports whether the machine may upload the output of its order. For an order that the plane had already,

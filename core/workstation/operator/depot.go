@@ -1,10 +1,13 @@
 package operator
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"io/fs"
+	"net/http"
 	"path/filepath"
+	"strings"
 
 	"fleet.example/fleet/core/client/proxy"
 	"fleet.example/fleet/core/command"
@@ -89,6 +92,46 @@ type Depot struct {
 	depot.Storage
 	Route depot.Route
 	Key   *depot.Key
+
+	place  depot.Place
+	client *depot.Client
+}
+
+// Name identifies the depot in local records.
+func (d *Depot) Name() string {
+	return strings.Join([]string{d.place.URL, d.place.Pin, d.place.Bucket, d.place.Prefix}, " ")
+}
+
+// BuiltIn returns the built-in depot, unless d is a bucket or nil.
+func (d *Depot) BuiltIn() (builtIn depot.BuiltIn, is bool) {
+	if d != nil {
+		builtIn, is = d.Storage.(depot.BuiltIn)
+	}
+	return builtIn, is
+}
+
+// Has reports whether the depot returns a small object behind a link.
+func (d *Depot) Has(ctx context.Context, link string) bool {
+	ctx, cancel := context.WithTimeout(ctx, depot.ReserveWithin)
+	defer cancel()
+	_, err := d.client.Follow(ctx, link)
+	return err == nil
+}
+
+// DepotUsage returns how full the chosen depot is. It returns nil for a bucket, and if the depot does not say.
+func DepotUsage(ctx context.Context, c *command.Call) *depot.Usage {
+	place, err := DepotPlace(c)
+	if err != nil || place == nil || place.Bucket != "" {
+		return nil
+	}
+	client := depot.NewClient(place.URL, place.Pin, depot.Route{Proxy: proxy.FromEnv(c.Getenv)})
+	defer client.Close()
+	usage, err := depot.BuiltIn{Client: client}.Usage(ctx)
+	if err != nil {
+		Verbosef(c, "cannot tell how full the depot is: %v", err)
+		return nil
+	}
+	return &usage
 }
 
 // Close closes the idle connections. d may be nil.
@@ -100,6 +143,7 @@ func (d *Depot) Close() {
 
 // DepotFault gives an error of a depot its exit code and its hint. It returns other errors unchanged.
 func DepotFault(err error) error {
+	refusal, refused := errors.AsType[*depot.Refusal](err)
 	switch {
 	case errors.As(err, new(*fault.Error)):
 		return err
@@ -107,7 +151,9 @@ func DepotFault(err error) error {
 		return fault.New(fault.Refused, "depot_pin", "%w", err).WithHint("if the depot has a new certificate, run fleet depot use with its pin")
 	case errors.Is(err, depot.ErrUnreachable):
 		return fault.New(fault.Unreachable, "depot_unreachable", "%w", err)
-	case errors.As(err, new(*depot.Refusal)):
+	case refused && refusal.Status == http.StatusInsufficientStorage:
+		return fault.New(fault.Refused, "depot_refused", "%w", err).WithHint("to see what it holds, run: fleet depot show\nits operator can raise --max-gib")
+	case refused:
 		return fault.New(fault.Refused, "depot_refused", "%w", err)
 	}
 	return err
@@ -119,14 +165,18 @@ func DepotAt(c *command.Call, place depot.Place) (*Depot, error) {
 	if err != nil {
 		return nil, err
 	}
-	d := &Depot{Route: depot.Route{Proxy: proxy.FromEnv(c.Getenv)}, Key: key}
+	d := &Depot{Route: depot.Route{Proxy: proxy.FromEnv(c.Getenv)}, Key: key, place: place}
 	if place.Bucket == "" {
-		d.Storage = depot.BuiltIn{Client: depot.NewClient(place.URL, place.Pin, d.Route)}
+		d.client = depot.NewClient(place.URL, place.Pin, d.Route)
+		d.Storage = depot.BuiltIn{Client: d.client}
 		return d, nil
 	}
-	if d.Storage, err = s3.Open(place, d.Route, c.Getenv); err != nil {
+	bucket, err := s3.Open(place, d.Route, c.Getenv)
+	if err != nil {
 		return nil, err
 	}
+	d.client = bucket.Client
+	d.Storage = bucket
 	return d, nil
 }
 

@@ -1,0 +1,118 @@
+package depot
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"path"
+	"time"
+
+	"fleet.example/fleet/core/command"
+	"fleet.example/fleet/core/depot"
+	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/text/printable"
+	"fleet.example/fleet/core/workstation/batch"
+	"fleet.example/fleet/core/workstation/operator"
+)
+
+type depotDoc struct {
+	Schema string `json:"schema"`
+	depot.Place
+	Reader string `json:"reader"` // this computer's public age key
+	// Usage and Files are set only by fleet depot show, for a built-in depot that answers.
+	Usage *depot.Usage `json:"usage,omitempty"`
+	Files []keptFiles  `json:"files,omitempty"`
+}
+
+// keptFiles describes an upload from this computer that the depot still has.
+type keptFiles struct {
+	Batch     string    `json:"batch"`
+	SizeBytes int64     `json:"size_bytes"`
+	Until     wire.Time `json:"until"`
+}
+
+const schemaDepot = "fleet.depot/v1"
+
+func showCommand() *command.Command {
+	return &command.Command{
+		Name:    "show",
+		Summary: "show the chosen depot, how full it is, and this computer's public key",
+		Help: `For the built-in depot, fleet first frees the files that this computer has uploaded for batches
+that have succeeded or were cancelled. It then lists those that remain. fleet order cancel frees
+the files of a batch that has failed.
+
+The exit code is 5 if no depot is chosen, and 0 if the depot does not answer. To test the depot,
+run fleet depot use again.`,
+		Flags: command.JSONFlags(false),
+		Run:   runShow,
+	}
+}
+
+func runShow(ctx context.Context, c *command.Call) error {
+	place, err := operator.DepotPlace(c)
+	if err != nil {
+		return err
+	}
+	if place == nil {
+		return fault.New(fault.NotFound, wire.CodeNotFound, "no depot is chosen").WithHint("fleet help depot")
+	}
+	doc := depotDoc{Place: *place}
+	if place.Bucket == "" {
+		if err := doc.addUsage(ctx, c); err != nil {
+			c.Notef("fleet: cannot tell how full the depot is: %s", err)
+		}
+	}
+	return printDepot(c, doc)
+}
+
+func (doc *depotDoc) addUsage(ctx context.Context, c *command.Call) error {
+	d, err := operator.DepotAt(c, doc.Place)
+	if err != nil {
+		return err
+	}
+	defer d.Close()
+	if finder, err := batch.NewFinder(c); err == nil { // a depot can be shown without a login
+		defer finder.Client.Close()
+		if err := finder.FreeFiles(ctx, d, ""); err != nil {
+			c.Notef("fleet: cannot free files: %s", err)
+		}
+		for _, u := range finder.Plane.Uploads(d) {
+			if u.Files != nil {
+				doc.Files = append(doc.Files, keptFiles{u.Batch, u.Files.SizeBytes, wire.Time{Time: u.Until}})
+			}
+		}
+	}
+	builtIn, _ := d.BuiltIn()
+	usage, err := builtIn.Usage(ctx)
+	if err == nil {
+		doc.Usage = &usage
+	}
+	return err
+}
+
+func printDepot(c *command.Call, doc depotDoc) error {
+	key, err := operator.DirsOf(c.Getenv).DepotKey()
+	if err != nil {
+		return err
+	}
+	doc.Schema = schemaDepot
+	doc.Reader = key.Reader()
+	if c.WantsJSON() {
+		return c.Print(doc)
+	}
+	where := doc.URL
+	if doc.Bucket != "" {
+		where = fmt.Sprintf("s3://%s at %s (%s)", path.Join(doc.Bucket, doc.Prefix), doc.URL, doc.Region)
+	}
+	_, err = c.Stdout.Printf("depot   %s\npin     %s\nreader  %s\n", where, cmp.Or(doc.Pin, "none"), doc.Reader)
+	if u := doc.Usage; u != nil {
+		c.Stdout.Printf("used    %s of %s (%d%%); %s left for files\n",
+			printable.Size(u.UsedBytes), printable.Size(u.LimitBytes), u.Percent(), printable.Size(max(u.FilesLimitBytes-u.UsedBytes, 0)))
+	}
+	for _, f := range doc.Files {
+		c.Stdout.Printf("files   %s until %s, or until: %s\n",
+			printable.Size(f.SizeBytes), f.Until.Local().Format(time.DateOnly), command.Quote("fleet", "order", "cancel", f.Batch))
+	}
+	return err
+}

@@ -1,0 +1,36 @@
+package depot
+
+import (
+	"errors"
+	"net/http"
+	"strings"
+
+	"fleet.example/fleet/core/text/printable"
+)
+
+// reasonIn returns the printable reason in the body of a refusal. Of an S3 error, it returns only the code and the
+// message, because the rest can repeat the signed request.
+func reasonIn(body string) string {
+	code := element(body, "<Code>")
+	if code == "" {
+		return printable.Line(strings.TrimSpace(body))
+	}
+	message := element(body, "<Message>")
+	for _, entity := range [][2]string{{"&quot;", `"`}, {"&#34;", `"`}, {"&apos;", "'"}, {"&#39;", "'"}, {"&lt;", "<"}, {"&gt;", ">"}, {"&amp;", "&"}} {
+		message = strings.ReplaceAll(message, entity[0], entity[1])
+	}
+	return printable.Line(strings.TrimSuffix(code+": "+message, ": "))
+}
+
+// element returns the text that follows a tag. An XML parser would be too large for agentd.
+func element(body, tag string) string {
+	_, rest, _ := strings.Cut(body, tag)
+	text, _, _ := strings.Cut(rest, "<")
+	return strings.TrimSpace(text)
+}
+
+// missing reports whether an error says that an object does not exist. S3 has the same status for a missing bucket.
+func missing(err error) bool {
+	refusal, refused := errors.AsType[*Refusal](err)
+	return refused && refusal.Status == http.StatusNotFound && !strings.HasPrefix(refusal.Text, "NoSuchBucket")
+}

@@ -1,0 +1,47 @@
+package server
+
+import (
+	"errors"
+	"net/http"
+	"strings"
+	"testing"
+
+	"fleet.example/fleet/core/depot"
+	"fleet.example/fleet/core/secret"
+)
+
+func TestOnlyReceiptFreesSlot(t *testing.T) {
+	f := newFixture(t)
+	room := f.room(1 << 20)
+	o, other := newObject(), newObject()
+	must(t, f.put(room, o, "data"))
+	must(t, f.put(room, other, "data"))
+	receipt, _ := depot.ReceiptFor(room, o.Slot)
+	otherReceipt, _ := depot.ReceiptFor(room, other.Slot)
+	grant, err := room.Grant(o.Slot)
+	must(t, err)
+	wantStatus(t, f.Free(t.Context(), depot.Receipt{Slot: receipt.Slot, Token: secret.Of(grant.Token)}), http.StatusForbidden)
+	wantStatus(t, f.Free(t.Context(), depot.Receipt{Slot: receipt.Slot, Token: otherReceipt.Token}), http.StatusForbidden)
+	for range 2 {
+		must(t, f.Free(t.Context(), receipt))
+	}
+	if _, err := f.Get(t.Context(), o); !errors.Is(err, depot.ErrMissing) {
+		t.Errorf("want no object, got %v", err)
+	}
+	if u, err := f.Usage(t.Context()); err != nil || u.UsedBytes != depot.Cost(4) || u.LimitBytes != f.config.LimitBytes {
+		t.Errorf("want the cost of one object, got %+v, %v", u, err)
+	}
+}
+
+func TestFilesLeaveRoomForOutput(t *testing.T) {
+	f := newFixture(t)
+	room := f.room(1 << 30)
+	megabyte := strings.Repeat("x", 1<<20)
+	for i := range 10 {
+		must(t, f.put(room, depot.Object{Slot: depot.RandomSlot(), Stream: depot.Files, Number: i}, megabyte))
+	}
+	for _, stream := range []string{depot.Files, depot.Fetched} {
+		wantStatus(t, f.put(room, depot.Object{Slot: depot.RandomSlot(), Stream: stream}, megabyte), http.StatusInsufficientStorage)
+	}
+	must(t, f.put(f.room(1<<30), newObject(), megabyte))
+}

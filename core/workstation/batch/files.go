@@ -1,0 +1,164 @@
+package batch
+
+import (
+	"cmp"
+	"context"
+	"crypto/sha256"
+	"encoding/hex"
+	"fmt"
+	"io"
+	"slices"
+	"sync"
+	"time"
+
+	"fleet.example/fleet/core/depot"
+	"fleet.example/fleet/core/depot/parcel"
+	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/workstation/operator"
+)
+
+// shipment is the upload that the orders of one job name.
+type shipment struct {
+	*operator.Upload
+	job   *Job
+	fresh bool // no earlier submission has used it
+}
+
+// filesFor returns what the orders of a job say about its files, and records their digest. It uploads the files only if
+// a machine lacks its order, and the depot does not have them from an earlier submission of the batch.
+func (p *Plan) filesFor(ctx context.Context, room depot.Reservation, job *Job, entries []*Entry) (*wire.OrderFiles, error) {
+	entries = slices.DeleteFunc(slices.Clone(entries), func(e *Entry) bool { return e.job != job })
+	repeated, err := p.allSubmitted(ctx, entries)
+	if err != nil {
+		return nil, err
+	}
+	earlier := p.lastingUploads(ctx, entries[0].order.ExpiresAt.Time)
+	if repeated || len(earlier) > 0 || job.Work.FilesSHA256 != "" {
+		digest := sha256.New()
+		if err := pack(digest, job.Work.Files); err != nil {
+			return nil, fmt.Errorf("cannot read the files: %w", err)
+		}
+		if err := keepDigest(&job.Work, hex.EncodeToString(digest.Sum(nil))); err != nil {
+			return nil, err
+		}
+	}
+	if repeated { // the plane compares only wire.OrderDepot.Content, and keeps the orders that it has
+		return &wire.OrderFiles{SHA256: job.Work.FilesSHA256}, nil
+	}
+	for _, u := range earlier {
+		if u.Files.SHA256 == job.Work.FilesSHA256 && p.by.Depot.Has(ctx, u.Files.Index) {
+			p.shipments = append(p.shipments, shipment{Upload: u, job: job})
+			return u.Files, nil
+		}
+	}
+	return p.sendFiles(ctx, room, job)
+}
+
+// allSubmitted reports whether the plane has the order of each entry.
+func (p *Plan) allSubmitted(ctx context.Context, entries []*Entry) (bool, error) {
+	has := map[string]bool{}
+	err := p.by.Client.EachOrder(ctx, wire.OrderFilter{ID: entries[0].order.ID}, func(o wire.OrderRecord, _ int) error {
+		has[o.Machine] = true
+		return nil
+	})
+	return !slices.ContainsFunc(entries, func(e *Entry) bool { return !has[e.ID] }), err
+}
+
+// lastingUploads returns the complete uploads of the batch that can serve an order with this expiry time.
+func (p *Plan) lastingUploads(ctx context.Context, expires time.Time) []*operator.Upload {
+	list := slices.DeleteFunc(p.by.Plane.Uploads(p.by.Depot), func(u *operator.Upload) bool {
+		return u.Batch != p.request.Batch || u.Files == nil || expires.After(latestExpiry(u.Until))
+	})
+	if len(list) == 0 {
+		return nil
+	}
+	who, err := p.by.Client.Whoami(ctx) // a token can act for another person, whose batch has the same ID
+	return slices.DeleteFunc(list, func(u *operator.Upload) bool { return err != nil || u.Submitter != cmp.Or(who.Person, who.Name) })
+}
+
+// keepDigest records the digest of the files. In a retry, they must have the recorded digest.
+func keepDigest(work *operator.Work, digest string) error {
+	if work.FilesSHA256 != "" && work.FilesSHA256 != digest {
+		return fault.Usagef("the files of the batch have changed").WithHint("to send other files, submit a new batch")
+	}
+	work.FilesSHA256 = digest
+	return nil
+}
+
+// recordingRoom records an upload before its first byte, so that a later command can free what a crash has left.
+type recordingRoom struct {
+	depot.Reservation
+	plane  *operator.Plane
+	upload *operator.Upload
+}
+
+func (r recordingRoom) Grant(slot depot.Slot) (wire.DepotGrant, error) {
+	if receipt, given := depot.ReceiptFor(r.Reservation, slot); given {
+		r.upload.Slot = receipt.Slot
+		r.upload.Token = receipt.Token.Reveal()
+		r.plane.KeepUpload(r.upload) // settleUploads reports a failure
+	}
+	return r.Reservation.Grant(slot)
+}
+
+func (p *Plan) sendFiles(ctx context.Context, room depot.Reservation, job *Job) (*wire.OrderFiles, error) {
+	s := p.by
+	u := &operator.Upload{Batch: p.request.Batch, Submitter: s.Plane.Person(), Depot: s.Depot.Name(), Until: room.Until()}
+	p.shipments = append(p.shipments, shipment{Upload: u, job: job, fresh: true})
+	defer depot.CollectEarly()()
+	archive, packed := io.Pipe()
+	var packing sync.WaitGroup
+	defer packing.Wait()
+	defer archive.Close()
+	packing.Go(func() { packed.CloseWithError(pack(packed, job.Work.Files)) })
+	files, err := depot.SendFiles(ctx, recordingRoom{room, s.Plane, u}, s.Depot.Route, archive)
+	if err != nil {
+		return nil, fmt.Errorf("cannot upload the files: %w", err)
+	}
+	u.Files = files
+	if err := s.Plane.KeepUpload(u); err != nil && s.Plane.DropUpload(u) != nil {
+		return nil, err // the first record says that no order needs the files
+	}
+	return files, keepDigest(&job.Work, files.SHA256)
+}
+
+// settleUploads ends a submission, with any result. It records which uploads are in orders, and frees the others.
+func (p *Plan) settleUploads(ctx context.Context) {
+	s := p.by
+	for _, sent := range p.shipments {
+		accepted := 0
+		unsure := false // the plane may have orders without having said so
+		for _, e := range p.Entries {
+			if e.job != sent.job {
+				continue
+			}
+			if e.Order.ID != "" {
+				accepted++
+				sent.Submitter = e.Order.Submitter
+			}
+			unsure = unsure || e.lost
+		}
+		var err error
+		if builtIn, isBuiltIn := s.Depot.BuiltIn(); accepted > 0 || unsure {
+			sent.Machines = max(sent.Machines, accepted)
+			err = s.Plane.KeepUpload(sent.Upload)
+		} else if isBuiltIn && sent.fresh && sent.Slot != "" {
+			err = freeUpload(context.WithoutCancel(ctx), s.Plane, builtIn, sent.Upload)
+		}
+		if err != nil {
+			s.Call.Notef("fleet: the uploaded files may stay in the depot until they expire: %s", err)
+		}
+	}
+}
+
+func pack(w io.Writer, paths []wire.Exact) error {
+	packer := parcel.NewPacker(w)
+	packer.Links = true
+	for _, path := range paths {
+		if err := packer.Add(string(path)); err != nil {
+			return err
+		}
+	}
+	return packer.Close()
+}
