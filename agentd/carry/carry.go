@@ -18,14 +18,10 @@ import (
 	"fleet.example/fleet/agentd/clock"
 	"fleet.example/fleet/agentd/shim"
 	"fleet.example/fleet/agentd/shutdown"
-	"fleet.example/fleet/core/client/proxy"
 	"fleet.example/fleet/core/depot"
-	"fleet.example/fleet/core/depot/parcel"
 	"fleet.example/fleet/core/protocol/wire"
-	"fleet.example/fleet/core/secret"
 	"fleet.example/fleet/core/system/backoff"
 	"fleet.example/fleet/core/system/durable"
-	"fleet.example/fleet/core/system/rmtree"
 )
 
 // ExitNotRun is the exit code of an order whose command has not run, for example because its files have not arrived.
@@ -108,7 +104,7 @@ func Main(s Session) int {
 		if err := os.Chdir(h.cwd()); err != nil {
 			h.say("cannot fetch: %v", err)
 		} else {
-			pack(h.Dir, h.plan.Fetch, h.Stderr)
+			h.fetch(result.Code)
 		}
 	}
 	if result.Phase == wire.PhaseDownload && h.plan.Files == nil {
@@ -188,7 +184,7 @@ func (h *host) runCommand() int {
 		h.say("cannot start %s: %v", h.config.Argv[0], failure)
 	}
 	if len(h.plan.Fetch) > 0 {
-		pack(h.Dir, h.plan.Fetch, h.Stderr)
+		h.fetch(shim.ReadCutOff(h.Dir))
 	}
 	if failure != nil {
 		return failure.exit()
@@ -219,27 +215,6 @@ func (h *host) startCommand() (status syscall.WaitStatus, _ *cannotStart) {
 		return 0, &cannotStart{err}
 	}
 	return status, nil
-}
-
-// bring downloads the files into dir, in place of what an earlier carrier has left.
-func (p *plan) bring(ctx context.Context, dir string) error {
-	if err := errors.Join(rmtree.Remove(dir), os.Mkdir(dir, 0o700)); err != nil {
-		return err
-	}
-	if err := fits(dir, p.Files.SizeBytes); err != nil {
-		return err
-	}
-	defer depot.CollectEarly()()
-	route := depot.Route{Proxy: proxy.Setting{URL: secret.Of(p.Proxy), NoProxy: p.NoProxy}, ProxyRoots: p.ProxyRoots}
-	client := depot.NewClient(p.URL, p.Pin, route)
-	defer client.Close()
-	archive, err := depot.ReceiveFiles(ctx, client.Follow, p.Files)
-	if err != nil {
-		return err
-	}
-	defer archive.Close()
-	_, err = parcel.Unpack(archive, dir, true)
-	return err
 }
 
 // run waits for the command. A signal that ends the job reaches the command by itself, and must leave this process

@@ -28,7 +28,7 @@
 // shim.Unfinished). If the carrier ends earlier, its whole job is ended, and agentd starts a new carrier. That one reads
 // shim.PhaseFile, which is replaced as a whole before each step that must not be repeated freely:
 //
-//   - No start of the script is recorded: nothing has been changed. The download begins again if it was not complete.
+//   - No start of the script is recorded: nothing has been changed. The download continues at the byte.
 //   - A start of the script or the undo is recorded, and shim.Step has a result: the order goes on with that result.
 //   - A start is recorded without a result: the script counts as cut off and is undone. The undo starts again.
 //   - A reboot: it is over if the boot differs from the one in which the script started.

@@ -107,19 +107,15 @@ func (h *host) prepare(ctx context.Context) error {
 	}
 	if h.plan.Files != nil {
 		h.save(state{Phase: wire.PhaseDownload}) // only for the report
-		if err := h.plan.bring(ctx, filepath.Join(h.Dir, shim.FilesDir)); err != nil {
+		if err := h.bring(ctx); err != nil {
 			return fmt.Errorf("its files have not arrived: %w", err)
 		}
 	}
 	if h.plan.Phases == nil {
 		return nil
 	}
-	err := shim.FlushTree(filepath.Join(h.Dir, shim.ScriptDir))
-	if err == nil && h.plan.Files != nil {
-		err = shim.FlushTree(filepath.Join(h.Dir, shim.FilesDir))
-	}
-	if err != nil {
-		return fmt.Errorf("its files cannot be stored: %w", err)
+	if err := shim.FlushTree(filepath.Join(h.Dir, shim.ScriptDir)); err != nil {
+		return fmt.Errorf("its script cannot be stored: %w", err)
 	}
 	return nil
 }

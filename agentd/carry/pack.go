@@ -28,6 +28,15 @@ func fits(dir string, size int64) error {
 	return nil
 }
 
+// fetch packs the files to fetch for an order that has ended with this code, unless a person has cancelled it.
+func (h *host) fetch(code string) {
+	if code == wire.OrderStopped {
+		h.say("no files are fetched, because the order was cancelled")
+		return
+	}
+	pack(h.Dir, h.plan.Fetch, h.Stderr)
+}
+
 // pack writes the archive of the files to fetch, and prints what it cannot pack.
 func pack(dir string, paths []wire.Exact, stderr io.Writer) {
 	failed := func(err error) { fmt.Fprintf(stderr, "agentd: cannot fetch: %v\n", err) }

@@ -151,7 +151,15 @@ func (c *conductor) keep() {
 
 // download brings the files, and then waits until the command can begin.
 func (c *conductor) download(ctx context.Context) {
-	if err := c.machine.prepare(ctx); err != nil {
+	inTime := ctx
+	if !c.startBy.IsZero() { // a download that cannot be used any more only costs data
+		var cancel func()
+		inTime, cancel = context.WithDeadline(ctx, c.startBy)
+		defer cancel()
+	}
+	if err := c.machine.prepare(inTime); err != nil && inTime.Err() != nil {
+		c.notRun(ctx, wire.OrderExpiredCode, errors.New("the order has expired during its download"))
+	} else if err != nil {
 		c.notRun(ctx, "", err)
 	} else if c.phases != nil {
 		c.enter(wire.PhaseScript)

@@ -86,7 +86,7 @@ func (r *Runner) reportRunning(ctx context.Context, p Plane, n Name) error {
 	}
 	r.mu.Lock()
 	_, told := r.renewAt[n]
-	report := wire.OrderReport{State: wire.OrderRunning, Phase: r.progress[n].phase}
+	report := wire.OrderReport{State: wire.OrderRunning, Phase: r.progress[n].phase, Download: r.progress[n].reportedDownload()}
 	if r.progress[n].survivors {
 		report.Code = wire.OrderSurvivors
 	}

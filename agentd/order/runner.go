@@ -77,6 +77,7 @@ type Outcome struct {
 	CutOff    string // "", or a code such as wire.OrderTimedOut
 	Survivors bool   // the session was cut off, and still runs because some processes cannot be ended
 	Phase     string // see wire.OrderRecord.Phase
+	Download  wire.OrderDownload
 }
 
 // ErrUnclear means that the session may or may not have been created.
@@ -116,19 +117,20 @@ type Runner struct {
 	reached   atomic.Bool   // the plane has accepted a check since the last failed request began
 	announced atomic.Bool   // the plane may have an order for this machine
 
-	mu         sync.Mutex
-	askAt      time.Time            // when to ask for orders even if the plane has announced none; zero means now
-	starting   map[Name]start       // claimed orders that are not in the journal yet
-	answers    []answer             // reports about orders that did not start
-	renewAt    map[Name]time.Time   // when to renew the claims of running orders
-	progress   map[Name]progress    // what the reports about running orders say
-	stops      map[Name]pendingStop // verified stops that are not carried out yet
-	receipts   []wire.StopReceipt   // for the next claim
-	toldHolds  string               // wire.OrderClaim.Holds of the last claim
-	deafPlane  compat.DeafPlane
-	checkTimer *time.Timer // calls Check; nil until the plane has asked for that
-	steps      stepCount
-	logged     map[string]string // for each log message, the error that was logged last
+	mu            sync.Mutex
+	askAt         time.Time            // when to ask for orders even if the plane has announced none; zero means now
+	starting      map[Name]start       // claimed orders that are not in the journal yet
+	answers       []answer             // reports about orders that did not start
+	renewAt       map[Name]time.Time   // when to renew the claims of running orders
+	progress      map[Name]progress    // what the reports about running orders say
+	downloadNoted time.Time            // see noteDownload
+	stops         map[Name]pendingStop // verified stops that are not carried out yet
+	receipts      []wire.StopReceipt   // for the next claim
+	toldHolds     string               // wire.OrderClaim.Holds of the last claim
+	deafPlane     compat.DeafPlane
+	checkTimer    *time.Timer // calls Check; nil until the plane has asked for that
+	steps         stepCount
+	logged        map[string]string // for each log message, the error that was logged last
 }
 
 // start is an order that is being started.
@@ -307,6 +309,7 @@ func (r *Runner) look() (running bool) {
 			r.end(n, Ending{State: wire.OrderInterrupted})
 		default:
 			r.noteProgress(n, o)
+			r.noteDownload(n, o.Download)
 			running = true
 		}
 	}
@@ -330,6 +333,7 @@ func (r *Runner) orders() map[Name]Entry {
 type progress struct {
 	phase     string
 	survivors bool
+	download  wire.OrderDownload
 }
 
 // noteProgress makes the runner report a running order again when it gets survivors or another phase.
@@ -337,7 +341,7 @@ func (r *Runner) noteProgress(n Name, o Outcome) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	was := r.progress[n]
-	if now := (progress{cmp.Or(o.Phase, was.phase), o.Survivors || was.survivors}); now != was {
+	if now := (progress{cmp.Or(o.Phase, was.phase), o.Survivors || was.survivors, was.download}); now != was {
 		r.progress[n] = now
 		delete(r.renewAt, n)
 	}

@@ -34,6 +34,7 @@ type Outcome struct {
 	// they are gone.
 	Survivors bool
 	Phase     string // see wire.OrderRecord.Phase
+	Download  wire.OrderDownload
 }
 
 // Outcome returns the outcome of a session. Unlike Get, it does not ask the session host.
@@ -56,6 +57,9 @@ func (m *Manager) Outcome(id string) Outcome {
 		o.State = wire.SessionRunning
 		o.Survivors = shim.Marked(dir, shim.SurvivorsFile)
 		o.Phase = shim.ReadPhase(dir)
+		if o.Phase == wire.PhaseDownload {
+			o.Download = shim.ReadDownload(dir)
+		}
 	case life == shim.Unclear:
 		o.State = wire.SessionUnclear
 	case shim.Marked(dir, shutdownFile): // the shutdown killed the session host together with the command

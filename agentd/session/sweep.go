@@ -129,7 +129,7 @@ func usage(dir string) (n int64) {
 		if err == nil && d.IsDir() && (d.Name() == shim.FilesDir || d.Name() == shim.ScriptDir) {
 			return fs.SkipDir
 		}
-		if err == nil && d.Type().IsRegular() && d.Name() != shim.FetchedFile {
+		if err == nil && d.Type().IsRegular() && d.Name() != shim.FetchedFile && d.Name() != shim.SealedFile {
 			if st, err := d.Info(); err == nil {
 				n += st.Size()
 			}

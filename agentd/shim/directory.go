@@ -35,6 +35,7 @@ const (
 	FilesDir    = "files"   // the files that came with the order, while the session runs
 	PackingFile = "packing" // becomes FetchedFile when it is complete
 	FetchedFile = "fetched" // the archive of the files to fetch, until it is uploaded
+	SealedFile  = "sealed"  // the object whose upload is slow or has failed
 )
 
 // RemoveWorkFiles removes what a session needs only while its command runs. The error says what stays.

@@ -27,6 +27,9 @@ const (
 // longestRetry is the longest pause after a failure.
 const longestRetry = 5 * time.Minute
 
+// maxSilences is how often a Storage is used again after depot.ErrSilent.
+const maxSilences = 2
+
 var (
 	errDeadline = errors.New("the depot has not got all of it before the order's room expired")
 	errRemoved  = errors.New("the session was removed")
@@ -60,7 +63,7 @@ func (j *job) run(ctx context.Context) {
 		j.Log.Warn("the output of an order stays on this machine", "order", j.ticket.Order, "session", j.session, "error", err)
 	}
 	// The ticket goes first. Without its archive, it would tell the depot that nothing was packed.
-	for _, name := range []string{shim.UploadFile, shim.FetchedFile} {
+	for _, name := range []string{shim.UploadFile, shim.FetchedFile, shim.SealedFile} {
 		if err := os.Remove(filepath.Join(j.dir, name)); err != nil && !errors.Is(err, fs.ErrNotExist) {
 			j.Log.Warn("cannot remove the state of an upload", "session", j.session, "error", err)
 		}
@@ -72,6 +75,7 @@ func (j *job) upload(ctx context.Context) error {
 	began := time.Now()
 	retries := backoff.Pauses{First: time.Second, Limit: longestRetry}
 	failing := false
+	silences := 0
 	pause := shortestLook
 	for {
 		if err := j.wait(ctx, pause); err != nil {
@@ -79,7 +83,7 @@ func (j *job) upload(ctx context.Context) error {
 		}
 		before := j.ticket.Next.Number + j.ticket.NextFetched
 		err := j.sendAvailable(ctx)
-		if j.ticket.Next.Number+j.ticket.NextFetched > before {
+		if j.ticket.Next.Number+j.ticket.NextFetched > before || depot.Progressed(err) {
 			retries.Reset()
 		}
 		switch {
@@ -95,7 +99,13 @@ func (j *job) upload(ctx context.Context) error {
 		case !failing:
 			j.Log.Warn("cannot upload the output of an order; trying again", "order", j.ticket.Order, "error", err)
 		}
-		j.hangUp()
+		// A new connection gets the current proxy setting. After a silence, the old one is more patient instead.
+		if !errors.Is(err, depot.ErrSilent) || silences == maxSilences {
+			j.hangUp()
+			silences = 0
+		} else {
+			silences++
+		}
 		failing = true
 		pause = retries.Next()
 	}
@@ -216,20 +226,28 @@ func readPart(stored *spool.Stored, s span) (depot.Part, error) {
 	return part, nil
 }
 
-// put seals and sends an object, and returns its size.
+// put seals and sends an object, and returns its size without compression, so that the limit of the output does not
+// depend on its content.
 func (j *job) put(ctx context.Context, o depot.Object, body []byte, last bool) (size int64, err error) {
 	if j.Paused() {
 		return 0, errPaused
 	}
-	d := j.ticket.Depot
-	data, err := o.Seal(d.Readers, body, last)
+	data, kept, err := j.seal(o, body, last)
 	if err != nil {
 		return 0, err
 	}
 	if j.storage == nil {
-		j.storage = j.Dial(&d.DepotGrant)
+		j.storage = j.Dial(&j.ticket.Depot.DepotGrant)
 	}
-	return int64(len(data)), j.storage.Put(ctx, o, data)
+	if kept || len(data) <= depot.SmallObject {
+		err = j.storage.Put(ctx, o, data)
+	} else {
+		err = j.sendAndKeep(ctx, o, data)
+	}
+	if err == nil {
+		os.Remove(j.sealedPath())
+	}
+	return int64(max(len(data), len(body))), err
 }
 
 func (j *job) hangUp() {

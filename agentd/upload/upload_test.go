@@ -33,6 +33,7 @@ type machine struct {
 	answer   error // Put returns it after it has stored the object
 	parts    []depot.Part
 	complete bool
+	sent     map[string]bool // the different bytes that Put has got
 }
 
 func must(t *testing.T, err error) {
@@ -43,7 +44,7 @@ func must(t *testing.T, err error) {
 }
 
 func newMachine(t *testing.T, usedBytes int64) *machine {
-	m := &machine{t: t, dir: t.TempDir()}
+	m := &machine{t: t, dir: t.TempDir(), sent: map[string]bool{}}
 	var err error
 	m.key, err = depot.NewKey()
 	must(t, err)
@@ -90,6 +91,7 @@ func (m *machine) Close() {}
 func (m *machine) Put(_ context.Context, o depot.Object, data []byte) error {
 	m.mu.Lock()
 	defer m.mu.Unlock()
+	m.sent[string(data)] = true
 	body, last, err := o.Open(m.key, data)
 	part, partErr := depot.ParsePart(body)
 	if err != nil || partErr != nil || o.Number > len(m.parts) {
@@ -201,5 +203,24 @@ func TestOutputBeyondLimitKeepsItsEnd(t *testing.T) {
 		m.want("start", true)
 		m.after(0, func() { m.finished = true })
 		m.want("start…"+strings.Repeat("x", depot.MaxPart)+"$", false)
+	})
+}
+
+func TestRepeatedUploadHasSameBytesAfterRestart(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		m := newMachine(t, 0)
+		text := strings.Repeat("x", depot.SmallObject)
+		m.after(time.Minute, func() {
+			m.print(text)
+			m.finished = true
+			m.answer = errors.New("connection lost")
+		})
+		m.stop()
+		m.start()
+		m.after(longestRetry, func() { m.answer = nil })
+		m.want(text+"$", false)
+		if len(m.sent) != 1 || shim.Marked(m.dir, shim.SealedFile) {
+			t.Errorf("the object was sealed %d times, or its file is left", len(m.sent))
+		}
 	})
 }

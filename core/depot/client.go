@@ -1,7 +1,7 @@
 package depot
 
 import (
-	"bytes"
+	"cmp"
 	"context"
 	"crypto/sha256"
 	"crypto/tls"
@@ -59,10 +59,7 @@ func ParseURL(s string) (string, error) {
 
 const (
 	connectWithin = 10 * time.Second
-	answerWithin  = 20 * time.Second
-	// TransferWithin limits a whole request. A megabyte then needs about 14 kbit/s.
-	TransferWithin = 10 * time.Minute
-	maxText        = 512 // of a refusal or a room, in bytes
+	maxText       = 512 // of a refusal or a room, in bytes
 )
 
 // Errors that a Client returns.
@@ -70,6 +67,13 @@ var (
 	ErrMissing     = errors.New("the depot does not have it")
 	ErrUnreachable = errors.New("cannot reach the depot")
 	ErrPin         = errors.New("its certificate does not match the pin")
+	ErrSilent      = errors.New("no answer in time")
+)
+
+// Kinds of ErrUnreachable.
+type (
+	proxyError     struct{ error }
+	untrustedError struct{ error } // the system's roots do not verify the certificate
 )
 
 // Refusal is an answer of the depot that is not a success.
@@ -96,6 +100,10 @@ type Client struct {
 
 // NewClient returns a client, which the caller must close. Without a pin, the system's roots verify the depot.
 func NewClient(url, pin string, route Route) *Client {
+	return newClient(url, pin, route, (&net.Dialer{Timeout: connectWithin}).DialContext)
+}
+
+func newClient(url, pin string, route Route, dial dialFunc) *Client {
 	checkPin := func(state tls.ConnectionState) error {
 		if PinOf(state.PeerCertificates[0]) != pin {
 			return ErrPin
@@ -108,9 +116,9 @@ func NewClient(url, pin string, route Route) *Client {
 		config.VerifyConnection = checkPin
 	}
 	transport := &http.Transport{
-		DialContext:            (&net.Dialer{Timeout: connectWithin}).DialContext,
+		DialContext:            dialWatched(dial),
 		TLSClientConfig:        config,
-		TLSHandshakeTimeout:    connectWithin,
+		TLSHandshakeTimeout:    silentFor,
 		IdleConnTimeout:        90 * time.Second,
 		MaxIdleConnsPerHost:    64,
 		MaxResponseHeaderBytes: 16 << 10,
@@ -123,20 +131,19 @@ func NewClient(url, pin string, route Route) *Client {
 // Close closes the idle connections.
 func (c *Client) Close() { c.transport.CloseIdleConnections() }
 
-// Follow returns the bytes behind a link (see Reservation.Link), which are not verified yet, or ErrMissing.
-func (c *Client) Follow(ctx context.Context, link string) ([]byte, error) {
-	data, err := c.do(ctx, request{method: http.MethodGet, path: link, limit: MaxObject})
-	if missing(err) {
-		return nil, ErrMissing
-	}
-	return data, err
-}
-
 type request struct {
 	method, path string
 	header       http.Header
-	body         [][]byte // in parts, so that an object is not copied
-	limit        int64    // an answer is cut off after this many bytes
+	body         [][]byte      // in parts, so that an object is not copied
+	limit        int64         // an answer is cut off after this many bytes
+	silence      time.Duration // replaces silentFor, unless it is 0
+}
+
+func (r request) size() (n int64) {
+	for _, part := range r.body {
+		n += int64(len(part))
+	}
+	return n
 }
 
 func (c *Client) prepare(ctx context.Context, r request) (*http.Request, error) {
@@ -145,9 +152,7 @@ func (c *Client) prepare(ctx context.Context, r request) (*http.Request, error) 
 		return nil, errors.New("the URL of the depot is not valid")
 	}
 	maps.Copy(prepared.Header, r.header)
-	for _, part := range r.body {
-		prepared.ContentLength += int64(len(part))
-	}
+	prepared.ContentLength = r.size()
 	if prepared.ContentLength > 0 {
 		prepared.GetBody = func() (io.ReadCloser, error) {
 			parts := net.Buffers(slices.Clone(r.body))
@@ -161,40 +166,49 @@ func (c *Client) prepare(ctx context.Context, r request) (*http.Request, error) 
 	return prepared, nil
 }
 
-// do sends one request, and follows no redirect.
-func (c *Client) do(ctx context.Context, r request) ([]byte, error) {
-	ctx, cancel := context.WithTimeout(ctx, TransferWithin)
-	defer cancel()
-	prepared, err := c.prepare(ctx, r)
+// do sends one request, and returns the body of the answer.
+func (c *Client) do(ctx context.Context, r request) (body []byte, err error) {
+	err = c.exchange(ctx, r, func(response *http.Response) (err error) {
+		body, err = io.ReadAll(io.LimitReader(response.Body, r.limit))
+		return err
+	})
 	if err != nil {
 		return nil, err
 	}
-	// A slow link needs time for the body, which may all be in the kernel's buffer when the wait for the answer begins.
-	silence := time.AfterFunc(answerWithin+TransferWithin*time.Duration(prepared.ContentLength)/MaxPart, cancel)
-	response, err := c.transport.RoundTrip(prepared)
-	silence.Stop()
+	return body, nil
+}
+
+// exchange sends one request, and follows no redirect. receive() reads a successful answer.
+func (c *Client) exchange(ctx context.Context, r request, receive func(*http.Response) error) error {
+	ctx, release := untilSilent(ctx, cmp.Or(r.silence, silentFor))
+	defer release()
+	prepared, err := c.prepare(ctx, r)
 	if err != nil {
-		return nil, c.unreachable(ctx, err)
+		return err
+	}
+	response, err := c.transport.RoundTrip(prepared)
+	if err != nil {
+		return c.unreachable(ctx, err)
 	}
 	defer response.Body.Close()
 	if response.StatusCode/100 != 2 {
 		text, _ := io.ReadAll(io.LimitReader(response.Body, maxText))
-		return nil, &Refusal{response.StatusCode, reasonIn(string(text))}
+		return &Refusal{response.StatusCode, reasonIn(string(text))}
 	}
-	var data bytes.Buffer
-	data.Grow(int(min(max(response.ContentLength, 0), r.limit)) + bytes.MinRead)
-	if _, err := data.ReadFrom(io.LimitReader(response.Body, r.limit)); err != nil {
-		return nil, c.unreachable(ctx, err)
+	if err := receive(response); err != nil {
+		return c.unreachable(ctx, err)
 	}
-	return data.Bytes(), nil
+	return nil
 }
 
 func (c *Client) unreachable(ctx context.Context, err error) error {
 	switch failure := proxy.Failure(err); {
 	case failure != nil:
-		err = errors.New(strings.Replace(failure.Error(), "the plane", "the depot", 1))
+		err = proxyError{errors.New(strings.Replace(failure.Error(), "the plane", "the depot", 1))}
 	case ctx.Err() != nil:
-		err = errors.New("no answer in time")
+		err = ErrSilent
+	case errors.As(err, new(*tls.CertificateVerificationError)):
+		err = untrustedError{errors.New(printable.Line(err.Error()))}
 	case !errors.Is(err, ErrPin):
 		err = errors.New(printable.Line(err.Error()))
 	}

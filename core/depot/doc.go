@@ -1,5 +1,5 @@
 // Package depot defines what people and machines store in a depot, and sends the requests to it. A depot is
-// storage that both reach by outbound HTTPS. The plane does not know that it exists.
+// storage that both reach by outbound HTTPS. The plane does not know where it is.
 //
 // # Format
 //
@@ -7,7 +7,7 @@
 // numbered from 0. The name of an object is SLOT/STREAM.NUMBER. It has at most MaxObject bytes:
 //
 //	object = sealed || HMAC-SHA256(the slot's key, name || 0 || sealed)
-//	sealed = age(last || body), for the order's readers; "last" is one byte, and is 1 in the stream's last object
+//	sealed = age(flags || body), for the order's readers; the byte "flags" marks the last object and a compressed body
 //
 // This one mechanism lets a reader follow a stream, lets a writer continue it, and bounds the memory of both. It asks
 // of the storage only that it can put and get whole objects below a prefix, with a limit on the size of each. That is
@@ -36,6 +36,8 @@
 //     the slot, so the HMAC does not suffice: the order has the hash of the index, which has the HMAC of each object.
 //     Knowing the key does not help to find other bytes with the same HMAC, because that needs a collision of SHA-256.
 //  8. An order with files expires well before its links and its grant.
+//  9. A transfer ends after silence, and never because of its size. It counts as making progress only if it gets further
+//     than before, so a server that ignores ranges or forgets uploads cannot keep it going for ever.
 //
 // A person who has a machine's address and also controls the depot can forge that machine's output.
 //

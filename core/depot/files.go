@@ -1,7 +1,6 @@
 package depot
 
 import (
-	"bytes"
 	"context"
 	"crypto/rand"
 	"crypto/sha256"
@@ -9,13 +8,9 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"net/http"
-	"strings"
 	"time"
 
 	"fleet.example/fleet/core/protocol/wire"
-	"fleet.example/fleet/core/secret"
-	"fleet.example/fleet/core/system/backoff"
 )
 
 // The streams that carry files. The bodies of Files and of Fetched are consecutive pieces of a tar archive.
@@ -32,12 +27,6 @@ const (
 	FilesLimit = 2<<30 + 256<<20
 )
 
-// How long a transfer of files goes on without progress. A person is present at the upload, and can repeat it.
-const (
-	sendPatience    = 2 * time.Minute
-	receivePatience = 15 * time.Minute
-)
-
 // ErrWrongFiles means that an object does not have the hash that the order names.
 var ErrWrongFiles = errors.New("the depot has returned something that was not uploaded for this order")
 
@@ -47,26 +36,6 @@ func sha256Hex(data []byte) string { return fmt.Sprintf("%x", sha256.Sum256(data
 
 // macHex returns the HMAC at the end of an object's bytes, in hexadecimal.
 func macHex(data []byte) string { return hex.EncodeToString(data[max(len(data)-sha256.Size, 0):]) }
-
-// persist repeats an attempt until it succeeds, the depot gives a final answer, or the patience has run out.
-func persist(ctx context.Context, patience time.Duration, attempt func() error) error {
-	pauses := backoff.Pauses{First: 250 * time.Millisecond, Limit: 30 * time.Second}
-	var deadline time.Time
-	for {
-		err := attempt()
-		refusal, refused := errors.AsType[*Refusal](err)
-		passing := errors.Is(err, ErrUnreachable) || refused && refusal.Status >= 500 && refusal.Status != http.StatusInsufficientStorage
-		if deadline.IsZero() {
-			deadline = time.Now().Add(patience)
-		}
-		if !passing || time.Now().After(deadline) {
-			return err
-		}
-		if err := pauses.Wait(ctx); err != nil {
-			return err
-		}
-	}
-}
 
 // SendFiles uploads an archive, and returns what an order must say about it.
 func SendFiles(ctx context.Context, room Reservation, route Route, archive io.Reader) (*wire.OrderFiles, error) {
@@ -132,7 +101,7 @@ func (s *fileSender) send(ctx context.Context, o Object, body []byte, last bool)
 	}
 	upload := make(chan error, 1)
 	go func() { // await waits for this goroutine
-		upload <- persist(ctx, sendPatience, func() error { return s.writer.Put(ctx, o, data) })
+		upload <- persist(ctx, personPatience, func() error { return s.writer.Put(ctx, o, data) })
 	}()
 	s.upload = upload
 	return link, data, nil
@@ -146,48 +115,4 @@ func (s *fileSender) await() error {
 	err := <-s.upload
 	s.upload = nil
 	return err
-}
-
-// ReceiveFiles returns the archive that SendFiles has uploaded. The reader returns only bytes that the order's signer
-// sent. It continues after a lost connection. follow() is Client.Follow. The caller must close the reader.
-func ReceiveFiles(ctx context.Context, follow func(context.Context, string) ([]byte, error), files *wire.OrderFiles) (io.ReadCloser, error) {
-	key, err := ParseKey(secret.Of(files.Key))
-	if err != nil {
-		return nil, err
-	}
-	download := func(ctx context.Context, link string) (data []byte, err error) {
-		err = persist(ctx, receivePatience, func() (err error) {
-			data, err = follow(ctx, link)
-			return err
-		})
-		return data, err
-	}
-	slot := filesSlot(files)
-	data, err := download(ctx, files.Index)
-	if err != nil {
-		return nil, err
-	}
-	if sha256Hex(data) != files.IndexSHA256 {
-		return nil, ErrWrongFiles
-	}
-	index, _, err := Object{slot, Index, 0}.Open(key, data)
-	if err != nil {
-		return nil, err
-	}
-	next := Object{slot, Files, 0}
-	return Concatenate(ctx, func(ctx context.Context) ([]byte, bool, error) {
-		var line []byte
-		line, index, _ = bytes.Cut(index, []byte("\n"))
-		mac, link, _ := strings.Cut(string(line), " ")
-		data, err := download(ctx, link)
-		if err != nil {
-			return nil, false, err
-		}
-		if macHex(data) != mac {
-			return nil, false, ErrWrongFiles
-		}
-		o := next
-		next.Number++
-		return o.Open(key, data) // checks that the HMAC belongs to the bytes
-	}), nil
 }

@@ -70,8 +70,9 @@ func (o Object) mac(sealed []byte) []byte {
 	return h.Sum(nil)
 }
 
-// Seal returns the object's bytes. The readers are public age keys. "last" ends the stream.
+// Seal returns the object's bytes. The readers are public age keys (see AcceptCompression). "last" ends the stream.
 func (o Object) Seal(readers []string, body []byte, last bool) ([]byte, error) {
+	readers, mayCompress := acceptsCompression(readers)
 	recipients := make([]age.Recipient, len(readers))
 	for i, reader := range readers {
 		recipient, err := age.ParseX25519Recipient(reader)
@@ -82,7 +83,13 @@ func (o Object) Seal(readers []string, body []byte, last bool) ([]byte, error) {
 	}
 	flag := []byte{0}
 	if last {
-		flag[0] = 1
+		flag[0] = flagLast
+	}
+	if mayCompress {
+		if compressed := compress(body); compressed != nil {
+			flag[0] |= flagCompressed
+			body = compressed
+		}
 	}
 	var out bytes.Buffer
 	out.Grow(len(body) + minCost)
@@ -107,13 +114,18 @@ var (
 	errDamaged   = errors.New("the machine has written an object that fleet cannot read")
 )
 
+// Authentic reports whether the bytes were sealed for this object.
+func (o Object) Authentic(data []byte) bool {
+	end := len(data) - sha256.Size
+	return end >= 0 && len(data) <= MaxObject && hmac.Equal(data[end:], o.mac(data[:end]))
+}
+
 // Open verifies and decrypts the object's bytes.
 func (o Object) Open(key *Key, data []byte) (body []byte, last bool, err error) {
-	end := len(data) - sha256.Size
-	if end < 0 || len(data) > MaxObject || !hmac.Equal(data[end:], o.mac(data[:end])) {
+	if !o.Authentic(data) {
 		return nil, false, ErrForged
 	}
-	r, err := age.Decrypt(bytes.NewReader(data[:end]), key.identity)
+	r, err := age.Decrypt(bytes.NewReader(data[:len(data)-sha256.Size]), key.identity)
 	if errors.As(err, new(*age.NoIdentityMatchError)) {
 		return nil, false, ErrNotReader
 	}
@@ -124,10 +136,14 @@ func (o Object) Open(key *Key, data []byte) (body []byte, last bool, err error) 
 	opened.Grow(len(data) + bytes.MinRead)
 	_, err = opened.ReadFrom(r)
 	plain := opened.Bytes()
-	if err != nil || len(plain) == 0 || plain[0] > 1 {
+	if err != nil || len(plain) == 0 || plain[0] > flagLast|flagCompressed {
 		return nil, false, errDamaged
 	}
-	return plain[1:], plain[0] == 1, nil
+	body = plain[1:]
+	if plain[0]&flagCompressed != 0 {
+		body, err = decompress(body)
+	}
+	return body, plain[0]&flagLast != 0, err
 }
 
 // Key is the private age key of a person's computer. An ssh-agent cannot decrypt, so the SSH key cannot serve.

@@ -3,31 +3,46 @@ package depot
 import (
 	"bytes"
 	"context"
+	"errors"
 	"mime/multipart"
 	"net/http"
+	"time"
 
 	"fleet.example/fleet/core/protocol/wire"
 )
 
-// Writer writes to one slot. The caller must close it.
+// Writer writes to one slot. It is not safe for concurrent use. The caller must close it.
 type Writer struct {
 	client *Client
 	grant  *wire.DepotGrant
+
+	silence   time.Duration // see sendWhole
+	confirmed position      // the last answer of the depot
+	advanced  bool          // the current call of Put has learned of progress
 }
 
 // NewWriter returns the writer for a grant.
 func NewWriter(grant *wire.DepotGrant, route Route) *Writer {
-	return &Writer{NewClient(grant.URL, grant.Pin, route), grant}
+	return &Writer{client: NewClient(grant.URL, grant.Pin, route), grant: grant, silence: uploadSilentFor}
 }
 
-// Put stores an object. It is safe to repeat.
+// Put stores an object. It is safe to repeat. With the same bytes, the built-in depot continues where it was cut off.
 func (w *Writer) Put(ctx context.Context, o Object, data []byte) error {
 	if w.grant.Form != nil {
 		return w.post(ctx, o, data)
 	}
+	if w.grant.Token != "" && len(data) > SmallObject {
+		w.advanced = false
+		err := w.putRest(ctx, o, data)
+		if err != nil && w.advanced {
+			err = progressed{err}
+		}
+		if !errors.Is(err, errCannotContinue) {
+			return err
+		}
+	}
 	header := http.Header{"Authorization": {"Bearer " + w.grant.Token}}
-	_, err := w.client.do(ctx, request{method: http.MethodPut, path: PathObjects + o.Name(), header: header, body: [][]byte{data}, limit: maxText})
-	return err
+	return w.sendWhole(ctx, request{method: http.MethodPut, path: PathObjects + o.Name(), header: header, body: [][]byte{data}, limit: maxText})
 }
 
 // post sends an object as a form. S3 ignores the fields after the file.
@@ -44,8 +59,7 @@ func (w *Writer) post(ctx context.Context, o Object, data []byte) error {
 	parts.Close()
 	body := [][]byte{text.Bytes()[:head], data, text.Bytes()[head:]}
 	header := http.Header{"Content-Type": {parts.FormDataContentType()}}
-	_, err := w.client.do(ctx, request{method: http.MethodPost, path: form.Path, header: header, body: body, limit: maxText})
-	return err
+	return w.sendWhole(ctx, request{method: http.MethodPost, path: form.Path, header: header, body: body, limit: maxText})
 }
 
 // Close closes the idle connections.

@@ -318,6 +318,9 @@ func (o *Order) View(m *wire.Machine, name string, now, opened time.Time) wire.O
 	if !o.Succeeded() { // an older planed takes a result and leaves the phase as it is
 		v.Phase = o.Terms.Phase
 	}
+	if d := o.Terms.Download; o.downloads() && d.SizeBytes > 0 {
+		v.Download = &d
+	}
 	switch {
 	case v.State == wire.OrderWaiting:
 		v.WaitsFor = o.waitsFor(m, now)

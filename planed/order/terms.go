@@ -42,6 +42,8 @@ type Terms struct {
 	Stop  string `json:"stop,omitempty"`  // see wire.OrderRecord.Stop
 	Phase string `json:"phase,omitempty"` // see wire.OrderRecord.Phase
 
+	Download wire.OrderDownload `json:"download,omitzero"` // the last one that the machine has reported
+
 	Return Return `json:"return,omitzero"` // set with the result
 }
 

@@ -23,6 +23,7 @@ type depotWorld struct {
 	*world
 	agent *agent
 	depot *process
+	use   []string // the arguments of fleet depot use
 }
 
 func newDepotWorld(b *testing.B) *depotWorld {
@@ -30,8 +31,8 @@ func newDepotWorld(b *testing.B) *depotWorld {
 		b.Fatal(err)
 	}
 	w := newWorldOf(b, "planed", withoutBlockers(b, bin))
-	a := w.agentForOrders("box")
-	w.must("fleet", "host", "audience", "box", strings.TrimSpace(w.must(w.agentd, "id", "--audience", "--data", a.data, "--runtime", a.run)))
+	a := w.addressedAgent("box")
+	var arguments []string
 	addr := freeAddr(b)
 	log := new(programs.Output)
 	depot := run(b, log, w.env, "depotd", "serve", "--data", w.root+"/depot", "--listen", addr, "--url", "https://"+addr, "--signers", w.key+".pub", "--max-gib", "100")
@@ -41,10 +42,18 @@ func newDepotWorld(b *testing.B) *depotWorld {
 		if !found {
 			return errorf("it has printed %q", log.String())
 		}
-		w.must("fleet", strings.Fields(use)...)
+		arguments = strings.Fields(use)
+		w.must("fleet", arguments...)
 		return nil
 	})
-	return &depotWorld{w, a, depot}
+	return &depotWorld{w, a, depot, arguments}
+}
+
+// addressedAgent starts a machine whose address for orders fleet knows.
+func (w *world) addressedAgent(name string) *agent {
+	a := w.agentForOrders(name)
+	w.must("fleet", "host", "audience", name, strings.TrimSpace(w.must(w.agentd, "id", "--audience", "--data", a.data, "--runtime", a.run)))
+	return a
 }
 
 // lastNumber returns the last word of an order's output.

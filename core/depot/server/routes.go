@@ -34,7 +34,10 @@ type refusal struct {
 
 func (r refusal) Error() string { return r.text }
 
-var errNoObject = refusal{http.StatusNotFound, "no such object"}
+var (
+	errNoObject = refusal{http.StatusNotFound, "no such object"}
+	errTooLarge = refusal{http.StatusRequestEntityTooLarge, "an object needs a length of at most 8 MiB"}
+)
 
 func (s *Server) routes() http.Handler {
 	mux := http.NewServeMux()
@@ -45,6 +48,8 @@ func (s *Server) routes() http.Handler {
 	mux.Handle("GET "+depot.PathObjects+"{name...}", s.handle(s.getObject)) // everybody who knows the name
 	mux.Handle("GET "+depot.PathUsage, s.handle(s.getUsage))                // everybody
 	mux.Handle("DELETE "+depot.PathSlots+"{slot}", s.handle(s.deleteSlot))  // the holder of the slot's receipt
+	mux.Handle("PUT "+depot.PathUploads+"{name...}", s.handle(s.putUpload)) // the holder of the slot's token
+	mux.Handle("GET "+depot.PathUploads+"{name...}", s.handle(s.getUpload)) // the same
 	return mux
 }
 
@@ -95,7 +100,7 @@ func (s *Server) makeRoom(w http.ResponseWriter, r *http.Request) error {
 	return nil
 }
 
-func (s *Server) putObject(_ http.ResponseWriter, r *http.Request) error {
+func (s *Server) putObject(w http.ResponseWriter, r *http.Request) error {
 	name := objectName.FindStringSubmatch(r.PathValue("name"))
 	if name == nil {
 		return errNoObject
@@ -105,9 +110,14 @@ func (s *Server) putObject(_ http.ResponseWriter, r *http.Request) error {
 		return err
 	}
 	if r.ContentLength < 0 || r.ContentLength > depot.MaxObject {
-		return refusal{http.StatusRequestEntityTooLarge, "an object needs a length of at most 8 MiB"}
+		return errTooLarge
 	}
-	err = s.store.put(name[1], name[2], terms, r.Body, r.ContentLength)
+	return s.storeObject(name[1], name[2], terms, incoming{r.Body, newTransfer(w)}, r.ContentLength)
+}
+
+// storeObject stores an object of exactly "size" bytes, and returns the answer for its writer.
+func (s *Server) storeObject(slot, object string, terms depot.Terms, body io.Reader, size int64) error {
+	err := s.store.put(slot, object, terms, body, size)
 	switch {
 	case errors.Is(err, errSlotFull):
 		return refusal{http.StatusRequestEntityTooLarge, err.Error()}
@@ -143,7 +153,11 @@ func (s *Server) getObject(w http.ResponseWriter, r *http.Request) error {
 	if name == nil {
 		return errNoObject
 	}
+	arriving := s.uploads.arriving(name[1], name[2]) // asked first, because the upload can end at any time
 	file, err := s.store.open(name[1], name[2], s.now())
+	if errors.Is(err, fs.ErrNotExist) && arriving {
+		return refusal{http.StatusNotFound, depot.TextArriving}
+	}
 	if errors.Is(err, fs.ErrNotExist) {
 		return errNoObject
 	}
@@ -152,6 +166,6 @@ func (s *Server) getObject(w http.ResponseWriter, r *http.Request) error {
 	}
 	defer file.Close()
 	w.Header().Set("Content-Type", "application/octet-stream")
-	http.ServeContent(w, r, "", time.Time{}, file)
+	http.ServeContent(w, r, "", time.Time{}, outgoing{file, newTransfer(w)})
 	return nil
 }

@@ -43,6 +43,7 @@ type Server struct {
 	lock     *os.File
 	identity identity
 	store    *store
+	uploads  *uploads
 
 	changingTeams sync.Mutex
 }
@@ -65,6 +66,7 @@ func Open(c Config) (*Server, error) {
 		s.Close()
 		return nil, err
 	}
+	s.uploads = &uploads{dir: s.store.incoming, limit: max(c.LimitBytes/8, depot.MaxObject), now: c.Now, bySlot: map[string]*upload{}}
 	return s, nil
 }
 
@@ -109,8 +111,8 @@ func (s *Server) Serve(ctx context.Context, listener net.Listener) error {
 	server := &http.Server{
 		Handler:           s.routes(),
 		ReadHeaderTimeout: 10 * time.Second,
-		ReadTimeout:       depot.TransferWithin,
-		WriteTimeout:      depot.TransferWithin,
+		ReadTimeout:       silentFor, // see transfer
+		WriteTimeout:      silentFor,
 		IdleTimeout:       70 * time.Second,
 		MaxHeaderBytes:    8 << 10,
 		ErrorLog:          slog.NewLogLogger(s.log.Handler(), slog.LevelDebug), // strangers cause failed handshakes
@@ -133,6 +135,7 @@ func (s *Server) Serve(ctx context.Context, listener net.Listener) error {
 
 func (s *Server) sweepUntilDone(ctx context.Context) {
 	for {
+		s.uploads.sweep()
 		if err := s.store.sweep(s.now()); err != nil {
 			s.log.Warn("cannot remove expired objects", "error", err)
 		}

@@ -6,7 +6,6 @@ import (
 	"crypto/ed25519"
 	"encoding/json"
 	"errors"
-	"io"
 	"log/slog"
 	"net"
 	"net/http"
@@ -23,7 +22,6 @@ import (
 	"fleet.example/fleet/core/depot"
 	"fleet.example/fleet/core/install/artifact"
 	"fleet.example/fleet/core/protocol/wire"
-	"fleet.example/fleet/core/secret"
 )
 
 type fixture struct {
@@ -154,55 +152,6 @@ func TestRequestForAnotherDepotIsRefused(t *testing.T) {
 		if answer.Code != status {
 			t.Errorf("%s: want status %d, got %d", pin, status, answer.Code)
 		}
-	}
-}
-
-func TestFilesArriveWholeOrNotAtAll(t *testing.T) {
-	f := newFixture(t)
-	archive := bytes.Repeat([]byte("0123456789"), depot.FilesPiece/8)
-	files, err := depot.SendFiles(t.Context(), f.room(depot.FilesLimit), depot.Route{}, bytes.NewReader(archive))
-	must(t, err)
-	lost := false
-	for name, c := range map[string]struct {
-		second func(ctx context.Context, link string) ([]byte, error) // gets the second piece
-		err    error
-	}{
-		"lost connection": {func(ctx context.Context, link string) ([]byte, error) {
-			lost = !lost
-			if lost {
-				return nil, depot.ErrUnreachable
-			}
-			return f.Follow(ctx, link)
-		}, nil},
-		"withheld": {func(context.Context, string) ([]byte, error) { return nil, depot.ErrMissing }, depot.ErrMissing},
-		"forged by another machine of the batch": {func(context.Context, string) ([]byte, error) {
-			key, _ := depot.ParseKey(secret.Of(files.Key))
-			o := depot.Object{Slot: depot.SlotOf(files.Secret, "", "", time.Time{}), Stream: depot.Files, Number: 1}
-			return o.Seal([]string{key.Reader()}, []byte("evil"), true)
-		}, depot.ErrWrongFiles},
-		"altered under the genuine HMAC": {func(ctx context.Context, link string) ([]byte, error) {
-			data, err := f.Follow(ctx, link)
-			if err == nil {
-				data[0] ^= 1
-			}
-			return data, err
-		}, depot.ErrForged},
-	} {
-		t.Run(name, func(t *testing.T) {
-			follow := func(ctx context.Context, link string) ([]byte, error) {
-				if strings.HasSuffix(link, "files.1") {
-					return c.second(ctx, link)
-				}
-				return f.Follow(ctx, link)
-			}
-			r, err := depot.ReceiveFiles(t.Context(), follow, files)
-			must(t, err)
-			defer r.Close()
-			got, err := io.ReadAll(r)
-			if !errors.Is(err, c.err) || !bytes.HasPrefix(archive, got) || err == nil && len(got) != len(archive) {
-				t.Errorf("want %v, got %d bytes and %v", c.err, len(got), err)
-			}
-		})
 	}
 }
 

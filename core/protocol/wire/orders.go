@@ -188,6 +188,8 @@ type OrderRecord struct {
 	// Phase is the phase of a running order that has files or Order.Phases, as far as its machine could report it. If
 	// such an order has failed, it is the phase that failed first.
 	Phase string `json:"phase,omitempty"`
+	// Download is set in PhaseDownload, once the download has taken some seconds.
+	Download *OrderDownload `json:"download,omitempty"`
 	// ShutdownPending means that the machine was about to shut down when it reported the result.
 	ShutdownPending bool `json:"shutdown_pending,omitempty"`
 	// Awaits is AwaitsBoot or AwaitsCheck if the order has ended, and the plane has yet to see that the machine is well.
@@ -312,8 +314,9 @@ type OrderReport struct {
 	Claim int64  `json:"claim,omitempty"`
 	Code  string `json:"code,omitempty"` // why the order was refused, postponed or cut off; or OrderSurvivors
 	Exit  *int   `json:"exit,omitempty"` // the command's exit code; set only if State is OrderDone
-	// Phase is as in OrderRecord. Older planes ignore it.
-	Phase string `json:"phase,omitempty"`
+	// Phase and Download are as in OrderRecord. Older planes ignore them.
+	Phase    string         `json:"phase,omitempty"`
+	Download *OrderDownload `json:"download,omitempty"`
 	// ShutdownPending means that the machine is shutting down, or will soon. It is set only with a result.
 	ShutdownPending bool `json:"shutdown_pending,omitempty"`
 	// Facts is as in CheckBody. It is set only with a result, and only up to MaxReportedFacts. Older planes ignore it.

@@ -36,6 +36,8 @@ type Result struct {
 	Stdout    Exact `json:"stdout,omitempty"`
 	Stderr    Exact `json:"stderr,omitempty"`
 	OutputCut bool  `json:"output_cut,omitempty"`
+	// OutputMissing is set if an order has started, and fleet could not get all of its output.
+	OutputMissing *MissingOutput `json:"output_missing,omitempty"`
 }
 
 // FieldChange describes a change to a machine's name, to one of its labels, or to its version.

@@ -35,6 +35,9 @@ func Open(c *command.Call, via reach.Reach, signKey string) (*Client, error) {
 	o.submitter = Submitter{Call: c, Plane: o.Plane, Client: o.Client, Key: &o.key, Via: via}
 	o.submitter.Depot = operator.ChosenDepot(c)
 	o.depot = follow.NewDepot(o.submitter.Depot, o.Client, o.Plane)
+	if o.depot != nil {
+		o.depot.Expected = true
+	}
 	return o, nil
 }
 

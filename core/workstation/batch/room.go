@@ -79,7 +79,7 @@ func (p *Plan) grant(ctx context.Context, entries []*Entry, withFiles bool) erro
 			return err
 		}
 	}
-	readers := s.readers()
+	readers := depot.AcceptCompression(s.readers())
 	files := map[*Job]*wire.OrderFiles{}
 	for _, e := range entries {
 		if len(e.job.Work.Files) > 0 && files[e.job] == nil {

@@ -49,6 +49,8 @@ type Result struct {
 	Code string
 	// Quiet keeps a failure out of the text, except for the summary.
 	Quiet bool
+	// OutputMissing appears only in JSON.
+	OutputMissing *wire.MissingOutput
 }
 
 // documentOf returns the JSON form of a result.
@@ -61,6 +63,7 @@ func documentOf(m Machine, res Result) wire.Result {
 			doc.Status = wire.StatusNotBegun
 		}
 	}
+	doc.OutputMissing = res.OutputMissing
 	doc.OK = res.Err == nil && res.Exit == 0
 	return doc
 }

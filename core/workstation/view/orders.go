@@ -29,7 +29,9 @@ func OrderState(o wire.OrderRecord) string {
 	case o.Code != "":
 		why = []string{o.Code}
 	}
-	if o.Phase != "" && o.State == wire.OrderRunning {
+	if o.Download != nil {
+		why = append([]string{DownloadWords(*o.Download)}, why...)
+	} else if o.Phase != "" && o.State == wire.OrderRunning {
 		why = append([]string{o.Phase}, why...)
 	}
 	if o.Stop != "" && !wire.OrderEnded(o.State) {

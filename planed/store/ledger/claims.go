@@ -330,6 +330,9 @@ func (t *tx) hearFacts(machine string, facts map[string]string) error {
 func (s *Ledger) applyReport(t *tx, o *order.Order, report *wire.OrderReport, r *machine.Row, req store.MachineRequest) (changed bool, err error) {
 	now := req.At
 	changed, events := o.Report(report, now)
+	if o.HearDownload(report) && !changed {
+		return false, s.putOrder(t, o)
+	}
 	if !changed {
 		return false, nil
 	}

@@ -23,6 +23,14 @@ func phaseOnlyAdvances(t *testing.T, f Fixture) {
 	b := r.boxes[0]
 	r.submit(0, b)
 	r.gets(b, "up")
+	for _, received := range []int64{10, 20} {
+		r.report(b, "up", &wire.OrderReport{State: wire.OrderRunning, Phase: wire.PhaseDownload,
+			Download: &wire.OrderDownload{ReceivedBytes: received, SizeBytes: 15, Stuck: wire.StuckSilent}})
+	}
+	want := wire.OrderDownload{ReceivedBytes: 15, SizeBytes: 15, Stuck: wire.StuckSilent}
+	if got := r.orders(store.OrderFilter{Machine: b.ID}, Owner)[0].View(nil, "", r.now, Base).Download; got == nil || *got != want {
+		t.Errorf("the download is %v, want %v", got, want)
+	}
 	for _, phase := range []string{wire.PhaseScript, wire.PhaseSoak, wire.PhaseVerify, "\x1b[2J", ""} {
 		r.report(b, "up", &wire.OrderReport{State: wire.OrderRunning, Phase: phase})
 	}

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"sync"
 	"time"
 
 	"fleet.example/fleet/core/depot"
@@ -29,6 +30,10 @@ type Depot struct {
 	Address func(machine string) (operator.Address, error)
 	// Skip has the IDs of the machines that are known to upload nothing.
 	Skip map[string]bool
+	// Expected means that the other orders have this depot, so that their output is awaited for as long as they run.
+	Expected bool
+
+	noted sync.Once // the person was told that the depot fails
 }
 
 // NewDepot returns the reader for a depot, or nil if d is nil.
@@ -47,6 +52,8 @@ const (
 	settledAfter = 2 * time.Minute
 	// pieceWithin replaces both for an archive that has begun to arrive, because its objects are large.
 	pieceWithin = 2 * time.Minute
+	// noteFailureAfter is how long fleet waits for an object before it says that the depot fails.
+	noteFailureAfter = 5 * time.Second
 	// recordEvery is how often fleet asks the plane about an order while no output arrives.
 	recordEvery = 3 * time.Second
 )
@@ -70,9 +77,11 @@ func (d *Depot) Reaches(m fanout.Machine) bool { return d.address(m.ID).Audience
 // download is the state of one stream that is being read.
 type download struct {
 	*Depot
-	record wire.OrderRecord
-	asked  time.Time // when the plane was last asked for the record
-	next   depot.Object
+	record   wire.OrderRecord
+	asked    time.Time // when the plane was last asked for the record
+	next     depot.Object
+	arriving bool        // the depot has said that the machine uploads
+	failing  func(error) // if set, it is told of failed attempts once they last
 }
 
 func (d *Depot) begin(ctx context.Context, machine, id, stream string) (*download, error) {
@@ -90,6 +99,9 @@ func (d *Depot) print(ctx context.Context, one *fanout.One, id string, at int64)
 	stream, err := d.begin(ctx, one.ID, id, depot.Output)
 	if err != nil {
 		return err
+	}
+	stream.failing = func(err error) {
+		d.noted.Do(func() { one.Notef("fleet: %s; trying again", err) })
 	}
 	out := newOutputWriter(one, at)
 	for {
@@ -122,7 +134,7 @@ func (d *download) patience() time.Duration {
 	switch {
 	case d.next.Stream == depot.Fetched && d.next.Number > 0:
 		return pieceWithin
-	case d.record.EndedAt != nil && time.Since(d.record.EndedAt.Time) > settledAfter:
+	case !d.arriving && d.record.EndedAt != nil && time.Since(d.record.EndedAt.Time) > settledAfter:
 		return 0
 	}
 	return uploadWithin
@@ -131,10 +143,11 @@ func (d *download) patience() time.Duration {
 // read waits for the next object.
 func (d *download) read(ctx context.Context) (body []byte, last bool, err error) {
 	pauses := backoff.Pauses{First: 25 * time.Millisecond, Limit: 500 * time.Millisecond}
-	due := time.Now()
+	began := time.Now()
+	due := began
 	// The first object of the output comes when the order starts. Its absence shows an order without a depot, unless
 	// the order has phases: it may have cut the network before that upload, and will undo that.
-	awaitsOrder := d.next.Number > 0 || d.next.Stream != depot.Output
+	awaitsOrder := d.Expected || d.next.Number > 0 || d.next.Stream != depot.Output
 	for {
 		data, err := d.Storage.Get(ctx, d.next)
 		if err == nil {
@@ -143,8 +156,15 @@ func (d *download) read(ctx context.Context) (body []byte, last bool, err error)
 			return body, last, err
 		}
 		missing := errors.Is(err, depot.ErrMissing)
-		if missing && d.runs(ctx) && (awaitsOrder || d.record.Phase != "") {
+		awaitsOrder = awaitsOrder || !missing // the outage may have delayed the machine too
+		if errors.Is(err, depot.ErrArriving) {
 			due = time.Now()
+			d.arriving = true
+		} else if d.runs(ctx) && (awaitsOrder || d.record.Phase != "") {
+			due = time.Now()
+		}
+		if !missing && d.failing != nil && ctx.Err() == nil && time.Since(began) >= noteFailureAfter {
+			d.failing(err)
 		}
 		switch {
 		case ctx.Err() != nil:

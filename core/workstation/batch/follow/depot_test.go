@@ -24,6 +24,7 @@ type shelf struct {
 	record   wire.OrderRecord
 	objects  map[int][]byte
 	lateBy   time.Duration // the order runs for this long, and its second object comes at the end
+	failure  error         // if set, the answer of the first ten minutes
 	began    time.Time
 }
 
@@ -51,6 +52,9 @@ func (s *shelf) seal(slot depot.Slot, number int, offset int64, text string) []b
 }
 
 func (s *shelf) Get(_ context.Context, o depot.Object) ([]byte, error) {
+	if s.failure != nil && time.Since(s.began) < 10*time.Minute {
+		return nil, s.failure
+	}
 	if s.objects[o.Number] == nil || o.Number > 0 && time.Since(s.began) < s.lateBy {
 		return nil, depot.ErrMissing
 	}

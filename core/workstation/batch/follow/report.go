@@ -41,20 +41,6 @@ func (s *watching) first(key string) bool {
 
 func (s *watching) notef(format string, args ...any) { s.Report.Notes().Notef(format, args...) }
 
-func (s *watching) noteOutputStays(m Member) {
-	advice := ""
-	if s.SuggestDepot {
-		advice = "; " + DepotAdvice
-	}
-	switch {
-	case !s.first("output stays"):
-	case s.single:
-		s.notef("fleet: the output stays on %s, because SSH does not reach it%s", m.Label(), advice)
-	default:
-		s.notef("fleet: the output stays on the machines that SSH does not reach, such as %s%s", s.Report.Label(m.Machine), advice)
-	}
-}
-
 // noteEarlier says when an old result ran, before its output is printed. JSON has that time in the order.
 func (s *watching) noteEarlier(m Member) {
 	if m.Earlier && !s.json && s.first("earlier "+m.ID) {
@@ -84,7 +70,7 @@ func (s *watching) explainDelay(m Member) {
 // report adds the result of a member, whose order may not have ended.
 func (s *watching) report(m *watched) {
 	m.reported = true
-	result := fanout.Result{Err: m.Err, Quiet: errors.Is(m.Err, ErrNamed)}
+	result := fanout.Result{Err: m.Err, Quiet: errors.Is(m.Err, ErrNamed), OutputMissing: m.missing}
 	if o := m.Order; o.ID != "" {
 		o.Schema = wire.SchemaOrder
 		result.Document = o
@@ -120,6 +106,7 @@ func (s *watching) conclude() error {
 			s.report(m)
 		}
 	}
+	s.noteMissingOutput()
 	if err := s.Report.Conclude(fanout.Ending{Batch: s.Batch, Text: s.printSummary}); err != nil {
 		return err
 	}

@@ -72,6 +72,8 @@ type watched struct {
 	started  bool // the agent has said that the order runs; the plane may not know it yet
 	fetched  bool // the output was printed, or fleet has given up on it
 	reported bool
+	missing  *wire.MissingOutput // why fleet has given up on the output
+	download noted               // the last note about the download
 
 	woken    bool      // the agent was told to pick up at least once
 	deaf     bool      // telling it again is useless
@@ -104,6 +106,7 @@ type watching struct {
 	finished         chan task
 	pickUps, outputs int       // the tasks that run
 	failedTasks      int       // how many tasks in a row have failed
+	lastFailure      error     // of the last task
 	pickedUp         time.Time // when the last pickup ended
 	declined         time.Time // when a pickup last started nothing
 	progressed       time.Time // when a machine last answered, or an order was last seen to proceed
@@ -214,6 +217,7 @@ func (s *watching) step(ctx context.Context) (done bool) {
 			proceeds = proceeds || patient || !Stalled(m.Order) || machineHolds(m.Order) && time.Now().Before(m.outdatedUntil)
 			s.explainDelay(m.Member)
 			s.notePhase(m.Member)
+			s.noteDownload(m)
 			if m.Order.State == wire.OrderWaiting {
 				waiting++
 			} else {
@@ -260,7 +264,7 @@ func (s *watching) startOutput(ctx context.Context, m *watched) {
 	hopeless := s.failedTasks >= pickUpsAtOnce && time.Since(s.progressed) > giveUpAfter
 	if hopeless || !s.Source.Reaches(m.Machine) {
 		m.fetched = true
-		s.noteOutputStays(m.Member)
+		s.giveUpOutput(m, s.lastFailure)
 		return
 	}
 	if s.outputs == outputsAtOnce {
@@ -299,6 +303,7 @@ func (s *watching) finish(t task) {
 	m.busy = false
 	now := time.Now()
 	s.failedTasks++
+	s.lastFailure = t.err
 	if t.err == nil {
 		s.failedTasks = 0
 		s.progressed = now
@@ -320,11 +325,7 @@ func (s *watching) finish(t task) {
 	}
 	s.outputs--
 	m.fetched = true
-	switch {
-	case t.err == nil, s.Report.Broken() != nil:
-	case !s.Source.Reaches(m.Machine):
-		s.noteOutputStays(m.Member)
-	default:
-		s.notef("fleet: %s: cannot get all of the output: %s", s.Report.Label(m.Machine), t.err)
+	if t.err != nil && s.Report.Broken() == nil {
+		s.giveUpOutput(m, t.err)
 	}
 }

@@ -1,0 +1,33 @@
+package order
+
+import (
+	"time"
+
+	"fleet.example/fleet/core/protocol/wire"
+)
+
+// downloadGap is the shortest time between two reports of progress, for all orders together. The plane charges for
+// them, and the machine needs the rest of its credit for checks.
+const downloadGap = 5 * time.Second
+
+// noteDownload makes the runner report a running order again when its download has changed.
+func (r *Runner) noteDownload(n Name, d wire.OrderDownload) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	p := r.progress[n]
+	if d == p.download || d == (wire.OrderDownload{}) || time.Since(r.downloadNoted) < downloadGap {
+		return
+	}
+	p.download = d
+	r.progress[n] = p
+	r.downloadNoted = time.Now()
+	delete(r.renewAt, n)
+}
+
+// reportedDownload returns the value for wire.OrderReport.Download.
+func (p progress) reportedDownload() *wire.OrderDownload {
+	if p.phase != wire.PhaseDownload || p.download.SizeBytes == 0 {
+		return nil
+	}
+	return &p.download
+}

@@ -1,0 +1,84 @@
+package e2e
+
+import (
+	"crypto/rand"
+	"errors"
+	"regexp"
+	"testing"
+
+	"fleet.example/fleet/contrib/test/badlink"
+	"fleet.example/fleet/contrib/test/lab"
+)
+
+// depotBehindLink starts the built-in depot, and chooses it with the address of a link.
+func (w *world) depotBehindLink() *badlink.Link {
+	use, _ := w.startDepot()
+	link := badlink.Start(w.t, w.lab.PlaneAddr(), w.lab.PlaneAddr()+":8444")
+	use[2] = "https://" + link.Addr
+	w.must("fleet", use...)
+	return link
+}
+
+// awaitState waits until fleet order ls shows a text.
+func (w *world) awaitState(batch, pattern string) {
+	w.t.Helper()
+	w.poll(pattern, func() error {
+		if out := w.must("fleet", "order", "ls", "--batch", batch); !regexp.MustCompile(pattern).MatchString(out) {
+			return errors.New(out)
+		}
+		return nil
+	})
+}
+
+func TestFilesCrossBrokenLink(t *testing.T) { // R39
+	t.Parallel()
+	w := newWorld(t)
+	w.tolerateLateChecks()
+	p := outages{w, w.host(lab.HostSpec{})}
+	w.install(p.h, "dana", "kiosk")
+	link := w.depotBehindLink()
+	const size = 5_000_000
+	firmware := make([]byte, size)
+	rand.Read(firmware)
+	file := w.saveScript("firmware", string(firmware))
+
+	link.Set(badlink.Faults{OutageAfter: size * 3 / 2}) // the upload, and half of the download
+	w.must("fleet", "run", "kiosk", "--id", "update", "--detach", "--file", file, "--fetch", "firmware", "--", "true")
+	w.awaitState("update", `running \(download 4\d% of 5.0 MB, stuck: depot_unreachable\)`)
+	if err := p.h.PowerCut(t.Context()); err != nil {
+		t.Fatal(err)
+	}
+	link.Set(badlink.Faults{ResetAfter: 1_000_000, BitsPerSecond: 40e6})
+	if err := p.h.Start(t.Context()); err != nil {
+		t.Fatal(err)
+	}
+	w.must("fleet", "order", "wait", "update", "--timeout", longTimeout)
+	if _, down := link.Bytes(); down > size*2/3 {
+		t.Errorf("the second half of the download has taken %d bytes", down)
+	}
+	w.must("fleet", "order", "output", "update", "--to", w.dir+"/fetched")
+	w.wantFile("fetched/kiosk/firmware", string(firmware))
+
+	link.Set(badlink.Faults{})
+	w.must("fleet", "run", "kiosk", "--id", "logs", "--fetch", "log", "--", "sh", "-c", "yes a line | head -c 3000000 >log")
+	w.must("fleet", "order", "output", "logs", "--to", w.dir+"/logs")
+	if up, _ := link.Bytes(); up > 500_000 {
+		t.Errorf("a log of 3 MB has taken %d bytes", up)
+	}
+
+	link.Set(badlink.Faults{OutageAfter: size * 3 / 2})
+	w.must("fleet", "run", "kiosk", "--id", "unwanted", "--detach", "--file", file, "--", "true")
+	w.awaitState("unwanted", `running \(download`)
+	w.must("fleet", "order", "cancel", "--running", "unwanted")
+	w.awaitState("unwanted", `done \(stopped\)`)
+	w.nothing(p.h, "dana", "find ~/.local/share/fleet-agent/*/sessions -name 'files*'")
+
+	link.Set(badlink.Faults{})
+	w.must("fleet", "run", "kiosk", "--id", "long", "--detach", "--fetch", "log", "--", "sh", "-c", "touch began; sleep 600")
+	w.poll("the command", func() error {
+		_, err := p.h.Exec(t.Context(), "root", "test", "-e", "/home/dana/began")
+		return err
+	})
+	w.must("fleet", "order", "cancel", "--running", "long")
+	w.fails(3, "packed no file", "order", "output", "long", "--to", w.dir+"/long")
+}

@@ -1,0 +1,46 @@
+package depot
+
+import (
+	"bytes"
+	"crypto/rand"
+	"testing"
+)
+
+func TestOnlyOrdersThatAskAreCompressed(t *testing.T) {
+	key, err := NewKey()
+	if err != nil {
+		t.Fatal(err)
+	}
+	plain := []string{key.Reader()}
+	text := bytes.Repeat([]byte("a line of a log\n"), 10_000)
+	noise := make([]byte, len(text))
+	rand.Read(noise)
+	for name, c := range map[string]struct {
+		readers []string
+		body    []byte
+		smaller bool
+	}{
+		"text":            {AcceptCompression(plain), text, true},
+		"noise":           {AcceptCompression(plain), noise, false},
+		"released client": {plain, text, false},
+	} {
+		o := Object{Slot: RandomSlot(), Stream: Output}
+		data, err := o.Seal(c.readers, c.body, true)
+		if err != nil || len(data) < len(c.body) != c.smaller {
+			t.Errorf("%s: %d bytes became %d, %v", name, len(c.body), len(data), err)
+		}
+		if body, last, err := o.Open(key, data); !bytes.Equal(body, c.body) || !last || err != nil {
+			t.Errorf("%s: got %d bytes, %v, %v", name, len(body), last, err)
+		}
+	}
+}
+
+func FuzzDecompress(f *testing.F) {
+	f.Add(compress(make([]byte, minCompressed)))
+	f.Add(compress(make([]byte, MaxObject+1)))
+	f.Fuzz(func(t *testing.T, compressed []byte) {
+		if body, _ := decompress(compressed); len(body) > MaxObject {
+			t.Errorf("got %d bytes", len(body))
+		}
+	})
+}

@@ -1,0 +1,117 @@
+package depot
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"net/http"
+	"os"
+	"strings"
+)
+
+// TextArriving is the text with which the built-in depot refuses an object whose upload makes progress.
+const TextArriving = "the object is still arriving"
+
+// ErrArriving is the kind of ErrMissing for an object whose upload makes progress.
+var ErrArriving = fmt.Errorf("%w yet", ErrMissing)
+
+// arrival is the beginning of an object that is being downloaded.
+type arrival struct {
+	data bytes.Buffer
+	most int // the greatest length that data has had
+	// file has a copy of data, and grown is called when data has become longer. Both can be nil.
+	file  *os.File
+	grown func()
+}
+
+// Follow returns the bytes behind a link (see Reservation.Link), which are not verified yet, or ErrMissing. Once bytes
+// have arrived, it continues after a lost connection.
+func (c *Client) Follow(ctx context.Context, link string) ([]byte, error) {
+	var a arrival
+	attempt := func() error { return c.resume(ctx, link, &a) }
+	err := attempt()
+	if Progressed(err) {
+		err = persist(ctx, personPatience, attempt)
+	}
+	if err != nil {
+		return nil, err
+	}
+	return a.data.Bytes(), nil
+}
+
+// resume makes one attempt to get the rest of an object.
+func (c *Client) resume(ctx context.Context, link string, a *arrival) error {
+	r := request{method: http.MethodGet, path: link}
+	if a.data.Len() > 0 {
+		r.header = http.Header{"Range": {fmt.Sprintf("bytes=%d-", a.data.Len())}}
+	}
+	before := a.most
+	var local error
+	err := c.exchange(ctx, r, func(response *http.Response) (lost error) {
+		lost, local = a.receive(response)
+		return lost
+	})
+	refusal, refused := errors.AsType[*Refusal](err)
+	switch {
+	case local != nil:
+		return local
+	case refused && refusal.Status == http.StatusRequestedRangeNotSatisfiable && a.data.Len() > 0:
+		return nil // nothing follows
+	case missing(err) && refusal.Text == TextArriving:
+		return ErrArriving
+	case missing(err):
+		return ErrMissing
+	case err != nil && a.most > before:
+		return progressed{err}
+	}
+	return err
+}
+
+// receive adds the body of an answer. "lost" is an error of the connection, and "local" is one of the disk.
+func (a *arrival) receive(response *http.Response) (lost, local error) {
+	continues := strings.HasPrefix(response.Header.Get("Content-Range"), fmt.Sprintf("bytes %d-", a.data.Len()))
+	if !continues { // the server ignores ranges
+		if err := a.reset(); err != nil {
+			return nil, err
+		}
+	}
+	room := int64(MaxObject - a.data.Len())
+	a.data.Grow(int(min(max(response.ContentLength, 0), room)))
+	body := io.LimitReader(response.Body, room)
+	buffer := make([]byte, 16<<10)
+	for {
+		n, lost := body.Read(buffer)
+		if err := a.add(buffer[:n]); err != nil || lost == io.EOF {
+			return nil, err
+		}
+		if lost != nil {
+			return lost, nil
+		}
+	}
+}
+
+func (a *arrival) add(p []byte) error {
+	if a.file != nil {
+		if _, err := a.file.WriteAt(p, int64(a.data.Len())); err != nil {
+			return err
+		}
+	}
+	a.data.Write(p)
+	if a.data.Len() > a.most {
+		a.most = a.data.Len()
+		if a.grown != nil {
+			a.grown()
+		}
+	}
+	return nil
+}
+
+func (a *arrival) reset() error {
+	a.data.Reset()
+	if a.file == nil {
+		return nil
+	}
+	return a.file.Truncate(0)
+}

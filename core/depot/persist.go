@@ -1,0 +1,55 @@
+package depot
+
+import (
+	"context"
+	"errors"
+	"net/http"
+	"time"
+
+	"fleet.example/fleet/core/system/backoff"
+)
+
+// How long a transfer goes on without progress. A person who is present can repeat it.
+const (
+	personPatience  = 2 * time.Minute
+	machinePatience = 15 * time.Minute
+)
+
+// progressed is the error of an attempt that has brought a transfer further than all attempts before it.
+type progressed struct{ error }
+
+func (p progressed) Unwrap() error { return p.error }
+
+// Progressed reports whether a failed attempt has made progress that the next one keeps.
+func Progressed(err error) bool { return errors.As(err, new(progressed)) }
+
+// passing reports whether a later attempt can succeed although nobody changes anything.
+func passing(err error) bool {
+	refusal, refused := errors.AsType[*Refusal](err)
+	if !refused {
+		return errors.Is(err, ErrUnreachable)
+	}
+	status := refusal.Status
+	return status == http.StatusRequestTimeout || status == http.StatusTooManyRequests || status >= 500 && status != http.StatusInsufficientStorage
+}
+
+// persist repeats an attempt until it succeeds, the depot gives a final answer, or no attempt has made progress for as
+// long as the patience lasts. After progress, the next attempt follows at once.
+func persist(ctx context.Context, patience time.Duration, attempt func() error) error {
+	pauses := backoff.Pauses{First: 250 * time.Millisecond, Limit: 30 * time.Second}
+	var deadline time.Time
+	for {
+		err := attempt()
+		if deadline.IsZero() || Progressed(err) {
+			deadline = time.Now().Add(patience)
+		}
+		switch {
+		case !passing(err) || ctx.Err() != nil || time.Now().After(deadline):
+			return err
+		case Progressed(err):
+			pauses.Reset()
+		case pauses.Wait(ctx) != nil:
+			return ctx.Err()
+		}
+	}
+}

@@ -1,0 +1,142 @@
+package depot
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"path/filepath"
+	"strings"
+
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/secret"
+)
+
+// receiver downloads the objects of one archive into a directory.
+//
+// Each object has a file, which grows as the bytes arrive. Nothing is flushed, and nothing else is recorded: the next
+// receiver continues at the end of each file, and begins an object again if the result does not have the right hash.
+type receiver struct {
+	client *Client
+	dir    string
+	tell   func(wire.OrderDownload)
+
+	size     int64 // of the archive
+	complete int64 // the bytes of the objects that are verified
+	current  arrival
+}
+
+// ReceiveFiles downloads the archive that SendFiles has uploaded into a directory, and returns a reader for it. It
+// continues at the byte after a lost connection, and where an earlier call with this directory has ended. It calls
+// tell() after each progress and each failed attempt.
+//
+// The reader returns only bytes that the order's signer sent. It removes what it has read from the directory, so the
+// archive and its files together need little more space than either. The caller must close it.
+func (c *Client) ReceiveFiles(ctx context.Context, files *wire.OrderFiles, dir string, tell func(wire.OrderDownload)) (io.ReadCloser, error) {
+	key, err := ParseKey(secret.Of(files.Key))
+	if err != nil {
+		return nil, err
+	}
+	r := &receiver{client: c, dir: dir, tell: tell, size: files.SizeBytes}
+	slot := filesSlot(files)
+	index := Object{slot, Index, 0}
+	if err := r.get(ctx, index, files.Index, func(data []byte) bool { return sha256Hex(data) == files.IndexSHA256 }); err != nil {
+		return nil, err
+	}
+	lines, _, err := index.Open(key, r.current.data.Bytes())
+	if err != nil {
+		return nil, err
+	}
+	var macs []string
+	for line := range strings.Lines(string(lines)) {
+		mac, link, _ := strings.Cut(strings.TrimSuffix(line, "\n"), " ")
+		o := Object{slot, Files, len(macs)}
+		if err := r.get(ctx, o, link, func(data []byte) bool { return macHex(data) == mac && o.Authentic(data) }); err != nil {
+			return nil, err
+		}
+		macs = append(macs, mac)
+	}
+	r.current = arrival{}
+	next := Object{slot, Files, 0}
+	return Concatenate(ctx, func(context.Context) ([]byte, bool, error) {
+		o := next
+		next.Number++
+		data, err := os.ReadFile(r.path(o))
+		if err != nil {
+			return nil, false, err
+		}
+		os.Remove(r.path(o)) // the caller removes the directory in the end
+		if o.Number >= len(macs) || macHex(data) != macs[o.Number] {
+			return nil, false, ErrWrongFiles
+		}
+		return o.Open(key, data) // checks that the HMAC belongs to the bytes
+	}), nil
+}
+
+func (r *receiver) path(o Object) string {
+	return filepath.Join(r.dir, fmt.Sprintf("%s.%d", o.Stream, o.Number))
+}
+
+// get completes the file of an object, and leaves its bytes in r.current.
+func (r *receiver) get(ctx context.Context, o Object, link string, valid func([]byte) bool) error {
+	file, err := os.OpenFile(r.path(o), os.O_RDWR|os.O_CREATE, 0o600)
+	if err != nil {
+		return err
+	}
+	defer file.Close()
+	a := &r.current
+	a.file = file
+	a.grown = func() { r.report("") }
+	a.data.Reset()
+	if _, err := a.data.ReadFrom(io.LimitReader(file, MaxObject)); err != nil {
+		return err
+	}
+	a.most = a.data.Len()
+	inherited := a.most > 0
+	for fresh := false; !valid(a.data.Bytes()); fresh = true {
+		if fresh {
+			if !inherited {
+				return ErrWrongFiles
+			}
+			inherited = false // a power cut may have damaged the file
+			a.most = 0
+			if err := a.reset(); err != nil {
+				return err
+			}
+		}
+		if err := persist(ctx, machinePatience, func() error { return r.attempt(ctx, link) }); err != nil {
+			return err
+		}
+	}
+	r.complete += int64(a.data.Len())
+	return nil
+}
+
+func (r *receiver) attempt(ctx context.Context, link string) error {
+	err := r.client.resume(ctx, link, &r.current)
+	if passing(err) && !Progressed(err) {
+		r.report(stuckBy(err))
+	}
+	return err
+}
+
+func (r *receiver) report(stuck string) {
+	received := min(r.complete+int64(r.current.most), r.size) // objects are slightly larger than their bodies
+	r.tell(wire.OrderDownload{ReceivedBytes: received, SizeBytes: r.size, Stuck: stuck})
+}
+
+// stuckBy returns the value of wire.OrderDownload.Stuck for an error that can pass.
+func stuckBy(err error) string {
+	switch {
+	case errors.Is(err, ErrPin), errors.As(err, new(untrustedError)):
+		return wire.StuckCertificate
+	case errors.As(err, new(proxyError)):
+		return wire.StuckProxy
+	case errors.Is(err, ErrSilent):
+		return wire.StuckSilent
+	case errors.Is(err, ErrUnreachable):
+		return wire.StuckUnreachable
+	}
+	return wire.StuckFailing
+}

@@ -1,0 +1,148 @@
+package server
+
+import (
+	"fmt"
+	"io"
+	"net/http"
+	"os"
+	"strconv"
+	"sync/atomic"
+	"time"
+
+	"fleet.example/fleet/core/depot"
+)
+
+const (
+	// silentFor is how long a request goes on without progress. It is long, because a client notices a hang by itself,
+	// and because a write returns only when much of the kernel's buffer is free.
+	silentFor = 10 * time.Minute
+	// signEvery is the shortest time between two signs that an upload makes progress.
+	signEvery = 5 * time.Second
+)
+
+var errCutOff = refusal{http.StatusRequestTimeout, "the upload was cut off"}
+
+// transfer moves the deadlines of a request ahead for as long as it makes progress.
+type transfer struct {
+	control     *http.ResponseController
+	interrupted atomic.Bool
+}
+
+func newTransfer(w http.ResponseWriter) *transfer {
+	return &transfer{control: http.NewResponseController(w)}
+}
+
+func (t *transfer) extend() {
+	deadline := time.Now().Add(silentFor)
+	t.control.SetReadDeadline(deadline)
+	t.control.SetWriteDeadline(deadline)
+	if t.interrupted.Load() {
+		t.interrupt()
+	}
+}
+
+// interrupt makes the current and all later reads from the connection fail. It is safe for concurrent use.
+func (t *transfer) interrupt() {
+	t.interrupted.Store(true)
+	t.control.SetReadDeadline(time.Now())
+}
+
+// outgoing is an object that is being sent.
+type outgoing struct {
+	io.ReadSeeker
+	*transfer
+}
+
+func (o outgoing) Read(p []byte) (int, error) {
+	o.extend()
+	return o.ReadSeeker.Read(p)
+}
+
+// incoming is the body of an upload.
+type incoming struct {
+	body io.Reader
+	*transfer
+}
+
+func (i incoming) Read(p []byte) (int, error) {
+	i.extend()
+	n, err := i.body.Read(p)
+	if err != nil && err != io.EOF {
+		err = errCutOff
+	}
+	return n, err
+}
+
+// holdUpload authorizes a request for depot.PathUploads, and holds its upload.
+func (s *Server) holdUpload(r *http.Request, interrupt func()) (*upload, depot.Terms, error) {
+	name := objectName.FindStringSubmatch(r.PathValue("name"))
+	mac := r.Header.Get(depot.HeaderUpload)
+	if name == nil || len(mac) != 64 {
+		return nil, depot.Terms{}, refusal{http.StatusBadRequest, "the request is not valid"}
+	}
+	terms, err := s.authorize(r, name[1])
+	if err != nil {
+		return nil, terms, err
+	}
+	u, err := s.uploads.hold(r.Context(), name[1], name[2], mac, interrupt)
+	if err != nil {
+		return nil, terms, errCutOff
+	}
+	return u, terms, nil
+}
+
+func (s *Server) getUpload(w http.ResponseWriter, r *http.Request) error {
+	u, _, err := s.holdUpload(r, func() {})
+	if err != nil {
+		return err
+	}
+	answer := strconv.FormatInt(u.size, 10)
+	if file, err := s.store.open(u.slot, u.object, s.now()); err == nil {
+		file.Close()
+		answer = depot.TextStored
+	}
+	s.uploads.release(u, answer != depot.TextStored)
+	io.WriteString(w, answer)
+	return nil
+}
+
+func (s *Server) putUpload(w http.ResponseWriter, r *http.Request) (err error) {
+	t := newTransfer(w)
+	u, terms, err := s.holdUpload(r, t.interrupt)
+	if err != nil {
+		return err
+	}
+	defer func() { s.uploads.release(u, err != nil) }()
+	if r.Header.Get(depot.HeaderOffset) != strconv.FormatInt(u.size, 10) { // the writer asks again
+		return refusal{http.StatusServiceUnavailable, fmt.Sprintf("the upload continues at byte %d", u.size)}
+	}
+	if r.ContentLength < 0 || r.ContentLength > depot.MaxObject-u.size {
+		return errTooLarge
+	}
+	file, err := os.OpenFile(s.uploads.path(u), os.O_RDWR|os.O_CREATE, 0o600)
+	if err != nil {
+		return err
+	}
+	defer file.Close()
+	rest := io.TeeReader(incoming{r.Body, t}, &appender{uploads: s.uploads, upload: u, file: file, client: w, signed: time.Now()})
+	return s.storeObject(u.slot, u.object, terms, io.MultiReader(io.NewSectionReader(file, 0, u.size), rest), u.size+r.ContentLength)
+}
+
+// appender adds bytes to an upload, and shows the client that they arrive.
+type appender struct {
+	uploads *uploads
+	upload  *upload
+	file    *os.File
+	client  http.ResponseWriter
+	signed  time.Time
+}
+
+func (a *appender) Write(p []byte) (int, error) {
+	n, err := a.file.WriteAt(p, a.upload.size)
+	a.uploads.grow(a.upload, n)
+	if time.Since(a.signed) >= signEvery {
+		a.signed = time.Now()
+		a.client.WriteHeader(http.StatusProcessing)
+	}
+	return n, err
+}

@@ -1,0 +1,137 @@
+package depot
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"io"
+	"net"
+	"net/http"
+	"net/http/httptest"
+	"strings"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"fleet.example/fleet/core/protocol/wire"
+)
+
+// pipes is a network in memory, so that time can be simulated.
+type pipes struct {
+	conns  chan net.Conn
+	closed <-chan struct{}
+	close  func()
+}
+
+func (p pipes) Addr() net.Addr { return &net.TCPAddr{} }
+
+func (p pipes) Close() error {
+	p.close()
+	return nil
+}
+
+func (p pipes) Accept() (net.Conn, error) {
+	select {
+	case conn := <-p.conns:
+		return conn, nil
+	case <-p.closed:
+		return nil, net.ErrClosed
+	}
+}
+
+func (p pipes) dial(context.Context, string, string) (net.Conn, error) {
+	client, server := net.Pipe()
+	p.conns <- server
+	return client, nil
+}
+
+func clientOf(t *testing.T, handler http.HandlerFunc) *Client {
+	open, cancel := context.WithCancel(context.Background())
+	network := pipes{make(chan net.Conn), open.Done(), cancel}
+	server := &httptest.Server{Listener: network, Config: &http.Server{Handler: handler}}
+	server.StartTLS()
+	client := newClient("https://depot", PinOf(server.Certificate()), Route{}, network.dial)
+	t.Cleanup(func() {
+		client.Close()
+		server.Close()
+	})
+	return client
+}
+
+func TestSlowDownloadHasNoDeadline(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var requests atomic.Int32
+		client := clientOf(t, func(w http.ResponseWriter, _ *http.Request) {
+			requests.Add(1)
+			for range 500 {
+				time.Sleep(silentFor - time.Second)
+				io.WriteString(w, "x")
+				w.(http.Flusher).Flush()
+			}
+		})
+		if data, err := client.Follow(t.Context(), "/"); len(data) != 500 || err != nil || requests.Load() != 1 {
+			t.Errorf("got %d bytes and %v with %d requests", len(data), err, requests.Load())
+		}
+	})
+}
+
+func TestDownloadContinuesAfterSilence(t *testing.T) {
+	for name, c := range map[string]struct {
+		later http.HandlerFunc // nil repeats the first answer
+		want  string
+	}{
+		"ranges": {func(w http.ResponseWriter, r *http.Request) {
+			http.ServeContent(w, r, "", time.Time{}, strings.NewReader("....rest"))
+		}, "somerest"},
+		"no ranges":   {func(w http.ResponseWriter, _ *http.Request) { io.WriteString(w, "whole") }, "whole"},
+		"no progress": {},
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				client := clientOf(t, func(w http.ResponseWriter, r *http.Request) {
+					if r.Header.Get("Range") != "" && c.later != nil {
+						c.later(w, r)
+						return
+					}
+					io.WriteString(w, "some")
+					w.(http.Flusher).Flush()
+					<-r.Context().Done()
+					panic(http.ErrAbortHandler) // a return would end the body
+				})
+				began := time.Now()
+				data, err := client.Follow(t.Context(), "/")
+				if string(data) != c.want || errors.Is(err, ErrSilent) != (c.want == "") || time.Since(began) > 2*personPatience {
+					t.Errorf("got %q and %v after %v", data, err, time.Since(began))
+				}
+			})
+		})
+	}
+}
+
+// The depot is a released one behind a proxy that takes the object at once, and needs five minutes to pass it on.
+func TestWriterLearnsToWaitForWholeUpload(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		data := make([]byte, 1<<20)
+		var puts atomic.Int32
+		w := NewWriter(&wire.DepotGrant{Token: "token"}, Route{})
+		w.client = clientOf(t, func(w http.ResponseWriter, r *http.Request) {
+			if !strings.HasPrefix(r.URL.Path, PathObjects) {
+				http.NotFound(w, r)
+				return
+			}
+			puts.Add(1)
+			if got, _ := io.ReadAll(r.Body); !bytes.Equal(got, data) {
+				t.Errorf("the depot got %d bytes", len(got))
+			}
+			select {
+			case <-time.After(5 * time.Minute):
+			case <-r.Context().Done():
+			}
+		})
+		err := persist(t.Context(), personPatience, func() error { return w.Put(t.Context(), Object{}, data) })
+		if err != nil || puts.Load() != 2 {
+			t.Errorf("got %v after %d uploads", err, puts.Load())
+		}
+	})
+}

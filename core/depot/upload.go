@@ -1,0 +1,95 @@
+package depot
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net/http"
+	"strconv"
+	"time"
+)
+
+// The built-in depot keeps the beginning of an object whose upload was cut off.
+const (
+	// PathUploads, followed by an object's name, needs a bearer token and HeaderUpload. GET ends an upload to the slot that
+	// is going on, and answers with the number of bytes that the depot has, or with TextStored. PUT sends the rest from
+	// HeaderOffset on, and is answered with the status 102 from time to time while bytes arrive. Released depots answer
+	// 404.
+	PathUploads = "/v1/uploads/"
+	// HeaderUpload has the object's HMAC in hexadecimal, because each sealing of the same body gives other bytes.
+	HeaderUpload = "Fleet-Upload"
+	HeaderOffset = "Fleet-Offset"
+	TextStored   = "stored"
+)
+
+const (
+	// SmallObject is the size up to which an upload begins again instead of continuing, in bytes.
+	SmallObject = 16 << 10
+	// uploadSilentFor replaces silentFor in an upload, where progress shows only for a whole record of TLS.
+	uploadSilentFor = time.Minute
+	// longestSilence limits Writer.silence.
+	longestSilence = 100 * time.Minute
+)
+
+var errCannotContinue = errors.New("the depot cannot continue uploads")
+
+// putRest sends what the built-in depot lacks of an object, and goes on for as long as each attempt makes progress.
+func (w *Writer) putRest(ctx context.Context, o Object, data []byte) error {
+	header := http.Header{"Authorization": {"Bearer " + w.grant.Token}, HeaderUpload: {macHex(data)}}
+	r := request{method: http.MethodPut, path: PathUploads + o.Name(), header: header, limit: maxText, silence: uploadSilentFor}
+	var failure error
+	for sentFrom := -1; ; {
+		offset, stored, err := w.askOffset(ctx, r, len(data))
+		if w.confirmed.mac == macHex(data) && offset > w.confirmed.offset {
+			w.advanced = true
+		}
+		if err == nil {
+			w.confirmed = position{macHex(data), offset}
+		}
+		switch {
+		case err != nil || stored:
+			return err
+		case offset <= sentFrom:
+			return failure
+		}
+		sentFrom = offset
+		header.Set(HeaderOffset, strconv.Itoa(offset))
+		r.body = [][]byte{data[offset:]}
+		if _, failure = w.client.do(ctx, r); !passing(failure) || ctx.Err() != nil {
+			return failure
+		}
+	}
+}
+
+// position is how much of an object the depot has.
+type position struct {
+	mac    string
+	offset int
+}
+
+// askOffset returns where an upload continues.
+func (w *Writer) askOffset(ctx context.Context, upload request, size int) (offset int, stored bool, err error) {
+	text, err := w.client.do(ctx, request{method: http.MethodGet, path: upload.path, header: upload.header, limit: maxText})
+	if refusal, refused := errors.AsType[*Refusal](err); refused && refusal.Status == http.StatusNotFound {
+		return 0, false, errCannotContinue
+	}
+	if err != nil || string(text) == TextStored {
+		return 0, err == nil, err
+	}
+	offset, err = strconv.Atoi(string(text))
+	if err != nil || offset < 0 || offset > size {
+		return 0, false, fmt.Errorf("the depot has answered with the invalid offset %.20q", text)
+	}
+	return offset, false, nil
+}
+
+// sendWhole sends an object to a depot that says nothing until it has all of it. A proxy can take the whole object at
+// once and pass it on slowly, which looks like a hang. Each silence therefore makes this writer ten times as patient.
+func (w *Writer) sendWhole(ctx context.Context, r request) error {
+	r.silence = w.silence
+	_, err := w.client.do(ctx, r)
+	if errors.Is(err, ErrSilent) && r.size() > SmallObject {
+		w.silence = min(10*w.silence, longestSilence)
+	}
+	return err
+}

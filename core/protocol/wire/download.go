@@ -1,0 +1,31 @@
+package wire
+
+// OrderDownload says how far the files of an order have arrived on its machine.
+type OrderDownload struct {
+	ReceivedBytes int64 `json:"received_bytes"`
+	SizeBytes     int64 `json:"size_bytes"`
+	// Stuck says why the last attempt has brought nothing. It is a code, because the plane must not learn where the
+	// depot is.
+	Stuck string `json:"stuck,omitempty"`
+}
+
+// Values of OrderDownload.Stuck.
+const (
+	StuckUnreachable = "depot_unreachable"
+	StuckSilent      = "depot_silent"
+	StuckCertificate = "depot_certificate" // another server answers, such as a captive portal
+	StuckProxy       = "proxy_failed"
+	StuckFailing     = "depot_failing" // the depot answers with an error that can pass
+)
+
+// Percent returns how much has arrived, from 0 to 100.
+func (d OrderDownload) Percent() int {
+	return int(100 * min(max(float64(d.ReceivedBytes)/float64(max(d.SizeBytes, 1)), 0), 1))
+}
+
+// MissingOutput says why fleet does not have all output of an order, and how to get it.
+type MissingOutput struct {
+	Code    string `json:"code"`
+	Message string `json:"message"`
+	Hint    string `json:"hint"`
+}

@@ -1,0 +1,69 @@
+package follow
+
+import (
+	"errors"
+
+	"fleet.example/fleet/core/command"
+	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/workstation/operator"
+	"fleet.example/fleet/core/workstation/view"
+)
+
+// codeOutputStays is the wire.MissingOutput.Code for a machine that neither SSH nor a depot reaches.
+const codeOutputStays = "no_route"
+
+// giveUpOutput records why fleet does not have all output of a member. err is the failure of the last attempt.
+func (s *watching) giveUpOutput(m *watched, err error) {
+	again := "to get it: " + command.Quote("fleet", "order", "output", view.OrderName(m.Order))
+	switch {
+	case err == nil || !s.Source.Reaches(m.Machine):
+		m.missing = &wire.MissingOutput{Code: codeOutputStays, Message: "SSH does not reach the machine", Hint: again}
+		if s.SuggestDepot {
+			m.missing.Hint += "\n" + DepotAdvice
+		}
+		s.noteOutputStays(m.Member)
+	case errors.Is(err, ErrNotUploaded):
+		m.missing = &wire.MissingOutput{Code: "not_uploaded", Message: err.Error(), Hint: again}
+	default:
+		f := fault.Of(operator.DepotFault(err))
+		m.missing = &wire.MissingOutput{Code: f.Code, Message: err.Error(), Hint: again}
+	}
+}
+
+func (s *watching) noteOutputStays(m Member) {
+	advice := ""
+	if s.SuggestDepot {
+		advice = "; " + DepotAdvice
+	}
+	switch {
+	case !s.first("output stays"):
+	case s.single:
+		s.notef("fleet: the output stays on %s, because SSH does not reach it%s", m.Label(), advice)
+	default:
+		s.notef("fleet: the output stays on the machines that SSH does not reach, such as %s%s", s.Report.Label(m.Machine), advice)
+	}
+}
+
+// noteMissingOutput names the machines whose output fleet has failed to get, once for each kind of cause.
+func (s *watching) noteMissingOutput() {
+	var firsts []*wire.MissingOutput
+	names := map[string][]string{}
+	for _, m := range s.members {
+		if m.missing == nil || m.missing.Code == codeOutputStays {
+			continue
+		}
+		if names[m.missing.Code] == nil {
+			firsts = append(firsts, m.missing)
+		}
+		names[m.missing.Code] = append(names[m.missing.Code], s.Report.Label(m.Machine))
+	}
+	for _, missing := range firsts {
+		failure := fault.New(fault.Failure, missing.Code, "cannot get all of the output: %s", missing.Message)
+		failure.Hint = missing.Hint
+		if len(names[missing.Code]) > 1 {
+			failure.Hint = "to get it: " + command.Quote("fleet", "order", "output", s.Batch)
+		}
+		NoteFailure(s.Report.Notes(), "fleet: "+view.Names(names[missing.Code]), failure)
+	}
+}

@@ -1,0 +1,57 @@
+package follow
+
+import (
+	"fleet.example/fleet/core/command"
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/workstation/view"
+)
+
+// followedSingly is the number of machines up to which a watch shows the progress of each download.
+const followedSingly = 5
+
+// noted is what the person was last told about a download.
+type noted struct {
+	tenths int // of the size, plus 1
+	stuck  string
+}
+
+// noteDownload says how far a download is after each tenth, and why it is stuck. In a larger batch, it names one machine
+// for each reason.
+func (s *watching) noteDownload(m *watched) {
+	d := m.Order.Download
+	if d == nil || s.json {
+		return
+	}
+	now := noted{d.Percent()/10 + 1, d.Stuck}
+	if now == m.download {
+		return
+	}
+	m.download = now
+	name := s.Report.Label(m.Machine)
+	words := view.DownloadWords(*d)
+	if cause := stuckWords(d.Stuck); cause != "" {
+		words += " (" + cause + ")"
+	}
+	if len(s.members) <= followedSingly {
+		s.notef("fleet: %s: %s", name, words)
+	} else if s.first("download " + stuckWords(d.Stuck)) {
+		s.notef("fleet: %s: %s; for the other machines, see fleet order ls --batch %s", name, words, command.Quote(s.Batch))
+	}
+}
+
+// stuckWords explains a value of wire.OrderDownload.Stuck, or returns "".
+func stuckWords(code string) string {
+	switch code {
+	case wire.StuckUnreachable:
+		return "the machine cannot connect to the depot"
+	case wire.StuckSilent:
+		return "the machine gets no answer from the depot"
+	case wire.StuckCertificate:
+		return "the machine sees a wrong certificate, as behind a captive portal"
+	case wire.StuckProxy:
+		return "the machine's proxy does not connect it to the depot"
+	case wire.StuckFailing:
+		return "the depot answers the machine with an error"
+	}
+	return ""
+}

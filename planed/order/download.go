@@ -1,0 +1,27 @@
+package order
+
+import (
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/planed/machine"
+)
+
+// HearDownload stores the progress in a report that Report has applied. Unlike a state, progress can change any number
+// of times, so the machine must pay for the request.
+func (o *Order) HearDownload(r *wire.OrderReport) (changed bool) {
+	if r.Download == nil || !o.downloads() {
+		return false
+	}
+	d := *r.Download
+	d.SizeBytes = max(d.SizeBytes, 0)
+	d.ReceivedBytes = min(max(d.ReceivedBytes, 0), d.SizeBytes)
+	if d.Stuck != "" {
+		d.Stuck = machine.Code(d.Stuck)
+	}
+	changed = d != o.Terms.Download
+	o.Terms.Download = d
+	return changed
+}
+
+func (o *Order) downloads() bool {
+	return o.State == wire.OrderRunning && o.Terms.Phase == wire.PhaseDownload
+}
