@@ -23,7 +23,6 @@ import (
 	"encoding/hex"
 	"encoding/json"
 	"errors"
-	"fmt"
 	"io/fs"
 	"os"
 	"os/signal"
@@ -59,7 +58,6 @@ import (
 	"fleet.example/fleet/agentd/workspace"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/system/durable"
-	"fleet.example/fleet/core/system/filelock"
 	"fleet.example/fleet/core/system/place"
 	"fleet.example/fleet/plugins/sdk/timesync"
 )
@@ -130,6 +128,10 @@ type Agent struct {
 	ordersErr   atomic.Pointer[string]       // why this machine cannot run orders; nil if it can
 	loopback    atomic.Pointer[string]       // address on which the loopback port is served
 	handingOver atomic.Bool                  // the socket files must stay, because the next agentd process will use them
+
+	boots    int64                  // see wire.CheckBody.Boots
+	inMemory atomic.Pointer[string] // the last result of volatile.Reason; never nil after setUp
+	forgot   atomic.Bool            // the plane has seen that a boot undid changes to the data directory
 
 	repairs       repairs
 	journalLostAt atomic.Pointer[time.Time] // nil unless the journal of orders was lost
@@ -293,54 +295,6 @@ func (a *Agent) Run(ctx context.Context) (err error) {
 	}
 }
 
-// lock makes sure that only one agentd uses the data directory.
-func (a *Agent) lock(ctx context.Context) (func(), error) {
-	// Retry for a few seconds: an exiting agentd may still hold the lock, or the host may be temporarily out of
-	// file descriptors.
-	deadline := time.Now().Add(8 * time.Second)
-	open := func() (*os.File, error) {
-		f, err := os.OpenFile(filepath.Join(a.Dirs.Data, place.LockFile), os.O_RDWR|os.O_CREATE, 0o600)
-		if errors.Is(err, syscall.EROFS) { // a lock on a local disk needs no write access
-			return os.Open(filepath.Join(a.Dirs.Data, place.LockFile))
-		}
-		return f, err
-	}
-	f, err := open()
-	for (errors.Is(err, syscall.EMFILE) || errors.Is(err, syscall.ENFILE)) && time.Now().Before(deadline) {
-		select {
-		case <-ctx.Done():
-			return nil, ctx.Err()
-		case <-time.After(100 * time.Millisecond):
-		}
-		f, err = open()
-	}
-	if err != nil {
-		// agentd must run even without the lock, for example if the disk is full (R29).
-		a.Log.Warn("cannot open the lock file; continuing without it", "error", err)
-		return func() {}, nil
-	}
-	err = filelock.Wait(ctx, f, time.Until(deadline), 100*time.Millisecond)
-	switch {
-	case errors.Is(err, filelock.ErrHeld):
-		f.Close()
-		return nil, ErrRunning
-	case err != nil && errors.Is(err, ctx.Err()):
-		f.Close()
-		return nil, err
-	case err != nil:
-		a.Log.Warn("cannot lock the data directory; continuing without a lock", "error", err)
-		return func() { f.Close() }, nil
-	}
-	f.Truncate(0)
-	fmt.Fprintf(f, "%d\n", os.Getpid())
-	a.lockFile = f
-	a.lockedDir, _ = os.Open(a.Dirs.Data) // kept open so that its inode number cannot be reused
-	return func() { f.Close(); a.lockedDir.Close() }, nil
-}
-
-// ErrRunning means that another agentd uses the data directory.
-var ErrRunning = errors.New("another agentd uses this data directory")
-
 func (a *Agent) setUp(ctx context.Context) error {
 	a.started = time.Now()
 	a.actions = make(chan action, 8)
@@ -367,6 +321,8 @@ func (a *Agent) setUp(ctx context.Context) error {
 	// person has stopped it. agentd then begins in the stopped state. In all other cases, `agentd run` exits earlier
 	// if the latch exists. A latch found here is then a new stop request, which stopIfLatched handles.
 	a.latched.Store(a.staysWhenStopped() && latch.Stop(a.Dirs).Present())
+	a.boots = countBoot(a.Dirs.Data, shutdown.BootID())
+	a.lookAtMount()
 	a.loadProxy()
 	a.readSigners() // for the first check; findings reports an error
 	a.store = credential.Open(credential.Dir(a.Dirs.Data))
@@ -405,9 +361,13 @@ func (a *Agent) setUp(ctx context.Context) error {
 		Facts: func() {
 			a.AwaitsGroups(ctx, true)
 			a.capacity.Read()
+			a.lookAtMount()
 			a.writeFacts()
 		}}
 	a.probes.Init()
+	if a.diskForgets() { // an install asks for this warning before the probes have run
+		a.probes.Recheck()
+	}
 	return nil
 }
 
@@ -447,6 +407,9 @@ func (a *Agent) findings() []wire.Blocker {
 		out = append(out, *f)
 	}
 	if b := a.unwritable.Load(); b != nil {
+		out = append(out, *b)
+	}
+	if b := a.forgetsBlocker(); b != nil {
 		out = append(out, *b)
 	}
 	if b := a.returnBlocker(); b != nil {

@@ -32,7 +32,7 @@ func (a *Agent) startChecks() *checks {
 	c := &checks{cancel: cancel, done: make(chan struct{}), loop: &check.Loop{
 		Store: a.store, Body: a.body, Log: a.Log, Changed: func() { a.probes.Recheck() },
 		Skewed: a.probes.Soon, Clock: clock.New(clock.Machine()), Accepted: a.checkAccepted,
-		Worked: a.keepChangedFiles,
+		Worked: a.keepChangedFiles, DiskForgets: a.diskForgets,
 		Dial: func(p credential.Plane, gate *wire.CredentialGate) (check.Plane, error) {
 			return plane.New(p, gate, a.proxy.Load().Setting)
 		},
@@ -71,7 +71,7 @@ func (c *checks) stop(log hclog.Logger, reason string) {
 
 // body returns the content of a check. It reads only memory, never the disk (R17).
 func (a *Agent) body() wire.CheckBody {
-	b := wire.CheckBody{Boot: shutdown.BootID(), Name: a.host, Version: a.Version, OS: runtime.GOOS, Arch: runtime.GOARCH,
+	b := wire.CheckBody{Boot: shutdown.BootID(), Boots: a.boots, Name: a.host, Version: a.Version, OS: runtime.GOOS, Arch: runtime.GOARCH,
 		Scope: a.record.Scope, ServiceManager: a.record.Manager, Answers: wire.AgentFeatures, Proxy: a.usesProxy()}
 	// Read the acknowledgements (Echo) before the probe results. Otherwise a check could acknowledge a probe
 	// request but carry results from before that request.
@@ -101,6 +101,9 @@ func (a *Agent) checkSoon() {
 // checkAccepted hands the plane's log and probe requests to their goroutines, and tells the order runner
 // whether orders are waiting. It does not block.
 func (a *Agent) checkAccepted(answer *wire.CheckAnswer) {
+	if answer.DiskForgot && !a.forgot.Swap(true) {
+		a.probes.Soon()
+	}
 	a.logRequests.offer(answer.Requests.Logs, answer.Requests.LogLines)
 	a.probeRequests.offer(answer.Requests.Probe, 0)
 	if r := a.orders.Load(); r != nil {

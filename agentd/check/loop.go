@@ -101,6 +101,9 @@ type Loop struct {
 	// Worked, if it is not nil, is called after the work that follows a check, which reads and may change the
 	// credential files. It may use the disk.
 	Worked func()
+	// DiskForgets, if it is not nil, reports whether the next boot will undo changes to the credential files. The loop
+	// then follows no request to rotate or to move, which would lock the machine out. It must not block.
+	DiskForgets func() bool
 	// MutualTLS is nil if the machine can use only bearer tokens.
 	MutualTLS *MutualTLS
 	Log       hclog.Logger
@@ -422,10 +425,10 @@ func (l *Loop) check(ctx context.Context, a auth) {
 		l.answered, l.wantGate, l.want, l.unauthorizedCheck, l.deleted = a.cred, answer.Want[wire.MaterialGate], answer.Want, false, false
 		l.returned = l.returned || l.Store.Status().Revoked
 		l.mu.Unlock()
-		poke(l.work)
-		if l.Accepted != nil {
+		if l.Accepted != nil { // first, because the answer can change the result of DiskForgets
 			l.Accepted(answer)
 		}
+		poke(l.work)
 	case a.cert != nil:
 		wait = l.refusedCertificate(a, err, now)
 	default:

@@ -54,6 +54,8 @@ func (l *Loop) advancePlane(ctx context.Context, client Plane) {
 		return
 	case seekStatement:
 		moved, err = l.Store.SeekPlane(ctx, f, l.tryPlane)
+	case l.diskForgets(): // the plane must not count on the move
+		return
 	default:
 		moved, err = l.Store.AdvancePlane(ctx, f, cred, want, l.tryPlane)
 	}

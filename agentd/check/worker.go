@@ -51,6 +51,8 @@ func (l *Loop) advanceGate(ctx context.Context, client Plane) {
 	}
 }
 
+func (l *Loop) diskForgets() bool { return l.DiskForgets != nil && l.DiskForgets() }
+
 // worker does the follow-up work after each check: anything that needs the disk or another request.
 func (l *Loop) worker(ctx context.Context) {
 	said, problem := "", ""
@@ -79,6 +81,9 @@ func (l *Loop) worker(ctx context.Context) {
 				l.mu.Unlock()
 				l.Log.Info("the plane accepts this machine again, although it reported earlier that the machine was deleted")
 			}
+		}
+		if l.diskForgets() {
+			requests.Rotate = nil
 		}
 		if client != nil {
 			l.advanceGate(ctx, client)

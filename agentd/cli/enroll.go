@@ -33,6 +33,7 @@ import (
 	"fleet.example/fleet/core/system/backoff"
 	"fleet.example/fleet/core/system/durable"
 	"fleet.example/fleet/core/system/place"
+	"fleet.example/fleet/core/system/volatile"
 	"fleet.example/fleet/core/text/textfile"
 )
 
@@ -394,6 +395,9 @@ func (e *enrolling) startService(ctx context.Context) error {
 	}
 	for _, w := range reg.Caveats {
 		e.Notef("%s", w)
+	}
+	if why := volatile.Reason(e.dirs.Data); why != "" {
+		e.Notef("warning: the next boot will undo this installation: %s; %s", why, volatile.Remedy(e.dirs.Data))
 	}
 	e.doc.Manager = reg.Manager
 	if reg.Stopped || latch.Stop(e.dirs).Present() {

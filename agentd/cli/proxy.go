@@ -56,6 +56,9 @@ func (opts *proxySetOptions) run(ctx context.Context, c *command.Call, d place.D
 	if err != nil {
 		return err
 	}
+	if err := refuseLostChange(ctx, d); err != nil {
+		return err
+	}
 	if err := planProxy(ctx, c, d, choice).store(ctx, opts.force); err != nil {
 		return err
 	}

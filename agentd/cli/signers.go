@@ -86,7 +86,7 @@ func (opts *signersAddOptions) run(ctx context.Context, c *command.Call, d place
 	if keys, err = opts.narrowing.Apply(keys, time.Now()); err != nil {
 		return err
 	}
-	if err := refuseHiddenWidening(d.Data, keys); err != nil {
+	if err := cmp.Or(refuseHiddenWidening(d.Data, keys), refuseLostChange(ctx, d)); err != nil {
 		return err
 	}
 	defer announceSigners(ctx, d)
@@ -123,7 +123,7 @@ func (opts *signersRemoveOptions) run(ctx context.Context, c *command.Call, d pl
 	if err == nil && len(missing) > 0 {
 		err = fault.New(fault.NotFound, "no_signer", "not a signer of this machine: %s", strings.Join(missing, ", "))
 	}
-	return err
+	return cmp.Or(err, reportLostRemoval(ctx, d))
 }
 
 // reportSigners is for fleet install, which writes the files itself.

@@ -62,7 +62,7 @@ func (opts *signersSyncOptions) run(ctx context.Context, c *command.Call) error 
 	if errors.Is(err, signerfile.ErrOlderList) {
 		return fault.New(fault.Refused, "team_list_older", "%w", err).WithHint("update your copy of the team's directory; if the removal has lost a merge, repeat it with fleet team rm")
 	}
-	return err
+	return cmp.Or(err, reportLostRemoval(ctx, d))
 }
 
 func printSignerChanges(c *command.Call, verb string, keys []wire.Signer) {

@@ -26,7 +26,7 @@ func onSmallDisk(t *testing.T) *machine {
 	if err := os.Mkdir(small, 0o700); err != nil {
 		t.Fatal(err)
 	}
-	if err := syscall.Mount("tmpfs", small, "tmpfs", 0, "size=4m,mode=0700"); err != nil {
+	if err := syscall.Mount("fleet-lasting", small, "tmpfs", 0, "size=4m,mode=0700"); err != nil {
 		t.Skipf("cannot mount a small file system: %v", err)
 	}
 	t.Cleanup(func() {

@@ -23,8 +23,6 @@ type File struct {
 	path string
 
 	mu   sync.Mutex
-	f    *os.File
-	size int64
 	subs map[chan []byte]struct{}
 }
 
@@ -32,22 +30,22 @@ type File struct {
 func Open(path string) *File {
 	l := &File{path: path, subs: map[chan []byte]struct{}{}}
 	os.MkdirAll(filepath.Dir(path), 0o700)
-	l.open()
+	l.append(nil)
+	os.Chmod(path, 0o600)
 	return l
 }
 
-func (l *File) open() {
+// append keeps the file open for one write only, because an open file would prevent a read-only remount.
+func (l *File) append(p []byte) {
+	if st, err := os.Stat(l.path); err == nil && st.Size()+int64(len(p)) > Limit {
+		os.Rename(l.path, l.path+".1")
+	}
 	f, err := os.OpenFile(l.path, os.O_CREATE|os.O_APPEND|os.O_WRONLY, 0o600)
 	if err != nil {
 		return
 	}
-	f.Chmod(0o600)
-	st, err := f.Stat()
-	if err != nil {
-		f.Close()
-		return
-	}
-	l.f, l.size = f, st.Size()
+	defer f.Close()
+	f.Write(p)
 }
 
 // Write appends p to the log. It never returns an error, because agentd could report the error only
@@ -55,18 +53,7 @@ func (l *File) open() {
 func (l *File) Write(p []byte) (int, error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if l.f != nil && l.size+int64(len(p)) > Limit {
-		l.f.Close()
-		l.f = nil
-		os.Rename(l.path, l.path+".1")
-	}
-	if l.f == nil {
-		l.open()
-	}
-	if l.f != nil {
-		n, _ := l.f.Write(p)
-		l.size += int64(n)
-	}
+	l.append(p)
 	for ch := range l.subs {
 		select {
 		case ch <- bytes.Clone(p):

@@ -162,7 +162,7 @@ func (r *Runner) accept(ctx context.Context, offer *wire.OrderOffer) bool {
 		return true
 	}
 	// A blocker comes first, because the other verdicts are wrong if the clock is.
-	if err := cmp.Or(r.blocked(o), checkUntil(by, s.fetched), err, b.roomFor(o, s.workspaceDigest)); err != nil {
+	if err := cmp.Or(r.blocked(o), checkUntil(by, s.fetched), err, r.canContinue(o), b.roomFor(o, s.workspaceDigest)); err != nil {
 		r.warn("did not start order "+o.ID, err)
 		return r.refuse(o.ID, offer.Claim, err)
 	}
@@ -238,9 +238,12 @@ func (r *Runner) start(ctx context.Context, o *wire.Order, n Name, s start) {
 		if err := cmp.Or(ctx.Err(), r.blocked(o), checkUntil(s.by, r.Now())); err != nil {
 			return err
 		}
-		err := r.Journal.Start(o, s.by, s.workspaceDigest, session, s.fetched)
-		written = err == nil
-		return err
+		onDisk, err := r.Journal.Start(o, s.by, s.workspaceDigest, session, s.fetched)
+		if err != nil {
+			return err
+		}
+		written = true
+		return r.announceStart(ctx, n, onDisk && !r.forgets())
 	})
 	if err == nil || written && errors.Is(err, ErrUnclear) {
 		r.Log.Info("an order started", "order", o.ID, "session", session)
@@ -248,6 +251,9 @@ func (r *Runner) start(ctx context.Context, o *wire.Order, n Name, s start) {
 	} else {
 		if written {
 			r.Journal.Abandon(n) // if this cannot write the journal, look() writes it later
+			r.mu.Lock()
+			delete(r.renewAt, n)
+			r.mu.Unlock()
 		}
 		if context.Cause(ctx) != errStopped { // the stop has a report of its own
 			r.refuse(o.ID, s.claim, err)

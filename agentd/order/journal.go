@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"io/fs"
 	"sync"
+	"syscall"
 	"time"
 
 	"fleet.example/fleet/core/protocol/order"
@@ -274,21 +275,25 @@ func (j *Journal) check(o *wire.Order, now time.Time) error {
 }
 
 // Start records that the order is about to start as a session. It fails if Check rejects the order or the
-// journal cannot be written. After an error, the caller must not create the session.
-func (j *Journal) Start(o *wire.Order, by wire.Signer, workspaceDigest, session string, now time.Time) error {
+// journal cannot be written. After an error, the caller must not create the session. On a read-only disk, a repair is
+// recorded only in memory until Save succeeds, and onDisk is false.
+func (j *Journal) Start(o *wire.Order, by wire.Signer, workspaceDigest, session string, now time.Time) (onDisk bool, err error) {
 	j.mu.Lock()
 	defer j.mu.Unlock()
 	if err := j.check(o, now); err != nil {
-		return err
+		return false, err
 	}
 	n := Name{o.Machine, o.ID}
 	j.orders[n] = Entry{Session: session, State: wire.OrderRunning, WorkspaceDigest: workspaceDigest, Alone: excludesOthers(o), Repair: o.Repair, Replaces: o.Replaces,
 		Signer: ownerOf(by), SignedAt: wire.Time(o.SignedAt), ExpiresAt: wire.Time(o.ExpiresAt)}
-	if err := j.save(); err != nil {
-		delete(j.orders, n)
-		return err
+	err = j.save()
+	if o.Repair && errors.Is(err, syscall.EROFS) {
+		return false, nil
 	}
-	return nil
+	if err != nil {
+		delete(j.orders, n)
+	}
+	return err == nil, err
 }
 
 // Abandon removes an order from the journal. Call it only if the order's session is known not to exist.

@@ -26,5 +26,5 @@ func (r *Runner) recall(asked []wire.OrderRecall) {
 func (r *Runner) mayHaveForgotten(a wire.OrderRecall) bool {
 	// The clocks of the plane and the machine can differ.
 	lostSince := !r.JournalLostAt.IsZero() && r.JournalLostAt.Add(wire.MaxOrderAhead).After(a.SubmittedAt.Time)
-	return lostSince || !a.ExpiresAt.After(r.Journal.Floor())
+	return lostSince || r.forgets() || !a.ExpiresAt.After(r.Journal.Floor())
 }

@@ -100,6 +100,8 @@ type Runner struct {
 	Log   hclog.Logger
 	// JournalLostAt is when a new journal has last replaced a lost one, or zero.
 	JournalLostAt time.Time
+	// DiskForgets reports whether the next boot will undo the changes to the journal. It can be nil.
+	DiskForgets func() bool
 	// ShutdownPending reports whether the machine is shutting down, or will soon. Check makes the machine check in, and
 	// must not block. Both can be nil.
 	ShutdownPending func() bool

@@ -65,6 +65,7 @@ func Main() int {
 			cgroup.Remove(cfg.Cgroup)
 		}
 		s.lock.Close()
+		redirectStderr(os.DevNull) // an idle session host must not prevent a read-only remount
 		hasChildren := reap(func(int, wire.SessionExit) {})
 		if hasChildren || n == maxSessions || st.End > maxOutput {
 			return 0

@@ -158,7 +158,7 @@ func (op *installer) firstCheck(ctx context.Context) (bool, string, error) {
 	if op.former != "" {
 		op.inst.Prune(ctx)
 	}
-	return false, "generation " + fmt.Sprint(id.Generation) + op.inst.BlockersBeforeLogout(ctx), nil
+	return false, "generation " + fmt.Sprint(id.Generation) + op.inst.BlockersBeforeLogout(ctx) + op.inst.DiskWarning(ctx), nil
 }
 
 // match verifies the machine's identity, and then stores the link. The SSH account, the pinned host key and

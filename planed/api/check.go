@@ -118,6 +118,9 @@ func (a *API) check(c *call) error {
 	if did.Orders {
 		b = append(b, `,"orders_waiting":true`...)
 	}
+	if did.Forgot {
+		b = append(b, `,"disk_forgot":true`...)
+	}
 	if check.Mark.Short {
 		b = append(b, `,"short":true`...)
 	}
@@ -151,7 +154,7 @@ func readCheck(c *call) (machine.Check, error) {
 
 // hasNews reports whether the answer to a check has anything that a wire.ShortAnswer cannot hold.
 func (a *API) hasNews(c *call, did *store.Checked) bool {
-	return did.Orders || did.Asked != (machine.Asked{}) || len(a.appendWants(c.made[:0], c.gate.Version, did.Held)) > 0
+	return did.Orders || did.Forgot || did.Asked != (machine.Asked{}) || len(a.appendWants(c.made[:0], c.gate.Version, did.Held)) > 0
 }
 
 func answerShort(c *call, answer wire.ShortAnswer) {

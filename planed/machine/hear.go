@@ -114,7 +114,7 @@ func (r *Row) Hear(c Check, body *wire.CheckBody) Heard {
 
 // bodyFormat is mixed into every BodyDigest. Increment it whenever Row.tell starts to read another field or feature.
 // Otherwise, an updated plane would skip a body that it had seen before the update, and miss that field.
-const bodyFormat = 7
+const bodyFormat = 8
 
 func (r *Row) tell(c Check, b *wire.CheckBody) {
 	t, now := &r.Told, c.At.UTC()
@@ -129,6 +129,12 @@ func (r *Row) tell(c Check, b *wire.CheckBody) {
 		t.Since = now
 	}
 	t.Said, t.Reason = said, reason
+	if Word(b.Boot) != t.Boot { // two copies of a disk also count alike
+		t.Forgot = b.Boots != 0 && b.Boots == t.Boots && !r.CloneSuspected
+	}
+	if b.Boots != 0 {
+		t.Boots = b.Boots
+	}
 	t.Boot, t.Proxy = Word(b.Boot), b.Proxy
 	t.Version, t.OS, t.Arch, t.CheckURL = Word(b.Version), Word(b.OS), Word(b.Arch), text(b.CheckURL, c.OwnURL)
 	if b.Scope != "" {

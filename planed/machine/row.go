@@ -129,6 +129,8 @@ type Told struct {
 	Reason   string     `json:"reason,omitempty"`
 	Since    time.Time  `json:"since,omitzero"` // when Said or Reason last changed
 	Boot     string     `json:"boot,omitempty"`
+	Boots    int64      `json:"boots,omitempty"`  // the last wire.CheckBody.Boots other than 0
+	Forgot   bool       `json:"forgot,omitempty"` // see wire.CheckAnswer.DiskForgot
 	wire.MachineAgent
 	Blockers    []wire.Blocker    `json:"blockers,omitempty"`
 	ProbedAt    time.Time         `json:"probed_at,omitzero"`     // zero until a check reports readiness

@@ -7,10 +7,13 @@
 //   - An order belongs to one machine (R36).
 //   - The machine decides whether an order runs and how it ends. The plane only decides when the
 //     machine gets it. While the machine has an order, the plane does not end it, unless it expects
-//     no more reports from the machine, for example because the machine was deleted.
+//     no more reports from the machine, for example because the machine was deleted or has forgotten the order.
 //   - The answer to a claim can get lost. The plane therefore hands out a claimed order again if
 //     the machine does not list it in its next claim. The machine's journal makes sure that the
 //     order runs only once (R38).
+//   - An order whose start the machine has reported is never handed out again, because a disk can forget the journal.
+//     If the machine does not list such an order, it ends as interrupted, with wire.OrderForgotten. An order with phases
+//     is in the journal across boots, and is therefore listed. Only the machine can take its report back.
 //   - The plane can be wrong about how an order ended, for example after a restore from a backup. A
 //     report from the machine then corrects the outcome (see Order.final).
 //

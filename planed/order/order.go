@@ -192,9 +192,12 @@ func (o *Order) Report(r *wire.OrderReport, now time.Time) (changed bool, events
 	}
 	switch r.State {
 	case wire.OrderWaiting:
-		if o.State != wire.OrderClaimed {
+		// A machine reports a start just before it happens, and takes that back if it could not create the session.
+		unstarted := o.State == wire.OrderRunning && r.Claim == o.Claims
+		if o.State != wire.OrderClaimed && !unstarted {
 			return false, nil
 		}
+		o.StartedAt = time.Time{}
 		o.State, o.Blocker, o.RetryAt = wire.OrderWaiting, machine.Code(r.Code), now.UTC().Add(retryAfter)
 		return true, nil
 	case wire.OrderRunning:

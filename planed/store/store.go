@@ -103,6 +103,7 @@ type Checked struct {
 	Held       machine.Held        // the versions of signed material that the machine reported
 	Orders     bool                // an order is waiting, and the machine may be able to start it
 	Interval   machine.OwnInterval // the machine's own interval, if it has one
+	Forgot     bool                // see wire.CheckAnswer.DiskForgot; certain to be set only if the check changes the row
 	NeedFull   bool                // the check is short and would change the row, so the store has ignored it
 }
 

@@ -266,7 +266,7 @@ func (h *Host) ownHome(a Account, home string) error {
 		flags |= unix.MS_NOEXEC
 	}
 	data := fmt.Sprintf("size=%d,mode=0700,uid=%d,gid=%d", a.HomeBytes, a.UID, a.UID)
-	if err := unix.Mount("fleetlab-home", home, "tmpfs", flags, data); err != nil {
+	if err := unix.Mount("fleet-lasting", home, "tmpfs", flags, data); err != nil { // see volatile.Lasting
 		return fmt.Errorf("cannot mount home: %w", err)
 	}
 	return nil

@@ -136,6 +136,11 @@ func (r *credentialRotation) rotateOne(ctx context.Context, one *fanout.One) (fa
 	if asked == nil {
 		return rotated(m, "not old enough to rotate"), nil
 	}
+	if b := wire.FindBlocker(m.Readiness.Blockers, wire.CodeDiskForgets); b != nil {
+		name := view.MachineName(m.Name, m.ID)
+		return failed, fault.New(fault.Refused, b.Code, "%s does not rotate, because its next boot would lock it out: %s", name, b.Detail).
+			WithHint("%s\nthe request stays open, and the machine follows it afterwards", view.RemedyOf(*b, name))
+	}
 	if !r.opts.wait {
 		return unrotated(m, asked), nil
 	}

@@ -60,6 +60,9 @@ func (op *updater) Run(ctx context.Context) (changed bool, err error) {
 		}
 		return false, op.stayUp(ctx, true)
 	}
+	if err := op.inst.refuseLostChange(ctx, op.agentDown); err != nil {
+		return false, err
+	}
 	if err := op.placeVersion(ctx); err != nil {
 		return false, err
 	}

@@ -12,6 +12,10 @@ const (
 	CodeHealthFailing = "health_failing" // one of the machine's own health checks fails
 )
 
+// CodeDiskForgets is the warning of a machine whose data directory loses its changes at each boot, and the code of
+// every refusal for that reason.
+const CodeDiskForgets = "disk_forgets"
+
 // Limits on the blockers in one check, so that they fit into MaxCheckBody. Both the machine and the plane
 // enforce them.
 const (
@@ -30,6 +34,16 @@ type Blocker struct {
 	// Since is when the blocker appeared. It is null in a check and in the output of
 	// agentd-probes, because the plane and agentd each record this time themselves.
 	Since *Time `json:"since"`
+}
+
+// FindBlocker returns the first blocker with this code, or nil.
+func FindBlocker(all []Blocker, code string) *Blocker {
+	for i := range all {
+		if all[i].Code == code {
+			return &all[i]
+		}
+	}
+	return nil
 }
 
 // Blocks reports whether b keeps the machine from accepting work.

@@ -131,8 +131,9 @@ const (
 // CheckBody is the body of POST /v1/check. It is informational: the plane never uses it to authenticate or
 // authorize the caller (R13).
 type CheckBody struct {
-	Boot           string          `json:"boot,omitempty"` // differs after each boot; empty if the machine cannot tell
-	Name           string          `json:"name,omitempty"` // the host name: a suggestion for the display name (R14)
+	Boot           string          `json:"boot,omitempty"`  // differs after each boot; empty if the machine cannot tell
+	Boots          int64           `json:"boots,omitempty"` // how many boots the data directory has recorded, with this one; 0 if it could not record this one
+	Name           string          `json:"name,omitempty"`  // the host name: a suggestion for the display name (R14)
 	Version        string          `json:"version,omitempty"`
 	OS             string          `json:"os,omitempty"`              // as in GOOS
 	Arch           string          `json:"arch,omitempty"`            // as in GOARCH
@@ -216,5 +217,6 @@ type CheckAnswer struct {
 	Requests      Requests         `json:"requests,omitzero"`        // the requests that the machine has yet to answer
 	Want          map[string]int64 `json:"want,omitempty"`           // the material versions that the machine should fetch, by kind
 	OrdersWaiting bool             `json:"orders_waiting,omitempty"` // tells the machine to try to claim a waiting order
+	DiskForgot    bool             `json:"disk_forgot,omitempty"`    // this boot and the one before it have reported the same CheckBody.Boots; not repeated in every answer
 	Short         bool             `json:"short,omitempty"`          // the plane knows the short form; set only if the check said that the machine does
 }

@@ -81,6 +81,9 @@ const (
 	OrderShutDown = "shutdown" // the machine shut down
 )
 
+// OrderForgotten is the code of an interrupted order that its machine has reported as started, and no longer knows.
+const OrderForgotten = "forgotten"
+
 // ExitCutOff replaces the exit code 0 of a command that was cut off. It is what a shell reports after SIGTERM.
 const ExitCutOff = 143
 
@@ -254,7 +257,8 @@ type OrderFilter struct {
 type OrderClaim struct {
 	// The "have" field lists the orders that the machine has claimed. An order stays in the list until the plane
 	// acknowledges its final state. If the plane has handed out an order that is not listed, it assumes that the
-	// OrderOffer was lost and sends the order again, even if it has expired. If the order is no longer allowed to
+	// OrderOffer was lost and sends the order again, even if it has expired. If the machine has reported its start,
+	// the plane ends it with OrderForgotten instead. If the order is no longer allowed to
 	// run, for example because its submitter was locked, the plane cancels it instead. A delayed OrderClaim has an
 	// outdated list, so the plane might mark an order as cancelled although it is running. The machine's next report
 	// corrects that.

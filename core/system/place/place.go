@@ -76,6 +76,7 @@ const (
 	LoginFile          = "login.json"      // the environment, umask and resource limits with which orders run
 	GroupsFile         = "groups"          // the account's group IDs, recorded so that the next agentd can detect a removed group
 	RestartingFile     = "restarting"      // written before agentd exits for a restart; kept in the runtime directory instead
+	BootsFile          = "boots"           // how many boots the directory has seen, and the ID of the last one
 	LatchFile          = "latch"
 	DrainFile          = "drain"   // while this file exists, the machine starts no new sessions
 	ServiceDir         = "service" // the scripts and state of some service managers

@@ -112,6 +112,8 @@ func (s *Ledger) tidy(t *tx, e *order.Entry, c order.Claim, now time.Time) (chan
 	switch {
 	case e.Expired(now):
 		events = o.Expire(now)
+	case o.State == wire.OrderRunning && c.Lacks(e):
+		events = o.End(wire.OrderForgotten, "plane", now)
 	case e.Closed && (lost || !e.Claimed):
 		events = b.Withdraw(o, now)
 	case lost && o.Terms.Stop != "":

@@ -32,7 +32,7 @@ func (s *Ledger) CheckRow(ctx context.Context, c store.Check, screened store.Che
 		check.Late = t.Late(r.ID, c.Mark)
 		heard := r.Hear(check, body)
 		did = store.Checked{Standing: heard.Standing, Generation: r.Credential.Generation, Asked: r.Asked, Toward: r.Credential.Keys.Toward,
-			Held: r.Held, Orders: screened.Orders, Interval: r.Told.Interval}
+			Held: r.Held, Orders: screened.Orders, Interval: r.Told.Interval, Forgot: r.Told.Forgot}
 		if !accepted(heard.Standing) {
 			return did, nil
 		}

@@ -28,6 +28,8 @@ func runBatches(t *testing.T, fresh func(t *testing.T) Fixture) {
 		{"FailedMachineKeepsItsPlaceWhileItReboots", failedMachineKeepsItsPlaceWhileItReboots},
 		{"CancelledShutdownFreesPlace", cancelledShutdownFreesPlace},
 		{"WithoutPacingOnlyRebootIsAwaited", withoutPacingOnlyRebootIsAwaited},
+		{"StartedOrderIsNeverHandedOutAgain", startedOrderIsNeverHandedOutAgain},
+		{"RepeatedBootCountShowsForgetfulDisk", repeatedBootCountShowsForgetfulDisk},
 		{"MachinesSayWhatRanBeforeRestore", machinesSayWhatRanBeforeRestore},
 		{"CanaryMustStillRun", canaryMustStillRun},
 		{"UninstalledCanaryCounts", uninstalledCanaryCounts},

@@ -21,12 +21,12 @@ func startedRollout(t *testing.T, f Fixture, machines int, pacing wire.Pacing) (
 	return r, r.boxes
 }
 
-func (r *rollout) checks(b *Box, boot string, body wire.CheckBody) {
+func (r *rollout) checks(b *Box, boot string, body wire.CheckBody) store.Checked {
 	r.Helper()
 	b.Body = body
 	b.Body.Boot = boot
 	b.Body.Answers = []string{wire.FeatureBatches}
-	b.send(r.T, r.s, b.Secret, r.now)
+	return b.send(r.T, r.s, b.Secret, r.now)
 }
 
 // ends reports a result to a plane with the usual gap between checks.

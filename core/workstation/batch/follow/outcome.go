@@ -50,6 +50,10 @@ func remedy(o wire.OrderRecord) string {
 		return "the machine was installed again or lost its key for orders; connect to it once, for example with fleet sessions " + name + ", and submit the order again with a new ID\n" +
 			"if the machine has the blocker journal_lost, fleet show " + name + " prints a command that needs no connection\n" +
 			"without SSH: run agentd id --audience on the machine, and then run this on your computer, with that output as VALUE: fleet host audience " + name + " VALUE"
+	case wire.OrderForgotten:
+		return "the machine has lost its record of the order; if its disk forgets changes at a boot, fleet show " + name + " has the remedy"
+	case wire.CodeDiskForgets:
+		return "the machine's disk would forget the order at the reboot; fleet show " + name + " has the remedy"
 	case wire.OrderCannotReboot:
 		return "--reboot needs an agent that runs as root, or a rule in sudoers such as: ACCOUNT ALL=(root) NOPASSWD: /sbin/reboot"
 	case wire.OrderWorkspaceMissing:

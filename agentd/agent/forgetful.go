@@ -1,0 +1,53 @@
+package agent
+
+import (
+	"fmt"
+	"path/filepath"
+	"strconv"
+	"strings"
+
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/system/durable"
+	"fleet.example/fleet/core/system/place"
+	"fleet.example/fleet/core/system/volatile"
+)
+
+// The mounts show in advance that a boot will undo the changes to the data directory. Where they do not, the plane is
+// the witness: such a directory gives each boot the same number. agentd looks itself and not in a probe, because the
+// answer to its first check can already ask for a rotation.
+
+// countBoot records this boot, and returns wire.CheckBody.Boots.
+func countBoot(data, boot string) int64 {
+	if boot == "" {
+		return 0
+	}
+	file := filepath.Join(data, place.BootsFile)
+	text, _ := durable.ReadPrivate(file, 256) // without a usable file, the count begins again
+	number, last, _ := strings.Cut(strings.TrimSpace(string(text)), " ")
+	count, _ := strconv.ParseInt(number, 10, 32)
+	if last == boot {
+		return count
+	}
+	count++
+	if durable.WriteFile(file, fmt.Appendf(nil, "%d %s\n", count, boot), 0o600) != nil {
+		return 0
+	}
+	return count
+}
+
+func (a *Agent) lookAtMount() { a.inMemory.Store(new(volatile.Reason(a.Dirs.Data))) }
+
+// diskForgets reports whether the next boot will undo the changes to the data directory. It reads only memory.
+func (a *Agent) diskForgets() bool { return a.forgetsBlocker() != nil }
+
+// forgetsBlocker returns a warning if diskForgets is true.
+func (a *Agent) forgetsBlocker() *wire.Blocker {
+	why := *a.inMemory.Load()
+	if why == "" && a.forgot.Load() {
+		why = "the last boot has undone the changes to " + a.Dirs.Data
+	}
+	if why == "" {
+		return nil
+	}
+	return &wire.Blocker{Code: wire.CodeDiskForgets, Severity: wire.SeverityWarn, Detail: why, Remedy: volatile.Remedy(a.Dirs.Data)}
+}

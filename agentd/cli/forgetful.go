@@ -1,0 +1,41 @@
+package cli
+
+import (
+	"context"
+	"time"
+
+	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/system/place"
+	"fleet.example/fleet/core/system/volatile"
+)
+
+// askAboutDiskWithin limits the wait for an agent that hangs.
+const askAboutDiskWithin = 5 * time.Second
+
+// refuseLostChange returns an error if the next boot would undo a change to the data directory.
+func refuseLostChange(ctx context.Context, d place.Dirs) error {
+	return errIfForgets(ctx, d, "the next boot would undo this change")
+}
+
+// reportLostRemoval is for a change that removes keys. Such a change is made in any case, so that the keys are out at
+// least until the boot, and so that the plane's word about the disk cannot keep a key in.
+func reportLostRemoval(ctx context.Context, d place.Dirs) error {
+	return errIfForgets(ctx, d, "the signers are changed only until the next boot, which brings removed keys back")
+}
+
+func errIfForgets(ctx context.Context, d place.Dirs, consequence string) error {
+	why := volatile.Reason(d.Data)
+	if why == "" {
+		ctx, cancel := context.WithTimeout(ctx, askAboutDiskWithin)
+		defer cancel()
+		var s wire.AgentStatus
+		newLocal(d.Runtime).call(ctx, "GET", wire.PathStatus, nil, &s) // without an agent, only the mounts count
+		b := wire.FindBlocker(s.Blockers, wire.CodeDiskForgets)
+		if b == nil {
+			return nil
+		}
+		why = b.Detail
+	}
+	return fault.New(fault.Refused, wire.CodeDiskForgets, "%s: %s", consequence, why).WithHint("%s", volatile.Remedy(d.Data))
+}

@@ -1,0 +1,56 @@
+package order
+
+import (
+	"context"
+	"time"
+
+	"fleet.example/fleet/core/protocol/wire"
+)
+
+// announceWithin is how long the report of a start can delay an order that the journal will remember.
+const announceWithin = 5 * time.Second
+
+func (r *Runner) forgets() bool { return r.DiskForgets != nil && r.DiskForgets() }
+
+// canContinue returns a NotStarted error if the order must go on after a boot that will erase it.
+func (r *Runner) canContinue(o *wire.Order) error {
+	if o.Phases != nil && o.Phases.Reboot && r.forgets() {
+		return refused(wire.CodeDiskForgets)
+	}
+	return nil
+}
+
+// announceStart reports an order as running before its session exists. Unless the journal will remember the order after
+// a boot, it returns a NotStarted error if the plane has not confirmed the report.
+func (r *Runner) announceStart(ctx context.Context, n Name, remembered bool) error {
+	limit := time.Minute
+	if remembered {
+		limit = announceWithin
+	}
+	limited, cancel := context.WithTimeout(ctx, limit)
+	defer cancel()
+	if r.confirmStart(limited, n) || remembered {
+		return ctx.Err() // a stop may have arrived meanwhile
+	}
+	return waits(wire.OrderWaitsCheck)
+}
+
+// confirmStart reports whether the plane has recorded the start. After a failure, the runner's loop repeats the report.
+func (r *Runner) confirmStart(ctx context.Context, n Name) bool {
+	if !r.reached.Load() {
+		return false
+	}
+	p, err := r.Dial()
+	if err != nil {
+		return false
+	}
+	defer p.Close()
+	lease, err := p.ReportOrder(ctx, n.ID, wire.OrderReport{State: wire.OrderRunning})
+	if err != nil || lease.LeaseS <= 0 {
+		return false
+	}
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.renewAt[n] = time.Now().Add(within(lease.LeaseS/3, lookEvery, maxAskAfter))
+	return true
+}

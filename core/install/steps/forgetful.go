@@ -1,0 +1,42 @@
+package steps
+
+import (
+	"context"
+	"fmt"
+
+	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/system/volatile"
+)
+
+// diskForgets returns the agent's warning that a boot undoes the changes to its directory. It returns nil if there is
+// none, or if the agent does not answer.
+func (inst *Installation) diskForgets(ctx context.Context) *wire.Blocker {
+	st, err := inst.Status(ctx)
+	if err != nil {
+		return nil
+	}
+	return wire.FindBlocker(st.Blockers, wire.CodeDiskForgets)
+}
+
+// DiskWarning returns a note for the last line of an install that the next boot will undo, or "".
+func (inst *Installation) DiskWarning(ctx context.Context) string {
+	b := inst.diskForgets(ctx)
+	if b == nil {
+		return ""
+	}
+	return fmt.Sprintf("; warning: the next boot will undo this installation: %s; %s", b.Detail, volatile.Remedy(inst.Dirs.Data))
+}
+
+// refuseLostChange returns an error if the next boot would bring the present version back. An agent that is down
+// is repaired in any case.
+func (inst *Installation) refuseLostChange(ctx context.Context, agentDown bool) error {
+	if agentDown {
+		return nil
+	}
+	b := inst.diskForgets(ctx)
+	if b == nil {
+		return nil
+	}
+	return fault.New(fault.Refused, b.Code, "the next boot would undo this change: %s", b.Detail).WithHint("%s", volatile.Remedy(inst.Dirs.Data))
+}

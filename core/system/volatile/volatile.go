@@ -1,0 +1,105 @@
+// Package volatile finds out from Linux's table of mounts whether the next boot will undo the changes to a directory.
+//
+// It reports only what it can see: a file system in memory, or an overlay whose upper layer is in memory. The overlay of
+// a container has its upper layer outside the container, and counts as lasting. The package changes nothing, and must
+// not know what the directory contains.
+package volatile
+
+import (
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"slices"
+	"strconv"
+	"strings"
+
+	"golang.org/x/sys/unix"
+)
+
+// Lasting is the source name of a tmpfs whose content something else keeps across boots: mount -t tmpfs fleet-lasting DIR.
+const Lasting = "fleet-lasting"
+
+// Reason says why dir will lose its changes at the next boot. It returns "" if nothing shows that.
+func Reason(dir string) string {
+	mounts, _ := os.ReadFile("/proc/self/mountinfo") // other systems have neither file
+	cmdline, _ := os.ReadFile("/proc/cmdline")
+	return system{string(mounts), string(cmdline), deviceOf}.reason(dir)
+}
+
+// Remedy says how to make the agent's data directory last.
+func Remedy(dir string) string {
+	return "keep " + dir + " on a partition that stays: copy it there, bind-mount the copy in /etc/fstab of the read-only system, and reboot"
+}
+
+type system struct {
+	mounts   string // see proc_pid_mountinfo(5)
+	cmdline  string
+	deviceOf func(path string) string // MAJOR:MINOR, or ""
+}
+
+type mount struct{ point, kind, source, options string }
+
+func (s system) reason(dir string) string {
+	m := s.mountOf(dir)
+	switch {
+	case m.inMemory():
+		return dir + " is on a file system in memory"
+	case m.kind != "overlay":
+		return ""
+	case s.mountOf(m.upperDir()).inMemory(), m.point == "/" && s.bootsWithOverlay():
+		return dir + " is on an overlay that keeps its changes in memory"
+	}
+	return ""
+}
+
+// mountOf returns the zero mount if the path is unknown.
+func (s system) mountOf(path string) mount {
+	device := s.deviceOf(path)
+	for line := range strings.Lines(s.mounts) {
+		before, after, _ := strings.Cut(line, " - ")
+		place, system := strings.Fields(before), strings.Fields(after)
+		if len(place) >= 5 && len(system) == 3 && place[2] == device {
+			return mount{point: place[4], kind: system[0], source: system[1], options: system[2]}
+		}
+	}
+	return mount{}
+}
+
+// bootsWithOverlay knows the initial RAM disks of systemd, Raspberry Pi OS and Ubuntu, which can hide the upper layer.
+func (s system) bootsWithOverlay() bool {
+	return slices.ContainsFunc(strings.Fields(s.cmdline), func(word string) bool {
+		return word == "systemd.volatile=overlay" || word == "boot=overlay" || strings.HasPrefix(word, "overlayroot=tmpfs")
+	})
+}
+
+func (m mount) inMemory() bool {
+	ramDisk := strings.HasPrefix(m.source, "/dev/zram") || strings.HasPrefix(m.source, "/dev/ram")
+	return ramDisk || (m.kind == "tmpfs" || m.kind == "ramfs" || m.kind == "rootfs") && m.source != Lasting
+}
+
+// upperDir returns the directory that takes an overlay's changes, or "".
+func (m mount) upperDir() string {
+	for option := range strings.SplitSeq(m.options, ",") {
+		if dir, ok := strings.CutPrefix(option, "upperdir="); ok && filepath.IsAbs(dir) {
+			dir, _ = strconv.Unquote(`"` + dir + `"`) // the kernel writes a space as \040
+			return dir
+		}
+	}
+	return ""
+}
+
+// deviceOf takes the nearest parent for a path that the account cannot reach.
+func deviceOf(path string) string {
+	var st unix.Stat_t
+	err := unix.Stat(path, &st)
+	for errors.Is(err, fs.ErrPermission) && path != filepath.Dir(path) {
+		path = filepath.Dir(path)
+		err = unix.Stat(path, &st)
+	}
+	if err != nil {
+		return ""
+	}
+	return fmt.Sprintf("%d:%d", unix.Major(uint64(st.Dev)), unix.Minor(uint64(st.Dev)))
+}
