@@ -7,8 +7,12 @@ import (
 	"fleet.example/fleet/core/protocol/wire"
 )
 
-// announceWithin is how long the report of a start can delay an order that the journal will remember.
-const announceWithin = 5 * time.Second
+const (
+	// announceWithin is how long the report of a start can delay an order that the journal will remember.
+	announceWithin = 5 * time.Second
+	// confirmWithin is how long any other order waits for the plane's confirmation.
+	confirmWithin = time.Minute
+)
 
 func (r *Runner) forgets() bool { return r.DiskForgets != nil && r.DiskForgets() }
 
@@ -23,14 +27,14 @@ func (r *Runner) canContinue(o *wire.Order) error {
 // announceStart reports an order as running before its session exists. Unless the journal will remember the order after
 // a boot, it returns a NotStarted error if the plane has not confirmed the report.
 func (r *Runner) announceStart(ctx context.Context, n Name, remembered bool) error {
-	limit := time.Minute
+	limit := confirmWithin
 	if remembered {
 		limit = announceWithin
 	}
 	limited, cancel := context.WithTimeout(ctx, limit)
 	defer cancel()
 	if r.confirmStart(limited, n) || remembered {
-		return ctx.Err() // a stop may have arrived meanwhile
+		return nil
 	}
 	return waits(wire.OrderWaitsCheck)
 }

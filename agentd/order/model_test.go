@@ -8,6 +8,7 @@ import (
 	"io/fs"
 	"math/rand/v2"
 	"strings"
+	"syscall"
 	"testing"
 	"time"
 
@@ -31,7 +32,8 @@ type world struct {
 
 	journal    []byte // the file; nil if it is missing
 	full       bool   // the disk is full
-	crashIn    int    // number of operations until agentd crashes; 0: never
+	readOnly   bool
+	crashIn    int // number of operations until agentd crashes; 0: never
 	sessions   map[string]*session
 	runs       map[run]int // how often each order started with each journal
 	signed     map[string]bool
@@ -97,6 +99,9 @@ func (w *world) Create(b []byte) error { return w.Replace(b) }
 
 func (w *world) Replace(b []byte) error {
 	w.op()
+	if w.readOnly {
+		return syscall.EROFS
+	}
 	if w.full {
 		if w.chance(20) { // only the last step of the write failed, so the file has the new content
 			w.journal = b

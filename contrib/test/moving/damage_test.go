@@ -111,7 +111,7 @@ func testDamagedFiles(t *testing.T, how string) {
 	// No other file is needed, so the machine can lose all of them at once.
 	for _, entry := range must(os.ReadDir(a.data)) {
 		name := entry.Name()
-		if entry.Type().IsRegular() && must(entry.Info()).Size() > 0 && !slices.Contains(slices.Concat(repaired, lists, []string{"orders", "orders.note", "boots"}), name) {
+		if entry.Type().IsRegular() && must(entry.Info()).Size() > 0 && !slices.Contains(slices.Concat(repaired, lists, []string{"orders", "orders.note"}), name) {
 			a.damage(name, how)
 		}
 	}

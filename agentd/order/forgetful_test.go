@@ -1,0 +1,90 @@
+package order
+
+import (
+	"context"
+	"strings"
+	"testing"
+	"time"
+
+	"fleet.example/fleet/core/protocol/wire"
+)
+
+// startWatcher is a plane that looks at the machine when it hears of a start.
+type startWatcher struct {
+	*recorder
+	heard func() error
+}
+
+func (p startWatcher) ReportOrder(ctx context.Context, id string, r wire.OrderReport) (*wire.OrderLease, error) {
+	if r.State == wire.OrderRunning {
+		if err := p.heard(); err != nil {
+			return nil, err
+		}
+	}
+	return p.recorder.ReportOrder(ctx, id, r)
+}
+
+func (b bench) onStartReport(heard func() error) {
+	b.r.Dial = func() (Plane, error) { return startWatcher{b.plane, heard}, nil }
+}
+
+func TestStartIsReportedBeforeSessionExists(t *testing.T) { // R38
+	onBench(t, func(b bench) {
+		b.onStartReport(func() error {
+			if len(b.sessions) > 0 {
+				t.Error("the command could have rebooted the machine before this report")
+			}
+			return nil
+		})
+		b.expect(b.hand("boot", ordinary), "boot running")
+	})
+}
+
+func TestOnlyLastingJournalStartsOrderWithoutConfirmation(t *testing.T) { // R38
+	for name, c := range map[string]struct{ forgets, readOnly, starts bool }{
+		"lasting":   {starts: true},
+		"forgetful": {forgets: true},
+		"read-only": {readOnly: true},
+	} {
+		onBench(t, func(b bench) {
+			b.readOnly = c.readOnly
+			b.r.DiskForgets = func() bool { return c.forgets }
+			b.onStartReport(func() error { return errNetwork })
+			b.hand("fix", repair)
+			if started := b.sessionOf("fix") != nil; started != c.starts {
+				t.Errorf("%s: started is %t", name, started)
+			}
+		})
+	}
+}
+
+func TestOnlyRepairStartsOnReadOnlyDisk(t *testing.T) { // R38
+	onBench(t, func(b bench) {
+		b.readOnly = true
+		b.hand("work", ordinary)
+		b.expect(b.hand("fix", repair), "fix running")
+		b.hand("fix", repair)
+		if len(b.sessions) != 1 {
+			t.Errorf("the machine has %d sessions", len(b.sessions))
+		}
+		b.readOnly = false
+		b.settle()
+		if !strings.Contains(string(b.journal), "/fix") {
+			t.Error("the writable disk has no record of the repair")
+		}
+	})
+}
+
+func reboots(o *wire.Order) {
+	o.Alone = true
+	o.Phases = &wire.OrderPhases{Reboot: true, WithinS: 60}
+}
+
+func TestForgetfulMachinePromisesNothingAcrossBoot(t *testing.T) {
+	onBench(t, func(b bench) {
+		b.r.DiskForgets = func() bool { return true }
+		b.expect(b.hand("kernel", reboots), "kernel refused disk_forgets")
+		recall := wire.OrderRecall{ID: "old", SubmittedAt: wire.Time{Time: b.now}, ExpiresAt: wire.Time{Time: b.now.Add(time.Hour)}}
+		b.expect(b.offer(wire.OrderOffer{Recalls: []wire.OrderRecall{recall}}), "old refused journal_lost")
+	})
+}
