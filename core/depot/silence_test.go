@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"context"
 	"errors"
+	"fmt"
 	"io"
 	"net"
 	"net/http"
@@ -132,6 +133,32 @@ func TestWriterLearnsToWaitForWholeUpload(t *testing.T) {
 		err := persist(t.Context(), personPatience, func() error { return w.Put(t.Context(), Object{}, data) })
 		if err != nil || puts.Load() != 2 {
 			t.Errorf("got %v after %d uploads", err, puts.Load())
+		}
+	})
+}
+
+func TestUploadContinuesAfterHang(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const size = 1 << 20
+		var has atomic.Int64
+		w := NewWriter(&wire.DepotGrant{Token: "token"}, Route{})
+		w.client = clientOf(t, func(w http.ResponseWriter, r *http.Request) {
+			if r.Method == http.MethodGet {
+				fmt.Fprint(w, has.Load())
+				return
+			}
+			io.Copy(io.Discard, r.Body)
+			if has.Add(size/4) < size { // each connection brings a quarter
+				<-r.Context().Done()
+				panic(http.ErrAbortHandler)
+			}
+			if r.ContentLength != size/4 {
+				t.Errorf("the last attempt has sent %d bytes", r.ContentLength)
+			}
+		})
+		began := time.Now()
+		if err := w.Put(t.Context(), Object{}, make([]byte, size)); err != nil || time.Since(began) != 3*uploadSilentFor {
+			t.Errorf("got %v after %v", err, time.Since(began))
 		}
 	})
 }

@@ -4,10 +4,13 @@ import (
 	"crypto/rand"
 	"errors"
 	"regexp"
+	"slices"
+	"strings"
 	"testing"
 
 	"fleet.example/fleet/contrib/test/badlink"
 	"fleet.example/fleet/contrib/test/lab"
+	"fleet.example/fleet/contrib/test/released"
 )
 
 // depotBehindLink starts the built-in depot, and chooses it with the address of a link.
@@ -81,4 +84,34 @@ func TestFilesCrossBrokenLink(t *testing.T) { // R39
 	})
 	w.must("fleet", "order", "cancel", "--running", "long")
 	w.fails(3, "packed no file", "order", "output", "long", "--to", w.dir+"/long")
+}
+
+// The plane and the depot are released ones throughout.
+func TestTransfersBesideReleasedPrograms(t *testing.T) { // R42
+	t.Parallel()
+	lab.Need(t)
+	before := newWorldOf(t, released.Third.Need(t).Bin)
+	before.env = append(before.env, "FLEET_UPDATES=never")
+	before.tolerateLateChecks()
+	before.install(before.host(lab.HostSpec{}), "dana", "box")
+	now := *before
+	now.bin = bin
+	now.env = append(slices.Clone(before.env), "PATH="+bin+":/usr/bin:/bin:/usr/sbin:/sbin")
+	before.must("fleet", "wait", "box", "--for", "ready", "--timeout", longTimeout)
+	use, _ := before.startDepot()
+	before.must("fleet", use...)
+	noise := make([]byte, 50_000)
+	rand.Read(noise)
+	content := strings.Repeat("a line\n", 50_000) + string(noise) // shrinks, but stays a large object
+	file := before.saveScript("data", content)
+	roundTrip := func(w *world, id string) {
+		w.must("fleet", "run", "box", "--id", id, "--file", file, "--fetch", "data", "--", "true")
+		w.must("fleet", "order", "output", id, "--to", w.dir+"/"+id)
+		w.wantFile(id+"/box/data", content)
+	}
+	roundTrip(&now, "released-agent")
+	now.must("fleet", "update", "box")
+	now.must("fleet", "wait", "box", "--for", "ready", "--timeout", longTimeout)
+	roundTrip(&now, "compressed")
+	roundTrip(before, "released-fleet")
 }

@@ -4,8 +4,11 @@ import (
 	"bytes"
 	"context"
 	"crypto/rand"
+	"crypto/tls"
+	"encoding/hex"
 	"errors"
 	"io"
+	"net/http"
 	"os"
 	"path/filepath"
 	"strings"
@@ -114,11 +117,11 @@ func TestUploadContinuesWithAnotherWriter(t *testing.T) {
 	if err := f.put(room, o, data); !errors.Is(err, depot.ErrUnreachable) {
 		t.Fatalf("want an outage, got %v", err)
 	}
+	f.awaitIdleUploads()
 	link.Set(badlink.Faults{})
 	if _, err := f.Get(t.Context(), o); !errors.Is(err, depot.ErrArriving) {
 		t.Errorf("want an object on its way, got %v", err)
 	}
-	f.awaitIdleUploads()
 	for range 2 { // the repetition sends nothing
 		must(t, f.put(room, o, data))
 	}
@@ -140,6 +143,40 @@ func (f *fixture) awaitIdleUploads() {
 	f.server.uploads.mu.Unlock()
 	for _, end := range ends {
 		<-end
+	}
+}
+
+func TestUploadTakesOverFromRequestThatHangs(t *testing.T) {
+	f := newFixture(t)
+	o := newObject()
+	grant, err := f.room(depot.FilesLimit).Grant(o.Slot)
+	must(t, err)
+	data := randomBytes(1e5)
+	body, feed := io.Pipe()
+	defer feed.Close()
+	request, err := http.NewRequestWithContext(t.Context(), http.MethodPut, f.url+depot.PathUploads+o.Name(), body)
+	must(t, err)
+	request.ContentLength = int64(len(data))
+	request.Header = http.Header{"Authorization": {"Bearer " + grant.Token}, "Expect": {"100-continue"},
+		depot.HeaderUpload: {hex.EncodeToString(data[len(data)-32:])}, depot.HeaderOffset: {"0"}}
+	transport := &http.Transport{TLSClientConfig: &tls.Config{InsecureSkipVerify: true}, ExpectContinueTimeout: time.Hour}
+	defer transport.CloseIdleConnections()
+	ended := make(chan struct{})
+	go func() {
+		defer close(ended)
+		if response, err := transport.RoundTrip(request); err == nil {
+			response.Body.Close()
+		}
+	}()
+	feed.Write(data[:5e4]) // returns only after the depot has begun to read
+
+	writer := depot.NewWriter(&grant, depot.Route{})
+	defer writer.Close()
+	must(t, writer.Put(t.Context(), o, data))
+	feed.Close()
+	<-ended
+	if got, err := f.Get(t.Context(), o); !bytes.Equal(got, data) {
+		t.Errorf("got other bytes, and %v", err)
 	}
 }
 
