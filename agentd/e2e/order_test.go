@@ -156,6 +156,7 @@ func TestOrderRunsAsSession(t *testing.T) { // R36, R38
 	})
 	p.send(m.signed(p, a, key, "lost", "sleep 1000", nil))
 	m.waitFor("the start of the last order", func() bool { return p.heard("lost running") })
+	m.awaitSessionOf(t, "lost")
 	m.killSessionHosts()
 	m.waitFor("the loss of its session", func() bool { return p.heard("lost interrupted") })
 	all, err := m.client().Sessions(ctx(t))
@@ -249,6 +250,14 @@ func (p *orderPlane) forget() {
 	p.reports = nil
 }
 
+// awaitSessionOf waits until the command of an order runs. The plane hears of the start before that.
+func (m *machine) awaitSessionOf(t *testing.T, order string) {
+	m.waitFor("the session of "+order, func() bool {
+		session, err := m.client().PickUpOrders(ctx(t), order)
+		return err == nil && session != ""
+	})
+}
+
 // An order that must run alone does not start while a session runs, and no session starts while the order runs.
 func TestNothingRunsBesideOrderThatMustRunAlone(t *testing.T) { // R38
 	m, p, key := withOrders(t)
@@ -267,6 +276,7 @@ func TestNothingRunsBesideOrderThatMustRunAlone(t *testing.T) { // R38
 	m.waitForStatus("the end of the session", func(s wire.AgentStatus) bool { return s.Sessions == 0 })
 	p.send(alone)
 	m.waitFor("the start of the order", func() bool { return p.heard("upgrade running") })
+	m.awaitSessionOf(t, "upgrade")
 
 	// The order continues after agentd was killed, and must still run alone.
 	m.kill()

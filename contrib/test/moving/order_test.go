@@ -150,6 +150,9 @@ func (j *job) reaches(state string) (got wire.OrderRecord) {
 		if err == nil && got.State != state {
 			err = fmt.Errorf("it is %s %s %v", got.State, got.Code, got.WaitsFor)
 		}
+		if err == nil && state == wire.OrderRunning { // the report comes just before the start
+			_, err = os.Stat(j.file + ".ran")
+		}
 		return err
 	})
 	return got

@@ -79,7 +79,7 @@ func (r outputReader) run(ctx context.Context, c *command.Call, to string) error
 	if err != nil {
 		return err
 	}
-	err = r.overSSH(ctx, c, m, o.ID)
+	err = r.overSSH(ctx, c, m, o)
 	if errors.Is(err, follow.ErrNoSession) {
 		return noOutput(o)
 	}
@@ -113,7 +113,7 @@ func (r outputReader) onMachine(ctx context.Context, c *command.Call, ref batch.
 	default:
 		o.ID = latestSubmitted(c, ref)
 	}
-	err = r.overSSH(ctx, c, m, o.ID)
+	err = r.overSSH(ctx, c, m, o)
 	switch {
 	case !errors.Is(err, follow.ErrNoSession):
 		return err
@@ -145,7 +145,8 @@ func latestSubmitted(c *command.Call, ref batch.Reference) string {
 	return id
 }
 
-func (r outputReader) overSSH(ctx context.Context, c *command.Call, m fanout.Machine, id string) error {
+func (r outputReader) overSSH(ctx context.Context, c *command.Call, m fanout.Machine, o wire.OrderRecord) error {
+	id := o.ID
 	one := fanout.Alone(c, m)
 	agent, err := r.via.AgentOf(ctx, one)
 	if err != nil {
@@ -153,6 +154,11 @@ func (r outputReader) overSSH(ctx context.Context, c *command.Call, m fanout.Mac
 	}
 	defer agent.Close()
 	session, err := follow.Session(ctx, agent, id)
+	if errors.Is(err, follow.ErrNoSession) && o.State == wire.OrderRunning {
+		// A machine reports a start just before it creates the session. This request waits for that.
+		agent.PickUpOrders(ctx, id)
+		session, err = follow.Session(ctx, agent, id)
+	}
 	if err != nil {
 		return r.explain(err, one, id)
 	}
