@@ -34,14 +34,17 @@ esac
 if [ "${2:-}" = --list ]; then echo "$packages"; exit; fi
 if [ "${FLEET_SETUP:-}" = no ]; then exit 0; fi
 
-# Debian has no S3 server. Without SeaweedFS, make test skips the test that needs it, and names it.
-if [ "$1" = test ] || [ "$1" = check ]; then
-  seaweed=${0%/*}/../.cache/seaweedfs
-  if [ $root = yes ] && [ ! -x "$seaweed/bin/weed" ] && ! command -v weed >/dev/null && command -v micromamba >/dev/null; then
-    echo "Installing SeaweedFS from conda-forge in .cache/seaweedfs (FLEET_SETUP=no prevents this)" >&2
-    micromamba create -y -q -p "$(cd "${0%/*}/.." && pwd)/.cache/seaweedfs" -c conda-forge seaweedfs >/dev/null </dev/null ||
-      echo "cannot install SeaweedFS; the test of a depot in S3 is skipped" >&2
-  fi
+# Debian has no S3 server. Without one of these, make test skips the tests that need it, and names them.
+install_s3() { # PACKAGE DIRECTORY PROGRAM
+  dir=$(cd "${0%/*}/.." && pwd)/.cache/$2
+  if [ -x "$dir/bin/$3" ]; then return; fi
+  echo "Installing $1 from conda-forge in .cache/$2 (FLEET_SETUP=no prevents this)" >&2
+  micromamba create -y -q -p "$dir" -c conda-forge "$1" >/dev/null </dev/null || echo "cannot install $1; its tests are skipped" >&2
+}
+if [ $root = yes ] && { [ "$1" = test ] || [ "$1" = check ]; } && command -v micromamba >/dev/null; then
+  command -v weed >/dev/null || install_s3 seaweedfs seaweedfs weed
+  install_s3 minio-server minio minio
+  install_s3 garage garage garage
 fi
 if ! command -v apt-get >/dev/null; then exit 0; fi
 

@@ -92,7 +92,7 @@ func (j *job) upload(ctx context.Context) error {
 		case err == nil:
 			failing = false
 			retries.Reset()
-			pause = min(max(time.Since(began)/20, shortestLook), longestLook)
+			pause = min(max(time.Since(began)/j.lookDivisor(), shortestLook), longestLook)
 			continue
 		case time.Now().After(j.ticket.Depot.Until.Time):
 			return fmt.Errorf("%w: %w", errDeadline, err)
@@ -109,6 +109,14 @@ func (j *job) upload(ctx context.Context) error {
 		failing = true
 		pause = retries.Next()
 	}
+}
+
+// lookDivisor makes the looks rarer for an order that has a fixed number of objects.
+func (j *job) lookDivisor() time.Duration {
+	if j.ticket.Depot.Puts != nil {
+		return 4
+	}
+	return 20
 }
 
 // hopeless reports whether an error is permanent. A refused token is not, because a signer can be added again.

@@ -63,7 +63,8 @@ func (t *Ticket) object(stream string, number int) depot.Object {
 // whether there is an object to send. The first object is sent even if it is empty, to show that more will come.
 func (t *Ticket) fix(oldest, end int64, ended bool) bool {
 	next := t.Next
-	if t.UsedBytes >= depot.OutputLimit-depot.OutputReserve {
+	counted := t.Depot.Puts != nil // the order has only depot.OutputPuts objects
+	if t.UsedBytes >= depot.OutputLimit-depot.OutputReserve || counted && next.Number >= depot.OutputPuts-1 {
 		if !ended {
 			return false
 		}
@@ -73,6 +74,9 @@ func (t *Ticket) fix(oldest, end int64, ended bool) bool {
 	next.To = max(next.From, min(end, next.From+depot.MaxPart))
 	next.Last = ended && next.To >= end
 	if next.To == next.From && !next.Last && next.Number > 0 {
+		return false
+	}
+	if counted && next.Number >= depot.OutputPuts-depot.FullPuts && !ended && next.To-next.From < depot.MaxPart {
 		return false
 	}
 	next.Fixed = true

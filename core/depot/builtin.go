@@ -92,7 +92,7 @@ type builtInRoom struct {
 
 func (r *builtInRoom) Until() time.Time { return r.until }
 
-func (r *builtInRoom) Grant(slot Slot) (wire.DepotGrant, error) {
+func (r *builtInRoom) Grant(slot Slot, _ ...string) (wire.DepotGrant, error) {
 	return wire.DepotGrant{URL: r.client.url, Pin: r.client.pin, Token: r.room.Token(slot).Reveal(), Until: wire.HashedTime{Time: r.until}}, nil
 }
 

@@ -31,7 +31,8 @@
 //     needs no record of the submission.
 //  6. Writing needs a token for the slot. Tokens derive from a Room, which the depot grants only for a person's SSH
 //     signature. A machine gets the token for its own slot, and cannot compute another one. In S3, a POST policy
-//     for the slot's prefix takes the place of the token, and reading needs a presigned URL (see package s3).
+//     for the slot's prefix, or a presigned PUT for each object, takes the place of the token, and reading needs a
+//     presigned URL (see package s3).
 //  7. A machine accepts only the files that the order's signer sent. The other machines of the batch know the secret of
 //     the slot, so the HMAC does not suffice: the order has the hash of the index, which has the HMAC of each object.
 //     Knowing the key does not help to find other bytes with the same HMAC, because that needs a collision of SHA-256.

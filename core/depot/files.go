@@ -45,7 +45,7 @@ func SendFiles(ctx context.Context, room Reservation, route Route, archive io.Re
 	}
 	files := &wire.OrderFiles{Secret: rand.Text(), Key: key.Secret().Reveal()}
 	slot := filesSlot(files)
-	grant, err := room.Grant(slot)
+	grant, err := room.Grant(slot, Files, Index)
 	if err != nil {
 		return nil, err
 	}

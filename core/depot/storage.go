@@ -32,8 +32,8 @@ type Need struct {
 type Reservation interface {
 	// Until returns when the grants and links end. That can be earlier than Need.Until.
 	Until() time.Time
-	// Grant returns the right to write to a slot.
-	Grant(Slot) (wire.DepotGrant, error)
+	// Grant returns the right to write to a slot. The right may be limited to the named streams.
+	Grant(slot Slot, streams ...string) (wire.DepotGrant, error)
 	// Link returns the path and query with which everybody can get an object from the URL of the grants.
 	Link(Object) (string, error)
 }

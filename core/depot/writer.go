@@ -28,6 +28,9 @@ func NewWriter(grant *wire.DepotGrant, route Route) *Writer {
 
 // Put stores an object. It is safe to repeat. With the same bytes, the built-in depot continues where it was cut off.
 func (w *Writer) Put(ctx context.Context, o Object, data []byte) error {
+	if w.grant.Puts != nil {
+		return w.putPresigned(ctx, o, data)
+	}
 	if w.grant.Form != nil {
 		return w.post(ctx, o, data)
 	}

@@ -4,8 +4,12 @@ import (
 	"context"
 	"crypto/tls"
 	"errors"
+	"net"
 	"net/http"
+	"net/http/httptest"
+	"net/http/httputil"
 	"net/netip"
+	"net/url"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -158,6 +162,48 @@ func TestDepotInS3Bucket(t *testing.T) { // R39
 		}
 	})
 	w.wantNowhere("confidential", w.dir+"/plane", w.dir+"/s3")
+}
+
+// withoutPost returns a stand-in for a store that has no POST policies. It passes all other requests on.
+func (w *world) withoutPost(place depot.Place) depot.Place {
+	proxy := httputil.NewSingleHostReverseProxy(&url.URL{Scheme: "https", Host: strings.TrimPrefix(place.URL, "https://")})
+	proxy.Transport = &http.Transport{TLSClientConfig: &tls.Config{InsecureSkipVerify: true}, DisableKeepAlives: true}
+	server := httptest.NewUnstartedServer(http.HandlerFunc(func(answer http.ResponseWriter, r *http.Request) {
+		if r.Method == http.MethodPost {
+			http.Error(answer, "<Error><Code>NotImplemented</Code></Error>", http.StatusNotImplemented)
+			return
+		}
+		proxy.ServeHTTP(answer, r)
+	}))
+	listener, err := net.Listen("tcp", w.lab.PlaneAddr()+":0")
+	if err != nil {
+		w.t.Fatal(err)
+	}
+	server.Listener.Close()
+	server.Listener = listener
+	server.StartTLS()
+	w.t.Cleanup(server.Close)
+	place.URL = server.URL
+	place.Pin = depot.PinOf(server.Certificate())
+	return place
+}
+
+func TestDepotInBucketThatRefusesPost(t *testing.T) { // R39
+	t.Parallel()
+	weed := needSeaweedFS(t)
+	w := newWorld(t)
+	w.tolerateLateChecks()
+	place := w.withoutPost(w.startS3(weed))
+	h := w.hostWithoutLink("kiosk")
+	w.env = append(w.env, "AWS_ACCESS_KEY_ID="+s3AccessKey, "AWS_SECRET_ACCESS_KEY="+s3SecretKey)
+	w.fails(9, "NoSuchBucket", "depot", "use", "s3://typo", "--endpoint", place.URL, "--pin", place.Pin)
+	if out := w.must("fleet", "depot", "use", "s3://bucket/fleet", "--endpoint", place.URL, "--pin", place.Pin); !strings.Contains(out, "presigned PUT") {
+		t.Errorf("want uploads by PUT, got %q", out)
+	}
+	w.followsThroughDepot(h)
+	w.must("fleet", "run", "kiosk", "--id", "carry", "--file", w.saveScript("data", "content\n"), "--fetch", "data", "--", "true")
+	w.must("fleet", "order", "output", "carry", "--to", w.dir+"/fetched")
+	w.wantFile("fetched/kiosk/data", "content\n")
 }
 
 func TestGuideWithoutSSHWorksWithS3(t *testing.T) { // R4, R39

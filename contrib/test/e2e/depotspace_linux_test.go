@@ -27,6 +27,11 @@ func TestDepotKeepsFilesOnlyWhileTheyAreNeeded(t *testing.T) {
 		w.run("fleet", "run", "kiosk", "--id", "later", "--file", data, "--not-before", "1h", "--detach", "--", "true")
 		uploads(1, "while the batch waits")
 	}
+	// Other files with the same ID are refused without an upload.
+	if r := w.run("fleet", "run", "kiosk", "--id", "later", "--file", w.saveScript("other", "x"), "--detach", "--", "true"); r.exit == 0 {
+		t.Errorf("want a conflict, got %s", r)
+	}
+	uploads(1, "after a conflict")
 	if out := w.must("fleet", "depot", "show"); !strings.Contains(out, "left for files") || !strings.Contains(out, "fleet order cancel later") {
 		t.Errorf("want the space and the batch, got %q", out)
 	}

@@ -9,6 +9,7 @@ import (
 
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/depot"
+	"fleet.example/fleet/core/depot/s3"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/text/printable"
@@ -20,6 +21,8 @@ type depotDoc struct {
 	Schema string `json:"schema"`
 	depot.Place
 	Reader string `json:"reader"` // this computer's public age key
+	// Uploads is set only by fleet depot use, for a bucket.
+	Uploads s3.Uploads `json:"uploads,omitempty"`
 	// Usage and Files are set only by fleet depot show, for a built-in depot that answers.
 	Usage *depot.Usage `json:"usage,omitempty"`
 	Files []keptFiles  `json:"files,omitempty"`
@@ -106,6 +109,9 @@ func printDepot(c *command.Call, doc depotDoc) error {
 		where = fmt.Sprintf("s3://%s at %s (%s)", path.Join(doc.Bucket, doc.Prefix), doc.URL, doc.Region)
 	}
 	_, err = c.Stdout.Printf("depot   %s\npin     %s\nreader  %s\n", where, cmp.Or(doc.Pin, "none"), doc.Reader)
+	if doc.Uploads.ByPut() {
+		c.Stdout.Printf("upload  by presigned PUT, so nothing limits the size of a machine's objects\n")
+	}
 	if u := doc.Usage; u != nil {
 		c.Stdout.Printf("used    %s of %s (%d%%); %s left for files\n",
 			printable.Size(u.UsedBytes), printable.Size(u.LimitBytes), u.Percent(), printable.Size(max(u.FilesLimitBytes-u.UsedBytes, 0)))

@@ -10,6 +10,7 @@ import (
 
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/depot"
+	"fleet.example/fleet/core/depot/s3"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/workstation/batch"
 	"fleet.example/fleet/core/workstation/env"
@@ -33,16 +34,17 @@ orders from this computer upload their output there. The test cannot tell whethe
 reach the depot.
 
 The built-in depot needs --pin, and must know your login key. For a bucket, fleet reads
-AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, or ~/.aws/credentials, at each command. It does not
-store them, and machines never get the secret key. Give the bucket a lifecycle rule, because
-nothing else removes old objects.`,
+AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, or the AWS profile, at each command. It does not
+store them, and machines never get the secret key. fleet finds out whether the bucket takes
+POST policies or only presigned PUT. Give the bucket a lifecycle rule, because nothing else
+removes old objects.`,
 		Min:        1,
 		Max:        1,
 		Positional: []*string{&opts.url},
 		Flags: append(command.JSONFlags(false),
 			command.String(&opts.pin, "pin", "", "accept only the certificate with this `PIN`, which fleet depot serve prints"),
 			command.String(&opts.endpoint, "endpoint", "", "the https:// `URL` of the S3 server (default: that of AWS)"),
-			command.String(&opts.region, "region", "", "the bucket's `REGION` (default: us-east-1)"),
+			command.String(&opts.region, "region", "", "the bucket's `REGION` (default: AWS_REGION, that of the profile, or us-east-1)"),
 			command.String(&opts.signKey, "sign-key", "", "sign with the SSH key in `FILE` instead of your login key"),
 		),
 		Run: env.With(b, opts.run),
@@ -68,7 +70,7 @@ func (opts *useOptions) place() (place depot.Place, err error) {
 // bucket returns the place for BUCKET[/PREFIX].
 func (opts *useOptions) bucket(name string) (place depot.Place, err error) {
 	place.Bucket, place.Prefix, _ = strings.Cut(strings.TrimSuffix(name, "/"), "/")
-	place.Region = cmp.Or(opts.region, "us-east-1")
+	place.Region = opts.region
 	plain, _ := regexp.MatchString(`^[\w-][\w.-]*(/[\w-][\w.-]*)*/?$`, name)
 	if !plain {
 		return place, fault.Usagef("the bucket and each part of the prefix can have only letters, digits, '.', '_' and '-'")
@@ -90,6 +92,9 @@ func (opts *useOptions) run(ctx context.Context, e *env.Env, c *command.Call) er
 	if err != nil {
 		return err
 	}
+	if place.Bucket != "" && place.Region == "" {
+		place.Region = s3.Region(c.Getenv)
+	}
 	plane, err := operator.CurrentPlane(c)
 	if err != nil {
 		return err
@@ -110,11 +115,14 @@ func (opts *useOptions) run(ctx context.Context, e *env.Env, c *command.Call) er
 	if err := plane.NoteForTeam(operator.DepotChange); err != nil {
 		return err
 	}
-	return printDepot(c, depotDoc{Place: place})
+	return printDepot(c, depotDoc{Place: place, Uploads: d.Uploads()})
 }
 
 // testDepot does what a submission, a machine and a reader do.
 func testDepot(ctx context.Context, c *command.Call, d *operator.Depot, key batch.Key) error {
+	if err := d.LearnUploads(ctx, operator.DirsOf(c.Getenv), true); err != nil {
+		return err
+	}
 	// The depot accepts a clock that is an hour behind its own.
 	room, err := batch.Reserve(ctx, c, d, key, depot.Need{Until: time.Now().Add(2 * time.Hour), LimitBytes: depot.MaxObject})
 	if err != nil {
@@ -127,13 +135,13 @@ func testDepot(ctx context.Context, c *command.Call, d *operator.Depot, key batc
 	if err != nil {
 		return err
 	}
-	grant, err := room.Grant(object.Slot)
+	grant, err := room.Grant(object.Slot, object.Stream)
 	if err != nil {
 		return err
 	}
 	writer := depot.NewWriter(&grant, d.Route)
 	defer writer.Close()
-	if err := writer.Put(ctx, object, data); err != nil {
+	if err := s3.Retry(ctx, func() error { return writer.Put(ctx, object, data) }); err != nil {
 		return err
 	}
 	if writer.Put(ctx, depot.Object{Slot: depot.RandomSlot(), Stream: depot.Output}, data) == nil {

@@ -27,13 +27,13 @@ func batchPath(submitter, id string) string {
 
 // Older says which programs lack a feature of orders. The keys are machine IDs.
 type Older struct {
-	WithoutBatches, WithoutPhases map[string]bool
-	PlaneWithoutPhases            bool
+	WithoutBatches, WithoutPhases, WithoutPuts map[string]bool
+	PlaneWithoutPhases, PlaneWithoutPuts       bool
 }
 
 // OlderAgents returns what the agents of these machines lack.
 func (c *Client) OlderAgents(ctx context.Context, machines []string) (Older, error) {
-	older := Older{WithoutBatches: map[string]bool{}, WithoutPhases: map[string]bool{}}
+	older := Older{WithoutBatches: map[string]bool{}, WithoutPhases: map[string]bool{}, WithoutPuts: map[string]bool{}}
 	for part := range slices.Chunk(machines, wire.MaxOrderSupport) {
 		answer, err := ask[wire.OrderSupport](ctx, c, "POST", wire.PathOrderSupport, wire.OrderSupportRequest{Machines: part})
 		if err != nil {
@@ -45,6 +45,10 @@ func (c *Client) OlderAgents(ctx context.Context, machines []string) (Older, err
 		for _, id := range answer.WithoutPhases {
 			older.WithoutPhases[id] = true
 		}
+		for _, id := range answer.WithoutPuts {
+			older.WithoutPuts[id] = true
+		}
+		older.PlaneWithoutPuts = older.PlaneWithoutPuts || answer.WithoutPuts == nil
 		older.PlaneWithoutPhases = older.PlaneWithoutPhases || answer.WithoutPhases == nil
 	}
 	return older, nil

@@ -1,21 +1,20 @@
-// Package s3 makes an S3-compatible bucket a depot. The library only signs: a machine gets a POST policy for its slot,
-// and presigned URLs for the files. All requests go through depot.Client.
+// Package s3 makes an S3-compatible bucket a depot. The library only signs: a machine gets a POST policy for its slot or
+// a presigned PUT for each of its objects (see Uploads), and presigned URLs for the files. All requests to the bucket go
+// through depot.Client.
 //
-// S3 differs from the built-in depot in three ways. A signature lasts seven days at most. A policy limits the size of
-// each object, but not their number. Only a lifecycle rule of the bucket removes objects.
+// S3 differs from the built-in depot in three ways. A signature lasts seven days at most, and no longer than its
+// credentials. A policy limits the size of each object but not their number, and presigned PUTs limit the number but not
+// the size. Only a lifecycle rule of the bucket removes objects.
 //
-// Only fleet-host may link this package. It must not know what an object contains.
+// Only fleet-host may link this package. It must not know what an object contains, and asks no metadata service.
 package s3
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"net/http"
 	"net/url"
-	"path"
-	"path/filepath"
 	"strings"
 	"time"
 
@@ -24,7 +23,7 @@ import (
 
 	"fleet.example/fleet/core/depot"
 	"fleet.example/fleet/core/fault"
-	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/system/backoff"
 )
 
 // longestLife is how long a presigned URL can be valid.
@@ -33,22 +32,26 @@ const longestLife = 7 * 24 * time.Hour
 // Bucket implements depot.Storage.
 type Bucket struct {
 	*depot.Client
-	place     depot.Place
-	signer    *minio.Client
-	origin    string // the library chooses the host of a region at AWS
-	temporary bool   // the credentials have an end that fleet does not know
+	// Uploads says which grants the bucket gets. The caller sets it to the result of Probe before the first use.
+	Uploads Uploads
+
+	place  depot.Place
+	route  depot.Route
+	keys   keys
+	signer *minio.Client
+	origin string // the library chooses the host of a region at AWS
 }
 
-// Open returns the bucket at a place. It does not connect yet.
+// Open returns the bucket at a place. It does not connect to it yet.
 func Open(place depot.Place, route depot.Route, getenv func(string) string) (*Bucket, error) {
-	keys, err := findCredentials(getenv)
+	keys, err := findKeys(getenv)
 	if err != nil {
 		return nil, err
 	}
-	b := &Bucket{place: place, temporary: keys.SessionToken != ""}
+	b := &Bucket{place: place, route: route, keys: keys}
 	// With a region, the library signs without a request.
 	b.signer, err = minio.New(strings.TrimPrefix(place.URL, "https://"), &minio.Options{
-		Creds:        credentials.NewStaticV4(keys.AccessKeyID, keys.SecretAccessKey, keys.SessionToken),
+		Creds:        credentials.NewStaticV4(keys.id, keys.secret.Reveal(), keys.token.Reveal()),
 		Secure:       true,
 		Region:       place.Region,
 		BucketLookup: minio.BucketLookupPath,
@@ -63,25 +66,6 @@ func Open(place depot.Place, route depot.Route, getenv func(string) string) (*Bu
 	b.origin = "https://" + sample.Host
 	b.Client = depot.NewClient(b.origin, place.Pin, route)
 	return b, nil
-}
-
-// findCredentials looks where the AWS tools do, but asks no metadata service.
-func findCredentials(getenv func(string) string) (credentials.Value, error) {
-	keys := credentials.Value{
-		AccessKeyID:     getenv("AWS_ACCESS_KEY_ID"),
-		SecretAccessKey: getenv("AWS_SECRET_ACCESS_KEY"),
-		SessionToken:    getenv("AWS_SESSION_TOKEN"),
-	}
-	if keys.AccessKeyID != "" && keys.SecretAccessKey != "" {
-		return keys, nil
-	}
-	file := cmp.Or(getenv("AWS_SHARED_CREDENTIALS_FILE"), filepath.Join(getenv("HOME"), ".aws", "credentials"))
-	profile := cmp.Or(getenv("AWS_PROFILE"), "default")
-	keys, err := credentials.NewFileAWSCredentials(file, profile).GetWithContext(nil)
-	if err != nil || keys.AccessKeyID == "" || keys.SecretAccessKey == "" { // the text of err might quote the file
-		return keys, fmt.Errorf("no credentials for S3: set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, or the profile %s in %s", profile, file)
-	}
-	return keys, nil
 }
 
 // prefix returns what precedes the name of each object in its key.
@@ -106,14 +90,49 @@ func (b *Bucket) Get(ctx context.Context, o depot.Object) ([]byte, error) {
 	if err != nil {
 		return nil, err
 	}
-	return b.Follow(ctx, link.RequestURI())
+	var data []byte
+	err = Retry(ctx, func() (err error) {
+		data, err = b.Follow(ctx, link.RequestURI())
+		return err
+	})
+	return data, err
+}
+
+// busy reports whether the bucket asks for a later attempt.
+func busy(err error) bool {
+	refusal, refused := errors.AsType[*depot.Refusal](err)
+	return refused && (refusal.Status == http.StatusTooManyRequests || refusal.Status >= 500 && refusal.Status != http.StatusNotImplemented)
+}
+
+// Retry makes up to five attempts while the bucket is busy. Its pauses fit into depot.ReserveWithin.
+func Retry(ctx context.Context, attempt func() error) error {
+	pauses := backoff.Pauses{First: 100 * time.Millisecond, Limit: time.Second}
+	for left := 4; ; left-- {
+		err := attempt()
+		if !busy(err) || left == 0 || pauses.Wait(ctx) != nil {
+			return err
+		}
+	}
 }
 
 // Reserve implements depot.Storage. It needs no SSH signature. It asks the bucket once, so that a submission learns of
-// a bucket that is down, or of credentials that were revoked.
+// a bucket that is down or missing, or of credentials that were revoked.
 func (b *Bucket) Reserve(ctx context.Context, need depot.Need) (depot.Reservation, error) {
-	if need.Files && b.temporary {
-		return nil, errors.New("files need S3 credentials without a session token, because an order could outlive temporary ones")
+	room, err := b.reserve(ctx, need)
+	if err != nil {
+		return nil, err
+	}
+	return room, nil
+}
+
+func (b *Bucket) reserve(ctx context.Context, need depot.Need) (*reservation, error) {
+	end := b.keys.expires
+	if need.Files && b.keys.token.Reveal() != "" && end.IsZero() {
+		return nil, fault.New(fault.Refused, "depot_refused", "an order with files must expire before the session token for S3, whose end fleet does not know").
+			WithHint("set AWS_CREDENTIAL_EXPIRATION to that time, or use a profile that gets the token itself")
+	}
+	if !end.IsZero() && time.Now().After(end) {
+		return nil, fault.New(fault.Refused, "depot_refused", "the credentials for S3 expired at %s", end.Local().Format(time.DateTime))
 	}
 	ctx, cancel := context.WithTimeout(ctx, depot.ReserveWithin)
 	defer cancel()
@@ -128,42 +147,8 @@ func (b *Bucket) Reserve(ctx context.Context, need depot.Need) (depot.Reservatio
 	if need.Until.Before(until) {
 		until = need.Until
 	}
+	if !end.IsZero() && end.Before(until) {
+		until = end
+	}
 	return &reservation{b, until.UTC().Truncate(time.Second)}, nil
-}
-
-type reservation struct {
-	bucket *Bucket
-	until  time.Time
-}
-
-func (r *reservation) Until() time.Time { return r.until }
-
-func (r *reservation) Grant(slot depot.Slot) (wire.DepotGrant, error) {
-	b := r.bucket
-	policy := minio.NewPostPolicy()
-	err := errors.Join(
-		policy.SetBucket(b.place.Bucket),
-		policy.SetKeyStartsWith(b.prefix()+path.Dir(depot.Object{Slot: slot}.Name())+"/"),
-		policy.SetContentLengthRange(1, depot.MaxObject),
-		policy.SetExpires(r.until),
-	)
-	if err != nil {
-		return wire.DepotGrant{}, err
-	}
-	target, fields, err := b.signer.PresignedPostPolicy(context.Background(), policy)
-	if err != nil {
-		return wire.DepotGrant{}, fmt.Errorf("cannot sign for the bucket %s: %w", b.place.Bucket, err)
-	}
-	delete(fields, "key")
-	form := &wire.DepotForm{Path: target.RequestURI(), Prefix: b.prefix(), Fields: fields}
-	return wire.DepotGrant{URL: b.origin, Pin: b.place.Pin, Form: form, Until: wire.HashedTime{Time: r.until}}, nil
-}
-
-func (r *reservation) Link(o depot.Object) (string, error) {
-	// The library drops the fraction of a second from the life and from the time of signing.
-	link, err := r.bucket.presign(o, min(time.Until(r.until)+2*time.Second, longestLife))
-	if err != nil {
-		return "", err
-	}
-	return link.RequestURI(), nil
 }

@@ -137,4 +137,6 @@ type OrderSupport struct {
 	Older []string `json:"older"`
 	// WithoutPhases does the same for FeaturePhases. It is null if the plane does not know that feature.
 	WithoutPhases []string `json:"without_phases"`
+	// WithoutPuts does the same for FeatureDepotPuts.
+	WithoutPuts []string `json:"without_puts"`
 }

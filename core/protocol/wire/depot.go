@@ -27,9 +27,11 @@ type DepotGrant struct {
 	URL string `json:"url"`
 	// Pin is sha256:HEX, the digest of the depot's public key. If it is empty, the system's roots verify the depot.
 	Pin string `json:"pin,omitempty"`
-	// The built-in depot takes a token, and S3 a form.
+	// The built-in depot takes a token, and S3 a form or presigned PUTs. An agent without FeatureDepotPuts refuses an
+	// order with Puts.
 	Token string     `json:"token,omitempty"`
 	Form  *DepotForm `json:"form,omitempty"`
+	Puts  *DepotPuts `json:"puts,omitempty"`
 	Until HashedTime `json:"until"` // from this time on, the depot accepts no object
 }
 
@@ -38,6 +40,14 @@ type DepotForm struct {
 	Path   string            `json:"path"`
 	Prefix string            `json:"prefix"` // precedes an object's name in the field "key"
 	Fields map[string]string `json:"fields"` // all fields except "key" and "file"
+}
+
+// DepotPuts has the presigned URLs of S3 for the objects of a slot. They differ only in the name and in the signature.
+type DepotPuts struct {
+	Path  string `json:"path"`  // precedes an object's name
+	Query string `json:"query"` // without the signature
+	// Signatures has, for each stream, 32 bytes for each of its objects.
+	Signatures map[string][]byte `json:"signatures"`
 }
 
 // OrderFiles describes the files that a person has put into a depot for a whole batch.
@@ -55,7 +65,9 @@ func (d *OrderDepot) valid() bool {
 	hasReaders := len(d.Readers) > 0 && len(d.Readers) <= MaxDepotReaders
 	noPath := func(path Exact) bool { return path == "" || strings.ContainsRune(string(path), 0) }
 	validPaths := len(d.Fetch) <= MaxOrderFetch && !slices.ContainsFunc(d.Fetch, noPath)
-	return hasReaders && validPaths && d.URL != "" && (d.Token != "") != (d.Form != nil) && !d.Until.IsZero()
+	forBucket := d.Form != nil || d.Puts != nil
+	oneRight := (d.Token != "") != forBucket && (d.Form == nil || d.Puts == nil)
+	return hasReaders && validPaths && d.URL != "" && oneRight && !d.Until.IsZero()
 }
 
 // Content returns the part that says what the order does, or nil if the depot only gets the output. The rest differs

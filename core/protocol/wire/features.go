@@ -11,13 +11,15 @@ const (
 	FeaturePhases = "phases"
 	// FeatureHealth means that an agent runs the machine's own health checks.
 	FeatureHealth = "health"
+	// FeatureDepotPuts means that an agent understands DepotGrant.Puts.
+	FeatureDepotPuts = "depot_puts"
 	// FeatureAdmissions means that a plane admits machines in advance, and passes on what a long code needs.
 	FeatureAdmissions = "admissions"
 )
 
 // AgentFeatures is what this version of the agent sends as CheckBody.Answers: the optional requests that it answers, and
 // its features. The plane stores only these names. Nobody may change the slice.
-var AgentFeatures = []string{RequestLogs, RequestProbe, FeatureBatches, FeaturePhases, FeatureHealth}
+var AgentFeatures = []string{RequestLogs, RequestProbe, FeatureBatches, FeaturePhases, FeatureDepotPuts, FeatureHealth}
 
 // PlaneFeatures is what this version of the plane sends as Version.Features. Nobody may change the slice.
 var PlaneFeatures = []string{FeatureBatches, FeaturePhases, FeatureAdmissions}

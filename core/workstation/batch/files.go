@@ -93,13 +93,13 @@ type recordingRoom struct {
 	upload *operator.Upload
 }
 
-func (r recordingRoom) Grant(slot depot.Slot) (wire.DepotGrant, error) {
+func (r recordingRoom) Grant(slot depot.Slot, streams ...string) (wire.DepotGrant, error) {
 	if receipt, given := depot.ReceiptFor(r.Reservation, slot); given {
 		r.upload.Slot = receipt.Slot
 		r.upload.Token = receipt.Token.Reveal()
 		r.plane.KeepUpload(r.upload) // settleUploads reports a failure
 	}
-	return r.Reservation.Grant(slot)
+	return r.Reservation.Grant(slot, streams...)
 }
 
 func (p *Plan) sendFiles(ctx context.Context, room depot.Reservation, job *Job) (*wire.OrderFiles, error) {

@@ -67,8 +67,9 @@ type Entry struct {
 
 	job           *Job
 	address       order.Address
-	older         bool // the agent or the plane does not know batches
-	withoutPhases bool // the agent does not know phases
+	older         bool  // the agent or the plane does not know batches
+	withoutPhases bool  // the agent does not know phases
+	withoutPuts   error // why the machine cannot upload with presigned PUT, or nil
 	order         *wire.Order
 	signed        signed
 	lost          bool // the plane's answer did not arrive
@@ -117,7 +118,7 @@ func (s *Submitter) Prepare(ctx context.Context, r Request) (*Plan, error) {
 	return p, s.findAddresses(ctx, p.Entries)
 }
 
-// markOlder sets Entry.older and Entry.withoutPhases. It reports whether the plane itself is too old for batches, and
+// markOlder sets what each entry lacks. It reports whether the plane itself is too old for batches, and
 // returns an error if it is too old for the phases of an order.
 func (s *Submitter) markOlder(ctx context.Context, entries []*Entry) (olderPlane bool, err error) {
 	ids := make([]string, len(entries))
@@ -132,6 +133,11 @@ func (s *Submitter) markOlder(ctx context.Context, entries []*Entry) (olderPlane
 	for _, e := range entries {
 		e.older = olderPlane || older.WithoutBatches[e.ID]
 		e.withoutPhases = older.WithoutPhases[e.ID]
+		if older.PlaneWithoutPuts {
+			e.withoutPuts = tooold.Plane(forPuts)
+		} else if older.WithoutPuts[e.ID] {
+			e.withoutPuts = tooold.Agent(e.Label(), forPuts)
+		}
 		if e.hasPhases() && (olderPlane || older.PlaneWithoutPhases) {
 			return false, tooold.Plane("for " + phaseFlags + "; nothing was submitted")
 		}

@@ -8,9 +8,11 @@ import (
 
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/depot"
+	"fleet.example/fleet/core/depot/s3"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/workstation/operator"
+	"fleet.example/fleet/core/workstation/view"
 )
 
 // outputLife is how long a depot accepts and keeps objects after the order's expiry time.
@@ -66,9 +68,17 @@ func (p *Plan) addDepot(ctx context.Context, entries []*Entry) error {
 func (p *Plan) grant(ctx context.Context, entries []*Entry, withFiles bool) error {
 	s := p.by
 	latest := slices.MaxFunc(entries, func(a, b *Entry) int { return a.order.ExpiresAt.Compare(b.order.ExpiresAt.Time) })
-	need := depot.Need{Until: latest.order.ExpiresAt.Add(outputLife), LimitBytes: depot.OutputLimit, Files: withFiles}
+	wanted := latest.order.ExpiresAt.Time
+	need := depot.Need{Until: wanted.Add(outputLife), LimitBytes: depot.OutputLimit, Files: withFiles}
 	if withFiles {
 		need.LimitBytes += depot.FilesLimit
+	}
+	if err := s.Depot.LearnUploads(ctx, operator.DirsOf(s.Call.Getenv), false); err != nil {
+		return err
+	}
+	entries, err := s.ableToUpload(entries)
+	if err != nil || len(entries) == 0 {
+		return err
 	}
 	room, err := Reserve(ctx, s.Call, s.Depot, s.Key, need)
 	if err != nil {
@@ -79,6 +89,9 @@ func (p *Plan) grant(ctx context.Context, entries []*Entry, withFiles bool) erro
 			return err
 		}
 	}
+	if end := latest.order.ExpiresAt; end.Before(wanted) && time.Until(end.Time) < 5*24*time.Hour {
+		s.Call.Notef("fleet: the orders expire at %s, before the credentials for S3 do", end.Local().Format(time.DateTime))
+	}
 	readers := depot.AcceptCompression(s.readers())
 	files := map[*Job]*wire.OrderFiles{}
 	for _, e := range entries {
@@ -87,14 +100,54 @@ func (p *Plan) grant(ctx context.Context, entries []*Entry, withFiles bool) erro
 				return err
 			}
 		}
-		o := e.order
-		grant, err := room.Grant(depot.SlotOf(o.Audience, o.Machine, o.ID, o.ExpiresAt.Time))
+		grant, err := e.grantIn(room)
 		if err != nil {
 			return err
 		}
-		o.Depot = &wire.OrderDepot{DepotGrant: grant, Readers: readers, Files: files[e.job], Fetch: e.job.Work.Fetch}
+		e.order.Depot = &wire.OrderDepot{DepotGrant: grant, Readers: readers, Files: files[e.job], Fetch: e.job.Work.Fetch}
 	}
 	return nil
+}
+
+// forPuts completes the error for a program without wire.FeatureDepotPuts.
+const forPuts = "for a bucket without POST policies"
+
+// ableToUpload leaves out the machines whose agents cannot use the bucket. It fails if their orders depend on it.
+func (s *Submitter) ableToUpload(entries []*Entry) (able []*Entry, err error) {
+	if s.Depot.Uploads() != s3.Puts {
+		return entries, nil
+	}
+	var names []string
+	for _, e := range entries {
+		switch {
+		case e.withoutPuts == nil:
+			able = append(able, e)
+		case e.job.carriesFiles():
+			return nil, e.withoutPuts
+		default:
+			names = append(names, e.Label())
+			err = e.withoutPuts
+		}
+	}
+	if err != nil {
+		s.Call.Notef("fleet: %s; the output of %s stays there", err, view.Names(names))
+	}
+	return able, nil
+}
+
+// grantIn returns the right of the machine to write to the slot of its order.
+func (e *Entry) grantIn(room depot.Reservation) (wire.DepotGrant, error) {
+	o := e.order
+	slot := depot.SlotOf(o.Audience, o.Machine, o.ID, o.ExpiresAt.Time)
+	if e.withoutPuts != nil {
+		if grant, accepted := s3.FormOf(room, slot); accepted {
+			return grant, nil
+		}
+	}
+	if len(e.job.Work.Fetch) > 0 {
+		return room.Grant(slot, depot.Output, depot.Fetched)
+	}
+	return room.Grant(slot, depot.Output)
 }
 
 // readers returns the keys for which machines seal their output: this computer's, and those of the team.
@@ -126,7 +179,7 @@ func (e *Entry) expireBefore(linksEnd time.Time) error {
 	}
 	if e.job.ExpiryChosen || !e.job.Work.Until.IsZero() || !o.NotBefore.Before(latest) {
 		return fault.Usagef("an order with files in this depot must expire by %s", latest.Local().Format(time.DateTime)).
-			WithHint("S3 signs for seven days at most; choose an earlier --expires and --not-before")
+			WithHint("S3 signs for seven days at most, and not beyond the end of a session token; choose an earlier --expires and --not-before")
 	}
 	o.ExpiresAt.Time = latest
 	return nil

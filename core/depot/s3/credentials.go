@@ -1,0 +1,157 @@
+package s3
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"strings"
+	"time"
+
+	"github.com/minio/minio-go/v7/pkg/credentials"
+	"gopkg.in/ini.v1"
+
+	"fleet.example/fleet/core/secret"
+	"fleet.example/fleet/core/text/printable"
+)
+
+// keys are the credentials for a bucket.
+type keys struct {
+	id            string
+	secret, token secret.Text
+	expires       time.Time // zero if they do not end, or if fleet does not know when
+}
+
+func keysOf(id, secretKey, token string, expires time.Time) keys {
+	return keys{id, secret.Of(secretKey), secret.Of(token), expires}
+}
+
+func (k keys) complete() bool { return k.id != "" && k.secret.Reveal() != "" }
+
+// profile is the selected profile of the AWS tools.
+type profile struct {
+	name     string
+	files    []string          // the configuration, and then the credentials, which take precedence
+	settings map[string]string // nil if no file has the profile
+	source   string            // the file that says how to get the keys, if the library can follow it
+}
+
+func readProfile(getenv func(string) string) (profile, error) {
+	dir := filepath.Join(cmp.Or(getenv("HOME"), "/"), ".aws")
+	p := profile{name: cmp.Or(getenv("AWS_PROFILE"), "default"), files: []string{
+		cmp.Or(getenv("AWS_CONFIG_FILE"), filepath.Join(dir, "config")),
+		cmp.Or(getenv("AWS_SHARED_CREDENTIALS_FILE"), filepath.Join(dir, "credentials")),
+	}}
+	for _, path := range p.files {
+		file, err := ini.LoadSources(ini.LoadOptions{SkipUnrecognizableLines: true}, path)
+		if errors.Is(err, fs.ErrNotExist) {
+			continue
+		}
+		if err != nil { // the text of err might quote a secret
+			return p, fmt.Errorf("cannot read %s as a file of AWS profiles", path)
+		}
+		for _, name := range []string{p.name, "profile " + p.name} {
+			if section, err := file.GetSection(name); err == nil {
+				p.add(path, section.KeysHash())
+			}
+		}
+	}
+	return p, nil
+}
+
+func (p *profile) add(path string, settings map[string]string) {
+	if p.settings == nil {
+		p.settings = map[string]string{}
+	}
+	for name, value := range settings {
+		p.settings[name] = value
+		if name == "aws_access_key_id" || name == "credential_process" || name == "sso_role_name" {
+			p.source = path
+		}
+	}
+}
+
+// Region returns the region that the AWS tools would use.
+func Region(getenv func(string) string) string {
+	p, _ := readProfile(getenv) // findKeys reports the error if it needs the profile
+	return cmp.Or(getenv("AWS_REGION"), getenv("AWS_DEFAULT_REGION"), p.settings["region"], "us-east-1")
+}
+
+// findKeys looks at the environment and at the profile, and then asks the program aws. It asks no metadata service.
+func findKeys(getenv func(string) string) (keys, error) {
+	k := keysOf(getenv("AWS_ACCESS_KEY_ID"), getenv("AWS_SECRET_ACCESS_KEY"), getenv("AWS_SESSION_TOKEN"), time.Time{})
+	if k.complete() {
+		end := getenv("AWS_CREDENTIAL_EXPIRATION")
+		if end != "" && k.token.Reveal() != "" && k.expires.UnmarshalText([]byte(end)) != nil {
+			return k, fmt.Errorf("AWS_CREDENTIAL_EXPIRATION is %.40q, which is not a time as in RFC 3339", end)
+		}
+		return k, nil
+	}
+	p, err := readProfile(getenv)
+	if err != nil {
+		return k, err
+	}
+	if p.settings == nil && getenv("AWS_WEB_IDENTITY_TOKEN_FILE") == "" {
+		return k, fmt.Errorf("no credentials for S3: set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, or the profile %s in %s", p.name, strings.Join(p.files, " or "))
+	}
+	if p.source != "" && p.settings["role_arn"] == "" { // the library would ignore the role
+		// The text of an error might quote a secret. aws has its own attempt, and can also renew an SSO login.
+		v, err := credentials.NewFileAWSCredentials(p.source, p.name).GetWithContext(nil)
+		if k = keysOf(v.AccessKeyID, v.SecretAccessKey, v.SessionToken, v.Expiration); err == nil && k.complete() {
+			return k, nil
+		}
+	}
+	if k, err = askAWS(getenv); err != nil {
+		return k, fmt.Errorf("no credentials for S3 in the profile %s: aws configure export-credentials: %w", p.name, err)
+	}
+	return k, nil
+}
+
+const (
+	awsWithin    = 2 * time.Minute // aws may ask for a one-time code
+	maxAWSOutput = 64 << 10
+)
+
+// limitedBuffer drops what exceeds maxAWSOutput.
+type limitedBuffer struct{ data []byte }
+
+func (b *limitedBuffer) Write(p []byte) (int, error) {
+	b.data = append(b.data, p[:min(len(p), maxAWSOutput-len(b.data))]...)
+	return len(p), nil
+}
+
+func askAWS(getenv func(string) string) (keys, error) {
+	ctx, cancel := context.WithTimeout(context.Background(), awsWithin)
+	defer cancel()
+	var stdout, stderr limitedBuffer
+	cmd := exec.CommandContext(ctx, "aws", "configure", "export-credentials", "--format", "process")
+	// For a profile without credentials, aws would fall back on the role of the host.
+	cmd.Env = append(os.Environ(), "AWS_EC2_METADATA_DISABLED="+cmp.Or(getenv("AWS_EC2_METADATA_DISABLED"), "true"))
+	cmd.Stdout = &stdout
+	cmd.Stderr = &stderr
+	cmd.WaitDelay = time.Second
+	if err := cmd.Run(); err != nil {
+		return keys{}, fmt.Errorf("%.400s", printable.Line(cmp.Or(string(bytes.TrimSpace(stderr.data)), err.Error())))
+	}
+	return parseExported(stdout.data)
+}
+
+// parseExported parses the format of credential_process.
+func parseExported(text []byte) (keys, error) {
+	var doc struct {
+		AccessKeyID, SecretAccessKey, SessionToken string
+		Expiration                                 time.Time
+	}
+	err := json.Unmarshal(text, &doc)
+	k := keysOf(doc.AccessKeyID, doc.SecretAccessKey, doc.SessionToken, doc.Expiration)
+	if err != nil || !k.complete() {
+		return keys{}, errors.New("its output has no credentials")
+	}
+	return k, nil
+}

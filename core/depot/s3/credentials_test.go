@@ -1,0 +1,101 @@
+package s3
+
+import (
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+)
+
+// fakeAWS prints credentials whose token says whether it may ask a metadata service.
+const fakeAWS = `#!/bin/sh
+[ "$*" = "configure export-credentials --format process" ] || exit 2
+[ "$AWS_PROFILE" != expired ] || { echo "Token has expired and refresh failed" >&2; exit 255; }
+echo '{"Version": 1, "AccessKeyId": "from-aws", "SecretAccessKey": "s", "SessionToken": "'$AWS_EC2_METADATA_DISABLED'", "Expiration": "2099-01-02T03:04:05+00:00"}'
+`
+
+const fakeConfig = `[default]
+region = eu-north-1
+[profile static]
+aws_access_key_id = from-config
+aws_secret_access_key = s
+[profile process]
+credential_process = helper get
+[profile role]
+role_arn = arn:aws:iam::1:role/r
+source_profile = role
+aws_access_key_id = of-the-source
+aws_secret_access_key = s
+[profile sso]
+sso_start_url = https://127.0.0.1/start
+sso_account_id = 1
+sso_role_name = r
+[profile expired]
+role_arn = arn:aws:iam::1:role/r
+`
+
+// useFakeHome gives the test a home with profiles, and only fake programs.
+func useFakeHome(t *testing.T) {
+	home := t.TempDir()
+	for _, variable := range os.Environ() {
+		if name, _, _ := strings.Cut(variable, "="); strings.HasPrefix(name, "AWS_") {
+			t.Setenv(name, "")
+		}
+	}
+	t.Setenv("HOME", home)
+	t.Setenv("PATH", home)
+	must(t, os.Mkdir(home+"/.aws", 0o700))
+	for name, text := range map[string]string{
+		"aws":              fakeAWS,
+		"helper":           "#!/bin/sh\necho '{\"Version\": 1, \"AccessKeyId\": \"from-process\", \"SecretAccessKey\": \"s\"}'\n",
+		".aws/config":      fakeConfig,
+		".aws/credentials": "[default]\naws_access_key_id = from-credentials\naws_secret_access_key = s\n",
+	} {
+		must(t, os.WriteFile(filepath.Join(home, name), []byte(text), 0o700))
+	}
+}
+
+func TestProfilesAreFound(t *testing.T) {
+	useFakeHome(t)
+	for name, id := range map[string]string{"": "from-credentials", "static": "from-config", "process": "from-process", "role": "from-aws", "sso": "from-aws"} {
+		t.Setenv("AWS_PROFILE", name)
+		k, err := findKeys(os.Getenv)
+		if err != nil || k.id != id {
+			t.Errorf("%q: want %s, got %s, %v", name, id, k.id, err)
+		}
+		if id == "from-aws" && (k.expires.Year() != 2099 || k.token.Reveal() != "true") {
+			t.Errorf("%q: the end is %v, and AWS_EC2_METADATA_DISABLED is %q", name, k.expires, k.token.Reveal())
+		}
+	}
+	for name, want := range map[string]string{"expired": "Token has expired", "unknown": "set AWS_ACCESS_KEY_ID"} {
+		t.Setenv("AWS_PROFILE", name)
+		if _, err := findKeys(os.Getenv); err == nil || !strings.Contains(err.Error(), want) {
+			t.Errorf("%s: want %q, got %v", name, want, err)
+		}
+	}
+}
+
+func TestRegionIsThatOfAWSTools(t *testing.T) {
+	useFakeHome(t)
+	for _, step := range [][3]string{
+		{"AWS_PROFILE", "", "eu-north-1"},
+		{"AWS_PROFILE", "static", "us-east-1"},
+		{"AWS_DEFAULT_REGION", "eu-west-1", "eu-west-1"},
+		{"AWS_REGION", "eu-west-2", "eu-west-2"},
+	} {
+		t.Setenv(step[0], step[1])
+		if got := Region(os.Getenv); got != step[2] {
+			t.Errorf("%v: got %s", step, got)
+		}
+	}
+}
+
+func FuzzParseExported(f *testing.F) {
+	f.Add([]byte(`{"AccessKeyId": "a", "SecretAccessKey": "s", "Expiration": "2099-01-02T03:04:05Z"}`))
+	f.Add([]byte(`{"AccessKeyId": "a"}`))
+	f.Fuzz(func(t *testing.T, text []byte) {
+		if k, err := parseExported(text); k.complete() != (err == nil) {
+			t.Errorf("complete is %v, with the error %v", k.complete(), err)
+		}
+	})
+}

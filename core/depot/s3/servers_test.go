@@ -1,0 +1,182 @@
+package s3
+
+import (
+	"bytes"
+	"errors"
+	"fmt"
+	"io"
+	"log"
+	"net"
+	"net/http"
+	"net/http/httputil"
+	"net/url"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"testing"
+	"time"
+
+	"github.com/minio/minio-go/v7"
+	"github.com/minio/minio-go/v7/pkg/credentials"
+
+	"fleet.example/fleet/core/depot"
+)
+
+// server is a real S3 server on loopback. contrib/test/e2e runs SeaweedFS.
+type server struct {
+	t                     *testing.T
+	program, dir, address string
+}
+
+func needServer(t *testing.T, name, program string) *server {
+	if testing.Short() {
+		t.Skip("starts " + name)
+	}
+	t.Parallel()
+	path, _ := filepath.Abs(filepath.Join("../../../.cache", program, "bin", program))
+	if _, err := os.Stat(path); err != nil {
+		t.Skip(name + " is not installed; contrib/setup.sh test installs it with micromamba")
+	}
+	s := &server{t: t, program: path, dir: t.TempDir()}
+	s.address = s.freeAddress()
+	return s
+}
+
+// freeAddress returns a port that no client of another test takes meanwhile, because clients on Linux use 127.0.0.1.
+func (s *server) freeAddress() string {
+	listener, err := net.Listen("tcp", "127.0.0.39:0")
+	if err != nil {
+		listener, err = net.Listen("tcp", "127.0.0.1:0")
+	}
+	must(s.t, err)
+	defer listener.Close()
+	return listener.Addr().String()
+}
+
+func (s *server) command(args ...string) *exec.Cmd {
+	cmd := exec.CommandContext(s.t.Context(), s.program, args...)
+	cmd.Dir = s.dir
+	cmd.Env = []string{"HOME=" + s.dir, "GARAGE_CONFIG_FILE=garage.toml",
+		"MINIO_ROOT_USER=" + accessKey, "MINIO_ROOT_PASSWORD=" + secretKey, "MINIO_UPDATE=off", "MINIO_BROWSER=off"}
+	return cmd
+}
+
+func (s *server) start(args ...string) {
+	cmd := s.command(args...)
+	var output bytes.Buffer
+	cmd.Stdout = &output
+	cmd.Stderr = &output
+	must(s.t, cmd.Start())
+	s.t.Cleanup(func() {
+		cmd.Wait()
+		if s.t.Failed() {
+			s.t.Logf("the server's log:\n%s", &output)
+		}
+	})
+}
+
+// await repeats a step until the server is ready for it.
+func (s *server) await(step func() error) {
+	s.t.Helper()
+	deadline := time.Now().Add(2 * time.Minute)
+	for err := step(); err != nil; err = step() {
+		if time.Now().After(deadline) {
+			s.t.Fatal(err)
+		}
+		<-time.After(100 * time.Millisecond)
+	}
+}
+
+func (s *server) run(args ...string) (output []byte) {
+	s.t.Helper()
+	s.await(func() (err error) {
+		output, err = s.command(args...).Output()
+		return err
+	})
+	return output
+}
+
+// open puts TLS in front of the server, as its users do.
+func (s *server) open(bucket string) *Bucket {
+	proxy := httputil.NewSingleHostReverseProxy(&url.URL{Scheme: "http", Host: s.address})
+	proxy.Transport = &http.Transport{DisableKeepAlives: true, ExpectContinueTimeout: time.Minute}
+	proxy.ErrorLog = log.New(io.Discard, "", 0)
+	return openBehindTLS(s.t, proxy, bucket)
+}
+
+// check does what fleet depot use, a submission and a machine do.
+func (s *server) check(want Uploads, others ...Uploads) {
+	t := s.t
+	b := s.open("bucket")
+	var found Uploads
+	s.await(func() (err error) {
+		found, err = b.Probe(t.Context())
+		return err
+	})
+	if found != want {
+		t.Errorf("want uploads by %q, got %q", want, found)
+	}
+	if _, err := s.open("typo").Get(t.Context(), newObject()); !errors.As(err, new(*depot.Refusal)) {
+		t.Errorf("want a refusal for a missing bucket, got %v", err)
+	}
+	for _, uploads := range append(others, want) {
+		b.Uploads = uploads
+		room, err := b.reserve(t.Context(), depot.Need{Until: time.Now().Add(2 * longestLife)})
+		must(t, err)
+		files, err := depot.SendFiles(t.Context(), room, depot.Route{}, bytes.NewReader(make([]byte, depot.FilesPiece+1)))
+		must(t, err)
+		_, err = b.Follow(t.Context(), files.Index)
+		must(t, err)
+
+		last := depot.Object{Slot: depot.RandomSlot(), Stream: depot.Output, Number: depot.OutputPuts - 1}
+		grant, err := room.Grant(last.Slot, depot.Output)
+		must(t, err)
+		writer := depot.NewWriter(&grant, depot.Route{})
+		t.Cleanup(writer.Close)
+		must(t, writer.Put(t.Context(), last, []byte("end")))
+		if data, err := b.Get(t.Context(), last); string(data) != "end" {
+			t.Errorf("%s: want the object, got %q, %v", uploads, data, err)
+		}
+		other := newObject()
+		refusal := writer.Put(t.Context(), other, []byte("x"))
+		if _, err := b.Get(t.Context(), other); refusal == nil || !errors.Is(err, depot.ErrMissing) {
+			t.Errorf("%s: a machine has written to another slot: %v, %v", uploads, refusal, err)
+		}
+	}
+}
+
+func TestMinIOTakesFormsAndPuts(t *testing.T) {
+	s := needServer(t, "MinIO", "minio")
+	s.start("server", "--quiet", "--address", s.address, "data")
+	admin, err := minio.New(s.address, &minio.Options{Creds: credentials.NewStaticV4(accessKey, secretKey, ""), Region: "us-east-1", MaxRetries: 1})
+	must(t, err)
+	s.await(func() error { return admin.MakeBucket(t.Context(), "bucket", minio.MakeBucketOptions{}) })
+	s.check(Forms, Puts)
+}
+
+func TestGarageGetsPutsBecauseItRefusesOldForms(t *testing.T) {
+	s := needServer(t, "Garage", "garage")
+	rpc := s.freeAddress()
+	for rpc == s.address {
+		rpc = s.freeAddress()
+	}
+	must(t, os.WriteFile(s.dir+"/garage.toml", fmt.Appendf(nil, `metadata_dir = "meta"
+data_dir = "data"
+db_engine = "sqlite"
+replication_factor = 1
+rpc_bind_addr = %[1]q
+rpc_public_addr = %[1]q
+rpc_secret = %q
+[s3_api]
+s3_region = "us-east-1"
+api_bind_addr = %q
+`, rpc, secretKey, s.address), 0o600))
+	s.start("server")
+	node, _, _ := bytes.Cut(s.run("node", "id", "-q"), []byte("@"))
+	s.run("layout", "assign", "-z", "here", "-c", "1G", string(node))
+	s.run("layout", "apply", "--version", "1")
+	s.run("bucket", "create", "bucket")
+	s.run("key", "import", "--yes", accessKey, secretKey)
+	s.run("bucket", "allow", "--read", "--write", "--key", accessKey, "bucket")
+	s.check(PutsOrForm, Forms)
+}
