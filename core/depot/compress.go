@@ -15,8 +15,13 @@ const (
 	flagCompressed = 2 // with DEFLATE (RFC 1951)
 )
 
-// minCompressed is the size from which a body is worth compressing, in bytes.
-const minCompressed = 4 << 10
+const (
+	// minCompressed is the size from which a body is worth compressing, in bytes.
+	minCompressed = 4 << 10
+	// A large body is judged by this many samples of sampleSize bytes.
+	samples    = 8
+	sampleSize = 8 << 10
+)
 
 // AcceptCompression returns the readers for an order whose submitter can read compressed objects: the first one is
 // named twice. A field of the order cannot say this, because released agents refuse unknown fields, and an agent can be
@@ -41,25 +46,32 @@ func compress(body []byte) []byte {
 	if len(body) < minCompressed {
 		return nil
 	}
-	out := &boundedBuffer{limit: len(body) - len(body)/10}
-	w, _ := flate.NewWriter(out, flate.BestSpeed) // fails only for an invalid level
-	if _, err := w.Write(body); err != nil || w.Close() != nil {
+	w, _ := flate.NewWriter(nil, flate.BestSpeed) // fails only for an invalid level
+	if len(body) > 2*samples*sampleSize && deflate(w, sampleOf(body)) == nil {
+		return nil // compressing all of it would cost the time and the memory for nothing
+	}
+	return deflate(w, body)
+}
+
+// sampleOf returns parts from all over a large body.
+func sampleOf(body []byte) []byte {
+	sample := make([]byte, 0, samples*sampleSize)
+	for i := range samples {
+		sample = append(sample, body[i*(len(body)/samples):][:sampleSize]...)
+	}
+	return sample
+}
+
+// deflate is like compress, without its shortcuts.
+func deflate(w *flate.Writer, data []byte) []byte {
+	var out bytes.Buffer // a write to it cannot fail
+	w.Reset(&out)
+	w.Write(data)
+	w.Close()
+	if out.Len() > len(data)-len(data)/10 {
 		return nil
 	}
-	return out.data
-}
-
-type boundedBuffer struct {
-	data  []byte
-	limit int
-}
-
-func (b *boundedBuffer) Write(p []byte) (int, error) {
-	if len(b.data)+len(p) > b.limit {
-		return 0, io.ErrShortWrite
-	}
-	b.data = append(b.data, p...)
-	return len(p), nil
+	return out.Bytes()
 }
 
 // decompress reverses compress. It refuses a body that would not fit into an object.

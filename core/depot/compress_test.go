@@ -12,7 +12,7 @@ func TestOnlyOrdersThatAskAreCompressed(t *testing.T) {
 		t.Fatal(err)
 	}
 	plain := []string{key.Reader()}
-	text := bytes.Repeat([]byte("a line of a log\n"), 10_000)
+	text := bytes.Repeat([]byte("a line of a log\n"), 20_000)
 	noise := make([]byte, len(text))
 	rand.Read(noise)
 	for name, c := range map[string]struct {
