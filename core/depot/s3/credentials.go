@@ -102,8 +102,7 @@ func findKeys(getenv func(string) string) (keys, error) {
 	}
 	if p.source != "" && p.settings["role_arn"] == "" { // the library would ignore the role
 		// The text of an error might quote a secret. aws has its own attempt, and can also renew an SSO login.
-		v, err := credentials.NewFileAWSCredentials(p.source, p.name).GetWithContext(nil)
-		if k = keysOf(v.AccessKeyID, v.SecretAccessKey, v.SessionToken, v.Expiration); err == nil && k.complete() {
+		if k, err := askLibrary(p); err == nil && k.complete() {
 			return k, nil
 		}
 	}
@@ -111,6 +110,25 @@ func findKeys(getenv func(string) string) (keys, error) {
 		return k, fmt.Errorf("no credentials for S3 in the profile %s: aws configure export-credentials: %w", p.name, err)
 	}
 	return k, nil
+}
+
+// askLibrary lets the library follow a profile. It may run the profile's credential_process, and cannot be cancelled.
+func askLibrary(p profile) (keys, error) {
+	type answer struct {
+		keys keys
+		err  error
+	}
+	answered := make(chan answer, 1)
+	go func() { // if the program hangs, this goroutine ends with the command
+		v, err := credentials.NewFileAWSCredentials(p.source, p.name).GetWithContext(nil)
+		answered <- answer{keysOf(v.AccessKeyID, v.SecretAccessKey, v.SessionToken, v.Expiration), err}
+	}()
+	select {
+	case a := <-answered:
+		return a.keys, a.err
+	case <-time.After(awsWithin):
+		return keys{}, context.DeadlineExceeded
+	}
 }
 
 const (
