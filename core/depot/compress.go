@@ -5,8 +5,6 @@ import (
 	"compress/flate"
 	"io"
 	"slices"
-
-	"fleet.example/fleet/core/protocol/wire"
 )
 
 // The bits of the byte that precedes an object's body.
@@ -23,14 +21,16 @@ const (
 	sampleSize = 8 << 10
 )
 
-// AcceptCompression returns the readers for an order whose submitter can read compressed objects: the first one is
-// named twice. A field of the order cannot say this, because released agents refuse unknown fields, and an agent can be
-// rolled back while the order waits or uploads. Such an agent merely seals twice for that reader.
+// AcceptCompression returns the readers for a new order. If the submitter's computer is the only one, it is named
+// twice, which lets the machine compress. A colleague may have a released fleet, which cannot read compressed objects.
+//
+// A field of the order cannot say this, because released agents refuse unknown fields, and an agent can be rolled back
+// while the order waits or uploads. Such an agent merely seals twice for that reader.
 func AcceptCompression(readers []string) []string {
-	if len(readers) == 0 || len(readers) >= wire.MaxDepotReaders {
+	if len(readers) != 1 {
 		return readers
 	}
-	return slices.Concat(readers[:1], readers)
+	return slices.Concat(readers, readers)
 }
 
 // acceptsCompression reverses AcceptCompression.

@@ -44,3 +44,9 @@ func FuzzDecompress(f *testing.F) {
 		}
 	})
 }
+
+func TestOutputForColleaguesIsNotCompressed(t *testing.T) {
+	if _, accepts := acceptsCompression(AcceptCompression([]string{"own", "colleague"})); accepts {
+		t.Error("the order asks for compression, which a colleague's released fleet cannot read")
+	}
+}
