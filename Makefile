@@ -30,8 +30,9 @@ BUILD     = $(GO) build -tags $(TAGS)$(1) -trimpath -buildvcs=false -ldflags '$(
 # fleet-host trusts the key that signs the artifacts of this build.
 SIGNER    = -ldflags '$(LDFLAGS) -X "main.artifactSigner=$(shell cut -d" " -f1,2 $(SIGN_KEY).pub 2>/dev/null)"'
 # Nearly all of agentd's file stays in its memory. Without inlining in these packages, and with
-# less padding between functions, it is 630 KiB smaller. The ciphers and the runtime keep their speed.
-NO_INLINE = fleet.example/fleet/... net/http/... crypto/tls crypto/x509/... github.com/...
+# less padding between functions, it is over 700 KiB smaller. The ciphers and the runtime keep their speed.
+NO_INLINE = fleet.example/fleet/... net/... crypto/tls crypto/x509/... github.com/... encoding/json/... encoding/asn1 regexp/... text/... mime/... \
+            archive/... vendor/golang.org/x/net/... vendor/golang.org/x/text/... vendor/golang.org/x/crypto/cryptobyte golang.org/x/crypto/ssh/...
 SMALL     = $(NO_INLINE:%=-gcflags '%=-l') -ldflags '$(LDFLAGS) -funcalign=16'
 
 .PHONY: help build planed-pkcs11 artifacts demo test test-quick test-portable test-32bit e2e lint bench load fuzz packages install uninstall clean
