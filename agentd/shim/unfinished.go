@@ -172,7 +172,8 @@ func openSpool(c *Config) (*spool.Spool, error) {
 		os.Remove(filepath.Join(c.Dir, name))
 	}
 	for deadline := time.Now().Add(survivorsAfter); c.Cgroup != "" && time.Now().Before(deadline); time.Sleep(firstRepeat) {
-		if cgroup.Remove(c.Cgroup); cgroup.Kill(c.Cgroup) != nil { // it is gone, or this kernel cannot kill it
+		cgroup.Remove(c.Cgroup)
+		if cgroup.Kill(c.Cgroup) != nil { // it is gone, or this kernel cannot kill it
 			break
 		}
 	}

@@ -87,7 +87,8 @@ func machineThatStaysDownPausesBatch(t *testing.T, f Fixture) {
 	r.ends(b[0], 0, true)
 	r.now = r.now.Add(order.ReturnWithin)
 	r.gets(b[1], "")
-	if r.is(wire.BatchActive, "done:1 waiting:1"); r.paused() != 0 {
+	r.is(wire.BatchActive, "done:1 waiting:1")
+	if r.paused() != 0 {
 		t.Error("the batch is listed as paused too early")
 	}
 	r.longAfter()
