@@ -38,15 +38,23 @@ func cmdOrder(ts *testscript.TestScript, neg bool, args []string) {
 	})
 }
 
-// cmdReport is the script command `report MACHINE ID STATE [EXIT|CODE]`. The machine asks the plane
-// for an order, and must get the one with this ID, or any order for *. Then it reports the state of that order.
+// cmdReport is the script command `report MACHINE ID STATE [EXIT|CODE]`. Unless it runs that order, the
+// machine asks the plane for one, and must get the one with this ID, or any order for *. Then it reports the
+// state of that order.
 func cmdReport(ts *testscript.TestScript, neg bool, args []string) {
 	do(ts, neg, func(ctx context.Context) error {
 		p, name, id := current(ts), args[0], args[1]
-		var offer wire.OrderOffer
-		out, err := p.ask(ctx, name, wire.PathOrderClaim, `{"idle":true}`)
-		if err != nil || json.Unmarshal(out, &offer) != nil || offer.ID == "" || id != "*" && offer.ID != id {
-			return fmt.Errorf("claim: %s, %w", out, err)
+		offer := p.machines[name].claimed
+		if offer.ID != id {
+			offer = wire.OrderOffer{}
+			out, err := p.ask(ctx, name, wire.PathOrderClaim, `{"idle":true}`)
+			if err != nil || json.Unmarshal(out, &offer) != nil || offer.ID == "" || id != "*" && offer.ID != id {
+				return fmt.Errorf("claim: %s, %w", out, err)
+			}
+		}
+		p.machines[name].claimed = wire.OrderOffer{}
+		if args[2] == wire.OrderRunning {
+			p.machines[name].claimed = offer
 		}
 		r := wire.OrderReport{State: args[2], Claim: offer.Claim}
 		if len(args) > 3 {

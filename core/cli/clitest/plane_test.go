@@ -46,6 +46,8 @@ type machine struct {
 	id     string
 	secret secret.Text
 	seq    uint64
+	// claimed is the order that the machine has reported as running.
+	claimed wire.OrderOffer
 }
 
 // steady and quick are check intervals. With steady, machines stay present during a script. With
