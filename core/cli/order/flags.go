@@ -156,7 +156,7 @@ func (o *orderOptions) newFlag() string {
 	return ""
 }
 
-// valueOptions holds the flags for submit.Values.
+// valueOptions holds the flags for batch.Values.
 type valueOptions struct {
 	variables reach.Variables
 	input     bool

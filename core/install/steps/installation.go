@@ -78,7 +78,7 @@ func (inst *Installation) LockAndRead(ctx context.Context) error {
 	return inst.Read(ctx)
 }
 
-// Found describes the state of an existing installation.
+// found describes the state of an existing installation.
 type found struct {
 	Credential bool
 	Exposed    bool // other accounts can access the credential file, so agentd refuses to use it

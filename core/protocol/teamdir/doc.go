@@ -2,10 +2,10 @@
 //
 // # Format
 //
-//	members/NUMBER   a team.List; the one with the highest number is in force
-//	plane            the team.Settings
-//	machines/ID      a team.Machine
-//	people/NAME      any number of team.Addition
+//	members/NUMBER   a List; the one with the highest number is in force
+//	plane            the Settings
+//	machines/ID      a Machine
+//	people/NAME      any number of Addition
 //
 // Each is a TOML text, followed by its SSHSIG in the namespace wire.NamespaceTeam. Line ends do not count.
 //

@@ -21,8 +21,8 @@ import (
 // the directory's stamp with the stored one, and has the directory read again if they differ.
 const (
 	TeamsDir         = "teams"
-	TeamViewFile     = "view.json"     // a team.View; it is written last
-	TeamMachinesFile = "machines.json" // a list of team.Machine
+	TeamViewFile     = "view.json"     // a teamdir.View; it is written last
+	TeamMachinesFile = "machines.json" // a list of teamdir.Machine
 )
 
 // ReadTeam verifies a team's directory, and stores what this computer accepts of it. "admin" is the fingerprint that

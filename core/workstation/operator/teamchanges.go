@@ -20,7 +20,7 @@ type TeamChange struct {
 	Kind    string `json:"kind"`
 	Subject string `json:"subject,omitempty"` // a machine's ID, or for ChangePin a host as fleet trust ls shows it
 	Name    string `json:"name,omitempty"`    // the new name, for ChangeName
-	On      bool   `json:"on,omitempty"`      // the new value of team.Settings.AuthorizedKeys, for ChangeLogins
+	On      bool   `json:"on,omitempty"`      // the new value of teamdir.Settings.AuthorizedKeys, for ChangeLogins
 }
 
 // Values of TeamChange.Kind.

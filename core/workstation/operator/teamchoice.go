@@ -26,11 +26,11 @@ type TeamChoice struct {
 	Dir  string `json:"dir,omitempty"`  // empty if only --team has named the directory
 	// SSHArgs are the person's own -i and -F for the team's links.
 	SSHArgs []string `json:"ssh_args,omitempty"`
-	// Allowed has the values of team.Link.Program that the person has confirmed.
+	// Allowed has the values of teamdir.Link.Program that the person has confirmed.
 	Allowed []string `json:"allowed,omitempty"`
 	// Unconfirmed has the IDs of the machines whose link runs a program that is not allowed.
 	Unconfirmed []string `json:"unconfirmed,omitempty"`
-	// Applied is the team.View.Revision that the plane's links and addresses reflect.
+	// Applied is the teamdir.View.Revision that the plane's links and addresses reflect.
 	Applied string `json:"applied,omitempty"`
 }
 

@@ -16,7 +16,7 @@ import (
 	"fleet.example/fleet/core/workstation/operator"
 )
 
-// acceptedFile holds a directory.Accepted. The other files of a team's state are derived from it.
+// acceptedFile holds a teamdir.Accepted. The other files of a team's state are derived from it.
 const acceptedFile = "accepted.json"
 
 // read implements operator.ReadTeam. A directory keeps the team that it had, so somebody who can push cannot put
