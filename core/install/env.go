@@ -41,8 +41,8 @@ type Env struct {
 	RootsPEM string
 	// PersonKey is the person's login key in authorized_keys format. It may be empty.
 	PersonKey string
-	// Team is the list of the person's team, or nil. A machine that an install admits gets these signers.
-	Team *signerfile.TeamList
+	// Team returns the list of the person's team. It is nil without a team. A machine that an install admits gets these signers.
+	Team func() (*signerfile.TeamList, error)
 
 	ssh.Connector
 

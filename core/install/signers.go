@@ -25,7 +25,11 @@ func (op *installer) signers(ctx context.Context) (note string, err error) {
 		return op.replaceSigners(ctx, op.opts.StatementSigners)
 	}
 	if op.env.Team != nil && !op.secret.Empty() {
-		return op.joinTeam(ctx, *op.env.Team)
+		list, err := op.env.Team()
+		if err != nil {
+			return "", err
+		}
+		return op.joinTeam(ctx, *list)
 	}
 	if op.env.PersonKey == "" {
 		return "", nil

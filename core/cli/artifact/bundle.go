@@ -10,7 +10,6 @@ import (
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/install/artifact"
 	"fleet.example/fleet/core/protocol/signerfile"
-	"fleet.example/fleet/core/protocol/teamdir"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/system/durable"
 	"fleet.example/fleet/core/workstation/env"
@@ -71,7 +70,9 @@ func (opts *bundleOptions) run(ctx context.Context, e *env.Env, c *command.Call)
 	}
 	b := artifact.Bundle{PlaneURL: p.URL()}
 	if p.Team() != nil && opts.signersFile == "" {
-		b.Team = new(teamdir.ForMachines(p.Team()))
+		if b.Team, err = p.TeamForMachines(); err != nil {
+			return err
+		}
 		b.Signers = b.Team.Keys
 	} else if b.Signers, err = bundleSigners(c, opts.signersFile, p); err != nil {
 		return err

@@ -9,7 +9,7 @@ import (
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/protocol/signerfile"
-	"fleet.example/fleet/core/protocol/teamdir"
+	"fleet.example/fleet/core/protocol/teamlist"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/workstation/keyring"
 	"fleet.example/fleet/core/workstation/team"
@@ -71,7 +71,7 @@ func (opts *addOptions) run(ctx context.Context, c *command.Call) error {
 		return printTeam(c, p, "The list already says that.")
 	}
 	next := "Commit the directory, and give the machines the new list: fleet team sync"
-	if slices.ContainsFunc(editor.Accepted.View.List.Former, func(f teamdir.Former) bool { return f.Name == opts.Name }) && editor.Accepted.View.List.Member(opts.Name) == nil {
+	if slices.ContainsFunc(editor.Accepted.View.List.Former, func(f teamlist.Former) bool { return f.Name == opts.Name }) && editor.Accepted.View.List.Member(opts.Name) == nil {
 		next += "\nIf the plane has locked " + opts.Name + ", run: fleet person unlock " + opts.Name
 	}
 	if err := editor.ReplaceList(ctx, list, true); err != nil {

@@ -23,6 +23,8 @@ type TeamList struct {
 	Keys     []wire.Signer
 	// AuthorizedKeys asks a machine to keep the keys in authorized_keys too.
 	AuthorizedKeys bool
+	// Chain has the lines of a teamlist.Update, or nil. A program that reads them believes only them.
+	Chain []byte
 }
 
 // TeamRecord is what a machine remembers of the latest list.
@@ -57,6 +59,8 @@ const (
 	formerLine   = "# former "
 	returnedLine = "# returned "
 	loginsLine   = "# authorized-keys"
+	// ChainLine begins each line of TeamList.Chain.
+	ChainLine = "# chain "
 )
 
 // ErrNoTeam means that a list of signers is not a team's.
@@ -74,7 +78,7 @@ func (l TeamList) Format() []byte {
 	if l.AuthorizedKeys {
 		text = fmt.Appendf(text, "%s\n", loginsLine)
 	}
-	return append(text, Format(l.Keys)...)
+	return slices.Concat(text, Format(l.Keys), l.Chain)
 }
 
 // ParseTeam reads a team's list. It refuses a list without a full signer.
@@ -96,6 +100,9 @@ func ParseTeam(text []byte) (l TeamList, err error) {
 	for line := range strings.Lines(string(rest)) {
 		line = strings.TrimSpace(line)
 		l.AuthorizedKeys = l.AuthorizedKeys || line == loginsLine
+		if strings.HasPrefix(line, ChainLine) {
+			l.Chain = fmt.Appendf(l.Chain, "%s\n", line)
+		}
 		if fingerprint, returned := strings.CutPrefix(line, returnedLine); returned {
 			l.Returned = append(l.Returned, fingerprint)
 		}

@@ -17,6 +17,7 @@ import (
 
 	"fleet.example/fleet/core/install/artifact"
 	"fleet.example/fleet/core/protocol/signerfile"
+	"fleet.example/fleet/core/protocol/teamlist"
 )
 
 const (
@@ -37,7 +38,9 @@ func newPerson(t testing.TB, name string) person {
 
 func (p person) fingerprint() string { return ssh.FingerprintSHA256(p.PublicKey()) }
 func (p person) line() string        { return KeyLine(signerfile.Of(p.PublicKey()), p.name) }
-func (p person) member() Member      { return Member{Name: p.name, Keys: []string{p.line()}} }
+func (p person) member() teamlist.Member {
+	return teamlist.Member{Name: p.name, Keys: []string{p.line()}}
+}
 
 type keyOf struct{ person }
 
@@ -100,7 +103,7 @@ func (f *fixture) changeList(by person, adopt bool, edit func(*List)) {
 
 func (f *fixture) removeMo(l *List) {
 	l.Members = l.Members[:1]
-	l.Former = append(l.Former, Former{Name: "mo", Fingerprint: f.mo.fingerprint(), At: time.Unix(1, 0).UTC()})
+	l.Former = append(l.Former, teamlist.Former{Name: "mo", Fingerprint: f.mo.fingerprint(), At: time.Unix(1, 0).UTC()})
 }
 
 // wantProblem reads the directory. It must refuse a file with these words, or none if "words" is empty.
@@ -261,7 +264,7 @@ func TestAddedKeyAndComputerEndWithTheirSigner(t *testing.T) {
 	if v := f.accepted.View; len(ForMachines(&v).Keys) != 3 || !slices.Equal(v.Readers(), []string{identity.Recipient().String()}) {
 		t.Fatalf("want three keys and one reader: %+v", v.People)
 	}
-	f.changeList(f.dana, true, func(l *List) { l.Former = []Former{{Name: "mo", Fingerprint: laptop.fingerprint()}} })
+	f.changeList(f.dana, true, func(l *List) { l.Former = []teamlist.Former{{Name: "mo", Fingerprint: laptop.fingerprint()}} })
 	if v := f.accepted.View; len(ForMachines(&v).Keys) != 2 || len(v.Readers()) != 0 {
 		t.Errorf("the removed laptop still counts: %+v", v.People)
 	}

@@ -5,10 +5,9 @@ import (
 	"fmt"
 	"io/fs"
 	"path/filepath"
-	"regexp"
 	"slices"
 
-	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/protocol/teamlist"
 )
 
 func listFile(number int64) string { return filepath.Join(ListsDir, fmt.Sprintf("%04d", number)) }
@@ -86,40 +85,10 @@ func checkList(list *List) error {
 	if err := checkHeader(list.Header, KindList, list.Team); err != nil {
 		return err
 	}
-	if plain, _ := regexp.MatchString(`^[A-Z2-7]{26}$`, list.Team); !plain {
+	if !teamlist.IsTeamID(list.Team) {
 		return errors.New("the ID of its team is malformed")
 	}
-	seen := map[string]bool{} // names and fingerprints
-	hasAdmin := false
-	for _, m := range list.Members {
-		if wire.CheckName(m.Name) != nil || seen[m.Name] || len(m.Keys) == 0 {
-			return fmt.Errorf("the member %q is misspelled, appears twice or has no key", m.Name)
-		}
-		seen[m.Name] = true
-		for _, line := range m.Keys {
-			key, err := ParseKey(line)
-			if err != nil {
-				return fmt.Errorf("%s: %w", m.Name, err)
-			}
-			if seen[key.Fingerprint] || list.IsFormer(key.Fingerprint) {
-				return fmt.Errorf("the key %s appears twice", key.Fingerprint)
-			}
-			seen[key.Fingerprint] = true
-			hasAdmin = hasAdmin || m.Admin && !key.Limited
-		}
-	}
-	for _, f := range list.Former {
-		if wire.CheckName(f.Name) != nil || !wire.IsFingerprint(f.Fingerprint) {
-			return fmt.Errorf("the former member %q is malformed", f.Name)
-		}
-	}
-	if slices.ContainsFunc(list.Returned, func(f string) bool { return !wire.IsFingerprint(f) }) {
-		return errors.New("the fingerprint of a returned key is malformed")
-	}
-	if !hasAdmin {
-		return errors.New("the team would have no administrator")
-	}
-	return nil
+	return list.Check()
 }
 
 // ErrNotConfirmed means that the key that a person named has signed none of the lists.

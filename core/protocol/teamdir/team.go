@@ -1,10 +1,8 @@
 package teamdir
 
 import (
-	"slices"
-	"time"
-
 	"fleet.example/fleet/core/depot"
+	"fleet.example/fleet/core/protocol/teamlist"
 )
 
 // Header begins every signed text. It binds the text to one team and one purpose.
@@ -35,50 +33,14 @@ const (
 // List says who is in the team. An administrator of the previous list signs it.
 type List struct {
 	Header
-	Previous string   `toml:"previous,omitempty" json:"previous,omitempty"` // the SHA-256 of the previous list's text
-	Members  []Member `toml:"member" json:"members"`
-	Former   []Former `toml:"former,omitempty" json:"former,omitempty"`
-	// Returned has the fingerprints of the keys that were removed, and were then added again.
-	Returned []string `toml:"returned,omitempty" json:"returned,omitempty"`
-}
-
-// Member is a person or a job in a List.
-type Member struct {
-	Name  string   `toml:"name" json:"name"`
-	Admin bool     `toml:"admin,omitempty" json:"admin,omitempty"`
-	Keys  []string `toml:"keys" json:"keys"` // lines as in a file of signers
-}
-
-// Former is a key that an administrator has removed from the team.
-type Former struct {
-	Name        string    `toml:"name" json:"name"`
-	Fingerprint string    `toml:"fingerprint" json:"fingerprint"`
-	At          time.Time `toml:"at" json:"at"`
+	Previous string `toml:"previous,omitempty" json:"previous,omitempty"` // the SHA-256 of the previous list's text
+	teamlist.Roster
 }
 
 // Clone returns a copy that shares nothing with l.
 func (l List) Clone() List {
-	l.Members = slices.Clone(l.Members)
-	l.Former = slices.Clone(l.Former)
-	l.Returned = slices.Clone(l.Returned)
-	for i := range l.Members {
-		l.Members[i].Keys = slices.Clone(l.Members[i].Keys)
-	}
+	l.Roster = l.Roster.Clone()
 	return l
-}
-
-// Member returns the member with this name, or nil.
-func (l *List) Member(name string) *Member {
-	i := slices.IndexFunc(l.Members, func(m Member) bool { return m.Name == name })
-	if i < 0 {
-		return nil
-	}
-	return &l.Members[i]
-}
-
-// IsFormer reports whether an administrator has removed the key.
-func (l *List) IsFormer(fingerprint string) bool {
-	return slices.ContainsFunc(l.Former, func(f Former) bool { return f.Fingerprint == fingerprint })
 }
 
 // Settings names the team's plane and depot.

@@ -8,6 +8,8 @@ import (
 	"path/filepath"
 	"slices"
 	"syscall"
+
+	"fleet.example/fleet/core/protocol/teamlist"
 )
 
 // The names in a team's directory.
@@ -36,7 +38,31 @@ type View struct {
 	People   []Person  `json:"people"`
 	Settings *Settings `json:"settings,omitempty"`
 	Problems []string  `json:"problems,omitempty"` // the files that were refused, and why
+
+	// Chain is nil for a team that has not been upgraded.
+	Chain *ChainView `json:"chain,omitempty"`
 }
+
+// ChainView is the part of a View that only a team with a chain has.
+type ChainView struct {
+	Identity teamlist.Digest `json:"identity"`
+	Pin      teamlist.Digest `json:"pin"` // the digest of View.List
+	Key      string          `json:"key"` // the public half of the team's age key
+	// Sides has the other sides of a fork that the directory has.
+	Sides []Side `json:"sides,omitempty"`
+	// Withheld is true if this computer must give no list to a machine or a depot, because it cannot tell which rights hold.
+	Withheld bool `json:"withheld,omitempty"`
+}
+
+// Side is the last list of one side of a fork.
+type Side struct {
+	Pin    teamlist.Digest `json:"pin"`
+	Number int64           `json:"number"`
+	Signer string          `json:"signer"` // a fingerprint
+}
+
+// Chained reports whether the team's lists form a chain that machines verify. v can be nil.
+func (v *View) Chained() bool { return v != nil && v.Chain != nil }
 
 // Holder returns the person who has this key, and the key. Both are nil if nobody in the team has it.
 func (v *View) Holder(fingerprint string) (*Person, *Key) {

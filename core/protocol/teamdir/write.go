@@ -11,6 +11,7 @@ import (
 
 	"github.com/BurntSushi/toml"
 
+	"fleet.example/fleet/core/protocol/teamlist"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/system/durable"
 )
@@ -35,8 +36,8 @@ If a file in people/ has one, keep both sides.
 `
 
 // Create writes the first list of a new team, whose only member is its administrator.
-func Create(dir string, admin Member, key SigningKey) error {
-	list := List{Header: Header{Kind: KindList, Team: rand.Text(), Number: 1}, Members: []Member{admin}}
+func Create(dir string, admin teamlist.Member, key SigningKey) error {
+	list := List{Header: Header{Kind: KindList, Team: rand.Text(), Number: 1}, Roster: teamlist.Roster{Members: []teamlist.Member{admin}}}
 	if err := checkList(&list); err != nil {
 		return err
 	}

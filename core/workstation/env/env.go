@@ -18,7 +18,6 @@ import (
 	"fleet.example/fleet/core/install/register"
 	"fleet.example/fleet/core/install/steps"
 	"fleet.example/fleet/core/plugin"
-	"fleet.example/fleet/core/protocol/teamdir"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/secret"
 	"fleet.example/fleet/core/ssh"
@@ -194,7 +193,7 @@ func (e *Env) Installer(p *operator.Plane, client *planeclient.Client) (*install
 		}
 		in.PersonKey = p.PublicKey()
 		if p.Team() != nil {
-			in.Team = new(teamdir.ForMachines(p.Team()))
+			in.Team = p.TeamForMachines
 		}
 	}
 	return in, nil

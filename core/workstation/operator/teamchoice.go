@@ -4,11 +4,13 @@ import (
 	"context"
 	"errors"
 	"io/fs"
+	"path/filepath"
 	"slices"
 	"sync"
 
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/protocol/teamdir"
+	"fleet.example/fleet/core/protocol/teamlist"
 	"fleet.example/fleet/core/system/durable"
 	"fleet.example/fleet/core/system/rmtree"
 )
@@ -36,11 +38,13 @@ type TeamChoice struct {
 
 // planeTeam is the part of a Plane that concerns its team.
 type planeTeam struct {
-	view *teamdir.View // nil if the command uses no team
-	call *CallState    // nil outside a command
+	view  *teamdir.View // nil if the command uses no team
+	call  *CallState    // nil outside a command
+	state string        // the directory with what this computer has accepted of the team
 
 	mu     sync.Mutex
 	shared map[string]sharedMachine // nil until it has been read
+	held   *teamlist.Held           // likewise
 }
 
 // Team returns the plane's team, or nil.
@@ -109,6 +113,14 @@ func (p *Plane) noteMove(c *command.Call, v *teamdir.View) {
 func (p *Plane) follow(c *command.Call, call *CallState, v *teamdir.View) error {
 	p.team.view = v
 	p.team.call = call
+	teams, err := DirsOf(c.Getenv).stateFile(TeamsDir)
+	if err != nil {
+		return err
+	}
+	p.team.mu.Lock()
+	p.team.state = filepath.Join(teams, v.List.Team)
+	p.team.held = nil
+	p.team.mu.Unlock()
 	choice, err := p.TeamChoice()
 	if err != nil || choice.Applied == v.Revision {
 		return err

@@ -8,6 +8,7 @@ import (
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/protocol/teamdir"
+	"fleet.example/fleet/core/protocol/teamlist"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/workstation/ask"
 	"fleet.example/fleet/core/workstation/operator"
@@ -27,7 +28,7 @@ func (a Addition) NextList(v *teamdir.View, keys []wire.Signer) (teamdir.List, e
 		if len(keys) == 0 {
 			return list, noMember(a.Name)
 		}
-		list.Members = append(list.Members, teamdir.Member{Name: a.Name})
+		list.Members = append(list.Members, teamlist.Member{Name: a.Name})
 	}
 	member := list.Member(a.Name)
 	if a.AdminSet {
@@ -40,7 +41,7 @@ func (a Addition) NextList(v *teamdir.View, keys []wire.Signer) (teamdir.List, e
 		if list.IsFormer(key.Fingerprint) && !slices.Contains(list.Returned, key.Fingerprint) {
 			list.Returned = append(list.Returned, key.Fingerprint)
 		}
-		list.Former = slices.DeleteFunc(list.Former, func(f teamdir.Former) bool { return f.Fingerprint == key.Fingerprint })
+		list.Former = slices.DeleteFunc(list.Former, func(f teamlist.Former) bool { return f.Fingerprint == key.Fingerprint })
 		line := teamdir.KeyLine(key, a.Name)
 		if i := slices.IndexFunc(member.Keys, isLineOf(key.Fingerprint)); i >= 0 {
 			member.Keys[i] = line

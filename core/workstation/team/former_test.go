@@ -5,13 +5,13 @@ import (
 	"testing"
 	"time"
 
-	"fleet.example/fleet/core/protocol/teamdir"
+	"fleet.example/fleet/core/protocol/teamlist"
 	"fleet.example/fleet/core/protocol/wire"
 )
 
 func TestMachineMayAcceptKeyUntilItReportsWithoutIt(t *testing.T) { // R46
 	now := time.Now()
-	former := teamdir.Former{Name: "ira", Fingerprint: "SHA256:ira", At: now.Add(-time.Minute)}
+	former := teamlist.Former{Name: "ira", Fingerprint: "SHA256:ira", At: now.Add(-time.Minute)}
 	reports := map[string]wire.MachineSigners{
 		"clean":      {AgeS: new(10.0)},
 		"has-key":    {AgeS: new(10.0), Signers: []wire.ReportedSigner{{Fingerprint: "SHA256:ira"}}},

@@ -9,6 +9,7 @@ import (
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/protocol/teamdir"
+	"fleet.example/fleet/core/protocol/teamlist"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/system/backoff"
 	"fleet.example/fleet/core/workstation/ask"
@@ -49,9 +50,9 @@ func (r *Removal) RemoveFromList(ctx context.Context, c *command.Call, p *operat
 	list.Returned = slices.DeleteFunc(list.Returned, func(fingerprint string) bool { return slices.Contains(keys, fingerprint) })
 	for _, fingerprint := range keys {
 		member.Keys = slices.DeleteFunc(member.Keys, isLineOf(fingerprint))
-		list.Former = append(list.Former, teamdir.Former{Name: r.Name, Fingerprint: fingerprint, At: time.Now().UTC().Truncate(time.Millisecond)})
+		list.Former = append(list.Former, teamlist.Former{Name: r.Name, Fingerprint: fingerprint, At: time.Now().UTC().Truncate(time.Millisecond)})
 	}
-	list.Members = slices.DeleteFunc(list.Members, func(m teamdir.Member) bool { return len(m.Keys) == 0 })
+	list.Members = slices.DeleteFunc(list.Members, func(m teamlist.Member) bool { return len(m.Keys) == 0 })
 	if r.Fingerprint != "" && list.Member(r.Name) == nil {
 		return fault.New(fault.Refused, wire.CodeConflict, "%s would have no key left", r.Name).
 			WithHint("first add the key that stays, with fleet team add %[1]s --key FILE, or remove the member: fleet team rm %[1]s", r.Name)

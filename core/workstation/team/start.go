@@ -9,6 +9,7 @@ import (
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/protocol/signerfile"
 	"fleet.example/fleet/core/protocol/teamdir"
+	"fleet.example/fleet/core/protocol/teamlist"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/workstation/keyring"
 	"fleet.example/fleet/core/workstation/operator"
@@ -61,7 +62,7 @@ func createList(c *command.Call, p *operator.Plane, dir, signKey string) (string
 		return "", err
 	}
 	signer := signerfile.Of(public)
-	admin := teamdir.Member{Name: p.Person(), Admin: true, Keys: []string{teamdir.KeyLine(signer, p.Person())}}
+	admin := teamlist.Member{Name: p.Person(), Admin: true, Keys: []string{teamdir.KeyLine(signer, p.Person())}}
 	if err := teamdir.Create(dir, admin, key); err != nil {
 		return "", fmt.Errorf("cannot create the team's directory: %w", err)
 	}

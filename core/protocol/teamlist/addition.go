@@ -1,0 +1,158 @@
+package teamlist
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	"filippo.io/age"
+
+	"fleet.example/fleet/core/protocol/wire"
+)
+
+// Values of Addition.Kind.
+const (
+	KindKey      = "key"      // a further SSH key of the signer's member
+	KindComputer = "computer" // the age key of one of that member's computers
+)
+
+// maxAdded is how many added keys count for one member. The earliest ones do.
+const maxAdded = 32
+
+// Addition is what a member adds without an administrator.
+type Addition struct {
+	Kind   string    `json:"kind"`
+	List   Digest    `json:"list"`   // the list that was in force; this binds it to the team
+	Signer string    `json:"signer"` // a fingerprint; the digest covers it
+	At     time.Time `json:"at"`     // it only orders additions
+	Key    string    `json:"key"`
+}
+
+// SignAddition signs an addition under a list.
+func SignAddition(kind, added string, under Digest, key SigningKey) (File, error) {
+	signer, err := fingerprintOf(key)
+	if err != nil {
+		return nil, err
+	}
+	a := Addition{Kind: kind, List: under, Signer: signer, At: time.Now().UTC(), Key: added}
+	if err := a.check(); err != nil {
+		return nil, err
+	}
+	return signJSON(a, key)
+}
+
+func (a *Addition) check() error {
+	switch a.Kind {
+	case KindKey:
+		_, err := ParseKey(a.Key)
+		return err
+	case KindComputer:
+		if _, err := age.ParseX25519Recipient(a.Key); err != nil {
+			return errors.New("the key of a computer is not an age key")
+		}
+		return nil
+	}
+	return fmt.Errorf("it is of the kind %.64q", a.Kind)
+}
+
+// Added is an addition that counts.
+type Added struct {
+	Addition
+	File File
+}
+
+// ErrEnded means that an addition was valid once, and that a removal has ended it.
+var ErrEnded = errors.New("its signer or its key was removed")
+
+// additions judges files under one list (invariant 3).
+type additions struct {
+	head  *Signed
+	lists map[Digest]*Signed // the head and the lists before it
+	keys  []Key
+	added []Added
+}
+
+// take applies the files that count, and returns an error or nil for each file. It goes through the keys that count,
+// so the result does not depend on the order of the files, and it parses no file of a stranger.
+func (a *additions) take(files []File) []error {
+	failures := make([]error, len(files))
+	bySigner := map[string][]int{}
+	seen := map[Digest]bool{}
+	for i, f := range files {
+		signer, err := f.Signer()
+		switch {
+		case err != nil:
+			failures[i] = err
+			continue
+		case a.wasRemoved(signer, 0):
+			failures[i] = ErrEnded
+		default:
+			failures[i] = fmt.Errorf("its signer %s may not add a key", signer)
+		}
+		bySigner[signer] = append(bySigner[signer], i)
+	}
+	for next := 0; next < len(a.keys); next++ {
+		signer := a.keys[next]
+		parsed := map[int]Addition{}
+		for _, i := range bySigner[signer.Fingerprint] {
+			parsed[i], failures[i] = parse[Addition](files[i])
+		}
+		byTime := func(i, j int) int {
+			return cmp.Or(parsed[i].At.Compare(parsed[j].At), cmp.Compare(parsed[i].Key, parsed[j].Key))
+		}
+		for _, i := range slices.SortedFunc(slices.Values(bySigner[signer.Fingerprint]), byTime) {
+			if digest := files[i].Digest(); failures[i] == nil && !seen[digest] {
+				failures[i] = a.apply(Added{parsed[i], files[i]}, signer)
+				seen[digest] = failures[i] == nil
+			}
+		}
+	}
+	return failures
+}
+
+// wasRemoved reports whether a list after the one with this number has removed the key, even if the key has returned.
+func (a *additions) wasRemoved(fingerprint string, after int64) bool {
+	for _, s := range a.lists {
+		if s.Number > after && s.IsFormer(fingerprint) {
+			return true
+		}
+	}
+	return false
+}
+
+func (a *additions) apply(added Added, signer Key) error {
+	if err := added.check(); err != nil {
+		return err
+	}
+	under := a.lists[added.List]
+	switch {
+	case added.Signer != signer.Fingerprint:
+		return errors.New("it names another signer")
+	case under == nil:
+		return errors.New("it was signed under a list that is not in force")
+	case a.wasRemoved(signer.Fingerprint, under.Number):
+		return ErrEnded
+	case added.Kind == KindComputer:
+		a.added = append(a.added, added)
+		return nil
+	}
+	key, _ := ParseKey(added.Key) // check has parsed it
+	if _, known := FindKey(a.keys, key.Fingerprint); known || a.head.IsFormer(key.Fingerprint) {
+		return ErrEnded // the list decides about this key now
+	}
+	count := 0
+	for _, k := range a.keys {
+		if k.AddedWith != "" && k.Comment == signer.Comment {
+			count++
+		}
+	}
+	if count >= maxAdded {
+		return fmt.Errorf("%s has too many added keys (limit %d)", signer.Comment, maxAdded)
+	}
+	rights := wire.Signer{Fingerprint: key.Fingerprint, Key: key.Key, Comment: signer.Comment, OrdersOnly: signer.OrdersOnly, Limits: signer.Limits}
+	a.keys = append(a.keys, Key{Signer: rights, AddedWith: signer.Fingerprint})
+	a.added = append(a.added, added)
+	return nil
+}

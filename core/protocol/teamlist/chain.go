@@ -1,0 +1,167 @@
+package teamlist
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+)
+
+// MaxLists is how many lists a team can have.
+const MaxLists = 4096
+
+// Chain is the verified lists of one team, with all their forks. Every list's previous lists are in it.
+type Chain struct {
+	first  *Signed
+	lists  map[Digest]*Signed
+	admins map[string]bool // of any list
+}
+
+// NewChain begins a chain with a team's first list. The caller must have a reason to trust the file.
+func NewChain(first File) (*Chain, error) {
+	s, err := Open(first)
+	switch {
+	case err != nil:
+		return nil, err
+	case s.First != "" || len(s.Previous) > 0:
+		return nil, errors.New("it is not the first list of a team")
+	case !s.IsAdmin(s.Signer):
+		return nil, errors.New("its signer is not one of its administrators")
+	}
+	c := &Chain{first: s, lists: map[Digest]*Signed{}, admins: map[string]bool{}}
+	c.put(s)
+	return c, nil
+}
+
+func (c *Chain) put(s *Signed) {
+	c.lists[s.Digest] = s
+	for _, admin := range s.admins {
+		c.admins[admin] = true
+	}
+}
+
+// First returns the list whose digest is the team's identity.
+func (c *Chain) First() *Signed { return c.first }
+
+// List returns the list with this digest, or nil.
+func (c *Chain) List(d Digest) *Signed { return c.lists[d] }
+
+var errPreviousMissing = errors.New("the list before it is missing")
+
+// Add takes up the files that are valid lists of the team, in any order. It returns an error or nil for each file.
+func (c *Chain) Add(files []File) []error {
+	failures := make([]error, len(files))
+	signers := map[int]string{} // of the files that wait for another one
+	opened := map[int]*Signed{}
+	for i, f := range files {
+		if c.lists[f.Digest()] != nil {
+			continue
+		}
+		var signer string
+		if signer, failures[i] = f.Signer(); failures[i] == nil {
+			signers[i] = signer
+		}
+	}
+	for before := -1; before != len(c.lists); {
+		before = len(c.lists)
+		for _, i := range slices.Sorted(maps.Keys(signers)) {
+			if !c.admins[signers[i]] {
+				failures[i] = fmt.Errorf("its signer %s may not sign it", signers[i])
+				continue
+			}
+			if opened[i] == nil {
+				opened[i], failures[i] = openList(files[i], signers[i])
+			}
+			if opened[i] != nil {
+				failures[i] = c.link(opened[i])
+			}
+			if failures[i] != errPreviousMissing {
+				delete(signers, i)
+			}
+		}
+	}
+	return failures
+}
+
+// link adds a list if it follows lists of the chain (invariant 1).
+func (c *Chain) link(s *Signed) error {
+	if s.First != c.first.Digest || s.Team != c.first.Team || len(s.Previous) == 0 {
+		return ErrOtherTeam
+	}
+	highest := int64(0)
+	for _, d := range s.Previous {
+		previous := c.lists[d]
+		if previous == nil {
+			return errPreviousMissing
+		}
+		if !previous.IsAdmin(s.Signer) {
+			return fmt.Errorf("its signer %s may not sign it", s.Signer)
+		}
+		highest = max(highest, previous.Number)
+	}
+	switch {
+	case s.Number != highest+1:
+		return fmt.Errorf("it has the number %d, but follows list %d", s.Number, highest)
+	case len(c.lists) >= MaxLists:
+		return fmt.Errorf("the team has too many lists (limit %d)", MaxLists)
+	}
+	c.put(s)
+	return nil
+}
+
+// upTo returns a list and all lists before it. It is empty if the chain lacks the list.
+func (c *Chain) upTo(d Digest) map[Digest]*Signed {
+	found := map[Digest]*Signed{}
+	for next := []Digest{d}; len(next) > 0; next = next[1:] {
+		if s := c.lists[next[0]]; s != nil && found[s.Digest] == nil {
+			found[s.Digest] = s
+			next = append(next, s.Previous...)
+		}
+	}
+	return found
+}
+
+// inOrder returns lists so that each comes after those that it follows.
+func inOrder(lists map[Digest]*Signed) []*Signed {
+	return slices.SortedFunc(maps.Values(lists), func(a, b *Signed) int {
+		return cmp.Or(cmp.Compare(a.Number, b.Number), cmp.Compare(a.Digest, b.Digest))
+	})
+}
+
+// All returns the lists, each after those that it follows.
+func (c *Chain) All() []*Signed { return inOrder(c.lists) }
+
+// Follows reports whether "later" is the list "earlier", or a descendant of it.
+func (c *Chain) Follows(later, earlier Digest) bool { return c.upTo(later)[earlier] != nil }
+
+// Between returns "head" and the lists before it that the holder of "known" lacks, each after those that it follows. If
+// the chain lacks "known", these are all.
+func (c *Chain) Between(known, head Digest) []*Signed {
+	lists := c.upTo(head)
+	for d := range c.upTo(known) {
+		delete(lists, d)
+	}
+	return inOrder(lists)
+}
+
+// Heads returns the lists that no other list follows. Several of them are the sides of a fork.
+func (c *Chain) Heads() []*Signed {
+	heads := maps.Clone(c.lists)
+	for _, s := range c.lists {
+		for _, d := range s.Previous {
+			delete(heads, d)
+		}
+	}
+	return inOrder(heads)
+}
+
+// Base returns the latest list that all these lists are or follow. There must be at least one.
+func (c *Chain) Base(lists ...*Signed) *Signed {
+	common := c.upTo(lists[0].Digest)
+	for _, s := range lists[1:] {
+		other := c.upTo(s.Digest)
+		maps.DeleteFunc(common, func(d Digest, _ *Signed) bool { return other[d] == nil })
+	}
+	return inOrder(common)[len(common)-1]
+}

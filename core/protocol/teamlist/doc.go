@@ -1,0 +1,18 @@
+// Package teamlist defines the chain of signed lists that decides who has access to a team's machines. Computers, machines
+// and the built-in depot all verify it with this package.
+//
+// # Invariants (R46)
+//
+//  1. The digest of the first list is the team's identity. Every other list names the digests of the lists before it, and
+//     counts only if its signer is an administrator in each of them. A list with several of them joins a fork.
+//  2. A party that holds a list accepts only a descendant of it.
+//  3. Every key comes from the list, or from an Addition by a key that counts. An added key has the rights of the key that
+//     added it, except that it signs no list. Removing or narrowing a key therefore does the same to all that it added, also
+//     where nobody else has heard of them.
+//  4. No text is parsed before its signature or its digest has shown where it comes from.
+//
+// The chain cannot show that it has no later list. A party that has not heard of a removal believes the removed
+// administrator, and can end up on her side of a fork. Merge joins the sides, if somebody is an administrator of both.
+//
+// The package must not know where lists are stored, or how they travel. agentd links it, so it must stay small.
+package teamlist

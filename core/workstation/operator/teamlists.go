@@ -1,0 +1,75 @@
+package operator
+
+import (
+	"fmt"
+	"path/filepath"
+
+	"fleet.example/fleet/core/command"
+	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/protocol/signerfile"
+	"fleet.example/fleet/core/protocol/teamdir"
+	"fleet.example/fleet/core/protocol/teamlist"
+	"fleet.example/fleet/core/system/durable"
+)
+
+// TeamGivenFile has the teamlist.Update that this computer gives to machines and to the depot.
+const TeamGivenFile = "chain-given"
+
+// TeamHeld returns the lists and additions that this computer gives out, or nil unless the plane's team has a chain. They
+// have no right that the checkout lacks, so they can end before Team().List. It fails if there are no such lists.
+func (p *Plane) TeamHeld() (*teamlist.Held, error) {
+	v := p.Team()
+	if !v.Chained() {
+		return nil, nil
+	}
+	if v.Chain.Withheld {
+		return nil, TeamUndecided(v)
+	}
+	p.team.mu.Lock()
+	defer p.team.mu.Unlock()
+	if p.team.held != nil {
+		return p.team.held, nil
+	}
+	file := filepath.Join(p.team.state, TeamGivenFile)
+	text, err := durable.ReadPrivate(file, teamlist.MaxUpdate)
+	if err != nil {
+		return nil, fmt.Errorf("cannot read state: %w", err)
+	}
+	update, err := teamlist.ParseUpdate(text)
+	if err == nil {
+		p.team.held, err = teamlist.Begin(update)
+	}
+	if err != nil {
+		return nil, fmt.Errorf("cannot read state: %s: %w", file, err)
+	}
+	return p.team.held, nil
+}
+
+// TeamForMachines returns the list for a machine or a depot that may hold none, or nil if the plane has no team.
+func (p *Plane) TeamForMachines() (*signerfile.TeamList, error) {
+	v := p.Team()
+	if v == nil {
+		return nil, nil
+	}
+	if !v.Chained() {
+		return new(teamdir.ForMachines(v)), nil
+	}
+	held, err := p.TeamHeld()
+	if err != nil {
+		return nil, err
+	}
+	list := held.Flat("")
+	list.AuthorizedKeys = v.Settings != nil && v.Settings.AuthorizedKeys
+	return &list, nil
+}
+
+// TeamUndecided returns the error for a checkout that lacks the accepted list, or has a fork. It says how to go on.
+func TeamUndecided(v *teamdir.View) error {
+	if !v.Behind {
+		return fault.New(fault.Refused, "team_forked", "the lists of members in %s have a fork", v.Dir).
+			WithHint("fleet team status shows the sides; an administrator of both joins them with: fleet team merge")
+	}
+	return fault.New(fault.Refused, "team_list_older", "%s does not have list %d, which this computer has accepted", v.Dir, v.List.Number).
+		WithHint("if your checkout is old, pull\nif somebody has reverted the list, run: fleet team save --all\n"+
+			"if the team has rejected the list, run fleet team forget, and then: fleet team use %s --team-pin PIN", command.Quote(v.Dir))
+}
