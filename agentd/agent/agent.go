@@ -56,6 +56,7 @@ import (
 	"fleet.example/fleet/agentd/token"
 	"fleet.example/fleet/agentd/upload"
 	"fleet.example/fleet/agentd/workspace"
+	"fleet.example/fleet/core/protocol/machinekey"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/system/durable"
 	"fleet.example/fleet/core/system/place"
@@ -134,8 +135,9 @@ type Agent struct {
 	forgot   atomic.Bool            // the plane has seen that a boot undid changes to the data directory
 
 	repairs       repairs
-	journalLostAt atomic.Pointer[time.Time] // nil unless the journal of orders was lost
-	journalSeen   fs.FileInfo               // the journal's file when keepJournal last found it intact
+	journalLostAt atomic.Pointer[time.Time]      // nil unless the journal of orders was lost
+	key           atomic.Pointer[machinekey.Key] // see signingKey
+	journalSeen   fs.FileInfo                    // the journal's file when keepJournal last found it intact
 
 	logRequests, probeRequests *answerer
 

@@ -31,6 +31,7 @@ var spared = []spare.File{
 	{Name: credential.PlaneFile, Valid: credential.IsPlane, Witnesses: []string{credential.PreviousPlaneFile, credential.ReplacedFile}},
 	{Name: certificate.CurrentFile, Valid: certificate.IsKey, Witnesses: []string{certificate.PreviousFile, credential.ReplacedFile}},
 	{Name: place.InstallationFile, Valid: isInstallationID, Witnesses: []string{credential.ReplacedFile}},
+	{Name: place.SigningKeyFile, Valid: isSeed},
 	{Name: proxy.File, Valid: json.Valid},
 	{Name: place.ServiceFile, Valid: json.Valid},
 	{Name: place.LoginFile, Valid: json.Valid},

@@ -158,6 +158,7 @@ func (a *Agent) Identity() wire.Identity {
 	id := wire.Identity{Schema: wire.SchemaIdentity, Machine: st.Machine, Account: a.Account.Name, UID: a.Account.UID,
 		Host: a.host, Plane: st.Plane, Credential: st.State, Generation: st.Generation,
 		OrderAudience: OrderAudience(a.Dirs.Data), OrderRecipient: a.orderRecipient(), Version: a.Version}
+	id.SigningKey = a.publicKey() // after the recipient, which is known only once the key is
 	if st.Record != nil {
 		row := &wire.IdentityRow{Machine: st.Record.Machine, ConfirmedAt: wire.Time{Time: st.Record.At}, AgeS: time.Since(st.Record.At).Seconds()}
 		row.FirstCheck = !a.latched.Load() // the socket can open before the loop exists

@@ -148,7 +148,9 @@ func (w *orderWorld) run(in string, args ...string) (out, errOut string, exit in
 
 func (w *orderWorld) know(machine string, value, version string) {
 	w.t.Helper()
-	if _, err := w.plane.LearnAddress(machine, value, version); err != nil {
+	id := wire.Identity{Version: version}
+	id.OrderAudience, id.OrderRecipient, _ = strings.Cut(value, ".")
+	if _, err := w.plane.LearnAddress(machine, id); err != nil {
 		w.t.Fatal(err)
 	}
 }

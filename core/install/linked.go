@@ -7,7 +7,6 @@ import (
 	"fleet.example/fleet/core/client/agentclient"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/install/steps"
-	"fleet.example/fleet/core/protocol/order"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/ssh"
 	"fleet.example/fleet/core/ssh/sshconfig"
@@ -169,6 +168,6 @@ func (m *linked) recordVersion(ctx context.Context, id string) error {
 
 // learnAddress saves, on the workstation, the address that identifies this machine in signed orders.
 func (e *Env) learnAddress(id wire.Identity) error {
-	_, err := e.Links.LearnAddress(id.Row.Machine, order.AddressOf(id), id.Version)
+	_, err := e.Links.LearnAddress(id.Row.Machine, id)
 	return err
 }

@@ -19,7 +19,6 @@ import (
 
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
-	"fleet.example/fleet/core/protocol/order"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/ssh"
 	"fleet.example/fleet/core/ssh/sshconfig"
@@ -257,7 +256,7 @@ func (e *muxEnv) recordAddress(plane, machine string, id wire.Identity) {
 	if err != nil {
 		return
 	}
-	if _, err := p.LearnAddress(machine, order.AddressOf(id), id.Version); err != nil {
+	if _, err := p.LearnAddress(machine, id); err != nil {
 		e.Notef("cannot record the order address: %v", err)
 	}
 }

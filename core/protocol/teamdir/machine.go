@@ -9,6 +9,7 @@ import (
 	"strconv"
 	"strings"
 
+	"fleet.example/fleet/core/protocol/machinekey"
 	"fleet.example/fleet/core/protocol/order"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/ssh/sshconfig"
@@ -23,8 +24,10 @@ type Machine struct {
 	// Deleted replaces the file's removal, which would carry no signature.
 	Deleted bool   `toml:"deleted,omitempty" json:"deleted,omitempty"`
 	Address string `toml:"address,omitempty" json:"address,omitempty"` // for orders
-	Link    *Link  `toml:"link,omitempty" json:"link,omitempty"`
-	Pins    []Pin  `toml:"pin,omitempty" json:"pins,omitempty"` // of the machine and of its jump hosts
+	// Key is the machine's signing key. Only a team with a chain has it.
+	Key  machinekey.Public `toml:"key,omitempty" json:"key,omitempty"`
+	Link *Link             `toml:"link,omitempty" json:"link,omitempty"`
+	Pins []Pin             `toml:"pin,omitempty" json:"pins,omitempty"` // of the machine and of its jump hosts
 }
 
 // Link is an SSH destination that needs nobody's SSH configuration. It has a fixed set of options, because an arbitrary
@@ -142,6 +145,9 @@ func (m *Machine) Check() error {
 		if _, err := order.ParseAddress(m.Address); err != nil {
 			return errors.New("the address for orders is malformed")
 		}
+	}
+	if _, err := m.Key.SSH(); err != nil && m.Key != "" {
+		return err
 	}
 	if m.Link == nil {
 		return nil

@@ -71,7 +71,10 @@ type Identity struct {
 	// OrderRecipient is the public key used to encrypt orders for this machine (R39). It is empty if the agent
 	// is too old to support orders.
 	OrderRecipient string `json:"order_recipient,omitempty"`
-	Version        string `json:"version"` // the version of agentd
+	// SigningKey is the public key with which the machine signs what it says (R37). If it is empty although
+	// OrderRecipient is not, the agent signs nothing.
+	SigningKey string `json:"signing_key,omitempty"`
+	Version    string `json:"version"` // the version of agentd
 }
 
 // IdentityRow identifies the machine's record, as confirmed by the plane in the last successful check.

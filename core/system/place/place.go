@@ -73,6 +73,7 @@ const (
 	LogRequestFile     = "log-request"     // the last log request that agentd answered
 	OrdersFile         = "orders"          // the journal of orders, which also contains the private key that decrypts them
 	OrdersNoteFile     = "orders.note"     // the public key of the journal, which shows when the journal was replaced
+	SigningKeyFile     = "signing-key"     // the secret of the key with which the machine signs what it says
 	LoginFile          = "login.json"      // the environment, umask and resource limits with which orders run
 	GroupsFile         = "groups"          // the account's group IDs, recorded so that the next agentd can detect a removed group
 	RestartingFile     = "restarting"      // written before agentd exits for a restart; kept in the runtime directory instead

@@ -84,5 +84,5 @@ func (s *Submitter) fetchAddress(ctx context.Context, m fanout.Machine, known op
 	if err != nil {
 		return known, err
 	}
-	return s.Plane.LearnAddress(m.ID, order.AddressOf(*id), id.Version)
+	return s.Plane.LearnAddress(m.ID, *id)
 }

@@ -9,6 +9,8 @@ import (
 	"slices"
 	"sync"
 
+	"fleet.example/fleet/core/protocol/machinekey"
+	"fleet.example/fleet/core/protocol/order"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/system/durable"
 )
@@ -119,16 +121,22 @@ func (p *Plane) writeAddress(machine string, a Address) error {
 	return err
 }
 
-// LearnAddress stores the order address and agent version that a machine reported over a verified SSH connection. An
-// empty address overwrites the stored one only if the version has changed, because an agent that has just started
-// also reports an empty address.
-func (p *Plane) LearnAddress(machine, value, version string) (Address, error) {
+// LearnAddress stores the order address, signing key and agent version that a machine reported over a verified SSH
+// connection. An empty address overwrites the stored one only if the version has changed, because an agent that has just
+// started also reports an empty address.
+func (p *Plane) LearnAddress(machine string, id wire.Identity) (Address, error) {
 	known, err := p.Address(machine)
 	if err != nil {
 		return known, err
 	}
-	if value != "" || known.Version != version {
-		known.Value, known.Version = value, version
+	value := order.AddressOf(id)
+	if value != "" || known.Version != id.Version {
+		known.Value, known.Version = value, id.Version
+	}
+	if value != "" {
+		if err := p.KeepMachineKey(machine, machinekey.Public(id.SigningKey)); err != nil {
+			return known, err
+		}
 	}
 	return known, p.KeepAddress(machine, known)
 }
@@ -152,5 +160,5 @@ func (p *Plane) copyAddresses(from *Plane) error {
 			err = rerr
 		}
 	}
-	return cmp.Or(err, p.copyAdmissions(from))
+	return cmp.Or(err, p.copyAdmissions(from), p.copyMachineKeys(from))
 }

@@ -6,6 +6,7 @@ import (
 	"reflect"
 	"slices"
 
+	"fleet.example/fleet/core/protocol/machinekey"
 	"fleet.example/fleet/core/protocol/teamdir"
 	"fleet.example/fleet/core/ssh/sshconfig"
 	"fleet.example/fleet/core/system/durable"
@@ -23,6 +24,8 @@ type sharedMachine struct {
 	Name    string        `json:"name,omitempty"`
 	Address string        `json:"address,omitempty"`
 	Link    *teamdir.Link `json:"link,omitempty"`
+	// Only a team with a chain has a key.
+	Key machinekey.Public `json:"key,omitempty"`
 	// Imported is the destination of the local link that was made from Link, or nil if the person has another one.
 	Imported []string `json:"imported,omitempty"`
 	// Personal has the ssh flags of the person's last link. They outlast a link that waits for a confirmation.
@@ -74,13 +77,16 @@ func (p *Plane) applyMachines(ctx context.Context, choice TeamChoice, machines [
 		return err
 	}
 	for _, change := range changes {
-		a.unsaved[change.Subject] = a.unsaved[change.Subject] || change.Kind != ChangeAddress
+		a.unsaved[change.Subject] = a.unsaved[change.Subject] || change.Kind != ChangeAddress && change.Kind != ChangeKey
 	}
 	if err := p.updateLinks(ctx, func(links map[string]Link) { a.applyLinks(links, machines) }); err != nil {
 		return err
 	}
 	for _, m := range machines {
 		if err := p.applyAddress(m, a.before[m.ID], a.unsaved[m.ID]); err != nil {
+			return err
+		}
+		if err := p.applyKey(m, a.before[m.ID]); err != nil {
 			return err
 		}
 	}
@@ -96,7 +102,7 @@ func (a *application) applyLinks(links map[string]Link, machines []teamdir.Machi
 			delete(links, m.ID)
 			continue
 		}
-		shared := sharedMachine{Name: m.Name, Address: m.Address, Link: m.Link, Personal: a.before[m.ID].Personal}
+		shared := sharedMachine{Name: m.Name, Address: m.Address, Key: m.Key, Link: m.Link, Personal: a.before[m.ID].Personal}
 		if local, linked := links[m.ID]; linked {
 			shared.Personal = local.SSHArgs
 		}
@@ -176,4 +182,13 @@ func (p *Plane) applyAddress(m teamdir.Machine, was sharedMachine, unsaved bool)
 		return nil
 	}
 	return p.writeAddress(m.ID, changed)
+}
+
+// applyKey keeps a local key from hiding a change of the team's. MachineKey reads the team's by itself.
+func (p *Plane) applyKey(m teamdir.Machine, was sharedMachine) error {
+	path := p.file(keyDir, m.ID)
+	if m.Key == was.Key && !m.Deleted || !Exists(path) || p.HasTeamChange(TeamChange{Kind: ChangeKey, Subject: m.ID}) {
+		return nil
+	}
+	return durable.Remove(path)
 }

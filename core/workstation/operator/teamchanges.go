@@ -33,6 +33,7 @@ const (
 	ChangePlane   = "plane"
 	ChangeDepot   = "depot"
 	ChangeLogins  = "logins"
+	ChangeKey     = "key" // only in a team with a chain
 )
 
 func (c TeamChange) file() string {
@@ -60,6 +61,14 @@ func (p *Plane) NoteForTeam(changes ...TeamChange) error {
 		call.changed = p
 	}
 	return nil
+}
+
+// noteForChainedTeam notes changes that only a team with a chain of lists can hold.
+func (p *Plane) noteForChainedTeam(changes ...TeamChange) error {
+	if !Exists(p.file(teamChainedFile)) {
+		return nil
+	}
+	return p.NoteForTeam(changes...)
 }
 
 func (p *Plane) noteMachines(kind string, ids []string) error {
@@ -108,7 +117,7 @@ func (p *Plane) DropTeamChanges(changes ...TeamChange) error {
 	return nil
 }
 
-// Unshared returns the changes that would give the team the links and addresses that only this computer has.
+// Unshared returns the changes that would give the team the links, addresses and keys that only this computer has.
 func (p *Plane) Unshared() ([]TeamChange, error) {
 	shared, err := p.sharedMachines()
 	if err != nil {
@@ -127,6 +136,11 @@ func (p *Plane) Unshared() ([]TeamChange, error) {
 	for _, id := range p.machinesIn(addressDir) {
 		if shared[id].Address == "" {
 			changes = append(changes, TeamChange{Kind: ChangeAddress, Subject: id})
+		}
+	}
+	for _, id := range p.machinesIn(keyDir) {
+		if shared[id].Key == "" && Exists(p.file(teamChainedFile)) {
+			changes = append(changes, TeamChange{Kind: ChangeKey, Subject: id})
 		}
 	}
 	return changes, nil

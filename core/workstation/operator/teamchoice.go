@@ -20,6 +20,8 @@ const (
 	teamChoiceFile = "team.json"
 	teamSharedFile = "team-machines.json"
 	teamPendingDir = "team-pending"
+	// teamChainedFile exists if the team has a chain of lists. The mux needs to know that, and reads no team.
+	teamChainedFile = "team-chained"
 )
 
 // TeamChoice is what a person has decided about the team of a plane.
@@ -122,6 +124,9 @@ func (p *Plane) follow(c *command.Call, call *CallState, v *teamdir.View) error 
 	p.team.held = nil
 	p.team.mu.Unlock()
 	choice, err := p.TeamChoice()
+	if err == nil {
+		err = p.noteForm(v)
+	}
 	if err != nil || choice.Applied == v.Revision {
 		return err
 	}
@@ -142,6 +147,18 @@ func (p *Plane) follow(c *command.Call, call *CallState, v *teamdir.View) error 
 	})
 }
 
+// noteForm keeps teamChainedFile true.
+func (p *Plane) noteForm(v *teamdir.View) error {
+	switch file := p.file(teamChainedFile); {
+	case v.Chained() == Exists(file):
+		return nil
+	case v.Chained():
+		return durable.WriteFile(file, nil, 0o600)
+	default:
+		return durable.Remove(file)
+	}
+}
+
 // ForgetTeam removes the links and addresses that came from the team, and the person's decisions.
 func (p *Plane) ForgetTeam(ctx context.Context) error {
 	if err := rmtree.Remove(p.file(teamPendingDir)); err != nil {
@@ -150,7 +167,7 @@ func (p *Plane) ForgetTeam(ctx context.Context) error {
 	if err := p.applyMachines(ctx, TeamChoice{}, nil); err != nil {
 		return err
 	}
-	return errors.Join(durable.Remove(p.file(teamSharedFile)), durable.Remove(p.file(teamChoiceFile)))
+	return errors.Join(durable.Remove(p.file(teamChainedFile)), durable.Remove(p.file(teamSharedFile)), durable.Remove(p.file(teamChoiceFile)))
 }
 
 // copyTeam copies the team's files from the state under another URL of the plane.

@@ -82,6 +82,8 @@ func (d *draft) apply(ctx context.Context, change operator.TeamChange) error {
 	case operator.ChangeAddress:
 		m.Address = cmp.Or(address.Value, m.Address)
 		m.Name = cmp.Or(m.Name, link.Name, address.Name)
+	case operator.ChangeKey:
+		m.Key, err = d.plane.MachineKey(id)
 	case operator.ChangeLink:
 		m.Address = cmp.Or(m.Address, address.Value)
 		m.Name = cmp.Or(link.Name, m.Name)
