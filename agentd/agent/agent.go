@@ -351,7 +351,7 @@ func (a *Agent) setUp(ctx context.Context) error {
 		Shim: filepath.Join(a.programs, "agentd-shim"), Account: a.Account, Getenv: a.Getenv, Umask: a.Umask,
 		Host: a.host, Machine: a.store.Machine, Log: a.Log, Changed: func() { a.probes.Recheck() }, Started: a.capacity.WorkStarted, Ended: a.orderEnded}
 	a.workspaces = &workspace.Manager{Dir: filepath.Join(a.Dirs.Data, place.WorkspacesDir), Run: a.Dirs.Runtime, Account: a.Account, Getenv: a.Getenv, Umask: a.Umask, Log: a.Log}
-	a.uploads = &upload.Uploader{Sessions: a.sessions, Dial: a.dialDepot, Paused: a.latched.Load, Log: a.Log}
+	a.uploads = &upload.Uploader{Sessions: a.sessions, Dial: a.dialDepot, Paused: a.latched.Load, Key: a.signingKey, Log: a.Log}
 	a.uploads.Init()
 	a.sessions.Delegated = a.underSystemd("user") || a.underSystemd("system")
 	a.sessions.Halted = a.haltsOrders

@@ -56,14 +56,23 @@ func CreateSigningKey(data string) (*machinekey.Key, error) {
 	return SigningKey(data)
 }
 
-// signingKey returns the key that the agent has read at its start, or nil.
-func (a *Agent) signingKey() *machinekey.Key { return a.key.Load() }
+// signingKey returns the machine's key, or nil. After a restart, an upload can need it before the orders are loaded.
+func (a *Agent) signingKey() *machinekey.Key {
+	if key := a.key.Load(); key != nil {
+		return key
+	}
+	key, err := SigningKey(a.Dirs.Data)
+	if err != nil {
+		return nil
+	}
+	return key
+}
 
 // loadSigningKey reads or creates the key. A machine without one still takes orders, because an order may repair its disk.
 func (a *Agent) loadSigningKey() {
 	key, err := CreateSigningKey(a.Dirs.Data)
 	if err != nil {
-		a.Log.Warn("this machine cannot sign its results", "error", err)
+		a.Log.Warn("this machine cannot sign what it says", "error", err)
 		return
 	}
 	a.key.Store(key)

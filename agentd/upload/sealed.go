@@ -22,7 +22,11 @@ func (j *job) seal(o depot.Object, body []byte, last bool) (data []byte, kept bo
 	if data, err := durable.ReadPrivate(j.sealedPath(), depot.MaxObject); err == nil && o.Authentic(data) {
 		return data, true, nil
 	}
-	data, err = o.Seal(j.ticket.Depot.Readers, body, last)
+	by := depot.Signer{Machine: j.ticket.Machine}
+	if j.Key != nil {
+		by.Key = j.Key()
+	}
+	data, err = o.SealAs(by, j.ticket.Depot.Readers, body, last)
 	return data, false, err
 }
 

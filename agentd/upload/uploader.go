@@ -7,6 +7,7 @@ import (
 	"github.com/hashicorp/go-hclog"
 
 	"fleet.example/fleet/core/depot"
+	"fleet.example/fleet/core/protocol/machinekey"
 	"fleet.example/fleet/core/protocol/wire"
 )
 
@@ -34,7 +35,9 @@ type Uploader struct {
 	Dial func(*wire.DepotGrant) Storage
 	// Paused reports whether the machine must send nothing now.
 	Paused func() bool
-	Log    hclog.Logger
+	// Key returns the machine's signing key, or nil. The function can be nil too.
+	Key func() *machinekey.Key
+	Log hclog.Logger
 
 	changed chan struct{}
 	sending chan struct{}

@@ -40,7 +40,8 @@
 //  9. A transfer ends after silence, and never because of its size. It counts as making progress only if it gets further
 //     than before, so a server that ignores ranges or forgets uploads cannot keep it going for ever.
 //
-// A person who has a machine's address and also controls the depot can forge that machine's output.
+// Everybody who has a machine's address can compute the HMAC. A machine therefore also signs each object (Signer). A reader
+// that lacks the machine's key cannot tell its output from that of a person who has the address and can write to the depot.
 //
 // The package must know neither the plane nor SSH, and must not link a library for any kind of storage, because agentd
 // links it.

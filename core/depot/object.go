@@ -15,6 +15,7 @@ import (
 
 	"filippo.io/age"
 
+	"fleet.example/fleet/core/protocol/machinekey"
 	"fleet.example/fleet/core/secret"
 )
 
@@ -72,6 +73,11 @@ func (o Object) mac(sealed []byte) []byte {
 
 // Seal returns the object's bytes. The readers are public age keys (see AcceptCompression). "last" ends the stream.
 func (o Object) Seal(readers []string, body []byte, last bool) ([]byte, error) {
+	return o.SealAs(Signer{}, readers, body, last)
+}
+
+// SealAs is like Seal, and adds a machine's signature.
+func (o Object) SealAs(by Signer, readers []string, body []byte, last bool) ([]byte, error) {
 	readers, mayCompress := acceptsCompression(readers)
 	recipients := make([]age.Recipient, len(readers))
 	for i, reader := range readers {
@@ -90,6 +96,13 @@ func (o Object) Seal(readers []string, body []byte, last bool) ([]byte, error) {
 			flag[0] |= flagCompressed
 			body = compressed
 		}
+	}
+	if by.Key != nil {
+		signature, err := by.Key.Sign(machinekey.Object, by.Machine, o.statement(flag, body))
+		if err != nil {
+			return nil, err
+		}
+		recipients = append(recipients, &signatureStanza{signature})
 	}
 	var out bytes.Buffer
 	out.Grow(len(body) + minCost)
@@ -122,10 +135,16 @@ func (o Object) Authentic(data []byte) bool {
 
 // Open verifies and decrypts the object's bytes.
 func (o Object) Open(key *Key, data []byte) (body []byte, last bool, err error) {
+	return o.OpenFrom(Origin{}, key, data)
+}
+
+// OpenFrom is like Open, and also verifies a machine's signature.
+func (o Object) OpenFrom(from Origin, key *Key, data []byte) (body []byte, last bool, err error) {
 	if !o.Authentic(data) {
 		return nil, false, ErrForged
 	}
-	r, err := age.Decrypt(bytes.NewReader(data[:len(data)-sha256.Size]), key.identity)
+	reader := &signatureReader{Identity: key.identity}
+	r, err := age.Decrypt(bytes.NewReader(data[:len(data)-sha256.Size]), reader)
 	if errors.As(err, new(*age.NoIdentityMatchError)) {
 		return nil, false, ErrNotReader
 	}
@@ -140,6 +159,9 @@ func (o Object) Open(key *Key, data []byte) (body []byte, last bool, err error) 
 		return nil, false, errDamaged
 	}
 	body = plain[1:]
+	if from.Key != "" && from.Key.Verify(machinekey.Object, from.Machine, o.statement(plain[:1], body), reader.signature) != nil {
+		return nil, false, ErrUnsigned
+	}
 	if plain[0]&flagCompressed != 0 {
 		body, err = decompress(body)
 	}

@@ -83,7 +83,7 @@ func testDamagedFiles(t *testing.T, how string) {
 	a.ready()
 	a.stop()
 
-	repaired := []string{"credential", "plane.json", "certificate", "installation", "proxy.json", "service.json", "login.json", "removed-signers", "team-list"}
+	repaired := []string{"credential", "plane.json", "certificate", "installation", "proxy.json", "service.json", "login.json", "removed-signers", "team-list", "signing-key"}
 	for _, name := range repaired {
 		before := readFile(t, a.data+"/"+name)
 		a.damage(name, how)

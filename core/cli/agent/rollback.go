@@ -63,5 +63,6 @@ func rollBack(ctx context.Context, in *install.Env, link operator.Link) (*wire.I
 func (rollback) AsOrder(agent wire.MachineAgent) (upkeep.Order, error) {
 	order := upkeep.AgentdOrder("rollback")
 	order.Replaces = "fleet-rollback"
+	order.RollsBack = true
 	return order, upkeep.RequireNewAgent(agent)
 }

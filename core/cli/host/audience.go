@@ -19,7 +19,8 @@ func audienceCommand(b env.Build) *command.Command {
 		Summary: "record the address at which a machine accepts orders",
 		Help: `fleet needs this address to submit orders. It learns the address by itself when it connects to
 the machine over SSH. For a machine that SSH does not reach, run agentd id --audience there,
-and pass the text that it prints as VALUE. MACHINE must be an exact ID or name.
+and pass the text that it prints as VALUE. MACHINE must be an exact ID or name. fleet then
+forgets the machine's signing key until the next SSH connection, and accepts unsigned output.
 
 A machine that has lost its journal of orders has a new address. fleet show MACHINE then prints
 this command with a VALUE that begins with renewed-. fleet verifies that value with the old
@@ -52,9 +53,11 @@ func runAudience(ctx context.Context, e *env.Env, c *command.Call) error {
 	}
 	if order.IsAnnouncement(value) {
 		a, err = renewedAddress(p, m.ID, value)
-		if err != nil {
-			return err
-		}
+	} else {
+		err = p.KeepMachineKey(m.ID, "") // the machine may have a new key, or an older agent
+	}
+	if err != nil {
+		return err
 	}
 	if err := p.KeepAddress(m.ID, operator.Address{Name: m.Name, Value: a.String()}); err != nil {
 		return err

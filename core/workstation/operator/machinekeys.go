@@ -1,8 +1,12 @@
 package operator
 
 import (
+	"cmp"
 	"fmt"
 	"path/filepath"
+	"slices"
+	"sync"
+	"time"
 
 	"fleet.example/fleet/core/protocol/machinekey"
 	"fleet.example/fleet/core/protocol/wire"
@@ -14,26 +18,71 @@ const keyDir = "machine-keys"
 
 // keyRecord takes precedence over the team's entry until that entry's key changes.
 type keyRecord struct {
-	Key machinekey.Public `json:"key"` // empty if the machine is known to sign nothing
+	Key   machinekey.Public `json:"key"`   // empty if the machine is known to sign nothing
+	Since time.Time         `json:"since"` // when this computer has learned the key
 }
 
 // MachineKey returns the recorded signing key of a machine: this computer's, or else the team's. It is empty if there is
 // none. It never comes from the plane (R37).
 func (p *Plane) MachineKey(machine string) (machinekey.Public, error) {
-	if !wire.IsMachineID(machine) {
-		return "", nil
-	}
-	shared, err := p.sharedMachines()
-	if err != nil {
-		return "", err
-	}
-	record := keyRecord{Key: shared[machine].Key}
-	err = durable.ReadJSON(p.file(keyDir, machine), &record)
+	record, err := p.keyRecord(machine)
 	return record.Key, err
 }
 
+func (p *Plane) keyRecord(machine string) (record keyRecord, err error) {
+	if !wire.IsMachineID(machine) {
+		return record, nil
+	}
+	shared, err := p.sharedMachines()
+	if err != nil {
+		return record, err
+	}
+	record = keyRecord{Key: shared[machine].Key, Since: shared[machine].KeySince}
+	err = durable.ReadJSON(p.file(keyDir, machine), &record)
+	return record, err
+}
+
+// OrderSigners says who must have signed what machines return for orders. It is safe for concurrent use.
+type OrderSigners struct {
+	plane *Plane
+
+	mu        sync.Mutex
+	submitted *Submissions // nil until it is needed
+}
+
+// OrderSigners returns the OrderSigners for one command.
+func (p *Plane) OrderSigners() *OrderSigners { return &OrderSigners{plane: p} }
+
+// Of returns the key that must have signed for an order. It is empty if no key is recorded. It is also empty if this
+// computer has submitted the order before it had the key, because an older agent may have run it.
+func (o *OrderSigners) Of(machine, batch, order string) (machinekey.Public, error) {
+	record, err := o.plane.keyRecord(machine)
+	if err != nil || record.Key == "" {
+		return "", err
+	}
+	if at := o.submittedAt(machine, batch, order); !at.IsZero() && at.Before(record.Since) {
+		return "", nil
+	}
+	return record.Key, nil
+}
+
+// submittedAt returns when this computer has last submitted an order, or zero.
+func (o *OrderSigners) submittedAt(machine, batch, order string) (at time.Time) {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	if o.submitted == nil {
+		o.submitted = o.plane.Submissions()
+	}
+	for _, s := range o.submitted.Of(cmp.Or(batch, order)) {
+		if s.Order == order && slices.Contains(s.Machines, machine) {
+			at = s.At
+		}
+	}
+	return at
+}
+
 // KeepMachineKey records a key that is proven to be the machine's, also for the team. An empty key says that the machine
-// signs nothing, so that its unsigned results count again.
+// signs nothing, so that its unsigned output counts again.
 func (p *Plane) KeepMachineKey(machine string, key machinekey.Public) error {
 	if !wire.IsMachineID(machine) {
 		return fmt.Errorf("%q is not a machine ID", machine)
@@ -47,15 +96,15 @@ func (p *Plane) KeepMachineKey(machine string, key machinekey.Public) error {
 	if err := p.noteForChainedTeam(TeamChange{Kind: ChangeKey, Subject: machine}); err != nil {
 		return err
 	}
-	return p.writeMachineKey(machine, key)
+	return p.writeMachineKey(machine, keyRecord{key, time.Now().Truncate(time.Millisecond)})
 }
 
-func (p *Plane) writeMachineKey(machine string, key machinekey.Public) error {
+func (p *Plane) writeMachineKey(machine string, record keyRecord) error {
 	dir, err := p.subdir(keyDir)
 	if err != nil {
 		return err
 	}
-	return writeJSON(filepath.Join(dir, machine), keyRecord{key})
+	return writeJSON(filepath.Join(dir, machine), record)
 }
 
 // copyMachineKeys copies the keys from another Plane's state, without overwriting existing ones.
@@ -64,11 +113,11 @@ func (p *Plane) copyMachineKeys(from *Plane) error {
 		if Exists(p.file(keyDir, machine)) {
 			continue
 		}
-		key, err := from.MachineKey(machine)
+		record, err := from.keyRecord(machine)
 		if err != nil {
 			return err
 		}
-		if err := p.writeMachineKey(machine, key); err != nil {
+		if err := p.writeMachineKey(machine, record); err != nil {
 			return err
 		}
 	}

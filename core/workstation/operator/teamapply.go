@@ -5,6 +5,7 @@ import (
 	"path/filepath"
 	"reflect"
 	"slices"
+	"time"
 
 	"fleet.example/fleet/core/protocol/machinekey"
 	"fleet.example/fleet/core/protocol/teamdir"
@@ -25,7 +26,8 @@ type sharedMachine struct {
 	Address string        `json:"address,omitempty"`
 	Link    *teamdir.Link `json:"link,omitempty"`
 	// Only a team with a chain has a key.
-	Key machinekey.Public `json:"key,omitempty"`
+	Key      machinekey.Public `json:"key,omitempty"`
+	KeySince time.Time         `json:"key_since,omitzero"` // when this computer has first seen Key
 	// Imported is the destination of the local link that was made from Link, or nil if the person has another one.
 	Imported []string `json:"imported,omitempty"`
 	// Personal has the ssh flags of the person's last link. They outlast a link that waits for a confirmation.
@@ -103,6 +105,10 @@ func (a *application) applyLinks(links map[string]Link, machines []teamdir.Machi
 			continue
 		}
 		shared := sharedMachine{Name: m.Name, Address: m.Address, Key: m.Key, Link: m.Link, Personal: a.before[m.ID].Personal}
+		shared.KeySince = a.before[m.ID].KeySince
+		if m.Key != a.before[m.ID].Key {
+			shared.KeySince = time.Now().Truncate(time.Millisecond)
+		}
 		if local, linked := links[m.ID]; linked {
 			shared.Personal = local.SSHArgs
 		}

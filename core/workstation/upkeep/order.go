@@ -15,6 +15,8 @@ type Order struct {
 	operator.Work
 	Input    []byte // the standard input
 	Needless string // says why the machine needs no order, unless Work replaces one that waits
+	// RollsBack means that the machine may run an agent that signs nothing afterwards.
+	RollsBack bool
 }
 
 // orderLimit is the time limit of an order that changes an agent.

@@ -185,6 +185,9 @@ func (r *orOrder) jobs(report *fanout.Report, machines []fanout.Machine, unreach
 	for _, index := range unreached {
 		m := machines[index]
 		order, err := r.orderFor(m.ID)
+		if err == nil && order.RollsBack {
+			err = r.client.Plane.KeepMachineKey(m.ID, "")
+		}
 		if err != nil || order.Needless != "" {
 			report.Add(index, fanout.Result{Outcome: fanout.Outcome{Words: order.Needless}, Err: err})
 			continue

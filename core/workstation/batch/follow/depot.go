@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"fleet.example/fleet/core/depot"
+	"fleet.example/fleet/core/protocol/machinekey"
 	"fleet.example/fleet/core/protocol/order"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/system/backoff"
@@ -28,6 +29,8 @@ type Depot struct {
 	Plane   Plane
 	// Address returns the address of a machine that this computer has recorded.
 	Address func(machine string) (operator.Address, error)
+	// Signer returns the key that must have signed the output of an order, or "". The function can be nil.
+	Signer func(machine, batch, order string) (machinekey.Public, error)
 	// Skip has the IDs of the machines that are known to upload nothing.
 	Skip map[string]bool
 	// Expected means that the other orders have this depot, so that their output is awaited for as long as they run.
@@ -41,7 +44,7 @@ func NewDepot(d *operator.Depot, plane Plane, state *operator.Plane) *Depot {
 	if d == nil {
 		return nil
 	}
-	return &Depot{Storage: d, Key: d.Key, Plane: plane, Address: state.Address, Skip: map[string]bool{}}
+	return &Depot{Storage: d, Key: d.Key, Plane: plane, Address: state.Address, Signer: state.OrderSigners().Of, Skip: map[string]bool{}}
 }
 
 const (
@@ -80,6 +83,7 @@ type download struct {
 	record   wire.OrderRecord
 	asked    time.Time // when the plane was last asked for the record
 	next     depot.Object
+	origin   depot.Origin
 	arriving bool        // the depot has said that the machine uploads
 	failing  func(error) // if set, it is told of failed attempts once they last
 }
@@ -89,9 +93,16 @@ func (d *Depot) begin(ctx context.Context, machine, id, stream string) (*downloa
 	if err != nil {
 		return nil, err
 	}
+	origin := depot.Origin{Machine: machine}
+	if d.Signer != nil {
+		origin.Key, err = d.Signer(machine, record.Batch, id)
+		if err != nil {
+			return nil, err
+		}
+	}
 	// Only the expiry time comes from the plane. With a false one, the slot is empty.
 	slot := depot.SlotOf(d.address(machine).Audience, machine, id, record.ExpiresAt.Time)
-	return &download{Depot: d, record: record, asked: time.Now(), next: depot.Object{Slot: slot, Stream: stream}}, nil
+	return &download{Depot: d, record: record, origin: origin, asked: time.Now(), next: depot.Object{Slot: slot, Stream: stream}}, nil
 }
 
 // print writes the output from an offset on, until the command ends.
@@ -151,7 +162,7 @@ func (d *download) read(ctx context.Context) (body []byte, last bool, err error)
 	for {
 		data, err := d.Storage.Get(ctx, d.next)
 		if err == nil {
-			body, last, err = d.next.Open(d.Key, data)
+			body, last, err = d.next.OpenFrom(d.origin, d.Key, data)
 			d.next.Number++
 			return body, last, err
 		}

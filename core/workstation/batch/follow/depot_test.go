@@ -10,7 +10,9 @@ import (
 
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/depot"
+	"fleet.example/fleet/core/protocol/machinekey"
 	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/secret"
 	"fleet.example/fleet/core/workstation/fanout"
 	"fleet.example/fleet/core/workstation/operator"
 )
@@ -26,6 +28,7 @@ type shelf struct {
 	lateBy   time.Duration // the order runs for this long, and its second object comes at the end
 	failure  error         // if set, the answer of the first ten minutes
 	began    time.Time
+	recorded machinekey.Public // the machine's key, as far as the reader knows it
 }
 
 func newShelf(t *testing.T) *shelf {
@@ -75,6 +78,7 @@ func (s *shelf) print(from int64) (printed string, err error) {
 		return operator.Address{Value: s.audience + "." + s.key.Reader()}, nil
 	}
 	d := &Depot{Storage: s, Key: s.key, Plane: s, Address: address}
+	d.Signer = func(_, _, _ string) (machinekey.Public, error) { return s.recorded, nil }
 	call := &command.Call{Stdout: command.NewText(&out), Stderr: command.NewText(&out)}
 	err = d.print(s.t.Context(), fanout.Alone(call, fanout.Machine{ID: "m"}), "o", from)
 	return out.String(), err
@@ -113,6 +117,22 @@ func TestHostileDepotCanOnlyWithhold(t *testing.T) {
 				}
 			})
 		})
+	}
+}
+
+func TestUnsignedOutputIsRefusedOnceKeyIsRecorded(t *testing.T) { // R39
+	s := newShelf(t)
+	key, err := machinekey.Derive(secret.Of("seed"), s.audience)
+	if err != nil {
+		t.Fatal(err)
+	}
+	s.recorded = key.Public()
+	var part depot.Part
+	part.Add(false, []byte("one "))
+	first := depot.Object{Slot: s.slot(), Stream: depot.Output}
+	s.objects[0], _ = first.SealAs(depot.Signer{Machine: "m", Key: key}, []string{s.key.Reader()}, part.Body(), false)
+	if printed, err := s.print(0); printed != "one " || !errors.Is(err, depot.ErrUnsigned) {
+		t.Errorf("got %q, %v", printed, err)
 	}
 }
 

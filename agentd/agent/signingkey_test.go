@@ -1,0 +1,40 @@
+package agent
+
+import (
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"fleet.example/fleet/core/protocol/machinekey"
+	"fleet.example/fleet/core/system/place"
+)
+
+func TestSigningKeyLastsAsLongAsInstallation(t *testing.T) {
+	data := t.TempDir()
+	write := func(name, content string) {
+		if err := os.WriteFile(filepath.Join(data, name), []byte(content), 0o600); err != nil {
+			t.Fatal(err)
+		}
+	}
+	load := func() machinekey.Public {
+		key, err := CreateSigningKey(data)
+		if err != nil {
+			t.Fatal(err)
+		}
+		return key.Public()
+	}
+	write(place.InstallationFile, strings.Repeat("ab", 16))
+	first := load()
+	if _, err := Repair(data); err != nil {
+		t.Fatal(err)
+	}
+	write(place.SigningKeyFile, "")
+	if load() != first {
+		t.Error("the key has not come back from its copy")
+	}
+	write(place.InstallationFile, strings.Repeat("cd", 16))
+	if load() == first {
+		t.Error("another installation has the same key")
+	}
+}

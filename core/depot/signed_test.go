@@ -1,0 +1,32 @@
+package depot
+
+import (
+	"errors"
+	"testing"
+	"time"
+
+	"fleet.example/fleet/core/protocol/machinekey"
+	"fleet.example/fleet/core/secret"
+)
+
+func TestAddressDoesNotSufficeToWriteSignedOutput(t *testing.T) {
+	reader, _ := NewKey()
+	machine, _ := machinekey.Derive(secret.Of("machine"), "one")
+	other, _ := machinekey.Derive(secret.Of("other"), "one")
+	o := Object{Slot: SlotOf("audience", "m_1", "job", time.Unix(1e9, 0)), Stream: Output}
+	for name, c := range map[string]struct {
+		by   *machinekey.Key
+		want error
+	}{"the machine": {machine, nil}, "another key": {other, ErrUnsigned}, "no key": {nil, ErrUnsigned}} {
+		data, err := o.SealAs(Signer{"m_1", c.by}, []string{reader.Reader()}, []byte("hello"), true)
+		if err != nil {
+			t.Fatal(err)
+		}
+		if _, _, err := o.OpenFrom(Origin{"m_1", machine.Public()}, reader, data); !errors.Is(err, c.want) {
+			t.Errorf("signed by %s: got %v, want %v", name, err, c.want)
+		}
+		if body, last, err := o.Open(reader, data); string(body) != "hello" || !last || err != nil {
+			t.Errorf("signed by %s: a reader without the key gets %q, %v, %v", name, body, last, err)
+		}
+	}
+}
