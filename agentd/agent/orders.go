@@ -28,7 +28,9 @@ func (a *Agent) runOrders(ctx context.Context) {
 	if j == nil {
 		return
 	}
-	a.loadSigningKey()
+	if err := createSigningKey(a.Dirs.Data); err != nil { // the machine still takes orders, because one may repair its disk
+		a.Log.Warn("this machine cannot sign what it says", "error", err)
+	}
 	r := &order.Runner{Journal: j, Sessions: &orderSessions{a.sessions, a.workspaces, a.uploads, a.depotRoute, a.Dirs.Data}, Dial: a.dialForOrders, Holds: a.holdsOrders,
 		Now: time.Now, Log: a.Log, ShutdownPending: func() bool { return shutdown.Pending(time.Now()) }, Check: a.checkSoon, DiskForgets: a.diskForgets,
 		Gate: &order.Gate{Machine: a.store.Machine, Key: j,

@@ -22,41 +22,38 @@ func isSeed(content []byte) bool {
 	return len(content) > 40 && strings.HasPrefix(string(content), seedPrefix) && strings.HasSuffix(string(content), "\n")
 }
 
-// SigningKey returns the key with which the machine signs what it says (R37).
-func SigningKey(data string) (*machinekey.Key, error) {
-	content, err := durable.ReadPrivate(filepath.Join(data, place.SigningKeyFile), 256)
-	if err != nil {
-		return nil, fmt.Errorf("cannot read the signing key: %w", err)
-	}
-	if !isSeed(content) {
-		return nil, errSeedDamaged
-	}
-	return machinekey.Derive(secret.Of(string(content)), OrderAudience(data))
-}
-
 var errSeedDamaged = errors.New("the signing key is damaged")
 
-// CreateSigningKey is like SigningKey, but creates the key if it is missing or damaged, and has no usable copy.
-func CreateSigningKey(data string) (*machinekey.Key, error) {
-	key, err := SigningKey(data)
+func readSeed(data string) (secret.Text, error) {
+	content, err := durable.ReadPrivate(filepath.Join(data, place.SigningKeyFile), 256)
 	if err != nil {
-		Repair(data) // the next line shows whether it has helped
-		key, err = SigningKey(data)
+		return secret.Text{}, fmt.Errorf("cannot read the signing key: %w", err)
 	}
-	write := durable.CreateFile
-	if errors.Is(err, errSeedDamaged) {
-		write = durable.WriteFile
-	} else if !errors.Is(err, fs.ErrNotExist) {
-		return key, err
+	if !isSeed(content) {
+		return secret.Text{}, errSeedDamaged
 	}
-	err = write(filepath.Join(data, place.SigningKeyFile), []byte(secret.New(seedPrefix).Reveal()+"\n"), 0o600)
-	if err != nil && !errors.Is(err, fs.ErrExist) {
-		return nil, fmt.Errorf("cannot create the signing key: %w", err)
-	}
-	return SigningKey(data)
+	return secret.Of(string(content)), nil
 }
 
-// signingKey returns the machine's key, or nil. After a restart, an upload can need it before the orders are loaded.
+// SigningKey returns the key with which the machine signs what it says (R37).
+func SigningKey(data string) (*machinekey.Key, error) {
+	seed, err := readSeed(data)
+	if err != nil {
+		return nil, err
+	}
+	return machinekey.Derive(seed, OrderAudience(data))
+}
+
+// createSigningKey creates the key's secret if it is missing or damaged. The caller has tried Repair.
+func createSigningKey(data string) error {
+	_, err := readSeed(data)
+	if !errors.Is(err, fs.ErrNotExist) && !errors.Is(err, errSeedDamaged) {
+		return err
+	}
+	return durable.WriteFile(filepath.Join(data, place.SigningKeyFile), []byte(secret.New(seedPrefix).Reveal()+"\n"), 0o600)
+}
+
+// signingKey returns the machine's key, or nil. It derives the key at the first use, which saves an idle agent memory.
 func (a *Agent) signingKey() *machinekey.Key {
 	if key := a.key.Load(); key != nil {
 		return key
@@ -65,17 +62,8 @@ func (a *Agent) signingKey() *machinekey.Key {
 	if err != nil {
 		return nil
 	}
-	return key
-}
-
-// loadSigningKey reads or creates the key. A machine without one still takes orders, because an order may repair its disk.
-func (a *Agent) loadSigningKey() {
-	key, err := CreateSigningKey(a.Dirs.Data)
-	if err != nil {
-		a.Log.Warn("this machine cannot sign what it says", "error", err)
-		return
-	}
 	a.key.Store(key)
+	return key
 }
 
 func (a *Agent) publicKey() string {

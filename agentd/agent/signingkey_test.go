@@ -18,7 +18,13 @@ func TestSigningKeyLastsAsLongAsInstallation(t *testing.T) {
 		}
 	}
 	load := func() machinekey.Public {
-		key, err := CreateSigningKey(data)
+		if _, err := Repair(data); err != nil {
+			t.Fatal(err)
+		}
+		if err := createSigningKey(data); err != nil {
+			t.Fatal(err)
+		}
+		key, err := SigningKey(data)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -26,8 +32,8 @@ func TestSigningKeyLastsAsLongAsInstallation(t *testing.T) {
 	}
 	write(place.InstallationFile, strings.Repeat("ab", 16))
 	first := load()
-	if _, err := Repair(data); err != nil {
-		t.Fatal(err)
+	if load() != first {
+		t.Error("a restart has changed the key")
 	}
 	write(place.SigningKeyFile, "")
 	if load() != first {
