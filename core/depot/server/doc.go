@@ -3,8 +3,10 @@
 //
 // # Invariants
 //
-//   - Only a key in the file of signers or in a team's list makes room, unless a team has removed it. Both are read for
-//     each write, so removing a key also ends the tokens that came from it.
+//   - Only a key in the file of signers or in a team's list makes room. Both are read for each write, so removing a key
+//     also ends the tokens that came from it.
+//   - Only a key in the file of signers brings a new team. A member's key changes no other team's list. A removal also
+//     overrides the file of signers, but not another team's list.
 //   - An object is on disk before its upload is acknowledged. It appears as a whole, and never changes.
 //   - A slot's record is written before each of its objects. After a crash, a slot may therefore count an object that
 //     it does not have, but no object is without an end or outside the limits.

@@ -49,9 +49,8 @@ func (s *Server) teamLists() ([]signerfile.TeamList, error) {
 	return lists, nil
 }
 
-// knownKeys returns the keys in the file of signers and in the teams' lists, without those that a team has removed and
-// those whose time has run out.
-func (s *Server) knownKeys() ([]wire.Signer, error) {
+// ownKeys returns the keys in the file of signers, without those that one of these teams has removed.
+func (s *Server) ownKeys(lists []signerfile.TeamList) ([]wire.Signer, error) {
 	text, err := artifact.ReadFile(s.signers, signerfile.MaxSize)
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return nil, fmt.Errorf("cannot read the signers: %w", err)
@@ -60,14 +59,45 @@ func (s *Server) knownKeys() ([]wire.Signer, error) {
 	if err != nil {
 		return nil, fmt.Errorf("cannot read the signers: %s: %w", s.signers, err)
 	}
+	for _, list := range lists {
+		keys = slices.DeleteFunc(keys, func(key wire.Signer) bool { return slices.Contains(list.Former, key.Fingerprint) })
+	}
+	return keys, nil
+}
+
+// knownKeys returns the keys that may make room.
+func (s *Server) knownKeys() ([]wire.Signer, error) {
 	lists, err := s.teamLists()
-	var former []string
+	if err != nil {
+		return nil, err
+	}
+	keys, err := s.ownKeys(lists)
+	if err != nil {
+		return nil, err
+	}
 	for _, list := range lists {
 		keys = append(keys, list.Keys...)
-		former = append(former, list.Former...)
 	}
-	ended := func(key wire.Signer) bool { return key.Expired(s.now()) || slices.Contains(former, key.Fingerprint) }
-	return slices.DeleteFunc(keys, ended), err
+	return slices.DeleteFunc(keys, s.expired), nil
+}
+
+func (s *Server) expired(key wire.Signer) bool { return key.Expired(s.now()) }
+
+// maySend returns a refusal unless the key is a full signer in the file of signers, or in the stored list of this team.
+func (s *Server) maySend(fingerprint, team string, lists []signerfile.TeamList) error {
+	keys, err := s.ownKeys(lists)
+	if err != nil {
+		return err
+	}
+	for _, list := range lists {
+		if list.Team == team {
+			keys = append(keys, list.Keys...)
+		}
+	}
+	if _, found := signerfile.Find(signerfile.OfKind(keys, wire.SignerFull), fingerprint); !found {
+		return refusal{http.StatusForbidden, "your SSH key is not in its file of signers, nor in the list that it has of this team"}
+	}
+	return nil
 }
 
 // verify returns the fingerprint of the key that has signed a request.
@@ -116,6 +146,9 @@ func (s *Server) putTeam(_ http.ResponseWriter, r *http.Request) error {
 	if err != nil {
 		return err
 	}
+	if err := s.maySend(signer, list.Team, lists); err != nil {
+		return err
+	}
 	switch i := slices.IndexFunc(lists, func(l signerfile.TeamList) bool { return l.Team == list.Team }); {
 	case i < 0 && len(lists) >= maxTeams:
 		return refusal{http.StatusInsufficientStorage, "it has too many teams"}
@@ -132,12 +165,21 @@ func (s *Server) putTeam(_ http.ResponseWriter, r *http.Request) error {
 	return durable.SyncDir(filepath.Dir(s.teams))
 }
 
-// getFormer answers with the keys that a team has removed, one fingerprint on each line.
+// getFormer answers with the keys that a team has removed, one fingerprint on each line. It leaves out a key that
+// another team still has, because the depot accepts that key.
 func (s *Server) getFormer(w http.ResponseWriter, r *http.Request) error {
+	keys, err := s.knownKeys()
+	if err != nil {
+		return err
+	}
+	accepted := func(fingerprint string) bool {
+		_, found := signerfile.Find(keys, fingerprint)
+		return found
+	}
 	lists, err := s.teamLists()
 	for _, list := range lists {
 		if list.Team == r.PathValue("id") {
-			io.WriteString(w, strings.Join(list.Former, "\n"))
+			io.WriteString(w, strings.Join(slices.DeleteFunc(list.Former, accepted), "\n"))
 		}
 	}
 	return err

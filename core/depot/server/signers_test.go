@@ -46,3 +46,27 @@ func TestDepotFollowsTeamList(t *testing.T) { // R46
 	refused("room for a former key in the file", reserve(first), "not in its file of signers")
 	refused("an older list", send(colleague, 1), "later list")
 }
+
+func TestListAffectsOnlyItsOwnTeam(t *testing.T) { // R46
+	f := newFixture(t)
+	owner, mo, ira := f.signer, newSigner(t), newSigner(t)
+	send := func(by ssh.Signer, team string, member ssh.Signer, former ...string) error {
+		list := signerfile.TeamList{Team: team, Number: 1, Keys: []wire.Signer{signerfile.Of(member.PublicKey())}, Former: former}
+		return f.SendTeam(t.Context(), list.Format(), func(text []byte) ([]byte, error) { return artifact.Sign(text, by, wire.NamespaceDepotTeam) })
+	}
+	must(t, send(owner, "A", mo))
+	must(t, send(owner, "B", ira))
+	for _, team := range []string{"B", "NEW"} {
+		if err := send(mo, team, mo); err == nil || !strings.Contains(err.Error(), "of this team") {
+			t.Errorf("a member of A sends a list of %s: %v", team, err)
+		}
+	}
+
+	must(t, send(mo, "A", mo, ssh.FingerprintSHA256(ira.PublicKey())))
+	if _, err := f.Reserve(t.Context(), need(ira, wire.NamespaceRoom, time.Hour, depot.MaxObject)); err != nil {
+		t.Errorf("A's list has locked out a member of B: %v", err)
+	}
+	if former, err := f.FormerKeys(t.Context(), "A"); err != nil || len(former) > 0 {
+		t.Errorf("the depot confirms the removal of a key that it accepts: %v, %v", former, err)
+	}
+}
