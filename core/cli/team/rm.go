@@ -25,6 +25,9 @@ func removeCommand(b env.Build) *command.Command {
 all machines. With --key, it removes only that key, and the keys that were added with it. If one
 step fails, fleet does the others, and you can run the command again.
 
+Without --key, fleet also withdraws the person's unused admissions. For a job, it ends the token
+that has the job's name.
+
 fleet names the entries that the member had signed, and signs them with your key. With --distrust,
 it drops the links and pins that the member had chosen.
 
@@ -59,7 +62,7 @@ func runRemove(ctx context.Context, e *env.Env, c *command.Call, opts *team.Remo
 	if err := opts.RemoveFromList(ctx, c, p); err != nil {
 		return err
 	}
-	planeErr := opts.RemoveAtPlane(ctx, c, p.Team())
+	planeErr := opts.RemoveAtPlane(ctx, c, p)
 	syncErr := opts.Sync.RunOnAll(ctx, e, p)
 	if ctx.Err() != nil {
 		return syncErr

@@ -6,6 +6,7 @@ import (
 	"strings"
 	"time"
 
+	"fleet.example/fleet/core/client/planeclient"
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/protocol/teamdir"
@@ -14,6 +15,7 @@ import (
 	"fleet.example/fleet/core/system/backoff"
 	"fleet.example/fleet/core/workstation/ask"
 	"fleet.example/fleet/core/workstation/operator"
+	"fleet.example/fleet/core/workstation/view"
 )
 
 // Removal takes a member, or one key of a member, out of a team.
@@ -94,8 +96,8 @@ func (r *Removal) formerKeys(v *teamdir.View) (keys []string) {
 }
 
 // RemoveAtPlane locks the person, or removes the keys. It finds the person by name and by key, because the names in the
-// team and at the plane can differ.
-func (r *Removal) RemoveAtPlane(ctx context.Context, c *command.Call, v *teamdir.View) error {
+// team and at the plane can differ. With a whole member, it also ends a job's token or a person's unused admissions.
+func (r *Removal) RemoveAtPlane(ctx context.Context, c *command.Call, p *operator.Plane) error {
 	client, err := ask.Connect(c)
 	if err != nil {
 		return err
@@ -105,10 +107,7 @@ func (r *Removal) RemoveAtPlane(ctx context.Context, c *command.Call, v *teamdir
 	if err != nil {
 		return err
 	}
-	if r.Fingerprint == "" && !slices.ContainsFunc(persons.Persons, func(p wire.Person) bool { return p.Name == r.Name }) {
-		c.Notef("the plane has no person %s; if it is a job with a token, end that too: fleet token ls", r.Name)
-	}
-	former := r.formerKeys(v)
+	former := r.formerKeys(p.Team())
 	for _, person := range persons.Persons {
 		if r.Fingerprint == "" && person.Name == r.Name {
 			if _, err := client.LockPerson(ctx, person.Name); err != nil {
@@ -127,7 +126,55 @@ func (r *Removal) RemoveAtPlane(ctx context.Context, c *command.Call, v *teamdir
 			c.Notef("removed the key %s of %s at the plane", key.Fingerprint, person.Name)
 		}
 	}
-	return nil
+	if r.Fingerprint != "" {
+		return nil
+	}
+	if !slices.ContainsFunc(persons.Persons, func(p wire.Person) bool { return p.Name == r.Name }) {
+		return endToken(ctx, c, client, r.Name)
+	}
+	return r.withdrawAdmissions(ctx, c, p, client)
+}
+
+// endToken deletes the token that has the name of a job.
+func endToken(ctx context.Context, c *command.Call, client *planeclient.Client, name string) error {
+	_, err := client.DeleteToken(ctx, name)
+	switch {
+	case fault.CodeOf(err) == wire.CodeNotFound:
+		c.Notef("the plane has no person or token %s; if it is a job whose token has another name, end that too: fleet token ls", name)
+		return nil
+	case err == nil:
+		c.Notef("ended the token %s at the plane", name)
+	}
+	return err
+}
+
+// withdrawAdmissions deletes the person's machines that have not joined. The person must be locked, so that no further
+// one appears.
+func (r *Removal) withdrawAdmissions(ctx context.Context, c *command.Call, p *operator.Plane, client *planeclient.Client) error {
+	var unused []wire.Machine
+	_, err := client.EachMachine(ctx, wire.MachineFilter{Owner: r.Name, Presence: wire.Never}, func(m wire.Machine, _ int) error {
+		if m.Admission != nil {
+			unused = append(unused, m)
+		}
+		return nil
+	})
+	if err != nil || len(unused) == 0 {
+		return err
+	}
+	for _, m := range unused {
+		if _, err := client.Delete(ctx, m.ID); err != nil {
+			return err
+		}
+		c.Notef("withdrew the unused admission of %s", view.MachineName(m.Name, m.ID))
+		if err := p.ForgetMachines(ctx, m.ID); err != nil {
+			return err
+		}
+	}
+	// Save at once, because the removal waits for each machine that the directory has.
+	text := *c
+	text.JSON = false
+	text.JSONLines = false
+	return Save(ctx, &text, p, r.Sync.OrOrder.SignKey)
 }
 
 // reportsWithin is how long fleet waits for the reports of machines that have just changed their signers.
