@@ -31,11 +31,14 @@ func (a *Agent) runOrders(ctx context.Context) {
 	if err := createSigningKey(a.Dirs.Data); err != nil { // the machine still takes orders, because one may repair its disk
 		a.Log.Warn("this machine cannot sign what it says", "error", err)
 	}
-	r := &order.Runner{Journal: j, Sessions: &orderSessions{a.sessions, a.workspaces, a.uploads, a.depotRoute, a.Dirs.Data}, Dial: a.dialForOrders, Holds: a.holdsOrders,
+	r := &order.Runner{Journal: j, Sessions: &orderSessions{a.sessions, a.workspaces, a.uploads, a.depotRoute, a.Dirs.Data, a.planeNow}, Dial: a.dialForOrders, Holds: a.holdsOrders,
 		Now: time.Now, Log: a.Log, ShutdownPending: func() bool { return shutdown.Pending(time.Now()) }, Check: a.checkSoon, DiskForgets: a.diskForgets,
 		Gate: &order.Gate{Machine: a.store.Machine, Key: j,
 			Address:   address.Address{Audience: OrderAudience(a.Dirs.Data), Recipient: j.Recipient()},
 			Signature: order.SignedBy(func() ([]wire.Signer, error) { return signers.Readable(a.Dirs.Data) })}}
+	r.PlaneNow = a.planeNow
+	r.MeetingsOff = a.meetingsOff
+	a.endUntrustedSessions()
 	a.continueOrders(j)
 	lostAt := a.journalLostAt.Load()
 	if lostAt != nil {
@@ -123,6 +126,7 @@ func (a *Agent) readSigners() error {
 	report.kinds.Incomplete = report.kinds.Incomplete || err != nil
 	old := a.signers.Swap(report)
 	if old != nil && !reflect.DeepEqual(old, report) {
+		a.endUntrustedSessions()
 		a.checkSoon()
 	}
 	return err
@@ -179,6 +183,7 @@ func (a *Agent) PickUpOrders(ctx context.Context, id string) (session string) {
 // orderEnded tells the runner and the uploader that the session of an order has ended. It does not block.
 func (a *Agent) orderEnded() {
 	a.uploads.Changed()
+	a.endUntrustedSessions()
 	if r := a.orders.Load(); r != nil {
 		r.SessionEnded()
 	}

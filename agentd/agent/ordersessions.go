@@ -25,6 +25,7 @@ type orderSessions struct {
 	uploads    *upload.Uploader
 	route      func() depot.Route
 	data       string // the data directory
+	planeNow   func() time.Time
 }
 
 // Start implements order.Sessions.
@@ -34,6 +35,9 @@ func (s *orderSessions) Start(ctx context.Context, o *wire.Order, id string, beg
 		s.sessions.Log.Warn("starting an order without the saved login environment; run fleet install to save it again", "error", unusable)
 	}
 	ctx = login.With(ctx, kept)
+	if o.Meeting != nil {
+		return s.startMeeting(ctx, o, id, begin)
+	}
 	req := wire.SessionRequest{ID: id, Dir: o.Dir, Workspace: o.Workspace, Stdin: len(o.Input) > 0, Env: map[string]string{}}
 	for _, arg := range o.Argv {
 		req.Argv = append(req.Argv, string(arg))

@@ -220,7 +220,8 @@ func (s *Server) authenticate(next http.Handler) http.Handler {
 			writeError(w, refuse(http.StatusUnauthorized, wire.CodeUnauthorized, ""))
 			return
 		}
-		next.ServeHTTP(w, withScope(r.WithContext(login.With(r.Context(), grant.Login)), grant.Scope))
+		ctx := session.InMeeting(login.With(r.Context(), grant.Login), grant.Meeting)
+		next.ServeHTTP(w, withScope(r.WithContext(ctx), grant.Scope))
 	})
 }
 

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"fleet.example/fleet/agentd/login"
+	"fleet.example/fleet/agentd/session"
 	"fleet.example/fleet/agentd/token"
 	"fleet.example/fleet/core/protocol/wire"
 )
@@ -44,7 +45,11 @@ func (s *Server) mint(w http.ResponseWriter, r *http.Request) error {
 	if s.awaitsGroups(r, req.Login != nil) {
 		return refuse(http.StatusServiceUnavailable, wire.CodeBusy, "the agent is restarting because the account's groups have changed")
 	}
-	t, until := s.Tokens.Mint(time.Duration(req.LifetimeS*float64(time.Second)), token.Grant{Scope: req.Workspace, Login: req.Login})
+	grant := token.Grant{Scope: req.Workspace, Login: req.Login, Meeting: r.Header.Get(wire.HeaderMeeting)}
+	if grant.Meeting != "" { // a meeting has no SSH login, so it gets the one that orders have
+		grant.Login, _ = login.Kept(s.Sessions.Dirs().Data) // the start of the meeting has logged the error
+	}
+	t, until := s.Tokens.Mint(time.Duration(req.LifetimeS*float64(time.Second)), grant)
 	answer(w, wire.TokenMinted{Token: t.Reveal(), ExpiresAt: wire.Time{Time: until}})
 	s.Sessions.Prepare() // the client is likely to start a session next
 	return nil
@@ -63,6 +68,9 @@ func (s *Server) stop(w http.ResponseWriter, r *http.Request) error {
 	case wire.ReasonPerson, wire.ReasonUpdate, wire.ReasonRestart, wire.ReasonUninstall:
 	default:
 		return refuse(http.StatusBadRequest, wire.CodeBadRequest, "the reason for a stop must be person, update, restart or uninstall")
+	}
+	if session.MeetingOf(r.Context()) != "" {
+		return refuse(http.StatusForbidden, wire.CodeForbidden, "cannot stop the agent over a meeting, because nothing could start it again")
 	}
 	return s.answerStatus(w, s.Agent.Stop(req.Reason))
 }

@@ -46,6 +46,7 @@ type enrollOptions struct {
 	gateTokenFile      string
 	admission          string
 	serviceManager     string
+	meetings           string
 	replace            bool
 	noQR               bool
 	artifactSignersSet bool
@@ -78,6 +79,7 @@ older agent is installed, the command updates it, as agentd update does.`,
 			command.String(&opts.gateTokenFile, "gate-token-file", "", "private `FILE` with the gate token, if the plane requires one"),
 			command.String(&opts.admission, "admission", "", "private `FILE` from fleet admit; the machine joins without a code"),
 			command.String(&opts.serviceManager, "service-manager", "auto", "`NAME` of the service manager plugin"),
+			command.String(&opts.meetings, "meetings", "", "turn meetings at the depot `on|off` (default: as before, at first on)"),
 			command.Bool(&opts.replace, "replace", "enroll this machine even if it is admitted at another plane"),
 			command.Bool(&opts.noQR, "no-qr", "do not show a QR code of the URL"),
 		),
@@ -131,6 +133,9 @@ func runEnroll(ctx context.Context, c *command.Call, opts enrollOptions, version
 	e := &enrolling{Call: c, opts: opts, globals: globalsOf(c), version: version, account: account.Current(ctx), doc: enrollDoc{Schema: schemaEnroll}}
 	if err := e.readAdmission(); err != nil {
 		return err
+	}
+	if opts.meetings != "" && opts.meetings != "on" && opts.meetings != "off" {
+		return fault.Usagef("--meetings must be on or off")
 	}
 	if e.opts.plane == "" {
 		return fault.Usagef("--plane URL is required")
@@ -202,6 +207,9 @@ func runEnroll(ctx context.Context, c *command.Call, opts enrollOptions, version
 	if err := e.checkService(ctx, bundle.ID); err != nil {
 		return err
 	}
+	if err := e.setMeetings(); err != nil {
+		return err
+	}
 	if err := e.ensureAdmitted(ctx, roots, signers); err != nil {
 		return err
 	}
@@ -213,6 +221,18 @@ func runEnroll(ctx context.Context, c *command.Call, opts enrollOptions, version
 		return err
 	}
 	return e.printResult()
+}
+
+// setMeetings stores --meetings.
+func (e *enrolling) setMeetings() error {
+	file := filepath.Join(e.dirs.Data, place.NoMeetingsFile)
+	switch e.opts.meetings {
+	case "off":
+		return durable.WriteFile(file, []byte("off\n"), 0o600)
+	case "on":
+		return durable.Remove(file)
+	}
+	return nil
 }
 
 // printResult prints the result and the person's next steps.

@@ -15,6 +15,7 @@ import (
 type busy struct {
 	orders     int
 	repairs    int             // how many of them have wire.Order.Repair
+	meetings   int             // these do not count as orders
 	have       []string        // the IDs of these orders, for wire.OrderClaim.Have
 	workspaces map[string]bool // digests of the workspaces in use; a workspace runs one order at a time
 	alone      bool            // one of these orders allows no other work to run alongside it
@@ -27,7 +28,14 @@ type busy struct {
 func (r *Runner) busy() busy {
 	b := busy{workspaces: map[string]bool{}}
 	machine := r.Gate.Machine()
-	add := func(n Name, workspaceDigest string, alone, repair bool) {
+	add := func(n Name, workspaceDigest string, alone, repair, meeting bool) {
+		if n.Machine == machine {
+			b.have = append(b.have, n.ID)
+		}
+		if meeting {
+			b.meetings++
+			return
+		}
 		b.orders++
 		if repair {
 			b.repairs++
@@ -37,20 +45,17 @@ func (r *Runner) busy() busy {
 		if workspaceDigest != "" {
 			b.workspaces[workspaceDigest] = true
 		}
-		if n.Machine == machine {
-			b.have = append(b.have, n.ID)
-		}
 	}
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	b.unreported = len(r.answers) > 0
 	for n, e := range r.Journal.Orders() {
 		if _, starts := r.starting[n]; !starts && e.State == wire.OrderRunning {
-			add(n, e.WorkspaceDigest, e.Alone, e.Repair)
+			add(n, e.WorkspaceDigest, e.Alone, e.Repair, e.Meeting)
 		}
 	}
 	for n, s := range r.starting {
-		add(n, s.workspaceDigest, s.alone, s.repair)
+		add(n, s.workspaceDigest, s.alone, s.repair, s.meeting)
 	}
 	return b
 }
@@ -151,7 +156,8 @@ func (r *Runner) accept(ctx context.Context, offer *wire.OrderOffer) bool {
 		return r.refuse(offer.ID, offer.Claim, err)
 	}
 	n := Name{o.Machine, o.ID}
-	s := start{workspaceDigest: r.Gate.Address.WorkspaceDigest(o), alone: excludesOthers(o), repair: o.Repair, claim: offer.Claim, fetched: r.Now(), by: by}
+	s := start{workspaceDigest: r.Gate.Address.WorkspaceDigest(o), alone: excludesOthers(o), repair: o.Repair, meeting: o.Meeting != nil,
+		claim: offer.Claim, fetched: r.timeFor(o), by: by}
 	b := r.busy()
 	err = r.Journal.Check(o, s.fetched)
 	switch {
@@ -162,11 +168,11 @@ func (r *Runner) accept(ctx context.Context, offer *wire.OrderOffer) bool {
 		return true
 	}
 	// A blocker comes first, because the other verdicts are wrong if the clock is.
-	if err := cmp.Or(r.blocked(o), checkUntil(by, s.fetched), err, r.canContinue(o), b.roomFor(o, s.workspaceDigest)); err != nil {
+	if err := cmp.Or(r.blocked(o), r.checkMeeting(o, by), checkUntil(by, s.fetched), err, r.canContinue(o), b.roomFor(o, s.workspaceDigest)); err != nil {
 		r.warn("did not start order "+o.ID, err)
 		return r.refuse(o.ID, offer.Claim, err)
 	}
-	ctx, s.cancel = context.WithCancelCause(ctx)
+	ctx, s.cancel = context.WithCancelCause(context.WithValue(ctx, signerKey{}, by))
 	r.mu.Lock()
 	r.starting[n] = s
 	r.mu.Unlock()
@@ -181,7 +187,7 @@ func excludesOthers(o *wire.Order) bool { return o.Alone || o.Phases != nil }
 // blocked returns a NotStarted error if a blocker holds this order.
 func (r *Runner) blocked(o *wire.Order) error {
 	code := r.Holds()
-	if code == "" || o.Repair && wire.YieldsToRepair(code) {
+	if code == "" || o.Meeting != nil || o.Repair && wire.YieldsToRepair(code) {
 		return nil
 	}
 	return waits(code)
@@ -191,7 +197,7 @@ func (r *Runner) blocked(o *wire.Order) error {
 func (b busy) roomFor(o *wire.Order, workspaceDigest string) error {
 	ordinary := b.orders - b.repairs
 	switch {
-	case o.Repair && b.repairs >= maxRepairs:
+	case o.Meeting != nil && b.meetings >= maxMeetings, o.Meeting == nil && o.Repair && b.repairs >= maxRepairs:
 		return waits(wire.CodeBusy)
 	case o.Repair:
 		return nil

@@ -78,10 +78,11 @@ type Entry struct {
 	WorkspaceDigest string `json:"lane,omitempty"`      // see wire.OrderSubmission
 	Alone           bool   `json:"alone,omitempty"`     // see excludesOthers
 	Replaces        string `json:"replaces,omitempty"`
-	// Released agents ignore the next four fields, and drop them when they write the journal.
+	// Released agents ignore the next five fields, and drop them when they write the journal.
 	Code      string    `json:"code,omitempty"`  // why the order was cut off or refused
 	Phase     string    `json:"phase,omitempty"` // the phase in which it has failed
 	Repair    bool      `json:"repair,omitempty"`
+	Meeting   bool      `json:"meeting,omitempty"`
 	Signer    string    `json:"signer,omitempty"` // the fingerprint of the key, if it may end only its own orders
 	SignedAt  wire.Time `json:"signed_at"`
 	ExpiresAt wire.Time `json:"expires_at"`
@@ -276,7 +277,7 @@ func (j *Journal) check(o *wire.Order, now time.Time) error {
 
 // Start records that the order is about to start as a session. It fails if Check rejects the order or the
 // journal cannot be written. After an error, the caller must not create the session. On a read-only disk, a repair is
-// recorded only in memory until Save succeeds, and onDisk is false.
+// recorded only in memory until Save succeeds, and onDisk is false. So is a meeting on a full disk.
 func (j *Journal) Start(o *wire.Order, by wire.Signer, workspaceDigest, session string, now time.Time) (onDisk bool, err error) {
 	j.mu.Lock()
 	defer j.mu.Unlock()
@@ -285,9 +286,9 @@ func (j *Journal) Start(o *wire.Order, by wire.Signer, workspaceDigest, session 
 	}
 	n := Name{o.Machine, o.ID}
 	j.orders[n] = Entry{Session: session, State: wire.OrderRunning, WorkspaceDigest: workspaceDigest, Alone: excludesOthers(o), Repair: o.Repair, Replaces: o.Replaces,
-		Signer: ownerOf(by), SignedAt: wire.Time(o.SignedAt), ExpiresAt: wire.Time(o.ExpiresAt)}
+		Meeting: o.Meeting != nil, Signer: ownerOf(by), SignedAt: wire.Time(o.SignedAt), ExpiresAt: wire.Time(o.ExpiresAt)}
 	err = j.save()
-	if o.Repair && errors.Is(err, syscall.EROFS) {
+	if o.Repair && errors.Is(err, syscall.EROFS) || o.Meeting != nil && wire.DiskFull(err) {
 		return false, nil
 	}
 	if err != nil {

@@ -98,6 +98,9 @@ type Runner struct {
 	Holds func() string
 	Now   func() time.Time // the wall clock
 	Log   hclog.Logger
+	// PlaneNow returns the time by the plane's clock. MeetingsOff reports whether the machine refuses meetings. Both can be nil.
+	PlaneNow    func() time.Time
+	MeetingsOff func() bool
 	// JournalLostAt is when a new journal has last replaced a lost one, or zero.
 	JournalLostAt time.Time
 	// DiskForgets reports whether the next boot will undo the changes to the journal. It can be nil.
@@ -141,6 +144,7 @@ type start struct {
 	workspaceDigest string
 	alone           bool
 	repair          bool
+	meeting         bool
 	cancel          context.CancelCauseFunc // ends the preparation
 	claim           int64                   // see wire.OrderOffer
 	// fetched is when the order was fetched. The order's expiry is compared with this time and not with the start of

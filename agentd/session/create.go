@@ -43,6 +43,10 @@ func (m *Manager) create(ctx context.Context, req wire.SessionRequest, o Order) 
 	if err != nil {
 		return "", err
 	}
+	meeting, err := m.meetingFor(ctx, o)
+	if err != nil {
+		return "", err
+	}
 	id := req.ID
 	if id == "" {
 		id = wire.NewSessionID()
@@ -56,6 +60,9 @@ func (m *Manager) create(ctx context.Context, req wire.SessionRequest, o Order) 
 	defer func() {
 		m.mu.Lock()
 		delete(m.starting, id)
+		if o.Meeting != nil {
+			delete(m.maybeAlive, id)
+		}
 		m.mu.Unlock()
 	}()
 	if _, err := os.Lstat(m.dirOf(id)); err == nil { // another request has just created it
@@ -66,7 +73,7 @@ func (m *Manager) create(ctx context.Context, req wire.SessionRequest, o Order) 
 	}
 	token := secret.New("fx_")
 	rec := record{ID: id, Argv0: argv0, Workspace: req.Workspace, StartedAt: wire.Time{Time: time.Now()}, PTY: req.PTY != nil,
-		Token: token.Reveal(), AcceptsHandover: true, Order: o.ID, Alone: o.Alone && !o.Repair}
+		Token: token.Reveal(), AcceptsHandover: true, Order: o.ID, Alone: o.Alone && !o.Repair, Meeting: meeting}
 	rec.Argv, rec.ArgvCut = shownArgv(req.Argv, maxShownArgv)
 	rec.files = map[string][]byte{shim.UploadFile: o.Upload, shim.CarryFile: o.Carry}
 	cfg.Input, cfg.Script = o.Input, o.Script
@@ -83,6 +90,9 @@ func (m *Manager) create(ctx context.Context, req wire.SessionRequest, o Order) 
 	}
 	if err != nil {
 		return "", err
+	}
+	if meeting != nil && m.Finished(meeting.Session) && m.Ended != nil {
+		m.Ended() // the meeting has ended during the start, so EndUntrusted may have missed this session
 	}
 	m.Prepare()
 	m.Log.Info("session started", "session", id)

@@ -113,6 +113,7 @@ type record struct {
 	AcceptsHandover bool      `json:"takes,omitempty"` // the session host supports frame.Take; older session hosts do not
 	Order           string    `json:"order,omitempty"` // the ID of the order that started the session
 	Alone           bool      `json:"alone,omitempty"` // see Order.Alone
+	Meeting         *Meeting  `json:"meeting,omitempty"`
 
 	files map[string][]byte // further files for the session's directory, by name; an empty one is not created
 }
@@ -161,6 +162,9 @@ func (m *Manager) describe(ctx context.Context, r *record) *wire.Session {
 	dir := m.dirOf(r.ID)
 	s := &wire.Session{Schema: wire.SchemaSession, ID: r.ID, Machine: m.Machine(), Host: m.Host, Workspace: r.Workspace,
 		Order: r.Order, Argv0: r.Argv0, Argv: r.Argv, ArgvCut: r.ArgvCut, StartedAt: r.StartedAt, PTY: r.PTY, State: wire.SessionRunning}
+	if r.Meeting != nil {
+		s.Person = r.Meeting.Person
+	}
 	if e, err := shim.ReadExit(dir); err == nil {
 		s.State, s.Exit, s.LostBytes = wire.SessionExited, &e.SessionExit, e.Lost
 		s.UptimeS = e.At.Sub(r.StartedAt.Time).Seconds()
@@ -187,7 +191,7 @@ func (m *Manager) describe(ctx context.Context, r *record) *wire.Session {
 	return s
 }
 
-// Running returns the number of sessions whose session host is or may be alive.
+// Running returns the number of sessions whose session host is or may be alive. It leaves out meetings.
 func (m *Manager) Running() int { return m.countRunning(nil) }
 
 // countRunning is like the Running method, but skips the IDs in `starting`. Once a session host has exited, its
@@ -227,7 +231,7 @@ func (m *Manager) findOpen() {
 	m.foundOpen = err == nil
 	for _, id := range ids {
 		m.maybeAlive[id] = struct{}{}
-		m.findAlone(id)
+		m.adoptEarlier(id)
 	}
 }
 

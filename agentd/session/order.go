@@ -31,6 +31,8 @@ type Order struct {
 	Carry []byte
 	// Phased means that the session must survive a boot, so it needs room in the data directory.
 	Phased bool
+	// Meeting is set if the session holds a meeting.
+	Meeting *Meeting
 	// Begin is called just before the session is created. If it returns an error, the session is not
 	// created.
 	Begin func() error
@@ -99,14 +101,18 @@ func (m *Manager) enterAlone(id string, o Order) error {
 	return nil
 }
 
-// findAlone sets m.alone if the session `id` must run alone and may still be running. It is called for the
-// sessions that existed before this process started. The caller holds the mutex.
-func (m *Manager) findAlone(id string) {
+// adoptEarlier looks at a session that existed before this process started, and may still be running. It sets m.alone
+// if the session must run alone, and does not count a meeting. The caller holds the mutex.
+func (m *Manager) adoptEarlier(id string) {
 	if stateOf(m.dirOf(id)) == shim.Gone {
 		return
 	}
-	if r, err := m.load(id); err == nil && r.Alone {
+	switch r, err := m.load(id); {
+	case err != nil:
+	case r.Alone:
 		m.alone = &alone{id, r.Order}
+	case r.holdsMeeting():
+		delete(m.maybeAlive, id)
 	}
 }
 

@@ -37,8 +37,9 @@ type entry struct {
 
 // Grant holds the scope and the login environment of a token.
 type Grant struct {
-	Scope string         // the workspace to which the token is limited, or "" for no limit
-	Login *wire.SSHLogin // may be nil; read-only
+	Scope   string         // the workspace to which the token is limited, or "" for no limit
+	Login   *wire.SSHLogin // may be nil; read-only
+	Meeting string         // the session of the meeting over which the token was created, or ""
 }
 
 // Mint creates a token with the given lifetime. If `life` is 0, it uses defaultLifetime.

@@ -5,12 +5,15 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"os"
 	"path/filepath"
 
+	"fleet.example/fleet/agentd/meeting"
 	"fleet.example/fleet/agentd/probehost"
 	"fleet.example/fleet/core/install/maintain"
 	"fleet.example/fleet/core/install/register"
 	"fleet.example/fleet/core/plugin/lock"
+	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/plugins/firstparty"
 	"fleet.example/fleet/plugins/probe/host"
 	"fleet.example/fleet/plugins/sdk"
@@ -35,6 +38,9 @@ func dispatch(args []string, version string, stdout, stderr io.Writer) int {
 	}
 	if name == firstparty.Program && len(args) > 1 && args[1] == maintain.Verb {
 		return maintain.Main(args[2:], version, stdout, stderr)
+	}
+	if name == firstparty.Program && len(args) == 2 && args[1] == wire.MeetingVerb {
+		return meeting.Main(os.Stdin, stderr, os.Getenv("FLEET_SESSION"))
 	}
 	plugins := firstparty.Plugins(version)
 	for _, p := range plugins {

@@ -24,6 +24,7 @@ import (
 	"fleet.example/fleet/core/cli/workspace"
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/workstation/env"
+	"fleet.example/fleet/core/workstation/meet"
 	"fleet.example/fleet/core/workstation/operator"
 	"fleet.example/fleet/core/workstation/reach"
 	teams "fleet.example/fleet/core/workstation/team"
@@ -65,14 +66,13 @@ func program(getenv func(string) string, version string, commands []*command.Com
 func commands(b env.Build, via reach.Reach) []*command.Command {
 	return slices.Concat(
 		agent.Commands(b, via),
-		file.Commands(via),
+		meet.Commands(via, meetingCommands),
 		host.Commands(b),
 		install.Commands(b),
 		machine.Commands(),
 		order.Commands(via),
 		people.Commands(),
 		rotate.Commands(),
-		session.Commands(via),
 		[]*command.Command{
 			artifact.Command(b),
 			audit.Command(),
@@ -85,7 +85,11 @@ func commands(b env.Build, via reach.Reach) []*command.Command {
 			team.Command(b),
 			trust.Command(b),
 			versionCommand(b.Version),
-			workspace.Command(via),
 		},
 	)
+}
+
+// meetingCommands returns the commands that work on a machine, and can meet it at the depot for that.
+func meetingCommands(via reach.Reach) []*command.Command {
+	return slices.Concat(file.Commands(via), session.Commands(via), []*command.Command{workspace.Command(via)})
 }

@@ -23,35 +23,43 @@ func (b BuiltIn) Get(ctx context.Context, o Object) ([]byte, error) {
 
 // Reserve implements Storage.
 func (b BuiltIn) Reserve(ctx context.Context, need Need) (Reservation, error) {
+	room, err := b.makeRoom(ctx, PathRooms, need)
+	if err != nil {
+		return nil, err
+	}
+	return &builtInRoom{b.Client, room, need.Until.UTC()}, nil
+}
+
+func (b BuiltIn) makeRoom(ctx context.Context, path string, need Need) (Room, error) {
 	if need.Touch {
 		within, cancel := context.WithTimeout(ctx, ReserveWithin)
 		defer cancel()
 		if _, err := b.Get(within, Object{Slot: RandomSlot(), Stream: Output}); err != nil && !errors.Is(err, ErrMissing) {
-			return nil, err
+			return Room{}, err
 		}
 	}
 	text, err := json.Marshal(RoomRequest{Pin: b.pin, SignedAt: time.Now().UTC(), Until: need.Until.UTC(), LimitBytes: need.LimitBytes})
 	if err != nil {
-		return nil, err
+		return Room{}, err
 	}
 	signature, err := need.Sign(text)
 	if err != nil {
-		return nil, err
+		return Room{}, err
 	}
 	body, err := json.Marshal(SignedRequest{Text: text, Signature: string(signature)})
 	if err != nil {
-		return nil, err
+		return Room{}, err
 	}
 	ctx, cancel := context.WithTimeout(ctx, ReserveWithin)
 	defer cancel()
-	room, err := b.do(ctx, request{method: http.MethodPost, path: PathRooms, body: [][]byte{body}, limit: maxText})
+	room, err := b.do(ctx, request{method: http.MethodPost, path: path, body: [][]byte{body}, limit: maxText})
 	if err != nil {
-		return nil, err
+		return Room{}, err
 	}
 	if valid, _ := regexp.Match(`^[0-9A-Za-z,:+/]+\.[0-9a-f]{64}$`, room); !valid {
-		return nil, errors.New("the answer of the depot is not a room")
+		return Room{}, errors.New("the answer of the depot is not a room")
 	}
-	return &builtInRoom{b.Client, Room{secret.Of(string(room))}, need.Until.UTC()}, nil
+	return Room{secret.Of(string(room))}, nil
 }
 
 // SendTeam gives the depot a team's list. sign() signs a message in wire.NamespaceDepotTeam.

@@ -44,6 +44,9 @@ func (op *installer) registerAndStart(ctx context.Context) (bool, string, error)
 		return false, "", err
 	}
 	reg.Changed = reg.Changed || raised
+	if err := op.setMeetings(ctx); err != nil {
+		return false, "", err
+	}
 	moved, err := op.listen(ctx)
 	if err != nil {
 		return false, "", err
@@ -132,6 +135,18 @@ func (op *installer) linkStopped(ctx context.Context) error {
 		return err
 	}
 	return op.env.Links.SaveLink(ctx, newLink(op.inst, row, op.version))
+}
+
+// setMeetings stores --meetings on the machine. The agent looks at the file whenever it matters.
+func (op *installer) setMeetings(ctx context.Context) (err error) {
+	file := path.Join(op.inst.Dirs.Data, place.NoMeetingsFile)
+	switch op.opts.Meetings {
+	case "off":
+		_, err = op.inst.Remote.WriteFile(ctx, file, []byte("off\n"), 0o600, false)
+	case "on":
+		err = op.inst.Remote.Remove(ctx, false, file)
+	}
+	return err
 }
 
 // listen stores the --listen address on the machine. The setting is a file in the data directory, so it

@@ -61,6 +61,9 @@ func (a *AgentSocket) DialChannel(ctx context.Context) (net.Conn, error) {
 func (a *AgentSocket) dial(ctx context.Context, socket string) (net.Conn, error) {
 	ctx, cancel := context.WithTimeout(ctx, agentDialTimeout)
 	defer cancel()
+	if a.conn.IsMeeting() {
+		return a.dialAtMeeting(ctx, socket)
+	}
 	a.mu.Lock()
 	bridge := a.bridge
 	a.mu.Unlock()
@@ -256,6 +259,9 @@ func (a *AgentSocket) askMint(ctx context.Context, calls ...call) error {
 	lost := func(err error) error {
 		if ctx.Err() != nil {
 			err = ctx.Err()
+		}
+		if a.conn.IsMeeting() {
+			return fault.New(fault.Unreachable, "agent_down", "cannot get a token from the agent of %s: %w", a.conn.meeting, err)
 		}
 		return fault.New(fault.Unreachable, "agent_down", "cannot get a token from the agent at %s: %w", a.conn.Config, err).
 			WithHint("SSH works, but the agent does not answer; to restart the agent, run fleet restart %s", cmp.Or(a.machine, "MACHINE"))

@@ -73,6 +73,7 @@ type Conn struct {
 	Pinned   bool          // the key was already pinned
 	Evidence []hostkey.Evidence
 
+	meeting   string // the machine's name if this is a meeting, which has no peer and no pins
 	peer      *Peer
 	client    *ssh.Client
 	stream    net.Conn // the byte stream that the Dialer opened
@@ -198,7 +199,13 @@ func dial(ctx context.Context, p Params) (*Conn, error) {
 		}
 		return nil, err
 	}
-	c.rtt = timed.roundTrip()
+	c.start(timed.roundTrip())
+	return c, nil
+}
+
+// start begins to watch a connection that has logged in.
+func (c *Conn) start(roundTrip time.Duration) {
+	c.rtt = roundTrip
 	c.confirmed.Store(c.Pinned)
 	c.ended = make(chan struct{})
 	go func() { // this goroutine ends with the connection
@@ -206,7 +213,6 @@ func dial(ctx context.Context, p Params) (*Conn, error) {
 		close(c.ended)
 	}()
 	c.wg.Go(c.keepalive)
-	return c, nil
 }
 
 func unreachable(c *sshconfig.Config, err error) error {

@@ -11,8 +11,11 @@ import (
 )
 
 // LoginToken returns an API token. Sessions started with it inherit the environment, umask and resource
-// limits of this SSH login. The token is empty if agentd is too old to support this.
+// limits of this SSH login. The token is empty if agentd is too old to support this, and at a meeting.
 func (a *AgentSocket) LoginToken(ctx context.Context) (secret.Text, error) {
+	if a.conn.IsMeeting() {
+		return secret.Text{}, nil
+	}
 	r, err := a.conn.Run(ctx, hostshell.Script{Args: []string{a.dirs.Data, a.dirs.Runtime}, Timeout: agentDialTimeout, MaxStdout: 256,
 		Body: `[ -x "$1/current/agentd" ] || exit 2
 exec "$1/current/agentd" login --process $$ --data "$1" --runtime "$2"`})

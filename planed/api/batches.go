@@ -204,7 +204,7 @@ func (a *API) orderSupport(c *call, req wire.OrderSupportRequest) error {
 			return bad("%.64q is not a machine ID", id)
 		}
 	}
-	out := wire.OrderSupport{Older: []string{}, WithoutPhases: []string{}, WithoutPuts: []string{}}
+	out := wire.OrderSupport{Older: []string{}, WithoutPhases: []string{}, WithoutPuts: []string{}, WithoutMeetings: []string{}}
 	for part := range slices.Chunk(req.Machines, ordersPage) { // a row can take 64 KB
 		rows, err := a.Store.MachinesByID(c.ctx(), part)
 		if err != nil {
@@ -219,6 +219,9 @@ func (a *API) orderSupport(c *call, req wire.OrderSupportRequest) error {
 			}
 			if r := rows[id]; r == nil || !slices.Contains(r.Told.Answers, wire.FeatureDepotPuts) {
 				out.WithoutPuts = append(out.WithoutPuts, id)
+			}
+			if r := rows[id]; r == nil || !slices.Contains(r.Told.Answers, wire.FeatureMeetings) {
+				out.WithoutMeetings = append(out.WithoutMeetings, id)
 			}
 		}
 	}

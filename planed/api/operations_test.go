@@ -115,6 +115,7 @@ var parameters = map[string]string{
 	"id":             "The ID of an order or of a batch.",
 	"batch":          "A batch ID. It selects the current order of each machine.",
 	"failed":         "`true` selects the orders that have failed, unless a retry has succeeded.",
+	"meetings":       "`true` selects the meetings that have begun.",
 	"ended_since":    "The earliest time of the order's end, in RFC 3339.",
 	"state":          "The state of an order, such as `waiting` or `done`.",
 	"submitter":      "The name of the person who submitted the order.",

@@ -37,6 +37,8 @@ func checkSubmission(s *wire.OrderSubmission, now time.Time) error {
 		return bad(`"sealed" must be encrypted with age`)
 	case len(s.Sealed) > wire.MaxSealedOrder:
 		return bad("the encrypted order has %d bytes (limit %d)", len(s.Sealed), wire.MaxSealedOrder)
+	case s.Meeting && !s.Repair:
+		return bad(`"meeting" needs "repair"`)
 	case s.Repair && (s.Alone || s.InTurn):
 		return bad("an order that repairs cannot wait for other orders")
 	case !s.NotBefore.IsZero() && (s.NotBefore.Unix() < 0 || !s.NotBefore.Before(s.ExpiresAt.Time)):
@@ -137,9 +139,9 @@ func parseQueryTime(name, value string) (time.Time, error) {
 
 func parseOrderFilter(q url.Values) (store.OrderFilter, error) {
 	f := store.OrderFilter{Limit: ordersPage}
-	var since, endedSince, failed, after string
+	var since, endedSince, failed, meetings, after string
 	err := bindQuery(q, map[string]*string{"machine": &f.Machine, "id": &f.ID, "state": &f.State, "submitter": &f.Submitter,
-		"batch": &f.Batch, "failed": &failed, "since": &since, "ended_since": &endedSince, "after": &after})
+		"batch": &f.Batch, "failed": &failed, "meetings": &meetings, "since": &since, "ended_since": &endedSince, "after": &after})
 	if err != nil {
 		return f, err
 	}
@@ -157,10 +159,13 @@ func parseOrderFilter(q url.Values) (store.OrderFilter, error) {
 		return f, fmt.Errorf("%.64q is not the ID of a batch", f.Batch)
 	case failed != "" && failed != "true" && failed != "false":
 		return f, errors.New(`"failed" must be true or false`)
+	case meetings != "" && meetings != "true" && meetings != "false":
+		return f, errors.New(`"meetings" must be true or false`)
 	case f.Submitter != "" && wire.CheckName(f.Submitter) != nil:
 		return f, fmt.Errorf("submitter: %s", wire.ErrName)
 	}
 	f.Failed = failed == "true"
+	f.Meetings = meetings == "true"
 	if f.Since, err = parseQueryTime("since", since); err != nil {
 		return f, err
 	}

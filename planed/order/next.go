@@ -39,7 +39,7 @@ func (c *Claim) Refuses(e *Entry) bool { return holdsBack(c.Holds, e.Terms) }
 
 // holdsBack reports whether a machine's reason for starting no orders applies to an order with these terms.
 func holdsBack(reason string, t Terms) bool {
-	return reason != "" && !(t.Repair && wire.YieldsToRepair(reason))
+	return reason != "" && !t.Meeting && !(t.Repair && wire.YieldsToRepair(reason))
 }
 
 // Expired reports whether the order is waiting and can no longer be handed out.
@@ -69,7 +69,8 @@ func (e *Entry) inLine(now time.Time) bool {
 //   - An order that must run alone starts only if nothing else runs on the machine. No other order
 //     starts while it runs.
 //   - An order that runs in turn starts only if no order is before it and none runs.
-//   - An order that repairs waits for no other order, and holds none back.
+//   - An order that repairs waits for no other order, and holds none back. A meeting is such an order, and no blocker
+//     holds it either.
 //   - An order whose time has not come holds none back.
 func Next(queue []Entry, c Claim, now time.Time) int {
 	busy := map[Digest]bool{}
@@ -81,7 +82,7 @@ func Next(queue []Entry, c Claim, now time.Time) int {
 	for i := range queue {
 		e := &queue[i]
 		turnTaken = turnTaken || e.Claimed && e.inLine(now)
-		if !e.Claimed || c.Lacks(e) {
+		if !e.Claimed || c.Lacks(e) || e.Terms.Meeting {
 			continue
 		}
 		idle = false

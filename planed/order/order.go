@@ -66,7 +66,7 @@ type Order struct {
 
 // New returns a new order. The store must set its number.
 func New(s *wire.OrderSubmission, by machine.By, owner string, now time.Time) *Order {
-	terms := Terms{Machine: s.Machine, InTurn: s.InTurn, Repair: s.Repair, NotBefore: s.NotBefore.UTC(), NamedAt: Later(now, by.Joined)}
+	terms := Terms{Machine: s.Machine, InTurn: s.InTurn, Repair: s.Repair, Meeting: s.Meeting, NotBefore: s.NotBefore.UTC(), NamedAt: Later(now, by.Joined)}
 	terms.Guarded = s.InTurn || s.Repair || !s.NotBefore.IsZero()
 	return &Order{Terms: terms, Machine: s.Machine, ID: s.ID, Submitter: by.Person, Owner: owner, Content: s.Content, Replaces: s.Replaces, WorkspaceDigest: s.WorkspaceDigest,
 		Alone: s.Alone, Size: int64(len(s.Sealed)), State: wire.OrderWaiting, SubmittedAt: now.UTC(), ExpiresAt: s.ExpiresAt.UTC()}
@@ -84,6 +84,9 @@ func (o *Order) event(now time.Time, actor, action, code string) audit.Event {
 	}
 	if o.Terms.Batch != "" && o.Terms.Batch != o.ID {
 		detail["batch"] = o.Terms.Batch
+	}
+	if o.Terms.Meeting {
+		detail["kind"] = wire.MeetingVerb
 	}
 	if code != "" {
 		detail["code"] = code
@@ -208,6 +211,9 @@ func (o *Order) Report(r *wire.OrderReport, now time.Time) (changed bool, events
 			o.StartedAt = now.UTC()
 			o.EndedAt = time.Time{}
 		}
+		if changed && o.Terms.Meeting {
+			events = append(events, o.event(now, "machine:"+o.Machine, "meeting.begin", ""))
+		}
 		// The code stays until the order ends, so that a machine cannot change the record without limit.
 		if r.Code == wire.OrderSurvivors && o.Code == "" {
 			o.Code = r.Code
@@ -217,7 +223,7 @@ func (o *Order) Report(r *wire.OrderReport, now time.Time) (changed bool, events
 			o.Terms.Phase = r.Phase
 			changed = true
 		}
-		return changed, nil
+		return changed, events
 	}
 	state, code := r.State, ""
 	switch {
@@ -316,7 +322,7 @@ func (o *Order) View(m *wire.Machine, name string, now, opened time.Time) wire.O
 	v := wire.OrderRecord{ID: o.GivenID(), Machine: o.Machine, MachineName: name, Submitter: o.Submitter, State: o.StateAt(now), Silent: o.Silent(now, opened),
 		Code: o.Code, Exit: o.Exit, SubmittedAt: wire.Time{Time: o.SubmittedAt}, StartedAt: wire.TimeOf(o.StartedAt),
 		EndedAt: wire.TimeOf(o.EndedAt), ExpiresAt: wire.Time{Time: o.ExpiresAt}, SizeBytes: o.Size, Alone: o.Alone,
-		Batch: o.Terms.Batch, Retried: o.Terms.Retried, Repair: o.Terms.Repair, NotBefore: wire.TimeOf(o.Terms.NotBefore), Stop: o.Terms.Stop,
+		Batch: o.Terms.Batch, Retried: o.Terms.Retried, Repair: o.Terms.Repair, Meeting: o.Terms.Meeting, NotBefore: wire.TimeOf(o.Terms.NotBefore), Stop: o.Terms.Stop,
 		ShutdownPending: o.Terms.Return.Shutdown, Awaits: o.Awaits}
 	if !o.Succeeded() { // an older planed takes a result and leaves the phase as it is
 		v.Phase = o.Terms.Phase

@@ -25,6 +25,7 @@ type Terms struct {
 	Guarded   bool      `json:"guarded,omitempty"`
 	InTurn    bool      `json:"in_turn,omitempty"`
 	Repair    bool      `json:"repair,omitempty"`
+	Meeting   bool      `json:"meeting,omitempty"` // a planed without meetings drops it, and then sees a repair
 	NotBefore time.Time `json:"not_before,omitzero"`
 	RetryAt   time.Time `json:"retry_at,omitzero"` // the real Order.RetryAt of a guarded order
 

@@ -56,7 +56,7 @@ func behindPaused(queue []Entry, own *Entry, now time.Time) bool {
 
 // precedes reports whether e must end before another order of the same machine can start.
 func (e *Entry) precedes(own *Entry, now time.Time) bool {
-	if own.Terms.Repair || e.Number == own.Number {
+	if own.Terms.Repair || e.Terms.Meeting || e.Number == own.Number {
 		return false
 	}
 	sameLine := own.Terms.InTurn || own.WorkspaceDigest != Digest{} && e.WorkspaceDigest == own.WorkspaceDigest

@@ -66,7 +66,7 @@ func run(ctx context.Context, bin, part string, size manySize) error {
 		name string
 		do   func(context.Context, *bench) error
 	}{{"warm", warm}, {"connect", connect}, {"jumps", jumps}, {"many", size.measure},
-		{"links", links}, {"copies", copies}, {"watches", watches}, {"sessions", sessions}, {"orders", orders}} {
+		{"links", links}, {"copies", copies}, {"watches", watches}, {"sessions", sessions}, {"orders", orders}, {"meetings", meetings}} {
 		if part != "" && part != p.name {
 			continue
 		}

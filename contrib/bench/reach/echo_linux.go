@@ -13,7 +13,7 @@ import (
 )
 
 const (
-	strokes = 501
+	manyStrokes = 501
 	// strokeGap is the pause after a keystroke. In this time, both sides finish their work on
 	// the keystroke, so that the work does not slow down the next measurement.
 	strokeGap = 10 * time.Millisecond
@@ -26,9 +26,9 @@ type typist struct {
 }
 
 // b.echoes measures the time until a keystroke is echoed, alternately for ssh and fleet.
-func (b *bench) echoes(ctx context.Context, file, host string, rtt time.Duration) (err error) {
+func (b *bench) echoes(ctx context.Context, file, host string, rtt time.Duration, strokes int, flags ...string) (err error) {
 	var side [2]*typist
-	for i, c := range []*exec.Cmd{b.cmd("ssh", "-F", file, "-tt", host), b.cmd("fleet", "shell", "box")} {
+	for i, c := range []*exec.Cmd{b.cmd("ssh", "-F", file, "-tt", host), b.cmd("fleet", append([]string{"shell", "box"}, flags...)...)} {
 		tty, err := pty.StartWithSize(c, &pty.Winsize{Rows: 24, Cols: 80})
 		if err != nil {
 			return err

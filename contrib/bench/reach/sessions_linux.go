@@ -90,7 +90,7 @@ func sessions(ctx context.Context, b *bench) (err error) {
 	if err := b.streams(ctx, file); err != nil {
 		return err
 	}
-	if err := quietAndBusy(ctx, func() error { return b.echoes(ctx, file, "box", 0) }); err != nil {
+	if err := quietAndBusy(ctx, func() error { return b.echoes(ctx, file, "box", 0, manyStrokes) }); err != nil {
 		return err
 	}
 	if err := b.do("fleet", "trust", "far", "-F", file, "--trust", "known_hosts"); err != nil {
@@ -99,7 +99,7 @@ func sessions(ctx context.Context, b *bench) (err error) {
 	if err := b.do("fleet", "host", "link", "box", "far", "-F", file); err != nil {
 		return err
 	}
-	return b.echoes(ctx, file, "far", 20*time.Millisecond)
+	return b.echoes(ctx, file, "far", 20*time.Millisecond, manyStrokes)
 }
 
 // b.streams measures a large output over open connections.

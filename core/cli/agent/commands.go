@@ -5,20 +5,24 @@ package agent
 import (
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/workstation/env"
+	"fleet.example/fleet/core/workstation/meet"
 	"fleet.example/fleet/core/workstation/reach"
 )
 
 // Commands returns the commands of this package.
 func Commands(b env.Build, via reach.Reach) []*command.Command {
-	return []*command.Command{
-		drainCommand(via),
+	return append(meet.Commands(via, drainCommands),
 		probeCommand(via),
 		proxyCommand(b),
 		restartCommand(via),
 		rollbackCommand(b),
 		startCommand(via),
 		stopCommand(via),
-		undrainCommand(via),
 		updateCommand(b),
-	}
+	)
+}
+
+// drainCommands work over a meeting too, because a drained machine starts no session.
+func drainCommands(via reach.Reach) []*command.Command {
+	return []*command.Command{drainCommand(via), undrainCommand(via)}
 }

@@ -23,7 +23,8 @@ func Command(b env.Build) *command.Command {
 		Help: `A depot is storage that you and your machines both reach by outbound HTTPS. Machines upload the
 output of their orders to it, encrypted for your computer and your team's. fleet run and fleet order output read
 it there if SSH does not reach a machine. Machines need no setting, and the plane does not know
-of the depot. It also carries the files of fleet run --file and --fetch.
+of the depot. It also carries the files of fleet run --file and --fetch. At the built-in
+depot, fleet shell, cp, forward and others meet a machine without a link: see --via-depot.
 
 Run fleet depot serve on a server, and then the command that it prints on your computer. An
 S3-compatible bucket works too: see fleet help depot use.`,
@@ -44,6 +45,9 @@ can read that output if you choose the depot again. In a team, the team stops us
 
 func runForget(_ context.Context, c *command.Call) error {
 	if err := operator.DirsOf(c.Getenv).ForgetDepot(); err != nil {
+		return err
+	}
+	if err := operator.DirsOf(c.Getenv).KeepMeetingDepot(nil); err != nil {
 		return err
 	}
 	return team.Note(c, operator.DepotChange)

@@ -21,6 +21,7 @@ import (
 type useOptions struct {
 	url, pin, signKey string
 	endpoint, region  string
+	forMeetings       bool
 }
 
 func useCommand(b env.Build) *command.Command {
@@ -45,6 +46,7 @@ removes old objects.`,
 			command.String(&opts.pin, "pin", "", "accept only the certificate with this `PIN`, which fleet depot serve prints"),
 			command.String(&opts.endpoint, "endpoint", "", "the https:// `URL` of the S3 server (default: that of AWS)"),
 			command.String(&opts.region, "region", "", "the bucket's `REGION` (default: AWS_REGION, that of the profile, or us-east-1)"),
+			command.Bool(&opts.forMeetings, "for-meetings", "use this built-in depot only for meetings, beside a bucket, on this computer"),
 			command.String(&opts.signKey, "sign-key", "", "sign with the SSH key in `FILE` instead of your login key"),
 		),
 		Run: env.With(b, opts.run),
@@ -101,6 +103,9 @@ func (opts *useOptions) run(ctx context.Context, e *env.Env, c *command.Call) er
 	}
 	key := keyring.Key{Call: e.Call, Plane: plane, File: opts.signKey}
 	defer key.Close()
+	if opts.forMeetings {
+		return useForMeetings(ctx, c, place, &key)
+	}
 	d, err := operator.DepotAt(c, place)
 	if err != nil {
 		return err
@@ -116,6 +121,19 @@ func (opts *useOptions) run(ctx context.Context, e *env.Env, c *command.Call) er
 		return err
 	}
 	return printDepot(c, depotDoc{Place: place, Uploads: d.Uploads()})
+}
+
+func useForMeetings(ctx context.Context, c *command.Call, place depot.Place, key batch.Key) error {
+	if place.Bucket != "" {
+		return fault.Usagef("--for-meetings needs a built-in depot, because a bucket cannot join streams")
+	}
+	if _, err := batch.ReserveMeetings(ctx, c, place, key, time.Now().Add(2*time.Hour)); err != nil {
+		return err
+	}
+	if err := operator.DirsOf(c.Getenv).KeepMeetingDepot(&place); err != nil {
+		return err
+	}
+	return printDepot(c, depotDoc{Place: place})
 }
 
 // testDepot does what a submission, a machine and a reader do.

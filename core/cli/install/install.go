@@ -27,6 +27,7 @@ type installOptions struct {
 	serviceManager string
 	signersFile    string
 	listen         string
+	meetings       string
 	replace        bool
 	yes            bool
 
@@ -82,6 +83,7 @@ and label.KEY. fleet checks the whole file before it connects.`,
 				command.String(&opts.serviceManager, "service-manager", "auto", "service manager plugin `NAME`"),
 				command.String(&opts.signersFile, "signers", "", "`FILE` with the public keys whose signatures the machine accepts"),
 				command.String(&opts.listen, "listen", "", "also serve the agent's API at the loopback address `ADDR`, such as 127.0.0.1:7750; use off to disable it"),
+				command.String(&opts.meetings, "meetings", "", "turn meetings at the depot `on|off` (default: as before, at first on)"),
 				command.Bool(&opts.replace, "replace", "move the machine from another plane to this one; after a reinstall, delete the old machine of the same name"),
 				command.Bool(&opts.yes, "yes", "do not ask whether to replace a machine; replace it only if --replace is given"),
 				command.String(&opts.hostsFile, "hosts", "", "install on every host in `FILE`, or - for standard input"),
@@ -118,13 +120,14 @@ func (opts *installOptions) run(ctx context.Context, e *env.Env, c *command.Call
 // request translates the options for the installer. It reads the files that they name.
 func (opts *installOptions) request(c *command.Call) (install.Options, error) {
 	o := install.Options{
-		Host:    opts.host,
-		SSH:     opts.destination.Ssh.Absolute(),
-		Name:    opts.identity.name,
-		Scope:   opts.scope,
-		Manager: opts.serviceManager,
-		Listen:  opts.listen,
-		Replace: opts.replace,
+		Host:     opts.host,
+		SSH:      opts.destination.Ssh.Absolute(),
+		Name:     opts.identity.name,
+		Scope:    opts.scope,
+		Manager:  opts.serviceManager,
+		Listen:   opts.listen,
+		Replace:  opts.replace,
+		Meetings: opts.meetings,
 	}
 	var err error
 	if o.Confirm, err = opts.destination.Confirmation(c); err != nil {
@@ -155,6 +158,9 @@ func (opts *installOptions) check(c *command.Call) error {
 	}
 	if err := checkNaming(name, nil); err != nil {
 		return fault.Usagef("--name: %w", err)
+	}
+	if opts.meetings != "" && opts.meetings != "on" && opts.meetings != "off" {
+		return fault.Usagef("--meetings must be on or off")
 	}
 	if opts.listen != "" && opts.listen != "off" {
 		if _, err := place.Loopback(opts.listen); err != nil {

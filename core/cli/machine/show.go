@@ -59,7 +59,45 @@ func runShow(ctx context.Context, c *command.Call, opts showOptions) error {
 	if err != nil {
 		return err
 	}
-	return printMachine(c, m)
+	meetings := latestMeetings(ctx, client, m)
+	if c.WantsJSON() && len(meetings) > 0 {
+		m.Schema = wire.SchemaMachine
+		return c.Print(metMachine{m, meetings})
+	}
+	if err := printMachine(c, m); err != nil {
+		return err
+	}
+	for _, o := range meetings {
+		end := "still open"
+		if o.EndedAt != nil {
+			end = "until " + o.EndedAt.Local().Format(time.DateTime)
+		}
+		c.Stdout.Printf("%-12s %s from %s, %s (order %s)\n", "met by:", o.Submitter, o.StartedAt.Local().Format(time.DateTime), end, o.ID)
+	}
+	return nil
+}
+
+// metMachine is the document of a machine that somebody has met.
+type metMachine struct {
+	wire.Machine
+	Meetings []wire.OrderRecord `json:"meetings"`
+}
+
+// shownMeetings is how many meetings fleet show lists, besides the open ones.
+const shownMeetings = 5
+
+// latestMeetings returns the open and the latest meetings that the person may see.
+func latestMeetings(ctx context.Context, client *planeclient.Client, m wire.Machine) (latest []wire.OrderRecord) {
+	if !slices.Contains(m.Agent.Answers, wire.FeatureMeetings) {
+		return nil
+	}
+	all, _ := client.Orders(ctx, wire.OrderFilter{Machine: m.ID, Meetings: true}) // a token may not read orders
+	for _, o := range all {
+		if o.StartedAt != nil && (o.EndedAt == nil || len(latest) < shownMeetings) {
+			latest = append(latest, o)
+		}
+	}
+	return latest
 }
 
 // printMachine prints a machine's record as JSON or as text.

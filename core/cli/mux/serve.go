@@ -89,6 +89,10 @@ func runMux(ctx context.Context, b env.Build, c *command.Call, shared string, ru
 			}
 			return e.connectRoute(ctx, route, note, output)
 		},
+		Meet: func(ctx context.Context, pass *wire.MeetingPass) (*ssh.Conn, error) {
+			conn, err := ssh.DialMeeting(ctx, pass)
+			return conn, operator.DepotFault(err)
+		},
 		Trusted: e.stillTrusted, Outcome: attempts.record, Build: programBuild(b),
 		Matched: func(h mux.Hello, id wire.Identity) { e.recordAddress(h.Plane, h.Machine, id) },
 		Status:  wire.Mux{PID: os.Getpid(), Version: b.Version, Socket: path, Since: wire.TimeOf(time.Now().UTC())},

@@ -92,6 +92,16 @@ func runRsh(ctx context.Context, c *command.Call, via reach.Reach, opts rshOptio
 		return err
 	}
 	defer agent.Close()
+	if machine.Link == nil && len(users) > 0 { // at a meeting, only the agent knows its account
+		id, err := agent.Identity(ctx)
+		if err != nil {
+			return err
+		}
+		machine.Link = &operator.Link{Account: id.Account}
+		if err := checkRshMachine(machine, word, users); err != nil {
+			return err
+		}
+	}
 	ctx = reach.ShowPrepare(ctx, c, agent.One, request.Workspace)
 	return newRemoteCommand(agent, request, opts.forwarding()).run(ctx)
 }

@@ -153,6 +153,9 @@ func sessionWords(s wire.Session) []string {
 	if s.Order != "" {
 		text += " (order " + s.Order + ")"
 	}
+	if s.Person != "" {
+		text += " (by " + s.Person + ")"
+	}
 	switch {
 	case s.Survivors:
 		text += " (" + s.CutOff + ", but some processes survive)"

@@ -182,9 +182,10 @@ func connectionEnded(ctx context.Context, err error) bool {
 }
 
 // LoginRefused reports whether an SSH server has refused the login. Nothing may try again then, because servers ban an
-// address after a few refusals.
+// address after a few refusals. A meeting that has ended counts too.
 func LoginRefused(err error) bool {
-	return err != nil && fault.Of(err).Code == wire.CodeAuthFailed
+	f := fault.Of(err)
+	return f != nil && (f.Code == wire.CodeAuthFailed || f.Code == wire.CodeMeetingEnded)
 }
 
 // unreached returns the error to report for a request that got no response.

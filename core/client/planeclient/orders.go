@@ -97,6 +97,9 @@ func (c *Client) ordersPage(ctx context.Context, f wire.OrderFilter, each func(o
 	if f.Failed {
 		q.Set("failed", "true")
 	}
+	if f.Meetings {
+		q.Set("meetings", "true")
+	}
 	path := wire.PathOrders
 	if len(q) > 0 {
 		path += "?" + q.Encode()

@@ -11,6 +11,8 @@
 //   - A slot's record is written before each of its objects. After a crash, a slot may therefore count an object that
 //     it does not have, but no object is without an end or outside the limits.
 //   - Files, also fetched ones, never take the last tenth of the depot. Only the holder of a receipt removes a slot early.
+//   - A meeting place joins a holder of the person's token with a holder of the machine's, and nobody else. It exists only
+//     in memory, so the tokens open it again after a restart. Its streams are cut when the room's key or time has ended.
 //   - An expired object is not returned, even if it is still on disk.
 //
 // The package must know nothing about the plane, machines or orders, and has no key that opens an object.

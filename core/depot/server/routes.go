@@ -41,15 +41,17 @@ var (
 
 func (s *Server) routes() http.Handler {
 	mux := http.NewServeMux()
-	mux.Handle("POST "+depot.PathRooms, s.handle(s.makeRoom))               // a signer
-	mux.Handle("PUT "+depot.PathTeam, s.handle(s.putTeam))                  // a signer with all rights
-	mux.Handle("GET "+depot.PathTeam+"/{id}", s.handle(s.getFormer))        // everybody who knows the team's ID
-	mux.Handle("PUT "+depot.PathObjects+"{name...}", s.handle(s.putObject)) // the holder of the slot's token
-	mux.Handle("GET "+depot.PathObjects+"{name...}", s.handle(s.getObject)) // everybody who knows the name
-	mux.Handle("GET "+depot.PathUsage, s.handle(s.getUsage))                // everybody
-	mux.Handle("DELETE "+depot.PathSlots+"{slot}", s.handle(s.deleteSlot))  // the holder of the slot's receipt
-	mux.Handle("PUT "+depot.PathUploads+"{name...}", s.handle(s.putUpload)) // the holder of the slot's token
-	mux.Handle("GET "+depot.PathUploads+"{name...}", s.handle(s.getUpload)) // the same
+	mux.Handle("POST "+depot.PathRooms, s.handle(s.makeRoom))                  // a signer
+	mux.Handle("PUT "+depot.PathTeam, s.handle(s.putTeam))                     // a signer with all rights
+	mux.Handle("GET "+depot.PathTeam+"/{id}", s.handle(s.getFormer))           // everybody who knows the team's ID
+	mux.Handle("PUT "+depot.PathObjects+"{name...}", s.handle(s.putObject))    // the holder of the slot's token
+	mux.Handle("GET "+depot.PathObjects+"{name...}", s.handle(s.getObject))    // everybody who knows the name
+	mux.Handle("GET "+depot.PathUsage, s.handle(s.getUsage))                   // everybody
+	mux.Handle("DELETE "+depot.PathSlots+"{slot}", s.handle(s.deleteSlot))     // the holder of the slot's receipt
+	mux.Handle("PUT "+depot.PathUploads+"{name...}", s.handle(s.putUpload))    // the holder of the slot's token
+	mux.Handle("GET "+depot.PathUploads+"{name...}", s.handle(s.getUpload))    // the same
+	mux.Handle("POST "+depot.PathMeetings, s.handle(s.makeRoom))               // a signer
+	mux.Handle("GET "+depot.PathMeetings+"/{place}/{party}", s.handle(s.meet)) // the holder of the party's token
 	return mux
 }
 
@@ -91,7 +93,7 @@ func (s *Server) makeRoom(w http.ResponseWriter, r *http.Request) error {
 		return refusal{http.StatusBadRequest, "its clock and yours differ by more than an hour"}
 	case !request.Until.After(now) || request.Until.Sub(now) > maxRoomLife || request.LimitBytes <= 0:
 		return refusal{http.StatusBadRequest, "a room needs a limit, and an end within 45 days"}
-	case s.store.used.Load()+depot.MaxPart > s.store.limit:
+	case r.URL.Path == depot.PathRooms && s.store.used.Load()+depot.MaxPart > s.store.limit:
 		return refusal{http.StatusInsufficientStorage, errDepotFull.Error()}
 	}
 	s.log.Info("made room", "signer", signer, "until", request.Until)

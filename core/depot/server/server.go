@@ -44,6 +44,7 @@ type Server struct {
 	identity identity
 	store    *store
 	uploads  *uploads
+	places   places
 
 	changingTeams sync.Mutex
 }
@@ -121,6 +122,7 @@ func (s *Server) Serve(ctx context.Context, listener net.Listener) error {
 	var sweeping sync.WaitGroup
 	defer sweeping.Wait()
 	defer cancel()
+	sweeping.Go(func() { s.watchPlaces(ctx) })
 	sweeping.Go(func() {
 		s.sweepUntilDone(ctx)
 		server.Close()

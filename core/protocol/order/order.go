@@ -103,6 +103,7 @@ func (a Address) Submission(o *wire.Order, text, signature []byte) (*wire.OrderS
 	s := &wire.OrderSubmission{Machine: o.Machine, ID: o.ID, Alone: o.Alone, ExpiresAt: wire.Time(o.ExpiresAt), Sealed: sealed}
 	s.InTurn = o.InTurn
 	s.Repair = o.Repair
+	s.Meeting = o.Meeting != nil
 	s.NotBefore = wire.Time(o.NotBefore)
 	// Clear the fields that vary between submissions, so that a resubmitted order has the same content digest.
 	same := *o

@@ -139,4 +139,6 @@ type OrderSupport struct {
 	WithoutPhases []string `json:"without_phases"`
 	// WithoutPuts does the same for FeatureDepotPuts.
 	WithoutPuts []string `json:"without_puts"`
+	// WithoutMeetings does the same for FeatureMeetings.
+	WithoutMeetings []string `json:"without_meetings"`
 }

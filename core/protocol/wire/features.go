@@ -13,13 +13,15 @@ const (
 	FeatureHealth = "health"
 	// FeatureDepotPuts means that an agent understands DepotGrant.Puts.
 	FeatureDepotPuts = "depot_puts"
+	// FeatureMeetings means that an agent understands Order.Meeting, or that a plane accepts OrderSubmission.Meeting.
+	FeatureMeetings = "meetings"
 	// FeatureAdmissions means that a plane admits machines in advance, and passes on what a long code needs.
 	FeatureAdmissions = "admissions"
 )
 
 // AgentFeatures is what this version of the agent sends as CheckBody.Answers: the optional requests that it answers, and
 // its features. The plane stores only these names. Nobody may change the slice.
-var AgentFeatures = []string{RequestLogs, RequestProbe, FeatureBatches, FeaturePhases, FeatureDepotPuts, FeatureHealth}
+var AgentFeatures = []string{RequestLogs, RequestProbe, FeatureBatches, FeaturePhases, FeatureDepotPuts, FeatureHealth, FeatureMeetings}
 
 // PlaneFeatures is what this version of the plane sends as Version.Features. Nobody may change the slice.
-var PlaneFeatures = []string{FeatureBatches, FeaturePhases, FeatureAdmissions}
+var PlaneFeatures = []string{FeatureBatches, FeaturePhases, FeatureAdmissions, FeatureMeetings}

@@ -70,6 +70,9 @@ type Order struct {
 	// Phases, if set, make the machine verify the command. An agent without FeaturePhases refuses the order.
 	Phases *OrderPhases `json:"phases,omitempty"`
 
+	// Meeting, if set, replaces the command. An agent without FeatureMeetings refuses the order.
+	Meeting *OrderMeeting `json:"meeting,omitempty"`
+
 	SignedAt  HashedTime `json:"signed_at"`
 	ExpiresAt HashedTime `json:"expires_at"` // the machine must claim the order before this time
 }
@@ -164,7 +167,7 @@ func (o *Order) Check() error {
 		return errOrderWindow
 	case o.Repair && (o.Alone || o.InTurn):
 		return errOrderRepair
-	case o.Depot != nil && !o.Depot.valid():
+	case o.Depot != nil && !o.Depot.valid(), o.Meeting != nil && !o.validMeeting():
 		return errOrder
 	}
 	for _, a := range o.Argv {

@@ -27,6 +27,8 @@ type OrderSubmission struct {
 	Replaces        string `json:"replaces,omitempty"` // the digest of Order.Replaces
 	WorkspaceDigest string `json:"lane,omitempty"`     // the digest of Order.Workspace; orders with the same digest run one after another
 	Alone           bool   `json:"alone,omitempty"`
+	// Meeting is true if the order has an Order.Meeting. Repair is then set too.
+	Meeting bool `json:"meeting,omitempty"`
 	// The next three fields repeat those of Order, so that the plane knows when to hand the order out. Only
 	// PathBatches accepts them. InTurn can be set for an agent that does not know Order.InTurn.
 	InTurn    bool   `json:"in_turn,omitempty"`
@@ -185,6 +187,8 @@ type OrderRecord struct {
 	Retried   bool  `json:"retried,omitempty"`
 	Repair    bool  `json:"repair,omitempty"`
 	NotBefore *Time `json:"not_before,omitempty"`
+	// Meeting means that the order holds a meeting, from StartedAt to EndedAt.
+	Meeting bool `json:"meeting,omitempty"`
 	// Stop is empty unless a person has asked to end the running order. It is then StopSent, StopAccepted, or the
 	// code with which the machine refused, such as OrderSignerUnknown.
 	Stop string `json:"stop,omitempty"`
@@ -250,6 +254,7 @@ type OrderFilter struct {
 	Batch      string // a batch ID; selects the current order of each machine in the batches with this ID
 	Failed     bool   // selects the orders that have failed, unless a retry has succeeded
 	EndedSince Time   // selects the orders that ended at this time or later; the parameter is "ended_since"
+	Meetings   bool   // selects the meetings that have begun; only a plane with FeatureMeetings accepts it
 	After      string // the pagination cursor: Orders.Next from the previous page
 }
 

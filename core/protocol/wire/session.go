@@ -97,6 +97,9 @@ type Session struct {
 	// because arguments can contain secrets. It is also omitted for shells, and by older agents.
 	Argv    []string `json:"argv,omitempty"`
 	ArgvCut bool     `json:"argv_cut,omitempty"` // Argv was truncated because the command is very long
+	// Person is set for a meeting, and for the sessions that were started over it. It names the person who asked for the
+	// meeting, or else that person's key.
+	Person string `json:"person,omitempty"`
 	// CutOff says why the session's job was told to end: OrderTimedOut, OrderStopped, OrderKilled or OrderShutDown.
 	CutOff string `json:"cut_off,omitempty"`
 	// Survivors means that the session still runs, because SIGKILL has not ended all processes of its job.

@@ -96,6 +96,7 @@ const (
 	FailingChecksFile  = "failing-checks"  // the names of the health checks that have a warning
 	HeldFile           = "held"            // names a failed or rolled-back version, which automatic updates skip
 	GuardFile          = "guard"           // the script that the service runs around agentd; see package guard
+	NoMeetingsFile     = "no-meetings"     // while this file exists, the machine refuses meetings
 	ListenFile         = "listen"          // the loopback address of the agent's API, if it has one
 )
 

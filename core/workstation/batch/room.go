@@ -20,9 +20,18 @@ const outputLife = 7 * 24 * time.Hour
 
 // Reserve makes room in a depot, with at most one signature.
 func Reserve(ctx context.Context, c *command.Call, d depot.Storage, key Key, need depot.Need) (depot.Reservation, error) {
-	touch, err := key.NeedsTouch()
+	need, err := signedBy(c, key, need)
 	if err != nil {
 		return nil, err
+	}
+	return d.Reserve(ctx, need)
+}
+
+// signedBy returns the need with the function that signs it.
+func signedBy(c *command.Call, key Key, need depot.Need) (depot.Need, error) {
+	touch, err := key.NeedsTouch()
+	if err != nil {
+		return need, err
 	}
 	need.Touch = touch
 	need.Sign = func(message []byte) ([]byte, error) {
@@ -31,7 +40,7 @@ func Reserve(ctx context.Context, c *command.Call, d depot.Storage, key Key, nee
 		}
 		return key.Sign(message, wire.NamespaceRoom)
 	}
-	return d.Reserve(ctx, need)
+	return need, nil
 }
 
 // carriesFiles reports whether the job cannot run without a depot.

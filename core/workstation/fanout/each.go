@@ -8,6 +8,7 @@ import (
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/workstation/operator"
 )
 
 // Done is a machine's successful result.
@@ -25,7 +26,15 @@ func (s *Selection) Each(ctx context.Context, c *command.Call, machines []Machin
 	if !s.Many() {
 		return s.single(ctx, c, machines[0], do)
 	}
-	return s.each(ctx, c, machines, do, table)
+	return s.each(context.WithValue(ctx, selectedKey{}, machines), c, machines, do, table)
+}
+
+type selectedKey struct{}
+
+// Selected returns the list of machines for which Each has called a Do function with ctx. It is nil for a single machine.
+func Selected(ctx context.Context) []Machine {
+	machines, _ := ctx.Value(selectedKey{}).([]Machine)
+	return machines
 }
 
 // Over is like Each, but for hosts that may not have an agent yet. If standard output is not a terminal, the
@@ -42,7 +51,7 @@ func (s Spec) Over(ctx context.Context, c *command.Call, pace Pace, machines []M
 
 // wouldDo is the Do function for a dry run. It describes the action without connecting.
 func (s *Selection) wouldDo(_ context.Context, o *One) (Outcome, error) {
-	if s.Spec.Linked && o.Link == nil {
+	if s.Spec.Linked && o.Link == nil && !operator.MeetingOptionsOf(o.Call).ViaDepot {
 		return Outcome{}, NoDestination(o.Call, o.Machine)
 	}
 	words := "would " + s.Spec.Does

@@ -65,6 +65,9 @@ type Hello struct {
 	Fresh   bool   `json:"fresh,omitempty"` // with OpStream: open a new stream instead of using a spare one
 	Verb    string `json:"verb,omitempty"`  // with OpControl: start, stop or restart
 
+	// Meeting replaces the SSH configuration if the machine is reached at a depot. Key is then the name of its place.
+	Meeting *wire.MeetingPass `json:"meeting,omitempty"`
+
 	// Updates is the value of --updates. Artifacts names an additional directory to search for artifacts.
 	Updates   string `json:"updates,omitempty"`
 	Artifacts string `json:"artifacts,omitempty"`

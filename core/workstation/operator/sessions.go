@@ -117,6 +117,9 @@ func (p *Plane) Logout(ctx context.Context) error {
 		if err := p.retireSession(); err != nil {
 			return err
 		}
+		for _, m := range p.Meetings() {
+			p.DropMeeting(m)
+		}
 		return durable.Remove(p.file("session"))
 	})
 }

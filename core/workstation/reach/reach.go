@@ -18,7 +18,7 @@ import (
 // OverLinks returns a Reach that connects to machines using the links stored on this computer.
 func OverLinks() Reach {
 	s := &server{resolver: operator.SSHResolver}
-	return Reach{Find: fanout.Linked, Open: s.link}
+	return Reach{Find: fanout.Linked, Open: s.link, OpenMeeting: s.meet}
 }
 
 // server is a reference-counted handle to the mux, shared by all of a command's targets.
@@ -133,6 +133,20 @@ func (s *server) link(ctx context.Context, c *command.Call, m fanout.Machine) (T
 	return &linked{server: s, host: host, m: m, stderr: c.Stderr, route: route, resolver: s.resolverFor(c), hello: hello}, nil
 }
 
+// meet returns a Target that reaches m at a depot.
+func (s *server) meet(ctx context.Context, c *command.Call, m fanout.Machine, pass *wire.MeetingPass) (Target, error) {
+	p, err := operator.CurrentPlane(c)
+	if err != nil {
+		return nil, err
+	}
+	host, err := s.take(ctx, c)
+	if err != nil {
+		return nil, err
+	}
+	hello := mux.Hello{Key: pass.Place.Name, Host: m.Label() + " (meeting)", Plane: p.URL(), Machine: m.ID, Meeting: pass}
+	return &linked{server: s, host: host, m: m, stderr: c.Stderr, hello: hello}, nil
+}
+
 // explainRoute explains the SSH configuration if -v is set: where it comes from, and which settings fleet
 // ignores.
 func explainRoute(c *command.Call, route *sshconfig.Chain) {
@@ -146,7 +160,7 @@ func explainRoute(c *command.Call, route *sshconfig.Chain) {
 	}
 }
 
-// linked is a Target that connects to a machine over its SSH link.
+// linked is a Target that connects to a machine over its SSH link, or at a meeting.
 type linked struct {
 	server   *server
 	host     Connector
@@ -155,6 +169,7 @@ type linked struct {
 	route    *sshconfig.Chain
 	resolver sshconfig.Resolver
 	stderr   *command.Text
+	explain  func(error) error // see Explain
 
 	mu    sync.Mutex
 	ahead net.Conn // an unused stream that Token opened, kept for the next Dial
@@ -168,7 +183,18 @@ func (t *linked) ID() string   { return t.m.ID }
 func (t *linked) Name() string { return t.m.Name }
 
 func (t *linked) do(ctx context.Context, h mux.Hello) (net.Conn, *mux.Answer, error) {
-	return t.host.Do(ctx, h, func() *sshconfig.Chain { return t.route })
+	conn, a, err := t.host.Do(ctx, h, func() *sshconfig.Chain { return t.route })
+	if err != nil && t.explain != nil {
+		err = t.explain(err)
+	}
+	return conn, a, err
+}
+
+// Explain makes the Target of a link pass its errors through explain(). Call it before the first use.
+func Explain(t Target, explain func(error) error) {
+	if l, isLink := t.(*linked); isLink {
+		l.explain = explain
+	}
 }
 
 func (t *linked) Dial(ctx context.Context) (net.Conn, error) {
@@ -264,5 +290,5 @@ func ForClient(b Behalf, p sshconfig.Person) Reach {
 		r.Person = &p
 		return r
 	}}
-	return Reach{Find: fanout.Linked, Open: s.link, Behalf: b}
+	return Reach{Find: fanout.Linked, Open: s.link, OpenMeeting: s.meet, Behalf: b}
 }

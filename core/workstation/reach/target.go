@@ -29,6 +29,8 @@ type Reach struct {
 	Find fanout.Find
 	// Open prepares the connection to the agent of one machine.
 	Open func(ctx context.Context, c *command.Call, m fanout.Machine) (Target, error)
+	// OpenMeeting is like Open, for a machine that waits at a depot. Package meet calls it.
+	OpenMeeting func(ctx context.Context, c *command.Call, m fanout.Machine, pass *wire.MeetingPass) (Target, error)
 	// Behalf is set only when the mux runs a command for another fleet process. It represents that process.
 	Behalf Behalf
 }

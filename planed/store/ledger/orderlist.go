@@ -157,7 +157,7 @@ func (q *orderSearch) sift(t Reader, page []*order.Order) (kept []*order.Order, 
 				continue
 			}
 		}
-		if o.Sees(q.by) {
+		if o.Sees(q.by) && (!q.Meetings || o.Terms.Meeting && !o.StartedAt.IsZero()) {
 			kept = append(kept, o)
 		}
 	}

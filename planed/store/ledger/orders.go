@@ -24,10 +24,11 @@ type Queued struct {
 // QueuedOf summarizes a machine's queue.
 func QueuedOf(queue []order.Entry) (q Queued) {
 	for _, e := range queue {
-		if e.Claimed {
-			q.Claimed++
-		} else {
+		switch {
+		case !e.Claimed:
 			q.Waiting++
+		case !e.Terms.Meeting:
+			q.Claimed++
 		}
 	}
 	q.Announce = order.Waiting(queue)

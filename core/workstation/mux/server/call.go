@@ -240,7 +240,7 @@ func (c *Call) Connected(alias string) bool {
 	return slices.ContainsFunc(conns, func(w *sharedConn) bool {
 		w.mu.Lock()
 		defer w.mu.Unlock()
-		return w.live() != nil && w.route.Target.Alias == alias
+		return w.live() != nil && w.route != nil && w.route.Target.Alias == alias
 	})
 }
 

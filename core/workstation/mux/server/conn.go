@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"io"
 	"slices"
 	"strings"
 	"sync"
@@ -30,7 +31,7 @@ type sharedConn struct {
 	host   string // the SSH destination as the person typed it
 
 	mu      sync.Mutex
-	route   *sshconfig.Chain // nil until a client has sent it
+	route   *sshconfig.Chain // nil until a client has sent it, and for a meeting
 	conn    *ssh.Conn
 	dead    <-chan struct{}
 	trust   string // the snapshot of the host key pins that Config.Trusted last returned
@@ -148,7 +149,7 @@ func (s *Server) up(ctx context.Context, w *sharedConn, a *requester) (*ssh.Conn
 		w.mu.Unlock()
 		return nil, errDown
 	}
-	if w.route == nil {
+	if w.route == nil && a.hello.Meeting == nil {
 		w.mu.Unlock()
 		route, err := a.route()
 		if err != nil {
@@ -190,7 +191,7 @@ func (w *sharedConn) stopWaiting(t *attempt) {
 }
 
 func (s *Server) trusted(conn *ssh.Conn, route *sshconfig.Chain, seen string) (string, bool) {
-	if s.Trusted == nil {
+	if s.Trusted == nil || route == nil {
 		return "", true
 	}
 	return s.Trusted(conn, route, seen)
@@ -216,7 +217,7 @@ func (s *Server) dial(w *sharedConn, a *requester) *attempt {
 	route := w.route
 	s.wg.Go(func() { // this goroutine ends with the dial, which is canceled when no client waits for it any more
 		defer close(t.done)
-		conn, err := s.Dial(ctx, route, a.note, t.output)
+		conn, err := s.connect(ctx, route, a, t.output)
 		mark := ""
 		if err == nil {
 			// Check the pinned host key again: an SSH login can take minutes, and the pin may have been
@@ -227,7 +228,7 @@ func (s *Server) dial(w *sharedConn, a *requester) *attempt {
 				s.wg.Go(func() { conn.Close() })
 			}
 		}
-		if s.Outcome != nil {
+		if s.Outcome != nil && route != nil {
 			s.Outcome(a.hello, err)
 		}
 		w.mu.Lock()
@@ -260,6 +261,13 @@ func (s *Server) dial(w *sharedConn, a *requester) *attempt {
 		w.trust = mark
 	})
 	return t
+}
+
+func (s *Server) connect(ctx context.Context, route *sshconfig.Chain, a *requester, output io.Writer) (*ssh.Conn, error) {
+	if pass := a.hello.Meeting; pass != nil {
+		return s.Meet(ctx, pass)
+	}
+	return s.Dial(ctx, route, a.note, output)
 }
 
 // discard closes the SSH connection and the agents' spare streams in the background. The connection is closed

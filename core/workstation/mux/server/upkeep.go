@@ -25,11 +25,11 @@ type Upkept struct {
 	Busy func() (done func())
 }
 
-// upkeep starts Config.Upkeep in the background, once per connection. Serve waits for it to finish. The
+// upkeep starts Config.Upkeep in the background, once per connection, except at a meeting. Serve waits for it to finish. The
 // caller holds g.mu.
 func (g *agent) upkeep(runs string) {
 	s := g.server
-	if s.Upkeep == nil || g.attended {
+	if s.Upkeep == nil || g.attended || g.hello.Meeting != nil {
 		return
 	}
 	g.attended = true

@@ -1,0 +1,74 @@
+package agent
+
+import (
+	"cmp"
+	"context"
+	"encoding/json"
+	"os"
+	"path/filepath"
+	"time"
+
+	"fleet.example/fleet/agentd/order"
+	"fleet.example/fleet/agentd/session"
+	"fleet.example/fleet/agentd/signers"
+	"fleet.example/fleet/core/install/artifact"
+	"fleet.example/fleet/core/protocol/signerfile"
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/system/place"
+)
+
+// meetingGrace is how long after its life a meeting that has not ended by itself is cut off.
+const meetingGrace = time.Minute
+
+// startMeeting starts the session that holds a meeting. See package agentd/meeting, which agentd does not link.
+func (s *orderSessions) startMeeting(ctx context.Context, o *wire.Order, id string, begin func() error) error {
+	signer := order.SignerOf(ctx).Fingerprint
+	dirs := s.sessions.Dirs()
+	life := min(wire.MeetingLife, o.Meeting.Until.Sub(s.planeNow()))
+	if life <= 0 {
+		return &order.NotStarted{State: wire.OrderRefused, Code: wire.OrderExpiredCode}
+	}
+	seed, err := readSeed(dirs.Data)
+	if err != nil {
+		return err
+	}
+	plan, err := json.Marshal(wire.MeetingPlan{OrderMeeting: *o.Meeting, Life: life, Signer: signer, Data: dirs.Data, Runtime: dirs.Runtime,
+		KeySeed: seed.Reveal(), Audience: o.Audience, ProxyRoots: s.route().ProxyRoots})
+	if err != nil {
+		return err
+	}
+	program := filepath.Join(filepath.Dir(s.sessions.Shim), artifact.Plugins)
+	request := wire.SessionRequest{ID: id, Argv: []string{program, wire.MeetingVerb}, Dir: "/", Stdin: true}
+	return notStarted(s.sessions.CreateForOrder(ctx, request, session.Order{
+		ID:      o.ID,
+		Input:   plan,
+		Timeout: life + meetingGrace,
+		Repair:  true,
+		Meeting: &session.Meeting{Session: id, Signer: signer, Person: cmp.Or(o.Meeting.Person, signer)},
+		Begin:   begin,
+	}))
+}
+
+// planeNow returns the time by the plane's clock, as far as the machine knows it.
+func (a *Agent) planeNow() time.Time {
+	if off := a.loop.Load().Offset(); off != nil {
+		return time.Now().Add(*off)
+	}
+	return time.Now()
+}
+
+// meetingsOff reports whether the machine's owner has turned meetings off.
+func (a *Agent) meetingsOff() bool {
+	_, err := os.Lstat(filepath.Join(a.Dirs.Data, place.NoMeetingsFile))
+	return err == nil
+}
+
+// endUntrustedSessions ends the sessions from the meetings of keys that were removed or narrowed (R50). It does not block.
+// A list that cannot be read removes nobody.
+func (a *Agent) endUntrustedSessions() {
+	a.sessions.EndUntrusted(func(fingerprint string) bool {
+		keys, err := signers.List(a.Dirs.Data)
+		signer, found := signerfile.Find(keys, fingerprint)
+		return err != nil || found && signer.Kind() == wire.SignerFull
+	})
+}

@@ -1,0 +1,115 @@
+package meeting
+
+import (
+	"context"
+	"crypto/ed25519"
+	"crypto/rand"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"net"
+	"os"
+	"os/signal"
+	"path/filepath"
+	"syscall"
+
+	"fleet.example/fleet/core/protocol/machinekey"
+	"fleet.example/fleet/core/secret"
+
+	"golang.org/x/crypto/ssh"
+
+	"fleet.example/fleet/agentd/latch"
+	"fleet.example/fleet/agentd/signers"
+	"fleet.example/fleet/core/client/proxy"
+	"fleet.example/fleet/core/depot"
+	"fleet.example/fleet/core/protocol/signerfile"
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/system/place"
+	"fleet.example/fleet/core/system/socket"
+)
+
+// maxPlan limits the standard input, in bytes.
+const maxPlan = 1 << 20
+
+// Main holds the meeting that a wire.MeetingPlan on stdin describes, and returns the exit code. `session` is the ID of the
+// session in which it runs.
+func Main(stdin io.Reader, stderr io.Writer, session string) int {
+	ctx, stop := signal.NotifyContext(context.Background(), syscall.SIGTERM, syscall.SIGINT, syscall.SIGHUP)
+	defer stop()
+	m, err := prepare(stdin, session)
+	if err != nil {
+		fmt.Fprintf(stderr, "cannot hold the meeting: %s\n", err)
+		return 1
+	}
+	m.log = stderr
+	end := m.hold(ctx)
+	fmt.Fprintf(stderr, "the meeting has ended: %s\n", end.why)
+	return end.exit
+}
+
+func prepare(stdin io.Reader, session string) (*meeting, error) {
+	var plan wire.MeetingPlan
+	if json.NewDecoder(io.LimitReader(stdin, maxPlan)).Decode(&plan) != nil || !wire.IsSessionID(session) {
+		return nil, errors.New("only agentd can start a meeting")
+	}
+	guest, _, _, _, err := ssh.ParseAuthorizedKey([]byte(plan.Key))
+	if err != nil {
+		return nil, fmt.Errorf("cannot read the person's key: %w", err)
+	}
+	hostKey, err := certifiedHostKey(plan)
+	if err != nil {
+		return nil, err
+	}
+	h := &host{plan: plan}
+	return &meeting{session: session, life: plan.Life, config: serverConfig(hostKey, guest), host: h}, nil
+}
+
+// certifiedHostKey returns the machine's signing key, with a certificate of the meeting's authority.
+func certifiedHostKey(plan wire.MeetingPlan) (ssh.Signer, error) {
+	key, err := machinekey.Derive(secret.Of(plan.KeySeed), plan.Audience)
+	if err != nil || len(plan.Authority) != ed25519.SeedSize {
+		return nil, errors.New("the machine has no signing key")
+	}
+	authority, err := ssh.NewSignerFromKey(ed25519.NewKeyFromSeed(plan.Authority))
+	if err != nil {
+		return nil, err
+	}
+	cert := &ssh.Certificate{Key: key.HostKey().PublicKey(), CertType: ssh.HostCert, ValidPrincipals: []string{wire.MeetingVerb}, ValidBefore: ssh.CertTimeInfinity}
+	if err := cert.SignCert(rand.Reader, authority); err != nil {
+		return nil, err
+	}
+	return ssh.NewCertSigner(cert, key.HostKey())
+}
+
+// host is the real machine. It implements machine.
+type host struct {
+	plan  wire.MeetingPlan
+	proxy proxy.Setting // the last setting that could be read
+}
+
+func (h *host) arrive(ctx context.Context) (waiting, error) {
+	if setting, err := proxy.Load(h.plan.Data); err == nil && setting != nil {
+		h.proxy = *setting
+	}
+	return depot.Arrive(ctx, h.plan.Place, depot.Machine, depot.Route{Proxy: h.proxy, ProxyRoots: h.plan.ProxyRoots})
+}
+
+func (h *host) dial(ctx context.Context, name string) (net.Conn, error) {
+	return socket.DialPrivate(ctx, filepath.Join(h.plan.Runtime, name))
+}
+
+// objection lets the meeting go on if the signers cannot be read, because it may be the only way to repair them.
+func (h *host) objection() *ending {
+	keys, err := signers.List(h.plan.Data)
+	if signer, found := signerfile.Find(keys, h.plan.Signer); err == nil && (!found || signer.Kind() != wire.SignerFull) {
+		return &ending{wire.ExitMeetingUntrusted, "the key that asked for it was removed or narrowed"}
+	}
+	if latch.Stop(place.Dirs{Data: h.plan.Data, Runtime: h.plan.Runtime}).Present() {
+		return &ending{wire.ExitMeetingStopped, "a person has stopped the agent"}
+	}
+	if _, err := os.Lstat(filepath.Join(h.plan.Data, place.NoMeetingsFile)); err == nil {
+		return &ending{wire.ExitMeetingStopped, "a person has turned meetings off"}
+	}
+	return nil
+}

@@ -1,0 +1,172 @@
+package meeting
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"net"
+	"sync"
+	"time"
+
+	"golang.org/x/crypto/ssh"
+
+	"fleet.example/fleet/core/depot"
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/system/backoff"
+)
+
+const (
+	// firstArrivalWithin is how long a machine that has not reached the depot yet keeps trying. The person is waiting.
+	firstArrivalWithin = 15 * time.Second
+	lookEvery          = time.Second
+	maxConnections     = 64
+	// strangerPause is how long a connection without a login keeps its slot, so that a depot cannot keep the machine busy.
+	strangerPause = 10 * time.Second
+)
+
+// machine is what a meeting needs of the machine on which it runs.
+type machine interface {
+	// arrive connects to the meeting place. Only one call runs at a time.
+	arrive(ctx context.Context) (waiting, error)
+	// dial connects to place.AgentSocket or place.MintSocket.
+	dial(ctx context.Context, name string) (net.Conn, error)
+	// objection returns why the meeting must end now, or nil.
+	objection() *ending
+}
+
+// waiting is a depot.Waiting.
+type waiting interface {
+	Join(ctx context.Context) (net.Conn, error)
+}
+
+// ending says why a meeting ends.
+type ending struct {
+	exit int
+	why  string
+}
+
+func (e *ending) Error() string { return e.why }
+
+type meeting struct {
+	session string
+	life    time.Duration
+	config  *ssh.ServerConfig
+	host    machine
+	log     io.Writer
+
+	mu       sync.Mutex
+	uses     int
+	lastUsed time.Time
+}
+
+// hold returns when the meeting has ended and all its streams are closed.
+func (m *meeting) hold(ctx context.Context) *ending {
+	ctx, end := context.WithCancelCause(ctx)
+	defer end(nil)
+	m.lastUsed = time.Now()
+	var watching sync.WaitGroup
+	watching.Go(func() { end(m.watch(ctx)) })
+	m.attend(ctx, end)
+	watching.Wait()
+	if e, isEnding := errors.AsType[*ending](context.Cause(ctx)); isEnding {
+		return e
+	}
+	return &ending{0, "it got a signal"}
+}
+
+// watch returns why the meeting must end.
+func (m *meeting) watch(ctx context.Context) error {
+	began := time.Now()
+	for {
+		if objection := m.host.objection(); objection != nil {
+			return objection
+		}
+		// Only the wall clock counts the time in which the machine sleeps, and only the other one cannot be set back.
+		if max(time.Since(began), time.Since(began.Round(0))) >= m.life {
+			return &ending{0, "it has reached its time limit"}
+		}
+		if m.unusedFor() >= wire.MeetingIdle {
+			return &ending{0, "nobody uses it"}
+		}
+		if !backoff.Sleep(ctx, lookEvery) {
+			return ctx.Err()
+		}
+	}
+}
+
+// use keeps the meeting open until done() is called.
+func (m *meeting) use() (done func()) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	m.uses++
+	return func() {
+		m.mu.Lock()
+		defer m.mu.Unlock()
+		m.uses--
+		m.lastUsed = time.Now()
+	}
+}
+
+func (m *meeting) unusedFor() time.Duration {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	if m.uses > 0 {
+		return 0
+	}
+	return time.Since(m.lastUsed)
+}
+
+// attend keeps one stream waiting at the depot, and serves those that are joined.
+func (m *meeting) attend(ctx context.Context, end context.CancelCauseFunc) {
+	var serving sync.WaitGroup
+	defer serving.Wait()
+	slots := make(chan struct{}, maxConnections)
+	pauses := backoff.Pauses{First: 100 * time.Millisecond, Limit: 3 * time.Second}
+	giveUp := time.Now().Add(firstArrivalWithin)
+	arrived, logged := false, ""
+	for ctx.Err() == nil {
+		w, err := m.host.arrive(ctx)
+		if err != nil && !arrived && time.Now().After(giveUp) {
+			end(unreached(err))
+			return
+		}
+		var stream net.Conn
+		if err == nil {
+			arrived = true
+			stream, err = w.Join(ctx)
+		}
+		if err != nil {
+			if err.Error() != logged && ctx.Err() == nil {
+				logged = err.Error()
+				fmt.Fprintf(m.log, "%s; trying again\n", logged)
+			}
+			pauses.Wait(ctx)
+			continue
+		}
+		pauses.Reset()
+		select {
+		case slots <- struct{}{}:
+		case <-ctx.Done():
+			stream.Close()
+			return
+		}
+		serving.Go(func() {
+			if !m.serve(ctx, stream) {
+				backoff.Sleep(ctx, strangerPause)
+			}
+			<-slots
+		})
+	}
+}
+
+// unreached returns the ending of a meeting whose depot the machine has never reached.
+func unreached(err error) *ending {
+	switch {
+	case errors.Is(err, depot.ErrPin):
+		return &ending{wire.ExitMeetingPin, err.Error()}
+	case errors.As(err, new(*depot.Refusal)):
+		return &ending{wire.ExitMeetingRefused, err.Error()}
+	}
+	return &ending{wire.ExitMeetingNoDepot, err.Error()}
+}

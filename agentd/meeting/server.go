@@ -1,0 +1,205 @@
+package meeting
+
+import (
+	"bufio"
+	"bytes"
+	"context"
+	"errors"
+	"io"
+	"net"
+	"net/http"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"golang.org/x/crypto/ssh"
+
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/system/place"
+	"fleet.example/fleet/core/system/socket"
+)
+
+const (
+	loginWithin = 30 * time.Second
+	// A connection is closed when nothing has arrived for deadAfter. The person's side answers the keepalives.
+	keepaliveEvery = 20 * time.Second
+	deadAfter      = time.Minute
+	maxChannels    = 1024 // of one connection; agentd accepts no more
+	dialWithin     = 10 * time.Second
+	maxMintBytes   = 1 << 20 // of all requests on one stream
+)
+
+// streamLocal is the type of a channel to a UNIX socket. See section 2.4 of the file PROTOCOL of OpenSSH.
+const streamLocal = "direct-streamlocal@openssh.com"
+
+func serverConfig(hostKey ssh.Signer, guest ssh.PublicKey) *ssh.ServerConfig {
+	config := &ssh.ServerConfig{
+		ServerVersion: "SSH-2.0-fleet",
+		MaxAuthTries:  1,
+		PublicKeyCallback: func(_ ssh.ConnMetadata, key ssh.PublicKey) (*ssh.Permissions, error) {
+			if !bytes.Equal(key.Marshal(), guest.Marshal()) {
+				return nil, errors.New("the key is not that of the meeting")
+			}
+			return nil, nil
+		},
+	}
+	good := ssh.SupportedAlgorithms()
+	config.KeyExchanges = good.KeyExchanges
+	config.Ciphers = good.Ciphers
+	config.MACs = good.MACs
+	config.AddHostKey(hostKey)
+	return config
+}
+
+// watched is a stream that fails when nothing arrives for deadAfter.
+type watched struct{ net.Conn }
+
+func (w watched) Read(p []byte) (int, error) {
+	w.SetReadDeadline(time.Now().Add(deadAfter))
+	return w.Conn.Read(p)
+}
+
+// serve is the SSH server of one joined stream. It reports whether the person has logged in.
+func (m *meeting) serve(ctx context.Context, stream net.Conn) (loggedIn bool) {
+	var work sync.WaitGroup
+	defer work.Wait()
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	work.Go(func() {
+		<-ctx.Done()
+		stream.Close()
+	})
+	late := time.AfterFunc(loginWithin, cancel)
+	conn, channels, requests, err := ssh.NewServerConn(watched{stream}, m.config)
+	late.Stop()
+	if err != nil {
+		return false
+	}
+	work.Go(func() { ssh.DiscardRequests(requests) })
+	work.Go(func() { keepAlive(ctx, conn) })
+	var open atomic.Int32
+	for request := range channels {
+		if open.Load() >= maxChannels {
+			request.Reject(ssh.ResourceShortage, "too many streams")
+			continue
+		}
+		open.Add(1)
+		work.Go(func() {
+			defer open.Add(-1)
+			m.serveChannel(ctx, request)
+		})
+	}
+	return true
+}
+
+func keepAlive(ctx context.Context, conn ssh.Conn) {
+	for {
+		select {
+		case <-ctx.Done():
+			return
+		case <-time.After(keepaliveEvery):
+			conn.SendRequest("keepalive@openssh.com", true, nil) // it returns when the stream fails
+		}
+	}
+}
+
+// serveChannel connects a channel to the socket of the agent that it names.
+func (m *meeting) serveChannel(ctx context.Context, request ssh.NewChannel) {
+	var to struct {
+		Socket, Reserved string
+		Port             uint32
+	}
+	if request.ChannelType() != streamLocal || ssh.Unmarshal(request.ExtraData(), &to) != nil ||
+		to.Socket != place.AgentSocket && to.Socket != place.MintSocket {
+		request.Reject(ssh.Prohibited, "a meeting reaches only the agent")
+		return
+	}
+	dialing, cancel := context.WithTimeout(ctx, dialWithin)
+	agent, err := m.host.dial(dialing, to.Socket)
+	cancel()
+	if err != nil {
+		request.Reject(ssh.ConnectionFailed, "the agent does not answer")
+		return
+	}
+	defer agent.Close()
+	defer context.AfterFunc(ctx, func() { agent.Close() })()
+	channel, requests, err := request.Accept()
+	if err != nil {
+		return
+	}
+	person := &usedChannel{Channel: channel, use: m.use}
+	closed := make(chan struct{})
+	go func() {
+		defer close(closed)
+		ssh.DiscardRequests(requests)          // it returns when the person has closed the channel
+		agent.SetReadDeadline(time.Unix(1, 0)) // what the person has sent still reaches the agent
+	}()
+	if to.Socket == place.MintSocket {
+		m.passMint(person, agent)
+	} else {
+		splice(person, agent)
+	}
+	channel.Close()
+	if person.done != nil {
+		person.done()
+	}
+	<-closed
+}
+
+// usedChannel counts as a use of the meeting from its first byte on. The person's side keeps unused ones in stock.
+type usedChannel struct {
+	ssh.Channel
+	use  func() (done func())
+	done func() // nil until the first byte
+}
+
+func (c *usedChannel) Read(p []byte) (int, error) {
+	n, err := c.Channel.Read(p)
+	if n > 0 && c.done == nil {
+		c.done = c.use()
+	}
+	return n, err
+}
+
+// splice copies both directions until both have ended. It passes on the end of one direction as a half-close.
+func splice(person *usedChannel, agent net.Conn) {
+	var up sync.WaitGroup
+	up.Go(func() {
+		socket.Copy(struct{ io.Writer }{agent}, person) // the wrapper hides ReadFrom, whose buffer is small
+		agent.(interface{ CloseWrite() error }).CloseWrite()
+	})
+	if _, err := socket.Copy(person, struct{ io.Reader }{agent}); err != nil {
+		person.Close()
+		agent.SetWriteDeadline(time.Now().Add(dialWithin))
+	}
+	person.CloseWrite()
+	up.Wait()
+}
+
+// passMint passes on the requests for the identity and for a token. It ends at any other request.
+func (m *meeting) passMint(person io.ReadWriter, agent net.Conn) {
+	requests := bufio.NewReader(io.LimitReader(person, maxMintBytes))
+	answers := bufio.NewReader(agent)
+	for {
+		r, err := http.ReadRequest(requests)
+		if err != nil {
+			return
+		}
+		if call := r.Method + " " + r.RequestURI; call != "GET "+wire.PathIdentity && call != "POST "+wire.PathTokens {
+			return
+		}
+		r.Header = http.Header{wire.HeaderMeeting: {m.session}}
+		agent.SetDeadline(time.Now().Add(loginWithin))
+		if r.Write(agent) != nil {
+			return
+		}
+		answer, err := http.ReadResponse(answers, r)
+		if err != nil {
+			return
+		}
+		buffered := bufio.NewWriter(person)
+		if answer.Write(buffered) != nil || buffered.Flush() != nil {
+			return
+		}
+	}
+}

@@ -1,0 +1,41 @@
+package order
+
+import (
+	"context"
+	"time"
+
+	"fleet.example/fleet/core/protocol/wire"
+)
+
+// maxMeetings is how many meetings can be open, in addition to all other orders.
+const maxMeetings = 16
+
+// checkMeeting returns a NotStarted error if the order is a meeting that this signer or this machine must not hold.
+func (r *Runner) checkMeeting(o *wire.Order, by wire.Signer) error {
+	switch {
+	case o.Meeting == nil:
+		return nil
+	case by.Kind() != wire.SignerFull:
+		return refused(wire.OrderNotAllowed)
+	case r.MeetingsOff != nil && r.MeetingsOff():
+		return refused(wire.OrderMeetingsOff)
+	}
+	return nil
+}
+
+// timeFor returns the time by which an order is judged. A meeting goes by the plane's clock, because it is the way to
+// repair the machine's. A plane that lies can then deliver it late, but only its signer can use it.
+func (r *Runner) timeFor(o *wire.Order) time.Time {
+	if o.Meeting != nil && r.PlaneNow != nil {
+		return r.PlaneNow()
+	}
+	return r.Now()
+}
+
+type signerKey struct{}
+
+// SignerOf returns the signer of the order for which Sessions.Start was called with ctx.
+func SignerOf(ctx context.Context) wire.Signer {
+	by, _ := ctx.Value(signerKey{}).(wire.Signer)
+	return by
+}

@@ -1,0 +1,185 @@
+package main
+
+import (
+	"bufio"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"os/exec"
+	"strings"
+	"time"
+
+	"golang.org/x/crypto/ssh"
+
+	"fleet.example/fleet/contrib/test/lab"
+	"fleet.example/fleet/contrib/test/lab/wan"
+	"fleet.example/fleet/core/depot"
+	"fleet.example/fleet/core/install/artifact"
+	"fleet.example/fleet/core/protocol/wire"
+)
+
+// meetings compares a meeting with OpenSSH through a reverse tunnel. Both legs of each pass through a proxy that can delay them.
+func meetings(ctx context.Context, b *bench) (err error) {
+	var hosts [2]*lab.Host
+	for i, name := range []string{"box", "jump"} {
+		if hosts[i], err = b.lab.Host(ctx, lab.HostSpec{Name: name, Accounts: []lab.Account{{Name: "dana", HomeBytes: 4 << 30}}}); err != nil {
+			return err
+		}
+	}
+	box, at := hosts[0], b.lab.PlaneAddr()
+	var legs [2]*wan.Proxy
+	for i, route := range [][2]string{{at + ":8445", at + ":8444"}, {at + ":2222", hosts[1].Addr() + ":22"}} {
+		if legs[i], err = wan.Listen(ctx, route[0], route[1], wan.Profile{}); err != nil {
+			return err
+		}
+		defer legs[i].Close()
+	}
+	file, err := b.config(fmt.Sprintf(peerConfig, box.Addr(), at, b.dir), box.KnownHosts())
+	if err != nil {
+		return err
+	}
+	b.pace = nil
+	if err := b.plane(ctx); err != nil {
+		return err
+	}
+	depotd, pin, err := b.depot()
+	if err != nil {
+		return err
+	}
+	defer depotd.Wait()
+	defer depotd.Process.Kill()
+	if err := box.Put("dana", b.lab.KeyPath(), "key", 0o600); err != nil {
+		return err
+	}
+	if out, err := box.Exec(ctx, "dana", "sh", "-c", "cd; ssh -f -N -i key -o StrictHostKeyChecking=no -p 2222 -R 2200:127.0.0.1:22 "+at+" >/dev/null 2>&1"); err != nil {
+		return fmt.Errorf("ssh -R: %w: %s", err, out)
+	}
+	defer b.do("fleet", "mux", "stop")
+	defer b.do("ssh", "-F", file, "-O", "exit", "peer")
+	if err := b.do("sh", "-ec", fmt.Sprintf(meetingSetUp, file, at, pin, b.dir)); err != nil {
+		return err
+	}
+	for _, delay := range []time.Duration{0, 25 * time.Millisecond} {
+		for _, leg := range legs {
+			leg.SetProfile(wan.Profile{Delay: delay})
+		}
+		if err := b.compareMeeting(ctx, file, 4*delay); err != nil {
+			return err
+		}
+	}
+	legs[0].SetProfile(wan.Profile{})
+	return b.openPlaces(ctx, depotd.Process.Pid, pin)
+}
+
+const peerConfig = `Host box
+  HostName %s
+Host jump
+  HostName %s
+  Port 2222
+Host peer
+  HostName 127.0.0.1
+  Port 2200
+  ProxyJump jump
+  ControlPath %s/cm
+Host *
+  User dana
+  StrictHostKeyChecking accept-new
+`
+
+const meetingSetUp = `fleet install box -F %[1]s --name box --trust known_hosts
+fleet wait box --for ready
+fleet depot use https://%[2]s:8445 --pin %[3]s
+fleet mux start
+ssh -F %[1]s -M -f -N peer >/dev/null 2>&1
+head -c 1G /dev/urandom >%[4]s/large`
+
+// depot starts depotd.
+func (b *bench) depot() (depotd *exec.Cmd, pin string, err error) {
+	at := b.lab.PlaneAddr()
+	depotd = b.cmd("depotd", "serve", "--data", b.dir+"/depot", "--listen", at+":8444", "--url", "https://"+at+":8445", "--signers", b.lab.KeyPath()+".pub")
+	out, err := depotd.StdoutPipe()
+	if err == nil {
+		err = depotd.Start()
+	}
+	for lines := bufio.NewScanner(out); err == nil && lines.Scan(); {
+		if _, pin, found := strings.Cut(lines.Text(), "--pin "); found {
+			return depotd, pin, nil
+		}
+	}
+	return nil, "", errors.Join(errors.New("depotd has not started"), err)
+}
+
+// compareMeeting measures at one round-trip time between the person and the machine.
+func (b *bench) compareMeeting(ctx context.Context, file string, rtt time.Duration) error {
+	at := fmt.Sprintf(" (round trip %v)", rtt)
+	// Without its record, fleet asks for a new meeting. The order makes the machine ask the plane often.
+	forget := func() error {
+		return b.do("sh", "-ec", `fleet run box -- true; find "$HOME" -path '*/meetings/m_*' -delete`)
+	}
+	command := []string{"exec", "box", "--via-depot", "--", "true"}
+	if err := turnsApart(5, forget, b.line("a new meeting and a command, after an order"+at, "fleet", command...)); err != nil {
+		return err
+	}
+	err := turns(21, b.line("fleet exec over a meeting"+at, "fleet", command...), b.line("ssh through the tunnel"+at, "ssh", "-F", file, "peer", "true"))
+	if err != nil {
+		return err
+	}
+	if err := b.echoes(ctx, file, "peer", rtt, 51, "--via-depot"); err != nil || rtt > 0 {
+		return err
+	}
+	remove := func() error { return b.do("ssh", "-F", file, "peer", "rm -f large") }
+	return turnsApart(1, remove, b.line("fleet cp of 1 GiB over a meeting", "fleet", "cp", "--via-depot", b.dir+"/large", "box:large"),
+		b.line("scp of 1 GiB through the tunnel", "scp", "-F", file, b.dir+"/large", "peer:large"))
+}
+
+// openPlaces prints the depot's memory for each of 200 meetings. Each has a joined stream that has carried data, and a waiting one.
+func (b *bench) openPlaces(ctx context.Context, pid int, pin string) error {
+	const count = 200
+	text, err := os.ReadFile(b.lab.KeyPath())
+	if err != nil {
+		return err
+	}
+	key, err := ssh.ParsePrivateKey(text)
+	if err != nil {
+		return err
+	}
+	client := depot.NewClient("https://"+b.lab.PlaneAddr()+":8444", pin, depot.Route{})
+	defer client.Close()
+	sign := func(message []byte) ([]byte, error) { return artifact.Sign(message, key, wire.NamespaceRoom) }
+	room, err := depot.BuiltIn{Client: client}.ReserveMeetings(ctx, depot.Need{Until: time.Now().Add(time.Hour), Sign: sign})
+	if err != nil {
+		return err
+	}
+	before := residentBytes(pid)
+	var open []*depot.Waiting
+	for range count {
+		person, machine := room.NewPlace()
+		first, err1 := depot.Arrive(ctx, person, depot.Person, depot.Route{})
+		second, err2 := depot.Arrive(ctx, machine, depot.Machine, depot.Route{})
+		if err := errors.Join(err1, err2); err != nil {
+			return err
+		}
+		from, err1 := first.Join(ctx)
+		to, err2 := second.Join(ctx)
+		spare, err3 := depot.Arrive(ctx, machine, depot.Machine, depot.Route{})
+		if err := errors.Join(err1, err2, err3); err != nil {
+			return err
+		}
+		go from.Write(make([]byte, 1<<20))
+		if _, err := io.CopyN(io.Discard, to, 1<<20); err != nil {
+			return err
+		}
+		open = append(open, first, second, spare)
+	}
+	fmt.Printf("memory of the depot for each of %d meetings (%d streams): %.2f MB\n", count, len(open), float64(residentBytes(pid)-before)/count/1e6)
+	return nil
+}
+
+func residentBytes(pid int) int {
+	var size, resident int
+	text, _ := os.ReadFile(fmt.Sprintf("/proc/%d/statm", pid))
+	fmt.Sscan(string(text), &size, &resident)
+	return resident * os.Getpagesize()
+}

@@ -1,0 +1,203 @@
+package e2e
+
+import (
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"os/exec"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/creack/pty"
+
+	"fleet.example/fleet/contrib/test/fakeproxy"
+	"fleet.example/fleet/contrib/test/lab"
+)
+
+// joinWithoutSSH lets an account of a host without sshd join. The machine reaches the depot only through a proxy, and this
+// computer does not know its signing key.
+func (w *world) joinWithoutSSH(h *lab.Host, account, name string, enrollFlags ...string) {
+	w.t.Helper()
+	w.must("fleet", "admit", name, "--out", w.dir+"/admissions")
+	for _, file := range []string{"fleet-join.sh", "admissions/" + name + ".admission"} {
+		if err := h.Put(account, w.dir+"/"+file, strings.TrimPrefix(file, "admissions/"), 0o600); err != nil {
+			w.t.Fatal(err)
+		}
+	}
+	proxy := fakeproxy.Start(w.t, "http", w.lab.PlaneAddr())
+	w.sh(h, account, fmt.Sprintf("cd; echo %s >proxy; sh fleet-join.sh --admission %s.admission --proxy-file proxy %s", proxy.URL, name, strings.Join(enrollFlags, " ")))
+	w.must("fleet", "wait", name, "--for", "ready", "--timeout", longTimeout)
+}
+
+// newMeetingWorld returns a world with the machine kiosk, and a function that restarts its depot.
+func newMeetingWorld(t *testing.T, moreSigners func(*world) []string) (w *world, h *lab.Host, restartDepot func()) {
+	w = newWorld(t)
+	w.tolerateLateChecks()
+	signers := moreSigners(w)
+	use, stop := w.startDepot(signers...)
+	w.must("fleet", use...)
+	h = w.host(lab.HostSpec{Accounts: []lab.Account{{Name: "dana"}, {Name: "erin"}}})
+	w.sh(h, "root", "systemctl disable --now ssh")
+	if err := w.lab.RefusePorts(t.Context(), h, 8444); err != nil {
+		t.Fatal(err)
+	}
+	w.must("fleet", "artifact", "bundle", "--out", w.dir+"/fleet-join.sh")
+	w.joinWithoutSSH(h, "dana", "kiosk")
+	return w, h, func() {
+		stop()
+		_, stop = w.startDepot(signers...)
+	}
+}
+
+// typedShell is fleet at a terminal.
+type typedShell struct {
+	w        *world
+	cmd      *exec.Cmd
+	terminal *os.File
+	screen   lockedBuffer
+}
+
+func (w *world) typing(args ...string) *typedShell {
+	w.t.Helper()
+	s := &typedShell{w: w, cmd: w.cmd(w.t.Context(), "fleet", args...)}
+	s.cmd.Env = slices.DeleteFunc(slices.Clone(w.env), func(v string) bool { return v == "FLEET_NO_INPUT=1" })
+	var err error
+	if s.terminal, err = pty.StartWithSize(s.cmd, &pty.Winsize{Rows: 50, Cols: 300}); err != nil {
+		w.t.Fatal(err)
+	}
+	w.t.Cleanup(func() {
+		s.cmd.Wait() // the end of the test has killed it
+		s.terminal.Close()
+	})
+	go io.Copy(&s.screen, s.terminal)
+	return s
+}
+
+func (s *typedShell) shows(words string) {
+	s.w.t.Helper()
+	s.w.poll(words, func() error {
+		if screen := s.screen.String(); !strings.Contains(screen, words) {
+			return errors.New(screen)
+		}
+		return nil
+	})
+}
+
+func (s *typedShell) answers(line, words string) {
+	s.w.t.Helper()
+	io.WriteString(s.terminal, line+"\n")
+	s.shows(words)
+}
+
+func TestMeetingReachesMachineWithoutSSH(t *testing.T) { // R50
+	t.Parallel()
+	w, h, restartDepot := newMeetingWorld(t, func(*world) []string { return nil })
+	w.fails(255, "add --via-depot", "exec", "kiosk", "--", "true")
+	w.fails(9, "over a meeting", "stop", "kiosk", "--via-depot")
+
+	shell := w.typing("shell", "kiosk")
+	shell.shows("no link to kiosk; asking it to meet you at the depot (its next check is in")
+	shell.shows("dana@")
+	shell.answers("kept=confidential; echo $((6*7))", "42")
+	restartDepot()
+	shell.answers("echo $kept-1", "confidential-1")
+	w.env = append(w.env, "FLEET_VIA_DEPOT=1")
+	w.must("fleet", "restart", "kiosk", "--or-order")
+	shell.answers("echo $kept-2", "confidential-2")
+
+	t.Run("files", func(t *testing.T) {
+		w := w.as(t)
+		page := w.saveScript("index.html", "confidential page\n")
+		w.must("fleet", "cp", page, "kiosk:copy")
+		w.sys("env", slices.Concat(w.env, []string{"rsync", "-a", "-e", "fleet rsh --via-depot", page, "dana@kiosk:www/"})...)
+		if got := w.sh(h, "dana", "cd; cat copy www/index.html"); got != "confidential page\nconfidential page\n" {
+			t.Errorf("the machine has %q", got)
+		}
+		w.fails(2, `not "root"`, "rsh", "root@kiosk", "true")
+	})
+	t.Run("forward", func(t *testing.T) {
+		w := w.as(t)
+		forward := w.typing("forward", "kiosk", "0:8080")
+		w.must("fleet", "exec", "kiosk", "--detach", "--", "perl", "-MIO::Socket::INET", "-e",
+			`$l = IO::Socket::INET->new(LocalAddr => "127.0.0.1:8080", Listen => 5); while ($c = $l->accept) { while (<$c>) { last if /^\r$/ } print $c "HTTP/1.0 200 OK\r\n\r\nthe page"; close $c }`)
+		forward.shows(" -> kiosk:")
+		address, _, _ := strings.Cut(forward.screen.String(), " -> ")
+		w.poll("the page", func() error {
+			if out, err := exec.Command("curl", "-s", "--noproxy", "*", "http://"+address).Output(); string(out) != "the page" {
+				return fmt.Errorf("%q, %v", out, err)
+			}
+			return nil
+		})
+	})
+	t.Run("no plane", func(t *testing.T) {
+		w.stopPlane()
+		defer w.startPlane()
+		w.as(t).must("fleet", "exec", "kiosk", "--", "true")
+	})
+	w.present("kiosk")
+	for words, args := range map[string][]string{"(by dana)": {"sessions", "kiosk"}, "met by:      dana": {"show", "kiosk"}, "meeting.begin": {"audit"}} {
+		if out := w.must("fleet", args...); !strings.Contains(out, words) {
+			t.Errorf("fleet %v lacks %q: %s", args, words, out)
+		}
+	}
+	if out := w.must("fleet", "show", "kiosk"); strings.Count(out, "met by:") != 1 || strings.Contains(out, "orders:") {
+		t.Errorf("want one meeting and no running order: %s", out)
+	}
+
+	w.must("fleet", "order", "cancel", "--running", w.openMeeting("kiosk"))
+	shell.shows("a person has cancelled it")
+	w.nothing(h, "dana", "ps -u dana -o comm= | grep -x 'bash\\|perl\\|fleet-plugins'")
+	w.wantNowhere("confidential", w.dir+"/plane")
+
+	t.Run("drain", func(t *testing.T) {
+		w := w.as(t)
+		w.must("fleet", "drain", "kiosk")
+		w.must("fleet", "order", "cancel", "--running", w.openMeeting("kiosk"))
+		w.must("fleet", "undrain", "kiosk")
+		w.must("fleet", "wait", "kiosk", "--for", "ready", "--timeout", longTimeout)
+		w.must("fleet", "run", "kiosk", "--alone", "--", "true")
+	})
+}
+
+// openMeeting returns the name of the order of a machine's open meeting.
+func (w *world) openMeeting(machine string) string {
+	w.t.Helper()
+	_, rest, found := strings.Cut(w.must("fleet", "show", machine), "still open (order ")
+	if !found {
+		w.t.Fatalf("%s has no open meeting", machine)
+	}
+	id, _, _ := strings.Cut(rest, ")")
+	return machine + "/" + id
+}
+
+func TestOnlyFullSignerMeets(t *testing.T) { // R50
+	t.Parallel()
+	w, h, _ := newMeetingWorld(t, func(w *world) []string {
+		w.sys("ssh-keygen", "-q", "-t", "ed25519", "-N", "", "-f", w.dir+"/colleague")
+		return []string{w.dir + "/colleague.pub"}
+	})
+	asColleague := []string{"shell", "kiosk", "--via-depot", "--sign-key", w.dir + "/colleague"}
+	w.fails(255, "signer_unknown", asColleague...)
+	w.must("fleet", "signers", "add", "kiosk", "--or-order", "--key", w.dir+"/colleague.pub")
+	shell := w.typing(asColleague...)
+	shell.shows("dana@")
+	w.must("fleet", "signers", "add", "kiosk", "--or-order", "--key", w.dir+"/colleague.pub", "--orders-only")
+	shell.shows("no longer a full signer")
+	w.nothing(h, "dana", "ps -u dana -o comm= | grep -x 'bash\\|fleet-plugins'")
+	w.fails(255, "only a full signer", asColleague...)
+
+	w.joinWithoutSSH(h, "erin", "closed", "--meetings", "off")
+	r := w.fails(3, "turned meetings off", "exec", "--all", "--via-depot", "--", "id", "-un")
+	if !strings.Contains(r.out, "kiosk: dana") {
+		t.Errorf("want the output of the other machine: %s", r)
+	}
+
+	w.sh(h, "root", "systemctl stop user@$(id -u erin)")
+	w.must("fleet", "wait", "closed", "--for", "stopped", "--timeout", longTimeout)
+	w.fails(255, "cannot come to a meeting", "shell", "closed", "--via-depot")
+	if n := w.show("closed").Orders.Waiting; n != 0 {
+		t.Errorf("%d orders still wait", n)
+	}
+}

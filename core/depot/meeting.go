@@ -1,0 +1,135 @@
+package depot
+
+import (
+	"context"
+	"crypto/rand"
+	"errors"
+	"io"
+	"net"
+	"net/http"
+	"net/http/httptrace"
+	"time"
+
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/secret"
+)
+
+// A meeting place joins the streams of two parties. Each party asks for an HTTP upgrade, and then sends nothing. The
+// depot sends StillWaiting at intervals, and Joined when the other party is there. All further bytes are the other party's.
+const (
+	// PathMeetings makes room for meetings (POST SignedRequest, as PathRooms, but also in a full depot). Followed by
+	// /PLACE/PARTY, it waits at a place (GET, with a bearer token and an upgrade to UpgradeMeeting).
+	PathMeetings   = "/v1/meetings"
+	UpgradeMeeting = "fleet-meeting/1"
+
+	StillWaiting byte = 0
+	Joined       byte = 1
+	// WaitingEvery is the interval of StillWaiting.
+	WaitingEvery = 10 * time.Second
+)
+
+// Party is one side of a meeting.
+type Party string
+
+// Values of Party.
+const (
+	Person  Party = "person"
+	Machine Party = "machine"
+)
+
+// MeetingSlot returns the name for which a room signs the token of a party. No object has such a slot.
+func MeetingSlot(place string, p Party) string { return "meeting " + place + " " + string(p) }
+
+// ErrNoMeetings means that the depot is older than meetings.
+var ErrNoMeetings = errors.New("the depot is too old for meetings")
+
+// MeetingRoom is the right to open meeting places.
+type MeetingRoom struct {
+	client *Client
+	room   Room
+}
+
+// ReserveMeetings makes room for any number of meetings that end by need.Until.
+func (b BuiltIn) ReserveMeetings(ctx context.Context, need Need) (MeetingRoom, error) {
+	need.LimitBytes = 1 // the room's tokens are not for objects
+	room, err := b.makeRoom(ctx, PathMeetings, need)
+	if missing(err) {
+		err = ErrNoMeetings
+	}
+	return MeetingRoom{b.Client, room}, err
+}
+
+// NewPlace returns the rights of the two parties to a new place. It needs no request.
+func (r MeetingRoom) NewPlace() (person, machine wire.MeetingPlace) {
+	name := rand.Text()
+	of := func(p Party) wire.MeetingPlace {
+		return wire.MeetingPlace{URL: r.client.url, Pin: r.client.pin, Name: name, Token: r.room.token(MeetingSlot(name, p)).Reveal()}
+	}
+	return of(Person), of(Machine)
+}
+
+// Waiting is a party that has arrived at its place. The caller must call Join.
+type Waiting struct {
+	stream upgraded
+}
+
+// upgraded reads through the response, which may have read ahead.
+type upgraded struct {
+	net.Conn
+	body io.Reader
+}
+
+func (u upgraded) Read(p []byte) (int, error) { return u.body.Read(p) }
+
+// Arrive connects a party to its place.
+func Arrive(ctx context.Context, place wire.MeetingPlace, as Party, route Route) (*Waiting, error) {
+	c := NewClient(place.URL, place.Pin, route)
+	defer c.Close()
+	return c.arrive(ctx, place.Name, as, secret.Of(place.Token))
+}
+
+func (c *Client) arrive(ctx context.Context, place string, as Party, token secret.Text) (*Waiting, error) {
+	ctx, cancel := context.WithTimeout(ctx, silentFor)
+	defer cancel()
+	var conn net.Conn
+	traced := httptrace.WithClientTrace(ctx, &httptrace.ClientTrace{GotConn: func(info httptrace.GotConnInfo) { conn = info.Conn }})
+	header := http.Header{"Authorization": {"Bearer " + token.Reveal()}, "Connection": {"Upgrade"}, "Upgrade": {UpgradeMeeting}}
+	prepared, err := c.prepare(traced, request{method: http.MethodGet, path: PathMeetings + "/" + place + "/" + string(as), header: header})
+	if err != nil {
+		return nil, err
+	}
+	response, err := c.transport.RoundTrip(prepared)
+	if err != nil {
+		return nil, c.unreachable(ctx, err)
+	}
+	if response.StatusCode != http.StatusSwitchingProtocols {
+		defer response.Body.Close()
+		text, _ := io.ReadAll(io.LimitReader(response.Body, maxText))
+		return nil, &Refusal{response.StatusCode, reasonIn(string(text))}
+	}
+	return &Waiting{upgraded{conn, response.Body}}, nil
+}
+
+// ErrNobodyCame means that the depot or the network has ended the wait at a meeting place.
+var ErrNobodyCame = errors.New("the other side has not come to the depot")
+
+// Join waits for the other party, and returns the stream to it. The context limits only the wait. Nothing on the stream
+// is authenticated, so the caller must not trust it.
+func (w *Waiting) Join(ctx context.Context) (net.Conn, error) {
+	stop := context.AfterFunc(ctx, func() { w.stream.Close() })
+	sign := []byte{StillWaiting}
+	var err error
+	for err == nil && sign[0] == StillWaiting {
+		w.stream.SetReadDeadline(time.Now().Add(2 * WaitingEvery))
+		_, err = io.ReadFull(w.stream, sign)
+	}
+	if !stop() {
+		return nil, ctx.Err()
+	}
+	if err != nil || sign[0] != Joined {
+		w.stream.Close()
+		return nil, ErrNobodyCame
+	}
+	w.stream.SetReadDeadline(time.Time{})
+	return w.stream, nil
+}

@@ -1,0 +1,88 @@
+package server
+
+import (
+	"context"
+	"io"
+	"net"
+	"net/http"
+	"regexp"
+	"time"
+
+	"fleet.example/fleet/core/depot"
+	"fleet.example/fleet/core/protocol/signerfile"
+)
+
+// placeName matches the names that depot.MeetingRoom chooses.
+var placeName = regexp.MustCompile(`^[A-Z2-7]{26}$`)
+
+const upgradeAnswer = "HTTP/1.1 101 Switching Protocols\r\nConnection: Upgrade\r\nUpgrade: " + depot.UpgradeMeeting + "\r\n\r\n"
+
+// meet lets a party wait at its place, and joins it with the other party.
+func (s *Server) meet(w http.ResponseWriter, r *http.Request) error {
+	name, party := r.PathValue("place"), depot.Party(r.PathValue("party"))
+	if !placeName.MatchString(name) || party != depot.Person && party != depot.Machine || r.Header.Get("Upgrade") != depot.UpgradeMeeting {
+		return refusal{http.StatusBadRequest, "the request is not valid"}
+	}
+	terms, err := s.authorize(r, depot.MeetingSlot(name, party))
+	if err != nil {
+		return err
+	}
+	g := &guest{party: party}
+	if err := s.places.enter(placeKey{name, terms.Signer}, terms.Until, g); err != nil {
+		return err
+	}
+	defer s.places.leave(g)
+	conn, _, err := http.NewResponseController(w).Hijack() // a party sends nothing before it is joined
+	if err != nil {
+		return err
+	}
+	defer conn.Close()
+	if send(conn, []byte(upgradeAnswer)) == nil {
+		s.places.attend(g, conn)
+	}
+	return nil
+}
+
+func send(conn net.Conn, data []byte) error {
+	conn.SetWriteDeadline(time.Now().Add(streamSilence))
+	_, err := conn.Write(data)
+	return err
+}
+
+// watchPlaces cuts the streams whose room has expired or whose key was removed. When the context ends, it cuts all
+// streams and waits for their requests.
+func (s *Server) watchPlaces(ctx context.Context) {
+	defer s.places.close()
+	for {
+		select {
+		case <-ctx.Done():
+			return
+		case <-time.After(watchPlacesEvery):
+		}
+		if s.places.empty() {
+			continue
+		}
+		keys, err := s.knownKeys()
+		s.places.cut(func(signer string, until time.Time) bool {
+			_, known := signerfile.Find(keys, signer)
+			return !s.now().Before(until) || err == nil && !known
+		})
+	}
+}
+
+// relayBuffer holds one TLS record, which is the most that a read returns.
+const relayBuffer = 16 << 10
+
+// relay copies one direction of a meeting until it fails or is silent for too long. It then ends both directions.
+func relay(to, from net.Conn) {
+	defer to.Close()
+	defer from.Close()
+	buffer := make([]byte, relayBuffer)
+	for {
+		from.SetReadDeadline(time.Now().Add(streamSilence))
+		n, err := io.ReadAtLeast(from, buffer, 1)
+		if err != nil || send(to, buffer[:n]) != nil {
+			return
+		}
+	}
+}

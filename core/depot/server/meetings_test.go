@@ -1,0 +1,93 @@
+package server
+
+import (
+	"errors"
+	"io"
+	"net"
+	"net/http"
+	"testing"
+	"time"
+
+	"fleet.example/fleet/core/depot"
+	"fleet.example/fleet/core/protocol/wire"
+)
+
+func (f *fixture) meetingRoom() depot.MeetingRoom {
+	room, err := f.ReserveMeetings(f.t.Context(), need(f.signer, wire.NamespaceRoom, time.Hour, 0))
+	must(f.t, err)
+	return room
+}
+
+func (f *fixture) arrive(place wire.MeetingPlace, as depot.Party) (*depot.Waiting, error) {
+	place.URL = f.url // a restart changes the port
+	return depot.Arrive(f.t.Context(), place, as, depot.Route{})
+}
+
+func (f *fixture) join(person, machine wire.MeetingPlace) (a, b net.Conn) {
+	first, err := f.arrive(person, depot.Person)
+	must(f.t, err)
+	second, err := f.arrive(machine, depot.Machine)
+	must(f.t, err)
+	a, err = first.Join(f.t.Context())
+	must(f.t, err)
+	b, err = second.Join(f.t.Context())
+	must(f.t, err)
+	f.t.Cleanup(func() {
+		a.Close()
+		b.Close()
+	})
+	return a, b
+}
+
+func wantRefusal(t *testing.T, err error, status int) {
+	t.Helper()
+	if r, refused := errors.AsType[*depot.Refusal](err); !refused || r.Status != status {
+		t.Errorf("want status %d, got %v", status, err)
+	}
+}
+
+func TestMeetingPlaceJoinsItsPartiesAfterRestart(t *testing.T) { // R50
+	f := newFixture(t)
+	person, machine := f.meetingRoom().NewPlace()
+	_, cut := f.join(person, machine)
+	f.stop()
+	if _, err := cut.Read(make([]byte, 1)); err == nil {
+		t.Error("the stream has outlasted the depot")
+	}
+	f.start()
+	a, b := f.join(person, machine)
+	io.WriteString(a, "hello")
+	a.Close()
+	if got, _ := io.ReadAll(b); string(got) != "hello" {
+		t.Errorf("got %q", got)
+	}
+}
+
+func TestDepotIsNoOpenRelay(t *testing.T) { // R50
+	f := newFixture(t)
+	_, err := f.ReserveMeetings(t.Context(), need(newSigner(t), wire.NamespaceRoom, time.Hour, 0))
+	wantRefusal(t, err, http.StatusForbidden)
+	room := f.meetingRoom()
+	person, machine := room.NewPlace()
+	_, err = f.arrive(machine, depot.Person)
+	wantRefusal(t, err, http.StatusForbidden)
+	other, _ := room.NewPlace()
+	other.Name = person.Name
+	_, err = f.arrive(other, depot.Person)
+	wantRefusal(t, err, http.StatusForbidden)
+
+	var last net.Conn
+	for range maxJoined {
+		last, _ = f.join(person, machine)
+	}
+	_, err = f.arrive(person, depot.Person)
+	wantRefusal(t, err, http.StatusServiceUnavailable)
+
+	f.allow(newSigner(t))
+	_, err = f.arrive(machine, depot.Machine)
+	wantRefusal(t, err, http.StatusForbidden)
+	last.SetReadDeadline(time.Now().Add(streamSilence / 2))
+	if _, err := last.Read(make([]byte, 1)); !errors.Is(err, io.EOF) && !errors.Is(err, io.ErrUnexpectedEOF) {
+		t.Errorf("want the stream of a removed key to end, got %v", err)
+	}
+}

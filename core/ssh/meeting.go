@@ -1,0 +1,117 @@
+package ssh
+
+import (
+	"bytes"
+	"context"
+	"crypto/ed25519"
+	"errors"
+	"net"
+	"time"
+
+	"golang.org/x/crypto/ssh"
+
+	"fleet.example/fleet/core/client/proxy"
+	"fleet.example/fleet/core/depot"
+	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/secret"
+	"fleet.example/fleet/core/ssh/sshconfig"
+)
+
+const (
+	// meetingKeyWithin limits the key exchange. The depot may join a stream that the machine has lost, and a new attempt is
+	// then quicker than waiting.
+	meetingKeyWithin = 10 * time.Second
+	// meetingKeepalive is shorter than that of a link, because the depot may not pass on the loss of the machine's side.
+	meetingKeepalive = 15 * time.Second
+)
+
+// DialMeeting waits at the depot until the machine is there, and logs in. The connection has only channels to the agent.
+func DialMeeting(ctx context.Context, m *wire.MeetingPass) (*Conn, error) {
+	authority, err := ssh.NewPublicKey(ed25519.PublicKey(m.Authority))
+	if err != nil || len(m.Seed) != ed25519.SeedSize {
+		return nil, errors.New("the keys of the meeting are damaged")
+	}
+	route := depot.Route{Proxy: proxy.Setting{URL: secret.Of(m.Proxy), NoProxy: m.NoProxy}}
+	waiting, err := depot.Arrive(ctx, m.Place, depot.Person, route)
+	if err != nil {
+		return nil, err
+	}
+	stream, err := waiting.Join(ctx)
+	if err == nil {
+		return logInAtMeeting(ctx, stream, m, authority)
+	}
+	if errors.Is(err, context.Canceled) {
+		return nil, err
+	}
+	return nil, fault.New(fault.Unreachable, wire.CodeNotAtDepot, "%s has not come to the depot", m.Name)
+}
+
+func logInAtMeeting(ctx context.Context, stream net.Conn, m *wire.MeetingPass, authority ssh.PublicKey) (*Conn, error) {
+	c := &Conn{Pinned: true, meeting: m.Name, stream: stream, arrivals: &arrivals{Conn: stream}, notef: func(string, ...any) {},
+		Config: &sshconfig.Config{HostName: m.Name, ServerAliveInterval: meetingKeepalive}, closed: make(chan struct{})}
+	signer, err := ssh.NewSignerFromKey(ed25519.NewKeyFromSeed(m.Seed))
+	if err != nil {
+		return nil, err
+	}
+	errOtherKey := fault.New(fault.HostKey, "host_key_changed", "the other side of the meeting does not have the signing key of %s", m.Name).
+		WithHint("fleet has sent nothing; the depot may be compromised\nif the machine has a new key, record it again; see fleet help host audience")
+	conf := &ssh.ClientConfig{
+		User:              wire.MeetingVerb,
+		Auth:              []ssh.AuthMethod{ssh.PublicKeys(signer)},
+		ClientVersion:     "SSH-2.0-fleet",
+		HostKeyAlgorithms: []string{ssh.CertAlgoED25519v01},
+		HostKeyCallback: func(_ string, _ net.Addr, key ssh.PublicKey) error {
+			if !provesMachine(key, authority, m.HostKey) {
+				return errOtherKey
+			}
+			stream.SetDeadline(time.Time{})
+			return nil
+		},
+	}
+	if err := setAlgorithms(conf, c.Config); err != nil {
+		return nil, err
+	}
+	limited, cancel := context.WithTimeout(ctx, handshakeTimeout)
+	defer cancel()
+	stop := context.AfterFunc(limited, func() { stream.Close() })
+	stream.SetDeadline(time.Now().Add(meetingKeyWithin))
+	timed := &rttConn{Conn: buffered(c.arrivals)}
+	conn, channels, requests, err := ssh.NewClientConn(timed, m.Name, conf) // it closes the stream after an error
+	stop()
+	switch {
+	case errors.Is(err, errOtherKey):
+		return nil, errOtherKey
+	case err != nil && errors.Is(ctx.Err(), context.Canceled):
+		return nil, ctx.Err()
+	case err != nil:
+		return nil, fault.New(fault.Unreachable, wire.CodeNotAtDepot, "%s does not answer at the depot: %w", m.Name, err)
+	}
+	c.client = ssh.NewClient(conn, channels, requests)
+	c.start(timed.roundTrip())
+	return c, nil
+}
+
+// provesMachine reports whether a host key has a certificate of the meeting's authority, and is the recorded key, if there is one.
+func provesMachine(key, authority ssh.PublicKey, recorded string) bool {
+	cert, isCert := key.(*ssh.Certificate)
+	if !isCert || cert.CertType != ssh.HostCert || !bytes.Equal(cert.SignatureKey.Marshal(), authority.Marshal()) {
+		return false
+	}
+	if new(ssh.CertChecker).CheckCert(wire.MeetingVerb, cert) != nil {
+		return false
+	}
+	return recorded == "" || recorded == string(bytes.TrimSpace(ssh.MarshalAuthorizedKey(cert.Key)))
+}
+
+// IsMeeting reports whether DialMeeting has opened the connection.
+func (c *Conn) IsMeeting() bool { return c.meeting != "" }
+
+// dialAtMeeting opens a stream to one of the agent's sockets, which the machine knows by their names.
+func (a *AgentSocket) dialAtMeeting(ctx context.Context, socket string) (net.Conn, error) {
+	conn, err := a.conn.DialUnix(ctx, socket)
+	if refused, isRefusal := errors.AsType[*ssh.OpenChannelError](err); isRefusal {
+		return nil, fault.New(fault.Unreachable, "agent_down", "cannot reach the agent of %s: %s", a.conn.meeting, refused.Message)
+	}
+	return conn, err
+}

@@ -1,0 +1,142 @@
+package batch
+
+import (
+	"context"
+	"crypto/ed25519"
+	"errors"
+	"strings"
+	"time"
+
+	"golang.org/x/crypto/ssh"
+
+	"fleet.example/fleet/core/client/planeclient"
+	"fleet.example/fleet/core/client/proxy"
+	"fleet.example/fleet/core/command"
+	"fleet.example/fleet/core/depot"
+	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/fault/tooold"
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/workstation/fanout"
+	"fleet.example/fleet/core/workstation/operator"
+)
+
+// meetingOrderLife is how long the order for a meeting waits for its machine.
+const meetingOrderLife = 10 * time.Minute
+
+// Invitation is the result of Invite for one machine.
+type Invitation struct {
+	Meeting *operator.Meeting // nil unless the plane may have the order
+	Err     error
+}
+
+// Invite asks the machines to come to a built-in depot, with one signature for the depot and one for all orders. It returns
+// one result for each machine. It keeps no Submission, because a meeting cannot be retried.
+func (o *Client) Invite(ctx context.Context, place depot.Place, machines []fanout.Machine) ([]Invitation, error) {
+	s := &o.submitter
+	id := wire.NewOrderID()
+	job := &Job{FirstOrder: id, Work: operator.Work{Argv: []wire.Exact{wire.MeetingVerb}, Repair: true, Life: meetingOrderLife}}
+	entries, err := s.ableToMeet(ctx, job, machines)
+	if err != nil {
+		return nil, err
+	}
+	ready := withoutError(entries)
+	meetings, err := s.signMeetings(ctx, place, ready)
+	if err != nil {
+		return nil, err
+	}
+	plan := &Plan{by: s, request: Request{Batch: id}}
+	plan.sendInParts(ctx, ready)
+	results := make([]Invitation, len(entries))
+	for i, e := range entries {
+		if e.Err == nil || e.lost {
+			results[i].Meeting = meetings[e]
+		}
+		results[i].Err = e.Err
+		if e.lost { // the usual hint names --id
+			results[i].Err = fault.Of(e.Err).WithHint("run the command again")
+		}
+	}
+	return results, nil
+}
+
+// ableToMeet returns an entry for each machine, with its address or with the reason why it cannot come.
+func (s *Submitter) ableToMeet(ctx context.Context, job *Job, machines []fanout.Machine) ([]*Entry, error) {
+	older, err := s.Client.OlderAgents(ctx, fanout.IDs(machines))
+	if older.PlaneWithoutMeetings || err != nil && fault.Of(err).Code == planeclient.CodeNoBatches {
+		return nil, tooold.Plane("for meetings")
+	}
+	if err != nil {
+		return nil, err
+	}
+	entries := make([]*Entry, len(machines))
+	for i, m := range machines {
+		entries[i] = &Entry{Machine: m, job: job}
+		if older.WithoutMeetings[m.ID] {
+			entries[i].Err = tooold.Agent(m.Label(), "for meetings, or has never checked in").
+				WithHint("fleet update %s --or-order", command.Quote(m.Label()))
+		}
+	}
+	return entries, s.findAddresses(ctx, withoutError(entries))
+}
+
+// signMeetings gives each entry a signed order with a place and keys of its own.
+func (s *Submitter) signMeetings(ctx context.Context, place depot.Place, entries []*Entry) (map[*Entry]*operator.Meeting, error) {
+	if len(entries) == 0 {
+		return nil, nil
+	}
+	touch, err := s.Key.NeedsTouch()
+	if err != nil {
+		return nil, err
+	}
+	until := time.Now().Add(wire.MeetingLife).UTC().Truncate(time.Second)
+	room, err := ReserveMeetings(ctx, s.Call, place, s.Key, until)
+	if err != nil {
+		return nil, err
+	}
+	now := time.Now().UTC().Truncate(time.Millisecond)
+	meetings := map[*Entry]*operator.Meeting{}
+	for _, e := range entries {
+		e.order = orderFor(e, 0, now)
+		if meetings[e], err = e.addMeeting(room, s.Plane.Person(), until); err != nil {
+			return nil, err
+		}
+	}
+	return meetings, s.signTogether(entries, "the meeting with", touch)
+}
+
+// ReserveMeetings makes room for meetings in a built-in depot.
+func ReserveMeetings(ctx context.Context, c *command.Call, place depot.Place, key Key, until time.Time) (depot.MeetingRoom, error) {
+	need, err := signedBy(c, key, depot.Need{Until: until})
+	if err != nil {
+		return depot.MeetingRoom{}, err
+	}
+	client := depot.NewClient(place.URL, place.Pin, depot.Route{Proxy: proxy.FromEnv(c.Getenv)})
+	defer client.Close()
+	room, err := depot.BuiltIn{Client: client}.ReserveMeetings(ctx, need)
+	if errors.Is(err, depot.ErrNoMeetings) {
+		err = fault.New(fault.Refused, "depot_too_old", "%w", err).WithHint("ask its operator to install the new depotd, and to run systemctl restart depotd")
+	}
+	return room, operator.DepotFault(err)
+}
+
+// addMeeting completes the entry's order, and returns the person's side of the meeting.
+func (e *Entry) addMeeting(room depot.MeetingRoom, person string, until time.Time) (*operator.Meeting, error) {
+	public, private, err := ed25519.GenerateKey(nil)
+	if err != nil {
+		return nil, err
+	}
+	authority, certifier, err := ed25519.GenerateKey(nil)
+	if err != nil {
+		return nil, err
+	}
+	key, err := ssh.NewPublicKey(public)
+	if err != nil {
+		return nil, err
+	}
+	personPlace, machinePlace := room.NewPlace()
+	e.order.Meeting = &wire.OrderMeeting{Place: machinePlace, Key: strings.TrimSpace(string(ssh.MarshalAuthorizedKey(key))),
+		Authority: certifier.Seed(), Person: person, Until: wire.HashedTime{Time: until}}
+	e.signed.text, err = e.order.Text()
+	pass := wire.MeetingPass{Name: e.Label(), Place: personPlace, Seed: private.Seed(), Authority: authority}
+	return &operator.Meeting{Machine: e.ID, Order: e.order.ID, Until: until, Pass: pass}, err
+}

@@ -1,0 +1,292 @@
+// Package meet lets a command reach a machine at the built-in depot, as one more kind of reach.Target (R50).
+//
+// # Invariants
+//
+//   - Without --via-depot, only a command at a terminal for one machine without a link asks for a meeting.
+//   - A stored meeting is tried before a new one is asked for, and needs no plane as long as its machine is at the depot.
+//   - The plane only explains why a machine does not come. It cannot make a command trust a connection.
+//   - A command that has begun its work never asks for another meeting. If its meeting ends, it fails.
+//   - A command withdraws the orders that it has submitted and not used.
+//
+// The package must not know what a command asks of an agent.
+package meet
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"fleet.example/fleet/core/client/planeclient"
+	"fleet.example/fleet/core/command"
+	"fleet.example/fleet/core/depot"
+	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/workstation/batch"
+	"fleet.example/fleet/core/workstation/fanout"
+	"fleet.example/fleet/core/workstation/operator"
+	"fleet.example/fleet/core/workstation/reach"
+)
+
+// Commands returns the commands that build() makes, with the flags for meetings and with a Reach that obeys them.
+func Commands(links reach.Reach, build func(reach.Reach) []*command.Command) []*command.Command {
+	m := &meeter{links: links, failed: map[string]error{}, unused: map[string]*operator.Meeting{}}
+	via := links
+	via.Find = m.find
+	via.Open = m.open
+	commands := build(via)
+	addFlags(commands)
+	return commands
+}
+
+func addFlags(commands []*command.Command) {
+	for _, cmd := range commands {
+		addFlags(cmd.Sub)
+		addFlags(cmd.Verbs)
+		if cmd.Run != nil {
+			cmd.Flags = cmd.Flags.With(new(operator.MeetingOptions).Flags()...)
+		}
+	}
+}
+
+// meeter has the meetings of one command line. It is safe for concurrent use.
+type meeter struct {
+	links reach.Reach
+
+	mu     sync.Mutex // held while the command asks for meetings
+	client *batch.Client
+	asked  bool
+	failed map[string]error // why a machine has got no order
+
+	unusedMu sync.Mutex
+	unused   map[string]*operator.Meeting // asked for by this command, and not connected yet
+}
+
+// wanted reports whether the command meets a machine, instead of using its link.
+func wanted(ctx context.Context, c *command.Call, m fanout.Machine) bool {
+	if operator.MeetingOptionsOf(c).ViaDepot {
+		return true
+	}
+	if m.Link != nil || !c.Interactive() || fanout.Selected(ctx) != nil {
+		return false
+	}
+	place, err := operator.MeetingDepot(c)
+	return err != nil || place != nil
+}
+
+// find is a fanout.Find. It trusts the plane's names no further than an order does.
+func (m *meeter) find(ctx context.Context, c *command.Call, word string) (fanout.Machine, error) {
+	p, err := operator.CurrentPlane(c)
+	if err != nil || !wanted(ctx, c, fanout.Machine{}) {
+		return m.links.Find(ctx, c, word)
+	}
+	if _, linked, _ := p.FindLink(word, true); !linked {
+		named := slices.DeleteFunc(p.Meetings(), func(k *operator.Meeting) bool { return k.Machine != word && k.Pass.Name != word })
+		if len(named) == 1 {
+			return fanout.Machine{ID: named[0].Machine, Name: named[0].Pass.Name}, nil
+		}
+	}
+	machine, err := m.links.Find(ctx, c, word)
+	if err != nil || machine.Link != nil || m.links.Behalf != nil {
+		return machine, err
+	}
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	if err := m.connect(c); err != nil {
+		return machine, err
+	}
+	return m.client.FindMachine(ctx, c, word)
+}
+
+// connect sets m.client. The caller holds m.mu.
+func (m *meeter) connect(c *command.Call) (err error) {
+	if m.client != nil {
+		return nil
+	}
+	if m.client, err = batch.Open(c, m.links, operator.MeetingOptionsOf(c).SignKey); err != nil {
+		return err
+	}
+	c.AtEnd(func() {
+		m.withdrawUnused()
+		m.client.Close()
+	})
+	return nil
+}
+
+var errNotInMux = errors.New("the mux asks for no meeting")
+
+// open implements reach.Reach.Open. At a meeting, it returns when the machine has answered.
+func (m *meeter) open(ctx context.Context, c *command.Call, machine fanout.Machine) (reach.Target, error) {
+	if !wanted(ctx, c, machine) {
+		return m.openLink(ctx, c, machine)
+	}
+	p, err := operator.CurrentPlane(c)
+	if err != nil {
+		return nil, err
+	}
+	for tries := 2; ; tries-- {
+		meeting := p.Meeting(machine.ID)
+		if meeting == nil {
+			if meeting, err = m.ask(ctx, c, p, machine); err != nil {
+				return nil, err
+			}
+		}
+		t, err := m.attend(ctx, c, p, machine, meeting)
+		m.unusedMu.Lock()
+		own := m.unused[machine.ID] != nil
+		if err == nil {
+			delete(m.unused, machine.ID)
+		}
+		m.unusedMu.Unlock()
+		// The machine ends a meeting that has waited too long for its turn in a list.
+		if err == nil || tries == 0 || !ended(err) || own && !errors.Is(err, errUnused) {
+			return t, err
+		}
+	}
+}
+
+// ask returns a meeting with the machine. The first call asks all selected machines that have none.
+func (m *meeter) ask(ctx context.Context, c *command.Call, p *operator.Plane, machine fanout.Machine) (*operator.Meeting, error) {
+	if m.links.Behalf != nil {
+		return nil, errNotInMux
+	}
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	if err := m.failed[machine.ID]; err != nil {
+		return nil, err
+	}
+	place, err := meetingDepot(c)
+	if err != nil {
+		return nil, err
+	}
+	if err := m.connect(c); err != nil {
+		return nil, err
+	}
+	unlock, err := p.LockMeetings(ctx)
+	if err != nil {
+		return nil, err
+	}
+	defer unlock()
+	if meeting := p.Meeting(machine.ID); meeting != nil {
+		return meeting, nil
+	}
+	machines := []fanout.Machine{machine}
+	if all := fanout.Selected(ctx); all != nil && !m.asked {
+		machines = slices.DeleteFunc(slices.Clone(all), func(other fanout.Machine) bool { return p.Meeting(other.ID) != nil })
+	} else if err := m.announce(ctx, c, machine); err != nil {
+		return nil, err
+	}
+	m.asked = true
+	m.invite(ctx, p, place, machines)
+	if meeting := p.Meeting(machine.ID); m.failed[machine.ID] == nil && meeting != nil {
+		return meeting, nil
+	}
+	return nil, m.failure(machine)
+}
+
+func (m *meeter) failure(machine fanout.Machine) error {
+	if err := m.failed[machine.ID]; err != nil {
+		return err
+	}
+	return fmt.Errorf("cannot read the record of the meeting with %s", machine.Label())
+}
+
+// invite submits the orders, and records a meeting or a failure for each machine. The caller holds m.mu.
+func (m *meeter) invite(ctx context.Context, p *operator.Plane, place depot.Place, machines []fanout.Machine) {
+	results, err := m.client.Invite(ctx, place, machines)
+	m.unusedMu.Lock()
+	defer m.unusedMu.Unlock()
+	for i, machine := range machines {
+		if err != nil {
+			m.failed[machine.ID] = err
+			continue
+		}
+		r := results[i]
+		if r.Meeting != nil {
+			m.unused[machine.ID] = r.Meeting
+		}
+		if r.Err == nil {
+			r.Err = p.KeepMeeting(r.Meeting)
+		}
+		m.failed[machine.ID] = r.Err
+	}
+}
+
+func meetingDepot(c *command.Call) (depot.Place, error) {
+	place, err := operator.MeetingDepot(c)
+	switch {
+	case err != nil:
+		return depot.Place{}, err
+	case place == nil:
+		return depot.Place{}, fault.New(fault.Refused, "no_depot", "a meeting needs the built-in depot, and none is chosen").WithHint("fleet help depot")
+	case place.Bucket != "":
+		return depot.Place{}, fault.New(fault.Refused, "no_depot", "a bucket cannot hold a meeting; run depotd for meetings alone, and choose it with: fleet depot use URL --pin PIN --for-meetings")
+	}
+	return *place, nil
+}
+
+// announce tells a person how long the wait is. It returns an error for a machine that is away, before anything is signed.
+func (m *meeter) announce(ctx context.Context, c *command.Call, machine fanout.Machine) error {
+	row, err := m.client.Client.Machine(ctx, machine.ID)
+	if err != nil {
+		return nil // a token may lack the scope; the order then shows the same
+	}
+	if row.Presence != wire.Present {
+		return errAway(machine, row.Presence)
+	}
+	if !command.IsTerminal(c.Stderr) || row.LastCheckAgeS == nil {
+		return nil
+	}
+	asking := "asking " + machine.Label()
+	if machine.Link == nil {
+		asking = "no link to " + machine.Label() + "; asking it"
+	}
+	c.Notef("fleet: %s to meet you at the depot (its next check is in %.0f s)", asking, max(row.IntervalS-*row.LastCheckAgeS, 1))
+	return nil
+}
+
+// withdrawWithin limits how long a command that ends waits for the plane.
+const withdrawWithin = 5 * time.Second
+
+// withdrawUnused cancels the orders that still wait. A machine that has claimed its order ends the meeting by itself, and
+// until then the next command can use it.
+func (m *meeter) withdrawUnused() {
+	ctx, cancel := context.WithTimeout(context.Background(), withdrawWithin)
+	defer cancel()
+	m.unusedMu.Lock()
+	defer m.unusedMu.Unlock()
+	for _, meeting := range m.unused {
+		withdraw(ctx, m.client.Plane, m.client.Client, meeting)
+	}
+}
+
+func withdraw(ctx context.Context, p *operator.Plane, client *planeclient.Client, meeting *operator.Meeting) {
+	if _, err := client.CancelOrder(ctx, meeting.Machine, meeting.Order); err == nil {
+		p.DropMeeting(meeting)
+	}
+}
+
+// openLink is Open for a link. Its errors name the other way, if there is a depot.
+func (m *meeter) openLink(ctx context.Context, c *command.Call, machine fanout.Machine) (reach.Target, error) {
+	t, err := m.links.Open(ctx, c, machine)
+	if err != nil {
+		return nil, suggest(c, err)
+	}
+	reach.Explain(t, func(err error) error { return suggest(c, err) })
+	return t, nil
+}
+
+// suggest adds --via-depot to the hint of an error that says that SSH does not reach a machine.
+func suggest(c *command.Call, err error) error {
+	f := fault.Of(err)
+	if f == nil || f.Code != "unreachable" && f.Code != "no_destination" {
+		return err
+	}
+	if place, _ := operator.MeetingDepot(c); place == nil {
+		return err
+	}
+	return f.WithHint("%s", strings.TrimSpace(f.Hint+"\nto meet the machine at the depot, add --via-depot"))
+}

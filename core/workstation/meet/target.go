@@ -1,0 +1,252 @@
+package meet
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"net"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"fleet.example/fleet/core/client/agentclient"
+	"fleet.example/fleet/core/client/proxy"
+	"fleet.example/fleet/core/command"
+	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/secret"
+	"fleet.example/fleet/core/system/backoff"
+	"fleet.example/fleet/core/workstation/batch/follow"
+	"fleet.example/fleet/core/workstation/fanout"
+	"fleet.example/fleet/core/workstation/operator"
+	"fleet.example/fleet/core/workstation/reach"
+)
+
+const (
+	// askPlaneAfter is how long a connection may take before the plane is asked what has become of the order.
+	askPlaneAfter = 500 * time.Millisecond
+	// comeWithin is how long a machine that has started its meeting has to come to the depot.
+	comeWithin = time.Minute
+	// useEvery is how often a command uses its meeting, so that a forward without connections keeps it open.
+	useEvery = time.Minute
+)
+
+// target is a reach.Target at a meeting.
+type target struct {
+	reach.Target
+	call    *command.Call
+	plane   *operator.Plane
+	machine fanout.Machine
+	meeting *operator.Meeting
+
+	stop    context.CancelFunc
+	keeping sync.WaitGroup
+}
+
+// attend returns a target when the machine has answered at the depot.
+func (m *meeter) attend(ctx context.Context, c *command.Call, p *operator.Plane, machine fanout.Machine, meeting *operator.Meeting) (reach.Target, error) {
+	key, err := p.MachineKey(machine.ID)
+	if err != nil {
+		return nil, err
+	}
+	route := proxy.FromEnv(c.Getenv)
+	pass := meeting.Pass
+	pass.HostKey = string(key)
+	pass.Proxy = route.URL.Reveal()
+	pass.NoProxy = route.NoProxy
+	inner, err := m.links.OpenMeeting(ctx, c, machine, &pass)
+	if err != nil {
+		return nil, err
+	}
+	t := &target{Target: inner, call: c, plane: p, machine: machine, meeting: meeting}
+	if err := t.watching(ctx, true, t.awaitMachine); err != nil {
+		inner.Close()
+		return nil, err
+	}
+	keep, stop := context.WithCancel(context.WithoutCancel(ctx))
+	t.stop = stop
+	t.keeping.Go(func() { t.keepOpen(keep) })
+	return t, nil
+}
+
+// awaitMachine connects, and tries again as long as only the machine is missing.
+func (t *target) awaitMachine(ctx context.Context) error {
+	pauses := backoff.Pauses{First: 50 * time.Millisecond, Limit: 2 * time.Second}
+	for {
+		_, err := t.Target.Token(ctx, false)
+		if err == nil || fault.Of(err).Code != wire.CodeNotAtDepot || pauses.Wait(ctx) != nil {
+			return err
+		}
+	}
+}
+
+func (t *target) keepOpen(ctx context.Context) {
+	for backoff.Sleep(ctx, useEvery) {
+		client := agentclient.New(t.Target)
+		client.Identity(ctx) // the command reports what fails
+		client.Close()
+	}
+}
+
+// Dial implements reach.Target.
+func (t *target) Dial(ctx context.Context) (conn net.Conn, err error) {
+	err = t.watching(ctx, false, func(ctx context.Context) (err error) {
+		conn, err = t.Target.Dial(ctx)
+		return err
+	})
+	return conn, err
+}
+
+// Token implements reach.Target.
+func (t *target) Token(ctx context.Context, renew bool) (token secret.Text, err error) {
+	err = t.watching(ctx, false, func(ctx context.Context) (err error) {
+		token, err = t.Target.Token(ctx, renew)
+		return err
+	})
+	return token, err
+}
+
+// Control implements reach.Target.
+func (t *target) Control(_ context.Context, verb string) (*wire.AgentStatus, error) {
+	return nil, fault.New(fault.Refused, wire.CodeForbidden, "cannot %s the agent over a meeting", verb)
+}
+
+// Close implements reach.Target. The meeting stays open for further commands.
+func (t *target) Close() error {
+	t.stop()
+	t.keeping.Wait()
+	return t.Target.Close()
+}
+
+// watching calls connect(), and ends it early if the plane says that the machine will not come. `first` says that the
+// command has not begun its work.
+func (t *target) watching(ctx context.Context, first bool, connect func(context.Context) error) error {
+	within, cancel := context.WithCancelCause(ctx)
+	var watch sync.WaitGroup
+	watch.Go(func() { cancel(t.watch(within, first)) })
+	err := connect(within)
+	cause := context.Cause(within)
+	cancel(nil)
+	watch.Wait()
+	if err != nil && cause != nil && ctx.Err() == nil {
+		return cause
+	}
+	if err != nil && strings.HasPrefix(fault.Of(err).Code, "depot_") {
+		return cmp.Or(t.askOnce(ctx, first), err)
+	}
+	return err
+}
+
+// askOnce returns an error if the plane says that the meeting is over. Its depot may have been replaced since.
+func (t *target) askOnce(ctx context.Context, first bool) error {
+	_, client, err := operator.Connect(t.call)
+	if err != nil {
+		return nil
+	}
+	defer client.Close()
+	ctx, cancel := context.WithTimeout(ctx, withdrawWithin)
+	defer cancel()
+	o, err := client.Order(ctx, t.meeting.Machine, t.meeting.Order)
+	return t.judge(o, err, first)
+}
+
+// watch returns why the machine will not come, or nil when the context ends.
+func (t *target) watch(ctx context.Context, first bool) error {
+	if !backoff.Sleep(ctx, askPlaneAfter) {
+		return nil
+	}
+	deadline := time.Now().Add(comeWithin)
+	_, client, unconnected := operator.Connect(t.call)
+	if unconnected == nil {
+		defer client.Close()
+	}
+	pauses := backoff.Pauses{First: askPlaneAfter, Limit: 2 * time.Second}
+	for time.Now().Before(deadline) {
+		if unconnected == nil {
+			asking, cancel := context.WithDeadline(ctx, deadline)
+			o, err := client.Order(asking, t.meeting.Machine, t.meeting.Order)
+			cancel()
+			if err == nil && o.State == wire.OrderWaiting && time.Now().Before(o.ExpiresAt.Time) {
+				deadline = time.Now().Add(comeWithin)
+			}
+			if why := t.judge(o, err, first); why != nil {
+				return why
+			}
+		}
+		if pauses.Wait(ctx) != nil {
+			return nil
+		}
+	}
+	return fault.New(fault.Unreachable, wire.CodeNotAtDepot, "%s has not come to the depot within a minute", t.machine.Label())
+}
+
+// judge returns an error if the plane's answer about the order says that waiting is in vain.
+func (t *target) judge(o wire.OrderRecord, err error, first bool) error {
+	away := slices.IndexFunc(o.WaitsFor, func(reason string) bool {
+		return reason == wire.Absent || reason == wire.Never || reason == wire.LifecycleStopped
+	})
+	switch {
+	case err != nil && first && fault.Of(err).Code == wire.CodeNotFound:
+		t.plane.DropMeeting(t.meeting)
+		return t.ended(errors.New("the plane does not know its order"))
+	case err != nil:
+		return nil
+	case wire.OrderEnded(o.State):
+		t.plane.DropMeeting(t.meeting)
+		return t.explain(o)
+	case away >= 0:
+		return errAway(t.machine, o.WaitsFor[away])
+	}
+	return nil
+}
+
+func errAway(m fanout.Machine, state string) error {
+	words := map[string]string{wire.Never: "has never checked in", wire.LifecycleStopped: "is stopped"}[state]
+	if words == "" {
+		words = "is absent"
+	}
+	return fault.New(fault.Unreachable, wire.Absent, "%s %s, so it cannot come to a meeting", m.Label(), words).
+		WithHint("to leave it a command: fleet run %s -- CMD", command.Quote(m.Label()))
+}
+
+var errUnused = errors.New("it was not used for five minutes, or has lasted eight hours")
+
+// exitWords explains the exit codes of a meeting.
+var exitWords = map[int]string{
+	wire.ExitMeetingNoDepot:   "the machine cannot reach the depot",
+	wire.ExitMeetingPin:       "the machine reaches a server that does not match the depot's pin",
+	wire.ExitMeetingRefused:   "the depot refuses the machine",
+	wire.ExitMeetingUntrusted: "your key is no longer a full signer of the machine",
+	wire.ExitMeetingStopped:   "a person has stopped the agent or turned meetings off",
+}
+
+// explain returns the error for a meeting whose order has ended.
+func (t *target) explain(o wire.OrderRecord) error {
+	switch {
+	case o.Succeeded():
+		return t.ended(errUnused)
+	case o.Code == wire.OrderMeetingsOff:
+		return t.ended(errors.New("the machine's owner has turned meetings off"))
+	case o.Code == wire.OrderNotAllowed:
+		return t.ended(errors.New("only a full signer can ask for a meeting"))
+	case o.Code == wire.OrderStopped, o.Code == wire.OrderKilled, o.State == wire.OrderCancelled && o.Code == "":
+		return t.ended(errors.New("a person has cancelled it"))
+	case o.Code == wire.OrderShutDown, o.State == wire.OrderInterrupted:
+		return t.ended(errors.New("the machine has shut down or crashed"))
+	case o.Exit != nil && exitWords[*o.Exit] != "":
+		return t.ended(errors.New(exitWords[*o.Exit]))
+	}
+	if _, err := follow.Exit(o); err != nil {
+		f := fault.Of(err)
+		return t.ended(errors.New(f.Msg)).WithHint("%s", f.Hint)
+	}
+	return t.ended(errors.New("it has failed on the machine")).WithHint("%s",
+		command.Quote("fleet", "run", t.machine.Label(), "--", "sh", "-c", `"$FLEET_AGENTD" output `+t.meeting.Order))
+}
+
+func (t *target) ended(why error) *fault.Error {
+	return fault.New(fault.Refused, wire.CodeMeetingEnded, "no meeting with %s: %w", t.machine.Label(), why)
+}
+
+func ended(err error) bool { return fault.Of(err).Code == wire.CodeMeetingEnded }

@@ -1,0 +1,131 @@
+package operator
+
+import (
+	"context"
+	"errors"
+	"os"
+	"path/filepath"
+	"time"
+
+	"fleet.example/fleet/core/command"
+	"fleet.example/fleet/core/depot"
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/system/durable"
+	"fleet.example/fleet/core/system/filelock"
+)
+
+// MeetingOptions holds the flags of a command that can meet machines at a depot.
+type MeetingOptions struct {
+	ViaDepot bool
+	SignKey  string
+}
+
+// Flags returns the flags that MeetingOptionsOf reads.
+func (o *MeetingOptions) Flags() command.Flags {
+	return command.Flags{
+		command.Bool(&o.ViaDepot, "via-depot", "meet the machine at the depot instead of using its link").Env("FLEET_VIA_DEPOT"),
+		command.String(&o.SignKey, "sign-key", "", "ask for a meeting with the SSH key in `FILE` instead of your login key"),
+	}
+}
+
+// MeetingOptionsOf returns the values of the flags. They are zero for a command that cannot meet machines.
+func MeetingOptionsOf(c *command.Call) MeetingOptions {
+	var o MeetingOptions
+	c.Bind(o.Flags())
+	return o
+}
+
+// Meeting is the local record of a meeting that may be open, so that further commands need no order. It contains the key
+// that logs in there, and nowhere else.
+type Meeting struct {
+	Machine string           `json:"machine"`
+	Order   string           `json:"order"`
+	Until   time.Time        `json:"until"`
+	Pass    wire.MeetingPass `json:"pass"`
+}
+
+const meetingDir = "meetings"
+
+// Meeting returns the record for a machine, or nil. It removes a record whose time is over.
+func (p *Plane) Meeting(machine string) *Meeting {
+	var m *Meeting
+	if !wire.IsMachineID(machine) || durable.ReadJSON(p.file(meetingDir, machine), &m) != nil || m == nil {
+		return nil // a new meeting replaces a damaged record
+	}
+	if time.Now().After(m.Until) {
+		p.DropMeeting(m)
+		return nil
+	}
+	return m
+}
+
+// Meetings returns all records.
+func (p *Plane) Meetings() (all []*Meeting) {
+	for _, machine := range p.machinesIn(meetingDir) {
+		if m := p.Meeting(machine); m != nil {
+			all = append(all, m)
+		}
+	}
+	return all
+}
+
+// KeepMeeting writes a record. The caller holds LockMeetings.
+func (p *Plane) KeepMeeting(m *Meeting) error { return writeJSON(p.file(meetingDir, m.Machine), m) }
+
+// DropMeeting removes a record, unless a later one has replaced it. A record that stays costs the next command a request.
+func (p *Plane) DropMeeting(m *Meeting) {
+	var stored Meeting
+	if durable.ReadJSON(p.file(meetingDir, m.Machine), &stored) == nil && stored.Order == m.Order {
+		os.Remove(p.file(meetingDir, m.Machine))
+	}
+}
+
+// LockMeetings lets one command at a time ask for meetings, so that commands which start together share one.
+func (p *Plane) LockMeetings(ctx context.Context) (unlock func(), err error) {
+	dir, err := p.subdir(meetingDir)
+	if err != nil {
+		return nil, err
+	}
+	lock, err := os.OpenFile(filepath.Join(dir, "lock"), os.O_RDWR|os.O_CREATE, 0o600)
+	if err != nil {
+		return nil, err
+	}
+	err = filelock.Wait(ctx, lock, 3*time.Minute, 20*time.Millisecond) // the holder may wait for a touch
+	if errors.Is(err, filelock.ErrHeld) {
+		err = errors.New("another command has been asking for a meeting for three minutes")
+	}
+	if err != nil {
+		lock.Close()
+		return nil, err
+	}
+	return func() { lock.Close() }, nil
+}
+
+const meetingDepotFile = "meeting-depot.json"
+
+// KeepMeetingDepot stores the built-in depot that serves meetings beside a bucket. A nil place removes it.
+func (d Dirs) KeepMeetingDepot(place *depot.Place) error {
+	path, err := d.stateFile(meetingDepotFile)
+	if err != nil {
+		return err
+	}
+	if place == nil {
+		return durable.Remove(path)
+	}
+	return writeJSON(path, place)
+}
+
+// MeetingDepot returns the depot for meetings: the chosen one if it is built in, or else that of KeepMeetingDepot, or else
+// the chosen bucket, or nil.
+func MeetingDepot(c *command.Call) (*depot.Place, error) {
+	place, err := DepotPlace(c)
+	if err != nil || place != nil && place.Bucket == "" {
+		return place, err
+	}
+	path, err := DirsOf(c.Getenv).stateFile(meetingDepotFile)
+	if err != nil || !Exists(path) {
+		return place, nil
+	}
+	var beside depot.Place
+	return &beside, durable.ReadJSON(path, &beside)
+}
