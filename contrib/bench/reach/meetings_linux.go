@@ -3,6 +3,7 @@ package main
 import (
 	"bufio"
 	"context"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
@@ -53,7 +54,7 @@ func meetings(ctx context.Context, b *bench) (err error) {
 	if err := box.Put("dana", b.lab.KeyPath(), "key", 0o600); err != nil {
 		return err
 	}
-	if out, err := box.Exec(ctx, "dana", "sh", "-c", "cd; ssh -f -N -i key -o StrictHostKeyChecking=no -p 2222 -R 2200:127.0.0.1:22 "+at+" >/dev/null 2>&1"); err != nil {
+	if out, err := box.Exec(ctx, "dana", "sh", "-c", "cd; ssh -f -N -i key -o StrictHostKeyChecking=no -p 2222 -R 2200:"+box.Addr()+":22 "+at+" >/dev/null 2>&1"); err != nil {
 		return fmt.Errorf("ssh -R: %w: %s", err, out)
 	}
 	defer b.do("fleet", "mux", "stop")
@@ -92,7 +93,7 @@ const meetingSetUp = `fleet install box -F %[1]s --name box --trust known_hosts
 fleet wait box --for ready
 fleet depot use https://%[2]s:8445 --pin %[3]s
 fleet mux start
-ssh -F %[1]s -M -f -N peer >/dev/null 2>&1
+ssh -F %[1]s -M -f -N peer >%[4]s/log 2>&1 || { cat %[4]s/log; exit 1; }
 head -c 1G /dev/urandom >%[4]s/large`
 
 // depot starts depotd.
@@ -122,6 +123,9 @@ func (b *bench) compareMeeting(ctx context.Context, file string, rtt time.Durati
 	if err := turnsApart(5, forget, b.line("a new meeting and a command, after an order"+at, "fleet", command...)); err != nil {
 		return err
 	}
+	if err := b.sinceClaim(forget, command, at); err != nil {
+		return err
+	}
 	err := turns(21, b.line("fleet exec over a meeting"+at, "fleet", command...), b.line("ssh through the tunnel"+at, "ssh", "-F", file, "peer", "true"))
 	if err != nil {
 		return err
@@ -132,6 +136,21 @@ func (b *bench) compareMeeting(ctx context.Context, file string, rtt time.Durati
 	remove := func() error { return b.do("ssh", "-F", file, "peer", "rm -f large") }
 	return turnsApart(1, remove, b.line("fleet cp of 1 GiB over a meeting", "fleet", "cp", "--via-depot", b.dir+"/large", "box:large"),
 		b.line("scp of 1 GiB through the tunnel", "scp", "-F", file, b.dir+"/large", "peer:large"))
+}
+
+// sinceClaim measures from the moment at which the machine fetches its order, as it does after a check.
+func (b *bench) sinceClaim(forget func() error, command []string, at string) error {
+	if err := errors.Join(forget(), b.do("fleet", command...)); err != nil {
+		return err
+	}
+	end := time.Now()
+	var shown struct{ Meetings []wire.OrderRecord }
+	out, err := b.cmd("fleet", "show", "box", "--json").Output()
+	if err != nil || json.Unmarshal(out, &shown) != nil || len(shown.Meetings) == 0 {
+		return fmt.Errorf("fleet show lists no meeting: %v", err)
+	}
+	spread("from the machine's claim to the end of the command"+at, []time.Duration{end.Sub(shown.Meetings[0].ClaimedAt.Time)})
+	return nil
 }
 
 // openPlaces prints the depot's memory for each of 200 meetings. Each has a joined stream that has carried data, and a waiting one.

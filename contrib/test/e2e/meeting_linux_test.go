@@ -157,7 +157,13 @@ func TestMeetingReachesMachineWithoutSSH(t *testing.T) { // R50
 		w.must("fleet", "order", "cancel", "--running", w.openMeeting("kiosk"))
 		w.must("fleet", "undrain", "kiosk")
 		w.must("fleet", "wait", "kiosk", "--for", "ready", "--timeout", longTimeout)
-		w.must("fleet", "run", "kiosk", "--alone", "--", "true")
+	})
+	t.Run("beside a hung order", func(t *testing.T) {
+		w := w.as(t)
+		w.must("fleet", "run", "kiosk", "--alone", "--detach", "--", "sh", "-c", "touch hung; exec sleep 600")
+		w.nothing(h, "dana", "[ -e ~/hung ] || echo the open meeting holds the order up")
+		w.must("fleet", "order", "cancel", "--running", w.openMeeting("kiosk"))
+		w.must("fleet", "file", "cat", "kiosk:copy")
 	})
 }
 
@@ -200,4 +206,57 @@ func TestOnlyFullSignerMeets(t *testing.T) { // R50
 	if n := w.show("closed").Orders.Waiting; n != 0 {
 		t.Errorf("%d orders still wait", n)
 	}
+
+	w.must("fleet", "order", "cancel", "--running", w.openMeeting("kiosk"))
+	w.withdrawsAtInterrupt(h)
+}
+
+// withdrawsAtInterrupt freezes the machine, which then stays present for two minutes.
+func (w *world) withdrawsAtInterrupt(h *lab.Host) {
+	w.stopPlane()
+	for _, option := range []string{"--test-floor", "--check-interval"} {
+		w.args[slices.Index(w.args, option)+1] = "10s"
+	}
+	w.startPlane()
+	if err := h.Suspend(); err != nil {
+		w.t.Fatal(err)
+	}
+	defer h.Resume()
+	waiting := func(want int) func() error {
+		return func() error {
+			if n := w.show("kiosk").Orders.Waiting; n != want {
+				return fmt.Errorf("%d orders wait", n)
+			}
+			return nil
+		}
+	}
+	shell := w.typing("shell", "kiosk")
+	w.poll("the order", waiting(1))
+	io.WriteString(shell.terminal, "\x03")
+	w.poll("the withdrawal", waiting(0))
+	if out := w.must("fleet", "order", "ls", "--machine", "kiosk", "--state", "cancelled"); !strings.Contains(out, "cancelled") {
+		w.t.Errorf("want a cancelled order, got %s", out)
+	}
+}
+
+func TestMeetingReplacesDeadLinkBesideBucket(t *testing.T) { // R50
+	t.Parallel()
+	w := newWorld(t)
+	w.tolerateLateChecks()
+	h := w.host(lab.HostSpec{})
+	w.install(h, "dana", "box", "--meetings", "off")
+	w.fails(255, "none is chosen", "exec", "box", "--via-depot", "--", "true")
+	bucket := `{"url":"https://127.0.0.1:1","pin":"","bucket":"fleet"}`
+	if err := os.WriteFile(w.dir+"/home/.local/state/fleet/depot.json", []byte(bucket), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	w.fails(255, "--for-meetings", "exec", "box", "--via-depot", "--", "true")
+	use, _ := w.startDepot()
+	w.must("fleet", append(use, "--for-meetings")...)
+	w.fails(255, "turned meetings off", "exec", "box", "--via-depot", "--", "true")
+	w.install(h, "dana", "box", "--meetings", "on")
+	w.sh(h, "root", "systemctl disable --now ssh")
+	w.fails(255, "add --via-depot", "exec", "box", "--", "true")
+	w.must("fleet", "exec", "box", "--via-depot", "--", "touch", "met")
+	w.sh(h, "dana", "rm ~/met")
 }
