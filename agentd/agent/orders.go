@@ -33,6 +33,7 @@ func (a *Agent) runOrders(ctx context.Context) {
 	}
 	r := &order.Runner{Journal: j, Sessions: &orderSessions{a.sessions, a.workspaces, a.uploads, a.depotRoute, a.Dirs.Data, a.planeNow}, Dial: a.dialForOrders, Holds: a.holdsOrders,
 		Now: time.Now, Log: a.Log, ShutdownPending: func() bool { return shutdown.Pending(time.Now()) }, Check: a.checkSoon, DiskForgets: a.diskForgets,
+		SigningKey: a.signingKey,
 		Gate: &order.Gate{Machine: a.store.Machine, Key: j,
 			Address:   address.Address{Audience: OrderAudience(a.Dirs.Data), Recipient: j.Recipient()},
 			Signature: order.SignedBy(func() ([]wire.Signer, error) { return signers.Readable(a.Dirs.Data) })}}

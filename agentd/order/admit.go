@@ -25,31 +25,41 @@ type Opener interface {
 	Open(sealed []byte) (text, signature []byte, err error)
 }
 
+// Origin is what the machine knows of an admitted order besides its text.
+type Origin struct {
+	wire.Signer
+	Ticket order.Ticket
+}
+
 // Admit decrypts and verifies an order, and applies the limits of its signer, except for the time limit. `id` is the
 // order's ID according to the plane. All errors have type *NotStarted.
-func (g *Gate) Admit(id string, sealed []byte) (*wire.Order, wire.Signer, error) {
-	text, by, err := g.signedText(sealed)
+func (g *Gate) Admit(id string, sealed []byte) (*wire.Order, Origin, error) {
+	text, opened, by, err := g.signedText(sealed)
 	if err != nil {
-		return nil, by, err
+		return nil, Origin{}, err
 	}
 	o, err := wire.ParseOrder(text)
 	switch {
 	case err != nil, o.ID != id:
-		return nil, by, refused(wire.OrderUnreadable)
+		return nil, Origin{}, refused(wire.OrderUnreadable)
 	case o.Machine != g.Machine() || o.Audience != g.Address.Audience:
-		return nil, by, refused(wire.OrderNotForMachine)
+		return nil, Origin{}, refused(wire.OrderNotForMachine)
 	case o.Recipient != g.Address.Recipient:
-		return nil, by, refused(wire.OrderJournalLost)
+		return nil, Origin{}, refused(wire.OrderJournalLost)
+	}
+	ticket, err := g.Address.Ticket(o, opened) // before confine changes the order
+	if err != nil {
+		return nil, Origin{}, refused(wire.OrderUnreadable)
 	}
 	if err := confine(o, by); err != nil {
-		return nil, by, err
+		return nil, Origin{}, err
 	}
-	return o, by, nil
+	return o, Origin{by, ticket}, nil
 }
 
 // AdmitStop decrypts and verifies a request to end the order `id`. All errors have type *NotStarted.
 func (g *Gate) AdmitStop(id string, sealed []byte) (*wire.OrderStop, wire.Signer, error) {
-	text, by, err := g.signedText(sealed)
+	text, _, by, err := g.signedText(sealed)
 	if err != nil {
 		return nil, by, err
 	}
@@ -64,21 +74,21 @@ func (g *Gate) AdmitStop(id string, sealed []byte) (*wire.OrderStop, wire.Signer
 }
 
 // signedText decrypts a text, and returns it if a signer has signed it, alone or as a member of a batch.
-func (g *Gate) signedText(sealed []byte) (text []byte, by wire.Signer, err error) {
+func (g *Gate) signedText(sealed []byte) (text, opened []byte, by wire.Signer, err error) {
 	opened, signature, err := g.Key.Open(sealed)
 	if err != nil {
-		return nil, by, refused(wire.OrderUnreadable)
+		return nil, nil, by, refused(wire.OrderUnreadable)
 	}
 	if !order.IsMember(opened) {
 		by, err = g.Signature(wire.NamespaceOrder, opened, signature)
-		return opened, by, err
+		return opened, opened, by, err
 	}
 	text, message, err := order.ParseMember(opened)
 	if err != nil {
-		return nil, by, refused(wire.OrderUnreadable)
+		return nil, nil, by, refused(wire.OrderUnreadable)
 	}
 	by, err = g.Signature(wire.NamespaceBatch, message, signature)
-	return text, by, err
+	return text, opened, by, err
 }
 
 // SignedBy returns a verifier for Gate.Signature. The verifier calls signers() for each order to get the

@@ -168,7 +168,7 @@ func (r *Runner) accept(ctx context.Context, offer *wire.OrderOffer) bool {
 		return true
 	}
 	// A blocker comes first, because the other verdicts are wrong if the clock is.
-	if err := cmp.Or(r.blocked(o), r.checkMeeting(o, by), checkUntil(by, s.fetched), err, r.canContinue(o), b.roomFor(o, s.workspaceDigest)); err != nil {
+	if err := cmp.Or(r.blocked(o), r.checkMeeting(o, by.Signer), checkUntil(by.Signer, s.fetched), err, r.canContinue(o), b.roomFor(o, s.workspaceDigest)); err != nil {
 		r.warn("did not start order "+o.ID, err)
 		return r.refuse(o.ID, offer.Claim, err)
 	}
@@ -241,7 +241,7 @@ func (r *Runner) start(ctx context.Context, o *wire.Order, n Name, s start) {
 	session, written := wire.NewSessionID(), false
 	err := r.Sessions.Start(ctx, o, session, func() error {
 		// Check again, because the preparation can take a long time.
-		if err := cmp.Or(ctx.Err(), r.blocked(o), checkUntil(s.by, r.Now())); err != nil {
+		if err := cmp.Or(ctx.Err(), r.blocked(o), checkUntil(s.by.Signer, r.Now())); err != nil {
 			return err
 		}
 		onDisk, err := r.Journal.Start(o, s.by, s.workspaceDigest, session, s.fetched)

@@ -78,14 +78,15 @@ type Entry struct {
 	WorkspaceDigest string `json:"lane,omitempty"`      // see wire.OrderSubmission
 	Alone           bool   `json:"alone,omitempty"`     // see excludesOthers
 	Replaces        string `json:"replaces,omitempty"`
-	// Released agents ignore the next five fields, and drop them when they write the journal.
-	Code      string    `json:"code,omitempty"`  // why the order was cut off or refused
-	Phase     string    `json:"phase,omitempty"` // the phase in which it has failed
-	Repair    bool      `json:"repair,omitempty"`
-	Meeting   bool      `json:"meeting,omitempty"`
-	Signer    string    `json:"signer,omitempty"` // the fingerprint of the key, if it may end only its own orders
-	SignedAt  wire.Time `json:"signed_at"`
-	ExpiresAt wire.Time `json:"expires_at"`
+	// Released agents ignore the next six fields, and drop them when they write the journal.
+	Code      string       `json:"code,omitempty"`  // why the order was cut off or refused
+	Phase     string       `json:"phase,omitempty"` // the phase in which it has failed
+	Repair    bool         `json:"repair,omitempty"`
+	Meeting   bool         `json:"meeting,omitempty"`
+	Signer    string       `json:"signer,omitempty"` // the fingerprint of the key, if it may end only its own orders
+	Ticket    order.Ticket `json:"ticket,omitzero"`
+	SignedAt  wire.Time    `json:"signed_at"`
+	ExpiresAt wire.Time    `json:"expires_at"`
 }
 
 // document is the content of the file.
@@ -278,7 +279,7 @@ func (j *Journal) check(o *wire.Order, now time.Time) error {
 // Start records that the order is about to start as a session. It fails if Check rejects the order or the
 // journal cannot be written. After an error, the caller must not create the session. On a read-only disk, a repair is
 // recorded only in memory until Save succeeds, and onDisk is false. So is a meeting on a full disk.
-func (j *Journal) Start(o *wire.Order, by wire.Signer, workspaceDigest, session string, now time.Time) (onDisk bool, err error) {
+func (j *Journal) Start(o *wire.Order, by Origin, workspaceDigest, session string, now time.Time) (onDisk bool, err error) {
 	j.mu.Lock()
 	defer j.mu.Unlock()
 	if err := j.check(o, now); err != nil {
@@ -286,7 +287,7 @@ func (j *Journal) Start(o *wire.Order, by wire.Signer, workspaceDigest, session 
 	}
 	n := Name{o.Machine, o.ID}
 	j.orders[n] = Entry{Session: session, State: wire.OrderRunning, WorkspaceDigest: workspaceDigest, Alone: excludesOthers(o), Repair: o.Repair, Replaces: o.Replaces,
-		Meeting: o.Meeting != nil, Signer: ownerOf(by), SignedAt: wire.Time(o.SignedAt), ExpiresAt: wire.Time(o.ExpiresAt)}
+		Meeting: o.Meeting != nil, Signer: ownerOf(by.Signer), Ticket: by.Ticket, SignedAt: wire.Time(o.SignedAt), ExpiresAt: wire.Time(o.ExpiresAt)}
 	err = j.save()
 	if o.Repair && errors.Is(err, syscall.EROFS) || o.Meeting != nil && wire.DiskFull(err) {
 		return false, nil
@@ -317,7 +318,8 @@ func (j *Journal) End(n Name, how Ending) error {
 		if !ok || e.State != wire.OrderRunning {
 			return
 		}
-		j.orders[n] = Entry{Session: e.Session, State: how.State, Exit: how.Exit, Code: how.Code, Phase: how.Phase, Replaces: e.Replaces, SignedAt: e.SignedAt, ExpiresAt: e.ExpiresAt}
+		j.orders[n] = Entry{Session: e.Session, State: how.State, Exit: how.Exit, Code: how.Code, Phase: how.Phase, Replaces: e.Replaces,
+			Ticket: e.Ticket, SignedAt: e.SignedAt, ExpiresAt: e.ExpiresAt}
 	})
 }
 

@@ -39,7 +39,7 @@ func TestJournalRemembersOrderUntilItCannotRun(t *testing.T) { // R38
 	first, second := w.newOrder("a", time.Hour), w.newOrder("b", time.Hour)
 	again := *first // the same order, signed a second time with a later expiry
 	again.SignedAt.Time, again.ExpiresAt.Time = w.now.Add(time.Hour), w.now.Add(20*24*time.Hour)
-	if _, err := j.Start(first, wire.Signer{}, "", "s", w.now); err != nil {
+	if _, err := j.Start(first, Origin{}, "", "s", w.now); err != nil {
 		t.Fatal(err)
 	}
 	j.End(Name{thisMachine, "a"}, Ending{State: wire.OrderDone, Exit: new(int)})
@@ -74,7 +74,7 @@ func TestOnlyNewestOrderWithKeyStarts(t *testing.T) { // R38
 		o.Replaces = "nightly"
 		o.SignedAt.Time = w.now.Add(time.Duration(i) * time.Minute)
 	}
-	if _, err := j.Start(tuesday, wire.Signer{}, "", "s", w.now); err != nil {
+	if _, err := j.Start(tuesday, Origin{}, "", "s", w.now); err != nil {
 		t.Fatal(err)
 	}
 	j.End(Name{thisMachine, "tue"}, Ending{State: wire.OrderDone, Exit: new(int)})
@@ -146,7 +146,7 @@ func TestOnlyLostJournalIsReplaced(t *testing.T) { // R38
 func FuzzOpen(f *testing.F) {
 	w := newWorld(f, 0)
 	j := openJournal(f, w)
-	if _, err := j.Start(w.newOrder("a", time.Hour), wire.Signer{}, "", "s", w.now); err != nil {
+	if _, err := j.Start(w.newOrder("a", time.Hour), Origin{}, "", "s", w.now); err != nil {
 		f.Fatal(err)
 	}
 	f.Add(w.journal)
@@ -169,7 +169,7 @@ func TestJournalWithAFlippedBitIsNeverMisread(t *testing.T) { // R38
 	w := newWorld(t, 0)
 	j := openJournal(t, w)
 	o := w.newOrder("a", time.Hour)
-	if _, err := j.Start(o, wire.Signer{}, "", "s", w.now); err != nil {
+	if _, err := j.Start(o, Origin{}, "", "s", w.now); err != nil {
 		t.Fatal(err)
 	}
 	good := j.encode()
@@ -188,7 +188,7 @@ func TestRewrittenJournalStillKnowsItsOrders(t *testing.T) { // R38
 	j := openJournal(t, w)
 	before := bytes.Clone(w.journal)
 	o := w.newOrder("a", time.Hour)
-	if _, err := j.Start(o, wire.Signer{}, "", "s", w.now); err != nil || !j.Intact() {
+	if _, err := j.Start(o, Origin{}, "", "s", w.now); err != nil || !j.Intact() {
 		t.Fatalf("%v; intact: %t", err, j.Intact())
 	}
 	w.journal = before

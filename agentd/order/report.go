@@ -5,6 +5,7 @@ import (
 	"maps"
 	"time"
 
+	"fleet.example/fleet/core/protocol/order"
 	"fleet.example/fleet/core/protocol/wire"
 )
 
@@ -56,7 +57,7 @@ func (r *Runner) report(ctx context.Context, p Plane) error {
 // reportResult reports how an order has ended. It asks about a shutdown only now, because a result that is reported
 // after the reboot must not make the plane wait for another one.
 func (r *Runner) reportResult(ctx context.Context, p Plane, n Name, e Entry) error {
-	report := wire.OrderReport{State: e.State, Exit: e.Exit, Code: e.Code, Phase: e.Phase}
+	report := wire.OrderReport{State: e.State, Exit: e.Exit, Code: e.Code, Phase: e.Phase, Proof: r.prove(n, e)}
 	report.ShutdownPending = e.State != wire.OrderRefused && r.ShutdownPending != nil && r.ShutdownPending()
 	lease, err := p.ReportOrder(ctx, n.ID, report)
 	if err != nil && !rejected(err) {
@@ -67,6 +68,20 @@ func (r *Runner) reportResult(ctx context.Context, p Plane, n Name, e Entry) err
 		r.checkAfter(within(lease.CheckInS, 0, minAskAfter))
 	}
 	return nil
+}
+
+// prove signs the result of an order that is done (R48). An order that an older agent has started has no ticket.
+func (r *Runner) prove(n Name, e Entry) wire.ResultProof {
+	if e.Exit == nil || e.Ticket.Digest == "" || r.SigningKey == nil {
+		return wire.ResultProof{}
+	}
+	key := r.SigningKey()
+	if key == nil {
+		return wire.ResultProof{}
+	}
+	proof, err := order.Result{Machine: n.Machine, Order: n.ID, Exit: *e.Exit}.Prove(key, e.Ticket)
+	r.warn("cannot sign the result of an order", err)
+	return proof
 }
 
 // checkAfter schedules a check in place of the one that it has scheduled before.

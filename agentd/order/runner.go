@@ -13,6 +13,7 @@ import (
 	"github.com/hashicorp/go-hclog"
 
 	"fleet.example/fleet/agentd/compat"
+	"fleet.example/fleet/core/protocol/machinekey"
 	"fleet.example/fleet/core/protocol/wire"
 )
 
@@ -101,6 +102,8 @@ type Runner struct {
 	// PlaneNow returns the time by the plane's clock. MeetingsOff reports whether the machine refuses meetings. Both can be nil.
 	PlaneNow    func() time.Time
 	MeetingsOff func() bool
+	// SigningKey returns the key that signs results. It can be nil, or return nil.
+	SigningKey func() *machinekey.Key
 	// JournalLostAt is when a new journal has last replaced a lost one, or zero.
 	JournalLostAt time.Time
 	// DiskForgets reports whether the next boot will undo the changes to the journal. It can be nil.
@@ -140,7 +143,7 @@ type Runner struct {
 
 // start is an order that is being started.
 type start struct {
-	by              wire.Signer
+	by              Origin
 	workspaceDigest string
 	alone           bool
 	repair          bool

@@ -241,6 +241,9 @@ func (o *Order) Report(r *wire.OrderReport, now time.Time) (changed bool, events
 		code = machine.Code(r.Code)
 	case state == wire.OrderDone:
 		o.Exit = r.Exit
+		if r.Proof.Fits() {
+			o.Terms.Proof = r.Proof
+		}
 		o.Terms.Phase = ""
 		if wire.PhaseRank(r.Phase) > 0 {
 			o.Terms.Phase = r.Phase
@@ -323,7 +326,7 @@ func (o *Order) View(m *wire.Machine, name string, now, opened time.Time) wire.O
 		Code: o.Code, Exit: o.Exit, SubmittedAt: wire.Time{Time: o.SubmittedAt}, StartedAt: wire.TimeOf(o.StartedAt),
 		EndedAt: wire.TimeOf(o.EndedAt), ExpiresAt: wire.Time{Time: o.ExpiresAt}, SizeBytes: o.Size, Alone: o.Alone,
 		Batch: o.Terms.Batch, Retried: o.Terms.Retried, Repair: o.Terms.Repair, Meeting: o.Terms.Meeting, NotBefore: wire.TimeOf(o.Terms.NotBefore), Stop: o.Terms.Stop,
-		ShutdownPending: o.Terms.Return.Shutdown, Awaits: o.Awaits}
+		ShutdownPending: o.Terms.Return.Shutdown, Awaits: o.Awaits, Proof: o.Terms.Proof}
 	if !o.Succeeded() { // an older planed takes a result and leaves the phase as it is
 		v.Phase = o.Terms.Phase
 	}

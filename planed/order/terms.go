@@ -45,7 +45,8 @@ type Terms struct {
 
 	Download wire.OrderDownload `json:"download,omitzero"` // the last one that the machine has reported
 
-	Return Return `json:"return,omitzero"` // set with the result
+	Return Return           `json:"return,omitzero"` // set with the result
+	Proof  wire.ResultProof `json:"proof,omitzero"`  // likewise
 }
 
 // Stored returns the order as a store must write it, together with its Terms.

@@ -10,6 +10,7 @@ import (
 
 	"fleet.example/fleet/contrib/test/damage"
 	"fleet.example/fleet/contrib/test/released"
+	"fleet.example/fleet/core/protocol/order"
 	"fleet.example/fleet/core/protocol/wire"
 )
 
@@ -122,6 +123,7 @@ func testDamagedFiles(t *testing.T, how string) {
 	finished.ranOnce()
 	old := strings.TrimSpace(w.must(w.agentd, "id", "--audience", "--data", a.data, "--runtime", a.run))
 	w.must("fleet", "host", "audience", "box", old)
+	w.must("fleet", "run", "box", "--", "true") // its result teaches the signing key (R48)
 	a.stop()
 
 	a.damage("orders", how)
@@ -129,6 +131,7 @@ func testDamagedFiles(t *testing.T, how string) {
 	announcement := regexp.MustCompile(`renewed-\S+`).FindString(a.blocked(wire.OrderJournalLost).Remedy)
 	_, oldKey, _ := strings.Cut(old, ".")
 	w.fails(9, "does not come from this machine", "host", "audience", "box", "renewed-"+oldKey+announcement[strings.LastIndex(announcement, "-"):])
+	w.fails(9, "the machine has not signed it", "host", "audience", "box", must(order.ParseAddress(old)).Announcement())
 	w.must("fleet", "host", "audience", "box", announcement)
 	w.must("fleet", "run", "box", "--", "true")
 	a.stop()

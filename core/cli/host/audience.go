@@ -2,11 +2,13 @@ package host
 
 import (
 	"context"
+	"slices"
 	"strings"
 
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/protocol/order"
+	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/workstation/env"
 	"fleet.example/fleet/core/workstation/fanout"
 	"fleet.example/fleet/core/workstation/operator"
@@ -20,11 +22,11 @@ func audienceCommand(b env.Build) *command.Command {
 		Help: `fleet needs this address to submit orders. It learns the address by itself when it connects to
 the machine over SSH. For a machine that SSH does not reach, run agentd id --audience there,
 and pass the text that it prints as VALUE. MACHINE must be an exact ID or name. fleet then
-forgets the machine's signing key until the next SSH connection, and accepts unsigned output.
+forgets the machine's signing key, and learns it again from the next order or SSH connection.
 
 A machine that has lost its journal of orders has a new address. fleet show MACHINE then prints
 this command with a VALUE that begins with renewed-. fleet verifies that value with the old
-address, so nobody has to go to the machine.`,
+address and the signing key, so nobody has to go to the machine.`,
 		Min: 2,
 		Max: 2,
 		Run: env.With(b, runAudience),
@@ -52,9 +54,9 @@ func runAudience(ctx context.Context, e *env.Env, c *command.Call) error {
 		return err
 	}
 	if order.IsAnnouncement(value) {
-		a, err = renewedAddress(p, m.ID, value)
+		a, err = renewedAddress(p, m, value)
 	} else {
-		err = p.KeepMachineKey(m.ID, "") // the machine may have a new key, or an older agent
+		err = p.ForgetMachineKey(m.ID) // the machine may have a new key, or an older agent
 	}
 	if err != nil {
 		return err
@@ -66,9 +68,10 @@ func runAudience(ctx context.Context, e *env.Env, c *command.Call) error {
 	return err
 }
 
-// renewedAddress verifies a machine's announcement of a new key with the address that this computer has for it.
-func renewedAddress(p *operator.Plane, machine, announcement string) (order.Address, error) {
-	known, err := p.Address(machine)
+// renewedAddress verifies a machine's announcement of a new key with the address and the signing key that this computer
+// has for it.
+func renewedAddress(p *operator.Plane, m wire.Machine, announcement string) (order.Address, error) {
+	known, err := p.Address(m.ID)
 	if err != nil {
 		return order.Address{}, err
 	}
@@ -80,6 +83,14 @@ func renewedAddress(p *operator.Plane, machine, announcement string) (order.Addr
 	next, err := old.Renewed(announcement)
 	if err != nil {
 		return next, fault.New(fault.Refused, "address_unverified", "cannot use VALUE: %s", err)
+	}
+	key, err := p.MachineKey(m.ID)
+	if err != nil || key == "" {
+		return next, err
+	}
+	if !slices.ContainsFunc(m.Readiness.Blockers, func(b wire.Blocker) bool { return next.SignedIn(b.Detail, key, m.ID) }) {
+		return next, fault.New(fault.Refused, "address_unverified", "cannot use VALUE: the machine has not signed it").
+			WithHint("the plane may be compromised, or the machine has lost its signing key too; use the output of agentd id --audience")
 	}
 	return next, nil
 }

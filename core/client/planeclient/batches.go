@@ -100,7 +100,7 @@ func (c *Client) ResultError(r wire.OrderResult) error {
 	return c.refused(&http.Response{StatusCode: status}, *r.Error)
 }
 
-// checkResults refuses an answer that is about other orders than the request.
+// checkResults refuses an answer that is about other orders than the request, and applies Options.Judge.
 func (c *Client) checkResults(results []wire.OrderResult, want int, sent func(i int) (machine, id string)) error {
 	mismatch := fault.New(fault.Unreachable, "not_a_plane", "the response from the plane %s is not about the orders that fleet has sent", c.url)
 	if len(results) != want {
@@ -110,6 +110,9 @@ func (c *Client) checkResults(results []wire.OrderResult, want int, sent func(i 
 		machine, id := sent(i)
 		if r.Error == nil && (r.Order == nil || r.Order.Machine != machine || r.Order.ID != id) {
 			return mismatch
+		}
+		if err := c.judged(r.Order); err != nil {
+			return err
 		}
 	}
 	return nil

@@ -42,7 +42,19 @@ func (c *Client) askOrder(ctx context.Context, method, path string, in any, mach
 		return o, fault.New(fault.Unreachable, "not_a_plane", "the response from the plane %s is about order %s of machine %s, not about order %s of machine %s",
 			c.url, o.ID, o.Machine, id, machine)
 	}
-	return o, c.withoutOrders(ctx, err)
+	if err != nil {
+		return o, c.withoutOrders(ctx, err)
+	}
+	err = c.judged(&o)
+	return o, err
+}
+
+// judged applies Options.Judge.
+func (c *Client) judged(o *wire.OrderRecord) error {
+	if c.judge == nil || o == nil {
+		return nil
+	}
+	return c.judge(o)
 }
 
 // withoutOrders replaces a "not found" error with a clearer one if the plane is too old to support orders.
@@ -107,6 +119,9 @@ func (c *Client) ordersPage(ctx context.Context, f wire.OrderFilter, each func(o
 	var head wire.Orders
 	err = rows(ctx, c, path, "orders", &head, func(o wire.OrderRecord, size int) error {
 		if err := c.checkComplete(&o); err != nil {
+			return err
+		}
+		if err := c.judged(&o); err != nil {
 			return err
 		}
 		return each(o, size+1<<10)

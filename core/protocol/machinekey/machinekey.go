@@ -112,6 +112,26 @@ func (p Public) Verify(purpose Purpose, machine string, statement, signature []b
 	return nil
 }
 
+// SignBare is like Sign, but returns only the 64 bytes of the Ed25519 signature, for a place with little room.
+func (k *Key) SignBare(purpose Purpose, machine string, statement []byte) ([]byte, error) {
+	signature, err := sshsig.Sign(message(machine, statement), k.signer, sshsig.HashSHA512, string(purpose))
+	if err != nil {
+		return nil, fmt.Errorf("cannot sign: %w", err)
+	}
+	return signature.Signature.Blob, nil
+}
+
+// VerifyBare is Verify for the result of Key.SignBare.
+func (p Public) VerifyBare(purpose Purpose, machine string, statement, bare []byte) error {
+	key, err := p.SSH()
+	if err != nil {
+		return err
+	}
+	whole := sshsig.Signature{Version: 1, PublicKey: key, Namespace: string(purpose), HashAlgorithm: sshsig.HashSHA512,
+		Signature: &ssh.Signature{Format: ssh.KeyAlgoED25519, Blob: bare}}
+	return p.Verify(purpose, machine, statement, whole.Marshal())
+}
+
 // Claimed returns the key that a signature names. Anybody can make such a signature, so the caller needs another proof
 // that the key is the machine's.
 func Claimed(signature []byte) (Public, error) {

@@ -105,21 +105,26 @@ func (a Address) Submission(o *wire.Order, text, signature []byte) (*wire.OrderS
 	s.Repair = o.Repair
 	s.Meeting = o.Meeting != nil
 	s.NotBefore = wire.Time(o.NotBefore)
+	s.Content, err = a.content(o)
+	if err != nil {
+		return nil, err
+	}
+	s.WorkspaceDigest = a.WorkspaceDigest(o)
+	if o.Replaces != "" {
+		s.Replaces = a.digest("replaces", []byte(o.Replaces))
+	}
+	return s, nil
+}
+
+// content returns wire.OrderSubmission.Content.
+func (a Address) content(o *wire.Order) (string, error) {
 	// Clear the fields that vary between submissions, so that a resubmitted order has the same content digest.
 	same := *o
 	same.SignedAt, same.ExpiresAt, same.Recipient = wire.HashedTime{}, wire.HashedTime{}, ""
 	same.NotBefore = wire.HashedTime{} // a person can give it relative to the time of signing
 	same.Depot = o.Depot.Content()
 	b, err := json.Marshal(same)
-	if err != nil {
-		return nil, err
-	}
-	s.Content = a.digest("content", b)
-	s.WorkspaceDigest = a.WorkspaceDigest(o)
-	if o.Replaces != "" {
-		s.Replaces = a.digest("replaces", []byte(o.Replaces))
-	}
-	return s, nil
+	return a.digest("content", b), err
 }
 
 // SealStop encrypts a stop for the machine. `member` is the stop's Batch.Member.

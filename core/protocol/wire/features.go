@@ -17,6 +17,8 @@ const (
 	FeatureMeetings = "meetings"
 	// FeatureAdmissions means that a plane admits machines in advance, and passes on what a long code needs.
 	FeatureAdmissions = "admissions"
+	// FeatureProofs means that a plane passes on OrderReport.Proof.
+	FeatureProofs = "proofs"
 )
 
 // AgentFeatures is what this version of the agent sends as CheckBody.Answers: the optional requests that it answers, and
@@ -24,4 +26,4 @@ const (
 var AgentFeatures = []string{RequestLogs, RequestProbe, FeatureBatches, FeaturePhases, FeatureDepotPuts, FeatureHealth, FeatureMeetings}
 
 // PlaneFeatures is what this version of the plane sends as Version.Features. Nobody may change the slice.
-var PlaneFeatures = []string{FeatureBatches, FeaturePhases, FeatureAdmissions, FeatureMeetings}
+var PlaneFeatures = []string{FeatureBatches, FeaturePhases, FeatureAdmissions, FeatureMeetings, FeatureProofs}

@@ -33,10 +33,11 @@ type LoginRequest struct {
 
 // LoginAnswer answers POST /v1/login. The plane stores only the token's digest.
 type LoginAnswer struct {
-	Token     string `json:"token"` // the bearer token of the login session
-	Person    string `json:"person"`
-	Role      string `json:"role"` // RoleOwner, RoleOperator or RoleMember
-	ExpiresAt Time   `json:"expires_at"`
+	Token     string   `json:"token"` // the bearer token of the login session
+	Person    string   `json:"person"`
+	Role      string   `json:"role"` // RoleOwner, RoleOperator or RoleMember
+	ExpiresAt Time     `json:"expires_at"`
+	Features  []string `json:"features,omitempty"` // as in Version
 }
 
 // SchemaWhoami is the schema of Whoami.

@@ -201,6 +201,8 @@ type OrderRecord struct {
 	ShutdownPending bool `json:"shutdown_pending,omitempty"`
 	// Awaits is AwaitsBoot or AwaitsCheck if the order has ended, and the plane has yet to see that the machine is well.
 	Awaits string `json:"awaits,omitempty"`
+	// Proof is set if the order is done, and its machine has signed that.
+	Proof ResultProof `json:"proof,omitzero"`
 	// Argv is the command, which the plane never sees. fleet fills in this field if the order was submitted
 	// from this workstation, or after fetching the command from the machine.
 	Argv []Exact `json:"argv,omitempty"`
@@ -328,6 +330,8 @@ type OrderReport struct {
 	Download *OrderDownload `json:"download,omitempty"`
 	// ShutdownPending means that the machine is shutting down, or will soon. It is set only with a result.
 	ShutdownPending bool `json:"shutdown_pending,omitempty"`
+	// Proof is set only if State is OrderDone. Older planes ignore it.
+	Proof ResultProof `json:"proof,omitzero"`
 	// Facts is as in CheckBody. It is set only with a result, and only up to MaxReportedFacts. Older planes ignore it.
 	Facts map[string]string `json:"facts,omitempty"`
 }

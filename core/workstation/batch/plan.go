@@ -50,6 +50,8 @@ type Job struct {
 	Work       operator.Work
 	Values     Values
 	Machines   []fanout.Machine
+	// RollsBack means that the result must not teach the signing key, because the next agent may sign nothing.
+	RollsBack bool
 	// ExpiryChosen means that the expiry in Work is no default.
 	ExpiryChosen bool
 	Filter       *wire.MachineFilter // see operator.Submission
@@ -199,6 +201,7 @@ func (p *Plan) Send(ctx context.Context) error {
 		p.sendInParts(ctx, ready)
 	}
 	p.correctRecords(records)
+	p.keepTickets(ready, now)
 	p.followRetries(ctx, ready)
 	for _, e := range withoutError(ready) {
 		e.Order.Argv = e.job.Work.Argv

@@ -1,11 +1,8 @@
 package operator
 
 import (
-	"cmp"
 	"fmt"
 	"path/filepath"
-	"slices"
-	"sync"
 	"time"
 
 	"fleet.example/fleet/core/protocol/machinekey"
@@ -42,47 +39,21 @@ func (p *Plane) keyRecord(machine string) (record keyRecord, err error) {
 	return record, err
 }
 
-// OrderSigners says who must have signed what machines return for orders. It is safe for concurrent use.
-type OrderSigners struct {
-	plane *Plane
-
-	mu        sync.Mutex
-	submitted *Submissions // nil until it is needed
-}
-
-// OrderSigners returns the OrderSigners for one command.
-func (p *Plane) OrderSigners() *OrderSigners { return &OrderSigners{plane: p} }
-
-// Of returns the key that must have signed for an order. It is empty if no key is recorded. It is also empty if this
-// computer has submitted the order before it had the key, because an older agent may have run it.
-func (o *OrderSigners) Of(machine, batch, order string) (machinekey.Public, error) {
-	record, err := o.plane.keyRecord(machine)
+// OrderSigner returns the key that must have signed for an order. It is empty if no key is recorded. It is also empty if
+// this computer has submitted the order before it had the key, because an older agent may have run it.
+func (p *Plane) OrderSigner(machine, batch, order string) (machinekey.Public, error) {
+	record, err := p.keyRecord(machine)
 	if err != nil || record.Key == "" {
 		return "", err
 	}
-	if at := o.submittedAt(machine, batch, order); !at.IsZero() && at.Before(record.Since) {
+	if at := p.submittedAt(machine, batch, order); !at.IsZero() && at.Before(record.Since) {
 		return "", nil
 	}
 	return record.Key, nil
 }
 
-// submittedAt returns when this computer has last submitted an order, or zero.
-func (o *OrderSigners) submittedAt(machine, batch, order string) (at time.Time) {
-	o.mu.Lock()
-	defer o.mu.Unlock()
-	if o.submitted == nil {
-		o.submitted = o.plane.Submissions()
-	}
-	for _, s := range o.submitted.Of(cmp.Or(batch, order)) {
-		if s.Order == order && slices.Contains(s.Machines, machine) {
-			at = s.At
-		}
-	}
-	return at
-}
-
 // KeepMachineKey records a key that is proven to be the machine's, also for the team. An empty key says that the machine
-// signs nothing, so that its unsigned output counts again.
+// signs nothing.
 func (p *Plane) KeepMachineKey(machine string, key machinekey.Public) error {
 	if !wire.IsMachineID(machine) {
 		return fmt.Errorf("%q is not a machine ID", machine)
@@ -93,6 +64,19 @@ func (p *Plane) KeepMachineKey(machine string, key machinekey.Public) error {
 	if old, err := p.MachineKey(machine); err == nil && old == key {
 		return nil
 	}
+	return p.changeMachineKey(machine, key)
+}
+
+// ForgetMachineKey makes a machine's unsigned results and output count again. Only a later order or SSH connection
+// teaches the key anew.
+func (p *Plane) ForgetMachineKey(machine string) error {
+	if !wire.IsMachineID(machine) {
+		return fmt.Errorf("%q is not a machine ID", machine)
+	}
+	return p.changeMachineKey(machine, "")
+}
+
+func (p *Plane) changeMachineKey(machine string, key machinekey.Public) error {
 	if err := p.noteForChainedTeam(TeamChange{Kind: ChangeKey, Subject: machine}); err != nil {
 		return err
 	}
@@ -109,6 +93,11 @@ func (p *Plane) writeMachineKey(machine string, record keyRecord) error {
 
 // copyMachineKeys copies the keys from another Plane's state, without overwriting existing ones.
 func (p *Plane) copyMachineKeys(from *Plane) error {
+	if Exists(from.file(proofsFile)) {
+		if err := p.expectProofs(); err != nil {
+			return err
+		}
+	}
 	for _, machine := range from.machinesIn(keyDir) {
 		if Exists(p.file(keyDir, machine)) {
 			continue

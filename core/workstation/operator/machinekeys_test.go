@@ -20,7 +20,7 @@ func TestKeyBindsLaterOrdersUntilAgentStopsSigning(t *testing.T) { // R39
 	}
 	expect := func(order string, want machinekey.Public) {
 		t.Helper()
-		if got, err := p.OrderSigners().Of(machine, order, order); got != want || err != nil {
+		if got, err := p.OrderSigner(machine, order, order); got != want || err != nil {
 			t.Errorf("order %s needs %q, want %q: %v", order, got, want, err)
 		}
 	}

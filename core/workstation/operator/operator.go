@@ -29,7 +29,8 @@ func Connect(c *command.Call) (*Plane, *planeclient.Client, error) {
 	if err != nil {
 		return nil, nil, err
 	}
-	client, err := planeclient.New(planeclient.Options{URL: p.URL(), RootsPEM: p.RootsPEM(), Token: token, Automation: GlobalsOf(c).TokenFile != "", Context: c.Context()})
+	client, err := planeclient.New(planeclient.Options{URL: p.URL(), RootsPEM: p.RootsPEM(), Token: token, Automation: GlobalsOf(c).TokenFile != "", Context: c.Context(),
+		Judge: p.JudgeResult})
 	return p, client, err
 }
 

@@ -36,6 +36,7 @@ type Plane struct {
 	sharedLinks *linkStore // replaces ownLinks within a command
 	addressed   addressIndex
 	team        planeTeam
+	tickets     ticketIndex
 }
 
 type planeRecord struct {
@@ -133,6 +134,9 @@ func (d Dirs) SaveLogin(ctx context.Context, url, rootsPEM, key string, a wire.L
 		p.rec.URL, p.rec.RootsPEM, p.rec.Person, p.rec.Key, p.rec.Expires = url, rootsPEM, a.Person, key, a.ExpiresAt.String()
 		return durable.WriteFile(p.file("session"), []byte(a.Token+"\n"), 0o600)
 	})
+	if err == nil && slices.Contains(a.Features, wire.FeatureProofs) {
+		err = p.expectProofs()
+	}
 	if err != nil {
 		return nil, err
 	}

@@ -44,9 +44,14 @@ func (p *Plane) orderCommand(machine, id string) []wire.Exact {
 	return s.Argv
 }
 
-// SweepSubmitted deletes expired copies of order commands. If too many remain, it also deletes the oldest.
+// SweepSubmitted deletes expired copies of order commands, and their tickets. If too many remain, it also deletes the
+// oldest.
 func (p *Plane) SweepSubmitted(now time.Time) error {
-	all, err := os.ReadDir(p.file(submittedDir))
+	return cmp.Or(p.sweep(submittedDir, now), p.sweep(ticketDir, now))
+}
+
+func (p *Plane) sweep(dir string, now time.Time) error {
+	all, err := os.ReadDir(p.file(dir))
 	if os.IsNotExist(err) {
 		return nil
 	}
@@ -65,7 +70,7 @@ func (p *Plane) SweepSubmitted(now time.Time) error {
 		if i < maxSubmitted && room >= 0 && now.Sub(st.ModTime()) < submittedFor {
 			continue
 		}
-		if rerr := os.Remove(p.file(submittedDir, st.Name())); err == nil && !os.IsNotExist(rerr) {
+		if rerr := os.Remove(p.file(dir, st.Name())); err == nil && !os.IsNotExist(rerr) {
 			err = rerr
 		}
 	}
@@ -75,20 +80,24 @@ func (p *Plane) SweepSubmitted(now time.Time) error {
 // copySubmitted copies the recorded order commands from another Plane's state, and returns the first error. It
 // uses hard links, which are fast to create and preserve the modification times.
 func (p *Plane) copySubmitted(from *Plane) error {
-	all, err := os.ReadDir(from.file(submittedDir))
+	return cmp.Or(p.linkAll(from, submittedDir), p.linkAll(from, ticketDir), p.SweepSubmitted(time.Now()))
+}
+
+func (p *Plane) linkAll(from *Plane, name string) error {
+	all, err := os.ReadDir(from.file(name))
 	if os.IsNotExist(err) {
 		return nil
 	}
-	dir, derr := p.subdir(submittedDir)
+	dir, derr := p.subdir(name)
 	if derr != nil {
 		return derr
 	}
 	for _, e := range all {
-		if lerr := os.Link(from.file(submittedDir, e.Name()), filepath.Join(dir, e.Name())); !os.IsExist(lerr) {
+		if lerr := os.Link(from.file(name, e.Name()), filepath.Join(dir, e.Name())); !os.IsExist(lerr) {
 			err = cmp.Or(err, lerr)
 		}
 	}
-	return cmp.Or(err, p.SweepSubmitted(time.Now()))
+	return err
 }
 
 // subdir returns a private subdirectory for this plane's state, creating it if necessary.

@@ -186,7 +186,7 @@ func (r *orOrder) jobs(report *fanout.Report, machines []fanout.Machine, unreach
 		m := machines[index]
 		order, err := r.orderFor(m.ID)
 		if err == nil && order.RollsBack {
-			err = r.client.Plane.KeepMachineKey(m.ID, "")
+			err = r.client.Plane.ForgetMachineKey(m.ID)
 		}
 		if err != nil || order.Needless != "" {
 			report.Add(index, fanout.Result{Outcome: fanout.Outcome{Words: order.Needless}, Err: err})
@@ -200,7 +200,7 @@ func (r *orOrder) jobs(report *fanout.Report, machines []fanout.Machine, unreach
 		i := slices.IndexFunc(jobs, func(j batch.Job) bool { return reflect.DeepEqual(j.Work, work) })
 		if i < 0 {
 			i = len(jobs)
-			jobs = append(jobs, batch.Job{Work: work, Values: batch.Values{Input: order.Input}})
+			jobs = append(jobs, batch.Job{Work: work, RollsBack: order.RollsBack, Values: batch.Values{Input: order.Input}})
 		}
 		m.Link = nil // SSH has just failed, so nothing waits for it again
 		jobs[i].Machines = append(jobs[i].Machines, m)

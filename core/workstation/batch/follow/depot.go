@@ -44,7 +44,7 @@ func NewDepot(d *operator.Depot, plane Plane, state *operator.Plane) *Depot {
 	if d == nil {
 		return nil
 	}
-	return &Depot{Storage: d, Key: d.Key, Plane: plane, Address: state.Address, Signer: state.OrderSigners().Of, Skip: map[string]bool{}}
+	return &Depot{Storage: d, Key: d.Key, Plane: plane, Address: state.Address, Signer: state.OrderSigner, Skip: map[string]bool{}}
 }
 
 const (

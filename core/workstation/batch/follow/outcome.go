@@ -19,6 +19,9 @@ func Exit(o wire.OrderRecord) (int, error) {
 	if o.MayHaveRun() {
 		return 0, MayHaveRun(o)
 	}
+	if o.Code == wire.OrderUnsigned {
+		return 0, unsigned(o)
+	}
 	code := cmp.Or(o.Code, o.State)
 	f := fault.New(fault.Refused, code, "the order %s did not run: it is %s", view.OrderName(o), view.OrderState(o))
 	if o.State == wire.OrderInterrupted || o.State == wire.OrderDone {
@@ -26,6 +29,15 @@ func Exit(o wire.OrderRecord) (int, error) {
 	}
 	f.Hint = remedy(o)
 	return 0, f
+}
+
+// unsigned returns the error for a result that is only the plane's word.
+func unsigned(o wire.OrderRecord) error {
+	name := command.Quote(view.MachineName(o.MachineName, o.Machine))
+	return fault.New(fault.Failure, o.Code, "the plane says that the order %s is done, but the machine has not signed that result", view.OrderName(o)).
+		WithHint("the plane may be compromised, or a replica of it is too old for signed results: ask its operator to update planed\n"+
+			"if the agent was rolled back or installed again, connect once with fleet sessions %[1]s\n"+
+			"without SSH: run agentd id --audience on the machine, and then, with that output as VALUE: fleet host audience %[1]s VALUE", name)
 }
 
 // MayHaveRun returns the error for an order whose outcome was lost in a restore.

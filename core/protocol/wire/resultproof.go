@@ -1,0 +1,22 @@
+package wire
+
+// ResultProof is a machine's own word on how an order has ended (R48). The plane only passes it on.
+type ResultProof struct {
+	Digest    string `json:"digest"`    // the start of the order's OrderSubmission.Content
+	Signature string `json:"signature"` // in base64
+	// Voucher shows the order's submitter that the signing key is the machine's. It is empty for an order that has a
+	// signature of its own.
+	Voucher string `json:"voucher,omitempty"`
+}
+
+// maxResultProof limits the fields of a ResultProof together, in bytes.
+const maxResultProof = 512
+
+// Fits reports whether the proof is small enough for a plane to keep.
+func (p ResultProof) Fits() bool {
+	return len(p.Digest)+len(p.Signature)+len(p.Voucher) <= maxResultProof
+}
+
+// OrderUnsigned is the code of an order that the plane calls done, without the signature that its machine must give.
+// fleet shows such an order as OrderInterrupted.
+const OrderUnsigned = "unsigned"

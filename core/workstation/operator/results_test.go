@@ -1,0 +1,109 @@
+package operator
+
+import (
+	"testing"
+	"time"
+
+	"fleet.example/fleet/core/protocol/machinekey"
+	"fleet.example/fleet/core/protocol/order"
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/secret"
+)
+
+// results is a computer and one machine.
+type results struct {
+	*testing.T
+	*Plane
+	machine    string
+	key, other *machinekey.Key
+}
+
+func newResults(t *testing.T) results {
+	key, _ := machinekey.Derive(secret.Of("seed"), "one")
+	other, _ := machinekey.Derive(secret.Of("seed"), "two")
+	return results{t, &Plane{dir: t.TempDir()}, wire.NewMachineID(), key, other}
+}
+
+func (r results) must(err error) {
+	r.Helper()
+	if err != nil {
+		r.Fatal(err)
+	}
+}
+
+func (r results) submit(id string, in time.Duration) order.Ticket {
+	ticket := order.Ticket{Digest: "digest of " + id, Challenge: "challenge of " + id}
+	r.must(r.KeepTickets(&Tickets{Order: id, At: time.Now().Add(in), Machines: map[string]order.Ticket{r.machine: ticket}}))
+	return ticket
+}
+
+func (r results) proof(key *machinekey.Key, id string, ticket order.Ticket, exit int) wire.ResultProof {
+	proof, err := order.Result{Machine: r.machine, Order: id, Exit: exit}.Prove(key, ticket)
+	r.must(err)
+	return proof
+}
+
+// believes reports whether the plane's claim of a success stands.
+func (r results) believes(id string, proof wire.ResultProof) bool {
+	o := wire.OrderRecord{Machine: r.machine, ID: id, Batch: "any", State: wire.OrderDone, Exit: new(0), Proof: proof}
+	r.must(r.JudgeResult(&o))
+	return o.Succeeded()
+}
+
+func (r results) wantKey(want machinekey.Public) {
+	r.Helper()
+	if got, err := r.MachineKey(r.machine); got != want || err != nil {
+		r.Errorf("the recorded key is %q, want %q: %v", got, want, err)
+	}
+}
+
+func TestOnlySignedResultIsSuccess(t *testing.T) { // R48
+	r := newResults(t)
+	r.must(r.KeepMachineKey(r.machine, r.key.Public()))
+	r.submit("earlier", -time.Hour)
+	ticket := r.submit("a.1", time.Hour)
+	if !r.believes("a.1", wire.ResultProof{}) {
+		t.Error("a plane that has never passed on a signature does not work")
+	}
+	if !r.believes("a.1", r.proof(r.key, "a.1", ticket, 0)) || !r.believes("colleague", r.proof(r.key, "colleague", ticket, 0)) {
+		t.Error("a signed result is refused")
+	}
+	if !r.believes("earlier", wire.ResultProof{}) {
+		t.Error("an order from before the key needs a signature")
+	}
+	for name, proof := range map[string]wire.ResultProof{
+		"no signature":      {},
+		"another key":       r.proof(r.other, "a.1", ticket, 0),
+		"another exit code": r.proof(r.key, "a.1", ticket, 1),
+		"another order":     r.proof(r.key, "b", ticket, 0),
+		"another command":   r.proof(r.key, "a.1", order.Ticket{Digest: "other"}, 0),
+		"a damaged proof":   {Digest: ticket.Digest, Signature: "?"},
+	} {
+		if r.believes("a.1", proof) {
+			t.Errorf("a result with %s is a success", name)
+		}
+	}
+	if r.believes("colleague", wire.ResultProof{}) {
+		t.Error("a colleague's unsigned result is a success")
+	}
+}
+
+func TestResultTeachesKeyOnlyWithChallenge(t *testing.T) { // R48
+	r := newResults(t)
+	ticket := r.submit("a", -time.Hour)
+	genuine := r.proof(r.key, "a", ticket, 0)
+	swapped := r.proof(r.other, "a", order.Ticket{Digest: ticket.Digest, Challenge: "a guess"}, 0)
+	r.believes("a", swapped)
+	swapped.Voucher = genuine.Voucher
+	r.believes("a", swapped)
+	r.wantKey("")
+
+	r.believes("a", genuine)
+	r.wantKey(r.key.Public())
+
+	r.must(r.ForgetMachineKey(r.machine))
+	r.believes("a", genuine) // it is from before the rollback
+	r.wantKey("")
+	r.believes("b", r.proof(r.key, "b", r.submit("b", time.Hour), 0))
+	r.wantKey(r.key.Public())
+}
