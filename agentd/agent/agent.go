@@ -105,30 +105,31 @@ type Agent struct {
 
 	lockFile, lockedDir *os.File // nil until the data directory is locked; see Agent.replaced
 
-	store       *credential.Store
-	certs       *certificate.Store
-	loop        atomic.Pointer[check.Loop]
-	probes      *readiness.Keeper
-	capacity    *capacity.Reader
-	facts       *facts.Reader
-	health      *health.Keeper
-	sessions    *session.Manager
-	workspaces  *workspace.Manager
-	orders      atomic.Pointer[order.Runner] // nil until the journal of orders has been opened
-	uploads     *upload.Uploader
-	tokens      *token.Set
-	groups      *login.Groups
-	exiting     sync.Once // makes AwaitsGroups trigger the exit only once
-	draining    atomic.Bool
-	latched     atomic.Bool
-	sockErr     atomic.Pointer[string]
-	unwritable  atomic.Pointer[wire.Blocker] // set while the data directory is read-only or over quota
-	loopErr     atomic.Pointer[string]
-	proxy       atomic.Pointer[proxyState]
-	signers     atomic.Pointer[signerReport] // never nil after setUp
-	ordersErr   atomic.Pointer[string]       // why this machine cannot run orders; nil if it can
-	loopback    atomic.Pointer[string]       // address on which the loopback port is served
-	handingOver atomic.Bool                  // the socket files must stay, because the next agentd process will use them
+	store          *credential.Store
+	certs          *certificate.Store
+	loop           atomic.Pointer[check.Loop]
+	probes         *readiness.Keeper
+	capacity       *capacity.Reader
+	facts          *facts.Reader
+	health         *health.Keeper
+	sessions       *session.Manager
+	workspaces     *workspace.Manager
+	orders         atomic.Pointer[order.Runner] // nil until the journal of orders has been opened
+	uploads        *upload.Uploader
+	tokens         *token.Set
+	groups         *login.Groups
+	exiting        sync.Once // makes AwaitsGroups trigger the exit only once
+	draining       atomic.Bool
+	latched        atomic.Bool
+	sockErr        atomic.Pointer[string]
+	unwritable     atomic.Pointer[wire.Blocker] // set while the data directory is read-only or over quota
+	loopErr        atomic.Pointer[string]
+	proxy          atomic.Pointer[proxyState]
+	signers        atomic.Pointer[signerReport] // never nil after setUp
+	readingSigners sync.Mutex                   // keeps an earlier report from replacing a later one
+	ordersErr      atomic.Pointer[string]       // why this machine cannot run orders; nil if it can
+	loopback       atomic.Pointer[string]       // address on which the loopback port is served
+	handingOver    atomic.Bool                  // the socket files must stay, because the next agentd process will use them
 
 	boots    int64                  // see wire.CheckBody.Boots
 	inMemory atomic.Pointer[string] // the last result of volatile.Reason; never nil after setUp

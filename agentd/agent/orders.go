@@ -31,10 +31,11 @@ func (a *Agent) runOrders(ctx context.Context) {
 	if err := createSigningKey(a.Dirs.Data); err != nil { // the machine still takes orders, because one may repair its disk
 		a.Log.Warn("this machine cannot sign what it says", "error", err)
 	}
+	a.readSigners() // a new key signs the report; findings reports an error
 	r := &order.Runner{Journal: j, Sessions: &orderSessions{a.sessions, a.workspaces, a.uploads, a.depotRoute, a.Dirs.Data, a.planeNow}, Dial: a.dialForOrders, Holds: a.holdsOrders,
 		Now: time.Now, Log: a.Log, ShutdownPending: func() bool { return shutdown.Pending(time.Now()) }, Check: a.checkSoon, DiskForgets: a.diskForgets,
 		SigningKey: a.signingKey,
-		Gate: &order.Gate{Machine: a.store.Machine, Key: j,
+		Gate: &order.Gate{Machine: a.store.Machine, Key: j, Lists: a.teamLists(ctx),
 			Address:   address.Address{Audience: OrderAudience(a.Dirs.Data), Recipient: j.Recipient()},
 			Signature: order.SignedBy(func() ([]wire.Signer, error) { return signers.Readable(a.Dirs.Data) })}}
 	r.PlaneNow = a.planeNow
@@ -121,10 +122,13 @@ type signerReport struct {
 
 // readSigners refreshes the report about the signers, and schedules a check if it has changed.
 func (a *Agent) readSigners() error {
+	a.readingSigners.Lock()
+	defer a.readingSigners.Unlock()
 	keys, err := signers.List(a.Dirs.Data)
 	report := new(signerReport)
 	report.fingerprints, report.kinds = signers.Report(keys)
 	report.kinds.Incomplete = report.kinds.Incomplete || err != nil
+	a.confirmList(report)
 	old := a.signers.Swap(report)
 	if old != nil && !reflect.DeepEqual(old, report) {
 		a.endUntrustedSessions()

@@ -112,3 +112,17 @@ func write(path, text string) error {
 	}
 	return durable.SyncDir(filepath.Dir(filepath.Dir(path))) // .ssh may be new
 }
+
+// Find returns those of the fingerprints whose keys are in the file.
+func Find(path string, fingerprints []string) (found []string, err error) {
+	content, err := artifact.ReadFile(path, maxFile)
+	if err != nil && !errors.Is(err, fs.ErrNotExist) {
+		return nil, err
+	}
+	for line := range strings.Lines(string(content)) {
+		if f := fingerprintOf(line); slices.Contains(fingerprints, f) && !slices.Contains(found, f) {
+			found = append(found, f)
+		}
+	}
+	return found, nil
+}

@@ -38,6 +38,7 @@ func (e *enrolling) readSigners(admitted bool) ([]wire.Signer, error) {
 		return nil, fault.Usagef("--%s: %s contains no public key", flag, file)
 	}
 	if list, err := signerfile.ParseTeam(b); err == nil {
+		list.TakeOver = true // an enrollment replaces all signers
 		e.team = &list
 	}
 	for _, warning := range warnings {
@@ -60,11 +61,17 @@ func (e *enrolling) writeSigners(ctx context.Context, keys []wire.Signer) error 
 	if e.team == nil {
 		return e.replaceSigners(ctx, keys)
 	}
-	return signers.UnderList(ctx, e.dirs.Data, *e.team, func() error {
-		if _, err := syncLogins(authorizedkeys.Path(e.account.Home), *e.team); err != nil {
+	return signers.UnderList(ctx, e.dirs.Data, *e.team, func(change signers.Change) error {
+		if _, err := syncLogins(authorizedkeys.Path(e.account.Home), change.Logins()); err != nil {
 			e.Notef("warning: %s", err) // the machine can join without it
 		}
-		return e.replaceSigners(ctx, keys)
+		// What is left of `keys` is the person who has admitted the machine.
+		others := slices.DeleteFunc(slices.Clone(keys), func(key wire.Signer) bool {
+			_, sent := signerfile.Find(e.team.Keys, key.Fingerprint)
+			_, counts := signerfile.Find(change.Keys, key.Fingerprint)
+			return sent || counts
+		})
+		return e.replaceSigners(ctx, slices.Concat(change.Keys, others))
 	})
 }
 

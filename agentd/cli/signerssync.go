@@ -13,6 +13,7 @@ import (
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/protocol/signerfile"
+	"fleet.example/fleet/core/protocol/teamlist"
 	"fleet.example/fleet/core/protocol/wire"
 )
 
@@ -49,11 +50,11 @@ func (opts *signersSyncOptions) run(ctx context.Context, c *command.Call) error 
 		return fmt.Errorf("cannot read the list: %w", err)
 	}
 	defer announceSigners(ctx, d)
-	err = signers.UnderList(ctx, d.Data, list, func() error {
-		added, removed, err := signers.Sync(d.Data, list, opts.exact, cmp.Or(signers.Number(opts.number), signers.Now))
+	err = signers.UnderList(ctx, d.Data, list, func(change signers.Change) error {
+		added, removed, err := signers.Sync(d.Data, change.TeamList, opts.exact, cmp.Or(signers.Number(opts.number), signers.Now))
 		printSignerChanges(c, "added", added)
 		printSignerChanges(c, "removed", removed)
-		changed, loginsErr := syncLogins(authorizedkeys.Path(account.Home), list)
+		changed, loginsErr := syncLogins(authorizedkeys.Path(account.Home), change.Logins())
 		if changed {
 			c.Stdout.Printf("updated authorized_keys\n")
 		}
@@ -61,6 +62,10 @@ func (opts *signersSyncOptions) run(ctx context.Context, c *command.Call) error 
 	})
 	if errors.Is(err, signerfile.ErrOlderList) {
 		return fault.New(fault.Refused, "team_list_older", "%w", err).WithHint("update your copy of the team's directory; if the removal has lost a merge, repeat it with fleet team rm")
+	}
+	if teamlist.IsForeign(err) {
+		return fault.New(fault.Refused, "team_list_foreign", "%w", err).
+			WithHint("update your copy of the team's directory, and join a fork with fleet team merge; to replace the machine's team: fleet team sync --take-over")
 	}
 	return cmp.Or(err, reportLostRemoval(ctx, d))
 }

@@ -15,6 +15,9 @@ type Gate struct {
 	Address   order.Address // this machine's address, which an order must match
 	Key       Opener
 	Signature Verifier
+	// Lists applies the team's lists that have come with an order, before its signer is judged (R49). Its error has type
+	// *NotStarted. It may be nil.
+	Lists func(text []byte, byFullSigner func() bool) error
 }
 
 // Verifier returns the signer of the machine that has signed the message in this namespace, or a NotStarted error.
@@ -79,15 +82,23 @@ func (g *Gate) signedText(sealed []byte) (text, opened []byte, by wire.Signer, e
 	if err != nil {
 		return nil, nil, by, refused(wire.OrderUnreadable)
 	}
-	if !order.IsMember(opened) {
-		by, err = g.Signature(wire.NamespaceOrder, opened, signature)
-		return opened, opened, by, err
+	text, message, namespace := opened, opened, wire.NamespaceOrder
+	if order.IsMember(opened) {
+		namespace = wire.NamespaceBatch
+		if text, message, err = order.ParseMember(opened); err != nil {
+			return nil, nil, by, refused(wire.OrderUnreadable)
+		}
 	}
-	text, message, err := order.ParseMember(opened)
-	if err != nil {
-		return nil, nil, by, refused(wire.OrderUnreadable)
+	byFullSigner := func() bool {
+		by, err := g.Signature(namespace, message, signature)
+		return err == nil && by.Kind() == wire.SignerFull
 	}
-	by, err = g.Signature(wire.NamespaceBatch, message, signature)
+	if g.Lists != nil {
+		if err := g.Lists(signature, byFullSigner); err != nil {
+			return nil, nil, by, err
+		}
+	}
+	by, err = g.Signature(namespace, message, signature)
 	return text, opened, by, err
 }
 

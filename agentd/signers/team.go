@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"fleet.example/fleet/core/protocol/signerfile"
+	"fleet.example/fleet/core/protocol/teamlist"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/system/durable"
 	"fleet.example/fleet/core/system/filelock"
@@ -20,35 +21,82 @@ import (
 // teamLockWithin is how long a sync waits for another one.
 const teamLockWithin = time.Minute
 
-// UnderList runs change() unless the machine has accepted a later list of the team (R46). It records the list
-// first. Two orders can arrive together, so it holds a lock.
-//
-// A damaged record counts as empty, because it must not prevent a removal. The record of removals still refuses a
-// delayed order.
-func UnderList(ctx context.Context, data string, list signerfile.TeamList, change func() error) error {
-	file := filepath.Join(data, place.TeamListFile)
-	lock, err := os.OpenFile(file+".lock", os.O_RDWR|os.O_CREATE, 0o600)
+// Change is what a team's list asks of a machine.
+type Change struct {
+	// TeamList is derived from the chain, if there is one. Its former keys then include all keys that no longer count.
+	signerfile.TeamList
+	kept []string
+}
+
+// Logins returns the list for authorized_keys, where an administrator can keep a former key.
+func (c Change) Logins() signerfile.TeamList {
+	list := c.TeamList
+	list.Former = slices.DeleteFunc(slices.Clone(list.Former), func(f string) bool { return slices.Contains(c.kept, f) })
+	return list
+}
+
+func changeOf(before *teamlist.Held, got teamlist.Received) Change {
+	c := Change{TeamList: got.List}
+	if got.Held != nil {
+		c.kept = got.Held.Head.Kept
+	}
+	if before == nil {
+		return c
+	}
+	for _, key := range before.Keys {
+		if !has(c.Keys, key.Fingerprint) && !slices.Contains(c.Former, key.Fingerprint) {
+			c.Former = append(c.Former, key.Fingerprint)
+		}
+	}
+	return c
+}
+
+// UnderList runs change() if the machine accepts a list that a full signer has sent (R46, R49).
+func UnderList(ctx context.Context, data string, sent signerfile.TeamList, change func(Change) error) error {
+	unlock, err := lockTeam(ctx, data)
 	if err != nil {
 		return err
 	}
-	defer lock.Close()
-	if err := filelock.Wait(ctx, lock, teamLockWithin, 50*time.Millisecond); err != nil {
-		return fmt.Errorf("cannot lock the signers: %w", err)
-	}
-	var records map[string]signerfile.TeamRecord // by the ID of the team
-	if durable.ReadJSON(file, &records) != nil || records == nil {
-		records = map[string]signerfile.TeamRecord{}
-	}
-	if err := list.CheckFollows(records[list.Team]); err != nil {
+	defer unlock()
+	before := Chain(data)
+	got, err := teamlist.Receive(before, readRecords(data)[sent.Team], sent)
+	if err != nil {
 		return fmt.Errorf("the machine refuses the list, because %w", err)
 	}
+	unrecorded := record(data, got.List) // the keys change even without the record
+	return errors.Join(change(changeOf(before, got)), unrecorded, storeChain(data, got.Held))
+}
+
+// lockTeam keeps apart two orders that arrive together.
+func lockTeam(ctx context.Context, data string) (unlock func() error, err error) {
+	lock, err := os.OpenFile(filepath.Join(data, place.TeamListFile+".lock"), os.O_RDWR|os.O_CREATE, 0o600)
+	if err != nil {
+		return nil, err
+	}
+	if err := filelock.Wait(ctx, lock, teamLockWithin, 50*time.Millisecond); err != nil {
+		lock.Close()
+		return nil, fmt.Errorf("cannot lock the signers: %w", err)
+	}
+	return lock.Close, nil
+}
+
+// readRecords returns the record of each team, by its ID. A damaged file counts as empty, because it must not prevent a
+// removal. The record of removals still refuses a delayed order.
+func readRecords(data string) (records map[string]signerfile.TeamRecord) {
+	if durable.ReadJSON(filepath.Join(data, place.TeamListFile), &records) != nil || records == nil {
+		return map[string]signerfile.TeamRecord{}
+	}
+	return records
+}
+
+func record(data string, list signerfile.TeamList) error {
+	records := readRecords(data)
 	records[list.Team] = list.Record()
 	text, err := json.Marshal(records)
 	if err != nil {
 		return err
 	}
-	unrecorded := durable.WriteFile(file, text, 0o600) // the keys change even without the record
-	return errors.Join(change(), unrecorded)
+	return durable.WriteFile(filepath.Join(data, place.TeamListFile), text, 0o600)
 }
 
 // Sync gives the team's keys their rights, and removes its former keys. With "exact", it removes all other keys too.

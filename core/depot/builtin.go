@@ -90,6 +90,25 @@ func (b BuiltIn) FormerKeys(ctx context.Context, team string) ([]string, error) 
 	return strings.Fields(string(text)), err
 }
 
+// TeamState is what a depot says about a team.
+type TeamState struct {
+	List string `json:"list,omitempty"` // the digest of the list in force, if the depot holds a chain
+	// InSigners has the fingerprints of the team's former keys that are in the depot's file of signers.
+	InSigners []string `json:"in_signers,omitempty"`
+}
+
+// TeamState asks the depot about the team with this ID.
+func (b BuiltIn) TeamState(ctx context.Context, team string) (state TeamState, err error) {
+	ctx, cancel := context.WithTimeout(ctx, ReserveWithin)
+	defer cancel()
+	text, err := b.do(ctx, request{method: http.MethodGet, path: PathTeam + "/" + team + "/list", limit: 1 << 20})
+	if err != nil {
+		return state, err
+	}
+	err = json.Unmarshal(text, &state)
+	return state, err
+}
+
 const sendTeamWithin = 30 * time.Second
 
 type builtInRoom struct {

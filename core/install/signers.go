@@ -67,6 +67,7 @@ func (op *installer) joinTeam(ctx context.Context, list signerfile.TeamList) (no
 	if note, err = op.replaceSigners(ctx, keys); err != nil {
 		return "", err
 	}
+	list.TakeOver = true // the signers of a former team have just been replaced
 	// agentd records the list, and writes authorized_keys. An older agent lacks the command.
 	res, err := op.inst.Remote.Script(ctx, withSecret(hostshell.Script{Args: []string{op.inst.Dirs.Data, op.version},
 		Body: `exec "$1/versions/$2/agentd" signers sync --data "$1"`}, list.Format()))

@@ -29,6 +29,9 @@ func (t *Told) tellSigners(b *wire.CheckBody) {
 	if b.SignerKinds != nil {
 		t.SignerKinds = kindsOf(reported, b.SignerKinds)
 		t.SignerKinds.Incomplete = b.SignerKinds.Incomplete || len(b.Signers) > wire.MaxReportedSigners
+		if team := b.SignerKinds.Team; team != nil && team.InBounds() {
+			t.SignerKinds.Team = team
+		}
 	}
 }
 
@@ -56,7 +59,7 @@ func validFingerprints(all []string) (valid []string) {
 func kindsOf(keys []string, reported *wire.SignerKinds) *wire.SignerKinds {
 	kinds := new(wire.SignerKinds)
 	for _, key := range keys {
-		switch kindOf(key, reported) {
+		switch reported.Of(key) {
 		case wire.SignerOrdersOnly:
 			kinds.OrdersOnly = append(kinds.OrdersOnly, key)
 		case wire.SignerLimited:
@@ -66,27 +69,16 @@ func kindsOf(keys []string, reported *wire.SignerKinds) *wire.SignerKinds {
 	return kinds
 }
 
-func kindOf(key string, kinds *wire.SignerKinds) wire.SignerKind {
-	switch {
-	case kinds == nil:
-		return wire.SignerUnstated
-	case slices.Contains(kinds.OrdersOnly, key):
-		return wire.SignerOrdersOnly
-	case slices.Contains(kinds.Limited, key):
-		return wire.SignerLimited
-	}
-	return wire.SignerFull
-}
-
 // ReportedSigners returns what the machine last said about its signers, without the age.
 func (r *Row) ReportedSigners() *wire.MachineSigners {
 	t := &r.Told
 	report := &wire.MachineSigners{Signers: []wire.ReportedSigner{}}
 	for _, key := range t.Signers {
-		report.Signers = append(report.Signers, wire.ReportedSigner{Fingerprint: key, Kind: kindOf(key, t.SignerKinds)})
+		report.Signers = append(report.Signers, wire.ReportedSigner{Fingerprint: key, Kind: t.SignerKinds.Of(key)})
 	}
 	if t.SignerKinds != nil {
 		report.Incomplete = t.SignerKinds.Incomplete
+		report.Team = t.SignerKinds.Team
 		return report
 	}
 	unread := len(t.Signers) == 0 && t.ProbedAt.IsZero()
@@ -112,7 +104,7 @@ func (r *Row) changesSince(before *Told, now time.Time) (events []audit.Event) {
 func signerChanges(before, after *Told) map[string]string {
 	changes := map[string][]string{}
 	for _, key := range after.Signers {
-		was, is := kindOf(key, before.SignerKinds), kindOf(key, after.SignerKinds)
+		was, is := before.SignerKinds.Of(key), after.SignerKinds.Of(key)
 		switch {
 		case !slices.Contains(before.Signers, key):
 			changes["added"] = append(changes["added"], key+" ("+string(is)+")")

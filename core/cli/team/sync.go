@@ -21,6 +21,10 @@ signers stay, unless --exact is given. A machine refuses a list that is older th
 never removes its last full signer. Without a selector, fleet works on all machines. The
 built-in depot gets the list too.
 
+A machine also refuses the list of another team, or from another side of a fork. With --take-over,
+it accepts the list, and loses the keys that only its former team has. You must be a full signer of
+the machine, and in the depot's file of signers.
+
 fleet first shows the difference to what the machines have reported, and asks on a terminal. It
 uses SSH where that works, and leaves an order for the other machines. The exit code is 8 while
 some orders wait.
@@ -34,6 +38,7 @@ If the plane does not answer, fleet still changes the machines that SSH reaches,
 		Max: -1,
 		Flags: slices.Concat(command.JSONFlags(true), command.Flags{
 			command.Bool(&opts.Exact, "exact", "also remove the signers that are not in the team"),
+			command.Bool(&opts.TakeOver, "take-over", "replace another team, or another side of a fork, on the machines"),
 			authorizedKeysFlag(opts),
 			command.Bool(&opts.Yes, "yes", "do not ask before the change"),
 			keyring.Flag(&opts.OrOrder.SignKey),

@@ -46,11 +46,12 @@ code=$?
 case $code in 0 | 5) exit 0; esac
 printf '%s\n' "$said" >&2; exit $code`
 
-// SyncSignersOrder is the script of an order that gives an agent the team's list in $1. Its other arguments are the words
-// of the command, the flag --number, and the former keys.
+// SyncSignersOrder is the script of an order that gives an agent the team's list. Its arguments are the pieces of the list,
+// an empty word, the words of the command, the flag --number, and the former keys.
 //
 // It serves the agent of 1edeeb83, which only loses these keys, because it could not refuse a late addition.
-const SyncSignersOrder = `list=$1 words=$2; shift 2
+const SyncSignersOrder = `list=; while [ -n "$1" ]; do list=$list$1; shift; done
+words=$2; shift 2
 printf %s "$list" | "$FLEET_AGENTD" $words "$1"
 code=$?
 [ $code = 2 ] || exit $code

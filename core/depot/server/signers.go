@@ -15,6 +15,7 @@ import (
 	"fleet.example/fleet/core/depot"
 	"fleet.example/fleet/core/install/artifact"
 	"fleet.example/fleet/core/protocol/signerfile"
+	"fleet.example/fleet/core/protocol/teamlist"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/system/durable"
 )
@@ -149,20 +150,74 @@ func (s *Server) putTeam(_ http.ResponseWriter, r *http.Request) error {
 	if err := s.maySend(signer, list.Team, lists); err != nil {
 		return err
 	}
-	switch i := slices.IndexFunc(lists, func(l signerfile.TeamList) bool { return l.Team == list.Team }); {
-	case i < 0 && len(lists) >= maxTeams:
-		return refusal{http.StatusInsufficientStorage, "it has too many teams"}
-	case i >= 0 && list.CheckFollows(lists[i].Record()) != nil:
-		return refusal{http.StatusConflict, signerfile.ErrOlderList.Error()}
+	if list, err = s.receive(signer, list, lists); err != nil {
+		return err
+	}
+	text := list.Format()
+	if len(text) > signerfile.MaxSize { // teamLists could not read it
+		return refusal{http.StatusRequestEntityTooLarge, "the team has too many lists"}
 	}
 	if err := os.MkdirAll(s.teams, 0o700); err != nil {
 		return err
 	}
-	if err := durable.WriteFile(filepath.Join(s.teams, list.Team), []byte(request.List), 0o600); err != nil {
+	if err := durable.WriteFile(filepath.Join(s.teams, list.Team), text, 0o600); err != nil {
 		return err
 	}
 	s.log.Info("stored a team's list", "team", list.Team, "number", list.Number, "signer", signer)
 	return durable.SyncDir(filepath.Dir(s.teams))
+}
+
+// receive returns the list to store. Only a key in the file of signers can take a team over.
+func (s *Server) receive(signer string, sent signerfile.TeamList, lists []signerfile.TeamList) (signerfile.TeamList, error) {
+	var stored signerfile.TeamList
+	if i := slices.IndexFunc(lists, func(l signerfile.TeamList) bool { return l.Team == sent.Team }); i >= 0 {
+		stored = lists[i]
+	} else if len(lists) >= maxTeams {
+		return sent, refusal{http.StatusInsufficientStorage, "it has too many teams"}
+	}
+	own, err := s.ownKeys(lists)
+	if err != nil {
+		return sent, err
+	}
+	_, isOwn := signerfile.Find(signerfile.OfKind(own, wire.SignerFull), signer)
+	sent.TakeOver = sent.TakeOver && isOwn
+	held, _ := teamlist.Load(stored.Chain) // a damaged chain counts as none, as on a machine
+	got, err := teamlist.Receive(held, stored.Record(), sent)
+	switch {
+	case errors.Is(err, signerfile.ErrOlderList):
+		return sent, refusal{http.StatusConflict, signerfile.ErrOlderList.Error()}
+	case err != nil:
+		return sent, refusal{http.StatusConflict, "it refuses the list, because " + err.Error()}
+	}
+	got.List.TakeOver = false
+	return got.List, nil
+}
+
+// getList answers with the depot.TeamState of a team.
+func (s *Server) getList(w http.ResponseWriter, r *http.Request) error {
+	lists, err := s.teamLists()
+	if err != nil {
+		return err
+	}
+	own, err := s.ownKeys(nil)
+	if err != nil {
+		return err
+	}
+	var state depot.TeamState
+	for _, list := range lists {
+		if list.Team != r.PathValue("id") {
+			continue
+		}
+		if update, err := teamlist.ParseUpdate(list.Chain); err == nil {
+			state.List = string(update.Head)
+		}
+		for _, key := range own {
+			if slices.Contains(list.Former, key.Fingerprint) {
+				state.InSigners = append(state.InSigners, key.Fingerprint)
+			}
+		}
+	}
+	return json.NewEncoder(w).Encode(state)
 }
 
 // getFormer answers with the keys that a team has removed, one fingerprint on each line. It leaves out a key that

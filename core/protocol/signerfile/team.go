@@ -23,6 +23,8 @@ type TeamList struct {
 	Keys     []wire.Signer
 	// AuthorizedKeys asks a machine to keep the keys in authorized_keys too.
 	AuthorizedKeys bool
+	// TakeOver asks a party to give up the chain of another team, or its side of a fork.
+	TakeOver bool
 	// Chain has the lines of a teamlist.Update, or nil. A program that reads them believes only them.
 	Chain []byte
 }
@@ -59,6 +61,7 @@ const (
 	formerLine   = "# former "
 	returnedLine = "# returned "
 	loginsLine   = "# authorized-keys"
+	takeOverLine = "# take-over"
 	// ChainLine begins each line of TeamList.Chain.
 	ChainLine = "# chain "
 )
@@ -77,6 +80,9 @@ func (l TeamList) Format() []byte {
 	}
 	if l.AuthorizedKeys {
 		text = fmt.Appendf(text, "%s\n", loginsLine)
+	}
+	if l.TakeOver {
+		text = fmt.Appendf(text, "%s\n", takeOverLine)
 	}
 	return slices.Concat(text, Format(l.Keys), l.Chain)
 }
@@ -100,6 +106,7 @@ func ParseTeam(text []byte) (l TeamList, err error) {
 	for line := range strings.Lines(string(rest)) {
 		line = strings.TrimSpace(line)
 		l.AuthorizedKeys = l.AuthorizedKeys || line == loginsLine
+		l.TakeOver = l.TakeOver || line == takeOverLine
 		if strings.HasPrefix(line, ChainLine) {
 			l.Chain = fmt.Appendf(l.Chain, "%s\n", line)
 		}

@@ -15,6 +15,8 @@ const (
 	FeatureDepotPuts = "depot_puts"
 	// FeatureMeetings means that an agent understands Order.Meeting, or that a plane accepts OrderSubmission.Meeting.
 	FeatureMeetings = "meetings"
+	// FeatureTeamChain means that an agent verifies the chain of a team's lists, and sends a TeamReport.
+	FeatureTeamChain = "team_chain"
 	// FeatureAdmissions means that a plane admits machines in advance, and passes on what a long code needs.
 	FeatureAdmissions = "admissions"
 	// FeatureProofs means that a plane passes on OrderReport.Proof.
@@ -23,7 +25,7 @@ const (
 
 // AgentFeatures is what this version of the agent sends as CheckBody.Answers: the optional requests that it answers, and
 // its features. The plane stores only these names. Nobody may change the slice.
-var AgentFeatures = []string{RequestLogs, RequestProbe, FeatureBatches, FeaturePhases, FeatureDepotPuts, FeatureHealth, FeatureMeetings}
+var AgentFeatures = []string{RequestLogs, RequestProbe, FeatureBatches, FeaturePhases, FeatureDepotPuts, FeatureHealth, FeatureMeetings, FeatureTeamChain}
 
 // PlaneFeatures is what this version of the plane sends as Version.Features. Nobody may change the slice.
 var PlaneFeatures = []string{FeatureBatches, FeaturePhases, FeatureAdmissions, FeatureMeetings, FeatureProofs}

@@ -71,6 +71,8 @@ const (
 	// OrderJournalLost means that the machine cannot know whether it has already run the order,
 	// because it lost its journal of orders after the order was signed.
 	OrderJournalLost = "journal_lost"
+	// OrderListsMissing means that the order names a list of the team that the machine cannot reach from its own.
+	OrderListsMissing = "team_lists_missing"
 )
 
 // Reasons why a command was cut off, as the code of an order that is done. The exit code of such an order is never 0.

@@ -4,6 +4,7 @@ import (
 	"crypto/sha256"
 	"encoding/base64"
 	"encoding/hex"
+	"fmt"
 	"slices"
 	"strings"
 	"time"
@@ -93,14 +94,60 @@ type SignerKinds struct {
 	Limited    []string `json:"limited,omitempty"`
 	// Incomplete means that the machine may accept more keys: it has too many to report, or cannot read their list.
 	Incomplete bool `json:"incomplete,omitempty"`
+	// Team is nil unless the machine holds the chain of a team's lists.
+	Team *TeamReport `json:"team,omitempty"`
+}
+
+// TeamReport says which list of its team a machine has applied (R49).
+type TeamReport struct {
+	Identity string `json:"identity"` // the digest of the team's first list
+	List     string `json:"list"`     // the digest of the list in force
+	Number   int64  `json:"number"`
+	// Logins has the fingerprints of the former keys that are in the account's authorized_keys.
+	Logins    []string `json:"logins,omitempty"`
+	Signature []byte   `json:"signature,omitempty"` // of MachineSigners.Statement, by the machine's key
+}
+
+// InBounds reports whether a report is small enough to be stored.
+func (r *TeamReport) InBounds() bool {
+	const maxDigest, maxSignature = 80, 256
+	isMalformed := func(s string) bool { return !IsFingerprint(s) }
+	return len(r.Identity) <= maxDigest && len(r.List) <= maxDigest && len(r.Signature) <= maxSignature &&
+		len(r.Logins) <= MaxReportedSigners && !slices.ContainsFunc(r.Logins, isMalformed)
+}
+
+// Of returns the kind of a reported key. k may be nil.
+func (k *SignerKinds) Of(fingerprint string) SignerKind {
+	switch {
+	case k == nil:
+		return SignerUnstated
+	case slices.Contains(k.OrdersOnly, fingerprint):
+		return SignerOrdersOnly
+	case slices.Contains(k.Limited, fingerprint):
+		return SignerLimited
+	}
+	return SignerFull
 }
 
 // MachineSigners is what a machine last told the plane about its signers. Nobody has verified it.
 type MachineSigners struct {
 	Signers []ReportedSigner `json:"signers"`
 	// Incomplete means that the machine may accept other keys too. That is also so before its first check.
-	Incomplete bool     `json:"incomplete,omitempty"`
-	AgeS       *float64 `json:"age_s"` // the age of the machine's last check by the plane's clock; null before the first
+	Incomplete bool        `json:"incomplete,omitempty"`
+	AgeS       *float64    `json:"age_s"` // the age of the machine's last check by the plane's clock; null before the first
+	Team       *TeamReport `json:"team,omitempty"`
+}
+
+// Statement returns the text that the machine signs. It covers all of the report but its age. s.Team must not be nil.
+func (s MachineSigners) Statement() []byte {
+	text := fmt.Appendf(nil, "team %q\nlist %q %d\nincomplete %t\n", s.Team.Identity, s.Team.List, s.Team.Number, s.Incomplete)
+	for _, key := range s.Signers {
+		text = fmt.Appendf(text, "signer %q %q\n", key.Fingerprint, key.Kind)
+	}
+	for _, fingerprint := range s.Team.Logins {
+		text = fmt.Appendf(text, "login %q\n", fingerprint)
+	}
+	return text
 }
 
 // ReportedSigner is one key of a MachineSigners.

@@ -12,6 +12,7 @@ import (
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/fault/tooold"
 	"fleet.example/fleet/core/protocol/order"
+	"fleet.example/fleet/core/protocol/teamlist"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/workstation/batch/follow"
 	"fleet.example/fleet/core/workstation/fanout"
@@ -74,7 +75,8 @@ type Entry struct {
 	withoutPuts   error // why the machine cannot upload with presigned PUT, or nil
 	order         *wire.Order
 	signed        signed
-	lost          bool // the plane's answer did not arrive
+	lists         *teamlist.Update // nil unless the team has a chain
+	lost          bool             // the plane's answer did not arrive
 }
 
 // phaseFlags names the flags that give an order phases.

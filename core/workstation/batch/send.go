@@ -13,7 +13,8 @@ import (
 
 // seal encrypts the signed order for its machine.
 func (e *Entry) seal() (*wire.OrderSubmission, error) {
-	sealed, err := e.address.Submission(e.order, e.signed.content(), e.signed.signature)
+	content := e.signed.content()
+	sealed, err := e.address.Submission(e.order, content, withLists(e.lists, e.signed.signature, len(content)))
 	if err == nil {
 		sealed.InTurn = e.job.Work.InTurn
 	}

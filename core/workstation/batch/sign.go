@@ -47,6 +47,7 @@ func (p *Plan) sign(ctx context.Context, entries []*Entry, now time.Time) error 
 			together = append(together, e)
 		}
 	}
+	p.addLists(ctx, entries)
 	s := p.by
 	touch, err := s.Key.NeedsTouch()
 	if err != nil {

@@ -29,6 +29,7 @@ import (
 // Sync holds the choices of fleet team sync.
 type Sync struct {
 	Exact             bool
+	TakeOver          bool
 	AuthorizedKeys    bool
 	AuthorizedKeysSet bool
 	Yes               bool
@@ -50,8 +51,13 @@ func (opts *Sync) Run(ctx context.Context, e *env.Env, p *operator.Plane, machin
 	if err != nil {
 		return err
 	}
+	list, err := p.TeamForMachines()
+	if err != nil {
+		return err
+	}
+	list.TakeOver = opts.TakeOver
 	s := &syncRun{opts: opts, call: e.Call, plane: p, selection: machines,
-		installer: installer, list: teamdir.ForMachines(p.Team()), names: p.Team().Names(), number: upkeep.ChangeNumber()}
+		installer: installer, list: *list, hadLogins: list.AuthorizedKeys, names: p.Team().Names(), number: upkeep.ChangeNumber()}
 	if opts.AuthorizedKeysSet {
 		s.list.AuthorizedKeys = opts.AuthorizedKeys
 	}
@@ -116,6 +122,7 @@ type syncRun struct {
 	selection *fanout.Selection
 	installer *install.Env
 	list      signerfile.TeamList
+	hadLogins bool              // the team's setting, before --authorized-keys
 	names     map[string]string // of people, by fingerprint
 	number    string
 	reports   map[string]wire.MachineSigners
@@ -175,7 +182,7 @@ func (s *syncRun) Confirm(ctx context.Context, machines []fanout.Machine) error 
 	}
 	s.begun = true
 	s.depotErr = s.sendToDepot(ctx)
-	if s.selection.All() && s.list.AuthorizedKeys != teamdir.ForMachines(s.plane.Team()).AuthorizedKeys {
+	if s.selection.All() && s.list.AuthorizedKeys != s.hadLogins {
 		return s.plane.NoteForTeam(operator.TeamChange{Kind: operator.ChangeLogins, On: s.list.AuthorizedKeys})
 	}
 	return nil
@@ -245,9 +252,24 @@ func (s *syncRun) overSSHWithOlderAgent(ctx context.Context, link operator.Link)
 	return fanout.Outcome{Words: "has the team's keys; its agent is too old to refuse an older list, or to look at authorized_keys"}, nil
 }
 
+const (
+	maxWord        = 64 << 10  // Linux limits one argument to 128 KiB
+	maxOrderedList = 240 << 10 // it leaves an order room for the same lists before its signature
+)
+
 // AsOrder returns a repair where the agent allows it, so that it need not wait for the orders that a former key has signed.
 func (s *syncRun) AsOrder(agent wire.MachineAgent) (upkeep.Order, error) {
-	args := slices.Concat([]string{string(s.list.Format()), strings.Join(s.args(), " "), s.number}, s.list.Former)
+	text := s.list.Format()
+	if held, _ := s.plane.TeamHeld(); held != nil && len(text) > maxOrderedList {
+		short := s.list // the order brings the lists that its machine lacks, like any other order
+		short.Chain = held.Update(held.Head.Digest).Format()
+		text = short.Format()
+	}
+	var pieces []string
+	for piece := range slices.Chunk(text, maxWord) {
+		pieces = append(pieces, string(piece))
+	}
+	args := slices.Concat(pieces, []string{"", strings.Join(s.args(), " "), s.number}, s.list.Former)
 	order := upkeep.ShellOrder(compat.SyncSignersOrder, args...)
 	order.Repair = upkeep.IsNewAgent(agent)
 	order.InTurn = false

@@ -53,6 +53,8 @@ func remedy(o wire.OrderRecord) string {
 	switch o.Code {
 	case wire.OrderSignerUnknown:
 		return "the machine does not accept the key that signed the order; to accept yours: fleet signers add " + name
+	case wire.OrderListsMissing:
+		return "the machine lacks lists of the team that the order could not bring; update your copy of the team's directory, and run: fleet team sync " + name
 	case wire.OrderNotAllowed:
 		return "the key is limited: it runs only its allowed commands and scripts, with exactly their arguments, and without variables, input, " +
 			"files, a directory, a workspace, --alone, --reboot or --repair\nto see what it may run: fleet signers ls " + name

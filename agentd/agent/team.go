@@ -1,0 +1,67 @@
+package agent
+
+import (
+	"context"
+	"errors"
+
+	"fleet.example/fleet/agentd/authorizedkeys"
+	"fleet.example/fleet/agentd/order"
+	"fleet.example/fleet/agentd/signers"
+	"fleet.example/fleet/core/protocol/machinekey"
+	"fleet.example/fleet/core/protocol/signerfile"
+	"fleet.example/fleet/core/protocol/teamlist"
+	"fleet.example/fleet/core/protocol/wire"
+)
+
+// teamLists returns the function for order.Gate.Lists.
+func (a *Agent) teamLists(ctx context.Context) func([]byte, func() bool) error {
+	logins := func(list signerfile.TeamList) error {
+		_, err := authorizedkeys.Sync(authorizedkeys.Path(a.Account.Home), list)
+		return err
+	}
+	return func(text []byte, byFullSigner func() bool) error {
+		update, err := teamlist.ParseUpdate(text)
+		if errors.Is(err, teamlist.ErrNoUpdate) {
+			return nil
+		}
+		if err != nil {
+			return &order.NotStarted{State: wire.OrderRefused, Code: wire.OrderUnreadable}
+		}
+		changed, err := signers.Follow(ctx, a.Dirs.Data, signers.Delivery{Update: update, ByFullSigner: byFullSigner, Logins: logins})
+		if changed {
+			a.Log.Info("an order has changed the team's keys", "list", update.Head.Short())
+			a.readSigners() // findings reports an error
+		}
+		if errors.Is(err, teamlist.ErrGap) {
+			return &order.NotStarted{State: wire.OrderRefused, Code: wire.OrderListsMissing}
+		}
+		if err != nil { // the order goes on, because it may repair the disk; the next one brings the lists again
+			a.Log.Warn("cannot apply the team's lists", "error", err)
+		}
+		return nil
+	}
+}
+
+// confirmList adds the team's list to a report, and signs both (R49).
+func (a *Agent) confirmList(report *signerReport) {
+	held := signers.Chain(a.Dirs.Data)
+	if held == nil {
+		return
+	}
+	var former []string
+	for _, f := range held.Head.Former {
+		former = append(former, f.Fingerprint)
+	}
+	logins, err := authorizedkeys.Find(authorizedkeys.Path(a.Account.Home), former)
+	kinds := report.kinds
+	kinds.Incomplete = kinds.Incomplete || err != nil || len(logins) > wire.MaxReportedSigners
+	kinds.Team = &wire.TeamReport{Identity: string(held.Head.Identity()), List: string(held.Head.Digest), Number: held.Head.Number,
+		Logins: logins[:min(len(logins), wire.MaxReportedSigners)]}
+	said := wire.MachineSigners{Incomplete: kinds.Incomplete, Team: kinds.Team}
+	for _, f := range report.fingerprints {
+		said.Signers = append(said.Signers, wire.ReportedSigner{Fingerprint: f, Kind: kinds.Of(f)})
+	}
+	if key := a.signingKey(); key != nil {
+		kinds.Team.Signature, _ = key.Sign(machinekey.Signers, a.store.Machine(), said.Statement()) // without it, the list is unconfirmed
+	}
+}

@@ -1,0 +1,154 @@
+package signers
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"slices"
+
+	"fleet.example/fleet/core/protocol/signerfile"
+	"fleet.example/fleet/core/protocol/teamlist"
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/system/durable"
+	"fleet.example/fleet/core/system/place"
+)
+
+// A change writes the record of the list's number, then the signers, and then the chain. After a crash, the machine
+// therefore refuses an earlier list, confirms none that it has not applied, and still knows which keys must go.
+
+// Chain returns the team's lists that the machine holds, or nil. A damaged file counts as none, so that a full signer
+// can replace it.
+func Chain(data string) *teamlist.Held {
+	text, err := durable.ReadPrivate(filepath.Join(data, place.TeamChainFile), teamlist.MaxUpdate)
+	if err != nil {
+		return nil
+	}
+	held, _ := teamlist.Load(text)
+	return held
+}
+
+// storeChain deletes the file if "held" is nil.
+func storeChain(data string, held *teamlist.Held) (err error) {
+	file := filepath.Join(data, place.TeamChainFile)
+	if held != nil {
+		err = durable.WriteFile(file, held.Update("").Format(), 0o600)
+	} else if err = os.Remove(file); errors.Is(err, fs.ErrNotExist) {
+		return nil
+	}
+	if err != nil {
+		return fmt.Errorf("cannot store the team's lists: %w", err)
+	}
+	return nil
+}
+
+// Delivery is the update that has come with an order.
+type Delivery struct {
+	teamlist.Update
+	// ByFullSigner reports whether a full signer of the machine has signed the order.
+	ByFullSigner func() bool
+	// Logins changes authorized_keys.
+	Logins func(signerfile.TeamList) error
+}
+
+// Follow applies what is new in a delivery, and reports whether there was anything (R49). The error is teamlist.ErrGap if
+// the machine cannot reach the list that the order names. An earlier list, another side and another team change nothing.
+//
+// Unlike a sync, it leaves alone the keys whose rights the update does not change.
+func Follow(ctx context.Context, data string, d Delivery) (changed bool, err error) {
+	if _, got, err := d.judge(data); got == nil {
+		return false, err // most orders bring nothing new, and must not wait for a sync
+	}
+	unlock, err := lockTeam(ctx, data)
+	if err != nil {
+		return false, err
+	}
+	defer unlock()
+	before, got, err := d.judge(data)
+	if got == nil {
+		return false, err
+	}
+	have, err := List(data)
+	if err != nil || !followsAdmins(have, before, got.Held) {
+		return false, err
+	}
+	unrecorded := record(data, got.List)
+	change := changeOf(before, *got)
+	news := change.TeamList
+	news.Keys = changedKeys(have, before, got.Held)
+	if _, _, err := Sync(data, news, false, Now); err != nil {
+		return true, err
+	}
+	logins := change.Logins()
+	if have, err = List(data); err != nil {
+		return true, err
+	}
+	logins.Keys = slices.DeleteFunc(slices.Clone(logins.Keys), func(key wire.Signer) bool { return !hasFull(have, key.Fingerprint) })
+	return true, errors.Join(d.Logins(logins), unrecorded, storeChain(data, got.Held))
+}
+
+// judge returns what the machine holds, and what it would hold. The latter is nil if the delivery changes nothing.
+func (d Delivery) judge(data string) (before *teamlist.Held, got *teamlist.Received, err error) {
+	records := readRecords(data)
+	var next *teamlist.Held
+	switch before = Chain(data); {
+	case before != nil:
+		next, err = before.Apply(d.Update)
+	case len(records) > 0 && d.ByFullSigner():
+		next, _ = teamlist.Begin(d.Update) // without its first list, the chain may be another team's
+	}
+	if errors.Is(err, teamlist.ErrGap) {
+		return nil, nil, err
+	}
+	if next == nil {
+		return nil, nil, nil
+	}
+	list := next.Flat("")
+	last, inTeam := records[list.Team]
+	if before == nil {
+		// An order never brings a machine into a team. It only follows the team's upgrade, or repairs a lost file.
+		if !inTeam || list.CheckFollows(last) != nil {
+			return nil, nil, nil
+		}
+	} else if last.Number > list.Number || next.Head.Digest == before.Head.Digest && slices.EqualFunc(before.Keys, next.Keys, sameKey) {
+		return nil, nil, nil
+	}
+	return before, &teamlist.Received{Held: next, List: list}, nil
+}
+
+func sameKey(a, b teamlist.Key) bool { return a.Fingerprint == b.Fingerprint && a.SameRights(b.Signer) }
+
+func hasFull(keys []wire.Signer, fingerprint string) bool {
+	key, found := signerfile.Find(keys, fingerprint)
+	return found && key.Kind() == wire.SignerFull
+}
+
+// followsAdmins returns false if a new list comes from an administrator whom somebody has taken off this machine. That
+// administrator must not come back with a list of her own.
+func followsAdmins(have []wire.Signer, before, next *teamlist.Held) bool {
+	if before == nil || hasFull(have, next.Head.Signer) {
+		return true
+	}
+	return !slices.ContainsFunc(next.Lists(), func(s *teamlist.Signed) bool {
+		was, known := teamlist.FindKey(before.Keys, s.Signer)
+		return !before.Has(s.Digest) && known && was.Kind() == wire.SignerFull && !hasFull(have, s.Signer)
+	})
+}
+
+// changedKeys returns the keys that are new or have other rights. It leaves out a key that the machine lacks, if the key
+// that has added it was taken off this machine or narrowed there.
+func changedKeys(have []wire.Signer, before, next *teamlist.Held) (keys []wire.Signer) {
+	for _, key := range next.Keys {
+		if before != nil && slices.ContainsFunc(before.Keys, func(was teamlist.Key) bool { return sameKey(was, key) }) {
+			continue
+		}
+		origin, found := signerfile.Find(slices.Concat(keys, have), key.AddedWith)
+		narrows := key.Kind() != wire.SignerFull && hasFull(have, key.Fingerprint)
+		if key.AddedWith == "" || narrows || found && origin.SameRights(key.Signer) {
+			keys = append(keys, key.Signer)
+		}
+	}
+	return keys
+}

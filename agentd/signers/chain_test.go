@@ -1,0 +1,209 @@
+package signers
+
+import (
+	"crypto/ed25519"
+	"crypto/rand"
+	"errors"
+	"os"
+	"path/filepath"
+	"slices"
+	"testing"
+	"time"
+
+	"filippo.io/age"
+	"golang.org/x/crypto/ssh"
+
+	"fleet.example/fleet/core/install/artifact"
+	"fleet.example/fleet/core/protocol/signerfile"
+	"fleet.example/fleet/core/protocol/teamlist"
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/system/place"
+)
+
+func must[T any](value T, err error) T {
+	if err != nil {
+		panic(err)
+	}
+	return value
+}
+
+// person is a teamlist.SigningKey. The same name gives the same key.
+type person string
+
+func (p person) signer() ssh.Signer {
+	seed := make([]byte, ed25519.SeedSize)
+	copy(seed, p)
+	return must(ssh.NewSignerFromKey(ed25519.NewKeyFromSeed(seed)))
+}
+
+func (p person) PublicKey() (ssh.PublicKey, error) { return p.signer().PublicKey(), nil }
+
+func (p person) Sign(message []byte, namespace string) ([]byte, error) {
+	return artifact.Sign(message, p.signer(), namespace)
+}
+
+func (p person) key() wire.Signer { return signerfile.Of(p.signer().PublicKey()) }
+
+const dana, ada, mo, thief, zed person = "dana", "ada", "mo", "thief", "zed"
+
+// checkout is one computer's copy of a team.
+type checkout struct {
+	lists     []*teamlist.Signed
+	additions []teamlist.File
+}
+
+// newCheckout returns a team whose administrators are dana and ada, and whose member is mo.
+func newCheckout() checkout {
+	list := teamlist.List{Team: rand.Text(), Number: 1, Key: must(age.GenerateX25519Identity()).Recipient().String()}
+	for _, p := range []person{dana, ada, mo} {
+		list.Members = append(list.Members, teamlist.Member{Name: string(p), Admin: p != mo, Keys: []string{p.key().Key}})
+	}
+	return checkout{lists: []*teamlist.Signed{must(teamlist.SignList(list, dana))}}
+}
+
+func (c checkout) head() *teamlist.Signed { return c.lists[len(c.lists)-1] }
+
+func (c checkout) edit(by person, change func(*teamlist.Roster)) checkout {
+	list := c.head().List
+	list.Roster = list.Roster.Clone()
+	change(&list.Roster)
+	c.lists = append(slices.Clone(c.lists), must(teamlist.SignList(list, by, c.head())))
+	return c
+}
+
+func adding(p person) func(*teamlist.Roster) {
+	return func(r *teamlist.Roster) {
+		r.Members = append(r.Members, teamlist.Member{Name: string(p), Keys: []string{p.key().Key}})
+	}
+}
+
+func removing(p person) func(*teamlist.Roster) {
+	return func(r *teamlist.Roster) {
+		r.Members = slices.DeleteFunc(r.Members, func(m teamlist.Member) bool { return m.Name == string(p) })
+		r.Former = append(r.Former, teamlist.Former{Name: string(p), Fingerprint: p.key().Fingerprint, At: time.Now().UTC()})
+	}
+}
+
+func (c checkout) addKey(by, added person) checkout {
+	c.additions = append(slices.Clone(c.additions), must(teamlist.SignAddition(teamlist.KindKey, added.key().Key, c.head().Digest, by)))
+	return c
+}
+
+func (c checkout) held() *teamlist.Held {
+	u := teamlist.Update{First: c.lists[0].Digest, Head: c.head().Digest, Additions: c.additions}
+	for _, s := range c.lists {
+		u.Lists = append(u.Lists, s.File)
+	}
+	return must(teamlist.Begin(u))
+}
+
+func (c checkout) list() signerfile.TeamList { return c.held().Flat("") }
+
+// newChainMachine returns a machine that has only the keys of the checkout.
+func newChainMachine(t *testing.T, c checkout) *teamMachine {
+	m := &teamMachine{t: t, data: t.TempDir()}
+	m.syncs(c.list(), nil)
+	return m
+}
+
+func (m *teamMachine) syncs(list signerfile.TeamList, want error) {
+	m.t.Helper()
+	if err := m.sync(list, false, Now); !errors.Is(err, want) {
+		m.t.Fatalf("want %v, got %v", want, err)
+	}
+}
+
+func (m *teamMachine) gets(u teamlist.Update, byFullSigner bool, want error) {
+	m.t.Helper()
+	d := Delivery{Update: u, ByFullSigner: func() bool { return byFullSigner }, Logins: func(signerfile.TeamList) error { return nil }}
+	if _, err := Follow(m.t.Context(), m.data, d); !errors.Is(err, want) {
+		m.t.Fatalf("want %v, got %v", want, err)
+	}
+}
+
+func (m *teamMachine) hasFull(want ...person) {
+	m.t.Helper()
+	have := must(List(m.data))
+	got := slices.DeleteFunc([]person{dana, ada, mo, thief, zed}, func(p person) bool { return !hasFull(have, p.key().Fingerprint) })
+	if !slices.Equal(got, want) {
+		m.t.Errorf("want the full signers %v, got %v", want, got)
+	}
+}
+
+func TestAddedKeyGoesWithItsOrigin(t *testing.T) { // R49
+	narrowing := func(r *teamlist.Roster) { r.Member("mo").Keys = []string{`command="true" ` + mo.key().Key} }
+	for _, change := range []func(*teamlist.Roster){removing(mo), narrowing} {
+		c := newCheckout()
+		stolen := c.addKey(mo, thief).addKey(thief, zed)
+		bySync, byOrder := newChainMachine(t, stolen), newChainMachine(t, stolen)
+		bySync.hasFull(dana, ada, mo, thief, zed)
+		c = c.edit(dana, change) // the administrator has not heard of the additions
+		bySync.syncs(c.list(), nil)
+		byOrder.gets(c.held().Update(""), false, nil)
+		for _, m := range []*teamMachine{bySync, byOrder} {
+			m.gets(stolen.held().Update(""), true, nil)
+			m.hasFull(dana, ada)
+		}
+	}
+}
+
+func TestSyncAcceptsOnlyDescendants(t *testing.T) { // R49
+	first := newCheckout()
+	c := first.edit(dana, removing(ada))
+	m := newChainMachine(t, c)
+	fork := first.edit(ada, adding(thief)).edit(ada, adding(zed)).list()
+	flat := c.list()
+	flat.Chain = nil
+	m.syncs(first.list(), signerfile.ErrOlderList)
+	m.syncs(fork, teamlist.ErrFork)
+	m.syncs(newCheckout().list(), teamlist.ErrOtherTeam)
+	m.syncs(flat, teamlist.ErrUnchained)
+	padded := c.list()
+	padded.Keys = append(padded.Keys, thief.key())
+	m.syncs(padded, nil)
+	m.hasFull(dana, mo)
+
+	other := newCheckout().edit(ada, func(r *teamlist.Roster) { r.Members = r.Members[1:2] }).list()
+	other.TakeOver = true
+	m.syncs(other, nil)
+	m.hasFull(ada)
+}
+
+func TestOrderBringsLists(t *testing.T) { // R49
+	first := newCheckout()
+	m := newChainMachine(t, first)
+	second := first.edit(dana, removing(mo))
+	third := second.edit(dana, adding(zed))
+	m.gets(third.held().Update(second.head().Digest), true, teamlist.ErrGap)
+	m.hasFull(dana, ada, mo)
+	m.gets(third.held().Update(first.head().Digest), false, nil)
+	for _, ignored := range []checkout{first, first.edit(ada, adding(thief)), newCheckout()} {
+		m.gets(ignored.held().Update(""), true, nil)
+		m.hasFull(dana, ada, zed)
+	}
+}
+
+func TestOrderBeginsChainOnlyInItsTeam(t *testing.T) { // R49
+	c := newCheckout()
+	m := newChainMachine(t, c)
+	if err := os.WriteFile(filepath.Join(m.data, place.TeamChainFile), []byte("damaged"), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	next := c.edit(dana, adding(zed)).held().Update("")
+	m.gets(newCheckout().edit(dana, adding(thief)).held().Update(""), true, nil)
+	m.gets(next, false, nil)
+	m.hasFull(dana, ada, mo)
+	m.gets(next, true, nil)
+	m.hasFull(dana, ada, mo, zed)
+}
+
+func TestKeyTakenOffMachineCannotReturnByOrder(t *testing.T) { // R49
+	c := newCheckout()
+	m := newChainMachine(t, c)
+	must(Remove(m.data, []string{ada.key().Fingerprint, mo.key().Fingerprint}, 1))
+	m.gets(c.edit(ada, adding(thief)).held().Update(""), false, nil)
+	m.gets(c.addKey(mo, thief).held().Update(""), false, nil)
+	m.hasFull(dana)
+	m.gets(c.edit(dana, adding(zed)).held().Update(""), true, nil)
+	m.hasFull(dana, zed)
+}

@@ -1,0 +1,83 @@
+package server
+
+import (
+	"crypto/rand"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"filippo.io/age"
+	"golang.org/x/crypto/ssh"
+
+	"fleet.example/fleet/core/depot"
+	"fleet.example/fleet/core/install/artifact"
+	"fleet.example/fleet/core/protocol/signerfile"
+	"fleet.example/fleet/core/protocol/teamlist"
+	"fleet.example/fleet/core/protocol/wire"
+)
+
+// memberKey is a teamlist.SigningKey.
+type memberKey struct{ signer ssh.Signer }
+
+func (k memberKey) PublicKey() (ssh.PublicKey, error) { return k.signer.PublicKey(), nil }
+
+func (k memberKey) Sign(message []byte, namespace string) ([]byte, error) {
+	return artifact.Sign(message, k.signer, namespace)
+}
+
+func TestDepotVerifiesChain(t *testing.T) { // R49
+	f := newFixture(t)
+	laptop, dana, thief := f.signer, newSigner(t), newSigner(t)
+	admin := func(name string, key ssh.Signer) teamlist.Member {
+		return teamlist.Member{Name: name, Admin: true, Keys: []string{signerfile.Of(key.PublicKey()).Key}}
+	}
+	teamKey, err := age.GenerateX25519Identity()
+	must(t, err)
+	list := teamlist.List{Team: rand.Text(), Number: 1, Key: teamKey.Recipient().String()}
+	list.Members = []teamlist.Member{admin("dana", dana), admin("ada", laptop)}
+	first, err := teamlist.SignList(list, memberKey{dana})
+	must(t, err)
+	fork, err := teamlist.SignList(list, memberKey{laptop}, first)
+	must(t, err)
+	lost := ssh.FingerprintSHA256(laptop.PublicKey())
+	list.Members = list.Members[:1]
+	list.Former = []teamlist.Former{{Name: "ada", Fingerprint: lost, At: time.Now().UTC()}}
+	second, err := teamlist.SignList(list, memberKey{dana}, first)
+	must(t, err)
+	added, err := teamlist.SignAddition(teamlist.KindKey, signerfile.Of(thief.PublicKey()).Key, first.Digest, memberKey{laptop})
+	must(t, err)
+	flat := func(head *teamlist.Signed, additions ...teamlist.File) signerfile.TeamList {
+		held, err := teamlist.Begin(teamlist.Update{First: first.Digest, Head: head.Digest, Lists: []teamlist.File{first.File, head.File}, Additions: additions})
+		must(t, err)
+		return held.Flat("")
+	}
+	send := func(by ssh.Signer, list signerfile.TeamList) error {
+		return f.SendTeam(t.Context(), list.Format(), func(text []byte) ([]byte, error) { return artifact.Sign(text, by, wire.NamespaceDepotTeam) })
+	}
+	thiefReserves := func() bool {
+		_, err := f.Reserve(t.Context(), need(thief, wire.NamespaceRoom, time.Hour, depot.MaxObject))
+		return err == nil
+	}
+
+	must(t, send(laptop, flat(first, added)))
+	must(t, send(dana, flat(first)))
+	if !thiefReserves() {
+		t.Error("a checkout without an addition has ended it")
+	}
+	must(t, send(dana, flat(second)))
+	if thiefReserves() {
+		t.Error("an added key outlives the key that has added it")
+	}
+	unchained, seized := flat(second), flat(fork)
+	unchained.Chain = nil
+	seized.TakeOver = true // dana is not in the file of signers
+	for words, list := range map[string]signerfile.TeamList{"later list": flat(first), "no chain": unchained, "fork": seized} {
+		if err := send(dana, list); err == nil || !strings.Contains(err.Error(), words) {
+			t.Errorf("want %q, got %v", words, err)
+		}
+	}
+	if state, err := f.TeamState(t.Context(), list.Team); err != nil || state.List != string(second.Digest) || !slices.Equal(state.InSigners, []string{lost}) {
+		t.Errorf("the depot says %+v: %v", state, err)
+	}
+}

@@ -1,0 +1,68 @@
+package teamlist
+
+import (
+	"errors"
+	"fmt"
+
+	"fleet.example/fleet/core/protocol/signerfile"
+)
+
+// ErrUnchained means that a list without a chain was sent to a party that holds one.
+var ErrUnchained = errors.New("it has no chain, unlike the list in force")
+
+// Received is the result of a sync for a machine or a depot.
+type Received struct {
+	Held *Held               // nil for a list without a chain
+	List signerfile.TeamList // it is derived from Held, if there is one
+}
+
+// Receive judges a list that a full signer has sent. "held" is nil if the party holds no chain. "last" is the party's
+// record for the list's team.
+func Receive(held *Held, last signerfile.TeamRecord, sent signerfile.TeamList) (Received, error) {
+	if sent.Chain == nil {
+		if held != nil && !sent.TakeOver {
+			return Received{}, ErrUnchained
+		}
+		return Received{List: sent}, sent.CheckFollows(last)
+	}
+	u, err := ParseUpdate(sent.Chain)
+	if err != nil {
+		return Received{}, err
+	}
+	var next *Held
+	if held == nil {
+		next, err = Begin(u)
+	} else {
+		next, err = held.Apply(u)
+		last.Former = nil // the chain shows what a list follows
+	}
+	if sent.TakeOver && IsForeign(err) {
+		next, err = Begin(u)
+		last = signerfile.TeamRecord{}
+	}
+	switch {
+	case err != nil:
+		return Received{}, err
+	case next.Head.Team != sent.Team:
+		return Received{}, errUpdate
+	case next.Head.Digest != u.Head:
+		return Received{}, fmt.Errorf("%w: it has list %d, and this is list %d", signerfile.ErrOlderList, next.Head.Number, next.List(u.Head).Number)
+	}
+	list := next.Flat("")
+	list.AuthorizedKeys = sent.AuthorizedKeys
+	return Received{next, list}, list.CheckFollows(last)
+}
+
+// IsForeign reports whether signerfile.TeamList.TakeOver overrides a refusal.
+func IsForeign(err error) bool {
+	return errors.Is(err, ErrOtherTeam) || errors.Is(err, ErrFork) || errors.Is(err, ErrUnchained)
+}
+
+// Load opens the lists in a text that a party has stored.
+func Load(text []byte) (*Held, error) {
+	u, err := ParseUpdate(text)
+	if err != nil {
+		return nil, err
+	}
+	return Begin(u)
+}
