@@ -26,7 +26,7 @@ func (c *call) personView(p store.PersonInfo) wire.Person {
 	for _, k := range p.Keys {
 		kind, _, _ := strings.Cut(k.Key, " ")
 		v.Keys = append(v.Keys, wire.PersonKey{Fingerprint: k.Fingerprint, Type: kind,
-			AddedAt: wire.Time{Time: k.AddedAt}, LastUsed: wire.TimeOf(k.LastUsed), VouchesAt: wire.TimeOf(k.VouchesAt)})
+			AddedAt: wire.Time{Time: k.AddedAt}, LastUsed: wire.TimeOf(k.LastUsed), VouchesAt: wire.TimeOf(k.VouchesAt), AddedWith: k.AddedWith})
 	}
 	return v
 }

@@ -68,6 +68,8 @@ type Key struct {
 	AddedAt     time.Time
 	LastUsed    time.Time // when a person last logged in with the key
 	VouchesAt   time.Time // when the key can first vouch for changes (see package vouch); zero means at once
+	// AddedWith has the fingerprints of the keys that have added this one, also indirectly. Only a PersonInfo has it.
+	AddedWith []string
 }
 
 // PersonInfo is everything that the store keeps about a person.

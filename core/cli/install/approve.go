@@ -14,7 +14,9 @@ import (
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/workstation/ask"
 	"fleet.example/fleet/core/workstation/env"
+	"fleet.example/fleet/core/workstation/fanout"
 	"fleet.example/fleet/core/workstation/keyring"
+	"fleet.example/fleet/core/workstation/team"
 )
 
 type approveOptions struct {
@@ -94,6 +96,9 @@ func (opts *approveOptions) run(ctx context.Context, e *env.Env, c *command.Call
 		m := wire.Machine{ID: did.Machine, Name: cmp.Or(did.Name, waits.Report.Host), Owner: did.Owner}
 		old := replacer{p, client, ask.KnownLinks(p), asker(c, opts.yes, func() {})}
 		err = old.settle(ctx, m, install.Options{Name: req.Name}, c.Notef)
+		if team.SyncApproved(ctx, c, p, fanout.Machine{ID: m.ID, Name: did.Name}) != nil {
+			c.Notef("the machine has only its bundle's list of the team; when fleet can reach it, run: fleet team sync %s", m.ID)
+		}
 	}
 	return c.Show(did, err, func() error {
 		_, err := c.Stdout.Printf("%s  %s  admitted, belongs to %s\n", did.Machine, did.Name, did.Owner)

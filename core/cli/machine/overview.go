@@ -109,7 +109,7 @@ func printOverview(ctx context.Context, c *command.Call) error {
 	if err != nil {
 		return err
 	}
-	former, err := team.ReportedFormerKeys(ctx, c, plane, client)
+	remains, err := team.ReportedRemains(ctx, c, plane, client)
 	if err != nil {
 		return err
 	}
@@ -117,11 +117,11 @@ func printOverview(ctx context.Context, c *command.Call) error {
 	defer cancel()
 	usage := operator.DepotUsage(within, c)
 	if c.WantsJSON() {
-		return c.Print(overviewDoc{doc, former, usage})
+		return c.Print(overviewDoc{doc, remains, usage})
 	}
 	n := doc.Machines
 	head := fmt.Sprintf("%s: %s, %d accepting work, %d stopped", client.URL(), view.Count(n.All, "machine", "machines"), n.Accepting, n.Stopped)
-	local := teamConcerns(plane, former)
+	local := teamConcerns(plane, remains)
 	if usage != nil && usage.Percent() >= fullDepot {
 		local = append(local, []string{fmt.Sprintf("  the depot is %d%% full", usage.Percent()), "fleet depot show"})
 	} else if usage != nil {
@@ -139,19 +139,20 @@ const (
 // overviewDoc adds to the plane's overview what only the person's computer knows.
 type overviewDoc struct {
 	wire.Overview
-	FormerKeys []team.FormerKey `json:"former_keys,omitempty"`
-	Depot      *depot.Usage     `json:"depot,omitempty"`
+	team.Remains
+	Depot *depot.Usage `json:"depot,omitempty"`
 }
 
 // teamConcerns returns at most two table rows.
-func teamConcerns(plane *operator.Plane, former []team.FormerKey) (rows [][]string) {
+func teamConcerns(plane *operator.Plane, remains team.Remains) (rows [][]string) {
 	v := plane.Team()
 	if v == nil {
 		return nil
 	}
+	former := remains.FormerKeys
 	var machines []string
 	for _, f := range former {
-		machines = slices.Concat(machines, f.Still, f.Maybe)
+		machines = slices.Concat(machines, f.Still, f.Maybe, f.Logins)
 	}
 	slices.Sort(machines)
 	if machines = slices.Compact(machines); len(machines) > 0 {
@@ -160,6 +161,18 @@ func teamConcerns(plane *operator.Plane, former []team.FormerKey) (rows [][]stri
 	}
 	if i := slices.IndexFunc(former, func(f team.FormerKey) bool { return f.Plane != "" }); i >= 0 && rows == nil {
 		rows = append(rows, []string{"  " + view.Fit(view.Clean(former[i].Plane)+" can log in with a removed key", 46), "fleet team status"})
+	}
+	var unexplained []string
+	for _, key := range remains.Unexplained {
+		unexplained = append(unexplained, key.Machines...)
+	}
+	slices.Sort(unexplained)
+	problems := []string{"with an unexplained signer", "with another list", "too old for the team's lists"}
+	for i, machines := range [][]string{slices.Compact(unexplained), remains.OtherSide, remains.OlderAgents} {
+		if len(machines) > 0 && rows == nil {
+			problem := fmt.Sprintf("%d %s: %s", len(machines), problems[i], strings.Join(machines, ", "))
+			rows = append(rows, []string{"  " + view.Fit(problem, 46), "fleet team status"})
+		}
 	}
 	if unsaved, _ := plane.TeamChanges(); len(unsaved) > 0 || len(v.Problems) > 0 {
 		rows = append(rows, []string{"  the team's directory is not up to date", "fleet team status"})

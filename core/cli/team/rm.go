@@ -33,8 +33,9 @@ it drops the links and pins that the member had chosen.
 
 SSH connections that are open stay open. fleet prints the command that ends them.
 
-The exit code is 0 if no machine accepts the keys any more, and 8 if some machines have not said so
-yet. fleet and fleet team status name those machines until there are none.`,
+The exit code is 0 if the plane, the depot and all machines have confirmed the removal. It is 8 while
+one has not, or while a machine has a signer that the list does not explain. fleet and fleet team
+status name them until there are none.`,
 		Min:        1,
 		Max:        1,
 		Positional: []*string{&opts.Name},
@@ -69,13 +70,13 @@ func runRemove(ctx context.Context, e *env.Env, c *command.Call, opts *team.Remo
 	}
 	remaining, reportErr := opts.AwaitReports(ctx, c, p, syncErr == nil)
 	if !c.WantsJSON() {
-		printFormerKeys(c.Stderr, remaining)
+		printRemains(c.Stderr, remaining)
 		noteLeft(c, p.Team(), opts)
 	}
 	switch {
 	case planeErr != nil:
 		return fmt.Errorf("the removal is not complete, so run this command again: the plane may still accept %s: %w", opts.Name, planeErr)
-	case syncErr == nil && len(remaining) > 0:
+	case syncErr == nil && remaining.Open():
 		return &command.Exit{Status: fault.NotYet}
 	}
 	return cmp.Or(syncErr, reportErr)
@@ -88,6 +89,7 @@ const disconnectScript = `pkill -u "$(id -u)" -f "^sshd(-session)?: .*@"; [ $? -
 func noteLeft(c *command.Call, v *teamdir.View, opts *team.Removal) {
 	c.Notef("Commit the directory. SSH connections that are open stay open, also %s's. This ends everybody's:", opts.Name)
 	c.Notef("  fleet run --all -- sh -c %s", command.Quote(disconnectScript))
+	c.Notef("fleet cannot end what a full signer has left on a machine: other accounts, programs, other keys in authorized_keys, and known secrets.")
 	if v.Settings != nil && v.Settings.Depot != nil && v.Settings.Depot.Bucket != "" {
 		c.Notef("End %s's credentials for the bucket %s yourself.", opts.Name, v.Settings.Depot.Bucket)
 	}

@@ -42,7 +42,7 @@ type teamDoc struct {
 	Ignored     []string         `json:"ignored,omitempty"`
 	Unsaved     int              `json:"unsaved"`
 	Unconfirmed []string         `json:"unconfirmed,omitempty"` // the machines whose ProxyCommand or transport is not allowed
-	FormerKeys  []team.FormerKey `json:"former_keys,omitempty"`
+	team.Remains
 }
 
 func describeTeam(c *command.Call, p *operator.Plane) (teamDoc, error) {
@@ -98,14 +98,14 @@ func runStatus(ctx context.Context, c *command.Call) error {
 		return err
 	}
 	var planeErr error
-	doc.FormerKeys, planeErr = team.FormerKeys(ctx, c, p)
+	doc.Remains, planeErr = team.FindRemains(ctx, c, p)
 	if err := c.Show(doc, nil, func() error { return doc.print(c, p.Team()) }); err != nil {
 		return err
 	}
 	switch {
 	case planeErr != nil:
 		return fmt.Errorf("cannot tell which machines accept a removed key: %w", planeErr)
-	case len(doc.FormerKeys) > 0:
+	case doc.Open():
 		return &command.Exit{Status: fault.NotYet}
 	}
 	return nil
@@ -135,7 +135,7 @@ func (doc teamDoc) print(c *command.Call, v *teamdir.View) error {
 		c.Stdout.Printf("%s not saved; run: fleet team save\n", view.Count(doc.Unsaved, "change is", "changes are"))
 	}
 	doc.noteUnconfirmed(c)
-	printFormerKeys(c.Stdout, doc.FormerKeys)
+	printRemains(c.Stdout, doc.Remains)
 	return nil
 }
 
@@ -147,25 +147,4 @@ func roleOf(person teamdir.Person, key teamdir.Key) string {
 		return "administrator"
 	}
 	return "member"
-}
-
-// printFormerKeys names every machine, because a list with gaps would make a person stop too early.
-func printFormerKeys(out *command.Text, keys []team.FormerKey) {
-	for _, key := range keys {
-		if len(key.Still) > 0 {
-			out.Printf("%s's key %s is still accepted by: %s\n", key.Person, key.Fingerprint, strings.Join(key.Still, ", "))
-		}
-		if len(key.Maybe) > 0 {
-			out.Printf("%s's key %s may be accepted by (no report since its removal): %s\n", key.Person, key.Fingerprint, strings.Join(key.Maybe, ", "))
-		}
-		if key.Depot {
-			out.Printf("%s's key %s may be accepted by the depot\n", key.Person, key.Fingerprint)
-		}
-		if key.Plane != "" {
-			out.Printf("%s's key %s still logs in to the plane; as an owner, run: fleet person lock %s\n", key.Person, key.Fingerprint, command.Quote(key.Plane))
-		}
-	}
-	if slices.ContainsFunc(keys, func(key team.FormerKey) bool { return len(key.Still)+len(key.Maybe) > 0 || key.Depot }) {
-		out.Printf("To send the team's list again, run: fleet team sync\n")
-	}
 }

@@ -3,8 +3,11 @@ package team
 import (
 	"context"
 	"slices"
+	"strings"
 
 	"fleet.example/fleet/core/command"
+	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/ssh/hostkey"
 	"fleet.example/fleet/core/workstation/env"
 	"fleet.example/fleet/core/workstation/keyring"
 	"fleet.example/fleet/core/workstation/team"
@@ -12,6 +15,7 @@ import (
 
 func syncCommand(b env.Build) *command.Command {
 	opts := new(team.Sync)
+	var keep []string
 	return &command.Command{
 		Name:    "sync",
 		Args:    "[MACHINE…|SELECTOR]",
@@ -24,6 +28,9 @@ built-in depot gets the list too.
 A machine also refuses the list of another team, or from another side of a fork. With --take-over,
 it accepts the list, and loses the keys that only its former team has. You must be a full signer of
 the machine, and in the depot's file of signers.
+
+After a removal, fleet team status names the signers that the list does not explain, and the former
+keys in authorized_keys. With --keep, fleet writes a list that leaves such a key where it is.
 
 fleet first shows the difference to what the machines have reported, and asks on a terminal. It
 uses SSH where that works, and leaves an order for the other machines. The exit code is 8 while
@@ -39,11 +46,12 @@ If the plane does not answer, fleet still changes the machines that SSH reaches,
 		Flags: slices.Concat(command.JSONFlags(true), command.Flags{
 			command.Bool(&opts.Exact, "exact", "also remove the signers that are not in the team"),
 			command.Bool(&opts.TakeOver, "take-over", "replace another team, or another side of a fork, on the machines"),
+			command.Strings(&keep, "keep", "as an administrator, stop naming the key with this `FINGERPRINT`"),
 			authorizedKeysFlag(opts),
 			command.Bool(&opts.Yes, "yes", "do not ask before the change"),
 			keyring.Flag(&opts.OrOrder.SignKey),
 		}, team.SyncSpec.Flags()),
-		Run: env.With(b, func(ctx context.Context, e *env.Env, c *command.Call) error { return runSync(ctx, e, c, opts) }),
+		Run: env.With(b, func(ctx context.Context, e *env.Env, c *command.Call) error { return runSync(ctx, e, c, opts, keep) }),
 	}
 }
 
@@ -52,7 +60,13 @@ func authorizedKeysFlag(opts *team.Sync) command.Flag {
 		SetAnywhere(&opts.AuthorizedKeysSet)
 }
 
-func runSync(ctx context.Context, e *env.Env, c *command.Call, opts *team.Sync) error {
+func runSync(ctx context.Context, e *env.Env, c *command.Call, opts *team.Sync, keep []string) error {
+	for i, fingerprint := range keep {
+		if err := hostkey.CheckFingerprint(fingerprint); err != nil {
+			return fault.Usagef("--keep: %s", err)
+		}
+		keep[i] = strings.TrimSuffix(fingerprint, "=")
+	}
 	p, err := team.Plane(c)
 	if err != nil {
 		return err
@@ -60,6 +74,11 @@ func runSync(ctx context.Context, e *env.Env, c *command.Call, opts *team.Sync) 
 	machines, err := team.SyncSpec.Parse(c)
 	if err != nil {
 		return err
+	}
+	if len(keep) > 0 && !machines.DryRun {
+		if err := team.Keep(ctx, c, p, opts.OrOrder.SignKey, keep); err != nil {
+			return err
+		}
 	}
 	return opts.Run(ctx, e, p, machines)
 }

@@ -51,6 +51,8 @@ type PersonKey struct {
 	AddedAt     Time   `json:"added_at"`
 	LastUsed    *Time  `json:"last_used"`
 	VouchesAt   *Time  `json:"vouches_at,omitempty"` // when a newly added key becomes able to sign changes (ChangeSignature)
+	// AddedWith has the fingerprints of the keys that have added this one, also indirectly.
+	AddedWith []string `json:"added_with,omitempty"`
 }
 
 // PersonRequest is the body of POST /v1/persons: an owner invites a person.

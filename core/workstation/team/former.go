@@ -4,10 +4,12 @@ import (
 	"context"
 	"maps"
 	"slices"
+	"strings"
 	"time"
 
 	"fleet.example/fleet/core/client/planeclient"
 	"fleet.example/fleet/core/command"
+	"fleet.example/fleet/core/depot"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/protocol/teamdir"
 	"fleet.example/fleet/core/protocol/teamlist"
@@ -21,66 +23,112 @@ type FormerKey struct {
 	Person      string   `json:"person"`
 	Fingerprint string   `json:"fingerprint"`
 	Still       []string `json:"still"` // the machines whose last report has the key
-	// Maybe has the machines that have not reported all of their signers since the removal.
+	// Maybe has the machines that have not confirmed the removal with all of their signers.
 	Maybe []string `json:"maybe"`
-	// Plane is the person at the plane who can still log in with the key.
+	// Plane is the person at the plane who can still log in with the key, or with one that it has added.
 	Plane string `json:"plane,omitempty"`
-	// Depot is true if the built-in depot does not confirm the removal. FormerKeys does not ask it.
+	// Depot is true if the built-in depot does not confirm the removal. ReportedRemains does not ask it.
 	Depot bool `json:"depot,omitempty"`
+	// Logins has the machines whose authorized_keys has the key.
+	Logins []string `json:"logins,omitempty"`
+	// DepotSigners is true if the built-in depot's file of signers has the key.
+	DepotSigners bool `json:"depot_signers,omitempty"`
 }
 
-// ReportedFormerKeys compares the machines' reports with the keys that the plane's team has removed. It does not look at orders,
-// so an order that has expired changes nothing. A machine of the team that the plane does not list may accept every key.
-func ReportedFormerKeys(ctx context.Context, c *command.Call, plane *operator.Plane, client *planeclient.Client) ([]FormerKey, error) {
+// Remains is what keeps a team's removals from being done (R49).
+type Remains struct {
+	FormerKeys []FormerKey `json:"former_keys,omitempty"`
+	// Unexplained has the signers that the list does not explain. A former member may have added them.
+	Unexplained []UnexplainedKey `json:"unexplained,omitempty"`
+	// OtherSide has the machines whose list this computer does not have: a later one, another side's or another team's.
+	OtherSide []string `json:"other_side,omitempty"`
+	// OlderAgents has the machines whose agents know no chain of lists.
+	OlderAgents []string `json:"older_agents,omitempty"`
+}
+
+// Open reports whether a removed person may still have access. A machine in OtherSide or OlderAgents confirms no removal,
+// so FormerKeys has it too.
+func (r Remains) Open() bool { return len(r.FormerKeys)+len(r.Unexplained) > 0 }
+
+// ReportedRemains compares the machines' reports with the list of the plane's team. It does not look at orders, so an order
+// that has expired changes nothing. A machine of the team that the plane does not list may accept every key.
+func ReportedRemains(ctx context.Context, c *command.Call, plane *operator.Plane, client *planeclient.Client) (r Remains, err error) {
 	v := plane.Team()
-	if v == nil || len(v.List.Former) == 0 {
-		return nil, nil
+	if !canRemain(v) {
+		return r, nil
 	}
-	names, err := allMachines(ctx, c, v, client)
+	names, older, err := allMachines(ctx, c, v, client)
 	if err != nil {
-		return nil, err
+		return r, err
 	}
 	reports, err := client.Signers(ctx, slices.Collect(maps.Keys(names)))
 	if f := fault.Of(err); f != nil && f.Code != wire.CodeBadRequest && f.Code != wire.CodeNotFound { // an older plane has no reports
-		return nil, err
+		return r, err
 	}
-	logsIn := map[string]string{}
-	persons, _ := client.Persons(ctx) // a token may not list people
-	for _, person := range persons.Persons {
-		for _, key := range person.Keys {
-			if !person.Locked {
-				logsIn[key.Fingerprint] = person.Name
+	where := func(former teamlist.Former) FormerKey { return whereAccepted(former, names, reports, time.Now()) }
+	if v.Chained() {
+		held, _ := plane.TeamHeld() // without lists, nothing is confirmed
+		confirmed := confirmations{held: held, names: names, reports: reports}
+		for id, report := range reports {
+			report.Team = plane.ConfirmedList(id, report)
+			reports[id] = report
+		}
+		where = confirmed.where
+		r = Remains{Unexplained: confirmed.unexplained(), OtherSide: confirmed.otherSide(), OlderAgents: older}
+	}
+	var persons wire.Persons
+	if len(v.List.Former) > 0 {
+		persons, _ = client.Persons(ctx) // a token may not list people
+	}
+	for _, former := range v.List.Former {
+		key := where(former)
+		for _, person := range persons.Persons {
+			comesFromIt := func(k wire.PersonKey) bool { return goesWith(v, k, former.Fingerprint) }
+			if !person.Locked && slices.ContainsFunc(person.Keys, comesFromIt) {
+				key.Plane = person.Name
 			}
 		}
-	}
-	var all []FormerKey
-	for _, former := range v.List.Former {
-		key := whereAccepted(former, names, reports, time.Now())
-		key.Plane = logsIn[former.Fingerprint]
-		if len(key.Still)+len(key.Maybe) > 0 || key.Plane != "" {
-			all = append(all, key)
+		if len(key.Still)+len(key.Maybe)+len(key.Logins) > 0 || key.Plane != "" {
+			r.FormerKeys = append(r.FormerKeys, key)
 		}
 	}
-	return all, nil
+	return r, nil
 }
 
-// allMachines returns the names of the plane's and the team's machines, by ID.
-func allMachines(ctx context.Context, c *command.Call, v *teamdir.View, client *planeclient.Client) (map[string]string, error) {
-	listed, err := client.Places(ctx, wire.MachineFilter{})
+func canRemain(v *teamdir.View) bool { return v != nil && (v.Chained() || len(v.List.Former) > 0) }
+
+// goesWith reports whether a key at the plane is a former key, or was added with one. An added key stays if the team has it
+// in its own right, or has kept it.
+func goesWith(v *teamdir.View, key wire.PersonKey, former ...string) bool {
+	isFormer := func(fingerprint string) bool { return slices.Contains(former, fingerprint) }
+	holder, _ := v.Holder(key.Fingerprint)
+	stays := holder != nil || slices.Contains(v.List.Kept, key.Fingerprint)
+	return isFormer(key.Fingerprint) || !stays && slices.ContainsFunc(key.AddedWith, isFormer)
+}
+
+// allMachines returns the names of the plane's and the team's machines by ID, and the names of those whose agents know no
+// chain.
+func allMachines(ctx context.Context, c *command.Call, v *teamdir.View, client *planeclient.Client) (names map[string]string, older []string, err error) {
+	names = map[string]string{}
+	_, err = client.EachMachine(ctx, wire.MachineFilter{}, func(m wire.Machine, _ int) error {
+		name := strings.Clone(view.MachineName(m.Name, m.ID)) // a clone does not keep the whole row in memory
+		names[strings.Clone(m.ID)] = name
+		if m.Presence != wire.Never && !slices.Contains(m.Agent.Answers, wire.FeatureTeamChain) {
+			older = append(older, name)
+		}
+		return nil
+	})
 	if err != nil {
-		return nil, err
+		return nil, nil, err
 	}
-	names := map[string]string{}
-	for _, m := range listed {
-		names[m.ID] = view.MachineName(m.Name, m.ID)
-	}
+	slices.Sort(older)
 	entries, err := operator.DirsOf(c.Getenv).TeamMachines(v)
 	for _, m := range entries {
 		if _, known := names[m.ID]; !known && !m.Deleted {
 			names[m.ID] = m.Label()
 		}
 	}
-	return names, err
+	return names, older, err
 }
 
 func whereAccepted(former teamlist.Former, names map[string]string, reports map[string]wire.MachineSigners, now time.Time) FormerKey {
@@ -100,33 +148,44 @@ func whereAccepted(former teamlist.Former, names map[string]string, reports map[
 	return key
 }
 
-// FormerKeys returns the team's removed keys that a machine, the plane or the depot may still accept.
-func FormerKeys(ctx context.Context, c *command.Call, p *operator.Plane) ([]FormerKey, error) {
-	if len(p.Team().List.Former) == 0 {
-		return nil, nil
+// FindRemains asks the plane and the built-in depot.
+func FindRemains(ctx context.Context, c *command.Call, p *operator.Plane) (r Remains, err error) {
+	if !canRemain(p.Team()) {
+		return r, nil
 	}
 	_, client, err := operator.Connect(c)
-	if err != nil {
-		return nil, err
+	if err == nil {
+		defer client.Close()
+		r, err = ReportedRemains(ctx, c, p, client)
 	}
-	defer client.Close()
-	keys, err := ReportedFormerKeys(ctx, c, p, client)
-	if err != nil {
-		return nil, err
+	switch {
+	case len(p.Team().List.Former) == 0:
+		return r, nil // no removal waits for an answer
+	case err != nil:
+		return Remains{}, err
 	}
-	return withDepot(ctx, c, p.Team(), keys), nil
+	r.FormerKeys = withDepot(ctx, c, p, r.FormerKeys)
+	return r, nil
 }
 
 // withDepot adds the former keys that the team's built-in depot may accept.
-func withDepot(ctx context.Context, c *command.Call, v *teamdir.View, keys []FormerKey) []FormerKey {
+func withDepot(ctx context.Context, c *command.Call, p *operator.Plane, keys []FormerKey) []FormerKey {
+	v := p.Team()
 	client := builtInDepot(c, v)
 	if client == nil {
 		return keys
 	}
 	defer client.Close()
 	refused, _ := client.FormerKeys(ctx, v.List.Team) // a depot that does not answer confirms nothing
+	var state depot.TeamState
+	if v.Chained() {
+		state, _ = client.TeamState(ctx, v.List.Team)
+	}
+	held, _ := p.TeamHeld()
 	for _, former := range v.List.Former {
-		if slices.Contains(refused, former.Fingerprint) {
+		confirmed := slices.Contains(refused, former.Fingerprint) && (!v.Chained() || removes(held, state.List, former))
+		inSigners := slices.Contains(state.InSigners, former.Fingerprint) && !slices.Contains(v.List.Kept, former.Fingerprint)
+		if confirmed && !inSigners {
 			continue
 		}
 		i := slices.IndexFunc(keys, func(key FormerKey) bool { return key.Fingerprint == former.Fingerprint })
@@ -134,7 +193,8 @@ func withDepot(ctx context.Context, c *command.Call, v *teamdir.View, keys []For
 			i = len(keys)
 			keys = append(keys, FormerKey{Person: former.Name, Fingerprint: former.Fingerprint, Still: []string{}, Maybe: []string{}})
 		}
-		keys[i].Depot = true
+		keys[i].Depot = !confirmed
+		keys[i].DepotSigners = inSigners
 	}
 	return keys
 }

@@ -95,7 +95,7 @@ func (r *Removal) formerKeys(v *teamdir.View) (keys []string) {
 	return keys
 }
 
-// RemoveAtPlane locks the person, or removes the keys. It finds the person by name and by key, because the names in the
+// RemoveAtPlane locks the person, or removes the keys and all that they added. It finds the person by name and by key, because the names in the
 // team and at the plane can differ. With a whole member, it also ends a job's token or a person's unused admissions.
 func (r *Removal) RemoveAtPlane(ctx context.Context, c *command.Call, p *operator.Plane) error {
 	client, err := ask.Connect(c)
@@ -117,7 +117,7 @@ func (r *Removal) RemoveAtPlane(ctx context.Context, c *command.Call, p *operato
 			continue
 		}
 		for _, key := range person.Keys {
-			if !slices.Contains(former, key.Fingerprint) {
+			if !goesWith(p.Team(), key, former...) {
 				continue
 			}
 			if _, err := client.RemoveKey(ctx, person.Name, key.Fingerprint); err != nil {
@@ -180,14 +180,16 @@ func (r *Removal) withdrawAdmissions(ctx context.Context, c *command.Call, p *op
 // reportsWithin is how long fleet waits for the reports of machines that have just changed their signers.
 const reportsWithin = 20 * time.Second
 
-// AwaitReports returns where the removed keys are still accepted. It waits only if every machine has the list.
-func (r *Removal) AwaitReports(ctx context.Context, c *command.Call, p *operator.Plane, wait bool) ([]FormerKey, error) {
+// AwaitReports returns where the removed keys are still accepted. It waits only if every machine has the list, and only for
+// what a report can change.
+func (r *Removal) AwaitReports(ctx context.Context, c *command.Call, p *operator.Plane, wait bool) (Remains, error) {
 	end := time.Now().Add(reportsWithin)
+	unconfirmed := func(key FormerKey) bool { return len(key.Still)+len(key.Maybe) > 0 || key.Depot }
 	for {
-		all, err := FormerKeys(ctx, c, p)
-		remaining := slices.DeleteFunc(all, func(key FormerKey) bool { return key.Person != r.Name })
-		if err != nil || len(remaining) == 0 || !wait || time.Now().After(end) || !backoff.Sleep(ctx, 500*time.Millisecond) {
-			return remaining, err
+		remains, err := FindRemains(ctx, c, p)
+		remains.FormerKeys = slices.DeleteFunc(remains.FormerKeys, func(key FormerKey) bool { return key.Person != r.Name })
+		if err != nil || !slices.ContainsFunc(remains.FormerKeys, unconfirmed) || !wait || time.Now().After(end) || !backoff.Sleep(ctx, 500*time.Millisecond) {
+			return remains, err
 		}
 	}
 }

@@ -77,6 +77,9 @@ func (s *Ledger) addKey(t *tx, c store.PersonChange) error {
 	if len(held) >= store.MaxKeys {
 		return store.ErrTooManyKeys
 	}
+	if err := t.recordOrigin(c); err != nil {
+		return err
+	}
 	rec := keyRecord{Person: c.Name, Key: c.AddKey.Key, AddedAt: c.At.UTC(), VouchesAt: c.At.Add(vouch.Youth).UTC()}
 	t.Put(Keys, []byte(c.AddKey.Fingerprint), mustJSON(rec))
 	t.Delete(RemovedKeys, []byte(c.AddKey.Fingerprint))
@@ -109,6 +112,7 @@ func (s *Ledger) dropKey(t *tx, c store.PersonChange) (store.PersonChanged, erro
 		return store.PersonChanged{}, err
 	}
 	t.Delete(Keys, []byte(c.RemoveKey))
+	t.Delete(KeyOrigins, []byte(c.RemoveKey))
 	return e.changed(), s.end(t, c, e, "person.key_remove")
 }
 

@@ -57,6 +57,13 @@ func (s *Ledger) Persons(ctx context.Context, now time.Time) (all []store.Person
 		if err != nil {
 			return err
 		}
+		for _, p := range all {
+			for i, k := range p.Keys {
+				if p.Keys[i].AddedWith, err = originsOf(t, k.Fingerprint, k.AddedAt); err != nil {
+					return err
+				}
+			}
+		}
 		err = each(t, Sessions, func(_ string, r sessionRecord) error {
 			ended, err := loginEnded(t, r)
 			if err == nil && !ended && now.Before(r.ExpiresAt) && r.Kind != kindLink {
@@ -327,6 +334,7 @@ func (s *Ledger) removePerson(t *tx, c store.PersonChange, out *store.PersonChan
 	}
 	for _, k := range keys {
 		t.Delete(Keys, []byte(k.Fingerprint))
+		t.Delete(KeyOrigins, []byte(k.Fingerprint))
 	}
 	// Also forget the removed keys, because another person can get the same name later.
 	if err := delWhere(t, RemovedKeys, func(r removedKeyRecord) bool { return r.Person == c.Name }); err != nil {

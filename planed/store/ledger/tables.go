@@ -40,11 +40,12 @@ const (
 	Batches       Table = "batch"         // number → order.Batch
 	BatchIDs      Table = "batch_id"      // ID, "/" and submitter → number
 	BatchOrders   Table = "batch_order"   // number of the batch and machine ID → number of the current order
+	KeyOrigins    Table = "key_origin"    // fingerprint → originRecord
 )
 
 // Tables lists the tables above.
 var Tables = []Table{Installations, Persons, Keys, RemovedKeys, Sessions, Invitations, Tokens, Approvals, Guesses, Rotations,
-	Logs, LogTexts, Orders, OrderIDs, OpenOrders, SealedOrders, OrderTerms, GuardedOrders, OrderStops, Recalls, Invited, Batches, BatchIDs, BatchOrders}
+	Logs, LogTexts, Orders, OrderIDs, OpenOrders, SealedOrders, OrderTerms, GuardedOrders, OrderStops, Recalls, Invited, Batches, BatchIDs, BatchOrders, KeyOrigins}
 
 // SeqKey returns the key of an order or audit entry with this number.
 func SeqKey(n uint64) []byte { return binary.BigEndian.AppendUint64(nil, n) }

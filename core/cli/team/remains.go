@@ -1,0 +1,53 @@
+package team
+
+import (
+	"slices"
+	"strings"
+
+	"fleet.example/fleet/core/command"
+	"fleet.example/fleet/core/workstation/team"
+)
+
+// printRemains names every machine, because a list with gaps would make a person stop too early.
+func printRemains(out *command.Text, remains team.Remains) {
+	keys := remains.FormerKeys
+	for _, key := range keys {
+		if len(key.Still) > 0 {
+			out.Printf("%s's key %s is still accepted by: %s\n", key.Person, key.Fingerprint, strings.Join(key.Still, ", "))
+		}
+		if len(key.Maybe) > 0 {
+			out.Printf("%s's key %s may be accepted by (no report since its removal): %s\n", key.Person, key.Fingerprint, strings.Join(key.Maybe, ", "))
+		}
+		if len(key.Logins) > 0 {
+			out.Printf("%s's key %s is in authorized_keys of: %s\n", key.Person, key.Fingerprint, strings.Join(key.Logins, ", "))
+			out.Printf("  remove it with fleet team sync --authorized-keys, or keep it: fleet team sync --keep %s\n", key.Fingerprint)
+		}
+		if key.DepotSigners {
+			out.Printf("%s's key %s is in the depot's --signers\n", key.Person, key.Fingerprint)
+			out.Printf("  remove it from that file, or keep it: fleet team sync --keep %s\n", key.Fingerprint)
+		}
+		if key.Depot {
+			out.Printf("%s's key %s may be accepted by the depot\n", key.Person, key.Fingerprint)
+		}
+		if key.Plane != "" {
+			out.Printf("%s's key %s still logs in to the plane; as an owner, run: fleet person lock %s\n", key.Person, key.Fingerprint, command.Quote(key.Plane))
+		}
+	}
+	for _, key := range remains.Unexplained {
+		out.Printf("the list does not explain the signer %s of: %s\n", key.Fingerprint, strings.Join(key.Machines, ", "))
+	}
+	if len(remains.Unexplained) > 0 {
+		out.Printf("  remove such signers with fleet team sync --exact, or keep one: fleet team sync --keep %s\n", command.Quote(remains.Unexplained[0].Fingerprint))
+	}
+	if len(remains.OtherSide) > 0 {
+		out.Printf("these machines have a later list, or are on another side of a fork, or in another team: %s\n", strings.Join(remains.OtherSide, ", "))
+		out.Printf("  update your copy of the directory; if it then has a fork, run: fleet team merge\n")
+	}
+	if len(remains.OlderAgents) > 0 {
+		out.Printf("the agents of these machines are too old to verify the team's lists: %s\n", strings.Join(remains.OlderAgents, ", "))
+		out.Printf("  run fleet update for them, and then: fleet team sync\n")
+	}
+	if slices.ContainsFunc(keys, func(key team.FormerKey) bool { return len(key.Still)+len(key.Maybe) > 0 || key.Depot }) {
+		out.Printf("To send the team's list again, run: fleet team sync\n")
+	}
+}

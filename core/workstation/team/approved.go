@@ -1,0 +1,42 @@
+package team
+
+import (
+	"context"
+
+	"fleet.example/fleet/core/command"
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/workstation/batch"
+	"fleet.example/fleet/core/workstation/fanout"
+	"fleet.example/fleet/core/workstation/operator"
+	"fleet.example/fleet/core/workstation/reach"
+	"fleet.example/fleet/core/workstation/upkeep"
+)
+
+// SyncApproved leaves an order with the team's lists for a machine that has just been approved, because its bundle may be
+// old (R49). An approval itself has no room for them. It does not wait for the machine.
+func SyncApproved(ctx context.Context, c *command.Call, p *operator.Plane, m fanout.Machine) error {
+	held, err := p.TeamHeld()
+	if held == nil || len(held.Lists()) == 1 && held.Head.Upgrades == "" && len(held.Added) == 0 {
+		return err // every bundle of the team has that list
+	}
+	list, err := p.TeamForMachines()
+	if err != nil {
+		return err
+	}
+	s := &syncRun{opts: new(Sync), plane: p, list: *list, number: upkeep.ChangeNumber()}
+	order, err := s.AsOrder(wire.MachineAgent{})
+	if err != nil {
+		return err
+	}
+	client, err := batch.Open(c, reach.OverLinks(), "")
+	if err != nil {
+		return err
+	}
+	defer client.Close()
+	id := wire.NewOrderID()
+	members, err := client.Submit(ctx, batch.Request{Batch: id, Jobs: []batch.Job{{FirstOrder: id, Work: order.Work, Machines: []fanout.Machine{m}}}})
+	if err != nil {
+		return err
+	}
+	return members[0].Err
+}

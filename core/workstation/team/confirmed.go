@@ -1,0 +1,119 @@
+package team
+
+import (
+	"context"
+	"maps"
+	"slices"
+
+	"fleet.example/fleet/core/command"
+	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/protocol/teamlist"
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/workstation/operator"
+)
+
+// UnexplainedKey is a signer that is not in the team, or has more rights than the team gives it.
+type UnexplainedKey struct {
+	Fingerprint string   `json:"fingerprint"`
+	Machines    []string `json:"machines"`
+}
+
+// confirmations compares what machines have signed with a team's chain (R49).
+type confirmations struct {
+	held    *teamlist.Held                 // nil if this computer gives out no list
+	names   map[string]string              // by ID
+	reports map[string]wire.MachineSigners // by ID; Team is nil unless the machine has signed it
+}
+
+// removes reports whether the digest names a list of the chain that has removed the key.
+func removes(held *teamlist.Held, digest string, former teamlist.Former) bool {
+	if held == nil {
+		return false
+	}
+	// A key can have been removed, added and removed again, and only the last removal counts.
+	isIt := func(f teamlist.Former) bool { return f.Fingerprint == former.Fingerprint && f.At.Equal(former.At) }
+	list := held.List(teamlist.Digest(digest))
+	return list != nil && slices.ContainsFunc(list.Former, isIt)
+}
+
+func (c confirmations) where(former teamlist.Former) FormerKey {
+	key := FormerKey{Person: former.Name, Fingerprint: former.Fingerprint, Still: []string{}, Maybe: []string{}}
+	isKey := func(s wire.ReportedSigner) bool { return s.Fingerprint == former.Fingerprint }
+	for id, name := range c.names {
+		switch report := c.reports[id]; {
+		case slices.ContainsFunc(report.Signers, isKey):
+			key.Still = append(key.Still, name)
+		case report.Incomplete || report.Team == nil || !removes(c.held, report.Team.List, former):
+			key.Maybe = append(key.Maybe, name)
+		case slices.Contains(report.Team.Logins, former.Fingerprint) && !slices.Contains(c.held.Head.Kept, former.Fingerprint):
+			key.Logins = append(key.Logins, name)
+		}
+	}
+	slices.Sort(key.Still)
+	slices.Sort(key.Maybe)
+	slices.Sort(key.Logins)
+	return key
+}
+
+// unexplained returns nothing before the team's first removal.
+func (c confirmations) unexplained() (keys []UnexplainedKey) {
+	if c.held == nil || len(c.held.Head.Former) == 0 {
+		return nil
+	}
+	head := c.held.Head
+	machines := map[string][]string{}
+	for id, name := range c.names {
+		for _, s := range c.reports[id].Signers {
+			key, counts := teamlist.FindKey(c.held.Keys, s.Fingerprint)
+			widened := key.Kind() == wire.SignerLimited && s.Kind == wire.SignerOrdersOnly || key.Kind() != wire.SignerFull && s.Kind == wire.SignerFull
+			if (!counts || widened) && !head.IsFormer(s.Fingerprint) && !slices.Contains(head.Kept, s.Fingerprint) {
+				machines[s.Fingerprint] = append(machines[s.Fingerprint], name)
+			}
+		}
+	}
+	for _, fingerprint := range slices.Sorted(maps.Keys(machines)) {
+		slices.Sort(machines[fingerprint])
+		keys = append(keys, UnexplainedKey{fingerprint, machines[fingerprint]})
+	}
+	return keys
+}
+
+func (c confirmations) otherSide() (machines []string) {
+	for id, name := range c.names {
+		if team := c.reports[id].Team; team != nil && c.held != nil && !c.held.Has(teamlist.Digest(team.List)) {
+			machines = append(machines, name)
+		}
+	}
+	slices.Sort(machines)
+	return machines
+}
+
+// Keep writes a list that leaves these keys where they are. That gives them no right.
+func Keep(ctx context.Context, c *command.Call, p *operator.Plane, signKey string, fingerprints []string) error {
+	if !p.Team().Chained() {
+		return fault.New(fault.Refused, wire.CodeConflict, "--keep needs a team whose lists form a chain").WithHint("as an administrator, run: fleet team upgrade")
+	}
+	editor, err := Edit(ctx, c, p, signKey)
+	if err != nil {
+		return err
+	}
+	defer editor.Close()
+	if err := editor.RequireAdmin(); err != nil {
+		return err
+	}
+	list := editor.Accepted.View.List.Clone()
+	before := len(list.Kept)
+	for _, fingerprint := range fingerprints {
+		if !slices.Contains(list.Kept, fingerprint) {
+			list.Kept = append(list.Kept, fingerprint)
+		}
+	}
+	if len(list.Kept) == before {
+		return nil
+	}
+	if err := editor.ReplaceList(ctx, list, true); err != nil {
+		return err
+	}
+	c.Notef("list %d keeps the keys; commit the directory", list.Number+1)
+	return nil
+}
