@@ -73,11 +73,12 @@ var hostileLines = map[string]string{
 	"person key rm": "person key rm mo SHA256:" + strings.Repeat("A", 43),
 
 	"team status": "team status", "team sync": "team sync --sign-key $PRIVATE", "team rm": "team rm ira --sign-key $PRIVATE",
-	"team add-key": "team add-key $KEY --sign-key $PRIVATE",
+	"team add-key": "team add-key $KEY --sign-key $PRIVATE", "team upgrade": "team upgrade --sign-key $PRIVATE",
+	"team add": "team add ira --admin --invite $OUT --sign-key $PRIVATE",
 	// This test does not run the following commands, because they use only SSH servers, plugins, a depot or
 	// this computer. They print through the same types as the other commands.
 	"proxy show": "", "proxy set": "",
-	"team init": "", "team use": "", "team add": "", "team save": "", "team allow": "", "team forget": "",
+	"team merge": "", "team init": "", "team use": "", "team save": "", "team allow": "", "team forget": "",
 	"depot use": "", "depot show": "", "depot forget": "", "depot serve": "",
 	"signers ls": "", "signers add": "", "signers rm": "", "test": "", "trust": "", "trust ls": "", "trust rm": "", "install": "", "ssh-config": "",
 	"plugin ls": "", "plugin install": "", "plugin rm": "", "plugin describe": "", "plugin test": "", "plugin relay": "",

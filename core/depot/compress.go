@@ -21,16 +21,13 @@ const (
 	sampleSize = 8 << 10
 )
 
-// AcceptCompression returns the readers for a new order. If the submitter's computer is the only one, it is named
-// twice, which lets the machine compress. A colleague may have a released fleet, which cannot read compressed objects.
+// AcceptCompression names the first reader twice, which lets the machine compress. No reader may have a released fleet, which
+// cannot read compressed objects.
 //
 // A field of the order cannot say this, because released agents refuse unknown fields, and an agent can be rolled back
 // while the order waits or uploads. Such an agent merely seals twice for that reader.
 func AcceptCompression(readers []string) []string {
-	if len(readers) != 1 {
-		return readers
-	}
-	return slices.Concat(readers, readers)
+	return slices.Concat(readers[:1], readers)
 }
 
 // acceptsCompression reverses AcceptCompression.

@@ -46,7 +46,7 @@ func FuzzDecompress(f *testing.F) {
 }
 
 func TestOutputForColleaguesIsNotCompressed(t *testing.T) {
-	if _, accepts := acceptsCompression(AcceptCompression([]string{"own", "colleague"})); accepts {
+	if _, accepts := acceptsCompression([]string{"own", "colleague"}); accepts {
 		t.Error("the order asks for compression, which a colleague's released fleet cannot read")
 	}
 }

@@ -143,7 +143,7 @@ func (o Object) OpenFrom(from Origin, key *Key, data []byte) (body []byte, last 
 	if !o.Authentic(data) {
 		return nil, false, ErrForged
 	}
-	reader := &signatureReader{Identity: key.identity}
+	reader := &signatureReader{Identity: key}
 	r, err := age.Decrypt(bytes.NewReader(data[:len(data)-sha256.Size]), reader)
 	if errors.As(err, new(*age.NoIdentityMatchError)) {
 		return nil, false, ErrNotReader
@@ -169,7 +169,10 @@ func (o Object) OpenFrom(from Origin, key *Key, data []byte) (body []byte, last 
 }
 
 // Key is the private age key of a person's computer. An ssh-agent cannot decrypt, so the SSH key cannot serve.
-type Key struct{ identity *age.X25519Identity }
+type Key struct {
+	identity *age.X25519Identity
+	others   []*Key // see With
+}
 
 // NewKey generates a key.
 func NewKey() (*Key, error) {
@@ -177,7 +180,7 @@ func NewKey() (*Key, error) {
 	if err != nil {
 		return nil, fmt.Errorf("cannot create a key for the depot: %w", err)
 	}
-	return &Key{identity}, nil
+	return &Key{identity: identity}, nil
 }
 
 // ParseKey parses the result of Key.Secret.
@@ -186,7 +189,7 @@ func ParseKey(s secret.Text) (*Key, error) {
 	if err != nil {
 		return nil, errors.New("it is not an age key") // the text of err might contain the key
 	}
-	return &Key{identity}, nil
+	return &Key{identity: identity}, nil
 }
 
 // Secret returns the private key, for storage in a private file.
@@ -194,3 +197,15 @@ func (k *Key) Secret() secret.Text { return secret.Of(k.identity.String()) }
 
 // Reader returns the public key, for wire.OrderDepot.Readers.
 func (k *Key) Reader() string { return k.identity.Recipient().String() }
+
+// With returns a key that also opens what is sealed for the others.
+func (k *Key) With(others []*Key) *Key { return &Key{identity: k.identity, others: others} }
+
+// Unwrap implements age.Identity.
+func (k *Key) Unwrap(stanzas []*age.Stanza) (fileKey []byte, err error) {
+	fileKey, err = k.identity.Unwrap(stanzas)
+	for i := len(k.others) - 1; i >= 0 && errors.Is(err, age.ErrIncorrectIdentity); i-- {
+		fileKey, err = k.others[i].Unwrap(stanzas)
+	}
+	return fileKey, err
+}

@@ -53,6 +53,7 @@ func (c *computer) push() {
 type teamStatus struct {
 	List       int
 	Admin      string
+	Pin        string
 	Ignored    []string
 	FormerKeys []struct{ Still, Maybe []string } `json:"former_keys"`
 }
@@ -133,18 +134,36 @@ func (team *teamOfThree) starts() {
 }
 
 func (team *teamOfThree) colleaguesJoin() {
-	for name, c := range map[string]*computer{"mo": team.mo, "ira": team.ira} {
-		invite := filepath.Join(c.dir, name+".invite")
-		said := team.dana.run("fleet", "person", "add", name, "--role", "operator", "--out", invite)
-		_, admin, _ := strings.Cut(strings.TrimSpace(said.err), "fleet team use DIR --team-admin ")
-		c.clone()
-		c.must("fleet", "login", c.url, "--ca-pin", c.pin, "--invite-file", invite)
-		c.fails(4, "has not confirmed the team", "team", "use", c.checkout)
-		c.fails(9, "has signed no list", "team", "use", c.checkout, "--team-admin", "SHA256:"+strings.Repeat("A", 43))
-		c.must("fleet", "team", "use", c.checkout, "--team-admin", admin, "-i", c.key)
-		c.push()
-	}
+	ira := team.ira
+	invite := filepath.Join(ira.dir, "ira.invite")
+	said := team.dana.run("fleet", "person", "add", "ira", "--role", "operator", "--out", invite)
+	_, pin, _ := strings.Cut(strings.TrimSpace(said.err), "fleet team use DIR --team-pin ")
+	ira.clone()
+	ira.must("fleet", "login", ira.url, "--ca-pin", ira.pin, "--invite-file", invite)
+	ira.fails(4, "has not confirmed the team", "team", "use", ira.checkout)
+	ira.fails(9, "has signed no list", "team", "use", ira.checkout, "--team-admin", "SHA256:"+strings.Repeat("A", 43))
+	ira.fails(9, "has no valid list", "team", "use", ira.checkout, "--team-pin", "sha256:"+strings.Repeat("a", 64))
+	ira.must("fleet", "team", "use", ira.checkout, "--team-pin", pin, "-i", ira.key)
+	ira.push()
+
+	// One command on each side.
 	mo := team.mo
+	invite = filepath.Join(mo.dir, "mo.invite")
+	team.dana.must("fleet", "team", "add", "mo", "--key", mo.key+".pub", "--invite", invite)
+	team.dana.must("fleet", "run", "kiosk", "--id", "early", "--", "echo", "before mo came")
+	mo.clone()
+	mo.must("fleet", "team", "use", mo.checkout, "--invite-file", invite, "-i", mo.key)
+	mo.push()
+	if r := mo.run("fleet", "order", "output", "dana:early"); !strings.Contains(r.err, "ask dana to pull") {
+		team.t.Errorf("fleet does not say whom to ask for the team's key: %s", r)
+	}
+	team.dana.pull()
+	team.dana.must("fleet", "team", "save")
+	team.dana.push()
+	mo.pull()
+	if r := mo.run("fleet", "order", "output", "dana:early"); !strings.Contains(r.out, "before mo came") {
+		team.t.Errorf("a computer that has joined later cannot read earlier output: %s", r)
+	}
 	mo.pull()
 	mo.prints("dana", "exec", "sleeper", "--", "id", "-un")
 	if out := mo.must("fleet", "run", "--all", "--", "echo", "hello"); strings.Count(out, "hello") != 3 {
@@ -163,7 +182,7 @@ func (team *teamOfThree) jobOrdersFromEmptyHome() {
 	ci.clone()
 	ci.env = append(ci.env, "FLEET_TEAM="+ci.checkout, "FLEET_TOKEN_FILE="+ci.dir+"/ci.token")
 	ci.fails(4, "has not confirmed the team", "ls")
-	ci.env = append(ci.env, "FLEET_TEAM_ADMIN="+team.dana.status().Admin)
+	ci.env = append(ci.env, "FLEET_TEAM_PIN="+team.dana.status().Pin)
 	if out := ci.must("fleet", "run", "--all", "--", "echo", "deployed"); strings.Count(out, "deployed") != 3 {
 		team.t.Errorf("want the output of three machines, got %q", out)
 	}
@@ -316,7 +335,7 @@ func (team *teamOfThree) hostileRepositoryChangesNothing() {
 		team.t.Errorf("want list %d and three ignored files, got %+v", want, s)
 	}
 	mo.must("fleet", "exec", "sleeper", "--", "true")
-	mo.must("fleet", "team", "sync")
+	mo.must("fleet", "team", "sync") // the accepted list only removes, so it gives no right that the checkout lacks
 
 	// A computer that has seen nothing believes the old list, but the machines do not.
 	mo.git("-C", mo.checkout, "checkout", "-q", "HEAD~")

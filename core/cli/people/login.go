@@ -16,9 +16,9 @@ import (
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/install/artifact"
+	"fleet.example/fleet/core/protocol/invitation"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/secret"
-	"fleet.example/fleet/core/text/textfile"
 	"fleet.example/fleet/core/workstation/keyring"
 	"fleet.example/fleet/core/workstation/operator"
 )
@@ -29,6 +29,7 @@ type Login struct {
 	InviteFile string
 	KeyFile    string
 	Pin        string // replaces the stored root, as --ca-pin does
+	invite     invitation.Invitation
 }
 
 func loginCommand() *command.Command {
@@ -90,7 +91,7 @@ func (opts *Login) LogIn(ctx context.Context, c *command.Call, url string) (*wir
 	case known != nil:
 		roots = known.RootsPEM()
 	}
-	invite, err := readInvite(c, opts.InviteFile)
+	invite, err := opts.Invitation(c)
 	if err != nil {
 		return nil, err
 	}
@@ -113,7 +114,7 @@ func (opts *Login) LogIn(ctx context.Context, c *command.Call, url string) (*wir
 		return nil, err
 	}
 	answer, err := client.Login(ctx, wire.LoginRequest{Nonce: challenge.Nonce, URL: url,
-		PublicKey: strings.TrimSpace(string(ssh.MarshalAuthorizedKey(key.PublicKey()))), Signature: string(sig), Invite: invite.Reveal()})
+		PublicKey: strings.TrimSpace(string(ssh.MarshalAuthorizedKey(key.PublicKey()))), Signature: string(sig), Invite: invite.Secret.Reveal()})
 	if err != nil {
 		return nil, err
 	}
@@ -196,29 +197,36 @@ func (opts *Login) planeURL(c *command.Call) (string, error) {
 	return p.URL(), nil
 }
 
-func readInvite(c *command.Call, f string) (secret.Text, error) {
-	switch f {
-	case "":
-		return secret.Text{}, nil
-	case "-":
-		b, err := io.ReadAll(io.LimitReader(c.Input(), 4096))
-		if err != nil {
-			return secret.Text{}, fmt.Errorf("cannot read the invitation: %w", err)
-		}
-		return secret.Of(string(textfile.Decode(b))), nil
-	default:
-		b, err := operator.ReadSecret(f)
-		if errors.Is(err, fs.ErrNotExist) {
-			return secret.Text{}, fault.New(fault.Failure, fault.CodeFailure, "cannot read the invitation: %w", err).
-				WithHint("copy the file to this computer: planed init writes it on the plane's host, and fleet person add writes it on the computer of the person who invited you")
-		}
-		if errors.Is(err, fs.ErrPermission) {
-			return secret.Text{}, fault.New(fault.Failure, fault.CodeFailure, "cannot read the invitation: %w", err).
-				WithHint("read the file as root, and keep your other arguments: sudo cat %s | fleet login --invite-file - …", command.Quote(f))
-		}
-		if err != nil {
-			return secret.Text{}, fmt.Errorf("cannot read the invitation: %w", err)
-		}
-		return secret.Of(string(b)), nil
+// Invitation returns the content of --invite-file, which is empty without that flag. It reads the file once.
+func (opts *Login) Invitation(c *command.Call) (invitation.Invitation, error) {
+	if opts.InviteFile == "" || !opts.invite.Secret.Empty() {
+		return opts.invite, nil
 	}
+	text, err := readInvite(c, opts.InviteFile)
+	if err != nil {
+		return opts.invite, err
+	}
+	if opts.invite, err = invitation.Parse(text); err != nil {
+		return opts.invite, fmt.Errorf("cannot read the invitation: %w", err)
+	}
+	return opts.invite, nil
+}
+
+func readInvite(c *command.Call, f string) (text []byte, err error) {
+	if f == "-" {
+		text, err = io.ReadAll(io.LimitReader(c.Input(), invitation.MaxSize+1))
+	} else {
+		text, err = operator.ReadSecret(f)
+	}
+	switch {
+	case errors.Is(err, fs.ErrNotExist):
+		return nil, fault.New(fault.Failure, fault.CodeFailure, "cannot read the invitation: %w", err).
+			WithHint("copy the file to this computer: planed init writes it on the plane's host, and fleet person add writes it on the computer of the person who invited you")
+	case errors.Is(err, fs.ErrPermission):
+		return nil, fault.New(fault.Failure, fault.CodeFailure, "cannot read the invitation: %w", err).
+			WithHint("read the file as root, and keep your other arguments: sudo cat %s | fleet login --invite-file - …", command.Quote(f))
+	case err != nil:
+		return nil, fmt.Errorf("cannot read the invitation: %w", err)
+	}
+	return text, nil
 }

@@ -2,16 +2,22 @@ package team
 
 import (
 	"context"
+	"fmt"
+	"path/filepath"
 	"reflect"
 	"slices"
 	"time"
 
+	"fleet.example/fleet/core/cli/people"
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/protocol/signerfile"
+	"fleet.example/fleet/core/protocol/teamdir"
 	"fleet.example/fleet/core/protocol/teamlist"
 	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/workstation/env"
 	"fleet.example/fleet/core/workstation/keyring"
+	"fleet.example/fleet/core/workstation/operator"
 	"fleet.example/fleet/core/workstation/team"
 )
 
@@ -19,18 +25,22 @@ type addOptions struct {
 	team.Addition
 	keyFile   string
 	narrowing signerfile.Narrowing
-	signKey   string
+	invite    string
+	sync      team.Sync
 }
 
-func addCommand() *command.Command {
+func addCommand(b env.Build) *command.Command {
 	opts := new(addOptions)
 	return &command.Command{
 		Name:    "add",
 		Args:    "NAME",
 		Summary: "add a member or a key to the team's list, as an administrator",
 		Help: `Get the public key from the person, and not from the plane. Use the name that the person has at the
-plane. Machines accept the key after fleet team sync. The plane needs its own invitation: fleet
-person add NAME --role operator.
+plane. Machines accept the key after fleet team sync.
+
+With --invite, fleet also runs that sync and has its exit code. It invites the person to the plane
+as an operator, for which you must be an owner there. Send the person the file, which has the
+team's pin too.
 
 For a CI job, limit the key with --allow, as in fleet help signers add. Such a key cannot change
 the directory. For a member, --admin and --admin=false change the role.`,
@@ -40,13 +50,14 @@ the directory. For a member, --admin and --admin=false change the role.`,
 		Flags: command.JSONFlags(false).With(
 			command.String(&opts.keyFile, "key", "", "`FILE` with the public keys of the member"),
 			command.Bool(&opts.Admin, "admin", "let the member sign the list of members").SetAnywhere(&opts.AdminSet),
-			keyring.Flag(&opts.signKey),
+			command.String(&opts.invite, "invite", "", "also sync, and write an invitation to the new private `FILE`"),
+			keyring.Flag(&opts.sync.OrOrder.SignKey),
 		).With(opts.narrowing.Flags()...),
-		Run: opts.run,
+		Run: env.With(b, opts.run),
 	}
 }
 
-func (opts *addOptions) run(ctx context.Context, c *command.Call) error {
+func (opts *addOptions) run(ctx context.Context, e *env.Env, c *command.Call) error {
 	keys, err := opts.keys(c)
 	if err != nil {
 		return err
@@ -55,29 +66,63 @@ func (opts *addOptions) run(ctx context.Context, c *command.Call) error {
 	if err != nil {
 		return err
 	}
-	editor, err := team.Edit(ctx, c, p, opts.signKey)
+	if err := opts.checkInvite(p.Team(), keys); err != nil {
+		return err
+	}
+	next, err := opts.changeList(ctx, c, p, keys)
 	if err != nil {
 		return err
+	}
+	if opts.invite == "" {
+		return printTeam(c, p, next)
+	}
+	inviteErr := people.InviteMember(ctx, c, opts.Name, opts.invite, p.Team().Chain.Pin)
+	syncErr := opts.sync.RunOnAll(ctx, e, p)
+	if inviteErr != nil {
+		return fmt.Errorf("%s is in the list, but has no invitation; you can run this command again: %w", opts.Name, inviteErr)
+	}
+	if !c.WantsJSON() {
+		c.Notef("Commit and push the directory, and send %s the file. With a checkout in DIR, %[1]s runs:", opts.Name)
+		c.Notef("  fleet team use DIR --invite-file %s", command.Quote(filepath.Base(opts.invite)))
+	}
+	return syncErr
+}
+
+// checkInvite finds the usual mistakes before anything changes.
+func (opts *addOptions) checkInvite(v *teamdir.View, keys []wire.Signer) error {
+	switch {
+	case opts.invite == "":
+		return nil
+	case !v.Chained():
+		return fault.New(fault.Refused, "team_not_upgraded", "--invite needs a team whose lists form a chain").WithHint("fleet team upgrade")
+	case len(keys) > 0 && len(signerfile.OfKind(keys, wire.SignerFull)) == 0:
+		return fault.Usagef("a limited key does not log in, so it needs no invitation").WithHint("give the job a token with fleet token add")
+	case opts.invite == "-" || operator.Exists(opts.invite) || !operator.Exists(filepath.Dir(opts.invite)):
+		return fault.Usagef("--invite must name a new file in a directory that exists, not %q", opts.invite)
+	}
+	return nil
+}
+
+// changeList writes the next list, unless it would be the same. It returns what the person does next.
+func (opts *addOptions) changeList(ctx context.Context, c *command.Call, p *operator.Plane, keys []wire.Signer) (next string, err error) {
+	editor, err := team.Edit(ctx, c, p, opts.sync.OrOrder.SignKey)
+	if err != nil {
+		return "", err
 	}
 	defer editor.Close()
 	if err := editor.RequireAdmin(); err != nil {
-		return err
+		return "", err
 	}
+	was := &editor.Accepted.View.List
 	list, err := opts.NextList(&editor.Accepted.View, keys)
-	if err != nil {
-		return err
+	if err != nil || reflect.DeepEqual(list, *was) {
+		return "The list already says that.", err
 	}
-	if reflect.DeepEqual(list, editor.Accepted.View.List) {
-		return printTeam(c, p, "The list already says that.")
-	}
-	next := "Commit the directory, and give the machines the new list: fleet team sync"
-	if slices.ContainsFunc(editor.Accepted.View.List.Former, func(f teamlist.Former) bool { return f.Name == opts.Name }) && editor.Accepted.View.List.Member(opts.Name) == nil {
+	next = "Commit the directory, and give the machines the new list: fleet team sync"
+	if was.Member(opts.Name) == nil && slices.ContainsFunc(was.Former, func(f teamlist.Former) bool { return f.Name == opts.Name }) {
 		next += "\nIf the plane has locked " + opts.Name + ", run: fleet person unlock " + opts.Name
 	}
-	if err := editor.ReplaceList(ctx, list, true); err != nil {
-		return err
-	}
-	return printTeam(c, p, next)
+	return next, editor.ReplaceList(ctx, list, true)
 }
 
 func (opts *addOptions) keys(c *command.Call) ([]wire.Signer, error) {

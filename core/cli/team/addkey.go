@@ -55,7 +55,10 @@ func (opts *addKeyOptions) run(ctx context.Context, e *env.Env, c *command.Call)
 	}
 	syncErr := opts.sync.RunOnAll(ctx, e, p)
 	if !c.WantsJSON() {
-		c.Notef("Commit the directory. On the new computer, check it out as DIR, and run:\n  fleet team use DIR --team-admin %s", p.Team().ListSigner)
+		c.Notef("Commit the directory. On the new computer, check it out as DIR, and run:\n  fleet team use DIR %s", p.Team().Confirmation())
+		if holder, _ := p.Team().Holder(keys[0].Fingerprint); p.Team().Chained() && holder != nil && holder.Admin {
+			c.Notef("An added key signs no list of members. To allow that, run: fleet team add %s", command.Quote(holder.Name, "--key", opts.file))
+		}
 	}
 	return syncErr
 }

@@ -20,10 +20,11 @@ func allowCommand() *command.Command {
 	return &command.Command{
 		Name:    "allow",
 		Args:    "[MACHINE…]",
-		Summary: "confirm the programs that the team's links run on this computer",
+		Summary: "confirm the programs that the team's links run",
 		Help: `A link with a ProxyCommand or a transport runs that program on your computer, so fleet does not
 use the link until you have confirmed the command. If the command or an option of the transport
-changes, you confirm it again. Orders work without a link.`,
+changes, you confirm it again. The same holds for a link with an unusual directory or service
+manager, because fleet runs the agentd in that directory. Orders work without a link.`,
 		Max:   -1,
 		Flags: command.JSONFlags(false).With(command.Bool(&opts.yes, "yes", "allow the commands without a prompt")),
 		Run:   opts.run,
@@ -47,8 +48,8 @@ func (opts *allowOptions) run(ctx context.Context, c *command.Call) error {
 	var commands []string
 	for _, m := range waiting {
 		if len(c.Args) == 0 || slices.Contains(c.Args, m.Name) || slices.Contains(c.Args, m.ID) {
-			c.Notef("%s: %s", m.Label(), m.Link.Program())
-			commands = append(commands, m.Link.Program())
+			c.Notef("%s: %s", m.Label(), m.Link.Choices())
+			commands = append(commands, m.Link.Choices())
 		}
 	}
 	if len(commands) == 0 {
@@ -71,7 +72,7 @@ func (opts *allowOptions) confirm(ctx context.Context, c *command.Call) error {
 	if !c.Interactive() {
 		return fault.Usagef("cannot prompt for a confirmation").WithHint("to allow these commands, add --yes")
 	}
-	agreed, err := c.Confirm(ctx, "Run these commands on this computer when you connect (yes/no)? ")
+	agreed, err := c.Confirm(ctx, "Run these programs when you connect (yes/no)? ")
 	if err != nil || agreed {
 		return err
 	}

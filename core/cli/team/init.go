@@ -42,5 +42,5 @@ func (opts *initOptions) run(ctx context.Context, c *command.Call) error {
 	if err := team.Start(ctx, c, p, dir, opts.signKey); err != nil {
 		return err
 	}
-	return printTeam(c, p, "Commit the directory. To add a colleague, run: fleet team add NAME --key FILE")
+	return printTeam(c, p, "Commit the directory. To add a colleague, run: fleet team add NAME --key FILE --invite NAME.invite")
 }

@@ -24,7 +24,7 @@ func saveCommand() *command.Command {
 		Summary: "write the changes that the team's directory does not have yet",
 		Help: `Commands save their changes by themselves. Use this command if that has failed, for example because
 your key was not available. It also saves the addresses of machines that have joined with an
-admission from this computer.`,
+admission from this computer, and seals the team's key for colleagues' new computers.`,
 		Flags: command.JSONFlags(false).With(
 			command.Bool(&opts.all, "all", "also write what only this computer knows, and the files that the directory has lost"),
 			command.Bool(&opts.discard, "discard", "keep the changes on this computer, and do not save them"),
@@ -64,5 +64,8 @@ func (opts *saveOptions) save(ctx context.Context, c *command.Call, p *operator.
 	if err := team.Save(ctx, c, p, opts.signKey); err != nil {
 		return err
 	}
-	return team.AddComputer(ctx, c, p, opts.signKey)
+	if err := team.AddComputer(ctx, c, p, opts.signKey); err != nil {
+		return err
+	}
+	return team.ShareKey(ctx, c, p, opts.all)
 }

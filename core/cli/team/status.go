@@ -9,6 +9,7 @@ import (
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/protocol/teamdir"
+	"fleet.example/fleet/core/protocol/teamlist"
 	"fleet.example/fleet/core/workstation/operator"
 	"fleet.example/fleet/core/workstation/team"
 	"fleet.example/fleet/core/workstation/view"
@@ -36,18 +37,25 @@ type teamDoc struct {
 	Plane  string `json:"plane"`
 	List   int64  `json:"list"`
 	// Admin is the value of --team-admin for a new computer.
-	Admin       string           `json:"admin"`
+	Admin string `json:"admin"`
+	// Pin is the value of --team-pin, and Fork has the other sides of a fork. A team without a chain has neither.
+	Pin         teamlist.Digest  `json:"pin,omitempty"`
+	Fork        []teamdir.Side   `json:"fork,omitempty"`
 	People      []teamdir.Person `json:"people"`
 	Machines    int              `json:"machines"`
 	Ignored     []string         `json:"ignored,omitempty"`
 	Unsaved     int              `json:"unsaved"`
-	Unconfirmed []string         `json:"unconfirmed,omitempty"` // the machines whose ProxyCommand or transport is not allowed
+	Unconfirmed []string         `json:"unconfirmed,omitempty"` // the machines whose link waits for fleet team allow
 	team.Remains
 }
 
 func describeTeam(c *command.Call, p *operator.Plane) (teamDoc, error) {
 	v := p.Team()
 	doc := teamDoc{Schema: schemaTeam, Dir: v.Dir, Plane: p.URL(), List: v.List.Number, Admin: v.ListSigner, People: v.People, Ignored: v.Problems}
+	if v.Chained() {
+		doc.Pin = v.Chain.Pin
+		doc.Fork = v.Chain.Sides
+	}
 	machines, err := operator.DirsOf(c.Getenv).TeamMachines(v)
 	if err != nil {
 		return doc, err
@@ -84,7 +92,7 @@ func (doc teamDoc) summary() string {
 
 func (doc teamDoc) noteUnconfirmed(c *command.Call) {
 	if len(doc.Unconfirmed) > 0 {
-		c.Notef("the links of %s run a program on this computer; to see and confirm it, run: fleet team allow", view.Names(doc.Unconfirmed))
+		c.Notef("the links of %s choose a program; to see and confirm it, run: fleet team allow", view.Names(doc.Unconfirmed))
 	}
 }
 
@@ -112,7 +120,7 @@ func runStatus(ctx context.Context, c *command.Call) error {
 }
 
 func (doc teamDoc) print(c *command.Call, v *teamdir.View) error {
-	c.Stdout.Printf("%s\nA new computer joins with: fleet team use DIR --team-admin %s\n\n", doc.summary(), doc.Admin)
+	c.Stdout.Printf("%s\nA new computer joins with: fleet team use DIR %s\n\n", doc.summary(), v.Confirmation())
 	rows := [][]string{{"NAME", "ROLE", "COMPUTERS", "KEY"}}
 	for _, person := range doc.People {
 		for _, key := range person.Keys {
@@ -126,10 +134,15 @@ func (doc teamDoc) print(c *command.Call, v *teamdir.View) error {
 		c.Stdout.Printf("ignored: %s\n", problem)
 	}
 	switch {
+	case v.Chained():
+		printChain(c, v)
 	case v.Behind && operator.Exists(v.Dir):
 		c.Stdout.Printf("Update your copy of the directory. If another administrator's list has won a merge, run fleet team forget, and join again.\n")
 	case !v.Behind && len(doc.Ignored) > 0:
 		c.Stdout.Printf("Update your copy of the directory. To write the entries that this computer has accepted, run: fleet team save --all\n")
+	}
+	if !v.Chained() {
+		c.Stdout.Printf("Machines do not verify this team's lists. An administrator changes that with: fleet team upgrade\n")
 	}
 	if doc.Unsaved > 0 {
 		c.Stdout.Printf("%s not saved; run: fleet team save\n", view.Count(doc.Unsaved, "change is", "changes are"))

@@ -11,15 +11,15 @@ func Command(b env.Build) *command.Command {
 		Name:    "team",
 		Summary: "share machines with your team, through a directory that you keep in git",
 		Help: `The directory has the plane's URL and pin, the depot, people's public keys, and each machine's
-link, pins and address for orders. It has no secret, and every file is signed. Commands such as
+link, pins and address for orders. It has no readable secret, and its entries are signed. Commands such as
 install, trust, rename and delete keep it current. You commit, push and pull it.
 
 An administrator signs the list of members, and fleet team sync makes the machines' signers
 follow that list.`,
 		Replaceable: true,
 		Sub: []*command.Command{
-			initCommand(), useCommand(), statusCommand(), addCommand(), addKeyCommand(b), removeCommand(b),
-			syncCommand(b), saveCommand(), allowCommand(), forgetCommand(),
+			initCommand(), useCommand(), statusCommand(), addCommand(b), addKeyCommand(b), removeCommand(b),
+			syncCommand(b), mergeCommand(b), upgradeCommand(b), saveCommand(), allowCommand(), forgetCommand(),
 		},
 	}
 }

@@ -26,20 +26,21 @@ func useCommand() *command.Command {
 		Name:    "use",
 		Args:    "DIR",
 		Summary: "work with the machines of the team in DIR",
-		Help: `A computer confirms a team once, by the fingerprint of an administrator's key. Get it from the
-administrator and not from the directory, and give it with --team-admin. On a terminal, fleet can
-also show the fingerprint and ask.
+		Help: `A computer confirms a team once, by the pin of a recent list. An invitation from fleet team add has
+it. Otherwise, get it from a colleague and not from the directory, and give it with --team-pin. On
+a terminal, fleet can also show the pin and ask.
 
-fleet logs you in if necessary, also after the team's plane has moved or has a new root. If you are a member, it adds this computer's public key for output
-to the directory; commit that. From then on, every command reads DIR in place.
+fleet logs you in if necessary, also after the team's plane has moved or has a new root. If you are
+a member, it adds this computer's public key for output to the directory; commit that. From then
+on, every command reads DIR in place.
 
-A script needs no fleet team use. It sets FLEET_TEAM and FLEET_TEAM_ADMIN.`,
+A script needs no fleet team use. It sets FLEET_TEAM and FLEET_TEAM_PIN.`,
 		Min:        1,
 		Max:        1,
 		Positional: []*string{&opts.dir},
 		Flags: command.JSONFlags(false).With(
 			command.String(&opts.login.KeyFile, "key", "", keyring.Usage),
-			command.String(&opts.login.InviteFile, "invite-file", "", "`FILE` with your invitation to the plane, if you have never logged in"),
+			command.String(&opts.login.InviteFile, "invite-file", "", "`FILE` with your invitation, if you have never logged in"),
 			command.Strings(&opts.ssh.Identities, "i", "identity `FILE` for the team's machines; may be given more than once"),
 			command.String(&opts.ssh.ConfigFile, "F", "", "ssh configuration `FILE` for the team's machines"),
 		),
@@ -52,7 +53,11 @@ func (opts *useOptions) run(ctx context.Context, c *command.Call) error {
 	if err != nil {
 		return err
 	}
-	v, err := team.Confirm(ctx, c, dir)
+	invited, err := opts.login.Invitation(c)
+	if err != nil {
+		return err
+	}
+	v, err := team.Confirm(ctx, c, dir, invited.TeamPin)
 	if err != nil {
 		return err
 	}
@@ -83,10 +88,11 @@ func (opts *useOptions) run(ctx context.Context, c *command.Call) error {
 	case p.Key() == "":
 	case key == nil:
 		next = "Your key " + p.Key() + " is not in the team, so machines refuse your orders. Ask an administrator to add it, and then run this command again."
-	case !key.Limited && !v.Behind:
+	case !key.Limited && !v.Behind && !(v.Chained() && v.Chain.Withheld):
 		if err := team.AddComputer(ctx, c, p, ""); err != nil {
 			return err
 		}
+		next = operator.DirsOf(c.Getenv).TeamKeyAdvice(p.Team())
 	}
 	return printTeam(c, p, next)
 }
@@ -107,7 +113,7 @@ func (opts *useOptions) openPlane(ctx context.Context, c *command.Call, v *teamd
 	if p.URL() == v.Settings.Plane && !p.HasPin(v.Settings.Pin) { // the plane has a new root
 		opts.login.Pin = v.Settings.Pin
 	}
-	if opts.login == (people.Login{}) && hasSession(ctx, p) {
+	if opts.login.KeyFile+opts.login.InviteFile+opts.login.Pin == "" && hasSession(ctx, p) {
 		return p, nil
 	}
 	if _, err := opts.login.LogIn(ctx, c, p.URL()); err != nil {

@@ -2,27 +2,34 @@
 //
 // # Format
 //
-//	members/NUMBER   a List; the one with the highest number is in force
-//	plane            the Settings
-//	machines/ID      a Machine
-//	people/NAME      any number of Addition
+//	members/    the lists (teamlist.List)
+//	people/     the keys and computers that members have added (teamlist.Addition)
+//	machines/   changes of the machines' entries (change)
+//	settings/   changes of the settings
+//	keys/       the private halves of the team's age keys, each sealed for one computer
 //
-// Each is a TOML text, followed by its SSHSIG in the namespace wire.NamespaceTeam. Line ends do not count.
+// A file's name ends with a digest of its content, and proves nothing. fleet only adds files, so git can merge any two
+// checkouts. Line ends do not count.
 //
 // # Invariants
 //
 // Somebody who can only change the files can withhold a change, and nothing else (R46).
 //
-//  1. A list counts only if it follows the list that the computer has accepted. Each list has the digest of the one
-//     before it, and is signed by an administrator of that one. A computer without an accepted list needs the
-//     fingerprint of an administrator who has signed one of the lists. That signature covers all earlier lists.
-//  2. Every other text counts only while its signer is in the list in force, or was added by the same person with a key
-//     that counts. This also holds for a text that the computer accepted earlier.
-//  3. A computer keeps what it has accepted. A file that is missing, invalid or is older changes nothing.
-//  4. A text names its team, its kind and its subject, so it is valid under no other name.
+//  1. A computer accepts only a descendant of the list that it has accepted, or of its pin. It never chooses a side of a
+//     fork by itself.
+//  2. A change counts only while its signer is a full key of the team, or an administrator has adopted it. The plane and
+//     the depot need an administrator.
+//  3. A computer keeps what it has accepted. A file that is missing, invalid or older changes nothing.
+//  4. A computer gives machines no right that its checkout lacks, and seals nothing for a computer that it lacks.
+//  5. No file is parsed before its signature has shown that a key of the team has written it.
 //
-// A computer that has accepted nothing yet cannot notice that the whole directory is old. It then believes an old list,
-// and with it the people who have left since.
+// A computer that has accepted nothing yet cannot notice that the directory ends early, after its pin. It then believes
+// that list, and with it the people who have left since.
+//
+// # Teams without a chain
+//
+// The files released*.go have the form that released programs write: members/NUMBER, plane, machines/ID and people/NAME,
+// each a TOML text with its signature. Only computers verify these lists. Writer.Upgrade converts such a directory.
 //
 // The package knows neither planes nor where a computer stores what it has accepted.
 package teamdir

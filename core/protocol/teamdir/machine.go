@@ -25,9 +25,11 @@ type Machine struct {
 	Deleted bool   `toml:"deleted,omitempty" json:"deleted,omitempty"`
 	Address string `toml:"address,omitempty" json:"address,omitempty"` // for orders
 	// Key is the machine's signing key. Only a team with a chain has it.
-	Key  machinekey.Public `toml:"key,omitempty" json:"key,omitempty"`
-	Link *Link             `toml:"link,omitempty" json:"link,omitempty"`
-	Pins []Pin             `toml:"pin,omitempty" json:"pins,omitempty"` // of the machine and of its jump hosts
+	Key machinekey.Public `toml:"key,omitempty" json:"key,omitempty"`
+	// Labels are those that people have set. Only a team with a chain has them.
+	Labels map[string]string `toml:"labels,omitempty" json:"labels,omitempty"`
+	Link   *Link             `toml:"link,omitempty" json:"link,omitempty"`
+	Pins   []Pin             `toml:"pin,omitempty" json:"pins,omitempty"` // of the machine and of its jump hosts
 }
 
 // Link is an SSH destination that needs nobody's SSH configuration. It has a fixed set of options, because an arbitrary

@@ -1,19 +1,17 @@
 package teamdir
 
 import (
-	"cmp"
 	"encoding/json"
 	"errors"
 	"fmt"
 	"io/fs"
 	"maps"
-	"path/filepath"
-	"reflect"
 	"slices"
 
 	"golang.org/x/crypto/ssh"
 
 	"fleet.example/fleet/core/depot"
+	"fleet.example/fleet/core/protocol/teamlist"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/text/printable"
 )
@@ -31,9 +29,12 @@ type Accepted struct {
 	// LinkSigners has, by ID, the key that first signed a machine's present link and pins. Somebody who only renames a
 	// machine signs them too, but has not chosen them.
 	LinkSigners map[string]string `json:"link_signers,omitempty"`
+
+	// Chain is nil for a team that has not been upgraded. With it, Additions, Latest and LinkSigners are empty.
+	Chain *AcceptedChain `json:"chain,omitempty"`
 }
 
-// Unconfirmed returns the state of a computer that knows only the fingerprint of an administrator.
+// Unconfirmed returns the state of a computer that knows only a pin, or the fingerprint of an administrator.
 func Unconfirmed(admin string) *Accepted { return &Accepted{View: View{Anchor: admin}} }
 
 // maxProblems is how many refused files a view names.
@@ -53,14 +54,17 @@ func Read(dir string, previous *Accepted) (*Accepted, error) {
 	view := View{Dir: dir, Stamp: Stamp(dir), Anchor: was.Anchor, List: was.List, ListDigest: was.ListDigest, ListSigner: was.ListSigner}
 	next := &Accepted{View: view, Machines: map[string]Signed[Machine]{}, Latest: map[string]Header{},
 		Lost: map[string]bool{}, LinkSigners: map[string]string{}}
-	maps.Copy(next.Latest, previous.Latest)
 	r := &reader{dir: dir, previous: previous, next: next}
-	if err := r.followLists(); err != nil {
+	lists := r.readAll(ListsDir, isListName)
+	var err error
+	if start := r.chainStart(lists.files); start != nil {
+		err = r.readChain(start, lists)
+	} else {
+		err = r.readReleased(len(lists.files) > 0)
+	}
+	if err != nil {
 		return nil, err
 	}
-	r.readPeople()
-	r.readSettings()
-	r.readMachines()
 	machines, err := json.Marshal(r.next.Machines)
 	r.next.View.Revision = digestOf(machines)
 	return r.next, err
@@ -79,96 +83,19 @@ func (r *reader) counts(fingerprint string) bool {
 	return key != nil && !key.Limited
 }
 
-// entryRule describes the entries of one kind.
-type entryRule[T document] struct {
-	kind   string
-	header func(*T) Header
-	check  func(*T) error
-}
-
-// readEntry returns the entry in a file, or else the one that was accepted before (invariant 3), or nil.
-func readEntry[T document](r *reader, name string, kept *Signed[T], rule entryRule[T]) *Signed[T] {
-	if kept != nil && !r.counts(kept.Signer) {
-		kept = nil
-	}
-	b, err := readBlock(r.dir, name)
-	if err == nil && kept != nil && kept.Digest == b.digest() {
-		return kept
-	}
-	if errors.Is(err, fs.ErrNotExist) {
-		r.next.Lost[name] = kept != nil
-		return kept
-	}
-	var found Signed[T]
-	if err == nil {
-		found, err = open[T](b, r.counts)
-	}
-	header := rule.header(&found.Value)
-	if err == nil {
-		err = cmp.Or(checkHeader(header, rule.kind, r.next.View.List.Team), rule.check(&found.Value))
-	}
-	switch {
-	case err != nil:
-	case header.List > r.next.View.List.Number:
-		r.refuse(name, fmt.Errorf("it was signed under list %d, which is missing", header.List))
-		return kept // the file is newer than the kept entry
-	case header.Before(r.next.Latest[name]):
-		err = errors.New("it is older than the entry that this computer has accepted")
-	default:
-		r.next.Latest[name] = header
-		return &found
-	}
-	r.refuse(name, err)
-	r.next.Lost[name] = kept != nil
-	return kept
-}
-
-func (r *reader) readSettings() {
-	rule := entryRule[Settings]{KindSettings, func(s *Settings) Header { return s.Header }, checkSettings}
-	r.next.Settings = readEntry(r, SettingsFile, r.previous.Settings, rule)
-	if r.next.Settings != nil {
-		r.next.View.Settings = &r.next.Settings.Value
-	}
-}
-
 func checkSettings(s *Settings) error {
 	if url, err := wire.PlaneURL(s.Plane); err != nil || url != s.Plane {
 		return fmt.Errorf("%q is not the URL of a plane", s.Plane)
 	}
-	if s.Depot == nil {
-		return nil
-	}
-	_, err := depot.ParseURL(s.Depot.URL)
-	return err
+	return checkDepot(s.Depot)
 }
 
-func machineFile(id string) string { return filepath.Join(MachinesDir, id) }
-
-func (r *reader) readMachines() {
-	ids, err := names(r.dir, MachinesDir)
-	if err != nil {
-		r.refuse(MachinesDir, err)
+func checkDepot(d *Depot) error {
+	if d == nil {
+		return nil
 	}
-	ids = slices.AppendSeq(ids, maps.Keys(r.previous.Machines))
-	slices.Sort(ids)
-	for _, id := range slices.Compact(ids) {
-		var kept *Signed[Machine]
-		if m, known := r.previous.Machines[id]; known {
-			kept = &m
-		}
-		rule := entryRule[Machine]{
-			kind:   KindMachine,
-			header: func(m *Machine) Header { return m.Header },
-			check:  func(m *Machine) error { return checkMachine(m, id) },
-		}
-		if m := readEntry(r, machineFile(id), kept, rule); m != nil {
-			r.next.Machines[id] = *m
-			r.next.LinkSigners[id] = m.Signer
-			if was := r.previous.Machines[id].Value; reflect.DeepEqual(was.Link, m.Value.Link) && slices.Equal(was.Pins, m.Value.Pins) {
-				r.next.LinkSigners[id] = cmp.Or(r.previous.LinkSigners[id], m.Signer)
-			}
-		}
-	}
+	_, err := depot.ParseURL(d.URL)
+	return err
 }
 
 func checkMachine(m *Machine, id string) error {
@@ -195,4 +122,35 @@ func (a *Accepted) All() []Machine {
 		all = append(all, a.Machines[id].Value)
 	}
 	return all
+}
+
+// Origin is what a directory says about itself. Nothing confirms it yet.
+type Origin struct {
+	Team        string          // the team's ID
+	Admin       string          // the name of the administrator who has signed the list
+	Fingerprint string          // of that administrator's key
+	Pin         teamlist.Digest // of the list; empty for a team without a chain, whose first list counts
+}
+
+// ErrNoTeam means that a directory has no list of members.
+var ErrNoTeam = errors.New("it is not the directory of a team")
+
+// ErrNotConfirmed means that the pin or the fingerprint that a person named confirms none of the lists.
+var ErrNotConfirmed = errors.New("it confirms no list of members")
+
+// Identify returns what a directory says about itself. If it has several teams, a pin or a fingerprint selects one.
+func Identify(dir, pin string) (Origin, error) {
+	first, err := readList(dir, nil)
+	if err == nil && !teamlist.Digest(pin).Valid() {
+		return Origin{Team: first.Team, Admin: adminWith(&first.List, first.signer), Fingerprint: first.signer}, nil
+	}
+	switch origin, found := identifyChain(dir, pin); {
+	case found:
+		return origin, nil
+	case err == nil:
+		return Origin{Team: first.Team}, nil
+	case errors.Is(err, fs.ErrNotExist):
+		return Origin{}, ErrNoTeam
+	}
+	return Origin{}, fmt.Errorf("%s: %w", listFile(1), err)
 }

@@ -9,14 +9,16 @@ import (
 	"io"
 	"os"
 	"path/filepath"
+	"regexp"
+	"slices"
 	"strings"
+	"sync"
 	"syscall"
 
 	"github.com/BurntSushi/toml"
-	"github.com/hiddeco/sshsig"
 
-	"fleet.example/fleet/core/install/artifact"
 	"fleet.example/fleet/core/protocol/signerfile"
+	"fleet.example/fleet/core/protocol/teamlist"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/text/textfile"
 )
@@ -32,7 +34,7 @@ const (
 
 // document is a text that a directory holds.
 type document interface {
-	List | Settings | Machine | Addition
+	List | Settings | Machine | Addition | change
 }
 
 // Signed is a document whose signature is correct. That does not say that its signer counts.
@@ -52,12 +54,8 @@ func digestOf(b []byte) string {
 	return hex.EncodeToString(sum[:])
 }
 
-// split returns the blocks of a file.
-func split(content []byte) ([]block, error) {
-	rest := append(bytes.TrimSpace(textfile.Decode(content)), '\n')
-	if bytes.HasPrefix(rest, []byte("<<<<<<< ")) || bytes.Contains(rest, []byte("\n<<<<<<< ")) {
-		return nil, errors.New("it has an unresolved merge conflict")
-	}
+// split returns the blocks of a result of readFile.
+func split(rest []byte) ([]block, error) {
 	var blocks []block
 	for len(rest) > 0 {
 		text, after, begins := bytes.Cut(rest, []byte(signatureBegins))
@@ -71,29 +69,37 @@ func split(content []byte) ([]block, error) {
 	return blocks, nil
 }
 
+func (b block) signer() (string, error) {
+	return teamlist.File(slices.Concat(b.text, b.signature)).Signer()
+}
+
 // open verifies a block with the key that its signature names. If "accepts" refuses that key, nothing is decoded.
-func open[T document](b block, accepts func(fingerprint string) bool) (Signed[T], error) {
-	var signed Signed[T]
-	signature, err := sshsig.Unarmor(b.signature)
-	if err != nil {
-		return signed, errors.New("its signature is malformed")
-	}
-	signed.Signer, err = artifact.Signers{signature.PublicKey}.VerifyIn(wire.NamespaceTeam, b.text, b.signature)
-	if err != nil {
-		return signed, errors.New("it was changed after it was signed")
+func open[T document](b block, accepts func(fingerprint string) bool) (signed Signed[T], err error) {
+	if signed.Signer, err = b.signer(); err != nil {
+		return signed, err
 	}
 	if !accepts(signed.Signer) {
 		return signed, fmt.Errorf("its signer %s may not sign it", signed.Signer)
 	}
-	// The decoder needs a deep stack for deeply nested values, and no document has them.
-	if bytes.Count(b.text, []byte("["))+bytes.Count(b.text, []byte("{")) > 10_000 {
-		return signed, errors.New("it has too many values")
-	}
-	if _, err := toml.Decode(string(b.text), &signed.Value); err != nil {
-		return signed, err
-	}
 	signed.Digest = b.digest()
-	return signed, nil
+	return signed, decode(b.text, &signed.Value)
+}
+
+// plainLine matches the lines that fleet writes: a table's name, or a key without dots and a value that has no other in it.
+var plainLine = sync.OnceValue(func() *regexp.Regexp {
+	const quoted = `"([^"\\]|\\.)*"`
+	return regexp.MustCompile(`^(\[\[?[\w.]{1,64}\]\]?|(` + quoted + `|[\w-]+) = (` + quoted + `|[\w:.+-]+|\[(` + quoted + `(, )?)*\]))?\n$`)
+})
+
+// decode parses a TOML text. The decoder needs memory by the square of a value's depth, so it gets only plain lines.
+func decode[T document](text []byte, into *T) error {
+	for line := range bytes.Lines(text) {
+		if !plainLine().Match(line) {
+			return fmt.Errorf("fleet has not written its line %.40q", line)
+		}
+	}
+	_, err := toml.Decode(string(text), into)
+	return err
 }
 
 func checkHeader(h Header, kind, id string) error {
@@ -108,19 +114,32 @@ func checkHeader(h Header, kind, id string) error {
 	return nil
 }
 
-// readBlocks reads one file. A repository can hold symbolic links, so it follows none.
-func readBlocks(dir, name string) ([]block, error) {
+// readFile reads one file, with plain line ends. A repository can hold symbolic links, so it follows none.
+func readFile(dir, name string, limit int) (teamlist.File, error) {
 	f, err := os.OpenFile(filepath.Join(dir, name), os.O_RDONLY|syscall.O_NOFOLLOW|syscall.O_NONBLOCK, 0)
 	if err != nil {
 		return nil, errors.Unwrap(err) // the caller names the file
 	}
 	defer f.Close()
-	content, err := io.ReadAll(io.LimitReader(f, maxFile+1))
+	content, err := io.ReadAll(io.LimitReader(f, int64(limit)+1))
 	if err != nil {
 		return nil, errors.Unwrap(err)
 	}
-	if len(content) > maxFile {
-		return nil, fmt.Errorf("it is larger than %d bytes", maxFile)
+	if len(content) > limit {
+		return nil, fmt.Errorf("it is larger than %d bytes", limit)
+	}
+	content = append(bytes.TrimSpace(textfile.Decode(content)), '\n')
+	if bytes.HasPrefix(content, []byte("<<<<<<< ")) || bytes.Contains(content, []byte("\n<<<<<<< ")) {
+		return nil, errors.New("it has an unresolved merge conflict")
+	}
+	return content, nil
+}
+
+// readBlocks reads one file of the released form.
+func readBlocks(dir, name string) ([]block, error) {
+	content, err := readFile(dir, name, maxFile)
+	if err != nil {
+		return nil, err
 	}
 	return split(content)
 }
@@ -170,7 +189,7 @@ func KeyLine(key wire.Signer, person string) string {
 	return strings.TrimSpace(string(signerfile.Format([]wire.Signer{key})))
 }
 
-// ForMachines returns the list that the team's machines get.
+// ForMachines returns the list that the machines of a team without a chain get.
 func ForMachines(v *View) signerfile.TeamList {
 	list := signerfile.TeamList{Team: v.List.Team, Number: v.List.Number, Returned: v.List.Returned}
 	list.AuthorizedKeys = v.Settings != nil && v.Settings.AuthorizedKeys

@@ -7,13 +7,13 @@ import (
 
 // Header begins every signed text. It binds the text to one team and one purpose.
 type Header struct {
-	Kind string `toml:"kind" json:"kind"`
-	Team string `toml:"team" json:"team"`
+	Kind string `toml:"kind,omitempty" json:"kind"`
+	Team string `toml:"team,omitempty" json:"team"`
 	// List is the number of the list that was in force at the time of signing. It is 0 in a List.
 	List int64 `toml:"list,omitzero" json:"list,omitempty"`
 	// Number counts the changes of the text's subject. For Settings and a Machine, it begins again with each list, so
 	// a person who has left cannot have used up the numbers.
-	Number int64 `toml:"number" json:"number"`
+	Number int64 `toml:"number,omitzero" json:"number"`
 }
 
 // Before reports whether h is an earlier version of the same subject than "other".
@@ -46,8 +46,8 @@ func (l List) Clone() List {
 // Settings names the team's plane and depot.
 type Settings struct {
 	Header
-	Plane string `toml:"plane" json:"plane"`
-	Pin   string `toml:"pin" json:"pin"` // as for --ca-pin
+	Plane string `toml:"plane,omitempty" json:"plane"`
+	Pin   string `toml:"pin,omitempty" json:"pin"` // as for --ca-pin
 	// AuthorizedKeys makes every machine keep the members' keys in authorized_keys, also a new one.
 	AuthorizedKeys bool   `toml:"authorized_keys,omitempty" json:"authorized_keys,omitempty"`
 	Depot          *Depot `toml:"depot,omitempty" json:"depot,omitempty"`

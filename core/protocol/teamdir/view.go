@@ -1,6 +1,7 @@
 package teamdir
 
 import (
+	"cmp"
 	"crypto/sha256"
 	"encoding/hex"
 	"fmt"
@@ -17,7 +18,9 @@ const (
 	ListsDir     = "members"
 	PeopleDir    = "people"
 	MachinesDir  = "machines"
-	SettingsFile = "plane"
+	SettingsDir  = "settings"
+	KeysDir      = "keys"
+	SettingsFile = "plane" // in the released form
 )
 
 // View is what a computer has accepted of a team's directory, without the machines. Every command reads it.
@@ -30,7 +33,7 @@ type View struct {
 	List       List   `json:"list"`
 	ListDigest string `json:"list_digest"`
 	ListSigner string `json:"list_signer"` // the fingerprint with which a new computer confirms the team
-	// Anchor is the fingerprint of the administrator's key with which this computer confirmed the team.
+	// Anchor is the pin, or the fingerprint of the administrator's key, with which this computer confirmed the team.
 	Anchor string `json:"anchor"`
 	// Behind is true if the directory does not end with List. This computer then writes nothing into it.
 	Behind bool `json:"behind,omitempty"`
@@ -48,6 +51,8 @@ type ChainView struct {
 	Identity teamlist.Digest `json:"identity"`
 	Pin      teamlist.Digest `json:"pin"` // the digest of View.List
 	Key      string          `json:"key"` // the public half of the team's age key
+	// Unsealed has the members' computers for which the directory lacks the private half of Key.
+	Unsealed []string `json:"unsealed,omitempty"`
 	// Sides has the other sides of a fork that the directory has.
 	Sides []Side `json:"sides,omitempty"`
 	// Withheld is true if this computer must give no list to a machine or a depot, because it cannot tell which rights hold.
@@ -110,11 +115,24 @@ func Stamp(dir string) string {
 		fmt.Fprintln(h, name, info.Size(), info.Mode(), info.ModTime().UnixNano(), info.Sys().(*syscall.Stat_t).Ino)
 	}
 	add(SettingsFile)
-	for _, sub := range []string{ListsDir, PeopleDir, MachinesDir} {
+	for _, sub := range []string{ListsDir, PeopleDir, MachinesDir, SettingsDir, KeysDir} {
 		entries, _ := os.ReadDir(filepath.Join(dir, sub)) // the reader of the directory reports the error
 		for _, e := range entries {
 			add(filepath.Join(sub, e.Name()))
 		}
 	}
 	return hex.EncodeToString(h.Sum(nil))
+}
+
+// Confirmation returns the flag with which a new computer confirms the team.
+func (v *View) Confirmation() string {
+	if v.Chained() {
+		return "--team-pin " + string(v.Chain.Pin)
+	}
+	return "--team-admin " + v.ListSigner
+}
+
+// SignerName returns the name of the person who has or had a key, or else its fingerprint.
+func (v *View) SignerName(fingerprint string) string {
+	return cmp.Or(v.Names()[fingerprint], fingerprint)
 }

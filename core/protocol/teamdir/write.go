@@ -2,101 +2,98 @@ package teamdir
 
 import (
 	"bytes"
-	"crypto/rand"
 	"errors"
 	"fmt"
 	"io/fs"
 	"os"
 	"path/filepath"
+	"slices"
 
 	"github.com/BurntSushi/toml"
 
+	"fleet.example/fleet/core/depot"
 	"fleet.example/fleet/core/protocol/teamlist"
-	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/system/durable"
 )
-
-// SigningKey signs texts with a person's SSH key.
-type SigningKey interface {
-	Sign(message []byte, namespace string) ([]byte, error)
-}
 
 // Writer writes the successors of what a computer has accepted. It does not update Accepted, so it writes each subject
 // at most once. The caller reads the directory again afterwards.
 type Writer struct {
 	Accepted *Accepted
-	Key      SigningKey
+	Key      teamlist.SigningKey
+	// Computer is the public age key of the writer's computer, and Halves are the team's private keys that it has.
+	Computer string
+	Halves   []*depot.Key
 }
 
-const readme = `This is the directory of a team that uses fleet. Run "fleet help team" to learn more.
+// NeedsAdmin reports whether only an administrator can replace the accepted settings by these.
+func (a *Accepted) NeedsAdmin(s Settings) bool {
+	c := change{Settings: new(settingsChangeOf(a.settings(), s))}
+	return a.View.Chained() && c.needsAdmin()
+}
 
-fleet writes and signs the files, so do not edit them. They contain no secret.
-If a file in machines/ has a merge conflict, take one side as a whole.
-If a file in people/ has one, keep both sides.
-`
+func (a *Accepted) settings() Settings {
+	if a.Settings == nil {
+		return Settings{}
+	}
+	return a.Settings.Value
+}
 
-// Create writes the first list of a new team, whose only member is its administrator.
-func Create(dir string, admin teamlist.Member, key SigningKey) error {
-	list := List{Header: Header{Kind: KindList, Team: rand.Text(), Number: 1}, Roster: teamlist.Roster{Members: []teamlist.Member{admin}}}
-	if err := checkList(&list); err != nil {
+// Change writes what differs from the accepted settings and machines, and returns the number of entries that it has
+// changed. With a chain, that takes one signature.
+func (w Writer) Change(settings Settings, machines []Machine) (entries int, err error) {
+	was := w.Accepted
+	var c change
+	if s := settingsChangeOf(was.settings(), settings); len(s.Parts) > 0 {
+		c.Settings = &s
+		entries++
+	}
+	var changed []Machine
+	for _, m := range machines {
+		known, exists := was.Machines[m.ID]
+		if parts := changeOf(known.Value, m); len(parts.Parts) > 0 && (exists || !m.Deleted) {
+			c.Machines = append(c.Machines, parts)
+			changed = append(changed, m)
+			entries++
+		}
+	}
+	switch {
+	case entries == 0:
+		return 0, nil
+	case !was.View.Chained():
+		return entries, w.changeReleased(c.Settings != nil, settings, changed)
+	}
+	c.Header = Header{Kind: kindChange, Team: string(was.View.Chain.Identity), List: was.View.List.Number, Number: 1}
+	if latest := was.Chain.Latest; latest.List == c.List {
+		c.Number += latest.Number
+	}
+	return entries, w.writeChange(c)
+}
+
+func (w Writer) writeChange(c change) error {
+	if err := c.check(teamlist.Digest(c.Team)); err != nil {
 		return err
 	}
-	content, err := sign(list, key)
+	f, err := sign(c, w.Key)
 	if err != nil {
 		return err
 	}
-	if err := os.MkdirAll(dir, 0o755); err != nil {
-		return err
+	sub := MachinesDir
+	if len(c.Machines) == 0 {
+		sub = SettingsDir
 	}
-	err = durable.CreateFile(filepath.Join(dir, "README"), []byte(readme), 0o644)
-	if err != nil && !errors.Is(err, fs.ErrExist) {
-		return err
-	}
-	return writeFile(dir, listFile(1), content)
+	name := uniqueName(fmt.Sprintf("%04d-%04d", c.List, c.Number), f)
+	return writeLimited(w.Accepted.View.Dir, filepath.Join(sub, name), f, maxChange)
 }
 
-// header returns the header of the next entry in a file.
-func (w Writer) header(kind, file string) Header {
-	list := &w.Accepted.View.List
-	header := Header{Kind: kind, Team: list.Team, List: list.Number, Number: 1}
-	if latest := w.Accepted.Latest[file]; latest.List == list.Number {
-		header.Number += latest.Number
-	}
-	return header
-}
-
-// Settings writes the settings. It sets the header.
-func (w Writer) Settings(s Settings) error {
-	s.Header = w.header(KindSettings, SettingsFile)
-	if err := checkSettings(&s); err != nil {
-		return err
-	}
-	return write(w, SettingsFile, s)
-}
-
-// Machine writes the entry of a machine. It sets the header.
-func (w Writer) Machine(m Machine) error {
-	m.Header = w.header(KindMachine, machineFile(m.ID))
-	if err := checkMachine(&m, m.ID); err != nil {
-		return err
-	}
-	return write(w, machineFile(m.ID), m)
-}
-
-// Restore writes the accepted entries that the directory has lost, and returns their number.
+// Restore writes the accepted files that the directory has lost, and returns their number. With a chain, it signs nothing.
 func (w Writer) Restore() (restored int, err error) {
 	a := w.Accepted
-	if a.Lost[SettingsFile] {
-		if err := w.Settings(a.Settings.Value); err != nil {
-			return 0, err
-		}
-		restored++
+	if !a.View.Chained() {
+		return w.restoreReleased()
 	}
-	for _, m := range a.All() {
-		if !a.Lost[machineFile(m.ID)] {
-			continue
-		}
-		if err := w.Machine(m); err != nil {
+	for name := range a.Lost {
+		if err := writeFile(a.View.Dir, name, a.Chain.Files[name]); err != nil {
 			return restored, err
 		}
 		restored++
@@ -104,31 +101,34 @@ func (w Writer) Restore() (restored int, err error) {
 	return restored, nil
 }
 
-// Add appends a key of the kind team.KindKey or team.KindComputer to a person's file.
-func (w Writer) Add(person, kind, key string) error {
-	addition := Addition{Header: w.header(kind, personFile(person)), Person: person, Key: key}
-	for _, a := range w.Accepted.Additions {
-		if a.Value.Person == person {
-			addition.Number = max(addition.Number, a.Value.Number+1)
+// AddLists writes those of the files that are valid lists of a team with a chain, and returns how many of them are new.
+func (w Writer) AddLists(files []teamlist.File) (added int, err error) {
+	chain := w.Accepted.Chain.chain
+	known := chain.All()
+	chain.Add(files) // the others are skipped
+	for _, s := range chain.All() {
+		if slices.Contains(known, s) {
+			continue
 		}
+		if err := writeFile(w.Accepted.View.Dir, chainListFile(s), s.File); err != nil {
+			return added, err
+		}
+		added++
 	}
-	if err := checkAddition(&addition, addition.Team, person); err != nil {
-		return err
+	return added, nil
+}
+
+// Add gives a person a key of the kind KindKey or KindComputer.
+func (w Writer) Add(person, kind, key string) error {
+	v := &w.Accepted.View
+	if !v.Chained() {
+		return w.addReleased(person, kind, key)
 	}
-	dir := w.Accepted.View.Dir
-	blocks, err := readBlocks(dir, personFile(person))
-	if err != nil && !errors.Is(err, fs.ErrNotExist) {
-		return fmt.Errorf("cannot read %s: %w", filepath.Join(dir, personFile(person)), err)
-	}
-	var content []byte
-	for _, b := range blocks {
-		content = fmt.Appendf(content, "%s%s\n", b.text, b.signature)
-	}
-	signed, err := sign(addition, w.Key)
+	f, err := teamlist.SignAddition(kind, key, v.Chain.Pin, w.Key)
 	if err != nil {
 		return err
 	}
-	return writeFile(dir, personFile(person), append(content, signed...))
+	return writeFile(v.Dir, additionFile(person, f), f)
 }
 
 func write[T document](w Writer, name string, value T) error {
@@ -136,10 +136,17 @@ func write[T document](w Writer, name string, value T) error {
 	if err != nil {
 		return err
 	}
-	return writeFile(w.Accepted.View.Dir, name, content)
+	return writeLimited(w.Accepted.View.Dir, name, content, maxFile)
 }
 
-func sign[T document](value T, key SigningKey) ([]byte, error) {
+func writeLimited(dir, name string, content []byte, limit int) error {
+	if len(content) > limit {
+		return fmt.Errorf("cannot write %s: it would be larger than %d bytes", filepath.Join(dir, name), limit)
+	}
+	return writeFile(dir, name, content)
+}
+
+func sign[T document](value T, key teamlist.SigningKey) (teamlist.File, error) {
 	var text bytes.Buffer
 	encoder := toml.NewEncoder(&text)
 	encoder.Indent = ""
@@ -147,18 +154,11 @@ func sign[T document](value T, key SigningKey) ([]byte, error) {
 		return nil, err
 	}
 	text.WriteByte('\n')
-	signature, err := key.Sign(text.Bytes(), wire.NamespaceTeam)
-	if err != nil {
-		return nil, err
-	}
-	return fmt.Appendf(text.Bytes(), "%s\n", bytes.TrimSpace(signature)), nil
+	return teamlist.Sign(text.Bytes(), key)
 }
 
 func writeFile(dir, name string, content []byte) error {
 	path := filepath.Join(dir, name)
-	if len(content) > maxFile {
-		return fmt.Errorf("cannot write %s: it would be larger than %d bytes", path, maxFile)
-	}
 	if parent := filepath.Dir(path); parent != dir {
 		if err := checkSubdirectory(parent); err != nil {
 			return err
@@ -182,3 +182,6 @@ func checkSubdirectory(path string) error {
 	}
 	return err
 }
+
+// uniqueName returns a name that no other content gets. It covers the signature, because two people can sign the same text.
+func uniqueName(prefix string, f teamlist.File) string { return prefix + "-" + digestOf(f)[:12] }

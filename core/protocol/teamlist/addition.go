@@ -60,7 +60,7 @@ func (a *Addition) check() error {
 // Added is an addition that counts.
 type Added struct {
 	Addition
-	File File
+	File File // nil for one of List.Additions
 }
 
 // ErrEnded means that an addition was valid once, and that a removal has ended it.
@@ -68,6 +68,7 @@ var ErrEnded = errors.New("its signer or its key was removed")
 
 // additions judges files under one list (invariant 3).
 type additions struct {
+	first *Signed
 	head  *Signed
 	lists map[Digest]*Signed // the head and the lists before it
 	keys  []Key
@@ -95,6 +96,12 @@ func (a *additions) take(files []File) []error {
 	}
 	for next := 0; next < len(a.keys); next++ {
 		signer := a.keys[next]
+		for _, taken := range a.first.Additions {
+			taken.List = a.first.Digest
+			if taken.Signer == signer.Fingerprint {
+				_ = a.apply(Added{Addition: taken}, signer) // a removal may have ended it
+			}
+		}
 		parsed := map[int]Addition{}
 		for _, i := range bySigner[signer.Fingerprint] {
 			parsed[i], failures[i] = parse[Addition](files[i])

@@ -20,7 +20,7 @@ type Held struct {
 
 // Hold returns what is in force under one list of the chain, and an error or nil for each of the additions.
 func (c *Chain) Hold(head *Signed, files []File) (*Held, []error) {
-	a := additions{head: head, lists: c.upTo(head.Digest), keys: head.Keys()}
+	a := additions{first: c.first, head: head, lists: c.upTo(head.Digest), keys: head.Keys()}
 	failures := a.take(files)
 	own := &Chain{first: c.first, lists: map[Digest]*Signed{}, admins: map[string]bool{}}
 	for _, s := range a.lists {
@@ -84,7 +84,7 @@ func (h *Held) Lists() []*Signed { return h.chain.All() }
 
 func (h *Held) keyFiles() (files []File) {
 	for _, a := range h.Added {
-		if a.Kind == KindKey {
+		if a.Kind == KindKey && a.File != nil {
 			files = append(files, a.File)
 		}
 	}

@@ -29,7 +29,9 @@ type List struct {
 	Previous []Digest `json:"previous,omitempty"`
 	// Upgrades is the digest of the last list of a team that began without a chain. Only a first list can have it.
 	Upgrades string `json:"upgrades,omitempty"`
-	Signer   string `json:"signer"` // a fingerprint; the digest covers it
+	// Additions are those that the members of such a team had made. They count as if their signers had signed them.
+	Additions []Addition `json:"additions,omitempty"`
+	Signer    string     `json:"signer"` // a fingerprint; the digest covers it
 	// Key is the public half of the team's age key.
 	Key string `json:"key"`
 	Roster

@@ -101,7 +101,7 @@ func (p *Plan) grant(ctx context.Context, entries []*Entry, withFiles bool) erro
 	if end := latest.order.ExpiresAt; end.Before(wanted) && time.Until(end.Time) < 5*24*time.Hour {
 		s.Call.Notef("fleet: the orders expire at %s, before the credentials for S3 do", end.Local().Format(time.DateTime))
 	}
-	readers := depot.AcceptCompression(s.readers())
+	readers := s.readers()
 	files := map[*Job]*wire.OrderFiles{}
 	for _, e := range entries {
 		if len(e.job.Work.Files) > 0 && files[e.job] == nil {
@@ -159,12 +159,21 @@ func (e *Entry) grantIn(room depot.Reservation) (wire.DepotGrant, error) {
 	return room.Grant(slot, depot.Output)
 }
 
-// readers returns the keys for which machines seal their output: this computer's, and those of the team.
+// readers returns the keys for which machines seal their output: this computer's, and those of the team. A team with a chain
+// has a key of its own, and none of its computers has a released fleet.
 func (s *Submitter) readers() []string {
 	own := s.Depot.Key.Reader()
-	readers := []string{own}
-	if v := s.Plane.Team(); v != nil {
-		readers = append(readers, slices.DeleteFunc(v.Readers(), func(r string) bool { return r == own })...)
+	var others []string
+	v := s.Plane.Team()
+	if v.Chained() {
+		others = append([]string{v.Chain.Key}, v.Chain.Unsealed...)
+	} else if v != nil {
+		others = v.Readers()
+	}
+	others = slices.DeleteFunc(others, func(r string) bool { return r == own })
+	readers := append([]string{own}, others...)
+	if len(others) == 0 || v.Chained() {
+		readers = depot.AcceptCompression(readers)
 	}
 	if len(readers) > wire.MaxDepotReaders {
 		s.Call.Notef("fleet: only %d of the team's computers can read the output", wire.MaxDepotReaders)

@@ -92,6 +92,8 @@ type Depot struct {
 	depot.Storage
 	Route depot.Route
 	Key   *depot.Key
+	// KeyAdvice says how this computer gets the team's key. It is empty if Key has it, or if there is none.
+	KeyAdvice string
 
 	place  depot.Place
 	client *depot.Client
@@ -165,7 +167,16 @@ func DepotAt(c *command.Call, place depot.Place) (*Depot, error) {
 	if err != nil {
 		return nil, err
 	}
-	d := &Depot{Route: depot.Route{Proxy: proxy.FromEnv(c.Getenv)}, Key: key, place: place}
+	var advice string
+	if p, err := KnownPlane(c); err == nil { // a depot also works without a plane
+		halves, err := DirsOf(c.Getenv).TeamHalves(p.Team())
+		if err != nil {
+			return nil, err
+		}
+		key = key.With(halves)
+		advice = DirsOf(c.Getenv).TeamKeyAdvice(p.Team())
+	}
+	d := &Depot{Route: depot.Route{Proxy: proxy.FromEnv(c.Getenv)}, Key: key, KeyAdvice: advice, place: place}
 	if place.Bucket == "" {
 		d.client = depot.NewClient(place.URL, place.Pin, d.Route)
 		d.Storage = depot.BuiltIn{Client: d.client}

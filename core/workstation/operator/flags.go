@@ -13,6 +13,7 @@ type Globals struct {
 	CAPinTyped bool // --ca-pin is on the command line
 	TokenFile  string
 	Team       string
+	TeamPin    string
 	TeamAdmin  string
 	Updates    string
 	NoMux      bool
@@ -35,7 +36,8 @@ func (g *Globals) flags() command.Flags {
 		command.String(&g.CAPin, "ca-pin", "", "`sha256:HEX` of the plane's root key, as printed by planed init; use the word system if the plane has a public certificate").Env("FLEET_CA_PIN").SetOnCommandLine(&g.CAPinTyped),
 		command.String(&g.TokenFile, "token-file", "", "private `FILE` with an automation token, to use instead of a login session").Env("FLEET_TOKEN_FILE"),
 		command.String(&g.Team, "team", "", "read the team's directory `DIR` (default: that of fleet team use)").Env("FLEET_TEAM"),
-		command.String(&g.TeamAdmin, "team-admin", "", "confirm a new team by the `FINGERPRINT` of its administrator's key").Env("FLEET_TEAM_ADMIN"),
+		command.String(&g.TeamPin, "team-pin", "", "confirm a team by the `sha256:HEX` of a recent list, as printed by fleet team status").Env("FLEET_TEAM_PIN"),
+		command.String(&g.TeamAdmin, "team-admin", "", "confirm a new team by the `FINGERPRINT` of an administrator's key instead").Env("FLEET_TEAM_ADMIN"),
 		command.NoInputFlag().Env("FLEET_NO_INPUT"),
 		command.Bool(&g.NoMux, "no-mux", "share no SSH connection with other commands").Env("FLEET_NO_MUX"),
 		command.Choice(&g.Updates, "updates", UpdatesOnConnect, "`WHEN` to update machines automatically: on-connect, notice or never",

@@ -22,6 +22,7 @@ type file struct {
 	CAPin     *string `toml:"ca_pin"`
 	TokenFile *string `toml:"token_file"`
 	Team      *string `toml:"team"`
+	TeamPin   *string `toml:"team_pin"`
 	TeamAdmin *string `toml:"team_admin"`
 	NoInput   *bool   `toml:"no_input"`
 	Verbose   *bool   `toml:"verbose"`
@@ -115,6 +116,7 @@ func readSettings(d Dirs) (values, from map[string]string, err error) {
 			}
 			set(name, path)
 		}
+		set("team-pin", f.TeamPin)
 		set("team-admin", f.TeamAdmin)
 		set("updates", f.Updates)
 		for name, v := range map[string]*bool{"no-input": f.NoInput, "verbose": f.Verbose, "no-mux": f.NoMux} {

@@ -23,11 +23,21 @@ const (
 	TeamsDir         = "teams"
 	TeamViewFile     = "view.json"     // a teamdir.View; it is written last
 	TeamMachinesFile = "machines.json" // a list of teamdir.Machine
+	// ChainPrefix begins the names of these files for a team with a chain, because released programs cannot read them.
+	ChainPrefix = "chain-"
 )
 
-// ReadTeam verifies a team's directory, and stores what this computer accepts of it. "admin" is the fingerprint that
-// confirms a team which is new to this computer, or "".
-type ReadTeam func(ctx context.Context, c *command.Call, dir, admin string) error
+// TeamFile returns the name of one of these files for a team.
+func TeamFile(v *teamdir.View, name string) string {
+	if v.Chained() {
+		return ChainPrefix + name
+	}
+	return name
+}
+
+// ReadTeam verifies a team's directory, and stores what this computer accepts of it. "pin" is the pin or the
+// fingerprint that confirms the team, or "".
+type ReadTeam func(ctx context.Context, c *command.Call, dir, pin string) error
 
 // CallState is what one command knows about teams and links. It is safe for concurrent use.
 type CallState struct {
@@ -74,8 +84,9 @@ func (t *CallState) view(c *command.Call, dir string) (*teamdir.View, error) {
 	if err != nil {
 		return nil, err
 	}
-	if t.read != nil && (v == nil || v.Stamp != teamdir.Stamp(dir)) {
-		if err := t.read(c.Context(), c, dir, GlobalsOf(c).TeamAdmin); err != nil {
+	g := GlobalsOf(c)
+	if t.read != nil && (v == nil || v.Stamp != teamdir.Stamp(dir) || g.TeamPin != "" && g.TeamPin != v.Anchor) {
+		if err := t.read(c.Context(), c, dir, cmp.Or(g.TeamPin, g.TeamAdmin)); err != nil {
 			return nil, err
 		}
 		if v, err = d.TeamAt(dir); err != nil {
@@ -122,7 +133,11 @@ func (d Dirs) TeamAt(dir string) (*teamdir.View, error) {
 	}
 	for _, e := range entries {
 		var v teamdir.View
-		if err := durable.ReadJSON(filepath.Join(teams, e.Name(), TeamViewFile), &v); err != nil {
+		file := filepath.Join(teams, e.Name(), ChainPrefix+TeamViewFile)
+		if !Exists(file) {
+			file = filepath.Join(teams, e.Name(), TeamViewFile)
+		}
+		if err := durable.ReadJSON(file, &v); err != nil {
 			return nil, err
 		}
 		if v.Dir == dir {
@@ -161,8 +176,8 @@ func planeOfTeam(c *command.Call, g Globals) (*Plane, error) {
 // only without a login, because only fleet login replaces the root of a login.
 func OpenTeamPlane(c *command.Call, g Globals, v *teamdir.View) (*Plane, error) {
 	if v.Settings == nil {
-		return nil, fault.New(fault.Refused, "team_invalid", "the team's directory %s has no valid file %q", v.Dir, teamdir.SettingsFile).
-			WithHint("update your copy of the directory, or ask a member to run: fleet team save --all")
+		return nil, fault.New(fault.Refused, "team_invalid", "the team's directory %s does not name a plane", v.Dir).
+			WithHint("update your copy of the directory, or ask an administrator to run: fleet team save --all")
 	}
 	url, err := NormalURL(cmp.Or(g.Plane, v.Settings.Plane))
 	if err != nil {

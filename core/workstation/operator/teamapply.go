@@ -40,7 +40,7 @@ func (d Dirs) TeamMachines(v *teamdir.View) (machines []teamdir.Machine, err err
 	if err != nil {
 		return nil, err
 	}
-	err = durable.ReadJSON(filepath.Join(state, TeamMachinesFile), &machines)
+	err = durable.ReadJSON(filepath.Join(state, TeamFile(v, TeamMachinesFile)), &machines)
 	return machines, err
 }
 
@@ -159,9 +159,9 @@ func (a *application) applyLink(links map[string]Link, m teamdir.Machine, person
 	return link.destination()
 }
 
-// allows reports whether a link runs no program, or one that the person has confirmed.
+// allows reports whether a link needs no confirmation, or has the person's.
 func (choice TeamChoice) allows(l *teamdir.Link) bool {
-	return l.Program() == "" || slices.Contains(choice.Allowed, l.Program())
+	return l.Choices() == "" || slices.Contains(choice.Allowed, l.Choices())
 }
 
 // applyAddress keeps a local address from hiding a change of the team's. Address reads the team's by itself.

@@ -23,7 +23,8 @@ func newPlaneWithTeam(t *testing.T) planeWithTeam {
 }
 
 func entryAt(host string) teamdir.Machine {
-	return teamdir.Machine{ID: teamMachineID, Name: "web", Address: "of-the-team", Link: &teamdir.Link{Host: host, Account: "ops"}}
+	return teamdir.Machine{ID: teamMachineID, Name: "web", Address: "of-the-team", Link: &teamdir.Link{Host: host, Account: "ops",
+		DataDir: "/var/lib/fleet-agent/ops", RuntimeDir: "/run/fleet-agent/ops", Manager: "systemd"}}
 }
 
 // wantAfter applies the entries, and compares the destination of the link. An empty "want" means no link.

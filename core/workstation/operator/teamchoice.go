@@ -30,7 +30,7 @@ type TeamChoice struct {
 	Dir  string `json:"dir,omitempty"`  // empty if only --team has named the directory
 	// SSHArgs are the person's own -i and -F for the team's links.
 	SSHArgs []string `json:"ssh_args,omitempty"`
-	// Allowed has the values of teamdir.Link.Program that the person has confirmed.
+	// Allowed has the values of teamdir.Link.Choices that the person has confirmed.
 	Allowed []string `json:"allowed,omitempty"`
 	// Unconfirmed has the IDs of the machines whose link runs a program that is not allowed.
 	Unconfirmed []string `json:"unconfirmed,omitempty"`

@@ -12,8 +12,11 @@ import (
 	"fleet.example/fleet/core/system/durable"
 )
 
-// TeamGivenFile has the teamlist.Update that this computer gives to machines and to the depot.
-const TeamGivenFile = "chain-given"
+// Files in the state of a team with a chain.
+const (
+	TeamGivenFile  = "chain-given" // the teamlist.Update that this computer gives to machines and to the depot
+	teamHalvesFile = "chain-keys"  // the private halves of the team's keys, one on each line
+)
 
 // TeamHeld returns the lists and additions that this computer gives out, or nil unless the plane's team has a chain. They
 // have no right that the checkout lacks, so they can end before Team().List. It fails if there are no such lists.

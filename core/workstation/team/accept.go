@@ -4,13 +4,16 @@ import (
 	"context"
 	"encoding/json"
 	"errors"
+	"fmt"
 	"path/filepath"
+	"strings"
 
 	"golang.org/x/crypto/ssh"
 
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/protocol/teamdir"
+	"fleet.example/fleet/core/protocol/teamlist"
 	"fleet.example/fleet/core/ssh/hostkey"
 	"fleet.example/fleet/core/system/durable"
 	"fleet.example/fleet/core/workstation/operator"
@@ -21,26 +24,26 @@ const acceptedFile = "accepted.json"
 
 // read implements operator.ReadTeam. A directory keeps the team that it had, so somebody who can push cannot put
 // another team in its place.
-func read(ctx context.Context, c *command.Call, dir, admin string) error {
+func read(ctx context.Context, c *command.Call, dir, pin string) error {
 	dirs := operator.DirsOf(c.Getenv)
 	known, err := dirs.TeamAt(dir)
 	if err != nil {
 		return err
 	}
 	if known != nil {
-		_, err := accept(ctx, dirs, known.List.Team, dir, "")
+		_, err := accept(ctx, dirs, known.List.Team, dir, pin)
 		return err
 	}
-	origin, err := identify(dir)
+	origin, err := identify(dir, pin)
 	if err != nil {
 		return err
 	}
-	_, err = accept(ctx, dirs, origin.Team, dir, admin)
+	_, err = accept(ctx, dirs, origin.Team, dir, pin)
 	return err
 }
 
-func identify(dir string) (teamdir.Origin, error) {
-	origin, err := teamdir.Identify(dir)
+func identify(dir, pin string) (teamdir.Origin, error) {
+	origin, err := teamdir.Identify(dir, pin)
 	switch {
 	case errors.Is(err, teamdir.ErrNoTeam):
 		return origin, fault.New(fault.NotFound, "no_team", "%s is not the directory of a team", dir).
@@ -53,49 +56,92 @@ func identify(dir string) (teamdir.Origin, error) {
 
 const codeTeamUnconfirmed = "team_unconfirmed"
 
-// accept reads a directory after what this computer has accepted of the team, and stores the result.
-func accept(ctx context.Context, dirs operator.Dirs, id, dir, admin string) (*teamdir.Accepted, error) {
+// errChained ends the update of the released form's state, because the directory has a chain.
+var errChained = errors.New("the team has a chain")
+
+// accept reads a directory after what this computer has accepted of the team, and stores the result. "pin" is a pin, a
+// fingerprint, or "". A fingerprint counts only for a team that is new to this computer.
+func accept(ctx context.Context, dirs operator.Dirs, id, dir, pin string) (*teamdir.Accepted, error) {
 	state, err := dirs.TeamState(id)
 	if err != nil {
 		return nil, err
 	}
 	var accepted teamdir.Accepted
-	err = durable.UpdateJSON(ctx, filepath.Join(state, acceptedFile), &accepted, func() error {
-		previous := &accepted
-		if accepted.View.ListDigest == "" {
-			previous = teamdir.Unconfirmed(admin)
+	follow := func(chained bool) error {
+		if accepted.View.ListDigest == "" || teamlist.Digest(pin).Valid() {
+			accepted.View.Anchor = pin
 		}
-		next, err := teamdir.Read(dir, previous)
-		if errors.Is(err, teamdir.ErrNotConfirmed) || err == nil && next.View.List.Team != id {
-			return unconfirmedTeam(dir, admin)
-		}
-		if err != nil {
+		next, err := teamdir.Read(dir, &accepted)
+		switch {
+		case errors.Is(err, teamdir.ErrNotConfirmed), err == nil && next.View.List.Team != id:
+			return unconfirmedTeam(dir, pin)
+		case errors.Is(err, teamdir.ErrOtherSide):
+			return fault.New(fault.Refused, "team_forked", "this computer is on another side of a fork than the pin %s", pin).
+				WithHint("to take the pin's side, first run: fleet team forget %s", command.Quote(dir))
+		case err != nil:
 			return err
+		case next.View.Chained() && !chained:
+			return errChained
+		case chained && !next.View.Chained():
+			return fmt.Errorf("%s has changed while fleet read it", dir)
 		}
 		accepted = *next
-		return writeDerived(state, next)
+		return writeDerived(dirs, state, next)
+	}
+	chainFile := filepath.Join(state, operator.ChainPrefix+acceptedFile)
+	if !operator.Exists(chainFile) {
+		err := durable.UpdateJSON(ctx, filepath.Join(state, acceptedFile), &accepted, func() error { return follow(false) })
+		if err != errChained {
+			return &accepted, err
+		}
+	}
+	upgraded := accepted
+	accepted = teamdir.Accepted{}
+	err = durable.UpdateJSON(ctx, chainFile, &accepted, func() error {
+		if !accepted.View.Chained() {
+			accepted = upgraded
+		}
+		return follow(true)
 	})
 	return &accepted, err
 }
 
-func unconfirmedTeam(dir, admin string) error {
-	if admin == "" {
+func unconfirmedTeam(dir, pin string) error {
+	switch {
+	case pin == "":
 		return fault.New(fault.NeedPerson, codeTeamUnconfirmed, "this computer has not confirmed the team in %s", dir).
-			WithHint("get the fingerprint that fleet team status shows an administrator, and give it with --team-admin or FLEET_TEAM_ADMIN")
+			WithHint("get the pin or the fingerprint that fleet team status shows an administrator, and give it with --team-pin or --team-admin")
+	case strings.HasPrefix(pin, "sha256:"):
+		return fault.New(fault.Refused, "team_pin_mismatch", "%s has no valid list of members with the pin %s", dir, pin).
+			WithHint("update your copy of the directory, and compare the pin with that in an administrator's fleet team status")
 	}
-	return fault.New(fault.Refused, "team_admin_mismatch", "the key %s has signed no list of members in %s", admin, dir).
+	return fault.New(fault.Refused, "team_admin_mismatch", "the key %s has signed no list of members in %s", pin, dir).
 		WithHint("update your copy of the directory, and compare the fingerprint with that in an administrator's fleet team status")
 }
 
 // writeDerived writes what commands read. The view comes last, because its stamp says that the rest is current.
-func writeDerived(state string, a *teamdir.Accepted) error {
+func writeDerived(dirs operator.Dirs, state string, a *teamdir.Accepted) error {
 	if err := writeState(state, hostkey.TeamPinsFile, teamPins(a.Live())); err != nil {
 		return err
 	}
-	if err := writeState(state, operator.TeamMachinesFile, a.All()); err != nil {
+	if err := writeState(state, operator.TeamFile(&a.View, operator.TeamMachinesFile), a.All()); err != nil {
 		return err
 	}
-	return writeState(state, operator.TeamViewFile, a.View)
+	if a.View.Chained() {
+		if err := writeChain(dirs, state, a); err != nil {
+			return err
+		}
+	}
+	return writeState(state, operator.TeamFile(&a.View, operator.TeamViewFile), a.View)
+}
+
+func writeChain(dirs operator.Dirs, state string, a *teamdir.Accepted) error {
+	if given := a.Chain.Given; given != nil {
+		if err := durable.WriteFile(filepath.Join(state, operator.TeamGivenFile), given.Update("").Format(), 0o600); err != nil {
+			return err
+		}
+	}
+	return dirs.KeepTeamHalves(a)
 }
 
 func writeState[T any](dir, name string, value T) error {

@@ -97,7 +97,7 @@ func AddOwnKey(ctx context.Context, c *command.Call, p *operator.Plane, signKey 
 	case v.List.IsFormer(key.Fingerprint):
 		return fault.New(fault.Refused, wire.CodeConflict, "an administrator has removed the key %s from the team", key.Fingerprint).
 			WithHint("create a new key with ssh-keygen -t ed25519")
-	case editor.RequireAdmin() == nil: // the new computer can then sign lists too
+	case !v.Chained() && editor.RequireAdmin() == nil: // without a chain, the new computer can then sign lists too
 		list := v.List.Clone()
 		list.Member(name).Keys = append(list.Member(name).Keys, line)
 		return editor.ReplaceList(ctx, list, true)

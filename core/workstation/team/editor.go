@@ -1,11 +1,13 @@
 package team
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"time"
 
@@ -14,6 +16,7 @@ import (
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/protocol/teamdir"
+	"fleet.example/fleet/core/protocol/teamlist"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/system/filelock"
 	"fleet.example/fleet/core/workstation/keyring"
@@ -72,7 +75,8 @@ func (k *signingKey) Sign(message []byte, namespace string) ([]byte, error) {
 	return k.Key.Sign(message, namespace)
 }
 
-func (k *signingKey) public() (ssh.PublicKey, error) {
+// PublicKey implements teamlist.SigningKey.
+func (k *signingKey) PublicKey() (ssh.PublicKey, error) {
 	if _, err := k.NeedsTouch(); err != nil {
 		return nil, err
 	}
@@ -84,6 +88,22 @@ const editWithin = 2 * time.Minute
 
 // Edit returns an editor for the team of a plane. "signKey" is the value of --sign-key.
 func Edit(ctx context.Context, c *command.Call, p *operator.Plane, signKey string) (*Editor, error) {
+	t, err := openEditor(ctx, c, p, signKey)
+	if err != nil {
+		return nil, err
+	}
+	if err = t.checkDecided(); err == nil {
+		err = t.findMember()
+	}
+	if err != nil {
+		t.Close()
+		return nil, fmt.Errorf("cannot change the team's directory: %w", err)
+	}
+	return t, nil
+}
+
+// openEditor returns an editor that has read the directory, and has not looked for the person's key.
+func openEditor(ctx context.Context, c *command.Call, p *operator.Plane, signKey string) (*Editor, error) {
 	state, err := operator.DirsOf(c.Getenv).TeamState(p.Team().List.Team)
 	if err != nil {
 		return nil, err
@@ -94,7 +114,7 @@ func Edit(ctx context.Context, c *command.Call, p *operator.Plane, signKey strin
 		return nil, err
 	}
 	if err = filelock.Wait(ctx, t.lock, editWithin, 50*time.Millisecond); err == nil {
-		err = t.begin(ctx)
+		err = t.reread(ctx)
 	}
 	if err != nil {
 		t.Close()
@@ -103,16 +123,22 @@ func Edit(ctx context.Context, c *command.Call, p *operator.Plane, signKey strin
 	return t, nil
 }
 
-func (t *Editor) begin(ctx context.Context) error {
-	if err := t.reread(ctx); err != nil {
-		return err
-	}
+// checkDecided returns an error unless the checkout has the accepted list, and this computer can tell which rights hold.
+func (t *Editor) checkDecided() error {
 	v := &t.Accepted.View
-	if v.Behind {
+	switch {
+	case v.Chained() && (v.Behind || v.Chain.Withheld):
+		return operator.TeamUndecided(v)
+	case v.Behind:
 		return fault.New(fault.Refused, "team_list_older", "it does not have list %d, which this computer has accepted", v.List.Number).
 			WithHint("update your copy of %s; fleet team status says more", v.Dir)
 	}
-	public, err := t.key.public()
+	return nil
+}
+
+func (t *Editor) findMember() error {
+	v := &t.Accepted.View
+	public, err := t.key.PublicKey()
 	if err != nil {
 		return err
 	}
@@ -129,7 +155,16 @@ func (t *Editor) begin(ctx context.Context) error {
 // reread accepts what the editor has written, and applies it to the plane's links.
 func (t *Editor) reread(ctx context.Context) (err error) {
 	v := t.plane.Team()
-	if t.Accepted, err = accept(ctx, operator.DirsOf(t.call.Getenv), v.List.Team, v.Dir, ""); err != nil {
+	dirs := operator.DirsOf(t.call.Getenv)
+	if t.Accepted, err = accept(ctx, dirs, v.List.Team, v.Dir, ""); err != nil {
+		return err
+	}
+	computer, err := dirs.DepotKey()
+	if err != nil {
+		return err
+	}
+	t.Computer = computer.Reader()
+	if t.Halves, err = dirs.TeamHalves(&t.Accepted.View); err != nil {
 		return err
 	}
 	return t.plane.FollowTeam(t.call, &t.Accepted.View)
@@ -155,36 +190,85 @@ func (t *Editor) Close() {
 }
 
 // ReplaceList writes the next list. The entries whose signer may not sign any more would stop counting, so the editor
-// signs them again if "adopt" is true. It names them in either case.
-func (t *Editor) ReplaceList(ctx context.Context, list teamdir.List, adopt bool) error {
-	change, err := t.Prepare(list)
+// adopts them; unless "trust" is true, without their links. It names them in either case.
+func (t *Editor) ReplaceList(ctx context.Context, list teamdir.List, trust bool) error {
+	replaced, err := t.Writer.ReplaceList(list.Roster, trust)
 	if err != nil {
-		return fault.New(fault.Refused, "team_invalid", "cannot change the list: %w", err)
+		return listFault(err)
 	}
-	if !change.Keeps(t.fingerprint) {
-		return fault.New(fault.Refused, wire.CodeConflict, "you cannot remove or limit the key that you sign with").
-			WithHint("ask another administrator, or sign with another key of yours: --sign-key FILE")
-	}
-	if s := t.Accepted.Settings; !adopt && s != nil && !change.Keeps(s.Signer) { // this computer's settings replace them
+	if replaced.Settings && !trust { // this computer's settings replace them
 		if err := t.plane.NoteForTeam(operator.TeamChange{Kind: operator.ChangePlane}, operator.DepotChange); err != nil {
 			return err
 		}
 	}
-	if err := change.Write(adopt); err != nil {
+	return t.finishList(ctx, replaced, trust)
+}
+
+func listFault(err error) error {
+	switch {
+	case errors.Is(err, teamdir.ErrInvalidList):
+		return fault.New(fault.Refused, "team_invalid", "%w", err)
+	case errors.Is(err, teamdir.ErrOwnKey):
+		return fault.New(fault.Refused, wire.CodeConflict, "%w", err).
+			WithHint("ask another administrator, or sign with another key of yours: --sign-key FILE")
+	}
+	return err
+}
+
+// finishList accepts the list that the editor has written, and says what else it has changed.
+func (t *Editor) finishList(ctx context.Context, replaced teamdir.Replaced, trust bool) error {
+	before := t.Accepted.View.List
+	if err := t.reread(ctx); err != nil || t.call.WantsJSON() {
 		return err
 	}
-	var names []string
-	for _, m := range change.Orphans {
-		if !m.Deleted && (adopt || m.Link != nil && change.Distrusted(m).Link == nil) {
-			names = append(names, m.Label())
+	if trust && len(replaced.Adopted) > 0 {
+		t.call.Notef("you now vouch for the entries that the key had signed: %s", labels(replaced.Adopted))
+	}
+	if len(replaced.Dropped) > 0 {
+		t.call.Notef("dropped the links and pins that the key had chosen; add each again with fleet trust and fleet host link: %s", labels(replaced.Dropped))
+	}
+	if v := &t.Accepted.View; v.Chained() {
+		notePinsToRenew(t.call, &before, v)
+	}
+	return nil
+}
+
+func labels(machines []teamdir.Machine) string {
+	names := make([]string, len(machines))
+	for i, m := range machines {
+		names[i] = m.Label()
+	}
+	return strings.Join(names, ", ")
+}
+
+// notePinsToRenew says who must get the new pin after an administrator's key has lost its role. With an earlier pin, a
+// computer that starts empty would follow a fork by that key.
+func notePinsToRenew(c *command.Call, before *teamdir.List, v *teamdir.View) {
+	keys := v.List.Keys()
+	deposed := func(was teamlist.Key) bool {
+		now, _ := teamlist.FindKey(keys, was.Fingerprint)
+		return was.Admin && !now.Admin
+	}
+	if !slices.ContainsFunc(before.Keys(), deposed) {
+		return
+	}
+	c.Notef("Earlier pins still trust the former administrator's key. The new pin is %s", v.Chain.Pin)
+	for _, person := range v.People {
+		switch {
+		case len(person.Readers) > 0:
+		case slices.ContainsFunc(person.Keys, func(k teamdir.Key) bool { return k.Limited }):
+			c.Notef("  %s: put it into the job's FLEET_TEAM_PIN", person.Name)
+		default:
+			c.Notef("  %s has no computer in the team yet: send it, for fleet team use --team-pin", person.Name)
 		}
 	}
-	switch {
-	case len(names) == 0 || t.call.WantsJSON():
-	case adopt:
-		t.call.Notef("you now vouch for the entries that the key had signed: %s", strings.Join(names, ", "))
-	default:
-		t.call.Notef("dropped the links and pins that the key had chosen; add each again with fleet trust and fleet host link: %s", strings.Join(names, ", "))
+}
+
+// AddLists puts lists that a machine or the depot holds into the directory of a team with a chain. It skips invalid ones.
+func (t *Editor) AddLists(ctx context.Context, files []teamlist.File) error {
+	added, err := t.Writer.AddLists(files)
+	if added == 0 {
+		return err
 	}
-	return t.reread(ctx)
+	return cmp.Or(err, t.reread(ctx))
 }

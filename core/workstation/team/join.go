@@ -1,6 +1,7 @@
 package team
 
 import (
+	"cmp"
 	"context"
 	"path/filepath"
 	"slices"
@@ -9,31 +10,38 @@ import (
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/protocol/teamdir"
+	"fleet.example/fleet/core/protocol/teamlist"
 	"fleet.example/fleet/core/ssh/hostkey"
 	"fleet.example/fleet/core/workstation/operator"
 )
 
-// Confirm reads a directory, and has the person confirm its team if it is new to this computer.
-func Confirm(ctx context.Context, c *command.Call, dir string) (*teamdir.View, error) {
-	admin := strings.TrimSuffix(operator.GlobalsOf(c).TeamAdmin, "=")
+// Confirm reads a directory, and has the person confirm its team if it is new to this computer. "invited" is the pin in the
+// person's invitation, or "".
+func Confirm(ctx context.Context, c *command.Call, dir string, invited teamlist.Digest) (*teamdir.View, error) {
+	g := operator.GlobalsOf(c)
+	admin := strings.TrimSuffix(g.TeamAdmin, "=")
 	if admin != "" {
 		if err := hostkey.CheckFingerprint(admin); err != nil {
 			return nil, err
 		}
 	}
-	origin, err := identify(dir)
+	if g.TeamPin != "" && !teamlist.Digest(g.TeamPin).Valid() {
+		return nil, fault.Usagef("--team-pin must be sha256: and 64 hexadecimal digits, not %q", g.TeamPin)
+	}
+	pin := cmp.Or(g.TeamPin, string(invited), admin)
+	origin, err := identify(dir, pin)
 	if err != nil {
 		return nil, err
 	}
 	if err := CheckOneTeam(c, nil, dir, origin.Team); err != nil {
 		return nil, err
 	}
-	accepted, err := accept(ctx, operator.DirsOf(c.Getenv), origin.Team, dir, admin)
+	accepted, err := accept(ctx, operator.DirsOf(c.Getenv), origin.Team, dir, pin)
 	if fault.CodeOf(err) == codeTeamUnconfirmed && c.Interactive() && !c.WantsJSON() {
 		if err := askAboutAdmin(ctx, c, origin); err != nil {
 			return nil, err
 		}
-		accepted, err = accept(ctx, operator.DirsOf(c.Getenv), origin.Team, dir, origin.Fingerprint)
+		accepted, err = accept(ctx, operator.DirsOf(c.Getenv), origin.Team, dir, cmp.Or(string(origin.Pin), origin.Fingerprint))
 	}
 	if err != nil {
 		return nil, err
@@ -42,8 +50,14 @@ func Confirm(ctx context.Context, c *command.Call, dir string) (*teamdir.View, e
 }
 
 func askAboutAdmin(ctx context.Context, c *command.Call, origin teamdir.Origin) error {
-	c.Notef("The directory says that %s started the team, with the key %s.", origin.Admin, origin.Fingerprint)
-	agreed, err := c.Confirm(ctx, "Do you know this fingerprint from another source (yes/no)? ")
+	question := "Do you know this pin from another source (yes/no)? "
+	if origin.Pin != "" {
+		c.Notef("The directory says that %s has signed the team's latest list, with the pin %s.", origin.Admin, origin.Pin)
+	} else {
+		c.Notef("The directory says that %s started the team, with the key %s.", origin.Admin, origin.Fingerprint)
+		question = "Do you know this fingerprint from another source (yes/no)? "
+	}
+	agreed, err := c.Confirm(ctx, question)
 	if err != nil || agreed {
 		return err
 	}
@@ -92,7 +106,7 @@ func AddComputer(ctx context.Context, c *command.Call, p *operator.Plane, signKe
 	}
 	v := p.Team()
 	has := func(person teamdir.Person) bool {
-		return slices.Contains(person.Readers, key.Reader()) && teamdir.HasComputer(v.Dir, person.Name, key.Reader())
+		return slices.Contains(person.Readers, key.Reader()) && v.HasComputer(person.Name, key.Reader())
 	}
 	if slices.ContainsFunc(v.People, has) {
 		return nil
@@ -106,7 +120,7 @@ func AddComputer(ctx context.Context, c *command.Call, p *operator.Plane, signKe
 		return err
 	}
 	if !c.WantsJSON() {
-		c.Notef("added this computer to %s; commit that, so that it can read the output of your colleagues' orders", filepath.Join(p.Team().Dir, teamdir.PeopleDir, editor.me.Name))
+		c.Notef("added this computer to %s; commit that, so that it can read the output of your colleagues' orders", filepath.Join(p.Team().Dir, teamdir.PeopleDir))
 	}
 	return editor.reread(ctx)
 }

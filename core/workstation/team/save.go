@@ -4,20 +4,24 @@ import (
 	"cmp"
 	"context"
 	"maps"
-	"reflect"
 	"slices"
 
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/protocol/teamdir"
 	"fleet.example/fleet/core/workstation/batch"
 	"fleet.example/fleet/core/workstation/fanout"
 	"fleet.example/fleet/core/workstation/operator"
 	"fleet.example/fleet/core/workstation/view"
 )
 
-// Restore writes the entries again that somebody has removed, reverted or replaced.
+// Restore writes the files again that somebody has removed, reverted or replaced.
 func Restore(ctx context.Context, c *command.Call, p *operator.Plane, signKey string) error {
-	editor, err := Edit(ctx, c, p, signKey)
+	open := Edit
+	if p.Team().Chained() { // the computer has the signed files, also the lists
+		open = openEditor
+	}
+	editor, err := open(ctx, c, p, signKey)
 	if err != nil {
 		return err
 	}
@@ -25,6 +29,30 @@ func Restore(ctx context.Context, c *command.Call, p *operator.Plane, signKey st
 	restored, err := editor.Restore()
 	if restored > 0 && !c.WantsJSON() {
 		c.Notef("restored %s in %s; commit that for your team", view.Count(restored, "file", "files"), p.Team().Dir)
+	}
+	return cmp.Or(err, editor.reread(ctx))
+}
+
+// ShareKey seals the private halves of the team's keys for the members' computers that lack them. With "again", it does so
+// for all computers.
+func ShareKey(ctx context.Context, c *command.Call, p *operator.Plane, again bool) error {
+	if !p.Team().Chained() {
+		return nil
+	}
+	editor, err := openEditor(ctx, c, p, "")
+	if err != nil {
+		return err
+	}
+	defer editor.Close()
+	if editor.checkDecided() != nil { // a computer may have been removed
+		return nil
+	}
+	sealed, err := editor.Seal(again)
+	if sealed == 0 {
+		return err
+	}
+	if !c.WantsJSON() {
+		c.Notef("sealed the team's key for its computers in %s; commit that for your team", p.Team().Dir)
 	}
 	return cmp.Or(err, editor.reread(ctx))
 }
@@ -87,30 +115,24 @@ func Save(ctx context.Context, c *command.Call, p *operator.Plane, signKey strin
 		return err
 	}
 	if written > 0 && !c.WantsJSON() {
-		c.Notef("changed %s in %s; commit that for your team", view.Count(written, "file", "files"), p.Team().Dir)
+		c.Notef("changed %s in %s; commit that for your team", view.Count(written, "entry", "entries"), p.Team().Dir)
 	}
-	return p.DropTeamChanges(changes...)
+	editor.Close()
+	return cmp.Or(p.DropTeamChanges(changes...), ShareKey(ctx, c, p, false))
 }
 
 // writeDraft writes the entries that differ from the accepted ones, and returns their number.
 func writeDraft(editor *Editor, draft *draft) (written int, err error) {
-	was := editor.Accepted
-	if was.Settings == nil || !reflect.DeepEqual(was.Settings.Value, draft.settings) {
-		if err := editor.Settings(draft.settings); err != nil {
-			return written, err
-		}
-		written++
+	if editor.Accepted.NeedsAdmin(draft.settings) && editor.RequireAdmin() != nil {
+		editor.call.Notef("fleet: only an administrator changes the team's plane or depot, so the team keeps its own")
+		kept := cmp.Or(editor.Accepted.View.Settings, &teamdir.Settings{})
+		logins := draft.settings.AuthorizedKeys
+		draft.settings = *kept
+		draft.settings.AuthorizedKeys = logins
 	}
+	var machines []teamdir.Machine
 	for _, id := range slices.Sorted(maps.Keys(draft.machines)) {
-		m := draft.machines[id]
-		known, exists := was.Machines[id]
-		if reflect.DeepEqual(known.Value, *m) || m.Deleted && !exists {
-			continue
-		}
-		if err := editor.Machine(*m); err != nil {
-			return written, err
-		}
-		written++
+		machines = append(machines, *draft.machines[id])
 	}
-	return written, nil
+	return editor.Change(draft.settings, machines)
 }

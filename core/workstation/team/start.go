@@ -20,11 +20,11 @@ func Start(ctx context.Context, c *command.Call, p *operator.Plane, dir, signKey
 	if err := checkNewTeam(c, p, dir); err != nil {
 		return err
 	}
-	admin, err := createList(c, p, dir, signKey)
+	pin, err := createList(c, p, dir, signKey)
 	if err != nil {
 		return err
 	}
-	if err := read(ctx, c, dir, admin); err != nil {
+	if err := read(ctx, c, dir, string(pin)); err != nil {
 		return err
 	}
 	v, err := operator.DirsOf(c.Getenv).TeamAt(dir)
@@ -40,31 +40,36 @@ func Start(ctx context.Context, c *command.Call, p *operator.Plane, dir, signKey
 	if err := Save(ctx, c, p, signKey); err != nil {
 		return fault.Of(err).WithHint("the team exists, but its directory is not complete; to finish it, run: fleet team save")
 	}
-	return AddComputer(ctx, c, p, signKey)
+	return nil
 }
 
 func checkNewTeam(c *command.Call, p *operator.Plane, dir string) error {
 	if wire.CheckName(p.Person()) != nil {
 		return fault.New(fault.NeedPerson, wire.CodeLoginRequired, "only a person who has logged in can start a team").WithHint("fleet login %s", command.Quote(p.URL()))
 	}
-	if _, err := teamdir.Identify(dir); !errors.Is(err, teamdir.ErrNoTeam) {
+	if _, err := teamdir.Identify(dir, ""); !errors.Is(err, teamdir.ErrNoTeam) {
 		return fault.New(fault.Refused, "exists", "%s already has a team", dir).WithHint("to join it, run: fleet team use %s", command.Quote(dir))
 	}
 	return CheckOneTeam(c, p, dir, "")
 }
 
-// createList writes the first list, and returns the fingerprint of the key that has signed it.
-func createList(c *command.Call, p *operator.Plane, dir, signKey string) (string, error) {
+// createList writes the first list, and returns its pin.
+func createList(c *command.Call, p *operator.Plane, dir, signKey string) (teamlist.Digest, error) {
 	key := &signingKey{keyring.Key{Call: c, Plane: p, File: signKey}}
 	defer key.Close()
-	public, err := key.public()
+	public, err := key.PublicKey()
 	if err != nil {
 		return "", err
 	}
 	signer := signerfile.Of(public)
 	admin := teamlist.Member{Name: p.Person(), Admin: true, Keys: []string{teamdir.KeyLine(signer, p.Person())}}
-	if err := teamdir.Create(dir, admin, key); err != nil {
+	computer, err := operator.DirsOf(c.Getenv).DepotKey()
+	if err != nil {
+		return "", err
+	}
+	pin, err := teamdir.Create(dir, admin, computer.Reader(), key)
+	if err != nil {
 		return "", fmt.Errorf("cannot create the team's directory: %w", err)
 	}
-	return signer.Fingerprint, nil
+	return pin, nil
 }

@@ -24,9 +24,10 @@ type Storage interface {
 
 // Depot reads the output that machines have uploaded. It is safe for concurrent use.
 type Depot struct {
-	Storage Storage
-	Key     *depot.Key
-	Plane   Plane
+	Storage   Storage
+	Key       *depot.Key
+	KeyAdvice string // see operator.Depot
+	Plane     Plane
 	// Address returns the address of a machine that this computer has recorded.
 	Address func(machine string) (operator.Address, error)
 	// Signer returns the key that must have signed the output of an order, or "". The function can be nil.
@@ -44,7 +45,7 @@ func NewDepot(d *operator.Depot, plane Plane, state *operator.Plane) *Depot {
 	if d == nil {
 		return nil
 	}
-	return &Depot{Storage: d, Key: d.Key, Plane: plane, Address: state.Address, Signer: state.OrderSigner, Skip: map[string]bool{}}
+	return &Depot{Storage: d, Key: d.Key, KeyAdvice: d.KeyAdvice, Plane: plane, Address: state.Address, Signer: state.OrderSigner, Skip: map[string]bool{}}
 }
 
 const (
@@ -164,6 +165,9 @@ func (d *download) read(ctx context.Context) (body []byte, last bool, err error)
 		if err == nil {
 			body, last, err = d.next.OpenFrom(d.origin, d.Key, data)
 			d.next.Number++
+			if errors.Is(err, depot.ErrNotReader) && d.KeyAdvice != "" {
+				err = fmt.Errorf("%w: %s", err, d.KeyAdvice)
+			}
 			return body, last, err
 		}
 		missing := errors.Is(err, depot.ErrMissing)

@@ -19,28 +19,6 @@ type signedList struct {
 	digest string
 }
 
-// Origin is what a directory says about itself. Nothing confirms it yet.
-type Origin struct {
-	Team        string // the team's ID
-	Admin       string // the name of the first administrator
-	Fingerprint string // of the key that signed the first list
-}
-
-// ErrNoTeam means that a directory has no list of members.
-var ErrNoTeam = errors.New("it is not the directory of a team")
-
-// Identify reads the first list of a directory.
-func Identify(dir string) (Origin, error) {
-	first, err := readList(dir, nil)
-	if errors.Is(err, fs.ErrNotExist) {
-		return Origin{}, ErrNoTeam
-	}
-	if err != nil {
-		return Origin{}, fmt.Errorf("%s: %w", listFile(1), err)
-	}
-	return Origin{Team: first.Team, Admin: adminWith(&first.List, first.signer), Fingerprint: first.signer}, nil
-}
-
 // adminWith returns the name of the administrator who has this key in the list, or "".
 func adminWith(list *List, fingerprint string) string {
 	isKey := func(line string) bool {
@@ -90,9 +68,6 @@ func checkList(list *List) error {
 	}
 	return list.Check()
 }
-
-// ErrNotConfirmed means that the key that a person named has signed none of the lists.
-var ErrNotConfirmed = errors.New("no list of members is signed with this key")
 
 // followLists puts the last list that counts into the view (invariant 1).
 func (r *reader) followLists() error {

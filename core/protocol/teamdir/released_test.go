@@ -3,6 +3,7 @@ package teamdir
 import (
 	"bytes"
 	"crypto/ed25519"
+	"crypto/rand"
 	"errors"
 	"os"
 	"path/filepath"
@@ -15,7 +16,6 @@ import (
 	"filippo.io/age"
 	"golang.org/x/crypto/ssh"
 
-	"fleet.example/fleet/core/install/artifact"
 	"fleet.example/fleet/core/protocol/signerfile"
 	"fleet.example/fleet/core/protocol/teamlist"
 )
@@ -42,12 +42,6 @@ func (p person) member() teamlist.Member {
 	return teamlist.Member{Name: p.name, Keys: []string{p.line()}}
 }
 
-type keyOf struct{ person }
-
-func (k keyOf) Sign(message []byte, namespace string) ([]byte, error) {
-	return artifact.Sign(message, k.Signer, namespace)
-}
-
 func must(t testing.TB, err error) {
 	t.Helper()
 	if err != nil {
@@ -67,13 +61,14 @@ func newFixture(t testing.TB) *fixture {
 	f := &fixture{t: t, dir: t.TempDir(), dana: newPerson(t, "dana"), mo: newPerson(t, "mo"), stranger: newPerson(t, "stranger")}
 	admin := f.dana.member()
 	admin.Admin = true
-	must(t, Create(f.dir, admin, keyOf{f.dana}))
+	first := List{Header: Header{Kind: KindList, Team: rand.Text(), Number: 1}, Roster: teamlist.Roster{Members: []teamlist.Member{admin}}}
+	must(t, write(Writer{Accepted: &Accepted{View: View{Dir: f.dir}}, Key: ownKey{f.dana}}, listFile(1), first))
 	f.accepted = Unconfirmed(f.dana.fingerprint())
 	f.read()
 	f.changeList(f.dana, true, func(l *List) { l.Members = append(l.Members, f.mo.member()) })
-	must(t, f.as(f.dana).Settings(Settings{Plane: "https://plane.example", Pin: "system"}))
-	must(t, f.as(f.dana).Machine(machine(db, "db.example")))
-	must(t, f.as(f.mo).Machine(machine(web, "web.example")))
+	must(t, f.as(f.dana).settings(Settings{Plane: "https://plane.example", Pin: "system"}))
+	must(t, f.as(f.dana).machine(machine(db, "db.example")))
+	must(t, f.as(f.mo).machine(machine(web, "web.example")))
 	f.wantProblem("")
 	return f
 }
@@ -82,7 +77,7 @@ func machine(id, host string) Machine {
 	return Machine{ID: id, Name: "box", Link: &Link{Host: host, Account: "ops", DataDir: "/d", RuntimeDir: "/r", Scope: "user", Manager: "systemd"}}
 }
 
-func (f *fixture) as(p person) Writer { return Writer{Accepted: f.accepted, Key: keyOf{p}} }
+func (f *fixture) as(p person) Writer { return Writer{Accepted: f.accepted, Key: ownKey{p}} }
 
 func (f *fixture) read() {
 	f.t.Helper()
@@ -95,9 +90,8 @@ func (f *fixture) changeList(by person, adopt bool, edit func(*List)) {
 	f.t.Helper()
 	list := f.accepted.View.List.Clone()
 	edit(&list)
-	change, err := f.as(by).Prepare(list)
+	_, err := f.as(by).ReplaceList(list.Roster, adopt)
 	must(f.t, err)
-	must(f.t, change.Write(adopt))
 	f.read()
 }
 
@@ -144,8 +138,8 @@ func TestSomebodyWhoCanPushChangesNothing(t *testing.T) { // R46
 	}{
 		"edits an entry": {func(f *fixture) { f.replace(machineFile(web), "web.example", "evil.example") }, "changed after it was signed"},
 		"edits the list": {func(f *fixture) { f.replace(listFile(2), `"mo"`, `"ma"`) }, "changed after it was signed"},
-		"signs an entry": {func(f *fixture) { must(f.t, f.as(f.stranger).Machine(machine(web, "evil.example"))) }, "may not sign"},
-		"signs settings": {func(f *fixture) { must(f.t, f.as(f.stranger).Settings(Settings{Plane: "https://evil.example"})) }, "may not sign"},
+		"signs an entry": {func(f *fixture) { must(f.t, f.as(f.stranger).machine(machine(web, "evil.example"))) }, "may not sign"},
+		"signs settings": {func(f *fixture) { must(f.t, f.as(f.stranger).settings(Settings{Plane: "https://evil.example"})) }, "may not sign"},
 		"adds a key":     {func(f *fixture) { must(f.t, f.as(f.stranger).Add("mo", KindKey, f.stranger.line())) }, "may not add a key"},
 		"copies a file":  {func(f *fixture) { os.WriteFile(f.path(machineFile(web)), f.content(machineFile(db)), 0o644) }, "it is the entry of"},
 		"changes a kind": {func(f *fixture) { os.WriteFile(f.path(machineFile(web)), f.content(listFile(2)), 0o644) }, "of the kind"},
@@ -183,7 +177,7 @@ func TestSomebodyWhoCanPushChangesNothing(t *testing.T) { // R46
 func TestRevertBringsNothingBack(t *testing.T) { // R46
 	f := newFixture(t)
 	revert := f.snapshot()
-	must(t, f.as(f.dana).Machine(Machine{ID: db, Deleted: true}))
+	must(t, f.as(f.dana).machine(Machine{ID: db, Deleted: true}))
 	f.read()
 	f.changeList(f.dana, true, f.removeMo)
 	revert()
@@ -198,7 +192,7 @@ func TestEntriesOfPersonWhoLeaves(t *testing.T) { // R46
 	for _, adopt := range []bool{true, false} {
 		f := newFixture(t)
 		f.accepted.Latest[machineFile(web)] = Header{List: 2, Number: maxNumber - 1} // she uses up the numbers
-		must(t, f.as(f.mo).Machine(machine(web, "web.example")))
+		must(t, f.as(f.mo).machine(machine(web, "web.example")))
 		f.read()
 		colleague := f.accepted
 		f.changeList(f.dana, adopt, f.removeMo)
@@ -207,7 +201,7 @@ func TestEntriesOfPersonWhoLeaves(t *testing.T) { // R46
 		if got := f.accepted.Machines[web]; got.Signer != f.dana.fingerprint() || (got.Value.Link != nil) != adopt {
 			t.Errorf("adopt %v: the entry is %+v", adopt, got)
 		}
-		must(t, f.as(f.mo).Machine(machine(web, "evil.example")))
+		must(t, f.as(f.mo).machine(machine(web, "evil.example")))
 		f.wantProblem("may not sign")
 	}
 }
@@ -285,14 +279,14 @@ func TestCheckoutWithOtherLineEndsIsValid(t *testing.T) {
 func TestWriterRefusesUnsafeLinksAndPlaces(t *testing.T) {
 	f := newFixture(t)
 	for _, host := range []string{"-oProxyCommand=id", "a$(id)", "a b", "a\n", ""} {
-		if err := f.as(f.dana).Machine(machine(web, host)); err == nil {
+		if err := f.as(f.dana).machine(machine(web, host)); err == nil {
 			t.Errorf("the host %q is accepted", host)
 		}
 	}
 	elsewhere := t.TempDir()
 	must(t, os.RemoveAll(f.path(MachinesDir)))
 	must(t, os.Symlink(elsewhere, f.path(MachinesDir)))
-	err := f.as(f.dana).Machine(machine(web, "web.example"))
+	err := f.as(f.dana).machine(machine(web, "web.example"))
 	if written, _ := os.ReadDir(elsewhere); err == nil || len(written) > 0 {
 		t.Errorf("fleet has followed a symbolic link: %v, %v", err, written)
 	}
@@ -303,13 +297,13 @@ func TestLinkKeepsWellFormedTransport(t *testing.T) {
 	m := machine(web, "web.example")
 	m.Link.Transport = "socks5"
 	m.Link.TransportOptions = map[string]string{"proxy": "gate:1080"}
-	must(t, f.as(f.dana).Machine(m))
+	must(t, f.as(f.dana).machine(m))
 	f.wantProblem("")
 	if got := f.accepted.Machines[web].Value.Link; got.Program() != m.Link.Program() || got.DataDir != "/d" {
 		t.Errorf("got %+v", got)
 	}
 	m.Link.TransportOptions["proxy"] = "gate\x1b[2K"
-	if err := f.as(f.dana).Machine(m); err == nil {
+	if err := f.as(f.dana).machine(m); err == nil {
 		t.Error("an option with a control character is accepted")
 	}
 }
@@ -324,7 +318,7 @@ func FuzzRead(f *testing.F) {
 		f.Add(start.content(name))
 	}
 	f.Fuzz(func(t *testing.T, text []byte) {
-		signature, err := keyOf{start.dana}.Sign(text, "fleet-team@v1")
+		signature, err := ownKey{start.dana}.Sign(text, "fleet-team@v1")
 		must(t, err)
 		for _, content := range [][]byte{text, slices.Concat(text, signature)} {
 			dir := t.TempDir()
@@ -346,7 +340,7 @@ func TestDistrustKeepsLinkThatMemberHasChosen(t *testing.T) {
 	f := newFixture(t)
 	renamed := f.accepted.Machines[db].Value
 	renamed.Name = "renamed"
-	must(t, f.as(f.mo).Machine(renamed))
+	must(t, f.as(f.mo).machine(renamed))
 	f.read()
 	f.changeList(f.dana, false, f.removeMo)
 	if f.accepted.Machines[db].Value.Link == nil || f.accepted.Machines[web].Value.Link != nil {
@@ -357,7 +351,7 @@ func TestDistrustKeepsLinkThatMemberHasChosen(t *testing.T) {
 func TestRestoreGivesNewComputerLostEntries(t *testing.T) {
 	f := newFixture(t)
 	must(t, os.Remove(f.path(SettingsFile)))
-	must(t, f.as(f.stranger).Machine(machine(web, "evil.example")))
+	must(t, f.as(f.stranger).machine(machine(web, "evil.example")))
 	f.read()
 	if n, err := f.as(f.dana).Restore(); n != 2 || err != nil {
 		t.Fatalf("restored %d files: %v", n, err)

@@ -50,7 +50,12 @@ func (r *reader) additionsOf(name string) []Signed[Addition] {
 		if slices.ContainsFunc(all, func(a Signed[Addition]) bool { return a.Digest == digest }) {
 			continue
 		}
-		found, err := open[Addition](b, func(string) bool { return true }) // applyAdditions judges the signer
+		signer, err := b.signer()
+		if err == nil && !r.hasCounted(signer) && !slices.ContainsFunc(all, addsKey(signer)) {
+			r.refuse(personFile(name), fmt.Errorf("the signer %s may not add a key", signer))
+			continue
+		}
+		found, err := open[Addition](b, func(string) bool { return true }) // applyAdditions judges the signer further
 		if err == nil {
 			err = checkAddition(&found.Value, r.next.View.List.Team, name)
 		}
@@ -104,8 +109,19 @@ func (r *reader) applyAdditions(person *Person, additions []Signed[Addition]) {
 	person.Readers = person.Readers[max(0, len(person.Readers)-maxComputers):]
 }
 
-// HasComputer reports whether a person's file has an age key. A computer can know an addition that the file has lost.
-func HasComputer(dir, person, reader string) bool {
-	blocks, _ := readBlocks(dir, personFile(person)) // a file that is not valid has nothing
+// HasComputer reports whether the directory has one of a person's Readers. A computer can know an addition that the file has lost.
+func (v *View) HasComputer(person, reader string) bool {
+	if v.Chained() {
+		return true // the view has only the checkout's computers
+	}
+	blocks, _ := readBlocks(v.Dir, personFile(person)) // a file that is not valid has nothing
 	return slices.ContainsFunc(blocks, func(b block) bool { return bytes.Contains(b.text, []byte(reader)) })
+}
+
+// addsKey returns a function that reports whether an addition has the key with this fingerprint.
+func addsKey(fingerprint string) func(Signed[Addition]) bool {
+	return func(a Signed[Addition]) bool {
+		key, err := ParseKey(a.Value.Key)
+		return err == nil && key.Fingerprint == fingerprint
+	}
 }

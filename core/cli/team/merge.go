@@ -1,0 +1,47 @@
+package team
+
+import (
+	"context"
+
+	"fleet.example/fleet/core/command"
+	"fleet.example/fleet/core/workstation/env"
+	"fleet.example/fleet/core/workstation/keyring"
+	"fleet.example/fleet/core/workstation/team"
+)
+
+func mergeCommand(b env.Build) *command.Command {
+	opts := new(team.Sync)
+	return &command.Command{
+		Name:    "merge",
+		Summary: "join the sides of a fork of the list, as an administrator of both",
+		Help: `The lists fork if two administrators change the same one. fleet shows the list that joins the
+sides, and asks on a terminal. The narrower change wins, and a key with no command left is removed.
+If one side has removed the administrator who signed the other, the other side adds nothing.
+
+fleet then runs fleet team sync on all machines, and has its exit code.`,
+		Flags: command.JSONFlags(true).With(
+			command.Bool(&opts.Yes, "yes", "do not ask before the change"),
+			keyring.Flag(&opts.OrOrder.SignKey),
+		),
+		Run: env.With(b, func(ctx context.Context, e *env.Env, c *command.Call) error { return runMerge(ctx, e, c, opts) }),
+	}
+}
+
+func runMerge(ctx context.Context, e *env.Env, c *command.Call, opts *team.Sync) error {
+	p, err := team.Plane(c)
+	if err != nil {
+		return err
+	}
+	merged, err := team.Merge(ctx, c, p, opts.OrOrder.SignKey, opts.Yes)
+	if err != nil {
+		return err
+	}
+	if !merged {
+		return printTeam(c, p, "The lists have no fork.")
+	}
+	syncErr := opts.RunOnAll(ctx, e, p)
+	if !c.WantsJSON() {
+		c.Notef("List %d joins the sides. Commit the directory.", p.Team().List.Number)
+	}
+	return syncErr
+}

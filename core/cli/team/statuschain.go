@@ -1,0 +1,45 @@
+package team
+
+import (
+	"slices"
+	"strings"
+
+	"fleet.example/fleet/core/command"
+	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/protocol/teamdir"
+	"fleet.example/fleet/core/workstation/operator"
+	"fleet.example/fleet/core/workstation/view"
+)
+
+// printChain says what is left to do in the directory of a team with a chain.
+func printChain(c *command.Call, v *teamdir.View) {
+	for _, side := range v.Chain.Sides {
+		c.Stdout.Printf("fork: %s has signed list %d, which this computer has not accepted (%s)\n", v.SignerName(side.Signer), side.Number, side.Pin)
+	}
+	switch {
+	case v.Behind:
+		for line := range strings.SplitSeq(fault.Of(operator.TeamUndecided(v)).Hint, "\n") {
+			c.Stdout.Printf("%s\n", line)
+		}
+	case len(v.Chain.Sides) > 0:
+		c.Stdout.Printf("An administrator of both sides joins them with: fleet team merge\n")
+	case len(v.Problems) > 0:
+		c.Stdout.Printf("Pull, and remove the files that stay invalid. To write back those that this computer has accepted, run: fleet team save --all\n")
+	}
+	if v.Chain.Withheld {
+		c.Stdout.Printf("Until then, this computer signs no order, and gives no machine a list.\n")
+	}
+	if advice := operator.DirsOf(c.Getenv).TeamKeyAdvice(v); advice != "" {
+		c.Stdout.Printf("%s\n", advice)
+		return
+	}
+	var waiting []string
+	for _, person := range v.People {
+		if slices.ContainsFunc(person.Readers, func(computer string) bool { return slices.Contains(v.Chain.Unsealed, computer) }) {
+			waiting = append(waiting, person.Name)
+		}
+	}
+	if len(waiting) > 0 {
+		c.Stdout.Printf("computers of %s lack the team's key; run: fleet team save\n", view.Names(waiting))
+	}
+}

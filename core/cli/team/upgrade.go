@@ -1,0 +1,43 @@
+package team
+
+import (
+	"context"
+
+	"fleet.example/fleet/core/command"
+	"fleet.example/fleet/core/workstation/env"
+	"fleet.example/fleet/core/workstation/keyring"
+	"fleet.example/fleet/core/workstation/team"
+)
+
+func upgradeCommand(b env.Build) *command.Command {
+	opts := new(team.Sync)
+	return &command.Command{
+		Name:    "upgrade",
+		Summary: "give an older team a chain that machines verify, as an administrator",
+		Help: `fleet shows the members and entries that it takes over, and asks on a terminal. It then rewrites
+the directory. Pull first, and push at once: from then on, colleagues and CI jobs need this version
+of fleet, and an older one says so.
+
+fleet then runs fleet team sync on all machines, and has its exit code.`,
+		Flags: command.JSONFlags(true).With(
+			command.Bool(&opts.Yes, "yes", "do not ask before the change"),
+			keyring.Flag(&opts.OrOrder.SignKey),
+		),
+		Run: env.With(b, func(ctx context.Context, e *env.Env, c *command.Call) error { return runUpgrade(ctx, e, c, opts) }),
+	}
+}
+
+func runUpgrade(ctx context.Context, e *env.Env, c *command.Call, opts *team.Sync) error {
+	p, err := team.Plane(c)
+	if err != nil {
+		return err
+	}
+	if err := team.Upgrade(ctx, c, p, opts.OrOrder.SignKey, opts.Yes); err != nil {
+		return err
+	}
+	syncErr := opts.RunOnAll(ctx, e, p)
+	if !c.WantsJSON() {
+		c.Notef("Commit the directory. Give each CI job this version of fleet, and FLEET_TEAM_PIN=%s", p.Team().Chain.Pin)
+	}
+	return syncErr
+}

@@ -1,0 +1,602 @@
+package teamdir
+
+import (
+	"bytes"
+	"encoding/json"
+	"errors"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"reflect"
+	"runtime"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"fleet.example/fleet/core/depot"
+	"fleet.example/fleet/core/protocol/teamlist"
+)
+
+// computer has a checkout, and what it has accepted of it.
+type computer struct {
+	t testing.TB
+	person
+	dir      string
+	own      *depot.Key
+	halves   []*depot.Key
+	accepted *Accepted
+	touches  int
+}
+
+func (c *computer) Sign(message []byte, namespace string) ([]byte, error) {
+	c.touches++
+	return ownKey{c.Signer}.Sign(message, namespace)
+}
+
+type keyOfComputer struct {
+	ownKey
+	c *computer
+}
+
+func (k keyOfComputer) Sign(message []byte, namespace string) ([]byte, error) {
+	return k.c.Sign(message, namespace)
+}
+
+func newComputer(t testing.TB, name string) *computer {
+	own, err := depot.NewKey()
+	must(t, err)
+	return &computer{t: t, person: newPerson(t, name), dir: t.TempDir(), own: own}
+}
+
+// read passes the accepted state through JSON, as a command does.
+func (c *computer) read() *View {
+	c.t.Helper()
+	text, err := json.Marshal(c.accepted)
+	must(c.t, err)
+	var stored Accepted
+	must(c.t, json.Unmarshal(text, &stored))
+	c.accepted, err = Read(c.dir, &stored)
+	must(c.t, err)
+	if c.accepted.View.Chained() {
+		c.halves = c.accepted.OpenHalves(c.own, c.halves)
+	}
+	return &c.accepted.View
+}
+
+func (c *computer) writer() Writer {
+	c.read()
+	return Writer{Accepted: c.accepted, Key: keyOfComputer{ownKey{c.Signer}, c}, Computer: c.own.Reader(), Halves: c.halves}
+}
+
+// copyFiles merges as git does. A file that both sides have with different content is a conflict.
+func copyFiles(t testing.TB, to, from string) {
+	t.Helper()
+	must(t, fs.WalkDir(os.DirFS(from), ".", func(name string, e fs.DirEntry, err error) error {
+		if err != nil || e.IsDir() {
+			return errors.Join(err, os.MkdirAll(filepath.Join(to, name), 0o755))
+		}
+		theirs, err := os.ReadFile(filepath.Join(from, name))
+		if ours, missing := os.ReadFile(filepath.Join(to, name)); missing != nil {
+			err = errors.Join(err, os.WriteFile(filepath.Join(to, name), theirs, 0o644))
+		} else if !bytes.Equal(ours, theirs) {
+			t.Errorf("%s has a conflict", name)
+		}
+		return err
+	}))
+}
+
+func (c *computer) pull(from *computer) *View {
+	c.t.Helper()
+	copyFiles(c.t, c.dir, from.dir)
+	return c.read()
+}
+
+// checkOut replaces the checkout by a copy of a directory.
+func (c *computer) checkOut(dir string) *View {
+	c.t.Helper()
+	must(c.t, os.RemoveAll(c.dir))
+	copyFiles(c.t, c.dir, dir)
+	return c.read()
+}
+
+func (c *computer) snapshot() string {
+	saved := c.t.TempDir()
+	copyFiles(c.t, saved, c.dir)
+	return saved
+}
+
+// clone returns the new computer of a person, with the pin of c's list.
+func (c *computer) clone(name string) *computer {
+	other := newComputer(c.t, name)
+	other.accepted = Unconfirmed(string(c.read().Chain.Pin))
+	other.pull(c)
+	return other
+}
+
+func (c *computer) editList(trust bool, edit func(*teamlist.Roster)) {
+	c.t.Helper()
+	w := c.writer()
+	roster := w.Accepted.View.List.Roster.Clone()
+	edit(&roster)
+	_, err := w.ReplaceList(roster, trust)
+	must(c.t, err)
+	c.read()
+}
+
+func adding(p person, admin bool) func(*teamlist.Roster) {
+	return func(r *teamlist.Roster) {
+		r.Members = append(r.Members, teamlist.Member{Name: p.name, Admin: admin, Keys: []string{p.line()}})
+	}
+}
+
+func removing(p person) func(*teamlist.Roster) {
+	return func(r *teamlist.Roster) {
+		r.Members = slices.DeleteFunc(r.Members, func(m teamlist.Member) bool { return m.Name == p.name })
+		r.Former = append(r.Former, teamlist.Former{Name: p.name, Fingerprint: p.fingerprint()})
+	}
+}
+
+func limiting(p person, commands ...string) func(*teamlist.Roster) {
+	return func(r *teamlist.Roster) {
+		r.Member(p.name).Keys = []string{`command="` + strings.Join(commands, `",command="`) + `" ` + p.line()}
+	}
+}
+
+func (c *computer) edit(id string, edit func(*Machine)) {
+	c.t.Helper()
+	w := c.writer()
+	var m Machine
+	text, _ := json.Marshal(w.Accepted.Machines[id].Value)
+	must(c.t, json.Unmarshal(text, &m))
+	m.ID = id
+	edit(&m)
+	_, err := w.Change(w.Accepted.settings(), []Machine{m})
+	must(c.t, err)
+	c.read()
+}
+
+func (c *computer) setPlane(url string) {
+	c.t.Helper()
+	_, err := c.writer().Change(Settings{Plane: url, Pin: "system"}, nil)
+	must(c.t, err)
+}
+
+func (c *computer) merge() {
+	c.t.Helper()
+	w := c.writer()
+	_, err := w.Merge(w.Accepted.Merged(time.Unix(1, 0).UTC()))
+	must(c.t, err)
+	c.read()
+}
+
+// gives returns the key as machines get it from this computer.
+func (c *computer) gives(p person) (teamlist.Key, bool) {
+	c.t.Helper()
+	if c.read().Chain.Withheld {
+		c.t.Fatal("the computer gives no list")
+	}
+	return teamlist.FindKey(c.accepted.Chain.Given.Keys, p.fingerprint())
+}
+
+func (c *computer) wantProblem(words string) {
+	c.t.Helper()
+	if got := strings.Join(c.read().Problems, "\n"); !strings.Contains(got, words) || words == "" && got != "" {
+		c.t.Errorf("want the problem %q, got %q", words, got)
+	}
+}
+
+// newTeam returns the computers of the administrators dana and ada, and of the member mo, who has linked the machine web.
+func newTeam(t testing.TB) (dana, ada, mo *computer) {
+	dana = newComputer(t, "dana")
+	admin := dana.member()
+	admin.Admin = true
+	pin, err := Create(dana.dir, admin, dana.own.Reader(), ownKey{dana.Signer})
+	must(t, err)
+	dana.accepted = Unconfirmed(string(pin))
+	dana.setPlane("https://plane.example")
+	dana.editList(true, func(r *teamlist.Roster) {
+		adding(newPerson(t, "ada"), true)(r)
+		adding(newPerson(t, "mo"), false)(r)
+	})
+	ada = dana.clone("ada")
+	mo = dana.clone("mo")
+	mo.edit(web, func(m *Machine) { *m = machine(web, "web.example") })
+	for _, c := range []*computer{ada, mo} {
+		must(t, c.writer().Add(c.name, KindComputer, c.own.Reader()))
+		dana.pull(c)
+	}
+	_, err = dana.writer().Seal(false)
+	must(t, err)
+	for _, c := range []*computer{dana, ada, mo} {
+		c.pull(dana)
+		c.wantProblem("")
+	}
+	return dana, ada, mo
+}
+
+func TestIndependentChangesOfOneMachineMerge(t *testing.T) {
+	dana, ada, mo := newTeam(t)
+	dana.edit(web, func(m *Machine) { m.Labels = map[string]string{"role": "till", "example.org/old": "yes"} })
+	dana.edit(web, func(m *Machine) { delete(m.Labels, "example.org/old") })
+	ada.edit(web, func(m *Machine) { m.Name = "www"; m.Labels = map[string]string{"shop": "7"} })
+	mo.edit(web, func(m *Machine) { m.Link.Host = "new.example" })
+	ada.pull(dana)
+	ada.pull(mo)
+	mo.pull(ada)
+	want := machine(web, "new.example")
+	want.Name = "www"
+	want.Labels = map[string]string{"role": "till", "shop": "7"}
+	for _, c := range []*computer{ada, mo, mo.clone("new")} {
+		c.wantProblem("")
+		if got := c.accepted.Machines[web].Value; !reflect.DeepEqual(got, want) {
+			t.Errorf("%s has %+v", c.name, got)
+		}
+	}
+}
+
+func TestOneSignatureCoversManyEntries(t *testing.T) {
+	dana, _, _ := newTeam(t)
+	dana.touches = 0
+	n, err := dana.writer().Change(Settings{Plane: "https://new.example"}, []Machine{machine(web, "a.example"), machine(db, "b.example")})
+	dana.wantProblem("")
+	if n != 3 || err != nil || dana.touches != 1 || dana.accepted.Machines[db].Value.Link.Host != "b.example" {
+		t.Errorf("%d entries with %d signatures: %v", n, dana.touches, err)
+	}
+}
+
+func TestMemberChangesNeitherPlaneNorDepot(t *testing.T) { // R46
+	dana, _, mo := newTeam(t)
+	_, err := mo.writer().Change(Settings{Plane: "https://evil.example"}, []Machine{machine(db, "db.example")})
+	must(t, err)
+	dana.pull(mo)
+	dana.wantProblem("only an administrator")
+	dana.editList(true, removing(mo.person)) // adopting her entries must not make it count
+	if got := dana.read().Settings.Plane; got != "https://plane.example" {
+		t.Errorf("the plane is %s", got)
+	}
+}
+
+func TestPusherChangesNothingInChain(t *testing.T) { // R46
+	spoil := func(sub string, change func(path string, content []byte) error) func(*computer) {
+		return func(c *computer) {
+			paths, _ := filepath.Glob(filepath.Join(c.dir, sub, "*-*"))
+			for _, path := range paths {
+				content, _ := os.ReadFile(path)
+				must(c.t, change(path, content))
+			}
+		}
+	}
+	edit := func(path string, b []byte) error {
+		return os.WriteFile(path, bytes.Replace(b, []byte("k"), []byte("K"), 1), 0o644)
+	}
+	remove := func(path string, _ []byte) error { return os.Remove(path) }
+	for name, test := range map[string]struct {
+		push    func(*computer)
+		problem string
+	}{
+		"edits an entry":   {spoil(MachinesDir, edit), "changed after it was signed"},
+		"removes an entry": {spoil(MachinesDir, remove), "is missing"},
+		"edits the lists":  {spoil(ListsDir, edit), "changed after it was signed"},
+		"signs an entry": {func(c *computer) {
+			c.clone("stranger").pushTo(c, func(s *computer) { s.edit(web, func(m *Machine) { m.Link.Host = "evil.example" }) })
+		}, "may not sign"},
+		"adds a key": {func(c *computer) {
+			c.clone("stranger").pushTo(c, func(s *computer) { must(s.t, s.writer().Add("mo", KindKey, s.line())) })
+		}, "may not add a key"},
+		"adds another team with the same people": {func(c *computer) {
+			other, _, _ := newTeam(c.t)
+			for _, name := range []string{listFile(1), personFile("dana")} {
+				must(c.t, os.Remove(filepath.Join(other.dir, name)))
+			}
+			must(c.t, os.RemoveAll(filepath.Join(other.dir, KeysDir)))
+			c.pull(other)
+		}, "another team"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			dana, _, _ := newTeam(t)
+			before := dana.accepted
+			test.push(dana)
+			dana.wantProblem(test.problem)
+			after := dana.accepted
+			if !reflect.DeepEqual(before.Machines, after.Machines) || !reflect.DeepEqual(before.Settings, after.Settings) || !sameKeys(before.View.People, after.View.People) {
+				t.Errorf("the computer has accepted a change: %+v", after.View)
+			}
+			_, err := dana.writer().Restore()
+			must(t, err)
+			if got := dana.clone("new").accepted.Machines; !reflect.DeepEqual(before.Machines, got) {
+				t.Errorf("after a restore, a new computer has %+v", got)
+			}
+		})
+	}
+}
+
+func (c *computer) pushTo(other *computer, change func(*computer)) {
+	change(c)
+	other.pull(c)
+}
+
+func TestDeepKeyCostsLittleMemory(t *testing.T) {
+	deep := []byte(strings.Repeat("a.", 20000) + "a = 1\n")
+	dana, _, mo := newTeam(t)
+	released := newFixture(t)
+	for _, signer := range []person{newPerson(t, "stranger"), mo.person} {
+		f, err := teamlist.Sign(deep, ownKey{signer})
+		must(t, err)
+		for _, name := range []string{personFile("mo"), machineFile(db), listFile(3), listFile(3) + "-x"} {
+			must(t, errors.Join(writeFile(dana.dir, name, f), writeFile(released.dir, name, f)))
+		}
+		var before, after runtime.MemStats
+		runtime.ReadMemStats(&before)
+		dana.wantProblem(machineFile(db))
+		released.wantProblem(personFile("mo"))
+		runtime.ReadMemStats(&after)
+		if used := after.TotalAlloc - before.TotalAlloc; used > 50<<20 {
+			t.Errorf("the file of %s costs %d MiB", signer.name, used>>20)
+		}
+	}
+}
+
+func TestLeaversEntriesAreAdoptedBesideColleaguesChange(t *testing.T) { // R46
+	for _, trust := range []bool{true, false} {
+		dana, ada, mo := newTeam(t)
+		ada.edit(web, func(m *Machine) { m.Name = "www" })
+		dana.editList(trust, removing(mo.person))
+		mo.edit(web, func(m *Machine) { m.Link.Host = "evil.example" })
+		ada.pull(dana)
+		ada.pull(mo)
+		for _, c := range []*computer{ada, ada.clone("new")} {
+			c.wantProblem("")
+			if m := c.accepted.Machines[web].Value; m.Name != "www" || (m.Link != nil) != trust || trust && m.Link.Host != "web.example" {
+				t.Errorf("trust %v: %s has %+v", trust, c.name, m)
+			}
+		}
+	}
+}
+
+func TestSettingsOutlastTheirAdministrator(t *testing.T) {
+	dana, ada, _ := newTeam(t)
+	ada.editList(true, removing(dana.person))
+	if s := ada.clone("new").read().Settings; s == nil || s.Plane != "https://plane.example" {
+		t.Errorf("the settings are %+v", s)
+	}
+}
+
+func TestForkIsNeverDecidedSilently(t *testing.T) { // R46
+	dana, ada, mo := newTeam(t)
+	zed := newPerson(t, "zed")
+	dana.editList(true, limiting(mo.person, "uptime"))
+	ada.editList(true, adding(zed, false))
+	dana.pull(ada)
+	if v := mo.pull(dana); v.List.Number != 2 || len(v.Chain.Sides) != 2 || !v.Chain.Withheld {
+		t.Errorf("a computer without a side has list %d and %+v", v.List.Number, v.Chain)
+	}
+	if v := ada.pull(dana); len(v.Chain.Sides) != 1 || !v.Chain.Withheld {
+		t.Errorf("the side on which mo has all rights is given out: %+v", v.Chain)
+	}
+	ada.merge()
+	for _, c := range []*computer{dana, mo} {
+		c.pull(ada)
+		c.wantProblem("")
+		limited, _ := c.gives(mo.person)
+		if _, added := c.gives(zed); !added || !limited.Confined() {
+			t.Errorf("%s: want both changes, got %+v", c.name, c.accepted.View.People)
+		}
+	}
+}
+
+func TestMergeKeepsNarrowerChange(t *testing.T) { // R46
+	dana, _, mo := newTeam(t)
+	spare := newPerson(t, "spare")
+	type edit = func(*teamlist.Roster)
+	secondKey := func(r *teamlist.Roster) { r.Member("mo").Keys = append(r.Member("mo").Keys, spare.line()) }
+	for name, test := range map[string]struct {
+		ours, theirs edit
+		key          person
+		want         string // the options of the key, or "removed"
+	}{
+		"common command":           {limiting(mo.person, "a", "b"), limiting(mo.person, "b", "c"), mo.person, `command="b" `},
+		"no command left":          {limiting(mo.person, "a"), limiting(mo.person, "c"), mo.person, "removed"},
+		"removed and promoted":     {removing(mo.person), func(r *teamlist.Roster) { r.Member("mo").Admin = true }, mo.person, "removed"},
+		"new key of a leaver":      {removing(mo.person), secondKey, spare, "removed"},
+		"added by a former signer": {removing(newPerson(t, "ada")), adding(spare, true), spare, "removed"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			ours := dana.clone("dana")
+			theirs := dana.clone("ada")
+			ours.editList(true, test.ours)
+			theirs.editList(true, test.theirs)
+			ours.pull(theirs)
+			ours.merge()
+			got := "neither a member nor removed"
+			if key, counts := ours.gives(test.key); counts {
+				got = key.Line()
+			} else if ours.accepted.View.List.IsFormer(test.key.fingerprint()) {
+				got = "removed"
+			}
+			if !strings.Contains(got, test.want) || strings.Count(got, "command=") > 1 {
+				t.Errorf("got %s", got)
+			}
+		})
+	}
+}
+
+func TestFormerAdministratorCannotJoinSides(t *testing.T) { // R46
+	dana, ada, _ := newTeam(t)
+	dana.editList(true, removing(ada.person))
+	ada.editList(true, removing(dana.person))
+	ada.pull(dana)
+	if _, err := ada.writer().Merge(ada.accepted.Chain.chain.Heads(), ada.accepted.View.List.Roster); err == nil {
+		t.Error("she has joined the sides")
+	}
+	pin := dana.accepted.View.Chain.Pin
+	dana.pull(ada)
+	for _, c := range []*computer{dana, dana.clone("new")} {
+		if _, given := c.gives(ada.person); given || c.accepted.View.Chain.Pin != pin || len(c.accepted.View.Chain.Sides) != 1 {
+			t.Errorf("%s has not kept its side: %+v", c.name, c.accepted.View.Chain)
+		}
+	}
+	ada.accepted.View.Anchor = string(pin)
+	if _, err := Read(ada.dir, ada.accepted); !errors.Is(err, ErrOtherSide) {
+		t.Errorf("with the pin of the other side: %v", err)
+	}
+	if _, err := Read(ada.snapshot(), Unconfirmed("sha256:"+strings.Repeat("0", 64))); !errors.Is(err, ErrNotConfirmed) {
+		t.Errorf("with an unknown pin: %v", err)
+	}
+}
+
+func TestCheckoutWithoutAcceptedListGivesNoRightThatItLacks(t *testing.T) { // R46
+	eve := newPerson(t, "eve")
+	t.Run("rejected list", func(t *testing.T) {
+		dana, ada, _ := newTeam(t)
+		main := dana.snapshot()
+		ada.editList(true, adding(eve, false))
+		dana.pull(ada)
+		dana.checkOut(main)
+		if _, given := dana.gives(eve); given {
+			t.Error("the rejected key is given out")
+		}
+	})
+	t.Run("rejected addition", func(t *testing.T) {
+		dana, _, mo := newTeam(t)
+		main := dana.snapshot()
+		must(t, mo.writer().Add("mo", KindKey, eve.line()))
+		dana.pull(mo)
+		dana.checkOut(main)
+		if _, given := dana.gives(eve); given {
+			t.Error("the rejected key is given out")
+		}
+	})
+	t.Run("reverted removal", func(t *testing.T) {
+		dana, _, mo := newTeam(t)
+		main := dana.snapshot()
+		dana.editList(true, removing(mo.person))
+		dana.checkOut(main)
+		if _, given := dana.gives(mo.person); given {
+			t.Error("the removed key is given out")
+		}
+	})
+	t.Run("both", func(t *testing.T) {
+		dana, _, mo := newTeam(t)
+		main := dana.snapshot()
+		dana.editList(true, removing(mo.person))
+		dana.editList(true, adding(eve, false))
+		if v := dana.checkOut(main); !v.Behind || !v.Chain.Withheld {
+			t.Errorf("got %+v", v.Chain)
+		}
+	})
+}
+
+func TestTeamKeyReachesOnlyFullMembers(t *testing.T) { // R46
+	dana, ada, mo := newTeam(t)
+	job := newPerson(t, "job")
+	dana.editList(true, func(r *teamlist.Roster) { adding(job, false)(r); limiting(job, "deploy")(r) })
+	ci := dana.clone("job")
+	must(t, ci.writer().Add("job", KindComputer, ci.own.Reader()))
+	dana.pull(ci)
+	dana.editList(true, removing(mo.person))
+	laptop := dana.clone("ada")
+	must(t, laptop.writer().Add("ada", KindComputer, laptop.own.Reader()))
+	if v := ada.pull(laptop); !slices.Equal(v.Chain.Unsealed, []string{laptop.own.Reader()}) {
+		t.Errorf("want the new laptop, got %v", v.Chain.Unsealed)
+	}
+	_, err := ada.writer().Seal(false)
+	must(t, err)
+	for c, want := range map[*computer]int{dana: 2, laptop: 2, mo: 1, ci: 0} {
+		c.pull(ada)
+		if len(c.halves) != want || want == 2 && c.halves[1].Reader() != c.accepted.View.Chain.Key {
+			t.Errorf("%s has %d of the team's two keys, want %d", c.name, len(c.halves), want)
+		}
+	}
+}
+
+func TestUpgradeKeepsEntriesAndOrigins(t *testing.T) {
+	f := newFixture(t)
+	dana := newComputer(t, "dana")
+	mo := newComputer(t, "mo")
+	laptop := newPerson(t, "laptop")
+	must(t, f.as(f.mo).Add("mo", KindKey, laptop.line()))
+	f.read()
+	must(t, f.as(laptop).Add("mo", KindComputer, mo.own.Reader()))
+	f.read()
+	dana.dir = f.dir
+	dana.accepted = f.accepted
+	mo.accepted = f.accepted
+	must(t, dana.writer().Upgrade())
+	must(t, RemoveReleased(f.dir))
+
+	v := mo.checkOut(f.dir) // without a pin
+	mo.wantProblem("")
+	added, _ := mo.gives(laptop)
+	if v.List.Team != f.accepted.View.List.Team || v.List.Number != 3 || added.AddedWith != mo.fingerprint() || len(mo.halves) != 1 {
+		t.Errorf("got %+v", v)
+	}
+	if v.Settings.Plane != "https://plane.example" || !reflect.DeepEqual(mo.accepted.Machines[db].Value, machine(db, "db.example")) {
+		t.Errorf("got %+v and %+v", v.Settings, mo.accepted.Machines)
+	}
+	dana.editList(true, removing(mo.person))
+	if _, stays := dana.gives(laptop); stays {
+		t.Error("the added key outlasts the key that added it")
+	}
+	if _, err := readList(f.dir, nil); err == nil || !strings.Contains(err.Error(), "update fleet") {
+		t.Errorf("a released fleet says: %v", err)
+	}
+}
+
+func TestUpgradeFromOlderListUndoesNoRemoval(t *testing.T) { // R46
+	f := newFixture(t)
+	stale := newComputer(t, "dana")
+	stale.accepted = f.accepted
+	stale.checkOut(f.dir)
+	must(t, stale.writer().Upgrade())
+	f.changeList(f.dana, true, f.removeMo)
+	must(t, os.RemoveAll(f.dir))
+	copyFiles(t, f.dir, stale.dir)
+	f.wantProblem("an upgrade that this computer cannot verify")
+	if holder, _ := f.accepted.View.Holder(f.mo.fingerprint()); holder != nil {
+		t.Error("the removed member is back")
+	}
+}
+
+func TestLinkWithUnusualPlaceNeedsConfirmation(t *testing.T) { // R46
+	usual := Link{Host: "h", Account: "bob", DataDir: "/home/bob/.local/share/fleet-agent/0a1b", RuntimeDir: "/run/user/1000/fleet-agent-0a1b", Manager: "systemd"}
+	if got := usual.Choices(); got != "" {
+		t.Errorf("the usual link chooses %s", got)
+	}
+	for _, change := range []func(*Link){
+		func(l *Link) { l.DataDir = "/home/bob/team/x" },
+		func(l *Link) { l.DataDir = "/home/bob/team/.local/share/fleet-agent/0a1b" },
+		func(l *Link) { l.DataDir += "/../../../../team" },
+		func(l *Link) { l.Account = "root" },
+		func(l *Link) { l.RuntimeDir = "/tmp/hers" },
+		func(l *Link) { l.Manager = "acme" },
+	} {
+		link := usual
+		change(&link)
+		if link.Choices() == "" {
+			t.Errorf("%+v needs no confirmation", link)
+		}
+	}
+}
+
+// FuzzReadChain signs the input, so that it reaches the decoders, and also uses it as it is.
+func FuzzReadChain(f *testing.F) {
+	dana, _, _ := newTeam(f)
+	for _, file := range dana.accepted.Chain.Files {
+		f.Add(file.Text())
+	}
+	f.Fuzz(func(t *testing.T, text []byte) {
+		signed, err := teamlist.Sign(text, ownKey{dana.Signer})
+		must(t, err)
+		dir := t.TempDir()
+		copyFiles(t, dir, dana.dir)
+		for _, sub := range []string{ListsDir, PeopleDir, MachinesDir, KeysDir} {
+			must(t, errors.Join(os.WriteFile(filepath.Join(dir, sub, "a-1"), text, 0o644), os.WriteFile(filepath.Join(dir, sub, "a-2"), signed, 0o644)))
+		}
+		got, err := Read(dir, dana.accepted)
+		must(t, err)
+		for id, m := range got.Machines {
+			must(t, checkMachine(&m.Value, id))
+		}
+	})
+}

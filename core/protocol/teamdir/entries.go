@@ -1,0 +1,357 @@
+package teamdir
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"maps"
+	"path/filepath"
+	"reflect"
+	"slices"
+	"strings"
+
+	"fleet.example/fleet/core/protocol/teamlist"
+)
+
+const (
+	kindChange = "change"
+	// maxChange is the maximum size of a change, in bytes. It is enough for about 20,000 machines.
+	maxChange = 16 << 20
+)
+
+// change sets parts of the settings and of any number of machines, with one signature. Its Team is the team's identity.
+// The latest change of each part is in force, so changes of different parts never displace each other.
+type change struct {
+	Header
+	// Adopts has the digests of changes whose signer has left. They count as if this change's signer had signed them.
+	Adopts   []teamlist.Digest `toml:"adopts,omitempty" json:"adopts,omitempty"`
+	Settings *settingsChange   `toml:"settings,omitempty" json:"settings,omitempty"`
+	Machines []machineChange   `toml:"machine,omitempty" json:"machines,omitempty"`
+}
+
+type settingsChange struct {
+	Parts []string `toml:"parts" json:"parts"`
+	Settings
+}
+
+type machineChange struct {
+	Parts []string `toml:"parts" json:"parts"`
+	Machine
+}
+
+// The parts of the settings, and of a machine.
+const (
+	partPlane  = "plane"
+	partDepot  = "depot"
+	partLogins = "logins"
+
+	partName    = "name"
+	partLink    = "link" // with the pins
+	partKey     = "key"
+	partDeleted = "deleted"
+	partAddress = "address" // with all fields that are in no other part
+	partLabel   = "label "  // the label's key follows
+)
+
+// part is one part of one machine, or of the settings if "machine" is empty.
+type part struct{ machine, name string }
+
+// needsAdmin reports whether a change sets the plane or the depot.
+func (c *change) needsAdmin() bool {
+	return c.Settings != nil && slices.ContainsFunc(c.Settings.Parts, func(name string) bool { return name != partLogins })
+}
+
+func (s *Settings) copyPart(from *Settings, name string) {
+	switch name {
+	case partPlane:
+		s.Plane = from.Plane
+		s.Pin = from.Pin
+	case partDepot:
+		s.Depot = from.Depot
+	case partLogins:
+		s.AuthorizedKeys = from.AuthorizedKeys
+	}
+}
+
+func (m *Machine) copyPart(from *Machine, name string) {
+	switch name {
+	case partName:
+		m.Name = from.Name
+	case partLink:
+		m.Link = from.Link
+		m.Pins = from.Pins
+	case partKey:
+		m.Key = from.Key
+	case partDeleted:
+		m.Deleted = from.Deleted
+	case partAddress:
+		rest := *from
+		for _, other := range []string{partName, partLink, partKey, partDeleted} {
+			rest.copyPart(m, other)
+		}
+		rest.Header = m.Header
+		rest.Labels = m.Labels
+		*m = rest
+	default:
+		m.copyLabel(from, name)
+	}
+}
+
+func (m *Machine) copyLabel(from *Machine, name string) {
+	key, isLabel := strings.CutPrefix(name, partLabel)
+	value, has := from.Labels[key]
+	switch {
+	case !isLabel: // a part of a later version
+	case !has:
+		delete(m.Labels, key)
+	case m.Labels == nil:
+		m.Labels = map[string]string{key: value}
+	default:
+		m.Labels[key] = value
+	}
+}
+
+// changeOf returns the parts in which "next" differs from "was". Parts is empty if there are none.
+func changeOf(was, next Machine) machineChange {
+	all := []string{partName, partLink, partKey, partAddress, partDeleted}
+	if next.Deleted {
+		all = []string{partDeleted}
+	}
+	for _, key := range slices.Concat(slices.Sorted(maps.Keys(was.Labels)), slices.Sorted(maps.Keys(next.Labels))) {
+		if !next.Deleted && !slices.Contains(all, partLabel+key) {
+			all = append(all, partLabel+key)
+		}
+	}
+	was.ID = next.ID
+	c := machineChange{Machine: Machine{ID: next.ID}}
+	for _, name := range all {
+		var before, after Machine
+		before.copyPart(&was, name)
+		after.copyPart(&next, name)
+		if !reflect.DeepEqual(before, after) {
+			c.Parts = append(c.Parts, name)
+			c.copyPart(&next, name)
+		}
+	}
+	return c
+}
+
+func settingsChangeOf(was, next Settings) (c settingsChange) {
+	for _, name := range []string{partPlane, partDepot, partLogins} {
+		var before, after Settings
+		before.copyPart(&was, name)
+		after.copyPart(&next, name)
+		if !reflect.DeepEqual(before, after) {
+			c.Parts = append(c.Parts, name)
+			c.copyPart(&next, name)
+		}
+	}
+	return c
+}
+
+func (c *change) check(identity teamlist.Digest) error {
+	if err := checkHeader(c.Header, kindChange, string(identity)); err != nil {
+		return err
+	}
+	for i := range c.Machines {
+		if err := checkMachine(&c.Machines[i].Machine, c.Machines[i].ID); err != nil {
+			return err
+		}
+	}
+	if c.Settings == nil {
+		return nil
+	}
+	s := c.Settings.Settings
+	if !slices.Contains(c.Settings.Parts, partPlane) {
+		return checkDepot(s.Depot)
+	}
+	return checkSettings(&s)
+}
+
+// acceptedChange is a change whose signature is correct.
+type acceptedChange struct {
+	Digest teamlist.Digest `json:"digest"`
+	Signer string          `json:"signer"` // a fingerprint
+	Value  change          `json:"value"`
+
+	name string
+	file teamlist.File
+	by   string // the key that vouches for it now: its signer, or one that has adopted it
+}
+
+func inSequence(a, b acceptedChange) int {
+	return cmp.Or(cmp.Compare(a.Value.List, b.Value.List), cmp.Compare(a.Value.Number, b.Value.Number), cmp.Compare(a.Digest, b.Digest))
+}
+
+// readChanges puts the settings and the machines into the view.
+func (r *reader) readChanges() {
+	chain := r.next.Chain
+	chain.Superseded = map[string]bool{}
+	was := r.previous.Chain
+	if was != nil && r.previous.View.ListDigest == r.next.View.ListDigest && sameKeys(r.previous.View.People, r.next.View.People) {
+		maps.Copy(chain.Superseded, was.Superseded)
+		chain.Latest = was.Latest
+	}
+	signed, present := r.signedChanges()
+	counted := r.countedChanges(signed)
+	slices.SortFunc(counted, inSequence)
+	chain.parts = map[part]acceptedChange{}
+	for _, c := range counted {
+		r.applyChange(c)
+	}
+	for id, m := range r.next.Machines {
+		if m.Value.Deleted {
+			m.Value = Machine{ID: id, Name: m.Value.Name, Deleted: true}
+			r.next.Machines[id] = m
+		}
+	}
+	if s := r.next.Settings; s != nil && s.Value.Plane != "" {
+		r.next.View.Settings = &s.Value
+	} else {
+		r.next.Settings = nil
+	}
+	inForce := map[teamlist.Digest]bool{}
+	for _, c := range chain.parts {
+		inForce[c.Digest] = true
+	}
+	chain.Changes = map[string]acceptedChange{}
+	for _, c := range counted {
+		if !inForce[c.Digest] && len(c.Value.Adopts) == 0 {
+			chain.Superseded[c.name] = true
+			continue
+		}
+		chain.Changes[c.name] = c
+		r.keep(c.name, c.file, present)
+	}
+}
+
+func sameKeys(a, b []Person) bool {
+	return slices.EqualFunc(a, b, func(a, b Person) bool { return slices.Equal(a.Keys, b.Keys) })
+}
+
+// signedChanges returns the accepted changes, and the checkout's files with a correct signature, which it does not parse.
+func (r *reader) signedChanges() (signed []acceptedChange, present map[teamlist.Digest]bool) {
+	known := map[teamlist.Digest]teamlist.File{}
+	if was := r.previous.Chain; was != nil {
+		for name, c := range was.Changes {
+			c.name = name
+			c.file = was.Files[name]
+			signed = append(signed, c)
+			known[c.Digest] = c.file
+		}
+	}
+	present = map[teamlist.Digest]bool{}
+	for _, sub := range []string{SettingsDir, MachinesDir} {
+		found, err := names(r.dir, sub)
+		if err != nil {
+			r.refuse(sub, err)
+		}
+		for _, name := range found {
+			name = filepath.Join(sub, name)
+			if r.next.Chain.Superseded[name] {
+				continue
+			}
+			f, err := readFile(r.dir, name, maxChange)
+			c := acceptedChange{name: name, file: f, Digest: f.Digest()}
+			if err == nil && !slices.Equal(known[c.Digest], f) {
+				c.Signer, err = f.Signer()
+			}
+			switch {
+			case err != nil:
+				r.refuse(name, err)
+			case c.Signer == "":
+				present[c.Digest] = true
+			case r.hasCounted(c.Signer):
+				present[c.Digest] = true
+				signed = append(signed, c)
+			default:
+				r.refuse(name, fmt.Errorf("its signer %s may not sign it", c.Signer))
+			}
+		}
+	}
+	return signed, present
+}
+
+// hasCounted reports whether a key is or was in the team.
+func (r *reader) hasCounted(fingerprint string) bool {
+	_, key := r.next.View.Holder(fingerprint)
+	return key != nil || r.next.View.List.IsFormer(fingerprint)
+}
+
+// countedChanges parses and returns the changes that a full key has signed, or that an administrator has adopted (invariant 2).
+func (r *reader) countedChanges(signed []acceptedChange) (counted []acceptedChange) {
+	head := r.next.Chain.held.Head
+	adopters := map[teamlist.Digest]string{}
+	for i := range signed {
+		if c := &signed[i]; head.IsAdmin(c.Signer) && r.parseChange(c) {
+			for _, digest := range c.Value.Adopts {
+				adopters[digest] = max(adopters[digest], c.Signer)
+			}
+		}
+	}
+	for _, c := range signed {
+		c.by = c.Signer
+		if adopter := adopters[c.Digest]; adopter != "" && !head.IsAdmin(c.Signer) {
+			c.by = adopter
+		}
+		switch {
+		case !r.counts(c.by) || !r.parseChange(&c):
+		case head.IsAdmin(c.by) || !c.Value.needsAdmin():
+			counted = append(counted, c)
+		case c.Value.List == head.Number: // an earlier one can be from the signer's time as an administrator
+			r.refuse(c.name, errors.New("only an administrator changes the plane or the depot"))
+		}
+	}
+	return counted
+}
+
+// parseChange reports whether the change is valid under the list in force. It refuses a file only once.
+func (r *reader) parseChange(c *acceptedChange) bool {
+	if c.file == nil {
+		return false
+	}
+	var err error
+	if c.Value.Kind == "" {
+		err = decode(c.file.Text(), &c.Value)
+	}
+	if err == nil {
+		err = c.Value.check(r.next.View.Chain.Identity)
+	}
+	if err == nil && c.Value.List > r.next.View.List.Number {
+		err = fmt.Errorf("it was signed under list %d, which is missing", c.Value.List)
+	}
+	if err != nil {
+		r.refuse(c.name, err)
+		c.file = nil
+	}
+	return err == nil
+}
+
+func (r *reader) applyChange(c acceptedChange) {
+	chain := r.next.Chain
+	if chain.Latest.Before(c.Value.Header) {
+		chain.Latest = c.Value.Header
+	}
+	if s := c.Value.Settings; s != nil {
+		r.next.Settings = cmp.Or(r.next.Settings, &Signed[Settings]{})
+		for _, name := range s.Parts {
+			r.next.Settings.Value.copyPart(&s.Settings, name)
+			chain.parts[part{"", name}] = c
+		}
+	}
+	for _, changed := range c.Value.Machines {
+		m := r.next.Machines[changed.ID]
+		m.Value.ID = changed.ID
+		m.Signer = c.by
+		for _, name := range changed.Parts {
+			if name != partDeleted || changed.Deleted { // a plane never uses an ID again
+				m.Value.copyPart(&changed.Machine, name)
+				chain.parts[part{changed.ID, name}] = c
+			}
+		}
+		if len(m.Value.Labels) == 0 {
+			m.Value.Labels = nil
+		}
+		r.next.Machines[changed.ID] = m
+	}
+}

@@ -1,0 +1,215 @@
+package teamdir
+
+import (
+	"fmt"
+	"math/rand/v2"
+	"os"
+	"path/filepath"
+	"slices"
+	"testing"
+
+	"fleet.example/fleet/core/protocol/teamlist"
+)
+
+// model is a team in which one person turns dishonest. She has her keys and her old checkouts, and can push. The plane and
+// the depot are on her side: they drop, delay and repeat updates and confirmations.
+type model struct {
+	t      *testing.T
+	random *rand.Rand
+	honest []*computer // administrators
+	her    *computer
+	mo     person
+	repo   string   // what was pushed
+	old    []string // earlier states of the repository
+	people int
+
+	machines  []*teamlist.Held
+	updates   []teamlist.Update   // every update that somebody has sent
+	confirmed [][]teamlist.Digest // every list that each machine has confirmed
+
+	herKeys  []person
+	removal  teamlist.Digest // the list that removes her, or ""
+	narrowed teamlist.Digest // the list that limits mo, or ""
+	done     bool
+}
+
+func pick[T any](m *model, from []T) T { return from[m.random.IntN(len(from))] }
+
+func (m *model) newPerson() person {
+	m.people++
+	return newPerson(m.t, fmt.Sprintf("p%d", m.people))
+}
+
+// admin returns an honest computer that a command would let change the list, or nil.
+func (m *model) admin() *computer {
+	c := pick(m, m.honest)
+	if v := c.read(); v.Behind || v.Chain.Withheld || !c.accepted.Chain.held.Head.IsAdmin(c.fingerprint()) {
+		return nil
+	}
+	return c
+}
+
+func (m *model) deliver(i int, u teamlist.Update) {
+	u, err := teamlist.ParseUpdate(u.Format())
+	must(m.t, err)
+	if next, err := m.machines[i].Apply(u); err == nil {
+		m.machines[i] = next
+		m.confirmed[i] = append(m.confirmed[i], next.Head.Digest)
+	}
+}
+
+// sync reaches the machines that are awake.
+func (m *model) sync(c *computer) {
+	if c.read().Chain.Withheld {
+		return
+	}
+	u := c.accepted.Chain.Given.Update("")
+	m.updates = append(m.updates, u)
+	for i := range m.machines {
+		if m.random.IntN(3) > 0 {
+			m.deliver(i, u)
+		}
+	}
+}
+
+func (m *model) honestStep() {
+	switch c := m.admin(); m.random.IntN(7) {
+	case 0:
+		if c != nil {
+			c.editList(true, adding(m.newPerson(), false))
+		}
+	case 1:
+		if c != nil && m.narrowed == "" && c.accepted.View.List.Member("mo") != nil {
+			c.editList(true, limiting(m.mo, "uptime"))
+			m.narrowed = c.accepted.View.Chain.Pin
+		}
+	case 2, 3:
+		c = pick(m, m.honest)
+		copyFiles(m.t, c.dir, m.repo)
+		_, err := c.writer().Restore()
+		must(m.t, err)
+		m.mergeIfPossible(c)
+		m.push(c)
+	default:
+		m.sync(pick(m, m.honest))
+	}
+}
+
+func (m *model) mergeIfPossible(c *computer) {
+	c.read()
+	sides := c.accepted.Chain.chain.Heads()
+	if len(sides) > 1 && !slices.ContainsFunc(sides, func(s *teamlist.Signed) bool { return !s.IsAdmin(c.fingerprint()) }) {
+		c.merge()
+	}
+}
+
+func (m *model) push(c *computer) {
+	copyFiles(m.t, m.repo, c.dir)
+	m.old = append(m.old, c.snapshot())
+}
+
+// herStep uses an old checkout, on a computer that has never heard of her removal.
+func (m *model) herStep() {
+	her := m.her
+	switch m.random.IntN(6) {
+	case 0:
+		her.accepted = Unconfirmed(string(her.accepted.View.Chain.Identity))
+		her.checkOut(pick(m, m.old))
+	case 1:
+		key := m.newPerson()
+		m.herKeys = append(m.herKeys, key)
+		must(m.t, her.writer().Add(her.name, KindKey, key.line()))
+		m.sync(her)
+	case 2:
+		her.read()
+		if m.removal != "" && her.accepted.Chain.held.Head.IsAdmin(her.fingerprint()) {
+			key := m.newPerson()
+			m.herKeys = append(m.herKeys, key)
+			her.editList(true, adding(key, true))
+			m.sync(her)
+		}
+	case 3:
+		m.push(her)
+	case 4: // a revert, which a colleague pulls
+		must(m.t, os.RemoveAll(m.repo))
+		copyFiles(m.t, m.repo, pick(m, m.old))
+		pick(m, m.honest).checkOut(m.repo)
+	case 5:
+		if len(m.updates) > 0 {
+			m.deliver(m.random.IntN(len(m.machines)), pick(m, m.updates))
+		}
+	}
+}
+
+// isDone reports whether an honest computer can find, for each machine, a confirmation of a list that follows "list".
+func (m *model) isDone(list teamlist.Digest) bool {
+	return list != "" && slices.ContainsFunc(m.honest, func(c *computer) bool {
+		follows := func(d teamlist.Digest) bool {
+			return c.accepted.Chain.held.Has(d) && c.accepted.Chain.chain.Follows(d, list)
+		}
+		return !slices.ContainsFunc(m.confirmed, func(all []teamlist.Digest) bool { return !slices.ContainsFunc(all, follows) })
+	})
+}
+
+func (m *model) check() {
+	m.done = m.done || m.isDone(m.removal)
+	narrowed := m.isDone(m.narrowed)
+	for i, held := range m.machines {
+		for _, key := range m.herKeys {
+			if _, works := teamlist.FindKey(held.Keys, key.fingerprint()); works && m.done {
+				m.t.Fatalf("the removal is done, but her key %s works on machine %d", key.name, i)
+			}
+		}
+		if key, works := teamlist.FindKey(held.Keys, m.mo.fingerprint()); works && narrowed && !key.Confined() {
+			m.t.Fatalf("mo has all rights again on machine %d", i)
+		}
+	}
+}
+
+func playModel(t *testing.T, seed uint64, sheIsAdmin bool) (done bool) {
+	dana, ada, mo := newTeam(t)
+	ira := newPerson(t, "ira")
+	dana.editList(true, adding(ira, sheIsAdmin))
+	ada.pull(dana)
+	m := &model{t: t, random: rand.New(rand.NewPCG(seed, 0)), honest: []*computer{dana, ada}, her: dana.clone("ira"), mo: mo.person,
+		repo: filepath.Join(t.TempDir(), "repo"), herKeys: []person{ira}, confirmed: make([][]teamlist.Digest, 3)}
+	m.push(dana)
+	for range m.confirmed {
+		held, err := teamlist.Begin(dana.accepted.Chain.Given.Update(""))
+		must(t, err)
+		m.machines = append(m.machines, held)
+	}
+	for step := range 50 {
+		switch {
+		case m.removal == "" && step > 5:
+			if c := m.admin(); c != nil {
+				c.editList(true, removing(ira))
+				m.removal = c.accepted.View.Chain.Pin
+			} else {
+				m.honestStep()
+			}
+		case m.random.IntN(5) < 2:
+			m.herStep()
+		default:
+			m.honestStep()
+		}
+		m.check()
+	}
+	return m.done
+}
+
+func TestRemovalThatIsDoneStaysDone(t *testing.T) { // R46
+	const plays = 9
+	done := 0
+	for seed := range uint64(plays) {
+		t.Run(fmt.Sprint(seed), func(t *testing.T) {
+			if playModel(t, seed, seed%3 > 0) {
+				done++
+			}
+		})
+	}
+	if done < plays/3 {
+		t.Errorf("only %d of %d plays have reached a finished removal, so the model shows little", done, plays)
+	}
+	t.Logf("%d of %d plays have reached a finished removal", done, plays)
+}

@@ -1,0 +1,113 @@
+package teamdir
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"io/fs"
+	"maps"
+	"path/filepath"
+	"reflect"
+	"slices"
+
+	"fleet.example/fleet/core/protocol/teamlist"
+)
+
+// readReleased reads a directory without a chain. "hasChain" says that it also has a chain, which the computer cannot trust.
+func (r *reader) readReleased(hasChain bool) error {
+	if teamlist.Digest(r.previous.View.Anchor).Valid() {
+		return ErrNotConfirmed
+	}
+	if hasChain {
+		r.refuse(ListsDir, errors.New("it has an upgrade that this computer cannot verify; ask an administrator for the pin, and run fleet team use with --team-pin"))
+	}
+	maps.Copy(r.next.Latest, r.previous.Latest)
+	if err := r.followLists(); err != nil {
+		return err
+	}
+	r.readPeople()
+	r.readSettings()
+	r.readMachines()
+	return nil
+}
+
+// entryRule describes the entries of one kind.
+type entryRule[T document] struct {
+	kind   string
+	header func(*T) Header
+	check  func(*T) error
+}
+
+// readEntry returns the entry in a file, or else the one that was accepted before (invariant 3), or nil.
+func readEntry[T document](r *reader, name string, kept *Signed[T], rule entryRule[T]) *Signed[T] {
+	if kept != nil && !r.counts(kept.Signer) {
+		kept = nil
+	}
+	b, err := readBlock(r.dir, name)
+	if err == nil && kept != nil && kept.Digest == b.digest() {
+		return kept
+	}
+	if errors.Is(err, fs.ErrNotExist) {
+		r.next.Lost[name] = kept != nil
+		return kept
+	}
+	var found Signed[T]
+	if err == nil {
+		found, err = open[T](b, r.counts)
+	}
+	header := rule.header(&found.Value)
+	if err == nil {
+		err = cmp.Or(checkHeader(header, rule.kind, r.next.View.List.Team), rule.check(&found.Value))
+	}
+	switch {
+	case err != nil:
+	case header.List > r.next.View.List.Number:
+		r.refuse(name, fmt.Errorf("it was signed under list %d, which is missing", header.List))
+		return kept // the file is newer than the kept entry
+	case header.Before(r.next.Latest[name]):
+		err = errors.New("it is older than the entry that this computer has accepted")
+	default:
+		r.next.Latest[name] = header
+		return &found
+	}
+	r.refuse(name, err)
+	r.next.Lost[name] = kept != nil
+	return kept
+}
+
+func (r *reader) readSettings() {
+	rule := entryRule[Settings]{KindSettings, func(s *Settings) Header { return s.Header }, checkSettings}
+	r.next.Settings = readEntry(r, SettingsFile, r.previous.Settings, rule)
+	if r.next.Settings != nil {
+		r.next.View.Settings = &r.next.Settings.Value
+	}
+}
+
+func machineFile(id string) string { return filepath.Join(MachinesDir, id) }
+
+func (r *reader) readMachines() {
+	ids, err := names(r.dir, MachinesDir)
+	if err != nil {
+		r.refuse(MachinesDir, err)
+	}
+	ids = slices.AppendSeq(ids, maps.Keys(r.previous.Machines))
+	slices.Sort(ids)
+	for _, id := range slices.Compact(ids) {
+		var kept *Signed[Machine]
+		if m, known := r.previous.Machines[id]; known {
+			kept = &m
+		}
+		rule := entryRule[Machine]{
+			kind:   KindMachine,
+			header: func(m *Machine) Header { return m.Header },
+			check:  func(m *Machine) error { return checkMachine(m, id) },
+		}
+		if m := readEntry(r, machineFile(id), kept, rule); m != nil {
+			r.next.Machines[id] = *m
+			r.next.LinkSigners[id] = m.Signer
+			if was := r.previous.Machines[id].Value; reflect.DeepEqual(was.Link, m.Value.Link) && slices.Equal(was.Pins, m.Value.Pins) {
+				r.next.LinkSigners[id] = cmp.Or(r.previous.LinkSigners[id], m.Signer)
+			}
+		}
+	}
+}

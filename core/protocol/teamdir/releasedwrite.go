@@ -1,0 +1,150 @@
+package teamdir
+
+import (
+	"errors"
+	"fmt"
+	"io/fs"
+	"path/filepath"
+
+	"fleet.example/fleet/core/protocol/teamlist"
+	"fleet.example/fleet/core/system/durable"
+)
+
+// header returns the header of the next entry in a file.
+func (w Writer) header(kind, file string) Header {
+	list := &w.Accepted.View.List
+	header := Header{Kind: kind, Team: list.Team, List: list.Number, Number: 1}
+	if latest := w.Accepted.Latest[file]; latest.List == list.Number {
+		header.Number += latest.Number
+	}
+	return header
+}
+
+// settings writes the settings. It sets the header.
+func (w Writer) settings(s Settings) error {
+	s.Header = w.header(KindSettings, SettingsFile)
+	if err := checkSettings(&s); err != nil {
+		return err
+	}
+	return write(w, SettingsFile, s)
+}
+
+// machine writes the entry of a machine. It sets the header.
+func (w Writer) machine(m Machine) error {
+	m.Header = w.header(KindMachine, machineFile(m.ID))
+	if err := checkMachine(&m, m.ID); err != nil {
+		return err
+	}
+	return write(w, machineFile(m.ID), m)
+}
+
+// restoreReleased writes the accepted entries that the directory has lost, and returns their number.
+func (w Writer) restoreReleased() (restored int, err error) {
+	a := w.Accepted
+	if a.Lost[SettingsFile] {
+		if err := w.settings(a.Settings.Value); err != nil {
+			return 0, err
+		}
+		restored++
+	}
+	for _, m := range a.All() {
+		if !a.Lost[machineFile(m.ID)] {
+			continue
+		}
+		if err := w.machine(m); err != nil {
+			return restored, err
+		}
+		restored++
+	}
+	return restored, nil
+}
+
+// addReleased appends a key to a person's file.
+func (w Writer) addReleased(person, kind, key string) error {
+	addition := Addition{Header: w.header(kind, personFile(person)), Person: person, Key: key}
+	for _, a := range w.Accepted.Additions {
+		if a.Value.Person == person {
+			addition.Number = max(addition.Number, a.Value.Number+1)
+		}
+	}
+	if err := checkAddition(&addition, addition.Team, person); err != nil {
+		return err
+	}
+	dir := w.Accepted.View.Dir
+	blocks, err := readBlocks(dir, personFile(person))
+	if err != nil && !errors.Is(err, fs.ErrNotExist) {
+		return fmt.Errorf("cannot read %s: %w", filepath.Join(dir, personFile(person)), err)
+	}
+	var content []byte
+	for _, b := range blocks {
+		content = fmt.Appendf(content, "%s%s\n", b.text, b.signature)
+	}
+	signed, err := sign(addition, w.Key)
+	if err != nil {
+		return err
+	}
+	return writeLimited(dir, personFile(person), append(content, signed...), maxFile)
+}
+
+func (w Writer) changeReleased(withSettings bool, settings Settings, machines []Machine) error {
+	if withSettings {
+		if err := w.settings(settings); err != nil {
+			return err
+		}
+	}
+	for _, m := range machines {
+		if err := w.machine(m); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// replaceReleasedList signs the entries again whose signer does not count under the new list.
+func (w Writer) replaceReleasedList(roster teamlist.Roster, trust bool) (replaced Replaced, err error) {
+	if err := w.checkRoster(&roster); err != nil {
+		return replaced, err
+	}
+	was := w.Accepted
+	list := List{Header: was.View.List.Header, Previous: was.View.ListDigest, Roster: roster}
+	list.Number++
+	w.Accepted = &Accepted{View: View{Dir: was.View.Dir, List: list}, Latest: was.Latest}
+	next := &reader{dir: was.View.Dir, previous: was, next: w.Accepted}
+	next.readPeople()
+	var orphans []Machine
+	for _, m := range was.All() {
+		switch {
+		case next.counts(was.Machines[m.ID].Signer):
+			continue
+		case !trust && m.Link != nil && !next.counts(was.LinkSigners[m.ID]):
+			replaced.Dropped = append(replaced.Dropped, m)
+			m.Link = nil
+			m.Pins = nil
+		case !m.Deleted:
+			replaced.Adopted = append(replaced.Adopted, m)
+		}
+		orphans = append(orphans, m)
+	}
+	replaced.Settings = was.Settings != nil && !next.counts(was.Settings.Signer)
+	if err := w.changeReleased(replaced.Settings, was.settings(), orphans); err != nil {
+		return replaced, err
+	}
+	if err := write(w, listFile(list.Number), list); err != nil {
+		return replaced, err
+	}
+	for _, m := range was.View.List.Members {
+		if list.Member(m.Name) == nil {
+			if err := removePerson(was.View.Dir, m.Name); err != nil {
+				return replaced, err
+			}
+		}
+	}
+	return replaced, nil
+}
+
+func removePerson(dir, name string) error {
+	if err := checkSubdirectory(filepath.Join(dir, PeopleDir)); err != nil {
+		return err
+	}
+	return durable.Remove(filepath.Join(dir, personFile(name)))
+}

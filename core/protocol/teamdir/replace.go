@@ -1,0 +1,148 @@
+package teamdir
+
+import (
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"time"
+
+	"golang.org/x/crypto/ssh"
+
+	"fleet.example/fleet/core/depot"
+	"fleet.example/fleet/core/protocol/teamlist"
+	"fleet.example/fleet/core/protocol/wire"
+)
+
+// Replaced says what a new list has done to the entries of keys that no longer count.
+type Replaced struct {
+	Adopted []Machine // the writer now vouches for these
+	Dropped []Machine // these have lost their link and their pins
+	// Settings is true if such a key had signed the settings.
+	Settings bool
+}
+
+// ErrOwnKey means that a list would take the rights from the key that signs it.
+var ErrOwnKey = errors.New("you cannot remove or limit the key that you sign with")
+
+// ErrInvalidList marks the error of a roster that cannot be signed.
+var ErrInvalidList = errors.New("cannot change the list")
+
+// ReplaceList writes the next list. The entries of a key that no longer counts would stop counting, so the writer adopts
+// them. Unless "trust" is true, it drops the links and pins that such a key has chosen. The addresses stay, because the
+// machines could not get the new list without them.
+//
+// The list comes last. Until it exists, no computer accepts the other files, so an interrupted change can be repeated.
+func (w Writer) ReplaceList(roster teamlist.Roster, trust bool) (Replaced, error) {
+	if !w.Accepted.View.Chained() {
+		return w.replaceReleasedList(roster, trust)
+	}
+	return w.followLists(roster, trust, w.Accepted.Chain.held.Head)
+}
+
+// Merged returns the sides of a fork, and the roster that joins them.
+func (a *Accepted) Merged(now time.Time) (sides []*teamlist.Signed, roster teamlist.Roster) {
+	sides = a.Chain.chain.Heads()
+	return sides, a.Chain.chain.Merge(sides, now)
+}
+
+// Merge writes the list that joins the sides of a fork.
+func (w Writer) Merge(sides []*teamlist.Signed, roster teamlist.Roster) (Replaced, error) {
+	return w.followLists(roster, true, sides...)
+}
+
+func (w Writer) followLists(roster teamlist.Roster, trust bool, previous ...*teamlist.Signed) (replaced Replaced, err error) {
+	was := w.Accepted.Chain
+	dir := w.Accepted.View.Dir
+	if err := w.checkRoster(&roster); err != nil {
+		return replaced, err
+	}
+	list := teamlist.List{Key: was.held.Head.Key, Roster: roster}
+	var halves []*depot.Key
+	if len(previous) > 1 || endsFullKey(was.held, &roster) {
+		half, err := depot.NewKey()
+		if err != nil {
+			return replaced, err
+		}
+		list.Key = half.Reader()
+		halves = append(halves, half)
+	}
+	head, err := teamlist.SignList(list, w.Key, previous...)
+	if err != nil {
+		return replaced, err
+	}
+	if err := errors.Join(was.chain.Add([]teamlist.File{head.File})...); err != nil {
+		return replaced, err
+	}
+	r := &reader{dir: dir, previous: w.Accepted, next: &Accepted{Chain: &AcceptedChain{Files: map[string]teamlist.File{}, chain: was.chain}, Lost: map[string]bool{}}}
+	r.readAdditions(head)
+	adoption, replaced := w.adoption(r, trust)
+	if len(adoption.Adopts) > 0 {
+		adoption.Header = Header{Kind: kindChange, Team: string(head.Identity()), List: head.Number, Number: 1}
+		if err := w.writeChange(adoption); err != nil {
+			return replaced, err
+		}
+	}
+	if _, err := sealHalves(dir, halves, append(r.next.View.Readers(), w.Computer), false); err != nil {
+		return replaced, err
+	}
+	return replaced, writeFile(dir, chainListFile(head), head.File)
+}
+
+func (w Writer) checkRoster(roster *teamlist.Roster) error {
+	if err := roster.Check(); err != nil {
+		return fmt.Errorf("%w: %w", ErrInvalidList, err)
+	}
+	public, err := w.Key.PublicKey()
+	if err != nil {
+		return err
+	}
+	if own, _ := teamlist.FindKey(roster.Keys(), ssh.FingerprintSHA256(public)); own.Key == "" || own.Kind() != wire.SignerFull {
+		return ErrOwnKey
+	}
+	return nil
+}
+
+// endsFullKey reports whether a key that may have the private half of the team's key is removed or narrowed. The writer
+// may not have heard of an added key, so any new former key counts.
+func endsFullKey(was *teamlist.Held, next *teamlist.Roster) bool {
+	keys := next.Keys()
+	for _, key := range was.Head.Keys() {
+		if now, stays := teamlist.FindKey(keys, key.Fingerprint); key.Kind() == wire.SignerFull && (!stays || now.Kind() != wire.SignerFull) {
+			return true
+		}
+	}
+	return slices.ContainsFunc(next.Former, func(f teamlist.Former) bool { return !was.Head.IsFormer(f.Fingerprint) })
+}
+
+// adoption returns the change that keeps in force what would stop counting under the list that "next" has read.
+func (w Writer) adoption(next *reader, trust bool) (c change, replaced Replaced) {
+	head := next.next.Chain.held.Head
+	adopted := map[string]bool{}
+	dropped := map[string]bool{}
+	for p, winner := range w.Accepted.Chain.parts {
+		stays := head.IsAdmin(winner.by) || winner.by == winner.Signer && next.counts(winner.by) && !winner.Value.needsAdmin()
+		if stays {
+			continue
+		}
+		c.Adopts = append(c.Adopts, winner.Digest)
+		switch m := w.Accepted.Machines[p.machine].Value; {
+		case p.machine == "":
+			replaced.Settings = true
+		case !trust && p.name == partLink && m.Link != nil && !next.counts(winner.Signer):
+			dropped[m.ID] = true
+		case !m.Deleted:
+			adopted[m.ID] = true
+		}
+	}
+	slices.Sort(c.Adopts)
+	c.Adopts = slices.Compact(c.Adopts)
+	for _, id := range slices.Sorted(maps.Keys(adopted)) {
+		replaced.Adopted = append(replaced.Adopted, w.Accepted.Machines[id].Value)
+	}
+	for _, id := range slices.Sorted(maps.Keys(dropped)) {
+		replaced.Dropped = append(replaced.Dropped, w.Accepted.Machines[id].Value)
+		c.Machines = append(c.Machines, machineChange{Parts: []string{partLink}, Machine: Machine{ID: id}})
+	}
+	return c, replaced
+}

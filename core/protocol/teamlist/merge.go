@@ -1,0 +1,150 @@
+package teamlist
+
+import (
+	"slices"
+	"time"
+
+	"fleet.example/fleet/core/protocol/signerfile"
+	"fleet.example/fleet/core/protocol/wire"
+)
+
+// standing is what a roster says about one key. The zero value is a key that the roster does not know.
+type standing struct {
+	member string
+	admin  bool // of the member
+	former bool
+	rights wire.Signer
+}
+
+func (s standing) counts() bool { return s.member != "" && !s.former }
+
+func (s standing) same(other standing) bool {
+	return s.member == other.member && s.admin == other.admin && s.former == other.former && s.rights.SameRights(other.rights)
+}
+
+// narrowed returns the rights that both have.
+func (s standing) narrowed(other standing) standing {
+	rights, left := signerfile.Common(s.rights, other.rights)
+	if !s.counts() || !other.counts() || s.member != other.member || !left {
+		return standing{}
+	}
+	return standing{member: s.member, admin: s.admin && other.admin, rights: rights}
+}
+
+func (r *Roster) standings() map[string]standing {
+	all := map[string]standing{}
+	for _, f := range r.Former {
+		all[f.Fingerprint] = standing{member: f.Name, former: true}
+	}
+	for _, key := range r.Keys() {
+		all[key.Fingerprint] = standing{member: key.Comment, admin: r.Member(key.Comment).Admin, rights: key.Signer}
+	}
+	return all
+}
+
+// Within reports whether r gives no right that "other" lacks. That includes the added keys that "other" has removed.
+func (r *Roster) Within(other *Roster) bool {
+	theirs := other.standings()
+	ours := r.standings()
+	for fingerprint, s := range ours {
+		if s.counts() && !s.same(s.narrowed(theirs[fingerprint])) {
+			return false
+		}
+	}
+	return !slices.ContainsFunc(other.Former, func(f Former) bool { return !ours[f.Fingerprint].former })
+}
+
+// HaveCommonAdmin reports whether somebody can join these lists.
+func HaveCommonAdmin(sides ...*Signed) bool {
+	return slices.ContainsFunc(sides[0].admins, func(admin string) bool {
+		return !slices.ContainsFunc(sides, func(s *Signed) bool { return !s.IsAdmin(admin) })
+	})
+}
+
+// Merge returns the roster that joins the sides of a fork. "now" is the time of the removals that it makes itself.
+//
+// A change counts unless another side has made a narrower one. A key with no command left is removed, and so is a new key
+// of a member whom another side has removed. A side on which an administrator has signed whom another side has removed or
+// demoted only narrows.
+func (c *Chain) Merge(sides []*Signed, now time.Time) Roster {
+	base := c.Base(sides...)
+	before := base.standings()
+	merged := base.standings()
+	changed := map[string]bool{}
+	for _, side := range sides {
+		onlyNarrows := c.isDisowned(base, side, sides)
+		after := side.standings()
+		for fingerprint := range before { // a list can also leave a key out without naming it
+			after[fingerprint] = after[fingerprint]
+		}
+		for fingerprint, s := range after {
+			if s.same(before[fingerprint]) {
+				continue
+			}
+			if onlyNarrows {
+				s = s.narrowed(before[fingerprint])
+			}
+			if changed[fingerprint] {
+				s = s.narrowed(merged[fingerprint])
+			}
+			merged[fingerprint] = s
+			changed[fingerprint] = true
+		}
+	}
+	return rosterOf(merged, base, sides, now)
+}
+
+// isDisowned reports whether a list of one side is signed by an administrator of the base whom another side has deposed.
+func (c *Chain) isDisowned(base, side *Signed, sides []*Signed) bool {
+	for _, other := range sides {
+		for _, s := range c.Between(other.Digest, side.Digest) {
+			if base.IsAdmin(s.Signer) && !other.IsAdmin(s.Signer) {
+				return true
+			}
+		}
+	}
+	return false
+}
+
+// rosterOf names every key of the lists: as a member's, or as a former one.
+func rosterOf(merged map[string]standing, base *Signed, sides []*Signed, now time.Time) (r Roster) {
+	hasLeft := func(name string) bool {
+		return base.Member(name) != nil && slices.ContainsFunc(sides, func(s *Signed) bool { return s.Member(name) == nil })
+	}
+	done := map[string]bool{}
+	place := func(key Former) {
+		if done[key.Fingerprint] {
+			return
+		}
+		done[key.Fingerprint] = true
+		s := merged[key.Fingerprint]
+		if !s.counts() || hasLeft(s.member) {
+			r.Former = append(r.Former, key)
+			return
+		}
+		if r.Member(s.member) == nil {
+			r.Members = append(r.Members, Member{Name: s.member, Admin: true})
+		}
+		m := r.Member(s.member)
+		m.Admin = m.Admin && s.admin
+		m.Keys = append(m.Keys, Key{Signer: s.rights}.Line())
+	}
+	lists := slices.Concat([]*Signed{base}, sides)
+	for _, s := range lists {
+		for _, f := range s.Former {
+			place(f)
+		}
+	}
+	for _, s := range lists {
+		for _, key := range s.Keys() {
+			place(Former{Name: key.Comment, Fingerprint: key.Fingerprint, At: now})
+		}
+		r.Returned = append(r.Returned, s.Returned...)
+	}
+	slices.Sort(r.Returned)
+	r.Returned = slices.DeleteFunc(slices.Compact(r.Returned), r.IsFormer)
+	r.Kept = slices.DeleteFunc(slices.Clone(sides[0].Kept), func(kept string) bool {
+		return slices.ContainsFunc(sides, func(s *Signed) bool { return !slices.Contains(s.Kept, kept) })
+	})
+	return r
+}

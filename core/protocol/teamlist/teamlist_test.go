@@ -1,0 +1,140 @@
+package teamlist
+
+import (
+	"crypto/ed25519"
+	"crypto/rand"
+	"errors"
+	"slices"
+	"strings"
+	"testing"
+
+	"filippo.io/age"
+	"golang.org/x/crypto/ssh"
+
+	"fleet.example/fleet/core/install/artifact"
+	"fleet.example/fleet/core/protocol/signerfile"
+)
+
+// person is the key that derives from a name.
+type person string
+
+func (p person) signer() ssh.Signer {
+	signer, _ := ssh.NewSignerFromKey(ed25519.NewKeyFromSeed([]byte((string(p) + strings.Repeat(" ", 32))[:32])))
+	return signer
+}
+
+func (p person) PublicKey() (ssh.PublicKey, error) { return p.signer().PublicKey(), nil }
+func (p person) line() string                      { return signerfile.Of(p.signer().PublicKey()).Key }
+func (p person) fingerprint() string               { return signerfile.Of(p.signer().PublicKey()).Fingerprint }
+
+func (p person) Sign(message []byte, namespace string) ([]byte, error) {
+	return artifact.Sign(message, p.signer(), namespace)
+}
+
+func (p person) member(admin bool) Member {
+	return Member{Name: string(p), Admin: admin, Keys: []string{p.line()}}
+}
+
+const dana, ada, mo, laptop, tablet person = "dana", "ada", "mo", "laptop", "tablet"
+
+func must[T any](value T, err error) T {
+	if err != nil {
+		panic(err)
+	}
+	return value
+}
+
+func newHeld() *Held {
+	list := List{Team: rand.Text(), Number: 1, Key: must(age.GenerateX25519Identity()).Recipient().String(),
+		Roster: Roster{Members: []Member{dana.member(true), ada.member(true), mo.member(false)}}}
+	first := must(SignList(list, dana))
+	return must(Begin(Update{First: first.Digest, Head: first.Digest, Lists: []File{first.File}}))
+}
+
+// next returns what the administrator holds after a change of the list.
+func next(h *Held, by person, edit func(*Roster)) *Held {
+	roster := h.Head.Clone()
+	edit(&roster)
+	s := must(SignList(List{Key: h.Head.Key, Roster: roster}, by, h.Head))
+	return must(h.Apply(Update{First: s.First, Head: s.Digest, Lists: []File{s.File}}))
+}
+
+func withKey(h *Held, by, key person) *Held {
+	u := h.Update(h.Head.Digest)
+	u.Additions = []File{must(SignAddition(KindKey, key.line(), h.Head.Digest, by))}
+	return must(h.Apply(u))
+}
+
+func remove(p person) func(*Roster) {
+	return func(r *Roster) {
+		r.Members = slices.DeleteFunc(r.Members, func(m Member) bool { return m.Name == string(p) })
+		r.Former = append(r.Former, Former{Name: string(p), Fingerprint: p.fingerprint()})
+	}
+}
+
+func TestPartyAcceptsOnlyDescendant(t *testing.T) { // R46
+	start := newHeld()
+	held := next(start, dana, remove(ada))
+	later := next(held, dana, remove(mo))
+	forged := List{Kind: kindList, Team: held.Head.Team, Number: 3, First: start.Head.Digest, Key: held.Head.Key, Roster: start.Head.Roster, Signer: ada.fingerprint()}
+	fork := next(start, ada, remove(dana))
+	byHer := func(previous ...Digest) Update {
+		forged.Previous = previous
+		f := must(signJSON(forged, ada))
+		return Update{First: forged.First, Head: f.Digest(), Lists: []File{fork.Head.File, f}}
+	}
+	for name, test := range map[string]struct {
+		update Update
+		head   *Held
+		err    error
+	}{
+		"a later list":                     {later.Update(held.Head.Digest), later, nil},
+		"an earlier list":                  {start.Update(""), held, nil},
+		"a fork":                           {fork.Update(""), nil, ErrFork},
+		"a list after a missing one":       {next(later, dana, func(*Roster) {}).Update(later.Head.Digest), nil, ErrGap},
+		"another team":                     {newHeld().Update(""), nil, ErrOtherTeam},
+		"a list by a former administrator": {byHer(held.Head.Digest), nil, ErrGap},
+		"a join by one side":               {byHer(fork.Head.Digest, held.Head.Digest), nil, ErrGap},
+	} {
+		got, err := held.Apply(must(ParseUpdate(test.update.Format())))
+		if !errors.Is(err, test.err) || err == nil && got.Head.Digest != test.head.Head.Digest {
+			t.Errorf("%s: %v", name, err)
+		}
+	}
+}
+
+func TestAddedKeysFollowKeyThatAddedThem(t *testing.T) { // R46
+	admin := newHeld() // has not heard of the additions
+	machine := withKey(withKey(admin, ada, laptop), laptop, tablet)
+	if key, counts := FindKey(machine.Keys, tablet.fingerprint()); !counts || key.Admin || key.Comment != "ada" {
+		t.Fatalf("the added key is %+v", key)
+	}
+	limited := next(admin, dana, func(r *Roster) { r.Member("ada").Keys = []string{`command="uptime" ` + ada.line()} })
+	if key, _ := FindKey(must(machine.Apply(limited.Update(""))).Keys, tablet.fingerprint()); !key.Confined() {
+		t.Errorf("after a narrowing, the added key is %+v", key)
+	}
+	removed := next(admin, dana, remove(ada))
+	returned := next(removed, dana, func(r *Roster) { *r = admin.Head.Roster })
+	for _, h := range []*Held{removed, returned} {
+		replayed := h.Update("")
+		replayed.Additions = machine.Update("").Additions
+		if keys := must(machine.Apply(replayed)).Keys; len(keys) != len(h.Keys) {
+			t.Errorf("under list %d, the machine has %+v", h.Head.Number, keys)
+		}
+	}
+}
+
+func FuzzApply(f *testing.F) {
+	held := newHeld()
+	f.Add(withKey(next(held, dana, remove(ada)), mo, laptop).Update("").Format())
+	f.Add([]byte("# chain list AAAA\n"))
+	f.Fuzz(func(t *testing.T, text []byte) {
+		u, err := ParseUpdate(text)
+		if err != nil {
+			return
+		}
+		if got, err := held.Apply(u); err == nil && !got.Has(held.Head.Digest) {
+			t.Error("the party has left its list")
+		}
+	})
+}

@@ -1,0 +1,100 @@
+package team
+
+import (
+	"context"
+	"slices"
+	"time"
+
+	"fleet.example/fleet/core/command"
+	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/protocol/signerfile"
+	"fleet.example/fleet/core/protocol/teamlist"
+	"fleet.example/fleet/core/workstation/operator"
+)
+
+// Merge joins the sides of a fork, and reports whether there was one. It shows the result first, and asks unless "yes" is set.
+func Merge(ctx context.Context, c *command.Call, p *operator.Plane, signKey string, yes bool) (merged bool, err error) {
+	if !p.Team().Chained() {
+		return false, fault.New(fault.Refused, "team_not_upgraded", "this team's lists form no chain, so they cannot be joined").WithHint("fleet team upgrade")
+	}
+	editor, err := openEditor(ctx, c, p, signKey)
+	if err != nil {
+		return false, err
+	}
+	defer editor.Close()
+	v := &editor.Accepted.View
+	if len(v.Chain.Sides) == 0 {
+		return false, nil
+	}
+	if v.Behind {
+		return false, operator.TeamUndecided(v)
+	}
+	if err := editor.findMember(); err != nil {
+		return false, err
+	}
+	sides, roster := editor.Accepted.Merged(time.Now().UTC().Truncate(time.Millisecond))
+	if i := slices.IndexFunc(sides, func(s *teamlist.Signed) bool { return !s.IsAdmin(editor.fingerprint) }); i >= 0 {
+		return false, fault.New(fault.Refused, "not_an_admin", "your key is not an administrator's in the list %s", sides[i].Digest).
+			WithHint("ask an administrator of both sides\nif there is none, remove the other side's files from members/, and run: fleet team sync --take-over")
+	}
+	for _, side := range sides {
+		c.Notef("compared with list %d by %s (%s):", side.Number, v.SignerName(side.Signer), side.Digest.Short())
+		for _, line := range differences(&side.Roster, &roster) {
+			c.Notef("  %s", line)
+		}
+	}
+	if err := agree(ctx, c, yes, "Join the sides into this list (yes/no)? "); err != nil {
+		return false, err
+	}
+	replaced, err := editor.Writer.Merge(sides, roster)
+	if err != nil {
+		return false, listFault(err)
+	}
+	return true, editor.finishList(ctx, replaced, true)
+}
+
+// agree asks at a terminal. Elsewhere, the command itself is the agreement.
+func agree(ctx context.Context, c *command.Call, yes bool, question string) error {
+	if yes || !c.Interactive() || c.WantsJSON() {
+		return nil
+	}
+	agreed, err := c.Confirm(ctx, question)
+	if err != nil || agreed {
+		return err
+	}
+	return fault.New(fault.Refused, "not_confirmed", "nothing was changed")
+}
+
+// differences describes how the keys of "next" differ from those of "was".
+func differences(was, next *teamlist.Roster) (lines []string) {
+	before := was.Keys()
+	after := next.Keys()
+	for _, key := range before {
+		if _, stays := teamlist.FindKey(after, key.Fingerprint); !stays {
+			lines = append(lines, "remove "+key.Comment+" "+key.Fingerprint)
+		}
+	}
+	for _, key := range after {
+		switch old, known := teamlist.FindKey(before, key.Fingerprint); {
+		case !known:
+			lines = append(lines, "add "+describeKey(key))
+		case old.Admin != key.Admin || !old.SameRights(key.Signer):
+			lines = append(lines, "change "+describeKey(key))
+		}
+	}
+	if len(lines) == 0 {
+		return []string{"no difference"}
+	}
+	return lines
+}
+
+func describeKey(key teamlist.Key) string {
+	rights := "member"
+	switch {
+	case key.Admin:
+		rights = "administrator"
+	case key.OrdersOnly:
+		rights = signerfile.Describe(key.Signer)
+	}
+	return key.Comment + " " + key.Fingerprint + ": " + rights
+}
