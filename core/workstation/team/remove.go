@@ -184,10 +184,11 @@ const reportsWithin = 20 * time.Second
 // what a report can change.
 func (r *Removal) AwaitReports(ctx context.Context, c *command.Call, p *operator.Plane, wait bool) (Remains, error) {
 	end := time.Now().Add(reportsWithin)
-	unconfirmed := func(key FormerKey) bool { return len(key.Still)+len(key.Maybe) > 0 || key.Depot }
 	for {
 		remains, err := FindRemains(ctx, c, p)
 		remains.FormerKeys = slices.DeleteFunc(remains.FormerKeys, func(key FormerKey) bool { return key.Person != r.Name })
+		canConfirm := func(machine string) bool { return !slices.Contains(remains.OlderAgents, machine) }
+		unconfirmed := func(key FormerKey) bool { return len(key.Still) > 0 || slices.ContainsFunc(key.Maybe, canConfirm) }
 		if err != nil || !slices.ContainsFunc(remains.FormerKeys, unconfirmed) || !wait || time.Now().After(end) || !backoff.Sleep(ctx, 500*time.Millisecond) {
 			return remains, err
 		}
