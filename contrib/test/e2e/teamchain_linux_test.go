@@ -1,10 +1,14 @@
 package e2e
 
 import (
+	"encoding/base64"
 	"fmt"
+	"os"
 	"regexp"
 	"strings"
 	"testing"
+
+	"golang.org/x/crypto/ssh"
 
 	"fleet.example/fleet/contrib/test/lab"
 )
@@ -30,12 +34,21 @@ func TestRemovalEndsAllThatKeyHasAdded(t *testing.T) { // R49
 
 // accepts reports whether the key in this file is among the machine's signers, or in its authorized_keys.
 func (team *chainedTeam) accepts(key string) bool {
-	public := strings.Fields(team.dana.sys("cat", key+".pub"))[1]
+	public := base64.StdEncoding.EncodeToString(team.public(key).Marshal())
 	return team.dana.sh(team.kiosk.h, "dana", "cd; grep -sl -F '"+public+"' .ssh/authorized_keys "+dataGlob+"/*signers; true") != ""
 }
 
+func (team *chainedTeam) public(key string) ssh.PublicKey {
+	text, _ := os.ReadFile(key + ".pub")
+	public, _, _, _, err := ssh.ParseAuthorizedKey(text)
+	if err != nil {
+		team.t.Fatalf("%s.pub: %v", key, err)
+	}
+	return public
+}
+
 func (team *chainedTeam) fingerprint(key string) string {
-	return strings.Fields(team.dana.sys("ssh-keygen", "-lf", key+".pub"))[1]
+	return ssh.FingerprintSHA256(team.public(key))
 }
 
 func (team *chainedTeam) approvalBringsLists() {
