@@ -327,8 +327,8 @@ func (a *Agent) setUp(ctx context.Context) error {
 	a.boots = countBoot(a.Dirs.Data, shutdown.BootID())
 	a.lookAtMount()
 	a.loadProxy()
-	a.readSigners() // for the first check; findings reports an error
 	a.store = credential.Open(credential.Dir(a.Dirs.Data))
+	a.readSigners() // for the first check; findings reports an error
 	a.certs = certificate.Open(credential.Dir(a.Dirs.Data), a.store.Machine)
 	a.tokens = &token.Set{}
 	a.groups = &login.Groups{Account: a.Account.Name, AtStart: a.Groups, Inherited: a.underSystemd("user")}
