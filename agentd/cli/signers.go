@@ -40,6 +40,7 @@ func signersCommand() *command.Command {
 				Run:   inDirs(add.run)},
 			{Name: "rm", Args: "FINGERPRINT…", Summary: "remove keys", Min: 1, Max: -1, Flags: command.Flags{numberFlag(&remove.number)}, Run: inDirs(remove.run)},
 			signersSyncCommand(),
+			{Name: "show", Summary: "print the team's signed lists, for fleet team merge", Hidden: true, Run: inDirs(showChain)},
 			{Name: "report", Summary: "make the agent report the keys to the plane now", Hidden: true, Run: inDirs(reportSigners)},
 		}}
 }

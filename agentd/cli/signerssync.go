@@ -15,6 +15,7 @@ import (
 	"fleet.example/fleet/core/protocol/signerfile"
 	"fleet.example/fleet/core/protocol/teamlist"
 	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/system/place"
 )
 
 type signersSyncOptions struct {
@@ -88,4 +89,17 @@ func syncLogins(path string, list signerfile.TeamList) (changed bool, err error)
 			WithHint("remove the key from that file, or let fleet do it: fleet team sync --authorized-keys")
 	}
 	return result.Changed, err
+}
+
+func showChain(_ context.Context, c *command.Call, d place.Dirs) error {
+	held := signers.Chain(d.Data)
+	if held == nil {
+		return fault.New(fault.NotFound, wire.CodeNotFound, "this machine has no chain of a team's lists")
+	}
+	for line := range strings.Lines(string(held.Update("").Format())) {
+		if _, err := c.Stdout.Println(strings.TrimSpace(line)); err != nil {
+			return err
+		}
+	}
+	return nil
 }

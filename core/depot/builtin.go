@@ -64,22 +64,32 @@ func (b BuiltIn) makeRoom(ctx context.Context, path string, need Need) (Room, er
 
 // SendTeam gives the depot a team's list. sign() signs a message in wire.NamespaceDepotTeam.
 func (b BuiltIn) SendTeam(ctx context.Context, list []byte, sign func(message []byte) ([]byte, error)) error {
+	_, err := b.signedForTeam(ctx, request{method: http.MethodPut, path: PathTeam, limit: maxText}, list, sign)
+	return err
+}
+
+// TeamChain returns the text of the teamlist.Update that the depot holds of a team. Nothing has verified it.
+func (b BuiltIn) TeamChain(ctx context.Context, team string, sign func(message []byte) ([]byte, error)) ([]byte, error) {
+	return b.signedForTeam(ctx, request{method: http.MethodPost, path: PathTeam + "/" + team + "/chain", limit: 1 << 20}, nil, sign)
+}
+
+func (b BuiltIn) signedForTeam(ctx context.Context, r request, list []byte, sign func(message []byte) ([]byte, error)) ([]byte, error) {
 	text, err := json.Marshal(TeamRequest{Pin: b.pin, List: string(list)})
 	if err != nil {
-		return err
+		return nil, err
 	}
 	signature, err := sign(text)
 	if err != nil {
-		return err
+		return nil, err
 	}
 	body, err := json.Marshal(SignedRequest{Text: text, Signature: string(signature)})
 	if err != nil {
-		return err
+		return nil, err
 	}
 	ctx, cancel := context.WithTimeout(ctx, sendTeamWithin)
 	defer cancel()
-	_, err = b.do(ctx, request{method: http.MethodPut, path: PathTeam, body: [][]byte{body}, limit: maxText})
-	return err
+	r.body = [][]byte{body}
+	return b.do(ctx, r)
 }
 
 // FormerKeys returns the fingerprints that the depot refuses because a team has removed them.

@@ -150,3 +150,43 @@ func (team *chainedTeam) newTeamTakesOver() {
 		team.t.Error("a key of the former team is left")
 	}
 }
+
+func TestMergeFetchesSideThatWasNeverPushed(t *testing.T) { // R49
+	t.Parallel()
+	w := newWorld(t)
+	w.tolerateLateChecks()
+	dana, ada := &computer{world: w, key: w.lab.KeyPath(), checkout: w.dir + "/home/team"}, w.newComputer("ada")
+	team := &chainedTeam{t: t, dana: dana, kiosk: console{w, w.host(lab.HostSpec{Name: "web"}), "dana", dataGlob}}
+	dana.git("init", "-q", "--bare", dana.dir+"/team.git")
+	dana.clone()
+	dana.must("fleet", "team", "init", dana.checkout)
+	dana.must("fleet", "team", "add", "ada", "--key", ada.key+".pub", "--admin", "--invite", dana.dir+"/ada.invite")
+	dana.install(team.kiosk.h, "dana", "web")
+	dana.must("fleet", "wait", "web", "--for", "ready", "--timeout", longTimeout)
+	dana.must("fleet", "team", "sync", "--authorized-keys")
+	dana.must("fleet", "team", "save")
+	dana.push()
+	ada.clone()
+	ada.must("fleet", "team", "use", ada.checkout, "--invite-file", dana.dir+"/ada.invite", "-i", ada.key)
+
+	byAda, _ := w.newKey("by-ada")
+	byDana, _ := w.newKey("by-dana")
+	ada.must("fleet", "team", "add", "zed", "--key", byAda+".pub")
+	ada.must("fleet", "team", "sync")
+	dana.must("fleet", "team", "add", "kim", "--key", byDana+".pub")
+	dana.fails(9, "another side of a fork", "team", "sync", "web")
+	dana.prints("runs", "run", "web", "--", "echo", "runs")
+	dana.poll("the report of the other side", func() error {
+		if out := dana.must("fleet", "team", "status"); !strings.Contains(out, "another side of a fork, or in another team: web") {
+			return fmt.Errorf("the status is %q", out)
+		}
+		return nil
+	})
+	if team.accepts(byDana) {
+		t.Fatal("the machine has a key from the other side")
+	}
+	dana.must("fleet", "team", "merge")
+	if !team.accepts(byAda) || !team.accepts(byDana) {
+		t.Error("the machine lacks a key of the joined list")
+	}
+}

@@ -18,7 +18,10 @@ func mergeCommand(b env.Build) *command.Command {
 sides, and asks on a terminal. The narrower change wins, and a key with no command left is removed.
 If one side has removed the administrator who signed the other, the other side adds nothing.
 
-fleet then runs fleet team sync on all machines, and has its exit code.`,
+fleet first fetches the lists that the directory lacks, from the built-in depot and from machines
+that SSH reaches.
+
+After a merge, fleet runs fleet team sync on all machines, and has its exit code.`,
 		Flags: command.JSONFlags(true).With(
 			command.Bool(&opts.Yes, "yes", "do not ask before the change"),
 			keyring.Flag(&opts.OrOrder.SignKey),
@@ -30,6 +33,9 @@ fleet then runs fleet team sync on all machines, and has its exit code.`,
 func runMerge(ctx context.Context, e *env.Env, c *command.Call, opts *team.Sync) error {
 	p, err := team.Plane(c)
 	if err != nil {
+		return err
+	}
+	if err := team.FetchLists(ctx, e, p, opts.OrOrder.SignKey); err != nil {
 		return err
 	}
 	merged, err := team.Merge(ctx, c, p, opts.OrOrder.SignKey, opts.Yes)

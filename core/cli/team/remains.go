@@ -41,7 +41,7 @@ func printRemains(out *command.Text, remains team.Remains) {
 	}
 	if len(remains.OtherSide) > 0 {
 		out.Printf("these machines have a later list, or are on another side of a fork, or in another team: %s\n", strings.Join(remains.OtherSide, ", "))
-		out.Printf("  update your copy of the directory; if it then has a fork, run: fleet team merge\n")
+		out.Printf("  update your copy of the directory; if that does not help, run: fleet team merge\n")
 	}
 	if len(remains.OlderAgents) > 0 {
 		out.Printf("the agents of these machines are too old to verify the team's lists: %s\n", strings.Join(remains.OlderAgents, ", "))

@@ -77,6 +77,12 @@ func TestDepotVerifiesChain(t *testing.T) { // R49
 			t.Errorf("want %q, got %v", words, err)
 		}
 	}
+	for by, gets := range map[ssh.Signer]bool{dana: true, laptop: false} {
+		text, _ := f.TeamChain(t.Context(), list.Team, func(text []byte) ([]byte, error) { return artifact.Sign(text, by, wire.NamespaceDepotTeam) })
+		if _, err := teamlist.Load(text); (err == nil) != gets {
+			t.Errorf("want the lists only for a member; member: %t, error: %v", gets, err)
+		}
+	}
 	if state, err := f.TeamState(t.Context(), list.Team); err != nil || state.List != string(second.Digest) || !slices.Equal(state.InSigners, []string{lost}) {
 		t.Errorf("the depot says %+v: %v", state, err)
 	}

@@ -119,25 +119,64 @@ func verify(keys []wire.Signer, namespace string, signed depot.SignedRequest) (s
 
 var errSignature = refusal{http.StatusBadRequest, "the signature is not valid for this depot"}
 
+func readSigned(r *http.Request) (signed depot.SignedRequest, err error) {
+	if json.NewDecoder(io.LimitReader(r.Body, 2*signerfile.MaxSize)).Decode(&signed) != nil {
+		return signed, refusal{http.StatusBadRequest, "the request is not valid"}
+	}
+	return signed, nil
+}
+
+// openTeamRequest returns a request that a key with all rights has signed, and that key's fingerprint.
+func (s *Server) openTeamRequest(signed depot.SignedRequest) (request depot.TeamRequest, signer string, err error) {
+	keys, err := s.knownKeys()
+	if err != nil {
+		return request, "", err
+	}
+	if signer, err = verify(signerfile.OfKind(keys, wire.SignerFull), wire.NamespaceDepotTeam, signed); err != nil {
+		return request, "", err
+	}
+	if json.Unmarshal(signed.Text, &request) != nil || request.Pin != s.Pin() {
+		return request, "", errSignature
+	}
+	return request, signer, nil
+}
+
+// sendChain answers with a team's signed lists. They name people and commands, so only a key that may replace them gets them.
+func (s *Server) sendChain(w http.ResponseWriter, r *http.Request) error {
+	signed, err := readSigned(r)
+	if err != nil {
+		return err
+	}
+	_, signer, err := s.openTeamRequest(signed)
+	if err != nil {
+		return err
+	}
+	lists, err := s.teamLists()
+	if err != nil {
+		return err
+	}
+	if err := s.maySend(signer, r.PathValue("id"), lists); err != nil {
+		return err
+	}
+	for _, list := range lists {
+		if list.Team == r.PathValue("id") {
+			w.Write(list.Chain)
+		}
+	}
+	return nil
+}
+
 // putTeam stores a team's list, as a machine does: only for a key with all rights, and never an older one.
 func (s *Server) putTeam(_ http.ResponseWriter, r *http.Request) error {
-	var signed depot.SignedRequest
-	if json.NewDecoder(io.LimitReader(r.Body, 2*signerfile.MaxSize)).Decode(&signed) != nil {
-		return refusal{http.StatusBadRequest, "the request is not valid"}
+	signed, err := readSigned(r)
+	if err != nil {
+		return err
 	}
 	s.changingTeams.Lock()
 	defer s.changingTeams.Unlock()
-	keys, err := s.knownKeys()
+	request, signer, err := s.openTeamRequest(signed)
 	if err != nil {
 		return err
-	}
-	signer, err := verify(signerfile.OfKind(keys, wire.SignerFull), wire.NamespaceDepotTeam, signed)
-	if err != nil {
-		return err
-	}
-	var request depot.TeamRequest
-	if json.Unmarshal(signed.Text, &request) != nil || request.Pin != s.Pin() {
-		return errSignature
 	}
 	list, err := signerfile.ParseTeam([]byte(request.List))
 	if err != nil || strings.HasPrefix(list.Team, ".") {

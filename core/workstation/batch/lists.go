@@ -20,17 +20,10 @@ const (
 
 // addLists gives each entry its update. A report can only shorten it: the update always names the list in force, so a
 // false report makes the machine refuse the order.
-func (p *Plan) addLists(ctx context.Context, entries []*Entry) {
-	v := p.by.Plane.Team()
-	if !v.Chained() {
-		return
-	}
+func (p *Plan) addLists(ctx context.Context, entries []*Entry) error {
 	held, err := p.by.Plane.TeamHeld()
-	if err != nil { // this computer gives out no list, but machines that have its list take the order
-		for _, e := range entries {
-			e.lists = &teamlist.Update{First: v.Chain.Identity, Head: v.Chain.Pin}
-		}
-		return
+	if held == nil {
+		return err
 	}
 	updates := map[teamlist.Digest]*teamlist.Update{"": new(held.Update(""))}
 	var reports map[string]wire.MachineSigners
@@ -51,6 +44,7 @@ func (p *Plan) addLists(ctx context.Context, entries []*Entry) {
 		}
 		e.lists = updates[known]
 	}
+	return nil
 }
 
 // withLists returns the signature with the update before it. If the order has no room for all lists, it leaves out the

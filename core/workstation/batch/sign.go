@@ -47,7 +47,9 @@ func (p *Plan) sign(ctx context.Context, entries []*Entry, now time.Time) error 
 			together = append(together, e)
 		}
 	}
-	p.addLists(ctx, entries)
+	if err := p.addLists(ctx, entries); err != nil {
+		return err
+	}
 	s := p.by
 	touch, err := s.Key.NeedsTouch()
 	if err != nil {

@@ -1,0 +1,111 @@
+package team
+
+import (
+	"context"
+	"slices"
+
+	"fleet.example/fleet/core/protocol/teamlist"
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/workstation/env"
+	"fleet.example/fleet/core/workstation/keyring"
+	"fleet.example/fleet/core/workstation/operator"
+	"fleet.example/fleet/core/workstation/upkeep"
+)
+
+// maxAsked limits the machines that FetchLists connects to, because the plane says which ones have other lists.
+const maxAsked = 16
+
+// FetchLists puts the lists into the directory that the built-in depot or a linked machine holds and this computer lacks.
+// A party that does not answer causes only a note. The editor verifies each list.
+func FetchLists(ctx context.Context, e *env.Env, p *operator.Plane, signKey string) error {
+	held, _ := p.TeamHeld() // without lists, the directory needs its repair first
+	if held == nil {
+		return nil
+	}
+	f := &fetch{env: e, plane: p, held: held}
+	f.note("the depot", f.fromDepot(ctx, signKey))
+	f.note("the machines", f.fromMachines(ctx))
+	if len(f.lists) == 0 {
+		return ctx.Err()
+	}
+	editor, err := openEditor(ctx, e.Call, p, signKey)
+	if err != nil {
+		return err
+	}
+	defer editor.Close()
+	return editor.AddLists(ctx, f.lists)
+}
+
+type fetch struct {
+	env   *env.Env
+	plane *operator.Plane
+	held  *teamlist.Held
+	lists []teamlist.File // not verified
+}
+
+func (f *fetch) note(party string, err error) {
+	if err != nil {
+		f.env.Call.Notef("cannot fetch the lists of %s: %s", party, err)
+	}
+}
+
+func (f *fetch) lacks(d teamlist.Digest) bool {
+	return d.Valid() && !f.held.Has(d) && !slices.ContainsFunc(f.lists, func(file teamlist.File) bool { return file.Digest() == d })
+}
+
+// take keeps the new lists in a party's answer.
+func (f *fetch) take(text []byte, err error) error {
+	if err != nil {
+		return err
+	}
+	update, err := teamlist.ParseUpdate(text)
+	for _, file := range update.Lists {
+		if !f.held.Has(file.Digest()) {
+			f.lists = append(f.lists, file)
+		}
+	}
+	return err
+}
+
+func (f *fetch) fromDepot(ctx context.Context, signKey string) error {
+	client := builtInDepot(f.env.Call, f.plane.Team())
+	if client == nil {
+		return nil
+	}
+	defer client.Close()
+	state, err := client.TeamState(ctx, f.held.Head.Team)
+	if err != nil || !f.lacks(teamlist.Digest(state.List)) {
+		return err
+	}
+	key := &signingKey{keyring.Key{Call: f.env.Call, Plane: f.plane, File: signKey}}
+	defer key.Close()
+	return f.take(client.TeamChain(ctx, f.held.Head.Team, func(message []byte) ([]byte, error) { return key.Sign(message, wire.NamespaceDepotTeam) }))
+}
+
+func (f *fetch) fromMachines(ctx context.Context) error {
+	links, err := f.plane.Links()
+	if err != nil || len(links) == 0 {
+		return err
+	}
+	ids := make([]string, len(links))
+	for i, link := range links {
+		ids[i] = link.Machine
+	}
+	reports, err := upkeep.ReportedSigners(ctx, f.env.Call, ids)
+	if err != nil {
+		return err
+	}
+	installer, err := f.env.Installer(f.plane, nil)
+	if err != nil {
+		return err
+	}
+	asked := 0
+	for _, link := range links {
+		report := reports[link.Machine].Team
+		if asked < maxAsked && report != nil && report.Identity == string(f.held.Head.Identity()) && f.lacks(teamlist.Digest(report.List)) {
+			asked++
+			f.note(link.Name, f.take(installer.Agentd(ctx, link, nil, "signers", "show")))
+		}
+	}
+	return nil
+}
