@@ -364,7 +364,8 @@ func (w *world) checkReleasedAgentFollowsTeam(h *lab.Host) {
 	}
 	w.must("fleet", "team", "init", w.dir+"/team")
 	join()
-	w.must("fleet", "team", "rm", "mo")
+	w.must("fleet", "order", "submit", "box", "--wait", "--", "true") // the agent skips the lists that the order brings
+	w.fails(8, "too old to verify the team's lists: box", "team", "rm", "mo")
 	w.nothing(h, "dana", signers)
 
 	join()
