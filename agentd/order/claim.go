@@ -172,7 +172,7 @@ func (r *Runner) accept(ctx context.Context, offer *wire.OrderOffer) bool {
 		r.warn("did not start order "+o.ID, err)
 		return r.refuse(o.ID, offer.Claim, err)
 	}
-	ctx, s.cancel = context.WithCancelCause(context.WithValue(ctx, signerKey{}, by))
+	ctx, s.cancel = context.WithCancelCause(withSigner(ctx, by.Signer))
 	r.mu.Lock()
 	r.starting[n] = s
 	r.mu.Unlock()

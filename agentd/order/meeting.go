@@ -39,3 +39,7 @@ func SignerOf(ctx context.Context) wire.Signer {
 	by, _ := ctx.Value(signerKey{}).(wire.Signer)
 	return by
 }
+
+func withSigner(ctx context.Context, by wire.Signer) context.Context {
+	return context.WithValue(ctx, signerKey{}, by)
+}
