@@ -185,6 +185,15 @@ func (a *Agent) PickUpOrders(ctx context.Context, id string) (session string) {
 	return r.PickUp(ctx, id)
 }
 
+// CancelOrder implements api.Agent.
+func (a *Agent) CancelOrder(id string, at time.Time) error {
+	r := a.orders.Load()
+	if r == nil {
+		return errors.New("the journal of orders is not open")
+	}
+	return r.Journal.Cancel(order.Name{Machine: a.store.Machine(), ID: id}, at)
+}
+
 // orderEnded tells the runner and the uploader that the session of an order has ended. It does not block.
 func (a *Agent) orderEnded() {
 	a.uploads.Changed()

@@ -70,6 +70,8 @@ type Agent interface {
 	HealthChecks() wire.HealthChecks
 	// PickUpOrders asks the plane for orders now. It returns the session of the named order, or "".
 	PickUpOrders(ctx context.Context, order string) (session string)
+	// CancelOrder keeps an order from starting: see wire.OrderCancel.
+	CancelOrder(order string, at time.Time) error
 	// ReachPlane returns nil if the plane has answered on a new connection: see wire.PathOrderReach.
 	ReachPlane(ctx context.Context) error
 	Reload()
@@ -152,6 +154,7 @@ var agentRoutes = []route{
 	{"POST", wire.PathUndrain, fullToken, (*Server).undrain},
 	{"POST", wire.PathProbe, fullToken, (*Server).probe},
 	{"POST", wire.PathOrderPickup, fullToken, (*Server).pickUpOrders},
+	{"POST", wire.PathOrderCancel, fullToken, (*Server).cancelOrder},
 }
 
 // mintRoutes are the routes of mint.sock.

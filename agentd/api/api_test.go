@@ -36,6 +36,7 @@ func (*fakeAgent) Draining() bool                              { return false }
 func (*fakeAgent) HealthChecks() wire.HealthChecks             { return wire.HealthChecks{} }
 func (*fakeAgent) Probe(context.Context) error                 { return nil }
 func (*fakeAgent) ReachPlane(context.Context) error            { return nil }
+func (*fakeAgent) CancelOrder(string, time.Time) error         { return nil }
 func (*fakeAgent) PickUpOrders(context.Context, string) string { return "" }
 func (*fakeAgent) Reload()                                     {}
 

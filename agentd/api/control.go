@@ -144,6 +144,20 @@ func (s *Server) pickUpOrders(w http.ResponseWriter, r *http.Request) error {
 	return answer(w, wire.OrderPickedUp{Session: s.Agent.PickUpOrders(ctx, req.Order)})
 }
 
+func (s *Server) cancelOrder(w http.ResponseWriter, r *http.Request) error {
+	var req wire.OrderCancel
+	if err := readBody(w, r, &req); err != nil {
+		return err
+	}
+	if !wire.IsOrderID(req.Order) || req.At.IsZero() || time.Until(req.At.Time) > wire.MaxOrderAhead {
+		return refuse(http.StatusBadRequest, wire.CodeBadRequest, "malformed order ID or time")
+	}
+	if err := s.Agent.CancelOrder(req.Order, req.At.Time); err != nil {
+		return refuse(http.StatusServiceUnavailable, wire.CodeCannotTell, err.Error())
+	}
+	return s.answerStatus(w, nil)
+}
+
 func (s *Server) reachPlane(w http.ResponseWriter, r *http.Request) error {
 	if err := s.Agent.ReachPlane(r.Context()); err != nil {
 		return refuse(http.StatusServiceUnavailable, wire.CodeCannotTell, err.Error())

@@ -254,6 +254,8 @@ func (j *Journal) check(o *wire.Order, now time.Time) error {
 		return errKnown
 	}
 	switch {
+	case j.cancelled(o):
+		return refused(wire.OrderStopped)
 	case !now.Before(o.ExpiresAt.Time):
 		return refused(wire.OrderExpiredCode)
 	case o.SignedAt.After(now.Add(wire.MaxOrderAhead)):

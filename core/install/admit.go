@@ -57,7 +57,7 @@ func (op *installer) admit(ctx context.Context) (bool, string, error) {
 	}
 	if a.Status != wire.AdmitLiving {
 		op.secret = fresh
-		return false, a.Machine, nil
+		return false, a.Machine, op.env.Links.NoteFirstLabels(a.Machine, op.opts.Labels)
 	}
 	if !op.inst.Found.Credential {
 		return false, "", op.inst.CredentialLost()

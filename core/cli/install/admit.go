@@ -181,7 +181,7 @@ func (opts *admitOptions) admit(ctx context.Context, plane keyring.Admitter, nam
 		}
 		return admissionDoc{}, errors.Join(err, p.ForgetAdmission(file.Machine))
 	}
-	return admissionDoc{file.Machine, name, opts.file(name), wire.Time{Time: file.ExpiresAt}}, nil
+	return admissionDoc{file.Machine, name, opts.file(name), wire.Time{Time: file.ExpiresAt}}, p.NoteFirstLabels(file.Machine, labels)
 }
 
 // store writes the file last, so that no machine can join before this computer is able to open its address.

@@ -91,11 +91,12 @@ func (opts *approveOptions) run(ctx context.Context, e *env.Env, c *command.Call
 		return longCodeUnsupported(code)
 	}
 	if err == nil {
+		err = p.NoteFirstLabels(did.Machine, set)
 		shared.keepAddress(c, p, did.Machine, req.Name)
 		// If no name was given, the machine will suggest its host name in its first check.
 		m := wire.Machine{ID: did.Machine, Name: cmp.Or(did.Name, waits.Report.Host), Owner: did.Owner}
 		old := replacer{p, client, ask.KnownLinks(p), asker(c, opts.yes, func() {})}
-		err = old.settle(ctx, m, install.Options{Name: req.Name}, c.Notef)
+		err = cmp.Or(old.settle(ctx, m, install.Options{Name: req.Name}, c.Notef), err)
 		if team.SyncApproved(ctx, c, p, fanout.Machine{ID: m.ID, Name: did.Name}) != nil {
 			c.Notef("the machine has only its bundle's list of the team; when fleet can reach it, run: fleet team sync %s", m.ID)
 		}

@@ -11,6 +11,7 @@ import (
 	"fleet.example/fleet/core/text/naming"
 	"fleet.example/fleet/core/workstation/ask"
 	"fleet.example/fleet/core/workstation/fanout"
+	"fleet.example/fleet/core/workstation/operator"
 )
 
 var labelSpec = fanout.Spec{Does: "label", Trailing: isLabelChange}
@@ -40,7 +41,7 @@ func runLabel(ctx context.Context, c *command.Call) error {
 	if err != nil {
 		return err
 	}
-	client, err := ask.Connect(c)
+	plane, client, err := ask.ConnectPlane(c)
 	if err != nil {
 		return err
 	}
@@ -51,7 +52,7 @@ func runLabel(ctx context.Context, c *command.Call) error {
 		return err
 	}
 	return selection.Each(ctx, c, machines, func(ctx context.Context, one *fanout.One) (fanout.Outcome, error) {
-		return labelOne(ctx, client, one.ID, req)
+		return labelOne(ctx, plane, client, one, req)
 	}, nil)
 }
 
@@ -78,9 +79,12 @@ func labelRequest(args []string) (wire.LabelRequest, error) {
 	return req, nil
 }
 
-func labelOne(ctx context.Context, client *planeclient.Client, id string, req wire.LabelRequest) (fanout.Outcome, error) {
-	m, err := client.Label(ctx, id, req)
+func labelOne(ctx context.Context, plane *operator.Plane, client *planeclient.Client, one *fanout.One, req wire.LabelRequest) (fanout.Outcome, error) {
+	m, err := client.Label(ctx, one.ID, req)
 	if err != nil {
+		return fanout.Outcome{}, err
+	}
+	if err := plane.NoteLabels(one.ID, req); err != nil {
 		return fanout.Outcome{}, err
 	}
 	m.Schema = wire.SchemaMachine

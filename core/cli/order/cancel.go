@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 
-	"fleet.example/fleet/core/client/planeclient"
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/protocol/wire"
@@ -28,7 +27,8 @@ func cancelCommand(via reach.Reach) *command.Command {
 		Args:    "ORDER",
 		Summary: "cancel an order or a batch",
 		Help: `fleet cancels the orders that wait. Orders that their machines have claimed go on, and the exit
-code is then 9.
+code is then 9. fleet also tells the machines that SSH reaches, so that they refuse a cancelled
+order even if the plane delivers it.
 
 With --running, fleet also signs a request to stop those orders, which the machines fetch from
 the plane. A machine obeys if you are one of its signers: the whole job gets SIGTERM, and
@@ -63,7 +63,7 @@ func runCancel(ctx context.Context, c *command.Call, via reach.Reach, opts *canc
 	}
 	defer o.FreeCancelled(ctx, found)
 	if found.Single() && !opts.running {
-		return cancelOrder(ctx, c, o.Client, found.Orders[0])
+		return cancelOrder(ctx, c, o, found.Orders[0])
 	}
 
 	if err := batch.CancelWaiting(ctx, o.Client, found); err != nil {
@@ -73,6 +73,7 @@ func runCancel(ctx context.Context, c *command.Call, via reach.Reach, opts *canc
 	if err != nil {
 		return err
 	}
+	defer o.TellCancelled(ctx, after.Orders)
 	cancellation := batch.NewCancellation(found, after)
 	if opts.running && len(cancellation.Claimed) > 0 {
 		err = cancellation.Stop(ctx, c, o)
@@ -84,19 +85,20 @@ func runCancel(ctx context.Context, c *command.Call, via reach.Reach, opts *canc
 }
 
 // cancelOrder cancels a single order that waits.
-func cancelOrder(ctx context.Context, c *command.Call, client *planeclient.Client, o wire.OrderRecord) error {
+func cancelOrder(ctx context.Context, c *command.Call, client *batch.Client, o wire.OrderRecord) error {
 	name := view.OrderName(o)
 	hint := "to end it: fleet order cancel --running " + command.Quote(name)
 	if o.State == wire.OrderRunning {
 		return fault.New(fault.Refused, wire.CodeConflict, "cannot cancel the order %s, because it is already running", name).WithHint("%s", hint)
 	}
-	cancelled, err := client.CancelOrder(ctx, o.Machine, o.ID)
+	cancelled, err := client.Client.CancelOrder(ctx, o.Machine, o.ID)
 	if batch.IsConflict(err) && o.State == wire.OrderClaimed {
 		return fault.Of(err).WithHint("%s", hint)
 	}
 	if err != nil {
 		return err
 	}
+	defer client.TellCancelled(ctx, []wire.OrderRecord{cancelled})
 	cancelled.Argv = o.Argv
 	if c.WantsJSON() {
 		return printOrder(c, cancelled)

@@ -440,6 +440,12 @@ func (c *Client) PickUpOrders(ctx context.Context, order string) (session string
 	return answer.Session, err
 }
 
+// CancelOrder tells the agent never to start an order that was signed before now.
+func (c *Client) CancelOrder(ctx context.Context, order string) error {
+	_, err := c.act(ctx, wire.PathOrderCancel, wire.OrderCancel{Order: order, At: wire.Time{Time: time.Now()}})
+	return err
+}
+
 // act sends a control request, such as stop or drain, and returns the agent's resulting status.
 func (c *Client) act(ctx context.Context, path string, in any) (*wire.AgentStatus, error) {
 	var v wire.AgentStatus

@@ -17,6 +17,7 @@ const (
 	PathUndrain     = "/v1/undrain"
 	PathProbe       = "/v1/probe"         // runs the probes now
 	PathOrderPickup = "/v1/orders/pickup" // POST OrderPickup
+	PathOrderCancel = "/v1/orders/cancel" // POST OrderCancel, answered with AgentStatus
 
 	PathTokens = "/v1/tokens" // POST TokenMint; served only on the agent's second socket, mint.sock
 	PathReload = "/v1/reload" // reads the credential files again; served only on mint.sock

@@ -96,3 +96,10 @@ type StopReceipt struct {
 	// Refused is empty if the machine obeys the stop, and otherwise a code such as OrderSignerUnknown.
 	Refused string `json:"refused,omitempty"`
 }
+
+// OrderCancel tells an agent, over its socket, never to start an order that a person has cancelled at the plane.
+type OrderCancel struct {
+	Order string `json:"order"`
+	// At is the time on the person's computer. An order with the same ID that is signed later can still run.
+	At Time `json:"at"`
+}

@@ -35,6 +35,9 @@ func (s *Submitter) findAddresses(ctx context.Context, entries []*Entry) error {
 // address returns the address needed to send orders to a machine. If none is stored locally, it is fetched
 // over SSH, provided that the machine is linked.
 func (s *Submitter) address(ctx context.Context, m fanout.Machine) (order.Address, error) {
+	if m.LeftOut != nil {
+		return order.Address{}, m.LeftOut
+	}
 	known, err := s.Plane.Address(m.ID)
 	if err != nil {
 		return order.Address{}, err

@@ -177,9 +177,30 @@ func (r *retry) Request(p *operator.Plane, values Values, window *Window) (Reque
 		if job.Machines, err = fanout.WithLinks(p, places[s]); err != nil {
 			return request, err
 		}
+		if err := r.checkNewcomers(p, s, job.Machines); err != nil {
+			return request, err
+		}
 		request.Jobs = append(request.Jobs, job)
 	}
 	return request, nil
+}
+
+// checkNewcomers applies the signed labels to the machines that get their first order from a selector.
+func (r *retry) checkNewcomers(p *operator.Plane, s *operator.Submission, machines []fanout.Machine) error {
+	if s.Filter == nil {
+		return nil
+	}
+	ordered := map[string]bool{}
+	for _, id := range s.Machines {
+		ordered[id] = true
+	}
+	var newcomers []*fanout.Machine
+	for i, m := range machines {
+		if !ordered[m.ID] {
+			newcomers = append(newcomers, &machines[i])
+		}
+	}
+	return fanout.LeaveOutUnmatched(p, s.Filter.Selector, newcomers)
 }
 
 // NoteUnsure names the machines that the round leaves out because their orders may have run.

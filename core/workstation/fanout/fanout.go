@@ -75,6 +75,8 @@ type Machine struct {
 	ID, Name string
 	// Link holds the SSH destination. It is nil if there is no link on this computer.
 	Link *operator.Link
+	// LeftOut, if set, says why the command must do nothing on the machine. The machine counts as failed.
+	LeftOut error
 }
 
 // Label returns the machine's printable name, or its ID if it has no name.

@@ -72,6 +72,10 @@ func (r *run) run(ctx context.Context, order []int) {
 // work does the command on machine i. "within" also ends when the command stops by itself.
 func (r *run) work(ctx, within context.Context, i int) verdict {
 	one, flush := r.report.One(i)
+	if one.LeftOut != nil {
+		r.report.Add(i, r.sel.resultOf(Outcome{}, one.LeftOut))
+		return failed
+	}
 	if !one.WantsJSON() {
 		one.Cause = new(ExitCause)
 	}

@@ -201,7 +201,7 @@ func (s *Selection) listed(ctx context.Context, c *command.Call) ([]Machine, err
 	}
 	defer client.Close()
 	filter.Except = "" // withoutExceptions checks them
-	list, err := client.Places(ctx, *filter)
+	list, leftOut, err := s.places(ctx, p, client, *filter)
 	if err != nil {
 		return nil, err
 	}
@@ -214,7 +214,11 @@ func (s *Selection) listed(ctx context.Context, c *command.Call) ([]Machine, err
 			return nil, fault.New(fault.NotFound, wire.CodeNotFound, "no machine matches %q", pattern).WithHint("fleet ls lists the machines")
 		}
 	}
-	return WithLinks(p, list)
+	machines, err := WithLinks(p, list)
+	for i := range machines {
+		machines[i].LeftOut = leftOut[machines[i].ID]
+	}
+	return machines, err
 }
 
 // withoutExceptions applies --except. A name that no machine has is an error, because the machine that the person meant

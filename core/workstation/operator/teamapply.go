@@ -25,7 +25,8 @@ type sharedMachine struct {
 	Name    string        `json:"name,omitempty"`
 	Address string        `json:"address,omitempty"`
 	Link    *teamdir.Link `json:"link,omitempty"`
-	// Only a team with a chain has a key.
+	// Only a team with a chain has a key and labels.
+	Labels   map[string]string `json:"labels,omitempty"`
 	Key      machinekey.Public `json:"key,omitempty"`
 	KeySince time.Time         `json:"key_since,omitzero"` // when this computer has first seen Key
 	// Imported is the destination of the local link that was made from Link, or nil if the person has another one.
@@ -79,7 +80,7 @@ func (p *Plane) applyMachines(ctx context.Context, choice TeamChoice, machines [
 		return err
 	}
 	for _, change := range changes {
-		a.unsaved[change.Subject] = a.unsaved[change.Subject] || change.Kind != ChangeAddress && change.Kind != ChangeKey
+		a.unsaved[change.Subject] = a.unsaved[change.Subject] || !slices.Contains([]string{ChangeAddress, ChangeKey, ChangeLabel}, change.Kind)
 	}
 	if err := p.updateLinks(ctx, func(links map[string]Link) { a.applyLinks(links, machines) }); err != nil {
 		return err
@@ -104,7 +105,7 @@ func (a *application) applyLinks(links map[string]Link, machines []teamdir.Machi
 			delete(links, m.ID)
 			continue
 		}
-		shared := sharedMachine{Name: m.Name, Address: m.Address, Key: m.Key, Link: m.Link, Personal: a.before[m.ID].Personal}
+		shared := sharedMachine{Name: m.Name, Address: m.Address, Key: m.Key, Labels: m.Labels, Link: m.Link, Personal: a.before[m.ID].Personal}
 		shared.KeySince = a.before[m.ID].KeySince
 		if m.Key != a.before[m.ID].Key {
 			shared.KeySince = time.Now().Truncate(time.Millisecond)

@@ -19,8 +19,9 @@ import (
 type TeamChange struct {
 	Kind    string `json:"kind"`
 	Subject string `json:"subject,omitempty"` // a machine's ID, or for ChangePin a host as fleet trust ls shows it
-	Name    string `json:"name,omitempty"`    // the new name, for ChangeName
-	On      bool   `json:"on,omitempty"`      // the new value of teamdir.Settings.AuthorizedKeys, for ChangeLogins
+	Name    string `json:"name,omitempty"`    // the new name, for ChangeName; the key, for ChangeLabel
+	On      bool   `json:"on,omitempty"`      // the new value of teamdir.Settings.AuthorizedKeys, for ChangeLogins; false if ChangeLabel removes
+	Value   string `json:"value,omitempty"`   // for ChangeLabel
 }
 
 // Values of TeamChange.Kind.
@@ -33,11 +34,16 @@ const (
 	ChangePlane   = "plane"
 	ChangeDepot   = "depot"
 	ChangeLogins  = "logins"
-	ChangeKey     = "key" // only in a team with a chain
+	ChangeKey     = "key"   // only in a team with a chain
+	ChangeLabel   = "label" // likewise
 )
 
 func (c TeamChange) file() string {
-	sum := sha256.Sum256([]byte(c.Subject))
+	subject := c.Subject
+	if c.Kind == ChangeLabel {
+		subject += " " + c.Name
+	}
+	sum := sha256.Sum256([]byte(subject))
 	return c.Kind + "-" + hex.EncodeToString(sum[:16])
 }
 

@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"net"
 	"os/user"
 	"slices"
@@ -45,6 +46,7 @@ func newDraft(c *command.Call, p *operator.Plane, accepted *teamdir.Accepted) (*
 	}
 	for _, m := range accepted.All() {
 		m.Pins = slices.Clone(m.Pins)
+		m.Labels = maps.Clone(m.Labels)
 		d.machines[m.ID] = &m
 	}
 	return d, err
@@ -84,6 +86,8 @@ func (d *draft) apply(ctx context.Context, change operator.TeamChange) error {
 		m.Name = cmp.Or(m.Name, link.Name, address.Name)
 	case operator.ChangeKey:
 		m.Key, err = d.plane.MachineKey(id)
+	case operator.ChangeLabel:
+		setLabel(m, change)
 	case operator.ChangeLink:
 		m.Address = cmp.Or(m.Address, address.Value)
 		m.Name = cmp.Or(link.Name, m.Name)
@@ -95,6 +99,19 @@ func (d *draft) apply(ctx context.Context, change operator.TeamChange) error {
 		m.Name = ""
 	}
 	return err
+}
+
+func setLabel(m *teamdir.Machine, change operator.TeamChange) {
+	if m.Labels == nil {
+		m.Labels = map[string]string{}
+	}
+	m.Labels[change.Name] = change.Value
+	if !change.On {
+		delete(m.Labels, change.Name)
+	}
+	if len(m.Labels) == 0 {
+		m.Labels = nil // as in an entry that was read
+	}
 }
 
 func (d *draft) setPlane(ctx context.Context) error {

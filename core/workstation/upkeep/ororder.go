@@ -185,6 +185,7 @@ func (r *orOrder) jobs(report *fanout.Report, machines []fanout.Machine, unreach
 	for _, index := range unreached {
 		m := machines[index]
 		order, err := r.orderFor(m.ID)
+		err = cmp.Or(m.LeftOut, err)
 		if err == nil && order.RollsBack {
 			err = r.client.Plane.ForgetMachineKey(m.ID)
 		}

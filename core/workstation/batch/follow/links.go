@@ -125,6 +125,18 @@ func (l *Links) PickUp(ctx context.Context, one *fanout.One, order string) (star
 	return session != "", err
 }
 
+// Cancel tells the machine's agent never to start an order. An older agent refuses the request.
+func (l *Links) Cancel(ctx context.Context, one *fanout.One, order string) error {
+	agent, release, err := l.connect(ctx, one)
+	if err != nil {
+		return err
+	}
+	defer release()
+	ctx, cancel := context.WithTimeout(ctx, answerWithin)
+	defer cancel()
+	return agent.CancelOrder(ctx, order)
+}
+
 // Unblocked implements Waker.
 func (l *Links) Unblocked(ctx context.Context, one *fanout.One) bool {
 	agent, release, err := l.connect(ctx, one)

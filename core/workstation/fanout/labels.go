@@ -1,0 +1,134 @@
+package fanout
+
+import (
+	"context"
+	"slices"
+	"strings"
+
+	"fleet.example/fleet/core/client/planeclient"
+	"fleet.example/fleet/core/command"
+	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/text/printable"
+	"fleet.example/fleet/core/workstation/operator"
+)
+
+// A stolen plane must not choose who gets a secret (R48). A command that changes something therefore leaves out a machine
+// whose signed labels differ from the plane's in a key that the selector uses.
+
+// labelSelector is a parsed selector.
+type labelSelector struct {
+	terms wire.Selector
+	sets  []wire.LabelSet
+}
+
+func parseLabelSelector(selector string) (s labelSelector, err error) {
+	plain, sets, err := wire.SplitSelector(selector)
+	if err != nil {
+		return s, err
+	}
+	terms, err := wire.ParseSelector(plain)
+	return labelSelector{terms, sets}, err
+}
+
+func (s labelSelector) match(labels map[string]string) bool {
+	return s.terms.Match(labels) && !slices.ContainsFunc(s.sets, func(set wire.LabelSet) bool { return !set.Match(labels) })
+}
+
+func (s labelSelector) keys() (keys []string) {
+	for _, term := range s.terms {
+		keys = append(keys, term.Key)
+	}
+	for _, set := range s.sets {
+		keys = append(keys, set.Key)
+	}
+	return keys
+}
+
+// dispute returns an error if a machine has signed labels, and the plane contradicts one that the selector uses.
+func (s labelSelector) dispute(m wire.Machine, signed map[string]string) error {
+	if len(signed) == 0 {
+		return nil
+	}
+	for _, key := range s.keys() {
+		atPlane, inEntry := labelWord(m.Labels, key), labelWord(signed, key)
+		if atPlane != inEntry {
+			return fault.New(fault.Refused, "label_disputed", "left out: the plane has %s, but the team's entry has %s", printable.Line(atPlane), inEntry).
+				WithHint("update your checkout of the team; if they still differ, set the right value: fleet label %s %s=VALUE", command.Quote(m.ID), key)
+		}
+	}
+	return nil
+}
+
+func labelWord(labels map[string]string, key string) string {
+	if value, has := labels[key]; has {
+		return key + "=" + value
+	}
+	return "no label " + key
+}
+
+// places returns the machines that a filter selects, and by ID why some of them must be left out.
+func (s *Selection) places(ctx context.Context, p *operator.Plane, client *planeclient.Client, f wire.MachineFilter) ([]wire.MachinePlace, map[string]error, error) {
+	if s.Spec.ReadsOnly {
+		list, err := client.Places(ctx, f)
+		return list, nil, err
+	}
+	return checkedPlaces(ctx, p, client, f)
+}
+
+// checkedPlaces returns the machines that a filter selects by the plane's labels or by their signed ones. leftOut has an
+// error for each of them about which the two disagree.
+func checkedPlaces(ctx context.Context, p *operator.Plane, client *planeclient.Client, f wire.MachineFilter) (list []wire.MachinePlace, leftOut map[string]error, err error) {
+	signed, err := p.SignedLabels()
+	if err != nil {
+		return nil, nil, err
+	}
+	if f.Selector == "" || len(signed) == 0 {
+		list, err = client.Places(ctx, f)
+		return list, nil, err
+	}
+	selector, err := parseLabelSelector(f.Selector)
+	if err != nil {
+		return nil, nil, fault.Usagef("%w", err)
+	}
+	f.Selector = "" // the plane could also hide a machine behind a false label
+	leftOut = map[string]error{}
+	_, err = client.EachMachine(ctx, f, func(m wire.Machine, _ int) error {
+		own := signed[m.ID]
+		if !selector.match(m.Labels) && (own == nil || !selector.match(own)) {
+			return nil
+		}
+		if len(list) == maxChecked {
+			return fault.Usagef("the selector matches more than %d machines", maxChecked)
+		}
+		place := wire.MachinePlace{Name: strings.Clone(m.Name), ID: strings.Clone(m.ID)} // they must not keep the whole row in memory
+		list = append(list, place)
+		if err := selector.dispute(m, own); err != nil {
+			leftOut[place.ID] = err
+		}
+		return nil
+	})
+	return list, leftOut, err
+}
+
+// maxChecked limits the result of checkedPlaces.
+const maxChecked = 1 << 20
+
+// LeaveOutUnmatched sets Machine.LeftOut if a machine has signed labels that the selector does not match. It is for
+// machines that the plane has selected earlier.
+func LeaveOutUnmatched(p *operator.Plane, text string, machines []*Machine) error {
+	signed, err := p.SignedLabels()
+	if err != nil || len(signed) == 0 {
+		return err
+	}
+	selector, err := parseLabelSelector(text)
+	if err != nil {
+		return err
+	}
+	for _, m := range machines {
+		if own := signed[m.ID]; own != nil && !selector.match(own) {
+			m.LeftOut = fault.New(fault.Refused, "label_disputed", "left out: the labels in the team's entry do not match %s", command.Quote(text))
+		}
+	}
+	return nil
+}
