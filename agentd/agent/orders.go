@@ -41,6 +41,7 @@ func (a *Agent) runOrders(ctx context.Context) {
 	r.PlaneNow = a.planeNow
 	r.MeetingsOff = a.meetingsOff
 	a.endUntrustedSessions()
+	r.Gate.OneTime = func() (address.Address, order.Opener) { return readOneTimeKey(a.Dirs.Data, r.Gate.Address) }
 	a.continueOrders(j)
 	lostAt := a.journalLostAt.Load()
 	if lostAt != nil {

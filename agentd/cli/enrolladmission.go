@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"path/filepath"
 
+	"fleet.example/fleet/agentd/agent"
 	"fleet.example/fleet/agentd/credential"
 	"fleet.example/fleet/agentd/enroll"
 	"fleet.example/fleet/agentd/plane"
@@ -59,6 +60,13 @@ func (e *enrolling) useAdmission(ctx context.Context, request enroll.Request) (g
 		return granted{}, err
 	}
 	request.Address = address
+	if !file.OneTime.Empty() {
+		own, err := agent.AdoptOneTime(e.dirs.Data, file.OneTime, address)
+		if err != nil {
+			return granted{}, fmt.Errorf("cannot store the machine's keys: %w", err)
+		}
+		request.SigningKey = own.Signing
+	}
 	gate, err := e.gate()
 	if err != nil {
 		return granted{}, err

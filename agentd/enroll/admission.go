@@ -25,6 +25,9 @@ const joinWithin = 5 * time.Minute
 // be repeated. Request.Report and Request.Show are not used.
 func Join(ctx context.Context, p *plane.Client, file *join.Admission, r Request) (*wire.Credential, error) {
 	sealed, err := file.SealAddress(r.Address)
+	if !file.OneTime.Empty() {
+		sealed, err = file.OneTime.SealKeys(file.Machine, join.Keys{Address: r.Address, Signing: r.SigningKey})
+	}
 	if err != nil {
 		return nil, fmt.Errorf("cannot seal the address for orders: %w", err)
 	}

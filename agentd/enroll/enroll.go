@@ -30,6 +30,7 @@ import (
 	"fleet.example/fleet/core/client/planeclient"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/protocol/join"
+	"fleet.example/fleet/core/protocol/machinekey"
 	"fleet.example/fleet/core/protocol/order"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/secret"
@@ -37,6 +38,7 @@ import (
 
 // Request describes the machine that asks to be admitted.
 type Request struct {
+	SigningKey   machinekey.Public // only for an admission with one-time keys
 	Installation secret.Text
 	Address      order.Address // if it is zero, Await shows only a short code
 	Report       wire.EnrollReport

@@ -15,6 +15,8 @@ type Gate struct {
 	Address   order.Address // this machine's address, which an order must match
 	Key       Opener
 	Signature Verifier
+	// OneTime returns the address and the key of the machine's admission, or a nil key. It can be nil.
+	OneTime func() (order.Address, Opener)
 	// Lists applies the team's lists that have come with an order, before its signer is judged (R49). Its error has type
 	// *NotStarted. It may be nil.
 	Lists func(text []byte, byFullSigner func() bool) error
@@ -37,6 +39,7 @@ type Origin struct {
 // Admit decrypts and verifies an order, and applies the limits of its signer, except for the time limit. `id` is the
 // order's ID according to the plane. All errors have type *NotStarted.
 func (g *Gate) Admit(id string, sealed []byte) (*wire.Order, Origin, error) {
+	g = g.forKeyOf(sealed)
 	text, opened, by, err := g.signedText(sealed)
 	if err != nil {
 		return nil, Origin{}, err
@@ -62,6 +65,7 @@ func (g *Gate) Admit(id string, sealed []byte) (*wire.Order, Origin, error) {
 
 // AdmitStop decrypts and verifies a request to end the order `id`. All errors have type *NotStarted.
 func (g *Gate) AdmitStop(id string, sealed []byte) (*wire.OrderStop, wire.Signer, error) {
+	g = g.forKeyOf(sealed)
 	text, _, by, err := g.signedText(sealed)
 	if err != nil {
 		return nil, by, err
@@ -74,6 +78,22 @@ func (g *Gate) AdmitStop(id string, sealed []byte) (*wire.OrderStop, wire.Signer
 		return nil, by, refused(wire.OrderNotForMachine)
 	}
 	return s, by, nil
+}
+
+// forKeyOf returns the gate of the one-time key if a text is encrypted for that key, and otherwise g.
+func (g *Gate) forKeyOf(sealed []byte) *Gate {
+	if g.OneTime == nil {
+		return g
+	}
+	other := *g
+	other.Address, other.Key = g.OneTime()
+	if other.Key == nil {
+		return g
+	}
+	if _, _, err := other.Key.Open(sealed); err != nil {
+		return g
+	}
+	return &other
 }
 
 // signedText decrypts a text, and returns it if a signer has signed it, alone or as a member of a batch.

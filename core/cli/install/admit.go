@@ -193,6 +193,9 @@ func (opts *admitOptions) store(p *operator.Plane, file *join.Admission, opener 
 	if err := p.KeepAddress(file.Machine, operator.Address{Name: file.Name}); err != nil {
 		return err
 	}
+	if err := addOneTimeKeys(p, file); err != nil {
+		return err
+	}
 	content, err := file.Encode()
 	if err != nil {
 		return err
@@ -201,6 +204,22 @@ func (opts *admitOptions) store(p *operator.Plane, file *join.Admission, opener 
 		return fmt.Errorf("cannot write the admission: %w", err)
 	}
 	return nil
+}
+
+// addOneTimeKeys lets every member of a team give orders to the machine, also without this computer (R7).
+func addOneTimeKeys(p *operator.Plane, file *join.Admission) (err error) {
+	if !p.SharesAdmissions() {
+		return nil
+	}
+	file.OneTime, err = join.NewOneTime()
+	if err != nil {
+		return err
+	}
+	public, err := file.OneTime.Public()
+	if err != nil {
+		return err
+	}
+	return p.NoteOneTimeKeys(file.Machine, public)
 }
 
 // loginPublicKey returns the key with which the person logged in, in the format of authorized_keys.

@@ -33,6 +33,7 @@ type Admission struct {
 	Signer     string      // the public key of the admitting person, in the format of authorized_keys
 	Secret     secret.Text // Opener.Secret
 	Recipient  string      // the public half of Opener.Key
+	OneTime    OneTime     // empty unless a team has admitted the machine
 }
 
 // admissionFile is the JSON form of an Admission.
@@ -47,6 +48,17 @@ type admissionFile struct {
 	Signer     string               `json:"signer"`
 	Secret     string               `json:"secret"`
 	Recipient  string               `json:"recipient"`
+	OneTime    oneTimeFile          `json:"one_time,omitzero"` // released agents skip it
+}
+
+type oneTimeFile struct {
+	Audience string `json:"audience"`
+	Key      string `json:"key"`
+	Seed     string `json:"seed"`
+}
+
+func (f oneTimeFile) keys() OneTime {
+	return OneTime{secret.Of(f.Audience), secret.Of(f.Key), secret.Of(f.Seed)}
 }
 
 // Encode returns the content of the file, which contains the secrets.
@@ -54,6 +66,7 @@ func (a *Admission) Encode() ([]byte, error) {
 	b, err := json.Marshal(admissionFile{
 		Schema: schemaAdmission, Machine: a.Machine, Name: a.Name, ExpiresAt: wire.Time{Time: a.ExpiresAt}, Plane: a.Plane, Gate: a.Gate,
 		Credential: a.Credential.Reveal(), Signer: a.Signer, Secret: a.Secret.Reveal(), Recipient: a.Recipient,
+		OneTime: oneTimeFile{a.OneTime.Audience.Reveal(), a.OneTime.Key.Reveal(), a.OneTime.Seed.Reveal()},
 	})
 	return append(b, '\n'), err
 }
@@ -75,7 +88,7 @@ func ParseAdmission(b []byte) (*Admission, error) {
 	}
 	return &Admission{
 		Machine: f.Machine, Name: f.Name, ExpiresAt: f.ExpiresAt.Time, Plane: f.Plane, Gate: f.Gate,
-		Credential: secret.Of(f.Credential), Signer: f.Signer, Secret: secret.Of(f.Secret), Recipient: f.Recipient,
+		Credential: secret.Of(f.Credential), Signer: f.Signer, Secret: secret.Of(f.Secret), Recipient: f.Recipient, OneTime: f.OneTime.keys(),
 	}, nil
 }
 
@@ -95,6 +108,7 @@ func unwrap(b []byte) []byte {
 func (f *admissionFile) malformed() string {
 	url, urlErr := wire.PlaneURL(f.Plane.URL)
 	_, recipientErr := age.ParseX25519Recipient(f.Recipient)
+	_, oneTimeErr := f.OneTime.keys().Public()
 	switch {
 	case !wire.IsMachineID(f.Machine):
 		return "machine"
@@ -110,6 +124,8 @@ func (f *admissionFile) malformed() string {
 		return "secret"
 	case recipientErr != nil:
 		return "recipient"
+	case oneTimeErr != nil && f.OneTime != oneTimeFile{}:
+		return "one_time"
 	}
 	return ""
 }

@@ -11,12 +11,16 @@
 //
 // Each purpose has its own AES-256-GCM key, which HKDF-SHA-256 derives from the secret. Each secret serves one machine.
 //
+// In a team, the file also has one-time keys (OneTime). Members send their first orders to these, and accept the
+// machine's own keys only with their signature.
+//
 // # Where it could break
 //
 //   - The plane chooses machine IDs. It could answer with the ID of a machine that the computer already knows, so that
 //     the new address replaces that machine's. The caller must therefore refuse an ID that it knows.
 //   - A file can leak after its use. Its secret then opens nothing, because the address is also encrypted with age for
-//     a key that stays on the admitting computer. The file has neither the installation ID nor a key for orders.
+//     a key that stays on the admitting computer. The file has neither the installation ID nor the machine's key for orders.
+//     With the plane, a team's file does open the orders for its one-time key, and the machine's address.
 //   - Somebody who has both the file and the plane can seal another address. This works only until the computer has
 //     opened an address: it then keeps that address and forgets the secret.
 //   - A person can give a long code to the plane, for example on a forged approval page. The plane can then make its

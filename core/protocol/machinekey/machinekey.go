@@ -31,7 +31,8 @@ type Purpose string
 const (
 	Result  Purpose = "fleet-machine-result@v1"  // how an order has ended
 	Object  Purpose = "fleet-machine-object@v1"  // a piece of output or of fetched files
-	Address Purpose = "fleet-machine-address@v1" // the machine's own keys
+	Address Purpose = "fleet-machine-address@v1" // a renewed address
+	Keys    Purpose = "fleet-machine-keys@v1"    // the machine's own keys, signed with the one-time key of its admission
 	Signers Purpose = "fleet-machine-signers@v1" // the keys that the machine accepts
 )
 

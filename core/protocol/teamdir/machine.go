@@ -28,8 +28,12 @@ type Machine struct {
 	Key machinekey.Public `toml:"key,omitempty" json:"key,omitempty"`
 	// Labels are those that people have set. Only a team with a chain has them.
 	Labels map[string]string `toml:"labels,omitempty" json:"labels,omitempty"`
-	Link   *Link             `toml:"link,omitempty" json:"link,omitempty"`
-	Pins   []Pin             `toml:"pin,omitempty" json:"pins,omitempty"` // of the machine and of its jump hosts
+	// JoinAddress and JoinKey are the public halves of the one-time keys in the machine's admission file. They count until
+	// Address is set. Only a team with a chain has them.
+	JoinAddress string            `toml:"join_address,omitempty" json:"join_address,omitempty"`
+	JoinKey     machinekey.Public `toml:"join_key,omitempty" json:"join_key,omitempty"`
+	Link        *Link             `toml:"link,omitempty" json:"link,omitempty"`
+	Pins        []Pin             `toml:"pin,omitempty" json:"pins,omitempty"` // of the machine and of its jump hosts
 }
 
 // Link is an SSH destination that needs nobody's SSH configuration. It has a fixed set of options, because an arbitrary
@@ -143,13 +147,15 @@ func (m *Machine) Check() error {
 	if m.Name != "" && wire.CheckName(m.Name) != nil {
 		return fmt.Errorf("%q: %w", m.Name, wire.ErrName)
 	}
-	if m.Address != "" {
-		if _, err := order.ParseAddress(m.Address); err != nil {
+	for _, address := range []string{m.Address, m.JoinAddress} {
+		if _, err := order.ParseAddress(address); err != nil && address != "" {
 			return errors.New("the address for orders is malformed")
 		}
 	}
-	if _, err := m.Key.SSH(); err != nil && m.Key != "" {
-		return err
+	for _, key := range []machinekey.Public{m.Key, m.JoinKey} {
+		if _, err := key.SSH(); err != nil && key != "" {
+			return err
+		}
 	}
 	if m.Link == nil {
 		return nil

@@ -19,13 +19,13 @@ const (
 	FeatureTeamChain = "team_chain"
 	// FeatureAdmissions means that a plane admits machines in advance, and passes on what a long code needs.
 	FeatureAdmissions = "admissions"
-	// FeatureProofs means that a plane passes on OrderReport.Proof.
+	// FeatureProofs means that a plane passes on OrderReport.Proof, or that an agent signs results and knows one-time keys.
 	FeatureProofs = "proofs"
 )
 
 // AgentFeatures is what this version of the agent sends as CheckBody.Answers: the optional requests that it answers, and
 // its features. The plane stores only these names. Nobody may change the slice.
-var AgentFeatures = []string{RequestLogs, RequestProbe, FeatureBatches, FeaturePhases, FeatureDepotPuts, FeatureHealth, FeatureMeetings, FeatureTeamChain}
+var AgentFeatures = []string{RequestLogs, RequestProbe, FeatureBatches, FeaturePhases, FeatureDepotPuts, FeatureHealth, FeatureMeetings, FeatureTeamChain, FeatureProofs}
 
 // PlaneFeatures is what this version of the plane sends as Version.Features. Nobody may change the slice.
 var PlaneFeatures = []string{FeatureBatches, FeaturePhases, FeatureAdmissions, FeatureMeetings, FeatureProofs}

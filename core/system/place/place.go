@@ -74,6 +74,7 @@ const (
 	LogRequestFile     = "log-request"     // the last log request that agentd answered
 	OrdersFile         = "orders"          // the journal of orders, which also contains the private key that decrypts them
 	OrdersNoteFile     = "orders.note"     // the public key of the journal, which shows when the journal was replaced
+	OneTimeKeyFile     = "one-time-key"    // opens the orders that a team has sent before the machine joined
 	SigningKeyFile     = "signing-key"     // the secret of the key with which the machine signs what it says
 	LoginFile          = "login.json"      // the environment, umask and resource limits with which orders run
 	GroupsFile         = "groups"          // the account's group IDs, recorded so that the next agentd can detect a removed group

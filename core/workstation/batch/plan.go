@@ -116,6 +116,9 @@ func (s *Submitter) Prepare(ctx context.Context, r Request) (*Plan, error) {
 	if p.olderPlane && r.Needs != "" {
 		return nil, s.planeTooOld(r.Needs)
 	}
+	if !p.olderPlane {
+		s.markUnjoined(ctx, p.Entries)
+	}
 	if err := checkAgents(p.Entries); err != nil {
 		return nil, err
 	}

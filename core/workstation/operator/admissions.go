@@ -4,7 +4,10 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"slices"
 
+	"fleet.example/fleet/core/protocol/join"
+	"fleet.example/fleet/core/protocol/order"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/secret"
 	"fleet.example/fleet/core/system/durable"
@@ -31,8 +34,42 @@ func (p *Plane) Admission(machine string) (Admission, error) {
 	return Admission{secret.Of(f.Secret), secret.Of(f.Key)}, err
 }
 
-// Admitted returns the machines that this computer has admitted in advance, and whose address it has not opened yet.
-func (p *Plane) Admitted() []string { return p.machinesIn(admissionDir) }
+// Admitted returns the machines that this computer or its team has admitted in advance, and whose address it has not
+// opened yet.
+func (p *Plane) Admitted() []string {
+	var ids []string
+	shared, _ := p.sharedMachines() // the command that needs an address reports the error
+	for id, m := range shared {
+		if m.JoinAddress != "" && m.Address == "" {
+			ids = append(ids, id)
+		}
+	}
+	ids = append(ids, p.machinesIn(admissionDir)...)
+	slices.Sort(ids)
+	return slices.Compact(ids)
+}
+
+// SharesAdmissions reports whether the plane has a team whose entries can hold one-time keys.
+func (p *Plane) SharesAdmissions() bool { return Exists(p.file(teamChainedFile)) }
+
+// NoteOneTimeKeys gives the team the public halves of the one-time keys in an admission.
+func (p *Plane) NoteOneTimeKeys(machine string, keys join.Keys) error {
+	return p.noteForChainedTeam(TeamChange{Kind: ChangeJoin, Subject: machine, Value: keys.Address.String(), Key: keys.Signing})
+}
+
+// OneTimeKeys returns what a member has given to NoteOneTimeKeys, or the zero value.
+func (p *Plane) OneTimeKeys(machine string) (join.Keys, error) {
+	shared, err := p.sharedMachines()
+	if err != nil {
+		return join.Keys{}, err
+	}
+	change := TeamChange{Kind: ChangeJoin, Subject: machine, Value: shared[machine].JoinAddress, Key: shared[machine].JoinKey}
+	if err := durable.ReadJSON(p.file(teamPendingDir, change.file()), &change); err != nil || change.Value == "" {
+		return join.Keys{}, err
+	}
+	address, err := order.ParseAddress(change.Value)
+	return join.Keys{Address: address, Signing: change.Key}, err
+}
 
 // KeepAdmission stores the secrets for a machine.
 func (p *Plane) KeepAdmission(machine string, a Admission) error {

@@ -25,10 +25,12 @@ type sharedMachine struct {
 	Name    string        `json:"name,omitempty"`
 	Address string        `json:"address,omitempty"`
 	Link    *teamdir.Link `json:"link,omitempty"`
-	// Only a team with a chain has a key and labels.
-	Labels   map[string]string `json:"labels,omitempty"`
-	Key      machinekey.Public `json:"key,omitempty"`
-	KeySince time.Time         `json:"key_since,omitzero"` // when this computer has first seen Key
+	// Only a team with a chain has keys and labels.
+	JoinAddress string            `json:"join_address,omitempty"`
+	JoinKey     machinekey.Public `json:"join_key,omitempty"`
+	Labels      map[string]string `json:"labels,omitempty"`
+	Key         machinekey.Public `json:"key,omitempty"`
+	KeySince    time.Time         `json:"key_since,omitzero"` // when this computer has first seen Key
 	// Imported is the destination of the local link that was made from Link, or nil if the person has another one.
 	Imported []string `json:"imported,omitempty"`
 	// Personal has the ssh flags of the person's last link. They outlast a link that waits for a confirmation.
@@ -106,6 +108,8 @@ func (a *application) applyLinks(links map[string]Link, machines []teamdir.Machi
 			continue
 		}
 		shared := sharedMachine{Name: m.Name, Address: m.Address, Key: m.Key, Labels: m.Labels, Link: m.Link, Personal: a.before[m.ID].Personal}
+		shared.JoinAddress = m.JoinAddress
+		shared.JoinKey = m.JoinKey
 		shared.KeySince = a.before[m.ID].KeySince
 		if m.Key != a.before[m.ID].Key {
 			shared.KeySince = time.Now().Truncate(time.Millisecond)

@@ -10,6 +10,7 @@ import (
 	"path/filepath"
 	"strings"
 
+	"fleet.example/fleet/core/protocol/machinekey"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/system/durable"
 )
@@ -17,11 +18,12 @@ import (
 // TeamChange is a local change that the team's directory does not have yet. Saving it needs a signature, which can
 // fail. A command therefore notes the change first, and fleet team save removes the note after it has written the entry.
 type TeamChange struct {
-	Kind    string `json:"kind"`
-	Subject string `json:"subject,omitempty"` // a machine's ID, or for ChangePin a host as fleet trust ls shows it
-	Name    string `json:"name,omitempty"`    // the new name, for ChangeName; the key, for ChangeLabel
-	On      bool   `json:"on,omitempty"`      // the new value of teamdir.Settings.AuthorizedKeys, for ChangeLogins; false if ChangeLabel removes
-	Value   string `json:"value,omitempty"`   // for ChangeLabel
+	Kind    string            `json:"kind"`
+	Subject string            `json:"subject,omitempty"` // a machine's ID, or for ChangePin a host as fleet trust ls shows it
+	Name    string            `json:"name,omitempty"`    // the new name, for ChangeName; the key, for ChangeLabel
+	On      bool              `json:"on,omitempty"`      // the new value of teamdir.Settings.AuthorizedKeys, for ChangeLogins; false if ChangeLabel removes
+	Value   string            `json:"value,omitempty"`   // for ChangeLabel; the address, for ChangeJoin
+	Key     machinekey.Public `json:"key,omitempty"`     // for ChangeJoin
 }
 
 // Values of TeamChange.Kind.
@@ -36,6 +38,7 @@ const (
 	ChangeLogins  = "logins"
 	ChangeKey     = "key"   // only in a team with a chain
 	ChangeLabel   = "label" // likewise
+	ChangeJoin    = "join"  // likewise; the one-time keys of an admission
 )
 
 func (c TeamChange) file() string {

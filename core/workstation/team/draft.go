@@ -86,6 +86,9 @@ func (d *draft) apply(ctx context.Context, change operator.TeamChange) error {
 		m.Name = cmp.Or(m.Name, link.Name, address.Name)
 	case operator.ChangeKey:
 		m.Key, err = d.plane.MachineKey(id)
+	case operator.ChangeJoin:
+		m.JoinAddress = change.Value
+		m.JoinKey = change.Key
 	case operator.ChangeLabel:
 		setLabel(m, change)
 	case operator.ChangeLink:

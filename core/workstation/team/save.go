@@ -70,7 +70,7 @@ func NoteEverything(p *operator.Plane) error {
 	return p.NoteForTeam(append(changes, unshared...)...)
 }
 
-// LearnAdmitted opens the addresses of the machines that this computer has admitted in advance. Nobody else can.
+// LearnAdmitted opens the addresses of the machines that were admitted in advance, and have joined since.
 func LearnAdmitted(ctx context.Context, c *command.Call, p *operator.Plane) {
 	ids := p.Admitted()
 	if len(ids) == 0 {

@@ -1,6 +1,7 @@
 package follow
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -9,6 +10,7 @@ import (
 	"time"
 
 	"fleet.example/fleet/core/depot"
+	"fleet.example/fleet/core/protocol/join"
 	"fleet.example/fleet/core/protocol/machinekey"
 	"fleet.example/fleet/core/protocol/order"
 	"fleet.example/fleet/core/protocol/wire"
@@ -32,6 +34,8 @@ type Depot struct {
 	Address func(machine string) (operator.Address, error)
 	// Signer returns the key that must have signed the output of an order, or "". The function can be nil.
 	Signer func(machine, batch, order string) (machinekey.Public, error)
+	// OneTime returns the keys of a machine's admission, which had its orders before it joined. The function can be nil.
+	OneTime func(machine string) (join.Keys, error)
 	// Skip has the IDs of the machines that are known to upload nothing.
 	Skip map[string]bool
 	// Expected means that the other orders have this depot, so that their output is awaited for as long as they run.
@@ -45,7 +49,8 @@ func NewDepot(d *operator.Depot, plane Plane, state *operator.Plane) *Depot {
 	if d == nil {
 		return nil
 	}
-	return &Depot{Storage: d, Key: d.Key, KeyAdvice: d.KeyAdvice, Plane: plane, Address: state.Address, Signer: state.OrderSigner, Skip: map[string]bool{}}
+	return &Depot{Storage: d, Key: d.Key, KeyAdvice: d.KeyAdvice, Plane: plane, Address: state.Address, Signer: state.OrderSigner,
+		OneTime: state.OneTimeKeys, Skip: map[string]bool{}}
 }
 
 const (
@@ -72,7 +77,15 @@ func (d *Depot) address(machine string) order.Address {
 	}
 	known, _ := d.Address(machine)
 	address, _ := order.ParseAddress(known.Value)
-	return address
+	return cmp.Or(address, d.oneTime(machine))
+}
+
+func (d *Depot) oneTime(machine string) order.Address {
+	if d.OneTime == nil {
+		return order.Address{}
+	}
+	keys, _ := d.OneTime(machine) // without them, the output is missing
+	return keys.Address
 }
 
 // Reaches reports whether the depot may have output of the machine. d may be nil.
@@ -84,6 +97,7 @@ type download struct {
 	record   wire.OrderRecord
 	asked    time.Time // when the plane was last asked for the record
 	next     depot.Object
+	early    *depot.Slot // the slot of an order for the one-time address; nil once the slot is known
 	origin   depot.Origin
 	arriving bool        // the depot has said that the machine uploads
 	failing  func(error) // if set, it is told of failed attempts once they last
@@ -103,7 +117,28 @@ func (d *Depot) begin(ctx context.Context, machine, id, stream string) (*downloa
 	}
 	// Only the expiry time comes from the plane. With a false one, the slot is empty.
 	slot := depot.SlotOf(d.address(machine).Audience, machine, id, record.ExpiresAt.Time)
-	return &download{Depot: d, record: record, origin: origin, asked: time.Now(), next: depot.Object{Slot: slot, Stream: stream}}, nil
+	begun := &download{Depot: d, record: record, origin: origin, asked: time.Now(), next: depot.Object{Slot: slot, Stream: stream}}
+	if oneTime := d.oneTime(machine); oneTime.Audience != "" {
+		begun.early = new(depot.SlotOf(oneTime.Audience, machine, id, record.ExpiresAt.Time))
+	}
+	return begun, nil
+}
+
+// get asks for the next object. The first object shows for which of a machine's two addresses the order was.
+func (d *download) get(ctx context.Context) ([]byte, error) {
+	data, err := d.Storage.Get(ctx, d.next)
+	if d.early != nil && errors.Is(err, depot.ErrMissing) {
+		other := d.next
+		other.Slot = *d.early
+		data, err = d.Storage.Get(ctx, other)
+		if err == nil {
+			d.next = other
+		}
+	}
+	if err == nil {
+		d.early = nil
+	}
+	return data, err
 }
 
 // print writes the output from an offset on, until the command ends.
@@ -161,7 +196,7 @@ func (d *download) read(ctx context.Context) (body []byte, last bool, err error)
 	// the order has phases: it may have cut the network before that upload, and will undo that.
 	awaitsOrder := d.Expected || d.next.Number > 0 || d.next.Stream != depot.Output
 	for {
-		data, err := d.Storage.Get(ctx, d.next)
+		data, err := d.get(ctx)
 		if err == nil {
 			body, last, err = d.next.OpenFrom(d.origin, d.Key, data)
 			d.next.Number++

@@ -1,0 +1,66 @@
+package agent
+
+import (
+	"encoding/json"
+	"path/filepath"
+	"time"
+
+	"fleet.example/fleet/agentd/order"
+	"fleet.example/fleet/core/protocol/join"
+	address "fleet.example/fleet/core/protocol/order"
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/secret"
+	"fleet.example/fleet/core/system/durable"
+	"fleet.example/fleet/core/system/place"
+)
+
+// oneTimeKey is the content of place.OneTimeKeyFile (R7).
+type oneTimeKey struct {
+	Address string `json:"address"`
+	Key     string `json:"key"`
+	// Own is the machine's address when it joined. The key is void with any other, because a new journal or a copy of the
+	// disk would run the orders again.
+	Own   string    `json:"own"`
+	Until wire.Time `json:"until"` // by then, all orders from before the machine joined have expired
+}
+
+// AdoptOneTime lets the machine accept the orders for the one-time key of its admission. It returns the machine's own keys.
+func AdoptOneTime(data string, oneTime join.OneTime, own address.Address) (join.Keys, error) {
+	public, err := oneTime.Public()
+	if err != nil {
+		return join.Keys{}, err
+	}
+	if err := createSigningKey(data); err != nil {
+		return join.Keys{}, err
+	}
+	signing, err := SigningKey(data)
+	if err != nil {
+		return join.Keys{}, err
+	}
+	until := wire.Time{Time: time.Now().Add(wire.MaxOrderLife + 24*time.Hour)}
+	content, err := json.Marshal(oneTimeKey{public.Address.String(), oneTime.Key.Reveal(), own.String(), until})
+	if err == nil {
+		err = durable.WriteFile(filepath.Join(data, place.OneTimeKeyFile), content, 0o600)
+	}
+	return join.Keys{Address: own, Signing: signing.Public()}, err
+}
+
+// readOneTimeKey returns the one-time key and its address, or a nil key. It removes a key that has expired.
+func readOneTimeKey(data string, own address.Address) (address.Address, order.Opener) {
+	file := filepath.Join(data, place.OneTimeKeyFile)
+	var kept oneTimeKey
+	content, err := durable.ReadPrivate(file, 1<<10)
+	if err != nil || json.Unmarshal(content, &kept) != nil {
+		return address.Address{}, nil
+	}
+	if time.Now().After(kept.Until.Time) {
+		durable.Remove(file) // it stays void if this fails
+		return address.Address{}, nil
+	}
+	at, addressErr := address.ParseAddress(kept.Address)
+	key, keyErr := address.ParseKey(secret.Of(kept.Key))
+	if addressErr != nil || keyErr != nil || kept.Own != own.String() {
+		return address.Address{}, nil
+	}
+	return at, key
+}

@@ -1,0 +1,87 @@
+package join
+
+import (
+	"encoding/hex"
+	"strings"
+
+	"fleet.example/fleet/core/protocol/machinekey"
+	"fleet.example/fleet/core/protocol/order"
+	"fleet.example/fleet/core/secret"
+)
+
+// OneTime has the private keys that stand in for a machine's own until it has joined a team. They are in its admission
+// file, and their public halves are in its entry. The zero value means that the admission has none.
+type OneTime struct {
+	Audience secret.Text // of the address at which the machine takes its first orders
+	Key      secret.Text // an order.Key for that address
+	Seed     secret.Text // of the key that signs the machine's own keys
+}
+
+// Keys are the public keys of a machine, or those of a OneTime.
+type Keys struct {
+	Address order.Address
+	Signing machinekey.Public
+}
+
+// NewOneTime returns new keys.
+func NewOneTime() (OneTime, error) {
+	key, err := order.NewKey()
+	if err != nil {
+		return OneTime{}, err
+	}
+	return OneTime{Audience: secret.Of(secret.New("").Digest().Hex()), Key: key.Secret(), Seed: secret.New("fk_")}, nil
+}
+
+// Empty reports whether there are no keys.
+func (o OneTime) Empty() bool { return o.Audience.Empty() && o.Key.Empty() && o.Seed.Empty() }
+
+// Public returns the public halves.
+func (o OneTime) Public() (Keys, error) {
+	key, err := order.ParseKey(o.Key)
+	if err != nil {
+		return Keys{}, err
+	}
+	signing, err := machinekey.Derive(o.Seed, o.Audience.Reveal())
+	if err != nil {
+		return Keys{}, err
+	}
+	address, err := order.ParseAddress(o.Audience.Reveal() + "." + key.Recipient())
+	return Keys{address, signing.Public()}, err
+}
+
+func keysPurpose(machine string) string { return "fleet-admission-keys@v1 " + machine }
+
+func (k Keys) text() string { return k.Address.String() + "\n" + string(k.Signing) }
+
+// SealKeys signs a machine's own keys, and encrypts them for everybody who has its entry. The plane must not learn an
+// audience.
+func (o OneTime) SealKeys(machine string, own Keys) ([]byte, error) {
+	signing, err := machinekey.Derive(o.Seed, o.Audience.Reveal())
+	if err != nil {
+		return nil, err
+	}
+	signature, err := signing.SignBare(machinekey.Keys, machine, []byte(own.text()))
+	if err != nil {
+		return nil, err
+	}
+	return seal(o.Audience, keysPurpose(machine), own.text()+"\n"+hex.EncodeToString(signature))
+}
+
+// OpenKeys opens the result of OneTime.SealKeys. The receiver is OneTime.Public.
+func (k Keys) OpenKeys(machine string, sealed []byte) (Keys, error) {
+	text, err := open(secret.Of(k.Address.Audience), keysPurpose(machine), sealed)
+	if err != nil {
+		return Keys{}, err
+	}
+	lines := strings.Split(text, "\n")
+	if len(lines) != 3 {
+		return Keys{}, ErrForged
+	}
+	address, addressErr := order.ParseAddress(lines[0])
+	own := Keys{address, machinekey.Public(lines[1])}
+	signature, signatureErr := hex.DecodeString(lines[2])
+	if addressErr != nil || signatureErr != nil || k.Signing.VerifyBare(machinekey.Keys, machine, []byte(own.text()), signature) != nil {
+		return Keys{}, ErrForged
+	}
+	return own, nil
+}

@@ -1,0 +1,35 @@
+package join
+
+import (
+	"bytes"
+	"testing"
+
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/secret"
+)
+
+func FuzzOpenKeys(f *testing.F) { // R7
+	oneTime, _ := NewOneTime()
+	entry, _ := oneTime.Public()
+	machine, _ := NewOneTime()
+	own, _ := machine.Public()
+	sealed, err := oneTime.SealKeys("m_1", own)
+	if err != nil || len(sealed) > wire.MaxSealedAddress || bytes.Contains(sealed, []byte(own.Address.Audience)) {
+		f.Fatalf("the plane would get %q: %v", sealed, err)
+	}
+	if got, err := entry.OpenKeys("m_1", sealed); got != own {
+		f.Fatalf("a member gets %v: %v", got, err)
+	}
+	if _, err := entry.OpenKeys("m_2", sealed); err == nil {
+		f.Error("the keys are valid for another machine")
+	}
+	readerOfEntry := OneTime{Audience: oneTime.Audience, Seed: secret.New("")}
+	forged, _ := readerOfEntry.SealKeys("m_1", own)
+	f.Add(forged)
+	f.Add(sealed[:40])
+	f.Fuzz(func(t *testing.T, sealed []byte) {
+		if _, err := entry.OpenKeys("m_1", sealed); err == nil {
+			t.Error("keys without the one-time signature are accepted")
+		}
+	})
+}
