@@ -244,6 +244,16 @@ func TestHostilePlaneStartsOnlyWhatWasSigned(t *testing.T) { // R37, R38
 	}
 }
 
+func TestMachineThatWasToldRefusesCancelledOrder(t *testing.T) { // R48
+	m, p, key := withOrders(t)
+	cancelled := m.signed(p, m.orderAddress(), key, "late", "true", nil)
+	if err := m.client().CancelOrder(ctx(t), "late"); err != nil {
+		t.Fatal(err)
+	}
+	p.send(cancelled)
+	m.waitFor("the refusal", func() bool { return p.heard("late refused stopped") })
+}
+
 func (p *orderPlane) forget() {
 	p.Lock()
 	defer p.Unlock()

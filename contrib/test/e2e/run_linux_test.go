@@ -90,7 +90,10 @@ func TestRunChangesMachinesInSteps(t *testing.T) {
 			}
 			return nil
 		})
-		w.fails(9, "fleet order cancel --running hang", "order", "cancel", "hang")
+		r := w.run("fleet", "order", "cancel", "hang")
+		if r.exit != 9 || !strings.Contains(r.err, "fleet order cancel --running hang") || !strings.Contains(r.err, "fleet: told ") { // R48
+			t.Errorf("want exit code 9, a hint, and machines that were told: %s", r)
+		}
 		if out := w.must("fleet", "order", "cancel", "--running", "hang"); !strings.Contains(out, "done (stopped)") {
 			t.Errorf("want a stopped order, got %q", out)
 		}

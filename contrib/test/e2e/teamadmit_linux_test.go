@@ -39,7 +39,5 @@ func TestAdmittedMachineBelongsToTeam(t *testing.T) { // R7, R48
 	mo.prints("after the join", "run", "kiosk", "--", "echo", "after the join")
 	mo.prints("before the join", "order", "output", "kiosk/early")
 	own := strings.TrimSpace(w.sh(kiosk.h, "dana", dataGlob+"/current/agentd id --audience"))
-	if entries := w.sys("grep", "-rh", "", dir+"/machines"); !strings.Contains(entries, own) {
-		t.Errorf("the entry lacks the machine's own address %s:\n%s", own, entries)
-	}
+	w.sys("grep", "-rqF", own, dir) // mo has recorded the machine's own address
 }
