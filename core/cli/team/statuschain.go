@@ -27,7 +27,7 @@ func printChain(c *command.Call, v *teamdir.View) {
 		c.Stdout.Printf("Pull, and remove the files that stay invalid. To write back those that this computer has accepted, run: fleet team save --all\n")
 	}
 	if v.Chain.Withheld {
-		c.Stdout.Printf("Until then, this computer signs no order, and gives no machine a list.\n")
+		c.Stdout.Printf("Until then, this computer gives out no list, and only machines that have its list run its orders.\n")
 	}
 	if advice := operator.DirsOf(c.Getenv).TeamKeyAdvice(v); advice != "" {
 		c.Stdout.Printf("%s\n", advice)
