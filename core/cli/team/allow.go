@@ -23,8 +23,8 @@ func allowCommand() *command.Command {
 		Summary: "confirm the programs that the team's links run",
 		Help: `A link with a ProxyCommand or a transport runs that program on your computer, so fleet does not
 use the link until you have confirmed the command. If the command or an option of the transport
-changes, you confirm it again. The same holds for a link with an unusual directory or service
-manager, because fleet runs the agentd in that directory. Orders work without a link.`,
+changes, you confirm it again. The same holds for a link with an unusual directory, because
+fleet runs the agentd in it. Orders work without a link.`,
 		Max:   -1,
 		Flags: command.JSONFlags(false).With(command.Bool(&opts.yes, "yes", "allow the commands without a prompt")),
 		Run:   opts.run,

@@ -569,7 +569,6 @@ func TestLinkWithUnusualPlaceNeedsConfirmation(t *testing.T) { // R46
 		func(l *Link) { l.DataDir += "/../../../../team" },
 		func(l *Link) { l.Account = "root" },
 		func(l *Link) { l.RuntimeDir = "/tmp/hers" },
-		func(l *Link) { l.Manager = "acme" },
 	} {
 		link := usual
 		change(&link)

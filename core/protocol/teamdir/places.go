@@ -3,12 +3,11 @@ package teamdir
 import (
 	"fmt"
 	"regexp"
-	"slices"
 	"strings"
 )
 
-// Choices describes what a link chooses that can run a program: its Program, and a directory or a service manager that
-// fleet would not choose by itself. fleet runs the agentd in the link's directory, with the person's key and as the link's
+// Choices describes what a link chooses that can run a program: its Program, and a directory that fleet would not
+// choose by itself. fleet runs the agentd in the link's directory, with the person's key and as the link's
 // account. Choices is empty if the link needs no confirmation.
 func (l *Link) Choices() string {
 	var choices []string
@@ -17,9 +16,6 @@ func (l *Link) Choices() string {
 	}
 	if !l.hasUsualDirs() {
 		choices = append(choices, fmt.Sprintf("the programs in %q and %q, as %s on %s", l.DataDir, l.RuntimeDir, l.Account, l.Host))
-	}
-	if !slices.Contains([]string{"systemd", "launchd", "openrc", "plain"}, l.Manager) {
-		choices = append(choices, "the service manager "+l.Manager)
 	}
 	return strings.Join(choices, "\nand ")
 }

@@ -157,9 +157,13 @@ func (s *syncRun) difference(id string) string {
 		}
 	}
 	var parts []string
+	verbs := []string{"add ", "remove ", "keep the other signer "}
+	if s.opts.TakeOver {
+		verbs[2] = "remove, if the former team has added it, "
+	}
 	for i, names := range [][]string{added, removed, kept} {
 		if len(names) > 0 {
-			parts = append(parts, []string{"add ", "remove ", "keep the other signer "}[i]+strings.Join(names, ", "))
+			parts = append(parts, verbs[i]+strings.Join(names, ", "))
 		}
 	}
 	return cmp.Or(strings.Join(parts, "; "), "no difference")
