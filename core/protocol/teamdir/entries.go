@@ -311,11 +311,10 @@ func (r *reader) parseChange(c *acceptedChange) bool {
 		return false
 	}
 	var err error
-	if c.Value.Kind == "" {
-		err = decode(c.file.Text(), &c.Value)
-	}
-	if err == nil {
-		err = c.Value.check(r.next.View.Chain.Identity)
+	if c.Value.Kind == "" { // otherwise it is parsed and checked already
+		if err = decode(c.file.Text(), &c.Value); err == nil {
+			err = c.Value.check(r.next.View.Chain.Identity)
+		}
 	}
 	if err == nil && c.Value.List > r.next.View.List.Number {
 		err = fmt.Errorf("it was signed under list %d, which is missing", c.Value.List)
