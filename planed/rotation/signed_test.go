@@ -79,7 +79,7 @@ func TestAbortNeedsSignatureOnceMachinesMayHaveNewValue(t *testing.T) { // R26
 	if _, err := s.Abort("person:dana", &back, t0); err != nil {
 		t.Fatal(err)
 	}
-	if s.Target() != 3 || s.Retiring() != 2 || s.Given() != back.Signed || !s.Moved(3) || s.Moved(1) || s.Moved(0) || s.Moved(2) {
+	if s.Target() != 3 || s.Retiring() != 2 || s.Given() != back.Signed || !s.Moved(3) || !s.Moved(1) || !s.Moved(0) || s.Moved(2) {
 		t.Fatalf("%+v", s.Run)
 	}
 	if !s.Accepts(3, back.Digest) || !s.Accepts(2, says(2, "B").Digest) {

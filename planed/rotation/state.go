@@ -101,9 +101,15 @@ func (s *State) Target() int64 {
 	return s.Run.To
 }
 
-// Moved reports whether a machine that has reported this version has the target value. After an abort of signed material,
-// the original version does not suffice: the machine may have switched since, and may be unable to report that.
-func (s *State) Moved(version int64) bool { return version == s.Target() }
+// Moved reports whether a machine on the given version already has the target value. Two versions can qualify:
+// aborting a rotation of signed material reissues the old value under a new version number, while machines that
+// never switched still report the original number.
+func (s *State) Moved(version int64) bool {
+	if version == s.Target() {
+		return true
+	}
+	return s.Running() && s.Run.Back && !s.Run.ToSigned.IsZero() && version < s.Run.To
+}
 
 // Retiring returns the version that the plane will soon refuse, or 0. The plane
 // counts the uses of this version.
