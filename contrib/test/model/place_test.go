@@ -131,7 +131,10 @@ func TestURLMoveKeepsEveryMachine(t *testing.T) { // R26, R37
 }
 
 // moveRun is one schedule in which people move the plane to other URLs.
-type moveRun struct{ *rotating }
+type moveRun struct {
+	*rotating
+	aborted map[int64]bool // the versions whose move somebody has aborted
+}
 
 // sign returns a statement, signed by dana, that names the plane's URL and the version of the URL.
 func (g *moveRun) sign(version int64, url string) *rotation.Signing {
@@ -183,7 +186,9 @@ func (g *moveRun) holds() {
 	for _, b := range g.boxes {
 		for _, image := range b.disk.images() {
 			p := g.planeOf(image)
-			if _, refused := g.plane.place.Judge(hostOf(p.URL)); refused && !g.left[b.id] {
+			// An abort does not wait for a machine whose switch the plane has not heard of. settle checks that it returns.
+			unnoticed := g.aborted[p.URLVersion] && g.row(b.id).Held.URL < p.URLVersion
+			if _, refused := g.plane.place.Judge(hostOf(p.URL)); refused && !g.left[b.id] && !unnoticed {
 				g.r.Fatalf("%s uses the URL %s, version %d, which the plane refuses, and was not excluded: %+v", b.id, p.URL, p.URLVersion, g.state().Run)
 			}
 		}
@@ -191,7 +196,7 @@ func (g *moveRun) holds() {
 }
 
 func runMove(r *rapid.T, w *world) {
-	g := &moveRun{newRotating(r, w, wire.MaterialURL, rotation.ErrOther, rotation.ErrUnsigned)}
+	g := &moveRun{newRotating(r, w, wire.MaterialURL, rotation.ErrOther, rotation.ErrUnsigned), map[int64]bool{}}
 	keys := artifact.Signers{dana.PublicKey()}.Format()
 	for _, b := range w.boxes {
 		g.must(w.install(b, 0))
@@ -214,6 +219,9 @@ func runMove(r *rapid.T, w *world) {
 			}
 			again := g.sign(s.High+1, url)
 			g.steer(func(s *rotation.State) ([]audit.Event, error) { return s.Abort("person:dana", again, time.Now()) })
+			if run := g.state().Run; run.Aborted {
+				g.aborted[run.To] = true
+			}
 		},
 		"a URL becomes reachable or unreachable": func(r *rapid.T) {
 			host := hostOf(rapid.SampledFrom(places).Draw(r, "place"))
