@@ -9,7 +9,7 @@ import (
 
 func TestSyncShowsNoDifferenceToIncompleteReport(t *testing.T) {
 	age := 1.0
-	s := &syncRun{opts: &Sync{}, 
+	s := &syncRun{opts: &Sync{},
 		list: signerfile.TeamList{Keys: []wire.Signer{{Fingerprint: "SHA256:dana", Comment: "dana"}}},
 		reports: map[string]wire.MachineSigners{
 			"empty":      {AgeS: &age},
