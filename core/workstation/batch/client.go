@@ -27,17 +27,26 @@ type Client struct {
 
 // Open returns a Client for the selected plane. "signKey" is the value of --sign-key.
 func Open(c *command.Call, via reach.Reach, signKey string) (*Client, error) {
+	o, err := OpenForMeetings(c, via, signKey)
+	if err != nil {
+		return nil, err
+	}
+	o.submitter.Depot = operator.ChosenDepot(c)
+	o.depot = follow.NewDepot(o.submitter.Depot, o.Client, o.Plane)
+	if o.depot != nil {
+		o.depot.Expected = true
+	}
+	return o, nil
+}
+
+// OpenForMeetings is like Open, but leaves out the depot for output and files, which may need credentials.
+func OpenForMeetings(c *command.Call, via reach.Reach, signKey string) (*Client, error) {
 	finder, err := NewFinder(c)
 	if err != nil {
 		return nil, err
 	}
 	o := &Client{Finder: finder, Call: c, key: keyring.Key{Call: c, Plane: finder.Plane, File: signKey}}
 	o.submitter = Submitter{Call: c, Plane: o.Plane, Client: o.Client, Key: &o.key, Via: via}
-	o.submitter.Depot = operator.ChosenDepot(c)
-	o.depot = follow.NewDepot(o.submitter.Depot, o.Client, o.Plane)
-	if o.depot != nil {
-		o.depot.Expected = true
-	}
 	return o, nil
 }
 

@@ -106,7 +106,7 @@ func (m *meeter) connect(c *command.Call) (err error) {
 	if m.client != nil {
 		return nil
 	}
-	if m.client, err = batch.Open(c, m.links, operator.MeetingOptionsOf(c).SignKey); err != nil {
+	if m.client, err = batch.OpenForMeetings(c, m.links, operator.MeetingOptionsOf(c).SignKey); err != nil {
 		return err
 	}
 	c.AtEnd(func() {
