@@ -15,8 +15,10 @@ import (
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/secret"
+	"fleet.example/fleet/core/system/backoff"
 	"fleet.example/fleet/core/system/socket"
 	"fleet.example/fleet/core/workstation/fanout"
+	"fleet.example/fleet/core/workstation/meet"
 	"fleet.example/fleet/core/workstation/reach"
 )
 
@@ -138,14 +140,14 @@ func parseForwards(words []string, reverse bool) (forwardPlan, error) {
 const (
 	// maxForwarded limits the concurrent connections of one fleet forward command.
 	maxForwarded = 512
-	// sessionEvery is how often fleet checks whether the session named by --session is still running.
-	sessionEvery = 2 * time.Second
+	// followEvery is how often fleet checks whether the meeting, or the session named by --session, has ended.
+	followEvery = 2 * time.Second
 	// forwardIn is the timeout for connecting to the target.
 	forwardIn = 30 * time.Second
 )
 
-// forwardAll opens a listener for each forward. It forwards connections until the context is canceled or the session
-// ends. The session can be "".
+// forwardAll opens a listener for each forward. It forwards connections until the context is canceled, or the session
+// or the meeting ends. The session can be "".
 func forwardAll(ctx context.Context, agent *reach.Agent, plan forwardPlan, session string) error {
 	one := agent.One
 	f := &forwarding{call: one.Call, name: one.Label(), client: agent.Client, slots: make(chan struct{}, maxForwarded)}
@@ -175,7 +177,7 @@ func forwardAll(ctx context.Context, agent *reach.Agent, plan forwardPlan, sessi
 			return err
 		}
 	}
-	if session != "" {
+	if session != "" || meet.IsMeeting(agent.Target) {
 		f.wg.Go(func() { f.follow(ctx, session, cancel) })
 	}
 	<-ctx.Done()
@@ -289,24 +291,30 @@ func (f *forwarding) trouble(err error) {
 	}
 }
 
-// follow stops forwarding when the session ends. If the machine is unreachable, follow keeps waiting.
-func (f *forwarding) follow(ctx context.Context, id string, end context.CancelCauseFunc) {
-	tick := time.NewTicker(sessionEvery)
-	defer tick.Stop()
-	for {
-		select {
-		case <-ctx.Done():
-			return
-		case <-tick.C:
-		}
-		s, err := f.client.Session(ctx, id)
-		switch {
-		case err != nil && fault.Of(err).Code == wire.CodeNotFound, err == nil && sessionEnded(*s):
-			end(fault.New(fault.Failure, "session_ended", "session %s has ended, so the forward ends too", id))
-			return
-		case agentclient.LoginRefused(err):
+// follow stops forwarding when the session or the meeting ends. If the machine is unreachable, follow keeps waiting.
+func (f *forwarding) follow(ctx context.Context, session string, end context.CancelCauseFunc) {
+	for backoff.Sleep(ctx, followEvery) {
+		if err := f.whyOver(ctx, session); err != nil {
 			end(err)
 			return
 		}
 	}
+}
+
+// whyOver asks the machine once, and returns an error if the forward has to end. The session can be "".
+func (f *forwarding) whyOver(ctx context.Context, session string) error {
+	if session == "" {
+		if _, err := f.client.Identity(ctx); agentclient.LoginRefused(err) {
+			return err
+		}
+		return nil
+	}
+	s, err := f.client.Session(ctx, session)
+	switch {
+	case err != nil && fault.Of(err).Code == wire.CodeNotFound, err == nil && sessionEnded(*s):
+		return fault.New(fault.Failure, "session_ended", "session %s has ended, so the forward ends too", session)
+	case agentclient.LoginRefused(err):
+		return err
+	}
+	return nil
 }

@@ -44,6 +44,12 @@ type target struct {
 	keeping sync.WaitGroup
 }
 
+// IsMeeting reports whether a target is at a meeting. Unlike a link, a meeting can end for good.
+func IsMeeting(t reach.Target) bool {
+	_, is := t.(*target)
+	return is
+}
+
 // attend returns a target when the machine has answered at the depot.
 func (m *meeter) attend(ctx context.Context, c *command.Call, p *operator.Plane, machine fanout.Machine, meeting *operator.Meeting) (reach.Target, error) {
 	key, err := p.MachineKey(machine.ID)
@@ -133,13 +139,14 @@ func (t *target) watching(ctx context.Context, first bool, connect func(context.
 		return cause
 	}
 	if err != nil && strings.HasPrefix(fault.Of(err).Code, "depot_") {
-		return cmp.Or(t.askOnce(ctx, first), err)
+		return cmp.Or(t.askOnce(ctx, first, err), err)
 	}
 	return err
 }
 
-// askOnce returns an error if the plane says that the meeting is over. Its depot may have been replaced since.
-func (t *target) askOnce(ctx context.Context, first bool) error {
+// askOnce returns an error if the plane says that the meeting is over. Its depot may have been replaced since. It also
+// gives up if both the depot and the plane refuse the person, as they do after fleet team rm.
+func (t *target) askOnce(ctx context.Context, first bool, fromDepot error) error {
 	_, client, err := operator.Connect(t.call)
 	if err != nil {
 		return nil
@@ -148,6 +155,9 @@ func (t *target) askOnce(ctx context.Context, first bool) error {
 	ctx, cancel := context.WithTimeout(ctx, withdrawWithin)
 	defer cancel()
 	o, err := client.Order(ctx, t.meeting.Machine, t.meeting.Order)
+	if err != nil && !first && fault.Of(err).Code == wire.CodeLoginRequired && fault.Of(fromDepot).Code == "depot_refused" {
+		return t.ended(errors.New("the depot refuses you, and the plane no longer accepts your login"))
+	}
 	return t.judge(o, err, first)
 }
 
