@@ -4,6 +4,9 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"net"
+	"net/http"
+	"net/http/httptest"
 	"os"
 	"os/exec"
 	"slices"
@@ -91,6 +94,18 @@ func (s *typedShell) answers(line, words string) {
 	s.shows(words)
 }
 
+// ends waits until fleet has printed the words and has exited.
+func (s *typedShell) ends(words string) {
+	s.w.t.Helper()
+	s.shows(words)
+	s.w.poll("the end of fleet", func() error {
+		if stat, _ := os.ReadFile(fmt.Sprintf("/proc/%d/stat", s.cmd.Process.Pid)); !strings.Contains(string(stat), ") Z ") {
+			return errors.New(s.screen.String())
+		}
+		return nil
+	})
+}
+
 func TestMeetingReachesMachineWithoutSSH(t *testing.T) { // R50
 	t.Parallel()
 	w, h, restartDepot := newMeetingWorld(t, func(*world) []string { return nil })
@@ -117,20 +132,35 @@ func TestMeetingReachesMachineWithoutSSH(t *testing.T) { // R50
 		}
 		w.fails(2, `not "root"`, "rsh", "root@kiosk", "true")
 	})
-	t.Run("forward", func(t *testing.T) {
-		w := w.as(t)
-		forward := w.typing("forward", "kiosk", "0:8080")
-		w.must("fleet", "exec", "kiosk", "--detach", "--", "perl", "-MIO::Socket::INET", "-e",
-			`$l = IO::Socket::INET->new(LocalAddr => "127.0.0.1:8080", Listen => 5); while ($c = $l->accept) { while (<$c>) { last if /^\r$/ } print $c "HTTP/1.0 200 OK\r\n\r\nthe page"; close $c }`)
-		forward.shows(" -> kiosk:")
-		address, _, _ := strings.Cut(forward.screen.String(), " -> ")
-		w.poll("the page", func() error {
-			if out, err := exec.Command("curl", "-s", "--noproxy", "*", "http://"+address).Output(); string(out) != "the page" {
-				return fmt.Errorf("%q, %v", out, err)
-			}
-			return nil
-		})
+	t.Run("file, git and a workspace", func(t *testing.T) {
+		w.as(t).shell(`echo note | fleet file write kiosk:www/note; fleet file cat kiosk:www/note; fleet file rm kiosk:www/note
+fleet rsh kiosk 'ls www; git init -q --bare -b main app.git'
+export GIT_SSH_COMMAND='fleet rsh --via-depot'
+git init -q -b main app; git -C app -c user.name=D -c user.email=d@example.org commit -q --allow-empty -m first
+git -C app push -q kiosk:app.git main; git clone -q dana@kiosk:app.git clone; git -C clone log --format=%s
+fleet workspace create kiosk app --repo /home/dana/app.git#main >&2; fleet exec -w app kiosk -- git --no-pager log --format=%s`,
+			"note\nindex.html\nfirst\nfirst\n")
 	})
+	t.Run("attach", func(t *testing.T) {
+		w := w.as(t)
+		session := w.detach("kiosk", "echo first; until [ -e go ]; do sleep 0.05; done; echo last")
+		attached := w.typing("attach", "kiosk", session.ID)
+		attached.shows("first")
+		w.sh(h, "dana", "touch ~/go")
+		attached.ends("last")
+	})
+	forward := w.typing("forward", "kiosk", "0:8080")
+	forward.shows(" -> kiosk:")
+	address, _, _ := strings.Cut(forward.screen.String(), " -> ")
+	t.Run("forward", func(t *testing.T) { w.as(t).browsesMachine(address) })
+	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { io.WriteString(w, "licence") }))
+	defer server.Close()
+	_, port, _ := net.SplitHostPort(server.Listener.Addr().String())
+	reverse := w.typing("forward", "--reverse", "kiosk", "7000:"+port)
+	reverse.shows(" -> " + port)
+	if got := w.sh(h, "dana", "curl -s -m 60 --noproxy '*' http://127.0.0.1:7000"); got != "licence" {
+		t.Errorf("the machine got %q from the reverse forward", got)
+	}
 	t.Run("no plane", func(t *testing.T) {
 		w.stopPlane()
 		defer w.startPlane()
@@ -147,7 +177,9 @@ func TestMeetingReachesMachineWithoutSSH(t *testing.T) { // R50
 	}
 
 	w.must("fleet", "order", "cancel", "--running", w.openMeeting("kiosk"))
-	shell.shows("a person has cancelled it")
+	for _, command := range []*typedShell{shell, forward, reverse} {
+		command.ends("a person has cancelled it")
+	}
 	w.nothing(h, "dana", "ps -u dana -o comm= | grep -x 'bash\\|perl\\|fleet-plugins'")
 	w.wantNowhere("confidential", w.dir+"/plane")
 
@@ -165,6 +197,33 @@ func TestMeetingReachesMachineWithoutSSH(t *testing.T) { // R50
 		w.must("fleet", "order", "cancel", "--running", w.openMeeting("kiosk"))
 		w.must("fleet", "file", "cat", "kiosk:copy")
 	})
+}
+
+// browsesMachine serves a page on port 8080 of kiosk, and opens it at the local address of a forward.
+func (w *world) browsesMachine(address string) {
+	w.must("fleet", "exec", "kiosk", "--detach", "--", "perl", "-MIO::Socket::INET", "-e",
+		`$l = IO::Socket::INET->new(LocalAddr => "127.0.0.1:8080", Listen => 16);
+while ($c = $l->accept) {
+	next if fork;
+	while (<$c>) { last if /^\r$/ }
+	print $c "HTTP/1.0 200 OK\r\nContent-Type: text/html\r\n\r\n<script>document.write('page ' + 6*7)</script>";
+	exit;
+} continue { close $c }`)
+	w.poll("the page", func() error {
+		if out, err := exec.Command("curl", "-s", "--noproxy", "*", "http://"+address).Output(); !strings.Contains(string(out), "6*7") {
+			return fmt.Errorf("%q, %v", out, err)
+		}
+		return nil
+	})
+	needs(w.t, "chromium")
+	system := *w
+	system.bin = "/usr/bin"
+	page := system.must("chromium", "--headless", "--no-sandbox", "--disable-gpu", "--disable-dev-shm-usage", "--disable-quic", "--no-first-run",
+		"--disable-background-networking", "--disable-component-update", "--no-proxy-server", "--host-resolver-rules=MAP * ~NOTFOUND, EXCLUDE 127.0.0.1",
+		"--user-data-dir="+w.dir+"/chromium", "--dump-dom", "http://"+address)
+	if !strings.Contains(page, "page 42") {
+		w.t.Errorf("the browser shows %q", page)
+	}
 }
 
 // openMeeting returns the name of the order of a machine's open meeting.
@@ -200,6 +259,9 @@ func TestOnlyFullSignerMeets(t *testing.T) { // R50
 		t.Errorf("want the output of the other machine: %s", r)
 	}
 
+	w.must("fleet", "order", "cancel", "--running", w.openMeeting("kiosk"))
+	w.endsShellOfRemovedMember(h)
+
 	w.sh(h, "root", "systemctl stop user@$(id -u erin)")
 	w.must("fleet", "wait", "closed", "--for", "stopped", "--timeout", longTimeout)
 	w.fails(255, "cannot come to a meeting", "shell", "closed", "--via-depot")
@@ -207,8 +269,26 @@ func TestOnlyFullSignerMeets(t *testing.T) { // R50
 		t.Errorf("%d orders still wait", n)
 	}
 
-	w.must("fleet", "order", "cancel", "--running", w.openMeeting("kiosk"))
 	w.withdrawsAtInterrupt(h)
+}
+
+// endsShellOfRemovedMember starts a team, whose member mo opens a shell on kiosk from another computer.
+func (w *world) endsShellOfRemovedMember(h *lab.Host) {
+	dana, mo := &computer{world: w, checkout: w.dir + "/home/team"}, w.newComputer("mo")
+	dana.git("init", "-q", "--bare", w.dir+"/team.git")
+	dana.clone()
+	w.must("fleet", "team", "init", dana.checkout)
+	w.must("fleet", "team", "add", "mo", "--key", mo.key+".pub", "--invite", w.dir+"/mo.invite")
+	w.must("fleet", "team", "sync", "--exact", "--yes")
+	w.must("fleet", "team", "save")
+	dana.push()
+	mo.clone()
+	mo.must("fleet", "team", "use", mo.checkout, "--invite-file", w.dir+"/mo.invite", "-i", mo.key)
+	shell := mo.typing("shell", "kiosk")
+	shell.shows("dana@")
+	w.must("fleet", "team", "rm", "mo")
+	w.nothing(h, "dana", "ps -u dana -o comm= | grep -x 'bash\\|fleet-plugins'")
+	shell.ends("no meeting with kiosk")
 }
 
 // withdrawsAtInterrupt freezes the machine, which then stays present for two minutes.
@@ -257,6 +337,8 @@ func TestMeetingReplacesDeadLinkBesideBucket(t *testing.T) { // R50
 	w.install(h, "dana", "box", "--meetings", "on")
 	w.sh(h, "root", "systemctl disable --now ssh")
 	w.fails(255, "add --via-depot", "exec", "box", "--", "true")
-	w.must("fleet", "exec", "box", "--via-depot", "--", "touch", "met")
+	if r := w.fails(0, "", "exec", "box", "--via-depot", "--", "touch", "met"); strings.Contains(r.err, "S3") {
+		t.Errorf("a meeting asks for the credentials of the bucket: %s", r)
+	}
 	w.sh(h, "dana", "rm ~/met")
 }

@@ -70,10 +70,19 @@ func testReleasedProgramsAndDataWork(t *testing.T, release released.Release) {
 		now.checkNewCommandsWithOldAgent(h)
 	}
 
+	if release == released.Third {
+		use, _ := before.startDepot()
+		now.must("fleet", use...)
+		now.fails(255, "plane is too old for meetings", "exec", "box", "--via-depot", "--", "true")
+	}
+
 	before.stopPlane()
 	now.startPlane()
 	t.Cleanup(now.stopPlane)
 	both("with the new plane")
+	if release == released.Third {
+		now.fails(255, "fleet update box --or-order", "exec", "box", "--via-depot", "--", "true")
+	}
 
 	now.fails(8, "session", "update", "box") // the running session defers the update
 	now.sh(h, "dana", "touch go")
@@ -82,6 +91,10 @@ func testReleasedProgramsAndDataWork(t *testing.T, release released.Release) {
 	}
 	now.must("fleet", "update", "box")
 	both("with the new agent")
+	if release == released.Third {
+		now.fails(255, "depot is too old for meetings", "exec", "box", "--via-depot", "--", "true")
+		now.must("fleet", "depot", "forget")
+	}
 	before.must("fleet", "rotate", "box", "--wait")
 	job := now.addLimitedKey()
 	before.must("fleet", "rollback", "box")
