@@ -31,7 +31,7 @@ that has the job's name.
 fleet names the entries that the member had signed, and signs them with your key. With --distrust,
 it drops the links and pins that the member had chosen.
 
-SSH connections that are open stay open. fleet prints the command that ends them.
+Meetings end, but SSH connections that are open stay open. fleet prints the command that ends them.
 
 The exit code is 0 if the plane, the depot and all machines have confirmed the removal. It is 8 while
 one has not, or while a machine has a signer that the list does not explain. fleet and fleet team

@@ -75,7 +75,9 @@ func (c *Chain) Merge(sides []*Signed, now time.Time) Roster {
 		onlyNarrows := c.isDisowned(base, side, sides)
 		after := side.standings()
 		for fingerprint := range before { // a list can also leave a key out without naming it
-			after[fingerprint] = after[fingerprint]
+			if _, named := after[fingerprint]; !named {
+				after[fingerprint] = standing{}
+			}
 		}
 		for fingerprint, s := range after {
 			if s.same(before[fingerprint]) {
