@@ -10,10 +10,12 @@ import (
 
 // Replica is the latest status reported by one of the planed processes that share a PostgreSQL database.
 type Replica struct {
-	Name       string    `json:"name"`
-	Self       bool      `json:"self"` // true for the replica that answered the status request
-	State      string    `json:"state"`
-	Version    string    `json:"version"`
+	Name    string `json:"name"`
+	Self    bool   `json:"self"` // true for the replica that answered the status request
+	State   string `json:"state"`
+	Version string `json:"version"`
+	// Features is the replica's wire.PlaneFeatures. A released replica omits it.
+	Features   []string  `json:"features,omitempty"`
 	StartedAt  wire.Time `json:"started_at"`
 	ReportedAt wire.Time `json:"reported_at"`
 	// Accepts maps each kind of material, such as "gate", to the versions that the replica accepts.

@@ -338,6 +338,9 @@ func (a *API) reportOrder(c *call) error {
 }
 
 func (a *API) takeReport(c *call, r *wire.OrderReport) error {
+	if !a.Member.OthersHave(wire.FeatureProofs) { // see features
+		r.Proof = wire.ResultProof{}
+	}
 	id := c.r.PathValue("id")
 	if !wire.IsOrderID(id) {
 		return bad("%.64q is not the ID of an order", id)

@@ -151,6 +151,7 @@ func process(r admin.Replica) string { return fmt.Sprint(r.Name, " ", r.StartedA
 
 func (m *Member) self(state string) admin.Replica {
 	me := m.Describe()
+	me.Features = wire.PlaneFeatures
 	me.State, me.ReportedAt = state, wire.Time{Time: time.Now()}
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -158,6 +159,18 @@ func (m *Member) self(state string) admin.Replica {
 		me.Waiting = append(me.Waiting, "a unique name: another process has the same --replica-name")
 	}
 	return me
+}
+
+// OthersHave reports whether each other replica that serves has a feature. m can be nil.
+func (m *Member) OthersHave(feature string) bool {
+	if m == nil {
+		return true
+	}
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	return !slices.ContainsFunc(m.others, func(r admin.Replica) bool {
+		return r.State == admin.ReplicaServing && !slices.Contains(r.Features, feature)
+	})
 }
 
 // Ready reports whether the replica has recently read and written the store. It takes no lock.

@@ -1,10 +1,15 @@
 package replicas
 
 import (
+	"slices"
+	"strings"
 	"testing"
+	"time"
 
 	"fleet.example/fleet/contrib/test/pgtest"
 	"fleet.example/fleet/contrib/test/released"
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/secret"
 )
 
 // TestRollingUpgradeFromRelease replaces the replicas of a released plane one by one, while machines check, orders
@@ -38,4 +43,39 @@ func testRollingUpgradeFromRelease(t *testing.T, release released.Release) {
 	w.c.replace(now)
 	w.a.replace(now)
 	tr.finish()
+}
+
+func TestSignaturesOfResultsWaitForLastReplica(t *testing.T) { // R48
+	slow(t)
+	release := released.Third.Need(t)
+	w := newWorldOf(t, release.Planed(), pgtest.NewDatabase(t), patient)
+	m := w.admit("direct")
+	w.a.replace(bin + "/planed")
+	w.a.shows("b: serving, version " + released.Third.Version)
+	w.expect(200, w.a.url, m.check())
+	if w.a.showsProofs(m, "mixed") {
+		t.Error("a computer would refuse the results that the released replicas take")
+	}
+	w.b.replace(bin + "/planed")
+	w.c.replace(bin + "/planed")
+	w.a.shows("b: serving, version dev", "c: serving, version dev")
+	if !w.a.showsProofs(m, "updated") {
+		t.Error("the updated plane drops the signatures of results")
+	}
+}
+
+// showsProofs runs an order, and reports whether the replica passes its signature on. The features must say the same.
+func (r *replica) showsProofs(m *machine, id string) bool {
+	w := r.w
+	w.expect(200, r.url, w.owner.asks("POST "+wire.PathOrders, wire.OrderSubmission{Machine: m.id, ID: id, Content: secret.Of(id).Digest().Hex(),
+		ExpiresAt: wire.Time{Time: time.Now().Add(time.Hour)}, Sealed: []byte("age-encryption.org/v1\n" + id)}))
+	w.expect(200, r.url, m.asks("POST "+wire.PathOrderClaim, wire.OrderClaim{}))
+	report := wire.OrderReport{State: wire.OrderDone, Exit: new(0), Proof: wire.ResultProof{Digest: "d", Signature: "signature-of-" + id}}
+	w.expect(200, r.url, m.asks("POST "+wire.PathOrders+"/"+id+"/state", report))
+	orders := w.expect(200, r.url, w.owner.asks("GET "+wire.PathOrders+"?machine="+m.id, nil))
+	passed := strings.Contains(string(orders.body), report.Proof.Signature)
+	if features := get[wire.Version](w, r.url, w.owner.asks("GET "+wire.PathVersion, nil)).Features; slices.Contains(features, wire.FeatureProofs) != passed {
+		w.t.Errorf("the replica passes signatures on: %v, and has the features %q", passed, features)
+	}
+	return passed
 }
