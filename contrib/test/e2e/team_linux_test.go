@@ -187,6 +187,7 @@ func (team *teamOfThree) jobOrdersFromEmptyHome() {
 		team.t.Errorf("want the output of three machines, got %q", out)
 	}
 	ci.fails(3, "not_allowed", "run", "kiosk", "--", "id")
+	ci.fails(2, "--team-pin must be", "ls", "--team-pin", team.dana.status().Pin[:40])
 }
 
 func (team *teamOfThree) newLaptopJoins() {

@@ -14,6 +14,7 @@ import (
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/protocol/teamdir"
+	"fleet.example/fleet/core/protocol/teamlist"
 	"fleet.example/fleet/core/system/durable"
 )
 
@@ -85,6 +86,9 @@ func (t *CallState) view(c *command.Call, dir string) (*teamdir.View, error) {
 		return nil, err
 	}
 	g := GlobalsOf(c)
+	if err := g.CheckTeamPin(); err != nil {
+		return nil, err
+	}
 	if t.read != nil && (v == nil || v.Stamp != teamdir.Stamp(dir) || g.TeamPin != "" && g.TeamPin != v.Anchor) {
 		if err := t.read(c.Context(), c, dir, cmp.Or(g.TeamPin, g.TeamAdmin)); err != nil {
 			return nil, err
@@ -99,6 +103,14 @@ func (t *CallState) view(c *command.Call, dir string) (*teamdir.View, error) {
 	}
 	t.views[dir] = v
 	return v, nil
+}
+
+// CheckTeamPin refuses a malformed --team-pin. A computer that knows the team would otherwise go on with its earlier pin.
+func (g Globals) CheckTeamPin() error {
+	if g.TeamPin != "" && !teamlist.Digest(g.TeamPin).Valid() {
+		return fault.Usagef("--team-pin must be sha256: and 64 hexadecimal digits, not %q", g.TeamPin)
+	}
+	return nil
 }
 
 // NoteTeamProblems tells the person that files of a directory were refused. v can be nil.

@@ -2,6 +2,7 @@ package team
 
 import (
 	"context"
+	"slices"
 
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
@@ -16,7 +17,7 @@ func Around(ctx context.Context, c *command.Call, run func(context.Context) erro
 	ctx, teams := operator.WithTeams(ctx, read)
 	err := run(ctx)
 	if changed := teams.Changed(); changed != nil {
-		if saveErr := saveAfterCommand(ctx, c, changed); saveErr != nil {
+		if saveErr := saveAfterCommand(ctx, c, changed); saveErr != nil && !isLearnedByJob(c, changed) {
 			command.PrintError(c.Stderr.Raw(), "fleet", fault.Of(saveErr))
 			c.Notef("fleet: the team's directory does not have this change yet; to try again, run: fleet team save")
 		}
@@ -40,4 +41,14 @@ func saveAfterCommand(ctx context.Context, c *command.Call, changed *operator.Pl
 		return errNoTeam(p)
 	}
 	return Save(ctx, &text, p, "")
+}
+
+// isLearnedByJob reports whether a job has only learned the keys of machines, as any order can teach them. A job usually
+// cannot sign entries, and the first member who sees these keys records them.
+func isLearnedByJob(c *command.Call, p *operator.Plane) bool {
+	changes, err := p.TeamChanges()
+	isChosen := func(change operator.TeamChange) bool {
+		return change.Kind != operator.ChangeKey && change.Kind != operator.ChangeAddress
+	}
+	return err == nil && operator.GlobalsOf(c).TokenFile != "" && p.Team().Chained() && !slices.ContainsFunc(changes, isChosen)
 }

@@ -25,8 +25,8 @@ func Confirm(ctx context.Context, c *command.Call, dir string, invited teamlist.
 			return nil, err
 		}
 	}
-	if g.TeamPin != "" && !teamlist.Digest(g.TeamPin).Valid() {
-		return nil, fault.Usagef("--team-pin must be sha256: and 64 hexadecimal digits, not %q", g.TeamPin)
+	if err := g.CheckTeamPin(); err != nil {
+		return nil, err
 	}
 	pin := cmp.Or(g.TeamPin, string(invited), admin)
 	origin, err := identify(dir, pin)
