@@ -174,7 +174,8 @@ rm -r mac`)
 func (s *station) checkLinters() {
 	s.t.Helper()
 	s.as("root", "mkdir /home/dana/dist; ln dist/*.deb dist/*.rpm /home/dana/dist/ || cp dist/*.deb dist/*.rpm /home/dana/dist/")
-	report := s.as("dana", "lintian --tag-display-limit 0 dist/*.deb || true; rpmlint dist/*.rpm || true")
+	report := s.as("dana", "lintian --tag-display-limit 0 dist/*.deb || true") // each linter needs minutes on a busy computer
+	report += "\n" + s.as("dana", "rpmlint dist/*.rpm || true")
 	s.as("root", "rm -r /home/dana/dist")
 	accepted := regexp.MustCompile(`statically-linked-binary|no-binary|no-signature|uses-no-compression-for-data-tarball`)
 	if !strings.Contains(report, "statically-linked-binary") || !strings.Contains(report, "2 packages and 0 specfiles checked") {
