@@ -149,6 +149,7 @@ func (m *model) herStep() {
 			m.herKeys = append(m.herKeys, key)
 			her.editList(true, adding(key, true))
 			m.sync(her)
+			m.push(her)
 		}
 	case 3:
 		m.push(her)
