@@ -120,7 +120,9 @@ func (a Address) Submission(o *wire.Order, text, signature []byte) (*wire.OrderS
 func (a Address) content(o *wire.Order) (string, error) {
 	// Clear the fields that vary between submissions, so that a resubmitted order has the same content digest.
 	same := *o
-	same.SignedAt, same.ExpiresAt, same.Recipient = wire.HashedTime{}, wire.HashedTime{}, ""
+	same.SignedAt = wire.HashedTime{}
+	same.ExpiresAt = wire.HashedTime{}
+	same.Recipient = ""
 	same.NotBefore = wire.HashedTime{} // a person can give it relative to the time of signing
 	same.Depot = o.Depot.Content()
 	b, err := json.Marshal(same)

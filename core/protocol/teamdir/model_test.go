@@ -221,9 +221,9 @@ func playModel(t *testing.T, seed uint64, sheIsAdmin bool) (done bool) {
 }
 
 func TestRemovalThatIsDoneStaysDone(t *testing.T) { // R46
-	const plays = 9
+	plays := 9
 	if testing.Short() {
-		t.Skip("the plays take half a minute")
+		plays = 3
 	}
 	done := 0
 	for seed := range uint64(plays) {

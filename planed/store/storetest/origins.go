@@ -19,7 +19,9 @@ func keyOrigins(t *testing.T, f Fixture) { // R49
 	at := Base
 	apply := func(c store.PersonChange) {
 		t.Helper()
-		c.By, c.At, c.Name = by, at, "mo"
+		c.By = by
+		c.At = at
+		c.Name = "mo"
 		if _, err := s.ChangePerson(t.Context(), c); err != nil {
 			t.Fatal(err)
 		}
