@@ -40,8 +40,9 @@ func admitCommand(b env.Build) *command.Command {
 machine, sh fleet-join.sh --admission FILE joins without a code. A file works once, and only
 until it expires. Until then it is a secret: its holder can become that machine.
 
-The machines belong to you, and accept orders that your login key signs. Only this computer can
-open the address for orders that a machine sends, so give the first order from here.
+The machines belong to you, and accept orders that your login key signs. In a team, every member
+can give them orders once you have pushed the team's directory, also before they have joined.
+Without a team, or in one that is not upgraded, give the first order from this computer.
 
 fleet ls shows unused admissions, and fleet delete withdraws one. A program named fleet-admit on
 your PATH replaces this command.`,
