@@ -53,6 +53,8 @@ type BatchSubmission struct {
 	// orders of their machines, which must have ended. The first request of a round lets an ended batch go on.
 	Round  int               `json:"round,omitempty"`
 	Orders []OrderSubmission `json:"orders"`
+	// About is sent only to a plane with FeatureReleases. The first one of a batch counts.
+	About *BatchAbout `json:"about,omitempty"`
 }
 
 // BatchSubmitted answers a BatchSubmission.
@@ -95,6 +97,7 @@ type Batch struct {
 	SubmittedAt Time        `json:"submitted_at"`
 	EndedAt     *Time       `json:"ended_at"` // when the last order ended; null until then
 	Counts      BatchCounts `json:"counts"`
+	About       *BatchAbout `json:"about,omitempty"`
 
 	// fleet fills in the following fields. The plane never sees a command.
 	Argv   []Exact       `json:"argv,omitempty"`
@@ -141,4 +144,6 @@ type OrderSupport struct {
 	WithoutPuts []string `json:"without_puts"`
 	// WithoutMeetings does the same for FeatureMeetings.
 	WithoutMeetings []string `json:"without_meetings"`
+	// WithoutReleases does the same for FeatureReleases.
+	WithoutReleases []string `json:"without_releases"`
 }

@@ -73,6 +73,10 @@ type Order struct {
 	// Meeting, if set, replaces the command. An agent without FeatureMeetings refuses the order.
 	Meeting *OrderMeeting `json:"meeting,omitempty"`
 
+	// An agent without FeatureReleases refuses an order with one of the next two fields.
+	Release *ReleaseMark `json:"release,omitempty"` // the version that the machine has once the order has succeeded
+	Each    *OrderEach   `json:"each,omitempty"`
+
 	SignedAt  HashedTime `json:"signed_at"`
 	ExpiresAt HashedTime `json:"expires_at"` // the machine must claim the order before this time
 }

@@ -203,6 +203,8 @@ type OrderRecord struct {
 	ShutdownPending bool `json:"shutdown_pending,omitempty"`
 	// Awaits is AwaitsBoot or AwaitsCheck if the order has ended, and the plane has yet to see that the machine is well.
 	Awaits string `json:"awaits,omitempty"`
+	// Release is the BatchAbout.Release of the order's batch.
+	Release *ReleaseMark `json:"release,omitempty"`
 	// Proof is set if the order is done, and its machine has signed that.
 	Proof ResultProof `json:"proof,omitzero"`
 	// Argv is the command, which the plane never sees. fleet fills in this field if the order was submitted

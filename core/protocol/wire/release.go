@@ -1,0 +1,159 @@
+package wire
+
+import (
+	"errors"
+	"time"
+)
+
+// FeatureReleases means that an agent understands Order.Release and Order.Each, or that a plane keeps releases.
+const FeatureReleases = "releases"
+
+// Limits of releases.
+const (
+	MaxReleases       = 32 // on one machine
+	MaxReleaseName    = 24 // characters
+	MaxReleaseVersion = 64 // characters
+)
+
+// Reasons why a machine refuses the order of a release.
+const (
+	OrderReleaseOlder = "release_older" // the machine has a higher number
+	OrderReleaseAhead = "release_ahead" // the number is more than MaxOrderAhead in the future
+)
+
+// OrderWaitsRelease is a value of OrderRecord.WaitsFor: the order is kept in case that of a later version is cancelled.
+const OrderWaitsRelease = "later_release"
+
+// ReleaseMark names one version of a release.
+type ReleaseMark struct {
+	Name string `json:"name"`
+	// Version is what people call it. It is empty if the release is removed.
+	Version string `json:"version"`
+	// Number is the time at which the version was signed, in milliseconds since 1970. Only it orders versions.
+	Number int64 `json:"number"`
+}
+
+// Removes reports whether the mark ends its release.
+func (r ReleaseMark) Removes() bool { return r.Version == "" }
+
+// Time returns when the version was signed.
+func (r ReleaseMark) Time() time.Time { return time.UnixMilli(r.Number) }
+
+// String returns NAME=VERSION.
+func (r ReleaseMark) String() string { return r.Name + "=" + r.Version }
+
+var (
+	errReleaseName    = errors.New("the name of a release has 1 to 24 characters from a-z, 0-9, '_' and '-', and begins with a letter")
+	errReleaseVersion = errors.New("a version has 1 to 64 characters from A-Z, a-z, 0-9, '.', '_', '+' and '-', and begins with a letter or digit")
+	errReleaseNumber  = errors.New("the number of a release is not valid")
+)
+
+// CheckReleaseName returns an error unless a release can have this name.
+func CheckReleaseName(name string) error {
+	if name == "" || len(name) > MaxReleaseName || name[0] < 'a' || name[0] > 'z' {
+		return errReleaseName
+	}
+	for _, c := range []byte(name) {
+		if (c < 'a' || c > 'z') && (c < '0' || c > '9') && c != '_' && c != '-' {
+			return errReleaseName
+		}
+	}
+	return nil
+}
+
+// CheckReleaseVersion returns an error unless a version can have this name.
+func CheckReleaseVersion(version string) error {
+	if version == "" || len(version) > MaxReleaseVersion || !alnum(version[0]) {
+		return errReleaseVersion
+	}
+	for _, c := range []byte(version) {
+		if !alnum(c) && c != '.' && c != '_' && c != '+' && c != '-' {
+			return errReleaseVersion
+		}
+	}
+	return nil
+}
+
+// Check returns an error unless every field is valid. r may be nil.
+func (r *ReleaseMark) Check() error {
+	if r == nil {
+		return nil
+	}
+	if r.Number <= 0 || r.Number >= 1e15 {
+		return errReleaseNumber
+	}
+	if err := CheckReleaseName(r.Name); err != nil || r.Removes() {
+		return err
+	}
+	return CheckReleaseVersion(r.Version)
+}
+
+// MachineRelease is the version of a release whose order has last succeeded on a machine.
+type MachineRelease struct {
+	ReleaseMark
+	// Unhealthy means that the version's --verify script fails now.
+	Unhealthy bool `json:"unhealthy,omitempty"`
+}
+
+// OrderEach is the file or directory that only this machine gets.
+type OrderEach struct {
+	Name Exact `json:"name"` // under which it arrives in $FLEET_FILES; one element of a path
+	// Digest stands for the content when two submissions are compared. It reveals nothing about it.
+	Digest string `json:"digest"`
+	// Sealed is an archive of package parcel whose only top entry is Name, encrypted with age for Order.Recipient. A
+	// signer can therefore pass it on without being able to read it.
+	Sealed []byte `json:"sealed"`
+}
+
+// MaxOrderEach is the maximum size of OrderEach.Sealed, in bytes. It also counts for MaxOrderInput.
+const MaxOrderEach = 128 << 10
+
+// Kinds of batches.
+const (
+	KindRun     = "run"
+	KindRelease = "release"
+)
+
+// BatchAbout says what a batch is for, so that people can tell batches apart. No machine gets it.
+type BatchAbout struct {
+	Kind string `json:"kind"`
+	// Selector is the label selector that chose the machines. All means that every machine was chosen. If neither is set,
+	// the machines were named. For a release, the three fields describe the release, also if the batch has fewer machines.
+	Selector string   `json:"selector,omitempty"`
+	All      bool     `json:"all,omitempty"`
+	Names    []string `json:"names,omitempty"` // only for a release
+	// Release is set for KindRelease. Every order of the batch then has this Order.Release.
+	Release *ReleaseMark `json:"release,omitempty"`
+	// CatchesUp means that the version is good, and that this is not the batch that published it.
+	CatchesUp bool `json:"catches_up,omitempty"`
+}
+
+// PathReleases says what the plane knows of releases (GET, answered with ReleaseReport).
+const PathReleases = "/v1/releases"
+
+// ReleaseReport answers GET /v1/releases. It is the plane's word, and covers what the caller may see.
+type ReleaseReport struct {
+	// Latest has the highest mark of each release in any batch, including removals.
+	Latest []ReleaseMark `json:"latest"`
+	// Machines has every machine, also those without a release.
+	Machines []ReleaseMachine `json:"machines"`
+}
+
+// ReleaseMachine is the state of one machine's releases.
+type ReleaseMachine struct {
+	ID       string           `json:"id"`
+	Name     string           `json:"name"`
+	Presence string           `json:"presence"`
+	Has      []MachineRelease `json:"has,omitempty"`
+	// Orders has, for each version of a release that the machine does not have yet, its latest order, whoever submitted it.
+	// It omits replaced orders.
+	Orders []OrderRecord `json:"orders,omitempty"`
+	// Admission is set until a machine that was admitted in advance has joined.
+	Admission *ReleaseAdmission `json:"admission,omitempty"`
+}
+
+// ReleaseAdmission is the part of an admission that decides about a machine's orders.
+type ReleaseAdmission struct {
+	ExpiresAt Time `json:"expires_at"`
+	Expired   bool `json:"expired,omitempty"`
+}
