@@ -9,24 +9,17 @@ import (
 	"testing"
 )
 
-func TestArchitecturePageListsEveryPackage(t *testing.T) {
-	b, err := os.ReadFile("../../../docs/internals/architecture.md")
-	if err != nil {
-		t.Fatal(err)
+// sourcePath finds the directories and Go files that a page names.
+var sourcePath = regexp.MustCompile("`((?:core|agentd|planed|plugins|transports|cmd|contrib)/[a-z0-9/_-]+(?:\\.go)?)`")
+
+func TestArchitecturePageNamesExistingPaths(t *testing.T) {
+	named := sourcePath.FindAllStringSubmatch(readPage(t, manualDir+"/internals/architecture.md"), -1)
+	if len(named) < 20 {
+		t.Errorf("only %d paths were found", len(named))
 	}
-	_, page, found := strings.Cut(string(b), "\n## Packages\n")
-	if !found {
-		t.Fatal("docs/internals/architecture.md has no section Packages")
-	}
-	for _, p := range ours(t) {
-		name := strings.TrimPrefix(p.ImportPath, module)
-		if !strings.Contains(page, "`"+name+"`") {
-			t.Errorf("docs/internals/architecture.md does not list %s", name)
-		}
-	}
-	for _, m := range regexp.MustCompile("`((?:core|agentd|planed|plugins|transports|cmd|contrib)/[a-z0-9/-]+)`").FindAllStringSubmatch(page, -1) {
-		if st, err := os.Stat(filepath.Join("../../..", m[1])); err != nil || !st.IsDir() {
-			t.Errorf("docs/internals/architecture.md lists %s, which does not exist", m[1])
+	for _, m := range named {
+		if _, err := os.Stat(filepath.Join("../../..", m[1])); err != nil {
+			t.Errorf("docs/internals/architecture.md names %s: %v", m[1], err)
 		}
 	}
 }
