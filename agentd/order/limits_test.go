@@ -60,11 +60,11 @@ func TestLimitedKeyRunsOnlyWhatIsAllowed(t *testing.T) { // R37
 func TestEveryOrderFieldIsJudged(t *testing.T) {
 	judged := []string{"Schema", "ID", "Machine", "Audience", "Recipient", "Argv", "Env", "Input", "Workspace", "Dir", "TimeoutS", "Replaces",
 		"Alone", "Script", "InTurn", "Repair", "NotBefore", "Depot", "SignedAt", "ExpiresAt", "DepotGrant", "Readers", "Files", "Fetch",
-		"Phases", "Verify", "Undo", "WithinS", "SoakS", "Reboot", "Meeting"}
+		"Phases", "Verify", "Undo", "WithinS", "SoakS", "Reboot", "Meeting", "Release", "Each"}
 	for _, document := range []reflect.Type{reflect.TypeFor[wire.Order](), reflect.TypeFor[wire.OrderDepot](), reflect.TypeFor[wire.OrderPhases]()} {
 		for i := range document.NumField() {
 			if name := document.Field(i).Name; !slices.Contains(judged, name) {
-				t.Errorf("decide in confine whether a limited key may set %s.%s", document.Name(), name)
+				t.Errorf("decide in order.WithinLimits whether a limited key may set %s.%s", document.Name(), name)
 			}
 		}
 	}

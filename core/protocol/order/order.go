@@ -125,6 +125,7 @@ func (a Address) content(o *wire.Order) (string, error) {
 	same.Recipient = ""
 	same.NotBefore = wire.HashedTime{} // a person can give it relative to the time of signing
 	same.Depot = o.Depot.Content()
+	same.Each = o.Each.Content()
 	b, err := json.Marshal(same)
 	return a.digest("content", b), err
 }

@@ -45,7 +45,7 @@ func (o *Order) validMeeting() bool {
 	complete := m.Place.URL != "" && m.Place.Pin != "" && m.Place.Name != "" && m.Place.Token != "" && m.Key != "" && len(m.Authority) == 32 && !m.Until.IsZero()
 	named := m.Person == "" || CheckName(m.Person) == nil
 	runsCommand := len(o.Argv) != 1 || o.Argv[0] != MeetingVerb || len(o.Env)+len(o.Input)+len(o.Script) > 0 || o.Workspace != "" || o.Dir != ""
-	return complete && named && o.Repair && !runsCommand && o.Depot == nil && o.Phases == nil
+	return complete && named && o.Repair && !runsCommand && o.Depot == nil && o.Phases == nil && o.Each == nil
 }
 
 // MeetingPlan is what agentd writes to the standard input of the process that holds a meeting.

@@ -2,6 +2,7 @@ package wire
 
 import (
 	"bytes"
+	"cmp"
 	"crypto/rand"
 	"encoding/json"
 	"errors"
@@ -94,6 +95,7 @@ var (
 	errOrderTimeout  = errors.New("the timeout of an order is negative")
 	errOrderWindow   = errors.New("the order expires before it may start")
 	errOrderRepair   = errors.New("an order that repairs cannot wait for other orders")
+	errOrderRelease  = errors.New("the order of a release cannot be a repair, or replace other orders")
 	errOrderExpiry   = fmt.Errorf("the expiry time of an order must be later than its signing time, by at most %d days", int(MaxOrderLife/(24*time.Hour)))
 )
 
@@ -161,7 +163,7 @@ func (o *Order) Check() error {
 		return errOrderKey
 	case len(o.Argv) == 0 || o.Argv[0] == "":
 		return errOrderCommand
-	case len(o.Input)+len(o.Script)+o.Phases.Size() > MaxOrderInput:
+	case len(o.Input)+len(o.Script)+o.Phases.Size()+o.Each.Size() > MaxOrderInput:
 		return errOrderInput
 	case o.TimeoutS < 0:
 		return errOrderTimeout
@@ -171,6 +173,8 @@ func (o *Order) Check() error {
 		return errOrderWindow
 	case o.Repair && (o.Alone || o.InTurn):
 		return errOrderRepair
+	case o.Release != nil && (o.Repair || o.Replaces != ""):
+		return errOrderRelease
 	case o.Depot != nil && !o.Depot.valid(), o.Meeting != nil && !o.validMeeting():
 		return errOrder
 	}
@@ -187,13 +191,16 @@ func (o *Order) Check() error {
 			return errOrderZeroByte
 		}
 	}
-	return o.Phases.check(o.Alone)
+	return cmp.Or(o.Release.Check(), o.Each.check(), o.Phases.check(o.Alone))
 }
 
 // NeedsBatches reports whether only an agent with FeatureBatches understands the order.
 func (o *Order) NeedsBatches() bool {
 	return len(o.Script) > 0 || o.InTurn || o.Repair || !o.NotBefore.IsZero() || o.Depot != nil || o.Phases != nil
 }
+
+// BringsFiles reports whether the command gets a directory $FLEET_FILES.
+func (o *Order) BringsFiles() bool { return o.Each != nil || o.Depot != nil && o.Depot.Files != nil }
 
 // NewOrderID returns a new random ID for an order.
 func NewOrderID() string {

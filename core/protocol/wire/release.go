@@ -2,6 +2,8 @@ package wire
 
 import (
 	"errors"
+	"fmt"
+	"strings"
 	"time"
 )
 
@@ -108,10 +110,51 @@ type OrderEach struct {
 // MaxOrderEach is the maximum size of OrderEach.Sealed, in bytes. It also counts for MaxOrderInput.
 const MaxOrderEach = 128 << 10
 
+var (
+	errEachName = errors.New("the name of a machine's entry must be one element of a path")
+	errEachSize = fmt.Errorf("a machine's entry is empty or longer than %d KiB", MaxOrderEach>>10)
+)
+
+// Size returns the size of the sealed entry in bytes. e may be nil.
+func (e *OrderEach) Size() int {
+	if e == nil {
+		return 0
+	}
+	return len(e.Sealed)
+}
+
+// Content returns the part that is the same for each sealing of the same entry. e may be nil.
+func (e *OrderEach) Content() *OrderEach {
+	if e == nil {
+		return nil
+	}
+	return &OrderEach{Name: e.Name, Digest: e.Digest}
+}
+
+// check returns an error unless e is nil or valid.
+func (e *OrderEach) check() error {
+	const maxName, maxDigest = 255, 128
+	switch {
+	case e == nil:
+		return nil
+	case e.Name == "" || e.Name == "." || e.Name == ".." || len(e.Name) > maxName || strings.ContainsAny(string(e.Name), "/\x00"):
+		return errEachName
+	case len(e.Sealed) == 0 || len(e.Sealed) > MaxOrderEach:
+		return errEachSize
+	case e.Digest == "" || len(e.Digest) > maxDigest:
+		return errOrder
+	}
+	return nil
+}
+
 // Kinds of batches.
 const (
 	KindRun     = "run"
 	KindRelease = "release"
+	KindUpdate  = "update"  // of the agent
+	KindSigners = "signers" // a change of signers, or a team's list
+	KindUpkeep  = "upkeep"  // other work on the agent
+	KindMeeting = "meeting"
 )
 
 // BatchAbout says what a batch is for, so that people can tell batches apart. No machine gets it.

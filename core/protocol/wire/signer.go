@@ -29,6 +29,10 @@ type SignerLimits struct {
 	Commands [][]string      `json:"commands,omitempty"` // each is compared with the whole of Order.Argv
 	Scripts  []AllowedScript `json:"scripts,omitempty"`
 	Until    Time            `json:"until,omitzero"` // from this time on, the machine starts no order of the key
+	// Files lets the key bring files to its scripts. Releases has the names of the releases that it may publish. Both
+	// count only together with Commands or Scripts.
+	Files    bool     `json:"files,omitempty"`
+	Releases []string `json:"releases,omitempty"`
 }
 
 // AllowedScript is a script that a limited key may run without arguments.
@@ -81,7 +85,8 @@ func (s Signer) SameRights(other Signer) bool {
 		return s.Kind() == other.Kind()
 	}
 	a, b := s.Limits, other.Limits
-	return slices.EqualFunc(a.Commands, b.Commands, slices.Equal) && slices.Equal(a.Scripts, b.Scripts) && a.Until.Equal(b.Until.Time)
+	runsSame := slices.EqualFunc(a.Commands, b.Commands, slices.Equal) && slices.Equal(a.Scripts, b.Scripts)
+	return runsSame && a.Until.Equal(b.Until.Time) && a.Files == b.Files && slices.Equal(a.Releases, b.Releases)
 }
 
 // MaxReportedSigners is the maximum length of CheckBody.Signers.

@@ -1,0 +1,132 @@
+package order
+
+import (
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	"fleet.example/fleet/core/protocol/wire"
+)
+
+// Allows returns nil if a key may sign the order at this time. Otherwise its error says what is outside the key's limits.
+// It does not change the order.
+func Allows(s wire.Signer, o *wire.Order, now time.Time) error {
+	if s.Expired(now) {
+		return fmt.Errorf("the key's time ran out at %s", s.Limits.Until.UTC().Format(time.RFC3339))
+	}
+	return WithinLimits(s, o)
+}
+
+// WithinLimits is Allows without the key's time limit.
+//
+// A key with a list of commands decides when an allowed command runs, for how long, and where its output goes. Nothing
+// else in the order reaches the command or another order, unless the limits say so. TestEveryOrderFieldIsJudged fails for a
+// field that is not considered here.
+func WithinLimits(s wire.Signer, o *wire.Order) error {
+	if !s.Confined() {
+		return nil
+	}
+	if what := forbiddenOption(o); what != "" {
+		return fmt.Errorf("a limited key may not use %s", what)
+	}
+	if err := allowsRelease(s.Limits, o.Release); err != nil {
+		return err
+	}
+	if len(o.Script) == 0 && !allowsCommand(s.Limits, o.Argv) {
+		return errors.New("the key may not run this command")
+	}
+	if len(o.Script) > 0 && len(o.Argv) > 1 {
+		return errors.New("a limited key may not give arguments to a script")
+	}
+	for _, script := range scriptsOf(o) {
+		if err := allowsScript(s.Limits, script, o.Release != nil); err != nil {
+			return err
+		}
+	}
+	if o.BringsFiles() {
+		return allowsFiles(s.Limits, o)
+	}
+	return nil
+}
+
+// forbiddenOption returns the first option of the order that no list of commands permits, or "".
+func forbiddenOption(o *wire.Order) string {
+	switch {
+	case len(o.Env) > 0:
+		return "variables"
+	case len(o.Input) > 0:
+		return "input"
+	case o.Workspace != "":
+		return "--workspace"
+	case o.Dir != "":
+		return "--dir"
+	case o.Depot != nil && len(o.Depot.Fetch) > 0:
+		return "--fetch"
+	case o.Alone: // a reboot requires it
+		return "--alone or --reboot"
+	case o.Repair:
+		return "--repair"
+	}
+	return ""
+}
+
+func allowsRelease(limits *wire.SignerLimits, r *wire.ReleaseMark) error {
+	switch {
+	case r == nil:
+		return nil
+	case r.Removes():
+		return errors.New("a limited key may not remove a release")
+	case !slices.Contains(limits.Releases, r.Name):
+		return fmt.Errorf("the key may not publish the release %s, because it lacks --allow-release %[1]s", r.Name)
+	}
+	return nil
+}
+
+func allowsCommand(limits *wire.SignerLimits, argv []wire.Exact) bool {
+	sameWord := func(allowed string, word wire.Exact) bool { return allowed == string(word) }
+	return slices.ContainsFunc(limits.Commands, func(allowed []string) bool { return slices.EqualFunc(allowed, argv, sameWord) })
+}
+
+// scriptsOf returns the script of the order, and those of its phases.
+func scriptsOf(o *wire.Order) []*wire.OrderScript {
+	scripts := o.Phases.Scripts()
+	if len(o.Script) > 0 {
+		scripts = slices.Insert(scripts, 0, &wire.OrderScript{Name: o.Argv[0], Content: o.Script})
+	}
+	return scripts
+}
+
+// allowsScript judges one script. A machine replaces the name that a limited key has chosen. It cannot do that when a
+// full key signs a release in its place, so the scripts of a release must have their allowed names.
+func allowsScript(limits *wire.SignerLimits, script *wire.OrderScript, ofRelease bool) error {
+	name, allowed := AllowedName(limits, script)
+	switch {
+	case !allowed:
+		return fmt.Errorf("the key may not run the script %.64q with this content", string(script.Name))
+	case ofRelease && name != script.Name:
+		return fmt.Errorf("the key may run the script %.64q only under the name %s", string(script.Name), name)
+	}
+	return nil
+}
+
+// AllowedName returns the name under which the limits allow a script. It prefers the name that the script has.
+func AllowedName(limits *wire.SignerLimits, script *wire.OrderScript) (name wire.Exact, allowed bool) {
+	digest := wire.ScriptDigest(script.Content)
+	for _, s := range limits.Scripts {
+		if s.SHA256 == digest && (!allowed || s.Name == string(script.Name)) {
+			name, allowed = wire.Exact(s.Name), true
+		}
+	}
+	return name, allowed
+}
+
+func allowsFiles(limits *wire.SignerLimits, o *wire.Order) error {
+	switch {
+	case !limits.Files:
+		return errors.New("the key may not bring files, because it lacks --allow-files")
+	case len(o.Script) == 0:
+		return errors.New("a limited key may bring files only to a script")
+	}
+	return nil
+}
