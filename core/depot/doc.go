@@ -17,6 +17,8 @@
 // The files of a batch are uploaded once, to a slot with a random secret, and are sealed for a key of their own. The
 // orders contain both. A machine gets them through links, which the stream Index lists.
 //
+// What a team keeps for longer than an order lies on its Shelf, under names that the team chooses.
+//
 // # Invariants
 //
 //  1. The depot cannot read. It gets no private key, and every body is sealed before it leaves its writer.

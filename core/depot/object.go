@@ -79,13 +79,9 @@ func (o Object) Seal(readers []string, body []byte, last bool) ([]byte, error) {
 // SealAs is like Seal, and adds a machine's signature.
 func (o Object) SealAs(by Signer, readers []string, body []byte, last bool) ([]byte, error) {
 	readers, mayCompress := acceptsCompression(readers)
-	recipients := make([]age.Recipient, len(readers))
-	for i, reader := range readers {
-		recipient, err := age.ParseX25519Recipient(reader)
-		if err != nil {
-			return nil, fmt.Errorf("cannot encrypt for the depot: %w", err)
-		}
-		recipients[i] = recipient
+	recipients, err := recipientsOf(readers)
+	if err != nil {
+		return nil, err
 	}
 	flag := []byte{0}
 	if last {
@@ -118,6 +114,18 @@ func (o Object) SealAs(by Signer, readers []string, body []byte, last bool) ([]b
 	}
 	out.Write(o.mac(out.Bytes()))
 	return out.Bytes(), nil
+}
+
+func recipientsOf(readers []string) ([]age.Recipient, error) {
+	recipients := make([]age.Recipient, len(readers))
+	for i, reader := range readers {
+		recipient, err := age.ParseX25519Recipient(reader)
+		if err != nil {
+			return nil, fmt.Errorf("cannot encrypt for the depot: %w", err)
+		}
+		recipients[i] = recipient
+	}
+	return recipients, nil
 }
 
 // Errors that Object.Open returns.

@@ -36,5 +36,6 @@ func (w *Writer) putPresigned(ctx context.Context, o Object, data []byte) error 
 		return &Refusal{http.StatusRequestEntityTooLarge, "the order has used all of its room"}
 	}
 	link := puts.Path + o.Name() + "?" + puts.Query + "&" + SignatureParameter + "=" + hex.EncodeToString(signatures[end-sha256.Size:end])
-	return w.sendWhole(ctx, request{method: http.MethodPut, path: link, body: [][]byte{data}, limit: maxText})
+	_, err := w.sendWhole(ctx, request{method: http.MethodPut, path: link, body: [][]byte{data}})
+	return err
 }

@@ -13,6 +13,8 @@ type Storage interface {
 	Get(ctx context.Context, o Object) ([]byte, error)
 	// Reserve makes room for one batch.
 	Reserve(ctx context.Context, r Need) (Reservation, error)
+	// Shelf returns the shelf of the team with this identity. It does not use the network.
+	Shelf(team string) Shelf
 	// Close closes the idle connections.
 	Close()
 }

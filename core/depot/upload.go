@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io"
 	"net/http"
 	"strconv"
 	"time"
@@ -34,17 +35,24 @@ const (
 var errCannotContinue = errors.New("the depot cannot continue uploads")
 
 // putRest sends what the built-in depot lacks of an object, and goes on for as long as each attempt makes progress.
-func (w *Writer) putRest(ctx context.Context, o Object, data []byte) error {
-	header := http.Header{"Authorization": {"Bearer " + w.grant.Token}, HeaderUpload: {macHex(data)}}
-	r := request{method: http.MethodPut, path: PathUploads + o.Name(), header: header, limit: maxText, silence: uploadSilentFor}
+// "mac" is the value of HeaderUpload.
+func (w *Writer) putRest(ctx context.Context, path, mac string, data []byte) (err error) {
+	advanced := false
+	defer func() {
+		if err != nil && advanced {
+			err = progressed{err}
+		}
+	}()
+	header := http.Header{"Authorization": {"Bearer " + w.grant.Token}, HeaderUpload: {mac}}
+	r := request{method: http.MethodPut, path: path, header: header, limit: maxText, silence: uploadSilentFor}
 	var failure error
 	for sentFrom := -1; ; {
 		offset, stored, err := w.askOffset(ctx, r, len(data))
-		if w.confirmed.mac == macHex(data) && offset > w.confirmed.offset {
-			w.advanced = true
+		if w.confirmed.mac == mac && offset > w.confirmed.offset {
+			advanced = true
 		}
 		if err == nil {
-			w.confirmed = position{macHex(data), offset}
+			w.confirmed = position{mac, offset}
 		}
 		switch {
 		case err != nil || stored:
@@ -85,11 +93,15 @@ func (w *Writer) askOffset(ctx context.Context, upload request, size int) (offse
 
 // sendWhole sends an object to a depot that says nothing until it has all of it. A proxy can take the whole object at
 // once and pass it on slowly, which looks like a hang. Each silence therefore makes this writer ten times as patient.
-func (w *Writer) sendWhole(ctx context.Context, r request) error {
+func (w *Writer) sendWhole(ctx context.Context, r request) (answer http.Header, err error) {
 	r.silence = w.silence
-	_, err := w.client.do(ctx, r)
+	err = w.client.exchange(ctx, r, func(response *http.Response) error {
+		answer = response.Header
+		_, err := io.Copy(io.Discard, io.LimitReader(response.Body, maxText))
+		return err
+	})
 	if errors.Is(err, ErrSilent) && r.size() > SmallObject {
 		w.silence = min(10*w.silence, longestSilence)
 	}
-	return err
+	return answer, err
 }

@@ -18,7 +18,6 @@ type Writer struct {
 
 	silence   time.Duration // see sendWhole
 	confirmed position      // the last answer of the depot
-	advanced  bool          // the current call of Put has learned of progress
 }
 
 // NewWriter returns the writer for a grant.
@@ -35,17 +34,14 @@ func (w *Writer) Put(ctx context.Context, o Object, data []byte) error {
 		return w.post(ctx, o, data)
 	}
 	if w.grant.Token != "" && len(data) > SmallObject {
-		w.advanced = false
-		err := w.putRest(ctx, o, data)
-		if err != nil && w.advanced {
-			err = progressed{err}
-		}
+		err := w.putRest(ctx, PathUploads+o.Name(), macHex(data), data)
 		if !errors.Is(err, errCannotContinue) {
 			return err
 		}
 	}
 	header := http.Header{"Authorization": {"Bearer " + w.grant.Token}}
-	return w.sendWhole(ctx, request{method: http.MethodPut, path: PathObjects + o.Name(), header: header, body: [][]byte{data}, limit: maxText})
+	_, err := w.sendWhole(ctx, request{method: http.MethodPut, path: PathObjects + o.Name(), header: header, body: [][]byte{data}})
+	return err
 }
 
 // post sends an object as a form. S3 ignores the fields after the file.
@@ -62,7 +58,8 @@ func (w *Writer) post(ctx context.Context, o Object, data []byte) error {
 	parts.Close()
 	body := [][]byte{text.Bytes()[:head], data, text.Bytes()[head:]}
 	header := http.Header{"Content-Type": {parts.FormDataContentType()}}
-	return w.sendWhole(ctx, request{method: http.MethodPost, path: form.Path, header: header, body: body, limit: maxText})
+	_, err := w.sendWhole(ctx, request{method: http.MethodPost, path: form.Path, header: header, body: body})
+	return err
 }
 
 // Close closes the idle connections.

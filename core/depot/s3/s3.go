@@ -4,7 +4,7 @@
 //
 // S3 differs from the built-in depot in three ways. A signature lasts seven days at most, and no longer than its
 // credentials. A policy limits the size of each object but not their number, and presigned PUTs limit the number but not
-// the size. Only a lifecycle rule of the bucket removes objects.
+// the size. Only a lifecycle rule of the bucket removes the objects of slots.
 //
 // Only fleet-host may link this package. It must not know what an object contains, and asks no metadata service.
 package s3

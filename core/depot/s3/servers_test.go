@@ -20,6 +20,7 @@ import (
 	"github.com/minio/minio-go/v7/pkg/credentials"
 
 	"fleet.example/fleet/core/depot"
+	"fleet.example/fleet/core/depot/shelftest"
 )
 
 // server is a real S3 server on loopback. contrib/test/e2e runs SeaweedFS.
@@ -119,6 +120,9 @@ func (s *server) check(want Uploads, others ...Uploads) {
 	if _, err := s.open("typo").Get(t.Context(), newObject()); !errors.As(err, new(*depot.Refusal)) {
 		t.Errorf("want a refusal for a missing bucket, got %v", err)
 	}
+	room, err := b.Reserve(t.Context(), depot.Need{Until: time.Now().Add(time.Hour)})
+	must(t, err)
+	shelftest.Run(t, b, room, b.Client)
 	for _, uploads := range append(others, want) {
 		b.Uploads = uploads
 		room, err := b.reserve(t.Context(), depot.Need{Until: time.Now().Add(2 * longestLife)})

@@ -13,6 +13,7 @@
 //   - Files, also fetched ones, never take the last tenth of the depot. Only the holder of a receipt removes a slot early.
 //   - A meeting place joins a holder of the person's token with a holder of the machine's, and nobody else. It exists only
 //     in memory, so the tokens open it again after a restart. Its streams are cut when the room's key or time has ended.
+//   - Only a key in the file of signers or in the list of its team writes to a shelf, whose objects count like files.
 //   - An expired object is not returned, even if it is still on disk.
 //
 // The package must know nothing about the plane, machines or orders, and has no key that opens an object.

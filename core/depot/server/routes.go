@@ -35,6 +35,7 @@ type refusal struct {
 func (r refusal) Error() string { return r.text }
 
 var (
+	errNotValid = refusal{http.StatusBadRequest, "the request is not valid"}
 	errNoObject = refusal{http.StatusNotFound, "no such object"}
 	errTooLarge = refusal{http.StatusRequestEntityTooLarge, "an object needs a length of at most 8 MiB"}
 )
@@ -50,10 +51,16 @@ func (s *Server) routes() http.Handler {
 	mux.Handle("GET "+depot.PathObjects+"{name...}", s.handle(s.getObject))    // everybody who knows the name
 	mux.Handle("GET "+depot.PathUsage, s.handle(s.getUsage))                   // everybody
 	mux.Handle("DELETE "+depot.PathSlots+"{slot}", s.handle(s.deleteSlot))     // the holder of the slot's receipt
-	mux.Handle("PUT "+depot.PathUploads+"{name...}", s.handle(s.putUpload))    // the holder of the slot's token
-	mux.Handle("GET "+depot.PathUploads+"{name...}", s.handle(s.getUpload))    // the same
+	mux.Handle("PUT "+depot.PathUploads+"{name...}", s.uploading(s.inSlot))    // the holder of the slot's token
+	mux.Handle("GET "+depot.PathUploads+"{name...}", s.uploading(s.inSlot))    // the same
 	mux.Handle("POST "+depot.PathMeetings, s.handle(s.makeRoom))               // a signer
 	mux.Handle("GET "+depot.PathMeetings+"/{place}/{party}", s.handle(s.meet)) // the holder of the party's token
+
+	mux.Handle("GET "+depot.PathShelves+"{id}", s.handle(s.listShelf))                    // everybody who knows the team's identity
+	mux.Handle("GET "+depot.PathShelves+"{id}/{name...}", s.handle(s.getFromShelf))       // the same
+	mux.Handle("DELETE "+depot.PathShelves+"{id}/{name...}", s.handle(s.deleteFromShelf)) // a signer of the depot or of that team
+	mux.Handle("PUT "+depot.PathShelfUploads+"{id}/{name...}", s.uploading(s.onShelf))    // the same
+	mux.Handle("GET "+depot.PathShelfUploads+"{id}/{name...}", s.uploading(s.onShelf))    // the same
 	return mux
 }
 
@@ -75,7 +82,7 @@ func (s *Server) handle(serve func(http.ResponseWriter, *http.Request) error) ht
 func (s *Server) makeRoom(w http.ResponseWriter, r *http.Request) error {
 	var signed depot.SignedRequest
 	if json.NewDecoder(io.LimitReader(r.Body, maxRoomRequest)).Decode(&signed) != nil {
-		return refusal{http.StatusBadRequest, "the request is not valid"}
+		return errNotValid
 	}
 	keys, err := s.knownKeys()
 	if err != nil {
@@ -116,12 +123,11 @@ func (s *Server) putObject(w http.ResponseWriter, r *http.Request) error {
 	if r.ContentLength < 0 || r.ContentLength > depot.MaxObject {
 		return errTooLarge
 	}
-	return s.storeObject(name[1], name[2], terms, incoming{r.Body, newTransfer(w)}, r.ContentLength)
+	return s.answerFor(s.store.put(name[1], name[2], terms, incoming{r.Body, newTransfer(w)}, r.ContentLength))
 }
 
-// storeObject stores an object of exactly "size" bytes, and returns the answer for its writer.
-func (s *Server) storeObject(slot, object string, terms depot.Terms, body io.Reader, size int64) error {
-	err := s.store.put(slot, object, terms, body, size)
+// answerFor returns the answer for the writer of an object that was stored with this result.
+func (s *Server) answerFor(err error) error {
 	switch {
 	case errors.Is(err, errSlotFull):
 		return refusal{http.StatusRequestEntityTooLarge, err.Error()}
@@ -169,7 +175,11 @@ func (s *Server) getObject(w http.ResponseWriter, r *http.Request) error {
 		return err
 	}
 	defer file.Close()
-	w.Header().Set("Content-Type", "application/octet-stream")
-	http.ServeContent(w, r, "", time.Time{}, outgoing{file, newTransfer(w)})
+	serveObject(w, r, file)
 	return nil
+}
+
+func serveObject(w http.ResponseWriter, r *http.Request, content io.ReadSeeker) {
+	w.Header().Set("Content-Type", "application/octet-stream")
+	http.ServeContent(w, r, "", time.Time{}, outgoing{content, newTransfer(w)})
 }

@@ -43,6 +43,7 @@ type Server struct {
 	lock     *os.File
 	identity identity
 	store    *store
+	shelves  *shelves
 	uploads  *uploads
 	places   places
 
@@ -62,6 +63,9 @@ func Open(c Config) (*Server, error) {
 	s.identity, err = loadIdentity(c.Data)
 	if err == nil {
 		s.store, err = openStore(c.Data, c.LimitBytes)
+	}
+	if err == nil {
+		s.shelves, err = openShelves(c.Data, s.store, c.Log)
 	}
 	if err != nil {
 		s.Close()
@@ -138,7 +142,7 @@ func (s *Server) Serve(ctx context.Context, listener net.Listener) error {
 func (s *Server) sweepUntilDone(ctx context.Context) {
 	for {
 		s.uploads.sweep()
-		if err := s.store.sweep(s.now()); err != nil {
+		if err := errors.Join(s.store.sweep(s.now()), s.shelves.sweep(s.now())); err != nil {
 			s.log.Warn("cannot remove expired objects", "error", err)
 		}
 		select {

@@ -121,7 +121,7 @@ var errSignature = refusal{http.StatusBadRequest, "the signature is not valid fo
 
 func readSigned(r *http.Request) (signed depot.SignedRequest, err error) {
 	if json.NewDecoder(io.LimitReader(r.Body, 2*signerfile.MaxSize)).Decode(&signed) != nil {
-		return signed, refusal{http.StatusBadRequest, "the request is not valid"}
+		return signed, errNotValid
 	}
 	return signed, nil
 }

@@ -22,7 +22,7 @@ import (
 type store struct {
 	slots, incoming string
 	limit           int64
-	used            atomic.Int64 // by all slots, and by the uploads in progress
+	used            atomic.Int64 // by all slots and shelves, and by the uploads in progress
 
 	seed  maphash.Seed
 	locks [64]sync.Mutex // a slot's lock guards its directory
@@ -95,8 +95,13 @@ func (s *store) limitFor(object string) int64 {
 // put stores an object of exactly "size" bytes, unless it exists.
 func (s *store) put(slot, object string, terms depot.Terms, body io.Reader, size int64) error {
 	cost := depot.Cost(size)
+	return s.receive(body, size, cost, s.limitFor(object), func(upload string) error { return s.commit(slot, object, terms, upload, cost) })
+}
+
+// receive writes exactly "size" bytes to a file, which commit() can move away. Meanwhile they count with their cost.
+func (s *store) receive(body io.Reader, size, cost, limit int64, commit func(upload string) error) error {
 	defer s.used.Add(-cost)
-	if s.used.Add(cost) > s.limitFor(object) {
+	if s.used.Add(cost) > limit {
 		return errDepotFull
 	}
 	file, err := os.CreateTemp(s.incoming, "")
@@ -111,7 +116,7 @@ func (s *store) put(slot, object string, terms depot.Terms, body io.Reader, size
 	if err := file.Sync(); err != nil {
 		return err
 	}
-	return s.commit(slot, object, terms, file.Name(), cost)
+	return commit(file.Name())
 }
 
 // commit moves a complete upload into its slot.

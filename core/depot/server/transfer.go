@@ -73,31 +73,68 @@ func (i incoming) Read(p []byte) (int, error) {
 	return n, err
 }
 
-// holdUpload authorizes a request for depot.PathUploads, and holds its upload.
-func (s *Server) holdUpload(r *http.Request, interrupt func()) (*upload, depot.Terms, error) {
-	name := objectName.FindStringSubmatch(r.PathValue("name"))
-	mac := r.Header.Get(depot.HeaderUpload)
-	if name == nil || len(mac) != 64 {
-		return nil, depot.Terms{}, refusal{http.StatusBadRequest, "the request is not valid"}
-	}
-	terms, err := s.authorize(r, name[1])
-	if err != nil {
-		return nil, terms, err
-	}
-	u, err := s.uploads.hold(r.Context(), name[1], name[2], mac, interrupt)
-	if err != nil {
-		return nil, terms, errCutOff
-	}
-	return u, terms, nil
+// destination is where an upload that can be continued goes.
+type destination struct {
+	slot, object string // identify the upload; a slot has one at a time
+	open         func() (io.Closer, error)
+	store        func(body io.Reader, size int64) error // returns the answer for the writer
 }
 
-func (s *Server) getUpload(w http.ResponseWriter, r *http.Request) error {
-	u, _, err := s.holdUpload(r, func() {})
+// A locator authorizes a request for an upload, and returns its destination.
+type locator func(*http.Request) (destination, error)
+
+// inSlot returns the destination of a request for depot.PathUploads.
+func (s *Server) inSlot(r *http.Request) (destination, error) {
+	name := objectName.FindStringSubmatch(r.PathValue("name"))
+	if name == nil {
+		return destination{}, errNotValid
+	}
+	slot, object := name[1], name[2]
+	terms, err := s.authorize(r, slot)
+	return destination{
+		slot:   slot,
+		object: object,
+		open:   func() (io.Closer, error) { return s.store.open(slot, object, s.now()) },
+		store: func(body io.Reader, size int64) error {
+			return s.answerFor(s.store.put(slot, object, terms, body, size))
+		},
+	}, err
+}
+
+// holdUpload authorizes a request, and holds its upload.
+func (s *Server) holdUpload(r *http.Request, locate locator, interrupt func()) (*upload, destination, error) {
+	mac := r.Header.Get(depot.HeaderUpload)
+	if len(mac) != 64 {
+		return nil, destination{}, errNotValid
+	}
+	to, err := locate(r)
+	if err != nil {
+		return nil, to, err
+	}
+	u, err := s.uploads.hold(r.Context(), to.slot, to.object, mac, interrupt)
+	if err != nil {
+		return nil, to, errCutOff
+	}
+	return u, to, nil
+}
+
+// uploading returns the handler that says where an upload continues (GET), and receives its rest (PUT).
+func (s *Server) uploading(locate locator) http.Handler {
+	return s.handle(func(w http.ResponseWriter, r *http.Request) error {
+		if r.Method == http.MethodPut {
+			return s.putUpload(w, r, locate)
+		}
+		return s.getUpload(w, r, locate)
+	})
+}
+
+func (s *Server) getUpload(w http.ResponseWriter, r *http.Request, locate locator) error {
+	u, to, err := s.holdUpload(r, locate, func() {})
 	if err != nil {
 		return err
 	}
 	answer := strconv.FormatInt(u.size, 10)
-	if file, err := s.store.open(u.slot, u.object, s.now()); err == nil {
+	if file, err := to.open(); err == nil {
 		file.Close()
 		answer = depot.TextStored
 	}
@@ -106,9 +143,9 @@ func (s *Server) getUpload(w http.ResponseWriter, r *http.Request) error {
 	return nil
 }
 
-func (s *Server) putUpload(w http.ResponseWriter, r *http.Request) (err error) {
+func (s *Server) putUpload(w http.ResponseWriter, r *http.Request, locate locator) (err error) {
 	t := newTransfer(w)
-	u, terms, err := s.holdUpload(r, t.interrupt)
+	u, to, err := s.holdUpload(r, locate, t.interrupt)
 	if err != nil {
 		return err
 	}
@@ -125,7 +162,7 @@ func (s *Server) putUpload(w http.ResponseWriter, r *http.Request) (err error) {
 	}
 	defer file.Close()
 	rest := io.TeeReader(incoming{r.Body, t}, &appender{uploads: s.uploads, upload: u, file: file, client: w, signed: time.Now()})
-	return s.storeObject(u.slot, u.object, terms, io.MultiReader(io.NewSectionReader(file, 0, u.size), rest), u.size+r.ContentLength)
+	return to.store(io.MultiReader(io.NewSectionReader(file, 0, u.size), rest), u.size+r.ContentLength)
 }
 
 // appender adds bytes to an upload, and shows the client that they arrive.

@@ -151,6 +151,8 @@ func DepotFault(err error) error {
 		return err
 	case errors.Is(err, depot.ErrPin):
 		return fault.New(fault.Refused, "depot_pin", "%w", err).WithHint("if the depot has a new certificate, run fleet depot use with its pin")
+	case errors.Is(err, depot.ErrNoShelf):
+		return fault.New(fault.Refused, "depot_too_old", "%w", err)
 	case errors.Is(err, depot.ErrUnreachable):
 		return fault.New(fault.Unreachable, "depot_unreachable", "%w", err)
 	case refused && refusal.Status == http.StatusInsufficientStorage:

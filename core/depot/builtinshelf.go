@@ -1,0 +1,121 @@
+package depot
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"net/http"
+	"net/url"
+	"strconv"
+	"time"
+
+	"fleet.example/fleet/core/protocol/wire"
+)
+
+// The HTTP paths of the built-in depot's shelves. A request that writes has the bearer token for ShelfSlot.
+const (
+	// PathShelves, followed by a ShelfID, lists the names that begin with the parameter "prefix" and follow the parameter
+	// "after" (GET, answered with ShelfPage). Followed by ID/NAME, it returns the object (GET) or removes it (DELETE).
+	PathShelves = "/v1/shelves/"
+	// PathShelfUploads, followed by ID/NAME, works like PathUploads. HeaderUpload has the object's SHA-256, and the
+	// parameter "until" has its end in Unix time, if it has one.
+	PathShelfUploads = "/v1/shelf-uploads/"
+)
+
+// ShelfPage is a part of a listing.
+type ShelfPage struct {
+	Items []ShelfItem `json:"items"`
+	More  bool        `json:"more,omitempty"`
+}
+
+// ShelfSlot returns what stands for the name of a slot in the token that writes to a shelf. No machine gets that token.
+func ShelfSlot(id string) string { return "shelf " + id }
+
+// ErrNoShelf means that the built-in depot does not know PathShelves.
+var ErrNoShelf = errors.New("depotd is too old to keep releases and records of batches; update the package fleet-plane on its host")
+
+// Shelf implements Storage.
+func (b BuiltIn) Shelf(team string) Shelf { return builtInShelf{b.Client, ShelfID(team)} }
+
+type builtInShelf struct {
+	client *Client
+	id     string
+}
+
+func (s builtInShelf) List(ctx context.Context, prefix string) (items []ShelfItem, err error) {
+	query := url.Values{"prefix": {prefix}}
+	for {
+		text, err := s.client.do(ctx, request{method: http.MethodGet, path: PathShelves + s.id + "?" + query.Encode(), limit: MaxObject})
+		if missing(err) {
+			return nil, ErrNoShelf
+		}
+		if err != nil {
+			return nil, err
+		}
+		var page ShelfPage
+		if json.Unmarshal(text, &page) != nil || page.More && len(page.Items) == 0 {
+			return nil, ErrListing
+		}
+		if items, err = AppendPage(items, page.Items, prefix); err != nil || !page.More {
+			return items, err
+		}
+		query.Set("after", items[len(items)-1].Name)
+	}
+}
+
+func (s builtInShelf) Get(ctx context.Context, name string) ([]byte, error) {
+	link, err := s.Link(nil, name)
+	if err != nil {
+		return nil, err
+	}
+	data, err := s.client.Follow(ctx, link)
+	if errors.Is(err, ErrMissing) { // a depot without shelves answers with the same status
+		if _, err := s.List(ctx, name); err != nil {
+			return nil, err
+		}
+	}
+	return data, err
+}
+
+func (s builtInShelf) Link(_ Reservation, name string) (string, error) {
+	return PathShelves + s.id + "/" + name, CheckShelfName(name)
+}
+
+func (s builtInShelf) token(room Reservation) (string, error) {
+	builtIn, is := room.(*builtInRoom)
+	if !is {
+		return "", ErrOtherDepot
+	}
+	return builtIn.room.token(ShelfSlot(s.id)).Reveal(), nil
+}
+
+func (s builtInShelf) Put(ctx context.Context, room Reservation, name string, data []byte, until time.Time) error {
+	token, err := s.token(room)
+	if err = errors.Join(err, CheckShelfObject(name, data)); err != nil {
+		return err
+	}
+	path := PathShelfUploads + s.id + "/" + name
+	if !until.IsZero() {
+		path += "?until=" + strconv.FormatInt(until.Unix(), 10)
+	}
+	w := &Writer{client: s.client, grant: &wire.DepotGrant{Token: token}}
+	digest := sha256Hex(data)
+	err = persist(ctx, personPatience, func() error { return w.putRest(ctx, path, digest, data) })
+	if errors.Is(err, errCannotContinue) {
+		return ErrNoShelf
+	}
+	return err
+}
+
+func (s builtInShelf) Delete(ctx context.Context, room Reservation, name string) error {
+	token, err := s.token(room)
+	if err = errors.Join(err, CheckShelfName(name)); err != nil {
+		return err
+	}
+	header := http.Header{"Authorization": {"Bearer " + token}}
+	_, err = s.client.do(ctx, request{method: http.MethodDelete, path: PathShelves + s.id + "/" + name, header: header, limit: maxText})
+	if missing(err) {
+		return ErrNoShelf
+	}
+	return err
+}

@@ -1,0 +1,38 @@
+package depot
+
+import (
+	"cmp"
+	"context"
+	"io"
+	"net/http"
+)
+
+// Ask sends a presigned request without a body to a bucket. It returns the header and the first MaxObject bytes of the
+// answer, or ErrMissing.
+func (c *Client) Ask(ctx context.Context, method, link string) (header http.Header, body []byte, err error) {
+	err = c.exchange(ctx, request{method: method, path: link}, func(response *http.Response) (err error) {
+		header = response.Header
+		body, err = io.ReadAll(io.LimitReader(response.Body, MaxObject))
+		return err
+	})
+	if missing(err) {
+		err = ErrMissing
+	}
+	return header, body, err
+}
+
+// Store sends an object to a presigned URL of a bucket, and returns the header of the answer. It repeats an attempt that
+// fails, with the patience that the files of a batch get.
+func (c *Client) Store(ctx context.Context, link string, header http.Header, data []byte) (answer http.Header, err error) {
+	w := &Writer{client: c, silence: uploadSilentFor}
+	r := request{method: http.MethodPut, path: link, header: header, body: [][]byte{data}}
+	var final error
+	err = persist(ctx, personPatience, func() (err error) {
+		answer, err = w.sendWhole(ctx, r)
+		if refusal, refused := err.(*Refusal); refused && refusal.Status == http.StatusNotImplemented {
+			final, err = err, nil
+		}
+		return err
+	})
+	return answer, cmp.Or(final, err)
+}

@@ -1,0 +1,255 @@
+package s3
+
+import (
+	"context"
+	"encoding/xml"
+	"errors"
+	"fmt"
+	"net/http"
+	"net/url"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/minio/minio-go/v7/pkg/signer"
+
+	"fleet.example/fleet/core/depot"
+	"fleet.example/fleet/core/fault"
+)
+
+// shelf lies under PREFIX-kept/ID/, which the lifecycle rule for PREFIX/ does not cover.
+//
+// S3 cannot end a single object. An object with an end therefore has it in headerUntil, and has the empty marker
+// .ends/END.NAME (with "=" for each slash), which is written first. Markers sort by time, so one listing finds what is due. Each Put with an end
+// removes some of that.
+type shelf struct {
+	bucket *Bucket
+	root   string // what precedes a name in its key
+}
+
+const (
+	endsDir     = ".ends/" // no name begins with a dot
+	endLayout   = "20060102T150405Z"
+	headerUntil = "X-Amz-Meta-Until"
+	// sweepAtOnce is how many expired objects one Put removes.
+	sweepAtOnce = 4
+)
+
+// Shelf implements depot.Storage.
+func (b *Bucket) Shelf(team string) depot.Shelf {
+	return shelf{b, b.kept() + depot.ShelfID(team) + "/"}
+}
+
+// kept returns the prefix of all shelves.
+func (b *Bucket) kept() string { return strings.TrimPrefix(b.place.Prefix+"-kept/", "-") }
+
+// sign returns the link for a request.
+func (s shelf) sign(method, key string, life time.Duration, query url.Values, header http.Header) (string, error) {
+	b := s.bucket
+	link, err := b.signer.PresignHeader(context.Background(), method, b.place.Bucket, key, life, query, header)
+	if err != nil {
+		return "", fmt.Errorf("cannot sign for the bucket %s: %w", b.place.Bucket, err)
+	}
+	return link.RequestURI(), nil
+}
+
+// ask sends a request without a body.
+func (s shelf) ask(ctx context.Context, method, key string, query url.Values) (header http.Header, body []byte, err error) {
+	link, err := s.signRequest(method, key, query)
+	if err != nil {
+		return nil, nil, err
+	}
+	err = Retry(ctx, func() (err error) {
+		header, body, err = s.bucket.Ask(ctx, method, link)
+		return err
+	})
+	return header, body, s.explain(err)
+}
+
+// signRequest is like sign, and also signs for the bucket itself, which the library does not presign.
+func (s shelf) signRequest(method, key string, query url.Values) (string, error) {
+	if key != "" {
+		return s.sign(method, key, time.Hour, query, nil)
+	}
+	b := s.bucket
+	request, err := http.NewRequest(method, b.origin+"/"+b.place.Bucket+"/?"+query.Encode(), nil)
+	if err != nil {
+		return "", err
+	}
+	signed := signer.PreSignV4(*request, b.keys.id, b.keys.secret.Reveal(), b.keys.token.Reveal(), b.place.Region, int64(time.Hour.Seconds()))
+	return signed.URL.RequestURI(), nil
+}
+
+// explain names the permissions that a refused request lacks.
+func (s shelf) explain(err error) error {
+	if !hasStatus(err, http.StatusForbidden) {
+		return err
+	}
+	return fault.New(fault.Refused, "depot_refused", "%w", err).
+		WithHint("the credentials need s3:ListBucket, and s3:GetObject, s3:PutObject and s3:DeleteObject for %s/%s*", s.bucket.place.Bucket, s.bucket.kept())
+}
+
+func hasStatus(err error, status int) bool {
+	refusal, refused := errors.AsType[*depot.Refusal](err)
+	return refused && refusal.Status == status
+}
+
+// listing is an answer to ListObjectsV2.
+type listing struct {
+	XMLName               xml.Name `xml:"ListBucketResult"`
+	IsTruncated           bool
+	NextContinuationToken string
+	Contents              []struct {
+		Key          string
+		Size         int64
+		LastModified time.Time
+	}
+}
+
+func (s shelf) list(ctx context.Context, query url.Values) (page listing, err error) {
+	query.Set("list-type", "2")
+	_, text, err := s.ask(ctx, http.MethodGet, "", query)
+	if err == nil && xml.Unmarshal(text, &page) != nil {
+		err = depot.ErrListing
+	}
+	return page, err
+}
+
+func (s shelf) List(ctx context.Context, prefix string) ([]depot.ShelfItem, error) {
+	var items []depot.ShelfItem
+	query := url.Values{"prefix": {s.root + prefix}}
+	for range depot.MaxShelfItems / 100 {
+		page, err := s.list(ctx, query)
+		if err != nil {
+			return nil, err
+		}
+		for _, object := range page.Contents {
+			if name := strings.TrimPrefix(object.Key, s.root); depot.CheckShelfName(name) == nil {
+				items = append(items, depot.ShelfItem{Name: name, Size: object.Size, At: object.LastModified})
+			}
+		}
+		if !page.IsTruncated { // a store that is built on directories lists "a/b" before "a.b"
+			slices.SortFunc(items, func(a, b depot.ShelfItem) int { return strings.Compare(a.Name, b.Name) })
+			return depot.AppendPage(nil, items, prefix)
+		}
+		if page.NextContinuationToken == query.Get("continuation-token") || len(items) > depot.MaxShelfItems {
+			break
+		}
+		query.Set("continuation-token", page.NextContinuationToken)
+	}
+	return nil, depot.ErrListing
+}
+
+func (s shelf) Get(ctx context.Context, name string) (data []byte, err error) {
+	link, err := s.sign(http.MethodGet, s.root+name, 24*time.Hour, nil, nil)
+	if err = errors.Join(err, depot.CheckShelfName(name)); err != nil {
+		return nil, err
+	}
+	err = Retry(ctx, func() (err error) {
+		data, err = s.bucket.Follow(ctx, link)
+		return err
+	})
+	return data, s.explain(err)
+}
+
+func (s shelf) Link(room depot.Reservation, name string) (string, error) {
+	r, isBucket := room.(*reservation)
+	if !isBucket {
+		return "", depot.ErrOtherDepot
+	}
+	if err := depot.CheckShelfName(name); err != nil {
+		return "", err
+	}
+	return s.sign(http.MethodGet, s.root+name, r.life(), nil, nil)
+}
+
+func (s shelf) Put(ctx context.Context, _ depot.Reservation, name string, data []byte, until time.Time) error {
+	if err := depot.CheckShelfObject(name, data); err != nil {
+		return err
+	}
+	place := s.bucket.place
+	if until.IsZero() && place.Prefix == "" {
+		return fault.New(fault.Refused, "depot_refused", "the depot is all of the bucket %s, so its lifecycle rule would remove what the team wants to keep", place.Bucket).
+			WithHint("choose the bucket again with a prefix, such as s3://%s/fleet, and limit the rule to fleet/", place.Bucket)
+	}
+	if !until.IsZero() {
+		s.sweep(ctx)
+	}
+	answer, _, err := s.ask(ctx, http.MethodHead, s.root+name, nil) // some stores ignore If-None-Match
+	if errors.Is(err, depot.ErrMissing) {
+		answer, err = s.create(ctx, name, data, until)
+	}
+	if err == nil && until.IsZero() && strings.Contains(answer.Get("X-Amz-Expiration"), "expiry-date") {
+		return fault.New(fault.Refused, "depot_refused", "a lifecycle rule of the bucket %s will remove what the team keeps in %s", place.Bucket, s.bucket.kept()).
+			WithHint("limit the rule to the prefix %s/, with the slash", place.Prefix)
+	}
+	return err
+}
+
+// create stores an object unless it exists, and returns the header of the answer.
+func (s shelf) create(ctx context.Context, name string, data []byte, until time.Time) (http.Header, error) {
+	header := http.Header{"If-None-Match": {"*"}}
+	if !until.IsZero() {
+		end := until.UTC().Format(endLayout)
+		header.Set(headerUntil, end)
+		if _, err := s.store(ctx, endsDir+end+"."+strings.ReplaceAll(name, "/", "="), nil, nil); err != nil {
+			return nil, err
+		}
+	}
+	answer, err := s.store(ctx, name, header, data)
+	if hasStatus(err, http.StatusNotImplemented) {
+		header.Del("If-None-Match")
+		answer, err = s.store(ctx, name, header, data)
+	}
+	if hasStatus(err, http.StatusPreconditionFailed) {
+		return nil, nil
+	}
+	return answer, err
+}
+
+func (s shelf) store(ctx context.Context, name string, header http.Header, data []byte) (http.Header, error) {
+	link, err := s.sign(http.MethodPut, s.root+name, 24*time.Hour, nil, header)
+	if err != nil {
+		return nil, err
+	}
+	answer, err := s.bucket.Store(ctx, link, header, data)
+	return answer, s.explain(err)
+}
+
+func (s shelf) Delete(ctx context.Context, _ depot.Reservation, name string) error {
+	if err := depot.CheckShelfName(name); err != nil {
+		return err
+	}
+	return s.remove(ctx, name)
+}
+
+func (s shelf) remove(ctx context.Context, name string) error {
+	_, _, err := s.ask(ctx, http.MethodDelete, s.root+name, nil)
+	if errors.Is(err, depot.ErrMissing) {
+		return nil
+	}
+	return err
+}
+
+// sweep removes some objects that have expired. It stops at the first failure, which leaves the rest to the next caller,
+// who may have the right to delete.
+func (s shelf) sweep(ctx context.Context) {
+	page, _ := s.list(ctx, url.Values{"prefix": {s.root + endsDir}, "max-keys": {strconv.Itoa(sweepAtOnce)}})
+	now := time.Now().UTC().Format(endLayout)
+	for _, object := range page.Contents[:min(len(page.Contents), sweepAtOnce)] {
+		marker := strings.TrimPrefix(object.Key, s.root+endsDir)
+		end, name, _ := strings.Cut(marker, ".")
+		name = strings.ReplaceAll(name, "=", "/")
+		if end > now || depot.CheckShelfName(name) != nil {
+			return
+		}
+		header, _, err := s.ask(ctx, http.MethodHead, s.root+name, nil)
+		if err == nil && header.Get(headerUntil) == end { // otherwise the name was deleted and put again
+			err = s.remove(ctx, name)
+		}
+		if err != nil && !errors.Is(err, depot.ErrMissing) || s.remove(ctx, endsDir+marker) != nil {
+			return
+		}
+	}
+}

@@ -1,0 +1,136 @@
+package server
+
+import (
+	"crypto/sha256"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"net/http"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"fleet.example/fleet/core/depot"
+	"fleet.example/fleet/core/protocol/signerfile"
+	"fleet.example/fleet/core/protocol/teamlist"
+	"fleet.example/fleet/core/protocol/wire"
+)
+
+// shelfPage is the number of names in one answer.
+const shelfPage = 1000
+
+// shelfPath returns the label.Path of the object that a request names.
+func shelfPath(r *http.Request) (string, error) {
+	id, name := r.PathValue("id"), r.PathValue("name")
+	if len(id) != 64 || strings.Trim(id, "0123456789abcdef") != "" || depot.CheckShelfName(name) != nil {
+		return "", refusal{http.StatusBadRequest, "the name is not valid"}
+	}
+	return id + "/" + name, nil
+}
+
+func (s *Server) listShelf(w http.ResponseWriter, r *http.Request) error {
+	shelf := r.PathValue("id") + "/"
+	query := r.URL.Query()
+	labels, more := s.shelves.list(shelf+query.Get("prefix"), shelf+query.Get("after"), shelfPage, s.now())
+	page := depot.ShelfPage{More: more}
+	for _, l := range labels {
+		page.Items = append(page.Items, depot.ShelfItem{Name: strings.TrimPrefix(l.Path, shelf), Size: l.Size, At: l.At})
+	}
+	w.Header().Set("Content-Type", "application/json")
+	return json.NewEncoder(w).Encode(page)
+}
+
+func (s *Server) getFromShelf(w http.ResponseWriter, r *http.Request) error {
+	path, err := shelfPath(r)
+	if err != nil {
+		return err
+	}
+	file, content, err := s.shelves.open(path, s.now())
+	if errors.Is(err, fs.ErrNotExist) {
+		return errNoObject
+	}
+	if err != nil {
+		return err
+	}
+	defer file.Close()
+	serveObject(w, r, content)
+	return nil
+}
+
+// shelfWriter returns the key on whose behalf a request writes to a shelf, and whether that key has all rights there.
+func (s *Server) shelfWriter(r *http.Request) (fingerprint string, full bool, err error) {
+	id := r.PathValue("id")
+	terms, err := s.authorize(r, depot.ShelfSlot(id))
+	if err != nil {
+		return "", false, err
+	}
+	lists, err := s.teamLists()
+	if err != nil {
+		return "", false, err
+	}
+	keys, err := s.ownKeys(lists)
+	if err != nil {
+		return "", false, err
+	}
+	for _, list := range lists {
+		if update, err := teamlist.ParseUpdate(list.Chain); err == nil && depot.ShelfID(string(update.First)) == id {
+			keys = append(keys, list.Keys...)
+		}
+	}
+	keys = slices.DeleteFunc(keys, s.expired)
+	if _, found := signerfile.Find(keys, terms.Signer); !found {
+		return "", false, refusal{http.StatusForbidden, "your SSH key is not in its file of signers, nor in the list that it has of this team"}
+	}
+	_, full = signerfile.Find(signerfile.OfKind(keys, wire.SignerFull), terms.Signer)
+	return terms.Signer, full, nil
+}
+
+// onShelf returns the destination of a request for depot.PathShelfUploads.
+func (s *Server) onShelf(r *http.Request) (destination, error) {
+	path, err := shelfPath(r)
+	if err != nil {
+		return destination{}, err
+	}
+	l := label{Path: path}
+	if l.Signer, _, err = s.shelfWriter(r); err != nil {
+		return destination{}, err
+	}
+	if until := r.URL.Query().Get("until"); until != "" {
+		seconds, err := strconv.ParseUint(until, 10, 36)
+		if err != nil {
+			return destination{}, refusal{http.StatusBadRequest, "the end of the object is not valid"}
+		}
+		l.Until = time.Unix(int64(seconds), 0).UTC()
+	}
+	return destination{
+		slot: fmt.Sprintf("shelf-%x", sha256.Sum256([]byte(path+" "+l.Signer))), // no key continues the upload of another
+		open: func() (io.Closer, error) {
+			file, _, err := s.shelves.open(path, s.now())
+			return file, err
+		},
+		store: func(body io.Reader, size int64) error {
+			l.Size = size
+			l.At = s.now().UTC()
+			return s.answerFor(s.shelves.put(l, body))
+		},
+	}, nil
+}
+
+func (s *Server) deleteFromShelf(_ http.ResponseWriter, r *http.Request) error {
+	path, err := shelfPath(r)
+	if err != nil {
+		return err
+	}
+	signer, full, err := s.shelfWriter(r)
+	if err != nil {
+		return err
+	}
+	err = s.shelves.remove(path, func(l label) bool { return full || l.Signer == signer })
+	if errors.Is(err, errNotOwn) {
+		return refusal{http.StatusForbidden, err.Error()}
+	}
+	return err
+}

@@ -1,0 +1,123 @@
+package server
+
+import (
+	"crypto/rand"
+	"errors"
+	"fmt"
+	"net/http"
+	"net/http/httptest"
+	"strings"
+	"testing"
+	"time"
+
+	"filippo.io/age"
+	"golang.org/x/crypto/ssh"
+
+	"fleet.example/fleet/core/depot"
+	"fleet.example/fleet/core/depot/shelftest"
+	"fleet.example/fleet/core/install/artifact"
+	"fleet.example/fleet/core/protocol/signerfile"
+	"fleet.example/fleet/core/protocol/teamlist"
+	"fleet.example/fleet/core/protocol/wire"
+)
+
+func TestShelfConforms(t *testing.T) {
+	f := newFixture(t)
+	shelftest.Run(t, f.BuiltIn, f.room(1), f.Client)
+}
+
+func TestShelfOutlivesRoomAndRestartAndCounts(t *testing.T) {
+	f := newFixture(t)
+	must(t, f.Shelf("team").Put(t.Context(), f.room(1), "kept", make([]byte, 6<<20), time.Time{}))
+	must(t, f.Shelf("team").Put(t.Context(), f.room(1), "ends", []byte("x"), time.Now().Add(2*time.Hour)))
+	err := f.Shelf("team").Put(t.Context(), f.room(1), "more", make([]byte, 5<<20), time.Time{})
+	if refusal, refused := errors.AsType[*depot.Refusal](err); !refused || refusal.Status != http.StatusInsufficientStorage {
+		t.Errorf("want the last tenth to stay free, got %v", err)
+	}
+	f.stop()
+	f.ahead.Store(int64(100 * 24 * time.Hour))
+	f.start()
+	must(t, f.server.shelves.sweep(f.config.Now()))
+	items, err := f.Shelf("team").List(t.Context(), "")
+	if used := f.server.store.used.Load(); len(items) != 1 || items[0].Name != "kept" || used != 6<<20 {
+		t.Errorf("want only the kept object, got %v in %d bytes, %v", items, used, err)
+	}
+}
+
+func TestShelfListsAllPages(t *testing.T) {
+	f := newFixture(t)
+	shelves := f.server.shelves
+	shelves.mu.Lock()
+	for i := range 2*shelfPage + 1 {
+		shelves.labels = append(shelves.labels, label{Path: fmt.Sprintf("%s/n/%05d", depot.ShelfID("team"), i)})
+	}
+	shelves.mu.Unlock()
+	if items, err := f.Shelf("team").List(t.Context(), "n/"); len(items) != 2*shelfPage+1 {
+		t.Errorf("got %d names: %v", len(items), err)
+	}
+}
+
+// sendNewTeam gives the depot a team of an administrator and a job, and returns its identity.
+func (f *fixture) sendNewTeam(admin, job ssh.Signer) string {
+	t := f.t
+	teamKey, err := age.GenerateX25519Identity()
+	must(t, err)
+	limited := signerfile.Of(job.PublicKey())
+	limited.Limits = &wire.SignerLimits{Commands: [][]string{{"true"}}}
+	list := teamlist.List{Team: rand.Text(), Number: 1, Key: teamKey.Recipient().String()}
+	list.Members = []teamlist.Member{
+		{Name: "dana", Admin: true, Keys: []string{signerfile.Of(admin.PublicKey()).Key}},
+		{Name: "ci", Keys: []string{strings.TrimSpace(string(signerfile.Format([]wire.Signer{limited})))}},
+	}
+	first, err := teamlist.SignList(list, memberKey{admin})
+	must(t, err)
+	held, err := teamlist.Begin(teamlist.Update{First: first.Digest, Head: first.Digest, Lists: []teamlist.File{first.File}})
+	must(t, err)
+	must(t, f.SendTeam(t.Context(), held.Flat("").Format(), func(text []byte) ([]byte, error) { return artifact.Sign(text, f.signer, wire.NamespaceDepotTeam) }))
+	return string(first.Digest)
+}
+
+func TestOnlyItsTeamWritesToShelf(t *testing.T) { // R52
+	f := newFixture(t)
+	dana, job, stranger := newSigner(t), newSigner(t), newSigner(t)
+	shelf := f.Shelf(f.sendNewTeam(dana, job))
+	f.sendNewTeam(stranger, newSigner(t))
+	for i, step := range []struct {
+		by       ssh.Signer
+		do, name string
+		works    bool
+	}{
+		{dana, "put", "dana", true}, {job, "put", "job1", true}, {job, "put", "job2", true}, {stranger, "put", "other", false},
+		{stranger, "delete", "dana", false}, {job, "delete", "dana", false}, {job, "delete", "job1", true}, {dana, "delete", "job2", true},
+	} {
+		room, err := f.Reserve(t.Context(), need(step.by, wire.NamespaceRoom, time.Hour, 1))
+		must(t, err)
+		if step.do == "put" {
+			err = shelf.Put(t.Context(), room, step.name, []byte("x"), time.Time{})
+		} else {
+			err = shelf.Delete(t.Context(), room, step.name)
+		}
+		if (err == nil) != step.works {
+			t.Errorf("step %d, %s %s: %v", i, step.do, step.name, err)
+		}
+	}
+	if items, err := shelf.List(t.Context(), ""); len(items) != 1 || items[0].Name != "dana" {
+		t.Errorf("want only dana's object, got %v, %v", items, err)
+	}
+}
+
+func TestDepotWithoutShelvesIsNamed(t *testing.T) {
+	room := newFixture(t).room(1)
+	old := httptest.NewTLSServer(http.NotFoundHandler())
+	defer old.Close()
+	client := depot.NewClient(old.URL, depot.PinOf(old.Certificate()), depot.Route{})
+	defer client.Close()
+	shelf := depot.BuiltIn{Client: client}.Shelf("team")
+	_, listErr := shelf.List(t.Context(), "")
+	_, getErr := shelf.Get(t.Context(), "a")
+	for _, err := range []error{listErr, getErr, shelf.Put(t.Context(), room, "a", []byte("x"), time.Time{}), shelf.Delete(t.Context(), room, "a")} {
+		if !errors.Is(err, depot.ErrNoShelf) {
+			t.Errorf("want the depot to be too old, got %v", err)
+		}
+	}
+}

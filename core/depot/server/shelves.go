@@ -1,0 +1,208 @@
+package server
+
+import (
+	"bufio"
+	"bytes"
+	"crypto/sha256"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"log/slog"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"fleet.example/fleet/core/depot"
+	"fleet.example/fleet/core/system/durable"
+)
+
+// shelves keeps the objects of all teams' shelves in DIR/shelves. Each is one file, whose name is the hash of its path,
+// and which has a line with its label before the content. An object therefore appears and goes as a whole. It is safe for
+// concurrent use.
+type shelves struct {
+	dir   string
+	store *store // counts the space
+
+	mu     sync.RWMutex
+	labels []label // of all files, sorted by path
+}
+
+// label describes an object on a shelf.
+type label struct {
+	Path   string    `json:"path"` // the shelf's ID, a slash and the name
+	Size   int64     `json:"size"`
+	At     time.Time `json:"at"`
+	Until  time.Time `json:"until,omitzero"`
+	Signer string    `json:"signer"` // the fingerprint of the key that has put it
+}
+
+func (l label) expired(now time.Time) bool { return !l.Until.IsZero() && !now.Before(l.Until) }
+
+var errNotOwn = errors.New("a key without all rights deletes only what it has put")
+
+// openShelves reads all labels. It leaves out a damaged file, so that the rest of the depot stays in service.
+func openShelves(dir string, store *store, log *slog.Logger) (*shelves, error) {
+	s := &shelves{dir: filepath.Join(dir, "shelves"), store: store}
+	if err := errors.Join(os.MkdirAll(s.dir, 0o700), durable.SyncDir(dir)); err != nil {
+		return nil, err
+	}
+	entries, err := os.ReadDir(s.dir)
+	for _, e := range entries {
+		file := filepath.Join(s.dir, e.Name())
+		l, err := readLabel(file)
+		if err != nil || s.file(l.Path) != file {
+			log.Warn("ignoring a damaged file", "file", file, "error", err)
+			continue
+		}
+		s.labels = append(s.labels, l)
+		store.used.Add(depot.Cost(l.Size))
+	}
+	slices.SortFunc(s.labels, func(a, b label) int { return strings.Compare(a.Path, b.Path) })
+	return s, err
+}
+
+func readLabel(file string) (l label, err error) {
+	f, err := os.Open(file)
+	if err != nil {
+		return l, err
+	}
+	defer f.Close()
+	line, err := bufio.NewReader(f).ReadSlice('\n')
+	if err == nil {
+		err = json.Unmarshal(line, &l)
+	}
+	return l, err
+}
+
+func (s *shelves) file(path string) string {
+	return filepath.Join(s.dir, fmt.Sprintf("%x", sha256.Sum256([]byte(path))))
+}
+
+// find returns where a path is or belongs in s.labels. The caller holds the mutex.
+func (s *shelves) find(path string) (i int, found bool) {
+	return slices.BinarySearchFunc(s.labels, path, func(l label, path string) int { return strings.Compare(l.Path, path) })
+}
+
+// list returns up to "limit" labels whose paths have the prefix and follow "after".
+func (s *shelves) list(prefix, after string, limit int, now time.Time) (labels []label, more bool) {
+	s.mu.RLock()
+	defer s.mu.RUnlock()
+	first, _ := s.find(max(prefix, after))
+	for _, l := range s.labels[first:] {
+		switch {
+		case !strings.HasPrefix(l.Path, prefix):
+			return labels, false
+		case l.Path == after || l.expired(now):
+		case len(labels) == limit:
+			return labels, true
+		default:
+			labels = append(labels, l)
+		}
+	}
+	return labels, false
+}
+
+// open returns an object's file and its content, or an error that wraps fs.ErrNotExist. The caller must close the file.
+func (s *shelves) open(path string, now time.Time) (*os.File, *io.SectionReader, error) {
+	s.mu.RLock()
+	defer s.mu.RUnlock()
+	i, found := s.find(path)
+	if !found || s.labels[i].expired(now) {
+		return nil, nil, fs.ErrNotExist
+	}
+	file, err := os.Open(s.file(path))
+	if err != nil {
+		return nil, nil, err
+	}
+	info, err := file.Stat()
+	if err != nil {
+		file.Close()
+		return nil, nil, err
+	}
+	size := s.labels[i].Size
+	return file, io.NewSectionReader(file, info.Size()-size, size), nil
+}
+
+// put stores an object of exactly l.Size bytes, unless it exists.
+func (s *shelves) put(l label, body io.Reader) error {
+	line, err := json.Marshal(l)
+	if err != nil {
+		return err
+	}
+	line = append(line, '\n')
+	cost := depot.Cost(l.Size)
+	content := io.MultiReader(bytes.NewReader(line), body)
+	return s.store.receive(content, int64(len(line))+l.Size, cost, s.store.filesLimit(), func(upload string) error {
+		if err := s.commit(l, upload); err != nil {
+			return err
+		}
+		return durable.SyncDir(s.dir)
+	})
+}
+
+func (s *shelves) commit(l label, upload string) error {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	i, found := s.find(l.Path)
+	if found && !s.labels[i].expired(l.At) {
+		return nil
+	}
+	if found {
+		if err := s.removeAt(i); err != nil {
+			return err
+		}
+	}
+	if err := os.Rename(upload, s.file(l.Path)); err != nil {
+		return err
+	}
+	s.labels = slices.Insert(s.labels, i, l)
+	s.store.used.Add(depot.Cost(l.Size))
+	return nil
+}
+
+// remove removes an object, if it exists. It returns errNotOwn if allowed() returns false.
+func (s *shelves) remove(path string, allowed func(label) bool) error {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	i, found := s.find(path)
+	if !found {
+		return nil
+	}
+	if !allowed(s.labels[i]) {
+		return errNotOwn
+	}
+	if err := s.removeAt(i); err != nil {
+		return err
+	}
+	return durable.SyncDir(s.dir)
+}
+
+// removeAt removes the object of a label. The caller holds the mutex.
+func (s *shelves) removeAt(i int) error {
+	if err := os.Remove(s.file(s.labels[i].Path)); err != nil && !errors.Is(err, fs.ErrNotExist) {
+		return err
+	}
+	s.store.used.Add(-depot.Cost(s.labels[i].Size))
+	s.labels = slices.Delete(s.labels, i, i+1)
+	return nil
+}
+
+// sweep removes the objects that have expired. It continues after a failure, and returns the last error.
+func (s *shelves) sweep(now time.Time) (last error) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	for i := len(s.labels) - 1; i >= 0; i-- {
+		if !s.labels[i].expired(now) {
+			continue
+		}
+		if err := s.removeAt(i); err != nil {
+			last = err
+		}
+	}
+	return last
+}

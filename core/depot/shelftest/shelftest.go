@@ -1,0 +1,79 @@
+// Package shelftest is the conformance suite of depot.Shelf, which each kind of depot runs. It knows none of them.
+package shelftest
+
+import (
+	"bytes"
+	"crypto/rand"
+	"errors"
+	"slices"
+	"testing"
+	"time"
+
+	"fleet.example/fleet/core/depot"
+)
+
+// Run checks the shelves of a depot that has room for 5 MiB. The client must reach the URL of the room's grants.
+func Run(t *testing.T, storage depot.Storage, room depot.Reservation, client *depot.Client) {
+	t.Helper()
+	ctx := t.Context()
+	must := func(err error) {
+		t.Helper()
+		if err != nil {
+			t.Fatal(err)
+		}
+	}
+	shelf := storage.Shelf(rand.Text())
+	wantNames := func(prefix string, want ...string) {
+		t.Helper()
+		items, err := shelf.List(ctx, prefix)
+		must(err)
+		var names []string
+		for _, item := range items {
+			names = append(names, item.Name)
+			if item.Size == 0 || item.At.IsZero() {
+				t.Errorf("the listing lacks size or time: %+v", item)
+			}
+		}
+		if !slices.Equal(names, want) {
+			t.Errorf("under %q: want %q, got %q", prefix, want, names)
+		}
+	}
+
+	wantNames("")
+	large := make([]byte, depot.FilesPiece)
+	rand.Read(large)
+	must(shelf.Put(ctx, room, "a/b/files.0", large, time.Time{}))
+	must(shelf.Put(ctx, room, "a.b", []byte("first"), time.Now().Add(time.Hour)))
+	must(shelf.Put(ctx, room, "a.b", []byte("second"), time.Time{}))
+	if data, err := shelf.Get(ctx, "a.b"); string(data) != "first" {
+		t.Errorf("want the first content, got %q, %v", data, err)
+	}
+	wantNames("", "a.b", "a/b/files.0")
+	wantNames("a/", "a/b/files.0")
+	wantNames("a/b/fi", "a/b/files.0")
+	link, err := shelf.Link(room, "a/b/files.0")
+	must(err)
+	if data, err := client.Follow(ctx, link); !bytes.Equal(data, large) {
+		t.Errorf("the link returns %d other bytes: %v", len(data), err)
+	}
+	if _, err := storage.Shelf(rand.Text()).Get(ctx, "a.b"); !errors.Is(err, depot.ErrMissing) {
+		t.Errorf("want nothing on the shelf of another team, got %v", err)
+	}
+	for _, name := range []string{"", "A", "a//b", "../a", "a/.b", "a?b", "1/2/3/4/5/6/7"} {
+		if shelf.Put(ctx, room, name, []byte("x"), time.Time{}) == nil {
+			t.Errorf("%q has passed as a name", name)
+		}
+	}
+
+	past := time.Now().Add(-time.Hour)
+	must(shelf.Put(ctx, room, "x/again", []byte("x"), past))
+	must(shelf.Delete(ctx, room, "x/again"))
+	must(shelf.Put(ctx, room, "x/again", []byte("x"), time.Time{}))
+	must(shelf.Put(ctx, room, "x/expired", []byte("x"), past))
+	must(shelf.Put(ctx, room, "x/later", []byte("x"), time.Now().Add(time.Hour)))
+	wantNames("x/", "x/again", "x/later")
+
+	must(shelf.Delete(ctx, room, "a/b/files.0"))
+	must(shelf.Delete(ctx, room, "a/b/files.0"))
+	wantNames("a", "a.b")
+}
