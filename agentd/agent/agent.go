@@ -51,6 +51,7 @@ import (
 	"fleet.example/fleet/agentd/login"
 	"fleet.example/fleet/agentd/order"
 	"fleet.example/fleet/agentd/readiness"
+	"fleet.example/fleet/agentd/release"
 	"fleet.example/fleet/agentd/session"
 	"fleet.example/fleet/agentd/shutdown"
 	"fleet.example/fleet/agentd/token"
@@ -112,6 +113,8 @@ type Agent struct {
 	capacity       *capacity.Reader
 	facts          *facts.Reader
 	health         *health.Keeper
+	releases       *release.Keeper
+	releasesFailed atomic.Bool // the log has the last failure of settleReleases
 	sessions       *session.Manager
 	workspaces     *workspace.Manager
 	orders         atomic.Pointer[order.Runner] // nil until the journal of orders has been opened
@@ -345,6 +348,7 @@ func (a *Agent) setUp(ctx context.Context) error {
 	if err := os.Mkdir(a.facts.Dir, 0o700); err != nil && !errors.Is(err, fs.ErrExist) {
 		a.Log.Warn("cannot create the directory for facts", "error", err)
 	}
+	a.setUpReleases()
 	a.setUpHealth()
 	a.capacity = &capacity.Reader{Measure: a.measure, Crossed: func() { a.probes.Soon() }}
 	a.capacity.Init()

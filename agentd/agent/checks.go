@@ -78,6 +78,7 @@ func (a *Agent) body() wire.CheckBody {
 	b.Echo.Probe, b.Echo.Logs = a.probeRequests.echo.Load(), a.logRequests.echo.Load()
 	b.Capacity = a.capacity.Last()
 	b.Facts = a.facts.Last() // after the capacity: to the plane, a capacity without facts means that there are none
+	b.Releases = a.reportedReleases()
 	b.Readiness, b.Own = a.probes.Snapshot()
 	signers := a.signers.Load()
 	b.Signers, b.SignerKinds = signers.fingerprints, signers.kinds
@@ -111,8 +112,9 @@ func (a *Agent) checkAccepted(answer *wire.CheckAnswer) {
 	}
 }
 
-// measure returns the exact capacity of the machine, and refreshes the facts. It may block on disk I/O.
+// measure returns the exact capacity of the machine, and refreshes the facts and the releases. It may block on disk I/O.
 func (a *Agent) measure() (wire.Capacity, error) {
+	a.settleReleases()
 	a.facts.Read()
 	c, err := capacity.System(a.Dirs.Data)
 	c.Sessions = a.sessions.Running()

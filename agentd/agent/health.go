@@ -23,6 +23,7 @@ func (a *Agent) setUpHealth() {
 		Dir:    filepath.Join(a.Dirs.Data, place.ChecksDir),
 		Note:   filepath.Join(a.Dirs.Data, place.FailingChecksFile),
 		Run:    a.runHealthCheck,
+		Others: a.releaseChecks,
 		Paused: a.latched.Load,
 		Changed: func() {
 			a.probes.Recheck()
@@ -36,11 +37,15 @@ func (a *Agent) setUpHealth() {
 	a.health.Init()
 }
 
-// runHealthCheck runs a check with the variables that an order gets.
 func (a *Agent) runHealthCheck(ctx context.Context, path string) health.Outcome {
+	return health.Execute(ctx, path, "/", a.checkEnviron(ctx))
+}
+
+// checkEnviron returns the variables that every order gets.
+func (a *Agent) checkEnviron(ctx context.Context) []string {
 	kept, _ := login.Kept(a.Dirs.Data) // orders log this error
 	env := login.Environ(login.With(ctx, kept), a.Account.Environ(a.Getenv))
-	return health.Execute(ctx, path, "/", append(env, session.Variables(a.Dirs.Data)...))
+	return append(env, session.Variables(a.Dirs.Data)...)
 }
 
 // probeNow runs the health checks and the probes, and waits for them.

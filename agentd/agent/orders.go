@@ -32,7 +32,9 @@ func (a *Agent) runOrders(ctx context.Context) {
 		a.Log.Warn("this machine cannot sign what it says", "error", err)
 	}
 	a.readSigners() // a new key signs the report; findings reports an error
-	r := &order.Runner{Journal: j, Sessions: &orderSessions{a.sessions, a.workspaces, a.uploads, a.depotRoute, a.Dirs.Data, a.planeNow}, Dial: a.dialForOrders, Holds: a.holdsOrders,
+	sessions := &orderSessions{sessions: a.sessions, workspaces: a.workspaces, uploads: a.uploads, route: a.depotRoute, data: a.Dirs.Data,
+		planeNow: a.planeNow, releases: a.releases, settle: a.settleReleases}
+	r := &order.Runner{Journal: j, Sessions: sessions, Dial: a.dialForOrders, Holds: a.holdsOrders,
 		Now: time.Now, Log: a.Log, ShutdownPending: func() bool { return shutdown.Pending(time.Now()) }, Check: a.checkSoon, DiskForgets: a.diskForgets,
 		SigningKey: a.signingKey,
 		Gate: &order.Gate{Machine: a.store.Machine, Key: j, Lists: a.teamLists(ctx),
@@ -42,12 +44,14 @@ func (a *Agent) runOrders(ctx context.Context) {
 	r.MeetingsOff = a.meetingsOff
 	a.endUntrustedSessions()
 	r.Gate.OneTime = func() (address.Address, order.Opener) { return readOneTimeKey(a.Dirs.Data, r.Gate.Address) }
+	sessions.openEach = r.Gate.OpenEach
 	a.continueOrders(j)
 	lostAt := a.journalLostAt.Load()
 	if lostAt != nil {
 		r.JournalLostAt = *lostAt
 	}
 	a.orders.Store(r)
+	a.settleReleases()
 	if lostAt != nil {
 		a.probes.Recheck()
 	}

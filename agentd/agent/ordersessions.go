@@ -10,6 +10,7 @@ import (
 	"fleet.example/fleet/agentd/carry"
 	"fleet.example/fleet/agentd/login"
 	"fleet.example/fleet/agentd/order"
+	"fleet.example/fleet/agentd/release"
 	"fleet.example/fleet/agentd/session"
 	"fleet.example/fleet/agentd/shutdown"
 	"fleet.example/fleet/agentd/upload"
@@ -26,6 +27,9 @@ type orderSessions struct {
 	route      func() depot.Route
 	data       string // the data directory
 	planeNow   func() time.Time
+	releases   *release.Keeper
+	settle     func() // see Agent.settleReleases
+	openEach   func(sealed []byte) ([]byte, error)
 }
 
 // Start implements order.Sessions.
@@ -37,6 +41,20 @@ func (s *orderSessions) Start(ctx context.Context, o *wire.Order, id string, beg
 	ctx = login.With(ctx, kept)
 	if o.Meeting != nil {
 		return s.startMeeting(ctx, o, id, begin)
+	}
+	if o.Release != nil {
+		return s.startRelease(ctx, o, id, begin)
+	}
+	return s.startSession(ctx, o, id, func(wire.SessionRequest) error { return begin() })
+}
+
+// startSession runs the order's command. It calls begin() as Start does, with the final request.
+func (s *orderSessions) startSession(ctx context.Context, o *wire.Order, id string, begin func(wire.SessionRequest) error) (err error) {
+	var each []byte
+	if o.Each != nil {
+		if each, err = s.openEach(o.Each.Sealed); err != nil {
+			return &order.NotStarted{State: wire.OrderRefused, Code: wire.OrderEachUnreadable}
+		}
 	}
 	req := wire.SessionRequest{ID: id, Dir: o.Dir, Workspace: o.Workspace, Stdin: len(o.Input) > 0, Env: map[string]string{}}
 	for _, arg := range o.Argv {
@@ -59,6 +77,10 @@ func (s *orderSessions) Start(ctx context.Context, o *wire.Order, id string, beg
 		defer leave()
 		req.Dir, req.Env = workspace.Inside(ws, s.workspaces.Account.Expand(req.Dir)), workspace.Variables(ws, req.Env)
 	}
+	if r := o.Release; r != nil {
+		req.Env["FLEET_RELEASE"] = r.Name
+		req.Env["FLEET_VERSION"] = r.Version
+	}
 	timeout := time.Duration(min(o.TimeoutS, int64(math.MaxInt64/time.Second))) * time.Second
 	if o.Phases != nil && o.Phases.Reboot {
 		if err := shutdown.CanReboot(ctx); err != nil {
@@ -70,7 +92,7 @@ func (s *orderSessions) Start(ctx context.Context, o *wire.Order, id string, beg
 	if shutdown.Pending(time.Now()) {
 		return &order.NotStarted{State: wire.OrderWaiting, Code: wire.OrderShuttingDown}
 	}
-	err := s.sessions.CreateForOrder(ctx, req, session.Order{
+	err = s.sessions.CreateForOrder(ctx, req, session.Order{
 		ID:      o.ID,
 		Input:   o.Input,
 		Script:  o.Script,
@@ -78,9 +100,9 @@ func (s *orderSessions) Start(ctx context.Context, o *wire.Order, id string, beg
 		Alone:   o.Alone,
 		Repair:  o.Repair,
 		Upload:  upload.TicketFor(o),
-		Carry:   carry.PlanFor(o, s.route()),
+		Carry:   carry.PlanFor(o, each, s.route()),
 		Phased:  o.Phases != nil,
-		Begin:   begin,
+		Begin:   func() error { return begin(req) },
 	})
 	if o.Depot != nil {
 		s.uploads.Changed()
@@ -129,8 +151,14 @@ func notStarted(err error) error {
 	return err
 }
 
-// Look implements order.Sessions.
-func (s *orderSessions) Look(id string) order.Outcome { return order.Outcome(s.sessions.Outcome(id)) }
+// Look implements order.Sessions. A version is therefore recorded before the result of its order is.
+func (s *orderSessions) Look(id string) order.Outcome {
+	outcome := s.sessions.Outcome(id)
+	if outcome.State == wire.SessionExited {
+		s.settle()
+	}
+	return order.Outcome(outcome)
+}
 
 // Stop implements order.Sessions.
 func (s *orderSessions) Stop(ctx context.Context, id string, signedAt time.Time) error {

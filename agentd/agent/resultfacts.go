@@ -12,8 +12,8 @@ import (
 // factsWait is how long a result waits for the facts.
 const factsWait = 2 * time.Second
 
-// withFacts is a connection that adds the machine's facts to the result of each order, so that a person who has seen the
-// result also sees what the order has changed.
+// withFacts is a connection that adds the machine's facts and releases to the result of each order, so that a person who has
+// seen the result also sees what the order has changed.
 type withFacts struct {
 	order.Plane
 	agent *Agent
@@ -23,7 +23,10 @@ type withFacts struct {
 func (p withFacts) ReportOrder(ctx context.Context, id string, r wire.OrderReport) (*wire.OrderLease, error) {
 	if r.State == wire.OrderDone || r.State == wire.OrderInterrupted {
 		r.Facts = p.agent.facts.Fresh(factsWait)
-		if text, _ := json.Marshal(r.Facts); len(text) > wire.MaxReportedFacts {
+		r.Releases = p.agent.reportedReleases()
+		facts, _ := json.Marshal(r.Facts)
+		releases, _ := json.Marshal(r.Releases)
+		if len(facts)+len(releases) > wire.MaxReportedFacts {
 			r.Facts = nil
 			p.agent.checkSoon()
 		}

@@ -24,8 +24,8 @@ import (
 
 // spared lists the files that have a copy. The gate token needs none, because the machine can fetch it again. The journal
 // of orders and the lists of signers never come back from one, because that could repeat an order or a removed key. The
-// records of removed keys and of a team's last list do, because they only forbid. The latches need none, because only their
-// presence counts, and removing one is how a person ends it.
+// records of removed keys, of a team's last list and of releases do, because they only forbid. The latches need none, because
+// only their presence counts, and removing one is how a person ends it.
 var spared = []spare.File{
 	{Name: credential.CurrentFile, Valid: credential.IsCredential, Witnesses: []string{credential.PreviousFile, credential.ReplacedFile}},
 	{Name: credential.PlaneFile, Valid: credential.IsPlane, Witnesses: []string{credential.PreviousPlaneFile, credential.ReplacedFile}},
@@ -37,6 +37,7 @@ var spared = []spare.File{
 	{Name: place.LoginFile, Valid: json.Valid},
 	{Name: place.RemovedSignersFile, Valid: json.Valid},
 	{Name: place.TeamListFile, Valid: json.Valid},
+	{Name: place.ReleasesFile, Valid: json.Valid},
 	{Name: place.HostFile, Valid: isHostLine},
 	{Name: place.ListenFile, Valid: isNotEmpty, Optional: true},
 	{Name: place.HeldFile, Valid: isNotEmpty, Optional: true},

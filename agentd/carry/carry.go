@@ -42,7 +42,9 @@ type plan struct {
 	NoProxy    string            `json:"no_proxy"`
 	ProxyRoots string            `json:"proxy_roots"`
 	Files      *wire.OrderFiles  `json:"files"`
-	Enter      bool              `json:"enter"` // the command starts in the directory of the files
+	Each       *entry            `json:"each,omitempty"`
+	Guarded    bool              `json:"guarded,omitempty"` // see wire.Order
+	Enter      bool              `json:"enter"`             // the command starts in the directory of the files
 	Fetch      []wire.Exact      `json:"fetch"`
 	Phases     *wire.OrderPhases `json:"phases"`
 	StartBy    time.Time         `json:"start_by,omitzero"` // see conductor
@@ -51,12 +53,19 @@ type plan struct {
 // Format implements fmt.Formatter, because a plan contains secrets.
 func (plan) Format(f fmt.State, _ rune) { fmt.Fprint(f, "[plan]") }
 
-// PlanFor returns the content of shim.CarryFile for an order, or nil if the order has neither files nor phases.
-func PlanFor(o *wire.Order, route depot.Route) []byte {
-	if o.Depot.Content() == nil && o.Phases == nil {
+// hasFiles reports whether the order has a directory of files.
+func (p *plan) hasFiles() bool { return p.Files != nil || p.Each != nil }
+
+// PlanFor returns the content of shim.CarryFile for an order, or nil if the order has neither files nor phases. `each` is
+// the decrypted archive of o.Each.
+func PlanFor(o *wire.Order, each []byte, route depot.Route) []byte {
+	if o.Depot.Content() == nil && o.Phases == nil && o.Each == nil {
 		return nil
 	}
-	p := plan{Phases: o.Phases, Enter: o.Dir == "" && o.Workspace == ""}
+	p := plan{Phases: o.Phases, Guarded: o.Guarded, Enter: o.Dir == "" && o.Workspace == ""}
+	if o.Each != nil {
+		p.Each = &entry{o.Each.Name, each}
+	}
 	if d := o.Depot; d != nil {
 		p.URL = d.URL
 		p.Pin = d.Pin
@@ -107,7 +116,7 @@ func Main(s Session) int {
 			h.fetch(result.Code)
 		}
 	}
-	if result.Phase == wire.PhaseDownload && h.plan.Files == nil {
+	if result.Phase == wire.PhaseDownload && !h.plan.hasFiles() {
 		result.Phase = ""
 	}
 	shim.FlushOutput(h.Dir)
@@ -135,11 +144,17 @@ func (h *host) open() error {
 		return err
 	}
 	h.shim = filepath.Join(filepath.Dir(self), "agentd-shim")
-	if h.plan.Files != nil {
+	if h.plan.hasFiles() {
 		os.Setenv("FLEET_FILES", filepath.Join(h.Dir, shim.FilesDir))
 	}
-	if h.plan.Files != nil && h.plan.Enter {
+	if h.plan.hasFiles() && h.plan.Enter {
 		os.Setenv("PWD", h.cwd())
+	}
+	if e := h.plan.Each; e != nil {
+		os.Setenv("FLEET_EACH", filepath.Join(h.Dir, shim.FilesDir, string(e.Name)))
+	}
+	if h.plan.hasFiles() && h.plan.Guarded {
+		dropRelativePaths()
 	}
 	h.env = os.Environ()
 	if h.plan.Phases != nil { // package shutdown must find its programs, whatever PATH the order has
@@ -176,7 +191,7 @@ func (h *host) runCommand() int {
 		shim.RecordCutOff(h.Dir, stops[0])
 		return wire.ExitCutOff
 	}
-	if h.plan.Files != nil {
+	if h.plan.hasFiles() {
 		h.save(state{Phase: wire.PhaseScript}) // only for the report
 	}
 	status, failure := h.startCommand()

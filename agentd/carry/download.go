@@ -32,15 +32,40 @@ const (
 	longestProgress  = time.Minute
 )
 
-// bring downloads and unpacks the files. It continues the download of an earlier carrier.
+// bring puts the files and the machine's entry into their directory.
 func (h *host) bring(ctx context.Context) error {
 	if shim.Marked(h.Dir, arrivedFile) {
 		return nil
 	}
 	p := &h.plan
 	dir := filepath.Join(h.Dir, shim.FilesDir)
+	err := errors.Join(rmtree.Remove(dir), os.Mkdir(dir, 0o700))
+	if err == nil && p.Files != nil {
+		err = h.receive(ctx, dir)
+	}
+	if err == nil && p.Each != nil {
+		err = p.Each.unpack(filepath.Join(h.Dir, entryDir), dir)
+	}
+	if err == nil && p.Guarded {
+		err = inspect(dir)
+	}
+	if err != nil {
+		return err
+	}
+	if p.Phases == nil && !h.shutdownPending() { // the command starts at once, and no other carrier follows it
+		return nil
+	}
+	if err := shim.FlushTree(dir); err != nil {
+		return err
+	}
+	return os.WriteFile(filepath.Join(h.Dir, arrivedFile), nil, 0o600)
+}
+
+// receive downloads the files and unpacks them into dir. It continues the download of an earlier carrier.
+func (h *host) receive(ctx context.Context, dir string) error {
+	p := &h.plan
 	objects := filepath.Join(h.Dir, objectsDir)
-	if err := errors.Join(rmtree.Remove(dir), os.Mkdir(dir, 0o700), os.MkdirAll(objects, 0o700)); err != nil {
+	if err := os.MkdirAll(objects, 0o700); err != nil {
 		return err
 	}
 	defer rmtree.Remove(objects)
@@ -58,16 +83,8 @@ func (h *host) bring(ctx context.Context) error {
 		return err
 	}
 	defer archive.Close()
-	if _, err := parcel.Unpack(archive, dir, true); err != nil {
-		return err
-	}
-	if p.Phases == nil && !h.shutdownPending() { // the command starts at once, and no other carrier follows it
-		return nil
-	}
-	if err := shim.FlushTree(dir); err != nil {
-		return err
-	}
-	return os.WriteFile(filepath.Join(h.Dir, arrivedFile), nil, 0o600)
+	_, err = parcel.Unpack(archive, dir, true)
+	return err
 }
 
 func sizeOfFiles(dir string) (size int64) {

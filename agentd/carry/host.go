@@ -60,7 +60,7 @@ func (h *host) scriptPath(step string) string {
 
 // cwd returns the working directory of the steps.
 func (h *host) cwd() string {
-	if h.plan.Files != nil && h.plan.Enter {
+	if h.plan.hasFiles() && h.plan.Enter {
 		return filepath.Join(h.Dir, shim.FilesDir)
 	}
 	return h.config.Cwd
@@ -105,7 +105,7 @@ func (h *host) prepare(ctx context.Context) error {
 			return fmt.Errorf("its script cannot be stored: %w", err)
 		}
 	}
-	if h.plan.Files != nil {
+	if h.plan.hasFiles() {
 		h.save(state{Phase: wire.PhaseDownload}) // only for the report
 		if err := h.bring(ctx); err != nil {
 			return fmt.Errorf("its files have not arrived: %w", err)

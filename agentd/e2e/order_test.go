@@ -26,9 +26,10 @@ import (
 // them.
 type orderPlane struct {
 	*fakeplane.Plane
-	queue   []wire.OrderOffer
-	reports []string // ID, state and code of each report
-	batches bool     // see wire.OrderOffer
+	queue    []wire.OrderOffer
+	reports  []string              // ID, state and code of each report
+	releases []wire.MachineRelease // of the last result
+	batches  bool                  // see wire.OrderOffer
 }
 
 func (p *orderPlane) answerOrders(w http.ResponseWriter, r *http.Request) bool {
@@ -53,6 +54,7 @@ func (p *orderPlane) answerOrders(w http.ResponseWriter, r *http.Request) bool {
 		said := strings.TrimSpace(id + " " + report.State + " " + report.Code)
 		if report.Exit != nil {
 			said += fmt.Sprint(" ", *report.Exit)
+			p.releases = report.Releases
 		}
 		p.reports = append(p.reports, said)
 	}

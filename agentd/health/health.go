@@ -2,7 +2,7 @@
 // plugins. It must not know the plane or the orders.
 //
 // The invariants:
-//  1. Blockers and Results read only memory, so a check or a disk that hangs delays nothing else (R17).
+//  1. Blockers, Fails and Results read only memory, so a check or a disk that hangs delays nothing else (R17).
 //  2. A blocker has the name of the file, and nothing that the check has printed (R39).
 //  3. A file has at most one process. If that process cannot be ended, each further turn counts as a failure.
 //  4. A warning ends only when its check passes or is removed. The names of the failing checks are on the disk, so that a
@@ -38,19 +38,29 @@ const (
 
 const remedy = `to see its last output, run: fleet run MACHINE -- sh -c '"$FLEET_AGENTD" health'`
 
+// Check is one check to run.
+type Check struct {
+	Name  string
+	Limit time.Duration
+	Run   func(ctx context.Context) Outcome // as Keeper.Run
+}
+
 // Keeper runs the checks and keeps their results. It is safe for concurrent use.
 type Keeper struct {
 	Dir  string // the directory of the checks
 	Note string // the file with the names of the failing checks
 	// Run runs one check. After the context has ended, it should return soon.
 	Run func(ctx context.Context, path string) Outcome
+	// Others returns the checks that are no files in Dir. It can be nil.
+	Others func() []Check
 	// Paused reports whether no check may start. Changed is called when the result of Blockers has changed.
 	Paused  func() bool
 	Changed func()
 	Log     hclog.Logger
 
-	look chan struct{}
-	now  chan chan struct{}
+	look    chan struct{}
+	refresh chan struct{}
+	now     chan chan struct{}
 
 	mu      sync.Mutex
 	results map[string]wire.HealthCheck // by name
@@ -65,6 +75,7 @@ type Keeper struct {
 // Init reads which checks were failing when agentd last ran. It must be called before any other method.
 func (k *Keeper) Init() {
 	k.look = make(chan struct{}, 1)
+	k.refresh = make(chan struct{}, 1)
 	k.now = make(chan chan struct{})
 	k.results = map[string]wire.HealthCheck{}
 	k.running = map[string]bool{}
@@ -72,7 +83,7 @@ func (k *Keeper) Init() {
 	if err != nil || json.Unmarshal(text, &k.noted) != nil { // without the file, the warnings take three minutes to return
 		return
 	}
-	for _, name := range k.noted[:min(len(k.noted), maxChecks)] {
+	for _, name := range k.noted[:min(len(k.noted), maxChecks+wire.MaxReleases)] {
 		k.results[name] = wire.HealthCheck{Name: name, State: wire.HealthPending, Failures: failuresToWarn}
 	}
 	k.told = k.Blockers()
@@ -97,6 +108,7 @@ func (k *Keeper) Serve(ctx context.Context) {
 		case <-ctx.Done():
 		case <-next:
 		case <-look:
+		case <-k.refresh:
 		case asked = <-k.now:
 		}
 	}
@@ -106,6 +118,14 @@ func (k *Keeper) Serve(ctx context.Context) {
 func (k *Keeper) Look() {
 	select {
 	case k.look <- struct{}{}:
+	default:
+	}
+}
+
+// Refresh runs all checks soon, because the result of Others has changed. It does not wait.
+func (k *Keeper) Refresh() {
+	select {
+	case k.refresh <- struct{}{}:
 	default:
 	}
 }
@@ -133,16 +153,20 @@ func (k *Keeper) round(ctx context.Context) bool {
 		k.cannotList(err)
 		return false
 	}
-	names := k.adopt(files)
+	var others []Check
+	if k.Others != nil {
+		others = k.Others()
+	}
+	checks := k.adopt(files, others)
 	k.tell()
 	var all sync.WaitGroup
-	for _, name := range names {
+	for _, c := range checks {
 		ended := make(chan struct{})
 		all.Go(func() {
 			defer close(ended)
-			outcome := k.turn(ctx, name)
-			if ctx.Err() == nil {
-				k.record(name, outcome)
+			outcome := k.turn(ctx, c)
+			if ctx.Err() == nil && outcome != (Outcome{}) {
+				k.record(c.Name, outcome)
 				k.tell()
 			}
 		})
@@ -152,7 +176,7 @@ func (k *Keeper) round(ctx context.Context) bool {
 		}
 	}
 	all.Wait()
-	return len(names) > 0
+	return len(checks) > 0
 }
 
 // cannotList keeps the results, because nothing says that the checks have been removed.
@@ -163,43 +187,46 @@ func (k *Keeper) cannotList(err error) {
 	k.tell()
 }
 
-// adopt makes the results match the files, and returns the names of the checks to run.
-func (k *Keeper) adopt(files []file) (names []string) {
+// adopt makes the results match the files and the other checks, and returns the checks to run.
+func (k *Keeper) adopt(files []file, others []Check) (checks []Check) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	before := k.results
 	k.results, k.problem = map[string]wire.HealthCheck{}, ""
 	for _, f := range files {
-		if f.skipped == "" && len(names) == maxChecks {
+		if f.skipped == "" && len(checks) == maxChecks {
 			f.skipped = fmt.Sprintf("only the first %d checks run", maxChecks)
 			k.problem = "there are too many health checks; " + f.skipped
 		}
-		result, known := before[f.name]
-		switch {
-		case f.skipped != "":
+		if f.skipped != "" {
 			k.results[f.name] = wire.HealthCheck{Name: f.name, State: wire.HealthSkipped, Reason: f.skipped}
 			continue
-		case !known || result.State == wire.HealthSkipped:
-			result = wire.HealthCheck{Name: f.name, State: wire.HealthPending}
 		}
-		k.results[f.name] = result
-		names = append(names, f.name)
+		checks = append(checks, Check{f.name, timeLimit, func(ctx context.Context) Outcome { return k.Run(ctx, k.Dir+"/"+f.name) }})
 	}
-	return names
+	checks = append(checks, others...)
+	for _, c := range checks {
+		result, known := before[c.Name]
+		if !known || result.State == wire.HealthSkipped {
+			result = wire.HealthCheck{Name: c.Name, State: wire.HealthPending}
+		}
+		k.results[c.Name] = result
+	}
+	return checks
 }
 
 // turn runs one check within its time limit.
-func (k *Keeper) turn(ctx context.Context, name string) Outcome {
+func (k *Keeper) turn(ctx context.Context, c Check) Outcome {
 	stuck := Outcome{State: wire.HealthUnknown, Reason: "it has passed its time limit, and cannot be ended"}
-	if ctx.Err() != nil || k.setRunning(name, true) {
+	if ctx.Err() != nil || k.setRunning(c.Name, true) {
 		return stuck
 	}
-	ctx, cancel := context.WithTimeout(ctx, timeLimit)
+	ctx, cancel := context.WithTimeout(ctx, c.Limit)
 	defer cancel()
 	outcome := make(chan Outcome, 1)
 	go func() { // nobody can wait for this goroutine if its process hangs in the kernel; k.running keeps it the only one
-		o := k.Run(ctx, k.Dir+"/"+name)
-		k.setRunning(name, false)
+		o := c.Run(ctx)
+		k.setRunning(c.Name, false)
 		outcome <- o
 	}()
 	select {
@@ -265,6 +292,13 @@ func (k *Keeper) failing() []string {
 		}
 	}
 	return names
+}
+
+// Fails reports whether a check has a warning.
+func (k *Keeper) Fails(name string) bool {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	return k.results[name].Failures >= failuresToWarn
 }
 
 // Results returns the last result of each file, sorted by name.

@@ -20,23 +20,26 @@ const (
 	maxOutput = 4 << 10
 )
 
-// Outcome is how one run of a check has ended. The fields are those of wire.HealthCheck.
+// Outcome is how one run of a check has ended. The fields are those of wire.HealthCheck. The zero value says nothing, and
+// leaves the check's result as it is.
 type Outcome struct {
 	State, Reason, Output string
 }
 
 // Execute runs the check at `path` in the directory `dir`, without input. It ends the check's process group when the
 // check has exited, or when the context ends.
-func Execute(ctx context.Context, path, dir string, env []string) Outcome {
+func Execute(ctx context.Context, path, dir string, env []string, args ...string) Outcome {
 	var output head
-	cmd := command(ctx, dir, env, &output, path)
+	began := time.Now()
+	argv := append([]string{path}, args...)
+	cmd := command(ctx, dir, env, &output, argv...)
 	err := cmd.Start()
 	if errors.Is(err, syscall.ENOEXEC) { // a script without #!, which a shell would run too
-		cmd = command(ctx, dir, env, &output, "/bin/sh", path)
+		cmd = command(ctx, dir, env, &output, append([]string{"/bin/sh"}, argv...)...)
 		err = cmd.Start()
 	}
 	if err != nil {
-		return Outcome{State: wire.HealthUnknown, Reason: "it cannot start: " + err.Error()}
+		return CannotStart(err)
 	}
 	cmd.Wait() // ProcessState says all that matters
 	syscall.Kill(-cmd.Process.Pid, syscall.SIGKILL)
@@ -45,13 +48,18 @@ func Execute(ctx context.Context, path, dir string, env []string) Outcome {
 	states := []string{wire.HealthOK, wire.HealthWarning, wire.HealthCritical, wire.HealthUnknown}
 	switch exit := cmd.ProcessState.ExitCode(); {
 	case ctx.Err() != nil:
-		o.Reason = fmt.Sprintf("it took longer than %v", timeLimit)
+		o.Reason = fmt.Sprintf("it took longer than %v", max(timeLimit, time.Since(began).Round(timeLimit)))
 	case exit >= 0 && exit < len(states):
 		o.State = states[exit]
 	default:
 		o.Reason = "it ended with " + cmd.ProcessState.String()
 	}
 	return o
+}
+
+// CannotStart returns the outcome of a check that has not started.
+func CannotStart(err error) Outcome {
+	return Outcome{State: wire.HealthUnknown, Reason: "it cannot start: " + err.Error()}
 }
 
 func command(ctx context.Context, dir string, env []string, output *head, argv ...string) *exec.Cmd {

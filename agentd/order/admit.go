@@ -28,6 +28,7 @@ type Verifier func(namespace string, message, signature []byte) (wire.Signer, er
 // Opener decrypts orders.
 type Opener interface {
 	Open(sealed []byte) (text, signature []byte, err error)
+	Decrypt(sealed []byte) ([]byte, error)
 }
 
 // Origin is what the machine knows of an admitted order besides its text.
@@ -78,6 +79,18 @@ func (g *Gate) AdmitStop(id string, sealed []byte) (*wire.OrderStop, wire.Signer
 		return nil, by, refused(wire.OrderNotForMachine)
 	}
 	return s, by, nil
+}
+
+// OpenEach decrypts a wire.OrderEach. It can be sealed for the one-time key although its order is not.
+func (g *Gate) OpenEach(sealed []byte) ([]byte, error) {
+	archive, err := g.Key.Decrypt(sealed)
+	if err == nil || g.OneTime == nil {
+		return archive, err
+	}
+	if _, key := g.OneTime(); key != nil {
+		return key.Decrypt(sealed)
+	}
+	return nil, err
 }
 
 // forKeyOf returns the gate of the one-time key if a text is encrypted for that key, and otherwise g.

@@ -208,6 +208,15 @@ func (j *Journal) Open(sealed []byte) (text, signature []byte, err error) {
 	return key.Open(sealed)
 }
 
+// Decrypt implements Opener.
+func (j *Journal) Decrypt(sealed []byte) ([]byte, error) {
+	key, err := order.ParseKey(j.key)
+	if err != nil {
+		return nil, err
+	}
+	return key.Decrypt(sealed)
+}
+
 // save writes the journal. The caller holds the mutex.
 func (j *Journal) save() error {
 	j.unsaved = true

@@ -18,6 +18,7 @@ func confine(o *wire.Order, by wire.Signer) error {
 	if order.WithinLimits(by, o) != nil {
 		return refused(wire.OrderNotAllowed)
 	}
+	o.Guarded = o.BringsFiles()
 	for _, script := range o.Phases.Scripts() {
 		script.Name, _ = order.AllowedName(by.Limits, script)
 	}
@@ -30,10 +31,6 @@ func confine(o *wire.Order, by wire.Signer) error {
 	}
 	return nil
 }
-
-
-
-
 
 // checkUntil returns a NotStarted error if the signer's time has run out. The signer chooses the time in its order, so
 // only the machine's clock counts. The machine starts no order while that clock differs from the plane's.

@@ -308,3 +308,5 @@ func (w *world) endSessions(percent int) {
 		}
 	}
 }
+
+func (*world) Decrypt(sealed []byte) ([]byte, error) { return sealed, nil }

@@ -30,6 +30,9 @@ func checkBatch(s *wire.BatchSubmission) error {
 	case len(s.Orders) == 0 || len(s.Orders) > wire.MaxBatchPart:
 		return bad(`"orders" must have 1 to %d elements`, wire.MaxBatchPart)
 	}
+	if err := s.About.Check(); err != nil {
+		return bad(`"about": %s`, err)
+	}
 	return nil
 }
 
@@ -44,6 +47,9 @@ func (a *API) submitBatch(c *call, s wire.BatchSubmission) error {
 		return err
 	}
 	now := a.Now()
+	if s.About != nil && s.About.Release != nil && s.About.Release.Time().After(now.Add(wire.MaxOrderAhead)) {
+		return bad("the version was signed at %s, but the plane's clock says %s", wire.Time{Time: s.About.Release.Time()}, wire.Time{Time: now})
+	}
 	for i := range s.Orders {
 		if err := checkSubmission(&s.Orders[i], now); err != nil {
 			return err
@@ -204,7 +210,7 @@ func (a *API) orderSupport(c *call, req wire.OrderSupportRequest) error {
 			return bad("%.64q is not a machine ID", id)
 		}
 	}
-	out := wire.OrderSupport{Older: []string{}, WithoutPhases: []string{}, WithoutPuts: []string{}, WithoutMeetings: []string{}}
+	out := wire.OrderSupport{Older: []string{}, WithoutPhases: []string{}, WithoutPuts: []string{}, WithoutMeetings: []string{}, WithoutReleases: []string{}}
 	for part := range slices.Chunk(req.Machines, ordersPage) { // a row can take 64 KB
 		rows, err := a.Store.MachinesByID(c.ctx(), part)
 		if err != nil {
@@ -223,7 +229,13 @@ func (a *API) orderSupport(c *call, req wire.OrderSupportRequest) error {
 			if r := rows[id]; r == nil || !slices.Contains(r.Told.Answers, wire.FeatureMeetings) {
 				out.WithoutMeetings = append(out.WithoutMeetings, id)
 			}
+			if r := rows[id]; r == nil || !slices.Contains(r.Told.Answers, wire.FeatureReleases) {
+				out.WithoutReleases = append(out.WithoutReleases, id)
+			}
 		}
+	}
+	if !a.Member.OthersHave(wire.FeatureReleases) { // see features
+		out.WithoutReleases = nil
 	}
 	return c.answer(out)
 }

@@ -132,14 +132,15 @@ type Told struct {
 	Boots    int64      `json:"boots,omitempty"`  // the last wire.CheckBody.Boots other than 0
 	Forgot   bool       `json:"forgot,omitempty"` // see wire.CheckAnswer.DiskForgot
 	wire.MachineAgent
-	Blockers    []wire.Blocker    `json:"blockers,omitempty"`
-	ProbedAt    time.Time         `json:"probed_at,omitzero"`     // zero until a check reports readiness
-	Signers     []string          `json:"signers,omitempty"`      // fingerprints of the keys whose orders the machine accepts
-	SignerKinds *wire.SignerKinds `json:"signer_kinds,omitempty"` // nil if the agent does not tell them
-	Stale       bool              `json:"stale,omitempty"`        // agentd has restarted since ProbedAt
-	Capacity    *wire.Capacity    `json:"capacity,omitempty"`
-	Facts       map[string]string `json:"facts,omitempty"`
-	Interval    OwnInterval       `json:"interval_min,omitempty"` // from the plane's answer to the last check
+	Blockers    []wire.Blocker        `json:"blockers,omitempty"`
+	ProbedAt    time.Time             `json:"probed_at,omitzero"`     // zero until a check reports readiness
+	Signers     []string              `json:"signers,omitempty"`      // fingerprints of the keys whose orders the machine accepts
+	SignerKinds *wire.SignerKinds     `json:"signer_kinds,omitempty"` // nil if the agent does not tell them
+	Stale       bool                  `json:"stale,omitempty"`        // agentd has restarted since ProbedAt
+	Capacity    *wire.Capacity        `json:"capacity,omitempty"`
+	Facts       map[string]string     `json:"facts,omitempty"`
+	Releases    []wire.MachineRelease `json:"releases,omitempty"`
+	Interval    OwnInterval           `json:"interval_min,omitempty"` // from the plane's answer to the last check
 }
 
 // BodyDigest is the digest of a check's body. If it is the same as in the last

@@ -31,6 +31,7 @@ func (r *Row) View(p Policy, e Epoch, now time.Time) wire.Machine {
 		Requests: wire.MachineRequests{Logs: wire.TimeOf(r.Asked.Logs), Rotate: wire.TimeOf(r.Asked.Rotate), Probe: wire.TimeOf(r.Asked.Probe)},
 		Capacity: r.Told.Capacity,
 		Facts:    r.Told.Facts,
+		Releases: r.Told.Releases,
 	}
 	if r.Credential.Keys.Mtls {
 		m.Credential.Kind, m.Credential.ExpiresAt = wire.KindMTLS, wire.TimeOf(r.CertifiedTo)

@@ -52,6 +52,13 @@ type Batch struct {
 	Succeeded int     `json:"succeeded,omitempty"`
 	Failed    int     `json:"failed,omitempty"`
 
+	Kind string `json:"kind,omitempty"` // see wire.BatchAbout
+	// The next four fields are kept only for a release. The first two repeat those of the batch's wire.BatchAbout.
+	Release   *wire.ReleaseMark `json:"release,omitempty"`
+	CatchesUp bool              `json:"catches_up,omitempty"`
+	Worked    bool              `json:"worked,omitempty"` // an order has succeeded
+	Listed    bool              `json:"listed,omitempty"` // Release.Judge has last heard that the batch is good
+
 	Open   int     `json:"open,omitempty"`   // how many orders have Terms.Open
 	Result *Result `json:"result,omitempty"` // nil while Open is not 0
 }
@@ -75,7 +82,13 @@ type Result struct {
 
 // NewBatch returns a batch without orders. The store must set its number.
 func NewBatch(s *wire.BatchSubmission, by machine.By, now time.Time) *Batch {
-	return &Batch{ID: s.ID, Submitter: by.Person, NamedAt: Later(now, by.Joined), SubmittedAt: now.UTC(), Pacing: s.Pacing}
+	b := &Batch{ID: s.ID, Submitter: by.Person, NamedAt: Later(now, by.Joined), SubmittedAt: now.UTC(), Pacing: s.Pacing}
+	if s.About != nil {
+		b.Kind = s.About.Kind
+		b.Release = s.About.Release
+		b.CatchesUp = s.About.CatchesUp
+	}
+	return b
 }
 
 // SubmittedBy reports whether this person submitted the batch, and not an earlier person with the same name.
@@ -112,7 +125,9 @@ func (b *Batch) Add(o *Order, s *wire.BatchSubmission, replaces bool, by machine
 	o.Terms.Batch = b.ID
 	o.Terms.BatchNumber = b.Number
 	o.Terms.Round = b.Round
-	o.Terms.Guarded = o.Terms.Guarded || b.Pacing != wire.Pacing{}
+	o.Terms.Kind = b.Kind
+	o.Terms.Release = b.Release
+	o.Terms.Guarded = o.Terms.Guarded || b.Pacing != wire.Pacing{} || b.Release != nil
 	return events
 }
 
@@ -154,6 +169,7 @@ func (b *Batch) Note(o *Order, now time.Time) []audit.Event {
 	}
 	o.Terms.Open = !o.Ended()
 	b.Result = nil
+	b.Worked = b.Worked || b.Release != nil && o.Succeeded()
 	if !slices.Contains(b.Owners, o.Owner) {
 		b.Owners = append(b.Owners, o.Owner)
 	}
@@ -165,7 +181,7 @@ func (b *Batch) Note(o *Order, now time.Time) []audit.Event {
 		return nil
 	}
 	excused := i >= 0 && b.Flight[i].Excused
-	b.Release(o.Number)
+	b.free(o.Number)
 	if excused || !b.paces() {
 		return nil
 	}
@@ -180,7 +196,7 @@ func (b *Batch) Note(o *Order, now time.Time) []audit.Event {
 
 // Forget takes an order whose record was deleted out of the batch. "current" says that no retry has replaced it.
 func (b *Batch) Forget(number uint64, terms Terms, current bool) {
-	b.Release(number)
+	b.free(number)
 	if terms.Open {
 		b.Open--
 	}
@@ -190,8 +206,8 @@ func (b *Batch) Forget(number uint64, terms Terms, current bool) {
 	}
 }
 
-// Release frees the place of an order without counting a result.
-func (b *Batch) Release(number uint64) {
+// free frees the place of an order without counting a result.
+func (b *Batch) free(number uint64) {
 	b.Flight = slices.DeleteFunc(b.Flight, func(p Place) bool { return p.Number == number })
 	b.Holds = slices.DeleteFunc(b.Holds, func(h Hold) bool { return h.Number == number })
 }
@@ -204,7 +220,7 @@ func (b *Batch) count(o *Order, now time.Time) []audit.Event {
 		return nil
 	case o.State == wire.OrderWaiting, o.State == wire.OrderCancelled, o.State == wire.OrderExpired:
 		return nil
-	case o.State == wire.OrderRefused && (o.Code == wire.OrderExpiredCode || o.Code == wire.OrderReplaced):
+	case o.State == wire.OrderRefused && (o.Code == wire.OrderExpiredCode || o.Code == wire.OrderReplaced || o.Code == wire.OrderReleaseOlder):
 		return nil // the machine has done what the plane does when it expires or cancels an order
 	}
 	return b.countFailure(now)

@@ -32,6 +32,14 @@
 //   - Closing a batch is one write. Its waiting orders are cancelled afterwards, in several transactions. If a crash
 //     interrupts that, the next claim of each machine, the next read of the batch or the hourly cleanup does the rest.
 //
+// # Invariants of a release
+//
+//   - A waiting order is not handed out while an order of a later version of its release waits or runs on the same
+//     machine, whoever submitted the two. That is computed from the queue at each claim (see Arrange), so the earlier
+//     order is free again however the later one ends.
+//   - The plane only spares a machine work. The machine itself refuses a lower number (R51), so a planed that drops
+//     Terms.Release cannot move it back.
+//
 // # Beside a planed without batches
 //
 // Such a planed can share the database. It takes reports, cancels and expires orders, and writes neither Terms nor a

@@ -49,12 +49,12 @@ func (e *Entry) early(now time.Time) bool { return !e.Claimed && now.Before(e.Te
 
 // ready reports whether the order waits, and only its batch or other orders can hold it back.
 func (e *Entry) ready(c Claim, now time.Time) bool {
-	return !e.Claimed && !e.early(now) && !now.Before(e.RetryAt) && !c.Refuses(e)
+	return !e.Claimed && !e.early(now) && !e.superseded() && !now.Before(e.RetryAt) && !c.Refuses(e)
 }
 
 // inLine reports whether other orders can have to wait for this one.
 func (e *Entry) inLine(now time.Time) bool {
-	return !e.Terms.Repair && !e.early(now) && !e.Expired(now)
+	return !e.Terms.Repair && !e.early(now) && !e.Expired(now) && !e.superseded()
 }
 
 // Next returns the index of the entry to deliver to the machine, or -1 if there is none. The queue holds the
@@ -71,7 +71,7 @@ func (e *Entry) inLine(now time.Time) bool {
 //   - An order that runs in turn starts only if no order is before it and none runs.
 //   - An order that repairs waits for no other order, and holds none back. A meeting is such an order, and no blocker
 //     holds it either.
-//   - An order whose time has not come holds none back.
+//   - An order whose time has not come holds none back. Neither does one that waits for a later version (see Arrange).
 func Next(queue []Entry, c Claim, now time.Time) int {
 	busy := map[Digest]bool{}
 	for _, d := range c.Busy {

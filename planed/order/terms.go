@@ -29,6 +29,10 @@ type Terms struct {
 	NotBefore time.Time `json:"not_before,omitzero"`
 	RetryAt   time.Time `json:"retry_at,omitzero"` // the real Order.RetryAt of a guarded order
 
+	Kind         string            `json:"kind,omitempty"`          // from the wire.BatchAbout of the batch
+	Release      *wire.ReleaseMark `json:"release,omitempty"`       // likewise
+	ReleaseSince int64             `json:"release_since,omitempty"` // see Release.Since
+
 	Token string `json:"token,omitempty"` // the digest of the token that submitted the order
 	Key   string `json:"key,omitempty"`   // the fingerprint of the key whose login submitted the order
 

@@ -1,6 +1,7 @@
 package order
 
 import (
+	"cmp"
 	"slices"
 	"time"
 
@@ -60,7 +61,7 @@ func (e *Entry) precedes(own *Entry, now time.Time) bool {
 		return false
 	}
 	sameLine := own.Terms.InTurn || own.WorkspaceDigest != Digest{} && e.WorkspaceDigest == own.WorkspaceDigest
-	before := e.inLine(now) && (e.Claimed || e.Number < own.Number)
+	before := e.inLine(now) && (e.Claimed || cmp.Or(e.Turn, e.Number) < cmp.Or(own.Turn, own.Number))
 	return sameLine && before || e.Claimed && (e.Alone || own.Alone)
 }
 
@@ -82,6 +83,7 @@ func (o *Order) Explain(queue []Entry, now time.Time) {
 		o.Waits = append(o.Waits, e.Gate)
 	}
 	switch {
+	case e.superseded():
 	case behindPaused(queue, e, now):
 		o.Waits = append(o.Waits, wire.OrderWaitsPaused)
 	case behind(queue, e, now):
@@ -146,6 +148,6 @@ func (o *Order) Stuck(m *wire.Machine, now time.Time) bool {
 	if o.State == wire.OrderRunning {
 		return true
 	}
-	planned := []string{wire.OrderWaitsCheck, wire.OrderWaitsCanary, wire.OrderWaitsPlace, wire.OrderWaitsSilent}
+	planned := []string{wire.OrderWaitsCheck, wire.OrderWaitsCanary, wire.OrderWaitsPlace, wire.OrderWaitsSilent, wire.OrderWaitsRelease}
 	return !slices.ContainsFunc(o.waitsFor(m, now), func(code string) bool { return slices.Contains(planned, code) })
 }

@@ -78,6 +78,14 @@ type OrderCounts struct {
 	Bytes            int64 // the size of their encrypted texts
 }
 
+// Releases is the result of Orders.Releases.
+type Releases struct {
+	Releases []order.Release // sorted by name
+	// Orders has the latest order for each machine and version, sorted by machine, name and number. It omits replaced
+	// orders, and the versions up to one whose order has succeeded.
+	Orders []*order.Order
+}
+
 // MaxOverdue limits the work of Orders.OverdueOrders.
 const MaxOverdue = 10_000
 
@@ -120,6 +128,8 @@ type Orders interface {
 	ClaimOrder(ctx context.Context, r MachineRequest, c order.Claim) (OrderOffer, error)
 	// ReportOrder applies a report. A nil report only confirms that the machine still holds the order.
 	ReportOrder(ctx context.Context, r MachineRequest, id string, report *wire.OrderReport) (OrderReported, error)
+	// Releases returns what the plane knows of releases, whoever has submitted their orders.
+	Releases(ctx context.Context, now time.Time) (Releases, error)
 	// CountOrders returns the totals for unfinished orders without reading the disk.
 	CountOrders() OrderCounts
 }

@@ -157,6 +157,11 @@ func (c *Client) Close() {
 
 // do sends a request and decodes the response into out.
 func (c *Client) do(ctx context.Context, method, path string, in, out any) error {
+	return c.doUpTo(ctx, maxAnswer, method, path, in, out)
+}
+
+// doUpTo is like do, with a limit for the size of the response, in bytes.
+func (c *Client) doUpTo(ctx context.Context, limit int, method, path string, in, out any) error {
 	ctx, cancel := context.WithTimeout(ctx, requestFor)
 	defer cancel()
 	resp, err := c.open(ctx, method, path, in)
@@ -164,14 +169,14 @@ func (c *Client) do(ctx context.Context, method, path string, in, out any) error
 		return err
 	}
 	defer resp.Body.Close()
-	r := &io.LimitedReader{R: resp.Body, N: maxAnswer}
+	r := &io.LimitedReader{R: resp.Body, N: int64(limit)}
 	if out == nil {
 		io.Copy(io.Discard, r)
 		return nil
 	}
 	if err := json.NewDecoder(r).Decode(out); err != nil {
 		if r.N <= 0 {
-			return tooLarge("the plane's response", maxAnswer)
+			return tooLarge("the plane's response", limit)
 		}
 		return c.unreadable(ctx, resp, err)
 	}

@@ -31,6 +31,8 @@ func complete(out any) bool {
 		return wire.IsOrderID(a.ID) && a.State != ""
 	case *wire.Batches:
 		return a.Schema == wire.SchemaBatches && !slices.ContainsFunc(a.Batches, func(b wire.Batch) bool { return !complete(&b) })
+	case *wire.ReleaseReport:
+		return a.Latest != nil && a.Machines != nil
 	case *wire.Words:
 		return a.Schema == wire.SchemaWords
 	case *wire.Resolved:

@@ -203,18 +203,27 @@ var ErrUnreadable = errors.New("the order is damaged or encrypted for another ke
 
 const endOfSignature = "-----END SSH SIGNATURE-----\n"
 
-// Open decrypts an order. It does not check the signature.
-func (k *Key) Open(sealed []byte) (text, signature []byte, err error) {
+// Decrypt returns the content of an age file that is no larger than an order, such as wire.OrderEach.Sealed.
+func (k *Key) Decrypt(sealed []byte) ([]byte, error) {
 	if len(sealed) > wire.MaxSealedOrder {
-		return nil, nil, ErrUnreadable
+		return nil, ErrUnreadable
 	}
 	r, err := age.Decrypt(bytes.NewReader(sealed), k.id)
 	if err != nil {
-		return nil, nil, ErrUnreadable
+		return nil, ErrUnreadable
 	}
 	b, err := io.ReadAll(r)
 	if err != nil {
-		return nil, nil, ErrUnreadable
+		return nil, ErrUnreadable
+	}
+	return b, nil
+}
+
+// Open decrypts an order. It does not check the signature.
+func (k *Key) Open(sealed []byte) (text, signature []byte, err error) {
+	b, err := k.Decrypt(sealed)
+	if err != nil {
+		return nil, nil, err
 	}
 	i := bytes.Index(b, []byte(endOfSignature))
 	if i < 0 {

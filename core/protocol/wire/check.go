@@ -162,6 +162,8 @@ type CheckBody struct {
 	// Facts is what the machine says about itself (see FactKernel). It is omitted until agentd has collected
 	// them, and the plane then keeps the facts that it has.
 	Facts map[string]string `json:"facts,omitempty"`
+	// Releases has the machine's current versions, sorted by name. It omits removed releases.
+	Releases []MachineRelease `json:"releases,omitempty"`
 }
 
 // Capacity describes a machine's resources and load. Values are rounded, so that an idle machine sends the

@@ -58,6 +58,7 @@ type Machine struct {
 	CloneSuspected bool              `json:"clone_suspected"`    // two machines seem to share this identity (R28)
 	Capacity       *Capacity         `json:"capacity,omitempty"` // omitted if the last check did not report it
 	Facts          map[string]string `json:"facts,omitempty"`    // what the machine said about itself; nobody has verified it (R44)
+	Releases       []MachineRelease  `json:"releases,omitempty"` // the versions that the machine says it has, sorted by name
 }
 
 // MachineLifecycle describes agentd on the machine. The plane derives State from the machine's last
@@ -168,6 +169,8 @@ type MachineFilter struct {
 	Accepting *bool  // the value of Machine.Accepting
 	// Facts holds conditions in the format of ParseFactConditions. It is no query parameter: the client applies it.
 	Facts string
+	// Releases does the same for releases, in the format of ParseReleaseConditions.
+	Releases string
 	// Names, if set, selects only these machines, and Except leaves machines out. Both hold names, IDs and patterns,
 	// separated by spaces. The client applies them.
 	Names, Except string

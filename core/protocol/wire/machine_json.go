@@ -44,6 +44,9 @@ func (m *Machine) AppendJSON(to []byte) []byte {
 	if len(m.Facts) > 0 {
 		b = b.labels(`,"facts":`, m.Facts)
 	}
+	if len(m.Releases) > 0 {
+		b = jsonArray(b.raw(`,"releases":`), m.Releases, jsonText.release)
+	}
 	return b.raw("}")
 }
 
@@ -54,6 +57,14 @@ type jsonText []byte
 func (b jsonText) blocker(x Blocker) jsonText {
 	b = b.str(`{"code":`, x.Code).str(`,"severity":`, x.Severity).str(`,"detail":`, x.Detail).str(`,"remedy":`, x.Remedy)
 	return b.time(`,"since":`, x.Since).raw("}")
+}
+
+func (b jsonText) release(r MachineRelease) jsonText {
+	b = b.str(`{"name":`, r.Name).str(`,"version":`, r.Version).int(`,"number":`, r.Number)
+	if r.Unhealthy {
+		b = b.raw(`,"unhealthy":true`)
+	}
+	return b.raw("}")
 }
 
 func (b jsonText) agent(a *MachineAgent) jsonText {

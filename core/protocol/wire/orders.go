@@ -203,7 +203,8 @@ type OrderRecord struct {
 	ShutdownPending bool `json:"shutdown_pending,omitempty"`
 	// Awaits is AwaitsBoot or AwaitsCheck if the order has ended, and the plane has yet to see that the machine is well.
 	Awaits string `json:"awaits,omitempty"`
-	// Release is the BatchAbout.Release of the order's batch.
+	// Kind and Release are those of the BatchAbout of the order's batch.
+	Kind    string       `json:"kind,omitempty"`
 	Release *ReleaseMark `json:"release,omitempty"`
 	// Proof is set if the order is done, and its machine has signed that.
 	Proof ResultProof `json:"proof,omitzero"`
@@ -338,9 +339,11 @@ type OrderReport struct {
 	Proof ResultProof `json:"proof,omitzero"`
 	// Facts is as in CheckBody. It is set only with a result, and only up to MaxReportedFacts. Older planes ignore it.
 	Facts map[string]string `json:"facts,omitempty"`
+	// Releases is as in CheckBody, but empty and not nil if all are removed. It is set only with a result.
+	Releases []MachineRelease `json:"releases,omitzero"`
 }
 
-// MaxReportedFacts is the longest JSON text of OrderReport.Facts, in bytes. Planes refuse a report of more than 8 KiB.
+// MaxReportedFacts is the longest JSON text of OrderReport.Facts and OrderReport.Releases together, in bytes. Planes refuse a report of more than 8 KiB.
 const MaxReportedFacts = 7 << 10
 
 // OrderLease is the plane's response when a machine renews its claim on an order or reports the order's state.

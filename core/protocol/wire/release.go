@@ -3,6 +3,7 @@ package wire
 import (
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
 	"time"
 )
@@ -21,7 +22,11 @@ const (
 const (
 	OrderReleaseOlder = "release_older" // the machine has a higher number
 	OrderReleaseAhead = "release_ahead" // the number is more than MaxOrderAhead in the future
+	OrderReleasesFull = "releases_full" // the machine has MaxReleases other releases
 )
+
+// OrderEachUnreadable is the code with which a machine refuses an Order.Each that it cannot decrypt.
+const OrderEachUnreadable = "each_unreadable"
 
 // OrderWaitsRelease is a value of OrderRecord.WaitsFor: the order is kept in case that of a later version is cancelled.
 const OrderWaitsRelease = "later_release"
@@ -95,6 +100,36 @@ type MachineRelease struct {
 	ReleaseMark
 	// Unhealthy means that the version's --verify script fails now.
 	Unhealthy bool `json:"unhealthy,omitempty"`
+}
+
+// Release returns the machine's version of a release. Its fields are empty if the machine has none.
+func (m *Machine) Release(name string) MachineRelease {
+	for _, r := range m.Releases {
+		if r.Name == name {
+			return r
+		}
+	}
+	return MachineRelease{}
+}
+
+// ParseReleaseConditions reads conditions on a machine's versions, one on each line: NAME=VERSION, NAME!=VERSION, or NAME
+// for any version. A machine that lacks the release has the empty version.
+func ParseReleaseConditions(lines string) (conditions Selector, err error) {
+	if lines == "" {
+		return nil, nil
+	}
+	for line := range strings.SplitSeq(lines, "\n") {
+		name, version, compares := strings.Cut(line, "=")
+		not := true
+		if compares {
+			name, not = strings.CutSuffix(name, "!")
+		}
+		if CheckReleaseName(name) != nil || version != "" && CheckReleaseVersion(version) != nil {
+			return nil, fmt.Errorf("%.100q is not a condition of the form NAME, NAME=VERSION or NAME!=VERSION", line)
+		}
+		conditions = append(conditions, SelectorTerm{Key: name, Value: version, Not: not})
+	}
+	return conditions, nil
 }
 
 // OrderEach is the file or directory that only this machine gets.
@@ -171,10 +206,48 @@ type BatchAbout struct {
 	CatchesUp bool `json:"catches_up,omitempty"`
 }
 
+// MaxAboutNames limits BatchAbout.Names.
+const MaxAboutNames = 10_000
+
+// Check returns an error unless every field is within its limits. a may be nil. A kind need not be a known one.
+func (a *BatchAbout) Check() error {
+	const maxName = 255
+	tooLong := func(name string) bool { return len(name) > maxName }
+	switch {
+	case a == nil:
+		return nil
+	case CheckName(a.Kind) != nil:
+		return errors.New("the kind of the batch is not valid")
+	case (a.Kind == KindRelease) != (a.Release != nil), a.CatchesUp && a.Release == nil:
+		return errors.New("a batch has a release if and only if that is its kind")
+	case len(a.Selector) > maxSelector, len(a.Names) > MaxAboutNames, slices.ContainsFunc(a.Names, tooLong):
+		return fmt.Errorf("the selector of the batch is too long, or it names more than %d machines", MaxAboutNames)
+	}
+	return a.Release.Check()
+}
+
+// Title says in a few words what the batch is. It is "" if a is nil.
+func (a *BatchAbout) Title() string {
+	switch {
+	case a == nil:
+		return ""
+	case a.Release != nil && a.Release.Removes():
+		return "removal of " + a.Release.Name
+	case a.Release != nil:
+		return "release " + a.Release.String()
+	case a.Kind == KindSigners:
+		return "change of signers"
+	}
+	return a.Kind
+}
+
+// Title is the BatchAbout.Title of the order's batch.
+func (o *OrderRecord) Title() string { return (&BatchAbout{Kind: o.Kind, Release: o.Release}).Title() }
+
 // PathReleases says what the plane knows of releases (GET, answered with ReleaseReport).
 const PathReleases = "/v1/releases"
 
-// ReleaseReport answers GET /v1/releases. It is the plane's word, and covers what the caller may see.
+// ReleaseReport answers GET /v1/releases. It is the plane's word. Every caller gets the same answer.
 type ReleaseReport struct {
 	// Latest has the highest mark of each release in any batch, including removals.
 	Latest []ReleaseMark `json:"latest"`
@@ -189,7 +262,7 @@ type ReleaseMachine struct {
 	Presence string           `json:"presence"`
 	Has      []MachineRelease `json:"has,omitempty"`
 	// Orders has, for each version of a release that the machine does not have yet, its latest order, whoever submitted it.
-	// It omits replaced orders.
+	// It omits replaced orders, and those up to one that has succeeded.
 	Orders []OrderRecord `json:"orders,omitempty"`
 	// Admission is set until a machine that was admitted in advance has joined.
 	Admission *ReleaseAdmission `json:"admission,omitempty"`

@@ -96,6 +96,8 @@ const (
 	FactsDir           = "facts.d"         // files with K=V lines, which the machine reports to the plane
 	ChecksDir          = "checks.d"        // the machine's own health checks
 	FailingChecksFile  = "failing-checks"  // the names of the health checks that have a warning
+	ReleasesFile       = "releases.json"   // the machine's version of each release
+	ReleaseChecksDir   = "release-checks"  // the scripts that verify these versions
 	HeldFile           = "held"            // names a failed or rolled-back version, which automatic updates skip
 	GuardFile          = "guard"           // the script that the service runs around agentd; see package guard
 	NoMeetingsFile     = "no-meetings"     // while this file exists, the machine refuses meetings

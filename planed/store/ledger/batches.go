@@ -59,11 +59,16 @@ func (s *Ledger) Batch(ctx context.Context, submitter, id string, by machine.By,
 // Batches implements store.Orders.
 func (s *Ledger) Batches(ctx context.Context, f store.BatchFilter, by machine.By) ([]wire.Batch, error) {
 	all := []wire.Batch{}
+	var abouts map[uint64]*wire.BatchAbout
 	candidates, err := view(ctx, s, func(t Reader) (found []*order.Batch, err error) {
 		if by, err = joined(t, by); err != nil {
 			return nil, err
 		}
-		return findBatches(t, f, by)
+		if found, err = findBatches(t, f, by); err != nil {
+			return nil, err
+		}
+		abouts, err = aboutsOf(t, found)
+		return found, err
 	})
 	if err != nil {
 		return nil, err
@@ -75,7 +80,9 @@ func (s *Ledger) Batches(ctx context.Context, f store.BatchFilter, by machine.By
 		// A list trusts the stored result. A request for one ID reads the orders, because a planed without batches can
 		// have corrected an outcome.
 		if b.Result != nil && b.SeesAll(by) && f.ID == "" {
-			all = append(all, b.View(b.Result.Tally, by))
+			v := b.View(b.Result.Tally, by)
+			v.About = abouts[b.Number]
+			all = append(all, v)
 			continue
 		}
 		v, stale, err := s.viewBatch(ctx, b.Number, by, f.Now)
@@ -86,6 +93,7 @@ func (s *Ledger) Batches(ctx context.Context, f store.BatchFilter, by machine.By
 			return nil, err
 		}
 		if v.Counts.All > 0 && (!f.Paused || v.State == wire.BatchPaused) {
+			v.About = abouts[b.Number]
 			all = append(all, v)
 		}
 	}

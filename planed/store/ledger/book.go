@@ -208,6 +208,7 @@ func (b *book) pacedQueue(machine string, now time.Time) ([]order.Entry, error) 
 			return nil, err
 		}
 		e.Small = batch.Small()
+		e.Merit = batch.Merit()
 		e.Seats = batch.Seats()
 		e.Closed = batch.Closed != ""
 		switch {
@@ -218,6 +219,7 @@ func (b *book) pacedQueue(machine string, now time.Time) ([]order.Entry, error) 
 			b.leftover[batch.Number] = true
 		}
 	}
+	order.Arrange(queue, now)
 	return queue, nil
 }
 
@@ -341,6 +343,9 @@ func (s *Ledger) putBatches(t *tx) error {
 			}
 			t.Append(b.Finish(tally, now)...)
 		}
+		if err := t.judgeRelease(b); err != nil {
+			return err
+		}
 		t.Put(Batches, SeqKey(number), mustJSON(b))
 	}
 	return t.Append(t.book.events...)
@@ -348,6 +353,7 @@ func (s *Ledger) putBatches(t *tx) error {
 
 func (t *tx) dropBatch(b *order.Batch) {
 	t.Delete(Batches, SeqKey(b.Number))
+	t.Delete(BatchAbouts, SeqKey(b.Number))
 	// A later person with the submitter's name can have a batch with the same ID.
 	if key := batchKey(b.Submitter, b.ID); bytes.Equal(t.Get(BatchIDs, key), SeqKey(b.Number)) {
 		t.Delete(BatchIDs, key)

@@ -94,7 +94,7 @@ func (s *Ledger) invite(t *tx, o *order.Order, now time.Time) error {
 
 // untidy reports whether a claim may have to change the order before it chooses one.
 func untidy(e *order.Entry, c order.Claim, now time.Time) bool {
-	return e.Expired(now) || e.Closed && !e.Claimed || c.Lacks(e) || e.Terms.Guarded && !e.Guarded
+	return e.Expired(now) || e.Replaced || e.Closed && !e.Claimed || c.Lacks(e) || e.Terms.Guarded && !e.Guarded
 }
 
 // tidy ends or takes back an order for which untidy is true, if that is due.
@@ -116,6 +116,8 @@ func (s *Ledger) tidy(t *tx, e *order.Entry, c order.Claim, now time.Time) (chan
 		events = o.End(wire.OrderForgotten, "plane", now)
 	case e.Closed && (lost || !e.Claimed):
 		events = b.Withdraw(o, now)
+	case e.Replaced:
+		events = o.Withdraw(wire.OrderReplaced, "plane", now)
 	case lost && o.Terms.Stop != "":
 		events = o.Withdraw(wire.OrderStopped, "plane", now)
 	case lost && (c.Refuses(e) || b != nil && b.Silent(o.Number)):
@@ -294,8 +296,8 @@ func (s *Ledger) ReportOrder(ctx context.Context, req store.MachineRequest, id s
 				return out, err
 			}
 		}
-		if out.Changed && o.Ended() && report.Facts != nil {
-			if err := t.hearFacts(req.Machine, report.Facts); err != nil {
+		if out.Changed && o.Ended() && (report.Facts != nil || report.Releases != nil) {
+			if err := t.hearResult(req.Machine, report); err != nil {
 				return out, err
 			}
 		}
@@ -318,13 +320,17 @@ func (s *Ledger) ReportOrder(ctx context.Context, req store.MachineRequest, id s
 	})
 }
 
-// hearFacts stores the facts that came with a result.
-func (t *tx) hearFacts(machine string, facts map[string]string) error {
+// hearResult stores the facts and the releases that came with a result.
+func (t *tx) hearResult(machine string, report *wire.OrderReport) error {
 	r, err := t.Machine(machine)
-	if err == nil && r.HearFacts(facts) {
+	if err != nil {
+		return err
+	}
+	newFacts := r.HearFacts(report.Facts)
+	if r.HearReleases(report.Releases) || newFacts {
 		t.PutMachine(r)
 	}
-	return err
+	return nil
 }
 
 // applyReport writes what a report changes. An order that the machine gives back is cancelled if its batch is closed or
@@ -352,5 +358,9 @@ func (s *Ledger) applyReport(t *tx, o *order.Order, report *wire.OrderReport, r 
 	case o.Terms.Stop != "":
 		events = o.Withdraw(wire.OrderStopped, "plane", now)
 	}
-	return true, errors.Join(err, s.putOrder(t, o, events...))
+	err = errors.Join(err, s.putOrder(t, o, events...))
+	if err == nil && o.Terms.Release != nil && o.Succeeded() {
+		err = s.installed(t, o, now)
+	}
+	return true, err
 }

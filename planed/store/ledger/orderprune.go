@@ -89,6 +89,7 @@ func (s *Ledger) dropOrphan(t *tx, number uint64) error {
 	}
 	t.Delete(OrderTerms, SeqKey(number))
 	t.Delete(GuardedOrders, SeqKey(number))
+	t.unlistVersion(number, terms)
 	t.Delete(OrderStops, openKey(terms.Machine, number))
 	t.Delete(Recalls, openKey(terms.Machine, number))
 	b, err := s.bookOf(t).batch(terms.BatchNumber)

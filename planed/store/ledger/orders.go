@@ -249,6 +249,9 @@ func (s *Ledger) putOrder(t *tx, o *order.Order, events ...audit.Event) error {
 		t.Hold(o.Submitter, -o.Size)
 	}
 	t.Delete(sealedTable(o), SeqKey(o.Number))
+	if o.Code == wire.OrderReplaced {
+		t.unlistVersion(o.Number, o.Terms)
+	}
 	if was && o.MayHaveRun() {
 		t.Put(Recalls, open, []byte(o.ID))
 	}

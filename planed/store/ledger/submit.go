@@ -38,6 +38,7 @@ type submission struct {
 	batch      *order.Batch // its number is 0 until it has an order
 	token, key string       // see order.Terms
 	last       uint64       // the highest number of an order
+	since      int64        // see order.Release.Since; 0 until an order needs it
 	rows       map[string]*machine.Row
 }
 
@@ -126,7 +127,7 @@ func (n *submission) prefetch() (err error) {
 		prefetchTargets(n.t, BatchOrders, current)
 	}
 	keys, err := prefetchQueues(n.t, slices.DeleteFunc(machines, func(id string) bool { return n.rows[id] == nil }))
-	if slices.ContainsFunc(n.Orders, func(o wire.OrderSubmission) bool { return o.Replaces != "" }) {
+	if n.batch.Release != nil || slices.ContainsFunc(n.Orders, func(o wire.OrderSubmission) bool { return o.Replaces != "" }) {
 		n.t.PrefetchKeys(Orders, keys)
 	}
 	return err
@@ -287,6 +288,9 @@ func (n *submission) store(o *order.Order, sealed []byte) error {
 		t.book.batches[o.Number] = n.batch
 		t.Put(BatchIDs, batchKey(o.Submitter, n.ID), number)
 		t.PrefetchPrefixes(BatchOrders, [][]byte{number})
+		if err := t.putAbout(o.Number, n.About); err != nil {
+			return err
+		}
 	}
 	member := memberKey(n.batch.Number, o.Machine)
 	events := n.batch.Add(o, n.BatchSubmission, t.Get(BatchOrders, member) != nil, n.by)
@@ -297,6 +301,9 @@ func (n *submission) store(o *order.Order, sealed []byte) error {
 		t.Put(sealedTable(o), number, sealed)
 	} else {
 		events = append(events, n.batch.Withdraw(o, n.now)...)
+	}
+	if o.Terms.Release != nil {
+		return n.storeVersion(o, events)
 	}
 	return errors.Join(n.ledger.putOrder(t, o, events...), n.ledger.requeue(t, o.Machine))
 }

@@ -41,11 +41,17 @@ const (
 	BatchIDs      Table = "batch_id"      // ID, "/" and submitter → number
 	BatchOrders   Table = "batch_order"   // number of the batch and machine ID → number of the current order
 	KeyOrigins    Table = "key_origin"    // fingerprint → originRecord
+
+	// A planed without releases neither reads nor changes these.
+	BatchAbouts   Table = "batch_about"   // number of the batch → wire.BatchAbout
+	Releases      Table = "release"       // name → order.Release
+	ReleaseOrders Table = "release_order" // machine ID, name, "/" and number of a version that is not installed → number of its latest order
 )
 
 // Tables lists the tables above.
 var Tables = []Table{Installations, Persons, Keys, RemovedKeys, Sessions, Invitations, Tokens, Approvals, Guesses, Rotations,
-	Logs, LogTexts, Orders, OrderIDs, OpenOrders, SealedOrders, OrderTerms, GuardedOrders, OrderStops, Recalls, Invited, Batches, BatchIDs, BatchOrders, KeyOrigins}
+	Logs, LogTexts, Orders, OrderIDs, OpenOrders, SealedOrders, OrderTerms, GuardedOrders, OrderStops, Recalls, Invited, Batches, BatchIDs, BatchOrders, KeyOrigins,
+	BatchAbouts, Releases, ReleaseOrders}
 
 // SeqKey returns the key of an order or audit entry with this number.
 func SeqKey(n uint64) []byte { return binary.BigEndian.AppendUint64(nil, n) }

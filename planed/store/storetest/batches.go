@@ -49,6 +49,11 @@ func runBatches(t *testing.T, fresh func(t *testing.T) Fixture) {
 		{"StrangerCannotUseUpID", strangerCannotUseUpID},
 		{"NewOwnerSeesRunningOrders", newOwnerSeesRunningOrders},
 		{"NewPersonSeesNothingOfFormerOne", newPersonSeesNothingOfFormerOne},
+		{"SleeperRunsOnlyLatestVersion", sleeperRunsOnlyLatestVersion},
+		{"MachineFallsBackToGoodVersion", machineFallsBackToGoodVersion},
+		{"RemovalReplacesAllVersions", removalReplacesAllVersions},
+		{"ReleasesRunInTheirFirstSequence", releasesRunInTheirFirstSequence},
+		{"ReleaseOutlivesItsBatches", releaseOutlivesItsBatches},
 		{"PacingMatchesModel", pacingMatchesModel},
 	} {
 		t.Run(c.name, func(t *testing.T) { c.f(t, fresh(t)) })

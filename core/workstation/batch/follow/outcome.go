@@ -2,6 +2,7 @@ package follow
 
 import (
 	"cmp"
+	"fmt"
 	"slices"
 
 	"fleet.example/fleet/core/command"
@@ -70,6 +71,14 @@ func remedy(o wire.OrderRecord) string {
 		return "the machine's disk would forget the order at the reboot; fleet show " + name + " has the remedy"
 	case wire.OrderCannotReboot:
 		return "--reboot needs an agent that runs as root, or a rule in sudoers such as: ACCOUNT ALL=(root) NOPASSWD: /sbin/reboot"
+	case wire.OrderReleaseOlder:
+		return "the machine has a later version of the release; to see it: fleet show " + name
+	case wire.OrderReleaseAhead:
+		return "the version was signed more than an hour ahead of the machine's clock; correct the clock of the computer that published it"
+	case wire.OrderReleasesFull:
+		return fmt.Sprintf("a machine has at most %d releases; to see them: fleet show %s", wire.MaxReleases, name)
+	case wire.OrderEachUnreadable:
+		return "the machine's entry was sealed for a key that the machine no longer has; give the entry again with --each"
 	case wire.OrderWorkspaceMissing:
 		return "fleet workspace ls " + name + " lists the workspaces"
 	}

@@ -1,0 +1,74 @@
+package release
+
+import (
+	"encoding/json"
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/system/durable"
+	"fleet.example/fleet/core/system/rmtree"
+)
+
+// Each check has a directory with the ID of its session as the name, and these two entries.
+const (
+	settingsFile = "check.json"
+	scriptDir    = "script"
+)
+
+// Check is the script that verifies a version, with what its order gave it. The variables can be secrets, so it is kept
+// in a private file without a spare copy, and only while the version is current.
+type Check struct {
+	Script []byte                `json:"-"`
+	Argv   []wire.Exact          `json:"argv"` // the name of the script's file, and its arguments
+	Env    map[string]wire.Exact `json:"env"`
+	Dir    wire.Exact            `json:"dir"` // as wire.SessionRequest.Dir
+}
+
+// Format implements fmt.Formatter, because a check contains secrets.
+func (Check) Format(f fmt.State, _ rune) { fmt.Fprint(f, "[check]") }
+
+func (k *Keeper) storeCheck(session string, c *Check) error {
+	dir := filepath.Join(k.Dir, session)
+	if err := os.MkdirAll(filepath.Join(dir, scriptDir), 0o700); err != nil {
+		return err
+	}
+	settings, _ := json.Marshal(c) // never fails: it has only strings
+	return errors.Join(
+		durable.WriteFile(filepath.Join(dir, scriptDir, string(c.Argv[0])), c.Script, 0o700),
+		durable.WriteFile(filepath.Join(dir, settingsFile), settings, 0o600),
+		durable.SyncDir(k.Dir))
+}
+
+// ReadCheck returns the check of a version, and the path of its script.
+func (k *Keeper) ReadCheck(v Version) (c Check, path string, err error) {
+	dir := filepath.Join(k.Dir, v.Session)
+	settings, err := durable.ReadPrivate(filepath.Join(dir, settingsFile), 2*wire.MaxOrderText)
+	if err != nil {
+		return c, "", err
+	}
+	if json.Unmarshal(settings, &c) != nil || len(c.Argv) == 0 {
+		return c, "", errors.New("its settings are damaged")
+	}
+	path = filepath.Join(dir, scriptDir, string(c.Argv[0]))
+	c.Script, err = durable.ReadPrivate(path, wire.MaxOrderInput)
+	return c, path, err
+}
+
+// sweepChecks removes the checks that the document does not name. After a failure, the next write tries again.
+func (k *Keeper) sweepChecks() {
+	named := map[string]bool{}
+	for _, versions := range []map[string]Version{k.doc.Current, k.doc.Attempts} {
+		for _, v := range versions {
+			named[v.Session] = true
+		}
+	}
+	entries, _ := os.ReadDir(k.Dir)
+	for _, e := range entries {
+		if !named[e.Name()] {
+			rmtree.Remove(filepath.Join(k.Dir, e.Name()))
+		}
+	}
+}

@@ -1,0 +1,269 @@
+// Package release keeps the version that this machine has of each release, and the script that verifies it (R51). It must
+// know neither the plane nor how sessions are created.
+//
+// # Invariants
+//
+//  1. A version becomes current only after the session of its order has succeeded. The number of a release never falls.
+//  2. A release has at most one attempt at a time, so an order is judged against a number that stays while it runs.
+//  3. A current version has the check that its order brought, or none.
+//
+// # Crashes
+//
+// Everything but the checks is in one file, which is replaced as a whole. An attempt is in it, and its check on the disk,
+// before its session is created. The session keeps its own result, so whichever agentd finds an attempt asks the session
+// and settles it. Settling is one write. If that write fails, the memory is right, and Settle tries again. A check is
+// removed only after a file that does not name it has been written.
+package release
+
+import (
+	"cmp"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io/fs"
+	"maps"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/system/durable"
+)
+
+const (
+	// maxRemoved is how many removed releases keep their numbers. The oldest one makes room.
+	maxRemoved = 256
+	maxFile    = 1 << 20
+)
+
+// Errors of Keeper.Reserve.
+var (
+	ErrCurrent = errors.New("the machine has this version")
+	ErrOlder   = errors.New("the machine has a later version")
+	ErrAhead   = errors.New("the version is from the future")
+	ErrFull    = errors.New("the machine has too many releases")
+	ErrBusy    = errors.New("another order of the release has not ended")
+)
+
+// ErrDamaged means that the file is lost, so the machine accepts any version.
+var ErrDamaged = errors.New("the record of releases is damaged")
+
+// Version is a version with the session that has installed it, or that tries to.
+type Version struct {
+	wire.ReleaseMark
+	Session string `json:"session"`
+	Checked bool   `json:"checked,omitempty"` // Keeper.Dir has a check under the session's ID
+}
+
+// document is the content of the file. Its keys are the names of the releases.
+type document struct {
+	Current  map[string]Version `json:"current"`
+	Attempts map[string]Version `json:"attempts"`
+}
+
+// Fate says what has become of a session.
+type Fate int
+
+// Values of Fate.
+const (
+	Undecided Fate = iota
+	Succeeded
+	Failed
+)
+
+// Keeper keeps the versions. It is safe for concurrent use.
+type Keeper struct {
+	File string
+	Dir  string // the directory of the checks
+	// Changed is called when the result of Current has changed. It must not block.
+	Changed func()
+
+	current atomic.Pointer[[]Version]
+
+	mu       sync.Mutex
+	doc      document        // its maps are nil until the file has been read
+	starting map[string]bool // the releases whose attempts have no session yet
+	unsaved  bool
+}
+
+// Load reads the file, unless it has been read. After ErrDamaged, the Keeper works without the former content.
+func (k *Keeper) Load() error {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	return k.load()
+}
+
+func (k *Keeper) load() error {
+	if k.doc.Current != nil {
+		return nil
+	}
+	text, err := durable.ReadPrivate(k.File, maxFile)
+	var stored document
+	switch {
+	case errors.Is(err, fs.ErrNotExist):
+		err = nil
+	case err != nil:
+		return fmt.Errorf("cannot read the record of releases: %w", err)
+	case json.Unmarshal(text, &stored) != nil:
+		stored, err = document{}, ErrDamaged
+	}
+	k.doc = document{valid(stored.Current), valid(stored.Attempts)}
+	k.starting = map[string]bool{}
+	k.publish()
+	return err
+}
+
+func valid(stored map[string]Version) map[string]Version {
+	versions := map[string]Version{}
+	for name, v := range stored {
+		if v.Name == name && v.Check() == nil && wire.IsSessionID(v.Session) {
+			versions[name] = v
+		}
+	}
+	return versions
+}
+
+func (k *Keeper) publish() {
+	if len(k.doc.Current) == 0 {
+		return
+	}
+	current := []Version{}
+	for _, name := range slices.Sorted(maps.Keys(k.doc.Current)) {
+		if v := k.doc.Current[name]; !v.Removes() {
+			current = append(current, v)
+		}
+	}
+	k.current.Store(&current)
+}
+
+// Current returns the versions by name, without removed releases. It is nil only if the machine never had a release. It
+// never waits for the disk. The caller must not change the slice.
+func (k *Keeper) Current() []Version {
+	if current := k.current.Load(); current != nil {
+		return *current
+	}
+	return nil
+}
+
+// Deploying reports whether an order of the release has started and not ended.
+func (k *Keeper) Deploying(name string) bool {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	_, tried := k.doc.Attempts[name]
+	return tried
+}
+
+// Reserve judges the order of a version, and makes it the release's attempt. After a success, the caller calls Record
+// before it creates the session, and Started in any case.
+func (k *Keeper) Reserve(mark wire.ReleaseMark, session string, now time.Time) error {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	if err := k.load(); err != nil && !errors.Is(err, ErrDamaged) {
+		return err
+	}
+	has := k.doc.Current[mark.Name]
+	_, busy := k.doc.Attempts[mark.Name]
+	switch {
+	case mark.Time().After(now.Add(wire.MaxOrderAhead)):
+		return ErrAhead
+	case mark.Number < has.Number:
+		return ErrOlder
+	case busy:
+		return ErrBusy
+	case mark.Number == has.Number:
+		return ErrCurrent
+	case !mark.Removes() && has.Removes() && k.count() >= wire.MaxReleases:
+		return ErrFull
+	}
+	k.doc.Attempts[mark.Name] = Version{ReleaseMark: mark, Session: session}
+	k.starting[mark.Name] = true
+	return nil
+}
+
+// count returns how many releases the machine has if all attempts succeed.
+func (k *Keeper) count() int {
+	n := len(k.Current())
+	for name, v := range k.doc.Attempts {
+		if !v.Removes() && k.doc.Current[name].Removes() {
+			n++
+		}
+	}
+	return n
+}
+
+// Record writes a reserved attempt to the disk, with the check that the version will have. check can be nil.
+func (k *Keeper) Record(name string, check *Check) error {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	attempt := k.doc.Attempts[name]
+	k.unsaved = true // so that Settle removes what a failure leaves
+	if check != nil && !attempt.Removes() {
+		if err := k.storeCheck(attempt.Session, check); err != nil {
+			return fmt.Errorf("cannot store the check of a release: %w", err)
+		}
+		attempt.Checked = true
+		k.doc.Attempts[name] = attempt
+	}
+	return k.save()
+}
+
+// Started says that the session of a reserved attempt exists now, or never will.
+func (k *Keeper) Started(name string) {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	delete(k.starting, name)
+}
+
+// Settle ends the attempts whose sessions have a fate.
+func (k *Keeper) Settle(fate func(session string) Fate) error {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	if err := k.load(); err != nil {
+		return err
+	}
+	changed := false
+	for name, attempt := range k.doc.Attempts {
+		if k.starting[name] {
+			continue
+		}
+		switch fate(attempt.Session) {
+		case Undecided:
+			continue
+		case Succeeded:
+			k.doc.Current[name] = attempt
+			changed = true
+		}
+		delete(k.doc.Attempts, name)
+		k.unsaved = true
+	}
+	if !k.unsaved {
+		return nil
+	}
+	k.forgetRemoved()
+	err := k.save()
+	if changed {
+		k.publish()
+		k.Changed()
+	}
+	return err
+}
+
+// forgetRemoved applies maxRemoved.
+func (k *Keeper) forgetRemoved() {
+	removed := slices.DeleteFunc(slices.Collect(maps.Values(k.doc.Current)), func(v Version) bool { return !v.Removes() })
+	slices.SortFunc(removed, func(a, b Version) int { return cmp.Compare(b.Number, a.Number) })
+	for _, v := range removed[min(len(removed), maxRemoved):] {
+		delete(k.doc.Current, v.Name)
+	}
+}
+
+func (k *Keeper) save() error {
+	text, _ := json.Marshal(k.doc) // never fails: it has only numbers and strings
+	if err := durable.WriteFile(k.File, text, 0o600); err != nil {
+		return fmt.Errorf("cannot write the record of releases: %w", err)
+	}
+	k.unsaved = false
+	k.sweepChecks()
+	return nil
+}

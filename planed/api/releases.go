@@ -1,0 +1,40 @@
+package api
+
+import (
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/planed/machine"
+	"fleet.example/fleet/planed/order"
+)
+
+// releases handles GET /v1/releases. It reads the orders before the machines, so an order that succeeds in between shows
+// as its version.
+func (a *API) releases(c *call) error {
+	now, opened := a.Now(), a.Store.Epoch().Opened
+	found, err := a.Store.Releases(c.ctx(), now)
+	if err != nil {
+		return err
+	}
+	report := wire.ReleaseReport{Latest: []wire.ReleaseMark{}, Machines: []wire.ReleaseMachine{}}
+	for _, r := range found.Releases {
+		report.Latest = append(report.Latest, *r.Latest.Release)
+	}
+	orders := map[string][]*order.Order{}
+	for _, o := range found.Orders {
+		orders[o.Machine] = append(orders[o.Machine], o)
+	}
+	err = a.Store.EachMachine(c.ctx(), func(r *machine.Row) error {
+		m := a.view(r)
+		entry := wire.ReleaseMachine{ID: m.ID, Name: m.Name, Presence: m.Presence, Has: m.Releases}
+		if m.Admission != nil {
+			entry.Admission = &wire.ReleaseAdmission{ExpiresAt: m.Admission.ExpiresAt, Expired: m.Admission.Expired}
+		}
+		for _, o := range orders[m.ID] {
+			if mark := o.Terms.Release; mark.Number > m.Release(mark.Name).Number {
+				entry.Orders = append(entry.Orders, o.View(&m, m.Name, now, opened))
+			}
+		}
+		report.Machines = append(report.Machines, entry)
+		return nil
+	})
+	return c.answerOr(report, err)
+}

@@ -1,0 +1,165 @@
+package storetest
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"testing"
+	"time"
+
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/planed/machine"
+	"fleet.example/fleet/planed/order"
+	"fleet.example/fleet/planed/store"
+)
+
+func version(name string, number int64) wire.ReleaseMark {
+	return wire.ReleaseMark{Name: name, Version: fmt.Sprint("v", number), Number: number}
+}
+
+// publish submits a version for all machines, as a batch with an ID such as till2.
+func (r *rollout) publish(mark wire.ReleaseMark, by machine.By) {
+	r.Helper()
+	id := fmt.Sprint(mark.Name, mark.Number)
+	sub := &wire.BatchSubmission{ID: id, Pacing: r.pacing, Size: len(r.boxes), About: &wire.BatchAbout{Kind: wire.KindRelease, All: true, Release: &mark}}
+	for _, b := range r.boxes {
+		o := orderFor(b, id)
+		o.InTurn = true
+		sub.Orders = append(sub.Orders, o)
+	}
+	if _, err := r.s.SubmitBatch(r.Context(), sub, by, r.now); err != nil {
+		r.Fatal(err)
+	}
+}
+
+// runs lets a machine claim an order and end it.
+func (r *rollout) runs(b *Box, id string, exit int) {
+	r.Helper()
+	r.gets(b, id)
+	r.exits(b, id, exit)
+}
+
+func (r *rollout) releases() store.Releases {
+	r.Helper()
+	found, err := r.s.Releases(r.Context(), r.now)
+	if err != nil {
+		r.Fatal(err)
+	}
+	return found
+}
+
+// lacks checks the orders that Releases lists for a machine, each as its ID and its state.
+func (r *rollout) lacks(b *Box, want ...string) {
+	r.Helper()
+	var got []string
+	for _, o := range r.releases().Orders {
+		if o.Machine == b.ID {
+			got = append(got, o.ID+" "+o.State)
+		}
+	}
+	if !slices.Equal(got, want) {
+		r.Errorf("the listed orders are %q, want %q", got, want)
+	}
+}
+
+func (r *rollout) wasReplaced(b *Box, id string) {
+	r.Helper()
+	if o := r.orders(store.OrderFilter{Machine: b.ID, ID: id}, Owner)[0]; o.State != wire.OrderCancelled || o.Code != wire.OrderReplaced {
+		r.Errorf("the order %s is %s (%s)", id, o.State, o.Code)
+	}
+}
+
+func sleeperRunsOnlyLatestVersion(t *testing.T, f Fixture) { // R51
+	r := newRollout(t, f, 2, wire.Pacing{Canary: 1})
+	join(t, r.s, "mo", wire.RoleMember, "SHA256:m")
+	awake, asleep := r.boxes[0], r.boxes[1]
+	for i, exit := range []int{0, 0, 1, 0} {
+		r.publish(version("till", int64(i+1)), []machine.By{Owner, Member}[i%2])
+		r.runs(awake, fmt.Sprint("till", i+1), exit)
+	}
+	f.Crash(t, r.s)
+	r.s = f.Open(t)
+	r.wasReplaced(asleep, "till1")
+	r.waits(asleep, "till2", wire.OrderWaitsRelease)
+	r.lacks(awake)
+	r.lacks(asleep, "till2 waiting", "till3 cancelled", "till4 waiting")
+	r.gets(asleep, "till4")
+	r.gets(asleep, "", "till4")
+	has := []wire.MachineRelease{{ReleaseMark: version("till", 4)}}
+	r.report(asleep, "till4", &wire.OrderReport{State: wire.OrderDone, Exit: new(0), Releases: has})
+	r.gets(asleep, "")
+	r.wasReplaced(asleep, "till2")
+	r.lacks(asleep)
+	if got := row(t, r.s, asleep.ID).Told.Releases; !slices.Equal(got, has) {
+		t.Errorf("after the result, the machine has %v", got)
+	}
+}
+
+func machineFallsBackToGoodVersion(t *testing.T, f Fixture) { // R51
+	r := newRollout(t, f, 3, wire.Pacing{Canary: 1})
+	canary, early, late := r.boxes[0], r.boxes[1], r.boxes[2]
+	r.publish(version("till", 1), Owner) // no machine tries it
+	r.publish(version("till", 2), Owner)
+	r.wasReplaced(late, "till1")
+	r.runs(canary, "till2", 0)
+	r.publish(version("till", 3), Owner)
+	r.gets(canary, "till3")
+	r.gets(early, "")
+	r.exits(canary, "till3", 1)
+	r.runs(early, "till2", 0)
+
+	r.publish(version("till", 4), Owner)
+	if _, err := r.s.CancelOrder(t.Context(), late.ID, "till4", Owner, r.now); err != nil {
+		t.Fatal(err)
+	}
+	r.gets(late, "till2")
+	if till := r.releases().Releases[0]; till.Latest.Release.Number != 4 || len(till.Good) != 1 || till.Good[0].Release.Number != 2 {
+		t.Errorf("the release is %+v", till)
+	}
+}
+
+func removalReplacesAllVersions(t *testing.T, f Fixture) {
+	r := newRollout(t, f, 2, wire.Pacing{})
+	r.publish(version("till", 1), Owner)
+	r.runs(r.boxes[0], "till1", 0)
+	r.publish(wire.ReleaseMark{Name: "till", Number: 2}, Owner)
+	r.wasReplaced(r.boxes[1], "till1")
+	r.gets(r.boxes[1], "till2")
+}
+
+func releasesRunInTheirFirstSequence(t *testing.T, f Fixture) {
+	r := newRollout(t, f, 2, wire.Pacing{})
+	awake, asleep := r.boxes[0], r.boxes[1]
+	for _, mark := range []wire.ReleaseMark{version("os", 1), version("app", 2), version("os", 3)} {
+		r.publish(mark, Owner)
+		r.runs(awake, fmt.Sprint(mark.Name, mark.Number), 0)
+	}
+	r.waits(asleep, "app2", wire.OrderWaitsTurn)
+	r.waits(asleep, "os3")
+	r.runs(asleep, "os3", 0)
+	r.runs(asleep, "app2", 0)
+	r.gets(asleep, "")
+}
+
+// expirer is the hourly cleanup, which every store has from package ledger.
+type expirer interface {
+	Expire(ctx context.Context, now time.Time)
+}
+
+func releaseOutlivesItsBatches(t *testing.T, f Fixture) {
+	r := newRollout(t, f, 2, wire.Pacing{})
+	mark := version("till", 1)
+	r.publish(mark, Owner)
+	r.runs(r.boxes[0], "till1", 0)
+	if b, err := r.s.Batch(t.Context(), "dana", "till1", Owner, r.now); err != nil || b.About.Title() != "release till=v1" {
+		t.Errorf("the batch is about %v: %v", b.About, err)
+	}
+	for range 2 { // first the waiting order expires, then its record goes
+		r.now = r.now.Add(order.KeptFor + time.Hour)
+		r.s.(expirer).Expire(t.Context(), r.now)
+	}
+	found := r.releases()
+	if left := r.orders(store.OrderFilter{}, Owner); len(left)+len(found.Orders) > 0 || *found.Releases[0].Good[0].Release != mark {
+		t.Errorf("%d orders are left, and the releases are %+v", len(left), found)
+	}
+}
