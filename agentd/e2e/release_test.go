@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"filippo.io/age"
+	"golang.org/x/crypto/ssh"
 
 	"fleet.example/fleet/contrib/test/fakeplane"
 	"fleet.example/fleet/core/protocol/wire"
@@ -178,4 +179,30 @@ func TestGuardedFilesCannotChangeHowScriptRuns(t *testing.T) { // R37
 	if out != "/usr/bin:/bin unset\n" {
 		t.Errorf("the output is %q", out)
 	}
+}
+
+func TestLimitedKeyPublishesReleaseWithFiles(t *testing.T) { // R37, R51
+	c := newChange(t)
+	c.key = newSigner(t)
+	const script = `cat "$FLEET_EACH"`
+	file := filepath.Join(c.work, "deploy.sh")
+	os.WriteFile(file, []byte(script), 0o600)
+	allow := func(flags ...string) {
+		c.must(string(ssh.MarshalAuthorizedKey(c.key.PublicKey())), append([]string{"signers", "add", "--allow-script", file}, flags...)...)
+	}
+	deploy := func(number int64, paths ...string) func(*wire.Order) {
+		return func(o *wire.Order) {
+			till(number)(o)
+			c.each(false, paths...)(o)
+			o.Argv, o.Script = []wire.Exact{"deploy.sh"}, []byte(script)
+		}
+	}
+	allow("--allow-release", "till")
+	c.runs("early", "", deploy(1, "kiosk"), "refused not_allowed")
+	allow("--allow-release", "till", "--allow-files")
+	c.runs("link", "", deploy(2, "kiosk>"+file), "done 125")
+	if out := c.runs("build", "", deploy(3, "kiosk"), "done 0"); out != "kiosk" {
+		t.Errorf("the output is %q", out)
+	}
+	c.has("[till=v3]")
 }

@@ -43,6 +43,10 @@ as not_allowed, also --fetch, --repair, --alone and stops of other signers' orde
 split into words as by a shell. If it needs a shell, as a pipeline does, the machine allows
 sh -c COMMAND. A date without a time is the start of that day on this computer.
 
+--allow-files lets the key bring files to its scripts. It can then do whatever the scripts do with
+them. The machine refuses links that lead outside the files, and hidden files or modules of Python
+and Node.js among the top names. --allow-release lets the key publish a release, but not remove it.
+
 The options command= and expiry-time= in the file of --key act as --allow and --until.
 
 --orders-only and --until alone guard only against mistakes: such a key can run any command,
@@ -88,7 +92,16 @@ func (a signersAddition) command() (args []string, input []byte) {
 	if a.allOrdersOnly() {
 		return []string{"signers", "add", "--orders-only"}, signerfile.FormatPlain(a.keys)
 	}
-	return []string{"signers", "add"}, signerfile.Format(a.keys)
+	args = []string{"signers", "add"}
+	if a.needsReleases() {
+		args = append(args, compat.RefusedWithoutReleases)
+	}
+	return args, signerfile.Format(a.keys)
+}
+
+// needsReleases reports whether a key may bring files or publish a release.
+func (a signersAddition) needsReleases() bool {
+	return slices.ContainsFunc(a.keys, func(s wire.Signer) bool { return s.Limits != nil && (s.Limits.Files || len(s.Limits.Releases) > 0) })
 }
 
 func (a signersAddition) allOrdersOnly() bool {
@@ -106,6 +119,9 @@ func (a signersAddition) add(ctx context.Context, link operator.Link) error {
 		args = append(args, compat.RefusedWithoutLimits)
 	}
 	_, err := a.installer.Agentd(ctx, link, input, args...)
+	if a.needsReleases() && fault.CodeOf(err) == tooold.CodeAgent {
+		return upkeep.AgentTooOld(link, "for --allow-files and --allow-release")
+	}
 	if a.needsLimits() && fault.CodeOf(err) == tooold.CodeAgent {
 		return upkeep.AgentTooOld(link, "for limited keys")
 	}

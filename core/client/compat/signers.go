@@ -16,6 +16,12 @@ import (
 // It serves the agent of 1edeeb83, which would call their lines malformed.
 const RefusedWithoutLimits = "--number=0"
 
+// RefusedWithoutReleases does the same for an agent that knows neither --allow-files nor --allow-release. Such an agent
+// would accept the key without these rights.
+//
+// It serves the agent of 93ec24a9.
+const RefusedWithoutReleases = "--allow-files=false"
+
 // RemoveSignersScript removes signers from the agent in $data. Its arguments are the flag --number and the
 // fingerprints. It ends as `agentd signers rm` does: the exit code 5 means that the machine lacked a key, and has lost
 // the others.

@@ -1,9 +1,12 @@
 package order
 
 import (
+	"bytes"
 	"errors"
 	"fmt"
+	"path"
 	"slices"
+	"strings"
 	"time"
 
 	"fleet.example/fleet/core/protocol/wire"
@@ -128,5 +131,30 @@ func allowsFiles(limits *wire.SignerLimits, o *wire.Order) error {
 	case len(o.Script) == 0:
 		return errors.New("a limited key may bring files only to a script")
 	}
+	for _, script := range scriptsOf(o) {
+		if !hasKnownInterpreter(script.Content) {
+			return fmt.Errorf("a limited key may not bring files to %.64q, because its interpreter could read settings from them; "+
+				"use a script for a shell, Python, Perl, Ruby or Node.js, with an absolute path in its #! line", string(script.Name))
+		}
+	}
 	return nil
+}
+
+// knownInterpreters read nothing from the working directory that wire.Order.Guarded lets through.
+var knownInterpreters = []string{"sh", "ash", "bash", "dash", "ksh", "zsh", "python", "perl", "ruby", "node"}
+
+// hasKnownInterpreter reports whether a script runs with sh, or its #! line names one of knownInterpreters by an absolute
+// path or through env.
+func hasKnownInterpreter(script []byte) bool {
+	first, _, _ := bytes.Cut(script, []byte("\n"))
+	line, found := strings.CutPrefix(string(first), "#!")
+	words := strings.Fields(line)
+	if !found || len(words) == 0 {
+		return true
+	}
+	program := words[0]
+	if path.Base(program) == "env" && path.IsAbs(program) && len(words) == 2 && !strings.Contains(words[1], "/") {
+		program = "/" + words[1]
+	}
+	return path.IsAbs(program) && slices.Contains(knownInterpreters, strings.TrimRight(path.Base(program), "0123456789."))
 }

@@ -18,6 +18,8 @@ type Narrowing struct {
 	ordersOnly bool
 	commands   []string
 	scripts    []string
+	files      bool
+	releases   []string
 	until      string
 	untilSet   bool
 }
@@ -27,6 +29,8 @@ func (n *Narrowing) Flags() command.Flags {
 	return command.Flags{
 		command.Strings(&n.commands, "allow", "let the keys run only this `COMMAND` with exactly these arguments; can be repeated"),
 		command.Strings(&n.scripts, "allow-script", "let the keys run only the script that `FILE` has now, without arguments; can be repeated"),
+		command.Bool(&n.files, "allow-files", "let the keys bring files to the scripts of --allow-script, with --file and --each"),
+		command.Strings(&n.releases, "allow-release", "let the keys publish versions of the release `NAME`; can be repeated"),
 		command.String(&n.until, "until", "", "accept the keys only before `DATE`: 2027-03-31, 2027-03-31T18:00 or RFC 3339").SetAnywhere(&n.untilSet),
 		command.Bool(&n.ordersOnly, "orders-only", "let the keys sign any order, but not a new URL or root certificate of the plane"),
 	}
@@ -56,10 +60,21 @@ func (n *Narrowing) Apply(keys []wire.Signer, now time.Time) ([]wire.Signer, err
 
 // limits returns the limits that the flags give, or nil.
 func (n *Narrowing) limits(now time.Time) (*wire.SignerLimits, error) {
-	if len(n.commands) == 0 && len(n.scripts) == 0 && !n.untilSet {
+	confines := len(n.commands)+len(n.scripts) > 0
+	switch {
+	case n.files && len(n.scripts) == 0:
+		return nil, fault.Usagef("--allow-files needs --allow-script")
+	case len(n.releases) > 0 && !confines:
+		return nil, fault.Usagef("--allow-release needs --allow-script or --allow")
+	case !confines && !n.untilSet:
 		return nil, nil
 	}
-	limits := new(wire.SignerLimits)
+	limits := &wire.SignerLimits{Files: n.files, Releases: slices.Compact(slices.Sorted(slices.Values(n.releases)))}
+	for _, name := range limits.Releases {
+		if err := wire.CheckReleaseName(name); err != nil {
+			return nil, fault.Usagef("--allow-release %q: %w", name, err)
+		}
+	}
 	for _, text := range n.commands {
 		argv, err := ParseCommand(text)
 		if err != nil {

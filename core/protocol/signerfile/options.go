@@ -18,6 +18,11 @@ const (
 	optionExpiry     = "expiry-time"
 	optionOrdersOnly = "orders-only"
 
+	// An optionScript with noScript as its digest has one of the other two as its name. A release's name follows the last.
+	noScript     = "0000000000000000000000000000000000000000000000000000000000000000"
+	rightFiles   = "allow:files"
+	rightRelease = "allow:release:"
+
 	expiryLayout = "20060102150405"
 )
 
@@ -82,7 +87,15 @@ func addLimit(limits *wire.SignerLimits, name, quoted string) error {
 		if err != nil || len(sum) != 32 || file != ScriptName(file) {
 			return errors.New("the value must be a SHA-256 in hexadecimal, a space, and the name of the script")
 		}
-		limits.Scripts = append(limits.Scripts, wire.AllowedScript{SHA256: hex.EncodeToString(sum), Name: file})
+		release, isRelease := strings.CutPrefix(file, rightRelease)
+		switch {
+		case digest == noScript && file == rightFiles:
+			limits.Files = true
+		case digest == noScript && isRelease && wire.CheckReleaseName(release) == nil:
+			limits.Releases = append(limits.Releases, release)
+		default:
+			limits.Scripts = append(limits.Scripts, wire.AllowedScript{SHA256: hex.EncodeToString(sum), Name: file})
+		}
 	case optionExpiry:
 		until, err := parseExpiry(value)
 		if err != nil {
@@ -126,6 +139,12 @@ func formatOptions(limits *wire.SignerLimits) string {
 	for _, script := range limits.Scripts {
 		add(optionScript, script.SHA256+" "+script.Name)
 	}
+	if limits.Files {
+		add(optionScript, noScript+" "+rightFiles)
+	}
+	for _, release := range limits.Releases {
+		add(optionScript, noScript+" "+rightRelease+release)
+	}
 	if !limits.Until.IsZero() {
 		add(optionExpiry, limits.Until.UTC().Format(expiryLayout)+"Z")
 	}
@@ -146,6 +165,12 @@ func Describe(s wire.Signer) string {
 	}
 	for _, script := range s.Limits.Scripts {
 		allowed = append(allowed, fmt.Sprintf("script %s (%.12s)", script.Name, script.SHA256))
+	}
+	if s.Limits.Files {
+		allowed = append(allowed, "with files")
+	}
+	for _, release := range s.Limits.Releases {
+		allowed = append(allowed, "as release "+release)
 	}
 	words := "orders"
 	if len(allowed) > 0 {

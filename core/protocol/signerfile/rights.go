@@ -6,7 +6,7 @@ import (
 	"fleet.example/fleet/core/protocol/wire"
 )
 
-// Common returns the key of "a" with the rights that both signers have. "left" is false if they share no command.
+// Common returns the key of "a" with the rights that both signers have. "left" is false if they share no right.
 func Common(a, b wire.Signer) (common wire.Signer, left bool) {
 	common = a
 	common.OrdersOnly = a.OrdersOnly || b.OrdersOnly
@@ -28,11 +28,15 @@ func Common(a, b wire.Signer) (common wire.Signer, left bool) {
 	case !a.Confined():
 		limits.Commands = b.Limits.Commands
 		limits.Scripts = b.Limits.Scripts
+		limits.Files = b.Limits.Files
+		limits.Releases = b.Limits.Releases
 		return common, true
 	}
 	limits.Commands = slices.DeleteFunc(slices.Clone(limits.Commands), func(argv []string) bool {
 		return !slices.ContainsFunc(b.Limits.Commands, func(other []string) bool { return slices.Equal(argv, other) })
 	})
 	limits.Scripts = slices.DeleteFunc(slices.Clone(limits.Scripts), func(s wire.AllowedScript) bool { return !slices.Contains(b.Limits.Scripts, s) })
+	limits.Files = limits.Files && b.Limits.Files
+	limits.Releases = slices.DeleteFunc(slices.Clone(limits.Releases), func(name string) bool { return !slices.Contains(b.Limits.Releases, name) })
 	return common, common.Confined()
 }

@@ -6,6 +6,10 @@
 // line of a narrowed key with one more word, which makes the line invalid for such a program. A list can then go to an
 // agent of any version: the agent applies the limits or refuses the list.
 //
+// The rights to bring files and to publish a release are written as scripts with a digest that no script has. A program
+// that knows limits but not these rights therefore grants nothing for them and keeps them in the line. A new option would
+// make it refuse a team's whole list, with the removals in it.
+//
 // The package must know nothing about orders, or about where a machine keeps its lists.
 package signerfile
 

@@ -29,8 +29,7 @@ type SignerLimits struct {
 	Commands [][]string      `json:"commands,omitempty"` // each is compared with the whole of Order.Argv
 	Scripts  []AllowedScript `json:"scripts,omitempty"`
 	Until    Time            `json:"until,omitzero"` // from this time on, the machine starts no order of the key
-	// Files lets the key bring files to its scripts. Releases has the names of the releases that it may publish. Both
-	// count only together with Commands or Scripts.
+	// Files lets the key bring files to its scripts. Releases has the names of the releases that it may publish.
 	Files    bool     `json:"files,omitempty"`
 	Releases []string `json:"releases,omitempty"`
 }
@@ -69,9 +68,11 @@ func (s Signer) Kind() SignerKind {
 	return SignerFull
 }
 
-// Confined reports whether the key may run only listed commands and scripts.
+// Confined reports whether the key may run only listed commands and scripts. A key that has Files or Releases and
+// neither of these may run nothing.
 func (s Signer) Confined() bool {
-	return s.Limits != nil && len(s.Limits.Commands)+len(s.Limits.Scripts) > 0
+	l := s.Limits
+	return l != nil && (len(l.Commands)+len(l.Scripts)+len(l.Releases) > 0 || l.Files)
 }
 
 // Expired reports whether the key's time has run out.

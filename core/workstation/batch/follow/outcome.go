@@ -58,7 +58,7 @@ func remedy(o wire.OrderRecord) string {
 		return "the machine lacks lists of the team that the order could not bring; update your copy of the team's directory, and run: fleet team sync " + name
 	case wire.OrderNotAllowed:
 		return "the key is limited: it runs only its allowed commands and scripts, with exactly their arguments, and without variables, input, " +
-			"files, a directory, a workspace, --alone, --reboot or --repair\nto see what it may run: fleet signers ls " + name
+			"a directory, a workspace, --alone, --reboot or --repair; files need --allow-files, and a release needs --allow-release\nto see what it may run: fleet signers ls " + name
 	case wire.OrderSignerExpired:
 		return "the time for which the machine accepts the key has run out; a signer can extend it with fleet signers add " + name + ", the same limits and a later --until"
 	case wire.OrderUnreadable, wire.OrderNotForMachine, wire.OrderJournalLost:
