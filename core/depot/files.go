@@ -54,23 +54,14 @@ func SendFiles(ctx context.Context, room Reservation, route Route, archive io.Re
 	defer s.await()
 
 	var index []byte
-	whole := sha256.New()
-	piece := make([]byte, FilesPiece)
-	for number, last := 0, false; !last; number++ {
-		n, err := io.ReadFull(archive, piece)
-		last = err == io.EOF || err == io.ErrUnexpectedEOF
-		if err != nil && !last {
-			return nil, err
-		}
-		whole.Write(piece[:n])
-		files.SizeBytes += int64(n)
-		link, data, err := s.send(ctx, Object{slot, Files, number}, piece[:n], last)
-		if err != nil {
-			return nil, err
-		}
+	err = inPieces(archive, files, func(number int, piece []byte, last bool) error {
+		link, data, err := s.send(ctx, Object{slot, Files, number}, piece, last)
 		index = fmt.Appendf(index, "%s %s\n", macHex(data), link)
+		return err
+	})
+	if err != nil {
+		return nil, err
 	}
-	files.SHA256 = hex.EncodeToString(whole.Sum(nil))
 	link, data, err := s.send(ctx, Object{slot, Index, 0}, index, true)
 	if err != nil {
 		return nil, err
@@ -78,6 +69,26 @@ func SendFiles(ctx context.Context, room Reservation, route Route, archive io.Re
 	files.Index = link
 	files.IndexSHA256 = sha256Hex(data)
 	return files, s.await()
+}
+
+// inPieces calls use() for each body of an archive, and records its size and digest.
+func inPieces(archive io.Reader, files *wire.OrderFiles, use func(number int, piece []byte, last bool) error) error {
+	whole := sha256.New()
+	piece := make([]byte, FilesPiece)
+	for number, last := 0, false; !last; number++ {
+		n, err := io.ReadFull(archive, piece)
+		last = err == io.EOF || err == io.ErrUnexpectedEOF
+		if err != nil && !last {
+			return err
+		}
+		whole.Write(piece[:n])
+		files.SizeBytes += int64(n)
+		if err := use(number, piece[:n], last); err != nil {
+			return err
+		}
+	}
+	files.SHA256 = hex.EncodeToString(whole.Sum(nil))
+	return nil
 }
 
 // fileSender uploads one object while its caller reads and seals the next.

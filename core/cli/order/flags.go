@@ -25,6 +25,7 @@ type orderOptions struct {
 	script             string
 	scriptSet          bool
 	files, fetch       []string
+	each               eachOptions
 	alone, repair      bool
 	place              reach.Place
 	values             valueOptions
@@ -52,6 +53,7 @@ func (o *orderOptions) flags(timeout time.Duration, timeoutUsage string) command
 			command.Bool(&o.alone, "alone", "run only while nothing else runs on the machine"),
 			command.Bool(&o.repair, "repair", "start beside hung and --alone orders, and although disk or memory is low"),
 		},
+		o.each.flags(),
 		o.phases.flags(),
 		o.place.Flags(),
 		o.values.flags(),
@@ -100,6 +102,9 @@ func (o *orderOptions) job(c *command.Call, now time.Time) (batch.Job, error) {
 		return job, err
 	}
 	if err := o.addPaths(&job.Work); err != nil {
+		return job, err
+	}
+	if err := o.each.addTo(&job); err != nil {
 		return job, err
 	}
 	if o.scriptSet {

@@ -18,6 +18,7 @@ type retryOptions struct {
 	order   string
 	addNew  bool
 	values  valueOptions
+	each    eachOptions
 	window  batch.Window
 	signKey string
 	wait    bool
@@ -51,6 +52,7 @@ has the same exit codes.`,
 			command.JSONFlags(true),
 			command.Flags{command.Bool(&opts.addNew, "new", "add the machines that match the selector now")},
 			opts.values.flags(),
+			opts.each.flags(),
 			opts.window.Flags(),
 			command.Flags{
 				keyring.Flag(&opts.signKey),
@@ -85,6 +87,9 @@ func runRetry(ctx context.Context, c *command.Call, via reach.Reach, opts *retry
 	}
 	request, err := r.Request(o.Plane, values, &opts.window)
 	if err != nil {
+		return err
+	}
+	if err := opts.each.addToRetry(request.Jobs); err != nil {
 		return err
 	}
 	r.NoteUnsure(c)

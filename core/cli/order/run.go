@@ -47,6 +47,8 @@ take the ID of the batch.
 a private directory, $FLEET_FILES, which is removed at the end. The command starts there, unless
 --dir or -w is given. If they do not arrive, the exit code is 125.
 
+` + eachHelp + `
+
 ` + phasesHelp + `
 
 The plane paces the batch, also after fleet has ended. A failed canary cancels the rest. Without
@@ -123,6 +125,7 @@ func (opts *runOptions) run(ctx context.Context, c *command.Call, via reach.Reac
 	if err != nil {
 		return err
 	}
+	request.About = &wire.BatchAbout{Kind: wire.KindRun, Selector: selection.Selector(), All: selection.All()}
 	if opts.submitOnly {
 		return submitAndList(ctx, c, client, selection, request, opts.wait)
 	}

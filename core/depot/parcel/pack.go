@@ -64,7 +64,11 @@ func (p *Packer) Add(path string) error {
 	if err != nil {
 		return p.Fail(err)
 	}
-	name := filepath.Base(whole)
+	return p.AddAs(path, filepath.Base(whole))
+}
+
+// AddAs is like Add, but chooses the name.
+func (p *Packer) AddAs(path, name string) error {
 	if p.names[name] || name == "/" {
 		return p.Fail(fmt.Errorf("%s: each path needs a last name of its own", path))
 	}

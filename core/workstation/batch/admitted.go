@@ -96,6 +96,7 @@ func (s *Submitter) markUnjoined(ctx context.Context, entries []*Entry) {
 		if address, err := s.address(ctx, e.Machine); err == nil && address == oneTime.Address { // findAddresses reports the errors
 			e.older = false
 			e.withoutPhases = false
+			e.withoutReleases = false
 			e.withoutPuts = nil
 		}
 	}

@@ -57,6 +57,12 @@ func (o *Client) Close() {
 	o.Client.Close()
 }
 
+// Depot returns the chosen depot, or nil.
+func (o *Client) Depot() *operator.Depot { return o.submitter.Depot }
+
+// Key returns the key that signs the orders.
+func (o *Client) Key() *keyring.Key { return &o.key }
+
 // FindMachine returns the machine that an argument names. Names come from the plane, so a compromised plane could
 // reassign a name to another machine. findMachine therefore returns an error if this computer knows the machine by
 // another name.
@@ -105,11 +111,16 @@ func (o *Client) Prepare(ctx context.Context, request Request) (*Plan, error) {
 // Submit submits a request for fleet run or fleet order retry, and returns its machines for a follow.Watch. It
 // names the machines without an address before anything is signed.
 func (o *Client) Submit(ctx context.Context, request Request) ([]follow.Member, error) {
-	c := o.Call
 	plan, err := o.Prepare(ctx, request)
 	if err != nil {
 		return nil, err
 	}
+	return o.Send(ctx, plan)
+}
+
+// Send is the part of Submit that follows Prepare.
+func (o *Client) Send(ctx context.Context, plan *Plan) ([]follow.Member, error) {
+	c := o.Call
 	causes := fanout.CausesOn(c)
 	for _, e := range plan.Entries {
 		if e.Err != nil && !c.WantsJSON() {
@@ -122,7 +133,7 @@ func (o *Client) Submit(ctx context.Context, request Request) ([]follow.Member, 
 		return nil, err
 	}
 	if ctx.Err() != nil {
-		return nil, follow.Interrupted("batch", request.Batch)
+		return nil, follow.Interrupted("batch", plan.request.Batch)
 	}
 	var members []follow.Member
 	known := 0

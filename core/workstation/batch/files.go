@@ -28,6 +28,9 @@ type shipment struct {
 // filesFor returns what the orders of a job say about its files, and records their digest. It uploads the files only if
 // a machine lacks its order, and the depot does not have them from an earlier submission of the batch.
 func (p *Plan) filesFor(ctx context.Context, room depot.Reservation, job *Job, entries []*Entry) (*wire.OrderFiles, error) {
+	if job.KeptFiles != nil {
+		return job.KeptFiles(ctx, room)
+	}
 	entries = slices.DeleteFunc(slices.Clone(entries), func(e *Entry) bool { return e.job != job })
 	repeated, err := p.allSubmitted(ctx, entries)
 	if err != nil {
@@ -35,11 +38,11 @@ func (p *Plan) filesFor(ctx context.Context, room depot.Reservation, job *Job, e
 	}
 	earlier := p.lastingUploads(ctx, entries[0].order.ExpiresAt.Time)
 	if repeated || len(earlier) > 0 || job.Work.FilesSHA256 != "" {
-		digest := sha256.New()
-		if err := pack(digest, job.Work.Files); err != nil {
-			return nil, fmt.Errorf("cannot read the files: %w", err)
+		digest, err := FilesDigest(job.Work.Files)
+		if err != nil {
+			return nil, err
 		}
-		if err := keepDigest(&job.Work, hex.EncodeToString(digest.Sum(nil))); err != nil {
+		if err := keepDigest(&job.Work, digest); err != nil {
 			return nil, err
 		}
 	}
@@ -106,12 +109,8 @@ func (p *Plan) sendFiles(ctx context.Context, room depot.Reservation, job *Job) 
 	s := p.by
 	u := &operator.Upload{Batch: p.request.Batch, Submitter: s.Plane.Person(), Depot: s.Depot.Name(), Until: room.Until()}
 	p.shipments = append(p.shipments, shipment{Upload: u, job: job, fresh: true})
-	defer depot.CollectEarly()()
-	archive, packed := io.Pipe()
-	var packing sync.WaitGroup
-	defer packing.Wait()
-	defer archive.Close()
-	packing.Go(func() { packed.CloseWithError(pack(packed, job.Work.Files)) })
+	archive, done := Archive(job.Work.Files)
+	defer done()
 	files, err := depot.SendFiles(ctx, recordingRoom{room, s.Plane, u}, s.Depot.Route, archive)
 	if err != nil {
 		return nil, fmt.Errorf("cannot upload the files: %w", err)
@@ -150,6 +149,28 @@ func (p *Plan) settleUploads(ctx context.Context) {
 			s.Call.Notef("fleet: the uploaded files may stay in the depot until they expire: %s", err)
 		}
 	}
+}
+
+// Archive returns the archive of the paths of --file, for an upload. The caller must call done().
+func Archive(paths []wire.Exact) (archive io.Reader, done func()) {
+	collectAsUsual := depot.CollectEarly()
+	reader, writer := io.Pipe()
+	var packing sync.WaitGroup
+	packing.Go(func() { writer.CloseWithError(pack(writer, paths)) })
+	return reader, func() {
+		reader.Close()
+		packing.Wait()
+		collectAsUsual()
+	}
+}
+
+// FilesDigest returns the value of operator.Work.FilesSHA256 for the paths of --file.
+func FilesDigest(paths []wire.Exact) (string, error) {
+	digest := sha256.New()
+	if err := pack(digest, paths); err != nil {
+		return "", fmt.Errorf("cannot read the files: %w", err)
+	}
+	return hex.EncodeToString(digest.Sum(nil)), nil
 }
 
 func pack(w io.Writer, paths []wire.Exact) error {

@@ -9,6 +9,7 @@ import (
 
 	"fleet.example/fleet/core/client/planeclient"
 	"fleet.example/fleet/core/command"
+	"fleet.example/fleet/core/depot"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/fault/tooold"
 	"fleet.example/fleet/core/protocol/order"
@@ -29,6 +30,9 @@ type Submitter struct {
 	Key    Key
 	Depot  *operator.Depot // nil if the person has not chosen one
 	Via    reach.Reach     // fetches missing addresses
+
+	room     depot.Reservation // the last one that was made, or nil
+	roomNeed depot.Need
 }
 
 // Request describes one round of a batch.
@@ -36,6 +40,7 @@ type Request struct {
 	Batch  string
 	Round  int
 	Pacing wire.Pacing
+	About  *wire.BatchAbout // can be nil
 	// Members has the IDs of the machines that are in the batch already, as far as the caller knows.
 	Members map[string]bool
 	// Needs names the command or flag that a plane without batches cannot serve. If it is empty, such a plane gets the
@@ -56,6 +61,11 @@ type Job struct {
 	// ExpiryChosen means that the expiry in Work is no default.
 	ExpiryChosen bool
 	Filter       *wire.MachineFilter // see operator.Submission
+	// Each is set together with Work.Each. WithEach gives entries also to machines that have not joined.
+	Each     EachSource
+	WithEach bool
+	// KeptFiles, if set, replaces the upload of Work.Files.
+	KeptFiles func(context.Context, depot.Reservation) (*wire.OrderFiles, error)
 }
 
 // Entry is the state of one machine of a request.
@@ -68,19 +78,26 @@ type Entry struct {
 	// Err says why the order was not submitted, or why it will never run.
 	Err error
 
-	job           *Job
-	address       order.Address
-	older         bool  // the agent or the plane does not know batches
-	withoutPhases bool  // the agent does not know phases
-	withoutPuts   error // why the machine cannot upload with presigned PUT, or nil
-	order         *wire.Order
-	signed        signed
-	lists         *teamlist.Update // nil unless the team has a chain
-	lost          bool             // the plane's answer did not arrive
+	job             *Job
+	address         order.Address
+	older           bool // the agent or the plane does not know batches
+	withoutPhases   bool // the agent does not know phases
+	withoutReleases bool // the agent knows neither releases nor --each
+	each            *wire.OrderEach
+	withoutPuts     error // why the machine cannot upload with presigned PUT, or nil
+	order           *wire.Order
+	signed          signed
+	lists           *teamlist.Update // nil unless the team has a chain
+	lost            bool             // the plane's answer did not arrive
 }
 
 // phaseFlags names the flags that give an order phases.
 const phaseFlags = "--verify, --within, --soak, --undo or --reboot"
+
+// releaseFlags names the flags that need wire.FeatureReleases.
+const releaseFlags = "--release or --each"
+
+func (j *Job) needsReleases() bool { return j.Work.Release != nil || j.Work.Each != "" }
 
 func (e *Entry) hasPhases() bool { return e.job != nil && e.job.Work.Phases != nil }
 
@@ -93,6 +110,7 @@ type Plan struct {
 	by         *Submitter
 	request    Request
 	olderPlane bool
+	keepsAbout bool // the plane accepts wire.BatchSubmission.About
 	shipments  []shipment
 }
 
@@ -108,9 +126,7 @@ func (s *Submitter) Prepare(ctx context.Context, r Request) (*Plan, error) {
 			p.Entries = append(p.Entries, &Entry{Machine: m, job: &r.Jobs[i]})
 		}
 	}
-	var err error
-	p.olderPlane, err = s.markOlder(ctx, p.Entries)
-	if err != nil {
+	if err := p.markOlder(ctx); err != nil {
 		return nil, err
 	}
 	if p.olderPlane && r.Needs != "" {
@@ -122,34 +138,42 @@ func (s *Submitter) Prepare(ctx context.Context, r Request) (*Plan, error) {
 	if err := checkAgents(p.Entries); err != nil {
 		return nil, err
 	}
-	return p, s.findAddresses(ctx, p.Entries)
+	if err := s.findAddresses(ctx, p.Entries); err != nil {
+		return nil, err
+	}
+	p.addEach()
+	return p, nil
 }
 
-// markOlder sets what each entry lacks. It reports whether the plane itself is too old for batches, and
-// returns an error if it is too old for the phases of an order.
-func (s *Submitter) markOlder(ctx context.Context, entries []*Entry) (olderPlane bool, err error) {
-	ids := make([]string, len(entries))
-	for i, e := range entries {
+// markOlder sets what the plane and each entry lack. It returns an error if the plane is too old for an order.
+func (p *Plan) markOlder(ctx context.Context) error {
+	ids := make([]string, len(p.Entries))
+	for i, e := range p.Entries {
 		ids[i] = e.ID
 	}
-	older, err := s.Client.OlderAgents(ctx, ids)
-	olderPlane = err != nil && fault.Of(err).Code == planeclient.CodeNoBatches
-	if err != nil && !olderPlane {
-		return false, err
+	older, err := p.by.Client.OlderAgents(ctx, ids)
+	p.olderPlane = err != nil && fault.Of(err).Code == planeclient.CodeNoBatches
+	if err != nil && !p.olderPlane {
+		return err
 	}
-	for _, e := range entries {
-		e.older = olderPlane || older.WithoutBatches[e.ID]
+	p.keepsAbout = !p.olderPlane && !older.PlaneWithoutReleases
+	for _, e := range p.Entries {
+		e.older = p.olderPlane || older.WithoutBatches[e.ID]
 		e.withoutPhases = older.WithoutPhases[e.ID]
+		e.withoutReleases = older.WithoutReleases[e.ID]
 		if older.PlaneWithoutPuts {
 			e.withoutPuts = tooold.Plane(forPuts)
 		} else if older.WithoutPuts[e.ID] {
 			e.withoutPuts = tooold.Agent(e.Label(), forPuts)
 		}
-		if e.hasPhases() && (olderPlane || older.PlaneWithoutPhases) {
-			return false, tooold.Plane("for " + phaseFlags + "; nothing was submitted")
+		if e.hasPhases() && (p.olderPlane || older.PlaneWithoutPhases) {
+			return tooold.Plane("for " + phaseFlags + "; nothing was submitted")
+		}
+		if e.job.needsReleases() && !p.keepsAbout {
+			return tooold.Plane("for " + releaseFlags + "; nothing was submitted")
 		}
 	}
-	return olderPlane, nil
+	return nil
 }
 
 func (s *Submitter) planeTooOld(needs string) error {
@@ -162,7 +186,13 @@ func checkAgents(entries []*Entry) error {
 	var names []string
 	var needs string
 	for _, e := range entries {
-		if e.hasPhases() && e.withoutPhases {
+		if e.job.Work.Release != nil && e.withoutReleases {
+			// One old agent must not hold up a release, with which it can catch up after its update.
+			e.LeftOut = tooold.Agent(e.Label(), "for releases")
+		} else if e.job.needsReleases() && e.withoutReleases {
+			names = append(names, e.Label())
+			needs = "--each"
+		} else if e.hasPhases() && e.withoutPhases {
 			names = append(names, e.Label())
 			needs = phaseFlags
 		} else if flag := e.job.needsNewAgent(); e.older && flag != "" {

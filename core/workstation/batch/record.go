@@ -29,7 +29,7 @@ func (p *Plan) keepRecords(now time.Time) []*record {
 			Submitter:  plane.Person(),
 			At:         now,
 			FirstOrder: job.FirstOrder,
-			Order:      orderID(job.FirstOrder, p.request.Round),
+			Order:      OrderID(job.FirstOrder, p.request.Round),
 			Filter:     job.Filter,
 			Work:       job.Work,
 		}}

@@ -65,7 +65,7 @@ func FindRetry(ctx context.Context, o *Client, word string) (*retry, error) {
 			r.unsure = append(r.unsure, view.MachineName(order.MachineName, order.Machine))
 			continue
 		}
-		if !needsRetry(order) {
+		if !NeedsRetry(order) {
 			continue
 		}
 		record := local.OfOrder(order)
@@ -80,7 +80,8 @@ func FindRetry(ctx context.Context, o *Client, word string) (*retry, error) {
 	return r, nil
 }
 
-func needsRetry(o wire.OrderRecord) bool {
+// NeedsRetry reports whether a retry repeats the order.
+func NeedsRetry(o wire.OrderRecord) bool {
 	return !o.Retried && o.Code != wire.OrderMachineDeleted &&
 		(o.Failed() || follow.NotBegun(o) != nil || o.MayHaveRun() || o.Code == wire.OrderNotRun)
 }

@@ -78,10 +78,6 @@ func (p *Plan) grant(ctx context.Context, entries []*Entry, withFiles bool) erro
 	s := p.by
 	latest := slices.MaxFunc(entries, func(a, b *Entry) int { return a.order.ExpiresAt.Compare(b.order.ExpiresAt.Time) })
 	wanted := latest.order.ExpiresAt.Time
-	need := depot.Need{Until: wanted.Add(outputLife), LimitBytes: depot.OutputLimit, Files: withFiles}
-	if withFiles {
-		need.LimitBytes += depot.FilesLimit
-	}
 	if err := s.Depot.LearnUploads(ctx, operator.DirsOf(s.Call.Getenv), false); err != nil {
 		return err
 	}
@@ -89,7 +85,7 @@ func (p *Plan) grant(ctx context.Context, entries []*Entry, withFiles bool) erro
 	if err != nil || len(entries) == 0 {
 		return err
 	}
-	room, err := Reserve(ctx, s.Call, s.Depot, s.Key, need)
+	room, err := s.reserve(ctx, wanted, withFiles)
 	if err != nil {
 		return err
 	}
@@ -116,6 +112,34 @@ func (p *Plan) grant(ctx context.Context, entries []*Entry, withFiles bool) erro
 		e.order.Depot = &wire.OrderDepot{DepotGrant: grant, Readers: readers, Files: files[e.job], Fetch: e.job.Work.Fetch}
 	}
 	return nil
+}
+
+// reserve returns room for orders that expire at this time. The batches of one command share it if they can, so that a
+// security key needs one touch for all.
+func (s *Submitter) reserve(ctx context.Context, expires time.Time, withFiles bool) (depot.Reservation, error) {
+	need := depot.Need{Until: expires.Add(outputLife), LimitBytes: depot.OutputLimit, Files: withFiles}
+	if withFiles {
+		need.LimitBytes += depot.FilesLimit
+	}
+	const slack = time.Hour // the command has taken some time since the last batch
+	if s.room != nil && need.Until.Before(s.roomNeed.Until.Add(slack)) && need.LimitBytes <= s.roomNeed.LimitBytes {
+		return s.room, nil
+	}
+	room, err := Reserve(ctx, s.Call, s.Depot, s.Key, need)
+	if err != nil {
+		return nil, err
+	}
+	s.room, s.roomNeed = room, need
+	return room, nil
+}
+
+// Room returns room in the depot for files, and for the orders that expire until this time.
+func (o *Client) Room(ctx context.Context, expires time.Time) (depot.Reservation, error) {
+	s := &o.submitter
+	if err := s.Depot.LearnUploads(ctx, operator.DirsOf(o.Call.Getenv), false); err != nil {
+		return nil, err
+	}
+	return s.reserve(ctx, expires, true)
 }
 
 // forPuts completes the error for a program without wire.FeatureDepotPuts.

@@ -79,7 +79,11 @@ func (p *Plan) sendPart(ctx context.Context, next part, size int) error {
 	}
 	r := p.request
 	client := p.by.Client
-	results, err := client.SubmitBatch(ctx, &wire.BatchSubmission{ID: r.Batch, Pacing: r.Pacing, Size: size, Round: r.Round, Orders: next.orders})
+	submission := &wire.BatchSubmission{ID: r.Batch, Pacing: r.Pacing, Size: size, Round: r.Round, Orders: next.orders}
+	if p.keepsAbout {
+		submission.About = r.About
+	}
+	results, err := client.SubmitBatch(ctx, submission)
 	for i, e := range next.entries {
 		switch {
 		case err != nil:

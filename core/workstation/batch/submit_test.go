@@ -222,7 +222,7 @@ func TestLongIDsStayValidAndDifferent(t *testing.T) {
 	for _, batch := range []string{"nightly", long + "a", long + "b"} {
 		for _, first := range []string{batch, FirstOrderID(batch, "dana"), FirstOrderID(batch, "mo")} {
 			for _, round := range []int{0, 1, 1000} {
-				id := orderID(first, round)
+				id := OrderID(first, round)
 				if !wire.IsOrderID(id) || seen[id] {
 					t.Errorf("%q is invalid or taken", id)
 				}

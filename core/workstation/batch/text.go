@@ -18,8 +18,8 @@ func FirstOrderID(batch, person string) string {
 	return withSuffix(batch, fmt.Sprintf(".%x", sum[:3]))
 }
 
-// orderID returns the ID of the orders of one round.
-func orderID(first string, round int) string {
+// OrderID returns the ID of the orders of one round.
+func OrderID(first string, round int) string {
 	if round == 0 {
 		return first
 	}
@@ -56,7 +56,7 @@ func orderFor(e *Entry, round int, now time.Time) *wire.Order {
 	work := e.job.Work
 	o := &wire.Order{
 		Schema:    wire.SchemaOrderText,
-		ID:        orderID(e.job.FirstOrder, round),
+		ID:        OrderID(e.job.FirstOrder, round),
 		Machine:   e.ID,
 		Audience:  e.address.Audience,
 		Recipient: e.address.Recipient,
@@ -72,6 +72,8 @@ func orderFor(e *Entry, round int, now time.Time) *wire.Order {
 		InTurn:    work.InTurn && !e.older, // the plane alone keeps the sequence for an older agent
 		Repair:    work.Repair,
 		Phases:    work.Phases,
+		Release:   work.Release,
+		Each:      e.each,
 		SignedAt:  wire.HashedTime{Time: now},
 		NotBefore: wire.HashedTime{Time: work.NotBefore.UTC().Truncate(time.Millisecond)},
 		ExpiresAt: wire.HashedTime{Time: now.Add(work.Life)},
@@ -83,6 +85,21 @@ func orderFor(e *Entry, round int, now time.Time) *wire.Order {
 		o.Argv = wrappedScript(work.Script, work.Argv)
 		o.Input = work.Script
 		o.Script = nil
+	}
+	return o
+}
+
+// Sample returns an order that has the parts of a job by which the limits of a key judge it. It is for no machine.
+func (j *Job) Sample(now time.Time) *wire.Order {
+	o := orderFor(&Entry{job: j}, 0, now)
+	if j.Work.Each != "" {
+		o.Each = &wire.OrderEach{Name: j.Work.Each}
+	}
+	if j.carriesFiles() {
+		o.Depot = &wire.OrderDepot{Fetch: j.Work.Fetch}
+	}
+	if len(j.Work.Files) > 0 {
+		o.Depot.Files = &wire.OrderFiles{SHA256: j.Work.FilesSHA256}
 	}
 	return o
 }

@@ -31,8 +31,8 @@ func (v Values) describe(s *operator.Submission) {
 	}
 	s.Salt = []byte(rand.Text())
 	s.Variables = slices.Sorted(maps.Keys(v.Env))
-	s.VariablesDigest = digest(s.Salt, v.variables())
-	s.InputDigest = digest(s.Salt, v.Input)
+	s.VariablesDigest = SlowDigest(s.Salt, v.variables())
+	s.InputDigest = SlowDigest(s.Salt, v.Input)
 }
 
 // Match returns a usage error unless these are the values of the recorded submission.
@@ -54,7 +54,7 @@ func (v Values) Match(s *operator.Submission) error {
 		problems = append(problems, "--env or --env-file must set "+strings.Join(missing, ", "))
 	case len(added) > 0:
 		problems = append(problems, "the batch did not set "+strings.Join(added, ", "))
-	case !bytes.Equal(digest(s.Salt, v.variables()), s.VariablesDigest):
+	case !bytes.Equal(SlowDigest(s.Salt, v.variables()), s.VariablesDigest):
 		problems = append(problems, "the values of the variables differ")
 	}
 	switch {
@@ -62,7 +62,7 @@ func (v Values) Match(s *operator.Submission) error {
 		problems = append(problems, "-i must pass the same standard input")
 	case len(v.Input) > 0 && len(s.InputDigest) == 0:
 		problems = append(problems, "the batch had no standard input")
-	case !bytes.Equal(digest(s.Salt, v.Input), s.InputDigest):
+	case !bytes.Equal(SlowDigest(s.Salt, v.Input), s.InputDigest):
 		problems = append(problems, "standard input differs")
 	}
 	if len(problems) == 0 {
@@ -83,8 +83,8 @@ func (v Values) variables() (text []byte) {
 // digestRounds makes it slow to guess a short password from its digest, and costs a submission some milliseconds.
 const digestRounds = 100_000
 
-// digest returns a salted digest, or nil for an empty value.
-func digest(salt, value []byte) []byte {
+// SlowDigest returns a salted digest, or nil for an empty value.
+func SlowDigest(salt, value []byte) []byte {
 	if len(value) == 0 {
 		return nil
 	}

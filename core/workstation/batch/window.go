@@ -11,8 +11,8 @@ import (
 	"fleet.example/fleet/core/workstation/operator"
 )
 
-// usualExpiry is how long an order waits for its machine without --expires.
-const usualExpiry = 7 * 24 * time.Hour
+// UsualExpiry is how long an order waits for its machine without --expires.
+const UsualExpiry = 7 * 24 * time.Hour
 
 // Window holds the flags that say when an order may start.
 type Window struct {
@@ -84,7 +84,7 @@ func (o *Window) applyExpiry(w *operator.Work, now time.Time) error {
 				WithHint("choose a new one with --expires and, if you like, --not-before")
 		}
 		if w.Life == 0 || o.NotBeforeSet {
-			w.Life = min(max(w.NotBefore.Sub(now), 0)+usualExpiry, wire.MaxOrderLife)
+			w.Life = min(max(w.NotBefore.Sub(now), 0)+UsualExpiry, wire.MaxOrderLife)
 		}
 		return nil
 	}

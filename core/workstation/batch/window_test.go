@@ -20,7 +20,7 @@ func TestNotBeforeHasThreeForms(t *testing.T) {
 	for _, text := range []string{"10h", "2027-01-31 22:00", "2027-01-31T22:00:00", "2027-01-31T20:00:00Z", "2027-01-31T21:00+01:00"} {
 		var w operator.Work
 		err := window(text, "").Apply(&w, noon)
-		if err != nil || w.NotBefore.Sub(noon) != 10*time.Hour || w.Life != 10*time.Hour+usualExpiry {
+		if err != nil || w.NotBefore.Sub(noon) != 10*time.Hour || w.Life != 10*time.Hour+UsualExpiry {
 			t.Errorf("%q: %+v, %v", text, w, err)
 		}
 	}

@@ -16,6 +16,12 @@ import (
 // A stolen plane must not choose who gets a secret (R48). A command that changes something therefore leaves out a machine
 // whose signed labels differ from the plane's in a key that the selector uses.
 
+// MatchLabels returns the function that applies a label selector.
+func MatchLabels(selector string) (func(labels map[string]string) bool, error) {
+	s, err := parseLabelSelector(selector)
+	return s.match, err
+}
+
 // labelSelector is a parsed selector.
 type labelSelector struct {
 	terms wire.Selector

@@ -63,6 +63,16 @@ func (s *Selection) Filter() *wire.MachineFilter {
 	return &f
 }
 
+// Names returns the names, IDs and patterns on the command line, and those of --except.
+func (s *Selection) Names() (named, except []string) {
+	return slices.Concat(s.words.Typed, s.words.Exact, s.words.Patterns), s.except
+}
+
+// OnlyLabelsAndNames reports whether nothing else selects the machines.
+func (s *Selection) OnlyLabelsAndNames() bool {
+	return s.filter == wire.MachineFilter{Selector: s.filter.Selector} && !s.reachable && !s.words.Input
+}
+
 // List returns a Selection that prints a list of results, for a command that finds its machines by itself.
 func (s Spec) List() *Selection {
 	return &Selection{Pace: Pace{Parallel: DefaultParallel}, Spec: s, all: true, many: true}

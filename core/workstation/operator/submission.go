@@ -61,6 +61,10 @@ type Work struct {
 	Fetch       []wire.Exact `json:"fetch,omitempty"` // see wire.OrderDepot
 	// Phases makes a fleet without phases skip the whole record, so that it cannot retry a change without its undo.
 	Phases *wire.OrderPhases `json:"phases,omitempty"`
+	// Release is set if the work is a version of a release.
+	Release *wire.ReleaseMark `json:"release,omitempty"`
+	// Each is the name under which each machine gets its entry of --each.
+	Each wire.Exact `json:"each,omitempty"`
 	// Until is the end of a window that the person chose. If it is zero, an order expires Life after it is signed.
 	Until time.Time     `json:"until,omitzero"`
 	Life  time.Duration `json:"life_ns,omitempty"`

@@ -52,3 +52,6 @@ func isLearnedByJob(c *command.Call, p *operator.Plane) bool {
 	}
 	return err == nil && operator.GlobalsOf(c).TokenFile != "" && p.Team().Chained() && !slices.ContainsFunc(changes, isChosen)
 }
+
+// SaveNow saves what the command has changed so far, for a command that goes on to rely on the signed entries.
+func SaveNow(ctx context.Context, c *command.Call, p *operator.Plane) error { return saveAfterCommand(ctx, c, p) }

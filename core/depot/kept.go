@@ -1,0 +1,77 @@
+package depot
+
+import (
+	"context"
+	"crypto/rand"
+	"crypto/sha256"
+	"encoding/hex"
+	"fmt"
+	"io"
+
+	"fleet.example/fleet/core/protocol/wire"
+)
+
+// KeptFiles describes an archive on a Shelf. Its objects are those of SendFiles. Only the index is missing, because the
+// links in it end with a room. A description opens the archive, so it is a secret.
+type KeptFiles struct {
+	wire.OrderFiles
+	Prefix string   `json:"prefix"` // the name of each object on the shelf is this prefix and its number
+	MACs   []string `json:"macs"`
+}
+
+// Format implements fmt.Formatter, so that the key cannot be printed by mistake.
+func (KeptFiles) Format(f fmt.State, _ rune) { fmt.Fprint(f, "[files]") }
+
+func (k *KeptFiles) name(number int) string { return fmt.Sprint(k.Prefix, number) }
+
+// KeepFiles uploads an archive to a shelf.
+func KeepFiles(ctx context.Context, shelf Shelf, room Reservation, prefix string, archive io.Reader) (*KeptFiles, error) {
+	key, err := NewKey()
+	if err != nil {
+		return nil, err
+	}
+	k := &KeptFiles{OrderFiles: wire.OrderFiles{Secret: rand.Text(), Key: key.Secret().Reveal()}, Prefix: prefix}
+	slot := filesSlot(&k.OrderFiles)
+	err = inPieces(archive, &k.OrderFiles, func(number int, piece []byte, last bool) error {
+		data, err := Object{slot, Files, number}.Seal([]string{key.Reader()}, piece, last)
+		if err != nil {
+			return err
+		}
+		k.MACs = append(k.MACs, macHex(data))
+		return shelf.Put(ctx, room, k.name(number), data, time.Time{})
+	})
+	return k, err
+}
+
+// Offer uploads an index with links to the archive, and returns what an order must say about it.
+func (k *KeptFiles) Offer(ctx context.Context, shelf Shelf, room Reservation, route Route) (*wire.OrderFiles, error) {
+	key, err := ParseKey(secret.Of(k.Key))
+	if err != nil {
+		return nil, err
+	}
+	var index []byte
+	for number, mac := range k.MACs {
+		link, err := shelf.Link(room, k.name(number))
+		if err != nil {
+			return nil, err
+		}
+		index = fmt.Appendf(index, "%s %s\n", mac, link)
+	}
+	files := k.OrderFiles
+	data, err := Object{filesSlot(&files), Index, 0}.Seal([]string{key.Reader()}, index, true)
+	if err != nil {
+		return nil, err
+	}
+	files.IndexSHA256 = sha256Hex(data)
+	place := Object{RandomSlot(), Index, 0} // an object never changes, so each index needs a slot of its own
+	if files.Index, err = room.Link(place); err != nil {
+		return nil, err
+	}
+	grant, err := room.Grant(place.Slot, Index)
+	if err != nil {
+		return nil, err
+	}
+	writer := NewWriter(&grant, route)
+	defer writer.Close()
+	return &files, persist(ctx, personPatience, func() error { return writer.Put(ctx, place, data) })
+}

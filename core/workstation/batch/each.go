@@ -1,0 +1,215 @@
+package batch
+
+import (
+	"crypto/hmac"
+	"crypto/sha256"
+	"encoding/hex"
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"slices"
+
+	"fleet.example/fleet/core/command"
+	"fleet.example/fleet/core/depot"
+	"fleet.example/fleet/core/depot/parcel"
+	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/protocol/order"
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/text/printable"
+	"fleet.example/fleet/core/workstation/fanout"
+	"fleet.example/fleet/core/workstation/operator"
+	"fleet.example/fleet/core/workstation/view"
+)
+
+// An entry of --each is chosen by the name under which this computer or its team knows a machine, and is sealed for that
+// machine alone. The plane's name only has to agree, so a plane cannot move an entry.
+
+// EachSource returns the entry of a machine.
+type EachSource func(EachReceiver) (*wire.OrderEach, error)
+
+// EachReceiver is a machine that asks for its entry.
+type EachReceiver struct {
+	Name    string
+	Address order.Address
+	// Unjoined is set if the address is that of an admission, and the person has not accepted that. A source returns it
+	// instead of sealing an entry.
+	Unjoined error
+}
+
+// LabelUnconfirmed is the signed label of a machine whose identity rests on a serial number. It gets no entry.
+const LabelUnconfirmed = "unconfirmed"
+
+// Codes of the errors for a machine that gets no order because of --each.
+const (
+	CodeNoEntry  = "no_entry"
+	CodeWithheld = "entry_withheld"
+)
+
+// EachDir is the directory of --each.
+type EachDir string
+
+// Name returns the name under which an entry arrives.
+func (d EachDir) Name() (wire.Exact, error) {
+	whole, err := filepath.Abs(string(d))
+	if err != nil {
+		return "", err
+	}
+	info, err := os.Stat(whole)
+	if err != nil {
+		return "", fault.Usagef("cannot use --each: %w", err)
+	}
+	if !info.IsDir() || whole == "/" {
+		return "", fault.Usagef("--each needs a directory with one file or directory for each machine; %s is none", string(d))
+	}
+	return wire.Exact(filepath.Base(whole)), nil
+}
+
+// IsIn reports whether the directory lies below an absolute path.
+func (d EachDir) IsIn(path string) bool {
+	whole, _ := filepath.Abs(string(d)) // Name has reported the error
+	below, err := filepath.Rel(path, whole)
+	return err == nil && filepath.IsLocal(below)
+}
+
+// WithEachFlag returns --with-each.
+func WithEachFlag(into *bool) command.Flag {
+	return command.Bool(into, "with-each", "give entries of --each also to machines that have not proved who they are")
+}
+
+// maxEachArchive leaves room in wire.MaxOrderEach for the encryption.
+const maxEachArchive = wire.MaxOrderEach - 1<<10
+
+var errEachTooLarge = fmt.Errorf("it is larger than %d KiB; bring large data with --file", maxEachArchive>>10)
+
+// boundedBuffer fails instead of growing beyond maxEachArchive.
+type boundedBuffer struct{ data []byte }
+
+func (b *boundedBuffer) Write(p []byte) (int, error) {
+	if len(b.data)+len(p) > maxEachArchive {
+		return 0, errEachTooLarge
+	}
+	b.data = append(b.data, p...)
+	return len(p), nil
+}
+
+// Archive packs the entry of a machine under the name "as".
+func (d EachDir) Archive(machine string, as wire.Exact) ([]byte, error) {
+	path := filepath.Join(string(d), machine)
+	if _, err := os.Lstat(path); wire.CheckName(machine) != nil || errors.Is(err, fs.ErrNotExist) {
+		return nil, fault.New(fault.NotFound, CodeNoEntry, "no order, because %s has no entry with the machine's name", string(d))
+	}
+	var archive boundedBuffer
+	packer := parcel.NewPacker(&archive)
+	packer.Links = true
+	err := packer.AddAs(path, string(as))
+	if err == nil {
+		err = packer.Close()
+	}
+	if err != nil {
+		return nil, fault.Usagef("cannot use %s for --each: %w", path, err)
+	}
+	return archive.data, nil
+}
+
+// Source reads the entries from the directory.
+func (d EachDir) Source(as wire.Exact) EachSource {
+	return func(to EachReceiver) (*wire.OrderEach, error) {
+		if to.Unjoined != nil {
+			return nil, to.Unjoined
+		}
+		archive, err := d.Archive(to.Name, as)
+		if err != nil {
+			return nil, err
+		}
+		digest := hmac.New(sha256.New, []byte(to.Address.Audience))
+		digest.Write(archive)
+		return SealEach(as, archive, hex.EncodeToString(digest.Sum(nil)), to.Address)
+	}
+}
+
+// SealEach encrypts an entry for its machine.
+func SealEach(as wire.Exact, archive []byte, digest string, address order.Address) (*wire.OrderEach, error) {
+	sealed, err := depot.Seal([]string{address.Recipient}, archive)
+	return &wire.OrderEach{Name: as, Digest: digest, Sealed: sealed}, err
+}
+
+// addEach gives the entries their part of --each, or an error. A machine whose entry is withheld has not failed, so it is
+// only named, and leaves the plan.
+func (p *Plan) addEach() {
+	var withheld []*Entry
+	for _, e := range withoutError(p.Entries) {
+		if e.job.Each == nil {
+			continue
+		}
+		to, err := ReceiverOf(p.by.Plane, e.Machine, e.address, e.job.WithEach)
+		if err == nil {
+			e.each, err = e.job.Each(to)
+		}
+		e.Err = err
+		if err != nil && fault.Of(err).Code == CodeWithheld {
+			withheld = append(withheld, e)
+		}
+	}
+	if len(withheld) < len(p.Entries) {
+		p.Entries = slices.DeleteFunc(p.Entries, func(e *Entry) bool { return e.Err != nil && fault.Of(e.Err).Code == CodeWithheld })
+		noteWithheld(p.by.Call, withheld)
+	}
+}
+
+func noteWithheld(c *command.Call, entries []*Entry) {
+	for len(entries) > 0 {
+		why := fault.Of(entries[0].Err)
+		var names []string
+		entries = slices.DeleteFunc(entries, func(e *Entry) bool {
+			same := fault.Of(e.Err).Msg == why.Msg
+			if same {
+				names = append(names, e.Label())
+			}
+			return same
+		})
+		c.Notef("fleet: %s: %s; %s", view.Names(names), why.Msg, why.Hint)
+	}
+}
+
+
+
+// ReceiverOf returns an error if a machine must get no entry, because somebody else could be in its place.
+func ReceiverOf(p *operator.Plane, m fanout.Machine, address order.Address, withEach bool) (EachReceiver, error) {
+	to := EachReceiver{Address: address}
+	var err error
+	if to.Name, err = knownName(p, m); err != nil {
+		return to, err
+	}
+	entry, err := p.TeamEntry(m.ID)
+	if err != nil {
+		return to, err
+	}
+	if _, unconfirmed := entry.Labels[LabelUnconfirmed]; unconfirmed {
+		return to, fault.New(fault.Refused, CodeWithheld, "no order, because --each needs a machine that is confirmed").
+			WithHint("if the machine is yours, run: fleet label MACHINE %s-", LabelUnconfirmed)
+	}
+	oneTime, err := p.OneTimeKeys(m.ID)
+	if !withEach && address == oneTime.Address {
+		to.Unjoined = fault.New(fault.Refused, CodeWithheld, "no order, because whoever holds the admission could read the entry of --each").
+			WithHint("wait until the machine has joined, or accept that with --with-each")
+	}
+	return to, err
+}
+
+// knownName returns the name that chooses a machine's entry.
+func knownName(p *operator.Plane, m fanout.Machine) (string, error) {
+	known, err := p.Address(m.ID)
+	if err != nil {
+		return "", err
+	}
+	if known.Name == "" && m.Link != nil {
+		known.Name = m.Link.Name
+	}
+	if known.Name == "" || known.Name != m.Name {
+		return "", fault.New(fault.Refused, "renamed", "no order, because the plane calls the machine %q, and this computer knows it as %q", printable.Line(m.Name), known.Name).
+			WithHint("if the plane's name is right, run: fleet rename %s NAME", m.ID)
+	}
+	return known.Name, nil
+}
