@@ -25,6 +25,8 @@ func checkBatch(s *wire.BatchSubmission) error {
 	switch {
 	case !wire.IsOrderID(s.ID):
 		return bad("%.64q is not the ID of a batch", s.ID)
+	case s.Submitter != "" && wire.CheckName(s.Submitter) != nil:
+		return bad("submitter: %s", wire.ErrName)
 	case slices.Min(numbers) < 0 || slices.Max(numbers) > maxBatch:
 		return bad(`"size", "round" and the fields of "pacing" must be between 0 and %d`, maxBatch)
 	case len(s.Orders) == 0 || len(s.Orders) > wire.MaxBatchPart:
@@ -63,8 +65,12 @@ func (a *API) submitBatch(c *call, s wire.BatchSubmission) error {
 		return &refusal{http.StatusConflict, wire.ErrorDetail{Code: wire.CodeConflict, Message: err.Error(),
 			Hint: "see the batch with fleet order show " + s.ID + ", or choose another ID"}}
 	}
+	if errors.Is(err, order.ErrNotYours) {
+		return &refusal{http.StatusForbidden, wire.ErrorDetail{Code: wire.CodeForbidden, Message: err.Error(),
+			Hint: "an owner of the plane can run: fleet person role " + c.who.Person + " operator"}}
+	}
 	if err != nil {
-		return err
+		return noBatch(err, s.Submitter, s.ID)
 	}
 	for i, r := range did {
 		switch {

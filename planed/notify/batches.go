@@ -71,7 +71,7 @@ func (n *Notifier) gathers(b *failedBatch, now time.Time) bool {
 
 // summary describes the batch in one line. "first" describes its first failure.
 func (b *failedBatch) summary(first string) string {
-	text := fmt.Sprintf("batch %s of %s failed on %d of %d machines, first on %s", b.ID, b.Submitter, b.Counts.Failed, b.Counts.All, first)
+	text := fmt.Sprintf("batch %s of %s failed on %d of %d machines, first on %s", b.ID, b.By(), b.Counts.Failed, b.Counts.All, first)
 	if b.State == wire.BatchFailed {
 		text += "; the rest is cancelled"
 	}

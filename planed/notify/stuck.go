@@ -40,7 +40,7 @@ func (n *Notifier) findStuck(ctx context.Context) error {
 		}
 		if !known {
 			b.Schema = wire.SchemaBatch
-			summary := fmt.Sprintf("batch %s of %s is paused, because %d of %d machines went silent", b.ID, b.Submitter, b.Counts.Silent, b.Counts.All)
+			summary := fmt.Sprintf("batch %s of %s is paused, because %d of %d machines went silent", b.ID, b.By(), b.Counts.Silent, b.Counts.All)
 			n.enqueue(queued{Event: wire.NotifyBatchPaused, At: now, Summary: summary, Batch: &b})
 		}
 		paused = append(paused, name)

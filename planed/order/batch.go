@@ -13,9 +13,10 @@ import (
 
 // Errors returned when orders are added to a batch.
 var (
-	ErrPacing  = errors.New("a batch with this ID exists, and has other values of --canary, --parallel or --max-failed")
-	ErrRound   = errors.New("the batch is not in the round before this one")
-	ErrInBatch = errors.New("the batch already has another order for this machine")
+	ErrPacing   = errors.New("a batch with this ID exists, and has other values of --canary, --parallel or --max-failed")
+	ErrRound    = errors.New("the batch is not in the round before this one")
+	ErrNotYours = errors.New("only an operator or an owner adds orders to the batch of another person")
+	ErrInBatch  = errors.New("the batch already has another order for this machine")
 )
 
 const (
@@ -33,7 +34,8 @@ type Batch struct {
 	Number      uint64      `json:"-"` // the number of its first order
 	ID          string      `json:"id"`
 	Submitter   string      `json:"submitter"`
-	NamedAt     time.Time   `json:"named_at"` // see Terms
+	Actor       string      `json:"actor,omitempty"` // see wire.Batch
+	NamedAt     time.Time   `json:"named_at"`        // see Terms
 	SubmittedAt time.Time   `json:"submitted_at"`
 	Pacing      wire.Pacing `json:"pacing,omitzero"`
 	Size        int         `json:"size"`     // see wire.Batch
@@ -82,7 +84,7 @@ type Result struct {
 
 // NewBatch returns a batch without orders. The store must set its number.
 func NewBatch(s *wire.BatchSubmission, by machine.By, now time.Time) *Batch {
-	b := &Batch{ID: s.ID, Submitter: by.Person, NamedAt: Later(now, by.Joined), SubmittedAt: now.UTC(), Pacing: s.Pacing}
+	b := &Batch{ID: s.ID, Submitter: by.Person, Actor: actorIn(by.Person, by), NamedAt: Later(now, by.Joined), SubmittedAt: now.UTC(), Pacing: s.Pacing}
 	if s.About != nil {
 		b.Kind = s.About.Kind
 		b.Release = s.About.Release

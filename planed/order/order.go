@@ -85,6 +85,9 @@ func (o *Order) event(now time.Time, actor, action, code string) audit.Event {
 	if o.Terms.Batch != "" && o.Terms.Batch != o.ID {
 		detail["batch"] = o.Terms.Batch
 	}
+	if o.Terms.Actor != "" && o.Terms.Actor != actor {
+		detail["submitted_by"] = o.Terms.Actor
+	}
 	if o.Terms.Meeting {
 		detail["kind"] = wire.MeetingVerb
 	}
@@ -322,7 +325,7 @@ func (o *Order) StopAnswered(r wire.StopReceipt, now time.Time) []audit.Event {
 // View returns what the API shows about the order. m is the order's machine. If m is nil, the result
 // omits the reasons for waiting that depend on the machine's state.
 func (o *Order) View(m *wire.Machine, name string, now, opened time.Time) wire.OrderRecord {
-	v := wire.OrderRecord{ID: o.GivenID(), Machine: o.Machine, MachineName: name, Submitter: o.Submitter, State: o.StateAt(now), Silent: o.Silent(now, opened),
+	v := wire.OrderRecord{ID: o.GivenID(), Machine: o.Machine, MachineName: name, Submitter: o.Submitter, Actor: o.Terms.Actor, State: o.StateAt(now), Silent: o.Silent(now, opened),
 		Code: o.Code, Exit: o.Exit, SubmittedAt: wire.Time{Time: o.SubmittedAt}, StartedAt: wire.TimeOf(o.StartedAt),
 		EndedAt: wire.TimeOf(o.EndedAt), ExpiresAt: wire.Time{Time: o.ExpiresAt}, SizeBytes: o.Size, Alone: o.Alone,
 		Batch: o.Terms.Batch, Retried: o.Terms.Retried, Repair: o.Terms.Repair, Meeting: o.Terms.Meeting, NotBefore: wire.TimeOf(o.Terms.NotBefore), Stop: o.Terms.Stop,

@@ -1,6 +1,7 @@
 package order
 
 import (
+	"cmp"
 	"strconv"
 	"strings"
 	"time"
@@ -35,8 +36,11 @@ type Terms struct {
 
 	Token string `json:"token,omitempty"` // the digest of the token that submitted the order
 	Key   string `json:"key,omitempty"`   // the fingerprint of the key whose login submitted the order
+	Actor string `json:"actor,omitempty"` // see wire.OrderRecord.Actor
+	// Colleague is the person whose token or key has added the order to the batch of Order.Submitter, if that is another one.
+	Colleague string `json:"colleague,omitempty"`
 
-	// A name can pass to another person. Order.Submitter is the person who had the name at NamedAt, and Order.Owner is
+	// A name can pass to another person. Person returns the one who had the name at NamedAt, and Order.Owner is
 	// the person who had it at OwnedAt.
 	NamedAt time.Time `json:"named_at,omitzero"`
 	OwnedAt time.Time `json:"owned_at,omitzero"`
@@ -98,12 +102,33 @@ func isPerson(by machine.By, name string, at time.Time) bool {
 
 // SubmittedBy reports whether this person submitted the order, and not an earlier person with the same name.
 func (o *Order) SubmittedBy(by machine.By) bool {
-	return isPerson(by, o.Submitter, Later(o.SubmittedAt, o.Terms.NamedAt))
+	return isPerson(by, o.Terms.Person(o.Submitter), Later(o.SubmittedAt, o.Terms.NamedAt))
+}
+
+// Person returns the person on whose rights an order with this Order.Submitter rests.
+func (t Terms) Person(submitter string) string { return cmp.Or(t.Colleague, submitter) }
+
+// actorIn returns the Terms.Actor of an order in the submitter's batch.
+func actorIn(submitter string, by machine.By) string {
+	if by.Actor == "person:"+submitter {
+		return ""
+	}
+	return by.Actor
+}
+
+// MoveTo makes a new order one of the submitter's, and records who has really submitted it.
+func (o *Order) MoveTo(submitter string, by machine.By) {
+	o.Submitter = submitter
+	o.Terms.Actor = actorIn(submitter, by)
+	if submitter != by.Person {
+		o.Terms.Colleague = by.Person
+	}
 }
 
 // Sees reports whether a person is allowed to see the order, and to cancel it.
 func (o *Order) Sees(by machine.By) bool {
-	return by.ManagesAll() || o.SubmittedBy(by) || isPerson(by, o.Owner, Later(o.SubmittedAt, o.Terms.OwnedAt))
+	return by.ManagesAll() || o.SubmittedBy(by) || isPerson(by, o.Submitter, Later(o.SubmittedAt, o.Terms.NamedAt)) ||
+		isPerson(by, o.Owner, Later(o.SubmittedAt, o.Terms.OwnedAt))
 }
 
 // Signs says whether the two persons who want the same order ID have a key among the machine's signers.

@@ -72,7 +72,7 @@ func runShow(ctx context.Context, c *command.Call, opts showOptions) error {
 		if o.EndedAt != nil {
 			end = "until " + o.EndedAt.Local().Format(time.DateTime)
 		}
-		c.Stdout.Printf("%-12s %s from %s, %s (order %s)\n", "met by:", o.Submitter, o.StartedAt.Local().Format(time.DateTime), end, o.ID)
+		c.Stdout.Printf("%-12s %s from %s, %s (order %s)\n", "met by:", o.By(), o.StartedAt.Local().Format(time.DateTime), end, o.ID)
 	}
 	return nil
 }

@@ -208,7 +208,7 @@ func orderGrid(list []wire.OrderRecord, now time.Time) *view.Grid {
 			text = view.Fit(commandLine(o.Argv), 60)
 		}
 		g.Add(view.Cell{Text: o.ID}, view.Cell{Text: view.MachineName(o.MachineName, o.Machine)}, view.Cell{Text: view.OrderState(o), Shade: orderShade(o)}, view.Cell{Text: exit},
-			view.Cell{Text: printable.Age(now.Sub(o.SubmittedAt.Time))}, view.Cell{Text: o.Submitter}, view.Cell{Text: text})
+			view.Cell{Text: printable.Age(now.Sub(o.SubmittedAt.Time))}, view.Cell{Text: o.By()}, view.Cell{Text: text})
 	}
 	return g
 }

@@ -35,7 +35,7 @@ func printOrder(c *command.Call, o wire.OrderRecord) error {
 	case len(o.Argv) > 0:
 		row("command", "%s", commandLine(o.Argv))
 	}
-	row("submitted", "%s by %s", o.SubmittedAt, o.Submitter)
+	row("submitted", "%s by %s", o.SubmittedAt, o.By())
 	for _, t := range []struct {
 		name string
 		at   *wire.Time

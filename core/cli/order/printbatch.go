@@ -33,7 +33,7 @@ func printBatch(c *command.Call, b wire.Batch) error {
 		row("command", "not the same for all machines")
 	}
 	row("pacing", pacingWords(b.Pacing))
-	row("submitted", fmt.Sprintf("%s by %s", b.SubmittedAt, b.Submitter))
+	row("submitted", fmt.Sprintf("%s by %s", b.SubmittedAt, b.By()))
 	if b.Round > 0 {
 		row("retries", strconv.Itoa(b.Round))
 	}

@@ -1,5 +1,7 @@
 package wire
 
+import "strings"
+
 // The plane's HTTP paths for batches. A plane that does not know batches answers them with CodeNotFound.
 const (
 	// PathBatches accepts orders for a batch (POST BatchSubmission, answered with BatchSubmitted), and lists the
@@ -44,8 +46,11 @@ type Pacing struct {
 // BatchSubmission adds orders to the submitter's batch with this ID, and creates the batch if it is new. Sending it
 // again changes nothing. A batch has one current order for each of its machines.
 type BatchSubmission struct {
-	ID     string `json:"id"` // see IsOrderID; each person has IDs of their own
-	Pacing Pacing `json:"pacing,omitzero"`
+	ID string `json:"id"` // see IsOrderID; each person has IDs of their own
+	// Submitter, if set, names the person whose existing batch gets the orders. The caller must manage all machines, and the
+	// plane must have FeatureSharedBatches. The orders have this Submitter, and the caller as their Actor.
+	Submitter string `json:"submitter,omitempty"`
+	Pacing    Pacing `json:"pacing,omitzero"`
 	// Size is the number of machines in the batch after all requests of this submission. The plane shows it if some
 	// never arrive.
 	Size int `json:"size"`
@@ -90,6 +95,7 @@ type Batch struct {
 	Schema      string      `json:"schema,omitempty"`
 	ID          string      `json:"id"`
 	Submitter   string      `json:"submitter"`
+	Actor       string      `json:"actor,omitempty"` // of its first order; see OrderRecord.Actor
 	State       string      `json:"state"`
 	Pacing      Pacing      `json:"pacing,omitzero"`
 	Size        int         `json:"size"` // see BatchSubmission.Size; at least Counts.All
@@ -103,6 +109,41 @@ type Batch struct {
 	Argv   []Exact       `json:"argv,omitempty"`
 	Script string        `json:"script,omitempty"` // the name of the script; Argv[1:] are its arguments
 	Orders []OrderRecord `json:"orders,omitempty"`
+	// Records has the team's records of the orders, the oldest first.
+	Records []BatchRecord `json:"records,omitempty"`
+}
+
+// By returns the name of the job or person who has submitted the batch.
+func (b Batch) By() string { return ActorName(b.Actor, b.Submitter) }
+
+// ActorName returns the name in an actor such as "token:ci", or the submitter if the actor is empty.
+func ActorName(actor, submitter string) string {
+	if _, name, found := strings.Cut(actor, ":"); found {
+		return name
+	}
+	return submitter
+}
+
+// BatchRecord is what a team's depot keeps of one submission to a batch, after fleet has verified its signature.
+type BatchRecord struct {
+	Order    string  `json:"order"`             // the ID of its orders
+	Signer   string  `json:"signer"`            // the member's name
+	Key      string  `json:"key"`               // the fingerprint
+	Removed  bool    `json:"removed,omitempty"` // the team has removed the key since
+	SignedAt Time    `json:"signed_at"`
+	Argv     []Exact `json:"argv"`
+	// Options has the flags that shaped the orders, as words of a command line. Variables and files have only their names.
+	Options []string `json:"options,omitempty"`
+	// Selector has the flags that chose the machines. It is empty if they were named.
+	Selector []string         `json:"selector,omitempty"`
+	Scripts  []RecordedScript `json:"scripts,omitempty"`
+}
+
+// RecordedScript is a script of a BatchRecord.
+type RecordedScript struct {
+	Phase string `json:"phase"` // PhaseScript, PhaseVerify or PhaseUndo
+	Name  Exact  `json:"name"`
+	Text  Exact  `json:"text"`
 }
 
 // BatchCounts counts the current order of each machine of a batch.

@@ -21,6 +21,8 @@ const (
 	FeatureAdmissions = "admissions"
 	// FeatureProofs means that a plane passes on OrderReport.Proof, or that an agent signs results and knows one-time keys.
 	FeatureProofs = "proofs"
+	// FeatureSharedBatches means that a plane accepts BatchSubmission.Submitter, and keeps OrderRecord.Actor.
+	FeatureSharedBatches = "shared_batches"
 )
 
 // AgentFeatures is what this version of the agent sends as CheckBody.Answers: the optional requests that it answers, and
@@ -28,4 +30,4 @@ const (
 var AgentFeatures = []string{RequestLogs, RequestProbe, FeatureBatches, FeaturePhases, FeatureDepotPuts, FeatureHealth, FeatureMeetings, FeatureTeamChain, FeatureProofs, FeatureReleases}
 
 // PlaneFeatures is what this version of the plane sends as Version.Features. Nobody may change the slice.
-var PlaneFeatures = []string{FeatureBatches, FeaturePhases, FeatureAdmissions, FeatureMeetings, FeatureProofs, FeatureReleases}
+var PlaneFeatures = []string{FeatureBatches, FeaturePhases, FeatureAdmissions, FeatureMeetings, FeatureProofs, FeatureReleases, FeatureSharedBatches}

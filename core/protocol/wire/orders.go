@@ -167,8 +167,11 @@ type OrderRecord struct {
 	ID          string `json:"id"`
 	Machine     string `json:"machine"`
 	MachineName string `json:"machine_name"`
-	Submitter   string `json:"submitter"`
-	State       string `json:"state"`
+	Submitter   string `json:"submitter"` // the person in whose batch the order is
+	// Actor says who has submitted the order, as in the audit log, unless that was the Submitter in person: "token:ci" for a job,
+	// or "person:mo" for a colleague's retry.
+	Actor string `json:"actor,omitempty"`
+	State string `json:"state"`
 	// WaitsFor lists the reasons why the order has not started, as codes such as disk_floor.
 	WaitsFor []string `json:"waits_for,omitempty"`
 	// Silent means that the machine has claimed the order, but has not renewed its claim in time. If Awaits is set, it
@@ -214,7 +217,13 @@ type OrderRecord struct {
 	// ArgvCut is true if Argv is truncated. Argv then comes from the machine, which keeps only the start of a long
 	// command.
 	ArgvCut bool `json:"argv_cut,omitempty"`
+	// Signer is the member who has signed the order, and Record is the team's record of it. fleet fills them in from the depot.
+	Signer string       `json:"signer,omitempty"`
+	Record *BatchRecord `json:"record,omitempty"`
 }
+
+// By returns the name of the job or person who has submitted the order.
+func (o OrderRecord) By() string { return ActorName(o.Actor, o.Submitter) }
 
 // Values of OrderRecord.Stop.
 const (

@@ -223,7 +223,7 @@ func (s *Ledger) handOut(t *tx, r *machine.Row, number uint64, now time.Time, ou
 // This check is needed because orders are cancelled only after the change that bars them, and because older planed
 // versions leave them queued.
 func (t *tx) barred(o *order.Order, r *machine.Row) (string, error) {
-	p, ok, err := get[personRecord](t.Tx, Persons, o.Submitter)
+	p, ok, err := get[personRecord](t.Tx, Persons, o.Terms.Person(o.Submitter))
 	switch {
 	case err != nil:
 		return "", err

@@ -55,9 +55,8 @@ func (s *Ledger) endAll(t *tx, machines []string, is func(order.Entry) bool, end
 	return total, nil
 }
 
-// findOpen returns the machine of each unfinished order that matches the predicate. If submitter is not empty,
-// the store may skip the orders of others.
-func findOpen(t Reader, submitter string, is func(order.Entry) bool) (machines []string, err error) {
+// findOpen returns the machine of each unfinished order that matches the predicate.
+func findOpen(t Reader, is func(order.Entry) bool) (machines []string, err error) {
 	var page []order.Entry
 	var pageMachines []string
 	sift := func() error {
@@ -70,9 +69,9 @@ func findOpen(t Reader, submitter string, is func(order.Entry) bool) (machines [
 		page, pageMachines = page[:0], pageMachines[:0]
 		return err
 	}
-	err = t.Scan(OpenOrders, Range{Hint: []byte(submitter)}, func(k, v []byte) error {
+	err = t.Scan(OpenOrders, Range{}, func(k, v []byte) error {
 		machine, e, err := DecodeOpen(k, v)
-		if err != nil || submitter != "" && e.Submitter != submitter {
+		if err != nil {
 			return err
 		}
 		page, pageMachines = append(page, e), append(pageMachines, machine)
@@ -90,7 +89,7 @@ func findOpen(t Reader, submitter string, is func(order.Entry) bool) (machines [
 // endLeftBehind cancels a person's waiting orders. Such orders remain if the plane was interrupted while locking
 // or removing the person.
 func (s *Ledger) endLeftBehind(t *tx, c store.PersonChange) (int, error) {
-	machines, err := findOpen(t, c.Name, waitingOf(c.Name))
+	machines, err := findOpen(t, waitingOf(c.Name))
 	if err != nil {
 		return 0, err
 	}
@@ -105,10 +104,10 @@ const perGroup = 200
 
 // endMany is like endOpen for all machines. It searches in a read-only snapshot and writes in several small
 // transactions, so that other changes do not have to wait long. Each transaction calls "selects" to get its
-// predicate. If submitter is not empty, the predicate must select only that person's orders.
-func (s *Ledger) endMany(ctx context.Context, submitter string, selects func(Reader) func(order.Entry) bool,
+// predicate.
+func (s *Ledger) endMany(ctx context.Context, selects func(Reader) func(order.Entry) bool,
 	end func(*order.Order) []audit.Event) (total int, err error) {
-	machines, err := view(ctx, s, func(t Reader) ([]string, error) { return findOpen(t, submitter, selects(t)) })
+	machines, err := view(ctx, s, func(t Reader) ([]string, error) { return findOpen(t, selects(t)) })
 	for group := range slices.Chunk(machines, perGroup) {
 		n, err := doFor(ctx, s, func(t *tx) (int, error) { return s.endAll(t, group, selects(t), end) })
 		if total += n; err != nil {
@@ -187,7 +186,7 @@ func revoked(t Reader, submitter string, terms order.Terms) (string, error) {
 		return "", nil
 	}
 	key, _, err := get[keyRecord](t, Keys, terms.Key)
-	if err != nil || key.Person == submitter {
+	if err != nil || key.Person == terms.Person(submitter) {
 		return "", err
 	}
 	return wire.OrderKeyRemoved, nil
@@ -198,14 +197,14 @@ func revoked(t Reader, submitter string, terms order.Terms) (string, error) {
 func (s *Ledger) endRevoked(ctx context.Context, submitter, actor string, now time.Time) int {
 	selects := func(t Reader) func(order.Entry) bool {
 		return func(e order.Entry) bool {
-			if e.Claimed || submitter != "" && e.Submitter != submitter {
+			if e.Claimed || submitter != "" && e.Terms.Person(e.Submitter) != submitter {
 				return false
 			}
 			code, _ := revoked(t, e.Submitter, e.Terms)
 			return code != ""
 		}
 	}
-	n, _ := s.endMany(ctx, submitter, selects, func(o *order.Order) []audit.Event {
+	n, _ := s.endMany(ctx, selects, func(o *order.Order) []audit.Event {
 		if o.Terms.Token != "" {
 			return o.End(wire.OrderTokenRemoved, actor, now)
 		}

@@ -125,7 +125,7 @@ const minCandidates = 64
 func (q *orderSearch) matches(o *order.Order) bool {
 	allows := func(want, have string) bool { return want == "" || want == have }
 	return allows(q.Machine, o.Machine) && allows(q.ID, o.GivenID()) && allows(q.State, o.StateAt(q.Now)) &&
-		allows(q.Submitter, o.Submitter) && (!q.Failed || o.Failed(q.Now)) &&
+		(!q.Failed || o.Failed(q.Now)) &&
 		(q.EndedSince.IsZero() || wire.OrderEnded(o.StateAt(q.Now)) && !cmp.Or(o.EndedAt, o.ExpiresAt).Before(q.EndedSince))
 }
 
@@ -157,7 +157,8 @@ func (q *orderSearch) sift(t Reader, page []*order.Order) (kept []*order.Order, 
 				continue
 			}
 		}
-		if o.Sees(q.by) && (!q.Meetings || o.Terms.Meeting && !o.StartedAt.IsZero()) {
+		named := q.Submitter == "" || q.Submitter == o.Submitter || q.Submitter == wire.ActorName(o.Terms.Actor, o.Submitter)
+		if named && o.Sees(q.by) && (!q.Meetings || o.Terms.Meeting && !o.StartedAt.IsZero()) {
 			kept = append(kept, o)
 		}
 	}

@@ -18,9 +18,9 @@ import (
 // pruneOrders ends waiting orders that have expired or must not be handed out. It also deletes the records of orders and
 // batches that ended long ago. If it fails, Stats shows the error, and pruneOrders runs again in an hour.
 func (s *Ledger) pruneOrders(ctx context.Context, now time.Time) {
-	s.endMany(ctx, "", fixed(func(e order.Entry) bool { return !e.Claimed && !now.Before(e.ExpiresAt) }),
+	s.endMany(ctx, fixed(func(e order.Entry) bool { return !e.Claimed && !now.Before(e.ExpiresAt) }),
 		func(o *order.Order) []audit.Event { return o.Expire(now) })
-	s.endMany(ctx, "", waitingOfLocked, func(o *order.Order) []audit.Event { return o.End(wire.OrderPersonLocked, "plane", now) })
+	s.endMany(ctx, waitingOfLocked, func(o *order.Order) []audit.Event { return o.End(wire.OrderPersonLocked, "plane", now) })
 	s.endRevoked(ctx, "", "plane", now)
 	s.catchUpOpenBatches(ctx, now)
 	s.inGroups(ctx, func(t *tx) (int, error) { return s.dropOrders(t, now) })
@@ -134,13 +134,13 @@ func waitingOfLocked(t Reader) func(order.Entry) bool {
 		locked[name] = r.locked()
 		return nil
 	})
-	return func(e order.Entry) bool { return !e.Claimed && locked[e.Submitter] }
+	return func(e order.Entry) bool { return !e.Claimed && locked[e.Terms.Person(e.Submitter)] }
 }
 
 // VoidOrders ends all unfinished orders of a restored store, because they may have been run or cancelled since
 // the backup. It returns how many it ended.
 func (s *Ledger) VoidOrders(ctx context.Context, actor string, now time.Time) (int, error) {
-	return s.endMany(ctx, "", fixed(func(order.Entry) bool { return true }),
+	return s.endMany(ctx, fixed(func(order.Entry) bool { return true }),
 		func(o *order.Order) []audit.Event { return o.End(wire.OrderPlaneRestored, actor, now) })
 }
 

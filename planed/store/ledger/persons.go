@@ -105,7 +105,7 @@ func (s *Ledger) ChangePerson(ctx context.Context, c store.PersonChange) (store.
 		// The lock or removal is committed, so ClaimOrder no longer hands out this person's orders. If
 		// cancelling them is interrupted, the store cancels the rest when the person is unlocked, or when the
 		// name is reused.
-		out.Orders, _ = s.endMany(ctx, c.Name, fixed(waitingOf(c.Name)), lockedOut(c))
+		out.Orders, _ = s.endMany(ctx, fixed(waitingOf(c.Name)), lockedOut(c))
 	}
 	if err == nil && (c.RemoveKey != "" || len(out.Keys)+len(out.Tokens) > 0) {
 		out.Orders += s.endRevoked(ctx, c.Name, c.By.Actor, c.At)
@@ -115,7 +115,7 @@ func (s *Ledger) ChangePerson(ctx context.Context, c store.PersonChange) (store.
 
 // waitingOf selects the waiting orders of a person.
 func waitingOf(person string) func(order.Entry) bool {
-	return func(e order.Entry) bool { return e.Submitter == person && !e.Claimed }
+	return func(e order.Entry) bool { return e.Terms.Person(e.Submitter) == person && !e.Claimed }
 }
 
 // lockedOut returns a function that cancels an order because its submitter was locked or removed.

@@ -1,6 +1,7 @@
 package ledger
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"slices"
@@ -78,10 +79,15 @@ func (n *submission) begin(by machine.By, anyPacing bool) (err error) {
 		return err
 	}
 	book := n.ledger.bookOf(n.t)
-	if n.batch, err = book.named(by.Person, n.ID); err != nil {
+	if n.batch, err = book.named(cmp.Or(n.Submitter, by.Person), n.ID); err != nil {
 		return err
 	}
-	if n.batch == nil || !n.batch.SubmittedBy(n.by) {
+	switch ofColleague := n.Submitter != "" && n.Submitter != by.Person; {
+	case ofColleague && !n.by.ManagesAll():
+		return order.ErrNotYours
+	case ofColleague && n.batch == nil:
+		return store.ErrNotFound
+	case !ofColleague && (n.batch == nil || !n.batch.SubmittedBy(n.by)):
 		n.batch = order.NewBatch(n.BatchSubmission, n.by, n.now)
 	}
 	if anyPacing {
@@ -166,6 +172,7 @@ func (n *submission) add(sub *wire.OrderSubmission) (store.OrderResult, error) {
 		return store.OrderResult{Err: order.ErrInBatch}, nil
 	}
 	o := order.New(sub, n.by, r.Owner, n.now)
+	o.MoveTo(n.batch.Submitter, n.by)
 	o.Terms.Token, o.Terms.Key = n.token, n.key
 	err = n.makeRoom(o)
 	if errors.As(err, new(*order.FullError)) {

@@ -46,6 +46,7 @@ func runBatches(t *testing.T, fresh func(t *testing.T) Fixture) {
 		{"StopTravelsUntilAcknowledged", stopTravelsUntilAcknowledged},
 		{"SmallBatchInvitesMachine", smallBatchInvitesMachine},
 		{"OrdersEndWithTheirTokenOrKey", ordersEndWithTheirTokenOrKey},
+		{"ColleagueAddsRoundOnOwnRights", colleagueAddsRoundOnOwnRights},
 		{"StrangerCannotUseUpID", strangerCannotUseUpID},
 		{"NewOwnerSeesRunningOrders", newOwnerSeesRunningOrders},
 		{"NewPersonSeesNothingOfFormerOne", newPersonSeesNothingOfFormerOne},
