@@ -3,12 +3,12 @@ package depot
 import (
 	"context"
 	"crypto/rand"
-	"crypto/sha256"
-	"encoding/hex"
 	"fmt"
 	"io"
+	"time"
 
 	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/secret"
 )
 
 // KeptFiles describes an archive on a Shelf. Its objects are those of SendFiles. Only the index is missing, because the
@@ -57,21 +57,5 @@ func (k *KeptFiles) Offer(ctx context.Context, shelf Shelf, room Reservation, ro
 		}
 		index = fmt.Appendf(index, "%s %s\n", mac, link)
 	}
-	files := k.OrderFiles
-	data, err := Object{filesSlot(&files), Index, 0}.Seal([]string{key.Reader()}, index, true)
-	if err != nil {
-		return nil, err
-	}
-	files.IndexSHA256 = sha256Hex(data)
-	place := Object{RandomSlot(), Index, 0} // an object never changes, so each index needs a slot of its own
-	if files.Index, err = room.Link(place); err != nil {
-		return nil, err
-	}
-	grant, err := room.Grant(place.Slot, Index)
-	if err != nil {
-		return nil, err
-	}
-	writer := NewWriter(&grant, route)
-	defer writer.Close()
-	return &files, persist(ctx, personPatience, func() error { return writer.Put(ctx, place, data) })
+	return withIndex(ctx, room, route, k.OrderFiles, key, index)
 }

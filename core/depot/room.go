@@ -21,6 +21,9 @@ const (
 	PathObjects = "/v1/objects/"
 )
 
+// MaxRoomLife is how long a room of the built-in depot can last.
+const MaxRoomLife = 45 * 24 * time.Hour
+
 // RoomRequest is the text that a person signs, in wire.NamespaceRoom, to make room for one batch.
 type RoomRequest struct {
 	Pin        string    `json:"pin"` // of the depot, which therefore cannot use the signature at another one

@@ -23,6 +23,7 @@ import (
 
 	"fleet.example/fleet/core/depot"
 	"fleet.example/fleet/core/depot/s3"
+	"fleet.example/fleet/core/depot/shelftest"
 )
 
 const (
@@ -97,14 +98,28 @@ func (w *world) startS3(weed string) depot.Place {
 	return depot.Place{URL: "https://" + address, Pin: depot.PinOf(certificate.Leaf), Bucket: "bucket", Prefix: "fleet", Region: "us-east-1"}
 }
 
-// checkPolicy checks that the server enforces the limits of a grant.
-func checkPolicy(t *testing.T, place depot.Place) {
+func openBucket(t *testing.T, place depot.Place) *s3.Bucket {
 	variables := map[string]string{"AWS_ACCESS_KEY_ID": s3AccessKey, "AWS_SECRET_ACCESS_KEY": s3SecretKey}
 	bucket, err := s3.Open(place, depot.Route{}, func(name string) string { return variables[name] })
 	if err != nil {
 		t.Fatal(err)
 	}
-	defer bucket.Close()
+	t.Cleanup(bucket.Close)
+	return bucket
+}
+
+func checkShelf(t *testing.T, place depot.Place) {
+	bucket := openBucket(t, place)
+	room, err := bucket.Reserve(t.Context(), depot.Need{Until: time.Now().Add(time.Hour)})
+	if err != nil {
+		t.Fatal(err)
+	}
+	shelftest.Run(t, bucket, room, bucket.Client)
+}
+
+// checkPolicy checks that the server enforces the limits of a grant.
+func checkPolicy(t *testing.T, place depot.Place) {
+	bucket := openBucket(t, place)
 	own := depot.RandomSlot()
 	for name, c := range map[string]struct {
 		life    time.Duration
@@ -149,6 +164,7 @@ func TestDepotInS3Bucket(t *testing.T) { // R39
 	w.must("fleet", use...)
 
 	t.Run("policy", func(t *testing.T) { checkPolicy(t, place) })
+	t.Run("shelf", func(t *testing.T) { checkShelf(t, place) })
 	t.Run("follow", func(t *testing.T) { w.as(t).followsThroughDepot(h) })
 	t.Run("files", func(t *testing.T) { w.as(t).carriesFiles() })
 	t.Run("order ends before its links", func(t *testing.T) {

@@ -77,7 +77,7 @@ func (doc *depotDoc) addUsage(ctx context.Context, c *command.Call) error {
 	defer d.Close()
 	if finder, err := batch.NewFinder(c); err == nil { // a depot can be shown without a login
 		defer finder.Client.Close()
-		if err := finder.FreeFiles(ctx, d, ""); err != nil {
+		if err := cmp.Or(finder.FreeFiles(ctx, d, ""), finder.FreeTeamFiles(ctx, c, d)); err != nil {
 			c.Notef("fleet: cannot free files: %s", err)
 		}
 		for _, u := range finder.Plane.Uploads(d) {

@@ -38,8 +38,8 @@ orders have ended, 8 if some have yet to end, and 9 if a stop was refused or can
 
 If an order has --undo, the first request to stop starts the undo, and a second one ends it.
 
-Once all orders of a batch have ended, fleet frees the files that this computer has put into the
-built-in depot for it.`,
+Once all orders of a batch have ended, fleet frees the files that this computer or its team has
+put into the built-in depot for it.`,
 		Min:        1,
 		Max:        1,
 		Positional: []*string{&opts.order},

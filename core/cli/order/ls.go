@@ -35,6 +35,9 @@ STATE names in parentheses what an order waits for, or why it did not run.
 --batch lists the current order of each machine in a batch. --failed lists the orders that
 ended without success and were not cancelled, unless a retry has succeeded.
 
+BY is the person or the job. With --machine or --batch, a team with a depot also sees the commands
+of colleagues, and BY is the member whose key has signed the order.
+
 With --watch, fleet redraws the list on a terminal. Otherwise it prints an order again whenever
 it changes.`,
 		Flags: append(append(command.JSONFlags(true),
@@ -108,6 +111,10 @@ func (opts *listOptions) run(ctx context.Context, c *command.Call) error {
 		}
 	}
 	list := orderList{finder: finder, filter: filter}
+	if opts.machineSet || opts.batchSet {
+		list.memory = batch.OpenMemory(c, finder.Plane)
+		defer list.memory.Close()
+	}
 	if list.machines, err = selectedMachines(ctx, c, finder.Client, machines); err != nil {
 		return err
 	}
@@ -135,10 +142,44 @@ type orderList struct {
 	finder   *batch.Finder
 	filter   wire.OrderFilter
 	machines map[string]bool // nil selects all
+	memory   *batch.Memory   // can be nil
 }
+
+// recallEvery is the number of orders for which fleet asks the depot at once.
+const recallEvery = 200
 
 // each calls visit() for each order of the list, like planeclient.Client.EachOrder.
 func (l orderList) each(ctx context.Context, visit func(o wire.OrderRecord, memory int) error) error {
+	if l.memory == nil {
+		return l.eachOfPlane(ctx, visit)
+	}
+	var orders []wire.OrderRecord
+	var sizes []int
+	flush := func() error {
+		l.memory.Recall(ctx, orders)
+		for i, o := range orders {
+			if err := visit(o, sizes[i]); err != nil {
+				return err
+			}
+		}
+		orders, sizes = orders[:0], sizes[:0]
+		return nil
+	}
+	err := l.eachOfPlane(ctx, func(o wire.OrderRecord, size int) error {
+		orders, sizes = append(orders, o), append(sizes, size)
+		if len(orders) < recallEvery {
+			return nil
+		}
+		return flush()
+	})
+	if err != nil {
+		return err
+	}
+	return flush()
+}
+
+// eachOfPlane is each without the team's records.
+func (l orderList) eachOfPlane(ctx context.Context, visit func(o wire.OrderRecord, memory int) error) error {
 	local := l.finder.Plane.Submissions()
 	begun := false
 	selected := func(o wire.OrderRecord, memory int) error {
@@ -208,7 +249,7 @@ func orderGrid(list []wire.OrderRecord, now time.Time) *view.Grid {
 			text = view.Fit(commandLine(o.Argv), 60)
 		}
 		g.Add(view.Cell{Text: o.ID}, view.Cell{Text: view.MachineName(o.MachineName, o.Machine)}, view.Cell{Text: view.OrderState(o), Shade: orderShade(o)}, view.Cell{Text: exit},
-			view.Cell{Text: printable.Age(now.Sub(o.SubmittedAt.Time))}, view.Cell{Text: o.By()}, view.Cell{Text: text})
+			view.Cell{Text: printable.Age(now.Sub(o.SubmittedAt.Time))}, view.Cell{Text: cmp.Or(o.Signer, o.By())}, view.Cell{Text: text})
 	}
 	return g
 }

@@ -57,6 +57,9 @@ func printOrder(c *command.Call, o wire.OrderRecord) error {
 		row("repair", "starts beside other orders, and in spite of some blockers")
 	}
 	row("size", "%d bytes", o.SizeBytes)
+	if o.Record != nil {
+		printRecords(w, []wire.BatchRecord{*o.Record})
+	}
 	return flush()
 }
 

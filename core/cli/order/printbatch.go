@@ -47,6 +47,7 @@ func printBatch(c *command.Call, b wire.Batch) error {
 	}
 	row("exit", strings.Join(exits, ", "))
 	printGroups(w, b.Orders)
+	printRecords(w, b.Records)
 	return flush()
 }
 

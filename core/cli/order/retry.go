@@ -38,9 +38,11 @@ run on a machine, fleet names it.
 
 --new adds the machines that match the selector of the batch now, and are not in the batch.
 
-The plane does not know the command, so run this on the computer that submitted the batch. That
-computer keeps the command and the script for 30 days, but neither variables nor standard
-input. Give them again with --env, --env-file and -i; fleet checks that they are the same. If
+In a team with a depot, every full member can retry a batch, with the files that the depot has of
+it. Its signer must still be in the team, and a limited key must still be allowed what it has signed.
+Otherwise run this on the computer that submitted the batch, which keeps the command for 30 days.
+Nothing keeps variables or standard input.
+Give them again with --env, --env-file and -i; fleet checks that they are the same. If
 the window of the batch has closed, choose a new one with --expires.
 
 fleet prints the ID of the batch. With --wait, it follows the new orders as fleet run does, and

@@ -21,8 +21,10 @@ func showCommand(via reach.Reach) *command.Command {
 		Help: `For a batch, fleet counts the orders by state and by exit code, and names the machines that failed or still
 wait. fleet order ls --batch lists every order.
 
-The plane does not know the command of an order. The computer on which the order was submitted keeps the
-command for 30 days. Another computer can read the command from the machine over SSH if it has a link to the machine.
+The plane does not know the command of an order. A team with a depot has a signed record of it there: the signer,
+the selector, the options and the text of each script, but no values of variables and no input. Without that, the
+computer on which the order was submitted keeps the command for 30 days.
+Another computer can read the command from the machine over SSH if it has a link to the machine.
 The machine keeps up to 8 KiB of the command until it removes the order's output.`,
 		Min:   1,
 		Max:   1,
@@ -41,10 +43,22 @@ func runShow(ctx context.Context, c *command.Call, via reach.Reach) error {
 	if err != nil {
 		return err
 	}
+	memory := batch.OpenMemory(c, finder.Plane)
+	defer memory.Close()
+	memory.Recall(ctx, found.Orders)
+	records := memory.Records(found.Orders)
 	if !found.Single() {
-		return printBatch(c, finder.Describe(found))
+		b := finder.Describe(found)
+		b.Records = records
+		if len(b.Argv) > 0 && len(records) > 0 && len(records[0].Scripts) > 0 && records[0].Scripts[0].Phase == wire.PhaseScript {
+			b.Script = string(b.Argv[0])
+		}
+		return printBatch(c, b)
 	}
 	o := found.Orders[0]
+	if len(records) > 0 {
+		o.Record = &records[0]
+	}
 	if len(o.Argv) == 0 && o.StartedAt != nil {
 		err := askForCommand(ctx, c, via, &o)
 		if ctx.Err() != nil {

@@ -17,7 +17,6 @@ import (
 )
 
 const (
-	maxRoomLife    = 45 * 24 * time.Hour
 	maxRoomRequest = 16 << 10
 	// maxRequestAge is how far the time of a signature can be from the depot's clock.
 	maxRequestAge = time.Hour
@@ -100,7 +99,7 @@ func (s *Server) makeRoom(w http.ResponseWriter, r *http.Request) error {
 	switch {
 	case now.Sub(request.SignedAt).Abs() > maxRequestAge:
 		return refusal{http.StatusBadRequest, "its clock and yours differ by more than an hour"}
-	case !request.Until.After(now) || request.Until.Sub(now) > maxRoomLife || request.LimitBytes <= 0:
+	case !request.Until.After(now) || request.Until.Sub(now) > depot.MaxRoomLife || request.LimitBytes <= 0:
 		return refusal{http.StatusBadRequest, "a room needs a limit, and an end within 45 days"}
 	case r.URL.Path == depot.PathRooms && s.store.used.Load()+depot.MaxPart > s.store.limit:
 		return refusal{http.StatusInsufficientStorage, errDepotFull.Error()}

@@ -126,7 +126,7 @@ func TestOnlySignersMakeRoom(t *testing.T) {
 	}{
 		"stranger":        {need(newSigner(t), wire.NamespaceRoom, time.Hour, 1), http.StatusForbidden},
 		"other namespace": {need(f.signer, wire.NamespaceLogin, time.Hour, 1), http.StatusBadRequest},
-		"too long":        {need(f.signer, wire.NamespaceRoom, maxRoomLife+time.Hour, 1), http.StatusBadRequest},
+		"too long":        {need(f.signer, wire.NamespaceRoom, depot.MaxRoomLife+time.Hour, 1), http.StatusBadRequest},
 	} {
 		t.Run(name, func(t *testing.T) {
 			_, err := f.Reserve(t.Context(), c.need)

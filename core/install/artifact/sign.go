@@ -66,6 +66,16 @@ func (s Signers) VerifyIn(namespace string, message, armored []byte) (fingerprin
 	return "", fmt.Errorf("%w: %s", ErrUntrusted, ssh.FingerprintSHA256(sig.PublicKey))
 }
 
+// SignerOf verifies a signature with the key that it names, and returns that key's fingerprint. The caller decides whether
+// the key counts.
+func SignerOf(namespace string, message, armored []byte) (fingerprint string, err error) {
+	sig, err := sshsig.Unarmor(armored)
+	if err != nil {
+		return "", fmt.Errorf("malformed signature: %w", err)
+	}
+	return Signers{sig.PublicKey}.VerifyIn(namespace, message, armored)
+}
+
 // ParseSigners reads public keys in the format of authorized_keys, one per line.
 func ParseSigners(b []byte) (Signers, error) {
 	var out Signers

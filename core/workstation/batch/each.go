@@ -173,8 +173,6 @@ func noteWithheld(c *command.Call, entries []*Entry) {
 	}
 }
 
-
-
 // ReceiverOf returns an error if a machine must get no entry, because somebody else could be in its place.
 func ReceiverOf(p *operator.Plane, m fanout.Machine, address order.Address, withEach bool) (EachReceiver, error) {
 	to := EachReceiver{Address: address}

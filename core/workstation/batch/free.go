@@ -1,7 +1,9 @@
 package batch
 
 import (
+	"cmp"
 	"context"
+	"errors"
 	"slices"
 	"time"
 
@@ -19,6 +21,8 @@ import (
 //   - An upload that is not complete is in no order.
 //   - A complete one is freed only if the plane shows the whole batch, and all of its orders have ended.
 //
+// A colleague frees them with the receipt in the team's memo, on the last of these conditions.
+//
 // After any doubt or failure, the files stay until they expire.
 
 // freeWithin limits the time that a command spends on freeing files.
@@ -28,6 +32,80 @@ const freeWithin = 10 * time.Second
 func (f *Finder) FreeFiles(ctx context.Context, d *operator.Depot, only string) error {
 	_, err := f.free(ctx, d, func(u *operator.Upload) bool { return only == "" || u.Batch == only }, needsNoRetry)
 	return err
+}
+
+// FreeTeamFiles is like FreeFiles, for the files that the team's other computers have uploaded.
+func (f *Finder) FreeTeamFiles(ctx context.Context, c *command.Call, d *operator.Depot) error {
+	memory := memoryIn(c, f.Plane, d)
+	if _, builtIn := d.BuiltIn(); memory == nil || !builtIn {
+		return nil
+	}
+	ids, err := memory.loadUploads(ctx)
+	if errors.Is(err, depot.ErrNoShelf) {
+		return nil
+	}
+	if err != nil {
+		return err
+	}
+	for _, id := range slices.DeleteFunc(ids, func(id string) bool { return !wire.IsOrderID(id) }) {
+		batches, failure := f.Client.Batches(ctx, id)
+		for _, b := range batches {
+			if needsNoRetry(b) && failure == nil {
+				_, failure = f.freeRemembered(ctx, memory, b)
+			}
+		}
+		err = cmp.Or(failure, err)
+	}
+	return err
+}
+
+// freeRemembered frees the files in the memos of a batch that has ended, and returns their number.
+func (f *Finder) freeRemembered(ctx context.Context, memory *Memory, b wire.Batch) (freed int, err error) {
+	builtIn, isBuiltIn := memory.depot.BuiltIn()
+	if !isBuiltIn || b.EndedAt == nil || b.Counts.All < b.Size {
+		return 0, nil
+	}
+	if err := memory.load(ctx, b.ID); err != nil {
+		return 0, err
+	}
+	stored := func(m *memo) bool {
+		return m.Upload != nil && m.Upload.Slot != "" && memory.depot.Has(ctx, m.Upload.Files.Index)
+	}
+	if !slices.ContainsFunc(memory.memos[memoDir(memory.team, b.ID)], stored) {
+		return 0, nil
+	}
+	orders, err := f.Client.Orders(ctx, wire.OrderFilter{Batch: b.ID, Submitter: b.Submitter})
+	if err != nil || len(orders) < b.Size || slices.ContainsFunc(orders, func(o wire.OrderRecord) bool { return o.EndedAt == nil }) {
+		return 0, err
+	}
+	for _, m := range memory.ofAll(orders) {
+		if !stored(m) || len(orders) < len(m.Machines) { // the caller may see only a part of the batch
+			continue
+		}
+		if err := builtIn.Free(ctx, depot.Receipt{Slot: m.Upload.Slot, Token: secret.Of(m.Upload.Token)}); err != nil {
+			return freed, err
+		}
+		freed++
+	}
+	return freed, nil
+}
+
+// freeOfColleague frees the files that another computer has uploaded for a batch, if it has ended by now.
+func (o *Client) freeOfColleague(ctx context.Context, of *wire.Batch) (freed int, err error) {
+	memory := memoryIn(o.Call, o.Plane, o.submitter.Depot)
+	if memory == nil {
+		return 0, nil
+	}
+	ctx, cancel := context.WithTimeout(ctx, freeWithin)
+	defer cancel()
+	b, err := o.Client.Batch(ctx, of.Submitter, of.ID)
+	if err == nil {
+		freed, err = o.freeRemembered(ctx, memory, b)
+	}
+	if errors.Is(err, depot.ErrNoShelf) {
+		return 0, nil
+	}
+	return freed, err
 }
 
 func needsNoRetry(b wire.Batch) bool {
@@ -63,6 +141,9 @@ func (o *Client) FreeCancelled(ctx context.Context, found *Found) {
 		return u.Batch == found.Batch.ID && u.Submitter == found.Batch.Submitter
 	}
 	freed, err := o.free(ctx, o.submitter.Depot, named, func(wire.Batch) bool { return true })
+	if freed == 0 && err == nil {
+		freed, err = o.freeOfColleague(ctx, found.Batch)
+	}
 	switch {
 	case o.Call.WantsJSON():
 	case err != nil:

@@ -160,6 +160,9 @@ func (f *Finder) Batch(ctx context.Context, ref Reference) (*wire.Batch, error) 
 	for _, b := range batches {
 		submitters = append(submitters, b.Submitter)
 	}
+	if i := slices.IndexFunc(batches, func(b wire.Batch) bool { return b.By() == ref.Person }); i >= 0 && !slices.Contains(submitters, ref.Person) {
+		return &batches[i], nil // the name is that of a job
+	}
 	submitter, err := f.choose(ctx, ref, submitters)
 	if i := slices.Index(submitters, submitter); err == nil && i >= 0 {
 		return &batches[i], nil

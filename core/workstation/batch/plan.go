@@ -37,10 +37,12 @@ type Submitter struct {
 
 // Request describes one round of a batch.
 type Request struct {
-	Batch  string
-	Round  int
-	Pacing wire.Pacing
-	About  *wire.BatchAbout // can be nil
+	Batch string
+	// Submitter is set if the batch is that of another person (see Finder.CheckShared).
+	Submitter string
+	Round     int
+	Pacing    wire.Pacing
+	About     *wire.BatchAbout // can be nil
 	// Members has the IDs of the machines that are in the batch already, as far as the caller knows.
 	Members map[string]bool
 	// Needs names the command or flag that a plane without batches cannot serve. If it is empty, such a plane gets the
@@ -66,6 +68,8 @@ type Job struct {
 	WithEach bool
 	// KeptFiles, if set, replaces the upload of Work.Files.
 	KeptFiles func(context.Context, depot.Reservation) (*wire.OrderFiles, error)
+
+	shared *sharedUpload // set if the files are those of a memo
 }
 
 // Entry is the state of one machine of a request.
@@ -112,6 +116,7 @@ type Plan struct {
 	olderPlane bool
 	keepsAbout bool // the plane accepts wire.BatchSubmission.About
 	shipments  []shipment
+	drafts     []*draft
 }
 
 // Prepare finds out how each machine can get its order. It returns an error if the plane or an agent cannot understand
@@ -169,7 +174,7 @@ func (p *Plan) markOlder(ctx context.Context) error {
 		if e.hasPhases() && (p.olderPlane || older.PlaneWithoutPhases) {
 			return tooold.Plane("for " + phaseFlags + "; nothing was submitted")
 		}
-		if e.job.needsReleases() && !p.keepsAbout {
+		if e.job != nil && e.job.needsReleases() && !p.keepsAbout {
 			return tooold.Plane("for " + releaseFlags + "; nothing was submitted")
 		}
 	}
@@ -229,6 +234,8 @@ func (p *Plan) Send(ctx context.Context) error {
 	if err := p.sign(ctx, ready, now); err != nil {
 		return err
 	}
+	p.remember(ctx)
+	defer p.forgetUnused(ctx)
 	records := p.keepRecords(now)
 	if p.olderPlane {
 		p.sendOneByOne(ctx, ready)

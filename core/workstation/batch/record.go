@@ -1,6 +1,7 @@
 package batch
 
 import (
+	"cmp"
 	"slices"
 	"time"
 
@@ -26,7 +27,7 @@ func (p *Plan) keepRecords(now time.Time) []*record {
 		job := &p.request.Jobs[i]
 		r := &record{taken: map[string]bool{}, Submission: &operator.Submission{
 			Batch:      p.request.Batch,
-			Submitter:  plane.Person(),
+			Submitter:  cmp.Or(p.request.Submitter, plane.Person()),
 			At:         now,
 			FirstOrder: job.FirstOrder,
 			Order:      OrderID(job.FirstOrder, p.request.Round),

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"maps"
+	"path/filepath"
 	"slices"
 	"time"
 
@@ -22,7 +23,11 @@ import (
 type retry struct {
 	batch   wire.Batch
 	members map[string]bool        // the machines that are in the batch
-	records []*operator.Submission // the local records of the batch, the oldest first
+	records []*operator.Submission // the records of the batch, the oldest first
+	// colleague is set if the batch is that of another person.
+	colleague string
+	memory    *Memory
+	memos     map[*operator.Submission]*memo // for the records that come from the depot
 	// again has the machines of the round, each with the record of the command that it gets.
 	again  map[string]repeated
 	unsure []string // the names of the machines on which the order may have run
@@ -49,9 +54,9 @@ func FindRetry(ctx context.Context, o *Client, word string) (*retry, error) {
 		return nil, fault.New(fault.Refused, planeclient.CodeNoBatches, "cannot retry %s, because the plane did not know batches when it was submitted", word).
 			WithHint("submit the command again with another --id")
 	}
-	r := &retry{batch: *whole.Batch, members: map[string]bool{}, again: map[string]repeated{}}
+	r := &retry{batch: *whole.Batch, members: map[string]bool{}, again: map[string]repeated{}, memos: map[*operator.Submission]*memo{}}
 	local := o.Plane.Submissions()
-	if err := r.readRecords(ctx, o, local); err != nil {
+	if err := r.readRecords(ctx, o, local, whole.Orders); err != nil {
 		return nil, err
 	}
 	for _, order := range whole.Orders {
@@ -69,8 +74,8 @@ func FindRetry(ctx context.Context, o *Client, word string) (*retry, error) {
 			continue
 		}
 		record := local.OfOrder(order)
-		if record == nil {
-			record = r.latestFor(order.Machine) // another computer has submitted a later round
+		if !slices.Contains(r.records, record) {
+			record = r.elsewhere(order)
 		}
 		if record == nil {
 			return nil, r.notHere("the order " + view.OrderName(order))
@@ -86,22 +91,78 @@ func NeedsRetry(o wire.OrderRecord) bool {
 		(o.Failed() || follow.NotBegun(o) != nil || o.MayHaveRun() || o.Code == wire.OrderNotRun)
 }
 
-func (r *retry) readRecords(ctx context.Context, o *Client, local *operator.Submissions) error {
+// readRecords reads this computer's records of the person's own batch, and the team's memos if those do not cover it.
+func (r *retry) readRecords(ctx context.Context, o *Client, local *operator.Submissions, orders []wire.OrderRecord) error {
 	person, err := o.Person(ctx)
 	if err != nil {
 		return err
 	}
-	if person != r.batch.Submitter {
+	r.memory = memoryIn(o.Call, o.Plane, o.submitter.Depot)
+	switch {
+	case person == r.batch.Submitter:
+		for _, s := range local.Of(r.batch.ID) {
+			fromMemo := len(s.Work.Files) > 0 && !filepath.IsAbs(string(s.Work.Files[0]))
+			if s.Submitter == person && !fromMemo {
+				r.records = append(r.records, s)
+			}
+		}
+	case r.memory == nil:
 		return fault.New(fault.Refused, wire.CodeForbidden, "only %s can retry the batch %s", r.batch.Submitter, r.batch.ID).
-			WithHint("ask %s to run fleet order retry %s on the computer that submitted it", command.Quote(r.batch.Submitter), r.batch.ID)
+			WithHint("ask %s to run fleet order retry %s on the computer that submitted it\nin a team with a depot, every full member can", command.Quote(r.batch.Submitter), r.batch.ID)
+	default:
+		r.colleague = r.batch.Submitter
+		if err := o.CheckShared(ctx); err != nil {
+			return err
+		}
 	}
-	for _, s := range local.Of(r.batch.ID) {
-		if s.Submitter == person {
-			r.records = append(r.records, s)
+	unknown := func(order wire.OrderRecord) bool { return r.latestFor(order.Machine) == nil }
+	if r.memory != nil && slices.ContainsFunc(orders, unknown) {
+		if err := r.readMemos(ctx, o); err != nil {
+			return err
 		}
 	}
 	if len(r.records) == 0 {
 		return r.notHere("the batch " + r.batch.ID)
+	}
+	return nil
+}
+
+// readMemos adds the memos that speak for an order of any round. They come before the local records, which count first.
+func (r *retry) readMemos(ctx context.Context, o *Client) error {
+	if err := r.memory.load(ctx, r.batch.ID); err != nil {
+		return err
+	}
+	var ids []string
+	for _, m := range r.memory.memos[memoDir(r.memory.team, r.batch.ID)] {
+		ids = append(ids, m.Order)
+	}
+	var orders []wire.OrderRecord
+	for _, id := range slices.Compact(slices.Sorted(slices.Values(ids))) {
+		if !wire.IsOrderID(id) {
+			continue
+		}
+		some, err := o.Client.Orders(ctx, wire.OrderFilter{ID: id})
+		if err != nil {
+			return err
+		}
+		orders = append(orders, slices.DeleteFunc(some, func(o wire.OrderRecord) bool { return o.Submitter != r.batch.Submitter })...)
+	}
+	var remembered []*operator.Submission
+	for _, m := range r.memory.ofAll(orders) {
+		remembered = append(remembered, &m.Submission)
+		r.memos[&m.Submission] = m
+	}
+	r.records = append(remembered, r.records...)
+	return nil
+}
+
+// elsewhere returns the record for an order that another computer has submitted, or nil.
+func (r *retry) elsewhere(o wire.OrderRecord) *operator.Submission {
+	if s := r.latestFor(o.Machine); s != nil && r.memos[s] == nil {
+		return s
+	}
+	if m := r.memory.of(o); m != nil && r.memos[&m.Submission] != nil {
+		return &m.Submission
 	}
 	return nil
 }
@@ -159,7 +220,7 @@ func (r *retry) AddNew(ctx context.Context, c *command.Call, client *planeclient
 
 // Request returns the new round, with one job for each record.
 func (r *retry) Request(p *operator.Plane, values Values, window *Window) (Request, error) {
-	request := Request{Batch: r.batch.ID, Round: r.batch.Round + 1, Pacing: r.batch.Pacing, Members: r.members, Needs: "fleet order retry"}
+	request := Request{Batch: r.batch.ID, Submitter: r.colleague, Round: r.batch.Round + 1, Pacing: r.batch.Pacing, Members: r.members, Needs: "fleet order retry"}
 	places := map[*operator.Submission][]wire.MachinePlace{}
 	for _, m := range r.again {
 		places[m.record] = append(places[m.record], m.MachinePlace)
@@ -180,6 +241,11 @@ func (r *retry) Request(p *operator.Plane, values Values, window *Window) (Reque
 		}
 		if err := r.checkNewcomers(p, s, job.Machines); err != nil {
 			return request, err
+		}
+		if from := r.memos[s]; from != nil {
+			if err := r.memory.adopt(p, &job, from); err != nil {
+				return request, err
+			}
 		}
 		request.Jobs = append(request.Jobs, job)
 	}

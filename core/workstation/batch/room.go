@@ -85,7 +85,7 @@ func (p *Plan) grant(ctx context.Context, entries []*Entry, withFiles bool) erro
 	if err != nil || len(entries) == 0 {
 		return err
 	}
-	room, err := s.reserve(ctx, wanted, withFiles)
+	room, err := s.reserve(ctx, wanted.Add(p.keepsFiles(wanted)), withFiles)
 	if err != nil {
 		return err
 	}

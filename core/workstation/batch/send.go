@@ -79,7 +79,7 @@ func (p *Plan) sendPart(ctx context.Context, next part, size int) error {
 	}
 	r := p.request
 	client := p.by.Client
-	submission := &wire.BatchSubmission{ID: r.Batch, Pacing: r.Pacing, Size: size, Round: r.Round, Orders: next.orders}
+	submission := &wire.BatchSubmission{ID: r.Batch, Submitter: r.Submitter, Pacing: r.Pacing, Size: size, Round: r.Round, Orders: next.orders}
 	if p.keepsAbout {
 		submission.About = r.About
 	}

@@ -63,10 +63,13 @@ func (p *Plan) sign(ctx context.Context, entries []*Entry, now time.Time) error 
 			return fault.Usagef("%w", err)
 		}
 	}
+	if err := p.draftMemos(now); err != nil {
+		return err
+	}
 	if touches := len(alone) + min(len(together), 1); touch && touches > 1 {
 		s.Call.Notef("fleet: this takes %d touches of your security key, because an older agent or plane needs a signature for each order", touches)
 	}
-	if err := s.signTogether(together, "the order for", touch); err != nil {
+	if err := s.signTogether(together, "the order for", touch, p.drafts...); err != nil {
 		return err
 	}
 	for _, e := range alone {
@@ -83,15 +86,22 @@ func (p *Plan) sign(ctx context.Context, entries []*Entry, now time.Time) error 
 	return ctx.Err()
 }
 
-// signTogether signs the texts of all entries with one signature. "what" describes the texts to a person who must touch
+// signTogether signs the texts of all entries and drafts with one signature. "what" describes the texts to a person who must touch
 // the key.
-func (s *Submitter) signTogether(entries []*Entry, what string, touch bool) error {
+func (s *Submitter) signTogether(entries []*Entry, what string, touch bool, drafts ...*draft) error {
 	if len(entries) == 0 {
 		return nil
 	}
-	texts := make([][]byte, len(entries))
-	for i, e := range entries {
-		texts[i] = e.signed.text
+	var members []*signed
+	for _, e := range entries {
+		members = append(members, &e.signed)
+	}
+	for _, d := range drafts {
+		members = append(members, &d.signed)
+	}
+	texts := make([][]byte, len(members))
+	for i, member := range members {
+		texts[i] = member.text
 	}
 	tree, err := order.NewBatch(texts)
 	if err != nil {
@@ -104,8 +114,8 @@ func (s *Submitter) signTogether(entries []*Entry, what string, touch bool) erro
 	if err != nil {
 		return err
 	}
-	for i, e := range entries {
-		e.signed = signed{tree: tree, index: i, signature: signature}
+	for i, member := range members {
+		*member = signed{tree: tree, index: i, signature: signature}
 	}
 	return nil
 }

@@ -19,11 +19,11 @@ func (s *Submitter) Stop(ctx context.Context, machines []fanout.Machine, orders 
 	for i, o := range orders {
 		entries[i] = &Entry{Machine: machines[i], Order: o}
 	}
-	olderPlane, err := s.markOlder(ctx, entries)
-	if err != nil {
+	p := &Plan{by: s, Entries: entries}
+	if err := p.markOlder(ctx); err != nil {
 		return nil, err
 	}
-	if olderPlane {
+	if p.olderPlane {
 		return nil, s.planeTooOld("--running")
 	}
 	for _, e := range entries {

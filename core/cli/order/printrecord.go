@@ -1,0 +1,43 @@
+package order
+
+import (
+	"fmt"
+	"strings"
+
+	"fleet.example/fleet/core/command"
+	"fleet.example/fleet/core/protocol/wire"
+)
+
+// printRecords prints what the team remembers. It prints each script once, also if a retry has it again.
+func printRecords(w *command.Text, records []wire.BatchRecord) {
+	printed := map[wire.RecordedScript]bool{}
+	for _, r := range records {
+		row := func(name, value string) {
+			if value != "" {
+				w.Printf("%-10s %s\n", name+":", value)
+			}
+		}
+		key := r.Key
+		if r.Removed {
+			key += ", since removed"
+		}
+		w.Printf("\n")
+		row("signed", fmt.Sprintf("%s by %s (%s)", r.SignedAt, r.Signer, key))
+		if len(records) > 1 {
+			row("orders", r.Order)
+			row("command", commandLine(r.Argv))
+		}
+		row("selector", command.Quote(r.Selector...))
+		row("options", command.Quote(r.Options...))
+		for _, script := range r.Scripts {
+			if printed[script] {
+				continue
+			}
+			printed[script] = true
+			row(script.Phase, command.Quote(string(script.Name)))
+			for line := range strings.Lines(string(script.Text)) {
+				w.Printf("  | %s\n", strings.ReplaceAll(strings.TrimSuffix(line, "\n"), "\t", "    "))
+			}
+		}
+	}
+}

@@ -1,0 +1,66 @@
+package depot
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"strings"
+
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/secret"
+)
+
+// OfferAgain returns what an order in a new room must say about the files that SendFiles has uploaded, or ErrMissing. It
+// uploads at most an index, because the links of a bucket end with their room.
+func OfferAgain(ctx context.Context, storage Storage, room Reservation, route Route, files wire.OrderFiles) (*wire.OrderFiles, error) {
+	key, err := ParseKey(secret.Of(files.Key))
+	if err != nil {
+		return nil, err
+	}
+	slot := filesSlot(&files)
+	first := Object{slot, Index, 0}
+	data, err := storage.Get(ctx, first)
+	if err != nil {
+		return nil, err
+	}
+	if sha256Hex(data) != files.IndexSHA256 {
+		return nil, ErrWrongFiles
+	}
+	if link, err := room.Link(first); err != nil || link == files.Index {
+		return &files, err
+	}
+	lines, _, err := first.Open(key, data)
+	if err != nil {
+		return nil, err
+	}
+	var index []byte
+	for number, line := range slices.Collect(strings.Lines(string(lines))) {
+		link, err := room.Link(Object{slot, Files, number})
+		if err != nil {
+			return nil, err
+		}
+		mac, _, _ := strings.Cut(line, " ")
+		index = fmt.Appendf(index, "%s %s\n", mac, link)
+	}
+	return withIndex(ctx, room, route, files, key, index)
+}
+
+// withIndex uploads a further index of an archive, and returns the description with it.
+func withIndex(ctx context.Context, room Reservation, route Route, files wire.OrderFiles, key *Key, index []byte) (*wire.OrderFiles, error) {
+	data, err := Object{filesSlot(&files), Index, 0}.Seal([]string{key.Reader()}, index, true)
+	if err != nil {
+		return nil, err
+	}
+	files.IndexSHA256 = sha256Hex(data)
+	place := Object{RandomSlot(), Index, 0} // an object never changes, so each index needs a slot of its own
+	if files.Index, err = room.Link(place); err != nil {
+		return nil, err
+	}
+	grant, err := room.Grant(place.Slot, Index)
+	if err != nil {
+		return nil, err
+	}
+	writer := NewWriter(&grant, route)
+	defer writer.Close()
+	return &files, persist(ctx, personPatience, func() error { return writer.Put(ctx, place, data) })
+}

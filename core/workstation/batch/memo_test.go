@@ -1,0 +1,93 @@
+package batch
+
+import (
+	"bytes"
+	"crypto/ed25519"
+	"encoding/json"
+	"testing"
+	"time"
+
+	"golang.org/x/crypto/ssh"
+
+	"fleet.example/fleet/core/install/artifact"
+	"fleet.example/fleet/core/protocol/order"
+	"fleet.example/fleet/core/protocol/teamdir"
+	"fleet.example/fleet/core/protocol/teamlist"
+	"fleet.example/fleet/core/protocol/wire"
+)
+
+var memoExpiry = time.Date(2027, 1, 2, 3, 4, 5, 0, time.UTC)
+
+// signedMemo returns the decrypted file of a memo from the key with this seed, and the key's fingerprint.
+func signedMemo(t testing.TB, seed byte, change func(*memo)) (opened []byte, fingerprint string) {
+	m := &memo{Schema: schemaMemo, Team: "identity", ExpiresAt: memoExpiry, Selected: []memoMachine{{wire.MachinePlace{ID: "m1"}, "digest"}}}
+	m.Batch, m.Order = "b", "o"
+	m.Work.Argv = []wire.Exact{"true"}
+	change(m)
+	key, _ := ssh.NewSignerFromKey(ed25519.NewKeyFromSeed(bytes.Repeat([]byte{seed}, ed25519.SeedSize)))
+	text, _ := json.Marshal(m)
+	tree, _ := order.NewBatch([][]byte{text})
+	signature, err := artifact.Sign(tree.Message(), key, wire.NamespaceBatch)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return append(append(tree.Member(0), 0), signature...), ssh.FingerprintSHA256(key.PublicKey())
+}
+
+func teamWith(present, former string) *teamdir.View {
+	v := &teamdir.View{Chain: &teamdir.ChainView{Identity: "identity"}, People: []teamdir.Person{{Name: "dana", Keys: []teamdir.Key{{Fingerprint: present}}}}}
+	v.List.Former = []teamlist.Former{{Name: "ira", Fingerprint: former}}
+	return v
+}
+
+func TestMemoNeedsKeyOfItsTeam(t *testing.T) { // R52
+	byPresent, present := signedMemo(t, 1, func(*memo) {})
+	byFormer, former := signedMemo(t, 2, func(*memo) {})
+	byStranger, _ := signedMemo(t, 3, func(*memo) {})
+	otherTeam, _ := signedMemo(t, 1, func(m *memo) { m.Team = "other" })
+	otherSchema, _ := signedMemo(t, 1, func(m *memo) { m.Schema = wire.SchemaOrderText })
+	for name, c := range map[string]struct {
+		file  []byte
+		valid bool
+	}{
+		"present key": {byPresent, true}, "former key": {byFormer, true}, "stranger": {byStranger, false}, "other team": {otherTeam, false},
+		"other schema": {otherSchema, false}, "altered": {bytes.Replace(byPresent, []byte(`"true"`), []byte(`"halt"`), 1), false},
+	} {
+		if _, err := parseMemo(teamWith(present, former), c.file); (err == nil) != c.valid {
+			t.Errorf("%s: %v", name, err)
+		}
+	}
+}
+
+func TestMemoSpeaksOnlyForItsOrders(t *testing.T) { // R52
+	file, key := signedMemo(t, 1, func(*memo) {})
+	m, err := parseMemo(teamWith(key, ""), file)
+	if err != nil {
+		t.Fatal(err)
+	}
+	for name, change := range map[string]func(*wire.OrderRecord){
+		"same":    func(*wire.OrderRecord) {},
+		"batch":   func(o *wire.OrderRecord) { o.Batch = "other" },
+		"order":   func(o *wire.OrderRecord) { o.ID = "other" },
+		"machine": func(o *wire.OrderRecord) { o.Machine = "other" },
+		"expiry":  func(o *wire.OrderRecord) { o.ExpiresAt.Time = memoExpiry.Add(time.Millisecond) },
+		"digest":  func(o *wire.OrderRecord) { o.Proof.Digest = "other" },
+	} {
+		o := wire.OrderRecord{Batch: "b", ID: "o", Machine: "m1", ExpiresAt: wire.Time{Time: memoExpiry}, Proof: wire.ResultProof{Digest: "digest"}}
+		change(&o)
+		if m.describes(o) != (name == "same") {
+			t.Errorf("%s: got %t", name, m.describes(o))
+		}
+	}
+}
+
+func FuzzParseMemo(f *testing.F) {
+	file, key := signedMemo(f, 1, func(*memo) {})
+	f.Add(file)
+	f.Add(file[:len(file)/2])
+	f.Fuzz(func(t *testing.T, file []byte) {
+		if m, err := parseMemo(teamWith(key, ""), file); err == nil && m.Work.Argv[0] != "true" {
+			t.Errorf("the key has not signed %q", m.Work.Argv)
+		}
+	})
+}

@@ -1,0 +1,109 @@
+package batch
+
+import (
+	"strconv"
+	"strings"
+	"time"
+
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/workstation/operator"
+)
+
+// words is a part of a command line.
+type words []string
+
+// add appends the flag once for each value that is not empty.
+func (w *words) add(flag string, values ...string) {
+	for _, value := range values {
+		if value != "" {
+			*w = append(*w, flag, value)
+		}
+	}
+}
+
+func (w *words) addExact(flag string, values ...wire.Exact) {
+	for _, value := range values {
+		w.add(flag, string(value))
+	}
+}
+
+func (w *words) addIf(set bool, given ...string) {
+	if set {
+		*w = append(*w, given...)
+	}
+}
+
+func (w *words) addSeconds(flag string, seconds int64) {
+	w.addIf(seconds > 0, flag, (time.Duration(seconds) * time.Second).String())
+}
+
+// optionWords returns wire.BatchRecord.Options.
+func optionWords(s *operator.Submission) []string {
+	var w words
+	work := s.Work
+	if r := work.Release; r != nil {
+		w.add("--release", r.Name+"="+r.Version)
+	}
+	w.addExact("--file", work.Files...)
+	w.addExact("--each", work.Each)
+	w.addExact("--fetch", work.Fetch...)
+	w.add("--env", s.Variables...)
+	w.addIf(len(s.InputDigest) > 0, "-i")
+	w.add("--workspace", work.Workspace)
+	w.add("--dir", work.Dir)
+	w.addSeconds("--timeout", work.TimeoutS)
+	w.add("--replaces", work.Replaces)
+	w.addIf(work.Alone, "--alone")
+	w.addIf(work.Repair, "--repair")
+	if phases := work.Phases; phases != nil {
+		for _, script := range scriptsOf(operator.Work{Phases: phases}) {
+			w.addExact("--"+script.Phase, script.Name)
+		}
+		w.addSeconds("--within", phases.WithinS)
+		w.addSeconds("--soak", phases.SoakS)
+		w.addIf(phases.Reboot, "--reboot")
+	}
+	w.addIf(!work.NotBefore.IsZero(), "--not-before", work.NotBefore.UTC().Format(time.RFC3339))
+	w.addIf(!work.Until.IsZero(), "--expires", work.Until.UTC().Format(time.RFC3339))
+	w.addIf(work.Until.IsZero() && work.Life != UsualExpiry, "--expires", work.Life.Round(time.Second).String())
+	return w
+}
+
+// selectorWords returns wire.BatchRecord.Selector.
+func selectorWords(f *wire.MachineFilter) []string {
+	if f == nil {
+		return nil
+	}
+	w := words(strings.Fields(f.Match + " " + f.Names))
+	w.add("-l", f.Selector)
+	w.add("--fact", strings.Split(f.Facts, "\n")...)
+	w.add("--owner", f.Owner)
+	w.add("--presence", f.Presence)
+	w.add("--lifecycle", f.Lifecycle)
+	w.add("--readiness", f.Readiness)
+	w.add("--blocker", f.Blocker)
+	w.add("--agent-version", f.AgentVersion)
+	if f.Accepting != nil {
+		w = append(w, "--accepting="+strconv.FormatBool(*f.Accepting))
+	}
+	w.addIf(len(w) == 0, "--all")
+	w.add("--except", strings.Fields(f.Except)...)
+	return w
+}
+
+// scriptsOf returns wire.BatchRecord.Scripts.
+func scriptsOf(work operator.Work) (scripts []wire.RecordedScript) {
+	add := func(phase string, s *wire.OrderScript) {
+		if s != nil {
+			scripts = append(scripts, wire.RecordedScript{Phase: phase, Name: s.Name, Text: wire.Exact(s.Content)})
+		}
+	}
+	if len(work.Script) > 0 {
+		add(wire.PhaseScript, &wire.OrderScript{Name: work.Argv[0], Content: work.Script})
+	}
+	if work.Phases != nil {
+		add(wire.PhaseVerify, work.Phases.Verify)
+		add(wire.PhaseUndo, work.Phases.Undo)
+	}
+	return scripts
+}
