@@ -45,14 +45,8 @@ func (m *Memory) adopt(p *operator.Plane, job *Job, from *memo) error {
 	if err != nil {
 		return err
 	}
-	if err := order.Allows(signer, job.sample(), time.Now()); err != nil {
+	if err := job.Confine(signer, time.Now()); err != nil {
 		return refuse(err)
-	}
-	if signer.Confined() && job.sample().BringsFiles() {
-		return refuse("a machine guards the script against the files only if the limited key itself has signed")
-	}
-	if signer.Confined() {
-		confine(&job.Work, signer)
 	}
 	for _, machine := range job.Machines {
 		entry, err := p.TeamEntry(machine.ID)
@@ -77,21 +71,15 @@ func quoteExact(argv []wire.Exact) string {
 	return command.Quote(given...)
 }
 
-// sample returns an order of the job, as far as the limits of a key concern it.
-func (j *Job) sample() *wire.Order {
-	o := orderFor(&Entry{job: j}, 0, time.Now())
-	o.Depot = &wire.OrderDepot{Fetch: j.Work.Fetch}
-	if len(j.Work.Files) > 0 {
-		o.Depot.Files = new(wire.OrderFiles)
+// Confine prepares the job of another key for this person's signature. It returns an error unless that key may order it
+// now. For a limited key, it changes the work as a machine does for that key's own order. It changes Argv and Phases in place.
+func (j *Job) Confine(by wire.Signer, now time.Time) error {
+	sample := j.Sample(now)
+	if err := order.Allows(by, sample, now); err != nil || !by.Confined() {
+		return err
 	}
-	if j.Work.Each != "" {
-		o.Each = &wire.OrderEach{Name: j.Work.Each}
-	}
-	return o
-}
-
-// confine changes the names and the tag, as a machine does for the order of a limited key.
-func confine(work *operator.Work, by wire.Signer) {
+	work := &j.Work
+	work.Guarded = sample.BringsFiles()
 	for _, script := range work.Phases.Scripts() {
 		script.Name, _ = order.AllowedName(by.Limits, script)
 	}
@@ -101,6 +89,7 @@ func confine(work *operator.Work, by wire.Signer) {
 	if work.Replaces != "" {
 		work.Replaces = fmt.Sprintf("%x", sha256.Sum256([]byte(by.Fingerprint+" "+work.Replaces)))
 	}
+	return nil
 }
 
 // adoptFiles gives the job the files that the depot still has of its batch.

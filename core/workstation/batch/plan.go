@@ -101,7 +101,9 @@ const phaseFlags = "--verify, --within, --soak, --undo or --reboot"
 // releaseFlags names the flags that need wire.FeatureReleases.
 const releaseFlags = "--release or --each"
 
-func (j *Job) needsReleases() bool { return j.Work.Release != nil || j.Work.Each != "" }
+func (j *Job) needsReleases() bool {
+	return j.Work.Release != nil || j.Work.Each != "" || j.Work.Guarded
+}
 
 func (e *Entry) hasPhases() bool { return e.job != nil && e.job.Work.Phases != nil }
 

@@ -73,6 +73,7 @@ func orderFor(e *Entry, round int, now time.Time) *wire.Order {
 		Repair:    work.Repair,
 		Phases:    work.Phases,
 		Release:   work.Release,
+		Guarded:   work.Guarded,
 		Each:      e.each,
 		SignedAt:  wire.HashedTime{Time: now},
 		NotBefore: wire.HashedTime{Time: work.NotBefore.UTC().Truncate(time.Millisecond)},
