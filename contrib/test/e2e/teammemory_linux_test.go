@@ -21,7 +21,7 @@ func TestTeamRemembersBatches(t *testing.T) { // R52
 
 	ci := w.newComputer("ci")
 	allowed := w.saveScript("deploy.sh", "test -e ~/may-deploy")
-	w.must("fleet", "team", "add", "ci", "--key", ci.key+".pub", "--allow-script", allowed)
+	w.must("fleet", "team", "add", "ci", "--key", ci.key+".pub", "--allow-script", allowed, "--allow-files")
 	w.must("fleet", "token", "add", "ci", "--scope", "order", "--scope", "read", "--expires", "1d", "--out", w.dir+"/ci.token")
 	ci.env = append(ci.env, "FLEET_TEAM="+w.dir+"/team", "FLEET_TOKEN_FILE="+w.dir+"/ci.token", "FLEET_TEAM_PIN="+mo.status().Pin)
 	w.must("fleet", "team", "sync")
@@ -35,7 +35,7 @@ func TestTeamRemembersBatches(t *testing.T) { // R52
 	mo.must("fleet", "run", "kiosk", "--", "sh", "-c", "touch ~/may-deploy")
 	mo.must("fleet", "order", "retry", "build", "--wait")
 
-	w.run("fleet", "team", "rm", "ci", "--yes")
+	w.must("fleet", "team", "rm", "ci")
 	mo.says("since removed", "order", "show", "left")
 	mo.fails(9, "the team has removed the key", "order", "retry", "left")
 }
@@ -76,7 +76,7 @@ func (w *world) retriesForColleague(depotDir string) *computer {
 
 	file := w.saveScript("prices.txt", "tea 3")
 	script := w.saveScript("load.sh", "test -e ~/mended || exit 7\ncp \"$FLEET_FILES/prices.txt\" ~/prices; echo \"$PIN\" >> ~/prices")
-	w.fails(3, "", "run", "-l", "role=kiosk", "--id", "prices", "--file", file, "--env", "PIN=confidential", "--script", script)
+	w.fails(7, "", "run", "-l", "role=kiosk", "--id", "prices", "--file", file, "--env", "PIN=confidential", "--script", script)
 	if err := os.Remove(file); err != nil {
 		w.t.Fatal(err)
 	}
