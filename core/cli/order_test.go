@@ -280,7 +280,7 @@ func TestOrderIsNotSubmitted(t *testing.T) {
 		words string
 	}{
 		{submit("laptop", "--", "true"), "", fault.Refused, "the agent of laptop is too old for orders: it has version 1.0.0\nhint: fleet update laptop\n"},
-		{submit("server", "--", "true"), "", fault.Refused, "fleet host audience server VALUE"},
+		{submit("server", "--", "true"), "", fault.Refused, "fleet host audience server ADDRESS"},
 		{submit("server"), "", fault.Usage, "the command to run is missing"},
 		{submit("server", "-i", "--", "cat"), strings.Repeat("x", wire.MaxOrderInput+1), fault.Usage, "longer than 256 KiB"},
 		{submit("server", "--id", "-x", "--", "true"), "", fault.Usage, "begin with a letter or digit"},

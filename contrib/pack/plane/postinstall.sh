@@ -17,7 +17,7 @@ if [ -d /run/systemd/system ]; then
   systemctl try-restart depotd.service || echo "cannot restart the depot; see journalctl -u depotd" >&2
 fi
 if [ -f /etc/systemd/system/planed.service ]; then
-  echo "/etc/systemd/system/planed.service overrides the unit of this package. See /usr/share/doc/fleet-plane/docs/guides/install.md"
+  echo "/etc/systemd/system/planed.service overrides the unit of this package. See /usr/share/doc/fleet-plane/docs/guides/upgrading.md"
 fi
 if [ ! -e /var/lib/fleet/plane.json ]; then
   echo "To create and start the plane, run as root:

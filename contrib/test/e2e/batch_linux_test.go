@@ -45,12 +45,12 @@ func (w *world) awaitBatch(id, what string, reached func(wire.Batch) bool) (b wi
 	return b
 }
 
-// TestRolloutGuideWorks types the commands of docs/guides/rollout.md.
+// TestRolloutGuideWorks types the commands of docs/guides/orders.md.
 func TestRolloutGuideWorks(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t)
 	h, names := w.installAccounts(3)
-	page, err := os.ReadFile("../../../docs/guides/rollout.md")
+	page, err := os.ReadFile("../../../docs/guides/orders.md")
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -1,7 +1,6 @@
 package e2e
 
 import (
-	"bytes"
 	"context"
 	"errors"
 	"fmt"
@@ -121,27 +120,20 @@ func (w *world) followsOutput(h *lab.Host) {
 	}
 }
 
-// backsUpLaptop runs the commands of the example in docs/guides/orders.md, which makes a backup of a machine
+// backsUpLaptop runs the commands of the example in docs/guides/scripts.md, which makes a backup of a machine
 // named laptop.
 func (w *world) backsUpLaptop(h *lab.Host) {
 	w.t.Helper()
-	page, err := os.ReadFile("../../../docs/guides/orders.md")
+	page, err := os.ReadFile("../../../docs/guides/scripts.md")
 	if err != nil {
 		w.t.Fatal(err)
 	}
 	if err := os.MkdirAll(w.dir+"/home/.ssh", 0o700); err != nil {
 		w.t.Fatal(err)
 	}
-	cmd := exec.Command("sh", "-euc", strings.Join(commands(string(page)), "\n"))
-	cmd.Env, cmd.Dir = w.env, w.dir
-	var errOut bytes.Buffer
-	cmd.Stderr = &errOut
-	out, err := cmd.Output()
-	id := strings.TrimSpace(string(out))
-	if err != nil || strings.ContainsAny(id, " \n") {
-		w.t.Fatalf("want the ID of the order, got %v: %s%s", err, out, errOut.String())
-	}
-	w.must("fleet", "order", "wait", id)
+	w.typesSection(string(page), "Back up a laptop every night")
+	w.must("fleet", "run", "laptop", "--detach", "--id", "after-backup", "--", "true") // runs after the backup
+	w.must("fleet", "order", "wait", "after-backup")
 	if files := w.sh(h, "dana", "tar -tzf backups/*.tar.gz"); !strings.Contains(files, "./nights\n") || strings.Contains(files, "./backups") {
 		w.t.Errorf("want a backup of the home directory, got %s", files)
 	}

@@ -89,7 +89,7 @@ func read(path string) string {
 	return string(b)
 }
 
-// newWorld sets up a plane as docs/guides/replicas.md describes.
+// newWorld sets up a plane as docs/guides/plane.md describes.
 func newWorld(t *testing.T, db pgtest.Database, flags ...string) *world {
 	return newWorldOf(t, bin+"/planed", db, flags...)
 }

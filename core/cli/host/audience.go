@@ -17,15 +17,15 @@ import (
 func audienceCommand(b env.Build) *command.Command {
 	return &command.Command{
 		Name:    "audience",
-		Args:    "MACHINE VALUE",
+		Args:    "MACHINE ADDRESS",
 		Summary: "record the address at which a machine accepts orders",
 		Help: `fleet needs this address to submit orders. It learns the address by itself when it connects to
 the machine over SSH. For a machine that SSH does not reach, run agentd id --audience there,
-and pass the text that it prints as VALUE. MACHINE must be an exact ID or name. fleet then
+and pass the text that it prints as ADDRESS. MACHINE must be an exact ID or name. fleet then
 forgets the machine's signing key, and learns it again from the next order or SSH connection.
 
 A machine that has lost its journal of orders has a new address. fleet show MACHINE then prints
-this command with a VALUE that begins with renewed-. fleet verifies that value with the old
+this command with an ADDRESS that begins with renewed-. fleet verifies that value with the old
 address and the signing key, so nobody has to go to the machine.`,
 		Min: 2,
 		Max: 2,
@@ -42,7 +42,7 @@ func runAudience(ctx context.Context, e *env.Env, c *command.Call) error {
 	value := strings.TrimSpace(c.Arg(1))
 	a, err := order.ParseAddress(value)
 	if err != nil && !order.IsAnnouncement(value) {
-		return fault.Usagef("cannot use VALUE: %s", err)
+		return fault.Usagef("cannot use ADDRESS: %s", err)
 	}
 	p, client, err := e.Plane()
 	if err != nil {
@@ -82,14 +82,14 @@ func renewedAddress(p *operator.Plane, m wire.Machine, announcement string) (ord
 	}
 	next, err := old.Renewed(announcement)
 	if err != nil {
-		return next, fault.New(fault.Refused, "address_unverified", "cannot use VALUE: %s", err)
+		return next, fault.New(fault.Refused, "address_unverified", "cannot use ADDRESS: %s", err)
 	}
 	key, err := p.MachineKey(m.ID)
 	if err != nil || key == "" {
 		return next, err
 	}
 	if !slices.ContainsFunc(m.Readiness.Blockers, func(b wire.Blocker) bool { return next.SignedIn(b.Detail, key, m.ID) }) {
-		return next, fault.New(fault.Refused, "address_unverified", "cannot use VALUE: the machine has not signed it").
+		return next, fault.New(fault.Refused, "address_unverified", "cannot use ADDRESS: the machine has not signed it").
 			WithHint("the plane may be compromised, or the machine has lost its signing key too; use the output of agentd id --audience")
 	}
 	return next, nil

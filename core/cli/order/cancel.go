@@ -30,13 +30,13 @@ func cancelCommand(via reach.Reach) *command.Command {
 code is then 9. fleet also tells the machines that SSH reaches, so that they refuse a cancelled
 order even if the plane delivers it.
 
-With --running, fleet also signs a request to stop those orders, which the machines fetch from
+With --running, fleet also signs a request to end those orders, which the machines fetch from
 the plane. A machine obeys if you are one of its signers: the whole job gets SIGTERM, and
 SIGKILL ten seconds later. fleet waits up to 20 seconds, and then prints for each order whether
-it has ended, or whether the stop was sent, accepted or refused. The exit code is 0 if all
-orders have ended, 8 if some have yet to end, and 9 if a stop was refused or cannot be sent.
+it has ended, or whether the request was sent, accepted or refused. The exit code is 0 if all
+orders have ended, 8 if some have yet to end, and 9 if a request was refused or cannot be sent.
 
-If an order has --undo, the first request to stop starts the undo, and a second one ends it.
+If an order has --undo, the first request starts the undo, and a second one ends the undo.
 
 Once all orders of a batch have ended, fleet frees the files that this computer or its team has
 put into the built-in depot for it.`,

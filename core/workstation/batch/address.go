@@ -69,8 +69,8 @@ func (s *Submitter) address(ctx context.Context, m fanout.Machine) (order.Addres
 	if err != nil {
 		why = err.Error()
 	}
-	return order.Address{}, fault.New(fault.Refused, "no_address", "an order for %s needs the output of agentd id --audience, and fleet cannot fetch it over SSH: %s", m.Label(), why).
-		WithHint("run agentd id --audience on the machine, and then run this on your computer, with that output as VALUE: fleet host audience %s VALUE", name)
+	return order.Address{}, fault.New(fault.Refused, "no_address", "an order for %s needs its address, and fleet cannot fetch it over SSH: %s", m.Label(), why).
+		WithHint("run agentd id --audience on the machine, and then run this on your computer, with that output as ADDRESS: fleet host audience %s ADDRESS", name)
 }
 
 // fetchAddress asks the agent for its address, and stores the answer. The connection verifies the machine against its

@@ -68,7 +68,7 @@ func (s *Submitter) openAdmitted(ctx context.Context, m fanout.Machine, known op
 	}
 	if err != nil {
 		return known, fault.New(fault.Refused, "address_forged", "cannot use the order address that the plane has for %s: %s", m.Label(), err).
-			WithHint("the plane may be compromised; run agentd id --audience on the machine, and then, with that output as VALUE: fleet host audience %s VALUE", name)
+			WithHint("the plane may be compromised; run agentd id --audience on the machine, and then, with that output as ADDRESS: fleet host audience %s ADDRESS", name)
 	}
 	if own.Signing != "" {
 		if err := s.Plane.KeepMachineKey(m.ID, own.Signing); err != nil {

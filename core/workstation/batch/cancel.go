@@ -123,7 +123,7 @@ func (s *Cancellation) Verdict(stopped bool) error {
 		case wire.OrderNotAllowed:
 			hint = "a limited key can end only the running orders that it has signed; ask another signer to cancel the order"
 		case wire.OrderSignerUnknown, wire.OrderSignerExpired:
-			hint = "the machine does not accept the key that signed the stop; ask one of its signers to cancel the order"
+			hint = "the machine does not accept the key that signed the request; ask one of its signers to cancel the order"
 		}
 	}
 	name := command.Quote(s.Found.Name)
@@ -134,12 +134,12 @@ func (s *Cancellation) Verdict(stopped bool) error {
 		return fault.New(fault.Refused, wire.CodeConflict, "%s already running", view.Count(open, "order is", "orders are")).
 			WithHint("to end them too: fleet order cancel --running %s", name)
 	case refused > 0:
-		return fault.New(fault.Refused, "not_stopped", "%s not stopped", view.Count(refused, "order was", "orders were")).WithHint("%s", hint)
+		return fault.New(fault.Refused, "not_stopped", "cannot end %s", view.Count(refused, "order", "orders")).WithHint("%s", hint)
 	case undoing > 0:
 		return fault.New(fault.NotYet, "not_yet", "%s being undone; another --running would end the undo", view.Count(undoing, "order is", "orders are")).
 			WithHint("fleet order wait %s", name)
 	}
-	return fault.New(fault.NotYet, "not_yet", "%s not ended yet; a machine gets its stop after its next check", view.Count(open, "order has", "orders have")).
+	return fault.New(fault.NotYet, "not_yet", "%s not ended yet; a machine gets the request after its next check", view.Count(open, "order has", "orders have")).
 		WithHint("fleet order wait %s", name)
 }
 

@@ -69,7 +69,7 @@ func (s *Submitter) signStops(entries []*Entry, now time.Time) error {
 	if err != nil {
 		return err
 	}
-	return s.signTogether(entries, "the stop for", touch)
+	return s.signTogether(entries, "the request to end the orders of", touch)
 }
 
 func (s *Submitter) sendStops(ctx context.Context, entries []*Entry, now time.Time) error {

@@ -38,7 +38,7 @@ func unsigned(o wire.OrderRecord) error {
 	return fault.New(fault.Failure, o.Code, "the plane says that the order %s is done, but the machine has not signed that result", view.OrderName(o)).
 		WithHint("the plane may be compromised, or a replica of it is too old for signed results: ask its operator to update planed\n"+
 			"if the agent was rolled back or installed again, connect once with fleet sessions %[1]s\n"+
-			"without SSH: run agentd id --audience on the machine, and then, with that output as VALUE: fleet host audience %[1]s VALUE", name)
+			"without SSH: run agentd id --audience on the machine, and then, with that output as ADDRESS: fleet host audience %[1]s ADDRESS", name)
 }
 
 // MayHaveRun returns the error for an order whose outcome was lost in a restore.
@@ -64,7 +64,7 @@ func remedy(o wire.OrderRecord) string {
 	case wire.OrderUnreadable, wire.OrderNotForMachine, wire.OrderJournalLost:
 		return "the machine was installed again or lost its key for orders; connect to it once, for example with fleet sessions " + name + ", and submit the order again with a new ID\n" +
 			"if the machine has the blocker journal_lost, fleet show " + name + " prints a command that needs no connection\n" +
-			"without SSH: run agentd id --audience on the machine, and then run this on your computer, with that output as VALUE: fleet host audience " + name + " VALUE"
+			"without SSH: run agentd id --audience on the machine, and then run this on your computer, with that output as ADDRESS: fleet host audience " + name + " ADDRESS"
 	case wire.OrderForgotten:
 		return "the machine has lost its record of the order; if its disk forgets changes at a boot, fleet show " + name + " has the remedy"
 	case wire.CodeDiskForgets:
