@@ -1,10 +1,14 @@
 package web
 
 import (
+	"cmp"
+	"context"
 	"errors"
 	"fmt"
 	"net/http"
+	"slices"
 	"strconv"
+	"strings"
 
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/planed/store"
@@ -14,6 +18,61 @@ import (
 type shownBatch struct {
 	wire.Batch
 	Running, Waiting, Cancelled int
+	Scope                       string // for which machines it is
+}
+
+// Title returns what the pages call the batch.
+func (b shownBatch) Title() string { return titleOf(b.About.Title(), b.ID) }
+
+// titleOf returns what the pages call a batch or an order. The ID of a run tells it from others, if a person has chosen it.
+func titleOf(kind, id string) string {
+	switch {
+	case kind == "":
+		return id
+	case kind == wire.KindRun && !strings.HasPrefix(id, "o_"):
+		return kind + " " + id
+	}
+	return kind
+}
+
+// maxNames is how many machines a line names before it counts the others.
+const maxNames = 3
+
+// someNames names the first of "count" machines.
+func someNames(names []string, count int) string {
+	names = names[:min(len(names), maxNames)]
+	if count > len(names) {
+		return fmt.Sprintf("%s and %d more", strings.Join(names, ", "), count-len(names))
+	}
+	return strings.Join(names, ", ")
+}
+
+// scopeOf says which machines were chosen, or returns "" if about does not say it. about can be nil.
+func scopeOf(about *wire.BatchAbout) string {
+	switch {
+	case about == nil:
+		return ""
+	case about.All:
+		return "all machines"
+	}
+	return cmp.Or(about.Selector, someNames(about.Names, len(about.Names)))
+}
+
+// describeBatch is showBatch with the scope. It names the machines of a batch that was not for a selector.
+func (p *Pages) describeBatch(ctx context.Context, b wire.Batch, v visitor) (shownBatch, error) {
+	shown := showBatch(b)
+	if shown.Scope = scopeOf(b.About); shown.Scope != "" && !b.About.CatchesUp {
+		return shown, nil
+	}
+	orders, _, err := p.Store.Orders(ctx, store.OrderFilter{Batch: b.ID, Submitter: b.Submitter, Limit: maxNames, Now: p.Now()}, v.by())
+	var names []string
+	for _, o := range orders {
+		_, name := p.machineOf(ctx, o.Machine)
+		names = append(names, name)
+	}
+	slices.Sort(names)
+	shown.Scope = someNames(names, b.Counts.All)
+	return shown, err
 }
 
 func showBatch(b wire.Batch) shownBatch {
@@ -34,12 +93,16 @@ type barPart struct {
 
 // Bar returns the parts of the batch's progress bar. The waiting orders are the rest.
 func (b shownBatch) Bar() []barPart {
-	parts := []barPart{
+	return inSequence([]barPart{
 		{Class: "succeeded", Len: b.Counts.Succeeded},
 		{Class: "failed", Len: b.Counts.Failed},
 		{Class: "running", Len: b.Running},
 		{Class: "cancelled", Len: b.Cancelled},
-	}
+	})
+}
+
+// inSequence lets each part begin where the one before it ends.
+func inSequence(parts []barPart) []barPart {
 	for i := 1; i < len(parts); i++ {
 		parts[i].From = parts[i-1].From + parts[i-1].Len
 	}
@@ -70,7 +133,11 @@ func (p *Pages) batches(r *http.Request, v visitor) (any, error) {
 	all, err := p.Store.Batches(r.Context(), store.BatchFilter{Limit: pageRows, Now: p.Now()}, v.by())
 	out := &batchList{}
 	for _, b := range all {
-		out.Batches = append(out.Batches, showBatch(b))
+		shown, err := p.describeBatch(r.Context(), b, v)
+		if err != nil {
+			return nil, err
+		}
+		out.Batches = append(out.Batches, shown)
 	}
 	return out, err
 }
@@ -100,7 +167,11 @@ func (p *Pages) batch(r *http.Request, v visitor) (any, error) {
 	if err != nil {
 		return nil, err
 	}
-	out := &batchPage{Batch: showBatch(b)}
+	out := &batchPage{}
+	if out.Batch, err = p.describeBatch(r.Context(), b, v); err != nil {
+		return nil, err
+	}
+	out.OfBatch = true
 	out.Failed = r.FormValue("state") == "failed"
 	filter := store.OrderFilter{Batch: id, Submitter: submitter, Failed: out.Failed, Before: from, Limit: pageRows}
 	var next uint64

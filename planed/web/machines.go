@@ -44,7 +44,25 @@ func stateOf(m wire.Machine) string {
 	case m.Lifecycle.State != wire.LifecycleRunning:
 		return m.Lifecycle.State
 	}
-	return m.Readiness.State
+	return readinessOf(m.Readiness)
+}
+
+// readinessOf does not call a machine ready while one of its health checks fails.
+func readinessOf(r wire.MachineReadiness) string {
+	if r.State == wire.Ready && r.FailsHealthCheck() {
+		return "unhealthy"
+	}
+	return r.State
+}
+
+// failingChecks returns what the machine says about each health check that fails.
+func failingChecks(r wire.MachineReadiness) (details []string) {
+	for _, b := range r.Blockers {
+		if b.Code == wire.CodeHealthFailing {
+			details = append(details, strings.TrimPrefix(b.Detail, "the health check "))
+		}
+	}
+	return details
 }
 
 // selection adds the policy and the current time to sel, so that the store can compute presence.

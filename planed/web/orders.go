@@ -19,8 +19,12 @@ type shownOrder struct {
 	Failed bool
 }
 
+// Title returns what the pages call the order.
+func (o shownOrder) Title() string { return titleOf(o.OrderRecord.Title(), o.ID) }
+
 // orderList is the data for the Orders page.
 type orderList struct {
+	OfBatch bool   // the page says which batch all orders belong to
 	Machine string // the filter
 	Failed  bool
 	Orders  []shownOrder

@@ -1,15 +1,19 @@
 package web
 
 import (
+	"cmp"
 	"context"
 	"maps"
 	"net/http"
 	"net/url"
 	"slices"
 	"strings"
+	"time"
 
 	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/text/naming"
 	"fleet.example/fleet/planed/attention"
+	"fleet.example/fleet/planed/order"
 	"fleet.example/fleet/planed/store"
 )
 
@@ -24,9 +28,9 @@ type overviewPage struct {
 	store.Counts
 	Attention  []card
 	Stragglers map[string][]wire.Machine // by the kind of material
-	Failed     []shownOrder
+	Failed     []failureGroup
 	Stuck      []wire.MachinePlace
-	Paused     []wire.Batch
+	Paused     []shownBatch
 	Expiring   []wire.Expiry
 	By         string   // the label key to group by
 	Keys       []string // the labels in use
@@ -52,6 +56,7 @@ func (p *Pages) overview(r *http.Request, v visitor) (_ any, err error) {
 	if out.Keys, err = p.Store.Labels(ctx, "", maxKeys); err != nil {
 		return nil, err
 	}
+	out.Keys = slices.DeleteFunc(out.Keys, func(key string) bool { return key == naming.SilenceLabel }) // it is a setting
 	if out.By != "" && wire.CheckName(out.By) != nil {
 		return nil, badAddress("label")
 	}
@@ -71,19 +76,60 @@ func (p *Pages) overview(r *http.Request, v visitor) (_ any, err error) {
 	if out.Stragglers, err = p.stragglers(ctx); err != nil {
 		return nil, err
 	}
-	failed, err := survey.FailedOrders(ctx, cardRows)
+	failed, err := survey.FailedOrders(ctx, wire.MaxPage)
 	if err != nil {
 		return nil, err
 	}
-	out.Failed = p.showOrders(ctx, failed, survey.Now)
-	if out.Paused, err = survey.PausedBatches(ctx); err != nil {
+	out.Failed = p.groupFailures(ctx, failed, survey.Now)
+	paused, err := survey.PausedBatches(ctx)
+	if err != nil {
 		return nil, err
+	}
+	for _, b := range paused {
+		out.Paused = append(out.Paused, showBatch(b))
 	}
 	if out.Expiring, err = p.Expiry.Soon(ctx, v.by(), p.Now()); err != nil {
 		return nil, err
 	}
 	out.Groups, err = p.groups(ctx, census, out.By)
 	return out, err
+}
+
+// failureGroup stands for the orders of one batch that have failed in the same way.
+type failureGroup struct {
+	shownOrder        // the latest one
+	Machines   string // their names
+}
+
+// groupFailures returns up to cardRows groups, in the sequence of their first orders.
+func (p *Pages) groupFailures(ctx context.Context, failed []*order.Order, now time.Time) (groups []failureGroup) {
+	type cause struct {
+		submitter, batch, state, code, phase string
+		exit                                 int
+	}
+	var causes []cause
+	members := map[cause][]*order.Order{}
+	for _, o := range failed {
+		c := cause{o.Submitter, cmp.Or(o.Terms.Batch, o.ID), o.StateAt(now), o.Code, o.Terms.Phase, 0}
+		if o.Exit != nil {
+			c.exit = *o.Exit
+		}
+		if members[c] == nil {
+			causes = append(causes, c)
+		}
+		members[c] = append(members[c], o)
+	}
+	for _, c := range causes[:min(len(causes), cardRows)] {
+		all := members[c]
+		first := p.showOrders(ctx, all[:min(len(all), maxNames)], now)
+		var names []string
+		for _, o := range first {
+			names = append(names, o.MachineName)
+		}
+		slices.Sort(names)
+		groups = append(groups, failureGroup{first[0], someNames(names, len(all))})
+	}
+	return groups
 }
 
 // concernTitles has the title of the card for each kind of concern, and the state that its link selects.

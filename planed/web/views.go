@@ -25,6 +25,8 @@ var functions = template.FuncMap{
 	"size":       printable.Size,
 	"forMachine": fault.ForMachine,
 	"state":      stateOf,
+	"readiness":  readinessOf,
+	"failing":    failingChecks,
 	"ago": func(seconds *float64) string {
 		if seconds == nil {
 			return "never"

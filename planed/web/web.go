@@ -68,7 +68,9 @@ type Store interface {
 	OverdueOrders(ctx context.Context, sel store.Selection, by machine.By, f func(*order.Order, *machine.Row)) error
 	Batch(ctx context.Context, submitter, id string, by machine.By, now time.Time) (wire.Batch, error)
 	Batches(ctx context.Context, f store.BatchFilter, by machine.By) ([]wire.Batch, error)
+	Releases(ctx context.Context, now time.Time) (store.Releases, error)
 	Machine(ctx context.Context, id string) (*machine.Row, error)
+	EachMachine(ctx context.Context, f func(*machine.Row) error) error
 	Epoch() machine.Epoch
 	RotationState(ctx context.Context, kind string) (rotation.State, error)
 	Behind(ctx context.Context, kind string, moved func(version int64) bool, limit int) ([]string, error)
@@ -157,6 +159,7 @@ func (p *Pages) Handlers() map[string]http.Handler {
 		"GET /orders":                   p.bound(p.view("Orders", p.orders)),
 		"GET /batches":                  p.bound(p.view("Batches", p.batches)),
 		"GET /batches/{submitter}/{id}": p.bound(p.view("Batch", p.batch)),
+		"GET /releases":                 p.bound(p.view("Releases", p.releases)),
 		"GET /audit":                    p.bound(p.view("Audit", p.audit)),
 		"GET /persons":                  p.bound(p.view("Persons", p.persons)),
 		"GET " + pathStyle: p.bound(func(w http.ResponseWriter, _ *http.Request) {

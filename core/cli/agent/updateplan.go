@@ -145,6 +145,7 @@ func (p *updatePlan) AsOrder(agent wire.MachineAgent) (upkeep.Order, error) {
 		order = upkeep.ShellOrder(watchedUpdate, append([]string{p.opts.stayUp.String()}, args...)...)
 	}
 	order.Files = []wire.Exact{wire.Exact(manifest), wire.Exact(manifest + ".sig"), wire.Exact(archive)}
+	order.Kind = wire.KindUpdate
 	order.Alone = true
 	order.Replaces = "fleet-update"
 	order.Needless = needless

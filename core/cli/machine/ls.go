@@ -6,8 +6,10 @@ import (
 	"slices"
 	"strings"
 
+	"fleet.example/fleet/core/client/planeclient"
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/fault/tooold"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/workstation/ask"
 	"fleet.example/fleet/core/workstation/fanout"
@@ -21,6 +23,7 @@ type lsOptions struct {
 	countBy   string
 	counts    bool
 	watch     bool
+	releases  []string
 }
 
 func lsCommand() *command.Command {
@@ -30,7 +33,7 @@ func lsCommand() *command.Command {
 		Args:    "[MACHINE…]",
 		Summary: "list the machines that the plane knows",
 		Help: `PRESENCE says whether the plane has heard from the machine recently. LIFECYCLE says whether
-its agent runs. READINESS says whether something blocks work.
+its agent runs. READINESS says whether something blocks work, or a health check fails.
 
 A stopped agent has a reason: person (fleet stop), signal (a shutdown, a reboot, a logout or kill),
 update, restart, handoff (a restart as another version) or revoked (the plane reported a deletion).
@@ -39,13 +42,14 @@ update, restart, handoff (a restart as another version) or revoked (the plane re
 your link, and the labels. On a narrow terminal, they continue in further tables. --sort puts the machine with the most room first, or with age, the
 one that has been silent for the longest time.
 
--o also takes columns, such as name,label.env,fact.kernel, and --count-by counts the machines that
-have the same values in them. A fact is what a machine said about itself in its last check; fleet
-show lists them. -o ansible prints an inventory with a group for each label.
+-o also takes columns, such as name,label.env,fact.kernel,release.till, and --count-by counts the
+machines that have the same values in them. A fact is what a machine said about itself in its last
+check; fleet show lists them. -o ansible prints an inventory with a group for each label.
 
 MACHINE lists all machines with this ID or name, or else with this prefix. If machines share a name,
 the table adds the start of each ID, which works as MACHINE, and the account of your link.`,
 		Flags: command.JSONFlags(true).With(fanout.SelectFlags()...).With(
+			command.Strings(&opts.releases, "release", "select by the version of a release: `NAME=VERSION`, NAME!=VERSION, or NAME for any"),
 			command.String(&opts.output, "output", "", "`FORMAT`: wide, ansible, or columns separated by commas").Alias("o").SetAnywhere(&opts.outputSet),
 			command.String(&opts.countBy, "count-by", "", "count the machines by their values in `COLUMNS`").SetAnywhere(&opts.counts),
 			command.String(&opts.sortBy, "sort", "name", "sort by `KEY`: "+sortNames),
@@ -94,7 +98,7 @@ func (o lsOptions) check(c *command.Call) error {
 }
 
 func runLs(ctx context.Context, c *command.Call, opts lsOptions) error {
-	filter, words, err := listFilter(c)
+	filter, words, err := listFilter(c, opts.releases)
 	if err != nil {
 		return err
 	}
@@ -111,6 +115,11 @@ func runLs(ctx context.Context, c *command.Call, opts lsOptions) error {
 	}
 	defer client.Close()
 
+	if filter.Releases != "" {
+		if err := requireReleases(ctx, client); err != nil {
+			return err
+		}
+	}
 	var source machineSource = filteredMachines{client: client, filter: filter}
 	if !words.OnlyPatterns() {
 		source = &namedMachines{client: client, words: words, except: filter.Except}
@@ -133,11 +142,26 @@ func runLs(ctx context.Context, c *command.Call, opts lsOptions) error {
 	return nil
 }
 
+// requireReleases returns an error if the plane would show every machine without a version.
+func requireReleases(ctx context.Context, client *planeclient.Client) error {
+	version, err := client.Version(ctx)
+	if err == nil && !slices.Contains(version.Features, wire.FeatureReleases) {
+		return tooold.Plane("for releases")
+	}
+	return err
+}
+
 // listFilter validates the arguments of fleet ls, and builds a filter from the flags and the patterns.
-func listFilter(c *command.Call) (wire.MachineFilter, fanout.Words, error) {
+func listFilter(c *command.Call, releases []string) (wire.MachineFilter, fanout.Words, error) {
 	f, filterErr := fanout.Filter(c)
 	words, wordsErr := fanout.ParseWords(c.Args)
+	f.Releases = strings.Join(releases, "\n")
+	_, releasesErr := wire.ParseReleaseConditions(f.Releases)
 	switch {
+	case slices.Contains(releases, ""):
+		return f, words, fault.Usagef("--release is empty")
+	case releasesErr != nil:
+		return f, words, fault.Usagef("--release: %s", releasesErr)
 	case filterErr != nil || wordsErr != nil:
 		return f, words, cmp.Or(filterErr, wordsErr)
 	case !words.OnlyPatterns() && f != (wire.MachineFilter{Except: f.Except}):

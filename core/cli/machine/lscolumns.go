@@ -17,7 +17,7 @@ type column struct {
 	value func(*wire.Machine) string // returns "" if the machine has no value
 }
 
-// plainColumns holds every column except label.KEY and fact.KEY.
+// plainColumns holds every column except label.KEY, fact.KEY and release.NAME.
 var plainColumns = map[string]func(*wire.Machine) string{
 	"name":      func(m *wire.Machine) string { return view.MachineName(m.Name, m.ID) },
 	"id":        func(m *wire.Machine) string { return m.ID },
@@ -31,6 +31,15 @@ var plainColumns = map[string]func(*wire.Machine) string{
 	"arch":      func(m *wire.Machine) string { return m.Agent.Arch },
 	"labels":    func(m *wire.Machine) string { return view.Pairs(m.Labels) },
 	"facts":     func(m *wire.Machine) string { return view.Pairs(m.Facts) },
+	"releases":  releasePairs,
+}
+
+func releasePairs(m *wire.Machine) string {
+	versions := map[string]string{}
+	for _, r := range m.Releases {
+		versions[r.Name] = r.Version
+	}
+	return view.Pairs(versions)
 }
 
 // parseColumns reads the value of a flag: the names of columns, separated by commas.
@@ -40,7 +49,7 @@ func parseColumns(flag, names string) ([]column, error) {
 		value := columnValue(name)
 		if value == nil {
 			known := strings.Join(slices.Sorted(maps.Keys(plainColumns)), ", ")
-			return nil, fault.Usagef("%s: there is no column %q", flag, name).WithHint("the columns are %s, label.KEY and fact.KEY", known)
+			return nil, fault.Usagef("%s: there is no column %q", flag, name).WithHint("the columns are %s, label.KEY, fact.KEY and release.NAME", known)
 		}
 		columns = append(columns, column{name: name, value: value})
 	}
@@ -57,6 +66,8 @@ func columnValue(name string) func(*wire.Machine) string {
 		return func(m *wire.Machine) string { return m.Labels[key] }
 	case kind == "fact":
 		return func(m *wire.Machine) string { return m.Facts[key] }
+	case kind == "release":
+		return func(m *wire.Machine) string { return m.Release(key).Version }
 	}
 	return nil
 }

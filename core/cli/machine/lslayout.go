@@ -113,11 +113,19 @@ func machineGrid(machines []wire.Machine) *view.Grid {
 			view.Cell{Text: m.Presence, Shade: view.ShadeOf(m.Presence)},
 			view.Cell{Text: view.Age(m.LastCheckAgeS)},
 			view.Cell{Text: cmp.Or(view.AdmissionWords(m.Admission), view.LifecycleWords(m.Lifecycle)), Shade: view.ShadeOf(m.Lifecycle.State)},
-			view.Cell{Text: view.ReadinessWords(m.Readiness), Shade: view.ShadeOf(m.Readiness.State)},
+			readinessCell(m.Readiness),
 			view.Cell{Text: m.Owner},
 		)
 	}
 	return g
+}
+
+// readinessCell does not call a machine ready while one of its health checks fails.
+func readinessCell(r wire.MachineReadiness) view.Cell {
+	if r.State == wire.Ready && r.FailsHealthCheck() {
+		return view.Cell{Text: wire.CodeHealthFailing, Shade: view.Warning}
+	}
+	return view.Cell{Text: view.ReadinessWords(r), Shade: view.ShadeOf(r.State)}
 }
 
 // shortID is the length of an abbreviated machine ID in a table. Such a prefix contains 40 random bits.

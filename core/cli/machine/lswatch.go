@@ -39,6 +39,7 @@ func watchLines(c *command.Call, layout listLayout) func([]wire.Machine) error {
 			}
 			if layout.columns == nil && !c.JSONLines {
 				stable.Facts = nil
+				stable.Releases = nil
 			}
 			now[m.ID] = stable
 			if was, ok := before[m.ID]; ok && reflect.DeepEqual(was, stable) {

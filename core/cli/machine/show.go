@@ -143,7 +143,16 @@ func describeMachine(out *command.Text, m wire.Machine) error {
 		row("capacity", "%s, load %.1f, %s of memory and %s of disk free", view.Count(c.CPUs, "processor", "processors"), c.Load, printable.Size(c.MemoryBytes), printable.Size(c.DiskBytes))
 		row("running", "%s, %s", view.Count(c.Sessions, "session", "sessions"), view.Count(c.Orders, "order", "orders"))
 	}
-	heading := "facts:"
+	heading := "releases:"
+	for _, r := range m.Releases {
+		health := ""
+		if r.Unhealthy {
+			health = ", its check fails"
+		}
+		w.Printf("%-12s %s%s\n", heading, view.Clean(r.String()), health)
+		heading = ""
+	}
+	heading = "facts:"
 	for _, key := range slices.Sorted(maps.Keys(m.Facts)) {
 		w.Printf("%-12s %s=%s\n", heading, view.Clean(key), view.Clean(m.Facts[key]))
 		heading = ""

@@ -30,7 +30,8 @@ func listCommand() *command.Command {
 		Help: `You see the orders that you submitted and those for your machines. An owner of the plane sees
 all orders. The plane keeps an order for 30 days after it has ended.
 
-STATE names in parentheses what an order waits for, or why it did not run.
+STATE names in parentheses what an order waits for, or why it did not run. COMMAND names in
+parentheses an order that is no plain command, such as a release or an update.
 
 --batch lists the current order of each machine in a batch. --failed lists the orders that
 ended without success and were not cancelled, unless a retry has succeeded.
@@ -245,7 +246,10 @@ func orderGrid(list []wire.OrderRecord, now time.Time) *view.Grid {
 			exit = fmt.Sprint(*o.Exit)
 		}
 		text := "-"
-		if len(o.Argv) > 0 {
+		switch {
+		case o.Kind != "" && (o.Kind != wire.KindRun || len(o.Argv) == 0):
+			text = "(" + view.Clean(o.Title()) + ")"
+		case len(o.Argv) > 0:
 			text = view.Fit(commandLine(o.Argv), 60)
 		}
 		g.Add(view.Cell{Text: o.ID}, view.Cell{Text: view.MachineName(o.MachineName, o.Machine)}, view.Cell{Text: view.OrderState(o), Shade: orderShade(o)}, view.Cell{Text: exit},

@@ -149,7 +149,9 @@ echo "this agent is too old to add keys by an order; update it" >&2; exit 1`
 func (a signersAddition) AsOrder(agent wire.MachineAgent) (upkeep.Order, error) {
 	args, input := a.command()
 	words := slices.Concat([]string{string(input)}, args, []string{a.number})
-	return upkeep.ShellOrder(addScript, words...), upkeep.RequireNewAgent(agent)
+	order := upkeep.ShellOrder(addScript, words...)
+	order.Kind = wire.KindSigners
+	return order, upkeep.RequireNewAgent(agent)
 }
 
 func (a signersAddition) OverSSH(ctx context.Context, one *fanout.One) (fanout.Outcome, error) {

@@ -70,6 +70,7 @@ type signersRemoval struct {
 // for the orders that the key has signed. A machine that lacks the key has not failed.
 func (r signersRemoval) AsOrder(agent wire.MachineAgent) (upkeep.Order, error) {
 	order := upkeep.ShellOrder(compat.RemoveSignersOrder, append([]string{r.number}, r.fingerprints...)...)
+	order.Kind = wire.KindSigners
 	order.Repair = upkeep.IsNewAgent(agent)
 	order.InTurn = false
 	order.Life = wire.MaxOrderLife

@@ -14,9 +14,9 @@ import (
 // localFilter is the part of a filter that the client applies, because some or all planes do not.
 type localFilter struct {
 	wire.MachineFilter
-	facts         wire.Selector
-	sets          []wire.LabelSet
-	names, except NameSet
+	facts, releases wire.Selector
+	sets            []wire.LabelSet
+	names, except   NameSet
 }
 
 func newLocalFilter(f wire.MachineFilter) (*localFilter, error) {
@@ -24,6 +24,9 @@ func newLocalFilter(f wire.MachineFilter) (*localFilter, error) {
 	var err error
 	if l.facts, err = wire.ParseFactConditions(f.Facts); err != nil {
 		return nil, fault.Usagef("--fact: %s", err)
+	}
+	if l.releases, err = wire.ParseReleaseConditions(f.Releases); err != nil {
+		return nil, fault.Usagef("--release: %s", err)
 	}
 	if _, l.sets, err = wire.SplitSelector(f.Selector); err != nil {
 		return nil, fault.Usagef("--selector: %s", err)
@@ -39,6 +42,7 @@ func (l *localFilter) match(m *wire.Machine) (bool, error) {
 		l.Readiness != "" && m.Readiness.State != l.Readiness,
 		l.Names != "" && !l.names.Has(m.Name, m.ID),
 		l.except.Has(m.Name, m.ID),
+		slices.ContainsFunc(l.releases, func(c wire.SelectorTerm) bool { return (m.Release(c.Key).Version == c.Value) == c.Not }),
 		slices.ContainsFunc(l.sets, func(s wire.LabelSet) bool { return !s.Match(m.Labels) }):
 		return false, nil
 	}

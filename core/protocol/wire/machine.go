@@ -1,5 +1,7 @@
 package wire
 
+import "slices"
+
 // PathMachines lists machines (GET) and admits one (POST). Each machine is at PathMachines/{id}, with the
 // subpaths /rename, /labels, /requests, /log and /transfer.
 const PathMachines = "/v1/machines"
@@ -75,6 +77,11 @@ type MachineReadiness struct {
 	State    string    `json:"state"`
 	Blockers []Blocker `json:"blockers"`
 	At       *Time     `json:"at"` // when the machine reported its readiness; null if it never has
+}
+
+// FailsHealthCheck reports whether one of the machine's own checks fails, which blocks no work.
+func (r MachineReadiness) FailsHealthCheck() bool {
+	return slices.ContainsFunc(r.Blockers, func(b Blocker) bool { return b.Code == CodeHealthFailing })
 }
 
 // MachineCredential describes the machine's credential. It contains no secret and

@@ -28,7 +28,7 @@ const (
 // OrderEachUnreadable is the code with which a machine refuses an Order.Each that it cannot decrypt.
 const OrderEachUnreadable = "each_unreadable"
 
-// OrderWaitsRelease is a value of OrderRecord.WaitsFor: the order is kept in case that of a later version is cancelled.
+// OrderWaitsRelease is a value of OrderRecord.WaitsFor: the order is kept in case that of a later version does not succeed.
 const OrderWaitsRelease = "later_release"
 
 // ReleaseMark names one version of a release.

@@ -35,7 +35,8 @@ func (o *Client) Invite(ctx context.Context, place depot.Place, machines []fanou
 	s := &o.submitter
 	id := wire.NewOrderID()
 	job := &Job{FirstOrder: id, Work: operator.Work{Argv: []wire.Exact{wire.MeetingVerb}, Repair: true, Life: meetingOrderLife}}
-	entries, err := s.ableToMeet(ctx, job, machines)
+	plan := &Plan{by: s, request: Request{Batch: id, About: &wire.BatchAbout{Kind: wire.KindMeeting}}}
+	entries, err := plan.ableToMeet(ctx, job, machines)
 	if err != nil {
 		return nil, err
 	}
@@ -44,7 +45,6 @@ func (o *Client) Invite(ctx context.Context, place depot.Place, machines []fanou
 	if err != nil {
 		return nil, err
 	}
-	plan := &Plan{by: s, request: Request{Batch: id}}
 	plan.sendInParts(ctx, ready)
 	results := make([]Invitation, len(entries))
 	for i, e := range entries {
@@ -60,14 +60,15 @@ func (o *Client) Invite(ctx context.Context, place depot.Place, machines []fanou
 }
 
 // ableToMeet returns an entry for each machine, with its address or with the reason why it cannot come.
-func (s *Submitter) ableToMeet(ctx context.Context, job *Job, machines []fanout.Machine) ([]*Entry, error) {
-	older, err := s.Client.OlderAgents(ctx, fanout.IDs(machines))
+func (p *Plan) ableToMeet(ctx context.Context, job *Job, machines []fanout.Machine) ([]*Entry, error) {
+	older, err := p.by.Client.OlderAgents(ctx, fanout.IDs(machines))
 	if older.PlaneWithoutMeetings || err != nil && fault.Of(err).Code == planeclient.CodeNoBatches {
 		return nil, tooold.Plane("for meetings")
 	}
 	if err != nil {
 		return nil, err
 	}
+	p.keepsAbout = !older.PlaneWithoutReleases
 	entries := make([]*Entry, len(machines))
 	for i, m := range machines {
 		entries[i] = &Entry{Machine: m, job: job}
@@ -76,7 +77,7 @@ func (s *Submitter) ableToMeet(ctx context.Context, job *Job, machines []fanout.
 				WithHint("fleet update %s --or-order", command.Quote(m.Label()))
 		}
 	}
-	return entries, s.findAddresses(ctx, withoutError(entries))
+	return entries, p.by.findAddresses(ctx, withoutError(entries))
 }
 
 // signMeetings gives each entry a signed order with a place and keys of its own.

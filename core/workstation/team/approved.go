@@ -34,7 +34,8 @@ func SyncApproved(ctx context.Context, c *command.Call, p *operator.Plane, m fan
 	}
 	defer client.Close()
 	id := wire.NewOrderID()
-	members, err := client.Submit(ctx, batch.Request{Batch: id, Jobs: []batch.Job{{FirstOrder: id, Work: order.Work, Machines: []fanout.Machine{m}}}})
+	job := batch.Job{FirstOrder: id, Work: order.Work, Machines: []fanout.Machine{m}}
+	members, err := client.Submit(ctx, batch.Request{Batch: id, About: &wire.BatchAbout{Kind: order.Kind}, Jobs: []batch.Job{job}})
 	if err != nil {
 		return err
 	}

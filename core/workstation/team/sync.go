@@ -275,6 +275,7 @@ func (s *syncRun) AsOrder(agent wire.MachineAgent) (upkeep.Order, error) {
 	}
 	args := slices.Concat(pieces, []string{"", strings.Join(s.args(), " "), s.number}, s.list.Former)
 	order := upkeep.ShellOrder(compat.SyncSignersOrder, args...)
+	order.Kind = wire.KindSigners
 	order.Repair = upkeep.IsNewAgent(agent)
 	order.InTurn = false
 	order.Life = wire.MaxOrderLife

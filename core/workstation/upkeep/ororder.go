@@ -30,6 +30,7 @@ type orOrder struct {
 	// awaitsAlone has the machines for which an order waits that runs alone, as that of an update does.
 	awaitsAlone map[string]bool
 	window      operator.Work // holds only the expiry time
+	kind        string        // the Order.Kind of the jobs
 }
 
 func (r *orOrder) run(ctx context.Context) (err error) {
@@ -193,6 +194,7 @@ func (r *orOrder) jobs(report *fanout.Report, machines []fanout.Machine, unreach
 			report.Add(index, fanout.Result{Outcome: fanout.Outcome{Words: order.Needless}, Err: err})
 			continue
 		}
+		r.kind = order.Kind
 		work := order.Work
 		if work.Life == 0 || r.opts.window.ExpiresSet {
 			work.Life = r.window.Life
@@ -222,7 +224,8 @@ func (r *orOrder) submit(ctx context.Context, id string, jobs []batch.Job, faile
 	for i := range jobs {
 		jobs[i].FirstOrder = id
 	}
-	members, err := r.client.Submit(ctx, batch.Request{Batch: id, Pacing: pacing, Needs: "--or-order", Jobs: jobs})
+	about := &wire.BatchAbout{Kind: cmp.Or(r.kind, wire.KindUpkeep)} // the selector would also name the machines that SSH has reached
+	members, err := r.client.Submit(ctx, batch.Request{Batch: id, About: about, Pacing: pacing, Needs: "--or-order", Jobs: jobs})
 	if err == nil || ctx.Err() != nil {
 		return members
 	}

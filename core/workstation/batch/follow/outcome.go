@@ -144,6 +144,8 @@ func delay(reason string) string {
 		return "the other machines wait for a place in the batch"
 	case wire.OrderWaitsTurn:
 		return "waiting for an earlier order"
+	case wire.OrderWaitsRelease:
+		return "a later version of the release is on its way, and this one runs only if that one does not succeed"
 	case wire.CodeBusy, wire.CodeOrderAlone, wire.CodeWorkspaceBusy:
 		return "waiting for other work to end"
 	case wire.AwaitsBoot, wire.OrderWaitsBoot, wire.OrderShuttingDown:

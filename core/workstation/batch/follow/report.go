@@ -48,17 +48,17 @@ func (s *watching) noteEarlier(m Member) {
 	}
 }
 
-// explainDelay says why fleet keeps waiting, once for each reason.
+// explainDelay says why fleet keeps waiting, or why a version is held back, once for each reason.
 func (s *watching) explainDelay(m Member) {
 	o := m.Order
-	if s.json || Stalled(o) {
+	if s.json {
 		return
 	}
 	for _, reason := range append([]string{o.Code, o.Awaits}, o.WaitsFor...) {
 		text := delay(reason)
 		switch {
-		case text == "" || !s.first(text):
-		case reason == wire.AwaitsCheck || reason == wire.OrderWaitsCanary || reason == wire.OrderWaitsPlace:
+		case Stalled(o) && reason != wire.OrderWaitsRelease, text == "" || !s.first(text):
+		case reason == wire.OrderWaitsRelease || reason == wire.AwaitsCheck || reason == wire.OrderWaitsCanary || reason == wire.OrderWaitsPlace:
 			s.notef("fleet: %s", text)
 		default:
 			name := s.Report.Label(m.Machine)

@@ -1,0 +1,85 @@
+package web
+
+import (
+	"fmt"
+	"net/http"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/chromedp/chromedp"
+
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/secret"
+	"fleet.example/fleet/core/text/naming"
+	"fleet.example/fleet/planed/machine"
+	"fleet.example/fleet/planed/order"
+	"fleet.example/fleet/planed/store"
+)
+
+// shops adds kiosks from kiosk-001 on, and publishes till=v4 for them. The first two are absent, the next four fail, and the
+// check of the seventh fails afterwards.
+func (s *site) shops(n int) {
+	s.t.Helper()
+	ctx := s.t.Context()
+	mark := wire.ReleaseMark{Name: "till", Version: "v4", Number: 4}
+	batch := &wire.BatchSubmission{ID: "o_4tfq4kpcgjm4eo55", Size: n, About: &wire.BatchAbout{Kind: wire.KindRelease, Selector: "role=kiosk", Release: &mark}}
+	name := func(i int) string { return fmt.Sprintf("kiosk-%03d", i+1) }
+	for i := range n {
+		if i == 2 {
+			s.clock.Advance(25 * time.Minute)
+		}
+		id := s.running(name(i), []string{"north", "south", "west"}[i%3])
+		batch.Orders = append(batch.Orders, wire.OrderSubmission{Machine: id, ID: batch.ID, ExpiresAt: wire.Time{Time: s.clock.Now().Add(time.Hour)}, Sealed: []byte("text")})
+	}
+	now := s.clock.Now()
+	_, err := s.store.SubmitBatch(ctx, batch, s.by["dana"], now)
+	must(s.t, err)
+	for i := 2; i < n; i++ {
+		report := wire.OrderReport{State: wire.OrderDone, Exit: new(0), Releases: []wire.MachineRelease{{ReleaseMark: mark}}}
+		if i < 6 {
+			report = wire.OrderReport{State: wire.OrderDone, Exit: new(1), Code: wire.OrderUndone, Phase: wire.PhaseVerify}
+		}
+		from := store.MachineRequest{Machine: batch.Orders[i].Machine, Presented: machine.Bearer(secret.Of(name(i)).Digest()), At: now}
+		_, err = s.store.ClaimOrder(ctx, from, order.Claim{Idle: true})
+		must(s.t, err)
+		_, err = s.store.ReportOrder(ctx, from, batch.ID, &report)
+		must(s.t, err)
+	}
+	warning := wire.Blocker{Code: wire.CodeHealthFailing, Severity: wire.SeverityWarn, Detail: "the health check release/till=v4 fails"}
+	body := &wire.CheckBody{Readiness: &wire.CheckReadiness{Blockers: []wire.Blocker{warning}}, Releases: []wire.MachineRelease{{ReleaseMark: mark, Unhealthy: true}}}
+	_, err = s.store.Check(ctx, store.Check{Machine: batch.Orders[6].Machine, Body: func() (*wire.CheckBody, error) { return body, nil },
+		Check: machine.Check{Presented: machine.Bearer(secret.Of(name(6)).Digest()), Mark: wire.CheckHeader{Instance: "i", Seq: 2}, Digest: [16]byte{2}, At: now}})
+	must(s.t, err)
+}
+
+func TestPagesShowRelease(t *testing.T) {
+	s := newSite(t)
+	s.shops(9)
+	s.running("kiosk-100", "")
+	_, err := s.store.Edit(t.Context(), s.running("db-1", ""), store.Change{By: s.by["dana"], At: s.clock.Now(),
+		Label: &store.LabelChange{Set: map[string]string{naming.SilenceLabel: "1h"}}})
+	must(t, err)
+	b := s.signedIn("dana")
+	b.do("GET", "/releases", nil).shows(t, http.StatusOK, "till for role=kiosk The last good version is v4", "4 failed kiosk-003 no version; v4: exit code 1, undone",
+		"1 unhealthy kiosk-007 v4 3 behind (2 absent) kiosk-001 no version, absent; v4: waiting", "kiosk-100 no version; no order 2 current", "by the plane's labels")
+	b.do("GET", "/batches", nil).shows(t, http.StatusOK, "release till=v4 role=kiosk active")
+	b.do("GET", "/machines", nil).shows(t, http.StatusOK, "unhealthy release/till=v4 fails 0s ago till=v4")
+	overview := b.do("GET", "/", nil)
+	overview.shows(t, http.StatusOK, "Failed orders release till=v4 on kiosk-004, kiosk-005, kiosk-006 and 1 more exit code 1, undone after the phase verify Machines")
+	if strings.Contains(overview.body, naming.SilenceLabel) {
+		t.Error("the overview groups by the allowed silence")
+	}
+}
+
+func TestPagesFitWithManyMachinesInChromium(t *testing.T) {
+	s := newSite(t)
+	b := s.chromium()
+	s.shops(200)
+	b.reach("sign-in", "Sign in as dana", chromedp.Navigate(s.srv.URL+"/web/sign-in?link="+s.link("dana").Reveal()))
+	b.reach("many-overview", "release till=v4 on", click("button.main"))
+	b.reach("many-releases", "193 current", click(`nav a[href="/releases"]`))
+	b.reach("many-machines", "release/till=v4 fails", click(`nav a[href="/machines"]`))
+	b.reach("many-batches", "role=kiosk", click(`nav a[href="/batches"]`))
+	b.reach("many-batch", "194 succeeded", click("tbody a"))
+}
