@@ -7,6 +7,11 @@
 //  3. A file has at most one process. If that process cannot be ended, each further turn counts as a failure.
 //  4. A warning ends only when its check passes or is removed. The names of the failing checks are on the disk, so that a
 //     restart of agentd does not report a recovery. That file is written only when the names change.
+//
+// A check has 30 seconds. Its process group then gets SIGTERM, and two seconds later SIGKILL. The checks start in the
+// order of their names, each when the one before has ended or has run for a second. `fleet probe` waits up to 10
+// seconds for them. Names that begin with "." or "#", or end with "~", ".bak", ".old" or ".orig", are skipped, and the
+// package looks at 256 files at most.
 package health
 
 import (

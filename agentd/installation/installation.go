@@ -1,6 +1,3 @@
-// Package installation finds an installation's directories on this machine. It collects the facts that
-// core/system/place needs, such as the account and the OS machine ID, and reads the service record. It also records
-// which host an installation belongs to. It knows nothing else about the directories' contents.
 package installation
 
 import (

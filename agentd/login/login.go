@@ -7,6 +7,18 @@
 //
 // Orders have no SSH connection. They use the login state that `fleet install` or `agentd enroll` stored (see Keep).
 //
+// # What a session gets
+//
+//   - `PATH` of the login is followed by the other directories in the agent's own `PATH`, such as `/usr/sbin`.
+//   - If the login sets no `LANG`, a session gets the locale of the agent's service, or else `C.UTF-8` on Linux.
+//   - git and the scripts of a workspace get the variables and the umask of the login too.
+//   - The variables of a login are limited to 128 KiB. If fleet cannot read them, it says so, and the command starts
+//     without them.
+//   - `priority` and `nonewprivs` in limits.d are not resource limits. A session gets them, and its OOM score, from the
+//     agent's service.
+//   - `fleet update` neither creates nor changes the stored login. Without it, an order gets the umask and limits of
+//     the agent's service.
+//
 // The package knows nothing about HTTP or how sessions start.
 package login
 

@@ -27,4 +27,37 @@
 // Each running session has its own session host, so the program must stay small: a test checks that it links no
 // net/http, TLS or gRPC. Its protocol is in package frame. The package knows nothing about the plane or about
 // API tokens.
+//
+// # The job
+//
+//   - On Linux the session host is a subreaper, so every process of the job stays below it. It finds them in `/proc`,
+//     signals them through pidfds, and knows that the job has ended when it has no child. A session host that has a
+//     child left is not reused.
+//   - The cause is the symbolic link `sessions/ID/cutoff`. The empty file `stop` asks for SIGKILL after ten seconds,
+//     `survivors` says that SIGKILL was not enough, and `shutdown` that the machine began to shut down. Older programs
+//     ignore these files.
+//   - A command starts in a cgroup of its own below the unit's (`CLONE_INTO_CGROUP`), so that `cgroup.kill` reaches
+//     processes below `sudo`. agentd and the session hosts stay in the unit's cgroup. No controller is enabled there,
+//     or systemd could not start the unit again while sessions run. A systemd scope would cost up to 20 ms per session.
+//   - fleet treats any SIGTERM to a session host as the start of a shutdown. If the command ends in the next 90
+//     seconds, its code is `shutdown`.
+//
+// A session's cgroup has its name and no limits of its own, and is removed within a minute after its last
+// process has ended. While such a cgroup exists, systemd-oomd does not kill the agent's service as a whole, because it
+// chooses only cgroups without children. It cannot choose a single session either, which has no memory controller, so
+// it may choose another program. The kernel's OOM killer ends single processes.
+//
+// # Output
+//
+//   - Output is written to disk first and sent to clients second. The limit is 64 MiB by default. At the limit, the
+//     policy `block` pauses the command until its client has read more. The policy `drop_oldest` deletes old output and
+//     counts it in `lost_bytes`. A command that a client follows gets `block`, a detached one `drop_oldest`. While the
+//     disk cannot be written, `block` keeps the newest output in the memory of the session host.
+//   - A client upgrades its HTTP request. agentd then passes the connection to the session host. If the session host is
+//     too old for that, agentd copies the bytes between the two.
+//   - The session host protocol (`core/protocol/wire/frame`) is frozen. A version directory is not removed while
+//     session hosts run.
+//
+// The session host reads up to 256 KiB at once, and sends them in one write. After a session has ended, agentd keeps up
+// to four session hosts for a minute, and reuses them.
 package shim

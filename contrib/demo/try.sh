@@ -9,6 +9,37 @@
 # The script starts a plane on loopback, installs the agent for this account, tries it and
 # uninstalls it. It leaves your own settings of fleet alone. FLEET_BIN names the directory
 # of the programs (default bin/), and TRY_PORT the port of the plane (default 18443).
+#
+# The tests on Linux cover much of what a Mac needs. Only a Mac can show these things:
+#
+#   - signing keys: the keychain and 1Password. On Linux: fleet finds `IdentityAgent`, and names `ssh-add` for an
+#     encrypted key.
+#   - the archive and the Homebrew formula: `brew install`, and the modes of its directories. On Linux: The archive has
+#     programs for the Mac, and the formula has its checksum. The groups `admin` and `wheel` count as root.
+#   - a `ProxyCommand` or a transport: that the kernel keeps the connection. On Linux: A socket stays open until its
+#     receiver has it.
+#   - plugins: how often macOS scans the one verified copy.
+#   - install, update, rollback and uninstall: that the real tools behave like the stand-ins. On Linux: The scripts run
+#     without `/proc`, with stand-ins for `launchctl` and the BSD tools, and with the agent for Linux.
+#   - code for systems other than Linux: the files `*_darwin.go`, which are only compiled. On Linux: `make
+#     test-portable` runs the files `*_other.go`, except those of `agentd/cgroup` and `plugins/sdk`.
+#   - Local Network permission (macOS 15): whether macOS asks for it, and keeps it after an update. On Linux: Each
+#     program has a UUID. The text for "no route to host" names the permission.
+#   - protected folders, such as Documents: which folders macOS refuses, and whether the permission outlasts an update.
+#     On Linux: The text for a refused file names Full Disk Access.
+#   - user scope: that the agent outlasts an SSH logout, and starts at the first login after a reboot. On Linux: The
+#     machine accepts work, with the warning `not_at_boot`.
+#   - a desktop login while the agent runs: when launchd loads a second job. On Linux: The second job exits with code
+#     0. Status and restart use the job that runs.
+#   - `log/service.log`: how launchd opens the file. On Linux: The agent empties it at 1 MiB. If the agent cannot
+#     start, the job empties it above 2 MiB.
+#   - a wrong clock: that `systemsetup`, which the remedy names, works.
+#   - watches: kqueue's events. On Linux: A watch finds new files beside a dangling symbolic link.
+#   - copies: the speed and the flushes on APFS. On Linux: Names that differ only in case are reported.
+#
+# Only Linux signals a process when its parent dies. On a Mac, a plugin that hangs while it starts therefore outlives a
+# `fleet` that is killed with SIGKILL. A `ProxyCommand` that ignores the end of its input outlives a killed transport
+# in the same way.
 set -u
 
 refuse() {

@@ -209,7 +209,7 @@ func TestMachineReadsSubmittedOrder(t *testing.T) {
 	}
 }
 
-// OpenSSH verifies the signature as docs/reference/orders.md describes.
+// OpenSSH verifies the signature as the comment of core/protocol/order describes.
 func TestOpenSSHVerifiesOrder(t *testing.T) {
 	if _, err := exec.LookPath("ssh-keygen"); err != nil {
 		t.Skip("ssh-keygen is not installed")

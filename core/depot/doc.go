@@ -45,6 +45,19 @@
 // Everybody who has a machine's address can compute the HMAC. A machine therefore also signs each object (Signer). A reader
 // that lacks the machine's key cannot tell its output from that of a person who has the address and can write to the depot.
 //
+// # Transfers
+//
+//   - A download gives a connection up after 30 seconds of silence, and an upload after a minute. An upload to a bucket
+//     then waits 10 and 100 minutes, because a proxy can hide the progress.
+//   - The built-in depot keeps the beginning of an object for three days, or until it restarts. These beginnings can
+//     take an eighth of its size in addition.
+//   - After a failed upload, a machine pauses from a second to five minutes. At a submission, fleet waits 5 seconds for
+//     the depot.
+//   - Machines compress each object of output and of fetched files from 4 KiB on, if that saves a tenth and all readers
+//     can read it. The files of a batch are not compressed.
+//   - Presigned PUT makes each order about 3 KiB larger, or 27 KiB with files to fetch. A POST policy needs 1 KiB.
+//   - In a meeting, the depot allows five minutes for one wait, and two minutes of silence on a joined stream.
+//
 // The package must know neither the plane nor SSH, and must not link a library for any kind of storage, because agentd
 // links it.
 package depot

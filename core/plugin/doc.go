@@ -19,5 +19,15 @@
 //   - A failure causes one error. The error names the plugin's file and version, fleet's
 //     version, and what to upgrade. A plugin is never restarted automatically.
 //
+// # Copies
+//
+// fleet executes a private copy. On a Linux workstation, it is sealed in memory. On macOS, and for the probes on a
+// machine, it is kept in a directory that only the account can open, and is hashed again whenever its inode, size or
+// time of the last status change differs. On macOS alone, the groups admin and wheel count as root, because their
+// members can become root.
+//
+// First-party plugins are in the file plugins.lock next to the executable, which the build writes. Others are in the
+// person's lock file, or in root's vendors.lock.
+//
 // The package must know nothing about SSH, the plane or what a plugin is used for.
 package plugin

@@ -1,12 +1,3 @@
-// Package datadir reads and creates the data directory of a plane.
-//
-// # Interrupted initialization
-//
-// Init first writes init.json, which records the options, and finishes by linking plane.json into place. Init
-// never touches a directory that has plane.json. If a directory has init.json but no plane.json, Init was
-// interrupted, and running it again with the same options resumes the work. The second run keeps the root key
-// and certificate, because somebody may already have recorded the root's pin. It recreates everything else. A
-// lock prevents concurrent runs.
 package datadir
 
 import (

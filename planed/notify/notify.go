@@ -16,6 +16,17 @@
 //   - Among several replicas, only the leader sends (see Duty). It saves its state in the store instead of
 //     the file, and the next leader continues from there.
 //
+// # Timing
+//
+// The plane looks for events every ten seconds, and for stuck orders and paused batches every minute. The delays for
+// machines are longer if the check interval is above 50 seconds. An expired order is reported within an hour.
+//
+//   - An event for many machines waits for the rest of them: up to 50 seconds for absences, and up to six minutes for
+//     returns. It is sent even if the machines have returned meanwhile, so people learn afterwards that the plane was
+//     cut off.
+//   - A plane that was paused for more than ten seconds, such as a stopped process or virtual machine, treats this as a
+//     restart, and makes no machine absent.
+//
 // The package must not know HTTP or how a message reaches a person.
 package notify
 

@@ -56,5 +56,15 @@
 // Such a planed drops Batch.Holds and Terms.Return when it rewrites a record. A result is included in Batch.Succeeded or
 // Batch.Failed at once, so the batch then goes on as if the machine had returned, and no result is lost or counted twice.
 //
+// # Asking for a place
+//
+// A machine that waits for a place asks again when the plane tells it to. Every two seconds, as many machines ask as the
+// batch has places, but at least 10 and at most 100 for each replica. A free place is therefore soon taken, however large
+// the batch is.
+//
+// Pacing counts a failure if a person deletes a machine that is awaited. If a machine with a pending shutdown still
+// checks in from its old boot after 20 minutes, the shutdown was cancelled. In a batch without pacing, a machine that
+// powers off is not awaited.
+//
 // The package must not know HTTP, stores, or what is in an order.
 package order

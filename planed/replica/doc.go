@@ -16,5 +16,19 @@
 // These invariants do not depend on knowing which replicas are alive. That knowledge only decides how long a
 // rotation waits, and which replica sends notifications (see Duty).
 //
+// # Shared secrets
+//
+//   - nonces for logins, changes of rights and security-key touches: Their HMAC key is derived from `replica.key`. The
+//     database records each use, so a signature works once on the whole plane.
+//   - tokens of web forms: Their HMAC key is derived from `replica.key`.
+//   - TLS ticket keys: They are random, change every 12 hours, and are removed 12 hours later. The listener for mutual
+//     TLS resumes no sessions, so it verifies each certificate.
+//
+// If the secondary gate token file is missing at startup, the replica restores it. To retire that token, remove the
+// file and reload the replica, or run `fleet rotate gate`.
+//
+// After `planed restore`, the database has no shared files. Start a replica with up-to-date files first. After a
+// restore or a move back to `plane.db`, `--notify` reports the current states again.
+//
 // The package must not know about HTTP or any particular store implementation.
 package replica

@@ -87,7 +87,7 @@ func TestScenarios(t *testing.T) { // R9, R19
 	}
 	wg.Go(func() { sound("replicas", scenarios[1], "-replicas", "3") })
 	// This run disables mutual TLS. With mutual TLS, the plane can refuse a check if it restarts during a rotation.
-	// See docs/internals/load.md.
+	// See "Wrong states" in the comment of the package.
 	wg.Go(func() {
 		t.Run("no check is refused", func(t *testing.T) {
 			if r := small(t, planed, scenarios[1], "-mtls", "0"); r.Wrong.Refused > 0 {

@@ -1,5 +1,3 @@
-// Command loadgen runs scenarios with many machines against a real planed, and reports how the plane
-// behaved. It starts every server itself, on loopback. See docs/internals/load.md.
 package main
 
 import (

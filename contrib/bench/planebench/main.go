@@ -10,6 +10,15 @@
 //
 // It prints a JSON document. The server runs in its own process, so that the client's work
 // is not counted.
+//
+// # Fields
+//
+//   - ratio, new_connections.ratio: CPU time of a check against the handler that does nothing. With -orders, an order
+//     waits for each machine. The first differs by about 0.03 between runs.
+//   - at_70_percent.check.p99_ms: latency, counted from when each check was due.
+//   - postgres.whole_ratio: CPU time of planed and all processes of PostgreSQL against planed on bbolt. With -rate
+//     1000, the groups of checks are smaller.
+//   - postgres.rows_written_per_check: inserted, updated and deleted rows of all tables.
 package main
 
 import (

@@ -6,6 +6,29 @@
 // fields. Each digest is keyed with the machine's audience (Address.Audience), which the plane never
 // learns. The plane therefore cannot recover these fields by hashing likely guesses.
 //
+// # The signed text
+//
+// The text is wire.Order as JSON, with the schema fleet.order-text/v1. A machine refuses an order with unknown fields.
+// fleet encrypts the signature, followed by the text, with age for the key in "recipient".
+//
+// For an agent that does not know batches, the signature is an SSHSIG of the text. With a file of allowed signers,
+// OpenSSH verifies it:
+//
+//	ssh-keygen -Y verify -f allowed_signers -I dana -n fleet-order@v1 -s order.sig < order.json
+//
+// For all other agents, the person signs once, in the namespace `fleet-batch@v1`. The signed message is the line
+// `fleet-batch-root/v1 ROOT`, where ROOT is the root of a hash tree in hexadecimal. Each machine gets the signature,
+// the line `fleet-batch-member/v1 SALT HASH…` with 18 hashes, and its own text.
+//
+//	leaf = SHA-256(0x00 || SALT || text)
+//	node = SHA-256(0x01 || the smaller || the larger of the next HASH and the previous value)
+//
+// The last node is the root. batch.go has the invariants of the tree.
+//
+// A request to end an order is the text fleet.stop-text/v1, with the fields "order", "machine", "audience" and
+// "signed_at". It is signed and encrypted in the same way. It does not apply to an order that was signed more than an
+// hour after it.
+//
 // The package knows neither planes nor SSH.
 package order
 

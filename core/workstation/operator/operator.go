@@ -1,7 +1,3 @@
-// Package operator holds what all workstation commands share: the settings (flags, then FLEET_* variables,
-// then the person's config.toml, then /etc/fleet/config.toml), and the state that fleet keeps between two
-// commands. The state consists of the known planes, their login sessions, each machine's SSH destination,
-// and the last audit entry seen. Every file is private and is replaced as a whole.
 package operator
 
 import (

@@ -1,25 +1,3 @@
-// Package postgres keeps the store of a plane in a PostgreSQL database, which several replicas share. Package
-// ledger defines the rules and the record formats.
-//
-// # Why replicas agree
-//
-//   - Replicas do not cache rows. They read the database again for every request. The same round trip verifies
-//     that the server accepts writes, so no decision relies on an outdated standby.
-//   - Changes take the ledger lock: they lock the only row in the "plane" table, which holds the head of the
-//     audit log. They therefore run one at a time. If a replica hangs, the server ends its transaction.
-//   - A change skips that lock if it affects only one machine and needs no audit entry. It writes the row only
-//     if the revision has not changed since the row was read. Otherwise, it runs again with the lock.
-//   - A plain check holds no lock between round trips. It reads the machine's row in the "seen" table, and
-//     writes the row back unless another replica has changed it. In that case, the check starts over.
-//
-// # Failures
-//
-// A failed statement ends its transaction, and every operation in that transaction returns store.ErrStorage or
-// store.ErrBusy. A transaction runs again only if the server says that it was rolled back. If the answer to a
-// commit is lost, the change and its audit entries are either all stored or all discarded. The caller gets an
-// error, as if its own connection had lost the answer.
-//
-// The store uses no advisory locks and no notifications, and its settings last for one transaction.
 package postgres
 
 import (

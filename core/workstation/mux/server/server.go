@@ -18,6 +18,24 @@
 //   - The server closes a connection if its pins change or if the person logs out.
 //   - Every wait has a deadline, and every buffer and list has a maximum size.
 //
+// # Life of the mux
+//
+//   - Same result. The mux declines a command if a variable that libraries read, such as `TZ` or `HTTPS_PROXY`, has
+//     another value in the calling shell than in the mux. It also declines if `--env-file` or `--token-file` is not a
+//     regular file.
+//   - Start. A command tries to connect, takes a lock, tries again, starts the mux, and waits until it is ready.
+//     Without a terminal, for example under cron, a command uses a running mux but starts none.
+//   - Upgrade. The first message contains the version and the time of the program's file, which counts only between
+//     equal versions. If the client is newer, the old mux removes its socket, finishes its work and exits. It also
+//     exits after ten idle minutes. The mux runs commands only for a `fleet` of the same installation and version.
+//   - Dialing. On a new connection, fleet opens the first streams to agentd at the same time. It gets the token and the
+//     identity for the three-way match in one round trip.
+//   - Streams. After the mux accepts a request, the client's connection becomes the stream to agentd. Up to two spare
+//     streams per machine stay open. After a 401, the mux creates a new token once.
+//   - Peers. Both ends of the socket check the account of the other process before they send anything.
+//   - Jump hosts. Before a new connection uses an idle login at a jump host, fleet tests that login. After two seconds
+//     of silence, it logs in again.
+//
 // The package does not know how to dial a host, which keys are pinned, or where its
 // socket is. It gets these from Config.
 package server

@@ -1,0 +1,67 @@
+// Package installation finds an installation's directories on this machine. It collects the facts that
+// core/system/place needs, such as the account and the OS machine ID, and reads the service record. It also records
+// which host an installation belongs to. It knows nothing else about the directories' contents.
+//
+// # Files in the data directory
+//
+//   - `credential`, `credential.next`, `credential.previous`, `credential.lasting`: the secret that authenticates the
+//     machine.
+//   - `certificate`, `certificate.next`, `certificate.previous`, `certificate.lasting`: key and certificate for mutual
+//     TLS.
+//   - `gate`, `gate.next`: the gate token.
+//   - `plane.json`, `plane.next`, `plane.previous`: URL and trust roots of the plane.
+//   - `signers`: keys whose signatures the machine accepts for orders, a new URL and new roots.
+//   - `proxy.json`: the proxy, with its password.
+//   - `team-chain`: the signed lists of the machine's team, and the keys that members have added.
+//   - `team-list`: the number and the former keys of the latest list of each team.
+//   - `removed-signers`: when each key was last removed or narrowed, so that an older order cannot undo that.
+//   - `order-signers`: keys whose signatures the machine accepts only for orders.
+//   - `limited-signers`: limited keys, with their commands, scripts and dates.
+//   - `orders`: the journal of orders, and the private key that decrypts orders.
+//   - `one-time-key`: the key of a team's admission file, for the orders from before the machine joined.
+//   - `signing-key`: the secret of the key with which the machine signs results, output and fetched files.
+//   - `orders.note`: the public key of the journal, which shows when the journal was lost.
+//   - `boots`: the number of boots, which shows the plane a disk that forgets.
+//   - `*.copy`: checked copies of small files.
+//   - `installation`: the secret ID of this installation.
+//   - `service.json`: scope, service manager, and how to start the service.
+//   - `host`, `shared` (user scope): the host that last ran the agent, and whether another host has used this home.
+//   - `service/`: the script that starts the agent under plain or OpenRC, and its state.
+//   - `no-meetings`: while it exists, the machine refuses meetings.
+//   - `listen`: address of the loopback port.
+//   - `latch`: a person stopped the agent.
+//   - `drain`: a person drains the machine.
+//   - `versions/`, `current`, `previous`, `held`: installed versions, the one that runs, the one before, and one that
+//     failed or was rolled back.
+//   - `guard`, `guard.*`: the guard, its count of crashes, and its last return to the previous version.
+//   - `artifact-signers`: keys whose artifacts are trusted.
+//   - `sessions/`: arguments, output and exit codes of commands, and the state of uploads to a depot.
+//   - `workspaces/`: workspaces, with everything in them.
+//   - `log/agentd.log`, `log/agentd.log.1`: agentd's own log, 1 MiB each.
+//   - `log/service.log`: the output of the service, if the service manager has no log of its own.
+//   - `restarting` (in the runtime directory): agentd has exited in order to restart.
+//   - `login.json`: the variables and limits for orders.
+//   - `checks.d/`: the owner's health checks.
+//   - `failing-checks`: the names of the health checks that have a warning.
+//   - `facts.d/`: the owner's facts.
+//   - `verified-plugins/`: verified copies of the probes, and notes on which files are verified.
+//   - `facts.json`, `groups`, `row.json`, `log-request`, `revoked`, `*.lock`, `lock`: agentd's own notes.
+//   - `agent.sock`, `mint.sock`: the sockets of the agent's API.
+//
+// A system service can also have the drop-in `login-limits.conf`, with each hard limit of the login that is above the
+// default of systemd.
+//
+// # A home that several hosts share
+//
+// Each host has its own directory and its own service. The first service is `fleet-agent`, and each further one is
+// `fleet-agent-ID`. Every host starts all of these services, and an agent that belongs to another host ends at once.
+// systemd skips the services of hosts with another architecture.
+//
+//   - Each host needs its own OS machine ID. If two hosts with different names have the same ID, fleet refuses to work
+//     on the second host while the agent runs on the first. In all other cases, fleet treats hosts with the same ID as
+//     one host.
+//   - If another host has overwritten a machine's service, `fleet install HOST` registers a new service.
+//
+// ID derives from the machine ID that the operating system has at the first install. If XDG_DATA_HOME changes, fleet
+// finds the installation in the default place, through its systemd unit, or through the person's link.
+package installation
