@@ -1,8 +1,8 @@
 #!/bin/bash
-# Shows the main job: a plane, an install over SSH, a command, a stop, a power cut and a
-# delete, and a second machine without sshd that joins, runs a command and is updated. It
-# prints each command before it runs it. All files are in one temporary directory, and the
-# hosts are in a lab. Both are removed at the end, also after an error.
+# Shows the main job: a plane, a machine with SSH and one without, a rollout that undoes itself
+# at its canary, a shell through NAT, an update and a power cut. It prints each command before
+# it runs it. All files are in one temporary directory, and the hosts are in a lab. Both are
+# removed at the end, also after an error.
 set -euo pipefail
 cd "$(dirname "$0")/../.."
 bin=$PWD/bin
@@ -105,9 +105,6 @@ say "Install the agent over SSH. The host key is confirmed by its fingerprint"
 if [ -z "$lab_up" ]; then installed=$own_home/.local/share/fleet-agent; fi
 run fleet install "$host" -i "$key" --name box --label env=demo --fingerprint "$fp"
 
-say "Install again: nothing needs to be uploaded"
-run fleet install "$host" -i "$key"
-
 say "The machine reports to the plane with short outbound requests"
 run fleet wait box --for present --timeout 30s
 run fleet ls
@@ -124,7 +121,7 @@ run fleet ls
 run fleet start box
 run fleet wait box --for present --timeout 30s
 
-without_ssh() {
+join_without_ssh() {
   say "The second machine has no sshd. Its output and files travel through a depot, encrypted"
   "$dir/lab" exec --account root "$kiosk" -- systemctl disable --now --quiet ssh
   printf '$ fleet depot serve --data %s --listen %s --url %s --signers %s &\n' "$dir/depot" "$listen:8444" "https://$listen:8444" "$key.pub"
@@ -140,22 +137,66 @@ without_ssh() {
   printf 'kiosk$ sh fleet-join.sh --admission kiosk.admission\n'
   "$dir/lab" exec "$kiosk" -- sh -c 'cd && sh fleet-join.sh --admission kiosk.admission' </dev/null
   run fleet wait kiosk --for ready --timeout 30s
+}
 
-  say "One command reaches both machines, one after the other"
-  run fleet run -l env=demo --canary 1 -- uname -sn
+shell_through_nat() {
+  say "Open a shell on it. Both sides dial the depot, and SSH runs over the two streams"
+  printf '$ fleet shell kiosk\n'
+  : >"$dir/terminal"
+  { # types each line at its prompt
+    wait_for "the shell's prompt" grep -q '\$ $' "$dir/terminal"
+    echo 'systemctl is-active ssh'
+    wait_for "the shell's answer" grep -q inactive "$dir/terminal"
+    wait_for "the next prompt" grep -q '\$ $' "$dir/terminal"
+    echo 'exit 0'
+  } | script --quiet --flush --return --command 'fleet shell kiosk' "$dir/terminal"
+}
 
+update_both() {
   say "Update both: one over SSH, the other with an order. The new version is the same program under another number"
   mkdir "$dir/programs"
   tar -xzf "$bin/artifacts/fleet-agent-linux-$arch.tar.gz" -C "$dir/programs"
   ssh-keygen -q -t ed25519 -N '' -f "$dir/release-key"
   fleet artifact trust "$dir/release-key.pub" >/dev/null 2>&1
   fleet artifact build "$dir/programs" --os linux --arch "$arch" --as 99.0.0 --sign-key "$dir/release-key" --out "$dir/release" >/dev/null
-  FLEET_ARTIFACT_DIR=$dir/release run fleet update --all --or-order --canary 1
+  FLEET_ARTIFACT_DIR=$dir/release run fleet update --all --or-order
   run fleet ls -o name,version,fact.distribution,fact.kernel
 }
 
+roll_out_bad_version() {
+  say "Three scripts describe a change: the change itself, a test, and the way back"
+  local site=site
+  if [ -z "$lab_up" ]; then site=$dir/site; fi # not in this account's own home directory
+  cat >deploy.sh <<END
+mkdir -p $site && cd $site && touch version
+cp version previous
+echo "\$1" >version
+echo "installed \$1"
+END
+  cat >healthy.sh <<END
+if grep -q v2 $site/version; then echo "the till does not answer"; exit 1; fi
+END
+  cat >back.sh <<END
+cp $site/previous $site/version
+echo "back at \$(cat $site/version)"
+END
+  run tail deploy.sh healthy.sh back.sh
+  run fleet run --all --id v1 --script deploy.sh --verify healthy.sh -- v1
+
+  say "v2 is broken. The canary takes it back by itself, and no other machine begins"
+  if run fleet run --all --id v2 --canary 1 --script deploy.sh --verify healthy.sh --within 4s --undo back.sh -- v2; then
+    echo "demo: the broken version has succeeded" >&2
+    exit 1
+  fi
+  run fleet run --all -- cat "$site/version"
+}
+
+cd "$dir"
 if [ -n "$lab_up" ]; then
-  without_ssh
+  join_without_ssh
+  roll_out_bad_version
+  shell_through_nat
+  update_both
 
   say "Cut the power. The plane cannot know what happened, so the state is unknown, not stopped"
   pid=$(sed -n 's/^ *"pid": \(.*\),/\1/p' "$dir/lab.json" | head -n 1)
@@ -166,6 +207,7 @@ if [ -n "$lab_up" ]; then
   say "Delete the machine. Its credential stops working at once"
   run fleet delete box --yes
 else
+  roll_out_bad_version
   say "Uninstall the agent. This removes the service, the files, the machine record and the link"
   run fleet uninstall box
   installed=''
@@ -173,5 +215,4 @@ fi
 run fleet ls
 
 say "All actions are in the audit log, which is a hash chain"
-run fleet audit
 run fleet audit verify
