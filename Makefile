@@ -88,7 +88,7 @@ install: $(if $(SUDO_USER),,artifacts) ## install fleet and planed below PREFIX 
 uninstall: ## remove what make install has put below PREFIX
 	contrib/pack/uninstall.sh "$(DESTDIR)$(PREFIX)"
 
-demo: ## run the main job on a host of its own, in under two minutes
+demo: ## run the main job on two hosts of its own, in under two minutes
 	@contrib/setup.sh demo
 	@$(MAKE) --no-print-directory artifact-linux-$(shell $(GO) env GOARCH)
 	contrib/demo/demo.sh

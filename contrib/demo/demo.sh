@@ -124,6 +124,7 @@ run fleet wait box --for present --timeout 30s
 join_without_ssh() {
   say "The second machine has no sshd. Its output and files travel through a depot, encrypted"
   "$dir/lab" exec --account root "$kiosk" -- systemctl disable --now --quiet ssh
+  "$dir/lab" exec --account root "$kiosk" -- hostname kiosk
   printf '$ fleet depot serve --data %s --listen %s --url %s --signers %s &\n' "$dir/depot" "$listen:8444" "https://$listen:8444" "$key.pub"
   fleet depot serve --data "$dir/depot" --listen "$listen:8444" --url "https://$listen:8444" --signers "$key.pub" >"$dir/depot.out" 2>"$dir/depot.log" &
   depot_pid=$!

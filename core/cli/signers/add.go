@@ -39,9 +39,9 @@ func addCommand(b env.Build) *command.Command {
 
 With --allow or --allow-script, the key is limited. The machine runs only these commands and
 scripts for it, without variables, input, files, a directory or a workspace. It refuses all else
-as not_allowed, also --fetch, --repair, --alone and stops of other signers' orders. COMMAND is
-split into words as by a shell. If it needs a shell, as a pipeline does, the machine allows
-sh -c COMMAND. A date without a time is the start of that day on this computer.
+as not_allowed, also --fetch, --repair, --alone and requests to end other signers' orders.
+COMMAND is split into words as by a shell. If it needs a shell, as a pipeline does, the machine
+allows sh -c COMMAND. A date without a time is the start of that day on this computer.
 
 --allow-files lets the key bring files to its scripts. It can then do whatever the scripts do with
 them. The machine refuses links that lead outside the files, and hidden files or modules of Python
