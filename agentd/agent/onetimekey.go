@@ -30,10 +30,7 @@ func AdoptOneTime(data string, oneTime join.OneTime, own address.Address) (join.
 	if err != nil {
 		return join.Keys{}, err
 	}
-	if err := createSigningKey(data); err != nil {
-		return join.Keys{}, err
-	}
-	signing, err := SigningKey(data)
+	keys, err := OwnKeys(data, own)
 	if err != nil {
 		return join.Keys{}, err
 	}
@@ -42,7 +39,19 @@ func AdoptOneTime(data string, oneTime join.OneTime, own address.Address) (join.
 	if err == nil {
 		err = durable.WriteFile(filepath.Join(data, place.OneTimeKeyFile), content, 0o600)
 	}
-	return join.Keys{Address: own, Signing: signing.Public()}, err
+	return keys, err
+}
+
+// OwnKeys returns the public keys of a machine with this address. It creates the signing key if there is none.
+func OwnKeys(data string, own address.Address) (join.Keys, error) {
+	if err := createSigningKey(data); err != nil {
+		return join.Keys{}, err
+	}
+	signing, err := SigningKey(data)
+	if err != nil {
+		return join.Keys{}, err
+	}
+	return join.Keys{Address: own, Signing: signing.Public()}, nil
 }
 
 // readOneTimeKey returns the one-time key and its address, or a nil key. It removes a key that has expired.

@@ -45,6 +45,7 @@ type enrollOptions struct {
 	initialSigners     string
 	gateTokenFile      string
 	admission          string
+	image              string
 	serviceManager     string
 	meetings           string
 	replace            bool
@@ -78,6 +79,7 @@ older agent is installed, the command updates it, as agentd update does.`,
 			command.String(&opts.initialSigners, "initial-signers", "", "like --signers, but `FILE` is used only if the machine is not admitted yet and --signers is not given"),
 			command.String(&opts.gateTokenFile, "gate-token-file", "", "private `FILE` with the gate token, if the plane requires one"),
 			command.String(&opts.admission, "admission", "", "private `FILE` from fleet admit; the machine joins without a code"),
+			command.String(&opts.image, "image", "", "`DIR` of the first-boot service; the machine asks with its serial number"),
 			command.String(&opts.serviceManager, "service-manager", "auto", "`NAME` of the service manager plugin"),
 			command.String(&opts.meetings, "meetings", "", "turn meetings at the depot `on|off` (default: as before, at first on)"),
 			command.Bool(&opts.replace, "replace", "enroll this machine even if it is admitted at another plane"),
@@ -340,7 +342,7 @@ func (e *enrolling) ensureAdmitted(ctx context.Context, roots string, signers []
 	e.doc.Machine = got.credential.Machine
 	e.doc.Name = got.name
 	e.doc.Owner = got.owner
-	e.addressSent = got.signer != ""
+	e.addressSent = got.signer != "" || e.opts.image != ""
 	return e.proxy.apply(ctx, e.Notef)
 }
 

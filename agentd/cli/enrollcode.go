@@ -32,6 +32,10 @@ func (e *enrolling) awaitApproval(ctx context.Context, roots string, request enr
 		return granted{}, err
 	}
 	defer client.Close()
+	if e.opts.image != "" {
+		got, err := e.askAsCopy(ctx, client, request.Installation)
+		return granted{credential: got.Document(e.planeURL, roots, gate), name: got.Name, owner: got.Owner}, err
+	}
 	host, _ := os.Hostname()
 	request.Address, _ = e.orderAddress() // a machine with a damaged journal of orders can still join with a short code
 	request.Show = e.show

@@ -118,6 +118,9 @@ func describeCaller(rt Route, out *openapi3.Operation) {
 		if tag, anyOf[0] = "machines", (openapi3.SecurityRequirement{}); rt.Path == wire.PathEnrollPoll {
 			anyOf[0].Authenticate("poll")
 		}
+		if rt.Path == wire.PathEnrollImage {
+			anyOf[0].Authenticate("machine")
+		}
 	case Owner:
 		out.Description = "Only for owners."
 	case Scoped:

@@ -32,6 +32,8 @@ var operations = map[string]operation{
 
 	"POST " + wire.PathEnroll:            op("enroll", "Ask for a person's approval", wire.EnrollRequest{}, wire.EnrollAnswer{}),
 	"POST " + wire.PathEnrollPoll:        op("pollEnrollment", "Ask whether a person has decided", nil, wire.EnrollPollAnswer{}),
+	"POST " + wire.PathEnrollImage:       op("enrollImage", "Ask for approval as a copy of an image", wire.ImageRequest{}, wire.EnrollPollAnswer{}),
+	"GET " + wire.PathImageRequests:      op("listImageRequests", "List the sealed requests of the copies that wait", nil, wire.ImageRequests{}),
 	"POST " + wire.PathEnrollmentLook:    op("showEnrollment", "Show the machine that waits with a code", wire.CodeRequest{}, wire.Enrollment{}),
 	"POST " + wire.PathEnrollmentApprove: op("approve", "Approve a waiting machine", wire.CodeRequest{}, wire.Enrolled{}),
 	"POST " + wire.PathEnrollmentDeny:    op("deny", "Deny a waiting machine", wire.CodeRequest{}, wire.Enrolled{}),

@@ -68,6 +68,8 @@ var Routes = []Route{
 
 	{"POST", wire.PathEnroll, Enrolling, nil, enrollBody, (*API).enroll},
 	{"POST", wire.PathEnrollPoll, Enrolling, nil, tinyBody, (*API).poll},
+	{"POST", wire.PathEnrollImage, Enrolling, nil, enrollBody, (*API).enrollImage},
+	{"GET", wire.PathImageRequests, Person, nil, 0, (*API).imageRequests},
 	{"POST", wire.PathEnrollmentLook, Person, nil, smallBody, body((*API).lookAtCode)},
 	{"POST", wire.PathEnrollmentApprove, Person, nil, adminBody, body((*API).approve)},
 	{"POST", wire.PathEnrollmentDeny, Person, nil, smallBody, body((*API).deny)},

@@ -38,6 +38,12 @@
 // The table is the only thing that strangers can fill. A store limits how often it writes the table, and
 // no request waits for the disk.
 //
+// # Copies of an image
+//
+// A copy of a disk image has no code. It sends its request again every PollEvery, for as long as it takes, and the table
+// keeps the request for ImageLife. An eviction or a restart of the plane therefore hides the machine only until its next
+// request. A person approves it by admitting its credential, so the approval waits in the machine's record, and does not expire.
+//
 // # What the answer to a code reveals
 //
 // A request that was approved, denied or replaced, or that expired, is no longer in
@@ -64,6 +70,8 @@ const (
 	Window     = time.Hour
 	// PollEvery is the time between two polls of a waiting machine.
 	PollEvery = 5 * time.Second
+	// ImageLife is how long a copy of an image counts as waiting after its last request.
+	ImageLife = 2 * time.Minute
 	// Bits is the number of random bits in a code.
 	Bits = 5 * wire.CodeLength
 )
@@ -97,6 +105,7 @@ type Request struct {
 	Poll          secret.Digest
 	Report        wire.EnrollReport
 	SealedAddress []byte // opaque to the plane; nil if the machine shows no long code
+	SealedRequest []byte // opaque to the plane; nil unless the machine is a copy of an image
 	At            time.Time
 	ExpiresAt     time.Time
 	// From identifies the network of the request. It is a keyed digest that only

@@ -77,4 +77,8 @@ type Enrollments interface {
 	// Poll returns the decision to the holder of the poll secret. An approval is returned only once. If the
 	// request was denied, has expired or is unknown, the error is ErrNotFound.
 	Poll(ctx context.Context, poll secret.Digest, now time.Time) (Polled, error)
+	// ImageRequests returns the requests with a SealedRequest that have not expired, without those that a person has admitted.
+	ImageRequests(ctx context.Context, now time.Time) ([]enroll.Request, error)
+	// AdmittedAs returns the machine that a person has admitted with this installation and credential, or the zero value.
+	AdmittedAs(ctx context.Context, installation, credential secret.Digest) (Polled, error)
 }

@@ -7,6 +7,7 @@ import (
 	"strings"
 
 	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/fault/tooold"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/secret"
 )
@@ -76,4 +77,27 @@ func (c *Client) Approve(ctx context.Context, r wire.CodeRequest) (wire.Enrolled
 // Deny refuses the enrollment request with this code.
 func (c *Client) Deny(ctx context.Context, code string) (wire.Enrolled, error) {
 	return ask[wire.Enrolled](ctx, c, "POST", wire.PathEnrollmentDeny, wire.CodeRequest{Code: code})
+}
+
+// EnrollImage asks for approval as a copy of an image, and returns the decision so far. `credential` is the secret that an
+// approval admits.
+func (c *Client) EnrollImage(ctx context.Context, credential secret.Text, r wire.ImageRequest) (a wire.EnrollPollAnswer, err error) {
+	err = c.As(credential).do(ctx, "POST", wire.PathEnrollImage, r, &a)
+	if err != nil && fault.Of(err).Code == wire.CodeLoginRequired {
+		return a, ErrNoApprovals
+	}
+	return a, withoutImages(err)
+}
+
+// ImageRequests returns the requests of the copies of images that wait now.
+func (c *Client) ImageRequests(ctx context.Context) (a wire.ImageRequests, err error) {
+	err = c.do(ctx, "GET", wire.PathImageRequests, nil, &a)
+	return a, withoutImages(err)
+}
+
+func withoutImages(err error) error {
+	if err != nil && fault.Of(err).Code == wire.CodeNotFound {
+		return tooold.Plane("for disk images")
+	}
+	return err
 }

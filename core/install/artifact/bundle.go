@@ -18,7 +18,7 @@ import (
 )
 
 // Bundle is one file with everything that a machine needs to join a plane: the script join.sh,
-// followed by a tar archive. A bundle contains no secret.
+// followed by a tar archive. Only the bundle of an image contains secrets.
 //
 // Only the artifact in a bundle is signed. A person who runs the script must therefore verify the file's
 // SHA-256 first. OpenBundle runs nothing and ignores the keys in the file, so a tampered bundle cannot make an
@@ -31,10 +31,15 @@ type Bundle struct {
 	Signers         []wire.Signer // the keys whose orders and statements the machine accepts
 	// Team is the list that the signers come from, or nil.
 	Team *signerfile.TeamList
+	// ImageKey and Gate are the files with the key of a disk image and with the plane's gate token. They can be empty.
+	ImageKey, Gate []byte
 }
 
 //go:embed join.sh
 var joinScript string
+
+//go:embed firstboot.sh
+var firstBootScript []byte
 
 const (
 	scriptEnd     = "# fleet.bundle/v1\n" // the last line of join.sh
@@ -61,6 +66,7 @@ func (b Bundle) Encode() ([]byte, error) {
 	}{
 		{ManifestFile, a.Bytes}, {SignatureFile, a.Signature}, {bundleArchive, archive}, // readBundle needs this order
 		{"artifact-signers", b.ArtifactSigners.Format()}, {"signers", signers},
+		{"firstboot.sh", firstBootScript}, {"image-key", b.ImageKey}, {"gate-token", b.Gate},
 	} {
 		if err := w.WriteHeader(&tar.Header{Name: f.name, Size: int64(len(f.content)), Mode: 0o600, ModTime: epoch, Format: tar.FormatUSTAR}); err != nil {
 			return nil, err

@@ -1,6 +1,7 @@
 #!/bin/sh
 # This file installs the fleet agent on this machine, or updates an installed agent.
-# Usage: sh FILE [flags of agentd enroll]
+# Usage: sh FILE [--at-boot [--serial-command COMMAND]] [flags of agentd enroll]
+# With --at-boot, it installs only a service that joins at the next boot, for a disk image.
 # `fleet artifact bundle` wrote the file. A tar archive follows the script. Do not edit the file.
 if [ "$(head -n 1 "$0" 2>/dev/null)" = "$(printf '#!/bin/sh\r')" ]; then # these comments hide a CR from the shell
   echo "fleet-join: a transfer has changed the line ends; copy the file again in binary mode" >&2 #
@@ -59,6 +60,11 @@ done
   fail 9 "agentd $version is too old to enroll from a bundle; write the bundle with a newer artifact"
 
 [ -z "$pin" ] || set -- --ca-pin "$pin" "$@"
+for word; do
+  [ "$word" = --at-boot ] || continue
+  sh "$dir/firstboot.sh" install "$0" --plane "$plane" "$@"
+  exit
+done
 "$dir/agentd" enroll --plane "$plane" --artifact-signers "$dir/artifact-signers" --initial-signers "$dir/signers" "$@"
 exit
 # fleet.bundle/v1

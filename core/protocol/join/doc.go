@@ -9,13 +9,19 @@
 // A computer accepts an address, and a machine accepts a signer, only from a holder of the secret. The plane can
 // withhold a sealed value, but cannot read it, alter it, or move it to another machine.
 //
-// Each purpose has its own AES-256-GCM key, which HKDF-SHA-256 derives from the secret. Each secret serves one machine.
+// Each purpose has its own AES-256-GCM key, which HKDF-SHA-256 derives from the secret. Each secret serves one machine,
+// except that of an image.
 //
 // In a team, the file also has one-time keys (OneTime). Members send their first orders to these, and accept the
 // machine's own keys only with their signature.
 //
+// The copies of a disk image share one secret (ImageKey). It proves only that a Request comes from that image, and so it
+// carries no signer: a copy takes its signers from the team's chain.
+//
 // # Where it could break
 //
+//   - Somebody who has an image can claim any serial number. With the plane, they can also read the requests of the other
+//     copies, and withhold them.
 //   - The plane chooses machine IDs. It could answer with the ID of a machine that the computer already knows, so that
 //     the new address replaces that machine's. The caller must therefore refuse an ID that it knows.
 //   - A file can leak after its use. Its secret then opens nothing, because the address is also encrypted with age for

@@ -66,8 +66,24 @@ func (s *Store) Enroll(_ context.Context, code secret.Digest, r enroll.Request) 
 	if !w.pending.Add(&enroll.Waiting{Request: r, Code: code, Heard: r.At}) {
 		return store.ErrFull
 	}
-	w.dirty = true
+	w.dirty = w.dirty || r.SealedRequest == nil // a copy of an image repeats its request, which must not keep the disk busy
 	return nil
+}
+
+// ImageRequests implements store.Enrollments.
+func (s *Store) ImageRequests(ctx context.Context, now time.Time) ([]enroll.Request, error) {
+	return s.WithoutAdmitted(ctx, s.waiting.fromImages(now))
+}
+
+func (w *waiting) fromImages(now time.Time) (requests []enroll.Request) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	for r := range w.pending.All() {
+		if r.SealedRequest != nil && r.Waits(now) {
+			requests = append(requests, r.Request)
+		}
+	}
+	return requests
 }
 
 // Waiting implements ledger.Tx.

@@ -23,6 +23,7 @@ type enrollmentRecord struct {
 	Poll          hexDigest         `json:"poll"`
 	Report        wire.EnrollReport `json:"report"`
 	SealedAddress []byte            `json:"sealed_address,omitempty"`
+	SealedRequest []byte            `json:"sealed_request,omitempty"`
 	At            time.Time         `json:"at"`
 	ExpiresAt     time.Time         `json:"expires_at"`
 }
@@ -30,7 +31,8 @@ type enrollmentRecord struct {
 // EncodeRequest returns the record of a request for approval. The record does not contain r.From.
 func EncodeRequest(r enroll.Request) []byte {
 	return mustJSON(enrollmentRecord{Installation: hexDigest(r.Installation), Credential: hexDigest(r.Credential),
-		Poll: hexDigest(r.Poll), Report: r.Report, SealedAddress: r.SealedAddress, At: r.At.UTC(), ExpiresAt: r.ExpiresAt.UTC()})
+		Poll: hexDigest(r.Poll), Report: r.Report, SealedAddress: r.SealedAddress,
+		SealedRequest: r.SealedRequest, At: r.At.UTC(), ExpiresAt: r.ExpiresAt.UTC()})
 }
 
 // DecodeRequest reads what EncodeRequest wrote. key is the digest of the code, in hexadecimal.
@@ -41,7 +43,8 @@ func DecodeRequest(key, value []byte) (*enroll.Waiting, error) {
 		return nil, fmt.Errorf("cannot read a request for approval: %s", err)
 	}
 	return &enroll.Waiting{Code: code, Heard: r.At, Request: enroll.Request{Installation: secret.Digest(r.Installation),
-		Credential: secret.Digest(r.Credential), Poll: secret.Digest(r.Poll), Report: r.Report, SealedAddress: r.SealedAddress, At: r.At, ExpiresAt: r.ExpiresAt}}, nil
+		Credential: secret.Digest(r.Credential), Poll: secret.Digest(r.Poll), Report: r.Report, SealedAddress: r.SealedAddress,
+		SealedRequest: r.SealedRequest, At: r.At, ExpiresAt: r.ExpiresAt}}, nil
 }
 
 type enrolledRecord struct {
@@ -162,5 +165,43 @@ func (s *Ledger) Collect(ctx context.Context, poll secret.Digest, now time.Time)
 			return out, err
 		}
 		return out, t.Delete(Approvals, []byte(poll.Hex()))
+	})
+}
+
+// AdmittedAs implements store.Enrollments.
+func (s *Ledger) AdmittedAs(ctx context.Context, installation, credential secret.Digest) (store.Polled, error) {
+	return view(ctx, s, func(t Reader) (store.Polled, error) { return admittedAs(t, installation, credential) })
+}
+
+func admittedAs(t Reader, installation, credential secret.Digest) (store.Polled, error) {
+	id := t.Get(Installations, []byte(installation.Hex()))
+	if id == nil {
+		return store.Polled{}, nil
+	}
+	r, err := t.Machine(string(id))
+	if err != nil || r.Credential.Judge(credential) != identity.Current {
+		return store.Polled{}, err
+	}
+	return store.Polled{Machine: r.ID, Generation: r.Credential.Generation, Name: r.Name, Owner: r.Owner}, nil
+}
+
+// WithoutAdmitted returns the requests that no person has admitted yet.
+func (s *Ledger) WithoutAdmitted(ctx context.Context, requests []enroll.Request) ([]enroll.Request, error) {
+	return view(ctx, s, func(t Reader) (waiting []enroll.Request, err error) {
+		keys := make([][]byte, len(requests))
+		for i, r := range requests {
+			keys[i] = []byte(r.Installation.Hex())
+		}
+		t.PrefetchKeys(Installations, keys)
+		for _, r := range requests {
+			admitted, err := admittedAs(t, r.Installation, r.Credential)
+			if err != nil {
+				return nil, err
+			}
+			if admitted.Machine == "" {
+				waiting = append(waiting, r)
+			}
+		}
+		return waiting, nil
 	})
 }

@@ -131,6 +131,26 @@ func (s *Store) Poll(ctx context.Context, poll secret.Digest, now time.Time) (st
 	return s.Collect(ctx, poll, now)
 }
 
+// ImageRequests implements store.Enrollments.
+func (s *Store) ImageRequests(ctx context.Context, now time.Time) ([]enroll.Request, error) {
+	var requests []enroll.Request
+	err := s.run(ctx, reading, func(t *tx) error {
+		requests = nil
+		var code, record []byte
+		return t.query(`SELECT code, record FROM request WHERE expires > $1`, args{micros(now)}, args{&code, &record}, func() error {
+			w, err := ledger.DecodeRequest(code, record)
+			if err == nil && w.SealedRequest != nil {
+				requests = append(requests, w.Request)
+			}
+			return err
+		})
+	})
+	if err != nil {
+		return nil, err
+	}
+	return s.WithoutAdmitted(ctx, requests)
+}
+
 func (t *tx) Waiting(code secret.Digest, now time.Time) (w *enroll.Waiting) {
 	key := []byte(code.Hex())
 	var record []byte

@@ -1,0 +1,294 @@
+#!/bin/sh
+# This is the first-boot service of a disk image. It makes the machine join the fleet, and then removes itself.
+#
+#   firstboot.sh install BUNDLE FLAG…   fleet-join.sh --at-boot runs this in the unpacked bundle
+#   firstboot.sh run                    the service manager runs this at each boot
+#
+# "install" creates no identity. Each step of "run" can be repeated, and the service is removed only after the agent has
+# checked in, so a machine can lose its power or its uplink at any time.
+set -eu
+umask 077
+home=/var/lib/fleet-join
+data=/var/lib/fleet-agent/root
+unit=/etc/systemd/system/fleet-join.service
+unit_link=/etc/systemd/system/multi-user.target.wants/fleet-join.service
+init=/etc/init.d/fleet-join
+init_link=/etc/runlevels/default/fleet-join
+
+say() { printf 'fleet-join: %s\n' "$1" >&2; }
+fail() {
+  say "$2"
+  exit "$1"
+}
+
+# put copies a file into the service's directory, under the name $2. A reader sees all of it or nothing.
+put() {
+  cat <"$1" >"$home/new" && sync && mv "$home/new" "$home/$2"
+}
+
+# add_flag stores one word of the command line of agentd enroll.
+add_flag() {
+  [ "$(printf %s "$1" | wc -l)" -eq 0 ] || fail 2 "a flag contains a line break"
+  printf '%s\n' "$1" >>"$from/flags"
+}
+
+# read_flags stores the flags in the unpacked bundle, with the files that they name, which may be gone at the next boot.
+read_flags() {
+  while [ $# -gt 0 ]; do
+    flag=$1
+    shift
+    case $flag in
+    --*=*)
+      set -- "${flag#*=}" "$@"
+      whole=$flag
+      flag=${flag%%=*}
+      ;;
+    *) whole= ;;
+    esac
+    case $flag in
+    --at-boot) ;;
+    --serial-command | --admission | --signers | --*-file)
+      [ $# -gt 0 ] || fail 2 "$flag needs a value"
+      keep_value "$flag" "$1"
+      shift
+      ;;
+    *)
+      add_flag "${whole:-$flag}"
+      [ -z "$whole" ] || shift
+      ;;
+    esac
+  done
+}
+
+keep_value() {
+  if [ "$1" = --serial-command ]; then
+    printf '%s\n' "$2" >"$from/serial-command"
+    return
+  fi
+  { [ -f "$2" ] && [ -s "$2" ]; } || fail 2 "$1: $2 is empty or not a file"
+  case $1 in
+  --admission) name=admission ;;
+  --gate-token-file) name=gate-token ;;
+  *)
+    name=flag-${1#--}
+    add_flag "$1=$home/$name"
+    ;;
+  esac
+  cat <"$2" >"$from/$name"
+}
+
+# with_flags runs a command with the flags in the file $1 at its end.
+with_flags() {
+  file=$1
+  shift
+  while IFS= read -r word; do
+    set -- "$@" "$word"
+  done <"$file"
+  "$@"
+}
+
+add_unit() {
+  mkdir -p "${unit_link%/*}"
+  cat >"$unit" <<END
+[Unit]
+Description=Join the fleet
+RequiresMountsFor=$home
+After=local-fs.target
+
+[Service]
+User=root
+ExecStart=/bin/sh $home/firstboot.sh run
+Restart=on-failure
+RestartSec=30
+StandardError=journal+console
+
+[Install]
+WantedBy=multi-user.target
+END
+  ln -sf "$unit" "$unit_link"
+}
+
+add_init() {
+  cat >"$init" <<END
+#!/sbin/openrc-run
+description="Join the fleet"
+command=/bin/sh
+command_args="$home/firstboot.sh run"
+command_background=yes
+pidfile=/run/fleet-join.pid
+error_log=$home/log
+END
+  chmod 755 "$init"
+  ln -sf "$init" "$init_link"
+}
+
+install_service() {
+  from=${0%/*}
+  bundle=$(readlink -f "$1")
+  shift
+  [ "$(id -u)" = 0 ] || fail 9 "--at-boot needs root"
+  if command -v systemctl >/dev/null; then
+    add=add_unit
+  elif [ -x /sbin/openrc-run ] && [ -d "${init_link%/*}" ]; then
+    add=add_init
+  else
+    fail 9 "--at-boot needs systemd or OpenRC"
+  fi
+  read_flags "$@"
+  "$from/agentd" enroll --image - --help >/dev/null 2>&1 || fail 9 "this agentd is too old for --at-boot; write the bundle with a newer artifact"
+  with_flags "$from/flags" "$from/agentd" enroll --help >/dev/null
+  [ -e "$from/admission" ] || [ ! -e "$data/installation" ] ||
+    fail 9 "this system has an identity in $data, which all copies would share; remove it first: $data/current/agentd uninstall"
+
+  # Without an admission, the key is for copies. The machine removes the bundle too, because the key is in it.
+  if [ -s "$from/image-key" ]; then
+    printf '%s\n%s\n' "$bundle" "$(cksum <"$bundle")" >"$from/bundle"
+  fi
+  rm -f "$from/agent.tar.gz" "$home"/*
+  mkdir -p "$home"
+  cp -Pp "$from"/* "$home"
+  (umask 022 && $add)
+  sync
+  if [ -e "$home/admission" ]; then
+    start_service
+    say "installed the service fleet-join, which tries to join until it succeeds, also after a reboot"
+  elif [ -s "$home/image-key" ]; then
+    say "installed the service fleet-join; from its next boot, each copy of this disk waits for fleet approve"
+  else
+    say "installed the service fleet-join; each copy of this disk needs a file from fleet admit on its boot partition"
+    say "for fleet approve, write the bundle with: fleet artifact bundle --image NAME"
+  fi
+}
+
+# start_service starts the service if the service manager runs, as it does under cloud-init.
+start_service() {
+  if [ -d /run/systemd/system ]; then
+    systemctl daemon-reload
+    systemctl restart --no-block fleet-join.service
+  elif [ -e /run/openrc/softlevel ]; then
+    "$init" restart
+  fi
+}
+
+# firmware prints the first of these files that has a value. Vendors fill unused fields with placeholders.
+firmware() {
+  for file; do
+    value=$(tr -d '\000' 2>/dev/null <"$file") || continue
+    case $(printf %s "$value" | tr -d ' 0.' | tr '[:upper:]' '[:lower:]') in
+    '' | none | n/a | defaultstring | notspecified | notapplicable | tobefilledbyoem | systemserialnumber | 123456789) ;;
+    *)
+      printf '%s\n' "$value"
+      return
+      ;;
+    esac
+  done
+}
+
+serial_number() {
+  if [ -e "$home/serial-command" ]; then
+    timeout 60 sh "$home/serial-command" </dev/null
+  else
+    firmware /sys/class/dmi/id/product_serial /sys/class/dmi/id/board_serial /sys/firmware/devicetree/base/serial-number
+  fi
+}
+
+# describe writes what the machine reports about its hardware.
+describe() {
+  serial=$(serial_number) || {
+    say "the command for the serial number has failed"
+    return 1
+  }
+  serial=$(printf %s "$serial" | head -n 1 | cut -c 1-200)
+  known=$(cat "$home/serial" 2>/dev/null) || known=
+  # If the image was booted once before it was copied, its copies must not share the keys from that boot.
+  if [ -n "$known" ] && [ -n "$serial" ] && [ "$known" != "$serial" ] && [ ! -e "$data/credential" ]; then
+    say "this disk was first started on the machine $known, so it makes new keys"
+    rm -f "$home/credential" "$data/installation" "$data/signing-key" "$data/orders" "$data/orders.note"
+  fi
+  if [ ! -e "$home/serial" ] || { [ -n "$serial" ] && [ "$known" != "$serial" ]; }; then
+    firmware /sys/class/dmi/id/product_name /sys/firmware/devicetree/base/model >"$home/model"
+    printf '%s\n' "$serial" | put /dev/stdin serial
+  fi
+}
+
+# enroll runs agentd enroll with the stored flags.
+enroll() {
+  with_flags "$home/flags" "$home/agentd" enroll --artifact-signers "$home/artifact-signers" --initial-signers "$home/signers" "$@" >&2
+}
+
+# find_admission copies the boot partition's admission, because a FAT partition cannot keep a file private.
+find_admission() {
+  set --
+  for file in /boot/firmware/*.admission /boot/*.admission /boot/efi/*.admission /efi/*.admission; do
+    [ ! -f "$file" ] || set -- "$@" "$file"
+  done
+  if [ $# -gt 1 ]; then
+    say "cannot choose among several admissions: $*"
+  elif [ $# = 1 ]; then
+    on_partition=$1
+    cmp -s "$1" "$home/admission" || put "$1" admission
+  fi
+}
+
+try_to_join() {
+  find_admission
+  if [ -e "$home/admission" ]; then
+    status=0
+    enroll --admission "$home/admission" || status=$?
+    case $status in
+    2 | 9) on_partition= ;; # the file is damaged, used or expired, so the machine asks for approval
+    *) return "$status" ;;
+    esac
+  fi
+  if [ ! -s "$home/image-key" ]; then
+    say "waiting for a valid file from fleet admit on the boot partition"
+    return 1
+  fi
+  describe || return
+  set -- --image "$home"
+  [ ! -s "$home/gate-token" ] || set -- "$@" --gate-token-file "$home/gate-token"
+  enroll "$@"
+}
+
+# erase overwrites a file and removes it. Flash memory can still keep an earlier copy.
+erase() {
+  [ -f "$1" ] || return 0
+  shred -n 1 "$1" 2>/dev/null || true
+  rm -f "$1" || say "cannot remove $1"
+}
+
+# remove_service removes the secrets first. If it is interrupted, the next boot goes on here.
+remove_service() {
+  if [ -s "$home/bundle" ]; then
+    bundle=$(head -n 1 "$home/bundle")
+    [ ! -f "$bundle" ] || [ "$(cksum <"$bundle")" != "$(tail -n 1 "$home/bundle")" ] || erase "$bundle"
+  fi
+  for name in image-key admission credential gate-token; do
+    erase "$home/$name"
+  done
+  find "$home" -maxdepth 1 ! -type d ! -name firstboot.sh ! -name joined -exec rm -f {} +
+  sync
+  rm -f "$unit_link" "$unit" "$init_link" "$init" "$home/firstboot.sh" "$home/joined"
+  rmdir "$home" || true
+  sync
+}
+
+run_service() {
+  pause=2
+  on_partition=
+  while [ ! -e "$home/joined" ]; do
+    if try_to_join; then
+      erase "$on_partition"
+      : >"$home/joined"
+      sync
+    else
+      sleep "$pause"
+      pause=$((pause < 16 ? pause * 2 : 30))
+    fi
+  done
+  remove_service
+}
+
+verb=$1
+shift
+"${verb}_service" "$@"

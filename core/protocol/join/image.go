@@ -1,0 +1,128 @@
+package join
+
+import (
+	"crypto/sha256"
+	"encoding/hex"
+	"errors"
+	"strings"
+
+	"fleet.example/fleet/core/protocol/machinekey"
+	"fleet.example/fleet/core/protocol/order"
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/secret"
+)
+
+const (
+	schemaImageKey = "fleet.image-key/v1"
+	imagePurpose   = "fleet-image-request@v1"
+	// MaxDescription limits a serial number and a model, in bytes.
+	MaxDescription = 64
+	// RequestCodeLength is the number of characters in the code of a Request: 80 bits.
+	RequestCodeLength = 16
+)
+
+// ImageKey is the secret that all copies of one disk image have until they join.
+type ImageKey struct {
+	Seal secret.Text // encrypts requests; the team's directory has it too
+	Seed secret.Text // of the key that signs requests; only the image has it
+}
+
+// Image is what a team knows of an ImageKey. It opens requests, but cannot make one.
+type Image struct {
+	Seal    secret.Text
+	Signing machinekey.Public
+}
+
+// NewImageKey returns a new key.
+func NewImageKey() ImageKey { return ImageKey{Seal: secret.New(""), Seed: secret.New("fk_")} }
+
+// Encode returns the content of the key's file, which contains the secrets.
+func (k ImageKey) Encode() []byte {
+	return []byte(schemaImageKey + " " + k.Seal.Reveal() + " " + k.Seed.Reveal() + "\n")
+}
+
+// ParseImageKey reads what Encode wrote. Its error never quotes the input.
+func ParseImageKey(b []byte) (ImageKey, error) {
+	words := strings.Fields(string(b))
+	if len(words) != 3 || words[0] != schemaImageKey || !isSecret(words[1]) || !isSecret(words[2]) {
+		return ImageKey{}, errors.New("it is not the key of an image")
+	}
+	return ImageKey{Seal: secret.Of(words[1]), Seed: secret.Of(words[2])}, nil
+}
+
+// Public returns the half for the team.
+func (k ImageKey) Public() (Image, error) {
+	signing, err := machinekey.Derive(k.Seed, imagePurpose)
+	if err != nil {
+		return Image{}, err
+	}
+	return Image{Seal: k.Seal, Signing: signing.Public()}, nil
+}
+
+// Request is what a copy of an image says when it asks to be approved. Anybody who has the image can say all of it.
+type Request struct {
+	Installation, Credential secret.Digest
+	Keys
+	Serial, Model string // results of Describe; they can be empty
+}
+
+// Describe returns a serial number or a model as a Request has it: printable ASCII, with single spaces.
+func Describe(text string) string {
+	printable := strings.Map(func(c rune) rune {
+		if c < ' ' || c > '~' {
+			return ' '
+		}
+		return c
+	}, text)
+	words := strings.Join(strings.Fields(printable), " ")
+	return strings.TrimSpace(words[:min(len(words), MaxDescription)])
+}
+
+func (r Request) text() string {
+	return strings.Join([]string{r.Installation.Hex(), r.Credential.Hex(), r.Keys.text(), r.Serial, r.Model}, "\n")
+}
+
+// Code names the request on the machine's screen and in lists. It is a digest of the whole request, and no secret.
+func (r Request) Code() Code {
+	sum := sha256.Sum256([]byte(r.text()))
+	letters := sum[:RequestCodeLength]
+	for i, c := range letters {
+		letters[i] = wire.CodeAlphabet[c%32]
+	}
+	return Code{Short: string(letters)}
+}
+
+// SealRequest signs a request, and encrypts it for the team. The plane must not learn an audience.
+func (k ImageKey) SealRequest(r Request) ([]byte, error) {
+	signing, err := machinekey.Derive(k.Seed, imagePurpose)
+	if err != nil {
+		return nil, err
+	}
+	signature, err := signing.SignBare(machinekey.Keys, imagePurpose, []byte(r.text()))
+	if err != nil {
+		return nil, err
+	}
+	return seal(k.Seal, imagePurpose, r.text()+"\n"+hex.EncodeToString(signature))
+}
+
+// OpenRequest opens the result of ImageKey.SealRequest. It returns ErrForged for anything else.
+func (i Image) OpenRequest(sealed []byte) (Request, error) {
+	text, err := open(i.Seal, imagePurpose, sealed)
+	lines := strings.Split(text, "\n")
+	if err != nil || len(lines) != 7 {
+		return Request{}, ErrForged
+	}
+	installation, installationErr := secret.ParseDigest(lines[0])
+	credential, credentialErr := secret.ParseDigest(lines[1])
+	address, addressErr := order.ParseAddress(lines[2])
+	r := Request{installation, credential, Keys{address, machinekey.Public(lines[3])}, Describe(lines[4]), Describe(lines[5])}
+	_, keyErr := r.Signing.SSH()
+	signature, signatureErr := hex.DecodeString(lines[6])
+	if errors.Join(installationErr, credentialErr, addressErr, keyErr, signatureErr) != nil {
+		return Request{}, ErrForged
+	}
+	if i.Signing.VerifyBare(machinekey.Keys, imagePurpose, []byte(r.text()), signature) != nil {
+		return Request{}, ErrForged
+	}
+	return r, nil
+}

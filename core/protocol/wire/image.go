@@ -1,0 +1,26 @@
+package wire
+
+// Paths for the copies of a disk image, which wait for approval without a code (R7).
+const (
+	// PathEnrollImage takes an ImageRequest, with the machine's future credential as the bearer token, and returns an
+	// EnrollPollAnswer. The machine repeats the request until it is approved.
+	PathEnrollImage = "/v1/enroll/image"
+	// PathImageRequests returns ImageRequests. A person approves one of them with an AdmitRequest.
+	PathImageRequests = "/v1/enrollments/images"
+)
+
+// MaxSealedRequest limits ImageRequest.Sealed, in bytes. A full table of such requests fits into one answer.
+const MaxSealedRequest = 720
+
+// ImageRequest is the body of POST /v1/enroll/image.
+type ImageRequest struct {
+	InstallationDigest string `json:"installation_digest"` // as in AdmitRequest
+	Sealed             []byte `json:"sealed"`              // the machine's serial number and keys; only its team can open it
+}
+
+// ImageRequests answers GET /v1/enrollments/images.
+type ImageRequests struct {
+	Sealed [][]byte `json:"sealed"` // of the machines that wait now
+	// Gate is the gate token for a new image. It is omitted if the plane has none, or requires a touch for it.
+	Gate *CredentialGate `json:"gate,omitempty"`
+}

@@ -1,0 +1,57 @@
+package api
+
+import (
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/secret"
+	"fleet.example/fleet/planed/enroll"
+)
+
+// enrollImage handles POST /v1/enroll/image. Anybody can send it, and it admits nothing (see package enroll).
+func (a *API) enrollImage(c *call) error {
+	credential, ok := bearer(c.r)
+	if !ok {
+		return errUnauthorized
+	}
+	var req wire.ImageRequest
+	if err := decodeLenient(c.body, &req); err != nil {
+		return err
+	}
+	if len(req.Sealed) == 0 || len(req.Sealed) > wire.MaxSealedRequest {
+		return bad("sealed must have from 1 to %d bytes", wire.MaxSealedRequest)
+	}
+	installation, err := digest("installation_digest", req.InstallationDigest)
+	if err != nil {
+		return err
+	}
+	m, err := a.Store.AdmittedAs(c.ctx(), installation, credential.Digest())
+	if err != nil {
+		return err
+	}
+	if m.Machine != "" {
+		return c.answer(wire.EnrollPollAnswer{Status: wire.EnrollApproved, Machine: m.Machine, Generation: m.Generation, Name: m.Name, Owner: m.Owner})
+	}
+	now := a.Now()
+	unknown := secret.New("").Digest() // no code and no poll secret finds the request
+	r := enroll.Request{Installation: installation, Credential: credential.Digest(), Poll: unknown, SealedRequest: req.Sealed,
+		At: now, ExpiresAt: now.Add(enroll.ImageLife), From: a.failures.Network(c.r.RemoteAddr)}
+	if err := a.Store.Enroll(c.ctx(), unknown, r); err != nil {
+		return err
+	}
+	return c.answer(wire.EnrollPollAnswer{Status: wire.EnrollWaiting, PollS: enroll.PollEvery.Seconds()})
+}
+
+// imageRequests handles GET /v1/enrollments/images.
+func (a *API) imageRequests(c *call) error {
+	requests, err := a.Store.ImageRequests(c.ctx(), a.Now())
+	if err != nil {
+		return err
+	}
+	answer := wire.ImageRequests{Sealed: make([][]byte, len(requests))}
+	for i, r := range requests {
+		answer.Sealed[i] = r.SealedRequest
+	}
+	if !a.RequireTouch { // the person could also read the token by admitting a machine
+		answer.Gate = a.gateValue()
+	}
+	return c.answer(answer)
+}
