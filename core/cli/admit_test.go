@@ -73,6 +73,9 @@ func TestAdmitRefusesBadInput(t *testing.T) {
 	p.fleet(2, "--out DIR is required", "admit", "box")
 	p.fleet(2, "../box", "admit", "../box", "--out", p.home)
 	p.fleet(2, "given twice", "admit", "a", "b", "a", "--out", p.home)
+	p.fleet(2, "k2 is given twice", "admit", "k[1-3]", "k2", "--out", p.home)
+	p.fleet(2, "not closed", "admit", "k[1-3", "--out", p.home)
+	p.fleet(2, "at most", "admit", "k[1-50000]", "--out", p.home)
 	p.fleet(2, "90 days", "admit", "box", "--expires", "2400h", "--out", p.home)
 	p.fleet(2, "KEY=VALUE", "admit", "box", "--label", "web", "--out", p.home)
 	p.fleet(2, "not a directory", "admit", "box", "--out", filepath.Join(p.home, "old.admission"))
@@ -94,4 +97,15 @@ func TestAdmitRefusesIDOfKnownMachine(t *testing.T) { // R37
 	if len(files) != 1 || filepath.Base(files[0]) != "vault.admission" {
 		t.Errorf("got the files %v, want only that of the first machine", files)
 	}
+}
+
+func TestApproveRefusesUnclearCommandLines(t *testing.T) {
+	p := newJoinPlane(t)
+	p.fleet(2, "CODE is missing", "approve")
+	p.fleet(2, "exclude each other", "approve", "--waiting", "--from", "devices.csv")
+	p.fleet(2, "--name needs a CODE", "approve", "--from", "devices.csv", "--name", "box")
+	p.fleet(2, "--replace needs", "approve", "ABCD-EFGH", "--replace")
+	p.fleet(2, "cannot read --from", "approve", "--from", filepath.Join(p.home, "missing.csv"))
+	p.fleet(5, "needs a team", "approve", "--waiting")
+	p.fleet(2, "would ask again", "deny", "ABCD-EFGH-ABCD-EFGH-AB")
 }

@@ -46,8 +46,8 @@ var hostileAddress = strings.Repeat("a1", 32) + ".age1ql3z7hjy54pw3hyww5ayyfg7zq
 // the port $PORT. "" means that this test does not run the command. "|" separates several lines.
 var hostileLines = map[string]string{
 	"login": "login $URL --key $PRIVATE", "logout": "logout", "whoami": "whoami", "web": "web",
-	"admit":   "admit box --out $OUT",
-	"approve": "approve abcd-efgh --yes", "deny": "deny abcd-efgh",
+	"admit":   "admit box --out $OUT|admit box --replace --out $OUT",
+	"approve": "approve abcd-efgh --yes|approve abcd-efgh --yes --name box --replace|approve --waiting", "deny": "deny abcd-efgh",
 	"update": "update " + evilID, "rollback": "rollback " + evilID, "uninstall": "uninstall " + evilID, "host link": "host link " + evilID + " user@127.0.0.1 -p $PORT",
 	"overview": "overview", "ls": "ls|ls -o wide", "show": "show " + evilID, "wait": "wait " + evilID + " --timeout 1ms", "rename": "rename " + evilID + " new", "label": "label " + evilID + " a=b",
 	"host ls": "host ls", "host export": "host export", "host unlink": "host unlink nobody", "host import": "host import",
@@ -82,7 +82,7 @@ var hostileLines = map[string]string{
 	"depot use": "", "depot show": "", "depot forget": "", "depot serve": "",
 	"signers ls": "", "signers add": "", "signers rm": "", "test": "", "trust": "", "trust ls": "", "trust rm": "", "install": "", "ssh-config": "",
 	"plugin ls": "", "plugin install": "", "plugin rm": "", "plugin describe": "", "plugin test": "", "plugin relay": "",
-	"artifact build": "", "artifact bundle": "", "artifact verify": "", "artifact trust": "",
+	"artifact build": "", "artifact bundle": "", "artifact images": "", "artifact retire": "", "artifact verify": "", "artifact trust": "",
 	"mux start": "", "mux status": "", "mux stop": "", "version": "", "config": "", "completion": "",
 }
 
@@ -214,6 +214,7 @@ func hostileAnswers(agent bool) *http.ServeMux {
 	on(wire.PathRotations+"/", withSchema[wire.MaterialRotation](wire.SchemaMaterialRotation))
 	on(wire.PathChallenge, filled[wire.ChallengeAnswer]())
 	on(wire.PathLogin, filled[wire.LoginAnswer]())
+	on(wire.PathImageRequests, wire.ImageRequests{Sealed: [][]byte{[]byte(evil)}})
 	on(wire.PathEnrollmentLook, withSchema[wire.Enrollment](wire.SchemaEnrollment))
 	on(wire.PathEnrollmentApprove, withSchema[wire.Enrolled](wire.SchemaEnrolled))
 	on(wire.PathEnrollmentDeny, withSchema[wire.Enrolled](wire.SchemaEnrolled))
@@ -369,7 +370,7 @@ func runHostile(t *testing.T, name, line, flag string, refuses bool) string {
 		return hostileTarget{agent.Listener.Addr().String()}, nil
 	}}
 	app := program(getenv, "1", commands(env.Build{Version: "1"}, via))
-	if strings.HasPrefix(name, "team ") {
+	if strings.HasPrefix(name, "team ") || line == "approve --waiting" {
 		startHostileTeam(t, dir, func(line string) { app.MainContext(ctx, strings.Fields(line), std) })
 		checkHarmless(t, words, out.String()+errOut.String())
 		out.Reset()

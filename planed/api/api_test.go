@@ -147,6 +147,8 @@ func TestRoutesAllowOnlyListedPrincipals(t *testing.T) { // R8
 		"POST /v1/enrollments/look":                    persons,
 		"POST /v1/enrollments/approve":                 persons,
 		"POST /v1/enrollments/deny":                    persons,
+		"POST /v1/enroll/image":                        {"any secret"}, // it is the future credential
+		"GET /v1/enrollments/images":                   persons,
 		"POST /v1/web/links":                           persons,
 		"POST /v1/login/challenge":                     {"*"},
 		"POST /v1/login":                               {"*"},
@@ -232,7 +234,7 @@ func TestRoutesAllowOnlyListedPrincipals(t *testing.T) { // R8
 			got := rec.Code != http.StatusUnauthorized && rec.Code != http.StatusForbidden
 			want := false
 			for _, k := range allowed {
-				want = want || k == kind || k == "*"
+				want = want || k == kind || k == "*" || k == "any secret" && kind != "nobody"
 			}
 			if got != want {
 				t.Errorf("%s as %s: %d %s", name, kind, rec.Code, rec.Body)

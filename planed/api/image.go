@@ -1,9 +1,12 @@
 package api
 
 import (
+	"errors"
+
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/secret"
 	"fleet.example/fleet/planed/enroll"
+	"fleet.example/fleet/planed/store"
 )
 
 // enrollImage handles POST /v1/enroll/image. Anybody can send it, and it admits nothing (see package enroll).
@@ -27,13 +30,18 @@ func (a *API) enrollImage(c *call) error {
 	if err != nil {
 		return err
 	}
-	if m.Machine != "" {
-		return c.answer(wire.EnrollPollAnswer{Status: wire.EnrollApproved, Machine: m.Machine, Generation: m.Generation, Name: m.Name, Owner: m.Owner})
-	}
 	now := a.Now()
 	unknown := secret.New("").Digest() // no code and no poll secret finds the request
 	r := enroll.Request{Installation: installation, Credential: credential.Digest(), Poll: unknown, SealedRequest: req.Sealed,
 		At: now, ExpiresAt: now.Add(enroll.ImageLife), From: a.failures.Network(c.r.RemoteAddr)}
+	if m.Machine != "" {
+		// The earlier request would be listed again after the machine's first rotation. An expired one replaces it.
+		r.ExpiresAt = now
+		if err := a.Store.Enroll(c.ctx(), unknown, r); err != nil && !errors.Is(err, store.ErrFull) {
+			return err
+		}
+		return c.answer(wire.EnrollPollAnswer{Status: wire.EnrollApproved, Machine: m.Machine, Generation: m.Generation, Name: m.Name, Owner: m.Owner})
+	}
 	if err := a.Store.Enroll(c.ctx(), unknown, r); err != nil {
 		return err
 	}
@@ -46,12 +54,9 @@ func (a *API) imageRequests(c *call) error {
 	if err != nil {
 		return err
 	}
-	answer := wire.ImageRequests{Sealed: make([][]byte, len(requests))}
+	answer := wire.ImageRequests{Sealed: make([][]byte, len(requests)), Gated: a.gateValue() != nil}
 	for i, r := range requests {
 		answer.Sealed[i] = r.SealedRequest
-	}
-	if !a.RequireTouch { // the person could also read the token by admitting a machine
-		answer.Gate = a.gateValue()
 	}
 	return c.answer(answer)
 }

@@ -5,6 +5,7 @@ import (
 	"crypto/sha256"
 	"fmt"
 	"os"
+	"path/filepath"
 
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
@@ -21,6 +22,7 @@ type bundleOptions struct {
 	goos, goarch string
 	out          string
 	signersFile  string
+	image        string
 }
 
 func bundleCommand(b env.Build) *command.Command {
@@ -34,11 +36,17 @@ the SHA-256 of the file, as sha256sum does.
 
 Copy the file to the machine, compare its SHA-256 there, and run sh fleet-join.sh. The
 machine shows a code for fleet approve. On an installed machine, agentd update
-fleet-join.sh updates the agent.`,
+fleet-join.sh updates the agent.
+
+With --image, the file is for a disk image, and is a secret: it has a new key, and the
+plane's gate token. While you build the image, run sh fleet-join.sh --at-boot as root.
+Each copy then waits for fleet approve, with the serial number of its firmware, or with
+the output of --serial-command CMD. The key admits nothing. An image needs a team.`,
 		Flags: command.JSONFlags(false).With(
 			command.String(&opts.goos, "os", "linux", "`GOOS` of the machine: linux or darwin"),
 			command.String(&opts.goarch, "arch", "amd64", "`GOARCH` of the machine: amd64, arm64 or arm"),
 			command.String(&opts.out, "out", "fleet-join.sh", "`FILE` to write"),
+			command.String(&opts.image, "image", "", "write the file for the disk image `NAME`, whose copies wait for approval"),
 			command.String(&opts.signersFile, "signers", "", "`FILE` with the public keys whose signatures a new machine accepts (default: your team's keys, or the key of your login)"),
 		),
 		Run: env.With(b, opts.run),
@@ -57,6 +65,7 @@ type bundleDoc struct {
 	Arch    string `json:"arch"`
 	Plane   string `json:"plane"`
 	CAPin   string `json:"ca_pin"`
+	Image   string `json:"image,omitempty"`
 }
 
 func (opts *bundleOptions) run(ctx context.Context, e *env.Env, c *command.Call) error {
@@ -66,6 +75,9 @@ func (opts *bundleOptions) run(ctx context.Context, e *env.Env, c *command.Call)
 	}
 	p, err := operator.CurrentPlane(c)
 	if err != nil {
+		return err
+	}
+	if err := opts.checkImage(p); err != nil {
 		return err
 	}
 	b := artifact.Bundle{PlaneURL: p.URL()}
@@ -86,18 +98,30 @@ func (opts *bundleOptions) run(ctx context.Context, e *env.Env, c *command.Call)
 	if b.Pin, err = operator.CurrentPin(ctx, p.URL(), p.RootsPEM()); err != nil {
 		return err
 	}
+	mode := os.FileMode(0o644)
+	if opts.image != "" {
+		mode = 0o600
+		if err := addImage(ctx, c, p, opts.image, &b); err != nil {
+			return err
+		}
+	}
 	content, err := b.Encode()
 	if err != nil {
 		return err
 	}
-	if err := durable.WriteFile(out, content, 0o644); err != nil {
+	if err := durable.WriteFile(out, content, mode); err != nil {
 		return fmt.Errorf("cannot write the bundle: %w", err)
 	}
 	m := b.Artifact.Manifest
-	doc := bundleDoc{schemaBundle, out, fmt.Sprintf("%x", sha256.Sum256(content)), m.Version, m.OS, m.Arch, b.PlaneURL, b.Pin}
+	doc := bundleDoc{schemaBundle, out, fmt.Sprintf("%x", sha256.Sum256(content)), m.Version, m.OS, m.Arch, b.PlaneURL, b.Pin, opts.image}
 	return c.Show(doc, nil, func() error {
 		c.Notef("agent    %s for %s/%s\nplane    %s\nsigners  %s", m.Version, m.OS, m.Arch, b.PlaneURL, signerfile.Names(b.Signers))
-		c.Notef("Copy the file to the machine, compare its SHA-256 there, and run it with sh.")
+		if opts.image == "" {
+			c.Notef("Copy the file to the machine, compare its SHA-256 there, and run it with sh.")
+		} else {
+			c.Notef("recorded the image %s in %s; commit that for your team", opts.image, p.Team().Dir)
+			c.Notef("The file is a secret. In the image, run as root: %s", command.Quote("sh", filepath.Base(out), "--at-boot"))
+		}
 		_, err := c.Stdout.Printf("%s  %s\n", doc.SHA256, out)
 		return err
 	})

@@ -18,8 +18,9 @@ import (
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/secret"
 	"fleet.example/fleet/core/system/durable"
-	"fleet.example/fleet/core/workstation/ask"
+	"fleet.example/fleet/core/text/nameset"
 	"fleet.example/fleet/core/workstation/env"
+	"fleet.example/fleet/core/workstation/fanout"
 	"fleet.example/fleet/core/workstation/keyring"
 	"fleet.example/fleet/core/workstation/operator"
 )
@@ -28,6 +29,7 @@ type admitOptions struct {
 	identity identityOptions
 	out      string
 	expires  time.Duration
+	replace  bool
 }
 
 func admitCommand(b env.Build) *command.Command {
@@ -36,13 +38,16 @@ func admitCommand(b env.Build) *command.Command {
 		Name:    "admit",
 		Args:    "NAME…",
 		Summary: "admit machines in advance, and write one private file for each",
-		Help: `Use this for cloud-init and disk images. fleet writes DIR/NAME.admission for each name. On the
-machine, sh fleet-join.sh --admission FILE joins without a code. A file works once, and only
+		Help: `fleet writes DIR/NAME.admission for each name. NAME can have ranges, such as 'kiosk-[1-50]'. On
+the machine, sh fleet-join.sh --admission FILE joins without a code. With --at-boot, it keeps
+trying, and a disk image also finds the file on its boot partition. A file works once, and only
 until it expires. Until then it is a secret: its holder can become that machine.
 
 The machines belong to you, and accept orders that your login key signs. In a team, every member
 can give them orders once you have pushed the team's directory, also before they have joined.
 Without a team, or in one that is not upgraded, give the first order from this computer.
+
+` + replaceHelp + `
 
 fleet ls shows unused admissions, and fleet delete withdraws one. A program named fleet-admit on
 your PATH replaces this command.`,
@@ -53,6 +58,7 @@ your PATH replaces this command.`,
 			opts.identity.labelFlag(),
 			command.String(&opts.out, "out", "", "`DIR` for the files; required"),
 			command.Duration(&opts.expires, "expires", 24*time.Hour, "the files expire after `D`, at most 90 days"),
+			command.Bool(&opts.replace, "replace", "take the place of the machine with the same name"),
 		),
 		Run: env.With(b, opts.run),
 	}
@@ -71,6 +77,7 @@ type admissionDoc struct {
 	Name      string    `json:"name"`
 	File      string    `json:"file"`
 	ExpiresAt wire.Time `json:"expires_at"`
+	Replaces  string    `json:"replaces,omitempty"` // the ID of the old machine
 }
 
 func (opts *admitOptions) file(name string) string { return filepath.Join(opts.out, name+".admission") }
@@ -104,8 +111,30 @@ func (opts *admitOptions) check(names []string) error {
 	return nil
 }
 
+// maxAdmissions keeps a mistyped range from filling the plane.
+const maxAdmissions = 10_000
+
+func expandNames(words []string) (names []string, err error) {
+	for _, word := range words {
+		more, err := nameset.Expand(word)
+		if err != nil {
+			return nil, fault.Usagef("%q: %s", word, err)
+		}
+		if len(more) == 0 {
+			return nil, fault.Usagef("%q: %s", word, wire.ErrName)
+		}
+		if names = append(names, more...); len(names) > maxAdmissions {
+			return nil, fault.Usagef("one command admits at most %d machines", maxAdmissions)
+		}
+	}
+	return names, nil
+}
+
 func (opts *admitOptions) run(ctx context.Context, e *env.Env, c *command.Call) error {
-	names := c.Args
+	names, err := expandNames(c.Args)
+	if err != nil {
+		return err
+	}
 	if err := opts.check(names); err != nil {
 		return err
 	}
@@ -118,27 +147,25 @@ func (opts *admitOptions) run(ctx context.Context, e *env.Env, c *command.Call) 
 		return err
 	}
 	defer client.Close()
-	for _, name := range names {
-		if taken := ask.Namesakes(ctx, client, nil, "", name); len(taken) > 0 {
-			return fault.New(fault.Refused, "name_taken", "%s", taken[0]).WithHint("choose another name, or first run: fleet delete %s", command.Quote(taken[0].ID))
+	plane := keyring.Admitter{Client: client, Call: c, Plane: p}
+	newcomers := make([]newcomer, len(names))
+	for i, name := range names {
+		if newcomers[i], err = newcomerFor(ctx, plane, name, labels, opts.replace); err != nil {
+			return err
 		}
 	}
 	if err := os.MkdirAll(opts.out, 0o700); err != nil {
 		return fmt.Errorf("cannot create the directory for the admissions: %w", err)
 	}
 	doc := admissionsDoc{Schema: schemaAdmissions}
-	for _, name := range names {
-		did, err := opts.admit(ctx, keyring.Admitter{Client: client, Call: c, Plane: p}, name, labels)
-		if err != nil && len(doc.Admissions) > 0 {
-			c.Notef("admitted %d of %d machines; repeat the command with the names from %s on", len(doc.Admissions), len(names), name)
-		}
-		if err != nil {
-			return err
-		}
-		doc.Admissions = append(doc.Admissions, did)
-		if !c.WantsJSON() {
-			c.Stdout.Printf("%s  %s  %s\n", did.Machine, did.Name, did.File)
-		}
+	doc.Admissions, err = opts.admitAll(ctx, plane, newcomers)
+	var machines []fanout.Machine
+	for _, did := range doc.Admissions {
+		machines = append(machines, fanout.Machine{ID: did.Machine, Name: did.Name})
+	}
+	welcome(ctx, plane, machines)
+	if err != nil {
+		return err
 	}
 	return c.Show(doc, nil, func() error {
 		c.Notef("Each file is a secret, and works once until %s.", doc.Admissions[0].ExpiresAt.Local().Format(time.DateTime))
@@ -147,8 +174,31 @@ func (opts *admitOptions) run(ctx context.Context, e *env.Env, c *command.Call) 
 	})
 }
 
+// admitAll stops at the first failure, and returns the admissions before it.
+func (opts *admitOptions) admitAll(ctx context.Context, plane keyring.Admitter, newcomers []newcomer) (done []admissionDoc, err error) {
+	c := plane.Call
+	for _, n := range newcomers {
+		var did admissionDoc
+		_, err = n.takePlace(ctx, plane, func() (string, error) {
+			did, err = opts.admit(ctx, plane, n)
+			return did.Machine, err
+		})
+		if err != nil && len(done) > 0 {
+			c.Notef("admitted %d of %d machines; repeat the command with the names from %s on", len(done), len(newcomers), n.name)
+		}
+		if err != nil {
+			return done, err
+		}
+		done = append(done, did)
+		if !c.WantsJSON() {
+			c.Stdout.Printf("%s  %s  %s\n", did.Machine, did.Name, did.File)
+		}
+	}
+	return done, nil
+}
+
 // admit admits one machine and writes its file.
-func (opts *admitOptions) admit(ctx context.Context, plane keyring.Admitter, name string, labels map[string]string) (admissionDoc, error) {
+func (opts *admitOptions) admit(ctx context.Context, plane keyring.Admitter, n newcomer) (admissionDoc, error) {
 	p := plane.Plane
 	signer, err := loginPublicKey(p)
 	if err != nil {
@@ -158,11 +208,11 @@ func (opts *admitOptions) admit(ctx context.Context, plane keyring.Admitter, nam
 	if err != nil {
 		return admissionDoc{}, err
 	}
-	file := join.Admission{Name: name, ExpiresAt: time.Now().Add(opts.expires), Plane: wire.CredentialPlane{URL: p.URL(), RootsPEM: p.RootsPEM()},
+	file := join.Admission{Name: n.name, ExpiresAt: time.Now().Add(opts.expires), Plane: wire.CredentialPlane{URL: p.URL(), RootsPEM: p.RootsPEM()},
 		Credential: secret.New("fm_"), Signer: signer, Secret: opener.Secret, Recipient: recipient}
 	// The installation digest is a placeholder. The machine creates its installation ID, and names it when it joins.
 	answer, err := plane.Admit(ctx, wire.AdmitRequest{InstallationDigest: secret.New("").Digest().Hex(), CredentialDigest: file.Credential.Digest().Hex(),
-		Name: name, Labels: labels, ExpiresS: opts.expires.Seconds()})
+		Name: n.name, Labels: n.labels, ExpiresS: opts.expires.Seconds()})
 	if compat.RejectsField(err, "expires_s") {
 		return admissionDoc{}, tooold.Plane("to admit machines in advance").
 			WithHint("update planed, or let the machine show a code for fleet approve")
@@ -182,7 +232,7 @@ func (opts *admitOptions) admit(ctx context.Context, plane keyring.Admitter, nam
 		}
 		return admissionDoc{}, errors.Join(err, p.ForgetAdmission(file.Machine))
 	}
-	return admissionDoc{file.Machine, name, opts.file(name), wire.Time{Time: file.ExpiresAt}}, p.NoteFirstLabels(file.Machine, labels)
+	return admissionDoc{file.Machine, n.name, opts.file(n.name), wire.Time{Time: file.ExpiresAt}, n.old}, p.NoteFirstLabels(file.Machine, n.labels)
 }
 
 // store writes the file last, so that no machine can join before this computer is able to open its address.

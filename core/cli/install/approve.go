@@ -13,63 +13,112 @@ import (
 	"fleet.example/fleet/core/protocol/join"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/workstation/ask"
+	"fleet.example/fleet/core/workstation/batch"
 	"fleet.example/fleet/core/workstation/env"
 	"fleet.example/fleet/core/workstation/fanout"
 	"fleet.example/fleet/core/workstation/keyring"
-	"fleet.example/fleet/core/workstation/team"
 )
 
 type approveOptions struct {
 	code     string
 	identity identityOptions
 	yes      bool
+	waiting  bool
+	from     string
+	replace  bool
+	withEach bool
 }
 
 func approveCommand(b env.Build) *command.Command {
 	opts := new(approveOptions)
 	return &command.Command{
 		Name:    "approve",
-		Args:    "CODE",
-		Summary: "admit the machine that shows CODE",
+		Args:    "[CODE]",
+		Summary: "admit the machine that shows CODE, or the copies of a disk image",
 		Help: `agentd enroll shows the code on the machine. fleet first shows what the machine reports
 about itself. Nothing proves that report, so compare it with the machine that you
 expect. The machine will belong to you. Without a terminal, --yes is required.
 
 If the machine shows a long code, enter all of it. fleet sends the plane only the first
 eight characters. With the rest, it learns the machine's address for orders and makes
-your login key a signer, so that fleet run works at once.`,
-		Min:        1,
+your login key a signer, so that fleet run works at once.
+
+The copies of a disk image (fleet artifact bundle --image) ask with their serial numbers.
+--waiting lists them, with their codes. --from admits those that wait now and that a CSV
+file has. Its columns are serial, name and label.KEY. It holds a number that two machines
+claim, or that a machine of the team has; the exit code is then 9. If none waits, it is 8.
+A serial number proves nothing, so the machines get the label unconfirmed=serial, and no
+entry of --each, unless you give --with-each.
+
+` + replaceHelp,
 		Max:        1,
 		Positional: []*string{&opts.code},
-		Flags:      command.JSONFlags(false).With(opts.identity.flags()...).With(command.Bool(&opts.yes, "yes", "approve without a prompt")),
-		Run:        env.With(b, opts.run),
+		Flags: command.JSONFlags(false).With(opts.identity.flags()...).With(
+			command.Bool(&opts.waiting, "waiting", "list the copies of images that wait for approval"),
+			command.String(&opts.from, "from", "", "admit the waiting copies whose serial numbers the CSV `FILE` has"),
+			command.Bool(&opts.replace, "replace", "take the place of the machine with the same name"),
+			command.Bool(&opts.yes, "yes", "approve without a prompt"),
+		).With(batch.WithEachFlag(&opts.withEach)),
+		Run: env.With(b, opts.run),
 	}
 }
 
+func (opts *approveOptions) check() error {
+	name := opts.identity.name
+	switch {
+	case opts.code == "" && opts.from == "" && !opts.waiting:
+		return fault.Usagef("CODE is missing").WithHint("for the copies of a disk image: fleet approve --waiting")
+	case opts.code != "" && opts.from != "", opts.waiting && opts.code+opts.from != "":
+		return fault.Usagef("CODE, --from and --waiting exclude each other")
+	case opts.code == "" && name != "":
+		return fault.Usagef("--name needs a CODE")
+	case opts.replace && name == "":
+		return fault.Usagef("--replace needs a CODE and --name")
+	case name != "" && wire.CheckName(name) != nil:
+		return fault.Usagef("--name: %s", wire.ErrName)
+	}
+	return nil
+}
+
 func (opts *approveOptions) run(ctx context.Context, e *env.Env, c *command.Call) error {
+	if err := opts.check(); err != nil {
+		return err
+	}
+	labels, err := opts.identity.parseLabels()
+	if err != nil {
+		return err
+	}
+	if opts.code == "" || requestCode(opts.code) != "" {
+		return opts.runForCopies(ctx, e, c, labels)
+	}
 	code, err := parseCode(opts.code)
 	if err != nil {
 		return err
-	}
-	set, err := opts.identity.parseLabels()
-	if err != nil {
-		return err
-	}
-	if n := opts.identity.name; n != "" && wire.CheckName(n) != nil {
-		return fault.Usagef("--name: %s", wire.ErrName)
 	}
 	p, client, err := e.Plane()
 	if err != nil {
 		return err
 	}
 	defer client.Close()
-	waits, err := client.LookAtCode(ctx, code.Short)
+	return opts.approveCode(ctx, keyring.Admitter{Client: client, Call: c, Plane: p}, code, labels)
+}
+
+// approveCode approves a machine on which a person has run agentd enroll.
+func (opts *approveOptions) approveCode(ctx context.Context, plane keyring.Admitter, code join.Code, labels map[string]string) error {
+	c, p := plane.Call, plane.Plane
+	waits, err := plane.LookAtCode(ctx, code.Short)
 	if err != nil {
 		return err
 	}
 	shared, err := openExchange(p, code, waits)
 	if err != nil {
 		return err
+	}
+	n := newcomer{name: opts.identity.name, labels: labels}
+	if opts.replace {
+		if n, err = newcomerFor(ctx, plane, n.name, labels, true); err != nil {
+			return err
+		}
 	}
 	if !c.WantsJSON() {
 		showWaiting(c, waits)
@@ -79,32 +128,39 @@ func (opts *approveOptions) run(ctx context.Context, e *env.Env, c *command.Call
 			return err
 		}
 	}
-	req := wire.CodeRequest{Code: code.Short, Name: opts.identity.name, Labels: set, SealedSigner: shared.sealedSigner}
-	did, err := client.Approve(ctx, req)
-	if keyring.WantsTouch(err) {
-		if req.Touch, err = keyring.Touch(ctx, c, p, client, wire.ApproveSubject(code.Short)); err != nil {
-			return err
-		}
-		did, err = client.Approve(ctx, req)
-	}
+	var did wire.Enrolled
+	_, err = n.takePlace(ctx, plane, func() (string, error) {
+		did, err = sendApproval(ctx, plane, wire.CodeRequest{Code: code.Short, Name: n.name, Labels: n.labels, SealedSigner: shared.sealedSigner})
+		return did.Machine, err
+	})
 	if compat.RejectsField(err, "sealed_signer") {
 		return longCodeUnsupported(code)
 	}
 	if err == nil {
-		err = p.NoteFirstLabels(did.Machine, set)
-		shared.keepAddress(c, p, did.Machine, req.Name)
+		err = p.NoteFirstLabels(did.Machine, n.labels)
+		shared.keepAddress(c, p, did.Machine, n.name)
 		// If no name was given, the machine will suggest its host name in its first check.
 		m := wire.Machine{ID: did.Machine, Name: cmp.Or(did.Name, waits.Report.Host), Owner: did.Owner}
-		old := replacer{p, client, ask.KnownLinks(p), asker(c, opts.yes, func() {})}
-		err = cmp.Or(old.settle(ctx, m, install.Options{Name: req.Name}, c.Notef), err)
-		if team.SyncApproved(ctx, c, p, fanout.Machine{ID: m.ID, Name: did.Name}) != nil {
-			c.Notef("the machine has only its bundle's list of the team; when fleet can reach it, run: fleet team sync %s", m.ID)
-		}
+		old := replacer{p, plane.Client, ask.KnownLinks(p), asker(c, opts.yes, func() {})}
+		err = cmp.Or(old.settle(ctx, m, install.Options{Name: n.name}, c.Notef), err)
+		welcome(ctx, plane, []fanout.Machine{{ID: m.ID, Name: did.Name}})
 	}
 	return c.Show(did, err, func() error {
 		_, err := c.Stdout.Printf("%s  %s  admitted, belongs to %s\n", did.Machine, did.Name, did.Owner)
 		return err
 	})
+}
+
+// sendApproval asks for the touch of a security key if the plane requires it.
+func sendApproval(ctx context.Context, plane keyring.Admitter, req wire.CodeRequest) (wire.Enrolled, error) {
+	did, err := plane.Approve(ctx, req)
+	if !keyring.WantsTouch(err) {
+		return did, err
+	}
+	if req.Touch, err = keyring.Touch(ctx, plane.Call, plane.Plane, plane.Client, wire.ApproveSubject(req.Code)); err != nil {
+		return did, err
+	}
+	return plane.Approve(ctx, req)
 }
 
 // askToAdmit returns an error unless the person agrees at the prompt.

@@ -4,6 +4,7 @@ import (
 	"context"
 
 	"fleet.example/fleet/core/command"
+	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/workstation/env"
 )
 
@@ -20,6 +21,9 @@ func denyCommand(b env.Build) *command.Command {
 }
 
 func runDeny(ctx context.Context, e *env.Env, c *command.Call) error {
+	if requestCode(c.Arg(0)) != "" {
+		return fault.Usagef("a copy of an image cannot be denied, because it would ask again").WithHint("leave it waiting, or run: fleet artifact retire IMAGE")
+	}
 	code, err := parseCode(c.Arg(0))
 	if err != nil {
 		return err

@@ -9,5 +9,7 @@ import (
 func TestDocuments(t *testing.T) {
 	golden.Documents(t, map[string]any{
 		"admissions": admissionsDoc{Schema: schemaAdmissions},
+		"approvals":  approvalsDoc{Schema: schemaApprovals},
+		"waiting":    waitingDoc{Schema: schemaWaiting},
 	})
 }

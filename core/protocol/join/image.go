@@ -13,12 +13,13 @@ import (
 )
 
 const (
-	schemaImageKey = "fleet.image-key/v1"
-	imagePurpose   = "fleet-image-request@v1"
+	imageKeyTag  = "fleet-image-key@v1" // the first word of the file, which is one line of text
+	imagePurpose = "fleet-image-request@v1"
 	// MaxDescription limits a serial number and a model, in bytes.
 	MaxDescription = 64
-	// RequestCodeLength is the number of characters in the code of a Request: 80 bits.
-	RequestCodeLength = 16
+	// RequestCodeLength is the number of characters in the code of a Request: 90 bits. A long code that lacks its last
+	// groups has another length.
+	RequestCodeLength = 18
 )
 
 // ImageKey is the secret that all copies of one disk image have until they join.
@@ -38,13 +39,13 @@ func NewImageKey() ImageKey { return ImageKey{Seal: secret.New(""), Seed: secret
 
 // Encode returns the content of the key's file, which contains the secrets.
 func (k ImageKey) Encode() []byte {
-	return []byte(schemaImageKey + " " + k.Seal.Reveal() + " " + k.Seed.Reveal() + "\n")
+	return []byte(imageKeyTag + " " + k.Seal.Reveal() + " " + k.Seed.Reveal() + "\n")
 }
 
 // ParseImageKey reads what Encode wrote. Its error never quotes the input.
 func ParseImageKey(b []byte) (ImageKey, error) {
 	words := strings.Fields(string(b))
-	if len(words) != 3 || words[0] != schemaImageKey || !isSecret(words[1]) || !isSecret(words[2]) {
+	if len(words) != 3 || words[0] != imageKeyTag || !isSecret(words[1]) || !isSecret(words[2]) {
 		return ImageKey{}, errors.New("it is not the key of an image")
 	}
 	return ImageKey{Seal: secret.Of(words[1]), Seed: secret.Of(words[2])}, nil

@@ -9,6 +9,7 @@ import (
 	"strings"
 	"time"
 
+	"fleet.example/fleet/core/protocol/machinekey"
 	"fleet.example/fleet/core/protocol/teamlist"
 	"fleet.example/fleet/core/protocol/wire"
 )
@@ -27,6 +28,9 @@ type AcceptedChain struct {
 
 	// Given is what the computer gives to machines (invariant 4). It is nil if ChainView.Withheld is true.
 	Given *teamlist.Held `json:"-"`
+	// Images has the disk images, with the retired ones.
+	Images map[machinekey.Public]Image `json:"-"`
+
 	chain *teamlist.Chain
 	held  *teamlist.Held
 	parts map[part]acceptedChange

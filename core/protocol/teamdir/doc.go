@@ -6,6 +6,7 @@
 //	people/     the keys and computers that members have added (teamlist.Addition)
 //	machines/   changes of the machines' entries (change)
 //	settings/   changes of the settings
+//	images/     changes that record and retire disk images
 //	keys/       the private halves of the team's age keys, each sealed for one computer
 //
 // A file's name ends with a digest of its content, and proves nothing. fleet only adds files, so git can merge any two

@@ -10,6 +10,7 @@ import (
 	"slices"
 	"strings"
 
+	"fleet.example/fleet/core/protocol/machinekey"
 	"fleet.example/fleet/core/protocol/teamlist"
 )
 
@@ -27,6 +28,8 @@ type change struct {
 	Adopts   []teamlist.Digest `toml:"adopts,omitempty" json:"adopts,omitempty"`
 	Settings *settingsChange   `toml:"settings,omitempty" json:"settings,omitempty"`
 	Machines []machineChange   `toml:"machine,omitempty" json:"machines,omitempty"`
+	// Images is not stored with an accepted change, because released programs reject unknown fields.
+	Images []Image `toml:"image,omitempty" json:"-"`
 }
 
 type settingsChange struct {
@@ -53,7 +56,7 @@ const (
 	partLabel   = "label "  // the label's key follows
 )
 
-// part is one part of one machine, or of the settings if "machine" is empty.
+// part is one part of one machine or image, or of the settings if "machine" is empty.
 type part struct{ machine, name string }
 
 // needsAdmin reports whether a change sets the plane or the depot.
@@ -158,6 +161,11 @@ func (c *change) check(identity teamlist.Digest) error {
 			return err
 		}
 	}
+	for _, image := range c.Images {
+		if err := image.check(); err != nil {
+			return err
+		}
+	}
 	if c.Settings == nil {
 		return nil
 	}
@@ -196,8 +204,10 @@ func (r *reader) readChanges() {
 	counted := r.countedChanges(signed)
 	slices.SortFunc(counted, inSequence)
 	chain.parts = map[part]acceptedChange{}
+	chain.Images = map[machinekey.Public]Image{}
 	for _, c := range counted {
 		r.applyChange(c)
+		r.applyImages(c)
 	}
 	for id, m := range r.next.Machines {
 		if m.Value.Deleted {
@@ -236,19 +246,22 @@ func (r *reader) signedChanges() (signed []acceptedChange, present map[teamlist.
 		for name, c := range was.Changes {
 			c.name = name
 			c.file = was.Files[name]
+			if filepath.Dir(name) == ImagesDir {
+				c.Value = change{} // parseChange reads the images again
+			}
 			signed = append(signed, c)
 			known[c.Digest] = c.file
 		}
 	}
 	present = map[teamlist.Digest]bool{}
-	for _, sub := range []string{SettingsDir, MachinesDir} {
+	for _, sub := range []string{SettingsDir, MachinesDir, ImagesDir} {
 		found, err := names(r.dir, sub)
 		if err != nil {
 			r.refuse(sub, err)
 		}
 		for _, name := range found {
 			name = filepath.Join(sub, name)
-			if r.next.Chain.Superseded[name] {
+			if r.next.Chain.Superseded[name] && sub != ImagesDir { // a released program takes an image for superseded
 				continue
 			}
 			f, err := readFile(r.dir, name, maxChange)

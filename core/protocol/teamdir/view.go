@@ -115,7 +115,7 @@ func Stamp(dir string) string {
 		fmt.Fprintln(h, name, info.Size(), info.Mode(), info.ModTime().UnixNano(), info.Sys().(*syscall.Stat_t).Ino)
 	}
 	add(SettingsFile)
-	for _, sub := range []string{ListsDir, PeopleDir, MachinesDir, SettingsDir, KeysDir} {
+	for _, sub := range []string{ListsDir, PeopleDir, MachinesDir, SettingsDir, KeysDir, ImagesDir} {
 		entries, _ := os.ReadDir(filepath.Join(dir, sub)) // the reader of the directory reports the error
 		for _, e := range entries {
 			add(filepath.Join(sub, e.Name()))

@@ -63,11 +63,18 @@ func (w Writer) Change(settings Settings, machines []Machine) (entries int, err 
 	case !was.View.Chained():
 		return entries, w.changeReleased(c.Settings != nil, settings, changed)
 	}
-	c.Header = Header{Kind: kindChange, Team: string(was.View.Chain.Identity), List: was.View.List.Number, Number: 1}
-	if latest := was.Chain.Latest; latest.List == c.List {
-		c.Number += latest.Number
-	}
+	c.Header = w.nextHeader()
 	return entries, w.writeChange(c)
+}
+
+// nextHeader returns the header of a change that follows all accepted ones.
+func (w Writer) nextHeader() Header {
+	was := w.Accepted
+	h := Header{Kind: kindChange, Team: string(was.View.Chain.Identity), List: was.View.List.Number, Number: 1}
+	if latest := was.Chain.Latest; latest.List == h.List {
+		h.Number += latest.Number
+	}
+	return h
 }
 
 func (w Writer) writeChange(c change) error {
@@ -79,7 +86,9 @@ func (w Writer) writeChange(c change) error {
 		return err
 	}
 	sub := MachinesDir
-	if len(c.Machines) == 0 {
+	if len(c.Images) > 0 {
+		sub = ImagesDir
+	} else if len(c.Machines) == 0 {
 		sub = SettingsDir
 	}
 	name := uniqueName(fmt.Sprintf("%04d-%04d", c.List, c.Number), f)

@@ -21,6 +21,6 @@ type ImageRequest struct {
 // ImageRequests answers GET /v1/enrollments/images.
 type ImageRequests struct {
 	Sealed [][]byte `json:"sealed"` // of the machines that wait now
-	// Gate is the gate token for a new image. It is omitted if the plane has none, or requires a touch for it.
-	Gate *CredentialGate `json:"gate,omitempty"`
+	// Gated means that a new image needs the gate token. A person gets that only with an admission, which is audited.
+	Gated bool `json:"gated"`
 }

@@ -8,10 +8,14 @@ import (
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/fault/tooold"
 	"fleet.example/fleet/core/protocol/join"
+	"fleet.example/fleet/core/protocol/order"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/workstation/fanout"
 	"fleet.example/fleet/core/workstation/operator"
+	"fleet.example/fleet/core/workstation/view"
 )
+
+const codeNotJoined = "not_joined"
 
 // OpenAdmitted stores the address of a machine that was admitted in advance, if the machine has joined.
 func (s *Submitter) OpenAdmitted(ctx context.Context, m fanout.Machine) error {
@@ -19,7 +23,7 @@ func (s *Submitter) OpenAdmitted(ctx context.Context, m fanout.Machine) error {
 	if err == nil && known.Value == "" {
 		_, err = s.openAdmitted(ctx, m, known)
 	}
-	if err != nil && fault.Of(err).Code == "not_joined" {
+	if err != nil && fault.Of(err).Code == codeNotJoined {
 		return nil
 	}
 	if err == nil && known.Value != "" { // a colleague has opened it
@@ -47,13 +51,13 @@ func (s *Submitter) openAdmitted(ctx context.Context, m fanout.Machine, known op
 	name := command.Quote(m.Label())
 	switch {
 	case row.Admission != nil && row.Admission.Expired:
-		return known, fault.New(fault.Refused, "not_joined", "the admission of %s expired before the machine joined", m.Label()).
+		return known, fault.New(fault.Refused, codeNotJoined, "the admission of %s expired before the machine joined", m.Label()).
 			WithHint("run fleet delete %s, and admit the machine again", name)
 	case row.Admission != nil && oneTime.Signing != "":
 		known.Value = oneTime.Address.String()
 		return known, nil
 	case row.Admission != nil:
-		return known, fault.New(fault.Refused, "not_joined", "%s has not joined yet, so it has no key for orders", m.Label()).
+		return known, fault.New(fault.Refused, codeNotJoined, "%s has not joined yet, so it has no key for orders", m.Label()).
 			WithHint("fleet wait %s --for present", name)
 	case len(row.SealedAddress) == 0:
 		return known, nil
@@ -82,22 +86,43 @@ func (s *Submitter) openAdmitted(ctx context.Context, m fanout.Machine, known op
 	return known, s.Plane.ForgetAdmission(m.ID)
 }
 
-// markUnjoined clears what the entries of a team's machines seem to lack only because they have never checked. No older
-// agent can read an order for a one-time key anyway.
-func (s *Submitter) markUnjoined(ctx context.Context, entries []*Entry) {
-	for _, e := range entries {
-		if !e.older {
-			continue
+// markUnjoined clears what entries seem to lack only because their machines have never checked. It leaves out the unused
+// admissions that can take no order, if the person has not named them and other machines remain.
+func (p *Plan) markUnjoined(ctx context.Context) {
+	var unused []string
+	remaining := slices.DeleteFunc(slices.Clone(p.Entries), func(e *Entry) bool {
+		if !e.older || e.Link != nil {
+			return false
 		}
-		oneTime, err := s.Plane.OneTimeKeys(e.ID)
-		if err != nil || oneTime.Signing == "" {
-			continue
-		}
-		if address, err := s.address(ctx, e.Machine); err == nil && address == oneTime.Address { // findAddresses reports the errors
+		address, err := p.by.address(ctx, e.Machine) // findAddresses reports the errors
+		notJoined := fault.CodeOf(err) == codeNotJoined
+		if notJoined || err == nil && p.by.isNewcomer(ctx, e.ID, address) {
 			e.older = false
 			e.withoutPhases = false
 			e.withoutReleases = false
 			e.withoutPuts = nil
 		}
+		leftOut := notJoined && (e.job.Filter != nil || e.job.Work.Release != nil)
+		if leftOut {
+			unused = append(unused, e.Label())
+		}
+		return leftOut
+	})
+	if len(unused) > 0 && len(remaining) > 0 {
+		p.Entries = remaining
+		p.by.Call.Notef("fleet: left out, because the admission is not used: %s", view.Names(unused))
 	}
+}
+
+// isNewcomer reports whether a machine that the plane counts as older has a one-time key or a signing key, which no older
+// agent has, and has not checked with such an agent.
+func (s *Submitter) isNewcomer(ctx context.Context, machine string, address order.Address) bool {
+	if oneTime, err := s.Plane.OneTimeKeys(machine); err == nil && address == oneTime.Address {
+		return true
+	}
+	if key, err := s.Plane.MachineKey(machine); err != nil || key == "" {
+		return false
+	}
+	row, err := s.Client.Machine(ctx, machine) // it may have checked since the plane's answer
+	return err == nil && (row.Agent.Version == "" || slices.Contains(row.Agent.Answers, wire.FeatureReleases))
 }

@@ -140,7 +140,7 @@ func (s *Submitter) Prepare(ctx context.Context, r Request) (*Plan, error) {
 		return nil, s.planeTooOld(r.Needs)
 	}
 	if !p.olderPlane {
-		s.markUnjoined(ctx, p.Entries)
+		p.markUnjoined(ctx)
 	}
 	if err := checkAgents(p.Entries); err != nil {
 		return nil, err

@@ -1,6 +1,7 @@
 package team
 
 import (
+	"cmp"
 	"context"
 
 	"fleet.example/fleet/core/command"
@@ -12,9 +13,9 @@ import (
 	"fleet.example/fleet/core/workstation/upkeep"
 )
 
-// SyncApproved leaves an order with the team's lists for a machine that has just been approved, because its bundle may be
-// old (R49). An approval itself has no room for them. It does not wait for the machine.
-func SyncApproved(ctx context.Context, c *command.Call, p *operator.Plane, m fanout.Machine) error {
+// SyncApproved leaves an order with the team's lists for machines that have just been approved or admitted, because their
+// bundle may be old (R49). An approval itself has no room for them. It does not wait for the machines.
+func SyncApproved(ctx context.Context, c *command.Call, p *operator.Plane, machines []fanout.Machine) error {
 	held, err := p.TeamHeld()
 	if held == nil || len(held.Lists()) == 1 && held.Head.Upgrades == "" && len(held.Added) == 0 {
 		return err // every bundle of the team has that list
@@ -34,10 +35,13 @@ func SyncApproved(ctx context.Context, c *command.Call, p *operator.Plane, m fan
 	}
 	defer client.Close()
 	id := wire.NewOrderID()
-	job := batch.Job{FirstOrder: id, Work: order.Work, Machines: []fanout.Machine{m}}
+	job := batch.Job{FirstOrder: id, Work: order.Work, Machines: machines}
 	members, err := client.Submit(ctx, batch.Request{Batch: id, About: &wire.BatchAbout{Kind: order.Kind}, Jobs: []batch.Job{job}})
 	if err != nil {
 		return err
 	}
-	return members[0].Err
+	for _, m := range members {
+		err = cmp.Or(err, m.Err)
+	}
+	return err
 }

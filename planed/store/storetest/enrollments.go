@@ -299,3 +299,43 @@ func floods(t *testing.T, f Fixture) { // R7
 		t.Errorf("%+v, %v", d, err)
 	}
 }
+
+// imageRequests tests that a repeated request is listed once, until it expires or a person admits its credential.
+func imageRequests(t *testing.T, f Fixture) { // R7
+	s := f.Open(t)
+	ctx := t.Context()
+	apply(t, s, Base) // a machine with a code
+	a := newApplicant()
+	for range 2 {
+		unknown := secret.New("").Digest()
+		r := enroll.Request{Installation: a.installation.Digest(), Credential: a.cred.Digest(), Poll: unknown, SealedRequest: []byte("sealed"),
+			At: Base, ExpiresAt: Base.Add(enroll.ImageLife)}
+		if err := s.Enroll(ctx, unknown, r); err != nil {
+			t.Fatal(err)
+		}
+	}
+	wantListed := func(at time.Time, want int) {
+		t.Helper()
+		if got, err := s.ImageRequests(ctx, at); err != nil || len(got) != want || want > 0 && string(got[0].SealedRequest) != "sealed" {
+			t.Fatalf("want %d requests, got %+v, %v", want, got, err)
+		}
+	}
+	wantMachine := func(credential secret.Text, want string) {
+		t.Helper()
+		if got, err := s.AdmittedAs(ctx, a.installation.Digest(), credential.Digest()); err != nil || got.Machine != want {
+			t.Fatalf("want the machine %q, got %+v, %v", want, got, err)
+		}
+	}
+	wantListed(Base, 1)
+	wantListed(Base.Add(enroll.ImageLife), 0)
+	wantMachine(a.cred, "")
+	did, err := s.Admit(ctx, machine.Admission{By: Member, Installation: a.installation.Digest(), Credential: a.cred.Digest()}, Base)
+	if err != nil {
+		t.Fatal(err)
+	}
+	wantListed(Base, 0)
+	f.Crash(t, s)
+	s = f.Open(t)
+	wantMachine(a.cred, did.Row.ID)
+	wantMachine(secret.New("fm_"), "")
+}

@@ -76,6 +76,7 @@ func Run(t *testing.T, fresh func(t *testing.T) Fixture) {
 		{"ThiefCannotEndSessionsOfOtherKeys", thiefEndsNoOtherSession},
 		{"RecoveredOwnerIsAlone", recoveryEvictsThieves},
 		{"ApprovalIsCollectedOnce", enrollments},
+		{"CopyOfImageWaitsUntilAdmitted", imageRequests},
 		{"WrongCodesOfPersonAreLimited", guesses},
 		{"FloodRemovesNoOtherWaitingMachine", floods},
 		{"SelectionFollowsChanges", selectionFollowsChanges},

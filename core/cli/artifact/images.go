@@ -1,0 +1,69 @@
+package artifact
+
+import (
+	"context"
+	"time"
+
+	"fleet.example/fleet/core/command"
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/workstation/operator"
+	"fleet.example/fleet/core/workstation/team"
+	"fleet.example/fleet/core/workstation/view"
+)
+
+func imagesCommand() *command.Command {
+	return &command.Command{
+		Name:    "images",
+		Summary: "list the team's disk images",
+		Help:    "Each file from fleet artifact bundle --image has its own key, and its own row.",
+		Flags:   command.JSONFlags(false),
+		Run:     runImages,
+	}
+}
+
+const schemaImages = "fleet.images/v1"
+
+// imagesDoc is the JSON document with the schema fleet.images/v1.
+type imagesDoc struct {
+	Schema string     `json:"schema"`
+	Images []imageDoc `json:"images"`
+}
+
+type imageDoc struct {
+	Name    string    `json:"name"`
+	MadeAt  wire.Time `json:"made_at"`
+	By      string    `json:"by"`
+	Retired bool      `json:"retired"`
+}
+
+func runImages(ctx context.Context, c *command.Call) error {
+	p, err := operator.KnownPlane(c)
+	if err != nil {
+		return err
+	}
+	return showImages(ctx, c, p)
+}
+
+func showImages(ctx context.Context, c *command.Call, p *operator.Plane) error {
+	images, err := team.Images(ctx, c, p)
+	if err != nil {
+		return err
+	}
+	doc := imagesDoc{schemaImages, []imageDoc{}}
+	grid := &view.Grid{Head: []string{"NAME", "MADE", "BY", "STATE"}, Flex: []int{0, 2}}
+	for _, i := range images {
+		state := "in use"
+		if i.Retired {
+			state = "retired"
+		}
+		doc.Images = append(doc.Images, imageDoc{i.Name, wire.Time{Time: i.Made}, i.By, i.Retired})
+		grid.Add(view.Words(i.Name, i.Made.Local().Format(time.DateTime), i.By, state)...)
+	}
+	return c.Show(doc, nil, func() error {
+		if len(images) == 0 {
+			c.Notef("no images; make one with: fleet artifact bundle --image NAME")
+			return nil
+		}
+		return grid.Write(view.ScreenOf(c))
+	})
+}

@@ -1,0 +1,333 @@
+package install
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+	"time"
+
+	"fleet.example/fleet/core/command"
+	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/protocol/join"
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/workstation/batch"
+	"fleet.example/fleet/core/workstation/env"
+	"fleet.example/fleet/core/workstation/fanout"
+	"fleet.example/fleet/core/workstation/keyring"
+	"fleet.example/fleet/core/workstation/operator"
+	"fleet.example/fleet/core/workstation/view"
+)
+
+// This file approves the copies of a disk image. The person's computer opens each request itself, and admits the very
+// credential and keys that the request names, so the plane cannot put another machine in its place (R7).
+
+const (
+	// arrivalWait is how long fleet waits for the first checks, so that the next command finds the machines present.
+	arrivalWait = 45 * time.Second
+	// admitGrace is how long an interrupt waits for the plane's answer. The keys of a copy that is admitted unseen are lost.
+	admitGrace = 5 * time.Second
+)
+
+// requestCode returns the code of a join.Request in its normal form, or "" for another argument.
+func requestCode(typed string) string {
+	if letters, ok := wire.CodeLetters(typed); ok && len(letters) == join.RequestCodeLength {
+		return letters
+	}
+	return ""
+}
+
+// choice is a copy that the person wants to admit.
+type choice struct {
+	imageCopy
+	newcomer
+}
+
+const schemaApprovals = "fleet.approvals/v1"
+
+// approvalsDoc is the JSON document with the schema fleet.approvals/v1.
+type approvalsDoc struct {
+	Schema   string            `json:"schema"`
+	Admitted []approvalDoc     `json:"admitted"`
+	Held     []copyDoc         `json:"held"`
+	Absent   []string          `json:"absent"`          // the serial numbers in the file that neither wait nor were admitted earlier
+	Error    *wire.ErrorDetail `json:"error,omitempty"` // why the exit code is not 0
+}
+
+type approvalDoc struct {
+	Machine   string `json:"machine"`
+	Name      string `json:"name"`
+	Serial    string `json:"serial"`
+	Replaces  string `json:"replaces,omitempty"` // the ID of the old machine
+	CheckedIn bool   `json:"checked_in"`
+}
+
+// approval is one run of fleet approve for copies.
+type approval struct {
+	*approveOptions
+	plane   keyring.Admitter
+	labels  map[string]string // of --label
+	choices []choice
+	doc     approvalsDoc
+}
+
+func (opts *approveOptions) runForCopies(ctx context.Context, e *env.Env, c *command.Call, labels map[string]string) (err error) {
+	var devices []device
+	if opts.from != "" {
+		if devices, err = readDevices(c.File(opts.from), c.Notef); err != nil {
+			return err
+		}
+	}
+	p, client, err := e.Plane()
+	if err != nil {
+		return err
+	}
+	defer client.Close()
+	a := &approval{approveOptions: opts, plane: keyring.Admitter{Client: client, Call: c, Plane: p}, labels: labels,
+		doc: approvalsDoc{Schema: schemaApprovals, Admitted: []approvalDoc{}, Held: []copyDoc{}, Absent: []string{}}}
+	waiting, err := findCopies(ctx, a.plane)
+	switch {
+	case err != nil:
+		return err
+	case opts.waiting:
+		return waiting.show(c)
+	case opts.from != "":
+		err = a.chooseListed(ctx, waiting, devices)
+	default:
+		err = a.chooseByCode(ctx, waiting)
+	}
+	if err != nil {
+		return err
+	}
+	if err := a.confirm(ctx); err != nil {
+		return err
+	}
+	return a.report(a.admitAll(ctx))
+}
+
+func (a *approval) chooseByCode(ctx context.Context, waiting waitingCopies) error {
+	code := requestCode(a.code)
+	i := slices.IndexFunc(waiting.copies, func(one imageCopy) bool { return one.Code().Short == code })
+	if i < 0 {
+		return fault.New(fault.NotFound, wire.CodeNotFound, "no copy of an image waits with this code").WithHint("fleet approve --waiting")
+	}
+	one := waiting.copies[i]
+	name := cmp.Or(a.identity.name, one.Serial)
+	switch {
+	case one.retired:
+		return fault.New(fault.Refused, "image_retired", "the machine is a copy of the image %s, which is retired", one.image).
+			WithHint("give it a new image, or put a file from fleet admit on its boot partition")
+	case name == "" || checkNaming(name, nil) != nil:
+		return fault.Usagef("--name is required, because the machine's serial number cannot be a name")
+	case one.held != "" && one.Serial != "":
+		a.plane.Call.Notef("warning: %s; take the code only from the machine's own screen or log", one.held)
+	}
+	return a.choose(ctx, one, name, nil)
+}
+
+func (a *approval) chooseListed(ctx context.Context, waiting waitingCopies, devices []device) error {
+	bySerial := map[string][]imageCopy{}
+	for _, one := range waiting.copies {
+		bySerial[serialKey(one.Serial)] = append(bySerial[serialKey(one.Serial)], one)
+	}
+	for _, d := range devices {
+		key := serialKey(d.serial)
+		if len(bySerial[key]) == 0 && waiting.used[key] == "" {
+			a.doc.Absent = append(a.doc.Absent, d.serial)
+		}
+		for _, one := range bySerial[key] {
+			if one.held == "" {
+				err := a.choose(ctx, one, d.name, d.labels)
+				if err == nil {
+					continue
+				}
+				if fault.CodeOf(err) != codeNameTaken {
+					return fmt.Errorf("line %d: %w", d.line, err)
+				}
+				one.held = "another machine is named " + d.name
+			}
+			a.doc.Held = append(a.doc.Held, one.doc())
+		}
+		delete(bySerial, key)
+	}
+	a.noteUnlisted(slices.Concat(slices.Collect(maps.Values(bySerial))...))
+	return nil
+}
+
+// noteUnlisted names the copies that the file does not have. A spreadsheet drops leading zeros, but fleet does not guess.
+func (a *approval) noteUnlisted(copies []imageCopy) {
+	absent := map[string]string{}
+	for _, serial := range a.doc.Absent {
+		absent[strings.TrimLeft(serial, "0")] = serial
+	}
+	for _, one := range copies {
+		if listed := absent[strings.TrimLeft(one.Serial, "0")]; listed != "" && one.Serial != "" {
+			a.plane.Call.Notef("%s waits, but the file has %s; format the column as text, so that it keeps its zeros", one.Serial, listed)
+		}
+	}
+	if len(copies) > 0 {
+		a.plane.Call.Notef("not in the file: %s; see fleet approve --waiting", view.Count(len(copies), "waiting machine", "waiting machines"))
+	}
+}
+
+func (a *approval) choose(ctx context.Context, one imageCopy, name string, listed map[string]string) error {
+	labels := map[string]string{}
+	maps.Copy(labels, a.labels)
+	maps.Copy(labels, listed)
+	if one.Serial != "" {
+		labels[labelSerial] = serialKey(one.Serial)
+	}
+	if !a.withEach {
+		labels[batch.LabelUnconfirmed] = labelSerial
+	}
+	n, err := newcomerFor(ctx, a.plane, name, labels, a.replace)
+	if err == nil {
+		a.choices = append(a.choices, choice{one, n})
+	}
+	return err
+}
+
+// confirm returns an error unless the person agrees to all choices.
+func (a *approval) confirm(ctx context.Context) error {
+	c := a.plane.Call
+	if a.yes || len(a.choices) == 0 {
+		return nil
+	}
+	c.Notef("These machines wait. Anybody who has the image can claim a serial number.")
+	for _, one := range a.choices {
+		c.Notef("  %s (%s)  as %s  %s", cmp.Or(one.Serial, one.Code().Reveal()), cmp.Or(one.Model, "unknown model"), one.describe(), view.Pairs(one.labels))
+	}
+	if !c.Interactive() || c.WantsJSON() {
+		return fault.Usagef("cannot prompt for approval").WithHint("use --yes to approve them")
+	}
+	agreed, err := c.Confirm(ctx, fmt.Sprintf("Admit %s as yours (yes/no)? ", view.Count(len(a.choices), "machine", "machines")))
+	if err != nil || agreed {
+		return err
+	}
+	return fault.New(fault.Refused, "not_approved", "nothing was approved; the machines are still waiting")
+}
+
+// admitAll stops at the first failure. The machines before it still get their orders.
+func (a *approval) admitAll(ctx context.Context) (err error) {
+	var machines []fanout.Machine
+	for _, one := range a.choices {
+		var id string
+		if id, err = one.takePlace(ctx, a.plane, func() (string, error) { return a.admit(ctx, one) }); err != nil {
+			err = fmt.Errorf("cannot approve %s: %w", one.name, err)
+			break
+		}
+		machines = append(machines, fanout.Machine{ID: id, Name: one.name})
+		a.doc.Admitted = append(a.doc.Admitted, approvalDoc{Machine: id, Name: one.name, Serial: one.Serial, Replaces: one.old})
+	}
+	welcome(ctx, a.plane, machines)
+	a.awaitChecks(ctx)
+	return err
+}
+
+func (a *approval) admit(ctx context.Context, one choice) (string, error) {
+	if ctx.Err() != nil {
+		return "", ctx.Err()
+	}
+	patient, cancel := context.WithCancel(context.WithoutCancel(ctx))
+	defer cancel()
+	defer context.AfterFunc(ctx, func() { time.AfterFunc(admitGrace, cancel) })()
+	answer, err := a.plane.Admit(patient, wire.AdmitRequest{InstallationDigest: one.Installation.Hex(), CredentialDigest: one.Credential.Hex(),
+		Name: one.name, Labels: one.newcomer.labels, Scope: "system"})
+	if err != nil {
+		return "", err
+	}
+	if answer.Status != wire.AdmitNew {
+		return "", fault.New(fault.Refused, wire.CodeConflict, "the plane has this installation already, as %q", answer.Machine).
+			WithHint("unless a colleague has just approved it, the image was copied from a machine that had booted")
+	}
+	p := a.plane.Plane
+	if err := refuseKnown(p, answer.Machine); err != nil {
+		return "", err
+	}
+	err = cmp.Or(p.NoteFirstLabels(answer.Machine, one.newcomer.labels), p.KeepMachineKey(answer.Machine, one.Signing))
+	if err == nil { // without its labels, the machine must get no order
+		err = p.KeepAddress(answer.Machine, operator.Address{Name: one.name, Value: one.Address.String()})
+	}
+	if err != nil {
+		return "", fault.Of(err).WithHint("the machine is admitted; to give it orders, run: fleet host audience %s %s", answer.Machine, one.Address)
+	}
+	return answer.Machine, nil
+}
+
+// awaitChecks sets CheckedIn for the machines that check in time.
+func (a *approval) awaitChecks(ctx context.Context) {
+	ctx, cancel := context.WithTimeout(ctx, arrivalWait)
+	defer cancel()
+	for ; ctx.Err() == nil; pause(ctx, time.Second) {
+		all := true
+		for i, did := range a.doc.Admitted {
+			if !did.CheckedIn {
+				m, err := a.plane.Machine(ctx, did.Machine)
+				a.doc.Admitted[i].CheckedIn = err == nil && m.Presence == wire.Present
+			}
+			all = all && a.doc.Admitted[i].CheckedIn
+		}
+		if all {
+			return
+		}
+	}
+}
+
+func pause(ctx context.Context, d time.Duration) {
+	select {
+	case <-ctx.Done():
+	case <-time.After(d):
+	}
+}
+
+// report prints the result, and returns "failure" or else what is left to do.
+func (a *approval) report(failure error) error {
+	c := a.plane.Call
+	err := cmp.Or(failure, a.leftOver())
+	if c.WantsJSON() {
+		return a.printJSON(err)
+	}
+	for _, did := range a.doc.Admitted {
+		state := "admitted, checked in"
+		if !did.CheckedIn {
+			state = "admitted, joins when it is back"
+		}
+		c.Stdout.Printf("%s  %s  %s  %s\n", did.Machine, did.Name, cmp.Or(did.Serial, "-"), state)
+	}
+	for _, held := range a.doc.Held {
+		c.Notef("%s  %s  held: %s", held.Code, held.Serial, held.Held)
+	}
+	if len(a.doc.Absent) > 0 {
+		c.Notef("not waiting now: %s", view.Names(a.doc.Absent))
+	}
+	if err == nil && len(a.doc.Admitted) == 0 {
+		c.Notef("all machines in the file were admitted earlier")
+	}
+	return err
+}
+
+// printJSON puts an error into the document, because some machines may be admitted.
+func (a *approval) printJSON(err error) error {
+	if err == nil {
+		return a.plane.Call.Print(a.doc)
+	}
+	f := fault.Of(err)
+	a.doc.Error = &wire.ErrorDetail{Code: f.Code, Message: f.Msg, Hint: f.Hint}
+	if err := a.plane.Call.Print(a.doc); err != nil {
+		return err
+	}
+	return &command.Exit{Status: f.Exit}
+}
+
+func (a *approval) leftOver() error {
+	switch {
+	case len(a.doc.Held) > 0:
+		return fault.New(fault.Refused, "held", "%s held", view.Count(len(a.doc.Held), "request is", "requests are")).
+			WithHint("read the code on the machine's own screen, and run: fleet approve CODE --name NAME [--replace]")
+	case len(a.doc.Admitted) == 0 && len(a.doc.Absent) > 0:
+		return fault.New(fault.NotYet, "not_waiting", "no machine of the file waits now").WithHint("when the machines are on, run the command again")
+	}
+	return nil
+}

@@ -1,0 +1,200 @@
+package install
+
+import (
+	"bytes"
+	"encoding/csv"
+	"errors"
+	"fmt"
+	"io"
+	"regexp"
+	"slices"
+	"strings"
+
+	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/protocol/join"
+	"fleet.example/fleet/core/text/textfile"
+	"fleet.example/fleet/core/workstation/batch"
+)
+
+// This file reads the table of fleet approve --from, as spreadsheets save it.
+
+const (
+	maxDevicesFile = 4 << 20 // bytes
+	maxTitleRows   = 20      // above the header
+	maxRowErrors   = 10      // that are reported
+)
+
+// device is a row of the table.
+type device struct {
+	line         int
+	serial, name string
+	labels       map[string]string
+}
+
+// deviceColumn returns what a heading means: serial, name, label.KEY, or "" for another column.
+func deviceColumn(heading string) string {
+	heading = strings.TrimSpace(strings.TrimPrefix(heading, "\ufeff")) // a joined export has a byte order mark of its own
+	if column := tableColumn(heading); strings.HasPrefix(column, "label.") {
+		return column
+	}
+	switch strings.ToLower(strings.Join(strings.FieldsFunc(heading, func(c rune) bool { return strings.ContainsRune(" \u00a0\r\n_-./#", c) }), "")) {
+	case "serial", "serialnumber", "serialno", "sn", "servicetag":
+		return "serial"
+	case "name", "hostname", "devicename", "machinename":
+		return "name"
+	}
+	return ""
+}
+
+func isSerialHeading(cell string) bool { return deviceColumn(cell) == "serial" }
+
+// openDevices returns a reader that has read the header, and the header. It tries each separator, and skips titles.
+func openDevices(text []byte) (r *csv.Reader, header []string) {
+	for _, separator := range ",;\t|" {
+		tried := csv.NewReader(bytes.NewReader(text))
+		tried.Comma = separator
+		tried.FieldsPerRecord = -1
+		tried.TrimLeadingSpace = separator != '\t'
+		for range maxTitleRows {
+			cells, err := tried.Read()
+			if err == nil && slices.ContainsFunc(cells, isSerialHeading) && len(cells) > len(header) {
+				r, header = tried, cells
+				break
+			}
+		}
+	}
+	return r, header
+}
+
+func readDevices(file string, notef func(string, ...any)) ([]device, error) {
+	text, err := textfile.ReadFile(file, maxDevicesFile)
+	if err != nil {
+		return nil, fault.Usagef("cannot read --from: %w", err)
+	}
+	devices, err := parseDevices(text, notef)
+	if err != nil {
+		return nil, fault.Usagef("cannot use %s, so nothing was approved: %w", file, err)
+	}
+	return devices, nil
+}
+
+// bareFormula matches a cell such as ="007", which programs write for Excel, although it is not valid CSV.
+var bareFormula = regexp.MustCompile(`(?m)(^|[,;\t|])=("[^"\n]*")`)
+
+// parseDevices returns all rows or none. No two rows have the same serial number or name.
+func parseDevices(text []byte, notef func(string, ...any)) ([]device, error) {
+	if bytes.HasPrefix(text, []byte("PK\x03\x04")) {
+		return nil, errors.New("it is a workbook; save it as CSV")
+	}
+	r, header := openDevices(bareFormula.ReplaceAll(text, []byte("$1$2")))
+	if header == nil {
+		return nil, errors.New("it has no column with the heading serial; a header can be: serial,name,label.role")
+	}
+	columns, err := deviceColumns(header, notef)
+	if err != nil {
+		return nil, err
+	}
+	var devices []device
+	var problems []string
+	seen := map[string]int{}
+	for len(problems) < maxRowErrors {
+		cells, err := r.Read()
+		if errors.Is(err, io.EOF) {
+			break
+		}
+		if err != nil {
+			return nil, err
+		}
+		repeatsHeader := slices.EqualFunc(columns, cells, func(column, cell string) bool { return column == deviceColumn(cell) })
+		if first := strings.TrimPrefix(cells[0], "\ufeff"); repeatsHeader || isRemark(first, cells[1:]) || strings.TrimSpace(strings.Join(cells, "")) == "" {
+			continue
+		}
+		d, err := deviceOf(columns, cells)
+		d.line, _ = r.FieldPos(0)
+		for _, value := range []string{"the serial number " + serialKey(d.serial), "the name " + d.name} {
+			if err == nil && seen[value] > 0 {
+				err = fmt.Errorf("%s is also in line %d", value, seen[value])
+			}
+			seen[value] = d.line
+		}
+		if err != nil {
+			problems = append(problems, fmt.Sprintf("line %d: %s", d.line, err))
+		}
+		devices = append(devices, d)
+	}
+	switch {
+	case len(problems) > 0:
+		return nil, errors.New(strings.Join(problems, "; "))
+	case len(devices) == 0:
+		return nil, errors.New("it has no row below its header")
+	}
+	return devices, nil
+}
+
+// isRemark reports whether a row is a comment, or Excel's line that names the separator.
+func isRemark(first string, rest []string) bool {
+	return strings.HasPrefix(first, "# ") || strings.HasPrefix(first, "sep=") || strings.HasPrefix(first, "#") && len(rest) == 0
+}
+
+func deviceColumns(header []string, notef func(string, ...any)) ([]string, error) {
+	columns := make([]string, len(header))
+	for i, heading := range header {
+		columns[i] = deviceColumn(heading)
+		switch column := columns[i]; {
+		case column == "" && strings.TrimSpace(heading) != "":
+			notef("the column %q is ignored; for a label, name it label.KEY", heading)
+		case column != "" && slices.Contains(columns[:i], column):
+			return nil, fmt.Errorf("it has two columns for the %s; rename one of them", column)
+		case column == "label."+labelSerial, column == "label."+batch.LabelUnconfirmed:
+			return nil, fmt.Errorf("fleet sets the %s itself; rename that column", column)
+		}
+	}
+	return columns, nil
+}
+
+// rounded matches what a spreadsheet makes of a long number.
+var rounded = regexp.MustCompile(`^\d([.,]\d+[Ee]\+?|[Ee]\+)\d+$`)
+
+func deviceOf(columns, cells []string) (device, error) {
+	d := device{labels: map[string]string{}}
+	if slices.ContainsFunc(cells, isSerialHeading) && slices.ContainsFunc(cells, func(cell string) bool { return deviceColumn(cell) == "name" }) {
+		return d, errors.New("the row is another header; all rows must have the columns of the first")
+	}
+	for i, cell := range cells {
+		switch cell = cellText(cell); {
+		case cell == "":
+		case i >= len(columns):
+			return d, errors.New("the row has more cells than the header")
+		case columns[i] == "serial":
+			d.serial = cell
+		case columns[i] == "name":
+			d.name = cell
+		case columns[i] != "":
+			d.labels[strings.TrimPrefix(columns[i], "label.")] = cell
+		}
+	}
+	if !slices.Contains(columns, "name") {
+		d.name = d.serial
+	}
+	switch {
+	case d.serial == "":
+		return d, errors.New("the serial number is missing")
+	case rounded.MatchString(d.serial):
+		return d, fmt.Errorf("the spreadsheet has rounded the serial number to %s; format the column as text, and enter it again", d.serial)
+	case join.Describe(d.serial) != strings.Join(strings.Fields(d.serial), " "):
+		return d, fmt.Errorf("the serial number %+.80q is not ASCII, or is longer than %d characters", d.serial, join.MaxDescription)
+	case d.name == "":
+		return d, errors.New("the name is missing")
+	}
+	d.serial = join.Describe(d.serial)
+	return d, checkNaming(d.name, d.labels)
+}
+
+// cellText removes what people write around a number, so that a spreadsheet keeps it as text.
+func cellText(cell string) string {
+	cell = strings.TrimSpace(cell)
+	if inner, isFormula := strings.CutPrefix(cell, `="`); isFormula {
+		return strings.TrimSuffix(inner, `"`)
+	}
+	return strings.TrimPrefix(cell, "'")
+}

@@ -1,0 +1,132 @@
+package install
+
+import (
+	"context"
+	"fmt"
+	"maps"
+	"strings"
+
+	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/workstation/ask"
+	"fleet.example/fleet/core/workstation/batch"
+	"fleet.example/fleet/core/workstation/fanout"
+	"fleet.example/fleet/core/workstation/keyring"
+	"fleet.example/fleet/core/workstation/team"
+	"fleet.example/fleet/core/workstation/view"
+)
+
+const codeNameTaken = "name_taken"
+
+const replaceHelp = `For new hardware, --replace gives the machine the name and the labels of an existing one, and
+with them its releases. fleet renames the old machine, and prints the command that deletes it.`
+
+// newcomer is the name and the labels of a machine that admit or approve is about to add.
+type newcomer struct {
+	name   string
+	labels map[string]string
+	old    string // the ID of the machine that it replaces, or ""
+}
+
+func (n newcomer) describe() string {
+	if n.old == "" {
+		return n.name
+	}
+	return n.name + ", in place of " + n.old
+}
+
+// newcomerFor changes nothing. Without "replace", the name must be free. With it, one machine must have the name.
+func newcomerFor(ctx context.Context, plane keyring.Admitter, name string, labels map[string]string, replace bool) (newcomer, error) {
+	taken := ask.Namesakes(ctx, plane.Client, nil, "", name)
+	switch {
+	case !replace && len(taken) == 0:
+		return newcomer{name: name, labels: labels}, checkNaming(name, labels)
+	case !replace:
+		return newcomer{}, fault.New(fault.Refused, codeNameTaken, "%s", taken[0]).WithHint("choose another name, or use --replace for new hardware")
+	case len(taken) > 1:
+		return newcomer{}, fault.New(fault.Refused, "ambiguous", "%d machines are named %s", len(taken), name).WithHint("first rename or delete all but one")
+	case len(taken) == 0:
+		if _, err := plane.Whoami(ctx); err != nil { // Namesakes hides a failure
+			return newcomer{}, err
+		}
+		return newcomer{}, fault.New(fault.NotFound, wire.CodeNotFound, "no machine is named %s, so there is none to replace", name).WithHint("fleet ls lists the machines")
+	}
+	inherited, err := inheritedLabels(plane, taken[0].Machine)
+	if err != nil {
+		return newcomer{}, err
+	}
+	maps.Copy(inherited, labels)
+	return newcomer{name, inherited, taken[0].ID}, checkNaming(name, inherited)
+}
+
+// inheritedLabels returns the labels of a machine, without those that describe its hardware. The person's key will sign
+// them, so in a team they never come from the plane (R48).
+func inheritedLabels(plane keyring.Admitter, old wire.Machine) (map[string]string, error) {
+	known, err := plane.Plane.Address(old.ID)
+	if err != nil {
+		return nil, err
+	}
+	if !wire.IsMachineID(old.ID) || known.Name != "" && known.Name != old.Name {
+		return nil, fault.New(fault.Refused, "renamed", "the machine %q is named %s at the plane, but this computer knows it as %q", old.ID, old.Name, known.Name).
+			WithHint("if a colleague has renamed it, pull the team's directory")
+	}
+	labels := map[string]string{}
+	maps.Copy(labels, old.Labels)
+	if plane.Plane.Team().Chained() {
+		entry, err := plane.Plane.TeamEntry(old.ID)
+		if err != nil {
+			return nil, err
+		}
+		maps.DeleteFunc(labels, func(key, value string) bool { return entry.Labels[key] == value })
+		if len(labels) > 0 {
+			plane.Call.Notef("the new %s does not get these labels, which the team has not signed: %s", old.Name, view.Pairs(labels))
+		}
+		clear(labels)
+		maps.Copy(labels, entry.Labels)
+	}
+	delete(labels, labelSerial)
+	delete(labels, batch.LabelUnconfirmed)
+	return labels, nil
+}
+
+// takePlace calls admit, which returns the new ID. It renames the old machine first, because the person may not be allowed
+// to, and gives the name back if admit fails.
+func (n newcomer) takePlace(ctx context.Context, plane keyring.Admitter, admit func() (string, error)) (string, error) {
+	if n.old == "" {
+		return admit()
+	}
+	aside := asideName(n.name, n.old)
+	if _, err := ask.Rename(ctx, plane.Plane, plane.Client, n.old, aside); err != nil {
+		return "", fmt.Errorf("cannot rename the old %s: %w", n.name, err)
+	}
+	id, err := admit()
+	if err == nil {
+		plane.Call.Notef("the old %s is now named %s; to delete it, run: fleet delete %s", n.name, aside, n.old)
+	} else if _, undoErr := ask.Rename(context.WithoutCancel(ctx), plane.Plane, plane.Client, n.old, n.name); undoErr != nil {
+		plane.Call.Notef("the old machine is now named %s; to undo that, run: fleet rename %s %s", aside, n.old, n.name)
+	}
+	return id, err
+}
+
+// asideName returns the name for a replaced machine. The name comes last, so that a pattern such as kiosk-* no longer matches.
+func asideName(name, id string) string {
+	aside := "old-" + id[len(id)-4:] + "-" + name
+	if checkNaming(aside, nil) != nil {
+		return "old-" + id
+	}
+	return aside
+}
+
+// welcome leaves new machines the team's present list. A failure is only a warning.
+func welcome(ctx context.Context, plane keyring.Admitter, machines []fanout.Machine) {
+	if len(machines) == 0 {
+		return
+	}
+	ids := make([]string, len(machines))
+	for i, m := range machines {
+		ids[i] = m.ID
+	}
+	if err := team.SyncApproved(ctx, plane.Call, plane.Plane, machines); err != nil {
+		plane.Call.Notef("%s; a machine may have only its bundle's list of the team; when fleet can reach it, run: fleet team sync %s", fault.Of(err).Msg, strings.Join(ids, " "))
+	}
+}

@@ -1,0 +1,164 @@
+package install
+
+import (
+	"cmp"
+	"context"
+	"crypto/sha256"
+	"fmt"
+	"slices"
+	"strings"
+
+	"fleet.example/fleet/core/command"
+	"fleet.example/fleet/core/protocol/join"
+	"fleet.example/fleet/core/text/nameset"
+	"fleet.example/fleet/core/text/naming"
+	"fleet.example/fleet/core/workstation/keyring"
+	"fleet.example/fleet/core/workstation/operator"
+	"fleet.example/fleet/core/workstation/team"
+	"fleet.example/fleet/core/workstation/view"
+)
+
+// labelSerial is the signed label with which the team remembers that a serial number is used.
+const labelSerial = "serial"
+
+// serialKey returns the value of labelSerial, by which serial numbers are compared. It is a digest if the number cannot
+// be a label, such as a hardware address, which the plane must not store.
+func serialKey(serial string) string {
+	key := strings.ToUpper(serial)
+	if naming.CheckLabels(map[string]string{labelSerial: key}) != nil {
+		return fmt.Sprintf("sha256-%.10x", sha256.Sum256([]byte(key)))
+	}
+	return key
+}
+
+// imageCopy is a copy of a disk image that waits for approval.
+type imageCopy struct {
+	join.Request
+	image   string
+	retired bool
+	held    string // why its serial number does not approve it, or ""
+}
+
+// waitingCopies is what waits at the plane, and what the team has admitted before.
+type waitingCopies struct {
+	copies []imageCopy       // sorted by serial number
+	used   map[string]string // the names of the team's machines, by serialKey
+}
+
+func findCopies(ctx context.Context, plane keyring.Admitter) (waitingCopies, error) {
+	c, p := plane.Call, plane.Plane
+	images, err := team.Images(ctx, c, p)
+	if err != nil {
+		return waitingCopies{}, err
+	}
+	entries, err := p.TeamEntries()
+	if err != nil {
+		return waitingCopies{}, err
+	}
+	requests, err := plane.ImageRequests(ctx)
+	if err != nil {
+		return waitingCopies{}, err
+	}
+	w, unknown := openRequests(images, entries, requests.Sealed)
+	if unknown > 0 {
+		advice := cmp.Or(operator.DirsOf(c.Getenv).TeamKeyAdvice(p.Team()), "if a colleague has made the image, pull the team's directory")
+		c.Notef("fleet: ignoring %s from no image that this computer knows; %s", view.Count(unknown, "request", "requests"), advice)
+	}
+	return w, nil
+}
+
+// openRequests also returns the number of requests that no image opens.
+func openRequests(images []team.Image, entries []operator.TeamEntry, requests [][]byte) (w waitingCopies, unknown int) {
+	w.used = map[string]string{}
+	for _, e := range entries {
+		if serial := e.Labels[labelSerial]; serial != "" {
+			w.used[serialKey(serial)] = cmp.Or(e.Name, e.ID)
+			w.used[serial] = cmp.Or(e.Name, e.ID) // it can be a digest
+		}
+	}
+	claims := map[string]int{}
+	seen := map[join.Request]bool{} // anybody can send a request again that they have seen
+	for _, sealed := range requests {
+		one, opened := openRequest(images, sealed)
+		if !opened {
+			unknown++
+		}
+		if !opened || seen[one.Request] {
+			continue
+		}
+		seen[one.Request] = true
+		w.copies = append(w.copies, one)
+		if !one.retired {
+			claims[serialKey(one.Serial)]++
+		}
+	}
+	for i := range w.copies {
+		one := &w.copies[i]
+		switch key := serialKey(one.Serial); {
+		case one.retired:
+			one.held = "its image is retired"
+		case one.Serial == "":
+			one.held = "it has no serial number"
+		case claims[key] > 1:
+			one.held = fmt.Sprintf("%d machines claim this number", claims[key])
+		case w.used[key] != "":
+			one.held = w.used[key] + " has this number"
+		}
+	}
+	slices.SortFunc(w.copies, func(a, b imageCopy) int {
+		return cmp.Or(nameset.Compare(a.Serial, b.Serial), cmp.Compare(a.Code().Short, b.Code().Short))
+	})
+	return w, unknown
+}
+
+func openRequest(images []team.Image, sealed []byte) (imageCopy, bool) {
+	for _, image := range slices.Backward(images) {
+		if image.Opener == nil {
+			continue
+		}
+		if r, err := image.Opener.OpenRequest(sealed); err == nil {
+			return imageCopy{Request: r, image: image.Name, retired: image.Retired}, true
+		}
+	}
+	return imageCopy{}, false
+}
+
+const schemaWaiting = "fleet.waiting/v1"
+
+// waitingDoc is the JSON document with the schema fleet.waiting/v1.
+type waitingDoc struct {
+	Schema  string    `json:"schema"`
+	Waiting []copyDoc `json:"waiting"`
+}
+
+type copyDoc struct {
+	Code   string `json:"code"`
+	Serial string `json:"serial"`
+	Model  string `json:"model"`
+	Image  string `json:"image"`
+	Held   string `json:"held,omitempty"`
+}
+
+func (one imageCopy) doc() copyDoc {
+	return copyDoc{one.Code().Reveal(), one.Serial, one.Model, one.image, one.held}
+}
+
+func (w waitingCopies) show(c *command.Call) error {
+	doc := waitingDoc{schemaWaiting, []copyDoc{}}
+	grid := &view.Grid{Head: []string{"CODE", "SERIAL", "MODEL", "IMAGE", "STATE"}, Flex: []int{2, 3}}
+	for _, one := range w.copies {
+		state := view.Cell{Text: "waiting"}
+		if one.held != "" {
+			state = view.Cell{Text: "held: " + one.held, Shade: view.Bad}
+		}
+		doc.Waiting = append(doc.Waiting, one.doc())
+		grid.Add(append(view.Words(one.Code().Reveal(), cmp.Or(one.Serial, "-"), cmp.Or(one.Model, "-"), one.image), state)...)
+	}
+	return c.Show(doc, nil, func() error {
+		if len(w.copies) == 0 {
+			c.Notef("no copy of an image waits now")
+			return nil
+		}
+		return grid.Write(view.ScreenOf(c))
+	})
+}

@@ -1,0 +1,103 @@
+package team
+
+import (
+	"cmp"
+	"context"
+	"maps"
+	"slices"
+	"time"
+
+	"fleet.example/fleet/core/command"
+	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/protocol/join"
+	"fleet.example/fleet/core/protocol/teamdir"
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/workstation/operator"
+)
+
+// Image is a disk image of the team.
+type Image struct {
+	teamdir.Image
+	// Opener is nil if this computer lacks the team's key for the image.
+	Opener *join.Image
+}
+
+// RequireImages returns an error unless the plane has a team that can record images.
+func RequireImages(p *operator.Plane) error {
+	switch v := p.Team(); {
+	case v == nil:
+		return fault.New(fault.NotFound, "no_team", "a disk image needs a team, which can consist of you alone").
+			WithHint("join a team with fleet team use DIR, or start one with fleet team init DIR")
+	case !v.Chained():
+		return fault.New(fault.Refused, "team_not_upgraded", "a disk image needs a team that is upgraded").WithHint("as an administrator, run: fleet team upgrade")
+	}
+	return nil
+}
+
+// Images returns the team's images, the oldest first.
+func Images(ctx context.Context, c *command.Call, p *operator.Plane) ([]Image, error) {
+	if err := RequireImages(p); err != nil {
+		return nil, err
+	}
+	editor, err := openEditor(ctx, c, p, "")
+	if err != nil {
+		return nil, err
+	}
+	defer editor.Close()
+	var images []Image
+	for _, record := range editor.images() {
+		image := Image{Image: record}
+		if opener, fits := record.Open(editor.Halves); fits {
+			image.Opener = &opener
+		}
+		images = append(images, image)
+	}
+	return images, nil
+}
+
+func (t *Editor) images() []teamdir.Image {
+	return slices.SortedFunc(maps.Values(t.Accepted.Chain.Images), func(a, b teamdir.Image) int {
+		return cmp.Or(a.Made.Compare(b.Made), cmp.Compare(a.Key, b.Key))
+	})
+}
+
+// AddImage records a new image in a team that RequireImages accepts.
+func AddImage(ctx context.Context, c *command.Call, p *operator.Plane, name string, key join.ImageKey) error {
+	public, err := key.Public()
+	if err != nil {
+		return err
+	}
+	editor, err := Edit(ctx, c, p, "")
+	if err != nil {
+		return err
+	}
+	defer editor.Close()
+	if err := editor.AddImage(name, editor.me.Name, public, time.Now()); err != nil {
+		return err
+	}
+	return editor.reread(ctx)
+}
+
+// RetireImages retires all images with a name, and returns how many of them were in use.
+func RetireImages(ctx context.Context, c *command.Call, p *operator.Plane, name string) (int, error) {
+	if err := RequireImages(p); err != nil {
+		return 0, err
+	}
+	editor, err := Edit(ctx, c, p, "")
+	if err != nil {
+		return 0, err
+	}
+	defer editor.Close()
+	images := slices.DeleteFunc(editor.images(), func(i teamdir.Image) bool { return i.Name != name })
+	if len(images) == 0 {
+		return 0, fault.New(fault.NotFound, wire.CodeNotFound, "the team has no image with the name %q", name).WithHint("fleet artifact images")
+	}
+	images = slices.DeleteFunc(images, func(i teamdir.Image) bool { return i.Retired })
+	if len(images) == 0 {
+		return 0, nil
+	}
+	if err := editor.RetireImages(images); err != nil {
+		return 0, err
+	}
+	return len(images), editor.reread(ctx)
+}
