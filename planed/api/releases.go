@@ -10,14 +10,11 @@ import (
 // as its version.
 func (a *API) releases(c *call) error {
 	now, opened := a.Now(), a.Store.Epoch().Opened
-	found, err := a.Store.Releases(c.ctx(), now)
+	found, err := a.Store.Releases(c.ctx(), c.by(), now)
 	if err != nil {
 		return err
 	}
-	report := wire.ReleaseReport{Latest: []wire.ReleaseMark{}, Machines: []wire.ReleaseMachine{}}
-	for _, r := range found.Releases {
-		report.Latest = append(report.Latest, *r.Latest.Release)
-	}
+	report := wire.ReleaseReport{Latest: order.HighestMarks(found.Releases, found.Orders, now), Machines: []wire.ReleaseMachine{}}
 	orders := map[string][]*order.Order{}
 	for _, o := range found.Orders {
 		orders[o.Machine] = append(orders[o.Machine], o)

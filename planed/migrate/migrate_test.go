@@ -79,7 +79,8 @@ func newPlane(t testing.TB, machines int) Options {
 		must(t, err)
 	}
 	paced := wire.OrderSubmission{Machine: id, ID: "c", Sealed: []byte("text"), ExpiresAt: wire.Time{Time: now.Add(time.Hour)}}
-	_, err = s.SubmitBatch(ctx, &wire.BatchSubmission{ID: "c", Pacing: wire.Pacing{Canary: 1}, Orders: []wire.OrderSubmission{paced}}, by, now)
+	about := &wire.BatchAbout{Kind: wire.KindRelease, All: true, Release: &wire.ReleaseMark{Name: "till", Version: "v1", Number: 1}}
+	_, err = s.SubmitBatch(ctx, &wire.BatchSubmission{ID: "c", About: about, Pacing: wire.Pacing{Canary: 1}, Orders: []wire.OrderSubmission{paced}}, by, now)
 	must(t, err)
 	must(t, s.Enroll(ctx, key, enroll.Request{Installation: key, Credential: key, Poll: key, At: now, ExpiresAt: now.Add(time.Hour)}))
 	return Options{Dir: dir, Pause: func(context.Context) error { return nil }}
@@ -107,8 +108,12 @@ func describe(t *testing.T, dir string) string {
 	must(t, err)
 	batches, err := s.Batches(t.Context(), store.BatchFilter{Limit: 9, Now: time.Now()}, storetest.Owner)
 	must(t, err)
+	releases, err := s.Releases(t.Context(), storetest.Owner, time.Now())
+	must(t, err)
+	work, err := json.Marshal([]any{batches, releases})
+	must(t, err)
 	n := s.Stats()
-	return fmt.Sprint(rows.Sum(nil), head, batches, s.CountOrders(), n.Machines, n.Tombstones, n.AuditEntries, n.AuditBytes)
+	return fmt.Sprint(rows.Sum(nil), head, string(work), s.CountOrders(), n.Machines, n.Tombstones, n.AuditEntries, n.AuditBytes)
 }
 
 // serving reports which of the two stores a plane could open.

@@ -48,7 +48,7 @@ type Batch struct {
 	ClosedAt time.Time `json:"closed_at,omitzero"`
 	ClosedBy string    `json:"closed_by,omitempty"` // the actor, as in the audit log
 
-	// The next four fields are kept only for a paced batch. The counts begin at 0 in each round.
+	// The next five fields are kept only for a paced batch. The counts begin at 0 in each round.
 	Flight    []Place `json:"flight,omitempty"`
 	Holds     []Hold  `json:"holds,omitempty"`
 	Succeeded int     `json:"succeeded,omitempty"`
@@ -58,8 +58,9 @@ type Batch struct {
 	// The next four fields are kept only for a release. The first two repeat those of the batch's wire.BatchAbout.
 	Release   *wire.ReleaseMark `json:"release,omitempty"`
 	CatchesUp bool              `json:"catches_up,omitempty"`
-	Worked    bool              `json:"worked,omitempty"` // an order has succeeded
-	Listed    bool              `json:"listed,omitempty"` // Release.Judge has last heard that the batch is good
+	Managed   bool              `json:"managed,omitempty"` // its submitter had RankManager
+	Worked    bool              `json:"worked,omitempty"`  // an order has succeeded
+	Listed    bool              `json:"listed,omitempty"`  // Release.Judge has last heard that the batch is good
 
 	Open   int     `json:"open,omitempty"`   // how many orders have Terms.Open
 	Result *Result `json:"result,omitempty"` // nil while Open is not 0
@@ -89,6 +90,7 @@ func NewBatch(s *wire.BatchSubmission, by machine.By, now time.Time) *Batch {
 		b.Kind = s.About.Kind
 		b.Release = s.About.Release
 		b.CatchesUp = s.About.CatchesUp
+		b.Managed = b.Release != nil && by.ManagesAll()
 	}
 	return b
 }

@@ -35,8 +35,10 @@
 // # Invariants of a release
 //
 //   - A waiting order is not handed out while an order of a later version of its release waits or runs on the same
-//     machine, whoever submitted the two. That is computed from the queue at each claim (see Arrange), so the earlier
-//     order is free again however the later one ends.
+//     machine. That is computed from the queue at each claim (see Arrange), so the earlier order is free again however
+//     the later one ends.
+//   - The plane cannot read an order, so its mark is the submitter's word. Until a machine confirms it, a mark acts only on
+//     orders that its submitter may cancel (see Rank), and only until its own order has ended.
 //   - The plane only spares a machine work. The machine itself refuses a lower number (R51), so a planed that drops
 //     Terms.Release cannot move it back.
 //

@@ -2,18 +2,41 @@ package order
 
 import (
 	"cmp"
+	"maps"
 	"slices"
 	"time"
 
 	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/planed/machine"
 )
 
 const (
-	// MaxReleases is how many releases a plane remembers. The one that changed longest ago makes room, a removed one first.
+	// MaxReleases is how many releases a plane remembers. See Release.YieldsBefore.
 	MaxReleases = 256
 	// keptGood is how many good versions of a release it remembers, because the latest ones can still fail.
 	keptGood = 4
 )
+
+// Rank says whose orders the submitter of an order may cancel. Nobody has verified the mark of an order, so it acts only on those.
+type Rank int
+
+// Values of Rank.
+const (
+	RankOther   Rank = iota // only the submitter's own
+	RankOwner               // all orders of this machine
+	RankManager             // all orders of the plane
+)
+
+// RankOf returns the rank of a person's order for a machine with this owner.
+func RankOf(by machine.By, owner string) Rank {
+	switch {
+	case by.ManagesAll():
+		return RankManager
+	case by.Person == owner:
+		return RankOwner
+	}
+	return RankOther
+}
 
 // Release is what the plane remembers of a release, also after its batches are gone. Stores keep it in this JSON format.
 type Release struct {
@@ -22,16 +45,33 @@ type Release struct {
 	Batch  uint64            `json:"batch"`          // the number of the batch that has brought Latest first
 	Latest wire.BatchAbout   `json:"latest"`         // has the highest mark
 	Good   []wire.BatchAbout `json:"good,omitempty"` // the latest first
+	// Managed means that a batch with Batch.Managed has named the release. From then on, no other batch changes this record.
+	Managed bool `json:"managed,omitempty"`
+	// Proven is the highest mark that a machine has confirmed for an order with RankManager, or nil.
+	Proven *wire.ReleaseMark `json:"proven,omitempty"`
+}
+
+// YieldsBefore reports whether the plane would rather forget r than other.
+func (r *Release) YieldsBefore(other *Release) bool {
+	own, others := r.Latest.Release, other.Latest.Release
+	switch {
+	case r.Managed != other.Managed:
+		return other.Managed
+	case own.Removes() != others.Removes():
+		return own.Removes()
+	}
+	return own.Number < others.Number
 }
 
 // Hear takes note of a new batch of the release.
-func (r *Release) Hear(batch uint64, about wire.BatchAbout) {
+func (r *Release) Hear(b *Batch, about wire.BatchAbout) {
 	mark, latest := about.Release, r.Latest.Release
 	switch {
-	case latest == nil, latest.Removes() && mark.Number > latest.Number:
-		*r = Release{Since: mark.Number, Batch: batch, Latest: about}
+	case r.Managed && !b.Managed:
+	case latest == nil, b.Managed && !r.Managed, latest.Removes() && mark.Number > latest.Number:
+		*r = Release{Since: mark.Number, Batch: b.Number, Latest: about, Managed: b.Managed, Proven: r.Proven}
 	case mark.Number > latest.Number:
-		r.Batch = batch
+		r.Batch = b.Number
 		r.Latest = about
 	case mark.Number == latest.Number:
 		r.Latest = about
@@ -39,9 +79,9 @@ func (r *Release) Hear(batch uint64, about wire.BatchAbout) {
 }
 
 // Judge takes note that a batch of the release has become good, or has ceased to be.
-func (r *Release) Judge(about wire.BatchAbout, good bool) {
+func (r *Release) Judge(b *Batch, about wire.BatchAbout, good bool) {
 	number := about.Release.Number
-	if number < r.Since || !good && about.CatchesUp {
+	if r.Managed && !b.Managed || number < r.Since || !good && about.CatchesUp {
 		return
 	}
 	r.Good = slices.DeleteFunc(r.Good, func(a wire.BatchAbout) bool { return a.Release.Number == number })
@@ -50,6 +90,30 @@ func (r *Release) Judge(about wire.BatchAbout, good bool) {
 		slices.SortFunc(r.Good, func(a, b wire.BatchAbout) int { return cmp.Compare(b.Release.Number, a.Release.Number) })
 		r.Good = r.Good[:min(len(r.Good), keptGood)]
 	}
+}
+
+// HighestMarks returns wire.ReleaseReport.Latest for the releases and the orders of versions that machines lack. A false
+// mark is never proven, so it counts only until its orders have ended.
+func HighestMarks(releases []Release, orders []*Order, now time.Time) []wire.ReleaseMark {
+	highest := map[string]wire.ReleaseMark{}
+	note := func(mark *wire.ReleaseMark) {
+		if mark != nil && mark.Number > highest[mark.Name].Number {
+			highest[mark.Name] = *mark
+		}
+	}
+	for _, r := range releases {
+		note(r.Proven)
+	}
+	for _, o := range orders {
+		if o.Terms.Rank == RankManager && !wire.OrderEnded(o.StateAt(now)) {
+			note(o.Terms.Release)
+		}
+	}
+	marks := []wire.ReleaseMark{}
+	for _, name := range slices.Sorted(maps.Keys(highest)) {
+		marks = append(marks, highest[name])
+	}
+	return marks
 }
 
 // Merit says whether the version of a batch is good, by the plane's records.
@@ -80,11 +144,11 @@ func (e *Entry) superseded() bool { return e.Gate == wire.OrderWaitsRelease }
 
 // Arrange applies the rules of releases to a queue whose entries have what their batches say.
 //
-// A waiting order gives way to the order of a later version. Of those that do, the latest good one stays as a fallback,
-// and so does a later one that is on trial. The others are Replaced, and a removal replaces all.
+// A waiting order gives way to the order of a later version, if that one's Rank allows it. Of those that do, the latest good
+// one stays as a fallback, and so does a later one that is on trial. The others are Replaced, and a removal replaces all.
 //
 // The remaining orders of releases then line up by Terms.ReleaseSince. None passes an order that is no release, because a
-// person may rely on that sequence.
+// person may rely on that sequence. An order with RankOther changes places only with those of its submitter.
 func Arrange(queue []Entry, now time.Time) {
 	byName := map[string][]*Entry{}
 	for i := range queue {
@@ -106,27 +170,42 @@ func supersede(orders []*Entry) {
 	slices.SortFunc(orders, func(a, b *Entry) int {
 		return cmp.Or(cmp.Compare(b.Terms.Release.Number, a.Terms.Release.Number), cmp.Compare(b.Number, a.Number))
 	})
-	highest := orders[0].Terms.Release.Number
-	needless := false // a later order is the fallback, or a removal
+	var ranked laterOrders // those that count against everybody's orders
+	own := map[string]laterOrders{}
 	for _, e := range orders {
-		mark := e.Terms.Release
-		if !e.Claimed && mark.Number < highest {
+		mark, mine := e.Terms.Release, own[e.Submitter]
+		if !e.Claimed && mark.Number < max(ranked.highest, mine.highest) {
 			e.Gate = wire.OrderWaitsRelease
-			e.Replaced = needless || e.Merit == Unproven && !mark.Removes()
-			needless = needless || e.Merit == Good
+			e.Replaced = ranked.suffice || mine.suffice || e.Merit == Unproven && !mark.Removes()
 		}
-		needless = needless || mark.Removes()
+		if e.Terms.Rank == RankOther {
+			own[e.Submitter] = mine.with(e)
+		} else {
+			ranked = ranked.with(e)
+		}
 	}
+}
+
+// laterOrders sums up orders of one release that come before another one in supersede.
+type laterOrders struct {
+	highest int64 // their highest number
+	suffice bool  // one of them is the fallback, or a removal
+}
+
+func (l laterOrders) with(e *Entry) laterOrders {
+	mark := e.Terms.Release
+	return laterOrders{max(l.highest, mark.Number), l.suffice || mark.Removes() || e.superseded() && e.Merit == Good}
 }
 
 // lineUp sorts each run of waiting orders of releases.
 func lineUp(queue []Entry) {
-	start := 0
-	for end := range len(queue) + 1 {
-		if end < len(queue) && !queue[end].Claimed && queue[end].Terms.Release != nil {
-			continue
+	for len(queue) > 0 {
+		end := 1
+		for end < len(queue) && canSwap(&queue[0], &queue[end]) {
+			end++
 		}
-		run := queue[start:end]
+		run := queue[:end]
+		queue = queue[end:]
 		var turns []uint64
 		for i := range run {
 			turns = append(turns, run[i].Number)
@@ -135,8 +214,28 @@ func lineUp(queue []Entry) {
 		for i := range run {
 			run[i].Turn = turns[i]
 		}
-		start = end + 1
 	}
+}
+
+func canSwap(a, b *Entry) bool {
+	switch {
+	case a.Claimed, b.Claimed, a.Terms.Release == nil, b.Terms.Release == nil:
+		return false
+	case a.Terms.Rank == RankOther || b.Terms.Rank == RankOther:
+		return a.Terms.Rank == b.Terms.Rank && a.Submitter == b.Submitter
+	}
+	return true
+}
+
+// ConfirmedBy reports whether the releases that came with the result of o show that its mark is true. The machine takes
+// them from the signed text.
+func (o *Order) ConfirmedBy(reported []wire.MachineRelease) bool {
+	mark := *o.Terms.Release
+	i := slices.IndexFunc(reported, func(r wire.MachineRelease) bool { return r.Name == mark.Name })
+	if mark.Removes() {
+		return o.Terms.HadRelease && reported != nil && i < 0
+	}
+	return i >= 0 && reported[i].ReleaseMark == mark
 }
 
 // Outdates reports whether the success of o has made a waiting order of its machine useless.

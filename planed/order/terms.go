@@ -33,6 +33,8 @@ type Terms struct {
 	Kind         string            `json:"kind,omitempty"`          // from the wire.BatchAbout of the batch
 	Release      *wire.ReleaseMark `json:"release,omitempty"`       // likewise
 	ReleaseSince int64             `json:"release_since,omitempty"` // see Release.Since
+	Rank         Rank              `json:"rank,omitempty"`          // set only for a release
+	HadRelease   bool              `json:"had_release,omitempty"`   // the machine had a version of the release at the submission
 
 	Token string `json:"token,omitempty"` // the digest of the token that submitted the order
 	Key   string `json:"key,omitempty"`   // the fingerprint of the key whose login submitted the order

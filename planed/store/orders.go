@@ -82,7 +82,7 @@ type OrderCounts struct {
 type Releases struct {
 	Releases []order.Release // sorted by name
 	// Orders has the latest order for each machine and version, sorted by machine, name and number. It omits replaced
-	// orders, and the versions up to one whose order has succeeded.
+	// orders, the versions up to one that is installed, and other persons' orders with order.RankOther.
 	Orders []*order.Order
 }
 
@@ -128,8 +128,8 @@ type Orders interface {
 	ClaimOrder(ctx context.Context, r MachineRequest, c order.Claim) (OrderOffer, error)
 	// ReportOrder applies a report. A nil report only confirms that the machine still holds the order.
 	ReportOrder(ctx context.Context, r MachineRequest, id string, report *wire.OrderReport) (OrderReported, error)
-	// Releases returns what the plane knows of releases, whoever has submitted their orders.
-	Releases(ctx context.Context, now time.Time) (Releases, error)
+	// Releases returns what the plane knows of releases. That includes orders which the person may not see otherwise.
+	Releases(ctx context.Context, by machine.By, now time.Time) (Releases, error)
 	// CountOrders returns the totals for unfinished orders without reading the disk.
 	CountOrders() OrderCounts
 }

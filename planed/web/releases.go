@@ -112,9 +112,9 @@ func (r *shownRelease) Bar() []barPart {
 type releaseList struct{ Releases []*shownRelease }
 
 // releases handles GET /releases.
-func (p *Pages) releases(r *http.Request, _ visitor) (any, error) {
+func (p *Pages) releases(r *http.Request, v visitor) (any, error) {
 	now := p.Now()
-	found, err := p.Store.Releases(r.Context(), now)
+	found, err := p.Store.Releases(r.Context(), v.by(), now)
 	if err != nil {
 		return nil, err
 	}
@@ -128,8 +128,15 @@ func (p *Pages) releases(r *http.Request, _ visitor) (any, error) {
 		return out, nil
 	}
 	orders := lastOrders(found.Orders, now)
-	return out, p.Store.EachMachine(r.Context(), func(row *machine.Row) error {
+	inUse := map[string]bool{} // the plane hears of no removal if no machine has the release
+	for key := range orders {
+		inUse[key.release] = true
+	}
+	err = p.Store.EachMachine(r.Context(), func(row *machine.Row) error {
 		m := row.View(p.Policy, p.Store.Epoch(), now)
+		for _, has := range m.Releases {
+			inUse[has.Name] = true
+		}
 		for _, release := range out.Releases {
 			if !release.selects(&m) {
 				continue
@@ -143,6 +150,8 @@ func (p *Pages) releases(r *http.Request, _ visitor) (any, error) {
 		}
 		return nil
 	})
+	out.Releases = slices.DeleteFunc(out.Releases, func(r *shownRelease) bool { return !inUse[r.Latest.Name] })
+	return out, err
 }
 
 type machineRelease struct{ machine, release string }

@@ -68,7 +68,7 @@ type Store interface {
 	OverdueOrders(ctx context.Context, sel store.Selection, by machine.By, f func(*order.Order, *machine.Row)) error
 	Batch(ctx context.Context, submitter, id string, by machine.By, now time.Time) (wire.Batch, error)
 	Batches(ctx context.Context, f store.BatchFilter, by machine.By) ([]wire.Batch, error)
-	Releases(ctx context.Context, now time.Time) (store.Releases, error)
+	Releases(ctx context.Context, by machine.By, now time.Time) (store.Releases, error)
 	Machine(ctx context.Context, id string) (*machine.Row, error)
 	EachMachine(ctx context.Context, f func(*machine.Row) error) error
 	Epoch() machine.Epoch

@@ -106,6 +106,12 @@ type job struct {
 
 // submit signs an order for the machine and submits it. agentd need not run.
 func (a *agent) submit(id string) *job {
+	a.w.t.Helper()
+	return a.submitChanged(id, func(*wire.Order) {})
+}
+
+// submitChanged is like submit, and lets change() alter the order before it is signed.
+func (a *agent) submitChanged(id string, change func(*wire.Order)) *job {
 	w, t := a.w, a.w.t
 	t.Helper()
 	address, err := order.ParseAddress(strings.TrimSpace(w.must(w.agentd, "id", "--audience", "--data", a.data, "--runtime", a.run)))
@@ -123,6 +129,7 @@ func (a *agent) submit(id string) *job {
 	o := &wire.Order{Schema: wire.SchemaOrderText, ID: id, Machine: machine, Audience: address.Audience, Recipient: address.Recipient,
 		Argv:     []wire.Exact{"sh", "-c", script, wire.Exact(j.file)},
 		TimeoutS: int64(patience.Seconds()), SignedAt: wire.HashedTime{Time: time.Now()}, ExpiresAt: wire.HashedTime{Time: time.Now().Add(time.Hour)}}
+	change(o)
 	text, err := o.Text()
 	if err != nil {
 		t.Fatal(err)
@@ -135,7 +142,13 @@ func (a *agent) submit(id string) *job {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if _, err := w.ask("POST", wire.PathOrders, s); err != nil {
+	if o.Release == nil {
+		_, err = w.ask("POST", wire.PathOrders, s)
+	} else {
+		about := &wire.BatchAbout{Kind: wire.KindRelease, All: true, Release: o.Release}
+		_, err = w.ask("POST", wire.PathBatches, wire.BatchSubmission{ID: id, About: about, Orders: []wire.OrderSubmission{*s}})
+	}
+	if err != nil {
 		t.Fatal(err)
 	}
 	return j

@@ -1,10 +1,17 @@
 package moving_test
 
 import (
+	"archive/tar"
+	"bytes"
+	"errors"
+	"fmt"
 	"path"
+	"path/filepath"
 	"strings"
 	"syscall"
 	"testing"
+
+	"filippo.io/age"
 
 	"fleet.example/fleet/contrib/test/released"
 	"fleet.example/fleet/core/protocol/wire"
@@ -93,4 +100,84 @@ func testOrdersSurviveChangeOfVersion(t *testing.T, release released.Release) {
 		}
 	}
 	w.must(w.planed, "check", "--data", w.data)
+}
+
+// versionWithEntry returns a change that makes a job a version of the release "till". The job succeeds if it still has its
+// entry at the end.
+func versionWithEntry(t *testing.T, number int64) func(*wire.Order) {
+	return func(o *wire.Order) {
+		o.Release = &wire.ReleaseMark{Name: "till", Version: fmt.Sprint("v", number), Number: number}
+		o.Argv[2] = wire.Exact(strings.Replace(string(o.Argv[2]), "exit 3", `test -f "$FLEET_EACH"`, 1))
+		recipient, err := age.ParseX25519Recipient(o.Recipient)
+		if err != nil {
+			t.Fatal(err)
+		}
+		var sealed bytes.Buffer
+		plain, err := age.Encrypt(&sealed, recipient)
+		if err != nil {
+			t.Fatal(err)
+		}
+		archive := tar.NewWriter(plain)
+		if err := errors.Join(archive.WriteHeader(&tar.Header{Name: "secret", Mode: 0o600}), archive.Close(), plain.Close()); err != nil {
+			t.Fatal(err)
+		}
+		o.Each = &wire.OrderEach{Name: "secret", Digest: "digest", Sealed: sealed.Bytes()}
+	}
+}
+
+func TestVersionOutlastsRollbackOfAgentAndPlane(t *testing.T) { // R51
+	t.Parallel()
+	old := released.Third.Need(t)
+	oldAgent, newAgent := withoutBlockers(t, old.AgentDir), withoutBlockers(t, bin)
+	w := newWorldOf(t, "planed", newAgent)
+	a := w.agentForOrders("box")
+	restartAgent := func(agentd string) {
+		a.stop()
+		w.agentd = agentd
+		a.start()
+	}
+	restartPlane := func(planed string) {
+		w.plane.end(syscall.SIGTERM)
+		w.planed = planed
+		w.serve()
+	}
+	hasFirstVersion := func() error {
+		if has := w.show("box").Releases; len(has) != 1 || has[0].Version != "v1" {
+			return errorf("it has %v", has)
+		}
+		return nil
+	}
+
+	t.Log("the released agent lets a running version end, and refuses the next one")
+	first := a.submitChanged("first", versionWithEntry(t, 1))
+	first.reaches(wire.OrderRunning)
+	restartAgent(oldAgent)
+	first.finish()
+	if got := first.reaches(wire.OrderDone); !got.Succeeded() {
+		t.Errorf("%+v", got)
+	}
+	a.submitChanged("second", versionWithEntry(t, 2)).reaches(wire.OrderRefused)
+	w.poll("the removal of the entry", func() error {
+		if left, _ := filepath.Glob(a.data + "/sessions/*/files/secret"); len(left) > 0 {
+			return errorf("it stays in %q", left)
+		}
+		return nil
+	})
+	restartAgent(newAgent)
+	w.poll("the version", hasFirstVersion)
+	if out := w.must(old.Fleet(), "order", "ls", "--machine", "box"); !strings.Contains(out, "first") {
+		t.Errorf("the released fleet lists\n%s", out)
+	}
+
+	t.Log("the released plane takes the checks and the results of a machine with a version")
+	restartPlane(old.Planed())
+	plain := a.submit("plain")
+	plain.finish()
+	plain.ranOnce()
+	if _, said, _ := w.run("", "fleet", "ls", "--release", "till"); !strings.Contains(said, "too old for releases") {
+		t.Errorf("fleet ls --release says %q", said)
+	}
+	restartPlane("planed")
+	w.poll("the version", hasFirstVersion)
+	w.must("planed", "check", "--data", w.data)
 }

@@ -47,7 +47,8 @@ func testReleasedPlanedOpensStoreWithOrders(t *testing.T, release Release) {
 	}
 	paced := *sub
 	paced.ID = "b"
-	batch := &wire.BatchSubmission{ID: "b", Pacing: wire.Pacing{Canary: 1}, Orders: []wire.OrderSubmission{paced}}
+	about := &wire.BatchAbout{Kind: wire.KindRelease, All: true, Release: &wire.ReleaseMark{Name: "till", Version: "v1", Number: 1}}
+	batch := &wire.BatchSubmission{ID: "b", About: about, Pacing: wire.Pacing{Canary: 1}, Orders: []wire.OrderSubmission{paced}}
 	if _, err := s.SubmitBatch(t.Context(), batch, by, now); err != nil {
 		t.Fatal(err)
 	}
@@ -61,6 +62,9 @@ func testReleasedPlanedOpensStoreWithOrders(t *testing.T, release Release) {
 	all, _, err := s.Orders(t.Context(), store.OrderFilter{Limit: 9, Now: now}, by)
 	if err != nil || len(all) != 2 || all[0].State != wire.OrderWaiting || all[0].Terms.Batch != "b" || all[1].State != wire.OrderWaiting {
 		t.Error(all, err)
+	}
+	if found, err := s.Releases(t.Context(), by, now); err != nil || len(found.Releases) != 1 || len(found.Orders) != 1 {
+		t.Error(found, err)
 	}
 	if problems, err := s.Verify(t.Context()); err != nil || len(problems) > 0 {
 		t.Error(problems, err)

@@ -184,3 +184,47 @@ func (w *mixed) finishBatch(id string, m []*machine) {
 	w.offers(w.current, m[2], "")
 	w.batchIs(id, wire.BatchFailed, "cancelled:1 done:2")
 }
+
+// publish submits a version of the release "till" for one machine.
+func (w *mixed) publish(m *machine, number int64) {
+	w.t.Helper()
+	id := fmt.Sprint("v", number)
+	about := &wire.BatchAbout{Kind: wire.KindRelease, All: true, Release: &wire.ReleaseMark{Name: "till", Version: id, Number: number}}
+	o := wire.OrderSubmission{Machine: m.id, ID: id, Content: secret.Of(id).Digest().Hex(), InTurn: true,
+		ExpiresAt: wire.Time{Time: time.Now().Add(time.Hour)}, Sealed: []byte("age-encryption.org/v1\n" + id)}
+	w.expect(200, w.current, w.owner.asks("POST "+wire.PathBatches, wire.BatchSubmission{ID: id, About: about, Orders: []wire.OrderSubmission{o}}))
+}
+
+func TestReleasesWaitForLastReplica(t *testing.T) { // R51
+	slow(t)
+	planed := released.Third.Need(t).Planed()
+	w := &mixed{world: newWorldOf(t, planed, pgtest.NewDatabase(t), patient)}
+	w.current, w.old = w.a.url, w.b.url
+	m := w.admit("kiosk")
+	offered := func() bool {
+		features := get[wire.Version](w.world, w.current, w.owner.asks("GET "+wire.PathVersion, nil)).Features
+		support := get[wire.OrderSupport](w.world, w.current, w.owner.asks("POST "+wire.PathOrderSupport, wire.OrderSupportRequest{Machines: []string{m.id}}))
+		return slices.Contains(features, wire.FeatureReleases) || support.WithoutReleases != nil
+	}
+	w.a.replace(bin + "/planed")
+	w.a.shows("b: serving, version " + released.Third.Version)
+	if offered() {
+		t.Error("fleet would send what a released replica refuses")
+	}
+	w.b.replace(bin + "/planed")
+	w.c.replace(bin + "/planed")
+	w.await("the plane to offer releases", offered)
+	w.publish(m, 1)
+	w.publish(m, 2)
+	w.offers(w.c.url, m, "v2")
+
+	t.Log("a replica that is rolled back takes the result")
+	w.b.replace(planed)
+	has := []wire.MachineRelease{{ReleaseMark: wire.ReleaseMark{Name: "till", Version: "v2", Number: 2}}}
+	w.tellsOld(m, "v2", wire.OrderReport{State: wire.OrderDone, Exit: new(0), Releases: has})
+	w.batchIs("v2", wire.BatchDone, "done:1")
+	w.offers(w.current, m, "")
+	get[wire.ReleaseReport](w.world, w.current, w.owner.asks("GET "+wire.PathReleases, nil))
+	w.must(planed, "check", "--data", w.b.dir)
+	w.must("planed", "check", "--data", w.a.dir)
+}

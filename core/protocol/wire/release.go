@@ -247,9 +247,10 @@ func (o *OrderRecord) Title() string { return (&BatchAbout{Kind: o.Kind, Release
 // PathReleases says what the plane knows of releases (GET, answered with ReleaseReport).
 const PathReleases = "/v1/releases"
 
-// ReleaseReport answers GET /v1/releases. It is the plane's word. Every caller gets the same answer.
+// ReleaseReport answers GET /v1/releases. It is the plane's word.
 type ReleaseReport struct {
-	// Latest has the highest mark of each release in any batch, including removals.
+	// Latest has the highest mark of each release, including removals. A mark counts if an owner or operator of the plane has
+	// submitted it, and if a machine has confirmed it or one of its orders has not ended.
 	Latest []ReleaseMark `json:"latest"`
 	// Machines has every machine, also those without a release.
 	Machines []ReleaseMachine `json:"machines"`
@@ -261,8 +262,8 @@ type ReleaseMachine struct {
 	Name     string           `json:"name"`
 	Presence string           `json:"presence"`
 	Has      []MachineRelease `json:"has,omitempty"`
-	// Orders has, for each version of a release that the machine does not have yet, its latest order, whoever submitted it.
-	// It omits replaced orders, and those up to one that has succeeded.
+	// Orders has, for each version of a release that the machine does not have yet, its latest order. It omits replaced
+	// orders, those up to one that has succeeded, and those of another person who may not cancel the machine's orders.
 	Orders []OrderRecord `json:"orders,omitempty"`
 	// Admission is set until a machine that was admitted in advance has joined.
 	Admission *ReleaseAdmission `json:"admission,omitempty"`

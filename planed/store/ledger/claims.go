@@ -360,7 +360,7 @@ func (s *Ledger) applyReport(t *tx, o *order.Order, report *wire.OrderReport, r 
 	}
 	err = errors.Join(err, s.putOrder(t, o, events...))
 	if err == nil && o.Terms.Release != nil && o.Succeeded() {
-		err = s.installed(t, o, now)
+		err = s.installed(t, o, report.Releases, now)
 	}
 	return true, err
 }

@@ -10,6 +10,7 @@ import (
 
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/planed/audit"
+	"fleet.example/fleet/planed/machine"
 	"fleet.example/fleet/planed/order"
 	"fleet.example/fleet/planed/store"
 )
@@ -19,8 +20,16 @@ import (
 
 func versionsPrefix(machine, release string) []byte { return []byte(machine + release + "/") }
 
-func versionKey(terms order.Terms) []byte {
+func versionPrefix(terms order.Terms) []byte {
 	return binary.BigEndian.AppendUint64(versionsPrefix(terms.Machine, terms.Release.Name), uint64(terms.Release.Number))
+}
+
+// versionKey gives an order with order.RankOther a place of its own, so that it hides no other order.
+func versionKey(terms order.Terms) []byte {
+	if terms.Rank == order.RankOther {
+		return append(versionPrefix(terms), SeqKey(terms.BatchNumber)...)
+	}
+	return versionPrefix(terms)
 }
 
 // unlistVersion takes an order out of ReleaseOrders, if it is there.
@@ -48,41 +57,46 @@ func aboutsOf(t Reader, batches []*order.Batch) (map[uint64]*wire.BatchAbout, er
 }
 
 // putAbout stores what a new batch is for. about can be nil.
-func (t *tx) putAbout(batch uint64, about *wire.BatchAbout) error {
+func (t *tx) putAbout(b *order.Batch, about *wire.BatchAbout) error {
 	if about == nil {
 		return nil
 	}
-	t.Put(BatchAbouts, SeqKey(batch), mustJSON(about))
+	t.Put(BatchAbouts, SeqKey(b.Number), mustJSON(about))
 	if about.Release == nil {
 		return nil
 	}
 	r, known, err := get[order.Release](t, Releases, about.Release.Name)
-	if err == nil && !known {
-		err = t.makeRoomForRelease()
-	}
 	if err != nil {
 		return err
 	}
-	r.Hear(batch, *about)
+	if !known {
+		if room, err := t.makeRoomForRelease(b.Managed); !room {
+			return err
+		}
+	}
+	r.Hear(b, *about)
 	return t.Put(Releases, []byte(about.Release.Name), mustJSON(r))
 }
 
-// makeRoomForRelease applies order.MaxReleases.
-func (t *tx) makeRoomForRelease() error {
-	var first *wire.ReleaseMark
+// makeRoomForRelease applies order.MaxReleases. A managed release makes room only for another one.
+func (t *tx) makeRoomForRelease(managed bool) (room bool, err error) {
+	var first *order.Release
 	n := 0
-	err := each(t, Releases, func(_ string, r order.Release) error {
+	err = each(t, Releases, func(_ string, r order.Release) error {
 		n++
-		mark := r.Latest.Release
-		if first == nil || mark.Removes() && !first.Removes() || mark.Removes() == first.Removes() && mark.Number < first.Number {
-			first = mark
+		if first == nil || r.YieldsBefore(first) {
+			first = &r
 		}
 		return nil
 	})
-	if err == nil && n >= order.MaxReleases {
-		t.Delete(Releases, []byte(first.Name))
+	switch {
+	case err != nil || n < order.MaxReleases:
+		return err == nil, err
+	case first.Managed && !managed:
+		return false, nil
 	}
-	return err
+	t.Delete(Releases, []byte(first.Latest.Release.Name))
+	return true, nil
 }
 
 // judgeRelease tells the release of a batch that is about to be written whether the batch is good, if that has changed.
@@ -100,7 +114,7 @@ func (t *tx) judgeRelease(b *order.Batch) error {
 	if !known {
 		return err
 	}
-	r.Judge(about, good)
+	r.Judge(b, about, good)
 	return t.Put(Releases, []byte(b.Release.Name), mustJSON(r))
 }
 
@@ -115,6 +129,8 @@ func (n *submission) storeVersion(o *order.Order, events []audit.Event) error {
 		n.since = r.Since
 	}
 	o.Terms.ReleaseSince = n.since
+	o.Terms.Rank = order.RankOf(n.by, o.Owner)
+	o.Terms.HadRelease = slices.ContainsFunc(n.rows[o.Machine].Told.Releases, func(r wire.MachineRelease) bool { return r.Name == o.Terms.Release.Name })
 	t.Put(ReleaseOrders, versionKey(o.Terms), SeqKey(o.Number))
 	if err := n.ledger.putOrder(t, o, events...); err != nil {
 		return err
@@ -130,15 +146,25 @@ func (n *submission) storeVersion(o *order.Order, events []audit.Event) error {
 }
 
 // installed cancels and unlists the orders that the success of a release's order has outdated.
-func (s *Ledger) installed(t *tx, o *order.Order, now time.Time) error {
+func (s *Ledger) installed(t *tx, o *order.Order, reported []wire.MachineRelease, now time.Time) error {
+	confirmed := o.ConfirmedBy(reported)
+	if !confirmed && (o.Terms.Rank == order.RankOther || !o.Terms.Release.Removes()) {
+		t.unlistVersion(o.Number, o.Terms)
+		return nil
+	}
+	if confirmed && o.Terms.Rank == order.RankManager {
+		if err := t.prove(o.Terms.Release); err != nil {
+			return err
+		}
+	}
 	withdraw := func(old *order.Order) []audit.Event { return old.Withdraw(wire.OrderReplaced, "plane", now) }
 	if _, err := s.endOpen(t, o.Machine, o.Outdates, withdraw); err != nil {
 		return err
 	}
-	own := versionKey(o.Terms)
+	own := versionPrefix(o.Terms)
 	var outdated [][]byte
 	err := t.Scan(ReleaseOrders, Range{Prefix: versionsPrefix(o.Machine, o.Terms.Release.Name)}, func(k, _ []byte) error {
-		if bytes.Compare(k, own) <= 0 {
+		if bytes.Compare(k[:len(own)], own) <= 0 {
 			outdated = append(outdated, bytes.Clone(k))
 		}
 		return nil
@@ -149,17 +175,27 @@ func (s *Ledger) installed(t *tx, o *order.Order, now time.Time) error {
 	return err
 }
 
+// prove raises order.Release.Proven.
+func (t *tx) prove(mark *wire.ReleaseMark) error {
+	r, known, err := get[order.Release](t, Releases, mark.Name)
+	if !known || r.Proven != nil && r.Proven.Number >= mark.Number {
+		return err
+	}
+	r.Proven = mark
+	return t.Put(Releases, []byte(mark.Name), mustJSON(r))
+}
+
 // Releases implements store.Orders.
-func (s *Ledger) Releases(ctx context.Context, now time.Time) (store.Releases, error) {
-	found, stale, err := s.findReleases(ctx, now)
+func (s *Ledger) Releases(ctx context.Context, by machine.By, now time.Time) (store.Releases, error) {
+	found, stale, err := s.findReleases(ctx, by, now)
 	if err == nil && s.catchUpAll(ctx, stale, now) {
-		found, _, err = s.findReleases(ctx, now)
+		found, _, err = s.findReleases(ctx, by, now)
 	}
 	return found, err
 }
 
 // findReleases also returns the batches that need catchUp.
-func (s *Ledger) findReleases(ctx context.Context, now time.Time) (found store.Releases, stale []uint64, err error) {
+func (s *Ledger) findReleases(ctx context.Context, by machine.By, now time.Time) (found store.Releases, stale []uint64, err error) {
 	err = s.backend.View(ctx, func(t Reader) error {
 		numbers, err := numbersUnder(t, ReleaseOrders, nil)
 		if err != nil {
@@ -169,7 +205,10 @@ func (s *Ledger) findReleases(ctx context.Context, now time.Time) (found store.R
 		if err != nil {
 			return err
 		}
-		found.Orders = slices.DeleteFunc(orders, func(o *order.Order) bool { return o.Terms.Release == nil || o.Code == wire.OrderReplaced })
+		if by, err = joined(t, by); err != nil {
+			return err
+		}
+		found.Orders = latestOfVersions(orders, by)
 		book := s.readBook(t)
 		if err := book.describe(found.Orders, now); err != nil {
 			return err
@@ -186,4 +225,19 @@ func (s *Ledger) findReleases(ctx context.Context, now time.Time) (found store.R
 		return err
 	})
 	return found, stale, err
+}
+
+// latestOfVersions returns store.Releases.Orders for the orders in ReleaseOrders.
+func latestOfVersions(listed []*order.Order, by machine.By) (latest []*order.Order) {
+	for _, o := range listed {
+		last := len(latest) - 1
+		switch {
+		case o.Terms.Release == nil, o.Code == wire.OrderReplaced, o.Terms.Rank == order.RankOther && !o.SubmittedBy(by):
+		case last < 0 || !bytes.Equal(versionPrefix(latest[last].Terms), versionPrefix(o.Terms)):
+			latest = append(latest, o)
+		case o.Number > latest[last].Number:
+			latest[last] = o
+		}
+	}
+	return latest
 }

@@ -295,7 +295,7 @@ func (n *submission) store(o *order.Order, sealed []byte) error {
 		t.book.batches[o.Number] = n.batch
 		t.Put(BatchIDs, batchKey(o.Submitter, n.ID), number)
 		t.PrefetchPrefixes(BatchOrders, [][]byte{number})
-		if err := t.putAbout(o.Number, n.About); err != nil {
+		if err := t.putAbout(n.batch, n.About); err != nil {
 			return err
 		}
 	}

@@ -45,7 +45,7 @@ const (
 	// A planed without releases neither reads nor changes these.
 	BatchAbouts   Table = "batch_about"   // number of the batch → wire.BatchAbout
 	Releases      Table = "release"       // name → order.Release
-	ReleaseOrders Table = "release_order" // machine ID, name, "/" and number of a version that is not installed → number of its latest order
+	ReleaseOrders Table = "release_order" // machine ID, name, "/" and number of a version that is not installed → number of its latest order; see versionKey
 )
 
 // Tables lists the tables above.

@@ -54,6 +54,9 @@ func runBatches(t *testing.T, fresh func(t *testing.T) Fixture) {
 		{"MachineFallsBackToGoodVersion", machineFallsBackToGoodVersion},
 		{"RemovalReplacesAllVersions", removalReplacesAllVersions},
 		{"ReleasesRunInTheirFirstSequence", releasesRunInTheirFirstSequence},
+		{"MarkOfStrangerActsOnNoOtherOrder", markOfStrangerActsOnNoOtherOrder},
+		{"SuccessOfFalseMarkOutdatesNothing", successOfFalseMarkOutdatesNothing},
+		{"FalseMarkEndsWithItsOrders", falseMarkEndsWithItsOrders},
 		{"ReleaseOutlivesItsBatches", releaseOutlivesItsBatches},
 		{"PacingMatchesModel", pacingMatchesModel},
 	} {

@@ -39,9 +39,29 @@ func (r *rollout) runs(b *Box, id string, exit int) {
 	r.exits(b, id, exit)
 }
 
+// installs is like runs, with a success for which the machine reports these versions.
+func (r *rollout) installs(b *Box, id string, marks ...wire.ReleaseMark) {
+	r.Helper()
+	has := []wire.MachineRelease{}
+	for _, mark := range marks {
+		has = append(has, wire.MachineRelease{ReleaseMark: mark})
+	}
+	r.gets(b, id)
+	r.report(b, id, &wire.OrderReport{State: wire.OrderDone, Exit: new(0), Releases: has})
+}
+
+// knows checks the marks that the depot of a team must have.
+func (r *rollout) knows(want ...wire.ReleaseMark) {
+	r.Helper()
+	found := r.releases()
+	if got := order.HighestMarks(found.Releases, found.Orders, r.now); !slices.Equal(got, want) {
+		r.Errorf("the highest marks are %#v, want %#v", got, want)
+	}
+}
+
 func (r *rollout) releases() store.Releases {
 	r.Helper()
-	found, err := r.s.Releases(r.Context(), r.now)
+	found, err := r.s.Releases(r.Context(), Owner, r.now)
 	if err != nil {
 		r.Fatal(err)
 	}
@@ -71,11 +91,15 @@ func (r *rollout) wasReplaced(b *Box, id string) {
 
 func sleeperRunsOnlyLatestVersion(t *testing.T, f Fixture) { // R51
 	r := newRollout(t, f, 2, wire.Pacing{Canary: 1})
-	join(t, r.s, "mo", wire.RoleMember, "SHA256:m")
+	ola := authorOf(t, r.s, join(t, r.s, "ola", wire.RoleOperator, "SHA256:o"))
 	awake, asleep := r.boxes[0], r.boxes[1]
 	for i, exit := range []int{0, 0, 1, 0} {
-		r.publish(version("till", int64(i+1)), []machine.By{Owner, Member}[i%2])
-		r.runs(awake, fmt.Sprint("till", i+1), exit)
+		r.publish(version("till", int64(i+1)), []machine.By{Owner, ola}[i%2])
+		if id := fmt.Sprint("till", i+1); exit == 0 {
+			r.installs(awake, id, version("till", int64(i+1)))
+		} else {
+			r.runs(awake, id, exit)
+		}
 	}
 	f.Crash(t, r.s)
 	r.s = f.Open(t)
@@ -136,9 +160,63 @@ func releasesRunInTheirFirstSequence(t *testing.T, f Fixture) {
 	}
 	r.waits(asleep, "app2", wire.OrderWaitsTurn)
 	r.waits(asleep, "os3")
-	r.runs(asleep, "os3", 0)
+	r.installs(asleep, "os3", version("os", 3))
 	r.runs(asleep, "app2", 0)
 	r.gets(asleep, "")
+}
+
+func markOfStrangerActsOnNoOtherOrder(t *testing.T, f Fixture) { // R51
+	r := newRollout(t, f, 1, wire.Pacing{})
+	join(t, r.s, "mo", wire.RoleMember, "SHA256:m")
+	box := r.boxes[0]
+	r.publish(version("os", 1), Member)
+	r.publish(wire.ReleaseMark{Name: "till", Number: 8}, Member)
+	r.publish(version("till", 2), Owner)
+	r.publish(version("till", 9), Member)
+	r.publish(version("os", 7), Member)
+	r.wasReplaced(box, "os1")
+	r.knows(version("till", 2))
+	r.lacks(box, "till2 waiting")
+	if till := r.releases().Releases[1]; till.Since != 2 || *till.Latest.Release != version("till", 2) {
+		t.Errorf("the release is %+v", till)
+	}
+	r.gets(box, "till2")
+}
+
+func successOfFalseMarkOutdatesNothing(t *testing.T, f Fixture) { // R51
+	r := newRollout(t, f, 1, wire.Pacing{})
+	join(t, r.s, "mo", wire.RoleMember, "SHA256:m")
+	box := r.boxes[0]
+	r.publish(version("till", 9), Member)
+	r.publish(wire.ReleaseMark{Name: "app", Number: 9}, Member)
+	r.publish(version("till", 2), Owner)
+	r.publish(version("app", 3), Owner)
+	r.installs(box, "till9") // the signed texts have no mark
+	r.installs(box, "app9")
+	r.lacks(box, "app3 waiting", "till2 waiting")
+}
+
+func falseMarkEndsWithItsOrders(t *testing.T, f Fixture) { // R51
+	r := newRollout(t, f, 2, wire.Pacing{})
+	awake, asleep := r.boxes[0], r.boxes[1]
+	good := version("till", 2)
+	r.publish(good, Owner)
+	r.installs(awake, "till2", good)
+	r.publish(version("till", 9), Owner)
+	r.installs(awake, "till9", good) // the signed text has no mark
+	r.knows(version("till", 9))
+	r.waits(asleep, "till2", wire.OrderWaitsRelease)
+	if _, err := r.s.CancelBatch(t.Context(), "dana", "till9", Owner, r.now); err != nil {
+		t.Fatal(err)
+	}
+	r.knows(good)
+	r.installs(asleep, "till2", good)
+
+	removal := wire.ReleaseMark{Name: "till", Number: 3}
+	r.publish(removal, Owner)
+	r.installs(awake, "till3")
+	r.installs(asleep, "till3")
+	r.knows(removal)
 }
 
 // expirer is the hourly cleanup, which every store has from package ledger.
