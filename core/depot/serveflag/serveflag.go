@@ -32,7 +32,10 @@ the command with which people choose it.
 
 Only the keys in the file of signers can make room. The file has the format of authorized_keys,
 and a change takes effect at once. A key without options can also send its team's list, as fleet
-team sync does. The members can then make room, and former members cannot. The depot removes objects when they expire.`,
+team sync does. The members can then make room, and former members cannot. The depot removes objects when they expire.
+
+planed setup adds a line that begins with #invitation. The key that has used this invitation is a
+signer until you remove the line.`,
 		Flags: command.Flags{
 			command.String(&opts.Data, "data", "", "keep the key and the objects in `DIR`"),
 			command.String(&opts.Listen, "listen", ":8444", "listen on `ADDR`"),

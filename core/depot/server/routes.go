@@ -42,6 +42,7 @@ var (
 func (s *Server) routes() http.Handler {
 	mux := http.NewServeMux()
 	mux.Handle("POST "+depot.PathRooms, s.handle(s.makeRoom))                  // a signer
+	mux.Handle("POST "+depot.PathSigners, s.handle(s.acceptInvitation))        // the holder of an invitation
 	mux.Handle("PUT "+depot.PathTeam, s.handle(s.putTeam))                     // a signer with all rights
 	mux.Handle("POST "+depot.PathTeam+"/{id}/chain", s.handle(s.sendChain))    // a signer with all rights in that team
 	mux.Handle("GET "+depot.PathTeam+"/{id}/list", s.handle(s.getList))        // everybody who knows the team's ID

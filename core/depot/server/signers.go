@@ -50,16 +50,29 @@ func (s *Server) teamLists() ([]signerfile.TeamList, error) {
 	return lists, nil
 }
 
-// ownKeys returns the keys in the file of signers, without those that one of these teams has removed.
-func (s *Server) ownKeys(lists []signerfile.TeamList) ([]wire.Signer, error) {
+func (s *Server) readSigners() ([]byte, error) {
 	text, err := artifact.ReadFile(s.signers, signerfile.MaxSize)
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return nil, fmt.Errorf("cannot read the signers: %w", err)
+	}
+	return text, nil
+}
+
+// ownKeys returns the keys that the file of signers has or has invited, without those that one of these teams has removed.
+func (s *Server) ownKeys(lists []signerfile.TeamList) ([]wire.Signer, error) {
+	text, err := s.readSigners()
+	if err != nil {
+		return nil, err
 	}
 	keys, _, err := signerfile.Parse(text)
 	if err != nil {
 		return nil, fmt.Errorf("cannot read the signers: %s: %w", s.signers, err)
 	}
+	invited, err := s.invitedKeys(text)
+	if err != nil {
+		return nil, fmt.Errorf("cannot read the signers: %w", err)
+	}
+	keys = append(keys, invited...)
 	for _, list := range lists {
 		keys = slices.DeleteFunc(keys, func(key wire.Signer) bool { return slices.Contains(list.Former, key.Fingerprint) })
 	}
@@ -172,8 +185,8 @@ func (s *Server) putTeam(_ http.ResponseWriter, r *http.Request) error {
 	if err != nil {
 		return err
 	}
-	s.changingTeams.Lock()
-	defer s.changingTeams.Unlock()
+	s.changingSigners.Lock()
+	defer s.changingSigners.Unlock()
 	request, signer, err := s.openTeamRequest(signed)
 	if err != nil {
 		return err

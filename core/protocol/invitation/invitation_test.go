@@ -21,8 +21,36 @@ func TestInvitationSurvivesMailButNotCut(t *testing.T) {
 	}
 }
 
+var ofSetup = Invitation{Secret: example.Secret, Servers: &Servers{Plane: "https://fleet.example.org", CAPin: string(example.TeamPin),
+	Depot: "https://fleet.example.org:8444", DepotPin: string(example.TeamPin), DepotSecret: secret.Of("fd_secret")}}
+
+func TestInvitationOfSetupIsWholeOrRefused(t *testing.T) {
+	text := ofSetup.Format().Reveal()
+	got, err := Parse([]byte(strings.ReplaceAll(text, " ", "\r\n")))
+	if err != nil || got.Servers == nil || *got.Servers != *ofSetup.Servers || got.Secret != ofSetup.Secret {
+		t.Fatalf("got %+v: %v", got.Servers, err)
+	}
+	for end := strings.Index(text, " "); end < len(text); end++ {
+		if _, err := Parse([]byte(text[:end])); err == nil {
+			t.Errorf("the first %d bytes are accepted", end)
+		}
+	}
+}
+
+func FuzzInSigners(f *testing.F) {
+	f.Add([]byte(AtDepot{Digest: example.Secret.Digest()}.Line()))
+	f.Fuzz(func(t *testing.T, text []byte) {
+		for _, found := range InSigners(text) {
+			if !strings.Contains(strings.ToLower(string(text)), found.Digest.Hex()) {
+				t.Errorf("the digest %s is not in the file", found.Digest)
+			}
+		}
+	})
+}
+
 func FuzzParse(f *testing.F) {
 	f.Add([]byte(example.Format().Reveal()))
+	f.Add([]byte(ofSetup.Format().Reveal()))
 	f.Add([]byte("fi_secret\n"))
 	f.Fuzz(func(t *testing.T, text []byte) {
 		if got, err := Parse(text); err == nil && got.TeamPin != "" && !got.TeamPin.Valid() {

@@ -1,0 +1,99 @@
+package server
+
+import (
+	"bytes"
+	"errors"
+	"io"
+	"io/fs"
+	"net/http"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+
+	"golang.org/x/crypto/ssh"
+
+	"fleet.example/fleet/core/install/artifact"
+	"fleet.example/fleet/core/protocol/invitation"
+	"fleet.example/fleet/core/protocol/signerfile"
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/secret"
+	"fleet.example/fleet/core/system/durable"
+)
+
+const (
+	// invitedDir has the key that has accepted each invitation, under the invitation's digest. The depot cannot write to
+	// its file of signers.
+	invitedDir = "invited"
+	maxKeyLine = 16 << 10
+)
+
+func (s *Server) invitedFile(i invitation.AtDepot) string {
+	return filepath.Join(s.invited, i.Digest.Hex())
+}
+
+// invitedKeys returns the keys that have accepted the invitations in the file of signers.
+func (s *Server) invitedKeys(signers []byte) (keys []wire.Signer, err error) {
+	for _, i := range invitation.InSigners(signers) {
+		line, err := artifact.ReadFile(s.invitedFile(i), maxKeyLine)
+		if errors.Is(err, fs.ErrNotExist) {
+			continue
+		}
+		if err != nil {
+			return nil, err
+		}
+		key, _, err := signerfile.Parse(line)
+		if err != nil {
+			return nil, &fs.PathError{Op: "read", Path: s.invitedFile(i), Err: err}
+		}
+		keys = append(keys, key...)
+	}
+	return keys, nil
+}
+
+// acceptInvitation stores the first key that comes with the secret of an invitation.
+func (s *Server) acceptInvitation(_ http.ResponseWriter, r *http.Request) error {
+	signers, err := s.readSigners()
+	if err != nil {
+		return err
+	}
+	presented := secret.Of(strings.TrimPrefix(r.Header.Get("Authorization"), "Bearer ")).Digest()
+	all := invitation.InSigners(signers)
+	n := slices.IndexFunc(all, func(i invitation.AtDepot) bool { return secret.Match(presented, i.Digest) == 0 })
+	if n < 0 {
+		return refusal{http.StatusForbidden, "it does not know this invitation"}
+	}
+	body, err := io.ReadAll(io.LimitReader(r.Body, maxKeyLine))
+	if err != nil {
+		return errNotValid
+	}
+	key, _, _, _, err := ssh.ParseAuthorizedKey(body)
+	if err != nil {
+		return errNotValid
+	}
+	return s.storeInvited(all[n], key)
+}
+
+func (s *Server) storeInvited(i invitation.AtDepot, key ssh.PublicKey) error {
+	s.changingSigners.Lock()
+	defer s.changingSigners.Unlock()
+	line := ssh.MarshalAuthorizedKey(key)
+	switch stored, err := artifact.ReadFile(s.invitedFile(i), maxKeyLine); {
+	case err == nil && bytes.Equal(stored, line):
+		return nil
+	case err == nil:
+		return refusal{http.StatusForbidden, "another key has used this invitation"}
+	case !errors.Is(err, fs.ErrNotExist):
+		return err
+	case !s.now().Before(i.ExpiresAt):
+		return refusal{http.StatusForbidden, "the invitation has expired"}
+	}
+	if err := os.MkdirAll(s.invited, 0o700); err != nil {
+		return err
+	}
+	if err := durable.CreateFile(s.invitedFile(i), line, 0o600); err != nil {
+		return err
+	}
+	s.log.Info("an invitation has added a signer", "signer", ssh.FingerprintSHA256(key), "invitation", i.Digest.Hex())
+	return durable.SyncDir(filepath.Dir(s.invited))
+}

@@ -1,0 +1,43 @@
+package invitation
+
+import (
+	"fmt"
+	"strings"
+	"time"
+
+	"fleet.example/fleet/core/secret"
+)
+
+// AtDepot is what a depot knows of an invitation. It is one line in the depot's file of signers:
+//
+//	#invitation DIGEST EXPIRES
+//
+// The first key that presents the secret in time is a signer for as long as the line stays. The line has the form of a
+// comment, so that every other reader of the file skips it.
+type AtDepot struct {
+	Digest    secret.Digest // of Servers.DepotSecret
+	ExpiresAt time.Time
+}
+
+const lineStart = "#invitation"
+
+// Line returns the line for the file of signers, with its line break.
+func (a AtDepot) Line() string {
+	return fmt.Sprintf("%s %s %s\n", lineStart, a.Digest.Hex(), a.ExpiresAt.UTC().Format(time.RFC3339))
+}
+
+// InSigners returns the invitations in a depot's file of signers. A malformed line is only a comment.
+func InSigners(text []byte) (found []AtDepot) {
+	for line := range strings.Lines(string(text)) {
+		words := strings.Fields(line)
+		if len(words) != 3 || words[0] != lineStart {
+			continue
+		}
+		digest, digestErr := secret.ParseDigest(words[1])
+		expires, timeErr := time.Parse(time.RFC3339, words[2])
+		if digestErr == nil && timeErr == nil {
+			found = append(found, AtDepot{digest, expires})
+		}
+	}
+	return found
+}
