@@ -10,6 +10,7 @@ import (
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/planed/datadir"
+	"fleet.example/fleet/planed/setup"
 )
 
 // otherPinNote follows each printed login. planed cannot know which certificate a client will see.
@@ -67,7 +68,7 @@ func runInit(ctx context.Context, c *command.Call, opts initOptions) error {
 	c.Stdout.Printf("url         %s\nca_pin      %s\ninvite_file %s\nroot_key    %s\n", url, made.Plane.CAPin, made.Invitation, made.RootKey)
 	c.Notef("\nMove the root key off this host: %s", made.RootKey)
 	c.Notef("Start the plane: planed serve --data %s", command.Quote(dir))
-	if dir == serviceDir {
+	if dir == setup.PlaneDir {
 		c.Notef("  or as a service: systemctl enable --now planed")
 	}
 	c.Notef("Log in:          fleet login %s --ca-pin %s --invite-file %s", command.Quote(url), made.Plane.CAPin, command.Quote(made.Invitation))

@@ -13,6 +13,7 @@ import (
 	"fleet.example/fleet/planed/admin"
 	"fleet.example/fleet/planed/api"
 	"fleet.example/fleet/planed/datadir"
+	"fleet.example/fleet/planed/setup"
 )
 
 // Main runs planed and returns its exit code.
@@ -33,6 +34,7 @@ func App(version string) *command.App {
 		Version:  version,
 		Examples: examples,
 		Commands: []*command.Command{
+			setupCommand(),
 			initCommand(),
 			serveCommand(version),
 			gateCommand(),
@@ -104,7 +106,7 @@ func givenDataDir(c *command.Call) (dir string) {
 func dataDir(c *command.Call) (string, error) {
 	dir := givenDataDir(c)
 	if dir == "" {
-		return "", fault.Usagef("--data DIR is missing").WithHint("use the directory that was given to planed init; for the service, that is %s", serviceDir)
+		return "", fault.Usagef("--data DIR is missing").WithHint("use the directory that was given to planed init; for the service, that is %s", setup.PlaneDir)
 	}
 	return filepath.Abs(dir)
 }

@@ -11,9 +11,6 @@ import (
 	"syscall"
 )
 
-// serviceDir is the data directory in contrib/units/planed.service.
-const serviceDir = "/var/lib/fleet"
-
 // unitHint suggests a fix if the systemd sandbox in contrib/units/planed.service may have caused err. Otherwise
 // it returns "".
 func unitHint(err error) string {

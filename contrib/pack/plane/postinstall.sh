@@ -20,7 +20,6 @@ if [ -f /etc/systemd/system/planed.service ]; then
   echo "/etc/systemd/system/planed.service overrides the unit of this package. See /usr/share/doc/fleet-plane/docs/guides/upgrading.md"
 fi
 if [ ! -e /var/lib/fleet/plane.json ]; then
-  echo "To create and start the plane, run as root:
-  runuser -u fleet -- planed init --data /var/lib/fleet --url https://HOST:8443 --owner NAME
-  systemctl enable --now planed"
+  echo "To create and start the plane and the depot, run as root:
+  planed setup --url https://HOST"
 fi

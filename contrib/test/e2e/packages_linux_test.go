@@ -230,7 +230,7 @@ rm -r /opt/fleet /usr/libexec/fleet`, artifacts))
 
 	// On Debian, the database of rpm is empty, so rpm cannot check dependencies.
 	const installRPM, removeRPM = "rpm -U --nodeps --replacepkgs dist/*.rpm\n", "rpm -e fleet fleet-plane\n"
-	if out := s.as("root", installRPM); !strings.Contains(out, createPlane) {
+	if out := s.as("root", installRPM); !strings.Contains(out, "planed setup --url https://HOST\n") {
 		t.Errorf("the hint for the first run is missing: %s", out)
 	}
 	s.begin()

@@ -1,0 +1,95 @@
+package cli
+
+import (
+	"context"
+	"fmt"
+	"path/filepath"
+	"strconv"
+	"strings"
+
+	"fleet.example/fleet/core/command"
+	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/planed/setup"
+)
+
+func setupCommand() *command.Command {
+	var opts setup.Options
+	return &command.Command{
+		Name:    "setup",
+		Summary: "create and start the plane and the depot on this host",
+		Help: `Run this as root on a host with systemd and the package fleet-plane. It starts the services planed
+and depotd, each with its own account, and writes one invitation for fleet login --invite-file.
+
+The depot gets port 8444 of the plane's host. Where machines can reach only port 443, give the depot
+a second name of this host in --depot-url. setup then configures nginx, with its module stream, to
+pass TLS through to both by name.
+
+You can repeat the command. It keeps all data, and restarts a service only to change its address.
+Until somebody has logged in, it takes a corrected --url, and replaces an invitation that has expired
+or is gone. A new invitation ends no key; after a theft, first run planed recover-owner --lock-others.`,
+		Flags: append(command.JSONFlags(false),
+			command.String(&opts.URL, "url", "", "`URL` at which machines and people reach the plane: https://HOST[:PORT]"),
+			command.String(&opts.DepotURL, "depot-url", "", "`URL` at which they reach the depot (default: the one that it has, or https://HOST:8444)"),
+			command.String(&opts.Owner, "owner", "", "`NAME` of the first owner (default: the account that has run sudo, or owner)"),
+			command.String(&opts.InviteFile, "invite-out", "fleet.invite", "write the invitation to `FILE`"),
+			command.Bool(&opts.NewInvitation, "new-invitation", "write a new invitation, also if somebody has logged in"),
+		),
+		Run: func(ctx context.Context, c *command.Call) error { return runSetup(ctx, c, opts) },
+	}
+}
+
+func runSetup(ctx context.Context, c *command.Call, opts setup.Options) (err error) {
+	if opts.URL == "" {
+		return fault.Usagef("--url URL is missing").WithHint("planed setup --url https://HOST")
+	}
+	if err := wire.CheckName(opts.Owner); err != nil && opts.Owner != "" {
+		return fault.Usagef("--owner: %s", err)
+	}
+	opts.DefaultOwner = c.Getenv("SUDO_USER")
+	if opts.DefaultOwner == "root" || wire.CheckName(opts.DefaultOwner) != nil {
+		opts.DefaultOwner = "owner"
+	}
+	opts.InviteUID, _ = strconv.Atoi(c.Getenv("SUDO_UID")) // without sudo, root keeps the file
+	if opts.InviteFile, err = filepath.Abs(opts.InviteFile); err != nil {
+		return err
+	}
+	opts.Say = func(subject, format string, args ...any) {
+		if !c.WantsJSON() {
+			c.Stdout.Printf("%-11s %s\n", subject, fmt.Sprintf(format, args...))
+		}
+	}
+	result, err := setup.Run(ctx, opts)
+	if err != nil {
+		return err
+	}
+	noteDoubts(c, result.Doubts)
+	if !c.WantsJSON() {
+		noteNextSteps(c, result, opts.InviteFile)
+		return nil
+	}
+	doc := wire.Plane{Schema: wire.SchemaPlane, URL: result.Plane.URL, CAPin: result.Plane.CAPin}
+	if result.Invited {
+		doc.InviteFile = opts.InviteFile
+	}
+	return c.Print(doc)
+}
+
+func noteDoubts(c *command.Call, doubts []error) {
+	for _, doubt := range doubts {
+		c.Notef("planed: warning: %s", doubt)
+	}
+	if len(doubts) > 0 {
+		c.Notef("planed: check the name's DNS record and the firewall; if the URL is wrong, run planed setup again with the right one")
+	}
+}
+
+func noteNextSteps(c *command.Call, result *setup.Result, inviteFile string) {
+	c.Notef("\nLet the firewall pass TCP to port %s.", strings.Join(result.Ports, " and port "))
+	if result.RootKey != "" {
+		c.Notef("Move %s off this host, into a password manager or onto an offline disk. Only planed ca needs it.", result.RootKey)
+	}
+	if result.Invited {
+		c.Notef("Copy the invitation to your computer, and run there: fleet login --invite-file %s", command.Quote(filepath.Base(inviteFile)))
+	}
+}

@@ -1,0 +1,98 @@
+package setup
+
+import (
+	"context"
+	"crypto/x509"
+	"encoding/pem"
+	"fmt"
+	"net"
+	"slices"
+	"strings"
+
+	"fleet.example/fleet/planed/ca"
+)
+
+// These files are those of contrib/units/depotd.service.
+const (
+	depotSettings = "/etc/fleet-depot/settings"
+	depotSigners  = "/etc/fleet-depot/signers"
+	depotIdentity = "/var/lib/fleet-depot/identity.pem"
+)
+
+// setting returns the value of a variable in an EnvironmentFile of systemd, or "".
+func setting(file, name string) (value string) {
+	for line := range strings.Lines(file) {
+		if rest, found := strings.CutPrefix(strings.TrimSpace(line), name+"="); found {
+			value = strings.Trim(rest, `"'`)
+		}
+	}
+	return value
+}
+
+// withSetting returns the file with this value, and with all its other lines.
+func withSetting(file, name, value string) string {
+	if setting(file, name) == value {
+		return file
+	}
+	others := slices.DeleteFunc(slices.Collect(strings.Lines(file)), func(line string) bool { return setting(line, name) != "" })
+	return withLine(strings.Join(others, ""), name+"="+value+"\n")
+}
+
+func withLine(file, line string) string {
+	if file != "" && !strings.HasSuffix(file, "\n") {
+		file += "\n"
+	}
+	return file + line
+}
+
+func (s *server) startDepot(ctx context.Context) error {
+	settings, err := readFile(depotSettings)
+	if err != nil {
+		return err
+	}
+	if listen := s.want.listeners()[depotUnit]; listen != s.was.listeners()[depotUnit] || s.want.sharesPort() { // else the person's address stays
+		settings = withSetting(settings, "LISTEN", listen)
+	}
+	if s.was.depot != s.want.depot {
+		settings = withSetting(settings, "URL", s.want.depot)
+	}
+	if err := depotUnit.configure(ctx, depotSettings, settings); err != nil {
+		return err
+	}
+	started, err := depotUnit.start(ctx)
+	if err != nil {
+		return err
+	}
+	if err := await(ctx, func() error { return s.findDepot(ctx, setting(settings, "LISTEN")) }); err != nil {
+		return depotUnit.failure(err)
+	}
+	s.Say("depot", "%s at %s, as the service depotd with an account of its own", startedWords(started), s.want.depot)
+	if s.was.depot != "" && s.was.depot != s.want.depot {
+		s.Say("depot", "no longer at %s; those who use it run: fleet depot use %s --pin %s", s.was.depot, s.want.depot, s.depotPin)
+	}
+	return nil
+}
+
+// findDepot sets depotPin, and returns an error until the depot answers. "listen" is empty for the unit's default.
+func (s *server) findDepot(ctx context.Context, listen string) error {
+	text, err := readFile(depotIdentity)
+	if err != nil {
+		return err
+	}
+	block, rest := pem.Decode([]byte(text))
+	for block != nil && block.Type != "CERTIFICATE" {
+		block, rest = pem.Decode(rest)
+	}
+	if block == nil {
+		return fmt.Errorf("there is no certificate in %s", depotIdentity)
+	}
+	certificate, err := x509.ParseCertificate(block.Bytes)
+	if err != nil {
+		return err
+	}
+	s.depotPin = ca.Pin(certificate)
+	if listen == "" {
+		listen = net.JoinHostPort("", depotPort)
+	}
+	return checkServer(ctx, listen, s.want.depot, s.depotPin)
+}

@@ -1,0 +1,16 @@
+// Package setup turns a host with systemd into the server of a plane and a depot. It uses the units that the package
+// fleet-plane has installed.
+//
+// # Invariants
+//
+//   - Run leaves no change until it has checked the URLs, the units, the ports and the invitation's file.
+//   - Each step compares the host with what is wanted, so a second Run finishes an interrupted one, and restarts no service
+//     that is as it should be. Run keeps the settings and signers that a person has added.
+//   - A plane that has a person keeps its URL, and gets another owner's invitation only on request.
+//   - Nothing that the plane's account can read has the depot's secret, and the plane's files do not name the depot. The
+//     depot has only the digest of its own secret.
+//   - nginx is never left with a configuration of ours that it refuses.
+//
+// The package must not link the depot's code. It knows the depot as an administrator does: by its unit, its settings, its
+// file of signers and its certificate.
+package setup

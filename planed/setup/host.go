@@ -1,0 +1,185 @@
+package setup
+
+import (
+	"bytes"
+	"context"
+	"crypto/tls"
+	"errors"
+	"fmt"
+	"io/fs"
+	"net"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"strings"
+	"time"
+
+	"fleet.example/fleet/core/command"
+	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/protocol/roothint"
+	"fleet.example/fleet/core/system/durable"
+	"fleet.example/fleet/core/text/textfile"
+	"fleet.example/fleet/planed/ca"
+)
+
+const (
+	programWithin = 3 * time.Minute
+	startWithin   = time.Minute
+	connectWithin = 5 * time.Second
+	maxFile       = 1 << 20
+)
+
+// unit is the name of a service of systemd.
+type unit string
+
+const (
+	planeUnit unit = "planed"
+	depotUnit unit = "depotd"
+	nginxUnit unit = "nginx"
+)
+
+// property returns "" if systemd does not answer.
+func (u unit) property(ctx context.Context, name string) string {
+	value, _ := run(ctx, "systemctl", "show", "--value", "--property", name, string(u))
+	return value
+}
+
+func (u unit) active(ctx context.Context) bool { return u.property(ctx, "ActiveState") == "active" }
+
+// control runs a verb of systemctl.
+func (u unit) control(ctx context.Context, verb string) error {
+	if _, err := run(ctx, "systemctl", verb, string(u)); err != nil {
+		return u.failure(err)
+	}
+	return nil
+}
+
+// start enables the unit and starts it. It returns false if the unit was running.
+func (u unit) start(ctx context.Context) (started bool, err error) {
+	if err := u.control(ctx, "enable"); err != nil || u.active(ctx) {
+		return false, err
+	}
+	u.control(ctx, "reset-failed") // this ends the limit on starts, and fails for a unit that never ran
+	return true, u.control(ctx, "restart")
+}
+
+// configure writes a file with settings of the unit. It stops the unit before a change, so that a unit which runs has read
+// the file, also after an interruption.
+func (u unit) configure(ctx context.Context, path, text string) error {
+	if old, err := readFile(path); err != nil || old == text {
+		return err
+	}
+	if err := u.control(ctx, "stop"); err != nil {
+		return err
+	}
+	if err := putFile(path, text); err != nil {
+		return err
+	}
+	_, err := run(ctx, "systemctl", "daemon-reload")
+	return err
+}
+
+func (u unit) failure(err error) error {
+	return fault.New(fault.Failure, fault.CodeFailure, "%s does not work: %w", u, err).
+		WithHint("to see why, run: journalctl -u %s -n 20\nthen run planed setup again", u)
+}
+
+// run returns the standard output of a program. Its error has what the program printed on standard error.
+func run(ctx context.Context, argv ...string) (string, error) {
+	ctx, cancel := context.WithTimeout(ctx, programWithin)
+	defer cancel()
+	return output(exec.CommandContext(ctx, argv[0], argv[1:]...))
+}
+
+func output(cmd *exec.Cmd) (string, error) {
+	var stderr bytes.Buffer
+	cmd.Stderr = &stderr
+	out, err := cmd.Output()
+	if err != nil {
+		return "", fmt.Errorf("%s: %w: %s", command.Quote(cmd.Args...), err, strings.Join(strings.Fields(stderr.String()), " "))
+	}
+	return strings.TrimSpace(string(out)), nil
+}
+
+func exists(path string) bool {
+	_, err := os.Stat(path)
+	return err == nil
+}
+
+// readFile returns "" for a file that does not exist.
+func readFile(path string) (string, error) {
+	text, err := textfile.ReadFile(path, maxFile)
+	if errors.Is(err, fs.ErrNotExist) {
+		return "", nil
+	}
+	return string(text), err
+}
+
+// putFile writes a file that everybody may read, or removes it if the text is empty.
+func putFile(path, text string) error {
+	if text == "" {
+		return durable.Remove(path)
+	}
+	if err := makeDir(filepath.Dir(path)); err != nil {
+		return err
+	}
+	if err := durable.WriteFile(path, []byte(text), 0o644); err != nil {
+		return err
+	}
+	return os.Chmod(path, 0o644) // whatever the umask is
+}
+
+func makeDir(dir string) error {
+	err := os.Mkdir(dir, 0o755)
+	if errors.Is(err, fs.ErrExist) {
+		return nil
+	}
+	if err != nil {
+		return err
+	}
+	return os.Chmod(dir, 0o755)
+}
+
+// tryListen returns an error if a server could not listen on the address.
+func tryListen(addr string) error {
+	listener, err := net.Listen("tcp", addr)
+	if err != nil {
+		return err
+	}
+	return listener.Close()
+}
+
+// checkServer returns an error unless the server at an address presents a certificate with this pin for the URL's host. It
+// sends no request. A plane presents its root.
+func checkServer(ctx context.Context, addr, url, pin string) error {
+	ctx, cancel := context.WithTimeout(ctx, connectWithin)
+	defer cancel()
+	dialer := tls.Dialer{Config: &tls.Config{ServerName: hostOf(url), InsecureSkipVerify: true, NextProtos: []string{"http/1.1", roothint.Any}}}
+	conn, err := dialer.DialContext(ctx, "tcp", addr)
+	if err != nil {
+		return err
+	}
+	defer conn.Close()
+	for _, certificate := range conn.(*tls.Conn).ConnectionState().PeerCertificates {
+		if ca.Pin(certificate) == pin {
+			return nil
+		}
+	}
+	return errors.New("another server answers there")
+}
+
+// await calls try() until it succeeds, and otherwise returns its last error after startWithin.
+func await(ctx context.Context, try func() error) error {
+	deadline := time.Now().Add(startWithin)
+	for {
+		err := try()
+		if err == nil || time.Now().After(deadline) {
+			return err
+		}
+		select {
+		case <-ctx.Done():
+			return ctx.Err()
+		case <-time.After(100 * time.Millisecond):
+		}
+	}
+}

@@ -1,0 +1,154 @@
+package setup
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"syscall"
+	"time"
+
+	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/protocol/invitation"
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/secret"
+	"fleet.example/fleet/core/system/durable"
+	"fleet.example/fleet/planed/admin"
+	"fleet.example/fleet/planed/datadir"
+)
+
+const (
+	// ownerInvite has the plane's half of the latest invitation for an owner.
+	ownerInvite = PlaneDir + "/owner.invite"
+	// keepsFor is how long an invitation must still be valid for a repeated run to keep it.
+	keepsFor = time.Hour
+)
+
+// readInvitation returns the invitation in the file of the options. Its Servers is nil if there is no file.
+func (s *server) readInvitation() (invitation.Invitation, error) {
+	text, err := readFile(s.InviteFile)
+	if text == "" || err != nil {
+		return invitation.Invitation{}, err
+	}
+	found, err := invitation.Parse([]byte(text))
+	if err != nil || found.Servers == nil {
+		return found, fault.New(fault.Refused, wire.CodeConflict, "%s exists, and is not an invitation of planed setup", s.InviteFile).
+			WithHint("name another file with --invite-out")
+	}
+	return found, nil
+}
+
+func (s *server) checkInviteFile(context.Context) error {
+	dir, err := filepath.EvalSymlinks(filepath.Dir(s.InviteFile))
+	if err != nil {
+		return fmt.Errorf("cannot write the invitation: %w", err)
+	}
+	if strings.HasPrefix(dir+"/", PlaneDir+"/") {
+		return fault.Usagef("the invitation has a secret of the depot, so it must be outside of %s", PlaneDir).
+			WithHint("name another file with --invite-out")
+	}
+	_, err = s.readInvitation()
+	return err
+}
+
+// invite writes the invitation, and returns false if none is needed.
+func (s *server) invite(ctx context.Context) (bool, error) {
+	used, err := hasPeople(ctx)
+	if err != nil {
+		return false, err
+	}
+	if used && !s.NewInvitation {
+		s.Say("invitation", "none, because somebody has logged in; --new-invitation writes another one")
+		return false, nil
+	}
+	if !used && cmp.Or(s.Owner, s.plane.Owner) != s.plane.Owner { // a second name would leave two open invitations
+		return false, fault.New(fault.Refused, wire.CodeConflict, "the plane has invited %s as its first owner", s.plane.Owner).
+			WithHint("leave out --owner, log in, and then run: fleet person add %s --role owner", s.Owner)
+	}
+	signers, err := readFile(depotSigners)
+	if err != nil {
+		return false, err
+	}
+	invited, err := s.readInvitation()
+	if err != nil {
+		return false, err
+	}
+	atDepot, isCurrent := findCurrent(invited, signers)
+	verb := "kept"
+	if !isCurrent || s.NewInvitation {
+		verb = "wrote"
+		if invited, atDepot, err = s.newInvitation(ctx, signers, used); err != nil {
+			return false, err
+		}
+	}
+	invited.Servers = &invitation.Servers{Plane: s.want.plane, CAPin: s.plane.CAPin, Depot: s.want.depot, DepotPin: s.depotPin,
+		DepotSecret: invited.Servers.DepotSecret}
+	if err := durable.WriteFile(s.InviteFile, []byte(invited.Format().Reveal()+"\n"), 0o600); err != nil {
+		return false, fmt.Errorf("cannot write the invitation: %w", err)
+	}
+	if err := os.Lchown(s.InviteFile, s.InviteUID, -1); err != nil {
+		return false, err
+	}
+	s.Say("invitation", "%s %s for the owner %s; it works for one key, until %s", verb, s.InviteFile, cmp.Or(s.Owner, s.plane.Owner),
+		atDepot.ExpiresAt.Local().Format(time.DateTime))
+	if verb == "wrote" && s.was.plane != "" {
+		s.Say("invitation", "the owner's earlier one no longer works at the plane")
+	}
+	return true, nil
+}
+
+// findCurrent reports whether both servers would take an invitation that nobody has used.
+func findCurrent(invited invitation.Invitation, signers string) (invitation.AtDepot, bool) {
+	if latest, err := readOwnerInvite(); err != nil || invited.Servers == nil || latest != invited.Secret {
+		return invitation.AtDepot{}, false
+	}
+	for _, known := range invitation.InSigners([]byte(signers)) {
+		if known.Digest == invited.Servers.DepotSecret.Digest() {
+			return known, time.Until(known.ExpiresAt) > keepsFor
+		}
+	}
+	return invitation.AtDepot{}, false
+}
+
+// newInvitation creates a secret at each server. The plane drops the owner's earlier invitation. The depot keeps those that
+// can stand for somebody's key, which none does until the plane is used.
+func (s *server) newInvitation(ctx context.Context, signers string, used bool) (i invitation.Invitation, atDepot invitation.AtDepot, err error) {
+	i.Servers = &invitation.Servers{DepotSecret: secret.New("fd_")}
+	atDepot = invitation.AtDepot{Digest: i.Servers.DepotSecret.Digest(), ExpiresAt: time.Now().Add(datadir.InvitationLife)}
+	plane, err := admin.Dial(PlaneDir, datadir.FileSocket)
+	if err != nil {
+		return i, atDepot, err
+	}
+	ctx, cancel := context.WithTimeout(ctx, startWithin)
+	defer cancel()
+	if _, err := plane.RecoverOwner(ctx, cmp.Or(s.Owner, s.plane.Owner), false); err != nil {
+		return i, atDepot, err
+	}
+	if i.Secret, err = readOwnerInvite(); err != nil {
+		return i, atDepot, err
+	}
+	if !used {
+		isInvitation := func(line string) bool { return len(invitation.InSigners([]byte(line))) > 0 }
+		signers = strings.Join(slices.DeleteFunc(slices.Collect(strings.Lines(signers)), isInvitation), "")
+	}
+	return i, atDepot, putFile(depotSigners, withLine(signers, atDepot.Line()))
+}
+
+// readOwnerInvite follows no link, because root must not read another file on behalf of the plane's account.
+func readOwnerInvite() (secret.Text, error) {
+	file, err := os.OpenFile(ownerInvite, os.O_RDONLY|syscall.O_NOFOLLOW|syscall.O_NONBLOCK, 0)
+	if err != nil {
+		return secret.Text{}, err
+	}
+	defer file.Close()
+	text, err := io.ReadAll(io.LimitReader(file, invitation.MaxSize))
+	if err == nil && len(strings.Fields(string(text))) != 1 {
+		err = errors.New(ownerInvite + " is not an invitation")
+	}
+	return secret.Of(string(text)), err
+}

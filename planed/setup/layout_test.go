@@ -1,0 +1,36 @@
+package setup
+
+import (
+	"strings"
+	"testing"
+)
+
+func TestWantedLayout(t *testing.T) {
+	for name, c := range map[string]struct {
+		url, depotURL string
+		was           layout
+		want          string // the depot's URL, or words of the error
+	}{
+		"default":              {url: "https://A.example/", want: "https://a.example:8444"},
+		"IPv6":                 {url: "https://[::1]:8443", want: "https://[::1]:8444"},
+		"follows a correction": {url: "https://b.example", was: layout{"https://a.example", "https://a.example:8444"}, want: "https://b.example:8444"},
+		"keeps a choice":       {url: "https://b.example", was: layout{"https://a.example", "https://d.example"}, want: "https://d.example"},
+		"no scheme":            {url: "a.example", want: "must be https://HOST"},
+		"no port":              {url: "https://a.example:70000", want: "from 1 to 65535"},
+		"syntax of nginx":      {url: "https://a.example", depotURL: "https://d;e", want: "not a host name"},
+		"the depot's port":     {url: "https://a.example:8444", want: "both use port 8444"},
+		"no name for nginx":    {url: "https://a.example", depotURL: "https://192.0.2.1", want: "both use port 443"},
+	} {
+		l, err := wantedLayout(Options{URL: c.url, DepotURL: c.depotURL}, c.was)
+		if err == nil && l.depot != c.want || err != nil && !strings.Contains(err.Error(), c.want) {
+			t.Errorf("%s: want %q, got %q, %v", name, c.want, l.depot, err)
+		}
+	}
+}
+
+func TestWithSettingKeepsOtherLines(t *testing.T) {
+	got := withSetting("# ours\nURL=\"https://a\"\nMAX_GIB=50", "URL", "https://b")
+	if want := "# ours\nMAX_GIB=50\nURL=https://b\n"; got != want {
+		t.Errorf("got %q", got)
+	}
+}

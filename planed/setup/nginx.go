@@ -1,0 +1,116 @@
+package setup
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"strings"
+
+	"fleet.example/fleet/core/fault"
+)
+
+const (
+	installNginx = "the depot shares the plane's port through nginx and its module stream; on Debian, run: apt install nginx libnginx-mod-stream"
+	// A block "stream" must be outside of "http". Debian includes this directory there, after the module.
+	nginxTopLevel = "/etc/nginx/modules-enabled"
+)
+
+// nginxConfig takes the depot's name, the two inner addresses and the lines "listen".
+const nginxConfig = `# Written by planed setup, which replaces this file. nginx reads the name that a client asks for, and passes TLS through.
+stream {
+    map $ssl_preread_server_name $fleet_server {
+        hostnames;
+        %s %s;
+        default %s;
+    }
+
+    server {
+%s        ssl_preread on;
+        proxy_pass $fleet_server;
+        # A machine keeps its connection between two checks, and so saves a handshake.
+        proxy_timeout 65m;
+    }
+}
+`
+
+func nginxFile() string {
+	if exists(nginxTopLevel) {
+		return nginxTopLevel + "/90-fleet.conf"
+	}
+	return "/etc/nginx/fleet.conf"
+}
+
+func (l layout) forNginx() string {
+	listen := fmt.Sprintf("        listen %s;\n", portOf(l.plane))
+	if exists("/proc/net/if_inet6") {
+		listen += fmt.Sprintf("        listen [::]:%s;\n", portOf(l.plane))
+	}
+	return fmt.Sprintf(nginxConfig, hostOf(l.depot), innerDepot, innerPlane, listen)
+}
+
+// checkNginx lets nginx judge its configuration together with ours, and then restores the file.
+func (s *server) checkNginx(ctx context.Context) error {
+	file := nginxFile()
+	old, err := readFile(file)
+	if err != nil {
+		return err
+	}
+	if err := putFile(file, s.want.forNginx()); err != nil {
+		return err
+	}
+	whole, refusal := run(ctx, "nginx", "-T")
+	if err := putFile(file, old); err != nil {
+		return err
+	}
+	if refusal != nil {
+		return fault.New(fault.Failure, "nginx_refuses", "nginx refuses the configuration: %w", refusal).WithHint("%s", installNginx)
+	}
+	if !strings.Contains(whole, "$fleet_server") { // the hint has a pattern, which also works while the file is missing
+		return fault.New(fault.Failure, "nginx_refuses", "nginx would not read %s", file).
+			WithHint("add this line at the end of /etc/nginx/nginx.conf, and run planed setup again: include %s*;", file)
+	}
+	return nil
+}
+
+// leaveNginx frees the port that the servers no longer share.
+func (s *server) leaveNginx(ctx context.Context) error {
+	if !s.was.sharesPort() || s.want.sharesPort() || !exists(nginxFile()) {
+		return nil
+	}
+	if err := putFile(nginxFile(), ""); err != nil {
+		return err
+	}
+	s.Say("nginx", "removed %s", nginxFile())
+	if !nginxUnit.active(ctx) {
+		return nil
+	}
+	if err := nginxUnit.control(ctx, "reload"); err != nil {
+		return err
+	}
+	return await(ctx, func() error { return tryListen(s.was.listeners()[nginxUnit]) })
+}
+
+func (s *server) startNginx(ctx context.Context) error {
+	if !s.want.sharesPort() {
+		return nil
+	}
+	if err := putFile(nginxFile(), s.want.forNginx()); err != nil {
+		return err
+	}
+	started, err := nginxUnit.start(ctx)
+	if err == nil && !started {
+		err = nginxUnit.control(ctx, "reload") // this keeps the open connections
+	}
+	if err != nil {
+		return err
+	}
+	local := "127.0.0.1:" + portOf(s.want.plane)
+	passes := func() error {
+		return cmp.Or(checkServer(ctx, local, s.want.plane, s.plane.CAPin), checkServer(ctx, local, s.want.depot, s.depotPin))
+	}
+	if err := await(ctx, passes); err != nil {
+		return nginxUnit.failure(err)
+	}
+	s.Say("nginx", "passes port %s to both by name, as %s says", portOf(s.want.plane), nginxFile())
+	return nil
+}

@@ -1,0 +1,169 @@
+package setup
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"os/exec"
+	"os/user"
+	"strconv"
+	"syscall"
+	"time"
+
+	"fleet.example/fleet/core/command"
+	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/planed/admin"
+	"fleet.example/fleet/planed/ca"
+	"fleet.example/fleet/planed/datadir"
+)
+
+// PlaneDir is the data directory in contrib/units/planed.service.
+const PlaneDir = "/var/lib/fleet"
+
+const (
+	rootKey     = PlaneDir + "/root.key"
+	planeDropIn = "/etc/systemd/system/planed.service.d/setup.conf"
+	behindNginx = "# Written by planed setup. nginx has the public port.\n[Service]\nEnvironment=PLANED_LISTEN=" + innerPlane + "\n"
+)
+
+// hasPeople reports whether somebody has logged in to the plane.
+func hasPeople(ctx context.Context) (bool, error) {
+	ctx, cancel := context.WithTimeout(ctx, startWithin)
+	defer cancel()
+	client, err := admin.Dial(PlaneDir, datadir.FileSocket)
+	if err == nil {
+		status, err := client.Status(ctx)
+		if err == nil && status.StoreUnread {
+			err = errors.New("the plane cannot read its store")
+		}
+		return status.Persons > 0, err
+	}
+	if !errors.Is(err, admin.ErrNotRunning) {
+		return false, err
+	}
+	defer datadir.KeepOwner(PlaneDir)()
+	store, err := datadir.OpenStore(PlaneDir, true)
+	if err != nil {
+		return false, err
+	}
+	defer store.Close()
+	people, _, err := store.Persons(ctx, time.Now())
+	return len(people) > 0, err
+}
+
+// checkURL lets a person correct the URL for as long as nobody has used it.
+func (s *server) checkURL(ctx context.Context) error {
+	if s.was.plane == "" || s.was.plane == s.want.plane {
+		return nil
+	}
+	used, err := hasPeople(ctx)
+	if err != nil || !used {
+		return err
+	}
+	return fault.New(fault.Refused, wire.CodeConflict, "this host has the plane %s, which is in use", s.was.plane).
+		WithHint("to keep it, run: planed setup --url %s\nto move it with its machines, see: fleet help rotate url", command.Quote(s.was.plane))
+}
+
+// planeAccount returns the account of the plane's unit. It creates the account if no package has done so.
+func (s *server) planeAccount(ctx context.Context) (*syscall.Credential, error) {
+	name := planeUnit.property(ctx, "User")
+	if name == "" {
+		return nil, errors.New("the unit planed names no account")
+	}
+	account, err := user.Lookup(name)
+	if errors.As(err, new(user.UnknownUserError)) {
+		if _, err := run(ctx, "useradd", "--system", "--user-group", "--home-dir", PlaneDir, "--shell", "/usr/sbin/nologin", name); err != nil {
+			return nil, err
+		}
+		s.Say("plane", "created the account %s", name)
+		account, err = user.Lookup(name)
+	}
+	if err != nil {
+		return nil, err
+	}
+	if name == "fleet" && account.HomeDir != PlaneDir {
+		return nil, fault.New(fault.Refused, wire.CodeConflict, "the account fleet has another purpose, and could read the plane's keys").
+			WithHint("set another User= with systemctl edit planed, and run planed setup again")
+	}
+	uid, uidErr := strconv.ParseUint(account.Uid, 10, 32)
+	gid, gidErr := strconv.ParseUint(account.Gid, 10, 32)
+	return &syscall.Credential{Uid: uint32(uid), Gid: uint32(gid)}, cmp.Or(uidErr, gidErr)
+}
+
+// createPlane runs planed init under the plane's account, so that an interruption leaves no file of root.
+func (s *server) createPlane(ctx context.Context) error {
+	if s.was.plane != "" {
+		return nil
+	}
+	account, err := s.planeAccount(ctx)
+	if err != nil {
+		return err
+	}
+	if err := os.Mkdir(PlaneDir, 0o700); err != nil && !errors.Is(err, fs.ErrExist) {
+		return err
+	}
+	if err := os.Chown(PlaneDir, int(account.Uid), int(account.Gid)); err != nil {
+		return err
+	}
+	self, err := os.Executable()
+	if err != nil {
+		return err
+	}
+	ctx, cancel := context.WithTimeout(ctx, programWithin)
+	defer cancel()
+	cmd := exec.CommandContext(ctx, self, "init", "--data", PlaneDir, "--url", s.want.plane, "--owner", cmp.Or(s.Owner, s.DefaultOwner))
+	cmd.Dir = "/"
+	cmd.Env = []string{}
+	cmd.SysProcAttr = &syscall.SysProcAttr{Credential: account}
+	if _, err := output(cmd); err != nil {
+		return fmt.Errorf("cannot create the plane: %w", err)
+	}
+	if s.plane, err = datadir.Load(PlaneDir); err != nil {
+		return err
+	}
+	s.Say("plane", "created in %s", PlaneDir)
+	return nil
+}
+
+func (s *server) startPlane(ctx context.Context) error {
+	dropIn := ""
+	if s.want.sharesPort() {
+		dropIn = behindNginx
+	}
+	if err := s.correctURL(ctx); err != nil {
+		return err
+	}
+	if err := planeUnit.configure(ctx, planeDropIn, dropIn); err != nil {
+		return err
+	}
+	started, err := planeUnit.start(ctx)
+	if err != nil {
+		return err
+	}
+	s.Say("plane", "%s at %s, as the service planed with the account %s", startedWords(started), s.want.plane, planeUnit.property(ctx, "User"))
+	return nil
+}
+
+// correctURL gives an unused plane the wanted URL.
+func (s *server) correctURL(ctx context.Context) (err error) {
+	if s.plane.URL == s.want.plane {
+		return nil
+	}
+	if err := planeUnit.control(ctx, "stop"); err != nil {
+		return err
+	}
+	restoreOwner := datadir.KeepOwner(PlaneDir)
+	s.plane, err = datadir.Update(PlaneDir, func(p *datadir.Plane) {
+		p.URL = s.want.plane
+		p.TrustDomain = ca.TrustDomain(s.want.plane)
+	})
+	if err := cmp.Or(err, restoreOwner()); err != nil {
+		return err
+	}
+	s.Say("plane", "no longer at %s, where nobody has logged in", s.was.plane)
+	return nil
+}

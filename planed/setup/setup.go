@@ -1,0 +1,195 @@
+package setup
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io/fs"
+	"maps"
+	"net"
+	"os"
+	"slices"
+
+	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/system/filelock"
+	"fleet.example/fleet/planed/datadir"
+)
+
+const lockFile = "/run/planed-setup.lock"
+
+// Options are the options of Run. The URLs are as the person has typed them.
+type Options struct {
+	URL, DepotURL string // DepotURL can be empty
+	Owner         string // the name to invite; if empty, that of an existing plane, or else DefaultOwner
+	DefaultOwner  string
+	InviteFile    string // an absolute path
+	InviteUID     int    // the account that gets the file
+	NewInvitation bool
+	// Say reports a step when it is done.
+	Say func(subject, format string, args ...any)
+}
+
+// Result describes the host after Run.
+type Result struct {
+	Plane datadir.Plane
+	// Invited is false if the plane has people already, and so Run has written no invitation.
+	Invited bool
+	RootKey string // the path of the root key, if it is still in the data directory
+	Ports   []string
+	// Doubts has an error for each URL that does not lead from this host to its server.
+	Doubts []error
+}
+
+// server is one run.
+type server struct {
+	Options
+	was, want layout
+	plane     datadir.Plane
+	depotPin  string
+}
+
+// Run creates what is missing, and starts the services.
+func Run(ctx context.Context, o Options) (*Result, error) {
+	if _, err := parseURL("--url", o.URL); err != nil {
+		return nil, err
+	}
+	if err := checkHost(); err != nil {
+		return nil, err
+	}
+	lock, err := os.OpenFile(lockFile, os.O_RDWR|os.O_CREATE, 0o600)
+	if err != nil {
+		return nil, err
+	}
+	defer lock.Close()
+	if filelock.Try(lock) != nil {
+		return nil, fault.New(fault.Refused, wire.CodeConflict, "another planed setup is running")
+	}
+	s := &server{Options: o}
+	steps := []func(context.Context) error{
+		s.readLayout, s.checkUnits, s.checkURL, s.checkPorts, s.checkInviteFile,
+		s.createPlane, s.leaveNginx, s.startPlane, s.startDepot, s.startNginx,
+	}
+	for _, step := range steps {
+		if err := step(ctx); err != nil {
+			return nil, err
+		}
+	}
+	result := &Result{Plane: s.plane, Ports: slices.Compact([]string{portOf(s.want.plane), portOf(s.want.depot)})}
+	if result.Invited, err = s.invite(ctx); err != nil {
+		return nil, err
+	}
+	if exists(rootKey) {
+		result.RootKey = rootKey
+	}
+	result.Doubts = s.tryURLs(ctx)
+	return result, nil
+}
+
+func checkHost() error {
+	if !exists("/run/systemd/system") {
+		return fault.New(fault.Refused, "no_systemd", "planed setup needs systemd, which does not run on this host").
+			WithHint("create the plane with planed init, and let your service manager run planed serve and depotd serve under two accounts")
+	}
+	if os.Geteuid() != 0 {
+		return fault.New(fault.Refused, wire.CodeForbidden, "only root can create services").WithHint("run the command with sudo")
+	}
+	return nil
+}
+
+func (s *server) readLayout(context.Context) (err error) {
+	if s.plane, err = datadir.Load(PlaneDir); err != nil && !errors.Is(err, fs.ErrNotExist) {
+		return err
+	}
+	settings, err := readFile(depotSettings)
+	if err != nil {
+		return err
+	}
+	s.was.plane = s.plane.URL
+	s.was.depot, _ = wire.PlaneURL(setting(settings, "URL")) // a depot without a valid URL gets one
+	s.want, err = wantedLayout(s.Options, s.was)
+	return err
+}
+
+func (s *server) checkUnits(ctx context.Context) error {
+	if _, err := run(ctx, "systemctl", "daemon-reload"); err != nil {
+		return err
+	}
+	for _, u := range slices.Sorted(maps.Keys(s.want.listeners())) {
+		state := u.property(ctx, "LoadState")
+		hint := "install the package fleet-plane"
+		switch {
+		case state == "loaded":
+			continue
+		case state == "masked":
+			hint = "systemctl unmask " + string(u)
+		case u == nginxUnit:
+			hint = installNginx
+		}
+		return fault.New(fault.NotFound, wire.CodeNotFound, "cannot use the service %s: its unit is %s", u, state).WithHint("%s", hint)
+	}
+	if s.want.sharesPort() {
+		return s.checkNginx(ctx)
+	}
+	return nil
+}
+
+// ownAddresses returns where our services listen now. A run that was interrupted can have moved only some of them.
+func (s *server) ownAddresses(ctx context.Context) map[string]bool {
+	listeners := s.was.listeners()
+	if exists(planeDropIn) {
+		listeners[planeUnit] = innerPlane
+	} else if s.was.plane != "" {
+		listeners[planeUnit] = ":" + portOf(s.was.plane)
+	}
+	if !exists(nginxFile()) {
+		delete(listeners, nginxUnit)
+	}
+	ours := map[string]bool{}
+	for u, addr := range listeners {
+		ours[addr] = ours[addr] || u.active(ctx)
+	}
+	return ours
+}
+
+// checkPorts accepts a port that is in use only if one of our services has it.
+func (s *server) checkPorts(ctx context.Context) error {
+	ours := s.ownAddresses(ctx)
+	listeners := s.want.listeners()
+	for _, u := range slices.Sorted(maps.Keys(listeners)) {
+		err := tryListen(listeners[u])
+		if err == nil || ours[listeners[u]] {
+			continue
+		}
+		_, port, _ := net.SplitHostPort(listeners[u])
+		hint := fmt.Sprintf("to see which program has the port, run: ss -ltnp 'sport = :%s'\nstop that program", port)
+		switch {
+		case u == depotUnit && !s.want.sharesPort():
+			hint += ", or name another port in --depot-url"
+		case u == nginxUnit || !s.want.sharesPort():
+			hint += ", or name another port in --url"
+		}
+		return fault.New(fault.Refused, "port_in_use", "%s cannot have port %s: %w", u, port, err).WithHint("%s", hint)
+	}
+	return nil
+}
+
+// tryURLs connects as a machine would. A failure is no error, because a host cannot always reach its own public address.
+func (s *server) tryURLs(ctx context.Context) (doubts []error) {
+	try := func(url, pin string) {
+		if err := checkServer(ctx, net.JoinHostPort(hostOf(url), portOf(url)), url, pin); err != nil {
+			doubts = append(doubts, fmt.Errorf("cannot reach %s from this host: %w", url, err))
+		}
+	}
+	try(s.want.plane, s.plane.CAPin)
+	try(s.want.depot, s.depotPin)
+	return doubts
+}
+
+// startedWords returns how to report the result of unit.start.
+func startedWords(started bool) string {
+	if started {
+		return "started"
+	}
+	return "already running"
+}
