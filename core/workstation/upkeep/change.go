@@ -2,6 +2,7 @@ package upkeep
 
 import (
 	"context"
+	"slices"
 
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
@@ -52,7 +53,7 @@ func (o *Options) Run(ctx context.Context, c *command.Call, sel *fanout.Selectio
 	sel.CanaryShare = o.canary
 	if o.On {
 		r := &orOrder{opts: o, call: c, sel: sel, change: change}
-		return r.run(ctx)
+		return r.run(ctx, func() ([]fanout.Machine, error) { return sel.Machines(ctx, c, r.findMachine) })
 	}
 	find := fanout.Linked
 	switch {
@@ -64,6 +65,10 @@ func (o *Options) Run(ctx context.Context, c *command.Call, sel *fanout.Selectio
 	machines, err := sel.Machines(ctx, c, find)
 	if err != nil {
 		return err
+	}
+	if o.ordersUnlinked(c) && slices.ContainsFunc(machines, func(m fanout.Machine) bool { return m.Link == nil }) {
+		r := &orOrder{opts: o, call: c, sel: sel, change: change, onlyUnlinked: true}
+		return r.run(ctx, func() ([]fanout.Machine, error) { return machines, nil })
 	}
 	planned, isPlanned := change.(Planned)
 	if !isPlanned {

@@ -13,23 +13,27 @@ import (
 // Help is the paragraph about --or-order in the help of a command.
 const Help = `With --or-order, fleet first uses SSH where it works. It then leaves one batch of orders for the
 other machines, and follows it as fleet run does. Each of the two parts has its own canaries. If
-the first part fails, fleet submits nothing.`
+the first part fails, fleet submits nothing. At a terminal, a machine without a link gets its order
+also without that flag, unless you give --or-order=false.`
 
 // Options holds --canary, --or-order and the flags that depend on it.
 type Options struct {
-	On      bool
-	canary  command.Share
-	window  batch.Window
-	SignKey string
+	On       bool
+	onSet    bool // --or-order is given, with any value
+	declared bool // the command has the flags
+	canary   command.Share
+	window   batch.Window
+	SignKey  string
 	// Find, if set, looks up the machines of a command without --or-order.
 	Find fanout.Find
 }
 
 // Flags returns --canary, --or-order and the flags that depend on it.
 func (o *Options) Flags() command.Flags {
+	o.declared = true
 	return command.Flags{
 		command.NumberOrPercent(&o.canary, "canary", 0, "start no other machine until `N`, or N%, have succeeded"),
-		command.Bool(&o.On, "or-order", "leave an order for machines that SSH does not reach"),
+		command.Bool(&o.On, "or-order", "leave an order for machines that SSH does not reach").SetAnywhere(&o.onSet),
 	}.With(o.dependentFlags()...)
 }
 
@@ -42,13 +46,18 @@ func (o *Options) dependentFlags() command.Flags {
 
 // Check rejects conflicting flags.
 func (o *Options) Check(c *command.Call) error {
-	if flag := c.FirstGiven(o.dependentFlags()); flag != "" && !o.On {
+	if flag := c.FirstGiven(o.dependentFlags()); flag != "" && !o.On && !o.ordersUnlinked(c) {
 		return fault.Usagef("--%s needs --or-order", strings.TrimLeft(flag, "-"))
 	}
 	if o.canary.N < 0 {
 		return fault.Usagef("--canary must be at least 0")
 	}
 	return nil
+}
+
+// ordersUnlinked reports whether machines without a link get an order although --or-order is missing. A script keeps its error.
+func (o *Options) ordersUnlinked(c *command.Call) bool {
+	return o.declared && !o.onSet && c.Interactive()
 }
 
 // HasCanaries reports whether the command line asks for canaries.

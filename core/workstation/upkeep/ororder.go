@@ -5,6 +5,7 @@ import (
 	"context"
 	"reflect"
 	"slices"
+	"sync"
 	"time"
 
 	"fleet.example/fleet/core/command"
@@ -18,12 +19,15 @@ import (
 	"fleet.example/fleet/core/workstation/reach"
 )
 
-// orOrder is one command with --or-order.
+// orOrder is one command that can leave orders.
 type orOrder struct {
 	opts   *Options
 	call   *command.Call
 	sel    *fanout.Selection
 	change Change
+	// onlyUnlinked keeps a machine with a link from getting an order, also if SSH does not reach it.
+	onlyUnlinked bool
+	sshErrors    sync.Map // from a machine's ID to its error, with onlyUnlinked
 
 	client *batch.Client
 	rows   map[string]wire.Machine // by ID
@@ -33,7 +37,8 @@ type orOrder struct {
 	kind        string        // the Order.Kind of the jobs
 }
 
-func (r *orOrder) run(ctx context.Context) (err error) {
+// run calls selected() once r.client is open.
+func (r *orOrder) run(ctx context.Context, selected func() ([]fanout.Machine, error)) (err error) {
 	if err := r.opts.window.Apply(&r.window, time.Now()); err != nil {
 		return err
 	}
@@ -41,7 +46,7 @@ func (r *orOrder) run(ctx context.Context) (err error) {
 		return err
 	}
 	defer r.client.Close()
-	machines, err := r.sel.Machines(ctx, r.call, r.findMachine)
+	machines, err := selected()
 	if err != nil {
 		return err
 	}
@@ -123,6 +128,7 @@ func (r *orOrder) wouldDo(_ context.Context, o *fanout.One) (fanout.Outcome, err
 	}
 	order, err := r.orderFor(o.ID)
 	switch {
+	case r.onlyUnlinked && o.Link != nil:
 	case err != nil && o.Link == nil:
 		return fanout.Outcome{}, err
 	case err != nil:
@@ -142,7 +148,7 @@ func (r *orOrder) wouldDo(_ context.Context, o *fanout.One) (fanout.Outcome, err
 func (r *orOrder) carryOut(ctx context.Context, machines []fanout.Machine) error {
 	slices.SortStableFunc(machines, func(a, b fanout.Machine) int { return nameset.Compare(a.Name, b.Name) })
 	report := follow.NewReport(r.call, machines, r.sel.Many(), false)
-	unreached := r.sel.WhereReached(ctx, report, r.presentFirst(machines), r.change.OverSSH)
+	unreached := r.sel.WhereReached(ctx, report, r.presentFirst(machines), r.overSSH)
 	report.Flush()
 	if ctx.Err() != nil {
 		return ctx.Err()
@@ -166,6 +172,14 @@ func (r *orOrder) carryOut(ctx context.Context, machines []fanout.Machine) error
 	return err
 }
 
+func (r *orOrder) overSSH(ctx context.Context, one *fanout.One) (fanout.Outcome, error) {
+	outcome, err := r.change.OverSSH(ctx, one)
+	if err != nil && r.onlyUnlinked {
+		r.sshErrors.Store(one.ID, err)
+	}
+	return outcome, err
+}
+
 // presentFirst returns the indexes of the machines. It keeps those that are away from holding the places of the canaries
 // while SSH times out.
 func (r *orOrder) presentFirst(machines []fanout.Machine) []int {
@@ -185,6 +199,10 @@ func (r *orOrder) jobs(report *fanout.Report, machines []fanout.Machine, unreach
 	slices.Sort(unreached)
 	for _, index := range unreached {
 		m := machines[index]
+		if err, failed := r.sshErrors.Load(m.ID); failed {
+			report.Add(index, fanout.Result{Err: err.(error)})
+			continue
+		}
 		order, err := r.orderFor(m.ID)
 		err = cmp.Or(m.LeftOut, err)
 		if err == nil && order.RollsBack {
