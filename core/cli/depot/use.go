@@ -114,13 +114,18 @@ func (opts *useOptions) run(ctx context.Context, e *env.Env, c *command.Call) er
 	if err := testDepot(ctx, c, d, &key); err != nil {
 		return operator.DepotFault(err)
 	}
-	if err := operator.DirsOf(c.Getenv).KeepDepot(place); err != nil {
-		return err
-	}
-	if err := plane.NoteForTeam(operator.DepotChange); err != nil {
+	if err := choose(c, plane, place); err != nil {
 		return err
 	}
 	return printDepot(c, depotDoc{Place: place, Uploads: d.Uploads()})
+}
+
+// choose stores the choice for this computer, and for the plane's team if it has one.
+func choose(c *command.Call, plane *operator.Plane, place depot.Place) error {
+	if err := operator.DirsOf(c.Getenv).KeepDepot(place); err != nil {
+		return err
+	}
+	return plane.NoteForTeam(operator.DepotChange)
 }
 
 func useForMeetings(ctx context.Context, c *command.Call, place depot.Place, key batch.Key) error {

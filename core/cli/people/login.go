@@ -29,6 +29,7 @@ type Login struct {
 	InviteFile string
 	KeyFile    string
 	Pin        string // replaces the stored root, as --ca-pin does
+	newTeam    string
 	invite     invitation.Invitation
 }
 
@@ -38,16 +39,20 @@ func loginCommand() *command.Command {
 		Name:    "login",
 		Args:    "[URL]",
 		Summary: "log in to a plane with your SSH key",
-		Help: `Without URL, fleet logs in to the plane that --plane names, or else to the plane of
-the last login.
+		Help: `The invitation that planed setup writes needs nothing else. It has the plane's URL and
+pin. With it, fleet also makes your key a signer of the depot, chooses that depot, and
+offers to start a team. If you have no SSH key, fleet creates ~/.ssh/id_ed25519. After
+an interruption, run the same command again.
+
+Otherwise, without URL, fleet logs in to the plane that --plane names, or else to the
+plane of the last login.
 
 fleet signs with the key that --key names, or else with the key of the last login to
 this plane, or else with the only key in the ssh-agent and ~/.ssh.
 
-The first login to a private plane needs --ca-pin, with the pin that planed init
-printed. fleet then remembers the plane's root certificate. A key that the plane does
-not know needs an invitation in --invite-file. planed init and fleet person add write
-invitations.
+A key that the plane does not know needs an invitation. With one from planed init or
+fleet person add, the first login to a private plane also needs the URL, and --ca-pin
+with the pin that planed init printed. fleet then remembers the plane's root certificate.
 
 The login session ends after 12 hours.`,
 		Max:        1,
@@ -55,21 +60,35 @@ The login session ends after 12 hours.`,
 		Flags: command.JSONFlags(false).With(
 			command.String(&opts.InviteFile, "invite-file", "", "`FILE` with the invitation for this key, or - for standard input"),
 			command.String(&opts.KeyFile, "key", "", keyring.Usage),
+			command.String(&opts.newTeam, "new-team", "", "start a team in `DIR` without asking, as fleet team init does"),
 		),
 		Run: opts.run,
 	}
 }
 
 func (opts *Login) run(ctx context.Context, c *command.Call) error {
-	url, err := opts.planeURL(c)
+	invite, err := opts.Invitation(c)
+	if err != nil {
+		return err
+	}
+	url, err := opts.planeURL(c, invite.Servers)
 	if err != nil {
 		return err
 	}
 	me, err := opts.LogIn(ctx, c, url)
-	return c.Show(me, err, func() error {
+	if err != nil {
+		return err
+	}
+	if !c.WantsJSON() {
 		c.Stdout.Printf("logged in to %s as %s (%s), until %s\n", url, me.Name, me.Role, me.ExpiresAt.Local().Format(time.DateTime))
-		return nil
-	})
+	}
+	if invite.Servers != nil || opts.newTeam != "" {
+		err = opts.prepareComputer(ctx, c, url, invite.Servers)
+	}
+	if err != nil || !c.WantsJSON() {
+		return err
+	}
+	return c.Print(me)
 }
 
 // LogIn starts a login session at a plane, and stores it.
@@ -78,11 +97,22 @@ func (opts *Login) LogIn(ctx context.Context, c *command.Call, url string) (*wir
 	if err != nil && !errors.Is(err, operator.ErrNoPlane) {
 		return nil, err
 	}
+	invite, err := opts.Invitation(c)
+	if err != nil {
+		return nil, err
+	}
+	if s := invite.Servers; s != nil && s.Plane != url {
+		return nil, fault.Usagef("the invitation is for %s, not for %s", s.Plane, url)
+	}
 	roots := planeclient.SystemRoots
 	switch pin := operator.GlobalsOf(c).CAPin; {
 	case opts.Pin != "":
 		if roots, err = operator.RootsOfPin(ctx, url, opts.Pin); err != nil {
 			return nil, err
+		}
+	case invite.Servers != nil && !operator.GlobalsOf(c).CAPinTyped:
+		if roots, err = operator.RootsOfPin(ctx, url, invite.Servers.CAPin); err != nil {
+			return nil, explainAtSetup(err, invite.Servers)
 		}
 	case pin != "" && (known == nil || operator.GlobalsOf(c).CAPinTyped): // for a known plane, ignore a pin from the environment: it may be for another plane
 		if roots, err = operator.RootsOfPin(ctx, url, pin); err != nil {
@@ -91,11 +121,10 @@ func (opts *Login) LogIn(ctx context.Context, c *command.Call, url string) (*wir
 	case known != nil:
 		roots = known.RootsPEM()
 	}
-	invite, err := opts.Invitation(c)
-	if err != nil {
-		return nil, err
-	}
 	key, done, err := keyring.Login(c, "--key", opts.KeyFile, known)
+	if errors.Is(err, keyring.ErrNoKey) && invite.Servers != nil {
+		key, done, err = createKey(c)
+	}
 	if err != nil {
 		return nil, err
 	}
@@ -116,7 +145,7 @@ func (opts *Login) LogIn(ctx context.Context, c *command.Call, url string) (*wir
 	answer, err := client.Login(ctx, wire.LoginRequest{Nonce: challenge.Nonce, URL: url,
 		PublicKey: strings.TrimSpace(string(ssh.MarshalAuthorizedKey(key.PublicKey()))), Signature: string(sig), Invite: invite.Secret.Reveal()})
 	if err != nil {
-		return nil, err
+		return nil, explainAtSetup(err, invite.Servers)
 	}
 	if known != nil && known.Person() != "" && known.Person() != answer.Person {
 		// Warn if the account has changed: anybody can add someone else's public key to their own account.
@@ -169,7 +198,7 @@ func nameNewKeys(ctx context.Context, c *command.Call, client *planeclient.Clien
 }
 
 // planeURL returns the URL of the plane to log in to.
-func (opts *Login) planeURL(c *command.Call) (string, error) {
+func (opts *Login) planeURL(c *command.Call, invited *invitation.Servers) (string, error) {
 	given, selected := opts.url, operator.GlobalsOf(c).Plane
 	switch {
 	case given != "" && selected != "" && operator.GlobalsOf(c).PlaneGiven:
@@ -183,6 +212,8 @@ func (opts *Login) planeURL(c *command.Call) (string, error) {
 		return a, nil
 	case given != "":
 		return operator.NormalURL(given)
+	case invited != nil && !operator.GlobalsOf(c).PlaneGiven:
+		return invited.Plane, nil
 	case selected != "":
 		return operator.NormalURL(selected)
 	}
@@ -221,7 +252,7 @@ func readInvite(c *command.Call, f string) (text []byte, err error) {
 	switch {
 	case errors.Is(err, fs.ErrNotExist):
 		return nil, fault.New(fault.Failure, fault.CodeFailure, "cannot read the invitation: %w", err).
-			WithHint("copy the file to this computer: planed init writes it on the plane's host, and fleet person add writes it on the computer of the person who invited you")
+			WithHint("copy the file to this computer: planed setup and planed init write it on the plane's host, and fleet person add writes it on the computer of the person who invited you")
 	case errors.Is(err, fs.ErrPermission):
 		return nil, fault.New(fault.Failure, fault.CodeFailure, "cannot read the invitation: %w", err).
 			WithHint("read the file as root, and keep your other arguments: sudo cat %s | fleet login --invite-file - …", command.Quote(f))

@@ -104,11 +104,10 @@ func (k *keyring) noKey(flag string) error {
 		}
 		return f.WithHint("load your key into ssh-agent first: %s", hint)
 	}
-	f := fault.New(fault.Usage, "no_key", "no SSH key found in the ssh-agent or in ~/.ssh")
-	if k.agentErr != nil {
-		return f.WithHint("cannot connect to the ssh-agent: %s; start the ssh-agent, or name a key file with %s", k.agentErr, flag)
+	if k.agentErr != nil { // the agent may have a key, so ErrNoKey is not the cause
+		return fault.New(fault.Usage, "no_key", "%s", ErrNoKey).WithHint("cannot connect to the ssh-agent: %s; start the ssh-agent, or name a key file with %s", k.agentErr, flag)
 	}
-	return f.WithHint("create a key with ssh-keygen -t ed25519, or name a key file with %s", flag)
+	return fault.New(fault.Usage, "no_key", "%w", ErrNoKey).WithHint("create a key with ssh-keygen -t ed25519, or name a key file with %s", flag)
 }
 
 // namedKey reads a private key. If the file contains a public key or an encrypted private key, namedKey

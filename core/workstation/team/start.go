@@ -24,7 +24,27 @@ func Start(ctx context.Context, c *command.Call, p *operator.Plane, dir, signKey
 	if err != nil {
 		return err
 	}
-	if err := read(ctx, c, dir, string(pin)); err != nil {
+	return finishStart(ctx, c, p, dir, string(pin), signKey)
+}
+
+// StartOrResume is like Start with the login key. It also finishes a start that was interrupted, and changes nothing after
+// one that is complete.
+func StartOrResume(ctx context.Context, c *command.Call, p *operator.Plane, dir string) error {
+	choice, err := p.TeamChoice()
+	if err != nil {
+		return err
+	}
+	begun, err := teamdir.Read(dir, &teamdir.Accepted{View: teamdir.View{Anchor: p.Key()}})
+	isOwnAndEmpty := err == nil && begun.View.List.Number == 1 && begun.View.Settings == nil
+	if choice.Dir != dir && (choice.Dir != "" || !isOwnAndEmpty) {
+		return Start(ctx, c, p, dir, "")
+	}
+	return finishStart(ctx, c, p, dir, p.Key(), "")
+}
+
+// finishStart chooses the team in a directory, and writes what this computer knows into it. "pin" is as for read.
+func finishStart(ctx context.Context, c *command.Call, p *operator.Plane, dir, pin, signKey string) error {
+	if err := read(ctx, c, dir, pin); err != nil {
 		return err
 	}
 	v, err := operator.DirsOf(c.Getenv).TeamAt(dir)

@@ -1,0 +1,39 @@
+package depot
+
+import (
+	"context"
+
+	"fleet.example/fleet/core/command"
+	"fleet.example/fleet/core/depot"
+	"fleet.example/fleet/core/protocol/invitation"
+	"fleet.example/fleet/core/protocol/signerfile"
+	"fleet.example/fleet/core/workstation/keyring"
+	"fleet.example/fleet/core/workstation/operator"
+)
+
+// UseInvited makes the login key a signer of an invitation's depot, tests the depot and chooses it. It returns false if the
+// plane's team has another depot, which stays the choice.
+func UseInvited(ctx context.Context, c *command.Call, plane *operator.Plane, invited *invitation.Servers) (chosen bool, err error) {
+	place := depot.Place{URL: invited.Depot, Pin: invited.DepotPin}
+	d, err := operator.DepotAt(c, place)
+	if err != nil {
+		return false, err
+	}
+	defer d.Close()
+	key := keyring.Key{Call: c, Plane: plane}
+	defer key.Close()
+	if _, err := key.NeedsTouch(); err != nil { // this finds the key
+		return false, err
+	}
+	builtIn, _ := d.BuiltIn()
+	if err := builtIn.AcceptInvitation(ctx, invited.DepotSecret, signerfile.Of(key.Signer.PublicKey()).Key); err != nil {
+		return false, err
+	}
+	if err := testDepot(ctx, c, d, &key); err != nil {
+		return false, err
+	}
+	if v := plane.Team(); v != nil && v.Settings != nil && v.Settings.Depot != nil {
+		return v.Settings.Depot.Place() == place, nil
+	}
+	return true, choose(c, plane, place)
+}

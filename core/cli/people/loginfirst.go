@@ -1,0 +1,125 @@
+package people
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"path/filepath"
+
+	"golang.org/x/crypto/ssh"
+
+	depotcli "fleet.example/fleet/core/cli/depot"
+	"fleet.example/fleet/core/command"
+	"fleet.example/fleet/core/depot"
+	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/protocol/invitation"
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/workstation/keyring"
+	"fleet.example/fleet/core/workstation/operator"
+	"fleet.example/fleet/core/workstation/team"
+)
+
+// The first login has four steps: the key, the plane, the depot and the team. Each can be repeated with the same key, so the
+// same command finishes a login that was interrupted.
+
+// offeredTeamDir is the directory in HOME that a login offers for a team.
+const offeredTeamDir = "fleet-team"
+
+// createKey gives a person without an SSH key one, and returns it as keyring.Login does.
+func createKey(c *command.Call) (ssh.Signer, func(), error) {
+	file, err := keyring.Create(c)
+	if err != nil {
+		return nil, nil, err
+	}
+	c.Notef("created the SSH key %s; to give it a passphrase, run: ssh-keygen -p -f %s", file, command.Quote(file))
+	return keyring.Login(c, "--key", file, nil)
+}
+
+// explainAtSetup says what helps if a server does not take the invitation of planed setup. "invited" can be nil.
+func explainAtSetup(err error, invited *invitation.Servers) error {
+	if invited == nil {
+		return err
+	}
+	f := fault.Of(operator.DepotFault(err))
+	renew := "for a new invitation, run on the server: " + command.Quote("planed", "setup", "--url", invited.Plane, "--new-invitation")
+	switch {
+	case f.Code == wire.CodeUnauthorized:
+		return f.WithHint("the invitation has expired, was used with another key, or was replaced\n%s", renew)
+	case errors.Is(err, depot.ErrPin), errors.As(err, new(*depot.Refusal)):
+		return f.WithHint("%s", renew)
+	case f.Exit == fault.Unreachable:
+		return f.WithHint("check that the name leads to the server, and that its firewall passes the port; then run this command again")
+	}
+	return f
+}
+
+// prepareComputer follows a login. It chooses the depot of an invitation, if "invited" is not nil, and starts a team.
+func (opts *Login) prepareComputer(ctx context.Context, c *command.Call, url string, invited *invitation.Servers) error {
+	p, err := operator.PlaneAt(c, url)
+	if err != nil {
+		return err
+	}
+	if invited != nil {
+		if err := useDepot(ctx, c, p, invited); err != nil {
+			return err
+		}
+	}
+	dir, err := opts.teamToStart(ctx, c, p)
+	if dir == "" || err != nil {
+		return err
+	}
+	quiet := *c // the lines below replace the notes about each entry
+	quiet.JSON = true
+	if err := team.StartOrResume(ctx, &quiet, p, dir); err != nil || c.WantsJSON() {
+		return err
+	}
+	state, err := operator.DirsOf(c.Getenv).State()
+	if err != nil {
+		return err
+	}
+	c.Stdout.Printf("your team is in %s\n", dir)
+	c.Notef("Machines obey only the team's keys. While you are its only member, keep a backup of your SSH key, %s and %s.", dir, state)
+	c.Notef("To share the team, put its directory into git, and run: fleet team add NAME --key NAME.pub --admin --invite NAME.invite")
+	return nil
+}
+
+func useDepot(ctx context.Context, c *command.Call, p *operator.Plane, invited *invitation.Servers) error {
+	earlier, _ := operator.DirsOf(c.Getenv).Depot() // the new choice replaces a damaged one
+	chosen, err := depotcli.UseInvited(ctx, c, p, invited)
+	switch {
+	case err != nil:
+		return fmt.Errorf("you are logged in, but have no depot yet: %w", explainAtSetup(err, invited))
+	case c.WantsJSON():
+	case !chosen:
+		c.Notef("your team keeps its depot; to change that, run: %s", command.Quote("fleet", "depot", "use", invited.Depot, "--pin", invited.DepotPin))
+	case earlier != nil && earlier.URL != invited.Depot && p.Team() == nil:
+		c.Stdout.Printf("using the depot %s in place of %s\n", invited.Depot, earlier.URL)
+	default:
+		c.Stdout.Printf("using the depot %s\n", invited.Depot)
+	}
+	return nil
+}
+
+// teamToStart returns the directory of --new-team, or the one that the person agrees to, or "".
+func (opts *Login) teamToStart(ctx context.Context, c *command.Call, p *operator.Plane) (string, error) {
+	switch v := p.Team(); {
+	case opts.newTeam != "":
+		return operator.TeamDir(c, opts.newTeam)
+	case v != nil && v.Settings == nil: // its start was interrupted
+		return v.Dir, nil
+	case v != nil || c.WantsJSON():
+		return "", nil
+	}
+	dir, err := filepath.Abs(filepath.Join(c.Getenv("HOME"), offeredTeamDir))
+	if err != nil {
+		return "", err
+	}
+	if c.Interactive() {
+		agreed, err := c.Confirm(ctx, fmt.Sprintf("Releases and images need a team, also a team of one. Start it in %s (yes/no)? ", dir))
+		if agreed || err != nil {
+			return dir, err
+		}
+	}
+	c.Notef("Releases and images need a team. To start one, run: fleet team init %s", command.Quote(dir))
+	return "", nil
+}
