@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"crypto/ed25519"
 	"encoding/json"
+	"os"
 	"testing"
 	"time"
 
@@ -78,6 +79,22 @@ func TestMemoSpeaksOnlyForItsOrders(t *testing.T) { // R52
 		if m.describes(o) != (name == "same") {
 			t.Errorf("%s: got %t", name, m.describes(o))
 		}
+	}
+}
+
+// TestStoredMemoKeepsItsForm guards the format, which the team's other computers read for a month.
+func TestStoredMemoKeepsItsForm(t *testing.T) {
+	stored, err := os.ReadFile("testdata/record.golden")
+	if err != nil {
+		t.Fatal(err)
+	}
+	var m memo
+	if err := json.Unmarshal(stored, &m); err != nil {
+		t.Fatal(err)
+	}
+	again, err := json.MarshalIndent(m, "", "  ")
+	if err != nil || m.Schema != schemaMemo || !bytes.Equal(again, bytes.TrimSpace(stored)) {
+		t.Errorf("the record is written as %s: %v", again, err)
 	}
 }
 
