@@ -75,6 +75,10 @@ func (u unit) configure(ctx context.Context, path, text string) error {
 	if err := putFile(path, text); err != nil {
 		return err
 	}
+	return reloadUnits(ctx)
+}
+
+func reloadUnits(ctx context.Context) error {
 	_, err := run(ctx, "systemctl", "daemon-reload")
 	return err
 }

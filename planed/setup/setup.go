@@ -112,7 +112,7 @@ func (s *server) readLayout(context.Context) (err error) {
 }
 
 func (s *server) checkUnits(ctx context.Context) error {
-	if _, err := run(ctx, "systemctl", "daemon-reload"); err != nil {
+	if err := reloadUnits(ctx); err != nil {
 		return err
 	}
 	for _, u := range slices.Sorted(maps.Keys(s.want.listeners())) {

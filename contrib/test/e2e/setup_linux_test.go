@@ -175,7 +175,10 @@ func TestSetupAndLoginOnBadDay(t *testing.T) {
 	if exit := <-offer.exit; exit != 0 || !strings.Contains(offer.screen.String(), "your team is in") {
 		t.Fatalf("exit %d: %s", exit, offer.screen.String())
 	}
-	laptop.shows(server.Addr()+":8444", "team", "status", "--json")
+	if err := os.Remove(laptop.dir + "/.local/state/fleet/depot.json"); err != nil { // what remains is the team's choice
+		t.Fatal(err)
+	}
+	laptop.shows(server.Addr()+":8444", "depot", "show")
 
 	// Another computer needs a new invitation, which a released fleet can use too.
 	second, invite := w.freshLaptop(server)

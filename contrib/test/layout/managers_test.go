@@ -13,7 +13,7 @@ import (
 // managerName matches a Go string that is the name of a service manager or of its command.
 var managerName = regexp.MustCompile(`^"(systemd|launchd|openrc|runit|systemctl|launchctl|rc-service)"$`)
 
-// mayNameManager lists the files outside of plugins that know a service manager, and why. None of them starts a service.
+// mayNameManager lists the files outside of plugins that know a service manager, and why. None of them starts an agent.
 var mayNameManager = map[string]string{
 	"agentd/agent/groups.go":             "systemd delegates a cgroup, and renews the groups of a system service",
 	"agentd/cli/enroll.go":               "only systemd's user manager keeps /run/user",
@@ -24,6 +24,7 @@ var mayNameManager = map[string]string{
 	"core/install/guard/guard.go":        "old services lack the guard",
 	"core/install/register/name.go":      "finds and refreshes the units of older versions",
 	"core/plugin/localhost/localhost.go": "names process 1",
+	"planed/setup/host.go":               "starts the units of the package fleet-plane, which exist only for systemd",
 }
 
 // TestOnlyPluginsNameServiceManagers keeps out code that works with fleet's service managers and not with a vendor's.
