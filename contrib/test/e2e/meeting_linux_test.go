@@ -314,8 +314,8 @@ func (w *world) withdrawsAtInterrupt(h *lab.Host) {
 	w.poll("the order", waiting(1))
 	io.WriteString(shell.terminal, "\x03")
 	w.poll("the withdrawal", waiting(0))
-	if out := w.must("fleet", "order", "ls", "--machine", "kiosk", "--state", "cancelled"); !strings.Contains(out, "cancelled") {
-		w.t.Errorf("want a cancelled order, got %s", out)
+	if out := w.must("fleet", "order", "ls", "--machine", "kiosk", "--state", "cancelled"); !strings.Contains(out, "(meeting)") {
+		w.t.Errorf("want a cancelled meeting, got %s", out)
 	}
 }
 

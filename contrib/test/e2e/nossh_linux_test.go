@@ -206,4 +206,5 @@ func (w *world) changesSignersInSequence(far *lab.Host) {
 	w.fails(0, "1 ok", "signers", "rm", "far", "--or-order", "--key", fingerprint)
 	w.fails(0, "1 ok", "signers", "add", "far", "--or-order", "--key", key+".pub")
 	atFar.types("$agentd signers ls", 0, "colleague")
+	w.wantSequence(w.must("fleet", "order", "ls", "--machine", "far"), "(change of signers)", "(upkeep)", "(update)")
 }

@@ -164,6 +164,26 @@ func TestRestoredBackupEndsBatch(t *testing.T) { // R38
 	p.verify()
 }
 
+func TestRestoredBackupKnowsReleaseAndItsCancelledOrder(t *testing.T) { // R51
+	p := newPacedStore(t, wire.Pacing{})
+	ctx, mark := t.Context(), wire.ReleaseMark{Name: "till", Version: "v1", Number: 1}
+	o := wire.OrderSubmission{Machine: p.boxes[1].ID, ID: "till", Sealed: []byte("text"), ExpiresAt: wire.Time{Time: storetest.Base.Add(time.Hour)}}
+	sub := &wire.BatchSubmission{ID: o.ID, About: &wire.BatchAbout{Kind: wire.KindRelease, All: true, Release: &mark}, Orders: []wire.OrderSubmission{o}}
+	_, err := p.SubmitBatch(ctx, sub, storetest.Owner, storetest.Base)
+	if err := errors.Join(err, p.Close(), MarkBackup(p.path, storetest.Base, store.Root{})); err != nil {
+		t.Fatal(err)
+	}
+	p.reopen(Options{Offline: true, Backup: true})
+	if _, err := p.Unmark(ctx, "local:restore", storetest.Base); err != nil {
+		t.Fatal(err)
+	}
+	found, err := p.Releases(ctx, storetest.Owner, storetest.Base)
+	if err != nil || len(found.Releases) != 1 || len(found.Orders) != 1 || found.Orders[0].Code != wire.OrderPlaneRestored {
+		t.Errorf("%+v, %v", found, err)
+	}
+	p.verify()
+}
+
 func TestVerifyFindsAlteredBatch(t *testing.T) {
 	p := newPacedStore(t, wire.Pacing{})
 	p.changeBatch(func(b *order.Batch) { b.Open++ })
