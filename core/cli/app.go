@@ -16,6 +16,7 @@ import (
 	"fleet.example/fleet/core/cli/order"
 	"fleet.example/fleet/core/cli/people"
 	"fleet.example/fleet/core/cli/plugin"
+	"fleet.example/fleet/core/cli/release"
 	"fleet.example/fleet/core/cli/rotate"
 	"fleet.example/fleet/core/cli/session"
 	"fleet.example/fleet/core/cli/signers"
@@ -69,7 +70,7 @@ func commands(b env.Build, via reach.Reach) []*command.Command {
 		meet.Commands(via, meetingCommands),
 		host.Commands(b),
 		install.Commands(b),
-		machine.Commands(),
+		machine.Commands(via),
 		order.Commands(via),
 		people.Commands(),
 		rotate.Commands(),
@@ -81,6 +82,7 @@ func commands(b env.Build, via reach.Reach) []*command.Command {
 			depot.Command(b),
 			mux.Command(b, runFor),
 			plugin.Command(b),
+			release.Command(via),
 			signers.Command(b),
 			team.Command(b),
 			trust.Command(b),

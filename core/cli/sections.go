@@ -17,7 +17,7 @@ var sections = []struct {
 		"overview", "ls", "show", "wait", "host", "rename", "label", "rotate", "drill", "transfer", "delete",
 		"proxy", "ssh-config",
 	}},
-	{"Work for offline or unreachable machines", []string{"run", "order", "depot", "signers"}},
+	{"Work for offline or unreachable machines", []string{"run", "release", "order", "depot", "signers"}},
 	{"Reaching machines", []string{
 		"exec", "shell", "rsh", "sessions", "attach", "kill", "logs", "cp", "file", "forward", "workspace",
 		"stop", "start", "restart", "drain", "undrain", "probe",
@@ -29,7 +29,7 @@ var sections = []struct {
 // basic lists the commands that a person needs in the first week. fleet help shows only these.
 var basic = []string{
 	"login", "web", "install", "approve", "update", "uninstall", "ls", "show", "label",
-	"run", "order", "exec", "shell", "logs", "cp",
+	"run", "release", "order", "exec", "shell", "logs", "cp",
 }
 
 // arrange gives each command its heading, and sorts the commands for the help. Commands that are in no section come

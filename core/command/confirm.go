@@ -4,6 +4,8 @@ import (
 	"bufio"
 	"context"
 	"strings"
+
+	"fleet.example/fleet/core/fault"
 )
 
 // Confirm asks a question on the terminal. It returns true only for the answers yes and y.
@@ -20,4 +22,16 @@ func (c *Call) Confirm(ctx context.Context, question string) (bool, error) {
 	case <-ctx.Done():
 		return false, ctx.Err()
 	}
+}
+
+// Agree asks at a terminal, unless "yes" is set. Elsewhere, the command itself is the agreement.
+func (c *Call) Agree(ctx context.Context, yes bool, question string) error {
+	if yes || !c.Interactive() || c.WantsJSON() {
+		return nil
+	}
+	agreed, err := c.Confirm(ctx, question)
+	if err != nil || agreed {
+		return err
+	}
+	return fault.New(fault.Refused, "not_confirmed", "nothing was changed")
 }

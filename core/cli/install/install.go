@@ -16,6 +16,8 @@ import (
 	"fleet.example/fleet/core/workstation/env"
 	"fleet.example/fleet/core/workstation/fanout"
 	"fleet.example/fleet/core/workstation/keyring"
+	"fleet.example/fleet/core/workstation/reach"
+	"fleet.example/fleet/core/workstation/release"
 )
 
 type installOptions struct {
@@ -30,6 +32,7 @@ type installOptions struct {
 	meetings       string
 	replace        bool
 	yes            bool
+	catchUp        release.CatchUp
 
 	hostsFile string
 	pace      fanout.Pace
@@ -64,6 +67,8 @@ If you are not logged in, fleet shows a short code on the terminal and waits unt
 somebody who is logged in approves it, with fleet approve CODE or on the plane's web
 page. The machine then belongs to that person.
 
+` + release.CatchUpHelp + `
+
 --replace moves a machine from another plane to this one. It also deletes your old machine
 of the same name, such as that of a wiped account. On a terminal, fleet asks first, except
 with --yes, --json or --hosts.
@@ -88,7 +93,7 @@ and label.KEY. fleet checks the whole file before it connects.`,
 				command.Bool(&opts.yes, "yes", "do not ask whether to replace a machine; replace it only if --replace is given"),
 				command.String(&opts.hostsFile, "hosts", "", "install on every host in `FILE`, or - for standard input"),
 			},
-			opts.paceFlags()),
+			opts.catchUp.Flags(), opts.paceFlags()),
 		Run: env.With(b, opts.run),
 	}
 }
@@ -111,8 +116,9 @@ func (opts *installOptions) run(ctx context.Context, e *env.Env, c *command.Call
 	if err := opts.check(c); err != nil {
 		return err
 	}
+	defer opts.catchUp.Leave(ctx, c, reach.OverLinks())
 	if opts.hostsFile != "" {
-		return installMany(ctx, e, request, opts.hostsFile, opts.pace)
+		return installMany(ctx, e, request, opts.hostsFile, opts.pace, &opts.catchUp)
 	}
 	return opts.installOne(ctx, e, c, request)
 }
@@ -242,5 +248,6 @@ func (opts *installOptions) installOne(ctx context.Context, e *env.Env, c *comma
 	if !loggedIn {
 		return nil // fleet approve reports duplicate names
 	}
+	opts.catchUp.Add(doc.Machine.ID)
 	return namesakes.settle(ctx, *doc.Machine, o, c.Notef)
 }

@@ -14,6 +14,7 @@ import (
 	"fleet.example/fleet/core/workstation/env"
 	"fleet.example/fleet/core/workstation/fanout"
 	"fleet.example/fleet/core/workstation/operator"
+	"fleet.example/fleet/core/workstation/release"
 )
 
 // manyHosts tells package fanout how to run fleet install --hosts.
@@ -25,12 +26,13 @@ var manyHosts = fanout.Spec{Does: "install", Previews: true}
 // (R5). Names and labels that the file omits are left unchanged. A run that fails halfway can be repeated.
 type hostsRun struct {
 	replacer
-	env    *env.Env
-	byHost map[string][]operator.Link
+	env     *env.Env
+	byHost  map[string][]operator.Link
+	catchUp *release.CatchUp
 }
 
 // installMany installs on every host in the file and prints the results. base holds the options for all hosts.
-func installMany(ctx context.Context, e *env.Env, base install.Options, file string, pace fanout.Pace) error {
+func installMany(ctx context.Context, e *env.Env, base install.Options, file string, pace fanout.Pace, catchUp *release.CatchUp) error {
 	base.Confirm.Command = nil // hints can suggest --fingerprint only for a single host
 	hosts, err := readHosts(ctx, e.Call, base, file)
 	if err != nil {
@@ -47,7 +49,7 @@ func installMany(ctx context.Context, e *env.Env, base install.Options, file str
 		todo[one.Host] = one // each host is listed once, because parseHosts refuses duplicates
 		list = append(list, fanout.Machine{Name: one.Host})
 	}
-	r := hostsRun{replacer{plane: p, client: client, links: ask.KnownLinks(p)}, e, map[string][]operator.Link{}}
+	r := hostsRun{replacer{plane: p, client: client, links: ask.KnownLinks(p)}, e, map[string][]operator.Link{}, catchUp}
 	for _, l := range r.links {
 		r.byHost[l.Host] = append(r.byHost[l.Host], l)
 	}
@@ -77,6 +79,7 @@ func (r hostsRun) install(ctx context.Context, at *fanout.One, o install.Options
 	if f := fault.Of(err); f != nil {
 		return what, fault.New(f.Exit, f.Code, "the agent is installed, but fleet cannot set its name and labels: %w", err).WithHint("%s", f.Hint)
 	}
+	r.catchUp.Add(m.ID)
 	return what, r.settle(ctx, *m, o, at.Notef)
 }
 

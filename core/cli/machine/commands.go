@@ -2,13 +2,16 @@
 // transfer and delete.
 package machine
 
-import "fleet.example/fleet/core/command"
+import (
+	"fleet.example/fleet/core/command"
+	"fleet.example/fleet/core/workstation/reach"
+)
 
 // Commands returns the commands of this package.
-func Commands() []*command.Command {
+func Commands(via reach.Reach) []*command.Command {
 	return []*command.Command{
 		deleteCommand(),
-		labelCommand(),
+		labelCommand(via),
 		lsCommand(),
 		overviewCommand(),
 		renameCommand(),

@@ -2,6 +2,7 @@ package machine
 
 import (
 	"context"
+	"slices"
 	"strings"
 
 	"fleet.example/fleet/core/client/planeclient"
@@ -12,6 +13,8 @@ import (
 	"fleet.example/fleet/core/workstation/ask"
 	"fleet.example/fleet/core/workstation/fanout"
 	"fleet.example/fleet/core/workstation/operator"
+	"fleet.example/fleet/core/workstation/reach"
+	"fleet.example/fleet/core/workstation/release"
 )
 
 var labelSpec = fanout.Spec{Does: "label", Trailing: isLabelChange}
@@ -20,19 +23,20 @@ func isLabelChange(arg string) bool {
 	return strings.Contains(arg, "=") || arg != "-" && strings.HasSuffix(arg, "-")
 }
 
-func labelCommand() *command.Command {
+func labelCommand(via reach.Reach) *command.Command {
+	catchUp := new(release.CatchUp)
 	return &command.Command{
 		Name:    "label",
 		Args:    "MACHINE…|SELECTOR K=V… K-…",
 		Summary: "set labels with K=V, or remove them with K-",
-		Help:    "With --all or a selector, omit MACHINE.",
-		Flags:   command.JSONFlags(true).With(labelSpec.Flags()...),
+		Help:    "With --all or a selector, omit MACHINE.\n\n" + release.CatchUpHelp,
+		Flags:   slices.Concat(command.JSONFlags(true), catchUp.Flags(), labelSpec.Flags()),
 		Max:     -1,
-		Run:     runLabel,
+		Run:     func(ctx context.Context, c *command.Call) error { return runLabel(ctx, c, via, catchUp) },
 	}
 }
 
-func runLabel(ctx context.Context, c *command.Call) error {
+func runLabel(ctx context.Context, c *command.Call, via reach.Reach, catchUp *release.CatchUp) error {
 	selection, err := labelSpec.Parse(c)
 	if err != nil {
 		return err
@@ -51,8 +55,13 @@ func runLabel(ctx context.Context, c *command.Call) error {
 	if err != nil {
 		return err
 	}
+	defer catchUp.Leave(ctx, c, via)
 	return selection.Each(ctx, c, machines, func(ctx context.Context, one *fanout.One) (fanout.Outcome, error) {
-		return labelOne(ctx, plane, client, one, req)
+		outcome, err := labelOne(ctx, plane, client, one, req)
+		if err == nil {
+			catchUp.Add(one.ID)
+		}
+		return outcome, err
 	}, nil)
 }
 

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"slices"
 	"strings"
 	"time"
@@ -14,8 +15,10 @@ import (
 	"fleet.example/fleet/core/depot"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/text/nameset"
 	"fleet.example/fleet/core/workstation/ask"
 	"fleet.example/fleet/core/workstation/operator"
+	"fleet.example/fleet/core/workstation/release"
 	"fleet.example/fleet/core/workstation/team"
 	"fleet.example/fleet/core/workstation/view"
 )
@@ -38,7 +41,8 @@ that a person has stopped.
 A silent machine is absent although its agent did not say that it stops. Orders are stuck if the
 machine is present, and one has waited 15 minutes for a blocker or for another order, or has
 processes that the agent cannot end. In a team, fleet also names the machines that may still
-accept a key that the team has removed. A built-in depot needs attention when it is 75% full.
+accept a key that the team has removed, and those that are behind a release with no order on its
+way. A built-in depot needs attention when it is 75% full.
 
 fleet without arguments prints the same. It waits only three seconds for the plane, and its
 exit code is 0 even without a login or a plane.`,
@@ -116,12 +120,15 @@ func printOverview(ctx context.Context, c *command.Call) error {
 	within, cancel := context.WithTimeout(ctx, usageWithin)
 	defer cancel()
 	usage := operator.DepotUsage(within, c)
+	within, cancel = context.WithTimeout(ctx, releasesWithin)
+	defer cancel()
+	releases := release.ConcernsOf(within, c, plane)
 	if c.WantsJSON() {
-		return c.Print(overviewDoc{doc, remains, usage})
+		return c.Print(overviewDoc{doc, remains, usage, releases})
 	}
 	n := doc.Machines
 	head := fmt.Sprintf("%s: %s, %d accepting work, %d stopped", client.URL(), view.Count(n.All, "machine", "machines"), n.Accepting, n.Stopped)
-	local := teamConcerns(plane, remains)
+	local := append(teamConcerns(plane, remains), releaseConcerns(releases)...)
 	if usage != nil && usage.Percent() >= fullDepot {
 		local = append(local, []string{fmt.Sprintf("  the depot is %d%% full", usage.Percent()), "fleet depot show"})
 	} else if usage != nil {
@@ -132,15 +139,39 @@ func printOverview(ctx context.Context, c *command.Call) error {
 }
 
 const (
-	usageWithin = 2 * time.Second // how long the overview waits for the depot
-	fullDepot   = 75              // the percentage from which the depot needs attention
+	usageWithin    = 2 * time.Second  // how long the overview waits for the depot
+	releasesWithin = 10 * time.Second // how long it waits for the releases
+	fullDepot      = 75               // the percentage from which the depot needs attention
 )
 
 // overviewDoc adds to the plane's overview what only the person's computer knows.
 type overviewDoc struct {
 	wire.Overview
 	team.Remains
-	Depot *depot.Usage `json:"depot,omitempty"`
+	Depot    *depot.Usage      `json:"depot,omitempty"`
+	Releases *release.Concerns `json:"releases,omitempty"`
+}
+
+// releaseConcerns returns at most two table rows.
+func releaseConcerns(found *release.Concerns) (rows [][]string) {
+	if found == nil {
+		return nil
+	}
+	add := func(problem, next string) {
+		rows = append(rows, []string{"  " + view.Fit(view.Clean(problem), 46), next})
+	}
+	if found.Error != "" {
+		add("cannot read the releases: "+found.Error, "fleet release ls")
+	}
+	if len(found.Stopped) > 0 {
+		add("no machine catches up with "+strings.Join(found.Stopped, ", "), "fleet release ls")
+	}
+	behind := slices.Concat(slices.Collect(maps.Values(found.Behind))...)
+	slices.SortFunc(behind, nameset.Compare)
+	if behind = slices.Compact(behind); len(behind) > 0 {
+		add(fmt.Sprintf("%d behind, with no order: %s", len(behind), strings.Join(behind, ", ")), "fleet release sync")
+	}
+	return rows
 }
 
 // teamConcerns returns at most two table rows.

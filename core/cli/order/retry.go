@@ -41,8 +41,8 @@ run on a machine, fleet names it.
 In a team with a depot, every full member can retry a batch, with the files that the depot has of
 it. Its signer must still be in the team, and a limited key must still be allowed what it has signed.
 Otherwise run this on the computer that submitted the batch, which keeps the command for 30 days.
-Nothing keeps variables or standard input.
-Give them again with --env, --env-file and -i; fleet checks that they are the same. If
+Only a release keeps variables and standard input.
+For another batch, give them again with --env, --env-file and -i; fleet checks that they are the same. If
 the window of the batch has closed, choose a new one with --expires.
 
 fleet prints the ID of the batch. With --wait, it follows the new orders as fleet run does, and
@@ -78,7 +78,14 @@ func runRetry(ctx context.Context, c *command.Call, via reach.Reach, opts *retry
 		return err
 	}
 	defer o.Close()
-	r, err := batch.FindRetry(ctx, o, opts.order)
+	named, err := batch.FindNamed(ctx, o, opts.order)
+	if err != nil {
+		return err
+	}
+	if about := named.Batch().About; about != nil && about.Release != nil {
+		return retryRelease(ctx, c, o, named, values, opts)
+	}
+	r, err := named.Retry(ctx, o)
 	if err != nil {
 		return err
 	}

@@ -17,9 +17,10 @@ import (
 // runOptions holds the flags of fleet run and fleet order submit.
 type runOptions struct {
 	orderOptions
-	detach bool
-	group  bool
-	wait   bool // only for fleet order submit
+	release releaseOptions // only for fleet run
+	detach  bool
+	group   bool
+	wait    bool // only for fleet order submit
 	// submitOnly is set for fleet order submit. Its orders do not wait for earlier ones and have the ID of their batch, and
 	// its results say whether they were submitted.
 	submitOnly bool
@@ -48,6 +49,8 @@ a private directory, $FLEET_FILES, which is removed at the end. The command star
 --dir or -w is given. If they do not arrive, the exit code is 125.
 
 ` + eachHelp + `
+
+` + releaseHelp + `
 
 ` + phasesHelp + `
 
@@ -78,6 +81,7 @@ as this command.`,
 		Replaceable: true,
 		Flags: slices.Concat(
 			command.JSONFlags(true),
+			command.Flags{opts.release.flag()},
 			opts.flags(time.Hour, "end the command after it has run for `D`; 0 means no limit"),
 			command.Flags{command.Bool(&opts.detach, "detach", "print the ID of the batch and do not wait"), fanout.GroupFlag(&opts.group)},
 			runSpec.Flags(),
@@ -111,6 +115,9 @@ func (opts *runOptions) run(ctx context.Context, c *command.Call, via reach.Reac
 		return err
 	}
 	defer client.Close()
+	if opts.release.set {
+		return opts.publish(ctx, c, client, selection, job)
+	}
 	if job.Machines, err = selection.Machines(ctx, c, client.FindMachine); err != nil {
 		return err
 	}

@@ -32,6 +32,11 @@ func (s *Submitter) OpenAdmitted(ctx context.Context, m fanout.Machine) error {
 	return err
 }
 
+// OpenAdmitted is Submitter.OpenAdmitted for the machine with this ID.
+func (o *Client) OpenAdmitted(ctx context.Context, machine string) error {
+	return o.submitter.OpenAdmitted(ctx, fanout.Machine{ID: machine})
+}
+
 // openAdmitted gets the sealed address of a machine that this computer or its team admitted in advance, opens it and
 // stores it. Until a team's machine has joined, it returns the one-time address without storing it. For other machines,
 // and if the plane has no sealed address, it returns "known" unchanged.

@@ -38,8 +38,17 @@ type repeated struct {
 	record *operator.Submission
 }
 
-// FindRetry returns the retry for the failed machines that an ORDER argument names.
-func FindRetry(ctx context.Context, o *Client, word string) (*retry, error) {
+// Named is a batch, or the one order of it, that an ORDER argument names.
+type Named struct{ found, whole *Found }
+
+// Batch returns the whole batch.
+func (n *Named) Batch() *wire.Batch { return n.whole.Batch }
+
+// Orders returns the orders that the argument names.
+func (n *Named) Orders() []wire.OrderRecord { return n.found.Orders }
+
+// FindNamed returns what fleet order retry works on.
+func FindNamed(ctx context.Context, o *Client, word string) (*Named, error) {
 	found, err := o.Find(ctx, word)
 	if err != nil {
 		return nil, err
@@ -54,6 +63,12 @@ func FindRetry(ctx context.Context, o *Client, word string) (*retry, error) {
 		return nil, fault.New(fault.Refused, planeclient.CodeNoBatches, "cannot retry %s, because the plane did not know batches when it was submitted", word).
 			WithHint("submit the command again with another --id")
 	}
+	return &Named{found, whole}, nil
+}
+
+// Retry returns the retry for the machines that have failed.
+func (n *Named) Retry(ctx context.Context, o *Client) (*retry, error) {
+	found, whole := n.found, n.whole
 	r := &retry{batch: *whole.Batch, members: map[string]bool{}, again: map[string]repeated{}, memos: map[*operator.Submission]*memo{}}
 	local := o.Plane.Submissions()
 	if err := r.readRecords(ctx, o, local, whole.Orders); err != nil {

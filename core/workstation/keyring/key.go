@@ -39,6 +39,14 @@ func (k *Key) NeedsTouch() (bool, error) {
 	return strings.HasPrefix(k.Signer.PublicKey().Type(), "sk-"), nil
 }
 
+// PublicKey finds the key, and returns its public half.
+func (k *Key) PublicKey() (ssh.PublicKey, error) {
+	if _, err := k.NeedsTouch(); err != nil {
+		return nil, err
+	}
+	return k.Signer.PublicKey(), nil
+}
+
 // Sign returns the SSHSIG of a message.
 func (k *Key) Sign(message []byte, namespace string) ([]byte, error) {
 	touch, err := k.NeedsTouch()

@@ -75,14 +75,6 @@ func (k *signingKey) Sign(message []byte, namespace string) ([]byte, error) {
 	return k.Key.Sign(message, namespace)
 }
 
-// PublicKey implements teamlist.SigningKey.
-func (k *signingKey) PublicKey() (ssh.PublicKey, error) {
-	if _, err := k.NeedsTouch(); err != nil {
-		return nil, err
-	}
-	return k.Signer.PublicKey(), nil
-}
-
 // editWithin is how long a command waits for another one that writes the directory, and may be waiting for a touch.
 const editWithin = 2 * time.Minute
 

@@ -43,7 +43,7 @@ func Merge(ctx context.Context, c *command.Call, p *operator.Plane, signKey stri
 			c.Notef("  %s", line)
 		}
 	}
-	if err := agree(ctx, c, yes, "Join the sides into this list (yes/no)? "); err != nil {
+	if err := c.Agree(ctx, yes, "Join the sides into this list (yes/no)? "); err != nil {
 		return false, err
 	}
 	replaced, err := editor.Writer.Merge(sides, roster)
@@ -51,18 +51,6 @@ func Merge(ctx context.Context, c *command.Call, p *operator.Plane, signKey stri
 		return false, listFault(err)
 	}
 	return true, editor.finishList(ctx, replaced, true)
-}
-
-// agree asks at a terminal. Elsewhere, the command itself is the agreement.
-func agree(ctx context.Context, c *command.Call, yes bool, question string) error {
-	if yes || !c.Interactive() || c.WantsJSON() {
-		return nil
-	}
-	agreed, err := c.Confirm(ctx, question)
-	if err != nil || agreed {
-		return err
-	}
-	return fault.New(fault.Refused, "not_confirmed", "nothing was changed")
 }
 
 // differences describes how the keys of "next" differ from those of "was".

@@ -30,7 +30,7 @@ func Upgrade(ctx context.Context, c *command.Call, p *operator.Plane, signKey st
 			return fault.New(fault.Refused, "team_invalid", "the team's directory names no plane").WithHint("fleet team save --all")
 		}
 		showTakenOver(c, editor.Accepted)
-		if err := agree(ctx, c, yes, "Take these over, and make every colleague update fleet (yes/no)? "); err != nil {
+		if err := c.Agree(ctx, yes, "Take these over, and make every colleague update fleet (yes/no)? "); err != nil {
 			return err
 		}
 		if err := editor.Writer.Upgrade(); err != nil {

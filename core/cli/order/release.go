@@ -1,0 +1,93 @@
+package order
+
+import (
+	"cmp"
+	"context"
+	"strings"
+
+	"fleet.example/fleet/core/command"
+	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/workstation/batch"
+	"fleet.example/fleet/core/workstation/fanout"
+	"fleet.example/fleet/core/workstation/release"
+)
+
+// releaseHelp explains --release in the help of fleet run.
+const releaseHelp = `With --release, the team remembers the run, and machines that return or come later catch up with
+it (fleet help release). It selects only by names and by the labels that the team has signed. A
+version never changes, but giving it again adds entries of --each and missing orders. A new version
+without --each keeps the previous entries.`
+
+// releaseOptions holds --release.
+type releaseOptions struct {
+	text string
+	set  bool
+}
+
+func (o *releaseOptions) flag() command.Flag {
+	return command.String(&o.text, "release", "", "publish the run as `NAME=VERSION`").SetAnywhere(&o.set)
+}
+
+// draft returns the version that the command line gives, without its job.
+func (opts *runOptions) draft(selection *fanout.Selection) (d release.Draft, err error) {
+	var hasVersion bool
+	d.Name, d.Version, hasVersion = strings.Cut(opts.release.text, "=")
+	switch {
+	case !hasVersion:
+		return d, fault.Usagef("--release needs NAME=VERSION, such as till=v4")
+	case opts.idSet || opts.replacesSet || opts.repair:
+		return d, fault.Usagef("--release cannot be used with --id, --replaces or --repair")
+	}
+	if err := cmp.Or(wire.CheckReleaseName(d.Name), wire.CheckReleaseVersion(d.Version)); err != nil {
+		return d, fault.Usagef("--release %q: %w", opts.release.text, err)
+	}
+	d.Each = batch.EachDir(opts.each.dir)
+	d.Pacing = opts.batchPacing
+	d.Machines, err = release.SelectionOf(selection)
+	return d, err
+}
+
+// publish is fleet run --release.
+func (opts *runOptions) publish(ctx context.Context, c *command.Call, client *batch.Client, selection *fanout.Selection, job batch.Job) error {
+	draft, err := opts.draft(selection)
+	if err != nil {
+		return err
+	}
+	draft.Job = job
+	book, err := release.Open(ctx, client)
+	if err != nil {
+		return err
+	}
+	if selection.DryRun {
+		machines, err := book.Machines(draft)
+		if err != nil {
+			return err
+		}
+		return selection.Each(ctx, c, machines, nil, nil)
+	}
+	sent, err := book.Publish(ctx, draft)
+	if err != nil {
+		return err
+	}
+	return book.Follow(ctx, sent, release.Following{Many: selection.Many(), Group: opts.group, Detach: opts.detach})
+}
+
+// retryRelease is fleet order retry for a batch of a release, which has everything in the depot.
+func retryRelease(ctx context.Context, c *command.Call, client *batch.Client, named *batch.Named, values batch.Values, opts *retryOptions) error {
+	if len(values.Env) > 0 || len(values.Input) > 0 || opts.each.dirSet {
+		return fault.Usagef("a release keeps its variables, input and entries, so do not give them again")
+	}
+	book, err := release.Open(ctx, client)
+	if err != nil {
+		return err
+	}
+	sent, err := book.Retry(ctx, named.Batch(), named.Orders(), release.RetryOptions{New: opts.addNew, WithEach: opts.each.withEach, Window: &opts.window})
+	if err != nil {
+		return err
+	}
+	if !opts.wait && !c.WantsJSON() {
+		noteRetried(c, sent.Members)
+	}
+	return book.Follow(ctx, sent, release.Following{Many: named.Batch().Counts.All > 1, Detach: !opts.wait})
+}

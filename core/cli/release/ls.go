@@ -1,0 +1,158 @@
+package release
+
+import (
+	"cmp"
+	"context"
+	"strconv"
+
+	"fleet.example/fleet/core/command"
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/workstation/reach"
+	"fleet.example/fleet/core/workstation/release"
+	"fleet.example/fleet/core/workstation/view"
+)
+
+const schemaReleases = "fleet.releases/v1"
+
+type listDoc struct {
+	Schema   string            `json:"schema"`
+	Releases []release.Summary `json:"releases"`
+}
+
+func lsCommand(via reach.Reach) *command.Command {
+	return &command.Command{
+		Name:    "ls",
+		Args:    "[NAME…]",
+		Summary: "show the releases, and which machines have them",
+		Help: `fleet counts the machines of each release, also the absent ones, and names those that are not
+current. With NAME, it lists every machine.
+
+  current    it has the last good version, or the one that is being tried
+  behind     it lacks that version; an order may be on its way
+  failed     its order has failed, or it has a version that is not good
+  unhealthy  it is current, and the version's --verify fails now
+
+The states are the plane's word. --json always has all machines.`,
+		Max:   -1,
+		Flags: command.JSONFlags(false),
+		Run: func(ctx context.Context, c *command.Call) error {
+			return withBook(ctx, c, via, "", func(book *release.Book) error { return runLs(ctx, c, book) })
+		},
+	}
+}
+
+func runLs(ctx context.Context, c *command.Call, book *release.Book) error {
+	list, err := book.List(ctx, c.Args)
+	switch {
+	case err != nil:
+		return err
+	case c.WantsJSON():
+		return c.Print(listDoc{schemaReleases, list})
+	case len(list) == 0:
+		c.Notef("the team has no releases; publish one with: fleet run --release NAME=VERSION")
+		return nil
+	}
+	if err := releaseTable(list).Write(view.ScreenOf(c)); err != nil {
+		return err
+	}
+	for _, r := range list {
+		if len(c.Args) > 0 && len(r.Machines) > 0 {
+			c.Stdout.Printf("\n")
+			err = cmp.Or(err, machineTable(r).Write(view.ScreenOf(c)))
+		}
+		printRemarks(c, r, len(c.Args) == 0)
+	}
+	return err
+}
+
+func releaseTable(list []release.Summary) *view.Grid {
+	table := &view.Grid{Head: []string{"RELEASE", "GOOD", "FOR", "CURRENT", "BEHIND", "FAILED", "UNHEALTHY"}, Flex: []int{2}}
+	for _, r := range list {
+		good, machines := "-", "-"
+		if r.Good != nil {
+			good = r.Good.Version
+		}
+		if r.Latest != nil {
+			machines = r.For.String()
+		}
+		n := r.Counts
+		table.Add(append(view.Words(r.Name, good, machines, strconv.Itoa(n.Current)), count(n.Behind, view.Warning), count(n.Failed, view.Bad), count(n.Unhealthy, view.Bad))...)
+	}
+	return table
+}
+
+func count(n int, shade view.Shade) view.Cell {
+	if n == 0 {
+		shade = view.Plain
+	}
+	return view.Cell{Text: strconv.Itoa(n), Shade: shade}
+}
+
+var shades = map[string]view.Shade{release.Current: view.Good, release.Behind: view.Warning, release.Failed: view.Bad, release.Unhealthy: view.Bad}
+
+func machineTable(r release.Summary) *view.Grid {
+	table := &view.Grid{Head: []string{"MACHINE", "PRESENCE", "RELEASE", "STATE", "ORDER"}, Flex: []int{4}}
+	for _, m := range r.Machines {
+		has := "-"
+		if m.Version != "" {
+			has = r.Name + "=" + m.Version
+		}
+		table.Add(view.Cell{Text: m.Name}, view.Cell{Text: m.Presence, Shade: view.ShadeOf(m.Presence)}, view.Cell{Text: has},
+			view.Cell{Text: m.State, Shade: shades[m.State]}, view.Cell{Text: cmp.Or(m.Why, "-")})
+	}
+	return table
+}
+
+// printRemarks says what needs attention in a release, and what to do about it.
+func printRemarks(c *command.Call, r release.Summary, withMachines bool) {
+	var lines []string
+	if p := r.Problem; p != nil {
+		lines = append(lines, view.Clean(p.Message), "  "+view.Clean(p.Hint))
+	}
+	if v := r.Latest; v != nil && v.State != release.Good {
+		lines = append(lines, view.Clean(r.Name+"="+v.Version+" of "+v.SignedBy+" "+release.StateWords(v.State)+": "+command.Quote("fleet", "order", "show", v.Batch)))
+	}
+	for _, g := range groupMachines(r) {
+		if withMachines {
+			lines = append(lines, r.Name+": "+g.words+": "+view.Names(g.names))
+		}
+	}
+	if len(r.Lacking()) > 0 {
+		lines = append(lines, "to leave the missing orders: fleet release sync "+r.Name)
+	}
+	if len(lines) > 0 {
+		c.Stdout.Printf("\n")
+	}
+	for _, line := range lines {
+		c.Stdout.Printf("%s\n", line)
+	}
+}
+
+type group struct {
+	words string
+	names []string
+}
+
+// groupMachines returns the machines that are not current, by state and cause.
+func groupMachines(r release.Summary) (groups []group) {
+	index := map[string]int{}
+	for _, m := range r.Machines {
+		if m.State == release.Current {
+			continue
+		}
+		words := m.State
+		if m.Presence != wire.Present && m.State == release.Behind {
+			words += " and away"
+		}
+		if m.Why != "" {
+			words += " (" + view.Clean(m.Why) + ")"
+		}
+		if _, has := index[words]; !has {
+			index[words] = len(groups)
+			groups = append(groups, group{words: words})
+		}
+		g := &groups[index[words]]
+		g.names = append(g.names, view.Clean(m.Name))
+	}
+	return groups
+}

@@ -1,0 +1,48 @@
+// Package release has fleet release. Package workstation/release decides what its commands store and submit.
+package release
+
+import (
+	"context"
+
+	"fleet.example/fleet/core/command"
+	"fleet.example/fleet/core/workstation/batch"
+	"fleet.example/fleet/core/workstation/reach"
+	"fleet.example/fleet/core/workstation/release"
+)
+
+// Command returns fleet release.
+func Command(via reach.Reach) *command.Command {
+	return &command.Command{
+		Name:    "release",
+		Summary: "keep machines at the current version of your software",
+		Help: `A release is a run that the team remembers. fleet run --release NAME=VERSION publishes a version:
+it stores the scripts, files, variables and options in the depot, sealed for the team, and leaves
+the orders. A release needs a team, also for one person, and a depot.
+
+A version is good once its canaries have succeeded, or one machine if there are none, and for as
+long as its batch has not failed. A machine that returns or comes later gets only the last good
+version. fleet admit, approve, install and label leave the orders that a machine lacks, and fleet
+release sync does so for all machines. The plane starts nothing by itself.
+
+A machine refuses a version that was signed before the one that it has. It keeps the --verify
+script of its version as a health check.
+
+A program named fleet-release on your PATH replaces this command.`,
+		Replaceable: true,
+		Sub:         []*command.Command{lsCommand(via), syncCommand(via), backCommand(via), removeCommand(via), keepCommand(via)},
+	}
+}
+
+// withBook reads the team's releases, and calls use().
+func withBook(ctx context.Context, c *command.Call, via reach.Reach, signKey string, use func(*release.Book) error) error {
+	client, err := batch.Open(c, via, signKey)
+	if err != nil {
+		return err
+	}
+	defer client.Close()
+	book, err := release.Open(ctx, client)
+	if err != nil {
+		return err
+	}
+	return use(book)
+}

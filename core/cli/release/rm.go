@@ -1,0 +1,90 @@
+package release
+
+import (
+	"context"
+	"fmt"
+
+	"fleet.example/fleet/core/command"
+	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/workstation/batch/follow"
+	"fleet.example/fleet/core/workstation/keyring"
+	"fleet.example/fleet/core/workstation/reach"
+	"fleet.example/fleet/core/workstation/release"
+	"fleet.example/fleet/core/workstation/view"
+)
+
+const schemaChange = "fleet.release/v1"
+
+// changeDoc names the version that a command has worked on.
+type changeDoc struct {
+	Schema string `json:"schema"`
+	wire.ReleaseMark
+	DryRun bool `json:"dry_run,omitempty"`
+}
+
+func newChangeDoc(mark wire.ReleaseMark, dryRun bool) changeDoc {
+	return changeDoc{schemaChange, mark, dryRun}
+}
+
+// changeOptions holds the flags of fleet release rm and keep.
+type changeOptions struct {
+	name, signKey string
+	yes           bool
+}
+
+func (o *changeOptions) flags() command.Flags {
+	return command.JSONFlags(false).With(command.Bool(&o.yes, "yes", "do not ask at a terminal"), keyring.Flag(&o.signKey))
+}
+
+func removeCommand(via reach.Reach) *command.Command {
+	opts := new(changeOptions)
+	return &command.Command{
+		Name:    "rm",
+		Args:    "NAME",
+		Summary: "forget a release",
+		Help: `fleet removes the versions, files and entries from the depot. The machines get an order to forget
+the version and its check, which replaces the release's waiting orders. What the release has
+installed stays. fleet does not wait for the machines.`,
+		Min:        1,
+		Max:        1,
+		Positional: []*string{&opts.name},
+		Flags:      opts.flags(),
+		Run: func(ctx context.Context, c *command.Call) error {
+			return withBook(ctx, c, via, opts.signKey, func(book *release.Book) error { return runRemove(ctx, c, book, opts) })
+		},
+	}
+}
+
+func runRemove(ctx context.Context, c *command.Call, book *release.Book, opts *changeOptions) error {
+	r, err := book.Find(opts.name)
+	if err != nil {
+		return err
+	}
+	if err := c.Agree(ctx, opts.yes, fmt.Sprintf("Forget %s with all its versions, files and entries? [y/N] ", r.Name)); err != nil {
+		return err
+	}
+	sent, err := book.Remove(ctx, r)
+	if err != nil {
+		return err
+	}
+	told, missed := 0, 0
+	for _, m := range sent.Members {
+		if m.Err == nil {
+			told++
+			continue
+		}
+		missed++
+		follow.NoteFailure(c, m.Label(), m.Err)
+	}
+	if c.WantsJSON() {
+		err = c.Print(newChangeDoc(sent.Version, false))
+	} else {
+		_, err = c.Stdout.Printf("removed %s; %s an order to forget it\n", r.Name, view.Count(told, "machine has", "machines have"))
+	}
+	if missed > 0 {
+		return fault.New(fault.Partial, "partial", "%s no order to forget %s", view.Count(missed, "machine has", "machines have"), r.Name).
+			WithHint("to try again: fleet release sync")
+	}
+	return err
+}

@@ -1,0 +1,85 @@
+package release
+
+import (
+	"context"
+	"slices"
+
+	"fleet.example/fleet/core/command"
+	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/workstation/batch"
+	"fleet.example/fleet/core/workstation/keyring"
+	"fleet.example/fleet/core/workstation/reach"
+	"fleet.example/fleet/core/workstation/release"
+)
+
+const schemaSync = "fleet.release-sync/v1"
+
+type syncDoc struct {
+	Schema string         `json:"schema"`
+	DryRun bool           `json:"dry_run"`
+	Steps  []release.Step `json:"steps"`
+}
+
+type syncOptions struct {
+	release.Sync
+	each    string
+	eachSet bool
+	signKey string
+}
+
+func syncCommand(via reach.Reach) *command.Command {
+	opts := new(syncOptions)
+	return &command.Command{
+		Name:    "sync",
+		Args:    "[NAME…]",
+		Summary: "leave the orders that machines lack",
+		Help: `Each machine that lacks the last good version of a release gets an order for it, with the
+release's pacing. That includes machines whose orders have expired. fleet does not wait for them.
+It also removes the versions that nobody needs from the depot.
+
+--each adds entries for further machines to one release. An entry that the release has never
+changes; publish a new version for that.
+
+You can repeat the command. It prints nothing if there is nothing to do, so it suits cron. It
+signs orders, so it needs the key of a full member there.
+
+The exit code is 3 if a release is held, or if a machine cannot get its order.`,
+		Max: -1,
+		Flags: command.JSONFlags(false).With(
+			command.Bool(&opts.DryRun, "dry-run", "only say which orders are missing"),
+			command.Bool(&opts.Failed, "failed", "also repeat the orders that have failed"),
+			command.String(&opts.each, "each", "", "first add the entries in `DIR` that the release lacks").SetAnywhere(&opts.eachSet),
+			batch.WithEachFlag(&opts.WithEach),
+			keyring.Flag(&opts.signKey),
+		),
+		Run: func(ctx context.Context, c *command.Call) error {
+			opts.Names = c.Args
+			opts.Each = batch.EachDir(opts.each)
+			if opts.eachSet && (opts.each == "" || len(c.Args) != 1) {
+				return fault.Usagef("--each needs a directory, and the name of one release")
+			}
+			return withBook(ctx, c, via, opts.signKey, func(book *release.Book) error { return runSync(ctx, c, book, opts) })
+		},
+	}
+}
+
+func runSync(ctx context.Context, c *command.Call, book *release.Book, opts *syncOptions) error {
+	steps, err := book.Sync(ctx, opts.Sync)
+	if err != nil && len(steps) == 0 {
+		return err
+	}
+	if !c.WantsJSON() {
+		release.NoteSteps(c, steps, release.Noting{DryRun: opts.DryRun, Withheld: opts.DryRun || c.Interactive()})
+	} else if err := c.Print(syncDoc{schemaSync, opts.DryRun, steps}); err != nil {
+		return err
+	}
+	switch {
+	case err != nil:
+		return err
+	case slices.ContainsFunc(steps, release.Step.HasFailed):
+		return fault.New(fault.Partial, "partial", "some machines still lack their orders")
+	case len(steps) == 0 && c.Interactive() && !c.WantsJSON():
+		c.Notef("no machine lacks an order")
+	}
+	return nil
+}

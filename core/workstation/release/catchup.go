@@ -1,0 +1,122 @@
+package release
+
+import (
+	"context"
+	"slices"
+	"sync"
+	"time"
+
+	"fleet.example/fleet/core/command"
+	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/workstation/batch"
+	"fleet.example/fleet/core/workstation/operator"
+	"fleet.example/fleet/core/workstation/reach"
+	"fleet.example/fleet/core/workstation/team"
+	"fleet.example/fleet/core/workstation/view"
+)
+
+// CatchUp holds the flags of a command that adds machines to releases, and collects those machines.
+type CatchUp struct {
+	Skip, WithEach bool
+
+	mu       sync.Mutex
+	machines map[string]bool
+}
+
+// Add notes the ID of a machine for Leave. It is safe for concurrent use.
+func (o *CatchUp) Add(machine string) {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	if o.machines == nil {
+		o.machines = map[string]bool{}
+	}
+	o.machines[machine] = true
+}
+
+// CatchUpHelp explains CatchUp in the help of a command.
+const CatchUpHelp = `In a team with releases, fleet leaves an order for each release that a machine now lacks
+(fleet help release).`
+
+// Flags returns --no-releases and --with-each.
+func (o *CatchUp) Flags() command.Flags {
+	return command.Flags{
+		command.Bool(&o.Skip, "no-releases", "leave no orders for the releases that the machines lack"),
+		batch.WithEachFlag(&o.WithEach),
+	}
+}
+
+// Leave saves the team's entries, and leaves the orders that the added machines lack. It writes only to standard
+// error. The command has done its own work, so a failure is only a warning.
+func (o *CatchUp) Leave(ctx context.Context, c *command.Call, via reach.Reach) {
+	if o.Skip || len(o.machines) == 0 || ctx.Err() != nil {
+		return
+	}
+	steps, err := o.leave(ctx, c, via)
+	NoteSteps(c, steps, Noting{Withheld: true})
+	if err != nil {
+		command.PrintError(c.Stderr.Raw(), "fleet", fault.Of(err))
+	}
+	if err != nil || slices.ContainsFunc(steps, func(s Step) bool { return s.Error != nil }) {
+		c.Notef("fleet: the machines may lack releases; to try again, run: fleet release sync")
+	}
+}
+
+func (o *CatchUp) leave(ctx context.Context, c *command.Call, via reach.Reach) ([]Step, error) {
+	p, err := operator.KnownPlane(c)
+	if err != nil || !p.Team().Chained() || team.SaveNow(ctx, c, p) != nil {
+		return nil, nil // team.Around tries again, and says why the team lacks the change
+	}
+	client, err := batch.Open(c, via, "")
+	if err != nil {
+		return nil, err
+	}
+	defer client.Close()
+	b, err := OpenIfAny(ctx, client)
+	if b == nil {
+		return nil, err
+	}
+	return b.Sync(ctx, Sync{WithEach: o.WithEach, only: o.machines})
+}
+
+// Noting says how NoteSteps describes the steps.
+type Noting struct {
+	DryRun   bool
+	Withheld bool // also name the machines whose entries are withheld
+}
+
+// NoteSteps tells a person what a Sync has done. It prints nothing for no steps.
+func NoteSteps(c *command.Call, steps []Step, how Noting) {
+	for _, s := range steps {
+		what := s.Release + "=" + s.Version
+		if s.Version == "" {
+			what = "the removal of " + s.Release
+		}
+		switch {
+		case s.Error != nil:
+			noteError(c, "fleet", *s.Error)
+		case len(s.Machines) == 0:
+		case how.DryRun:
+			c.Notef("would leave %s for %s", what, view.Names(s.Machines))
+		default:
+			c.Notef("left %s for %s, until %s (batch %s)", what, view.Names(s.Machines), s.ExpiresAt.Local().Format(time.DateTime), view.Clean(s.Batch))
+		}
+		missed := slices.DeleteFunc(slices.Clone(s.Missed), func(m Miss) bool { return m.Error.Code == batch.CodeWithheld && !how.Withheld })
+		for len(missed) > 0 {
+			why := missed[0].Error
+			var names []string
+			missed = slices.DeleteFunc(missed, func(m Miss) bool {
+				same := m.Error.Message == why.Message
+				if same {
+					names = append(names, m.Machine)
+				}
+				return same
+			})
+			noteError(c, "fleet: "+what+": "+view.Names(names), why)
+		}
+	}
+}
+
+func noteError(c *command.Call, prefix string, e wire.ErrorDetail) {
+	command.PrintError(c.Stderr.Raw(), prefix, fault.New(fault.Refused, e.Code, "%s", e.Message).WithHint("%s", e.Hint))
+}

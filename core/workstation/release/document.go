@@ -1,0 +1,161 @@
+package release
+
+import (
+	"crypto/sha256"
+	"encoding/hex"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"strconv"
+	"strings"
+	"time"
+
+	"fleet.example/fleet/core/depot"
+	"fleet.example/fleet/core/protocol/teamlist"
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/workstation/operator"
+)
+
+// shelfPrefix begins the names of all objects.
+const shelfPrefix = "releases/"
+
+// Kinds of objects.
+const (
+	kindVersion = "version"
+	kindVerdict = "verdict"
+	kindEntries = "entries"
+	kindCopies  = "copies"
+	kindFiles   = "files"
+)
+
+// object is the name of an object on the shelf. Nothing has verified it.
+type object struct {
+	name    string
+	release string
+	kind    string
+	number  int64
+	signer  string // see signerTag; empty for kindFiles
+}
+
+// parseObject skips names that it does not understand, so that a later version can add some.
+func parseObject(name string) (o object, valid bool) {
+	rest, below := strings.CutPrefix(name, shelfPrefix)
+	release, file, _ := strings.Cut(rest, "/")
+	parts := strings.Split(file, ".")
+	if !below || len(parts) < 3 || wire.CheckReleaseName(release) != nil {
+		return o, false
+	}
+	number, err := strconv.ParseInt(parts[1], 10, 64)
+	o = object{name: name, release: release, kind: parts[0], number: number}
+	if o.kind != kindFiles {
+		o.signer = parts[2]
+	}
+	return o, err == nil && number > 0
+}
+
+// signerTag stands for a fingerprint in the name of a document.
+func signerTag(fingerprint string) string {
+	sum := sha256.Sum256([]byte(fingerprint))
+	return hex.EncodeToString(sum[:8])
+}
+
+func filesPrefix(release string, number int64) string {
+	return fmt.Sprintf("%s%s/%s.%d.", shelfPrefix, release, kindFiles, number)
+}
+
+// header begins each document, and binds it to its name.
+type header struct {
+	Kind    string          `json:"kind"` // with kindPrefix
+	Team    teamlist.Digest `json:"team"`
+	Release string          `json:"release"`
+	Number  int64           `json:"number"`
+}
+
+// kindPrefix keeps a document apart from the files of a team's directory, whose signatures have the same namespace.
+const kindPrefix = "release-"
+
+func (h header) head() header { return h }
+
+// objectOf returns the name under which a signed document is kept.
+func (h header) objectOf(file teamlist.File, signer string) object {
+	o := object{release: h.Release, kind: strings.TrimPrefix(h.Kind, kindPrefix), number: h.Number, signer: signerTag(signer)}
+	o.name = fmt.Sprintf("%s%s/%s.%d.%s.%s", shelfPrefix, o.release, o.kind, o.number, o.signer, file.Digest().Short())
+	return o
+}
+
+// versionDoc has in plain text what a job needs, which cannot open the body.
+type versionDoc struct {
+	header
+	Version string `json:"version"` // empty if the release is removed
+	// First is the number of the release's first version. It decides the sequence of releases.
+	First int64 `json:"first"`
+	// Submitter has the batch that publishes the version, and Canary is the number of successes that prove it.
+	Submitter string `json:"submitter"`
+	Canary    int    `json:"canary"`
+	// Files and Entries are the numbers in the names of the version's files and entries, or 0.
+	Files    int64      `json:"files,omitempty"`
+	Entries  int64      `json:"entries,omitempty"`
+	EachName wire.Exact `json:"each_name,omitempty"`
+	// Digest tells whether the same version is given again. It is a batch.SlowDigest, because the body may hold secrets.
+	Digest []byte `json:"digest"`
+	Body   []byte `json:"body"`
+}
+
+// body is the sealed part of a version.
+type body struct {
+	Work     operator.Work         `json:"work"` // its Files has only the last names
+	Env      map[string]wire.Exact `json:"env,omitempty"`
+	Input    []byte                `json:"input,omitempty"`
+	Pacing   wire.Pacing           `json:"pacing"`
+	Machines Selection             `json:"machines"`
+	Files    *depot.KeptFiles      `json:"files,omitempty"`
+}
+
+// Format implements fmt.Formatter, so that the values cannot be printed by mistake.
+func (body) Format(f fmt.State, _ rune) { fmt.Fprint(f, "[release]") }
+
+type verdictDoc struct {
+	header
+	State string    `json:"state"` // Good, Failed or Cancelled
+	Round int       `json:"round"` // of the batch
+	At    time.Time `json:"at"`
+}
+
+type entriesDoc struct {
+	header
+	At     time.Time `json:"at"`     // of two entries with one name, the earlier counts
+	Sealed []byte    `json:"sealed"` // a map[string]entry, by the name of the machine
+}
+
+type copiesDoc struct {
+	header
+	Copies map[string]*wire.OrderEach `json:"copies"` // see copyTag
+}
+
+type document interface {
+	header | versionDoc | verdictDoc | entriesDoc | copiesDoc
+	head() header
+}
+
+// signedDoc is a document whose signature is correct. Nobody has judged the signer.
+type signedDoc[T document] struct {
+	doc    T
+	signer string // a fingerprint
+}
+
+var errMalformed = errors.New("it is not what its name says")
+
+// openDocument verifies and parses an object. It skips unknown fields.
+func openDocument[T document](team teamlist.Digest, o object, file teamlist.File) (s signedDoc[T], err error) {
+	if len(file) > depot.MaxObject {
+		return s, errMalformed
+	}
+	if s.signer, err = file.Signer(); err != nil {
+		return s, err
+	}
+	want := header{kindPrefix + o.kind, team, o.release, o.number}
+	if json.Unmarshal(file.Text(), &s.doc) != nil || s.doc.head() != want || want.objectOf(file, s.signer) != o {
+		return s, errMalformed
+	}
+	return s, nil
+}

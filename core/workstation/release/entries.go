@@ -1,0 +1,247 @@
+package release
+
+import (
+	"bytes"
+	"context"
+	"crypto/rand"
+	"crypto/sha256"
+	"encoding/hex"
+	"errors"
+	"maps"
+	"os"
+	"slices"
+
+	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/protocol/order"
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/workstation/batch"
+	"fleet.example/fleet/core/workstation/fanout"
+	"fleet.example/fleet/core/workstation/view"
+)
+
+// entry is what one machine gets of --each.
+type entry struct {
+	Archive []byte `json:"archive"`
+	Digest  string `json:"digest"` // random, because a job sees it
+}
+
+// entrySet has the entries that the versions from one number on share. It reads them when they are needed.
+type entrySet struct {
+	book    *Book
+	release *Release
+	number  int64
+	name    wire.Exact
+
+	entries map[string]entry           // by the name of the machine; nil until they are read
+	copies  map[string]*wire.OrderEach // by copyTag; likewise
+	// The next two have what the depot does not have yet.
+	newEntries map[string]entry
+	newCopies  map[string]*wire.OrderEach
+}
+
+// entriesOf returns nil for a version without --each.
+func (b *Book) entriesOf(v *Version) *entrySet {
+	r := v.release
+	if v.Entries != 0 && r.sets[v.Entries] == nil {
+		r.sets[v.Entries] = &entrySet{book: b, release: r, number: v.Entries, name: v.EachName,
+			newEntries: map[string]entry{}, newCopies: map[string]*wire.OrderEach{}}
+	}
+	return r.sets[v.Entries]
+}
+
+// copyTag names the copy for a machine. It tells nothing to somebody who lacks the address.
+func copyTag(to batch.EachReceiver) string {
+	sum := sha256.Sum256([]byte(to.Address.String() + "\x00" + to.Name))
+	return hex.EncodeToString(sum[:16])
+}
+
+// counting returns the documents of one kind whose names show a key that may add entries.
+func (s *entrySet) counting(kind string) []object {
+	return slices.DeleteFunc(s.release.objects(kind, s.number), func(o object) bool { return !s.book.mayAddEntries(s.book.signerOf(o), o.release) })
+}
+
+func (s *entrySet) readCopies(ctx context.Context) error {
+	if s.copies != nil {
+		return nil
+	}
+	docs, err := read[copiesDoc](ctx, s.book, s.counting(kindCopies))
+	if err != nil {
+		return err
+	}
+	s.copies = map[string]*wire.OrderEach{}
+	for _, d := range docs {
+		if s.book.mayAddEntries(d.signer, s.release.Name) {
+			maps.Copy(s.copies, d.doc.Copies)
+		}
+	}
+	return nil
+}
+
+func (s *entrySet) readEntries(ctx context.Context) error {
+	if s.entries != nil {
+		return nil
+	}
+	docs, err := read[entriesDoc](ctx, s.book, s.counting(kindEntries))
+	if err != nil {
+		return err
+	}
+	slices.SortFunc(docs, func(x, y signedDoc[entriesDoc]) int { return y.doc.At.Compare(x.doc.At) })
+	entries := map[string]entry{}
+	for _, d := range docs {
+		if !s.book.mayAddEntries(d.signer, s.release.Name) {
+			continue
+		}
+		part, err := unseal[map[string]entry](s.book, d.doc.Sealed)
+		if err != nil {
+			return err
+		}
+		maps.Copy(entries, part)
+	}
+	s.entries = entries
+	return nil
+}
+
+// maxEntriesBytes limits the archives of one set together.
+const maxEntriesBytes = 64 << 20
+
+// add is addMissing, but returns an error if the directory has another entry for a machine than the set.
+func (s *entrySet) add(ctx context.Context, dir batch.EachDir) error {
+	changed, err := s.addMissing(ctx, dir)
+	if len(changed) > 0 {
+		return fault.New(fault.Refused, codeDiffers, "the version has other entries for %s, and an entry never changes", view.Names(changed)).
+			WithHint("publish the new entries under a new version")
+	}
+	return err
+}
+
+// addMissing takes up the entries of a directory that the set lacks, also those for machines that do not exist yet.
+func (s *entrySet) addMissing(ctx context.Context, dir batch.EachDir) (changed []string, _ error) {
+	if err := s.readEntries(ctx); err != nil {
+		return nil, err
+	}
+	files, err := os.ReadDir(string(dir))
+	if err != nil {
+		return nil, fault.Usagef("cannot use --each: %w", err)
+	}
+	size := 0
+	for _, file := range files {
+		name := file.Name()
+		if wire.CheckName(name) != nil { // such as .git
+			continue
+		}
+		archive, err := dir.Archive(name, s.name)
+		if err != nil {
+			return nil, err
+		}
+		if size += len(archive); size > maxEntriesBytes {
+			return nil, fault.Usagef("the entries in %s are larger than %d MiB together", string(dir), maxEntriesBytes>>20)
+		}
+		if known, has := s.entries[name]; !has {
+			s.entries[name] = entry{archive, rand.Text()}
+			s.newEntries[name] = s.entries[name]
+		} else if !bytes.Equal(known.Archive, archive) {
+			changed = append(changed, name)
+		}
+	}
+	return changed, nil
+}
+
+// source returns the entries for orders. It seals a copy if the depot has none, which store() then adds.
+func (s *entrySet) source(ctx context.Context) batch.EachSource {
+	return func(to batch.EachReceiver) (*wire.OrderEach, error) {
+		if err := s.readCopies(ctx); err != nil {
+			return nil, err
+		}
+		tag := copyTag(to)
+		if each := s.copies[tag]; each != nil && each.Name == s.name {
+			return each, nil
+		}
+		if to.Unjoined != nil {
+			return nil, to.Unjoined
+		}
+		err := s.readEntries(ctx)
+		if errors.Is(err, errNoTeamKey) {
+			return nil, fault.New(fault.NotFound, batch.CodeNoEntry, "no order, because nobody has sealed an entry of %s for the machine", s.release.Name).
+				WithHint("a full member does that with: fleet release sync")
+		}
+		if err != nil {
+			return nil, err
+		}
+		e, has := s.entries[to.Name]
+		if !has {
+			return nil, fault.New(fault.NotFound, batch.CodeNoEntry, "no order, because %s has no entry with the machine's name", s.release.Name).
+				WithHint("to add it: fleet release sync %s --each DIR", s.release.Name)
+		}
+		each, err := batch.SealEach(s.name, e.Archive, e.Digest, to.Address)
+		if err != nil {
+			return nil, err
+		}
+		s.copies[tag], s.newCopies[tag] = each, each
+		return each, nil
+	}
+}
+
+// sealFor makes the copies that a job needs for these machines, as far as they may have an entry.
+func (s *entrySet) sealFor(ctx context.Context, machines []*machine) error {
+	p := s.book.client.Plane
+	source := s.source(ctx)
+	for _, m := range machines {
+		known, err := p.Address(m.ID)
+		if err != nil {
+			return err
+		}
+		address, err := order.ParseAddress(known.Value)
+		if err != nil {
+			continue
+		}
+		to, err := batch.ReceiverOf(p, fanout.Machine{ID: m.ID, Name: m.Name}, address, false)
+		if err != nil {
+			continue
+		}
+		if _, err := source(to); err != nil && fault.Of(err).Code != batch.CodeNoEntry && fault.Of(err).Code != batch.CodeWithheld {
+			return err
+		}
+	}
+	return nil
+}
+
+// store writes the new entries and copies. s may be nil.
+func (s *entrySet) store(ctx context.Context) error {
+	if s == nil {
+		return nil
+	}
+	b, r := s.book, s.release
+	for _, part := range inParts(s.newEntries, func(e entry) int { return len(e.Archive) }) {
+		sealed, err := seal(b, part)
+		if err != nil {
+			return err
+		}
+		if err := write(ctx, b, r, entriesDoc{b.header(kindEntries, r.Name, s.number), b.now().UTC(), sealed}, "the entries of "+r.Name); err != nil {
+			return err
+		}
+	}
+	clear(s.newEntries)
+	for _, part := range inParts(s.newCopies, func(e *wire.OrderEach) int { return len(e.Sealed) }) {
+		if err := write(ctx, b, r, copiesDoc{b.header(kindCopies, r.Name, s.number), part}, "the machines' copies of the entries of "+r.Name); err != nil {
+			return err
+		}
+	}
+	clear(s.newCopies)
+	return nil
+}
+
+// partBytes is the size from which a document takes no further entry. Encoded twice, it still fits into an object.
+const partBytes = 3 << 20
+
+func inParts[T entry | *wire.OrderEach](all map[string]T, size func(T) int) (parts []map[string]T) {
+	room := 0
+	for key, value := range all {
+		if room <= 0 {
+			parts = append(parts, map[string]T{})
+			room = partBytes
+		}
+		parts[len(parts)-1][key] = value
+		room -= len(key) + size(value)
+	}
+	return parts
+}

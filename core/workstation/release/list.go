@@ -1,0 +1,169 @@
+package release
+
+import (
+	"cmp"
+	"context"
+	"errors"
+
+	"fleet.example/fleet/core/command"
+	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/workstation/batch"
+	"fleet.example/fleet/core/workstation/operator"
+	"fleet.example/fleet/core/workstation/reach"
+)
+
+// Summary is the state of one release, as fleet release ls --json prints it.
+type Summary struct {
+	Name string `json:"name"`
+	// Latest is the version that was published last. Good is the one that machines get if they return or come later.
+	Latest *VersionSummary `json:"latest"`
+	Good   *VersionSummary `json:"good"`
+	For    Selection       `json:"for"`
+	// Problem says why no member signs orders for the release.
+	Problem  *wire.ErrorDetail `json:"problem,omitempty"`
+	Counts   Counts            `json:"counts"`
+	Machines []MachineSummary  `json:"machines"`
+}
+
+// VersionSummary describes a version.
+type VersionSummary struct {
+	Version  string    `json:"version"`
+	Number   int64     `json:"number"`
+	SignedAt wire.Time `json:"signed_at"`
+	SignedBy string    `json:"signed_by"`
+	State    string    `json:"state"` // Good, Unproven, Failed or Cancelled
+	Batch    string    `json:"batch"` // as PERSON:ID
+}
+
+// Counts counts the machines of a release by their states.
+type Counts struct {
+	Current   int `json:"current"`
+	Behind    int `json:"behind"`
+	Failed    int `json:"failed"`
+	Unhealthy int `json:"unhealthy"`
+}
+
+// MachineSummary is the state of one machine in a release.
+type MachineSummary struct {
+	ID       string `json:"id"`
+	Name     string `json:"name"`
+	Presence string `json:"presence"`
+	State    string `json:"state"`   // Current, Behind, Failed or Unhealthy
+	Version  string `json:"version"` // empty if it has none
+	// Order is the ID of the order that is on its way or has failed. Why describes it for a person.
+	Order    string `json:"order,omitempty"`
+	OnItsWay bool   `json:"on_its_way"`
+	Why      string `json:"why,omitempty"`
+}
+
+// Lacking returns the names of the machines that are behind a good version, with no order on its way.
+func (s Summary) Lacking() (names []string) {
+	for _, m := range s.Machines {
+		if s.Good != nil && m.State == Behind && !m.OnItsWay {
+			names = append(names, m.Name)
+		}
+	}
+	return names
+}
+
+// List returns the named releases, or all of them.
+func (b *Book) List(ctx context.Context, names []string) ([]Summary, error) {
+	releases, err := b.named(names)
+	if err != nil {
+		return nil, err
+	}
+	list := []Summary{}
+	for _, r := range releases {
+		if !r.exists() && r.later == "" {
+			continue
+		}
+		sum := Summary{Name: r.Name, Machines: []MachineSummary{}}
+		problem := r.checkComplete()
+		if r.exists() {
+			err := b.summarize(ctx, r, &sum)
+			if err != nil && fault.Of(err).Code != CodeHeld {
+				return nil, err
+			}
+			problem = cmp.Or(problem, err)
+		}
+		if f := fault.Of(problem); f != nil {
+			sum.Problem = &wire.ErrorDetail{Code: f.Code, Message: f.Msg, Hint: f.Hint}
+		}
+		list = append(list, sum)
+	}
+	return list, nil
+}
+
+// summarize fills in as much as it can, also for a release that is held.
+func (b *Book) summarize(ctx context.Context, r *Release, sum *Summary) error {
+	s, err := b.survey(ctx, r)
+	if err != nil {
+		return err
+	}
+	sum.Latest, sum.Good, sum.For = b.describe(s.latest), b.describe(s.good), s.target().opened.Machines
+	counts := map[string]*int{Current: &sum.Counts.Current, Behind: &sum.Counts.Behind, Failed: &sum.Counts.Failed, Unhealthy: &sum.Counts.Unhealthy}
+	for _, m := range s.machines {
+		*counts[m.state]++
+		one := MachineSummary{ID: m.ID, Name: m.label(), Presence: m.report.Presence, State: m.state, Version: m.has.Version, OnItsWay: m.onItsWay(), Why: m.why()}
+		if m.order != nil {
+			one.Order = m.order.ID
+		}
+		sum.Machines = append(sum.Machines, one)
+	}
+	return cmp.Or(b.held(s.target()), b.held(s.latest))
+}
+
+func (b *Book) describe(v *Version) *VersionSummary {
+	if v == nil {
+		return nil
+	}
+	return &VersionSummary{Version: v.Version, Number: v.Number, SignedAt: wire.Time{Time: v.Mark().Time()}, SignedBy: b.personOf(v.signer),
+		State: v.judged.state, Batch: v.Submitter + ":" + v.batchID()}
+}
+
+// Concerns is what needs attention in a team's releases.
+type Concerns struct {
+	// Behind has, by release, the machines that lack its good version and have no order on its way.
+	Behind map[string][]string `json:"behind,omitempty"`
+	// Stopped has the releases for which no member signs orders.
+	Stopped []string `json:"stopped,omitempty"`
+	// Error says why the releases could not be read.
+	Error string `json:"error,omitempty"`
+}
+
+// ConcernsOf returns nil if nothing needs attention, or if the person has no releases or may not read them.
+func ConcernsOf(ctx context.Context, c *command.Call, p *operator.Plane) *Concerns {
+	if !p.Team().Chained() {
+		return nil
+	}
+	list, err := listIfAny(ctx, c)
+	if err != nil && !errors.Is(err, errNoTeamKey) {
+		return &Concerns{Error: fault.Of(err).Msg}
+	}
+	found := &Concerns{Behind: map[string][]string{}}
+	for _, r := range list {
+		if r.Problem != nil {
+			found.Stopped = append(found.Stopped, r.Name)
+		} else if names := r.Lacking(); names != nil {
+			found.Behind[r.Name] = names
+		}
+	}
+	if len(found.Behind)+len(found.Stopped) == 0 {
+		return nil
+	}
+	return found
+}
+
+func listIfAny(ctx context.Context, c *command.Call) ([]Summary, error) {
+	client, err := batch.Open(c, reach.OverLinks(), "")
+	if err != nil {
+		return nil, err
+	}
+	defer client.Close()
+	b, err := OpenIfAny(ctx, client)
+	if b == nil {
+		return nil, err
+	}
+	return b.List(ctx, nil)
+}

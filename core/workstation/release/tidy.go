@@ -1,0 +1,104 @@
+package release
+
+import (
+	"context"
+	"slices"
+	"time"
+
+	"fleet.example/fleet/core/protocol/wire"
+)
+
+// unfinishedFor is how long files and entries may wait for the document of their version.
+const unfinishedFor = 24 * time.Hour
+
+// tidy records what the plane has shown about a release, and removes the versions that nobody needs. A job removes only
+// what it has written.
+func (b *Book) tidy(ctx context.Context, r *Release) error {
+	if r.latest() == nil || r.later != "" {
+		return nil
+	}
+	kept, err := b.needed(ctx, r)
+	if err != nil {
+		return err
+	}
+	for _, v := range kept {
+		if err := b.record(ctx, v); err != nil {
+			return err
+		}
+	}
+	unneeded := b.unneeded(r, kept)
+	if len(unneeded) == 0 {
+		return nil
+	}
+	own, err := b.ownKey()
+	if err != nil {
+		return err
+	}
+	if own.Kind() != wire.SignerFull {
+		unneeded = slices.DeleteFunc(unneeded, func(o object) bool { return !r.isWrittenBy(o, own.Fingerprint) })
+	}
+	return b.remove(ctx, r, unneeded)
+}
+
+// needed returns the latest version, the last two good ones, and those that a machine may be downloading.
+func (b *Book) needed(ctx context.Context, r *Release) ([]*Version, error) {
+	kept := []*Version{r.latest()}
+	good, err := b.lastGood(ctx, r)
+	if good != nil && err == nil {
+		var previous *Version
+		previous, err = b.previousGood(ctx, good)
+		kept = append(kept, good, previous)
+	}
+	if err == nil {
+		_, err = b.judge(ctx, r.latest())
+	}
+	for _, m := range b.machines {
+		for _, o := range m.report.Orders {
+			if o.Release != nil && o.Release.Name == r.Name && !wire.OrderEnded(o.State) && !slices.Contains(kept, r.version(o.Release.Number)) {
+				kept = append(kept, r.version(o.Release.Number))
+			}
+		}
+	}
+	return slices.DeleteFunc(kept, func(v *Version) bool { return v == nil }), err
+}
+
+// unneeded returns the objects that the kept versions do not use, with the documents of versions first.
+func (b *Book) unneeded(r *Release, kept []*Version) []object {
+	var versions, parts []object
+	for _, o := range r.shelved {
+		switch {
+		case slices.ContainsFunc(kept, func(v *Version) bool { return v.uses(o) }):
+		case o.kind == kindVersion && r.version(o.number) != nil:
+			versions = append(versions, o)
+		case !slices.Contains([]string{kindVerdict, kindFiles, kindEntries, kindCopies}, o.kind):
+		case slices.ContainsFunc(r.versions, func(v *Version) bool { return v.uses(o) }), b.now().Sub(time.UnixMilli(o.number)) > unfinishedFor:
+			parts = append(parts, o)
+		}
+	}
+	return append(versions, parts...)
+}
+
+func (v *Version) uses(o object) bool {
+	switch o.kind {
+	case kindFiles:
+		return o.number == v.Files
+	case kindEntries, kindCopies:
+		return o.number == v.Entries
+	}
+	return o.number == v.Number
+}
+
+func (r *Release) isWrittenBy(o object, fingerprint string) bool {
+	if o.kind != kindFiles {
+		return o.signer == signerTag(fingerprint)
+	}
+	uploader := r.version(o.number)
+	return uploader != nil && uploader.signer == fingerprint
+}
+
+// tryToTidy is tidy for a command that has done its work.
+func (b *Book) tryToTidy(ctx context.Context, r *Release) {
+	if err := b.tidy(ctx, r); err != nil && ctx.Err() == nil {
+		b.call.Notef("fleet: cannot bring %s up to date in the depot: %s; fleet release sync tries again", r.Name, err)
+	}
+}
