@@ -53,7 +53,7 @@ type Release struct {
 	// later says who knows a later number than the depot, or is empty.
 	later       string
 	laterNumber int64
-	sets        map[int64]*entrySet
+	sets        map[setID]*entrySet
 }
 
 // Version is one version of a release.
@@ -184,7 +184,7 @@ func (b *Book) release(name string) *Release {
 			return r
 		}
 	}
-	r := &Release{Name: name, sets: map[int64]*entrySet{}}
+	r := &Release{Name: name, sets: map[setID]*entrySet{}}
 	b.releases = append(b.releases, r)
 	return r
 }

@@ -66,7 +66,7 @@ func (b *Book) Back(ctx context.Context, previous *Version) (Sent, error) {
 	if err != nil {
 		return Sent{}, err
 	}
-	v.Files, v.Entries, v.EachName = previous.Files, previous.Entries, previous.EachName
+	v.Files, v.setID = previous.Files, previous.setID
 	d, err := b.deliver(ctx, v, slices.DeleteFunc(machines, (*machine).neverJoins), false)
 	if err != nil {
 		return Sent{}, err

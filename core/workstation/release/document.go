@@ -92,13 +92,20 @@ type versionDoc struct {
 	// Submitter has the batch that publishes the version, and Canary is the number of successes that prove it.
 	Submitter string `json:"submitter"`
 	Canary    int    `json:"canary"`
-	// Files and Entries are the numbers in the names of the version's files and entries, or 0.
-	Files    int64      `json:"files,omitempty"`
-	Entries  int64      `json:"entries,omitempty"`
-	EachName wire.Exact `json:"each_name,omitempty"`
+	// Files is the number in the names of the version's files, or 0.
+	Files int64 `json:"files,omitempty"`
+	setID
 	// Digest tells whether the same version is given again. It is a batch.SlowDigest, because the body may hold secrets.
 	Digest []byte `json:"digest"`
 	Body   []byte `json:"body"`
+}
+
+// setID names the entries of a version. It is empty if there are none.
+type setID struct {
+	Entries  int64      `json:"entries,omitempty"` // the number in their names
+	EachName wire.Exact `json:"each_name,omitempty"`
+	// EntriesBy is the key that began the set. No other limited key adds to it.
+	EntriesBy string `json:"entries_by,omitempty"`
 }
 
 // body is the sealed part of a version.

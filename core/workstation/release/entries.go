@@ -29,8 +29,7 @@ type entry struct {
 type entrySet struct {
 	book    *Book
 	release *Release
-	number  int64
-	name    wire.Exact
+	setID
 
 	entries map[string]entry           // by the name of the machine; nil until they are read
 	copies  map[string]*wire.OrderEach // by copyTag; likewise
@@ -42,11 +41,11 @@ type entrySet struct {
 // entriesOf returns nil for a version without --each.
 func (b *Book) entriesOf(v *Version) *entrySet {
 	r := v.release
-	if v.Entries != 0 && r.sets[v.Entries] == nil {
-		r.sets[v.Entries] = &entrySet{book: b, release: r, number: v.Entries, name: v.EachName,
+	if v.Entries != 0 && r.sets[v.setID] == nil {
+		r.sets[v.setID] = &entrySet{book: b, release: r, setID: v.setID,
 			newEntries: map[string]entry{}, newCopies: map[string]*wire.OrderEach{}}
 	}
-	return r.sets[v.Entries]
+	return r.sets[v.setID]
 }
 
 // copyTag names the copy for a machine. It tells nothing to somebody who lacks the address.
@@ -57,7 +56,12 @@ func copyTag(to batch.EachReceiver) string {
 
 // counting returns the documents of one kind whose names show a key that may add entries.
 func (s *entrySet) counting(kind string) []object {
-	return slices.DeleteFunc(s.release.objects(kind, s.number), func(o object) bool { return !s.book.mayAddEntries(s.book.signerOf(o), o.release) })
+	return slices.DeleteFunc(s.release.objects(kind, s.Entries), func(o object) bool { return !s.accepts(s.book.signerOf(o)) })
+}
+
+func (s *entrySet) accepts(signer string) bool {
+	name := s.release.Name
+	return s.book.trustOf(signer, name) == full || signer == s.EntriesBy && s.book.mayAddEntries(signer, name)
 }
 
 func (s *entrySet) readCopies(ctx context.Context) error {
@@ -70,7 +74,7 @@ func (s *entrySet) readCopies(ctx context.Context) error {
 	}
 	s.copies = map[string]*wire.OrderEach{}
 	for _, d := range docs {
-		if s.book.mayAddEntries(d.signer, s.release.Name) {
+		if s.accepts(d.signer) {
 			maps.Copy(s.copies, d.doc.Copies)
 		}
 	}
@@ -88,7 +92,7 @@ func (s *entrySet) readEntries(ctx context.Context) error {
 	slices.SortFunc(docs, func(x, y signedDoc[entriesDoc]) int { return y.doc.At.Compare(x.doc.At) })
 	entries := map[string]entry{}
 	for _, d := range docs {
-		if !s.book.mayAddEntries(d.signer, s.release.Name) {
+		if !s.accepts(d.signer) {
 			continue
 		}
 		part, err := unseal[map[string]entry](s.book, d.doc.Sealed)
@@ -129,7 +133,7 @@ func (s *entrySet) addMissing(ctx context.Context, dir batch.EachDir) (changed [
 		if wire.CheckName(name) != nil { // such as .git
 			continue
 		}
-		archive, err := dir.Archive(name, s.name)
+		archive, err := dir.Archive(name, s.EachName)
 		if err != nil {
 			return nil, err
 		}
@@ -153,7 +157,7 @@ func (s *entrySet) source(ctx context.Context) batch.EachSource {
 			return nil, err
 		}
 		tag := copyTag(to)
-		if each := s.copies[tag]; each != nil && each.Name == s.name {
+		if each := s.copies[tag]; each != nil && each.Name == s.EachName {
 			return each, nil
 		}
 		if to.Unjoined != nil {
@@ -172,7 +176,7 @@ func (s *entrySet) source(ctx context.Context) batch.EachSource {
 			return nil, fault.New(fault.NotFound, batch.CodeNoEntry, "no order, because %s has no entry with the machine's name", s.release.Name).
 				WithHint("to add it: fleet release sync %s --each DIR", s.release.Name)
 		}
-		each, err := batch.SealEach(s.name, e.Archive, e.Digest, to.Address)
+		each, err := batch.SealEach(s.EachName, e.Archive, e.Digest, to.Address)
 		if err != nil {
 			return nil, err
 		}
@@ -216,13 +220,13 @@ func (s *entrySet) store(ctx context.Context) error {
 		if err != nil {
 			return err
 		}
-		if err := write(ctx, b, r, entriesDoc{b.header(kindEntries, r.Name, s.number), b.now().UTC(), sealed}, "the entries of "+r.Name); err != nil {
+		if err := write(ctx, b, r, entriesDoc{b.header(kindEntries, r.Name, s.Entries), b.now().UTC(), sealed}, "the entries of "+r.Name); err != nil {
 			return err
 		}
 	}
 	clear(s.newEntries)
 	for _, part := range inParts(s.newCopies, func(e *wire.OrderEach) int { return len(e.Sealed) }) {
-		if err := write(ctx, b, r, copiesDoc{b.header(kindCopies, r.Name, s.number), part}, "the machines' copies of the entries of "+r.Name); err != nil {
+		if err := write(ctx, b, r, copiesDoc{b.header(kindCopies, r.Name, s.Entries), part}, "the machines' copies of the entries of "+r.Name); err != nil {
 			return err
 		}
 	}

@@ -109,7 +109,7 @@ func (b *Book) newVersion(ctx context.Context, r *Release, name string, work *bo
 func (b *Book) chooseEntries(ctx context.Context, v *Version, draft Draft) error {
 	r := v.release
 	if draft.Each != "" {
-		v.Entries, v.EachName = v.Number, draft.Job.Work.Each
+		v.setID = setID{v.Number, draft.Job.Work.Each, v.signer}
 		return b.entriesOf(v).add(ctx, draft.Each)
 	}
 	if !r.exists() {
@@ -120,7 +120,7 @@ func (b *Book) chooseEntries(ctx context.Context, v *Version, draft Draft) error
 		_, err := b.open(before)
 		return err
 	}
-	v.Entries, v.EachName, v.opened.Work.Each = before.Entries, before.EachName, before.EachName
+	v.setID, v.opened.Work.Each = before.setID, before.EachName
 	if slices.ContainsFunc(v.opened.Work.Files, func(path wire.Exact) bool { return lastName(path) == v.EachName }) {
 		return fault.Usagef("--file and the entries of %s both have the last name %s", r.Name, string(v.EachName))
 	}
@@ -244,6 +244,7 @@ func (w body) digest(number int64) ([]byte, error) {
 	w = w.shared()
 	w.Pacing, w.Files = wire.Pacing{}, nil
 	w.Work.Release, w.Work.Each = nil, ""
+	w.Work.Guarded = false
 	w.Work.NotBefore, w.Work.Until, w.Work.Life = time.Time{}, time.Time{}, 0
 	text, err := json.Marshal(w)
 	return batch.SlowDigest(strconv.AppendInt([]byte("fleet release "), number, 10), text), err

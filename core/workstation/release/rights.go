@@ -5,7 +5,6 @@ import (
 	"slices"
 
 	"fleet.example/fleet/core/fault"
-	"fleet.example/fleet/core/protocol/order"
 	"fleet.example/fleet/core/protocol/teamlist"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/workstation/batch"
@@ -109,7 +108,8 @@ func (w *body) job() batch.Job {
 	return batch.Job{Work: w.Work, Values: batch.Values{Env: w.Env, Input: w.Input}}
 }
 
-// checkSigner returns an error unless the key that has published a version could sign its orders today.
+// checkSigner returns an error unless the key that has published a version could sign its orders today. It confines
+// the work of a limited key as a machine would, because another key is about to sign it.
 func (b *Book) checkSigner(v *Version) error {
 	work, err := b.open(v)
 	if err != nil {
@@ -120,9 +120,10 @@ func (b *Book) checkSigner(v *Version) error {
 		return heldError(v, "the key of %s that published it was removed", b.personOf(v.signer))
 	}
 	job := work.job()
-	if err := order.Allows(key.Signer, job.Sample(b.now()), b.now()); err != nil {
+	if err := job.Confine(key.Signer, b.now()); err != nil {
 		return heldError(v, "it is outside the limits of %s: %s", key.Comment, err)
 	}
+	work.Work = job.Work
 	return nil
 }
 
