@@ -32,7 +32,7 @@ func TestReleasesGuideWorksWithBucket(t *testing.T) { // R51, R53
 	w.followsReleasesGuide(w.dir + "/s3")
 }
 
-// shops has the machines and the people of the guide. No machine has an SSH server.
+// shops has the machines and the people of the guide. No computer has a link to a machine.
 type shops struct {
 	*world // the computer of dana, who starts the team
 	mo, ci *computer
@@ -74,9 +74,7 @@ func (w *world) openShops() *shops {
 	}
 	s := &shops{world: w, mo: w.newComputer("mo"), ci: w.newComputer("ci"), page: string(page)}
 	s.near = w.host(lab.HostSpec{Accounts: []lab.Account{{Name: "kiosk-1"}, {Name: "kiosk-3"}, {Name: "office"}}})
-	s.far = w.host(lab.HostSpec{Accounts: []lab.Account{{Name: "kiosk-2"}}})
-	w.sh(s.near, "root", "systemctl disable --now ssh")
-	w.sh(s.far, "root", "systemctl disable --now ssh")
+	s.far = w.host(lab.HostSpec{Name: "far", Accounts: []lab.Account{{Name: "kiosk-2"}}})
 	w.must("fleet", "team", "init", w.dir+"/team")
 	w.must("fleet", "team", "add", "mo", "--key", s.mo.key+".pub", "--invite", w.dir+"/mo.invite")
 	s.mo.must("fleet", "team", "use", w.dir+"/team", "--invite-file", w.dir+"/mo.invite")
@@ -225,10 +223,6 @@ func (s *shops) planeMovesNothing() {
 		s.t.Errorf("fleet release sync has found something to do: %s", out)
 	}
 }
-
-
-
-
 
 func (s *shops) goesBack() {
 	s.types(s.mo.world, "Go back", 0)

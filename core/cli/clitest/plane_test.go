@@ -48,6 +48,7 @@ type machine struct {
 	seq    uint64
 	// claimed is the order that the machine has reported as running.
 	claimed wire.OrderOffer
+	kiosk   *kiosk // nil unless it reads orders
 }
 
 // steady and quick are check intervals. With steady, machines stay present during a script. With

@@ -36,7 +36,7 @@ func TestMain(m *testing.M) {
 		panic(err)
 	}
 	binaries = dir
-	if err := programs.Build(dir, []string{"-ldflags", "-s -X main.version=1.2.3"}, "fleet", "fleet-host", "planed"); err != nil {
+	if err := programs.Build(dir, []string{"-ldflags", "-s -X main.version=1.2.3"}, "fleet", "fleet-host", "planed", "depotd"); err != nil {
 		panic(err)
 	}
 	withSayingHost = filepath.Join(dir, "saying")
@@ -72,19 +72,22 @@ func TestScripts(t *testing.T) {
 			return os.MkdirAll(filepath.Join(e.WorkDir, "home"), 0o700)
 		},
 		Cmds: map[string]func(*testscript.TestScript, bool, []string){
-			"plane":   cmdPlane,
-			"machine": cmdMachine,
-			"person":  cmdPerson,
-			"link":    cmdLink,
-			"check":   cmdCheck,
-			"order":   cmdOrder,
-			"report":  cmdReport,
-			"address": cmdAddress,
-			"noorder": cmdNoOrder,
-			"mode":    cmdMode,
-			"lines":   cmdLines,
-			"width":   cmdWidth,
-			"until":   cmdUntil,
+			"plane":    cmdPlane,
+			"machine":  cmdMachine,
+			"person":   cmdPerson,
+			"link":     cmdLink,
+			"check":    cmdCheck,
+			"order":    cmdOrder,
+			"report":   cmdReport,
+			"address":  cmdAddress,
+			"noorder":  cmdNoOrder,
+			"depot":    cmdDepot,
+			"kiosk":    cmdKiosk,
+			"installs": cmdInstalls,
+			"mode":     cmdMode,
+			"lines":    cmdLines,
+			"width":    cmdWidth,
+			"until":    cmdUntil,
 		},
 	})
 }

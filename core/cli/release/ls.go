@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"strconv"
+	"strings"
 
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/protocol/wire"
@@ -107,7 +108,10 @@ func machineTable(r release.Summary) *view.Grid {
 func printRemarks(c *command.Call, r release.Summary, withMachines bool) {
 	var lines []string
 	if p := r.Problem; p != nil {
-		lines = append(lines, view.Clean(p.Message), "  "+view.Clean(p.Hint))
+		lines = append(lines, view.Clean(p.Message))
+		for hint := range strings.SplitSeq(p.Hint, "\n") {
+			lines = append(lines, "  "+view.Clean(hint))
+		}
 	}
 	if v := r.Latest; v != nil && v.State != release.Good {
 		lines = append(lines, view.Clean(r.Name+"="+v.Version+" of "+v.SignedBy+" "+release.StateWords(v.State)+": "+command.Quote("fleet", "order", "show", v.Batch)))

@@ -53,6 +53,7 @@ type Release struct {
 	// later says who knows a later number than the depot, or is empty.
 	later       string
 	laterNumber int64
+	laterBatch  string // a batch with open orders for that number, or ""
 	sets        map[setID]*entrySet
 }
 
@@ -300,6 +301,13 @@ func (b *Book) findLater(report wire.ReleaseReport, remembered map[string]int64)
 	for _, mark := range report.Latest {
 		note("the plane", mark)
 	}
+	for _, m := range report.Machines {
+		for _, o := range m.Orders {
+			if o.Release != nil && wire.CheckReleaseName(o.Release.Name) == nil && isOpen(&o) && b.release(o.Release.Name).laterNumber == o.Release.Number {
+				b.release(o.Release.Name).laterBatch = o.Submitter + ":" + o.Batch
+			}
+		}
+	}
 }
 
 // checkComplete returns an error if the depot has lost or hides a version.
@@ -307,9 +315,12 @@ func (r *Release) checkComplete() error {
 	if r.later == "" {
 		return nil
 	}
+	hint := fmt.Sprintf("restore the depot; if the version is lost, run fleet release rm %s, and publish it again", r.Name)
+	if r.laterBatch != "" {
+		hint += "\nif nobody has published that version: " + command.Quote("fleet", "order", "cancel", r.laterBatch)
+	}
 	return fault.New(fault.Refused, "release_missing", "the depot lacks the version of %s that was signed at %s, which %s knows",
-		r.Name, time.UnixMilli(r.laterNumber).Format(time.DateTime), r.later).
-		WithHint("restore the depot; if the version is lost, run fleet release rm %s, and publish it again", r.Name)
+		r.Name, time.UnixMilli(r.laterNumber).Format(time.DateTime), r.later).WithHint("%s", hint)
 }
 
 // nextNumber returns the number for a new version. It is the present time, unless a clock was ahead.

@@ -54,4 +54,6 @@ func isLearnedByJob(c *command.Call, p *operator.Plane) bool {
 }
 
 // SaveNow saves what the command has changed so far, for a command that goes on to rely on the signed entries.
-func SaveNow(ctx context.Context, c *command.Call, p *operator.Plane) error { return saveAfterCommand(ctx, c, p) }
+func SaveNow(ctx context.Context, c *command.Call, p *operator.Plane) error {
+	return saveAfterCommand(ctx, c, p)
+}

@@ -1,0 +1,186 @@
+package clitest
+
+import (
+	"archive/tar"
+	"bufio"
+	"bytes"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"os/exec"
+	"slices"
+	"strconv"
+	"strings"
+
+	"github.com/rogpeppe/go-internal/testscript"
+
+	"fleet.example/fleet/contrib/test/port"
+	"fleet.example/fleet/core/protocol/machinekey"
+	"fleet.example/fleet/core/protocol/order"
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/secret"
+	"fleet.example/fleet/core/workstation/operator"
+)
+
+// kiosk has what a machine needs to read the orders of releases, and to sign their results. It runs nothing.
+type kiosk struct {
+	address  order.Address
+	orderKey *order.Key
+	signing  *machinekey.Key
+	releases []wire.MachineRelease
+}
+
+// startDepot starts depotd, and returns the arguments with which fleet chooses it.
+func startDepot(dir, signers string) (use []string, stop func(), _ error) {
+	addr, err := port.Reserve()
+	if err != nil {
+		return nil, nil, err
+	}
+	cmd := exec.Command(bin("fleet"), "depot", "serve", "--data", dir, "--listen", addr, "--url", "https://"+addr, "--signers", signers)
+	cmd.Env = []string{"HOME=" + dir + "-home", "PATH=" + binaries}
+	out, err := cmd.StdoutPipe()
+	if err == nil {
+		err = cmd.Start()
+	}
+	if err != nil {
+		return nil, nil, err
+	}
+	stop = func() {
+		cmd.Process.Kill()
+		cmd.Wait()
+	}
+	for lines := bufio.NewScanner(out); lines.Scan(); {
+		if args, found := strings.CutPrefix(lines.Text(), "  fleet "); found {
+			return strings.Fields(args), stop, nil
+		}
+	}
+	stop()
+	return nil, nil, errors.New("the depot has not started")
+}
+
+// cmdDepot is the script command `depot SIGNERS`. It starts a depot in the directory "depot", and chooses it.
+func cmdDepot(ts *testscript.TestScript, _ bool, args []string) {
+	use, stop, err := startDepot(ts.MkAbs("depot"), ts.MkAbs(args[0]))
+	ts.Check(err)
+	ts.Defer(stop)
+	ts.Check(ts.Exec("fleet", use...))
+}
+
+// cmdKiosk is the script command `kiosk NAME…`. It admits present machines whose address and key this computer knows.
+func cmdKiosk(ts *testscript.TestScript, neg bool, args []string) {
+	for _, name := range args {
+		do(ts, neg, func(ctx context.Context) error { return current(ts).addKiosk(ctx, ts.Getenv, name) })
+	}
+}
+
+func (p *plane) addKiosk(ctx context.Context, getenv func(string) string, name string) error {
+	id, err := p.admit(ctx, name, nil)
+	if err != nil {
+		return err
+	}
+	k := new(kiosk)
+	if k.orderKey, err = order.NewKey(); err != nil {
+		return err
+	}
+	if k.signing, err = machinekey.Derive(secret.New(""), name); err != nil {
+		return err
+	}
+	k.address = order.Address{Audience: secret.Of(name).Digest().Hex(), Recipient: k.orderKey.Recipient()}
+	p.machines[name].kiosk = k
+	state, err := operator.DirsOf(getenv).OpenPlane(p.url)
+	if err != nil {
+		return err
+	}
+	body, _ := json.Marshal(wire.CheckBody{Lifecycle: wire.Lifecycle{State: wire.SaidRunning}, Readiness: new(wire.CheckReadiness), Answers: wire.AgentFeatures})
+	return errors.Join(state.KeepAddress(id, operator.Address{Name: name, Value: k.address.String()}), state.KeepMachineKey(id, k.signing.Public()),
+		p.check(ctx, name, string(body)))
+}
+
+// cmdInstalls is the script command `installs MACHINE NAME=VERSION [EXIT|unsigned]`. The machine must get an order for that
+// version, and reports its result. The order is written to MACHINE.order, and its entry of --each to MACHINE.each.
+func cmdInstalls(ts *testscript.TestScript, neg bool, args []string) {
+	do(ts, neg, func(ctx context.Context) error {
+		result := strings.Join(args[2:], "")
+		exit, _ := strconv.Atoi(result)
+		o, err := current(ts).install(ctx, args[0], exit, result != "unsigned")
+		if err != nil {
+			return err
+		}
+		if o.Release.String() != args[1] {
+			return fmt.Errorf("the order is for %s", o.Release)
+		}
+		entry, err := current(ts).machines[args[0]].kiosk.readEntry(o.Each)
+		text, _ := json.Marshal(o)
+		return errors.Join(err, os.WriteFile(ts.MkAbs(args[0]+".order"), text, 0o600), os.WriteFile(ts.MkAbs(args[0]+".each"), entry, 0o600))
+	})
+}
+
+func (k *kiosk) readEntry(each *wire.OrderEach) ([]byte, error) {
+	if each == nil {
+		return nil, nil
+	}
+	packed, err := k.orderKey.Decrypt(each.Sealed)
+	if err != nil {
+		return nil, err
+	}
+	archive := tar.NewReader(bytes.NewReader(packed))
+	if _, err := archive.Next(); err != nil {
+		return nil, err
+	}
+	return io.ReadAll(archive)
+}
+
+// install claims the next order of a kiosk, which must be that of a release, and reports its result.
+func (p *plane) install(ctx context.Context, name string, exit int, signs bool) (*wire.Order, error) {
+	m := p.machines[name]
+	var offer wire.OrderOffer
+	out, err := p.ask(ctx, name, wire.PathOrderClaim, `{"idle":true}`)
+	if err != nil || json.Unmarshal(out, &offer) != nil || offer.ID == "" {
+		return nil, fmt.Errorf("claim: %s, %w", out, err)
+	}
+	o, ticket, err := m.kiosk.open(offer.Sealed)
+	if err != nil {
+		return nil, err
+	}
+	report := wire.OrderReport{State: wire.OrderDone, Claim: offer.Claim, Exit: &exit}
+	if exit == 0 {
+		report.Releases = m.kiosk.keep(*o.Release)
+	}
+	if signs {
+		if report.Proof, err = (order.Result{Machine: m.id, Order: o.ID, Exit: exit}).Prove(m.kiosk.signing, ticket); err != nil {
+			return nil, err
+		}
+	}
+	body, _ := json.Marshal(report)
+	_, err = p.ask(ctx, name, strings.Replace(wire.PathOrderState, "{id}", offer.ID, 1), string(body))
+	return o, err
+}
+
+func (k *kiosk) open(sealed []byte) (*wire.Order, order.Ticket, error) {
+	content, _, err := k.orderKey.Open(sealed)
+	text := content
+	if err == nil && order.IsMember(content) {
+		text, _, err = order.ParseMember(content)
+	}
+	if err != nil {
+		return nil, order.Ticket{}, err
+	}
+	o, err := wire.ParseOrder(text)
+	if err != nil || o.Release == nil {
+		return nil, order.Ticket{}, fmt.Errorf("want the order of a release, got %s: %w", text, err)
+	}
+	ticket, err := k.address.Ticket(o, content)
+	return o, ticket, err
+}
+
+// keep returns all versions that the kiosk has afterwards.
+func (k *kiosk) keep(mark wire.ReleaseMark) []wire.MachineRelease {
+	k.releases = slices.DeleteFunc(k.releases, func(r wire.MachineRelease) bool { return r.Name == mark.Name })
+	if !mark.Removes() {
+		k.releases = append(k.releases, wire.MachineRelease{ReleaseMark: mark})
+	}
+	return append([]wire.MachineRelease{}, k.releases...)
+}
