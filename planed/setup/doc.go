@@ -9,7 +9,7 @@
 //   - A plane that has a person keeps its URL, and gets another owner's invitation only on request.
 //   - Nothing that the plane's account can read has the depot's secret, and the plane's files do not name the depot. The
 //     depot has only the digest of its own secret.
-//   - nginx is never left with a configuration of ours that it refuses.
+//   - Run withdraws a configuration that nginx refuses, and never reloads nginx with it.
 //
 // The package must not link the depot's code. It knows the depot as an administrator does: by its unit, its settings, its
 // file of signers and its certificate.

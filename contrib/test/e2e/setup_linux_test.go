@@ -111,6 +111,12 @@ test -z "$(find /var/lib/fleet ! -user fleet)"`)
 	w.sh(server, "root", `set -e
 for word in $(grep ^depot /home/dana/fleet.invite | cut -d' ' -f2); do if grep -rF -e "$word" /var/lib/fleet; then exit 1; fi; done`)
 
+	// The line about sharing the team works, and lets the colleague use the depot.
+	mo, _ := w.freshLaptop(server)
+	laptop.shows("", "team", "add", "mo", "--key", w.lab.KeyPath()+".pub", "--admin", "--invite", mo.dir+"/mo.invite")
+	mo.must("fleet", "team", "use", laptop.dir+"/fleet-team", "--invite-file", mo.dir+"/mo.invite", "--key", w.lab.KeyPath())
+	mo.must("fleet", "depot", "use", "https://"+server.Addr()+":8444", "--pin", strings.Fields(w.sh(server, "dana", "grep ^depot-pin ~/fleet.invite"))[1])
+
 	laptop.install(kiosk, "dana", "kiosk")
 	laptop.must("fleet", "host", "unlink", "kiosk")
 	laptop.must("fleet", "wait", "kiosk", "--for", "ready", "--timeout", longTimeout)
@@ -121,7 +127,7 @@ for word in $(grep ^depot /home/dana/fleet.invite | cut -d' ' -f2); do if grep -
 	if out, err := exec.CommandContext(t.Context(), "sh", "-ec", lose, laptop.dir).CombinedOutput(); err != nil {
 		t.Fatalf("%v: %s", err, out)
 	}
-	laptop.shows("by dana", "order", "show", "prices")
+	laptop.shows("by dana (SHA256:", "order", "show", "prices")
 	laptop.shows("tea 3", "order", "output", "prices")
 
 	w.setup(server, 0, "none, because somebody has logged in", url)
@@ -141,8 +147,9 @@ func TestSetupAndLoginOnBadDay(t *testing.T) {
 		t.Errorf("without root: %s", out)
 	}
 
-	// The first URL is that of another host, and so is the first invitation's.
-	w.setup(server, 0, "warning: cannot reach", "--url https://"+w.lab.PlaneAddr()+":8443")
+	// The account is missing, as after make install, and the first URL is that of another host.
+	w.sh(server, "root", "rmdir /var/lib/fleet /var/log/fleet && userdel fleet")
+	w.setup(server, 0, "created the account fleet\nwarning: cannot reach", "--url https://"+w.lab.PlaneAddr()+":8443")
 	laptop, invite := w.freshLaptop(server)
 	laptop.fails(9, "pin", "login", "--invite-file", invite)
 	w.setup(server, 0, "no longer at", url)
