@@ -31,7 +31,7 @@ or is gone. A new invitation ends no key; after a theft, first run planed recove
 		Flags: append(command.JSONFlags(false),
 			command.String(&opts.URL, "url", "", "`URL` at which machines and people reach the plane: https://HOST[:PORT]"),
 			command.String(&opts.DepotURL, "depot-url", "", "`URL` at which they reach the depot (default: the one that it has, or https://HOST:8444)"),
-			command.String(&opts.Owner, "owner", "", "`NAME` of the first owner (default: the account that has run sudo, or owner)"),
+			command.String(&opts.Owner, "owner", "", "`NAME` of the first owner (default: the account that has run sudo, or admin)"),
 			command.String(&opts.InviteFile, "invite-out", "fleet.invite", "write the invitation to `FILE`"),
 			command.Bool(&opts.NewInvitation, "new-invitation", "write a new invitation, also if somebody has logged in"),
 		),
@@ -48,7 +48,7 @@ func runSetup(ctx context.Context, c *command.Call, opts setup.Options) (err err
 	}
 	opts.DefaultOwner = c.Getenv("SUDO_USER")
 	if opts.DefaultOwner == "root" || wire.CheckName(opts.DefaultOwner) != nil {
-		opts.DefaultOwner = "owner"
+		opts.DefaultOwner = "admin"
 	}
 	opts.InviteUID, _ = strconv.Atoi(c.Getenv("SUDO_UID")) // without sudo, root keeps the file
 	if opts.InviteFile, err = filepath.Abs(opts.InviteFile); err != nil {
