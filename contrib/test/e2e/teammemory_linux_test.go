@@ -19,6 +19,13 @@ func TestTeamRemembersBatches(t *testing.T) { // R52
 	mo.says("freed the files", "order", "cancel", "--running", "given-up")
 	mo.fails(5, "no longer has the files", "order", "retry", "given-up")
 
+	later := w.saveScript("later", "the file of a cancelled batch")
+	w.must("fleet", "run", "kiosk", "--id", "holiday", "--file", later, "--not-before", "1h", "--detach", "--", "cat", "later")
+	mo.must("fleet", "order", "cancel", "holiday")
+	w.must("fleet", "depot", "show") // frees what needs no retry
+	mo.says("retry holiday --cancelled", "order", "retry", "holiday")
+	mo.says("the file of a cancelled batch", "order", "retry", "holiday", "--cancelled", "--not-before", "1s", "--wait")
+
 	ci := w.newComputer("ci")
 	allowed := w.saveScript("deploy.sh", "test -e ~/may-deploy")
 	w.must("fleet", "team", "add", "ci", "--key", ci.key+".pub", "--allow-script", allowed, "--allow-files")

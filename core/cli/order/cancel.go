@@ -38,8 +38,8 @@ orders have ended, 8 if some have yet to end, and 9 if a request was refused or 
 
 If an order has --undo, the first request starts the undo, and a second one ends the undo.
 
-Once all orders of a batch have ended, fleet frees the files that this computer or its team has
-put into the built-in depot for it.`,
+Once all orders of a batch have ended, fleet frees its files in the built-in depot. In a team, they
+stay for fleet order retry --cancelled, until you cancel the batch once more.`,
 		Min:        1,
 		Max:        1,
 		Positional: []*string{&opts.order},

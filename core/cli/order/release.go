@@ -82,7 +82,7 @@ func retryRelease(ctx context.Context, c *command.Call, client *batch.Client, na
 	if err != nil {
 		return err
 	}
-	sent, err := book.Retry(ctx, named.Batch(), named.Orders(), release.RetryOptions{New: opts.addNew, WithEach: opts.each.withEach, Window: &opts.window})
+	sent, err := book.Retry(ctx, named, release.RetryOptions{New: opts.addNew, WithEach: opts.each.withEach, Window: &opts.window})
 	if err != nil {
 		return err
 	}

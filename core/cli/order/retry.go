@@ -15,13 +15,14 @@ import (
 )
 
 type retryOptions struct {
-	order   string
-	addNew  bool
-	values  valueOptions
-	each    eachOptions
-	window  batch.Window
-	signKey string
-	wait    bool
+	order     string
+	addNew    bool
+	cancelled bool
+	values    valueOptions
+	each      eachOptions
+	window    batch.Window
+	signKey   string
+	wait      bool
 }
 
 func retryCommand(via reach.Reach) *command.Command {
@@ -52,7 +53,10 @@ has the same exit codes.`,
 		Positional: []*string{&opts.order},
 		Flags: slices.Concat(
 			command.JSONFlags(true),
-			command.Flags{command.Bool(&opts.addNew, "new", "add the machines that match the selector now")},
+			command.Flags{
+				command.Bool(&opts.addNew, "new", "add the machines that match the selector now"),
+				command.Bool(&opts.cancelled, "cancelled", "also repeat the orders that a person has cancelled"),
+			},
 			opts.values.flags(),
 			opts.each.flags(),
 			opts.window.Flags(),
@@ -82,6 +86,8 @@ func runRetry(ctx context.Context, c *command.Call, via reach.Reach, opts *retry
 	if err != nil {
 		return err
 	}
+	named.WithCancelled = opts.cancelled
+	defer named.NoteCancelled(c, opts.order)
 	if about := named.Batch().About; about != nil && about.Release != nil {
 		return retryRelease(ctx, c, o, named, values, opts)
 	}

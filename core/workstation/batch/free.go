@@ -28,9 +28,9 @@ import (
 // freeWithin limits the time that a command spends on freeing files.
 const freeWithin = 10 * time.Second
 
-// FreeFiles frees the files of the batches that have succeeded or were cancelled. "only" names one batch, or is empty.
+// FreeFiles frees the files of the batches that need no retry. "only" names one batch, or is empty.
 func (f *Finder) FreeFiles(ctx context.Context, d *operator.Depot, only string) error {
-	_, err := f.free(ctx, d, func(u *operator.Upload) bool { return only == "" || u.Batch == only }, needsNoRetry)
+	_, err := f.free(ctx, d, func(u *operator.Upload) bool { return only == "" || u.Batch == only }, f.needsNoRetry)
 	return err
 }
 
@@ -50,7 +50,7 @@ func (f *Finder) FreeTeamFiles(ctx context.Context, c *command.Call, d *operator
 	for _, id := range slices.DeleteFunc(ids, func(id string) bool { return !wire.IsOrderID(id) }) {
 		batches, failure := f.Client.Batches(ctx, id)
 		for _, b := range batches {
-			if needsNoRetry(b) && failure == nil {
+			if f.needsNoRetry(b) && failure == nil {
 				_, failure = f.freeRemembered(ctx, memory, b)
 			}
 		}
@@ -108,7 +108,11 @@ func (o *Client) freeOfColleague(ctx context.Context, of *wire.Batch) (freed int
 	return freed, err
 }
 
-func needsNoRetry(b wire.Batch) bool {
+// needsNoRetry does not count a team's cancelled batch, because a colleague has no other copy of its files.
+func (f *Finder) needsNoRetry(b wire.Batch) bool {
+	if f.Plane.Team().Chained() {
+		return b.State == wire.BatchDone && b.Counts.Succeeded == b.Counts.All
+	}
 	return b.State == wire.BatchCancelled || b.State == wire.BatchDone && b.Counts.Succeeded+b.Counts.States[wire.OrderCancelled] == b.Counts.All
 }
 
@@ -129,8 +133,11 @@ func (f *Finder) TryToFree(ctx context.Context, c *command.Call, only string) {
 }
 
 // FreeCancelled frees the files of a batch that the person has cancelled, if all of its orders have ended. That includes
-// a batch that has failed.
+// a batch that has failed. In a team, the batch must have ended before this command.
 func (o *Client) FreeCancelled(ctx context.Context, found *Found) {
+	if found.Batch != nil && found.Batch.EndedAt == nil && o.Plane.Team().Chained() {
+		return
+	}
 	if found.Batch == nil {
 		if len(found.Orders) > 0 && found.Orders[0].Batch != "" {
 			o.TryToFree(ctx, o.Call, found.Orders[0].Batch)

@@ -39,7 +39,12 @@ type repeated struct {
 }
 
 // Named is a batch, or the one order of it, that an ORDER argument names.
-type Named struct{ found, whole *Found }
+type Named struct {
+	// WithCancelled makes Repeats include the orders that a person has cancelled.
+	WithCancelled bool
+
+	found, whole *Found
+}
 
 // Batch returns the whole batch.
 func (n *Named) Batch() *wire.Batch { return n.whole.Batch }
@@ -63,7 +68,7 @@ func FindNamed(ctx context.Context, o *Client, word string) (*Named, error) {
 		return nil, fault.New(fault.Refused, planeclient.CodeNoBatches, "cannot retry %s, because the plane did not know batches when it was submitted", word).
 			WithHint("submit the command again with another --id")
 	}
-	return &Named{found, whole}, nil
+	return &Named{found: found, whole: whole}, nil
 }
 
 // Retry returns the retry for the machines that have failed.
@@ -85,7 +90,7 @@ func (n *Named) Retry(ctx context.Context, o *Client) (*retry, error) {
 			r.unsure = append(r.unsure, view.MachineName(order.MachineName, order.Machine))
 			continue
 		}
-		if !NeedsRetry(order) {
+		if !n.Repeats(order) {
 			continue
 		}
 		record := local.OfOrder(order)
@@ -100,8 +105,23 @@ func (n *Named) Retry(ctx context.Context, o *Client) (*retry, error) {
 	return r, nil
 }
 
-// NeedsRetry reports whether a retry repeats the order.
-func NeedsRetry(o wire.OrderRecord) bool {
+func wasWithdrawn(o wire.OrderRecord) bool {
+	return !o.Retried && o.State == wire.OrderCancelled && o.Code == ""
+}
+
+// NoteCancelled says how to repeat the cancelled orders that a retry leaves out.
+func (n *Named) NoteCancelled(c *command.Call, word string) {
+	if !n.WithCancelled && slices.ContainsFunc(n.Orders(), wasWithdrawn) {
+		c.Notef("fleet: to repeat the orders that a person has cancelled: %s", command.Quote("fleet", "order", "retry", word, "--cancelled"))
+	}
+}
+
+// Repeats reports whether a retry repeats the order.
+func (n *Named) Repeats(o wire.OrderRecord) bool {
+	return needsRetry(o) || n.WithCancelled && wasWithdrawn(o)
+}
+
+func needsRetry(o wire.OrderRecord) bool {
 	return !o.Retried && o.Code != wire.OrderMachineDeleted &&
 		(o.Failed() || follow.NotBegun(o) != nil || o.MayHaveRun() || o.Code == wire.OrderNotRun)
 }

@@ -198,8 +198,9 @@ func (b *Book) needsKeeping(o object, v *Version) bool {
 	return o.kind == kindVersion && b.checkSigner(v) != nil
 }
 
-// Retry is fleet order retry for a batch of a release. "orders" are those that the person has named.
-func (b *Book) Retry(ctx context.Context, live *wire.Batch, orders []wire.OrderRecord, opts RetryOptions) (Sent, error) {
+// Retry is fleet order retry for a batch of a release.
+func (b *Book) Retry(ctx context.Context, named *batch.Named, opts RetryOptions) (Sent, error) {
+	live := named.Batch()
 	mark := *live.About.Release
 	r, err := b.Find(mark.Name)
 	if err == nil {
@@ -224,8 +225,8 @@ func (b *Book) Retry(ctx context.Context, live *wire.Batch, orders []wire.OrderR
 		return Sent{}, err
 	}
 	again := map[string]bool{}
-	for _, o := range orders {
-		again[o.Machine] = batch.NeedsRetry(o) || o.State == wire.OrderCancelled && o.Code != wire.OrderReplaced
+	for _, o := range named.Orders() {
+		again[o.Machine] = named.Repeats(o)
 	}
 	machines = slices.DeleteFunc(machines, func(m *machine) bool {
 		repeat, inBatch := again[m.ID]
