@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"maps"
 	"os"
+	"os/exec"
 	"path/filepath"
 	"runtime"
 	"slices"
@@ -255,4 +256,60 @@ func TestAdmissionOutlastsFirstBoot(t *testing.T) { // R7
 		t.Errorf("want a note on kiosk-2, got\n%s", said)
 	}
 	root.types("ls /etc/ran", 0, "ran")
+}
+
+// TestBootedImageGivesNewKeysAndApprovalWaits moves a disk that has booted to other hardware, which is off when it is approved.
+func TestBootedImageGivesNewKeysAndApprovalWaits(t *testing.T) { // R7
+	t.Parallel()
+	w := newImageWorld(t)
+	h := w.boot(w.flash("k1", "SN-1"))
+	w.awaitWaiting("SN-1")
+	keys := "cd " + rootDataDir + "; grep -ahoE '[A-Za-z0-9_-]{32,}' installation signing-key orders " + firstBootDir + "/credential"
+	before := strings.Fields(w.sh(h, "root", keys))
+	w.sh(h, "root", "echo SN-2 >/etc/serial")
+	code := w.codeOn(w.boot(h))
+	after := w.sh(h, "root", keys)
+	if len(before) < 4 || slices.ContainsFunc(before, func(key string) bool { return strings.Contains(after, key) }) {
+		t.Errorf("want only new keys: first %v, then %s", before, after)
+	}
+
+	w.poll("the request", func() error {
+		if !strings.Contains(w.must("fleet", "approve", "--waiting"), code) {
+			return os.ErrNotExist
+		}
+		return nil
+	})
+	w.check(h.PowerOff(t.Context()))
+	if said := w.logs("approve", code, "--name", "kiosk", "--yes"); !strings.Contains(said, "joins when it is back") {
+		t.Errorf("got %s", said)
+	}
+	w.must("fleet", "run", "kiosk", "--id", "early", "--detach", "--verify", w.file("healthy.sh", "true"), "--", "touch", "/etc/ran")
+	w.check(h.Start(t.Context()))
+	w.nothing(h, "root", "ls /etc/ran 2>&1 >/dev/null")
+}
+
+func TestImageWithOpenRC(t *testing.T) { // R7, R29
+	t.Parallel()
+	needs(t, "busybox")
+	if _, err := os.Stat(unpackedOpenRC); err != nil {
+		t.Skip("OpenRC is missing; contrib/setup.sh test unpacks it")
+	}
+	w := imageWorld{world: newWorld(t)}
+	w.tolerateLateChecks()
+	w.must("fleet", "team", "init", w.dir+"/team")
+	w.must("fleet", "artifact", "bundle", "--image", "kiosk", "--arch", runtime.GOARCH, "--out", w.dir+"/fleet-join.sh")
+	h := w.host(lab.HostSpec{NoSystemd: true, Prepare: func(root string) error {
+		return exec.Command("sh", "-c", addOpenRC, "sh", unpackedOpenRC, root).Run()
+	}})
+	w.check(h.Put("root", w.dir+"/fleet-join.sh", "/opt/fleet-join.sh", 0o600))
+	// The chroot has no /proc and no /run, like that of a tool that builds images.
+	w.sh(h, "root", `unshare -m sh -ec 'mount --bind / /mnt; mount --rbind /dev /mnt/dev; chroot /mnt sh /opt/fleet-join.sh --at-boot --serial-command "echo SN-1"'`)
+	w.check(h.PowerCut(t.Context()))
+	w.check(h.Start(t.Context()))
+	w.must("fleet", "approve", w.awaitWaiting("SN-1")[0], "--yes")
+	if agent := w.present("SN-1").Agent; agent.ServiceManager != "openrc" {
+		t.Errorf("want the service manager openrc, got %+v", agent)
+	}
+	w.awaitErased(h)
+	w.nothing(h, "root", "find /etc/init.d /etc/runlevels -name fleet-join")
 }

@@ -108,15 +108,15 @@ END
   ln -sf "$unit" "$unit_link"
 }
 
+# add_init redirects the log itself, because Debian's start-stop-daemon lacks the flag for OpenRC's error_log.
 add_init() {
   cat >"$init" <<END
 #!/sbin/openrc-run
 description="Join the fleet"
 command=/bin/sh
-command_args="$home/firstboot.sh run"
+command_args="-c 'exec /bin/sh $home/firstboot.sh run 2>/run/fleet-join.log'"
 command_background=yes
 pidfile=/run/fleet-join.pid
-error_log=$home/log
 END
   chmod 755 "$init"
   ln -sf "$init" "$init_link"
