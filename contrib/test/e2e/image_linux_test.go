@@ -137,6 +137,17 @@ func (w imageWorld) file(name, content string) string {
 	return path
 }
 
+// release returns the command that publishes a release, which copies /etc/serial to /etc/till.
+func (w imageWorld) release() []string {
+	return []string{"run", "-l", "role=kiosk", "--release", "till=v1", "--verify", w.file("healthy.sh", "test -e /etc/till"),
+		"--script", w.file("deploy.sh", "cat /etc/serial >/etc/till")}
+}
+
+func (w imageWorld) awaitRelease(h *lab.Host) {
+	w.t.Helper()
+	w.nothing(h, "root", "cmp /etc/serial /etc/till 2>&1")
+}
+
 func (w imageWorld) awaitErased(h *lab.Host) {
 	w.t.Helper()
 	w.nothing(h, "root", "ls -d "+firstBootDir+" /opt/fleet-join.sh /etc/systemd/system/fleet-join.service /boot/*.admission 2>/dev/null")
@@ -170,10 +181,10 @@ func TestCopiesOfImageJoinAndRunRelease(t *testing.T) { // R7, R49
 	devices := w.file("devices.csv", "\ufeffSerial Number;Name;label.role\r\nSN-1;kiosk-1;kiosk\r\nSN-2;kiosk-2;kiosk\r\n00:1B:44:11:3A:B7;kiosk-3;kiosk\r\nSN-4;kiosk-4;kiosk\r\n")
 	w.fails(2, "--yes", "approve", "--from", devices)
 	imageWorld{world: mo.world}.logs("approve", "--from", devices, "--yes")
-	w.logs("run", "-l", "role=kiosk", "--verify", w.file("healthy.sh", "test -e /etc/till"), "--script", w.file("deploy.sh", "cat /etc/serial >/etc/till"))
+	w.logs(w.release()...)
 	identities := map[string]bool{}
 	for _, h := range []*lab.Host{first, rebooted, late} {
-		w.nothing(h, "root", "cmp /etc/serial /etc/till 2>&1")
+		w.awaitRelease(h)
 		w.awaitErased(h)
 		w.awaitSigner(h, "mo")
 		identities[w.sh(h, "root", rootDataDir+"/current/agentd id --audience")] = true
@@ -209,6 +220,7 @@ func TestCopiesAreHeldReplacedAndRetired(t *testing.T) { // R7, R48, R49
 	}
 	w.logs("approve", w.codeOn(real), "--name", "kiosk-1", "--label", "role=kiosk", "--yes")
 	w.fails(9, "kiosk-1 has this number", approveListed...)
+	w.logs(w.release()...)
 
 	old := w.show("kiosk-1")
 	if said := w.logs("approve", w.codeOn(twin), "--name", "kiosk-1", "--replace", "--with-each", "--yes"); !strings.Contains(said, "fleet delete "+old.ID) {
@@ -217,6 +229,7 @@ func TestCopiesAreHeldReplacedAndRetired(t *testing.T) { // R7, R48, R49
 	if got, want := w.show("kiosk-1").Labels, map[string]string{"role": "kiosk", "serial": "SN-1"}; !maps.Equal(got, want) {
 		t.Errorf("want the labels %v, got %v", want, got)
 	}
+	w.awaitRelease(twin)
 	w.must("fleet", "run", "kiosk-1", "--", "touch", "/etc/new")
 	w.nothing(twin, "root", "ls /etc/new 2>&1 >/dev/null")
 	w.must("fleet", "delete", old.ID)
@@ -227,11 +240,14 @@ func TestCopiesAreHeldReplacedAndRetired(t *testing.T) { // R7, R48, R49
 
 	mo := w.newComputer("mo")
 	w.must("fleet", "team", "add", "mo", "--key", mo.key+".pub", "--invite", w.dir+"/mo.invite")
-	w.logs("admit", "kiosk-1", "--replace", "--out", w.dir+"/admissions")
+	if said := w.logs("admit", "kiosk-1", "--replace", "--out", w.dir+"/admissions"); !strings.Contains(said, "left till=v1 for kiosk-1, until") {
+		t.Errorf("want the release and its date, got\n%s", said)
+	}
 	w.sh(spare, "root", "mkdir -p /boot")
 	w.check(spare.Put("root", w.dir+"/admissions/kiosk-1.admission", "/boot/kiosk-1.admission", 0o755))
 	w.awaitErased(w.boot(spare))
 	w.awaitSigner(spare, "mo")
+	w.awaitRelease(spare)
 	if got, want := w.present("kiosk-1").Labels, map[string]string{"role": "kiosk"}; !maps.Equal(got, want) {
 		t.Errorf("want the labels %v, got %v", want, got)
 	}
@@ -283,7 +299,7 @@ func TestBootedImageGivesNewKeysAndApprovalWaits(t *testing.T) { // R7
 	if said := w.logs("approve", code, "--name", "kiosk", "--yes"); !strings.Contains(said, "joins when it is back") {
 		t.Errorf("got %s", said)
 	}
-	w.must("fleet", "run", "kiosk", "--id", "early", "--detach", "--verify", w.file("healthy.sh", "true"), "--", "touch", "/etc/ran")
+	w.must("fleet", "run", "kiosk", "--detach", "--release", "till=v1", "--verify", w.file("healthy.sh", "true"), "--", "touch", "/etc/ran")
 	w.check(h.Start(t.Context()))
 	w.nothing(h, "root", "ls /etc/ran 2>&1 >/dev/null")
 }

@@ -23,6 +23,7 @@ import (
 	"fleet.example/fleet/core/workstation/fanout"
 	"fleet.example/fleet/core/workstation/keyring"
 	"fleet.example/fleet/core/workstation/operator"
+	"fleet.example/fleet/core/workstation/release"
 )
 
 type admitOptions struct {
@@ -30,6 +31,7 @@ type admitOptions struct {
 	out      string
 	expires  time.Duration
 	replace  bool
+	catchUp  release.CatchUp
 }
 
 func admitCommand(b env.Build) *command.Command {
@@ -49,6 +51,8 @@ Without a team, or in one that is not upgraded, give the first order from this c
 
 ` + replaceHelp + `
 
+` + release.CatchUpHelp + `
+
 fleet ls shows unused admissions, and fleet delete withdraws one. A program named fleet-admit on
 your PATH replaces this command.`,
 		Min:         1,
@@ -59,7 +63,7 @@ your PATH replaces this command.`,
 			command.String(&opts.out, "out", "", "`DIR` for the files; required"),
 			command.Duration(&opts.expires, "expires", 24*time.Hour, "the files expire after `D`, at most 90 days"),
 			command.Bool(&opts.replace, "replace", "take the place of the machine with the same name"),
-		),
+		).With(opts.catchUp.Flags()...),
 		Run: env.With(b, opts.run),
 	}
 }
@@ -163,7 +167,7 @@ func (opts *admitOptions) run(ctx context.Context, e *env.Env, c *command.Call) 
 	for _, did := range doc.Admissions {
 		machines = append(machines, fanout.Machine{ID: did.Machine, Name: did.Name})
 	}
-	welcome(ctx, plane, machines)
+	welcome(ctx, plane, &opts.catchUp, machines)
 	if err != nil {
 		return err
 	}

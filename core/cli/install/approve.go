@@ -13,10 +13,10 @@ import (
 	"fleet.example/fleet/core/protocol/join"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/workstation/ask"
-	"fleet.example/fleet/core/workstation/batch"
 	"fleet.example/fleet/core/workstation/env"
 	"fleet.example/fleet/core/workstation/fanout"
 	"fleet.example/fleet/core/workstation/keyring"
+	"fleet.example/fleet/core/workstation/release"
 )
 
 type approveOptions struct {
@@ -26,7 +26,7 @@ type approveOptions struct {
 	waiting  bool
 	from     string
 	replace  bool
-	withEach bool
+	catchUp  release.CatchUp
 }
 
 func approveCommand(b env.Build) *command.Command {
@@ -50,7 +50,9 @@ claim, or that a machine of the team has; the exit code is then 9. If none waits
 A serial number proves nothing, so the machines get the label unconfirmed=serial, and no
 entry of --each, unless you give --with-each.
 
-` + replaceHelp,
+` + replaceHelp + `
+
+` + release.CatchUpHelp,
 		Max:        1,
 		Positional: []*string{&opts.code},
 		Flags: command.JSONFlags(false).With(opts.identity.flags()...).With(
@@ -58,7 +60,7 @@ entry of --each, unless you give --with-each.
 			command.String(&opts.from, "from", "", "admit the waiting copies whose serial numbers the CSV `FILE` has"),
 			command.Bool(&opts.replace, "replace", "take the place of the machine with the same name"),
 			command.Bool(&opts.yes, "yes", "approve without a prompt"),
-		).With(batch.WithEachFlag(&opts.withEach)),
+		).With(opts.catchUp.Flags()...),
 		Run: env.With(b, opts.run),
 	}
 }
@@ -143,7 +145,7 @@ func (opts *approveOptions) approveCode(ctx context.Context, plane keyring.Admit
 		m := wire.Machine{ID: did.Machine, Name: cmp.Or(did.Name, waits.Report.Host), Owner: did.Owner}
 		old := replacer{p, plane.Client, ask.KnownLinks(p), asker(c, opts.yes, func() {})}
 		err = cmp.Or(old.settle(ctx, m, install.Options{Name: n.name}, c.Notef), err)
-		welcome(ctx, plane, []fanout.Machine{{ID: m.ID, Name: did.Name}})
+		welcome(ctx, plane, &opts.catchUp, []fanout.Machine{{ID: m.ID, Name: did.Name}})
 	}
 	return c.Show(did, err, func() error {
 		_, err := c.Stdout.Printf("%s  %s  admitted, belongs to %s\n", did.Machine, did.Name, did.Owner)

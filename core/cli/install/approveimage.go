@@ -179,7 +179,7 @@ func (a *approval) choose(ctx context.Context, one imageCopy, name string, liste
 	if one.Serial != "" {
 		labels[labelSerial] = serialKey(one.Serial)
 	}
-	if !a.withEach {
+	if !a.catchUp.WithEach {
 		labels[batch.LabelUnconfirmed] = labelSerial
 	}
 	n, err := newcomerFor(ctx, a.plane, name, labels, a.replace)
@@ -221,7 +221,7 @@ func (a *approval) admitAll(ctx context.Context) (err error) {
 		machines = append(machines, fanout.Machine{ID: id, Name: one.name})
 		a.doc.Admitted = append(a.doc.Admitted, approvalDoc{Machine: id, Name: one.name, Serial: one.Serial, Replaces: one.old})
 	}
-	welcome(ctx, a.plane, machines)
+	welcome(ctx, a.plane, &a.catchUp, machines)
 	a.awaitChecks(ctx)
 	return err
 }

@@ -12,6 +12,8 @@ import (
 	"fleet.example/fleet/core/workstation/batch"
 	"fleet.example/fleet/core/workstation/fanout"
 	"fleet.example/fleet/core/workstation/keyring"
+	"fleet.example/fleet/core/workstation/reach"
+	"fleet.example/fleet/core/workstation/release"
 	"fleet.example/fleet/core/workstation/team"
 	"fleet.example/fleet/core/workstation/view"
 )
@@ -117,16 +119,18 @@ func asideName(name, id string) string {
 	return aside
 }
 
-// welcome leaves new machines the team's present list. A failure is only a warning.
-func welcome(ctx context.Context, plane keyring.Admitter, machines []fanout.Machine) {
+// welcome leaves new machines the team's present list, and then the releases that they lack. A failure is only a warning.
+func welcome(ctx context.Context, plane keyring.Admitter, catchUp *release.CatchUp, machines []fanout.Machine) {
 	if len(machines) == 0 {
 		return
 	}
 	ids := make([]string, len(machines))
 	for i, m := range machines {
 		ids[i] = m.ID
+		catchUp.Add(m.ID)
 	}
 	if err := team.SyncApproved(ctx, plane.Call, plane.Plane, machines); err != nil {
 		plane.Call.Notef("%s; a machine may have only its bundle's list of the team; when fleet can reach it, run: fleet team sync %s", fault.Of(err).Msg, strings.Join(ids, " "))
 	}
+	catchUp.Leave(ctx, plane.Call, reach.OverLinks())
 }
