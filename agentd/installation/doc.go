@@ -42,6 +42,7 @@
 //   - `restarting` (in the runtime directory): agentd has exited in order to restart.
 //   - `login.json`: the variables and limits for orders.
 //   - `checks.d/`: the owner's health checks.
+//   - `releases.json`, `release-checks/`: the machine's version of each release, and the scripts that verify them.
 //   - `failing-checks`: the names of the health checks that have a warning.
 //   - `facts.d/`: the owner's facts.
 //   - `verified-plugins/`: verified copies of the probes, and notes on which files are verified.
