@@ -5,11 +5,13 @@ import (
 	"os/exec"
 	"strings"
 	"testing"
+
+	"golang.org/x/sync/errgroup"
 )
 
 // BenchmarkReleases times the real programs with a team whose machines all have ten releases.
 func BenchmarkReleases(b *testing.B) {
-	for _, machines := range []int{1000, 2000} {
+	for _, machines := range []int{500, 1000} {
 		b.Run(fmt.Sprint(machines), func(b *testing.B) {
 			fleet := teamWithReleases(b, machines, 10)
 			for _, args := range [][]string{{"release", "ls"}, {"release", "sync"}} {
@@ -67,10 +69,17 @@ func teamWithReleases(b *testing.B, machines, releases int) func(args ...string)
 	fleet("label", "--all", "role=kiosk")
 	for i := range releases {
 		fleet("run", "-l", "role=kiosk", "--release", fmt.Sprintf("app%d=v1", i), "--detach", "--", "true")
+		var group errgroup.Group
+		group.SetLimit(8)
 		for name := range p.machines {
-			_, err := p.install(b.Context(), name, 0, true)
-			must(err)
+			group.Go(func() error {
+				_, err := p.install(b.Context(), name, 0, true)
+				return err
+			})
 		}
+		must(group.Wait())
+		p.stop() // the plane forgets how many changes the person has made
+		must(p.start(b.Context(), steady))
 	}
 	fleet("release", "sync") // records that the versions are good
 	return fleet

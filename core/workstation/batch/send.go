@@ -144,6 +144,9 @@ func (p *Plan) withRepeatHint(err error) error {
 		return f.WithHint("the plane may have some of the orders; to see them, run: fleet order show %s", p.request.Batch)
 	}
 	hint := "the plane may already have the order; repeat the command with --id " + p.request.Batch + ", so that the order runs only once"
+	if about := p.request.About; about != nil && about.Release != nil {
+		hint = "the plane may have some of the orders; repeat the command, which leaves only those that are missing"
+	}
 	if f.Hint != "" {
 		hint = f.Hint + "\n" + hint
 	}
