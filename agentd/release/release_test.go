@@ -1,0 +1,84 @@
+package release
+
+import (
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+	"sync"
+	"testing"
+	"time"
+
+	"fleet.example/fleet/core/protocol/wire"
+)
+
+func newKeeper(dir string) *Keeper {
+	return &Keeper{File: filepath.Join(dir, "releases.json"), Dir: filepath.Join(dir, "checks"), Changed: func() {}}
+}
+
+func succeeded(string) Fate { return Succeeded }
+
+// install runs the order of a version, which succeeds.
+func install(k *Keeper, name, version string, number int64) error {
+	if err := k.Reserve(wire.ReleaseMark{Name: name, Version: version, Number: number}, wire.NewSessionID(), time.Now()); err != nil {
+		return err
+	}
+	err := k.Record(name, &Check{Script: []byte("true"), Argv: []wire.Exact{"healthy.sh"}})
+	k.Started(name)
+	return errors.Join(err, k.Settle(succeeded))
+}
+
+func TestConcurrentReleasesKeepTheirChecksUpToLimit(t *testing.T) { // R51
+	dir := t.TempDir()
+	k := newKeeper(dir)
+	var orders sync.WaitGroup
+	for i := range wire.MaxReleases {
+		orders.Go(func() {
+			if err := install(k, fmt.Sprint("app", i), "v1", 1); err != nil {
+				t.Error(err)
+			}
+		})
+	}
+	orders.Wait()
+
+	k = newKeeper(dir)
+	if err := install(k, "more", "v1", 1); !errors.Is(err, ErrFull) {
+		t.Errorf("one more release: %v", err)
+	}
+	for _, v := range k.Current() {
+		if _, _, err := k.ReadCheck(v); err != nil {
+			t.Errorf("%s: %v", v, err)
+		}
+	}
+	if err := errors.Join(install(k, "app1", "v2", 2), install(k, "app0", "", 2), install(k, "more", "v1", 1)); err != nil {
+		t.Errorf("after a removal: %v", err)
+	}
+}
+
+func TestAttemptHoldsItsReleaseUntilItFails(t *testing.T) { // R51
+	k := newKeeper(t.TempDir())
+	if err := k.Reserve(wire.ReleaseMark{Name: "till", Version: "v3", Number: 3}, wire.NewSessionID(), time.Now()); err != nil {
+		t.Fatal(err)
+	}
+	failed := func(string) Fate { return Failed }
+	if err := errors.Join(k.Settle(failed), install(k, "till", "v2", 2)); !errors.Is(err, ErrBusy) {
+		t.Errorf("before the session exists: %v", err)
+	}
+	k.Started("till")
+	if err := errors.Join(k.Settle(failed), install(k, "till", "v2", 2)); err != nil {
+		t.Errorf("after the failure: %v", err)
+	}
+}
+
+func TestDamagedRecordIsReportedAndReplaced(t *testing.T) {
+	k := newKeeper(t.TempDir())
+	if err := os.WriteFile(k.File, []byte(`{"current":`), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	if err := k.Load(); !errors.Is(err, ErrDamaged) {
+		t.Errorf("Load returns %v", err)
+	}
+	if err := install(k, "till", "v1", 1); err != nil || len(k.Current()) != 1 {
+		t.Error(k.Current(), err)
+	}
+}
