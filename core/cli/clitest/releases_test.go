@@ -14,6 +14,7 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"time"
 
 	"github.com/rogpeppe/go-internal/testscript"
 
@@ -183,4 +184,23 @@ func (k *kiosk) keep(mark wire.ReleaseMark) []wire.MachineRelease {
 		k.releases = append(k.releases, wire.MachineRelease{ReleaseMark: mark})
 	}
 	return append([]wire.MachineRelease{}, k.releases...)
+}
+
+// cmdFalseMark is the script command `falsemark MACHINE NAME`. It submits the batch "false", whose order has no real
+// content and claims to be a later version of the release.
+func cmdFalseMark(ts *testscript.TestScript, neg bool, args []string) {
+	do(ts, neg, func(ctx context.Context) error {
+		p := current(ts)
+		c, err := p.client()
+		if err != nil {
+			return err
+		}
+		defer c.Close()
+		soon := time.Now().Add(wire.MaxOrderAhead / 2)
+		about := &wire.BatchAbout{Kind: wire.KindRelease, All: true, Release: &wire.ReleaseMark{Name: args[1], Version: "v99", Number: soon.UnixMilli()}}
+		o := wire.OrderSubmission{Machine: p.machines[args[0]].id, ID: "false", Content: secret.Of("false").Digest().Hex(),
+			ExpiresAt: wire.Time{Time: soon}, Sealed: []byte("age-encryption.org/v1\n")}
+		_, err = c.SubmitBatch(ctx, &wire.BatchSubmission{ID: o.ID, About: about, Orders: []wire.OrderSubmission{o}})
+		return err
+	})
 }
