@@ -22,14 +22,9 @@ func (w *world) repacked(version string) signedBuild {
 // typesSection types the commands of the section of a page that has this heading, and returns their output.
 func (w *world) typesSection(page, heading string) string {
 	w.t.Helper()
-	_, section, found := strings.Cut(page, "\n## "+heading+"\n")
-	if !found {
-		w.t.Fatalf("the page has no section %q", heading)
-	}
-	section, _, _ = strings.Cut(section, "\n## ")
 	system := *w
 	system.bin = "/bin"
-	r := system.run("sh", "-euc", "cd "+w.dir+"\n"+strings.Join(commands(section), "\n"))
+	r := system.run("sh", "-euc", "cd "+w.dir+"\n"+w.sectionCommands(page, heading))
 	if r.exit != 0 {
 		w.t.Fatalf("%s: %s", heading, r)
 	}

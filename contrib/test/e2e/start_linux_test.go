@@ -1,24 +1,12 @@
 package e2e
 
 import (
-	"bytes"
-	"context"
 	"fmt"
 	"os"
-	"os/exec"
-	"path/filepath"
-	"regexp"
 	"strings"
 	"testing"
-	"time"
 
 	"fleet.example/fleet/contrib/test/lab"
-)
-
-// The names that docs/guides/start.md uses for the plane and the machine.
-const (
-	startPlane   = "fleet.example.org"
-	startMachine = "box.example.net"
 )
 
 // commands returns the lines that a reader of the page types: those in sh blocks, and those
@@ -44,96 +32,92 @@ func commands(page string) []string {
 	return lines
 }
 
-// TestStartPageWorks types the commands of docs/guides/start.md in order, on a new plane and a new machine. The shell that
-// runs the commands sees replacements for /etc/hosts and for ssh's configuration, so that the host names on the page
-// lead to hosts of the lab.
+// sectionCommands returns the commands of the section with this heading, as one script.
+func (w *world) sectionCommands(page, heading string) string {
+	w.t.Helper()
+	_, section, _ := strings.Cut(page, "\n## "+heading+"\n")
+	section, _, _ = strings.Cut(section, "\n## ")
+	typed := commands(section)
+	if len(typed) == 0 {
+		w.t.Fatalf("the page has no commands under %q", heading)
+	}
+	return strings.Join(typed, "\n")
+}
+
+// TestStartPageWorks types the commands of docs/guides/start.md, each on its own fresh host, and with the default interval.
 func TestStartPageWorks(t *testing.T) {
 	t.Parallel()
-	lab.Need(t)
-	ctx, cancel := context.WithTimeout(t.Context(), 2*hangAfter)
-	defer cancel()
-	l, err := lab.New(ctx, t, lab.Options{Label: t.Name()})
-	if err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(func() { l.Close() })
-	h, err := l.Host(ctx, lab.HostSpec{Name: "h1", Accounts: []lab.Account{{Name: "dana"}}})
-	if err != nil {
-		t.Fatal(err)
-	}
-	if out, err := h.Exec(ctx, "root", "sh", "-c", fmt.Sprintf("echo %s %s >>/etc/hosts", l.PlaneAddr(), startPlane)); err != nil {
-		t.Fatalf("cannot change /etc/hosts: %v: %s", err, out)
-	}
+	w := newWorld(t)
 	page, err := os.ReadFile("../../../docs/guides/start.md")
 	if err != nil {
 		t.Fatal(err)
 	}
-	typed := commands(string(page))
-	if len(typed) < 15 {
-		t.Fatalf("the page has only %d commands: %q", len(typed), typed)
+	laptop := w.host(lab.HostSpec{Name: "laptop"})
+	box := w.host(lab.HostSpec{Name: "box", From: []string{"laptop"}})
+	image := w.host(lab.HostSpec{Name: "image"})
+	clients := []string{"laptop", "box"}
+	var kiosks []*lab.Host
+	for _, name := range []string{"k1", "k2", "k3"} {
+		kiosks = append(kiosks, w.host(lab.HostSpec{Name: name}))
+		clients = append(clients, name)
+	}
+	server := w.freshServer(lab.HostSpec{From: clients})
+	for _, h := range append([]*lab.Host{server, laptop, box}, kiosks...) {
+		w.sh(h, "root", fmt.Sprintf("printf '%s fleet.example.org\n%s box.example.net\n' >>/etc/hosts", server.Addr(), box.Addr()))
+	}
+	if err := os.CopyFS(laptop.Root()+"/opt/fleet", os.DirFS(w.bin)); err != nil {
+		t.Fatal(err)
+	}
+	// Flags stand in for the answers that a reader gives at a terminal, and for the serial number in a kiosk's firmware.
+	answers := strings.NewReplacer(
+		"sudo planed", "SUDO_USER=dana SUDO_UID=$(id -u dana) planed",
+		"fleet login", "fleet login --new-team fleet-team",
+		"fleet approve", "fleet approve --yes",
+		"fleet install", "fleet install --fingerprint "+w.fingerprint(box),
+		"--at-boot", "--at-boot --serial-command 'cat /etc/serial'",
+	)
+	types := func(h *lab.Host, account, heading string) {
+		t.Helper()
+		typed := answers.Replace(w.sectionCommands(string(page), heading))
+		t.Logf("%s\n%s", heading, w.sh(h, account, "set -e; cd /home/dana; PATH=/opt/fleet:$PATH; exec 2>&1\n"+typed))
+	}
+	carry := func(file string, from, to *lab.Host) {
+		t.Helper()
+		copied := w.dir + "/" + file
+		err := os.WriteFile(copied, []byte(w.sh(from, "dana", "cat ~/"+file)), 0o600)
+		if err == nil {
+			err = to.Put("dana", copied, file, 0o600)
+		}
+		if err != nil {
+			t.Fatal(err)
+		}
 	}
 
-	dir := t.TempDir()
-	var known strings.Builder
-	for _, key := range h.HostKeys() {
-		fmt.Fprintf(&known, "%s %s\n", startMachine, key)
-	}
-	key, err := os.ReadFile(l.KeyPath())
-	if err != nil {
-		t.Fatal(err)
-	}
-	public, err := os.ReadFile(l.KeyPath() + ".pub")
-	if err != nil {
-		t.Fatal(err)
-	}
-	pin := regexp.MustCompile(`sha256:[0-9a-f]+…?`)
-	var script strings.Builder
-	script.WriteString("set -eu\n")
-	for _, line := range typed {
-		fmt.Fprintf(&script, "echo '$' %s >&2\n", quote(line))
-		switch {
-		case strings.HasPrefix(line, "planed init"):
-			line += " >init.txt; cp plane/owner.invite ." // the page tells the reader to copy the invitation
-		case strings.HasPrefix(line, "planed serve"):
-			line += " --listen " + l.PlaneAddr() + ":8443 2>plane.log & plane=$!; trap 'kill $plane; wait $plane || true' EXIT; until curl -ks https://" + startPlane + ":8443/healthz >/dev/null; do kill -0 $plane; done"
-		case strings.HasPrefix(line, "fleet login"):
-			line = pin.ReplaceAllString(line, "$(sed -n 's/^ca_pin *//p' init.txt)")
-		}
-		script.WriteString(line + "\n")
-	}
-	files := map[string]string{
-		"home/.ssh/id_ed25519": string(key), "home/.ssh/id_ed25519.pub": string(public),
-		"hosts":       fmt.Sprintf("127.0.0.1 localhost\n%s %s\n%s %s\n", l.PlaneAddr(), startPlane, h.Addr(), startMachine),
-		"ssh_config":  fmt.Sprintf("Host %s\n  User dana\n  IdentityFile %s\n  GlobalKnownHostsFile %s\n", startMachine, l.KeyPath(), filepath.Join(dir, "known_hosts")),
-		"known_hosts": known.String(),
-		"typed.sh":    script.String(),
-		"run.sh": `set -eu
-mount --bind hosts /etc/hosts
-mount --bind ssh_config /etc/ssh/ssh_config
-exec bash typed.sh`,
-	}
-	for name, content := range files {
-		if err := os.MkdirAll(filepath.Dir(filepath.Join(dir, name)), 0o700); err != nil {
+	types(server, "root", "1. Set up the server")
+	carry("fleet.invite", server, laptop)
+	types(laptop, "dana", "2. Log in")
+	types(laptop, "dana", "3. Write the file for the image")
+	carry("fleet-join.sh", laptop, image)
+	types(image, "root", "4. Put it into the image")
+	for i, h := range kiosks {
+		const flash = `cd "$0" && cp -a --parents var/lib/fleet-join etc/systemd/system/fleet-join.service \
+			etc/systemd/system/multi-user.target.wants/fleet-join.service "$1" && echo "$2" >"$1/etc/serial"`
+		w.sys("sh", "-c", flash, image.Root(), h.Root(), fmt.Sprintf("SN-%d", i+1))
+		if err := h.Reboot(t.Context()); err != nil {
 			t.Fatal(err)
 		}
-		if err := os.WriteFile(filepath.Join(dir, name), []byte(content), 0o600); err != nil {
-			t.Fatal(err)
-		}
+		w.sh(h, "root", "systemctl disable --now ssh")
 	}
-	cmd := exec.CommandContext(ctx, "unshare", "--mount", "--propagation", "slave", "sh", "run.sh")
-	cmd.Dir, cmd.WaitDelay = dir, 5*time.Second
-	cmd.Env = []string{"HOME=" + dir + "/home", "PATH=" + bin + ":/usr/bin:/bin:/usr/sbin:/sbin", "LANG=C.UTF-8", "FLEET_NO_MUX=1"}
-	var out bytes.Buffer
-	cmd.Stdout, cmd.Stderr = &out, &out
-	if err := cmd.Run(); err != nil {
-		log, _ := os.ReadFile(filepath.Join(dir, "plane.log"))
-		t.Fatalf("%v\n%s\nthe plane's log:\n%s", err, out.String(), log)
+	w.nothing(laptop, "dana", "[ $(/opt/fleet/fleet approve --waiting 2>&1 | grep -c SN-) = 3 ] || echo not all kiosks wait")
+	types(laptop, "dana", "5. Approve the kiosks")
+	types(laptop, "dana", "6. Run a release")
+	for _, h := range kiosks {
+		w.sh(h, "root", "grep Welcome /srv/till/index.html")
 	}
-	for _, want := range []string{"box", "hello", "finished"} {
-		if !strings.Contains(out.String(), want) {
-			t.Errorf("%q is not printed:\n%s", want, out.String())
-		}
-	}
+	w.nothing(laptop, "dana", "[ $(/opt/fleet/fleet ls --release till=v1 --jsonl | wc -l) = 3 ] || echo not all kiosks report the version")
+
+	w.sh(box, "dana", "echo "+quote(w.sh(laptop, "dana", "cat ~/.ssh/id_ed25519.pub"))+" >>~/.ssh/authorized_keys")
+	types(laptop, "dana", "A machine that SSH reaches")
 }
 
 func quote(s string) string { return "'" + strings.ReplaceAll(s, "'", `'\''`) + "'" }
