@@ -197,6 +197,9 @@ func TestCopiesOfImageJoinAndRunRelease(t *testing.T) { // R7, R49
 	}
 	w.fails(8, "not waiting now: SN-4", "approve", "--from", devices, "--yes")
 
+	w.must("fleet", "admit", "spare", "--label", "role=kiosk", "--out", w.dir+"/admissions")
+	w.fails(8, "3 ok, 0 failed, 1 waiting", "run", "-l", "role=kiosk", "--", "true")
+
 	w.file("secrets/kiosk-1", "one")
 	each := []string{"run", "kiosk-1", "--each", w.dir + "/secrets", "--", "cp", "secrets", "/etc/secret"}
 	if r := w.run("fleet", each...); !strings.Contains(r.err, "confirmed") {
