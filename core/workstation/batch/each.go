@@ -17,6 +17,7 @@ import (
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/protocol/order"
 	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/text/nameset"
 	"fleet.example/fleet/core/text/printable"
 	"fleet.example/fleet/core/workstation/fanout"
 	"fleet.example/fleet/core/workstation/operator"
@@ -152,9 +153,37 @@ func (p *Plan) addEach() {
 			withheld = append(withheld, e)
 		}
 	}
+	nameInHints(withheld)
 	if len(withheld) < len(p.Entries) {
 		p.Entries = slices.DeleteFunc(p.Entries, func(e *Entry) bool { return e.Err != nil && fault.Of(e.Err).Code == CodeWithheld })
 		noteWithheld(p.by.Call, withheld)
+	}
+}
+
+// wordsInHint is how many folded names a hint has at most.
+const wordsInHint = 8
+
+// nameInHints replaces the word MACHINE in the entries' hints, so that one command helps all machines with the same cause.
+func nameInHints(entries []*Entry) {
+	byCause := map[string][]*Entry{}
+	for _, e := range entries {
+		why := fault.Of(e.Err).Msg
+		byCause[why] = append(byCause[why], e)
+	}
+	for _, same := range byCause {
+		var names []string
+		for _, e := range same {
+			names = append(names, e.Label())
+		}
+		words := nameset.Fold(names)
+		if len(words) > wordsInHint {
+			continue
+		}
+		why := fault.Of(same[0].Err)
+		named := why.WithHint("%s", fault.ForMachine(why.Hint, command.Quote(words...)))
+		for _, e := range same {
+			e.Err = named
+		}
 	}
 }
 
