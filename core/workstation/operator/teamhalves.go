@@ -90,5 +90,5 @@ func (d Dirs) TeamKeyAdvice(v *teamdir.View) string {
 	if !slices.Contains(v.Chain.Unsealed, own.Reader()) { // its file is spoiled
 		save += " --all"
 	}
-	return fmt.Sprintf("this computer lacks the team's key for earlier output; push, and ask %s to pull, run %s, and push", strings.Join(holders, " or "), save)
+	return fmt.Sprintf("this computer lacks the team's key, which opens releases, images and earlier output; push, and ask %s to pull, run %s, and push", strings.Join(holders, " or "), save)
 }

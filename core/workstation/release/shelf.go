@@ -147,7 +147,7 @@ func seal[T body | map[string]entry](b *Book, value T) ([]byte, error) {
 }
 
 // errNoTeamKey means that this computer cannot open what is sealed for the team.
-var errNoTeamKey = errors.New("only a full member's computer can read a release")
+var errNoTeamKey = errors.New("cannot read the release without the team's key")
 
 func unseal[T body | map[string]entry](b *Book, sealed []byte) (value T, err error) {
 	d := b.client.Depot()
