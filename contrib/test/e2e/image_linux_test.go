@@ -164,12 +164,15 @@ func TestCopiesOfImageJoinAndRunRelease(t *testing.T) { // R7, R49
 	mo := w.newComputer("mo") // the image does not have this member
 	w.must("fleet", "team", "add", "mo", "--key", mo.key+".pub", "--invite", w.dir+"/mo.invite")
 	mo.must("fleet", "team", "use", w.teamDir, "--invite-file", w.dir+"/mo.invite")
+	mo.shows("this computer lacks the team's key", "overview")
+	w.shows("1 computer lacks the team's key  fleet team save", "overview")
 	w.must("fleet", "team", "save")
 
 	first, rebooted, late := w.boot(w.flash("k1", "SN-1")), w.boot(w.flash("k2", "sn-2")), w.flash("k3", "00:1b:44:11:3a:b7")
 	mend := w.cutUplink(late)
 	w.boot(late)
 	codes := w.awaitWaiting("SN-1", "sn-2")
+	w.shows("2 machines wait for approval  fleet approve --waiting", "overview")
 	w.logs("approve", "--waiting")
 	if code := w.codeOn(w.boot(rebooted)); code != codes[1] {
 		t.Errorf("the code was %s before the reboot, and is %s now", codes[1], code)
@@ -240,6 +243,9 @@ func TestCopiesAreHeldReplacedAndRetired(t *testing.T) { // R7, R48, R49
 	w.logs("artifact", "retire", "kiosk")
 	spare := w.boot(w.flash("k3", "SN-3"))
 	w.fails(9, "retired", "approve", w.awaitWaiting("SN-3")[0], "--yes")
+	if said := w.logs("overview"); strings.Contains(said, "for approval") {
+		t.Errorf("want no copy of a retired image, got\n%s", said)
+	}
 
 	mo := w.newComputer("mo")
 	w.must("fleet", "team", "add", "mo", "--key", mo.key+".pub", "--invite", w.dir+"/mo.invite")

@@ -79,7 +79,8 @@ func openRequests(images []team.Image, entries []operator.TeamEntry, requests []
 	claims := map[string]int{}
 	seen := map[join.Request]bool{} // anybody can send a request again that they have seen
 	for _, sealed := range requests {
-		one, opened := openRequest(images, sealed)
+		request, image, opened := team.OpenRequest(images, sealed)
+		one := imageCopy{Request: request, image: image.Name, retired: image.Retired}
 		if !opened {
 			unknown++
 		}
@@ -109,18 +110,6 @@ func openRequests(images []team.Image, entries []operator.TeamEntry, requests []
 		return cmp.Or(nameset.Compare(a.Serial, b.Serial), cmp.Compare(a.Code().Short, b.Code().Short))
 	})
 	return w, unknown
-}
-
-func openRequest(images []team.Image, sealed []byte) (imageCopy, bool) {
-	for _, image := range slices.Backward(images) {
-		if image.Opener == nil {
-			continue
-		}
-		if r, err := image.Opener.OpenRequest(sealed); err == nil {
-			return imageCopy{Request: r, image: image.Name, retired: image.Retired}, true
-		}
-	}
-	return imageCopy{}, false
 }
 
 const schemaWaiting = "fleet.waiting/v1"

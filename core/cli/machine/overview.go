@@ -41,8 +41,8 @@ that a person has stopped.
 A silent machine is absent although its agent did not say that it stops. Orders are stuck if the
 machine is present, and one has waited 15 minutes for a blocker or for another order, or has
 processes that the agent cannot end. In a team, fleet also names the machines that may still
-accept a key that the team has removed, and those that are behind a release with no order on its
-way. A built-in depot needs attention when it is 75% full.
+accept a key that the team has removed, those that are behind a release with no order on its way,
+and the copies of an image that wait for approval. A built-in depot needs attention when it is 75% full.
 
 fleet without arguments prints the same. It waits only three seconds for the plane, and its
 exit code is 0 even without a login or a plane.`,
@@ -81,9 +81,9 @@ func greet(ctx context.Context, c *command.Call) error {
 	case errors.Is(err, operator.ErrNoPlane):
 		c.Stdout.Printf(`fleet manages machines that accept no inbound connections. You are not logged in.
 
-  create a plane:  planed init --data DIR --url URL
-  log in:          fleet login URL --ca-pin PIN --invite-file FILE
-  add a machine:   fleet install HOST
+  set up a server:  sudo planed setup --url https://HOST
+  log in to it:     fleet login --invite-file fleet.invite
+  or join a team:   fleet team use DIR --invite-file FILE
 
 `)
 	default:
@@ -123,12 +123,19 @@ func printOverview(ctx context.Context, c *command.Call) error {
 	within, cancel = context.WithTimeout(ctx, releasesWithin)
 	defer cancel()
 	releases := release.ConcernsOf(within, c, plane)
+	within, cancel = context.WithTimeout(ctx, copiesWithin)
+	defer cancel()
+	copies := team.CountWaiting(within, c, plane, client)
 	if c.WantsJSON() {
-		return c.Print(overviewDoc{doc, remains, usage, releases})
+		return c.Print(overviewDoc{doc, remains, usage, releases, copies})
 	}
 	n := doc.Machines
 	head := fmt.Sprintf("%s: %s, %d accepting work, %d stopped", client.URL(), view.Count(n.All, "machine", "machines"), n.Accepting, n.Stopped)
 	local := append(teamConcerns(plane, remains), releaseConcerns(releases)...)
+	local = append(local, keyConcerns(c, plane)...)
+	if copies > 0 {
+		local = append(local, []string{"  " + view.Count(copies, "machine waits", "machines wait") + " for approval", "fleet approve --waiting"})
+	}
 	if usage != nil && usage.Percent() >= fullDepot {
 		local = append(local, []string{fmt.Sprintf("  the depot is %d%% full", usage.Percent()), "fleet depot show"})
 	} else if usage != nil {
@@ -141,6 +148,7 @@ func printOverview(ctx context.Context, c *command.Call) error {
 const (
 	usageWithin    = 2 * time.Second  // how long the overview waits for the depot
 	releasesWithin = 10 * time.Second // how long it waits for the releases
+	copiesWithin   = 2 * time.Second  // how long it waits for the copies of images
 	fullDepot      = 75               // the percentage from which the depot needs attention
 )
 
@@ -150,6 +158,8 @@ type overviewDoc struct {
 	team.Remains
 	Depot    *depot.Usage      `json:"depot,omitempty"`
 	Releases *release.Concerns `json:"releases,omitempty"`
+	// WaitingCopies counts the copies of images that wait for approval.
+	WaitingCopies int `json:"waiting_copies,omitempty"`
 }
 
 // releaseConcerns returns at most two table rows.
@@ -209,6 +219,18 @@ func teamConcerns(plane *operator.Plane, remains team.Remains) (rows [][]string)
 		rows = append(rows, []string{"  the team's directory is not up to date", "fleet team status"})
 	}
 	return rows
+}
+
+// keyConcerns returns a table row if a member's computer cannot read the team's releases, images and output yet.
+func keyConcerns(c *command.Call, plane *operator.Plane) [][]string {
+	v := plane.Team()
+	if !v.Chained() || len(v.Chain.Unsealed) == 0 {
+		return nil
+	}
+	if operator.DirsOf(c.Getenv).TeamKeyAdvice(v) != "" {
+		return [][]string{{"  this computer lacks the team's key", "fleet team status"}}
+	}
+	return [][]string{{"  " + view.Count(len(v.Chain.Unsealed), "computer lacks", "computers lack") + " the team's key", "fleet team save"}}
 }
 
 // overviewOfList computes the overview from the machine list, for older planes that have no overview endpoint.
@@ -330,7 +352,10 @@ func concerns(doc wire.Overview, ofTeam [][]string) (rows [][]string) {
 		rows = append(rows[:maxConcerns-1], []string{fmt.Sprintf("  and %d more", excess+1), "fleet overview --json"})
 	}
 	rows = append(ofTeam, rows...)
-	add(doc.Machines.All == 0, "add the first machine", "fleet install HOST")
+	if doc.Machines.All == 0 && len(ofTeam) == 0 {
+		add(true, "add the first machine", "fleet install HOST")
+		add(true, "or many, from a disk image", "fleet artifact bundle --image NAME")
+	}
 	// The machines that are still counted as silent are allowed to be.
 	if n := doc.Machines.All - doc.Machines.Accepting - doc.Machines.Stopped - doc.Machines.Silent; len(rows) == 0 && n > 0 {
 		return [][]string{{fmt.Sprintf("Nothing needs attention. Still starting: %d.", n)}}

@@ -219,7 +219,8 @@ func (opts *Login) planeURL(c *command.Call, invited *invitation.Servers) (strin
 	}
 	p, err := operator.DirsOf(c.Getenv).OpenPlane("")
 	if errors.Is(err, operator.ErrNoPlane) {
-		return "", fault.Usagef("the first login needs a URL").WithHint("usage: %s", c.Usage)
+		return "", fault.Usagef("the first login needs a URL").
+			WithHint("the invitation of planed setup has it: fleet login --invite-file fleet.invite\nusage: %s", c.Usage)
 	}
 	if err != nil {
 		return "", err

@@ -4,9 +4,12 @@ import (
 	"cmp"
 	"context"
 	"maps"
+	"os"
+	"path/filepath"
 	"slices"
 	"time"
 
+	"fleet.example/fleet/core/client/planeclient"
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/protocol/join"
@@ -59,6 +62,45 @@ func (t *Editor) images() []teamdir.Image {
 	return slices.SortedFunc(maps.Values(t.Accepted.Chain.Images), func(a, b teamdir.Image) int {
 		return cmp.Or(a.Made.Compare(b.Made), cmp.Compare(a.Key, b.Key))
 	})
+}
+
+// OpenRequest opens the request of a copy, and returns it with its image. It returns false if none of the images opens it.
+func OpenRequest(images []Image, sealed []byte) (join.Request, Image, bool) {
+	for _, image := range slices.Backward(images) {
+		if image.Opener == nil {
+			continue
+		}
+		if r, err := image.Opener.OpenRequest(sealed); err == nil {
+			return r, image, true
+		}
+	}
+	return join.Request{}, Image{}, false
+}
+
+// CountWaiting returns how many copies of the team's images wait for approval. It leaves out those of retired images, and
+// returns 0 if this computer cannot tell.
+func CountWaiting(ctx context.Context, c *command.Call, p *operator.Plane, client *planeclient.Client) int {
+	if !p.Team().Chained() {
+		return 0
+	}
+	if _, err := os.Stat(filepath.Join(p.Team().Dir, teamdir.ImagesDir)); err != nil {
+		return 0
+	}
+	requests, err := client.ImageRequests(ctx)
+	if err != nil || len(requests.Sealed) == 0 {
+		return 0
+	}
+	images, err := Images(ctx, c, p)
+	if err != nil {
+		return 0
+	}
+	waiting := map[join.Request]bool{} // anybody can send a request again that they have seen
+	for _, sealed := range requests.Sealed {
+		if request, image, opened := OpenRequest(images, sealed); opened && !image.Retired {
+			waiting[request] = true
+		}
+	}
+	return len(waiting)
 }
 
 // AddImage records a new image in a team that RequireImages accepts.
