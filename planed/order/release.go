@@ -139,6 +139,15 @@ func (b *Batch) Merit() Merit {
 	return Unproven
 }
 
+// Revokes reports whether the batch has published a version that may have been good, and has been closed since.
+func (b *Batch) Revokes() bool { return b.Release != nil && !b.CatchesUp && b.Worked && b.Closed != "" }
+
+// FallsWith reports whether the batch still hands out the version that another one Revokes, whose submitter may cancel it.
+func (b *Batch) FallsWith(closed *Batch) bool {
+	mayCancel := closed.Managed || !b.Managed && b.Submitter == closed.Submitter
+	return b.CatchesUp && *b.Release == *closed.Release && b.Open > 0 && mayCancel
+}
+
 // superseded reports whether the order waits for the end of a later version's order.
 func (e *Entry) superseded() bool { return e.Gate == wire.OrderWaitsRelease }
 

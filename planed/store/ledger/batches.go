@@ -245,8 +245,12 @@ func (s *Ledger) noteOrders(t *tx, batch uint64, numbers []uint64, now time.Time
 	return nil
 }
 
-// emptyBatch cancels the waiting orders of a batch, as long as the batch is closed.
+// emptyBatch cancels the waiting orders of a batch, as long as the batch is closed. It first stops the batches that
+// catch up with its version, because nothing repeats it once the batch is empty.
 func (s *Ledger) emptyBatch(ctx context.Context, number uint64, now time.Time) (cancelled int, err error) {
+	if err := s.stopCatchingUp(ctx, number, now); err != nil {
+		return 0, err
+	}
 	return s.endWaiting(ctx, number, now, func(b *order.Batch, o *order.Order) []audit.Event {
 		if b.Closed == "" { // a retry has begun
 			return nil

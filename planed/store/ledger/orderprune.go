@@ -144,10 +144,18 @@ func (s *Ledger) VoidOrders(ctx context.Context, actor string, now time.Time) (i
 		func(o *order.Order) []audit.Event { return o.End(wire.OrderPlaneRestored, actor, now) })
 }
 
-// dropOrders deletes the records of orders that ended long ago.
+// dropOrders deletes the records of orders that ended long ago. It keeps those that have published the latest version of a
+// release, because it is possible that no member has seen their signed results yet.
 func (s *Ledger) dropOrders(t *tx, now time.Time) (int, error) {
+	kept, err := latestOrders(t)
+	if err != nil {
+		return 0, err
+	}
 	var old []*order.Order
-	err := t.Scan(Orders, Range{}, func(k, v []byte) error {
+	err = t.Scan(Orders, Range{}, func(k, v []byte) error {
+		if len(k) == 8 && kept[binary.BigEndian.Uint64(k)] {
+			return nil
+		}
 		o, err := decodeOrder(k, v)
 		if err != nil {
 			return err

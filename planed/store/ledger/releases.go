@@ -118,6 +118,65 @@ func (t *tx) judgeRelease(b *order.Batch) error {
 	return t.Put(Releases, []byte(b.Release.Name), mustJSON(r))
 }
 
+// stopCatchingUp cancels the batches that hand out the version of a closed batch, which is no longer good.
+func (s *Ledger) stopCatchingUp(ctx context.Context, number uint64, now time.Time) error {
+	followers, err := view(ctx, s, func(t Reader) (numbers []uint64, err error) {
+		closed, err := s.readBook(t).batch(number)
+		if closed == nil || !closed.Revokes() {
+			return nil, err
+		}
+		err = t.Scan(Batches, Range{}, func(k, v []byte) error {
+			if !bytes.Contains(v, []byte(`"catches_up":true`)) {
+				return nil
+			}
+			b, err := decodeBatch(k, v)
+			if err == nil && b.FallsWith(closed) {
+				numbers = append(numbers, b.Number)
+			}
+			return err
+		})
+		return numbers, err
+	})
+	for _, follower := range followers {
+		stopped := s.do(ctx, func(t *tx) error {
+			b, err := s.bookOf(t).batch(follower)
+			if b == nil {
+				return err
+			}
+			t.book.changed[follower] = true
+			return t.Append(b.Cancel(machine.By{Actor: "plane"}, now)...)
+		})
+		_, emptied := s.emptyBatch(ctx, follower, now)
+		err = errors.Join(err, stopped, emptied)
+	}
+	return err
+}
+
+// latestOrders returns the numbers of the orders that decide whether the latest version of a release is good.
+func latestOrders(t Reader) (map[uint64]bool, error) {
+	var batches []uint64
+	err := each(t, Releases, func(_ string, r order.Release) error {
+		if !r.Latest.Release.Removes() {
+			batches = append(batches, r.Batch)
+		}
+		return nil
+	})
+	if err != nil {
+		return nil, err
+	}
+	orders := map[uint64]bool{}
+	for _, batch := range batches {
+		numbers, err := numbersUnder(t, BatchOrders, SeqKey(batch))
+		if err != nil {
+			return nil, err
+		}
+		for _, number := range numbers {
+			orders[number] = true
+		}
+	}
+	return orders, nil
+}
+
 // storeVersion writes the new order of a release, and cancels the orders that it replaces.
 func (n *submission) storeVersion(o *order.Order, events []audit.Event) error {
 	t := n.t

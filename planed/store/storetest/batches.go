@@ -57,6 +57,7 @@ func runBatches(t *testing.T, fresh func(t *testing.T) Fixture) {
 		{"MarkOfStrangerActsOnNoOtherOrder", markOfStrangerActsOnNoOtherOrder},
 		{"SuccessOfFalseMarkOutdatesNothing", successOfFalseMarkOutdatesNothing},
 		{"FalseMarkEndsWithItsOrders", falseMarkEndsWithItsOrders},
+		{"CatchingUpEndsWithItsVersion", catchingUpEndsWithItsVersion},
 		{"ReleaseOutlivesItsBatches", releaseOutlivesItsBatches},
 		{"PacingMatchesModel", pacingMatchesModel},
 	} {

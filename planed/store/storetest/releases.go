@@ -20,9 +20,14 @@ func version(name string, number int64) wire.ReleaseMark {
 // publish submits a version for all machines, as a batch with an ID such as till2.
 func (r *rollout) publish(mark wire.ReleaseMark, by machine.By) {
 	r.Helper()
-	id := fmt.Sprint(mark.Name, mark.Number)
-	sub := &wire.BatchSubmission{ID: id, Pacing: r.pacing, Size: len(r.boxes), About: &wire.BatchAbout{Kind: wire.KindRelease, All: true, Release: &mark}}
-	for _, b := range r.boxes {
+	r.handOut(fmt.Sprint(mark.Name, mark.Number), wire.BatchAbout{Release: &mark}, by, r.boxes...)
+}
+
+func (r *rollout) handOut(id string, about wire.BatchAbout, by machine.By, boxes ...*Box) {
+	r.Helper()
+	about.Kind, about.All = wire.KindRelease, true
+	sub := &wire.BatchSubmission{ID: id, Pacing: r.pacing, Size: len(boxes), About: &about}
+	for _, b := range boxes {
 		o := orderFor(b, id)
 		o.InTurn = true
 		sub.Orders = append(sub.Orders, o)
@@ -232,12 +237,51 @@ func releaseOutlivesItsBatches(t *testing.T, f Fixture) {
 	if b, err := r.s.Batch(t.Context(), "dana", "till1", Owner, r.now); err != nil || b.About.Title() != "release till=v1" {
 		t.Errorf("the batch is about %v: %v", b.About, err)
 	}
-	for range 2 { // first the waiting order expires, then its record goes
-		r.now = r.now.Add(order.KeptFor + time.Hour)
-		r.s.(expirer).Expire(t.Context(), r.now)
+	leaves := func(want int) {
+		t.Helper()
+		for range 2 { // first the waiting order expires, then its record goes
+			r.now = r.now.Add(order.KeptFor + time.Hour)
+			r.s.(expirer).Expire(t.Context(), r.now)
+		}
+		if left := r.orders(store.OrderFilter{}, Owner); len(left) != want {
+			t.Errorf("%d orders are left, want %d", len(left), want)
+		}
 	}
-	found := r.releases()
-	if left := r.orders(store.OrderFilter{}, Owner); len(left)+len(found.Orders) > 0 || *found.Releases[0].Good[0].Release != mark {
-		t.Errorf("%d orders are left, and the releases are %+v", len(left), found)
+	leaves(2) // the latest version keeps its results
+	r.publish(wire.ReleaseMark{Name: "till", Number: 2}, Owner)
+	leaves(0)
+	if found := r.releases(); len(found.Orders) > 0 || !slices.ContainsFunc(found.Releases[0].Good, func(a wire.BatchAbout) bool { return *a.Release == mark }) {
+		t.Errorf("the releases are %+v", found)
 	}
+}
+
+func catchingUpEndsWithItsVersion(t *testing.T, f Fixture) { // R53
+	r := newRollout(t, f, 4, wire.Pacing{MaxFailed: 1})
+	join(t, r.s, "mo", wire.RoleMember, "SHA256:m")
+	first, second, late, later := r.boxes[0], r.boxes[1], r.boxes[2], r.boxes[3]
+	till, app := version("till", 1), version("app", 1)
+	for _, mark := range []wire.ReleaseMark{till, app} {
+		r.handOut(mark.Name, wire.BatchAbout{Release: &mark}, Owner, first, second)
+		r.runs(first, mark.Name, 0)
+		r.handOut(mark.Name+"-late", wire.BatchAbout{Release: &mark, CatchesUp: true}, Owner, late)
+	}
+	cancel := func(submitter, id string, by machine.By) {
+		t.Helper()
+		if _, err := r.s.CancelBatch(t.Context(), submitter, id, by, r.now); err != nil {
+			t.Fatal(err)
+		}
+	}
+
+	// Neither a false mark nor another batch that catches up takes the version back.
+	r.handOut("false", wire.BatchAbout{Release: &till}, Member, later, second)
+	r.runs(later, "false", 0)
+	cancel(Member.Person, "false", Member)
+	r.handOut("till-later", wire.BatchAbout{Release: &till, CatchesUp: true}, Owner, later)
+	r.runs(later, "till-later", 1)
+	r.lacks(late, "app-late waiting", "till-late waiting")
+
+	r.runs(second, "till", 1)
+	r.lacks(late, "app-late waiting", "till-late cancelled")
+	cancel(Owner.Person, "app", Owner)
+	r.gets(late, "")
 }
