@@ -157,17 +157,17 @@ func (c *Client) Close() {
 
 // do sends a request and decodes the response into out.
 func (c *Client) do(ctx context.Context, method, path string, in, out any) error {
-	return c.doUpTo(ctx, maxAnswer, method, path, in, out)
-}
-
-// doUpTo is like do, with a limit for the size of the response, in bytes.
-func (c *Client) doUpTo(ctx context.Context, limit int, method, path string, in, out any) error {
 	ctx, cancel := context.WithTimeout(ctx, requestFor)
 	defer cancel()
 	resp, err := c.open(ctx, method, path, in)
 	if err != nil {
 		return err
 	}
+	return c.decode(ctx, resp, maxAnswer, out)
+}
+
+// decode reads at most "limit" bytes of a response, and closes it.
+func (c *Client) decode(ctx context.Context, resp *http.Response, limit int, out any) error {
 	defer resp.Body.Close()
 	r := &io.LimitedReader{R: resp.Body, N: int64(limit)}
 	if out == nil {
