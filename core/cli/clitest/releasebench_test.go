@@ -73,7 +73,7 @@ func teamWithReleases(b *testing.B, machines, releases int) func(args ...string)
 		group.SetLimit(8)
 		for name := range p.machines {
 			group.Go(func() error {
-				_, err := p.install(b.Context(), name, 0, true)
+				_, err := p.install(b.Context(), name, "")
 				return err
 			})
 		}

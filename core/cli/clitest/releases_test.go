@@ -100,13 +100,11 @@ func (p *plane) addKiosk(ctx context.Context, getenv func(string) string, name s
 		p.check(ctx, name, string(body)))
 }
 
-// cmdInstalls is the script command `installs MACHINE NAME=VERSION [EXIT|unsigned]`. The machine must get an order for that
-// version, and reports its result. The order is written to MACHINE.order, and its entry of --each to MACHINE.each.
+// cmdInstalls is the script command `installs MACHINE NAME=VERSION [EXIT|unsigned|expired]`. The machine must get an order for
+// that version, and reports its result. The order is written to MACHINE.order, and its entry of --each to MACHINE.each.
 func cmdInstalls(ts *testscript.TestScript, neg bool, args []string) {
 	do(ts, neg, func(ctx context.Context) error {
-		result := strings.Join(args[2:], "")
-		exit, _ := strconv.Atoi(result)
-		o, err := current(ts).install(ctx, args[0], exit, result != "unsigned")
+		o, err := current(ts).install(ctx, args[0], strings.Join(args[2:], ""))
 		if err != nil {
 			return err
 		}
@@ -135,7 +133,8 @@ func (k *kiosk) readEntry(each *wire.OrderEach) ([]byte, error) {
 }
 
 // install claims the next order of a kiosk, which must be that of a release, and reports its result.
-func (p *plane) install(ctx context.Context, name string, exit int, signs bool) (*wire.Order, error) {
+func (p *plane) install(ctx context.Context, name, result string) (*wire.Order, error) {
+	exit, _ := strconv.Atoi(result)
 	m := p.machines[name]
 	var offer wire.OrderOffer
 	out, err := p.ask(ctx, name, wire.PathOrderClaim, `{"idle":true}`)
@@ -147,10 +146,12 @@ func (p *plane) install(ctx context.Context, name string, exit int, signs bool) 
 		return nil, err
 	}
 	report := wire.OrderReport{State: wire.OrderDone, Claim: offer.Claim, Exit: &exit}
-	if exit == 0 {
+	if result == "expired" {
+		report = wire.OrderReport{State: wire.OrderRefused, Code: wire.OrderExpiredCode, Claim: offer.Claim}
+	} else if exit == 0 {
 		report.Releases = m.kiosk.keep(*o.Release)
 	}
-	if signs {
+	if report.Exit != nil && result != "unsigned" {
 		if report.Proof, err = (order.Result{Machine: m.id, Order: o.ID, Exit: exit}).Prove(m.kiosk.signing, ticket); err != nil {
 			return nil, err
 		}

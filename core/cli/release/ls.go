@@ -114,22 +114,49 @@ func printRemarks(c *command.Call, r release.Summary, withMachines bool) {
 		}
 	}
 	if v := r.Latest; v != nil && v.State != release.Good {
-		lines = append(lines, view.Clean(r.Name+"="+v.Version+" of "+v.SignedBy+" "+release.StateWords(v.State)+": "+command.Quote("fleet", "order", "show", v.Batch)))
+		lines = append(lines, view.Clean(r.Name+"="+v.Version+" of "+v.SignedBy+" "+release.StateWords(v.State)+whereToLook(v)))
 	}
 	for _, g := range groupMachines(r) {
 		if withMachines {
 			lines = append(lines, r.Name+": "+g.words+": "+view.Names(g.names))
 		}
 	}
-	if len(r.Lacking()) > 0 {
-		lines = append(lines, "to leave the missing orders: fleet release sync "+r.Name)
-	}
+	lines = append(lines, remedies(r)...)
 	if len(lines) > 0 {
 		c.Stdout.Printf("\n")
 	}
 	for _, line := range lines {
 		c.Stdout.Printf("%s\n", line)
 	}
+}
+
+// whereToLook ends the sentence about a version that is not good.
+func whereToLook(v *release.VersionSummary) string {
+	switch {
+	case v.Batch != "":
+		return ": " + command.Quote("fleet", "order", "show", v.Batch)
+	case v.State == release.Unproven:
+		return ", and the plane has no orders for it; repeat the command that has published it"
+	}
+	return ""
+}
+
+// remedies returns the commands that bring the machines to the good version.
+func remedies(r release.Summary) (lines []string) {
+	if r.Problem != nil || r.Good == nil {
+		return nil
+	}
+	if len(r.Lacking()) > 0 {
+		lines = append(lines, "to leave the missing orders: fleet release sync "+r.Name)
+	}
+	switch {
+	case r.Counts.Failed == 0, r.Latest.State == release.Unproven:
+	case r.Latest.State == release.Good:
+		lines = append(lines, "to repeat the failed orders: fleet release sync --failed "+r.Name)
+	default:
+		lines = append(lines, "to return all machines to "+r.Good.Version+": fleet release back "+r.Name)
+	}
+	return lines
 }
 
 type group struct {

@@ -57,7 +57,7 @@ installed stays. fleet does not wait for the machines.`,
 }
 
 func runRemove(ctx context.Context, c *command.Call, book *release.Book, opts *changeOptions) error {
-	r, err := book.Find(opts.name)
+	r, err := book.FindToRemove(opts.name)
 	if err != nil {
 		return err
 	}

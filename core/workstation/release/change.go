@@ -46,6 +46,9 @@ func (b *Book) Previous(ctx context.Context, r *Release) (*Version, error) {
 	if err := b.held(v); err != nil {
 		return nil, fault.Of(err).WithHint("publish a new version, or as an administrator run: fleet release keep %s", r.Name)
 	}
+	if b.checkKnown(r, v) != nil {
+		b.call.Notef("fleet: skipping the versions of %s whose keys this computer does not know", r.Name)
+	}
 	return v, nil
 }
 
@@ -73,6 +76,19 @@ func (b *Book) Back(ctx context.Context, previous *Version) (Sent, error) {
 	}
 	d.reopen(b.now())
 	return b.publish(ctx, d)
+}
+
+// FindToRemove is like Find, but also returns a release whose removal is not complete.
+func (b *Book) FindToRemove(name string) (*Release, error) {
+	r, err := b.Find(name)
+	if err == nil || fault.Of(err).Exit != fault.NotFound {
+		return r, err
+	}
+	r = b.release(name)
+	if removal := r.latest(); removal != nil && (len(r.versions) > 1 || len(b.holders(removal)) > 0) {
+		return r, nil
+	}
+	return nil, err
 }
 
 // Remove forgets a release, and tells the machines that have it or wait for it.
@@ -202,6 +218,9 @@ func (b *Book) needsKeeping(o object, v *Version) bool {
 func (b *Book) Retry(ctx context.Context, named *batch.Named, opts RetryOptions) (Sent, error) {
 	live := named.Batch()
 	mark := *live.About.Release
+	if mark.Removes() {
+		return Sent{}, fault.Usagef("the batch removes the release %s", mark.Name).WithHint("to repeat that: fleet release sync --failed")
+	}
 	r, err := b.Find(mark.Name)
 	if err == nil {
 		err = r.checkComplete()
@@ -217,7 +236,7 @@ func (b *Book) Retry(ctx context.Context, named *batch.Named, opts RetryOptions)
 	if v == nil || v != s.latest && v != s.good || !strings.HasPrefix(live.ID, v.batchID()) {
 		return Sent{}, fault.New(fault.Refused, wire.OrderReplaced, "%s has replaced the version of this batch", s.latest.Mark()).WithHint("fleet release sync --failed %s", r.Name)
 	}
-	if err := b.held(v); err != nil {
+	if err := cmp.Or(b.checkKnown(r, v), b.held(v)); err != nil {
 		return Sent{}, err
 	}
 	machines, err := b.selected(v.opened.Machines)

@@ -14,6 +14,7 @@ import (
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/protocol/order"
 	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/text/nameset"
 	"fleet.example/fleet/core/workstation/batch"
 	"fleet.example/fleet/core/workstation/fanout"
 	"fleet.example/fleet/core/workstation/view"
@@ -113,9 +114,23 @@ func (s *entrySet) add(ctx context.Context, dir batch.EachDir) error {
 	changed, err := s.addMissing(ctx, dir)
 	if len(changed) > 0 {
 		return fault.New(fault.Refused, codeDiffers, "the version has other entries for %s, and an entry never changes", view.Names(changed)).
-			WithHint("publish the new entries under a new version")
+			WithHint("to change them, publish a new version; to add the others, leave these out of the directory")
+	}
+	if err == nil {
+		s.noteUnknown()
 	}
 	return err
+}
+
+// noteUnknown names the new entries for which the team has no machine, because they can be stray or misnamed files.
+func (s *entrySet) noteUnknown() {
+	unknown := maps.Clone(s.newEntries)
+	for _, m := range s.book.machines {
+		delete(unknown, m.Name)
+	}
+	if len(unknown) > 0 && !s.book.call.WantsJSON() {
+		s.book.call.Notef("fleet: these entries wait for machines with their names: %s", view.Names(slices.SortedFunc(maps.Keys(unknown), nameset.Compare)))
+	}
 }
 
 // addMissing takes up the entries of a directory that the set lacks, also those for machines that do not exist yet.

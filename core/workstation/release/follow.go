@@ -3,6 +3,7 @@ package release
 import (
 	"context"
 
+	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/workstation/batch/follow"
 )
 
@@ -15,7 +16,7 @@ type Following struct {
 // Follow reports on a batch as fleet run does. It then records what has become of the version, removes older ones, and
 // says what the team should do next.
 func (b *Book) Follow(ctx context.Context, sent Sent, how Following) error {
-	defer b.conclude(ctx, sent)
+	defer b.conclude(ctx, sent.Version)
 	if len(sent.Members) == 0 {
 		if !b.call.WantsJSON() {
 			b.call.Notef("fleet: no machine needs another order for %s", sent.Version)
@@ -27,28 +28,45 @@ func (b *Book) Follow(ctx context.Context, sent Sent, how Following) error {
 	return b.client.Follow(ctx, report, sent.Batch, sent.Members, how.Detach)
 }
 
-func (b *Book) conclude(ctx context.Context, sent Sent) {
-	r := b.release(sent.Version.Name)
-	v := r.version(sent.Version.Number)
-	if v == nil || ctx.Err() != nil {
+// conclude reads the releases again, because colleagues can have changed them while the batch ran.
+func (b *Book) conclude(ctx context.Context, mark wire.ReleaseMark) {
+	if b.release(mark.Name).version(mark.Number) == nil || ctx.Err() != nil {
 		return
 	}
-	v.judged = nil
-	b.tryToTidy(ctx, r)
-	if v.judged == nil || v.removes() || b.call.WantsJSON() {
-		return
+	fresh, err := Open(ctx, b.client)
+	if err == nil {
+		err = fresh.tidy(ctx, fresh.release(mark.Name))
 	}
-	switch good, _ := b.lastGood(ctx, r); { // tryToTidy has reported the error
-	case v.judged.state == Good:
-		b.call.Notef("%s is good; machines that return or come later get it", v.Mark())
+	if err != nil && ctx.Err() == nil {
+		b.call.Notef("fleet: cannot bring %s up to date in the depot: %s; fleet release sync tries again", mark.Name, err)
+	}
+	if fresh != nil && !mark.Removes() && !b.call.WantsJSON() {
+		fresh.noteFate(ctx, mark)
+	}
+}
+
+// noteFate says what has become of a version. It is silent if the plane does not answer.
+func (b *Book) noteFate(ctx context.Context, mark wire.ReleaseMark) {
+	r := b.release(mark.Name)
+	good, err := b.lastGood(ctx, r)
+	v := r.version(mark.Number)
+	switch {
+	case err != nil, r.latest() == nil:
+	case !r.exists():
+		b.call.Notef("%s has removed %s in the meantime", b.personOf(r.latest().signer), r.Name)
+	case v != nil && v == good:
+		b.call.Notef("%s is good; machines that return or come later get it", mark)
+	case v != r.latest():
+		b.call.Notef("%s of %s is later than %s, and takes its place", r.Mark(), b.personOf(r.latest().signer), mark.Version)
+	case v.judged == nil:
 	case v.judged.state == Unproven:
-		b.call.Notef("%s is published, and not proved yet; fleet release ls shows its state", v.Mark())
+		b.call.Notef("%s is published, and not proved yet; fleet release ls shows its state", mark)
 	case good == nil:
-		b.call.Notef("%s %s, and %s has no good version", v.Mark(), StateWords(v.judged.state), r.Name)
+		b.call.Notef("%s %s, and %s has no good version", mark, StateWords(v.judged.state), r.Name)
 	case v.judged.batch != nil && v.judged.batch.Counts.Succeeded > 0:
-		b.call.Notef("%s %s, but some machines have it; to return them to %s: fleet release back %s", v.Mark(), StateWords(v.judged.state), good.Version, r.Name)
+		b.call.Notef("%s %s, but some machines have it; to return them to %s: fleet release back %s", mark, StateWords(v.judged.state), good.Version, r.Name)
 	default:
-		b.call.Notef("%s %s; machines that return or come later get %s", v.Mark(), StateWords(v.judged.state), good.Version)
+		b.call.Notef("%s %s; machines that return or come later get %s", mark, StateWords(v.judged.state), good.Version)
 	}
 }
 

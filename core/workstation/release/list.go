@@ -33,7 +33,7 @@ type VersionSummary struct {
 	SignedAt wire.Time `json:"signed_at"`
 	SignedBy string    `json:"signed_by"`
 	State    string    `json:"state"` // Good, Unproven, Failed or Cancelled
-	Batch    string    `json:"batch"` // as PERSON:ID
+	Batch    string    `json:"batch"` // as PERSON:ID; empty if the plane does not have it
 }
 
 // Counts counts the machines of a release by their states.
@@ -111,15 +111,21 @@ func (b *Book) summarize(ctx context.Context, r *Release, sum *Summary) error {
 		}
 		sum.Machines = append(sum.Machines, one)
 	}
-	return cmp.Or(b.held(s.target()), b.held(s.latest))
+	if err := b.stopped(s); err != nil || s.latest.judged.state != Unproven {
+		return err
+	}
+	return b.held(s.latest)
 }
 
 func (b *Book) describe(v *Version) *VersionSummary {
 	if v == nil {
 		return nil
 	}
-	return &VersionSummary{Version: v.Version, Number: v.Number, SignedAt: wire.Time{Time: v.Mark().Time()}, SignedBy: b.personOf(v.signer),
-		State: v.judged.state, Batch: v.Submitter + ":" + v.batchID()}
+	sum := &VersionSummary{Version: v.Version, Number: v.Number, SignedAt: wire.Time{Time: v.Mark().Time()}, SignedBy: b.personOf(v.signer), State: v.judged.state}
+	if v.judged.batch != nil {
+		sum.Batch = v.Submitter + ":" + v.batchID()
+	}
+	return sum
 }
 
 // Concerns is what needs attention in a team's releases.

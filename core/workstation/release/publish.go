@@ -67,8 +67,18 @@ func (b *Book) Publish(ctx context.Context, draft Draft) (Sent, error) {
 	}
 	work := &body{Work: draft.Job.Work, Env: draft.Job.Values.Env, Input: draft.Job.Values.Input, Pacing: draft.Pacing(len(machines)), Machines: draft.Machines}
 	work.Work.InTurn = true
-	if r.exists() && r.latest().Version == draft.Version {
-		return b.giveAgain(ctx, r.latest(), draft, work, machines)
+	if earlier := b.lastNamed(r, draft.Version); earlier != nil {
+		if err := b.checkSame(earlier, draft, work); err != nil {
+			return Sent{}, err
+		}
+		state, err := b.judge(ctx, earlier)
+		if err != nil {
+			return Sent{}, err
+		}
+		// Without its batch, nothing can prove a version. Machines may know the IDs of its orders, so it needs a new number.
+		if earlier == r.latest() && (state == Good || earlier.judged.batch != nil) {
+			return b.giveAgain(ctx, earlier, draft, work, machines)
+		}
 	}
 	v, err := b.newVersion(ctx, r, draft.Version, work)
 	if err != nil {
@@ -86,6 +96,19 @@ func (b *Book) Publish(ctx context.Context, draft Draft) (Sent, error) {
 	}
 	d.job().ExpiryChosen = draft.Job.ExpiryChosen
 	return b.publish(ctx, d)
+}
+
+// lastNamed returns the latest version with this name since the release was last removed, or nil.
+func (b *Book) lastNamed(r *Release, name string) *Version {
+	for _, v := range r.versions {
+		if v.removes() {
+			break
+		}
+		if v.Version == name && (v == r.latest() || b.trustOf(v.signer, r.Name) != stranger) {
+			return v
+		}
+	}
+	return nil
 }
 
 // newVersion returns a version that the depot does not have yet.
@@ -153,6 +176,9 @@ func (b *Book) publish(ctx context.Context, d *delivery) (Sent, error) {
 	if err := b.store(ctx, d); err != nil {
 		return Sent{}, fmt.Errorf("%w; nothing was published", err)
 	}
+	if err := b.announce(ctx, v); err != nil { // only the answer may be lost
+		return Sent{}, fmt.Errorf("%w; no machine has an order, so repeat the command", err)
+	}
 	sent, err := b.sendPlan(ctx, d, plan)
 	if err != nil && !v.removes() {
 		b.call.Notef("fleet: the depot has %s, but its orders may be missing; to submit them, repeat the command", v.Mark())
@@ -173,7 +199,7 @@ func (b *Book) checkOwnLimits(job *batch.Job) error {
 	return nil
 }
 
-// store uploads the files and entries of a new version, and then its document.
+// store uploads the files and entries of a new version, and completes its document.
 func (b *Book) store(ctx context.Context, d *delivery) error {
 	v, job := d.version, d.job()
 	work := v.opened
@@ -197,9 +223,12 @@ func (b *Book) store(ctx context.Context, d *delivery) error {
 	if v.Digest, err = work.digest(v.Number); err != nil {
 		return err
 	}
-	if v.Body, err = seal(b, *work); err != nil {
-		return err
-	}
+	v.Body, err = seal(b, *work)
+	return err
+}
+
+// announce writes the document of a version that store() has completed.
+func (b *Book) announce(ctx context.Context, v *Version) error {
 	if err := write(ctx, b, v.release, v.versionDoc, v.Mark().String()); err != nil {
 		return err
 	}
@@ -250,17 +279,11 @@ func (w body) digest(number int64) ([]byte, error) {
 	return batch.SlowDigest(strconv.AppendInt([]byte("fleet release "), number, 10), text), err
 }
 
-// giveAgain adds the draft's entries to the latest version, and leaves an order for each machine that lacks it.
+// giveAgain adds the draft's entries to the latest version, and leaves an order for each machine that lacks it. The
+// version must be good, or have its batch.
 func (b *Book) giveAgain(ctx context.Context, v *Version, draft Draft, work *body, machines []*machine) (Sent, error) {
-	if err := b.checkSame(v, draft, work); err != nil {
-		return Sent{}, err
-	}
-	state, err := b.judge(ctx, v)
-	if err != nil {
-		return Sent{}, err
-	}
 	// A job cannot open the version. It has the same work, and uploads the same files for these orders alone.
-	_, err = b.open(v)
+	_, err := b.open(v)
 	isJob := errors.Is(err, errNoTeamKey)
 	if isJob {
 		work.Work.Release, work.Work.Each = new(v.Mark()), v.EachName
@@ -284,12 +307,10 @@ func (b *Book) giveAgain(ctx context.Context, v *Version, draft Draft, work *bod
 	if isJob {
 		job.KeptFiles = nil
 	}
-	if state == Good {
+	if v.judged.state == Good {
 		d.catchUp(b.now())
-	} else if v.judged.batch != nil {
+	} else {
 		err = b.continueIn(ctx, d, v.judged.batch)
-	} else if person, _ := b.client.Person(ctx); person != v.Submitter {
-		err = fault.New(fault.Refused, codeDiffers, "%s belongs to %s, and the plane does not have its batch", v.Mark(), v.Submitter).WithHint("publish it under a new version")
 	}
 	job.Work.NotBefore, job.Work.Until, job.Work.Life, job.ExpiryChosen = typed.NotBefore, typed.Until, typed.Life, draft.Job.ExpiryChosen
 	if err := cmp.Or(err, b.checkOwnLimits(job)); err != nil {

@@ -77,14 +77,32 @@ func heldError(v *Version, format string, args ...any) *fault.Error {
 		WithHint("as an administrator, run fleet release keep %s, or take it back: fleet release back %[1]s", v.Release)
 }
 
+func strangerError(v *Version) error {
+	return heldError(v, "this computer does not know its key %s", v.signer).
+		WithHint("pull the team's directory; if the key stays unknown, run: fleet release back %s", v.Release)
+}
+
+// checkKnown returns an error if a stranger has signed a version after this one, which can be nil. The team's directory is
+// then probably out of date, and the stranger's version may be the last good one.
+func (b *Book) checkKnown(r *Release, good *Version) error {
+	for _, v := range r.versions {
+		switch unknown := b.trustOf(v.signer, r.Name) == stranger; {
+		case unknown:
+			return strangerError(v)
+		case v == good, v.removes():
+			return nil
+		}
+	}
+	return nil
+}
+
 // open returns the body of a version whose signer the team knows.
 func (b *Book) open(v *Version) (*body, error) {
 	if v.opened != nil {
 		return v.opened, nil
 	}
 	if b.trustOf(v.signer, v.Release) == stranger {
-		return nil, heldError(v, "the team does not have its key %s", v.signer).
-			WithHint("pull the team's directory; if the key stays unknown, run: fleet release back %s", v.Release)
+		return nil, strangerError(v)
 	}
 	opened, err := unseal[body](b, v.Body)
 	if err != nil {

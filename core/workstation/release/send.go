@@ -77,6 +77,9 @@ func (d *delivery) catchUp(now time.Time) {
 
 // continueIn adds the orders to a batch that the plane has. They begin a new round, unless they only make it larger.
 func (b *Book) continueIn(ctx context.Context, d *delivery, live *wire.Batch) error {
+	if err := b.record(ctx, d.version); err != nil { // a new round hides the earlier results
+		return err
+	}
 	r := &d.request
 	r.Batch, r.Submitter, r.Pacing, r.Round, r.Members = live.ID, live.Submitter, live.Pacing, live.Round, map[string]bool{}
 	d.job().FirstOrder = live.ID

@@ -3,6 +3,7 @@ package release
 import (
 	"cmp"
 	"context"
+	"fmt"
 	"slices"
 
 	"fleet.example/fleet/core/protocol/wire"
@@ -36,6 +37,11 @@ type survey struct {
 
 // target returns the version that the machines should have.
 func (s *survey) target() *Version { return cmp.Or(s.good, s.latest) }
+
+// stopped returns an error unless machines may catch up.
+func (b *Book) stopped(s *survey) error {
+	return cmp.Or(b.checkKnown(s.latest.release, s.good), b.held(s.target()))
+}
 
 // survey compares the machines with a release that has a version.
 func (b *Book) survey(ctx context.Context, r *Release) (*survey, error) {
@@ -155,6 +161,8 @@ func (s *survey) standingOf(m *machine) standing {
 // why explains a state in a few words.
 func (s standing) why() string {
 	switch {
+	case s.order != nil && s.order.Code == "" && s.order.Exit != nil:
+		return fmt.Sprintf("%s ended with exit code %d", view.Clean(s.order.Release.Version), *s.order.Exit)
 	case s.order != nil:
 		return view.Clean(s.order.Release.Version) + " " + view.OrderState(*s.order)
 	case s.state == Failed:

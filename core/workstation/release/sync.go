@@ -87,7 +87,7 @@ func (b *Book) addEntries(ctx context.Context, r *Release, opts Sync) error {
 	if err != nil {
 		return err
 	}
-	if err := cmp.Or(b.held(s.latest), b.held(s.target())); err != nil {
+	if err := cmp.Or(b.held(s.latest), b.stopped(s)); err != nil {
 		return err
 	}
 	sets := slices.Compact([]*entrySet{b.entriesOf(s.latest), b.entriesOf(s.target())})
@@ -163,7 +163,7 @@ func (b *Book) missing(ctx context.Context, r *Release, opts Sync) ([]*delivery,
 	if len(concerned) == 0 {
 		return nil, nil
 	}
-	if err := b.held(s.target()); err != nil {
+	if err := b.stopped(s); err != nil {
 		return nil, err
 	}
 	if s.good == nil && opts.only != nil && len(expired) == 0 {

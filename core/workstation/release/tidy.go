@@ -26,7 +26,7 @@ func (b *Book) tidy(ctx context.Context, r *Release) error {
 			return err
 		}
 	}
-	unneeded := b.unneeded(r, kept)
+	unneeded := b.unneeded(r, append(kept, b.undecided(r)...))
 	if len(unneeded) == 0 {
 		return nil
 	}
@@ -62,6 +62,28 @@ func (b *Book) needed(ctx context.Context, r *Release) ([]*Version, error) {
 	return slices.DeleteFunc(kept, func(v *Version) bool { return v == nil }), err
 }
 
+// undecided returns the versions that can be one of the last two good ones on a computer that knows more keys and machines.
+// Book.needed must have judged them.
+func (b *Book) undecided(r *Release) (list []*Version) {
+	good := map[string]bool{}
+	for _, v := range r.versions {
+		switch j := v.judged; {
+		case len(good) == 2:
+			return list
+		case b.trustOf(v.signer, r.Name) == stranger:
+			list = append(list, v)
+		case v.removes():
+			return list
+		case j == nil:
+		case j.state == Good:
+			good[v.Version] = true
+		case j.state == Unproven && j.batch != nil && j.batch.Counts.Succeeded >= max(v.Canary, 1):
+			list = append(list, v)
+		}
+	}
+	return list
+}
+
 // unneeded returns the objects that the kept versions do not use, with the documents of versions first.
 func (b *Book) unneeded(r *Release, kept []*Version) []object {
 	var versions, parts []object
@@ -94,11 +116,4 @@ func (r *Release) isWrittenBy(o object, fingerprint string) bool {
 	}
 	uploader := r.version(o.number)
 	return uploader != nil && uploader.signer == fingerprint
-}
-
-// tryToTidy is tidy for a command that has done its work.
-func (b *Book) tryToTidy(ctx context.Context, r *Release) {
-	if err := b.tidy(ctx, r); err != nil && ctx.Err() == nil {
-		b.call.Notef("fleet: cannot bring %s up to date in the depot: %s; fleet release sync tries again", r.Name, err)
-	}
 }

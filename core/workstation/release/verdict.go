@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"time"
 
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/protocol/order"
@@ -59,12 +60,14 @@ func (b *Book) judgeBatch(ctx context.Context, v *Version, j *judgement) error {
 		recorded = v.verdict.doc
 	}
 	switch live := j.batch; {
-	case live.State == wire.BatchFailed, live.State == wire.BatchDone && live.Counts.Succeeded == 0 && live.Counts.Failed > 0:
+	case live.State == wire.BatchFailed:
 		j.state = Failed
 	case live.State == wire.BatchCancelled:
 		j.state = Cancelled
 	case recorded.State == Good && b.trustOf(v.verdict.signer, v.Release) >= limited:
 		j.state = Good
+	case recorded.State == Good && live.Counts.Succeeded == 0: // the plane forgets the earliest results first
+		j.state, j.vouchedBy = Good, v.verdict.signer
 	case recorded.State != "" && recorded.State != Good && live.Round <= recorded.Round: // the plane cannot take a failure back
 		j.state = recorded.State
 	case live.Counts.Succeeded > 0:
@@ -73,20 +76,39 @@ func (b *Book) judgeBatch(ctx context.Context, v *Version, j *judgement) error {
 			j.state = Good
 		}
 		return err
+	case live.State == wire.BatchDone && live.Counts.Failed > 0:
+		failed, err := b.hasFailure(ctx, live)
+		if failed {
+			j.state = Failed
+		}
+		return err
 	}
 	return nil
+}
+
+// hasFailure reports whether a machine has failed. The counts of a batch also include the orders that have expired, which
+// say nothing about a version.
+func (b *Book) hasFailure(ctx context.Context, live *wire.Batch) (failed bool, _ error) {
+	err := b.client.Client.EachOrder(ctx, wire.OrderFilter{Batch: live.ID, Submitter: live.Submitter}, func(o wire.OrderRecord, _ int) error {
+		failed = failed || o.Failed() && !hasExpired(&o)
+		return nil
+	})
+	return failed, err
 }
 
 var errEnough = errors.New("enough machines have succeeded")
 
 // isProved reports whether enough of the team's machines have signed a success. After a retry, the canaries start again.
 func (b *Book) isProved(ctx context.Context, v *Version, live *wire.Batch) (bool, error) {
-	id := batch.OrderID(v.batchID(), live.Round)
+	ids := map[string]bool{batch.OrderID(v.batchID(), live.Round): true}
+	if live.Pacing.Canary == 0 && live.Pacing.MaxFailed == 0 { // the batch cannot fail, so a retry takes nothing back
+		ids[v.batchID()] = true
+	}
 	need := max(v.Canary, 1)
 	proved := map[string]bool{}
 	inRound := 0
 	err := b.client.Client.EachOrder(ctx, wire.OrderFilter{Batch: live.ID, Submitter: live.Submitter}, func(o wire.OrderRecord, _ int) error {
-		if o.ID != id {
+		if !ids[o.ID] {
 			return nil
 		}
 		inRound++
@@ -146,7 +168,7 @@ func (b *Book) previousGood(ctx context.Context, than *Version) (*Version, error
 // record writes a verdict if the plane has shown something new about a version.
 func (b *Book) record(ctx context.Context, v *Version) error {
 	j := v.judged
-	if j == nil || j.batch == nil || j.state == Unproven {
+	if j == nil || j.batch == nil || j.state == Unproven || j.vouchedBy != "" {
 		return nil
 	}
 	if v.verdict != nil && v.verdict.doc.State == j.state && b.trustOf(v.verdict.signer, v.Release) >= limited {
@@ -157,6 +179,9 @@ func (b *Book) record(ctx context.Context, v *Version) error {
 		return err
 	}
 	doc := verdictDoc{b.header(kindVerdict, v.Release, v.Number), j.state, j.batch.Round, b.now().UTC()}
+	if v.verdict != nil { // its signer's clock may be ahead
+		doc.At = later(doc.At, v.verdict.doc.At.Add(time.Millisecond))
+	}
 	if err := write(ctx, b, v.release, doc, fmt.Sprintf("that %s is %s", v.Mark(), j.state)); err != nil {
 		return err
 	}
