@@ -24,7 +24,8 @@ func backCommand(via reach.Reach) *command.Command {
 		Summary: "publish the previous good version again",
 		Help: `If the latest version is not good, fleet returns to the last good one. Otherwise it returns to the
 good one before it. The version gets a new number, so every machine of the release runs it again,
-with the files, the entries and the pacing that it had.
+with the files, the entries and the pacing that it had. fleet never returns to a version that was
+taken back, so a second command does not undo the first one.
 
 fleet follows the orders as fleet run does, and has the same output and exit codes.`,
 		Min:        1,

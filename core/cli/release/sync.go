@@ -69,7 +69,7 @@ func runSync(ctx context.Context, c *command.Call, book *release.Book, opts *syn
 		return err
 	}
 	if !c.WantsJSON() {
-		release.NoteSteps(c, steps, release.Noting{DryRun: opts.DryRun, Withheld: opts.DryRun || c.Interactive()})
+		release.NoteSteps(c, steps, release.Noting{DryRun: opts.DryRun, Withheld: opts.DryRun || opts.eachSet || c.Interactive()})
 	} else if err := c.Print(syncDoc{schemaSync, opts.DryRun, steps}); err != nil {
 		return err
 	}

@@ -53,12 +53,26 @@ func (o *CatchUp) Leave(ctx context.Context, c *command.Call, via reach.Reach) {
 		return
 	}
 	steps, err := o.leave(ctx, c, via)
+	if o.WithEach {
+		keepWithEach(steps)
+	}
 	NoteSteps(c, steps, Noting{Withheld: true})
 	if err != nil {
 		command.PrintError(c.Stderr.Raw(), "fleet", fault.Of(err))
 	}
 	if err != nil || slices.ContainsFunc(steps, func(s Step) bool { return s.Error != nil }) {
 		c.Notef("fleet: the machines may lack releases; to try again, run: fleet release sync")
+	}
+}
+
+// keepWithEach adds --with-each to the command that adds a missing entry. Without it, that command would leave no order.
+func keepWithEach(steps []Step) {
+	for _, s := range steps {
+		for i, m := range s.Missed {
+			if m.Error.Code == batch.CodeNoEntry {
+				s.Missed[i].Error.Hint += " --with-each"
+			}
+		}
 	}
 }
 

@@ -21,7 +21,7 @@ import (
 )
 
 // Previous returns the version to which Back returns: the last good one if the latest is not good or is held, and
-// otherwise the good one before it.
+// otherwise the good one before it. It never returns one that was taken back, so the command can be repeated.
 func (b *Book) Previous(ctx context.Context, r *Release) (*Version, error) {
 	if err := r.checkComplete(); err != nil {
 		return nil, err
@@ -35,7 +35,14 @@ func (b *Book) Previous(ctx context.Context, r *Release) (*Version, error) {
 		return nil, err
 	}
 	inForce := state == Good && b.held(latest) == nil
-	v, err := b.goodBefore(ctx, r, func(v *Version) bool { return v == latest || inForce && v.Version == latest.Version })
+	if inForce && b.takesBack(latest) != 0 {
+		return nil, fault.New(fault.Refused, "already_back", "%s is already back at %s", r.Name, latest.Version).
+			WithHint("to see the machines: fleet release ls %s\nfor any other version, publish it again with fleet run --release", r.Name)
+	}
+	v, err := b.goodBefore(ctx, r, func(v *Version) bool {
+		takenBack := slices.ContainsFunc(r.versions, func(later *Version) bool { return b.takesBack(later) == v.Number })
+		return v == latest || takenBack || inForce && v.Version == latest.Version
+	})
 	if err != nil {
 		return nil, err
 	}
@@ -50,6 +57,14 @@ func (b *Book) Previous(ctx context.Context, r *Release) (*Version, error) {
 		b.call.Notef("fleet: skipping the versions of %s whose keys this computer does not know", r.Name)
 	}
 	return v, nil
+}
+
+// takesBack returns v.TakesBack if a full member has signed it. A job must not be able to block the way back.
+func (b *Book) takesBack(v *Version) int64 {
+	if b.trustOf(v.signer, v.Release) <= limited {
+		return 0
+	}
+	return v.TakesBack
 }
 
 // Selection returns the machines that a result of Previous is for.
@@ -70,6 +85,11 @@ func (b *Book) Back(ctx context.Context, previous *Version) (Sent, error) {
 		return Sent{}, err
 	}
 	v.Files, v.setID = previous.Files, previous.setID
+	latest := previous.release.latest()
+	v.TakesBack = max(b.takesBack(latest), b.takesBack(previous))
+	if latest.judged.state == Good {
+		v.TakesBack = latest.Number
+	}
 	d, err := b.deliver(ctx, v, slices.DeleteFunc(machines, (*machine).neverJoins), false)
 	if err != nil {
 		return Sent{}, err

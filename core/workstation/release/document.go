@@ -92,6 +92,8 @@ type versionDoc struct {
 	// Submitter has the batch that publishes the version, and Canary is the number of successes that prove it.
 	Submitter string `json:"submitter"`
 	Canary    int    `json:"canary"`
+	// TakesBack is the number of the good version that fleet release back has left, or 0.
+	TakesBack int64 `json:"takes_back,omitempty"`
 	// Files is the number in the names of the version's files, or 0.
 	Files int64 `json:"files,omitempty"`
 	setID

@@ -153,7 +153,11 @@ func unseal[T body | map[string]entry](b *Book, sealed []byte) (value T, err err
 	d := b.client.Depot()
 	text, err := d.Key.Open(sealed)
 	if errors.Is(err, depot.ErrNotReader) {
-		return value, fault.New(fault.Refused, "no_team_key", "%w", errNoTeamKey).WithHint("%s", d.KeyAdvice)
+		hint := d.KeyAdvice
+		if !slices.Contains(b.team.Readers(), d.Key.Reader()) {
+			hint += "\na job never gets that key; it sees the machines' versions with: fleet ls --count-by release.NAME"
+		}
+		return value, fault.New(fault.Refused, "no_team_key", "%w", errNoTeamKey).WithHint("%s", hint)
 	}
 	if err != nil || json.Unmarshal(text, &value) != nil {
 		return value, errors.New("the sealed part of the release is damaged")
