@@ -108,7 +108,7 @@ func NoteSteps(c *command.Call, steps []Step, how Noting) {
 		}
 		switch {
 		case s.Error != nil:
-			noteError(c, "fleet", *s.Error)
+			noteError(c, "fleet: "+s.Release, *s.Error)
 		case len(s.Machines) == 0:
 		case how.DryRun:
 			c.Notef("would leave %s for %s", what, view.Names(s.Machines))

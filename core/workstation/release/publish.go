@@ -229,7 +229,11 @@ func (b *Book) store(ctx context.Context, d *delivery) error {
 
 // announce writes the document of a version that store() has completed.
 func (b *Book) announce(ctx context.Context, v *Version) error {
-	if err := write(ctx, b, v.release, v.versionDoc, v.Mark().String()); err != nil {
+	what := v.Mark().String()
+	if v.removes() {
+		what = "the removal of " + v.Release
+	}
+	if err := write(ctx, b, v.release, v.versionDoc, what); err != nil {
 		return err
 	}
 	v.release.versions = slices.Insert(v.release.versions, 0, v)
@@ -298,6 +302,10 @@ func (b *Book) giveAgain(ctx context.Context, v *Version, draft Draft, work *bod
 	if err != nil {
 		return Sent{}, err
 	}
+	waiting, err := b.stillWaiting(v, machines)
+	if err != nil {
+		return Sent{}, err
+	}
 	machines = slices.DeleteFunc(machines, func(m *machine) bool { return m.has(v.Release).Number >= v.Number || isOpen(m.orderFor(v)) })
 	d, err := b.deliver(ctx, v, machines, draft.Job.WithEach)
 	if err != nil {
@@ -317,9 +325,13 @@ func (b *Book) giveAgain(ctx context.Context, v *Version, draft Draft, work *bod
 		return Sent{}, err
 	}
 	if len(machines) == 0 {
-		return Sent{Version: v.Mark(), Batch: v.Submitter + ":" + v.batchID()}, d.entries.store(ctx)
+		return Sent{Version: v.Mark(), Batch: v.Submitter + ":" + v.batchID(), Members: waiting}, d.entries.store(ctx)
 	}
-	return b.send(ctx, d)
+	sent, err := b.send(ctx, d)
+	if d.request.Batch == v.batchID() {
+		sent.Members = append(sent.Members, waiting...)
+	}
+	return sent, err
 }
 
 // checkSame returns an error unless a draft does what the version with its name does.

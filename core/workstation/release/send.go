@@ -94,6 +94,24 @@ func (b *Book) continueIn(ctx context.Context, d *delivery, live *wire.Batch) er
 	return err
 }
 
+// stillWaiting returns the open orders in the batch that publishes a version. A repeated command follows them too, or it
+// would succeed before they have run.
+func (b *Book) stillWaiting(v *Version, machines []*machine) ([]follow.Member, error) {
+	var places []wire.MachinePlace
+	var members []follow.Member
+	for _, m := range machines {
+		if o := m.orderFor(v); isOpen(o) && o.Batch == v.batchID() {
+			places = append(places, wire.MachinePlace{Name: m.label(), ID: m.ID})
+			members = append(members, follow.Member{Order: *o, Earlier: o.StartedAt != nil})
+		}
+	}
+	linked, err := fanout.WithLinks(b.client.Plane, places)
+	for i, m := range linked {
+		members[i].Machine = m
+	}
+	return members, err
+}
+
 // send submits the batch of a version that the depot has.
 func (b *Book) send(ctx context.Context, d *delivery) (Sent, error) {
 	plan, err := b.client.Prepare(ctx, d.request)

@@ -119,7 +119,7 @@ func (b *Book) addEntries(ctx context.Context, r *Release, opts Sync) error {
 }
 
 func (b *Book) syncOne(ctx context.Context, r *Release, opts Sync) (steps []Step, err error) {
-	if err := r.checkComplete(); err != nil || r.latest() == nil {
+	if err := r.checkComplete(); err != nil {
 		return nil, err
 	}
 	deliveries, err := b.missing(ctx, r, opts)
@@ -140,6 +140,9 @@ func (b *Book) syncOne(ctx context.Context, r *Release, opts Sync) (steps []Step
 
 // missing returns the batches that a release needs.
 func (b *Book) missing(ctx context.Context, r *Release, opts Sync) ([]*delivery, error) {
+	if r.latest() == nil {
+		return nil, nil
+	}
 	if !r.exists() {
 		return b.missingRemoval(ctx, r.latest(), opts)
 	}

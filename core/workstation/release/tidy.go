@@ -14,7 +14,7 @@ const unfinishedFor = 24 * time.Hour
 // tidy records what the plane has shown about a release, and removes the versions that nobody needs. A job removes only
 // what it has written.
 func (b *Book) tidy(ctx context.Context, r *Release) error {
-	if r.latest() == nil || r.later != "" {
+	if r.later != "" {
 		return nil
 	}
 	kept, err := b.needed(ctx, r)
@@ -42,6 +42,9 @@ func (b *Book) tidy(ctx context.Context, r *Release) error {
 
 // needed returns the latest version, the last two good ones, and those that a machine may be downloading.
 func (b *Book) needed(ctx context.Context, r *Release) ([]*Version, error) {
+	if r.latest() == nil { // the upload of its first version was cut off
+		return nil, nil
+	}
 	kept := []*Version{r.latest()}
 	good, err := b.lastGood(ctx, r)
 	if good != nil && err == nil {
