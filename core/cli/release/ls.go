@@ -3,6 +3,7 @@ package release
 import (
 	"cmp"
 	"context"
+	"slices"
 	"strconv"
 	"strings"
 
@@ -143,7 +144,14 @@ func whereToLook(v *release.VersionSummary) string {
 
 // remedies returns the commands that bring the machines to the good version.
 func remedies(r release.Summary) (lines []string) {
-	if r.Problem != nil || r.Good == nil {
+	if r.Problem != nil {
+		return nil
+	}
+	if r.Good == nil {
+		isComing := func(m release.MachineSummary) bool { return m.OnItsWay }
+		if v := r.Latest; v.State == release.Unproven && v.Batch != "" && r.Counts.Behind > 0 && !slices.ContainsFunc(r.Machines, isComing) {
+			return []string{view.Clean("to try it on these machines: " + command.Quote("fleet", "order", "retry", v.Batch, "--new"))}
+		}
 		return nil
 	}
 	if len(r.Lacking()) > 0 {

@@ -3,6 +3,7 @@ package release
 import (
 	"context"
 	"slices"
+	"strings"
 	"sync"
 	"time"
 
@@ -107,6 +108,8 @@ func NoteSteps(c *command.Call, steps []Step, how Noting) {
 			what = "the removal of " + s.Release
 		}
 		switch {
+		case s.Error != nil && strings.Contains(s.Error.Message, s.Release+"="):
+			noteError(c, "fleet", *s.Error)
 		case s.Error != nil:
 			noteError(c, "fleet: "+s.Release, *s.Error)
 		case len(s.Machines) == 0:
