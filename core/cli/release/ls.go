@@ -164,6 +164,9 @@ func remedies(r release.Summary) (lines []string) {
 	default:
 		lines = append(lines, "to return all machines to "+r.Good.Version+": fleet release back "+r.Name)
 	}
+	if r.Counts.Unhealthy > 0 && r.Latest.State == release.Good {
+		lines = append(lines, "if "+r.Good.Version+" is the cause: fleet release back "+r.Name)
+	}
 	return lines
 }
 
