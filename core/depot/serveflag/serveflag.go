@@ -35,7 +35,7 @@ and a change takes effect at once. A key without options can also send its team'
 team sync does. The members can then make room, and former members cannot. The depot removes objects when they expire.
 
 planed setup adds a line that begins with #invitation. The key that has used this invitation is a
-signer until you remove the line.`,
+signer until you remove the line, or until its team removes the key.`,
 		Flags: command.Flags{
 			command.String(&opts.Data, "data", "", "keep the key and the objects in `DIR`"),
 			command.String(&opts.Listen, "listen", ":8444", "listen on `ADDR`"),

@@ -5,7 +5,8 @@
 //
 //   - Only a key in the file of signers or in a team's list makes room. Both are read for each write, so removing a key
 //     also ends the tokens that came from it.
-//   - An invitation in the file of signers stands for one key at most, which counts as a key in that file.
+//   - An invitation in the file of signers stands for one key at most, which counts as a key in that file until a team
+//     removes it.
 //   - Only a key in the file of signers brings a new team. A member's key changes no other team's list. A removal also
 //     overrides the file of signers, but not another team's list.
 //   - An object is on disk before its upload is acknowledged. It appears as a whole, and never changes.

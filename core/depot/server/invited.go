@@ -23,7 +23,7 @@ import (
 
 const (
 	// invitedDir has the key that has accepted each invitation, under the invitation's digest. The depot cannot write to
-	// its file of signers.
+	// its file of signers. An empty file means that a team has removed the key.
 	invitedDir = "invited"
 	maxKeyLine = 16 << 10
 )
@@ -35,20 +35,49 @@ func (s *Server) invitedFile(i invitation.AtDepot) string {
 // invitedKeys returns the keys that have accepted the invitations in the file of signers.
 func (s *Server) invitedKeys(signers []byte) (keys []wire.Signer, err error) {
 	for _, i := range invitation.InSigners(signers) {
-		line, err := artifact.ReadFile(s.invitedFile(i), maxKeyLine)
-		if errors.Is(err, fs.ErrNotExist) {
-			continue
-		}
+		invited, err := s.keysOf(i)
 		if err != nil {
 			return nil, err
 		}
-		key, _, err := signerfile.Parse(line)
-		if err != nil {
-			return nil, &fs.PathError{Op: "read", Path: s.invitedFile(i), Err: err}
-		}
-		keys = append(keys, key...)
+		keys = append(keys, invited...)
 	}
 	return keys, nil
+}
+
+// keysOf returns the key that an invitation stands for, or none.
+func (s *Server) keysOf(i invitation.AtDepot) ([]wire.Signer, error) {
+	line, err := artifact.ReadFile(s.invitedFile(i), maxKeyLine)
+	if errors.Is(err, fs.ErrNotExist) {
+		return nil, nil
+	}
+	if err != nil {
+		return nil, err
+	}
+	keys, _, err := signerfile.Parse(line)
+	if err != nil {
+		return nil, &fs.PathError{Op: "read", Path: s.invitedFile(i), Err: err}
+	}
+	return keys, nil
+}
+
+// endInvited takes the keys that a team has removed off their invitations, which stay used. The file of signers does not
+// show these keys, so a person could not tell which line to remove.
+func (s *Server) endInvited(former []string) error {
+	signers, err := s.readSigners()
+	if err != nil {
+		return err
+	}
+	isFormer := func(key wire.Signer) bool { return slices.Contains(former, key.Fingerprint) }
+	for _, i := range invitation.InSigners(signers) {
+		keys, err := s.keysOf(i)
+		if err == nil && slices.ContainsFunc(keys, isFormer) {
+			err = durable.WriteFile(s.invitedFile(i), nil, 0o600)
+		}
+		if err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
 // acceptInvitation stores the first key that comes with the secret of an invitation.
@@ -81,6 +110,8 @@ func (s *Server) storeInvited(i invitation.AtDepot, key ssh.PublicKey) error {
 	switch stored, err := artifact.ReadFile(s.invitedFile(i), maxKeyLine); {
 	case err == nil && bytes.Equal(stored, line):
 		return nil
+	case err == nil && len(stored) == 0:
+		return refusal{http.StatusForbidden, "a team has removed the key that used this invitation"}
 	case err == nil:
 		return refusal{http.StatusForbidden, "another key has used this invitation"}
 	case !errors.Is(err, fs.ErrNotExist):

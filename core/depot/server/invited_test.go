@@ -2,12 +2,14 @@ package server
 
 import (
 	"os"
+	"path/filepath"
 	"strings"
 	"testing"
 	"time"
 
 	"golang.org/x/crypto/ssh"
 
+	"fleet.example/fleet/core/install/artifact"
 	"fleet.example/fleet/core/protocol/invitation"
 	"fleet.example/fleet/core/protocol/signerfile"
 	"fleet.example/fleet/core/protocol/wire"
@@ -52,4 +54,33 @@ func TestInvitationAddsOneSignerWhileItsLineStays(t *testing.T) {
 
 	must(t, os.WriteFile(f.config.Signers, []byte(line(late)), 0o600))
 	refused(reserve(f.signer), "not in its file of signers")
+}
+
+func TestRemovalFromTeamEndsInvitedKey(t *testing.T) { // R46
+	f := newFixture(t)
+	stolen, colleague := f.signer, newSigner(t)
+	invite := secret.New("fd_")
+	must(t, os.WriteFile(f.config.Signers, []byte(invitation.AtDepot{Digest: invite.Digest(), ExpiresAt: time.Now().Add(time.Hour)}.Line()), 0o600))
+	accept := func(by ssh.Signer) error {
+		return f.AcceptInvitation(t.Context(), invite, signerfile.Of(by.PublicKey()).Key)
+	}
+	send := func(by ssh.Signer, number int64, former ...string) error {
+		list := signerfile.TeamList{Team: "T", Number: number, Keys: []wire.Signer{signerfile.Of(colleague.PublicKey())}, Former: former}
+		return f.SendTeam(t.Context(), list.Format(), func(text []byte) ([]byte, error) { return artifact.Sign(text, by, wire.NamespaceDepotTeam) })
+	}
+	must(t, accept(stolen))
+	must(t, send(stolen, 1))
+	must(t, send(stolen, 1))
+	must(t, send(colleague, 2, ssh.FingerprintSHA256(stolen.PublicKey())))
+
+	// Without the team's list, only the file of signers counts.
+	must(t, os.Remove(filepath.Join(f.config.Data, teamsDir, "T")))
+	if err := send(stolen, 1); err == nil || !strings.Contains(err.Error(), "not in its file of signers") {
+		t.Errorf("the removed key is still a signer: %v", err)
+	}
+	for _, key := range []ssh.Signer{stolen, newSigner(t)} {
+		if err := accept(key); err == nil || !strings.Contains(err.Error(), "a team has removed") {
+			t.Errorf("the invitation works again: %v", err)
+		}
+	}
 }

@@ -216,7 +216,7 @@ func (s *Server) putTeam(_ http.ResponseWriter, r *http.Request) error {
 		return err
 	}
 	s.log.Info("stored a team's list", "team", list.Team, "number", list.Number, "signer", signer)
-	return durable.SyncDir(filepath.Dir(s.teams))
+	return errors.Join(durable.SyncDir(filepath.Dir(s.teams)), s.endInvited(list.Former))
 }
 
 // receive returns the list to store. Only a key in the file of signers can take a team over.
