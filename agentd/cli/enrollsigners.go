@@ -61,7 +61,7 @@ func (e *enrolling) writeSigners(ctx context.Context, keys []wire.Signer) error 
 	if e.team == nil {
 		return e.replaceSigners(ctx, keys)
 	}
-	return signers.UnderList(ctx, e.dirs.Data, *e.team, func(change signers.Change) error {
+	return signers.UnderList(ctx, e.dirs.Data, *e.team, signers.Now, func(change signers.Change) error {
 		if _, err := syncLogins(authorizedkeys.Path(e.account.Home), change.Logins()); err != nil {
 			e.Notef("warning: %s", err) // the machine can join without it
 		}

@@ -51,8 +51,9 @@ func (opts *signersSyncOptions) run(ctx context.Context, c *command.Call) error 
 		return fmt.Errorf("cannot read the list: %w", err)
 	}
 	defer announceSigners(ctx, d)
-	err = signers.UnderList(ctx, d.Data, list, func(change signers.Change) error {
-		added, removed, err := signers.Sync(d.Data, change.TeamList, opts.exact, cmp.Or(signers.Number(opts.number), signers.Now))
+	number := cmp.Or(signers.Number(opts.number), signers.Now)
+	err = signers.UnderList(ctx, d.Data, list, number, func(change signers.Change) error {
+		added, removed, err := signers.Sync(d.Data, change.TeamList, opts.exact, number)
 		printSignerChanges(c, "added", added)
 		printSignerChanges(c, "removed", removed)
 		changed, loginsErr := syncLogins(authorizedkeys.Path(account.Home), change.Logins())

@@ -30,6 +30,12 @@ func Chain(data string) *teamlist.Held {
 	return held
 }
 
+// chainStoredAfter reports whether the machine has stored its lists after the order with this number was signed.
+func chainStoredAfter(data string, number Number) bool {
+	info, err := os.Stat(filepath.Join(data, place.TeamChainFile))
+	return err == nil && Number(info.ModTime().UnixMilli()) > number
+}
+
 // storeChain deletes the file if "held" is nil.
 func storeChain(data string, held *teamlist.Held) (err error) {
 	file := filepath.Join(data, place.TeamChainFile)

@@ -147,6 +147,29 @@ func TestAddedKeyGoesWithItsOrigin(t *testing.T) { // R49
 	}
 }
 
+func TestSyncThatLaterListOvertookKeepsThatList(t *testing.T) { // R49
+	first := newCheckout()
+	waiting := first.edit(dana, adding(thief))
+	later := waiting.edit(dana, removing(thief)).edit(dana, adding(zed))
+	m := newChainMachine(t, first)
+	m.gets(later.held().Update(""), true, nil)
+
+	if err := m.sync(waiting.list(), false, Number(time.Now().Add(time.Hour).UnixMilli())); !errors.Is(err, signerfile.ErrOlderList) {
+		t.Errorf("an order from an outdated checkout: %v", err)
+	}
+	signed := Number(time.Now().Add(-time.Hour).UnixMilli())
+	if err := m.sync(first.edit(ada, adding(thief)).list(), false, signed); !errors.Is(err, teamlist.ErrFork) {
+		t.Errorf("an order from another side: %v", err)
+	}
+	if err := m.sync(waiting.list(), true, signed); err != nil {
+		t.Errorf("an order that was current when it was signed: %v", err)
+	}
+	m.hasFull(dana, ada, mo, zed)
+	if got := Chain(m.data).Head.Digest; got != later.head().Digest {
+		t.Errorf("the machine has gone back to the list %s", got)
+	}
+}
+
 func TestSyncAcceptsOnlyDescendants(t *testing.T) { // R49
 	first := newCheckout()
 	c := first.edit(dana, removing(ada))

@@ -51,15 +51,25 @@ func changeOf(before *teamlist.Held, got teamlist.Received) Change {
 	return c
 }
 
-// UnderList runs change() if the machine accepts a list that a full signer has sent (R46, R49).
-func UnderList(ctx context.Context, data string, sent signerfile.TeamList, change func(Change) error) error {
+// UnderList runs change() if the machine accepts a list that a full signer has sent (R46, R49). "number" is that
+// of the order, or Now.
+//
+// A later list can arrive while the order waits, because each order brings its lists at once. The change then gets the list that
+// the machine holds. An earlier list is refused only if its sender could have known the later one.
+func UnderList(ctx context.Context, data string, sent signerfile.TeamList, number Number, change func(Change) error) error {
 	unlock, err := lockTeam(ctx, data)
 	if err != nil {
 		return err
 	}
 	defer unlock()
 	before := Chain(data)
-	got, err := teamlist.Receive(before, readRecords(data)[sent.Team], sent)
+	last := readRecords(data)[sent.Team]
+	got, err := teamlist.Receive(before, last, sent)
+	if errors.Is(err, signerfile.ErrOlderList) && before != nil && chainStoredAfter(data, number) {
+		held := before.Flat("")
+		held.AuthorizedKeys = sent.AuthorizedKeys
+		got, err = teamlist.Receive(before, last, held)
+	}
 	if err != nil {
 		return fmt.Errorf("the machine refuses the list, because %w", err)
 	}

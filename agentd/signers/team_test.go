@@ -36,7 +36,7 @@ func (m *teamMachine) withoutIra(number int64) signerfile.TeamList {
 }
 
 func (m *teamMachine) sync(list signerfile.TeamList, exact bool, number Number) error {
-	return UnderList(m.t.Context(), m.data, list, func(c Change) error {
+	return UnderList(m.t.Context(), m.data, list, number, func(c Change) error {
 		_, _, err := Sync(m.data, c.TeamList, exact, number)
 		return err
 	})
