@@ -350,6 +350,9 @@ func recoverCommand() *command.Command {
 					c.Stdout.Println(r.InviteFile)
 					c.Notef("Log in: fleet login %s --ca-pin %s --invite-file %s", command.Quote(p.URL), p.CAPin, command.Quote(r.InviteFile))
 					c.Notef("%s", otherPinNote)
+					if alone {
+						c.Notef("The earlier keys, logins and tokens of %s have ended. Give each job that used such a token a new one: fleet token add", r.Owner)
+					}
 					for _, k := range r.Keys {
 						c.Notef("This key can still log in as %s: %s, added at %s", r.Owner, k.Fingerprint, k.AddedAt)
 					}

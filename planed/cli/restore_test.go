@@ -224,7 +224,7 @@ func TestRestoreNamesCommandAgainstStolenOwnerKey(t *testing.T) {
 	}
 	recovery := []string{"recover-owner", "--data", p.dir, "--lock-others"}
 	file, errOut, exit := planed(t, recovery...)
-	if exit != 0 {
+	if exit != 0 || !strings.Contains(errOut, "Give each job that used such a token a new one") {
 		t.Fatal(errOut)
 	}
 	invitation, err := os.ReadFile(strings.TrimSpace(file))

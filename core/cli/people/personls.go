@@ -35,7 +35,11 @@ func runPersonLs(ctx context.Context, c *command.Call) error {
 	if c.WantsJSON() {
 		return c.Print(list)
 	}
-	if err := personGrid(list.Persons, time.Now()).Write(view.ScreenOf(c)); err != nil {
+	me, err := client.Whoami(ctx)
+	if err != nil {
+		return err
+	}
+	if err := personGrid(list.Persons, me, time.Now()).Write(view.ScreenOf(c)); err != nil {
 		return err
 	}
 	for _, i := range list.Invitations {
@@ -44,7 +48,8 @@ func runPersonLs(ctx context.Context, c *command.Call) error {
 	return nil
 }
 
-func personGrid(list []wire.Person, now time.Time) *view.Grid {
+// personGrid counts only the tokens that the plane shows to "me".
+func personGrid(list []wire.Person, me wire.Whoami, now time.Time) *view.Grid {
 	g := &view.Grid{Head: []string{"NAME", "ROLE", "STATE", "KEYS", "SESSIONS", "TOKENS", "LAST LOGIN"}, Flex: []int{0}}
 	for _, p := range list {
 		state := view.Cell{Text: "active"}
@@ -55,8 +60,12 @@ func personGrid(list []wire.Person, now time.Time) *view.Grid {
 		if p.LastLogin != nil {
 			last = printable.Age(now.Sub(p.LastLogin.Time)) + " ago"
 		}
+		tokens := "-"
+		if me.Role == wire.RoleOwner || me.Name == p.Name {
+			tokens = strconv.Itoa(len(p.Tokens))
+		}
 		g.Add(view.Cell{Text: p.Name}, view.Cell{Text: p.Role}, state, view.Cell{Text: strconv.Itoa(len(p.Keys))},
-			view.Cell{Text: strconv.Itoa(p.Sessions)}, view.Cell{Text: strconv.Itoa(len(p.Tokens))}, view.Cell{Text: last})
+			view.Cell{Text: strconv.Itoa(p.Sessions)}, view.Cell{Text: tokens}, view.Cell{Text: last})
 	}
 	return g
 }

@@ -24,12 +24,16 @@ func printRemains(out *command.Text, remains team.Remains) {
 		}
 		if key.DepotSigners {
 			out.Printf("%s's key %s is in the depot's --signers\n", key.Person, key.Fingerprint)
-			out.Printf("  remove it from that file, or keep it: fleet team sync --keep %s\n", key.Fingerprint)
+			out.Printf("  remove it from that file (for the service, /etc/fleet-depot/signers), or keep it: fleet team sync --keep %s\n", key.Fingerprint)
 		}
 		if key.Depot {
 			out.Printf("%s's key %s may be accepted by the depot\n", key.Person, key.Fingerprint)
 		}
-		if key.Plane != "" {
+		switch {
+		case key.OnlyOwner:
+			out.Printf("%s's key %s still logs in to the plane, as its only owner; as root on the plane's host, run:\n", key.Person, key.Fingerprint)
+			out.Printf("  runuser -u fleet -- planed recover-owner --data /var/lib/fleet --owner %s --lock-others\n", command.Quote(key.Plane))
+		case key.Plane != "":
 			out.Printf("%s's key %s still logs in to the plane; as an owner, run: fleet person lock %s\n", key.Person, key.Fingerprint, command.Quote(key.Plane))
 		}
 	}

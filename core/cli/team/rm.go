@@ -9,6 +9,7 @@ import (
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/protocol/teamdir"
+	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/ssh/hostkey"
 	"fleet.example/fleet/core/workstation/env"
 	"fleet.example/fleet/core/workstation/keyring"
@@ -74,6 +75,8 @@ func runRemove(ctx context.Context, e *env.Env, c *command.Call, opts *team.Remo
 		noteLeft(c, p.Team(), opts)
 	}
 	switch {
+	case fault.CodeOf(planeErr) == wire.CodeForbidden:
+		return fmt.Errorf("the removal is not complete, and needs an owner of the plane: the plane may still accept %s: %w", opts.Name, planeErr)
 	case planeErr != nil:
 		return fmt.Errorf("the removal is not complete, so run this command again: the plane may still accept %s: %w", opts.Name, planeErr)
 	case syncErr == nil && remaining.Open():

@@ -27,6 +27,8 @@ type FormerKey struct {
 	Maybe []string `json:"maybe"`
 	// Plane is the person at the plane who can still log in with the key, or with one that it has added.
 	Plane string `json:"plane,omitempty"`
+	// OnlyOwner is true if that person is the only owner who is not locked, so that nobody can lock them.
+	OnlyOwner bool `json:"only_owner,omitempty"`
 	// Depot is true if the built-in depot does not confirm the removal. ReportedRemains does not ask it.
 	Depot bool `json:"depot,omitempty"`
 	// Logins has the machines whose authorized_keys has the key.
@@ -86,6 +88,7 @@ func ReportedRemains(ctx context.Context, c *command.Call, plane *operator.Plane
 			comesFromIt := func(k wire.PersonKey) bool { return goesWith(v, k, former.Fingerprint) }
 			if !person.Locked && slices.ContainsFunc(person.Keys, comesFromIt) {
 				key.Plane = person.Name
+				key.OnlyOwner = isOnlyOwner(person, persons.Persons)
 			}
 		}
 		if len(key.Still)+len(key.Maybe)+len(key.Logins) > 0 || key.Plane != "" {
@@ -93,6 +96,11 @@ func ReportedRemains(ctx context.Context, c *command.Call, plane *operator.Plane
 		}
 	}
 	return r, nil
+}
+
+func isOnlyOwner(person wire.Person, all []wire.Person) bool {
+	otherOwner := func(p wire.Person) bool { return p.Role == wire.RoleOwner && !p.Locked && p.Name != person.Name }
+	return person.Role == wire.RoleOwner && !slices.ContainsFunc(all, otherOwner)
 }
 
 func canRemain(v *teamdir.View) bool { return v != nil && (v.Chained() || len(v.List.Former) > 0) }

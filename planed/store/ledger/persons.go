@@ -123,13 +123,20 @@ func lockedOut(c store.PersonChange) func(*order.Order) []audit.Event {
 	return func(o *order.Order) []audit.Event { return o.End(wire.OrderPersonLocked, c.By.Actor, c.At) }
 }
 
+// notYours is machine.ErrNotYours for something that is no machine.
+type notYours string
+
+func (e notYours) Error() string { return string(e) }
+
+func (notYours) Unwrap() error { return machine.ErrNotYours }
+
 func (s *Ledger) changePerson(t *tx, c store.PersonChange, out *store.PersonChanged) error {
 	if err := t.live(c.By.Session); err != nil {
 		return err
 	}
 	own := c.By.Person == c.Name && (c.AddKey != nil || c.RemoveKey != "")
 	if !c.By.Owner && !own {
-		return machine.ErrNotYours
+		return notYours("only an owner can change another person")
 	}
 	if err := t.vouchedFor(c); err != nil {
 		return err
