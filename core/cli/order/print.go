@@ -30,6 +30,8 @@ func printOrder(c *command.Call, o wire.OrderRecord) error {
 		row("failed in", "%s", o.Phase)
 	}
 	switch {
+	case isOwnWork(o.Kind):
+		row("command", "%s", ownWork(o.Title()))
 	case o.ArgvCut:
 		row("command", "%s…", commandLine(o.Argv))
 	case len(o.Argv) > 0:
@@ -71,3 +73,11 @@ func commandLine(argv []wire.Exact) string {
 	}
 	return command.Quote(words...)
 }
+
+// isOwnWork reports whether fleet has written the command of this kind of batch. Its text would tell a person nothing.
+func isOwnWork(kind string) bool {
+	return kind != "" && kind != wire.KindRun && kind != wire.KindRelease
+}
+
+// ownWork stands for such a command. The kind is only the submitter's word, so it says where the text is.
+func ownWork(title string) string { return "(" + view.Clean(title) + "; --json has the text)" }

@@ -25,6 +25,8 @@ func printBatch(c *command.Call, b wire.Batch) error {
 	row("batch", b.ID)
 	row("state", b.State)
 	switch {
+	case b.About != nil && isOwnWork(b.About.Kind):
+		row("command", ownWork(b.About.Title()))
 	case b.Script != "":
 		row("script", commandLine(b.Argv))
 	case len(b.Argv) > 0:
