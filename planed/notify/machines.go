@@ -211,6 +211,9 @@ func describe(doc *wire.Notification, kind trouble, begins bool) bool {
 		doc.Event, doc.Summary = wire.NotifyUnblocked, name+" is no longer blocked"
 	case kinds[kind].Blocker != "" && begins:
 		doc.Event, doc.Summary = wire.NotifyWarning, name+" has the warning "+kinds[kind].Blocker
+		if failing := failingReleases(m.Releases); kind == unhealthy && failing != "" {
+			doc.Summary += ": " + failing
+		}
 	case kinds[kind].Blocker != "":
 		doc.Event, doc.Summary = wire.NotifyRecovered, name+" no longer has the warning "+kinds[kind].Blocker
 	case kind == stuck && begins:
@@ -219,4 +222,16 @@ func describe(doc *wire.Notification, kind trouble, begins bool) bool {
 		doc.Event, doc.Summary = wire.NotifyClone, "two machines seem to use the credential of "+name
 	}
 	return doc.Event != ""
+}
+
+// failingReleases names the versions whose checks fail. It leaves out a name with unusual characters, because a machine has
+// chosen it, and a chat would format it.
+func failingReleases(releases []wire.MachineRelease) string {
+	var names []string
+	for _, r := range releases {
+		if r.Unhealthy && r.Check() == nil {
+			names = append(names, r.String())
+		}
+	}
+	return strings.Join(names, ", ")
 }

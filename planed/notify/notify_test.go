@@ -38,7 +38,8 @@ type plane struct {
 	labels  map[string]map[string]string
 	offline bool // all sending fails
 	watch   *expiry.Watch
-	reason  string // why every agent has stopped; "" if they run
+	has     []wire.MachineRelease // the versions of every machine
+	reason  string                // why every agent has stopped; "" if they run
 }
 
 func withPlane(t *testing.T, test func(*plane)) {
@@ -119,6 +120,7 @@ func (p *plane) Machine(_ context.Context, id string) (*machine.Row, error) {
 		return nil, &store.GoneError{Deleted: &wire.Deleted{Machine: id}}
 	}
 	told := machine.Told{Interval: p.own, Blockers: []wire.Blocker{{Code: "disk_floor"}, {Code: "clock_skew", Severity: wire.SeverityWarn}}}
+	told.Releases = p.has
 	if p.reason != "" {
 		told.Said, told.Reason = wire.SaidStopping, p.reason
 	}

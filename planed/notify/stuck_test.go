@@ -70,6 +70,19 @@ func TestWarningsAndRecoveriesAreReported(t *testing.T) {
 	}
 }
 
+func TestFailingCheckNamesItsRelease(t *testing.T) {
+	withPlane(t, func(p *plane) {
+		version := func(name, version string, unhealthy bool) wire.MachineRelease {
+			return wire.MachineRelease{ReleaseMark: wire.ReleaseMark{Name: name, Version: version, Number: 1}, Unhealthy: unhealthy}
+		}
+		p.locked(func() {
+			p.has = []wire.MachineRelease{version("menu", "v1", false), version("odd", "<!here>", true), version("till", "v2", true)}
+		})
+		p.set("web", unhealthy)
+		p.expect(time.Hour, "web has the warning health_failing: till=v2")
+	})
+}
+
 func TestMachineThatStaysDownAfterShutdownIsReported(t *testing.T) {
 	withPlane(t, func(p *plane) {
 		p.locked(func() { p.reason = wire.ReasonSignal })
