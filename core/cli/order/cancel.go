@@ -74,6 +74,7 @@ func runCancel(ctx context.Context, c *command.Call, via reach.Reach, opts *canc
 		return err
 	}
 	defer o.TellCancelled(ctx, after.Orders)
+	defer noteCancelledVersion(c, after.Batch)
 	cancellation := batch.NewCancellation(found, after)
 	if opts.running && len(cancellation.Claimed) > 0 {
 		err = cancellation.Stop(ctx, c, o)
@@ -82,6 +83,17 @@ func runCancel(ctx context.Context, c *command.Call, via reach.Reach, opts *canc
 		return cmp.Or(err, printErr)
 	}
 	return cancellation.Verdict(opts.running)
+}
+
+// noteCancelledVersion says what the end of a batch means for the version that it has published. b can be nil.
+func noteCancelledVersion(c *command.Call, b *wire.Batch) {
+	if b == nil || b.State != wire.BatchCancelled || b.About == nil || c.WantsJSON() {
+		return
+	}
+	if mark := b.About.Release; mark != nil && !mark.Removes() && !b.About.CatchesUp {
+		c.Notef("fleet: %s is not good now, so no machine catches up with it; to go on with it: %s", view.Clean(mark.String()),
+			command.Quote("fleet", "order", "retry", view.Clean(b.Submitter+":"+b.ID), "--cancelled"))
+	}
 }
 
 // cancelOrder cancels a single order that waits.
