@@ -123,7 +123,7 @@ func (b *Book) describe(v *Version) *VersionSummary {
 	}
 	sum := &VersionSummary{Version: v.Version, Number: v.Number, SignedAt: wire.Time{Time: v.Mark().Time()}, SignedBy: b.personOf(v.signer), State: v.judged.state}
 	if v.judged.batch != nil {
-		sum.Batch = v.Submitter + ":" + v.batchID()
+		sum.Batch = v.judged.batch.By() + ":" + v.batchID()
 	}
 	return sum
 }
