@@ -24,6 +24,23 @@ type tab struct {
 	ctx context.Context
 }
 
+// ranInOwnNetwork runs the test again in a network namespace of its own, and returns false if the caller must run it. Chromium
+// gives up a request if any address of the computer changes, and the lab adds addresses all the time. Both need root.
+func ranInOwnNetwork(t *testing.T) bool {
+	const inside = "FLEET_TEST_OWN_NETWORK"
+	own := []string{"--net", "sh", "-c", `ip link set lo up && exec "$@"`, "sh"}
+	_, missing := exec.LookPath("chromium")
+	if missing != nil || testing.Short() || os.Getenv(inside) != "" || exec.Command("unshare", append(own, "true")...).Run() != nil {
+		return false
+	}
+	cmd := exec.CommandContext(t.Context(), "unshare", append(own, os.Args[0], "-test.run=^"+t.Name()+"$", "-test.v", "-test.timeout=10m", "-pictures="+*pictures)...)
+	cmd.Env = append(os.Environ(), inside+"=1")
+	if out, err := cmd.CombinedOutput(); err != nil || !strings.Contains(string(out), "--- PASS: "+t.Name()) {
+		t.Errorf("%v: %s", err, out)
+	}
+	return true
+}
+
 // chromium starts a browser that can reach only loopback, and trusts the key of the site.
 func (s *site) chromium() tab {
 	program, err := exec.LookPath("chromium")
@@ -85,6 +102,9 @@ func enter(selector, text string) chromedp.Action[chromedp.Void] {
 }
 
 func TestPersonUsesPagesInChromium(t *testing.T) { // R7
+	if ranInOwnNetwork(t) {
+		return
+	}
 	s := newSite(t)
 	b := s.chromium()
 	expired := s.link("dana").Reveal()

@@ -73,6 +73,9 @@ func TestPagesShowRelease(t *testing.T) {
 }
 
 func TestPagesFitWithManyMachinesInChromium(t *testing.T) {
+	if ranInOwnNetwork(t) {
+		return
+	}
 	s := newSite(t)
 	b := s.chromium()
 	s.shops(200)

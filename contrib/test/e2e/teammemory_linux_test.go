@@ -24,7 +24,9 @@ func TestTeamRemembersBatches(t *testing.T) { // R52
 	mo.must("fleet", "order", "cancel", "holiday")
 	w.must("fleet", "depot", "show") // frees what needs no retry
 	mo.says("retry holiday --cancelled", "order", "retry", "holiday")
-	mo.says("the file of a cancelled batch", "order", "retry", "holiday", "--cancelled", "--not-before", "1s", "--wait")
+	mo.must("fleet", "order", "retry", "holiday", "--cancelled", "--not-before", "1s")
+	mo.must("fleet", "order", "wait", "holiday", "--timeout", longTimeout)
+	mo.says("the file of a cancelled batch", "order", "output", "kiosk/holiday")
 
 	ci := w.newComputer("ci")
 	allowed := w.saveScript("deploy.sh", "test -e ~/may-deploy")

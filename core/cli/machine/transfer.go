@@ -27,9 +27,9 @@ func transferCommand() *command.Command {
 		Args:    "MACHINE…|SELECTOR --to PERSON",
 		Summary: "give machines to another person",
 		Help: `The credential, name and labels of a machine stay. Its signers stay too, until the new owner
-replaces them with fleet signers. A member can transfer their own machines, and an owner
-can transfer all machines. The plane cancels orders that wait for a machine, unless you add
---keep-orders.`,
+replaces them with fleet signers. A member can transfer their own machines, and an operator
+or owner can transfer all machines. The plane cancels orders that wait for a machine, unless you
+add --keep-orders.`,
 		Flags: command.JSONFlags(true).With(
 			command.String(&opts.to, "to", "", "`PERSON` who becomes the owner"),
 			command.Bool(&opts.keepOrders, "keep-orders", "do not cancel the waiting orders of the machines"),
