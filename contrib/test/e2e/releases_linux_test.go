@@ -62,7 +62,7 @@ func (w *world) followsReleasesGuide(depotDir string) {
 		}
 		return nil
 	})
-	s.wantTill("kiosk-3", "v4", "v2")
+	s.wantTill("kiosk-3", "v4", "v5", "v4")
 	w.wantNowhere("secret of", w.dir+"/plane", depotDir)
 }
 
@@ -201,7 +201,7 @@ func (s *shops) publishesWhileKioskSleeps() {
 }
 
 func (s *shops) admitsWithoutFirstPerson() {
-	for _, name := range []string{"home", "ci", "secrets", "till.tgz", "deploy.sh", "healthy.sh", "back.sh"} {
+	for _, name := range []string{"home", "secrets", "till.tgz"} {
 		if _, err := os.Stat(s.dir + "/" + name); err != nil || rmtree.Remove(s.dir+"/"+name) != nil {
 			s.t.Fatal("cannot remove", name, err)
 		}
@@ -212,6 +212,9 @@ func (s *shops) admitsWithoutFirstPerson() {
 	s.joins("kiosk-3")
 	s.wantTill("kiosk-3", "v4")
 	s.awaitTill("v4", release.Counts{Current: 3})
+
+	s.jobPublishes("v5", 0, 0) // no member has seen the machine's own address yet
+	s.awaitTill("v5", release.Counts{Current: 3})
 }
 
 // planeMovesNothing gives the office a kiosk's label and name, but only at the plane.
@@ -221,14 +224,16 @@ func (s *shops) planeMovesNothing() {
 	withoutTeam.must("fleet", "login", s.url, "--ca-pin", s.pin, "--key", s.lab.KeyPath())
 	withoutTeam.must("fleet", "label", office, "role=kiosk")
 	withoutTeam.must("fleet", "rename", office, "kiosk-4")
-	if out := s.types(s.mo.world, "Catch up", 0); out != "" {
+	if out := s.types(s.mo.world, "Catch up", 0); strings.Contains(out, "till") {
 		s.t.Errorf("fleet release sync has found something to do: %s", out)
 	}
+	own := strings.TrimSpace(s.sh(s.near, "kiosk-3", "~/.local/share/fleet-agent/*/current/agentd id --audience"))
+	s.sys("grep", "-rqF", own, s.dir+"/team") // so the sync could seal the entry for it
 }
 
 func (s *shops) goesBack() {
 	s.types(s.mo.world, "Go back", 0)
-	s.awaitTill("v2", release.Counts{Current: 3})
-	s.wantTill("kiosk-2", "v1", "v4", "v2")
+	s.awaitTill("v4", release.Counts{Current: 3})
+	s.wantTill("kiosk-2", "v1", "v4", "v5", "v4")
 	s.nothing(s.near, "office", "ls -d ~/till 2>/dev/null || true")
 }

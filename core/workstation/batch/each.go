@@ -34,6 +34,8 @@ type EachSource func(EachReceiver) (*wire.OrderEach, error)
 type EachReceiver struct {
 	Name    string
 	Address order.Address
+	// OneTime is the address of the machine's admission, if the team still has it.
+	OneTime order.Address
 	// Unjoined is set if the address is that of an admission, and the person has not accepted that. A source returns it
 	// instead of sealing an entry.
 	Unjoined error
@@ -218,6 +220,7 @@ func ReceiverOf(p *operator.Plane, m fanout.Machine, address order.Address, with
 			WithHint("if the machine is yours, run: fleet label MACHINE %s-", LabelUnconfirmed)
 	}
 	oneTime, err := p.OneTimeKeys(m.ID)
+	to.OneTime = oneTime.Address
 	if !withEach && address == oneTime.Address {
 		to.Unjoined = fault.New(fault.Refused, CodeWithheld, "no order, because whoever holds the admission could read the entry of --each").
 			WithHint("wait until the machine has joined, or accept that with --with-each")

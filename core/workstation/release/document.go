@@ -138,6 +138,7 @@ type entriesDoc struct {
 
 type copiesDoc struct {
 	header
+	At     time.Time                  `json:"at"`
 	Copies map[string]*wire.OrderEach `json:"copies"` // see copyTag
 }
 

@@ -10,6 +10,7 @@ import (
 	"maps"
 	"os"
 	"slices"
+	"time"
 
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/protocol/order"
@@ -34,6 +35,7 @@ type entrySet struct {
 
 	entries map[string]entry           // by the name of the machine; nil until they are read
 	copies  map[string]*wire.OrderEach // by copyTag; likewise
+	recent  map[string]*wire.OrderEach // the copies that are younger than oneTimeFor
 	// The next two have what the depot does not have yet.
 	newEntries map[string]entry
 	newCopies  map[string]*wire.OrderEach
@@ -50,10 +52,14 @@ func (b *Book) entriesOf(v *Version) *entrySet {
 }
 
 // copyTag names the copy for a machine. It tells nothing to somebody who lacks the address.
-func copyTag(to batch.EachReceiver) string {
-	sum := sha256.Sum256([]byte(to.Address.String() + "\x00" + to.Name))
+func copyTag(address order.Address, name string) string {
+	sum := sha256.Sum256([]byte(address.String() + "\x00" + name))
 	return hex.EncodeToString(sum[:16])
 }
+
+// oneTimeFor is how long a job passes on a copy for the address of an admission. A machine can read it for 31 days after it
+// has joined, and an order usually waits for at most seven.
+const oneTimeFor = 24 * 24 * time.Hour
 
 // counting returns the documents of one kind whose names show a key that may add entries.
 func (s *entrySet) counting(kind string) []object {
@@ -74,9 +80,14 @@ func (s *entrySet) readCopies(ctx context.Context) error {
 		return err
 	}
 	s.copies = map[string]*wire.OrderEach{}
+	s.recent = map[string]*wire.OrderEach{}
 	for _, d := range docs {
-		if s.accepts(d.signer) {
-			maps.Copy(s.copies, d.doc.Copies)
+		if !s.accepts(d.signer) {
+			continue
+		}
+		maps.Copy(s.copies, d.doc.Copies)
+		if s.book.now().Sub(d.doc.At) < oneTimeFor {
+			maps.Copy(s.recent, d.doc.Copies)
 		}
 	}
 	return nil
@@ -171,7 +182,7 @@ func (s *entrySet) source(ctx context.Context) batch.EachSource {
 		if err := s.readCopies(ctx); err != nil {
 			return nil, err
 		}
-		tag := copyTag(to)
+		tag := copyTag(to.Address, to.Name)
 		if each := s.copies[tag]; each != nil && each.Name == s.EachName {
 			return each, nil
 		}
@@ -180,6 +191,9 @@ func (s *entrySet) source(ctx context.Context) batch.EachSource {
 		}
 		err := s.readEntries(ctx)
 		if errors.Is(err, errNoTeamKey) {
+			if each := s.recent[copyTag(to.OneTime, to.Name)]; each != nil && each.Name == s.EachName {
+				return each, nil
+			}
 			return nil, fault.New(fault.NotFound, batch.CodeNoEntry, "no order, because nobody has sealed an entry of %s for the machine", s.release.Name).
 				WithHint("a full member does that with: fleet release sync")
 		}
@@ -206,6 +220,9 @@ func (s *entrySet) sealFor(ctx context.Context, machines []*machine) error {
 	source := s.source(ctx)
 	for _, m := range machines {
 		known, err := p.Address(m.ID)
+		if err == nil && known.Value == "" && m.report.Admission == nil && s.book.client.OpenAdmitted(ctx, m.ID) == nil { // it has just joined
+			known, err = p.Address(m.ID)
+		}
 		if err != nil {
 			return err
 		}
@@ -241,7 +258,7 @@ func (s *entrySet) store(ctx context.Context) error {
 	}
 	clear(s.newEntries)
 	for _, part := range inParts(s.newCopies, func(e *wire.OrderEach) int { return len(e.Sealed) }) {
-		if err := write(ctx, b, r, copiesDoc{b.header(kindCopies, r.Name, s.Entries), part}, "the machines' copies of the entries of "+r.Name); err != nil {
+		if err := write(ctx, b, r, copiesDoc{b.header(kindCopies, r.Name, s.Entries), b.now().UTC(), part}, "the machines' copies of the entries of "+r.Name); err != nil {
 			return err
 		}
 	}
