@@ -125,12 +125,17 @@ func TestRebootKeepsItsPlaceOnHosts(t *testing.T) { // R42
 // crashVersion kills the agent of an account a few seconds after each start, for as long as this version is current.
 func (w *world) crashVersion(h *lab.Host, account string, b signedBuild) {
 	w.t.Helper()
+	w.signalVersion(h, account, b, "ABRT")
+}
+
+func (w *world) signalVersion(h *lab.Host, account string, b signedBuild, signal string) {
+	w.t.Helper()
 	script := fmt.Sprintf(`while sleep 3; do
   for pid in $(pgrep -u %[1]s -x agentd); do
     grep -qaw run /proc/$pid/cmdline && readlink /proc/$pid/exe | grep -q %[2]s &&
-      readlink /home/%[1]s/.local/share/fleet-agent/*/current | grep -q %[2]s && kill -ABRT $pid && touch /run/crashed.%[1]s
+      readlink /home/%[1]s/.local/share/fleet-agent/*/current | grep -q %[2]s && kill -%[3]s $pid && touch /run/crashed.%[1]s
   done
-done`, account, b.id)
+done`, account, b.id, signal)
 	if _, err := h.ExecInput(w.t.Context(), "root", strings.NewReader(script), "sh", "-c", `cat >/run/$0.sh && systemd-run -q sh /run/$0.sh`, "crash-"+account); err != nil {
 		w.t.Fatal(err)
 	}
@@ -171,6 +176,21 @@ func TestVersionThatCrashesStopsAtCanary(t *testing.T) { // R4
 	w.must("fleet", use...)
 	w.sh(h, "root", "systemctl disable --now ssh")
 	stopsAtCanary("--or-order")
+}
+
+// A version that crashes again before it has answered looks the same.
+func TestVersionThatStopsAnsweringLeavesWarning(t *testing.T) { // R4
+	t.Parallel()
+	w := newWorld(t)
+	w.tolerateLateChecks()
+	h, names := w.installAccounts(1)
+	was := w.show(names[0]).Agent.Version
+	bad := w.repacked("900.0.0")
+	w.signalVersion(h, names[0], bad, "STOP")
+	w.must("fleet", "wait", "--all", "--for", "ready", "--timeout", longTimeout)
+	w.with(bad, func() { w.fails(3, "", "update", "--all", "--canary", "1") })
+	w.runs(names[0], was)
+	w.awaitOverview("with a failed version")
 }
 
 // The released agent has no --stay-up, so the version that it installs watches itself.

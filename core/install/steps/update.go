@@ -140,6 +140,7 @@ func (op *updater) switchVersion(ctx context.Context) error {
 	if err := change.finish(ctx, err); err != nil {
 		return err
 	}
+	change.watched = true
 	if err := op.stayUp(ctx, false); err != nil {
 		return change.Undo(ctx, err)
 	}
