@@ -101,7 +101,9 @@ func (b *Book) summarize(ctx context.Context, r *Release, sum *Summary) error {
 	if err != nil {
 		return err
 	}
-	sum.Latest, sum.Good, sum.For = b.describe(s.latest), b.describe(s.good), s.target().opened.Machines
+	sum.Latest = b.describe(s.latest)
+	sum.Good = b.describe(s.good)
+	sum.For = s.target().opened.Machines
 	counts := map[string]*int{Current: &sum.Counts.Current, Behind: &sum.Counts.Behind, Failed: &sum.Counts.Failed, Unhealthy: &sum.Counts.Unhealthy}
 	for _, m := range s.machines {
 		*counts[m.state]++

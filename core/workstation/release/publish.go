@@ -278,7 +278,9 @@ func (w body) digest(number int64) ([]byte, error) {
 	w.Pacing, w.Files = wire.Pacing{}, nil
 	w.Work.Release, w.Work.Each = nil, ""
 	w.Work.Guarded = false
-	w.Work.NotBefore, w.Work.Until, w.Work.Life = time.Time{}, time.Time{}, 0
+	w.Work.NotBefore = time.Time{}
+	w.Work.Until = time.Time{}
+	w.Work.Life = 0
 	text, err := json.Marshal(w)
 	return batch.SlowDigest(strconv.AppendInt([]byte("fleet release "), number, 10), text), err
 }
@@ -320,7 +322,10 @@ func (b *Book) giveAgain(ctx context.Context, v *Version, draft Draft, work *bod
 	} else {
 		err = b.continueIn(ctx, d, v.judged.batch)
 	}
-	job.Work.NotBefore, job.Work.Until, job.Work.Life, job.ExpiryChosen = typed.NotBefore, typed.Until, typed.Life, draft.Job.ExpiryChosen
+	job.Work.NotBefore = typed.NotBefore
+	job.Work.Until = typed.Until
+	job.Work.Life = typed.Life
+	job.ExpiryChosen = draft.Job.ExpiryChosen
 	if err := cmp.Or(err, b.checkOwnLimits(job)); err != nil {
 		return Sent{}, err
 	}

@@ -81,7 +81,11 @@ func (b *Book) continueIn(ctx context.Context, d *delivery, live *wire.Batch) er
 		return err
 	}
 	r := &d.request
-	r.Batch, r.Submitter, r.Pacing, r.Round, r.Members = live.ID, live.Submitter, live.Pacing, live.Round, map[string]bool{}
+	r.Batch = live.ID
+	r.Submitter = live.Submitter
+	r.Pacing = live.Pacing
+	r.Round = live.Round
+	r.Members = map[string]bool{}
 	d.job().FirstOrder = live.ID
 	err := b.client.Client.EachOrder(ctx, wire.OrderFilter{Batch: live.ID, Submitter: live.Submitter}, func(o wire.OrderRecord, _ int) error {
 		r.Members[o.Machine] = true

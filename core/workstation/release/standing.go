@@ -148,7 +148,9 @@ func (s *survey) standingOf(m *machine) standing {
 	case isOpen(forTarget):
 		one.order = forTarget
 	case hasFailed(forTarget):
-		one.state, one.order, one.lacks = Failed, forTarget, s.good != nil
+		one.state = Failed
+		one.order = forTarget
+		one.lacks = s.good != nil
 	default:
 		one.lacks = s.good != nil
 	}
