@@ -222,7 +222,7 @@ func ReceiverOf(p *operator.Plane, m fanout.Machine, address order.Address, with
 	oneTime, err := p.OneTimeKeys(m.ID)
 	to.OneTime = oneTime.Address
 	if !withEach && address == oneTime.Address {
-		to.Unjoined = fault.New(fault.Refused, CodeWithheld, "no order, because whoever holds the admission could read the entry of --each").
+		to.Unjoined = fault.New(fault.Refused, CodeWithheld, "no order, because anybody with the admission file could read the entry of --each").
 			WithHint("wait until the machine has joined, or accept that with --with-each")
 	}
 	return to, err
