@@ -16,8 +16,8 @@ type VersionChange struct {
 	From      string // the version to return to if the change fails, or ""
 	To        string
 	AgentDown bool // agentd does not answer, so the service manager has to restart it
-	// watched means that the new version has completed a check, so any failure is that it did not keep running.
-	watched bool
+	// checked means that the new version has completed a check, so any failure is that it did not keep running.
+	checked bool
 }
 
 // restart runs the steps "restart" and "first-check". If agentd answers, become() restarts it as the other version.
@@ -72,7 +72,7 @@ func (c VersionChange) Undo(ctx context.Context, why error) error {
 		if err := c.Inst.SetCurrent(ctx, c.From); err != nil {
 			return false, "", err
 		}
-		if c.watched || HasCode(why, codeVersionEnded) {
+		if c.checked || HasCode(why, codeVersionEnded) {
 			c.Inst.noteReturn(ctx, c.To, c.From)
 		}
 		// setCurrent may have pointed the "previous" symlink at the failed version. Restore its old target, so that a

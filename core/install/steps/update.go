@@ -137,12 +137,18 @@ func (op *updater) switchVersion(ctx context.Context) error {
 		inst.SetHeld(ctx, inst.Found.Held)
 		return err
 	}
+	change.checked = err == nil || op.passedTrial(ctx)
 	if err := change.finish(ctx, err); err != nil {
 		return err
 	}
-	change.watched = true
 	if err := op.stayUp(ctx, false); err != nil {
 		return change.Undo(ctx, err)
 	}
 	return nil
+}
+
+// passedTrial reports whether the machine has made the new version current by itself. It does so after that version's
+// first check, which this process misses if the version hangs right afterwards.
+func (op *updater) passedTrial(ctx context.Context) bool {
+	return !op.agentDown && op.inst.Found.Current != op.art.ID && op.inst.isCurrent(ctx, op.art.ID)
 }

@@ -37,6 +37,12 @@ flush .`})
 	return nil
 }
 
+// isCurrent reports whether the `current` symlink points at the given version now.
+func (inst *Installation) isCurrent(ctx context.Context, id string) bool {
+	_, err := inst.Remote.RunOK(ctx, false, hostshell.Script{Args: []string{inst.Dirs.Data, id}, Body: `[ "$(readlink "$1/current")" = "versions/$2" ]`})
+	return err == nil
+}
+
 // setPrevious points the `previous` symlink at the given version. If id is "", it removes the symlink.
 func (inst *Installation) setPrevious(ctx context.Context, id string) error {
 	_, err := inst.Remote.RunOK(ctx, false, hostshell.Script{Args: []string{inst.Dirs.Data, id}, Body: swapping + `

@@ -1,0 +1,78 @@
+package steps
+
+import (
+	"context"
+	"errors"
+	"os"
+	"path/filepath"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"fleet.example/fleet/core/install/artifact"
+	"fleet.example/fleet/core/install/guard"
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/system/hostshell"
+	"fleet.example/fleet/core/system/place"
+)
+
+// unchecked is an agent whose checks the updater never sees. It answers only while the version "old" is current.
+type unchecked struct {
+	busy
+	data string
+	// trial is what the machine does by itself when it is asked to try a version.
+	trial func() error
+}
+
+func (u unchecked) Status(context.Context) (wire.AgentStatus, error) {
+	if to, _ := os.Readlink(filepath.Join(u.data, place.CurrentLink)); to != "versions/old" {
+		return wire.AgentStatus{}, errors.New("no answer")
+	}
+	return wire.AgentStatus{Artifact: "old", StartedAt: wire.TimeOf(time.Now())}, nil
+}
+
+func (unchecked) Identity(context.Context) (wire.Identity, error) { return wire.Identity{}, nil }
+func (u unchecked) Update(context.Context, string, bool) error    { return u.trial() }
+
+// withTwoVersions returns an installation on this computer that runs the version "old", and also has "new".
+func withTwoVersions(t *testing.T, env *Setup) *Installation {
+	data := t.TempDir()
+	inst := env.NewInstallation(localConnection{}, &hostshell.Facts{}, place.User, place.Dirs{Data: data})
+	for _, id := range []string{"new", "old"} {
+		dir := filepath.Join(data, place.VersionsDir, id)
+		if err := os.MkdirAll(dir, 0o700); err != nil {
+			t.Fatal(err)
+		}
+		if err := os.WriteFile(filepath.Join(dir, "agentd"), nil, 0o700); err != nil {
+			t.Fatal(err)
+		}
+	}
+	if err := inst.SetCurrent(t.Context(), "old"); err != nil {
+		t.Fatal(err)
+	}
+	inst.Found.Current = "old"
+	return inst
+}
+
+func TestOnlyVersionThatPassedItsTrialLeavesWarning(t *testing.T) { // R4
+	for _, passes := range []bool{true, false} {
+		synctest.Test(t, func(t *testing.T) {
+			env := &Setup{Report: func(wire.Step) {}, Notice: func(string, ...any) {}, Verbosef: t.Logf}
+			inst := withTwoVersions(t, env)
+			trial := func() error {
+				if passes {
+					return inst.SetCurrent(t.Context(), "new")
+				}
+				return nil
+			}
+			inst.Conn = toAgent{Connection: inst.Conn, agent: unchecked{data: inst.Dirs.Data, trial: trial}}
+			err := RequestedUpdate(env.NewProgress(""), inst, &artifact.Artifact{ID: "new"}).switchVersion(t.Context())
+			if !HasCode(err, "rolled_back") {
+				t.Fatalf("passes=%v: got %v, want a rollback", passes, err)
+			}
+			if got := guard.LastReturn(inst.Dirs.Data); (got != nil) != passes {
+				t.Errorf("passes=%v: the record of the return is %+v", passes, got)
+			}
+		})
+	}
+}
