@@ -122,23 +122,30 @@ func TestRebootKeepsItsPlaceOnHosts(t *testing.T) { // R42
 	}
 }
 
-// crashVersion kills the agent of an account a few seconds after each start, for as long as this version is current.
-func (w *world) crashVersion(h *lab.Host, account string, b signedBuild) {
-	w.t.Helper()
-	w.signalVersion(h, account, b, "ABRT")
-}
-
-func (w *world) signalVersion(h *lab.Host, account string, b signedBuild, signal string) {
+// signalVersion sends a signal to the agent of an account every few seconds, for as long as this version is current and
+// the shell condition `when` holds. The signal can arrive in any step of an update, so a test must not expect one step.
+func (w *world) signalVersion(h *lab.Host, account string, b signedBuild, signal, when string) {
 	w.t.Helper()
 	script := fmt.Sprintf(`while sleep 3; do
+  %[4]s || continue
   for pid in $(pgrep -u %[1]s -x agentd); do
     grep -qaw run /proc/$pid/cmdline && readlink /proc/$pid/exe | grep -q %[2]s &&
-      readlink /home/%[1]s/.local/share/fleet-agent/*/current | grep -q %[2]s && kill -%[3]s $pid && touch /run/crashed.%[1]s
+      readlink /home/%[1]s/.local/share/fleet-agent/*/current | grep -q %[2]s && touch /run/crashed.%[1]s && kill -%[3]s $pid
   done
-done`, account, b.id, signal)
+done`, account, b.id, signal, when)
 	if _, err := h.ExecInput(w.t.Context(), "root", strings.NewReader(script), "sh", "-c", `cat >/run/$0.sh && systemd-run -q sh /run/$0.sh`, "crash-"+account); err != nil {
 		w.t.Fatal(err)
 	}
+}
+
+// signalledAccount returns the only account whose agent signalVersion has hit since the last call.
+func (w *world) signalledAccount(h *lab.Host) string {
+	w.t.Helper()
+	marks := strings.Fields(w.sh(h, "root", "cd /run && ls crashed.* && rm crashed.*"))
+	if len(marks) != 1 {
+		w.t.Fatalf("want one machine that has run the version, got %q", marks)
+	}
+	return strings.TrimPrefix(marks[0], "crashed.")
 }
 
 func TestVersionThatCrashesStopsAtCanary(t *testing.T) { // R4
@@ -149,7 +156,7 @@ func TestVersionThatCrashesStopsAtCanary(t *testing.T) { // R4
 	was := w.show(names[0]).Agent.Version
 	bad := w.repacked("900.0.0")
 	for _, name := range names {
-		w.crashVersion(h, name, bad)
+		w.signalVersion(h, name, bad, "ABRT", "true")
 	}
 	stopsAtCanary := func(args ...string) {
 		t.Helper()
@@ -157,11 +164,7 @@ func TestVersionThatCrashesStopsAtCanary(t *testing.T) { // R4
 		w.with(bad, func() {
 			w.fails(3, "1 failed, 1 not begun", append([]string{"update", "--all", "--canary", "1"}, args...)...)
 		})
-		crashed := strings.Fields(w.sh(h, "root", "cd /run && ls crashed.* && rm crashed.*"))
-		if len(crashed) != 1 {
-			t.Fatalf("want one machine that has run the version, got %q", crashed)
-		}
-		canary := strings.TrimPrefix(crashed[0], "crashed.")
+		canary := w.signalledAccount(h)
 		w.runs(canary, was)
 		w.awaitOverview("with a failed version")
 		if out := w.must("fleet", "ls", "--blocker", wire.CodeVersionFailed); !strings.Contains(out, canary) {
@@ -186,7 +189,7 @@ func TestVersionThatStopsAnsweringLeavesWarning(t *testing.T) { // R4
 	h, names := w.installAccounts(1)
 	was := w.show(names[0]).Agent.Version
 	bad := w.repacked("900.0.0")
-	w.signalVersion(h, names[0], bad, "STOP")
+	w.signalVersion(h, names[0], bad, "STOP", "true")
 	w.must("fleet", "wait", "--all", "--for", "ready", "--timeout", longTimeout)
 	w.with(bad, func() { w.fails(3, "", "update", "--all", "--canary", "1") })
 	w.runs(names[0], was)
@@ -204,16 +207,13 @@ func TestReleasedAgentStopsCrashingVersionAtCanary(t *testing.T) { // R4
 	h, names := before.installAccounts(2)
 	bad := w.repacked("900.0.0")
 	for _, name := range names {
-		w.crashVersion(h, name, bad)
+		// An earlier crash could fail the released agent's own update, which would show nothing about the watch.
+		w.signalVersion(h, name, bad, "ABRT", "pgrep -u "+name+" -ax agentd | grep -q -e --stay-up")
 	}
 	use, _ := w.startDepot()
 	w.must("fleet", use...)
 	w.sh(h, "root", "systemctl disable --now ssh")
 	w.must("fleet", "wait", "--all", "--for", "ready", "--timeout", longTimeout)
-	w.with(bad, func() {
-		r := w.fails(3, "1 failed, 1 not begun", "update", "--all", "--or-order", "--canary", "1")
-		if !strings.Contains(r.err, "stay-up") {
-			t.Errorf("the update has failed for another reason: %s", r)
-		}
-	})
+	w.with(bad, func() { w.fails(3, "1 failed, 1 not begun", "update", "--all", "--or-order", "--canary", "1") })
+	w.signalledAccount(h)
 }
