@@ -11,6 +11,7 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"time"
 
 	"fleet.example/fleet/contrib/test/lab"
 )
@@ -29,7 +30,7 @@ type imageWorld struct {
 
 func newImageWorld(t *testing.T) imageWorld {
 	w := imageWorld{world: newWorld(t)}
-	w.tolerateLateChecks()
+	w.tolerateStalls()
 	w.must("planed", "gate", "new", w.dir+"/gate")
 	w.stopPlane()
 	w.args = append(w.args, "--gate-token-file", w.dir+"/gate")
@@ -63,6 +64,27 @@ func (w imageWorld) logs(args ...string) string {
 	}
 	w.t.Logf("$ fleet %s\n%s%s", strings.Join(args, " "), r.err, r.out)
 	return r.err + r.out
+}
+
+// approves runs fleet approve for copies that are on, and returns all that it has printed when they are present.
+func (w imageWorld) approves(args ...string) string {
+	w.t.Helper()
+	began := time.Now()
+	said := w.logs(append([]string{"approve", "--yes"}, args...)...)
+	if w.gaveUpOnCopy(said, began) {
+		w.must("fleet", "wait", "--all", "--for", "present", "--timeout", longTimeout)
+	}
+	return said
+}
+
+// gaveUpOnCopy reports whether fleet approve has ended before the first check of a copy. It may do so after 45 seconds.
+func (w *world) gaveUpOnCopy(said string, began time.Time) bool {
+	w.t.Helper()
+	gaveUp := strings.Contains(said, "joins when it is back")
+	if took := time.Since(began); gaveUp && took < 45*time.Second {
+		w.t.Errorf("fleet approve has waited only %s: %s", took, said)
+	}
+	return gaveUp
 }
 
 // flash returns a host with a copy of the image. Its service starts at the next boot.
@@ -172,7 +194,7 @@ func TestCopiesOfImageJoinAndRunRelease(t *testing.T) { // R7, R49
 	mend := w.cutUplink(late)
 	w.boot(late)
 	codes := w.awaitWaiting("SN-1", "sn-2")
-	w.shows("2 machines wait for approval  fleet approve --waiting", "overview")
+	w.showsSoon("2 machines wait for approval  fleet approve --waiting", "overview") // it leaves out a count that takes long
 	w.logs("approve", "--waiting")
 	if code := w.codeOn(w.boot(rebooted)); code != codes[1] {
 		t.Errorf("the code was %s before the reboot, and is %s now", codes[1], code)
@@ -183,7 +205,7 @@ func TestCopiesOfImageJoinAndRunRelease(t *testing.T) { // R7, R49
 
 	devices := w.file("devices.csv", "\ufeffSerial Number;Name;label.role\r\nSN-1;kiosk-1;kiosk\r\nSN-2;kiosk-2;kiosk\r\n00:1B:44:11:3A:B7;kiosk-3;kiosk\r\nSN-4;kiosk-4;kiosk\r\n")
 	w.fails(2, "--yes", "approve", "--from", devices)
-	imageWorld{world: mo.world}.logs("approve", "--from", devices, "--yes")
+	imageWorld{world: mo.world}.approves("--from", devices)
 	w.logs(w.release()...)
 	identities := map[string]bool{}
 	for _, h := range []*lab.Host{first, rebooted, late} {
@@ -224,7 +246,7 @@ func TestCopiesAreHeldReplacedAndRetired(t *testing.T) { // R7, R48, R49
 	if machines := w.machines(); len(machines) > 0 {
 		t.Fatalf("want no machine, got %+v", machines)
 	}
-	w.logs("approve", w.codeOn(real), "--name", "kiosk-1", "--label", "role=kiosk", "--yes")
+	w.approves(w.codeOn(real), "--name", "kiosk-1", "--label", "role=kiosk")
 	w.fails(9, "kiosk-1 has this number", approveListed...)
 	w.logs(w.release()...)
 
@@ -266,7 +288,7 @@ func TestCopiesAreHeldReplacedAndRetired(t *testing.T) { // R7, R48, R49
 func TestAdmissionOutlastsFirstBoot(t *testing.T) { // R7
 	t.Parallel()
 	w := imageWorld{world: newWorld(t)}
-	w.tolerateLateChecks()
+	w.tolerateStalls()
 	root := console{w.world, w.host(lab.HostSpec{NetAdmin: true}), "root", rootDataDir}
 	w.logs("admit", "kiosk-[1-2]", "--label", "role=kiosk", "--out", w.dir+"/admissions")
 	root.gets("fleet-join.sh", signedBuild{})
@@ -331,7 +353,7 @@ func TestImageWithOpenRC(t *testing.T) { // R7, R29
 	w.sh(h, "root", `unshare -m sh -ec 'mount --bind / /mnt; mount --rbind /dev /mnt/dev; chroot /mnt sh /opt/fleet-join.sh --at-boot --serial-command "echo SN-1"'`)
 	w.check(h.PowerCut(t.Context()))
 	w.check(h.Start(t.Context()))
-	w.must("fleet", "approve", w.awaitWaiting("SN-1")[0], "--yes")
+	w.approves(w.awaitWaiting("SN-1")[0])
 	if agent := w.present("SN-1").Agent; agent.ServiceManager != "openrc" {
 		t.Errorf("want the service manager openrc, got %+v", agent)
 	}

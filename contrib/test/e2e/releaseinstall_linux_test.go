@@ -42,7 +42,5 @@ func TestInstallLeavesReleases(t *testing.T) { // R53
 			return nil
 		})
 	}
-	if out := w.must("fleet", "release", "ls"); !strings.Contains(out, "(no order on its way): spared\n") {
-		t.Errorf("--no-releases has left an order: %s", out)
-	}
+	w.showsSoon("(no order on its way): spared\n", "release", "ls") // a check can be older than the result before it
 }

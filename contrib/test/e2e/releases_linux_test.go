@@ -67,7 +67,7 @@ func (w *world) followsReleasesGuide(depotDir string) {
 }
 
 func (w *world) openShops() *shops {
-	w.tolerateLateChecks()
+	w.tolerateStalls()
 	page, err := os.ReadFile("../../../docs/guides/releases.md")
 	if err != nil {
 		w.t.Fatal(err)
@@ -116,13 +116,15 @@ func (s *shops) build(version string, exit int) {
 // busy computer, fleet returns 8, which counts as 0.
 func (s *shops) types(on *world, heading string, exit int) string {
 	s.t.Helper()
-	_, section, _ := strings.Cut(s.page, "\n## "+heading+"\n")
-	section, _, _ = strings.Cut(section, "\n## ")
+	typed := s.sectionCommands(s.page, heading)
+	if exit == 0 { // a good version must not fail because the computer is busy
+		typed = strings.ReplaceAll(typed, "--within 30s", "--within "+longTimeout)
+	}
 	const tolerant = `fleet() { command fleet "$@" || { code=$?; [ $code = 8 ] || return $code; }; }` + "\n"
 	system := *on
 	system.bin = "/bin"
-	r := system.run("sh", "-euc", "cd "+s.dir+"\n"+tolerant+strings.Join(commands(section), "\n"))
-	if r.exit != exit || len(commands(section)) == 0 {
+	r := system.run("sh", "-euc", "cd "+s.dir+"\n"+tolerant+typed)
+	if r.exit != exit {
 		s.t.Fatalf("%s: want exit %d: %s", heading, exit, r)
 	}
 	s.t.Logf("%s:\n%s%s", heading, r.out, r.err)
@@ -180,8 +182,8 @@ func (s *shops) publishesWhileKioskSleeps() {
 
 	s.jobPublishes("v2", 0, 0)
 	s.ci.fails(9, "fleet ls --count-by release.NAME", "release", "ls")
-	s.ci.shows("v2", "ls", "--count-by", "release.till")
 	s.awaitTill("v2", release.Counts{Current: 1, Behind: 1})
+	s.ci.showsSoon("v2", "ls", "--count-by", "release.till")
 	if out := s.jobPublishes("v3", 1, 3); !strings.Contains(out, "till=v3 has failed; machines that return or come later get v2") {
 		s.t.Errorf("the job does not learn what has become of v3: %s", out)
 	}

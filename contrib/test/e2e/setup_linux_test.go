@@ -83,6 +83,17 @@ func (w *world) shows(words string, args ...string) {
 	}
 }
 
+// showsSoon repeats a command of fleet until it prints these words.
+func (w *world) showsSoon(words string, args ...string) {
+	w.t.Helper()
+	w.poll(fmt.Sprintf("fleet %s to say %q", strings.Join(args, " "), words), func() error {
+		if out := w.must("fleet", args...); !strings.Contains(out, words) {
+			return errors.New(out)
+		}
+		return nil
+	})
+}
+
 const servicePIDs = "systemctl show -P MainPID planed depotd"
 
 func TestSetupAndLoginPrepareEverything(t *testing.T) {

@@ -5,6 +5,7 @@ import (
 	"os"
 	"strings"
 	"testing"
+	"time"
 
 	"fleet.example/fleet/contrib/test/lab"
 )
@@ -76,10 +77,12 @@ func TestStartPageWorks(t *testing.T) {
 		"fleet install", "fleet install --fingerprint "+w.fingerprint(box),
 		"--at-boot", "--at-boot --serial-command 'cat /etc/serial'",
 	)
-	types := func(h *lab.Host, account, heading string) {
+	types := func(h *lab.Host, account, heading string) string {
 		t.Helper()
 		typed := answers.Replace(w.sectionCommands(string(page), heading))
-		t.Logf("%s\n%s", heading, w.sh(h, account, "set -e; cd /home/dana; PATH=/opt/fleet:$PATH; exec 2>&1\n"+typed))
+		said := w.sh(h, account, "set -e; cd /home/dana; PATH=/opt/fleet:$PATH; exec 2>&1\n"+typed)
+		t.Logf("%s\n%s", heading, said)
+		return said
 	}
 	carry := func(file string, from, to *lab.Host) {
 		t.Helper()
@@ -109,7 +112,10 @@ func TestStartPageWorks(t *testing.T) {
 		w.sh(h, "root", "systemctl disable --now ssh")
 	}
 	w.nothing(laptop, "dana", "[ $(/opt/fleet/fleet approve --waiting 2>&1 | grep -c SN-) = 3 ] || echo not all kiosks wait")
-	types(laptop, "dana", "5. Approve the kiosks")
+	began := time.Now()
+	if w.gaveUpOnCopy(types(laptop, "dana", "5. Approve the kiosks"), began) {
+		w.sh(laptop, "dana", "/opt/fleet/fleet wait --all --for present --timeout "+longTimeout)
+	}
 	types(laptop, "dana", "6. Run a release")
 	for _, h := range kiosks {
 		w.sh(h, "root", "grep Welcome /srv/till/index.html")

@@ -181,9 +181,20 @@ func (w *world) startPlane() {
 // fleet run and --or-order need this, because these commands do not wait for a machine that is absent for a moment.
 func (w *world) tolerateLateChecks() {
 	w.t.Helper()
+	w.checkEvery("1s")
+}
+
+// tolerateStalls is like tolerateLateChecks, with 36 seconds. It is for tests with many runs whose exit codes count.
+func (w *world) tolerateStalls() {
+	w.t.Helper()
+	w.checkEvery("3s")
+}
+
+func (w *world) checkEvery(interval string) {
+	w.t.Helper()
 	w.stopPlane()
 	for _, option := range []string{"--test-floor", "--check-interval"} {
-		w.args[slices.Index(w.args, option)+1] = "1s"
+		w.args[slices.Index(w.args, option)+1] = interval
 	}
 	w.startPlane()
 }
