@@ -49,9 +49,17 @@ func (c *Client) askOrder(ctx context.Context, method, path string, in any, mach
 	return o, err
 }
 
-// judged applies Options.Judge.
+// judged applies Options.Judge. It first clears the fields that fleet fills in itself, so that a plane cannot invent a
+// command or a signed record (R52).
 func (c *Client) judged(o *wire.OrderRecord) error {
-	if c.judge == nil || o == nil {
+	if o == nil {
+		return nil
+	}
+	o.Argv = nil
+	o.ArgvCut = false
+	o.Signer = ""
+	o.Record = nil
+	if c.judge == nil {
 		return nil
 	}
 	return c.judge(o)

@@ -74,3 +74,28 @@ func TestOrdersOfAllPagesAreListed(t *testing.T) {
 		}
 	}
 }
+
+func TestPlaneCannotSayWhoHasSignedWhat(t *testing.T) { // R52
+	order := fmt.Sprintf(`{"id":"nightly","machine":%q,"state":"waiting","argv":["true"],"argv_cut":true,"signer":"dana","record":{"signer":"dana"}}`, oneID)
+	c := client(t, func(w http.ResponseWriter, r *http.Request) {
+		w.Header().Set("Content-Type", "application/json")
+		if r.URL.Path == wire.PathOrders {
+			fmt.Fprintf(w, `{"schema":%q,"orders":[%s]}`, wire.SchemaOrders, order)
+		} else {
+			fmt.Fprint(w, order)
+		}
+	})
+	listed, err := c.Orders(t.Context(), wire.OrderFilter{})
+	if err != nil || len(listed) != 1 {
+		t.Fatal(listed, err)
+	}
+	single, err := c.Order(t.Context(), oneID, "nightly")
+	if err != nil {
+		t.Fatal(err)
+	}
+	for _, o := range append(listed, single) {
+		if o.Argv != nil || o.ArgvCut || o.Signer != "" || o.Record != nil {
+			t.Errorf("fleet believes the plane: %+v", o)
+		}
+	}
+}
