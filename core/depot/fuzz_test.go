@@ -1,7 +1,12 @@
 package depot
 
 import (
+	"io"
+	"net/http"
+	"net/http/httptest"
 	"reflect"
+	"strings"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -36,6 +41,27 @@ func FuzzCheckToken(f *testing.F) {
 		token := secret.Of(text)
 		if _, accepted := CheckToken(key, token, slot.name); accepted != (token.Reveal() == valid) {
 			t.Errorf("%q: accepted is %v", text, accepted)
+		}
+	})
+}
+
+func FuzzShelfListing(f *testing.F) {
+	f.Add(`{"items":[{"name":"a/b"},{"name":"a/c"}]}`)
+	f.Add(`{"items":[{"name":"a/b"}],"more":true}`)
+	f.Add(`{"items":[{"name":"a/../b"}]}`)
+	f.Add(`{"items":[{"name":"b"}]}`)
+	f.Add(`{"more":true}`)
+	var answer atomic.Pointer[string]
+	server := httptest.NewTLSServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { io.WriteString(w, *answer.Load()) }))
+	f.Cleanup(server.Close)
+	shelf := BuiltIn{Client: NewClient(server.URL, PinOf(server.Certificate()), Route{})}.Shelf("team")
+	f.Fuzz(func(t *testing.T, text string) {
+		answer.Store(&text)
+		items, _ := shelf.List(t.Context(), "a/")
+		for _, item := range items {
+			if !strings.HasPrefix(item.Name, "a/") || CheckShelfName(item.Name) != nil {
+				t.Errorf("the listing has %q", item.Name)
+			}
 		}
 	})
 }

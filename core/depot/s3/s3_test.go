@@ -14,7 +14,7 @@ import (
 	"fleet.example/fleet/core/depot"
 )
 
-func must(t *testing.T, err error) {
+func must(t testing.TB, err error) {
 	t.Helper()
 	if err != nil {
 		t.Fatal(err)
@@ -27,7 +27,7 @@ const (
 )
 
 // openBehindTLS returns a bucket of the handler. "more" has the names and values of further variables.
-func openBehindTLS(t *testing.T, handler http.Handler, name string, more ...string) *Bucket {
+func openBehindTLS(t testing.TB, handler http.Handler, name string, more ...string) *Bucket {
 	server := httptest.NewTLSServer(handler)
 	t.Cleanup(server.Close)
 	variables := map[string]string{"AWS_ACCESS_KEY_ID": accessKey, "AWS_SECRET_ACCESS_KEY": secretKey}

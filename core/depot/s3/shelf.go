@@ -42,7 +42,12 @@ func (b *Bucket) Shelf(team string) depot.Shelf {
 }
 
 // kept returns the prefix of all shelves.
-func (b *Bucket) kept() string { return strings.TrimPrefix(b.place.Prefix+"-kept/", "-") }
+func (b *Bucket) kept() string {
+	if b.place.Prefix == "" {
+		return "kept/"
+	}
+	return b.place.Prefix + "-kept/"
+}
 
 // sign returns the link for a request.
 func (s shelf) sign(method, key string, life time.Duration, query url.Values, header http.Header) (string, error) {
@@ -241,7 +246,10 @@ func (s shelf) sweep(ctx context.Context) {
 		marker := strings.TrimPrefix(object.Key, s.root+endsDir)
 		end, name, _ := strings.Cut(marker, ".")
 		name = strings.ReplaceAll(name, "=", "/")
-		if end > now || depot.CheckShelfName(name) != nil {
+		if depot.CheckShelfName(name) != nil { // such as the empty object with which some tools mark a folder
+			continue
+		}
+		if end > now {
 			return
 		}
 		header, _, err := s.ask(ctx, http.MethodHead, s.root+name, nil)
