@@ -25,11 +25,7 @@ func (a *API) releases(c *call) error {
 		if m.Admission != nil {
 			entry.Admission = &wire.ReleaseAdmission{ExpiresAt: m.Admission.ExpiresAt, Expired: m.Admission.Expired}
 		}
-		for _, o := range orders[m.ID] {
-			if mark := o.Terms.Release; mark.Number > m.Release(mark.Name).Number {
-				entry.Orders = append(entry.Orders, o.View(&m, m.Name, now, opened))
-			}
-		}
+		entry.Orders = order.ViewLacked(orders[m.ID], &m, now, opened)
 		report.Machines = append(report.Machines, entry)
 		return nil
 	})

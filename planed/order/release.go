@@ -116,6 +116,16 @@ func HighestMarks(releases []Release, orders []*Order, now time.Time) []wire.Rel
 	return marks
 }
 
+// ViewLacked returns wire.ReleaseMachine.Orders: those of the machine's orders whose versions it does not have yet.
+func ViewLacked(orders []*Order, m *wire.Machine, now, opened time.Time) (lacked []wire.OrderRecord) {
+	for _, o := range orders {
+		if mark := o.Terms.Release; mark.Number > m.Release(mark.Name).Number {
+			lacked = append(lacked, o.View(m, m.Name, now, opened))
+		}
+	}
+	return lacked
+}
+
 // Merit says whether the version of a batch is good, by the plane's records.
 type Merit int
 

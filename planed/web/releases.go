@@ -3,20 +3,19 @@ package web
 import (
 	"net/http"
 	"slices"
-	"time"
 
+	"fleet.example/fleet/core/protocol/standing"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/planed/machine"
 	"fleet.example/fleet/planed/order"
 )
 
 // The standings of a machine in a release, in the sequence in which the page shows them.
-var standings = []string{"failed", "unhealthy", "behind", "current"}
+var standings = []string{standing.Failed, standing.Unhealthy, standing.Behind, standing.Current}
 
 // shownRelease is a release with the machines that it selects by the plane's labels.
 type shownRelease struct {
-	Latest wire.ReleaseMark
-	Good   *wire.ReleaseMark // nil if no version is good
+	standing.Release
 	Scope  string
 	All    int
 	Groups []standingGroup // one for each of the standings
@@ -39,20 +38,27 @@ type releaseMachine struct {
 	wire.MachinePlace
 	Has    string // the version, or ""
 	Absent bool
-	Order  *wire.OrderRecord // its latest order for a version that it lacks, or nil
+	Order  *wire.OrderRecord // see standing.Machine
 }
 
-func newShownRelease(r order.Release) *shownRelease {
-	shown := &shownRelease{Latest: *r.Latest.Release}
-	about := r.Latest
+// newShownRelease shows the machines of the last good version, and those of a version that is being tried. "closed" is as in
+// store.Releases.
+func newShownRelease(r order.Release, closed bool) *shownRelease {
+	shown := &shownRelease{Release: standing.Release{Latest: *r.Latest.Release, Trying: !closed}}
+	target := r.Latest
 	if len(r.Good) > 0 {
-		about = r.Good[0]
-		shown.Good = about.Release
+		target = r.Good[0]
+		shown.Good = target.Release
+		shown.Trying = !closed && shown.Good.Number < shown.Latest.Number
 	}
-	shown.Scope = scopeOf(&about)
-	shown.selects = selectorOf(about)
-	for _, standing := range standings {
-		shown.Groups = append(shown.Groups, standingGroup{Standing: standing})
+	shown.Scope = scopeOf(&target)
+	ofTarget, ofLatest := selectorOf(target), selectorOf(r.Latest)
+	shown.selects = func(m *wire.Machine) bool {
+		neverJoins := m.Admission != nil && m.Admission.Expired
+		return !neverJoins && (ofTarget(m) || shown.Trying && ofLatest(m))
+	}
+	for _, state := range standings {
+		shown.Groups = append(shown.Groups, standingGroup{Standing: state})
 	}
 	return shown
 }
@@ -74,29 +80,18 @@ func selectorOf(about wire.BatchAbout) func(*wire.Machine) bool {
 	}
 }
 
-// add counts a machine. "last" is as releaseMachine.Order.
-func (r *shownRelease) add(m *wire.Machine, last *wire.OrderRecord) {
-	has, wanted := m.Release(r.Latest.Name), r.Latest
-	if r.Good != nil {
-		wanted = *r.Good
-	}
-	standing := "current"
-	switch {
-	case last != nil && last.Failed() && last.State != wire.OrderExpired:
-		standing = "failed"
-	case has.Unhealthy:
-		standing = "unhealthy"
-	case has.Number < wanted.Number:
-		standing = "behind"
-	}
+// add counts a machine with its wire.ReleaseMachine.Orders.
+func (r *shownRelease) add(m *wire.Machine, orders []wire.OrderRecord) {
+	has := m.Release(r.Latest.Name)
+	stands := r.Of(has, orders)
 	r.All++
-	g := &r.Groups[slices.Index(standings, standing)]
+	g := &r.Groups[slices.Index(standings, stands.State)]
 	g.Count++
 	absent := m.Presence != wire.Present
 	if absent {
 		g.Absent++
 	}
-	shown := releaseMachine{wire.MachinePlace{Name: m.Name, ID: m.ID}, has.Version, absent, last}
+	shown := releaseMachine{wire.MachinePlace{Name: m.Name, ID: m.ID}, has.Version, absent, stands.Order}
 	at, _ := slices.BinarySearchFunc(g.Machines, shown, func(a, b releaseMachine) int { return a.Compare(b.MachinePlace) })
 	g.Machines = slices.Insert(g.Machines, at, shown)
 	g.Machines = g.Machines[:min(len(g.Machines), pageRows)]
@@ -104,8 +99,9 @@ func (r *shownRelease) add(m *wire.Machine, last *wire.OrderRecord) {
 
 // Bar returns the parts of the release's bar. The machines that are behind are the rest.
 func (r *shownRelease) Bar() []barPart {
-	count := func(standing string) int { return r.Groups[slices.Index(standings, standing)].Count }
-	return inSequence([]barPart{{Class: "succeeded", Len: count("current")}, {Class: "cancelled", Len: count("unhealthy")}, {Class: "failed", Len: count("failed")}})
+	count := func(state string) int { return r.Groups[slices.Index(standings, state)].Count }
+	return inSequence([]barPart{{Class: "succeeded", Len: count(standing.Current)}, {Class: "cancelled", Len: count(standing.Unhealthy)},
+		{Class: "failed", Len: count(standing.Failed)}})
 }
 
 // releaseList is the data for the Releases page.
@@ -121,48 +117,33 @@ func (p *Pages) releases(r *http.Request, v visitor) (any, error) {
 	out := &releaseList{}
 	for _, release := range found.Releases {
 		if !release.Latest.Release.Removes() {
-			out.Releases = append(out.Releases, newShownRelease(release))
+			out.Releases = append(out.Releases, newShownRelease(release, found.Closed[release.Latest.Release.Name]))
 		}
 	}
 	if len(out.Releases) == 0 {
 		return out, nil
 	}
-	orders := lastOrders(found.Orders, now)
+	orders := map[string][]*order.Order{}
 	inUse := map[string]bool{} // the plane hears of no removal if no machine has the release
-	for key := range orders {
-		inUse[key.release] = true
+	for _, o := range found.Orders {
+		orders[o.Machine] = append(orders[o.Machine], o)
+		if o.StateAt(now) != wire.OrderCancelled {
+			inUse[o.Terms.Release.Name] = true
+		}
 	}
 	err = p.Store.EachMachine(r.Context(), func(row *machine.Row) error {
 		m := row.View(p.Policy, p.Store.Epoch(), now)
 		for _, has := range m.Releases {
 			inUse[has.Name] = true
 		}
+		lacked := order.ViewLacked(orders[m.ID], &m, now, p.Store.Epoch().Opened)
 		for _, release := range out.Releases {
-			if !release.selects(&m) {
-				continue
+			if release.selects(&m) {
+				release.add(&m, lacked)
 			}
-			name := release.Latest.Name
-			var last *wire.OrderRecord
-			if o := orders[machineRelease{m.ID, name}]; o != nil && o.Terms.Release.Number > m.Release(name).Number {
-				last = new(o.View(&m, m.Name, now, p.Store.Epoch().Opened))
-			}
-			release.add(&m, last)
 		}
 		return nil
 	})
 	out.Releases = slices.DeleteFunc(out.Releases, func(r *shownRelease) bool { return !inUse[r.Latest.Name] })
 	return out, err
-}
-
-type machineRelease struct{ machine, release string }
-
-// lastOrders returns the order of the highest version that was not cancelled, for each machine and release.
-func lastOrders(sorted []*order.Order, now time.Time) map[machineRelease]*order.Order {
-	last := map[machineRelease]*order.Order{}
-	for _, o := range sorted {
-		if o.StateAt(now) != wire.OrderCancelled {
-			last[machineRelease{o.Machine, o.Terms.Release.Name}] = o
-		}
-	}
-	return last
 }

@@ -72,6 +72,47 @@ func TestPagesShowRelease(t *testing.T) {
 	}
 }
 
+func TestPageCountsBadVersionAsFailed(t *testing.T) {
+	s := newSite(t)
+	ctx := t.Context()
+	names := []string{"kept", "undone", "spared"}
+	ids := map[string]string{}
+	for _, name := range names {
+		ids[name] = s.running(name, "")
+	}
+	publish := func(number int64, pacing wire.Pacing) wire.ReleaseMark {
+		mark := wire.ReleaseMark{Name: "till", Version: fmt.Sprint("v", number), Number: number}
+		batch := &wire.BatchSubmission{ID: mark.Version, Size: len(names), Pacing: pacing, About: &wire.BatchAbout{Kind: wire.KindRelease, All: true, Release: &mark}}
+		for _, name := range names {
+			batch.Orders = append(batch.Orders, wire.OrderSubmission{Machine: ids[name], ID: batch.ID, ExpiresAt: wire.Time{Time: s.clock.Now().Add(time.Hour)}, Sealed: []byte("text")})
+		}
+		_, err := s.store.SubmitBatch(ctx, batch, s.by["dana"], s.clock.Now())
+		must(t, err)
+		return mark
+	}
+	run := func(name string, mark wire.ReleaseMark, report wire.OrderReport) {
+		from := store.MachineRequest{Machine: ids[name], Presented: machine.Bearer(secret.Of(name).Digest()), At: s.clock.Now()}
+		_, err := s.store.ClaimOrder(ctx, from, order.Claim{Idle: true})
+		must(t, err)
+		_, err = s.store.ReportOrder(ctx, from, mark.Version, &report)
+		must(t, err)
+	}
+	install := func(name string, mark wire.ReleaseMark) {
+		run(name, mark, wire.OrderReport{State: wire.OrderDone, Exit: new(0), Releases: []wire.MachineRelease{{ReleaseMark: mark}}})
+	}
+	v2 := publish(2, wire.Pacing{})
+	for _, name := range names {
+		install(name, v2)
+	}
+	b := s.signedIn("dana")
+
+	v3 := publish(3, wire.Pacing{Canary: 2})
+	install("kept", v3)
+	b.do("GET", "/releases", nil).shows(t, http.StatusOK, "The last good version is v2", "2 behind", "1 current kept v3")
+	run("undone", v3, wire.OrderReport{State: wire.OrderDone, Exit: new(1), Code: wire.OrderUndone, Phase: wire.PhaseVerify})
+	b.do("GET", "/releases", nil).shows(t, http.StatusOK, "The last good version is v2", "1 failed kept v3; not good", "2 current spared v2 undone v2")
+}
+
 func TestPagesFitWithManyMachinesInChromium(t *testing.T) {
 	if ranInOwnNetwork(t) {
 		return

@@ -8,6 +8,7 @@ import (
 	"strings"
 
 	"fleet.example/fleet/core/command"
+	"fleet.example/fleet/core/protocol/standing"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/workstation/reach"
 	"fleet.example/fleet/core/workstation/release"
@@ -90,7 +91,7 @@ func count(n int, shade view.Shade) view.Cell {
 	return view.Cell{Text: strconv.Itoa(n), Shade: shade}
 }
 
-var shades = map[string]view.Shade{release.Current: view.Good, release.Behind: view.Warning, release.Failed: view.Bad, release.Unhealthy: view.Bad}
+var shades = map[string]view.Shade{standing.Current: view.Good, standing.Behind: view.Warning, standing.Failed: view.Bad, standing.Unhealthy: view.Bad}
 
 func machineTable(r release.Summary) *view.Grid {
 	table := &view.Grid{Head: []string{"MACHINE", "PRESENCE", "RELEASE", "STATE", "ORDER"}, Flex: []int{4}}
@@ -179,11 +180,11 @@ type group struct {
 func groupMachines(r release.Summary) (groups []group) {
 	index := map[string]int{}
 	for _, m := range r.Machines {
-		if m.State == release.Current {
+		if m.State == standing.Current {
 			continue
 		}
 		words := m.State
-		if m.Presence != wire.Present && m.State == release.Behind {
+		if m.Presence != wire.Present && m.State == standing.Behind {
 			words += " and away"
 		}
 		if m.Why != "" {

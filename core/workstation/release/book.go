@@ -15,6 +15,7 @@ import (
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/depot"
 	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/protocol/standing"
 	"fleet.example/fleet/core/protocol/teamdir"
 	"fleet.example/fleet/core/protocol/teamlist"
 	"fleet.example/fleet/core/protocol/wire"
@@ -28,6 +29,7 @@ import (
 type Book struct {
 	call   *command.Call
 	client *batch.Client
+	depot  *operator.Depot
 	shelf  depot.Shelf
 	team   *teamdir.View
 	keys   []teamlist.Key // those that count
@@ -118,7 +120,7 @@ func Open(ctx context.Context, client *batch.Client) (*Book, error) {
 	if err != nil {
 		return nil, err
 	}
-	b := &Book{call: client.Call, client: client, shelf: shelf, team: client.Plane.Team(), keys: held.Keys, now: time.Now}
+	b := &Book{call: client.Call, client: client, depot: client.Depot(), shelf: shelf, team: client.Plane.Team(), keys: held.Keys, now: time.Now}
 	remembered, err := b.remembered()
 	if err != nil {
 		return nil, err
@@ -303,7 +305,7 @@ func (b *Book) findLater(report wire.ReleaseReport, remembered map[string]int64)
 	}
 	for _, m := range report.Machines {
 		for _, o := range m.Orders {
-			if o.Release != nil && wire.CheckReleaseName(o.Release.Name) == nil && isOpen(&o) && b.release(o.Release.Name).laterNumber == o.Release.Number {
+			if o.Release != nil && wire.CheckReleaseName(o.Release.Name) == nil && standing.IsOpen(&o) && b.release(o.Release.Name).laterNumber == o.Release.Number {
 				b.release(o.Release.Name).laterBatch = o.Submitter + ":" + o.Batch
 			}
 		}

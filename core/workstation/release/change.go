@@ -13,6 +13,7 @@ import (
 
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/protocol/standing"
 	"fleet.example/fleet/core/protocol/teamlist"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/text/printable"
@@ -139,7 +140,7 @@ func (b *Book) holders(removal *Version) []*machine {
 	}
 	return slices.DeleteFunc(slices.Clone(b.machines), func(m *machine) bool {
 		concerned := m.has(removal.Release).Version != "" || slices.ContainsFunc(m.report.Orders, waits)
-		return !concerned || m.neverJoins() || isOpen(m.orderFor(removal))
+		return !concerned || m.neverJoins() || standing.IsOpen(m.orderFor(removal))
 	})
 }
 
@@ -269,7 +270,7 @@ func (b *Book) Retry(ctx context.Context, named *batch.Named, opts RetryOptions)
 	}
 	machines = slices.DeleteFunc(machines, func(m *machine) bool {
 		repeat, inBatch := again[m.ID]
-		return !repeat && (inBatch || !opts.New) || m.has(r.Name).Number >= v.Number || isOpen(m.orderFor(v)) || m.neverJoins()
+		return !repeat && (inBatch || !opts.New) || m.has(r.Name).Number >= v.Number || standing.IsOpen(m.orderFor(v)) || m.neverJoins()
 	})
 	if len(machines) == 0 {
 		return Sent{Version: mark, Batch: live.ID}, nil

@@ -7,6 +7,7 @@ import (
 
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/protocol/standing"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/workstation/batch"
 	"fleet.example/fleet/core/workstation/operator"
@@ -49,7 +50,7 @@ type MachineSummary struct {
 	ID       string `json:"id"`
 	Name     string `json:"name"`
 	Presence string `json:"presence"`
-	State    string `json:"state"`   // Current, Behind, Failed or Unhealthy
+	State    string `json:"state"`   // see package standing
 	Version  string `json:"version"` // empty if it has none
 	// Order is the ID of the order that is on its way or has failed. Why describes it for a person.
 	Order    string `json:"order,omitempty"`
@@ -60,7 +61,7 @@ type MachineSummary struct {
 // Lacking returns the names of the machines that are behind a good version, with no order on its way.
 func (s Summary) Lacking() (names []string) {
 	for _, m := range s.Machines {
-		if s.Good != nil && m.State == Behind && !m.OnItsWay {
+		if s.Good != nil && m.State == standing.Behind && !m.OnItsWay {
 			names = append(names, m.Name)
 		}
 	}
@@ -104,12 +105,13 @@ func (b *Book) summarize(ctx context.Context, r *Release, sum *Summary) error {
 	sum.Latest = b.describe(s.latest)
 	sum.Good = b.describe(s.good)
 	sum.For = s.target().opened.Machines
-	counts := map[string]*int{Current: &sum.Counts.Current, Behind: &sum.Counts.Behind, Failed: &sum.Counts.Failed, Unhealthy: &sum.Counts.Unhealthy}
+	counts := map[string]*int{standing.Current: &sum.Counts.Current, standing.Behind: &sum.Counts.Behind, standing.Failed: &sum.Counts.Failed,
+		standing.Unhealthy: &sum.Counts.Unhealthy}
 	for _, m := range s.machines {
-		*counts[m.state]++
-		one := MachineSummary{ID: m.ID, Name: m.label(), Presence: m.report.Presence, State: m.state, Version: m.has.Version, OnItsWay: m.onItsWay(), Why: m.why()}
-		if m.order != nil {
-			one.Order = m.order.ID
+		*counts[m.State]++
+		one := MachineSummary{ID: m.ID, Name: m.label(), Presence: m.report.Presence, State: m.State, Version: m.has.Version, OnItsWay: standing.IsOpen(m.Order), Why: m.why()}
+		if m.Order != nil {
+			one.Order = m.Order.ID
 		}
 		sum.Machines = append(sum.Machines, one)
 	}

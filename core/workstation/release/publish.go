@@ -15,6 +15,7 @@ import (
 	"fleet.example/fleet/core/depot"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/protocol/order"
+	"fleet.example/fleet/core/protocol/standing"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/workstation/batch"
 	"fleet.example/fleet/core/workstation/fanout"
@@ -308,7 +309,7 @@ func (b *Book) giveAgain(ctx context.Context, v *Version, draft Draft, work *bod
 	if err != nil {
 		return Sent{}, err
 	}
-	machines = slices.DeleteFunc(machines, func(m *machine) bool { return m.has(v.Release).Number >= v.Number || isOpen(m.orderFor(v)) })
+	machines = slices.DeleteFunc(machines, func(m *machine) bool { return m.has(v.Release).Number >= v.Number || standing.IsOpen(m.orderFor(v)) })
 	d, err := b.deliver(ctx, v, machines, draft.Job.WithEach)
 	if err != nil {
 		return Sent{}, err

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"fleet.example/fleet/core/depot"
+	"fleet.example/fleet/core/protocol/standing"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/workstation/batch"
 	"fleet.example/fleet/core/workstation/batch/follow"
@@ -50,7 +51,7 @@ func (b *Book) deliver(ctx context.Context, v *Version, machines []*machine, wit
 	}
 	if v.Files != 0 {
 		job.KeptFiles = func(ctx context.Context, room depot.Reservation) (*wire.OrderFiles, error) {
-			return work.Files.Offer(ctx, b.shelf, room, b.client.Depot().Route)
+			return work.Files.Offer(ctx, b.shelf, room, b.depot.Route)
 		}
 	}
 	d.request = batch.Request{Batch: v.batchID(), Pacing: work.Pacing, About: work.Machines.about(v.Mark()), Needs: "releases", Jobs: []batch.Job{job}}
@@ -104,7 +105,7 @@ func (b *Book) stillWaiting(v *Version, machines []*machine) ([]follow.Member, e
 	var places []wire.MachinePlace
 	var members []follow.Member
 	for _, m := range machines {
-		if o := m.orderFor(v); isOpen(o) && o.Batch == v.batchID() {
+		if o := m.orderFor(v); standing.IsOpen(o) && o.Batch == v.batchID() {
 			places = append(places, wire.MachinePlace{Name: m.label(), ID: m.ID})
 			members = append(members, follow.Member{Order: *o, Earlier: o.StartedAt != nil})
 		}

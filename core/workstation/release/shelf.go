@@ -150,7 +150,7 @@ func seal[T body | map[string]entry](b *Book, value T) ([]byte, error) {
 var errNoTeamKey = errors.New("cannot read the release without the team's key")
 
 func unseal[T body | map[string]entry](b *Book, sealed []byte) (value T, err error) {
-	d := b.client.Depot()
+	d := b.depot
 	text, err := d.Key.Open(sealed)
 	if errors.Is(err, depot.ErrNotReader) {
 		hint := d.KeyAdvice

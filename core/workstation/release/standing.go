@@ -6,33 +6,22 @@ import (
 	"fmt"
 	"slices"
 
+	"fleet.example/fleet/core/protocol/standing"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/workstation/view"
 )
 
-// States of a machine. A machine can also be Failed.
-const (
-	Current   = "current"
-	Behind    = "behind"
-	Unhealthy = "unhealthy" // it is current, and the version's --verify fails
-)
-
-// standing is the state of one machine in one release.
-type standing struct {
+// machineState is the state of one machine in one release.
+type machineState struct {
 	*machine
-	state string
-	has   wire.MachineRelease
-	order *wire.OrderRecord // the one that is on its way or has failed, or nil
-	// lacks means that the machine needs the last good version. renew means that its order for the latest one has expired.
-	lacks, renew bool
+	standing.Machine
+	has wire.MachineRelease
 }
-
-func (s standing) onItsWay() bool { return s.order != nil && !wire.OrderEnded(s.order.State) }
 
 // survey is the state of a release.
 type survey struct {
 	latest, good *Version // good can be nil
-	machines     []standing
+	machines     []machineState
 }
 
 // target returns the version that the machines should have.
@@ -63,11 +52,16 @@ func (b *Book) survey(ctx context.Context, r *Release) (*survey, error) {
 			return nil, err
 		}
 	}
+	versions := standing.Release{Latest: s.latest.Mark(), Trying: s.latest.judged.state == Unproven}
+	if s.good != nil {
+		versions.Good = new(s.good.Mark())
+	}
 	for _, m := range b.machines {
 		if ofTarget[m] || ofLatest[m] {
-			one := s.standingOf(m)
-			one.lacks = one.lacks && ofTarget[m]
-			one.renew = one.renew && ofLatest[m]
+			has := m.has(r.Name)
+			one := machineState{m, versions.Of(has, m.report.Orders), has}
+			one.Lacks = one.Lacks && ofTarget[m]
+			one.Renew = one.Renew && ofLatest[m]
 			s.machines = append(s.machines, one)
 		}
 	}
@@ -100,76 +94,19 @@ func (m *machine) has(release string) wire.MachineRelease {
 
 // orderFor returns the machine's latest order for a version, or nil.
 func (m *machine) orderFor(v *Version) *wire.OrderRecord {
-	for i, o := range m.report.Orders {
-		if o.Release != nil && o.Release.Name == v.Release && o.Release.Number == v.Number {
-			return &m.report.Orders[i]
-		}
-	}
-	return nil
-}
-
-func isOpen(o *wire.OrderRecord) bool { return o != nil && !wire.OrderEnded(o.State) }
-
-// hasFailed reports whether only a person should decide to repeat an order. One that the plane has cancelled after other
-// failures counts too, or each sync would try the version on one more machine.
-func hasFailed(o *wire.OrderRecord) bool {
-	return o != nil && (o.Failed() && !hasExpired(o) || o.Code == wire.OrderBatchFailed || o.MayHaveRun())
-}
-
-func hasExpired(o *wire.OrderRecord) bool {
-	return o != nil && (o.State == wire.OrderExpired || o.State == wire.OrderRefused && o.Code == wire.OrderExpiredCode)
-}
-
-// leftChanged reports whether a failed order has begun, and has not been undone.
-func leftChanged(o *wire.OrderRecord) bool {
-	return o != nil && o.Failed() && o.StartedAt != nil && o.Code != wire.OrderUndone
-}
-
-func (s *survey) standingOf(m *machine) standing {
-	target := s.target()
-	one := standing{machine: m, state: Behind, has: m.has(target.Release)}
-	forTarget, forLatest := m.orderFor(target), m.orderFor(s.latest)
-	trying := s.latest.judged.state == Unproven
-	one.renew = trying && one.has.Number < s.latest.Number && hasExpired(forLatest)
-	switch has := one.has.Number; {
-	case has == s.latest.Number && trying:
-		one.state = Current
-	case has > target.Number, has == target.Number && s.good == nil: // its version is not good
-		one.state = Failed
-		if isOpen(forLatest) {
-			one.state, one.order = Behind, forLatest
-		}
-	case isOpen(forLatest):
-		one.order = forLatest
-	case has == target.Number && leftChanged(forLatest):
-		one.state, one.order = Failed, forLatest
-	case has == target.Number:
-		one.state = Current
-	case isOpen(forTarget):
-		one.order = forTarget
-	case hasFailed(forTarget):
-		one.state = Failed
-		one.order = forTarget
-		one.lacks = s.good != nil
-	default:
-		one.lacks = s.good != nil
-	}
-	if one.state == Current && one.has.Unhealthy {
-		one.state = Unhealthy
-	}
-	return one
+	return standing.OrderFor(m.report.Orders, v.Mark())
 }
 
 // why explains a state in a few words.
-func (s standing) why() string {
+func (s machineState) why() string {
 	switch {
-	case s.order != nil && s.order.Code == "" && s.order.Exit != nil:
-		return fmt.Sprintf("%s ended with exit code %d", view.Clean(s.order.Release.Version), *s.order.Exit)
-	case s.order != nil:
-		return view.Clean(s.order.Release.Version) + " " + view.OrderState(*s.order)
-	case s.state == Failed:
+	case s.Order != nil && s.Order.Code == "" && s.Order.Exit != nil:
+		return fmt.Sprintf("%s ended with exit code %d", view.Clean(s.Order.Release.Version), *s.Order.Exit)
+	case s.Order != nil:
+		return view.Clean(s.Order.Release.Version) + " " + view.OrderState(*s.Order)
+	case s.State == standing.Failed:
 		return "has " + view.Clean(s.has.Version) + ", which is not good"
-	case s.state == Behind:
+	case s.State == standing.Behind:
 		return "no order on its way"
 	}
 	return ""

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/protocol/standing"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/text/nameset"
 	"fleet.example/fleet/core/workstation/batch"
@@ -156,10 +157,10 @@ func (b *Book) missing(ctx context.Context, r *Release, opts Sync) ([]*delivery,
 			continue
 		}
 		concerned = append(concerned, m.machine)
-		if m.lacks && (m.state != Failed || opts.Failed) {
+		if m.Lacks && (m.State != standing.Failed || opts.Failed) {
 			lacking = append(lacking, m.machine)
 		}
-		if m.renew && s.latest.judged.batch != nil {
+		if m.Renew && s.latest.judged.batch != nil {
 			expired = append(expired, m.machine)
 		}
 	}
@@ -210,7 +211,7 @@ func (b *Book) renewal(ctx context.Context, v *Version, machines []*machine, opt
 
 func (b *Book) missingRemoval(ctx context.Context, v *Version, opts Sync) ([]*delivery, error) {
 	machines := slices.DeleteFunc(b.holders(v), func(m *machine) bool {
-		return opts.only != nil && !opts.only[m.ID] || hasFailed(m.orderFor(v)) && !opts.Failed
+		return opts.only != nil && !opts.only[m.ID] || standing.HasFailed(m.orderFor(v)) && !opts.Failed
 	})
 	if len(machines) == 0 {
 		return nil, nil

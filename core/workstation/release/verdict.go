@@ -8,6 +8,7 @@ import (
 
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/protocol/order"
+	"fleet.example/fleet/core/protocol/standing"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/workstation/batch"
 )
@@ -90,7 +91,7 @@ func (b *Book) judgeBatch(ctx context.Context, v *Version, j *judgement) error {
 // say nothing about a version.
 func (b *Book) hasFailure(ctx context.Context, live *wire.Batch) (failed bool, _ error) {
 	err := b.client.Client.EachOrder(ctx, wire.OrderFilter{Batch: live.ID, Submitter: live.Submitter}, func(o wire.OrderRecord, _ int) error {
-		failed = failed || o.Failed() && !hasExpired(&o)
+		failed = failed || o.Failed() && !standing.HasExpired(&o)
 		return nil
 	})
 	return failed, err

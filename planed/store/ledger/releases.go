@@ -272,13 +272,16 @@ func (s *Ledger) findReleases(ctx context.Context, by machine.By, now time.Time)
 		if err := book.describe(found.Orders, now); err != nil {
 			return err
 		}
+		found.Closed = map[string]bool{}
 		err = each(t, Releases, func(_ string, r order.Release) error {
 			found.Releases = append(found.Releases, r)
 			batch, err := book.batch(r.Batch)
 			if batch == nil {
 				return err
 			}
-			return book.review(batch, now) // its last canary may have returned
+			err = book.review(batch, now) // its last canary may have returned
+			found.Closed[r.Latest.Release.Name] = batch.Closed != ""
+			return err
 		})
 		stale = book.stale()
 		return err
