@@ -191,11 +191,7 @@ func (s *entrySet) source(ctx context.Context) batch.EachSource {
 		}
 		err := s.readEntries(ctx)
 		if errors.Is(err, errNoTeamKey) {
-			if each := s.recent[copyTag(to.OneTime, to.Name)]; each != nil && each.Name == s.EachName {
-				return each, nil
-			}
-			return nil, fault.New(fault.NotFound, batch.CodeNoEntry, "no order, because nobody has sealed an entry of %s for the machine", s.release.Name).
-				WithHint("a full member does that with: fleet release sync")
+			return s.ofAdmission(to)
 		}
 		if err != nil {
 			return nil, err
@@ -212,6 +208,20 @@ func (s *entrySet) source(ctx context.Context) batch.EachSource {
 		s.copies[tag], s.newCopies[tag] = each, each
 		return each, nil
 	}
+}
+
+// ofAdmission returns the copy that a member has sealed before the machine joined. It is all that a job can pass on.
+func (s *entrySet) ofAdmission(to batch.EachReceiver) (*wire.OrderEach, error) {
+	tag := copyTag(to.OneTime, to.Name)
+	if each := s.recent[tag]; each != nil && each.Name == s.EachName {
+		return each, nil
+	}
+	if s.copies[tag] != nil && s.recent[tag] == nil {
+		return nil, fault.New(fault.NotFound, batch.CodeNoEntry, "no order, because the entry of %s was sealed for the machine's admission more than %d days ago",
+			s.release.Name, oneTimeFor/(24*time.Hour)).WithHint("a full member seals it for the machine itself with: fleet release sync")
+	}
+	return nil, fault.New(fault.NotFound, batch.CodeNoEntry, "no order, because nobody has sealed an entry of %s for the machine", s.release.Name).
+		WithHint("a full member does that with: fleet release sync")
 }
 
 // sealFor makes the copies that a job needs for these machines, as far as they may have an entry.
