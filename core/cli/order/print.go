@@ -31,7 +31,7 @@ func printOrder(c *command.Call, o wire.OrderRecord) error {
 	}
 	switch {
 	case isOwnWork(o.Kind):
-		row("command", "%s", ownWork(o.Title()))
+		row("command", "%s", ownWork(o.Title(), len(o.Argv) > 0))
 	case o.ArgvCut:
 		row("command", "%s…", commandLine(o.Argv))
 	case len(o.Argv) > 0:
@@ -79,5 +79,10 @@ func isOwnWork(kind string) bool {
 	return kind != "" && kind != wire.KindRun && kind != wire.KindRelease
 }
 
-// ownWork stands for such a command. The kind is only the submitter's word, so it says where the text is.
-func ownWork(title string) string { return "(" + view.Clean(title) + "; --json has the text)" }
+// ownWork stands for such a command. The kind is only the submitter's word, so it says where the text is, if fleet has it.
+func ownWork(title string, hasText bool) string {
+	if hasText {
+		title += "; --json has the text"
+	}
+	return "(" + view.Clean(title) + ")"
+}

@@ -25,3 +25,12 @@ func TestShowNamesWorkThatFleetHasWritten(t *testing.T) {
 		}
 	}
 }
+
+func TestShowPromisesNoTextThatFleetLacks(t *testing.T) {
+	var out strings.Builder
+	c := &command.Call{Stdout: command.NewText(&out)}
+	err := errors.Join(printOrder(c, wire.OrderRecord{Kind: wire.KindUpdate}), printBatch(c, wire.Batch{About: &wire.BatchAbout{Kind: wire.KindUpdate}}))
+	if err != nil || strings.Count(out.String(), "command:   (update)\n") != 2 {
+		t.Errorf("want only the kind for the order and the batch, got %v:\n%s", err, &out)
+	}
+}

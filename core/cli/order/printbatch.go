@@ -26,7 +26,8 @@ func printBatch(c *command.Call, b wire.Batch) error {
 	row("state", b.State)
 	switch {
 	case b.About != nil && isOwnWork(b.About.Kind):
-		row("command", ownWork(b.About.Title()))
+		hasText := len(b.Argv) > 0 || slices.ContainsFunc(b.Orders, func(o wire.OrderRecord) bool { return len(o.Argv) > 0 })
+		row("command", ownWork(b.About.Title(), hasText))
 	case b.Script != "":
 		row("script", commandLine(b.Argv))
 	case len(b.Argv) > 0:
