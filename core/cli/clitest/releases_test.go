@@ -14,6 +14,7 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"sync"
 	"time"
 
 	"github.com/rogpeppe/go-internal/testscript"
@@ -62,11 +63,16 @@ func startDepot(dir, signers string) (use []string, stop func(), _ error) {
 	return nil, nil, errors.New("the depot has not started")
 }
 
-// cmdDepot is the script command `depot SIGNERS`. It starts a depot in the directory "depot", and chooses it.
+// cmdDepot is the script command `depot SIGNERS|stop`. It starts a depot in the directory "depot" and chooses it, or stops it.
 func cmdDepot(ts *testscript.TestScript, _ bool, args []string) {
+	if args[0] == "stop" {
+		current(ts).stopDepot()
+		return
+	}
 	use, stop, err := startDepot(ts.MkAbs("depot"), ts.MkAbs(args[0]))
 	ts.Check(err)
-	ts.Defer(stop)
+	current(ts).stopDepot = sync.OnceFunc(stop)
+	ts.Defer(current(ts).stopDepot)
 	ts.Check(ts.Exec("fleet", use...))
 }
 
@@ -95,9 +101,8 @@ func (p *plane) addKiosk(ctx context.Context, getenv func(string) string, name s
 	if err != nil {
 		return err
 	}
-	body, _ := json.Marshal(wire.CheckBody{Lifecycle: wire.Lifecycle{State: wire.SaidRunning}, Readiness: new(wire.CheckReadiness), Answers: wire.AgentFeatures})
 	return errors.Join(state.KeepAddress(id, operator.Address{Name: name, Value: k.address.String()}), state.KeepMachineKey(id, k.signing.Public()),
-		p.check(ctx, name, string(body)))
+		p.check(ctx, name, k.checkBody()))
 }
 
 // cmdInstalls is the script command `installs MACHINE NAME=VERSION [EXIT|unsigned|expired]`. The machine must get an order for
@@ -115,6 +120,24 @@ func cmdInstalls(ts *testscript.TestScript, neg bool, args []string) {
 		text, _ := json.Marshal(o)
 		return errors.Join(err, os.WriteFile(ts.MkAbs(args[0]+".order"), text, 0o600), os.WriteFile(ts.MkAbs(args[0]+".each"), entry, 0o600))
 	})
+}
+
+// cmdUnhealthy is the script command `unhealthy MACHINE`. The machine reports that the checks of its versions fail.
+func cmdUnhealthy(ts *testscript.TestScript, neg bool, args []string) {
+	do(ts, neg, func(ctx context.Context) error {
+		p := current(ts)
+		k := p.machines[args[0]].kiosk
+		for i := range k.releases {
+			k.releases[i].Unhealthy = true
+		}
+		return p.check(ctx, args[0], k.checkBody())
+	})
+}
+
+func (k *kiosk) checkBody() string {
+	body, _ := json.Marshal(wire.CheckBody{Lifecycle: wire.Lifecycle{State: wire.SaidRunning}, Readiness: new(wire.CheckReadiness), Answers: wire.AgentFeatures,
+		Releases: k.releases})
+	return string(body)
 }
 
 func (k *kiosk) readEntry(each *wire.OrderEach) ([]byte, error) {

@@ -85,6 +85,7 @@ func TestScripts(t *testing.T) {
 			"depot":     cmdDepot,
 			"kiosk":     cmdKiosk,
 			"installs":  cmdInstalls,
+			"unhealthy": cmdUnhealthy,
 			"mode":      cmdMode,
 			"lines":     cmdLines,
 			"width":     cmdWidth,
