@@ -102,13 +102,9 @@ func (opts *listOptions) run(ctx context.Context, c *command.Call) error {
 			return err
 		}
 	}
-	if filter.Batch != "" && filter.Submitter == "" {
-		batch, err := finder.Batch(ctx, batch.Reference{Id: filter.Batch})
-		if err != nil {
+	if filter.Batch != "" {
+		if filter.Submitter, err = finder.Submitter(ctx, batch.Reference{Person: filter.Submitter, Id: filter.Batch}); err != nil {
 			return err
-		}
-		if batch != nil {
-			filter.Submitter = batch.Submitter
 		}
 	}
 	list := orderList{finder: finder, filter: filter}

@@ -2,6 +2,8 @@ package order
 
 import (
 	"bytes"
+	"crypto/sha256"
+	"encoding/hex"
 	"errors"
 	"fmt"
 	"path"
@@ -51,6 +53,25 @@ func WithinLimits(s wire.Signer, o *wire.Order) error {
 		return allowsFiles(s.Limits, o)
 	}
 	return nil
+}
+
+// Confine changes what a key with a list of commands may set in an order, but must not choose freely. The order must be
+// WithinLimits. It changes the elements of Argv and the scripts of Phases in place.
+func Confine(s wire.Signer, o *wire.Order) {
+	if !s.Confined() {
+		return
+	}
+	o.Guarded = o.BringsFiles()
+	for _, script := range o.Phases.Scripts() {
+		script.Name, _ = allowedName(s.Limits, script)
+	}
+	if len(o.Script) > 0 {
+		o.Argv[0], _ = allowedName(s.Limits, &wire.OrderScript{Name: o.Argv[0], Content: o.Script})
+	}
+	if o.Replaces != "" { // the tag must not make the machine refuse the orders of other signers
+		sum := sha256.Sum256([]byte(s.Fingerprint + " " + o.Replaces))
+		o.Replaces = hex.EncodeToString(sum[:])
+	}
 }
 
 // forbiddenOption returns the first option of the order that no list of commands permits, or "".
@@ -103,7 +124,7 @@ func scriptsOf(o *wire.Order) []*wire.OrderScript {
 // allowsScript judges one script. A machine replaces the name that a limited key has chosen. It cannot do that when a
 // full key signs a release in its place, so the scripts of a release must have their allowed names.
 func allowsScript(limits *wire.SignerLimits, script *wire.OrderScript, ofRelease bool) error {
-	name, allowed := AllowedName(limits, script)
+	name, allowed := allowedName(limits, script)
 	switch {
 	case !allowed:
 		return fmt.Errorf("the key may not run the script %.64q with this content", string(script.Name))
@@ -113,8 +134,8 @@ func allowsScript(limits *wire.SignerLimits, script *wire.OrderScript, ofRelease
 	return nil
 }
 
-// AllowedName returns the name under which the limits allow a script. It prefers the name that the script has.
-func AllowedName(limits *wire.SignerLimits, script *wire.OrderScript) (name wire.Exact, allowed bool) {
+// allowedName returns the name under which the limits allow a script. It prefers the name that the script has.
+func allowedName(limits *wire.SignerLimits, script *wire.OrderScript) (name wire.Exact, allowed bool) {
 	digest := wire.ScriptDigest(script.Content)
 	for _, s := range limits.Scripts {
 		if s.SHA256 == digest && (!allowed || s.Name == string(script.Name)) {

@@ -2,9 +2,7 @@ package batch
 
 import (
 	"context"
-	"crypto/sha256"
 	"errors"
-	"fmt"
 	"slices"
 	"time"
 
@@ -30,12 +28,12 @@ func (f *Finder) CheckShared(ctx context.Context) error {
 	return err
 }
 
-// adopt makes a job from a memo ready for this person's signature.
-func (m *Memory) adopt(p *operator.Plane, job *Job, from *memo) error {
+// adopt makes a job from a memo ready for this person's signature. "submitter" is that of the batch.
+func (m *Memory) adopt(p *operator.Plane, job *Job, submitter string, from *memo) error {
 	name, _ := m.signer(from)
 	refuse := func(why any) *fault.Error {
 		return fault.New(fault.Refused, wire.OrderNotAllowed, "cannot repeat what %s has signed for the batch %s: %v", name, from.Batch, why).
-			WithHint("read it with fleet order show, and submit a new batch if you agree with it")
+			WithHint("submit a new batch if you agree with what this prints: %s", command.Quote("fleet", "order", "show", submitter+":"+from.Batch))
 	}
 	_, key := m.team.Holder(from.key)
 	if key == nil {
@@ -75,20 +73,12 @@ func quoteExact(argv []wire.Exact) string {
 // now. For a limited key, it changes the work as a machine does for that key's own order. It changes Argv and Phases in place.
 func (j *Job) Confine(by wire.Signer, now time.Time) error {
 	sample := j.Sample(now)
-	if err := order.Allows(by, sample, now); err != nil || !by.Confined() {
+	if err := order.Allows(by, sample, now); err != nil {
 		return err
 	}
-	work := &j.Work
-	work.Guarded = sample.BringsFiles()
-	for _, script := range work.Phases.Scripts() {
-		script.Name, _ = order.AllowedName(by.Limits, script)
-	}
-	if len(work.Script) > 0 {
-		work.Argv[0], _ = order.AllowedName(by.Limits, &wire.OrderScript{Name: work.Argv[0], Content: work.Script})
-	}
-	if work.Replaces != "" {
-		work.Replaces = fmt.Sprintf("%x", sha256.Sum256([]byte(by.Fingerprint+" "+work.Replaces)))
-	}
+	order.Confine(by, sample) // the sample shares Argv and Phases with the work
+	j.Work.Guarded = sample.Guarded
+	j.Work.Replaces = sample.Replaces
 	return nil
 }
 

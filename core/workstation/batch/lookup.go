@@ -170,6 +170,16 @@ func (f *Finder) Batch(ctx context.Context, ref Reference) (*wire.Batch, error) 
 	return nil, err
 }
 
+// Submitter returns the person who has the batch that a reference names. It differs from ref.Person if that is a job, or
+// empty. Without such a batch, it is ref.Person.
+func (f *Finder) Submitter(ctx context.Context, ref Reference) (string, error) {
+	batch, err := f.Batch(ctx, ref)
+	if batch == nil {
+		return ref.Person, err
+	}
+	return batch.Submitter, nil
+}
+
 // ofOnePerson returns the orders of the submitter whom a reference means.
 func (f *Finder) ofOnePerson(ctx context.Context, ref Reference, orders []wire.OrderRecord) ([]wire.OrderRecord, error) {
 	var submitters []string
@@ -207,6 +217,11 @@ func (f *Finder) OnMachine(ctx context.Context, ref Reference) (wire.OrderRecord
 	machine, err := OrderMachine(ctx, f.Plane, f.Client, ref.Machine)
 	if err != nil {
 		return wire.OrderRecord{}, err
+	}
+	if ref.Person != "" {
+		if ref.Person, err = f.Submitter(ctx, ref); err != nil {
+			return wire.OrderRecord{}, err
+		}
 	}
 	exact, exactErr := f.Client.Order(ctx, machine, ref.Id)
 	if exactErr != nil && fault.Of(exactErr).Exit != fault.NotFound {

@@ -162,10 +162,14 @@ func (r *retry) readRecords(ctx context.Context, o *Client, local *operator.Subm
 	return nil
 }
 
-// readMemos adds the memos that speak for an order of any round. They come before the local records, which count first.
+// readMemos adds the memos that speak for an order of any round. They come before the local records, which count first,
+// and which still work if the depot is down or too old.
 func (r *retry) readMemos(ctx context.Context, o *Client) error {
 	if err := r.memory.load(ctx, r.batch.ID); err != nil {
-		return err
+		if len(r.records) == 0 {
+			return err
+		}
+		noteFault(o.Call, "cannot read the team's records", err)
 	}
 	var ids []string
 	for _, m := range r.memory.memos[memoDir(r.memory.team, r.batch.ID)] {
@@ -278,7 +282,7 @@ func (r *retry) Request(p *operator.Plane, values Values, window *Window) (Reque
 			return request, err
 		}
 		if from := r.memos[s]; from != nil {
-			if err := r.memory.adopt(p, &job, from); err != nil {
+			if err := r.memory.adopt(p, &job, r.batch.Submitter, from); err != nil {
 				return request, err
 			}
 		}
