@@ -4,10 +4,13 @@ import (
 	"context"
 	"fmt"
 	"maps"
+	"slices"
 	"strings"
 
+	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/text/naming"
 	"fleet.example/fleet/core/workstation/ask"
 	"fleet.example/fleet/core/workstation/batch"
 	"fleet.example/fleet/core/workstation/fanout"
@@ -21,13 +24,15 @@ import (
 const codeNameTaken = "name_taken"
 
 const replaceHelp = `For new hardware, --replace gives the machine the name and the labels of an existing one, and
-with them its releases. fleet renames the old machine, and prints the command that deletes it.`
+with them its releases. The old machine loses them, and gets no further versions. fleet renames
+it, and prints the command that deletes it.`
 
 // newcomer is the name and the labels of a machine that admit or approve is about to add.
 type newcomer struct {
 	name   string
 	labels map[string]string
-	old    string // the ID of the machine that it replaces, or ""
+	old    string   // the ID of the machine that it replaces, or ""
+	moved  []string // the keys of the labels that the old machine loses
 }
 
 func (n newcomer) describe() string {
@@ -57,8 +62,14 @@ func newcomerFor(ctx context.Context, plane keyring.Admitter, name string, label
 	if err != nil {
 		return newcomer{}, err
 	}
+	moved := slices.DeleteFunc(slices.Sorted(maps.Keys(inherited)), isSetting)
 	maps.Copy(inherited, labels)
-	return newcomer{name, inherited, taken[0].ID}, checkNaming(name, inherited)
+	return newcomer{name, inherited, taken[0].ID, moved}, checkNaming(name, inherited)
+}
+
+// isSetting reports whether a label says how often a machine reports. A replaced machine may still run, so it keeps those.
+func isSetting(key string) bool {
+	return key == naming.IntervalLabel || key == naming.SilenceLabel
 }
 
 // inheritedLabels returns the labels of a machine, without those that describe its hardware. The person's key will sign
@@ -88,11 +99,12 @@ func inheritedLabels(plane keyring.Admitter, old wire.Machine) (map[string]strin
 	}
 	delete(labels, labelSerial)
 	delete(labels, batch.LabelUnconfirmed)
+	delete(labels, release.LabelReplacedBy)
 	return labels, nil
 }
 
 // takePlace calls admit, which returns the new ID. It renames the old machine first, because the person may not be allowed
-// to, and gives the name back if admit fails.
+// to, and gives the name back if admit fails. The old machine loses its labels only after the new one has them.
 func (n newcomer) takePlace(ctx context.Context, plane keyring.Admitter, admit func() (string, error)) (string, error) {
 	if n.old == "" {
 		return admit()
@@ -103,11 +115,29 @@ func (n newcomer) takePlace(ctx context.Context, plane keyring.Admitter, admit f
 	}
 	id, err := admit()
 	if err == nil {
+		n.retireOld(ctx, plane)
 		plane.Call.Notef("the old %s is now named %s; to delete it, run: fleet delete %s", n.name, aside, n.old)
 	} else if _, undoErr := ask.Rename(context.WithoutCancel(ctx), plane.Plane, plane.Client, n.old, n.name); undoErr != nil {
 		plane.Call.Notef("the old machine is now named %s; to undo that, run: fleet rename %s %s", aside, n.old, n.name)
 	}
 	return id, err
+}
+
+// retireOld takes the old machine out of selections by label, and out of all releases. The new machine is admitted, so a
+// failure is only a warning.
+func (n newcomer) retireOld(ctx context.Context, plane keyring.Admitter) {
+	req := wire.LabelRequest{Set: map[string]string{release.LabelReplacedBy: n.name}, Remove: n.moved}
+	changes := []string{release.LabelReplacedBy + "=" + n.name}
+	for _, key := range n.moved {
+		changes = append(changes, key+"-")
+	}
+	_, err := plane.Label(ctx, n.old, req)
+	if err == nil {
+		err = plane.Plane.NoteLabels(n.old, req)
+	}
+	if err != nil {
+		plane.Call.Notef("cannot take the labels from the old %s: %s; run: fleet label %s %s", n.name, fault.Of(err).Msg, n.old, command.Quote(changes...))
+	}
 }
 
 // asideName returns the name for a replaced machine. The name comes last, so that a pattern such as kiosk-* no longer matches.
