@@ -30,7 +30,7 @@ func initCommand() *command.Command {
 		Help: "This creates the certificate authority, the store, and an invitation for the first owner.\n" +
 			"The root key is only needed to replace the intermediate certificate, so move it to a safe\n" +
 			"place off this host. If init was interrupted, run it again with the same options.",
-		Flags: append(command.JSONFlags(false), dataFlag(),
+		Flags: append(command.JSONFlags(false), requiredDataFlag(),
 			command.String(&opts.url, "url", "", "`URL` at which machines and people reach the plane: https://HOST[:PORT]"),
 			command.String(&opts.owner, "owner", "", "`NAME` of the first owner (default: your login name)"),
 			command.String(&opts.rootKeyOut, "root-key-out", "", "write the root key to `FILE` (default: root.key in the data directory)"),

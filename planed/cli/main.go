@@ -5,6 +5,8 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io/fs"
+	"os"
 	"path/filepath"
 
 	"fleet.example/fleet/core/command"
@@ -89,20 +91,31 @@ func keepOwner(commands []*command.Command) {
 	}
 }
 
-// dataFlag declares --data, which most commands have. givenDataDir and dataDir read its value.
-func dataFlag() command.Flag { return bindDataFlag(new(string)) }
+// dataFlag declares --data for a command that looks at or maintains a plane. Its default is the directory of the service.
+func dataFlag() command.Flag { return bindDataFlag(new(string), setup.PlaneDir) }
 
-func bindDataFlag(into *string) command.Flag {
-	return command.String(into, "data", "", "the plane's data directory `DIR`")
+// requiredDataFlag declares --data for a command that creates, runs or overwrites a plane, and so must not guess which one.
+func requiredDataFlag() command.Flag { return bindDataFlag(new(string), "") }
+
+func bindDataFlag(into *string, usual string) command.Flag {
+	return command.String(into, "data", usual, "the plane's data directory `DIR`")
 }
 
-// givenDataDir returns the value of --data as it was typed. It returns "" if the command has no such flag.
+// givenDataDir returns the value of --data as it was typed, or its default if that directory has a plane. Otherwise,
+// and if the command has no such flag, it returns "".
 func givenDataDir(c *command.Call) (dir string) {
-	c.Bind(command.Flags{bindDataFlag(&dir)})
+	var set bool
+	c.Bind(command.Flags{bindDataFlag(&dir, "").SetAnywhere(&set)})
+	if set || dir == "" {
+		return dir
+	}
+	if _, err := os.Stat(filepath.Join(dir, datadir.FilePlane)); errors.Is(err, fs.ErrNotExist) {
+		return ""
+	}
 	return dir
 }
 
-// dataDir returns the value of the required --data flag as an absolute path.
+// dataDir returns the result of givenDataDir as an absolute path, or an error if there is none.
 func dataDir(c *command.Call) (string, error) {
 	dir := givenDataDir(c)
 	if dir == "" {

@@ -232,7 +232,7 @@ The previous store is kept in the data directory as ` + restore.FormerFile + `.
 
 A PostgreSQL plane is restored to a file too. Stop all replicas first. Afterwards, move the
 store to a new database with planed migrate.`,
-		Flags: append(command.JSONFlags(false), dataFlag(),
+		Flags: append(command.JSONFlags(false), requiredDataFlag(),
 			command.String(&opts.replayAudit, "replay-audit", "", "read a copy of the audit log from `FILE`, and apply the deletions and locks made since the backup"),
 			command.Bool(&opts.databaseLost, "database-lost", "continue even if the plane's PostgreSQL database cannot be marked as retired"),
 			command.Bool(&opts.acceptOtherRoot, "accept-other-root", "restore although the machines do not trust the root in the data directory"),

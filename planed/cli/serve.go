@@ -68,7 +68,7 @@ func serveCommand(version string) *command.Command {
 			"previous ones. For systemd, use Type=notify. The watchdog is supported.\n\n" +
 			"Each flag can also be set by a variable, such as PLANED_TLS_CERT for --tls-cert, or by a line\n" +
 			"such as \"tls-cert = FILE\" in the file that PLANED_CONFIG names.",
-		Flags: command.Flags{dataFlag(),
+		Flags: command.Flags{requiredDataFlag(),
 			command.Strings(&opts.listen, "listen", "listen on `ADDR` (default: all addresses, port of the URL); can be given several times"),
 			command.String(&opts.dsnFile, "postgres-dsn-file", "", "run as a replica on the PostgreSQL database whose connection string is in `FILE` (see planed migrate)"),
 			command.String(&opts.replicaName, "replica-name", "", "call this replica `NAME` (default: host name and port)"),

@@ -313,6 +313,9 @@ func Open(dir string) (Plane, error) {
 		}
 		return p, e.WithHint("create one with planed init --data %s --url https://HOST[:PORT]", command.Quote(dir))
 	}
+	if errors.Is(err, fs.ErrPermission) {
+		return p, fault.Of(err).WithHint("run the command as root, or as the account that owns %s", dir)
+	}
 	return p, err
 }
 
