@@ -69,7 +69,7 @@ func runRemove(ctx context.Context, e *env.Env, c *command.Call, opts *team.Remo
 	if ctx.Err() != nil {
 		return syncErr
 	}
-	remaining, reportErr := opts.AwaitReports(ctx, c, p, syncErr == nil)
+	remaining, reportErr := opts.AwaitReports(ctx, c, p)
 	if !c.WantsJSON() {
 		printRemains(c.Stderr, remaining)
 		noteLeft(c, p.Team(), opts)

@@ -180,17 +180,29 @@ func (r *Removal) withdrawAdmissions(ctx context.Context, c *command.Call, p *op
 // reportsWithin is how long fleet waits for the reports of machines that have just changed their signers.
 const reportsWithin = 20 * time.Second
 
-// AwaitReports returns where the removed keys are still accepted. It waits only if every machine has the list, and only for
-// what a report can change.
-func (r *Removal) AwaitReports(ctx context.Context, c *command.Call, p *operator.Plane, wait bool) (Remains, error) {
+// AwaitReports returns where the removed keys are still accepted. A machine reports its signers some seconds after their
+// change, so it waits for those that r.Sync has just given the list.
+func (r *Removal) AwaitReports(ctx context.Context, c *command.Call, p *operator.Plane) (Remains, error) {
+	return r.awaitReports(ctx, func() (Remains, error) { return FindRemains(ctx, c, p) })
+}
+
+func (r *Removal) awaitReports(ctx context.Context, find func() (Remains, error)) (Remains, error) {
 	end := time.Now().Add(reportsWithin)
 	for {
-		remains, err := FindRemains(ctx, c, p)
+		remains, err := find()
 		remains.FormerKeys = slices.DeleteFunc(remains.FormerKeys, func(key FormerKey) bool { return key.Person != r.Name })
-		canConfirm := func(machine string) bool { return !slices.Contains(remains.OlderAgents, machine) }
-		unconfirmed := func(key FormerKey) bool { return len(key.Still) > 0 || slices.ContainsFunc(key.Maybe, canConfirm) }
-		if err != nil || !slices.ContainsFunc(remains.FormerKeys, unconfirmed) || !wait || time.Now().After(end) || !backoff.Sleep(ctx, 500*time.Millisecond) {
+		if err != nil || !r.expectsReport(remains) || time.Now().After(end) || !backoff.Sleep(ctx, 500*time.Millisecond) {
 			return remains, err
 		}
 	}
+}
+
+// expectsReport reports whether the next report of a machine can shorten the remains.
+func (r *Removal) expectsReport(remains Remains) bool {
+	canConfirm := func(machine string) bool {
+		return r.Sync.gave(machine) && !slices.Contains(remains.OlderAgents, machine)
+	}
+	return slices.ContainsFunc(remains.FormerKeys, func(key FormerKey) bool {
+		return slices.ContainsFunc(key.Still, r.Sync.gave) || slices.ContainsFunc(key.Maybe, canConfirm)
+	})
 }

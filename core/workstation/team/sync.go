@@ -7,6 +7,7 @@ import (
 	"maps"
 	"slices"
 	"strings"
+	"sync"
 
 	"fleet.example/fleet/core/client/compat"
 	"fleet.example/fleet/core/client/proxy"
@@ -18,6 +19,8 @@ import (
 	"fleet.example/fleet/core/protocol/signerfile"
 	"fleet.example/fleet/core/protocol/teamdir"
 	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/workstation/batch"
+	"fleet.example/fleet/core/workstation/batch/follow"
 	"fleet.example/fleet/core/workstation/env"
 	"fleet.example/fleet/core/workstation/fanout"
 	"fleet.example/fleet/core/workstation/keyring"
@@ -34,18 +37,28 @@ type Sync struct {
 	AuthorizedKeysSet bool
 	Yes               bool
 	OrOrder           upkeep.Options
+
+	given sync.Map // its keys are the names of the machines that have taken the list
 }
+
+// gave reports whether Run has given the list to the machine with this name.
+func (opts *Sync) gave(machine string) bool {
+	_, given := opts.given.Load(machine)
+	return given
+}
+
+func (opts *Sync) noteGiven(m fanout.Machine) { opts.given.Store(view.MachineName(m.Name, m.ID), true) }
 
 // SyncSpec says how fleet team sync selects machines.
 var SyncSpec = fanout.Spec{Does: "give it the team's list", AllByDefault: true}
 
 // RunOnAll is the last step of a command that the person has already agreed to.
-// Run gives the team's list to the depot and to the selected machines.
 func (opts *Sync) RunOnAll(ctx context.Context, e *env.Env, p *operator.Plane) error {
 	opts.Yes = true
 	return opts.Run(ctx, e, p, SyncSpec.List())
 }
 
+// Run gives the team's list to the depot and to the selected machines.
 func (opts *Sync) Run(ctx context.Context, e *env.Env, p *operator.Plane, machines *fanout.Selection) error {
 	installer, err := e.Installer(p, nil)
 	if err != nil {
@@ -112,7 +125,7 @@ func (s *syncRun) sendToDepot(ctx context.Context) error {
 	return client.SendTeam(ctx, s.list.Format(), sign)
 }
 
-// syncRun is one run of fleet team sync, and implements upkeep.Planned.
+// syncRun is one run of fleet team sync, and implements upkeep.Planned and upkeep.Finisher.
 // It sends the list also to machines that report no difference, because the
 // reports come from the plane.
 type syncRun struct {
@@ -226,12 +239,43 @@ func (s *syncRun) args() []string {
 }
 
 func (s *syncRun) OverSSH(ctx context.Context, o *fanout.One) (fanout.Outcome, error) {
-	out, err := s.installer.Agentd(ctx, *o.Link, s.list.Format(), s.args()...)
+	outcome, err := s.overLink(ctx, *o.Link)
+	if err == nil {
+		s.opts.noteGiven(o.Machine)
+	}
+	return outcome, err
+}
+
+func (s *syncRun) overLink(ctx context.Context, link operator.Link) (fanout.Outcome, error) {
+	out, err := s.installer.Agentd(ctx, link, s.list.Format(), s.args()...)
 	if fault.CodeOf(err) == tooold.CodeAgent {
-		return s.overSSHWithOlderAgent(ctx, *o.Link)
+		return s.overSSHWithOlderAgent(ctx, link)
 	}
 	changes := strings.ReplaceAll(strings.TrimSpace(string(out)), "\n", ", ")
 	return fanout.Outcome{Words: cmp.Or(changes, "unchanged")}, err
+}
+
+// Finish notes the machines whose orders have succeeded. They only decide how long a removal waits for reports, so a
+// plane that does not answer is no error.
+func (s *syncRun) Finish(ctx context.Context, client *batch.Client, ordered []follow.Member) error {
+	machines := map[string]fanout.Machine{}
+	var filter wire.OrderFilter
+	for _, m := range ordered {
+		if m.Err == nil {
+			machines[m.ID] = m.Machine
+			filter = wire.OrderFilter{Batch: m.Order.Batch, Submitter: m.Order.Submitter}
+		}
+	}
+	if filter.Batch == "" {
+		return nil
+	}
+	_ = client.Client.EachOrder(ctx, filter, func(o wire.OrderRecord, _ int) error {
+		if m, isOrdered := machines[o.Machine]; isOrdered && o.Succeeded() {
+			s.opts.noteGiven(m)
+		}
+		return nil
+	})
+	return nil
 }
 
 // overSSHWithOlderAgent adds and removes what an agent without teams can. It fails if that is not everything.
