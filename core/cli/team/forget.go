@@ -11,21 +11,31 @@ import (
 	"fleet.example/fleet/core/workstation/operator"
 )
 
+type forgetOptions struct {
+	keepMachines bool
+}
+
 func forgetCommand() *command.Command {
+	opts := new(forgetOptions)
 	return &command.Command{
 		Name:    "forget",
 		Args:    "[DIR]",
 		Summary: "stop using a team on this computer",
 		Help: `fleet removes the links, pins and addresses that came from the team, and forgets which list of
 members it has accepted. The directory and the machines do not change. To use the team again, you
-confirm it again.`,
-		Max: 1,
-		Run: runForget,
+confirm it again.
+
+Before you start a new team for the same machines, add --keep-machines. This computer then keeps
+their links, addresses and labels, and the depot, and fleet team init takes them over. You confirm
+SSH host keys again.`,
+		Max:   1,
+		Flags: command.Flags{command.Bool(&opts.keepMachines, "keep-machines", "keep the team's machines and depot for a new team")},
+		Run:   opts.run,
 	}
 }
 
-// runForget does not read the directory, which may be gone or invalid.
-func runForget(ctx context.Context, c *command.Call) error {
+// run does not read the directory, which may be gone or invalid.
+func (opts *forgetOptions) run(ctx context.Context, c *command.Call) error {
 	globals := operator.GlobalsOf(c)
 	dir, err := forgottenDir(c, cmp.Or(c.Arg(0), globals.Team))
 	if err != nil {
@@ -42,8 +52,18 @@ func runForget(ctx context.Context, c *command.Call) error {
 	if v == nil && len(planes) == 0 {
 		return fault.New(fault.NotFound, "no_team", "this computer uses no team in %s", dir)
 	}
+	if opts.keepMachines && v != nil && v.Settings != nil && v.Settings.Depot != nil {
+		if err := operator.DirsOf(c.Getenv).KeepDepot(v.Settings.Depot.Place()); err != nil {
+			return err
+		}
+	}
 	for _, p := range planes {
-		if err := p.ForgetTeam(ctx); err != nil {
+		if opts.keepMachines {
+			err = p.ForgetTeamKeepingMachines()
+		} else {
+			err = p.ForgetTeam(ctx)
+		}
+		if err != nil {
 			return err
 		}
 	}

@@ -167,7 +167,51 @@ func (p *Plane) ForgetTeam(ctx context.Context) error {
 	if err := p.applyMachines(ctx, TeamChoice{}, nil); err != nil {
 		return err
 	}
+	return p.removeTeamFiles()
+}
+
+func (p *Plane) removeTeamFiles() error {
 	return errors.Join(durable.Remove(p.file(teamChainedFile)), durable.Remove(p.file(teamSharedFile)), durable.Remove(p.file(teamChoiceFile)))
+}
+
+// ForgetTeamKeepingMachines is like ForgetTeam, but makes the team's links, addresses and signing keys this computer's
+// own. Their labels stay noted, so that the next team signs them. The team's files go last, so it can be repeated.
+func (p *Plane) ForgetTeamKeepingMachines() error {
+	shared, err := p.sharedMachines()
+	if err != nil {
+		return err
+	}
+	for id, m := range shared {
+		if err := p.keepMachine(id, m); err != nil {
+			return err
+		}
+	}
+	return p.removeTeamFiles()
+}
+
+// keepMachine skips an unused admission, because the former team's members may have its file.
+func (p *Plane) keepMachine(id string, m sharedMachine) error {
+	address, err := p.Address(id)
+	if err != nil || address.Value == "" && m.Link == nil {
+		return err
+	}
+	if err := p.writeAddress(id, address); err != nil {
+		return err
+	}
+	key, err := p.keyRecord(id)
+	if err == nil && key.Key != "" {
+		err = p.writeMachineKey(id, key)
+	}
+	if err != nil {
+		return err
+	}
+	var labels []TeamChange
+	for name, value := range m.Labels {
+		if change := (TeamChange{Kind: ChangeLabel, Subject: id, Name: name, Value: value, On: true}); !p.HasTeamChange(change) {
+			labels = append(labels, change)
+		}
+	}
+	return p.NoteForTeam(labels...)
 }
 
 // copyTeam copies the team's files from the state under another URL of the plane.
