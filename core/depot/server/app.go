@@ -21,8 +21,13 @@ func App(version string) *command.App {
 		Summary:  "the built-in depot of fleet",
 		Version:  version,
 		Signals:  true,
-		Commands: []*command.Command{serveflag.Command(runServe)},
+		Commands: []*command.Command{serveflag.Command(runServe), {Name: "version", Summary: "print the version", Run: runVersion}},
 	}
+}
+
+func runVersion(_ context.Context, c *command.Call) error {
+	_, err := c.Stdout.Printf("depotd %s\n", c.Version)
+	return err
 }
 
 func runServe(ctx context.Context, c *command.Call, opts *serveflag.Options) error {
