@@ -42,7 +42,7 @@ func runKeep(ctx context.Context, c *command.Call, book *release.Book, opts *cha
 		for _, reason := range reasons {
 			c.Notef("%s", reason)
 		}
-		if err := c.Agree(ctx, opts.yes, fmt.Sprintf("Keep %s, and sign for it? [y/N] ", r.Name)); err != nil {
+		if err := c.Agree(ctx, opts.yes, fmt.Sprintf("Keep %s, and sign for it (yes/no)? ", r.Name)); err != nil {
 			return err
 		}
 		if err := book.Keep(ctx, r); err != nil {

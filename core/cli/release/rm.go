@@ -61,7 +61,7 @@ func runRemove(ctx context.Context, c *command.Call, book *release.Book, opts *c
 	if err != nil {
 		return err
 	}
-	if err := c.Agree(ctx, opts.yes, fmt.Sprintf("Forget %s with all its versions, files and entries? [y/N] ", r.Name)); err != nil {
+	if err := c.Agree(ctx, opts.yes, fmt.Sprintf("Forget %s with all its versions, files and entries (yes/no)? ", r.Name)); err != nil {
 		return err
 	}
 	sent, err := book.Remove(ctx, r)
