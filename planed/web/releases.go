@@ -6,6 +6,7 @@ import (
 
 	"fleet.example/fleet/core/protocol/standing"
 	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/text/naming"
 	"fleet.example/fleet/planed/machine"
 	"fleet.example/fleet/planed/order"
 )
@@ -55,7 +56,8 @@ func newShownRelease(r order.Release, closed bool) *shownRelease {
 	ofTarget, ofLatest := selectorOf(target), selectorOf(r.Latest)
 	shown.selects = func(m *wire.Machine) bool {
 		neverJoins := m.Admission != nil && m.Admission.Expired
-		return !neverJoins && (ofTarget(m) || shown.Trying && ofLatest(m))
+		_, replaced := m.Labels[naming.ReplacedLabel]
+		return !neverJoins && !replaced && (ofTarget(m) || shown.Trying && ofLatest(m))
 	}
 	for _, state := range standings {
 		shown.Groups = append(shown.Groups, standingGroup{Standing: state})

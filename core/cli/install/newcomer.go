@@ -99,7 +99,7 @@ func inheritedLabels(plane keyring.Admitter, old wire.Machine) (map[string]strin
 	}
 	delete(labels, labelSerial)
 	delete(labels, batch.LabelUnconfirmed)
-	delete(labels, release.LabelReplacedBy)
+	delete(labels, naming.ReplacedLabel)
 	return labels, nil
 }
 
@@ -126,8 +126,8 @@ func (n newcomer) takePlace(ctx context.Context, plane keyring.Admitter, admit f
 // retireOld takes the old machine out of selections by label, and out of all releases. The new machine is admitted, so a
 // failure is only a warning.
 func (n newcomer) retireOld(ctx context.Context, plane keyring.Admitter) {
-	req := wire.LabelRequest{Set: map[string]string{release.LabelReplacedBy: n.name}, Remove: n.moved}
-	changes := []string{release.LabelReplacedBy + "=" + n.name}
+	req := wire.LabelRequest{Set: map[string]string{naming.ReplacedLabel: n.name}, Remove: n.moved}
+	changes := []string{naming.ReplacedLabel + "=" + n.name}
 	for _, key := range n.moved {
 		changes = append(changes, key+"-")
 	}

@@ -26,6 +26,9 @@ var ErrTooManyLabels = errors.New("a machine can have at most 64 labels")
 // label that means something else from slowing a machine down.
 const IntervalLabel = "fleet.interval"
 
+// ReplacedLabel marks a machine whose place another one has taken. No release selects such a machine.
+const ReplacedLabel = "replaced-by"
+
 // CheckName validates a machine's name.
 func CheckName(name string) error {
 	if err := wire.CheckName(name); err != nil {

@@ -8,11 +8,9 @@ import (
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/text/nameset"
+	"fleet.example/fleet/core/text/naming"
 	"fleet.example/fleet/core/workstation/fanout"
 )
-
-// LabelReplacedBy is the signed label of a machine whose place another one has taken. No release selects such a machine.
-const LabelReplacedBy = "replaced-by"
 
 // Selection says which machines a release is for, now and later. An empty one selects all.
 type Selection struct {
@@ -61,7 +59,7 @@ func (b *Book) selected(s Selection) ([]*machine, error) {
 	}
 	names, except := planeclient.NewNameSet(s.Names), planeclient.NewNameSet(s.Except)
 	return slices.DeleteFunc(slices.Clone(b.machines), func(m *machine) bool {
-		_, replaced := m.Labels[LabelReplacedBy]
+		_, replaced := m.Labels[naming.ReplacedLabel]
 		return replaced || !match(m.Labels) || len(s.Names) > 0 && !names.Has(m.Name, m.ID) || except.Has(m.Name, m.ID)
 	}), nil
 }
