@@ -45,6 +45,17 @@ func needSeaweedFS(t *testing.T) string {
 	return ""
 }
 
+// newWorldWithBucket returns a world whose depot is a bucket, which keeps its objects in w.dir/s3.
+func newWorldWithBucket(t *testing.T) *world {
+	t.Helper()
+	weed := needSeaweedFS(t)
+	w := newWorld(t)
+	place := w.startS3(weed)
+	w.env = append(w.env, "AWS_ACCESS_KEY_ID="+s3AccessKey, "AWS_SECRET_ACCESS_KEY="+s3SecretKey)
+	w.must("fleet", "depot", "use", "s3://bucket/fleet", "--endpoint", place.URL, "--pin", place.Pin)
+	return w
+}
+
 // startS3 runs an S3 server with one bucket. Only its S3 port is reachable from the hosts.
 func (w *world) startS3(weed string) depot.Place {
 	w.t.Helper()
@@ -224,11 +235,7 @@ func TestDepotInBucketThatRefusesPost(t *testing.T) { // R39
 
 func TestGuideWithoutSSHWorksWithS3(t *testing.T) { // R4, R39
 	t.Parallel()
-	weed := needSeaweedFS(t)
-	w := newWorld(t)
+	w := newWorldWithBucket(t)
 	w.tolerateLateChecks()
-	place := w.startS3(weed)
-	w.env = append(w.env, "AWS_ACCESS_KEY_ID="+s3AccessKey, "AWS_SECRET_ACCESS_KEY="+s3SecretKey)
-	w.must("fleet", "depot", "use", "s3://bucket/fleet", "--endpoint", place.URL, "--pin", place.Pin)
 	w.followsGuideWithoutSSH(w.dir + "/s3")
 }

@@ -24,11 +24,7 @@ func TestReleasesGuideWorks(t *testing.T) { // R51, R53
 
 func TestReleasesGuideWorksWithBucket(t *testing.T) { // R51, R53
 	t.Parallel()
-	weed := needSeaweedFS(t)
-	w := newWorld(t)
-	place := w.startS3(weed)
-	w.env = append(w.env, "AWS_ACCESS_KEY_ID="+s3AccessKey, "AWS_SECRET_ACCESS_KEY="+s3SecretKey)
-	w.must("fleet", "depot", "use", "s3://bucket/fleet", "--endpoint", place.URL, "--pin", place.Pin)
+	w := newWorldWithBucket(t)
 	w.followsReleasesGuide(w.dir + "/s3")
 }
 

@@ -53,11 +53,7 @@ func TestTeamRemembersBatches(t *testing.T) { // R52
 
 func TestTeamRemembersBatchesInBucket(t *testing.T) { // R52
 	t.Parallel()
-	weed := needSeaweedFS(t)
-	w := newWorld(t)
-	place := w.startS3(weed)
-	w.env = append(w.env, "AWS_ACCESS_KEY_ID="+s3AccessKey, "AWS_SECRET_ACCESS_KEY="+s3SecretKey)
-	w.must("fleet", "depot", "use", "s3://bucket/fleet", "--endpoint", place.URL, "--pin", place.Pin)
+	w := newWorldWithBucket(t)
 	w.retriesForColleague(w.dir + "/s3")
 }
 
