@@ -118,6 +118,7 @@ type Agent struct {
 	sessions       *session.Manager
 	workspaces     *workspace.Manager
 	orders         atomic.Pointer[order.Runner] // nil until the journal of orders has been opened
+	journalTried   <-chan struct{}              // see startedRunner
 	uploads        *upload.Uploader
 	tokens         *token.Set
 	groups         *login.Groups
@@ -199,6 +200,9 @@ func (a *Agent) Run(ctx context.Context) (err error) {
 	}()
 
 	rctx, cancel := context.WithCancel(ctx)
+	opening, tried := context.WithTimeout(rctx, journalWithin)
+	defer tried()
+	a.journalTried = opening.Done()
 	var wg sync.WaitGroup
 	wg.Go(func() { a.capacity.Run(rctx) })
 	wg.Go(func() { a.probes.Run(rctx) })
@@ -207,7 +211,7 @@ func (a *Agent) Run(ctx context.Context) (err error) {
 	wg.Go(func() { a.answerLogs(rctx) })
 	wg.Go(func() { a.serve(rctx) })
 	wg.Go(func() { a.sessions.Reap(rctx) })
-	wg.Go(func() { a.runOrders(rctx) })
+	wg.Go(func() { a.runOrders(rctx, tried) })
 	wg.Go(func() { a.uploads.Run(rctx) })
 	wg.Go(func() { a.keepGuard(rctx) })
 	defer func() {

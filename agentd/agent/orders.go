@@ -22,9 +22,13 @@ import (
 // The clock_skew blocker uses the same limit (R30).
 const clockMatters = time.Minute
 
-// runOrders claims and runs orders until the context ends.
-func (a *Agent) runOrders(ctx context.Context) {
-	j := a.openJournal(ctx)
+// journalWithin is how long after the start a request waits for the journal, so that a hung disk does not silence the socket.
+const journalWithin = 10 * time.Second
+
+// runOrders claims and runs orders until the context ends. It calls tried() when the runner exists, or the journal has
+// failed to open.
+func (a *Agent) runOrders(ctx context.Context, tried func()) {
+	j := a.openJournal(ctx, tried)
 	if j == nil {
 		return
 	}
@@ -51,6 +55,7 @@ func (a *Agent) runOrders(ctx context.Context) {
 		r.JournalLostAt = *lostAt
 	}
 	a.orders.Store(r)
+	tried()
 	a.settleReleases()
 	if lostAt != nil {
 		a.probes.Recheck()
@@ -59,8 +64,16 @@ func (a *Agent) runOrders(ctx context.Context) {
 	a.mendJournal() // a bit can flip without a change of the file's size or time
 }
 
-// openJournal opens the order journal, retrying until it succeeds. It returns nil if the context ends first.
-func (a *Agent) openJournal(ctx context.Context) *order.Journal {
+// startedRunner returns the runner for a request, or nil if the machine cannot run orders. The socket opens before the
+// journal does, so it first waits for one attempt to open the journal.
+func (a *Agent) startedRunner() *order.Runner {
+	<-a.journalTried
+	return a.orders.Load()
+}
+
+// openJournal opens the order journal, retrying until it succeeds. It calls failed() after each failure, and returns nil
+// if the context ends first.
+func (a *Agent) openJournal(ctx context.Context, failed func()) *order.Journal {
 	for {
 		file := filepath.Join(a.Dirs.Data, place.OrdersFile)
 		_, absent := os.Lstat(file)
@@ -74,6 +87,7 @@ func (a *Agent) openJournal(ctx context.Context) *order.Journal {
 			return j
 		}
 		a.setOrdersError(err)
+		failed()
 		select {
 		case <-ctx.Done():
 			return nil
@@ -143,9 +157,9 @@ func (a *Agent) readSigners() error {
 }
 
 // orderRecipient returns the public key for encrypting orders to this machine, or "" if the order journal is
-// not open yet.
+// not open.
 func (a *Agent) orderRecipient() string {
-	if r := a.orders.Load(); r != nil {
+	if r := a.startedRunner(); r != nil {
 		return r.Gate.Address.Recipient
 	}
 	return ""
@@ -183,7 +197,7 @@ func (a *Agent) holdsOrders() string {
 
 // PickUpOrders implements api.Agent.
 func (a *Agent) PickUpOrders(ctx context.Context, id string) (session string) {
-	r := a.orders.Load()
+	r := a.startedRunner()
 	if r == nil {
 		return ""
 	}
@@ -192,7 +206,7 @@ func (a *Agent) PickUpOrders(ctx context.Context, id string) (session string) {
 
 // CancelOrder implements api.Agent.
 func (a *Agent) CancelOrder(id string, at time.Time) error {
-	r := a.orders.Load()
+	r := a.startedRunner()
 	if r == nil {
 		return errors.New("the journal of orders is not open")
 	}

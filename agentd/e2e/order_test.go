@@ -143,16 +143,9 @@ func (m *machine) sealed(a order.Address, o *wire.Order, text, signature []byte)
 func TestOrderRunsAsSession(t *testing.T) { // R36, R38
 	m, p, key := withOrders(t)
 	a := m.orderAddress()
-	m.waitFor("the socket to name an address", func() bool { // the socket opens before the journal does
-		id, err := m.client().Identity(ctx(t))
-		if err != nil || id.OrderRecipient == "" {
-			return false
-		}
-		if id.OrderAudience != a.Audience || id.OrderRecipient != a.Recipient {
-			t.Errorf("the socket names another address: %+v", id)
-		}
-		return true
-	})
+	if id, err := m.client().Identity(ctx(t)); err != nil || id.OrderAudience != a.Audience || id.OrderRecipient != a.Recipient {
+		t.Errorf("the socket names another address: %+v, %v", id, err)
+	}
 	p.send(
 		m.signed(p, a, key, "input", `cat; echo "$GREETING"; pwd; exit 3`, func(o *wire.Order) {
 			o.Input, o.Env, o.Dir = []byte("from the order\n"), map[string]wire.Exact{"GREETING": "hello"}, "/usr"

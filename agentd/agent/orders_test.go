@@ -1,0 +1,25 @@
+package agent
+
+import (
+	"testing"
+	"testing/synctest"
+
+	"fleet.example/fleet/agentd/order"
+	address "fleet.example/fleet/core/protocol/order"
+)
+
+// A client takes an empty recipient for a sign that the agent is too old for orders.
+func TestEarlyRequestWaitsForJournal(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		tried := make(chan struct{})
+		a := &Agent{journalTried: tried}
+		answer := make(chan string, 1)
+		go func() { answer <- a.orderRecipient() }()
+		synctest.Wait()
+		a.orders.Store(&order.Runner{Gate: &order.Gate{Address: address.Address{Recipient: "key"}}})
+		close(tried)
+		if got := <-answer; got != "key" {
+			t.Errorf("the recipient is %q", got)
+		}
+	})
+}
