@@ -40,17 +40,6 @@ func (w *world) orderThat(batch, what string, is func(wire.OrderRecord) bool) (f
 	return found
 }
 
-// awaitOverview waits until a bare fleet prints these words.
-func (w *world) awaitOverview(words string) {
-	w.t.Helper()
-	w.poll("the overview", func() error {
-		if out := w.must("fleet"); !strings.Contains(out, words) {
-			return fmt.Errorf("want %q: %s", words, out)
-		}
-		return nil
-	})
-}
-
 func TestRebootKeepsItsPlaceOnHosts(t *testing.T) { // R42
 	t.Parallel()
 	w := newWorld(t)
@@ -104,7 +93,7 @@ func TestRebootKeepsItsPlaceOnHosts(t *testing.T) { // R42
 		`systemctl --user -q disable fleet-agent && touch ~/changed && sudo systemctl reboot`)
 	canary := w.orderThat("kernel", "awaits a boot", awaitsBoot).MachineName
 	w.releaseShutdown(hosts[canary])
-	w.awaitOverview("1 not back from a shutdown: " + canary)
+	w.showsSoon("1 not back from a shutdown: " + canary)
 	other := w.orderThat("kernel", "waits for the canary", waitsFor(wire.OrderWaitsCanary))
 	w.nothing(hosts[other.MachineName], "dana", "ls ~/changed 2>/dev/null || true")
 	w.must("fleet", "order", "cancel", "kernel")
@@ -166,14 +155,14 @@ func TestVersionThatCrashesStopsAtCanary(t *testing.T) { // R4
 		})
 		canary := w.signalledAccount(h)
 		w.runs(canary, was)
-		w.awaitOverview("with a failed version")
+		w.showsSoon("with a failed version")
 		if out := w.must("fleet", "ls", "--blocker", wire.CodeVersionFailed); !strings.Contains(out, canary) {
 			t.Errorf("%s has no warning: %s", canary, out)
 		}
 	}
 	stopsAtCanary()
 	w.must("fleet", "update", "--all") // this removes the warning
-	w.awaitOverview("Nothing needs attention")
+	w.showsSoon("Nothing needs attention")
 
 	use, _ := w.startDepot()
 	w.must("fleet", use...)
@@ -193,7 +182,7 @@ func TestVersionThatStopsAnsweringLeavesWarning(t *testing.T) { // R4
 	w.must("fleet", "wait", "--all", "--for", "ready", "--timeout", longTimeout)
 	w.with(bad, func() { w.fails(3, "", "update", "--all", "--canary", "1") })
 	w.runs(names[0], was)
-	w.awaitOverview("with a failed version")
+	w.showsSoon("with a failed version")
 }
 
 // The released agent has no --stay-up, so the version that it installs watches itself.
