@@ -12,6 +12,7 @@ import (
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/workstation/env"
 	"fleet.example/fleet/core/workstation/fanout"
+	"fleet.example/fleet/core/workstation/operator"
 	"fleet.example/fleet/core/workstation/upkeep"
 	"fleet.example/fleet/core/workstation/view"
 )
@@ -144,7 +145,7 @@ func (p *updatePlan) AsOrder(agent wire.MachineAgent) (upkeep.Order, error) {
 	if p.opts.stayUp > 0 {
 		order = upkeep.ShellOrder(watchedUpdate, append([]string{p.opts.stayUp.String()}, args...)...)
 	}
-	order.Files = []wire.Exact{wire.Exact(manifest), wire.Exact(manifest + ".sig"), wire.Exact(archive)}
+	order.Bring = operator.ChooseFiles(manifest, manifest+".sig", archive)
 	order.Kind = wire.KindUpdate
 	order.Alone = true
 	order.Replaces = "fleet-update"

@@ -41,12 +41,12 @@ func (o *eachOptions) addTo(job *batch.Job) (err error) {
 		return err
 	}
 	job.Each = dir.Source(job.Work.Each)
-	for _, path := range job.Work.Files {
-		if filepath.Base(string(path)) == string(job.Work.Each) {
+	for _, path := range job.Files.Paths() {
+		if filepath.Base(path) == string(job.Work.Each) {
 			return fault.Usagef("--each and --file both have the last name %s", string(job.Work.Each))
 		}
-		if dir.IsIn(string(path)) {
-			return fault.Usagef("--file %s would bring all entries of --each to every machine", string(path))
+		if dir.IsIn(path) {
+			return fault.Usagef("--file %s would bring all entries of --each to every machine", path)
 		}
 	}
 	return nil

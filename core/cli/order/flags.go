@@ -101,7 +101,7 @@ func (o *orderOptions) job(c *command.Call, now time.Time) (batch.Job, error) {
 	if err != nil {
 		return job, err
 	}
-	if err := o.addPaths(&job.Work); err != nil {
+	if err := o.addPaths(&job); err != nil {
 		return job, err
 	}
 	if err := o.each.addTo(&job); err != nil {
@@ -127,7 +127,8 @@ func (o *orderOptions) job(c *command.Call, now time.Time) (batch.Job, error) {
 }
 
 // addPaths stores the paths of --file and --fetch. A retry may run in another directory, so the local ones are absolute.
-func (o *orderOptions) addPaths(work *operator.Work) error {
+func (o *orderOptions) addPaths(job *batch.Job) error {
+	var paths []string
 	for _, path := range o.files {
 		whole, err := filepath.Abs(path)
 		if err == nil {
@@ -136,10 +137,11 @@ func (o *orderOptions) addPaths(work *operator.Work) error {
 		if err != nil {
 			return fault.Usagef("cannot use --file: %w", err)
 		}
-		work.Files = append(work.Files, wire.Exact(whole))
+		paths = append(paths, whole)
 	}
+	job.Attach(operator.ChooseFiles(paths...))
 	for _, path := range o.fetch {
-		work.Fetch = append(work.Fetch, wire.Exact(path))
+		job.Work.Fetch = append(job.Work.Fetch, wire.Exact(path))
 	}
 	return nil
 }

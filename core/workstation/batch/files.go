@@ -31,6 +31,9 @@ func (p *Plan) filesFor(ctx context.Context, room depot.Reservation, job *Job, e
 	if job.KeptFiles != nil {
 		return job.KeptFiles(ctx, room)
 	}
+	if job.Files.Empty() {
+		return nil, fault.New(fault.NotFound, "files_gone", "neither this computer nor the depot has the files of the batch %s", p.request.Batch)
+	}
 	entries = slices.DeleteFunc(slices.Clone(entries), func(e *Entry) bool { return e.job != job })
 	repeated, err := p.allSubmitted(ctx, entries)
 	if err != nil {
@@ -38,7 +41,7 @@ func (p *Plan) filesFor(ctx context.Context, room depot.Reservation, job *Job, e
 	}
 	earlier := p.lastingUploads(ctx, entries[0].order.ExpiresAt.Time)
 	if repeated || len(earlier) > 0 || job.Work.FilesSHA256 != "" {
-		digest, err := FilesDigest(job.Work.Files)
+		digest, err := FilesDigest(job.Files)
 		if err != nil {
 			return nil, err
 		}
@@ -109,7 +112,7 @@ func (p *Plan) sendFiles(ctx context.Context, room depot.Reservation, job *Job) 
 	s := p.by
 	u := &operator.Upload{Batch: p.request.Batch, Submitter: s.Plane.Person(), Depot: s.Depot.Name(), Until: room.Until()}
 	p.shipments = append(p.shipments, shipment{Upload: u, job: job, fresh: true})
-	archive, done := Archive(job.Work.Files)
+	archive, done := Archive(job.Files)
 	defer done()
 	files, err := depot.SendFiles(ctx, recordingRoom{room, s.Plane, u}, s.Depot.Route, archive)
 	if err != nil {
@@ -151,12 +154,12 @@ func (p *Plan) settleUploads(ctx context.Context) {
 	}
 }
 
-// Archive returns the archive of the paths of --file, for an upload. The caller must call done().
-func Archive(paths []wire.Exact) (archive io.Reader, done func()) {
+// Archive returns the archive of the files, for an upload. The caller must call done().
+func Archive(files operator.LocalFiles) (archive io.Reader, done func()) {
 	collectAsUsual := depot.CollectEarly()
 	reader, writer := io.Pipe()
 	var packing sync.WaitGroup
-	packing.Go(func() { writer.CloseWithError(pack(writer, paths)) })
+	packing.Go(func() { writer.CloseWithError(pack(writer, files)) })
 	return reader, func() {
 		reader.Close()
 		packing.Wait()
@@ -164,20 +167,20 @@ func Archive(paths []wire.Exact) (archive io.Reader, done func()) {
 	}
 }
 
-// FilesDigest returns the value of operator.Work.FilesSHA256 for the paths of --file.
-func FilesDigest(paths []wire.Exact) (string, error) {
+// FilesDigest returns the value of operator.Work.FilesSHA256 for the files.
+func FilesDigest(files operator.LocalFiles) (string, error) {
 	digest := sha256.New()
-	if err := pack(digest, paths); err != nil {
+	if err := pack(digest, files); err != nil {
 		return "", fmt.Errorf("cannot read the files: %w", err)
 	}
 	return hex.EncodeToString(digest.Sum(nil)), nil
 }
 
-func pack(w io.Writer, paths []wire.Exact) error {
+func pack(w io.Writer, files operator.LocalFiles) error {
 	packer := parcel.NewPacker(w)
 	packer.Links = true
-	for _, path := range paths {
-		if err := packer.Add(string(path)); err != nil {
+	for _, path := range files.Paths() {
+		if err := packer.Add(path); err != nil {
 			return err
 		}
 	}

@@ -34,7 +34,7 @@ import (
 type memo struct {
 	Schema string `json:"schema"`
 	Team   string `json:"team"`
-	// Submission has no Submitter, and lists no machines. Work.Files has only last names.
+	// Submission has no Submitter, and lists no machines.
 	operator.Submission
 	ExpiresAt time.Time     `json:"expires_at"`
 	Selected  []memoMachine `json:"selected"`

@@ -66,10 +66,17 @@ type Job struct {
 	// Each is set together with Work.Each. WithEach gives entries also to machines that have not joined.
 	Each     EachSource
 	WithEach bool
-	// KeptFiles, if set, replaces the upload of Work.Files.
+	// A job with Work.Files needs one source for them: Files, which Attach sets, or KeptFiles, which counts first.
+	Files     operator.LocalFiles
 	KeptFiles func(context.Context, depot.Reservation) (*wire.OrderFiles, error)
 
 	shared *sharedUpload // set if the files are those of a memo
+}
+
+// Attach makes the job bring files of this computer.
+func (j *Job) Attach(files operator.LocalFiles) {
+	j.Files = files
+	j.Work.Files = files.Names()
 }
 
 // Entry is the state of one machine of a request.

@@ -11,7 +11,7 @@ import (
 
 // record is the local record of one job.
 type record struct {
-	*operator.Submission
+	*operator.LocalRecord
 	entries []*Entry
 	// taken has the machines for which an earlier record claims the same order. That record stays right unless the plane
 	// accepts the new order.
@@ -25,7 +25,7 @@ func (p *Plan) keepRecords(now time.Time) []*record {
 	var records []*record
 	for i := range p.request.Jobs {
 		job := &p.request.Jobs[i]
-		r := &record{taken: map[string]bool{}, Submission: &operator.Submission{
+		r := &record{taken: map[string]bool{}, LocalRecord: &operator.LocalRecord{Files: job.Files, Submission: operator.Submission{
 			Batch:      p.request.Batch,
 			Submitter:  cmp.Or(p.request.Submitter, plane.Person()),
 			At:         now,
@@ -33,8 +33,8 @@ func (p *Plan) keepRecords(now time.Time) []*record {
 			Order:      OrderID(job.FirstOrder, p.request.Round),
 			Filter:     job.Filter,
 			Work:       job.Work,
-		}}
-		job.Values.describe(r.Submission)
+		}}}
+		job.Values.describe(&r.Submission)
 		r.entries = slices.DeleteFunc(slices.Clone(p.Entries), func(e *Entry) bool { return e.job != job })
 		for _, s := range earlier.Of(r.Batch) {
 			for _, machine := range s.Machines {
@@ -51,7 +51,7 @@ func (p *Plan) keepRecords(now time.Time) []*record {
 // correctRecords rewrites the records that the plane's answers contradict.
 func (p *Plan) correctRecords(records []*record) {
 	for _, r := range records {
-		before := *r.Submission
+		before := r.Submission
 		r.sort(func(e *Entry) bool { return e.Order.ID != "" || e.lost && !r.taken[e.ID] })
 		for _, e := range r.entries {
 			if e.Order.ID != "" {
@@ -83,7 +83,7 @@ func (p *Plan) keep(r *record) {
 	if len(r.Machines) == 0 {
 		write = p.by.Plane.DropSubmission
 	}
-	if err := write(r.Submission); err != nil {
+	if err := write(r.LocalRecord); err != nil {
 		p.by.Call.Notef("fleet: cannot save the command of this batch, so fleet order show will not print it and fleet order retry cannot repeat it: %s", err)
 	}
 }

@@ -4,7 +4,6 @@ import (
 	"context"
 	"crypto/rand"
 	"encoding/json"
-	"path/filepath"
 	"slices"
 	"strings"
 	"time"
@@ -74,10 +73,6 @@ func (p *Plan) memoOf(job *Job, sample *wire.Order, now time.Time) (*memo, error
 	m := &memo{Schema: schemaMemo, Team: string(p.by.Plane.Team().Chain.Identity), ExpiresAt: sample.ExpiresAt.Time, Upload: job.shared}
 	m.Submission = operator.Submission{Batch: p.request.Batch, At: now, FirstOrder: job.FirstOrder, Order: sample.ID, Filter: job.Filter, Work: job.Work}
 	job.Values.describe(&m.Submission)
-	m.Work.Files = nil
-	for _, path := range job.Work.Files {
-		m.Work.Files = append(m.Work.Files, wire.Exact(filepath.Base(string(path))))
-	}
 	for _, sent := range p.shipments {
 		if sent.job == job {
 			m.Upload = &sharedUpload{Files: *sent.Files, Until: sent.Until, Slot: sent.Slot, Token: sent.Token}

@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 	"maps"
-	"path/filepath"
 	"slices"
 	"time"
 
@@ -27,7 +26,8 @@ type retry struct {
 	// colleague is set if the batch is that of another person.
 	colleague string
 	memory    *Memory
-	memos     map[*operator.Submission]*memo // for the records that come from the depot
+	memos     map[*operator.Submission]*memo               // for the records that come from the depot
+	files     map[*operator.Submission]operator.LocalFiles // for the local records
 	// again has the machines of the round, each with the record of the command that it gets.
 	again  map[string]repeated
 	unsure []string // the names of the machines on which the order may have run
@@ -74,7 +74,8 @@ func FindNamed(ctx context.Context, o *Client, word string) (*Named, error) {
 // Retry returns the retry for the machines that have failed.
 func (n *Named) Retry(ctx context.Context, o *Client) (*retry, error) {
 	found, whole := n.found, n.whole
-	r := &retry{batch: *whole.Batch, members: map[string]bool{}, again: map[string]repeated{}, memos: map[*operator.Submission]*memo{}}
+	r := &retry{batch: *whole.Batch, members: map[string]bool{}, again: map[string]repeated{}, memos: map[*operator.Submission]*memo{},
+		files: map[*operator.Submission]operator.LocalFiles{}}
 	local := o.Plane.Submissions()
 	if err := r.readRecords(ctx, o, local, whole.Orders); err != nil {
 		return nil, err
@@ -93,7 +94,10 @@ func (n *Named) Retry(ctx context.Context, o *Client) (*retry, error) {
 		if !n.Repeats(order) {
 			continue
 		}
-		record := local.OfOrder(order)
+		var record *operator.Submission
+		if own := local.OfOrder(order); own != nil {
+			record = &own.Submission
+		}
 		if !slices.Contains(r.records, record) {
 			record = r.elsewhere(order)
 		}
@@ -136,9 +140,10 @@ func (r *retry) readRecords(ctx context.Context, o *Client, local *operator.Subm
 	switch {
 	case person == r.batch.Submitter:
 		for _, s := range local.Of(r.batch.ID) {
-			fromMemo := len(s.Work.Files) > 0 && !filepath.IsAbs(string(s.Work.Files[0]))
+			fromMemo := len(s.Work.Files) > 0 && s.Files.Empty()
 			if s.Submitter == person && !fromMemo {
-				r.records = append(r.records, s)
+				r.records = append(r.records, &s.Submission)
+				r.files[&s.Submission] = s.Files
 			}
 		}
 	case r.memory == nil:
@@ -269,7 +274,7 @@ func (r *retry) Request(p *operator.Plane, values Values, window *Window) (Reque
 		if len(places[s]) == 0 {
 			continue
 		}
-		job := Job{FirstOrder: s.FirstOrder, Work: s.Work, Values: values, ExpiryChosen: window.ExpiresSet}
+		job := Job{FirstOrder: s.FirstOrder, Work: s.Work, Files: r.files[s], Values: values, ExpiryChosen: window.ExpiresSet}
 		err := cmp.Or(values.Match(s), window.Apply(&job.Work, now))
 		if err != nil {
 			return request, err

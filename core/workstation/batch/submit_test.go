@@ -252,3 +252,21 @@ func TestRetryNeedsSameValues(t *testing.T) {
 		t.Errorf("the values are printed: %s", printed)
 	}
 }
+
+func TestWorkOfAnotherKeyReadsNoLocalFile(t *testing.T) { // R52, R53
+	dir := t.TempDir()
+	t.Chdir(dir)
+	if err := os.WriteFile("key", []byte("private"), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	for _, path := range []string{"key", "./key", ".", dir, dir + "/key"} {
+		job := new(Job)
+		if err := json.Unmarshal(fmt.Appendf(nil, `{"Work":{"files":[%q]},"Files":{"paths":[%[1]q]}}`, path), job); err != nil {
+			t.Fatal(err)
+		}
+		// The plan has neither a plane nor a depot, so it cannot get as far as an upload.
+		if _, err := new(Plan).filesFor(t.Context(), nil, job, nil); fault.CodeOf(err) != "files_gone" {
+			t.Errorf("%s: %v", path, err)
+		}
+	}
+}

@@ -44,7 +44,9 @@ func optionWords(s *operator.Submission) []string {
 	if r := work.Release; r != nil {
 		w.add("--release", r.Name+"="+r.Version)
 	}
-	w.addExact("--file", work.Files...)
+	for _, name := range work.Files {
+		w.add("--file", name.String())
+	}
 	w.addExact("--each", work.Each)
 	w.addExact("--fetch", work.Fetch...)
 	w.add("--env", s.Variables...)

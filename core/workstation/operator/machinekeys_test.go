@@ -26,7 +26,7 @@ func TestKeyBindsLaterOrdersUntilAgentStopsSigning(t *testing.T) { // R39
 	}
 	for order, from := range map[string]time.Duration{"earlier": -time.Hour, "later": time.Hour} {
 		s := &Submission{Batch: order, Order: order, FirstOrder: order, At: time.Now().Add(from), Machines: []string{machine}, Work: Work{Argv: []wire.Exact{"true"}}}
-		if err := p.KeepSubmission(s); err != nil {
+		if err := p.KeepSubmission(&LocalRecord{Submission: *s}); err != nil {
 			t.Fatal(err)
 		}
 	}

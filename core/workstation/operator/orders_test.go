@@ -1,10 +1,12 @@
 package operator
 
 import (
+	"encoding/json"
 	"fmt"
 	"os"
 	"path/filepath"
 	"slices"
+	"strings"
 	"testing"
 	"time"
 
@@ -69,8 +71,8 @@ func TestCommandsOfOldOrdersAreRemoved(t *testing.T) {
 	}
 }
 
-func submissionOf(batch, machine string, argv []wire.Exact) *Submission {
-	return &Submission{Batch: batch, Submitter: "dana", At: time.Now(), FirstOrder: batch, Order: batch, Machines: []string{machine}, Work: Work{Argv: argv}}
+func submissionOf(batch, machine string, argv []wire.Exact) *LocalRecord {
+	return &LocalRecord{Submission: Submission{Batch: batch, Submitter: "dana", At: time.Now(), FirstOrder: batch, Order: batch, Machines: []string{machine}, Work: Work{Argv: argv}}}
 }
 
 func commandOf(p *Plane, machine, id string) []wire.Exact {
@@ -107,5 +109,38 @@ func TestCommandThatReleasedProgramKeptIsFound(t *testing.T) {
 	}
 	if got := commandOf(p, machine, "old"); !slices.Equal(got, []wire.Exact{"backup"}) {
 		t.Errorf("got %q", got)
+	}
+}
+
+func TestOnlyOwnChoiceOfFilesIsReadAgain(t *testing.T) { // R52
+	for name, c := range map[string]struct {
+		work string
+		want []string
+	}{
+		"own files":      {`"files":["/a/b","/c"],"files_sha256":"9f"`, []string{"/a/b", "/c"}},
+		"names":          {`"files":["b"],"files_sha256":"9f"`, nil},
+		"one relative":   {`"files":["/a/b",".ssh/key"],"files_sha256":"9f"`, nil},
+		"without digest": {`"files":["/a/b"]`, nil},
+	} {
+		var stored storedRecord
+		if err := json.Unmarshal([]byte(`{"work":{`+c.work+`}}`), &stored); err != nil {
+			t.Fatal(err)
+		}
+		if r := stored.record(""); !slices.Equal(r.Files.Paths(), c.want) || r.Work.Files[0].String() != "b" {
+			t.Errorf("%s: paths %q, names %q", name, r.Files.Paths(), r.Work.Files)
+		}
+	}
+}
+
+func TestRecordStoresOnlyPathsThatThisComputerChose(t *testing.T) { // R52
+	var foreign Work
+	if err := json.Unmarshal([]byte(`{"files":["/home/dana/.ssh/key"],"files_sha256":"9f"}`), &foreign); err != nil {
+		t.Fatal(err)
+	}
+	for want, files := range map[string]LocalFiles{`"files":["key"]`: {}, `"files":["/own/key"]`: ChooseFiles("/own/key")} {
+		r := LocalRecord{Submission: Submission{Work: foreign}, Files: files}
+		if text, err := json.Marshal(r.stored()); err != nil || !strings.Contains(string(text), want) || strings.Count(string(text), `"files"`) != 1 {
+			t.Errorf("want %s, got %s: %v", want, text, err)
+		}
 	}
 }

@@ -13,11 +13,8 @@ import (
 	"fleet.example/fleet/core/system/durable"
 )
 
-// Submission is the local record of one command that was submitted to some machines of a batch. It has what a retry
-// needs, except for the values of variables and standard input, which may be secrets.
-//
-// Each submission has a file of its own, so processes that add machines to the same batch need no lock. If several
-// submissions name a machine, the latest one counts.
+// Submission describes one command that was submitted to some machines of a batch. It has what a retry needs, except for
+// the paths of files, and for the values of variables and standard input, which may be secrets.
 type Submission struct {
 	Batch     string    `json:"batch"`
 	Submitter string    `json:"submitter"`
@@ -39,11 +36,55 @@ type Submission struct {
 	Salt            []byte   `json:"salt,omitempty"`
 	VariablesDigest []byte   `json:"variables_digest,omitempty"`
 	InputDigest     []byte   `json:"input_digest,omitempty"`
-
-	file string // empty until the submission is kept
 }
 
-// Work is a command and its options. The fields that wire.Order has too mean the same here.
+// LocalRecord is this computer's record of a submission. Each record has a file of its own, so processes that add
+// machines to the same batch need no lock. If several records name a machine, the latest one counts.
+type LocalRecord struct {
+	Submission
+	// Files is empty if the files came from the depot.
+	Files LocalFiles
+
+	file string // empty until the record is kept
+}
+
+// storedRecord is the file of a LocalRecord. It has the paths in the place of Work.Files.
+type storedRecord struct {
+	Submission
+	Work struct {
+		Work
+		Files []wire.Exact `json:"files,omitempty"`
+	} `json:"work"`
+}
+
+func (r *LocalRecord) stored() storedRecord {
+	stored := storedRecord{Submission: r.Submission}
+	stored.Work.Work = r.Work
+	stored.Work.Files = r.Files.paths
+	if r.Files.Empty() {
+		for _, name := range r.Work.Files {
+			stored.Work.Files = append(stored.Work.Files, name.name)
+		}
+	}
+	return stored
+}
+
+// record reads the paths only if all are absolute, and if the digest says which content they must have. A released fleet
+// has copied the paths of a colleague's record into its own, and that colleague could leave out the digest.
+func (stored *storedRecord) record(file string) *LocalRecord {
+	r := &LocalRecord{Submission: stored.Submission, file: file}
+	files := LocalFiles{stored.Work.Files}
+	r.Work = stored.Work.Work
+	r.Work.Files = files.Names()
+	isRelative := func(path string) bool { return !filepath.IsAbs(path) }
+	if r.Work.FilesSHA256 != "" && !slices.ContainsFunc(files.Paths(), isRelative) {
+		r.Files = files
+	}
+	return r
+}
+
+// Work is a command and its options. It can come from another key, so it has no path of this computer. The fields that
+// wire.Order has too mean the same here.
 type Work struct {
 	Argv      []wire.Exact `json:"argv"`
 	Script    []byte       `json:"script,omitempty"`
@@ -55,8 +96,8 @@ type Work struct {
 	InTurn    bool         `json:"in_turn,omitempty"`
 	Repair    bool         `json:"repair,omitempty"`
 	NotBefore time.Time    `json:"not_before,omitzero"`
-	// Files has the absolute paths of --file, and FilesSHA256 the digest of their archive once it is uploaded.
-	Files       []wire.Exact `json:"files,omitempty"`
+	// Files has the names of the files of --file, and FilesSHA256 the digest of their archive once it is uploaded.
+	Files       []FileName   `json:"files,omitempty"`
 	FilesSHA256 string       `json:"files_sha256,omitempty"`
 	Fetch       []wire.Exact `json:"fetch,omitempty"` // see wire.OrderDepot
 	// Phases makes a fleet without phases skip the whole record, so that it cannot retry a change without its undo.
@@ -76,7 +117,7 @@ type Work struct {
 const submissionPrefix = "batch."
 
 // KeepSubmission writes the record. A second call for the same record replaces it.
-func (p *Plane) KeepSubmission(s *Submission) error {
+func (p *Plane) KeepSubmission(s *LocalRecord) error {
 	dir, err := p.subdir(submittedDir)
 	if err != nil {
 		return err
@@ -84,11 +125,11 @@ func (p *Plane) KeepSubmission(s *Submission) error {
 	if s.file == "" {
 		s.file = submissionPrefix + s.Batch + "." + rand.Text()
 	}
-	return writeJSON(filepath.Join(dir, s.file), s)
+	return writeJSON(filepath.Join(dir, s.file), s.stored())
 }
 
 // DropSubmission removes a record that KeepSubmission has written.
-func (p *Plane) DropSubmission(s *Submission) error {
+func (p *Plane) DropSubmission(s *LocalRecord) error {
 	if s.file == "" {
 		return nil
 	}
@@ -100,15 +141,15 @@ func (p *Plane) DropSubmission(s *Submission) error {
 type Submissions struct {
 	plane   *Plane
 	files   map[string][]string // by the ID of the batch
-	batches map[string][]*Submission
-	orders  map[submittedOrder]*Submission
+	batches map[string][]*LocalRecord
+	orders  map[submittedOrder]*LocalRecord
 }
 
 type submittedOrder struct{ submitter, machine, id string }
 
 // Submissions returns the records that exist now.
 func (p *Plane) Submissions() *Submissions {
-	all := &Submissions{plane: p, files: map[string][]string{}, batches: map[string][]*Submission{}, orders: map[submittedOrder]*Submission{}}
+	all := &Submissions{plane: p, files: map[string][]string{}, batches: map[string][]*LocalRecord{}, orders: map[submittedOrder]*LocalRecord{}}
 	entries, _ := os.ReadDir(p.file(submittedDir)) // the directory exists only after the first submission
 	for _, e := range entries {
 		rest, isSubmission := strings.CutPrefix(e.Name(), submissionPrefix)
@@ -120,18 +161,18 @@ func (p *Plane) Submissions() *Submissions {
 }
 
 // Of returns the submissions to the batches with this ID, the oldest first.
-func (all *Submissions) Of(batch string) []*Submission {
+func (all *Submissions) Of(batch string) []*LocalRecord {
 	if list, read := all.batches[batch]; read {
 		return list
 	}
-	var list []*Submission
+	var list []*LocalRecord
 	for _, name := range all.files[batch] {
-		s := &Submission{file: name}
-		if durable.ReadJSON(all.plane.file(submittedDir, name), s) == nil && s.Batch == batch && len(s.Work.Argv) > 0 {
-			list = append(list, s)
+		var s storedRecord
+		if durable.ReadJSON(all.plane.file(submittedDir, name), &s) == nil && s.Batch == batch && len(s.Work.Argv) > 0 {
+			list = append(list, s.record(name))
 		}
 	}
-	slices.SortFunc(list, func(a, b *Submission) int { return a.At.Compare(b.At) })
+	slices.SortFunc(list, func(a, b *LocalRecord) int { return a.At.Compare(b.At) })
 	for _, s := range list {
 		for _, machine := range s.Machines {
 			all.orders[submittedOrder{s.Submitter, machine, s.Order}] = s
@@ -142,7 +183,7 @@ func (all *Submissions) Of(batch string) []*Submission {
 }
 
 // OfOrder returns the submission that made an order, or nil.
-func (all *Submissions) OfOrder(o wire.OrderRecord) *Submission {
+func (all *Submissions) OfOrder(o wire.OrderRecord) *LocalRecord {
 	all.Of(cmp.Or(o.Batch, o.ID)) // a plane without batches leaves Batch empty, and the orders have the ID of the batch
 	return all.orders[submittedOrder{o.Submitter, o.Machine, o.ID}]
 }

@@ -112,7 +112,7 @@ type setID struct {
 
 // body is the sealed part of a version.
 type body struct {
-	Work     operator.Work         `json:"work"` // its Files has only the last names
+	Work     operator.Work         `json:"work"`
 	Env      map[string]wire.Exact `json:"env,omitempty"`
 	Input    []byte                `json:"input,omitempty"`
 	Pacing   wire.Pacing           `json:"pacing"`

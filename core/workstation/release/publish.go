@@ -7,7 +7,6 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
-	"path/filepath"
 	"slices"
 	"strconv"
 	"time"
@@ -95,6 +94,7 @@ func (b *Book) Publish(ctx context.Context, draft Draft) (Sent, error) {
 	if err != nil {
 		return Sent{}, err
 	}
+	d.job().Files = draft.Job.Files
 	d.job().ExpiryChosen = draft.Job.ExpiryChosen
 	return b.publish(ctx, d)
 }
@@ -145,13 +145,11 @@ func (b *Book) chooseEntries(ctx context.Context, v *Version, draft Draft) error
 		return err
 	}
 	v.setID, v.opened.Work.Each = before.setID, before.EachName
-	if slices.ContainsFunc(v.opened.Work.Files, func(path wire.Exact) bool { return lastName(path) == v.EachName }) {
+	if slices.ContainsFunc(v.opened.Work.Files, func(name operator.FileName) bool { return name.String() == string(v.EachName) }) {
 		return fault.Usagef("--file and the entries of %s both have the last name %s", r.Name, string(v.EachName))
 	}
 	return b.checkEntries(before)
 }
-
-func lastName(path wire.Exact) wire.Exact { return wire.Exact(filepath.Base(string(path))) }
 
 // publish stores a new version and submits its batch. It stores nothing if no machine can get an order.
 func (b *Book) publish(ctx context.Context, d *delivery) (Sent, error) {
@@ -209,7 +207,7 @@ func (b *Book) store(ctx context.Context, d *delivery) error {
 		return operator.DepotFault(err)
 	}
 	if v.Files == v.Number {
-		archive, done := batch.Archive(work.Work.Files)
+		archive, done := batch.Archive(job.Files)
 		work.Files, err = depot.KeepFiles(ctx, b.shelf, room, filesPrefix(v.Release, v.Number), archive)
 		done()
 		if err != nil {
@@ -220,7 +218,6 @@ func (b *Book) store(ctx context.Context, d *delivery) error {
 	if err := d.entries.store(ctx); err != nil {
 		return err
 	}
-	*work = work.shared()
 	if v.Digest, err = work.digest(v.Number); err != nil {
 		return err
 	}
@@ -264,18 +261,8 @@ func (b *Book) dropFiles(ctx context.Context, v *Version) error {
 	return nil
 }
 
-// shared returns the body without the paths of this computer.
-func (w body) shared() body {
-	w.Work.Files = slices.Clone(w.Work.Files)
-	for i, path := range w.Work.Files {
-		w.Work.Files[i] = lastName(path)
-	}
-	return w
-}
-
 // digest covers what a version does, and on which machines. It leaves out when and how quickly.
 func (w body) digest(number int64) ([]byte, error) {
-	w = w.shared()
 	w.Pacing, w.Files = wire.Pacing{}, nil
 	w.Work.Release, w.Work.Each = nil, ""
 	w.Work.Guarded = false
@@ -317,6 +304,7 @@ func (b *Book) giveAgain(ctx context.Context, v *Version, draft Draft, work *bod
 	job, typed := d.job(), draft.Job.Work
 	if isJob {
 		job.KeptFiles = nil
+		job.Files = draft.Job.Files
 	}
 	if v.judged.state == Good {
 		d.catchUp(b.now())
@@ -343,7 +331,7 @@ func (b *Book) giveAgain(ctx context.Context, v *Version, draft Draft, work *bod
 // checkSame returns an error unless a draft does what the version with its name does.
 func (b *Book) checkSame(v *Version, draft Draft, work *body) (err error) {
 	if len(work.Work.Files) > 0 {
-		if work.Work.FilesSHA256, err = batch.FilesDigest(work.Work.Files); err != nil {
+		if work.Work.FilesSHA256, err = batch.FilesDigest(draft.Job.Files); err != nil {
 			return err
 		}
 	}

@@ -114,7 +114,8 @@ func (b *Book) open(v *Version) (*body, error) {
 	if v.Entries != 0 {
 		opened.Work.Each = v.EachName
 	}
-	if (len(opened.Work.Files) > 0) != (opened.Files != nil) || len(opened.Work.Argv) == 0 {
+	hasFiles := len(opened.Work.Files) > 0
+	if hasFiles != (opened.Files != nil) || hasFiles != (v.Files != 0) || len(opened.Work.Argv) == 0 {
 		return nil, fmt.Errorf("%s is damaged", v.Mark())
 	}
 	v.opened = &opened

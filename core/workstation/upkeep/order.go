@@ -13,9 +13,10 @@ import (
 // Order is the order for one machine.
 type Order struct {
 	operator.Work
-	Kind     string // see wire.BatchAbout; the default is wire.KindUpkeep
-	Input    []byte // the standard input
-	Needless string // says why the machine needs no order, unless Work replaces one that waits
+	Kind     string              // see wire.BatchAbout; the default is wire.KindUpkeep
+	Bring    operator.LocalFiles // in the place of Work.Files
+	Input    []byte              // the standard input
+	Needless string              // says why the machine needs no order, unless Work replaces one that waits
 	// RollsBack means that the machine may run an agent that signs nothing afterwards.
 	RollsBack bool
 }

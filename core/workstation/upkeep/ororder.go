@@ -214,14 +214,17 @@ func (r *orOrder) jobs(report *fanout.Report, machines []fanout.Machine, unreach
 		}
 		r.kind = order.Kind
 		work := order.Work
+		work.Files = order.Bring.Names()
 		if work.Life == 0 || r.opts.window.ExpiresSet {
 			work.Life = r.window.Life
 			work.Until = r.window.Until
 		}
-		i := slices.IndexFunc(jobs, func(j batch.Job) bool { return reflect.DeepEqual(j.Work, work) })
+		i := slices.IndexFunc(jobs, func(j batch.Job) bool {
+			return reflect.DeepEqual(j.Work, work) && reflect.DeepEqual(j.Files, order.Bring)
+		})
 		if i < 0 {
 			i = len(jobs)
-			jobs = append(jobs, batch.Job{Work: work, RollsBack: order.RollsBack, Values: batch.Values{Input: order.Input}})
+			jobs = append(jobs, batch.Job{Work: work, Files: order.Bring, RollsBack: order.RollsBack, Values: batch.Values{Input: order.Input}})
 		}
 		m.Link = nil // SSH has just failed, so nothing waits for it again
 		jobs[i].Machines = append(jobs[i].Machines, m)
