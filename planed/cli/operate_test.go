@@ -418,6 +418,7 @@ func TestInvalidArgumentsAreUsageErrors(t *testing.T) {
 		{"serve"}, {"init", "--data", dir}, {"init", "--data", dir, "--url", "http://plane.example"}, {"init", "--data", dir, "--url", "https://plane.example/path"},
 		{"serve", "--data", dir, "--check-rate", "-1"},
 		{"serve", "--data", dir, "--check-interval", "5s"}, {"serve", "--data", dir, "--test-floor", "11s"},
+		{"serve", "--data", dir, "--test-silence", "1m"},
 		{"serve", "--data", dir, "--metrics-listen", "0.0.0.0:9"}, {"serve", "--data", dir, "--tls-cert", "x"}, {"serve", "--data", dir, "--nonsense"},
 		{"backup", "--data", dir}, {"nonsense"},
 	} {

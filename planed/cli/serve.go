@@ -50,6 +50,7 @@ type serveOptions struct {
 	logLevel               string
 	logJSON                bool
 	testFloor              time.Duration
+	testSilence            time.Duration
 
 	// These are true if the flag of that name is set.
 	checkIntervalSet   bool
@@ -94,6 +95,7 @@ func serveCommand(version string) *command.Command {
 			command.String(&opts.logLevel, "log-level", "info", "debug, info, warn or error"),
 			command.Bool(&opts.logJSON, "log-json", "write the log as JSON Lines"),
 			command.Duration(&opts.testFloor, "test-floor", 0, "for test labs only: lower the minimum time between checks from 10 s to `D`"),
+			command.Duration(&opts.testSilence, "test-silence", 0, "for test labs only: a machine stays present for at least `D` after a check (default: twelve times --test-floor)"),
 		},
 		Run: func(ctx context.Context, c *command.Call) error {
 			o, err := serverOptions(c, opts, version)
@@ -116,7 +118,7 @@ func serverOptions(c *command.Call, opts serveOptions, version string) (*server.
 	}
 	o := &server.Options{
 		Dir: dir, Listen: strings.Fields(strings.Join(opts.listen, " ")), MetricsListen: opts.metricsListen, MetricsRemote: opts.metricsRemote,
-		Policy:   machine.Policy{Interval: opts.checkInterval, TestFloor: opts.testFloor},
+		Policy:   machine.Policy{Interval: opts.checkInterval, TestFloor: opts.testFloor, TestSilence: opts.testSilence},
 		CertFile: opts.tlsCert, KeyFile: opts.tlsKey,
 		GateFile: opts.gateTokenFile, GateSecondary: opts.gateTokenSecondaryFile,
 		KeepConnections: opts.keepConnections, RequireTouch: opts.requireTouch, AuditSink: opts.auditSink, Version: version,
@@ -126,6 +128,9 @@ func serverOptions(c *command.Call, opts serveOptions, version string) (*server.
 	}
 	if o.Policy.TestFloor > machine.Floor {
 		return nil, fault.Usagef("--test-floor must be at most %s, not %s", machine.Floor, o.Policy.TestFloor)
+	}
+	if o.Policy.TestSilence != 0 && o.Policy.TestFloor == 0 {
+		return nil, fault.Usagef("--test-silence needs --test-floor")
 	}
 	if o.Policy.Interval < o.Policy.MinGap() {
 		return nil, fault.Usagef("--check-interval must be at least %s, not %s", o.Policy.MinGap(), o.Policy.Interval)

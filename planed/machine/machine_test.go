@@ -40,6 +40,8 @@ func TestSilenceIsLongerForLongerIntervals(t *testing.T) { // R9
 		{Policy{Interval: 50 * time.Second}, 2 * time.Minute},
 		{Policy{Interval: 5 * time.Minute}, 10*time.Minute + 20*time.Second},
 		{Policy{Interval: time.Second, TestFloor: time.Second}, 12 * time.Second},
+		{Policy{Interval: time.Second, TestFloor: time.Second, TestSilence: time.Minute}, time.Minute},
+		{Policy{Interval: time.Second, TestFloor: time.Second, TestSilence: time.Second}, 4 * time.Second},
 		{Policy{Interval: 30 * time.Second, TestFloor: time.Second}, 62 * time.Second},
 	} {
 		if got := c.p.Silence(); got != c.want {

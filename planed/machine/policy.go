@@ -1,6 +1,7 @@
 package machine
 
 import (
+	"cmp"
 	"sync/atomic"
 	"time"
 
@@ -14,6 +15,9 @@ const Floor = 10 * time.Second
 type Policy struct {
 	Interval  time.Duration // the configured interval; Current returns the effective one
 	TestFloor time.Duration // replaces Floor in test labs; otherwise zero
+	// TestSilence replaces the lower limit of Silence in test labs; otherwise zero. Machines of a lab check often, but
+	// a busy computer can delay them for many intervals.
+	TestSilence time.Duration
 	// Live holds the current interval, and is shared by all copies of the policy. If Live is nil, the interval
 	// is fixed.
 	Live *atomic.Pointer[Pace]
@@ -35,7 +39,8 @@ func (p Policy) Silence() time.Duration { return p.SilenceAt(p.Longest()) }
 
 // SilenceAt returns the value of Silence for the given interval.
 func (p Policy) SilenceAt(interval time.Duration) time.Duration {
-	return max(12*p.MinGap(), 2*interval+2*p.MinGap())
+	least := cmp.Or(p.TestSilence, 12*p.MinGap())
+	return max(least, 2*interval+2*p.MinGap())
 }
 
 // Flat returns how long a rotation waits after the last use of the old version before rejecting that version.

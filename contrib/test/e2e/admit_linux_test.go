@@ -24,7 +24,6 @@ func (c console) getsAdmission(name string) {
 func TestJoinWithAdmission(t *testing.T) { // R1, R7, R37
 	t.Parallel()
 	w := newWorld(t)
-	w.tolerateLateChecks()
 	gate := w.dir + "/gate"
 	w.must("planed", "gate", "new", gate)
 	w.stopPlane()
@@ -91,10 +90,10 @@ func TestJoinWithAdmission(t *testing.T) { // R1, R7, R37
 // declinesToDelete answers the question about a present machine that has no link.
 func (w *world) declinesToDelete(name string) {
 	w.t.Helper()
-	w.present(name)
+	w.awaitCheck(name)
 	a := w.atTerminal("delete", name)
 	w.screen(&a.screen, "Delete (yes/no)?")
 	io.WriteString(a.keys, "no\n")
 	w.screen(&a.screen, "nothing was deleted")
-	w.present(name)
+	w.awaitCheck(name)
 }

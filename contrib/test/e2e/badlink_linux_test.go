@@ -36,7 +36,6 @@ func (w *world) awaitState(batch, pattern string) {
 func TestFilesCrossBrokenLink(t *testing.T) { // R39
 	t.Parallel()
 	w := newWorld(t)
-	w.tolerateLateChecks()
 	p := outages{w, w.host(lab.HostSpec{})}
 	w.install(p.h, "dana", "kiosk")
 	link := w.depotBehindLink()
@@ -92,7 +91,6 @@ func TestTransfersBesideReleasedPrograms(t *testing.T) { // R42
 	lab.Need(t)
 	before := newWorldOf(t, released.Third.Need(t).Bin)
 	before.env = append(before.env, "FLEET_UPDATES=never")
-	before.tolerateLateChecks()
 	before.install(before.host(lab.HostSpec{}), "dana", "box")
 	now := *before
 	now.bin = bin

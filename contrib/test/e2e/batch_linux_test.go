@@ -54,11 +54,9 @@ func TestRolloutGuideWorks(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	// On a busy computer a machine can be absent for a moment. fleet run then leaves its order waiting, and returns 8.
-	const tolerant = `fleet() { command fleet "$@" || [ "$1 $?" = "run 8" ]; }` + "\n"
 	system := *w
 	system.bin = "/bin"
-	r := system.run("sh", "-euc", "cd "+w.dir+"\n"+tolerant+strings.Join(commands(string(page)), "\n"))
+	r := system.run("sh", "-euc", "cd "+w.dir+"\n"+strings.Join(commands(string(page)), "\n"))
 	if r.exit != 0 || !strings.Contains(r.out, "upgrade.sh") {
 		t.Fatal(r)
 	}

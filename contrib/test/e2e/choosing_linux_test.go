@@ -13,7 +13,6 @@ import (
 func TestManyMachinesAreGroupedAndHungOneIsEnded(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t)
-	w.tolerateLateChecks()
 	h := w.host(lab.HostSpec{Accounts: []lab.Account{{Name: "dana"}, {Name: "erin"}}})
 	table := "Name;Host;User;Fingerprint\r\n"
 	for name, account := range map[string]string{"web-2": "dana", "web-10": "erin"} {

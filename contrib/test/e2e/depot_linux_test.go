@@ -193,7 +193,6 @@ systemctl enable --now depotd`)
 func TestDepotBringsOutputWithoutSSH(t *testing.T) { // R39
 	t.Parallel()
 	w := newWorld(t)
-	w.tolerateLateChecks()
 	h := w.hostWithoutLink("kiosk")
 	w.fails(7, "see fleet help depot", "run", "kiosk", "--id", "before", "--", "sh", "-c", "echo left behind; exit 7")
 	w.fails(5, "see fleet help depot", "order", "output", "before")

@@ -164,7 +164,6 @@ func TestDepotInS3Bucket(t *testing.T) { // R39
 	t.Parallel()
 	weed := needSeaweedFS(t)
 	w := newWorld(t)
-	w.tolerateLateChecks()
 	place := w.startS3(weed)
 	h := w.hostWithoutLink("kiosk")
 	use := []string{"depot", "use", "s3://bucket/fleet", "--endpoint", place.URL, "--pin", place.Pin}
@@ -219,7 +218,6 @@ func TestDepotInBucketThatRefusesPost(t *testing.T) { // R39
 	t.Parallel()
 	weed := needSeaweedFS(t)
 	w := newWorld(t)
-	w.tolerateLateChecks()
 	place := w.withoutPost(w.startS3(weed))
 	h := w.hostWithoutLink("kiosk")
 	w.env = append(w.env, "AWS_ACCESS_KEY_ID="+s3AccessKey, "AWS_SECRET_ACCESS_KEY="+s3SecretKey)
@@ -236,6 +234,5 @@ func TestDepotInBucketThatRefusesPost(t *testing.T) { // R39
 func TestGuideWithoutSSHWorksWithS3(t *testing.T) { // R4, R39
 	t.Parallel()
 	w := newWorldWithBucket(t)
-	w.tolerateLateChecks()
 	w.followsGuideWithoutSSH(w.dir + "/s3")
 }

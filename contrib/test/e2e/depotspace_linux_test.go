@@ -9,7 +9,6 @@ import (
 func TestDepotKeepsFilesOnlyWhileTheyAreNeeded(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t)
-	w.tolerateLateChecks()
 	use, _ := w.startDepot()
 	h := w.hostWithoutLink("kiosk")
 	w.must("fleet", use...)

@@ -15,7 +15,6 @@ import (
 func TestEntryForOneTimeKeyOutlastsReboot(t *testing.T) { // R47, R51
 	t.Parallel()
 	w := newWorld(t)
-	w.tolerateLateChecks()
 	kiosk := console{w, w.host(lab.HostSpec{}), "dana", dataGlob}
 	w.allowSudo(kiosk.h)
 	w.must("fleet", "team", "init", w.dir+"/team")

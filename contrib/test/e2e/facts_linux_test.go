@@ -7,12 +7,12 @@ import (
 	"testing"
 
 	"fleet.example/fleet/contrib/test/lab"
+	"fleet.example/fleet/contrib/test/programs"
 )
 
 func TestFactsSayWhatRunsWhere(t *testing.T) { // R18, R44
 	t.Parallel()
 	w := newWorld(t)
-	w.tolerateLateChecks()
 	shop, office := w.host(lab.HostSpec{}), w.host(lab.HostSpec{Name: "h2"})
 	w.install(shop, "dana", "shop")
 	w.install(office, "dana", "office")
@@ -44,6 +44,7 @@ func TestFactsSayWhatRunsWhere(t *testing.T) { // R18, R44
 	w.sh(office, "dana", "test ! -e chosen")
 
 	w.must("fleet", "stop", "office")
+	w.setSilence(programs.ShortSilence)
 	w.must("fleet", "wait", "office", "--for", "absent", "--timeout", longTimeout)
 	prints(`^FACT.KERNEL +MACHINES +PRESENT\n`+kernel+` +2 +1\n$`, "ls", "--count-by", "fact.kernel")
 	prints(`(?s)"values": \{\s*"fact.app": "2.1, beta"\s*\},\s*"machines": 1,\s*"present": 1`, "ls", "--count-by", "fact.app", "--json")
@@ -56,7 +57,6 @@ func TestFactsSayWhatRunsWhere(t *testing.T) { // R18, R44
 func TestFactsArriveWithResult(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t)
-	w.tolerateLateChecks()
 	w.install(w.host(lab.HostSpec{}), "dana", "shop")
 	w.must("fleet", "wait", "shop", "--for", "ready", "--timeout", longTimeout)
 	w.must("fleet", "label", "shop", "fleet.interval=10m") // no check brings the facts

@@ -17,7 +17,6 @@ func TestHealthCheckWarnsAndRecovers(t *testing.T) { // R17, R39
 		t.Skip("the package monitoring-plugins-basic is not installed")
 	}
 	w := newWorld(t)
-	w.tolerateLateChecks()
 	h := w.host(lab.HostSpec{})
 	w.install(h, "dana", "till")
 	failing := func(want string) {

@@ -30,7 +30,6 @@ type imageWorld struct {
 
 func newImageWorld(t *testing.T) imageWorld {
 	w := imageWorld{world: newWorld(t)}
-	w.tolerateStalls()
 	w.must("planed", "gate", "new", w.dir+"/gate")
 	w.stopPlane()
 	w.args = append(w.args, "--gate-token-file", w.dir+"/gate")
@@ -288,7 +287,6 @@ func TestCopiesAreHeldReplacedAndRetired(t *testing.T) { // R7, R48, R49
 func TestAdmissionOutlastsFirstBoot(t *testing.T) { // R7
 	t.Parallel()
 	w := imageWorld{world: newWorld(t)}
-	w.tolerateStalls()
 	root := console{w.world, w.host(lab.HostSpec{NetAdmin: true}), "root", rootDataDir}
 	w.logs("admit", "kiosk-[1-2]", "--label", "role=kiosk", "--out", w.dir+"/admissions")
 	root.gets("fleet-join.sh", signedBuild{})
@@ -342,7 +340,6 @@ func TestImageWithOpenRC(t *testing.T) { // R7, R29
 		t.Skip("OpenRC is missing; contrib/setup.sh test unpacks it")
 	}
 	w := imageWorld{world: newWorld(t)}
-	w.tolerateLateChecks()
 	w.must("fleet", "team", "init", w.dir+"/team")
 	w.must("fleet", "artifact", "bundle", "--image", "kiosk", "--arch", runtime.GOARCH, "--out", w.dir+"/fleet-join.sh")
 	h := w.host(lab.HostSpec{NoSystemd: true, Prepare: func(root string) error {
@@ -354,7 +351,7 @@ func TestImageWithOpenRC(t *testing.T) { // R7, R29
 	w.check(h.PowerCut(t.Context()))
 	w.check(h.Start(t.Context()))
 	w.approves(w.awaitWaiting("SN-1")[0])
-	if agent := w.present("SN-1").Agent; agent.ServiceManager != "openrc" {
+	if agent := w.awaitCheck("SN-1").Agent; agent.ServiceManager != "openrc" {
 		t.Errorf("want the service manager openrc, got %+v", agent)
 	}
 	w.awaitErased(h)

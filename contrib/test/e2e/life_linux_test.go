@@ -15,9 +15,9 @@ import (
 	"strings"
 	"syscall"
 	"testing"
-	"time"
 
 	"fleet.example/fleet/contrib/test/lab"
+	"fleet.example/fleet/contrib/test/programs"
 	"fleet.example/fleet/core/protocol/wire"
 )
 
@@ -327,6 +327,7 @@ func TestLifeOfAMachine(t *testing.T) { // R5, R6, R12, R29
 		if err := h.PowerCut(t.Context()); err != nil {
 			t.Fatal(err)
 		}
+		w.setSilence(programs.ShortSilence)
 		w.must("fleet", "wait", "box", "--for", "absent", "--timeout", longTimeout)
 		if m := w.show("box"); m.Lifecycle.State != wire.LifecycleUnknown {
 			t.Errorf("want the lifecycle unknown, got %+v", m.Lifecycle)
@@ -334,7 +335,8 @@ func TestLifeOfAMachine(t *testing.T) { // R5, R6, R12, R29
 		if err := h.Start(t.Context()); err != nil {
 			t.Fatal(err)
 		}
-		w.must("fleet", "wait", "box", "--for", "present", "--timeout", longTimeout)
+		w.setSilence(programs.Silence)
+		w.awaitCheck("box")
 	})
 
 	t.Run("uninstall leaves no files and refuses to delete work unasked", func(t *testing.T) {
@@ -509,14 +511,9 @@ func TestPlaneOutageInterruptsNothing(t *testing.T) { // R5, R19
 		t.Errorf(`want the output "on" without a plane, got %s`, r)
 	}
 	w.fails(7, "", "ls")
-	started := time.Now()
 	w.startPlane()
-	if m := w.show("box"); m.Presence != wire.Present && time.Since(started) < silence {
-		t.Errorf("after the plane's outage the machine is %s", m.Presence)
-	}
-	begin := time.Now()
-	w.must("fleet", "wait", "box", "--for", "present", "--timeout", longTimeout)
-	t.Logf("the machine checked again after %v", time.Since(begin))
+	w.present("box")
+	w.awaitCheck("box")
 }
 
 // TestClosedOutputEndsCommand closes the pipe that exec writes to, as head does.

@@ -14,7 +14,6 @@ import (
 func TestLimitedKeyDoesOneThing(t *testing.T) { // R37
 	t.Parallel()
 	w := newWorld(t)
-	w.tolerateLateChecks()
 	key := w.dir + "/job"
 	w.sys("ssh-keygen", "-q", "-t", "ed25519", "-N", "", "-C", "job", "-f", key)
 	h := w.host(lab.HostSpec{})

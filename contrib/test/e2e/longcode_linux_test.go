@@ -16,7 +16,6 @@ import (
 func TestLongCodeCarriesAddressAndSigner(t *testing.T) { // R7, R37
 	t.Parallel()
 	w := newWorld(t)
-	w.tolerateLateChecks()
 	h := w.host(lab.HostSpec{})
 	dana := console{w, h, "dana", dataGlob}
 	colleague, bundle := filepath.Join(w.dir, "colleague"), filepath.Join(w.dir, "fleet-join.sh")

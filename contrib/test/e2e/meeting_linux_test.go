@@ -37,7 +37,6 @@ func (w *world) joinWithoutSSH(h *lab.Host, account, name string, enrollFlags ..
 // newMeetingWorld returns a world with the machine kiosk, and a function that restarts its depot.
 func newMeetingWorld(t *testing.T, moreSigners func(*world) []string) (w *world, h *lab.Host, restartDepot func()) {
 	w = newWorld(t)
-	w.tolerateLateChecks()
 	signers := moreSigners(w)
 	use, stop := w.startDepot(signers...)
 	w.must("fleet", use...)
@@ -291,13 +290,8 @@ func (w *world) endsShellOfRemovedMember(h *lab.Host) {
 	shell.ends("no meeting with kiosk")
 }
 
-// withdrawsAtInterrupt freezes the machine, which then stays present for two minutes.
+// withdrawsAtInterrupt freezes the machine, which then stays present for a minute.
 func (w *world) withdrawsAtInterrupt(h *lab.Host) {
-	w.stopPlane()
-	for _, option := range []string{"--test-floor", "--check-interval"} {
-		w.args[slices.Index(w.args, option)+1] = "10s"
-	}
-	w.startPlane()
 	if err := h.Suspend(); err != nil {
 		w.t.Fatal(err)
 	}
@@ -322,7 +316,6 @@ func (w *world) withdrawsAtInterrupt(h *lab.Host) {
 func TestMeetingReplacesDeadLinkBesideBucket(t *testing.T) { // R50
 	t.Parallel()
 	w := newWorld(t)
-	w.tolerateLateChecks()
 	h := w.host(lab.HostSpec{})
 	w.install(h, "dana", "box", "--meetings", "off")
 	w.fails(255, "none is chosen", "exec", "box", "--via-depot", "--", "true")

@@ -10,7 +10,6 @@ import (
 func TestRemovalsLeaveMountedData(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t)
-	w.tolerateLateChecks()
 	h := w.host(lab.HostSpec{})
 	w.install(h, "dana", "till")
 	w.sh(h, "root", `install -d -o dana /srv/data && echo precious >/srv/data/db
@@ -41,7 +40,6 @@ echo 'dana ALL=(ALL) NOPASSWD: ALL' >/etc/sudoers.d/dana`)
 func TestFilesOfRootCauseWarningWithRemedy(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t)
-	w.tolerateLateChecks()
 	h := w.host(lab.HostSpec{})
 	w.install(h, "dana", "till")
 	w.sh(h, "root", `mkdir /srv/data && touch /srv/data/db; echo 'dana ALL=(ALL) NOPASSWD: ALL' >/etc/sudoers.d/dana`)

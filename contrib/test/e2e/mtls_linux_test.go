@@ -68,7 +68,7 @@ func TestMoveBetweenBearerAndMTLS(t *testing.T) { // R5, R27, R34
 	if doc := w.rotate(0, "--kind", "mtls", "--wait", "--timeout", longTimeout); doc.Status != wire.StatusDone || doc.Kind != wire.KindMTLS {
 		t.Errorf("want a finished move to mutual TLS, got %+v", doc)
 	}
-	up := w.present("box")
+	up := w.awaitCheck("box")
 	if up.Credential.Kind != wire.KindMTLS || up.Credential.ExpiresAt == nil {
 		t.Errorf("want a present machine with a certificate, got %+v", up)
 	}

@@ -72,7 +72,6 @@ func (w *world) followsGuideWithoutSSH(depotDir string) {
 func TestGuideWithoutSSHWorks(t *testing.T) { // R4, R39
 	t.Parallel()
 	w := newWorld(t)
-	w.tolerateLateChecks()
 	use, _ := w.startDepot()
 	w.must("fleet", use...)
 	w.followsGuideWithoutSSH(w.dir + "/depot")
@@ -82,7 +81,6 @@ func TestGuideWithoutSSHWorks(t *testing.T) { // R4, R39
 func TestUpkeepUsesSSHOrElseAnOrder(t *testing.T) { // R4, R37
 	t.Parallel()
 	w := newWorld(t)
-	w.tolerateLateChecks()
 	near, far := w.host(lab.HostSpec{}), w.host(lab.HostSpec{Name: "far"})
 	w.install(near, "dana", "near")
 	w.install(far, "dana", "far")

@@ -54,7 +54,6 @@ func (w *world) wantSequence(text string, parts ...string) {
 func TestChangeThatCutsNetworkIsUndone(t *testing.T) { // R47
 	t.Parallel()
 	w := newWorld(t)
-	w.tolerateLateChecks()
 	h := w.host(lab.HostSpec{NetAdmin: true})
 	w.install(h, "dana", "kiosk")
 	w.allowSudo(h)
@@ -68,7 +67,7 @@ func TestChangeThatCutsNetworkIsUndone(t *testing.T) { // R47
 	if o := w.order("kiosk/firewall"); o.Code != wire.OrderUndone || o.Phase != wire.PhaseVerify {
 		t.Errorf("the plane has %+v", o)
 	}
-	w.present("kiosk")
+	w.awaitCheck("kiosk")
 	direct := w.saveScript("direct.sh", `"$FLEET_AGENTD" proxy set --proxy off`)
 	w.fails(1, "undone after the phase verify", "run", "kiosk", "--undo", direct, "--within", "15s", "--",
 		"sh", "-c", `"$FLEET_AGENTD" proxy set --force --proxy http://127.0.0.1:1`)
@@ -77,7 +76,6 @@ func TestChangeThatCutsNetworkIsUndone(t *testing.T) { // R47
 func TestReleaseThatCrashesLaterStopsAtCanary(t *testing.T) { // R42, R47
 	t.Parallel()
 	w := newWorld(t)
-	w.tolerateLateChecks()
 	h, names := w.installAccounts(3)
 	w.withoutSSH(names...)
 	const start = `kill $(cat ~/pid 2>/dev/null) 2>/dev/null; cd; sh till >/dev/null 2>&1 & echo $! >~/pid`
@@ -105,7 +103,6 @@ func TestReleaseThatCrashesLaterStopsAtCanary(t *testing.T) { // R42, R47
 func TestPatchNightNeverHasTwoMachinesDown(t *testing.T) { // R42, R47
 	t.Parallel()
 	w := newWorld(t)
-	w.tolerateLateChecks()
 	names := []string{"one", "two", "three"}
 	var hosts []*lab.Host
 	for _, name := range names {
@@ -146,7 +143,6 @@ func TestPatchNightNeverHasTwoMachinesDown(t *testing.T) { // R42, R47
 func TestOutputOverSSHGoesOnAfterReboot(t *testing.T) { // R47
 	t.Parallel()
 	w := newWorld(t)
-	w.tolerateLateChecks()
 	h := w.host(lab.HostSpec{})
 	w.install(h, "dana", "box")
 	w.allowSudo(h)
@@ -176,7 +172,6 @@ func TestPowerCutInEveryPhase(t *testing.T) { // R38, R47
 			t.Parallel()
 			lab.NeedPowerCuts(t)
 			w := newWorld(t)
-			w.tolerateLateChecks()
 			p := outages{w, w.host(lab.HostSpec{Layout: layout})}
 			w.install(p.h, "dana", "kiosk")
 			w.allowSudo(p.h)
@@ -248,7 +243,6 @@ func (p outages) inChangeThatIsUndone() {
 func TestDownloadIsNoPartOfCommand(t *testing.T) { // R39
 	t.Parallel()
 	w := newWorld(t)
-	w.tolerateLateChecks()
 	p := outages{w, w.host(lab.HostSpec{NetAdmin: true})}
 	w.install(p.h, "dana", "kiosk")
 	w.withoutSSH("kiosk")
@@ -278,7 +272,6 @@ func TestPhasesBesideReleasedPrograms(t *testing.T) { // R42, R47
 	lab.Need(t)
 	before := newWorldOf(t, released.Third.Need(t).Bin)
 	before.env = append(before.env, "FLEET_UPDATES=never")
-	before.tolerateLateChecks()
 	h := before.host(lab.HostSpec{})
 	before.install(h, "dana", "box")
 	now := *before
@@ -288,7 +281,7 @@ func TestPhasesBesideReleasedPrograms(t *testing.T) { // R42, R47
 	before.stopPlane()
 	now.startPlane()
 	t.Cleanup(now.stopPlane)
-	now.present("box")
+	now.awaitCheck("box")
 	now.fails(9, "--reboot needs a newer agent on box", "run", "box", "--soak", "1s", "--", "true")
 	now.must("fleet", "update", "box")
 	now.must("fleet", "wait", "box", "--for", "ready", "--timeout", longTimeout)
@@ -312,7 +305,7 @@ func TestPhasesBesideReleasedPrograms(t *testing.T) { // R42, R47
 	t.Log("a script can update the agent")
 	console{&now, h, "dana", dataGlob}.gets("next.sh", now.repacked("900.0.0"))
 	update := now.saveScript("update.sh", `"$FLEET_AGENTD" update --signed-by "$1" next.sh`)
-	now.present("box")
+	now.awaitCheck("box")
 	now.must("fleet", "run", "box", "--script", update, "--undo", back, "--soak", "1s", "--", now.readFile("artifact-key.pub"))
 	now.runs("box", "900.0.0")
 }

@@ -11,7 +11,6 @@ import (
 	"testing"
 
 	"fleet.example/fleet/contrib/test/lab"
-	"fleet.example/fleet/core/protocol/wire"
 )
 
 // TestPowerCutLosesNothingThatWasReported cuts the power right after each command. It waits for the machine without an
@@ -46,8 +45,7 @@ type outages struct {
 	h *lab.Host
 }
 
-// cut cuts the power, waits until the plane misses the machines, and boots the host. A machine that is present
-// afterwards has therefore checked in since the boot.
+// cut cuts the power, boots the host, and waits for a check of each machine.
 func (p outages) cut(machines ...string) {
 	p.t.Helper()
 	ctx, cancel := context.WithTimeout(p.t.Context(), hangAfter)
@@ -55,19 +53,11 @@ func (p outages) cut(machines ...string) {
 	if err := p.h.PowerCut(ctx); err != nil {
 		p.t.Fatal(err)
 	}
-	for _, name := range machines {
-		p.poll(name+" to be absent", func() error {
-			if m := p.show(name); m.Presence == wire.Present {
-				return fmt.Errorf("it is %s", m.Presence)
-			}
-			return nil
-		})
-	}
 	if err := p.h.Start(ctx); err != nil {
 		p.t.Fatal(err)
 	}
 	for _, name := range machines {
-		p.present(name)
+		p.awaitCheck(name)
 	}
 }
 

@@ -28,7 +28,6 @@ func TestDataOfReleaseOpensWhole(t *testing.T) { // R7, R39, R42, R46
 		lab.Need(t)
 		before := newWorldOf(t, release.Need(t).Bin)
 		before.env = append(before.env, "FLEET_UPDATES=never")
-		before.tolerateLateChecks()
 		now := *before
 		now.bin = bin
 		now.env = append(slices.Clone(before.env), "PATH="+bin+":/usr/bin:/bin:/usr/sbin:/sbin")

@@ -11,7 +11,6 @@ import (
 func TestInstallLeavesReleases(t *testing.T) { // R53
 	t.Parallel()
 	w := newWorld(t)
-	w.tolerateStalls()
 	use, _ := w.startDepot()
 	w.must("fleet", use...)
 	w.must("fleet", "team", "init", w.dir+"/team")

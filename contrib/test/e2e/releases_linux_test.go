@@ -63,7 +63,6 @@ func (w *world) followsReleasesGuide(depotDir string) {
 }
 
 func (w *world) openShops() *shops {
-	w.tolerateStalls()
 	page, err := os.ReadFile("../../../docs/guides/releases.md")
 	if err != nil {
 		w.t.Fatal(err)
@@ -108,8 +107,8 @@ func (s *shops) build(version string, exit int) {
 	s.sys("sh", "-c", `cd "$0"; chmod +x till; tar -czf till.tgz till`, s.dir)
 }
 
-// types runs a section of the guide on one computer. Its last command must end with "exit". If a machine is away, or late on a
-// busy computer, fleet returns 8, which counts as 0.
+// types runs a section of the guide on one computer. Its last command must end with "exit". If a machine is away,
+// fleet returns 8, which counts as 0.
 func (s *shops) types(on *world, heading string, exit int) string {
 	s.t.Helper()
 	typed := s.sectionCommands(s.page, heading)

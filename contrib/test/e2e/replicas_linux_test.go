@@ -12,6 +12,7 @@ import (
 	"fleet.example/fleet/contrib/test/lab"
 	"fleet.example/fleet/contrib/test/pgtest"
 	"fleet.example/fleet/contrib/test/port"
+	"fleet.example/fleet/contrib/test/programs"
 	"fleet.example/fleet/core/protocol/wire"
 )
 
@@ -65,7 +66,8 @@ func (w *world) startReplicas() []*exec.Cmd {
 		b, err2 := port.Reserve()
 		ok(errors.Join(err, err2))
 		r := w.cmd(t.Context(), "planed", "serve", "--data", dir, "--postgres-dsn-file", dsn, "--listen", a, "--mtls-listen", b, "--mtls-url", "https://"+mtls,
-			"--gate-token-file", dir+"/gate", "--keep-connections", "0", "--test-floor", "200ms", "--check-interval", "500ms")
+			"--gate-token-file", dir+"/gate", "--keep-connections", "0", "--test-floor", "200ms", "--check-interval", "500ms",
+			"--test-silence", programs.Silence.String())
 		r.Stderr = w.log
 		ok(r.Start())
 		t.Cleanup(func() { r.Wait() })

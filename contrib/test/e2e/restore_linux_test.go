@@ -11,7 +11,6 @@ import (
 func TestRetryAfterRestoreRunsOnlyTheRest(t *testing.T) { // R38
 	t.Parallel()
 	w := newWorld(t)
-	w.tolerateLateChecks()
 	h, names := w.installAccounts(3)
 	away := names[2]
 	w.must("fleet", "stop", away)

@@ -43,7 +43,6 @@ func (w *world) orderThat(batch, what string, is func(wire.OrderRecord) bool) (f
 func TestRebootKeepsItsPlaceOnHosts(t *testing.T) { // R42
 	t.Parallel()
 	w := newWorld(t)
-	w.tolerateLateChecks()
 	hosts := map[string]*lab.Host{}
 	for _, name := range []string{"one", "two"} {
 		hosts[name] = w.host(lab.HostSpec{Name: name})
@@ -140,7 +139,6 @@ func (w *world) signalledAccount(h *lab.Host) string {
 func TestVersionThatCrashesStopsAtCanary(t *testing.T) { // R4
 	t.Parallel()
 	w := newWorld(t)
-	w.tolerateLateChecks()
 	h, names := w.installAccounts(2)
 	was := w.show(names[0]).Agent.Version
 	bad := w.repacked("900.0.0")
@@ -174,7 +172,6 @@ func TestVersionThatCrashesStopsAtCanary(t *testing.T) { // R4
 func TestVersionThatStopsAnsweringLeavesWarning(t *testing.T) { // R4
 	t.Parallel()
 	w := newWorld(t)
-	w.tolerateLateChecks()
 	h, names := w.installAccounts(1)
 	was := w.show(names[0]).Agent.Version
 	bad := w.repacked("900.0.0")
@@ -189,7 +186,6 @@ func TestVersionThatStopsAnsweringLeavesWarning(t *testing.T) { // R4
 func TestReleasedAgentStopsCrashingVersionAtCanary(t *testing.T) { // R4
 	t.Parallel()
 	w := newWorld(t)
-	w.tolerateLateChecks()
 	before := *w
 	before.bin = released.Third.Need(t).Bin
 	before.env = append(slices.Clone(w.env), "PATH="+before.bin+":/usr/bin:/bin:/usr/sbin:/sbin")

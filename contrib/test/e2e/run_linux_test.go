@@ -28,7 +28,6 @@ func (w *world) saveScript(name, content string) string {
 func TestRunChangesMachinesInSteps(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t)
-	w.tolerateLateChecks()
 	hosts := map[string]*lab.Host{}
 	for _, name := range []string{"one", "two"} {
 		hosts[name] = w.host(lab.HostSpec{Name: name})
@@ -104,7 +103,6 @@ func TestRunWorksWithReleasedPrograms(t *testing.T) {
 	t.Parallel()
 	lab.Need(t)
 	before := newWorldOf(t, released.Second.Need(t).Bin)
-	before.tolerateLateChecks()
 	h := before.host(lab.HostSpec{})
 	before.install(h, "dana", "box")
 	now := *before
@@ -121,7 +119,7 @@ func TestRunWorksWithReleasedPrograms(t *testing.T) {
 	before.stopPlane()
 	now.startPlane()
 	t.Cleanup(now.stopPlane)
-	now.present("box")
+	now.awaitCheck("box")
 	use, _ := now.startDepot() // a released agent would refuse an order that names it
 	now.must("fleet", use...)
 	now.fails(9, "--fetch needs a newer agent on box", "run", "box", "--fetch", "log", "--", "true")

@@ -275,7 +275,6 @@ fleet run kiosk --file prices.txt -- cat prices.txt`, w.sh(server, "dana", "cat 
 func TestUpkeepAtTerminalOrdersMachinesWithoutLink(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t)
-	w.tolerateLateChecks()
 	kiosk := w.host(lab.HostSpec{Name: "kiosk"})
 	box := w.host(lab.HostSpec{Name: "box"})
 	w.install(kiosk, "dana", "kiosk")

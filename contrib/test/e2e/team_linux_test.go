@@ -77,7 +77,6 @@ type teamOfThree struct {
 func TestTeamSharesMachinesUntilPersonLeaves(t *testing.T) { // R2, R37, R46
 	t.Parallel()
 	w := newWorld(t)
-	w.tolerateLateChecks()
 	dana := &computer{world: w, key: w.lab.KeyPath(), checkout: w.dir + "/home/team"}
 	team := &teamOfThree{t: t, dana: dana, mo: w.newComputer("mo"), ira: w.newComputer("ira"), ci: w.newComputer("ci")}
 	team.starts()

@@ -13,7 +13,6 @@ import (
 func TestAdmittedMachineBelongsToTeam(t *testing.T) { // R7, R48
 	t.Parallel()
 	w := newWorld(t)
-	w.tolerateLateChecks()
 	kiosk := console{w, w.host(lab.HostSpec{}), "dana", dataGlob}
 	dir := w.dir + "/team"
 	use, _ := w.startDepot()

@@ -23,7 +23,6 @@ type chainedTeam struct {
 func TestRemovalEndsAllThatKeyHasAdded(t *testing.T) { // R49
 	t.Parallel()
 	w := newWorld(t)
-	w.tolerateLateChecks()
 	team := &chainedTeam{t: t, dana: &computer{world: w, key: w.lab.KeyPath(), checkout: w.dir + "/home/team"}, mo: w.newComputer("mo")}
 	team.kiosk = console{w, w.host(lab.HostSpec{Name: "kiosk"}), "dana", dataGlob}
 	team.approvalBringsLists()
@@ -154,7 +153,6 @@ func (team *chainedTeam) newTeamTakesOver() {
 func TestMergeFetchesSideThatWasNeverPushed(t *testing.T) { // R49
 	t.Parallel()
 	w := newWorld(t)
-	w.tolerateLateChecks()
 	dana, ada := &computer{world: w, key: w.lab.KeyPath(), checkout: w.dir + "/home/team"}, w.newComputer("ada")
 	team := &chainedTeam{t: t, dana: dana, kiosk: console{w, w.host(lab.HostSpec{Name: "web"}), "dana", dataGlob}}
 	dana.git("init", "-q", "--bare", dana.dir+"/team.git")

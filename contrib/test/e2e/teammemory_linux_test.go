@@ -71,7 +71,6 @@ func (c *computer) says(words string, args ...string) {
 // retriesForColleague starts a team, in which mo reads and repeats a batch of dana without her files. It returns his computer.
 func (w *world) retriesForColleague(depotDir string) *computer {
 	w.t.Helper()
-	w.tolerateStalls()
 	h := w.host(lab.HostSpec{Name: "kiosk"})
 	mo := w.newComputer("mo")
 	w.must("fleet", "team", "init", w.dir+"/team")

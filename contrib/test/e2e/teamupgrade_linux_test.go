@@ -16,7 +16,6 @@ func TestReleasedTeamIsUpgraded(t *testing.T) { // R46, R49
 		lab.Need(t)
 		before := newWorldOf(t, release.Need(t).Bin)
 		before.env = append(before.env, "FLEET_UPDATES=never")
-		before.tolerateLateChecks()
 		h := before.host(lab.HostSpec{})
 		before.install(h, "dana", "web")
 		oldDana := &computer{world: before, key: before.lab.KeyPath(), checkout: before.dir + "/home/team"}

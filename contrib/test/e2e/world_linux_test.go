@@ -85,6 +85,8 @@ type world struct {
 	plane *exec.Cmd
 	log   *lockedBuffer
 	env   []string
+	// silence is the limit of presence with which the plane starts.
+	silence time.Duration
 }
 
 type lockedBuffer struct {
@@ -110,13 +112,13 @@ func newWorld(t *testing.T) *world {
 }
 
 // newWorldOf is like newWorld, but runs the programs in the given directory.
-func newWorldOf(t *testing.T, programs string) *world {
+func newWorldOf(t *testing.T, binDir string) *world {
 	t.Helper()
-	return newWorldAt(t, programs, func(_ context.Context, l *lab.Lab) (string, error) { return l.PlaneAddr(), nil })
+	return newWorldAt(t, binDir, func(_ context.Context, l *lab.Lab) (string, error) { return l.PlaneAddr(), nil })
 }
 
 // newWorldAt is like newWorldOf, but the plane listens at the address that at() returns.
-func newWorldAt(t *testing.T, programs string, at func(context.Context, *lab.Lab) (string, error)) *world {
+func newWorldAt(t *testing.T, binDir string, at func(context.Context, *lab.Lab) (string, error)) *world {
 	t.Helper()
 	lab.Need(t)
 	ctx, cancel := context.WithTimeout(t.Context(), hangAfter)
@@ -135,8 +137,8 @@ func newWorldAt(t *testing.T, programs string, at func(context.Context, *lab.Lab
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { os.RemoveAll(dir) })
-	w := &world{t: t, bin: programs, lab: l, dir: dir, log: &lockedBuffer{}}
-	w.env = []string{"HOME=" + dir + "/home", "PATH=" + programs + ":/usr/bin:/bin:/usr/sbin:/sbin", "FLEET_NO_INPUT=1",
+	w := &world{t: t, bin: binDir, lab: l, dir: dir, log: &lockedBuffer{}, silence: programs.Silence}
+	w.env = []string{"HOME=" + dir + "/home", "PATH=" + binDir + ":/usr/bin:/bin:/usr/sbin:/sbin", "FLEET_NO_INPUT=1",
 		"FLEET_NO_MUX=1", // otherwise, commands at a terminal would start a mux; startMux removes this variable
 		"LANG=C.UTF-8"}
 	if err := os.MkdirAll(dir+"/home", 0o700); err != nil {
@@ -154,7 +156,11 @@ func newWorldAt(t *testing.T, programs string, at func(context.Context, *lab.Lab
 		t.Fatalf("want the document of a new plane, got %v: %s", err, out)
 	}
 	w.pin = p.CAPin
-	w.args = []string{"serve", "--data", dir + "/plane", "--listen", listen, "--test-floor", "200ms", "--check-interval", "500ms"}
+	floor, interval := "200ms", "500ms"
+	if binDir != bin { // the limit of presence of a released plane is twelve times the floor
+		floor, interval = "1s", "1s"
+	}
+	w.args = []string{"serve", "--data", dir + "/plane", "--listen", listen, "--test-floor", floor, "--check-interval", interval}
 	w.startPlane()
 	t.Cleanup(w.stopPlane)
 	w.must("fleet", "login", w.url, "--ca-pin", w.pin, "--invite-file", p.InviteFile, "--key", l.KeyPath())
@@ -164,7 +170,8 @@ func newWorldAt(t *testing.T, programs string, at func(context.Context, *lab.Lab
 func (w *world) startPlane() {
 	w.t.Helper()
 	w.plane = exec.Command(filepath.Join(w.bin, "planed"), w.args...)
-	w.plane.Stderr, w.plane.Env = w.log, w.env
+	w.plane.Stderr = w.log
+	w.plane.Env = append(slices.Clone(w.env), programs.SilenceVariable(w.silence))
 	if err := w.plane.Start(); err != nil {
 		w.t.Fatal(err)
 	}
@@ -177,25 +184,11 @@ func (w *world) startPlane() {
 	})
 }
 
-// tolerateLateChecks restarts the plane so that a machine stays present for twelve seconds after a check. Tests of
-// fleet run and --or-order need this, because these commands do not wait for a machine that is absent for a moment.
-func (w *world) tolerateLateChecks() {
-	w.t.Helper()
-	w.checkEvery("1s")
-}
-
-// tolerateStalls is like tolerateLateChecks, with 36 seconds. It is for tests with many runs whose exit codes count.
-func (w *world) tolerateStalls() {
-	w.t.Helper()
-	w.checkEvery("3s")
-}
-
-func (w *world) checkEvery(interval string) {
+// setSilence restarts the plane with another limit of presence.
+func (w *world) setSilence(limit time.Duration) {
 	w.t.Helper()
 	w.stopPlane()
-	for _, option := range []string{"--test-floor", "--check-interval"} {
-		w.args[slices.Index(w.args, option)+1] = interval
-	}
+	w.silence = limit
 	w.startPlane()
 }
 
@@ -389,19 +382,24 @@ func (w *world) show(name string) wire.Machine {
 	return m
 }
 
-// silence is how long a machine stays present after a check: twelve times the plane's --test-floor.
-const silence = 2400 * time.Millisecond
-
-// present returns the record of a machine that must have sent a check already. On a busy computer, a late check makes
-// the machine absent for a moment, so present waits for the next one.
-func (w *world) present(name string) (m wire.Machine) {
+// present returns the record of a machine that must be present.
+func (w *world) present(name string) wire.Machine {
 	w.t.Helper()
-	w.poll(name+" to be present", func() error {
-		if m = w.show(name); m.Presence == wire.Never {
-			w.t.Fatalf("%s has not sent a check: %+v", name, m)
-		}
-		if m.Presence != wire.Present {
-			return fmt.Errorf("it is %s", m.Presence)
+	m := w.show(name)
+	if m.Presence != wire.Present {
+		w.t.Fatalf("%s is not present: %+v", name, m)
+	}
+	return m
+}
+
+// awaitCheck waits for the machine's next check, and returns its record. A machine stays present through a reboot, so
+// its presence does not show that it has returned.
+func (w *world) awaitCheck(name string) (m wire.Machine) {
+	w.t.Helper()
+	since := time.Now()
+	w.poll("a check of "+name, func() error {
+		if m = w.show(name); m.LastCheck == nil || !m.LastCheck.After(since) {
+			return fmt.Errorf("the last check was at %v", m.LastCheck)
 		}
 		return nil
 	})

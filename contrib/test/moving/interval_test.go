@@ -4,6 +4,7 @@ import (
 	"strings"
 	"testing"
 
+	"fleet.example/fleet/contrib/test/programs"
 	"fleet.example/fleet/contrib/test/released"
 	"fleet.example/fleet/core/protocol/wire"
 )
@@ -13,7 +14,7 @@ func TestMachineWithOwnIntervalStaysPresent(t *testing.T) { // R9
 	for name, agentd := range map[string]string{"new agent": "agentd", "released agent": released.Second.Need(t).Agentd()} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			w := newWorldOf(t, "planed", agentd)
+			w := newWorldOf(t, "planed", agentd, "--test-silence", programs.ShortSilence.String())
 			w.agent("kiosk", readFile(t, w.data+"/root.pem"))
 			w.must("fleet", "label", "kiosk", "fleet.interval=10m")
 			w.poll("a silence that is longer than the plane's limit", func() error {

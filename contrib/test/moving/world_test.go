@@ -145,7 +145,8 @@ func newWorldOf(t testing.TB, planed, agentd string, flags ...string) *world {
 	if err := os.MkdirAll(home, 0o700); err != nil {
 		t.Fatal(err)
 	}
-	w.env = []string{"HOME=" + home, "PATH=" + bin + ":" + os.Getenv("PATH"), "XDG_STATE_HOME=" + home + "/state", "XDG_RUNTIME_DIR=" + home}
+	w.env = []string{"HOME=" + home, "PATH=" + bin + ":" + os.Getenv("PATH"), "XDG_STATE_HOME=" + home + "/state", "XDG_RUNTIME_DIR=" + home,
+		programs.SilenceVariable(programs.Silence)}
 	newKey(t, w.key)
 	addr := freeAddr(t)
 	_, port, _ := net.SplitHostPort(addr)
