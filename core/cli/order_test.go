@@ -21,6 +21,7 @@ import (
 	"fleet.example/fleet/core/install/artifact"
 	"fleet.example/fleet/core/protocol/order"
 	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/workstation/batch"
 	"fleet.example/fleet/core/workstation/env"
 	"fleet.example/fleet/core/workstation/operator"
 	"fleet.example/fleet/core/workstation/reach"
@@ -135,7 +136,7 @@ func refuse(out http.ResponseWriter, status int, code string) {
 
 // recorded returns the command that this computer has kept for an order.
 func (w *orderWorld) recorded(o *wire.Order) []wire.Exact {
-	return w.plane.Submissions().Command(wire.OrderRecord{Machine: o.Machine, ID: o.ID, Submitter: "dana"})
+	return batch.NewStore(w.plane).Records().Command(wire.OrderRecord{Machine: o.Machine, ID: o.ID, Submitter: "dana"})
 }
 
 func (w *orderWorld) getenv(k string) string { return w.env[k] }

@@ -102,7 +102,7 @@ func (r *run) give(ctx context.Context, task string) error {
 		o, err := c.SubmitOrder(ctx, &wire.OrderSubmission{Machine: id, ID: wire.NewOrderID(), Content: secret.New("").Digest().Hex(),
 			ExpiresAt: wire.Time{Time: time.Now().Add(24 * time.Hour)}, Sealed: sealed})
 		if err == nil {
-			r.orders = append(r.orders, o)
+			r.orders = append(r.orders, o.WithoutVerifying())
 		}
 		return err
 	})

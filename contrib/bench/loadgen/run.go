@@ -126,7 +126,8 @@ func (r *run) settle(ctx context.Context, rep *report) error {
 		})
 		for i, o := range r.orders {
 			if o.State != wire.OrderDone {
-				o, _ = r.client.Order(ctx, o.Machine, o.ID) // if the plane has lost the order, it counts as unfinished
+				latest, _ := r.client.Order(ctx, o.Machine, o.ID) // if the plane has lost the order, it counts as unfinished
+				o = latest.WithoutVerifying()
 				r.orders[i].State = o.State
 			}
 			if o.State == wire.OrderDone {

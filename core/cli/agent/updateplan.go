@@ -10,9 +10,9 @@ import (
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/install/artifact"
 	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/workstation/batch"
 	"fleet.example/fleet/core/workstation/env"
 	"fleet.example/fleet/core/workstation/fanout"
-	"fleet.example/fleet/core/workstation/operator"
 	"fleet.example/fleet/core/workstation/upkeep"
 	"fleet.example/fleet/core/workstation/view"
 )
@@ -145,7 +145,7 @@ func (p *updatePlan) AsOrder(agent wire.MachineAgent) (upkeep.Order, error) {
 	if p.opts.stayUp > 0 {
 		order = upkeep.ShellOrder(watchedUpdate, append([]string{p.opts.stayUp.String()}, args...)...)
 	}
-	order.Bring = operator.ChooseFiles(manifest, manifest+".sig", archive)
+	order.Bring = batch.ChooseFiles(manifest, manifest+".sig", archive)
 	order.Kind = wire.KindUpdate
 	order.Alone = true
 	order.Replaces = "fleet-update"

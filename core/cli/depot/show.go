@@ -80,7 +80,7 @@ func (doc *depotDoc) addUsage(ctx context.Context, c *command.Call) error {
 		if err := cmp.Or(finder.FreeFiles(ctx, d, ""), finder.FreeTeamFiles(ctx, c, d)); err != nil {
 			c.Notef("fleet: cannot free files: %s", err)
 		}
-		for _, u := range finder.Plane.Uploads(d) {
+		for _, u := range finder.Store.Uploads(d) {
 			if u.Files != nil {
 				doc.Files = append(doc.Files, keptFiles{u.Batch, u.Files.SizeBytes, wire.Time{Time: u.Until}})
 			}

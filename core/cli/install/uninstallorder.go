@@ -38,7 +38,7 @@ func (uninstall) Finish(ctx context.Context, o *batch.Client, ordered []follow.M
 		if m.Err != nil {
 			continue
 		}
-		order, err := o.Client.Order(ctx, m.ID, m.Order.ID)
+		order, err := o.Results.Order(ctx, m.ID, m.Order.ID)
 		if err == nil && order.Failed() {
 			continue
 		}

@@ -14,6 +14,7 @@ import (
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/text/printable"
 	"fleet.example/fleet/core/workstation/ask"
+	"fleet.example/fleet/core/workstation/batch"
 	"fleet.example/fleet/core/workstation/fanout"
 	"fleet.example/fleet/core/workstation/view"
 )
@@ -42,7 +43,7 @@ func runShow(ctx context.Context, c *command.Call, opts showOptions) error {
 	if err := fanout.CheckWord(opts.machine); err != nil {
 		return err
 	}
-	client, err := ask.Connect(c)
+	p, client, err := ask.ConnectPlane(c)
 	if err != nil {
 		return err
 	}
@@ -59,7 +60,7 @@ func runShow(ctx context.Context, c *command.Call, opts showOptions) error {
 	if err != nil {
 		return err
 	}
-	meetings := latestMeetings(ctx, client, m)
+	meetings := latestMeetings(ctx, batch.NewResults(p, client), m)
 	if c.WantsJSON() && len(meetings) > 0 {
 		m.Schema = wire.SchemaMachine
 		return c.Print(metMachine{m, meetings})
@@ -87,11 +88,11 @@ type metMachine struct {
 const shownMeetings = 5
 
 // latestMeetings returns the open and the latest meetings that the person may see.
-func latestMeetings(ctx context.Context, client *planeclient.Client, m wire.Machine) (latest []wire.OrderRecord) {
+func latestMeetings(ctx context.Context, results batch.Results, m wire.Machine) (latest []wire.OrderRecord) {
 	if !slices.Contains(m.Agent.Answers, wire.FeatureMeetings) {
 		return nil
 	}
-	all, _ := client.Orders(ctx, wire.OrderFilter{Machine: m.ID, Meetings: true}) // a token may not read orders
+	all, _ := results.Orders(ctx, wire.OrderFilter{Machine: m.ID, Meetings: true}) // a token may not read orders
 	for _, o := range all {
 		if o.StartedAt != nil && (o.EndedAt == nil || len(latest) < shownMeetings) {
 			latest = append(latest, o)

@@ -66,7 +66,7 @@ func runCancel(ctx context.Context, c *command.Call, via reach.Reach, opts *canc
 		return cancelOrder(ctx, c, o, found.Orders[0])
 	}
 
-	if err := batch.CancelWaiting(ctx, o.Client, found); err != nil {
+	if err := o.CancelWaiting(ctx, found); err != nil {
 		return err
 	}
 	after, err := o.Find(ctx, opts.order)
@@ -103,7 +103,7 @@ func cancelOrder(ctx context.Context, c *command.Call, client *batch.Client, o w
 	if o.State == wire.OrderRunning {
 		return fault.New(fault.Refused, wire.CodeConflict, "cannot cancel the order %s, because it is already running", name).WithHint("%s", hint)
 	}
-	cancelled, err := client.Client.CancelOrder(ctx, o.Machine, o.ID)
+	cancelled, err := client.Results.CancelOrder(ctx, o.Machine, o.ID)
 	if batch.IsConflict(err) && o.State == wire.OrderClaimed {
 		return fault.Of(err).WithHint("%s", hint)
 	}

@@ -50,7 +50,7 @@ func (r outputReader) storeFetched(ctx context.Context, c *command.Call, word, d
 		return err
 	}
 	defer depot.CollectEarly()()
-	source := follow.NewDepot(r.depot, finder.Client, finder.Plane)
+	source := follow.NewDepot(r.depot, finder.Results, finder.Plane, finder.Store.OrderSigner)
 	ids := map[string]string{}
 	namesakes := map[string]int{}
 	for _, o := range started {

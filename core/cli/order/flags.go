@@ -14,7 +14,6 @@ import (
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/workstation/batch"
 	"fleet.example/fleet/core/workstation/keyring"
-	"fleet.example/fleet/core/workstation/operator"
 	"fleet.example/fleet/core/workstation/reach"
 )
 
@@ -88,7 +87,7 @@ func (o *orderOptions) check() error {
 
 // job reads the script, the variables and standard input, and returns the job without its machines and the ID of its orders.
 func (o *orderOptions) job(c *command.Call, now time.Time) (batch.Job, error) {
-	job := batch.Job{Work: operator.Work{
+	job := batch.Job{Work: batch.Work{
 		Workspace: o.place.Workspace,
 		Dir:       o.place.Dir,
 		Replaces:  o.replaces,
@@ -139,7 +138,7 @@ func (o *orderOptions) addPaths(job *batch.Job) error {
 		}
 		paths = append(paths, whole)
 	}
-	job.Attach(operator.ChooseFiles(paths...))
+	job.Attach(batch.ChooseFiles(paths...))
 	for _, path := range o.fetch {
 		job.Work.Fetch = append(job.Work.Fetch, wire.Exact(path))
 	}

@@ -177,7 +177,7 @@ func (l orderList) each(ctx context.Context, visit func(o wire.OrderRecord, memo
 
 // eachOfPlane is each without the team's records.
 func (l orderList) eachOfPlane(ctx context.Context, visit func(o wire.OrderRecord, memory int) error) error {
-	local := l.finder.Plane.Submissions()
+	local := l.finder.Store.Records()
 	begun := false
 	selected := func(o wire.OrderRecord, memory int) error {
 		begun = true
@@ -187,7 +187,7 @@ func (l orderList) eachOfPlane(ctx context.Context, visit func(o wire.OrderRecor
 		o.Argv = local.Command(o)
 		return visit(o, memory)
 	}
-	err := l.finder.Client.EachOrder(ctx, l.filter, selected)
+	err := l.finder.Results.EachOrder(ctx, l.filter, selected)
 	if err == nil || begun || fault.Of(err).Exit != fault.Usage {
 		return err
 	}
@@ -196,7 +196,7 @@ func (l orderList) eachOfPlane(ctx context.Context, visit func(o wire.OrderRecor
 	older.ID = older.Batch
 	older.Batch = ""
 	older.Failed = false
-	return l.finder.Client.EachOrder(ctx, older, selected)
+	return l.finder.Results.EachOrder(ctx, older, selected)
 }
 
 func (l orderList) all(ctx context.Context) ([]wire.OrderRecord, error) {

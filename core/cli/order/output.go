@@ -137,7 +137,7 @@ func latestSubmitted(c *command.Call, ref batch.Reference) string {
 	if err != nil {
 		return id
 	}
-	for _, s := range p.Submissions().Of(ref.Id) {
+	for _, s := range batch.NewStore(p).Records().Of(ref.Id) {
 		if slices.Contains(s.Machines, ref.Machine) && (ref.Person == "" || ref.Person == s.Submitter) {
 			id = s.Order
 		}

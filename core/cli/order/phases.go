@@ -7,7 +7,7 @@ import (
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/protocol/wire"
-	"fleet.example/fleet/core/workstation/operator"
+	"fleet.example/fleet/core/workstation/batch"
 )
 
 // phasesHelp explains the flags of phaseOptions in the help of fleet run.
@@ -58,7 +58,7 @@ func (o *phaseOptions) check(repair bool) error {
 }
 
 // addTo reads the scripts, and adds the phases to the work. "input" is the order's standard input.
-func (o *phaseOptions) addTo(c *command.Call, work *operator.Work, input []byte) (err error) {
+func (o *phaseOptions) addTo(c *command.Call, work *batch.Work, input []byte) (err error) {
 	if !o.given() {
 		return nil
 	}

@@ -115,7 +115,7 @@ func runRetry(ctx context.Context, c *command.Call, via reach.Reach, opts *retry
 		}
 		return o.Follow(ctx, follow.NewReport(c, nil, false, false), request.Batch, nil, true)
 	}
-	if err := r.NoteLater(ctx, c, o.Client); err != nil {
+	if err := r.NoteLater(ctx, c, o.Results); err != nil {
 		return err
 	}
 	members, err := o.Submit(ctx, request)

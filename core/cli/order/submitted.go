@@ -48,7 +48,7 @@ func submitAndList(ctx context.Context, c *command.Call, client *batch.Client, s
 	}
 	if wait && len(orders) > 0 {
 		defer client.TryToFree(ctx, c, request.Batch)
-		stop := s.await(ctx, follow.New(c, client.Client, orders))
+		stop := s.await(ctx, follow.New(c, client.Results, orders))
 		defer stop()
 	}
 	// After an interrupt, Each would call the remaining machines not begun, although their orders are at the plane.

@@ -54,7 +54,7 @@ func (opts *waitOptions) run(ctx context.Context, c *command.Call) error {
 		members[i] = follow.Member{Machine: fanout.Machine{ID: o.Machine, Name: o.MachineName}, Order: o}
 	}
 	report := follow.NewReport(c, follow.MachinesOf(members), true, false)
-	watch := follow.Watch{Report: report, Plane: finder.Client, Batch: found.Name, Patient: true, Limit: opts.timeout}
+	watch := follow.Watch{Report: report, Plane: finder.Results, Batch: found.Name, Patient: true, Limit: opts.timeout}
 	if err := watch.Run(ctx, members); err != nil || found.Batch == nil {
 		return err
 	}
@@ -72,7 +72,7 @@ func (opts *waitOptions) waitForOrder(ctx context.Context, c *command.Call, find
 		within, cancel = context.WithTimeout(ctx, opts.timeout)
 		defer cancel()
 	}
-	follower := follow.New(c, finder.Client, []wire.OrderRecord{o})
+	follower := follow.New(c, finder.Results, []wire.OrderRecord{o})
 	err := follower.Await(within, nil)
 	o = follower.Order(o.Machine)
 	switch {

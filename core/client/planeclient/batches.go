@@ -65,24 +65,24 @@ func (c *Client) OlderAgents(ctx context.Context, machines []string) (Older, err
 
 // SubmitBatch sends one part of a batch, and returns one result for each of its orders. It retries once if no answer
 // arrives, which is safe because the plane recognizes the orders by their IDs.
-func (c *Client) SubmitBatch(ctx context.Context, s *wire.BatchSubmission) ([]wire.OrderResult, error) {
+func (c *Client) SubmitBatch(ctx context.Context, s *wire.BatchSubmission) (Unverified[[]wire.OrderResult], error) {
 	answer, err := ask[wire.BatchSubmitted](ctx, c, "POST", wire.PathBatches, s)
 	if err != nil && fault.Of(err).Code == codeUnreachable && ctx.Err() == nil {
 		answer, err = ask[wire.BatchSubmitted](ctx, c, "POST", wire.PathBatches, s)
 	}
 	if err != nil {
-		return nil, c.withoutBatches(err)
+		return Unverified[[]wire.OrderResult]{}, c.withoutBatches(err)
 	}
-	return answer.Results, c.checkResults(answer.Results, len(s.Orders), func(i int) (string, string) { return s.Orders[i].Machine, s.Orders[i].ID })
+	return Unverified[[]wire.OrderResult]{answer.Results}, c.checkResults(answer.Results, len(s.Orders), func(i int) (string, string) { return s.Orders[i].Machine, s.Orders[i].ID })
 }
 
 // SubmitStops sends at most wire.MaxBatchPart stops, and returns one result for each.
-func (c *Client) SubmitStops(ctx context.Context, stops []wire.SealedStop) ([]wire.OrderResult, error) {
+func (c *Client) SubmitStops(ctx context.Context, stops []wire.SealedStop) (Unverified[[]wire.OrderResult], error) {
 	answer, err := ask[wire.StopsSubmitted](ctx, c, "POST", wire.PathOrderStops, wire.StopSubmissions{Stops: stops})
 	if err != nil {
-		return nil, c.withoutBatches(err)
+		return Unverified[[]wire.OrderResult]{}, c.withoutBatches(err)
 	}
-	return answer.Results, c.checkResults(answer.Results, len(stops), func(i int) (string, string) { return stops[i].Machine, stops[i].Order })
+	return Unverified[[]wire.OrderResult]{answer.Results}, c.checkResults(answer.Results, len(stops), func(i int) (string, string) { return stops[i].Machine, stops[i].Order })
 }
 
 // ResultError returns the error of one order of a request, or nil. It is the error that a request for that order alone
@@ -105,7 +105,7 @@ func (c *Client) ResultError(r wire.OrderResult) error {
 	return c.refused(&http.Response{StatusCode: status}, *r.Error)
 }
 
-// checkResults refuses an answer that is about other orders than the request, and applies Options.Judge.
+// checkResults refuses an answer that is about other orders than the request.
 func (c *Client) checkResults(results []wire.OrderResult, want int, sent func(i int) (machine, id string)) error {
 	mismatch := fault.New(fault.Unreachable, "not_a_plane", "the response from the plane %s is not about the orders that fleet has sent", c.url)
 	if len(results) != want {
@@ -116,9 +116,7 @@ func (c *Client) checkResults(results []wire.OrderResult, want int, sent func(i 
 		if r.Error == nil && (r.Order == nil || r.Order.Machine != machine || r.Order.ID != id) {
 			return mismatch
 		}
-		if err := c.judged(r.Order); err != nil {
-			return err
-		}
+		clearLocalFields(r.Order)
 	}
 	return nil
 }

@@ -72,8 +72,6 @@ type Options struct {
 	Context context.Context
 	// Proxy, if set, overrides HTTPS_PROXY and NO_PROXY. Do not use it with shared connections.
 	Proxy *proxy.Setting
-	// Judge, if set, gets each order that the plane sends, and may change it. It must be safe for concurrent use.
-	Judge func(*wire.OrderRecord) error
 }
 
 // Client is a client for one plane. It is safe for concurrent use.
@@ -84,7 +82,6 @@ type Client struct {
 	gate  secret.Text
 	http  *http.Client
 	kept  bool // the HTTP transport is shared with other clients (see Connections)
-	judge func(*wire.OrderRecord) error
 
 	signer *signer // signs changes to access rights; nil unless SignWith was called
 	signed string  // the signature for a single request; change() sets it on a copy of the client
@@ -120,7 +117,7 @@ func New(o Options) (*Client, error) {
 			DisableCompression:     true,
 		}, o.RootsPEM)
 	})
-	return &Client{judge: o.Judge, url: u, token: o.Token, auto: o.Automation, gate: o.Gate, kept: kept, http: &http.Client{
+	return &Client{url: u, token: o.Token, auto: o.Automation, gate: o.Gate, kept: kept, http: &http.Client{
 		Transport:     t,
 		CheckRedirect: func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse },
 	}}, nil

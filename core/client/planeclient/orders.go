@@ -16,7 +16,7 @@ func orderPath(machine, id string) string {
 
 // SubmitOrder submits an order to the plane, and retries once if no answer arrives. The retry is safe, because
 // the plane recognizes a repeated order by its ID and returns the existing record.
-func (c *Client) SubmitOrder(ctx context.Context, s *wire.OrderSubmission) (wire.OrderRecord, error) {
+func (c *Client) SubmitOrder(ctx context.Context, s *wire.OrderSubmission) (Unverified[wire.OrderRecord], error) {
 	for again := false; ; again = true {
 		o, err := c.askOrder(ctx, "POST", wire.PathOrders, s, s.Machine, s.ID)
 		if f := fault.Of(err); err == nil || again || f.Code != codeUnreachable || ctx.Err() != nil {
@@ -26,43 +26,28 @@ func (c *Client) SubmitOrder(ctx context.Context, s *wire.OrderSubmission) (wire
 }
 
 // Order returns one order.
-func (c *Client) Order(ctx context.Context, machine, id string) (wire.OrderRecord, error) {
+func (c *Client) Order(ctx context.Context, machine, id string) (Unverified[wire.OrderRecord], error) {
 	return c.askOrder(ctx, "GET", orderPath(machine, id), nil, machine, id)
 }
 
 // CancelOrder cancels an order that is still waiting.
-func (c *Client) CancelOrder(ctx context.Context, machine, id string) (wire.OrderRecord, error) {
+func (c *Client) CancelOrder(ctx context.Context, machine, id string) (Unverified[wire.OrderRecord], error) {
 	return c.askOrder(ctx, "POST", orderPath(machine, id)+"/cancel", struct{}{}, machine, id)
 }
 
 // askOrder sends a request about one order. It refuses an answer about another order.
-func (c *Client) askOrder(ctx context.Context, method, path string, in any, machine, id string) (wire.OrderRecord, error) {
+func (c *Client) askOrder(ctx context.Context, method, path string, in any, machine, id string) (Unverified[wire.OrderRecord], error) {
+	var none Unverified[wire.OrderRecord]
 	o, err := ask[wire.OrderRecord](ctx, c, method, path, in)
 	if err == nil && (o.Machine != machine || o.ID != id) {
-		return o, fault.New(fault.Unreachable, "not_a_plane", "the response from the plane %s is about order %s of machine %s, not about order %s of machine %s",
+		return none, fault.New(fault.Unreachable, "not_a_plane", "the response from the plane %s is about order %s of machine %s, not about order %s of machine %s",
 			c.url, o.ID, o.Machine, id, machine)
 	}
 	if err != nil {
-		return o, c.withoutOrders(ctx, err)
+		return none, c.withoutOrders(ctx, err)
 	}
-	err = c.judged(&o)
-	return o, err
-}
-
-// judged applies Options.Judge. It first clears the fields that fleet fills in itself, so that a plane cannot invent a
-// command or a signed record (R52).
-func (c *Client) judged(o *wire.OrderRecord) error {
-	if o == nil {
-		return nil
-	}
-	o.Argv = nil
-	o.ArgvCut = false
-	o.Signer = ""
-	o.Record = nil
-	if c.judge == nil {
-		return nil
-	}
-	return c.judge(o)
+	clearLocalFields(&o)
+	return Unverified[wire.OrderRecord]{o}, nil
 }
 
 // withoutOrders replaces a "not found" error with a clearer one if the plane is too old to support orders.
@@ -71,7 +56,7 @@ func (c *Client) withoutOrders(ctx context.Context, err error) error {
 	if f := fault.Of(err); err == nil || f.Code != wire.CodeNotFound {
 		return err
 	}
-	if _, lerr := c.ordersPage(ctx, wire.OrderFilter{ID: "any"}, func(wire.OrderRecord, int) error { return nil }); lerr == nil || fault.Of(lerr).Code != wire.CodeNotFound {
+	if _, lerr := c.ordersPage(ctx, wire.OrderFilter{ID: "any"}, func(Unverified[wire.OrderRecord], int) error { return nil }); lerr == nil || fault.Of(lerr).Code != wire.CodeNotFound {
 		return err
 	}
 	return errNoOrders(c.url)
@@ -83,7 +68,7 @@ func errNoOrders(url string) error {
 
 // EachOrder calls each() for every order that the filter selects, newest first. `memory` is the order's
 // approximate size in bytes.
-func (c *Client) EachOrder(ctx context.Context, f wire.OrderFilter, each func(o wire.OrderRecord, memory int) error) error {
+func (c *Client) EachOrder(ctx context.Context, f wire.OrderFilter, each func(o Unverified[wire.OrderRecord], memory int) error) error {
 	ctx, cancel := context.WithTimeout(ctx, listFor)
 	defer cancel()
 	for before := uint64(math.MaxUint64); ; {
@@ -101,7 +86,7 @@ func (c *Client) EachOrder(ctx context.Context, f wire.OrderFilter, each func(o 
 	}
 }
 
-func (c *Client) ordersPage(ctx context.Context, f wire.OrderFilter, each func(o wire.OrderRecord, memory int) error) (next string, err error) {
+func (c *Client) ordersPage(ctx context.Context, f wire.OrderFilter, each func(o Unverified[wire.OrderRecord], memory int) error) (next string, err error) {
 	q := url.Values{}
 	for k, v := range map[string]string{"machine": f.Machine, "id": f.ID, "state": f.State, "submitter": f.Submitter, "batch": f.Batch, "after": f.After} {
 		if v != "" {
@@ -129,21 +114,19 @@ func (c *Client) ordersPage(ctx context.Context, f wire.OrderFilter, each func(o
 		if err := c.checkComplete(&o); err != nil {
 			return err
 		}
-		if err := c.judged(&o); err != nil {
-			return err
-		}
-		return each(o, size+1<<10)
+		clearLocalFields(&o)
+		return each(Unverified[wire.OrderRecord]{o}, size+1<<10)
 	})
 	return head.Next, err
 }
 
 // Orders returns all orders that the filter selects, newest first.
-func (c *Client) Orders(ctx context.Context, f wire.OrderFilter) ([]wire.OrderRecord, error) {
+func (c *Client) Orders(ctx context.Context, f wire.OrderFilter) (Unverified[[]wire.OrderRecord], error) {
 	all, memory := []wire.OrderRecord{}, 0
-	err := c.EachOrder(ctx, f, func(o wire.OrderRecord, size int) error {
+	err := c.EachOrder(ctx, f, func(o Unverified[wire.OrderRecord], size int) error {
 		memory += size
-		all = append(all, o)
+		all = append(all, o.answer)
 		return kept(memory, "select fewer orders, for example with --since, or print them with --jsonl")
 	})
-	return all, err
+	return Unverified[[]wire.OrderRecord]{all}, err
 }

@@ -23,7 +23,7 @@ func TestOrderIsSentAgainAfterLostAnswer(t *testing.T) {
 		fmt.Fprint(w, orderJSON(oneID, "nightly"))
 	})
 	o, err := c.SubmitOrder(t.Context(), &wire.OrderSubmission{Machine: oneID, ID: "nightly"})
-	if err != nil || o.State != wire.OrderWaiting || requests != 2 {
+	if err != nil || o.answer.State != wire.OrderWaiting || requests != 2 {
 		t.Errorf("%+v, %v, %d requests", o, err, requests)
 	}
 }
@@ -65,7 +65,7 @@ func TestOrdersOfAllPagesAreListed(t *testing.T) {
 		fmt.Fprintf(w, `{"schema":%q,"next":%q,"orders":[%s]}`, wire.SchemaOrders, next[after], orderJSON(oneID, "after-"+after))
 	})
 	all, err := c.Orders(t.Context(), wire.OrderFilter{})
-	if err != nil || len(all) != 3 || all[2].ID != "after-3" {
+	if err != nil || len(all.answer) != 3 || all.answer[2].ID != "after-3" {
 		t.Errorf("%+v, %v", all, err)
 	}
 	for _, next["3"] = range []string{"7", "3", "8", "x"} {
@@ -86,14 +86,14 @@ func TestPlaneCannotSayWhoHasSignedWhat(t *testing.T) { // R52
 		}
 	})
 	listed, err := c.Orders(t.Context(), wire.OrderFilter{})
-	if err != nil || len(listed) != 1 {
+	if err != nil || len(listed.answer) != 1 {
 		t.Fatal(listed, err)
 	}
 	single, err := c.Order(t.Context(), oneID, "nightly")
 	if err != nil {
 		t.Fatal(err)
 	}
-	for _, o := range append(listed, single) {
+	for _, o := range append(listed.answer, single.answer) {
 		if o.Argv != nil || o.ArgvCut || o.Signer != "" || o.Record != nil {
 			t.Errorf("fleet believes the plane: %+v", o)
 		}

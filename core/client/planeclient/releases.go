@@ -14,30 +14,30 @@ import (
 // maxReleaseReport has room for 20,000 machines that each wait for ten releases, in bytes.
 const maxReleaseReport = 128 << 20
 
-// Releases returns what the plane knows of releases. Options.Judge has seen each of its orders. It fails if the
-// clock of this computer is wrong, because the time orders versions.
-func (c *Client) Releases(ctx context.Context) (wire.ReleaseReport, error) {
+// Releases returns what the plane knows of releases. It fails if the clock of this computer is wrong, because
+// the time orders versions.
+func (c *Client) Releases(ctx context.Context) (Unverified[wire.ReleaseReport], error) {
 	var report wire.ReleaseReport
 	ctx, cancel := context.WithTimeout(ctx, requestFor)
 	defer cancel()
 	resp, err := c.open(ctx, "GET", wire.PathReleases, nil)
 	if err == nil {
-		err = cmp.Or(checkClock(resp.Header, time.Now()), c.decode(ctx, resp, maxReleaseReport, &report))
+		clockErr := checkClock(resp.Header, time.Now())
+		err = c.decode(ctx, resp, maxReleaseReport, &report) // also with a wrong clock, because it closes the response
+		err = cmp.Or(clockErr, err)
 	}
 	if err != nil && fault.Of(err).Code == wire.CodeNotFound {
 		err = tooold.Plane("for releases")
 	}
 	if err != nil {
-		return wire.ReleaseReport{}, err
+		return Unverified[wire.ReleaseReport]{}, err
 	}
 	for _, m := range report.Machines {
 		for i := range m.Orders {
-			if err := c.judged(&m.Orders[i]); err != nil {
-				return wire.ReleaseReport{}, err
-			}
+			clearLocalFields(&m.Orders[i])
 		}
 	}
-	return report, nil
+	return Unverified[wire.ReleaseReport]{report}, nil
 }
 
 // maxClockError is so small that a version from the fastest clock is not too far ahead for the slowest one.

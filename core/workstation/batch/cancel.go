@@ -7,7 +7,6 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
-	"fleet.example/fleet/core/client/planeclient"
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/protocol/wire"
@@ -70,7 +69,7 @@ func (s *Cancellation) Stop(ctx context.Context, c *command.Call, o *Client) err
 	within, cancel := context.WithTimeout(ctx, stopWithin)
 	var waking sync.WaitGroup
 	waking.Go(func() { wakeAll(within, c, o.submitter.Via, told) })
-	follower := follow.New(c, o.Client, s.Claimed)
+	follower := follow.New(c, o.Results, s.Claimed)
 	err = follower.Until(within, func(o wire.OrderRecord) bool { return o.Silent || s.Refused(o) }, nil)
 	timedOut := within.Err() != nil
 	cancel()
@@ -147,9 +146,9 @@ func (s *Cancellation) Verdict(stopped bool) error {
 func IsConflict(err error) bool { return err != nil && fault.Of(err).Code == wire.CodeConflict }
 
 // CancelWaiting cancels the orders that wait. It is no error if a machine has claimed its order meanwhile.
-func CancelWaiting(ctx context.Context, client *planeclient.Client, found *Found) error {
+func (f *Finder) CancelWaiting(ctx context.Context, found *Found) error {
 	if found.Batch != nil && !found.Single() {
-		_, err := client.CancelBatch(ctx, found.Batch.Submitter, found.Batch.ID)
+		_, err := f.Client.CancelBatch(ctx, found.Batch.Submitter, found.Batch.ID)
 		return err
 	}
 	var group errgroup.Group
@@ -159,7 +158,7 @@ func CancelWaiting(ctx context.Context, client *planeclient.Client, found *Found
 			continue
 		}
 		group.Go(func() error {
-			_, err := client.CancelOrder(ctx, o.Machine, o.ID)
+			_, err := f.Results.CancelOrder(ctx, o.Machine, o.ID)
 			if IsConflict(err) {
 				return nil
 			}

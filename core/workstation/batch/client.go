@@ -32,7 +32,7 @@ func Open(c *command.Call, via reach.Reach, signKey string) (*Client, error) {
 		return nil, err
 	}
 	o.submitter.Depot = operator.ChosenDepot(c)
-	o.depot = follow.NewDepot(o.submitter.Depot, o.Client, o.Plane)
+	o.depot = follow.NewDepot(o.submitter.Depot, o.Results, o.Plane, o.Store.OrderSigner)
 	if o.depot != nil {
 		o.depot.Expected = true
 	}
@@ -46,7 +46,7 @@ func OpenForMeetings(c *command.Call, via reach.Reach, signKey string) (*Client,
 		return nil, err
 	}
 	o := &Client{Finder: finder, Call: c, key: keyring.Key{Call: c, Plane: finder.Plane, File: signKey}}
-	o.submitter = Submitter{Call: c, Plane: o.Plane, Client: o.Client, Key: &o.key, Via: via}
+	o.submitter = Submitter{Call: c, Plane: o.Plane, Client: o.Client, Store: o.Store, Results: o.Results, Key: &o.key, Via: via}
 	return o, nil
 }
 
@@ -99,7 +99,7 @@ func (o *Client) FindMachine(ctx context.Context, _ *command.Call, word string) 
 
 // Prepare removes old local records, and prepares the request.
 func (o *Client) Prepare(ctx context.Context, request Request) (*Plan, error) {
-	if err := o.Plane.SweepSubmitted(time.Now()); err != nil {
+	if err := o.Store.dirs.Sweep(time.Now()); err != nil {
 		operator.Verbosef(o.Call, "cannot remove the saved commands of old orders: %v", err)
 	}
 	if slices.ContainsFunc(request.Jobs, func(j Job) bool { return j.carriesFiles() }) {
@@ -156,13 +156,13 @@ func (o *Client) Send(ctx context.Context, plan *Plan) ([]follow.Member, error) 
 // Follow reports on a batch that was just submitted. Unless "detach" is set, it waits for the machines that are present
 // and prints their output.
 func (o *Client) Follow(ctx context.Context, report *fanout.Report, batch string, members []follow.Member, detach bool) error {
-	watch := follow.Watch{Report: report, Plane: o.Client, Batch: batch}
+	watch := follow.Watch{Report: report, Plane: o.Results, Batch: batch}
 	if detach {
 		return watch.Detach(members)
 	}
 	links := follow.NewLinks(o.submitter.Via)
 	defer links.Close()
-	watch.Source = follow.Outputs{Plane: o.Client, Links: links, Depot: o.depot}
+	watch.Source = follow.Outputs{Plane: o.Results, Links: links, Depot: o.depot}
 	watch.SuggestDepot = o.depot == nil
 	watch.Waker = links
 	defer o.TryToFree(ctx, o.Call, watch.Batch)

@@ -15,12 +15,11 @@ import (
 	"fleet.example/fleet/core/depot/parcel"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/protocol/wire"
-	"fleet.example/fleet/core/workstation/operator"
 )
 
 // shipment is the upload that the orders of one job name.
 type shipment struct {
-	*operator.Upload
+	*Upload
 	job   *Job
 	fresh bool // no earlier submission has used it
 }
@@ -64,7 +63,7 @@ func (p *Plan) filesFor(ctx context.Context, room depot.Reservation, job *Job, e
 // allSubmitted reports whether the plane has the order of each entry.
 func (p *Plan) allSubmitted(ctx context.Context, entries []*Entry) (bool, error) {
 	has := map[string]bool{}
-	err := p.by.Client.EachOrder(ctx, wire.OrderFilter{ID: entries[0].order.ID}, func(o wire.OrderRecord, _ int) error {
+	err := p.by.Results.EachOrder(ctx, wire.OrderFilter{ID: entries[0].order.ID}, func(o wire.OrderRecord, _ int) error {
 		has[o.Machine] = true
 		return nil
 	})
@@ -72,19 +71,19 @@ func (p *Plan) allSubmitted(ctx context.Context, entries []*Entry) (bool, error)
 }
 
 // lastingUploads returns the complete uploads of the batch that can serve an order with this expiry time.
-func (p *Plan) lastingUploads(ctx context.Context, expires time.Time) []*operator.Upload {
-	list := slices.DeleteFunc(p.by.Plane.Uploads(p.by.Depot), func(u *operator.Upload) bool {
+func (p *Plan) lastingUploads(ctx context.Context, expires time.Time) []*Upload {
+	list := slices.DeleteFunc(p.by.Store.Uploads(p.by.Depot), func(u *Upload) bool {
 		return u.Batch != p.request.Batch || u.Files == nil || expires.After(latestExpiry(u.Until))
 	})
 	if len(list) == 0 {
 		return nil
 	}
 	who, err := p.by.Client.Whoami(ctx) // a token can act for another person, whose batch has the same ID
-	return slices.DeleteFunc(list, func(u *operator.Upload) bool { return err != nil || u.Submitter != cmp.Or(who.Person, who.Name) })
+	return slices.DeleteFunc(list, func(u *Upload) bool { return err != nil || u.Submitter != cmp.Or(who.Person, who.Name) })
 }
 
 // keepDigest records the digest of the files. In a retry, they must have the recorded digest.
-func keepDigest(work *operator.Work, digest string) error {
+func keepDigest(work *Work, digest string) error {
 	if work.FilesSHA256 != "" && work.FilesSHA256 != digest {
 		return fault.Usagef("the files of the batch have changed").WithHint("to send other files, submit a new batch")
 	}
@@ -95,31 +94,31 @@ func keepDigest(work *operator.Work, digest string) error {
 // recordingRoom records an upload before its first byte, so that a later command can free what a crash has left.
 type recordingRoom struct {
 	depot.Reservation
-	plane  *operator.Plane
-	upload *operator.Upload
+	store  *Store
+	upload *Upload
 }
 
 func (r recordingRoom) Grant(slot depot.Slot, streams ...string) (wire.DepotGrant, error) {
 	if receipt, given := depot.ReceiptFor(r.Reservation, slot); given {
 		r.upload.Slot = receipt.Slot
 		r.upload.Token = receipt.Token.Reveal()
-		r.plane.KeepUpload(r.upload) // settleUploads reports a failure
+		r.store.keepUpload(r.upload) // settleUploads reports a failure
 	}
 	return r.Reservation.Grant(slot, streams...)
 }
 
 func (p *Plan) sendFiles(ctx context.Context, room depot.Reservation, job *Job) (*wire.OrderFiles, error) {
 	s := p.by
-	u := &operator.Upload{Batch: p.request.Batch, Submitter: s.Plane.Person(), Depot: s.Depot.Name(), Until: room.Until()}
+	u := &Upload{Batch: p.request.Batch, Submitter: s.Plane.Person(), Depot: s.Depot.Name(), Until: room.Until()}
 	p.shipments = append(p.shipments, shipment{Upload: u, job: job, fresh: true})
 	archive, done := Archive(job.Files)
 	defer done()
-	files, err := depot.SendFiles(ctx, recordingRoom{room, s.Plane, u}, s.Depot.Route, archive)
+	files, err := depot.SendFiles(ctx, recordingRoom{room, s.Store, u}, s.Depot.Route, archive)
 	if err != nil {
 		return nil, fmt.Errorf("cannot upload the files: %w", err)
 	}
 	u.Files = files
-	if err := s.Plane.KeepUpload(u); err != nil && s.Plane.DropUpload(u) != nil {
+	if err := s.Store.keepUpload(u); err != nil && s.Store.dropUpload(u) != nil {
 		return nil, err // the first record says that no order needs the files
 	}
 	return files, keepDigest(&job.Work, files.SHA256)
@@ -144,9 +143,9 @@ func (p *Plan) settleUploads(ctx context.Context) {
 		var err error
 		if builtIn, isBuiltIn := s.Depot.BuiltIn(); accepted > 0 || unsure {
 			sent.Machines = max(sent.Machines, accepted)
-			err = s.Plane.KeepUpload(sent.Upload)
+			err = s.Store.keepUpload(sent.Upload)
 		} else if isBuiltIn && sent.fresh && sent.Slot != "" {
-			err = freeUpload(context.WithoutCancel(ctx), s.Plane, builtIn, sent.Upload)
+			err = freeUpload(context.WithoutCancel(ctx), s.Store, builtIn, sent.Upload)
 		}
 		if err != nil {
 			s.Call.Notef("fleet: the uploaded files may stay in the depot until they expire: %s", err)
@@ -155,7 +154,7 @@ func (p *Plan) settleUploads(ctx context.Context) {
 }
 
 // Archive returns the archive of the files, for an upload. The caller must call done().
-func Archive(files operator.LocalFiles) (archive io.Reader, done func()) {
+func Archive(files LocalFiles) (archive io.Reader, done func()) {
 	collectAsUsual := depot.CollectEarly()
 	reader, writer := io.Pipe()
 	var packing sync.WaitGroup
@@ -167,8 +166,8 @@ func Archive(files operator.LocalFiles) (archive io.Reader, done func()) {
 	}
 }
 
-// FilesDigest returns the value of operator.Work.FilesSHA256 for the files.
-func FilesDigest(files operator.LocalFiles) (string, error) {
+// FilesDigest returns the value of Work.FilesSHA256 for the files.
+func FilesDigest(files LocalFiles) (string, error) {
 	digest := sha256.New()
 	if err := pack(digest, files); err != nil {
 		return "", fmt.Errorf("cannot read the files: %w", err)
@@ -176,7 +175,7 @@ func FilesDigest(files operator.LocalFiles) (string, error) {
 	return hex.EncodeToString(digest.Sum(nil)), nil
 }
 
-func pack(w io.Writer, files operator.LocalFiles) error {
+func pack(w io.Writer, files LocalFiles) error {
 	packer := parcel.NewPacker(w)
 	packer.Links = true
 	for _, path := range files.Paths() {

@@ -17,7 +17,7 @@ import (
 // Neither the plane nor the depot knows which files belong to a batch, so the computer that has uploaded them frees them.
 // It does so only if no order can need them:
 //
-//   - A submission holds Plane.UseUploads from before it chooses an upload until the plane has answered.
+//   - A submission holds Store.useUploads from before it chooses an upload until the plane has answered.
 //   - An upload that is not complete is in no order.
 //   - A complete one is freed only if the plane shows the whole batch, and all of its orders have ended.
 //
@@ -30,7 +30,7 @@ const freeWithin = 10 * time.Second
 
 // FreeFiles frees the files of the batches that need no retry. "only" names one batch, or is empty.
 func (f *Finder) FreeFiles(ctx context.Context, d *operator.Depot, only string) error {
-	_, err := f.free(ctx, d, func(u *operator.Upload) bool { return only == "" || u.Batch == only }, f.needsNoRetry)
+	_, err := f.free(ctx, d, func(u *Upload) bool { return only == "" || u.Batch == only }, f.needsNoRetry)
 	return err
 }
 
@@ -74,7 +74,7 @@ func (f *Finder) freeRemembered(ctx context.Context, memory *Memory, b wire.Batc
 	if !slices.ContainsFunc(memory.memos[memoDir(memory.team, b.ID)], stored) {
 		return 0, nil
 	}
-	orders, err := f.Client.Orders(ctx, wire.OrderFilter{Batch: b.ID, Submitter: b.Submitter})
+	orders, err := f.Results.Orders(ctx, wire.OrderFilter{Batch: b.ID, Submitter: b.Submitter})
 	if err != nil || len(orders) < b.Size || slices.ContainsFunc(orders, func(o wire.OrderRecord) bool { return o.EndedAt == nil }) {
 		return 0, err
 	}
@@ -144,7 +144,7 @@ func (o *Client) FreeCancelled(ctx context.Context, found *Found) {
 		}
 		return
 	}
-	named := func(u *operator.Upload) bool {
+	named := func(u *Upload) bool {
 		return u.Batch == found.Batch.ID && u.Submitter == found.Batch.Submitter
 	}
 	freed, err := o.free(ctx, o.submitter.Depot, named, func(wire.Batch) bool { return true })
@@ -161,19 +161,19 @@ func (o *Client) FreeCancelled(ctx context.Context, found *Found) {
 }
 
 // free frees the selected uploads whose batches have ended and are "finished". It returns their number. d may be nil.
-func (f *Finder) free(ctx context.Context, d *operator.Depot, selected func(*operator.Upload) bool, finished func(wire.Batch) bool) (freed int, err error) {
+func (f *Finder) free(ctx context.Context, d *operator.Depot, selected func(*Upload) bool, finished func(wire.Batch) bool) (freed int, err error) {
 	builtIn, isBuiltIn := d.BuiltIn()
-	if !isBuiltIn || !slices.ContainsFunc(f.Plane.Uploads(d), selected) {
+	if !isBuiltIn || !slices.ContainsFunc(f.Store.Uploads(d), selected) {
 		return 0, nil
 	}
-	unlock, err := f.Plane.OwnUploads()
+	unlock, err := f.Store.ownUploads()
 	if err != nil {
 		return 0, err
 	}
 	defer unlock()
 	ctx, cancel := context.WithTimeout(ctx, freeWithin)
 	defer cancel()
-	for _, u := range f.Plane.Uploads(d) {
+	for _, u := range f.Store.Uploads(d) {
 		if !selected(u) {
 			continue
 		}
@@ -183,7 +183,7 @@ func (f *Finder) free(ctx context.Context, d *operator.Depot, selected func(*ope
 				continue
 			}
 		}
-		if failure := freeUpload(ctx, f.Plane, builtIn, u); failure != nil {
+		if failure := freeUpload(ctx, f.Store, builtIn, u); failure != nil {
 			err = failure
 		} else {
 			freed++
@@ -192,15 +192,15 @@ func (f *Finder) free(ctx context.Context, d *operator.Depot, selected func(*ope
 	return freed, err
 }
 
-func freeUpload(ctx context.Context, p *operator.Plane, d depot.BuiltIn, u *operator.Upload) error {
+func freeUpload(ctx context.Context, store *Store, d depot.BuiltIn, u *Upload) error {
 	if u.Files != nil { // if the answer is lost, no later order may rely on the files
 		u.Files = nil
-		if err := p.KeepUpload(u); err != nil {
+		if err := store.keepUpload(u); err != nil {
 			return err
 		}
 	}
 	if err := d.Free(ctx, depot.Receipt{Slot: u.Slot, Token: secret.Of(u.Token)}); err != nil {
 		return err
 	}
-	return p.DropUpload(u)
+	return store.dropUpload(u)
 }

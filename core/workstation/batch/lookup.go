@@ -47,8 +47,10 @@ func ParseReference(word string) (Reference, error) {
 
 // Finder finds the orders that an ORDER argument names.
 type Finder struct {
-	Plane  *operator.Plane
-	Client *planeclient.Client
+	Plane   *operator.Plane
+	Client  *planeclient.Client
+	Store   *Store
+	Results Results
 
 	person string // see Person; empty until it is known
 }
@@ -59,7 +61,8 @@ func NewFinder(c *command.Call) (*Finder, error) {
 	if err != nil {
 		return nil, err
 	}
-	f := &Finder{Plane: p, Client: client}
+	results := NewResults(p, client)
+	f := &Finder{Plane: p, Client: client, Store: results.store, Results: results}
 	if operator.GlobalsOf(c).TokenFile == "" {
 		f.person = p.Person()
 	}
@@ -109,7 +112,7 @@ func (f *Finder) Find(ctx context.Context, word string) (*Found, error) {
 	slices.SortFunc(found.Orders, func(a, b wire.OrderRecord) int {
 		return cmp.Or(nameset.Compare(a.MachineName, b.MachineName), strings.Compare(a.Machine, b.Machine))
 	})
-	local := f.Plane.Submissions()
+	local := f.Store.Records()
 	for i, o := range found.Orders {
 		found.Orders[i].Argv = local.Command(o)
 	}
@@ -136,10 +139,10 @@ func (f *Finder) onAllMachines(ctx context.Context, ref Reference) (*wire.Batch,
 		return nil, nil, err
 	}
 	if batch != nil {
-		orders, err := f.Client.Orders(ctx, wire.OrderFilter{Batch: batch.ID, Submitter: batch.Submitter})
+		orders, err := f.Results.Orders(ctx, wire.OrderFilter{Batch: batch.ID, Submitter: batch.Submitter})
 		return batch, orders, err
 	}
-	orders, err := f.Client.Orders(ctx, wire.OrderFilter{ID: ref.Id, Submitter: ref.Person})
+	orders, err := f.Results.Orders(ctx, wire.OrderFilter{ID: ref.Id, Submitter: ref.Person})
 	if err != nil {
 		return nil, nil, err
 	}
@@ -223,7 +226,7 @@ func (f *Finder) OnMachine(ctx context.Context, ref Reference) (wire.OrderRecord
 			return wire.OrderRecord{}, err
 		}
 	}
-	exact, exactErr := f.Client.Order(ctx, machine, ref.Id)
+	exact, exactErr := f.Results.Order(ctx, machine, ref.Id)
 	if exactErr != nil && fault.Of(exactErr).Exit != fault.NotFound {
 		return exact, exactErr
 	}
@@ -233,7 +236,7 @@ func (f *Finder) OnMachine(ctx context.Context, ref Reference) (wire.OrderRecord
 	if exactErr == nil && exact.Batch != ref.Id {
 		return exact, nil
 	}
-	current, err := f.Client.Orders(ctx, wire.OrderFilter{Machine: machine, Batch: ref.Id, Submitter: ref.Person})
+	current, err := f.Results.Orders(ctx, wire.OrderFilter{Machine: machine, Batch: ref.Id, Submitter: ref.Person})
 	if err != nil && fault.Of(err).Exit != fault.Usage { // a plane without batches refuses the filter
 		return exact, err
 	}
@@ -260,7 +263,7 @@ func (f *Finder) Describe(found *Found) wire.Batch {
 	differs := func(o wire.OrderRecord) bool { return !slices.Equal(o.Argv, b.Orders[0].Argv) }
 	if len(b.Orders) > 0 && !slices.ContainsFunc(b.Orders, differs) {
 		b.Argv = b.Orders[0].Argv
-		if s := f.Plane.Submissions().OfOrder(b.Orders[0]); s != nil && len(s.Work.Script) > 0 {
+		if s := f.Store.Records().OfOrder(b.Orders[0]); s != nil && len(s.Work.Script) > 0 {
 			b.Script = string(s.Work.Argv[0])
 		}
 	}

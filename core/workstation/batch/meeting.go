@@ -34,7 +34,7 @@ type Invitation struct {
 func (o *Client) Invite(ctx context.Context, place depot.Place, machines []fanout.Machine) ([]Invitation, error) {
 	s := &o.submitter
 	id := wire.NewOrderID()
-	job := &Job{FirstOrder: id, Work: operator.Work{Argv: []wire.Exact{wire.MeetingVerb}, Repair: true, Life: meetingOrderLife}}
+	job := &Job{FirstOrder: id, Work: Work{Argv: []wire.Exact{wire.MeetingVerb}, Repair: true, Life: meetingOrderLife}}
 	plan := &Plan{by: s, request: Request{Batch: id, About: &wire.BatchAbout{Kind: wire.KindMeeting}}}
 	entries, err := plan.ableToMeet(ctx, job, machines)
 	if err != nil {

@@ -14,7 +14,6 @@ import (
 	"fleet.example/fleet/core/protocol/order"
 	"fleet.example/fleet/core/protocol/teamdir"
 	"fleet.example/fleet/core/protocol/wire"
-	"fleet.example/fleet/core/workstation/operator"
 )
 
 // A team with a chain keeps a memo of each job on its shelf, under batches/HASH/RANDOM. The manual calls it a record.
@@ -35,7 +34,7 @@ type memo struct {
 	Schema string `json:"schema"`
 	Team   string `json:"team"`
 	// Submission has no Submitter, and lists no machines.
-	operator.Submission
+	Submission
 	ExpiresAt time.Time     `json:"expires_at"`
 	Selected  []memoMachine `json:"selected"`
 	Upload    *sharedUpload `json:"upload,omitempty"`
@@ -53,7 +52,7 @@ type memoMachine struct {
 	Digest string `json:"digest,omitempty"` // see order.Ticket; empty if the machine got no order
 }
 
-// sharedUpload lets a colleague use and free the files of a batch. The fields are those of operator.Upload.
+// sharedUpload lets a colleague use and free the files of a batch. The fields are those of Upload.
 type sharedUpload struct {
 	Files wire.OrderFiles `json:"files"`
 	Until time.Time       `json:"until"`

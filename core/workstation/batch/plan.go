@@ -24,12 +24,14 @@ import (
 
 // Submitter holds what all submissions of one command line share.
 type Submitter struct {
-	Call   *command.Call
-	Plane  *operator.Plane
-	Client *planeclient.Client
-	Key    Key
-	Depot  *operator.Depot // nil if the person has not chosen one
-	Via    reach.Reach     // fetches missing addresses
+	Call    *command.Call
+	Plane   *operator.Plane
+	Client  *planeclient.Client
+	Store   *Store
+	Results Results
+	Key     Key
+	Depot   *operator.Depot // nil if the person has not chosen one
+	Via     reach.Reach     // fetches missing addresses
 
 	room     depot.Reservation // the last one that was made, or nil
 	roomNeed depot.Need
@@ -54,27 +56,27 @@ type Request struct {
 
 // Job is one command for some machines.
 type Job struct {
-	FirstOrder string // see operator.Submission
-	Work       operator.Work
+	FirstOrder string // see Submission
+	Work       Work
 	Values     Values
 	Machines   []fanout.Machine
 	// RollsBack means that the result must not teach the signing key, because the next agent may sign nothing.
 	RollsBack bool
 	// ExpiryChosen means that the expiry in Work is no default.
 	ExpiryChosen bool
-	Filter       *wire.MachineFilter // see operator.Submission
+	Filter       *wire.MachineFilter // see Submission
 	// Each is set together with Work.Each. WithEach gives entries also to machines that have not joined.
 	Each     EachSource
 	WithEach bool
 	// A job with Work.Files needs one source for them: Files, which Attach sets, or KeptFiles, which counts first.
-	Files     operator.LocalFiles
+	Files     LocalFiles
 	KeptFiles func(context.Context, depot.Reservation) (*wire.OrderFiles, error)
 
 	shared *sharedUpload // set if the files are those of a memo
 }
 
 // Attach makes the job bring files of this computer.
-func (j *Job) Attach(files operator.LocalFiles) {
+func (j *Job) Attach(files LocalFiles) {
 	j.Files = files
 	j.Work.Files = files.Names()
 }
@@ -232,7 +234,7 @@ func (p *Plan) Send(ctx context.Context) error {
 		return nil
 	}
 	if slices.ContainsFunc(ready, func(e *Entry) bool { return len(e.job.Work.Files) > 0 }) {
-		unlock, err := p.by.Plane.UseUploads(ctx)
+		unlock, err := p.by.Store.useUploads(ctx)
 		if err != nil {
 			return err
 		}
@@ -275,7 +277,7 @@ func (p *Plan) followRetries(ctx context.Context, entries []*Entry) {
 	if len(retried) == 0 {
 		return
 	}
-	current, err := p.by.Client.Orders(ctx, filter)
+	current, err := p.by.Results.Orders(ctx, filter)
 	if err != nil {
 		for _, e := range retried {
 			e.Err = fmt.Errorf("cannot read the retry of the order %s: %w", view.OrderName(e.Order), err)

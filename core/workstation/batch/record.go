@@ -6,12 +6,11 @@ import (
 	"time"
 
 	"fleet.example/fleet/core/protocol/wire"
-	"fleet.example/fleet/core/workstation/operator"
 )
 
 // record is the local record of one job.
 type record struct {
-	*operator.LocalRecord
+	*LocalRecord
 	entries []*Entry
 	// taken has the machines for which an earlier record claims the same order. That record stays right unless the plane
 	// accepts the new order.
@@ -21,11 +20,11 @@ type record struct {
 // keepRecords writes the record of each job, as it will be if the plane accepts all orders.
 func (p *Plan) keepRecords(now time.Time) []*record {
 	plane := p.by.Plane
-	earlier := plane.Submissions()
+	earlier := p.by.Store.Records()
 	var records []*record
 	for i := range p.request.Jobs {
 		job := &p.request.Jobs[i]
-		r := &record{taken: map[string]bool{}, LocalRecord: &operator.LocalRecord{Files: job.Files, Submission: operator.Submission{
+		r := &record{taken: map[string]bool{}, LocalRecord: &LocalRecord{Files: job.Files, Submission: Submission{
 			Batch:      p.request.Batch,
 			Submitter:  cmp.Or(p.request.Submitter, plane.Person()),
 			At:         now,
@@ -79,9 +78,9 @@ func (r *record) sort(hasOrder func(*Entry) bool) {
 
 // keep writes a record, or removes it if it has no machine. A failure does not stop the submission.
 func (p *Plan) keep(r *record) {
-	write := p.by.Plane.KeepSubmission
+	write := p.by.Store.keepRecord
 	if len(r.Machines) == 0 {
-		write = p.by.Plane.DropSubmission
+		write = p.by.Store.dropRecord
 	}
 	if err := write(r.LocalRecord); err != nil {
 		p.by.Call.Notef("fleet: cannot save the command of this batch, so fleet order show will not print it and fleet order retry cannot repeat it: %s", err)

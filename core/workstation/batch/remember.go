@@ -10,7 +10,6 @@ import (
 
 	"fleet.example/fleet/core/depot"
 	"fleet.example/fleet/core/protocol/wire"
-	"fleet.example/fleet/core/workstation/operator"
 )
 
 const (
@@ -71,7 +70,7 @@ func (p *Plan) draftMemos(now time.Time) error {
 
 func (p *Plan) memoOf(job *Job, sample *wire.Order, now time.Time) (*memo, error) {
 	m := &memo{Schema: schemaMemo, Team: string(p.by.Plane.Team().Chain.Identity), ExpiresAt: sample.ExpiresAt.Time, Upload: job.shared}
-	m.Submission = operator.Submission{Batch: p.request.Batch, At: now, FirstOrder: job.FirstOrder, Order: sample.ID, Filter: job.Filter, Work: job.Work}
+	m.Submission = Submission{Batch: p.request.Batch, At: now, FirstOrder: job.FirstOrder, Order: sample.ID, Filter: job.Filter, Work: job.Work}
 	job.Values.describe(&m.Submission)
 	for _, sent := range p.shipments {
 		if sent.job == job {

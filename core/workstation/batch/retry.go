@@ -21,13 +21,13 @@ import (
 // retry collects the machines of a new round.
 type retry struct {
 	batch   wire.Batch
-	members map[string]bool        // the machines that are in the batch
-	records []*operator.Submission // the records of the batch, the oldest first
+	members map[string]bool // the machines that are in the batch
+	records []*Submission   // the records of the batch, the oldest first
 	// colleague is set if the batch is that of another person.
 	colleague string
 	memory    *Memory
-	memos     map[*operator.Submission]*memo               // for the records that come from the depot
-	files     map[*operator.Submission]operator.LocalFiles // for the local records
+	memos     map[*Submission]*memo      // for the records that come from the depot
+	files     map[*Submission]LocalFiles // for the local records
 	// again has the machines of the round, each with the record of the command that it gets.
 	again  map[string]repeated
 	unsure []string // the names of the machines on which the order may have run
@@ -35,7 +35,7 @@ type retry struct {
 
 type repeated struct {
 	wire.MachinePlace
-	record *operator.Submission
+	record *Submission
 }
 
 // Named is a batch, or the one order of it, that an ORDER argument names.
@@ -74,9 +74,9 @@ func FindNamed(ctx context.Context, o *Client, word string) (*Named, error) {
 // Retry returns the retry for the machines that have failed.
 func (n *Named) Retry(ctx context.Context, o *Client) (*retry, error) {
 	found, whole := n.found, n.whole
-	r := &retry{batch: *whole.Batch, members: map[string]bool{}, again: map[string]repeated{}, memos: map[*operator.Submission]*memo{},
-		files: map[*operator.Submission]operator.LocalFiles{}}
-	local := o.Plane.Submissions()
+	r := &retry{batch: *whole.Batch, members: map[string]bool{}, again: map[string]repeated{}, memos: map[*Submission]*memo{},
+		files: map[*Submission]LocalFiles{}}
+	local := o.Store.Records()
 	if err := r.readRecords(ctx, o, local, whole.Orders); err != nil {
 		return nil, err
 	}
@@ -94,7 +94,7 @@ func (n *Named) Retry(ctx context.Context, o *Client) (*retry, error) {
 		if !n.Repeats(order) {
 			continue
 		}
-		var record *operator.Submission
+		var record *Submission
 		if own := local.OfOrder(order); own != nil {
 			record = &own.Submission
 		}
@@ -131,7 +131,7 @@ func needsRetry(o wire.OrderRecord) bool {
 }
 
 // readRecords reads this computer's records of the person's own batch, and the team's memos if those do not cover it.
-func (r *retry) readRecords(ctx context.Context, o *Client, local *operator.Submissions, orders []wire.OrderRecord) error {
+func (r *retry) readRecords(ctx context.Context, o *Client, local *LocalRecords, orders []wire.OrderRecord) error {
 	person, err := o.Person(ctx)
 	if err != nil {
 		return err
@@ -185,13 +185,13 @@ func (r *retry) readMemos(ctx context.Context, o *Client) error {
 		if !wire.IsOrderID(id) {
 			continue
 		}
-		some, err := o.Client.Orders(ctx, wire.OrderFilter{ID: id})
+		some, err := o.Results.Orders(ctx, wire.OrderFilter{ID: id})
 		if err != nil {
 			return err
 		}
 		orders = append(orders, slices.DeleteFunc(some, func(o wire.OrderRecord) bool { return o.Submitter != r.batch.Submitter })...)
 	}
-	var remembered []*operator.Submission
+	var remembered []*Submission
 	for _, m := range r.memory.ofAll(orders) {
 		remembered = append(remembered, &m.Submission)
 		r.memos[&m.Submission] = m
@@ -201,7 +201,7 @@ func (r *retry) readMemos(ctx context.Context, o *Client) error {
 }
 
 // elsewhere returns the record for an order that another computer has submitted, or nil.
-func (r *retry) elsewhere(o wire.OrderRecord) *operator.Submission {
+func (r *retry) elsewhere(o wire.OrderRecord) *Submission {
 	if s := r.latestFor(o.Machine); s != nil && r.memos[s] == nil {
 		return s
 	}
@@ -216,7 +216,7 @@ func (r *retry) notHere(what string) error {
 		WithHint("run fleet order retry %s on the computer that submitted it at %s; that computer keeps the command for 30 days", r.batch.ID, r.batch.SubmittedAt)
 }
 
-func (r *retry) latestFor(machine string) *operator.Submission {
+func (r *retry) latestFor(machine string) *Submission {
 	for _, s := range slices.Backward(r.records) {
 		if slices.Contains(s.Machines, machine) {
 			return s
@@ -265,7 +265,7 @@ func (r *retry) AddNew(ctx context.Context, c *command.Call, client *planeclient
 // Request returns the new round, with one job for each record.
 func (r *retry) Request(p *operator.Plane, values Values, window *Window) (Request, error) {
 	request := Request{Batch: r.batch.ID, Submitter: r.colleague, Round: r.batch.Round + 1, Pacing: r.batch.Pacing, Members: r.members, Needs: "fleet order retry"}
-	places := map[*operator.Submission][]wire.MachinePlace{}
+	places := map[*Submission][]wire.MachinePlace{}
 	for _, m := range r.again {
 		places[m.record] = append(places[m.record], m.MachinePlace)
 	}
@@ -297,7 +297,7 @@ func (r *retry) Request(p *operator.Plane, values Values, window *Window) (Reque
 }
 
 // checkNewcomers applies the signed labels to the machines that get their first order from a selector.
-func (r *retry) checkNewcomers(p *operator.Plane, s *operator.Submission, machines []fanout.Machine) error {
+func (r *retry) checkNewcomers(p *operator.Plane, s *Submission, machines []fanout.Machine) error {
 	if s.Filter == nil {
 		return nil
 	}
@@ -328,7 +328,7 @@ const askedByMachine = 10
 
 // NoteLater names the later batches that have run on the machines of the round, because the retry may overwrite their
 // work.
-func (r *retry) NoteLater(ctx context.Context, c *command.Call, client *planeclient.Client) error {
+func (r *retry) NoteLater(ctx context.Context, c *command.Call, client Results) error {
 	filters := []wire.OrderFilter{{Since: r.batch.SubmittedAt}}
 	if len(r.again) <= askedByMachine {
 		filters = nil

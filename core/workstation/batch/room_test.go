@@ -32,7 +32,7 @@ func TestOrderWithFilesExpiresBeforeSessionToken(t *testing.T) {
 		life            time.Duration
 		chosen, refused bool
 	}{"default": {7 * 24 * time.Hour, false, false}, "early": {30 * time.Minute, true, false}, "late": {2 * time.Hour, true, true}} {
-		job := &Job{Work: operator.Work{Files: operator.ChooseFiles("/a").Names()}, ExpiryChosen: c.chosen}
+		job := &Job{Work: Work{Files: ChooseFiles("/a").Names()}, ExpiryChosen: c.chosen}
 		e := &Entry{job: job, order: &wire.Order{ExpiresAt: wire.HashedTime{Time: time.Now().Add(c.life)}}}
 		err := e.expireBefore(end)
 		margin := end.Sub(e.order.ExpiresAt.Time)

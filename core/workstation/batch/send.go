@@ -83,7 +83,7 @@ func (p *Plan) sendPart(ctx context.Context, next part, size int) error {
 	if p.keepsAbout {
 		submission.About = r.About
 	}
-	results, err := client.SubmitBatch(ctx, submission)
+	results, err := p.by.Results.verifySubmitted(client.SubmitBatch(ctx, submission))
 	for i, e := range next.entries {
 		switch {
 		case err != nil:
@@ -109,7 +109,7 @@ func (p *Plan) sendOneByOne(ctx context.Context, entries []*Entry) {
 				e.Err = err
 				return nil
 			}
-			o, err := p.by.Client.SubmitOrder(ctx, sealed)
+			o, err := p.by.Results.verifyOrder(p.by.Client.SubmitOrder(ctx, sealed))
 			if err != nil {
 				p.fail(e, err)
 				return nil

@@ -80,7 +80,7 @@ func (s *Submitter) sendStops(ctx context.Context, entries []*Entry, now time.Ti
 			return err
 		}
 	}
-	results, err := s.Client.SubmitStops(ctx, stops)
+	results, err := s.Results.verifySubmitted(s.Client.SubmitStops(ctx, stops))
 	if err != nil {
 		return err
 	}

@@ -71,7 +71,8 @@ func newBench(t *testing.T, machines int) *bench {
 	}
 	t.Cleanup(client.Close)
 	b.machineKey = key
-	b.Submitter = Submitter{Call: &command.Call{Stderr: command.NewText(&b.notes)}, Plane: plane, Client: client, Key: &b.key}
+	b.Submitter = Submitter{Call: &command.Call{Stderr: command.NewText(&b.notes)}, Plane: plane, Client: client, Key: &b.key, Results: NewResults(plane, client)}
+	b.Store = b.Results.store
 	address := order.Address{Audience: strings.Repeat("a1", 32), Recipient: key.Recipient()}
 	for i := range machines {
 		m := fanout.Machine{ID: wire.NewMachineID(), Name: fmt.Sprint("box", i)}
@@ -108,7 +109,7 @@ func (b *bench) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 }
 
 func (b *bench) submit(t *testing.T, script string) (*Plan, error) {
-	work := operator.Work{Argv: []wire.Exact{"up.sh"}, Script: []byte(script), InTurn: true, Life: time.Hour}
+	work := Work{Argv: []wire.Exact{"up.sh"}, Script: []byte(script), InTurn: true, Life: time.Hour}
 	plan, err := b.Prepare(t.Context(), Request{Batch: "b", Jobs: []Job{{FirstOrder: "b", Work: work, Machines: b.machines}}})
 	if err != nil {
 		t.Fatal(err)
@@ -146,7 +147,7 @@ func TestNothingIsSubmittedUnlessEverythingIsSigned(t *testing.T) {
 	b := newBench(t, 2)
 	b.older = []string{b.machines[1].ID}
 	b.key.untouched = 2
-	if _, err := b.submit(t, "true\n"); err == nil || len(b.parts) > 0 || len(b.Plane.Submissions().Of("b")) > 0 {
+	if _, err := b.submit(t, "true\n"); err == nil || len(b.parts) > 0 || len(b.Store.Records().Of("b")) > 0 {
 		t.Errorf("%d requests after %v", len(b.parts), err)
 	}
 }
@@ -164,7 +165,7 @@ func TestLargeBatchIsSentInParts(t *testing.T) {
 			if len(b.parts) != 2 || len(b.parts[0].Orders)+len(b.parts[1].Orders) != x.machines || b.parts[0].Size != x.machines || b.largest > wire.MaxBatchPartBytes {
 				t.Errorf("%d parts of at most %d bytes", len(b.parts), b.largest)
 			}
-			if records := b.Plane.Submissions().Of("b"); len(records) != 1 || len(records[0].Machines) != x.machines {
+			if records := b.Store.Records().Of("b"); len(records) != 1 || len(records[0].Machines) != x.machines {
 				t.Errorf("%d local records", len(records))
 			}
 		})
@@ -185,7 +186,7 @@ func TestSubmissionThatIsCutOffSaysHowToCompleteIt(t *testing.T) {
 		}
 	}
 	// The plane may have the second part, but not the third.
-	if record := b.Plane.Submissions().Of("b")[0]; len(record.Machines) != 2*accepted || len(record.Missed) != 20-2*accepted {
+	if record := b.Store.Records().Of("b")[0]; len(record.Machines) != 2*accepted || len(record.Missed) != 20-2*accepted {
 		t.Errorf("the record has %d machines and misses %d", len(record.Machines), len(record.Missed))
 	}
 }
@@ -235,7 +236,7 @@ func TestLongIDsStayValidAndDifferent(t *testing.T) {
 func TestRetryNeedsSameValues(t *testing.T) {
 	env := map[string]wire.Exact{"WORD": "hushed"}
 	input := []byte("hushed")
-	record := &operator.Submission{Batch: "b"}
+	record := &Submission{Batch: "b"}
 	Values{env, input}.describe(record)
 	for want, values := range map[string]Values{
 		"":                         {env, input},

@@ -12,7 +12,6 @@ import (
 
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/protocol/wire"
-	"fleet.example/fleet/core/workstation/operator"
 )
 
 // Values are the parts of an order that may be secrets. fleet never stores them.
@@ -25,7 +24,7 @@ type Values struct {
 func (Values) Format(f fmt.State, _ rune) { fmt.Fprint(f, "[values]") }
 
 // describe stores the names of the variables and the digests in a record.
-func (v Values) describe(s *operator.Submission) {
+func (v Values) describe(s *Submission) {
 	if len(v.Env) == 0 && len(v.Input) == 0 {
 		return
 	}
@@ -36,7 +35,7 @@ func (v Values) describe(s *operator.Submission) {
 }
 
 // Match returns a usage error unless these are the values of the recorded submission.
-func (v Values) Match(s *operator.Submission) error {
+func (v Values) Match(s *Submission) error {
 	var missing, added []string
 	for _, name := range s.Variables {
 		if _, given := v.Env[name]; !given {

@@ -8,7 +8,6 @@ import (
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/protocol/wire"
-	"fleet.example/fleet/core/workstation/operator"
 )
 
 // UsualExpiry is how long an order waits for its machine without --expires.
@@ -34,7 +33,7 @@ func (o *Window) ExpiresFlag() command.Flag {
 }
 
 // Apply stores the window in w. For a retry, w has the window of the earlier round, and the flags override it.
-func (o *Window) Apply(w *operator.Work, now time.Time) error {
+func (o *Window) Apply(w *Work, now time.Time) error {
 	var err error
 	if o.NotBeforeSet {
 		if w.NotBefore, _, err = parseTime(o.notBefore, now); err != nil {
@@ -77,7 +76,7 @@ func (o *Window) checkPassed(start, now time.Time) error {
 
 const maxOrderDays = int(wire.MaxOrderLife / (24 * time.Hour))
 
-func (o *Window) applyExpiry(w *operator.Work, now time.Time) error {
+func (o *Window) applyExpiry(w *Work, now time.Time) error {
 	if !o.ExpiresSet {
 		if !w.Until.IsZero() && !w.Until.After(now) {
 			return fault.Usagef("the window of the batch closed at %s", w.Until.Local().Format(time.DateTime)).

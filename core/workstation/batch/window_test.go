@@ -7,7 +7,6 @@ import (
 
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/protocol/wire"
-	"fleet.example/fleet/core/workstation/operator"
 )
 
 var noon = time.Date(2027, 1, 31, 12, 0, 0, 0, time.FixedZone("", 2*60*60))
@@ -18,7 +17,7 @@ func window(notBefore, expires string) *Window {
 
 func TestNotBeforeHasThreeForms(t *testing.T) {
 	for _, text := range []string{"10h", "2027-01-31 22:00", "2027-01-31T22:00:00", "2027-01-31T20:00:00Z", "2027-01-31T21:00+01:00"} {
-		var w operator.Work
+		var w Work
 		err := window(text, "").Apply(&w, noon)
 		if err != nil || w.NotBefore.Sub(noon) != 10*time.Hour || w.Life != 10*time.Hour+UsualExpiry {
 			t.Errorf("%q: %+v, %v", text, w, err)
@@ -35,7 +34,7 @@ func TestImpossibleWindowIsRefused(t *testing.T) {
 		"omit --not-before":   window("2026-02-01", ""),
 		"neither a duration":  window("tonight", ""),
 	} {
-		f := fault.Of(o.Apply(new(operator.Work), noon))
+		f := fault.Of(o.Apply(new(Work), noon))
 		if f == nil || f.Exit != fault.Usage || !strings.Contains(f.Msg+f.Hint, want) {
 			t.Errorf("%+v: %v", o, f)
 		}
@@ -44,7 +43,7 @@ func TestImpossibleWindowIsRefused(t *testing.T) {
 
 func TestOpenWindowStartsAtOnce(t *testing.T) {
 	for _, o := range []*Window{window("2027-01-31T02:00", "2027-01-31T14:00"), window("2027-01-31T11:59", ""), window("0", "")} {
-		var w operator.Work
+		var w Work
 		err := o.Apply(&w, noon)
 		if err != nil || !w.NotBefore.IsZero() {
 			t.Errorf("%+v: %+v, %v", o, w, err)
@@ -53,7 +52,7 @@ func TestOpenWindowStartsAtOnce(t *testing.T) {
 }
 
 func TestRetryStaysInWindow(t *testing.T) {
-	var first operator.Work
+	var first Work
 	if err := window("1h", "3h").Apply(&first, noon); err != nil {
 		t.Fatal(err)
 	}
@@ -75,7 +74,7 @@ func FuzzWindow(f *testing.F) {
 	f.Add("2027-02-01", "65535d")
 	f.Add("0001-01-01T00:00:00Z", "2027-02-01 03:00")
 	f.Fuzz(func(t *testing.T, notBefore, expires string) {
-		var w operator.Work
+		var w Work
 		if window(notBefore, expires).Apply(&w, noon) != nil {
 			return
 		}

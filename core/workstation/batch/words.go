@@ -6,7 +6,6 @@ import (
 	"time"
 
 	"fleet.example/fleet/core/protocol/wire"
-	"fleet.example/fleet/core/workstation/operator"
 )
 
 // words is a part of a command line.
@@ -38,7 +37,7 @@ func (w *words) addSeconds(flag string, seconds int64) {
 }
 
 // optionWords returns wire.BatchRecord.Options.
-func optionWords(s *operator.Submission) []string {
+func optionWords(s *Submission) []string {
 	var w words
 	work := s.Work
 	if r := work.Release; r != nil {
@@ -58,7 +57,7 @@ func optionWords(s *operator.Submission) []string {
 	w.addIf(work.Alone, "--alone")
 	w.addIf(work.Repair, "--repair")
 	if phases := work.Phases; phases != nil {
-		for _, script := range scriptsOf(operator.Work{Phases: phases}) {
+		for _, script := range scriptsOf(Work{Phases: phases}) {
 			w.addExact("--"+script.Phase, script.Name)
 		}
 		w.addSeconds("--within", phases.WithinS)
@@ -94,7 +93,7 @@ func selectorWords(f *wire.MachineFilter) []string {
 }
 
 // scriptsOf returns wire.BatchRecord.Scripts.
-func scriptsOf(work operator.Work) (scripts []wire.RecordedScript) {
+func scriptsOf(work Work) (scripts []wire.RecordedScript) {
 	add := func(phase string, s *wire.OrderScript) {
 		if s != nil {
 			scripts = append(scripts, wire.RecordedScript{Phase: phase, Name: s.Name, Text: wire.Exact(s.Content)})

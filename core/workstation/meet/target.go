@@ -17,6 +17,7 @@ import (
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/secret"
 	"fleet.example/fleet/core/system/backoff"
+	"fleet.example/fleet/core/workstation/batch"
 	"fleet.example/fleet/core/workstation/batch/follow"
 	"fleet.example/fleet/core/workstation/fanout"
 	"fleet.example/fleet/core/workstation/operator"
@@ -147,14 +148,14 @@ func (t *target) watching(ctx context.Context, first bool, connect func(context.
 // askOnce returns an error if the plane says that the meeting is over. Its depot may have been replaced since. It also
 // gives up if both the depot and the plane refuse the person, as they do after fleet team rm.
 func (t *target) askOnce(ctx context.Context, first bool, fromDepot error) error {
-	_, client, err := operator.Connect(t.call)
+	p, client, err := operator.Connect(t.call)
 	if err != nil {
 		return nil
 	}
 	defer client.Close()
 	ctx, cancel := context.WithTimeout(ctx, withdrawWithin)
 	defer cancel()
-	o, err := client.Order(ctx, t.meeting.Machine, t.meeting.Order)
+	o, err := batch.NewResults(p, client).Order(ctx, t.meeting.Machine, t.meeting.Order)
 	if err != nil && !first && fault.Of(err).Code == wire.CodeLoginRequired && fault.Of(fromDepot).Code == "depot_refused" {
 		return t.ended(errors.New("the depot refuses you, and the plane no longer accepts your login"))
 	}
@@ -167,15 +168,17 @@ func (t *target) watch(ctx context.Context, first bool) error {
 		return nil
 	}
 	deadline := time.Now().Add(comeWithin)
-	_, client, unconnected := operator.Connect(t.call)
+	p, client, unconnected := operator.Connect(t.call)
+	var results batch.Results
 	if unconnected == nil {
+		results = batch.NewResults(p, client)
 		defer client.Close()
 	}
 	pauses := backoff.Pauses{First: askPlaneAfter, Limit: 2 * time.Second}
 	for time.Now().Before(deadline) {
 		if unconnected == nil {
 			asking, cancel := context.WithDeadline(ctx, deadline)
-			o, err := client.Order(asking, t.meeting.Machine, t.meeting.Order)
+			o, err := results.Order(asking, t.meeting.Machine, t.meeting.Order)
 			cancel()
 			if err == nil && o.State == wire.OrderWaiting && time.Now().Before(o.ExpiresAt.Time) {
 				deadline = time.Now().Add(comeWithin)

@@ -1,6 +1,7 @@
 package operator
 
 import (
+	"encoding/json"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -10,6 +11,7 @@ import (
 
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/system/durable"
 	"fleet.example/fleet/core/system/place/workstation"
 )
 
@@ -145,4 +147,23 @@ func (d Dirs) owned(dir string) error {
 func Exists(path string) bool {
 	_, err := os.Lstat(path)
 	return err == nil
+}
+
+// subdir returns a private subdirectory for this plane's state, creating it if necessary.
+func (p *Plane) subdir(name string) (string, error) {
+	if p.noState != nil {
+		return "", p.noState
+	}
+	return Dirs{UID: os.Getuid()}.private(p.file(name))
+}
+
+func writeJSON(path string, v any) error {
+	b, err := json.Marshal(v)
+	if err == nil {
+		err = durable.WriteFile(path, append(b, '\n'), 0o600)
+	}
+	if err != nil {
+		return fmt.Errorf("cannot write state: %w", err)
+	}
+	return nil
 }

@@ -22,7 +22,7 @@
 //   - `planes/ID/machine-keys/`, `order-tickets/`, `passes-proofs`: what fleet needs to verify what machines sign.
 //   - `planes/ID/uploads/`: the keys to the files that this computer has put into a depot, and the right to free them.
 //   - `planes/ID/orders/`: commands, scripts and selectors of the orders that this computer submitted in the last 30
-//     days.
+//     days. Package batch defines these files, and those of tickets and uploads.
 //   - `planes/ID/team.json`, `team-machines.json`: the path of the team's directory, the commands that the person
 //     allowed, and which links came from the team.
 //   - `planes/ID/team-pending/`: changes that are not in the team's directory yet.

@@ -10,11 +10,11 @@ import (
 	"fleet.example/fleet/core/system/durable"
 )
 
-// keyDir has a keyRecord for each machine whose signing key this computer has learned itself.
+// keyDir has a KeyRecord for each machine whose signing key this computer has learned itself.
 const keyDir = "machine-keys"
 
-// keyRecord takes precedence over the team's entry until that entry's key changes.
-type keyRecord struct {
+// KeyRecord is a machine's signing key. This computer's own record takes precedence over the team's entry until that entry's key changes.
+type KeyRecord struct {
 	Key   machinekey.Public `json:"key"`   // empty if the machine is known to sign nothing
 	Since time.Time         `json:"since"` // when this computer has learned the key
 }
@@ -22,11 +22,12 @@ type keyRecord struct {
 // MachineKey returns the recorded signing key of a machine: this computer's, or else the team's. It is empty if there is
 // none. It never comes from the plane (R37).
 func (p *Plane) MachineKey(machine string) (machinekey.Public, error) {
-	record, err := p.keyRecord(machine)
+	record, err := p.KeyRecord(machine)
 	return record.Key, err
 }
 
-func (p *Plane) keyRecord(machine string) (record keyRecord, err error) {
+// KeyRecord is like MachineKey, but also says since when this computer has the key.
+func (p *Plane) KeyRecord(machine string) (record KeyRecord, err error) {
 	if !wire.IsMachineID(machine) {
 		return record, nil
 	}
@@ -34,22 +35,9 @@ func (p *Plane) keyRecord(machine string) (record keyRecord, err error) {
 	if err != nil {
 		return record, err
 	}
-	record = keyRecord{Key: shared[machine].Key, Since: shared[machine].KeySince}
+	record = KeyRecord{Key: shared[machine].Key, Since: shared[machine].KeySince}
 	err = durable.ReadJSON(p.file(keyDir, machine), &record)
 	return record, err
-}
-
-// OrderSigner returns the key that must have signed for an order. It is empty if no key is recorded. It is also empty if
-// this computer has submitted the order before it had the key, because an older agent may have run it.
-func (p *Plane) OrderSigner(machine, batch, order string) (machinekey.Public, error) {
-	record, err := p.keyRecord(machine)
-	if err != nil || record.Key == "" {
-		return "", err
-	}
-	if at := p.submittedAt(machine, batch, order); !at.IsZero() && at.Before(record.Since) {
-		return "", nil
-	}
-	return record.Key, nil
 }
 
 // KeepMachineKey records a key that is proven to be the machine's, also for the team. An empty key says that the machine
@@ -80,10 +68,10 @@ func (p *Plane) changeMachineKey(machine string, key machinekey.Public) error {
 	if err := p.noteForChainedTeam(TeamChange{Kind: ChangeKey, Subject: machine}); err != nil {
 		return err
 	}
-	return p.writeMachineKey(machine, keyRecord{key, time.Now().Truncate(time.Millisecond)})
+	return p.writeMachineKey(machine, KeyRecord{key, time.Now().Truncate(time.Millisecond)})
 }
 
-func (p *Plane) writeMachineKey(machine string, record keyRecord) error {
+func (p *Plane) writeMachineKey(machine string, record KeyRecord) error {
 	dir, err := p.subdir(keyDir)
 	if err != nil {
 		return err
@@ -94,7 +82,7 @@ func (p *Plane) writeMachineKey(machine string, record keyRecord) error {
 // copyMachineKeys copies the keys from another Plane's state, without overwriting existing ones.
 func (p *Plane) copyMachineKeys(from *Plane) error {
 	if Exists(from.file(proofsFile)) {
-		if err := p.expectProofs(); err != nil {
+		if err := p.ExpectProofs(); err != nil {
 			return err
 		}
 	}
@@ -102,7 +90,7 @@ func (p *Plane) copyMachineKeys(from *Plane) error {
 		if Exists(p.file(keyDir, machine)) {
 			continue
 		}
-		record, err := from.keyRecord(machine)
+		record, err := from.KeyRecord(machine)
 		if err != nil {
 			return err
 		}
@@ -111,4 +99,22 @@ func (p *Plane) copyMachineKeys(from *Plane) error {
 		}
 	}
 	return nil
+}
+
+// proofsFile exists if the plane is known to pass on the signatures of results, which a released plane drops. Nothing
+// that the plane says removes the file, so it cannot switch the check off by posing as an old one.
+const proofsFile = "passes-proofs"
+
+// ExpectProofs records that the plane passes on the signatures of results.
+func (p *Plane) ExpectProofs() error {
+	if p.noState != nil || Exists(p.file(proofsFile)) {
+		return nil
+	}
+	return durable.WriteFile(p.file(proofsFile), nil, 0o600)
+}
+
+// ExpectsProofs reports whether a result without any signature is suspect. A team with a chain needs a plane that passes
+// on signatures.
+func (p *Plane) ExpectsProofs() bool {
+	return Exists(p.file(proofsFile)) || Exists(p.file(teamChainedFile))
 }

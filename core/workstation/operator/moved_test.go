@@ -31,13 +31,13 @@ func TestStateIsKeptAfterPlaneMoves(t *testing.T) {
 				return p
 			}
 			a, argv, head := move(nil, "https://a.example"), []wire.Exact{"backup"}, wire.AuditHead{Seq: 7, Hash: "ab"}
-			if err := errors.Join(a.KeepSubmission(submissionOf("first", id, argv)), a.SetAuditHead(ctx, head),
+			if err := errors.Join(a.BatchDirs().Records.WriteJSON("first", argv), a.SetAuditHead(ctx, head),
 				a.KeepURLs(ctx, "", "https://also.example"), a.SaveLink(ctx, Link{Machine: id, Host: "box"})); err != nil {
 				t.Fatal(err)
 			}
 			b := move(a, "https://b.example")
-			if got := commandOf(b, id, "first"); !slices.Equal(got, argv) {
-				t.Errorf("the command of the order is %q", got)
+			if got := b.BatchDirs().Records.Files(); !slices.Equal(got, []string{"first"}) {
+				t.Errorf("the records are %q", got)
 			}
 			if got := b.AuditHead(); got != head {
 				t.Errorf("the verified audit entry is %+v", got)
@@ -45,11 +45,11 @@ func TestStateIsKeptAfterPlaneMoves(t *testing.T) {
 			if u, err := b.URLs(); !slices.Contains(u.Known, "https://also.example") {
 				t.Errorf("the known URLs are %q, %v", u.Known, err)
 			}
-			if err := b.KeepSubmission(submissionOf("second", id, argv)); err != nil {
+			if err := b.BatchDirs().Records.WriteJSON("second", argv); err != nil {
 				t.Fatal(err)
 			}
-			if got := commandOf(move(b, "https://a.example"), id, "second"); !slices.Equal(got, argv) {
-				t.Errorf("after the plane has moved back, the command is %q", got)
+			if got := move(b, "https://a.example").BatchDirs().Records.Files(); !slices.Equal(got, []string{"first", "second"}) {
+				t.Errorf("after the plane has moved back, the records are %q", got)
 			}
 		})
 	}

@@ -25,8 +25,7 @@ func Connect(c *command.Call) (*Plane, *planeclient.Client, error) {
 	if err != nil {
 		return nil, nil, err
 	}
-	client, err := planeclient.New(planeclient.Options{URL: p.URL(), RootsPEM: p.RootsPEM(), Token: token, Automation: GlobalsOf(c).TokenFile != "", Context: c.Context(),
-		Judge: p.JudgeResult})
+	client, err := planeclient.New(planeclient.Options{URL: p.URL(), RootsPEM: p.RootsPEM(), Token: token, Automation: GlobalsOf(c).TokenFile != "", Context: c.Context()})
 	return p, client, err
 }
 

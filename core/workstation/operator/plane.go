@@ -36,7 +36,6 @@ type Plane struct {
 	sharedLinks *linkStore // replaces ownLinks within a command
 	addressed   addressIndex
 	team        planeTeam
-	tickets     ticketIndex
 }
 
 type planeRecord struct {
@@ -135,7 +134,7 @@ func (d Dirs) SaveLogin(ctx context.Context, url, rootsPEM, key string, a wire.L
 		return durable.WriteFile(p.file("session"), []byte(a.Token+"\n"), 0o600)
 	})
 	if err == nil && slices.Contains(a.Features, wire.FeatureProofs) {
-		err = p.expectProofs()
+		err = p.ExpectProofs()
 	}
 	if err != nil {
 		return nil, err
@@ -156,7 +155,7 @@ func (p *Plane) inherit(ctx context.Context, first bool) {
 			p.copyTeam(other)
 		}
 		p.copyAddresses(other)
-		p.copySubmitted(other)
+		p.BatchDirs().copyFrom(other.BatchDirs())
 		if !first {
 			continue
 		}
@@ -356,7 +355,7 @@ func (p *Plane) Follow(ctx context.Context, d Dirs, url string) error {
 	if err := n.copyTeam(p); err != nil {
 		return fmt.Errorf("cannot copy the choice of a team for the plane's new URL: %w", err)
 	}
-	n.copySubmitted(p) // ignore errors: fleet can show an order without its recorded command
+	n.BatchDirs().copyFrom(p.BatchDirs()) // ignore errors: fleet can show an order without its recorded command
 	if err := n.update(ctx, "plane.json", &n.rec, func() error {
 		n.rec = p.rec
 		n.rec.URL = url

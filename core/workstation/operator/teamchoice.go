@@ -198,7 +198,7 @@ func (p *Plane) keepMachine(id string, m sharedMachine) error {
 	if err := p.writeAddress(id, address); err != nil {
 		return err
 	}
-	key, err := p.keyRecord(id)
+	key, err := p.KeyRecord(id)
 	if err == nil && key.Key != "" {
 		err = p.writeMachineKey(id, key)
 	}

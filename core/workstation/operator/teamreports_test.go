@@ -5,24 +5,32 @@ import (
 
 	"fleet.example/fleet/core/protocol/machinekey"
 	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/secret"
 )
 
 func TestPlaneCannotAlterConfirmation(t *testing.T) { // R49
-	r := newResults(t)
-	r.must(r.KeepMachineKey(r.machine, r.key.Public()))
+	p := &Plane{dir: t.TempDir()}
+	machine := wire.NewMachineID()
+	own, _ := machinekey.Derive(secret.Of("seed"), "one")
+	other, _ := machinekey.Derive(secret.Of("seed"), "two")
+	if err := p.KeepMachineKey(machine, own.Public()); err != nil {
+		t.Fatal(err)
+	}
 	report := func(key *machinekey.Key) wire.MachineSigners {
 		s := wire.MachineSigners{Incomplete: true, Signers: []wire.ReportedSigner{{Fingerprint: "a", Kind: wire.SignerFull}, {Fingerprint: "b"}},
 			Team: &wire.TeamReport{List: "old", Logins: []string{"c"}}}
-		signature, err := key.Sign(machinekey.Signers, r.machine, s.Statement())
-		r.must(err)
+		signature, err := key.Sign(machinekey.Signers, machine, s.Statement())
+		if err != nil {
+			t.Fatal(err)
+		}
 		s.Team.Signature = signature
 		return s
 	}
-	if r.ConfirmedList(r.machine, report(r.key)) == nil {
+	if p.ConfirmedList(machine, report(own)) == nil {
 		t.Fatal("the machine's own report confirms nothing")
 	}
 	for name, alter := range map[string]func(*wire.MachineSigners){
-		"another key":     func(s *wire.MachineSigners) { *s = report(r.other) },
+		"another key":     func(s *wire.MachineSigners) { *s = report(other) },
 		"no signature":    func(s *wire.MachineSigners) { s.Team.Signature = nil },
 		"another list":    func(s *wire.MachineSigners) { s.Team.List = "new" },
 		"a hidden signer": func(s *wire.MachineSigners) { s.Signers = s.Signers[:1] },
@@ -30,8 +38,8 @@ func TestPlaneCannotAlterConfirmation(t *testing.T) { // R49
 		"a hidden login":  func(s *wire.MachineSigners) { s.Team.Logins = nil },
 		"a complete list": func(s *wire.MachineSigners) { s.Incomplete = false },
 	} {
-		s := report(r.key)
-		if alter(&s); r.ConfirmedList(r.machine, s) != nil {
+		s := report(own)
+		if alter(&s); p.ConfirmedList(machine, s) != nil {
 			t.Errorf("a report with %s counts", name)
 		}
 	}

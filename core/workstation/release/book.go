@@ -125,7 +125,7 @@ func Open(ctx context.Context, client *batch.Client) (*Book, error) {
 	if err != nil {
 		return nil, err
 	}
-	report, err := client.Client.Releases(ctx)
+	report, err := client.Results.Releases(ctx)
 	if err != nil {
 		return nil, err
 	}

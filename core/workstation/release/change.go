@@ -117,7 +117,7 @@ func (b *Book) Remove(ctx context.Context, r *Release) (Sent, error) {
 	if err := b.requireFull("fleet release rm"); err != nil {
 		return Sent{}, err
 	}
-	work := &body{Work: operator.Work{Argv: []wire.Exact{"true"}, InTurn: true, Life: wire.MaxOrderLife}}
+	work := &body{Work: batch.Work{Argv: []wire.Exact{"true"}, InTurn: true, Life: wire.MaxOrderLife}}
 	v, err := b.newVersion(ctx, r, "", work)
 	if err != nil {
 		return Sent{}, err
@@ -176,7 +176,7 @@ func (b *Book) Holds(ctx context.Context, r *Release) (reasons []string, err err
 	return slices.Compact(reasons), nil
 }
 
-func describeWork(w operator.Work) string {
+func describeWork(w batch.Work) string {
 	if len(w.Script) > 0 {
 		return fmt.Sprintf("the script %s (SHA-256 %.16s…)", printable.Line(string(w.Argv[0])), wire.ScriptDigest(w.Script))
 	}

@@ -13,7 +13,7 @@ import (
 	"fleet.example/fleet/core/depot"
 	"fleet.example/fleet/core/protocol/teamlist"
 	"fleet.example/fleet/core/protocol/wire"
-	"fleet.example/fleet/core/workstation/operator"
+	"fleet.example/fleet/core/workstation/batch"
 )
 
 // shelfPrefix begins the names of all objects.
@@ -112,7 +112,7 @@ type setID struct {
 
 // body is the sealed part of a version.
 type body struct {
-	Work     operator.Work         `json:"work"`
+	Work     batch.Work            `json:"work"`
 	Env      map[string]wire.Exact `json:"env,omitempty"`
 	Input    []byte                `json:"input,omitempty"`
 	Pacing   wire.Pacing           `json:"pacing"`

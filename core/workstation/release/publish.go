@@ -145,7 +145,7 @@ func (b *Book) chooseEntries(ctx context.Context, v *Version, draft Draft) error
 		return err
 	}
 	v.setID, v.opened.Work.Each = before.setID, before.EachName
-	if slices.ContainsFunc(v.opened.Work.Files, func(name operator.FileName) bool { return name.String() == string(v.EachName) }) {
+	if slices.ContainsFunc(v.opened.Work.Files, func(name batch.FileName) bool { return name.String() == string(v.EachName) }) {
 		return fault.Usagef("--file and the entries of %s both have the last name %s", r.Name, string(v.EachName))
 	}
 	return b.checkEntries(before)

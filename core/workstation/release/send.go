@@ -88,7 +88,7 @@ func (b *Book) continueIn(ctx context.Context, d *delivery, live *wire.Batch) er
 	r.Round = live.Round
 	r.Members = map[string]bool{}
 	d.job().FirstOrder = live.ID
-	err := b.client.Client.EachOrder(ctx, wire.OrderFilter{Batch: live.ID, Submitter: live.Submitter}, func(o wire.OrderRecord, _ int) error {
+	err := b.client.Results.EachOrder(ctx, wire.OrderFilter{Batch: live.ID, Submitter: live.Submitter}, func(o wire.OrderRecord, _ int) error {
 		r.Members[o.Machine] = true
 		return nil
 	})

@@ -90,7 +90,7 @@ func (b *Book) judgeBatch(ctx context.Context, v *Version, j *judgement) error {
 // hasFailure reports whether a machine has failed. The counts of a batch also include the orders that have expired, which
 // say nothing about a version.
 func (b *Book) hasFailure(ctx context.Context, live *wire.Batch) (failed bool, _ error) {
-	err := b.client.Client.EachOrder(ctx, wire.OrderFilter{Batch: live.ID, Submitter: live.Submitter}, func(o wire.OrderRecord, _ int) error {
+	err := b.client.Results.EachOrder(ctx, wire.OrderFilter{Batch: live.ID, Submitter: live.Submitter}, func(o wire.OrderRecord, _ int) error {
 		failed = failed || o.Failed() && !standing.HasExpired(&o)
 		return nil
 	})
@@ -108,7 +108,7 @@ func (b *Book) isProved(ctx context.Context, v *Version, live *wire.Batch) (bool
 	need := max(v.Canary, 1)
 	proved := map[string]bool{}
 	inRound := 0
-	err := b.client.Client.EachOrder(ctx, wire.OrderFilter{Batch: live.ID, Submitter: live.Submitter}, func(o wire.OrderRecord, _ int) error {
+	err := b.client.Results.EachOrder(ctx, wire.OrderFilter{Batch: live.ID, Submitter: live.Submitter}, func(o wire.OrderRecord, _ int) error {
 		if !ids[o.ID] {
 			return nil
 		}

@@ -269,7 +269,7 @@ func (s *syncRun) Finish(ctx context.Context, client *batch.Client, ordered []fo
 	if filter.Batch == "" {
 		return nil
 	}
-	_ = client.Client.EachOrder(ctx, filter, func(o wire.OrderRecord, _ int) error {
+	_ = client.Results.EachOrder(ctx, filter, func(o wire.OrderRecord, _ int) error {
 		if m, isOrdered := machines[o.Machine]; isOrdered && o.Succeeded() {
 			s.opts.noteGiven(m)
 		}

@@ -7,16 +7,16 @@ import (
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/fault/tooold"
 	"fleet.example/fleet/core/protocol/wire"
-	"fleet.example/fleet/core/workstation/operator"
+	"fleet.example/fleet/core/workstation/batch"
 )
 
 // Order is the order for one machine.
 type Order struct {
-	operator.Work
-	Kind     string              // see wire.BatchAbout; the default is wire.KindUpkeep
-	Bring    operator.LocalFiles // in the place of Work.Files
-	Input    []byte              // the standard input
-	Needless string              // says why the machine needs no order, unless Work replaces one that waits
+	batch.Work
+	Kind     string           // see wire.BatchAbout; the default is wire.KindUpkeep
+	Bring    batch.LocalFiles // in the place of Work.Files
+	Input    []byte           // the standard input
+	Needless string           // says why the machine needs no order, unless Work replaces one that waits
 	// RollsBack means that the machine may run an agent that signs nothing afterwards.
 	RollsBack bool
 }
@@ -31,7 +31,7 @@ func AgentdOrder(args ...string) Order {
 
 // ShellOrder returns an order that runs a script with these arguments.
 func ShellOrder(script string, args ...string) Order {
-	work := operator.Work{InTurn: true, TimeoutS: int64(orderLimit.Seconds())}
+	work := batch.Work{InTurn: true, TimeoutS: int64(orderLimit.Seconds())}
 	for _, word := range append([]string{"/bin/sh", "-c", script, "agentd"}, args...) {
 		work.Argv = append(work.Argv, wire.Exact(word))
 	}

@@ -15,7 +15,6 @@ import (
 	"fleet.example/fleet/core/workstation/batch"
 	"fleet.example/fleet/core/workstation/batch/follow"
 	"fleet.example/fleet/core/workstation/fanout"
-	"fleet.example/fleet/core/workstation/operator"
 	"fleet.example/fleet/core/workstation/reach"
 )
 
@@ -33,8 +32,8 @@ type orOrder struct {
 	rows   map[string]wire.Machine // by ID
 	// awaitsAlone has the machines for which an order waits that runs alone, as that of an update does.
 	awaitsAlone map[string]bool
-	window      operator.Work // holds only the expiry time
-	kind        string        // the Order.Kind of the jobs
+	window      batch.Work // holds only the expiry time
+	kind        string     // the Order.Kind of the jobs
 }
 
 // run calls selected() once r.client is open.
@@ -95,7 +94,7 @@ func (r *orOrder) findWaiting(ctx context.Context) error {
 		if order, _ := r.change.AsOrder(m.Agent); order.Needless == "" || m.Orders.Waiting == 0 {
 			continue
 		}
-		return r.client.Client.EachOrder(ctx, wire.OrderFilter{State: wire.OrderWaiting}, func(o wire.OrderRecord, _ int) error {
+		return r.client.Results.EachOrder(ctx, wire.OrderFilter{State: wire.OrderWaiting}, func(o wire.OrderRecord, _ int) error {
 			if _, selected := r.rows[o.Machine]; selected && o.Alone {
 				r.awaitsAlone[o.Machine] = true
 			}

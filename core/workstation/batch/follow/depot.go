@@ -45,11 +45,11 @@ type Depot struct {
 }
 
 // NewDepot returns the reader for a depot, or nil if d is nil.
-func NewDepot(d *operator.Depot, plane Plane, state *operator.Plane) *Depot {
+func NewDepot(d *operator.Depot, plane Plane, state *operator.Plane, signer func(machine, batch, order string) (machinekey.Public, error)) *Depot {
 	if d == nil {
 		return nil
 	}
-	return &Depot{Storage: d, Key: d.Key, KeyAdvice: d.KeyAdvice, Plane: plane, Address: state.Address, Signer: state.OrderSigner,
+	return &Depot{Storage: d, Key: d.Key, KeyAdvice: d.KeyAdvice, Plane: plane, Address: state.Address, Signer: signer,
 		OneTime: state.OneTimeKeys, Skip: map[string]bool{}}
 }
 

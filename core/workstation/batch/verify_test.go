@@ -1,4 +1,4 @@
-package operator
+package batch
 
 import (
 	"testing"
@@ -13,7 +13,7 @@ import (
 // results is a computer and one machine.
 type results struct {
 	*testing.T
-	*Plane
+	*Store
 	machine    string
 	key, other *machinekey.Key
 }
@@ -21,7 +21,7 @@ type results struct {
 func newResults(t *testing.T) results {
 	key, _ := machinekey.Derive(secret.Of("seed"), "one")
 	other, _ := machinekey.Derive(secret.Of("seed"), "two")
-	return results{t, &Plane{dir: t.TempDir()}, wire.NewMachineID(), key, other}
+	return results{t, newStore(t), wire.NewMachineID(), key, other}
 }
 
 func (r results) must(err error) {
@@ -33,7 +33,7 @@ func (r results) must(err error) {
 
 func (r results) submit(id string, in time.Duration) order.Ticket {
 	ticket := order.Ticket{Digest: "digest of " + id, Challenge: "challenge of " + id}
-	r.must(r.KeepTickets(&Tickets{Order: id, At: time.Now().Add(in), Machines: map[string]order.Ticket{r.machine: ticket}}))
+	r.must(r.keepTickets(&Tickets{Order: id, At: time.Now().Add(in), Machines: map[string]order.Ticket{r.machine: ticket}}))
 	return ticket
 }
 
@@ -46,20 +46,20 @@ func (r results) proof(key *machinekey.Key, id string, ticket order.Ticket, exit
 // believes reports whether the plane's claim of a success stands.
 func (r results) believes(id string, proof wire.ResultProof) bool {
 	o := wire.OrderRecord{Machine: r.machine, ID: id, Batch: "any", State: wire.OrderDone, Exit: new(0), Proof: proof}
-	r.must(r.JudgeResult(&o))
+	r.must(r.verifyResult(&o))
 	return o.Succeeded()
 }
 
 func (r results) wantKey(want machinekey.Public) {
 	r.Helper()
-	if got, err := r.MachineKey(r.machine); got != want || err != nil {
+	if got, err := r.plane.MachineKey(r.machine); got != want || err != nil {
 		r.Errorf("the recorded key is %q, want %q: %v", got, want, err)
 	}
 }
 
 func TestOnlySignedResultIsSuccess(t *testing.T) { // R48
 	r := newResults(t)
-	r.must(r.KeepMachineKey(r.machine, r.key.Public()))
+	r.must(r.plane.KeepMachineKey(r.machine, r.key.Public()))
 	r.submit("earlier", -time.Hour)
 	ticket := r.submit("a.1", time.Hour)
 	if !r.believes("a.1", wire.ResultProof{}) {
@@ -101,9 +101,39 @@ func TestResultTeachesKeyOnlyWithChallenge(t *testing.T) { // R48
 	r.believes("a", genuine)
 	r.wantKey(r.key.Public())
 
-	r.must(r.ForgetMachineKey(r.machine))
+	r.must(r.plane.ForgetMachineKey(r.machine))
 	r.believes("a", genuine) // it is from before the rollback
 	r.wantKey("")
 	r.believes("b", r.proof(r.key, "b", r.submit("b", time.Hour), 0))
 	r.wantKey(r.key.Public())
+}
+
+func TestKeyBindsLaterOrdersUntilAgentStopsSigning(t *testing.T) { // R39
+	store := newStore(t)
+	machine := wire.NewMachineID()
+	key, _ := machinekey.Derive(secret.Of("seed"), "one")
+	learn := func(id wire.Identity) {
+		if _, err := store.plane.LearnAddress(machine, id); err != nil {
+			t.Fatal(err)
+		}
+	}
+	expect := func(order string, want machinekey.Public) {
+		t.Helper()
+		if got, err := store.OrderSigner(machine, order, order); got != want || err != nil {
+			t.Errorf("order %s needs %q, want %q: %v", order, got, want, err)
+		}
+	}
+	for order, from := range map[string]time.Duration{"earlier": -time.Hour, "later": time.Hour} {
+		s := &Submission{Batch: order, Order: order, FirstOrder: order, At: time.Now().Add(from), Machines: []string{machine}, Work: Work{Argv: []wire.Exact{"true"}}}
+		if err := store.keepRecord(&LocalRecord{Submission: *s}); err != nil {
+			t.Fatal(err)
+		}
+	}
+	learn(wire.Identity{OrderAudience: "a", OrderRecipient: "r", SigningKey: string(key.Public())})
+	learn(wire.Identity{}) // an agent that has just started
+	expect("earlier", "")
+	expect("later", key.Public())
+	expect("of-a-colleague", key.Public())
+	learn(wire.Identity{OrderAudience: "a", OrderRecipient: "r"})
+	expect("later", "")
 }

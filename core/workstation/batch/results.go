@@ -1,0 +1,108 @@
+package batch
+
+import (
+	"context"
+
+	"fleet.example/fleet/core/client/planeclient"
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/workstation/operator"
+)
+
+// Results reads orders from the plane, and verifies each result with the key of its machine (R48). Package planeclient
+// returns orders only as planeclient.Unverified, and this file alone opens them. Results is safe for concurrent use.
+type Results struct {
+	client *planeclient.Client
+	store  *Store
+}
+
+// NewResults returns the Results of a plane, for a caller that has no Finder.
+func NewResults(p *operator.Plane, client *planeclient.Client) Results {
+	return Results{client, NewStore(p)}
+}
+
+// Order returns one order.
+func (r Results) Order(ctx context.Context, machine, id string) (wire.OrderRecord, error) {
+	return r.verifyOrder(r.client.Order(ctx, machine, id))
+}
+
+// CancelOrder cancels an order that is still waiting.
+func (r Results) CancelOrder(ctx context.Context, machine, id string) (wire.OrderRecord, error) {
+	return r.verifyOrder(r.client.CancelOrder(ctx, machine, id))
+}
+
+// EachOrder is planeclient.Client.EachOrder with verified results.
+func (r Results) EachOrder(ctx context.Context, f wire.OrderFilter, each func(o wire.OrderRecord, memory int) error) error {
+	return r.client.EachOrder(ctx, f, func(answer planeclient.Unverified[wire.OrderRecord], memory int) error {
+		o, err := r.verifyOrder(answer, nil)
+		if err != nil {
+			return err
+		}
+		return each(o, memory)
+	})
+}
+
+// Orders returns all orders that the filter selects, newest first.
+func (r Results) Orders(ctx context.Context, f wire.OrderFilter) ([]wire.OrderRecord, error) {
+	answer, err := r.client.Orders(ctx, f)
+	if err != nil {
+		return nil, err
+	}
+	orders := answer.WithoutVerifying()
+	if err := r.verifyAll(orders); err != nil {
+		return nil, err
+	}
+	return orders, nil
+}
+
+// Releases is planeclient.Client.Releases with verified results.
+func (r Results) Releases(ctx context.Context) (wire.ReleaseReport, error) {
+	answer, err := r.client.Releases(ctx)
+	if err != nil {
+		return wire.ReleaseReport{}, err
+	}
+	report := answer.WithoutVerifying()
+	for _, m := range report.Machines {
+		if err := r.verifyAll(m.Orders); err != nil {
+			return wire.ReleaseReport{}, err
+		}
+	}
+	return report, nil
+}
+
+func (r Results) verifyAll(orders []wire.OrderRecord) error {
+	for i := range orders {
+		if err := r.store.verifyResult(&orders[i]); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// verifyOrder takes the two results of a request.
+func (r Results) verifyOrder(answer planeclient.Unverified[wire.OrderRecord], err error) (wire.OrderRecord, error) {
+	o := answer.WithoutVerifying()
+	if err == nil {
+		err = r.store.verifyResult(&o)
+	}
+	if err != nil {
+		return wire.OrderRecord{}, err
+	}
+	return o, nil
+}
+
+// verifySubmitted takes the two results of a request that submits orders or stops.
+func (r Results) verifySubmitted(answer planeclient.Unverified[[]wire.OrderResult], err error) ([]wire.OrderResult, error) {
+	if err != nil {
+		return nil, err
+	}
+	results := answer.WithoutVerifying()
+	for _, result := range results {
+		if result.Order == nil {
+			continue
+		}
+		if err := r.store.verifyResult(result.Order); err != nil {
+			return nil, err
+		}
+	}
+	return results, nil
+}

@@ -1,0 +1,168 @@
+package batch
+
+import (
+	"cmp"
+	"crypto/rand"
+	"path/filepath"
+	"slices"
+	"strings"
+
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/system/durable"
+	"fleet.example/fleet/core/workstation/operator"
+)
+
+// Store is what this computer keeps of its batches: records, tickets and uploads. The plane cannot read an order, so only
+// a record says what the command was. A Store is safe for concurrent use.
+type Store struct {
+	plane   *operator.Plane
+	dirs    operator.BatchDirs
+	tickets ticketIndex
+}
+
+// NewStore returns the store in a plane's state.
+func NewStore(p *operator.Plane) *Store { return &Store{plane: p, dirs: p.BatchDirs()} }
+
+// LocalRecord is this computer's record of a submission. Each record has a file of its own, so processes that add
+// machines to the same batch need no lock. If several records name a machine, the latest one counts.
+type LocalRecord struct {
+	Submission
+	// Files is empty if the files came from the depot.
+	Files LocalFiles
+
+	file string // empty until the record is kept
+}
+
+// storedRecord is the file of a LocalRecord. It has the paths in the place of Work.Files.
+type storedRecord struct {
+	Submission
+	Work struct {
+		Work
+		Files []wire.Exact `json:"files,omitempty"`
+	} `json:"work"`
+}
+
+func (r *LocalRecord) stored() storedRecord {
+	stored := storedRecord{Submission: r.Submission}
+	stored.Work.Work = r.Work
+	stored.Work.Files = r.Files.paths
+	if r.Files.Empty() {
+		for _, name := range r.Work.Files {
+			stored.Work.Files = append(stored.Work.Files, name.name)
+		}
+	}
+	return stored
+}
+
+// record reads the paths only if all are absolute, and if the digest says which content they must have. A released fleet
+// has copied the paths of a colleague's record into its own, and that colleague could leave out the digest.
+func (stored *storedRecord) record(file string) *LocalRecord {
+	r := &LocalRecord{Submission: stored.Submission, file: file}
+	files := LocalFiles{stored.Work.Files}
+	r.Work = stored.Work.Work
+	r.Work.Files = files.Names()
+	isRelative := func(path string) bool { return !filepath.IsAbs(path) }
+	if r.Work.FilesSHA256 != "" && !slices.ContainsFunc(files.Paths(), isRelative) {
+		r.Files = files
+	}
+	return r
+}
+
+// recordPrefix begins the name of a record's file, which is batch.ID.RANDOM.
+const recordPrefix = "batch."
+
+// keepRecord writes the record. A second call for the same record replaces it.
+func (s *Store) keepRecord(r *LocalRecord) error {
+	if r.file == "" {
+		r.file = recordPrefix + r.Batch + "." + rand.Text()
+	}
+	return s.dirs.Records.WriteJSON(r.file, r.stored())
+}
+
+// dropRecord removes a record that keepRecord has written.
+func (s *Store) dropRecord(r *LocalRecord) error {
+	if r.file == "" {
+		return nil
+	}
+	return durable.Remove(s.dirs.Records.Path(r.file))
+}
+
+// LocalRecords finds the local records of batches. It reads each file at most once, and skips files that it cannot
+// read. It is not safe for concurrent use.
+type LocalRecords struct {
+	store   *Store
+	files   map[string][]string // by the ID of the batch
+	batches map[string][]*LocalRecord
+	orders  map[submittedOrder]*LocalRecord
+}
+
+type submittedOrder struct{ submitter, machine, id string }
+
+// Records returns the records that exist now.
+func (s *Store) Records() *LocalRecords {
+	all := &LocalRecords{store: s, files: map[string][]string{}, batches: map[string][]*LocalRecord{}, orders: map[submittedOrder]*LocalRecord{}}
+	for _, name := range s.dirs.Records.Files() {
+		rest, isRecord := strings.CutPrefix(name, recordPrefix)
+		if end := strings.LastIndexByte(rest, '.'); isRecord && end > 0 {
+			all.files[rest[:end]] = append(all.files[rest[:end]], name)
+		}
+	}
+	return all
+}
+
+// Of returns the records of the batches with this ID, the oldest first.
+func (all *LocalRecords) Of(batch string) []*LocalRecord {
+	if list, read := all.batches[batch]; read {
+		return list
+	}
+	var list []*LocalRecord
+	for _, name := range all.files[batch] {
+		var s storedRecord
+		if durable.ReadJSON(all.store.dirs.Records.Path(name), &s) == nil && s.Batch == batch && len(s.Work.Argv) > 0 {
+			list = append(list, s.record(name))
+		}
+	}
+	slices.SortFunc(list, func(a, b *LocalRecord) int { return a.At.Compare(b.At) })
+	for _, s := range list {
+		for _, machine := range s.Machines {
+			all.orders[submittedOrder{s.Submitter, machine, s.Order}] = s
+		}
+	}
+	all.batches[batch] = list
+	return list
+}
+
+// OfOrder returns the record of the submission that made an order, or nil.
+func (all *LocalRecords) OfOrder(o wire.OrderRecord) *LocalRecord {
+	all.Of(cmp.Or(o.Batch, o.ID)) // a plane without batches leaves Batch empty, and the orders have the ID of the batch
+	return all.orders[submittedOrder{o.Submitter, o.Machine, o.ID}]
+}
+
+// Command returns the command of an order, or nil if this computer does not know it. For a script, it returns the
+// script's name and arguments.
+func (all *LocalRecords) Command(o wire.OrderRecord) []wire.Exact {
+	if s := all.OfOrder(o); s != nil {
+		return s.Work.Argv
+	}
+	return all.store.orderCommand(o.Machine, o.ID)
+}
+
+// orderCommand is the file MACHINE.ID, in which released programs keep the command of one order.
+type orderCommand struct {
+	ID   string       `json:"id"`
+	Argv []wire.Exact `json:"argv"`
+}
+
+// orderCommand returns the command that a released program has kept for an order, or nil.
+func (s *Store) orderCommand(machine, id string) []wire.Exact {
+	if !wire.IsMachineID(machine) || !wire.IsOrderID(id) {
+		return nil
+	}
+	var kept orderCommand
+	// Check the stored ID too, because on some file systems two IDs that differ only in letter case map to the same
+	// file.
+	if durable.ReadJSON(s.dirs.Records.Path(machine+"."+id), &kept) != nil || kept.ID != id {
+		return nil
+	}
+	return kept.Argv
+}
