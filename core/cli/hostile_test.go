@@ -3,8 +3,6 @@ package cli
 import (
 	"bytes"
 	"context"
-	"crypto/ed25519"
-	"crypto/rand"
 	"encoding/json"
 	"encoding/pem"
 	"fmt"
@@ -20,9 +18,8 @@ import (
 	"time"
 	"unicode"
 
-	"golang.org/x/crypto/ssh"
-
 	"fleet.example/fleet/contrib/test/port"
+	"fleet.example/fleet/core/cli/clitest"
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/secret"
@@ -227,7 +224,7 @@ func hostileBatches(mux *http.ServeMux) {
 	mux.HandleFunc("GET "+wire.PathBatches, func(w http.ResponseWriter, r *http.Request) {
 		list := withSchema[wire.Batches](wire.SchemaBatches)
 		list.Batches[0].ID = r.FormValue("id")
-		answerJSON(w, list)
+		clitest.AnswerJSON(w, list)
 	})
 	mux.HandleFunc("GET "+wire.PathOrders, func(w http.ResponseWriter, r *http.Request) {
 		list := withSchema[wire.Orders](wire.SchemaOrders)
@@ -235,20 +232,15 @@ func hostileBatches(mux *http.ServeMux) {
 			list.Orders = append(list.Orders, list.Orders[0])
 			list.Orders[1].Machine = strings.ReplaceAll(evilID, "a", "b")
 		}
-		answerJSON(w, list)
+		clitest.AnswerJSON(w, list)
 	})
 	mux.HandleFunc("POST "+wire.PathBatches, func(w http.ResponseWriter, r *http.Request) {
 		var s wire.BatchSubmission
 		json.NewDecoder(r.Body).Decode(&s)
 		o := filled[wire.OrderRecord]().(wire.OrderRecord)
 		o.ID = s.Orders[0].ID
-		answerJSON(w, wire.BatchSubmitted{Results: []wire.OrderResult{{Order: &o, Known: true}}})
+		clitest.AnswerJSON(w, wire.BatchSubmitted{Results: []wire.OrderResult{{Order: &o, Known: true}}})
 	})
-}
-
-func answerJSON(w http.ResponseWriter, doc any) {
-	w.Header().Set("Content-Type", "application/json")
-	json.NewEncoder(w).Encode(doc)
 }
 
 // hostileTarget connects to the agent of this test.
@@ -346,9 +338,9 @@ func runHostile(t *testing.T, name, line, flag string, refuses bool) string {
 		err = p.KeepAddress(evilID, operator.Address{Value: hostileAddress})
 	}
 	if err == nil {
-		err = p.KeepKey(t.Context(), loginKeyLine)
+		err = p.KeepKey(t.Context(), clitest.LoginKey)
 	}
-	private, public := keyPair(t)
+	private, public := clitest.KeyPair(t)
 	for file, content := range map[string][]byte{"private": private, "public": public} {
 		if err == nil {
 			err = os.WriteFile(filepath.Join(dir, file), content, 0o600)
@@ -393,7 +385,7 @@ func startHostileTeam(t *testing.T, dir string, fleet func(line string)) {
 	signed := " --sign-key " + dir + "/private"
 	fleet("fleet team init " + dir + "/team" + signed)
 	for _, name := range []string{"ira", "mo"} {
-		_, public := keyPair(t)
+		_, public := clitest.KeyPair(t)
 		if err := os.WriteFile(filepath.Join(dir, name), public, 0o600); err != nil {
 			t.Fatal(err)
 		}
@@ -414,19 +406,3 @@ func checkHarmless(t *testing.T, words []string, output string) {
 }
 
 // keyPair returns a new SSH key as files.
-func keyPair(t *testing.T) (private, public []byte) {
-	t.Helper()
-	pub, key, err := ed25519.GenerateKey(rand.Reader)
-	if err != nil {
-		t.Fatal(err)
-	}
-	block, err := ssh.MarshalPrivateKey(key, "")
-	if err != nil {
-		t.Fatal(err)
-	}
-	p, err := ssh.NewPublicKey(pub)
-	if err != nil {
-		t.Fatal(err)
-	}
-	return pem.EncodeToMemory(block), ssh.MarshalAuthorizedKey(p)
-}

@@ -13,6 +13,7 @@ import (
 
 	"golang.org/x/crypto/ssh"
 
+	"fleet.example/fleet/core/cli/clitest"
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/workstation/env"
@@ -24,7 +25,7 @@ import (
 // with text that contains control characters. It returns the address and the fingerprint of the
 // host key.
 func serveHostileSSH(t *testing.T) (addr, fingerprint string) {
-	private, _ := keyPair(t)
+	private, _ := clitest.KeyPair(t)
 	key, err := ssh.ParsePrivateKey(private)
 	if err != nil {
 		t.Fatal(err)
@@ -98,7 +99,7 @@ func TestNoCommandPrintsControlCharactersOfHosts(t *testing.T) {
 	getenv := func(k string) string {
 		return map[string]string{"HOME": dir, "XDG_RUNTIME_DIR": dir, "PATH": os.Getenv("PATH")}[k]
 	}
-	private, _ := keyPair(t)
+	private, _ := clitest.KeyPair(t)
 	if err := os.WriteFile(dir+"/key", private, 0o600); err != nil {
 		t.Fatal(err)
 	}

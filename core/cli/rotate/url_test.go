@@ -1,4 +1,4 @@
-package cli_test
+package rotate_test
 
 import (
 	"net/http"
@@ -7,11 +7,12 @@ import (
 	"sync/atomic"
 	"testing"
 
+	"fleet.example/fleet/contrib/test/inprocess"
 	"fleet.example/fleet/core/protocol/wire"
 )
 
-// idle returns a value for fakePlane.rotates that reports that no URL rotation is running.
-func (p *fakePlane) idle(next int64, planes ...string) func(string) wire.MaterialRotation {
+// idle returns a value for Plane.Rotates that reports that no URL rotation is running.
+func idle(p *inprocess.Plane, next int64, planes ...string) func(string) wire.MaterialRotation {
 	return func(string) wire.MaterialRotation {
 		return wire.MaterialRotation{Schema: wire.SchemaMaterialRotation, Kind: wire.MaterialURL, State: wire.RotationIdle, Version: 1,
 			Next: next, Planes: append(planes, p.URL), Value: p.URL}
@@ -21,9 +22,9 @@ func (p *fakePlane) idle(next int64, planes ...string) func(string) wire.Materia
 // If fleet signed whatever version the plane asked for, a compromised plane could ask for the highest possible one.
 // Machines would then refuse every later statement.
 func TestFleetSignsNoExcessiveVersion(t *testing.T) { // R26
-	p := newFake(t)
-	p.rotates = p.idle(1 << 30)
-	if _, errOut, exit := p.run("rotate", "url", "--to", "https://new.example"); exit != 9 || !strings.Contains(errOut, "version 1073741824") {
+	p := inprocess.NewPlane(t)
+	p.Rotates = idle(p, 1<<30)
+	if _, errOut, exit := p.Run("rotate", "url", "--to", "https://new.example"); exit != 9 || !strings.Contains(errOut, "version 1073741824") {
 		t.Error(exit, errOut)
 	}
 }
@@ -31,22 +32,22 @@ func TestFleetSignsNoExcessiveVersion(t *testing.T) { // R26
 // A compromised plane could report the URL of another plane as one of its own. If the machines of that plane have the
 // same signers, they would accept the statement too.
 func TestFleetSignsOnlyKnownURLs(t *testing.T) { // R26
-	p := newFake(t)
-	p.rotates = p.idle(2, "https://other.example", "https://new.example")
+	p := inprocess.NewPlane(t)
+	p.Rotates = idle(p, 2, "https://other.example", "https://new.example")
 	to := []string{"rotate", "url", "--to", "https://new.example"}
-	_, errOut, exit := p.run(to...)
+	_, errOut, exit := p.Run(to...)
 	if exit != 9 || !strings.Contains(errOut, "does not know: https://other.example\n") || !strings.Contains(errOut, "fleet rotate url --to https://new.example --also https://other.example\n") {
 		t.Error(exit, errOut)
 	}
 	// signs checks that fleet gets as far as signing. The test has no key, so signing fails.
 	signs := func(args ...string) {
 		t.Helper()
-		if _, errOut, _ := p.run(args...); !strings.Contains(errOut, "was not signed") {
+		if _, errOut, _ := p.Run(args...); !strings.Contains(errOut, "was not signed") {
 			t.Error(args, errOut)
 		}
 	}
 	signs(append(to, "--also", "https://OTHER.example/")...)
-	if err := p.kept().KeepURLs(t.Context(), "", "https://other.example"); err != nil {
+	if err := p.State().KeepURLs(t.Context(), "", "https://other.example"); err != nil {
 		t.Fatal(err)
 	}
 	signs(to...)
@@ -55,32 +56,32 @@ func TestFleetSignsOnlyKnownURLs(t *testing.T) { // R26
 // fleet sends the token of the login session to the plane's new URL, so it uses that URL only if the person has typed
 // or signed it.
 func TestFleetUsesOnlyNamedURL(t *testing.T) { // R26
-	p := newFake(t)
+	p := inprocess.NewPlane(t)
 	var asked atomic.Int32
 	other := httptest.NewTLSServer(http.HandlerFunc(func(http.ResponseWriter, *http.Request) { asked.Add(1) }))
 	defer other.Close()
-	r := sampleRotation()
+	r := inprocess.SampleRotation()
 	r.Kind, r.Step, r.Value, r.ToValue = wire.MaterialURL, wire.StepWiden, p.URL, other.URL
-	p.rotates = func(action string) wire.MaterialRotation {
+	p.Rotates = func(action string) wire.MaterialRotation {
 		if action == wire.RotationLeave {
 			r.State, r.Step, r.Value = wire.RotationDone, "", other.URL
 		}
 		return r
 	}
-	_, errOut, exit := p.run("rotate", "url", "--resume", "--timeout", "10ms")
+	_, errOut, exit := p.Run("rotate", "url", "--resume", "--timeout", "10ms")
 	if exit != 8 || asked.Load() != 0 || !strings.Contains(errOut, "fleet rotate url --to "+other.URL) {
 		t.Error(exit, asked.Load(), errOut)
 	}
-	_, errOut, exit = p.run("rotate", "url", "--resume", "--leave", "web-1")
-	if url := p.kept().URL(); exit != 0 || url != p.URL || !strings.Contains(errOut, "fleet login "+other.URL) {
+	_, errOut, exit = p.Run("rotate", "url", "--resume", "--leave", "web-1")
+	if url := p.State().URL(); exit != 0 || url != p.URL || !strings.Contains(errOut, "fleet login "+other.URL) {
 		t.Error(exit, url, errOut)
 	}
-	if err := p.kept().KeepURLs(t.Context(), other.URL); err != nil {
+	if err := p.State().KeepURLs(t.Context(), other.URL); err != nil {
 		t.Fatal(err)
 	}
 	r.State, r.Step = wire.RotationRunning, wire.StepRoll
-	_, errOut, exit = p.run("rotate", "url", "--resume", "--leave", "web-1")
-	if url := p.kept().URL(); exit != 0 || url != other.URL {
+	_, errOut, exit = p.Run("rotate", "url", "--resume", "--leave", "web-1")
+	if url := p.State().URL(); exit != 0 || url != other.URL {
 		t.Error(exit, url, errOut)
 	}
 }

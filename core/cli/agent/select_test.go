@@ -1,4 +1,4 @@
-package cli
+package agent_test
 
 import (
 	"bytes"
@@ -11,6 +11,7 @@ import (
 	"testing"
 	"time"
 
+	"fleet.example/fleet/core/cli"
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/protocol/wire"
@@ -54,7 +55,7 @@ func listing(t *testing.T) (run func(args ...string) (out, errOut string, exit i
 	}
 	return func(args ...string) (string, string, int) {
 		var o, e bytes.Buffer
-		exit := Main(append([]string{"fleet-host"}, args...), command.IO{Stdin: strings.NewReader(""), Stdout: &o, Stderr: &e, Getenv: getenv}, env.Build{Version: "1"})
+		exit := cli.Main(append([]string{"fleet-host"}, args...), command.IO{Stdin: strings.NewReader(""), Stdout: &o, Stderr: &e, Getenv: getenv}, env.Build{Version: "1"})
 		return o.String(), e.String(), exit
 	}, asked
 }

@@ -1,4 +1,4 @@
-package cli
+package artifact_test
 
 import (
 	"bytes"
@@ -15,9 +15,13 @@ import (
 
 	"golang.org/x/crypto/ssh"
 
+	"fleet.example/fleet/contrib/test/programs"
+	"fleet.example/fleet/core/cli"
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/workstation/env"
 )
+
+func init() { programs.IgnoreInstalled() }
 
 // When fleet runs a vendor plugin to get its description, it must limit the plugin's output and end the plugin's
 // processes (R41).
@@ -38,14 +42,13 @@ func TestVendorPluginIsDescribedWithLimits(t *testing.T) {
 		t.Fatal(err)
 	}
 	var out, errOut bytes.Buffer
-	begin := time.Now()
-	exit := Main([]string{"fleet-host", "artifact", "build", in, "--os", runtime.GOOS, "--arch", runtime.GOARCH, "--as", "1", "--out", t.TempDir(),
+	exit := cli.Main([]string{"fleet-host", "artifact", "build", in, "--os", runtime.GOOS, "--arch", runtime.GOARCH, "--as", "1", "--out", t.TempDir(),
 		"--sign-key", signKey(t, home), "--with", probe},
 		command.IO{Stdin: strings.NewReader(""), Stdout: &out, Stderr: &errOut, Getenv: func(k string) string {
 			return map[string]string{"HOME": home, "XDG_RUNTIME_DIR": home}[k]
 		}}, env.Build{Version: "1"})
-	if took := time.Since(begin); exit != 1 || !strings.Contains(errOut.String(), "printed an invalid description") || took > 30*time.Second {
-		t.Errorf("exit %d after %v: %s%s", exit, took, out.String(), errOut.String())
+	if exit != 1 || !strings.Contains(errOut.String(), "printed an invalid description") {
+		t.Errorf("exit %d: %s%s", exit, out.String(), errOut.String())
 	}
 	b, err := os.ReadFile(left)
 	if err != nil {

@@ -1,23 +1,27 @@
-package cli
+package install_test
 
 import (
 	"bytes"
 	"io"
 	"net/http"
+	"strings"
 	"testing"
 
+	"fleet.example/fleet/core/cli/clitest"
 	"fleet.example/fleet/core/protocol/join"
 	"fleet.example/fleet/core/protocol/order"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/workstation/operator"
 )
 
-// waits lets a machine with the address hostileAddress wait at the plane, and returns its long code.
+var knownAddress = strings.Repeat("a1", 32) + ".age1ql3z7hjy54pw3hyww5ayyfg7zqgvc7w3j2elw8zmrj2kg5sfn9aqmcac8p"
+
+// waits lets a machine with the address knownAddress wait at the plane, and returns its long code.
 func (p *joinPlane) waits() join.Code {
 	p.t.Helper()
 	code := join.NewCode()
 	code.Short = "ABCDEFGH"
-	address, err := order.ParseAddress(hostileAddress)
+	address, err := order.ParseAddress(knownAddress)
 	if err != nil {
 		p.t.Fatal(err)
 	}
@@ -46,10 +50,10 @@ func TestApproveKeepsSecretPartFromPlane(t *testing.T) { // R7
 		if !bytes.HasPrefix(body, []byte(`{"code":"ABCDEFGH",`)) || bytes.Contains(body, []byte(code.Secret.Reveal())) {
 			t.Errorf("the plane received %s", body)
 		}
-		answerJSON(w, wire.Enrolled{Schema: wire.SchemaEnrolled, Status: wire.AdmitNew, Machine: id})
+		clitest.AnswerJSON(w, wire.Enrolled{Schema: wire.SchemaEnrolled, Status: wire.AdmitNew, Machine: id})
 	})
 	p.fleet(0, "admitted", "approve", code.Reveal(), "--yes")
-	p.wantAddress(id, hostileAddress)
+	p.wantAddress(id, knownAddress)
 }
 
 func TestApproveReplacesNoKnownAddress(t *testing.T) { // R37

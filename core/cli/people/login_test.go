@@ -1,4 +1,4 @@
-package cli
+package people_test
 
 import (
 	"bytes"
@@ -15,6 +15,7 @@ import (
 
 	"golang.org/x/crypto/ssh"
 
+	"fleet.example/fleet/core/cli"
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/workstation/env"
@@ -53,7 +54,7 @@ func TestLoginNamesOtherOwnerOfKey(t *testing.T) {
 	}
 	for _, warns := range []bool{true, false} { // only the first login switches from dana to mo, so only it warns
 		var out, errOut bytes.Buffer
-		exit := Main([]string{"fleet", "login", "--key", dir + "/key"}, command.IO{Stdin: strings.NewReader(""), Stdout: &out, Stderr: &errOut, Getenv: getenv}, env.Build{Version: "1"})
+		exit := cli.Main([]string{"fleet", "login", "--key", dir + "/key"}, command.IO{Stdin: strings.NewReader(""), Stdout: &out, Stderr: &errOut, Getenv: getenv}, env.Build{Version: "1"})
 		if exit != 0 || strings.Contains(errOut.String(), "this key belongs to mo, but your last login here was as dana") != warns {
 			t.Errorf("exit %d, want a warning: %t\n%s%s", exit, warns, &out, &errOut)
 		}

@@ -1,4 +1,4 @@
-package cli
+package order_test
 
 import (
 	"bytes"
@@ -16,6 +16,9 @@ import (
 
 	"golang.org/x/crypto/ssh"
 
+	"fleet.example/fleet/contrib/test/programs"
+	"fleet.example/fleet/core/cli"
+	"fleet.example/fleet/core/cli/clitest"
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/install/artifact"
@@ -24,8 +27,9 @@ import (
 	"fleet.example/fleet/core/workstation/batch"
 	"fleet.example/fleet/core/workstation/env"
 	"fleet.example/fleet/core/workstation/operator"
-	"fleet.example/fleet/core/workstation/reach"
 )
+
+func init() { programs.IgnoreInstalled() }
 
 // orderWorld is a plane with the machines laptop and server, and a person who can submit orders. The
 // plane stores the orders and says that their commands ended with exit code 7.
@@ -109,7 +113,7 @@ func newOrderWorld(t *testing.T) *orderWorld {
 	})
 	srv := httptest.NewTLSServer(mux)
 	t.Cleanup(srv.Close)
-	private, public := keyPair(t)
+	private, public := clitest.KeyPair(t)
 	if err := os.WriteFile(w.keyFile, private, 0o600); err != nil {
 		t.Fatal(err)
 	}
@@ -143,7 +147,7 @@ func (w *orderWorld) getenv(k string) string { return w.env[k] }
 
 func (w *orderWorld) run(in string, args ...string) (out, errOut string, exit int) {
 	var o, e bytes.Buffer
-	exit = Main(append([]string{"fleet"}, args...), command.IO{Stdin: strings.NewReader(in), Stdout: &o, Stderr: &e, Getenv: w.getenv}, env.Build{Version: "1"})
+	exit = cli.Main(append([]string{"fleet"}, args...), command.IO{Stdin: strings.NewReader(in), Stdout: &o, Stderr: &e, Getenv: w.getenv}, env.Build{Version: "1"})
 	return o.String(), e.String(), exit
 }
 
@@ -336,17 +340,15 @@ func TestTokenWithOnlyOrderScopeNamesKnownMachines(t *testing.T) {
 	if _, errOut, exit := w.run("", "order", "submit", "other", "--", "true"); exit != fault.Refused || !strings.Contains(errOut, "a token needs --scope read") {
 		t.Errorf("exit %d: %s", exit, errOut)
 	}
-	app := &command.App{Name: "fleet", Flags: operator.CommonFlags(), Commands: commands(env.Build{Version: "1"}, reach.OverLinks())}
-	var out bytes.Buffer
-	if exit := app.Main([]string{"fleet", "order", "wait", "laptop/x"}, command.IO{Stdout: &out, Stderr: &out, Getenv: w.getenv}); exit != 7 {
-		t.Errorf("exit %d: %s", exit, &out)
+	if out, errOut, exit := w.run("", "order", "wait", "laptop/x"); exit != 7 {
+		t.Errorf("exit %d: %s%s", exit, out, errOut)
 	}
 }
 
 func TestOrderNeedsKeyOfLogin(t *testing.T) {
 	w := newOrderWorld(t)
 	w.know(w.laptop.ID, w.address(), "2")
-	private, public := keyPair(t)
+	private, public := clitest.KeyPair(t)
 	if err := os.WriteFile(w.keyFile, private, 0o600); err != nil { // this is not the key of the login
 		t.Fatal(err)
 	}

@@ -1,10 +1,12 @@
-package cli_test
+package rotate_test
 
 import (
 	"strings"
 	"testing"
 	"time"
 
+	"fleet.example/fleet/contrib/test/inprocess"
+	"fleet.example/fleet/core/cli/clitest"
 	"fleet.example/fleet/core/protocol/wire"
 )
 
@@ -27,13 +29,13 @@ func TestRotateReportsReasonForDelay(t *testing.T) {
 			m.Presence, m.Lifecycle.State = wire.Absent, wire.LifecycleStopped
 		}, wire.StatusRequested, "not_yet", []string{"stopped", "fleet start web-1"}},
 	} {
-		p := newFake(t)
-		x.change(&p.machines[0])
-		out, errOut, exit := p.run("rotate", "web-1", "--json")
+		p := inprocess.NewPlane(t)
+		x.change(&p.Machines[0])
+		out, errOut, exit := p.Run("rotate", "web-1", "--json")
 		if exit != 0 || !strings.Contains(out, `"status": "`+x.status+`"`) || !strings.Contains(out, x.words[0]) {
 			t.Errorf("%s: exit %d: %s%s", name, exit, out, errOut)
 		}
-		out, errOut, exit = p.run("rotate", "web-1", "--wait", "--timeout", "10ms", "--json")
+		out, errOut, exit = p.Run("rotate", "web-1", "--wait", "--timeout", "10ms", "--json")
 		if exit != 8 || !strings.Contains(out, `"status": "`+x.status+`"`) || !strings.Contains(errOut, `"code":"`+x.code+`"`) {
 			t.Errorf("%s: exit %d: %s%s", name, exit, out, errOut)
 		}
@@ -47,29 +49,29 @@ func TestRotateReportsReasonForDelay(t *testing.T) {
 
 // R16
 func TestSecondRotateJoinsFirst(t *testing.T) {
-	p := newFake(t)
+	p := inprocess.NewPlane(t)
 	for range 2 {
-		if out, errOut, exit := p.run("rotate", "web-w", "--json"); exit != 0 || !strings.Contains(out, `"requested_at": "2026-01-02T03:04:05`) {
+		if out, errOut, exit := p.Run("rotate", "web-w", "--json"); exit != 0 || !strings.Contains(out, `"requested_at": "2026-01-02T03:04:05`) {
 			t.Fatal(out, errOut, exit)
 		}
 	}
-	if out, errOut, exit := p.run("rotate", "--all", "--wait", "--timeout", "20s", "--presence", "present"); exit != 2 {
+	if out, errOut, exit := p.Run("rotate", "--all", "--wait", "--timeout", "20s", "--presence", "present"); exit != 2 {
 		t.Fatal(out, errOut, exit)
 	}
-	if out, _, exit := p.run("rotate", "--presence", "present", "--wait"); exit != 0 || !strings.Contains(out, "done: generation 4") {
+	if out, _, exit := p.Run("rotate", "--presence", "present", "--wait"); exit != 0 || !strings.Contains(out, "done: generation 4") {
 		t.Fatal(out, exit)
 	}
 }
 
 // R8
 func TestRotateContinuesAfterRefusal(t *testing.T) {
-	p := newFake(t)
-	p.refuse[wire.PathMachines+"/"+idWeb2+"/requests"] = 403
-	out, errOut, exit := p.run("rotate", "--all", "--json")
+	p := inprocess.NewPlane(t)
+	p.Refuse[wire.PathMachines+"/"+clitest.IDWeb2+"/requests"] = 403
+	out, errOut, exit := p.Run("rotate", "--all", "--json")
 	if exit != 3 || strings.Count(out, `"status": "requested"`) != 4 || strings.Count(out, `"status": "failed"`) != 1 {
 		t.Fatal(exit, out, errOut)
 	}
-	if p.asked[0] == "" || len(p.asked) != 2 {
-		t.Fatal(p.asked)
+	if p.Asked[0] == "" || len(p.Asked) != 2 {
+		t.Fatal(p.Asked)
 	}
 }

@@ -1,57 +1,55 @@
-package cli_test
+package inprocess
 
 import (
 	"encoding/json"
 	"net/http"
 	"slices"
-	"strings"
-	"testing"
 
 	"fleet.example/fleet/core/cli/clitest"
 	"fleet.example/fleet/core/protocol/wire"
 )
 
-// sampleRotation returns a rotation with two stragglers: a machine, and an unidentified caller of the enroll
+// SampleRotation returns a rotation with two stragglers: a machine, and an unidentified caller of the enroll
 // endpoint.
-func sampleRotation() wire.MaterialRotation {
+func SampleRotation() wire.MaterialRotation {
 	return wire.MaterialRotation{Schema: wire.SchemaMaterialRotation, Kind: wire.MaterialGate, State: wire.RotationRunning, Step: wire.StepRoll,
 		Version: 4, From: 4, To: 5, Target: 5, Retiring: 4, By: "person:dana", StartedAt: clitest.At("2026-01-02T03:00:00Z"), StepAt: clitest.At("2026-01-02T03:00:01Z"),
 		Waiting: "machines to present the new version", Machines: wire.RotationMachines{All: 3, Moved: 2},
 		Uses:  wire.RotationUses{Count: 3, LastAt: clitest.At("2026-01-02T03:00:05Z"), FlatS: 2, NeededS: 70},
 		Leave: []string{}, Missed: []wire.RotationStraggler{},
 		Stragglers: []wire.RotationStraggler{
-			{Machine: idWeb, Name: "web-1\x1b[31m", Presence: wire.Absent, LastCheck: clitest.At("2026-01-01T03:00:05Z"), Version: 4, Uses: 2, LastUsed: clitest.At("2026-01-01T03:00:05Z")},
+			{Machine: clitest.IDWeb, Name: "web-1\x1b[31m", Presence: wire.Absent, LastCheck: clitest.At("2026-01-01T03:00:05Z"), Version: 4, Uses: 2, LastUsed: clitest.At("2026-01-01T03:00:05Z")},
 			{Endpoint: wire.PathEnroll, Uses: 1, LastUsed: clitest.At("2026-01-02T03:00:05Z")}},
 		Replicas: []wire.RotationReplica{{ID: "planed", Versions: []int64{4, 5}, At: *clitest.At("2026-01-02T03:00:05Z")}}}
 }
 
 // rotations serves a rotation of the gate token and one of the URL. Each ends when --leave names both stragglers, or
 // with --abort.
-func (p *fakePlane) rotations(mux *http.ServeMux) {
+func (p *Plane) rotations(mux *http.ServeMux) {
 	for _, kind := range []string{wire.MaterialGate, wire.MaterialURL} {
 		p.rotation(mux, kind)
 	}
 }
 
-func (p *fakePlane) rotation(mux *http.ServeMux, kind string) {
-	r := sampleRotation()
+func (p *Plane) rotation(mux *http.ServeMux, kind string) {
+	r := SampleRotation()
 	r.Kind = kind
 	end := func(state string, version int64) {
 		r.State, r.Step, r.Version, r.EndedAt, r.ProvedAt = state, "", version, clitest.At("2026-01-02T03:05:00Z"), clitest.At("2026-01-02T03:04:59Z")
 		r.Waiting, r.Stragglers = "", []wire.RotationStraggler{}
 	}
 	mux.HandleFunc("GET "+wire.PathRotations+"/"+kind, func(w http.ResponseWriter, _ *http.Request) {
-		if p.rotates != nil {
-			r = p.rotates("")
+		if p.Rotates != nil {
+			r = p.Rotates("")
 		}
-		p.answer(w, r)
+		clitest.AnswerJSON(w, r)
 	})
 	mux.HandleFunc("POST "+wire.PathRotations+"/"+kind, func(w http.ResponseWriter, req *http.Request) {
 		var q wire.RotationRequest
 		json.NewDecoder(req.Body).Decode(&q)
 		p.did("rotation %s %v %v", q.Action, q.Drill, q.Leave)
-		if p.rotates != nil {
-			p.answer(w, p.rotates(q.Action))
+		if p.Rotates != nil {
+			clitest.AnswerJSON(w, p.Rotates(q.Action))
 			return
 		}
 		r.Leave = append(r.Leave, q.Leave...)
@@ -62,17 +60,9 @@ func (p *fakePlane) rotation(mux *http.ServeMux, kind string) {
 			missed := r.Stragglers
 			end(wire.RotationDrilled, 4)
 			r.Drill, r.Missed = true, missed
-		case slices.Contains(r.Leave, idWeb) && slices.Contains(r.Leave, wire.PathEnroll):
+		case slices.Contains(r.Leave, clitest.IDWeb) && slices.Contains(r.Leave, wire.PathEnroll):
 			end(wire.RotationDone, 5)
 		}
-		p.answer(w, r)
+		clitest.AnswerJSON(w, r)
 	})
-}
-
-func TestLeaveSkipsStragglerOfRunningRotation(t *testing.T) { // R26
-	p := newFake(t)
-	out, errOut, exit := p.run("rotate", "url", "--leave", "web-1", wire.PathEnroll, "--json")
-	if exit != 0 || !slices.ContainsFunc(p.asked, func(s string) bool { return strings.HasPrefix(s, "rotation "+wire.RotationLeave) }) {
-		t.Fatal(exit, out, errOut, p.asked)
-	}
 }

@@ -1,4 +1,4 @@
-package cli
+package install_test
 
 import (
 	"bytes"
@@ -12,11 +12,16 @@ import (
 	"testing"
 	"time"
 
+	"fleet.example/fleet/contrib/test/programs"
+	"fleet.example/fleet/core/cli"
+	"fleet.example/fleet/core/cli/clitest"
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/workstation/env"
 	"fleet.example/fleet/core/workstation/operator"
 )
+
+func init() { programs.IgnoreInstalled() }
 
 // joinPlane is a plane whose answers a test chooses, and a computer that is logged in there.
 type joinPlane struct {
@@ -25,8 +30,6 @@ type joinPlane struct {
 	home  string
 	state *operator.Plane
 }
-
-const loginKeyLine = "ssh-ed25519 AAAAC3NzaC1lZDI1NTE5AAAAIKNkeriseWCSOXTGgKmkA9utUvx1vF6MQvo7g+3D0YDs"
 
 func newJoinPlane(t *testing.T) *joinPlane {
 	p := &joinPlane{t: t, mux: http.NewServeMux(), home: t.TempDir()}
@@ -39,7 +42,7 @@ func newJoinPlane(t *testing.T) *joinPlane {
 	if p.state, err = operator.DirsOf(p.getenv).SaveLogin(t.Context(), srv.URL, string(roots), "SHA256:key", login); err != nil {
 		t.Fatal(err)
 	}
-	if err := p.state.KeepKey(t.Context(), loginKeyLine); err != nil {
+	if err := p.state.KeepKey(t.Context(), clitest.LoginKey); err != nil {
 		t.Fatal(err)
 	}
 	return p
@@ -59,7 +62,7 @@ func (p *joinPlane) answer(pattern string, status int, document any) {
 func (p *joinPlane) fleet(exit int, words string, args ...string) {
 	p.t.Helper()
 	var out bytes.Buffer
-	got := Main(append([]string{"fleet"}, args...), command.IO{Stdin: strings.NewReader(""), Stdout: &out, Stderr: &out, Getenv: p.getenv}, env.Build{Version: "1"})
+	got := cli.Main(append([]string{"fleet"}, args...), command.IO{Stdin: strings.NewReader(""), Stdout: &out, Stderr: &out, Getenv: p.getenv}, env.Build{Version: "1"})
 	if got != exit || !strings.Contains(out.String(), words) {
 		p.t.Errorf("%v: want exit %d and %q, got %d: %s", args, exit, words, got, &out)
 	}

@@ -1,16 +1,18 @@
-package cli_test
+package session_test
 
 import (
 	"os"
 	"path/filepath"
 	"strings"
 	"testing"
+
+	"fleet.example/fleet/contrib/test/inprocess"
 )
 
 // fleet refuses a file that is too large, because using only a part of it would give the command a different
 // environment.
 func TestLargeEnvFileIsRefused(t *testing.T) {
-	p := newFake(t)
+	p := inprocess.NewPlane(t)
 	file := filepath.Join(t.TempDir(), "vars")
 	line := "KEY=" + strings.Repeat("x", 59) + "\n"
 	for _, v := range []struct {
@@ -20,7 +22,7 @@ func TestLargeEnvFileIsRefused(t *testing.T) {
 		if err := os.WriteFile(file, []byte(v.text), 0o600); err != nil {
 			t.Fatal(err)
 		}
-		_, errOut, exit := p.run("exec", "web-1", "--env-file", file, "--", "true")
+		_, errOut, exit := p.Run("exec", "web-1", "--env-file", file, "--", "true")
 		if refused := strings.Contains(errOut, file+": more than 1048576 bytes"); refused != v.refused || refused && exit != 2 {
 			t.Errorf("%d bytes: exit %d: %s", len(v.text), exit, errOut)
 		}

@@ -1,0 +1,39 @@
+package inprocess
+
+import (
+	"bytes"
+	"strings"
+	"testing"
+	"testing/synctest"
+
+	"fleet.example/fleet/core/cli"
+	"fleet.example/fleet/core/command"
+	"fleet.example/fleet/core/workstation/env"
+)
+
+// Run runs fleet in this process.
+func (p *Plane) Run(args ...string) (out, errOut string, exit int) {
+	p.t.Helper()
+	return p.RunWithInput("", args...)
+}
+
+// RunOnFakeClock is like Run, but no time passes during a request.
+func (p *Plane) RunOnFakeClock(args ...string) (out, errOut string, exit int) {
+	p.t.Helper()
+	p.Config.SetKeepAlivesEnabled(false) // the clock stands still while a connection is open
+	app := cli.App(p.Getenv, env.Build{Version: "1.2.3"})
+	app.Signals = false // os/signal does not work inside synctest
+	var o, e bytes.Buffer
+	synctest.Test(p.t, func(*testing.T) {
+		exit = app.Main(append([]string{"fleet"}, args...), command.IO{Stdin: strings.NewReader(""), Stdout: &o, Stderr: &e, Getenv: p.Getenv})
+	})
+	return o.String(), e.String(), exit
+}
+
+// RunWithInput is like Run, with a standard input.
+func (p *Plane) RunWithInput(stdin string, args ...string) (out, errOut string, exit int) {
+	p.t.Helper()
+	var o, e bytes.Buffer
+	exit = cli.Main(append([]string{"fleet"}, args...), command.IO{Stdin: strings.NewReader(stdin), Stdout: &o, Stderr: &e, Getenv: p.Getenv}, env.Build{Version: "1.2.3"})
+	return o.String(), e.String(), exit
+}

@@ -1,5 +1,0 @@
-package cli_test
-
-import "fleet.example/fleet/contrib/test/programs"
-
-func init() { programs.IgnoreInstalled() }

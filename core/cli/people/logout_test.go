@@ -1,0 +1,65 @@
+package people_test
+
+import (
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+	"time"
+
+	"fleet.example/fleet/contrib/test/inprocess"
+	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/protocol/wire"
+)
+
+func TestLogoutWithoutPlaneRemovesSession(t *testing.T) {
+	p := inprocess.NewPlane(t)
+	p.Server.Close()
+	if _, errOut, exit := p.Run("logout"); exit != fault.Unreachable || !strings.Contains(errOut, "logged out on this computer") {
+		t.Error(exit, errOut)
+	}
+	if _, _, exit := p.Run("whoami"); exit != fault.NeedPerson {
+		t.Error(exit)
+	}
+	if _, _, exit := p.Run("logout"); exit != fault.Unreachable {
+		t.Error("the session is still valid at the plane, but the exit code is", exit)
+	}
+}
+
+func TestLogoutFailsUntilPlaneHasEndedSession(t *testing.T) {
+	p := inprocess.NewPlane(t)
+	p.Refuse[wire.PathLogout] = 500
+	if _, errOut, exit := p.Run("logout"); exit == 0 || !strings.Contains(errOut, "not at the plane") {
+		t.Error(exit, errOut)
+	}
+	delete(p.Refuse, wire.PathLogout)
+	logsOutOnce(t, p)
+}
+
+func TestLogoutEndsSessionThatOthersCanRead(t *testing.T) {
+	p := inprocess.NewPlane(t)
+	files, _ := filepath.Glob(filepath.Join(p.Home, ".local/state/fleet/planes/*/session"))
+	if len(files) != 1 || os.Chmod(files[0], 0o644) != nil {
+		t.Fatal(files)
+	}
+	logsOutOnce(t, p)
+}
+
+func TestLogoutEndsEarlierSession(t *testing.T) {
+	p := inprocess.NewPlane(t)
+	later := wire.LoginAnswer{Token: "fs_later", Person: "dana", ExpiresAt: wire.Time{Time: time.Now().Add(time.Hour)}}
+	if _, err := p.Dirs().SaveLogin(t.Context(), p.URL, p.State().RootsPEM(), "SHA256:abc", later); err != nil {
+		t.Fatal(err)
+	}
+	logsOutOnce(t, p)
+}
+
+// logsOutOnce checks that fleet logout ends the session that the plane knows, and then forgets it.
+func logsOutOnce(t *testing.T, p *inprocess.Plane) {
+	t.Helper()
+	for range 2 {
+		if _, errOut, exit := p.Run("logout"); exit != 0 || len(p.Asked) != 1 {
+			t.Error(exit, errOut, p.Asked)
+		}
+	}
+}

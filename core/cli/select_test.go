@@ -1,0 +1,129 @@
+package cli_test
+
+import (
+	"bytes"
+	"context"
+	"strings"
+	"testing"
+
+	"fleet.example/fleet/contrib/test/inprocess"
+	"fleet.example/fleet/core/cli/clitest"
+	"fleet.example/fleet/core/command"
+	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/workstation/fanout"
+	"fleet.example/fleet/core/workstation/operator"
+)
+
+func TestLinkedMachineNeedsNoPlane(t *testing.T) {
+	a := inprocess.NewAgents(t)
+	a.Server.Close()
+	if _, errOut, exit := a.Run("stop", "web-1"); exit != 0 {
+		t.Error(exit, errOut)
+	}
+	if _, errOut, exit := a.Run("stop", "web-1", "--dry-run"); exit != 0 || len(a.Opened) != 1 {
+		t.Error(exit, errOut, a.Opened)
+	}
+	// A label selector needs the plane, because only the plane knows the labels.
+	if _, errOut, exit := a.Run("stop", "-l", "env=prod"); exit != fault.Unreachable || len(a.Opened) != 1 {
+		t.Error(exit, errOut, a.Opened)
+	}
+	if _, errOut, exit := a.Run("exec", "-l", "env=prod", "--", "true"); exit != fault.ExecFailure {
+		t.Error(exit, errOut)
+	}
+}
+
+// An exact name takes precedence over a prefix, whether the name is stored in a link or at the plane. If the plane
+// does not answer, fleet refuses a prefix, because the plane might know a machine with exactly that name.
+func TestExactNameWinsOverPrefix(t *testing.T) {
+	a := inprocess.NewAgents(t)
+	for _, m := range []string{"web-10", "web-11"} {
+		if err := a.State().SaveLink(t.Context(), operator.Link{Machine: strings.Replace(clitest.IDWeb, "aaa", "cc"+m[5:], 1), Name: m, Host: m + ".example"}); err != nil {
+			t.Fatal(err)
+		}
+	}
+	if err := a.State().SaveLink(t.Context(), operator.Link{Machine: strings.Replace(clitest.IDWeb, "aaa", "ddd", 1), Name: "db-90", Host: "db-90.example"}); err != nil {
+		t.Fatal(err)
+	}
+	if err := a.State().RemoveLinks(t.Context(), clitest.IDWeb); err != nil {
+		t.Fatal(err)
+	}
+	if err := a.State().RemoveLinks(t.Context(), a.Machines[1].ID); err != nil {
+		t.Fatal(err)
+	}
+	for _, x := range []struct {
+		line string
+		exit int
+		says string
+	}{
+		{"exec web-1 -- true", fault.ExecFailure, "no SSH destination is known for web-1\n"}, // the names of two links start with web-1
+		{"exec db-9 -- true", fault.ExecFailure, "no SSH destination is known for db-9\n"},   // the name of one link starts with db-9
+		{"stop db-9", fault.NotFound, "no SSH destination is known for db-9\n"},
+		{"stop web-1", fault.NotFound, "no SSH destination is known for web-1\n"},
+		{"stop db-90", 0, ""},
+		{"stop web-10", 0, ""},
+		{"stop web", fault.Usage, "matches 3 machines"},
+		{"stop db", 0, ""}, // no machine has exactly this name, so fleet accepts a unique prefix
+	} {
+		a.Opened = nil
+		_, errOut, exit := a.Run(strings.Fields(x.line)...)
+		if exit != x.exit || !strings.Contains(errOut, x.says) || exit != 0 && a.Opened != nil {
+			t.Errorf("%s: exit %d, opened %v: %s", x.line, exit, a.Opened, errOut)
+		}
+	}
+	a.Server.Close()
+	a.Opened = nil
+	if _, errOut, exit := a.Run("stop", "db"); exit != fault.Unreachable || a.Opened != nil || !strings.Contains(errOut, `"db" may be short for db-90`) {
+		t.Errorf("exit %d, opened %v: %s", exit, a.Opened, errOut)
+	}
+	if _, errOut, exit := a.Run("stop", "web-1"); exit != fault.Usage || a.Opened != nil {
+		t.Errorf("exit %d, opened %v: %s", exit, a.Opened, errOut)
+	}
+}
+
+func TestDryRunConnectsToNothing(t *testing.T) {
+	a := inprocess.NewAgents(t)
+	for _, line := range []string{"stop --all", "start --all", "drain --all", "undrain --all", "sessions --all", "logs --all", "exec --all -- true", "logs web-1"} {
+		before, after, _ := strings.Cut(line, " --")
+		words := append(strings.Fields(before), "--dry-run")
+		if out, errOut, exit := a.Run(append(words, strings.Fields("--"+after)...)...); after != "" && (exit != 0 || strings.Count(out, "would ") != 3) {
+			t.Errorf("%s: exit %d: %s%s", line, exit, out, errOut)
+		}
+	}
+	if len(a.Opened) != 0 {
+		t.Error(a.Opened)
+	}
+}
+
+// A machine was renamed at the plane, and another machine got its old name. The link of the first
+// machine still has the old name.
+func TestStaleLinkNameIsNotUninstalled(t *testing.T) {
+	a := inprocess.NewAgents(t)
+	a.Machines[0].Name, a.Machines[2].Name = "old-web", "web-1" // web-1 was renamed, and web-2 got its old name
+	find := func(word string) (fanout.Machine, error) {
+		app := &command.App{Name: "fleet", Flags: operator.CommonFlags()}
+		var m fanout.Machine
+		var err error
+		app.Commands = []*command.Command{{Name: "find", Run: func(ctx context.Context, c *command.Call) error {
+			m, err = fanout.LinkedExactly(ctx, c, word)
+			return nil
+		}}}
+		app.Main([]string{"fleet", "find"}, command.IO{Stderr: &bytes.Buffer{}, Getenv: a.Getenv})
+		return m, err
+	}
+	if m, err := find("web-1"); fault.Of(err) == nil || fault.Of(err).Code != "ambiguous" {
+		t.Errorf("%+v %v", m, err)
+	}
+	if m, err := find(clitest.IDWeb); err != nil || m.Link == nil {
+		t.Errorf("%+v %v", m, err)
+	}
+	if m, err := find("db-9"); err != nil || m.Link == nil || m.Link.Host != "db-9.example" {
+		t.Errorf("%+v %v", m, err)
+	}
+	if _, err := find("db"); fault.Of(err) == nil || fault.Of(err).Exit != fault.NotFound {
+		t.Error("a prefix was taken: ", err)
+	}
+	a.Server.Close()
+	if _, err := find("db-9"); fault.Of(err) == nil || fault.Of(err).Exit != fault.Unreachable {
+		t.Error("a name that only the link vouches for was taken: ", err)
+	}
+}
