@@ -1,17 +1,16 @@
 package command
 
 import (
-	"fmt"
-	"strconv"
-	"strings"
 	"time"
+
+	"fleet.example/fleet/core/text/span"
 )
 
-// span is the value of a Duration flag.
-type span struct{ d time.Duration }
+// spanValue is the value of a Duration flag.
+type spanValue struct{ d time.Duration }
 
-func (s *span) Set(v string) error {
-	d, err := ParseSpan(v)
+func (s *spanValue) Set(v string) error {
+	d, err := span.Parse(v)
 	if err != nil {
 		return err
 	}
@@ -19,27 +18,9 @@ func (s *span) Set(v string) error {
 	return nil
 }
 
-func (s *span) String() string {
+func (s *spanValue) String() string {
 	if s.d == 0 {
 		return ""
 	}
 	return s.d.String()
-}
-
-// ParseSpan parses a duration in Go's format, such as 90s or 1h30m, or in whole days, such
-// as 30d. Negative durations and plain numbers are errors.
-func ParseSpan(v string) (time.Duration, error) {
-	bad := fmt.Errorf("%q is not a duration such as 90s, 5m, 12h or 30d", v)
-	if days, ok := strings.CutSuffix(v, "d"); ok {
-		n, err := strconv.ParseUint(days, 10, 16)
-		if err != nil {
-			return 0, bad
-		}
-		return time.Duration(n) * 24 * time.Hour, nil
-	}
-	d, err := time.ParseDuration(v)
-	if err != nil || d < 0 {
-		return 0, bad
-	}
-	return d, nil
 }

@@ -69,10 +69,10 @@ func Int[N int | int64](into *N, name string, initial N, usage string) Flag {
 		store: func(v *cli.Context) { *into = N(v.Int64(name)) }}
 }
 
-// Duration declares a flag that takes a duration in the format of ParseSpan.
+// Duration declares a flag that takes a duration in the format of span.Parse.
 func Duration(into *time.Duration, name string, initial time.Duration, usage string) Flag {
-	return Flag{kind: durationFlag, name: name, usage: usage, initial: (&span{initial}).String(),
-		store: func(v *cli.Context) { *into = v.Generic(name).(*span).d }}
+	return Flag{kind: durationFlag, name: name, usage: usage, initial: (&spanValue{initial}).String(),
+		store: func(v *cli.Context) { *into = v.Generic(name).(*spanValue).d }}
 }
 
 // NumberOrPercent declares a flag that takes a whole number, or a percentage such as 20%.

@@ -9,6 +9,8 @@ import (
 	"strings"
 
 	"github.com/urfave/cli/v2"
+
+	"fleet.example/fleet/core/text/span"
 )
 
 // parseFlags reads the values of the flags from the command line and the environment.
@@ -56,8 +58,8 @@ func (f *Flag) define() cli.Flag {
 		initial, _ := strconv.Atoi(f.initial) // "" stands for 0
 		return &cli.GenericFlag{Name: f.name, EnvVars: variables, Value: &Share{N: initial}}
 	case durationFlag:
-		initial, _ := ParseSpan(f.initial) // "" means 0
-		return &cli.GenericFlag{Name: f.name, EnvVars: variables, Value: &span{initial}}
+		initial, _ := span.Parse(f.initial) // "" means 0
+		return &cli.GenericFlag{Name: f.name, EnvVars: variables, Value: &spanValue{initial}}
 	case choiceFlag:
 		return &cli.GenericFlag{Name: f.name, EnvVars: variables, Value: &choice{f.initial, f.allowed}}
 	}

@@ -13,7 +13,7 @@ import (
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/text/printable"
-	"fleet.example/fleet/core/workstation/batch"
+	"fleet.example/fleet/core/workstation/batch/ordering"
 	"fleet.example/fleet/core/workstation/operator"
 )
 
@@ -75,9 +75,11 @@ func (doc *depotDoc) addUsage(ctx context.Context, c *command.Call) error {
 		return err
 	}
 	defer d.Close()
-	if finder, err := batch.NewFinder(c); err == nil { // a depot can be shown without a login
+	if finder, err := ordering.OpenFinder(c); err == nil { // a depot can be shown without a login
 		defer finder.Client.Close()
-		if err := cmp.Or(finder.FreeFiles(ctx, d, ""), finder.FreeTeamFiles(ctx, c, d)); err != nil {
+		ownErr := finder.FreeFiles(ctx, d, "")
+		teamErr := finder.FreeTeamFiles(ctx, d)
+		if err := cmp.Or(ownErr, teamErr); err != nil {
 			c.Notef("fleet: cannot free files: %s", err)
 		}
 		for _, u := range finder.Store.Uploads(d) {

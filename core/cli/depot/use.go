@@ -13,6 +13,7 @@ import (
 	"fleet.example/fleet/core/depot/s3"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/workstation/batch"
+	"fleet.example/fleet/core/workstation/batch/ordering"
 	"fleet.example/fleet/core/workstation/env"
 	"fleet.example/fleet/core/workstation/keyring"
 	"fleet.example/fleet/core/workstation/operator"
@@ -132,7 +133,7 @@ func useForMeetings(ctx context.Context, c *command.Call, place depot.Place, key
 	if place.Bucket != "" {
 		return fault.Usagef("--for-meetings needs a built-in depot, because a bucket cannot join streams")
 	}
-	if _, err := batch.ReserveMeetings(ctx, c, place, key, time.Now().Add(2*time.Hour)); err != nil {
+	if _, err := batch.ReserveMeetings(ctx, ordering.Printer(c), place, ordering.Route(c), key, time.Now().Add(2*time.Hour)); err != nil {
 		return err
 	}
 	if err := operator.DirsOf(c.Getenv).KeepMeetingDepot(&place); err != nil {
@@ -147,7 +148,7 @@ func testDepot(ctx context.Context, c *command.Call, d *operator.Depot, key batc
 		return err
 	}
 	// The depot accepts a clock that is an hour behind its own.
-	room, err := batch.Reserve(ctx, c, d, key, depot.Need{Until: time.Now().Add(2 * time.Hour), LimitBytes: depot.MaxObject})
+	room, err := batch.Reserve(ctx, ordering.Printer(c), d, key, depot.Need{Until: time.Now().Add(2 * time.Hour), LimitBytes: depot.MaxObject})
 	if err != nil {
 		return err
 	}

@@ -10,7 +10,6 @@ import (
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/system/backoff"
 	"fleet.example/fleet/core/workstation/batch"
-	"fleet.example/fleet/core/workstation/batch/follow"
 	"fleet.example/fleet/core/workstation/upkeep"
 	"fleet.example/fleet/core/workstation/view"
 )
@@ -29,8 +28,7 @@ func (u uninstall) AsOrder(wire.MachineAgent) (upkeep.Order, error) {
 // although the order has not failed. A machine removes its agent only after its order has ended, and that can fail.
 // fleet therefore also waits until the agent says that it is being uninstalled, because a deleted machine could not be
 // reached again.
-func (uninstall) Finish(ctx context.Context, o *batch.Client, ordered []follow.Member) error {
-	c := o.Call
+func (uninstall) Finish(ctx context.Context, o *batch.Client, ordered []batch.Member) error {
 	end := time.Now().Add(removedWithin)
 	var left []string
 	var failure error
@@ -47,18 +45,18 @@ func (uninstall) Finish(ctx context.Context, o *batch.Client, ordered []follow.M
 			continue
 		}
 		if _, err := o.Client.Delete(ctx, m.ID); err != nil {
-			c.Notef("%s: the agent is uninstalled, but the machine cannot be deleted: %s", m.Label(), fault.Of(err).Msg)
+			o.Progress.Notef("%s: the agent is uninstalled, but the machine cannot be deleted: %s", m.Label(), fault.Of(err).Msg)
 			f := fault.Of(err)
 			failure = fault.New(f.Exit, f.Code, "the credential of %s is still valid", m.Label()).WithHint("fleet delete %s", m.ID)
 			continue
 		}
 		if err := o.Plane.ForgetMachines(ctx, m.ID); err != nil {
-			c.Notef("%s: cannot remove the link: %s", m.Label(), fault.Of(err).Msg)
+			o.Progress.Notef("%s: cannot remove the link: %s", m.Label(), fault.Of(err).Msg)
 		}
-		c.Notef("%s: deleted at the plane", m.Label())
+		o.Progress.Notef("%s: deleted at the plane", m.Label())
 	}
 	if len(left) > 0 {
-		c.Notef("not deleted at the plane: %s", view.Names(left))
+		o.Progress.Notef("not deleted at the plane: %s", view.Names(left))
 		failure = cmp.Or[error](failure, fault.New(fault.NotYet, "not_yet", "not every agent has confirmed that it is uninstalled").
 			WithHint("run fleet delete when you know that the agent is gone; with an older agent or plane, an uninstall looks like a shutdown"))
 	}

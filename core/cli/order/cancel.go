@@ -9,6 +9,7 @@ import (
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/workstation/batch"
 	"fleet.example/fleet/core/workstation/batch/follow"
+	"fleet.example/fleet/core/workstation/batch/ordering"
 	"fleet.example/fleet/core/workstation/keyring"
 	"fleet.example/fleet/core/workstation/reach"
 	"fleet.example/fleet/core/workstation/view"
@@ -52,7 +53,7 @@ stay for fleet order retry --cancelled, until you cancel the batch once more.`,
 }
 
 func runCancel(ctx context.Context, c *command.Call, via reach.Reach, opts *cancelOptions) error {
-	o, err := batch.Open(c, via, opts.signKey)
+	o, err := ordering.Open(c, via, opts.signKey)
 	if err != nil {
 		return err
 	}
@@ -61,9 +62,9 @@ func runCancel(ctx context.Context, c *command.Call, via reach.Reach, opts *canc
 	if err != nil {
 		return err
 	}
-	defer o.FreeCancelled(ctx, found)
+	defer freeCancelled(ctx, o.Batches, found)
 	if found.Single() && !opts.running {
-		return cancelOrder(ctx, c, o, found.Orders[0])
+		return cancelOrder(ctx, c, via, o.Finder, found.Orders[0])
 	}
 
 	if err := o.CancelWaiting(ctx, found); err != nil {
@@ -73,16 +74,25 @@ func runCancel(ctx context.Context, c *command.Call, via reach.Reach, opts *canc
 	if err != nil {
 		return err
 	}
-	defer o.TellCancelled(ctx, after.Orders)
+	defer cancelOverSSH(ctx, c, via, o.Finder, after.Orders)
 	defer noteCancelledVersion(c, after.Batch)
 	cancellation := batch.NewCancellation(found, after)
 	if opts.running && len(cancellation.Claimed) > 0 {
-		err = cancellation.Stop(ctx, c, o)
+		err = stopRunning(ctx, c, via, o.Batches, cancellation)
 	}
 	if printErr := printCancellation(c, cancellation, o.Finder); printErr != nil || err != nil {
 		return cmp.Or(err, printErr)
 	}
 	return cancellation.Verdict(opts.running)
+}
+
+func freeCancelled(ctx context.Context, client *batch.Client, found *batch.Found) {
+	freed, err := client.FreeCancelled(ctx, found)
+	if err != nil {
+		client.Progress.Remarkf("fleet: the files of the batch stay in the depot for now: %s", err)
+	} else if freed > 0 {
+		client.Progress.Remarkf("fleet: freed the files of the batch in the depot")
+	}
 }
 
 // noteCancelledVersion says what the end of a batch means for the version that it has published. b can be nil.
@@ -97,20 +107,20 @@ func noteCancelledVersion(c *command.Call, b *wire.Batch) {
 }
 
 // cancelOrder cancels a single order that waits.
-func cancelOrder(ctx context.Context, c *command.Call, client *batch.Client, o wire.OrderRecord) error {
+func cancelOrder(ctx context.Context, c *command.Call, via reach.Reach, finder *batch.Finder, o wire.OrderRecord) error {
 	name := view.OrderName(o)
 	hint := "to end it: fleet order cancel --running " + command.Quote(name)
 	if o.State == wire.OrderRunning {
 		return fault.New(fault.Refused, wire.CodeConflict, "cannot cancel the order %s, because it is already running", name).WithHint("%s", hint)
 	}
-	cancelled, err := client.Results.CancelOrder(ctx, o.Machine, o.ID)
+	cancelled, err := finder.Results.CancelOrder(ctx, o.Machine, o.ID)
 	if batch.IsConflict(err) && o.State == wire.OrderClaimed {
 		return fault.Of(err).WithHint("%s", hint)
 	}
 	if err != nil {
 		return err
 	}
-	defer client.TellCancelled(ctx, []wire.OrderRecord{cancelled})
+	defer cancelOverSSH(ctx, c, via, finder, []wire.OrderRecord{cancelled})
 	cancelled.Argv = o.Argv
 	if c.WantsJSON() {
 		return printOrder(c, cancelled)

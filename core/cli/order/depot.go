@@ -23,7 +23,7 @@ type outputReader struct {
 }
 
 func (r outputReader) outputs(finder *batch.Finder) follow.Outputs {
-	return follow.Outputs{Plane: finder.Results, Links: follow.NewLinks(r.via), Depot: follow.NewDepot(r.depot, finder.Results, finder.Plane, finder.Store.OrderSigner)}
+	return follow.Outputs{Plane: finder.Results, Links: follow.NewLinks(r.via), Depot: follow.NewDepot(r.depot, finder)}
 }
 
 // withDepot prints the output of one order over SSH or from the depot. It reports whether that settles the matter.

@@ -6,6 +6,7 @@ import (
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/workstation/batch"
+	"fleet.example/fleet/core/workstation/batch/ordering"
 )
 
 // eachHelp explains the flags of eachOptions in the help of fleet run.
@@ -23,7 +24,7 @@ type eachOptions struct {
 func (o *eachOptions) flags() command.Flags {
 	return command.Flags{
 		command.String(&o.dir, "each", "", "bring `DIR`/NAME to the machine NAME, and to no other").SetAnywhere(&o.dirSet),
-		batch.WithEachFlag(&o.withEach),
+		ordering.WithEachFlag(&o.withEach),
 	}
 }
 

@@ -14,8 +14,8 @@ import (
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/system/rmtree"
-	"fleet.example/fleet/core/workstation/batch"
 	"fleet.example/fleet/core/workstation/batch/follow"
+	"fleet.example/fleet/core/workstation/batch/ordering"
 	"fleet.example/fleet/core/workstation/fanout"
 	"fleet.example/fleet/core/workstation/operator"
 	"fleet.example/fleet/core/workstation/view"
@@ -29,7 +29,7 @@ func (r outputReader) storeFetched(ctx context.Context, c *command.Call, word, d
 	if r.depot == nil {
 		return fault.New(fault.Refused, "no_depot", "--to needs the depot to which the order has uploaded its files").WithHint("fleet help depot")
 	}
-	finder, err := batch.NewFinder(c)
+	finder, err := ordering.OpenFinder(c)
 	if err != nil {
 		return err
 	}
@@ -50,7 +50,7 @@ func (r outputReader) storeFetched(ctx context.Context, c *command.Call, word, d
 		return err
 	}
 	defer depot.CollectEarly()()
-	source := follow.NewDepot(r.depot, finder.Results, finder.Plane, finder.Store.OrderSigner)
+	source := follow.NewDepot(r.depot, finder)
 	ids := map[string]string{}
 	namesakes := map[string]int{}
 	for _, o := range started {

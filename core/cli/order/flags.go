@@ -13,6 +13,7 @@ import (
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/workstation/batch"
+	"fleet.example/fleet/core/workstation/batch/ordering"
 	"fleet.example/fleet/core/workstation/keyring"
 	"fleet.example/fleet/core/workstation/reach"
 )
@@ -57,7 +58,7 @@ func (o *orderOptions) flags(timeout time.Duration, timeoutUsage string) command
 		o.place.Flags(),
 		o.values.flags(),
 		command.Flags{command.Duration(&o.timeout, "timeout", timeout, timeoutUsage).SetAnywhere(&o.timeoutSet)},
-		o.window.Flags(),
+		ordering.WindowFlags(&o.window),
 		o.pacing.flags(),
 		command.Flags{keyring.Flag(&o.signKey)},
 	)

@@ -12,6 +12,7 @@ import (
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/text/printable"
 	"fleet.example/fleet/core/workstation/batch"
+	"fleet.example/fleet/core/workstation/batch/ordering"
 	"fleet.example/fleet/core/workstation/fanout"
 	"fleet.example/fleet/core/workstation/view"
 )
@@ -92,7 +93,7 @@ func (opts *listOptions) run(ctx context.Context, c *command.Call) error {
 	if err != nil {
 		return err
 	}
-	finder, err := batch.NewFinder(c)
+	finder, err := ordering.OpenFinder(c)
 	if err != nil {
 		return err
 	}
@@ -109,7 +110,7 @@ func (opts *listOptions) run(ctx context.Context, c *command.Call) error {
 	}
 	list := orderList{finder: finder, filter: filter}
 	if opts.machineSet || opts.batchSet {
-		list.memory = batch.OpenMemory(c, finder.Plane)
+		list.memory = ordering.OpenTeamRecords(c, finder)
 		defer list.memory.Close()
 	}
 	if list.machines, err = selectedMachines(ctx, c, finder.Client, machines); err != nil {
@@ -138,8 +139,8 @@ func (opts *listOptions) run(ctx context.Context, c *command.Call) error {
 type orderList struct {
 	finder   *batch.Finder
 	filter   wire.OrderFilter
-	machines map[string]bool // nil selects all
-	memory   *batch.Memory   // can be nil
+	machines map[string]bool    // nil selects all
+	memory   *batch.TeamRecords // can be nil
 }
 
 // recallEvery is the number of orders for which fleet asks the depot at once.

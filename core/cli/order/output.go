@@ -12,6 +12,7 @@ import (
 	"fleet.example/fleet/core/workstation/attach"
 	"fleet.example/fleet/core/workstation/batch"
 	"fleet.example/fleet/core/workstation/batch/follow"
+	"fleet.example/fleet/core/workstation/batch/ordering"
 	"fleet.example/fleet/core/workstation/fanout"
 	"fleet.example/fleet/core/workstation/operator"
 	"fleet.example/fleet/core/workstation/reach"
@@ -56,7 +57,7 @@ func (r outputReader) run(ctx context.Context, c *command.Call, to string) error
 	if ref.Machine != "" {
 		return r.onMachine(ctx, c, ref)
 	}
-	finder, err := batch.NewFinder(c)
+	finder, err := ordering.OpenFinder(c)
 	if err != nil {
 		return err
 	}
@@ -98,7 +99,7 @@ func (r outputReader) onMachine(ctx context.Context, c *command.Call, ref batch.
 	}
 	ref.Machine = m.ID
 	var o wire.OrderRecord
-	finder, planeErr := batch.NewFinder(c)
+	finder, planeErr := ordering.OpenFinder(c)
 	if planeErr == nil {
 		defer finder.Client.Close()
 		o, planeErr = askBriefly(ctx, finder, ref)
@@ -174,7 +175,7 @@ func startedOrders(c *command.Call, found *batch.Found) ([]wire.OrderRecord, err
 	started := slices.DeleteFunc(slices.Clone(found.Orders), func(o wire.OrderRecord) bool { return o.StartedAt == nil })
 	unsure := slices.DeleteFunc(slices.Clone(found.Orders), func(o wire.OrderRecord) bool { return o.StartedAt != nil || !o.MayHaveRun() })
 	if len(unsure) > 0 && len(started) == 0 {
-		return nil, follow.MayHaveRun(unsure[0])
+		return nil, batch.MayHaveRun(unsure[0])
 	}
 	if len(unsure) > 0 {
 		c.Notef("fleet: %s may have run; the plane was restored, and their machines have not said", view.Count(len(unsure), "order", "orders"))
@@ -223,7 +224,7 @@ func noOutput(o wire.OrderRecord) error {
 		return fault.New(fault.NotYet, "not_yet", "the order %s has not started: it is %s", name, view.OrderState(o)).
 			WithHint("fleet order wait %s", command.Quote(name))
 	case o.StartedAt == nil && o.MayHaveRun():
-		return follow.MayHaveRun(o)
+		return batch.MayHaveRun(o)
 	case o.StartedAt == nil:
 		return fault.New(fault.NotFound, wire.CodeNotFound, "the order %s did not run: it is %s", name, view.OrderState(o))
 	}

@@ -7,6 +7,7 @@ import (
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/workstation/batch"
+	"fleet.example/fleet/core/workstation/batch/ordering"
 )
 
 // pacingOptions holds the flags for wire.Pacing.
@@ -47,7 +48,7 @@ func (o *pacingOptions) value(machines int) wire.Pacing {
 
 // keepPercentages makes a request for an existing batch use that batch's numbers in place of percentages. A repeated
 // command may select more or fewer machines, and the plane refuses another pacing.
-func (o *pacingOptions) keepPercentages(ctx context.Context, client *batch.Client, request *batch.Request) error {
+func (o *pacingOptions) keepPercentages(ctx context.Context, client *ordering.Client, request *batch.Request) error {
 	if !o.canary.Percent && !o.parallel.Percent {
 		return nil
 	}

@@ -9,6 +9,7 @@ import (
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/workstation/batch"
+	"fleet.example/fleet/core/workstation/batch/ordering"
 	"fleet.example/fleet/core/workstation/fanout"
 	"fleet.example/fleet/core/workstation/release"
 )
@@ -49,7 +50,7 @@ func (opts *runOptions) draft(selection *fanout.Selection) (d release.Draft, err
 }
 
 // publish is fleet run --release.
-func (opts *runOptions) publish(ctx context.Context, c *command.Call, client *batch.Client, selection *fanout.Selection, job batch.Job) error {
+func (opts *runOptions) publish(ctx context.Context, c *command.Call, client *ordering.Client, selection *fanout.Selection, job batch.Job) error {
 	draft, err := opts.draft(selection)
 	if err != nil {
 		return err
@@ -74,7 +75,7 @@ func (opts *runOptions) publish(ctx context.Context, c *command.Call, client *ba
 }
 
 // retryRelease is fleet order retry for a batch of a release, which has everything in the depot.
-func retryRelease(ctx context.Context, c *command.Call, client *batch.Client, named *batch.Named, values batch.Values, opts *retryOptions) error {
+func retryRelease(ctx context.Context, c *command.Call, client *ordering.Client, named *batch.Named, values batch.Values, opts *retryOptions) error {
 	if len(values.Env) > 0 || len(values.Input) > 0 || opts.each.dirSet {
 		return fault.Usagef("a release keeps its variables, input and entries, so do not give them again")
 	}

@@ -2,6 +2,7 @@ package order
 
 import (
 	"context"
+	"maps"
 	"slices"
 	"strings"
 
@@ -9,6 +10,8 @@ import (
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/workstation/batch"
 	"fleet.example/fleet/core/workstation/batch/follow"
+	"fleet.example/fleet/core/workstation/batch/ordering"
+	"fleet.example/fleet/core/workstation/fanout"
 	"fleet.example/fleet/core/workstation/keyring"
 	"fleet.example/fleet/core/workstation/reach"
 	"fleet.example/fleet/core/workstation/view"
@@ -59,7 +62,7 @@ has the same exit codes.`,
 			},
 			opts.values.flags(),
 			opts.each.flags(),
-			opts.window.Flags(),
+			ordering.WindowFlags(&opts.window),
 			command.Flags{
 				keyring.Flag(&opts.signKey),
 				command.Bool(&opts.wait, "wait", "wait for the machines that are present, and print their output"),
@@ -77,37 +80,32 @@ func runRetry(ctx context.Context, c *command.Call, via reach.Reach, opts *retry
 	if err != nil {
 		return err
 	}
-	o, err := batch.Open(c, via, opts.signKey)
+	o, err := ordering.Open(c, via, opts.signKey)
 	if err != nil {
 		return err
 	}
 	defer o.Close()
-	named, err := batch.FindNamed(ctx, o, opts.order)
+	named, err := o.FindNamed(ctx, opts.order)
 	if err != nil {
 		return err
 	}
 	named.WithCancelled = opts.cancelled
-	defer named.NoteCancelled(c, opts.order)
+	defer noteCancelled(c, named, opts.order)
 	if about := named.Batch().About; about != nil && about.Release != nil {
 		return retryRelease(ctx, c, o, named, values, opts)
 	}
-	r, err := named.Retry(ctx, o)
+	retry, err := o.PlanRetry(ctx, named, batch.RetryOptions{New: opts.addNew, Values: values, Window: opts.window})
 	if err != nil {
 		return err
 	}
-	if opts.addNew {
-		if err := r.AddNew(ctx, c, o.Client); err != nil {
-			return err
-		}
+	for _, selector := range retry.Selectors {
+		fanout.NoteFacts(c, selector)
 	}
-	request, err := r.Request(o.Plane, values, &opts.window)
-	if err != nil {
-		return err
-	}
+	request := retry.Request
 	if err := opts.each.addToRetry(request.Jobs); err != nil {
 		return err
 	}
-	r.NoteUnsure(c)
+	noteUnsure(c, retry)
 	if len(request.Jobs) == 0 {
 		c.Notef("fleet: nothing to retry: no machine of %s has failed", opts.order)
 		if !c.WantsJSON() {
@@ -115,8 +113,12 @@ func runRetry(ctx context.Context, c *command.Call, via reach.Reach, opts *retry
 		}
 		return o.Follow(ctx, follow.NewReport(c, nil, false, false), request.Batch, nil, true)
 	}
-	if err := r.NoteLater(ctx, c, o.Results); err != nil {
+	later, err := o.LaterBatches(ctx, named.Batch(), request)
+	if err != nil {
 		return err
+	}
+	for _, name := range slices.Sorted(maps.Keys(later)) {
+		c.Notef("fleet: warning: the later batch %s has run on %s; this retry runs after it", name, view.Names(later[name]))
 	}
 	members, err := o.Submit(ctx, request)
 	if err != nil {
@@ -129,7 +131,7 @@ func runRetry(ctx context.Context, c *command.Call, via reach.Reach, opts *retry
 	return o.Follow(ctx, report, request.Batch, members, !opts.wait)
 }
 
-func noteRetried(c *command.Call, members []follow.Member) {
+func noteRetried(c *command.Call, members []batch.Member) {
 	var names []string
 	for _, m := range members {
 		if m.Err == nil {
@@ -138,5 +140,20 @@ func noteRetried(c *command.Call, members []follow.Member) {
 	}
 	if len(names) > 0 {
 		c.Notef("submitted again to %s", view.Names(names))
+	}
+}
+
+// noteCancelled says how to repeat the cancelled orders that a retry leaves out.
+func noteCancelled(c *command.Call, named *batch.Named, word string) {
+	if named.LeavesOutCancelled() {
+		c.Notef("fleet: to repeat the orders that a person has cancelled: %s", command.Quote("fleet", "order", "retry", word, "--cancelled"))
+	}
+}
+
+// noteUnsure names the machines that a retry leaves out because their orders may have run.
+func noteUnsure(c *command.Call, retry *batch.Retry) {
+	if len(retry.Unsure) > 0 {
+		c.Notef("fleet: left out, because the order may have run before the plane was restored: %s", view.Names(retry.Unsure))
+		c.Notef("fleet: try again when they have answered, or repeat the order on one of them with fleet order retry MACHINE/%s", retry.Request.Batch)
 	}
 }

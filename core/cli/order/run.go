@@ -10,6 +10,7 @@ import (
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/workstation/batch"
 	"fleet.example/fleet/core/workstation/batch/follow"
+	"fleet.example/fleet/core/workstation/batch/ordering"
 	"fleet.example/fleet/core/workstation/fanout"
 	"fleet.example/fleet/core/workstation/reach"
 )
@@ -110,7 +111,7 @@ func (opts *runOptions) run(ctx context.Context, c *command.Call, via reach.Reac
 	if err != nil {
 		return err
 	}
-	client, err := batch.Open(c, via, opts.signKey)
+	client, err := ordering.Open(c, via, opts.signKey)
 	if err != nil {
 		return err
 	}
@@ -148,7 +149,7 @@ func (opts *runOptions) run(ctx context.Context, c *command.Call, via reach.Reac
 }
 
 // request returns the batch that consists of the job.
-func (opts *runOptions) request(ctx context.Context, client *batch.Client, job batch.Job) (batch.Request, error) {
+func (opts *runOptions) request(ctx context.Context, client *ordering.Client, job batch.Job) (batch.Request, error) {
 	request := batch.Request{Batch: cmp.Or(opts.id, wire.NewOrderID()), Pacing: opts.batchPacing(len(job.Machines)), Needs: opts.newFlag()}
 	job.FirstOrder = request.Batch
 	if !opts.submitOnly {

@@ -7,8 +7,8 @@ import (
 
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/protocol/wire"
-	"fleet.example/fleet/core/workstation/batch"
 	"fleet.example/fleet/core/workstation/batch/follow"
+	"fleet.example/fleet/core/workstation/batch/ordering"
 	"fleet.example/fleet/core/workstation/fanout"
 	"fleet.example/fleet/core/workstation/reach"
 )
@@ -34,7 +34,7 @@ The machine keeps up to 8 KiB of the command until it removes the order's output
 }
 
 func runShow(ctx context.Context, c *command.Call, via reach.Reach) error {
-	finder, err := batch.NewFinder(c)
+	finder, err := ordering.OpenFinder(c)
 	if err != nil {
 		return err
 	}
@@ -43,7 +43,7 @@ func runShow(ctx context.Context, c *command.Call, via reach.Reach) error {
 	if err != nil {
 		return err
 	}
-	memory := batch.OpenMemory(c, finder.Plane)
+	memory := ordering.OpenTeamRecords(c, finder)
 	defer memory.Close()
 	memory.Recall(ctx, found.Orders)
 	records := memory.Records(found.Orders)

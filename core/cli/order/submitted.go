@@ -13,13 +13,14 @@ import (
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/workstation/batch"
 	"fleet.example/fleet/core/workstation/batch/follow"
+	"fleet.example/fleet/core/workstation/batch/ordering"
 	"fleet.example/fleet/core/workstation/fanout"
 	"fleet.example/fleet/core/workstation/view"
 )
 
 // submitted turns the orders of fleet order submit into results.
 type submitted struct {
-	entries map[string]*batch.Entry // by machine ID
+	entries map[string]*batch.Addressee // by machine ID
 	many    bool
 
 	// The following fields are set only with --wait.
@@ -29,16 +30,16 @@ type submitted struct {
 }
 
 // submitAndList submits a batch, and prints one result for each machine. With "wait", a result is the end of the order.
-func submitAndList(ctx context.Context, c *command.Call, client *batch.Client, selection *fanout.Selection, request batch.Request, wait bool) error {
+func submitAndList(ctx context.Context, c *command.Call, client *ordering.Client, selection *fanout.Selection, request batch.Request, wait bool) error {
 	plan, err := client.Prepare(ctx, request)
 	if err != nil {
 		return err
 	}
 	sendErr := plan.Send(ctx)
-	s := &submitted{entries: map[string]*batch.Entry{}, many: selection.Many()}
+	s := &submitted{entries: map[string]*batch.Addressee{}, many: selection.Many()}
 	var machines []fanout.Machine
 	var orders []wire.OrderRecord
-	for _, e := range plan.Entries {
+	for _, e := range plan.Addressees {
 		e.Err = cmp.Or(e.Err, sendErr)
 		s.entries[e.ID] = e
 		machines = append(machines, e.Machine)
@@ -47,7 +48,7 @@ func submitAndList(ctx context.Context, c *command.Call, client *batch.Client, s
 		}
 	}
 	if wait && len(orders) > 0 {
-		defer client.TryToFree(ctx, c, request.Batch)
+		defer client.TryToFree(ctx, request.Batch)
 		stop := s.await(ctx, follow.New(c, client.Results, orders))
 		defer stop()
 	}
@@ -55,7 +56,7 @@ func submitAndList(ctx context.Context, c *command.Call, client *batch.Client, s
 	err = selection.Each(context.WithoutCancel(ctx), c, machines, s.result, nil)
 	switch {
 	case err != nil && s.many && ctx.Err() != nil && len(orders) > 0:
-		return follow.Interrupted("batch", cmp.Or(orders[0].Batch, orders[0].ID))
+		return batch.Interrupted("batch", cmp.Or(orders[0].Batch, orders[0].ID))
 	case err != nil && s.many && ctx.Err() != nil:
 		return ctx.Err()
 	case err == nil && s.notBegun.Load(): // the failures are on machines of another submission to the batch
@@ -125,12 +126,12 @@ func (s *submitted) exit(ctx context.Context, o *wire.OrderRecord) (int, error) 
 	}
 	switch {
 	case !ended && errors.Is(s.stopped, context.Canceled):
-		return 0, follow.Interrupted("order", view.OrderName(*o))
+		return 0, batch.Interrupted("order", view.OrderName(*o))
 	case !ended:
 		return 0, s.stopped
 	}
 	*o = last
-	if err := follow.NotBegun(last); err != nil && s.many {
+	if err := batch.NotBegun(last); err != nil && s.many {
 		s.notBegun.Store(true)
 		return 0, err
 	}

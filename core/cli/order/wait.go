@@ -9,7 +9,9 @@ import (
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/workstation/batch"
 	"fleet.example/fleet/core/workstation/batch/follow"
+	"fleet.example/fleet/core/workstation/batch/ordering"
 	"fleet.example/fleet/core/workstation/fanout"
+	"fleet.example/fleet/core/workstation/operator"
 	"fleet.example/fleet/core/workstation/view"
 )
 
@@ -34,7 +36,7 @@ The exit code is 255 if fleet itself failed. An interrupt ends only this command
 }
 
 func (opts *waitOptions) run(ctx context.Context, c *command.Call) error {
-	finder, err := batch.NewFinder(c)
+	finder, err := ordering.OpenFinder(c)
 	if err != nil {
 		return err
 	}
@@ -44,14 +46,14 @@ func (opts *waitOptions) run(ctx context.Context, c *command.Call) error {
 		return err
 	}
 	if len(found.Orders) > 0 && found.Orders[0].Batch != "" {
-		defer finder.TryToFree(ctx, c, found.Orders[0].Batch)
+		defer tryToFree(ctx, c, finder, found.Orders[0].Batch)
 	}
 	if found.Single() {
 		return opts.waitForOrder(ctx, c, finder, found.Orders[0])
 	}
-	members := make([]follow.Member, len(found.Orders))
+	members := make([]batch.Member, len(found.Orders))
 	for i, o := range found.Orders {
-		members[i] = follow.Member{Machine: fanout.Machine{ID: o.Machine, Name: o.MachineName}, Order: o}
+		members[i] = batch.Member{Machine: fanout.Machine{ID: o.Machine, Name: o.MachineName}, Order: o}
 	}
 	report := follow.NewReport(c, follow.MachinesOf(members), true, false)
 	watch := follow.Watch{Report: report, Plane: finder.Results, Batch: found.Name, Patient: true, Limit: opts.timeout}
@@ -78,7 +80,7 @@ func (opts *waitOptions) waitForOrder(ctx context.Context, c *command.Call, find
 	switch {
 	case err == nil:
 	case ctx.Err() != nil:
-		return follow.Interrupted("order", view.OrderName(o))
+		return batch.Interrupted("order", view.OrderName(o))
 	case within.Err() != nil:
 		return fault.New(fault.NotYet, "not_yet", "the order %s has not ended within %v: it is %s", view.OrderName(o), opts.timeout, view.OrderState(o))
 	default:
@@ -95,4 +97,21 @@ func (opts *waitOptions) waitForOrder(ctx context.Context, c *command.Call, find
 		return &command.Exit{Status: exit}
 	}
 	return err
+}
+
+// tryToFree frees the files of a batch in the built-in depot, if no order needs them. It does not open a bucket, which may
+// need credentials.
+func tryToFree(ctx context.Context, c *command.Call, finder *batch.Finder, id string) {
+	chosen, err := operator.DepotPlace(c)
+	if err != nil || chosen == nil || chosen.Bucket != "" {
+		return
+	}
+	d, err := operator.DepotAt(c, *chosen)
+	if err == nil {
+		defer d.Close()
+		err = finder.FreeFiles(ctx, d, id)
+	}
+	if err != nil {
+		operator.Verbosef(c, "cannot free files in the depot: %v", err)
+	}
 }

@@ -9,6 +9,7 @@ import (
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/text/span"
 	"fleet.example/fleet/core/workstation/ask"
 	"fleet.example/fleet/core/workstation/view"
 )
@@ -116,7 +117,7 @@ func pointInTime(text string, now time.Time) (time.Time, error) {
 	if text == "" {
 		return time.Time{}, nil
 	}
-	if d, err := command.ParseSpan(text); err == nil {
+	if d, err := span.Parse(text); err == nil {
 		return now.Add(-d), nil
 	}
 	if t, err := time.Parse(time.RFC3339, text); err == nil {

@@ -5,7 +5,7 @@ import (
 	"context"
 
 	"fleet.example/fleet/core/command"
-	"fleet.example/fleet/core/workstation/batch"
+	"fleet.example/fleet/core/workstation/batch/ordering"
 	"fleet.example/fleet/core/workstation/reach"
 	"fleet.example/fleet/core/workstation/release"
 )
@@ -35,7 +35,7 @@ A program named fleet-release on your PATH replaces this command.`,
 
 // withBook reads the team's releases, and calls use().
 func withBook(ctx context.Context, c *command.Call, via reach.Reach, signKey string, use func(*release.Book) error) error {
-	client, err := batch.Open(c, via, signKey)
+	client, err := ordering.Open(c, via, signKey)
 	if err != nil {
 		return err
 	}

@@ -7,6 +7,7 @@ import (
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/workstation/batch"
+	"fleet.example/fleet/core/workstation/batch/ordering"
 	"fleet.example/fleet/core/workstation/keyring"
 	"fleet.example/fleet/core/workstation/reach"
 	"fleet.example/fleet/core/workstation/release"
@@ -49,7 +50,7 @@ The exit code is 3 if a release is held, or if a machine cannot get its order.`,
 			command.Bool(&opts.DryRun, "dry-run", "only say which orders are missing"),
 			command.Bool(&opts.Failed, "failed", "also repeat the orders that have failed"),
 			command.String(&opts.each, "each", "", "first add the entries in `DIR` that the release lacks").SetAnywhere(&opts.eachSet),
-			batch.WithEachFlag(&opts.WithEach),
+			ordering.WithEachFlag(&opts.WithEach),
 			keyring.Flag(&opts.signKey),
 		),
 		Run: func(ctx context.Context, c *command.Call) error {

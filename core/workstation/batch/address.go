@@ -6,7 +6,6 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
-	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/fault/tooold"
 	"fleet.example/fleet/core/protocol/order"
@@ -18,13 +17,13 @@ import (
 // fetchWithin limits the wait for one machine's address.
 const fetchWithin = 30 * time.Second
 
-// findAddresses sets the address or the error of each entry. It returns an error only after an interrupt.
-func (s *Submitter) findAddresses(ctx context.Context, entries []*Entry) error {
+// findAddresses sets the address or the error of each addressee. It returns an error only after an interrupt.
+func (c *Client) findAddresses(ctx context.Context, addressees []*Addressee) error {
 	var group errgroup.Group
 	group.SetLimit(fanout.DefaultParallel)
-	for _, e := range entries {
+	for _, a := range addressees {
 		group.Go(func() error {
-			e.address, e.Err = s.address(ctx, e.Machine)
+			a.address, a.Err = c.address(ctx, a.Machine)
 			return nil
 		})
 	}
@@ -34,24 +33,24 @@ func (s *Submitter) findAddresses(ctx context.Context, entries []*Entry) error {
 
 // address returns the address needed to send orders to a machine. If none is stored locally, it is fetched
 // over SSH, provided that the machine is linked.
-func (s *Submitter) address(ctx context.Context, m fanout.Machine) (order.Address, error) {
+func (c *Client) address(ctx context.Context, m fanout.Machine) (order.Address, error) {
 	if m.LeftOut != nil {
 		return order.Address{}, m.LeftOut
 	}
-	known, err := s.Plane.Address(m.ID)
+	known, err := c.Plane.Address(m.ID)
 	if err != nil {
 		return order.Address{}, err
 	}
 	if known.Value == "" && m.Link == nil {
-		known, err = s.openAdmitted(ctx, m, known)
+		known, err = c.openAdmitted(ctx, m, known)
 		if err != nil {
 			return order.Address{}, err
 		}
 	}
 	if known.Value == "" && m.Link != nil {
-		known, err = s.fetchAddress(ctx, m, known)
+		known, err = c.fetchAddress(ctx, m, known)
 	}
-	name := command.Quote(m.Label())
+	name := printable.Shell(m.Label())
 	switch {
 	case known.Value != "":
 		return order.ParseAddress(known.Value)
@@ -61,7 +60,7 @@ func (s *Submitter) address(ctx context.Context, m fanout.Machine) (order.Addres
 		return order.Address{}, tooold.Agent(m.Label(), "for orders: it has version "+known.Version)
 	}
 	// An old agent cannot print its order address, so suggest an update instead.
-	if row, err := s.Client.Machine(ctx, m.ID); err == nil && row.Agent.Version != "" && len(row.Agent.Answers) == 0 {
+	if row, err := c.Client.Machine(ctx, m.ID); err == nil && row.Agent.Version != "" && len(row.Agent.Answers) == 0 {
 		return order.Address{}, fault.New(fault.Refused, tooold.CodeAgent, "the agent of %s (version %s) or the plane is too old for orders", m.Label(), printable.Line(row.Agent.Version)).
 			WithHint("fleet update %s", name)
 	}
@@ -75,17 +74,12 @@ func (s *Submitter) address(ctx context.Context, m fanout.Machine) (order.Addres
 
 // fetchAddress asks the agent for its address, and stores the answer. The connection verifies the machine against its
 // SSH account, host key and machine record (R5). After a failure, it returns "known" unchanged.
-func (s *Submitter) fetchAddress(ctx context.Context, m fanout.Machine, known operator.Address) (operator.Address, error) {
+func (c *Client) fetchAddress(ctx context.Context, m fanout.Machine, known operator.Address) (operator.Address, error) {
 	ctx, cancel := context.WithTimeout(ctx, fetchWithin)
 	defer cancel()
-	agent, err := s.Via.AgentOf(ctx, fanout.Alone(s.Call, m))
+	id, err := c.Agents.Identity(ctx, m)
 	if err != nil {
 		return known, err
 	}
-	defer agent.Close()
-	id, err := agent.Identity(ctx)
-	if err != nil {
-		return known, err
-	}
-	return s.Plane.LearnAddress(m.ID, *id)
+	return c.Plane.LearnAddress(m.ID, *id)
 }

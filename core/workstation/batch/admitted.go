@@ -4,12 +4,12 @@ import (
 	"context"
 	"slices"
 
-	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/fault/tooold"
 	"fleet.example/fleet/core/protocol/join"
 	"fleet.example/fleet/core/protocol/order"
 	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/text/printable"
 	"fleet.example/fleet/core/workstation/fanout"
 	"fleet.example/fleet/core/workstation/operator"
 	"fleet.example/fleet/core/workstation/view"
@@ -18,42 +18,38 @@ import (
 const codeNotJoined = "not_joined"
 
 // OpenAdmitted stores the address of a machine that was admitted in advance, if the machine has joined.
-func (s *Submitter) OpenAdmitted(ctx context.Context, m fanout.Machine) error {
-	known, err := s.Plane.Address(m.ID)
+func (f *Finder) OpenAdmitted(ctx context.Context, machine string) error {
+	m := fanout.Machine{ID: machine}
+	known, err := f.Plane.Address(m.ID)
 	if err == nil && known.Value == "" {
-		_, err = s.openAdmitted(ctx, m, known)
+		_, err = f.openAdmitted(ctx, m, known)
 	}
 	if err != nil && fault.Of(err).Code == codeNotJoined {
 		return nil
 	}
 	if err == nil && known.Value != "" { // a colleague has opened it
-		return s.Plane.ForgetAdmission(m.ID)
+		return f.Plane.ForgetAdmission(m.ID)
 	}
 	return err
-}
-
-// OpenAdmitted is Submitter.OpenAdmitted for the machine with this ID.
-func (o *Client) OpenAdmitted(ctx context.Context, machine string) error {
-	return o.submitter.OpenAdmitted(ctx, fanout.Machine{ID: machine})
 }
 
 // openAdmitted gets the sealed address of a machine that this computer or its team admitted in advance, opens it and
 // stores it. Until a team's machine has joined, it returns the one-time address without storing it. For other machines,
 // and if the plane has no sealed address, it returns "known" unchanged.
-func (s *Submitter) openAdmitted(ctx context.Context, m fanout.Machine, known operator.Address) (operator.Address, error) {
-	kept, err := s.Plane.Admission(m.ID)
+func (f *Finder) openAdmitted(ctx context.Context, m fanout.Machine, known operator.Address) (operator.Address, error) {
+	kept, err := f.Plane.Admission(m.ID)
 	if err != nil {
 		return known, err
 	}
-	oneTime, err := s.Plane.OneTimeKeys(m.ID)
+	oneTime, err := f.Plane.OneTimeKeys(m.ID)
 	if err != nil || kept.Secret.Empty() && oneTime.Signing == "" {
 		return known, err
 	}
-	row, err := s.Client.Machine(ctx, m.ID)
+	row, err := f.Client.Machine(ctx, m.ID)
 	if err != nil {
 		return known, err
 	}
-	name := command.Quote(m.Label())
+	name := printable.Shell(m.Label())
 	switch {
 	case row.Admission != nil && row.Admission.Expired:
 		return known, fault.New(fault.Refused, codeNotJoined, "the admission of %s expired before the machine joined", m.Label()).
@@ -80,54 +76,54 @@ func (s *Submitter) openAdmitted(ctx context.Context, m fanout.Machine, known op
 			WithHint("the plane may be compromised; run agentd id --audience on the machine, and then, with that output as ADDRESS: fleet host audience %s ADDRESS", name)
 	}
 	if own.Signing != "" {
-		if err := s.Plane.KeepMachineKey(m.ID, own.Signing); err != nil {
+		if err := f.Plane.KeepMachineKey(m.ID, own.Signing); err != nil {
 			return known, err
 		}
 	}
 	known.Value = own.Address.String()
-	if err := s.Plane.KeepAddress(m.ID, known); err != nil {
+	if err := f.Plane.KeepAddress(m.ID, known); err != nil {
 		return known, err
 	}
-	return known, s.Plane.ForgetAdmission(m.ID)
+	return known, f.Plane.ForgetAdmission(m.ID)
 }
 
-// markUnjoined clears what entries seem to lack only because their machines have never checked. It leaves out the unused
+// markUnjoined clears what addressees seem to lack only because their machines have never checked. It leaves out the unused
 // admissions that can take no order, if the person has not named them and other machines remain.
 func (p *Plan) markUnjoined(ctx context.Context) {
 	var unused []string
-	remaining := slices.DeleteFunc(slices.Clone(p.Entries), func(e *Entry) bool {
-		if !e.older || e.Link != nil {
+	remaining := slices.DeleteFunc(slices.Clone(p.Addressees), func(a *Addressee) bool {
+		if !a.older || a.Link != nil {
 			return false
 		}
-		address, err := p.by.address(ctx, e.Machine) // findAddresses reports the errors
+		address, err := p.by.address(ctx, a.Machine) // findAddresses reports the errors
 		notJoined := fault.CodeOf(err) == codeNotJoined
-		if notJoined || err == nil && p.by.isNewcomer(ctx, e.ID, address) {
-			e.older = false
-			e.withoutPhases = false
-			e.withoutReleases = false
-			e.withoutPuts = nil
+		if notJoined || err == nil && p.by.isNewcomer(ctx, a.ID, address) {
+			a.older = false
+			a.withoutPhases = false
+			a.withoutReleases = false
+			a.withoutPuts = nil
 		}
-		leftOut := notJoined && (e.job.Filter != nil || e.job.Work.Release != nil)
+		leftOut := notJoined && (a.job.Filter != nil || a.job.Work.Release != nil)
 		if leftOut {
-			unused = append(unused, e.Label())
+			unused = append(unused, a.Label())
 		}
 		return leftOut
 	})
 	if len(unused) > 0 && len(remaining) > 0 {
-		p.Entries = remaining
-		p.by.Call.Notef("fleet: left out, because the admission is not used: %s", view.Names(unused))
+		p.Addressees = remaining
+		p.by.Progress.Notef("fleet: left out, because the admission is not used: %s", view.Names(unused))
 	}
 }
 
 // isNewcomer reports whether a machine that the plane counts as older has a one-time key or a signing key, which no older
 // agent has, and has not checked with such an agent.
-func (s *Submitter) isNewcomer(ctx context.Context, machine string, address order.Address) bool {
-	if oneTime, err := s.Plane.OneTimeKeys(machine); err == nil && address == oneTime.Address {
+func (c *Client) isNewcomer(ctx context.Context, machine string, address order.Address) bool {
+	if oneTime, err := c.Plane.OneTimeKeys(machine); err == nil && address == oneTime.Address {
 		return true
 	}
-	if key, err := s.Plane.MachineKey(machine); err != nil || key == "" {
+	if key, err := c.Plane.MachineKey(machine); err != nil || key == "" {
 		return false
 	}
-	row, err := s.Client.Machine(ctx, machine) // it may have checked since the plane's answer
+	row, err := c.Client.Machine(ctx, machine) // it may have checked since the plane's answer
 	return err == nil && (row.Agent.Version == "" || slices.Contains(row.Agent.Answers, wire.FeatureReleases))
 }

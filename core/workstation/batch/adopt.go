@@ -3,62 +3,90 @@ package batch
 import (
 	"context"
 	"errors"
-	"slices"
+	"fmt"
 	"time"
 
-	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/depot"
 	"fleet.example/fleet/core/fault"
-	"fleet.example/fleet/core/fault/tooold"
 	"fleet.example/fleet/core/protocol/order"
 	"fleet.example/fleet/core/protocol/teamlist"
 	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/text/printable"
+	"fleet.example/fleet/core/workstation/fanout"
 	"fleet.example/fleet/core/workstation/operator"
 )
 
-// A retry from a memo lends the person's key to what somebody else has written. It must therefore order nothing that the
-// memo's signer could not order now, and must read no local file (R52).
+// A retry from a record lends the person's key to what somebody else has written. It must therefore order nothing that the
+// record's signer could not order now, and must read no local file (R52).
 
-// CheckShared returns an error unless the plane lets a person add a round to the batch of another one.
-func (f *Finder) CheckShared(ctx context.Context) error {
-	version, err := f.Client.Version(ctx)
-	if err == nil && !slices.Contains(version.Features, wire.FeatureSharedBatches) {
-		return tooold.Plane("to retry the batch of another person")
-	}
-	return err
-}
-
-// adopt makes a job from a memo ready for this person's signature. "submitter" is that of the batch.
-func (m *Memory) adopt(p *operator.Plane, job *Job, submitter string, from *memo) error {
-	name, _ := m.signer(from)
-	refuse := func(why any) *fault.Error {
-		return fault.New(fault.Refused, wire.OrderNotAllowed, "cannot repeat what %s has signed for the batch %s: %v", name, from.Batch, why).
-			WithHint("submit a new batch if you agree with what this prints: %s", command.Quote("fleet", "order", "show", submitter+":"+from.Batch))
-	}
-	_, key := m.team.Holder(from.key)
-	if key == nil {
-		return refuse("the team has removed the key")
-	}
-	signer, err := teamlist.ParseKey(key.Line)
+// adopt makes a job from the team's record ready for this person's signature. "submitter" is that of the batch.
+func (m *TeamRecords) adopt(p *operator.Plane, job *Job, submitter string, from *teamRecord, now time.Time) error {
+	rights, err := m.readRights(p, from, job.Machines)
 	if err != nil {
 		return err
 	}
-	if err := job.Confine(signer, time.Now()); err != nil {
-		return refuse(err)
+	name, _ := m.signer(from)
+	if err := rights.confine(job, now); err != nil {
+		return fault.New(fault.Refused, wire.OrderNotAllowed, "cannot repeat what %s has signed for the batch %s: %v", name, from.Batch, err).
+			WithHint("submit a new batch if you agree with what this prints: %s", printable.Shell("fleet", "order", "show", submitter+":"+from.Batch))
 	}
-	for _, machine := range job.Machines {
-		entry, err := p.TeamEntry(machine.ID)
+	m.progress.Remarkf("fleet: repeating what %s signed at %s: %s", name, from.At.Local().Format(time.DateTime), quoteExact(job.Work.Argv))
+	if len(job.Work.Files) == 0 || job.Work.Release != nil {
+		return nil
+	}
+	_, builtIn := m.depot.BuiltIn()
+	if err := job.useSharedFiles(from, builtIn, now); err != nil {
+		return err
+	}
+	job.KeptFiles = func(ctx context.Context, room depot.Reservation) (*wire.OrderFiles, error) {
+		files, err := depot.OfferAgain(ctx, m.depot, room, m.depot.Route, from.Upload.Files)
+		if errors.Is(err, depot.ErrMissing) {
+			return nil, errFilesGone(from.Batch)
+		}
+		return files, err
+	}
+	return nil
+}
+
+// signerRights is what the team's directory says today about the signer of a record.
+type signerRights struct {
+	key    *wire.Signer    // nil if the team has removed it
+	inTeam map[string]bool // by the ID of the machine
+}
+
+func (m *TeamRecords) readRights(p *operator.Plane, of *teamRecord, machines []fanout.Machine) (signerRights, error) {
+	rights := signerRights{inTeam: map[string]bool{}}
+	if _, key := m.team.Holder(of.key); key != nil {
+		signer, err := teamlist.ParseKey(key.Line)
 		if err != nil {
-			return err
+			return rights, err
 		}
-		if entry.ID == "" {
-			return refuse(machine.Label() + " is not in the team's directory")
+		rights.key = &signer
+	}
+	for _, machine := range machines {
+		listed, err := p.TeamEntry(machine.ID)
+		if err != nil {
+			return rights, err
+		}
+		rights.inTeam[machine.ID] = listed.ID != ""
+	}
+	return rights, nil
+}
+
+// confine is Job.Confine for the signer of a record, who has rights only on the team's machines.
+func (r signerRights) confine(job *Job, now time.Time) error {
+	if r.key == nil {
+		return errors.New("the team has removed the key")
+	}
+	if err := job.Confine(*r.key, now); err != nil {
+		return err
+	}
+	for _, m := range job.Machines {
+		if !r.inTeam[m.ID] {
+			return fmt.Errorf("%s is not in the team's directory", m.Label())
 		}
 	}
-	if !m.call.WantsJSON() {
-		m.call.Notef("fleet: repeating what %s signed at %s: %s", name, from.At.Local().Format(time.DateTime), quoteExact(job.Work.Argv))
-	}
-	return m.adoptFiles(job, from)
+	return nil
 }
 
 func quoteExact(argv []wire.Exact) string {
@@ -66,7 +94,7 @@ func quoteExact(argv []wire.Exact) string {
 	for _, word := range argv {
 		given = append(given, string(word))
 	}
-	return command.Quote(given...)
+	return printable.Shell(given...)
 }
 
 // Confine prepares the job of another key for this person's signature. It returns an error unless that key may order it
@@ -82,36 +110,31 @@ func (j *Job) Confine(by wire.Signer, now time.Time) error {
 	return nil
 }
 
-// adoptFiles gives the job the files that the depot still has of its batch.
-func (m *Memory) adoptFiles(job *Job, from *memo) error {
-	if len(job.Work.Files) == 0 || job.Work.Release != nil {
-		return nil
-	}
-	gone := fault.New(fault.NotFound, "files_gone", "the depot no longer has the files of the batch %s", from.Batch).
-		WithHint("retry on the computer that submitted it, or submit a new batch")
+// useSharedFiles makes the job name the files of a record, and expire while the built-in depot has them. A bucket keeps
+// them for as long as its lifecycle rule says.
+func (j *Job) useSharedFiles(from *teamRecord, builtIn bool, now time.Time) error {
 	u := from.Upload
 	if u == nil {
-		return gone
+		return errFilesGone(from.Batch)
 	}
-	_, builtIn := m.depot.BuiltIn()
-	if latest := latestExpiry(u.Until); builtIn { // a bucket keeps them for as long as its lifecycle rule says
-		work := &job.Work
+	if builtIn {
+		latest := latestExpiry(u.Until, now)
+		left := latest.Sub(now)
+		work := &j.Work
 		switch {
-		case !latest.After(time.Now().Add(time.Minute)):
-			return gone
-		case work.Until.After(latest), work.NotBefore.After(latest), job.ExpiryChosen && work.Life > time.Until(latest):
+		case left <= time.Minute:
+			return errFilesGone(from.Batch)
+		case work.Until.After(latest), work.NotBefore.After(latest), j.ExpiryChosen && work.Life > left:
 			return fault.Usagef("an order with the files of this batch must expire by %s", latest.Local().Format(time.DateTime))
 		}
-		work.Life = min(work.Life, time.Until(latest))
+		work.Life = min(work.Life, left)
 	}
-	job.shared = u
-	job.Work.FilesSHA256 = u.Files.SHA256
-	job.KeptFiles = func(ctx context.Context, room depot.Reservation) (*wire.OrderFiles, error) {
-		files, err := depot.OfferAgain(ctx, m.depot, room, m.depot.Route, u.Files)
-		if errors.Is(err, depot.ErrMissing) {
-			return nil, gone
-		}
-		return files, err
-	}
+	j.shared = u
+	j.Work.FilesSHA256 = u.Files.SHA256
 	return nil
+}
+
+func errFilesGone(batch string) error {
+	return fault.New(fault.NotFound, "files_gone", "the depot no longer has the files of the batch %s", batch).
+		WithHint("retry on the computer that submitted it, or submit a new batch")
 }

@@ -2,23 +2,15 @@ package batch
 
 import (
 	"context"
-	"sync"
-	"time"
 
 	"golang.org/x/sync/errgroup"
 
-	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/protocol/wire"
-	"fleet.example/fleet/core/workstation/batch/follow"
+	"fleet.example/fleet/core/text/printable"
 	"fleet.example/fleet/core/workstation/fanout"
-	"fleet.example/fleet/core/workstation/reach"
 	"fleet.example/fleet/core/workstation/view"
 )
-
-// stopWithin is how long fleet order cancel --running waits for the orders to end. It covers the ten seconds between
-// SIGTERM and SIGKILL.
-const stopWithin = 20 * time.Second
 
 // Cancellation is the state of some orders after their waiting ones were cancelled.
 type Cancellation struct {
@@ -46,56 +38,27 @@ func NewCancellation(before, after *Found) *Cancellation {
 	return s
 }
 
-// Stop sends a stop for each claimed order, and waits briefly for the machines.
-func (s *Cancellation) Stop(ctx context.Context, c *command.Call, o *Client) error {
-	machines, err := o.Machines(s.Claimed)
+// SendStops sends a stop for each claimed order, and updates the cancellation. It returns the machines that have a stop and
+// are not silent.
+func (c *Client) SendStops(ctx context.Context, of *Cancellation) (stopping []fanout.Machine, err error) {
+	machines, err := c.Machines(of.Claimed)
 	if err != nil {
-		return err
+		return nil, err
 	}
-	entries, err := o.submitter.Stop(ctx, machines, s.Claimed)
+	addressees, err := c.stopOrders(ctx, machines, of.Claimed)
 	if err != nil {
-		return err
+		return nil, err
 	}
-	var told []fanout.Machine
-	for i, e := range entries {
-		e.Order.Argv = s.Claimed[i].Argv
-		s.Claimed[i] = e.Order
-		if e.Err != nil {
-			s.Unsent[e.ID] = e.Err
-		} else if !e.Order.Silent {
-			told = append(told, e.Machine)
+	for i, a := range addressees {
+		a.Order.Argv = of.Claimed[i].Argv
+		of.Claimed[i] = a.Order
+		if a.Err != nil {
+			of.Unsent[a.ID] = a.Err
+		} else if !a.Order.Silent {
+			stopping = append(stopping, a.Machine)
 		}
 	}
-	within, cancel := context.WithTimeout(ctx, stopWithin)
-	var waking sync.WaitGroup
-	waking.Go(func() { wakeAll(within, c, o.submitter.Via, told) })
-	follower := follow.New(c, o.Results, s.Claimed)
-	err = follower.Until(within, func(o wire.OrderRecord) bool { return o.Silent || s.Refused(o) }, nil)
-	timedOut := within.Err() != nil
-	cancel()
-	waking.Wait()
-	s.Claimed = follower.Orders()
-	if timedOut {
-		return ctx.Err()
-	}
-	return err
-}
-
-// wakeAll tells the agents that SSH reaches to fetch their stops now. The others get them after their next check.
-func wakeAll(ctx context.Context, c *command.Call, via reach.Reach, machines []fanout.Machine) {
-	links := follow.NewLinks(via)
-	defer links.Close()
-	var group errgroup.Group
-	group.SetLimit(fanout.DefaultParallel)
-	for _, m := range machines {
-		if links.Reaches(m) && ctx.Err() == nil {
-			group.Go(func() error {
-				links.PickUp(ctx, fanout.Alone(c, m), "")
-				return nil
-			})
-		}
-	}
-	group.Wait()
+	return stopping, nil
 }
 
 // Refused reports whether an order goes on, because its stop was not sent or its machine has refused it.
@@ -125,7 +88,7 @@ func (s *Cancellation) Verdict(stopped bool) error {
 			hint = "the machine does not accept the key that signed the request; ask one of its signers to cancel the order"
 		}
 	}
-	name := command.Quote(s.Found.Name)
+	name := printable.Shell(s.Found.Name)
 	switch {
 	case open == 0:
 		return nil

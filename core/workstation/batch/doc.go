@@ -10,7 +10,7 @@
 //   - The local record is written before the first request, so that it survives a killed fleet. It is corrected
 //     afterwards, because a refused ID may belong to another command.
 //   - An order for an older agent has no depot. If the depot fails, an order without files is submitted without it.
-//   - A team with a chain and a depot remembers each job. memo.go has the format and its invariants.
+//   - A team with a chain and a depot remembers each job. record.go has the format and its invariants.
 //
 // The package must not open an SSH connection itself. Package follow waits for the results.
 package batch

@@ -11,7 +11,6 @@ import (
 	"path/filepath"
 	"slices"
 
-	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/depot"
 	"fleet.example/fleet/core/depot/parcel"
 	"fleet.example/fleet/core/fault"
@@ -76,11 +75,6 @@ func (d EachDir) IsIn(path string) bool {
 	return err == nil && filepath.IsLocal(below)
 }
 
-// WithEachFlag returns --with-each.
-func WithEachFlag(into *bool) command.Flag {
-	return command.Bool(into, "with-each", "give entries of --each also to machines that have not proved who they are")
-}
-
 // maxEachArchive leaves room in wire.MaxOrderEach for the encryption.
 const maxEachArchive = wire.MaxOrderEach - 1<<10
 
@@ -138,69 +132,69 @@ func SealEach(as wire.Exact, archive []byte, digest string, address order.Addres
 	return &wire.OrderEach{Name: as, Digest: digest, Sealed: sealed}, err
 }
 
-// addEach gives the entries their part of --each, or an error. A machine whose entry is withheld has not failed, so it is
+// addEach gives each addressee its entry, or an error. A machine whose entry is withheld has not failed, so it is
 // only named, and leaves the plan.
 func (p *Plan) addEach() {
-	var withheld []*Entry
-	for _, e := range withoutError(p.Entries) {
-		if e.job.Each == nil {
+	var withheld []*Addressee
+	for _, a := range withoutError(p.Addressees) {
+		if a.job.Each == nil {
 			continue
 		}
-		to, err := ReceiverOf(p.by.Plane, e.Machine, e.address, e.job.WithEach)
+		to, err := ReceiverOf(p.by.Plane, a.Machine, a.address, a.job.WithEach)
 		if err == nil {
-			e.each, err = e.job.Each(to)
+			a.each, err = a.job.Each(to)
 		}
-		e.Err = err
+		a.Err = err
 		if err != nil && fault.Of(err).Code == CodeWithheld {
-			withheld = append(withheld, e)
+			withheld = append(withheld, a)
 		}
 	}
 	nameInHints(withheld)
-	if len(withheld) < len(p.Entries) {
-		p.Entries = slices.DeleteFunc(p.Entries, func(e *Entry) bool { return e.Err != nil && fault.Of(e.Err).Code == CodeWithheld })
-		noteWithheld(p.by.Call, withheld)
+	if len(withheld) < len(p.Addressees) {
+		p.Addressees = slices.DeleteFunc(p.Addressees, func(a *Addressee) bool { return a.Err != nil && fault.Of(a.Err).Code == CodeWithheld })
+		noteWithheld(p.by.Progress, withheld)
 	}
 }
 
 // wordsInHint is how many folded names a hint has at most.
 const wordsInHint = 8
 
-// nameInHints replaces the word MACHINE in the entries' hints, so that one command helps all machines with the same cause.
-func nameInHints(entries []*Entry) {
-	byCause := map[string][]*Entry{}
-	for _, e := range entries {
-		why := fault.Of(e.Err).Msg
-		byCause[why] = append(byCause[why], e)
+// nameInHints replaces the word MACHINE in the addressees' hints, so that one command helps all machines with the same cause.
+func nameInHints(addressees []*Addressee) {
+	byCause := map[string][]*Addressee{}
+	for _, a := range addressees {
+		why := fault.Of(a.Err).Msg
+		byCause[why] = append(byCause[why], a)
 	}
 	for _, same := range byCause {
 		var names []string
-		for _, e := range same {
-			names = append(names, e.Label())
+		for _, a := range same {
+			names = append(names, a.Label())
 		}
 		words := nameset.Fold(names)
 		if len(words) > wordsInHint {
 			continue
 		}
 		why := fault.Of(same[0].Err)
-		named := why.WithHint("%s", fault.ForMachine(why.Hint, command.Quote(words...)))
-		for _, e := range same {
-			e.Err = named
+		named := why.WithHint("%s", fault.ForMachine(why.Hint, printable.Shell(words...)))
+		for _, a := range same {
+			a.Err = named
 		}
 	}
 }
 
-func noteWithheld(c *command.Call, entries []*Entry) {
-	for len(entries) > 0 {
-		why := fault.Of(entries[0].Err)
+func noteWithheld(progress Printer, addressees []*Addressee) {
+	for len(addressees) > 0 {
+		why := fault.Of(addressees[0].Err)
 		var names []string
-		entries = slices.DeleteFunc(entries, func(e *Entry) bool {
-			same := fault.Of(e.Err).Msg == why.Msg
+		addressees = slices.DeleteFunc(addressees, func(a *Addressee) bool {
+			same := fault.Of(a.Err).Msg == why.Msg
 			if same {
-				names = append(names, e.Label())
+				names = append(names, a.Label())
 			}
 			return same
 		})
-		c.Notef("fleet: %s: %s; %s", view.Names(names), why.Msg, why.Hint)
+		progress.Notef("fleet: %s: %s; %s", view.Names(names), why.Msg, why.Hint)
 	}
 }
 

@@ -26,19 +26,19 @@ type shipment struct {
 
 // filesFor returns what the orders of a job say about its files, and records their digest. It uploads the files only if
 // a machine lacks its order, and the depot does not have them from an earlier submission of the batch.
-func (p *Plan) filesFor(ctx context.Context, room depot.Reservation, job *Job, entries []*Entry) (*wire.OrderFiles, error) {
+func (p *Plan) filesFor(ctx context.Context, room depot.Reservation, job *Job, addressees []*Addressee) (*wire.OrderFiles, error) {
 	if job.KeptFiles != nil {
 		return job.KeptFiles(ctx, room)
 	}
 	if job.Files.Empty() {
-		return nil, fault.New(fault.NotFound, "files_gone", "neither this computer nor the depot has the files of the batch %s", p.request.Batch)
+		return nil, errFilesGone(p.request.Batch)
 	}
-	entries = slices.DeleteFunc(slices.Clone(entries), func(e *Entry) bool { return e.job != job })
-	repeated, err := p.allSubmitted(ctx, entries)
+	addressees = slices.DeleteFunc(slices.Clone(addressees), func(a *Addressee) bool { return a.job != job })
+	repeated, err := p.allSubmitted(ctx, addressees)
 	if err != nil {
 		return nil, err
 	}
-	earlier := p.lastingUploads(ctx, entries[0].order.ExpiresAt.Time)
+	earlier := p.lastingUploads(ctx, addressees[0].order.ExpiresAt.Time)
 	if repeated || len(earlier) > 0 || job.Work.FilesSHA256 != "" {
 		digest, err := FilesDigest(job.Files)
 		if err != nil {
@@ -60,20 +60,20 @@ func (p *Plan) filesFor(ctx context.Context, room depot.Reservation, job *Job, e
 	return p.sendFiles(ctx, room, job)
 }
 
-// allSubmitted reports whether the plane has the order of each entry.
-func (p *Plan) allSubmitted(ctx context.Context, entries []*Entry) (bool, error) {
+// allSubmitted reports whether the plane has the order of each addressee.
+func (p *Plan) allSubmitted(ctx context.Context, addressees []*Addressee) (bool, error) {
 	has := map[string]bool{}
-	err := p.by.Results.EachOrder(ctx, wire.OrderFilter{ID: entries[0].order.ID}, func(o wire.OrderRecord, _ int) error {
+	err := p.by.Results.EachOrder(ctx, wire.OrderFilter{ID: addressees[0].order.ID}, func(o wire.OrderRecord, _ int) error {
 		has[o.Machine] = true
 		return nil
 	})
-	return !slices.ContainsFunc(entries, func(e *Entry) bool { return !has[e.ID] }), err
+	return !slices.ContainsFunc(addressees, func(a *Addressee) bool { return !has[a.ID] }), err
 }
 
 // lastingUploads returns the complete uploads of the batch that can serve an order with this expiry time.
 func (p *Plan) lastingUploads(ctx context.Context, expires time.Time) []*Upload {
 	list := slices.DeleteFunc(p.by.Store.Uploads(p.by.Depot), func(u *Upload) bool {
-		return u.Batch != p.request.Batch || u.Files == nil || expires.After(latestExpiry(u.Until))
+		return u.Batch != p.request.Batch || u.Files == nil || expires.After(latestExpiry(u.Until, time.Now()))
 	})
 	if len(list) == 0 {
 		return nil
@@ -108,17 +108,17 @@ func (r recordingRoom) Grant(slot depot.Slot, streams ...string) (wire.DepotGran
 }
 
 func (p *Plan) sendFiles(ctx context.Context, room depot.Reservation, job *Job) (*wire.OrderFiles, error) {
-	s := p.by
-	u := &Upload{Batch: p.request.Batch, Submitter: s.Plane.Person(), Depot: s.Depot.Name(), Until: room.Until()}
+	c := p.by
+	u := &Upload{Batch: p.request.Batch, Submitter: c.Plane.Person(), Depot: c.Depot.Name(), Until: room.Until()}
 	p.shipments = append(p.shipments, shipment{Upload: u, job: job, fresh: true})
 	archive, done := Archive(job.Files)
 	defer done()
-	files, err := depot.SendFiles(ctx, recordingRoom{room, s.Store, u}, s.Depot.Route, archive)
+	files, err := depot.SendFiles(ctx, recordingRoom{room, c.Store, u}, c.Depot.Route, archive)
 	if err != nil {
 		return nil, fmt.Errorf("cannot upload the files: %w", err)
 	}
 	u.Files = files
-	if err := s.Store.keepUpload(u); err != nil && s.Store.dropUpload(u) != nil {
+	if err := c.Store.keepUpload(u); err != nil && c.Store.dropUpload(u) != nil {
 		return nil, err // the first record says that no order needs the files
 	}
 	return files, keepDigest(&job.Work, files.SHA256)
@@ -126,29 +126,29 @@ func (p *Plan) sendFiles(ctx context.Context, room depot.Reservation, job *Job) 
 
 // settleUploads ends a submission, with any result. It records which uploads are in orders, and frees the others.
 func (p *Plan) settleUploads(ctx context.Context) {
-	s := p.by
+	c := p.by
 	for _, sent := range p.shipments {
 		accepted := 0
 		unsure := false // the plane may have orders without having said so
-		for _, e := range p.Entries {
-			if e.job != sent.job {
+		for _, a := range p.Addressees {
+			if a.job != sent.job {
 				continue
 			}
-			if e.Order.ID != "" {
+			if a.Order.ID != "" {
 				accepted++
-				sent.Submitter = e.Order.Submitter
+				sent.Submitter = a.Order.Submitter
 			}
-			unsure = unsure || e.lost
+			unsure = unsure || a.lost
 		}
 		var err error
-		if builtIn, isBuiltIn := s.Depot.BuiltIn(); accepted > 0 || unsure {
+		if builtIn, isBuiltIn := c.Depot.BuiltIn(); accepted > 0 || unsure {
 			sent.Machines = max(sent.Machines, accepted)
-			err = s.Store.keepUpload(sent.Upload)
+			err = c.Store.keepUpload(sent.Upload)
 		} else if isBuiltIn && sent.fresh && sent.Slot != "" {
-			err = freeUpload(context.WithoutCancel(ctx), s.Store, builtIn, sent.Upload)
+			err = freeUpload(context.WithoutCancel(ctx), c.Store, builtIn, sent.Upload)
 		}
 		if err != nil {
-			s.Call.Notef("fleet: the uploaded files may stay in the depot until they expire: %s", err)
+			c.Progress.Notef("fleet: the uploaded files may stay in the depot until they expire: %s", err)
 		}
 	}
 }

@@ -7,7 +7,6 @@ import (
 	"slices"
 	"time"
 
-	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/depot"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/secret"
@@ -21,7 +20,7 @@ import (
 //   - An upload that is not complete is in no order.
 //   - A complete one is freed only if the plane shows the whole batch, and all of its orders have ended.
 //
-// A colleague frees them with the receipt in the team's memo, on the last of these conditions.
+// A colleague frees them with the receipt in the team's record, on the last of these conditions.
 //
 // After any doubt or failure, the files stay until they expire.
 
@@ -35,12 +34,12 @@ func (f *Finder) FreeFiles(ctx context.Context, d *operator.Depot, only string) 
 }
 
 // FreeTeamFiles is like FreeFiles, for the files that the team's other computers have uploaded.
-func (f *Finder) FreeTeamFiles(ctx context.Context, c *command.Call, d *operator.Depot) error {
-	memory := memoryIn(c, f.Plane, d)
-	if _, builtIn := d.BuiltIn(); memory == nil || !builtIn {
+func (f *Finder) FreeTeamFiles(ctx context.Context, d *operator.Depot) error {
+	shared := f.TeamRecords(d)
+	if _, builtIn := d.BuiltIn(); shared == nil || !builtIn {
 		return nil
 	}
-	ids, err := memory.loadUploads(ctx)
+	ids, err := shared.loadUploads(ctx)
 	if errors.Is(err, depot.ErrNoShelf) {
 		return nil
 	}
@@ -51,7 +50,7 @@ func (f *Finder) FreeTeamFiles(ctx context.Context, c *command.Call, d *operator
 		batches, failure := f.Client.Batches(ctx, id)
 		for _, b := range batches {
 			if f.needsNoRetry(b) && failure == nil {
-				_, failure = f.freeRemembered(ctx, memory, b)
+				_, failure = f.freeRecorded(ctx, shared, b)
 			}
 		}
 		err = cmp.Or(failure, err)
@@ -59,26 +58,26 @@ func (f *Finder) FreeTeamFiles(ctx context.Context, c *command.Call, d *operator
 	return err
 }
 
-// freeRemembered frees the files in the memos of a batch that has ended, and returns their number.
-func (f *Finder) freeRemembered(ctx context.Context, memory *Memory, b wire.Batch) (freed int, err error) {
-	builtIn, isBuiltIn := memory.depot.BuiltIn()
+// freeRecorded frees the files in the records of a batch that has ended, and returns their number.
+func (f *Finder) freeRecorded(ctx context.Context, shared *TeamRecords, b wire.Batch) (freed int, err error) {
+	builtIn, isBuiltIn := shared.depot.BuiltIn()
 	if !isBuiltIn || b.EndedAt == nil || b.Counts.All < b.Size {
 		return 0, nil
 	}
-	if err := memory.load(ctx, b.ID); err != nil {
+	if err := shared.load(ctx, b.ID); err != nil {
 		return 0, err
 	}
-	stored := func(m *memo) bool {
-		return m.Upload != nil && m.Upload.Slot != "" && memory.depot.Has(ctx, m.Upload.Files.Index)
+	stored := func(m *teamRecord) bool {
+		return m.Upload != nil && m.Upload.Slot != "" && shared.depot.Has(ctx, m.Upload.Files.Index)
 	}
-	if !slices.ContainsFunc(memory.memos[memoDir(memory.team, b.ID)], stored) {
+	if !slices.ContainsFunc(shared.records[recordDir(shared.team, b.ID)], stored) {
 		return 0, nil
 	}
 	orders, err := f.Results.Orders(ctx, wire.OrderFilter{Batch: b.ID, Submitter: b.Submitter})
 	if err != nil || len(orders) < b.Size || slices.ContainsFunc(orders, func(o wire.OrderRecord) bool { return o.EndedAt == nil }) {
 		return 0, err
 	}
-	for _, m := range memory.ofAll(orders) {
+	for _, m := range shared.ofAll(orders) {
 		if !stored(m) || len(orders) < len(m.Machines) { // the caller may see only a part of the batch
 			continue
 		}
@@ -91,16 +90,16 @@ func (f *Finder) freeRemembered(ctx context.Context, memory *Memory, b wire.Batc
 }
 
 // freeOfColleague frees the files that another computer has uploaded for a batch, if it has ended by now.
-func (o *Client) freeOfColleague(ctx context.Context, of *wire.Batch) (freed int, err error) {
-	memory := memoryIn(o.Call, o.Plane, o.submitter.Depot)
-	if memory == nil {
+func (c *Client) freeOfColleague(ctx context.Context, of *wire.Batch) (freed int, err error) {
+	shared := c.TeamRecords(c.Depot)
+	if shared == nil {
 		return 0, nil
 	}
 	ctx, cancel := context.WithTimeout(ctx, freeWithin)
 	defer cancel()
-	b, err := o.Client.Batch(ctx, of.Submitter, of.ID)
+	b, err := c.Client.Batch(ctx, of.Submitter, of.ID)
 	if err == nil {
-		freed, err = o.freeRemembered(ctx, memory, b)
+		freed, err = c.freeRecorded(ctx, shared, b)
 	}
 	if errors.Is(err, depot.ErrNoShelf) {
 		return 0, nil
@@ -116,48 +115,34 @@ func (f *Finder) needsNoRetry(b wire.Batch) bool {
 	return b.State == wire.BatchCancelled || b.State == wire.BatchDone && b.Counts.Succeeded+b.Counts.States[wire.OrderCancelled] == b.Counts.All
 }
 
-// TryToFree is FreeFiles with the chosen depot, for a command that has another purpose.
-func (f *Finder) TryToFree(ctx context.Context, c *command.Call, only string) {
-	place, err := operator.DepotPlace(c)
-	if err != nil || place == nil || place.Bucket != "" {
-		return
-	}
-	d, err := operator.DepotAt(c, *place)
-	if err == nil {
-		defer d.Close()
-		err = f.FreeFiles(ctx, d, only)
-	}
-	if err != nil {
-		operator.Verbosef(c, "cannot free files in the depot: %v", err)
+// TryToFree is FreeFiles with the client's depot, for a command that has another purpose.
+func (c *Client) TryToFree(ctx context.Context, only string) {
+	if err := c.FreeFiles(ctx, c.Depot, only); err != nil {
+		c.Progress.Verbosef("cannot free files in the depot: %v", err)
 	}
 }
 
 // FreeCancelled frees the files of a batch that the person has cancelled, if all of its orders have ended. That includes
-// a batch that has failed. In a team, the batch must have ended before this command.
-func (o *Client) FreeCancelled(ctx context.Context, found *Found) {
-	if found.Batch != nil && found.Batch.EndedAt == nil && o.Plane.Team().Chained() {
-		return
+// a batch that has failed. In a team, the batch must have ended before this command. It returns the number of uploads
+// that it has freed for a whole batch.
+func (c *Client) FreeCancelled(ctx context.Context, found *Found) (freed int, err error) {
+	if found.Batch != nil && found.Batch.EndedAt == nil && c.Plane.Team().Chained() {
+		return 0, nil
 	}
 	if found.Batch == nil {
 		if len(found.Orders) > 0 && found.Orders[0].Batch != "" {
-			o.TryToFree(ctx, o.Call, found.Orders[0].Batch)
+			c.TryToFree(ctx, found.Orders[0].Batch)
 		}
-		return
+		return 0, nil
 	}
 	named := func(u *Upload) bool {
 		return u.Batch == found.Batch.ID && u.Submitter == found.Batch.Submitter
 	}
-	freed, err := o.free(ctx, o.submitter.Depot, named, func(wire.Batch) bool { return true })
+	freed, err = c.free(ctx, c.Depot, named, func(wire.Batch) bool { return true })
 	if freed == 0 && err == nil {
-		freed, err = o.freeOfColleague(ctx, found.Batch)
+		return c.freeOfColleague(ctx, found.Batch)
 	}
-	switch {
-	case o.Call.WantsJSON():
-	case err != nil:
-		o.Call.Notef("fleet: the files of the batch stay in the depot for now: %s", err)
-	case freed > 0:
-		o.Call.Notef("fleet: freed the files of the batch in the depot")
-	}
+	return freed, err
 }
 
 // free frees the selected uploads whose batches have ended and are "finished". It returns their number. d may be nil.

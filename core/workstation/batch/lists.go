@@ -20,7 +20,7 @@ const (
 
 // addLists gives each entry its update. A report can only shorten it: the update always names the list in force, so a
 // false report makes the machine refuse the order.
-func (p *Plan) addLists(ctx context.Context, entries []*Entry) error {
+func (p *Plan) addLists(ctx context.Context, entries []*Addressee) error {
 	held, err := p.by.Plane.TeamHeld()
 	if held == nil {
 		return err

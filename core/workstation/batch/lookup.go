@@ -7,10 +7,10 @@ import (
 	"strings"
 
 	"fleet.example/fleet/core/client/planeclient"
-	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/text/nameset"
+	"fleet.example/fleet/core/text/printable"
 	"fleet.example/fleet/core/workstation/fanout"
 	"fleet.example/fleet/core/workstation/operator"
 	"fleet.example/fleet/core/workstation/view"
@@ -47,37 +47,30 @@ func ParseReference(word string) (Reference, error) {
 
 // Finder finds the orders that an ORDER argument names.
 type Finder struct {
-	Plane   *operator.Plane
-	Client  *planeclient.Client
-	Store   *Store
-	Results Results
-
-	person string // see Person; empty until it is known
+	Plane    *operator.Plane
+	Client   *planeclient.Client
+	Store    *Store
+	Results  Results
+	Progress Printer
+	// KnownPerson saves Person a request. It is empty until the name is known.
+	KnownPerson string
 }
 
-// NewFinder returns a Finder for the selected plane. The caller must close its client.
-func NewFinder(c *command.Call) (*Finder, error) {
-	p, client, err := operator.Connect(c)
-	if err != nil {
-		return nil, err
-	}
+// NewFinder returns a Finder for a plane.
+func NewFinder(p *operator.Plane, client *planeclient.Client, progress Printer) *Finder {
 	results := NewResults(p, client)
-	f := &Finder{Plane: p, Client: client, Store: results.store, Results: results}
-	if operator.GlobalsOf(c).TokenFile == "" {
-		f.person = p.Person()
-	}
-	return f, nil
+	return &Finder{Plane: p, Client: client, Store: results.store, Results: results, Progress: progress}
 }
 
 // Person returns the name under which the plane stores the caller's orders. An older plane does not tell a token that
 // name, and the result is then the name of the token.
 func (f *Finder) Person(ctx context.Context) (string, error) {
-	if f.person != "" {
-		return f.person, nil
+	if f.KnownPerson != "" {
+		return f.KnownPerson, nil
 	}
 	who, err := f.Client.Whoami(ctx)
-	f.person = cmp.Or(who.Person, who.Name)
-	return f.person, err
+	f.KnownPerson = cmp.Or(who.Person, who.Name)
+	return f.KnownPerson, err
 }
 
 // Found is what an ORDER argument stands for.
@@ -119,17 +112,13 @@ func (f *Finder) Find(ctx context.Context, word string) (*Found, error) {
 	return found, nil
 }
 
-func placeOf(o wire.OrderRecord) wire.MachinePlace {
-	return wire.MachinePlace{Name: o.MachineName, ID: o.Machine}
-}
-
 // Machines returns the machine of each order, with its link.
 func (f *Finder) Machines(orders []wire.OrderRecord) ([]fanout.Machine, error) {
-	places := make([]wire.MachinePlace, len(orders))
+	machines := make([]wire.MachinePlace, len(orders))
 	for i, o := range orders {
-		places[i] = placeOf(o)
+		machines[i] = wire.MachinePlace{Name: o.MachineName, ID: o.Machine}
 	}
-	return fanout.WithLinks(f.Plane, places)
+	return fanout.WithLinks(f.Plane, machines)
 }
 
 // onAllMachines returns the batch that a reference names with its current orders, or else the orders with that ID.
@@ -211,7 +200,7 @@ func (f *Finder) choose(ctx context.Context, ref Reference, submitters []string)
 		example = ref.Machine + "/" + example
 	}
 	return "", fault.New(fault.Usage, "ambiguous", "%d people have submitted %q: %s", len(submitters), ref.Id, view.Names(submitters)).
-		WithHint("name the person too, for example %s", command.Quote(example))
+		WithHint("name the person too, for example %s", printable.Shell(example))
 }
 
 // OnMachine returns the order that MACHINE/ID names: the machine's current order in a batch with this ID, or else its

@@ -41,3 +41,37 @@ func machineForOrders(ctx context.Context, p *operator.Plane, client *planeclien
 	}
 	return fanout.Machine{ID: l.Machine, Name: l.Name}, local
 }
+
+// FindMachine returns the machine that an argument names. Names come from the plane, so a compromised plane could
+// reassign a name to another machine. FindMachine therefore returns an error if this computer knows the machine by
+// another name.
+func (f *Finder) FindMachine(ctx context.Context, word string) (fanout.Machine, error) {
+	l, found, err := f.Plane.FindLink(word, true)
+	if err != nil {
+		return fanout.Machine{}, err
+	}
+	if found {
+		if word != l.Machine {
+			err = fanout.CheckLinkName(ctx, f.Plane, f.Client, l)
+		}
+		return fanout.Machine{ID: l.Machine, Name: l.Name, Link: &l}, err
+	}
+	m, err := machineForOrders(ctx, f.Plane, f.Client, word)
+	if err != nil {
+		return m, err
+	}
+	a, err := f.Plane.Address(m.ID)
+	if err != nil {
+		return m, err
+	}
+	known := a.Name
+	if l, found, _ := f.Plane.FindLink(m.ID, true); found {
+		known = l.Name
+		m.Link = &l
+	}
+	if known != "" && known != m.Name && word != m.ID {
+		return m, fault.New(fault.Refused, "renamed", "the machine %s is named %q at the plane, but this computer knows it as %q", m.ID, m.Name, known).
+			WithHint("if somebody has renamed the machine, use its ID instead of the name")
+	}
+	return m, nil
+}

@@ -10,12 +10,11 @@ import (
 	"golang.org/x/crypto/ssh"
 
 	"fleet.example/fleet/core/client/planeclient"
-	"fleet.example/fleet/core/client/proxy"
-	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/depot"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/fault/tooold"
 	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/text/printable"
 	"fleet.example/fleet/core/workstation/fanout"
 	"fleet.example/fleet/core/workstation/operator"
 )
@@ -31,36 +30,35 @@ type Invitation struct {
 
 // Invite asks the machines to come to a built-in depot, with one signature for the depot and one for all orders. It returns
 // one result for each machine. It keeps no Submission, because a meeting cannot be retried.
-func (o *Client) Invite(ctx context.Context, place depot.Place, machines []fanout.Machine) ([]Invitation, error) {
-	s := &o.submitter
+func (c *Client) Invite(ctx context.Context, place depot.Place, machines []fanout.Machine) ([]Invitation, error) {
 	id := wire.NewOrderID()
 	job := &Job{FirstOrder: id, Work: Work{Argv: []wire.Exact{wire.MeetingVerb}, Repair: true, Life: meetingOrderLife}}
-	plan := &Plan{by: s, request: Request{Batch: id, About: &wire.BatchAbout{Kind: wire.KindMeeting}}}
-	entries, err := plan.ableToMeet(ctx, job, machines)
+	plan := &Plan{by: c, request: Request{Batch: id, About: &wire.BatchAbout{Kind: wire.KindMeeting}}}
+	addressees, err := plan.ableToMeet(ctx, job, machines)
 	if err != nil {
 		return nil, err
 	}
-	ready := withoutError(entries)
-	meetings, err := s.signMeetings(ctx, place, ready)
+	ready := withoutError(addressees)
+	meetings, err := c.signMeetings(ctx, place, ready)
 	if err != nil {
 		return nil, err
 	}
 	plan.sendInParts(ctx, ready)
-	results := make([]Invitation, len(entries))
-	for i, e := range entries {
-		if e.Err == nil || e.lost {
-			results[i].Meeting = meetings[e]
+	results := make([]Invitation, len(addressees))
+	for i, a := range addressees {
+		if a.Err == nil || a.lost {
+			results[i].Meeting = meetings[a]
 		}
-		results[i].Err = e.Err
-		if e.lost { // the usual hint names --id
-			results[i].Err = fault.Of(e.Err).WithHint("run the command again")
+		results[i].Err = a.Err
+		if a.lost { // the usual hint names --id
+			results[i].Err = fault.Of(a.Err).WithHint("run the command again")
 		}
 	}
 	return results, nil
 }
 
-// ableToMeet returns an entry for each machine, with its address or with the reason why it cannot come.
-func (p *Plan) ableToMeet(ctx context.Context, job *Job, machines []fanout.Machine) ([]*Entry, error) {
+// ableToMeet returns an addressee for each machine, with its address or with the reason why it cannot come.
+func (p *Plan) ableToMeet(ctx context.Context, job *Job, machines []fanout.Machine) ([]*Addressee, error) {
 	older, err := p.by.Client.OlderAgents(ctx, fanout.IDs(machines))
 	if older.PlaneWithoutMeetings || err != nil && fault.Of(err).Code == planeclient.CodeNoBatches {
 		return nil, tooold.Plane("for meetings")
@@ -69,49 +67,49 @@ func (p *Plan) ableToMeet(ctx context.Context, job *Job, machines []fanout.Machi
 		return nil, err
 	}
 	p.keepsAbout = !older.PlaneWithoutReleases
-	entries := make([]*Entry, len(machines))
+	addressees := make([]*Addressee, len(machines))
 	for i, m := range machines {
-		entries[i] = &Entry{Machine: m, job: job}
+		addressees[i] = &Addressee{Machine: m, job: job}
 		if older.WithoutMeetings[m.ID] {
-			entries[i].Err = tooold.Agent(m.Label(), "for meetings, or has never checked in").
-				WithHint("fleet update %s --or-order", command.Quote(m.Label()))
+			addressees[i].Err = tooold.Agent(m.Label(), "for meetings, or has never checked in").
+				WithHint("fleet update %s --or-order", printable.Shell(m.Label()))
 		}
 	}
-	return entries, p.by.findAddresses(ctx, withoutError(entries))
+	return addressees, p.by.findAddresses(ctx, withoutError(addressees))
 }
 
-// signMeetings gives each entry a signed order with a place and keys of its own.
-func (s *Submitter) signMeetings(ctx context.Context, place depot.Place, entries []*Entry) (map[*Entry]*operator.Meeting, error) {
-	if len(entries) == 0 {
+// signMeetings gives each addressee a signed order with a place and keys of its own.
+func (c *Client) signMeetings(ctx context.Context, place depot.Place, addressees []*Addressee) (map[*Addressee]*operator.Meeting, error) {
+	if len(addressees) == 0 {
 		return nil, nil
 	}
-	touch, err := s.Key.NeedsTouch()
+	touch, err := c.Key.NeedsTouch()
 	if err != nil {
 		return nil, err
 	}
 	until := time.Now().Add(wire.MeetingLife).UTC().Truncate(time.Second)
-	room, err := ReserveMeetings(ctx, s.Call, place, s.Key, until)
+	room, err := ReserveMeetings(ctx, c.Progress, place, c.Route, c.Key, until)
 	if err != nil {
 		return nil, err
 	}
 	now := time.Now().UTC().Truncate(time.Millisecond)
-	meetings := map[*Entry]*operator.Meeting{}
-	for _, e := range entries {
-		e.order = orderFor(e, 0, now)
-		if meetings[e], err = e.addMeeting(room, s.Plane.Person(), until); err != nil {
+	meetings := map[*Addressee]*operator.Meeting{}
+	for _, a := range addressees {
+		a.order = orderFor(a, 0, now)
+		if meetings[a], err = a.addMeeting(room, c.Plane.Person(), until); err != nil {
 			return nil, err
 		}
 	}
-	return meetings, s.signTogether(entries, "the meeting with", touch)
+	return meetings, c.signTogether(addressees, "the meeting with", touch)
 }
 
 // ReserveMeetings makes room for meetings in a built-in depot.
-func ReserveMeetings(ctx context.Context, c *command.Call, place depot.Place, key Key, until time.Time) (depot.MeetingRoom, error) {
-	need, err := signedBy(c, key, depot.Need{Until: until})
+func ReserveMeetings(ctx context.Context, progress Printer, place depot.Place, route depot.Route, key Key, until time.Time) (depot.MeetingRoom, error) {
+	need, err := signedBy(progress, key, depot.Need{Until: until})
 	if err != nil {
 		return depot.MeetingRoom{}, err
 	}
-	client := depot.NewClient(place.URL, place.Pin, depot.Route{Proxy: proxy.FromEnv(c.Getenv)})
+	client := depot.NewClient(place.URL, place.Pin, route)
 	defer client.Close()
 	room, err := depot.BuiltIn{Client: client}.ReserveMeetings(ctx, need)
 	if errors.Is(err, depot.ErrNoMeetings) {
@@ -120,8 +118,8 @@ func ReserveMeetings(ctx context.Context, c *command.Call, place depot.Place, ke
 	return room, operator.DepotFault(err)
 }
 
-// addMeeting completes the entry's order, and returns the person's side of the meeting.
-func (e *Entry) addMeeting(room depot.MeetingRoom, person string, until time.Time) (*operator.Meeting, error) {
+// addMeeting completes the addressee's order, and returns the person's side of the meeting.
+func (a *Addressee) addMeeting(room depot.MeetingRoom, person string, until time.Time) (*operator.Meeting, error) {
 	public, private, err := ed25519.GenerateKey(nil)
 	if err != nil {
 		return nil, err
@@ -135,9 +133,9 @@ func (e *Entry) addMeeting(room depot.MeetingRoom, person string, until time.Tim
 		return nil, err
 	}
 	personPlace, machinePlace := room.NewPlace()
-	e.order.Meeting = &wire.OrderMeeting{Place: machinePlace, Key: strings.TrimSpace(string(ssh.MarshalAuthorizedKey(key))),
+	a.order.Meeting = &wire.OrderMeeting{Place: machinePlace, Key: strings.TrimSpace(string(ssh.MarshalAuthorizedKey(key))),
 		Authority: certifier.Seed(), Person: person, Until: wire.HashedTime{Time: until}}
-	e.signed.text, err = e.order.Text()
-	pass := wire.MeetingPass{Name: e.Label(), Place: personPlace, Seed: private.Seed(), Authority: authority}
-	return &operator.Meeting{Machine: e.ID, Order: e.order.ID, Until: until, Pass: pass}, err
+	a.signed.text, err = a.order.Text()
+	pass := wire.MeetingPass{Name: a.Label(), Place: personPlace, Seed: private.Seed(), Authority: authority}
+	return &operator.Meeting{Machine: a.ID, Order: a.order.ID, Until: until, Pass: pass}, err
 }

@@ -8,39 +8,21 @@ import (
 	"time"
 
 	"fleet.example/fleet/core/client/planeclient"
-	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/depot"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/fault/tooold"
 	"fleet.example/fleet/core/protocol/order"
 	"fleet.example/fleet/core/protocol/teamlist"
 	"fleet.example/fleet/core/protocol/wire"
-	"fleet.example/fleet/core/workstation/batch/follow"
+	"fleet.example/fleet/core/text/printable"
 	"fleet.example/fleet/core/workstation/fanout"
-	"fleet.example/fleet/core/workstation/operator"
-	"fleet.example/fleet/core/workstation/reach"
 	"fleet.example/fleet/core/workstation/view"
 )
-
-// Submitter holds what all submissions of one command line share.
-type Submitter struct {
-	Call    *command.Call
-	Plane   *operator.Plane
-	Client  *planeclient.Client
-	Store   *Store
-	Results Results
-	Key     Key
-	Depot   *operator.Depot // nil if the person has not chosen one
-	Via     reach.Reach     // fetches missing addresses
-
-	room     depot.Reservation // the last one that was made, or nil
-	roomNeed depot.Need
-}
 
 // Request describes one round of a batch.
 type Request struct {
 	Batch string
-	// Submitter is set if the batch is that of another person (see Finder.CheckShared).
+	// Submitter is set if the batch is that of another person.
 	Submitter string
 	Round     int
 	Pacing    wire.Pacing
@@ -72,7 +54,7 @@ type Job struct {
 	Files     LocalFiles
 	KeptFiles func(context.Context, depot.Reservation) (*wire.OrderFiles, error)
 
-	shared *sharedUpload // set if the files are those of a memo
+	shared *sharedUpload // set if the files are those of a record
 }
 
 // Attach makes the job bring files of this computer.
@@ -81,8 +63,8 @@ func (j *Job) Attach(files LocalFiles) {
 	j.Work.Files = files.Names()
 }
 
-// Entry is the state of one machine of a request.
-type Entry struct {
+// Addressee is the state of one machine of a request.
+type Addressee struct {
 	fanout.Machine
 	// Order is the plane's record. Its ID is empty unless the plane has the order.
 	Order wire.OrderRecord
@@ -114,15 +96,15 @@ func (j *Job) needsReleases() bool {
 	return j.Work.Release != nil || j.Work.Each != "" || j.Work.Guarded
 }
 
-func (e *Entry) hasPhases() bool { return e.job != nil && e.job.Work.Phases != nil }
+func (a *Addressee) hasPhases() bool { return a.job != nil && a.job.Work.Phases != nil }
 
 // Plan is a request that is ready to be signed.
 type Plan struct {
-	// Entries has one element for each machine, in the sequence of the request. Prepare sets Err for the machines
+	// Addressees has one element for each machine, in the sequence of the request. Prepare sets Err for the machines
 	// without an address, and Send for the others.
-	Entries []*Entry
+	Addressees []*Addressee
 
-	by         *Submitter
+	by         *Client
 	request    Request
 	olderPlane bool
 	keepsAbout bool // the plane accepts wire.BatchSubmission.About
@@ -131,41 +113,47 @@ type Plan struct {
 }
 
 // Prepare finds out how each machine can get its order. It returns an error if the plane or an agent cannot understand
-// the request.
-func (s *Submitter) Prepare(ctx context.Context, r Request) (*Plan, error) {
-	if err := s.checkDepot(r.Jobs); err != nil {
+// the request. It first removes old local records, and files that no order needs.
+func (c *Client) Prepare(ctx context.Context, r Request) (*Plan, error) {
+	if err := c.Store.dirs.Sweep(time.Now()); err != nil {
+		c.Progress.Verbosef("cannot remove the saved commands of old orders: %v", err)
+	}
+	if slices.ContainsFunc(r.Jobs, func(j Job) bool { return j.carriesFiles() }) {
+		c.TryToFree(ctx, "")
+	}
+	if err := c.checkDepot(r.Jobs); err != nil {
 		return nil, err
 	}
-	p := &Plan{by: s, request: r}
+	p := &Plan{by: c, request: r}
 	for i := range r.Jobs {
 		for _, m := range r.Jobs[i].Machines {
-			p.Entries = append(p.Entries, &Entry{Machine: m, job: &r.Jobs[i]})
+			p.Addressees = append(p.Addressees, &Addressee{Machine: m, job: &r.Jobs[i]})
 		}
 	}
 	if err := p.markOlder(ctx); err != nil {
 		return nil, err
 	}
 	if p.olderPlane && r.Needs != "" {
-		return nil, s.planeTooOld(r.Needs)
+		return nil, c.planeTooOld(r.Needs)
 	}
 	if !p.olderPlane {
 		p.markUnjoined(ctx)
 	}
-	if err := checkAgents(p.Entries); err != nil {
+	if err := checkAgents(p.Addressees); err != nil {
 		return nil, err
 	}
-	if err := s.findAddresses(ctx, p.Entries); err != nil {
+	if err := c.findAddresses(ctx, p.Addressees); err != nil {
 		return nil, err
 	}
 	p.addEach()
 	return p, nil
 }
 
-// markOlder sets what the plane and each entry lack. It returns an error if the plane is too old for an order.
+// markOlder sets what the plane and each addressee lack. It returns an error if the plane is too old for an order.
 func (p *Plan) markOlder(ctx context.Context) error {
-	ids := make([]string, len(p.Entries))
-	for i, e := range p.Entries {
-		ids[i] = e.ID
+	ids := make([]string, len(p.Addressees))
+	for i, a := range p.Addressees {
+		ids[i] = a.ID
 	}
 	older, err := p.by.Client.OlderAgents(ctx, ids)
 	p.olderPlane = err != nil && fault.Of(err).Code == planeclient.CodeNoBatches
@@ -173,46 +161,46 @@ func (p *Plan) markOlder(ctx context.Context) error {
 		return err
 	}
 	p.keepsAbout = !p.olderPlane && !older.PlaneWithoutReleases
-	for _, e := range p.Entries {
-		e.older = p.olderPlane || older.WithoutBatches[e.ID]
-		e.withoutPhases = older.WithoutPhases[e.ID]
-		e.withoutReleases = older.WithoutReleases[e.ID]
+	for _, a := range p.Addressees {
+		a.older = p.olderPlane || older.WithoutBatches[a.ID]
+		a.withoutPhases = older.WithoutPhases[a.ID]
+		a.withoutReleases = older.WithoutReleases[a.ID]
 		if older.PlaneWithoutPuts {
-			e.withoutPuts = tooold.Plane(forPuts)
-		} else if older.WithoutPuts[e.ID] {
-			e.withoutPuts = tooold.Agent(e.Label(), forPuts)
+			a.withoutPuts = tooold.Plane(forPuts)
+		} else if older.WithoutPuts[a.ID] {
+			a.withoutPuts = tooold.Agent(a.Label(), forPuts)
 		}
-		if e.hasPhases() && (p.olderPlane || older.PlaneWithoutPhases) {
+		if a.hasPhases() && (p.olderPlane || older.PlaneWithoutPhases) {
 			return tooold.Plane("for " + phaseFlags + "; nothing was submitted")
 		}
-		if e.job != nil && e.job.needsReleases() && !p.keepsAbout {
+		if a.job != nil && a.job.needsReleases() && !p.keepsAbout {
 			return tooold.Plane("for " + releaseFlags + "; nothing was submitted")
 		}
 	}
 	return nil
 }
 
-func (s *Submitter) planeTooOld(needs string) error {
-	return fault.New(fault.Refused, planeclient.CodeNoBatches, "the plane %s is too old for %s; nothing was submitted", s.Client.URL(), needs).
+func (c *Client) planeTooOld(needs string) error {
+	return fault.New(fault.Refused, planeclient.CodeNoBatches, "the plane %s is too old for %s; nothing was submitted", c.Client.URL(), needs).
 		WithHint("ask the operator of the plane to update planed")
 }
 
 // checkAgents returns an error that names the machines whose agents cannot understand their orders.
-func checkAgents(entries []*Entry) error {
+func checkAgents(addressees []*Addressee) error {
 	var names []string
 	var needs string
-	for _, e := range entries {
-		if e.job.Work.Release != nil && e.withoutReleases {
+	for _, a := range addressees {
+		if a.job.Work.Release != nil && a.withoutReleases {
 			// One old agent must not hold up a release, with which it can catch up after its update.
-			e.LeftOut = tooold.Agent(e.Label(), "for releases")
-		} else if e.job.needsReleases() && e.withoutReleases {
-			names = append(names, e.Label())
+			a.LeftOut = tooold.Agent(a.Label(), "for releases")
+		} else if a.job.needsReleases() && a.withoutReleases {
+			names = append(names, a.Label())
 			needs = "--each"
-		} else if e.hasPhases() && e.withoutPhases {
-			names = append(names, e.Label())
+		} else if a.hasPhases() && a.withoutPhases {
+			names = append(names, a.Label())
 			needs = phaseFlags
-		} else if flag := e.job.needsNewAgent(); e.older && flag != "" {
-			names = append(names, e.Label())
+		} else if flag := a.job.needsNewAgent(); a.older && flag != "" {
+			names = append(names, a.Label())
 			needs = flag
 		}
 	}
@@ -221,7 +209,7 @@ func checkAgents(entries []*Entry) error {
 	}
 	update := "fleet update MACHINE"
 	if len(names) == 1 {
-		update = command.Quote("fleet", "update", names[0])
+		update = printable.Shell("fleet", "update", names[0])
 	}
 	return fault.New(fault.Refused, tooold.CodeAgent, "nothing was submitted, because %s needs a newer agent on %s", needs, view.Names(names)).
 		WithHint("%s\nwithout SSH: create a bundle with fleet artifact bundle, then run it on the machine\na machine that has never checked counts as too old", update)
@@ -229,11 +217,11 @@ func checkAgents(entries []*Entry) error {
 
 // Send signs the orders and submits them. If it returns an error, nothing was submitted.
 func (p *Plan) Send(ctx context.Context) error {
-	ready := withoutError(p.Entries)
+	ready := withoutError(p.Addressees)
 	if len(ready) == 0 {
 		return nil
 	}
-	if slices.ContainsFunc(ready, func(e *Entry) bool { return len(e.job.Work.Files) > 0 }) {
+	if slices.ContainsFunc(ready, func(a *Addressee) bool { return len(a.job.Work.Files) > 0 }) {
 		unlock, err := p.by.Store.useUploads(ctx)
 		if err != nil {
 			return err
@@ -256,22 +244,22 @@ func (p *Plan) Send(ctx context.Context) error {
 	p.correctRecords(records)
 	p.keepTickets(ready, now)
 	p.followRetries(ctx, ready)
-	for _, e := range withoutError(ready) {
-		e.Order.Argv = e.job.Work.Argv
-		e.Err = p.neverRuns(e)
+	for _, a := range withoutError(ready) {
+		a.Order.Argv = a.job.Work.Argv
+		a.Err = p.neverRuns(a)
 	}
 	return nil
 }
 
 // followRetries replaces the orders that a retry has replaced, so that a repeated submission reports the latest result
 // of each machine.
-func (p *Plan) followRetries(ctx context.Context, entries []*Entry) {
-	retried := map[string]*Entry{}
+func (p *Plan) followRetries(ctx context.Context, addressees []*Addressee) {
+	retried := map[string]*Addressee{}
 	filter := wire.OrderFilter{Batch: p.request.Batch}
-	for _, e := range withoutError(entries) {
-		if e.Order.Retried {
-			retried[e.ID] = e
-			filter.Submitter = e.Order.Submitter
+	for _, a := range withoutError(addressees) {
+		if a.Order.Retried {
+			retried[a.ID] = a
+			filter.Submitter = a.Order.Submitter
 		}
 	}
 	if len(retried) == 0 {
@@ -279,32 +267,32 @@ func (p *Plan) followRetries(ctx context.Context, entries []*Entry) {
 	}
 	current, err := p.by.Results.Orders(ctx, filter)
 	if err != nil {
-		for _, e := range retried {
-			e.Err = fmt.Errorf("cannot read the retry of the order %s: %w", view.OrderName(e.Order), err)
+		for _, a := range retried {
+			a.Err = fmt.Errorf("cannot read the retry of the order %s: %w", view.OrderName(a.Order), err)
 		}
 		return
 	}
 	for _, o := range current {
-		if e := retried[o.Machine]; e != nil {
-			e.Order = o
+		if a := retried[o.Machine]; a != nil {
+			a.Order = o
 		}
 	}
 }
 
-func withoutError(entries []*Entry) (ready []*Entry) {
-	for _, e := range entries {
-		if e.Err == nil {
-			ready = append(ready, e)
+func withoutError(addressees []*Addressee) (ready []*Addressee) {
+	for _, a := range addressees {
+		if a.Err == nil {
+			ready = append(ready, a)
 		}
 	}
 	return ready
 }
 
 // neverRuns returns an error if the submission was accepted, but will not make the command run.
-func (p *Plan) neverRuns(e *Entry) error {
-	o := e.Order
+func (p *Plan) neverRuns(a *Addressee) error {
+	o := a.Order
 	if o.MayHaveRun() {
-		return follow.MayHaveRun(o)
+		return MayHaveRun(o)
 	}
 	dead := o.State == wire.OrderCancelled || o.State == wire.OrderExpired || o.State == wire.OrderRefused
 	if !dead {
@@ -319,7 +307,7 @@ func (p *Plan) neverRuns(e *Entry) error {
 		hints = append(hints, "or repeat it on the machines that failed: fleet order retry "+p.request.Batch)
 	}
 	why := fmt.Sprintf("the batch %s has ended", p.request.Batch)
-	if e.Known {
+	if a.Known {
 		why = "it was already submitted"
 	}
 	return fault.New(fault.Refused, code, "the order %s does not run, because %s: it is %s", view.OrderName(o), why, view.OrderState(o)).

@@ -3,362 +3,227 @@ package batch
 import (
 	"cmp"
 	"context"
-	"maps"
 	"slices"
 	"time"
 
-	"fleet.example/fleet/core/client/planeclient"
-	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/fault/tooold"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/text/nameset"
-	"fleet.example/fleet/core/workstation/batch/follow"
+	"fleet.example/fleet/core/text/printable"
 	"fleet.example/fleet/core/workstation/fanout"
-	"fleet.example/fleet/core/workstation/operator"
 	"fleet.example/fleet/core/workstation/view"
 )
 
-// retry collects the machines of a new round.
-type retry struct {
-	batch   wire.Batch
-	members map[string]bool // the machines that are in the batch
-	records []*Submission   // the records of the batch, the oldest first
-	// colleague is set if the batch is that of another person.
-	colleague string
-	memory    *Memory
-	memos     map[*Submission]*memo      // for the records that come from the depot
-	files     map[*Submission]LocalFiles // for the local records
-	// again has the machines of the round, each with the record of the command that it gets.
-	again  map[string]repeated
-	unsure []string // the names of the machines on which the order may have run
+// RetryOptions says how a retry differs from the round before it.
+type RetryOptions struct {
+	// New adds the machines that match a selector of the batch now, and are not in it.
+	New    bool
+	Values Values // must be those of the batch
+	Window Window
 }
 
-type repeated struct {
-	wire.MachinePlace
-	record *Submission
+// Retry is the next round of a batch.
+type Retry struct {
+	// Request has one job for each record that the round uses. It has none if there is nothing to retry.
+	Request Request
+	// Unsure has the sorted names of the machines that are left out because their orders may have run.
+	Unsure []string
+	// Selectors are those that have chosen new machines.
+	Selectors []wire.MachineFilter
 }
 
-// Named is a batch, or the one order of it, that an ORDER argument names.
-type Named struct {
-	// WithCancelled makes Repeats include the orders that a person has cancelled.
-	WithCancelled bool
-
-	found, whole *Found
-}
-
-// Batch returns the whole batch.
-func (n *Named) Batch() *wire.Batch { return n.whole.Batch }
-
-// Orders returns the orders that the argument names.
-func (n *Named) Orders() []wire.OrderRecord { return n.found.Orders }
-
-// FindNamed returns what fleet order retry works on.
-func FindNamed(ctx context.Context, o *Client, word string) (*Named, error) {
-	found, err := o.Find(ctx, word)
+// PlanRetry reads the records of a batch, and returns its next round. It signs and sends nothing.
+func (c *Client) PlanRetry(ctx context.Context, named *Named, opts RetryOptions) (*Retry, error) {
+	b := named.Batch()
+	person, err := c.Person(ctx)
 	if err != nil {
 		return nil, err
 	}
-	whole := found
-	if found.Batch == nil && found.Orders[0].Batch != "" {
-		if whole, err = o.Find(ctx, found.Orders[0].Submitter+":"+found.Orders[0].Batch); err != nil {
+	retry := &Retry{Request: Request{Batch: b.ID, Round: b.Round + 1, Pacing: b.Pacing, Needs: "fleet order retry"}}
+	shared := c.TeamRecords(c.Depot)
+	var records sources
+	if person == b.Submitter {
+		records.local = c.localSources(b)
+	} else {
+		retry.Request.Submitter = b.Submitter
+		if err := c.checkColleague(ctx, b, shared); err != nil {
 			return nil, err
 		}
 	}
-	if whole.Batch == nil {
-		return nil, fault.New(fault.Refused, planeclient.CodeNoBatches, "cannot retry %s, because the plane did not know batches when it was submitted", word).
-			WithHint("submit the command again with another --id")
-	}
-	return &Named{found: found, whole: whole}, nil
-}
-
-// Retry returns the retry for the machines that have failed.
-func (n *Named) Retry(ctx context.Context, o *Client) (*retry, error) {
-	found, whole := n.found, n.whole
-	r := &retry{batch: *whole.Batch, members: map[string]bool{}, again: map[string]repeated{}, memos: map[*Submission]*memo{},
-		files: map[*Submission]LocalFiles{}}
-	local := o.Store.Records()
-	if err := r.readRecords(ctx, o, local, whole.Orders); err != nil {
+	if records.team, err = c.teamSources(ctx, named.whole, records, shared); err != nil {
 		return nil, err
 	}
-	for _, order := range whole.Orders {
-		r.members[order.Machine] = true
+	all := records.all()
+	if len(all) == 0 {
+		return nil, errNotRecorded(b, "the batch "+b.ID)
 	}
-	if found == whole {
-		r.addMissed()
+	if opts.New {
+		if retry.Selectors, err = c.readMatching(ctx, all); err != nil {
+			return nil, err
+		}
 	}
-	for _, order := range found.Orders {
-		if order.MayHaveRun() && found == whole { // only MACHINE/ID repeats such an order
-			r.unsure = append(r.unsure, view.MachineName(order.MachineName, order.Machine))
-			continue
-		}
-		if !n.Repeats(order) {
-			continue
-		}
-		var record *Submission
-		if own := local.OfOrder(order); own != nil {
-			record = &own.Submission
-		}
-		if !slices.Contains(r.records, record) {
-			record = r.elsewhere(order)
-		}
-		if record == nil {
-			return nil, r.notHere("the order " + view.OrderName(order))
-		}
-		r.again[order.Machine] = repeated{wire.MachinePlace{Name: order.MachineName, ID: order.Machine}, record}
-	}
-	return r, nil
-}
 
-func wasWithdrawn(o wire.OrderRecord) bool {
-	return !o.Retried && o.State == wire.OrderCancelled && o.Code == ""
-}
-
-// NoteCancelled says how to repeat the cancelled orders that a retry leaves out.
-func (n *Named) NoteCancelled(c *command.Call, word string) {
-	if !n.WithCancelled && slices.ContainsFunc(n.Orders(), wasWithdrawn) {
-		c.Notef("fleet: to repeat the orders that a person has cancelled: %s", command.Quote("fleet", "order", "retry", word, "--cancelled"))
-	}
-}
-
-// Repeats reports whether a retry repeats the order.
-func (n *Named) Repeats(o wire.OrderRecord) bool {
-	return needsRetry(o) || n.WithCancelled && wasWithdrawn(o)
-}
-
-func needsRetry(o wire.OrderRecord) bool {
-	return !o.Retried && o.Code != wire.OrderMachineDeleted &&
-		(o.Failed() || follow.NotBegun(o) != nil || o.MayHaveRun() || o.Code == wire.OrderNotRun)
-}
-
-// readRecords reads this computer's records of the person's own batch, and the team's memos if those do not cover it.
-func (r *retry) readRecords(ctx context.Context, o *Client, local *LocalRecords, orders []wire.OrderRecord) error {
-	person, err := o.Person(ctx)
+	choice, err := chooseRetry(named, records)
 	if err != nil {
-		return err
+		return nil, err
 	}
-	r.memory = memoryIn(o.Call, o.Plane, o.submitter.Depot)
-	switch {
-	case person == r.batch.Submitter:
-		for _, s := range local.Of(r.batch.ID) {
-			fromMemo := len(s.Work.Files) > 0 && s.Files.Empty()
-			if s.Submitter == person && !fromMemo {
-				r.records = append(r.records, &s.Submission)
-				r.files[&s.Submission] = s.Files
-			}
+	retry.Request.Members = choice.members
+	retry.Unsure = choice.unsure
+	now := time.Now()
+	for _, from := range all {
+		if len(choice.machines[from]) == 0 {
+			continue
 		}
-	case r.memory == nil:
-		return fault.New(fault.Refused, wire.CodeForbidden, "only %s can retry the batch %s", r.batch.Submitter, r.batch.ID).
-			WithHint("ask %s to run fleet order retry %s on the computer that submitted it\nin a team with a depot, every full member can", command.Quote(r.batch.Submitter), r.batch.ID)
-	default:
-		r.colleague = r.batch.Submitter
-		if err := o.CheckShared(ctx); err != nil {
-			return err
+		job, err := c.repeatJob(from, choice.machines[from], opts, now)
+		if err == nil && from.team != nil {
+			err = shared.adopt(c.Plane, &job, b.Submitter, from.team, now)
 		}
-	}
-	unknown := func(order wire.OrderRecord) bool { return r.latestFor(order.Machine) == nil }
-	if r.memory != nil && slices.ContainsFunc(orders, unknown) {
-		if err := r.readMemos(ctx, o); err != nil {
-			return err
+		if err != nil {
+			return nil, err
 		}
+		retry.Request.Jobs = append(retry.Request.Jobs, job)
 	}
-	if len(r.records) == 0 {
-		return r.notHere("the batch " + r.batch.ID)
-	}
-	return nil
+	return retry, nil
 }
 
-// readMemos adds the memos that speak for an order of any round. They come before the local records, which count first,
-// and which still work if the depot is down or too old.
-func (r *retry) readMemos(ctx context.Context, o *Client) error {
-	if err := r.memory.load(ctx, r.batch.ID); err != nil {
-		if len(r.records) == 0 {
-			return err
+// localSources returns this computer's records of a batch. It skips those whose files only the team's record can bring.
+func (c *Client) localSources(b *wire.Batch) (local []*source) {
+	for _, r := range c.Store.Records().Of(b.ID) {
+		lacksFiles := len(r.Work.Files) > 0 && r.Files.Empty()
+		if r.Submitter == b.Submitter && !lacksFiles {
+			local = append(local, newSource(&r.Submission, r.Files, nil))
 		}
-		noteFault(o.Call, "cannot read the team's records", err)
 	}
+	return local
+}
+
+// checkColleague returns an error unless the team and the plane let a person add a round to the batch of another person.
+func (c *Client) checkColleague(ctx context.Context, b *wire.Batch, shared *TeamRecords) error {
+	if shared == nil {
+		return fault.New(fault.Refused, wire.CodeForbidden, "only %s can retry the batch %s", b.Submitter, b.ID).
+			WithHint("ask %s to run fleet order retry %s on the computer that submitted it\nin a team with a depot, every full member can", printable.Shell(b.Submitter), b.ID)
+	}
+	version, err := c.Client.Version(ctx)
+	if err == nil && !slices.Contains(version.Features, wire.FeatureSharedBatches) {
+		return tooold.Plane("to retry the batch of another person")
+	}
+	return err
+}
+
+// teamSources returns the team's records that speak for an order of any round, unless the local ones cover the batch. The
+// local ones still work if the depot is down or too old.
+func (c *Client) teamSources(ctx context.Context, whole *Found, known sources, shared *TeamRecords) (team []*source, err error) {
+	b := whole.Batch
+	unknown := func(o wire.OrderRecord) bool { return known.ofOrder(o) == nil }
+	if shared == nil || !slices.ContainsFunc(whole.Orders, unknown) {
+		return nil, nil
+	}
+	if err := shared.load(ctx, b.ID); err != nil {
+		if len(known.local) == 0 {
+			return nil, err
+		}
+		noteFault(c.Progress, "cannot read the team's records", err)
+	}
+	shelved := shared.records[recordDir(shared.team, b.ID)]
 	var ids []string
-	for _, m := range r.memory.memos[memoDir(r.memory.team, r.batch.ID)] {
-		ids = append(ids, m.Order)
+	for _, m := range shelved {
+		if wire.IsOrderID(m.Order) {
+			ids = append(ids, m.Order)
+		}
 	}
 	var orders []wire.OrderRecord
 	for _, id := range slices.Compact(slices.Sorted(slices.Values(ids))) {
-		if !wire.IsOrderID(id) {
+		some, err := c.Results.Orders(ctx, wire.OrderFilter{ID: id})
+		if err != nil {
+			return nil, err
+		}
+		orders = append(orders, slices.DeleteFunc(some, func(o wire.OrderRecord) bool { return o.Submitter != b.Submitter })...)
+	}
+	speaking := shared.ofAll(orders)
+	for _, m := range shelved {
+		if slices.Contains(speaking, m) {
+			team = append(team, newSource(&m.Submission, LocalFiles{}, m))
+		}
+	}
+	return team, nil
+}
+
+// readMatching asks the plane which machines match the selector of each record, and returns the selectors.
+func (c *Client) readMatching(ctx context.Context, records []*source) (selectors []wire.MachineFilter, err error) {
+	for _, from := range records {
+		if from.Filter == nil {
 			continue
 		}
-		some, err := o.Results.Orders(ctx, wire.OrderFilter{ID: id})
-		if err != nil {
-			return err
+		if from.matching, err = c.Client.Places(ctx, *from.Filter); err != nil {
+			return nil, err
 		}
-		orders = append(orders, slices.DeleteFunc(some, func(o wire.OrderRecord) bool { return o.Submitter != r.batch.Submitter })...)
+		selectors = append(selectors, *from.Filter)
 	}
-	var remembered []*Submission
-	for _, m := range r.memory.ofAll(orders) {
-		remembered = append(remembered, &m.Submission)
-		r.memos[&m.Submission] = m
+	if len(selectors) == 0 {
+		return nil, fault.Usagef("--new needs a batch that was submitted with a selector or --all")
 	}
-	r.records = append(remembered, r.records...)
-	return nil
+	return selectors, nil
 }
 
-// elsewhere returns the record for an order that another computer has submitted, or nil.
-func (r *retry) elsewhere(o wire.OrderRecord) *Submission {
-	if s := r.latestFor(o.Machine); s != nil && r.memos[s] == nil {
-		return s
+// repeatJob returns the command of a record for these machines. The signed labels apply to those that get their first order
+// from a selector.
+func (c *Client) repeatJob(from *source, machines []wire.MachinePlace, opts RetryOptions, now time.Time) (job Job, err error) {
+	job = Job{FirstOrder: from.FirstOrder, Work: from.Work, Files: from.files, Values: opts.Values, ExpiryChosen: opts.Window.ExpiresSet}
+	if err := opts.Values.Match(from.Submission); err != nil {
+		return job, err
 	}
-	if m := r.memory.of(o); m != nil && r.memos[&m.Submission] != nil {
-		return &m.Submission
+	if err := opts.Window.Apply(&job.Work, now); err != nil {
+		return job, err
 	}
-	return nil
-}
-
-func (r *retry) notHere(what string) error {
-	return fault.New(fault.NotFound, "no_record", "this computer does not have the command of %s", what).
-		WithHint("run fleet order retry %s on the computer that submitted it at %s; that computer keeps the command for 30 days", r.batch.ID, r.batch.SubmittedAt)
-}
-
-func (r *retry) latestFor(machine string) *Submission {
-	for _, s := range slices.Backward(r.records) {
-		if slices.Contains(s.Machines, machine) {
-			return s
-		}
-	}
-	return nil
-}
-
-// addMissed adds the machines that were selected, but never got their order.
-func (r *retry) addMissed() {
-	for _, s := range r.records {
-		for _, m := range s.Missed {
-			if !r.members[m.ID] {
-				r.again[m.ID] = repeated{m, s}
-			}
-		}
-	}
-}
-
-// AddNew adds the machines that match a selector of the batch, and are not in it. If several selectors match a machine,
-// the latest one decides.
-func (r *retry) AddNew(ctx context.Context, c *command.Call, client *planeclient.Client) error {
-	asked := false
-	for _, s := range slices.Backward(r.records) {
-		if s.Filter == nil {
-			continue
-		}
-		places, err := client.Places(ctx, *s.Filter)
-		if err != nil {
-			return err
-		}
-		asked = true
-		fanout.NoteFacts(c, *s.Filter)
-		for _, m := range places {
-			if _, has := r.again[m.ID]; !has && !r.members[m.ID] {
-				r.again[m.ID] = repeated{m, s}
-			}
-		}
-	}
-	if !asked {
-		return fault.Usagef("--new needs a batch that was submitted with a selector or --all")
-	}
-	return nil
-}
-
-// Request returns the new round, with one job for each record.
-func (r *retry) Request(p *operator.Plane, values Values, window *Window) (Request, error) {
-	request := Request{Batch: r.batch.ID, Submitter: r.colleague, Round: r.batch.Round + 1, Pacing: r.batch.Pacing, Members: r.members, Needs: "fleet order retry"}
-	places := map[*Submission][]wire.MachinePlace{}
-	for _, m := range r.again {
-		places[m.record] = append(places[m.record], m.MachinePlace)
-	}
-	now := time.Now()
-	for _, s := range r.records {
-		if len(places[s]) == 0 {
-			continue
-		}
-		job := Job{FirstOrder: s.FirstOrder, Work: s.Work, Files: r.files[s], Values: values, ExpiryChosen: window.ExpiresSet}
-		err := cmp.Or(values.Match(s), window.Apply(&job.Work, now))
-		if err != nil {
-			return request, err
-		}
-		slices.SortFunc(places[s], wire.MachinePlace.Compare)
-		if job.Machines, err = fanout.WithLinks(p, places[s]); err != nil {
-			return request, err
-		}
-		if err := r.checkNewcomers(p, s, job.Machines); err != nil {
-			return request, err
-		}
-		if from := r.memos[s]; from != nil {
-			if err := r.memory.adopt(p, &job, r.batch.Submitter, from); err != nil {
-				return request, err
-			}
-		}
-		request.Jobs = append(request.Jobs, job)
-	}
-	return request, nil
-}
-
-// checkNewcomers applies the signed labels to the machines that get their first order from a selector.
-func (r *retry) checkNewcomers(p *operator.Plane, s *Submission, machines []fanout.Machine) error {
-	if s.Filter == nil {
-		return nil
-	}
-	ordered := map[string]bool{}
-	for _, id := range s.Machines {
-		ordered[id] = true
+	job.Machines, err = fanout.WithLinks(c.Plane, machines)
+	if err != nil || from.Filter == nil {
+		return job, err
 	}
 	var newcomers []*fanout.Machine
-	for i, m := range machines {
-		if !ordered[m.ID] {
-			newcomers = append(newcomers, &machines[i])
+	for i, m := range job.Machines {
+		if !from.ordered[m.ID] {
+			newcomers = append(newcomers, &job.Machines[i])
 		}
 	}
-	return fanout.LeaveOutUnmatched(p, s.Filter.Selector, newcomers)
+	err = fanout.LeaveOutUnmatched(c.Plane, from.Filter.Selector, newcomers)
+	return job, err
 }
 
-// NoteUnsure names the machines that the round leaves out because their orders may have run.
-func (r *retry) NoteUnsure(c *command.Call) {
-	if len(r.unsure) > 0 {
-		slices.SortFunc(r.unsure, nameset.Compare)
-		c.Notef("fleet: left out, because the order may have run before the plane was restored: %s", view.Names(r.unsure))
-		c.Notef("fleet: try again when they have answered, or repeat the order on one of them with fleet order retry MACHINE/%s", r.batch.ID)
-	}
-}
-
-// askedByMachine is the number of machines up to which NoteLater asks for the orders of each instead of listing all.
+// askedByMachine is the number of machines up to which LaterBatches asks for the orders of each instead of listing all.
 const askedByMachine = 10
 
-// NoteLater names the later batches that have run on the machines of the round, because the retry may overwrite their
-// work.
-func (r *retry) NoteLater(ctx context.Context, c *command.Call, client Results) error {
-	filters := []wire.OrderFilter{{Since: r.batch.SubmittedAt}}
-	if len(r.again) <= askedByMachine {
-		filters = nil
-		for machine := range r.again {
-			filters = append(filters, wire.OrderFilter{Machine: machine, Since: r.batch.SubmittedAt})
+// LaterBatches returns the batches that have run after b on the machines of its retry, which may overwrite their work. The
+// keys are ORDER arguments, and the values the sorted names of the machines on which that batch ran last.
+func (f *Finder) LaterBatches(ctx context.Context, b *wire.Batch, retry Request) (map[string][]string, error) {
+	unseen := map[string]bool{}
+	var filters []wire.OrderFilter
+	for _, job := range retry.Jobs {
+		for _, m := range job.Machines {
+			unseen[m.ID] = true
+			filters = append(filters, wire.OrderFilter{Machine: m.ID, Since: b.SubmittedAt})
 		}
 	}
-	latest := map[string]wire.OrderRecord{} // by machine
-	for _, f := range filters {
-		err := client.EachOrder(ctx, f, func(o wire.OrderRecord, _ int) error {
-			_, retried := r.again[o.Machine]
-			_, found := latest[o.Machine] // the list begins with the latest order
-			own := o.Batch == r.batch.ID && o.Submitter == r.batch.Submitter
-			if retried && !found && !own && o.StartedAt != nil {
-				latest[o.Machine] = o
+	if len(filters) > askedByMachine {
+		filters = []wire.OrderFilter{{Since: b.SubmittedAt}}
+	}
+	later := map[string][]string{}
+	for _, filter := range filters {
+		err := f.Results.EachOrder(ctx, filter, func(o wire.OrderRecord, _ int) error {
+			own := o.Batch == b.ID && o.Submitter == b.Submitter
+			if unseen[o.Machine] && !own && o.StartedAt != nil { // the list begins with the latest order
+				delete(unseen, o.Machine)
+				name := o.Submitter + ":" + cmp.Or(o.Batch, o.ID)
+				later[name] = append(later[name], view.MachineName(o.MachineName, o.Machine))
 			}
 			return nil
 		})
 		if err != nil {
-			return err
+			return nil, err
 		}
 	}
-	machines := map[string][]string{} // by batch
-	for _, o := range latest {
-		name := o.Submitter + ":" + cmp.Or(o.Batch, o.ID)
-		machines[name] = append(machines[name], view.MachineName(o.MachineName, o.Machine))
+	for _, names := range later {
+		slices.SortFunc(names, nameset.Compare)
 	}
-	for _, name := range slices.Sorted(maps.Keys(machines)) {
-		slices.SortFunc(machines[name], nameset.Compare)
-		c.Notef("fleet: warning: the later batch %s has run on %s; this retry runs after it", name, view.Names(machines[name]))
-	}
-	return nil
+	return later, nil
 }

@@ -6,7 +6,6 @@ import (
 	"slices"
 	"time"
 
-	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/depot"
 	"fleet.example/fleet/core/depot/s3"
 	"fleet.example/fleet/core/fault"
@@ -19,8 +18,8 @@ import (
 const outputLife = 7 * 24 * time.Hour
 
 // Reserve makes room in a depot, with at most one signature.
-func Reserve(ctx context.Context, c *command.Call, d depot.Storage, key Key, need depot.Need) (depot.Reservation, error) {
-	need, err := signedBy(c, key, need)
+func Reserve(ctx context.Context, progress Printer, d depot.Storage, key Key, need depot.Need) (depot.Reservation, error) {
+	need, err := signedBy(progress, key, need)
 	if err != nil {
 		return nil, err
 	}
@@ -28,7 +27,7 @@ func Reserve(ctx context.Context, c *command.Call, d depot.Storage, key Key, nee
 }
 
 // signedBy returns the need with the function that signs it.
-func signedBy(c *command.Call, key Key, need depot.Need) (depot.Need, error) {
+func signedBy(progress Printer, key Key, need depot.Need) (depot.Need, error) {
 	touch, err := key.NeedsTouch()
 	if err != nil {
 		return need, err
@@ -36,7 +35,7 @@ func signedBy(c *command.Call, key Key, need depot.Need) (depot.Need, error) {
 	need.Touch = touch
 	need.Sign = func(message []byte) ([]byte, error) {
 		if touch {
-			c.Notef("touch your security key to make room in the depot")
+			progress.Notef("touch your security key to make room in the depot")
 		}
 		return key.Sign(message, wire.NamespaceRoom)
 	}
@@ -47,137 +46,136 @@ func signedBy(c *command.Call, key Key, need depot.Need) (depot.Need, error) {
 func (j *Job) carriesFiles() bool { return len(j.Work.Files) > 0 || len(j.Work.Fetch) > 0 }
 
 // checkDepot returns an error if a job needs a depot, and the person has none.
-func (s *Submitter) checkDepot(jobs []Job) error {
-	if s.Depot != nil || !slices.ContainsFunc(jobs, func(j Job) bool { return j.carriesFiles() }) {
+func (c *Client) checkDepot(jobs []Job) error {
+	if c.Depot != nil || !slices.ContainsFunc(jobs, func(j Job) bool { return j.carriesFiles() }) {
 		return nil
 	}
 	return fault.New(fault.Refused, "no_depot", "--file and --fetch need a depot; nothing was submitted").WithHint("fleet help depot")
 }
 
-// addDepot gives the orders of the entries their part of the depot. If no files travel, the orders work without it, and
+// addDepot gives the orders of the addressees their part of the depot. If no files travel, the orders work without it, and
 // a failure is only a note.
-func (p *Plan) addDepot(ctx context.Context, entries []*Entry) error {
-	s := p.by
-	if s.Depot == nil || len(entries) == 0 {
+func (p *Plan) addDepot(ctx context.Context, addressees []*Addressee) error {
+	c := p.by
+	if c.Depot == nil || len(addressees) == 0 {
 		return nil
 	}
-	withFiles := slices.ContainsFunc(entries, func(e *Entry) bool { return e.job.carriesFiles() })
-	err := p.grant(ctx, entries, withFiles)
+	withFiles := slices.ContainsFunc(addressees, func(a *Addressee) bool { return a.job.carriesFiles() })
+	err := p.grant(ctx, addressees, withFiles)
 	switch {
 	case ctx.Err() != nil:
 		return ctx.Err()
 	case err != nil && withFiles:
 		return fmt.Errorf("%w; nothing was submitted", operator.DepotFault(err))
 	case err != nil:
-		s.Call.Notef("fleet: %s; the output of this batch stays on the machines", err)
+		c.Progress.Notef("fleet: %s; the output of this batch stays on the machines", err)
 	}
 	return nil
 }
 
-func (p *Plan) grant(ctx context.Context, entries []*Entry, withFiles bool) error {
-	s := p.by
-	latest := slices.MaxFunc(entries, func(a, b *Entry) int { return a.order.ExpiresAt.Compare(b.order.ExpiresAt.Time) })
+func (p *Plan) grant(ctx context.Context, addressees []*Addressee, withFiles bool) error {
+	c := p.by
+	latest := slices.MaxFunc(addressees, func(x, y *Addressee) int { return x.order.ExpiresAt.Compare(y.order.ExpiresAt.Time) })
 	wanted := latest.order.ExpiresAt.Time
-	if err := s.Depot.LearnUploads(ctx, operator.DirsOf(s.Call.Getenv), false); err != nil {
+	if err := c.Depot.LearnUploads(ctx, c.Dirs, false); err != nil {
 		return err
 	}
-	entries, err := s.ableToUpload(entries)
-	if err != nil || len(entries) == 0 {
+	addressees, err := c.ableToUpload(addressees)
+	if err != nil || len(addressees) == 0 {
 		return err
 	}
-	room, err := s.reserve(ctx, wanted.Add(p.keepsFiles(wanted)), withFiles)
+	room, err := c.reserve(ctx, wanted.Add(p.keepsFiles(wanted)), withFiles)
 	if err != nil {
 		return err
 	}
-	for _, e := range entries {
-		if err := e.expireBefore(room.Until()); err != nil {
+	for _, a := range addressees {
+		if err := a.expireBefore(room.Until()); err != nil {
 			return err
 		}
 	}
 	if end := latest.order.ExpiresAt; end.Before(wanted) && time.Until(end.Time) < 5*24*time.Hour {
-		s.Call.Notef("fleet: the orders expire at %s, before the credentials for S3 do", end.Local().Format(time.DateTime))
+		c.Progress.Notef("fleet: the orders expire at %s, before the credentials for S3 do", end.Local().Format(time.DateTime))
 	}
-	readers := s.readers()
+	readers := c.readers()
 	files := map[*Job]*wire.OrderFiles{}
-	for _, e := range entries {
-		if len(e.job.Work.Files) > 0 && files[e.job] == nil {
-			if files[e.job], err = p.filesFor(ctx, room, e.job, entries); err != nil {
+	for _, a := range addressees {
+		if len(a.job.Work.Files) > 0 && files[a.job] == nil {
+			if files[a.job], err = p.filesFor(ctx, room, a.job, addressees); err != nil {
 				return err
 			}
 		}
-		grant, err := e.grantIn(room)
+		grant, err := a.grantIn(room)
 		if err != nil {
 			return err
 		}
-		e.order.Depot = &wire.OrderDepot{DepotGrant: grant, Readers: readers, Files: files[e.job], Fetch: e.job.Work.Fetch}
+		a.order.Depot = &wire.OrderDepot{DepotGrant: grant, Readers: readers, Files: files[a.job], Fetch: a.job.Work.Fetch}
 	}
 	return nil
 }
 
 // reserve returns room for orders that expire at this time. The batches of one command share it if they can, so that a
 // security key needs one touch for all.
-func (s *Submitter) reserve(ctx context.Context, expires time.Time, withFiles bool) (depot.Reservation, error) {
+func (c *Client) reserve(ctx context.Context, expires time.Time, withFiles bool) (depot.Reservation, error) {
 	need := depot.Need{Until: expires.Add(outputLife), LimitBytes: depot.OutputLimit, Files: withFiles}
 	if withFiles {
 		need.LimitBytes += depot.FilesLimit
 	}
 	const slack = time.Hour // the command has taken some time since the last batch
-	if s.room != nil && need.Until.Before(s.roomNeed.Until.Add(slack)) && need.LimitBytes <= s.roomNeed.LimitBytes {
-		return s.room, nil
+	if c.room != nil && need.Until.Before(c.roomNeed.Until.Add(slack)) && need.LimitBytes <= c.roomNeed.LimitBytes {
+		return c.room, nil
 	}
-	room, err := Reserve(ctx, s.Call, s.Depot, s.Key, need)
+	room, err := Reserve(ctx, c.Progress, c.Depot, c.Key, need)
 	if err != nil {
 		return nil, err
 	}
-	s.room, s.roomNeed = room, need
+	c.room, c.roomNeed = room, need
 	return room, nil
 }
 
 // Room returns room in the depot for files, and for the orders that expire until this time.
-func (o *Client) Room(ctx context.Context, expires time.Time) (depot.Reservation, error) {
-	s := &o.submitter
-	if err := s.Depot.LearnUploads(ctx, operator.DirsOf(o.Call.Getenv), false); err != nil {
+func (c *Client) Room(ctx context.Context, expires time.Time) (depot.Reservation, error) {
+	if err := c.Depot.LearnUploads(ctx, c.Dirs, false); err != nil {
 		return nil, err
 	}
-	return s.reserve(ctx, expires, true)
+	return c.reserve(ctx, expires, true)
 }
 
 // forPuts completes the error for a program without wire.FeatureDepotPuts.
 const forPuts = "for a bucket without POST policies"
 
 // ableToUpload leaves out the machines whose agents cannot use the bucket. It fails if their orders depend on it.
-func (s *Submitter) ableToUpload(entries []*Entry) (able []*Entry, err error) {
-	if s.Depot.Uploads() != s3.Puts {
-		return entries, nil
+func (c *Client) ableToUpload(addressees []*Addressee) (able []*Addressee, err error) {
+	if c.Depot.Uploads() != s3.Puts {
+		return addressees, nil
 	}
 	var names []string
-	for _, e := range entries {
+	for _, a := range addressees {
 		switch {
-		case e.withoutPuts == nil:
-			able = append(able, e)
-		case e.job.carriesFiles():
-			return nil, e.withoutPuts
+		case a.withoutPuts == nil:
+			able = append(able, a)
+		case a.job.carriesFiles():
+			return nil, a.withoutPuts
 		default:
-			names = append(names, e.Label())
-			err = e.withoutPuts
+			names = append(names, a.Label())
+			err = a.withoutPuts
 		}
 	}
 	if err != nil {
-		s.Call.Notef("fleet: %s; the output of %s stays there", err, view.Names(names))
+		c.Progress.Notef("fleet: %s; the output of %s stays there", err, view.Names(names))
 	}
 	return able, nil
 }
 
 // grantIn returns the right of the machine to write to the slot of its order.
-func (e *Entry) grantIn(room depot.Reservation) (wire.DepotGrant, error) {
-	o := e.order
+func (a *Addressee) grantIn(room depot.Reservation) (wire.DepotGrant, error) {
+	o := a.order
 	slot := depot.SlotOf(o.Audience, o.Machine, o.ID, o.ExpiresAt.Time)
-	if e.withoutPuts != nil {
+	if a.withoutPuts != nil {
 		if grant, accepted := s3.FormOf(room, slot); accepted {
 			return grant, nil
 		}
 	}
-	if len(e.job.Work.Fetch) > 0 {
+	if len(a.job.Work.Fetch) > 0 {
 		return room.Grant(slot, depot.Output, depot.Fetched)
 	}
 	return room.Grant(slot, depot.Output)
@@ -185,10 +183,10 @@ func (e *Entry) grantIn(room depot.Reservation) (wire.DepotGrant, error) {
 
 // readers returns the keys for which machines seal their output: this computer's, and those of the team. A team with a chain
 // has a key of its own, and none of its computers has a released fleet.
-func (s *Submitter) readers() []string {
-	own := s.Depot.Key.Reader()
+func (c *Client) readers() []string {
+	own := c.Depot.Key.Reader()
 	var others []string
-	v := s.Plane.Team()
+	v := c.Plane.Team()
 	if v.Chained() {
 		others = append([]string{v.Chain.Key}, v.Chain.Unsealed...)
 	} else if v != nil {
@@ -200,7 +198,7 @@ func (s *Submitter) readers() []string {
 		readers = depot.AcceptCompression(readers)
 	}
 	if len(readers) > wire.MaxDepotReaders {
-		s.Call.Notef("fleet: only %d of the team's computers can read the output", wire.MaxDepotReaders)
+		c.Progress.Notef("fleet: only %d of the team's computers can read the output", wire.MaxDepotReaders)
 		return readers[:wire.MaxDepotReaders]
 	}
 	return readers
@@ -208,18 +206,18 @@ func (s *Submitter) readers() []string {
 
 // latestExpiry returns when an order must expire to have time for its transfers: a day before its links end, or a
 // seventh of their life if that is shorter.
-func latestExpiry(linksEnd time.Time) time.Time {
-	return linksEnd.Add(-min(24*time.Hour, time.Until(linksEnd)/7)).Truncate(time.Second)
+func latestExpiry(linksEnd, now time.Time) time.Time {
+	return linksEnd.Add(-min(24*time.Hour, linksEnd.Sub(now)/7)).Truncate(time.Second)
 }
 
 // expireBefore makes an order with files expire while its links still work. It shortens only a default.
-func (e *Entry) expireBefore(linksEnd time.Time) error {
-	o := e.order
-	latest := latestExpiry(linksEnd)
-	if !e.job.carriesFiles() || !o.ExpiresAt.After(latest) {
+func (a *Addressee) expireBefore(linksEnd time.Time) error {
+	o := a.order
+	latest := latestExpiry(linksEnd, time.Now())
+	if !a.job.carriesFiles() || !o.ExpiresAt.After(latest) {
 		return nil
 	}
-	if e.job.ExpiryChosen || !e.job.Work.Until.IsZero() || !o.NotBefore.Before(latest) {
+	if a.job.ExpiryChosen || !a.job.Work.Until.IsZero() || !o.NotBefore.Before(latest) {
 		return fault.Usagef("an order with files in this depot must expire by %s", latest.Local().Format(time.DateTime)).
 			WithHint("S3 signs for seven days at most, and not beyond the end of a session token; choose an earlier --expires and --not-before")
 	}
@@ -229,4 +227,4 @@ func (e *Entry) expireBefore(linksEnd time.Time) error {
 
 // Uploads reports whether the machine may upload the output of its order. For an order that the plane had already,
 // fleet does not know.
-func (e *Entry) Uploads() bool { return e.Known || e.order != nil && e.order.Depot != nil }
+func (a *Addressee) Uploads() bool { return a.Known || a.order != nil && a.order.Depot != nil }

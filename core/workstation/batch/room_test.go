@@ -16,12 +16,12 @@ func TestOlderAgentGetsNoPresignedPuts(t *testing.T) {
 	b := newBench(t, 2)
 	b.Depot = &operator.Depot{Storage: &s3.Bucket{Uploads: s3.Puts}}
 	job := new(Job)
-	entries := []*Entry{{Machine: b.machines[0], job: job}, {Machine: b.machines[1], job: job, withoutPuts: tooold.Agent("box1", forPuts)}}
-	if able, err := b.ableToUpload(entries); err != nil || len(able) != 1 || able[0] != entries[0] || !strings.Contains(b.notes.String(), "box1 is too old") {
+	addressees := []*Addressee{{Machine: b.machines[0], job: job}, {Machine: b.machines[1], job: job, withoutPuts: tooold.Agent("box1", forPuts)}}
+	if able, err := b.ableToUpload(addressees); err != nil || len(able) != 1 || able[0] != addressees[0] || !strings.Contains(b.notes.String(), "box1 is too old") {
 		t.Errorf("want one machine and a note, got %d, %v, %q", len(able), err, &b.notes)
 	}
 	job.Work.Fetch = []wire.Exact{"log"}
-	if _, err := b.ableToUpload(entries); err == nil || fault.Of(err).Code != tooold.CodeAgent {
+	if _, err := b.ableToUpload(addressees); err == nil || fault.Of(err).Code != tooold.CodeAgent {
 		t.Errorf("want a refusal for an order with files, got %v", err)
 	}
 }
@@ -33,9 +33,9 @@ func TestOrderWithFilesExpiresBeforeSessionToken(t *testing.T) {
 		chosen, refused bool
 	}{"default": {7 * 24 * time.Hour, false, false}, "early": {30 * time.Minute, true, false}, "late": {2 * time.Hour, true, true}} {
 		job := &Job{Work: Work{Files: ChooseFiles("/a").Names()}, ExpiryChosen: c.chosen}
-		e := &Entry{job: job, order: &wire.Order{ExpiresAt: wire.HashedTime{Time: time.Now().Add(c.life)}}}
-		err := e.expireBefore(end)
-		margin := end.Sub(e.order.ExpiresAt.Time)
+		a := &Addressee{job: job, order: &wire.Order{ExpiresAt: wire.HashedTime{Time: time.Now().Add(c.life)}}}
+		err := a.expireBefore(end)
+		margin := end.Sub(a.order.ExpiresAt.Time)
 		if (err != nil) != c.refused || err == nil && (margin < 5*time.Minute || margin > 30*time.Minute) {
 			t.Errorf("%s: the order expires %v before the token, %v", name, margin, err)
 		}

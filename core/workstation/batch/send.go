@@ -12,20 +12,20 @@ import (
 )
 
 // seal encrypts the signed order for its machine.
-func (e *Entry) seal() (*wire.OrderSubmission, error) {
-	content := e.signed.content()
-	sealed, err := e.address.Submission(e.order, content, withLists(e.lists, e.signed.signature, len(content)))
+func (a *Addressee) seal() (*wire.OrderSubmission, error) {
+	content := a.signed.content()
+	sealed, err := a.address.Submission(a.order, content, withLists(a.lists, a.signed.signature, len(content)))
 	if err == nil {
-		sealed.InTurn = e.job.Work.InTurn
+		sealed.InTurn = a.job.Work.InTurn
 	}
 	return sealed, err
 }
 
 // part is one request to wire.PathBatches.
 type part struct {
-	entries []*Entry
-	orders  []wire.OrderSubmission
-	bytes   int
+	addressees []*Addressee
+	orders     []wire.OrderSubmission
+	bytes      int
 }
 
 // orderOverhead is more than the size of a submission's JSON without the encrypted order, in bytes.
@@ -33,41 +33,41 @@ const orderOverhead = 1 << 10
 
 // sendInParts submits the orders as a batch. It encrypts them part by part, to save memory. After a request has failed,
 // it sends no further one.
-func (p *Plan) sendInParts(ctx context.Context, entries []*Entry) {
+func (p *Plan) sendInParts(ctx context.Context, addressees []*Addressee) {
 	size := len(p.request.Members)
-	for _, e := range entries {
-		if !p.request.Members[e.ID] {
+	for _, a := range addressees {
+		if !p.request.Members[a.ID] {
 			size++
 		}
 	}
-	for len(entries) > 0 {
+	for len(addressees) > 0 {
 		var next part
-		entries = next.fill(entries)
+		addressees = next.fill(addressees)
 		if err := p.sendPart(ctx, next, size); err != nil {
-			for _, e := range entries {
-				e.Err = p.withRepeatHint(err)
+			for _, a := range addressees {
+				a.Err = p.withRepeatHint(err)
 			}
 			return
 		}
 	}
 }
 
-// fill encrypts orders until the part is full, and returns the entries that are left.
-func (next *part) fill(entries []*Entry) (left []*Entry) {
-	for i, e := range entries {
+// fill encrypts orders until the part is full, and returns the addressees that are left.
+func (next *part) fill(addressees []*Addressee) (left []*Addressee) {
+	for i, a := range addressees {
 		if len(next.orders) == wire.MaxBatchPart {
-			return entries[i:]
+			return addressees[i:]
 		}
-		sealed, err := e.seal()
+		sealed, err := a.seal()
 		if err != nil {
-			e.Err = err
+			a.Err = err
 			continue
 		}
 		next.bytes += base64.StdEncoding.EncodedLen(len(sealed.Sealed)) + orderOverhead
 		if next.bytes > wire.MaxBatchPartBytes-orderOverhead {
-			return entries[i:]
+			return addressees[i:]
 		}
-		next.entries = append(next.entries, e)
+		next.addressees = append(next.addressees, a)
 		next.orders = append(next.orders, *sealed)
 	}
 	return nil
@@ -84,48 +84,48 @@ func (p *Plan) sendPart(ctx context.Context, next part, size int) error {
 		submission.About = r.About
 	}
 	results, err := p.by.Results.verifySubmitted(client.SubmitBatch(ctx, submission))
-	for i, e := range next.entries {
+	for i, a := range next.addressees {
 		switch {
 		case err != nil:
-			p.fail(e, err)
+			p.fail(a, err)
 		case results[i].Error != nil:
-			e.Err = client.ResultError(results[i])
+			a.Err = client.ResultError(results[i])
 		default:
-			e.Order = *results[i].Order
-			e.Known = results[i].Known
+			a.Order = *results[i].Order
+			a.Known = results[i].Known
 		}
 	}
 	return err
 }
 
 // sendOneByOne submits the orders to a plane that does not know batches.
-func (p *Plan) sendOneByOne(ctx context.Context, entries []*Entry) {
+func (p *Plan) sendOneByOne(ctx context.Context, addressees []*Addressee) {
 	var group errgroup.Group
 	group.SetLimit(fanout.DefaultParallel)
-	for _, e := range entries {
+	for _, a := range addressees {
 		group.Go(func() error {
-			sealed, err := e.seal()
+			sealed, err := a.seal()
 			if err != nil {
-				e.Err = err
+				a.Err = err
 				return nil
 			}
 			o, err := p.by.Results.verifyOrder(p.by.Client.SubmitOrder(ctx, sealed))
 			if err != nil {
-				p.fail(e, err)
+				p.fail(a, err)
 				return nil
 			}
-			e.Order = o
-			e.Known = o.State != wire.OrderWaiting
+			a.Order = o
+			a.Known = o.State != wire.OrderWaiting
 			return nil
 		})
 	}
 	group.Wait()
 }
 
-// fail records the error of the request that carried the entry's order.
-func (p *Plan) fail(e *Entry, err error) {
-	e.lost = answerLost(err)
-	e.Err = p.withRepeatHint(err)
+// fail records the error of the request that carried the addressee's order.
+func (p *Plan) fail(a *Addressee, err error) {
+	a.lost = answerLost(err)
+	a.Err = p.withRepeatHint(err)
 }
 
 // answerLost reports whether the plane may have carried out a request that ended with this error.

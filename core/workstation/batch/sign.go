@@ -4,6 +4,8 @@ import (
 	"context"
 	"time"
 
+	"golang.org/x/crypto/ssh"
+
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/protocol/order"
 	"fleet.example/fleet/core/protocol/wire"
@@ -14,6 +16,7 @@ import (
 type Key interface {
 	// NeedsTouch reports whether the person must touch the key for each signature.
 	NeedsTouch() (bool, error)
+	PublicKey() (ssh.PublicKey, error)
 	Sign(message []byte, namespace string) ([]byte, error)
 }
 
@@ -34,67 +37,67 @@ func (s signed) content() []byte {
 }
 
 // sign signs the orders: once for all agents that know batches, and once for each of the others.
-func (p *Plan) sign(ctx context.Context, entries []*Entry, now time.Time) error {
-	var together, alone []*Entry
-	for _, e := range entries {
-		e.order = orderFor(e, p.request.Round, now)
-		if err := e.order.Check(); err != nil {
+func (p *Plan) sign(ctx context.Context, addressees []*Addressee, now time.Time) error {
+	var together, alone []*Addressee
+	for _, a := range addressees {
+		a.order = orderFor(a, p.request.Round, now)
+		if err := a.order.Check(); err != nil {
 			return fault.Usagef("%w", err)
 		}
-		if e.older {
-			alone = append(alone, e)
+		if a.older {
+			alone = append(alone, a)
 		} else {
-			together = append(together, e)
+			together = append(together, a)
 		}
 	}
-	if err := p.addLists(ctx, entries); err != nil {
+	if err := p.addLists(ctx, addressees); err != nil {
 		return err
 	}
-	s := p.by
-	touch, err := s.Key.NeedsTouch()
+	c := p.by
+	touch, err := c.Key.NeedsTouch()
 	if err != nil {
 		return err
 	}
 	if err := p.addDepot(ctx, together); err != nil {
 		return err
 	}
-	for _, e := range entries {
-		if e.signed.text, err = e.order.Text(); err != nil {
+	for _, a := range addressees {
+		if a.signed.text, err = a.order.Text(); err != nil {
 			return fault.Usagef("%w", err)
 		}
 	}
-	if err := p.draftMemos(now); err != nil {
+	if err := p.draftTeamRecords(now); err != nil {
 		return err
 	}
 	if touches := len(alone) + min(len(together), 1); touch && touches > 1 {
-		s.Call.Notef("fleet: this takes %d touches of your security key, because an older agent or plane needs a signature for each order", touches)
+		c.Progress.Notef("fleet: this takes %d touches of your security key, because an older agent or plane needs a signature for each order", touches)
 	}
-	if err := s.signTogether(together, "the order for", touch, p.drafts...); err != nil {
+	if err := c.signTogether(together, "the order for", touch, p.drafts...); err != nil {
 		return err
 	}
-	for _, e := range alone {
+	for _, a := range alone {
 		if err := ctx.Err(); err != nil {
 			return err
 		}
 		if touch {
-			s.Call.Notef("touch your security key to sign the order for %s", e.Label())
+			c.Progress.Notef("touch your security key to sign the order for %s", a.Label())
 		}
-		if e.signed.signature, err = s.Key.Sign(e.signed.text, wire.NamespaceOrder); err != nil {
+		if a.signed.signature, err = c.Key.Sign(a.signed.text, wire.NamespaceOrder); err != nil {
 			return err
 		}
 	}
 	return ctx.Err()
 }
 
-// signTogether signs the texts of all entries and drafts with one signature. "what" describes the texts to a person who must touch
+// signTogether signs the texts of all addressees and drafts with one signature. "what" describes the texts to a person who must touch
 // the key.
-func (s *Submitter) signTogether(entries []*Entry, what string, touch bool, drafts ...*draft) error {
-	if len(entries) == 0 {
+func (c *Client) signTogether(addressees []*Addressee, what string, touch bool, drafts ...*draft) error {
+	if len(addressees) == 0 {
 		return nil
 	}
 	var members []*signed
-	for _, e := range entries {
-		members = append(members, &e.signed)
+	for _, a := range addressees {
+		members = append(members, &a.signed)
 	}
 	for _, d := range drafts {
 		members = append(members, &d.signed)
@@ -108,9 +111,9 @@ func (s *Submitter) signTogether(entries []*Entry, what string, touch bool, draf
 		return err
 	}
 	if touch {
-		s.Call.Notef("touch your security key to sign %s %s", what, view.Count(len(entries), "machine", "machines"))
+		c.Progress.Notef("touch your security key to sign %s %s", what, view.Count(len(addressees), "machine", "machines"))
 	}
-	signature, err := s.Key.Sign(tree.Message(), wire.NamespaceBatch)
+	signature, err := c.Key.Sign(tree.Message(), wire.NamespaceBatch)
 	if err != nil {
 		return err
 	}

@@ -16,8 +16,9 @@ import (
 	"testing"
 	"time"
 
+	"golang.org/x/crypto/ssh"
+
 	"fleet.example/fleet/core/client/planeclient"
-	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/protocol/order"
 	"fleet.example/fleet/core/protocol/wire"
@@ -42,13 +43,23 @@ func (k *securityKey) Sign(_ []byte, namespace string) ([]byte, error) {
 	return []byte("-----END SSH SIGNATURE-----\n"), nil
 }
 
-// bench is a submitter with a fake plane. All machines have the same key for orders.
+func (k *securityKey) PublicKey() (ssh.PublicKey, error) { return nil, errors.ErrUnsupported }
+
+// notes is a Printer that keeps all lines.
+type notes struct{ bytes.Buffer }
+
+func (n *notes) Notef(format string, args ...any)    { fmt.Fprintf(n, format+"\n", args...) }
+func (n *notes) Remarkf(format string, args ...any)  { n.Notef(format, args...) }
+func (n *notes) Verbosef(format string, args ...any) { n.Notef(format, args...) }
+func (n *notes) NameFailures([]Member) bool          { return false }
+
+// bench is a client with a fake plane. All machines have the same key for orders.
 type bench struct {
-	Submitter
+	*Client
 	key        securityKey
 	machineKey *order.Key
 	machines   []fanout.Machine
-	notes      bytes.Buffer
+	notes      notes
 
 	older    []string
 	parts    []wire.BatchSubmission
@@ -71,8 +82,7 @@ func newBench(t *testing.T, machines int) *bench {
 	}
 	t.Cleanup(client.Close)
 	b.machineKey = key
-	b.Submitter = Submitter{Call: &command.Call{Stderr: command.NewText(&b.notes)}, Plane: plane, Client: client, Key: &b.key, Results: NewResults(plane, client)}
-	b.Store = b.Results.store
+	b.Client = &Client{Finder: NewFinder(plane, client, &b.notes), Key: &b.key}
 	address := order.Address{Audience: strings.Repeat("a1", 32), Recipient: key.Recipient()}
 	for i := range machines {
 		m := fanout.Machine{ID: wire.NewMachineID(), Name: fmt.Sprint("box", i)}
@@ -180,9 +190,9 @@ func TestSubmissionThatIsCutOffSaysHowToCompleteIt(t *testing.T) {
 		t.Fatal(err)
 	}
 	accepted := len(b.parts[0].Orders)
-	for i, e := range plan.Entries {
-		if (e.Err == nil) != (i < accepted) || e.Err != nil && !strings.Contains(fault.Of(e.Err).Hint, "--id b") {
-			t.Errorf("machine %d: %v", i, e.Err)
+	for i, a := range plan.Addressees {
+		if (a.Err == nil) != (i < accepted) || a.Err != nil && !strings.Contains(fault.Of(a.Err).Hint, "--id b") {
+			t.Errorf("machine %d: %v", i, a.Err)
 		}
 	}
 	// The plane may have the second part, but not the third.

@@ -52,29 +52,29 @@ func (j *Job) needsNewAgent() string {
 }
 
 // orderFor returns the order for one machine, in a form that its agent understands.
-func orderFor(e *Entry, round int, now time.Time) *wire.Order {
-	work := e.job.Work
+func orderFor(a *Addressee, round int, now time.Time) *wire.Order {
+	work := a.job.Work
 	o := &wire.Order{
 		Schema:    wire.SchemaOrderText,
-		ID:        OrderID(e.job.FirstOrder, round),
-		Machine:   e.ID,
-		Audience:  e.address.Audience,
-		Recipient: e.address.Recipient,
+		ID:        OrderID(a.job.FirstOrder, round),
+		Machine:   a.ID,
+		Audience:  a.address.Audience,
+		Recipient: a.address.Recipient,
 		Argv:      work.Argv,
-		Env:       e.job.Values.Env,
-		Input:     e.job.Values.Input,
+		Env:       a.job.Values.Env,
+		Input:     a.job.Values.Input,
 		Workspace: work.Workspace,
 		Dir:       work.Dir,
 		TimeoutS:  work.TimeoutS,
 		Replaces:  work.Replaces,
 		Alone:     work.Alone,
 		Script:    work.Script,
-		InTurn:    work.InTurn && !e.older, // the plane alone keeps the sequence for an older agent
+		InTurn:    work.InTurn && !a.older, // the plane alone keeps the sequence for an older agent
 		Repair:    work.Repair,
 		Phases:    work.Phases,
 		Release:   work.Release,
 		Guarded:   work.Guarded,
-		Each:      e.each,
+		Each:      a.each,
 		SignedAt:  wire.HashedTime{Time: now},
 		NotBefore: wire.HashedTime{Time: work.NotBefore.UTC().Truncate(time.Millisecond)},
 		ExpiresAt: wire.HashedTime{Time: now.Add(work.Life)},
@@ -82,7 +82,7 @@ func orderFor(e *Entry, round int, now time.Time) *wire.Order {
 	if !work.Until.IsZero() {
 		o.ExpiresAt.Time = work.Until.UTC().Truncate(time.Millisecond)
 	}
-	if e.older && len(o.Script) > 0 {
+	if a.older && len(o.Script) > 0 {
 		o.Argv = wrappedScript(work.Script, work.Argv)
 		o.Input = work.Script
 		o.Script = nil
@@ -92,7 +92,7 @@ func orderFor(e *Entry, round int, now time.Time) *wire.Order {
 
 // Sample returns an order that has the parts of a job by which the limits of a key judge it. It is for no machine.
 func (j *Job) Sample(now time.Time) *wire.Order {
-	o := orderFor(&Entry{job: j}, 0, now)
+	o := orderFor(&Addressee{job: j}, 0, now)
 	if j.Work.Each != "" {
 		o.Each = &wire.OrderEach{Name: j.Work.Each}
 	}

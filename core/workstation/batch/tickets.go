@@ -12,7 +12,6 @@ import (
 
 	"fleet.example/fleet/core/protocol/order"
 	"fleet.example/fleet/core/system/durable"
-	"fleet.example/fleet/core/workstation/operator"
 )
 
 // Tickets is what this computer needs to verify the results of one submission. Its file is ORDER.RANDOM. The name has the
@@ -115,33 +114,33 @@ func (s *Store) submittedAt(machine, batch, id string) (at time.Time) {
 
 // keepTickets stores what verifies the results of the orders that the plane has, or may have. It then verifies the results
 // that the plane has sent already. A failure to store does not stop the submission.
-func (p *Plan) keepTickets(entries []*Entry, now time.Time) {
+func (p *Plan) keepTickets(addressees []*Addressee, now time.Time) {
 	store := p.by.Store
 	byOrder := map[string]*Tickets{}
-	for _, e := range entries {
-		id := e.order.ID
-		if e.Order.ID == "" && (!e.lost || store.hasTicket(e.ID, id)) {
+	for _, a := range addressees {
+		id := a.order.ID
+		if a.Order.ID == "" && (!a.lost || store.hasTicket(a.ID, id)) {
 			continue
 		}
-		ticket, err := e.address.Ticket(e.order, e.signed.content())
+		ticket, err := a.address.Ticket(a.order, a.signed.content())
 		if err != nil {
-			e.Err = err
+			a.Err = err
 			continue
 		}
-		if e.job.RollsBack {
+		if a.job.RollsBack {
 			ticket.Challenge = ""
 		}
 		if byOrder[id] == nil {
 			byOrder[id] = &Tickets{Order: id, At: now, Machines: map[string]order.Ticket{}}
 		}
-		byOrder[id].Machines[e.ID] = ticket
+		byOrder[id].Machines[a.ID] = ticket
 	}
 	for _, tickets := range byOrder {
 		if err := store.keepTickets(tickets); err != nil {
-			operator.Verbosef(p.by.Call, "cannot save the digests of this batch: %v", err) // keep has told the person of the failing disk
+			p.by.Progress.Verbosef("cannot save the digests of this batch: %v", err) // writeRecord has told the person of the failing disk
 		}
 	}
-	for _, e := range withoutError(entries) {
-		e.Err = store.verifyResult(&e.Order)
+	for _, a := range withoutError(addressees) {
+		a.Err = store.verifyResult(&a.Order)
 	}
 }

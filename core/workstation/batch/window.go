@@ -5,38 +5,26 @@ import (
 	"strings"
 	"time"
 
-	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/text/span"
 )
 
 // UsualExpiry is how long an order waits for its machine without --expires.
 const UsualExpiry = 7 * 24 * time.Hour
 
-// Window holds the flags that say when an order may start.
+// Window says when an order may start, as the person has typed it. A text is a duration from now or a time, and counts only
+// if it is set.
 type Window struct {
-	notBefore, expires       string
+	NotBefore, Expires       string
 	NotBeforeSet, ExpiresSet bool
-}
-
-// Flags returns --not-before and --expires.
-func (o *Window) Flags() command.Flags {
-	return command.Flags{
-		command.String(&o.notBefore, "not-before", "", "do not start before `TIME`, such as 2h or 2027-01-31T22:00").SetAnywhere(&o.NotBeforeSet),
-		o.ExpiresFlag(),
-	}
-}
-
-// ExpiresFlag returns --expires.
-func (o *Window) ExpiresFlag() command.Flag {
-	return command.String(&o.expires, "expires", "", "drop the order if the machine has not fetched it by `TIME` (default: 7d, at most 30d)").SetAnywhere(&o.ExpiresSet)
 }
 
 // Apply stores the window in w. For a retry, w has the window of the earlier round, and the flags override it.
 func (o *Window) Apply(w *Work, now time.Time) error {
 	var err error
 	if o.NotBeforeSet {
-		if w.NotBefore, _, err = parseTime(o.notBefore, now); err != nil {
+		if w.NotBefore, _, err = parseTime(o.NotBefore, now); err != nil {
 			return fault.Usagef("--not-before: %s", err)
 		}
 		if err := o.checkPassed(w.NotBefore, now); err != nil {
@@ -66,7 +54,7 @@ const justPassed = 5 * time.Minute
 // checkPassed refuses a start that has passed, because a wrong date would run at once what was meant for the night. If
 // --expires names a time too, the two describe a window that is open.
 func (o *Window) checkPassed(start, now time.Time) error {
-	_, relative, err := parseTime(o.expires, now)
+	_, relative, err := parseTime(o.Expires, now)
 	if now.Sub(start) <= justPassed || err == nil && !relative {
 		return nil
 	}
@@ -87,7 +75,7 @@ func (o *Window) applyExpiry(w *Work, now time.Time) error {
 		}
 		return nil
 	}
-	end, relative, err := parseTime(o.expires, now)
+	end, relative, err := parseTime(o.Expires, now)
 	if err != nil {
 		return fault.Usagef("--expires: %s", err)
 	}
@@ -110,7 +98,7 @@ var timeLayouts = []string{
 
 // parseTime reads a duration from now, a time in the format of RFC 3339, or a local date with an optional time.
 func parseTime(text string, now time.Time) (t time.Time, relative bool, err error) {
-	if d, err := command.ParseSpan(text); err == nil {
+	if d, err := span.Parse(text); err == nil {
 		return now.Add(d), true, nil
 	}
 	for _, layout := range timeLayouts {

@@ -12,7 +12,7 @@ import (
 var noon = time.Date(2027, 1, 31, 12, 0, 0, 0, time.FixedZone("", 2*60*60))
 
 func window(notBefore, expires string) *Window {
-	return &Window{notBefore: notBefore, NotBeforeSet: notBefore != "", expires: expires, ExpiresSet: expires != ""}
+	return &Window{NotBefore: notBefore, NotBeforeSet: notBefore != "", Expires: expires, ExpiresSet: expires != ""}
 }
 
 func TestNotBeforeHasThreeForms(t *testing.T) {

@@ -25,7 +25,7 @@ import (
 	"fleet.example/fleet/core/depot"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/protocol/wire"
-	"fleet.example/fleet/core/workstation/batch"
+	"fleet.example/fleet/core/workstation/batch/ordering"
 	"fleet.example/fleet/core/workstation/fanout"
 	"fleet.example/fleet/core/workstation/operator"
 	"fleet.example/fleet/core/workstation/reach"
@@ -57,7 +57,7 @@ type meeter struct {
 	links reach.Reach
 
 	mu     sync.Mutex // held while the command asks for meetings
-	client *batch.Client
+	client *ordering.Client
 	asked  bool
 	failed map[string]error // why a machine has got no order
 
@@ -106,7 +106,7 @@ func (m *meeter) connect(c *command.Call) (err error) {
 	if m.client != nil {
 		return nil
 	}
-	if m.client, err = batch.OpenForMeetings(c, m.links, operator.MeetingOptionsOf(c).SignKey); err != nil {
+	if m.client, err = ordering.OpenForMeetings(c, m.links, operator.MeetingOptionsOf(c).SignKey); err != nil {
 		return err
 	}
 	c.AtEnd(func() {

@@ -21,14 +21,14 @@ import (
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/system/durable"
 	"fleet.example/fleet/core/text/nameset"
-	"fleet.example/fleet/core/workstation/batch"
+	"fleet.example/fleet/core/workstation/batch/ordering"
 	"fleet.example/fleet/core/workstation/operator"
 )
 
 // Book is what the depot and the plane say about a team's releases, at the start of one command.
 type Book struct {
 	call   *command.Call
-	client *batch.Client
+	client *ordering.Client
 	depot  *operator.Depot
 	shelf  depot.Shelf
 	team   *teamdir.View
@@ -97,21 +97,21 @@ func (r *Release) Mark() wire.ReleaseMark { return r.latest().Mark() }
 func (r *Release) exists() bool { return r.latest() != nil && !r.latest().removes() }
 
 // shelfOf returns an error unless the person has what releases need.
-func shelfOf(client *batch.Client) (depot.Shelf, error) {
+func shelfOf(client *ordering.Client) (depot.Shelf, error) {
 	v := client.Plane.Team()
 	switch {
 	case v == nil:
 		return nil, fault.New(fault.Refused, "no_team", "releases need a team, also for one person").WithHint("fleet team init DIR")
 	case !v.Chained():
 		return nil, fault.New(fault.Refused, "team_not_upgraded", "releases need a team that is upgraded").WithHint("fleet team upgrade")
-	case client.Depot() == nil:
+	case client.Depot == nil:
 		return nil, fault.New(fault.Refused, "no_depot", "releases need a depot").WithHint("fleet help depot")
 	}
-	return client.Depot().Shelf(string(v.Chain.Identity)), nil
+	return client.Depot.Shelf(string(v.Chain.Identity)), nil
 }
 
 // Open reads the team's releases.
-func Open(ctx context.Context, client *batch.Client) (*Book, error) {
+func Open(ctx context.Context, client *ordering.Client) (*Book, error) {
 	shelf, err := shelfOf(client)
 	if err != nil {
 		return nil, err
@@ -120,7 +120,7 @@ func Open(ctx context.Context, client *batch.Client) (*Book, error) {
 	if err != nil {
 		return nil, err
 	}
-	b := &Book{call: client.Call, client: client, depot: client.Depot(), shelf: shelf, team: client.Plane.Team(), keys: held.Keys, now: time.Now}
+	b := &Book{call: client.Call, client: client, depot: client.Depot, shelf: shelf, team: client.Plane.Team(), keys: held.Keys, now: time.Now}
 	remembered, err := b.remembered()
 	if err != nil {
 		return nil, err
@@ -139,7 +139,7 @@ func Open(ctx context.Context, client *batch.Client) (*Book, error) {
 }
 
 // OpenIfAny is like Open, but returns nil if the person has no releases. It then asks the plane nothing.
-func OpenIfAny(ctx context.Context, client *batch.Client) (*Book, error) {
+func OpenIfAny(ctx context.Context, client *ordering.Client) (*Book, error) {
 	shelf, err := shelfOf(client)
 	if err != nil {
 		return nil, nil

@@ -11,6 +11,7 @@ import (
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/workstation/batch"
+	"fleet.example/fleet/core/workstation/batch/ordering"
 	"fleet.example/fleet/core/workstation/operator"
 	"fleet.example/fleet/core/workstation/reach"
 	"fleet.example/fleet/core/workstation/team"
@@ -43,7 +44,7 @@ const CatchUpHelp = `In a team with releases, fleet leaves an order for each rel
 func (o *CatchUp) Flags() command.Flags {
 	return command.Flags{
 		command.Bool(&o.Skip, "no-releases", "leave no orders for the releases that the machines lack"),
-		batch.WithEachFlag(&o.WithEach),
+		ordering.WithEachFlag(&o.WithEach),
 	}
 }
 
@@ -82,7 +83,7 @@ func (o *CatchUp) leave(ctx context.Context, c *command.Call, via reach.Reach) (
 	if err != nil || !p.Team().Chained() || team.SaveNow(ctx, c, p) != nil {
 		return nil, nil // team.Around tries again, and says why the team lacks the change
 	}
-	client, err := batch.Open(c, via, "")
+	client, err := ordering.Open(c, via, "")
 	if err != nil {
 		return nil, err
 	}

@@ -9,7 +9,7 @@ import (
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/protocol/standing"
 	"fleet.example/fleet/core/protocol/wire"
-	"fleet.example/fleet/core/workstation/batch"
+	"fleet.example/fleet/core/workstation/batch/ordering"
 	"fleet.example/fleet/core/workstation/operator"
 	"fleet.example/fleet/core/workstation/reach"
 )
@@ -166,7 +166,7 @@ func ConcernsOf(ctx context.Context, c *command.Call, p *operator.Plane) *Concer
 }
 
 func listIfAny(ctx context.Context, c *command.Call) ([]Summary, error) {
-	client, err := batch.Open(c, reach.OverLinks(), "")
+	client, err := ordering.Open(c, reach.OverLinks(), "")
 	if err != nil {
 		return nil, err
 	}

@@ -162,7 +162,7 @@ func (b *Book) publish(ctx context.Context, d *delivery) (Sent, error) {
 		return Sent{}, err
 	}
 	ready := 0
-	for _, e := range plan.Entries {
+	for _, e := range plan.Addressees {
 		if e.Err == nil {
 			ready++
 		}

@@ -11,7 +11,6 @@ import (
 	"fleet.example/fleet/core/protocol/standing"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/workstation/batch"
-	"fleet.example/fleet/core/workstation/batch/follow"
 	"fleet.example/fleet/core/workstation/fanout"
 )
 
@@ -19,7 +18,7 @@ import (
 type Sent struct {
 	Version wire.ReleaseMark
 	Batch   string // an ORDER argument for it
-	Members []follow.Member
+	Members []batch.Member
 }
 
 // delivery is a batch that is being put together.
@@ -101,13 +100,13 @@ func (b *Book) continueIn(ctx context.Context, d *delivery, live *wire.Batch) er
 
 // stillWaiting returns the open orders in the batch that publishes a version. A repeated command follows them too, or it
 // would succeed before they have run.
-func (b *Book) stillWaiting(v *Version, machines []*machine) ([]follow.Member, error) {
+func (b *Book) stillWaiting(v *Version, machines []*machine) ([]batch.Member, error) {
 	var places []wire.MachinePlace
-	var members []follow.Member
+	var members []batch.Member
 	for _, m := range machines {
 		if o := m.orderFor(v); standing.IsOpen(o) && o.Batch == v.batchID() {
 			places = append(places, wire.MachinePlace{Name: m.label(), ID: m.ID})
-			members = append(members, follow.Member{Order: *o, Earlier: o.StartedAt != nil})
+			members = append(members, batch.Member{Order: *o, Earlier: o.StartedAt != nil})
 		}
 	}
 	linked, err := fanout.WithLinks(b.client.Plane, places)

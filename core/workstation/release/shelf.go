@@ -85,7 +85,7 @@ func (b *Book) writeText(ctx context.Context, r *Release, h header, text []byte,
 	if err != nil {
 		return err
 	}
-	key := b.client.Key()
+	key := b.client.Key
 	if touch, _ := key.NeedsTouch(); touch { // ownKey has reported the error
 		b.call.Notef("touch your security key to sign %s", what)
 	}
@@ -124,7 +124,7 @@ func (b *Book) room(ctx context.Context) (depot.Reservation, error) {
 
 // ownKey returns the key that signs for this command, with its rights.
 func (b *Book) ownKey() (teamlist.Key, error) {
-	public, err := b.client.Key().PublicKey()
+	public, err := b.client.Key.PublicKey()
 	if err != nil {
 		return teamlist.Key{}, err
 	}

@@ -267,13 +267,13 @@ func (b *Book) step(ctx context.Context, d *delivery, dryRun bool) (Step, error)
 	if err != nil {
 		return step, err
 	}
-	for _, e := range plan.Entries {
+	for _, e := range plan.Addressees {
 		step.add(e)
 	}
 	return step, nil
 }
 
-func (s *Step) add(e *batch.Entry) {
+func (s *Step) add(e *batch.Addressee) {
 	if e.Err != nil {
 		s.Missed = append(s.Missed, Miss{e.Label(), detailOf(e.Err)})
 		return

@@ -7,6 +7,7 @@ import (
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/workstation/batch"
+	"fleet.example/fleet/core/workstation/batch/ordering"
 	"fleet.example/fleet/core/workstation/fanout"
 	"fleet.example/fleet/core/workstation/operator"
 	"fleet.example/fleet/core/workstation/reach"
@@ -29,7 +30,7 @@ func SyncApproved(ctx context.Context, c *command.Call, p *operator.Plane, machi
 	if err != nil {
 		return err
 	}
-	client, err := batch.Open(c, reach.OverLinks(), "")
+	client, err := ordering.Open(c, reach.OverLinks(), "")
 	if err != nil {
 		return err
 	}

@@ -10,7 +10,7 @@ import (
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/protocol/teamdir"
 	"fleet.example/fleet/core/workstation/batch"
-	"fleet.example/fleet/core/workstation/fanout"
+	"fleet.example/fleet/core/workstation/batch/ordering"
 	"fleet.example/fleet/core/workstation/operator"
 	"fleet.example/fleet/core/workstation/view"
 )
@@ -82,9 +82,9 @@ func LearnAdmitted(ctx context.Context, c *command.Call, p *operator.Plane) {
 		return
 	}
 	defer client.Close()
-	opener := batch.Submitter{Call: c, Plane: p, Client: client}
+	opener := batch.NewFinder(p, client, ordering.Printer(c))
 	for _, id := range ids {
-		if err := opener.OpenAdmitted(ctx, fanout.Machine{ID: id}); err != nil {
+		if err := opener.OpenAdmitted(ctx, id); err != nil {
 			c.Notef("fleet: %s: %s", id, fault.Of(err).Msg)
 		}
 	}

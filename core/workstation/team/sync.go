@@ -20,7 +20,6 @@ import (
 	"fleet.example/fleet/core/protocol/teamdir"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/workstation/batch"
-	"fleet.example/fleet/core/workstation/batch/follow"
 	"fleet.example/fleet/core/workstation/env"
 	"fleet.example/fleet/core/workstation/fanout"
 	"fleet.example/fleet/core/workstation/keyring"
@@ -257,7 +256,7 @@ func (s *syncRun) overLink(ctx context.Context, link operator.Link) (fanout.Outc
 
 // Finish notes the machines whose orders have succeeded. They only decide how long a removal waits for reports, so a
 // plane that does not answer is no error.
-func (s *syncRun) Finish(ctx context.Context, client *batch.Client, ordered []follow.Member) error {
+func (s *syncRun) Finish(ctx context.Context, client *batch.Client, ordered []batch.Member) error {
 	machines := map[string]fanout.Machine{}
 	var filter wire.OrderFilter
 	for _, m := range ordered {

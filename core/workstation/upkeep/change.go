@@ -8,7 +8,6 @@ import (
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/workstation/batch"
-	"fleet.example/fleet/core/workstation/batch/follow"
 	"fleet.example/fleet/core/workstation/fanout"
 	"fleet.example/fleet/core/workstation/operator"
 )
@@ -37,7 +36,7 @@ type Planned interface {
 
 // Finisher is a Change that has more to do after fleet has followed its orders.
 type Finisher interface {
-	Finish(ctx context.Context, client *batch.Client, ordered []follow.Member) error
+	Finish(ctx context.Context, client *batch.Client, ordered []batch.Member) error
 }
 
 // Parse checks the flags, and returns the machines that the command line selects.

@@ -6,6 +6,7 @@ import (
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/workstation/batch"
+	"fleet.example/fleet/core/workstation/batch/ordering"
 	"fleet.example/fleet/core/workstation/fanout"
 	"fleet.example/fleet/core/workstation/keyring"
 )
@@ -39,7 +40,7 @@ func (o *Options) Flags() command.Flags {
 
 func (o *Options) dependentFlags() command.Flags {
 	return command.Flags{
-		o.window.ExpiresFlag(),
+		ordering.ExpiresFlag(&o.window),
 		keyring.Flag(&o.SignKey),
 	}
 }

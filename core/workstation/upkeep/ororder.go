@@ -14,6 +14,7 @@ import (
 	"fleet.example/fleet/core/text/nameset"
 	"fleet.example/fleet/core/workstation/batch"
 	"fleet.example/fleet/core/workstation/batch/follow"
+	"fleet.example/fleet/core/workstation/batch/ordering"
 	"fleet.example/fleet/core/workstation/fanout"
 	"fleet.example/fleet/core/workstation/reach"
 )
@@ -28,7 +29,7 @@ type orOrder struct {
 	onlyUnlinked bool
 	sshErrors    sync.Map // from a machine's ID to its error, with onlyUnlinked
 
-	client *batch.Client
+	client *ordering.Client
 	rows   map[string]wire.Machine // by ID
 	// awaitsAlone has the machines for which an order waits that runs alone, as that of an update does.
 	awaitsAlone map[string]bool
@@ -41,7 +42,7 @@ func (r *orOrder) run(ctx context.Context, selected func() ([]fanout.Machine, er
 	if err := r.opts.window.Apply(&r.window, time.Now()); err != nil {
 		return err
 	}
-	if r.client, err = batch.Open(r.call, reach.OverLinks(), r.opts.SignKey); err != nil {
+	if r.client, err = ordering.Open(r.call, reach.OverLinks(), r.opts.SignKey); err != nil {
 		return err
 	}
 	defer r.client.Close()
@@ -156,17 +157,17 @@ func (r *orOrder) carryOut(ctx context.Context, machines []fanout.Machine) error
 	jobs := r.jobs(report, machines, unreached)
 	report.Flush()
 	id := ""
-	var ordered []follow.Member
+	var ordered []batch.Member
 	if len(jobs) > 0 {
 		id = wire.NewOrderID()
 		ordered = r.submit(ctx, id, jobs, failedOverSSH)
 	}
 	if ctx.Err() != nil {
-		return follow.Interrupted("batch", id)
+		return batch.Interrupted("batch", id)
 	}
 	err := r.client.Follow(ctx, report, id, ordered, false)
 	if finisher, ok := r.change.(Finisher); ok && ctx.Err() == nil {
-		err = cmp.Or(err, finisher.Finish(ctx, r.client, ordered))
+		err = cmp.Or(err, finisher.Finish(ctx, r.client.Batches, ordered))
 	}
 	return err
 }
@@ -233,7 +234,7 @@ func (r *orOrder) jobs(report *fanout.Report, machines []fanout.Machine, unreach
 
 // submit returns the machines of the jobs. If the batch cannot be submitted, they have failed. The failures over SSH
 // count for --max-failed.
-func (r *orOrder) submit(ctx context.Context, id string, jobs []batch.Job, failed int) []follow.Member {
+func (r *orOrder) submit(ctx context.Context, id string, jobs []batch.Job, failed int) []batch.Member {
 	pacing := wire.Pacing{Canary: r.sel.Canary}
 	if r.sel.ParallelGiven {
 		pacing.Parallel = r.sel.Parallel
@@ -254,7 +255,7 @@ func (r *orOrder) submit(ctx context.Context, id string, jobs []batch.Job, faile
 	}
 	for _, job := range jobs {
 		for _, m := range job.Machines {
-			members = append(members, follow.Member{Machine: m, Err: follow.Named(err)})
+			members = append(members, batch.Member{Machine: m, Err: err, Named: true})
 		}
 	}
 	return members

@@ -15,6 +15,7 @@ import (
 	"fleet.example/fleet/core/protocol/order"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/system/backoff"
+	"fleet.example/fleet/core/workstation/batch"
 	"fleet.example/fleet/core/workstation/fanout"
 	"fleet.example/fleet/core/workstation/operator"
 )
@@ -45,12 +46,12 @@ type Depot struct {
 }
 
 // NewDepot returns the reader for a depot, or nil if d is nil.
-func NewDepot(d *operator.Depot, plane Plane, state *operator.Plane, signer func(machine, batch, order string) (machinekey.Public, error)) *Depot {
+func NewDepot(d *operator.Depot, f *batch.Finder) *Depot {
 	if d == nil {
 		return nil
 	}
-	return &Depot{Storage: d, Key: d.Key, KeyAdvice: d.KeyAdvice, Plane: plane, Address: state.Address, Signer: signer,
-		OneTime: state.OneTimeKeys, Skip: map[string]bool{}}
+	return &Depot{Storage: d, Key: d.Key, KeyAdvice: d.KeyAdvice, Plane: f.Results, Address: f.Plane.Address, Signer: f.Store.OrderSigner,
+		OneTime: f.Plane.OneTimeKeys, Skip: map[string]bool{}}
 }
 
 const (

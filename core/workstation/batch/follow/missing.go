@@ -6,6 +6,7 @@ import (
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/workstation/batch"
 	"fleet.example/fleet/core/workstation/operator"
 	"fleet.example/fleet/core/workstation/view"
 )
@@ -31,7 +32,7 @@ func (s *watching) giveUpOutput(m *watched, err error) {
 	}
 }
 
-func (s *watching) noteOutputStays(m Member) {
+func (s *watching) noteOutputStays(m batch.Member) {
 	advice := ""
 	if s.SuggestDepot {
 		advice = "; " + DepotAdvice

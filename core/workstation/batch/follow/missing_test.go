@@ -12,6 +12,7 @@ import (
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/depot"
 	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/workstation/batch"
 	"fleet.example/fleet/core/workstation/fanout"
 )
 
@@ -55,7 +56,7 @@ func TestMissingOutputIsNamedWithCauseAndCommand(t *testing.T) {
 		var out bytes.Buffer
 		c := &command.Call{Stdout: command.NewText(&out), Stderr: command.NewText(&out), Getenv: func(string) string { return "" }}
 		c.JSONLines = asJSON
-		members := []Member{{Machine: fanout.Machine{ID: "m0", Name: "m0"}, Order: f.orders[0]}}
+		members := []batch.Member{{Machine: fanout.Machine{ID: "m0", Name: "m0"}, Order: f.orders[0]}}
 		w := Watch{Plane: f, Batch: "b", Source: depotDown{}, Report: NewReport(c, MachinesOf(members), true, false)}
 		if err := w.Run(t.Context(), members); err != nil || !strings.Contains(out.String(), want) {
 			t.Errorf("want %q, got %q and %v", want, out.String(), err)

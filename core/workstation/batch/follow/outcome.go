@@ -8,6 +8,7 @@ import (
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/workstation/batch"
 	"fleet.example/fleet/core/workstation/view"
 )
 
@@ -18,7 +19,7 @@ func Exit(o wire.OrderRecord) (int, error) {
 		return *o.Exit, nil
 	}
 	if o.MayHaveRun() {
-		return 0, MayHaveRun(o)
+		return 0, batch.MayHaveRun(o)
 	}
 	if o.Code == wire.OrderUnsigned {
 		return 0, unsigned(o)
@@ -39,13 +40,6 @@ func unsigned(o wire.OrderRecord) error {
 		WithHint("the plane may be compromised, or a replica of it is too old for signed results: ask its operator to update planed\n"+
 			"if the agent was rolled back or installed again, connect once with fleet sessions %[1]s\n"+
 			"without SSH: run agentd id --audience on the machine, and then, with that output as ADDRESS: fleet host audience %[1]s ADDRESS", name)
-}
-
-// MayHaveRun returns the error for an order whose outcome was lost in a restore.
-func MayHaveRun(o wire.OrderRecord) error {
-	name := view.OrderName(o)
-	return fault.New(fault.Failure, o.Code, "the order %s may have run: the plane was restored from a backup, and the machine has not said", name).
-		WithHint("the plane asks the machine at its next check; to see the answer: fleet order show %s", command.Quote(name))
 }
 
 // remedy returns a hint for an order that the machine refused, or "" if there is no useful hint.
@@ -83,20 +77,6 @@ func remedy(o wire.OrderRecord) string {
 		return "fleet workspace ls " + name + " lists the workspaces"
 	}
 	return ""
-}
-
-// NotBegun returns the error for an order that the pacing has cancelled, and nil for any other order.
-func NotBegun(o wire.OrderRecord) error {
-	if o.State != wire.OrderCancelled || o.Code != wire.OrderBatchFailed {
-		return nil
-	}
-	return fault.New(fault.NotYet, wire.StatusNotBegun, "not begun: the plane has cancelled the order, because too many machines failed")
-}
-
-// Interrupted returns the error for an interrupt while fleet follows a batch or an order with this name.
-func Interrupted(what, name string) error {
-	return fault.New(fault.Interrupted, fault.CodeCanceled, "interrupted; the %s was not cancelled", what).
-		WithHint("to follow it: fleet order wait %[1]s\nto cancel it: fleet order cancel --running %[1]s", command.Quote(name))
 }
 
 // isOpen reports whether an order has no result to report yet. A success has none until its machine has returned.

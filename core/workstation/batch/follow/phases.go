@@ -8,6 +8,7 @@ import (
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/workstation/batch"
 	"fleet.example/fleet/core/workstation/fanout"
 	"fleet.example/fleet/core/workstation/view"
 )
@@ -44,7 +45,7 @@ func (o Outputs) printAcrossBoots(ctx context.Context, one *fanout.One, order st
 }
 
 // notePhase says that an order has gone beyond its script, once for each phase.
-func (s *watching) notePhase(m Member) {
+func (s *watching) notePhase(m batch.Member) {
 	phase := m.Order.Phase
 	if s.json || s.Report.Grouped() || wire.PhaseRank(phase) <= wire.PhaseRank(wire.PhaseScript) {
 		return

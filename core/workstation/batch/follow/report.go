@@ -1,7 +1,6 @@
 package follow
 
 import (
-	"errors"
 	"strings"
 	"time"
 
@@ -9,6 +8,7 @@ import (
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/text/printable"
+	"fleet.example/fleet/core/workstation/batch"
 	"fleet.example/fleet/core/workstation/fanout"
 	"fleet.example/fleet/core/workstation/view"
 )
@@ -24,7 +24,7 @@ func NewReport(c *command.Call, machines []fanout.Machine, prefixed, group bool)
 }
 
 // MachinesOf returns the machines of the members.
-func MachinesOf(members []Member) []fanout.Machine {
+func MachinesOf(members []batch.Member) []fanout.Machine {
 	machines := make([]fanout.Machine, len(members))
 	for i, m := range members {
 		machines[i] = m.Machine
@@ -42,14 +42,14 @@ func (s *watching) first(key string) bool {
 func (s *watching) notef(format string, args ...any) { s.Report.Notes().Notef(format, args...) }
 
 // noteEarlier says when an old result ran, before its output is printed. JSON has that time in the order.
-func (s *watching) noteEarlier(m Member) {
+func (s *watching) noteEarlier(m batch.Member) {
 	if m.Earlier && !s.json && s.first("earlier "+m.ID) {
 		s.notef("fleet: %s: this order %s", s.Report.Label(m.Machine), view.OrderTime(m.Order, time.Now()))
 	}
 }
 
 // explainDelay says why fleet keeps waiting, or why a version is held back, once for each reason.
-func (s *watching) explainDelay(m Member) {
+func (s *watching) explainDelay(m batch.Member) {
 	o := m.Order
 	if s.json {
 		return
@@ -70,7 +70,7 @@ func (s *watching) explainDelay(m Member) {
 // report adds the result of a member, whose order may not have ended.
 func (s *watching) report(m *watched) {
 	m.reported = true
-	result := fanout.Result{Err: m.Err, Quiet: errors.Is(m.Err, ErrNamed), OutputMissing: m.missing}
+	result := fanout.Result{Err: m.Err, Quiet: m.Named, OutputMissing: m.missing}
 	if o := m.Order; o.ID != "" {
 		o.Schema = wire.SchemaOrder
 		result.Document = o
@@ -81,8 +81,8 @@ func (s *watching) report(m *watched) {
 		result.Status = wire.StatusWaiting
 		result.Exit = fault.NotYet
 		result.Words = whyOpen(m.Order)
-	case NotBegun(m.Order) != nil:
-		result.Err = NotBegun(m.Order)
+	case batch.NotBegun(m.Order) != nil:
+		result.Err = batch.NotBegun(m.Order)
 	default:
 		result.Exit, result.Err = Exit(m.Order)
 		result.Code = m.Order.Code
@@ -166,16 +166,6 @@ func (s *watching) printSummary(c *command.Call, left fanout.Left) error {
 	}
 	return nil
 }
-
-// ErrNamed marks a Member.Err that the caller has already printed with NoteFailure. See Named.
-var ErrNamed = errors.New("the failure was printed")
-
-type namedError struct{ error }
-
-func (e namedError) Unwrap() []error { return []error{e.error, ErrNamed} }
-
-// Named returns an error with the text and the code of err, for which a Watch prints no further line of text.
-func Named(err error) error { return namedError{err} }
 
 // NoteFailure prints why fleet failed for one of several machines.
 func NoteFailure(c *command.Call, label string, err error) {

@@ -12,18 +12,9 @@ import (
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/system/backoff"
+	"fleet.example/fleet/core/workstation/batch"
 	"fleet.example/fleet/core/workstation/fanout"
 )
-
-// Member is a machine of a batch.
-type Member struct {
-	fanout.Machine
-	Order wire.OrderRecord
-	// Err says why the machine has no order that can run. Order is then ignored, except in JSON.
-	Err error
-	// Earlier means that the order had started before this command submitted it again.
-	Earlier bool
-}
 
 // Waker tells agents to pick up their orders. Its methods are safe for concurrent use.
 type Waker interface {
@@ -66,7 +57,7 @@ const (
 
 // watched is the state of one member.
 type watched struct {
-	Member
+	batch.Member
 	index    int  // in the report
 	busy     bool // a task runs
 	started  bool // the agent has said that the order runs; the plane may not know it yet
@@ -114,7 +105,7 @@ type watching struct {
 
 // Run follows the members until each has a result or is stalled, prints the summary, and returns the command's error.
 // The members are sorted by name.
-func (w *Watch) Run(ctx context.Context, members []Member) error {
+func (w *Watch) Run(ctx context.Context, members []batch.Member) error {
 	s := w.begin(members)
 	within, cancel := context.WithCancel(ctx)
 	if w.Limit > 0 {
@@ -127,7 +118,7 @@ func (w *Watch) Run(ctx context.Context, members []Member) error {
 	s.Report.Flush()
 	switch {
 	case ctx.Err() != nil && err != nil:
-		return Interrupted("batch", w.Batch)
+		return batch.Interrupted("batch", w.Batch)
 	case err != nil && !timedOut:
 		return leftRunning(err, w.Batch)
 	}
@@ -135,9 +126,9 @@ func (w *Watch) Run(ctx context.Context, members []Member) error {
 }
 
 // leftRunning adds to an error of fleet itself that the batch goes on.
-func leftRunning(err error, batch string) error {
+func leftRunning(err error, name string) error {
 	f := fault.Of(err)
-	hint := "the batch goes on; to follow it: fleet order wait " + command.Quote(batch)
+	hint := "the batch goes on; to follow it: fleet order wait " + command.Quote(name)
 	if f.Hint != "" {
 		hint = f.Hint + "\n" + hint
 	}
@@ -145,13 +136,13 @@ func leftRunning(err error, batch string) error {
 }
 
 // Detach reports the members as they are, without asking the plane. Orders that have not ended are no error.
-func (w *Watch) Detach(members []Member) error {
+func (w *Watch) Detach(members []batch.Member) error {
 	s := w.begin(members)
 	s.detached = true
 	return s.conclude()
 }
 
-func (w *Watch) begin(members []Member) *watching {
+func (w *Watch) begin(members []batch.Member) *watching {
 	indexes := w.Report.Indexes()
 	notes := w.Report.Notes()
 	s := &watching{

@@ -15,6 +15,7 @@ import (
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/workstation/batch"
 	"fleet.example/fleet/core/workstation/fanout"
 	"fleet.example/fleet/core/workstation/operator"
 )
@@ -166,10 +167,10 @@ func (f *fakeFleet) watch(ctx context.Context, links bool) watchResult {
 		w.Source = f
 		w.Waker = f
 	}
-	var members []Member
+	var members []batch.Member
 	f.change(func() {
 		for _, o := range f.orders {
-			members = append(members, Member{Machine: fanout.Machine{ID: o.Machine, Name: o.MachineName, Link: new(operator.Link)}, Order: o})
+			members = append(members, batch.Member{Machine: fanout.Machine{ID: o.Machine, Name: o.MachineName, Link: new(operator.Link)}, Order: o})
 		}
 	})
 	w.Report = NewReport(c, MachinesOf(members), true, false)

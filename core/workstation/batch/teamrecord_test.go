@@ -17,11 +17,11 @@ import (
 	"fleet.example/fleet/core/protocol/wire"
 )
 
-var memoExpiry = time.Date(2027, 1, 2, 3, 4, 5, 0, time.UTC)
+var recordExpiry = time.Date(2027, 1, 2, 3, 4, 5, 0, time.UTC)
 
-// signedMemo returns the decrypted file of a memo from the key with this seed, and the key's fingerprint.
-func signedMemo(t testing.TB, seed byte, change func(*memo)) (opened []byte, fingerprint string) {
-	m := &memo{Schema: schemaMemo, Team: "identity", ExpiresAt: memoExpiry, Selected: []memoMachine{{wire.MachinePlace{ID: "m1"}, "digest"}}}
+// signedRecord returns the decrypted file of a record from the key with this seed, and the key's fingerprint.
+func signedRecord(t testing.TB, seed byte, change func(*teamRecord)) (opened []byte, fingerprint string) {
+	m := &teamRecord{Schema: schemaRecord, Team: "identity", ExpiresAt: recordExpiry, Selected: []selectedMachine{{wire.MachinePlace{ID: "m1"}, "digest"}}}
 	m.Batch, m.Order = "b", "o"
 	m.Work.Argv = []wire.Exact{"true"}
 	change(m)
@@ -41,12 +41,12 @@ func teamWith(present, former string) *teamdir.View {
 	return v
 }
 
-func TestMemoNeedsKeyOfItsTeam(t *testing.T) { // R52
-	byPresent, present := signedMemo(t, 1, func(*memo) {})
-	byFormer, former := signedMemo(t, 2, func(*memo) {})
-	byStranger, _ := signedMemo(t, 3, func(*memo) {})
-	otherTeam, _ := signedMemo(t, 1, func(m *memo) { m.Team = "other" })
-	otherSchema, _ := signedMemo(t, 1, func(m *memo) { m.Schema = wire.SchemaOrderText })
+func TestTeamRecordNeedsKeyOfItsTeam(t *testing.T) { // R52
+	byPresent, present := signedRecord(t, 1, func(*teamRecord) {})
+	byFormer, former := signedRecord(t, 2, func(*teamRecord) {})
+	byStranger, _ := signedRecord(t, 3, func(*teamRecord) {})
+	otherTeam, _ := signedRecord(t, 1, func(m *teamRecord) { m.Team = "other" })
+	otherSchema, _ := signedRecord(t, 1, func(m *teamRecord) { m.Schema = wire.SchemaOrderText })
 	for name, c := range map[string]struct {
 		file  []byte
 		valid bool
@@ -54,15 +54,15 @@ func TestMemoNeedsKeyOfItsTeam(t *testing.T) { // R52
 		"present key": {byPresent, true}, "former key": {byFormer, true}, "stranger": {byStranger, false}, "other team": {otherTeam, false},
 		"other schema": {otherSchema, false}, "altered": {bytes.Replace(byPresent, []byte(`"true"`), []byte(`"halt"`), 1), false},
 	} {
-		if _, err := parseMemo(teamWith(present, former), c.file); (err == nil) != c.valid {
+		if _, err := parseRecord(teamWith(present, former), c.file); (err == nil) != c.valid {
 			t.Errorf("%s: %v", name, err)
 		}
 	}
 }
 
-func TestMemoSpeaksOnlyForItsOrders(t *testing.T) { // R52
-	file, key := signedMemo(t, 1, func(*memo) {})
-	m, err := parseMemo(teamWith(key, ""), file)
+func TestTeamRecordSpeaksOnlyForItsOrders(t *testing.T) { // R52
+	file, key := signedRecord(t, 1, func(*teamRecord) {})
+	m, err := parseRecord(teamWith(key, ""), file)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -71,10 +71,10 @@ func TestMemoSpeaksOnlyForItsOrders(t *testing.T) { // R52
 		"batch":   func(o *wire.OrderRecord) { o.Batch = "other" },
 		"order":   func(o *wire.OrderRecord) { o.ID = "other" },
 		"machine": func(o *wire.OrderRecord) { o.Machine = "other" },
-		"expiry":  func(o *wire.OrderRecord) { o.ExpiresAt.Time = memoExpiry.Add(time.Millisecond) },
+		"expiry":  func(o *wire.OrderRecord) { o.ExpiresAt.Time = recordExpiry.Add(time.Millisecond) },
 		"digest":  func(o *wire.OrderRecord) { o.Proof.Digest = "other" },
 	} {
-		o := wire.OrderRecord{Batch: "b", ID: "o", Machine: "m1", ExpiresAt: wire.Time{Time: memoExpiry}, Proof: wire.ResultProof{Digest: "digest"}}
+		o := wire.OrderRecord{Batch: "b", ID: "o", Machine: "m1", ExpiresAt: wire.Time{Time: recordExpiry}, Proof: wire.ResultProof{Digest: "digest"}}
 		change(&o)
 		if m.describes(o) != (name == "same") {
 			t.Errorf("%s: got %t", name, m.describes(o))
@@ -82,28 +82,28 @@ func TestMemoSpeaksOnlyForItsOrders(t *testing.T) { // R52
 	}
 }
 
-// TestStoredMemoKeepsItsForm guards the format, which the team's other computers read for a month.
-func TestStoredMemoKeepsItsForm(t *testing.T) {
+// TestStoredTeamRecordKeepsItsForm guards the format, which the team's other computers read for a month.
+func TestStoredTeamRecordKeepsItsForm(t *testing.T) {
 	stored, err := os.ReadFile("testdata/record.golden")
 	if err != nil {
 		t.Fatal(err)
 	}
-	var m memo
+	var m teamRecord
 	if err := json.Unmarshal(stored, &m); err != nil {
 		t.Fatal(err)
 	}
 	again, err := json.MarshalIndent(m, "", "  ")
-	if err != nil || m.Schema != schemaMemo || !bytes.Equal(again, bytes.TrimSpace(stored)) {
+	if err != nil || m.Schema != schemaRecord || !bytes.Equal(again, bytes.TrimSpace(stored)) {
 		t.Errorf("the record is written as %s: %v", again, err)
 	}
 }
 
-func FuzzParseMemo(f *testing.F) {
-	file, key := signedMemo(f, 1, func(*memo) {})
+func FuzzParseRecord(f *testing.F) {
+	file, key := signedRecord(f, 1, func(*teamRecord) {})
 	f.Add(file)
 	f.Add(file[:len(file)/2])
 	f.Fuzz(func(t *testing.T, file []byte) {
-		if m, err := parseMemo(teamWith(key, ""), file); err == nil && m.Work.Argv[0] != "true" {
+		if m, err := parseRecord(teamWith(key, ""), file); err == nil && m.Work.Argv[0] != "true" {
 			t.Errorf("the key has not signed %q", m.Work.Argv)
 		}
 	})

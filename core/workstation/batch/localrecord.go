@@ -11,7 +11,7 @@ import (
 // record is the local record of one job.
 type record struct {
 	*LocalRecord
-	entries []*Entry
+	addressees []*Addressee
 	// taken has the machines for which an earlier record claims the same order. That record stays right unless the plane
 	// accepts the new order.
 	taken map[string]bool
@@ -34,13 +34,13 @@ func (p *Plan) keepRecords(now time.Time) []*record {
 			Work:       job.Work,
 		}}}
 		job.Values.describe(&r.Submission)
-		r.entries = slices.DeleteFunc(slices.Clone(p.Entries), func(e *Entry) bool { return e.job != job })
+		r.addressees = slices.DeleteFunc(slices.Clone(p.Addressees), func(a *Addressee) bool { return a.job != job })
 		for _, s := range earlier.Of(r.Batch) {
 			for _, machine := range s.Machines {
 				r.taken[machine] = r.taken[machine] || s.Order == r.Order
 			}
 		}
-		r.sort(func(e *Entry) bool { return e.Err == nil && !r.taken[e.ID] })
+		r.sort(func(a *Addressee) bool { return a.Err == nil && !r.taken[a.ID] })
 		p.keep(r)
 		records = append(records, r)
 	}
@@ -51,10 +51,10 @@ func (p *Plan) keepRecords(now time.Time) []*record {
 func (p *Plan) correctRecords(records []*record) {
 	for _, r := range records {
 		before := r.Submission
-		r.sort(func(e *Entry) bool { return e.Order.ID != "" || e.lost && !r.taken[e.ID] })
-		for _, e := range r.entries {
-			if e.Order.ID != "" {
-				r.Submitter = e.Order.Submitter // a token may act for another person than the one who logged in
+		r.sort(func(a *Addressee) bool { return a.Order.ID != "" || a.lost && !r.taken[a.ID] })
+		for _, a := range r.addressees {
+			if a.Order.ID != "" {
+				r.Submitter = a.Order.Submitter // a token may act for another person than the one who logged in
 			}
 		}
 		if r.Submitter != before.Submitter || !slices.Equal(r.Machines, before.Machines) {
@@ -64,14 +64,14 @@ func (p *Plan) correctRecords(records []*record) {
 }
 
 // sort divides the machines into those that have the order and those that were missed.
-func (r *record) sort(hasOrder func(*Entry) bool) {
+func (r *record) sort(hasOrder func(*Addressee) bool) {
 	r.Machines = nil
 	r.Missed = nil
-	for _, e := range r.entries {
-		if hasOrder(e) {
-			r.Machines = append(r.Machines, e.ID)
+	for _, a := range r.addressees {
+		if hasOrder(a) {
+			r.Machines = append(r.Machines, a.ID)
 		} else {
-			r.Missed = append(r.Missed, wire.MachinePlace{Name: e.Name, ID: e.ID})
+			r.Missed = append(r.Missed, wire.MachinePlace{Name: a.Name, ID: a.ID})
 		}
 	}
 }
@@ -83,6 +83,6 @@ func (p *Plan) keep(r *record) {
 		write = p.by.Store.dropRecord
 	}
 	if err := write(r.LocalRecord); err != nil {
-		p.by.Call.Notef("fleet: cannot save the command of this batch, so fleet order show will not print it and fleet order retry cannot repeat it: %s", err)
+		p.by.Progress.Notef("fleet: cannot save the command of this batch, so fleet order show will not print it and fleet order retry cannot repeat it: %s", err)
 	}
 }

@@ -16,38 +16,38 @@ import (
 	"fleet.example/fleet/core/protocol/wire"
 )
 
-// A team with a chain keeps a memo of each job on its shelf, under batches/HASH/RANDOM. The manual calls it a record.
+// A team with a chain keeps a record of each job on its shelf, under batches/HASH/RANDOM. The manual calls it a record.
 //
 //	file = age(member || 0 || signature), for the team's key
 //
-// The memo's JSON is a member of the hash tree of its orders, so the signature for the orders covers it. Its schema keeps
+// The record's JSON is a member of the hash tree of its orders, so the signature for the orders covers it. Its schema keeps
 // it from passing for an order, and an order from passing for it.
 //
 // Invariants (R52):
 //
-//   - Nobody sees a memo unless a present or former key of the team has signed it for this team and this batch. It is
+//   - Nobody sees a record unless a present or former key of the team has signed it for this team and this batch. It is
 //     always shown with its signer.
-//   - A memo speaks only for the orders that it names, with their machines and their expiry time, and with their digests
-//     once a machine has signed one. It is stored before the plane gets the orders, so the oldest such memo counts.
-//   - A memo has no value of a variable, no input and no path of a local file.
-type memo struct {
+//   - A record speaks only for the orders that it names, with their machines and their expiry time, and with their digests
+//     once a machine has signed one. It is stored before the plane gets the orders, so the oldest such record counts.
+//   - A record has no value of a variable, no input and no path of a local file.
+type teamRecord struct {
 	Schema string `json:"schema"`
 	Team   string `json:"team"`
 	// Submission has no Submitter, and lists no machines.
 	Submission
-	ExpiresAt time.Time     `json:"expires_at"`
-	Selected  []memoMachine `json:"selected"`
-	Upload    *sharedUpload `json:"upload,omitempty"`
+	ExpiresAt time.Time         `json:"expires_at"`
+	Selected  []selectedMachine `json:"selected"`
+	Upload    *sharedUpload     `json:"upload,omitempty"`
 
 	// The reader sets the remaining fields.
 	key     string            // the fingerprint of the signer
 	digests map[string]string // by machine
 }
 
-const schemaMemo = "fleet.batch-record/v1"
+const schemaRecord = "fleet.batch-record/v1"
 
-// memoMachine is a machine that was selected.
-type memoMachine struct {
+// selectedMachine is a machine that was selected.
+type selectedMachine struct {
 	wire.MachinePlace
 	Digest string `json:"digest,omitempty"` // see order.Ticket; empty if the machine got no order
 }
@@ -64,31 +64,31 @@ type sharedUpload struct {
 func (sharedUpload) Format(f fmt.State, _ rune) { fmt.Fprint(f, "[upload]") }
 
 const (
-	memosDir = "batches/"
-	// withUpload ends the name of a memo that has an Upload, so that fleet can free files without reading all memos.
+	recordsDir = "batches/"
+	// withUpload ends the name of a record that has an Upload, so that fleet can free files without reading all records.
 	withUpload = ".files"
 )
 
-// memoDir returns what begins the names of the memos of all batches with this ID.
-func memoDir(v *teamdir.View, batch string) string {
+// recordDir returns what begins the names of the records of all batches with this ID.
+func recordDir(v *teamdir.View, batch string) string {
 	h := hmac.New(sha256.New, []byte(v.Chain.Identity))
 	h.Write([]byte(batch))
-	return fmt.Sprintf("%s%x/", memosDir, h.Sum(nil)[:16])
+	return fmt.Sprintf("%s%x/", recordsDir, h.Sum(nil)[:16])
 }
 
-// sealMemo returns the file for a member of a signed tree.
-func sealMemo(readers []string, s signed) ([]byte, error) {
+// sealRecord returns the file for a member of a signed tree.
+func sealRecord(readers []string, s signed) ([]byte, error) {
 	return depot.Seal(readers, bytes.Join([][]byte{s.content(), s.signature}, []byte{0}))
 }
 
-var errNoMemo = errors.New("it is not a record of this team's batches")
+var errNoRecord = errors.New("it is not a record of this team's batches")
 
-// parseMemo verifies the decrypted file of a memo.
-func parseMemo(v *teamdir.View, opened []byte) (*memo, error) {
+// parseRecord verifies the decrypted file of a record.
+func parseRecord(v *teamdir.View, opened []byte) (*teamRecord, error) {
 	member, signature, _ := bytes.Cut(opened, []byte{0})
 	text, message, err := order.ParseMember(member)
 	if err != nil {
-		return nil, errNoMemo
+		return nil, errNoRecord
 	}
 	key, err := artifact.SignerOf(wire.NamespaceBatch, message, signature)
 	if err != nil {
@@ -97,11 +97,11 @@ func parseMemo(v *teamdir.View, opened []byte) (*memo, error) {
 	if holder, _ := v.Holder(key); holder == nil && !v.List.IsFormer(key) {
 		return nil, fmt.Errorf("its signer %s is not in the team", key)
 	}
-	m := &memo{key: key, digests: map[string]string{}}
+	m := &teamRecord{key: key, digests: map[string]string{}}
 	decoder := json.NewDecoder(bytes.NewReader(text))
 	decoder.DisallowUnknownFields() // a retry must not lose an option that this fleet does not know
-	if decoder.Decode(m) != nil || m.Schema != schemaMemo || m.Team != string(v.Chain.Identity) || len(m.Work.Argv) == 0 {
-		return nil, errNoMemo
+	if decoder.Decode(m) != nil || m.Schema != schemaRecord || m.Team != string(v.Chain.Identity) || len(m.Work.Argv) == 0 {
+		return nil, errNoRecord
 	}
 	m.Machines, m.Missed = nil, nil
 	for _, selected := range m.Selected {
@@ -115,8 +115,8 @@ func parseMemo(v *teamdir.View, opened []byte) (*memo, error) {
 	return m, nil
 }
 
-// describes reports whether the memo speaks for an order of the plane.
-func (m *memo) describes(o wire.OrderRecord) bool {
+// describes reports whether the record speaks for an order of the plane.
+func (m *teamRecord) describes(o wire.OrderRecord) bool {
 	digest, named := m.digests[o.Machine]
 	return named && m.Batch == o.Batch && m.Order == o.ID && m.ExpiresAt.Equal(o.ExpiresAt.Time) && (o.Proof.Digest == "" || o.Proof.Digest == digest)
 }

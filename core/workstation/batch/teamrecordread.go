@@ -11,7 +11,6 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
-	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/depot"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/protocol/teamdir"
@@ -20,71 +19,64 @@ import (
 )
 
 const (
-	// recallWithin is how long a command waits for the memos of some orders.
+	// recallWithin is how long a command waits for the records of some orders.
 	recallWithin = 30 * time.Second
 	// recallAtOnce is the number of requests to the depot at the same time.
 	recallAtOnce = 16
 )
 
-// Memory reads what a team remembers of its batches. It reads each batch once. It is not safe for concurrent use. A nil
-// Memory knows nothing.
-type Memory struct {
-	call  *command.Call
-	team  *teamdir.View
-	depot *operator.Depot
-	memos map[string][]*memo // by memoDir, the oldest first
+// TeamRecords reads what a team remembers of its batches. It reads each batch once. It is not safe for concurrent use. A nil
+// TeamRecords knows nothing.
+type TeamRecords struct {
+	progress Printer
+	team     *teamdir.View
+	depot    *operator.Depot
+	records  map[string][]*teamRecord // by recordDir, the oldest first
 
-	locked bool // a memo is sealed for a key that this computer lacks
+	locked bool // a record is sealed for a key that this computer lacks
 	failed bool // Recall has reported an error
 }
 
-// OpenMemory returns the memory of the plane's team, or nil unless it has a chain and a depot. The caller must close it.
-func OpenMemory(c *command.Call, p *operator.Plane) *Memory {
-	if !p.Team().Chained() {
+// TeamRecords returns the records in a depot, or nil unless the plane's team has a chain. d may be nil.
+func (f *Finder) TeamRecords(d *operator.Depot) *TeamRecords {
+	if !f.Plane.Team().Chained() || d == nil {
 		return nil
 	}
-	return memoryIn(c, p, operator.ChosenDepot(c))
-}
-
-func memoryIn(c *command.Call, p *operator.Plane, d *operator.Depot) *Memory {
-	if !p.Team().Chained() || d == nil {
-		return nil
-	}
-	return &Memory{call: c, team: p.Team(), depot: d, memos: map[string][]*memo{}}
+	return &TeamRecords{progress: f.Progress, team: f.Plane.Team(), depot: d, records: map[string][]*teamRecord{}}
 }
 
 // Close closes the connections to the depot.
-func (m *Memory) Close() {
+func (m *TeamRecords) Close() {
 	if m != nil {
 		m.depot.Close()
 	}
 }
 
-func (m *Memory) shelf() depot.Shelf { return m.depot.Shelf(string(m.team.Chain.Identity)) }
+func (m *TeamRecords) shelf() depot.Shelf { return m.depot.Shelf(string(m.team.Chain.Identity)) }
 
-// load reads the memos of the batches with these IDs.
-func (m *Memory) load(ctx context.Context, batches ...string) error {
+// load reads the records of the batches with these IDs.
+func (m *TeamRecords) load(ctx context.Context, batches ...string) error {
 	var dirs []string
 	for _, batch := range batches {
-		dirs = append(dirs, memoDir(m.team, batch))
+		dirs = append(dirs, recordDir(m.team, batch))
 	}
 	return m.loadDirs(ctx, dirs)
 }
 
-func (m *Memory) loadDirs(ctx context.Context, dirs []string) error {
+func (m *TeamRecords) loadDirs(ctx context.Context, dirs []string) error {
 	dirs = slices.DeleteFunc(slices.Compact(slices.Sorted(slices.Values(dirs))), func(dir string) bool {
-		_, read := m.memos[dir]
+		_, read := m.records[dir]
 		return read
 	})
 	ctx, cancel := context.WithTimeout(ctx, recallWithin)
 	defer cancel()
 	group, ctx := errgroup.WithContext(ctx)
 	group.SetLimit(recallAtOnce)
-	memos := make([][]*memo, len(dirs))
+	records := make([][]*teamRecord, len(dirs))
 	refused := make([][]error, len(dirs))
 	for i, dir := range dirs {
 		group.Go(func() (err error) {
-			memos[i], refused[i], err = m.read(ctx, dir)
+			records[i], refused[i], err = m.read(ctx, dir)
 			return err
 		})
 	}
@@ -92,7 +84,7 @@ func (m *Memory) loadDirs(ctx context.Context, dirs []string) error {
 		return operator.DepotFault(err)
 	}
 	for i, dir := range dirs {
-		m.memos[dir] = memos[i]
+		m.records[dir] = records[i]
 		for _, err := range refused[i] {
 			m.noteRefused(err)
 		}
@@ -100,8 +92,8 @@ func (m *Memory) loadDirs(ctx context.Context, dirs []string) error {
 	return nil
 }
 
-// read returns the valid memos in a directory, the oldest first, and why it has refused the others.
-func (m *Memory) read(ctx context.Context, dir string) (memos []*memo, refused []error, err error) {
+// read returns the valid records in a directory, the oldest first, and why it has refused the others.
+func (m *TeamRecords) read(ctx context.Context, dir string) (records []*teamRecord, refused []error, err error) {
 	items, err := m.shelf().List(ctx, dir)
 	if err != nil {
 		return nil, nil, err
@@ -115,59 +107,59 @@ func (m *Memory) read(ctx context.Context, dir string) (memos []*memo, refused [
 		if err != nil {
 			return nil, nil, err
 		}
-		if memo, err := m.open(file); err != nil {
+		if teamRecord, err := m.open(file); err != nil {
 			refused = append(refused, err)
 		} else {
-			memos = append(memos, memo)
+			records = append(records, teamRecord)
 		}
 	}
-	return memos, refused, nil
+	return records, refused, nil
 }
 
-func (m *Memory) open(file []byte) (*memo, error) {
+func (m *TeamRecords) open(file []byte) (*teamRecord, error) {
 	opened, err := m.depot.Key.Open(file)
 	if err != nil {
 		return nil, err
 	}
-	return parseMemo(m.team, opened)
+	return parseRecord(m.team, opened)
 }
 
-func (m *Memory) noteRefused(err error) {
+func (m *TeamRecords) noteRefused(err error) {
 	switch {
 	case !errors.Is(err, depot.ErrNotReader) || m.depot.KeyAdvice == "":
-		m.call.Notef("fleet: ignoring a record in the depot: %s", err)
+		m.progress.Notef("fleet: ignoring a record in the depot: %s", err)
 	case !m.locked:
 		m.locked = true
-		m.call.Notef("fleet: cannot read the team's records: %s", m.depot.KeyAdvice)
+		m.progress.Notef("fleet: cannot read the team's records: %s", m.depot.KeyAdvice)
 	}
 }
 
-// of returns the memo that speaks for an order, or nil. The caller has loaded its batch.
-func (m *Memory) of(o wire.OrderRecord) *memo {
+// of returns the record that speaks for an order, or nil. The caller has loaded its batch.
+func (m *TeamRecords) of(o wire.OrderRecord) *teamRecord {
 	if m == nil {
 		return nil
 	}
-	memos := m.memos[memoDir(m.team, o.Batch)]
-	if i := slices.IndexFunc(memos, func(candidate *memo) bool { return candidate.describes(o) }); i >= 0 {
-		return memos[i]
+	records := m.records[recordDir(m.team, o.Batch)]
+	if i := slices.IndexFunc(records, func(candidate *teamRecord) bool { return candidate.describes(o) }); i >= 0 {
+		return records[i]
 	}
 	return nil
 }
 
-// ofAll returns the memos that speak for the orders, the oldest first.
-func (m *Memory) ofAll(orders []wire.OrderRecord) (memos []*memo) {
+// ofAll returns the records that speak for the orders, the oldest first.
+func (m *TeamRecords) ofAll(orders []wire.OrderRecord) (records []*teamRecord) {
 	for _, o := range orders {
-		if found := m.of(o); found != nil && !slices.Contains(memos, found) {
-			memos = append(memos, found)
+		if found := m.of(o); found != nil && !slices.Contains(records, found) {
+			records = append(records, found)
 		}
 	}
-	slices.SortStableFunc(memos, func(a, b *memo) int { return a.At.Compare(b.At) })
-	return memos
+	slices.SortStableFunc(records, func(a, b *teamRecord) int { return a.At.Compare(b.At) })
+	return records
 }
 
 // Recall sets Signer, and Argv if it is missing, in the orders that the team remembers. A failure is only a note, and
 // ends the requests to the depot.
-func (m *Memory) Recall(ctx context.Context, orders []wire.OrderRecord) {
+func (m *TeamRecords) Recall(ctx context.Context, orders []wire.OrderRecord) {
 	if m == nil || m.failed {
 		return
 	}
@@ -179,7 +171,7 @@ func (m *Memory) Recall(ctx context.Context, orders []wire.OrderRecord) {
 	}
 	if err := m.load(ctx, batches...); err != nil {
 		m.failed = true
-		noteFault(m.call, "cannot read the team's records", err)
+		noteFault(m.progress, "cannot read the team's records", err)
 	}
 	for i, o := range orders {
 		if found := m.of(o); found != nil {
@@ -191,8 +183,8 @@ func (m *Memory) Recall(ctx context.Context, orders []wire.OrderRecord) {
 	}
 }
 
-// signer returns the name of the member who has signed a memo.
-func (m *Memory) signer(of *memo) (name string, removed bool) {
+// signer returns the name of the member who has signed a record.
+func (m *TeamRecords) signer(of *teamRecord) (name string, removed bool) {
 	if holder, _ := m.team.Holder(of.key); holder != nil {
 		return holder.Name, false
 	}
@@ -205,7 +197,7 @@ func (m *Memory) signer(of *memo) (name string, removed bool) {
 }
 
 // Records returns the records of orders that Recall has seen.
-func (m *Memory) Records(orders []wire.OrderRecord) (records []wire.BatchRecord) {
+func (m *TeamRecords) Records(orders []wire.OrderRecord) (records []wire.BatchRecord) {
 	for _, found := range m.ofAll(orders) {
 		r := wire.BatchRecord{Order: found.Order, Key: found.key, SignedAt: wire.Time{Time: found.At}, Argv: found.Work.Argv,
 			Options: optionWords(&found.Submission), Selector: selectorWords(found.Filter), Scripts: scriptsOf(found.Work)}
@@ -215,9 +207,9 @@ func (m *Memory) Records(orders []wire.OrderRecord) (records []wire.BatchRecord)
 	return records
 }
 
-// loadUploads reads the batches that have a memo with an upload, and returns their IDs.
-func (m *Memory) loadUploads(ctx context.Context) (batches []string, err error) {
-	items, err := m.shelf().List(ctx, memosDir)
+// loadUploads reads the batches that have a record with an upload, and returns their IDs.
+func (m *TeamRecords) loadUploads(ctx context.Context) (batches []string, err error) {
+	items, err := m.shelf().List(ctx, recordsDir)
 	if err != nil {
 		return nil, err
 	}
@@ -229,7 +221,7 @@ func (m *Memory) loadUploads(ctx context.Context) (batches []string, err error) 
 	}
 	err = m.loadDirs(ctx, dirs)
 	for _, dir := range dirs {
-		for _, found := range m.memos[dir] {
+		for _, found := range m.records[dir] {
 			batches = append(batches, found.Batch)
 		}
 	}
@@ -237,7 +229,7 @@ func (m *Memory) loadUploads(ctx context.Context) (batches []string, err error) 
 }
 
 // noteFault prints an error of the depot with its hint.
-func noteFault(c *command.Call, what string, err error) {
+func noteFault(progress Printer, what string, err error) {
 	f := fault.Of(operator.DepotFault(err))
-	c.Notef("fleet: %s", strings.TrimSuffix(fmt.Sprintf("%s: %s; %s", what, f.Msg, strings.ReplaceAll(f.Hint, "\n", "; ")), "; "))
+	progress.Notef("fleet: %s", strings.TrimSuffix(fmt.Sprintf("%s: %s; %s", what, f.Msg, strings.ReplaceAll(f.Hint, "\n", "; ")), "; "))
 }

@@ -1,0 +1,100 @@
+package order
+
+import (
+	"context"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"golang.org/x/sync/errgroup"
+
+	"fleet.example/fleet/core/command"
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/workstation/batch"
+	"fleet.example/fleet/core/workstation/batch/follow"
+	"fleet.example/fleet/core/workstation/fanout"
+	"fleet.example/fleet/core/workstation/operator"
+	"fleet.example/fleet/core/workstation/reach"
+	"fleet.example/fleet/core/workstation/view"
+)
+
+// stopWithin is how long fleet order cancel --running waits for the orders to end. It covers the ten seconds between
+// SIGTERM and SIGKILL.
+const stopWithin = 20 * time.Second
+
+// stopRunning sends a stop for each claimed order, and waits briefly for the machines.
+func stopRunning(ctx context.Context, c *command.Call, via reach.Reach, client *batch.Client, s *batch.Cancellation) error {
+	stopping, err := client.SendStops(ctx, s)
+	if err != nil {
+		return err
+	}
+	within, cancel := context.WithTimeout(ctx, stopWithin)
+	var waking sync.WaitGroup
+	waking.Go(func() { wakeAll(within, c, via, stopping) })
+	follower := follow.New(c, client.Results, s.Claimed)
+	err = follower.Until(within, func(o wire.OrderRecord) bool { return o.Silent || s.Refused(o) }, nil)
+	timedOut := within.Err() != nil
+	cancel()
+	waking.Wait()
+	s.Claimed = follower.Orders()
+	if timedOut {
+		return ctx.Err()
+	}
+	return err
+}
+
+// wakeAll tells the agents that SSH reaches to fetch their stops now. The others get them after their next check.
+func wakeAll(ctx context.Context, c *command.Call, via reach.Reach, machines []fanout.Machine) {
+	links := follow.NewLinks(via)
+	defer links.Close()
+	var group errgroup.Group
+	group.SetLimit(fanout.DefaultParallel)
+	for _, m := range machines {
+		if links.Reaches(m) && ctx.Err() == nil {
+			group.Go(func() error {
+				links.PickUp(ctx, fanout.Alone(c, m), "")
+				return nil
+			})
+		}
+	}
+	group.Wait()
+}
+
+// cancelWithin limits cancelOverSSH, because the machines of waiting orders are often asleep.
+const cancelWithin = 20 * time.Second
+
+// cancelOverSSH tells the machines that SSH reaches of their cancelled orders. A cancel is otherwise only a note at the
+// plane, which could still deliver the order (R48). A machine that cannot be told is no error.
+func cancelOverSSH(ctx context.Context, c *command.Call, via reach.Reach, finder *batch.Finder, orders []wire.OrderRecord) {
+	orders = slices.DeleteFunc(slices.Clone(orders), func(r wire.OrderRecord) bool { return r.State != wire.OrderCancelled })
+	machines, err := finder.Machines(orders)
+	if err != nil {
+		operator.Verbosef(c, "cannot tell the machines: %v", err)
+		return
+	}
+	ctx, cancel := context.WithTimeout(ctx, cancelWithin)
+	defer cancel()
+	links := follow.NewLinks(via)
+	defer links.Close()
+	var group errgroup.Group
+	group.SetLimit(fanout.DefaultParallel)
+	var told atomic.Int64
+	for i, m := range machines {
+		if !links.Reaches(m) || ctx.Err() != nil {
+			continue
+		}
+		group.Go(func() error {
+			if err := links.Cancel(ctx, fanout.Alone(c, m), orders[i].ID); err != nil {
+				operator.Verbosef(c, "cannot tell %s: %v", m.Label(), err)
+				return nil
+			}
+			told.Add(1)
+			return nil
+		})
+	}
+	group.Wait()
+	if n := int(told.Load()); n > 0 && !c.WantsJSON() {
+		c.Notef("fleet: told %d of %s over SSH", n, view.Count(len(machines), "machine", "machines"))
+	}
+}

@@ -1,0 +1,127 @@
+// Package ordering connects a command line to package batch. It is the only place that makes a batch.Client from a
+// command.Call, and it has the flags that the commands with orders share.
+//
+// The package must not decide anything about orders.
+package ordering
+
+import (
+	"context"
+
+	"fleet.example/fleet/core/client/proxy"
+	"fleet.example/fleet/core/command"
+	"fleet.example/fleet/core/depot"
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/workstation/batch"
+	"fleet.example/fleet/core/workstation/batch/follow"
+	"fleet.example/fleet/core/workstation/fanout"
+	"fleet.example/fleet/core/workstation/keyring"
+	"fleet.example/fleet/core/workstation/operator"
+	"fleet.example/fleet/core/workstation/reach"
+)
+
+// Batches names the field of Client that works without a command line.
+type Batches = batch.Client
+
+// Client is a batch.Client that can also follow its batches on the command's output. The caller must close it.
+type Client struct {
+	*Batches
+	Call *command.Call
+	via  reach.Reach
+	key  *keyring.Key
+}
+
+// Open returns a Client for the selected plane. "signKey" is the value of --sign-key.
+func Open(c *command.Call, via reach.Reach, signKey string) (*Client, error) {
+	client, err := OpenForMeetings(c, via, signKey)
+	if err != nil {
+		return nil, err
+	}
+	client.Depot = operator.ChosenDepot(c)
+	return client, nil
+}
+
+// OpenForMeetings is like Open, but leaves out the depot for output and files, which may need credentials.
+func OpenForMeetings(c *command.Call, via reach.Reach, signKey string) (*Client, error) {
+	finder, err := OpenFinder(c)
+	if err != nil {
+		return nil, err
+	}
+	key := &keyring.Key{Call: c, Plane: finder.Plane, File: signKey}
+	batches := &batch.Client{Finder: finder, Key: key, Dirs: operator.DirsOf(c.Getenv), Route: Route(c), Agents: linkedAgents{c, via}}
+	return &Client{Batches: batches, Call: c, via: via, key: key}, nil
+}
+
+// OpenFinder returns a Finder for the selected plane. The caller must close its client.
+func OpenFinder(c *command.Call) (*batch.Finder, error) {
+	p, client, err := operator.Connect(c)
+	if err != nil {
+		return nil, err
+	}
+	finder := batch.NewFinder(p, client, Printer(c))
+	if operator.GlobalsOf(c).TokenFile == "" {
+		finder.KnownPerson = p.Person()
+	}
+	return finder, nil
+}
+
+// OpenTeamRecords returns the records of the plane's team, or nil unless it has a chain and a depot. The caller must close
+// them.
+func OpenTeamRecords(c *command.Call, finder *batch.Finder) *batch.TeamRecords {
+	if !finder.Plane.Team().Chained() {
+		return nil
+	}
+	return finder.TeamRecords(operator.ChosenDepot(c))
+}
+
+// Route returns the command's way to a depot.
+func Route(c *command.Call) depot.Route { return depot.Route{Proxy: proxy.FromEnv(c.Getenv)} }
+
+// Close closes the connections to the plane, the depot and the ssh-agent.
+func (o *Client) Close() {
+	o.key.Close()
+	o.Depot.Close()
+	o.Client.Close()
+}
+
+// FindMachine is batch.Finder.FindMachine as a fanout.Find.
+func (o *Client) FindMachine(ctx context.Context, _ *command.Call, word string) (fanout.Machine, error) {
+	return o.Finder.FindMachine(ctx, word)
+}
+
+// Follow reports on a batch that was just submitted. Unless "detach" is set, it waits for the machines that are present
+// and prints their output.
+func (o *Client) Follow(ctx context.Context, report *fanout.Report, name string, members []batch.Member, detach bool) error {
+	watch := follow.Watch{Report: report, Plane: o.Results, Batch: name}
+	if detach {
+		return watch.Detach(members)
+	}
+	uploaded := follow.NewDepot(o.Depot, o.Finder)
+	if uploaded != nil {
+		uploaded.Expected = true
+		for _, m := range members {
+			uploaded.Skip[m.ID] = m.NoUpload
+		}
+	}
+	links := follow.NewLinks(o.via)
+	defer links.Close()
+	watch.Source = follow.Outputs{Plane: o.Results, Links: links, Depot: uploaded}
+	watch.SuggestDepot = uploaded == nil
+	watch.Waker = links
+	defer o.TryToFree(ctx, name)
+	return watch.Run(ctx, members)
+}
+
+// linkedAgents implements batch.Agents with the person's SSH.
+type linkedAgents struct {
+	call *command.Call
+	via  reach.Reach
+}
+
+func (l linkedAgents) Identity(ctx context.Context, m fanout.Machine) (*wire.Identity, error) {
+	agent, err := l.via.AgentOf(ctx, fanout.Alone(l.call, m))
+	if err != nil {
+		return nil, err
+	}
+	defer agent.Close()
+	return agent.Identity(ctx)
+}

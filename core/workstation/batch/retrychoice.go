@@ -1,0 +1,185 @@
+package batch
+
+import (
+	"context"
+	"maps"
+	"slices"
+
+	"fleet.example/fleet/core/client/planeclient"
+	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/text/nameset"
+	"fleet.example/fleet/core/workstation/view"
+)
+
+// This file decides which machines a retry orders, and with which command. It reads and sends nothing.
+
+// Named is a batch, or the one order of it, that an ORDER argument names.
+type Named struct {
+	// WithCancelled makes Repeats include the orders that a person has cancelled.
+	WithCancelled bool
+
+	found, whole *Found
+}
+
+// Batch returns the whole batch.
+func (n *Named) Batch() *wire.Batch { return n.whole.Batch }
+
+// Orders returns the orders that the argument names.
+func (n *Named) Orders() []wire.OrderRecord { return n.found.Orders }
+
+// FindNamed returns what fleet order retry works on.
+func (f *Finder) FindNamed(ctx context.Context, word string) (*Named, error) {
+	found, err := f.Find(ctx, word)
+	if err != nil {
+		return nil, err
+	}
+	whole := found
+	if found.Batch == nil && found.Orders[0].Batch != "" {
+		if whole, err = f.Find(ctx, found.Orders[0].Submitter+":"+found.Orders[0].Batch); err != nil {
+			return nil, err
+		}
+	}
+	if whole.Batch == nil {
+		return nil, fault.New(fault.Refused, planeclient.CodeNoBatches, "cannot retry %s, because the plane did not know batches when it was submitted", word).
+			WithHint("submit the command again with another --id")
+	}
+	return &Named{found: found, whole: whole}, nil
+}
+
+func wasWithdrawn(o wire.OrderRecord) bool {
+	return !o.Retried && o.State == wire.OrderCancelled && o.Code == ""
+}
+
+// Repeats reports whether a retry repeats the order.
+func (n *Named) Repeats(o wire.OrderRecord) bool {
+	return needsRetry(o) || n.WithCancelled && wasWithdrawn(o)
+}
+
+func needsRetry(o wire.OrderRecord) bool {
+	return !o.Retried && o.Code != wire.OrderMachineDeleted &&
+		(o.Failed() || NotBegun(o) != nil || o.MayHaveRun() || o.Code == wire.OrderNotRun)
+}
+
+// LeavesOutCancelled reports whether a retry leaves out orders that a person has cancelled.
+func (n *Named) LeavesOutCancelled() bool {
+	return !n.WithCancelled && slices.ContainsFunc(n.Orders(), wasWithdrawn)
+}
+
+// source is a record from which a retry can take a command.
+type source struct {
+	*Submission
+	files   LocalFiles      // only a local record has them
+	team    *teamRecord     // nil for a local record
+	ordered map[string]bool // Submission.Machines
+	// matching has the machines that match Submission.Filter now. It is empty unless the retry adds new machines.
+	matching []wire.MachinePlace
+}
+
+func newSource(s *Submission, files LocalFiles, team *teamRecord) *source {
+	from := &source{Submission: s, files: files, team: team, ordered: map[string]bool{}}
+	for _, id := range s.Machines {
+		from.ordered[id] = true
+	}
+	return from
+}
+
+// sources are the records of one batch.
+type sources struct {
+	local []*source // this computer's, the oldest first
+	team  []*source // the team's, in the sequence in which the depot got them
+}
+
+// all returns the team's records by their age, and then the local ones. A later one in this list counts first.
+func (s sources) all() []*source {
+	byAge := slices.SortedStableFunc(slices.Values(s.team), func(x, y *source) int { return x.At.Compare(y.At) })
+	return append(byAge, s.local...)
+}
+
+// ofOrder returns the record with the command of an order, or nil. If another computer has retried the order, this
+// computer's latest command for the machine still counts before the team's record.
+func (s sources) ofOrder(o wire.OrderRecord) *source {
+	var latest *source
+	for _, from := range slices.Backward(s.local) {
+		switch {
+		case !from.ordered[o.Machine]:
+		case from.Order == o.ID:
+			return from
+		case latest == nil:
+			latest = from
+		}
+	}
+	if latest != nil {
+		return latest
+	}
+	for _, from := range s.team {
+		if from.team.describes(o) {
+			return from
+		}
+	}
+	return nil
+}
+
+// retryChoice is the result of chooseRetry.
+type retryChoice struct {
+	machines map[*source][]wire.MachinePlace // sorted; no machine is there twice
+	members  map[string]bool                 // the machines that are in the batch
+	unsure   []string                        // the names of the machines on which the order may have run, sorted
+}
+
+// chooseRetry returns the machines of the next round: those whose orders need a retry, those that were selected and never
+// got an order, and those that match a selector and are not in the batch. If several records have a machine, the latest one
+// decides.
+func chooseRetry(n *Named, records sources) (retryChoice, error) {
+	choice := retryChoice{machines: map[*source][]wire.MachinePlace{}, members: map[string]bool{}}
+	for _, o := range n.whole.Orders {
+		choice.members[o.Machine] = true
+	}
+	isWhole := n.found == n.whole
+	for _, o := range n.Orders() {
+		if o.MayHaveRun() && isWhole { // only MACHINE/ID repeats such an order
+			choice.unsure = append(choice.unsure, view.MachineName(o.MachineName, o.Machine))
+			continue
+		}
+		if !n.Repeats(o) {
+			continue
+		}
+		from := records.ofOrder(o)
+		if from == nil {
+			return choice, errNotRecorded(n.Batch(), "the order "+view.OrderName(o))
+		}
+		choice.machines[from] = append(choice.machines[from], wire.MachinePlace{Name: o.MachineName, ID: o.Machine})
+	}
+	choice.addOutsiders(records.all(), isWhole)
+	for _, machines := range choice.machines {
+		slices.SortFunc(machines, wire.MachinePlace.Compare)
+	}
+	slices.SortFunc(choice.unsure, nameset.Compare)
+	return choice, nil
+}
+
+// addOutsiders adds the machines that are not in the batch. A record that has missed a machine counts before a selector.
+func (choice *retryChoice) addOutsiders(records []*source, withMissed bool) {
+	taken := maps.Clone(choice.members)
+	add := func(from *source, machines []wire.MachinePlace) {
+		for _, m := range machines {
+			if !taken[m.ID] {
+				taken[m.ID] = true
+				choice.machines[from] = append(choice.machines[from], m)
+			}
+		}
+	}
+	for _, from := range slices.Backward(records) {
+		if withMissed {
+			add(from, from.Missed)
+		}
+	}
+	for _, from := range slices.Backward(records) {
+		add(from, from.matching)
+	}
+}
+
+func errNotRecorded(b *wire.Batch, what string) error {
+	return fault.New(fault.NotFound, "no_record", "this computer does not have the command of %s", what).
+		WithHint("run fleet order retry %s on the computer that submitted it at %s; that computer keeps the command for 30 days", b.ID, b.SubmittedAt)
+}
