@@ -61,7 +61,9 @@ func (e *enrolling) keepLogin(ctx context.Context) {
 	if kept, _ := login.Kept(e.dirs.Data); kept != nil {
 		return
 	}
-	if err := login.Keep(e.dirs.Data, login.ReadShell(ctx, e.account.Home, os.Environ())); err != nil {
+	l := login.ReadShell(ctx, e.account.Home, os.Environ())
+	l.Env = append(l.Env, wire.Bytes("SHELL="+e.account.Shell))
+	if err := login.Keep(e.dirs.Data, l); err != nil {
 		e.Notef("cannot save the umask and the variables of this shell, so orders will not get them: %v", err)
 	}
 }

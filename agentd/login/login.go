@@ -18,6 +18,7 @@
 //     agent's service.
 //   - `fleet update` neither creates nor changes the stored login. Without it, an order gets the umask and limits of
 //     the agent's service.
+//   - A login that a first-boot service has stored with its private umask gets the system's umask (see isFromFirstBoot).
 //
 // The package knows nothing about HTTP or how sessions start.
 package login
@@ -123,6 +124,9 @@ func Kept(data string) (*wire.SSHLogin, error) {
 	var l wire.SSHLogin
 	if json.Unmarshal(b, &l) != nil || Check(&l) != nil {
 		return nil, fmt.Errorf("%s is damaged", place.LoginFile)
+	}
+	if isFromFirstBoot(&l, os.Geteuid()) {
+		l.Umask = defaultUmask(readSystemFile(loginDefs))
 	}
 	return &l, nil
 }

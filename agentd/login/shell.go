@@ -17,12 +17,18 @@ const systemEnvironment = "/etc/environment"
 // of a terminal or a desktop. ReadShell therefore takes only the search path, the locale, the time zone, and the
 // variables that the system gives to every login.
 func ReadShell(ctx context.Context, home string, env []string) *wire.SSHLogin {
-	var system []byte
-	if f, err := os.Open(systemEnvironment); err == nil {
-		system, _ = io.ReadAll(io.LimitReader(f, maxEnv))
-		f.Close()
+	return Read(ctx, home, ofEveryLogin(env, readSystemFile(systemEnvironment)))
+}
+
+// readSystemFile returns the start of a file that a system need not have, or "".
+func readSystemFile(path string) string {
+	f, err := os.Open(path)
+	if err != nil {
+		return ""
 	}
-	return Read(ctx, home, ofEveryLogin(env, string(system)))
+	defer f.Close()
+	text, _ := io.ReadAll(io.LimitReader(f, maxEnv))
+	return string(text)
 }
 
 // ofEveryLogin returns the variables that ReadShell takes. `system` is the text of systemEnvironment.

@@ -300,7 +300,12 @@ func TestAdmissionOutlastsFirstBoot(t *testing.T) { // R7
 	if said := w.logs("run", "-l", "role=kiosk", "--verify", w.file("healthy.sh", "true"), "--", "touch", "/etc/ran"); !strings.Contains(said, "not used: kiosk-2") {
 		t.Errorf("want a note on kiosk-2, got\n%s", said)
 	}
-	root.types("ls /etc/ran", 0, "ran")
+	root.types("stat -c %a /etc/ran", 0, "644")
+
+	// The first-boot service of 4181a42f has stored its own umask.
+	w.sh(root.h, "root", `echo '{"umask":63}' >`+rootDataDir+"/login.json")
+	w.logs("run", "kiosk-1", "--", "touch", "/etc/ran-again")
+	root.types("stat -c %a /etc/ran-again", 0, "644")
 }
 
 // TestBootedImageGivesNewKeysAndApprovalWaits moves a disk that has booted to other hardware, which is off when it is approved.

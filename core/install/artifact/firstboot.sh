@@ -7,6 +7,7 @@
 # "install" creates no identity. Each step of "run" can be repeated, and the service is removed only after the agent has
 # checked in, so a machine can lose its power or its uplink at any time.
 set -eu
+service_umask=$(umask)
 umask 077
 home=/var/lib/fleet-join
 data=/var/lib/fleet-agent/root
@@ -211,10 +212,11 @@ describe() {
   fi
 }
 
-# enroll runs agentd enroll with the stored flags.
-enroll() {
+# enroll runs agentd enroll with the stored flags. Orders inherit its umask, so it must not get this script's.
+enroll() (
+  umask "$service_umask"
   with_flags "$home/flags" "$home/agentd" enroll --artifact-signers "$home/artifact-signers" --initial-signers "$home/signers" "$@" >&2
-}
+)
 
 # find_admission copies the boot partition's admission, because a FAT partition cannot keep a file private.
 find_admission() {
