@@ -112,15 +112,14 @@ func (a *Agent) setOrdersError(err error) {
 	}
 }
 
-// dialForOrders returns a new connection to the plane, for requests about orders.
+// dialForOrders returns the client for requests about orders, which uses the connection of the checks.
 func (a *Agent) dialForOrders() (order.Plane, error) {
-	c, cred, err := a.loop.Load().Connect()
+	c, cred, err := a.loop.Load().Share()
 	if err != nil {
 		return nil, err
 	}
 	client, ok := c.(*plane.Client)
 	if !ok {
-		c.Close()
 		return nil, errors.New("this connection does not support orders")
 	}
 	return withFacts{plane.Orders{Client: client, Credential: cred}, a}, nil

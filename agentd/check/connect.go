@@ -26,6 +26,26 @@ func (l *Loop) Connect() (Plane, credential.Credential, error) {
 	return c, cred, err
 }
 
+// Share is like Connect, but returns the client that sends the checks, so that a short request pays for no handshake
+// (R45). That client opens a further connection for a check that would have to wait. The caller must not close it.
+func (l *Loop) Share() (Plane, credential.Credential, error) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if l.answered.Machine == "" || l.stopped || l.workerPlane == nil {
+		return nil, l.answered, errNotAccepted
+	}
+	return l.preferMutual(l.workerPlane), l.answered, nil
+}
+
+// preferMutual returns the client with the machine's certificate if there is one, and otherwise bearer. With mutual TLS,
+// the plane accepts the bearer token only for the request of a certificate. The caller holds l.mu.
+func (l *Loop) preferMutual(bearer Plane) Plane {
+	if r := l.MutualTLS; r != nil && r.mutual != nil && r.Certs.Present() != nil {
+		return r.mutual
+	}
+	return bearer
+}
+
 func (l *Loop) connect(p *credential.Plane, gate *wire.CredentialGate) (Plane, error) {
 	if cert := l.known(); cert != nil {
 		return l.MutualTLS.Dial(*p, gate, listener(cert.URL, p, l.Store.Previous()), func() *tls.Certificate { return cert.TLS })

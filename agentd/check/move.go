@@ -36,9 +36,7 @@ func (l *Loop) countUnanswered(err error) {
 // details.
 func (l *Loop) advancePlane(ctx context.Context, client Plane) {
 	l.mu.Lock()
-	if r := l.MutualTLS; r != nil && r.mutual != nil && r.Certs.Present() != nil {
-		client = r.mutual
-	}
+	client = l.preferMutual(client)
 	cred, want, seekStatement, askPrevious := l.answered, l.want, l.seekStatement, l.askPrevious
 	l.seekStatement, l.askPrevious = false, false
 	l.mu.Unlock()

@@ -12,9 +12,7 @@ import (
 // whether an outdated gate token caused the refusal.
 func (l *Loop) advanceGate(ctx context.Context, client Plane) {
 	l.mu.Lock()
-	if r := l.MutualTLS; r != nil && r.mutual != nil && r.Certs.Present() != nil {
-		client = r.mutual // with mutual TLS, the bearer token is accepted only to request a certificate
-	}
+	client = l.preferMutual(client)
 	l.mu.Unlock()
 	f, ok := client.(credential.Fetcher)
 	if !ok {

@@ -48,7 +48,6 @@ func (r *Runner) confirmStart(ctx context.Context, n Name) bool {
 	if err != nil {
 		return false
 	}
-	defer p.Close()
 	lease, err := p.ReportOrder(ctx, n.ID, wire.OrderReport{State: wire.OrderRunning})
 	if err != nil || lease.LeaseS <= 0 {
 		return false

@@ -42,12 +42,11 @@ const (
 	maxLogged = 1000
 )
 
-// Plane is a connection to the plane. It presents the machine's credential.
+// Plane is a client for the plane. It presents the machine's credential.
 type Plane interface {
 	ClaimOrder(ctx context.Context, c wire.OrderClaim) (*wire.OrderOffer, error)
 	RenewOrder(ctx context.Context, id string) (*wire.OrderLease, error)
 	ReportOrder(ctx context.Context, id string, r wire.OrderReport) (*wire.OrderLease, error)
-	Close()
 }
 
 // rejected reports whether the plane will never accept the request, for example because it does not know
@@ -242,7 +241,6 @@ func (r *Runner) step(ctx context.Context) (running bool) {
 	checks := r.checks.Load()
 	p, err := r.Dial()
 	if err == nil {
-		defer p.Close()
 		err = r.exchange(ctx, p)
 	}
 	if ctx.Err() != nil {

@@ -26,8 +26,6 @@ type recorder struct {
 	checkInS float64 // the answer to a result
 }
 
-func (p *recorder) Close() {}
-
 func (p *recorder) note(format string, args ...any) error {
 	p.mu.Lock()
 	defer p.mu.Unlock()

@@ -37,8 +37,6 @@ type honestPlane struct {
 	works  bool // the network delivers everything at once
 }
 
-func (p *honestPlane) Close() {}
-
 func (p *honestPlane) find(id string) *order.Order {
 	for _, o := range p.orders {
 		if o.ID == id {
@@ -214,7 +212,6 @@ type hostilePlane struct {
 	stops  []wire.SealedStop
 }
 
-func (p *hostilePlane) Close()        {}
 func (p *hostilePlane) checked() bool { return true }
 
 func (p *hostilePlane) ClaimOrder(context.Context, wire.OrderClaim) (*wire.OrderOffer, error) {

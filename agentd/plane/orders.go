@@ -3,7 +3,10 @@ package plane
 import (
 	"context"
 	"encoding/json"
+	"errors"
+	"net/http/httptrace"
 	"strings"
+	"sync/atomic"
 	"time"
 
 	"fleet.example/fleet/agentd/credential"
@@ -46,7 +49,15 @@ func (o Orders) send(ctx context.Context, path, id string, body, into any) error
 			return err
 		}
 	}
-	return o.post(ctx, strings.Replace(path, "{id}", id, 1), o.Credential, "", b, into)
+	path = strings.Replace(path, "{id}", id, 1)
+	var reused atomic.Bool
+	traced := httptrace.WithClientTrace(ctx, &httptrace.ClientTrace{GotConn: func(c httptrace.GotConnInfo) { reused.Store(c.Reused) }})
+	err := o.post(traced, path, o.Credential, "", b, into)
+	// A NAT may have forgotten the kept connection, and the next check can be an hour away.
+	if errors.As(err, new(*networkError)) && reused.Load() && ctx.Err() == nil {
+		return o.post(ctx, path, o.Credential, "", b, into)
+	}
+	return err
 }
 
 // Rejected reports whether the plane will never accept this request, for example because it does not

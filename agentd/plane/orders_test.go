@@ -5,6 +5,7 @@ import (
 	"encoding/json"
 	"errors"
 	"net/http"
+	"sync/atomic"
 	"testing"
 
 	"fleet.example/fleet/contrib/test/fakeplane"
@@ -39,5 +40,29 @@ func TestUnknownOrderIsRejected(t *testing.T) {
 	o.Credential.Machine = wire.NewMachineID()
 	if _, err := o.ReportOrder(t.Context(), "a", wire.OrderReport{}); !errors.As(err, &r) || r.Rejected() {
 		t.Errorf("a refused credential looks like an unknown order: %v", err)
+	}
+}
+
+func TestRequestOnDeadKeptConnectionIsRepeatedOnce(t *testing.T) {
+	p, doc := fakeplane.Start(t)
+	o := Orders{connect(t, p), cred(doc)}
+	var requests, cuts atomic.Int32
+	p.Answer = func(w http.ResponseWriter, r *http.Request) bool {
+		requests.Add(1)
+		if cuts.Add(-1) >= 0 {
+			w.Header().Set("Content-Length", "100") // net/http itself repeats no request whose answer has begun
+		}
+		w.Write([]byte("{}"))
+		return true
+	}
+	for _, c := range []struct {
+		cuts, requests int32
+		fails          bool
+	}{{0, 1, false}, {1, 2, false}, {2, 2, true}, {1, 1, true}} { // the last request begins on a new connection
+		cuts.Store(c.cuts)
+		requests.Store(0)
+		if _, err := o.RenewOrder(t.Context(), "a"); (err != nil) != c.fails || requests.Load() != c.requests {
+			t.Errorf("%+v: %d requests, %v", c, requests.Load(), err)
+		}
 	}
 }

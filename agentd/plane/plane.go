@@ -94,7 +94,7 @@ func transport(p credential.Plane, via proxy.Setting) (*http.Transport, error) {
 		ResponseHeaderTimeout:  answerTimeout,
 		MaxIdleConns:           2,
 		MaxIdleConnsPerHost:    1,
-		MaxConnsPerHost:        2,
+		MaxConnsPerHost:        3, // a check, the work that follows it, and a request about orders
 		MaxResponseHeaderBytes: 16 << 10,
 		WriteBufferSize:        2 << 10,
 		ReadBufferSize:         2 << 10,

@@ -91,6 +91,8 @@ type API struct {
 	quota    quota
 	slots    slots
 	ownURL   func(string) bool // a.isOwnURL, cached to avoid allocating a method value on every check
+
+	queueReads chan struct{} // has an element for each check that reads a queue
 }
 
 // New returns an API.
@@ -110,7 +112,7 @@ func New(c Config) *API {
 	if c.CertificateLife == 0 {
 		c.CertificateLife = CertificateLife
 	}
-	a := &API{Config: c}
+	a := &API{Config: c, queueReads: make(chan struct{}, maxQueueReads)}
 	a.nonces = login.Verifier{URL: c.URL, URLs: a.ownURLs, Now: c.Now}
 	if c.Member != nil {
 		a.nonces.Key = c.Member.Board.Key("nonces")

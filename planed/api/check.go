@@ -93,6 +93,7 @@ func (a *API) check(c *call) error {
 	}
 	a.metrics.skewed(check.Mark.Clock, now)
 
+	did.Orders = did.Orders && a.announcesOrder(c.ctx(), id, now)
 	stamp := a.stampOf(now)
 	if did.Interval != 0 {
 		stamp = a.ownStamp(*stamp, did.Interval, by)

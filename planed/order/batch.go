@@ -26,7 +26,13 @@ const (
 	Soon = wire.MinNextS * time.Second
 	// InvitedFor is how long a machine is invited after it has claimed or ended an order of a small batch.
 	InvitedFor = 2 * time.Minute
+	// QuickStep is how long the waiting machines of a batch keep asking for a place after one was taken.
+	QuickStep = time.Minute
 )
+
+// InvitedAgainIn returns how long a machine waits before it asks for a further order, if its last one was this long ago.
+// A person who works on a machine sends most orders soon after the one before.
+func InvitedAgainIn(sinceLast time.Duration) time.Duration { return max(Soon, sinceLast/10) }
 
 // Batch is what the plane knows about the orders that one person has submitted under one ID. Stores keep it in this
 // JSON format.
@@ -53,6 +59,7 @@ type Batch struct {
 	Holds     []Hold  `json:"holds,omitempty"`
 	Succeeded int     `json:"succeeded,omitempty"`
 	Failed    int     `json:"failed,omitempty"`
+	Slow      bool    `json:"slow,omitempty"` // some orders have succeeded, and none within QuickStep
 
 	Kind string `json:"kind,omitempty"` // see wire.BatchAbout
 	// The next four fields are kept only for a release. The first two repeat those of the batch's wire.BatchAbout.
@@ -104,6 +111,19 @@ func (b *Batch) SeesAll(by machine.By) bool { return by.ManagesAll() || b.Submit
 // Small reports whether the batch's machines are invited to ask again soon.
 func (b *Batch) Small() bool { return b.Size <= SmallBatch }
 
+// Lively reports whether a place is likely to become free within QuickStep, so that waiting machines should keep asking.
+// Otherwise their checks tell them of a free place, and waiting costs them nothing (R45).
+func (b *Batch) Lively(now time.Time) bool {
+	last := b.SubmittedAt
+	for _, p := range b.Flight {
+		last = Later(last, time.UnixMilli(p.Heard))
+	}
+	for _, h := range b.Holds {
+		last = Later(last, h.EndedAt)
+	}
+	return !b.Slow && now.Sub(last).Abs() < QuickStep
+}
+
 // Accepts returns an error unless the submission can add orders to the batch.
 func (b *Batch) Accepts(s *wire.BatchSubmission) error {
 	switch {
@@ -140,6 +160,7 @@ func (b *Batch) beginRound(round int) {
 	b.Closed, b.ClosedBy = "", ""
 	b.ClosedAt = time.Time{}
 	b.Succeeded, b.Failed = 0, 0
+	b.Slow = false
 	for i, p := range b.Flight {
 		b.Flight[i].Excused = p.Excused || p.SilentAt != 0
 	}
@@ -220,6 +241,7 @@ func (b *Batch) free(number uint64) {
 func (b *Batch) count(o *Order, now time.Time) []audit.Event {
 	switch {
 	case o.Succeeded():
+		b.Slow = (b.Slow || b.Succeeded == 0) && o.EndedAt.Sub(o.ClaimedAt) >= QuickStep
 		b.Succeeded++
 		return nil
 	case o.State == wire.OrderWaiting, o.State == wire.OrderCancelled, o.State == wire.OrderExpired:

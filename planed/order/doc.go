@@ -60,9 +60,13 @@
 //
 // # Asking for a place
 //
-// A machine that waits for a place asks again when the plane tells it to. Every two seconds, as many machines ask as the
-// batch has places, but at least 10 and at most 100 for each replica. A free place is therefore soon taken, however large
-// the batch is.
+// While a batch is lively (see Batch.Lively), a machine that waits for a place asks again when the plane tells it to. Every
+// two seconds, as many machines ask as the batch has places, but at least 10 and at most 100 for each replica. A free
+// place is therefore soon taken, however large the batch is.
+//
+// At other times, and with an interval of its own, a waiting machine only checks. The answer announces an order only if
+// a claim would get or change something, so waiting costs the machine nothing (R45). An announcement too many is
+// harmless, and the plane makes one whenever it cannot tell.
 //
 // Pacing counts a failure if a person deletes a machine that is awaited. If a machine with a pending shutdown still
 // checks in from its old boot after 20 minutes, the shutdown was cancelled. In a batch without pacing, a machine that

@@ -38,17 +38,25 @@ type Lines struct {
 	swept time.Time
 }
 
-// Join puts a machine into the line for its first order that waits only for a place, and returns when it should ask
-// again. It returns Every if there is no such order, or if the line is full.
+// Join puts a machine into the line for its first order that waits only for a place in a lively batch, and returns when
+// it should ask again. It returns Every if there is no such order, or if the line is full.
 func (l *Lines) Join(queue []Entry, c Claim, now time.Time) time.Duration {
+	if e := nextInLine(queue, c, now); e != nil {
+		return l.join(e, now)
+	}
+	return Every
+}
+
+// nextInLine returns the first order that waits only for a place in a lively batch, or nil.
+func nextInLine(queue []Entry, c Claim, now time.Time) *Entry {
 	for i := range queue {
 		e := &queue[i]
 		paced := e.Gate == wire.OrderWaitsCanary || e.Gate == wire.OrderWaitsPlace
-		if paced && e.ready(c, now) && !behind(queue, e, now) {
-			return l.join(e, now)
+		if paced && e.Lively && e.ready(c, now) && !behind(queue, e, now) {
+			return e
 		}
 	}
-	return Every
+	return nil
 }
 
 func (l *Lines) join(e *Entry, now time.Time) time.Duration {

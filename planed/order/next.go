@@ -112,10 +112,10 @@ func Next(queue []Entry, c Claim, now time.Time) int {
 	return -1
 }
 
-// Waiting reports whether the answer to the machine's next check should announce an order. Waiting does
-// not know which sessions are running, so the machine may still get nothing when it asks for the order.
+// Waiting reports whether the machine's checks must look at its queue, because it may have an order to announce. Waiting
+// does not know which sessions are running.
 //
-// A guarded order is always announced, because time and other machines decide when it can start, and neither changes
+// That is always so for a guarded order, because time and other machines decide when it can start, and neither changes
 // this machine's queue.
 func Waiting(queue []Entry) bool {
 	c := Claim{Idle: true, soon: true}
@@ -131,6 +131,22 @@ func Waiting(queue []Entry) bool {
 	return Next(queue, c, time.Time{}) >= 0
 }
 
+// LikelyClaim returns the claim that the machine would send if it asked now, as far as its queue tells.
+func LikelyClaim(queue []Entry) Claim {
+	c := Claim{Idle: true, Holds: Holds(queue)}
+	for i := range queue {
+		if queue[i].Claimed {
+			c.Have = append(c.Have, queue[i].ID)
+		}
+	}
+	return c
+}
+
+// AwaitsPlace reports whether the machine should keep asking by itself, because one of its orders may soon get a place.
+func AwaitsPlace(queue []Entry, c Claim, now time.Time) bool {
+	return Invites(queue, c, now) || nextInLine(queue, c, now) != nil
+}
+
 // RetryIn returns how long the machine should wait before it asks for an order again.
 func RetryIn(queue []Entry, now time.Time) time.Duration {
 	wait := Every
@@ -143,12 +159,12 @@ func RetryIn(queue []Entry, now time.Time) time.Duration {
 	return wait
 }
 
-// Invites reports whether the machine should ask again after Soon, because an order of a small batch waits only for
-// its pacing or for its turn.
+// Invites reports whether the machine should ask again after Soon, because an order of a small, lively batch waits only
+// for its pacing or for its turn.
 func Invites(queue []Entry, c Claim, now time.Time) bool {
 	for i := range queue {
 		e := &queue[i]
-		if !e.Small || !e.ready(c, now) {
+		if !e.Small || !e.Lively || !e.ready(c, now) {
 			continue
 		}
 		if e.Gate != "" || e.Terms.InTurn && behind(queue, e, now) {

@@ -19,6 +19,7 @@ func ruledQueue(list string) []Entry {
 		e.Terms.InTurn = slices.Contains(words, "turn")
 		e.Terms.Repair = slices.Contains(words, "repair")
 		e.Small = slices.Contains(words, "small")
+		e.Lively = !slices.Contains(words, "slow")
 		if slices.Contains(words, "tonight") {
 			e.Terms.NotBefore = now.Add(time.Minute)
 		}
@@ -71,6 +72,7 @@ func TestNextFollowsTurnsRepairsAndPacing(t *testing.T) {
 func TestOnlyPacingAndTurnOfSmallBatchInvite(t *testing.T) {
 	for list, want := range map[string]bool{
 		"small paced": true, "claimed,small turn": true,
+		"small slow paced": false, "claimed,small slow turn": false,
 		"paced": false, "claimed,turn": false, "small paced tonight": false, "small paced back": false, "claimed small turn": false,
 	} {
 		q := ruledQueue(list)

@@ -32,6 +32,7 @@ type Entry struct {
 	Gate   string // see Batch.Gate
 	Closed bool   // the batch is closed
 	Small  bool   // see Batch.Small
+	Lively bool   // see Batch.Lively
 	Seats  int    // see Batch.Seats
 	Merit  Merit  // see Batch.Merit
 	// Arrange sets the last two fields.

@@ -127,6 +127,9 @@ type Orders interface {
 	// submitting token or key was removed, and whether the machine has changed owners. In each case, it cancels the
 	// order and tries the next one. A claim that changes nothing needs no write transaction.
 	ClaimOrder(ctx context.Context, r MachineRequest, c order.Claim) (OrderOffer, error)
+	// ShouldClaim reports whether a check that has found Checked.Orders should announce an order: a claim would get or change
+	// something, or the machine would be told to ask again within a minute. It only reads.
+	ShouldClaim(ctx context.Context, machine string, now time.Time) (bool, error)
 	// ReportOrder applies a report. A nil report only confirms that the machine still holds the order.
 	ReportOrder(ctx context.Context, r MachineRequest, id string, report *wire.OrderReport) (OrderReported, error)
 	// Releases returns what the plane knows of releases. That includes orders which the person may not see otherwise.

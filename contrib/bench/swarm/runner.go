@@ -61,7 +61,7 @@ func (s *Swarm) newRunner(ctx context.Context, m *Machine, loop *check.Loop) *or
 			}),
 		},
 		Dial: func() (order.Plane, error) {
-			plane, cred, err := loop.Connect()
+			plane, cred, err := loop.Share()
 			if err != nil {
 				return nil, err
 			}

@@ -55,17 +55,15 @@ func BenchmarkOrderStart(b *testing.B) {
 }
 
 // BenchmarkFurtherOrder measures the longest time until a further order starts on a machine without SSH. The orders
-// follow the end of the previous one after pauses of up to two minutes. One iteration takes three minutes.
+// follow the end of the previous one after pauses of up to 20 seconds, after which the machine asks less often.
 func BenchmarkFurtherOrder(b *testing.B) {
 	w := defaultWorld(b)
 	w.agentd = withoutBlockers(b, bin)
-	a := w.agentForOrders("box")
-	w.must("fleet", "host", "audience", "box", w.must(w.agentd, "id", "--audience", "--data", a.data, "--runtime", a.run))
-	w.must("fleet", "wait", "box", "--for", "ready")
+	w.readyForOrders("box")
 	w.must("fleet", "run", "box", "--sign-key", w.key, "--", "true")
 	var longest time.Duration
 	for b.Loop() {
-		for _, pauseMS := range []time.Duration{0, 300, 1100, 2100, 4700, 9000, 20500, 112000} {
+		for _, pauseMS := range []time.Duration{0, 300, 1100, 2100, 4700, 9000, 19000} {
 			time.Sleep(pauseMS * time.Millisecond)
 			mark := filepath.Join(b.TempDir(), "started")
 			submitted := time.Now()
@@ -79,4 +77,12 @@ func BenchmarkFurtherOrder(b *testing.B) {
 	}
 	b.ReportMetric(0, "ns/op")
 	b.ReportMetric(longest.Seconds(), "max-s-after-submit")
+}
+
+// readyForOrders starts a machine to which fleet can send orders without SSH.
+func (w *world) readyForOrders(name string) *agent {
+	a := w.agentForOrders(name)
+	w.must("fleet", "host", "audience", name, w.must(w.agentd, "id", "--audience", "--data", a.data, "--runtime", a.run))
+	w.must("fleet", "wait", name, "--for", "ready")
+	return a
 }

@@ -3,6 +3,7 @@ package moving_test
 import (
 	"io"
 	"net"
+	"os"
 	"slices"
 	"sync"
 	"syscall"
@@ -59,6 +60,41 @@ func BenchmarkIdleTraffic(b *testing.B) {
 		b.Log(name, all)
 		b.ReportMetric(float64(slices.Min(all)), name+"-least-B/check")
 		b.ReportMetric(float64(sum)/float64(len(all))*checksPerMonth/1e6, name+"-MB/month")
+	}
+}
+
+// BenchmarkWaitingTraffic compares the IP bytes of machines that wait with those of one at rest, at the default interval.
+// One iteration takes 30 seconds. The count begins as soon as the order is submitted.
+func BenchmarkWaitingTraffic(b *testing.B) {
+	meters := map[string]*meter{}
+	before := map[string]int{}
+	for _, name := range []string{"canary", "window", "rest"} { // the first ones are counted for a little longer
+		w := defaultWorld(b)
+		w.agentd = withoutBlockers(b, bin)
+		m := w.meter(5 * time.Second)
+		box := w.readyForOrders("box")
+		detach := []string{"run", "--all", "--sign-key", w.key, "--detach"}
+		switch name {
+		case "window":
+			w.must("fleet", append(detach, "--not-before", "20h", "--", "true")...)
+		case "canary": // the canary's own traffic must not count, so it goes silent, and the batch pauses after five minutes
+			canary := w.readyForOrders("canary")
+			box.process.cmd.Process.Signal(syscall.SIGSTOP)
+			started := b.TempDir() + "/started"
+			w.must("fleet", append(detach, "--canary", "1", "--", "sh", "-c", `touch "$0"; sleep 5`, started)...)
+			w.poll("the start of the canary", func() error { _, err := os.Stat(started); return err })
+			canary.process.end(syscall.SIGKILL)
+			box.process.cmd.Process.Signal(syscall.SIGCONT)
+		}
+		meters[name] = m
+		before[name] = m.total()
+	}
+	for b.Loop() {
+		time.Sleep(30 * time.Second)
+	}
+	b.ReportMetric(0, "ns/op")
+	for name, m := range meters {
+		b.ReportMetric(float64(m.total()-before[name]), name+"-B")
 	}
 }
 
@@ -197,10 +233,7 @@ func (m *meter) noteActivity() {
 	if silent < m.quiet {
 		return
 	}
-	total := m.closed
-	for near, far := range m.open {
-		total += max(ipBytes(near), ipBytes(far))
-	}
+	total := m.totalLocked()
 	if m.before > 0 {
 		select {
 		case m.costs <- total - m.before:
@@ -208,6 +241,21 @@ func (m *meter) noteActivity() {
 		}
 	}
 	m.before = total
+}
+
+// total returns the bytes of all connections so far.
+func (m *meter) total() int {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	return m.totalLocked()
+}
+
+func (m *meter) totalLocked() int {
+	total := m.closed
+	for near, far := range m.open {
+		total += max(ipBytes(near), ipBytes(far))
+	}
+	return total
 }
 
 // next returns the cost of the oldest check that it has not returned yet.

@@ -208,6 +208,7 @@ func (b *book) pacedQueue(machine string, now time.Time) ([]order.Entry, error) 
 			return nil, err
 		}
 		e.Small = batch.Small()
+		e.Lively = batch.Lively(now)
 		e.Merit = batch.Merit()
 		e.Seats = batch.Seats()
 		e.Closed = batch.Closed != ""

@@ -53,34 +53,72 @@ func (s *Ledger) emptyClaim(t Reader, req store.MachineRequest, c order.Claim) (
 	if err != nil {
 		return 0, err
 	}
-	asked, err := recalled(t, req.Machine)
-	if err != nil {
+	work, err := b.claimHasWork(req.Machine, queue, c, req.At)
+	if work || err != nil {
 		return 0, err
 	}
-	work := len(asked) > 0 || len(b.stale()) > 0 || order.Next(queue, c, req.At) >= 0 || len(order.Remember(queue, c.Holds)) > 0 ||
-		slices.ContainsFunc(queue, func(e order.Entry) bool { return untidy(&e, c, req.At) || e.Terms.Stop == wire.StopSent })
-	if work {
-		return 0, nil
+	return s.nextClaim(t, queue, req, c)
+}
+
+// claimHasWork reports whether a claim would get or change something.
+func (b *book) claimHasWork(machine string, queue []order.Entry, c order.Claim, now time.Time) (bool, error) {
+	asked, err := recalled(b, machine)
+	work := len(asked) > 0 || len(b.stale()) > 0 || order.Next(queue, c, now) >= 0 || len(order.Remember(queue, c.Holds)) > 0 ||
+		slices.ContainsFunc(queue, func(e order.Entry) bool { return untidy(&e, c, now) || e.Terms.Stop == wire.StopSent })
+	return work, err
+}
+
+// ShouldClaim implements store.Orders.
+func (s *Ledger) ShouldClaim(ctx context.Context, machine string, now time.Time) (bool, error) {
+	return Result(ctx, s.backend.ViewMachine, func(t Reader) (bool, error) {
+		b := s.readBook(t)
+		queue, err := b.pacedQueue(machine, now)
+		if err != nil {
+			return false, err
+		}
+		c := order.LikelyClaim(queue)
+		work, err := b.claimHasWork(machine, queue, c, now)
+		if work || err != nil || order.RetryIn(queue, now) < time.Minute { // the answer to the claim names the exact time
+			return true, err
+		}
+		return pollsForPlace(t, machine, queue, c, now)
+	})
+}
+
+// pollsForPlace reports whether the machine should ask for a place between its checks. A machine with an interval of its
+// own never does, because a person has chosen to spare its link.
+func pollsForPlace(t Reader, machine string, queue []order.Entry, c order.Claim, now time.Time) (bool, error) {
+	if !order.AwaitsPlace(queue, c, now) {
+		return false, nil
 	}
-	return s.nextClaim(t, queue, req, c), nil
+	rows, err := t.Machines([]string{machine})
+	return rows[machine] != nil && rows[machine].Told.Interval == 0, err
 }
 
 // nextClaim returns how long the machine should wait before it asks again.
-func (s *Ledger) nextClaim(t Reader, queue []order.Entry, req store.MachineRequest, c order.Claim) time.Duration {
-	if order.Invites(queue, c, req.At) || invitedAt(t.Get(Invited, []byte(req.Machine)), req.At) {
-		return order.Soon
+func (s *Ledger) nextClaim(t Reader, queue []order.Entry, req store.MachineRequest, c order.Claim) (time.Duration, error) {
+	polls, err := pollsForPlace(t, req.Machine, queue, c, req.At)
+	if err != nil || polls && order.Invites(queue, c, req.At) {
+		return order.Soon, err
 	}
-	return max(order.Soon, min(order.RetryIn(queue, req.At), s.lines.Join(queue, c, req.At)))
+	next := min(order.RetryIn(queue, req.At), invitedIn(t.Get(Invited, []byte(req.Machine)), req.At))
+	if polls {
+		next = min(next, s.lines.Join(queue, c, req.At))
+	}
+	return max(order.Soon, next), nil
 }
 
-// invitedAt reports whether a value from the table Invited is in effect. One that is too far ahead is not, because the
-// clock was set back.
-func invitedAt(value []byte, now time.Time) bool {
+// invitedIn returns when a value from the table Invited lets the machine ask again, or order.Every if it is not in effect.
+// One that is too far ahead is not, because the clock was set back.
+func invitedIn(value []byte, now time.Time) time.Duration {
 	if len(value) != 8 {
-		return false
+		return order.Every
 	}
 	left := time.UnixMilli(int64(binary.BigEndian.Uint64(value))).Sub(now)
-	return left > 0 && left <= 2*order.InvitedFor
+	if left <= 0 || left > 2*order.InvitedFor {
+		return order.Every
+	}
+	return order.InvitedAgainIn(order.InvitedFor - left)
 }
 
 // invite lets the order's machine ask often for a while, if the order belongs to a small batch.
@@ -182,7 +220,9 @@ func (s *Ledger) claimOrder(t *tx, r *machine.Row, req store.MachineRequest, c o
 		c.Have = append(slices.Clone(c.Have), out.Order.ID)
 	}
 	out.More = len(out.Stops) > 0 || order.Next(queue, c, req.At) >= 0
-	out.Next = s.nextClaim(t, queue, req, c)
+	if out.Next, err = s.nextClaim(t, queue, req, c); err != nil {
+		return err
+	}
 	var dropped bool
 	if out.Recalls, dropped, err = t.recalls(r.ID, c); err != nil {
 		return err

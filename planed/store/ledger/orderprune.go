@@ -113,7 +113,7 @@ func (t *tx) dropInvitations(now time.Time) (int, error) {
 		if len(over) == perGroup {
 			return errEnough
 		}
-		if !invitedAt(v, now) {
+		if invitedIn(v, now) == order.Every {
 			over = append(over, bytes.Clone(k))
 		}
 		return nil

@@ -18,7 +18,7 @@ import (
 // Queued summarizes a machine's order queue, so that the store can answer a check without reading the queue.
 type Queued struct {
 	Waiting, Claimed uint16
-	Announce         bool // tell the machine at its next check that an order is waiting
+	Announce         bool // see order.Waiting
 }
 
 // QueuedOf summarizes a machine's queue.

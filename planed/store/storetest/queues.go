@@ -139,13 +139,19 @@ func smallBatchInvitesMachine(t *testing.T, f Fixture) {
 	until := r.now.Add(order.InvitedFor)
 	req := b.request(r.now)
 	req.Gap = machine.Floor
+	claims := 0
 	for req.At.Before(until) {
+		wait := order.InvitedAgainIn(req.At.Sub(r.now)).Truncate(time.Millisecond)
 		for range 2 { // twice as often as the plane allows, which would use up the credit without a refund
-			if offer, err := r.s.ClaimOrder(t.Context(), req, order.Claim{Idle: true}); err != nil || offer.Next != order.Soon {
+			if offer, err := r.s.ClaimOrder(t.Context(), req, order.Claim{Idle: true}); err != nil || offer.Next.Truncate(time.Millisecond) != wait {
 				t.Fatalf("after %s: %+v, %v", req.At.Sub(r.now), offer, err)
 			}
 		}
-		req.At = req.At.Add(order.Soon)
+		req.At = req.At.Add(wait)
+		claims++
+	}
+	if claims < 20 || claims > 30 {
+		t.Errorf("the machine is invited %d times", claims)
 	}
 	r.now = until
 	if next := r.offer(b, order.Claim{Idle: true}).Next; next != order.Every {

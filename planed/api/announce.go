@@ -1,0 +1,43 @@
+package api
+
+import (
+	"context"
+	"time"
+)
+
+const (
+	// announceWithin is how long a check waits for the store's word on a machine's queue (R17).
+	announceWithin = time.Second
+	// maxQueueReads limits how many checks read a queue at once.
+	maxQueueReads = 64
+)
+
+// announcesOrder reports whether the answer to a check should make a machine with waiting orders claim. If the store does
+// not tell in time, it returns true, because a needless claim costs only a request.
+func (a *API) announcesOrder(ctx context.Context, machine string, now time.Time) bool {
+	select {
+	case a.queueReads <- struct{}{}:
+	default:
+		return true
+	}
+	ctx, cancel := context.WithTimeout(ctx, announceWithin)
+	defer cancel()
+	answer := make(chan bool, 1)
+	// A read of plane.db cannot be interrupted, so it can outlast the check. Closing the store waits for it.
+	go func() {
+		announces := true
+		defer func() {
+			recover() // a damaged page panics; the machine's claim meets the same page, and its handler logs that
+			<-a.queueReads
+			answer <- announces
+		}()
+		should, err := a.Store.ShouldClaim(ctx, machine, now)
+		announces = should || err != nil
+	}()
+	select {
+	case announces := <-answer:
+		return announces
+	case <-ctx.Done():
+		return true
+	}
+}

@@ -1,0 +1,93 @@
+package storetest
+
+import (
+	"testing"
+	"time"
+
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/text/naming"
+	"fleet.example/fleet/planed/order"
+	"fleet.example/fleet/planed/store"
+)
+
+// wantAnnounced checks whether the answer to a check would announce an order.
+func (r *rollout) wantAnnounced(b *Box, want bool) {
+	r.Helper()
+	should, err := r.s.ShouldClaim(r.Context(), b.ID, r.now)
+	if got := r.tell(b).Orders && should; err != nil || got != want {
+		r.Fatalf("after %s, a check announces an order: %v, %v", r.now.Sub(Base), got, err)
+	}
+}
+
+// wantPolls checks whether a claim gets nothing, and makes the machine ask again by itself.
+func (r *rollout) wantPolls(b *Box, want bool) {
+	r.Helper()
+	offer := r.offer(b, order.Claim{Idle: true})
+	if offer.Order != nil || (offer.Next < time.Minute) != want {
+		r.Fatalf("after %s, a claim gets %+v", r.now.Sub(Base), offer)
+	}
+}
+
+func machineThatWaitsLongOnlyChecks(t *testing.T, f Fixture) { // R45
+	r := newRollout(t, f, 4, wire.Pacing{Parallel: 1})
+	b := r.boxes
+	r.submit(0, b...)
+	r.gets(b[0], "up")
+	r.wantAnnounced(b[1], true)
+	r.wantPolls(b[1], true)
+
+	r.now = r.now.Add(order.QuickStep)
+	r.wantAnnounced(b[1], false)
+	r.wantPolls(b[1], false)
+
+	r.exits(b[0], "up", 0)
+	r.wantAnnounced(b[1], true)
+	r.gets(b[1], "up")
+	r.wantAnnounced(b[2], false) // the first step was slow
+	r.wantPolls(b[2], false)
+
+	r.exits(b[1], "up", 0)
+	r.gets(b[2], "up")
+	r.wantAnnounced(b[3], true) // the second step was quick
+	r.wantPolls(b[3], true)
+
+	r.now = r.now.Add(order.Lease + time.Second)
+	r.wantAnnounced(b[3], true) // the claim records that a machine is silent
+}
+
+func orderForLaterIsAnnouncedInItsLastMinute(t *testing.T, f Fixture) { // R45
+	r := newRollout(t, f, 1, wire.Pacing{})
+	b := r.boxes[0]
+	r.single(b, "night", Owner, func(o *wire.OrderSubmission) { o.NotBefore.Time = Base.Add(time.Hour) })
+	r.wantAnnounced(b, false)
+	r.now = Base.Add(time.Hour - 30*time.Second)
+	r.wantAnnounced(b, true)
+	r.wantPolls(b, true)
+	r.now = Base.Add(2 * time.Hour)
+	r.wantAnnounced(b, true)
+}
+
+func blockedMachineOnlyChecks(t *testing.T, f Fixture) { // R43, R45
+	r := newRollout(t, f, 1, wire.Pacing{})
+	b := r.boxes[0]
+	r.single(b, "plain", Owner, nil)
+	r.wantAnnounced(b, true)
+	r.offer(b, order.Claim{Idle: true, Holds: "disk_floor"})
+	r.wantAnnounced(b, false)
+	r.single(b, "repair", Owner, func(o *wire.OrderSubmission) { o.Repair = true })
+	r.wantAnnounced(b, true)
+}
+
+func machineWithOwnIntervalNeverPolls(t *testing.T, f Fixture) { // R45
+	r := newRollout(t, f, 2, wire.Pacing{Canary: 1})
+	b := r.boxes[1]
+	change := store.LabelChange{Set: map[string]string{naming.IntervalLabel: "10m"}}
+	mustEdit(t, r.s, b.ID, store.Change{Label: &change})
+	r.tell(b)
+	r.submit(0, r.boxes...)
+	r.gets(r.boxes[0], "up")
+	r.wantAnnounced(b, false)
+	r.wantPolls(b, false)
+	r.exits(r.boxes[0], "up", 0)
+	r.wantAnnounced(b, true)
+}
