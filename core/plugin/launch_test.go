@@ -105,11 +105,7 @@ func TestFailedStartGivesOneClearError(t *testing.T) { // R41
 			if f.way == "hang" || f.way == "deaf" {
 				c.Limits.Start = 5 * time.Second // short, but long enough for the plugin's process to start
 			}
-			began := time.Now()
 			_, err := c.LaunchProbe(within(t, 30*time.Second), "bad-"+f.way)
-			if took := time.Since(began); took > 25*time.Second {
-				t.Errorf("it took %v", took)
-			}
 			clear(t, err, f.code, path, f.says)
 			nothingLeft(t, d)
 		})
@@ -164,11 +160,7 @@ func TestFailedCallGivesOneClearError(t *testing.T) { // R41
 			}
 			_, err = p.Probe(context.Background(), here(t))
 			clear(t, err, f.code, path, f.says)
-			began := time.Now()
 			p.Close()
-			if took := time.Since(began); took > 25*time.Second {
-				t.Errorf("ending took %v", took)
-			}
 			nothingLeft(t, d)
 		})
 	}

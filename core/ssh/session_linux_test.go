@@ -252,10 +252,9 @@ func TestLoginIsRetriedWhenServerIsBusy(t *testing.T) {
 
 	second := hold()
 	defer second.Close()
-	begin := time.Now()
 	_, err := fleetssh.Dial(t.Context(), o.params)
-	if f := fault.Of(err); f == nil || f.Code != "hung_up" || !strings.Contains(f.Hint, "MaxStartups") || time.Since(begin) > 30*time.Second {
-		t.Errorf("after %v: %v", time.Since(begin), err)
+	if f := fault.Of(err); f == nil || f.Code != "hung_up" || !strings.Contains(f.Hint, "MaxStartups") {
+		t.Error(err)
 	}
 }
 

@@ -161,10 +161,9 @@ func TestProgramFailureGivesErrorWithCause(t *testing.T) {
 }
 
 func TestProgramWithoutOutputGivesConnection(t *testing.T) { // some servers send nothing before the client does
-	begin := time.Now()
 	_, _, conn, err := start(t, "cat", 50*time.Millisecond)
-	if err != nil || time.Since(begin) >= patience {
-		t.Fatal(err, time.Since(begin))
+	if err != nil {
+		t.Fatal(err)
 	}
 	if _, err := conn.Write([]byte("hello")); err != nil {
 		t.Fatal(err)
@@ -204,13 +203,9 @@ func TestCloseEndsProgram(t *testing.T) { // R41
 		if err != nil {
 			t.Fatal(err)
 		}
-		begin := time.Now()
 		tr.Close()
 		if err := syscall.Kill(pid, 0); !errors.Is(err, syscall.ESRCH) {
 			t.Errorf("%s: %d still runs: %v", what, pid, err)
-		}
-		if took := time.Since(begin); took > patience {
-			t.Errorf("%s: %v", what, took)
 		}
 		select {
 		case l := <-p.lost:

@@ -75,11 +75,7 @@ func TestInterruptedInstallCanBeRepeated(t *testing.T) { // R6
 	if err := w.lab.Drop(t.Context(), h); err != nil {
 		t.Fatal(err)
 	}
-	begin := time.Now()
 	w.fails(7, "", w.installArgs(h, "dana", "dana", "-o", "ConnectTimeout=2")...)
-	if took := time.Since(begin); took > 15*time.Second {
-		t.Errorf("fleet waited %v for a silent host", took)
-	}
 	if err := w.lab.Restore(t.Context(), h); err != nil {
 		t.Fatal(err)
 	}

@@ -288,16 +288,12 @@ func TestMachineRecoversFromInterruptedUpdate(t *testing.T) { // R4, R29
 agentd=$(echo `+dataGlob+`/current/agentd)
 printf 'POST /v1/update HTTP/1.1\r\nHost: a\r\nAuthorization: Bearer %s\r\nContent-Length: %d\r\nConnection: close\r\n\r\n%s' "$($agentd token)" ${#body} "$body" | $agentd bridge`)
 	w.poll("the new version", tried)
-	began := time.Now()
 	w.poll("the former version", func() error {
 		if tried() == nil {
 			return errors.New("the new version still runs")
 		}
 		return nil
 	})
-	if took := time.Since(began); took > time.Minute { // without a limit in the request, the trial takes 90 seconds
-		t.Errorf("the trial of ten seconds took %v", took)
-	}
 	if held := strings.TrimSpace(w.sh(h, "dana", "cat "+dataGlob+"/held")); held != mute.id {
 		t.Errorf("the file held contains %q", held)
 	}

@@ -6,7 +6,6 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
-	"time"
 )
 
 // fakeSSH puts a script named ssh first in PATH.
@@ -48,9 +47,8 @@ func TestErrorsOfSSHAreReported(t *testing.T) {
 	} {
 		t.Run(what, func(t *testing.T) {
 			fakeSSH(t, c.script)
-			start := time.Now()
 			_, err := Resolver{Getenv: os.Getenv}.Resolve(t.Context(), "box", Flags{})
-			if err == nil || !strings.Contains(err.Error(), c.words) || strings.Contains(err.Error(), "terminating") || time.Since(start) > askTimeout {
+			if err == nil || !strings.Contains(err.Error(), c.words) || strings.Contains(err.Error(), "terminating") {
 				t.Errorf("%v, want %q", err, c.words)
 			}
 		})

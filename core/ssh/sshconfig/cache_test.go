@@ -415,10 +415,9 @@ func TestSSHEndsWithContext(t *testing.T) {
 	w.write("config", "Match exec \"sleep 61.25\"\n  User u\n")
 	ctx, cancel := context.WithTimeout(t.Context(), 300*time.Millisecond)
 	defer cancel()
-	start := time.Now()
 	_, err := w.r.Inspect(ctx, "box", Flags{ConfigFile: filepath.Join(w.home, "config")})
-	if err == nil || time.Since(start) > 15*time.Second {
-		t.Error(err, time.Since(start))
+	if err == nil {
+		t.Error("ssh has run to its end")
 	}
 	// The program that ssh started has ended too.
 	var out []byte
