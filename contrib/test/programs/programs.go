@@ -13,8 +13,6 @@ import (
 	"testing"
 )
 
-const commands = "fleet.example/fleet/cmd/"
-
 // Main builds programs in a temporary directory, sets dir to its path and runs the tests.
 // It returns the exit code for TestMain.
 func Main(m *testing.M, dir *string, build func(dir string) error) int {
@@ -30,21 +28,6 @@ func Main(m *testing.M, dir *string, build func(dir string) error) int {
 	}
 	*dir = d
 	return m.Run()
-}
-
-// Build builds programs of cmd/ in dir, with additional flags for go build. The programs ignore a fleet that is
-// installed on this computer.
-func Build(dir string, flags []string, names ...string) error {
-	args := append([]string{"build", "-o", dir + string(filepath.Separator)}, withEmptySystem(flags)...)
-	for _, name := range names {
-		args = append(args, commands+name)
-	}
-	cmd := exec.Command("go", args...)
-	cmd.Env = append(os.Environ(), "CGO_ENABLED=0")
-	if out, err := cmd.CombinedOutput(); err != nil {
-		return fmt.Errorf("cannot build %v: %w: %s", names, err, out)
-	}
-	return nil
 }
 
 // Plugins builds the first-party plugins in dir and writes plugins.lock, as in a version directory on a machine.
