@@ -35,7 +35,7 @@ NO_INLINE = fleet.example/fleet/... net/... crypto/tls crypto/x509/... github.co
             archive/... vendor/golang.org/x/net/... vendor/golang.org/x/text/... vendor/golang.org/x/crypto/cryptobyte golang.org/x/crypto/ssh/...
 SMALL     = $(NO_INLINE:%=-gcflags '%=-l') -ldflags '$(LDFLAGS) -funcalign=16'
 
-.PHONY: help build planed-pkcs11 artifacts demo test test-quick test-portable test-32bit e2e lint bench load fuzz packages install uninstall clean
+.PHONY: help build planed-pkcs11 artifacts demo test test-all test-quick test-portable test-32bit e2e lint bench load fuzz packages install uninstall clean
 
 help: ## list the targets
 	@sed -n 's/^\([a-z0-9-]*\):.*## \(.*\)/  make \1\t\2/p' $(MAKEFILE_LIST) | expand -t 20
@@ -93,10 +93,13 @@ demo: ## run the main job on two hosts of its own, in under two minutes
 	@$(MAKE) --no-print-directory artifact-linux-$(shell $(GO) env GOARCH)
 	contrib/demo/demo.sh
 
-test: ## run every test, in about 25 minutes
-	contrib/test/run.sh
+test: ## run the unit tests, the scripts, the guides and some tests on hosts, in under ten minutes
+	contrib/test/run.sh first
 
-test-quick: ## run the tests that need no hosts and no root, in under two minutes
+test-all: test ## make test, and then the slow tests that it has left
+	contrib/test/run.sh rest
+
+test-quick: ## run the unit tests and the scripts that need no hosts and no root
 	contrib/test/run.sh quick
 
 test-32bit: ## run the agent's unit tests as 32-bit programs; needs linux/amd64

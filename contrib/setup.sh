@@ -34,7 +34,7 @@ esac
 if [ "${2:-}" = --list ]; then echo "$packages"; exit; fi
 if [ "${FLEET_SETUP:-}" = no ]; then exit 0; fi
 
-# Debian has no S3 server. Without one of these, make test skips the tests that need it, and names them.
+# Debian has no S3 server. Without one of these, make test-all skips the tests that need it, and names them.
 install_s3() { # PACKAGE DIRECTORY PROGRAM
   dir=$(cd "${0%/*}/.." && pwd)/.cache/$2
   if [ -x "$dir/bin/$3" ]; then return; fi

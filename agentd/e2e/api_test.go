@@ -20,6 +20,7 @@ import (
 )
 
 func TestNoSecretInArgvEnvironmentOrLog(t *testing.T) { // R1, R31, R39
+	t.Parallel()
 	m, p, doc := installed(t)
 	m.start()
 	p.Await(t, "generation 2", func(s seen) bool { return isCheck(s) && s.Generation == 2 })
@@ -106,6 +107,7 @@ func TestNoSecretInArgvEnvironmentOrLog(t *testing.T) { // R1, R31, R39
 }
 
 func TestEveryPathWithoutTokenGetsSame401(t *testing.T) { // R31
+	t.Parallel()
 	m, p, _ := installed(t)
 	m.start()
 	p.Await(t, "a check", isCheck)
@@ -163,6 +165,7 @@ func TestEveryPathWithoutTokenGetsSame401(t *testing.T) { // R31
 func (m *machine) dialHTTP(ctx context.Context, _, _ string) (net.Conn, error) { return m.Dial(ctx) }
 
 func TestLogsCanBeReadAndFollowed(t *testing.T) {
+	t.Parallel()
 	m, p, _ := installed(t)
 	m.start()
 	p.Await(t, "a check", isCheck)
@@ -200,6 +203,7 @@ func TestLogsCanBeReadAndFollowed(t *testing.T) {
 }
 
 func TestBridgeRelaysToSocket(t *testing.T) { // R32
+	t.Parallel()
 	m, p, _ := installed(t)
 	m.start()
 	p.Await(t, "a check", isCheck)

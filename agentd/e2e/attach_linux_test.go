@@ -17,6 +17,7 @@ import (
 
 // Each client gets the whole output, no matter when it attached. Any client can send input.
 func TestSeveralClientsFollowOneSession(t *testing.T) { // R34
+	t.Parallel()
 	m, _, _ := installed(t)
 	m.start()
 	s, err := m.client().Create(ctx(t), wire.SessionRequest{Argv: []string{"sh", "-c", "echo begun; while read l; do echo got $l; done; exit 7"}, Stdin: true})
@@ -69,6 +70,7 @@ func TestSeveralClientsFollowOneSession(t *testing.T) { // R34
 // A terminal session gets the client's size and its input unchanged, and the input is echoed
 // only once.
 func TestTerminalSession(t *testing.T) { // R34
+	t.Parallel()
 	m, _, _ := installed(t)
 	m.start()
 	var out output
@@ -102,6 +104,7 @@ func TestTerminalSession(t *testing.T) { // R34
 // After a remote command that used a terminal, fleet restores the settings of the local terminal, no matter how the
 // command ended.
 func TestLocalTerminalIsRestored(t *testing.T) { // R34
+	t.Parallel()
 	m, _, _ := installed(t)
 	m.start()
 	outer, tty, err := pty.Open()
@@ -139,6 +142,7 @@ func TestLocalTerminalIsRestored(t *testing.T) { // R34
 }
 
 func TestAttachRepeatsNoTerminalQueryAndLeavesCleanLine(t *testing.T) { // R34
+	t.Parallel()
 	m, _, _ := installed(t)
 	m.start()
 	s, err := m.client().Create(ctx(t), wire.SessionRequest{PTY: &wire.PTY{Term: "xterm", Rows: 24, Cols: 80}, Stdin: true,

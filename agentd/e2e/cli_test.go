@@ -103,6 +103,7 @@ func (t cliTarget) Control(_ context.Context, verb string) (*wire.AgentStatus, e
 }
 
 func TestExecCommand(t *testing.T) { // R33, R34
+	t.Parallel()
 	m, _, _ := installed(t)
 	m.start()
 	env := m.root + "/env"
@@ -137,6 +138,7 @@ func TestExecCommand(t *testing.T) { // R33, R34
 
 // fleet exits even if its output pipe is full and nobody reads it.
 func TestExecEndsWithFullOutputPipe(t *testing.T) { // R34
+	t.Parallel()
 	m, _, _ := installed(t)
 	m.start()
 	read, full, err := os.Pipe()
@@ -170,6 +172,7 @@ func TestExecEndsWithFullOutputPipe(t *testing.T) { // R34
 }
 
 func TestExecAndShellStartInRequestedDirectory(t *testing.T) {
+	t.Parallel()
 	m, _, _ := installed(t)
 	m.start()
 	account, err := user.Current()
@@ -197,6 +200,7 @@ func TestExecAndShellStartInRequestedDirectory(t *testing.T) {
 }
 
 func TestSessionCommands(t *testing.T) { // R34
+	t.Parallel()
 	m, _, _ := installed(t)
 	m.start()
 	out, errOut, exit := m.fleet("", "sessions", "box", "--json")
@@ -243,6 +247,7 @@ func TestSessionCommands(t *testing.T) { // R34
 }
 
 func TestRestartStopAndStartCommands(t *testing.T) { // R29
+	t.Parallel()
 	m, p, _ := installed(t)
 	b, _ := json.Marshal(wire.ServiceRecord{Schema: wire.SchemaService, Manager: "plain",
 		Start: []string{"sh", "-c", fmt.Sprintf("nohup %s/current/agentd run --data %s --runtime %s >/dev/null 2>&1 & echo $! >%s/pid", m.data, m.data, m.run, m.root)}})

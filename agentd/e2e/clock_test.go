@@ -24,6 +24,7 @@ func (m *machine) withProbes() {
 // The machine's clock is a day ahead of or behind the plane's. The plane's certificate is
 // valid at the plane's time.
 func TestClockOffByOneDayOnlyCausesBlocker(t *testing.T) { // R22, R27, R30
+	t.Parallel()
 	for name, ahead := range map[string]time.Duration{"behind": 24 * time.Hour, "ahead": -24 * time.Hour} {
 		t.Run("machine "+name, func(t *testing.T) {
 			t.Parallel()
@@ -65,6 +66,7 @@ func TestClockOffByOneDayOnlyCausesBlocker(t *testing.T) { // R22, R27, R30
 // If the clock is so wrong that the plane's certificate seems invalid, the agent reports
 // that and keeps its credential.
 func TestInvalidCertificateTimeKeepsCredential(t *testing.T) { // R22
+	t.Parallel()
 	p, doc := fakeplane.StartAt(t, 365*24*time.Hour)
 	m := newMachine(t)
 	m.install(doc)

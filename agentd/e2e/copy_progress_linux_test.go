@@ -21,6 +21,7 @@ import (
 // On a terminal, fleet shows the progress of a copy, with the total size for a single file,
 // and removes it at the end.
 func TestCopyShowsProgressOnTerminal(t *testing.T) {
+	t.Parallel()
 	m, _, _ := installed(t)
 	m.start()
 	dir := m.root + "/c"

@@ -14,6 +14,7 @@ import (
 )
 
 func TestCopyCommand(t *testing.T) {
+	t.Parallel()
 	m, _, _ := installed(t)
 	m.start()
 	dir := m.root + "/c"
@@ -74,6 +75,7 @@ func TestCopyCommand(t *testing.T) {
 // Copies to, from and between machines continue after lost connections, and the result is
 // complete.
 func TestCopyContinuesAfterLostConnections(t *testing.T) {
+	t.Parallel()
 	m, _, _ := installed(t)
 	m.start()
 	dir := m.root + "/c"
@@ -122,6 +124,7 @@ func TestCopyContinuesAfterLostConnections(t *testing.T) {
 }
 
 func TestFileListNamesOwners(t *testing.T) {
+	t.Parallel()
 	m, _, _ := installed(t)
 	m.start()
 	if out, errOut, _ := m.fleet("", "file", "ls", "-d", "box:/"); !strings.Contains(out, " root:") {

@@ -19,6 +19,7 @@ import (
 type seen = fakeplane.Seen
 
 func TestInstalledSecretIsReplacedAfterFirstCheck(t *testing.T) { // R1, R20
+	t.Parallel()
 	m, p, doc := installed(t)
 	m.probeWith("while kill -0 $PPID; do sleep 0.1; done") // the probes never finish
 	m.start()
@@ -53,6 +54,7 @@ func TestInstalledSecretIsReplacedAfterFirstCheck(t *testing.T) { // R1, R20
 }
 
 func TestRequestedRotationHappensOnce(t *testing.T) { // R16
+	t.Parallel()
 	m, p, _ := installed(t)
 	m.start()
 	p.Await(t, "generation 2", func(s seen) bool { return isCheck(s) && s.Generation == 2 })
@@ -75,6 +77,7 @@ func TestRequestedRotationHappensOnce(t *testing.T) { // R16
 }
 
 func TestDeletedMachineStopsCheckingUntilReinstalled(t *testing.T) { // R22, R23
+	t.Parallel()
 	m, p, _ := installed(t)
 	p.Lock()
 	p.TestFloorS = 1 // agentd waits six times TestFloorS (6 s) before it confirms a deletion
@@ -116,6 +119,7 @@ func TestDeletedMachineStopsCheckingUntilReinstalled(t *testing.T) { // R22, R23
 }
 
 func TestBadResponsesDoNotChangeCredential(t *testing.T) { // R22
+	t.Parallel()
 	m, p, _ := installed(t)
 	m.start()
 	p.Await(t, "generation 2", func(s seen) bool { return isCheck(s) && s.Generation == 2 })
@@ -182,6 +186,7 @@ func TestBadResponsesDoNotChangeCredential(t *testing.T) { // R22
 }
 
 func TestAgentRecoversFromLostResponses(t *testing.T) { // R19, R22
+	t.Parallel()
 	m, p, doc := installed(t)
 	m.start()
 	p.Await(t, "generation 2", func(s seen) bool { return isCheck(s) && s.Generation == 2 })
@@ -201,6 +206,7 @@ func TestAgentRecoversFromLostResponses(t *testing.T) { // R19, R22
 }
 
 func TestDamagedCredentialIsReportedAndKept(t *testing.T) { // R21
+	t.Parallel()
 	m, p, doc := installed(t)
 	if err := os.WriteFile(m.data+"/credential", []byte(`{"schema":"fleet.machine-se`), 0o600); err != nil {
 		t.Fatal(err)
@@ -220,6 +226,7 @@ func TestDamagedCredentialIsReportedAndKept(t *testing.T) { // R21
 }
 
 func TestInstallNeverReplacesAWorkingCredential(t *testing.T) { // R6
+	t.Parallel()
 	m, p, doc := installed(t)
 	m.start()
 	p.Await(t, "generation 2", func(s seen) bool { return isCheck(s) && s.Generation == 2 })

@@ -63,6 +63,7 @@ func reports(s wire.AgentStatus, code string) bool {
 // The directory has the name of the host's former machine ID, and the home is shared. Only the file `host` then says that
 // the installation belongs to this host.
 func TestAgentStartsWithDamagedHostFile(t *testing.T) { // R20
+	t.Parallel()
 	m, _, _ := installed(t)
 	perHost := m.root + "/fleet-agent/0123456789abcdef"
 	if err := os.Mkdir(filepath.Dir(perHost), 0o700); err != nil {
@@ -89,6 +90,7 @@ func TestAgentStartsWithDamagedHostFile(t *testing.T) { // R20
 
 // fleet removes these files on purpose, so a missing one must stay away.
 func TestDamagedSettingsAreRepairedUnlessMissing(t *testing.T) { // R20
+	t.Parallel()
 	files := map[string]string{
 		"listen": "127.0.0.1:0\n",
 		"held":   strings.Repeat("a", 64) + "\n",
@@ -116,6 +118,7 @@ func TestDamagedSettingsAreRepairedUnlessMissing(t *testing.T) { // R20
 }
 
 func TestServiceScriptIsRepairedUnlessServiceHasChanged(t *testing.T) { // R20
+	t.Parallel()
 	const script = "#!/bin/sh\nexec agentd run\n"
 	for _, name := range []string{"service/fleet-agent.sh", "service/fleet-agent.run"} {
 		m, _, _ := installed(t)
@@ -140,6 +143,7 @@ func TestServiceScriptIsRepairedUnlessServiceHasChanged(t *testing.T) { // R20
 }
 
 func TestDamagedArtifactSignersAreReportedAndNotRestored(t *testing.T) { // R3, R20
+	t.Parallel()
 	eachDamage(t, func(t *testing.T, how string) {
 		m, _, _ := installed(t)
 		keys := string(ssh.MarshalAuthorizedKey(newSigner(t).PublicKey()))
@@ -155,6 +159,7 @@ func TestDamagedArtifactSignersAreReportedAndNotRestored(t *testing.T) { // R3, 
 }
 
 func TestLatchesHoldUnlessMissing(t *testing.T) { // R29
+	t.Parallel()
 	eachDamage(t, func(t *testing.T, how string) {
 		m, _, _ := installed(t)
 		holds := how != "missing"
@@ -178,6 +183,7 @@ func TestLatchesHoldUnlessMissing(t *testing.T) { // R29
 }
 
 func TestRunningAgentWritesDamagedJournalAgain(t *testing.T) { // R38
+	t.Parallel()
 	eachDamage(t, func(t *testing.T, how string) {
 		m, _, _ := installed(t)
 		m.startAndCheck()
@@ -202,6 +208,7 @@ func TestRunningAgentWritesDamagedJournalAgain(t *testing.T) { // R38
 
 // A person who prepares a disk image removes the machine's identity, and the key of its journal must not return.
 func TestJournalOfRemovedInstallationStaysAway(t *testing.T) { // R39
+	t.Parallel()
 	m, _, _ := installed(t)
 	m.startAndCheck()
 	m.waitFor("the journal", func() bool { return m.stored("orders.note") != "" })

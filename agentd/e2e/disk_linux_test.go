@@ -59,6 +59,7 @@ func (m *machine) fill() (free func()) {
 }
 
 func TestFullDiskIsReportedUntilItHasSpace(t *testing.T) { // R21, R29, R30
+	t.Parallel()
 	m := onSmallDisk(t)
 	p, doc := fakeplane.Start(t)
 	m.install(doc)
@@ -100,6 +101,7 @@ func TestFullDiskIsReportedUntilItHasSpace(t *testing.T) { // R21, R29, R30
 }
 
 func TestOutputLargerThanDiskArrivesWithoutLoss(t *testing.T) { // R34
+	t.Parallel()
 	m := onSmallDisk(t)
 	p, doc := fakeplane.Start(t)
 	m.install(doc)
@@ -122,6 +124,7 @@ func TestOutputLargerThanDiskArrivesWithoutLoss(t *testing.T) { // R34
 
 // A command that fills the disk ends normally, and its last output arrives.
 func TestLastOutputArrivesAfterCommandFilledDisk(t *testing.T) { // R34
+	t.Parallel()
 	m := onSmallDisk(t)
 	_, doc := fakeplane.Start(t)
 	m.install(doc)
@@ -144,6 +147,7 @@ func TestLastOutputArrivesAfterCommandFilledDisk(t *testing.T) { // R34
 
 // Old output is deleted fast enough for sessions that follow one another without a pause.
 func TestOldOutputIsDeletedForNewSessions(t *testing.T) { // R34
+	t.Parallel()
 	m := onSmallDisk(t)
 	_, doc := fakeplane.Start(t)
 	m.install(doc)
@@ -158,6 +162,7 @@ func TestOldOutputIsDeletedForNewSessions(t *testing.T) { // R34
 }
 
 func TestWriteToFullDiskKeepsOldFile(t *testing.T) {
+	t.Parallel()
 	m := onSmallDisk(t)
 	_, doc := fakeplane.Start(t)
 	m.install(doc)
@@ -181,6 +186,7 @@ func TestWriteToFullDiskKeepsOldFile(t *testing.T) {
 }
 
 func TestWorkspaceIsRemovedFromFullDisk(t *testing.T) {
+	t.Parallel()
 	m := onSmallDisk(t)
 	_, doc := fakeplane.Start(t)
 	m.install(doc)

@@ -27,6 +27,7 @@ func read(t *testing.T, path string) string {
 }
 
 func TestFileCommands(t *testing.T) {
+	t.Parallel()
 	m, _, _ := installed(t)
 	m.start()
 	dir := m.root + "/files"
@@ -105,6 +106,7 @@ func TestFileCommands(t *testing.T) {
 
 // A large directory is listed completely, and the agent's memory does not grow with it.
 func TestListLargeDirectory(t *testing.T) {
+	t.Parallel()
 	m, _, _ := installed(t)
 	m.start()
 	dir := m.root + "/many"
@@ -131,6 +133,7 @@ func TestListLargeDirectory(t *testing.T) {
 }
 
 func TestReadContinuesAfterLostConnections(t *testing.T) {
+	t.Parallel()
 	m, _, _ := installed(t)
 	m.start()
 	content := make([]byte, 3<<20+17)
@@ -165,6 +168,7 @@ func (w writerFunc) Write(p []byte) (int, error) { return w(p) }
 
 // If a write is interrupted in any way, the file keeps its old content.
 func TestInterruptedWriteKeepsOldFile(t *testing.T) {
+	t.Parallel()
 	m, _, _ := installed(t)
 	m.start()
 	file := m.root + "/config"
@@ -214,6 +218,7 @@ func (r readerFunc) Read(p []byte) (int, error) { return r(p) }
 // For files in /proc and /sys, the system reports a size that differs from the length of their
 // content.
 func TestReadSystemFiles(t *testing.T) {
+	t.Parallel()
 	m, _, _ := installed(t)
 	m.start()
 	for _, name := range []string{"/proc/version", "/sys/kernel/mm/transparent_hugepage/enabled"} {

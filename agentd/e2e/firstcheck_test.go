@@ -8,6 +8,7 @@ import (
 )
 
 func TestIdentitySaysThatFirstCheckIsUnderWay(t *testing.T) { // R5
+	t.Parallel()
 	m, p, _ := installed(t)
 	m.startAndCheck()
 	m.waitFor("the machine's record", func() bool { return m.stored("row.json") != "" })

@@ -18,6 +18,7 @@ import (
 )
 
 func TestForwardToAgentNeedsCallersToken(t *testing.T) { // R24, R31
+	t.Parallel()
 	m, p, _ := installed(t)
 	m.start()
 	p.Await(t, "a check", isCheck)

@@ -64,6 +64,7 @@ func runReverseServer(socket string) int {
 }
 
 func TestForwardPassesHalfClose(t *testing.T) {
+	t.Parallel()
 	m, _, _ := installed(t)
 	m.start()
 	tcp := serveReversed(t, "tcp4", "127.0.0.1:0")
@@ -99,6 +100,7 @@ func TestForwardPassesHalfClose(t *testing.T) {
 }
 
 func TestManyConcurrentForwards(t *testing.T) {
+	t.Parallel()
 	m, _, _ := installed(t)
 	m.start()
 	l := serveReversed(t, "tcp4", "127.0.0.1:0")
@@ -130,6 +132,7 @@ func TestManyConcurrentForwards(t *testing.T) {
 // A forward serves hundreds of connections to a server in a session. When the session ends,
 // the forward and its connections end, and fleet says why.
 func TestForwardEndsWithItsSession(t *testing.T) {
+	t.Parallel()
 	m, _, _ := installed(t)
 	m.start()
 	exe, err := os.Executable()
@@ -201,6 +204,7 @@ func TestForwardEndsWithItsSession(t *testing.T) {
 }
 
 func TestForwardToInvalidTargetFails(t *testing.T) {
+	t.Parallel()
 	m, _, _ := installed(t)
 	m.start()
 	l := serveReversed(t, "tcp4", "127.0.0.1:0")

@@ -26,6 +26,7 @@ import (
 // certificate that is valid for a century. The machine still sends its checks to the plane's own
 // host, and reports the URL that it uses.
 func TestHostilePlaneCannotRedirectChecks(t *testing.T) { // R27
+	t.Parallel()
 	m, p, doc := installed(t)
 	var checks atomic.Int64
 	mutual := httptest.NewUnstartedServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {

@@ -40,6 +40,7 @@ func isFromLaterRun(first seen) func(seen) bool {
 }
 
 func TestOnlyStartRemovesLatch(t *testing.T) { // R11, R12, R29
+	t.Parallel()
 	m, p, _ := installed(t)
 	svc := wire.ServiceRecord{Schema: wire.SchemaService, Scope: "user", Manager: "plain", DataDir: m.data, RuntimeDir: m.run,
 		// The first run of this command only creates the directory "ignored" and starts nothing. This simulates a
@@ -93,6 +94,7 @@ func TestOnlyStartRemovesLatch(t *testing.T) { // R11, R12, R29
 }
 
 func TestStopDuringStartupWorks(t *testing.T) { // R11, R29
+	t.Parallel()
 	m, p, _ := installed(t)
 	// The test holds the data directory's lock, so that the starting agentd has to wait for it. While agentd waits,
 	// it has already checked for the latch, but does not answer requests yet.
@@ -128,6 +130,7 @@ func TestStopDuringStartupWorks(t *testing.T) { // R11, R29
 }
 
 func TestStartUnlessStoppedKeepsLatch(t *testing.T) { // R29
+	t.Parallel()
 	m, _, _ := installed(t)
 	// Simulate a person who stops the agent while it is being started.
 	b, _ := json.Marshal(wire.ServiceRecord{Schema: wire.SchemaService, Manager: "plain",
@@ -146,6 +149,7 @@ func TestStartUnlessStoppedKeepsLatch(t *testing.T) { // R29
 }
 
 func TestStoppedAgentThatStaysUpSendsNoChecks(t *testing.T) { // R29
+	t.Parallel()
 	m, p, _ := installed(t)
 	b, _ := json.Marshal(wire.ServiceRecord{Schema: wire.SchemaService, Manager: "respawn", StayWhenStopped: true})
 	if err := os.WriteFile(m.data+"/service.json", b, 0o600); err != nil {
@@ -171,6 +175,7 @@ func TestStoppedAgentThatStaysUpSendsNoChecks(t *testing.T) { // R29
 }
 
 func TestLastCheckContainsReasonOfStop(t *testing.T) { // R11
+	t.Parallel()
 	for _, reason := range []string{wire.ReasonUpdate, wire.ReasonSignal} {
 		m, p, _ := installed(t)
 		m.start()
@@ -190,6 +195,7 @@ func TestLastCheckContainsReasonOfStop(t *testing.T) { // R11
 }
 
 func TestRestartKeepsProcessAndSessions(t *testing.T) { // R29, R34
+	t.Parallel()
 	m, p, _ := installed(t)
 	m.start()
 	first := p.Await(t, "generation 2", isRotated)
@@ -216,6 +222,7 @@ func TestRestartKeepsProcessAndSessions(t *testing.T) { // R29, R34
 }
 
 func TestSecondAgentIsRefused(t *testing.T) {
+	t.Parallel()
 	m, p, _ := installed(t)
 	m.start()
 	p.Await(t, "a check", isCheck)
@@ -281,6 +288,7 @@ func TestRestartKeepsUmaskAndReapsChildren(t *testing.T) { // R34
 }
 
 func TestConnectionsSucceedDuringRestart(t *testing.T) { // R4, R29
+	t.Parallel()
 	m, p, _ := installed(t)
 	if err := os.WriteFile(m.data+"/listen", []byte("127.0.0.1:0\n"), 0o600); err != nil {
 		t.Fatal(err)

@@ -77,7 +77,7 @@ func newMachine(t testing.TB) *machine {
 		if err := os.Link(filepath.Join(bin, p), m.data+"/v/"+p); err != nil {
 			b, err := os.ReadFile(filepath.Join(bin, p))
 			if err == nil {
-				err = os.WriteFile(m.data+"/v/"+p, b, 0o700)
+				err = programs.WriteExecutable(m.data+"/v/"+p, b)
 			}
 			if err != nil {
 				t.Fatal(err)

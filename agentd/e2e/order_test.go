@@ -141,6 +141,7 @@ func (m *machine) sealed(a order.Address, o *wire.Order, text, signature []byte)
 }
 
 func TestOrderRunsAsSession(t *testing.T) { // R36, R38
+	t.Parallel()
 	m, p, key := withOrders(t)
 	a := m.orderAddress()
 	if id, err := m.client().Identity(ctx(t)); err != nil || id.OrderAudience != a.Audience || id.OrderRecipient != a.Recipient {
@@ -187,6 +188,7 @@ func TestOrderRunsAsSession(t *testing.T) { // R36, R38
 // The plane forges, alters, repeats and redirects orders, before and after agentd is killed and after the
 // journal is lost.
 func TestHostilePlaneStartsOnlyWhatWasSigned(t *testing.T) { // R37, R38
+	t.Parallel()
 	m, p, key := withOrders(t)
 	a := m.orderAddress()
 	ran := m.root + "/ran"
@@ -247,6 +249,7 @@ func TestHostilePlaneStartsOnlyWhatWasSigned(t *testing.T) { // R37, R38
 }
 
 func TestMachineThatWasToldRefusesCancelledOrder(t *testing.T) { // R48
+	t.Parallel()
 	m, p, key := withOrders(t)
 	cancelled := m.signed(p, m.orderAddress(), key, "late", "true", nil)
 	if err := m.client().CancelOrder(ctx(t), "late"); err != nil {
@@ -272,6 +275,7 @@ func (m *machine) awaitSessionOf(t *testing.T, order string) {
 
 // An order that must run alone does not start while a session runs, and no session starts while the order runs.
 func TestNothingRunsBesideOrderThatMustRunAlone(t *testing.T) { // R38
+	t.Parallel()
 	m, p, key := withOrders(t)
 	a := m.orderAddress()
 	s, err := m.client().Create(ctx(t), wire.SessionRequest{Argv: []string{"sleep", "1000"}})

@@ -9,6 +9,7 @@ import (
 )
 
 func TestOrderForCheckoutWithOtherOriginIsRefusedAsFailed(t *testing.T) {
+	t.Parallel()
 	m, p, key := withOrders(t)
 	git := func(dir string, args ...string) {
 		t.Helper()

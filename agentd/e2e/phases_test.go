@@ -10,6 +10,7 @@ import (
 
 	"golang.org/x/crypto/ssh"
 
+	"fleet.example/fleet/contrib/test/programs"
 	"fleet.example/fleet/core/install/artifact"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/system/place"
@@ -95,6 +96,7 @@ func (c change) stop(at time.Time) {
 }
 
 func TestEveryPhaseGetsArgumentsAndVariables(t *testing.T) { // R47
+	t.Parallel()
 	c := newChange(t)
 	says := func(name string) string { return `echo "` + name + ` $1 $COLOUR $(cat) ${PWD##*/}"` }
 	c.send(says("script")+"; exit 7", says("verify"), says("undo"), func(o *wire.Order) {
@@ -106,12 +108,14 @@ func TestEveryPhaseGetsArgumentsAndVariables(t *testing.T) { // R47
 }
 
 func TestTimeLimitEndsWholeScriptBeforeUndo(t *testing.T) { // R43, R47
+	t.Parallel()
 	c := newChange(t)
 	c.send(`sleep 1000 & echo $! >child; wait`, "true", `kill -0 $(cat child) 2>/dev/null || echo alone`, func(o *wire.Order) { o.TimeoutS = 5 })
 	c.expect("done undone 143", "alone")
 }
 
 func TestHungVerificationLeavesServiceOfScriptRunning(t *testing.T) { // R47
+	t.Parallel()
 	c := newChange(t)
 	c.send(`sleep 1000 >/dev/null 2>&1 & echo $! >service`, `test -e undone || sleep 1000`, `kill $(cat service) && echo it ran; touch undone`,
 		func(o *wire.Order) { o.Phases.WithinS = 10 })
@@ -119,6 +123,7 @@ func TestHungVerificationLeavesServiceOfScriptRunning(t *testing.T) { // R47
 }
 
 func TestUndoThatCannotStartPreventsChange(t *testing.T) { // R47
+	t.Parallel()
 	c := newChange(t)
 	c.send("touch changed", "true", "#!/no/such/shell\n", nil)
 	c.expect("done 127")
@@ -128,6 +133,7 @@ func TestUndoThatCannotStartPreventsChange(t *testing.T) { // R47
 }
 
 func TestOrderGoesOnWhenItsProcessesAreKilled(t *testing.T) { // R38, R47
+	t.Parallel()
 	c := newChange(t)
 	c.send("echo script; sleep 1000", "echo verify", "test -e again || { touch again; echo undo; sleep 1000; }; echo undo", nil)
 	for _, line := range []string{"script\n", "undo\n"} {
@@ -146,6 +152,7 @@ func TestOrderGoesOnWhenItsProcessesAreKilled(t *testing.T) { // R38, R47
 }
 
 func TestOrderGoesOnWhenScriptRestartsAgent(t *testing.T) { // R47
+	t.Parallel()
 	c := newChange(t)
 	c.send("touch began; until test -e restarted; do sleep 0.1; done", "echo verify", "echo undo", nil)
 	c.awaitFile("began")
@@ -156,6 +163,7 @@ func TestOrderGoesOnWhenScriptRestartsAgent(t *testing.T) { // R47
 }
 
 func TestFirstStopStartsUndoAndSecondEndsIt(t *testing.T) { // R43
+	t.Parallel()
 	c := newChange(t)
 	c.send("touch began; sleep 1000", "true", "touch undoing; until test -e go; do sleep 0.1; done; touch went; sleep 1000", nil)
 	c.awaitFile("began")
@@ -171,6 +179,7 @@ func TestFirstStopStartsUndoAndSecondEndsIt(t *testing.T) { // R43
 }
 
 func TestKillStartsUndo(t *testing.T) { // R43
+	t.Parallel()
 	c := newChange(t)
 	c.send(`echo $FLEET_SESSION >id; mv id session; sleep 1000`, "true", "echo back", nil)
 	c.awaitFile("session")
@@ -182,6 +191,7 @@ func TestKillStartsUndo(t *testing.T) { // R43
 }
 
 func TestDrainAndRemovedKeyHoldNeitherUndoNorVerification(t *testing.T) { // R47
+	t.Parallel()
 	c := newChange(t)
 	c.send("touch began; sleep 1000", "echo verify", "echo undo", nil)
 	c.awaitFile("began")
@@ -195,13 +205,14 @@ func TestDrainAndRemovedKeyHoldNeitherUndoNorVerification(t *testing.T) { // R47
 }
 
 func TestVersionWithoutPhasesIsRefusedUntilOrderEnds(t *testing.T) { // R47
+	t.Parallel()
 	c := newChange(t)
 	version := strings.Repeat("a", 64)
 	dir := filepath.Join(c.data, "versions", version)
 	if err := os.MkdirAll(dir, 0o700); err != nil {
 		t.Fatal(err)
 	}
-	if err := os.WriteFile(dir+"/agentd", []byte("#!/bin/sh\nexit 2\n"), 0o700); err != nil {
+	if err := programs.WriteExecutable(dir+"/agentd", []byte("#!/bin/sh\nexit 2\n")); err != nil {
 		t.Fatal(err)
 	}
 	c.send("touch began; until test -e go; do sleep 0.1; done", "true", "true", nil)

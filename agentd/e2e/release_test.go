@@ -64,6 +64,7 @@ func till(number int64) func(*wire.Order) {
 }
 
 func TestMachineMovesOnlyToLaterVersions(t *testing.T) { // R51
+	t.Parallel()
 	c := newChange(t)
 	c.runs("bad", "exit 3", till(3), "done 3")
 	c.has("[]")
@@ -85,6 +86,7 @@ func TestMachineMovesOnlyToLaterVersions(t *testing.T) { // R51
 }
 
 func TestVersionIsRecordedAfterCrash(t *testing.T) { // R51
+	t.Parallel()
 	c := newChange(t)
 	c.send("touch began; until test -e restarted; do sleep 0.1; done", "true", "true", till(2))
 	c.awaitFile("began")
@@ -96,6 +98,7 @@ func TestVersionIsRecordedAfterCrash(t *testing.T) { // R51
 }
 
 func TestVerificationStaysAsCheck(t *testing.T) { // R51
+	t.Parallel()
 	c := newChange(t)
 	c.send("touch up", `echo "$1 $FLEET_VERSION $PIN"; test -e up`, "true", func(o *wire.Order) {
 		till(2)(o)
@@ -152,6 +155,7 @@ func (c change) each(guarded bool, paths ...string) func(*wire.Order) {
 }
 
 func TestMachineGetsItsEntry(t *testing.T) { // R51
+	t.Parallel()
 	c := newChange(t)
 	if out := c.runs("dir", `cat "$FLEET_EACH/key" kiosk/key`, c.each(false, "kiosk/", "kiosk/key"), "done 0"); out != "kiosk/keykiosk/key" {
 		t.Errorf("the output is %q", out)
@@ -168,6 +172,7 @@ func TestMachineGetsItsEntry(t *testing.T) { // R51
 }
 
 func TestGuardedFilesCannotChangeHowScriptRuns(t *testing.T) { // R37
+	t.Parallel()
 	c := newChange(t)
 	c.runs("link", "true", c.each(true, "kiosk/", "kiosk/log>../../script"), "done 125")
 	c.runs("module", "true", c.each(true, "kiosk/", "kiosk/__init__.py"), "done 125")
@@ -182,6 +187,7 @@ func TestGuardedFilesCannotChangeHowScriptRuns(t *testing.T) { // R37
 }
 
 func TestLimitedKeyPublishesReleaseWithFiles(t *testing.T) { // R37, R51
+	t.Parallel()
 	c := newChange(t)
 	c.key = newSigner(t)
 	const script = `cat "$FLEET_EACH"`

@@ -37,6 +37,7 @@ func nextChecks(t testing.TB, p *fakeplane.Plane, n int) (checks []seen) {
 // The first upload of the log fails, and agentd is killed during the second one. After the third one succeeds, agentd
 // must not upload the log again, although this plane never clears the request.
 func TestLogIsUploadedOnce(t *testing.T) { // R16
+	t.Parallel()
 	m, p, _ := installed(t)
 	var attempts atomic.Int32
 	var text atomic.Value
@@ -96,6 +97,7 @@ func hangLog(m *machine, p *fakeplane.Plane) {
 }
 
 func TestChecksGoOnWhileLogHangs(t *testing.T) { // R17
+	t.Parallel()
 	m, p, _ := installed(t)
 	m.start()
 	hangLog(m, p)
@@ -111,6 +113,7 @@ func awaitReason(t *testing.T, p *fakeplane.Plane, reason string) {
 }
 
 func TestHandoffAndDeletionHaveTheirReasons(t *testing.T) { // R11
+	t.Parallel()
 	m, p, _ := installed(t)
 	m.start()
 	p.Await(t, "generation 2", func(s seen) bool { return isCheck(s) && s.Generation == 2 }) // a restart before this would delay the next check

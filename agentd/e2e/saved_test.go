@@ -10,6 +10,7 @@ import (
 )
 
 func TestScriptsAndVariablesAsPeopleSaveThem(t *testing.T) {
+	t.Parallel()
 	m, _, _ := installed(t)
 	m.start()
 	script, n := m.root+"/prepare", 0

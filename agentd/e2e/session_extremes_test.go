@@ -29,6 +29,7 @@ func (e *endless) Read(p []byte) (int, error) {
 // The client gets a command's exit status and all of its output, even if the command closes or ignores its input and
 // output.
 func TestUnusualCommandsEndNormally(t *testing.T) { // R34
+	t.Parallel()
 	m, _, _ := installed(t)
 	m.start()
 	c := m.client()
@@ -63,6 +64,7 @@ func TestUnusualCommandsEndNormally(t *testing.T) { // R34
 
 // If a command does not read its input, the client stops sending once frame.Window bytes are unacknowledged.
 func TestUnreadInputIsLimited(t *testing.T) { // R34
+	t.Parallel()
 	m, _, _ := installed(t)
 	m.start()
 	c := m.client()
@@ -112,6 +114,7 @@ func (s firstOutput) Write(p []byte) (int, error) {
 
 // Only SIGKILL ends a command that ignores all other signals.
 func TestKillEndsCommandThatIgnoresSignals(t *testing.T) { // R34
+	t.Parallel()
 	m, _, _ := installed(t)
 	m.start()
 	c := m.client()
@@ -144,6 +147,7 @@ func TestKillEndsCommandThatIgnoresSignals(t *testing.T) { // R34
 
 // The session ends although a background process keeps its output open.
 func TestBackgroundProcessDoesNotKeepSessionOpen(t *testing.T) { // R34
+	t.Parallel()
 	m, _, _ := installed(t)
 	m.start()
 	var out bytes.Buffer
@@ -161,6 +165,7 @@ func TestBackgroundProcessDoesNotKeepSessionOpen(t *testing.T) { // R34
 // A command with too much output uses no more disk space than its limit. A client that attaches
 // later learns how much output is missing.
 func TestOutputOnDiskIsLimited(t *testing.T) { // R34
+	t.Parallel()
 	m, _, _ := installed(t)
 	m.start()
 	c := m.client()
@@ -190,6 +195,7 @@ func TestOutputOnDiskIsLimited(t *testing.T) { // R34
 }
 
 func TestExitReportsResourceUsageAndCoreDump(t *testing.T) { // R34
+	t.Parallel()
 	m, _, _ := installed(t)
 	m.start()
 	_, exit, err := m.client().Run(ctx(t), wire.SessionRequest{Argv: []string{"sh", "-c", "ulimit -c unlimited; i=0; while [ $i -lt 20000 ]; do i=$((i+1)); done; kill -SEGV $$"}, Dir: m.root}, agentclient.Attachment{})

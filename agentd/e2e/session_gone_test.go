@@ -37,6 +37,7 @@ func refusedWith(err error, code string) bool {
 // If a session host is killed, the workspace keeps its files, and the next session can use
 // it.
 func TestKilledSessionHostLeavesWorkspaceUsable(t *testing.T) { // R34
+	t.Parallel()
 	m, _, _ := installed(t)
 	m.start()
 	c, ws, s := m.startInWorkspace(t)
@@ -62,6 +63,7 @@ func TestKilledSessionHostLeavesWorkspaceUsable(t *testing.T) { // R34
 // The system can reuse the PID of a killed session host. The new process must not be taken for the
 // session host, and must not get a signal.
 func TestReusedPIDIsNotSignalled(t *testing.T) { // R34
+	t.Parallel()
 	m, _, _ := installed(t)
 	m.start()
 	c, _, s := m.startInWorkspace(t)
@@ -89,6 +91,7 @@ func TestReusedPIDIsNotSignalled(t *testing.T) { // R34
 // A session host whose state cannot be determined may still be alive. Its session is therefore not reported as gone,
 // and nothing that the session could need is deleted.
 func TestUnclearSessionIsNotTreatedAsGone(t *testing.T) { // R34
+	t.Parallel()
 	m, _, _ := installed(t)
 	m.start()
 	c, ws, s := m.startInWorkspace(t)

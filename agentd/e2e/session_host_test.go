@@ -34,6 +34,7 @@ func (m *machine) sessionHosts() (pids []int) {
 
 // A client repeats a request if the response was lost. The command must still run only once.
 func TestRepeatedRequestStartsOneSession(t *testing.T) { // R34
+	t.Parallel()
 	m, _, _ := installed(t)
 	m.start()
 	c := m.client()
@@ -70,6 +71,7 @@ func TestRepeatedRequestStartsOneSession(t *testing.T) { // R34
 // If an idle session host is killed, another one takes its place. When agentd exits, its
 // idle session hosts exit too.
 func TestIdleSessionHostIsReplaced(t *testing.T) { // R34
+	t.Parallel()
 	m, _, _ := installed(t)
 	m.start()
 	c := m.client()
@@ -96,6 +98,7 @@ func TestIdleSessionHostIsReplaced(t *testing.T) { // R34
 // A session host is reused for the next session. The umask and the lock of the first session do not
 // affect the next one, and a late signal for the first session does not reach it.
 func TestReusedSessionHostKeepsSessionsSeparate(t *testing.T) { // R34
+	t.Parallel()
 	m, _, _ := installed(t)
 	m.start()
 	c := m.client()

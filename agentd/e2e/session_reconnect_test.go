@@ -11,6 +11,7 @@ import (
 	"testing"
 	"time"
 
+	"fleet.example/fleet/contrib/test/tier"
 	"fleet.example/fleet/core/client/agentclient"
 	"fleet.example/fleet/core/protocol/wire"
 )
@@ -76,12 +77,12 @@ func (c *streamChecker) Write(p []byte) (int, error) {
 // killed at random offsets. This holds for a client that reconnects by itself, and for one
 // that gives the offset explicitly.
 func TestLargeOutputSurvivesLostConnections(t *testing.T) { // R34
+	t.Parallel()
 	size, cuts, kills := int64(1<<30+12_345), 60, 8
 	if testing.Short() {
 		size, cuts, kills = 64<<20, 20, 3
 	}
-	seed := uint64(time.Now().UnixNano())
-	t.Logf("seed %d", seed)
+	seed := tier.Seed(t)
 	draw := rand.New(rand.NewPCG(seed, 0))
 	m, _, _ := installed(t)
 	m.start()

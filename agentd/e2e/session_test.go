@@ -25,6 +25,7 @@ func ctx(t *testing.T) context.Context {
 }
 
 func TestSessionReturnsOutputAndExit(t *testing.T) { // R34
+	t.Parallel()
 	m, _, _ := installed(t)
 	m.start()
 	c := m.client()
@@ -68,6 +69,7 @@ func TestSessionReturnsOutputAndExit(t *testing.T) { // R34
 
 // A request can contain the beginning of the client's stream, even if that is long.
 func TestRequestMayContainBeginningOfStream(t *testing.T) { // R34
+	t.Parallel()
 	m, _, _ := installed(t)
 	m.start()
 	want := bytes.Repeat([]byte("0123456789abcdef"), 1000)
@@ -104,6 +106,7 @@ func TestRequestMayContainBeginningOfStream(t *testing.T) { // R34
 }
 
 func TestSessionHasLoginEnvironment(t *testing.T) {
+	t.Parallel()
 	m, _, _ := installed(t)
 	m.env = append(m.env, "NOTIFY_SOCKET=@nowhere", "FLEET_SECRET_THING=x")
 	m.start()
@@ -126,6 +129,7 @@ func TestSessionHasLoginEnvironment(t *testing.T) {
 }
 
 func TestTildeInDirectoryIsHome(t *testing.T) {
+	t.Parallel()
 	m, _, _ := installed(t)
 	m.start()
 	if _, err := m.client().CreateWorkspace(ctx(t), wire.WorkspaceRequest{Name: "task"}); err != nil {
@@ -142,6 +146,7 @@ func TestTildeInDirectoryIsHome(t *testing.T) {
 }
 
 func TestSessionWithTerminal(t *testing.T) {
+	t.Parallel()
 	m, _, _ := installed(t)
 	m.start()
 	var out bytes.Buffer
@@ -158,6 +163,7 @@ func TestSessionWithTerminal(t *testing.T) {
 }
 
 func TestSignalReachesTheProcessGroup(t *testing.T) {
+	t.Parallel()
 	m, _, _ := installed(t)
 	m.start()
 	c := m.client()
@@ -188,6 +194,7 @@ func TestSignalReachesTheProcessGroup(t *testing.T) {
 }
 
 func TestKilledAgentLosesNoOutput(t *testing.T) { // R34
+	t.Parallel()
 	m, _, _ := installed(t)
 	m.start()
 	c := m.client()
@@ -256,6 +263,7 @@ func (s *slowReader) Read(p []byte) (int, error) {
 }
 
 func TestSessionOfKilledHostIsGone(t *testing.T) { // R34
+	t.Parallel()
 	m, _, _ := installed(t)
 	m.start()
 	c := m.client()
@@ -277,6 +285,7 @@ func TestSessionOfKilledHostIsGone(t *testing.T) { // R34
 }
 
 func TestRemovedSocketIsCreatedAgain(t *testing.T) {
+	t.Parallel()
 	m, _, _ := installed(t)
 	m.start()
 	c := m.client()
@@ -297,6 +306,7 @@ func TestRemovedSocketIsCreatedAgain(t *testing.T) {
 }
 
 func TestMissingSessionHostIsReported(t *testing.T) { // R30
+	t.Parallel()
 	m, p, _ := installed(t)
 	m.start()
 	if err := os.Rename(m.data+"/v/agentd-shim", m.data+"/v/away"); err != nil {
@@ -315,6 +325,7 @@ func TestMissingSessionHostIsReported(t *testing.T) { // R30
 }
 
 func TestDrainRefusesSessionsAndSurvivesRestart(t *testing.T) { // R30
+	t.Parallel()
 	m, p, _ := installed(t)
 	m.start()
 	c := m.client()
@@ -347,6 +358,7 @@ func TestDrainRefusesSessionsAndSurvivesRestart(t *testing.T) { // R30
 }
 
 func TestLargeEnvironment(t *testing.T) {
+	t.Parallel()
 	m, _, _ := installed(t)
 	m.start()
 	env := map[string]string{}
@@ -366,6 +378,7 @@ func TestLargeEnvironment(t *testing.T) {
 }
 
 func TestInvalidSessionRequestsAreRefused(t *testing.T) {
+	t.Parallel()
 	m, _, _ := installed(t)
 	m.start()
 	c := m.client()
@@ -387,6 +400,7 @@ func TestInvalidSessionRequestsAreRefused(t *testing.T) {
 // The last output and the exit status arrive on the existing connection, even while
 // acknowledgements are in flight.
 func TestEndOfSessionDoesNotLookLikeLostConnection(t *testing.T) {
+	t.Parallel()
 	m, _, _ := installed(t)
 	m.start()
 	c := m.client()
@@ -407,6 +421,7 @@ func TestEndOfSessionDoesNotLookLikeLostConnection(t *testing.T) {
 // A session can end before its client attaches. By then, the session host may be still listening, exiting, or already
 // serving another session. The client gets the exit status in all three cases.
 func TestClientMayAttachWhileSessionEnds(t *testing.T) { // R34
+	t.Parallel()
 	m, _, _ := installed(t)
 	m.start()
 	c := m.client()

@@ -10,6 +10,7 @@ import (
 )
 
 func TestStartDuringLastCheckIsNotLost(t *testing.T) { // R29
+	t.Parallel()
 	m, p, _ := installed(t)
 	m.start()
 	p.Await(t, "the first rotation", isRotated)

@@ -9,6 +9,7 @@ import (
 	"syscall"
 	"testing"
 
+	"fleet.example/fleet/contrib/test/programs"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/protocol/wire"
 )
@@ -32,7 +33,7 @@ func (m *machine) addVersion(digit, program string) string {
 		if err := os.Remove(at); err != nil {
 			m.t.Fatal(err)
 		}
-		if err := os.WriteFile(at, []byte(program), 0o755); err != nil {
+		if err := programs.WriteExecutable(at, []byte(program)); err != nil {
 			m.t.Fatal(err)
 		}
 	}
@@ -62,6 +63,7 @@ func (m *machine) readHeld() string {
 
 // The machine accepts the new version by itself. No workstation is involved.
 func TestUpdateIsAcceptedAfterFirstCheck(t *testing.T) { // R4, R29
+	t.Parallel()
 	m, p, _ := installed(t)
 	m.start()
 	p.Await(t, "generation 2", isRotated)
@@ -114,6 +116,7 @@ func TestUpdateIsAcceptedAfterFirstCheck(t *testing.T) { // R4, R29
 }
 
 func TestUpdateWithoutCheckIsRolledBack(t *testing.T) { // R4
+	t.Parallel()
 	m, p, _ := installed(t)
 	m.start()
 	p.Await(t, "generation 2", isRotated)
@@ -152,6 +155,7 @@ func TestUpdateWithoutCheckIsRolledBack(t *testing.T) { // R4
 }
 
 func TestUpdateThatDoesNotRunIsRolledBack(t *testing.T) { // R4
+	t.Parallel()
 	m, p, _ := installed(t)
 	m.start()
 	p.Await(t, "a check", isCheck)
@@ -182,6 +186,7 @@ func TestUpdateThatDoesNotRunIsRolledBack(t *testing.T) { // R4
 }
 
 func TestOverseerEndsWhenAgentExitsDuringTrial(t *testing.T) { // R4
+	t.Parallel()
 	m, p, _ := installed(t)
 	m.start()
 	p.Await(t, "a check", isCheck)

@@ -22,6 +22,7 @@ var errEnough = errors.New("enough events")
 
 // The command prints existing entries, changes, and the end of the watch.
 func TestWatchCommand(t *testing.T) { // R35
+	t.Parallel()
 	m, _, _ := installed(t)
 	m.start()
 	dir := m.root + "/watched"
@@ -63,6 +64,7 @@ func TestWatchCommand(t *testing.T) { // R35
 // The client gets each event once and in order, even if connections are lost. If the agent was restarted, an overflow
 // event tells the client that it may have missed events.
 func TestWatchContinuesAfterLostConnections(t *testing.T) { // R35
+	t.Parallel()
 	m, _, _ := installed(t)
 	m.start()
 	dir := m.root + "/watched"
@@ -120,6 +122,7 @@ func TestWatchContinuesAfterLostConnections(t *testing.T) { // R35
 }
 
 func TestWatchEndsWhenAgentExits(t *testing.T) {
+	t.Parallel()
 	m, _, _ := installed(t)
 	m.start()
 	err := m.client().Watch(ctx(t), agentclient.Watching{Path: m.root, Shallow: true, Patience: -1}, func(ev wire.WatchEvent) error {

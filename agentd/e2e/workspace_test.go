@@ -38,6 +38,7 @@ func (m *machine) createBlockedWorkspace(t *testing.T) (started func() int, proc
 // A client that lost its connection repeats its request while the prepare script runs. Both
 // requests get the same session.
 func TestRepeatedRequestJoinsSessionBeingPrepared(t *testing.T) { // R34
+	t.Parallel()
 	m, _, _ := installed(t)
 	m.start()
 	started, proceed := m.createBlockedWorkspace(t)
@@ -69,6 +70,7 @@ func TestRepeatedRequestJoinsSessionBeingPrepared(t *testing.T) { // R34
 // Preparing a workspace defers an update. If the machine drains in the meantime, the session
 // does not start.
 func TestPreparingDefersUpdates(t *testing.T) { // R4
+	t.Parallel()
 	m, _, _ := installed(t)
 	m.start()
 	started, proceed := m.createBlockedWorkspace(t)
@@ -99,6 +101,7 @@ func TestPreparingDefersUpdates(t *testing.T) { // R4
 // Removing a workspace deletes its sessions, even while a client still reads their output. Otherwise, a new workspace
 // of the same name would inherit them.
 func TestRemovingWorkspaceDeletesItsSessions(t *testing.T) { // R33
+	t.Parallel()
 	m, _, _ := installed(t)
 	m.start()
 	c := m.client()

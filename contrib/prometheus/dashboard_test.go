@@ -31,6 +31,7 @@ func dashboardQueries(t *testing.T) (queries []string) {
 }
 
 func TestDashboardQueriesPassPromtool(t *testing.T) {
+	t.Parallel()
 	rules := []byte("groups:\n- name: dashboard\n  rules:\n")
 	for i, query := range dashboardQueries(t) {
 		rules = fmt.Appendf(rules, "  - {record: query%d, expr: %q}\n", i, query)

@@ -13,6 +13,8 @@ import (
 	"testing"
 
 	"fleet.example/fleet/contrib/bench/swarm"
+	"fleet.example/fleet/contrib/test/programs"
+	"fleet.example/fleet/contrib/test/tier"
 )
 
 // promtool returns the path of promtool, which is a part of Prometheus. Without it, the
@@ -39,12 +41,15 @@ func run(t *testing.T, stdin []byte, name string, args ...string) {
 }
 
 func TestRulesPassPromtool(t *testing.T) {
+	t.Parallel()
 	tool := promtool(t)
 	run(t, nil, tool, "check", "rules", "--lint=all", "--lint-fatal", "fleet.rules.yml")
 	run(t, nil, tool, "test", "rules", "fleet.rules.test.yml")
 }
 
 func TestRulesFireWithBucketLabelsOfPrometheus3(t *testing.T) {
+	tier.Slow(t)
+	t.Parallel()
 	tool := promtool(t)
 	dir := t.TempDir()
 	for _, name := range []string{"fleet.rules.yml", "fleet.rules.test.yml"} {
@@ -63,6 +68,7 @@ func TestRulesFireWithBucketLabelsOfPrometheus3(t *testing.T) {
 }
 
 func TestEveryRuleHasATest(t *testing.T) {
+	t.Parallel()
 	rules, err := os.ReadFile("fleet.rules.yml")
 	if err != nil {
 		t.Fatal(err)
@@ -91,7 +97,8 @@ func TestEveryRuleHasATest(t *testing.T) {
 func exported(t *testing.T) []byte {
 	t.Helper()
 	dir := t.TempDir()
-	planed, err := swarm.Build(t.Context(), dir, "planed")
+	planed := filepath.Join(dir, "planed")
+	err := programs.Build(dir, nil, "planed")
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -120,6 +127,7 @@ func exported(t *testing.T) []byte {
 }
 
 func TestRulesAndDashboardUseOnlyExportedMetrics(t *testing.T) {
+	t.Parallel()
 	metrics := exported(t)
 	names := map[string]bool{"fleet_machines_by_blocker": true} // exported only while a machine has a blocker
 	for _, m := range regexp.MustCompile(`(?m)^# TYPE (\w+) (\w+)$`).FindAllSubmatch(metrics, -1) {

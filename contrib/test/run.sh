@@ -1,28 +1,54 @@
 #!/bin/sh
-# Runs the tests: contrib/test/run.sh [quick]. As root on Linux, the end-to-end tests start
-# their own hosts. Tests that cannot run here are skipped, and the last lines list them with
-# the reasons. RACE=1 enables the race detector.
+# Runs the tests: contrib/test/run.sh quick|first|rest|race.
+#
+#   quick  what needs no hosts and no root
+#   first  all tests that do not call tier.Slow
+#   rest   the tests that the last run of "first" has left, with the programs that it has built
+#   race   the short tests of the product's packages, with the race detector
+#
+# As root on Linux, the end-to-end tests start their own hosts. Tests that cannot run here are skipped, and the
+# last lines list them with the reasons. RACE=1 enables the race detector in every mode.
 set -eu
 cd "$(dirname "$0")/../.."
 # With the Makefile's flags, the tests and the programs that they build share compiled packages.
 export GOFLAGS="-trimpath -buildvcs=false -tags=urfave_cli_no_docs -ldflags=-s ${GOFLAGS:-}"
-race=
-if [ "${RACE:-}" = 1 ]; then race=-race; CGO_ENABLED=1; export CGO_ENABLED; fi
-if [ "${1:-}" = quick ]; then
-  contrib/setup.sh quick
-  packages=$(go list ./... | grep -vE '/(e2e|model|moving|replicas|swarm|wallclock|lab|clitest|core/ssh|planed/cli|planed/migrate|store/postgres|core/plugin)(/|$)')
-  # shellcheck disable=SC2086 # one word per package
-  exec go run ./contrib/test/testrun $race -vet=off -short -p 4 $packages
+# The same commit gets the same random cases. With RAPID_SEED=0, as with a plain go test, each run tries new ones.
+export RAPID_SEED="${RAPID_SEED:-1}"
+export CGO_ENABLED=0
+left=.cache/tests-left
+# Many tests mostly wait, so more packages and more tests run at once than there are cores.
+flags='-vet=off -timeout 60m -p 4 -parallel 5'
+if [ "${RACE:-}" = 1 ] || [ "${1:-}" = race ]; then
+  flags="$flags -race"
+  CGO_ENABLED=1
 fi
-echo "All tests take about 25 minutes on two cores. For a quick run of under two minutes, use: make test-quick"
-contrib/setup.sh test
-make --no-print-directory artifacts >/dev/null
-FLEET_BIN=$PWD/bin
-export FLEET_BIN
-contrib/test/portable.sh
-# No result is reused, because go test does not notice changes in the programs that a test builds.
-# Many tests mostly wait, so three packages run at once, and those that wait longest start first.
-# shellcheck disable=SC2086 # one flag or none
-exec go run ./contrib/test/testrun $race -vet=off -count=1 -timeout 60m -p 3 \
-  ./contrib/test/e2e ./agentd/e2e ./contrib/bench/swarm ./contrib/test/wallclock ./contrib/test/replicas ./contrib/test/moving \
-  ./planed/... ./core/... ./plugins/... ./...
+
+# shellcheck disable=SC2086,SC2046 # one word per flag and per package
+case ${1:-} in
+quick)
+  contrib/setup.sh quick
+  FLEET_TIER=first exec go run ./contrib/test/testrun -- $flags -short ./core/cli/clitest \
+    $(go list ./... | grep -vE '/(e2e|model|moving|replicas|swarm|wallclock|lab|core/ssh|planed/cli|planed/migrate|store/postgres|core/plugin)(/|$)')
+  ;;
+first)
+  contrib/setup.sh test
+  rm -f $left
+  make --no-print-directory "artifact-linux-$(go env GOARCH)" >/dev/null
+  # No result is reused, because go test does not notice changes in the programs that a test builds.
+  # The packages that wait longest start first.
+  FLEET_TIER=first FLEET_BIN=$PWD/bin exec go run ./contrib/test/testrun -leave $left -- $flags -count=1 \
+    ./contrib/test/e2e ./agentd/e2e ./contrib/test/moving ./planed/cli ./core/cli/clitest ./core/... ./planed/... ./...
+  ;;
+rest)
+  make --no-print-directory --old-file=build artifacts >/dev/null
+  contrib/test/portable.sh
+  FLEET_BIN=$PWD/bin exec go run ./contrib/test/testrun -resume $left -- $flags -count=1
+  ;;
+race)
+  exec go run ./contrib/test/testrun -- $flags -short -p 3 ./agentd/e2e ./core/... ./agentd/... ./planed/... ./plugins/... ./transports/...
+  ;;
+*)
+  echo "usage: contrib/test/run.sh quick|first|rest|race" >&2
+  exit 2
+  ;;
+esac

@@ -17,6 +17,7 @@ import (
 // Without HTTP/2, clients cannot flood the plane with HTTP/2 resets, settings or
 // headers.
 func TestHTTP2IsDisabled(t *testing.T) { // R19
+	t.Parallel()
 	p := newPlane(t)
 	owner := p.owner()
 	b := p.newBox()
@@ -70,6 +71,7 @@ func frame(kind, flags byte, stream uint32, payload ...byte) []byte {
 // serve a machine and a person. TestSilentConnectionIsClosed and the tests next to
 // it test that the plane closes such connections.
 func TestSlowSendersDoNotBlockOthers(t *testing.T) { // R19
+	t.Parallel()
 	p := newPlane(t)
 	owner := p.owner()
 	b := p.newBox()

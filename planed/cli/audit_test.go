@@ -23,6 +23,7 @@ func (p *plane) status() (s admin.Status) {
 }
 
 func TestOldAuditEntriesAreRemovedAfterExport(t *testing.T) {
+	t.Parallel()
 	sink := filepath.Join(t.TempDir(), "audit.jsonl")
 	p := newPlane(t, "--audit-sink", sink)
 	owner := p.owner()

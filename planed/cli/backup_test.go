@@ -13,6 +13,7 @@ import (
 )
 
 func TestBackupIntoDirectoryWorksEveryNight(t *testing.T) {
+	t.Parallel()
 	p := initPlane(t, filepath.Join(t.TempDir(), "data"))
 	dir := t.TempDir()
 	for range 2 {
@@ -24,6 +25,7 @@ func TestBackupIntoDirectoryWorksEveryNight(t *testing.T) {
 }
 
 func TestBackupOnStandardOutputIsRestoredOnNewHost(t *testing.T) {
+	t.Parallel()
 	p := newPlane(t)
 	box := p.newBox()
 	box.admit(p.owner(), "web")
@@ -49,6 +51,7 @@ func TestBackupOnStandardOutputIsRestoredOnNewHost(t *testing.T) {
 }
 
 func TestRestoreKnowsRootOfBackup(t *testing.T) {
+	t.Parallel()
 	for name, c := range map[string]struct {
 		change     func(*store.Root) // changes what the backup says
 		otherPlane bool

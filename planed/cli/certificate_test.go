@@ -78,6 +78,7 @@ func fetchUnverified(t *testing.T, url string) (int, string) {
 }
 
 func TestBadCertificateDoesNotReplaceGoodOne(t *testing.T) {
+	t.Parallel()
 	dir := t.TempDir()
 	good := selfSigned(t, dir, "localhost", 60*day)
 	p := initPlane(t, filepath.Join(t.TempDir(), "data"), "--tls-cert", filepath.Join(dir, "cert"), "--tls-key", filepath.Join(dir, "key"))
@@ -99,6 +100,7 @@ func TestBadCertificateDoesNotReplaceGoodOne(t *testing.T) {
 }
 
 func TestExpiringCertificateIsShownEverywhere(t *testing.T) {
+	t.Parallel()
 	dir := t.TempDir()
 	selfSigned(t, dir, "localhost", 5*day)
 	program := filepath.Join(dir, "notify")
@@ -129,6 +131,7 @@ func TestExpiringCertificateIsShownEverywhere(t *testing.T) {
 }
 
 func TestExpiredIntermediateIsRefusedOrUnhealthy(t *testing.T) {
+	t.Parallel()
 	p := newPlane(t)
 	read := func(name string) []byte { return []byte(fileText(t, filepath.Join(p.dir, name))) }
 	rootKey, err := ca.DecodeKey(read("root.key"))
@@ -152,6 +155,7 @@ func TestExpiredIntermediateIsRefusedOrUnhealthy(t *testing.T) {
 }
 
 func TestPagesHaveSecondNameWithOwnCertificate(t *testing.T) {
+	t.Parallel()
 	dir := t.TempDir()
 	selfSigned(t, dir, "pages.example.org", 60*day)
 	const pages = "https://pages.example.org"
@@ -195,6 +199,7 @@ func TestPagesHaveSecondNameWithOwnCertificate(t *testing.T) {
 }
 
 func TestRefusedTLSVersionIsLogged(t *testing.T) {
+	t.Parallel()
 	p := newPlane(t)
 	_, err := tls.Dial("tcp", strings.TrimPrefix(p.url, "https://"), &tls.Config{InsecureSkipVerify: true, MaxVersion: tls.VersionTLS12})
 	if err == nil {

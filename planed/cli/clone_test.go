@@ -13,6 +13,7 @@ import (
 // suspicion survives a restart of the plane. After a credential rotation, only one of the machines keeps the
 // identity, and the other is refused.
 func TestCloneIsSuspectedUntilRotation(t *testing.T) { // R28
+	t.Parallel()
 	p := newPlane(t)
 	key := newKey(t)
 	owner, err := p.login(key, p.invite)
@@ -88,6 +89,7 @@ func TestCloneIsSuspectedUntilRotation(t *testing.T) { // R28
 // A machine that was reverted to a snapshot of its memory repeats old sequence
 // numbers. The plane must still accept its checks.
 func TestRevertedMachineStaysPresent(t *testing.T) { // R28
+	t.Parallel()
 	p := newPlane(t)
 	owner := p.owner()
 	b := p.newBox()

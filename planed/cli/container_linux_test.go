@@ -74,6 +74,7 @@ func (p *pod) run(args ...string) {
 }
 
 func TestPlaneRunsUnderConditionsOfPod(t *testing.T) {
+	t.Parallel()
 	p := newPod(t)
 	token := filepath.Join(p.root, "secrets/..data/gate")
 	wantExit(t, 0, "", "gate", "new", token)
@@ -106,6 +107,7 @@ func TestPlaneRunsUnderConditionsOfPod(t *testing.T) {
 }
 
 func TestRemoteMetricsListenerServesNoProfiles(t *testing.T) {
+	t.Parallel()
 	addr := "127.0.0.1:" + freePort(t)
 	newPlane(t, "--metrics-listen", addr, "--metrics-remote")
 	for path, want := range map[string]int{"/metrics": 200, "/debug/pprof/heap": 404} {

@@ -11,6 +11,7 @@ import (
 )
 
 func TestAuditLogOfDamagedStoreIsSavedAndReplayed(t *testing.T) {
+	t.Parallel()
 	p := newPlane(t)
 	run := func(want int, words string, args ...string) {
 		t.Helper()

@@ -14,6 +14,7 @@ import (
 
 // On a full disk, the plane refuses changes and still answers plain checks.
 func TestPlaneSurvivesFullDisk(t *testing.T) { // R19
+	t.Parallel()
 	if os.Getuid() != 0 {
 		t.Skip("mounting a small file system needs root")
 	}

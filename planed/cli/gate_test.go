@@ -51,6 +51,7 @@ func (p *plane) hup() {
 }
 
 func TestGateNewCreatesPrivateFileOnce(t *testing.T) { // R26
+	t.Parallel()
 	file := filepath.Join(t.TempDir(), "gate")
 	out, _, exit := planed(t, "gate", "new", file, "--version", "7", "--json")
 	var doc struct {
@@ -76,6 +77,7 @@ func TestGateNewCreatesPrivateFileOnce(t *testing.T) { // R26
 }
 
 func TestServeRefusesUnusableGateToken(t *testing.T) { // R24, R26
+	t.Parallel()
 	dir := t.TempDir()
 	file := filepath.Join(dir, "gate")
 	p := initPlane(t, filepath.Join(dir, "data"))
@@ -110,6 +112,7 @@ func TestServeRefusesUnusableGateToken(t *testing.T) { // R24, R26
 // above all previous ones takes effect at once. A retired version is never accepted
 // again.
 func TestSIGHUPReloadsGateToken(t *testing.T) { // R26
+	t.Parallel()
 	file := filepath.Join(t.TempDir(), "gate")
 	planed(t, "gate", "new", file)
 	first := valueOf(t, file)
@@ -160,6 +163,7 @@ func TestSIGHUPReloadsGateToken(t *testing.T) { // R26
 }
 
 func TestStatusShowsGateRefusals(t *testing.T) { // R22
+	t.Parallel()
 	file := filepath.Join(t.TempDir(), "gate")
 	planed(t, "gate", "new", file)
 	p := newPlane(t, "--gate-token-file", file)

@@ -7,6 +7,7 @@ import (
 )
 
 func TestDocumentsMatchGoldenFiles(t *testing.T) {
+	t.Parallel()
 	golden.Documents(t, map[string]any{
 		"plane-ca":         authorityDoc{Schema: schemaAuthority},
 		"plane-new-root":   newRootDoc{Schema: schemaNewRoot},

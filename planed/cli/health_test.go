@@ -3,7 +3,6 @@ package cli_test
 import (
 	"net"
 	"net/http"
-	"os"
 	"os/exec"
 	"path/filepath"
 	"strings"
@@ -11,6 +10,7 @@ import (
 	"syscall"
 	"testing"
 
+	"fleet.example/fleet/contrib/test/programs"
 	"fleet.example/fleet/core/protocol/wire"
 )
 
@@ -25,6 +25,7 @@ func statusOfGet(t *testing.T, c *http.Client, url string) int {
 }
 
 func TestDrainingPlaneIsUnhealthyAndStillServes(t *testing.T) {
+	t.Parallel()
 	p := newPlane(t, "--drain-delay", "1m")
 	c := p.machineHTTP()
 	if got := statusOfGet(t, c, p.url+wire.PathHealthz); got != http.StatusOK {
@@ -42,6 +43,7 @@ func TestDrainingPlaneIsUnhealthyAndStillServes(t *testing.T) {
 }
 
 func TestOnlyMetricsListenerServesProfiles(t *testing.T) {
+	t.Parallel()
 	addr := "127.0.0.1:" + freePort(t)
 	p := newPlane(t, "--metrics-listen", addr)
 	for name, want := range map[string]int{"heap": 200, "profile?seconds=1": 200, "goroutine?debug=1": 200, "goroutine?debug=2": 400, "cmdline": 404} {
@@ -57,6 +59,7 @@ func TestOnlyMetricsListenerServesProfiles(t *testing.T) {
 // While the plane starts, strace delays a write to the store for longer than a request would wait. The plane must
 // still start, and must ask systemd for more time.
 func TestStartWaitsForSlowDiskAndTellsSystemd(t *testing.T) {
+	t.Parallel()
 	if testing.Short() || exec.Command("strace", "true").Run() != nil {
 		t.Skip("this long test needs strace")
 	}
@@ -82,7 +85,7 @@ func TestStartWaitsForSlowDiskAndTellsSystemd(t *testing.T) {
 	p := initPlane(t, filepath.Join(dir, "data"), "--gate-token-file", gate)
 	p.program = filepath.Join(dir, "slow")
 	script := "#!/bin/sh\nNOTIFY_SOCKET=" + socket + " exec strace -D -f -o /dev/null -e trace=fdatasync -e inject=fdatasync:delay_enter=11s:when=1 " + binary() + ` "$@"`
-	if err := os.WriteFile(p.program, []byte(script), 0o700); err != nil {
+	if err := programs.WriteExecutable(p.program, []byte(script)); err != nil {
 		t.Fatal(err)
 	}
 	p.start()

@@ -39,6 +39,7 @@ func edit(t *testing.T, dir string, f func(tx *bbolt.Tx) error) {
 }
 
 func TestNewerStoreIsRefusedUnchanged(t *testing.T) {
+	t.Parallel()
 	p := initPlane(t, filepath.Join(t.TempDir(), "data"))
 	file := filepath.Join(p.dir, "plane.db")
 	edit(t, p.dir, func(tx *bbolt.Tx) error {
@@ -63,6 +64,7 @@ func TestNewerStoreIsRefusedUnchanged(t *testing.T) {
 }
 
 func TestInvalidInvitationsGetSameAnswer(t *testing.T) { // R8
+	t.Parallel()
 	p := newPlane(t)
 	owner := p.owner()
 	inv, err := owner.Invite(t.Context(), wire.PersonRequest{Name: "eve", Role: wire.RoleMember})
@@ -102,6 +104,7 @@ func TestInvalidInvitationsGetSameAnswer(t *testing.T) { // R8
 }
 
 func TestUnknownFieldsAreIgnoredOnlyInChecks(t *testing.T) {
+	t.Parallel()
 	p := newPlane(t)
 	key := newKey(t)
 	owner, err := p.login(key, p.invite)
@@ -162,6 +165,7 @@ func (p *plane) personPost(t *testing.T, token secret.Text, path, body string) (
 }
 
 func TestIncompleteAndLargeBodiesAreRefused(t *testing.T) {
+	t.Parallel()
 	p := newPlane(t)
 	owner := p.owner()
 	b := p.newBox()

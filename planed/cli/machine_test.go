@@ -21,6 +21,7 @@ func exitOf(err error) int {
 }
 
 func TestMachineFromAdmissionToDeletion(t *testing.T) { // R5, R14, R23
+	t.Parallel()
 	p := newPlane(t)
 	owner := p.owner()
 	ctx := t.Context()
@@ -111,6 +112,7 @@ func TestMachineFromAdmissionToDeletion(t *testing.T) { // R5, R14, R23
 
 // The plane returns at most 100 of the machines that match a name, and says how many more there are.
 func TestAmbiguousNameCountsAllMachines(t *testing.T) {
+	t.Parallel()
 	p := newPlane(t)
 	owner := p.owner()
 	for range 103 {

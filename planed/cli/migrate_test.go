@@ -134,6 +134,7 @@ func TestRunningPlaneMovesToPostgresAndBack(t *testing.T) { // R19, R23
 }
 
 func TestFirstReleaseOpensOnlyCurrentFile(t *testing.T) { // R23
+	t.Parallel()
 	if _, err := os.Stat("../../.keys/artifact-sign.pub"); err != nil || testing.Short() {
 		t.Skip("builds the released programs, which needs make build")
 	}
@@ -148,6 +149,7 @@ func TestFirstReleaseOpensOnlyCurrentFile(t *testing.T) { // R23
 }
 
 func TestStoppedPostgresPlaneCanBeMaintained(t *testing.T) {
+	t.Parallel()
 	db, p := pgtest.NewDatabase(t), initPlane(t, filepath.Join(t.TempDir(), "data"))
 	proxy := pgtest.NewProxy(t, db.Server.Addr)
 	proxy.Cut()

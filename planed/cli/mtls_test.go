@@ -37,6 +37,7 @@ import (
 // The plane accepts a certificate only if it chains to the plane's root, allows only clientAuth, has not expired, and
 // has a key that is in the machine record.
 func TestForeignCertificatesAreRefused(t *testing.T) { // R13, R27
+	t.Parallel()
 	p, mtls := newMTLSPlane(t)
 	c := p.owner()
 	m, other := p.mtlsBox(c, mtls, "box"), p.mtlsBox(c, mtls, "other")
@@ -124,6 +125,7 @@ func TestForeignCertificatesAreRefused(t *testing.T) { // R13, R27
 // If a machine uses mutual TLS, every endpoint refuses its correct bearer secret in
 // the same way as an unknown secret.
 func TestStolenBearerIsRefusedWithMutualTLS(t *testing.T) { // R22, R27
+	t.Parallel()
 	p, mtls := newMTLSPlane(t)
 	c := p.owner()
 	m := p.mtlsBox(c, mtls, "box")
@@ -180,6 +182,7 @@ func TestStolenBearerIsRefusedWithMutualTLS(t *testing.T) { // R22, R27
 // When a machine returns from mutual TLS to a bearer secret, the plane still
 // refuses its previous secrets and its old key.
 func TestReturnToBearerNeedsNewSecret(t *testing.T) { // R20, R27
+	t.Parallel()
 	p, mtls := newMTLSPlane(t)
 	c := p.owner()
 	m := p.mtlsBox(c, mtls, "box")
@@ -237,6 +240,7 @@ func TestReturnToBearerNeedsNewSecret(t *testing.T) { // R20, R27
 }
 
 func TestNewKeyReplacesOldKeyWhenUsed(t *testing.T) { // R27
+	t.Parallel()
 	p, mtls := newMTLSPlane(t)
 	c := p.owner()
 	m := p.mtlsBox(c, mtls, "box")
@@ -263,6 +267,7 @@ func TestNewKeyReplacesOldKeyWhenUsed(t *testing.T) { // R27
 }
 
 func TestDeletionEndsCertificateOnOpenConnection(t *testing.T) { // R23, R27
+	t.Parallel()
 	p, mtls := newMTLSPlane(t)
 	c := p.owner()
 	m := p.mtlsBox(c, mtls, "box")
@@ -286,6 +291,7 @@ func TestDeletionEndsCertificateOnOpenConnection(t *testing.T) { // R23, R27
 }
 
 func TestCertificateExpiresOnOpenConnection(t *testing.T) { // R27
+	t.Parallel()
 	p, mtls := newMTLSPlane(t, "--test-floor", "100ms", "--certificate-life", "10s")
 	c := p.owner()
 	m := p.mtlsBox(c, mtls, "box")
@@ -311,6 +317,7 @@ func TestCertificateExpiresOnOpenConnection(t *testing.T) { // R27
 // openssl accepts a machine certificate for clients, but not for servers. go-spiffe
 // accepts the trust bundle, and verifies the certificate with it.
 func TestCertificatesWorkWithOpenSSLAndSPIFFE(t *testing.T) {
+	t.Parallel()
 	p, mtls := newMTLSPlane(t)
 	m := p.mtlsBox(p.owner(), mtls, "box")
 	dir := t.TempDir()
@@ -366,6 +373,7 @@ func TestCertificatesWorkWithOpenSSLAndSPIFFE(t *testing.T) {
 }
 
 func TestCertificateRequestWithSubjectIsRefused(t *testing.T) { // R13
+	t.Parallel()
 	p, mtls := newMTLSPlane(t)
 	c := p.owner()
 	m, other := p.mtlsBox(c, mtls, "box"), p.mtlsBox(c, mtls, "other")
@@ -400,6 +408,7 @@ func TestCertificateRequestWithSubjectIsRefused(t *testing.T) { // R13
 // The plane uses the new intermediate without a restart, and certificates of the
 // old intermediate stay valid.
 func TestRenewIntermediateOfRunningPlane(t *testing.T) { // R27
+	t.Parallel()
 	p, mtls := newMTLSPlane(t)
 	m := p.mtlsBox(p.owner(), mtls, "box")
 	old := m.cert
@@ -438,6 +447,7 @@ func TestRenewIntermediateOfRunningPlane(t *testing.T) { // R27
 }
 
 func TestServeNeedsMTLSListenIfMachinesUseIt(t *testing.T) { // R27
+	t.Parallel()
 	p, mtls := newMTLSPlane(t)
 	c := p.owner()
 	m := p.mtlsBox(c, mtls, "box")
@@ -455,6 +465,7 @@ func TestServeNeedsMTLSListenIfMachinesUseIt(t *testing.T) { // R27
 }
 
 func TestMutualTLSNeedsListener(t *testing.T) {
+	t.Parallel()
 	p := newPlane(t)
 	c := p.owner()
 	b := p.newBox()
@@ -473,6 +484,7 @@ func TestMutualTLSNeedsListener(t *testing.T) {
 // Without a gate token, it can get a new certificate and, with that, the new gate
 // token. The bearer secret alone is not enough to get the gate token.
 func TestMachineReturnsWithExpiredCertificateAndOldGateToken(t *testing.T) { // R26, R27
+	t.Parallel()
 	p, mtls := newMTLSPlane(t)
 	c := p.owner()
 	m := p.mtlsBox(c, mtls, "box")

@@ -81,6 +81,7 @@ func (k *killed) try() (int, error) {
 // In each round, the plane is killed after a different number of answers, so that many different
 // crash points are tested.
 func TestKilledPlaneKeepsAnsweredChanges(t *testing.T) { // R6, R20, R23
+	t.Parallel()
 	p := newPlane(t, "--test-floor", "1ms") // the machines rotate in a loop, without the normal floor of 10 seconds
 	owner := p.owner()
 	var boxes []*killed
@@ -182,6 +183,7 @@ func TestKilledPlaneKeepsAnsweredChanges(t *testing.T) { // R6, R20, R23
 }
 
 func TestSIGTERMFinishesRequests(t *testing.T) {
+	t.Parallel()
 	p := newPlane(t)
 	owner := p.owner()
 	b := p.newBox()
@@ -227,6 +229,7 @@ func TestSIGTERMFinishesRequests(t *testing.T) {
 }
 
 func TestInitFinishesAfterInterruption(t *testing.T) {
+	t.Parallel()
 	dir := filepath.Join(t.TempDir(), "data")
 	args := []string{"init", "--data", dir, "--url", "https://plane.example", "--owner", "dana"}
 	for files := range 40 { // planed is killed when the directory has this many files
@@ -280,6 +283,7 @@ func TestInitFinishesAfterInterruption(t *testing.T) {
 }
 
 func TestDamagedStoreIsExplained(t *testing.T) {
+	t.Parallel()
 	p := initPlane(t, filepath.Join(t.TempDir(), "data"))
 	file := filepath.Join(p.dir, "plane.db")
 	whole, err := os.ReadFile(file)
@@ -297,6 +301,7 @@ func TestDamagedStoreIsExplained(t *testing.T) {
 }
 
 func TestMaintenanceOfRunningAndStoppedPlane(t *testing.T) {
+	t.Parallel()
 	p := newPlane(t)
 	owner := p.owner()
 	b := p.newBox()
@@ -359,6 +364,7 @@ func TestMaintenanceOfRunningAndStoppedPlane(t *testing.T) {
 // Machines and people connect from an address that appears nowhere else. The test
 // searches for it in everything that the plane writes.
 func TestFilesAndLogContainNoAddress(t *testing.T) { // R18
+	t.Parallel()
 	const from = "127.77.66.55"
 	sink := filepath.Join(t.TempDir(), "audit.jsonl")
 	p := newPlane(t, "--log-level", "debug", "--audit-sink", sink)
@@ -413,6 +419,7 @@ func TestFilesAndLogContainNoAddress(t *testing.T) { // R18
 }
 
 func TestInvalidArgumentsAreUsageErrors(t *testing.T) {
+	t.Parallel()
 	dir := filepath.Join(t.TempDir(), "data")
 	for _, args := range [][]string{
 		{"serve"}, {"init", "--data", dir}, {"init", "--data", dir, "--url", "http://plane.example"}, {"init", "--data", dir, "--url", "https://plane.example/path"},

@@ -10,6 +10,7 @@ import (
 )
 
 func TestRootLeavesDataDirectoryToItsOwner(t *testing.T) {
+	t.Parallel()
 	if os.Geteuid() != 0 {
 		t.Skip("only root can create files for another account")
 	}

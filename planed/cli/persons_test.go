@@ -42,6 +42,7 @@ func (k securityKey) Sign(_ io.Reader, data []byte) (*ssh.Signature, error) {
 // A login session alone cannot admit a machine. The person must also touch their
 // own security key.
 func TestAdmissionNeedsTouchWithRequireTouch(t *testing.T) { // R8
+	t.Parallel()
 	p := newPlane(t, "--require-touch")
 	_, private, err := ed25519.GenerateKey(rand.Reader)
 	if err != nil {
@@ -76,6 +77,7 @@ func TestAdmissionNeedsTouchWithRequireTouch(t *testing.T) { // R8
 // instead of logging the invited person in as the other one. After an owner has removed the key from
 // the other person, the invitation works.
 func TestInvitationWithKeyOfAnotherPersonIsExplained(t *testing.T) {
+	t.Parallel()
 	p := newPlane(t)
 	dana, key := p.owner(), newKey(t)
 	invite := func(name string) string {
@@ -107,6 +109,7 @@ func TestInvitationWithKeyOfAnotherPersonIsExplained(t *testing.T) {
 
 // recover-owner cannot unlock a person. Only another owner can.
 func TestRecoverOwnerDoesNotUnlock(t *testing.T) {
+	t.Parallel()
 	p := newPlane(t)
 	key := newKey(t)
 	dana, err := p.login(key, p.invite)

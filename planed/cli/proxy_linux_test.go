@@ -128,12 +128,14 @@ func (p *proxied) use() {
 }
 
 func TestPlaneWorksBehindNginx(t *testing.T) {
+	t.Parallel()
 	p, nginx := newProxied(t, "nginx")
 	p.startNginx(nginx)
 	p.use()
 }
 
 func TestPlaneWorksBehindCaddy(t *testing.T) {
+	t.Parallel()
 	p, caddy := newProxied(t, "caddy")
 	head := fmt.Sprintf("localhost:%s, localhost:%s {\nbind 127.0.0.1\ntls %s/cert %[3]s/key\n", p.first, p.second, p.work)
 	changes := []string{"fleet.example.org {\n", head}
@@ -149,6 +151,7 @@ func TestPlaneWorksBehindCaddy(t *testing.T) {
 }
 
 func TestURLRotationNamesProxyThatChangesHost(t *testing.T) {
+	t.Parallel()
 	p, nginx := newProxied(t, "nginx")
 	p.startNginx(nginx, "Host $http_host", "Host $host")
 	_, said := p.background(p.fleet, "rotate", "url", "--to", "https://localhost:"+p.second, "--key", p.logIn())
@@ -156,6 +159,7 @@ func TestURLRotationNamesProxyThatChangesHost(t *testing.T) {
 }
 
 func TestWebLinkHasSecondNameOnlyIfPersonGivesIt(t *testing.T) {
+	t.Parallel()
 	p, nginx := newProxied(t, "nginx")
 	p.startNginx(nginx)
 	p.logIn()

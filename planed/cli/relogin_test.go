@@ -9,6 +9,7 @@ import (
 )
 
 func TestSIGHUPReadsDatabasePassword(t *testing.T) {
+	t.Parallel()
 	db := pgtest.NewServer(t, pgtest.Options{})
 	p := newPlane(t)
 	owner := p.owner()

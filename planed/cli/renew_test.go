@@ -8,6 +8,7 @@ import (
 )
 
 func TestRenewReplacesLostKeyOfIntermediate(t *testing.T) {
+	t.Parallel()
 	p := initPlane(t, filepath.Join(t.TempDir(), "data"))
 	if err := os.Remove(filepath.Join(p.dir, "intermediate.key")); err != nil {
 		t.Fatal(err)

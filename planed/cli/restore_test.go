@@ -59,6 +59,7 @@ func (p *plane) auditCopy(c *planeclient.Client, name string) string {
 // deleted and locked. Machines that rotated once since the backup return by
 // themselves. Those that cannot return are listed.
 func TestRestoreAppliesLaterDeletionsAndLocks(t *testing.T) { // R21, R23
+	t.Parallel()
 	t.Run("file", func(t *testing.T) { restoreAndReplay(t, newPlane(t)) })
 	t.Run("postgres", func(t *testing.T) {
 		p := newPlane(t)
@@ -178,6 +179,7 @@ func restoreAndReplay(t *testing.T, p *plane) {
 }
 
 func TestRestoreRepeatsLoweredRole(t *testing.T) {
+	t.Parallel()
 	p := newPlane(t)
 	owner := p.owner()
 	invited, err := owner.Invite(t.Context(), wire.PersonRequest{Name: "mo", Role: wire.RoleOwner})
@@ -213,6 +215,7 @@ func TestRestoreRepeatsLoweredRole(t *testing.T) {
 // The stolen key was removed after the backup was made. In the backup, it is the only key of the only owner, so the
 // restore cannot repeat the removal.
 func TestRestoreNamesCommandAgainstStolenOwnerKey(t *testing.T) {
+	t.Parallel()
 	p := newPlane(t)
 	stolen := newKey(t)
 	if _, err := p.login(stolen, p.invite); err != nil {
@@ -254,6 +257,7 @@ func TestRestoreNamesCommandAgainstStolenOwnerKey(t *testing.T) {
 // the person. The audit log also has changes to a new person with the same name. Replaying them must not undo the
 // lock.
 func TestRestoreKeepsRemovedPersonOutAfterNameIsReused(t *testing.T) { // R23
+	t.Parallel()
 	p := newPlane(t)
 	owner := p.owner()
 	must := func(_ any, err error) {
@@ -353,6 +357,7 @@ func refusals(t *testing.T, p *plane, backup, log string) {
 // the audit log warns that machines and tokens that were deleted since the backup
 // work again.
 func TestBackupMustBeRestoredBeforeUse(t *testing.T) { // R23
+	t.Parallel()
 	p := newPlane(t)
 	owner := p.owner()
 	b := p.newBox()

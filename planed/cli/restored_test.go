@@ -11,6 +11,7 @@ import (
 )
 
 func TestRestoreTellsPersonToMoveAuditSink(t *testing.T) {
+	t.Parallel()
 	for audit, want := range map[string]bool{"/var/lib/fleet/audit.log": true, "": false} {
 		var out strings.Builder
 		if err := printRestored(command.NewText(&out), &restore.Report{}, audit); err != nil {
@@ -23,6 +24,7 @@ func TestRestoreTellsPersonToMoveAuditSink(t *testing.T) {
 }
 
 func TestRestoreShowsNoNegativeAge(t *testing.T) {
+	t.Parallel()
 	age := -time.Hour.Seconds() // the clock was set back after the backup
 	var out strings.Builder
 	if err := printRestored(command.NewText(&out), &restore.Report{BackupAt: wire.TimeOf(time.Now()), AgeS: &age}, ""); err != nil || strings.Contains(out.String(), "ago") {

@@ -46,6 +46,7 @@ func TestServeNotifiesSystemd(t *testing.T) {
 }
 
 func TestPlaneClosesConnectionsAboveKeepLimit(t *testing.T) {
+	t.Parallel()
 	p := newPlane(t, "--keep-connections", "1")
 	p.until("no connection is open", func() bool {
 		out, _, _ := planed(t, "status", "--data", p.dir)
@@ -88,6 +89,7 @@ func (p *plane) presented() []string {
 }
 
 func TestPlanePresentsPinnedRootAndRequiresTLS13(t *testing.T) {
+	t.Parallel()
 	p := newPlane(t)
 	if chain := p.presented(); len(chain) != 3 || chain[2] != p.pin {
 		t.Errorf("%v", chain)
@@ -118,6 +120,7 @@ func writeCert(t *testing.T, dir string) (pin string) {
 }
 
 func TestSIGHUPReloadsCertificate(t *testing.T) {
+	t.Parallel()
 	dir := t.TempDir()
 	first := writeCert(t, dir)
 	p := initPlane(t, filepath.Join(t.TempDir(), "data"), "--tls-cert", filepath.Join(dir, "cert"), "--tls-key", filepath.Join(dir, "key"))
@@ -137,6 +140,7 @@ func TestSIGHUPReloadsCertificate(t *testing.T) {
 }
 
 func TestOnlyMetricsListenerServesMetrics(t *testing.T) {
+	t.Parallel()
 	addr := "127.0.0.1:" + freePort(t)
 	p := newPlane(t, "--metrics-listen", addr)
 	resp, err := http.Get("http://" + addr + "/metrics")

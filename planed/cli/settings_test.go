@@ -9,6 +9,7 @@ import (
 )
 
 func TestVariableOverridesSettingsFile(t *testing.T) {
+	t.Parallel()
 	file := filepath.Join(t.TempDir(), "planed.conf")
 	if err := os.WriteFile(file, []byte("# the plane\ndata = /data\r\n\ntls-cert=a=b\n"), 0o600); err != nil {
 		t.Fatal(err)

@@ -14,6 +14,7 @@ import (
 
 	"go.etcd.io/bbolt"
 
+	"fleet.example/fleet/contrib/test/programs"
 	"fleet.example/fleet/core/client/planeclient"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/protocol/wire"
@@ -39,6 +40,7 @@ func copied(t *testing.T, text string) []wire.AuditEntry {
 
 // The audit sink must be complete after a restart, a crash and an incomplete line.
 func TestAuditSinkHasEveryEntryOnce(t *testing.T) {
+	t.Parallel()
 	file := filepath.Join(t.TempDir(), "audit.jsonl")
 	p := newPlane(t, "--audit-sink", file)
 	owner := p.owner()
@@ -85,6 +87,7 @@ func TestAuditSinkHasEveryEntryOnce(t *testing.T) {
 // If audit entries are removed or replaced in the store, but the audit sink still has them, the plane refuses to
 // start. If an entry is missing from the middle of the log, `planed check` detects that even without the sink.
 func TestShortenedAuditLogIsDetected(t *testing.T) {
+	t.Parallel()
 	file := filepath.Join(t.TempDir(), "audit.jsonl")
 	p := newPlane(t, "--audit-sink", file)
 	owner := p.owner()
@@ -168,6 +171,7 @@ func TestShortenedAuditLogIsDetected(t *testing.T) {
 
 // The test runs its own syslog socket in a mount namespace.
 func TestAuditSinkWritesToSyslog(t *testing.T) {
+	t.Parallel()
 	if os.Getuid() != 0 {
 		t.Skip("replacing /run and /dev/log needs root")
 	}
@@ -202,7 +206,7 @@ func TestAuditSinkWritesToSyslog(t *testing.T) {
 	// over /run, and also mounts the test's socket over /dev/log if the host has one.
 	wrap := filepath.Join(dir, "planed")
 	script := "#!/bin/sh\nexec unshare -m sh -c 'mount --bind " + dir + " /run && { [ ! -S /dev/log ] || mount --bind " + dir + "/syslog /dev/log; } && exec \"$@\"' sh " + binary() + ` "$@"` + "\n"
-	if err := os.WriteFile(wrap, []byte(script), 0o700); err != nil {
+	if err := programs.WriteExecutable(wrap, []byte(script)); err != nil {
 		t.Fatal(err)
 	}
 	if out, err := exec.Command(wrap, "help").CombinedOutput(); err != nil {

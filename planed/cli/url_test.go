@@ -46,6 +46,7 @@ func refusedWith(t *testing.T, err error, code, words string) {
 // The plane refuses statements that machines would not accept, so that the person
 // sees the mistake at once.
 func TestInvalidStatementsAreRefused(t *testing.T) { // R26, R37
+	t.Parallel()
 	p := newPlane(t, "--test-floor", "100ms", "--check-interval", "500ms")
 	key := newKey(t)
 	c, err := p.login(key, p.invite)
@@ -97,6 +98,7 @@ func TestInvalidStatementsAreRefused(t *testing.T) { // R26, R37
 // After a restore, machines can have a higher statement version than the plane knows. The next statement must have an
 // even higher version, or these machines would refuse it.
 func TestNextStatementIsAboveVersionsOfMachines(t *testing.T) { // R26
+	t.Parallel()
 	p := newPlane(t, "--test-floor", "100ms", "--check-interval", "500ms")
 	key := newKey(t)
 	c, err := p.login(key, p.invite)
@@ -141,6 +143,7 @@ func TestNextStatementIsAboveVersionsOfMachines(t *testing.T) { // R26
 // After each kill, the plane continues at the same step and gives the same answers
 // at both URLs.
 func TestURLRotationSurvivesKillAtEveryStep(t *testing.T) { // R26
+	t.Parallel()
 	p := newPlane(t, "--test-floor", "100ms", "--check-interval", "500ms")
 	key := newKey(t)
 	c, err := p.login(key, p.invite)

@@ -25,6 +25,7 @@ import (
 // approval with curl. All polls that fail must get the same answer, and so must all
 // code lookups that fail.
 func TestPersonApprovesMachineOnWebPage(t *testing.T) { // R7
+	t.Parallel()
 	p := newPlane(t)
 	key := newKey(t)
 	owner, err := p.login(key, p.invite)

@@ -15,6 +15,7 @@ import (
 
 	"fleet.example/fleet/contrib/bench/swarm"
 	"fleet.example/fleet/contrib/test/pgtest"
+	"fleet.example/fleet/contrib/test/tier"
 	"fleet.example/fleet/core/protocol/wire"
 )
 
@@ -52,6 +53,7 @@ func small(t *testing.T, planed string, s scenario, flags ...string) (r report) 
 }
 
 func TestScenarios(t *testing.T) { // R9, R19
+	tier.Slow(t)
 	if testing.Short() {
 		t.Skip("it starts many planes; run it without -short")
 	}

@@ -13,6 +13,7 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
+	"fleet.example/fleet/contrib/test/tier"
 	"fleet.example/fleet/core/client/planeclient"
 	"fleet.example/fleet/core/protocol/wire"
 )
@@ -37,6 +38,7 @@ func swarmSize(t *testing.T) int {
 // the plane knows the generation of its credential. No machine has rotated more often than the
 // requests allow.
 func TestRotationSurvivesKilledPlane(t *testing.T) { // R16, R20, R21
+	tier.Slow(t)
 	ctx := t.Context()
 	dir := t.TempDir()
 	binary, err := Build(ctx, dir, "planed")

@@ -16,6 +16,7 @@ import (
 	"time"
 
 	"fleet.example/fleet/contrib/test/lab"
+	"fleet.example/fleet/contrib/test/tier"
 	"fleet.example/fleet/core/protocol/wire"
 )
 
@@ -36,21 +37,13 @@ func TestKilledAtRandom(t *testing.T) { // R6, R12, R20, R21, R23
 			t.Fatal(err)
 		}
 	}
-	seed := uint64(time.Now().UnixNano())
-	if s := os.Getenv("FLEET_KILL_SEED"); s != "" {
-		var err error
-		if seed, err = strconv.ParseUint(s, 10, 64); err != nil {
-			t.Fatal(err)
-		}
-	}
-	t.Logf("%d rounds, FLEET_KILL_SEED=%d", rounds, seed)
 	w := newWorld(t)
-	k := &killer{world: w, host: w.host(lab.HostSpec{}), rand: rand.New(rand.NewPCG(seed, 0)), killed: map[string]int{}}
+	k := &killer{world: w, host: w.host(lab.HostSpec{}), rand: rand.New(rand.NewPCG(tier.Seed(t), 0)), killed: map[string]int{}}
 	k.id = w.install(k.host, "dana", "box").Machine.ID
 	for i := range rounds {
 		k.round(i)
 		if t.Failed() {
-			t.Fatalf("round %d of %d, FLEET_KILL_SEED=%d", i, rounds, seed)
+			t.Fatalf("round %d of %d", i, rounds)
 		}
 	}
 	w.must("fleet", "audit", "verify")

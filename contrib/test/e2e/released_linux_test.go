@@ -107,7 +107,9 @@ func testReleasedProgramsAndDataWork(t *testing.T, release released.Release) {
 	default:
 		now.must("fleet", "order", "submit", "box", "--wait", "--sign-key", job, "--", "true")
 		now.fails(255, "refused", "order", "submit", "box", "--wait", "--sign-key", job, "--", "id")
-		now.checkReleasedAgentFollowsTeam(h)
+		if release == released.Third { // TestTeamWorksAcrossVersions has the agents that verify lists
+			now.checkReleasedAgentFollowsTeam(h)
+		}
 	}
 
 	// A rollback does not wait for sessions. The new agent therefore has to work with the

@@ -25,6 +25,7 @@ type upgrade struct {
 func TestDataOfReleaseOpensWhole(t *testing.T) { // R7, R39, R42, R46
 	t.Parallel()
 	released.Each(t, released.Since(released.Third), func(t *testing.T, release released.Release) {
+		t.Parallel()
 		lab.Need(t)
 		before := newWorldOf(t, release.Need(t).Bin)
 		before.env = append(before.env, "FLEET_UPDATES=never")

@@ -1,7 +1,6 @@
 package e2e
 
 import (
-	"slices"
 	"strings"
 	"testing"
 
@@ -12,7 +11,8 @@ import (
 // TestReleasedTeamIsUpgraded lets a release start a team. The programs of this tree upgrade it, and then join a fork.
 func TestReleasedTeamIsUpgraded(t *testing.T) { // R46, R49
 	t.Parallel()
-	released.Each(t, released.Since(released.Third), func(t *testing.T, release released.Release) {
+	withoutChains := []released.Release{released.Third}
+	released.Each(t, withoutChains, func(t *testing.T, release released.Release) {
 		lab.Need(t)
 		before := newWorldOf(t, release.Need(t).Bin)
 		before.env = append(before.env, "FLEET_UPDATES=never")
@@ -51,10 +51,7 @@ func TestReleasedTeamIsUpgraded(t *testing.T) { // R46, R49
 
 // updated returns the same computer with the programs of this tree.
 func (c *computer) updated() *computer {
-	now := *c.world
-	now.bin = bin
-	now.env = append(slices.Clone(now.env), "PATH="+bin+":/usr/bin:/bin:/usr/sbin:/sbin")
-	return &computer{world: &now, key: c.key, checkout: c.checkout}
+	return &computer{world: c.withPrograms(bin), key: c.key, checkout: c.checkout}
 }
 
 // startsTeamWith makes ada a second administrator, with the commands that a release has.

@@ -14,6 +14,7 @@ import (
 
 	"fleet.example/fleet/contrib/test/lab"
 	"fleet.example/fleet/contrib/test/lab/wan"
+	"fleet.example/fleet/contrib/test/tier"
 	"fleet.example/fleet/core/protocol/wire"
 )
 
@@ -36,8 +37,7 @@ func TestInterruptedUploadLeavesNoPartialVersion(t *testing.T) { // R3, R6
 	if err != nil {
 		t.Fatal(err)
 	}
-	seed := rand.Uint64()
-	t.Logf("seed %d", seed)
+	seed := tier.Seed(t)
 	for account, port := range map[string]string{"dana": "22", "eve": fmt.Sprint(portNoSFTP)} {
 		random := rand.New(rand.NewPCG(seed, uint64(len(port))))
 		t.Run(account, func(t *testing.T) {

@@ -120,6 +120,7 @@ func newWorldOf(t *testing.T, binDir string) *world {
 // newWorldAt is like newWorldOf, but the plane listens at the address that at() returns.
 func newWorldAt(t *testing.T, binDir string, at func(context.Context, *lab.Lab) (string, error)) *world {
 	t.Helper()
+	chooseTier(t)
 	lab.Need(t)
 	ctx, cancel := context.WithTimeout(t.Context(), hangAfter)
 	defer cancel()

@@ -11,6 +11,7 @@ import (
 
 	"golang.org/x/crypto/ssh"
 
+	"fleet.example/fleet/contrib/test/tier"
 	"fleet.example/fleet/core/install/artifact"
 )
 
@@ -18,6 +19,7 @@ import (
 // Makefile's flags. The results must be identical, so that anybody can rebuild a signed artifact (R3) and compare it.
 // The two builds use different source directories and different build caches, one of which is empty.
 func TestBuildsAreReproducible(t *testing.T) {
+	tier.Slow(t)
 	if testing.Short() {
 		t.Skip("compiling the standard library takes too long for -short")
 	}

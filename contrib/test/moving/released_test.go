@@ -21,6 +21,7 @@ import (
 // TestMTLSWorksWithReleasedPrograms changes a machine to mutual TLS and back, once with the released
 // plane and the new agent, and once with the new plane and the released agent.
 func TestMTLSWorksWithReleasedPrograms(t *testing.T) { // R27
+	t.Parallel()
 	released.Each(t, released.All, testMTLSWorksWithReleasedPrograms)
 }
 

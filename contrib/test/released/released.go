@@ -17,6 +17,8 @@ import (
 	"strings"
 	"syscall"
 	"testing"
+
+	"fleet.example/fleet/contrib/test/tier"
 )
 
 // Release is a released version of fleet.
@@ -30,6 +32,7 @@ var All = []Release{
 	{Commit: "d764ad5c439c97bcee815c7cfcad32d112020993", Version: "0.1.0-442-gd764ad5"},
 	{Commit: "1edeeb834dac2cb6d1c1febd5c6dc24b85d6d6a8", Version: "0.1.0-1400-g1edeeb83"},
 	{Commit: "93ec24a9056335ce8fc70c287f3738991db66e3b", Version: "0.1.0-1614-g93ec24a9"},
+	{Commit: "4181a42f70bde36eff2019f5f94d5658a8a1434f", Version: "0.1.0-1831-g4181a42f"},
 }
 
 var (
@@ -39,6 +42,8 @@ var (
 	Second = All[1]
 	// Third adds batches, teams, depots, admission files, bundles, limited keys, short checks and the guard.
 	Third = All[2]
+	// Fourth adds chains of lists, shelves with releases and records, images, invitations, meetings and orders with phases.
+	Fourth = All[3]
 	// Latest is the release from which most people upgrade.
 	Latest = All[len(All)-1]
 )
@@ -75,11 +80,15 @@ func (p Programs) Planed() string { return filepath.Join(p.Bin, "planed") }
 func (p Programs) Agentd() string { return filepath.Join(p.AgentDir, "agentd") }
 
 // Need returns the programs of the release, and builds them if this checkout has not done so yet. It skips the test
-// with -short, and if the history of this clone does not contain the release.
+// with -short, and if the history of this clone does not contain the release. A test of any release but the
+// latest is left to make test-all.
 func (r Release) Need(t testing.TB) Programs {
 	t.Helper()
 	if testing.Short() {
 		t.Skip("building the released programs takes too long for -short")
+	}
+	if r != Latest {
+		tier.Slow(t)
 	}
 	if err := exec.CommandContext(t.Context(), "git", "cat-file", "-e", r.Commit).Run(); err != nil {
 		t.Skipf("this clone does not have the released commit %s (run: git fetch --unshallow)", r.Name())

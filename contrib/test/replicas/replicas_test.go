@@ -19,12 +19,14 @@ import (
 
 	"fleet.example/fleet/contrib/test/pgtest"
 	"fleet.example/fleet/contrib/test/programs"
+	"fleet.example/fleet/contrib/test/tier"
 	"fleet.example/fleet/core/install/artifact"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/secret"
 )
 
 func TestChangesHoldOnAllReplicasAtOnce(t *testing.T) { // R23, R25
+	tier.Slow(t)
 	t.Parallel()
 	w := newWorld(t, pgtest.NewDatabase(t))
 	everywhere := func(status int, r func() request) {
@@ -73,6 +75,7 @@ func TestChangesHoldOnAllReplicasAtOnce(t *testing.T) { // R23, R25
 }
 
 func TestReplicasShareSecretsThatDatabaseDoesNotReveal(t *testing.T) {
+	tier.Slow(t)
 	t.Parallel()
 	w := newWorld(t, pgtest.NewDatabase(t))
 	resuming := &http.Client{Timeout: patience, Transport: &http.Transport{
@@ -95,6 +98,7 @@ func TestReplicasShareSecretsThatDatabaseDoesNotReveal(t *testing.T) {
 }
 
 func TestWrongSetupIsExplained(t *testing.T) {
+	tier.Slow(t)
 	t.Parallel()
 	w := newWorld(t, pgtest.NewDatabase(t))
 	c := w.c
@@ -168,7 +172,7 @@ func TestRollingUpgradeToLaterSchema(t *testing.T) {
 	added := fmt.Sprintf("%s/%04d_later.sql", migrations, len(must(filepath.Glob(migrations+"/*.sql")))+1)
 	w.write(w.dir+"/later.sql", "ALTER TABLE machine ADD COLUMN later bigint;\n")
 	w.write(w.dir+"/overlay", string(must(json.Marshal(map[string]any{"Replace": map[string]string{added: w.dir + "/later.sql"}}))))
-	w.ok(programs.Build(w.dir, []string{"-trimpath", "-overlay", w.dir + "/overlay", "-ldflags", "-s -X main.version=later"}, "planed"))
+	w.ok(programs.BuildUnshared(w.dir, []string{"-trimpath", "-overlay", w.dir + "/overlay", "-ldflags", "-s -X main.version=later"}, "planed"))
 
 	tr := w.startTraffic()
 	replace := func(r *replica, program string) {

@@ -10,6 +10,7 @@ import (
 
 	"fleet.example/fleet/contrib/test/pgtest"
 	"fleet.example/fleet/contrib/test/port"
+	"fleet.example/fleet/contrib/test/tier"
 	"fleet.example/fleet/core/client/planeclient"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/planed/rotation"
@@ -76,6 +77,7 @@ func TestWideningWaitsForEachLiveReplica(t *testing.T) { // R26
 }
 
 func TestOutdatedGateFileChangesNothing(t *testing.T) { // R26
+	tier.Slow(t)
 	t.Parallel()
 	w := newWorld(t, pgtest.NewDatabase(t), hasty)
 	m, straggler, first := w.admit("box"), w.admit("straggler"), read(w.a.dir+"/gate")
@@ -131,6 +133,7 @@ func TestOutdatedGateFileChangesNothing(t *testing.T) { // R26
 }
 
 func TestRootIntermediateAndURLChangeOnAllReplicas(t *testing.T) { // R26
+	tier.Slow(t)
 	t.Parallel()
 	w := newWorld(t, pgtest.NewDatabase(t), hasty)
 	w.must("fleet", "login", w.url, "--ca-pin", w.pin, "--key", w.owner.keyFile)

@@ -19,6 +19,7 @@ import (
 	"fleet.example/fleet/contrib/test/pgtest"
 	"fleet.example/fleet/contrib/test/port"
 	"fleet.example/fleet/contrib/test/programs"
+	"fleet.example/fleet/contrib/test/tier"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/planed/admin"
 )
@@ -28,7 +29,7 @@ var bin string
 func TestMain(m *testing.M) {
 	flag.Set("test.parallel", "5") // the tests mostly wait; the command line can still change this
 	os.Exit(programs.Main(m, &bin, func(dir string) error {
-		return programs.Build(dir, []string{"-trimpath"}, "planed", "fleet", "fleet-host")
+		return programs.Build(dir, nil, "planed", "fleet", "fleet-host")
 	}))
 }
 
@@ -37,6 +38,7 @@ const patience = 3 * time.Minute
 
 // slow marks a test that waits for time-outs of the plane.
 func slow(t *testing.T) {
+	tier.Slow(t)
 	if testing.Short() {
 		t.Skip("it waits for time-outs; run it without -short")
 	}

@@ -9,12 +9,14 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+	"sync"
 	"syscall"
 	"testing"
 	"time"
 
 	"fleet.example/fleet/contrib/bench/swarm"
 	"fleet.example/fleet/contrib/test/programs"
+	"fleet.example/fleet/contrib/test/tier"
 	"fleet.example/fleet/contrib/test/wallclock"
 	"fleet.example/fleet/core/client/planeclient"
 	"fleet.example/fleet/core/protocol/wire"
@@ -23,13 +25,16 @@ import (
 var bin string
 
 func TestMain(m *testing.M) {
-	os.Exit(programs.Main(m, &bin, func(dir string) error {
-		if err := wallclock.Build(context.Background(), dir, "agentd", "agentd-shim", "planed"); err != nil {
-			return err
-		}
-		return programs.Plugins(dir)
-	}))
+	os.Exit(programs.Main(m, &bin, func(string) error { return nil }))
 }
+
+// buildPrograms compiles everything again with another package time, so it waits until a test needs the programs.
+var buildPrograms = sync.OnceValue(func() error {
+	if err := wallclock.Build(context.Background(), bin, "agentd", "agentd-shim", "planed"); err != nil {
+		return err
+	}
+	return programs.Plugins(bin)
+})
 
 // world is a plane and an admitted machine. Each has its own clock.
 type world struct {
@@ -47,6 +52,9 @@ type world struct {
 
 func newWorld(t *testing.T) *world {
 	t.Helper()
+	if err := buildPrograms(); err != nil {
+		t.Fatal(err)
+	}
 	root, err := os.MkdirTemp("", "fw") // short, because socket paths have a length limit
 	if err != nil {
 		t.Fatal(err)
@@ -192,6 +200,7 @@ const (
 // can verify the plane's certificate in spite of the wrong clock. The machine keeps its ID and
 // its credential.
 func TestWrongClockKeepsIdentity(t *testing.T) { // R21, R22, R27, R30
+	tier.Slow(t)
 	for name, off := range map[string]time.Duration{
 		"10 minutes ahead": 10 * time.Minute, "10 minutes behind": -10 * time.Minute,
 		"a day ahead": day, "a day behind": -day,
@@ -248,6 +257,7 @@ func TestWrongClockKeepsIdentity(t *testing.T) { // R21, R22, R27, R30
 // TestClockStepDuringRotation changes the machine's clock by up to ten years during each rotation, and then corrects
 // it. In one of the rotations, agentd is killed as well.
 func TestClockStepDuringRotation(t *testing.T) { // R20, R21, R27
+	tier.Slow(t)
 	for name, off := range map[string]time.Duration{
 		"10 minutes": 10 * time.Minute, "a day": day, "10 years": 10 * year,
 	} {
@@ -299,6 +309,7 @@ func TestClockStepDuringRotation(t *testing.T) { // R20, R21, R27
 // so that the plane's certificate is not valid yet. The machine reports the wrong clock
 // to the plane, and accepts work as soon as the clock is right.
 func TestResumeFromSnapshotReportsClock(t *testing.T) { // R22, R27
+	tier.Slow(t)
 	w := newWorld(t)
 	w.start()
 	w.row("the machine to accept work", checkedIn)
@@ -340,6 +351,7 @@ func TestResumeFromSnapshotReportsClock(t *testing.T) { // R22, R27
 // TestWrongPlaneClockLosesNoMachine sets a wrong clock at the plane. Machines report the
 // difference, and continue to check and rotate.
 func TestWrongPlaneClockLosesNoMachine(t *testing.T) { // R19, R22, R27
+	tier.Slow(t)
 	for name, off := range map[string]time.Duration{"10 minutes ahead": 10 * time.Minute, "10 minutes behind": -10 * time.Minute} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()

@@ -19,6 +19,7 @@ import (
 	"github.com/minio/minio-go/v7"
 	"github.com/minio/minio-go/v7/pkg/credentials"
 
+	"fleet.example/fleet/contrib/test/tier"
 	"fleet.example/fleet/core/depot"
 	"fleet.example/fleet/core/depot/shelftest"
 )
@@ -30,6 +31,7 @@ type server struct {
 }
 
 func needServer(t *testing.T, name, program string) *server {
+	tier.Slow(t)
 	if testing.Short() {
 		t.Skip("starts " + name)
 	}

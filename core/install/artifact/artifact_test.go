@@ -13,6 +13,7 @@ import (
 
 	"golang.org/x/crypto/ssh"
 
+	"fleet.example/fleet/contrib/test/tier"
 	"fleet.example/fleet/core/fault"
 )
 
@@ -157,6 +158,7 @@ func appendTo(path, s string) error {
 }
 
 func TestMachONeedsSignatureAndUUID(t *testing.T) {
+	tier.Slow(t)
 	b := sample(t.TempDir())
 	b.OS, b.Arch = "darwin", "arm64"
 	if _, err := b.Write(key(t)); err == nil || !strings.Contains(err.Error(), "Mach-O") {

@@ -1,0 +1,145 @@
+package e2e
+
+import (
+	"runtime"
+	"slices"
+	"strings"
+	"testing"
+
+	"fleet.example/fleet/contrib/test/lab"
+	"fleet.example/fleet/contrib/test/released"
+	"fleet.example/fleet/core/protocol/wire"
+)
+
+// TestTeamWorksAcrossVersions lets a release write a chain of lists, an invitation, an image, a release and the record
+// of a batch, and start an order with phases. The programs of this tree go on with all of them, beside the released
+// agent and client. Then the versions change places.
+func TestTeamWorksAcrossVersions(t *testing.T) { // R7, R47, R49, R51, R52, R53
+	t.Parallel()
+	released.Each(t, released.Since(released.Fourth), func(t *testing.T, release released.Release) {
+		t.Parallel()
+		lab.Need(t)
+		old := release.Need(t).Bin
+		t.Run("up", func(t *testing.T) { testTeamChangesPrograms(t, old, bin) })
+		t.Run("down", func(t *testing.T) { testTeamChangesPrograms(t, bin, old) })
+	})
+}
+
+// changingTeam has the machine web and an image. Both keep the agent of `before`.
+type changingTeam struct {
+	*upgrade
+	image *lab.Host
+}
+
+func testTeamChangesPrograms(t *testing.T, from, to string) {
+	t.Parallel()
+	before := newWorldOf(t, from)
+	before.env = append(before.env, "FLEET_UPDATES=never")
+	team := changingTeam{upgrade: &upgrade{before: before, now: before.withPrograms(to)}}
+	mo := team.now.newComputer("mo")
+
+	team.writesEverything(mo)
+	team.change(team.before, team.now)
+	mo.must("fleet", "team", "use", before.dir+"/team", "--invite-file", before.dir+"/mo.invite")
+	if got, want := mo.status(), (&computer{world: before}).status(); got.Pin != want.Pin || len(got.Ignored) > 0 {
+		t.Errorf("the colleague has %+v, and the first member %+v", got, want)
+	}
+	team.now.must("fleet", "team", "save") // hands the team's key to mo
+	team.endsOrderWithPhases(mo)
+	team.retriesFromRecord(mo)
+	team.admitsCopy(mo)
+	team.publishes(mo.world, "v2")
+	team.publishes(before, "v3")
+	mo.must("fleet", "release", "back", "till")
+	team.awaitVersion("v2", team.h, team.image)
+	team.removesColleague()
+}
+
+// withPrograms returns the same computer and plane with the programs in another directory.
+func (w *world) withPrograms(binDir string) *world {
+	other := *w
+	other.bin = binDir
+	other.env = append(slices.Clone(w.env), "PATH="+binDir+":/usr/bin:/bin:/usr/sbin:/sbin")
+	return &other
+}
+
+func (team *changingTeam) writesEverything(mo *computer) {
+	w := team.before
+	team.h = w.host(lab.HostSpec{})
+	team.image = w.host(lab.HostSpec{Name: "image"})
+	w.install(team.h, "dana", "web")
+	use, stop := w.startDepot()
+	team.stopDepot = stop
+	w.must("fleet", use...)
+	w.must("fleet", "team", "init", w.dir+"/team")
+	w.must("fleet", "label", "web", "role=kiosk")
+
+	w.must("fleet", "artifact", "bundle", "--image", "kiosk", "--arch", runtime.GOARCH, "--out", w.dir+"/image.sh")
+	if err := team.image.Put("root", w.dir+"/image.sh", "/opt/fleet-join.sh", 0o600); err != nil {
+		w.t.Fatal(err)
+	}
+	w.sh(team.image, "root", "sh /opt/fleet-join.sh --at-boot --serial-command 'echo SN-1' 2>&1")
+
+	w.must("fleet", "team", "add", "mo", "--key", mo.key+".pub", "--invite", w.dir+"/mo.invite")
+	w.must("fleet", "team", "sync")
+	w.must("fleet", "host", "unlink", "web") // so everything travels by order
+	w.must("fleet", team.publishing("v1")...)
+	w.fails(1, "", "run", "web", "--id", "menu", "--file", w.saveScript("menu", "tea\n"), "--", "sh", "-c", "test -e ~/open && cp menu ~/menu")
+	w.must("fleet", "run", "web", "--id", "change", "--detach", "--undo", w.saveScript("back.sh", "touch ~/undone"),
+		"--", "sh", "-c", "until [ -e ~/go ]; do sleep 0.1; done; exit 7")
+	w.awaitPhase("change", wire.PhaseScript)
+}
+
+// publishing returns the command that publishes a version, whose name lands in /var/tmp/till.
+func (team *changingTeam) publishing(version string) []string {
+	w := team.before
+	return []string{"run", "-l", "role=kiosk", "--release", "till=" + version, "--file", w.saveScript("till", version+"\n"),
+		"--script", w.saveScript("deploy.sh", "cp till /var/tmp/till"), "--verify", w.saveScript("healthy.sh", "test -s /var/tmp/till")}
+}
+
+func (team *changingTeam) publishes(on *world, version string) {
+	on.t.Helper()
+	on.must("fleet", team.publishing(version)...)
+	team.awaitVersion(version, team.h, team.image)
+}
+
+func (team *changingTeam) awaitVersion(version string, hosts ...*lab.Host) {
+	team.now.t.Helper()
+	for _, h := range hosts {
+		team.now.nothing(h, "root", "grep -qsx "+version+" /var/tmp/till || echo not "+version)
+	}
+}
+
+func (team *changingTeam) endsOrderWithPhases(mo *computer) {
+	mo.sh(team.h, "dana", "touch ~/go")
+	mo.fails(7, "", "order", "wait", "change", "--timeout", longTimeout)
+	if o := mo.order("web/change"); o.Code != wire.OrderUndone {
+		mo.t.Errorf("the plane has %+v", o)
+	}
+	mo.sh(team.h, "dana", "test -e ~/undone")
+}
+
+func (team *changingTeam) retriesFromRecord(mo *computer) {
+	mo.sh(team.h, "dana", "touch ~/open")
+	mo.must("fleet", "order", "retry", "menu", "--wait")
+	mo.sh(team.h, "dana", "grep -qx tea ~/menu")
+}
+
+func (team *changingTeam) admitsCopy(mo *computer) {
+	w := imageWorld{world: mo.world}
+	w.boot(team.image)
+	w.awaitWaiting("SN-1")
+	w.approves("--from", w.file("devices.csv", "serial,name,label.role\nSN-1,copy,kiosk\n"))
+	team.awaitVersion("v1", team.image)
+	w.awaitSigner(team.image, "mo")
+}
+
+// removesColleague writes a further list, which both agents and the other client must follow.
+func (team *changingTeam) removesColleague() {
+	w := team.now
+	w.must("fleet", "team", "rm", "mo")
+	key := strings.Fields(w.readFile("mo/.ssh/id_ed25519.pub"))[1]
+	w.nothing(team.h, "dana", "grep -F '"+key+"' "+dataGlob+"/signers")
+	w.nothing(team.image, "root", "grep -F '"+key+"' "+rootDataDir+"/signers")
+	team.before.must("fleet", "run", "--all", "--", "true")
+}
