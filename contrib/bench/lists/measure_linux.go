@@ -88,7 +88,7 @@ func (b *bench) deletions() error {
 	defer client.Close()
 	for n, by := range []string{"label", "name"} {
 		selector := fmt.Sprint("lot=", n)
-		machines, err := client.Places(ctx, wire.MachineFilter{Selector: selector})
+		machines, err := client.NamesAndIDs(ctx, wire.MachineFilter{Selector: selector})
 		args := []string{"delete"}
 		var group errgroup.Group
 		for i, m := range machines {

@@ -74,17 +74,17 @@ func newLinks(c *command.Call, existing, given []operator.Link) (added []operato
 	holders := map[[3]string]string{}
 	for _, l := range existing {
 		linked[l.Machine] = true
-		holders[l.Place()] = l.Machine
+		holders[l.Installation()] = l.Machine
 	}
 	for _, l := range given {
-		holder, taken := holders[l.Place()]
+		holder, taken := holders[l.Installation()]
 		switch {
 		case linked[l.Machine]:
 			existed++
 		case taken && l.DataDir != "":
 			c.Notef("%s is not imported: its directory at %s is linked to the machine %s", view.MachineName(l.Name, l.Machine), l.Host, holder)
 		default:
-			holders[l.Place()] = l.Machine
+			holders[l.Installation()] = l.Machine
 			added = append(added, l)
 		}
 	}

@@ -1,4 +1,5 @@
-// Package order has fleet run and fleet order. Package batch decides what they submit, retry and cancel.
+// Package order has fleet run and fleet order. Package batch decides what they submit, retry and cancel,
+// and this package reads the flags and prints.
 package order
 
 import (

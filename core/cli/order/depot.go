@@ -48,7 +48,7 @@ func (r outputReader) withDepot(ctx context.Context, c *command.Call, finder *ba
 	printed := false
 	one.Out = noticing{one.Out, &printed}
 	one.Err = noticing{one.Err, &printed}
-	err = r.explain(outputs.Print(ctx, one, o.ID), one, o.ID)
+	err = r.addOutputHint(outputs.Print(ctx, one, o.ID), one, o.ID)
 	gaveUpOnSSH := one.Link != nil && !outputs.Links.Reaches(one.Machine)
 	if err == nil || ctx.Err() != nil || printed || !gaveUpOnSSH {
 		return true, err
@@ -69,8 +69,8 @@ func (n noticing) Write(p []byte) (int, error) {
 	return n.Writer.Write(p)
 }
 
-// explain adds to an error what the person can do to get the output.
-func (r outputReader) explain(err error, one *fanout.One, order string) error {
+// addOutputHint adds to an error what the person can do to get the output.
+func (r outputReader) addOutputHint(err error, one *fanout.One, order string) error {
 	switch f := fault.Of(err); {
 	case err == nil:
 		return nil

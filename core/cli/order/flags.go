@@ -1,7 +1,6 @@
 package order
 
 import (
-	"cmp"
 	"fmt"
 	"io"
 	"os"
@@ -27,7 +26,7 @@ type orderOptions struct {
 	files, fetch       []string
 	each               eachOptions
 	alone, repair      bool
-	place              reach.Place
+	workDir            reach.Place
 	values             valueOptions
 	timeout            time.Duration
 	timeoutSet         bool
@@ -55,7 +54,7 @@ func (o *orderOptions) flags(timeout time.Duration, timeoutUsage string) command
 		},
 		o.each.flags(),
 		o.phases.flags(),
-		o.place.Flags(),
+		o.workDir.Flags(),
 		o.values.flags(),
 		command.Flags{command.Duration(&o.timeout, "timeout", timeout, timeoutUsage).SetAnywhere(&o.timeoutSet)},
 		ordering.WindowFlags(&o.window),
@@ -83,14 +82,20 @@ func (o *orderOptions) check() error {
 	case o.repair && o.alone:
 		return fault.Usagef("--repair and --alone exclude each other")
 	}
-	return cmp.Or(o.phases.check(o.repair), o.pacing.check(), o.place.Check())
+	if err := o.phases.check(o.repair); err != nil {
+		return err
+	}
+	if err := o.pacing.check(); err != nil {
+		return err
+	}
+	return o.workDir.Check()
 }
 
 // job reads the script, the variables and standard input, and returns the job without its machines and the ID of its orders.
 func (o *orderOptions) job(c *command.Call, now time.Time) (batch.Job, error) {
 	job := batch.Job{Work: batch.Work{
-		Workspace: o.place.Workspace,
-		Dir:       o.place.Dir,
+		Workspace: o.workDir.Workspace,
+		Dir:       o.workDir.Dir,
 		Replaces:  o.replaces,
 		Alone:     o.alone,
 		Repair:    o.repair,

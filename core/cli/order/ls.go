@@ -110,8 +110,8 @@ func (opts *listOptions) run(ctx context.Context, c *command.Call) error {
 	}
 	list := orderList{finder: finder, filter: filter}
 	if opts.machineSet || opts.batchSet {
-		list.memory = ordering.OpenTeamRecords(c, finder)
-		defer list.memory.Close()
+		list.teamRecords = ordering.OpenTeamRecords(c, finder)
+		defer list.teamRecords.Close()
 	}
 	if list.machines, err = selectedMachines(ctx, c, finder.Client, machines); err != nil {
 		return err
@@ -137,10 +137,10 @@ func (opts *listOptions) run(ctx context.Context, c *command.Call) error {
 
 // orderList is the list that a command line asks for.
 type orderList struct {
-	finder   *batch.Finder
-	filter   wire.OrderFilter
-	machines map[string]bool    // nil selects all
-	memory   *batch.TeamRecords // can be nil
+	finder      *batch.Finder
+	filter      wire.OrderFilter
+	machines    map[string]bool    // nil selects all
+	teamRecords *batch.TeamRecords // can be nil
 }
 
 // recallEvery is the number of orders for which fleet asks the depot at once.
@@ -148,13 +148,13 @@ const recallEvery = 200
 
 // each calls visit() for each order of the list, like planeclient.Client.EachOrder.
 func (l orderList) each(ctx context.Context, visit func(o wire.OrderRecord, memory int) error) error {
-	if l.memory == nil {
+	if l.teamRecords == nil {
 		return l.eachOfPlane(ctx, visit)
 	}
 	var orders []wire.OrderRecord
 	var sizes []int
 	flush := func() error {
-		l.memory.Recall(ctx, orders)
+		l.teamRecords.Recall(ctx, orders)
 		for i, o := range orders {
 			if err := visit(o, sizes[i]); err != nil {
 				return err
@@ -224,12 +224,12 @@ func selectedMachines(ctx context.Context, c *command.Call, client *planeclient.
 	if f == (wire.MachineFilter{}) {
 		return nil, nil
 	}
-	places, err := client.Places(ctx, f)
+	machines, err := client.NamesAndIDs(ctx, f)
 	if err == nil {
-		fanout.NoteSelector(ctx, c, client, f, len(places))
+		fanout.NoteSelector(ctx, c, client, f, len(machines))
 	}
 	ids := map[string]bool{}
-	for _, p := range places {
+	for _, p := range machines {
 		ids[p.ID] = true
 	}
 	return ids, err

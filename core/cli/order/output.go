@@ -87,8 +87,8 @@ func (r outputReader) run(ctx context.Context, c *command.Call, to string) error
 	return err
 }
 
-// askWithin is how long onMachine waits for the plane before it goes on without it.
-const askWithin = 2 * time.Second
+// findWithin is how long onMachine waits for the plane before it goes on without it.
+const findWithin = 2 * time.Second
 
 // onMachine prints the output for MACHINE/ID. If the plane does not say which order the ID stands for, the local
 // record does.
@@ -102,7 +102,7 @@ func (r outputReader) onMachine(ctx context.Context, c *command.Call, ref batch.
 	finder, planeErr := ordering.OpenFinder(c)
 	if planeErr == nil {
 		defer finder.Client.Close()
-		o, planeErr = askBriefly(ctx, finder, ref)
+		o, planeErr = findOrderBriefly(ctx, finder, ref)
 	}
 	switch {
 	case planeErr == nil:
@@ -124,8 +124,8 @@ func (r outputReader) onMachine(ctx context.Context, c *command.Call, ref batch.
 	return fault.New(fault.NotFound, wire.CodeNotFound, "%s has no output for the order %s", m.Label(), ref.Id)
 }
 
-func askBriefly(ctx context.Context, finder *batch.Finder, ref batch.Reference) (wire.OrderRecord, error) {
-	ctx, cancel := context.WithTimeout(ctx, askWithin)
+func findOrderBriefly(ctx context.Context, finder *batch.Finder, ref batch.Reference) (wire.OrderRecord, error) {
+	ctx, cancel := context.WithTimeout(ctx, findWithin)
 	defer cancel()
 	return finder.OnMachine(ctx, ref)
 }
@@ -151,7 +151,7 @@ func (r outputReader) overSSH(ctx context.Context, c *command.Call, m fanout.Mac
 	one := fanout.Alone(c, m)
 	agent, err := r.via.AgentOf(ctx, one)
 	if err != nil {
-		return r.explain(err, one, id)
+		return r.addOutputHint(err, one, id)
 	}
 	defer agent.Close()
 	session, err := follow.Session(ctx, agent, id)
@@ -161,7 +161,7 @@ func (r outputReader) overSSH(ctx context.Context, c *command.Call, m fanout.Mac
 		session, err = follow.Session(ctx, agent, id)
 	}
 	if err != nil {
-		return r.explain(err, one, id)
+		return r.addOutputHint(err, one, id)
 	}
 	err = attach.Follow(ctx, agent, session.ID)
 	if errors.As(err, new(*command.Exit)) {
@@ -209,7 +209,7 @@ func (r outputReader) ofBatch(ctx context.Context, c *command.Call, finder *batc
 	defer outputs.Links.Close()
 	printOne := func(ctx context.Context, one *fanout.One) (fanout.Outcome, error) {
 		err := outputs.Print(ctx, one, ids[one.ID])
-		return fanout.Outcome{Printed: true}, r.explain(err, one, ids[one.ID])
+		return fanout.Outcome{Printed: true}, r.addOutputHint(err, one, ids[one.ID])
 	}
 	selection := fanout.Spec{Streams: true, Ends: true, Counts: "reading the output"}.List()
 	selection.Group = r.group

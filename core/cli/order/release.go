@@ -1,7 +1,6 @@
 package order
 
 import (
-	"cmp"
 	"context"
 	"strings"
 
@@ -40,7 +39,11 @@ func (opts *runOptions) draft(selection *fanout.Selection) (d release.Draft, err
 	case opts.idSet || opts.replacesSet || opts.repair:
 		return d, fault.Usagef("--release cannot be used with --id, --replaces or --repair")
 	}
-	if err := cmp.Or(wire.CheckReleaseName(d.Name), wire.CheckReleaseVersion(d.Version)); err != nil {
+	err = wire.CheckReleaseName(d.Name)
+	if err == nil {
+		err = wire.CheckReleaseVersion(d.Version)
+	}
+	if err != nil {
 		return d, fault.Usagef("--release %q: %w", opts.release.text, err)
 	}
 	d.Each = batch.EachDir(opts.each.dir)

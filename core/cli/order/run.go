@@ -104,7 +104,13 @@ func (opts *runOptions) run(ctx context.Context, c *command.Call, via reach.Reac
 	if err != nil {
 		return err
 	}
-	if err := cmp.Or(opts.checkSubmit(selection.Many()), opts.check(), fanout.CheckGroup(c, opts.group)); err != nil {
+	if err := opts.checkSubmit(selection.Many()); err != nil {
+		return err
+	}
+	if err := opts.check(); err != nil {
+		return err
+	}
+	if err := fanout.CheckGroup(c, opts.group); err != nil {
 		return err
 	}
 	job, err := opts.job(c, time.Now())

@@ -43,10 +43,10 @@ func runShow(ctx context.Context, c *command.Call, via reach.Reach) error {
 	if err != nil {
 		return err
 	}
-	memory := ordering.OpenTeamRecords(c, finder)
-	defer memory.Close()
-	memory.Recall(ctx, found.Orders)
-	records := memory.Records(found.Orders)
+	teamRecords := ordering.OpenTeamRecords(c, finder)
+	defer teamRecords.Close()
+	teamRecords.Recall(ctx, found.Orders)
+	records := teamRecords.Records(found.Orders)
 	if !found.Single() {
 		b := finder.Describe(found)
 		b.Records = records
@@ -60,7 +60,7 @@ func runShow(ctx context.Context, c *command.Call, via reach.Reach) error {
 		o.Record = &records[0]
 	}
 	if len(o.Argv) == 0 && o.StartedAt != nil {
-		err := askForCommand(ctx, c, via, &o)
+		err := readCommandOverSSH(ctx, c, via, &o)
 		if ctx.Err() != nil {
 			return ctx.Err()
 		}
@@ -71,9 +71,9 @@ func runShow(ctx context.Context, c *command.Call, via reach.Reach) error {
 	return printOrder(c, o)
 }
 
-// askForCommand asks the machine over SSH which command a started order runs, and stores the answer in o. The timeout
+// readCommandOverSSH asks the machine over SSH which command a started order runs, and stores the answer in o. The timeout
 // is short, because the machine may be offline.
-func askForCommand(ctx context.Context, c *command.Call, via reach.Reach, o *wire.OrderRecord) error {
+func readCommandOverSSH(ctx context.Context, c *command.Call, via reach.Reach, o *wire.OrderRecord) error {
 	ctx, cancel := context.WithTimeout(ctx, 10*time.Second)
 	defer cancel()
 	m, err := via.Find(ctx, c, o.Machine)

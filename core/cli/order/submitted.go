@@ -20,8 +20,8 @@ import (
 
 // submitted turns the orders of fleet order submit into results.
 type submitted struct {
-	entries map[string]*batch.Addressee // by machine ID
-	many    bool
+	addressees map[string]*batch.Addressee // by machine ID
+	many       bool
 
 	// The following fields are set only with --wait.
 	ended    map[string]chan wire.OrderRecord // gets the last record, or is closed if fleet stops waiting
@@ -36,12 +36,12 @@ func submitAndList(ctx context.Context, c *command.Call, client *ordering.Client
 		return err
 	}
 	sendErr := plan.Send(ctx)
-	s := &submitted{entries: map[string]*batch.Addressee{}, many: selection.Many()}
+	s := &submitted{addressees: map[string]*batch.Addressee{}, many: selection.Many()}
 	var machines []fanout.Machine
 	var orders []wire.OrderRecord
 	for _, e := range plan.Addressees {
 		e.Err = cmp.Or(e.Err, sendErr)
-		s.entries[e.ID] = e
+		s.addressees[e.ID] = e
 		machines = append(machines, e.Machine)
 		if e.Err == nil {
 			orders = append(orders, e.Order)
@@ -87,7 +87,7 @@ func (s *submitted) await(ctx context.Context, follower *follow.Follower) (stop 
 
 // result is the fanout.Do of one machine.
 func (s *submitted) result(ctx context.Context, at *fanout.One) (fanout.Outcome, error) {
-	e := s.entries[at.ID]
+	e := s.addressees[at.ID]
 	o := e.Order
 	if o.ID == "" {
 		return fanout.Outcome{}, e.Err

@@ -187,9 +187,9 @@ const maxSkipped = 1000
 
 // selectSkipped returns the IDs of the machines that a selector matches. If they are too many, it returns the absent ones.
 func selectSkipped(ctx context.Context, client *planeclient.Client, selector string) (ids []string, err error) {
-	machines, err := client.Places(ctx, wire.MachineFilter{Selector: selector})
+	machines, err := client.NamesAndIDs(ctx, wire.MachineFilter{Selector: selector})
 	if err == nil && len(machines) > maxSkipped {
-		machines, err = client.Places(ctx, wire.MachineFilter{Selector: selector, Presence: wire.Absent})
+		machines, err = client.NamesAndIDs(ctx, wire.MachineFilter{Selector: selector, Presence: wire.Absent})
 	}
 	for _, m := range machines {
 		ids = append(ids, m.ID)

@@ -34,7 +34,7 @@ func (c *Client) Audit(ctx context.Context, f AuditFilter) (wire.Audit, error) {
 	all.Head, err = c.EachEntry(ctx, f, func(e wire.AuditEntry, size int) error {
 		memory += size
 		all.Entries = append(all.Entries, e)
-		return kept(memory, "select fewer entries with --since, or print them with fleet audit --jsonl")
+		return checkMemory(memory, "select fewer entries with --since, or print them with fleet audit --jsonl")
 	})
 	return all, err
 }
@@ -125,7 +125,7 @@ func (c *Client) auditPage(ctx context.Context, f AuditFilter, limit time.Durati
 	ctx, cancel := context.WithTimeout(ctx, limit)
 	defer cancel()
 	memory := 0
-	err = rows(ctx, c, wire.PathAudit+"?"+q.Encode(), "entries", &p.Audit, func(e wire.AuditEntry, size int) error {
+	err = decodeRows(ctx, c, wire.PathAudit+"?"+q.Encode(), "entries", &p.Audit, func(e wire.AuditEntry, size int) error {
 		if len(p.entries) == auditPage {
 			return fault.New(fault.Failure, "audit_broken", "the plane sent more than the %d audit entries that fleet asked for", auditPage)
 		}
@@ -142,5 +142,5 @@ func (c *Client) auditPage(ctx context.Context, f AuditFilter, limit time.Durati
 
 // AuditHead returns the sequence number and hash of the last audit entry.
 func (c *Client) AuditHead(ctx context.Context) (wire.AuditHead, error) {
-	return ask[wire.AuditHead](ctx, c, "GET", wire.PathAuditHead, nil)
+	return request[wire.AuditHead](ctx, c, "GET", wire.PathAuditHead, nil)
 }

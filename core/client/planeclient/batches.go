@@ -36,7 +36,7 @@ func (c *Client) OlderAgents(ctx context.Context, machines []string) (Older, err
 	older := Older{WithoutBatches: map[string]bool{}, WithoutPhases: map[string]bool{}, WithoutPuts: map[string]bool{}, WithoutMeetings: map[string]bool{},
 		WithoutReleases: map[string]bool{}}
 	for part := range slices.Chunk(machines, wire.MaxOrderSupport) {
-		answer, err := ask[wire.OrderSupport](ctx, c, "POST", wire.PathOrderSupport, wire.OrderSupportRequest{Machines: part})
+		answer, err := request[wire.OrderSupport](ctx, c, "POST", wire.PathOrderSupport, wire.OrderSupportRequest{Machines: part})
 		if err != nil {
 			return Older{}, c.withoutBatches(err)
 		}
@@ -66,9 +66,9 @@ func (c *Client) OlderAgents(ctx context.Context, machines []string) (Older, err
 // SubmitBatch sends one part of a batch, and returns one result for each of its orders. It retries once if no answer
 // arrives, which is safe because the plane recognizes the orders by their IDs.
 func (c *Client) SubmitBatch(ctx context.Context, s *wire.BatchSubmission) (Unverified[[]wire.OrderResult], error) {
-	answer, err := ask[wire.BatchSubmitted](ctx, c, "POST", wire.PathBatches, s)
+	answer, err := request[wire.BatchSubmitted](ctx, c, "POST", wire.PathBatches, s)
 	if err != nil && fault.Of(err).Code == codeUnreachable && ctx.Err() == nil {
-		answer, err = ask[wire.BatchSubmitted](ctx, c, "POST", wire.PathBatches, s)
+		answer, err = request[wire.BatchSubmitted](ctx, c, "POST", wire.PathBatches, s)
 	}
 	if err != nil {
 		return Unverified[[]wire.OrderResult]{}, c.withoutBatches(err)
@@ -78,7 +78,7 @@ func (c *Client) SubmitBatch(ctx context.Context, s *wire.BatchSubmission) (Unve
 
 // SubmitStops sends at most wire.MaxBatchPart stops, and returns one result for each.
 func (c *Client) SubmitStops(ctx context.Context, stops []wire.SealedStop) (Unverified[[]wire.OrderResult], error) {
-	answer, err := ask[wire.StopsSubmitted](ctx, c, "POST", wire.PathOrderStops, wire.StopSubmissions{Stops: stops})
+	answer, err := request[wire.StopsSubmitted](ctx, c, "POST", wire.PathOrderStops, wire.StopSubmissions{Stops: stops})
 	if err != nil {
 		return Unverified[[]wire.OrderResult]{}, c.withoutBatches(err)
 	}
@@ -127,16 +127,16 @@ func (c *Client) Batches(ctx context.Context, id string) ([]wire.Batch, error) {
 	if id != "" {
 		path += "?" + url.Values{"id": {id}}.Encode()
 	}
-	answer, err := ask[wire.Batches](ctx, c, "GET", path, nil)
+	answer, err := request[wire.Batches](ctx, c, "GET", path, nil)
 	return answer.Batches, c.withoutBatches(err)
 }
 
 // Batch returns one batch.
 func (c *Client) Batch(ctx context.Context, submitter, id string) (wire.Batch, error) {
-	return ask[wire.Batch](ctx, c, "GET", batchPath(submitter, id), nil)
+	return request[wire.Batch](ctx, c, "GET", batchPath(submitter, id), nil)
 }
 
 // CancelBatch cancels the waiting orders of a batch.
 func (c *Client) CancelBatch(ctx context.Context, submitter, id string) (wire.BatchCancelAnswer, error) {
-	return ask[wire.BatchCancelAnswer](ctx, c, "POST", batchPath(submitter, id)+"/cancel", struct{}{})
+	return request[wire.BatchCancelAnswer](ctx, c, "POST", batchPath(submitter, id)+"/cancel", struct{}{})
 }

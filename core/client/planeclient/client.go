@@ -185,8 +185,8 @@ func (c *Client) decode(ctx context.Context, resp *http.Response, limit int, out
 // body was read to EOF.
 func readEnd(body io.Reader) { io.CopyN(io.Discard, body, 64) }
 
-// ask is like do, but returns the response as a T.
-func ask[T any](ctx context.Context, c *Client, method, path string, in any) (answer T, err error) {
+// request is like do, but returns the response as a T.
+func request[T any](ctx context.Context, c *Client, method, path string, in any) (answer T, err error) {
 	err = c.do(ctx, method, path, in, &answer)
 	return answer, err
 }
@@ -392,5 +392,5 @@ func (c *Client) refused(resp *http.Response, d wire.ErrorDetail) error {
 
 // Version returns the version of the plane. It needs no token.
 func (c *Client) Version(ctx context.Context) (wire.Version, error) {
-	return ask[wire.Version](ctx, c, "GET", wire.PathVersion, nil)
+	return request[wire.Version](ctx, c, "GET", wire.PathVersion, nil)
 }

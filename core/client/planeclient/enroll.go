@@ -66,17 +66,17 @@ func (c *Client) PollEnroll(ctx context.Context, poll secret.Text) (a wire.Enrol
 
 // LookAtCode returns the enrollment request with this code.
 func (c *Client) LookAtCode(ctx context.Context, code string) (wire.Enrollment, error) {
-	return ask[wire.Enrollment](ctx, c, "POST", wire.PathEnrollmentLook, wire.CodeRequest{Code: code})
+	return request[wire.Enrollment](ctx, c, "POST", wire.PathEnrollmentLook, wire.CodeRequest{Code: code})
 }
 
 // Approve admits the machine whose enrollment request has this code.
 func (c *Client) Approve(ctx context.Context, r wire.CodeRequest) (wire.Enrolled, error) {
-	return ask[wire.Enrolled](ctx, c, "POST", wire.PathEnrollmentApprove, r)
+	return request[wire.Enrolled](ctx, c, "POST", wire.PathEnrollmentApprove, r)
 }
 
 // Deny refuses the enrollment request with this code.
 func (c *Client) Deny(ctx context.Context, code string) (wire.Enrolled, error) {
-	return ask[wire.Enrolled](ctx, c, "POST", wire.PathEnrollmentDeny, wire.CodeRequest{Code: code})
+	return request[wire.Enrolled](ctx, c, "POST", wire.PathEnrollmentDeny, wire.CodeRequest{Code: code})
 }
 
 // EnrollImage asks for approval as a copy of an image, and returns the decision so far. `credential` is the secret that an

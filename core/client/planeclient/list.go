@@ -20,7 +20,7 @@ func (c *Client) Machines(ctx context.Context, f wire.MachineFilter) (wire.Machi
 	m, err := c.EachMachine(ctx, f, func(one wire.Machine, size int) error {
 		memory += size
 		all = append(all, one)
-		return kept(memory, selectFewer)
+		return checkMemory(memory, selectFewer)
 	})
 	if err != nil {
 		return wire.Machines{}, err
@@ -30,13 +30,13 @@ func (c *Client) Machines(ctx context.Context, f wire.MachineFilter) (wire.Machi
 	return m, nil
 }
 
-// Places returns only the names and IDs of the machines that the filter selects.
-func (c *Client) Places(ctx context.Context, f wire.MachineFilter) (all []wire.MachinePlace, err error) {
+// NamesAndIDs returns only the names and IDs of the machines that the filter selects.
+func (c *Client) NamesAndIDs(ctx context.Context, f wire.MachineFilter) (all []wire.MachinePlace, err error) {
 	memory := 0
 	_, err = c.EachMachine(ctx, f, func(m wire.Machine, _ int) error {
 		memory += 128 + len(m.Name)
 		all = append(all, wire.MachinePlace{Name: strings.Clone(m.Name), ID: strings.Clone(m.ID)}) // clone the strings, so that they do not keep the whole JSON row in memory
-		return kept(memory, selectFewer)
+		return checkMemory(memory, selectFewer)
 	})
 	return all, err
 }
@@ -168,7 +168,7 @@ func (c *Client) fetchPage(ctx context.Context, f wire.MachineFilter, q url.Valu
 	if q.Has("after") {
 		*list = make([]wire.Machine, 0, wire.MaxPage)
 	}
-	p.err = rows(ctx, c, strings.TrimSuffix(wire.PathMachines+"?"+q.Encode(), "?"), "machines", &p.Machines, func(m wire.Machine, size int) error {
+	p.err = decodeRows(ctx, c, strings.TrimSuffix(wire.PathMachines+"?"+q.Encode(), "?"), "machines", &p.Machines, func(m wire.Machine, size int) error {
 		if !complete(&m) {
 			return c.incomplete()
 		}

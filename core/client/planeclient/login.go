@@ -10,7 +10,7 @@ import (
 
 // Challenge returns the nonce that is needed to sign a login or a change to access rights.
 func (c *Client) Challenge(ctx context.Context) (wire.ChallengeAnswer, error) {
-	return ask[wire.ChallengeAnswer](ctx, c, "POST", wire.PathChallenge, nil)
+	return request[wire.ChallengeAnswer](ctx, c, "POST", wire.PathChallenge, nil)
 }
 
 // Login starts a login session with a signed challenge.
@@ -35,12 +35,12 @@ func (c *Client) Logout(ctx context.Context) error {
 
 // Whoami returns the authenticated caller: a person or an automation token.
 func (c *Client) Whoami(ctx context.Context) (wire.Whoami, error) {
-	return ask[wire.Whoami](ctx, c, "GET", wire.PathWhoami, nil)
+	return request[wire.Whoami](ctx, c, "GET", wire.PathWhoami, nil)
 }
 
 // WebLink returns a single-use link that signs the person in to the plane's web pages.
 func (c *Client) WebLink(ctx context.Context) (wire.WebLink, error) {
-	l, err := ask[wire.WebLink](ctx, c, "POST", wire.PathWebLinks, struct{}{})
+	l, err := request[wire.WebLink](ctx, c, "POST", wire.PathWebLinks, struct{}{})
 	if err == nil {
 		l.URL = c.own(l.URL)
 		l.PagesURL, _ = wire.PlaneURL(l.PagesURL) // "" unless it is a valid URL

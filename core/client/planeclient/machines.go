@@ -12,7 +12,7 @@ import (
 
 // Admit registers a machine with the plane.
 func (c *Client) Admit(ctx context.Context, r wire.AdmitRequest) (wire.AdmitAnswer, error) {
-	return ask[wire.AdmitAnswer](ctx, c, "POST", wire.PathMachines, r)
+	return request[wire.AdmitAnswer](ctx, c, "POST", wire.PathMachines, r)
 }
 
 func machinePath(id string) string { return wire.PathMachines + "/" + url.PathEscape(id) }
@@ -20,7 +20,7 @@ func machinePath(id string) string { return wire.PathMachines + "/" + url.PathEs
 // askMachine sends a request about one machine and returns the machine. It refuses a response about
 // another machine, because fleet could otherwise run the person's next command on that machine.
 func (c *Client) askMachine(ctx context.Context, method, id, action string, in any) (wire.Machine, error) {
-	m, err := ask[wire.Machine](ctx, c, method, machinePath(id)+action, in)
+	m, err := request[wire.Machine](ctx, c, method, machinePath(id)+action, in)
 	return m, c.checkMachine(id, m.ID, err)
 }
 
@@ -64,7 +64,7 @@ func (c *Client) AskForLog(ctx context.Context, id string, lines int) (wire.Mach
 
 // Log returns the machine's most recently uploaded log.
 func (c *Client) Log(ctx context.Context, id string) (wire.Log, error) {
-	log, err := ask[wire.Log](ctx, c, "GET", machinePath(id)+"/log", nil)
+	log, err := request[wire.Log](ctx, c, "GET", machinePath(id)+"/log", nil)
 	return log, c.checkMachine(id, log.Machine, err)
 }
 
@@ -78,7 +78,7 @@ func (c *Client) AskToRotate(ctx context.Context, id string, olderThan time.Dura
 // Delete deletes a machine. The plane no longer accepts the machine's credential. The machine can
 // be admitted again.
 func (c *Client) Delete(ctx context.Context, id string) (wire.DeleteAnswer, error) {
-	a, err := ask[wire.DeleteAnswer](ctx, c, "DELETE", machinePath(id), nil)
+	a, err := request[wire.DeleteAnswer](ctx, c, "DELETE", machinePath(id), nil)
 	return a, c.checkMachine(id, a.Machine, err)
 }
 

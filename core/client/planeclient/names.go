@@ -25,7 +25,7 @@ func (c *Client) Labels(ctx context.Context, prefix string) (wire.Words, error) 
 }
 
 func (c *Client) words(ctx context.Context, path, prefix string, valid func(string) bool) (wire.Words, error) {
-	w, err := ask[wire.Words](ctx, c, "GET", path+"?prefix="+url.QueryEscape(prefix), nil)
+	w, err := request[wire.Words](ctx, c, "GET", path+"?prefix="+url.QueryEscape(prefix), nil)
 	w.Words = slices.DeleteFunc(w.Words, func(word string) bool { return !valid(word) })
 	return w, err
 }
@@ -49,7 +49,7 @@ func (c *Client) Resolve(ctx context.Context, words []string) (map[string]wire.M
 			}
 			found[r.Word] = m
 			memory += memoryOf(&m, size)
-			return kept(memory, "name fewer machines")
+			return checkMemory(memory, "name fewer machines")
 		})
 		if err != nil {
 			return nil, err
@@ -60,7 +60,7 @@ func (c *Client) Resolve(ctx context.Context, words []string) (map[string]wire.M
 
 // Overview summarizes the problems that need a person's attention. Older planes answer with wire.CodeNotFound.
 func (c *Client) Overview(ctx context.Context) (wire.Overview, error) {
-	return ask[wire.Overview](ctx, c, "GET", wire.PathOverview, nil)
+	return request[wire.Overview](ctx, c, "GET", wire.PathOverview, nil)
 }
 
 // Signers returns what the machines with these IDs last reported about their signers, by ID. It omits the machines
@@ -81,7 +81,7 @@ func (c *Client) Signers(ctx context.Context, ids []string) (map[string]wire.Mac
 			}
 			found[r.Word] = *r.Signers
 			memory += memoryOf(&r.Machine, size)
-			return kept(memory, "name fewer machines")
+			return checkMemory(memory, "name fewer machines")
 		})
 		if err != nil {
 			return nil, err

@@ -18,7 +18,7 @@ func orderPath(machine, id string) string {
 // the plane recognizes a repeated order by its ID and returns the existing record.
 func (c *Client) SubmitOrder(ctx context.Context, s *wire.OrderSubmission) (Unverified[wire.OrderRecord], error) {
 	for again := false; ; again = true {
-		o, err := c.askOrder(ctx, "POST", wire.PathOrders, s, s.Machine, s.ID)
+		o, err := c.requestOrder(ctx, "POST", wire.PathOrders, s, s.Machine, s.ID)
 		if f := fault.Of(err); err == nil || again || f.Code != codeUnreachable || ctx.Err() != nil {
 			return o, err
 		}
@@ -27,18 +27,18 @@ func (c *Client) SubmitOrder(ctx context.Context, s *wire.OrderSubmission) (Unve
 
 // Order returns one order.
 func (c *Client) Order(ctx context.Context, machine, id string) (Unverified[wire.OrderRecord], error) {
-	return c.askOrder(ctx, "GET", orderPath(machine, id), nil, machine, id)
+	return c.requestOrder(ctx, "GET", orderPath(machine, id), nil, machine, id)
 }
 
 // CancelOrder cancels an order that is still waiting.
 func (c *Client) CancelOrder(ctx context.Context, machine, id string) (Unverified[wire.OrderRecord], error) {
-	return c.askOrder(ctx, "POST", orderPath(machine, id)+"/cancel", struct{}{}, machine, id)
+	return c.requestOrder(ctx, "POST", orderPath(machine, id)+"/cancel", struct{}{}, machine, id)
 }
 
-// askOrder sends a request about one order. It refuses an answer about another order.
-func (c *Client) askOrder(ctx context.Context, method, path string, in any, machine, id string) (Unverified[wire.OrderRecord], error) {
+// requestOrder sends a request about one order. It refuses an answer about another order.
+func (c *Client) requestOrder(ctx context.Context, method, path string, in any, machine, id string) (Unverified[wire.OrderRecord], error) {
 	var none Unverified[wire.OrderRecord]
-	o, err := ask[wire.OrderRecord](ctx, c, method, path, in)
+	o, err := request[wire.OrderRecord](ctx, c, method, path, in)
 	if err == nil && (o.Machine != machine || o.ID != id) {
 		return none, fault.New(fault.Unreachable, "not_a_plane", "the response from the plane %s is about order %s of machine %s, not about order %s of machine %s",
 			c.url, o.ID, o.Machine, id, machine)
@@ -110,7 +110,7 @@ func (c *Client) ordersPage(ctx context.Context, f wire.OrderFilter, each func(o
 		path += "?" + q.Encode()
 	}
 	var head wire.Orders
-	err = rows(ctx, c, path, "orders", &head, func(o wire.OrderRecord, size int) error {
+	err = decodeRows(ctx, c, path, "orders", &head, func(o wire.OrderRecord, size int) error {
 		if err := c.checkComplete(&o); err != nil {
 			return err
 		}
@@ -126,7 +126,7 @@ func (c *Client) Orders(ctx context.Context, f wire.OrderFilter) (Unverified[[]w
 	err := c.EachOrder(ctx, f, func(o Unverified[wire.OrderRecord], size int) error {
 		memory += size
 		all = append(all, o.answer)
-		return kept(memory, "select fewer orders, for example with --since, or print them with --jsonl")
+		return checkMemory(memory, "select fewer orders, for example with --since, or print them with --jsonl")
 	})
 	return Unverified[[]wire.OrderRecord]{all}, err
 }

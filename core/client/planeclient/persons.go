@@ -12,12 +12,12 @@ func personPath(name string) string { return wire.PathPersons + "/" + url.PathEs
 
 // Persons lists the people who are registered at the plane, and the pending invitations.
 func (c *Client) Persons(ctx context.Context) (wire.Persons, error) {
-	return ask[wire.Persons](ctx, c, "GET", wire.PathPersons, nil)
+	return request[wire.Persons](ctx, c, "GET", wire.PathPersons, nil)
 }
 
 // Person returns one person.
 func (c *Client) Person(ctx context.Context, name string) (wire.Person, error) {
-	return ask[wire.Person](ctx, c, "GET", personPath(name), nil)
+	return request[wire.Person](ctx, c, "GET", personPath(name), nil)
 }
 
 // Invite creates an invitation for a new person. The caller must be an owner of the plane.

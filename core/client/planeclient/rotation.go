@@ -10,10 +10,10 @@ import (
 // MaterialRotation returns the current or most recent rotation of the gate token, URL or trust roots, as
 // selected by `kind`.
 func (c *Client) MaterialRotation(ctx context.Context, kind string) (wire.MaterialRotation, error) {
-	return ask[wire.MaterialRotation](ctx, c, "GET", wire.PathRotations+"/"+url.PathEscape(kind), nil)
+	return request[wire.MaterialRotation](ctx, c, "GET", wire.PathRotations+"/"+url.PathEscape(kind), nil)
 }
 
 // SteerRotation starts, changes or aborts a rotation of the gate token, URL or trust roots.
 func (c *Client) SteerRotation(ctx context.Context, kind string, req wire.RotationRequest) (wire.MaterialRotation, error) {
-	return ask[wire.MaterialRotation](ctx, c, "POST", wire.PathRotations+"/"+url.PathEscape(kind), req)
+	return request[wire.MaterialRotation](ctx, c, "POST", wire.PathRotations+"/"+url.PathEscape(kind), req)
 }

@@ -25,11 +25,11 @@ const (
 	maxKept = 512 << 20
 )
 
-// rows fetches a JSON object and streams the array named `field`. It calls each() for every element as it
+// decodeRows fetches a JSON object and streams the array named `field`. It calls each() for every element as it
 // arrives, passing the approximate length of the element's JSON in bytes. All other fields are decoded into
 // `head`. The fields that complete() requires must precede the array. If the response is cut off, rows returns
 // an error, but each() may already have been called.
-func rows[T any](ctx context.Context, c *Client, path, field string, head any, each func(row T, size int) error) error {
+func decodeRows[T any](ctx context.Context, c *Client, path, field string, head any, each func(row T, size int) error) error {
 	resp, err := c.open(ctx, "GET", path, nil)
 	if err != nil {
 		return err
@@ -110,9 +110,9 @@ func decodeField(in *values, head any) error {
 // maxOthers limits how many fields a response can have in addition to its list.
 const maxOthers = 32
 
-// kept returns an error if a list needs more than maxKept bytes of memory. hint tells the person
+// checkMemory returns an error if a list needs more than maxKept bytes of memory. hint tells the person
 // how to get a shorter list.
-func kept(memory int, hint string) error {
+func checkMemory(memory int, hint string) error {
 	if memory <= maxKept {
 		return nil
 	}

@@ -75,17 +75,17 @@ func TestLongRowsAreRefused(t *testing.T) {
 		fmt.Fprintf(w, `{"schema":%q,"machines":[{"id":%q},{"id":"%s"}]}`, wire.SchemaMachines, oneID, strings.Repeat("x", 2*maxRow))
 	})
 	n := 0
-	err := rows(t.Context(), c, wire.PathMachines, "machines", new(wire.Machines), func(wire.Machine, int) error { n++; return nil })
+	err := decodeRows(t.Context(), c, wire.PathMachines, "machines", new(wire.Machines), func(wire.Machine, int) error { n++; return nil })
 	if f := fault.Of(err); f == nil || f.Code != wire.CodeTooLarge || n != 1 {
 		t.Errorf("%d rows, %v", n, err)
 	}
 }
 
 func TestListThatNeedsTooMuchMemoryIsRefused(t *testing.T) {
-	if f := fault.Of(kept(maxKept+1, "use --since")); f == nil || f.Code != wire.CodeTooLarge || f.Hint != "use --since" {
+	if f := fault.Of(checkMemory(maxKept+1, "use --since")); f == nil || f.Code != wire.CodeTooLarge || f.Hint != "use --since" {
 		t.Error(f)
 	}
-	if err := kept(maxKept, ""); err != nil {
+	if err := checkMemory(maxKept, ""); err != nil {
 		t.Error(err)
 	}
 }
@@ -97,7 +97,7 @@ func (a answering) RoundTrip(r *http.Request) (*http.Response, error) {
 	return &http.Response{StatusCode: 200, Header: http.Header{"Content-Type": {"application/json"}}, Body: io.NopCloser(bytes.NewReader(a)), Request: r}, nil
 }
 
-// FuzzRows checks that rows() returns the same result as json.Unmarshal.
+// FuzzRows checks that decodeRows() returns the same result as json.Unmarshal.
 func FuzzRows(f *testing.F) {
 	head := `{"schema":"` + wire.SchemaMachines + `",`
 	for _, s := range []string{
@@ -111,7 +111,7 @@ func FuzzRows(f *testing.F) {
 		c := &Client{url: "https://plane", http: &http.Client{Transport: answering(b)}}
 		var got []wire.Machine
 		var m wire.Machines
-		err := rows(t.Context(), c, wire.PathMachines, "machines", &m, func(m wire.Machine, _ int) error { got = append(got, m); return nil })
+		err := decodeRows(t.Context(), c, wire.PathMachines, "machines", &m, func(m wire.Machine, _ int) error { got = append(got, m); return nil })
 		if err != nil {
 			return
 		}

@@ -14,7 +14,7 @@ func (c *Client) CreateToken(ctx context.Context, r wire.TokenRequest) (wire.Tok
 
 // Tokens lists the automation tokens that the person is allowed to see.
 func (c *Client) Tokens(ctx context.Context) (wire.Tokens, error) {
-	return ask[wire.Tokens](ctx, c, "GET", wire.PathTokens, nil)
+	return request[wire.Tokens](ctx, c, "GET", wire.PathTokens, nil)
 }
 
 // DeleteToken deletes an automation token.

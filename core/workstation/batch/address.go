@@ -23,7 +23,7 @@ func (c *Client) findAddresses(ctx context.Context, addressees []*Addressee) err
 	group.SetLimit(fanout.DefaultParallel)
 	for _, a := range addressees {
 		group.Go(func() error {
-			a.address, a.Err = c.address(ctx, a.Machine)
+			a.address, a.Err = c.findAddress(ctx, a.Machine)
 			return nil
 		})
 	}
@@ -31,9 +31,9 @@ func (c *Client) findAddresses(ctx context.Context, addressees []*Addressee) err
 	return ctx.Err()
 }
 
-// address returns the address needed to send orders to a machine. If none is stored locally, it is fetched
+// findAddress returns the address needed to send orders to a machine. If none is stored locally, it is fetched
 // over SSH, provided that the machine is linked.
-func (c *Client) address(ctx context.Context, m fanout.Machine) (order.Address, error) {
+func (c *Client) findAddress(ctx context.Context, m fanout.Machine) (order.Address, error) {
 	if m.LeftOut != nil {
 		return order.Address{}, m.LeftOut
 	}

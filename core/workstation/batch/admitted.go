@@ -95,7 +95,7 @@ func (p *Plan) markUnjoined(ctx context.Context) {
 		if !a.older || a.Link != nil {
 			return false
 		}
-		address, err := p.by.address(ctx, a.Machine) // findAddresses reports the errors
+		address, err := p.by.findAddress(ctx, a.Machine) // findAddresses reports the errors
 		notJoined := fault.CodeOf(err) == codeNotJoined
 		if notJoined || err == nil && p.by.isNewcomer(ctx, a.ID, address) {
 			a.older = false

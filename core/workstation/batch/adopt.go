@@ -19,8 +19,8 @@ import (
 // A retry from a record lends the person's key to what somebody else has written. It must therefore order nothing that the
 // record's signer could not order now, and must read no local file (R52).
 
-// adopt makes a job from the team's record ready for this person's signature. "submitter" is that of the batch.
-func (m *TeamRecords) adopt(p *operator.Plane, job *Job, submitter string, from *teamRecord, now time.Time) error {
+// adoptJob makes a job from the team's record ready for this person's signature. "submitter" is that of the batch.
+func (m *TeamRecords) adoptJob(p *operator.Plane, job *Job, submitter string, from *teamRecord, now time.Time) error {
 	rights, err := m.readRights(p, from, job.Machines)
 	if err != nil {
 		return err

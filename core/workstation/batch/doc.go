@@ -10,7 +10,14 @@
 //   - The local record is written before the first request, so that it survives a killed fleet. It is corrected
 //     afterwards, because a refused ID may belong to another command.
 //   - An order for an older agent has no depot. If the depot fails, an order without files is submitted without it.
-//   - A team with a chain and a depot remembers each job. record.go has the format and its invariants.
+//   - A team with a chain and a depot remembers each job. teamrecord.go has the format and its invariants.
+//   - Work never chooses a file of this computer, because it can come from another key. work.go has the types.
+//   - Every order that the plane sends passes through Results, which verifies the machine's signature (R48).
 //
-// The package must not open an SSH connection itself. Package follow waits for the results.
+// A command reads first, then decides, and then signs and sends. The decisions need no plane, depot or key: older.go says
+// what an older program cannot get, text.go what an order contains, retrychoice.go which machines a retry orders, and
+// adopt.go what a colleague's key may have repeated.
+//
+// The package must not know a command line, and opens no SSH connection itself. It takes values, returns values, and reports
+// through a Printer. Package ordering makes a Client for a command, and package follow waits for the results.
 package batch

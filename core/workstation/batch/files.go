@@ -158,7 +158,7 @@ func Archive(files LocalFiles) (archive io.Reader, done func()) {
 	collectAsUsual := depot.CollectEarly()
 	reader, writer := io.Pipe()
 	var packing sync.WaitGroup
-	packing.Go(func() { writer.CloseWithError(pack(writer, files)) })
+	packing.Go(func() { writer.CloseWithError(packFiles(writer, files)) })
 	return reader, func() {
 		reader.Close()
 		packing.Wait()
@@ -169,13 +169,13 @@ func Archive(files LocalFiles) (archive io.Reader, done func()) {
 // FilesDigest returns the value of Work.FilesSHA256 for the files.
 func FilesDigest(files LocalFiles) (string, error) {
 	digest := sha256.New()
-	if err := pack(digest, files); err != nil {
+	if err := packFiles(digest, files); err != nil {
 		return "", fmt.Errorf("cannot read the files: %w", err)
 	}
 	return hex.EncodeToString(digest.Sum(nil)), nil
 }
 
-func pack(w io.Writer, files LocalFiles) error {
+func packFiles(w io.Writer, files LocalFiles) error {
 	packer := parcel.NewPacker(w)
 	packer.Links = true
 	for _, path := range files.Paths() {

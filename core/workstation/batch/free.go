@@ -29,7 +29,7 @@ const freeWithin = 10 * time.Second
 
 // FreeFiles frees the files of the batches that need no retry. "only" names one batch, or is empty.
 func (f *Finder) FreeFiles(ctx context.Context, d *operator.Depot, only string) error {
-	_, err := f.free(ctx, d, func(u *Upload) bool { return only == "" || u.Batch == only }, f.needsNoRetry)
+	_, err := f.freeUploads(ctx, d, func(u *Upload) bool { return only == "" || u.Batch == only }, f.needsNoRetry)
 	return err
 }
 
@@ -64,7 +64,7 @@ func (f *Finder) freeRecorded(ctx context.Context, shared *TeamRecords, b wire.B
 	if !isBuiltIn || b.EndedAt == nil || b.Counts.All < b.Size {
 		return 0, nil
 	}
-	if err := shared.load(ctx, b.ID); err != nil {
+	if err := shared.loadBatches(ctx, b.ID); err != nil {
 		return 0, err
 	}
 	stored := func(m *teamRecord) bool {
@@ -138,15 +138,15 @@ func (c *Client) FreeCancelled(ctx context.Context, found *Found) (freed int, er
 	named := func(u *Upload) bool {
 		return u.Batch == found.Batch.ID && u.Submitter == found.Batch.Submitter
 	}
-	freed, err = c.free(ctx, c.Depot, named, func(wire.Batch) bool { return true })
+	freed, err = c.freeUploads(ctx, c.Depot, named, func(wire.Batch) bool { return true })
 	if freed == 0 && err == nil {
 		return c.freeOfColleague(ctx, found.Batch)
 	}
 	return freed, err
 }
 
-// free frees the selected uploads whose batches have ended and are "finished". It returns their number. d may be nil.
-func (f *Finder) free(ctx context.Context, d *operator.Depot, selected func(*Upload) bool, finished func(wire.Batch) bool) (freed int, err error) {
+// freeUploads frees the selected uploads whose batches have ended and are "finished". It returns their number. d may be nil.
+func (f *Finder) freeUploads(ctx context.Context, d *operator.Depot, selected func(*Upload) bool, finished func(wire.Batch) bool) (freed int, err error) {
 	builtIn, isBuiltIn := d.BuiltIn()
 	if !isBuiltIn || !slices.ContainsFunc(f.Store.Uploads(d), selected) {
 		return 0, nil

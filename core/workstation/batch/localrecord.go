@@ -8,8 +8,8 @@ import (
 	"fleet.example/fleet/core/protocol/wire"
 )
 
-// record is the local record of one job.
-type record struct {
+// pendingRecord is the local record of one job while the plane's answers can change it.
+type pendingRecord struct {
 	*LocalRecord
 	addressees []*Addressee
 	// taken has the machines for which an earlier record claims the same order. That record stays right unless the plane
@@ -18,13 +18,13 @@ type record struct {
 }
 
 // keepRecords writes the record of each job, as it will be if the plane accepts all orders.
-func (p *Plan) keepRecords(now time.Time) []*record {
+func (p *Plan) keepRecords(now time.Time) []*pendingRecord {
 	plane := p.by.Plane
 	earlier := p.by.Store.Records()
-	var records []*record
+	var records []*pendingRecord
 	for i := range p.request.Jobs {
 		job := &p.request.Jobs[i]
-		r := &record{taken: map[string]bool{}, LocalRecord: &LocalRecord{Files: job.Files, Submission: Submission{
+		r := &pendingRecord{taken: map[string]bool{}, LocalRecord: &LocalRecord{Files: job.Files, Submission: Submission{
 			Batch:      p.request.Batch,
 			Submitter:  cmp.Or(p.request.Submitter, plane.Person()),
 			At:         now,
@@ -33,38 +33,38 @@ func (p *Plan) keepRecords(now time.Time) []*record {
 			Filter:     job.Filter,
 			Work:       job.Work,
 		}}}
-		job.Values.describe(&r.Submission)
+		job.Values.addDigests(&r.Submission)
 		r.addressees = slices.DeleteFunc(slices.Clone(p.Addressees), func(a *Addressee) bool { return a.job != job })
 		for _, s := range earlier.Of(r.Batch) {
 			for _, machine := range s.Machines {
 				r.taken[machine] = r.taken[machine] || s.Order == r.Order
 			}
 		}
-		r.sort(func(a *Addressee) bool { return a.Err == nil && !r.taken[a.ID] })
-		p.keep(r)
+		r.splitMachines(func(a *Addressee) bool { return a.Err == nil && !r.taken[a.ID] })
+		p.writeRecord(r)
 		records = append(records, r)
 	}
 	return records
 }
 
 // correctRecords rewrites the records that the plane's answers contradict.
-func (p *Plan) correctRecords(records []*record) {
+func (p *Plan) correctRecords(records []*pendingRecord) {
 	for _, r := range records {
 		before := r.Submission
-		r.sort(func(a *Addressee) bool { return a.Order.ID != "" || a.lost && !r.taken[a.ID] })
+		r.splitMachines(func(a *Addressee) bool { return a.Order.ID != "" || a.lost && !r.taken[a.ID] })
 		for _, a := range r.addressees {
 			if a.Order.ID != "" {
 				r.Submitter = a.Order.Submitter // a token may act for another person than the one who logged in
 			}
 		}
 		if r.Submitter != before.Submitter || !slices.Equal(r.Machines, before.Machines) {
-			p.keep(r)
+			p.writeRecord(r)
 		}
 	}
 }
 
-// sort divides the machines into those that have the order and those that were missed.
-func (r *record) sort(hasOrder func(*Addressee) bool) {
+// splitMachines divides the machines into those that have the order and those that were missed.
+func (r *pendingRecord) splitMachines(hasOrder func(*Addressee) bool) {
 	r.Machines = nil
 	r.Missed = nil
 	for _, a := range r.addressees {
@@ -76,8 +76,8 @@ func (r *record) sort(hasOrder func(*Addressee) bool) {
 	}
 }
 
-// keep writes a record, or removes it if it has no machine. A failure does not stop the submission.
-func (p *Plan) keep(r *record) {
+// writeRecord writes a record, or removes it if it has no machine. A failure does not stop the submission.
+func (p *Plan) writeRecord(r *pendingRecord) {
 	write := p.by.Store.keepRecord
 	if len(r.Machines) == 0 {
 		write = p.by.Store.dropRecord

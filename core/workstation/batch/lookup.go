@@ -155,7 +155,7 @@ func (f *Finder) Batch(ctx context.Context, ref Reference) (*wire.Batch, error) 
 	if i := slices.IndexFunc(batches, func(b wire.Batch) bool { return b.By() == ref.Person }); i >= 0 && !slices.Contains(submitters, ref.Person) {
 		return &batches[i], nil // the name is that of a job
 	}
-	submitter, err := f.choose(ctx, ref, submitters)
+	submitter, err := f.chooseSubmitter(ctx, ref, submitters)
 	if i := slices.Index(submitters, submitter); err == nil && i >= 0 {
 		return &batches[i], nil
 	}
@@ -178,12 +178,12 @@ func (f *Finder) ofOnePerson(ctx context.Context, ref Reference, orders []wire.O
 	for _, o := range orders {
 		submitters = append(submitters, o.Submitter)
 	}
-	submitter, err := f.choose(ctx, ref, submitters)
+	submitter, err := f.chooseSubmitter(ctx, ref, submitters)
 	return slices.DeleteFunc(orders, func(o wire.OrderRecord) bool { return o.Submitter != submitter }), err
 }
 
-// choose returns the submitter whom a reference means: the person that it names, or the caller, or the only one.
-func (f *Finder) choose(ctx context.Context, ref Reference, submitters []string) (string, error) {
+// chooseSubmitter returns the submitter whom a reference means: the person that it names, or the caller, or the only one.
+func (f *Finder) chooseSubmitter(ctx context.Context, ref Reference, submitters []string) (string, error) {
 	submitters = slices.Compact(slices.Sorted(slices.Values(submitters)))
 	switch {
 	case ref.Person != "" || len(submitters) == 0:

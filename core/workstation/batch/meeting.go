@@ -30,7 +30,7 @@ type Invitation struct {
 
 // Invite asks the machines to come to a built-in depot, with one signature for the depot and one for all orders. It returns
 // one result for each machine. It keeps no Submission, because a meeting cannot be retried.
-func (c *Client) Invite(ctx context.Context, place depot.Place, machines []fanout.Machine) ([]Invitation, error) {
+func (c *Client) Invite(ctx context.Context, builtIn depot.Place, machines []fanout.Machine) ([]Invitation, error) {
 	id := wire.NewOrderID()
 	job := &Job{FirstOrder: id, Work: Work{Argv: []wire.Exact{wire.MeetingVerb}, Repair: true, Life: meetingOrderLife}}
 	plan := &Plan{by: c, request: Request{Batch: id, About: &wire.BatchAbout{Kind: wire.KindMeeting}}}
@@ -39,7 +39,7 @@ func (c *Client) Invite(ctx context.Context, place depot.Place, machines []fanou
 		return nil, err
 	}
 	ready := withoutError(addressees)
-	meetings, err := c.signMeetings(ctx, place, ready)
+	meetings, err := c.signMeetings(ctx, builtIn, ready)
 	if err != nil {
 		return nil, err
 	}
@@ -79,7 +79,7 @@ func (p *Plan) ableToMeet(ctx context.Context, job *Job, machines []fanout.Machi
 }
 
 // signMeetings gives each addressee a signed order with a place and keys of its own.
-func (c *Client) signMeetings(ctx context.Context, place depot.Place, addressees []*Addressee) (map[*Addressee]*operator.Meeting, error) {
+func (c *Client) signMeetings(ctx context.Context, builtIn depot.Place, addressees []*Addressee) (map[*Addressee]*operator.Meeting, error) {
 	if len(addressees) == 0 {
 		return nil, nil
 	}
@@ -88,7 +88,7 @@ func (c *Client) signMeetings(ctx context.Context, place depot.Place, addressees
 		return nil, err
 	}
 	until := time.Now().Add(wire.MeetingLife).UTC().Truncate(time.Second)
-	room, err := ReserveMeetings(ctx, c.Progress, place, c.Route, c.Key, until)
+	room, err := ReserveMeetings(ctx, c.Progress, builtIn, c.Route, c.Key, until)
 	if err != nil {
 		return nil, err
 	}
@@ -104,12 +104,12 @@ func (c *Client) signMeetings(ctx context.Context, place depot.Place, addressees
 }
 
 // ReserveMeetings makes room for meetings in a built-in depot.
-func ReserveMeetings(ctx context.Context, progress Printer, place depot.Place, route depot.Route, key Key, until time.Time) (depot.MeetingRoom, error) {
+func ReserveMeetings(ctx context.Context, progress Printer, builtIn depot.Place, route depot.Route, key Key, until time.Time) (depot.MeetingRoom, error) {
 	need, err := signedBy(progress, key, depot.Need{Until: until})
 	if err != nil {
 		return depot.MeetingRoom{}, err
 	}
-	client := depot.NewClient(place.URL, place.Pin, route)
+	client := depot.NewClient(builtIn.URL, builtIn.Pin, route)
 	defer client.Close()
 	room, err := depot.BuiltIn{Client: client}.ReserveMeetings(ctx, need)
 	if errors.Is(err, depot.ErrNoMeetings) {

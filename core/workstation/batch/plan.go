@@ -7,14 +7,11 @@ import (
 	"strings"
 	"time"
 
-	"fleet.example/fleet/core/client/planeclient"
 	"fleet.example/fleet/core/depot"
 	"fleet.example/fleet/core/fault"
-	"fleet.example/fleet/core/fault/tooold"
 	"fleet.example/fleet/core/protocol/order"
 	"fleet.example/fleet/core/protocol/teamlist"
 	"fleet.example/fleet/core/protocol/wire"
-	"fleet.example/fleet/core/text/printable"
 	"fleet.example/fleet/core/workstation/fanout"
 	"fleet.example/fleet/core/workstation/view"
 )
@@ -86,18 +83,6 @@ type Addressee struct {
 	lost            bool             // the plane's answer did not arrive
 }
 
-// phaseFlags names the flags that give an order phases.
-const phaseFlags = "--verify, --within, --soak, --undo or --reboot"
-
-// releaseFlags names the flags that need wire.FeatureReleases.
-const releaseFlags = "--release or --each"
-
-func (j *Job) needsReleases() bool {
-	return j.Work.Release != nil || j.Work.Each != "" || j.Work.Guarded
-}
-
-func (a *Addressee) hasPhases() bool { return a.job != nil && a.job.Work.Phases != nil }
-
 // Plan is a request that is ready to be signed.
 type Plan struct {
 	// Addressees has one element for each machine, in the sequence of the request. Prepare sets Err for the machines
@@ -109,7 +94,7 @@ type Plan struct {
 	olderPlane bool
 	keepsAbout bool // the plane accepts wire.BatchSubmission.About
 	shipments  []shipment
-	drafts     []*draft
+	drafts     []*recordDraft
 }
 
 // Prepare finds out how each machine can get its order. It returns an error if the plane or an agent cannot understand
@@ -130,7 +115,7 @@ func (c *Client) Prepare(ctx context.Context, r Request) (*Plan, error) {
 			p.Addressees = append(p.Addressees, &Addressee{Machine: m, job: &r.Jobs[i]})
 		}
 	}
-	if err := p.markOlder(ctx); err != nil {
+	if err := p.readOlder(ctx); err != nil {
 		return nil, err
 	}
 	if p.olderPlane && r.Needs != "" {
@@ -149,72 +134,6 @@ func (c *Client) Prepare(ctx context.Context, r Request) (*Plan, error) {
 	return p, nil
 }
 
-// markOlder sets what the plane and each addressee lack. It returns an error if the plane is too old for an order.
-func (p *Plan) markOlder(ctx context.Context) error {
-	ids := make([]string, len(p.Addressees))
-	for i, a := range p.Addressees {
-		ids[i] = a.ID
-	}
-	older, err := p.by.Client.OlderAgents(ctx, ids)
-	p.olderPlane = err != nil && fault.Of(err).Code == planeclient.CodeNoBatches
-	if err != nil && !p.olderPlane {
-		return err
-	}
-	p.keepsAbout = !p.olderPlane && !older.PlaneWithoutReleases
-	for _, a := range p.Addressees {
-		a.older = p.olderPlane || older.WithoutBatches[a.ID]
-		a.withoutPhases = older.WithoutPhases[a.ID]
-		a.withoutReleases = older.WithoutReleases[a.ID]
-		if older.PlaneWithoutPuts {
-			a.withoutPuts = tooold.Plane(forPuts)
-		} else if older.WithoutPuts[a.ID] {
-			a.withoutPuts = tooold.Agent(a.Label(), forPuts)
-		}
-		if a.hasPhases() && (p.olderPlane || older.PlaneWithoutPhases) {
-			return tooold.Plane("for " + phaseFlags + "; nothing was submitted")
-		}
-		if a.job != nil && a.job.needsReleases() && !p.keepsAbout {
-			return tooold.Plane("for " + releaseFlags + "; nothing was submitted")
-		}
-	}
-	return nil
-}
-
-func (c *Client) planeTooOld(needs string) error {
-	return fault.New(fault.Refused, planeclient.CodeNoBatches, "the plane %s is too old for %s; nothing was submitted", c.Client.URL(), needs).
-		WithHint("ask the operator of the plane to update planed")
-}
-
-// checkAgents returns an error that names the machines whose agents cannot understand their orders.
-func checkAgents(addressees []*Addressee) error {
-	var names []string
-	var needs string
-	for _, a := range addressees {
-		if a.job.Work.Release != nil && a.withoutReleases {
-			// One old agent must not hold up a release, with which it can catch up after its update.
-			a.LeftOut = tooold.Agent(a.Label(), "for releases")
-		} else if a.job.needsReleases() && a.withoutReleases {
-			names = append(names, a.Label())
-			needs = "--each"
-		} else if a.hasPhases() && a.withoutPhases {
-			names = append(names, a.Label())
-			needs = phaseFlags
-		} else if flag := a.job.needsNewAgent(); a.older && flag != "" {
-			names = append(names, a.Label())
-			needs = flag
-		}
-	}
-	if len(names) == 0 {
-		return nil
-	}
-	update := "fleet update MACHINE"
-	if len(names) == 1 {
-		update = printable.Shell("fleet", "update", names[0])
-	}
-	return fault.New(fault.Refused, tooold.CodeAgent, "nothing was submitted, because %s needs a newer agent on %s", needs, view.Names(names)).
-		WithHint("%s\nwithout SSH: create a bundle with fleet artifact bundle, then run it on the machine\na machine that has never checked counts as too old", update)
-}
-
 // Send signs the orders and submits them. If it returns an error, nothing was submitted.
 func (p *Plan) Send(ctx context.Context) error {
 	ready := withoutError(p.Addressees)
@@ -230,11 +149,11 @@ func (p *Plan) Send(ctx context.Context) error {
 		defer p.settleUploads(ctx)
 	}
 	now := time.Now().UTC().Truncate(time.Millisecond) // signed orders store times with millisecond precision
-	if err := p.sign(ctx, ready, now); err != nil {
+	if err := p.signOrders(ctx, ready, now); err != nil {
 		return err
 	}
-	p.remember(ctx)
-	defer p.forgetUnused(ctx)
+	p.storeTeamRecords(ctx)
+	defer p.deleteUnusedTeamRecords(ctx)
 	records := p.keepRecords(now)
 	if p.olderPlane {
 		p.sendOneByOne(ctx, ready)

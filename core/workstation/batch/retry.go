@@ -77,7 +77,7 @@ func (c *Client) PlanRetry(ctx context.Context, named *Named, opts RetryOptions)
 		}
 		job, err := c.repeatJob(from, choice.machines[from], opts, now)
 		if err == nil && from.team != nil {
-			err = shared.adopt(c.Plane, &job, b.Submitter, from.team, now)
+			err = shared.adoptJob(c.Plane, &job, b.Submitter, from.team, now)
 		}
 		if err != nil {
 			return nil, err
@@ -119,7 +119,7 @@ func (c *Client) teamSources(ctx context.Context, whole *Found, known sources, s
 	if shared == nil || !slices.ContainsFunc(whole.Orders, unknown) {
 		return nil, nil
 	}
-	if err := shared.load(ctx, b.ID); err != nil {
+	if err := shared.loadBatches(ctx, b.ID); err != nil {
 		if len(known.local) == 0 {
 			return nil, err
 		}
@@ -155,7 +155,7 @@ func (c *Client) readMatching(ctx context.Context, records []*source) (selectors
 		if from.Filter == nil {
 			continue
 		}
-		if from.matching, err = c.Client.Places(ctx, *from.Filter); err != nil {
+		if from.matching, err = c.Client.NamesAndIDs(ctx, *from.Filter); err != nil {
 			return nil, err
 		}
 		selectors = append(selectors, *from.Filter)

@@ -61,7 +61,7 @@ func (p *Plan) addDepot(ctx context.Context, addressees []*Addressee) error {
 		return nil
 	}
 	withFiles := slices.ContainsFunc(addressees, func(a *Addressee) bool { return a.job.carriesFiles() })
-	err := p.grant(ctx, addressees, withFiles)
+	err := p.grantRoom(ctx, addressees, withFiles)
 	switch {
 	case ctx.Err() != nil:
 		return ctx.Err()
@@ -73,7 +73,7 @@ func (p *Plan) addDepot(ctx context.Context, addressees []*Addressee) error {
 	return nil
 }
 
-func (p *Plan) grant(ctx context.Context, addressees []*Addressee, withFiles bool) error {
+func (p *Plan) grantRoom(ctx context.Context, addressees []*Addressee, withFiles bool) error {
 	c := p.by
 	latest := slices.MaxFunc(addressees, func(x, y *Addressee) int { return x.order.ExpiresAt.Compare(y.order.ExpiresAt.Time) })
 	wanted := latest.order.ExpiresAt.Time
@@ -84,7 +84,7 @@ func (p *Plan) grant(ctx context.Context, addressees []*Addressee, withFiles boo
 	if err != nil || len(addressees) == 0 {
 		return err
 	}
-	room, err := c.reserve(ctx, wanted.Add(p.keepsFiles(wanted)), withFiles)
+	room, err := c.reserveRoom(ctx, wanted.Add(p.extraFileLife(wanted)), withFiles)
 	if err != nil {
 		return err
 	}
@@ -96,7 +96,7 @@ func (p *Plan) grant(ctx context.Context, addressees []*Addressee, withFiles boo
 	if end := latest.order.ExpiresAt; end.Before(wanted) && time.Until(end.Time) < 5*24*time.Hour {
 		c.Progress.Notef("fleet: the orders expire at %s, before the credentials for S3 do", end.Local().Format(time.DateTime))
 	}
-	readers := c.readers()
+	readers := c.outputReaders()
 	files := map[*Job]*wire.OrderFiles{}
 	for _, a := range addressees {
 		if len(a.job.Work.Files) > 0 && files[a.job] == nil {
@@ -113,9 +113,9 @@ func (p *Plan) grant(ctx context.Context, addressees []*Addressee, withFiles boo
 	return nil
 }
 
-// reserve returns room for orders that expire at this time. The batches of one command share it if they can, so that a
+// reserveRoom returns room for orders that expire at this time. The batches of one command share it if they can, so that a
 // security key needs one touch for all.
-func (c *Client) reserve(ctx context.Context, expires time.Time, withFiles bool) (depot.Reservation, error) {
+func (c *Client) reserveRoom(ctx context.Context, expires time.Time, withFiles bool) (depot.Reservation, error) {
 	need := depot.Need{Until: expires.Add(outputLife), LimitBytes: depot.OutputLimit, Files: withFiles}
 	if withFiles {
 		need.LimitBytes += depot.FilesLimit
@@ -137,7 +137,7 @@ func (c *Client) Room(ctx context.Context, expires time.Time) (depot.Reservation
 	if err := c.Depot.LearnUploads(ctx, c.Dirs, false); err != nil {
 		return nil, err
 	}
-	return c.reserve(ctx, expires, true)
+	return c.reserveRoom(ctx, expires, true)
 }
 
 // forPuts completes the error for a program without wire.FeatureDepotPuts.
@@ -181,9 +181,9 @@ func (a *Addressee) grantIn(room depot.Reservation) (wire.DepotGrant, error) {
 	return room.Grant(slot, depot.Output)
 }
 
-// readers returns the keys for which machines seal their output: this computer's, and those of the team. A team with a chain
-// has a key of its own, and none of its computers has a released fleet.
-func (c *Client) readers() []string {
+// outputReaders returns the keys for which machines seal their output: this computer's, and those of the team. A team with
+// a chain has a key of its own, and none of its computers has a released fleet.
+func (c *Client) outputReaders() []string {
 	own := c.Depot.Key.Reader()
 	var others []string
 	v := c.Plane.Team()

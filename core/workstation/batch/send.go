@@ -42,7 +42,7 @@ func (p *Plan) sendInParts(ctx context.Context, addressees []*Addressee) {
 	}
 	for len(addressees) > 0 {
 		var next part
-		addressees = next.fill(addressees)
+		addressees = next.sealUntilFull(addressees)
 		if err := p.sendPart(ctx, next, size); err != nil {
 			for _, a := range addressees {
 				a.Err = p.withRepeatHint(err)
@@ -52,8 +52,8 @@ func (p *Plan) sendInParts(ctx context.Context, addressees []*Addressee) {
 	}
 }
 
-// fill encrypts orders until the part is full, and returns the addressees that are left.
-func (next *part) fill(addressees []*Addressee) (left []*Addressee) {
+// sealUntilFull encrypts orders until the part is full, and returns the addressees that are left.
+func (next *part) sealUntilFull(addressees []*Addressee) (left []*Addressee) {
 	for i, a := range addressees {
 		if len(next.orders) == wire.MaxBatchPart {
 			return addressees[i:]
@@ -87,7 +87,7 @@ func (p *Plan) sendPart(ctx context.Context, next part, size int) error {
 	for i, a := range next.addressees {
 		switch {
 		case err != nil:
-			p.fail(a, err)
+			p.recordFailure(a, err)
 		case results[i].Error != nil:
 			a.Err = client.ResultError(results[i])
 		default:
@@ -111,7 +111,7 @@ func (p *Plan) sendOneByOne(ctx context.Context, addressees []*Addressee) {
 			}
 			o, err := p.by.Results.verifyOrder(p.by.Client.SubmitOrder(ctx, sealed))
 			if err != nil {
-				p.fail(a, err)
+				p.recordFailure(a, err)
 				return nil
 			}
 			a.Order = o
@@ -122,8 +122,8 @@ func (p *Plan) sendOneByOne(ctx context.Context, addressees []*Addressee) {
 	group.Wait()
 }
 
-// fail records the error of the request that carried the addressee's order.
-func (p *Plan) fail(a *Addressee, err error) {
+// recordFailure records the error of the request that carried the addressee's order.
+func (p *Plan) recordFailure(a *Addressee, err error) {
 	a.lost = answerLost(err)
 	a.Err = p.withRepeatHint(err)
 }

@@ -36,8 +36,8 @@ func (s signed) content() []byte {
 	return s.tree.Member(s.index)
 }
 
-// sign signs the orders: once for all agents that know batches, and once for each of the others.
-func (p *Plan) sign(ctx context.Context, addressees []*Addressee, now time.Time) error {
+// signOrders signs the orders: once for all agents that know batches, and once for each of the others.
+func (p *Plan) signOrders(ctx context.Context, addressees []*Addressee, now time.Time) error {
 	var together, alone []*Addressee
 	for _, a := range addressees {
 		a.order = orderFor(a, p.request.Round, now)
@@ -89,9 +89,9 @@ func (p *Plan) sign(ctx context.Context, addressees []*Addressee, now time.Time)
 	return ctx.Err()
 }
 
-// signTogether signs the texts of all addressees and drafts with one signature. "what" describes the texts to a person who must touch
-// the key.
-func (c *Client) signTogether(addressees []*Addressee, what string, touch bool, drafts ...*draft) error {
+// signTogether signs the texts of all addressees and drafts with one signature. "what" describes the texts to a person who
+// must touch the key.
+func (c *Client) signTogether(addressees []*Addressee, what string, touch bool, drafts ...*recordDraft) error {
 	if len(addressees) == 0 {
 		return nil
 	}

@@ -20,7 +20,7 @@ func (c *Client) stopOrders(ctx context.Context, machines []fanout.Machine, orde
 		addressees[i] = &Addressee{Machine: machines[i], Order: o}
 	}
 	p := &Plan{by: c, Addressees: addressees}
-	if err := p.markOlder(ctx); err != nil {
+	if err := p.readOlder(ctx); err != nil {
 		return nil, err
 	}
 	if p.olderPlane {

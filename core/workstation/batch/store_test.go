@@ -84,10 +84,10 @@ func TestOnlyOwnChoiceOfFilesIsReadAgain(t *testing.T) { // R52
 
 func TestRecordStoresOnlyPathsThatThisComputerChose(t *testing.T) { // R52
 	var foreign Work
-	if err := json.Unmarshal([]byte(`{"files":["/home/dana/.ssh/key"],"files_sha256":"9f"}`), &foreign); err != nil {
+	if err := json.Unmarshal([]byte(`{"files":["/home/dana/.ssh/key","/"],"files_sha256":"9f"}`), &foreign); err != nil {
 		t.Fatal(err)
 	}
-	for want, files := range map[string]LocalFiles{`"files":["key"]`: {}, `"files":["/own/key"]`: ChooseFiles("/own/key")} {
+	for want, files := range map[string]LocalFiles{`"files":["key",""]`: {}, `"files":["/own/key"]`: ChooseFiles("/own/key")} {
 		r := LocalRecord{Submission: Submission{Work: foreign}, Files: files}
 		if text, err := json.Marshal(r.stored()); err != nil || !strings.Contains(string(text), want) || strings.Count(string(text), `"files"`) != 1 {
 			t.Errorf("want %s, got %s: %v", want, text, err)

@@ -247,7 +247,7 @@ func TestRetryNeedsSameValues(t *testing.T) {
 	env := map[string]wire.Exact{"WORD": "hushed"}
 	input := []byte("hushed")
 	record := &Submission{Batch: "b"}
-	Values{env, input}.describe(record)
+	Values{env, input}.addDigests(record)
 	for want, values := range map[string]Values{
 		"":                         {env, input},
 		"must set WORD; -i must":   {},

@@ -16,7 +16,7 @@ import (
 	"fleet.example/fleet/core/protocol/wire"
 )
 
-// A team with a chain keeps a record of each job on its shelf, under batches/HASH/RANDOM. The manual calls it a record.
+// teamRecord is the record that a team with a chain keeps of each job on its shelf, under batches/HASH/RANDOM.
 //
 //	file = age(member || 0 || signature), for the team's key
 //

@@ -26,7 +26,7 @@ const (
 )
 
 // TeamRecords reads what a team remembers of its batches. It reads each batch once. It is not safe for concurrent use. A nil
-// TeamRecords knows nothing.
+// value knows nothing.
 type TeamRecords struct {
 	progress Printer
 	team     *teamdir.View
@@ -54,8 +54,8 @@ func (m *TeamRecords) Close() {
 
 func (m *TeamRecords) shelf() depot.Shelf { return m.depot.Shelf(string(m.team.Chain.Identity)) }
 
-// load reads the records of the batches with these IDs.
-func (m *TeamRecords) load(ctx context.Context, batches ...string) error {
+// loadBatches reads the records of the batches with these IDs.
+func (m *TeamRecords) loadBatches(ctx context.Context, batches ...string) error {
 	var dirs []string
 	for _, batch := range batches {
 		dirs = append(dirs, recordDir(m.team, batch))
@@ -76,7 +76,7 @@ func (m *TeamRecords) loadDirs(ctx context.Context, dirs []string) error {
 	refused := make([][]error, len(dirs))
 	for i, dir := range dirs {
 		group.Go(func() (err error) {
-			records[i], refused[i], err = m.read(ctx, dir)
+			records[i], refused[i], err = m.readDir(ctx, dir)
 			return err
 		})
 	}
@@ -92,8 +92,8 @@ func (m *TeamRecords) loadDirs(ctx context.Context, dirs []string) error {
 	return nil
 }
 
-// read returns the valid records in a directory, the oldest first, and why it has refused the others.
-func (m *TeamRecords) read(ctx context.Context, dir string) (records []*teamRecord, refused []error, err error) {
+// readDir returns the valid records in a directory, the oldest first, and why it has refused the others.
+func (m *TeamRecords) readDir(ctx context.Context, dir string) (records []*teamRecord, refused []error, err error) {
 	items, err := m.shelf().List(ctx, dir)
 	if err != nil {
 		return nil, nil, err
@@ -107,7 +107,7 @@ func (m *TeamRecords) read(ctx context.Context, dir string) (records []*teamReco
 		if err != nil {
 			return nil, nil, err
 		}
-		if teamRecord, err := m.open(file); err != nil {
+		if teamRecord, err := m.openRecord(file); err != nil {
 			refused = append(refused, err)
 		} else {
 			records = append(records, teamRecord)
@@ -116,7 +116,7 @@ func (m *TeamRecords) read(ctx context.Context, dir string) (records []*teamReco
 	return records, refused, nil
 }
 
-func (m *TeamRecords) open(file []byte) (*teamRecord, error) {
+func (m *TeamRecords) openRecord(file []byte) (*teamRecord, error) {
 	opened, err := m.depot.Key.Open(file)
 	if err != nil {
 		return nil, err
@@ -134,8 +134,8 @@ func (m *TeamRecords) noteRefused(err error) {
 	}
 }
 
-// of returns the record that speaks for an order, or nil. The caller has loaded its batch.
-func (m *TeamRecords) of(o wire.OrderRecord) *teamRecord {
+// ofOrder returns the record that speaks for an order, or nil. The caller has loaded its batch.
+func (m *TeamRecords) ofOrder(o wire.OrderRecord) *teamRecord {
 	if m == nil {
 		return nil
 	}
@@ -149,7 +149,7 @@ func (m *TeamRecords) of(o wire.OrderRecord) *teamRecord {
 // ofAll returns the records that speak for the orders, the oldest first.
 func (m *TeamRecords) ofAll(orders []wire.OrderRecord) (records []*teamRecord) {
 	for _, o := range orders {
-		if found := m.of(o); found != nil && !slices.Contains(records, found) {
+		if found := m.ofOrder(o); found != nil && !slices.Contains(records, found) {
 			records = append(records, found)
 		}
 	}
@@ -169,12 +169,12 @@ func (m *TeamRecords) Recall(ctx context.Context, orders []wire.OrderRecord) {
 			batches = append(batches, o.Batch)
 		}
 	}
-	if err := m.load(ctx, batches...); err != nil {
+	if err := m.loadBatches(ctx, batches...); err != nil {
 		m.failed = true
 		noteFault(m.progress, "cannot read the team's records", err)
 	}
 	for i, o := range orders {
-		if found := m.of(o); found != nil {
+		if found := m.ofOrder(o); found != nil {
 			orders[i].Signer, _ = m.signer(found)
 			if len(o.Argv) == 0 {
 				orders[i].Argv = found.Work.Argv

@@ -20,8 +20,8 @@ const (
 	storeWithin = time.Minute
 )
 
-// draft is the record of one job on its way to the shelf.
-type draft struct {
+// recordDraft is the record of one job on its way to the shelf.
+type recordDraft struct {
 	job    *Job
 	name   string
 	until  time.Time
@@ -29,9 +29,9 @@ type draft struct {
 	stored bool
 }
 
-// keepsFiles returns how much longer than usual the room of a plan lasts, so that a colleague can retry with its files for
+// extraFileLife returns how much longer than usual the room of a plan lasts, so that a colleague can retry with its files for
 // as long as the plane keeps the batch.
-func (p *Plan) keepsFiles(expires time.Time) time.Duration {
+func (p *Plan) extraFileLife(expires time.Time) time.Duration {
 	uploads := slices.ContainsFunc(p.request.Jobs, func(j Job) bool { return len(j.Work.Files) > 0 && j.KeptFiles == nil })
 	if !uploads || !p.by.Plane.Team().Chained() {
 		return 0
@@ -56,7 +56,7 @@ func (p *Plan) draftTeamRecords(now time.Time) error {
 		if err != nil {
 			return err
 		}
-		d := &draft{job: job, name: recordDir(team, m.Batch) + strings.ToLower(rand.Text()), until: m.ExpiresAt.Add(recordKeptFor)}
+		d := &recordDraft{job: job, name: recordDir(team, m.Batch) + strings.ToLower(rand.Text()), until: m.ExpiresAt.Add(recordKeptFor)}
 		if m.Upload != nil {
 			d.name += withUpload
 		}
@@ -71,7 +71,7 @@ func (p *Plan) draftTeamRecords(now time.Time) error {
 func (p *Plan) teamRecordOf(job *Job, sample *wire.Order, now time.Time) (*teamRecord, error) {
 	m := &teamRecord{Schema: schemaRecord, Team: string(p.by.Plane.Team().Chain.Identity), ExpiresAt: sample.ExpiresAt.Time, Upload: job.shared}
 	m.Submission = Submission{Batch: p.request.Batch, At: now, FirstOrder: job.FirstOrder, Order: sample.ID, Filter: job.Filter, Work: job.Work}
-	job.Values.describe(&m.Submission)
+	job.Values.addDigests(&m.Submission)
 	for _, sent := range p.shipments {
 		if sent.job == job {
 			m.Upload = &sharedUpload{Files: *sent.Files, Until: sent.Until, Slot: sent.Slot, Token: sent.Token}
@@ -96,13 +96,13 @@ func (p *Plan) teamRecordOf(job *Job, sample *wire.Order, now time.Time) (*teamR
 
 func (c *Client) shelf() depot.Shelf { return c.Depot.Shelf(string(c.Plane.Team().Chain.Identity)) }
 
-// remember stores the records. The orders work without them, so a failure is only a note.
-func (p *Plan) remember(ctx context.Context) {
+// storeTeamRecords stores the records. The orders work without them, so a failure is only a note.
+func (p *Plan) storeTeamRecords(ctx context.Context) {
 	c := p.by
 	ctx, cancel := context.WithTimeout(ctx, storeWithin)
 	defer cancel()
 	for _, d := range p.drafts {
-		file, err := sealRecord(c.readers(), d.signed)
+		file, err := sealRecord(c.outputReaders(), d.signed)
 		if err == nil {
 			err = c.shelf().Put(ctx, c.room, d.name, file, d.until)
 		}
@@ -114,8 +114,9 @@ func (p *Plan) remember(ctx context.Context) {
 	}
 }
 
-// forgetUnused removes the records that speak for no order, because the plane has refused the orders or had them already.
-func (p *Plan) forgetUnused(ctx context.Context) {
+// deleteUnusedTeamRecords removes the records that speak for no order, because the plane has refused the orders or had them
+// already.
+func (p *Plan) deleteUnusedTeamRecords(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, depot.ReserveWithin)
 	defer cancel()
 	for _, d := range p.drafts {

@@ -36,21 +36,6 @@ func withSuffix(id, suffix string) string {
 	return fmt.Sprintf("%.32s-%x%s", id, sum[:4], suffix)
 }
 
-// needsNewAgent returns the flags for which an older agent has no equivalent, or "".
-func (j *Job) needsNewAgent() string {
-	switch {
-	case j.carriesFiles():
-		return "--file or --fetch"
-	case j.Work.Repair:
-		return "--repair"
-	case !j.Work.NotBefore.IsZero():
-		return "--not-before"
-	case len(j.Work.Script) > 0 && len(j.Values.Input) > 0:
-		return "--script with -i"
-	}
-	return ""
-}
-
 // orderFor returns the order for one machine, in a form that its agent understands.
 func orderFor(a *Addressee, round int, now time.Time) *wire.Order {
 	work := a.job.Work

@@ -23,8 +23,8 @@ type Values struct {
 // Format implements fmt.Formatter, so that the values cannot be printed by mistake.
 func (Values) Format(f fmt.State, _ rune) { fmt.Fprint(f, "[values]") }
 
-// describe stores the names of the variables and the digests in a record.
-func (v Values) describe(s *Submission) {
+// addDigests stores the names of the variables and the digests in a record.
+func (v Values) addDigests(s *Submission) {
 	if len(v.Env) == 0 && len(v.Input) == 0 {
 		return
 	}

@@ -2,6 +2,7 @@ package batch
 
 import (
 	"path/filepath"
+	"strings"
 	"time"
 
 	"fleet.example/fleet/core/protocol/wire"
@@ -71,7 +72,11 @@ type Submission struct {
 // FileName is the name under which a file arrives on a machine. It is not a path of this computer.
 type FileName struct{ name wire.Exact }
 
-func lastName(path wire.Exact) FileName { return FileName{wire.Exact(filepath.Base(string(path)))} }
+// lastName returns an empty name for the root directory, so that no name is an absolute path.
+func lastName(path wire.Exact) FileName {
+	name := strings.TrimPrefix(filepath.Base(string(path)), "/")
+	return FileName{wire.Exact(name)}
+}
 
 // String returns the name, for people.
 func (n FileName) String() string { return string(n.name) }

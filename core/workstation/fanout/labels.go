@@ -76,7 +76,7 @@ func labelWord(labels map[string]string, key string) string {
 // places returns the machines that a filter selects, and by ID why some of them must be left out.
 func (s *Selection) places(ctx context.Context, p *operator.Plane, client *planeclient.Client, f wire.MachineFilter) ([]wire.MachinePlace, map[string]error, error) {
 	if s.Spec.ReadsOnly {
-		list, err := client.Places(ctx, f)
+		list, err := client.NamesAndIDs(ctx, f)
 		return list, nil, err
 	}
 	return checkedPlaces(ctx, p, client, f)
@@ -90,7 +90,7 @@ func checkedPlaces(ctx context.Context, p *operator.Plane, client *planeclient.C
 		return nil, nil, err
 	}
 	if f.Selector == "" || len(signed) == 0 {
-		list, err = client.Places(ctx, f)
+		list, err = client.NamesAndIDs(ctx, f)
 		return list, nil, err
 	}
 	selector, err := parseLabelSelector(f.Selector)

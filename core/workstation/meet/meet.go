@@ -65,22 +65,22 @@ type meeter struct {
 	unused   map[string]*operator.Meeting // asked for by this command, and not connected yet
 }
 
-// wanted reports whether the command meets a machine, instead of using its link.
-func wanted(ctx context.Context, c *command.Call, m fanout.Machine) bool {
+// wantsMeeting reports whether the command meets a machine, instead of using its link.
+func wantsMeeting(ctx context.Context, c *command.Call, m fanout.Machine) bool {
 	if operator.MeetingOptionsOf(c).ViaDepot {
 		return true
 	}
 	if m.Link != nil || !c.Interactive() || fanout.Selected(ctx) != nil {
 		return false
 	}
-	place, err := operator.MeetingDepot(c)
-	return err != nil || place != nil
+	chosen, err := operator.MeetingDepot(c)
+	return err != nil || chosen != nil
 }
 
 // find is a fanout.Find. It trusts the plane's names no further than an order does.
 func (m *meeter) find(ctx context.Context, c *command.Call, word string) (fanout.Machine, error) {
 	p, err := operator.CurrentPlane(c)
-	if err != nil || !wanted(ctx, c, fanout.Machine{}) {
+	if err != nil || !wantsMeeting(ctx, c, fanout.Machine{}) {
 		return m.links.Find(ctx, c, word)
 	}
 	if _, linked, _ := p.FindLink(word, true); !linked {
@@ -95,14 +95,14 @@ func (m *meeter) find(ctx context.Context, c *command.Call, word string) (fanout
 	}
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	if err := m.connect(c); err != nil {
+	if err := m.openClient(c); err != nil {
 		return machine, err
 	}
 	return m.client.FindMachine(ctx, c, word)
 }
 
-// connect sets m.client. The caller holds m.mu.
-func (m *meeter) connect(c *command.Call) (err error) {
+// openClient sets m.client. The caller holds m.mu.
+func (m *meeter) openClient(c *command.Call) (err error) {
 	if m.client != nil {
 		return nil
 	}
@@ -120,7 +120,7 @@ var errNotInMux = errors.New("the mux asks for no meeting")
 
 // open implements reach.Reach.Open. At a meeting, it returns when the machine has answered.
 func (m *meeter) open(ctx context.Context, c *command.Call, machine fanout.Machine) (reach.Target, error) {
-	if !wanted(ctx, c, machine) {
+	if !wantsMeeting(ctx, c, machine) {
 		return m.openLink(ctx, c, machine)
 	}
 	p, err := operator.CurrentPlane(c)
@@ -130,11 +130,11 @@ func (m *meeter) open(ctx context.Context, c *command.Call, machine fanout.Machi
 	for tries := 2; ; tries-- {
 		meeting := p.Meeting(machine.ID)
 		if meeting == nil {
-			if meeting, err = m.ask(ctx, c, p, machine); err != nil {
+			if meeting, err = m.requestMeeting(ctx, c, p, machine); err != nil {
 				return nil, err
 			}
 		}
-		t, err := m.attend(ctx, c, p, machine, meeting)
+		t, err := m.connectAtDepot(ctx, c, p, machine, meeting)
 		m.unusedMu.Lock()
 		own := m.unused[machine.ID] != nil
 		if err == nil {
@@ -142,14 +142,14 @@ func (m *meeter) open(ctx context.Context, c *command.Call, machine fanout.Machi
 		}
 		m.unusedMu.Unlock()
 		// The machine ends a meeting that has waited too long for its turn in a list.
-		if err == nil || tries == 0 || !ended(err) || own && !errors.Is(err, errUnused) {
+		if err == nil || tries == 0 || !isEnded(err) || own && !errors.Is(err, errUnused) {
 			return t, err
 		}
 	}
 }
 
-// ask returns a meeting with the machine. The first call asks all selected machines that have none.
-func (m *meeter) ask(ctx context.Context, c *command.Call, p *operator.Plane, machine fanout.Machine) (*operator.Meeting, error) {
+// requestMeeting returns a meeting with the machine. The first call asks all selected machines that have none.
+func (m *meeter) requestMeeting(ctx context.Context, c *command.Call, p *operator.Plane, machine fanout.Machine) (*operator.Meeting, error) {
 	if m.links.Behalf != nil {
 		return nil, errNotInMux
 	}
@@ -158,11 +158,11 @@ func (m *meeter) ask(ctx context.Context, c *command.Call, p *operator.Plane, ma
 	if err := m.failed[machine.ID]; err != nil {
 		return nil, err
 	}
-	place, err := meetingDepot(c)
+	chosen, err := meetingDepot(c)
 	if err != nil {
 		return nil, err
 	}
-	if err := m.connect(c); err != nil {
+	if err := m.openClient(c); err != nil {
 		return nil, err
 	}
 	unlock, err := p.LockMeetings(ctx)
@@ -176,27 +176,27 @@ func (m *meeter) ask(ctx context.Context, c *command.Call, p *operator.Plane, ma
 	machines := []fanout.Machine{machine}
 	if all := fanout.Selected(ctx); all != nil && !m.asked {
 		machines = slices.DeleteFunc(slices.Clone(all), func(other fanout.Machine) bool { return p.Meeting(other.ID) != nil })
-	} else if err := m.announce(ctx, c, machine); err != nil {
+	} else if err := m.announceWait(ctx, c, machine); err != nil {
 		return nil, err
 	}
 	m.asked = true
-	m.invite(ctx, p, place, machines)
+	m.submitInvitations(ctx, p, chosen, machines)
 	if meeting := p.Meeting(machine.ID); m.failed[machine.ID] == nil && meeting != nil {
 		return meeting, nil
 	}
-	return nil, m.failure(machine)
+	return nil, m.failureOf(machine)
 }
 
-func (m *meeter) failure(machine fanout.Machine) error {
+func (m *meeter) failureOf(machine fanout.Machine) error {
 	if err := m.failed[machine.ID]; err != nil {
 		return err
 	}
 	return fmt.Errorf("cannot read the record of the meeting with %s", machine.Label())
 }
 
-// invite submits the orders, and records a meeting or a failure for each machine. The caller holds m.mu.
-func (m *meeter) invite(ctx context.Context, p *operator.Plane, place depot.Place, machines []fanout.Machine) {
-	results, err := m.client.Invite(ctx, place, machines)
+// submitInvitations submits the orders, and records a meeting or a failure for each machine. The caller holds m.mu.
+func (m *meeter) submitInvitations(ctx context.Context, p *operator.Plane, chosen depot.Place, machines []fanout.Machine) {
+	results, err := m.client.Invite(ctx, chosen, machines)
 	m.unusedMu.Lock()
 	defer m.unusedMu.Unlock()
 	for i, machine := range machines {
@@ -216,20 +216,20 @@ func (m *meeter) invite(ctx context.Context, p *operator.Plane, place depot.Plac
 }
 
 func meetingDepot(c *command.Call) (depot.Place, error) {
-	place, err := operator.MeetingDepot(c)
+	chosen, err := operator.MeetingDepot(c)
 	switch {
 	case err != nil:
 		return depot.Place{}, err
-	case place == nil:
+	case chosen == nil:
 		return depot.Place{}, fault.New(fault.Refused, "no_depot", "a meeting needs the built-in depot, and none is chosen").WithHint("fleet help depot")
-	case place.Bucket != "":
+	case chosen.Bucket != "":
 		return depot.Place{}, fault.New(fault.Refused, "no_depot", "a bucket cannot hold a meeting; run depotd for meetings alone, and choose it with: fleet depot use URL --pin PIN --for-meetings")
 	}
-	return *place, nil
+	return *chosen, nil
 }
 
-// announce tells a person how long the wait is. It returns an error for a machine that is away, before anything is signed.
-func (m *meeter) announce(ctx context.Context, c *command.Call, machine fanout.Machine) error {
+// announceWait tells a person how long the wait is. It returns an error for a machine that is away, before anything is signed.
+func (m *meeter) announceWait(ctx context.Context, c *command.Call, machine fanout.Machine) error {
 	row, err := m.client.Client.Machine(ctx, machine.ID)
 	if err != nil {
 		return nil // a token may lack the scope; the order then shows the same
@@ -259,11 +259,11 @@ func (m *meeter) withdrawUnused() {
 	m.unusedMu.Lock()
 	defer m.unusedMu.Unlock()
 	for _, meeting := range m.unused {
-		withdraw(ctx, m.client.Plane, m.client.Client, meeting)
+		withdrawOrder(ctx, m.client.Plane, m.client.Client, meeting)
 	}
 }
 
-func withdraw(ctx context.Context, p *operator.Plane, client *planeclient.Client, meeting *operator.Meeting) {
+func withdrawOrder(ctx context.Context, p *operator.Plane, client *planeclient.Client, meeting *operator.Meeting) {
 	if _, err := client.CancelOrder(ctx, meeting.Machine, meeting.Order); err == nil {
 		p.DropMeeting(meeting)
 	}
@@ -273,19 +273,19 @@ func withdraw(ctx context.Context, p *operator.Plane, client *planeclient.Client
 func (m *meeter) openLink(ctx context.Context, c *command.Call, machine fanout.Machine) (reach.Target, error) {
 	t, err := m.links.Open(ctx, c, machine)
 	if err != nil {
-		return nil, suggest(c, err)
+		return nil, suggestViaDepot(c, err)
 	}
-	reach.Explain(t, func(err error) error { return suggest(c, err) })
+	reach.Explain(t, func(err error) error { return suggestViaDepot(c, err) })
 	return t, nil
 }
 
-// suggest adds --via-depot to the hint of an error that says that SSH does not reach a machine.
-func suggest(c *command.Call, err error) error {
+// suggestViaDepot adds --via-depot to the hint of an error that says that SSH does not reach a machine.
+func suggestViaDepot(c *command.Call, err error) error {
 	f := fault.Of(err)
 	if f == nil || f.Code != "unreachable" && f.Code != "no_destination" {
 		return err
 	}
-	if place, _ := operator.MeetingDepot(c); place == nil {
+	if chosen, _ := operator.MeetingDepot(c); chosen == nil {
 		return err
 	}
 	return f.WithHint("%s", strings.TrimSpace(f.Hint+"\nto meet the machine at the depot, add --via-depot"))

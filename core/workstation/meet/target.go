@@ -51,8 +51,8 @@ func IsMeeting(t reach.Target) bool {
 	return is
 }
 
-// attend returns a target when the machine has answered at the depot.
-func (m *meeter) attend(ctx context.Context, c *command.Call, p *operator.Plane, machine fanout.Machine, meeting *operator.Meeting) (reach.Target, error) {
+// connectAtDepot returns a target when the machine has answered at the depot.
+func (m *meeter) connectAtDepot(ctx context.Context, c *command.Call, p *operator.Plane, machine fanout.Machine, meeting *operator.Meeting) (reach.Target, error) {
 	key, err := p.MachineKey(machine.ID)
 	if err != nil {
 		return nil, err
@@ -67,7 +67,7 @@ func (m *meeter) attend(ctx context.Context, c *command.Call, p *operator.Plane,
 		return nil, err
 	}
 	t := &target{Target: inner, call: c, plane: p, machine: machine, meeting: meeting}
-	if err := t.watching(ctx, true, t.awaitMachine); err != nil {
+	if err := t.connectWhileWatching(ctx, true, t.awaitMachine); err != nil {
 		inner.Close()
 		return nil, err
 	}
@@ -98,7 +98,7 @@ func (t *target) keepOpen(ctx context.Context) {
 
 // Dial implements reach.Target.
 func (t *target) Dial(ctx context.Context) (conn net.Conn, err error) {
-	err = t.watching(ctx, false, func(ctx context.Context) (err error) {
+	err = t.connectWhileWatching(ctx, false, func(ctx context.Context) (err error) {
 		conn, err = t.Target.Dial(ctx)
 		return err
 	})
@@ -107,7 +107,7 @@ func (t *target) Dial(ctx context.Context) (conn net.Conn, err error) {
 
 // Token implements reach.Target.
 func (t *target) Token(ctx context.Context, renew bool) (token secret.Text, err error) {
-	err = t.watching(ctx, false, func(ctx context.Context) (err error) {
+	err = t.connectWhileWatching(ctx, false, func(ctx context.Context) (err error) {
 		token, err = t.Target.Token(ctx, renew)
 		return err
 	})
@@ -126,12 +126,12 @@ func (t *target) Close() error {
 	return t.Target.Close()
 }
 
-// watching calls connect(), and ends it early if the plane says that the machine will not come. `first` says that the
-// command has not begun its work.
-func (t *target) watching(ctx context.Context, first bool, connect func(context.Context) error) error {
+// connectWhileWatching calls connect(), and ends it early if the plane says that the machine will not come. `first` says
+// that the command has not begun its work.
+func (t *target) connectWhileWatching(ctx context.Context, first bool, connect func(context.Context) error) error {
 	within, cancel := context.WithCancelCause(ctx)
 	var watch sync.WaitGroup
-	watch.Go(func() { cancel(t.watch(within, first)) })
+	watch.Go(func() { cancel(t.watchOrder(within, first)) })
 	err := connect(within)
 	cause := context.Cause(within)
 	cancel(nil)
@@ -140,14 +140,14 @@ func (t *target) watching(ctx context.Context, first bool, connect func(context.
 		return cause
 	}
 	if err != nil && strings.HasPrefix(fault.Of(err).Code, "depot_") {
-		return cmp.Or(t.askOnce(ctx, first, err), err)
+		return cmp.Or(t.readOrderOnce(ctx, first, err), err)
 	}
 	return err
 }
 
-// askOnce returns an error if the plane says that the meeting is over. Its depot may have been replaced since. It also
+// readOrderOnce returns an error if the plane says that the meeting is over. Its depot may have been replaced since. It also
 // gives up if both the depot and the plane refuse the person, as they do after fleet team rm.
-func (t *target) askOnce(ctx context.Context, first bool, fromDepot error) error {
+func (t *target) readOrderOnce(ctx context.Context, first bool, fromDepot error) error {
 	p, client, err := operator.Connect(t.call)
 	if err != nil {
 		return nil
@@ -157,13 +157,13 @@ func (t *target) askOnce(ctx context.Context, first bool, fromDepot error) error
 	defer cancel()
 	o, err := batch.NewResults(p, client).Order(ctx, t.meeting.Machine, t.meeting.Order)
 	if err != nil && !first && fault.Of(err).Code == wire.CodeLoginRequired && fault.Of(fromDepot).Code == "depot_refused" {
-		return t.ended(errors.New("the depot refuses you, and the plane no longer accepts your login"))
+		return t.endedError(errors.New("the depot refuses you, and the plane no longer accepts your login"))
 	}
-	return t.judge(o, err, first)
+	return t.reasonToGiveUp(o, err, first)
 }
 
-// watch returns why the machine will not come, or nil when the context ends.
-func (t *target) watch(ctx context.Context, first bool) error {
+// watchOrder returns why the machine will not come, or nil when the context ends.
+func (t *target) watchOrder(ctx context.Context, first bool) error {
 	if !backoff.Sleep(ctx, askPlaneAfter) {
 		return nil
 	}
@@ -183,7 +183,7 @@ func (t *target) watch(ctx context.Context, first bool) error {
 			if err == nil && o.State == wire.OrderWaiting && time.Now().Before(o.ExpiresAt.Time) {
 				deadline = time.Now().Add(comeWithin)
 			}
-			if why := t.judge(o, err, first); why != nil {
+			if why := t.reasonToGiveUp(o, err, first); why != nil {
 				return why
 			}
 		}
@@ -194,20 +194,20 @@ func (t *target) watch(ctx context.Context, first bool) error {
 	return fault.New(fault.Unreachable, wire.CodeNotAtDepot, "%s has not come to the depot within a minute", t.machine.Label())
 }
 
-// judge returns an error if the plane's answer about the order says that waiting is in vain.
-func (t *target) judge(o wire.OrderRecord, err error, first bool) error {
+// reasonToGiveUp returns an error if the plane's answer about the order says that waiting is in vain.
+func (t *target) reasonToGiveUp(o wire.OrderRecord, err error, first bool) error {
 	away := slices.IndexFunc(o.WaitsFor, func(reason string) bool {
 		return reason == wire.Absent || reason == wire.Never || reason == wire.LifecycleStopped
 	})
 	switch {
 	case err != nil && first && fault.Of(err).Code == wire.CodeNotFound:
 		t.plane.DropMeeting(t.meeting)
-		return t.ended(errors.New("the plane does not know its order"))
+		return t.endedError(errors.New("the plane does not know its order"))
 	case err != nil:
 		return nil
 	case wire.OrderEnded(o.State):
 		t.plane.DropMeeting(t.meeting)
-		return t.explain(o)
+		return t.explainEnd(o)
 	case away >= 0:
 		return errAway(t.machine, o.WaitsFor[away])
 	}
@@ -234,32 +234,32 @@ var exitWords = map[int]string{
 	wire.ExitMeetingStopped:   "a person has stopped the agent or turned meetings off",
 }
 
-// explain returns the error for a meeting whose order has ended.
-func (t *target) explain(o wire.OrderRecord) error {
+// explainEnd returns the error for a meeting whose order has ended.
+func (t *target) explainEnd(o wire.OrderRecord) error {
 	switch {
 	case o.Succeeded():
-		return t.ended(errUnused)
+		return t.endedError(errUnused)
 	case o.Code == wire.OrderMeetingsOff:
-		return t.ended(errors.New("the machine's owner has turned meetings off"))
+		return t.endedError(errors.New("the machine's owner has turned meetings off"))
 	case o.Code == wire.OrderNotAllowed:
-		return t.ended(errors.New("only a full signer can ask for a meeting"))
+		return t.endedError(errors.New("only a full signer can ask for a meeting"))
 	case o.Code == wire.OrderStopped, o.Code == wire.OrderKilled, o.State == wire.OrderCancelled && o.Code == "":
-		return t.ended(errors.New("a person has cancelled it"))
+		return t.endedError(errors.New("a person has cancelled it"))
 	case o.Code == wire.OrderShutDown, o.State == wire.OrderInterrupted:
-		return t.ended(errors.New("the machine has shut down or crashed"))
+		return t.endedError(errors.New("the machine has shut down or crashed"))
 	case o.Exit != nil && exitWords[*o.Exit] != "":
-		return t.ended(errors.New(exitWords[*o.Exit]))
+		return t.endedError(errors.New(exitWords[*o.Exit]))
 	}
 	if _, err := follow.Exit(o); err != nil {
 		f := fault.Of(err)
-		return t.ended(errors.New(f.Msg)).WithHint("%s", f.Hint)
+		return t.endedError(errors.New(f.Msg)).WithHint("%s", f.Hint)
 	}
-	return t.ended(errors.New("it has failed on the machine")).WithHint("%s",
+	return t.endedError(errors.New("it has failed on the machine")).WithHint("%s",
 		command.Quote("fleet", "run", t.machine.Label(), "--", "sh", "-c", `"$FLEET_AGENTD" output `+t.meeting.Order))
 }
 
-func (t *target) ended(why error) *fault.Error {
+func (t *target) endedError(why error) *fault.Error {
 	return fault.New(fault.Refused, wire.CodeMeetingEnded, "no meeting with %s: %w", t.machine.Label(), why)
 }
 
-func ended(err error) bool { return fault.Of(err).Code == wire.CodeMeetingEnded }
+func isEnded(err error) bool { return fault.Of(err).Code == wire.CodeMeetingEnded }

@@ -160,5 +160,7 @@ func (p *Plane) copyAddresses(from *Plane) error {
 			err = rerr
 		}
 	}
-	return cmp.Or(err, p.copyAdmissions(from), p.copyMachineKeys(from))
+	admissionsErr := p.copyAdmissions(from)
+	keysErr := p.copyMachineKeys(from)
+	return cmp.Or(err, admissionsErr, keysErr)
 }

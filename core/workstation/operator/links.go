@@ -32,8 +32,8 @@ type Link struct {
 	Audience string        `json:"audience,omitempty"`
 }
 
-// Place identifies the host and the data directory that a link points to.
-func (l Link) Place() [3]string {
+// Installation identifies the host and the data directory that a link points to.
+func (l Link) Installation() [3]string {
 	return [3]string{l.DataDir, l.Host, strings.Join(l.SSHArgs, "\x00")}
 }
 
@@ -124,10 +124,10 @@ func (p *Plane) SaveLinks(ctx context.Context, links []Link) error {
 	return p.updateLinks(ctx, func(m map[string]Link) {
 		holder := map[[3]string]string{}
 		for _, l := range links {
-			m[l.Machine], holder[l.Place()] = l, l.Machine
+			m[l.Machine], holder[l.Installation()] = l, l.Machine
 		}
 		maps.DeleteFunc(m, func(machine string, l Link) bool {
-			last, taken := holder[l.Place()]
+			last, taken := holder[l.Installation()]
 			return l.DataDir != "" && taken && last != machine
 		})
 	})

@@ -139,14 +139,14 @@ func (d Dirs) SaveLogin(ctx context.Context, url, rootsPEM, key string, a wire.L
 	if err != nil {
 		return nil, err
 	}
-	p.inherit(ctx, first)
+	p.copyFromOtherURLs(ctx, first)
 	return p, d.SetDefaultPlane(url)
 }
 
-// inherit copies the state that is stored under the plane's other URLs. On a conflict, the state from the most
+// copyFromOtherURLs copies the state that is stored under the plane's other URLs. On a conflict, the state from the most
 // recent login wins. "first" is true for the first login at p's URL. Errors are ignored, because the login
 // works without this state.
-func (p *Plane) inherit(ctx context.Context, first bool) {
+func (p *Plane) copyFromOtherURLs(ctx context.Context, first bool) {
 	others, hasLinks := p.otherLogins(), Exists(p.file("links.json"))
 	slices.SortFunc(others, func(a, b *Plane) int { return strings.Compare(b.rec.Expires, a.rec.Expires) })
 	for _, other := range others {

@@ -73,7 +73,7 @@ func (o *Options) Run(ctx context.Context, c *command.Call, sel *fanout.Selectio
 	if !isPlanned {
 		return sel.Each(ctx, c, machines, WithLink(change.OverSSH), nil)
 	}
-	planErr := plan(ctx, c, planned, machines) // a real run goes on without a plan, and reports its own errors
+	planErr := planFromPlane(ctx, c, planned, machines) // a real run goes on without a plan, and reports its own errors
 	if !sel.DryRun {
 		if err := planned.Confirm(ctx, machines); err != nil {
 			return err
@@ -103,8 +103,8 @@ func WithLink(do fanout.Do) fanout.Do {
 	}
 }
 
-// plan asks the plane for the agents of the machines, and passes them to the change.
-func plan(ctx context.Context, c *command.Call, change Planned, machines []fanout.Machine) error {
+// planFromPlane asks the plane for the agents of the machines, and passes them to the change.
+func planFromPlane(ctx context.Context, c *command.Call, change Planned, machines []fanout.Machine) error {
 	_, client, err := operator.Connect(c)
 	if err != nil {
 		return err

@@ -154,20 +154,21 @@ func (r *orOrder) carryOut(ctx context.Context, machines []fanout.Machine) error
 		return ctx.Err()
 	}
 	failedOverSSH := report.Counts().Failed
-	jobs := r.jobs(report, machines, unreached)
+	jobs := r.jobsFor(report, machines, unreached)
 	report.Flush()
 	id := ""
 	var ordered []batch.Member
 	if len(jobs) > 0 {
 		id = wire.NewOrderID()
-		ordered = r.submit(ctx, id, jobs, failedOverSSH)
+		ordered = r.submitJobs(ctx, id, jobs, failedOverSSH)
 	}
 	if ctx.Err() != nil {
 		return batch.Interrupted("batch", id)
 	}
 	err := r.client.Follow(ctx, report, id, ordered, false)
 	if finisher, ok := r.change.(Finisher); ok && ctx.Err() == nil {
-		err = cmp.Or(err, finisher.Finish(ctx, r.client.Batches, ordered))
+		finishErr := finisher.Finish(ctx, r.client.Batches, ordered) // also after a failure, for the orders that have succeeded
+		err = cmp.Or(err, finishErr)
 	}
 	return err
 }
@@ -194,8 +195,8 @@ func (r *orOrder) presentFirst(machines []fanout.Machine) []int {
 	return append(present, away...)
 }
 
-// jobs returns one job for each different order of the unreached machines. It reports those that get no order.
-func (r *orOrder) jobs(report *fanout.Report, machines []fanout.Machine, unreached []int) (jobs []batch.Job) {
+// jobsFor returns one job for each different order of the unreached machines. It reports those that get no order.
+func (r *orOrder) jobsFor(report *fanout.Report, machines []fanout.Machine, unreached []int) (jobs []batch.Job) {
 	slices.Sort(unreached)
 	for _, index := range unreached {
 		m := machines[index]
@@ -232,9 +233,9 @@ func (r *orOrder) jobs(report *fanout.Report, machines []fanout.Machine, unreach
 	return jobs
 }
 
-// submit returns the machines of the jobs. If the batch cannot be submitted, they have failed. The failures over SSH
+// submitJobs returns the machines of the jobs. If the batch cannot be submitted, they have failed. The failures over SSH
 // count for --max-failed.
-func (r *orOrder) submit(ctx context.Context, id string, jobs []batch.Job, failed int) []batch.Member {
+func (r *orOrder) submitJobs(ctx context.Context, id string, jobs []batch.Job, failed int) []batch.Member {
 	pacing := wire.Pacing{Canary: r.sel.Canary}
 	if r.sel.ParallelGiven {
 		pacing.Parallel = r.sel.Parallel

@@ -211,7 +211,7 @@ func (d *download) read(ctx context.Context) (body []byte, last bool, err error)
 		if errors.Is(err, depot.ErrArriving) {
 			due = time.Now()
 			d.arriving = true
-		} else if d.runs(ctx) && (awaitsOrder || d.record.Phase != "") {
+		} else if d.orderRuns(ctx) && (awaitsOrder || d.record.Phase != "") {
 			due = time.Now()
 		}
 		if !missing && d.failing != nil && ctx.Err() == nil && time.Since(began) >= noteFailureAfter {
@@ -234,8 +234,8 @@ func (d *download) read(ctx context.Context) (body []byte, last bool, err error)
 	}
 }
 
-// runs reports whether the order is still at work, as far as the plane has said.
-func (d *download) runs(ctx context.Context) bool {
+// orderRuns reports whether the order is still at work, as far as the plane has said.
+func (d *download) orderRuns(ctx context.Context) bool {
 	if !wire.OrderEnded(d.record.State) && time.Since(d.asked) >= recordEvery {
 		if record, err := d.Plane.Order(ctx, d.record.Machine, d.record.ID); err == nil {
 			d.record = record

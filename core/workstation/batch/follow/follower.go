@@ -98,8 +98,8 @@ func (f *Follower) Await(ctx context.Context, ended func(wire.OrderRecord)) erro
 	return f.Until(ctx, func(wire.OrderRecord) bool { return false }, ended)
 }
 
-// hurry says that an order is about to change.
-func (f *Follower) hurry() { f.active = time.Now() }
+// pollSooner says that an order is about to change.
+func (f *Follower) pollSooner() { f.active = time.Now() }
 
 // untilDue returns the time until the next poll. The pause is a fifth of the time in which nothing has happened.
 func (f *Follower) untilDue() time.Duration {
@@ -193,7 +193,7 @@ func (f *Follower) update(o wire.OrderRecord) (stored bool) {
 		return false
 	}
 	if known.State != o.State || known.Stop != o.Stop || known.Awaits != o.Awaits {
-		f.hurry()
+		f.pollSooner()
 	}
 	if o.EndedAt != nil && o.EndedAt.After(f.latest.Time) {
 		f.latest = *o.EndedAt

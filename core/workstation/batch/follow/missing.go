@@ -38,7 +38,7 @@ func (s *watching) noteOutputStays(m batch.Member) {
 		advice = "; " + DepotAdvice
 	}
 	switch {
-	case !s.first("output stays"):
+	case !s.firstTime("output stays"):
 	case s.single:
 		s.notef("fleet: the output stays on %s, because SSH does not reach it%s", m.Label(), advice)
 	default:

@@ -22,19 +22,19 @@ func Exit(o wire.OrderRecord) (int, error) {
 		return 0, batch.MayHaveRun(o)
 	}
 	if o.Code == wire.OrderUnsigned {
-		return 0, unsigned(o)
+		return 0, unsignedError(o)
 	}
 	code := cmp.Or(o.Code, o.State)
 	f := fault.New(fault.Refused, code, "the order %s did not run: it is %s", view.OrderName(o), view.OrderState(o))
 	if o.State == wire.OrderInterrupted || o.State == wire.OrderDone {
 		f = fault.New(fault.Failure, code, "the order %s is %s, and its exit code is not known", view.OrderName(o), view.OrderState(o))
 	}
-	f.Hint = remedy(o)
+	f.Hint = refusalHint(o)
 	return 0, f
 }
 
-// unsigned returns the error for a result that is only the plane's word.
-func unsigned(o wire.OrderRecord) error {
+// unsignedError returns the error for a result that is only the plane's word.
+func unsignedError(o wire.OrderRecord) error {
 	name := command.Quote(view.MachineName(o.MachineName, o.Machine))
 	return fault.New(fault.Failure, o.Code, "the plane says that the order %s is done, but the machine has not signed that result", view.OrderName(o)).
 		WithHint("the plane may be compromised, or a replica of it is too old for signed results: ask its operator to update planed\n"+
@@ -42,8 +42,8 @@ func unsigned(o wire.OrderRecord) error {
 			"without SSH: run agentd id --audience on the machine, and then, with that output as ADDRESS: fleet host audience %[1]s ADDRESS", name)
 }
 
-// remedy returns a hint for an order that the machine refused, or "" if there is no useful hint.
-func remedy(o wire.OrderRecord) string {
+// refusalHint returns a hint for an order that the machine refused, or "" if there is no useful hint.
+func refusalHint(o wire.OrderRecord) string {
 	name := command.Quote(view.MachineName(o.MachineName, o.Machine))
 	switch o.Code {
 	case wire.OrderSignerUnknown:
@@ -91,7 +91,7 @@ func Stalled(o wire.OrderRecord) bool {
 		return o.Silent
 	}
 	return slices.ContainsFunc(o.WaitsFor, func(reason string) bool {
-		return !passes(reason) && !(o.Repair && wire.YieldsToRepair(reason))
+		return !endsByItself(reason) && !(o.Repair && wire.YieldsToRepair(reason))
 	})
 }
 
@@ -100,13 +100,13 @@ func Stalled(o wire.OrderRecord) bool {
 func machineHolds(o wire.OrderRecord) bool {
 	other := func(reason string) bool {
 		away := reason == wire.Absent || reason == wire.Never || reason == wire.LifecycleStopped
-		return !away && !wire.HoldsOrders(reason) && !passes(reason)
+		return !away && !wire.HoldsOrders(reason) && !endsByItself(reason)
 	}
 	return o.State == wire.OrderWaiting && Stalled(o) && !slices.ContainsFunc(o.WaitsFor, other)
 }
 
-// passes reports whether a reason for waiting ends by itself, as other work proceeds.
-func passes(reason string) bool {
+// endsByItself reports whether a reason for waiting ends by itself, as other work proceeds.
+func endsByItself(reason string) bool {
 	switch reason {
 	case wire.OrderWaitsCheck, wire.OrderWaitsTurn, wire.OrderWaitsCanary, wire.OrderWaitsPlace,
 		wire.CodeBusy, wire.CodeOrderAlone, wire.CodeWorkspaceBusy, wire.OrderNotProbed, wire.OrderShuttingDown, wire.OrderWaitsBoot:
@@ -115,8 +115,8 @@ func passes(reason string) bool {
 	return false
 }
 
-// delay returns what the person is told, once, about orders that take their time for this reason, or "".
-func delay(reason string) string {
+// delayWords returns what the person is told, once, about orders that take their time for this reason, or "".
+func delayWords(reason string) string {
 	switch reason {
 	case wire.OrderWaitsCanary:
 		return "the other machines wait until the canaries have succeeded"

@@ -50,7 +50,7 @@ func (s *watching) notePhase(m batch.Member) {
 	if s.json || s.Report.Grouped() || wire.PhaseRank(phase) <= wire.PhaseRank(wire.PhaseScript) {
 		return
 	}
-	if s.first("phase " + m.ID + " " + phase) {
+	if s.firstTime("phase " + m.ID + " " + phase) {
 		s.notef("fleet: %s: phase %s", s.Report.Label(m.Machine), phase)
 	}
 }

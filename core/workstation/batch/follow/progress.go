@@ -34,7 +34,7 @@ func (s *watching) noteDownload(m *watched) {
 	}
 	if len(s.members) <= followedSingly {
 		s.notef("fleet: %s: %s", name, words)
-	} else if s.first("download " + stuckWords(d.Stuck)) {
+	} else if s.firstTime("download " + stuckWords(d.Stuck)) {
 		s.notef("fleet: %s: %s; for the other machines, see fleet order ls --batch %s", name, words, command.Quote(s.Batch))
 	}
 }

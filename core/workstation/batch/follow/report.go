@@ -32,8 +32,8 @@ func MachinesOf(members []batch.Member) []fanout.Machine {
 	return machines
 }
 
-// first reports whether this is the first call with the key.
-func (s *watching) first(key string) bool {
+// firstTime reports whether this is the first call with the key.
+func (s *watching) firstTime(key string) bool {
 	said := s.said[key]
 	s.said[key] = true
 	return !said
@@ -43,7 +43,7 @@ func (s *watching) notef(format string, args ...any) { s.Report.Notes().Notef(fo
 
 // noteEarlier says when an old result ran, before its output is printed. JSON has that time in the order.
 func (s *watching) noteEarlier(m batch.Member) {
-	if m.Earlier && !s.json && s.first("earlier "+m.ID) {
+	if m.Earlier && !s.json && s.firstTime("earlier "+m.ID) {
 		s.notef("fleet: %s: this order %s", s.Report.Label(m.Machine), view.OrderTime(m.Order, time.Now()))
 	}
 }
@@ -55,9 +55,9 @@ func (s *watching) explainDelay(m batch.Member) {
 		return
 	}
 	for _, reason := range append([]string{o.Code, o.Awaits}, o.WaitsFor...) {
-		text := delay(reason)
+		text := delayWords(reason)
 		switch {
-		case Stalled(o) && reason != wire.OrderWaitsRelease, text == "" || !s.first(text):
+		case Stalled(o) && reason != wire.OrderWaitsRelease, text == "" || !s.firstTime(text):
 		case reason == wire.OrderWaitsRelease || reason == wire.AwaitsCheck || reason == wire.OrderWaitsCanary || reason == wire.OrderWaitsPlace:
 			s.notef("fleet: %s", text)
 		default:
@@ -99,8 +99,8 @@ func (s *watching) report(m *watched) {
 	s.Report.Add(m.index, result)
 }
 
-// conclude reports the remaining members as they are, prints the summary, and returns the command's error.
-func (s *watching) conclude() error {
+// reportRest reports the remaining members as they are, prints the summary, and returns the command's error.
+func (s *watching) reportRest() error {
 	for _, m := range s.members {
 		if !m.reported {
 			s.report(m)

@@ -122,7 +122,7 @@ func (w *Watch) Run(ctx context.Context, members []batch.Member) error {
 	case err != nil && !timedOut:
 		return leftRunning(err, w.Batch)
 	}
-	return s.conclude()
+	return s.reportRest()
 }
 
 // leftRunning adds to an error of fleet itself that the batch goes on.
@@ -139,7 +139,7 @@ func leftRunning(err error, name string) error {
 func (w *Watch) Detach(members []batch.Member) error {
 	s := w.begin(members)
 	s.detached = true
-	return s.conclude()
+	return s.reportRest()
 }
 
 func (w *Watch) begin(members []batch.Member) *watching {
@@ -174,7 +174,7 @@ func (s *watching) follow(ctx context.Context) error {
 		case <-ctx.Done():
 			return ctx.Err()
 		case t := <-s.finished:
-			s.finish(t)
+			s.finishTask(t)
 			if s.follower.untilDue() > 0 {
 				continue
 			}
@@ -289,7 +289,7 @@ func (s *watching) wantsPickUp(m *watched) bool {
 	return (free || worthTrying) && s.Waker.Reaches(m.Machine)
 }
 
-func (s *watching) finish(t task) {
+func (s *watching) finishTask(t task) {
 	m := t.member
 	m.busy = false
 	now := time.Now()
@@ -298,7 +298,7 @@ func (s *watching) finish(t task) {
 	if t.err == nil {
 		s.failedTasks = 0
 		s.progressed = now
-		s.follower.hurry()
+		s.follower.pollSooner()
 	}
 	if t.pickUp {
 		s.pickUps--

@@ -1,0 +1,79 @@
+package batch
+
+import (
+	"testing"
+	"time"
+
+	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/workstation/fanout"
+)
+
+func TestWhatRetryRepeatsForAnotherKey(t *testing.T) { // R52
+	script := []byte("#!/bin/sh\ndeploy\n")
+	limited := func(files bool, until time.Time) *wire.Signer {
+		allowed := []wire.AllowedScript{{SHA256: wire.ScriptDigest(script), Name: "deploy.sh"}}
+		return &wire.Signer{Limits: &wire.SignerLimits{Scripts: allowed, Files: files, Until: wire.Time{Time: until}}}
+	}
+	full := new(wire.Signer)
+	later := noon.Add(time.Hour)
+	withFiles := func(j *Job) { j.Work.Files = ChooseFiles("/site").Names() }
+	otherScript := func(j *Job) { j.Work.Script = []byte("halt") }
+	for name, c := range map[string]struct {
+		key    *wire.Signer
+		change func(*Job)
+		want   string // the name of the script, or "" for a refusal
+	}{
+		"full key":              {full, otherScript, "any.sh"},
+		"full key with files":   {full, withFiles, "any.sh"},
+		"removed key":           {nil, nil, ""},
+		"machine of no team":    {full, func(j *Job) { j.Machines[0].ID = "private" }, ""},
+		"allowed script":        {limited(false, later), nil, "deploy.sh"},
+		"expired key":           {limited(false, noon), nil, ""},
+		"other script":          {limited(false, later), otherScript, ""},
+		"variables":             {limited(false, later), func(j *Job) { j.Values.Env = map[string]wire.Exact{"A": "b"} }, ""},
+		"fetch":                 {limited(true, later), func(j *Job) { j.Work.Fetch = []wire.Exact{"/etc/shadow"} }, ""},
+		"files without a right": {limited(false, later), withFiles, ""},
+		"files":                 {limited(true, later), withFiles, "deploy.sh with guarded files"},
+	} {
+		job := &Job{Work: Work{Argv: []wire.Exact{"any.sh"}, Script: script}, Machines: []fanout.Machine{{ID: "box"}}}
+		if c.change != nil {
+			c.change(job)
+		}
+		err := signerRights{key: c.key, inTeam: map[string]bool{"box": true}}.confine(job, noon)
+		got := ""
+		if err == nil {
+			got = string(job.Work.Argv[0])
+		}
+		if job.Work.Guarded {
+			got += " with guarded files"
+		}
+		if got != c.want {
+			t.Errorf("%s: got %q, want %q: %v", name, got, c.want, err)
+		}
+	}
+}
+
+func TestRetryExpiresWhileDepotHasFiles(t *testing.T) {
+	const day = 24 * time.Hour
+	lasting := func(d time.Duration) *sharedUpload { return &sharedUpload{Until: noon.Add(d)} }
+	for name, c := range map[string]struct {
+		upload          *sharedUpload
+		builtIn, chosen bool
+		life            time.Duration
+		exit            int
+	}{
+		"long enough":       {upload: lasting(30 * day), builtIn: true, life: UsualExpiry},
+		"default is cut":    {upload: lasting(7 * day), builtIn: true, life: 6 * day},
+		"choice is refused": {upload: lasting(7 * day), builtIn: true, chosen: true, exit: fault.Usage},
+		"expired":           {upload: lasting(time.Minute), builtIn: true, exit: fault.NotFound},
+		"bucket":            {upload: lasting(-day), life: UsualExpiry},
+		"no upload":         {exit: fault.NotFound},
+	} {
+		job := &Job{Work: Work{Life: UsualExpiry}, ExpiryChosen: c.chosen}
+		f := fault.Of(job.useSharedFiles(&teamRecord{Upload: c.upload}, c.builtIn, noon))
+		if f == nil && job.Work.Life != c.life || f != nil && f.Exit != c.exit {
+			t.Errorf("%s: the order lasts %v: %v", name, job.Work.Life, f)
+		}
+	}
+}

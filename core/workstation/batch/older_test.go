@@ -1,0 +1,67 @@
+package batch
+
+import (
+	"testing"
+
+	"fleet.example/fleet/core/client/planeclient"
+	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/fault/tooold"
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/workstation/fanout"
+)
+
+func TestWhatOlderProgramsGet(t *testing.T) {
+	box := map[string]bool{"box": true}
+	noBatches := planeclient.Older{WithoutBatches: box}
+	noReleases := planeclient.Older{WithoutReleases: box}
+	script := Work{Script: []byte("true"), InTurn: true}
+	phases := Work{Phases: new(wire.OrderPhases)}
+	release := Work{Release: &wire.ReleaseMark{Name: "till", Version: "v1"}}
+	for name, c := range map[string]struct {
+		job        Job
+		older      planeclient.Older
+		olderPlane bool
+		want       string // the form of the order, or the code of the refusal
+	}{
+		"new agent":                {job: Job{Work: script}, want: "script"},
+		"script":                   {job: Job{Work: script}, older: noBatches, want: "wrapped"},
+		"script at older plane":    {job: Job{Work: script}, olderPlane: true, want: "wrapped"},
+		"command":                  {job: Job{Work: Work{InTurn: true}}, older: noBatches, want: "command"},
+		"script with input":        {job: Job{Work: script, Values: Values{Input: []byte("x")}}, older: noBatches, want: tooold.CodeAgent},
+		"files":                    {job: Job{Work: Work{Files: ChooseFiles("/a").Names()}}, older: noBatches, want: tooold.CodeAgent},
+		"repair":                   {job: Job{Work: Work{Repair: true}}, older: noBatches, want: tooold.CodeAgent},
+		"window":                   {job: Job{Work: Work{NotBefore: noon}}, older: noBatches, want: tooold.CodeAgent},
+		"phases":                   {job: Job{Work: phases}, older: planeclient.Older{WithoutPhases: box}, want: tooold.CodeAgent},
+		"phases at older plane":    {job: Job{Work: phases}, older: planeclient.Older{PlaneWithoutPhases: true}, want: fault.CodeOf(tooold.Plane(""))},
+		"each":                     {job: Job{Work: Work{Each: "dir"}}, older: noReleases, want: tooold.CodeAgent},
+		"files of a limited key":   {job: Job{Work: Work{Guarded: true}}, older: noReleases, want: tooold.CodeAgent},
+		"release":                  {job: Job{Work: release}, older: noReleases, want: "left out"},
+		"release at older plane":   {job: Job{Work: release}, older: planeclient.Older{PlaneWithoutReleases: true}, want: fault.CodeOf(tooold.Plane(""))},
+		"feature that is not used": {job: Job{Work: script}, older: noReleases, want: "script"},
+	} {
+		c.job.Work.Argv = []wire.Exact{"up.sh"}
+		a := &Addressee{Machine: fanout.Machine{ID: "box"}, job: &c.job}
+		plan := Plan{Addressees: []*Addressee{a}}
+		err := plan.markOlder(c.older, c.olderPlane)
+		if err == nil {
+			err = checkAgents(plan.Addressees)
+		}
+		o := orderFor(a, 0, noon)
+		got := "command"
+		switch {
+		case err != nil:
+			got = fault.CodeOf(err)
+		case a.LeftOut != nil:
+			got = "left out"
+		case a.older && o.NeedsBatches():
+			got = "unreadable"
+		case len(o.Script) > 0:
+			got = "script"
+		case o.Argv[0] == "sh" && string(o.Input) == "true":
+			got = "wrapped"
+		}
+		if got != c.want {
+			t.Errorf("%s: got %s, want %s", name, got, c.want)
+		}
+	}
+}

@@ -1,0 +1,114 @@
+package batch
+
+import (
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/protocol/wire"
+)
+
+// localSource returns a local record with this name, for the orders "o" of these machines.
+func localSource(name string, machines ...string) *source {
+	return newSource(&Submission{FirstOrder: name, Order: "o", Machines: machines}, LocalFiles{}, nil)
+}
+
+// teamSource is like localSource, for a record that says that it was signed this long before noon.
+func teamSource(name string, age time.Duration, machine string) *source {
+	m := &teamRecord{digests: map[string]string{machine: "digest"}}
+	m.Submission = Submission{FirstOrder: name, Order: "o", At: noon.Add(-age), Machines: []string{machine}}
+	return newSource(&m.Submission, LocalFiles{}, m)
+}
+
+// chosen returns the choice as MACHINE=RECORD, and "?" before an unsure machine, or else the code of the error.
+func chosen(n *Named, records sources) string {
+	choice, err := chooseRetry(n, records)
+	if err != nil {
+		return fault.CodeOf(err)
+	}
+	var words []string
+	for from, machines := range choice.machines {
+		for _, m := range machines {
+			words = append(words, m.ID+"="+from.FirstOrder)
+		}
+	}
+	for _, name := range choice.unsure {
+		words = append(words, "?"+name)
+	}
+	slices.Sort(words)
+	return strings.Join(words, " ")
+}
+
+// namedBatch returns a batch with one order, on the machine "a". "single" stands for MACHINE/ID.
+func namedBatch(o wire.OrderRecord, single bool) *Named {
+	o.ID = "o"
+	o.Machine = "a"
+	o.MachineName = "a"
+	whole := &Found{Batch: new(wire.Batch), Orders: []wire.OrderRecord{o}}
+	if single {
+		return &Named{whole: whole, found: &Found{Orders: whole.Orders}}
+	}
+	return &Named{whole: whole, found: whole}
+}
+
+var failedOrder = wire.OrderRecord{State: wire.OrderDone, Exit: new(1)}
+
+func TestWhichOrdersRetryRepeats(t *testing.T) {
+	restored := wire.OrderRecord{State: wire.OrderInterrupted, Code: wire.OrderPlaneRestored}
+	for name, c := range map[string]struct {
+		order             wire.OrderRecord
+		single, cancelled bool
+		want              string
+	}{
+		"success":             {order: wire.OrderRecord{State: wire.OrderDone, Exit: new(0)}},
+		"waiting":             {order: wire.OrderRecord{State: wire.OrderWaiting}},
+		"running":             {order: wire.OrderRecord{State: wire.OrderRunning}},
+		"failure":             {order: failedOrder, want: "a=own"},
+		"refused":             {order: wire.OrderRecord{State: wire.OrderRefused}, want: "a=own"},
+		"retried already":     {order: wire.OrderRecord{State: wire.OrderDone, Exit: new(1), Retried: true}},
+		"cancelled by pacing": {order: wire.OrderRecord{State: wire.OrderCancelled, Code: wire.OrderBatchFailed}, want: "a=own"},
+		"cancelled by person": {order: wire.OrderRecord{State: wire.OrderCancelled}},
+		"with --cancelled":    {order: wire.OrderRecord{State: wire.OrderCancelled}, cancelled: true, want: "a=own"},
+		"deleted machine":     {order: wire.OrderRecord{State: wire.OrderInterrupted, Code: wire.OrderMachineDeleted}, cancelled: true},
+		"may have run":        {order: restored, want: "?a"},
+		"may have run, named": {order: restored, single: true, want: "a=own"},
+	} {
+		n := namedBatch(c.order, c.single)
+		n.WithCancelled = c.cancelled
+		if got := chosen(n, sources{local: []*source{localSource("own", "a")}}); got != c.want {
+			t.Errorf("%s: got %q, want %q", name, got, c.want)
+		}
+	}
+}
+
+func TestWhichRecordRetryUses(t *testing.T) { // R52
+	otherRound := localSource("other", "a")
+	otherRound.Order = "o.r1"
+	missing := localSource("missing", "a")
+	missing.Missed = []wire.MachinePlace{{ID: "b"}}
+	selecting := func(name string) *source {
+		from := localSource(name)
+		from.matching = []wire.MachinePlace{{ID: "a"}, {ID: "b"}, {ID: "c"}}
+		return from
+	}
+	for name, c := range map[string]struct {
+		local, team []*source
+		single      bool
+		want        string
+	}{
+		"none":                    {local: []*source{localSource("own", "b")}, team: []*source{teamSource("team", 0, "b")}, want: "no_record"},
+		"latest local":            {local: []*source{localSource("old", "a"), localSource("new", "a")}, want: "a=new"},
+		"same order first":        {local: []*source{localSource("same", "a"), otherRound}, want: "a=same"},
+		"local before team":       {local: []*source{otherRound}, team: []*source{teamSource("team", 0, "a")}, want: "a=other"},
+		"first stored, not dated": {team: []*source{teamSource("first", 0, "a"), teamSource("backdated", time.Hour, "a")}, want: "a=first"},
+		"missed machine":          {local: []*source{missing}, want: "a=missing b=missing"},
+		"one machine is named":    {local: []*source{missing}, single: true, want: "a=missing"},
+		"new machines":            {local: []*source{missing, selecting("old"), selecting("new")}, want: "a=missing b=missing c=new"},
+	} {
+		if got := chosen(namedBatch(failedOrder, c.single), sources{c.local, c.team}); got != c.want {
+			t.Errorf("%s: got %q, want %q", name, got, c.want)
+		}
+	}
+}
