@@ -43,7 +43,7 @@ type plan struct {
 	ProxyRoots string            `json:"proxy_roots"`
 	Files      *wire.OrderFiles  `json:"files"`
 	Each       *entry            `json:"each,omitempty"`
-	Guarded    bool              `json:"guarded,omitempty"` // see wire.Order
+	GuardFiles bool              `json:"guarded,omitempty"` // see wire.Order
 	Enter      bool              `json:"enter"`             // the command starts in the directory of the files
 	Fetch      []wire.Exact      `json:"fetch"`
 	Phases     *wire.OrderPhases `json:"phases"`
@@ -62,7 +62,7 @@ func PlanFor(o *wire.Order, each []byte, route depot.Route) []byte {
 	if o.Depot.Content() == nil && o.Phases == nil && o.Each == nil {
 		return nil
 	}
-	p := plan{Phases: o.Phases, Guarded: o.Guarded, Enter: o.Dir == "" && o.Workspace == ""}
+	p := plan{Phases: o.Phases, GuardFiles: o.GuardFiles, Enter: o.Dir == "" && o.Workspace == ""}
 	if o.Each != nil {
 		p.Each = &entry{o.Each.Name, each}
 	}
@@ -153,7 +153,7 @@ func (h *host) open() error {
 	if e := h.plan.Each; e != nil {
 		os.Setenv("FLEET_EACH", filepath.Join(h.Dir, shim.FilesDir, string(e.Name)))
 	}
-	if h.plan.hasFiles() && h.plan.Guarded {
+	if h.plan.hasFiles() && h.plan.GuardFiles {
 		dropRelativePaths()
 	}
 	h.env = os.Environ()

@@ -46,7 +46,7 @@ func (h *host) bring(ctx context.Context) error {
 	if err == nil && p.Each != nil {
 		err = p.Each.unpack(filepath.Join(h.Dir, entryDir), dir)
 	}
-	if err == nil && p.Guarded {
+	if err == nil && p.GuardFiles {
 		err = inspect(dir)
 	}
 	if err != nil {

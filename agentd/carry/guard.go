@@ -10,7 +10,7 @@ import (
 	"strings"
 )
 
-// The files of a limited key must not change how its scripts run (see wire.Order.Guarded). The scripts are outside the
+// The files of a limited key must not change how its scripts run (see wire.Order.GuardFiles). The scripts are outside the
 // directory of the files, but start in it, so nothing may be found there that a script has not asked for by name.
 
 // searchPaths are the variables that tell a shell, the dynamic linker or an interpreter where to find code.

@@ -150,7 +150,7 @@ func (c change) each(guarded bool, paths ...string) func(*wire.Order) {
 	w.Close()
 	return func(o *wire.Order) {
 		o.Each = &wire.OrderEach{Name: "kiosk", Digest: "digest", Sealed: sealed.Bytes()}
-		o.Guarded = guarded
+		o.GuardFiles = guarded
 	}
 }
 

@@ -12,11 +12,11 @@ import (
 	"fleet.example/fleet/core/protocol/wire"
 )
 
-// GuardedRetryAt is the stored retry time of an order that needs the rules of batches. A planed without batches skips
+// HiddenRetryAt is the stored retry time of an order that needs the rules of batches. A planed without batches skips
 // such an order in a claim, but still announces it, so that the machine asks again.
 //
 // It serves the planed of 1edeeb83.
-var GuardedRetryAt = time.Date(9000, 1, 1, 0, 0, 0, 0, time.UTC)
+var HiddenRetryAt = time.Date(9000, 1, 1, 0, 0, 0, 0, time.UTC)
 
 // HasReadSigners reports whether an agent that sends no wire.SignerKinds has read its signers. Until then, its checks
 // omit them as if there were none.

@@ -151,7 +151,7 @@ func (b *Batch) Add(o *Order, s *wire.BatchSubmission, replaces bool, by machine
 	o.Terms.Round = b.Round
 	o.Terms.Kind = b.Kind
 	o.Terms.Release = b.Release
-	o.Terms.Guarded = o.Terms.Guarded || b.Pacing != wire.Pacing{} || b.Release != nil
+	o.Terms.NeedsBatches = o.Terms.NeedsBatches || b.Pacing != wire.Pacing{} || b.Release != nil
 	return events
 }
 

@@ -47,7 +47,7 @@
 // Such a planed can share the database. It takes reports, cancels and expires orders, and writes neither Terms nor a
 // Batch.
 //
-//   - It never hands out a guarded order (see Terms.Guarded). The stored RetryAt makes it skip the order. If a machine
+//   - It never hands out an order with Terms.NeedsBatches. The stored RetryAt makes it skip the order. If a machine
 //     gives the order back to that planed, it overwrites RetryAt, but it cannot find the encrypted text, which is in
 //     another table. At worst, it then cancels the order.
 //   - A store compares Batch.Flight with the orders' records before it asks Batch.Gate. A result that only such a planed

@@ -121,7 +121,7 @@ func Waiting(queue []Entry) bool {
 	c := Claim{Idle: true, soon: true}
 	for i := range queue {
 		e := &queue[i]
-		if e.Terms.Stop == wire.StopSent || !e.Claimed && (e.Guarded || e.Terms.Guarded) {
+		if e.Terms.Stop == wire.StopSent || !e.Claimed && (e.Hidden || e.Terms.NeedsBatches) {
 			return true
 		}
 		if e.Claimed {

@@ -106,7 +106,7 @@ func TestOrderBehindPausedBatchSaysSo(t *testing.T) {
 
 func TestGuardSurvivesStorage(t *testing.T) {
 	o := example(1)
-	o.Terms.Guarded = true
+	o.Terms.NeedsBatches = true
 	o.RetryAt = now.Add(time.Second)
 	stored := o.Stored()
 	if stored.RetryAt.Before(now.AddDate(1000, 0, 0)) {
@@ -114,7 +114,7 @@ func TestGuardSurvivesStorage(t *testing.T) {
 	}
 	var e Entry
 	b, _ := o.Entry().MarshalBinary()
-	if err := e.UnmarshalBinary(b); err != nil || !e.Guarded {
+	if err := e.UnmarshalBinary(b); err != nil || !e.Hidden {
 		t.Fatal(e, err)
 	}
 	e.Attach(stored.Terms)

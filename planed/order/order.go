@@ -67,7 +67,7 @@ type Order struct {
 // New returns a new order. The store must set its number.
 func New(s *wire.OrderSubmission, by machine.By, owner string, now time.Time) *Order {
 	terms := Terms{Machine: s.Machine, InTurn: s.InTurn, Repair: s.Repair, Meeting: s.Meeting, NotBefore: s.NotBefore.UTC(), NamedAt: Later(now, by.Joined)}
-	terms.Guarded = s.InTurn || s.Repair || !s.NotBefore.IsZero()
+	terms.NeedsBatches = s.InTurn || s.Repair || !s.NotBefore.IsZero()
 	return &Order{Terms: terms, Machine: s.Machine, ID: s.ID, Submitter: by.Person, Owner: owner, Content: s.Content, Replaces: s.Replaces, WorkspaceDigest: s.WorkspaceDigest,
 		Alone: s.Alone, Size: int64(len(s.Sealed)), State: wire.OrderWaiting, SubmittedAt: now.UTC(), ExpiresAt: s.ExpiresAt.UTC()}
 }

@@ -25,7 +25,7 @@ type Entry struct {
 	RetryAt         time.Time
 	WorkspaceDigest Digest
 	Replaces        Digest
-	Guarded         bool // the stored entry makes a planed without batches skip the order
+	Hidden          bool // the stored entry makes a planed without batches skip the order
 
 	// The remaining fields are not encoded. The store sets them from the order's terms and from its batch.
 	Terms  Terms
@@ -54,7 +54,7 @@ func digestOf(s string) (d Digest) {
 func (o *Order) Entry() Entry {
 	return Entry{Number: o.Number, ID: o.ID, Submitter: o.Submitter, Claimed: o.State != wire.OrderWaiting, Alone: o.Alone, Size: o.Size,
 		ExpiresAt: o.ExpiresAt, RetryAt: o.RetryAt, WorkspaceDigest: digestOf(o.WorkspaceDigest), Replaces: digestOf(o.Replaces),
-		Guarded: o.Terms.Guarded, Terms: o.Terms}
+		Hidden: o.Terms.NeedsBatches, Terms: o.Terms}
 }
 
 const (
@@ -73,8 +73,8 @@ func (e Entry) MarshalBinary() ([]byte, error) {
 	if e.Alone {
 		flags |= flagAlone
 	}
-	if e.Guarded {
-		e.RetryAt = compat.GuardedRetryAt
+	if e.Hidden {
+		e.RetryAt = compat.HiddenRetryAt
 	}
 	b := append(make([]byte, 0, fixedBytes+1+len(e.ID)+len(e.Submitter)), flags)
 	b = binary.BigEndian.AppendUint64(b, uint64(e.Size))
@@ -95,8 +95,8 @@ func (e *Entry) UnmarshalBinary(b []byte) error {
 	at := func(i int) uint64 { return binary.BigEndian.Uint64(b[1+8*i:]) }
 	e.Claimed, e.Alone, e.Size = b[0]&flagClaimed != 0, b[0]&flagAlone != 0, int64(at(0))
 	e.ExpiresAt, e.RetryAt = fromMilli(int64(at(1))), fromMilli(int64(at(2)))
-	e.Guarded = e.RetryAt.Equal(compat.GuardedRetryAt)
-	if e.Guarded {
+	e.Hidden = e.RetryAt.Equal(compat.HiddenRetryAt)
+	if e.Hidden {
 		e.RetryAt = time.Time{}
 	}
 	copy(e.WorkspaceDigest[:], b[25:])

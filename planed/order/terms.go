@@ -22,13 +22,13 @@ type Terms struct {
 	Retried     bool   `json:"retried,omitempty"` // a later round has replaced the order
 	Open        bool   `json:"open,omitempty"`    // the order is included in Batch.Open
 
-	// Guarded means that a planed without batches must not hand out the order.
-	Guarded   bool      `json:"guarded,omitempty"`
-	InTurn    bool      `json:"in_turn,omitempty"`
-	Repair    bool      `json:"repair,omitempty"`
-	Meeting   bool      `json:"meeting,omitempty"` // a planed without meetings drops it, and then sees a repair
-	NotBefore time.Time `json:"not_before,omitzero"`
-	RetryAt   time.Time `json:"retry_at,omitzero"` // the real Order.RetryAt of a guarded order
+	// NeedsBatches means that a planed without batches must not hand out the order.
+	NeedsBatches bool      `json:"guarded,omitempty"`
+	InTurn       bool      `json:"in_turn,omitempty"`
+	Repair       bool      `json:"repair,omitempty"`
+	Meeting      bool      `json:"meeting,omitempty"` // a planed without meetings drops it, and then sees a repair
+	NotBefore    time.Time `json:"not_before,omitzero"`
+	RetryAt      time.Time `json:"retry_at,omitzero"` // the real Order.RetryAt of an order with NeedsBatches
 
 	Kind         string            `json:"kind,omitempty"`          // from the wire.BatchAbout of the batch
 	Release      *wire.ReleaseMark `json:"release,omitempty"`       // likewise
@@ -63,9 +63,9 @@ type Terms struct {
 func (o *Order) Stored() Order {
 	stored := *o
 	stored.Terms.RetryAt = time.Time{}
-	if o.Terms.Guarded && !o.Ended() {
+	if o.Terms.NeedsBatches && !o.Ended() {
 		stored.Terms.RetryAt = o.RetryAt
-		stored.RetryAt = compat.GuardedRetryAt
+		stored.RetryAt = compat.HiddenRetryAt
 	}
 	return stored
 }
@@ -73,7 +73,7 @@ func (o *Order) Stored() Order {
 // Attach completes an order that was read from a store. It reverses Stored.
 func (o *Order) Attach(t Terms) {
 	o.Terms = t
-	if o.RetryAt.Equal(compat.GuardedRetryAt) {
+	if o.RetryAt.Equal(compat.HiddenRetryAt) {
 		o.RetryAt = t.RetryAt
 	}
 }
@@ -81,7 +81,7 @@ func (o *Order) Attach(t Terms) {
 // Attach completes an entry that was read from a store.
 func (e *Entry) Attach(t Terms) {
 	e.Terms = t
-	if e.Guarded {
+	if e.Hidden {
 		e.RetryAt = t.RetryAt
 	}
 }

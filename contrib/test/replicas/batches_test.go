@@ -67,7 +67,7 @@ func TestReleasedReplicaHandsOutNoOrderWithNewRules(t *testing.T) {
 
 	w.newRules()
 	w.resultsCount()
-	w.returnedOrderStaysGuarded()
+	w.returnedOrderStaysHidden()
 	w.cancelAndTransferCount()
 
 	if left := w.sql(`SELECT count(*) FROM record WHERE kind = 'guarded_order'`); strings.TrimSpace(left) != "0" {
@@ -116,8 +116,8 @@ func (w *mixed) resultsCount() {
 	w.batchIs("up", wire.BatchFailed, "cancelled:2 done:2")
 }
 
-// returnedOrderStaysGuarded gives orders back to the released replica, which overwrites the time that guards them.
-func (w *mixed) returnedOrderStaysGuarded() {
+// returnedOrderStaysHidden gives orders back to the released replica, which overwrites the time that hides them.
+func (w *mixed) returnedOrderStaysHidden() {
 	m := w.submit("back", 2, wire.Pacing{Parallel: 1}, nil)
 	for _, one := range m {
 		w.offers(w.current, one, "back")

@@ -61,7 +61,7 @@ func Confine(s wire.Signer, o *wire.Order) {
 	if !s.Confined() {
 		return
 	}
-	o.Guarded = o.BringsFiles()
+	o.GuardFiles = o.BringsFiles()
 	for _, script := range o.Phases.Scripts() {
 		script.Name, _ = allowedName(s.Limits, script)
 	}
@@ -161,7 +161,7 @@ func allowsFiles(limits *wire.SignerLimits, o *wire.Order) error {
 	return nil
 }
 
-// knownInterpreters read nothing from the working directory that wire.Order.Guarded lets through.
+// knownInterpreters read nothing from the working directory that wire.Order.GuardFiles lets through.
 var knownInterpreters = []string{"sh", "ash", "bash", "dash", "ksh", "zsh", "python", "perl", "ruby", "node"}
 
 // hasKnownInterpreter reports whether a script runs with sh, or its #! line names one of knownInterpreters by an absolute

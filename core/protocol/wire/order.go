@@ -77,9 +77,9 @@ type Order struct {
 	// An agent without FeatureReleases refuses an order with one of the next three fields.
 	Release *ReleaseMark `json:"release,omitempty"` // the version that the machine has once the order has succeeded
 	Each    *OrderEach   `json:"each,omitempty"`
-	// Guarded means that a limited key has chosen the files, so the machine keeps them from changing how the scripts run.
+	// GuardFiles means that a limited key has chosen the files, so the machine keeps them from changing how the scripts run.
 	// A machine sets it for the orders of such a key. Another key sets it when it signs that key's work.
-	Guarded bool `json:"guarded,omitempty"`
+	GuardFiles bool `json:"guarded,omitempty"`
 
 	SignedAt  HashedTime `json:"signed_at"`
 	ExpiresAt HashedTime `json:"expires_at"` // the machine must claim the order before this time

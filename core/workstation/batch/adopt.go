@@ -105,7 +105,7 @@ func (j *Job) Confine(by wire.Signer, now time.Time) error {
 		return err
 	}
 	order.Confine(by, sample) // the sample shares Argv and Phases with the work
-	j.Work.Guarded = sample.Guarded
+	j.Work.GuardFiles = sample.GuardFiles
 	j.Work.Replaces = sample.Replaces
 	return nil
 }

@@ -45,7 +45,7 @@ func TestWhatRetryRepeatsForAnotherKey(t *testing.T) { // R52
 		if err == nil {
 			got = string(job.Work.Argv[0])
 		}
-		if job.Work.Guarded {
+		if job.Work.GuardFiles {
 			got += " with guarded files"
 		}
 		if got != c.want {

@@ -19,7 +19,7 @@ const phaseFlags = "--verify, --within, --soak, --undo or --reboot"
 const releaseFlags = "--release or --each"
 
 func (j *Job) needsReleases() bool {
-	return j.Work.Release != nil || j.Work.Each != "" || j.Work.Guarded
+	return j.Work.Release != nil || j.Work.Each != "" || j.Work.GuardFiles
 }
 
 func (a *Addressee) hasPhases() bool { return a.job != nil && a.job.Work.Phases != nil }

@@ -34,7 +34,7 @@ func TestWhatOlderProgramsGet(t *testing.T) {
 		"phases":                   {job: Job{Work: phases}, older: planeclient.Older{WithoutPhases: box}, want: tooold.CodeAgent},
 		"phases at older plane":    {job: Job{Work: phases}, older: planeclient.Older{PlaneWithoutPhases: true}, want: fault.CodeOf(tooold.Plane(""))},
 		"each":                     {job: Job{Work: Work{Each: "dir"}}, older: noReleases, want: tooold.CodeAgent},
-		"files of a limited key":   {job: Job{Work: Work{Guarded: true}}, older: noReleases, want: tooold.CodeAgent},
+		"files of a limited key":   {job: Job{Work: Work{GuardFiles: true}}, older: noReleases, want: tooold.CodeAgent},
 		"release":                  {job: Job{Work: release}, older: noReleases, want: "left out"},
 		"release at older plane":   {job: Job{Work: release}, older: planeclient.Older{PlaneWithoutReleases: true}, want: fault.CodeOf(tooold.Plane(""))},
 		"feature that is not used": {job: Job{Work: script}, older: noReleases, want: "script"},

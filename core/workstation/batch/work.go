@@ -37,8 +37,8 @@ type Work struct {
 	Release *wire.ReleaseMark `json:"release,omitempty"`
 	// Each is the name under which each machine gets its entry of --each.
 	Each wire.Exact `json:"each,omitempty"`
-	// Guarded is set if a limited key has chosen the files, and another key signs the work.
-	Guarded bool `json:"guarded,omitempty"`
+	// GuardFiles is set if a limited key has chosen the files, and another key signs the work.
+	GuardFiles bool `json:"guarded,omitempty"`
 	// Until is the end of a window that the person chose. If it is zero, an order expires Life after it is signed.
 	Until time.Time     `json:"until,omitzero"`
 	Life  time.Duration `json:"life_ns,omitempty"`

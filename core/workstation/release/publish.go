@@ -265,7 +265,7 @@ func (b *Book) dropFiles(ctx context.Context, v *Version) error {
 func (w body) digest(number int64) ([]byte, error) {
 	w.Pacing, w.Files = wire.Pacing{}, nil
 	w.Work.Release, w.Work.Each = nil, ""
-	w.Work.Guarded = false
+	w.Work.GuardFiles = false
 	w.Work.NotBefore = time.Time{}
 	w.Work.Until = time.Time{}
 	w.Work.Life = 0

@@ -132,7 +132,7 @@ func (s *Ledger) invite(t *tx, o *order.Order, now time.Time) error {
 
 // untidy reports whether a claim may have to change the order before it chooses one.
 func untidy(e *order.Entry, c order.Claim, now time.Time) bool {
-	return e.Expired(now) || e.Replaced || e.Closed && !e.Claimed || c.Lacks(e) || e.Terms.Guarded && !e.Guarded
+	return e.Expired(now) || e.Replaced || e.Closed && !e.Claimed || c.Lacks(e) || e.Terms.NeedsBatches && !e.Hidden
 }
 
 // tidy ends or takes back an order for which untidy is true, if that is due.
@@ -160,7 +160,7 @@ func (s *Ledger) tidy(t *tx, e *order.Entry, c order.Claim, now time.Time) (chan
 		events = o.Withdraw(wire.OrderStopped, "plane", now)
 	case lost && (c.Refuses(e) || b != nil && b.Silent(o.Number)):
 		o.TakeBack() // the order has lost its place, or must not keep it while the machine cannot start it
-	case e.Guarded || !e.Terms.Guarded:
+	case e.Hidden || !e.Terms.NeedsBatches:
 		return false, nil
 	}
 	return true, s.putOrder(t, o, events...) // this also restores a guard that a planed without batches has removed

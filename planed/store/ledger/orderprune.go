@@ -88,7 +88,7 @@ func (s *Ledger) dropOrphan(t *tx, number uint64) error {
 		return err
 	}
 	t.Delete(OrderTerms, SeqKey(number))
-	t.Delete(GuardedOrders, SeqKey(number))
+	t.Delete(HiddenOrders, SeqKey(number))
 	t.unlistVersion(number, terms)
 	t.Delete(OrderStops, openKey(terms.Machine, number))
 	t.Delete(Recalls, openKey(terms.Machine, number))

@@ -209,8 +209,8 @@ func Summarize(t Reader, machine string, queue []order.Entry) (Queued, error) {
 
 // sealedTable returns the table that has the order's encrypted text.
 func sealedTable(o *order.Order) Table {
-	if o.Terms.Guarded {
-		return GuardedOrders
+	if o.Terms.NeedsBatches {
+		return HiddenOrders
 	}
 	return SealedOrders
 }

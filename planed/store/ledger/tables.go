@@ -32,15 +32,15 @@ const (
 	SealedOrders Table = "sealed_order" // number → encrypted text, until the order has ended
 
 	// A planed without batches neither reads nor changes the remaining tables.
-	OrderTerms    Table = "order_terms"   // number → order.Terms
-	GuardedOrders Table = "guarded_order" // number → encrypted text of a guarded order, in place of SealedOrders
-	OrderStops    Table = "order_stop"    // machine ID and number → encrypted stop, until the machine has it
-	Recalls       Table = "order_recall"  // machine ID and number → order ID, until the machine has said whether the order ran
-	Invited       Table = "order_soon"    // machine ID → until when it may ask for orders often, in Unix milliseconds
-	Batches       Table = "batch"         // number → order.Batch
-	BatchIDs      Table = "batch_id"      // ID, "/" and submitter → number
-	BatchOrders   Table = "batch_order"   // number of the batch and machine ID → number of the current order
-	KeyOrigins    Table = "key_origin"    // fingerprint → originRecord
+	OrderTerms   Table = "order_terms"   // number → order.Terms
+	HiddenOrders Table = "guarded_order" // number → encrypted text of an order that needs batches, in place of SealedOrders
+	OrderStops   Table = "order_stop"    // machine ID and number → encrypted stop, until the machine has it
+	Recalls      Table = "order_recall"  // machine ID and number → order ID, until the machine has said whether the order ran
+	Invited      Table = "order_soon"    // machine ID → until when it may ask for orders often, in Unix milliseconds
+	Batches      Table = "batch"         // number → order.Batch
+	BatchIDs     Table = "batch_id"      // ID, "/" and submitter → number
+	BatchOrders  Table = "batch_order"   // number of the batch and machine ID → number of the current order
+	KeyOrigins   Table = "key_origin"    // fingerprint → originRecord
 
 	// A planed without releases neither reads nor changes these.
 	BatchAbouts   Table = "batch_about"   // number of the batch → wire.BatchAbout
@@ -50,7 +50,7 @@ const (
 
 // Tables lists the tables above.
 var Tables = []Table{Installations, Persons, Keys, RemovedKeys, Sessions, Invitations, Tokens, Approvals, Guesses, Rotations,
-	Logs, LogTexts, Orders, OrderIDs, OpenOrders, SealedOrders, OrderTerms, GuardedOrders, OrderStops, Recalls, Invited, Batches, BatchIDs, BatchOrders, KeyOrigins,
+	Logs, LogTexts, Orders, OrderIDs, OpenOrders, SealedOrders, OrderTerms, HiddenOrders, OrderStops, Recalls, Invited, Batches, BatchIDs, BatchOrders, KeyOrigins,
 	BatchAbouts, Releases, ReleaseOrders}
 
 // SeqKey returns the key of an order or audit entry with this number.
