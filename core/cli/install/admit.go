@@ -23,7 +23,7 @@ import (
 	"fleet.example/fleet/core/workstation/fanout"
 	"fleet.example/fleet/core/workstation/keyring"
 	"fleet.example/fleet/core/workstation/operator"
-	"fleet.example/fleet/core/workstation/release"
+	"fleet.example/fleet/core/workstation/release/releasing"
 )
 
 type admitOptions struct {
@@ -31,7 +31,7 @@ type admitOptions struct {
 	out      string
 	expires  time.Duration
 	replace  bool
-	catchUp  release.CatchUp
+	catchUp  releasing.CatchUp
 }
 
 func admitCommand(b env.Build) *command.Command {
@@ -51,7 +51,7 @@ Without a team, or in one that is not upgraded, give the first order from this c
 
 ` + replaceHelp + `
 
-` + release.CatchUpHelp + `
+` + releasing.CatchUpHelp + `
 
 fleet ls shows unused admissions, and fleet delete withdraws one. A program named fleet-admit on
 your PATH replaces this command.`,

@@ -16,7 +16,7 @@ import (
 	"fleet.example/fleet/core/workstation/env"
 	"fleet.example/fleet/core/workstation/fanout"
 	"fleet.example/fleet/core/workstation/keyring"
-	"fleet.example/fleet/core/workstation/release"
+	"fleet.example/fleet/core/workstation/release/releasing"
 )
 
 type approveOptions struct {
@@ -26,7 +26,7 @@ type approveOptions struct {
 	waiting  bool
 	from     string
 	replace  bool
-	catchUp  release.CatchUp
+	catchUp  releasing.CatchUp
 }
 
 func approveCommand(b env.Build) *command.Command {
@@ -52,7 +52,7 @@ entry of --each, unless you give --with-each.
 
 ` + replaceHelp + `
 
-` + release.CatchUpHelp,
+` + releasing.CatchUpHelp,
 		Max:        1,
 		Positional: []*string{&opts.code},
 		Flags: command.JSONFlags(false).With(opts.identity.flags()...).With(

@@ -17,7 +17,7 @@ import (
 	"fleet.example/fleet/core/workstation/fanout"
 	"fleet.example/fleet/core/workstation/keyring"
 	"fleet.example/fleet/core/workstation/reach"
-	"fleet.example/fleet/core/workstation/release"
+	"fleet.example/fleet/core/workstation/release/releasing"
 )
 
 type installOptions struct {
@@ -32,7 +32,7 @@ type installOptions struct {
 	meetings       string
 	replace        bool
 	yes            bool
-	catchUp        release.CatchUp
+	catchUp        releasing.CatchUp
 
 	hostsFile string
 	pace      fanout.Pace
@@ -67,7 +67,7 @@ If you are not logged in, fleet shows a short code on the terminal and waits unt
 somebody who is logged in approves it, with fleet approve CODE or on the plane's web
 page. The machine then belongs to that person.
 
-` + release.CatchUpHelp + `
+` + releasing.CatchUpHelp + `
 
 --replace moves a machine from another plane to this one. It also deletes your old machine
 of the same name, such as that of a wiped account. On a terminal, fleet asks first, except

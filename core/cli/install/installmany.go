@@ -14,7 +14,7 @@ import (
 	"fleet.example/fleet/core/workstation/env"
 	"fleet.example/fleet/core/workstation/fanout"
 	"fleet.example/fleet/core/workstation/operator"
-	"fleet.example/fleet/core/workstation/release"
+	"fleet.example/fleet/core/workstation/release/releasing"
 )
 
 // manyHosts tells package fanout how to run fleet install --hosts.
@@ -28,11 +28,11 @@ type hostsRun struct {
 	replacer
 	env     *env.Env
 	byHost  map[string][]operator.Link
-	catchUp *release.CatchUp
+	catchUp *releasing.CatchUp
 }
 
 // installMany installs on every host in the file and prints the results. base holds the options for all hosts.
-func installMany(ctx context.Context, e *env.Env, base install.Options, file string, pace fanout.Pace, catchUp *release.CatchUp) error {
+func installMany(ctx context.Context, e *env.Env, base install.Options, file string, pace fanout.Pace, catchUp *releasing.CatchUp) error {
 	base.Confirm.Command = nil // hints can suggest --fingerprint only for a single host
 	hosts, err := readHosts(ctx, e.Call, base, file)
 	if err != nil {

@@ -16,7 +16,7 @@ import (
 	"fleet.example/fleet/core/workstation/fanout"
 	"fleet.example/fleet/core/workstation/keyring"
 	"fleet.example/fleet/core/workstation/reach"
-	"fleet.example/fleet/core/workstation/release"
+	"fleet.example/fleet/core/workstation/release/releasing"
 	"fleet.example/fleet/core/workstation/team"
 	"fleet.example/fleet/core/workstation/view"
 )
@@ -150,7 +150,7 @@ func asideName(name, id string) string {
 }
 
 // welcome leaves new machines the team's present list, and then the releases that they lack. A failure is only a warning.
-func welcome(ctx context.Context, plane keyring.Admitter, catchUp *release.CatchUp, machines []fanout.Machine) {
+func welcome(ctx context.Context, plane keyring.Admitter, catchUp *releasing.CatchUp, machines []fanout.Machine) {
 	if len(machines) == 0 {
 		return
 	}

@@ -14,7 +14,7 @@ import (
 	"fleet.example/fleet/core/workstation/fanout"
 	"fleet.example/fleet/core/workstation/operator"
 	"fleet.example/fleet/core/workstation/reach"
-	"fleet.example/fleet/core/workstation/release"
+	"fleet.example/fleet/core/workstation/release/releasing"
 )
 
 var labelSpec = fanout.Spec{Does: "label", Trailing: isLabelChange}
@@ -24,19 +24,19 @@ func isLabelChange(arg string) bool {
 }
 
 func labelCommand(via reach.Reach) *command.Command {
-	catchUp := new(release.CatchUp)
+	catchUp := new(releasing.CatchUp)
 	return &command.Command{
 		Name:    "label",
 		Args:    "MACHINE…|SELECTOR K=V… K-…",
 		Summary: "set labels with K=V, or remove them with K-",
-		Help:    "With --all or a selector, omit MACHINE.\n\n" + release.CatchUpHelp,
+		Help:    "With --all or a selector, omit MACHINE.\n\n" + releasing.CatchUpHelp,
 		Flags:   slices.Concat(command.JSONFlags(true), catchUp.Flags(), labelSpec.Flags()),
 		Max:     -1,
 		Run:     func(ctx context.Context, c *command.Call) error { return runLabel(ctx, c, via, catchUp) },
 	}
 }
 
-func runLabel(ctx context.Context, c *command.Call, via reach.Reach, catchUp *release.CatchUp) error {
+func runLabel(ctx context.Context, c *command.Call, via reach.Reach, catchUp *releasing.CatchUp) error {
 	selection, err := labelSpec.Parse(c)
 	if err != nil {
 		return err

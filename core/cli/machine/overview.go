@@ -19,6 +19,7 @@ import (
 	"fleet.example/fleet/core/workstation/ask"
 	"fleet.example/fleet/core/workstation/operator"
 	"fleet.example/fleet/core/workstation/release"
+	"fleet.example/fleet/core/workstation/release/releasing"
 	"fleet.example/fleet/core/workstation/team"
 	"fleet.example/fleet/core/workstation/view"
 )
@@ -122,7 +123,7 @@ func printOverview(ctx context.Context, c *command.Call) error {
 	usage := operator.DepotUsage(within, c)
 	within, cancel = context.WithTimeout(ctx, releasesWithin)
 	defer cancel()
-	releases := release.ConcernsOf(within, c, plane)
+	releases := releasing.ConcernsOf(within, c, plane)
 	within, cancel = context.WithTimeout(ctx, copiesWithin)
 	defer cancel()
 	copies := team.CountWaiting(within, c, plane, client)

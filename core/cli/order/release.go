@@ -11,6 +11,7 @@ import (
 	"fleet.example/fleet/core/workstation/batch/ordering"
 	"fleet.example/fleet/core/workstation/fanout"
 	"fleet.example/fleet/core/workstation/release"
+	"fleet.example/fleet/core/workstation/release/releasing"
 )
 
 // releaseHelp explains --release in the help of fleet run.
@@ -48,8 +49,12 @@ func (opts *runOptions) draft(selection *fanout.Selection) (d release.Draft, err
 	}
 	d.Each = batch.EachDir(opts.each.dir)
 	d.Pacing = opts.batchPacing
-	d.Machines, err = release.SelectionOf(selection)
-	return d, err
+	if !selection.OnlyLabelsAndNames() {
+		return d, fault.Usagef("--release selects only by labels and names, because the team has signed nothing else")
+	}
+	d.Machines.Selector = selection.Selector()
+	d.Machines.Names, d.Machines.Except = selection.Names()
+	return d, nil
 }
 
 // publish is fleet run --release.
@@ -59,12 +64,12 @@ func (opts *runOptions) publish(ctx context.Context, c *command.Call, client *or
 		return err
 	}
 	draft.Job = job
-	book, err := release.Open(ctx, client)
+	book, err := release.Open(ctx, client.Batches, draft.Name)
 	if err != nil {
 		return err
 	}
 	if selection.DryRun {
-		machines, err := book.Machines(draft)
+		machines, err := book.Release(draft.Name).Machines(draft)
 		if err != nil {
 			return err
 		}
@@ -74,7 +79,7 @@ func (opts *runOptions) publish(ctx context.Context, c *command.Call, client *or
 	if err != nil {
 		return err
 	}
-	return book.Follow(ctx, sent, release.Following{Many: selection.Many(), Group: opts.group, Detach: opts.detach})
+	return releasing.Follow(ctx, client, book, sent, releasing.Following{Many: selection.Many(), Group: opts.group, Detach: opts.detach})
 }
 
 // retryRelease is fleet order retry for a batch of a release, which has everything in the depot.
@@ -82,7 +87,7 @@ func retryRelease(ctx context.Context, c *command.Call, client *ordering.Client,
 	if len(values.Env) > 0 || len(values.Input) > 0 || opts.each.dirSet {
 		return fault.Usagef("a release keeps its variables, input and entries, so do not give them again")
 	}
-	book, err := release.Open(ctx, client)
+	book, err := release.Open(ctx, client.Batches, named.Batch().About.Release.Name)
 	if err != nil {
 		return err
 	}
@@ -93,5 +98,5 @@ func retryRelease(ctx context.Context, c *command.Call, client *ordering.Client,
 	if !opts.wait && !c.WantsJSON() {
 		noteRetried(c, sent.Members)
 	}
-	return book.Follow(ctx, sent, release.Following{Many: named.Batch().Counts.All > 1, Detach: !opts.wait})
+	return releasing.Follow(ctx, client, book, sent, releasing.Following{Many: named.Batch().Counts.All > 1, Detach: !opts.wait})
 }

@@ -7,17 +7,17 @@ import (
 	"fleet.example/fleet/core/workstation/fanout"
 	"fleet.example/fleet/core/workstation/keyring"
 	"fleet.example/fleet/core/workstation/reach"
-	"fleet.example/fleet/core/workstation/release"
+	"fleet.example/fleet/core/workstation/release/releasing"
 )
 
 type backOptions struct {
 	name, signKey string
 	dryRun        bool
-	release.Following
+	releasing.Following
 }
 
 func backCommand(via reach.Reach) *command.Command {
-	opts := &backOptions{Following: release.Following{Many: true}}
+	opts := &backOptions{Following: releasing.Following{Many: true}}
 	return &command.Command{
 		Name:    "back",
 		Args:    "NAME",
@@ -41,19 +41,22 @@ fleet follows the orders as fleet run does, and has the same output and exit cod
 			if err := fanout.CheckGroup(c, opts.Group); err != nil {
 				return err
 			}
-			return withBook(ctx, c, via, opts.signKey, func(book *release.Book) error { return runBack(ctx, c, book, opts) })
+			return withReleases(ctx, c, via, opts.signKey, func(o opened) error { return runBack(ctx, c, o, opts) })
 		},
 	}
 }
 
-func runBack(ctx context.Context, c *command.Call, book *release.Book, opts *backOptions) error {
-	r, err := book.Find(opts.name)
+func runBack(ctx context.Context, c *command.Call, o opened, opts *backOptions) error {
+	r := o.book.Release(opts.name)
+	if err := r.CheckExists(); err != nil {
+		return err
+	}
+	previous, err := r.Previous()
 	if err != nil {
 		return err
 	}
-	previous, err := book.Previous(ctx, r)
-	if err != nil {
-		return err
+	if r.HasUnknownAfter(previous) {
+		c.Notef("fleet: skipping the versions of %s whose keys this computer does not know", r.Name)
 	}
 	if opts.dryRun && c.WantsJSON() {
 		return c.Print(newChangeDoc(previous.Mark(), true))
@@ -65,9 +68,9 @@ func runBack(ctx context.Context, c *command.Call, book *release.Book, opts *bac
 	if !c.WantsJSON() {
 		c.Notef("publishing %s again, for %s", previous.Mark(), previous.Selection())
 	}
-	sent, err := book.Back(ctx, previous)
+	sent, err := o.book.Back(ctx, r, previous)
 	if err != nil {
 		return err
 	}
-	return book.Follow(ctx, sent, opts.Following)
+	return releasing.Follow(ctx, o.client, o.book, sent, opts.Following)
 }

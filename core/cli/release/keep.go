@@ -23,17 +23,17 @@ held version and then signs it. If you doubt the version, use fleet release back
 		Positional: []*string{&opts.name},
 		Flags:      opts.flags(),
 		Run: func(ctx context.Context, c *command.Call) error {
-			return withBook(ctx, c, via, opts.signKey, func(book *release.Book) error { return runKeep(ctx, c, book, opts) })
+			return withReleases(ctx, c, via, opts.signKey, func(o opened) error { return runKeep(ctx, c, o.book, opts) })
 		},
 	}
 }
 
 func runKeep(ctx context.Context, c *command.Call, book *release.Book, opts *changeOptions) error {
-	r, err := book.Find(opts.name)
-	if err != nil {
+	r := book.Release(opts.name)
+	if err := r.CheckExists(); err != nil {
 		return err
 	}
-	reasons, err := book.Holds(ctx, r)
+	reasons, err := book.WhyHeld(r)
 	if err != nil {
 		return err
 	}

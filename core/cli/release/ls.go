@@ -39,13 +39,13 @@ The states are the plane's word. --json always has all machines.`,
 		Max:   -1,
 		Flags: command.JSONFlags(false),
 		Run: func(ctx context.Context, c *command.Call) error {
-			return withBook(ctx, c, via, "", func(book *release.Book) error { return runLs(ctx, c, book) })
+			return withReleases(ctx, c, via, "", func(o opened) error { return runLs(c, o.book) })
 		},
 	}
 }
 
-func runLs(ctx context.Context, c *command.Call, book *release.Book) error {
-	list, err := book.List(ctx, c.Args)
+func runLs(c *command.Call, book *release.Book) error {
+	list, err := book.List()
 	switch {
 	case err != nil:
 		return err

@@ -33,16 +33,22 @@ A program named fleet-release on your PATH replaces this command.`,
 	}
 }
 
-// withBook reads the team's releases, and calls use().
-func withBook(ctx context.Context, c *command.Call, via reach.Reach, signKey string, use func(*release.Book) error) error {
+// opened has the releases that a command works on.
+type opened struct {
+	client *ordering.Client
+	book   *release.Book
+}
+
+// withReleases reads the releases that the arguments name, or all, and calls use().
+func withReleases(ctx context.Context, c *command.Call, via reach.Reach, signKey string, use func(opened) error) error {
 	client, err := ordering.Open(c, via, signKey)
 	if err != nil {
 		return err
 	}
 	defer client.Close()
-	book, err := release.Open(ctx, client)
+	book, err := release.Open(ctx, client.Batches, c.Args...)
 	if err != nil {
 		return err
 	}
-	return use(book)
+	return use(opened{client, book})
 }

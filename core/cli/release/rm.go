@@ -51,14 +51,14 @@ installed stays. fleet does not wait for the machines.`,
 		Positional: []*string{&opts.name},
 		Flags:      opts.flags(),
 		Run: func(ctx context.Context, c *command.Call) error {
-			return withBook(ctx, c, via, opts.signKey, func(book *release.Book) error { return runRemove(ctx, c, book, opts) })
+			return withReleases(ctx, c, via, opts.signKey, func(o opened) error { return runRemove(ctx, c, o.book, opts) })
 		},
 	}
 }
 
 func runRemove(ctx context.Context, c *command.Call, book *release.Book, opts *changeOptions) error {
-	r, err := book.FindToRemove(opts.name)
-	if err != nil {
+	r := book.Release(opts.name)
+	if err := r.CheckRemovable(); err != nil {
 		return err
 	}
 	if err := c.Agree(ctx, opts.yes, fmt.Sprintf("Forget %s with all its versions, files and entries (yes/no)? ", r.Name)); err != nil {

@@ -11,6 +11,7 @@ import (
 	"fleet.example/fleet/core/workstation/keyring"
 	"fleet.example/fleet/core/workstation/reach"
 	"fleet.example/fleet/core/workstation/release"
+	"fleet.example/fleet/core/workstation/release/releasing"
 )
 
 const schemaSync = "fleet.release-sync/v1"
@@ -54,12 +55,11 @@ The exit code is 3 if a release is held, or if a machine cannot get its order.`,
 			keyring.Flag(&opts.signKey),
 		),
 		Run: func(ctx context.Context, c *command.Call) error {
-			opts.Names = c.Args
 			opts.Each = batch.EachDir(opts.each)
 			if opts.eachSet && (opts.each == "" || len(c.Args) != 1) {
 				return fault.Usagef("--each needs a directory, and the name of one release")
 			}
-			return withBook(ctx, c, via, opts.signKey, func(book *release.Book) error { return runSync(ctx, c, book, opts) })
+			return withReleases(ctx, c, via, opts.signKey, func(o opened) error { return runSync(ctx, c, o.book, opts) })
 		},
 	}
 }
@@ -70,7 +70,7 @@ func runSync(ctx context.Context, c *command.Call, book *release.Book, opts *syn
 		return err
 	}
 	if !c.WantsJSON() {
-		release.NoteSteps(c, steps, release.Noting{DryRun: opts.DryRun, Withheld: opts.DryRun || opts.eachSet || c.Interactive()})
+		releasing.NoteSteps(c, steps, releasing.Noting{DryRun: opts.DryRun, Withheld: opts.DryRun || opts.eachSet || c.Interactive()})
 	} else if err := c.Print(syncDoc{schemaSync, opts.DryRun, steps}); err != nil {
 		return err
 	}

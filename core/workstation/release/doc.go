@@ -13,7 +13,7 @@
 //
 // # Invariants (R53)
 //
-//  1. A person's key signs only what a key has published that still has the right to: see Book.held. No text is parsed
+//  1. A person's key signs only what a key has published that still has the right to: see Release.checkNotHeld. No text is parsed
 //     unless its signature is correct, and no sealed part is opened unless the team knows the signer.
 //  2. Only the team's signed entries choose machines and entries. The plane says who has which version. If it lies, a
 //     machine gets no order, or one that it has run already or refuses.
@@ -23,5 +23,12 @@
 //     opposite sequence. A later number at the plane, on a machine or on this computer therefore means a lost document.
 //  5. A version's document is written after its files and entries, and removed before them.
 //
-// The package must not know command lines.
+// # Parts
+//
+// A command goes through three steps. Open reads, opens and judges everything but the entries (read.go). The methods of
+// Release then decide, from that data alone: whether a version is good (verdict.go), what a key may do (rights.go), and
+// which machine gets which version (syncplan.go, repeat.go, retry.go, back.go). Their result is a delivery, which the
+// sender signs and submits (send.go, newversion.go).
+//
+// The package must not know command lines. Package releasing connects it to them.
 package release

@@ -133,7 +133,7 @@ type verdictDoc struct {
 type entriesDoc struct {
 	header
 	At     time.Time `json:"at"`     // of two entries with one name, the earlier counts
-	Sealed []byte    `json:"sealed"` // a map[string]entry, by the name of the machine
+	Sealed []byte    `json:"sealed"` // a map[string]eachEntry, by the name of the machine
 }
 
 type copiesDoc struct {

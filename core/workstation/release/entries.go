@@ -21,34 +21,30 @@ import (
 	"fleet.example/fleet/core/workstation/view"
 )
 
-// entry is what one machine gets of --each.
-type entry struct {
+// eachEntry is what one machine gets of --each.
+type eachEntry struct {
 	Archive []byte `json:"archive"`
 	Digest  string `json:"digest"` // random, because a job sees it
 }
 
-// entrySet has the entries that the versions from one number on share. It reads them when they are needed.
-type entrySet struct {
-	book    *Book
+// eachSet has the entries that the versions from one number on share. It reads them only when an order needs them,
+// because they can be large.
+type eachSet struct {
+	shelf   *shelf
 	release *Release
+	now     time.Time
 	setID
 
-	entries map[string]entry           // by the name of the machine; nil until they are read
+	entries map[string]eachEntry       // by the name of the machine; nil until they are read
 	copies  map[string]*wire.OrderEach // by copyTag; likewise
 	recent  map[string]*wire.OrderEach // the copies that are younger than oneTimeFor
 	// The next two have what the depot does not have yet.
-	newEntries map[string]entry
+	newEntries map[string]eachEntry
 	newCopies  map[string]*wire.OrderEach
 }
 
-// entriesOf returns nil for a version without --each.
-func (b *Book) entriesOf(v *Version) *entrySet {
-	r := v.release
-	if v.Entries != 0 && r.sets[v.setID] == nil {
-		r.sets[v.setID] = &entrySet{book: b, release: r, setID: v.setID,
-			newEntries: map[string]entry{}, newCopies: map[string]*wire.OrderEach{}}
-	}
-	return r.sets[v.setID]
+func newEachSet(s *shelf, r *Release, id setID, now time.Time) *eachSet {
+	return &eachSet{shelf: s, release: r, now: now, setID: id, newEntries: map[string]eachEntry{}, newCopies: map[string]*wire.OrderEach{}}
 }
 
 // copyTag names the copy for a machine. It tells nothing to somebody who lacks the address.
@@ -61,21 +57,21 @@ func copyTag(address order.Address, name string) string {
 // has joined, and an order usually waits for at most seven.
 const oneTimeFor = 24 * 24 * time.Hour
 
-// counting returns the documents of one kind whose names show a key that may add entries.
-func (s *entrySet) counting(kind string) []object {
-	return slices.DeleteFunc(s.release.objects(kind, s.Entries), func(o object) bool { return !s.accepts(s.book.signerOf(o)) })
+// acceptedObjects returns the documents of one kind whose names show a key that may add entries.
+func (s *eachSet) acceptedObjects(kind string) []object {
+	return slices.DeleteFunc(s.release.objectsOf(kind, s.Entries), func(o object) bool { return !s.accepts(s.release.rights.signerOf(o)) })
 }
 
-func (s *entrySet) accepts(signer string) bool {
-	name := s.release.Name
-	return s.book.trustOf(signer, name) == full || signer == s.EntriesBy && s.book.mayAddEntries(signer, name)
+func (s *eachSet) accepts(signer string) bool {
+	r := s.release
+	return r.trustOf(signer) == full || signer == s.EntriesBy && r.rights.mayAddEntries(signer, r.Name)
 }
 
-func (s *entrySet) readCopies(ctx context.Context) error {
+func (s *eachSet) readCopies(ctx context.Context) error {
 	if s.copies != nil {
 		return nil
 	}
-	docs, err := read[copiesDoc](ctx, s.book, s.counting(kindCopies))
+	docs, err := readDocuments[copiesDoc](ctx, s.shelf, s.acceptedObjects(kindCopies))
 	if err != nil {
 		return err
 	}
@@ -86,28 +82,28 @@ func (s *entrySet) readCopies(ctx context.Context) error {
 			continue
 		}
 		maps.Copy(s.copies, d.doc.Copies)
-		if s.book.now().Sub(d.doc.At) < oneTimeFor {
+		if s.now.Sub(d.doc.At) < oneTimeFor {
 			maps.Copy(s.recent, d.doc.Copies)
 		}
 	}
 	return nil
 }
 
-func (s *entrySet) readEntries(ctx context.Context) error {
+func (s *eachSet) readEntries(ctx context.Context) error {
 	if s.entries != nil {
 		return nil
 	}
-	docs, err := read[entriesDoc](ctx, s.book, s.counting(kindEntries))
+	docs, err := readDocuments[entriesDoc](ctx, s.shelf, s.acceptedObjects(kindEntries))
 	if err != nil {
 		return err
 	}
 	slices.SortFunc(docs, func(x, y signedDoc[entriesDoc]) int { return y.doc.At.Compare(x.doc.At) })
-	entries := map[string]entry{}
+	entries := map[string]eachEntry{}
 	for _, d := range docs {
 		if !s.accepts(d.signer) {
 			continue
 		}
-		part, err := unseal[map[string]entry](s.book, d.doc.Sealed)
+		part, err := unseal[map[string]eachEntry](s.shelf, d.doc.Sealed)
 		if err != nil {
 			return err
 		}
@@ -121,7 +117,7 @@ func (s *entrySet) readEntries(ctx context.Context) error {
 const maxEntriesBytes = 64 << 20
 
 // add is addMissing, but returns an error if the directory has another entry for a machine than the set.
-func (s *entrySet) add(ctx context.Context, dir batch.EachDir) error {
+func (s *eachSet) add(ctx context.Context, dir batch.EachDir) error {
 	changed, err := s.addMissing(ctx, dir)
 	if len(changed) > 0 {
 		return fault.New(fault.Refused, codeDiffers, "the version has other entries for %s, and an entry never changes", view.Names(changed)).
@@ -134,18 +130,18 @@ func (s *entrySet) add(ctx context.Context, dir batch.EachDir) error {
 }
 
 // noteUnknown names the new entries for which the team has no machine, because they can be stray or misnamed files.
-func (s *entrySet) noteUnknown() {
+func (s *eachSet) noteUnknown() {
 	unknown := maps.Clone(s.newEntries)
-	for _, m := range s.book.machines {
+	for _, m := range s.release.machines {
 		delete(unknown, m.Name)
 	}
-	if len(unknown) > 0 && !s.book.call.WantsJSON() {
-		s.book.call.Notef("fleet: these entries wait for machines with their names: %s", view.Names(slices.SortedFunc(maps.Keys(unknown), nameset.Compare)))
+	if len(unknown) > 0 {
+		s.shelf.client.Progress.Remarkf("fleet: these entries wait for machines with their names: %s", view.Names(slices.SortedFunc(maps.Keys(unknown), nameset.Compare)))
 	}
 }
 
 // addMissing takes up the entries of a directory that the set lacks, also those for machines that do not exist yet.
-func (s *entrySet) addMissing(ctx context.Context, dir batch.EachDir) (changed []string, _ error) {
+func (s *eachSet) addMissing(ctx context.Context, dir batch.EachDir) (changed []string, _ error) {
 	if err := s.readEntries(ctx); err != nil {
 		return nil, err
 	}
@@ -167,7 +163,7 @@ func (s *entrySet) addMissing(ctx context.Context, dir batch.EachDir) (changed [
 			return nil, fault.Usagef("the entries in %s are larger than %d MiB together", string(dir), maxEntriesBytes>>20)
 		}
 		if known, has := s.entries[name]; !has {
-			s.entries[name] = entry{archive, rand.Text()}
+			s.entries[name] = eachEntry{archive, rand.Text()}
 			s.newEntries[name] = s.entries[name]
 		} else if !bytes.Equal(known.Archive, archive) {
 			changed = append(changed, name)
@@ -177,7 +173,7 @@ func (s *entrySet) addMissing(ctx context.Context, dir batch.EachDir) (changed [
 }
 
 // source returns the entries for orders. It seals a copy if the depot has none, which store() then adds.
-func (s *entrySet) source(ctx context.Context) batch.EachSource {
+func (s *eachSet) source(ctx context.Context) batch.EachSource {
 	return func(to batch.EachReceiver) (*wire.OrderEach, error) {
 		if err := s.readCopies(ctx); err != nil {
 			return nil, err
@@ -191,7 +187,7 @@ func (s *entrySet) source(ctx context.Context) batch.EachSource {
 		}
 		err := s.readEntries(ctx)
 		if errors.Is(err, errNoTeamKey) {
-			return s.ofAdmission(to)
+			return s.copyForAdmission(to)
 		}
 		if err != nil {
 			return nil, err
@@ -210,8 +206,8 @@ func (s *entrySet) source(ctx context.Context) batch.EachSource {
 	}
 }
 
-// ofAdmission returns the copy that a member has sealed before the machine joined. It is all that a job can pass on.
-func (s *entrySet) ofAdmission(to batch.EachReceiver) (*wire.OrderEach, error) {
+// copyForAdmission returns the copy that a member has sealed before the machine joined. It is all that a job can pass on.
+func (s *eachSet) copyForAdmission(to batch.EachReceiver) (*wire.OrderEach, error) {
 	tag := copyTag(to.OneTime, to.Name)
 	if each := s.recent[tag]; each != nil && each.Name == s.EachName {
 		return each, nil
@@ -225,12 +221,12 @@ func (s *entrySet) ofAdmission(to batch.EachReceiver) (*wire.OrderEach, error) {
 }
 
 // sealFor makes the copies that a job needs for these machines, as far as they may have an entry.
-func (s *entrySet) sealFor(ctx context.Context, machines []*machine) error {
-	p := s.book.client.Plane
+func (s *eachSet) sealFor(ctx context.Context, machines []*machine) error {
+	p := s.shelf.client.Plane
 	source := s.source(ctx)
 	for _, m := range machines {
 		known, err := p.Address(m.ID)
-		if err == nil && known.Value == "" && m.report.Admission == nil && s.book.client.OpenAdmitted(ctx, m.ID) == nil { // it has just joined
+		if err == nil && known.Value == "" && m.report.Admission == nil && s.shelf.client.OpenAdmitted(ctx, m.ID) == nil { // it has just joined
 			known, err = p.Address(m.ID)
 		}
 		if err != nil {
@@ -252,23 +248,23 @@ func (s *entrySet) sealFor(ctx context.Context, machines []*machine) error {
 }
 
 // store writes the new entries and copies. s may be nil.
-func (s *entrySet) store(ctx context.Context) error {
+func (s *eachSet) store(ctx context.Context) error {
 	if s == nil {
 		return nil
 	}
-	b, r := s.book, s.release
-	for _, part := range inParts(s.newEntries, func(e entry) int { return len(e.Archive) }) {
-		sealed, err := seal(b, part)
+	r := s.release
+	for _, part := range inParts(s.newEntries, func(e eachEntry) int { return len(e.Archive) }) {
+		sealed, err := seal(s.shelf, part)
 		if err != nil {
 			return err
 		}
-		if err := write(ctx, b, r, entriesDoc{b.header(kindEntries, r.Name, s.Entries), b.now().UTC(), sealed}, "the entries of "+r.Name); err != nil {
+		if err := writeDocument(ctx, s.shelf, r, entriesDoc{s.shelf.header(kindEntries, r.Name, s.Entries), time.Now().UTC(), sealed}, "the entries of "+r.Name); err != nil {
 			return err
 		}
 	}
 	clear(s.newEntries)
 	for _, part := range inParts(s.newCopies, func(e *wire.OrderEach) int { return len(e.Sealed) }) {
-		if err := write(ctx, b, r, copiesDoc{b.header(kindCopies, r.Name, s.Entries), b.now().UTC(), part}, "the machines' copies of the entries of "+r.Name); err != nil {
+		if err := writeDocument(ctx, s.shelf, r, copiesDoc{s.shelf.header(kindCopies, r.Name, s.Entries), time.Now().UTC(), part}, "the machines' copies of the entries of "+r.Name); err != nil {
 			return err
 		}
 	}
@@ -279,7 +275,7 @@ func (s *entrySet) store(ctx context.Context) error {
 // partBytes is the size from which a document takes no further entry. Encoded twice, it still fits into an object.
 const partBytes = 3 << 20
 
-func inParts[T entry | *wire.OrderEach](all map[string]T, size func(T) int) (parts []map[string]T) {
+func inParts[T eachEntry | *wire.OrderEach](all map[string]T, size func(T) int) (parts []map[string]T) {
 	room := 0
 	for key, value := range all {
 		if room <= 0 {

@@ -38,10 +38,10 @@ func TestJobPassesOnEntryOfAdmissionFor24Days(t *testing.T) { // R53
 	must(err)
 	sealedAt := time.Date(2027, 1, 1, 0, 0, 0, 0, time.UTC)
 	now := sealedAt
-	shelf := readOnlyShelf{files: map[string][]byte{}}
-	b := &Book{shelf: shelf, depot: &operator.Depot{Key: jobKey}, now: func() time.Time { return now },
+	store := readOnlyShelf{files: map[string][]byte{}}
+	s := &shelf{store: store, client: &batch.Client{Depot: &operator.Depot{Key: jobKey}},
 		team: &teamdir.View{Chain: &teamdir.ChainView{Identity: testTeam, Key: teamKey.Reader()}}}
-	r := b.release("till")
+	r := &Release{Name: "till"}
 	set := setID{Entries: 7, EachName: "secrets"}
 	memberWrites := func(h header, doc any) {
 		text, err := json.Marshal(doc)
@@ -49,20 +49,19 @@ func TestJobPassesOnEntryOfAdmissionFor24Days(t *testing.T) { // R53
 		file, _ := signed(t, text)
 		member, err := file.Signer()
 		must(err)
-		b.keys = []teamlist.Key{{Signer: wire.Signer{Fingerprint: member}}}
+		r.rights.keys = []teamlist.Key{{Signer: wire.Signer{Fingerprint: member}}}
 		o := h.objectOf(file, member)
-		shelf.files[o.name] = file
-		r.shelved = append(r.shelved, o)
+		store.files[o.name] = file
+		r.objects = append(r.objects, o)
 	}
 	memberSeals := func(address order.Address, digest string) {
-		h := b.header(kindCopies, r.Name, set.Entries)
+		h := s.header(kindCopies, r.Name, set.Entries)
 		memberWrites(h, copiesDoc{h, now, map[string]*wire.OrderEach{copyTag(address, "kiosk"): {Name: set.EachName, Digest: digest}}})
 	}
 	kiosk := batch.EachReceiver{Name: "kiosk", Address: order.Address{Audience: "own"}, OneTime: order.Address{Audience: "admission"}}
 	jobGets := func(want string) {
 		t.Helper()
-		clear(r.sets) // each command reads the shelf again
-		each, err := b.entriesOf(&Version{versionDoc: versionDoc{setID: set}, release: r}).source(t.Context())(kiosk)
+		each, err := newEachSet(s, r, set, now).source(t.Context())(kiosk)
 		if f := fault.Of(err); f != nil {
 			if f.Code != batch.CodeNoEntry || !strings.Contains(f.Msg, want) || !strings.HasSuffix(f.Hint, ": fleet release sync") {
 				t.Errorf("after %v: want %q, got %s: %s; %s", now.Sub(sealedAt), want, f.Code, f.Msg, f.Hint)
@@ -72,9 +71,9 @@ func TestJobPassesOnEntryOfAdmissionFor24Days(t *testing.T) { // R53
 		}
 	}
 
-	entries, err := seal(b, map[string]entry{"kiosk": {Archive: []byte("secret")}})
+	entries, err := seal(s, map[string]eachEntry{"kiosk": {Archive: []byte("secret")}})
 	must(err)
-	h := b.header(kindEntries, r.Name, set.Entries)
+	h := s.header(kindEntries, r.Name, set.Entries)
 	memberWrites(h, entriesDoc{h, now, entries})
 	jobGets("nobody has sealed an entry of till")
 

@@ -5,13 +5,10 @@ import (
 	"context"
 	"errors"
 
-	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/protocol/standing"
 	"fleet.example/fleet/core/protocol/wire"
-	"fleet.example/fleet/core/workstation/batch/ordering"
-	"fleet.example/fleet/core/workstation/operator"
-	"fleet.example/fleet/core/workstation/reach"
+	"fleet.example/fleet/core/workstation/batch"
 )
 
 // Summary is the state of one release, as fleet release ls --json prints it.
@@ -68,21 +65,20 @@ func (s Summary) Lacking() (names []string) {
 	return names
 }
 
-// List returns the named releases, or all of them.
-func (b *Book) List(ctx context.Context, names []string) ([]Summary, error) {
-	releases, err := b.named(names)
-	if err != nil {
+// List describes the releases that were read.
+func (b *Book) List() ([]Summary, error) {
+	if err := b.checkNamed(); err != nil {
 		return nil, err
 	}
 	list := []Summary{}
-	for _, r := range releases {
-		if !r.exists() && r.later == "" {
+	for _, r := range b.releases {
+		if r.CheckExists() != nil {
 			continue
 		}
 		sum := Summary{Name: r.Name, Machines: []MachineSummary{}}
 		problem := r.checkComplete()
 		if r.exists() {
-			err := b.summarize(ctx, r, &sum)
+			err := r.summarize(&sum)
 			if err != nil && fault.Of(err).Code != CodeHeld {
 				return nil, err
 			}
@@ -97,14 +93,14 @@ func (b *Book) List(ctx context.Context, names []string) ([]Summary, error) {
 }
 
 // summarize fills in as much as it can, also for a release that is held.
-func (b *Book) summarize(ctx context.Context, r *Release, sum *Summary) error {
-	s, err := b.survey(ctx, r)
+func (r *Release) summarize(sum *Summary) error {
+	s, err := r.survey()
 	if err != nil {
 		return err
 	}
-	sum.Latest = b.describe(s.latest)
-	sum.Good = b.describe(s.good)
-	sum.For = s.target().opened.Machines
+	sum.Latest = r.describe(s.latest)
+	sum.Good = r.describe(s.good)
+	sum.For = s.target().body.Machines
 	counts := map[string]*int{standing.Current: &sum.Counts.Current, standing.Behind: &sum.Counts.Behind, standing.Failed: &sum.Counts.Failed,
 		standing.Unhealthy: &sum.Counts.Unhealthy}
 	for _, m := range s.machines {
@@ -115,19 +111,19 @@ func (b *Book) summarize(ctx context.Context, r *Release, sum *Summary) error {
 		}
 		sum.Machines = append(sum.Machines, one)
 	}
-	if err := b.stopped(s); err != nil || s.latest.judged.state != Unproven {
+	if err := r.checkCatchingUp(s); err != nil || s.latest.state != Unproven {
 		return err
 	}
-	return b.held(s.latest)
+	return r.checkNotHeld(s.latest)
 }
 
-func (b *Book) describe(v *Version) *VersionSummary {
+func (r *Release) describe(v *Version) *VersionSummary {
 	if v == nil {
 		return nil
 	}
-	sum := &VersionSummary{Version: v.Version, Number: v.Number, SignedAt: wire.Time{Time: v.Mark().Time()}, SignedBy: b.personOf(v.signer), State: v.judged.state}
-	if v.judged.batch != nil {
-		sum.Batch = v.judged.batch.By() + ":" + v.batchID()
+	sum := &VersionSummary{Version: v.Version, Number: v.Number, SignedAt: wire.Time{Time: v.Mark().Time()}, SignedBy: r.rights.personOf(v.signer), State: v.state}
+	if v.batch != nil {
+		sum.Batch = v.batch.By() + ":" + v.batchID()
 	}
 	return sum
 }
@@ -143,11 +139,12 @@ type Concerns struct {
 }
 
 // ConcernsOf returns nil if nothing needs attention, or if the person has no releases or may not read them.
-func ConcernsOf(ctx context.Context, c *command.Call, p *operator.Plane) *Concerns {
-	if !p.Team().Chained() {
-		return nil
+func ConcernsOf(ctx context.Context, client *batch.Client) *Concerns {
+	var list []Summary
+	b, err := OpenIfAny(ctx, client)
+	if b != nil {
+		list, err = b.List()
 	}
-	list, err := listIfAny(ctx, c)
 	if err != nil && !errors.Is(err, errNoTeamKey) {
 		return &Concerns{Error: fault.Of(err).Msg}
 	}
@@ -163,17 +160,4 @@ func ConcernsOf(ctx context.Context, c *command.Call, p *operator.Plane) *Concer
 		return nil
 	}
 	return found
-}
-
-func listIfAny(ctx context.Context, c *command.Call) ([]Summary, error) {
-	client, err := ordering.Open(c, reach.OverLinks(), "")
-	if err != nil {
-		return nil, err
-	}
-	defer client.Close()
-	b, err := OpenIfAny(ctx, client)
-	if b == nil {
-		return nil, err
-	}
-	return b.List(ctx, nil)
 }

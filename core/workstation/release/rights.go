@@ -1,8 +1,10 @@
 package release
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
+	"time"
 
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/protocol/teamlist"
@@ -20,14 +22,21 @@ const (
 	full
 )
 
-func (b *Book) trustOf(fingerprint, release string) trust {
-	key, counts := teamlist.FindKey(b.keys, fingerprint)
+// rights has the keys of a team at one time.
+type rights struct {
+	keys   []teamlist.Key // those that count
+	former []teamlist.Former
+	now    time.Time
+}
+
+func (t rights) trustOf(fingerprint, release string) trust {
+	key, counts := teamlist.FindKey(t.keys, fingerprint)
 	switch {
-	case !counts && b.team.List.IsFormer(fingerprint):
+	case !counts && slices.ContainsFunc(t.former, func(f teamlist.Former) bool { return f.Fingerprint == fingerprint }):
 		return former
 	case !counts:
 		return stranger
-	case key.Expired(b.now()), key.Confined() && !slices.Contains(key.Limits.Releases, release):
+	case key.Expired(t.now), key.Confined() && !slices.Contains(key.Limits.Releases, release):
 		return former
 	case key.Kind() != wire.SignerFull:
 		return limited
@@ -36,19 +45,19 @@ func (b *Book) trustOf(fingerprint, release string) trust {
 }
 
 // mayAddEntries reports whether a key's entries and copies count.
-func (b *Book) mayAddEntries(fingerprint, release string) bool {
-	key, _ := teamlist.FindKey(b.keys, fingerprint)
-	return b.trustOf(fingerprint, release) >= limited && (!key.Confined() || key.Limits.Files)
+func (t rights) mayAddEntries(fingerprint, release string) bool {
+	key, _ := teamlist.FindKey(t.keys, fingerprint)
+	return t.trustOf(fingerprint, release) >= limited && (!key.Confined() || key.Limits.Files)
 }
 
 // signerOf returns the fingerprint for the tag in a document's name, or "" for a stranger.
-func (b *Book) signerOf(o object) string {
-	for _, key := range b.keys {
+func (t rights) signerOf(o object) string {
+	for _, key := range t.keys {
 		if signerTag(key.Fingerprint) == o.signer {
 			return key.Fingerprint
 		}
 	}
-	for _, key := range b.team.List.Former {
+	for _, key := range t.former {
 		if signerTag(key.Fingerprint) == o.signer {
 			return key.Fingerprint
 		}
@@ -57,11 +66,11 @@ func (b *Book) signerOf(o object) string {
 }
 
 // personOf returns the name of a key's holder.
-func (b *Book) personOf(fingerprint string) string {
-	if key, counts := teamlist.FindKey(b.keys, fingerprint); counts {
+func (t rights) personOf(fingerprint string) string {
+	if key, counts := teamlist.FindKey(t.keys, fingerprint); counts {
 		return key.Comment
 	}
-	for _, key := range b.team.List.Former {
+	for _, key := range t.former {
 		if key.Fingerprint == fingerprint {
 			return key.Name
 		}
@@ -84,10 +93,10 @@ func strangerError(v *Version) error {
 
 // checkKnown returns an error if a stranger has signed a version after this one, which can be nil. The team's directory is
 // then probably out of date, and the stranger's version may be the last good one.
-func (b *Book) checkKnown(r *Release, good *Version) error {
+func (r *Release) checkKnown(good *Version) error {
 	for _, v := range r.versions {
-		switch unknown := b.trustOf(v.signer, r.Name) == stranger; {
-		case unknown:
+		switch {
+		case r.isFromStranger(v):
 			return strangerError(v)
 		case v == good, v.removes():
 			return nil
@@ -96,18 +105,9 @@ func (b *Book) checkKnown(r *Release, good *Version) error {
 	return nil
 }
 
-// open returns the body of a version whose signer the team knows.
-func (b *Book) open(v *Version) (*body, error) {
-	if v.opened != nil {
-		return v.opened, nil
-	}
-	if b.trustOf(v.signer, v.Release) == stranger {
-		return nil, strangerError(v)
-	}
-	opened, err := unseal[body](b, v.Body)
-	if err != nil {
-		return nil, err
-	}
+// setBody gives a version its opened body. It confines the work of a limited key as a machine would, because another key
+// may sign it.
+func (r *Release) setBody(v *Version, opened body) {
 	// The limits of a key judge the work, so nothing else may decide what the orders contain.
 	opened.Work.Release = new(v.Mark())
 	opened.Work.Each = ""
@@ -116,10 +116,21 @@ func (b *Book) open(v *Version) (*body, error) {
 	}
 	hasFiles := len(opened.Work.Files) > 0
 	if hasFiles != (opened.Files != nil) || hasFiles != (v.Files != 0) || len(opened.Work.Argv) == 0 {
-		return nil, fmt.Errorf("%s is damaged", v.Mark())
+		v.unreadable = fmt.Errorf("%s is damaged", v.Mark())
+		return
 	}
-	v.opened = &opened
-	return v.opened, nil
+	v.body = &opened
+	key, counts := teamlist.FindKey(r.rights.keys, v.signer)
+	if !counts {
+		v.forbidden = heldError(v, "the key of %s that published it was removed", r.rights.personOf(v.signer))
+		return
+	}
+	job := opened.job()
+	if err := job.Confine(key.Signer, r.rights.now); err != nil {
+		v.forbidden = heldError(v, "it is outside the limits of %s: %s", key.Comment, err)
+		return
+	}
+	v.body.Work = job.Work
 }
 
 // job returns the work of a version, without machines, files and entries.
@@ -127,54 +138,29 @@ func (w *body) job() batch.Job {
 	return batch.Job{Work: w.Work, Values: batch.Values{Env: w.Env, Input: w.Input}}
 }
 
-// checkSigner returns an error unless the key that has published a version could sign its orders today. It confines
-// the work of a limited key as a machine would, because another key is about to sign it.
-func (b *Book) checkSigner(v *Version) error {
-	work, err := b.open(v)
-	if err != nil {
-		return err
-	}
-	key, counts := teamlist.FindKey(b.keys, v.signer)
-	if !counts {
-		return heldError(v, "the key of %s that published it was removed", b.personOf(v.signer))
-	}
-	job := work.job()
-	if err := job.Confine(key.Signer, b.now()); err != nil {
-		return heldError(v, "it is outside the limits of %s: %s", key.Comment, err)
-	}
-	work.Work = job.Work
-	return nil
-}
+// checkPublisher returns an error unless the key that has published a version could sign its orders today.
+func (v *Version) checkPublisher() error { return cmp.Or(v.unreadable, v.forbidden) }
 
-// checkEntries returns an error if a key has added entries that it could not add today. It reads no document.
-func (b *Book) checkEntries(v *Version) error {
+// checkEntries returns an error if a key has added entries that it could not add today. It needs only their names.
+func (r *Release) checkEntries(v *Version) error {
 	if v.Entries == 0 {
 		return nil
 	}
-	for _, o := range v.release.objects(kindEntries, v.Entries) {
-		if signer := b.signerOf(o); signer != "" && !b.mayAddEntries(signer, v.Release) {
-			return heldError(v, "its entries come from a key of %s that was removed or narrowed", b.personOf(signer))
+	for _, o := range r.objectsOf(kindEntries, v.Entries) {
+		if signer := r.rights.signerOf(o); signer != "" && !r.rights.mayAddEntries(signer, r.Name) {
+			return heldError(v, "its entries come from a key of %s that was removed or narrowed", r.rights.personOf(signer))
 		}
 	}
 	return nil
 }
 
-// held returns an error unless a member may sign orders for a version that has been judged.
-func (b *Book) held(v *Version) error {
-	if err := b.checkSigner(v); err != nil {
+// checkNotHeld returns an error unless a member may sign orders for a version.
+func (r *Release) checkNotHeld(v *Version) error {
+	if err := v.checkPublisher(); err != nil {
 		return err
 	}
-	if by := v.judged.vouchedBy; by != "" && b.trustOf(by, v.Release) < limited {
-		return heldError(v, "only a former key of %s says that it is good", b.personOf(by))
+	if by := v.vouchedBy; by != "" && r.trustOf(by) < limited {
+		return heldError(v, "only a former key of %s says that it is good", r.rights.personOf(by))
 	}
-	return b.checkEntries(v)
-}
-
-// requireFull returns an error unless the command's key has all rights.
-func (b *Book) requireFull(what string) error {
-	key, err := b.ownKey()
-	if err == nil && key.Kind() != wire.SignerFull {
-		return fault.New(fault.Refused, wire.CodeForbidden, "%s needs the key of a full member, and the key of %s is limited", what, key.Comment)
-	}
-	return err
+	return r.checkEntries(v)
 }

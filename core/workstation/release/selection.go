@@ -19,15 +19,6 @@ type Selection struct {
 	Except   []string `json:"except,omitempty"`
 }
 
-// SelectionOf returns what a command line selects.
-func SelectionOf(typed *fanout.Selection) (Selection, error) {
-	if !typed.OnlyLabelsAndNames() {
-		return Selection{}, fault.Usagef("--release selects only by labels and names, because the team has signed nothing else")
-	}
-	names, except := typed.Names()
-	return Selection{typed.Selector(), names, except}, nil
-}
-
 func (s Selection) String() string {
 	words := slices.Clone(s.Names)
 	if s.Selector != "" {
@@ -51,23 +42,36 @@ func (s Selection) filter() *wire.MachineFilter {
 	return &wire.MachineFilter{Selector: s.Selector, Names: strings.Join(s.Names, " "), Except: strings.Join(s.Except, " ")}
 }
 
-// selected returns the machines whose signed entries match.
-func (b *Book) selected(s Selection) ([]*machine, error) {
+// choose returns the machines whose signed entries match. An expired admission will bring no machine.
+func (s Selection) choose(machines []*machine) ([]*machine, error) {
 	match, err := fanout.MatchLabels(s.Selector)
 	if err != nil {
 		return nil, fault.Usagef("%w", err)
 	}
 	names, except := planeclient.NewNameSet(s.Names), planeclient.NewNameSet(s.Except)
-	return slices.DeleteFunc(slices.Clone(b.machines), func(m *machine) bool {
+	return slices.DeleteFunc(slices.Clone(machines), func(m *machine) bool {
 		_, replaced := m.Labels[naming.ReplacedLabel]
-		return replaced || !match(m.Labels) || len(s.Names) > 0 && !names.Has(m.Name, m.ID) || except.Has(m.Name, m.ID)
+		return replaced || m.neverJoins() || !match(m.Labels) || len(s.Names) > 0 && !names.Has(m.Name, m.ID) || except.Has(m.Name, m.ID)
 	}), nil
 }
 
+// chooseTyped is choose for a selection that a person has just typed, and that may therefore have a mistake.
+func (s Selection) chooseTyped(machines []*machine) ([]*machine, error) {
+	if err := s.checkNames(machines); err != nil {
+		return nil, err
+	}
+	chosen, err := s.choose(machines)
+	if err == nil && len(chosen) == 0 {
+		err = fault.New(fault.NotFound, wire.CodeNotFound, "no machine of the team matches %s", s).
+			WithHint("a release selects by the labels in the team's directory; pull it, or set them with fleet label")
+	}
+	return chosen, err
+}
+
 // checkNames returns an error for a name that no machine of the team has, because it is probably mistyped.
-func (b *Book) checkNames(s Selection) error {
+func (s Selection) checkNames(machines []*machine) error {
 	known := map[string]bool{}
-	for _, m := range b.machines {
+	for _, m := range machines {
 		known[m.Name], known[m.ID] = true, true
 	}
 	for _, word := range slices.Concat(s.Names, s.Except) {

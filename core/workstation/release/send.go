@@ -3,12 +3,12 @@ package release
 import (
 	"context"
 	"crypto/rand"
-	"slices"
 	"strings"
 	"time"
 
 	"fleet.example/fleet/core/depot"
-	"fleet.example/fleet/core/protocol/standing"
+	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/protocol/order"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/workstation/batch"
 	"fleet.example/fleet/core/workstation/fanout"
@@ -21,119 +21,121 @@ type Sent struct {
 	Members []batch.Member
 }
 
-// delivery is a batch that is being put together.
-type delivery struct {
-	version *Version
-	request batch.Request
-	entries *entrySet // nil without --each
+// sender turns deliveries into batches, and submits them.
+type sender struct {
+	client *batch.Client
+	shelf  *shelf
+	sets   map[*Release]map[setID]*eachSet
 }
 
-func (d *delivery) job() *batch.Job { return &d.request.Jobs[0] }
+func newSender(client *batch.Client, s *shelf) *sender {
+	return &sender{client, s, map[*Release]map[setID]*eachSet{}}
+}
 
-// deliver begins the batch that publishes a version. v.opened must be set.
-func (b *Book) deliver(ctx context.Context, v *Version, machines []*machine, withEach bool) (*delivery, error) {
-	places := make([]wire.MachinePlace, len(machines))
+// entriesOf returns nil for a version without --each. Versions that share their entries get the same set.
+func (s *sender) entriesOf(r *Release, v *Version) *eachSet {
+	if v.Entries == 0 {
+		return nil
+	}
+	if s.sets[r] == nil {
+		s.sets[r] = map[setID]*eachSet{}
+	}
+	if s.sets[r][v.setID] == nil {
+		s.sets[r][v.setID] = newEachSet(s.shelf, r, v.setID, time.Now())
+	}
+	return s.sets[r][v.setID]
+}
+
+func (s *sender) withLinks(machines []*machine) ([]fanout.Machine, error) {
+	named := make([]wire.MachinePlace, len(machines))
 	for i, m := range machines {
-		places[i] = wire.MachinePlace{Name: m.label(), ID: m.ID}
+		named[i] = wire.MachinePlace{Name: m.label(), ID: m.ID}
 	}
-	work := v.opened
-	job := work.job()
-	job.FirstOrder, job.WithEach = v.batchID(), withEach
-	job.Filter = work.Machines.filter()
-	var err error
-	if job.Machines, err = fanout.WithLinks(b.client.Plane, places); err != nil {
-		return nil, err
+	return fanout.WithLinks(s.client.Plane, named)
+}
+
+// newRequest returns the request for a delivery. It has one job.
+func (s *sender) newRequest(ctx context.Context, r *Release, d *delivery) (request batch.Request, err error) {
+	v := d.version
+	request = batch.Request{Batch: v.batchID(), Pacing: d.body.Pacing, About: d.body.Machines.about(v.Mark()), Needs: "releases"}
+	if d.catchesUp {
+		request.Batch += "-" + strings.ToLower(rand.Text()[:4])
+		request.About.CatchesUp = !v.removes()
 	}
-	d := &delivery{version: v, entries: b.entriesOf(v)}
-	if d.entries != nil {
-		job.Each = d.entries.source(ctx)
-	}
-	if v.Files != 0 {
-		job.KeptFiles = func(ctx context.Context, room depot.Reservation) (*wire.OrderFiles, error) {
-			return work.Files.Offer(ctx, b.shelf, room, b.depot.Route)
+	if d.continues != nil {
+		if err := s.continueBatch(ctx, r, d, &request); err != nil {
+			return request, err
 		}
 	}
-	d.request = batch.Request{Batch: v.batchID(), Pacing: work.Pacing, About: work.Machines.about(v.Mark()), Needs: "releases", Jobs: []batch.Job{job}}
-	return d, nil
-}
-
-// reopen gives the orders a new window, because that of the first ones may have closed.
-func (d *delivery) reopen(now time.Time) {
-	work := &d.job().Work
-	work.Until = time.Time{}
-	if !work.NotBefore.After(now) {
-		work.NotBefore = time.Time{}
+	job := d.body.job()
+	job.FirstOrder = request.Batch
+	job.WithEach = d.withEach
+	job.ExpiryChosen = d.expiryChosen
+	job.Files = d.files
+	job.Filter = d.body.Machines.filter()
+	if entries := s.entriesOf(r, v); entries != nil {
+		job.Each = entries.source(ctx)
 	}
-	work.Life = min(max(work.Life, max(work.NotBefore.Sub(now), 0)+batch.UsualExpiry), wire.MaxOrderLife)
+	if v.Files != 0 && !d.uploadsOwnFiles {
+		job.KeptFiles = func(ctx context.Context, room depot.Reservation) (*wire.OrderFiles, error) {
+			return v.body.Files.Offer(ctx, s.shelf.store, room, s.client.Depot.Route)
+		}
+	}
+	job.Machines, err = s.withLinks(d.machines)
+	request.Jobs = []batch.Job{job}
+	return request, err
 }
 
-// catchUp makes it a batch of its own, whose failure does not count against the version.
-func (d *delivery) catchUp(now time.Time) {
-	d.reopen(now)
-	d.request.Batch += "-" + strings.ToLower(rand.Text()[:4])
-	d.request.About.CatchesUp = !d.version.removes()
-	d.job().FirstOrder = d.request.Batch
-}
-
-// continueIn adds the orders to a batch that the plane has. They begin a new round, unless they only make it larger.
-func (b *Book) continueIn(ctx context.Context, d *delivery, live *wire.Batch) error {
-	if err := b.record(ctx, d.version); err != nil { // a new round hides the earlier results
+// continueBatch makes a request add its orders to a batch that the plane has.
+func (s *sender) continueBatch(ctx context.Context, r *Release, d *delivery, request *batch.Request) error {
+	if err := s.shelf.writeVerdict(ctx, r, d.version); err != nil { // a new round hides the earlier results
 		return err
 	}
-	r := &d.request
-	r.Batch = live.ID
-	r.Submitter = live.Submitter
-	r.Pacing = live.Pacing
-	r.Round = live.Round
-	r.Members = map[string]bool{}
-	d.job().FirstOrder = live.ID
-	err := b.client.Results.EachOrder(ctx, wire.OrderFilter{Batch: live.ID, Submitter: live.Submitter}, func(o wire.OrderRecord, _ int) error {
-		r.Members[o.Machine] = true
+	live := d.continues
+	request.Batch = live.ID
+	request.Submitter = live.Submitter
+	request.Pacing = live.Pacing
+	request.Members = map[string]bool{}
+	err := s.client.Results.EachOrder(ctx, wire.OrderFilter{Batch: live.ID, Submitter: live.Submitter}, func(o wire.OrderRecord, _ int) error {
+		request.Members[o.Machine] = true
 		return nil
 	})
-	goesOn := live.State == wire.BatchActive || live.State == wire.BatchPaused
-	if !goesOn || slices.ContainsFunc(d.job().Machines, func(m fanout.Machine) bool { return r.Members[m.ID] }) {
-		r.Round++
-	}
+	request.Round = roundFor(live, request.Members, d.machines)
 	return err
 }
 
-// stillWaiting returns the open orders in the batch that publishes a version. A repeated command follows them too, or it
-// would succeed before they have run.
-func (b *Book) stillWaiting(v *Version, machines []*machine) ([]batch.Member, error) {
-	var places []wire.MachinePlace
-	var members []batch.Member
-	for _, m := range machines {
-		if o := m.orderFor(v); standing.IsOpen(o) && o.Batch == v.batchID() {
-			places = append(places, wire.MachinePlace{Name: m.label(), ID: m.ID})
-			members = append(members, batch.Member{Order: *o, Earlier: o.StartedAt != nil})
-		}
-	}
-	linked, err := fanout.WithLinks(b.client.Plane, places)
-	for i, m := range linked {
-		members[i].Machine = m
-	}
-	return members, err
-}
-
 // send submits the batch of a version that the depot has.
-func (b *Book) send(ctx context.Context, d *delivery) (Sent, error) {
-	plan, err := b.client.Prepare(ctx, d.request)
+func (s *sender) send(ctx context.Context, r *Release, v *Version, request batch.Request) (Sent, error) {
+	plan, err := s.client.Prepare(ctx, request)
 	if err != nil {
 		return Sent{}, err
 	}
-	if err := d.entries.store(ctx); err != nil {
+	if err := s.entriesOf(r, v).store(ctx); err != nil {
 		return Sent{}, err
 	}
-	return b.sendPlan(ctx, d, plan)
+	return s.sendPlan(ctx, v, request, plan)
 }
 
-func (b *Book) sendPlan(ctx context.Context, d *delivery, plan *batch.Plan) (Sent, error) {
-	sent := Sent{Version: d.version.Mark(), Batch: d.request.Batch}
-	if person, _ := b.client.Person(ctx); d.request.Submitter != "" && d.request.Submitter != person { // the long form is right in any case
-		sent.Batch = d.request.Submitter + ":" + sent.Batch
+func (s *sender) sendPlan(ctx context.Context, v *Version, request batch.Request, plan *batch.Plan) (Sent, error) {
+	sent := Sent{Version: v.Mark(), Batch: request.Batch}
+	if person, _ := s.client.Person(ctx); request.Submitter != "" && request.Submitter != person { // the long form is right in any case
+		sent.Batch = request.Submitter + ":" + sent.Batch
 	}
 	var err error
-	sent.Members, err = b.client.Send(ctx, plan)
+	sent.Members, err = s.client.Send(ctx, plan)
 	return sent, err
+}
+
+// checkOwnLimits keeps a job from publishing what its machines would refuse.
+func (s *sender) checkOwnLimits(r *Release, job *batch.Job) error {
+	own, err := s.shelf.ownKey(r)
+	if err != nil {
+		return err
+	}
+	now := time.Now()
+	if err := order.Allows(own.Signer, job.Sample(now), now); err != nil {
+		return fault.New(fault.Refused, wire.OrderNotAllowed, "%s cannot publish this: %w", own.Comment, err).
+			WithHint("an administrator sets the limits of a key with fleet team add")
+	}
+	return nil
 }

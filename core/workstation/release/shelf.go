@@ -13,6 +13,7 @@ import (
 
 	"fleet.example/fleet/core/depot"
 	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/protocol/teamdir"
 	"fleet.example/fleet/core/protocol/teamlist"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/workstation/batch"
@@ -22,32 +23,45 @@ import (
 // readsAtOnce limits the requests to the depot.
 const readsAtOnce = 8
 
-// objects returns the names of one kind. A number other than 0 selects among them.
-func (r *Release) objects(kind string, number int64) (list []object) {
-	for _, o := range r.shelved {
-		if o.kind == kind && (number == 0 || o.number == number) {
-			list = append(list, o)
-		}
-	}
-	return list
+// shelf reads and writes the documents of a team's releases.
+type shelf struct {
+	store  depot.Shelf
+	team   *teamdir.View
+	client *batch.Client
 }
 
-// read returns the documents with these names. It leaves out one that was just removed, and names one that is not valid.
-func read[T document](ctx context.Context, b *Book, objects []object) ([]signedDoc[T], error) {
+func newShelf(client *batch.Client) *shelf {
+	team := client.Plane.Team()
+	return &shelf{client.Depot.Shelf(string(team.Chain.Identity)), team, client}
+}
+
+// list returns the objects whose names it understands.
+func (s *shelf) list(ctx context.Context) (objects []object, _ error) {
+	items, err := s.store.List(ctx, shelfPrefix)
+	for _, item := range items {
+		if o, valid := parseObject(item.Name); valid {
+			objects = append(objects, o)
+		}
+	}
+	return objects, operator.DepotFault(err)
+}
+
+// readDocuments returns the documents with these names. It leaves out one that was just removed, and names one that is not valid.
+func readDocuments[T document](ctx context.Context, s *shelf, objects []object) ([]signedDoc[T], error) {
 	docs := make([]signedDoc[T], len(objects))
 	invalid := make([]error, len(objects))
 	group, ctx := errgroup.WithContext(ctx)
 	group.SetLimit(readsAtOnce)
 	for i, o := range objects {
 		group.Go(func() error {
-			file, err := b.shelf.Get(ctx, o.name)
+			file, err := s.store.Get(ctx, o.name)
 			if errors.Is(err, depot.ErrMissing) {
 				return nil
 			}
 			if err != nil {
 				return operator.DepotFault(err)
 			}
-			doc, err := openDocument[T](b.team.Chain.Identity, o, file)
+			doc, err := openDocument[T](s.team.Chain.Identity, o, file)
 			if invalid[i] = err; err == nil {
 				docs[i] = doc
 			}
@@ -57,79 +71,79 @@ func read[T document](ctx context.Context, b *Book, objects []object) ([]signedD
 	err := group.Wait()
 	for i, why := range invalid {
 		if why != nil {
-			b.call.Notef("fleet: ignoring %s in the depot: %s", objects[i].name, why)
+			s.client.Progress.Notef("fleet: ignoring %s in the depot: %s", objects[i].name, why)
 		}
 	}
 	return slices.DeleteFunc(docs, func(d signedDoc[T]) bool { return d.signer == "" }), err
 }
 
-func (b *Book) header(kind, release string, number int64) header {
-	return header{kindPrefix + kind, b.team.Chain.Identity, release, number}
+func (s *shelf) header(kind, release string, number int64) header {
+	return header{kindPrefix + kind, s.team.Chain.Identity, release, number}
 }
 
-// write signs a document, and adds it to a release. "what" describes it to a person who must touch the key.
-func write[T document](ctx context.Context, b *Book, r *Release, doc T, what string) error {
+// writeDocument signs a document, and adds it to a release. "what" describes it to a person who must touch the key.
+func writeDocument[T document](ctx context.Context, s *shelf, r *Release, doc T, what string) error {
 	text, err := json.Marshal(doc)
 	if err != nil {
 		return err
 	}
-	return b.writeText(ctx, r, doc.head(), append(text, '\n'), what)
+	return s.writeText(ctx, r, doc.head(), append(text, '\n'), what)
 }
 
-func (b *Book) writeText(ctx context.Context, r *Release, h header, text []byte, what string) error {
-	room, err := b.room(ctx)
+func (s *shelf) writeText(ctx context.Context, r *Release, h header, text []byte, what string) error {
+	room, err := s.room(ctx)
 	if err != nil {
 		return err
 	}
-	own, err := b.ownKey()
+	own, err := s.ownKey(r)
 	if err != nil {
 		return err
 	}
-	key := b.client.Key
+	key := s.client.Key
 	if touch, _ := key.NeedsTouch(); touch { // ownKey has reported the error
-		b.call.Notef("touch your security key to sign %s", what)
+		s.client.Progress.Notef("touch your security key to sign %s", what)
 	}
 	file, err := teamlist.Sign(text, key)
 	if err != nil {
 		return err
 	}
 	o := h.objectOf(file, own.Fingerprint)
-	if err := b.shelf.Put(ctx, room, o.name, file, time.Time{}); err != nil {
+	if err := s.store.Put(ctx, room, o.name, file, time.Time{}); err != nil {
 		return operator.DepotFault(fmt.Errorf("cannot store %s: %w", what, err))
 	}
-	r.shelved = append(r.shelved, o)
+	r.objects = append(r.objects, o)
 	return nil
 }
 
 // remove deletes objects from the shelf, in the given sequence.
-func (b *Book) remove(ctx context.Context, r *Release, objects []object) error {
+func (s *shelf) remove(ctx context.Context, r *Release, objects []object) error {
 	for _, o := range objects {
-		room, err := b.room(ctx)
+		room, err := s.room(ctx)
 		if err == nil {
-			err = b.shelf.Delete(ctx, room, o.name)
+			err = s.store.Delete(ctx, room, o.name)
 		}
 		if err != nil {
 			return operator.DepotFault(err)
 		}
-		r.shelved = slices.DeleteFunc(r.shelved, func(other object) bool { return other == o })
+		r.objects = slices.DeleteFunc(r.objects, func(other object) bool { return other == o })
 	}
 	return nil
 }
 
 // room returns the right to write. The command's batches get the same one, unless they last longer.
-func (b *Book) room(ctx context.Context) (depot.Reservation, error) {
-	room, err := b.client.Room(ctx, b.now().Add(batch.UsualExpiry))
+func (s *shelf) room(ctx context.Context) (depot.Reservation, error) {
+	room, err := s.client.Room(ctx, time.Now().Add(batch.UsualExpiry))
 	return room, operator.DepotFault(err)
 }
 
 // ownKey returns the key that signs for this command, with its rights.
-func (b *Book) ownKey() (teamlist.Key, error) {
-	public, err := b.client.Key.PublicKey()
+func (s *shelf) ownKey(r *Release) (teamlist.Key, error) {
+	public, err := s.client.Key.PublicKey()
 	if err != nil {
 		return teamlist.Key{}, err
 	}
 	fingerprint := ssh.FingerprintSHA256(public)
-	key, counts := teamlist.FindKey(b.keys, fingerprint)
+	key, counts := teamlist.FindKey(r.rights.keys, fingerprint)
 	if !counts {
 		return key, fault.New(fault.Refused, wire.CodeForbidden, "the key %s is not in the team, so it cannot sign for a release", fingerprint).
 			WithHint("pull the team's directory, or name another key with --sign-key")
@@ -137,24 +151,60 @@ func (b *Book) ownKey() (teamlist.Key, error) {
 	return key, nil
 }
 
+// requireFull returns an error unless the command's key has all rights.
+func (s *shelf) requireFull(r *Release, what string) error {
+	key, err := s.ownKey(r)
+	if err == nil && key.Kind() != wire.SignerFull {
+		return fault.New(fault.Refused, wire.CodeForbidden, "%s needs the key of a full member, and the key of %s is limited", what, key.Comment)
+	}
+	return err
+}
+
+// writeVerdict records what the plane has shown about a version, if that is new and the command's key may say it.
+func (s *shelf) writeVerdict(ctx context.Context, r *Release, v *Version) error {
+	if !r.needsVerdict(v) {
+		return nil
+	}
+	own, err := s.ownKey(r)
+	if err != nil || r.trustOf(own.Fingerprint) != full && own.Fingerprint != v.signer {
+		return err
+	}
+	doc := verdictDoc{s.header(kindVerdict, r.Name, v.Number), v.state, v.batch.Round, time.Now().UTC()}
+	if v.verdict != nil { // its signer's clock may be ahead
+		doc.At = later(doc.At, v.verdict.doc.At.Add(time.Millisecond))
+	}
+	if err := writeDocument(ctx, s, r, doc, fmt.Sprintf("that %s is %s", v.Mark(), v.state)); err != nil {
+		return err
+	}
+	v.verdict = &signedDoc[verdictDoc]{doc, own.Fingerprint}
+	return nil
+}
+
+func later(x, y time.Time) time.Time {
+	if x.After(y) {
+		return x
+	}
+	return y
+}
+
 // seal encrypts a value for the team's key, and for the members' computers that lack that key.
-func seal[T body | map[string]entry](b *Book, value T) ([]byte, error) {
+func seal[T body | map[string]eachEntry](s *shelf, value T) ([]byte, error) {
 	text, err := json.Marshal(value)
 	if err != nil {
 		return nil, err
 	}
-	return depot.Seal(append([]string{b.team.Chain.Key}, b.team.Chain.Unsealed...), text)
+	return depot.Seal(append([]string{s.team.Chain.Key}, s.team.Chain.Unsealed...), text)
 }
 
 // errNoTeamKey means that this computer cannot open what is sealed for the team.
 var errNoTeamKey = errors.New("cannot read the release without the team's key")
 
-func unseal[T body | map[string]entry](b *Book, sealed []byte) (value T, err error) {
-	d := b.depot
+func unseal[T body | map[string]eachEntry](s *shelf, sealed []byte) (value T, err error) {
+	d := s.client.Depot
 	text, err := d.Key.Open(sealed)
 	if errors.Is(err, depot.ErrNotReader) {
 		hint := d.KeyAdvice
-		if !slices.Contains(b.team.Readers(), d.Key.Reader()) {
+		if !slices.Contains(s.team.Readers(), d.Key.Reader()) {
 			hint += "\na job never gets that key; it sees the machines' versions with: fleet ls --count-by release.NAME"
 		}
 		return value, fault.New(fault.Refused, "no_team_key", "%w", errNoTeamKey).WithHint("%s", hint)

@@ -2,9 +2,7 @@ package release
 
 import (
 	"cmp"
-	"context"
 	"fmt"
-	"slices"
 
 	"fleet.example/fleet/core/protocol/standing"
 	"fleet.example/fleet/core/protocol/wire"
@@ -27,36 +25,32 @@ type survey struct {
 // target returns the version that the machines should have.
 func (s *survey) target() *Version { return cmp.Or(s.good, s.latest) }
 
-// stopped returns an error unless machines may catch up.
-func (b *Book) stopped(s *survey) error {
-	return cmp.Or(b.checkKnown(s.latest.release, s.good), b.held(s.target()))
+// checkCatchingUp returns an error unless machines may catch up.
+func (r *Release) checkCatchingUp(s *survey) error {
+	if err := r.checkKnown(s.good); err != nil {
+		return err
+	}
+	return r.checkNotHeld(s.target())
 }
 
 // survey compares the machines with a release that has a version.
-func (b *Book) survey(ctx context.Context, r *Release) (*survey, error) {
-	s := &survey{latest: r.latest()}
-	if _, err := b.judge(ctx, s.latest); err != nil {
-		return nil, err
-	}
-	var err error
-	if s.good, err = b.lastGood(ctx, r); err != nil {
-		return nil, err
-	}
-	ofTarget, err := b.machinesOf(s.target())
+func (r *Release) survey() (*survey, error) {
+	s := &survey{latest: r.latest(), good: r.lastGood()}
+	ofTarget, err := r.machinesOf(s.target())
 	if err != nil {
 		return nil, err
 	}
 	var ofLatest map[*machine]bool
-	if s.latest.judged.state == Unproven && b.trustOf(s.latest.signer, r.Name) != stranger {
-		if ofLatest, err = b.machinesOf(s.latest); err != nil {
+	if s.latest.state == Unproven && !r.isFromStranger(s.latest) {
+		if ofLatest, err = r.machinesOf(s.latest); err != nil {
 			return nil, err
 		}
 	}
-	versions := standing.Release{Latest: s.latest.Mark(), Trying: s.latest.judged.state == Unproven}
+	versions := standing.Release{Latest: s.latest.Mark(), Trying: s.latest.state == Unproven}
 	if s.good != nil {
 		versions.Good = new(s.good.Mark())
 	}
-	for _, m := range b.machines {
+	for _, m := range r.machines {
 		if ofTarget[m] || ofLatest[m] {
 			has := m.has(r.Name)
 			one := machineState{m, versions.Of(has, m.report.Orders), has}
@@ -68,33 +62,17 @@ func (b *Book) survey(ctx context.Context, r *Release) (*survey, error) {
 	return s, nil
 }
 
-// machinesOf returns the machines that a version is for. An expired admission will bring none.
-func (b *Book) machinesOf(v *Version) (map[*machine]bool, error) {
-	work, err := b.open(v)
-	if err != nil {
-		return nil, err
+// machinesOf returns the machines that a version is for.
+func (r *Release) machinesOf(v *Version) (map[*machine]bool, error) {
+	if v.unreadable != nil {
+		return nil, v.unreadable
 	}
-	machines, err := b.selected(work.Machines)
+	machines, err := v.body.Machines.choose(r.machines)
 	set := make(map[*machine]bool, len(machines))
 	for _, m := range machines {
-		set[m] = !m.neverJoins()
+		set[m] = true
 	}
 	return set, err
-}
-
-func (m *machine) neverJoins() bool { return m.report.Admission != nil && m.report.Admission.Expired }
-
-// has returns the machine's version of a release. Its number is 0 if there is none.
-func (m *machine) has(release string) wire.MachineRelease {
-	if i := slices.IndexFunc(m.report.Has, func(has wire.MachineRelease) bool { return has.Name == release }); i >= 0 {
-		return m.report.Has[i]
-	}
-	return wire.MachineRelease{}
-}
-
-// orderFor returns the machine's latest order for a version, or nil.
-func (m *machine) orderFor(v *Version) *wire.OrderRecord {
-	return standing.OrderFor(m.report.Orders, v.Mark())
 }
 
 // why explains a state in a few words.

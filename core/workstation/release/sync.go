@@ -1,29 +1,28 @@
 package release
 
 import (
-	"cmp"
 	"context"
 	"maps"
 	"slices"
 	"time"
 
 	"fleet.example/fleet/core/fault"
-	"fleet.example/fleet/core/protocol/standing"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/text/nameset"
 	"fleet.example/fleet/core/workstation/batch"
 	"fleet.example/fleet/core/workstation/view"
 )
 
-// Sync leaves the orders that machines lack.
+// Sync says which of the orders that machines lack are left for them.
 type Sync struct {
-	Names    []string      // of releases; empty for all
 	Failed   bool          // repeat orders that have failed
-	Each     batch.EachDir // entries to add first, or ""
+	Each     batch.EachDir // entries to add first, or ""; the Book must have one release
 	WithEach bool
 	DryRun   bool
-	only     map[string]bool // the IDs of the machines; nil for all
+	Only     map[string]bool // the IDs of the machines; nil for all
 }
+
+func (s Sync) concerns(m *machine) bool { return s.Only == nil || s.Only[m.ID] }
 
 // Step is what a Sync has done for one version, or why it could do nothing.
 type Step struct {
@@ -50,12 +49,12 @@ func detailOf(err error) wire.ErrorDetail {
 
 // Sync works on the releases in their sequence. A failure of one does not stop the others.
 func (b *Book) Sync(ctx context.Context, opts Sync) ([]Step, error) {
-	releases, err := b.named(opts.Names)
-	if err != nil {
+	if err := b.checkNamed(); err != nil {
 		return nil, err
 	}
+	releases := b.releases
 	if !opts.DryRun && len(releases) > 0 {
-		if err := b.requireFull("catching up"); err != nil {
+		if err := b.shelf.requireFull(releases[0], "catching up"); err != nil {
 			return nil, err
 		}
 	}
@@ -84,14 +83,17 @@ func (b *Book) addEntries(ctx context.Context, r *Release, opts Sync) error {
 	if err := r.checkComplete(); err != nil {
 		return err
 	}
-	s, err := b.survey(ctx, r)
+	s, err := r.survey()
 	if err != nil {
 		return err
 	}
-	if err := cmp.Or(b.held(s.latest), b.stopped(s)); err != nil {
+	if err := r.checkNotHeld(s.latest); err != nil {
 		return err
 	}
-	sets := slices.Compact([]*entrySet{b.entriesOf(s.latest), b.entriesOf(s.target())})
+	if err := r.checkCatchingUp(s); err != nil {
+		return err
+	}
+	sets := slices.Compact([]*eachSet{b.sender.entriesOf(r, s.latest), b.sender.entriesOf(r, s.target())})
 	if sets[0] == nil {
 		return fault.Usagef("%s has no entries", s.latest.Mark()).WithHint("publish a new version with --each")
 	}
@@ -113,19 +115,22 @@ func (b *Book) addEntries(ctx context.Context, r *Release, opts Sync) error {
 			}
 		}
 	}
-	if len(added) > 0 && !b.call.WantsJSON() {
-		b.call.Notef("%s the entries of %s to %s", verb, view.Names(added), r.Name)
+	if len(added) > 0 {
+		b.client.Progress.Remarkf("%s the entries of %s to %s", verb, view.Names(added), r.Name)
 	}
 	return nil
 }
 
 func (b *Book) syncOne(ctx context.Context, r *Release, opts Sync) (steps []Step, err error) {
-	if err := r.checkComplete(); err != nil {
-		return nil, err
+	plan, err := r.planSync(opts, time.Now())
+	if plan.noGood && opts.Only != nil {
+		b.client.Progress.Notef("fleet: %s has no good version yet, so no machine catches up with it", r.Name)
 	}
-	deliveries, err := b.missing(ctx, r, opts)
-	for _, d := range deliveries {
-		step, err := b.step(ctx, d, opts.DryRun)
+	if err == nil && !opts.DryRun && len(plan.concerned) > 0 {
+		err = b.sender.sealForJobs(ctx, r, plan.concerned)
+	}
+	for _, d := range plan.deliveries {
+		step, err := b.sender.sendStep(ctx, r, d, opts.DryRun)
 		if err != nil {
 			return steps, err
 		}
@@ -133,104 +138,16 @@ func (b *Book) syncOne(ctx context.Context, r *Release, opts Sync) (steps []Step
 			steps = append(steps, step)
 		}
 	}
-	if err == nil && !opts.DryRun && opts.only == nil {
-		err = b.tidy(ctx, r)
+	if err == nil && !opts.DryRun && opts.Only == nil {
+		err = b.shelf.tidy(ctx, r)
 	}
 	return steps, err
 }
 
-// missing returns the batches that a release needs.
-func (b *Book) missing(ctx context.Context, r *Release, opts Sync) ([]*delivery, error) {
-	if r.latest() == nil {
-		return nil, nil
-	}
-	if !r.exists() {
-		return b.missingRemoval(ctx, r.latest(), opts)
-	}
-	s, err := b.survey(ctx, r)
-	if err != nil {
-		return nil, err
-	}
-	var concerned, lacking, expired []*machine
-	for _, m := range s.machines {
-		if opts.only != nil && !opts.only[m.ID] {
-			continue
-		}
-		concerned = append(concerned, m.machine)
-		if m.Lacks && (m.State != standing.Failed || opts.Failed) {
-			lacking = append(lacking, m.machine)
-		}
-		if m.Renew && s.latest.judged.batch != nil {
-			expired = append(expired, m.machine)
-		}
-	}
-	if len(concerned) == 0 {
-		return nil, nil
-	}
-	if err := b.stopped(s); err != nil {
-		return nil, err
-	}
-	if s.good == nil && opts.only != nil && len(expired) == 0 {
-		b.call.Notef("fleet: %s has no good version yet, so no machine catches up with it", r.Name)
-	}
-	var deliveries []*delivery
-	if len(lacking) > 0 {
-		d, err := b.deliver(ctx, s.good, lacking, opts.WithEach)
-		if err != nil {
-			return nil, err
-		}
-		d.catchUp(b.now())
-		d.suitNewcomers(lacking, b.now())
-		deliveries = append(deliveries, d)
-	}
-	if len(expired) > 0 {
-		d, err := b.renewal(ctx, s.latest, expired, opts)
-		if err != nil {
-			return deliveries, err
-		}
-		deliveries = append(deliveries, d)
-	}
-	if opts.DryRun {
-		return deliveries, nil
-	}
-	return deliveries, b.sealForJobs(ctx, s, concerned)
-}
-
-// renewal returns the batch that gives an unproven version again to the machines whose orders have expired.
-func (b *Book) renewal(ctx context.Context, v *Version, machines []*machine, opts Sync) (*delivery, error) {
-	if err := b.held(v); err != nil {
-		return nil, err
-	}
-	d, err := b.deliver(ctx, v, machines, opts.WithEach)
-	if err != nil {
-		return nil, err
-	}
-	d.reopen(b.now())
-	return d, b.continueIn(ctx, d, v.judged.batch)
-}
-
-func (b *Book) missingRemoval(ctx context.Context, v *Version, opts Sync) ([]*delivery, error) {
-	machines := slices.DeleteFunc(b.holders(v), func(m *machine) bool {
-		return opts.only != nil && !opts.only[m.ID] || standing.HasFailed(m.orderFor(v)) && !opts.Failed
-	})
-	if len(machines) == 0 {
-		return nil, nil
-	}
-	if err := b.checkSigner(v); err != nil {
-		return nil, fault.Of(err).WithHint("to remove it yourself: fleet release rm %s", v.Release)
-	}
-	d, err := b.deliver(ctx, v, machines, false)
-	if err != nil {
-		return nil, err
-	}
-	d.catchUp(b.now())
-	return []*delivery{d}, nil
-}
-
 // sealForJobs makes sure that a job's next version reaches the machines with their entries.
-func (b *Book) sealForJobs(ctx context.Context, s *survey, machines []*machine) error {
-	set := b.entriesOf(s.latest)
-	if set == nil || b.trustOf(s.latest.signer, s.latest.Release) == stranger || b.checkEntries(s.latest) != nil {
+func (s *sender) sealForJobs(ctx context.Context, r *Release, machines []*machine) error {
+	set := s.entriesOf(r, r.latest())
+	if set == nil || r.isFromStranger(r.latest()) || r.checkEntries(r.latest()) != nil {
 		return nil
 	}
 	if err := set.sealFor(ctx, machines); err != nil {
@@ -239,33 +156,24 @@ func (b *Book) sealForJobs(ctx context.Context, s *survey, machines []*machine) 
 	return set.store(ctx)
 }
 
-// suitNewcomers makes the orders last as long as the admissions. Machines that have not joined serve nobody, so a batch
-// that has only those needs no pacing, and the failure of one does not cancel the others.
-func (d *delivery) suitNewcomers(machines []*machine, now time.Time) {
-	work := &d.job().Work
-	unjoined := 0
-	for _, m := range machines {
-		if a := m.report.Admission; a != nil {
-			unjoined++
-			work.Life = min(max(work.Life, a.ExpiresAt.Sub(now)+time.Hour), wire.MaxOrderLife)
-		}
-	}
-	if unjoined == len(machines) {
-		d.request.Pacing = wire.Pacing{}
-	}
-}
-
-// step submits a batch.
-func (b *Book) step(ctx context.Context, d *delivery, dryRun bool) (Step, error) {
-	step := Step{Release: d.version.Release, Version: d.version.Version, Machines: []string{}}
-	plan, err := b.client.Prepare(ctx, d.request)
-	if err == nil && !dryRun {
-		if err = d.entries.store(ctx); err == nil {
-			err = plan.Send(ctx)
-		}
-	}
+// sendStep submits a batch, and says which machines it has reached.
+func (s *sender) sendStep(ctx context.Context, r *Release, d *delivery, dryRun bool) (Step, error) {
+	step := Step{Release: r.Name, Version: d.version.Version, Machines: []string{}}
+	request, err := s.newRequest(ctx, r, d)
 	if err != nil {
 		return step, err
+	}
+	plan, err := s.client.Prepare(ctx, request)
+	if err != nil {
+		return step, err
+	}
+	if !dryRun {
+		if err := s.entriesOf(r, d.version).store(ctx); err != nil {
+			return step, err
+		}
+		if err := plan.Send(ctx); err != nil {
+			return step, err
+		}
 	}
 	for _, e := range plan.Addressees {
 		step.add(e)

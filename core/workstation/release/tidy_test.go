@@ -2,6 +2,7 @@ package release
 
 import (
 	"slices"
+	"strings"
 	"testing"
 	"time"
 )
@@ -10,9 +11,33 @@ func TestFirstUploadThatWasCutOffGoesAfterADay(t *testing.T) {
 	now := time.Now()
 	old := object{name: "old", kind: kindFiles, number: now.Add(-unfinishedFor - time.Minute).UnixMilli()}
 	running := object{name: "running", kind: kindFiles, number: now.Add(-time.Hour).UnixMilli()}
-	b, r := &Book{now: func() time.Time { return now }}, &Release{Name: "till", shelved: []object{old, running}}
-	kept, err := b.needed(t.Context(), r)
-	if got := b.unneeded(r, kept); err != nil || !slices.Equal(got, []object{old}) {
-		t.Errorf("these objects go: %v, %v", got, err)
+	r := &Release{Name: "till", objects: []object{old, running}, rights: rights{now: now}}
+	if got := r.unneeded(r.needed()); !slices.Equal(got, []object{old}) {
+		t.Errorf("these objects go: %v", got)
+	}
+}
+
+func TestTidyingKeepsWhatMachinesMayNeed(t *testing.T) { // R53
+	for _, c := range []struct {
+		versions, order string
+		goes            []int64
+	}{
+		{"v1 good,v2 good,v3 good,v4 failed,v5 unproven", "5 waiting", []int64{1, 4}},
+		{"v1 good,v2 good,v3 good", "1 running", nil},
+		{"v1 good,v2 good,v2 good", "3 waiting", []int64{2}},
+		{"v1 good,v2 good stranger,v3 good", "3 waiting", nil},
+	} {
+		r := testRelease(strings.Split(c.versions, ",")...)
+		r.addMachine("kiosk", 0, c.order)
+		for _, v := range slices.Backward(r.versions) {
+			r.objects = append(r.objects, object{kind: kindVersion, number: v.Number})
+		}
+		var goes []int64
+		for _, o := range r.unneeded(append(r.needed(), r.undecided()...)) {
+			goes = append(goes, o.number)
+		}
+		if !slices.Equal(goes, c.goes) {
+			t.Errorf("%+v: the versions %v go", c, goes)
+		}
 	}
 }

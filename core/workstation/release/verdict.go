@@ -1,14 +1,9 @@
 package release
 
 import (
-	"context"
-	"errors"
+	"cmp"
 	"fmt"
-	"time"
 
-	"fleet.example/fleet/core/fault"
-	"fleet.example/fleet/core/protocol/order"
-	"fleet.example/fleet/core/protocol/standing"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/workstation/batch"
 )
@@ -29,163 +24,123 @@ type judgement struct {
 	vouchedBy string
 }
 
-// judge returns the state of a version. The batch decides for as long as the plane has it, because a retry can mend it.
-func (b *Book) judge(ctx context.Context, v *Version) (string, error) {
-	if v.judged != nil {
-		return v.judged.state, nil
-	}
-	if v.removes() {
-		v.judged = &judgement{state: Good}
-		return Good, nil
-	}
-	j := &judgement{state: Unproven}
-	live, err := b.client.Client.Batch(ctx, v.Submitter, v.batchID())
-	switch {
-	case err == nil:
-		j.batch = &live
-		if err := b.judgeBatch(ctx, v, j); err != nil {
-			return "", err
-		}
-	case fault.Of(err).Exit != fault.NotFound:
-		return "", err
-	case v.verdict != nil:
-		j.state, j.vouchedBy = v.verdict.doc.State, v.verdict.signer
-	}
-	v.judged = j
-	return j.state, nil
+// evidence is what the plane has shown about a version. The last three fields are zero unless its orders were read.
+type evidence struct {
+	batch   *wire.Batch // nil if the plane does not have it
+	orders  int         // how many orders could prove the version: see provingOrders
+	proofs  int         // how many machines of the team have signed the success of such an order
+	failure bool        // a machine has failed; the counts of a batch also include the orders that have expired
 }
 
-func (b *Book) judgeBatch(ctx context.Context, v *Version, j *judgement) error {
-	var recorded verdictDoc
-	if v.verdict != nil {
-		recorded = v.verdict.doc
+func (v *Version) proofsNeeded() int { return max(v.Canary, 1) }
+
+// provingOrders returns the IDs of the orders whose successes prove a version. After a retry, the canaries start again.
+func provingOrders(v *Version, live *wire.Batch) []string {
+	ids := []string{batch.OrderID(v.batchID(), live.Round)}
+	if live.Pacing.Canary == 0 && live.Pacing.MaxFailed == 0 { // the batch cannot fail, so a retry takes nothing back
+		ids = append(ids, v.batchID())
 	}
-	switch live := j.batch; {
+	return ids
+}
+
+func hasEndedWithFailures(live *wire.Batch) bool {
+	return live.State == wire.BatchDone && live.Counts.Failed > 0
+}
+
+// judge returns the state of a version. The batch decides for as long as the plane has it, because a retry can mend it.
+func (r *Release) judge(v *Version, found evidence) judgement {
+	var recorded signedDoc[verdictDoc]
+	if v.verdict != nil {
+		recorded = *v.verdict
+	}
+	live, verdict := found.batch, recorded.doc
+	j := judgement{state: Unproven, batch: live}
+	switch {
+	case v.removes():
+		j.state = Good
+	case live == nil:
+		j.state = cmp.Or(verdict.State, Unproven)
+		j.vouchedBy = recorded.signer
 	case live.State == wire.BatchFailed:
 		j.state = Failed
 	case live.State == wire.BatchCancelled:
 		j.state = Cancelled
-	case recorded.State == Good && b.trustOf(v.verdict.signer, v.Release) >= limited:
+	case verdict.State == Good && r.trustOf(recorded.signer) >= limited:
 		j.state = Good
-	case recorded.State == Good && live.Counts.Succeeded == 0: // the plane forgets the earliest results first
-		j.state, j.vouchedBy = Good, v.verdict.signer
-	case recorded.State != "" && recorded.State != Good && live.Round <= recorded.Round: // the plane cannot take a failure back
-		j.state = recorded.State
-	case live.Counts.Succeeded > 0:
-		proved, err := b.isProved(ctx, v, live)
-		if proved {
-			j.state = Good
+	case verdict.State == Good && live.Counts.Succeeded == 0: // the plane forgets the earliest results first
+		j.state = Good
+		j.vouchedBy = recorded.signer
+	case verdict.State != "" && verdict.State != Good && live.Round <= verdict.Round: // the plane cannot take a failure back
+		j.state = verdict.State
+	case found.proofs >= v.proofsNeeded(), live.Round > 0 && found.orders > 0 && found.proofs == found.orders:
+		j.state = Good
+	case live.Counts.Succeeded == 0 && hasEndedWithFailures(live) && found.failure:
+		j.state = Failed
+	}
+	return j
+}
+
+// findGood returns the latest good version for which skip() returns false, or nil. A removal ends the search.
+func (r *Release) findGood(skip func(*Version) bool) *Version {
+	for _, v := range r.versions {
+		switch {
+		case r.isFromStranger(v):
+		case v.removes():
+			return nil
+		case v.state == Good && !skip(v):
+			return v
 		}
-		return err
-	case live.State == wire.BatchDone && live.Counts.Failed > 0:
-		failed, err := b.hasFailure(ctx, live)
-		if failed {
-			j.state = Failed
-		}
-		return err
 	}
 	return nil
-}
-
-// hasFailure reports whether a machine has failed. The counts of a batch also include the orders that have expired, which
-// say nothing about a version.
-func (b *Book) hasFailure(ctx context.Context, live *wire.Batch) (failed bool, _ error) {
-	err := b.client.Results.EachOrder(ctx, wire.OrderFilter{Batch: live.ID, Submitter: live.Submitter}, func(o wire.OrderRecord, _ int) error {
-		failed = failed || o.Failed() && !standing.HasExpired(&o)
-		return nil
-	})
-	return failed, err
-}
-
-var errEnough = errors.New("enough machines have succeeded")
-
-// isProved reports whether enough of the team's machines have signed a success. After a retry, the canaries start again.
-func (b *Book) isProved(ctx context.Context, v *Version, live *wire.Batch) (bool, error) {
-	ids := map[string]bool{batch.OrderID(v.batchID(), live.Round): true}
-	if live.Pacing.Canary == 0 && live.Pacing.MaxFailed == 0 { // the batch cannot fail, so a retry takes nothing back
-		ids[v.batchID()] = true
-	}
-	need := max(v.Canary, 1)
-	proved := map[string]bool{}
-	inRound := 0
-	err := b.client.Results.EachOrder(ctx, wire.OrderFilter{Batch: live.ID, Submitter: live.Submitter}, func(o wire.OrderRecord, _ int) error {
-		if !ids[o.ID] {
-			return nil
-		}
-		inRound++
-		if o.Succeeded() && o.Settled() && b.isSigned(ctx, o) {
-			proved[o.Machine] = true
-		}
-		if len(proved) == need {
-			return errEnough
-		}
-		return nil
-	})
-	if errors.Is(err, errEnough) {
-		return true, nil
-	}
-	return err == nil && live.Round > 0 && inRound > 0 && len(proved) == inRound, err
-}
-
-// isSigned reports whether a machine of the team has signed a result. Without a recorded key, a result proves nothing.
-func (b *Book) isSigned(ctx context.Context, o wire.OrderRecord) bool {
-	p := b.client.Plane
-	if entry, _ := p.TeamEntry(o.Machine); entry.ID == "" {
-		return false
-	}
-	key, err := p.MachineKey(o.Machine)
-	if err == nil && key == "" && b.client.OpenAdmitted(ctx, o.Machine) == nil { // it has joined after it got the order
-		key, err = p.MachineKey(o.Machine)
-	}
-	return err == nil && key != "" && order.Result{Machine: o.Machine, Order: o.ID, Exit: *o.Exit}.SignedBy(key, o.Proof)
-}
-
-// goodBefore returns the latest good version for which skip() returns false, or nil. A removal ends the search.
-func (b *Book) goodBefore(ctx context.Context, r *Release, skip func(*Version) bool) (*Version, error) {
-	for _, v := range r.versions {
-		if v.removes() && b.trustOf(v.signer, r.Name) != stranger {
-			break
-		}
-		if v.removes() || b.trustOf(v.signer, r.Name) == stranger || skip(v) {
-			continue
-		}
-		if state, err := b.judge(ctx, v); err != nil || state == Good {
-			return v, err
-		}
-	}
-	return nil, nil
 }
 
 // lastGood returns the version that a machine gets if it returns or comes later, or nil.
-func (b *Book) lastGood(ctx context.Context, r *Release) (*Version, error) {
-	return b.goodBefore(ctx, r, func(*Version) bool { return false })
-}
+func (r *Release) lastGood() *Version { return r.findGood(func(*Version) bool { return false }) }
 
 // previousGood returns the good version before this one that has another name, or nil.
-func (b *Book) previousGood(ctx context.Context, than *Version) (*Version, error) {
-	return b.goodBefore(ctx, than.release, func(v *Version) bool { return v.Number > than.Number || v.Version == than.Version })
+func (r *Release) previousGood(than *Version) *Version {
+	return r.findGood(func(v *Version) bool { return v.Number > than.Number || v.Version == than.Version })
 }
 
-// record writes a verdict if the plane has shown something new about a version.
-func (b *Book) record(ctx context.Context, v *Version) error {
-	j := v.judged
-	if j == nil || j.batch == nil || j.state == Unproven || j.vouchedBy != "" {
-		return nil
+// needsVerdict reports whether the plane has shown something about a version that no verdict records.
+func (r *Release) needsVerdict(v *Version) bool {
+	if v.batch == nil || v.state == Unproven || v.vouchedBy != "" {
+		return false
 	}
-	if v.verdict != nil && v.verdict.doc.State == j.state && b.trustOf(v.verdict.signer, v.Release) >= limited {
-		return nil
+	return v.verdict == nil || v.verdict.doc.State != v.state || r.trustOf(v.verdict.signer) < limited
+}
+
+// fateOf says what has become of a version that a command has sent, or returns "".
+func (r *Release) fateOf(mark wire.ReleaseMark) string {
+	good, v := r.lastGood(), r.version(mark.Number)
+	switch {
+	case r.latest() == nil:
+		return ""
+	case !r.exists():
+		return fmt.Sprintf("%s has removed %s in the meantime", r.rights.personOf(r.latest().signer), r.Name)
+	case v != nil && v == good:
+		return fmt.Sprintf("%s is good; machines that return or come later get it", mark)
+	case v != r.latest():
+		return fmt.Sprintf("%s of %s is later than %s, and takes its place", r.Mark(), r.rights.personOf(r.latest().signer), mark.Version)
+	case v.state == Unproven:
+		return fmt.Sprintf("%s is published, and not proved yet; fleet release ls shows its state", mark)
+	case good == nil:
+		return fmt.Sprintf("%s %s, and %s has no good version", mark, StateWords(v.state), r.Name)
+	case v.batch != nil && v.batch.Counts.Succeeded > 0:
+		return fmt.Sprintf("%s %s, but some machines have it; to return them to %s: fleet release back %s", mark, StateWords(v.state), good.Version, r.Name)
 	}
-	own, err := b.ownKey()
-	if err != nil || b.trustOf(own.Fingerprint, v.Release) != full && own.Fingerprint != v.signer {
-		return err
+	return fmt.Sprintf("%s %s; machines that return or come later get %s", mark, StateWords(v.state), good.Version)
+}
+
+// StateWords returns the words that follow a version in a sentence about its state.
+func StateWords(state string) string {
+	switch state {
+	case Failed:
+		return "has failed"
+	case Cancelled:
+		return "was cancelled"
+	case Unproven:
+		return "is not proved yet"
 	}
-	doc := verdictDoc{b.header(kindVerdict, v.Release, v.Number), j.state, j.batch.Round, b.now().UTC()}
-	if v.verdict != nil { // its signer's clock may be ahead
-		doc.At = later(doc.At, v.verdict.doc.At.Add(time.Millisecond))
-	}
-	if err := write(ctx, b, v.release, doc, fmt.Sprintf("that %s is %s", v.Mark(), j.state)); err != nil {
-		return err
-	}
-	v.verdict = &signedDoc[verdictDoc]{doc, own.Fingerprint}
-	return nil
+	return "is " + state
 }

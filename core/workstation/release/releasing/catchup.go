@@ -1,4 +1,4 @@
-package release
+package releasing
 
 import (
 	"context"
@@ -14,6 +14,7 @@ import (
 	"fleet.example/fleet/core/workstation/batch/ordering"
 	"fleet.example/fleet/core/workstation/operator"
 	"fleet.example/fleet/core/workstation/reach"
+	"fleet.example/fleet/core/workstation/release"
 	"fleet.example/fleet/core/workstation/team"
 	"fleet.example/fleet/core/workstation/view"
 )
@@ -54,7 +55,7 @@ func (o *CatchUp) Leave(ctx context.Context, c *command.Call, via reach.Reach) {
 	if o.Skip || len(o.machines) == 0 || ctx.Err() != nil {
 		return
 	}
-	steps, err := o.leave(ctx, c, via)
+	steps, err := o.sync(ctx, c, via)
 	if o.WithEach {
 		keepWithEach(steps)
 	}
@@ -62,13 +63,13 @@ func (o *CatchUp) Leave(ctx context.Context, c *command.Call, via reach.Reach) {
 	if err != nil {
 		command.PrintError(c.Stderr.Raw(), "fleet", fault.Of(err))
 	}
-	if err != nil || slices.ContainsFunc(steps, func(s Step) bool { return s.Error != nil }) {
+	if err != nil || slices.ContainsFunc(steps, func(s release.Step) bool { return s.Error != nil }) {
 		c.Notef("fleet: the machines may lack releases; to try again, run: fleet release sync")
 	}
 }
 
 // keepWithEach adds --with-each to the command that adds a missing entry. Without it, that command would leave no order.
-func keepWithEach(steps []Step) {
+func keepWithEach(steps []release.Step) {
 	for _, s := range steps {
 		for i, m := range s.Missed {
 			if m.Error.Code == batch.CodeNoEntry {
@@ -78,7 +79,7 @@ func keepWithEach(steps []Step) {
 	}
 }
 
-func (o *CatchUp) leave(ctx context.Context, c *command.Call, via reach.Reach) ([]Step, error) {
+func (o *CatchUp) sync(ctx context.Context, c *command.Call, via reach.Reach) ([]release.Step, error) {
 	p, err := operator.KnownPlane(c)
 	if err != nil || !p.Team().Chained() || team.SaveNow(ctx, c, p) != nil {
 		return nil, nil // team.Around tries again, and says why the team lacks the change
@@ -88,11 +89,11 @@ func (o *CatchUp) leave(ctx context.Context, c *command.Call, via reach.Reach) (
 		return nil, err
 	}
 	defer client.Close()
-	b, err := OpenIfAny(ctx, client)
+	b, err := release.OpenIfAny(ctx, client.Batches)
 	if b == nil {
 		return nil, err
 	}
-	return b.Sync(ctx, Sync{WithEach: o.WithEach, only: o.machines})
+	return b.Sync(ctx, release.Sync{WithEach: o.WithEach, Only: o.machines})
 }
 
 // Noting says how NoteSteps describes the steps.
@@ -102,7 +103,7 @@ type Noting struct {
 }
 
 // NoteSteps tells a person what a Sync has done. It prints nothing for no steps.
-func NoteSteps(c *command.Call, steps []Step, how Noting) {
+func NoteSteps(c *command.Call, steps []release.Step, how Noting) {
 	for _, s := range steps {
 		what := s.Release + "=" + s.Version
 		if s.Version == "" {
@@ -119,11 +120,11 @@ func NoteSteps(c *command.Call, steps []Step, how Noting) {
 		default:
 			c.Notef("left %s for %s, until %s (batch %s)", what, view.Names(s.Machines), s.ExpiresAt.Local().Format(time.DateTime), view.Clean(s.Batch))
 		}
-		missed := slices.DeleteFunc(slices.Clone(s.Missed), func(m Miss) bool { return m.Error.Code == batch.CodeWithheld && !how.Withheld })
+		missed := slices.DeleteFunc(slices.Clone(s.Missed), func(m release.Miss) bool { return m.Error.Code == batch.CodeWithheld && !how.Withheld })
 		for len(missed) > 0 {
 			why := missed[0].Error
 			var names []string
-			missed = slices.DeleteFunc(missed, func(m Miss) bool {
+			missed = slices.DeleteFunc(missed, func(m release.Miss) bool {
 				same := m.Error.Message == why.Message
 				if same {
 					names = append(names, m.Machine)

@@ -1,0 +1,125 @@
+package release
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strconv"
+	"time"
+
+	"fleet.example/fleet/core/depot"
+	"fleet.example/fleet/core/workstation/batch"
+	"fleet.example/fleet/core/workstation/operator"
+)
+
+// newVersion returns a version that the depot does not have yet.
+func (s *sender) newVersion(ctx context.Context, r *Release, name string, work *body) (*Version, error) {
+	own, err := s.shelf.ownKey(r)
+	if err != nil {
+		return nil, err
+	}
+	v := &Version{signer: own.Fingerprint, body: work}
+	v.header = s.shelf.header(kindVersion, r.Name, r.nextNumber(time.Now()))
+	v.Version, v.First = name, v.Number
+	if r.exists() {
+		v.First = r.first()
+	}
+	work.Work.Release = new(v.Mark())
+	v.Submitter, err = s.client.Person(ctx)
+	return v, err
+}
+
+// publish stores a new version and submits its batch. It stores nothing if no machine can get an order.
+func (s *sender) publish(ctx context.Context, r *Release, d *delivery) (Sent, error) {
+	v := d.version
+	request, err := s.newRequest(ctx, r, d)
+	if err != nil {
+		return Sent{}, err
+	}
+	job := &request.Jobs[0]
+	if err := s.checkOwnLimits(r, job); err != nil {
+		return Sent{}, err
+	}
+	plan, err := s.client.Prepare(ctx, request)
+	if err != nil {
+		return Sent{}, err
+	}
+	ready := 0
+	for _, e := range plan.Addressees {
+		if e.Err == nil {
+			ready++
+		}
+	}
+	if ready == 0 && !v.removes() {
+		s.client.Progress.Notef("fleet: %s is not published, because no machine can get it", v.Mark())
+		return s.sendPlan(ctx, v, request, plan)
+	}
+	v.Canary = min(v.body.Pacing.Canary, ready)
+	if err := s.storeParts(ctx, r, v, job); err != nil {
+		return Sent{}, fmt.Errorf("%w; nothing was published", err)
+	}
+	if err := s.storeDocument(ctx, r, v); err != nil { // only the answer may be lost
+		return Sent{}, fmt.Errorf("%w; no machine has an order, so repeat the command", err)
+	}
+	sent, err := s.sendPlan(ctx, v, request, plan)
+	if err != nil && !v.removes() {
+		s.client.Progress.Notef("fleet: the depot has %s, but its orders may be missing; to submit them, repeat the command", v.Mark())
+	}
+	return sent, err
+}
+
+// storeParts uploads the files and entries of a new version, and completes its document.
+func (s *sender) storeParts(ctx context.Context, r *Release, v *Version, job *batch.Job) error {
+	work := v.body
+	room, err := s.client.Room(ctx, later(job.Work.Until, time.Now().Add(max(job.Work.Life, batch.UsualExpiry))))
+	if err != nil {
+		return operator.DepotFault(err)
+	}
+	if v.Files == v.Number {
+		archive, done := batch.Archive(job.Files)
+		work.Files, err = depot.KeepFiles(ctx, s.shelf.store, room, filesPrefix(v.Release, v.Number), archive)
+		done()
+		if err != nil {
+			return operator.DepotFault(errors.Join(fmt.Errorf("cannot upload the files: %w", err), s.dropFiles(ctx, r, v)))
+		}
+		work.Work.FilesSHA256, job.Work.FilesSHA256 = work.Files.SHA256, work.Files.SHA256
+	}
+	if err := s.entriesOf(r, v).store(ctx); err != nil {
+		return err
+	}
+	if v.Digest, err = work.digest(v.Number); err != nil {
+		return err
+	}
+	v.Body, err = seal(s.shelf, *work)
+	return err
+}
+
+// storeDocument writes the document of a version that storeParts has completed.
+func (s *sender) storeDocument(ctx context.Context, r *Release, v *Version) error {
+	what := v.Mark().String()
+	if v.removes() {
+		what = "the removal of " + v.Release
+	}
+	if err := writeDocument(ctx, s.shelf, r, v.versionDoc, what); err != nil {
+		return err
+	}
+	r.versions = slices.Insert(r.versions, 0, v)
+	r.lost = lostVersion{}
+	rememberNumbers(s.client, r)
+	return nil
+}
+
+// dropFiles frees the part of an upload that has arrived.
+func (s *sender) dropFiles(ctx context.Context, r *Release, v *Version) error {
+	var pieces []object
+	for number := range len(v.body.Files.MACs) {
+		pieces = append(pieces, object{name: filesPrefix(v.Release, v.Number) + strconv.Itoa(number)})
+	}
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), depot.ReserveWithin)
+	defer cancel()
+	if s.shelf.remove(ctx, r, pieces) != nil {
+		return errors.New("a part of them stays in the depot for a day")
+	}
+	return nil
+}

@@ -1,0 +1,93 @@
+package release
+
+import (
+	"context"
+	"errors"
+	"time"
+
+	"fleet.example/fleet/core/protocol/standing"
+	"fleet.example/fleet/core/workstation/batch"
+)
+
+// repetition is what fleet does if a command line gives the latest version again.
+type repetition struct {
+	*delivery                // for the machines that lack the version; there may be none
+	addEntries batch.EachDir // or ""
+	// waiting has the machines with an open order in the version's batch. The command follows them too, or it would
+	// succeed before they have run.
+	waiting []*machine
+}
+
+// canRepeat reports whether a version keeps its number if it is given again. Without its batch, nothing can prove a
+// version, and machines may know the IDs of its orders.
+func (r *Release) canRepeat(v *Version) bool {
+	return v == r.latest() && (v.state == Good || v.batch != nil)
+}
+
+// planRepetition decides what a draft adds to the latest version, which has the same work and for which canRepeat is true.
+func (r *Release) planRepetition(draft Draft, work *body, machines []*machine, now time.Time) (repetition, error) {
+	v := *r.latest()
+	// A job cannot open the version. It has the same work, and uploads the same files for these orders alone.
+	isJob := errors.Is(v.unreadable, errNoTeamKey)
+	var err error
+	if isJob {
+		work.Work.Release, work.Work.Each = new(v.Mark()), v.EachName
+		v.body = work
+		err = r.checkEntries(&v)
+	} else {
+		err = r.checkNotHeld(&v)
+	}
+	if err != nil {
+		return repetition{}, err
+	}
+	var repeat repetition
+	lacking := keep(machines, func(m *machine) bool { return m.lacks(&v) })
+	if v.state == Good {
+		repeat.delivery = newCatchUp(&v, lacking, now)
+	} else {
+		repeat.delivery = newRound(&v, lacking, v.batch, now)
+	}
+	repeat.takeOptions(draft.Job)
+	if isJob {
+		repeat.files = draft.Job.Files
+		repeat.uploadsOwnFiles = true
+	} else {
+		repeat.addEntries = draft.Each
+	}
+	if len(lacking) == 0 || !repeat.catchesUp { // a command follows one batch
+		repeat.waiting = keep(machines, func(m *machine) bool { return standing.IsOpen(m.orderFor(&v)) && m.orderFor(&v).Batch == v.batchID() })
+	}
+	return repeat, nil
+}
+
+func (s *sender) sendRepetition(ctx context.Context, r *Release, repeat repetition) (Sent, error) {
+	v := repeat.version
+	entries := s.entriesOf(r, v)
+	if repeat.addEntries != "" {
+		if err := entries.add(ctx, repeat.addEntries); err != nil {
+			return Sent{}, err
+		}
+	}
+	waiting, err := s.withLinks(repeat.waiting)
+	if err != nil {
+		return Sent{}, err
+	}
+	request, err := s.newRequest(ctx, r, repeat.delivery)
+	if err != nil {
+		return Sent{}, err
+	}
+	if err := s.checkOwnLimits(r, &request.Jobs[0]); err != nil {
+		return Sent{}, err
+	}
+	sent := Sent{Version: v.Mark(), Batch: v.Submitter + ":" + v.batchID()}
+	if len(repeat.machines) == 0 {
+		err = entries.store(ctx)
+	} else {
+		sent, err = s.send(ctx, r, v, request)
+	}
+	for i, m := range waiting {
+		o := repeat.waiting[i].orderFor(v)
+		sent.Members = append(sent.Members, batch.Member{Machine: m, Order: *o, Earlier: o.StartedAt != nil})
+	}
+	return sent, err
+}

@@ -1,0 +1,84 @@
+package release
+
+import (
+	"context"
+	"strings"
+	"time"
+
+	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/workstation/batch"
+)
+
+// RetryOptions says what a retry repeats, and when.
+type RetryOptions struct {
+	New      bool // also order the selected machines that are not in the batch
+	WithEach bool
+	Window   *batch.Window
+}
+
+// Retry submits a further round of a batch of a release.
+func (b *Book) Retry(ctx context.Context, named *batch.Named, opts RetryOptions) (Sent, error) {
+	live := named.Batch()
+	r := b.Release(live.About.Release.Name)
+	repeats := map[string]bool{}
+	for _, o := range named.Orders() {
+		repeats[o.Machine] = named.Repeats(o)
+	}
+	d, err := r.planRetry(live, repeats, opts, time.Now())
+	if err != nil {
+		return Sent{}, err
+	}
+	if len(d.machines) == 0 {
+		return Sent{Version: *live.About.Release, Batch: live.ID}, nil
+	}
+	request, err := b.sender.newRequest(ctx, r, d)
+	if err != nil {
+		return Sent{}, err
+	}
+	return b.sender.send(ctx, r, d.version, request)
+}
+
+// planRetry decides which machines a retry orders. "repeats" says for each machine of the batch whether the person wants
+// its order repeated.
+func (r *Release) planRetry(live *wire.Batch, repeats map[string]bool, opts RetryOptions, now time.Time) (*delivery, error) {
+	mark := *live.About.Release
+	if mark.Removes() {
+		return nil, fault.Usagef("the batch removes the release %s", mark.Name).WithHint("to repeat that: fleet release sync --failed")
+	}
+	if err := r.CheckExists(); err != nil {
+		return nil, err
+	}
+	if err := r.checkComplete(); err != nil {
+		return nil, err
+	}
+	s, err := r.survey()
+	if err != nil {
+		return nil, err
+	}
+	v := r.version(mark.Number)
+	if v == nil || v != s.latest && v != s.good || !strings.HasPrefix(live.ID, v.batchID()) {
+		return nil, fault.New(fault.Refused, wire.OrderReplaced, "%s has replaced the version of this batch", s.latest.Mark()).WithHint("fleet release sync --failed %s", r.Name)
+	}
+	if err := r.checkKnown(v); err != nil {
+		return nil, err
+	}
+	if err := r.checkNotHeld(v); err != nil {
+		return nil, err
+	}
+	machines, err := v.body.Machines.choose(r.machines)
+	if err != nil {
+		return nil, err
+	}
+	machines = keep(machines, func(m *machine) bool {
+		repeat, inBatch := repeats[m.ID]
+		return (repeat || !inBatch && opts.New) && m.lacks(v)
+	})
+	d := newRound(v, machines, live, now)
+	if len(machines) == 0 {
+		return d, nil
+	}
+	d.withEach = opts.WithEach
+	d.expiryChosen = opts.Window.ExpiresSet
+	return d, opts.Window.Apply(&d.body.Work, now)
+}
