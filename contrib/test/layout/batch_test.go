@@ -11,17 +11,19 @@ import (
 
 // commandLinePackages are useless without a command.Call.
 var commandLinePackages = []string{"core/command", "core/workstation/ask", "core/workstation/batch/follow", "core/workstation/batch/ordering",
-	"core/workstation/env", "core/workstation/keyring", "core/workstation/reach"}
+	"core/workstation/env", "core/workstation/keyring", "core/workstation/reach", "core/workstation/release/releasing"}
 
-func TestBatchKnowsNoCommandLine(t *testing.T) {
+func TestDecisionsKnowNoCommandLine(t *testing.T) {
 	all := ours(t)
-	i := slices.IndexFunc(all, func(p pkg) bool { return p.ImportPath == module+"core/workstation/batch" })
-	if i < 0 {
-		t.Fatal("package batch is missing; was it renamed?")
-	}
-	for _, imp := range all[i].Imports {
-		if below(strings.TrimPrefix(imp, module), commandLinePackages...) {
-			t.Errorf("batch imports %s; take a value or a batch.Printer, and connect it in package ordering", imp)
+	for _, name := range []string{"batch", "release"} {
+		i := slices.IndexFunc(all, func(p pkg) bool { return p.ImportPath == module+"core/workstation/"+name })
+		if i < 0 {
+			t.Fatalf("package %s is missing; was it renamed?", name)
+		}
+		for _, imp := range all[i].Imports {
+			if below(strings.TrimPrefix(imp, module), commandLinePackages...) {
+				t.Errorf("%s imports %s; take a value or a printer instead", name, imp)
+			}
 		}
 	}
 }
