@@ -1,7 +1,6 @@
 package datadir
 
 import (
-	"cmp"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -78,8 +77,19 @@ func BecomeOwner(dir string) error {
 	if !ok || owner.Uid == 0 {
 		return nil
 	}
-	if err := cmp.Or(syscall.Setgroups(nil), syscall.Setgid(int(owner.Gid)), syscall.Setuid(int(owner.Uid))); err != nil {
+	if err := dropPrivileges(int(owner.Uid), int(owner.Gid)); err != nil {
 		return fmt.Errorf("cannot act as the owner of %s: %w", dir, err)
 	}
 	return nil
+}
+
+// dropPrivileges changes the user last, because only root can change the groups.
+func dropPrivileges(uid, gid int) error {
+	if err := syscall.Setgroups(nil); err != nil {
+		return err
+	}
+	if err := syscall.Setgid(gid); err != nil {
+		return err
+	}
+	return syscall.Setuid(uid)
 }

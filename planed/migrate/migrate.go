@@ -254,7 +254,10 @@ func (m *move) fetch(ctx context.Context, token string) error {
 	if err := cmp.Or(source.compare(ctx, file.Dump, &m.report), file.Close()); err != nil {
 		return err
 	}
-	return cmp.Or(os.Rename(tmp.Name(), m.path), durable.SyncDir(m.Dir))
+	if err := os.Rename(tmp.Name(), m.path); err != nil {
+		return err
+	}
+	return durable.SyncDir(m.Dir)
 }
 
 func (m *move) unfence(ctx context.Context) error {

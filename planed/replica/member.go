@@ -114,7 +114,10 @@ func (m *Member) reports(ctx context.Context) (all []admin.Replica, revisions ma
 	for _, record := range records {
 		var r admin.Replica
 		plain, err := m.Board.open(record)
-		if err = cmp.Or(err, json.Unmarshal(plain, &r)); err != nil {
+		if err != nil {
+			return nil, nil, err
+		}
+		if err := json.Unmarshal(plain, &r); err != nil {
 			return nil, nil, err
 		}
 		if r.State == admin.ReplicaServing && time.Since(r.ReportedAt.Time) > rotation.ReplicaLives {

@@ -1,7 +1,6 @@
 package restore
 
 import (
-	"cmp"
 	"context"
 	"os"
 	"path/filepath"
@@ -85,5 +84,8 @@ func keep(ctx context.Context, db *postgres.Database, path string) error {
 	if err := bolt.Build(ctx, tmp.Name(), "", db.Dump); err != nil {
 		return err
 	}
-	return cmp.Or(os.Rename(tmp.Name(), path), durable.SyncDir(filepath.Dir(path)))
+	if err := os.Rename(tmp.Name(), path); err != nil {
+		return err
+	}
+	return durable.SyncDir(filepath.Dir(path))
 }

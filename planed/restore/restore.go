@@ -23,7 +23,6 @@
 package restore
 
 import (
-	"cmp"
 	"context"
 	"crypto/sha256"
 	"encoding/hex"
@@ -256,7 +255,9 @@ func (o Options) replay(ctx context.Context, st target, r *Report) error {
 	var failed error
 	c := chain{head: r.Head, apply: func(e wire.AuditEntry) error {
 		r.Replayed.Entries++
-		failed = cmp.Or(ctx.Err(), p.apply(ctx, e))
+		if failed = ctx.Err(); failed == nil {
+			failed = p.apply(ctx, e)
+		}
 		return failed
 	}}
 	switch err := audit.Read(f, c.add); {
@@ -269,7 +270,10 @@ func (o Options) replay(ctx context.Context, st target, r *Report) error {
 		return refuse("it does not contain entry %d, the last entry in the backup", r.Head.Seq)
 	}
 	r.Replayed.Until, r.Replayed.At = c.head, c.at
-	return cmp.Or(ctx.Err(), p.name(ctx))
+	if err := ctx.Err(); err != nil {
+		return err
+	}
+	return p.name(ctx)
 }
 
 // place moves the restored copy into place. It keeps the previous store as FormerFile.

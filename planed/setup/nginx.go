@@ -1,7 +1,6 @@
 package setup
 
 import (
-	"cmp"
 	"context"
 	"fmt"
 	"strings"
@@ -106,7 +105,10 @@ func (s *server) startNginx(ctx context.Context) error {
 	}
 	local := "127.0.0.1:" + portOf(s.want.plane)
 	passes := func() error {
-		return cmp.Or(checkServer(ctx, local, s.want.plane, s.plane.CAPin), checkServer(ctx, local, s.want.depot, s.depotPin))
+		if err := checkServer(ctx, local, s.want.plane, s.plane.CAPin); err != nil {
+			return err
+		}
+		return checkServer(ctx, local, s.want.depot, s.depotPin)
 	}
 	if err := await(ctx, passes); err != nil {
 		return nginxUnit.failure(err)

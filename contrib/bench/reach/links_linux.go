@@ -1,7 +1,6 @@
 package main
 
 import (
-	"cmp"
 	"context"
 	"encoding/json"
 	"fmt"
@@ -89,7 +88,10 @@ func (c *crowd) addLinks(path string, count int) error {
 	if err != nil {
 		return err
 	}
-	if err := cmp.Or(os.WriteFile(path, text, 0o600), c.configure(blocks.String())); err != nil {
+	if err := os.WriteFile(path, text, 0o600); err != nil {
+		return err
+	}
+	if err := c.configure(blocks.String()); err != nil {
 		return err
 	}
 	<-time.After(settleTime)

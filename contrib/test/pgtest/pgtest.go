@@ -121,7 +121,10 @@ func create(opts Options, password string, start func(*Server) error) (s *Server
 	}
 	s.watcher = s.command(context.Background(), "/bin/sh", "-c", `read -r _; "$0/pg_ctl" stop -m immediate; rm -rf "$1"`, s.bin, s.dir)
 	s.lifeline, err = s.watcher.StdinPipe()
-	if err = cmp.Or(err, handOver(s.dir)); err == nil {
+	if err == nil {
+		err = handOver(s.dir)
+	}
+	if err == nil {
 		err = s.watcher.Start()
 	}
 	if err != nil {

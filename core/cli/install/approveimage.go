@@ -246,7 +246,10 @@ func (a *approval) admit(ctx context.Context, one choice) (string, error) {
 	if err := refuseKnown(p, answer.Machine); err != nil {
 		return "", err
 	}
-	err = cmp.Or(p.NoteFirstLabels(answer.Machine, one.newcomer.labels), p.KeepMachineKey(answer.Machine, one.Signing))
+	err = p.NoteFirstLabels(answer.Machine, one.newcomer.labels)
+	if err == nil {
+		err = p.KeepMachineKey(answer.Machine, one.Signing)
+	}
 	if err == nil { // without its labels, the machine must get no order
 		err = p.KeepAddress(answer.Machine, operator.Address{Name: one.name, Value: one.Address.String()})
 	}

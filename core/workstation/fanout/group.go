@@ -125,5 +125,8 @@ type Groups struct{ Out, Err Group }
 
 // Print writes each group to its stream.
 func (g *Groups) Print(stdout, stderr io.Writer) error {
-	return cmp.Or(g.Out.Print(stdout, ""), g.Err.Print(stderr, ", standard error"))
+	if err := g.Out.Print(stdout, ""); err != nil {
+		return err
+	}
+	return g.Err.Print(stderr, ", standard error")
 }

@@ -1,7 +1,6 @@
 package bolt
 
 import (
-	"cmp"
 	"context"
 	"encoding/binary"
 	"errors"
@@ -82,7 +81,10 @@ func (s *Store) Dump(ctx context.Context, f func(ledger.Item) error) error {
 					}
 					item.Value, item.Heard = ledger.EncodeMachine(r, 0), int64(wordAt(seen.Get(pageKey(int(slot/perPage))), int(slot%perPage)))
 				}
-				return cmp.Or(ctx.Err(), f(item))
+				if err := ctx.Err(); err != nil {
+					return err
+				}
+				return f(item)
 			})
 			if err != nil {
 				return err

@@ -39,7 +39,10 @@ func EncodeRequest(r enroll.Request) []byte {
 func DecodeRequest(key, value []byte) (*enroll.Waiting, error) {
 	var r enrollmentRecord
 	code, err := secret.ParseDigest(string(key))
-	if err := cmp.Or(err, json.Unmarshal(value, &r)); err != nil {
+	if err == nil {
+		err = json.Unmarshal(value, &r)
+	}
+	if err != nil {
 		return nil, fmt.Errorf("cannot read a request for approval: %s", err)
 	}
 	return &enroll.Waiting{Code: code, Heard: r.At, Request: enroll.Request{Installation: secret.Digest(r.Installation),

@@ -2,7 +2,6 @@ package ledger
 
 import (
 	"bytes"
-	"cmp"
 	"context"
 	"encoding/binary"
 	"encoding/json"
@@ -204,12 +203,17 @@ func VerifyOrders(ctx context.Context, t Reader, say func(string, ...any)) error
 		}
 		return nil
 	})
+	if err != nil {
+		return err
+	}
 	n := 0
-	err = cmp.Or(err, t.Scan(OpenOrders, Range{}, func(_, _ []byte) error { n++; return nil }))
-	if err == nil && n != open {
+	if err := t.Scan(OpenOrders, Range{}, func(_, _ []byte) error { n++; return nil }); err != nil {
+		return err
+	}
+	if n != open {
 		say("the queues list %d orders, but only %d of them have a record", n, open)
 	}
-	return cmp.Or(err, verifyBatches(ctx, t, say))
+	return verifyBatches(ctx, t, say)
 }
 
 // verifyBatches checks that the numbers in each batch agree with the terms of its orders. It does not compare them with

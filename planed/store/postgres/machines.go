@@ -84,7 +84,10 @@ func (t *tx) machines(where string, in ...any) (rows []*machine.Row, err error) 
 	out := args{&id, &record, &summary, &m.revision, &m.Orders.Waiting, &m.Orders.Claimed, &pulse, &heard, &uses[0], &uses[1], &uses[2]}
 	err = t.query(sql+` FROM machine m, LATERAL (SELECT pulse, heard FROM seen WHERE id = m.id LIMIT 1) s WHERE `+where, in, out, func() error {
 		r, _, err := ledger.DecodeMachine(string(id), record)
-		if err := cmp.Or(err, m.Unpack(summary, pulse)); err != nil {
+		if err != nil {
+			return err
+		}
+		if err := m.Unpack(summary, pulse); err != nil {
 			return err
 		}
 		m.Recall(r)
