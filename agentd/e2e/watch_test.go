@@ -13,6 +13,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"fleet.example/fleet/contrib/test/tier"
 	"fleet.example/fleet/core/client/agentclient"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/protocol/wire"
@@ -142,6 +143,7 @@ func TestWatchEndsWhenAgentExits(t *testing.T) {
 // Either all events arrive, or an overflow is reported and the client gets the whole
 // directory again.
 func TestHundredThousandConcurrentChanges(t *testing.T) { // R35
+	tier.Slow(t)
 	m, _, _ := installed(t)
 	m.start()
 	const n = 100_000
@@ -166,7 +168,7 @@ func changeBurst(t testing.TB, m *machine, n int) (came, overflows int, took tim
 	made := make(chan error, 1)
 	var began time.Time
 	known := map[wire.Bytes]bool{}
-	ctx, cancel := context.WithTimeout(t.Context(), 2*time.Minute)
+	ctx, cancel := context.WithTimeout(t.Context(), hangAfter)
 	defer cancel()
 	err = m.client().Watch(ctx, agentclient.Watching{Path: dir, Initial: true}, func(ev wire.WatchEvent) error {
 		switch ev.Event {

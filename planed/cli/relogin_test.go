@@ -6,9 +6,11 @@ import (
 	"testing"
 
 	"fleet.example/fleet/contrib/test/pgtest"
+	"fleet.example/fleet/contrib/test/tier"
 )
 
 func TestSIGHUPReadsDatabasePassword(t *testing.T) {
+	tier.Slow(t)
 	t.Parallel()
 	db := pgtest.NewServer(t, pgtest.Options{})
 	p := newPlane(t)
