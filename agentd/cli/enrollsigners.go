@@ -26,11 +26,12 @@ func (e *enrolling) readSigners(admitted bool) ([]wire.Signer, error) {
 	if file == "" {
 		return nil, nil
 	}
-	b, err := artifact.ReadFile(file, maxKeyFile)
+	b, err := artifact.ReadFile(file, signerfile.MaxTeamText)
 	if err != nil {
 		return nil, fmt.Errorf("cannot read the signers: %w", err)
 	}
-	keys, warnings, err := signerfile.Read(b)
+	withoutChain, _ := signerfile.CutChain(b)
+	keys, warnings, err := signerfile.Read(withoutChain)
 	if err != nil {
 		return nil, fault.Usagef("--%s: %s: %s", flag, file, err)
 	}

@@ -41,6 +41,7 @@ func signersCommand() *command.Command {
 			{Name: "rm", Args: "FINGERPRINT…", Summary: "remove keys", Min: 1, Max: -1, Flags: command.Flags{numberFlag(&remove.number)}, Run: inDirs(remove.run)},
 			signersSyncCommand(),
 			{Name: "show", Summary: "print the team's signed lists, for fleet team merge", Hidden: true, Run: inDirs(showChain)},
+			{Name: "pin", Summary: "print the pin of the team's list in force, for fleet team sync", Hidden: true, Run: inDirs(printPin)},
 			{Name: "report", Summary: "make the agent report the keys to the plane now", Hidden: true, Run: inDirs(reportSigners)},
 		}}
 }

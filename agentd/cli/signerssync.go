@@ -42,7 +42,7 @@ func (opts *signersSyncOptions) run(ctx context.Context, c *command.Call) error 
 	if err != nil {
 		return err
 	}
-	text, err := io.ReadAll(io.LimitReader(c.Input(), signerfile.MaxSize+1))
+	text, err := io.ReadAll(io.LimitReader(c.Input(), signerfile.MaxTeamText+1))
 	if err != nil {
 		return fmt.Errorf("cannot read the list: %w", err)
 	}
@@ -97,10 +97,18 @@ func showChain(_ context.Context, c *command.Call, d place.Dirs) error {
 	if held == nil {
 		return fault.New(fault.NotFound, wire.CodeNotFound, "this machine has no chain of a team's lists")
 	}
-	for line := range strings.Lines(string(held.Update("").Format())) {
+	for line := range strings.Lines(string(held.ForNewParty().Format())) {
 		if _, err := c.Stdout.Println(strings.TrimSpace(line)); err != nil {
 			return err
 		}
 	}
 	return nil
+}
+
+// printPin prints nothing if the machine has no chain.
+func printPin(_ context.Context, c *command.Call, d place.Dirs) (err error) {
+	if held := signers.Chain(d.Data); held != nil {
+		_, err = c.Stdout.Println(string(held.Head.Digest))
+	}
+	return err
 }

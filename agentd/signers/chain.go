@@ -36,16 +36,52 @@ func chainStoredAfter(data string, number Number) bool {
 	return err == nil && Number(info.ModTime().UnixMilli()) > number
 }
 
-// storeChain deletes the file if "held" is nil.
-func storeChain(data string, held *teamlist.Held) (err error) {
+// stagedLists returns the lists that steps have brought, or nil.
+func stagedLists(data string) *teamlist.Staged {
+	text, _ := durable.ReadPrivate(filepath.Join(data, place.TeamStagedFile), teamlist.MaxUpdate) // the steps can be repeated
+	return teamlist.LoadStaged(text)
+}
+
+// storeStaged does nothing if "staged" is nil.
+func storeStaged(data string, staged *teamlist.Staged) error {
+	if staged == nil {
+		return nil
+	}
+	if err := durable.WriteFile(filepath.Join(data, place.TeamStagedFile), staged.Format(), 0o600); err != nil {
+		return fmt.Errorf("cannot store the team's lists: %w", err)
+	}
+	return nil
+}
+
+// stage verifies and stores the lists of a step. A step that does not continue the machine's lists changes nothing, and
+// the order after the last step is then refused.
+func stage(ctx context.Context, data string, step teamlist.Update) error {
+	unlock, err := lockTeam(ctx, data)
+	if err != nil {
+		return err
+	}
+	defer unlock()
+	held := Chain(data)
+	if held == nil {
+		return nil
+	}
+	staged, _ := held.Stage(step, stagedLists(data))
+	return storeStaged(data, staged)
+}
+
+// storeChain deletes the file if "held" is nil. A new list ends the staged ones.
+func storeChain(data string, before, held *teamlist.Held) (err error) {
 	file := filepath.Join(data, place.TeamChainFile)
 	if held != nil {
-		err = durable.WriteFile(file, held.Update("").Format(), 0o600)
+		err = durable.WriteFile(file, held.ForNewParty().Format(), 0o600)
 	} else if err = os.Remove(file); errors.Is(err, fs.ErrNotExist) {
 		return nil
 	}
 	if err != nil {
 		return fmt.Errorf("cannot store the team's lists: %w", err)
+	}
+	if before != nil && held != nil && before.Head.Digest != held.Head.Digest {
+		os.Remove(filepath.Join(data, place.TeamStagedFile)) // a file that stays grants nothing
 	}
 	return nil
 }
@@ -64,6 +100,9 @@ type Delivery struct {
 //
 // Unlike a sync, it leaves alone the keys whose rights the update does not change.
 func Follow(ctx context.Context, data string, d Delivery) (changed bool, err error) {
+	if d.StepTo != "" {
+		return false, stage(ctx, data, d.Update)
+	}
 	if _, got, err := d.judge(data); got == nil {
 		return false, err // most orders bring nothing new, and must not wait for a sync
 	}
@@ -92,7 +131,7 @@ func Follow(ctx context.Context, data string, d Delivery) (changed bool, err err
 		return true, err
 	}
 	logins.Keys = slices.DeleteFunc(slices.Clone(logins.Keys), func(key wire.Signer) bool { return !hasFull(have, key.Fingerprint) })
-	return true, errors.Join(d.Logins(logins), unrecorded, storeChain(data, got.Held))
+	return true, errors.Join(d.Logins(logins), unrecorded, storeChain(data, before, got.Held))
 }
 
 // judge returns what the machine holds, and what it would hold. The latter is nil if the delivery changes nothing.
@@ -101,7 +140,7 @@ func (d Delivery) judge(data string) (before *teamlist.Held, got *teamlist.Recei
 	var next *teamlist.Held
 	switch before = Chain(data); {
 	case before != nil:
-		next, err = before.Apply(d.Update)
+		next, err = before.Apply(d.Update, stagedLists(data))
 	case len(records) > 0 && d.ByFullSigner():
 		next, _ = teamlist.Begin(d.Update) // without its first list, the chain may be another team's
 	}
@@ -111,7 +150,7 @@ func (d Delivery) judge(data string) (before *teamlist.Held, got *teamlist.Recei
 	if next == nil {
 		return nil, nil, nil
 	}
-	list := next.Flat("")
+	list := next.Flat(next.Update(next.Head.Digest))
 	last, inTeam := records[list.Team]
 	if before == nil {
 		// An order never brings a machine into a team. It only follows the team's upgrade, or repairs a lost file.
@@ -137,9 +176,9 @@ func followsAdmins(have []wire.Signer, before, next *teamlist.Held) bool {
 	if before == nil || hasFull(have, next.Head.Signer) {
 		return true
 	}
-	return !slices.ContainsFunc(next.Lists(), func(s *teamlist.Signed) bool {
-		was, known := teamlist.FindKey(before.Keys, s.Signer)
-		return !before.Has(s.Digest) && known && was.Kind() == wire.SignerFull && !hasFull(have, s.Signer)
+	return !slices.ContainsFunc(next.SignersSince(before), func(signer string) bool {
+		was, known := teamlist.FindKey(before.Keys, signer)
+		return known && was.Kind() == wire.SignerFull && !hasFull(have, signer)
 	})
 }
 

@@ -65,6 +65,7 @@ func (c checkout) head() *teamlist.Signed { return c.lists[len(c.lists)-1] }
 
 func (c checkout) edit(by person, change func(*teamlist.Roster)) checkout {
 	list := c.head().List
+	list.Previous = nil
 	list.Roster = list.Roster.Clone()
 	change(&list.Roster)
 	c.lists = append(slices.Clone(c.lists), must(teamlist.SignList(list, by, c.head())))
@@ -97,7 +98,10 @@ func (c checkout) held() *teamlist.Held {
 	return must(teamlist.Begin(u))
 }
 
-func (c checkout) list() signerfile.TeamList { return c.held().Flat("") }
+func (c checkout) list() signerfile.TeamList {
+	held := c.held()
+	return held.Flat(held.ForNewParty())
+}
 
 // newChainMachine returns a machine that has only the keys of the checkout.
 func newChainMachine(t *testing.T, c checkout) *teamMachine {

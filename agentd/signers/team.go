@@ -52,7 +52,7 @@ func changeOf(before *teamlist.Held, got teamlist.Received) Change {
 }
 
 // UnderList runs change() if the machine accepts a list that a full signer has sent (R46, R49). "number" is that
-// of the order, or Now.
+// of the order, or Now. For a step, it only stores the lists.
 //
 // A later list can arrive while the order waits, because each order brings its lists at once. The change then gets the list that
 // the machine holds. An earlier list is refused only if its sender could have known the later one.
@@ -64,17 +64,20 @@ func UnderList(ctx context.Context, data string, sent signerfile.TeamList, numbe
 	defer unlock()
 	before := Chain(data)
 	last := readRecords(data)[sent.Team]
-	got, err := teamlist.Receive(before, last, sent)
+	got, err := teamlist.Receive(before, stagedLists(data), last, sent)
 	if errors.Is(err, signerfile.ErrOlderList) && before != nil && chainStoredAfter(data, number) {
-		held := before.Flat("")
+		held := before.Flat(before.Update(before.Head.Digest))
 		held.AuthorizedKeys = sent.AuthorizedKeys
-		got, err = teamlist.Receive(before, last, held)
+		got, err = teamlist.Receive(before, nil, last, held)
 	}
 	if err != nil {
 		return fmt.Errorf("the machine refuses the list, because %w", err)
 	}
+	if got.IsStep {
+		return storeStaged(data, got.Staged)
+	}
 	unrecorded := record(data, got.List) // the keys change even without the record
-	return errors.Join(change(changeOf(before, got)), unrecorded, storeChain(data, got.Held))
+	return errors.Join(change(changeOf(before, got)), unrecorded, storeChain(data, before, got.Held))
 }
 
 // lockTeam keeps apart two orders that arrive together.

@@ -70,7 +70,7 @@ func (b BuiltIn) SendTeam(ctx context.Context, list []byte, sign func(message []
 
 // TeamChain returns the text of the teamlist.Update that the depot holds of a team. Nothing has verified it.
 func (b BuiltIn) TeamChain(ctx context.Context, team string, sign func(message []byte) ([]byte, error)) ([]byte, error) {
-	return b.signedForTeam(ctx, request{method: http.MethodPost, path: PathTeam + "/" + team + "/chain", limit: 1 << 20}, nil, sign)
+	return b.signedForTeam(ctx, request{method: http.MethodPost, path: PathTeam + "/" + team + "/chain", limit: 16 << 20}, nil, sign)
 }
 
 func (b BuiltIn) signedForTeam(ctx context.Context, r request, list []byte, sign func(message []byte) ([]byte, error)) ([]byte, error) {
@@ -105,6 +105,8 @@ type TeamState struct {
 	List string `json:"list,omitempty"` // the digest of the list in force, if the depot holds a chain
 	// InSigners has the fingerprints of the team's former keys that are in the depot's file of signers.
 	InSigners []string `json:"in_signers,omitempty"`
+	// TakesSteps is false for an older depot, which needs all lists in one text.
+	TakesSteps bool `json:"takes_steps,omitempty"`
 }
 
 // TeamState asks the depot about the team with this ID.
@@ -119,7 +121,7 @@ func (b BuiltIn) TeamState(ctx context.Context, team string) (state TeamState, e
 	return state, err
 }
 
-const sendTeamWithin = 30 * time.Second
+const sendTeamWithin = 2 * time.Minute // a step of the lists has about 2 MiB
 
 type builtInRoom struct {
 	client *Client

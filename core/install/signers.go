@@ -2,6 +2,7 @@ package install
 
 import (
 	"context"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -71,10 +72,21 @@ func (op *installer) joinTeam(ctx context.Context, list signerfile.TeamList) (no
 	// agentd records the list, and writes authorized_keys. An older agent lacks the command.
 	res, err := op.inst.Remote.Script(ctx, withSecret(hostshell.Script{Args: []string{op.inst.Dirs.Data, op.version},
 		Body: `exec "$1/versions/$2/agentd" signers sync --data "$1"`}, list.Format()))
-	if err == nil && res.Exit != 0 && res.Exit != fault.Usage {
-		note = strings.TrimPrefix(note+"; "+fault.Of(steps.AgentdError(res)).Msg, "; ")
+	if err != nil || res.Exit == 0 || res.Exit == fault.Usage {
+		return note, err
 	}
-	return note, err
+	failure := fault.Of(steps.AgentdError(res))
+	if res.Exit == fault.Refused && op.hasRecorded(ctx, list) { // only a former key in authorized_keys is left
+		return strings.TrimPrefix(note+"; warning: "+failure.Msg, "; "), nil
+	}
+	return "", fmt.Errorf("cannot give the machine the team's list: %w", failure)
+}
+
+// hasRecorded reports whether the machine has accepted the list.
+func (op *installer) hasRecorded(ctx context.Context, list signerfile.TeamList) bool {
+	text, _ := op.readSigners(ctx, place.TeamListFile) // a file that cannot be read has no record
+	var records map[string]signerfile.TeamRecord
+	return json.Unmarshal(text, &records) == nil && records[list.Team].Number == list.Number
 }
 
 // addFirstSigner gives the person's key all rights on a machine without a full signer, unless somebody has narrowed it.

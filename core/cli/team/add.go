@@ -118,6 +118,15 @@ func (opts *addOptions) changeList(ctx context.Context, c *command.Call, p *oper
 	if err != nil || reflect.DeepEqual(list, *was) {
 		return "The list already says that.", err
 	}
+	if chain := editor.Accepted.Chain; chain != nil {
+		warning, err := team.CheckSize(chain.Given.SizeWith(list.Roster), &was.Roster, &list.Roster)
+		if err != nil {
+			return "", err
+		}
+		if warning != "" {
+			c.Notef("fleet: warning: %s", warning)
+		}
+	}
 	next = "Commit the directory, and give the machines the new list: fleet team sync"
 	if was.Member(opts.Name) == nil && slices.ContainsFunc(was.Former, func(f teamlist.Former) bool { return f.Name == opts.Name }) {
 		next += "\nIf the plane has locked " + opts.Name + ", run: fleet person unlock " + opts.Name

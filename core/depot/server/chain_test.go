@@ -50,7 +50,7 @@ func TestDepotVerifiesChain(t *testing.T) { // R49
 	flat := func(head *teamlist.Signed, additions ...teamlist.File) signerfile.TeamList {
 		held, err := teamlist.Begin(teamlist.Update{First: first.Digest, Head: head.Digest, Lists: []teamlist.File{first.File, head.File}, Additions: additions})
 		must(t, err)
-		return held.Flat("")
+		return held.Flat(held.ForNewParty())
 	}
 	send := func(by ssh.Signer, list signerfile.TeamList) error {
 		return f.SendTeam(t.Context(), list.Format(), func(text []byte) ([]byte, error) { return artifact.Sign(text, by, wire.NamespaceDepotTeam) })
@@ -85,5 +85,45 @@ func TestDepotVerifiesChain(t *testing.T) { // R49
 	}
 	if state, err := f.TeamState(t.Context(), list.Team); err != nil || state.List != string(second.Digest) || !slices.Equal(state.InSigners, []string{lost}) {
 		t.Errorf("the depot says %+v: %v", state, err)
+	}
+}
+
+func TestDepotTakesLongChainInSteps(t *testing.T) { // R49
+	f := newFixture(t)
+	member := newSigner(t)
+	teamKey, err := age.GenerateX25519Identity()
+	must(t, err)
+	list := teamlist.List{Team: rand.Text(), Number: 1, Key: teamKey.Recipient().String()}
+	list.Members = []teamlist.Member{{Name: "dana", Admin: true, Keys: []string{signerfile.Of(f.signer.PublicKey()).Key}}}
+	head, err := teamlist.SignList(list, memberKey{f.signer})
+	must(t, err)
+	all := teamlist.Update{First: head.Digest, Head: head.Digest, Lists: []teamlist.File{head.File}}
+	send := func(held *teamlist.Held, u teamlist.Update) {
+		sign := func(text []byte) ([]byte, error) { return artifact.Sign(text, f.signer, wire.NamespaceDepotTeam) }
+		must(t, f.SendTeam(t.Context(), held.Flat(u).Format(), sign))
+	}
+	start, err := teamlist.Begin(all)
+	must(t, err)
+	send(start, all)
+	longLine := signerfile.Of(member.PublicKey()).Key + " " + strings.Repeat("x", 100<<10)
+	list.Members = append(list.Members, teamlist.Member{Name: "mo", Keys: []string{longLine}})
+	for range 20 {
+		head, err = teamlist.SignList(list, memberKey{f.signer}, head)
+		must(t, err)
+		all.Head = head.Digest
+		all.Lists = append(all.Lists, head.File)
+	}
+	end, err := teamlist.Begin(all)
+	must(t, err)
+	route := end.Route(start.Head.Digest)
+	for i, u := range route {
+		send(end, u)
+		_, err := f.Reserve(t.Context(), need(member, wire.NamespaceRoom, time.Hour, depot.MaxObject))
+		if isLast := i == len(route)-1; (err == nil) != isLast {
+			t.Errorf("after text %d of %d, the new member gets: %v", i+1, len(route), err)
+		}
+	}
+	if state, err := f.TeamState(t.Context(), list.Team); err != nil || state.List != string(head.Digest) || len(route) < 3 {
+		t.Errorf("after %d texts, the depot says %+v: %v", len(route), state, err)
 	}
 }

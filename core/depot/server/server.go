@@ -38,6 +38,7 @@ type Config struct {
 type Server struct {
 	signers  string // the path of the file
 	teams    string // the path of teamsDir
+	staged   string // the path of stagedDir
 	invited  string // the path of invitedDir
 	log      *slog.Logger
 	now      func() time.Time
@@ -53,7 +54,8 @@ type Server struct {
 
 // Open locks the depot's directory, and creates what is missing in it.
 func Open(c Config) (*Server, error) {
-	s := &Server{signers: c.Signers, teams: filepath.Join(c.Data, teamsDir), invited: filepath.Join(c.Data, invitedDir), log: c.Log, now: c.Now}
+	s := &Server{signers: c.Signers, teams: filepath.Join(c.Data, teamsDir), staged: filepath.Join(c.Data, stagedDir),
+		invited: filepath.Join(c.Data, invitedDir), log: c.Log, now: c.Now}
 	_, err := s.knownKeys()
 	if err != nil {
 		return nil, err

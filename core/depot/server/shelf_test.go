@@ -73,7 +73,7 @@ func (f *fixture) sendNewTeam(admin, job ssh.Signer) string {
 	must(t, err)
 	held, err := teamlist.Begin(teamlist.Update{First: first.Digest, Head: first.Digest, Lists: []teamlist.File{first.File}})
 	must(t, err)
-	must(t, f.SendTeam(t.Context(), held.Flat("").Format(), func(text []byte) ([]byte, error) { return artifact.Sign(text, f.signer, wire.NamespaceDepotTeam) }))
+	must(t, f.SendTeam(t.Context(), held.Flat(held.ForNewParty()).Format(), func(text []byte) ([]byte, error) { return artifact.Sign(text, f.signer, wire.NamespaceDepotTeam) }))
 	return string(first.Digest)
 }
 

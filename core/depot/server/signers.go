@@ -21,8 +21,11 @@ import (
 )
 
 const (
-	teamsDir = "teams" // has the latest list of each team, under the team's ID
-	maxTeams = 16
+	teamsDir  = "teams"        // has the latest list of each team, under the team's ID
+	stagedDir = "teams-staged" // has the lists that steps have brought, under the team's ID
+	maxTeams  = 16
+	// maxSigned limits a request before its signature is checked. It has room for a step with the keys of a large team.
+	maxSigned = 8 << 20
 )
 
 // teamLists returns the lists that teams have sent.
@@ -37,7 +40,7 @@ func (s *Server) teamLists() ([]signerfile.TeamList, error) {
 			continue // it is being written
 		}
 		file := filepath.Join(s.teams, e.Name())
-		text, err := artifact.ReadFile(file, signerfile.MaxSize)
+		text, err := artifact.ReadFile(file, signerfile.MaxTeamText)
 		if err != nil {
 			return nil, err
 		}
@@ -133,7 +136,7 @@ func verify(keys []wire.Signer, namespace string, signed depot.SignedRequest) (s
 var errSignature = refusal{http.StatusBadRequest, "the signature is not valid for this depot"}
 
 func readSigned(r *http.Request) (signed depot.SignedRequest, err error) {
-	if json.NewDecoder(io.LimitReader(r.Body, 2*signerfile.MaxSize)).Decode(&signed) != nil {
+	if json.NewDecoder(io.LimitReader(r.Body, maxSigned)).Decode(&signed) != nil {
 		return signed, errNotValid
 	}
 	return signed, nil
@@ -202,12 +205,17 @@ func (s *Server) putTeam(_ http.ResponseWriter, r *http.Request) error {
 	if err := s.maySend(signer, list.Team, lists); err != nil {
 		return err
 	}
-	if list, err = s.receive(signer, list, lists); err != nil {
+	got, err := s.receive(signer, list, lists)
+	if err != nil {
 		return err
 	}
+	if got.IsStep {
+		return s.storeStaged(list.Team, got.Staged)
+	}
+	list = got.List
 	text := list.Format()
-	if len(text) > signerfile.MaxSize { // teamLists could not read it
-		return refusal{http.StatusRequestEntityTooLarge, "the team has too many lists"}
+	if len(text) > signerfile.MaxTeamText { // teamLists could not read it
+		return refusal{http.StatusRequestEntityTooLarge, "the team's list is too large"}
 	}
 	if err := os.MkdirAll(s.teams, 0o700); err != nil {
 		return err
@@ -215,34 +223,47 @@ func (s *Server) putTeam(_ http.ResponseWriter, r *http.Request) error {
 	if err := durable.WriteFile(filepath.Join(s.teams, list.Team), text, 0o600); err != nil {
 		return err
 	}
+	os.Remove(filepath.Join(s.staged, list.Team)) // a file that stays grants nothing
 	s.log.Info("stored a team's list", "team", list.Team, "number", list.Number, "signer", signer)
 	return errors.Join(durable.SyncDir(filepath.Dir(s.teams)), s.endInvited(list.Former))
 }
 
-// receive returns the list to store. Only a key in the file of signers can take a team over.
-func (s *Server) receive(signer string, sent signerfile.TeamList, lists []signerfile.TeamList) (signerfile.TeamList, error) {
+// storeStaged does nothing if "staged" is nil.
+func (s *Server) storeStaged(team string, staged *teamlist.Staged) error {
+	if staged == nil {
+		return nil
+	}
+	if err := os.MkdirAll(s.staged, 0o700); err != nil {
+		return err
+	}
+	return durable.WriteFile(filepath.Join(s.staged, team), staged.Format(), 0o600)
+}
+
+// receive judges a list. Only a key in the file of signers can take a team over.
+func (s *Server) receive(signer string, sent signerfile.TeamList, lists []signerfile.TeamList) (got teamlist.Received, err error) {
 	var stored signerfile.TeamList
 	if i := slices.IndexFunc(lists, func(l signerfile.TeamList) bool { return l.Team == sent.Team }); i >= 0 {
 		stored = lists[i]
 	} else if len(lists) >= maxTeams {
-		return sent, refusal{http.StatusInsufficientStorage, "it has too many teams"}
+		return got, refusal{http.StatusInsufficientStorage, "it has too many teams"}
 	}
 	own, err := s.ownKeys(lists)
 	if err != nil {
-		return sent, err
+		return got, err
 	}
 	_, isOwn := signerfile.Find(signerfile.OfKind(own, wire.SignerFull), signer)
 	sent.TakeOver = sent.TakeOver && isOwn
-	held, _ := teamlist.Load(stored.Chain) // a damaged chain counts as none, as on a machine
-	got, err := teamlist.Receive(held, stored.Record(), sent)
+	held, _ := teamlist.Load(stored.Chain)                                                 // a damaged chain counts as none, as on a machine
+	staged, _ := artifact.ReadFile(filepath.Join(s.staged, sent.Team), teamlist.MaxUpdate) // the steps can be repeated
+	got, err = teamlist.Receive(held, teamlist.LoadStaged(staged), stored.Record(), sent)
 	switch {
 	case errors.Is(err, signerfile.ErrOlderList):
-		return sent, refusal{http.StatusConflict, signerfile.ErrOlderList.Error()}
+		return got, refusal{http.StatusConflict, signerfile.ErrOlderList.Error()}
 	case err != nil:
-		return sent, refusal{http.StatusConflict, "it refuses the list, because " + err.Error()}
+		return got, refusal{http.StatusConflict, "it refuses the list, because " + err.Error()}
 	}
 	got.List.TakeOver = false
-	return got.List, nil
+	return got, nil
 }
 
 // getList answers with the depot.TeamState of a team.
@@ -255,7 +276,7 @@ func (s *Server) getList(w http.ResponseWriter, r *http.Request) error {
 	if err != nil {
 		return err
 	}
-	var state depot.TeamState
+	state := depot.TeamState{TakesSteps: true}
 	for _, list := range lists {
 		if list.Team != r.PathValue("id") {
 			continue

@@ -87,8 +87,27 @@ func (l TeamList) Format() []byte {
 	return slices.Concat(text, Format(l.Keys), l.Chain)
 }
 
+// MaxTeamText is the maximum size of a team's list with its chain, in bytes. Older programs read only MaxSize.
+const MaxTeamText = 16 << 20
+
+// CutChain returns a text without the lines of TeamList.Chain, and these lines.
+func CutChain(text []byte) (rest, chain []byte) {
+	for line := range bytes.Lines(textfile.Decode(text)) {
+		if trimmed := bytes.TrimSpace(line); bytes.HasPrefix(trimmed, []byte(ChainLine)) {
+			chain = fmt.Appendf(chain, "%s\n", trimmed)
+		} else {
+			rest = append(rest, line...)
+		}
+	}
+	return rest, chain
+}
+
 // ParseTeam reads a team's list. It refuses a list without a full signer.
 func ParseTeam(text []byte) (l TeamList, err error) {
+	if len(text) > MaxTeamText {
+		return l, fmt.Errorf("the team's list is too large (limit %d bytes)", MaxTeamText)
+	}
+	text, l.Chain = CutChain(text)
 	if l.Keys, _, err = Read(text); err != nil {
 		return l, err
 	}
@@ -107,9 +126,6 @@ func ParseTeam(text []byte) (l TeamList, err error) {
 		line = strings.TrimSpace(line)
 		l.AuthorizedKeys = l.AuthorizedKeys || line == loginsLine
 		l.TakeOver = l.TakeOver || line == takeOverLine
-		if strings.HasPrefix(line, ChainLine) {
-			l.Chain = fmt.Appendf(l.Chain, "%s\n", line)
-		}
 		if fingerprint, returned := strings.CutPrefix(line, returnedLine); returned {
 			l.Returned = append(l.Returned, fingerprint)
 		}

@@ -64,7 +64,7 @@ func (m *model) deliver(i int, u teamlist.Update) {
 
 // syncMachine does what agentd signers sync does.
 func (m *model) syncMachine(i int, held *teamlist.Held) error {
-	return signers.UnderList(m.t.Context(), m.machines[i], held.Flat(""), signers.Now, func(change signers.Change) error {
+	return signers.UnderList(m.t.Context(), m.machines[i], held.Flat(held.ForNewParty()), signers.Now, func(change signers.Change) error {
 		_, _, err := signers.Sync(m.machines[i], change.TeamList, false, signers.Now)
 		return err
 	})

@@ -68,11 +68,10 @@ var ErrEnded = errors.New("its signer or its key was removed")
 
 // additions judges files under one list (invariant 3).
 type additions struct {
-	first *Signed
-	head  *Signed
-	lists map[Digest]*Signed // the head and the lists before it
-	keys  []Key
-	added []Added
+	first   *Signed
+	history History // of the list in force
+	keys    []Key
+	added   []Added
 }
 
 // take applies the files that count, and returns an error or nil for each file. It goes through the keys that count,
@@ -121,23 +120,18 @@ func (a *additions) take(files []File) []error {
 
 // wasRemoved reports whether a list after the one with this number has removed the key, even if the key has returned.
 func (a *additions) wasRemoved(fingerprint string, after int64) bool {
-	for _, s := range a.lists {
-		if s.Number > after && s.IsFormer(fingerprint) {
-			return true
-		}
-	}
-	return false
+	return a.history.Removed[fingerprint] > after
 }
 
 func (a *additions) apply(added Added, signer Key) error {
 	if err := added.check(); err != nil {
 		return err
 	}
-	under := a.lists[added.List]
+	under, inForce := a.history.Lists[added.List]
 	switch {
 	case added.Signer != signer.Fingerprint:
 		return errors.New("it names another signer")
-	case under == nil:
+	case !inForce:
 		return errors.New("it was signed under a list that is not in force")
 	case a.wasRemoved(signer.Fingerprint, under.Number):
 		return ErrEnded
@@ -146,7 +140,7 @@ func (a *additions) apply(added Added, signer Key) error {
 		return nil
 	}
 	key, _ := ParseKey(added.Key) // check has parsed it
-	if _, known := FindKey(a.keys, key.Fingerprint); known || a.head.IsFormer(key.Fingerprint) {
+	if _, known := FindKey(a.keys, key.Fingerprint); known || a.wasRemoved(key.Fingerprint, 0) {
 		return ErrEnded // the list decides about this key now
 	}
 	count := 0

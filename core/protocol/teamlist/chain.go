@@ -8,14 +8,12 @@ import (
 	"slices"
 )
 
-// MaxLists is how many lists a team can have.
-const MaxLists = 4096
-
-// Chain is the verified lists of one team, with all their forks. Every list's previous lists are in it.
+// Chain is the verified lists of one team, with all their forks. Every list's previous lists are in it, or in its history.
 type Chain struct {
-	first  *Signed
-	lists  map[Digest]*Signed
-	admins map[string]bool // of any list
+	first   *Signed
+	lists   map[Digest]*Signed
+	admins  map[string]bool // of any list
+	history History         // empty unless the chain is that of a Held; it does not change
 }
 
 // NewChain begins a chain with a team's first list. The caller must have a reason to trust the file.
@@ -41,6 +39,13 @@ func (c *Chain) put(s *Signed) {
 	}
 }
 
+// extended returns a copy of the chain with the valid lists among the files.
+func (c *Chain) extended(files []File) *Chain {
+	copied := &Chain{first: c.first, lists: maps.Clone(c.lists), admins: maps.Clone(c.admins), history: c.history}
+	copied.Add(files) // a list that is not valid shows as a gap
+	return copied
+}
+
 // First returns the list whose digest is the team's identity.
 func (c *Chain) First() *Signed { return c.first }
 
@@ -54,8 +59,10 @@ func (c *Chain) Add(files []File) []error {
 	failures := make([]error, len(files))
 	signers := map[int]string{} // of the files that wait for another one
 	opened := map[int]*Signed{}
+	digests := make([]Digest, len(files))
 	for i, f := range files {
-		if c.lists[f.Digest()] != nil {
+		digests[i] = f.Digest()
+		if c.lists[digests[i]] != nil {
 			continue
 		}
 		var signer string
@@ -66,7 +73,8 @@ func (c *Chain) Add(files []File) []error {
 	for before := -1; before != len(c.lists); {
 		before = len(c.lists)
 		for _, i := range slices.Sorted(maps.Keys(signers)) {
-			if !c.admins[signers[i]] {
+			_, known := c.history.Lists[digests[i]]
+			if !known && !c.admins[signers[i]] {
 				failures[i] = fmt.Errorf("its signer %s may not sign it", signers[i])
 				continue
 			}
@@ -84,10 +92,14 @@ func (c *Chain) Add(files []File) []error {
 	return failures
 }
 
-// link adds a list if it follows lists of the chain (invariant 1).
+// link adds a list if it follows lists of the chain (invariant 1), or if the history has its digest.
 func (c *Chain) link(s *Signed) error {
 	if s.First != c.first.Digest || s.Team != c.first.Team || len(s.Previous) == 0 {
 		return ErrOtherTeam
+	}
+	if _, known := c.history.Lists[s.Digest]; known {
+		c.put(s)
+		return nil
 	}
 	highest := int64(0)
 	for _, d := range s.Previous {
@@ -100,11 +112,8 @@ func (c *Chain) link(s *Signed) error {
 		}
 		highest = max(highest, previous.Number)
 	}
-	switch {
-	case s.Number != highest+1:
+	if s.Number != highest+1 {
 		return fmt.Errorf("it has the number %d, but follows list %d", s.Number, highest)
-	case len(c.lists) >= MaxLists:
-		return fmt.Errorf("the team has too many lists (limit %d)", MaxLists)
 	}
 	c.put(s)
 	return nil
@@ -143,6 +152,23 @@ func (c *Chain) Between(known, head Digest) []*Signed {
 		delete(lists, d)
 	}
 	return inOrder(lists)
+}
+
+// withBases returns the files of lists that are in order, after those of the other lists that they follow, except for
+// "known". A party may have only the digest of the list at which a fork begins.
+func (c *Chain) withBases(lists []*Signed, known Digest) (files []File) {
+	has := map[Digest]bool{known: true}
+	for _, s := range lists {
+		for _, d := range s.Previous {
+			if base := c.lists[d]; base != nil && !has[d] {
+				files = append(files, base.File)
+				has[d] = true
+			}
+		}
+		files = append(files, s.File)
+		has[s.Digest] = true
+	}
+	return files
 }
 
 // Heads returns the lists that no other list follows. Several of them are the sides of a fork.

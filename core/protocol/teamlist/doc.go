@@ -10,6 +10,11 @@
 //     added it, except that it signs no list. Removing or narrowing a key therefore does the same to all that it added, also
 //     where nobody else has heard of them.
 //  4. No text is parsed before its signature or its digest has shown where it comes from.
+//  5. A party needs only the text of its list, the first list, and the History. A new party starts from these, the pin, if
+//     all lists do not fit into one text. It has no other source for the pin than for a first list.
+//  6. A party that is far behind gets the lists in steps of a bounded size. It verifies each step, and keeps the result
+//     apart. No list of a step is in force before an update names the last one, so withholding a step grants nothing.
+//  7. No limit refuses a list that only removes or narrows.
 //
 // The chain cannot show that it has no later list. A party that has not heard of a removal believes the removed
 // administrator, and can end up on her side of a fork. Merge joins the sides, if somebody is an administrator of both.

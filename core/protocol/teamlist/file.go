@@ -86,15 +86,29 @@ func Sign(text []byte, key SigningKey) (File, error) {
 // document is a text of this package.
 type document interface{ List | Addition }
 
-func signJSON[T document](value T, key SigningKey) (File, error) {
-	var text bytes.Buffer
+// maxText leaves room in a file for the signature of the largest RSA key.
+const maxText = MaxFile - 8<<10
+
+// textOf returns the text to sign. It is indented, unless it would then be too large.
+func textOf[T document](value T) ([]byte, error) {
+	var text, indented bytes.Buffer
 	encoder := json.NewEncoder(&text)
 	encoder.SetEscapeHTML(false) // people read the commands of limited keys in a diff
-	encoder.SetIndent("", " ")
 	if err := encoder.Encode(value); err != nil {
 		return nil, err
 	}
-	f, err := Sign(text.Bytes(), key)
+	if err := json.Indent(&indented, text.Bytes(), "", " "); err != nil || indented.Len() > maxText {
+		return text.Bytes(), err
+	}
+	return indented.Bytes(), nil
+}
+
+func signJSON[T document](value T, key SigningKey) (File, error) {
+	text, err := textOf(value)
+	if err != nil {
+		return nil, err
+	}
+	f, err := Sign(text, key)
 	if len(f) > MaxFile {
 		return nil, errTooLarge
 	}

@@ -10,22 +10,24 @@ import (
 )
 
 // Held is the list that is in force for one party, with the lists before it and the additions that count. It does not
-// change. A party stores it as the text of Update(""), and opens it again with Begin.
+// change. A party stores it as the text of ForNewParty, and opens it again with Load.
 type Held struct {
 	Head  *Signed
 	Keys  []Key // those of the list, and then the added ones
 	Added []Added
-	chain *Chain // it ends with Head
+	chain *Chain // it ends with Head; its history has all lists, also those whose text it lacks
 }
 
 // Hold returns what is in force under one list of the chain, and an error or nil for each of the additions.
 func (c *Chain) Hold(head *Signed, files []File) (*Held, []error) {
-	a := additions{first: c.first, head: head, lists: c.upTo(head.Digest), keys: head.Keys()}
-	failures := a.take(files)
-	own := &Chain{first: c.first, lists: map[Digest]*Signed{}, admins: map[string]bool{}}
-	for _, s := range a.lists {
+	lists := c.upTo(head.Digest)
+	lists[c.first.Digest] = c.first
+	own := &Chain{first: c.first, lists: map[Digest]*Signed{}, admins: map[string]bool{}, history: c.history.with(lists)}
+	for _, s := range lists {
 		own.put(s)
 	}
+	a := additions{first: c.first, history: own.history, keys: head.Keys()}
+	failures := a.take(files)
 	return &Held{Head: head, Keys: a.keys, Added: a.added, chain: own}, failures
 }
 
@@ -36,9 +38,22 @@ var (
 	ErrGap       = errors.New("a list that leads to it is missing or not valid")
 )
 
-// Begin returns what a party holds after its first update, which must have all lists. The caller must have a reason to
-// trust the update.
+// Begin returns what a party holds after its first update, which must have all lists or their history. The caller must
+// have a reason to trust the update.
 func Begin(u Update) (*Held, error) {
+	c, err := chainOf(u)
+	if err != nil {
+		return nil, err
+	}
+	head := c.List(u.Head)
+	if head == nil {
+		return nil, ErrGap
+	}
+	return c.holdKeys(head, u.Additions), nil
+}
+
+// chainOf returns the lists of an update that the caller trusts.
+func chainOf(u Update) (*Chain, error) {
 	i := slices.IndexFunc(u.Lists, func(f File) bool { return f.Digest() == u.First })
 	if i < 0 {
 		return nil, ErrGap
@@ -47,40 +62,78 @@ func Begin(u Update) (*Held, error) {
 	if err != nil {
 		return nil, err
 	}
-	first, _ := c.Hold(c.first, nil)
-	return first.Apply(u)
+	c.history = u.History
+	c.Add(u.Lists) // a list that is not valid shows as a gap
+	return c, nil
+}
+
+// holdKeys is Hold for a party that has no use for the keys of computers.
+func (c *Chain) holdKeys(head *Signed, files []File) *Held {
+	h, _ := c.Hold(head, files)
+	h.Added = slices.DeleteFunc(h.Added, func(a Added) bool { return a.Kind != KindKey })
+	return h
 }
 
 // Apply returns what the party holds after an update from anybody (invariant 2). An update that ends with an earlier list
 // is no error: only its additions count. Has(u.Head) and Head tell the two apart. Additions that do not count are dropped.
-func (h *Held) Apply(u Update) (*Held, error) {
+// "staged" has the lists that steps have brought, and can be nil.
+func (h *Held) Apply(u Update, staged *Staged) (*Held, error) {
 	if u.First != h.Head.Identity() {
 		return nil, ErrOtherTeam
 	}
-	c := &Chain{first: h.chain.first, lists: maps.Clone(h.chain.lists), admins: maps.Clone(h.chain.admins)}
-	c.Add(u.Lists) // a list that is not valid shows as a gap
-	head := c.List(u.Head)
+	additions := slices.Concat(h.keyFiles(), u.Additions)
+	if h.Has(u.Head) {
+		return h.chain.holdKeys(h.Head, additions), nil
+	}
+	c, err := h.chain.advance(h.Head, u.Head, u.Lists)
+	if errors.Is(err, ErrGap) && staged.follows(h) {
+		if further, stagedErr := staged.chain.advance(staged.reached, u.Head, u.Lists); stagedErr == nil {
+			c, err = further, nil
+		}
+	}
+	if _, isAncestor := u.History.Lists[h.Head.Digest]; errors.Is(err, ErrGap) && len(u.History.Lists) > 0 && !isAncestor {
+		return nil, ErrFork // the history proves nothing, so it only chooses the refusal
+	}
+	if err != nil {
+		return nil, err
+	}
+	return c.holdKeys(c.List(u.Head), additions), nil
+}
+
+// advance returns the chain with further lists, if the list "to" then is "from" or follows it.
+func (c *Chain) advance(from *Signed, to Digest, files []File) (*Chain, error) {
+	c = c.extended(files)
 	switch {
-	case head == nil:
+	case c.List(to) == nil:
 		return nil, ErrGap
-	case h.Has(u.Head):
-		head = h.Head
-	case !c.Follows(u.Head, h.Head.Digest):
+	case !c.Follows(to, from.Digest):
 		return nil, ErrFork
 	}
-	next, _ := c.Hold(head, slices.Concat(h.keyFiles(), u.Additions))
-	next.Added = slices.DeleteFunc(next.Added, func(a Added) bool { return a.Kind != KindKey })
-	return next, nil
+	return c, nil
 }
 
 // Has reports whether a list is the one in force, or one before it.
-func (h *Held) Has(d Digest) bool { return h.chain.List(d) != nil }
+func (h *Held) Has(d Digest) bool {
+	_, known := h.chain.history.Lists[d]
+	return known
+}
 
-// List returns the list in force or one before it, or nil.
+// List returns the list in force or one before it, or nil. Only a computer has the text of each list.
 func (h *Held) List(d Digest) *Signed { return h.chain.List(d) }
 
-// Lists returns the lists up to the one in force, each after those that it follows.
+// Lists returns the lists up to the one in force whose text the party has, each after those that it follows.
 func (h *Held) Lists() []*Signed { return h.chain.All() }
+
+// SignersSince returns the fingerprints of the keys that have signed the lists that "before" lacks.
+func (h *Held) SignersSince(before *Held) []string {
+	signers := map[string]bool{}
+	for d, past := range h.chain.history.Lists {
+		if !before.Has(d) {
+			signers[past.Signer] = true
+		}
+	}
+	return slices.Sorted(maps.Keys(signers))
+}
 
 func (h *Held) keyFiles() (files []File) {
 	for _, a := range h.Added {
@@ -93,11 +146,44 @@ func (h *Held) keyFiles() (files []File) {
 
 // Update returns what a party lacks that holds the list "known". For "" and for an unknown list, that is everything.
 func (h *Held) Update(known Digest) Update {
-	u := Update{First: h.Head.Identity(), Head: h.Head.Digest, Additions: h.keyFiles()}
-	for _, s := range h.chain.Between(known, h.Head.Digest) {
+	if !h.Has(known) && len(h.chain.lists) < len(h.chain.history.Lists) {
+		return h.Pinned(MaxUpdate)
+	}
+	lists := h.chain.withBases(h.chain.Between(known, h.Head.Digest), known)
+	return Update{First: h.Head.Identity(), Head: h.Head.Digest, Lists: lists, Additions: h.keyFiles()}
+}
+
+// Pinned returns the update from which a party starts at the list in force (invariant 5). It has the history, the first
+// list, the list in force, and as many of the lists before that one as fit into "room" bytes.
+func (h *Held) Pinned(room int) Update {
+	lists := h.Lists()
+	start := len(lists) - 1
+	for ; start > 0 && lists[start-1].File.sizeInUpdate() <= room; start-- {
+		room -= lists[start-1].File.sizeInUpdate()
+	}
+	u := Update{First: h.Head.Identity(), Head: h.Head.Digest, History: h.chain.history, Additions: h.keyFiles()}
+	u.Lists = []File{h.chain.first.File}
+	for _, s := range lists[max(start, 1):] {
 		u.Lists = append(u.Lists, s.File)
 	}
 	return u
+}
+
+// recentLists is how many bytes of earlier lists a party keeps of a long chain. fleet team merge can fetch these.
+const recentLists = 256 << 10
+
+// FitsOneText reports whether all lists fit into a text that every program reads.
+func (h *Held) FitsOneText() bool {
+	const flagLines = 64 // bytes
+	return h.Update("").Size()+len(h.flat().Format())+flagLines <= signerfile.MaxSize
+}
+
+// ForNewParty returns the update for a party that may hold no list: all lists if they fit into one text, or else the pin.
+func (h *Held) ForNewParty() Update {
+	if h.FitsOneText() {
+		return h.Update("")
+	}
+	return h.Pinned(recentLists)
 }
 
 // Signers returns the keys that count, with their rights.
@@ -109,9 +195,15 @@ func (h *Held) Signers() []wire.Signer {
 	return signers
 }
 
-// Flat returns the list for programs that know no chain, with the update for those that do.
-func (h *Held) Flat(known Digest) signerfile.TeamList {
-	list := signerfile.TeamList{Team: h.Head.Team, Number: h.Head.Number, Returned: h.Head.Returned, Keys: h.Signers(), Chain: h.Update(known).Format()}
+// Flat returns the list for programs that know no chain, with an update for those that do.
+func (h *Held) Flat(u Update) signerfile.TeamList {
+	list := h.flat()
+	list.Chain = u.Format()
+	return list
+}
+
+func (h *Held) flat() signerfile.TeamList {
+	list := signerfile.TeamList{Team: h.Head.Team, Number: h.Head.Number, Returned: h.Head.Returned, Keys: h.Signers()}
 	for _, f := range h.Head.Former {
 		list.Former = append(list.Former, f.Fingerprint)
 	}

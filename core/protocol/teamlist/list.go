@@ -259,6 +259,7 @@ func SignList(list List, key SigningKey, previous ...*Signed) (*Signed, error) {
 	if err := list.check(); err != nil {
 		return nil, err
 	}
+	list.forgetOldestRemovals(previous)
 	f, err := signJSON(list, key)
 	if err != nil {
 		return nil, err

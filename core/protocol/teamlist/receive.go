@@ -14,11 +14,14 @@ var ErrUnchained = errors.New("it has no chain, unlike the list in force")
 type Received struct {
 	Held *Held               // nil for a list without a chain
 	List signerfile.TeamList // it is derived from Held, if there is one
+	// IsStep means that nothing changes, except that the party stores Staged unless that is nil.
+	IsStep bool
+	Staged *Staged
 }
 
-// Receive judges a list that a full signer has sent. "held" is nil if the party holds no chain. "last" is the party's
-// record for the list's team.
-func Receive(held *Held, last signerfile.TeamRecord, sent signerfile.TeamList) (Received, error) {
+// Receive judges a list that a full signer has sent. "held" is nil if the party holds no chain, and "staged" if it has had
+// no step. "last" is the party's record for the list's team.
+func Receive(held *Held, staged *Staged, last signerfile.TeamRecord, sent signerfile.TeamList) (Received, error) {
 	if sent.Chain == nil {
 		if held != nil && !sent.TakeOver {
 			return Received{}, ErrUnchained
@@ -29,14 +32,22 @@ func Receive(held *Held, last signerfile.TeamRecord, sent signerfile.TeamList) (
 	if err != nil {
 		return Received{}, err
 	}
+	if u.StepTo != "" {
+		if held == nil {
+			return Received{}, ErrGap
+		}
+		staged, err = held.Stage(u, staged)
+		return Received{IsStep: true, Staged: staged}, err
+	}
 	var next *Held
 	if held == nil {
 		next, err = Begin(u)
 	} else {
-		next, err = held.Apply(u)
+		next, err = held.Apply(u, staged)
 		last.Former = nil // the chain shows what a list follows
 	}
-	if sent.TakeOver && IsForeign(err) {
+	isPinned := len(u.History.Lists) > 0
+	if sent.TakeOver && (IsForeign(err) || isPinned && errors.Is(err, ErrGap)) {
 		next, err = Begin(u)
 		last = signerfile.TeamRecord{}
 	}
@@ -46,11 +57,11 @@ func Receive(held *Held, last signerfile.TeamRecord, sent signerfile.TeamList) (
 	case next.Head.Team != sent.Team:
 		return Received{}, errUpdate
 	case next.Head.Digest != u.Head:
-		return Received{}, fmt.Errorf("%w: it has list %d, and this is list %d", signerfile.ErrOlderList, next.Head.Number, next.List(u.Head).Number)
+		return Received{}, fmt.Errorf("%w: it has list %d, and this is list %d", signerfile.ErrOlderList, next.Head.Number, next.chain.history.Lists[u.Head].Number)
 	}
-	list := next.Flat("")
+	list := next.Flat(next.ForNewParty())
 	list.AuthorizedKeys = sent.AuthorizedKeys
-	return Received{next, list}, list.CheckFollows(last)
+	return Received{Held: next, List: list}, list.CheckFollows(last)
 }
 
 // IsForeign reports whether signerfile.TeamList.TakeOver overrides a refusal.
@@ -58,9 +69,9 @@ func IsForeign(err error) bool {
 	return errors.Is(err, ErrOtherTeam) || errors.Is(err, ErrFork) || errors.Is(err, ErrUnchained)
 }
 
-// Load opens the lists in a text that a party has stored.
+// Load opens the lists in a text that a party has stored. The text can be longer than an update.
 func Load(text []byte) (*Held, error) {
-	u, err := ParseUpdate(text)
+	u, err := parseLines(text)
 	if err != nil {
 		return nil, err
 	}

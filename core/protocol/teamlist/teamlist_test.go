@@ -56,13 +56,13 @@ func next(h *Held, by person, edit func(*Roster)) *Held {
 	roster := h.Head.Clone()
 	edit(&roster)
 	s := must(SignList(List{Key: h.Head.Key, Roster: roster}, by, h.Head))
-	return must(h.Apply(Update{First: s.First, Head: s.Digest, Lists: []File{s.File}}))
+	return must(h.Apply(Update{First: s.First, Head: s.Digest, Lists: []File{s.File}}, nil))
 }
 
 func withKey(h *Held, by, key person) *Held {
 	u := h.Update(h.Head.Digest)
 	u.Additions = []File{must(SignAddition(KindKey, key.line(), h.Head.Digest, by))}
-	return must(h.Apply(u))
+	return must(h.Apply(u, nil))
 }
 
 func remove(p person) func(*Roster) {
@@ -75,7 +75,7 @@ func remove(p person) func(*Roster) {
 func TestPartyAcceptsOnlyDescendant(t *testing.T) { // R46
 	start := newHeld()
 	held := next(start, dana, remove(ada))
-	later := next(held, dana, remove(mo))
+	afterwards := next(held, dana, remove(mo))
 	forged := List{Kind: kindList, Team: held.Head.Team, Number: 3, First: start.Head.Digest, Key: held.Head.Key, Roster: start.Head.Roster, Signer: ada.fingerprint()}
 	fork := next(start, ada, remove(dana))
 	byHer := func(previous ...Digest) Update {
@@ -88,15 +88,15 @@ func TestPartyAcceptsOnlyDescendant(t *testing.T) { // R46
 		head   *Held
 		err    error
 	}{
-		"a later list":                     {later.Update(held.Head.Digest), later, nil},
+		"a later list":                     {afterwards.Update(held.Head.Digest), afterwards, nil},
 		"an earlier list":                  {start.Update(""), held, nil},
 		"a fork":                           {fork.Update(""), nil, ErrFork},
-		"a list after a missing one":       {next(later, dana, func(*Roster) {}).Update(later.Head.Digest), nil, ErrGap},
+		"a list after a missing one":       {next(afterwards, dana, func(*Roster) {}).Update(afterwards.Head.Digest), nil, ErrGap},
 		"another team":                     {newHeld().Update(""), nil, ErrOtherTeam},
 		"a list by a former administrator": {byHer(held.Head.Digest), nil, ErrGap},
 		"a join by one side":               {byHer(fork.Head.Digest, held.Head.Digest), nil, ErrGap},
 	} {
-		got, err := held.Apply(must(ParseUpdate(test.update.Format())))
+		got, err := held.Apply(must(ParseUpdate(test.update.Format())), nil)
 		if !errors.Is(err, test.err) || err == nil && got.Head.Digest != test.head.Head.Digest {
 			t.Errorf("%s: %v", name, err)
 		}
@@ -110,7 +110,7 @@ func TestAddedKeysFollowKeyThatAddedThem(t *testing.T) { // R46
 		t.Fatalf("the added key is %+v", key)
 	}
 	limited := next(admin, dana, func(r *Roster) { r.Member("ada").Keys = []string{`command="uptime" ` + ada.line()} })
-	if key, _ := FindKey(must(machine.Apply(limited.Update(""))).Keys, tablet.fingerprint()); !key.Confined() {
+	if key, _ := FindKey(must(machine.Apply(limited.Update(""), nil)).Keys, tablet.fingerprint()); !key.Confined() {
 		t.Errorf("after a narrowing, the added key is %+v", key)
 	}
 	removed := next(admin, dana, remove(ada))
@@ -118,7 +118,7 @@ func TestAddedKeysFollowKeyThatAddedThem(t *testing.T) { // R46
 	for _, h := range []*Held{removed, returned} {
 		replayed := h.Update("")
 		replayed.Additions = machine.Update("").Additions
-		if keys := must(machine.Apply(replayed)).Keys; len(keys) != len(h.Keys) {
+		if keys := must(machine.Apply(replayed, nil)).Keys; len(keys) != len(h.Keys) {
 			t.Errorf("under list %d, the machine has %+v", h.Head.Number, keys)
 		}
 	}
@@ -127,13 +127,18 @@ func TestAddedKeysFollowKeyThatAddedThem(t *testing.T) { // R46
 func FuzzApply(f *testing.F) {
 	held := newHeld()
 	f.Add(withKey(next(held, dana, remove(ada)), mo, laptop).Update("").Format())
+	f.Add(next(held, dana, remove(ada)).Pinned(0).Format())
+	f.Add(next(held, dana, remove(ada)).Steps(held.Head.Digest, 0)[0].Format())
 	f.Add([]byte("# chain list AAAA\n"))
 	f.Fuzz(func(t *testing.T, text []byte) {
 		u, err := ParseUpdate(text)
 		if err != nil {
 			return
 		}
-		if got, err := held.Apply(u); err == nil && !got.Has(held.Head.Digest) {
+		if staged, _ := held.Stage(u, nil); staged != nil && !LoadStaged(staged.Format()).follows(held) {
+			t.Error("the staged lists do not continue the party's")
+		}
+		if got, err := held.Apply(u, nil); err == nil && !got.Has(held.Head.Digest) {
 			t.Error("the party has left its list")
 		}
 	})

@@ -12,7 +12,8 @@ import (
 const (
 	// MaxUpdate is the maximum size of the text of an update, in bytes.
 	MaxUpdate = 16 << 20
-	// maxAdditions limits the signatures that a stranger's update costs.
+	// maxLists and maxAdditions limit the signatures that a stranger's update costs.
+	maxLists     = 4096
 	maxAdditions = 4096
 )
 
@@ -22,11 +23,37 @@ type Update struct {
 	Head      Digest
 	Lists     []File // it can leave out those that the party has
 	Additions []File
+	// History stands for the lists that a pinned update leaves out. Only a party that trusts the sender believes it.
+	History History
+	// StepTo makes the update a step, and names the list up to which it leads. Head is the goal of all steps, so a program
+	// that knows no steps finds a gap, and grants nothing.
+	StepTo Digest
+}
+
+// Size returns about the length of the result of Format, and never less.
+func (u Update) Size() int {
+	const firstLines = 300 // bytes
+	return firstLines + len(u.History.format()) + sizeOf(u.Lists) + sizeOf(u.Additions)
+}
+
+func sizeOf(files []File) (size int) {
+	for _, f := range files {
+		size += f.sizeInUpdate()
+	}
+	return size
+}
+
+func (f File) sizeInUpdate() int {
+	return len(signerfile.ChainLine+"added \n") + base64.StdEncoding.EncodedLen(len(f))
 }
 
 // Format returns the update as lines that are comments in a list of signers.
 func (u Update) Format() []byte {
 	text := fmt.Appendf(nil, "%sfirst %s\n%[1]shead %[3]s\n", signerfile.ChainLine, u.First, u.Head)
+	if u.StepTo != "" {
+		text = fmt.Appendf(text, "%sstep %s\n", signerfile.ChainLine, u.StepTo)
+	}
+	text = append(text, u.History.format()...)
 	for _, f := range u.Lists {
 		text = fmt.Appendf(text, "%slist %s\n", signerfile.ChainLine, base64.StdEncoding.EncodeToString(f))
 	}
@@ -42,10 +69,19 @@ var ErrNoUpdate = errors.New("it has no chain of a team's lists")
 var errUpdate = errors.New("the chain of the team's lists is malformed or too large")
 
 // ParseUpdate reads the lines that Format has written, and skips all others.
-func ParseUpdate(text []byte) (u Update, err error) {
+func ParseUpdate(text []byte) (Update, error) {
 	if len(text) > MaxUpdate {
-		return u, errUpdate
+		return Update{}, errUpdate
 	}
+	u, err := parseLines(text)
+	if len(u.Lists) > maxLists || len(u.Additions) > maxAdditions {
+		return Update{}, errUpdate
+	}
+	return u, err
+}
+
+// parseLines is ParseUpdate without its limits.
+func parseLines(text []byte) (u Update, err error) {
 	found := false
 	for line := range bytes.Lines(text) {
 		rest, isChain := bytes.CutPrefix(bytes.TrimSpace(line), []byte(signerfile.ChainLine))
@@ -61,7 +97,7 @@ func ParseUpdate(text []byte) (u Update, err error) {
 	switch {
 	case !found:
 		return Update{}, ErrNoUpdate
-	case !u.First.Valid() || !u.Head.Valid() || len(u.Lists) > MaxLists || len(u.Additions) > maxAdditions:
+	case !u.First.Valid() || !u.Head.Valid():
 		return Update{}, errUpdate
 	}
 	return u, nil
@@ -74,6 +110,12 @@ func (u *Update) set(word string, value []byte) (err error) {
 		u.First = Digest(value)
 	case "head":
 		u.Head = Digest(value)
+	case "step":
+		u.StepTo = Digest(value)
+	case "signed":
+		err = u.History.parseSigned(string(value))
+	case "removed":
+		err = u.History.parseRemoved(string(value))
 	case "list":
 		f, err = base64.StdEncoding.AppendDecode(nil, value)
 		u.Lists = append(u.Lists, f)

@@ -14,8 +14,8 @@ import (
 	"fleet.example/fleet/core/system/filelock"
 )
 
-// maxFile limits the size of a state file, in bytes.
-const maxFile = 64 << 20
+// maxFile limits the size of a state file, in bytes. The largest one has all lists of a team.
+const maxFile = 256 << 20
 
 // ReadJSON reads a private JSON file into v. A missing file is not an error and leaves v
 // unchanged. Unknown fields are an error: a newer version of fleet wrote them, and UpdateJSON

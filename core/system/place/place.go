@@ -70,6 +70,7 @@ const (
 	LimitedSignersFile = "limited-signers" // the keys that can sign only what their limits allow
 	TeamListFile       = "team-list"       // the number of the team's list that the signers follow
 	TeamChainFile      = "team-chain"      // the signed lists of the team, and the keys that its members have added
+	TeamStagedFile     = "team-staged"     // later lists of the team, which are not in force yet
 	RemovedSignersFile = "removed-signers" // when keys were removed, so that an older order cannot add them again
 	LogRequestFile     = "log-request"     // the last log request that agentd answered
 	OrdersFile         = "orders"          // the journal of orders, which also contains the private key that decrypts them

@@ -1,6 +1,7 @@
 package batch
 
 import (
+	"cmp"
 	"context"
 	"slices"
 
@@ -16,6 +17,9 @@ const (
 	fewLists = 16 << 10
 	// envelopeRoom is the number of bytes that a sealed order needs beside its text, its signature and the lists.
 	envelopeRoom = 2 << 10
+	// maxListsOfUpdate is the size in bytes above which an order that updates the agent names no list. An agent that
+	// knows no steps would refuse it, and could then never learn them.
+	maxListsOfUpdate = wire.MaxSealedOrder - 64<<10
 )
 
 // addLists gives each entry its update. A report can only shorten it: the update always names the list in force, so a
@@ -27,13 +31,17 @@ func (p *Plan) addLists(ctx context.Context, entries []*Addressee) error {
 	}
 	updates := map[teamlist.Digest]*teamlist.Update{"": new(held.Update(""))}
 	var reports map[string]wire.MachineSigners
-	if len(updates[""].Format()) > fewLists {
+	if updates[""].Size() > fewLists {
 		ids := make([]string, len(entries))
 		for i, e := range entries {
 			ids[i] = e.ID
 		}
 		reports, _ = p.by.Client.Signers(ctx, ids) // without a report, the order brings all lists
 	}
+	if updates[""].Size() > wire.MaxSealedOrder {
+		updates[""] = new(held.Pinned(wire.MaxSealedOrder)) // with the history, a machine can tell a fork from a gap
+	}
+	updatesAgent := p.request.About != nil && p.request.About.Kind == wire.KindUpdate
 	for _, e := range entries {
 		var known teamlist.Digest
 		if report := reports[e.ID].Team; report != nil && held.Has(teamlist.Digest(report.List)) {
@@ -42,28 +50,37 @@ func (p *Plan) addLists(ctx context.Context, entries []*Addressee) error {
 		if updates[known] == nil {
 			updates[known] = new(held.Update(known))
 		}
-		e.lists = updates[known]
+		e.lists = cmp.Or(e.job.Lists, updates[known])
+		if updatesAgent && e.lists.Size() > maxListsOfUpdate {
+			e.lists = nil
+		}
 	}
 	return nil
 }
 
 // withLists returns the signature with the update before it. If the order has no room for all lists, it leaves out the
-// earliest ones.
+// earliest ones, and then the history and the additions.
 func withLists(update *teamlist.Update, signature []byte, textSize int) []byte {
 	if update == nil {
 		return signature
 	}
 	room := wire.MaxSealedOrder - envelopeRoom - textSize - len(signature)
 	u := *update
-	for {
-		text := u.Format()
-		switch {
-		case len(text) <= room || len(u.Lists)+len(u.Additions) == 0:
-			return slices.Concat(text, signature)
-		case len(u.Lists) > 0:
-			u.Lists = u.Lists[(len(u.Lists)+7)/8:]
-		default:
-			u.Additions = nil
-		}
+	kept := 0
+	if len(u.History.Lists) > 0 {
+		kept = 1 // a pin needs the first list
 	}
+	for u.Size() > room && len(u.Lists) > 2*kept {
+		u.Lists = slices.Concat(u.Lists[:kept], u.Lists[kept+(len(u.Lists)-kept+7)/8:])
+	}
+	switch {
+	case u.Size() <= room:
+	case kept > 0:
+		u = *update
+		u.History = teamlist.History{}
+		return withLists(&u, signature, textSize)
+	default:
+		u.Additions = nil
+	}
+	return slices.Concat(u.Format(), signature)
 }

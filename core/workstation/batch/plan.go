@@ -41,6 +41,8 @@ type Job struct {
 	Machines   []fanout.Machine
 	// RollsBack means that the result must not teach the signing key, because the next agent may sign nothing.
 	RollsBack bool
+	// Lists replaces the team's lists that each order would bring. It is nil for all jobs but those of a team's sync.
+	Lists *teamlist.Update
 	// ExpiryChosen means that the expiry in Work is no default.
 	ExpiryChosen bool
 	Filter       *wire.MachineFilter // see Submission

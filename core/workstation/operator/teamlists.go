@@ -18,6 +18,9 @@ const (
 	teamHalvesFile = "chain-keys"  // the private halves of the team's keys, one on each line
 )
 
+// maxGiven leaves a team at teamlist.MaxTeamBytes room for the removal of all its keys.
+const maxGiven = 256 << 20 // bytes
+
 // TeamHeld returns the lists and additions that this computer gives out, or nil unless the plane's team has a chain. They
 // have no right that the checkout lacks, so they can end before Team().List. It fails if there are no such lists.
 func (p *Plane) TeamHeld() (*teamlist.Held, error) {
@@ -34,15 +37,11 @@ func (p *Plane) TeamHeld() (*teamlist.Held, error) {
 		return p.team.held, nil
 	}
 	file := filepath.Join(p.team.state, TeamGivenFile)
-	text, err := durable.ReadPrivate(file, teamlist.MaxUpdate)
+	text, err := durable.ReadPrivate(file, maxGiven)
 	if err != nil {
 		return nil, fmt.Errorf("cannot read state: %w", err)
 	}
-	update, err := teamlist.ParseUpdate(text)
-	if err == nil {
-		p.team.held, err = teamlist.Begin(update)
-	}
-	if err != nil {
+	if p.team.held, err = teamlist.Load(text); err != nil {
 		return nil, fmt.Errorf("cannot read state: %s: %w", file, err)
 	}
 	return p.team.held, nil
@@ -61,7 +60,7 @@ func (p *Plane) TeamForMachines() (*signerfile.TeamList, error) {
 	if err != nil {
 		return nil, err
 	}
-	list := held.Flat("")
+	list := held.Flat(held.ForNewParty())
 	list.AuthorizedKeys = v.Settings != nil && v.Settings.AuthorizedKeys
 	return &list, nil
 }

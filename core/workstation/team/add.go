@@ -3,6 +3,7 @@ package team
 import (
 	"cmp"
 	"context"
+	"fmt"
 	"slices"
 
 	"fleet.example/fleet/core/command"
@@ -50,6 +51,27 @@ func (a Addition) NextList(v *teamdir.View, keys []wire.Signer) (teamdir.List, e
 		}
 	}
 	return list, nil
+}
+
+// warnAtPercent is the share of a limit from which an addition warns.
+const warnAtPercent = 75
+
+// CheckSize returns a warning or an error if the next list takes the team near or past a limit. A list that gives no
+// right always passes.
+func CheckSize(size teamlist.Size, was, next *teamlist.Roster) (warning string, err error) {
+	if size.Percent() < warnAtPercent || next.Within(was) {
+		return "", nil
+	}
+	usage := fmt.Sprintf("%d lists (limit %d) with %.1f MiB (limit %d MiB), and its members have %d KiB (limit %d KiB)",
+		size.TeamLists, teamlist.MaxTeamLists, float64(size.TeamBytes)/(1<<20), teamlist.MaxTeamBytes>>20, size.RosterBytes>>10, teamlist.MaxRosterBytes>>10)
+	if size.Percent() <= 100 {
+		return "the team has " + usage + "; at a limit, you can only remove and narrow keys", nil
+	}
+	hint := "to start a new team, run fleet team forget --keep-machines, fleet team init with a new directory, and fleet team sync --take-over"
+	if size.RosterBytes > teamlist.MaxRosterBytes {
+		hint = "remove members with fleet team rm, or replace RSA keys with Ed25519 keys"
+	}
+	return "", fault.New(fault.Refused, "team_too_large", "the team would have %s", usage).WithHint("%s", hint)
 }
 
 // isLineOf returns a function that reports whether a line has the key with this fingerprint.

@@ -1,7 +1,6 @@
 package team
 
 import (
-	"cmp"
 	"context"
 
 	"fleet.example/fleet/core/command"
@@ -25,8 +24,18 @@ func SyncApproved(ctx context.Context, c *command.Call, p *operator.Plane, machi
 	if err != nil {
 		return err
 	}
-	s := &syncRun{opts: new(Sync), plane: p, list: *list, number: upkeep.ChangeNumber()}
-	order, err := s.AsOrder(wire.MachineAgent{})
+	s := &syncRun{opts: new(Sync), plane: p, list: *list, held: held, number: upkeep.ChangeNumber()}
+	job := batch.Job{Machines: machines}
+	var agent wire.MachineAgent
+	if all := held.Update(""); all.Size() > orderStep {
+		// Nobody knows the bundle's list yet, so the machine starts from the pin. As a step, the lists beside the order
+		// cannot make it refuse. An older agent applies them if they reach back far enough.
+		s.list.TakeOver = true
+		agent.Answers = []string{wire.FeatureTeamSteps}
+		all.StepTo = all.Head
+		job.Lists = &all
+	}
+	order, err := s.AsOrder(agent)
 	if err != nil {
 		return err
 	}
@@ -35,14 +44,6 @@ func SyncApproved(ctx context.Context, c *command.Call, p *operator.Plane, machi
 		return err
 	}
 	defer client.Close()
-	id := wire.NewOrderID()
-	job := batch.Job{FirstOrder: id, Work: order.Work, Machines: machines}
-	members, err := client.Submit(ctx, batch.Request{Batch: id, About: &wire.BatchAbout{Kind: order.Kind}, Jobs: []batch.Job{job}})
-	if err != nil {
-		return err
-	}
-	for _, m := range members {
-		err = cmp.Or(err, m.Err)
-	}
-	return err
+	job.Work = order.Work
+	return submitJobs(ctx, client, []batch.Job{job})
 }

@@ -1,8 +1,10 @@
 package team
 
 import (
+	"bytes"
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"maps"
 	"slices"
@@ -18,6 +20,7 @@ import (
 	"fleet.example/fleet/core/install"
 	"fleet.example/fleet/core/protocol/signerfile"
 	"fleet.example/fleet/core/protocol/teamdir"
+	"fleet.example/fleet/core/protocol/teamlist"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/workstation/batch"
 	"fleet.example/fleet/core/workstation/env"
@@ -68,7 +71,11 @@ func (opts *Sync) Run(ctx context.Context, e *env.Env, p *operator.Plane, machin
 		return err
 	}
 	list.TakeOver = opts.TakeOver
-	s := &syncRun{opts: opts, call: e.Call, plane: p, selection: machines,
+	held, err := p.TeamHeld()
+	if err != nil {
+		return err
+	}
+	s := &syncRun{held: held, opts: opts, call: e.Call, plane: p, selection: machines,
 		installer: installer, list: *list, hadLogins: list.AuthorizedKeys, names: p.Team().Names(), number: upkeep.ChangeNumber()}
 	if opts.AuthorizedKeysSet {
 		s.list.AuthorizedKeys = opts.AuthorizedKeys
@@ -121,7 +128,22 @@ func (s *syncRun) sendToDepot(ctx context.Context) error {
 	defer key.Close()
 	defer client.Close()
 	sign := func(message []byte) ([]byte, error) { return key.Sign(message, wire.NamespaceDepotTeam) }
-	return client.SendTeam(ctx, s.list.Format(), sign)
+	var state depot.TeamState
+	if s.isLong() {
+		var err error
+		if state, err = client.TeamState(ctx, s.list.Team); err != nil {
+			return err
+		}
+		if !state.TakesSteps {
+			return errors.New("depotd is too old for a team with so many lists; update it")
+		}
+	}
+	for _, text := range s.texts(teamlist.Digest(state.List)) {
+		if err := client.SendTeam(ctx, text, sign); err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
 // syncRun is one run of fleet team sync, and implements upkeep.Planned and upkeep.Finisher.
@@ -133,9 +155,11 @@ type syncRun struct {
 	plane     *operator.Plane
 	selection *fanout.Selection
 	installer *install.Env
-	list      signerfile.TeamList
-	hadLogins bool              // the team's setting, before --authorized-keys
-	names     map[string]string // of people, by fingerprint
+	list      signerfile.TeamList          // for a party that may hold none
+	held      *teamlist.Held               // nil for a team without a chain
+	agents    map[string]wire.MachineAgent // by ID
+	hadLogins bool                         // the team's setting, before --authorized-keys
+	names     map[string]string            // of people, by fingerprint
 	number    string
 	reports   map[string]wire.MachineSigners
 	begun     bool // the person has confirmed the change
@@ -187,6 +211,7 @@ func (s *syncRun) Preview(m fanout.Machine) (string, []wire.FieldChange) {
 }
 
 func (s *syncRun) Plan(ctx context.Context, agents map[string]wire.MachineAgent) error {
+	s.agents = agents
 	s.reports, _ = upkeep.ReportedSigners(ctx, s.call, slices.Collect(maps.Keys(agents))) // without a report, the difference is unknown
 	return nil
 }
@@ -246,12 +271,42 @@ func (s *syncRun) OverSSH(ctx context.Context, o *fanout.One) (fanout.Outcome, e
 }
 
 func (s *syncRun) overLink(ctx context.Context, link operator.Link) (fanout.Outcome, error) {
-	out, err := s.installer.Agentd(ctx, link, s.list.Format(), s.args()...)
+	known, err := s.listOnMachine(ctx, link)
+	if fault.CodeOf(err) == tooold.CodeAgent {
+		if _, err := s.overSSHWithOlderAgent(ctx, link); err != nil && fault.CodeOf(err) != tooold.CodeAgent {
+			return fanout.Outcome{}, err
+		}
+		return fanout.Outcome{}, upkeep.AgentTooOld(link, "for a team with so many lists; it has only gained the full members and lost the former keys")
+	}
+	if err != nil {
+		return fanout.Outcome{}, err
+	}
+	var out []byte
+	for _, text := range s.texts(known) {
+		if out, err = s.installer.Agentd(ctx, link, text, s.args()...); err != nil {
+			break
+		}
+	}
 	if fault.CodeOf(err) == tooold.CodeAgent {
 		return s.overSSHWithOlderAgent(ctx, link)
 	}
 	changes := strings.ReplaceAll(strings.TrimSpace(string(out)), "\n", ", ")
 	return fanout.Outcome{Words: cmp.Or(changes, "unchanged")}, err
+}
+
+// listOnMachine returns the list that a machine holds, if the chain is too long to send it whole. An older agent cannot
+// say it, but can go on from its last report if the later lists fit into one text.
+func (s *syncRun) listOnMachine(ctx context.Context, link operator.Link) (teamlist.Digest, error) {
+	if !s.isLong() {
+		return "", nil
+	}
+	out, err := s.installer.Agentd(ctx, link, nil, "signers", "pin")
+	if reported := s.reportedList(link.Machine); fault.CodeOf(err) == tooold.CodeAgent && s.held.Has(reported) {
+		if texts := s.texts(reported); len(texts) == 1 && len(texts[0]) <= signerfile.MaxSize {
+			return reported, nil
+		}
+	}
+	return teamlist.Digest(bytes.TrimSpace(out)), err
 }
 
 // Finish notes the machines whose orders have succeeded. They only decide how long a removal waits for reports, so a
@@ -299,19 +354,16 @@ func (s *syncRun) overSSHWithOlderAgent(ctx context.Context, link operator.Link)
 	return fanout.Outcome{Words: "has the team's keys; its agent is too old to refuse an older list, or to look at authorized_keys"}, nil
 }
 
-const (
-	maxWord        = 64 << 10  // Linux limits one argument to 128 KiB
-	maxOrderedList = 240 << 10 // it leaves an order room for the same lists before its signature
-)
+const maxWord = 64 << 10 // Linux limits one argument to 128 KiB
 
 // AsOrder returns a repair where the agent allows it, so that it need not wait for the orders that a former key has signed.
 func (s *syncRun) AsOrder(agent wire.MachineAgent) (upkeep.Order, error) {
-	text := s.list.Format()
-	if held, _ := s.plane.TeamHeld(); held != nil && len(text) > maxOrderedList {
-		short := s.list // the order brings the lists that its machine lacks, like any other order
-		short.Chain = held.Update(held.Head.Digest).Format()
-		text = short.Format()
-	}
+	order := s.orderWith(s.orderText(agent))
+	order.Repair = upkeep.IsNewAgent(agent)
+	return order, nil
+}
+
+func (s *syncRun) orderWith(text []byte) upkeep.Order {
 	var pieces []string
 	for piece := range slices.Chunk(text, maxWord) {
 		pieces = append(pieces, string(piece))
@@ -319,8 +371,7 @@ func (s *syncRun) AsOrder(agent wire.MachineAgent) (upkeep.Order, error) {
 	args := slices.Concat(pieces, []string{"", strings.Join(s.args(), " "), s.number}, s.list.Former)
 	order := upkeep.ShellOrder(compat.SyncSignersOrder, args...)
 	order.Kind = wire.KindSigners
-	order.Repair = upkeep.IsNewAgent(agent)
 	order.InTurn = false
 	order.Life = wire.MaxOrderLife
-	return order, nil
+	return order
 }

@@ -8,6 +8,7 @@ import (
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/workstation/batch"
+	"fleet.example/fleet/core/workstation/batch/ordering"
 	"fleet.example/fleet/core/workstation/fanout"
 	"fleet.example/fleet/core/workstation/operator"
 )
@@ -32,6 +33,12 @@ type Planned interface {
 	Preview(m fanout.Machine) (string, []wire.FieldChange)
 	// Confirm is called before the first machine is changed.
 	Confirm(ctx context.Context, machines []fanout.Machine) error
+}
+
+// Preparer is a Change whose orders depend on more than the agent.
+type Preparer interface {
+	// PrepareOrders returns the jobs that replace those with the results of AsOrder. It can leave other orders first.
+	PrepareOrders(ctx context.Context, client *ordering.Client, jobs []batch.Job) []batch.Job
 }
 
 // Finisher is a Change that has more to do after fleet has followed its orders.

@@ -159,6 +159,9 @@ func (r *orOrder) carryOut(ctx context.Context, machines []fanout.Machine) error
 	id := ""
 	var ordered []batch.Member
 	if len(jobs) > 0 {
+		if preparer, ok := r.change.(Preparer); ok {
+			jobs = preparer.PrepareOrders(ctx, r.client, jobs)
+		}
 		id = wire.NewOrderID()
 		ordered = r.submitJobs(ctx, id, jobs, failedOverSSH)
 	}

@@ -49,7 +49,8 @@ func refusalHint(o wire.OrderRecord) string {
 	case wire.OrderSignerUnknown:
 		return "the machine does not accept the key that signed the order; to accept yours: fleet signers add " + name
 	case wire.OrderListsMissing:
-		return "the machine lacks lists of the team that the order could not bring; update your copy of the team's directory, and run: fleet team sync " + name
+		return "the machine lacks lists of the team that the order could not bring; update your copy of the team's directory, and run: fleet team sync " + name + "\n" +
+			"if the machine refuses that too, first update its agent: fleet update --or-order " + name
 	case wire.OrderNotAllowed:
 		return "the key is limited: it runs only its allowed commands and scripts, with exactly their arguments, and without variables, input, " +
 			"a directory, a workspace, --alone, --reboot or --repair; files need --allow-files, and a release needs --allow-release\nto see what it may run: fleet signers ls " + name

@@ -1,0 +1,84 @@
+package teamlist
+
+import (
+	"fmt"
+	"maps"
+	"slices"
+	"strconv"
+	"strings"
+
+	"fleet.example/fleet/core/protocol/signerfile"
+	"fleet.example/fleet/core/protocol/wire"
+)
+
+// History is what a party must remember of a list and of all lists before it, so that it can drop their texts.
+type History struct {
+	Lists map[Digest]PastList
+	// Removed has, by fingerprint, the number of the latest list that names a key as a former one.
+	Removed map[string]int64
+}
+
+// PastList is one list of a History.
+type PastList struct {
+	Number int64
+	Signer string // a fingerprint
+}
+
+// with returns a copy that also has these lists.
+func (h History) with(lists map[Digest]*Signed) History {
+	next := History{Lists: map[Digest]PastList{}, Removed: map[string]int64{}}
+	maps.Copy(next.Lists, h.Lists)
+	maps.Copy(next.Removed, h.Removed)
+	for d, s := range lists {
+		next.Lists[d] = PastList{s.Number, s.Signer}
+		for _, f := range s.Former {
+			next.Removed[f.Fingerprint] = max(next.Removed[f.Fingerprint], s.Number)
+		}
+	}
+	return next
+}
+
+// format returns a line "signed FINGERPRINT NUMBER=DIGEST…" for each signer, and "removed FINGERPRINT NUMBER" for each key.
+func (h History) format() (text []byte) {
+	bySigner := map[string][]byte{}
+	for _, d := range slices.Sorted(maps.Keys(h.Lists)) {
+		past := h.Lists[d]
+		bySigner[past.Signer] = fmt.Appendf(bySigner[past.Signer], " %d=%s", past.Number, d)
+	}
+	for _, signer := range slices.Sorted(maps.Keys(bySigner)) {
+		text = fmt.Appendf(text, "%ssigned %s%s\n", signerfile.ChainLine, signer, bySigner[signer])
+	}
+	for _, key := range slices.Sorted(maps.Keys(h.Removed)) {
+		text = fmt.Appendf(text, "%sremoved %s %d\n", signerfile.ChainLine, key, h.Removed[key])
+	}
+	return text
+}
+
+func (h *History) parseSigned(line string) error {
+	signer, lists, _ := strings.Cut(line, " ")
+	if h.Lists == nil {
+		h.Lists = map[Digest]PastList{}
+	}
+	for word := range strings.FieldsSeq(lists) {
+		digits, digest, _ := strings.Cut(word, "=")
+		number, err := strconv.ParseInt(digits, 10, 64)
+		if err != nil || !Digest(digest).Valid() {
+			return errUpdate
+		}
+		h.Lists[Digest(digest)] = PastList{number, signer}
+	}
+	return nil
+}
+
+func (h *History) parseRemoved(line string) error {
+	key, digits, _ := strings.Cut(line, " ")
+	number, err := strconv.ParseInt(digits, 10, 64)
+	if err != nil || !wire.IsFingerprint(key) {
+		return errUpdate
+	}
+	if h.Removed == nil {
+		h.Removed = map[string]int64{}
+	}
+	h.Removed[key] = number
+	return nil
+}

@@ -1,0 +1,51 @@
+package teamlist
+
+import "slices"
+
+// A team cannot give a right that takes it past these limits. They never refuse a removal (invariant 7), so a team can be
+// larger.
+const (
+	// MaxTeamBytes limits all lists together, because each computer keeps and verifies them all.
+	MaxTeamBytes = 16 << 20
+	// MaxTeamLists stays below the number of lists that older programs follow.
+	MaxTeamLists = 4000
+	// MaxRosterBytes limits one list, without its former keys.
+	MaxRosterBytes = MaxFile / 2
+)
+
+// Size is how much of the limits a team uses.
+type Size struct {
+	TeamBytes, TeamLists, RosterBytes int
+}
+
+// SizeWith returns the size of the team after one more list with this roster.
+func (h *Held) SizeWith(next Roster) Size {
+	whole, _ := textOf(List{Roster: next}) // a roster has only texts and times
+	next.Former = nil
+	members, _ := textOf(List{Roster: next})
+	size := Size{TeamBytes: len(whole), TeamLists: len(h.chain.lists) + 1, RosterBytes: len(members)}
+	for _, s := range h.chain.lists {
+		size.TeamBytes += len(s.File)
+	}
+	return size
+}
+
+// Percent returns the share of the limit that the team is closest to. It is above 100 past a limit.
+func (s Size) Percent() int {
+	share := func(used, limit int) int { return (100*used + limit - 1) / limit }
+	return max(share(s.TeamBytes, MaxTeamBytes), share(s.TeamLists, MaxTeamLists), share(s.RosterBytes, MaxRosterBytes))
+}
+
+// forgetOldestRemovals drops former keys that the previous lists name too, until the list fits into a file. Every party
+// keeps these removals in its History.
+func (l *List) forgetOldestRemovals(previous []*Signed) {
+	isNew := func(f Former) bool {
+		return !slices.ContainsFunc(previous, func(s *Signed) bool { return s.IsFormer(f.Fingerprint) })
+	}
+	for len(l.Former) > 0 && !isNew(l.Former[0]) {
+		if text, _ := textOf(*l); len(text) <= maxText {
+			return
+		}
+		l.Former = l.Former[1:]
+	}
+}

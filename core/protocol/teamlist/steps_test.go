@@ -1,0 +1,162 @@
+package teamlist
+
+import (
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"testing"
+
+	"fleet.example/fleet/core/protocol/signerfile"
+)
+
+// party stores what a machine or a depot stores, as texts.
+type party struct{ lists, staged []byte }
+
+func (p *party) held() *Held { return must(Load(p.lists)) }
+
+func (p *party) receive(from *Held, u Update, takeOver bool) error {
+	list := from.Flat(u)
+	list.TakeOver = takeOver
+	held, _ := Load(p.lists)
+	got, err := Receive(held, LoadStaged(p.staged), signerfile.TeamRecord{}, must(signerfile.ParseTeam(list.Format())))
+	switch {
+	case err != nil:
+	case !got.IsStep:
+		p.lists = got.Held.ForNewParty().Format()
+	case got.Staged != nil:
+		p.staged = got.Staged.Format()
+	}
+	return err
+}
+
+// follow gives the party one list in each step, and then the update that applies them.
+func (p *party) follow(t *testing.T, from *Held) {
+	t.Helper()
+	known := p.held().Head.Digest
+	for _, u := range append(from.Steps(known, 0), from.Update(from.Head.Digest)) {
+		if p.held().Head.Digest != known {
+			t.Fatal("a step has changed the list in force")
+		}
+		if err := p.receive(from, u, false); err != nil {
+			t.Fatal(err)
+		}
+	}
+	if p.held().Head.Digest != from.Head.Digest {
+		t.Fatal("the party has not reached the list")
+	}
+}
+
+func pinnedAt(h *Held) *party { return &party{lists: h.Pinned(0).Format()} }
+
+// later returns the chain after some lists that differ only in their numbers.
+func later(h *Held, by person, count int) *Held {
+	for range count {
+		h = next(h, by, func(*Roster) {})
+	}
+	return h
+}
+
+func joined(a, b *Held) *Held {
+	s := must(SignList(List{Key: a.Head.Key, Roster: a.Head.Roster}, dana, a.Head, b.Head))
+	return must(a.Apply(Update{First: s.First, Head: s.Digest, Lists: append(b.Update("").Lists, s.File)}, nil))
+}
+
+func TestStepsCrossFork(t *testing.T) { // R49
+	first := newHeld()
+	base := later(first, dana, 3)
+	ours, theirs := later(base, dana, 3), later(base, ada, 5)
+	end := later(joined(ours, theirs), dana, 2)
+	for name, start := range map[string]*Held{"before the fork": first, "at the fork": base, "short side": ours, "long side": theirs} {
+		t.Run(name, func(t *testing.T) {
+			pinnedAt(start).follow(t, end)
+			if err := pinnedAt(start).receive(end, end.Update(start.Head.Digest), false); err != nil {
+				t.Errorf("in one update: %v", err)
+			}
+		})
+	}
+}
+
+func TestStepsGrantNothingWithoutLast(t *testing.T) { // R49
+	start := newHeld()
+	middle := later(start, dana, 2)
+	end := later(middle, dana, 3)
+	steps := end.Steps(start.Head.Digest, 0)
+	for name, test := range map[string]struct {
+		steps []int
+		want  error
+	}{
+		"all":                     {[]int{0, 1, 2, 3, 4}, nil},
+		"some are repeated":       {[]int{0, 1, 2, 0, 3, 1, 4}, nil},
+		"one is withheld":         {[]int{0, 1, 3, 4}, ErrGap},
+		"the last one is missing": {[]int{0, 1, 2, 3}, ErrGap},
+	} {
+		t.Run(name, func(t *testing.T) {
+			p := pinnedAt(start)
+			for _, i := range test.steps {
+				p.receive(end, steps[i], false)
+			}
+			if err := p.receive(end, end.Update(end.Head.Digest), false); !errors.Is(err, test.want) {
+				t.Errorf("got %v, want %v", err, test.want)
+			}
+			if test.want != nil {
+				p.follow(t, middle) // a colleague whose checkout ends before the staged lists
+			}
+		})
+	}
+	if _, err := start.Apply(steps[0], nil); !errors.Is(err, ErrGap) {
+		t.Errorf("a program that knows no steps gets %v", err)
+	}
+}
+
+func TestPinnedPartyJudgesAsOneWithAllLists(t *testing.T) { // R46
+	start := withKey(withKey(newHeld(), ada, laptop), mo, tablet)
+	removed := next(later(start, dana, 2), dana, remove(ada))
+	returned := later(next(removed, dana, func(r *Roster) { *r = start.Head.Roster }), dana, 2)
+	replayed := returned.Update(returned.Head.Digest)
+	replayed.Additions = start.Update("").Additions
+	got := must(pinnedAt(returned).held().Apply(replayed, nil))
+	for key, want := range map[person]bool{laptop: false, tablet: true} {
+		if _, counts := FindKey(got.Keys, key.fingerprint()); counts != want {
+			t.Errorf("%s counts: %t", key, counts)
+		}
+	}
+	fork, ahead := later(start, ada, 9), later(returned, dana, 3)
+	for name, test := range map[string]struct {
+		from     *Held
+		takeOver bool
+		want     error
+	}{
+		"an earlier list":             {removed, true, signerfile.ErrOlderList},
+		"a fork":                      {fork, false, ErrFork},
+		"a fork that takes over":      {fork, true, nil},
+		"a later pin":                 {ahead, false, ErrGap},
+		"a later pin that takes over": {ahead, true, nil},
+	} {
+		if err := pinnedAt(returned).receive(test.from, test.from.Pinned(0), test.takeOver); !errors.Is(err, test.want) {
+			t.Errorf("%s: got %v, want %v", name, err, test.want)
+		}
+	}
+}
+
+func TestFullListStillTakesRemoval(t *testing.T) { // R49
+	full := next(withKey(newHeld(), mo, laptop), dana, func(r *Roster) {
+		r.Former = []Former{{Name: "mo", Fingerprint: laptop.fingerprint()}}
+		for i := range maxText / 115 {
+			r.Former = append(r.Former, Former{Name: "gone", Fingerprint: fmt.Sprintf("SHA256:%042dA", i)})
+		}
+	})
+	end := next(full, dana, func(r *Roster) {
+		remove(ada)(r)
+		for i := range 150 {
+			r.Former = append(r.Former, Former{Name: strings.Repeat("a", 30), Fingerprint: fmt.Sprintf("SHA256:%042dE", i)})
+		}
+	})
+	if end.Head.IsFormer(laptop.fingerprint()) || !end.Head.IsFormer(ada.fingerprint()) {
+		t.Fatal("want a list with the new removal, and without the oldest one")
+	}
+	again := withKey(pinnedAt(end).held(), mo, laptop)
+	if slices.ContainsFunc(again.Keys, func(k Key) bool { return k.Fingerprint == laptop.fingerprint() }) {
+		t.Error("a removed key has returned")
+	}
+}

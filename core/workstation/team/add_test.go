@@ -1,0 +1,41 @@
+package team
+
+import (
+	"testing"
+
+	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/protocol/teamlist"
+)
+
+const (
+	danaKey = "ssh-ed25519 AAAAC3NzaC1lZDI1NTE5AAAAIFN/CLrt37rjDuBUeFsePk/zvNqA27RIYxEn79S5ON03"
+	moKey   = "ssh-ed25519 AAAAC3NzaC1lZDI1NTE5AAAAIGN/CLrt37rjDuBUeFsePk/zvNqA27RIYxEn79S5ON03"
+)
+
+func TestSizeLimitsOnlyListsThatGiveRights(t *testing.T) { // R49
+	dana := teamlist.Member{Name: "dana", Admin: true, Keys: []string{danaKey}}
+	alone := &teamlist.Roster{Members: []teamlist.Member{dana}}
+	withMo := &teamlist.Roster{Members: []teamlist.Member{dana, {Name: "mo", Keys: []string{moKey}}}}
+	withLimitedMo := &teamlist.Roster{Members: []teamlist.Member{dana, {Name: "mo", Keys: []string{`command="id" ` + moKey}}}}
+	past := teamlist.Size{TeamBytes: teamlist.MaxTeamBytes + 1}
+	for name, test := range map[string]struct {
+		size      teamlist.Size
+		was, next *teamlist.Roster
+		warns     bool
+		code      string
+	}{
+		"a small team":      {teamlist.Size{TeamBytes: teamlist.MaxTeamBytes / 2}, alone, withMo, false, ""},
+		"near the limit":    {teamlist.Size{TeamBytes: teamlist.MaxTeamBytes / 4 * 3}, alone, withMo, true, ""},
+		"at the limit":      {teamlist.Size{TeamBytes: teamlist.MaxTeamBytes}, alone, withMo, true, ""},
+		"too many bytes":    {past, alone, withMo, false, "team_too_large"},
+		"too many lists":    {teamlist.Size{TeamLists: teamlist.MaxTeamLists + 1}, alone, withMo, false, "team_too_large"},
+		"too large a list":  {teamlist.Size{RosterBytes: teamlist.MaxRosterBytes + 1}, alone, withMo, false, "team_too_large"},
+		"a narrowed member": {past, withMo, withLimitedMo, false, ""},
+		"a removed member":  {past, withMo, alone, false, ""},
+	} {
+		warning, err := CheckSize(test.size, test.was, test.next)
+		if (warning != "") != test.warns || fault.CodeOf(err) != test.code {
+			t.Errorf("%s: got %q and %v", name, warning, err)
+		}
+	}
+}

@@ -1,0 +1,170 @@
+package team
+
+import (
+	"context"
+	"fmt"
+	"maps"
+	"slices"
+
+	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/protocol/teamlist"
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/workstation/batch"
+	"fleet.example/fleet/core/workstation/batch/ordering"
+	"fleet.example/fleet/core/workstation/fanout"
+	"fleet.example/fleet/core/workstation/upkeep"
+	"fleet.example/fleet/core/workstation/view"
+)
+
+// The sizes of the texts in an order, in bytes.
+const (
+	maxOrderedList = 240 << 10 // it leaves an order room for the same lists before its signature
+	maxOrderedPin  = 400 << 10
+	orderStep      = wire.MaxSealedOrder - 64<<10
+	// maxSteps is half of what the plane keeps for one person, so that the steps leave room for the orders of the sync.
+	maxSteps = 256 << 20
+)
+
+// isLong reports whether the chain is too long to send it whole.
+func (s *syncRun) isLong() bool { return s.held != nil && !s.held.FitsOneText() }
+
+func (s *syncRun) textWith(u teamlist.Update) []byte {
+	list := s.list
+	list.Chain = u.Format()
+	return list.Format()
+}
+
+// texts returns what a machine over SSH or the depot gets, one after the other.
+func (s *syncRun) texts(known teamlist.Digest) (texts [][]byte) {
+	if !s.isLong() {
+		return [][]byte{s.list.Format()}
+	}
+	for _, u := range s.held.Route(known) {
+		texts = append(texts, s.textWith(u))
+	}
+	return texts
+}
+
+// orderText returns the list in the text of an order for a machine that may hold none.
+func (s *syncRun) orderText(agent wire.MachineAgent) []byte {
+	if s.fitsOrder() {
+		return s.list.Format()
+	}
+	if text := s.textWith(s.held.Pinned(0)); takesSteps(agent) && len(text) <= maxOrderedPin {
+		return text
+	}
+	return s.textWith(s.held.Update(s.held.Head.Digest)) // the order brings the lists, like any other order
+}
+
+func (s *syncRun) fitsOrder() bool { return s.held == nil || len(s.list.Format()) <= maxOrderedList }
+
+func takesSteps(agent wire.MachineAgent) bool {
+	return slices.Contains(agent.Answers, wire.FeatureTeamSteps)
+}
+
+func (s *syncRun) reportedList(machine string) teamlist.Digest {
+	if report := s.reports[machine].Team; report != nil {
+		return teamlist.Digest(report.List)
+	}
+	return ""
+}
+
+// PrepareOrders gives each machine only the lists after its last report, if the chain is long. It leaves the steps for
+// those that are far behind. A failure is only a note, because the other machines must still get the list.
+func (s *syncRun) PrepareOrders(ctx context.Context, client *ordering.Client, jobs []batch.Job) []batch.Job {
+	if s.fitsOrder() {
+		return jobs
+	}
+	plan := s.planOrders(jobs)
+	for _, round := range plan.rounds {
+		if err := submitJobs(ctx, client, round); err != nil {
+			s.call.Notef("fleet: cannot leave the earlier lists for a machine that is far behind: %s", fault.Of(err).Msg)
+		}
+	}
+	if len(plan.postponed) > 0 {
+		s.call.Notef("fleet: too many machines are far behind; when the others have the list, run fleet team sync again for: %s", view.Names(plan.postponed))
+	}
+	return plan.jobs
+}
+
+// orderPlan is the orders of a sync.
+type orderPlan struct {
+	rounds    [][]batch.Job // each has one step for each machine
+	jobs      []batch.Job   // they follow the steps
+	postponed []string      // the machines whose steps would pass maxSteps
+	stepBytes int
+}
+
+func (s *syncRun) planOrders(jobs []batch.Job) (plan orderPlan) {
+	for _, job := range jobs {
+		byList := map[teamlist.Digest][]fanout.Machine{}
+		for _, m := range job.Machines {
+			known := s.reportedList(m.ID)
+			if !s.held.Has(known) || !takesSteps(s.agents[m.ID]) {
+				known = ""
+			}
+			byList[known] = append(byList[known], m)
+		}
+		for _, known := range slices.Sorted(maps.Keys(byList)) {
+			job := job
+			job.Machines = byList[known]
+			if known != "" {
+				s.planFrom(known, &job, &plan)
+			}
+			plan.jobs = append(plan.jobs, job)
+		}
+	}
+	return plan
+}
+
+// planFrom adapts a job to machines that hold the list "known", and adds their steps to the plan.
+func (s *syncRun) planFrom(known teamlist.Digest, job *batch.Job, plan *orderPlan) {
+	lacking := s.held.Update(known)
+	if text := s.textWith(lacking); len(text) <= maxOrderedList {
+		job.Work.Argv = s.orderWith(text).Argv
+		return
+	}
+	last := s.held.Update(s.held.Head.Digest)
+	job.Work.Argv = s.orderWith(s.textWith(last)).Argv
+	job.Lists = &last
+	count := min(len(job.Machines), (maxSteps-plan.stepBytes)/lacking.Size())
+	plan.stepBytes += count * lacking.Size()
+	for _, m := range job.Machines[count:] {
+		plan.postponed = append(plan.postponed, m.Label())
+	}
+	if count == 0 {
+		return
+	}
+	for i, step := range s.held.Steps(known, orderStep) {
+		if i == len(plan.rounds) {
+			plan.rounds = append(plan.rounds, nil)
+		}
+		plan.rounds[i] = append(plan.rounds[i], stepJob(i, step, job.Machines[:count]))
+	}
+}
+
+// stepJob returns orders that do nothing but bring a step. They are repairs like the order of the sync, so that they stay
+// before it. They replace the steps of an earlier sync, which would fill the queue of a machine that sleeps.
+func stepJob(index int, step teamlist.Update, machines []fanout.Machine) batch.Job {
+	work := upkeep.ShellOrder(":").Work
+	work.InTurn = false
+	work.Repair = true
+	work.Life = wire.MaxOrderLife
+	work.Replaces = fmt.Sprintf("team-lists-%d", index+1)
+	return batch.Job{Work: work, Lists: &step, Machines: machines}
+}
+
+// submitJobs submits one batch, and does not wait for the machines.
+func submitJobs(ctx context.Context, client *ordering.Client, jobs []batch.Job) error {
+	id := wire.NewOrderID()
+	for i := range jobs {
+		jobs[i].FirstOrder = id
+	}
+	members, err := client.Submit(ctx, batch.Request{Batch: id, About: &wire.BatchAbout{Kind: wire.KindSigners}, Jobs: jobs})
+	for _, m := range members {
+		if err == nil {
+			err = m.Err
+		}
+	}
+	return err
+}
