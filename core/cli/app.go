@@ -28,7 +28,7 @@ import (
 	"fleet.example/fleet/core/workstation/meet"
 	"fleet.example/fleet/core/workstation/operator"
 	"fleet.example/fleet/core/workstation/reach"
-	teams "fleet.example/fleet/core/workstation/team"
+	"fleet.example/fleet/core/workstation/team/teamcall"
 )
 
 // Main runs a command line of fleet and returns its exit code.
@@ -58,7 +58,7 @@ func program(getenv func(string) string, version string, commands []*command.Com
 		Examples:  examples,
 		ShortHelp: true,
 		Signals:   true,
-		Around:    teams.Around,
+		Around:    teamcall.Around,
 		Config:    func() (map[string]string, error) { return operator.LoadSettings(operator.DirsOf(getenv)) },
 	}
 }

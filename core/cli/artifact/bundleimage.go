@@ -13,6 +13,7 @@ import (
 	"fleet.example/fleet/core/workstation/keyring"
 	"fleet.example/fleet/core/workstation/operator"
 	"fleet.example/fleet/core/workstation/team"
+	"fleet.example/fleet/core/workstation/team/teamcall"
 )
 
 func (opts *bundleOptions) checkImage(p *operator.Plane) error {
@@ -45,7 +46,7 @@ func addImage(ctx context.Context, c *command.Call, p *operator.Plane, name stri
 	}
 	key := join.NewImageKey()
 	b.ImageKey = key.Encode()
-	return team.AddImage(ctx, c, p, name, key)
+	return team.AddImage(ctx, teamcall.Session(c, p, ""), name, key)
 }
 
 // gateFile returns the gate token as a file has it. The plane hands it out only with an admission, so that the audit log

@@ -8,6 +8,7 @@ import (
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/workstation/operator"
 	"fleet.example/fleet/core/workstation/team"
+	"fleet.example/fleet/core/workstation/team/teamcall"
 	"fleet.example/fleet/core/workstation/view"
 )
 
@@ -45,7 +46,7 @@ func runImages(ctx context.Context, c *command.Call) error {
 }
 
 func showImages(ctx context.Context, c *command.Call, p *operator.Plane) error {
-	images, err := team.Images(ctx, c, p)
+	images, err := team.Images(ctx, teamcall.Session(c, p, ""))
 	if err != nil {
 		return err
 	}

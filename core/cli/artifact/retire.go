@@ -6,6 +6,7 @@ import (
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/workstation/operator"
 	"fleet.example/fleet/core/workstation/team"
+	"fleet.example/fleet/core/workstation/team/teamcall"
 	"fleet.example/fleet/core/workstation/view"
 )
 
@@ -29,7 +30,7 @@ func runRetire(ctx context.Context, c *command.Call) error {
 	if err != nil {
 		return err
 	}
-	retired, err := team.RetireImages(ctx, c, p, c.Arg(0))
+	retired, err := team.RetireImages(ctx, teamcall.Session(c, p, ""), c.Arg(0))
 	if err != nil {
 		return err
 	}

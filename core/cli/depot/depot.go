@@ -12,7 +12,7 @@ import (
 	"fleet.example/fleet/core/system/place/workstation"
 	"fleet.example/fleet/core/workstation/env"
 	"fleet.example/fleet/core/workstation/operator"
-	"fleet.example/fleet/core/workstation/team"
+	"fleet.example/fleet/core/workstation/team/teamcall"
 )
 
 // Command returns fleet depot.
@@ -50,7 +50,7 @@ func runForget(_ context.Context, c *command.Call) error {
 	if err := operator.DirsOf(c.Getenv).KeepMeetingDepot(nil); err != nil {
 		return err
 	}
-	return team.Note(c, operator.DepotChange)
+	return teamcall.Note(c, operator.DepotChange)
 }
 
 // runServe replaces this process with depotd.

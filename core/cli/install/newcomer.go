@@ -7,6 +7,7 @@ import (
 	"slices"
 	"strings"
 
+	teamcli "fleet.example/fleet/core/cli/team"
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/protocol/wire"
@@ -17,7 +18,6 @@ import (
 	"fleet.example/fleet/core/workstation/keyring"
 	"fleet.example/fleet/core/workstation/reach"
 	"fleet.example/fleet/core/workstation/release/releasing"
-	"fleet.example/fleet/core/workstation/team"
 	"fleet.example/fleet/core/workstation/view"
 )
 
@@ -159,7 +159,7 @@ func welcome(ctx context.Context, plane keyring.Admitter, catchUp *releasing.Cat
 		ids[i] = m.ID
 		catchUp.Add(m.ID)
 	}
-	if err := team.SyncApproved(ctx, plane.Call, plane.Plane, machines); err != nil {
+	if err := teamcli.SyncApproved(ctx, plane.Call, plane.Plane, machines); err != nil {
 		plane.Call.Notef("%s; a machine may have only its bundle's list of the team; when fleet can reach it, run: fleet team sync %s", fault.Of(err).Msg, strings.Join(ids, " "))
 	}
 	catchUp.Leave(ctx, plane.Call, reach.OverLinks())

@@ -15,6 +15,7 @@ import (
 	"fleet.example/fleet/core/workstation/keyring"
 	"fleet.example/fleet/core/workstation/operator"
 	"fleet.example/fleet/core/workstation/team"
+	"fleet.example/fleet/core/workstation/team/teamcall"
 	"fleet.example/fleet/core/workstation/view"
 )
 
@@ -47,7 +48,7 @@ type waitingCopies struct {
 
 func findCopies(ctx context.Context, plane keyring.Admitter) (waitingCopies, error) {
 	c, p := plane.Call, plane.Plane
-	images, err := team.Images(ctx, c, p)
+	images, err := team.Images(ctx, teamcall.Session(c, p, ""))
 	if err != nil {
 		return waitingCopies{}, err
 	}

@@ -21,6 +21,7 @@ import (
 	"fleet.example/fleet/core/workstation/release"
 	"fleet.example/fleet/core/workstation/release/releasing"
 	"fleet.example/fleet/core/workstation/team"
+	"fleet.example/fleet/core/workstation/team/teamcall"
 	"fleet.example/fleet/core/workstation/view"
 )
 
@@ -114,7 +115,7 @@ func printOverview(ctx context.Context, c *command.Call) error {
 	if err != nil {
 		return err
 	}
-	remains, err := team.ReportedRemains(ctx, c, plane, client)
+	remains, err := team.ReportedRemains(ctx, teamcall.Session(c, plane, ""), client)
 	if err != nil {
 		return err
 	}
@@ -126,7 +127,7 @@ func printOverview(ctx context.Context, c *command.Call) error {
 	releases := releasing.ConcernsOf(within, c, plane)
 	within, cancel = context.WithTimeout(ctx, copiesWithin)
 	defer cancel()
-	copies := team.CountWaiting(within, c, plane, client)
+	copies := team.CountWaiting(within, teamcall.Session(c, plane, ""), client)
 	if c.WantsJSON() {
 		return c.Print(overviewDoc{doc, remains, usage, releases, copies})
 	}

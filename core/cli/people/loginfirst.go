@@ -17,6 +17,7 @@ import (
 	"fleet.example/fleet/core/workstation/keyring"
 	"fleet.example/fleet/core/workstation/operator"
 	"fleet.example/fleet/core/workstation/team"
+	"fleet.example/fleet/core/workstation/team/teamcall"
 )
 
 // The first login has four steps: the key, the plane, the depot and the team. Each can be repeated with the same key, so the
@@ -70,7 +71,7 @@ func (opts *Login) prepareComputer(ctx context.Context, c *command.Call, url str
 	}
 	quiet := *c // the lines below replace the notes about each entry
 	quiet.JSON = true
-	if err := team.StartOrResume(ctx, &quiet, p, dir); err != nil || c.WantsJSON() {
+	if err := team.StartOrResume(ctx, teamcall.Session(&quiet, p, ""), dir); err != nil || c.WantsJSON() {
 		return err
 	}
 	state, err := operator.DirsOf(c.Getenv).State()

@@ -19,6 +19,7 @@ import (
 	"fleet.example/fleet/core/workstation/keyring"
 	"fleet.example/fleet/core/workstation/operator"
 	"fleet.example/fleet/core/workstation/team"
+	"fleet.example/fleet/core/workstation/team/teamcall"
 )
 
 type addOptions struct {
@@ -26,7 +27,7 @@ type addOptions struct {
 	keyFile   string
 	narrowing signerfile.Narrowing
 	invite    string
-	sync      team.Sync
+	sync      syncOptions
 }
 
 func addCommand(b env.Build) *command.Command {
@@ -62,7 +63,7 @@ func (opts *addOptions) run(ctx context.Context, e *env.Env, c *command.Call) er
 	if err != nil {
 		return err
 	}
-	p, err := team.Plane(c)
+	p, err := teamcall.Plane(c)
 	if err != nil {
 		return err
 	}
@@ -105,7 +106,7 @@ func (opts *addOptions) checkInvite(v *teamdir.View, keys []wire.Signer) error {
 
 // changeList writes the next list, unless it would be the same. It returns what the person does next.
 func (opts *addOptions) changeList(ctx context.Context, c *command.Call, p *operator.Plane, keys []wire.Signer) (next string, err error) {
-	editor, err := team.Edit(ctx, c, p, opts.sync.OrOrder.SignKey)
+	editor, err := team.Edit(ctx, teamcall.Session(c, p, opts.sync.OrOrder.SignKey))
 	if err != nil {
 		return "", err
 	}

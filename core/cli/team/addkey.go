@@ -2,18 +2,21 @@ package team
 
 import (
 	"context"
+	"slices"
 
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/workstation/ask"
 	"fleet.example/fleet/core/workstation/env"
 	"fleet.example/fleet/core/workstation/keyring"
 	"fleet.example/fleet/core/workstation/team"
+	"fleet.example/fleet/core/workstation/team/teamcall"
 )
 
 type addKeyOptions struct {
 	file string
-	sync team.Sync
+	sync syncOptions
 }
 
 func addKeyCommand(b env.Build) *command.Command {
@@ -43,14 +46,14 @@ func (opts *addKeyOptions) run(ctx context.Context, e *env.Env, c *command.Call)
 	if len(keys) != 1 || keys[0].Kind() != wire.SignerFull {
 		return fault.Usagef("%s must contain one public key without options", opts.file)
 	}
-	p, err := team.Plane(c)
+	p, err := teamcall.Plane(c)
 	if err != nil {
 		return err
 	}
-	if err := team.AddKeyAtPlane(ctx, c, keys[0]); err != nil {
+	if err := addKeyAtPlane(ctx, c, keys[0]); err != nil {
 		return err
 	}
-	if err := team.AddOwnKey(ctx, c, p, opts.sync.OrOrder.SignKey, keys[0]); err != nil {
+	if err := team.AddOwnKey(ctx, teamcall.Session(c, p, opts.sync.OrOrder.SignKey), keys[0]); err != nil {
 		return err
 	}
 	syncErr := opts.sync.RunOnAll(ctx, e, p)
@@ -61,4 +64,19 @@ func (opts *addKeyOptions) run(ctx context.Context, e *env.Env, c *command.Call)
 		}
 	}
 	return syncErr
+}
+
+// addKeyAtPlane adds a key to the person's account, unless it is there already.
+func addKeyAtPlane(ctx context.Context, c *command.Call, key wire.Signer) error {
+	p, client, err := ask.ConnectPlane(c)
+	if err != nil {
+		return err
+	}
+	defer client.Close()
+	me, err := client.Person(ctx, p.Person())
+	if err != nil || slices.ContainsFunc(me.Keys, func(k wire.PersonKey) bool { return k.Fingerprint == key.Fingerprint }) {
+		return err
+	}
+	_, err = client.AddKey(ctx, p.Person(), key.Key)
+	return err
 }

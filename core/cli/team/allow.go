@@ -9,6 +9,7 @@ import (
 	"fleet.example/fleet/core/protocol/teamdir"
 	"fleet.example/fleet/core/workstation/operator"
 	"fleet.example/fleet/core/workstation/team"
+	"fleet.example/fleet/core/workstation/team/teamcall"
 )
 
 type allowOptions struct {
@@ -32,11 +33,11 @@ fleet runs the agentd in it. Orders work without a link.`,
 }
 
 func (opts *allowOptions) run(ctx context.Context, c *command.Call) error {
-	p, err := team.Plane(c)
+	p, err := teamcall.Plane(c)
 	if err != nil {
 		return err
 	}
-	waiting, err := team.UnconfirmedLinks(c, p)
+	waiting, err := team.UnconfirmedLinks(operator.DirsOf(c.Getenv), p)
 	if err != nil {
 		return err
 	}

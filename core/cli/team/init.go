@@ -7,6 +7,7 @@ import (
 	"fleet.example/fleet/core/workstation/keyring"
 	"fleet.example/fleet/core/workstation/operator"
 	"fleet.example/fleet/core/workstation/team"
+	"fleet.example/fleet/core/workstation/team/teamcall"
 )
 
 type initOptions struct {
@@ -39,7 +40,7 @@ func (opts *initOptions) run(ctx context.Context, c *command.Call) error {
 	if err != nil {
 		return err
 	}
-	if err := team.Start(ctx, c, p, dir, opts.signKey); err != nil {
+	if err := team.Start(ctx, teamcall.Session(c, p, opts.signKey), dir); err != nil {
 		return err
 	}
 	return printTeam(c, p, "Commit the directory. To add a colleague, run: fleet team add NAME --key FILE --invite NAME.invite")

@@ -7,10 +7,11 @@ import (
 	"fleet.example/fleet/core/workstation/env"
 	"fleet.example/fleet/core/workstation/keyring"
 	"fleet.example/fleet/core/workstation/team"
+	"fleet.example/fleet/core/workstation/team/teamcall"
 )
 
 func mergeCommand(b env.Build) *command.Command {
-	opts := new(team.Sync)
+	opts := new(syncOptions)
 	return &command.Command{
 		Name:    "merge",
 		Summary: "join the sides of a fork of the list, as an administrator of both",
@@ -30,15 +31,16 @@ After a merge, fleet runs fleet team sync on all machines, and has its exit code
 	}
 }
 
-func runMerge(ctx context.Context, e *env.Env, c *command.Call, opts *team.Sync) error {
-	p, err := team.Plane(c)
+func runMerge(ctx context.Context, e *env.Env, c *command.Call, opts *syncOptions) error {
+	p, err := teamcall.Plane(c)
 	if err != nil {
 		return err
 	}
-	if err := team.FetchLists(ctx, e, p, opts.OrOrder.SignKey); err != nil {
+	if err := fetchLists(ctx, e, p, opts.OrOrder.SignKey); err != nil {
 		return err
 	}
-	merged, err := team.Merge(ctx, c, p, opts.OrOrder.SignKey, opts.Yes)
+	agree := func() error { return c.Agree(ctx, opts.Yes, "Join the sides into this list (yes/no)? ") }
+	merged, err := team.Merge(ctx, teamcall.Session(c, p, opts.OrOrder.SignKey), agree)
 	if err != nil {
 		return err
 	}

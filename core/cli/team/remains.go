@@ -1,11 +1,14 @@
 package team
 
 import (
+	"context"
 	"slices"
 	"strings"
 
 	"fleet.example/fleet/core/command"
+	"fleet.example/fleet/core/workstation/operator"
 	"fleet.example/fleet/core/workstation/team"
+	"fleet.example/fleet/core/workstation/team/teamcall"
 )
 
 // printRemains names every machine, because a list with gaps would make a person stop too early.
@@ -54,4 +57,24 @@ func printRemains(out *command.Text, remains team.Remains) {
 	if slices.ContainsFunc(keys, func(key team.FormerKey) bool { return len(key.Still)+len(key.Maybe) > 0 || key.Depot }) {
 		out.Printf("To send the team's list again, run: fleet team sync\n")
 	}
+}
+
+// findRemains asks the plane and the built-in depot.
+func findRemains(ctx context.Context, c *command.Call, p *operator.Plane) (r team.Remains, err error) {
+	if !team.CanRemain(p.Team()) {
+		return r, nil
+	}
+	_, client, err := operator.Connect(c)
+	if err == nil {
+		defer client.Close()
+		r, err = team.ReportedRemains(ctx, teamcall.Session(c, p, ""), client)
+	}
+	switch {
+	case len(p.Team().List.Former) == 0:
+		return r, nil // no removal waits for an answer
+	case err != nil:
+		return team.Remains{}, err
+	}
+	r.FormerKeys = team.WithDepot(ctx, teamcall.Session(c, p, ""), r.FormerKeys)
+	return r, nil
 }

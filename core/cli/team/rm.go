@@ -14,10 +14,16 @@ import (
 	"fleet.example/fleet/core/workstation/env"
 	"fleet.example/fleet/core/workstation/keyring"
 	"fleet.example/fleet/core/workstation/team"
+	"fleet.example/fleet/core/workstation/team/teamcall"
 )
 
+type removeOptions struct {
+	team.Removal
+	Sync syncOptions
+}
+
 func removeCommand(b env.Build) *command.Command {
-	opts := new(team.Removal)
+	opts := new(removeOptions)
 	return &command.Command{
 		Name:    "rm",
 		Args:    "NAME",
@@ -50,26 +56,26 @@ status name them until there are none.`,
 	}
 }
 
-func runRemove(ctx context.Context, e *env.Env, c *command.Call, opts *team.Removal) error {
+func runRemove(ctx context.Context, e *env.Env, c *command.Call, opts *removeOptions) error {
 	if opts.Fingerprint != "" {
 		if err := hostkey.CheckFingerprint(opts.Fingerprint); err != nil {
 			return fault.Usagef("--key: %s", err)
 		}
 		opts.Fingerprint = strings.TrimSuffix(opts.Fingerprint, "=")
 	}
-	p, err := team.Plane(c)
+	p, err := teamcall.Plane(c)
 	if err != nil {
 		return err
 	}
-	if err := opts.RemoveFromList(ctx, c, p); err != nil {
+	if err := opts.RemoveFromList(ctx, teamcall.Session(c, p, opts.Sync.OrOrder.SignKey)); err != nil {
 		return err
 	}
-	planeErr := opts.RemoveAtPlane(ctx, c, p)
+	planeErr := opts.removeAtPlane(ctx, c, p)
 	syncErr := opts.Sync.RunOnAll(ctx, e, p)
 	if ctx.Err() != nil {
 		return syncErr
 	}
-	remaining, reportErr := opts.AwaitReports(ctx, c, p)
+	remaining, reportErr := opts.awaitRemains(ctx, c, p)
 	if !c.WantsJSON() {
 		printRemains(c.Stderr, remaining)
 		noteLeft(c, p.Team(), opts)
@@ -89,7 +95,7 @@ func runRemove(ctx context.Context, e *env.Env, c *command.Call, opts *team.Remo
 // sessions survive that.
 const disconnectScript = `pkill -u "$(id -u)" -f "^sshd(-session)?: .*@"; [ $? -le 1 ]`
 
-func noteLeft(c *command.Call, v *teamdir.View, opts *team.Removal) {
+func noteLeft(c *command.Call, v *teamdir.View, opts *removeOptions) {
 	c.Notef("Commit the directory. SSH connections that are open stay open, also %s's. This ends everybody's:", opts.Name)
 	c.Notef("  fleet run --all -- sh -c %s", command.Quote(disconnectScript))
 	c.Notef("fleet cannot end what a full signer has left on a machine: other accounts, programs, other keys in authorized_keys, and known secrets.")

@@ -6,9 +6,12 @@ import (
 
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/workstation/batch"
+	"fleet.example/fleet/core/workstation/batch/ordering"
 	"fleet.example/fleet/core/workstation/keyring"
 	"fleet.example/fleet/core/workstation/operator"
 	"fleet.example/fleet/core/workstation/team"
+	"fleet.example/fleet/core/workstation/team/teamcall"
 )
 
 type saveOptions struct {
@@ -38,7 +41,7 @@ func (opts *saveOptions) run(ctx context.Context, c *command.Call) error {
 	if opts.all && opts.discard {
 		return fault.Usagef("--all and --discard exclude each other")
 	}
-	p, err := team.Plane(c)
+	p, err := teamcall.Plane(c)
 	if err != nil {
 		return err
 	}
@@ -56,16 +59,39 @@ func (opts *saveOptions) run(ctx context.Context, c *command.Call) error {
 
 func (opts *saveOptions) save(ctx context.Context, c *command.Call, p *operator.Plane) error {
 	if opts.all {
-		if err := cmp.Or(team.Restore(ctx, c, p, opts.signKey), team.NoteEverything(p)); err != nil {
+		if err := team.Restore(ctx, teamcall.Session(c, p, opts.signKey)); err != nil {
+			return err
+		}
+		if err := team.NoteEverything(p); err != nil {
 			return err
 		}
 	}
-	team.LearnAdmitted(ctx, c, p)
-	if err := team.Save(ctx, c, p, opts.signKey); err != nil {
+	learnAdmitted(ctx, c, p)
+	if err := team.Save(ctx, teamcall.Session(c, p, opts.signKey)); err != nil {
 		return err
 	}
-	if err := team.AddComputer(ctx, c, p, opts.signKey); err != nil {
+	if err := team.AddComputer(ctx, teamcall.Session(c, p, opts.signKey)); err != nil {
 		return err
 	}
-	return team.ShareKey(ctx, c, p, opts.all)
+	return team.ShareKey(ctx, teamcall.Session(c, p, ""), opts.all)
+}
+
+// learnAdmitted opens the addresses of the machines that were admitted in advance, and have joined since.
+func learnAdmitted(ctx context.Context, c *command.Call, p *operator.Plane) {
+	ids := p.Admitted()
+	if len(ids) == 0 {
+		return
+	}
+	_, client, err := operator.Connect(c)
+	if err != nil {
+		c.Notef("fleet: cannot ask for the addresses of admitted machines: %s", fault.Of(err).Msg)
+		return
+	}
+	defer client.Close()
+	opener := batch.NewFinder(p, client, ordering.Printer(c))
+	for _, id := range ids {
+		if err := opener.OpenAdmitted(ctx, id); err != nil {
+			c.Notef("fleet: %s: %s", id, fault.Of(err).Msg)
+		}
+	}
 }

@@ -12,6 +12,7 @@ import (
 	"fleet.example/fleet/core/protocol/teamlist"
 	"fleet.example/fleet/core/workstation/operator"
 	"fleet.example/fleet/core/workstation/team"
+	"fleet.example/fleet/core/workstation/team/teamcall"
 	"fleet.example/fleet/core/workstation/view"
 )
 
@@ -66,7 +67,7 @@ func describeTeam(c *command.Call, p *operator.Plane) (teamDoc, error) {
 		return doc, err
 	}
 	doc.Unsaved = len(unsaved)
-	waiting, err := team.UnconfirmedLinks(c, p)
+	waiting, err := team.UnconfirmedLinks(operator.DirsOf(c.Getenv), p)
 	for _, m := range waiting {
 		doc.Unconfirmed = append(doc.Unconfirmed, m.Label())
 	}
@@ -97,7 +98,7 @@ func (doc teamDoc) noteUnconfirmed(c *command.Call) {
 }
 
 func runStatus(ctx context.Context, c *command.Call) error {
-	p, err := team.Plane(c)
+	p, err := teamcall.Plane(c)
 	if err != nil {
 		return err
 	}
@@ -106,7 +107,7 @@ func runStatus(ctx context.Context, c *command.Call) error {
 		return err
 	}
 	var planeErr error
-	doc.Remains, planeErr = team.FindRemains(ctx, c, p)
+	doc.Remains, planeErr = findRemains(ctx, c, p)
 	if err := c.Show(doc, nil, func() error { return doc.print(c, p.Team()) }); err != nil {
 		return err
 	}

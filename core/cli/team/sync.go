@@ -11,10 +11,11 @@ import (
 	"fleet.example/fleet/core/workstation/env"
 	"fleet.example/fleet/core/workstation/keyring"
 	"fleet.example/fleet/core/workstation/team"
+	"fleet.example/fleet/core/workstation/team/teamcall"
 )
 
 func syncCommand(b env.Build) *command.Command {
-	opts := new(team.Sync)
+	opts := new(syncOptions)
 	var keep []string
 	return &command.Command{
 		Name:    "sync",
@@ -50,33 +51,33 @@ If the plane does not answer, fleet still changes the machines that SSH reaches,
 			authorizedKeysFlag(opts),
 			command.Bool(&opts.Yes, "yes", "do not ask before the change"),
 			keyring.Flag(&opts.OrOrder.SignKey),
-		}, team.SyncSpec.Flags()),
+		}, syncSpec.Flags()),
 		Run: env.With(b, func(ctx context.Context, e *env.Env, c *command.Call) error { return runSync(ctx, e, c, opts, keep) }),
 	}
 }
 
-func authorizedKeysFlag(opts *team.Sync) command.Flag {
+func authorizedKeysFlag(opts *syncOptions) command.Flag {
 	return command.Bool(&opts.AuthorizedKeys, "authorized-keys", "also keep the members' keys in the account's authorized_keys").
 		SetAnywhere(&opts.AuthorizedKeysSet)
 }
 
-func runSync(ctx context.Context, e *env.Env, c *command.Call, opts *team.Sync, keep []string) error {
+func runSync(ctx context.Context, e *env.Env, c *command.Call, opts *syncOptions, keep []string) error {
 	for i, fingerprint := range keep {
 		if err := hostkey.CheckFingerprint(fingerprint); err != nil {
 			return fault.Usagef("--keep: %s", err)
 		}
 		keep[i] = strings.TrimSuffix(fingerprint, "=")
 	}
-	p, err := team.Plane(c)
+	p, err := teamcall.Plane(c)
 	if err != nil {
 		return err
 	}
-	machines, err := team.SyncSpec.Parse(c)
+	machines, err := syncSpec.Parse(c)
 	if err != nil {
 		return err
 	}
 	if len(keep) > 0 && !machines.DryRun {
-		if err := team.Keep(ctx, c, p, opts.OrOrder.SignKey, keep); err != nil {
+		if err := team.Keep(ctx, teamcall.Session(c, p, opts.OrOrder.SignKey), keep); err != nil {
 			return err
 		}
 	}

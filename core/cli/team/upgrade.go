@@ -7,10 +7,11 @@ import (
 	"fleet.example/fleet/core/workstation/env"
 	"fleet.example/fleet/core/workstation/keyring"
 	"fleet.example/fleet/core/workstation/team"
+	"fleet.example/fleet/core/workstation/team/teamcall"
 )
 
 func upgradeCommand(b env.Build) *command.Command {
-	opts := new(team.Sync)
+	opts := new(syncOptions)
 	return &command.Command{
 		Name:    "upgrade",
 		Summary: "give an older team a chain that machines verify, as an administrator",
@@ -27,12 +28,15 @@ fleet then runs fleet team sync on all machines, and has its exit code.`,
 	}
 }
 
-func runUpgrade(ctx context.Context, e *env.Env, c *command.Call, opts *team.Sync) error {
-	p, err := team.Plane(c)
+func runUpgrade(ctx context.Context, e *env.Env, c *command.Call, opts *syncOptions) error {
+	p, err := teamcall.Plane(c)
 	if err != nil {
 		return err
 	}
-	if err := team.Upgrade(ctx, c, p, opts.OrOrder.SignKey, opts.Yes); err != nil {
+	agree := func() error {
+		return c.Agree(ctx, opts.Yes, "Take these over, and make every colleague update fleet (yes/no)? ")
+	}
+	if err := team.Upgrade(ctx, teamcall.Session(c, p, opts.OrOrder.SignKey), agree); err != nil {
 		return err
 	}
 	syncErr := opts.RunOnAll(ctx, e, p)

@@ -12,6 +12,7 @@ import (
 	"fleet.example/fleet/core/workstation/keyring"
 	"fleet.example/fleet/core/workstation/operator"
 	"fleet.example/fleet/core/workstation/team"
+	"fleet.example/fleet/core/workstation/team/teamcall"
 )
 
 type useOptions struct {
@@ -57,7 +58,7 @@ func (opts *useOptions) run(ctx context.Context, c *command.Call) error {
 	if err != nil {
 		return err
 	}
-	v, err := team.Confirm(ctx, c, dir, invited.TeamPin)
+	v, err := confirmTeam(ctx, c, dir, invited.TeamPin)
 	if err != nil {
 		return err
 	}
@@ -66,7 +67,7 @@ func (opts *useOptions) run(ctx context.Context, c *command.Call) error {
 	if err != nil {
 		return err
 	}
-	earlier := team.EarlierChoice(c, v)
+	earlier := team.EarlierChoice(operator.DirsOf(c.Getenv), v)
 	err = p.ChooseTeam(c, v, func(choice *operator.TeamChoice) {
 		if choice.Team == "" { // the plane may have moved
 			choice.SSHArgs = earlier.SSHArgs
@@ -89,7 +90,7 @@ func (opts *useOptions) run(ctx context.Context, c *command.Call) error {
 	case key == nil:
 		next = "Your key " + p.Key() + " is not in the team, so machines refuse your orders. Ask an administrator to add it, and then run this command again."
 	case !key.Limited && !v.Behind && !(v.Chained() && v.Chain.Withheld):
-		if err := team.AddComputer(ctx, c, p, ""); err != nil {
+		if err := team.AddComputer(ctx, teamcall.Session(c, p, "")); err != nil {
 			return err
 		}
 		next = operator.DirsOf(c.Getenv).TeamKeyAdvice(p.Team())
@@ -104,7 +105,7 @@ func (opts *useOptions) openPlane(ctx context.Context, c *command.Call, v *teamd
 	if err != nil {
 		return nil, err
 	}
-	if err := team.CheckOneTeam(c, p, v.Dir, v.List.Team); err != nil {
+	if err := team.CheckOneTeam(operator.DirsOf(c.Getenv), p, v.Dir, v.List.Team); err != nil {
 		return nil, err
 	}
 	if globals.TokenFile != "" {

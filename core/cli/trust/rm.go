@@ -12,6 +12,7 @@ import (
 	"fleet.example/fleet/core/workstation/env"
 	"fleet.example/fleet/core/workstation/operator"
 	"fleet.example/fleet/core/workstation/team"
+	"fleet.example/fleet/core/workstation/team/teamcall"
 )
 
 type removeOptions struct {
@@ -80,7 +81,7 @@ func removePin(ctx context.Context, e *env.Env, place hostkey.Place) error {
 		if err := p.NoteForTeam(pinChange(place)); err != nil {
 			return err
 		}
-		if err := team.Save(ctx, e.Call, p, ""); err != nil {
+		if err := team.Save(ctx, teamcall.Session(e.Call, p, "")); err != nil {
 			return err
 		}
 	}

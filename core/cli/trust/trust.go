@@ -10,7 +10,7 @@ import (
 	"fleet.example/fleet/core/ssh/hostkey"
 	"fleet.example/fleet/core/workstation/env"
 	"fleet.example/fleet/core/workstation/operator"
-	"fleet.example/fleet/core/workstation/team"
+	"fleet.example/fleet/core/workstation/team/teamcall"
 )
 
 type trustOptions struct {
@@ -122,7 +122,7 @@ func trustHost(ctx context.Context, e *env.Env, h operator.HostArgument, by ssh.
 }
 
 func trusted(e *env.Env, peer *ssh.Peer, what string) error {
-	if err := team.Note(e.Call, pinChange(peer.Place)); err != nil {
+	if err := teamcall.Note(e.Call, pinChange(peer.Place)); err != nil {
 		return err
 	}
 	if e.Call.WantsJSON() {

@@ -10,39 +10,41 @@ import (
 
 	"golang.org/x/crypto/ssh"
 
-	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/protocol/teamdir"
 	"fleet.example/fleet/core/protocol/teamlist"
 	"fleet.example/fleet/core/ssh/hostkey"
 	"fleet.example/fleet/core/system/durable"
+	"fleet.example/fleet/core/text/printable"
 	"fleet.example/fleet/core/workstation/operator"
 )
 
 // acceptedFile holds a teamdir.Accepted. The other files of a team's state are derived from it.
 const acceptedFile = "accepted.json"
 
-// read implements operator.ReadTeam. A directory keeps the team that it had, so somebody who can push cannot put
+// Read verifies a directory, and stores what this computer accepts of it. "pin" is as for Accept.
+//
+// A directory keeps the team that it had, so somebody who can push cannot put
 // another team in its place.
-func read(ctx context.Context, c *command.Call, dir, pin string) error {
-	dirs := operator.DirsOf(c.Getenv)
+func Read(ctx context.Context, dirs operator.Dirs, dir, pin string) error {
 	known, err := dirs.TeamAt(dir)
 	if err != nil {
 		return err
 	}
 	if known != nil {
-		_, err := accept(ctx, dirs, known.List.Team, dir, pin)
+		_, err := Accept(ctx, dirs, known.List.Team, dir, pin)
 		return err
 	}
-	origin, err := identify(dir, pin)
+	origin, err := Identify(dir, pin)
 	if err != nil {
 		return err
 	}
-	_, err = accept(ctx, dirs, origin.Team, dir, pin)
+	_, err = Accept(ctx, dirs, origin.Team, dir, pin)
 	return err
 }
 
-func identify(dir, pin string) (teamdir.Origin, error) {
+// Identify returns what a directory says about itself. Nothing confirms it yet.
+func Identify(dir, pin string) (teamdir.Origin, error) {
 	origin, err := teamdir.Identify(dir, pin)
 	switch {
 	case errors.Is(err, teamdir.ErrNoTeam):
@@ -54,14 +56,15 @@ func identify(dir, pin string) (teamdir.Origin, error) {
 	return origin, nil
 }
 
-const codeTeamUnconfirmed = "team_unconfirmed"
+// CodeUnconfirmed means that a person must confirm the team on this computer.
+const CodeUnconfirmed = "team_unconfirmed"
 
 // errChained ends the update of the released form's state, because the directory has a chain.
 var errChained = errors.New("the team has a chain")
 
-// accept reads a directory after what this computer has accepted of the team, and stores the result. "pin" is a pin, a
+// Accept reads a directory after what this computer has accepted of the team, and stores the result. "pin" is a pin, a
 // fingerprint, or "". A fingerprint counts only for a team that is new to this computer.
-func accept(ctx context.Context, dirs operator.Dirs, id, dir, pin string) (*teamdir.Accepted, error) {
+func Accept(ctx context.Context, dirs operator.Dirs, id, dir, pin string) (*teamdir.Accepted, error) {
 	state, err := dirs.TeamState(id)
 	if err != nil {
 		return nil, err
@@ -77,7 +80,7 @@ func accept(ctx context.Context, dirs operator.Dirs, id, dir, pin string) (*team
 			return unconfirmedTeam(dir, pin)
 		case errors.Is(err, teamdir.ErrOtherSide):
 			return fault.New(fault.Refused, "team_forked", "this computer is on another side of a fork than the pin %s", pin).
-				WithHint("to take the pin's side, first run: fleet team forget %s", command.Quote(dir))
+				WithHint("to take the pin's side, first run: fleet team forget %s", printable.Shell(dir))
 		case err != nil:
 			return err
 		case next.View.Chained() && !chained:
@@ -109,7 +112,7 @@ func accept(ctx context.Context, dirs operator.Dirs, id, dir, pin string) (*team
 func unconfirmedTeam(dir, pin string) error {
 	switch {
 	case pin == "":
-		return fault.New(fault.NeedPerson, codeTeamUnconfirmed, "this computer has not confirmed the team in %s", dir).
+		return fault.New(fault.NeedPerson, CodeUnconfirmed, "this computer has not confirmed the team in %s", dir).
 			WithHint("get the pin or the fingerprint that fleet team status shows an administrator, and give it with --team-pin or --team-admin")
 	case strings.HasPrefix(pin, "sha256:"):
 		return fault.New(fault.Refused, "team_pin_mismatch", "%s has no valid list of members with the pin %s", dir, pin).

@@ -1,18 +1,14 @@
 package team
 
 import (
-	"cmp"
 	"context"
 	"fmt"
 	"slices"
 
-	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/protocol/teamdir"
 	"fleet.example/fleet/core/protocol/teamlist"
 	"fleet.example/fleet/core/protocol/wire"
-	"fleet.example/fleet/core/workstation/ask"
-	"fleet.example/fleet/core/workstation/operator"
 )
 
 // Addition gives a member further keys or another role. A member who is new joins the team.
@@ -86,24 +82,9 @@ func noMember(name string) error {
 	return fault.New(fault.NotFound, wire.CodeNotFound, "the team has no member %q", name).WithHint("fleet team status lists the members")
 }
 
-// AddKeyAtPlane adds a key to the person's account, unless it is there already.
-func AddKeyAtPlane(ctx context.Context, c *command.Call, key wire.Signer) error {
-	p, client, err := ask.ConnectPlane(c)
-	if err != nil {
-		return err
-	}
-	defer client.Close()
-	me, err := client.Person(ctx, p.Person())
-	if err != nil || slices.ContainsFunc(me.Keys, func(k wire.PersonKey) bool { return k.Fingerprint == key.Fingerprint }) {
-		return err
-	}
-	_, err = client.AddKey(ctx, p.Person(), key.Key)
-	return err
-}
-
 // AddOwnKey adds a further key of the member who signs to the directory.
-func AddOwnKey(ctx context.Context, c *command.Call, p *operator.Plane, signKey string, key wire.Signer) error {
-	editor, err := Edit(ctx, c, p, signKey)
+func AddOwnKey(ctx context.Context, s Session, key wire.Signer) error {
+	editor, err := Edit(ctx, s)
 	if err != nil {
 		return err
 	}
@@ -124,5 +105,6 @@ func AddOwnKey(ctx context.Context, c *command.Call, p *operator.Plane, signKey 
 		list.Member(name).Keys = append(list.Member(name).Keys, line)
 		return editor.ReplaceList(ctx, list, true)
 	}
-	return cmp.Or(editor.Add(name, teamdir.KindKey, line), editor.reread(ctx))
+	err = editor.Add(name, teamdir.KindKey, line)
+	return editor.finishWrite(ctx, err)
 }

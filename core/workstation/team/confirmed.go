@@ -5,11 +5,9 @@ import (
 	"maps"
 	"slices"
 
-	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/protocol/teamlist"
 	"fleet.example/fleet/core/protocol/wire"
-	"fleet.example/fleet/core/workstation/operator"
 )
 
 // UnexplainedKey is a signer that is not in the team, or has more rights than the team gives it.
@@ -89,11 +87,11 @@ func (c confirmations) otherSide() (machines []string) {
 }
 
 // Keep writes a list that leaves these keys where they are. That gives them no right.
-func Keep(ctx context.Context, c *command.Call, p *operator.Plane, signKey string, fingerprints []string) error {
-	if !p.Team().Chained() {
+func Keep(ctx context.Context, s Session, fingerprints []string) error {
+	if !s.Plane.Team().Chained() {
 		return fault.New(fault.Refused, wire.CodeConflict, "--keep needs a team whose lists form a chain").WithHint("as an administrator, run: fleet team upgrade")
 	}
-	editor, err := Edit(ctx, c, p, signKey)
+	editor, err := Edit(ctx, s)
 	if err != nil {
 		return err
 	}
@@ -114,6 +112,6 @@ func Keep(ctx context.Context, c *command.Call, p *operator.Plane, signKey strin
 	if err := editor.ReplaceList(ctx, list, true); err != nil {
 		return err
 	}
-	c.Notef("list %d keeps the keys; commit the directory", list.Number+1)
+	s.Notef("list %d keeps the keys; commit the directory", list.Number+1)
 	return nil
 }

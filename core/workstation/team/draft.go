@@ -13,7 +13,6 @@ import (
 	"strings"
 
 	"fleet.example/fleet/core/client/planeclient"
-	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/protocol/teamdir"
 	"fleet.example/fleet/core/protocol/wire"
@@ -26,7 +25,7 @@ import (
 // draft is a team's entries with this computer's changes. A change replaces only the part of an entry that it
 // concerns, so a rename does not publish a personal link.
 type draft struct {
-	call     *command.Call
+	session  Session
 	pins     *hostkey.Store
 	plane    *operator.Plane
 	links    map[string]operator.Link
@@ -34,13 +33,13 @@ type draft struct {
 	machines map[string]*teamdir.Machine
 }
 
-func newDraft(c *command.Call, p *operator.Plane, accepted *teamdir.Accepted) (*draft, error) {
-	state, err := operator.DirsOf(c.Getenv).State()
+func newDraft(s Session, accepted *teamdir.Accepted) (*draft, error) {
+	state, err := s.Dirs.State()
 	if err != nil {
 		return nil, err
 	}
-	links, err := linksByID(p)
-	d := &draft{call: c, pins: hostkey.OpenStore(state), plane: p, links: links, machines: map[string]*teamdir.Machine{}}
+	links, err := linksByID(s.Plane)
+	d := &draft{session: s, pins: hostkey.OpenStore(state), plane: s.Plane, links: links, machines: map[string]*teamdir.Machine{}}
 	if accepted.Settings != nil {
 		d.settings = accepted.Settings.Value
 	}
@@ -125,8 +124,8 @@ func (d *draft) setPlane(ctx context.Context) error {
 }
 
 func (d *draft) setDepot() error {
-	place, err := operator.DirsOf(d.call.Getenv).Depot()
-	d.settings.Depot = (*teamdir.Depot)(place)
+	chosen, err := d.session.Dirs.Depot()
+	d.settings.Depot = (*teamdir.Depot)(chosen)
 	return err
 }
 
@@ -156,25 +155,25 @@ func keyLine(pins []hostkey.Pin) string {
 
 // setLink puts a link and the pins along its route into an entry. A link that others cannot use stays personal.
 func (d *draft) setLink(ctx context.Context, m *teamdir.Machine, l operator.Link) error {
-	c := d.call
+	s := d.session
 	flags, err := sshconfig.FlagsOf(l.SSHArgs)
 	if err != nil {
 		return err
 	}
-	route, err := operator.SSHResolver(c.Getenv).Chain(ctx, l.Host, flags)
+	route, err := operator.SSHResolver(s.Dirs.Getenv).Chain(ctx, l.Host, flags)
 	var shared *teamdir.Link
 	if err == nil {
-		shared, err = sharedLink(l, route, c.Getenv("HOME"))
+		shared, err = sharedLink(l, route, s.Dirs.Getenv("HOME"))
 	}
 	if ctx.Err() != nil {
 		return ctx.Err()
 	}
 	if err != nil {
-		c.Notef("fleet: the team gets no link for %s: %s", m.Label(), fault.Of(err).Msg)
+		s.Notef("fleet: the team gets no link for %s: %s", m.Label(), fault.Of(err).Msg)
 		return nil
 	}
 	if shared.Program() != "" && (m.Link == nil || m.Link.Program() != shared.Program()) {
-		c.Notef("fleet: the team's link for %s has this command; do not commit it if it contains a secret: %s", m.Label(), shared.Program())
+		s.Notef("fleet: the team's link for %s has this command; do not commit it if it contains a secret: %s", m.Label(), shared.Program())
 	}
 	m.Link = shared
 	m.Pins = nil

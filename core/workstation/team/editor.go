@@ -13,74 +13,30 @@ import (
 
 	"golang.org/x/crypto/ssh"
 
-	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/protocol/teamdir"
 	"fleet.example/fleet/core/protocol/teamlist"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/system/filelock"
-	"fleet.example/fleet/core/workstation/keyring"
 	"fleet.example/fleet/core/workstation/operator"
 )
-
-// Plane returns the current plane. It fails if that has no team.
-func Plane(c *command.Call) (*operator.Plane, error) {
-	p, err := operator.CurrentPlane(c)
-	if err == nil && p.Team() == nil {
-		err = errNoTeam(p)
-	}
-	return p, err
-}
-
-func errNoTeam(p *operator.Plane) error {
-	return fault.New(fault.NotFound, "no_team", "this computer uses no team with the plane %s", p.URL()).
-		WithHint("join a team with fleet team use DIR, or start one with fleet team init DIR")
-}
-
-// Note notes a change for the team of a command that also works without a plane.
-func Note(c *command.Call, change operator.TeamChange) error {
-	p, err := operator.KnownPlane(c)
-	if errors.Is(err, operator.ErrNoPlane) {
-		return nil
-	}
-	if err != nil {
-		return err
-	}
-	return p.NoteForTeam(change)
-}
 
 // Editor changes a team's directory as one of its members. The caller must close it.
 type Editor struct {
 	teamdir.Writer
-	call  *command.Call
-	plane *operator.Plane
-	key   *signingKey
+	session Session
 	// me is the member who has the key, and fingerprint is that key's.
 	me          teamdir.Person
 	fingerprint string
 	lock        *os.File
 }
 
-// signingKey asks for each touch of a security key.
-type signingKey struct{ keyring.Key }
-
-func (k *signingKey) Sign(message []byte, namespace string) ([]byte, error) {
-	touch, err := k.NeedsTouch()
-	if err != nil {
-		return nil, err
-	}
-	if touch {
-		k.Call.Notef("touch your security key to sign for the team")
-	}
-	return k.Key.Sign(message, namespace)
-}
-
 // editWithin is how long a command waits for another one that writes the directory, and may be waiting for a touch.
 const editWithin = 2 * time.Minute
 
-// Edit returns an editor for the team of a plane. "signKey" is the value of --sign-key.
-func Edit(ctx context.Context, c *command.Call, p *operator.Plane, signKey string) (*Editor, error) {
-	t, err := openEditor(ctx, c, p, signKey)
+// Edit returns an editor for the team of a plane.
+func Edit(ctx context.Context, s Session) (*Editor, error) {
+	t, err := OpenEditor(ctx, s)
 	if err != nil {
 		return nil, err
 	}
@@ -94,14 +50,14 @@ func Edit(ctx context.Context, c *command.Call, p *operator.Plane, signKey strin
 	return t, nil
 }
 
-// openEditor returns an editor that has read the directory, and has not looked for the person's key.
-func openEditor(ctx context.Context, c *command.Call, p *operator.Plane, signKey string) (*Editor, error) {
-	state, err := operator.DirsOf(c.Getenv).TeamState(p.Team().List.Team)
+// OpenEditor returns an editor that has read the directory, and has not looked for the person's key.
+func OpenEditor(ctx context.Context, s Session) (*Editor, error) {
+	state, err := s.Dirs.TeamState(s.Plane.Team().List.Team)
 	if err != nil {
 		return nil, err
 	}
-	t := &Editor{call: c, plane: p, key: &signingKey{keyring.Key{Call: c, Plane: p, File: signKey}}}
-	t.Key = t.key
+	t := &Editor{session: s}
+	t.Key = t.session.Key
 	if t.lock, err = os.OpenFile(filepath.Join(state, "edit.lock"), os.O_RDWR|os.O_CREATE, 0o600); err != nil {
 		return nil, err
 	}
@@ -130,7 +86,7 @@ func (t *Editor) checkDecided() error {
 
 func (t *Editor) findMember() error {
 	v := &t.Accepted.View
-	public, err := t.key.PublicKey()
+	public, err := t.session.Key.PublicKey()
 	if err != nil {
 		return err
 	}
@@ -146,9 +102,9 @@ func (t *Editor) findMember() error {
 
 // reread accepts what the editor has written, and applies it to the plane's links.
 func (t *Editor) reread(ctx context.Context) (err error) {
-	v := t.plane.Team()
-	dirs := operator.DirsOf(t.call.Getenv)
-	if t.Accepted, err = accept(ctx, dirs, v.List.Team, v.Dir, ""); err != nil {
+	v := t.session.Plane.Team()
+	dirs := t.session.Dirs
+	if t.Accepted, err = Accept(ctx, dirs, v.List.Team, v.Dir, ""); err != nil {
 		return err
 	}
 	computer, err := dirs.DepotKey()
@@ -159,7 +115,7 @@ func (t *Editor) reread(ctx context.Context) (err error) {
 	if t.Halves, err = dirs.TeamHalves(&t.Accepted.View); err != nil {
 		return err
 	}
-	return t.plane.FollowTeam(t.call, &t.Accepted.View)
+	return t.session.Follow(&t.Accepted.View)
 }
 
 // RequireAdmin returns an error unless the editor's key may sign the next list.
@@ -177,7 +133,7 @@ func (t *Editor) RequireAdmin() error {
 
 // Close can be called more than once.
 func (t *Editor) Close() {
-	t.key.Close()
+	t.session.Key.Close()
 	t.lock.Close()
 }
 
@@ -189,7 +145,7 @@ func (t *Editor) ReplaceList(ctx context.Context, list teamdir.List, trust bool)
 		return listFault(err)
 	}
 	if replaced.Settings && !trust { // this computer's settings replace them
-		if err := t.plane.NoteForTeam(operator.TeamChange{Kind: operator.ChangePlane}, operator.DepotChange); err != nil {
+		if err := t.session.Plane.NoteForTeam(operator.TeamChange{Kind: operator.ChangePlane}, operator.DepotChange); err != nil {
 			return err
 		}
 	}
@@ -210,22 +166,22 @@ func listFault(err error) error {
 // finishList accepts the list that the editor has written, and says what else it has changed.
 func (t *Editor) finishList(ctx context.Context, replaced teamdir.Replaced, trust bool) error {
 	before := t.Accepted.View.List
-	if err := t.reread(ctx); err != nil || t.call.WantsJSON() {
+	if err := t.reread(ctx); err != nil || t.session.Quiet {
 		return err
 	}
 	if trust && len(replaced.Adopted) > 0 {
-		t.call.Notef("you now vouch for the entries that the key had signed: %s", labels(replaced.Adopted))
+		t.session.Notef("you now vouch for the entries that the key had signed: %s", machineLabels(replaced.Adopted))
 	}
 	if len(replaced.Dropped) > 0 {
-		t.call.Notef("dropped the links and pins that the key had chosen; add each again with fleet trust and fleet host link: %s", labels(replaced.Dropped))
+		t.session.Notef("dropped the links and pins that the key had chosen; add each again with fleet trust and fleet host link: %s", machineLabels(replaced.Dropped))
 	}
 	if v := &t.Accepted.View; v.Chained() {
-		notePinsToRenew(t.call, &before, v)
+		notePinsToRenew(t.session, &before, v)
 	}
 	return nil
 }
 
-func labels(machines []teamdir.Machine) string {
+func machineLabels(machines []teamdir.Machine) string {
 	names := make([]string, len(machines))
 	for i, m := range machines {
 		names[i] = m.Label()
@@ -235,7 +191,7 @@ func labels(machines []teamdir.Machine) string {
 
 // notePinsToRenew says who must get the new pin after an administrator's key has lost its role. With an earlier pin, a
 // computer that starts empty would follow a fork by that key.
-func notePinsToRenew(c *command.Call, before *teamdir.List, v *teamdir.View) {
+func notePinsToRenew(s Printer, before *teamdir.List, v *teamdir.View) {
 	keys := v.List.Keys()
 	deposed := func(was teamlist.Key) bool {
 		now, _ := teamlist.FindKey(keys, was.Fingerprint)
@@ -244,14 +200,14 @@ func notePinsToRenew(c *command.Call, before *teamdir.List, v *teamdir.View) {
 	if !slices.ContainsFunc(before.Keys(), deposed) {
 		return
 	}
-	c.Notef("Earlier pins still trust the former administrator's key. The new pin is %s", v.Chain.Pin)
+	s.Notef("Earlier pins still trust the former administrator's key. The new pin is %s", v.Chain.Pin)
 	for _, person := range v.People {
 		switch {
 		case len(person.Readers) > 0:
 		case slices.ContainsFunc(person.Keys, func(k teamdir.Key) bool { return k.Limited }):
-			c.Notef("  %s: put it into the job's FLEET_TEAM_PIN", person.Name)
+			s.Notef("  %s: put it into the job's FLEET_TEAM_PIN", person.Name)
 		default:
-			c.Notef("  %s has no computer in the team yet: send it, for fleet team use --team-pin", person.Name)
+			s.Notef("  %s has no computer in the team yet: send it, for fleet team use --team-pin", person.Name)
 		}
 	}
 }
@@ -262,5 +218,11 @@ func (t *Editor) AddLists(ctx context.Context, files []teamlist.File) error {
 	if added == 0 {
 		return err
 	}
-	return cmp.Or(err, t.reread(ctx))
+	return t.finishWrite(ctx, err)
+}
+
+// finishWrite accepts what the editor has written, also after a write that has failed halfway. It returns the first error.
+func (t *Editor) finishWrite(ctx context.Context, writeErr error) error {
+	readErr := t.reread(ctx)
+	return cmp.Or(writeErr, readErr)
 }

@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"fleet.example/fleet/core/client/planeclient"
-	"fleet.example/fleet/core/command"
+	"fleet.example/fleet/core/client/proxy"
 	"fleet.example/fleet/core/depot"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/protocol/teamdir"
@@ -54,12 +54,12 @@ func (r Remains) Open() bool { return len(r.FormerKeys)+len(r.Unexplained) > 0 }
 
 // ReportedRemains compares the machines' reports with the list of the plane's team. It does not look at orders, so an order
 // that has expired changes nothing. A machine of the team that the plane does not list may accept every key.
-func ReportedRemains(ctx context.Context, c *command.Call, plane *operator.Plane, client *planeclient.Client) (r Remains, err error) {
-	v := plane.Team()
-	if !canRemain(v) {
+func ReportedRemains(ctx context.Context, s Session, client *planeclient.Client) (r Remains, err error) {
+	v := s.Plane.Team()
+	if !CanRemain(v) {
 		return r, nil
 	}
-	names, older, err := allMachines(ctx, c, v, client)
+	names, older, err := allMachines(ctx, s.Dirs, v, client)
 	if err != nil {
 		return r, err
 	}
@@ -69,10 +69,10 @@ func ReportedRemains(ctx context.Context, c *command.Call, plane *operator.Plane
 	}
 	where := func(former teamlist.Former) FormerKey { return whereAccepted(former, names, reports, time.Now()) }
 	if v.Chained() {
-		held, _ := plane.TeamHeld() // without lists, nothing is confirmed
+		held, _ := s.Plane.TeamHeld() // without lists, nothing is confirmed
 		confirmed := confirmations{held: held, names: names, reports: reports}
 		for id, report := range reports {
-			report.Team = plane.ConfirmedList(id, report)
+			report.Team = s.Plane.ConfirmedList(id, report)
 			reports[id] = report
 		}
 		where = confirmed.where
@@ -85,7 +85,7 @@ func ReportedRemains(ctx context.Context, c *command.Call, plane *operator.Plane
 	for _, former := range v.List.Former {
 		key := where(former)
 		for _, person := range persons.Persons {
-			comesFromIt := func(k wire.PersonKey) bool { return goesWith(v, k, former.Fingerprint) }
+			comesFromIt := func(k wire.PersonKey) bool { return GoesWith(v, k, former.Fingerprint) }
 			if !person.Locked && slices.ContainsFunc(person.Keys, comesFromIt) {
 				key.Plane = person.Name
 				key.OnlyOwner = isOnlyOwner(person, persons.Persons)
@@ -103,11 +103,12 @@ func isOnlyOwner(person wire.Person, all []wire.Person) bool {
 	return person.Role == wire.RoleOwner && !slices.ContainsFunc(all, otherOwner)
 }
 
-func canRemain(v *teamdir.View) bool { return v != nil && (v.Chained() || len(v.List.Former) > 0) }
+// CanRemain reports whether a team can have a removal that is not done. v can be nil.
+func CanRemain(v *teamdir.View) bool { return v != nil && (v.Chained() || len(v.List.Former) > 0) }
 
-// goesWith reports whether a key at the plane is a former key, or was added with one. An added key stays if the team has it
+// GoesWith reports whether a key at the plane is a former key, or was added with one. An added key stays if the team has it
 // in its own right, or has kept it.
-func goesWith(v *teamdir.View, key wire.PersonKey, former ...string) bool {
+func GoesWith(v *teamdir.View, key wire.PersonKey, former ...string) bool {
 	isFormer := func(fingerprint string) bool { return slices.Contains(former, fingerprint) }
 	holder, _ := v.Holder(key.Fingerprint)
 	stays := holder != nil || slices.Contains(v.List.Kept, key.Fingerprint)
@@ -116,7 +117,7 @@ func goesWith(v *teamdir.View, key wire.PersonKey, former ...string) bool {
 
 // allMachines returns the names of the plane's and the team's machines by ID, and the names of those whose agents know no
 // chain.
-func allMachines(ctx context.Context, c *command.Call, v *teamdir.View, client *planeclient.Client) (names map[string]string, older []string, err error) {
+func allMachines(ctx context.Context, dirs operator.Dirs, v *teamdir.View, client *planeclient.Client) (names map[string]string, older []string, err error) {
 	names = map[string]string{}
 	_, err = client.EachMachine(ctx, wire.MachineFilter{}, func(m wire.Machine, _ int) error {
 		name := strings.Clone(view.MachineName(m.Name, m.ID)) // a clone does not keep the whole row in memory
@@ -130,7 +131,7 @@ func allMachines(ctx context.Context, c *command.Call, v *teamdir.View, client *
 		return nil, nil, err
 	}
 	slices.Sort(older)
-	entries, err := operator.DirsOf(c.Getenv).TeamMachines(v)
+	entries, err := dirs.TeamMachines(v)
 	for _, m := range entries {
 		if _, known := names[m.ID]; !known && !m.Deleted {
 			names[m.ID] = m.Label()
@@ -141,7 +142,7 @@ func allMachines(ctx context.Context, c *command.Call, v *teamdir.View, client *
 
 func whereAccepted(former teamlist.Former, names map[string]string, reports map[string]wire.MachineSigners, now time.Time) FormerKey {
 	key := FormerKey{Person: former.Name, Fingerprint: former.Fingerprint, Still: []string{}, Maybe: []string{}}
-	isKey := func(s wire.ReportedSigner) bool { return s.Fingerprint == former.Fingerprint }
+	isKey := func(signer wire.ReportedSigner) bool { return signer.Fingerprint == former.Fingerprint }
 	for id, name := range names {
 		report := reports[id]
 		switch {
@@ -156,30 +157,10 @@ func whereAccepted(former teamlist.Former, names map[string]string, reports map[
 	return key
 }
 
-// FindRemains asks the plane and the built-in depot.
-func FindRemains(ctx context.Context, c *command.Call, p *operator.Plane) (r Remains, err error) {
-	if !canRemain(p.Team()) {
-		return r, nil
-	}
-	_, client, err := operator.Connect(c)
-	if err == nil {
-		defer client.Close()
-		r, err = ReportedRemains(ctx, c, p, client)
-	}
-	switch {
-	case len(p.Team().List.Former) == 0:
-		return r, nil // no removal waits for an answer
-	case err != nil:
-		return Remains{}, err
-	}
-	r.FormerKeys = withDepot(ctx, c, p, r.FormerKeys)
-	return r, nil
-}
-
-// withDepot adds the former keys that the team's built-in depot may accept.
-func withDepot(ctx context.Context, c *command.Call, p *operator.Plane, keys []FormerKey) []FormerKey {
-	v := p.Team()
-	client := builtInDepot(c, v)
+// WithDepot adds the former keys that the team's built-in depot may accept.
+func WithDepot(ctx context.Context, s Session, keys []FormerKey) []FormerKey {
+	v := s.Plane.Team()
+	client := BuiltInDepot(s.Dirs.Getenv, v)
 	if client == nil {
 		return keys
 	}
@@ -189,7 +170,7 @@ func withDepot(ctx context.Context, c *command.Call, p *operator.Plane, keys []F
 	if v.Chained() {
 		state, _ = client.TeamState(ctx, v.List.Team)
 	}
-	held, _ := p.TeamHeld()
+	held, _ := s.Plane.TeamHeld()
 	for _, former := range v.List.Former {
 		confirmed := slices.Contains(refused, former.Fingerprint) && (!v.Chained() || removes(held, state.List, former))
 		inSigners := slices.Contains(state.InSigners, former.Fingerprint) && !slices.Contains(v.List.Kept, former.Fingerprint)
@@ -205,4 +186,13 @@ func withDepot(ctx context.Context, c *command.Call, p *operator.Plane, keys []F
 		keys[i].DepotSigners = inSigners
 	}
 	return keys
+}
+
+// BuiltInDepot returns a client that the caller must close, or nil if the team has no built-in depot.
+func BuiltInDepot(getenv func(string) string, v *teamdir.View) *depot.BuiltIn {
+	if v.Settings == nil || v.Settings.Depot == nil || v.Settings.Depot.Bucket != "" {
+		return nil
+	}
+	settings := v.Settings.Depot
+	return &depot.BuiltIn{Client: depot.NewClient(settings.URL, settings.Pin, depot.Route{Proxy: proxy.FromEnv(getenv)})}
 }

@@ -10,7 +10,6 @@ import (
 	"time"
 
 	"fleet.example/fleet/core/client/planeclient"
-	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/protocol/join"
 	"fleet.example/fleet/core/protocol/teamdir"
@@ -38,11 +37,11 @@ func RequireImages(p *operator.Plane) error {
 }
 
 // Images returns the team's images, the oldest first.
-func Images(ctx context.Context, c *command.Call, p *operator.Plane) ([]Image, error) {
-	if err := RequireImages(p); err != nil {
+func Images(ctx context.Context, s Session) ([]Image, error) {
+	if err := RequireImages(s.Plane); err != nil {
 		return nil, err
 	}
-	editor, err := openEditor(ctx, c, p, "")
+	editor, err := OpenEditor(ctx, s)
 	if err != nil {
 		return nil, err
 	}
@@ -79,18 +78,18 @@ func OpenRequest(images []Image, sealed []byte) (join.Request, Image, bool) {
 
 // CountWaiting returns how many copies of the team's images wait for approval. It leaves out those of retired images, and
 // returns 0 if this computer cannot tell.
-func CountWaiting(ctx context.Context, c *command.Call, p *operator.Plane, client *planeclient.Client) int {
-	if !p.Team().Chained() {
+func CountWaiting(ctx context.Context, s Session, client *planeclient.Client) int {
+	if !s.Plane.Team().Chained() {
 		return 0
 	}
-	if _, err := os.Stat(filepath.Join(p.Team().Dir, teamdir.ImagesDir)); err != nil {
+	if _, err := os.Stat(filepath.Join(s.Plane.Team().Dir, teamdir.ImagesDir)); err != nil {
 		return 0
 	}
 	requests, err := client.ImageRequests(ctx)
 	if err != nil || len(requests.Sealed) == 0 {
 		return 0
 	}
-	images, err := Images(ctx, c, p)
+	images, err := Images(ctx, s)
 	if err != nil {
 		return 0
 	}
@@ -104,12 +103,12 @@ func CountWaiting(ctx context.Context, c *command.Call, p *operator.Plane, clien
 }
 
 // AddImage records a new image in a team that RequireImages accepts.
-func AddImage(ctx context.Context, c *command.Call, p *operator.Plane, name string, key join.ImageKey) error {
+func AddImage(ctx context.Context, s Session, name string, key join.ImageKey) error {
 	public, err := key.Public()
 	if err != nil {
 		return err
 	}
-	editor, err := Edit(ctx, c, p, "")
+	editor, err := Edit(ctx, s)
 	if err != nil {
 		return err
 	}
@@ -121,11 +120,11 @@ func AddImage(ctx context.Context, c *command.Call, p *operator.Plane, name stri
 }
 
 // RetireImages retires all images with a name, and returns how many of them were in use.
-func RetireImages(ctx context.Context, c *command.Call, p *operator.Plane, name string) (int, error) {
-	if err := RequireImages(p); err != nil {
+func RetireImages(ctx context.Context, s Session, name string) (int, error) {
+	if err := RequireImages(s.Plane); err != nil {
 		return 0, err
 	}
-	editor, err := Edit(ctx, c, p, "")
+	editor, err := Edit(ctx, s)
 	if err != nil {
 		return 0, err
 	}

@@ -3,14 +3,13 @@ package team
 import (
 	"slices"
 
-	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/protocol/teamdir"
 	"fleet.example/fleet/core/workstation/operator"
 )
 
 // UnconfirmedLinks returns the team's machines that this computer does not reach, because the person has not allowed
 // their ProxyCommand or transport.
-func UnconfirmedLinks(c *command.Call, p *operator.Plane) ([]teamdir.Machine, error) {
+func UnconfirmedLinks(dirs operator.Dirs, p *operator.Plane) ([]teamdir.Machine, error) {
 	choice, err := p.TeamChoice()
 	if err != nil {
 		return nil, err
@@ -19,7 +18,7 @@ func UnconfirmedLinks(c *command.Call, p *operator.Plane) ([]teamdir.Machine, er
 	if err != nil {
 		return nil, err
 	}
-	machines, err := operator.DirsOf(c.Getenv).TeamMachines(p.Team())
+	machines, err := dirs.TeamMachines(p.Team())
 	return slices.DeleteFunc(machines, func(m teamdir.Machine) bool {
 		_, linked := links[m.ID]
 		return linked || m.Link == nil || !slices.Contains(choice.Unconfirmed, m.ID)

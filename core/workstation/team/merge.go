@@ -5,19 +5,18 @@ import (
 	"slices"
 	"time"
 
-	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/protocol/signerfile"
 	"fleet.example/fleet/core/protocol/teamlist"
 	"fleet.example/fleet/core/workstation/operator"
 )
 
-// Merge joins the sides of a fork, and reports whether there was one. It shows the result first, and asks unless "yes" is set.
-func Merge(ctx context.Context, c *command.Call, p *operator.Plane, signKey string, yes bool) (merged bool, err error) {
-	if !p.Team().Chained() {
+// Merge joins the sides of a fork, and reports whether there was one. It shows the result first, and goes on unless agree() fails.
+func Merge(ctx context.Context, s Session, agree func() error) (merged bool, err error) {
+	if !s.Plane.Team().Chained() {
 		return false, fault.New(fault.Refused, "team_not_upgraded", "this team's lists form no chain, so they cannot be joined").WithHint("fleet team upgrade")
 	}
-	editor, err := openEditor(ctx, c, p, signKey)
+	editor, err := OpenEditor(ctx, s)
 	if err != nil {
 		return false, err
 	}
@@ -38,12 +37,12 @@ func Merge(ctx context.Context, c *command.Call, p *operator.Plane, signKey stri
 			WithHint("ask an administrator of both sides\nif there is none, remove the other side's files from members/, and run: fleet team sync --take-over")
 	}
 	for _, side := range sides {
-		c.Notef("compared with list %d by %s (%s):", side.Number, v.SignerName(side.Signer), side.Digest.Short())
+		s.Notef("compared with list %d by %s (%s):", side.Number, v.SignerName(side.Signer), side.Digest.Short())
 		for _, line := range differences(&side.Roster, &roster) {
-			c.Notef("  %s", line)
+			s.Notef("  %s", line)
 		}
 	}
-	if err := c.Agree(ctx, yes, "Join the sides into this list (yes/no)? "); err != nil {
+	if err := agree(); err != nil {
 		return false, err
 	}
 	replaced, err := editor.Writer.Merge(sides, roster)

@@ -3,41 +3,73 @@ package team
 import (
 	"slices"
 	"testing"
-	"testing/synctest"
 	"time"
 
-	"fleet.example/fleet/core/workstation/fanout"
+	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/protocol/teamdir"
+	"fleet.example/fleet/core/protocol/teamlist"
+	"fleet.example/fleet/core/protocol/wire"
 )
 
-func TestRemovalWaitsOnlyForMachinesThatTookList(t *testing.T) { // R49
-	for name, c := range map[string]struct {
-		reportAfter time.Duration
-		waits       time.Duration
-		still       []string
+func fingerprintOf(line string) string {
+	key, _ := teamlist.ParseKey(line) // the tests have only valid lines
+	return key.Fingerprint
+}
+
+// smallTeam has dana, and mo with a laptop that has added a tablet. ira has left.
+func smallTeam() *teamdir.View {
+	v := &teamdir.View{People: []teamdir.Person{
+		{Name: "dana", Admin: true, Keys: []teamdir.Key{{Fingerprint: fingerprintOf(danaKey)}}},
+		{Name: "mo", Keys: []teamdir.Key{
+			{Fingerprint: fingerprintOf(moKey)},
+			{Fingerprint: "laptop", AddedWith: fingerprintOf(moKey)},
+			{Fingerprint: "tablet", AddedWith: "laptop"},
+		}},
+	}}
+	v.List.Members = []teamlist.Member{{Name: "dana", Admin: true, Keys: []string{danaKey}}, {Name: "mo", Keys: []string{moKey}}}
+	v.List.Former = []teamlist.Former{{Name: "ira", Fingerprint: "ira"}}
+	v.List.Kept = []string{"kept"}
+	return v
+}
+
+func TestRemovalChoosesKeys(t *testing.T) { // R49
+	mo := fingerprintOf(moKey)
+	for name, test := range map[string]struct {
+		removal Removal
+		keys    []string
+		members int
+		code    string
 	}{
-		"the report is there":  {0, 0, []string{"asleep"}},
-		"the report is late":   {10 * time.Second, 10 * time.Second, []string{"asleep"}},
-		"the report is absent": {time.Hour, reportsWithin, []string{"asleep", "awake"}},
+		"a member":          {Removal{Name: "mo"}, []string{mo, "laptop", "tablet"}, 1, ""},
+		"an added key":      {Removal{Name: "mo", Fingerprint: "laptop"}, []string{"laptop", "tablet"}, 2, ""},
+		"a former member":   {Removal{Name: "ira"}, nil, 0, ""},
+		"the only key":      {Removal{Name: "mo", Fingerprint: mo}, nil, 0, wire.CodeConflict},
+		"another's key":     {Removal{Name: "dana", Fingerprint: mo}, nil, 0, wire.CodeNotFound},
+		"an unknown person": {Removal{Name: "zed"}, nil, 0, wire.CodeNotFound},
 	} {
-		t.Run(name, func(t *testing.T) {
-			synctest.Test(t, func(t *testing.T) {
-				r := &Removal{Name: "ira"}
-				r.Sync.noteGiven(fanout.Machine{ID: "m_1", Name: "awake"})
-				start := time.Now()
-				remains, err := r.awaitReports(t.Context(), func() (Remains, error) {
-					key := FormerKey{Person: "ira", Still: []string{"asleep"}}
-					if time.Since(start) < c.reportAfter {
-						key.Still = append(key.Still, "awake")
-					}
-					return Remains{FormerKeys: []FormerKey{key}}, nil
-				})
-				if err != nil || !slices.Equal(remains.FormerKeys[0].Still, c.still) {
-					t.Errorf("want the key on %v, got %+v, %v", c.still, remains, err)
-				}
-				if waited := time.Since(start); waited < c.waits || waited > c.waits+time.Second {
-					t.Errorf("want a wait of %s, got %s", c.waits, waited)
-				}
-			})
-		})
+		list, keys, err := test.removal.NextList(smallTeam(), time.Now())
+		if fault.CodeOf(err) != test.code || !slices.Equal(keys, test.keys) {
+			t.Errorf("%s: got %v and %v", name, keys, err)
+		}
+		if len(keys) > 0 && (len(list.Members) != test.members || len(list.Former) != 1+len(keys)) {
+			t.Errorf("%s: got %+v", name, list)
+		}
+	}
+}
+
+func TestKeyAtPlaneGoesWithFormerKey(t *testing.T) { // R49
+	for name, test := range map[string]struct {
+		key  wire.PersonKey
+		goes bool
+	}{
+		"the former key":         {wire.PersonKey{Fingerprint: "ira"}, true},
+		"a key that it added":    {wire.PersonKey{Fingerprint: "new", AddedWith: []string{"ira"}}, true},
+		"a key of the team":      {wire.PersonKey{Fingerprint: "laptop", AddedWith: []string{"ira"}}, false},
+		"a key that a list kept": {wire.PersonKey{Fingerprint: "kept", AddedWith: []string{"ira"}}, false},
+		"an unrelated key":       {wire.PersonKey{Fingerprint: "new"}, false},
+	} {
+		if got := GoesWith(smallTeam(), test.key, "ira"); got != test.goes {
+			t.Errorf("%s: got %t", name, got)
+		}
 	}
 }

@@ -6,40 +6,36 @@ import (
 	"maps"
 	"slices"
 
-	"fleet.example/fleet/core/command"
-	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/protocol/teamdir"
-	"fleet.example/fleet/core/workstation/batch"
-	"fleet.example/fleet/core/workstation/batch/ordering"
 	"fleet.example/fleet/core/workstation/operator"
 	"fleet.example/fleet/core/workstation/view"
 )
 
 // Restore writes the files again that somebody has removed, reverted or replaced.
-func Restore(ctx context.Context, c *command.Call, p *operator.Plane, signKey string) error {
+func Restore(ctx context.Context, s Session) error {
 	open := Edit
-	if p.Team().Chained() { // the computer has the signed files, also the lists
-		open = openEditor
+	if s.Plane.Team().Chained() { // the computer has the signed files, also the lists
+		open = OpenEditor
 	}
-	editor, err := open(ctx, c, p, signKey)
+	editor, err := open(ctx, s)
 	if err != nil {
 		return err
 	}
 	defer editor.Close()
 	restored, err := editor.Restore()
-	if restored > 0 && !c.WantsJSON() {
-		c.Notef("restored %s in %s; commit that for your team", view.Count(restored, "file", "files"), p.Team().Dir)
+	if restored > 0 && !s.Quiet {
+		s.Notef("restored %s in %s; commit that for your team", view.Count(restored, "file", "files"), s.Plane.Team().Dir)
 	}
-	return cmp.Or(err, editor.reread(ctx))
+	return editor.finishWrite(ctx, err)
 }
 
 // ShareKey seals the private halves of the team's keys for the members' computers that lack them. With "again", it does so
 // for all computers.
-func ShareKey(ctx context.Context, c *command.Call, p *operator.Plane, again bool) error {
-	if !p.Team().Chained() {
+func ShareKey(ctx context.Context, s Session, again bool) error {
+	if !s.Plane.Team().Chained() {
 		return nil
 	}
-	editor, err := openEditor(ctx, c, p, "")
+	editor, err := OpenEditor(ctx, s)
 	if err != nil {
 		return err
 	}
@@ -51,10 +47,10 @@ func ShareKey(ctx context.Context, c *command.Call, p *operator.Plane, again boo
 	if sealed == 0 {
 		return err
 	}
-	if !c.WantsJSON() {
-		c.Notef("sealed the team's key for its computers in %s; commit that for your team", p.Team().Dir)
+	if !s.Quiet {
+		s.Notef("sealed the team's key for its computers in %s; commit that for your team", s.Plane.Team().Dir)
 	}
-	return cmp.Or(err, editor.reread(ctx))
+	return editor.finishWrite(ctx, err)
 }
 
 // NoteEverything notes what this computer knows and the team does not.
@@ -70,38 +66,18 @@ func NoteEverything(p *operator.Plane) error {
 	return p.NoteForTeam(append(changes, unshared...)...)
 }
 
-// LearnAdmitted opens the addresses of the machines that were admitted in advance, and have joined since.
-func LearnAdmitted(ctx context.Context, c *command.Call, p *operator.Plane) {
-	ids := p.Admitted()
-	if len(ids) == 0 {
-		return
-	}
-	_, client, err := operator.Connect(c)
-	if err != nil {
-		c.Notef("fleet: cannot ask for the addresses of admitted machines: %s", fault.Of(err).Msg)
-		return
-	}
-	defer client.Close()
-	opener := batch.NewFinder(p, client, ordering.Printer(c))
-	for _, id := range ids {
-		if err := opener.OpenAdmitted(ctx, id); err != nil {
-			c.Notef("fleet: %s: %s", id, fault.Of(err).Msg)
-		}
-	}
-}
-
 // Save writes the noted changes into the team's directory.
-func Save(ctx context.Context, c *command.Call, p *operator.Plane, signKey string) error {
-	changes, err := p.TeamChanges()
+func Save(ctx context.Context, s Session) error {
+	changes, err := s.Plane.TeamChanges()
 	if err != nil || len(changes) == 0 {
 		return err
 	}
-	editor, err := Edit(ctx, c, p, signKey)
+	editor, err := Edit(ctx, s)
 	if err != nil {
 		return err
 	}
 	defer editor.Close()
-	draft, err := newDraft(c, p, editor.Accepted)
+	draft, err := newDraft(s, editor.Accepted)
 	if err != nil {
 		return err
 	}
@@ -111,20 +87,23 @@ func Save(ctx context.Context, c *command.Call, p *operator.Plane, signKey strin
 		}
 	}
 	written, writeErr := writeDraft(editor, draft)
-	if err := cmp.Or(writeErr, editor.reread(ctx)); err != nil {
+	if err := editor.finishWrite(ctx, writeErr); err != nil {
 		return err
 	}
-	if written > 0 && !c.WantsJSON() {
-		c.Notef("changed %s in %s; commit that for your team", view.Count(written, "entry", "entries"), p.Team().Dir)
+	if written > 0 && !s.Quiet {
+		s.Notef("changed %s in %s; commit that for your team", view.Count(written, "entry", "entries"), s.Plane.Team().Dir)
 	}
 	editor.Close()
-	return cmp.Or(p.DropTeamChanges(changes...), ShareKey(ctx, c, p, false))
+	if err := s.Plane.DropTeamChanges(changes...); err != nil {
+		return err
+	}
+	return ShareKey(ctx, s, false)
 }
 
 // writeDraft writes the entries that differ from the accepted ones, and returns their number.
 func writeDraft(editor *Editor, draft *draft) (written int, err error) {
 	if editor.Accepted.NeedsAdmin(draft.settings) && editor.RequireAdmin() != nil {
-		editor.call.Notef("fleet: only an administrator changes the team's plane or depot, so the team keeps its own")
+		editor.session.Notef("fleet: only an administrator changes the team's plane or depot, so the team keeps its own")
 		kept := cmp.Or(editor.Accepted.View.Settings, &teamdir.Settings{})
 		logins := draft.settings.AuthorizedKeys
 		draft.settings = *kept

@@ -15,7 +15,7 @@ import (
 	"fleet.example/fleet/core/workstation/operator"
 	"fleet.example/fleet/core/workstation/reach"
 	"fleet.example/fleet/core/workstation/release"
-	"fleet.example/fleet/core/workstation/team"
+	"fleet.example/fleet/core/workstation/team/teamcall"
 	"fleet.example/fleet/core/workstation/view"
 )
 
@@ -81,8 +81,8 @@ func keepWithEach(steps []release.Step) {
 
 func (o *CatchUp) sync(ctx context.Context, c *command.Call, via reach.Reach) ([]release.Step, error) {
 	p, err := operator.KnownPlane(c)
-	if err != nil || !p.Team().Chained() || team.SaveNow(ctx, c, p) != nil {
-		return nil, nil // team.Around tries again, and says why the team lacks the change
+	if err != nil || !p.Team().Chained() || teamcall.SaveNow(ctx, c, p) != nil {
+		return nil, nil // teamcall.Around tries again, and says why the team lacks the change
 	}
 	client, err := ordering.Open(c, via, "")
 	if err != nil {

@@ -12,27 +12,26 @@ import (
 	"sync"
 
 	"fleet.example/fleet/core/client/compat"
-	"fleet.example/fleet/core/client/proxy"
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/depot"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/fault/tooold"
 	"fleet.example/fleet/core/install"
 	"fleet.example/fleet/core/protocol/signerfile"
-	"fleet.example/fleet/core/protocol/teamdir"
 	"fleet.example/fleet/core/protocol/teamlist"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/workstation/batch"
 	"fleet.example/fleet/core/workstation/env"
 	"fleet.example/fleet/core/workstation/fanout"
-	"fleet.example/fleet/core/workstation/keyring"
 	"fleet.example/fleet/core/workstation/operator"
+	"fleet.example/fleet/core/workstation/team"
+	"fleet.example/fleet/core/workstation/team/teamcall"
 	"fleet.example/fleet/core/workstation/upkeep"
 	"fleet.example/fleet/core/workstation/view"
 )
 
-// Sync holds the choices of fleet team sync.
-type Sync struct {
+// syncOptions holds the choices of fleet team sync.
+type syncOptions struct {
 	Exact             bool
 	TakeOver          bool
 	AuthorizedKeys    bool
@@ -44,24 +43,26 @@ type Sync struct {
 }
 
 // gave reports whether Run has given the list to the machine with this name.
-func (opts *Sync) gave(machine string) bool {
+func (opts *syncOptions) gave(machine string) bool {
 	_, given := opts.given.Load(machine)
 	return given
 }
 
-func (opts *Sync) noteGiven(m fanout.Machine) { opts.given.Store(view.MachineName(m.Name, m.ID), true) }
+func (opts *syncOptions) noteGiven(m fanout.Machine) {
+	opts.given.Store(view.MachineName(m.Name, m.ID), true)
+}
 
-// SyncSpec says how fleet team sync selects machines.
-var SyncSpec = fanout.Spec{Does: "give it the team's list", AllByDefault: true}
+// syncSpec says how fleet team sync selects machines.
+var syncSpec = fanout.Spec{Does: "give it the team's list", AllByDefault: true}
 
 // RunOnAll is the last step of a command that the person has already agreed to.
-func (opts *Sync) RunOnAll(ctx context.Context, e *env.Env, p *operator.Plane) error {
+func (opts *syncOptions) RunOnAll(ctx context.Context, e *env.Env, p *operator.Plane) error {
 	opts.Yes = true
-	return opts.Run(ctx, e, p, SyncSpec.List())
+	return opts.Run(ctx, e, p, syncSpec.List())
 }
 
 // Run gives the team's list to the depot and to the selected machines.
-func (opts *Sync) Run(ctx context.Context, e *env.Env, p *operator.Plane, machines *fanout.Selection) error {
+func (opts *syncOptions) Run(ctx context.Context, e *env.Env, p *operator.Plane, machines *fanout.Selection) error {
 	installer, err := e.Installer(p, nil)
 	if err != nil {
 		return err
@@ -75,10 +76,10 @@ func (opts *Sync) Run(ctx context.Context, e *env.Env, p *operator.Plane, machin
 	if err != nil {
 		return err
 	}
-	s := &syncRun{held: held, opts: opts, call: e.Call, plane: p, selection: machines,
-		installer: installer, list: *list, hadLogins: list.AuthorizedKeys, names: p.Team().Names(), number: upkeep.ChangeNumber()}
+	s := &syncRun{Delivery: team.Delivery{List: *list, InForce: held}, opts: opts, call: e.Call, plane: p, selection: machines,
+		installer: installer, hadLogins: list.AuthorizedKeys, names: p.Team().Names(), number: upkeep.ChangeNumber()}
 	if opts.AuthorizedKeysSet {
-		s.list.AuthorizedKeys = opts.AuthorizedKeys
+		s.List.AuthorizedKeys = opts.AuthorizedKeys
 	}
 	opts.OrOrder.On = true
 	err = opts.OrOrder.Run(ctx, e.Call, machines, s)
@@ -109,36 +110,27 @@ func (s *syncRun) withoutPlane(ctx context.Context) {
 	}
 }
 
-// builtInDepot returns a client that the caller must close, or nil if the team has no built-in depot.
-func builtInDepot(c *command.Call, v *teamdir.View) *depot.BuiltIn {
-	if v.Settings == nil || v.Settings.Depot == nil || v.Settings.Depot.Bucket != "" {
-		return nil
-	}
-	place := v.Settings.Depot
-	return &depot.BuiltIn{Client: depot.NewClient(place.URL, place.Pin, depot.Route{Proxy: proxy.FromEnv(c.Getenv)})}
-}
-
 // sendToDepot does nothing unless the team has a built-in depot. A bucket knows no SSH keys.
 func (s *syncRun) sendToDepot(ctx context.Context) error {
-	client := builtInDepot(s.call, s.plane.Team())
+	client := team.BuiltInDepot(s.call.Getenv, s.plane.Team())
 	if client == nil {
 		return nil
 	}
-	key := &signingKey{keyring.Key{Call: s.call, Plane: s.plane, File: s.opts.OrOrder.SignKey}}
+	key := teamcall.Session(s.call, s.plane, s.opts.OrOrder.SignKey).Key
 	defer key.Close()
 	defer client.Close()
 	sign := func(message []byte) ([]byte, error) { return key.Sign(message, wire.NamespaceDepotTeam) }
 	var state depot.TeamState
-	if s.isLong() {
+	if s.IsLong() {
 		var err error
-		if state, err = client.TeamState(ctx, s.list.Team); err != nil {
+		if state, err = client.TeamState(ctx, s.List.Team); err != nil {
 			return err
 		}
 		if !state.TakesSteps {
 			return errors.New("depotd is too old for a team with so many lists; update it")
 		}
 	}
-	for _, text := range s.texts(teamlist.Digest(state.List)) {
+	for _, text := range s.Texts(teamlist.Digest(state.List)) {
 		if err := client.SendTeam(ctx, text, sign); err != nil {
 			return err
 		}
@@ -150,13 +142,12 @@ func (s *syncRun) sendToDepot(ctx context.Context) error {
 // It sends the list also to machines that report no difference, because the
 // reports come from the plane.
 type syncRun struct {
-	opts      *Sync
+	opts      *syncOptions
 	call      *command.Call
 	plane     *operator.Plane
 	selection *fanout.Selection
 	installer *install.Env
-	list      signerfile.TeamList          // for a party that may hold none
-	held      *teamlist.Held               // nil for a team without a chain
+	team.Delivery
 	agents    map[string]wire.MachineAgent // by ID
 	hadLogins bool                         // the team's setting, before --authorized-keys
 	names     map[string]string            // of people, by fingerprint
@@ -164,45 +155,6 @@ type syncRun struct {
 	reports   map[string]wire.MachineSigners
 	begun     bool // the person has confirmed the change
 	depotErr  error
-}
-
-// difference returns what the list changes on a machine, as far as its last report tells.
-func (s *syncRun) difference(id string) string {
-	report := s.reports[id]
-	if report.AgeS == nil || report.Incomplete {
-		return "the signers are not known"
-	}
-	var added, removed, kept []string
-	for _, key := range s.list.Keys {
-		has := func(r wire.ReportedSigner) bool {
-			return r.Fingerprint == key.Fingerprint && (r.Kind == key.Kind() || r.Kind == wire.SignerUnstated)
-		}
-		if !slices.ContainsFunc(report.Signers, has) {
-			added = append(added, key.Comment)
-		}
-	}
-	for _, r := range report.Signers {
-		_, listed := signerfile.Find(s.list.Keys, r.Fingerprint)
-		name := cmp.Or(strings.TrimSuffix(s.names[r.Fingerprint], " (removed)"), r.Fingerprint)
-		switch {
-		case listed:
-		case s.opts.Exact || slices.Contains(s.list.Former, r.Fingerprint):
-			removed = append(removed, name)
-		default:
-			kept = append(kept, name)
-		}
-	}
-	var parts []string
-	verbs := []string{"add ", "remove ", "keep the other signer "}
-	if s.opts.TakeOver {
-		verbs[2] = "remove, if the former team has added it, "
-	}
-	for i, names := range [][]string{added, removed, kept} {
-		if len(names) > 0 {
-			parts = append(parts, verbs[i]+strings.Join(names, ", "))
-		}
-	}
-	return cmp.Or(strings.Join(parts, "; "), "no difference")
 }
 
 func (s *syncRun) Preview(m fanout.Machine) (string, []wire.FieldChange) {
@@ -218,19 +170,19 @@ func (s *syncRun) Plan(ctx context.Context, agents map[string]wire.MachineAgent)
 
 // Confirm also gives the depot the list. The depot comes first, because it takes the output of the orders.
 func (s *syncRun) Confirm(ctx context.Context, machines []fanout.Machine) error {
-	if err := s.ask(ctx, machines); err != nil {
+	if err := s.showAndAsk(ctx, machines); err != nil {
 		return err
 	}
 	s.begun = true
 	s.depotErr = s.sendToDepot(ctx)
-	if s.selection.All() && s.list.AuthorizedKeys != s.hadLogins {
-		return s.plane.NoteForTeam(operator.TeamChange{Kind: operator.ChangeLogins, On: s.list.AuthorizedKeys})
+	if s.selection.All() && s.List.AuthorizedKeys != s.hadLogins {
+		return s.plane.NoteForTeam(operator.TeamChange{Kind: operator.ChangeLogins, On: s.List.AuthorizedKeys})
 	}
 	return nil
 }
 
-// ask prints each difference once, with its machines, and asks at a terminal.
-func (s *syncRun) ask(ctx context.Context, machines []fanout.Machine) error {
+// showAndAsk prints each difference once, with its machines, and asks at a terminal.
+func (s *syncRun) showAndAsk(ctx context.Context, machines []fanout.Machine) error {
 	c := s.call
 	if c.WantsJSON() || len(machines) == 0 {
 		return nil
@@ -240,7 +192,7 @@ func (s *syncRun) ask(ctx context.Context, machines []fanout.Machine) error {
 		difference := s.difference(m.ID)
 		byDifference[difference] = append(byDifference[difference], m.Label())
 	}
-	c.Notef("list %d, compared with the last reports:", s.list.Number)
+	c.Notef("list %d, compared with the last reports:", s.List.Number)
 	for _, difference := range slices.Sorted(maps.Keys(byDifference)) {
 		c.Notef("  %s: %s", view.Names(byDifference[difference]), difference)
 	}
@@ -282,7 +234,7 @@ func (s *syncRun) overLink(ctx context.Context, link operator.Link) (fanout.Outc
 		return fanout.Outcome{}, err
 	}
 	var out []byte
-	for _, text := range s.texts(known) {
+	for _, text := range s.Texts(known) {
 		if out, err = s.installer.Agentd(ctx, link, text, s.args()...); err != nil {
 			break
 		}
@@ -297,12 +249,12 @@ func (s *syncRun) overLink(ctx context.Context, link operator.Link) (fanout.Outc
 // listOnMachine returns the list that a machine holds, if the chain is too long to send it whole. An older agent cannot
 // say it, but can go on from its last report if the later lists fit into one text.
 func (s *syncRun) listOnMachine(ctx context.Context, link operator.Link) (teamlist.Digest, error) {
-	if !s.isLong() {
+	if !s.IsLong() {
 		return "", nil
 	}
 	out, err := s.installer.Agentd(ctx, link, nil, "signers", "pin")
-	if reported := s.reportedList(link.Machine); fault.CodeOf(err) == tooold.CodeAgent && s.held.Has(reported) {
-		if texts := s.texts(reported); len(texts) == 1 && len(texts[0]) <= signerfile.MaxSize {
+	if reported := s.reportedList(link.Machine); fault.CodeOf(err) == tooold.CodeAgent && s.InForce.Has(reported) {
+		if texts := s.Texts(reported); len(texts) == 1 && len(texts[0]) <= signerfile.MaxSize {
 			return reported, nil
 		}
 	}
@@ -344,7 +296,7 @@ func (s *syncRun) overSSHWithOlderAgent(ctx context.Context, link operator.Link)
 		}
 		return nil
 	}
-	whole, err := compat.SyncWithoutTeams(s.list, add, remove)
+	whole, err := compat.SyncWithoutTeams(s.List, add, remove)
 	if err != nil {
 		return fanout.Outcome{}, err
 	}
@@ -358,7 +310,7 @@ const maxWord = 64 << 10 // Linux limits one argument to 128 KiB
 
 // AsOrder returns a repair where the agent allows it, so that it need not wait for the orders that a former key has signed.
 func (s *syncRun) AsOrder(agent wire.MachineAgent) (upkeep.Order, error) {
-	order := s.orderWith(s.orderText(agent))
+	order := s.orderWith(s.OrderText(takesSteps(agent)))
 	order.Repair = upkeep.IsNewAgent(agent)
 	return order, nil
 }
@@ -368,10 +320,14 @@ func (s *syncRun) orderWith(text []byte) upkeep.Order {
 	for piece := range slices.Chunk(text, maxWord) {
 		pieces = append(pieces, string(piece))
 	}
-	args := slices.Concat(pieces, []string{"", strings.Join(s.args(), " "), s.number}, s.list.Former)
+	args := slices.Concat(pieces, []string{"", strings.Join(s.args(), " "), s.number}, s.List.Former)
 	order := upkeep.ShellOrder(compat.SyncSignersOrder, args...)
 	order.Kind = wire.KindSigners
 	order.InTurn = false
 	order.Life = wire.MaxOrderLife
 	return order
+}
+
+func (s *syncRun) difference(id string) string {
+	return team.Difference(s.List, s.opts.Exact, s.reports[id], s.names)
 }

@@ -7,28 +7,29 @@ import (
 	"fleet.example/fleet/core/protocol/teamlist"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/workstation/env"
-	"fleet.example/fleet/core/workstation/keyring"
 	"fleet.example/fleet/core/workstation/operator"
+	"fleet.example/fleet/core/workstation/team"
+	"fleet.example/fleet/core/workstation/team/teamcall"
 	"fleet.example/fleet/core/workstation/upkeep"
 )
 
-// maxAsked limits the machines that FetchLists connects to, because the plane says which ones have other lists.
+// maxAsked limits the machines that fetchLists connects to, because the plane says which ones have other lists.
 const maxAsked = 16
 
-// FetchLists puts the lists into the directory that the built-in depot or a linked machine holds and this computer lacks.
+// fetchLists puts the lists into the directory that the built-in depot or a linked machine holds and this computer lacks.
 // A party that does not answer causes only a note. The editor verifies each list.
-func FetchLists(ctx context.Context, e *env.Env, p *operator.Plane, signKey string) error {
+func fetchLists(ctx context.Context, e *env.Env, p *operator.Plane, signKey string) error {
 	held, _ := p.TeamHeld() // without lists, the directory needs its repair first
 	if held == nil {
 		return nil
 	}
 	f := &fetch{env: e, plane: p, held: held}
-	f.note("the depot", f.fromDepot(ctx, signKey))
-	f.note("the machines", f.fromMachines(ctx))
+	f.noteFailure("the depot", f.fromDepot(ctx, signKey))
+	f.noteFailure("the machines", f.fromMachines(ctx))
 	if len(f.lists) == 0 {
 		return ctx.Err()
 	}
-	editor, err := openEditor(ctx, e.Call, p, signKey)
+	editor, err := team.OpenEditor(ctx, teamcall.Session(e.Call, p, signKey))
 	if err != nil {
 		return err
 	}
@@ -43,7 +44,7 @@ type fetch struct {
 	lists []teamlist.File // not verified
 }
 
-func (f *fetch) note(party string, err error) {
+func (f *fetch) noteFailure(party string, err error) {
 	if err != nil {
 		f.env.Call.Notef("cannot fetch the lists of %s: %s", party, err)
 	}
@@ -53,8 +54,8 @@ func (f *fetch) lacks(d teamlist.Digest) bool {
 	return d.Valid() && !f.held.Has(d) && !slices.ContainsFunc(f.lists, func(file teamlist.File) bool { return file.Digest() == d })
 }
 
-// take keeps the new lists in a party's answer.
-func (f *fetch) take(text []byte, err error) error {
+// keepNewLists keeps the new lists in a party's answer.
+func (f *fetch) keepNewLists(text []byte, err error) error {
 	if err != nil {
 		return err
 	}
@@ -68,7 +69,7 @@ func (f *fetch) take(text []byte, err error) error {
 }
 
 func (f *fetch) fromDepot(ctx context.Context, signKey string) error {
-	client := builtInDepot(f.env.Call, f.plane.Team())
+	client := team.BuiltInDepot(f.env.Call.Getenv, f.plane.Team())
 	if client == nil {
 		return nil
 	}
@@ -77,9 +78,9 @@ func (f *fetch) fromDepot(ctx context.Context, signKey string) error {
 	if err != nil || !f.lacks(teamlist.Digest(state.List)) {
 		return err
 	}
-	key := &signingKey{keyring.Key{Call: f.env.Call, Plane: f.plane, File: signKey}}
+	key := teamcall.Session(f.env.Call, f.plane, signKey).Key
 	defer key.Close()
-	return f.take(client.TeamChain(ctx, f.held.Head.Team, func(message []byte) ([]byte, error) { return key.Sign(message, wire.NamespaceDepotTeam) }))
+	return f.keepNewLists(client.TeamChain(ctx, f.held.Head.Team, func(message []byte) ([]byte, error) { return key.Sign(message, wire.NamespaceDepotTeam) }))
 }
 
 func (f *fetch) fromMachines(ctx context.Context) error {
@@ -104,7 +105,7 @@ func (f *fetch) fromMachines(ctx context.Context) error {
 		report := reports[link.Machine].Team
 		if asked < maxAsked && report != nil && report.Identity == string(f.held.Head.Identity()) && f.lacks(teamlist.Digest(report.List)) {
 			asked++
-			f.note(link.Name, f.take(installer.Agentd(ctx, link, nil, "signers", "show")))
+			f.noteFailure(link.Name, f.keepNewLists(installer.Agentd(ctx, link, nil, "signers", "show")))
 		}
 	}
 	return nil

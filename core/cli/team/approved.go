@@ -10,6 +10,7 @@ import (
 	"fleet.example/fleet/core/workstation/fanout"
 	"fleet.example/fleet/core/workstation/operator"
 	"fleet.example/fleet/core/workstation/reach"
+	"fleet.example/fleet/core/workstation/team"
 	"fleet.example/fleet/core/workstation/upkeep"
 )
 
@@ -24,13 +25,13 @@ func SyncApproved(ctx context.Context, c *command.Call, p *operator.Plane, machi
 	if err != nil {
 		return err
 	}
-	s := &syncRun{opts: new(Sync), plane: p, list: *list, held: held, number: upkeep.ChangeNumber()}
+	s := &syncRun{opts: new(syncOptions), plane: p, Delivery: team.Delivery{List: *list, InForce: held}, number: upkeep.ChangeNumber()}
 	job := batch.Job{Machines: machines}
 	var agent wire.MachineAgent
-	if all := held.Update(""); all.Size() > orderStep {
+	if all := held.Update(""); all.Size() > team.OrderStep {
 		// Nobody knows the bundle's list yet, so the machine starts from the pin. As a step, the lists beside the order
 		// cannot make it refuse. An older agent applies them if they reach back far enough.
-		s.list.TakeOver = true
+		s.List.TakeOver = true
 		agent.Answers = []string{wire.FeatureTeamSteps}
 		all.StepTo = all.Head
 		job.Lists = &all

@@ -1,4 +1,4 @@
-package team
+package teamcall
 
 import (
 	"context"
@@ -7,6 +7,7 @@ import (
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/workstation/operator"
+	"fleet.example/fleet/core/workstation/team"
 )
 
 // Around is the function for command.App.Around. It lets each command read the team's directory, and saves what the
@@ -14,7 +15,7 @@ import (
 //
 // If saving fails, Around only warns. The command has done its work, and the changes stay noted.
 func Around(ctx context.Context, c *command.Call, run func(context.Context) error) error {
-	ctx, teams := operator.WithTeams(ctx, read)
+	ctx, teams := operator.WithTeams(ctx, readDirectory)
 	err := run(ctx)
 	if changed := teams.Changed(); changed != nil {
 		if saveErr := saveAfterCommand(ctx, c, changed); saveErr != nil && !isLearnedByJob(c, changed) {
@@ -40,7 +41,7 @@ func saveAfterCommand(ctx context.Context, c *command.Call, changed *operator.Pl
 	if p.Team() == nil {
 		return errNoTeam(p)
 	}
-	return Save(ctx, &text, p, "")
+	return team.Save(ctx, Session(&text, p, ""))
 }
 
 // isLearnedByJob reports whether a job has only learned the keys of machines, as any order can teach them. A job usually
@@ -56,4 +57,9 @@ func isLearnedByJob(c *command.Call, p *operator.Plane) bool {
 // SaveNow saves what the command has changed so far, for a command that goes on to rely on the signed entries.
 func SaveNow(ctx context.Context, c *command.Call, p *operator.Plane) error {
 	return saveAfterCommand(ctx, c, p)
+}
+
+// readDirectory implements operator.ReadTeam.
+func readDirectory(ctx context.Context, c *command.Call, dir, pin string) error {
+	return team.Read(ctx, operator.DirsOf(c.Getenv), dir, pin)
 }

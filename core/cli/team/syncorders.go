@@ -12,51 +12,13 @@ import (
 	"fleet.example/fleet/core/workstation/batch"
 	"fleet.example/fleet/core/workstation/batch/ordering"
 	"fleet.example/fleet/core/workstation/fanout"
+	"fleet.example/fleet/core/workstation/team"
 	"fleet.example/fleet/core/workstation/upkeep"
 	"fleet.example/fleet/core/workstation/view"
 )
 
-// The sizes of the texts in an order, in bytes.
-const (
-	maxOrderedList = 240 << 10 // it leaves an order room for the same lists before its signature
-	maxOrderedPin  = 400 << 10
-	orderStep      = wire.MaxSealedOrder - 64<<10
-	// maxSteps is half of what the plane keeps for one person, so that the steps leave room for the orders of the sync.
-	maxSteps = 256 << 20
-)
-
-// isLong reports whether the chain is too long to send it whole.
-func (s *syncRun) isLong() bool { return s.held != nil && !s.held.FitsOneText() }
-
-func (s *syncRun) textWith(u teamlist.Update) []byte {
-	list := s.list
-	list.Chain = u.Format()
-	return list.Format()
-}
-
-// texts returns what a machine over SSH or the depot gets, one after the other.
-func (s *syncRun) texts(known teamlist.Digest) (texts [][]byte) {
-	if !s.isLong() {
-		return [][]byte{s.list.Format()}
-	}
-	for _, u := range s.held.Route(known) {
-		texts = append(texts, s.textWith(u))
-	}
-	return texts
-}
-
-// orderText returns the list in the text of an order for a machine that may hold none.
-func (s *syncRun) orderText(agent wire.MachineAgent) []byte {
-	if s.fitsOrder() {
-		return s.list.Format()
-	}
-	if text := s.textWith(s.held.Pinned(0)); takesSteps(agent) && len(text) <= maxOrderedPin {
-		return text
-	}
-	return s.textWith(s.held.Update(s.held.Head.Digest)) // the order brings the lists, like any other order
-}
-
-func (s *syncRun) fitsOrder() bool { return s.held == nil || len(s.list.Format()) <= maxOrderedList }
+// maxSteps is half of the bytes that the plane keeps for one person, so that steps leave room for the orders of the sync.
+const maxSteps = 256 << 20
 
 func takesSteps(agent wire.MachineAgent) bool {
 	return slices.Contains(agent.Answers, wire.FeatureTeamSteps)
@@ -72,7 +34,7 @@ func (s *syncRun) reportedList(machine string) teamlist.Digest {
 // PrepareOrders gives each machine only the lists after its last report, if the chain is long. It leaves the steps for
 // those that are far behind. A failure is only a note, because the other machines must still get the list.
 func (s *syncRun) PrepareOrders(ctx context.Context, client *ordering.Client, jobs []batch.Job) []batch.Job {
-	if s.fitsOrder() {
+	if s.FitsOrder() {
 		return jobs
 	}
 	plan := s.planOrders(jobs)
@@ -100,7 +62,7 @@ func (s *syncRun) planOrders(jobs []batch.Job) (plan orderPlan) {
 		byList := map[teamlist.Digest][]fanout.Machine{}
 		for _, m := range job.Machines {
 			known := s.reportedList(m.ID)
-			if !s.held.Has(known) || !takesSteps(s.agents[m.ID]) {
+			if !s.InForce.Has(known) || !takesSteps(s.agents[m.ID]) {
 				known = ""
 			}
 			byList[known] = append(byList[known], m)
@@ -119,14 +81,13 @@ func (s *syncRun) planOrders(jobs []batch.Job) (plan orderPlan) {
 
 // planFrom adapts a job to machines that hold the list "known", and adds their steps to the plan.
 func (s *syncRun) planFrom(known teamlist.Digest, job *batch.Job, plan *orderPlan) {
-	lacking := s.held.Update(known)
-	if text := s.textWith(lacking); len(text) <= maxOrderedList {
-		job.Work.Argv = s.orderWith(text).Argv
+	text, needsSteps := s.OrderTextFrom(known)
+	job.Work.Argv = s.orderWith(text).Argv
+	if !needsSteps {
 		return
 	}
-	last := s.held.Update(s.held.Head.Digest)
-	job.Work.Argv = s.orderWith(s.textWith(last)).Argv
-	job.Lists = &last
+	job.Lists = new(s.InForce.Update(s.InForce.Head.Digest))
+	lacking := s.InForce.Update(known)
 	count := min(len(job.Machines), (maxSteps-plan.stepBytes)/lacking.Size())
 	plan.stepBytes += count * lacking.Size()
 	for _, m := range job.Machines[count:] {
@@ -135,7 +96,7 @@ func (s *syncRun) planFrom(known teamlist.Digest, job *batch.Job, plan *orderPla
 	if count == 0 {
 		return
 	}
-	for i, step := range s.held.Steps(known, orderStep) {
+	for i, step := range s.InForce.Steps(known, team.OrderStep) {
 		if i == len(plan.rounds) {
 			plan.rounds = append(plan.rounds, nil)
 		}

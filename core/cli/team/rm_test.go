@@ -1,0 +1,44 @@
+package team
+
+import (
+	"slices"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"fleet.example/fleet/core/workstation/fanout"
+	"fleet.example/fleet/core/workstation/team"
+)
+
+func TestRemovalWaitsOnlyForMachinesThatTookList(t *testing.T) { // R49
+	for name, c := range map[string]struct {
+		reportAfter time.Duration
+		waits       time.Duration
+		still       []string
+	}{
+		"the report is there":  {0, 0, []string{"asleep"}},
+		"the report is late":   {10 * time.Second, 10 * time.Second, []string{"asleep"}},
+		"the report is absent": {time.Hour, reportsWithin, []string{"asleep", "awake"}},
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				r := &removeOptions{Removal: team.Removal{Name: "ira"}}
+				r.Sync.noteGiven(fanout.Machine{ID: "m_1", Name: "awake"})
+				start := time.Now()
+				remains, err := r.awaitReports(t.Context(), func() (team.Remains, error) {
+					key := team.FormerKey{Person: "ira", Still: []string{"asleep"}}
+					if time.Since(start) < c.reportAfter {
+						key.Still = append(key.Still, "awake")
+					}
+					return team.Remains{FormerKeys: []team.FormerKey{key}}, nil
+				})
+				if err != nil || !slices.Equal(remains.FormerKeys[0].Still, c.still) {
+					t.Errorf("want the key on %v, got %+v, %v", c.still, remains, err)
+				}
+				if waited := time.Since(start); waited < c.waits || waited > c.waits+time.Second {
+					t.Errorf("want a wait of %s, got %s", c.waits, waited)
+				}
+			})
+		})
+	}
+}

@@ -1,0 +1,64 @@
+package team
+
+import (
+	"cmp"
+	"context"
+	"strings"
+
+	"fleet.example/fleet/core/command"
+	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/protocol/teamdir"
+	"fleet.example/fleet/core/protocol/teamlist"
+	"fleet.example/fleet/core/ssh/hostkey"
+	"fleet.example/fleet/core/workstation/operator"
+	"fleet.example/fleet/core/workstation/team"
+)
+
+// confirmTeam reads a directory, and has the person confirm its team if it is new to this computer. "invited" is the pin in the
+// person's invitation, or "".
+func confirmTeam(ctx context.Context, c *command.Call, dir string, invited teamlist.Digest) (*teamdir.View, error) {
+	g := operator.GlobalsOf(c)
+	admin := strings.TrimSuffix(g.TeamAdmin, "=")
+	if admin != "" {
+		if err := hostkey.CheckFingerprint(admin); err != nil {
+			return nil, err
+		}
+	}
+	if err := g.CheckTeamPin(); err != nil {
+		return nil, err
+	}
+	pin := cmp.Or(g.TeamPin, string(invited), admin)
+	origin, err := team.Identify(dir, pin)
+	if err != nil {
+		return nil, err
+	}
+	if err := team.CheckOneTeam(operator.DirsOf(c.Getenv), nil, dir, origin.Team); err != nil {
+		return nil, err
+	}
+	accepted, err := team.Accept(ctx, operator.DirsOf(c.Getenv), origin.Team, dir, pin)
+	if fault.CodeOf(err) == team.CodeUnconfirmed && c.Interactive() && !c.WantsJSON() {
+		if err := askAboutAdmin(ctx, c, origin); err != nil {
+			return nil, err
+		}
+		accepted, err = team.Accept(ctx, operator.DirsOf(c.Getenv), origin.Team, dir, cmp.Or(string(origin.Pin), origin.Fingerprint))
+	}
+	if err != nil {
+		return nil, err
+	}
+	return &accepted.View, nil
+}
+
+func askAboutAdmin(ctx context.Context, c *command.Call, origin teamdir.Origin) error {
+	question := "Do you know this pin from another source (yes/no)? "
+	if origin.Pin != "" {
+		c.Notef("The directory says that %s has signed the team's latest list, with the pin %s.", origin.Admin, origin.Pin)
+	} else {
+		c.Notef("The directory says that %s started the team, with the key %s.", origin.Admin, origin.Fingerprint)
+		question = "Do you know this fingerprint from another source (yes/no)? "
+	}
+	agreed, err := c.Confirm(ctx, question)
+	if err != nil || agreed {
+		return err
+	}
+	return fault.New(fault.Refused, team.CodeUnconfirmed, "the team was not confirmed")
+}

@@ -1,0 +1,36 @@
+package team
+
+import (
+	"testing"
+
+	"fleet.example/fleet/core/protocol/signerfile"
+	"fleet.example/fleet/core/protocol/wire"
+)
+
+func TestDifference(t *testing.T) {
+	list := signerfile.TeamList{Keys: []wire.Signer{{Fingerprint: "dana", Comment: "dana"}}, Former: []string{"ira"}}
+	report := func(keys ...string) wire.MachineSigners {
+		r := wire.MachineSigners{AgeS: new(1.0)}
+		for _, key := range keys {
+			r.Signers = append(r.Signers, wire.ReportedSigner{Fingerprint: key, Kind: wire.SignerFull})
+		}
+		return r
+	}
+	for name, test := range map[string]struct {
+		report wire.MachineSigners
+		exact  bool
+		want   string
+	}{
+		"no report":             {wire.MachineSigners{}, false, "the signers are not known"},
+		"an incomplete report":  {wire.MachineSigners{AgeS: new(1.0), Incomplete: true}, false, "the signers are not known"},
+		"no signer":             {report(), false, "add dana"},
+		"the team's keys":       {report("dana"), false, "no difference"},
+		"a former key":          {report("dana", "ira"), false, "remove ira"},
+		"another signer":        {report("dana", "zed"), false, "keep the other signer zed"},
+		"another signer, exact": {report("dana", "zed"), true, "remove zed"},
+	} {
+		if got := Difference(list, test.exact, test.report, nil); got != test.want {
+			t.Errorf("%s: got %q, want %q", name, got, test.want)
+		}
+	}
+}
