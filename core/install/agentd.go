@@ -5,7 +5,6 @@ import (
 	"slices"
 	"strings"
 
-	"fleet.example/fleet/core/client/compat"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/fault/tooold"
 	"fleet.example/fleet/core/install/steps"
@@ -37,7 +36,7 @@ func (e *NotSignersError) Error() string {
 // RemoveSigners removes keys from a linked machine. "number" is the flag --number, with its value. The error can wrap a
 // *NotSignersError.
 func (e *Env) RemoveSigners(ctx context.Context, l operator.Link, number string, fingerprints []string) error {
-	_, err := e.agentdScript(ctx, l, openToChange, "set +e\n"+compat.RemoveSignersScript, nil, append([]string{number}, fingerprints...))
+	_, err := e.agentdScript(ctx, l, openToChange, "set +e\n"+RemoveSignersScript, nil, append([]string{number}, fingerprints...))
 	// Whatever fleet does not find on its way to the script has a code of its own.
 	if fault.CodeOf(err) != fault.CodeFailure || fault.Of(err).Exit != fault.NotFound {
 		return err

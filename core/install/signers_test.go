@@ -15,7 +15,6 @@ import (
 	gossh "golang.org/x/crypto/ssh"
 
 	"fleet.example/fleet/contrib/test/lab/loopback"
-	"fleet.example/fleet/core/client/compat"
 	"fleet.example/fleet/core/protocol/signerfile"
 	"fleet.example/fleet/core/secret"
 	"fleet.example/fleet/core/ssh"
@@ -152,7 +151,7 @@ func TestRemovalUnderOlderAgentReachesLimitedKeys(t *testing.T) { // R37
 	if err != nil {
 		t.Fatal(err)
 	}
-	remove := exec.Command("sh", "-c", compat.RemoveSignersScript, "sh", "--number=1", fingerprint)
+	remove := exec.Command("sh", "-c", RemoveSignersScript, "sh", "--number=1", fingerprint)
 	remove.Env = append(os.Environ(), "data="+data)
 	out, _ := remove.CombinedOutput()
 	left, err := durable.ReadPrivate(file, signerfile.MaxSize)

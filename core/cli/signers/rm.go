@@ -5,7 +5,6 @@ import (
 	"context"
 	"strings"
 
-	"fleet.example/fleet/core/client/compat"
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/install"
@@ -69,7 +68,7 @@ type signersRemoval struct {
 // AsOrder returns the order for one machine. Where the agent allows it, the order is a repair, so that it need not wait
 // for the orders that the key has signed. A machine that lacks the key has not failed.
 func (r signersRemoval) AsOrder(agent wire.MachineAgent) (upkeep.Order, error) {
-	order := upkeep.ShellOrder(compat.RemoveSignersOrder, append([]string{r.number}, r.fingerprints...)...)
+	order := upkeep.ShellOrder(install.RemoveSignersOrder, append([]string{r.number}, r.fingerprints...)...)
 	order.Kind = wire.KindSigners
 	order.Repair = upkeep.IsNewAgent(agent)
 	order.InTurn = false

@@ -321,7 +321,7 @@ func (s *syncRun) orderWith(text []byte) upkeep.Order {
 		pieces = append(pieces, string(piece))
 	}
 	args := slices.Concat(pieces, []string{"", strings.Join(s.args(), " "), s.number}, s.List.Former)
-	order := upkeep.ShellOrder(compat.SyncSignersOrder, args...)
+	order := upkeep.ShellOrder(install.SyncSignersOrder, args...)
 	order.Kind = wire.KindSigners
 	order.InTurn = false
 	order.Life = wire.MaxOrderLife
