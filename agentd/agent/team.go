@@ -44,18 +44,18 @@ func (a *Agent) teamLists(ctx context.Context) func([]byte, func() bool) error {
 
 // confirmList adds the team's list to a report, and signs both (R49).
 func (a *Agent) confirmList(report *signerReport) {
-	held := signers.Chain(a.Dirs.Data)
-	if held == nil {
+	inForce := signers.Chain(a.Dirs.Data)
+	if inForce == nil {
 		return
 	}
 	var former []string
-	for _, f := range held.Head.Former {
+	for _, f := range inForce.Head.Former {
 		former = append(former, f.Fingerprint)
 	}
 	logins, err := authorizedkeys.Find(authorizedkeys.Path(a.Account.Home), former)
 	kinds := report.kinds
 	kinds.Incomplete = kinds.Incomplete || err != nil || len(logins) > wire.MaxReportedSigners
-	kinds.Team = &wire.TeamReport{Identity: string(held.Head.Identity()), List: string(held.Head.Digest), Number: held.Head.Number,
+	kinds.Team = &wire.TeamReport{Identity: string(inForce.Head.Identity()), List: string(inForce.Head.Digest), Number: inForce.Head.Number,
 		Logins: logins[:min(len(logins), wire.MaxReportedSigners)]}
 	said := wire.MachineSigners{Incomplete: kinds.Incomplete, Team: kinds.Team}
 	for _, f := range report.fingerprints {

@@ -93,11 +93,11 @@ func syncLogins(path string, list signerfile.TeamList) (changed bool, err error)
 }
 
 func showChain(_ context.Context, c *command.Call, d place.Dirs) error {
-	held := signers.Chain(d.Data)
-	if held == nil {
+	inForce := signers.Chain(d.Data)
+	if inForce == nil {
 		return fault.New(fault.NotFound, wire.CodeNotFound, "this machine has no chain of a team's lists")
 	}
-	for line := range strings.Lines(string(held.ForNewParty().Format())) {
+	for line := range strings.Lines(string(inForce.ForNewParty().Format())) {
 		if _, err := c.Stdout.Println(strings.TrimSpace(line)); err != nil {
 			return err
 		}
@@ -107,8 +107,8 @@ func showChain(_ context.Context, c *command.Call, d place.Dirs) error {
 
 // printPin prints nothing if the machine has no chain.
 func printPin(_ context.Context, c *command.Call, d place.Dirs) (err error) {
-	if held := signers.Chain(d.Data); held != nil {
-		_, err = c.Stdout.Println(string(held.Head.Digest))
+	if inForce := signers.Chain(d.Data); inForce != nil {
+		_, err = c.Stdout.Println(string(inForce.Head.Digest))
 	}
 	return err
 }

@@ -21,13 +21,13 @@ import (
 
 // Chain returns the team's lists that the machine holds, or nil. A damaged file counts as none, so that a full signer
 // can replace it.
-func Chain(data string) *teamlist.Held {
+func Chain(data string) *teamlist.InForce {
 	text, err := durable.ReadPrivate(filepath.Join(data, place.TeamChainFile), teamlist.MaxUpdate)
 	if err != nil {
 		return nil
 	}
-	held, _ := teamlist.Load(text)
-	return held
+	inForce, _ := teamlist.Load(text)
+	return inForce
 }
 
 // chainStoredAfter reports whether the machine has stored its lists after the order with this number was signed.
@@ -53,34 +53,34 @@ func storeStaged(data string, staged *teamlist.Staged) error {
 	return nil
 }
 
-// stage verifies and stores the lists of a step. A step that does not continue the machine's lists changes nothing, and
+// stageStep verifies and stores the lists of a step. A step that does not continue the machine's lists changes nothing, and
 // the order after the last step is then refused.
-func stage(ctx context.Context, data string, step teamlist.Update) error {
+func stageStep(ctx context.Context, data string, step teamlist.Update) error {
 	unlock, err := lockTeam(ctx, data)
 	if err != nil {
 		return err
 	}
 	defer unlock()
-	held := Chain(data)
-	if held == nil {
+	inForce := Chain(data)
+	if inForce == nil {
 		return nil
 	}
-	staged, _ := held.Stage(step, stagedLists(data))
+	staged, _ := inForce.Stage(step, stagedLists(data))
 	return storeStaged(data, staged)
 }
 
-// storeChain deletes the file if "held" is nil. A new list ends the staged ones.
-func storeChain(data string, before, held *teamlist.Held) (err error) {
+// storeChain deletes the file if "inForce" is nil. A new list ends the staged ones.
+func storeChain(data string, before, inForce *teamlist.InForce) (err error) {
 	file := filepath.Join(data, place.TeamChainFile)
-	if held != nil {
-		err = durable.WriteFile(file, held.ForNewParty().Format(), 0o600)
+	if inForce != nil {
+		err = durable.WriteFile(file, inForce.ForNewParty().Format(), 0o600)
 	} else if err = os.Remove(file); errors.Is(err, fs.ErrNotExist) {
 		return nil
 	}
 	if err != nil {
 		return fmt.Errorf("cannot store the team's lists: %w", err)
 	}
-	if before != nil && held != nil && before.Head.Digest != held.Head.Digest {
+	if before != nil && inForce != nil && before.Head.Digest != inForce.Head.Digest {
 		os.Remove(filepath.Join(data, place.TeamStagedFile)) // a file that stays grants nothing
 	}
 	return nil
@@ -101,9 +101,9 @@ type Delivery struct {
 // Unlike a sync, it leaves alone the keys whose rights the update does not change.
 func Follow(ctx context.Context, data string, d Delivery) (changed bool, err error) {
 	if d.StepTo != "" {
-		return false, stage(ctx, data, d.Update)
+		return false, stageStep(ctx, data, d.Update)
 	}
-	if _, got, err := d.judge(data); got == nil {
+	if _, got, err := d.nextInForce(data); got == nil {
 		return false, err // most orders bring nothing new, and must not wait for a sync
 	}
 	unlock, err := lockTeam(ctx, data)
@@ -111,18 +111,18 @@ func Follow(ctx context.Context, data string, d Delivery) (changed bool, err err
 		return false, err
 	}
 	defer unlock()
-	before, got, err := d.judge(data)
+	before, got, err := d.nextInForce(data)
 	if got == nil {
 		return false, err
 	}
 	have, err := List(data)
-	if err != nil || !followsAdmins(have, before, got.Held) {
+	if err != nil || !followsAdmins(have, before, got.InForce) {
 		return false, err
 	}
-	unrecorded := record(data, got.List)
+	unrecorded := recordNumber(data, got.List)
 	change := changeOf(before, *got)
 	news := change.TeamList
-	news.Keys = changedKeys(have, before, got.Held)
+	news.Keys = changedKeys(have, before, got.InForce)
 	if _, _, err := Sync(data, news, false, Now); err != nil {
 		return true, err
 	}
@@ -131,13 +131,13 @@ func Follow(ctx context.Context, data string, d Delivery) (changed bool, err err
 		return true, err
 	}
 	logins.Keys = slices.DeleteFunc(slices.Clone(logins.Keys), func(key wire.Signer) bool { return !hasFull(have, key.Fingerprint) })
-	return true, errors.Join(d.Logins(logins), unrecorded, storeChain(data, before, got.Held))
+	return true, errors.Join(d.Logins(logins), unrecorded, storeChain(data, before, got.InForce))
 }
 
-// judge returns what the machine holds, and what it would hold. The latter is nil if the delivery changes nothing.
-func (d Delivery) judge(data string) (before *teamlist.Held, got *teamlist.Received, err error) {
+// nextInForce returns what the machine holds, and what it would hold. The latter is nil if the delivery changes nothing.
+func (d Delivery) nextInForce(data string) (before *teamlist.InForce, got *teamlist.Received, err error) {
 	records := readRecords(data)
-	var next *teamlist.Held
+	var next *teamlist.InForce
 	switch before = Chain(data); {
 	case before != nil:
 		next, err = before.Apply(d.Update, stagedLists(data))
@@ -160,7 +160,7 @@ func (d Delivery) judge(data string) (before *teamlist.Held, got *teamlist.Recei
 	} else if last.Number > list.Number || next.Head.Digest == before.Head.Digest && slices.EqualFunc(before.Keys, next.Keys, sameKey) {
 		return nil, nil, nil
 	}
-	return before, &teamlist.Received{Held: next, List: list}, nil
+	return before, &teamlist.Received{InForce: next, List: list}, nil
 }
 
 func sameKey(a, b teamlist.Key) bool { return a.Fingerprint == b.Fingerprint && a.SameRights(b.Signer) }
@@ -172,7 +172,7 @@ func hasFull(keys []wire.Signer, fingerprint string) bool {
 
 // followsAdmins returns false if a new list comes from an administrator whom somebody has taken off this machine. That
 // administrator must not come back with a list of her own.
-func followsAdmins(have []wire.Signer, before, next *teamlist.Held) bool {
+func followsAdmins(have []wire.Signer, before, next *teamlist.InForce) bool {
 	if before == nil || hasFull(have, next.Head.Signer) {
 		return true
 	}
@@ -184,7 +184,7 @@ func followsAdmins(have []wire.Signer, before, next *teamlist.Held) bool {
 
 // changedKeys returns the keys that are new or have other rights. It leaves out a key that the machine lacks, if the key
 // that has added it was taken off this machine or narrowed there.
-func changedKeys(have []wire.Signer, before, next *teamlist.Held) (keys []wire.Signer) {
+func changedKeys(have []wire.Signer, before, next *teamlist.InForce) (keys []wire.Signer) {
 	for _, key := range next.Keys {
 		if before != nil && slices.ContainsFunc(before.Keys, func(was teamlist.Key) bool { return sameKey(was, key) }) {
 			continue

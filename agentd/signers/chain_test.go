@@ -90,7 +90,7 @@ func (c checkout) addKey(by, added person) checkout {
 	return c
 }
 
-func (c checkout) held() *teamlist.Held {
+func (c checkout) inForce() *teamlist.InForce {
 	u := teamlist.Update{First: c.lists[0].Digest, Head: c.head().Digest, Additions: c.additions}
 	for _, s := range c.lists {
 		u.Lists = append(u.Lists, s.File)
@@ -99,8 +99,8 @@ func (c checkout) held() *teamlist.Held {
 }
 
 func (c checkout) list() signerfile.TeamList {
-	held := c.held()
-	return held.Flat(held.ForNewParty())
+	inForce := c.inForce()
+	return inForce.Flat(inForce.ForNewParty())
 }
 
 // newChainMachine returns a machine that has only the keys of the checkout.
@@ -143,9 +143,9 @@ func TestAddedKeyGoesWithItsOrigin(t *testing.T) { // R49
 		bySync.hasFull(dana, ada, mo, thief, zed)
 		c = c.edit(dana, change) // the administrator has not heard of the additions
 		bySync.syncs(c.list(), nil)
-		byOrder.gets(c.held().Update(""), false, nil)
+		byOrder.gets(c.inForce().Update(""), false, nil)
 		for _, m := range []*teamMachine{bySync, byOrder} {
-			m.gets(stolen.held().Update(""), true, nil)
+			m.gets(stolen.inForce().Update(""), true, nil)
 			m.hasFull(dana, ada)
 		}
 	}
@@ -156,7 +156,7 @@ func TestSyncThatLaterListOvertookKeepsThatList(t *testing.T) { // R49
 	waiting := first.edit(dana, adding(thief))
 	later := waiting.edit(dana, removing(thief)).edit(dana, adding(zed))
 	m := newChainMachine(t, first)
-	m.gets(later.held().Update(""), true, nil)
+	m.gets(later.inForce().Update(""), true, nil)
 
 	if err := m.sync(waiting.list(), false, Number(time.Now().Add(time.Hour).UnixMilli())); !errors.Is(err, signerfile.ErrOlderList) {
 		t.Errorf("an order from an outdated checkout: %v", err)
@@ -201,11 +201,11 @@ func TestOrderBringsLists(t *testing.T) { // R49
 	m := newChainMachine(t, first)
 	second := first.edit(dana, removing(mo))
 	third := second.edit(dana, adding(zed))
-	m.gets(third.held().Update(second.head().Digest), true, teamlist.ErrGap)
+	m.gets(third.inForce().Update(second.head().Digest), true, teamlist.ErrGap)
 	m.hasFull(dana, ada, mo)
-	m.gets(third.held().Update(first.head().Digest), false, nil)
+	m.gets(third.inForce().Update(first.head().Digest), false, nil)
 	for _, ignored := range []checkout{first, first.edit(ada, adding(thief)), newCheckout()} {
-		m.gets(ignored.held().Update(""), true, nil)
+		m.gets(ignored.inForce().Update(""), true, nil)
 		m.hasFull(dana, ada, zed)
 	}
 }
@@ -216,8 +216,8 @@ func TestOrderBeginsChainOnlyInItsTeam(t *testing.T) { // R49
 	if err := os.WriteFile(filepath.Join(m.data, place.TeamChainFile), []byte("damaged"), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	next := c.edit(dana, adding(zed)).held().Update("")
-	m.gets(newCheckout().edit(dana, adding(thief)).held().Update(""), true, nil)
+	next := c.edit(dana, adding(zed)).inForce().Update("")
+	m.gets(newCheckout().edit(dana, adding(thief)).inForce().Update(""), true, nil)
 	m.gets(next, false, nil)
 	m.hasFull(dana, ada, mo)
 	m.gets(next, true, nil)
@@ -228,9 +228,9 @@ func TestKeyTakenOffMachineCannotReturnByOrder(t *testing.T) { // R49
 	c := newCheckout()
 	m := newChainMachine(t, c)
 	must(Remove(m.data, []string{ada.key().Fingerprint, mo.key().Fingerprint}, 1))
-	m.gets(c.edit(ada, adding(thief)).held().Update(""), false, nil)
-	m.gets(c.addKey(mo, thief).held().Update(""), false, nil)
+	m.gets(c.edit(ada, adding(thief)).inForce().Update(""), false, nil)
+	m.gets(c.addKey(mo, thief).inForce().Update(""), false, nil)
 	m.hasFull(dana)
-	m.gets(c.edit(dana, adding(zed)).held().Update(""), true, nil)
+	m.gets(c.edit(dana, adding(zed)).inForce().Update(""), true, nil)
 	m.hasFull(dana, zed)
 }

@@ -43,7 +43,7 @@ func TestMachineSleepsThroughLongChain(t *testing.T) { // R49
 				c = c.edit(dana, func(*teamlist.Roster) {})
 			}
 			c = c.edit(dana, removing(thief)).edit(dana, removing(mo))
-			end := c.held()
+			end := c.inForce()
 			known := start.head().Digest
 			hasEnd := func(t *testing.T, m *teamMachine) {
 				t.Helper()
@@ -80,7 +80,7 @@ func TestMachineSleepsThroughLongChain(t *testing.T) { // R49
 			t.Run("from the pin", func(t *testing.T) {
 				m := newChainMachine(t, c)
 				hasEnd(t, m)
-				m.gets(start.held().Update(""), true, nil)
+				m.gets(start.inForce().Update(""), true, nil)
 				hasEnd(t, m)
 				following := must(teamlist.SignList(teamlist.List{Key: end.Head.Key, Roster: end.Head.Roster}, dana, end.Head))
 				m.gets(teamlist.Update{First: known, Head: following.Digest, Lists: []teamlist.File{following.File}}, false, nil)
@@ -97,7 +97,7 @@ func TestStepsDoNotBringBackAdminTakenOffMachine(t *testing.T) { // R49
 	m := newChainMachine(t, start)
 	must(Remove(m.data, []string{ada.key().Fingerprint}, 1))
 	promote := func(r *teamlist.Roster) { r.Member(string(thief)).Admin = true }
-	end := start.edit(ada, adding(thief)).edit(ada, promote).edit(thief, adding(zed)).held()
+	end := start.edit(ada, adding(thief)).edit(ada, promote).edit(thief, adding(zed)).inForce()
 	for _, u := range slices.Concat(end.Steps(start.head().Digest, 0), []teamlist.Update{end.Update(end.Head.Digest)}) {
 		m.gets(u, false, nil)
 	}

@@ -35,10 +35,10 @@ func (c Change) Logins() signerfile.TeamList {
 	return list
 }
 
-func changeOf(before *teamlist.Held, got teamlist.Received) Change {
+func changeOf(before *teamlist.InForce, got teamlist.Received) Change {
 	c := Change{TeamList: got.List}
-	if got.Held != nil {
-		c.kept = got.Held.Head.Kept
+	if got.InForce != nil {
+		c.kept = got.InForce.Head.Kept
 	}
 	if before == nil {
 		return c
@@ -66,9 +66,9 @@ func UnderList(ctx context.Context, data string, sent signerfile.TeamList, numbe
 	last := readRecords(data)[sent.Team]
 	got, err := teamlist.Receive(before, stagedLists(data), last, sent)
 	if errors.Is(err, signerfile.ErrOlderList) && before != nil && chainStoredAfter(data, number) {
-		held := before.Flat(before.Update(before.Head.Digest))
-		held.AuthorizedKeys = sent.AuthorizedKeys
-		got, err = teamlist.Receive(before, nil, last, held)
+		inForce := before.Flat(before.Update(before.Head.Digest))
+		inForce.AuthorizedKeys = sent.AuthorizedKeys
+		got, err = teamlist.Receive(before, nil, last, inForce)
 	}
 	if err != nil {
 		return fmt.Errorf("the machine refuses the list, because %w", err)
@@ -76,8 +76,8 @@ func UnderList(ctx context.Context, data string, sent signerfile.TeamList, numbe
 	if got.IsStep {
 		return storeStaged(data, got.Staged)
 	}
-	unrecorded := record(data, got.List) // the keys change even without the record
-	return errors.Join(change(changeOf(before, got)), unrecorded, storeChain(data, before, got.Held))
+	unrecorded := recordNumber(data, got.List) // the keys change even without the record
+	return errors.Join(change(changeOf(before, got)), unrecorded, storeChain(data, before, got.InForce))
 }
 
 // lockTeam keeps apart two orders that arrive together.
@@ -102,7 +102,7 @@ func readRecords(data string) (records map[string]signerfile.TeamRecord) {
 	return records
 }
 
-func record(data string, list signerfile.TeamList) error {
+func recordNumber(data string, list signerfile.TeamList) error {
 	records := readRecords(data)
 	records[list.Team] = list.Record()
 	text, err := json.Marshal(records)

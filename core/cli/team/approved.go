@@ -17,18 +17,18 @@ import (
 // SyncApproved leaves an order with the team's lists for machines that have just been approved or admitted, because their
 // bundle may be old (R49). An approval itself has no room for them. It does not wait for the machines.
 func SyncApproved(ctx context.Context, c *command.Call, p *operator.Plane, machines []fanout.Machine) error {
-	held, err := p.TeamHeld()
-	if held == nil || len(held.Lists()) == 1 && held.Head.Upgrades == "" && len(held.Added) == 0 {
+	inForce, err := p.TeamLists()
+	if inForce == nil || len(inForce.Lists()) == 1 && inForce.Head.Upgrades == "" && len(inForce.Added) == 0 {
 		return err // every bundle of the team has that list
 	}
 	list, err := p.TeamForMachines()
 	if err != nil {
 		return err
 	}
-	s := &syncRun{opts: new(syncOptions), plane: p, Delivery: team.Delivery{List: *list, InForce: held}, number: upkeep.ChangeNumber()}
+	s := &syncRun{opts: new(syncOptions), plane: p, Delivery: team.Delivery{List: *list, InForce: inForce}, number: upkeep.ChangeNumber()}
 	job := batch.Job{Machines: machines}
 	var agent wire.MachineAgent
-	if all := held.Update(""); all.Size() > team.OrderStep {
+	if all := inForce.Update(""); all.Size() > team.OrderStep {
 		// Nobody knows the bundle's list yet, so the machine starts from the pin. As a step, the lists beside the order
 		// cannot make it refuse. An older agent applies them if they reach back far enough.
 		s.List.TakeOver = true

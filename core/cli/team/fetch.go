@@ -19,11 +19,11 @@ const maxAsked = 16
 // fetchLists puts the lists into the directory that the built-in depot or a linked machine holds and this computer lacks.
 // A party that does not answer causes only a note. The editor verifies each list.
 func fetchLists(ctx context.Context, e *env.Env, p *operator.Plane, signKey string) error {
-	held, _ := p.TeamHeld() // without lists, the directory needs its repair first
-	if held == nil {
+	inForce, _ := p.TeamLists() // without lists, the directory needs its repair first
+	if inForce == nil {
 		return nil
 	}
-	f := &fetch{env: e, plane: p, held: held}
+	f := &fetch{env: e, plane: p, inForce: inForce}
 	f.noteFailure("the depot", f.fromDepot(ctx, signKey))
 	f.noteFailure("the machines", f.fromMachines(ctx))
 	if len(f.lists) == 0 {
@@ -38,10 +38,10 @@ func fetchLists(ctx context.Context, e *env.Env, p *operator.Plane, signKey stri
 }
 
 type fetch struct {
-	env   *env.Env
-	plane *operator.Plane
-	held  *teamlist.Held
-	lists []teamlist.File // not verified
+	env     *env.Env
+	plane   *operator.Plane
+	inForce *teamlist.InForce
+	lists   []teamlist.File // not verified
 }
 
 func (f *fetch) noteFailure(party string, err error) {
@@ -51,7 +51,7 @@ func (f *fetch) noteFailure(party string, err error) {
 }
 
 func (f *fetch) lacks(d teamlist.Digest) bool {
-	return d.Valid() && !f.held.Has(d) && !slices.ContainsFunc(f.lists, func(file teamlist.File) bool { return file.Digest() == d })
+	return d.Valid() && !f.inForce.Has(d) && !slices.ContainsFunc(f.lists, func(file teamlist.File) bool { return file.Digest() == d })
 }
 
 // keepNewLists keeps the new lists in a party's answer.
@@ -61,7 +61,7 @@ func (f *fetch) keepNewLists(text []byte, err error) error {
 	}
 	update, err := teamlist.ParseUpdate(text)
 	for _, file := range update.Lists {
-		if !f.held.Has(file.Digest()) {
+		if !f.inForce.Has(file.Digest()) {
 			f.lists = append(f.lists, file)
 		}
 	}
@@ -74,13 +74,13 @@ func (f *fetch) fromDepot(ctx context.Context, signKey string) error {
 		return nil
 	}
 	defer client.Close()
-	state, err := client.TeamState(ctx, f.held.Head.Team)
+	state, err := client.TeamState(ctx, f.inForce.Head.Team)
 	if err != nil || !f.lacks(teamlist.Digest(state.List)) {
 		return err
 	}
 	key := teamcall.Session(f.env.Call, f.plane, signKey).Key
 	defer key.Close()
-	return f.keepNewLists(client.TeamChain(ctx, f.held.Head.Team, func(message []byte) ([]byte, error) { return key.Sign(message, wire.NamespaceDepotTeam) }))
+	return f.keepNewLists(client.TeamChain(ctx, f.inForce.Head.Team, func(message []byte) ([]byte, error) { return key.Sign(message, wire.NamespaceDepotTeam) }))
 }
 
 func (f *fetch) fromMachines(ctx context.Context) error {
@@ -103,7 +103,7 @@ func (f *fetch) fromMachines(ctx context.Context) error {
 	asked := 0
 	for _, link := range links {
 		report := reports[link.Machine].Team
-		if asked < maxAsked && report != nil && report.Identity == string(f.held.Head.Identity()) && f.lacks(teamlist.Digest(report.List)) {
+		if asked < maxAsked && report != nil && report.Identity == string(f.inForce.Head.Identity()) && f.lacks(teamlist.Digest(report.List)) {
 			asked++
 			f.noteFailure(link.Name, f.keepNewLists(installer.Agentd(ctx, link, nil, "signers", "show")))
 		}

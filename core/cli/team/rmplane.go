@@ -122,9 +122,9 @@ func (r *removeOptions) awaitReports(ctx context.Context, find func() (team.Rema
 // expectsReport reports whether the next report of a machine can shorten the remains.
 func (r *removeOptions) expectsReport(remains team.Remains) bool {
 	canConfirm := func(machine string) bool {
-		return r.Sync.gave(machine) && !slices.Contains(remains.OlderAgents, machine)
+		return r.Sync.hasGiven(machine) && !slices.Contains(remains.OlderAgents, machine)
 	}
 	return slices.ContainsFunc(remains.FormerKeys, func(key team.FormerKey) bool {
-		return slices.ContainsFunc(key.Still, r.Sync.gave) || slices.ContainsFunc(key.Maybe, canConfirm)
+		return slices.ContainsFunc(key.Still, r.Sync.hasGiven) || slices.ContainsFunc(key.Maybe, canConfirm)
 	})
 }

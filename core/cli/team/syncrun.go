@@ -42,8 +42,8 @@ type syncOptions struct {
 	given sync.Map // its keys are the names of the machines that have taken the list
 }
 
-// gave reports whether Run has given the list to the machine with this name.
-func (opts *syncOptions) gave(machine string) bool {
+// hasGiven reports whether Run has given the list to the machine with this name.
+func (opts *syncOptions) hasGiven(machine string) bool {
 	_, given := opts.given.Load(machine)
 	return given
 }
@@ -72,11 +72,11 @@ func (opts *syncOptions) Run(ctx context.Context, e *env.Env, p *operator.Plane,
 		return err
 	}
 	list.TakeOver = opts.TakeOver
-	held, err := p.TeamHeld()
+	inForce, err := p.TeamLists()
 	if err != nil {
 		return err
 	}
-	s := &syncRun{Delivery: team.Delivery{List: *list, InForce: held}, opts: opts, call: e.Call, plane: p, selection: machines,
+	s := &syncRun{Delivery: team.Delivery{List: *list, InForce: inForce}, opts: opts, call: e.Call, plane: p, selection: machines,
 		installer: installer, hadLogins: list.AuthorizedKeys, names: p.Team().Names(), number: upkeep.ChangeNumber()}
 	if opts.AuthorizedKeysSet {
 		s.List.AuthorizedKeys = opts.AuthorizedKeys
@@ -105,7 +105,10 @@ func (s *syncRun) withoutPlane(ctx context.Context) {
 	} else {
 		machines, err = selection.Machines(ctx, s.call, fanout.Linked)
 	}
-	if err == nil && s.Confirm(ctx, machines) == nil && len(machines) > 0 {
+	if err != nil || s.Confirm(ctx, machines) != nil {
+		return
+	}
+	if err := s.BeforeMachines(ctx); err == nil && len(machines) > 0 {
 		selection.Each(ctx, s.call, machines, upkeep.WithLink(s.OverSSH), nil)
 	}
 }
@@ -138,9 +141,8 @@ func (s *syncRun) sendToDepot(ctx context.Context) error {
 	return nil
 }
 
-// syncRun is one run of fleet team sync, and implements upkeep.Planned and upkeep.Finisher.
-// It sends the list also to machines that report no difference, because the
-// reports come from the plane.
+// syncRun is one run of fleet team sync, and implements all interfaces of upkeep.Change. It sends the list also to machines
+// that report no difference, because the reports come from the plane.
 type syncRun struct {
 	opts      *syncOptions
 	call      *command.Call
@@ -168,11 +170,8 @@ func (s *syncRun) Plan(ctx context.Context, agents map[string]wire.MachineAgent)
 	return nil
 }
 
-// Confirm also gives the depot the list. The depot comes first, because it takes the output of the orders.
-func (s *syncRun) Confirm(ctx context.Context, machines []fanout.Machine) error {
-	if err := s.showAndAsk(ctx, machines); err != nil {
-		return err
-	}
+// BeforeMachines gives the depot the list. The depot comes first, because it takes the output of the orders.
+func (s *syncRun) BeforeMachines(ctx context.Context) error {
 	s.begun = true
 	s.depotErr = s.sendToDepot(ctx)
 	if s.selection.All() && s.List.AuthorizedKeys != s.hadLogins {
@@ -181,8 +180,8 @@ func (s *syncRun) Confirm(ctx context.Context, machines []fanout.Machine) error 
 	return nil
 }
 
-// showAndAsk prints each difference once, with its machines, and asks at a terminal.
-func (s *syncRun) showAndAsk(ctx context.Context, machines []fanout.Machine) error {
+// Confirm prints each difference once, with its machines, and asks at a terminal.
+func (s *syncRun) Confirm(ctx context.Context, machines []fanout.Machine) error {
 	c := s.call
 	if c.WantsJSON() || len(machines) == 0 {
 		return nil

@@ -48,9 +48,9 @@ func TestDepotVerifiesChain(t *testing.T) { // R49
 	added, err := teamlist.SignAddition(teamlist.KindKey, signerfile.Of(thief.PublicKey()).Key, first.Digest, memberKey{laptop})
 	must(t, err)
 	flat := func(head *teamlist.Signed, additions ...teamlist.File) signerfile.TeamList {
-		held, err := teamlist.Begin(teamlist.Update{First: first.Digest, Head: head.Digest, Lists: []teamlist.File{first.File, head.File}, Additions: additions})
+		inForce, err := teamlist.Begin(teamlist.Update{First: first.Digest, Head: head.Digest, Lists: []teamlist.File{first.File, head.File}, Additions: additions})
 		must(t, err)
-		return held.Flat(held.ForNewParty())
+		return inForce.Flat(inForce.ForNewParty())
 	}
 	send := func(by ssh.Signer, list signerfile.TeamList) error {
 		return f.SendTeam(t.Context(), list.Format(), func(text []byte) ([]byte, error) { return artifact.Sign(text, by, wire.NamespaceDepotTeam) })
@@ -98,9 +98,9 @@ func TestDepotTakesLongChainInSteps(t *testing.T) { // R49
 	head, err := teamlist.SignList(list, memberKey{f.signer})
 	must(t, err)
 	all := teamlist.Update{First: head.Digest, Head: head.Digest, Lists: []teamlist.File{head.File}}
-	send := func(held *teamlist.Held, u teamlist.Update) {
+	send := func(inForce *teamlist.InForce, u teamlist.Update) {
 		sign := func(text []byte) ([]byte, error) { return artifact.Sign(text, f.signer, wire.NamespaceDepotTeam) }
-		must(t, f.SendTeam(t.Context(), held.Flat(u).Format(), sign))
+		must(t, f.SendTeam(t.Context(), inForce.Flat(u).Format(), sign))
 	}
 	start, err := teamlist.Begin(all)
 	must(t, err)

@@ -205,7 +205,7 @@ func (s *Server) putTeam(_ http.ResponseWriter, r *http.Request) error {
 	if err := s.maySend(signer, list.Team, lists); err != nil {
 		return err
 	}
-	got, err := s.receive(signer, list, lists)
+	got, err := s.judgeList(signer, list, lists)
 	if err != nil {
 		return err
 	}
@@ -239,8 +239,8 @@ func (s *Server) storeStaged(team string, staged *teamlist.Staged) error {
 	return durable.WriteFile(filepath.Join(s.staged, team), staged.Format(), 0o600)
 }
 
-// receive judges a list. Only a key in the file of signers can take a team over.
-func (s *Server) receive(signer string, sent signerfile.TeamList, lists []signerfile.TeamList) (got teamlist.Received, err error) {
+// judgeList judges a list. Only a key in the file of signers can take a team over.
+func (s *Server) judgeList(signer string, sent signerfile.TeamList, lists []signerfile.TeamList) (got teamlist.Received, err error) {
 	var stored signerfile.TeamList
 	if i := slices.IndexFunc(lists, func(l signerfile.TeamList) bool { return l.Team == sent.Team }); i >= 0 {
 		stored = lists[i]
@@ -253,9 +253,9 @@ func (s *Server) receive(signer string, sent signerfile.TeamList, lists []signer
 	}
 	_, isOwn := signerfile.Find(signerfile.OfKind(own, wire.SignerFull), signer)
 	sent.TakeOver = sent.TakeOver && isOwn
-	held, _ := teamlist.Load(stored.Chain)                                                 // a damaged chain counts as none, as on a machine
+	inForce, _ := teamlist.Load(stored.Chain)                                              // a damaged chain counts as none, as on a machine
 	staged, _ := artifact.ReadFile(filepath.Join(s.staged, sent.Team), teamlist.MaxUpdate) // the steps can be repeated
-	got, err = teamlist.Receive(held, teamlist.LoadStaged(staged), stored.Record(), sent)
+	got, err = teamlist.Receive(inForce, teamlist.LoadStaged(staged), stored.Record(), sent)
 	switch {
 	case errors.Is(err, signerfile.ErrOlderList):
 		return got, refusal{http.StatusConflict, signerfile.ErrOlderList.Error()}

@@ -27,13 +27,13 @@ type AcceptedChain struct {
 	// The other fields are set by Read, and are not stored.
 
 	// Given is what the computer gives to machines (invariant 4). It is nil if ChainView.Withheld is true.
-	Given *teamlist.Held `json:"-"`
+	Given *teamlist.InForce `json:"-"`
 	// Images has the disk images, with the retired ones.
 	Images map[machinekey.Public]Image `json:"-"`
 
-	chain *teamlist.Chain
-	held  *teamlist.Held
-	parts map[part]acceptedChange
+	chain   *teamlist.Chain
+	inForce *teamlist.InForce
+	parts   map[part]acceptedChange
 }
 
 // named is files with their names.
@@ -69,8 +69,8 @@ func (r *reader) readAll(sub string, wanted func(name string) bool) (all named) 
 
 func isListName(name string) bool { return strings.Contains(name, "-") }
 
-// kept returns the files of a subdirectory that the computer has accepted before.
-func (r *reader) kept(sub string) (all named) {
+// acceptedBefore returns the files of a subdirectory that the computer has accepted before.
+func (r *reader) acceptedBefore(sub string) (all named) {
 	if was := r.previous.Chain; was != nil {
 		for _, name := range slices.Sorted(maps.Keys(was.Files)) {
 			if filepath.Dir(name) == sub {
@@ -89,8 +89,8 @@ func (r *reader) keep(name string, f teamlist.File, present map[teamlist.Digest]
 	}
 }
 
-// pinned returns the list that a pin confirms, or nil. A fingerprint confirms the latest list that its key has signed.
-func pinned(lists []teamlist.File, pin string) (latest *teamlist.Signed) {
+// pinnedList returns the list that a pin confirms, or nil. A fingerprint confirms the latest list that its key has signed.
+func pinnedList(lists []teamlist.File, pin string) (latest *teamlist.Signed) {
 	for _, f := range lists {
 		if string(f.Digest()) != pin {
 			if signer, _ := f.Signer(); signer == "" || signer != pin {
@@ -122,9 +122,9 @@ func (r *reader) chainStart(lists []teamlist.File) *teamlist.Signed {
 	was := &r.previous.View
 	switch {
 	case was.Chained():
-		return pinned(r.kept(ListsDir).files, string(was.Chain.Pin))
+		return pinnedList(r.acceptedBefore(ListsDir).files, string(was.Chain.Pin))
 	case was.ListDigest == "" || teamlist.Digest(was.Anchor).Valid():
-		return pinned(lists, was.Anchor)
+		return pinnedList(lists, was.Anchor)
 	}
 	return r.upgradeOf(lists)
 }
@@ -135,7 +135,7 @@ var ErrOtherSide = errors.New("the pin is on another side of a fork")
 // readChain reads a directory whose lists form a chain.
 func (r *reader) readChain(start *teamlist.Signed, lists named) error {
 	v := &r.next.View
-	chain, _ := chainOf(start.Identity(), slices.Concat(r.kept(ListsDir).files, lists.files))
+	chain, _ := chainOf(start.Identity(), slices.Concat(r.acceptedBefore(ListsDir).files, lists.files))
 	if chain == nil || chain.List(start.Digest) == nil {
 		return ErrNotConfirmed
 	}
@@ -176,7 +176,7 @@ func (r *reader) readChain(start *teamlist.Signed, lists named) error {
 	}
 	additions := r.readAdditions(head)
 	if given := givenList(chain, checkout, head); given != nil {
-		r.next.Chain.Given, _ = chain.Hold(given, additions)
+		r.next.Chain.Given, _ = chain.InForceAt(given, additions)
 	}
 	v.Chain.Withheld = r.next.Chain.Given == nil
 	r.readChanges()
@@ -242,7 +242,7 @@ func givenList(chain, checkout *teamlist.Chain, head *teamlist.Signed) *teamlist
 func (r *reader) readAdditions(head *teamlist.Signed) []teamlist.File {
 	found := r.readAll(PeopleDir, func(string) bool { return true })
 	chain := r.next.Chain.chain
-	inCheckout, failures := chain.Hold(head, found.files)
+	inCheckout, failures := chain.InForceAt(head, found.files)
 	present := map[teamlist.Digest]bool{}
 	for i, err := range failures {
 		present[found.files[i].Digest()] = present[found.files[i].Digest()] || err == nil
@@ -250,14 +250,14 @@ func (r *reader) readAdditions(head *teamlist.Signed) []teamlist.File {
 			r.refuse(found.names[i], err)
 		}
 	}
-	held, _ := chain.Hold(head, slices.Concat(found.files, r.kept(PeopleDir).files))
-	r.next.Chain.held = held
-	for _, a := range held.Added {
-		if signer, _ := teamlist.FindKey(held.Keys, a.Signer); a.File != nil {
+	inForce, _ := chain.InForceAt(head, slices.Concat(found.files, r.acceptedBefore(PeopleDir).files))
+	r.next.Chain.inForce = inForce
+	for _, a := range inForce.Added {
+		if signer, _ := teamlist.FindKey(inForce.Keys, a.Signer); a.File != nil {
 			r.keep(additionFile(signer.Comment, a.File), a.File, present)
 		}
 	}
-	r.next.View.People = peopleOf(held, inCheckout)
+	r.next.View.People = peopleOf(inForce, inCheckout)
 	return found.files
 }
 
@@ -265,11 +265,11 @@ func additionFile(person string, f teamlist.File) string {
 	return uniqueName(personFile(person), f)
 }
 
-// peopleOf returns the members with the keys of "held", and with the computers that a full key of "inCheckout" has added.
-func peopleOf(held, inCheckout *teamlist.Held) (people []Person) {
-	for _, m := range held.Head.Members {
+// peopleOf returns the members with the keys of "inForce", and with the computers that a full key of "inCheckout" has added.
+func peopleOf(inForce, inCheckout *teamlist.InForce) (people []Person) {
+	for _, m := range inForce.Head.Members {
 		person := Person{Name: m.Name, Admin: m.Admin}
-		for _, key := range held.Keys {
+		for _, key := range inForce.Keys {
 			if key.Comment == m.Name {
 				person.Keys = append(person.Keys, Key{Fingerprint: key.Fingerprint, Line: key.Line(), Limited: key.Kind() != wire.SignerFull, AddedWith: key.AddedWith})
 			}
@@ -292,7 +292,7 @@ func peopleOf(held, inCheckout *teamlist.Held) (people []Person) {
 func identifyChain(dir, pin string) (Origin, bool) {
 	r := &reader{dir: dir, next: &Accepted{}}
 	lists := r.readAll(ListsDir, isListName).files
-	s := pinned(lists, pin)
+	s := pinnedList(lists, pin)
 	for i := 0; s == nil && i < len(lists); i++ {
 		if chain, _ := chainOf(lists[i].Digest(), lists); chain != nil {
 			s = lastBeforeFork(chain, chain.First())

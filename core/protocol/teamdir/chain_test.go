@@ -317,7 +317,7 @@ func TestUpgradeKeepsEntriesAndOrigins(t *testing.T) {
 	dana.accepted = f.accepted
 	mo.accepted = f.accepted
 	must(t, dana.writer().Upgrade())
-	must(t, RemoveReleased(f.dir))
+	must(t, RemoveUnchained(f.dir))
 
 	v := mo.checkOut(f.dir) // without a pin
 	mo.wantProblem("")

@@ -61,7 +61,7 @@ func Create(dir string, admin teamlist.Member, computer string, key teamlist.Sig
 }
 
 // Upgrade gives a team a chain. Its first list takes over the members, and the keys and computers that they have added.
-// The writer signs the settings and the machines. The files of the released form go last, with RemoveReleased.
+// The writer signs the settings and the machines. The files of the released form go last, with RemoveUnchained.
 func (w Writer) Upgrade() error {
 	was := w.Accepted
 	dir := was.View.Dir
@@ -93,8 +93,8 @@ func (w Writer) Upgrade() error {
 	return writeFile(dir, chainListFile(first), first.File)
 }
 
-// RemoveReleased removes the files that an upgrade has replaced, and tells released programs why. It can be repeated.
-func RemoveReleased(dir string) error {
+// RemoveUnchained removes the files that an upgrade has replaced, and tells released programs why. It can be repeated.
+func RemoveUnchained(dir string) error {
 	released := []string{SettingsFile}
 	for _, sub := range []string{ListsDir, PeopleDir, MachinesDir} {
 		if err := checkSubdirectory(filepath.Join(dir, sub)); err != nil {

@@ -29,7 +29,7 @@
 //
 // # Teams without a chain
 //
-// The files released*.go have the form that released programs write: members/NUMBER, plane, machines/ID and people/NAME,
+// The files unchained*.go have the form that released programs write: members/NUMBER, plane, machines/ID and people/NAME,
 // each a TOML text with its signature. Only computers verify these lists. Writer.Upgrade converts such a directory.
 //
 // The package knows neither planes nor where a computer stores what it has accepted.

@@ -293,7 +293,7 @@ func (r *reader) hasCounted(fingerprint string) bool {
 
 // countedChanges parses and returns the changes that a full key has signed, or that an administrator has adopted (invariant 2).
 func (r *reader) countedChanges(signed []acceptedChange) (counted []acceptedChange) {
-	head := r.next.Chain.held.Head
+	head := r.next.Chain.inForce.Head
 	adopters := map[teamlist.Digest]string{}
 	for i := range signed {
 		if c := &signed[i]; head.IsAdmin(c.Signer) && r.parseChange(c) {

@@ -49,7 +49,7 @@ func (r *reader) findUnsealed() {
 // must be a result of Read for a team with a chain.
 func (a *Accepted) OpenHalves(computer *depot.Key, known []*depot.Key) []*depot.Key {
 	sealed := sealedHalves(a.View.Dir)
-	for _, list := range a.Chain.held.Lists() {
+	for _, list := range a.Chain.inForce.Lists() {
 		for _, name := range sealed[tag(list.Key)+"-"+tag(computer.Reader())] {
 			if slices.ContainsFunc(known, func(k *depot.Key) bool { return k.Reader() == list.Key }) {
 				break

@@ -46,7 +46,7 @@ func (m *model) newPerson() person {
 // admin returns an honest computer that a command would let change the list, or nil.
 func (m *model) admin() *computer {
 	c := pick(m, m.honest)
-	if v := c.read(); v.Behind || v.Chain.Withheld || !c.accepted.Chain.held.Head.IsAdmin(c.fingerprint()) {
+	if v := c.read(); v.Behind || v.Chain.Withheld || !c.accepted.Chain.inForce.Head.IsAdmin(c.fingerprint()) {
 		return nil
 	}
 	return c
@@ -63,8 +63,8 @@ func (m *model) deliver(i int, u teamlist.Update) {
 }
 
 // syncMachine does what agentd signers sync does.
-func (m *model) syncMachine(i int, held *teamlist.Held) error {
-	return signers.UnderList(m.t.Context(), m.machines[i], held.Flat(held.ForNewParty()), signers.Now, func(change signers.Change) error {
+func (m *model) syncMachine(i int, inForce *teamlist.InForce) error {
+	return signers.UnderList(m.t.Context(), m.machines[i], inForce.Flat(inForce.ForNewParty()), signers.Now, func(change signers.Change) error {
 		_, _, err := signers.Sync(m.machines[i], change.TeamList, false, signers.Now)
 		return err
 	})
@@ -144,7 +144,7 @@ func (m *model) herStep() {
 		m.sync(her)
 	case 2:
 		her.read()
-		if m.removal != "" && her.accepted.Chain.held.Head.IsAdmin(her.fingerprint()) {
+		if m.removal != "" && her.accepted.Chain.inForce.Head.IsAdmin(her.fingerprint()) {
 			key := m.newPerson()
 			m.herKeys = append(m.herKeys, key)
 			her.editList(true, adding(key, true))
@@ -168,7 +168,7 @@ func (m *model) herStep() {
 func (m *model) isDone(list teamlist.Digest) bool {
 	return list != "" && slices.ContainsFunc(m.honest, func(c *computer) bool {
 		follows := func(d teamlist.Digest) bool {
-			return c.accepted.Chain.held.Has(d) && c.accepted.Chain.chain.Follows(d, list)
+			return c.accepted.Chain.inForce.Has(d) && c.accepted.Chain.chain.Follows(d, list)
 		}
 		return !slices.ContainsFunc(m.confirmed, func(all []teamlist.Digest) bool { return !slices.ContainsFunc(all, follows) })
 	})

@@ -60,7 +60,7 @@ func Read(dir string, previous *Accepted) (*Accepted, error) {
 	if start := r.chainStart(lists.files); start != nil {
 		err = r.readChain(start, lists)
 	} else {
-		err = r.readReleased(len(lists.files) > 0)
+		err = r.readUnchained(len(lists.files) > 0)
 	}
 	if err != nil {
 		return nil, err

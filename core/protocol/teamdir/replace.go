@@ -35,9 +35,9 @@ var ErrInvalidList = errors.New("cannot change the list")
 // The list comes last. Until it exists, no computer accepts the other files, so an interrupted change can be repeated.
 func (w Writer) ReplaceList(roster teamlist.Roster, trust bool) (Replaced, error) {
 	if !w.Accepted.View.Chained() {
-		return w.replaceReleasedList(roster, trust)
+		return w.replaceUnchainedList(roster, trust)
 	}
-	return w.followLists(roster, trust, w.Accepted.Chain.held.Head)
+	return w.followLists(roster, trust, w.Accepted.Chain.inForce.Head)
 }
 
 // Merged returns the sides of a fork, and the roster that joins them.
@@ -57,9 +57,9 @@ func (w Writer) followLists(roster teamlist.Roster, trust bool, previous ...*tea
 	if err := w.checkRoster(&roster); err != nil {
 		return replaced, err
 	}
-	list := teamlist.List{Key: was.held.Head.Key, Roster: roster}
+	list := teamlist.List{Key: was.inForce.Head.Key, Roster: roster}
 	var halves []*depot.Key
-	if len(previous) > 1 || endsFullKey(was.held, &roster) {
+	if len(previous) > 1 || endsFullKey(was.inForce, &roster) {
 		half, err := depot.NewKey()
 		if err != nil {
 			return replaced, err
@@ -105,7 +105,7 @@ func (w Writer) checkRoster(roster *teamlist.Roster) error {
 
 // endsFullKey reports whether a key that may have the private half of the team's key is removed or narrowed. The writer
 // may not have heard of an added key, so any new former key counts.
-func endsFullKey(was *teamlist.Held, next *teamlist.Roster) bool {
+func endsFullKey(was *teamlist.InForce, next *teamlist.Roster) bool {
 	keys := next.Keys()
 	for _, key := range was.Head.Keys() {
 		if now, stays := teamlist.FindKey(keys, key.Fingerprint); key.Kind() == wire.SignerFull && (!stays || now.Kind() != wire.SignerFull) {
@@ -117,7 +117,7 @@ func endsFullKey(was *teamlist.Held, next *teamlist.Roster) bool {
 
 // adoption returns the change that keeps in force what would stop counting under the list that "next" has read.
 func (w Writer) adoption(next *reader, trust bool) (c change, replaced Replaced) {
-	head := next.next.Chain.held.Head
+	head := next.next.Chain.inForce.Head
 	adopted := map[string]bool{}
 	dropped := map[string]bool{}
 	for p, winner := range w.Accepted.Chain.parts {

@@ -61,7 +61,7 @@ func (w Writer) Change(settings Settings, machines []Machine) (entries int, err 
 	case entries == 0:
 		return 0, nil
 	case !was.View.Chained():
-		return entries, w.changeReleased(c.Settings != nil, settings, changed)
+		return entries, w.changeUnchained(c.Settings != nil, settings, changed)
 	}
 	c.Header = w.nextHeader()
 	return entries, w.writeChange(c)
@@ -99,7 +99,7 @@ func (w Writer) writeChange(c change) error {
 func (w Writer) Restore() (restored int, err error) {
 	a := w.Accepted
 	if !a.View.Chained() {
-		return w.restoreReleased()
+		return w.restoreUnchained()
 	}
 	for name := range a.Lost {
 		if err := writeFile(a.View.Dir, name, a.Chain.Files[name]); err != nil {
@@ -131,7 +131,7 @@ func (w Writer) AddLists(files []teamlist.File) (added int, err error) {
 func (w Writer) Add(person, kind, key string) error {
 	v := &w.Accepted.View
 	if !v.Chained() {
-		return w.addReleased(person, kind, key)
+		return w.addUnchained(person, kind, key)
 	}
 	f, err := teamlist.SignAddition(kind, key, v.Chain.Pin, w.Key)
 	if err != nil {

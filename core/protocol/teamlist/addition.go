@@ -74,9 +74,9 @@ type additions struct {
 	added   []Added
 }
 
-// take applies the files that count, and returns an error or nil for each file. It goes through the keys that count,
+// applyFiles applies the files that count, and returns an error or nil for each file. It goes through the keys that count,
 // so the result does not depend on the order of the files, and it parses no file of a stranger.
-func (a *additions) take(files []File) []error {
+func (a *additions) applyFiles(files []File) []error {
 	failures := make([]error, len(files))
 	bySigner := map[string][]int{}
 	seen := map[Digest]bool{}
@@ -127,11 +127,11 @@ func (a *additions) apply(added Added, signer Key) error {
 	if err := added.check(); err != nil {
 		return err
 	}
-	under, inForce := a.history.Lists[added.List]
+	under, known := a.history.Lists[added.List]
 	switch {
 	case added.Signer != signer.Fingerprint:
 		return errors.New("it names another signer")
-	case !inForce:
+	case !known:
 		return errors.New("it was signed under a list that is not in force")
 	case a.wasRemoved(signer.Fingerprint, under.Number):
 		return ErrEnded

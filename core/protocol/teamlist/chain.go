@@ -13,7 +13,7 @@ type Chain struct {
 	first   *Signed
 	lists   map[Digest]*Signed
 	admins  map[string]bool // of any list
-	history History         // empty unless the chain is that of a Held; it does not change
+	history History         // empty unless the chain is that of a InForce; it does not change
 }
 
 // NewChain begins a chain with a team's first list. The caller must have a reason to trust the file.

@@ -12,18 +12,18 @@ var ErrUnchained = errors.New("it has no chain, unlike the list in force")
 
 // Received is the result of a sync for a machine or a depot.
 type Received struct {
-	Held *Held               // nil for a list without a chain
-	List signerfile.TeamList // it is derived from Held, if there is one
+	InForce *InForce            // nil for a list without a chain
+	List    signerfile.TeamList // it is derived from InForce, if there is one
 	// IsStep means that nothing changes, except that the party stores Staged unless that is nil.
 	IsStep bool
 	Staged *Staged
 }
 
-// Receive judges a list that a full signer has sent. "held" is nil if the party holds no chain, and "staged" if it has had
+// Receive judges a list that a full signer has sent. "inForce" is nil if the party holds no chain, and "staged" if it has had
 // no step. "last" is the party's record for the list's team.
-func Receive(held *Held, staged *Staged, last signerfile.TeamRecord, sent signerfile.TeamList) (Received, error) {
+func Receive(inForce *InForce, staged *Staged, last signerfile.TeamRecord, sent signerfile.TeamList) (Received, error) {
 	if sent.Chain == nil {
-		if held != nil && !sent.TakeOver {
+		if inForce != nil && !sent.TakeOver {
 			return Received{}, ErrUnchained
 		}
 		return Received{List: sent}, sent.CheckFollows(last)
@@ -33,17 +33,17 @@ func Receive(held *Held, staged *Staged, last signerfile.TeamRecord, sent signer
 		return Received{}, err
 	}
 	if u.StepTo != "" {
-		if held == nil {
+		if inForce == nil {
 			return Received{}, ErrGap
 		}
-		staged, err = held.Stage(u, staged)
+		staged, err = inForce.Stage(u, staged)
 		return Received{IsStep: true, Staged: staged}, err
 	}
-	var next *Held
-	if held == nil {
+	var next *InForce
+	if inForce == nil {
 		next, err = Begin(u)
 	} else {
-		next, err = held.Apply(u, staged)
+		next, err = inForce.Apply(u, staged)
 		last.Former = nil // the chain shows what a list follows
 	}
 	isPinned := len(u.History.Lists) > 0
@@ -61,7 +61,7 @@ func Receive(held *Held, staged *Staged, last signerfile.TeamRecord, sent signer
 	}
 	list := next.Flat(next.ForNewParty())
 	list.AuthorizedKeys = sent.AuthorizedKeys
-	return Received{Held: next, List: list}, list.CheckFollows(last)
+	return Received{InForce: next, List: list}, list.CheckFollows(last)
 }
 
 // IsForeign reports whether signerfile.TeamList.TakeOver overrides a refusal.
@@ -70,7 +70,7 @@ func IsForeign(err error) bool {
 }
 
 // Load opens the lists in a text that a party has stored. The text can be longer than an update.
-func Load(text []byte) (*Held, error) {
+func Load(text []byte) (*InForce, error) {
 	u, err := parseLines(text)
 	if err != nil {
 		return nil, err

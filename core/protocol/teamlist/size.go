@@ -19,7 +19,7 @@ type Size struct {
 }
 
 // SizeWith returns the size of the team after one more list with this roster.
-func (h *Held) SizeWith(next Roster) Size {
+func (h *InForce) SizeWith(next Roster) Size {
 	whole, _ := textOf(List{Roster: next}) // a roster has only texts and times
 	next.Former = nil
 	members, _ := textOf(List{Roster: next})

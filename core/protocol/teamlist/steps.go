@@ -10,7 +10,7 @@ const directStep = 2 << 20
 
 // Steps returns the steps that bring a party from the list "known" to the one in force. Each has at most "room" bytes of
 // lists, or a single list. The party applies them when it then gets Update(h.Head.Digest).
-func (h *Held) Steps(known Digest, room int) (steps []Update) {
+func (h *InForce) Steps(known Digest, room int) (steps []Update) {
 	lacking := h.chain.Between(known, h.Head.Digest)
 	for reached := known; len(lacking) > 0; {
 		count := 1
@@ -31,7 +31,7 @@ func (h *Held) Steps(known Digest, room int) (steps []Update) {
 }
 
 // Route returns the updates that a full signer sends, one after the other, to a party that holds the list "known".
-func (h *Held) Route(known Digest) []Update {
+func (h *InForce) Route(known Digest) []Update {
 	if !h.Has(known) {
 		return []Update{h.ForNewParty()}
 	}
@@ -50,7 +50,7 @@ type Staged struct {
 }
 
 // follows reports whether the staged lists continue the party's. s can be nil.
-func (s *Staged) follows(h *Held) bool {
+func (s *Staged) follows(h *InForce) bool {
 	if s == nil {
 		return false
 	}
@@ -60,23 +60,23 @@ func (s *Staged) follows(h *Held) bool {
 
 // Stage returns the staged lists after a step from anybody. "staged" can be nil, and so is the result if the step has
 // brought nothing. A step toward another goal starts again from the list in force, if it can.
-func (h *Held) Stage(step Update, staged *Staged) (*Staged, error) {
+func (h *InForce) Stage(step Update, staged *Staged) (*Staged, error) {
 	if step.First != h.Head.Identity() {
 		return nil, ErrOtherTeam
 	}
 	start := &Staged{reached: h.Head, chain: h.chain}
 	switch {
 	case !staged.follows(h):
-		return start.after(step)
+		return start.afterStep(step)
 	case staged.goal != step.Head:
-		if next, err := start.after(step); err == nil {
+		if next, err := start.afterStep(step); err == nil {
 			return next, nil
 		}
 	}
-	return staged.after(step)
+	return staged.afterStep(step)
 }
 
-func (s *Staged) after(step Update) (*Staged, error) {
+func (s *Staged) afterStep(step Update) (*Staged, error) {
 	to := step.StepTo
 	if _, passed := s.chain.history.Lists[to]; passed {
 		to = s.reached.Digest

@@ -13,17 +13,17 @@ import (
 // party stores what a machine or a depot stores, as texts.
 type party struct{ lists, staged []byte }
 
-func (p *party) held() *Held { return must(Load(p.lists)) }
+func (p *party) inForce() *InForce { return must(Load(p.lists)) }
 
-func (p *party) receive(from *Held, u Update, takeOver bool) error {
+func (p *party) receive(from *InForce, u Update, takeOver bool) error {
 	list := from.Flat(u)
 	list.TakeOver = takeOver
-	held, _ := Load(p.lists)
-	got, err := Receive(held, LoadStaged(p.staged), signerfile.TeamRecord{}, must(signerfile.ParseTeam(list.Format())))
+	inForce, _ := Load(p.lists)
+	got, err := Receive(inForce, LoadStaged(p.staged), signerfile.TeamRecord{}, must(signerfile.ParseTeam(list.Format())))
 	switch {
 	case err != nil:
 	case !got.IsStep:
-		p.lists = got.Held.ForNewParty().Format()
+		p.lists = got.InForce.ForNewParty().Format()
 	case got.Staged != nil:
 		p.staged = got.Staged.Format()
 	}
@@ -31,43 +31,43 @@ func (p *party) receive(from *Held, u Update, takeOver bool) error {
 }
 
 // follow gives the party one list in each step, and then the update that applies them.
-func (p *party) follow(t *testing.T, from *Held) {
+func (p *party) follow(t *testing.T, from *InForce) {
 	t.Helper()
-	known := p.held().Head.Digest
+	known := p.inForce().Head.Digest
 	for _, u := range append(from.Steps(known, 0), from.Update(from.Head.Digest)) {
-		if p.held().Head.Digest != known {
+		if p.inForce().Head.Digest != known {
 			t.Fatal("a step has changed the list in force")
 		}
 		if err := p.receive(from, u, false); err != nil {
 			t.Fatal(err)
 		}
 	}
-	if p.held().Head.Digest != from.Head.Digest {
+	if p.inForce().Head.Digest != from.Head.Digest {
 		t.Fatal("the party has not reached the list")
 	}
 }
 
-func pinnedAt(h *Held) *party { return &party{lists: h.Pinned(0).Format()} }
+func pinnedAt(h *InForce) *party { return &party{lists: h.Pinned(0).Format()} }
 
 // later returns the chain after some lists that differ only in their numbers.
-func later(h *Held, by person, count int) *Held {
+func later(h *InForce, by person, count int) *InForce {
 	for range count {
 		h = next(h, by, func(*Roster) {})
 	}
 	return h
 }
 
-func joined(a, b *Held) *Held {
+func joined(a, b *InForce) *InForce {
 	s := must(SignList(List{Key: a.Head.Key, Roster: a.Head.Roster}, dana, a.Head, b.Head))
 	return must(a.Apply(Update{First: s.First, Head: s.Digest, Lists: append(b.Update("").Lists, s.File)}, nil))
 }
 
 func TestStepsCrossFork(t *testing.T) { // R49
-	first := newHeld()
+	first := newTeam()
 	base := later(first, dana, 3)
 	ours, theirs := later(base, dana, 3), later(base, ada, 5)
 	end := later(joined(ours, theirs), dana, 2)
-	for name, start := range map[string]*Held{"before the fork": first, "at the fork": base, "short side": ours, "long side": theirs} {
+	for name, start := range map[string]*InForce{"before the fork": first, "at the fork": base, "short side": ours, "long side": theirs} {
 		t.Run(name, func(t *testing.T) {
 			pinnedAt(start).follow(t, end)
 			if err := pinnedAt(start).receive(end, end.Update(start.Head.Digest), false); err != nil {
@@ -78,7 +78,7 @@ func TestStepsCrossFork(t *testing.T) { // R49
 }
 
 func TestStepsGrantNothingWithoutLast(t *testing.T) { // R49
-	start := newHeld()
+	start := newTeam()
 	middle := later(start, dana, 2)
 	end := later(middle, dana, 3)
 	steps := end.Steps(start.Head.Digest, 0)
@@ -110,12 +110,12 @@ func TestStepsGrantNothingWithoutLast(t *testing.T) { // R49
 }
 
 func TestPinnedPartyJudgesAsOneWithAllLists(t *testing.T) { // R46
-	start := withKey(withKey(newHeld(), ada, laptop), mo, tablet)
+	start := withKey(withKey(newTeam(), ada, laptop), mo, tablet)
 	removed := next(later(start, dana, 2), dana, remove(ada))
 	returned := later(next(removed, dana, func(r *Roster) { *r = start.Head.Roster }), dana, 2)
 	replayed := returned.Update(returned.Head.Digest)
 	replayed.Additions = start.Update("").Additions
-	got := must(pinnedAt(returned).held().Apply(replayed, nil))
+	got := must(pinnedAt(returned).inForce().Apply(replayed, nil))
 	for key, want := range map[person]bool{laptop: false, tablet: true} {
 		if _, counts := FindKey(got.Keys, key.fingerprint()); counts != want {
 			t.Errorf("%s counts: %t", key, counts)
@@ -123,7 +123,7 @@ func TestPinnedPartyJudgesAsOneWithAllLists(t *testing.T) { // R46
 	}
 	fork, ahead := later(start, ada, 9), later(returned, dana, 3)
 	for name, test := range map[string]struct {
-		from     *Held
+		from     *InForce
 		takeOver bool
 		want     error
 	}{
@@ -140,7 +140,7 @@ func TestPinnedPartyJudgesAsOneWithAllLists(t *testing.T) { // R46
 }
 
 func TestFullListStillTakesRemoval(t *testing.T) { // R49
-	full := next(withKey(newHeld(), mo, laptop), dana, func(r *Roster) {
+	full := next(withKey(newTeam(), mo, laptop), dana, func(r *Roster) {
 		r.Former = []Former{{Name: "mo", Fingerprint: laptop.fingerprint()}}
 		for i := range maxText / 115 {
 			r.Former = append(r.Former, Former{Name: "gone", Fingerprint: fmt.Sprintf("SHA256:%042dA", i)})
@@ -155,7 +155,7 @@ func TestFullListStillTakesRemoval(t *testing.T) { // R49
 	if end.Head.IsFormer(laptop.fingerprint()) || !end.Head.IsFormer(ada.fingerprint()) {
 		t.Fatal("want a list with the new removal, and without the oldest one")
 	}
-	again := withKey(pinnedAt(end).held(), mo, laptop)
+	again := withKey(pinnedAt(end).inForce(), mo, laptop)
 	if slices.ContainsFunc(again.Keys, func(k Key) bool { return k.Fingerprint == laptop.fingerprint() }) {
 		t.Error("a removed key has returned")
 	}

@@ -44,7 +44,7 @@ func must[T any](value T, err error) T {
 	return value
 }
 
-func newHeld() *Held {
+func newTeam() *InForce {
 	list := List{Team: rand.Text(), Number: 1, Key: must(age.GenerateX25519Identity()).Recipient().String(),
 		Roster: Roster{Members: []Member{dana.member(true), ada.member(true), mo.member(false)}}}
 	first := must(SignList(list, dana))
@@ -52,14 +52,14 @@ func newHeld() *Held {
 }
 
 // next returns what the administrator holds after a change of the list.
-func next(h *Held, by person, edit func(*Roster)) *Held {
+func next(h *InForce, by person, edit func(*Roster)) *InForce {
 	roster := h.Head.Clone()
 	edit(&roster)
 	s := must(SignList(List{Key: h.Head.Key, Roster: roster}, by, h.Head))
 	return must(h.Apply(Update{First: s.First, Head: s.Digest, Lists: []File{s.File}}, nil))
 }
 
-func withKey(h *Held, by, key person) *Held {
+func withKey(h *InForce, by, key person) *InForce {
 	u := h.Update(h.Head.Digest)
 	u.Additions = []File{must(SignAddition(KindKey, key.line(), h.Head.Digest, by))}
 	return must(h.Apply(u, nil))
@@ -73,10 +73,10 @@ func remove(p person) func(*Roster) {
 }
 
 func TestPartyAcceptsOnlyDescendant(t *testing.T) { // R46
-	start := newHeld()
-	held := next(start, dana, remove(ada))
-	afterwards := next(held, dana, remove(mo))
-	forged := List{Kind: kindList, Team: held.Head.Team, Number: 3, First: start.Head.Digest, Key: held.Head.Key, Roster: start.Head.Roster, Signer: ada.fingerprint()}
+	start := newTeam()
+	inForce := next(start, dana, remove(ada))
+	afterwards := next(inForce, dana, remove(mo))
+	forged := List{Kind: kindList, Team: inForce.Head.Team, Number: 3, First: start.Head.Digest, Key: inForce.Head.Key, Roster: start.Head.Roster, Signer: ada.fingerprint()}
 	fork := next(start, ada, remove(dana))
 	byHer := func(previous ...Digest) Update {
 		forged.Previous = previous
@@ -85,18 +85,18 @@ func TestPartyAcceptsOnlyDescendant(t *testing.T) { // R46
 	}
 	for name, test := range map[string]struct {
 		update Update
-		head   *Held
+		head   *InForce
 		err    error
 	}{
-		"a later list":                     {afterwards.Update(held.Head.Digest), afterwards, nil},
-		"an earlier list":                  {start.Update(""), held, nil},
+		"a later list":                     {afterwards.Update(inForce.Head.Digest), afterwards, nil},
+		"an earlier list":                  {start.Update(""), inForce, nil},
 		"a fork":                           {fork.Update(""), nil, ErrFork},
 		"a list after a missing one":       {next(afterwards, dana, func(*Roster) {}).Update(afterwards.Head.Digest), nil, ErrGap},
-		"another team":                     {newHeld().Update(""), nil, ErrOtherTeam},
-		"a list by a former administrator": {byHer(held.Head.Digest), nil, ErrGap},
-		"a join by one side":               {byHer(fork.Head.Digest, held.Head.Digest), nil, ErrGap},
+		"another team":                     {newTeam().Update(""), nil, ErrOtherTeam},
+		"a list by a former administrator": {byHer(inForce.Head.Digest), nil, ErrGap},
+		"a join by one side":               {byHer(fork.Head.Digest, inForce.Head.Digest), nil, ErrGap},
 	} {
-		got, err := held.Apply(must(ParseUpdate(test.update.Format())), nil)
+		got, err := inForce.Apply(must(ParseUpdate(test.update.Format())), nil)
 		if !errors.Is(err, test.err) || err == nil && got.Head.Digest != test.head.Head.Digest {
 			t.Errorf("%s: %v", name, err)
 		}
@@ -104,7 +104,7 @@ func TestPartyAcceptsOnlyDescendant(t *testing.T) { // R46
 }
 
 func TestAddedKeysFollowKeyThatAddedThem(t *testing.T) { // R46
-	admin := newHeld() // has not heard of the additions
+	admin := newTeam() // has not heard of the additions
 	machine := withKey(withKey(admin, ada, laptop), laptop, tablet)
 	if key, counts := FindKey(machine.Keys, tablet.fingerprint()); !counts || key.Admin || key.Comment != "ada" {
 		t.Fatalf("the added key is %+v", key)
@@ -115,7 +115,7 @@ func TestAddedKeysFollowKeyThatAddedThem(t *testing.T) { // R46
 	}
 	removed := next(admin, dana, remove(ada))
 	returned := next(removed, dana, func(r *Roster) { *r = admin.Head.Roster })
-	for _, h := range []*Held{removed, returned} {
+	for _, h := range []*InForce{removed, returned} {
 		replayed := h.Update("")
 		replayed.Additions = machine.Update("").Additions
 		if keys := must(machine.Apply(replayed, nil)).Keys; len(keys) != len(h.Keys) {
@@ -125,20 +125,20 @@ func TestAddedKeysFollowKeyThatAddedThem(t *testing.T) { // R46
 }
 
 func FuzzApply(f *testing.F) {
-	held := newHeld()
-	f.Add(withKey(next(held, dana, remove(ada)), mo, laptop).Update("").Format())
-	f.Add(next(held, dana, remove(ada)).Pinned(0).Format())
-	f.Add(next(held, dana, remove(ada)).Steps(held.Head.Digest, 0)[0].Format())
+	inForce := newTeam()
+	f.Add(withKey(next(inForce, dana, remove(ada)), mo, laptop).Update("").Format())
+	f.Add(next(inForce, dana, remove(ada)).Pinned(0).Format())
+	f.Add(next(inForce, dana, remove(ada)).Steps(inForce.Head.Digest, 0)[0].Format())
 	f.Add([]byte("# chain list AAAA\n"))
 	f.Fuzz(func(t *testing.T, text []byte) {
 		u, err := ParseUpdate(text)
 		if err != nil {
 			return
 		}
-		if staged, _ := held.Stage(u, nil); staged != nil && !LoadStaged(staged.Format()).follows(held) {
+		if staged, _ := inForce.Stage(u, nil); staged != nil && !LoadStaged(staged.Format()).follows(inForce) {
 			t.Error("the staged lists do not continue the party's")
 		}
-		if got, err := held.Apply(u, nil); err == nil && !got.Has(held.Head.Digest) {
+		if got, err := inForce.Apply(u, nil); err == nil && !got.Has(inForce.Head.Digest) {
 			t.Error("the party has left its list")
 		}
 	})

@@ -90,7 +90,7 @@ func parseLines(text []byte) (u Update, err error) {
 		}
 		found = true
 		word, value, _ := bytes.Cut(rest, []byte(" "))
-		if err := u.set(string(word), value); err != nil {
+		if err := u.parseLine(string(word), value); err != nil {
 			return Update{}, errUpdate
 		}
 	}
@@ -103,7 +103,7 @@ func parseLines(text []byte) (u Update, err error) {
 	return u, nil
 }
 
-func (u *Update) set(word string, value []byte) (err error) {
+func (u *Update) parseLine(word string, value []byte) (err error) {
 	var f File
 	switch word {
 	case "first":

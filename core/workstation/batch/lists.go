@@ -25,11 +25,11 @@ const (
 // addLists gives each entry its update. A report can only shorten it: the update always names the list in force, so a
 // false report makes the machine refuse the order.
 func (p *Plan) addLists(ctx context.Context, entries []*Addressee) error {
-	held, err := p.by.Plane.TeamHeld()
-	if held == nil {
+	inForce, err := p.by.Plane.TeamLists()
+	if inForce == nil {
 		return err
 	}
-	updates := map[teamlist.Digest]*teamlist.Update{"": new(held.Update(""))}
+	updates := map[teamlist.Digest]*teamlist.Update{"": new(inForce.Update(""))}
 	var reports map[string]wire.MachineSigners
 	if updates[""].Size() > fewLists {
 		ids := make([]string, len(entries))
@@ -39,16 +39,16 @@ func (p *Plan) addLists(ctx context.Context, entries []*Addressee) error {
 		reports, _ = p.by.Client.Signers(ctx, ids) // without a report, the order brings all lists
 	}
 	if updates[""].Size() > wire.MaxSealedOrder {
-		updates[""] = new(held.Pinned(wire.MaxSealedOrder)) // with the history, a machine can tell a fork from a gap
+		updates[""] = new(inForce.Pinned(wire.MaxSealedOrder)) // with the history, a machine can tell a fork from a gap
 	}
 	updatesAgent := p.request.About != nil && p.request.About.Kind == wire.KindUpdate
 	for _, e := range entries {
 		var known teamlist.Digest
-		if report := reports[e.ID].Team; report != nil && held.Has(teamlist.Digest(report.List)) {
+		if report := reports[e.ID].Team; report != nil && inForce.Has(teamlist.Digest(report.List)) {
 			known = teamlist.Digest(report.List)
 		}
 		if updates[known] == nil {
-			updates[known] = new(held.Update(known))
+			updates[known] = new(inForce.Update(known))
 		}
 		e.lists = cmp.Or(e.job.Lists, updates[known])
 		if updatesAgent && e.lists.Size() > maxListsOfUpdate {

@@ -44,9 +44,9 @@ type planeTeam struct {
 	call  *CallState    // nil outside a command
 	state string        // the directory with what this computer has accepted of the team
 
-	mu     sync.Mutex
-	shared map[string]sharedMachine // nil until it has been read
-	held   *teamlist.Held           // likewise
+	mu      sync.Mutex
+	shared  map[string]sharedMachine // nil until it has been read
+	inForce *teamlist.InForce        // likewise
 }
 
 // Team returns the plane's team, or nil.
@@ -121,7 +121,7 @@ func (p *Plane) follow(c *command.Call, call *CallState, v *teamdir.View) error 
 	}
 	p.team.mu.Lock()
 	p.team.state = filepath.Join(teams, v.List.Team)
-	p.team.held = nil
+	p.team.inForce = nil
 	p.team.mu.Unlock()
 	choice, err := p.TeamChoice()
 	if err == nil {

@@ -21,9 +21,9 @@ const (
 // maxGiven leaves a team at teamlist.MaxTeamBytes room for the removal of all its keys.
 const maxGiven = 256 << 20 // bytes
 
-// TeamHeld returns the lists and additions that this computer gives out, or nil unless the plane's team has a chain. They
+// TeamLists returns the lists and additions that this computer gives out, or nil unless the plane's team has a chain. They
 // have no right that the checkout lacks, so they can end before Team().List. It fails if there are no such lists.
-func (p *Plane) TeamHeld() (*teamlist.Held, error) {
+func (p *Plane) TeamLists() (*teamlist.InForce, error) {
 	v := p.Team()
 	if !v.Chained() {
 		return nil, nil
@@ -33,18 +33,18 @@ func (p *Plane) TeamHeld() (*teamlist.Held, error) {
 	}
 	p.team.mu.Lock()
 	defer p.team.mu.Unlock()
-	if p.team.held != nil {
-		return p.team.held, nil
+	if p.team.inForce != nil {
+		return p.team.inForce, nil
 	}
 	file := filepath.Join(p.team.state, TeamGivenFile)
 	text, err := durable.ReadPrivate(file, maxGiven)
 	if err != nil {
 		return nil, fmt.Errorf("cannot read state: %w", err)
 	}
-	if p.team.held, err = teamlist.Load(text); err != nil {
+	if p.team.inForce, err = teamlist.Load(text); err != nil {
 		return nil, fmt.Errorf("cannot read state: %s: %w", file, err)
 	}
-	return p.team.held, nil
+	return p.team.inForce, nil
 }
 
 // TeamForMachines returns the list for a machine or a depot that may hold none, or nil if the plane has no team.
@@ -56,11 +56,11 @@ func (p *Plane) TeamForMachines() (*signerfile.TeamList, error) {
 	if !v.Chained() {
 		return new(teamdir.ForMachines(v)), nil
 	}
-	held, err := p.TeamHeld()
+	inForce, err := p.TeamLists()
 	if err != nil {
 		return nil, err
 	}
-	list := held.Flat(held.ForNewParty())
+	list := inForce.Flat(inForce.ForNewParty())
 	list.AuthorizedKeys = v.Settings != nil && v.Settings.AuthorizedKeys
 	return &list, nil
 }

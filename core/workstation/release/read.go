@@ -19,7 +19,7 @@ import (
 
 // readReleases reads the plane first and the depot second (invariant 4). Without names, it reads all releases.
 func readReleases(ctx context.Context, client *batch.Client, s *shelf, names []string) ([]*Release, error) {
-	accepted, err := client.Plane.TeamHeld()
+	accepted, err := client.Plane.TeamLists()
 	if err != nil {
 		return nil, err
 	}

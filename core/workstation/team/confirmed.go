@@ -18,32 +18,32 @@ type UnexplainedKey struct {
 
 // confirmations compares what machines have signed with a team's chain (R49).
 type confirmations struct {
-	held    *teamlist.Held                 // nil if this computer gives out no list
+	inForce *teamlist.InForce              // nil if this computer gives out no list
 	names   map[string]string              // by ID
 	reports map[string]wire.MachineSigners // by ID; Team is nil unless the machine has signed it
 }
 
-// removes reports whether the digest names a list of the chain that has removed the key.
-func removes(held *teamlist.Held, digest string, former teamlist.Former) bool {
-	if held == nil {
+// listRemoves reports whether the digest names a list of the chain that has removed the key.
+func listRemoves(inForce *teamlist.InForce, digest string, former teamlist.Former) bool {
+	if inForce == nil {
 		return false
 	}
 	// A key can have been removed, added and removed again, and only the last removal counts.
 	isIt := func(f teamlist.Former) bool { return f.Fingerprint == former.Fingerprint && f.At.Equal(former.At) }
-	list := held.List(teamlist.Digest(digest))
+	list := inForce.List(teamlist.Digest(digest))
 	return list != nil && slices.ContainsFunc(list.Former, isIt)
 }
 
-func (c confirmations) where(former teamlist.Former) FormerKey {
+func (c confirmations) whereUnconfirmed(former teamlist.Former) FormerKey {
 	key := FormerKey{Person: former.Name, Fingerprint: former.Fingerprint, Still: []string{}, Maybe: []string{}}
 	isKey := func(s wire.ReportedSigner) bool { return s.Fingerprint == former.Fingerprint }
 	for id, name := range c.names {
 		switch report := c.reports[id]; {
 		case slices.ContainsFunc(report.Signers, isKey):
 			key.Still = append(key.Still, name)
-		case report.Incomplete || report.Team == nil || !removes(c.held, report.Team.List, former):
+		case report.Incomplete || report.Team == nil || !listRemoves(c.inForce, report.Team.List, former):
 			key.Maybe = append(key.Maybe, name)
-		case slices.Contains(report.Team.Logins, former.Fingerprint) && !slices.Contains(c.held.Head.Kept, former.Fingerprint):
+		case slices.Contains(report.Team.Logins, former.Fingerprint) && !slices.Contains(c.inForce.Head.Kept, former.Fingerprint):
 			key.Logins = append(key.Logins, name)
 		}
 	}
@@ -55,14 +55,14 @@ func (c confirmations) where(former teamlist.Former) FormerKey {
 
 // unexplained returns nothing before the team's first removal.
 func (c confirmations) unexplained() (keys []UnexplainedKey) {
-	if c.held == nil || len(c.held.Head.Former) == 0 {
+	if c.inForce == nil || len(c.inForce.Head.Former) == 0 {
 		return nil
 	}
-	head := c.held.Head
+	head := c.inForce.Head
 	machines := map[string][]string{}
 	for id, name := range c.names {
 		for _, s := range c.reports[id].Signers {
-			key, counts := teamlist.FindKey(c.held.Keys, s.Fingerprint)
+			key, counts := teamlist.FindKey(c.inForce.Keys, s.Fingerprint)
 			widened := key.Kind() == wire.SignerLimited && s.Kind == wire.SignerOrdersOnly || key.Kind() != wire.SignerFull && s.Kind == wire.SignerFull
 			if (!counts || widened) && !head.IsFormer(s.Fingerprint) && !slices.Contains(head.Kept, s.Fingerprint) {
 				machines[s.Fingerprint] = append(machines[s.Fingerprint], name)
@@ -78,7 +78,7 @@ func (c confirmations) unexplained() (keys []UnexplainedKey) {
 
 func (c confirmations) otherSide() (machines []string) {
 	for id, name := range c.names {
-		if team := c.reports[id].Team; team != nil && c.held != nil && !c.held.Has(teamlist.Digest(team.List)) {
+		if team := c.reports[id].Team; team != nil && c.inForce != nil && !c.inForce.Has(teamlist.Digest(team.List)) {
 			machines = append(machines, name)
 		}
 	}

@@ -21,7 +21,7 @@ const (
 // Delivery decides in which texts a team's list travels to a machine or to the depot (R49).
 type Delivery struct {
 	List    signerfile.TeamList // for a party that may hold none
-	InForce *teamlist.Held      // nil for a team without a chain
+	InForce *teamlist.InForce   // nil for a team without a chain
 }
 
 // IsLong reports whether the chain is too long to send it whole.

@@ -69,13 +69,13 @@ func ReportedRemains(ctx context.Context, s Session, client *planeclient.Client)
 	}
 	where := func(former teamlist.Former) FormerKey { return whereAccepted(former, names, reports, time.Now()) }
 	if v.Chained() {
-		held, _ := s.Plane.TeamHeld() // without lists, nothing is confirmed
-		confirmed := confirmations{held: held, names: names, reports: reports}
+		inForce, _ := s.Plane.TeamLists() // without lists, nothing is confirmed
+		confirmed := confirmations{inForce: inForce, names: names, reports: reports}
 		for id, report := range reports {
 			report.Team = s.Plane.ConfirmedList(id, report)
 			reports[id] = report
 		}
-		where = confirmed.where
+		where = confirmed.whereUnconfirmed
 		r = Remains{Unexplained: confirmed.unexplained(), OtherSide: confirmed.otherSide(), OlderAgents: older}
 	}
 	var persons wire.Persons
@@ -170,9 +170,9 @@ func WithDepot(ctx context.Context, s Session, keys []FormerKey) []FormerKey {
 	if v.Chained() {
 		state, _ = client.TeamState(ctx, v.List.Team)
 	}
-	held, _ := s.Plane.TeamHeld()
+	inForce, _ := s.Plane.TeamLists()
 	for _, former := range v.List.Former {
-		confirmed := slices.Contains(refused, former.Fingerprint) && (!v.Chained() || removes(held, state.List, former))
+		confirmed := slices.Contains(refused, former.Fingerprint) && (!v.Chained() || listRemoves(inForce, state.List, former))
 		inSigners := slices.Contains(state.InSigners, former.Fingerprint) && !slices.Contains(v.List.Kept, former.Fingerprint)
 		if confirmed && !inSigners {
 			continue

@@ -35,7 +35,7 @@ func Upgrade(ctx context.Context, s Session, agree func() error) error {
 			return err
 		}
 	}
-	err = teamdir.RemoveReleased(v.Dir)
+	err = teamdir.RemoveUnchained(v.Dir)
 	return editor.finishWrite(ctx, err)
 }
 

@@ -35,6 +35,12 @@ type Planned interface {
 	Confirm(ctx context.Context, machines []fanout.Machine) error
 }
 
+// Starter is a Change with a part that is not on a machine. It needs Options.On.
+type Starter interface {
+	// BeforeMachines is called after Planned.Confirm, also if no machine is selected.
+	BeforeMachines(ctx context.Context) error
+}
+
 // Preparer is a Change whose orders depend on more than the agent.
 type Preparer interface {
 	// PrepareOrders returns the jobs that replace those with the results of AsOrder. It can leave other orders first.

@@ -74,6 +74,11 @@ func (r *orOrder) run(ctx context.Context, selected func() ([]fanout.Machine, er
 			return err
 		}
 	}
+	if starter, ok := r.change.(Starter); ok {
+		if err := starter.BeforeMachines(ctx); err != nil {
+			return err
+		}
+	}
 	if len(machines) == 0 {
 		return nil
 	}

@@ -38,8 +38,8 @@ func (w Writer) machine(m Machine) error {
 	return write(w, machineFile(m.ID), m)
 }
 
-// restoreReleased writes the accepted entries that the directory has lost, and returns their number.
-func (w Writer) restoreReleased() (restored int, err error) {
+// restoreUnchained writes the accepted entries that the directory has lost, and returns their number.
+func (w Writer) restoreUnchained() (restored int, err error) {
 	a := w.Accepted
 	if a.Lost[SettingsFile] {
 		if err := w.settings(a.Settings.Value); err != nil {
@@ -59,8 +59,8 @@ func (w Writer) restoreReleased() (restored int, err error) {
 	return restored, nil
 }
 
-// addReleased appends a key to a person's file.
-func (w Writer) addReleased(person, kind, key string) error {
+// addUnchained appends a key to a person's file.
+func (w Writer) addUnchained(person, kind, key string) error {
 	addition := Addition{Header: w.header(kind, personFile(person)), Person: person, Key: key}
 	for _, a := range w.Accepted.Additions {
 		if a.Value.Person == person {
@@ -86,7 +86,7 @@ func (w Writer) addReleased(person, kind, key string) error {
 	return writeLimited(dir, personFile(person), append(content, signed...), maxFile)
 }
 
-func (w Writer) changeReleased(withSettings bool, settings Settings, machines []Machine) error {
+func (w Writer) changeUnchained(withSettings bool, settings Settings, machines []Machine) error {
 	if withSettings {
 		if err := w.settings(settings); err != nil {
 			return err
@@ -100,8 +100,8 @@ func (w Writer) changeReleased(withSettings bool, settings Settings, machines []
 	return nil
 }
 
-// replaceReleasedList signs the entries again whose signer does not count under the new list.
-func (w Writer) replaceReleasedList(roster teamlist.Roster, trust bool) (replaced Replaced, err error) {
+// replaceUnchainedList signs the entries again whose signer does not count under the new list.
+func (w Writer) replaceUnchainedList(roster teamlist.Roster, trust bool) (replaced Replaced, err error) {
 	if err := w.checkRoster(&roster); err != nil {
 		return replaced, err
 	}
@@ -126,7 +126,7 @@ func (w Writer) replaceReleasedList(roster teamlist.Roster, trust bool) (replace
 		orphans = append(orphans, m)
 	}
 	replaced.Settings = was.Settings != nil && !next.counts(was.Settings.Signer)
-	if err := w.changeReleased(replaced.Settings, was.settings(), orphans); err != nil {
+	if err := w.changeUnchained(replaced.Settings, was.settings(), orphans); err != nil {
 		return replaced, err
 	}
 	if err := write(w, listFile(list.Number), list); err != nil {

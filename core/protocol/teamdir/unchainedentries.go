@@ -13,8 +13,8 @@ import (
 	"fleet.example/fleet/core/protocol/teamlist"
 )
 
-// readReleased reads a directory without a chain. "hasChain" says that it also has a chain, which the computer cannot trust.
-func (r *reader) readReleased(hasChain bool) error {
+// readUnchained reads a directory without a chain. "hasChain" says that it also has a chain, which the computer cannot trust.
+func (r *reader) readUnchained(hasChain bool) error {
 	if teamlist.Digest(r.previous.View.Anchor).Valid() {
 		return ErrNotConfirmed
 	}
@@ -57,7 +57,9 @@ func readEntry[T document](r *reader, name string, kept *Signed[T], rule entryRu
 	}
 	header := rule.header(&found.Value)
 	if err == nil {
-		err = cmp.Or(checkHeader(header, rule.kind, r.next.View.List.Team), rule.check(&found.Value))
+		if err = checkHeader(header, rule.kind, r.next.View.List.Team); err == nil {
+			err = rule.check(&found.Value)
+		}
 	}
 	switch {
 	case err != nil:

@@ -9,17 +9,17 @@ import (
 	"fleet.example/fleet/core/protocol/wire"
 )
 
-// Held is the list that is in force for one party, with the lists before it and the additions that count. It does not
+// InForce is the list that is in force for one party, with the lists before it and the additions that count. It does not
 // change. A party stores it as the text of ForNewParty, and opens it again with Load.
-type Held struct {
+type InForce struct {
 	Head  *Signed
 	Keys  []Key // those of the list, and then the added ones
 	Added []Added
 	chain *Chain // it ends with Head; its history has all lists, also those whose text it lacks
 }
 
-// Hold returns what is in force under one list of the chain, and an error or nil for each of the additions.
-func (c *Chain) Hold(head *Signed, files []File) (*Held, []error) {
+// InForceAt returns what is in force under one list of the chain, and an error or nil for each of the additions.
+func (c *Chain) InForceAt(head *Signed, files []File) (*InForce, []error) {
 	lists := c.upTo(head.Digest)
 	lists[c.first.Digest] = c.first
 	own := &Chain{first: c.first, lists: map[Digest]*Signed{}, admins: map[string]bool{}, history: c.history.with(lists)}
@@ -27,8 +27,8 @@ func (c *Chain) Hold(head *Signed, files []File) (*Held, []error) {
 		own.put(s)
 	}
 	a := additions{first: c.first, history: own.history, keys: head.Keys()}
-	failures := a.take(files)
-	return &Held{Head: head, Keys: a.keys, Added: a.added, chain: own}, failures
+	failures := a.applyFiles(files)
+	return &InForce{Head: head, Keys: a.keys, Added: a.added, chain: own}, failures
 }
 
 // The reasons for which a party refuses an Update.
@@ -40,7 +40,7 @@ var (
 
 // Begin returns what a party holds after its first update, which must have all lists or their history. The caller must
 // have a reason to trust the update.
-func Begin(u Update) (*Held, error) {
+func Begin(u Update) (*InForce, error) {
 	c, err := chainOf(u)
 	if err != nil {
 		return nil, err
@@ -49,7 +49,7 @@ func Begin(u Update) (*Held, error) {
 	if head == nil {
 		return nil, ErrGap
 	}
-	return c.holdKeys(head, u.Additions), nil
+	return c.keysInForceAt(head, u.Additions), nil
 }
 
 // chainOf returns the lists of an update that the caller trusts.
@@ -67,9 +67,9 @@ func chainOf(u Update) (*Chain, error) {
 	return c, nil
 }
 
-// holdKeys is Hold for a party that has no use for the keys of computers.
-func (c *Chain) holdKeys(head *Signed, files []File) *Held {
-	h, _ := c.Hold(head, files)
+// keysInForceAt is InForceAt for a party that has no use for the keys of computers.
+func (c *Chain) keysInForceAt(head *Signed, files []File) *InForce {
+	h, _ := c.InForceAt(head, files)
 	h.Added = slices.DeleteFunc(h.Added, func(a Added) bool { return a.Kind != KindKey })
 	return h
 }
@@ -77,13 +77,13 @@ func (c *Chain) holdKeys(head *Signed, files []File) *Held {
 // Apply returns what the party holds after an update from anybody (invariant 2). An update that ends with an earlier list
 // is no error: only its additions count. Has(u.Head) and Head tell the two apart. Additions that do not count are dropped.
 // "staged" has the lists that steps have brought, and can be nil.
-func (h *Held) Apply(u Update, staged *Staged) (*Held, error) {
+func (h *InForce) Apply(u Update, staged *Staged) (*InForce, error) {
 	if u.First != h.Head.Identity() {
 		return nil, ErrOtherTeam
 	}
 	additions := slices.Concat(h.keyFiles(), u.Additions)
 	if h.Has(u.Head) {
-		return h.chain.holdKeys(h.Head, additions), nil
+		return h.chain.keysInForceAt(h.Head, additions), nil
 	}
 	c, err := h.chain.advance(h.Head, u.Head, u.Lists)
 	if errors.Is(err, ErrGap) && staged.follows(h) {
@@ -97,7 +97,7 @@ func (h *Held) Apply(u Update, staged *Staged) (*Held, error) {
 	if err != nil {
 		return nil, err
 	}
-	return c.holdKeys(c.List(u.Head), additions), nil
+	return c.keysInForceAt(c.List(u.Head), additions), nil
 }
 
 // advance returns the chain with further lists, if the list "to" then is "from" or follows it.
@@ -113,19 +113,19 @@ func (c *Chain) advance(from *Signed, to Digest, files []File) (*Chain, error) {
 }
 
 // Has reports whether a list is the one in force, or one before it.
-func (h *Held) Has(d Digest) bool {
+func (h *InForce) Has(d Digest) bool {
 	_, known := h.chain.history.Lists[d]
 	return known
 }
 
 // List returns the list in force or one before it, or nil. Only a computer has the text of each list.
-func (h *Held) List(d Digest) *Signed { return h.chain.List(d) }
+func (h *InForce) List(d Digest) *Signed { return h.chain.List(d) }
 
 // Lists returns the lists up to the one in force whose text the party has, each after those that it follows.
-func (h *Held) Lists() []*Signed { return h.chain.All() }
+func (h *InForce) Lists() []*Signed { return h.chain.All() }
 
 // SignersSince returns the fingerprints of the keys that have signed the lists that "before" lacks.
-func (h *Held) SignersSince(before *Held) []string {
+func (h *InForce) SignersSince(before *InForce) []string {
 	signers := map[string]bool{}
 	for d, past := range h.chain.history.Lists {
 		if !before.Has(d) {
@@ -135,7 +135,7 @@ func (h *Held) SignersSince(before *Held) []string {
 	return slices.Sorted(maps.Keys(signers))
 }
 
-func (h *Held) keyFiles() (files []File) {
+func (h *InForce) keyFiles() (files []File) {
 	for _, a := range h.Added {
 		if a.Kind == KindKey && a.File != nil {
 			files = append(files, a.File)
@@ -145,7 +145,7 @@ func (h *Held) keyFiles() (files []File) {
 }
 
 // Update returns what a party lacks that holds the list "known". For "" and for an unknown list, that is everything.
-func (h *Held) Update(known Digest) Update {
+func (h *InForce) Update(known Digest) Update {
 	if !h.Has(known) && len(h.chain.lists) < len(h.chain.history.Lists) {
 		return h.Pinned(MaxUpdate)
 	}
@@ -155,7 +155,7 @@ func (h *Held) Update(known Digest) Update {
 
 // Pinned returns the update from which a party starts at the list in force (invariant 5). It has the history, the first
 // list, the list in force, and as many of the lists before that one as fit into "room" bytes.
-func (h *Held) Pinned(room int) Update {
+func (h *InForce) Pinned(room int) Update {
 	lists := h.Lists()
 	start := len(lists) - 1
 	for ; start > 0 && lists[start-1].File.sizeInUpdate() <= room; start-- {
@@ -173,13 +173,13 @@ func (h *Held) Pinned(room int) Update {
 const recentLists = 256 << 10
 
 // FitsOneText reports whether all lists fit into a text that every program reads.
-func (h *Held) FitsOneText() bool {
+func (h *InForce) FitsOneText() bool {
 	const flagLines = 64 // bytes
 	return h.Update("").Size()+len(h.flat().Format())+flagLines <= signerfile.MaxSize
 }
 
 // ForNewParty returns the update for a party that may hold no list: all lists if they fit into one text, or else the pin.
-func (h *Held) ForNewParty() Update {
+func (h *InForce) ForNewParty() Update {
 	if h.FitsOneText() {
 		return h.Update("")
 	}
@@ -187,7 +187,7 @@ func (h *Held) ForNewParty() Update {
 }
 
 // Signers returns the keys that count, with their rights.
-func (h *Held) Signers() []wire.Signer {
+func (h *InForce) Signers() []wire.Signer {
 	signers := make([]wire.Signer, len(h.Keys))
 	for i, key := range h.Keys {
 		signers[i] = key.Signer
@@ -196,13 +196,13 @@ func (h *Held) Signers() []wire.Signer {
 }
 
 // Flat returns the list for programs that know no chain, with an update for those that do.
-func (h *Held) Flat(u Update) signerfile.TeamList {
+func (h *InForce) Flat(u Update) signerfile.TeamList {
 	list := h.flat()
 	list.Chain = u.Format()
 	return list
 }
 
-func (h *Held) flat() signerfile.TeamList {
+func (h *InForce) flat() signerfile.TeamList {
 	list := signerfile.TeamList{Team: h.Head.Team, Number: h.Head.Number, Returned: h.Head.Returned, Keys: h.Signers()}
 	for _, f := range h.Head.Former {
 		list.Former = append(list.Former, f.Fingerprint)
