@@ -114,7 +114,7 @@ func (r *Row) Hear(c Check, body *wire.CheckBody) Heard {
 
 // bodyFormat is mixed into every BodyDigest. Increment it whenever Row.tell starts to read another field or feature.
 // Otherwise, an updated plane would skip a body that it had seen before the update, and miss that field.
-const bodyFormat = 11
+const bodyFormat = 12
 
 func (r *Row) tell(c Check, b *wire.CheckBody) {
 	t, now := &r.Told, c.At.UTC()
