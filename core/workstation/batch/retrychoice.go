@@ -135,7 +135,7 @@ func chooseRetry(n *Named, records sources) (retryChoice, error) {
 	for _, o := range n.whole.Orders {
 		choice.members[o.Machine] = true
 	}
-	isWhole := n.found == n.whole
+	isWhole := n.found.Batch != nil
 	for _, o := range n.Orders() {
 		if o.MayHaveRun() && isWhole { // only MACHINE/ID repeats such an order
 			choice.unsure = append(choice.unsure, view.MachineName(o.MachineName, o.Machine))
