@@ -51,9 +51,9 @@ func Down(reason string) bool {
 }
 
 // Failure reports whether an order has failed, and not because a person has ended it. An undo that has failed needs
-// attention, also if a person has started it. A meeting needs none, because its person sees how it ends.
+// attention, also if a person has started it.
 func Failure(o *order.Order, now time.Time) bool {
 	stopped := o.Code == wire.OrderStopped || o.Code == wire.OrderKilled ||
 		o.Terms.Stop == wire.StopAccepted && (o.Code == wire.OrderUndone || o.Code == wire.OrderUnverified)
-	return o.Failed(now) && !stopped && !o.Terms.Meeting
+	return o.Failed(now) && !stopped
 }

@@ -123,10 +123,11 @@ func (o *Order) StateAt(now time.Time) string {
 	return o.State
 }
 
-// Failed reports whether the order has ended without success, and was not cancelled.
+// Failed reports whether the order has ended without success, and was not cancelled. A meeting never fails: it is only
+// a connection, and a person who uses it sees how it ends.
 func (o *Order) Failed(now time.Time) bool {
 	state := o.StateAt(now)
-	return wire.OrderEnded(state) && state != wire.OrderCancelled && (o.Exit == nil || *o.Exit != 0)
+	return wire.OrderEnded(state) && state != wire.OrderCancelled && (o.Exit == nil || *o.Exit != 0) && !o.Terms.Meeting
 }
 
 // Silent reports whether the machine has the order, but has not reported about it within Lease, or

@@ -44,7 +44,7 @@ owner() { ls -ldn -- "$1" 2>/dev/null | { read -r _ _ uid _; echo "$uid"; }; }
 // exit record and its session host is alive. Because PIDs are reused, the script also checks the process name.
 // The exit record is written shortly after the client sees the session end, so the script waits up to five
 // seconds for that record. An unreadable directory is an error. A session with an unreadable lock file is
-// assumed to be running.
+// assumed to be running. The session that holds a meeting is no work, unlike the sessions that were started over it.
 const workScript = ownFallback + `
 lives() {
   grep -qs agentd-shim "/proc/$1/cmdline" || ps -o args= -p "$1" 2>/dev/null | grep -q agentd-shim
@@ -60,6 +60,7 @@ for try in 1 2 3 4 5; do
   s=0
   for d in "$1"/sessions/* "${3:-/dev/null}"/reserve/*; do
     if [ "${d##*/}" = "$2" ] || [ -e "$d/exit" ] || [ ! -e "$d/lock" ]; then continue; fi
+    if grep -qsF "\"meeting\":{\"session\":\"${d##*/}\"" "$d/record"; then continue; fi
     if p=$(cat "$d/lock" 2>/dev/null) && { [ -z "$p" ] || ! lives "$p"; }; then continue; fi
     s=$((s + 1))
   done

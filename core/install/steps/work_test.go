@@ -38,6 +38,13 @@ func TestWorkScriptCountsWorkspacesAndSessions(t *testing.T) {
 			"workspaces/.records/b.json": "{}",
 			"sessions/s_runs/lock":       lives,
 		}, "2 1\n"},
+		"a meeting and a session over it": {map[string]string{
+			"workspaces/.records/a.json": "{}",
+			"sessions/s_meeting/lock":    lives,
+			"sessions/s_meeting/record":  `{"id":"s_meeting","meeting":{"session":"s_meeting","signer":""}}`,
+			"sessions/s_over/lock":       lives,
+			"sessions/s_over/record":     `{"id":"s_over","meeting":{"session":"s_meeting","signer":""}}`,
+		}, "1 1\n"},
 		"a lock that cannot be read": {map[string]string{
 			"workspaces/.records/a.json":        "{}",
 			"sessions/s_unclear/lock/directory": "",

@@ -246,9 +246,9 @@ func (o *OrderRecord) MayHaveRun() bool { return o.Code == OrderPlaneRestored }
 // Succeeded reports whether the command has run to its end with exit code 0.
 func (o *OrderRecord) Succeeded() bool { return o.State == OrderDone && o.Exit != nil && *o.Exit == 0 }
 
-// Failed reports whether the order has ended without success, and was not cancelled.
+// Failed reports whether the order has ended without success, and was not cancelled. A meeting never fails.
 func (o *OrderRecord) Failed() bool {
-	return OrderEnded(o.State) && o.State != OrderCancelled && !o.Succeeded()
+	return OrderEnded(o.State) && o.State != OrderCancelled && !o.Succeeded() && !o.Meeting
 }
 
 // Orders answers GET /v1/orders.
