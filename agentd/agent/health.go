@@ -38,7 +38,7 @@ func (a *Agent) setUpHealth() {
 }
 
 func (a *Agent) runHealthCheck(ctx context.Context, path string) health.Outcome {
-	return health.Execute(ctx, path, "/", a.checkEnviron(ctx))
+	return health.ExecuteFile(ctx, a.sessions.NewCheck(), path, a.checkEnviron(ctx))
 }
 
 // checkEnviron returns the variables that every order gets.

@@ -170,7 +170,7 @@ func (a *Agent) runReleaseCheck(ctx context.Context, v release.Version) health.O
 	for _, name := range slices.Sorted(maps.Keys(c.Env)) {
 		env = append(env, name+"="+string(c.Env[name]))
 	}
-	outcome := health.Execute(ctx, program, dir, env, argv[1:]...)
+	outcome := health.Execute(ctx, a.sessions.NewCheck(), program, dir, env, argv[1:]...)
 	if outcome.State == wire.HealthWarning { // a verification knows only success and failure
 		outcome.State = wire.HealthCritical
 	}

@@ -20,6 +20,7 @@ import (
 	"fleet.example/fleet/agentd/installation"
 	"fleet.example/fleet/agentd/latch"
 	"fleet.example/fleet/agentd/logfile"
+	"fleet.example/fleet/agentd/oom"
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/install/guard"
@@ -92,7 +93,9 @@ func run(ctx context.Context, c *command.Call, opts runOptions, version string) 
 	os.Unsetenv(groupsEnv)
 	os.Unsetenv(childrenEnv)
 	os.Unsetenv(socketsEnv)
+	oom.Spare()
 	err = a.Run(ctx)
+	oom.Unspare(os.Getpid())
 	switch {
 	case err == nil:
 		guard.NoteExit(d.Data)

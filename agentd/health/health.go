@@ -4,13 +4,13 @@
 // The invariants:
 //  1. Blockers, Fails and Results read only memory, so a check or a disk that hangs delays nothing else (R17).
 //  2. A blocker has the name of the file, and nothing that the check has printed (R39).
-//  3. A file has at most one process. If that process cannot be ended, each further turn counts as a failure.
+//  3. A file has at most one job. If that job cannot be ended, each further turn counts as a failure.
 //  4. A warning ends only when its check passes or is removed. The names of the failing checks are on the disk, so that a
 //     restart of agentd does not report a recovery. That file is written only when the names change.
 //
-// A check has 30 seconds. Its process group then gets SIGTERM, and two seconds later SIGKILL. The checks start in the
-// order of their names, each when the one before has ended or has run for a second. `fleet probe` waits up to 10
-// seconds for them. Names that begin with "." or "#", or end with "~", ".bak", ".old" or ".orig", are skipped, and the
+// A check has 30 seconds. Then, or when it exits, all its processes get SIGTERM, and two seconds later SIGKILL (see
+// shim.Check). The checks start in the order of their names, each when the one before has ended or has run for a second.
+// `fleet probe` waits up to 10 seconds for them. Hidden files and the names of textfile.IsBackup are skipped, and the
 // package looks at 256 files at most.
 package health
 
@@ -27,6 +27,7 @@ import (
 
 	"github.com/hashicorp/go-hclog"
 
+	"fleet.example/fleet/agentd/shim"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/system/durable"
 )
@@ -242,7 +243,7 @@ func (k *Keeper) turn(ctx context.Context, c Check) Outcome {
 	select {
 	case o := <-outcome:
 		return o
-	case <-time.After(2 * killAfter):
+	case <-time.After(2 * shim.CheckGrace):
 		return stuck
 	}
 }

@@ -1,21 +1,25 @@
 package health
 
 import (
+	"bufio"
+	"bytes"
 	"context"
 	"errors"
 	"fmt"
+	"os"
 	"os/exec"
 	"strings"
 	"syscall"
 	"time"
 
+	"golang.org/x/sys/unix"
+
+	"fleet.example/fleet/agentd/shim"
 	"fleet.example/fleet/core/protocol/wire"
 )
 
 const (
 	timeLimit = 30 * time.Second
-	// killAfter is the time between SIGTERM and SIGKILL. sudo passes on only the former.
-	killAfter = 2 * time.Second
 	// maxOutput is how many bytes of output are kept. Nagios plugins say the important thing first.
 	maxOutput = 4 << 10
 )
@@ -26,33 +30,46 @@ type Outcome struct {
 	State, Reason, Output string
 }
 
-// Execute runs the check at `path` in the directory `dir`, without input. It ends the check's process group when the
+// ExecuteFile is like Execute for a file in the directory of checks. It refuses a script with Windows line endings,
+// because a shell takes the carriage return for a part of the last word, and the check could then pass by mistake.
+func ExecuteFile(ctx context.Context, in shim.Check, path string, env []string) Outcome {
+	if hasWindowsLineEndings(path) {
+		return CannotStart(errors.New("its lines end with CRLF: save the script with Unix line endings"))
+	}
+	return Execute(ctx, in, path, "/", env)
+}
+
+// hasWindowsLineEndings looks at the first line of a text file.
+func hasWindowsLineEndings(path string) bool {
+	f, err := os.OpenFile(path, os.O_RDONLY|syscall.O_NONBLOCK, 0)
+	if err != nil {
+		return false
+	}
+	defer f.Close()
+	line, _ := bufio.NewReader(f).ReadSlice('\n') // at most one buffer
+	return bytes.HasSuffix(line, []byte("\r\n")) && bytes.IndexByte(line, 0) < 0
+}
+
+// Execute runs the check at `path` in the directory `dir`, without input. It ends all processes of the check when the
 // check has exited, or when the context ends.
-func Execute(ctx context.Context, path, dir string, env []string, args ...string) Outcome {
+func Execute(ctx context.Context, in shim.Check, path, dir string, env []string, args ...string) Outcome {
 	var output head
 	began := time.Now()
-	argv := append([]string{path}, args...)
-	cmd := command(ctx, dir, env, &output, argv...)
-	err := cmd.Start()
-	if errors.Is(err, syscall.ENOEXEC) { // a script without #!, which a shell would run too
-		cmd = command(ctx, dir, env, &output, append([]string{"/bin/sh"}, argv...)...)
-		err = cmd.Start()
-	}
+	exit, err := in.Run(ctx, &exec.Cmd{Args: append([]string{path}, args...), Dir: dir, Env: env, Stdout: &output, Stderr: &output})
 	if err != nil {
 		return CannotStart(err)
 	}
-	cmd.Wait() // ProcessState says all that matters
-	syscall.Kill(-cmd.Process.Pid, syscall.SIGKILL)
-
 	o := Outcome{State: wire.HealthUnknown, Output: strings.ToValidUTF8(string(output.kept), "?")}
 	states := []string{wire.HealthOK, wire.HealthWarning, wire.HealthCritical, wire.HealthUnknown}
-	switch exit := cmd.ProcessState.ExitCode(); {
+	switch {
 	case ctx.Err() != nil:
 		o.Reason = fmt.Sprintf("it took longer than %v", max(timeLimit, time.Since(began).Round(timeLimit)))
-	case exit >= 0 && exit < len(states):
-		o.State = states[exit]
+	case exit.Signal != "":
+		o.Reason = "it ended with signal: " + unix.SignalNum("SIG"+exit.Signal).String()
+	case exit.Code >= 0 && exit.Code < len(states):
+		o.State = states[exit.Code]
 	default:
-		o.Reason = "it ended with " + cmd.ProcessState.String()
+		o.Reason = fmt.Sprintf("it ended with exit status %d", exit.Code)
 	}
 	return o
 }
@@ -60,16 +77,6 @@ func Execute(ctx context.Context, path, dir string, env []string, args ...string
 // CannotStart returns the outcome of a check that has not started.
 func CannotStart(err error) Outcome {
 	return Outcome{State: wire.HealthUnknown, Reason: "it cannot start: " + err.Error()}
-}
-
-func command(ctx context.Context, dir string, env []string, output *head, argv ...string) *exec.Cmd {
-	cmd := exec.CommandContext(ctx, argv[0], argv[1:]...)
-	cmd.Dir, cmd.Env = dir, env
-	cmd.Stdout, cmd.Stderr = output, output
-	cmd.SysProcAttr = &syscall.SysProcAttr{Setsid: true}
-	cmd.Cancel = func() error { return syscall.Kill(-cmd.Process.Pid, syscall.SIGTERM) }
-	cmd.WaitDelay = killAfter
-	return cmd
 }
 
 // head keeps the first maxOutput bytes that it is given.

@@ -4,10 +4,22 @@ import (
 	"context"
 	"io"
 	"os"
+	"runtime"
 	"strings"
 	"syscall"
 	"testing"
+
+	"fleet.example/fleet/agentd/shim"
+	"fleet.example/fleet/contrib/test/programs"
 )
+
+var bin string
+
+func TestMain(m *testing.M) {
+	os.Exit(programs.Main(m, &bin, func(dir string) error { return programs.Build(dir, nil, "agentd-shim") }))
+}
+
+func inShim() shim.Check { return shim.Check{Program: bin + "/agentd-shim"} }
 
 func script(t *testing.T, text string) string {
 	path := t.TempDir() + "/check"
@@ -29,11 +41,11 @@ func TestExitCodesAreThoseOfNagios(t *testing.T) {
 		"kill -KILL $$":                   {State: "unknown", Reason: "it ended with signal: killed"},
 		"yes | head -n 1000000 >&2; true": {State: "ok", Output: strings.Repeat("y\n", maxOutput/2)},
 	} {
-		if got := Execute(t.Context(), script(t, text), "/", env); got != want {
+		if got := Execute(t.Context(), inShim(), script(t, text), "/", env); got != want {
 			t.Errorf("%q: got %.80q", text, got)
 		}
 	}
-	if got := Execute(t.Context(), "/nonexistent", "/", env); got.State != "unknown" || !strings.Contains(got.Reason, "no such file") {
+	if got := Execute(t.Context(), inShim(), "/nonexistent", "/", env); got.State != "unknown" || !strings.Contains(got.Reason, "no such file") {
 		t.Errorf("a missing program: %+v", got)
 	}
 }
@@ -47,7 +59,7 @@ func TestTimeLimitEndsTheWholeGroup(t *testing.T) {
 	defer cancel()
 	check := script(t, `trap "exit 0" TERM; (trap "" TERM; exec sleep 1000 >pipe) & wait`)
 	outcome := make(chan Outcome)
-	go func() { outcome <- Execute(ctx, check, dir, env) }()
+	go func() { outcome <- Execute(ctx, inShim(), check, dir, env) }()
 	pipe, err := os.Open(dir + "/pipe") // this returns when the child ignores SIGTERM
 	if err != nil {
 		t.Fatal(err)
@@ -58,4 +70,35 @@ func TestTimeLimitEndsTheWholeGroup(t *testing.T) {
 		t.Errorf("%+v", got)
 	}
 	io.Copy(io.Discard, pipe) // this returns when the child has ended
+}
+
+func TestCheckLeavesNoProcess(t *testing.T) {
+	if runtime.GOOS != "linux" {
+		t.Skip("only Linux keeps a process that has called setsid in its job")
+	}
+	for name, start := range map[string]string{"own group": "timeout 1000", "own session": "setsid", "orphan": "setsid -f"} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			dir := t.TempDir()
+			if err := syscall.Mkfifo(dir+"/pipe", 0o600); err != nil {
+				t.Fatal(err)
+			}
+			check := script(t, start+` sh -c 'trap "" TERM; echo $$ >pipe; exec sleep 1000' >/dev/null 2>&1 & cat pipe`)
+			got := Execute(t.Context(), inShim(), check, dir, env)
+			if _, err := os.Stat("/proc/" + strings.TrimSpace(got.Output)); got.State != "ok" || !os.IsNotExist(err) {
+				t.Errorf("the check ended as %+v, and its process: %v", got, err)
+			}
+		})
+	}
+}
+
+func TestScriptWithWindowsLineEndingsDoesNotRun(t *testing.T) {
+	for _, text := range []string{"#!/bin/sh\r\nexit 0\r\n", "#!/usr/bin/env sh\r\n", "! test -d /\r\n"} {
+		if got := ExecuteFile(t.Context(), inShim(), script(t, text), env); got.State != "unknown" || !strings.Contains(got.Reason, "CRLF") {
+			t.Errorf("%q: got %+v", text, got)
+		}
+	}
+	if got := ExecuteFile(t.Context(), inShim(), script(t, "#!/bin/sh\nprintf 'a\r\n'\n"), env); got.State != "ok" {
+		t.Errorf("a carriage return in a later line: got %+v", got)
+	}
 }

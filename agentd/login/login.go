@@ -15,7 +15,7 @@
 //   - The variables of a login are limited to 128 KiB. If fleet cannot read them, it says so, and the command starts
 //     without them.
 //   - `priority` and `nonewprivs` in limits.d are not resource limits. A session gets them, and its OOM score, from the
-//     agent's service.
+//     agent's service (see package oom).
 //   - `fleet update` neither creates nor changes the stored login. Without it, an order gets the umask and limits of
 //     the agent's service.
 //   - A login that a first-boot service has stored with its private umask gets the system's umask (see isFromFirstBoot).

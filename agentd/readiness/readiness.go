@@ -28,6 +28,7 @@ import (
 
 	"github.com/hashicorp/go-hclog"
 
+	"fleet.example/fleet/agentd/oom"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/system/backoff"
 )
@@ -299,7 +300,7 @@ func (k *Keeper) run(ctx context.Context) (*wire.Findings, error) {
 	cmd.WaitDelay = 5 * time.Second
 	out, errOut := &limitedBuffer{max: maxOutput}, &limitedBuffer{max: 4 << 10}
 	cmd.Stdout, cmd.Stderr = out, errOut
-	err := cmd.Run()
+	err := oom.Run(cmd)
 	switch {
 	case ctx.Err() != nil:
 		return nil, fmt.Errorf("agentd-probes took longer than %v", deadline)

@@ -41,6 +41,10 @@ type job struct {
 	wake   chan struct{}
 	// unfinished is nil unless the command is a carrier. The job's time limit then begins with beginSignal.
 	unfinished func() bool
+	// grace is the time between SIGTERM and SIGKILL.
+	grace time.Duration
+	// leavesNothing means that the end of the command cuts off the job.
+	leavesNothing bool
 
 	mu         sync.Mutex
 	exit       *wire.SessionExit // how the command ended; nil until it is reaped
@@ -51,7 +55,7 @@ type job struct {
 }
 
 func newJob(leader int, cgroup string) *job {
-	return &job{leader: leader, cgroup: cgroup, wake: make(chan struct{}, 1)}
+	return &job{leader: leader, cgroup: cgroup, grace: KillAfter, wake: make(chan struct{}, 1)}
 }
 
 // signal sends a signal to the command's process group, as a terminal does. It does not cut off the job.
@@ -117,7 +121,7 @@ func (j *job) kill(sig syscall.Signal) error {
 	return nil
 }
 
-// terminate cuts off the job with SIGTERM, and with SIGKILL after KillAfter. A second call has no effect.
+// terminate cuts off the job with SIGTERM, and with SIGKILL after its grace. A second call has no effect.
 func (j *job) terminate(cause string) error {
 	j.mu.Lock()
 	defer j.mu.Unlock()
@@ -127,7 +131,7 @@ func (j *job) terminate(cause string) error {
 	if j.killAt.IsZero() {
 		j.signalAll(unix.SIGTERM) // processes that refuse it become survivors
 		j.cutOff(cause)
-		j.killIn(KillAfter)
+		j.killIn(j.grace)
 	}
 	return nil
 }
@@ -207,7 +211,7 @@ func (j *job) advance() (_ progress, pause time.Duration, over bool) {
 			j.exit = &exit
 		}
 	})
-	if j.exit != nil && j.cause == "" && j.unfinished != nil && j.unfinished() {
+	if j.exit != nil && j.cause == "" && (j.leavesNothing || j.unfinished != nil && j.unfinished()) {
 		j.cause = abandoned
 	}
 	now := progress{cause: j.cause}
@@ -220,7 +224,7 @@ func (j *job) advance() (_ progress, pause time.Duration, over bool) {
 		if !j.terminated { // a shell's background processes ignore SIGINT and SIGQUIT
 			j.signalAll(unix.SIGTERM)
 		}
-		j.killIn(KillAfter)
+		j.killIn(j.grace)
 	}
 	if j.killAt.IsZero() {
 		return now, 0, false

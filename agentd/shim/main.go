@@ -11,6 +11,7 @@ import (
 	"syscall"
 
 	"fleet.example/fleet/agentd/cgroup"
+	"fleet.example/fleet/agentd/oom"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/protocol/wire/frame"
 )
@@ -25,6 +26,10 @@ const (
 
 // Main runs agentd-shim and returns its exit code.
 func Main() int {
+	oom.Unspare(os.Getpid())
+	if len(os.Args) > 3 && os.Args[1] == checkArg {
+		return checkMain(os.Args[2], os.Args[3:])
+	}
 	if len(os.Args) > 4 && os.Args[1] == limitsArg {
 		return execLimited(os.Args[2], os.Args[3], os.Args[4:])
 	}

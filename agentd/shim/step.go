@@ -18,7 +18,7 @@ import (
 // stepArg is the flag that makes agentd-shim run a Step.
 const stepArg = "--step"
 
-// stopFD is a pipe from the carrier to the process of a step. Its end terminates the step.
+// stopFD is a pipe to the process of a step or a check, from its parent. Its end terminates the job.
 const stopFD = 3
 
 // Step is one run of a script in an order with phases. It is a job inside the session's job, with a process of
@@ -92,16 +92,13 @@ func (s Step) supervise(argv []string) Result {
 	caught := catchSignals()
 	adoptOrphans()
 	syscall.CloseOnExec(stopFD)
-	j, err := s.start(argv)
+	j, err := startJob(argv, s.Cgroup)
 	if err != nil {
 		fmt.Fprintf(os.Stderr, "agentd: cannot start %s: %v\n", argv[0], err)
 		return Result{Exit: startFailure(err).Code, Unstarted: true}
 	}
 	defer tie(j.leader)()
-	go func() { // ends with the process
-		os.NewFile(stopFD, "stop").Read(make([]byte, 1))
-		j.terminate(wire.OrderStopped)
-	}()
+	go terminateOnStop(j)
 	exit, cause := j.wait(caught, s.Timeout, func(p progress) { markSurvivors(s.Dir, p.survivors) })
 	if cause != "" && exit.Code == 0 {
 		exit.Code = wire.ExitCutOff
@@ -109,8 +106,14 @@ func (s Step) supervise(argv []string) Result {
 	return Result{Exit: exit.Code, Code: cause}
 }
 
-// start starts the command with the standard files of this process, in the step's cgroup if that is possible.
-func (s Step) start(argv []string) (j *job, err error) {
+// terminateOnStop terminates the job when stopFD ends. Its goroutine ends with the process.
+func terminateOnStop(j *job) {
+	os.NewFile(stopFD, "stop").Read(make([]byte, 1))
+	j.terminate(wire.OrderStopped)
+}
+
+// startJob starts a command with the standard files of this process, in a new cgroup at cgroupDir if that is possible.
+func startJob(argv []string, cgroupDir string) (j *job, err error) {
 	path, err := lookPath(argv[0], ".", os.Environ())
 	if err != nil {
 		return nil, err
@@ -124,11 +127,11 @@ func (s Step) start(argv []string) (j *job, err error) {
 		return process.Release() // the job reaps the process
 	}
 	err = StartLikeShell(path, argv, func(path string, argv []string) error {
-		if group, err := cgroup.Create(s.Cgroup); err == nil {
+		if group, err := cgroup.Create(cgroupDir); err == nil {
 			defer group.Close()
 			attr := &syscall.SysProcAttr{Setsid: true}
 			cgroup.StartIn(attr, group)
-			if launch(path, argv, attr, s.Cgroup) == nil {
+			if launch(path, argv, attr, cgroupDir) == nil {
 				return nil
 			}
 		}

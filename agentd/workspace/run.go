@@ -18,6 +18,7 @@ import (
 
 	"fleet.example/fleet/agentd/installation"
 	"fleet.example/fleet/agentd/login"
+	"fleet.example/fleet/agentd/oom"
 	"fleet.example/fleet/agentd/shim"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/system/place"
@@ -64,7 +65,7 @@ func run(ctx context.Context, c command) (out, tail string, err error) {
 	switch {
 	case c.wantStdout:
 		cmd.Stdout, cmd.Stderr = both{&head, &said}, &said
-		err = cmd.Run()
+		err = oom.Run(cmd)
 	case c.live != nil:
 		err = runScript(cmd, io.MultiWriter(&said, c.live))
 	default:
@@ -93,6 +94,7 @@ func runScript(cmd *exec.Cmd, output io.Writer) error {
 	if err != nil {
 		return err
 	}
+	oom.Unspare(cmd.Process.Pid)
 	copied := make(chan error, 1)
 	go func() { // this goroutine ends with the pipe or at its deadline
 		_, err := io.Copy(output, r)

@@ -22,6 +22,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"path/filepath"
 	"slices"
 	"strings"
 	"unicode/utf8"
@@ -147,8 +148,11 @@ func (e *ending) Read(p []byte) (n int, _ error) {
 }
 
 // IsBackup reports whether a file's name is one that editors, patch and package managers give to an old or unfinished
-// version. Code that reads all files of a directory skips these.
+// version, or that a person gives to a file to turn it off. Code that reads all files of a directory skips these.
 func IsBackup(name string) bool {
-	endings := []string{"~", ".bak", ".old", ".orig", ".rej", ".save", ".swp", ".tmp", ".dpkg-old", ".dpkg-new", ".dpkg-dist", ".ucf-old", ".rpmnew", ".rpmsave"}
-	return strings.HasPrefix(name, "#") || slices.ContainsFunc(endings, func(ending string) bool { return strings.HasSuffix(name, ending) })
+	endings := []string{"~", ",", ",v", ".bak", ".old", ".orig", ".rej", ".save", ".swp", ".tmp", ".cfsaved", ".disabled", ".distrib",
+		".rpmnew", ".rpmorig", ".rpmsave", ".pacnew", ".pacsave", ".apk-new"}
+	extension := filepath.Ext(name)
+	return strings.HasPrefix(name, "#") || strings.HasPrefix(extension, ".dpkg-") || strings.HasPrefix(extension, ".ucf-") ||
+		slices.ContainsFunc(endings, func(ending string) bool { return strings.HasSuffix(name, ending) })
 }

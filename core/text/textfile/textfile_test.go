@@ -82,3 +82,16 @@ func FuzzDecode(f *testing.F) {
 		}
 	})
 }
+
+func TestBackupsAndDisabledFilesAreRecognized(t *testing.T) {
+	for _, name := range []string{"a~", "#a#", "a.dpkg-bak", "a.dpkg-remove", "a.ucf-dist", "a.disabled", "a.rpmorig", "a,v", "a.sh.pacnew"} {
+		if !IsBackup(name) {
+			t.Errorf("%s is taken for an ordinary file", name)
+		}
+	}
+	for _, name := range []string{"a", "a.sh", "dpkg-audit", "a.dpkg-audit.sh", "disabled"} {
+		if IsBackup(name) {
+			t.Errorf("%s is taken for a backup", name)
+		}
+	}
+}

@@ -1,0 +1,107 @@
+package shim
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"os"
+	"os/exec"
+	"syscall"
+	"time"
+
+	"fleet.example/fleet/agentd/cgroup"
+	"fleet.example/fleet/core/protocol/wire"
+)
+
+const (
+	// checkArg is the flag that makes agentd-shim run a health check.
+	checkArg = "--check"
+	// exitFD is a pipe on which the process of a check writes its wire.SessionExit.
+	exitFD        = 4
+	maxExitRecord = 8 << 10
+	// CheckGrace is the time between SIGTERM and SIGKILL for the processes of a check. sudo passes on only the former.
+	CheckGrace = 2 * time.Second
+)
+
+// Check is one run of a health check. It is a job with a process of agentd-shim at its root, and ends only when none of
+// its processes is left. Unlike a session, it writes nothing to the disk.
+type Check struct {
+	Program string // the path of agentd-shim
+	Cgroup  string // the directory of a new cgroup for the job, or ""
+}
+
+// Run runs the command that cmd describes with its Args, Dir, Env and standard files. The end of the context, or of this
+// process, terminates the job. The error says why the command has not started, or why its end is unknown.
+func (c Check) Run(ctx context.Context, cmd *exec.Cmd) (exit wire.SessionExit, err error) {
+	theirStop, stop, err := os.Pipe()
+	if err != nil {
+		return exit, err
+	}
+	defer stop.Close()
+	defer theirStop.Close()
+	record, theirRecord, err := os.Pipe()
+	if err != nil {
+		return exit, err
+	}
+	defer record.Close()
+
+	cmd.Path = c.Program
+	cmd.Args = append([]string{c.Program, checkArg, c.Cgroup}, cmd.Args...)
+	cmd.ExtraFiles = []*os.File{theirStop, theirRecord}
+	cmd.SysProcAttr = &syscall.SysProcAttr{Setsid: true}
+	cmd.WaitDelay = CheckGrace // on macOS, a process can leave the job and keep its output
+	err = cmd.Start()
+	theirRecord.Close()
+	if err != nil {
+		return exit, err
+	}
+	defer context.AfterFunc(ctx, func() { stop.Close() })()
+	err = json.NewDecoder(io.LimitReader(record, maxExitRecord)).Decode(&exit)
+	if c.Cgroup != "" {
+		if err != nil {
+			cgroup.Kill(c.Cgroup)
+		}
+		defer cgroup.Remove(c.Cgroup)
+	}
+	cmd.Wait() // the record says all that matters
+	switch {
+	case err != nil:
+		return exit, fmt.Errorf("agentd-shim ended with %v", cmd.ProcessState)
+	case exit.Error != "":
+		return exit, errors.New(exit.Error)
+	}
+	return exit, nil
+}
+
+// checkMain is the process of a check.
+func checkMain(cgroupDir string, argv []string) int {
+	syscall.CloseOnExec(stopFD)
+	syscall.CloseOnExec(exitFD)
+	exit := superviseCheck(cgroupDir, argv)
+	if cgroupDir != "" {
+		cgroup.Remove(cgroupDir) // agentd may be gone
+	}
+	json.NewEncoder(os.NewFile(exitFD, "exit")).Encode(exit)
+	return 0
+}
+
+func superviseCheck(cgroupDir string, argv []string) wire.SessionExit {
+	caught := catchSignals()
+	adoptOrphans()
+	j, err := startJob(argv, cgroupDir)
+	if errors.Is(err, exec.ErrNotFound) { // a check has a path, so PATH was not searched
+		err = &fs.PathError{Op: "open", Path: argv[0], Err: syscall.ENOENT}
+	}
+	if err != nil {
+		return startFailure(err)
+	}
+	j.grace = CheckGrace
+	j.leavesNothing = true
+	defer tie(j.leader)()
+	go terminateOnStop(j)
+	exit, _ := j.wait(caught, 0, func(progress) {})
+	return exit
+}
