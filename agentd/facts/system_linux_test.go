@@ -2,7 +2,9 @@ package facts
 
 import (
 	"path/filepath"
+	"strings"
 	"testing"
+	"time"
 )
 
 func TestRebootIsDueAfterMarkerOrChangedKernel(t *testing.T) {
@@ -24,8 +26,12 @@ func TestRebootIsDueAfterMarkerOrChangedKernel(t *testing.T) {
 		for _, name := range c.files {
 			write(t, filepath.Join(root, name), "")
 		}
-		if got := needsReboot(root, "6.1"); got != c.want {
+		if got := needsReboot(root, "6.1", time.Time{}); got != c.want {
 			t.Errorf("%v: got %t", c.files, got)
+		}
+		marked := strings.Contains(strings.Join(c.files, " "), "run/")
+		if got := needsReboot(root, "6.1", time.Now()); got != marked {
+			t.Errorf("%v: got %t after a reboot that has kept the kernel", c.files, got)
 		}
 	}
 }
@@ -46,6 +52,14 @@ func TestOnlyKernelsOfOneFlavourAreCompared(t *testing.T) {
 		{"6.1.0-18-rt-amd64", "6.1.0-9-amd64", false},
 		{"5.14.0-427.2.1.el9_4.x86_64", "5.14.0-427.el9.x86_64", true},
 		{"5.14.0-362.24.1.el9_3.x86_64", "5.14.0-427.el9.x86_64", false},
+		{"6.12.43+deb13-amd64", "6.1.0-38-amd64", true},
+		{"6.12.43+deb13-cloud-amd64", "6.1.0-38-amd64", false},
+		{"6.12.12+bpo-amd64", "6.1.0-38-amd64", true},
+		{"6.12.43+deb13+1-amd64", "6.12.43+deb13-amd64", true},
+		{"5.14.0-503.14.1.el9_5.0.1.x86_64", "5.14.0-503.14.1.el9_5.x86_64", true},
+		{"5.14.0-503.14.1.el9_5.x86_64", "5.14.0-503.14.1.el9_5.0.1.x86_64", false},
+		{"5.14.0-503.14.1.el9_5.x86_64+rt", "5.14.0-427.el9.x86_64", false},
+		{"6.11.4-301.fc41.x86_64", "6.11.4-301.fc40.x86_64", true},
 		{"6.12.43+deb13-amd64", "6.12.43+deb13-amd64", false},
 	} {
 		if got := isNewerKernel(c.installed, c.running); got != c.want {
