@@ -34,3 +34,15 @@ func TestWithSettingKeepsOtherLines(t *testing.T) {
 		t.Errorf("got %q", got)
 	}
 }
+
+func TestOnlyMissingModuleBlamesPackage(t *testing.T) {
+	for refusal, missing := range map[string]bool{
+		`[emerg] unknown directive "stream" in /etc/nginx/modules-enabled/90-fleet.conf:2`: true,
+		`[emerg] "stream" directive is duplicate in /etc/nginx/nginx.conf:90`:              false,
+		`[emerg] unknown directive "lisen" in /etc/nginx/sites-enabled/shop:2`:             false,
+	} {
+		if hint := nginxHint(refusal); (hint == installNginx) != missing {
+			t.Errorf("%s: got %q", refusal, hint)
+		}
+	}
+}

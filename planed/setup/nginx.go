@@ -3,6 +3,7 @@ package setup
 import (
 	"context"
 	"fmt"
+	"os/exec"
 	"strings"
 
 	"fleet.example/fleet/core/fault"
@@ -12,11 +13,17 @@ const (
 	installNginx = "the depot shares the plane's port through nginx and its module stream; on Debian, run: apt install nginx libnginx-mod-stream"
 	// A block "stream" must be outside of "http". Debian includes this directory there, after the module.
 	nginxTopLevel = "/etc/nginx/modules-enabled"
+	// A service may open 1,024 files, and each connection takes two. nginx's own worker_rlimit_nofile would be an error
+	// beside an administrator's. Their override.conf is read after this file.
+	nginxDropIn = "/etc/systemd/system/nginx.service.d/10-fleet.conf"
+	nginxLimits = "# Written by planed setup. Each connected machine takes two files.\n[Service]\nLimitNOFILE=524288\n"
 )
 
 // nginxConfig takes the depot's name, the two inner addresses and the lines "listen".
 const nginxConfig = `# Written by planed setup, which replaces this file. nginx reads the name that a client asks for, and passes TLS through.
 stream {
+    # The longest host name fits.
+    map_hash_bucket_size 512;
     map $ssl_preread_server_name $fleet_server {
         hostnames;
         %s %s;
@@ -62,7 +69,7 @@ func (s *server) checkNginx(ctx context.Context) error {
 		return err
 	}
 	if refusal != nil {
-		return fault.New(fault.Failure, "nginx_refuses", "nginx refuses the configuration: %w", refusal).WithHint("%s", installNginx)
+		return fault.New(fault.Failure, "nginx_refuses", "nginx refuses the configuration: %w", refusal).WithHint("%s", nginxHint(refusal.Error()))
 	}
 	if !strings.Contains(whole, "$fleet_server") { // the hint has a pattern, which also works while the file is missing
 		return fault.New(fault.Failure, "nginx_refuses", "nginx would not read %s", file).
@@ -71,10 +78,24 @@ func (s *server) checkNginx(ctx context.Context) error {
 	return nil
 }
 
+// nginxHint returns the remedy for what nginx has said.
+func nginxHint(refusal string) string {
+	switch {
+	case strings.Contains(refusal, `unknown directive "stream"`), strings.Contains(refusal, "ssl_preread"), strings.Contains(refusal, exec.ErrNotFound.Error()):
+		return installNginx
+	case strings.Contains(refusal, `"stream" directive is duplicate`):
+		return "nginx allows one block stream, and has one already; remove it, or give --depot-url another port than the plane's"
+	}
+	return "correct what nginx names until nginx -t succeeds, and run planed setup again"
+}
+
 // leaveNginx frees the port that the servers no longer share.
 func (s *server) leaveNginx(ctx context.Context) error {
 	if !s.was.sharesPort() || s.want.sharesPort() || !exists(nginxFile()) {
 		return nil
+	}
+	if err := putNginxLimits(ctx, ""); err != nil {
+		return err
 	}
 	if err := putFile(nginxFile(), ""); err != nil {
 		return err
@@ -89,6 +110,24 @@ func (s *server) leaveNginx(ctx context.Context) error {
 	return await(ctx, func() error { return tryListen(s.was.listeners()[nginxUnit]) })
 }
 
+func putNginxLimits(ctx context.Context, text string) error {
+	if err := putFile(nginxDropIn, text); err != nil {
+		return err
+	}
+	return reloadUnits(ctx)
+}
+
+// raiseRunningLimit lets an nginx that runs open as many files as it may, because a restart would cut off its other
+// sites. The workers inherit the limit at the next reload.
+func raiseRunningLimit(ctx context.Context) error {
+	master := "--pid=" + nginxUnit.property(ctx, "MainPID")
+	hard, err := run(ctx, "prlimit", master, "--nofile", "--noheadings", "--output=HARD")
+	if err == nil {
+		_, err = run(ctx, "prlimit", master, "--nofile="+hard+":")
+	}
+	return err
+}
+
 func (s *server) startNginx(ctx context.Context) error {
 	if !s.want.sharesPort() {
 		return nil
@@ -96,8 +135,14 @@ func (s *server) startNginx(ctx context.Context) error {
 	if err := putFile(nginxFile(), s.want.forNginx()); err != nil {
 		return err
 	}
+	if err := putNginxLimits(ctx, nginxLimits); err != nil {
+		return err
+	}
 	started, err := nginxUnit.start(ctx)
 	if err == nil && !started {
+		if err := raiseRunningLimit(ctx); err != nil {
+			s.Say("nginx", "keeps its limit of open files until you run systemctl restart nginx: %s", err)
+		}
 		err = nginxUnit.control(ctx, "reload") // this keeps the open connections
 	}
 	if err != nil {

@@ -243,6 +243,14 @@ func TestSetupSharesPort443ThroughNginx(t *testing.T) {
 	w.setup(server, 1, "libnginx-mod-stream", urls)
 	w.sh(server, "root", "set -e; nginx -t; mv /root/50-mod-stream.conf /etc/nginx/modules-enabled/")
 	w.setup(server, 0, "https://fleet.test:8444", "--url https://fleet.test")
+	w.sh(server, "root", "systemctl unmask nginx; systemctl start nginx")
+	longest := strings.Repeat(strings.Repeat("d", 61)+".", 4) + "tests"
+	w.sh(server, "root", "echo "+server.Addr()+" "+longest+" >>/etc/hosts")
+	w.setup(server, 0, "passes port 443 to both by name", "--url https://fleet.test --depot-url https://"+longest)
+	const lowLimit = `grep -h 'open files  *1024 ' /proc/$(cat /run/nginx.pid)/limits || true`
+	w.nothing(server, "root", lowLimit)
+	w.sh(server, "root", "systemctl restart nginx")
+	w.nothing(server, "root", lowLimit)
 	w.setup(server, 0, "passes port 443 to both by name", urls)
 	before := w.sh(server, "root", servicePIDs)
 	w.setup(server, 0, "already running at https://depot.test", "--url https://fleet.test")
