@@ -33,7 +33,7 @@ func (e *enrolling) awaitApproval(ctx context.Context, roots string, request enr
 	}
 	defer client.Close()
 	if e.opts.image != "" {
-		got, err := e.askAsCopy(ctx, client, request.Installation)
+		got, err := e.askAsCopy(ctx, client, roots, gate, request.Installation)
 		return granted{credential: got.Document(e.planeURL, roots, gate), name: got.Name, owner: got.Owner}, err
 	}
 	host, _ := os.Hostname()

@@ -2,19 +2,23 @@ package cli
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"path/filepath"
 
 	"fleet.example/fleet/agentd/agent"
+	"fleet.example/fleet/agentd/credential"
 	"fleet.example/fleet/agentd/enroll"
+	"fleet.example/fleet/agentd/plane"
 	"fleet.example/fleet/core/protocol/join"
+	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/secret"
 	"fleet.example/fleet/core/system/durable"
 )
 
 // askAsCopy waits for approval as a copy of a disk image. The directory of --image belongs to the first-boot service, which
 // removes it when the machine has joined.
-func (e *enrolling) askAsCopy(ctx context.Context, p enroll.ImagePlane, installation secret.Text) (enroll.Approved, error) {
+func (e *enrolling) askAsCopy(ctx context.Context, p enroll.ImagePlane, roots string, gate *wire.CredentialGate, installation secret.Text) (enroll.Approved, error) {
 	var files [3][]byte
 	for i, name := range []string{"image-key", "serial", "model"} {
 		var err error
@@ -26,7 +30,13 @@ func (e *enrolling) askAsCopy(ctx context.Context, p enroll.ImagePlane, installa
 	if err != nil {
 		return enroll.Approved{}, fmt.Errorf("cannot use the key in %s: %w", e.opts.image, err)
 	}
-	credential, err := enroll.FutureCredential(filepath.Join(e.opts.image, "credential"))
+	rotator, err := plane.New(credential.Plane{URL: e.planeURL, RootsPEM: roots}, gate, *e.proxy.setting())
+	if err != nil {
+		return enroll.Approved{}, err
+	}
+	defer rotator.Close()
+	device := enroll.Copy{Dir: e.opts.image, Data: e.dirs.Data, Key: key, Plane: p, Rotator: rotator}
+	asking, err := device.Credential()
 	if err != nil {
 		return enroll.Approved{}, err
 	}
@@ -38,8 +48,12 @@ func (e *enrolling) askAsCopy(ctx context.Context, p enroll.ImagePlane, installa
 	if err != nil {
 		return enroll.Approved{}, err
 	}
-	r := join.Request{Installation: installation.Digest(), Credential: credential.Digest(), Keys: keys,
+	r := join.Request{Installation: installation.Digest(), Credential: asking.Digest(), Keys: keys,
 		Serial: join.Describe(string(files[1])), Model: join.Describe(string(files[2]))}
 	e.Notef("asking for approval with the serial number %q and the code %s", r.Serial, r.Code().Reveal())
-	return enroll.AwaitAsCopy(ctx, p, key, credential, r)
+	approved, err := device.Join(ctx, asking, r)
+	if errors.Is(err, enroll.ErrTaken) {
+		return approved, fmt.Errorf("%w; this machine asks again with new ones", err)
+	}
+	return approved, err
 }

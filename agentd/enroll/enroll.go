@@ -1,6 +1,6 @@
 // Package enroll admits a machine that fleet cannot reach over SSH. It gets a short code from the
 // plane, shows it, and waits until a logged-in person has approved it (R7). With an admission file, the person
-// has decided in advance (see Join). A copy of a disk image asks with its serial number (see AwaitAsCopy).
+// has decided in advance (see Join). A copy of a disk image asks with its serial number (see Copy).
 //
 // # Secrets
 //

@@ -2,55 +2,164 @@ package enroll
 
 import (
 	"context"
+	"encoding/json"
 	"errors"
 	"io/fs"
+	"path/filepath"
 	"time"
 
+	"fleet.example/fleet/agentd/credential"
+	"fleet.example/fleet/agentd/plane"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/protocol/join"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/secret"
 	"fleet.example/fleet/core/system/durable"
+	"fleet.example/fleet/core/system/place"
 )
 
-// askFor is how long AwaitAsCopy asks. The first-boot service then starts over, and so notices a new serial number.
+// askFor is how long a copy asks. The first-boot service then starts over, and so notices a new serial number.
 const askFor = 10 * time.Minute
 
-// ImagePlane is the part of planeclient.Client that AwaitAsCopy uses.
+// ErrTaken means that the keys of a copy belong to another device, or to a machine that was deleted.
+var ErrTaken = errors.New("the keys on this disk were already used to join")
+
+// ImagePlane is the part of planeclient.Client that a Copy uses.
 type ImagePlane interface {
 	EnrollImage(ctx context.Context, credential secret.Text, r wire.ImageRequest) (wire.EnrollPollAnswer, error)
 }
 
-// FutureCredential returns the secret with which a copy of an image asks, and creates it at the first call. It outlasts a
-// boot, so that a machine still joins if it was off when somebody approved it.
-func FutureCredential(file string) (secret.Text, error) {
-	err := durable.CreateFile(file, []byte(secret.New("fm_").Reveal()), 0o600)
+// Rotator is the part of plane.Client that a Copy uses.
+type Rotator interface {
+	Rotate(ctx context.Context, cred credential.Credential, r wire.RotateRequest) error
+}
+
+// Copy is a copy of a disk image that has not joined yet.
+//
+// The invariant: one approval admits one device (R7). A disk that was copied after its first boot gives several devices
+// the same keys, and nothing in their hardware need differ. A device therefore makes another secret after the approval,
+// and joins only when the plane has rotated the approved credential to that secret. The plane does so for one secret.
+// The secret is on the disk before the plane learns of it, so Join can be repeated after a crash or a lost answer.
+type Copy struct {
+	Dir, Data string // the directories of the first-boot service and of the agent
+	Key       join.ImageKey
+	Plane     ImagePlane
+	Rotator   Rotator
+}
+
+// approval is the content of the file with that name.
+type approval struct {
+	Answer wire.EnrollPollAnswer `json:"answer"`
+	Secret string                `json:"secret"`
+}
+
+func (c Copy) approvalFile() string   { return filepath.Join(c.Dir, "approval") }
+func (c Copy) credentialFile() string { return filepath.Join(c.Dir, "credential") }
+
+// Credential returns the secret with which the copy asks, and creates it at the first call. It outlasts a boot, so that a
+// machine still joins if it was off when somebody approved it.
+func (c Copy) Credential() (secret.Text, error) {
+	err := durable.CreateFile(c.credentialFile(), []byte(secret.New("fm_").Reveal()), 0o600)
 	if err != nil && !errors.Is(err, fs.ErrExist) {
 		return secret.Text{}, err
 	}
-	b, err := durable.ReadPrivate(file, 256)
+	b, err := durable.ReadPrivate(c.credentialFile(), 256)
 	return secret.Of(string(b)), err
 }
 
-// AwaitAsCopy repeats a request until a person has approved it. It returns at the first failure, because the caller tries again.
-func AwaitAsCopy(ctx context.Context, p ImagePlane, key join.ImageKey, credential secret.Text, r join.Request) (Approved, error) {
-	sealed, err := key.SealRequest(r)
+// Join waits for the approval, and makes it this device's own. "asking" is the result of Credential. Join returns at the
+// first failure, because the caller tries again. After ErrTaken, the next try has new keys.
+func (c Copy) Join(ctx context.Context, asking secret.Text, r join.Request) (Approved, error) {
+	var got Approved
+	a, err := c.approval(ctx, asking, r)
+	if err == nil {
+		got, err = c.claim(ctx, asking, a)
+	}
+	if errors.Is(err, ErrTaken) {
+		err = errors.Join(err, c.forgetKeys())
+	}
+	return got, err
+}
+
+// approval returns the stored approval, or waits for one and stores it.
+func (c Copy) approval(ctx context.Context, asking secret.Text, r join.Request) (a approval, err error) {
+	if err := durable.ReadJSON(c.approvalFile(), &a); err != nil || a.Secret != "" {
+		return a, err
+	}
+	if a.Answer, err = c.await(ctx, asking, r); err != nil {
+		return a, err
+	}
+	a.Secret = secret.New("fm_").Reveal()
+	text, err := json.Marshal(a)
 	if err != nil {
-		return Approved{}, err
+		return a, err
+	}
+	return a, durable.WriteFile(c.approvalFile(), text, 0o600)
+}
+
+// await repeats a request until a person has approved it.
+func (c Copy) await(ctx context.Context, asking secret.Text, r join.Request) (got wire.EnrollPollAnswer, err error) {
+	sealed, err := c.Key.SealRequest(r)
+	if err != nil {
+		return got, err
 	}
 	for end := time.Now().Add(askFor); time.Now().Before(end); {
-		got, err := p.EnrollImage(ctx, credential, wire.ImageRequest{InstallationDigest: r.Installation.Hex(), Sealed: sealed})
-		if err != nil {
-			return Approved{}, err
-		}
-		if got.Status == wire.EnrollApproved && wire.IsMachineID(got.Machine) && got.Generation > 0 {
-			return Approved{EnrollPollAnswer: got, Secret: credential}, nil
+		got, err = c.Plane.EnrollImage(ctx, asking, wire.ImageRequest{InstallationDigest: r.Installation.Hex(), Sealed: sealed, MakesNewKeys: true})
+		switch {
+		case err != nil:
+			return got, err
+		case got.Status == wire.EnrollTaken:
+			return got, ErrTaken
+		case got.Status == wire.EnrollApproved && wire.IsMachineID(got.Machine) && got.Generation > 0:
+			return got, nil
 		}
 		select {
 		case <-ctx.Done():
-			return Approved{}, ctx.Err()
+			return got, ctx.Err()
 		case <-time.After(time.Duration(min(max(got.PollS, 1), 60)) * time.Second):
 		}
 	}
-	return Approved{}, fault.New(fault.NeedPerson, "not_approved", "nobody has approved the machine yet")
+	return got, fault.New(fault.NeedPerson, "not_approved", "nobody has approved the machine yet")
+}
+
+// claim stages the device's own secret, and repeats the request with that secret, whose first use ends the rotation.
+func (c Copy) claim(ctx context.Context, asking secret.Text, a approval) (Approved, error) {
+	shared := credential.Credential{Machine: a.Answer.Machine, Generation: a.Answer.Generation, Secret: asking}
+	own := credential.Credential{Machine: shared.Machine, Generation: shared.Generation + 1, Secret: secret.Of(a.Secret)}
+	request := wire.RotateRequest{Generation: own.Generation, Digest: own.Secret.Digest().Hex()}
+	err := c.Rotator.Rotate(ctx, shared, request)
+	rotated := refusalCode(err) == wire.CodeBehind // by another device, or by an earlier try of this one
+	if err == nil || rotated {
+		err = c.Rotator.Rotate(ctx, own, request)
+	}
+	switch code := refusalCode(err); {
+	case code == wire.CodeRevoked, code == wire.CodeUnauthorized && rotated:
+		return Approved{}, ErrTaken
+	case code == wire.CodeUnauthorized: // another device has staged its secret meanwhile, or the plane was restored
+		return Approved{}, errors.Join(err, durable.Remove(c.approvalFile()))
+	case err != nil:
+		return Approved{}, err
+	}
+	a.Answer.Generation = own.Generation
+	return Approved{EnrollPollAnswer: a.Answer, Secret: own.Secret}, nil
+}
+
+// refusalCode returns "" unless the error is an answer of the plane.
+func refusalCode(err error) string {
+	if r, refused := errors.AsType[*plane.Refusal](err); refused {
+		return r.Code
+	}
+	return ""
+}
+
+// forgetKeys removes the files last by which the plane knows the copy, so an interrupted call leads to ErrTaken again.
+func (c Copy) forgetKeys() error {
+	data := func(name string) string { return filepath.Join(c.Data, name) }
+	for _, file := range []string{data(place.OrdersNoteFile), data(place.OrdersFile), data(place.SigningKeyFile),
+		c.credentialFile(), data(place.InstallationFile), c.approvalFile()} {
+		if err := durable.Remove(file); err != nil {
+			return err
+		}
+	}
+	return nil
 }

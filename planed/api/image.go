@@ -30,6 +30,9 @@ func (a *API) enrollImage(c *call) error {
 	if err != nil {
 		return err
 	}
+	if m.Taken && req.MakesNewKeys {
+		return c.answer(wire.EnrollPollAnswer{Status: wire.EnrollTaken})
+	}
 	now := a.Now()
 	unknown := secret.New("").Digest() // no code and no poll secret finds the request
 	r := enroll.Request{Installation: installation, Credential: credential.Digest(), Poll: unknown, SealedRequest: req.Sealed,

@@ -43,6 +43,7 @@
 // A copy of a disk image has no code. It sends its request again every PollEvery, for as long as it takes, and the table
 // keeps the request for ImageLife. An eviction or a restart of the plane therefore hides the machine only until its next
 // request. A person approves it by admitting its credential, so the approval waits in the machine's record, and does not expire.
+// The copy then rotates that credential. A second device with the same keys is told that they are taken.
 //
 // # What the answer to a code reveals
 //

@@ -59,6 +59,7 @@ type Polled struct {
 	Name         string
 	Owner        string
 	SealedSigner []byte
+	Taken        bool // only from AdmittedAs: the installation has a machine, whose credential is another one
 }
 
 // Enrollments is the part of a store that handles machines waiting for approval.
@@ -79,6 +80,6 @@ type Enrollments interface {
 	Poll(ctx context.Context, poll secret.Digest, now time.Time) (Polled, error)
 	// ImageRequests returns the requests with a SealedRequest that have not expired, without those that a person has admitted.
 	ImageRequests(ctx context.Context, now time.Time) ([]enroll.Request, error)
-	// AdmittedAs returns the machine that a person has admitted with this installation and credential, or the zero value.
+	// AdmittedAs returns the machine that a person has admitted with this installation and credential, if any.
 	AdmittedAs(ctx context.Context, installation, credential secret.Digest) (Polled, error)
 }

@@ -90,7 +90,7 @@ func (w *world) gaveUpOnCopy(said string, began time.Time) bool {
 func (w imageWorld) flash(name, serial string) *lab.Host {
 	h := w.host(lab.HostSpec{Name: name, NetAdmin: true})
 	w.sys("sh", "-c", `cd "$0" && cp -a --parents opt/fleet-join.sh var/lib/fleet-join etc/systemd/system/fleet-join.service \
-		etc/systemd/system/multi-user.target.wants/fleet-join.service "$1" && echo "$2" >"$1/etc/serial"`, w.builder.Root(), h.Root(), serial)
+		etc/systemd/system-preset/00-fleet-join.preset etc/systemd/system/multi-user.target.wants/fleet-join.service "$1" && echo "$2" >"$1/etc/serial"`, w.builder.Root(), h.Root(), serial)
 	return h
 }
 
@@ -171,7 +171,7 @@ func (w imageWorld) awaitRelease(h *lab.Host) {
 
 func (w imageWorld) awaitErased(h *lab.Host) {
 	w.t.Helper()
-	w.nothing(h, "root", "ls -d "+firstBootDir+" /opt/fleet-join.sh /etc/systemd/system/fleet-join.service /boot/*.admission 2>/dev/null")
+	w.nothing(h, "root", "ls -d "+firstBootDir+" /opt/fleet-join.sh /etc/systemd/system*/*fleet-join* /boot/*.admission 2>/dev/null")
 }
 
 func (w imageWorld) awaitSigner(h *lab.Host, name string) {
@@ -336,6 +336,29 @@ func TestBootedImageGivesNewKeysAndApprovalWaits(t *testing.T) { // R7
 	w.must("fleet", "run", "kiosk", "--detach", "--release", "till=v1", "--verify", w.file("healthy.sh", "true"), "--", "touch", "/etc/ran")
 	w.check(h.Start(t.Context()))
 	w.nothing(h, "root", "ls /etc/ran 2>&1 >/dev/null")
+}
+
+// TestEqualDevicesBecomeTwoMachines copies a disk that has booted to hardware that differs in nothing. Its distribution
+// disables each unit that has no preset.
+func TestEqualDevicesBecomeTwoMachines(t *testing.T) { // R7
+	t.Parallel()
+	w := newImageWorld(t)
+	const applyPresets = `mkdir -p /usr/lib/systemd/system-preset && echo 'disable fleet*' >/usr/lib/systemd/system-preset/85-vendor.preset &&
+		cd /etc/systemd/system && systemctl preset fleet-*.service && systemctl is-enabled fleet-*.service`
+	first, twin := w.flash("k1", "SN-1"), w.flash("k2", "SN-1")
+	w.sh(first, "root", applyPresets)
+	code := w.codeOn(w.boot(first))
+	w.sys("sh", "-c", `cd "$0" && cp -a --parents var/lib/fleet-join var/lib/fleet-agent "$1"`, first.Root(), twin.Root())
+	if got := w.codeOn(w.boot(twin)); got != code {
+		t.Fatalf("the devices do not share their keys: %s and %s", code, got)
+	}
+	w.approves(w.awaitWaiting("SN-1")[0], "--name", "one")
+	w.approves(w.awaitWaiting("SN-1")[0], "--name", "other")
+	w.must("fleet", "run", "--all", "--", "touch", "/etc/ran")
+	for _, h := range []*lab.Host{first, twin} {
+		w.awaitErased(h)
+		w.sh(h, "root", "test -e /etc/ran")
+	}
 }
 
 func TestImageWithOpenRC(t *testing.T) { // R7, R29

@@ -52,7 +52,7 @@ func complete(out any) bool {
 	case *wire.EnrollAnswer:
 		return a.Code != "" && a.URL != "" && a.ExpiresS > 0
 	case *wire.EnrollPollAnswer:
-		return a.Status == wire.EnrollWaiting || a.Status == wire.EnrollApproved
+		return a.Status == wire.EnrollWaiting || a.Status == wire.EnrollApproved || a.Status == wire.EnrollTaken
 	case *wire.Enrollment:
 		return a.Schema == wire.SchemaEnrollment
 	case *wire.Enrolled:

@@ -70,6 +70,8 @@ func TestJoinScript(t *testing.T) {
 	}{
 		"plane":            {content, `sh "a file"`, "<enroll><--plane><" + awkwardURL + ">", 4},
 		"flags":            {content, `sh "a file" --data "x y"`, "<--ca-pin><sha256:00><--data><x y>", 4},
+		"help":             {content, `sh "a file" --at-boot --help`, "  --serial-command COMMAND", 0},
+		"serial alone":     {content, `sh "a file" --serial-command true`, "needs --at-boot", 2},
 		"unusable TMPDIR":  {content, `TMPDIR=/dev/null sh "a file"`, "<enroll>", 4},
 		"no directory":     {content, `TMPDIR=/dev/null HOME=/dev/null sh "a file"`, "set TMPDIR", 1},
 		"another platform": {content, `MACHINE=aarch64 sh "a file"`, "this machine is linux/arm64", 9},

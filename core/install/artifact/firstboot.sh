@@ -6,6 +6,9 @@
 #
 # "install" creates no identity. Each step of "run" can be repeated, and the service is removed only after the agent has
 # checked in, so a machine can lose its power or its uplink at any time.
+#
+# A disk can be copied after it has booted. Its keys therefore count only on the hardware that has made them. If two
+# devices look alike, the plane gives the approval to one of them, and agentd makes new keys on the other.
 set -eu
 service_umask=$(umask)
 umask 077
@@ -13,6 +16,7 @@ home=/var/lib/fleet-join
 data=/var/lib/fleet-agent/root
 unit=/etc/systemd/system/fleet-join.service
 unit_link=/etc/systemd/system/multi-user.target.wants/fleet-join.service
+preset=/etc/systemd/system-preset/00-fleet-join.preset
 init=/etc/init.d/fleet-join
 init_link=/etc/runlevels/default/fleet-join
 
@@ -88,8 +92,10 @@ with_flags() {
   "$@"
 }
 
+# add_unit writes a preset too, because Fedora's first boot and mkosi disable each unit that has none.
 add_unit() {
-  mkdir -p "${unit_link%/*}"
+  mkdir -p "${unit_link%/*}" "${preset%/*}"
+  echo "enable ${unit##*/}" >"$preset"
   cat >"$unit" <<END
 [Unit]
 Description=Join the fleet
@@ -123,7 +129,17 @@ END
   ln -sf "$init" "$init_link"
 }
 
+# check_tools fails while a person still builds the image, and not at the first boot of a copy.
+check_tools() {
+  missing=
+  for tool in cat chmod cmp cp cut grep head id ln mkdir mv readlink rm rmdir sleep sync tr wc; do
+    command -v "$tool" >/dev/null || missing="$missing $tool"
+  done
+  [ -z "$missing" ] || fail 9 "--at-boot needs programs that this system lacks:$missing"
+}
+
 install_service() {
+  check_tools
   from=${0%/*}
   bundle=$(readlink -f "$1")
   shift
@@ -143,7 +159,7 @@ install_service() {
 
   # Without an admission, the key is for copies. The machine removes the bundle too, because the key is in it.
   if [ -s "$from/image-key" ]; then
-    printf '%s\n%s\n' "$bundle" "$(cksum <"$bundle")" >"$from/bundle"
+    printf '%s\n' "$bundle" >"$from/bundle"
   fi
   rm -f "$from/agent.tar.gz" "$home"/*
   mkdir -p "$home"
@@ -171,12 +187,16 @@ start_service() {
   fi
 }
 
-# firmware prints the first of these files that has a value. Vendors fill unused fields with placeholders.
-firmware() {
+# first_value prints the first line of the first of these files that has a value. Vendors fill unused fields with
+# placeholders, which are compared without case, punctuation and zeros.
+first_value() {
   for file; do
-    value=$(tr -d '\000' 2>/dev/null <"$file") || continue
-    case $(printf %s "$value" | tr -d ' 0.' | tr '[:upper:]' '[:lower:]') in
-    '' | none | n/a | defaultstring | notspecified | notapplicable | tobefilledbyoem | systemserialnumber | 123456789) ;;
+    value=$(LC_ALL=C tr -d '\000' 2>/dev/null <"$file" | head -n 1 | cut -c 1-200)
+    case $(printf %s "$value" | LC_ALL=C tr '[:upper:]' '[:lower:]' | LC_ALL=C tr -cd 'a-z1-9') in
+    '' | none | null | na | empty | unknown | invalid | default | defaultstring | oem | oemserial | tbd | tbdbyoem | tobefilled*) ;;
+    notspecified | notapplicable | notavailable | notpresent | notsettable | notset | notdefined | undefined | unspecified) ;;
+    serial | *serialnumber | *serialnum | systemproductname | 12345678 | 123456789 | sys123456789 | mb123456789 | 123456789abcdef) ;;
+    xxxxxxxx* | ffffffff | ffffffffffff*) ;;
     *)
       printf '%s\n' "$value"
       return
@@ -185,31 +205,89 @@ firmware() {
   done
 }
 
-serial_number() {
-  if [ -e "$home/serial-command" ]; then
-    timeout 60 sh "$home/serial-command" </dev/null
-  else
-    firmware /sys/class/dmi/id/product_serial /sys/class/dmi/id/board_serial /sys/firmware/devicetree/base/serial-number
-  fi
+# run_serial_command gives the command a minute. Its children can outlive it, so one that hangs does not run again.
+run_serial_command() {
+  sh "$home/serial-command" </dev/null >"$home/serial-output" &
+  child=$!
+  seconds=0
+  while kill -0 "$child" 2>/dev/null; do
+    if [ "$seconds" = 60 ]; then
+      kill -KILL "$child"
+      serial_hangs=yes
+      return 1
+    fi
+    sleep 1
+    seconds=$((seconds + 1))
+  done
+  wait "$child"
 }
 
-# describe writes what the machine reports about its hardware.
+# read_serial sets $serial, and says why if it is empty. A command gets three tries, because a device can appear late.
+read_serial() {
+  if [ ! -e "$home/serial-command" ]; then
+    serial=$(first_value /sys/class/dmi/id/product_serial /sys/class/dmi/id/board_serial /sys/firmware/devicetree/base/serial-number)
+    [ -n "$serial" ] || say "this machine asks without a number, because its firmware has none, or only a placeholder"
+    return
+  fi
+  serial=
+  for delay in 0 4 8; do
+    [ -z "$serial_hangs" ] || break
+    sleep "$delay"
+    if run_serial_command; then
+      serial=$(first_value "$home/serial-output")
+      [ -z "$serial" ] || return 0
+      why="prints none, or only a placeholder"
+    else
+      why="fails with the status $?"
+    fi
+  done
+  [ -z "$serial_hangs" ] || why="takes longer than a minute"
+  say "this machine asks without a number, because --serial-command $why"
+}
+
+# traits prints what else tells devices apart, as lines "KIND VALUE". It leaves out local MAC addresses, which can be
+# random at each boot.
+traits() {
+  trait uuid /sys/class/dmi/id/product_uuid
+  trait board /sys/class/dmi/id/board_serial
+  for port in /sys/class/net/*; do
+    [ ! -e "$port/device" ] || ! grep -qs '^.[048c]:' "$port/address" || trait mac "$port/address"
+  done
+  for disk in /sys/block/*/device; do
+    trait disk "$disk/cid" "$disk/wwid" "$disk/serial"
+  done
+}
+
+trait() {
+  kind=$1
+  shift
+  value=$(first_value "$@")
+  [ -z "$value" ] || printf '%s %s\n' "$kind" "$value"
+}
+
+# is_same_device compares $serial and the traits in $1 with the stored ones. Ports and disks come and go, so one common
+# value of a kind is enough, and a kind that one side lacks says nothing.
+is_same_device() {
+  [ "$serial" = "$(cat "$home/serial")" ] || return 1
+  for kind in uuid board mac disk; do
+    values=$(printf '%s\n' "$1" | grep "^$kind ") || continue
+    ! grep -qs "^$kind " "$home/traits" || grep -qFx "$values" "$home/traits" || return 1
+  done
+}
+
+# describe writes what the machine reports about its hardware. It first removes the keys that another device has made.
 describe() {
-  serial=$(serial_number) || {
-    say "the command for the serial number has failed"
-    return 1
-  }
-  serial=$(printf %s "$serial" | head -n 1 | cut -c 1-200)
-  known=$(cat "$home/serial" 2>/dev/null) || known=
-  # If the image was booted once before it was copied, its copies must not share the keys from that boot.
-  if [ -n "$known" ] && [ -n "$serial" ] && [ "$known" != "$serial" ] && [ ! -e "$data/credential" ]; then
-    say "this disk was first started on the machine $known, so it makes new keys"
-    rm -f "$home/credential" "$data/installation" "$data/signing-key" "$data/orders" "$data/orders.note"
+  [ ! -e "$data/credential" ] || return 0
+  read_serial
+  found=$(traits)
+  if [ -e "$home/serial" ]; then
+    ! is_same_device "$found" || return 0
+    say "this disk was started on other hardware before, so it makes new keys"
+    rm -f "$home/approval" "$home/credential" "$data/installation" "$data/signing-key" "$data/orders" "$data/orders.note" || return
   fi
-  if [ ! -e "$home/serial" ] || { [ -n "$serial" ] && [ "$known" != "$serial" ]; }; then
-    firmware /sys/class/dmi/id/product_name /sys/firmware/devicetree/base/model >"$home/model"
-    printf '%s\n' "$serial" | put /dev/stdin serial
-  fi
+  first_value /sys/class/dmi/id/product_name /sys/firmware/devicetree/base/model >"$home/model"
+  printf '%s\n' "$found" >"$home/traits"
+  printf '%s\n' "$serial" | put /dev/stdin serial
 }
 
 # enroll runs agentd enroll with the stored flags. Orders inherit its umask, so it must not get this script's.
@@ -233,6 +311,7 @@ find_admission() {
 }
 
 try_to_join() {
+  [ ! -s "$home/image-key" ] || describe || return
   find_admission
   if [ -e "$home/admission" ]; then
     status=0
@@ -246,7 +325,6 @@ try_to_join() {
     say "waiting for a valid file from fleet admit on the boot partition"
     return 1
   fi
-  describe || return
   set -- --image "$home"
   [ ! -s "$home/gate-token" ] || set -- "$@" --gate-token-file "$home/gate-token"
   enroll "$@"
@@ -259,18 +337,27 @@ erase() {
   rm -f "$1" || say "cannot remove $1"
 }
 
+has_image_key() {
+  [ -f "$1" ] && [ -s "$home/image-key" ] && LC_ALL=C tr -d '\000' <"$1" | LC_ALL=C grep -qFf "$home/image-key"
+}
+
 # remove_service removes the secrets first. If it is interrupted, the next boot goes on here.
 remove_service() {
   if [ -s "$home/bundle" ]; then
-    bundle=$(head -n 1 "$home/bundle")
-    [ ! -f "$bundle" ] || [ "$(cksum <"$bundle")" != "$(tail -n 1 "$home/bundle")" ] || erase "$bundle"
+    bundle=$(cat "$home/bundle")
+    ! has_image_key "$bundle" || erase "$bundle"
   fi
-  for name in image-key admission credential gate-token; do
+  for name in image-key admission credential approval gate-token; do
     erase "$home/$name"
   done
-  find "$home" -maxdepth 1 ! -type d ! -name firstboot.sh ! -name joined -exec rm -f {} +
+  for file in "$home"/* "$home"/.[!.]*; do
+    case ${file##*/} in
+    firstboot.sh | joined) ;;
+    *) [ -d "$file" ] || rm -f "$file" ;;
+    esac
+  done
   sync
-  rm -f "$unit_link" "$unit" "$init_link" "$init" "$home/firstboot.sh" "$home/joined"
+  rm -f "$unit_link" "$unit" "$preset" "$init_link" "$init" "$home/firstboot.sh" "$home/joined"
   rmdir "$home" || true
   sync
 }
@@ -278,6 +365,7 @@ remove_service() {
 run_service() {
   pause=2
   on_partition=
+  serial_hangs=
   while [ ! -e "$home/joined" ]; do
     if try_to_join; then
       erase "$on_partition"

@@ -22,12 +22,43 @@ fail() {
 damaged() { fail 9 "$0 is incomplete or damaged; copy the file again, and compare its SHA-256"; }
 payload() { LC_ALL=C tail -n "+$((lines + 1))" <"$0"; }
 
+usage() {
+  cat <<END
+Usage: sh $0 [--at-boot [--serial-command COMMAND]] [flags of agentd enroll]
+
+Installs the fleet agent $version on this machine, or updates an installed agent.
+
+  --at-boot                  install only a service that joins at the next boot, for a disk
+                             image; with --admission, the service also starts now
+  --serial-command COMMAND   with --at-boot: a shell command that prints the serial number
+                             (default: the number in the firmware)
+
+END
+}
+at_boot=
+serial_command=
+help=
+for word; do
+  case $word in
+  --at-boot) at_boot=yes ;;
+  --serial-command | --serial-command=*) serial_command=yes ;;
+  -h | --help) help=yes ;;
+  esac
+done
+if [ -n "$help" ]; then
+  usage
+  at_boot=
+  set -- --help
+elif [ -n "$serial_command" ] && [ -z "$at_boot" ]; then
+  fail 2 "--serial-command needs --at-boot"
+fi
+
 { [ -f "$0" ] && head -n 2 <"$0" | grep -q 'fleet agent'; } ||
   fail 2 "the script cannot read itself from a pipe; save it as a file, and run: sh FILE"
 here=$(uname -s | tr '[:upper:]' '[:lower:]')/$(uname -m | sed 's/x86_64/amd64/; s/aarch64/arm64/; s/^armv[678]l$/arm/')
 [ "$here:$platform" != linux/arm64:linux/arm ] || here=$platform # a 64-bit kernel can run 32-bit programs
 [ "$here" = "$platform" ] || fail 9 "this file is for $platform, but this machine is $here"
-for tool in tar gzip; do
+for tool in tar gzip mktemp tail wc; do
   command -v "$tool" >/dev/null || fail 9 "this machine has no $tool"
 done
 [ "$(($(payload | wc -c)))" = "$size" ] || damaged
@@ -60,11 +91,10 @@ done
   fail 9 "agentd $version is too old to enroll from a bundle; write the bundle with a newer artifact"
 
 [ -z "$pin" ] || set -- --ca-pin "$pin" "$@"
-for word; do
-  [ "$word" = --at-boot ] || continue
+if [ -n "$at_boot" ]; then
   sh "$dir/firstboot.sh" install "$0" --plane "$plane" "$@"
   exit
-done
+fi
 "$dir/agentd" enroll --plane "$plane" --artifact-signers "$dir/artifact-signers" --initial-signers "$dir/signers" "$@"
 exit
 # fleet.bundle/v1

@@ -108,6 +108,8 @@ type EnrollAnswer struct {
 const (
 	EnrollWaiting  = "waiting"
 	EnrollApproved = "approved" // returned only once
+	// EnrollTaken tells a copy of an image that another device has joined with its installation ID.
+	EnrollTaken = "taken"
 )
 
 // EnrollPollAnswer answers POST /v1/enroll/poll. The request uses the poll secret as its bearer token. The

@@ -16,6 +16,8 @@ const MaxSealedRequest = 720
 type ImageRequest struct {
 	InstallationDigest string `json:"installation_digest"` // as in AdmitRequest
 	Sealed             []byte `json:"sealed"`              // the machine's serial number and keys; only its team can open it
+	// MakesNewKeys says that the machine understands EnrollTaken.
+	MakesNewKeys bool `json:"makes_new_keys,omitempty"`
 }
 
 // ImageRequests answers GET /v1/enrollments/images.

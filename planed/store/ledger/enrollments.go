@@ -182,8 +182,11 @@ func admittedAs(t Reader, installation, credential secret.Digest) (store.Polled,
 		return store.Polled{}, nil
 	}
 	r, err := t.Machine(string(id))
-	if err != nil || r.Credential.Judge(credential) != identity.Current {
+	if err != nil {
 		return store.Polled{}, err
+	}
+	if r.Credential.Judge(credential) != identity.Current {
+		return store.Polled{Taken: true}, nil
 	}
 	return store.Polled{Machine: r.ID, Generation: r.Credential.Generation, Name: r.Name, Owner: r.Owner}, nil
 }

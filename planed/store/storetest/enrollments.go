@@ -333,6 +333,9 @@ func imageRequests(t *testing.T, f Fixture) { // R7
 	if err != nil {
 		t.Fatal(err)
 	}
+	if got, err := s.AdmittedAs(ctx, a.installation.Digest(), secret.New("fm_").Digest()); err != nil || !got.Taken {
+		t.Fatalf("want the installation taken for another credential, got %+v, %v", got, err)
+	}
 	wantListed(Base, 0)
 	f.Crash(t, s)
 	s = f.Open(t)

@@ -1,0 +1,108 @@
+package enroll
+
+import (
+	"context"
+	"errors"
+	"os"
+	"path/filepath"
+	"testing"
+
+	"fleet.example/fleet/agentd/credential"
+	"fleet.example/fleet/agentd/plane"
+	"fleet.example/fleet/core/protocol/join"
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/secret"
+	"fleet.example/fleet/core/system/place"
+)
+
+// approvingPlane has approved one credential, and rotates it as a plane does.
+type approvingPlane struct {
+	earlier, current, next string // digests
+	rotations              int
+	after                  func(rotation int) error // its error replaces the answer
+}
+
+func (p *approvingPlane) EnrollImage(_ context.Context, asking secret.Text, _ wire.ImageRequest) (wire.EnrollPollAnswer, error) {
+	if asking.Digest().Hex() != p.current {
+		return wire.EnrollPollAnswer{Status: wire.EnrollTaken}, nil
+	}
+	return wire.EnrollPollAnswer{Status: wire.EnrollApproved, Machine: wire.NewMachineID(), Generation: 1}, nil
+}
+
+func (p *approvingPlane) Rotate(_ context.Context, by credential.Credential, r wire.RotateRequest) error {
+	switch by.Secret.Digest().Hex() {
+	case p.earlier:
+		return &plane.Refusal{Code: wire.CodeBehind}
+	case p.next:
+		p.earlier = p.current
+		p.current = p.next
+		p.next = ""
+	case p.current:
+		p.next = r.Digest
+	default:
+		return &plane.Refusal{Code: wire.CodeUnauthorized}
+	}
+	p.rotations++
+	return p.after(p.rotations)
+}
+
+var sharedSecret = secret.Of("the credential in the image")
+
+func bootedCopy(t *testing.T, p *approvingPlane) Copy {
+	c := Copy{Dir: t.TempDir(), Data: t.TempDir(), Key: join.NewImageKey(), Plane: p, Rotator: p}
+	if _, err := Installation(c.Data); err != nil {
+		t.Fatal(err)
+	}
+	return c
+}
+
+func TestOneApprovalAdmitsOneDevice(t *testing.T) { // R7
+	for twinAfter := 1; twinAfter <= 2; twinAfter++ {
+		p := &approvingPlane{current: sharedSecret.Digest().Hex()}
+		copies := []Copy{bootedCopy(t, p), bootedCopy(t, p)}
+		results := make([]error, len(copies))
+		try := func(i int) { _, results[i] = copies[i].Join(t.Context(), sharedSecret, join.Request{}) }
+		p.after = func(rotation int) error {
+			if rotation == twinAfter {
+				try(1)
+			}
+			return nil
+		}
+		try(0)
+		if results[0] != nil {
+			try(0)
+		}
+		joined := 0
+		for i, err := range results {
+			_, missing := os.Stat(filepath.Join(copies[i].Data, place.InstallationFile))
+			if err == nil {
+				joined++
+			}
+			if (err == nil) != (missing == nil) || err != nil && !errors.Is(err, ErrTaken) {
+				t.Errorf("after rotation %d, device %d: got %v, and for its keys %v", twinAfter, i, err, missing)
+			}
+		}
+		if joined != 1 {
+			t.Errorf("after rotation %d: %d devices have joined", twinAfter, joined)
+		}
+	}
+}
+
+func TestCopyKeepsApprovalAfterLostAnswer(t *testing.T) { // R6
+	for lost := 1; lost <= 2; lost++ {
+		p := &approvingPlane{current: sharedSecret.Digest().Hex(), after: func(rotation int) error {
+			if rotation == lost {
+				return os.ErrDeadlineExceeded
+			}
+			return nil
+		}}
+		c := bootedCopy(t, p)
+		if _, err := c.Join(t.Context(), sharedSecret, join.Request{}); !errors.Is(err, os.ErrDeadlineExceeded) {
+			t.Fatalf("answer %d: got %v", lost, err)
+		}
+		got, err := c.Join(t.Context(), sharedSecret, join.Request{})
+		if err != nil || got.Generation != 2 || got.Secret.Digest().Hex() != p.current {
+			t.Errorf("answer %d: got generation %d, %v", lost, got.Generation, err)
+		}
+	}
+}
