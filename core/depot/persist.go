@@ -3,7 +3,6 @@ package depot
 import (
 	"context"
 	"errors"
-	"net/http"
 	"time"
 
 	"fleet.example/fleet/core/system/backoff"
@@ -29,8 +28,7 @@ func passing(err error) bool {
 	if !refused {
 		return errors.Is(err, ErrUnreachable)
 	}
-	status := refusal.Status
-	return status == http.StatusRequestTimeout || status == http.StatusTooManyRequests || status >= 500 && status != http.StatusInsufficientStorage
+	return refusal.Passing()
 }
 
 // persist repeats an attempt until it succeeds, the depot gives a final answer, or no attempt has made progress for as

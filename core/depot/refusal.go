@@ -3,6 +3,7 @@ package depot
 import (
 	"errors"
 	"net/http"
+	"slices"
 	"strings"
 
 	"fleet.example/fleet/core/text/printable"
@@ -27,6 +28,26 @@ func element(body, tag string) string {
 	_, rest, _ := strings.Cut(body, tag)
 	text, _, _ := strings.Cut(rest, "<")
 	return strings.TrimSpace(text)
+}
+
+// passingCodes are the errors of S3 after which minio-go repeats a request, and two conflicts for which S3 asks the same.
+// ExpiredToken is not among them, because a repeated request has the same signature.
+var passingCodes = []string{"RequestError", "RequestTimeout", "Throttling", "ThrottlingException", "RequestLimitExceeded", "RequestThrottled",
+	"InternalError", "SlowDown", "SlowDownWrite", "SlowDownRead", "ConditionalRequestConflict", "OperationAborted"}
+
+// statusClientClosed is nginx's status for a request that was cut off.
+const statusClientClosed = 499
+
+// Passing reports whether the same request can succeed later, although nobody changes anything.
+func (r *Refusal) Passing() bool {
+	code, _, _ := strings.Cut(r.Text, ":")
+	switch r.Status {
+	case http.StatusRequestTimeout, http.StatusTooManyRequests, statusClientClosed:
+		return true
+	case http.StatusInsufficientStorage:
+		return false
+	}
+	return r.Status >= 500 || slices.Contains(passingCodes, code)
 }
 
 // missing reports whether an error says that an object does not exist. S3 has the same status for a missing bucket.

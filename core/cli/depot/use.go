@@ -38,14 +38,15 @@ reach the depot.
 The built-in depot needs --pin, and must know your login key. For a bucket, fleet reads
 AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, or the AWS profile, at each command. It does not
 store them, and machines never get the secret key. fleet finds out whether the bucket takes
-POST policies or only presigned PUT. Give the bucket a lifecycle rule, because nothing else
-removes old objects.`,
+POST policies or only presigned PUT. Only a lifecycle rule removes old output, and it must not
+cover the team's releases in PREFIX-kept/. fleet reads the bucket's rules, and prints the right
+one if they differ.`,
 		Min:        1,
 		Max:        1,
 		Positional: []*string{&opts.url},
 		Flags: append(command.JSONFlags(false),
 			command.String(&opts.pin, "pin", "", "accept only the certificate with this `PIN`, which fleet depot serve prints"),
-			command.String(&opts.endpoint, "endpoint", "", "the https:// `URL` of the S3 server (default: that of AWS)"),
+			command.String(&opts.endpoint, "endpoint", "", "the https:// `URL` of the S3 server (default: AWS_ENDPOINT_URL, that of the profile, or AWS)"),
 			command.String(&opts.region, "region", "", "the bucket's `REGION` (default: AWS_REGION, that of the profile, or us-east-1)"),
 			command.Bool(&opts.forMeetings, "for-meetings", "use this built-in depot only for meetings, beside a bucket, on this computer"),
 			command.String(&opts.signKey, "sign-key", "", "sign with the SSH key in `FILE` instead of your login key"),
@@ -54,9 +55,9 @@ removes old objects.`,
 	}
 }
 
-func (opts *useOptions) place() (place depot.Place, err error) {
+func (opts *useOptions) place(getenv func(string) string) (place depot.Place, err error) {
 	if bucket, isBucket := strings.CutPrefix(opts.url, "s3://"); isBucket {
-		return opts.bucket(bucket)
+		return opts.bucket(bucket, getenv)
 	}
 	if opts.endpoint != "" || opts.region != "" {
 		return place, fault.Usagef("--endpoint and --region need s3://BUCKET")
@@ -71,14 +72,17 @@ func (opts *useOptions) place() (place depot.Place, err error) {
 }
 
 // bucket returns the place for BUCKET[/PREFIX].
-func (opts *useOptions) bucket(name string) (place depot.Place, err error) {
+func (opts *useOptions) bucket(name string, getenv func(string) string) (place depot.Place, err error) {
 	place.Bucket, place.Prefix, _ = strings.Cut(strings.TrimSuffix(name, "/"), "/")
-	place.Region = opts.region
+	place.Region = cmp.Or(opts.region, s3.Region(getenv))
 	plain, _ := regexp.MatchString(`^[\w-][\w.-]*(/[\w-][\w.-]*)*/?$`, name)
 	if !plain {
 		return place, fault.Usagef("the bucket and each part of the prefix can have only letters, digits, '.', '_' and '-'")
 	}
-	if place.URL, err = depot.ParseURL(cmp.Or(opts.endpoint, "https://s3.amazonaws.com")); err != nil {
+	if place.URL, err = depot.ParseURL(cmp.Or(opts.endpoint, s3.Endpoint(getenv), "https://s3.amazonaws.com")); err != nil {
+		if opts.endpoint == "" {
+			return place, fault.Usagef("cannot use the endpoint of AWS_ENDPOINT_URL or the AWS profile: %w", err).WithHint("name another one with --endpoint")
+		}
 		return place, fault.Usagef("cannot use --endpoint: %w", err)
 	}
 	if opts.pin == "" {
@@ -91,12 +95,9 @@ func (opts *useOptions) bucket(name string) (place depot.Place, err error) {
 }
 
 func (opts *useOptions) run(ctx context.Context, e *env.Env, c *command.Call) error {
-	place, err := opts.place()
+	place, err := opts.place(c.Getenv)
 	if err != nil {
 		return err
-	}
-	if place.Bucket != "" && place.Region == "" {
-		place.Region = s3.Region(c.Getenv)
 	}
 	plane, err := operator.CurrentPlane(c)
 	if err != nil {
@@ -117,6 +118,11 @@ func (opts *useOptions) run(ctx context.Context, e *env.Env, c *command.Call) er
 	}
 	if err := choose(c, plane, place); err != nil {
 		return err
+	}
+	if bucket, isBucket := d.Storage.(*s3.Bucket); isBucket {
+		if advice := bucket.LifecycleAdvice(ctx); advice != "" {
+			c.Notef("fleet: warning: %s", advice)
+		}
 	}
 	return printDepot(c, depotDoc{Place: place, Uploads: d.Uploads()})
 }

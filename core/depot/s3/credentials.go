@@ -40,6 +40,7 @@ type profile struct {
 	files    []string          // the configuration, and then the credentials, which take precedence
 	settings map[string]string // nil if no file has the profile
 	source   string            // the file that says how to get the keys, if the library can follow it
+	endpoint string            // the endpoint_url that is only for S3
 }
 
 func readProfile(getenv func(string) string) (profile, error) {
@@ -49,7 +50,7 @@ func readProfile(getenv func(string) string) (profile, error) {
 		cmp.Or(getenv("AWS_SHARED_CREDENTIALS_FILE"), filepath.Join(dir, "credentials")),
 	}}
 	for _, path := range p.files {
-		file, err := ini.LoadSources(ini.LoadOptions{SkipUnrecognizableLines: true}, path)
+		file, err := ini.LoadSources(ini.LoadOptions{SkipUnrecognizableLines: true, AllowNestedValues: true}, path)
 		if errors.Is(err, fs.ErrNotExist) {
 			continue
 		}
@@ -59,10 +60,36 @@ func readProfile(getenv func(string) string) (profile, error) {
 		for _, name := range []string{p.name, "profile " + p.name} {
 			if section, err := file.GetSection(name); err == nil {
 				p.add(path, section.KeysHash())
+				p.endpoint = cmp.Or(endpointIn(section), p.endpoint)
 			}
+		}
+		if section, err := file.GetSection("services " + p.settings["services"]); err == nil {
+			p.endpoint = cmp.Or(endpointIn(section), p.endpoint)
 		}
 	}
 	return p, nil
+}
+
+// endpointIn returns the endpoint_url that is indented below "s3 =".
+func endpointIn(section *ini.Section) string {
+	for _, line := range section.Key("s3").NestedValues() {
+		if name, value, _ := strings.Cut(line, "="); strings.TrimSpace(name) == "endpoint_url" {
+			return strings.TrimSpace(value)
+		}
+	}
+	return ""
+}
+
+// tokenEnd returns the time that a login tool has written beside a session token, or zero. AWS defines no such setting.
+func (p *profile) tokenEnd() time.Time {
+	for _, name := range []string{"aws_credential_expiration", "aws_session_expiration", "aws_expiration", "x_security_token_expires", "expiration"} {
+		for _, layout := range []string{time.RFC3339, "2006-01-02T15:04:05Z0700", "2006-01-02 15:04:05Z07:00", time.DateTime} {
+			if end, err := time.Parse(layout, p.settings[name]); err == nil {
+				return end
+			}
+		}
+	}
+	return time.Time{}
 }
 
 func (p *profile) add(path string, settings map[string]string) {
@@ -83,14 +110,32 @@ func Region(getenv func(string) string) string {
 	return cmp.Or(getenv("AWS_REGION"), getenv("AWS_DEFAULT_REGION"), p.settings["region"], "us-east-1")
 }
 
-// findKeys looks at the environment and at the profile, and then asks the program aws. It asks no metadata service.
+// Endpoint returns the URL that the AWS tools would use for S3, or "" for that of AWS.
+func Endpoint(getenv func(string) string) string {
+	p, _ := readProfile(getenv) // findKeys reports the error if it needs the profile
+	if strings.EqualFold(cmp.Or(getenv("AWS_IGNORE_CONFIGURED_ENDPOINT_URLS"), p.settings["ignore_configured_endpoint_urls"]), "true") {
+		return ""
+	}
+	return cmp.Or(getenv("AWS_ENDPOINT_URL_S3"), getenv("AWS_ENDPOINT_URL"), p.endpoint, p.settings["endpoint_url"])
+}
+
+// findKeys returns the credentials. AWS_CREDENTIAL_EXPIRATION counts for each session token that has no end of its own.
 func findKeys(getenv func(string) string) (keys, error) {
+	k, err := firstKeys(getenv)
+	end := getenv("AWS_CREDENTIAL_EXPIRATION")
+	if err != nil || end == "" || k.token.Reveal() == "" || !k.expires.IsZero() {
+		return k, err
+	}
+	if k.expires.UnmarshalText([]byte(end)) != nil {
+		return k, fmt.Errorf("AWS_CREDENTIAL_EXPIRATION is %.40q, which is not a time as in RFC 3339", end)
+	}
+	return k, nil
+}
+
+// firstKeys looks at the environment and at the profile, and then asks the program aws. It asks no metadata service.
+func firstKeys(getenv func(string) string) (keys, error) {
 	k := keysOf(getenv("AWS_ACCESS_KEY_ID"), getenv("AWS_SECRET_ACCESS_KEY"), getenv("AWS_SESSION_TOKEN"), time.Time{})
 	if k.complete() {
-		end := getenv("AWS_CREDENTIAL_EXPIRATION")
-		if end != "" && k.token.Reveal() != "" && k.expires.UnmarshalText([]byte(end)) != nil {
-			return k, fmt.Errorf("AWS_CREDENTIAL_EXPIRATION is %.40q, which is not a time as in RFC 3339", end)
-		}
 		return k, nil
 	}
 	p, err := readProfile(getenv)
@@ -103,6 +148,9 @@ func findKeys(getenv func(string) string) (keys, error) {
 	if p.source != "" && p.settings["role_arn"] == "" { // the library would ignore the role
 		// The text of an error might quote a secret. aws has its own attempt, and can also renew an SSO login.
 		if k, err := askLibrary(p); err == nil && k.complete() {
+			if k.expires.IsZero() && k.token.Reveal() != "" {
+				k.expires = p.tokenEnd()
+			}
 			return k, nil
 		}
 	}

@@ -30,6 +30,16 @@ aws_secret_access_key = s
 sso_start_url = https://127.0.0.1/start
 sso_account_id = 1
 sso_role_name = r
+[profile other]
+endpoint_url = https://all.example
+[profile split]
+endpoint_url = https://all.example
+services = ours
+[services ours]
+s3 =
+  endpoint_url = https://s3.example
+sqs =
+  endpoint_url = https://sqs.example
 [profile expired]
 role_arn = arn:aws:iam::1:role/r
 `
@@ -86,6 +96,41 @@ func TestRegionIsThatOfAWSTools(t *testing.T) {
 		t.Setenv(step[0], step[1])
 		if got := Region(os.Getenv); got != step[2] {
 			t.Errorf("%v: got %s", step, got)
+		}
+	}
+}
+
+func TestEndpointIsThatOfAWSTools(t *testing.T) {
+	useFakeHome(t)
+	for _, step := range [][3]string{
+		{"AWS_PROFILE", "", ""},
+		{"AWS_PROFILE", "other", "https://all.example"},
+		{"AWS_PROFILE", "split", "https://s3.example"},
+		{"AWS_ENDPOINT_URL", "https://a.example", "https://a.example"},
+		{"AWS_ENDPOINT_URL_S3", "https://b.example", "https://b.example"},
+		{"AWS_IGNORE_CONFIGURED_ENDPOINT_URLS", "true", ""},
+	} {
+		t.Setenv(step[0], step[1])
+		if got := Endpoint(os.Getenv); got != step[2] {
+			t.Errorf("%v: got %s", step, got)
+		}
+	}
+}
+
+func TestTokenInProfileHasAnEnd(t *testing.T) {
+	useFakeHome(t)
+	t.Setenv("AWS_CREDENTIAL_EXPIRATION", "2098-01-02T03:04:05Z")
+	for line, year := range map[string]int{
+		"":                  2098,
+		"expiration = soon": 2098,
+		"x_security_token_expires = 2099-01-02T03:04:05+01:00": 2099,
+		"aws_session_expiration = 2099-01-02T03:04:05+0000":    2099,
+		"expiration = 2099-01-02 03:04:05":                     2099,
+	} {
+		text := "[default]\naws_access_key_id = a\naws_secret_access_key = s\naws_session_token = t\n" + line
+		must(t, os.WriteFile(os.Getenv("HOME")+"/.aws/credentials", []byte(text), 0o600))
+		if k, err := findKeys(os.Getenv); err != nil || k.expires.Year() != year {
+			t.Errorf("%q: got %v, %v", line, k.expires, err)
 		}
 	}
 }

@@ -16,6 +16,7 @@ import (
 	"net/http"
 	"net/url"
 	"strings"
+	"sync"
 	"time"
 
 	"github.com/minio/minio-go/v7"
@@ -40,6 +41,10 @@ type Bucket struct {
 	keys   keys
 	signer *minio.Client
 	origin string // the library chooses the host of a region at AWS
+
+	readRules sync.Once
+	rules     []lifecycleRule
+	rulesErr  error
 }
 
 // Open returns the bucket at a place. It does not connect to it yet.
@@ -101,7 +106,7 @@ func (b *Bucket) Get(ctx context.Context, o depot.Object) ([]byte, error) {
 // busy reports whether the bucket asks for a later attempt.
 func busy(err error) bool {
 	refusal, refused := errors.AsType[*depot.Refusal](err)
-	return refused && (refusal.Status == http.StatusTooManyRequests || refusal.Status >= 500 && refusal.Status != http.StatusNotImplemented)
+	return refused && refusal.Status != http.StatusNotImplemented && (refusal.Status >= 500 || refusal.Passing())
 }
 
 // Retry makes up to five attempts while the bucket is busy. Its pauses fit into depot.ReserveWithin.

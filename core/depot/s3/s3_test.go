@@ -1,6 +1,7 @@
 package s3
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"io"
@@ -45,8 +46,9 @@ func openBehindTLS(t testing.TB, handler http.Handler, name string, more ...stri
 type standIn struct {
 	mu       sync.Mutex
 	objects  map[string][]byte
-	failures []int // the statuses of the next answers
-	post     int   // the status for POST
+	failures []int  // the statuses of the next answers
+	code     string // of these answers
+	post     int    // the status for POST
 }
 
 func newStandIn(failures ...int) *standIn {
@@ -62,7 +64,7 @@ func (s *standIn) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	}
 	switch data, has := s.objects[r.URL.Path]; {
 	case len(s.failures) > 0:
-		refuse(s.failures[0], "SlowDown")
+		refuse(s.failures[0], cmp.Or(s.code, "Refused"))
 		s.failures = s.failures[1:]
 	case !strings.HasPrefix(r.URL.Path, "/bucket/"):
 		refuse(http.StatusNotFound, "NoSuchBucket")
@@ -93,6 +95,28 @@ func TestBusyBucketIsAskedAgain(t *testing.T) {
 	}
 	if _, err := openBehindTLS(t, newStandIn(403), "bucket").Get(t.Context(), newObject()); !errors.As(err, new(*depot.Refusal)) {
 		t.Errorf("want the first answer, got %v", err)
+	}
+}
+
+func TestPassingRefusalsAreRepeated(t *testing.T) {
+	t.Parallel()
+	for code, c := range map[string]struct {
+		status   int
+		repeated bool
+	}{
+		"RequestTimeout": {400, true}, "ConditionalRequestConflict": {409, true}, "Throttling": {400, true}, "Cut": {499, true},
+		"ExpiredToken": {400, false}, "AccessDenied": {403, false},
+	} {
+		open := func() *Bucket {
+			store := newStandIn(c.status)
+			store.code = code
+			return openBehindTLS(t, store, "bucket")
+		}
+		_, readErr := open().Get(t.Context(), newObject())
+		_, writeErr := open().Store(t.Context(), "/bucket/object", nil, []byte("x"))
+		if errors.Is(readErr, depot.ErrMissing) != c.repeated || (writeErr == nil) != c.repeated {
+			t.Errorf("%s: reading gives %v, and writing %v", code, readErr, writeErr)
+		}
 	}
 }
 

@@ -180,14 +180,15 @@ func (s shelf) Put(ctx context.Context, _ depot.Reservation, name string, data [
 	}
 	if !until.IsZero() {
 		s.sweep(ctx)
+	} else if s.bucket.expires(ctx, s.root+name) {
+		return s.bucket.errRuleCoversShelf()
 	}
 	answer, _, err := s.ask(ctx, http.MethodHead, s.root+name, nil) // some stores ignore If-None-Match
 	if errors.Is(err, depot.ErrMissing) {
 		answer, err = s.create(ctx, name, data, until)
 	}
 	if err == nil && until.IsZero() && strings.Contains(answer.Get("X-Amz-Expiration"), "expiry-date") {
-		return fault.New(fault.Refused, "depot_refused", "a lifecycle rule of the bucket %s will remove what the team keeps in %s", place.Bucket, s.bucket.kept()).
-			WithHint("limit the rule to the prefix %s/, with the slash", place.Prefix)
+		return s.bucket.errRuleCoversShelf() // this header needs no right to read the rules
 	}
 	return err
 }

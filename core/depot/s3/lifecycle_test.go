@@ -1,0 +1,60 @@
+package s3
+
+import (
+	"io"
+	"net/http"
+	"strings"
+	"testing"
+	"time"
+)
+
+func rulesWith(rule string) string {
+	return `<LifecycleConfiguration xmlns="http://s3.amazonaws.com/doc/2006-03-01/"><Rule>` + rule + `</Rule></LifecycleConfiguration>`
+}
+
+func TestBucketsOwnRulesAreRead(t *testing.T) {
+	const expires = "<Status>Enabled</Status><Expiration><Days>14</Days></Expiration>"
+	for rule, want := range map[string]struct{ advice, refusal bool }{
+		expires + "<Filter><Prefix>fleet/</Prefix></Filter>":                 {false, false},
+		expires + "<Filter></Filter>":                                        {true, true},
+		expires + "<Prefix>fleet</Prefix>":                                   {true, true},
+		expires + "<Filter><And><Prefix>fleet-kept/</Prefix></And></Filter>": {true, true},
+		expires + "<Filter><Prefix>logs/</Prefix></Filter>":                  {true, false},
+		expires + "<Filter><Tag><Key>temporary</Key></Tag></Filter>":         {true, false},
+		strings.Replace(expires, "Enabled", "Disabled", 1):                   {true, false},
+		"<Status>Enabled</Status><AbortIncompleteMultipartUpload/>":          {true, false},
+		"<unreadable": {true, false},
+	} {
+		store := &listingStore{objects: map[string]http.Header{}}
+		b := openBehindTLS(t, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+			if r.URL.Query().Has("lifecycle") {
+				io.WriteString(w, rulesWith(rule))
+				return
+			}
+			store.ServeHTTP(w, r)
+		}), "bucket")
+		if advice := b.LifecycleAdvice(t.Context()); strings.Contains(advice, `"Filter":{"Prefix":"fleet/"}`) != want.advice {
+			t.Errorf("%s: got the advice %q", rule, advice)
+		}
+		shelf := b.Shelf("team")
+		if err := shelf.Put(t.Context(), nil, "version", []byte("x"), time.Time{}); (err != nil) != want.refusal {
+			t.Errorf("%s: got %v for a release", rule, err)
+		}
+		if want.refusal {
+			wantNames(t, shelf)
+		}
+	}
+}
+
+func FuzzParseRules(f *testing.F) {
+	f.Add(rulesWith("<Status>Enabled</Status><Prefix>a</Prefix><Expiration><Date>2030-01-01T00:00:00Z</Date></Expiration>"))
+	f.Add(rulesWith("<Status>Disabled</Status><Expiration><Days>1</Days></Expiration>"))
+	f.Fuzz(func(t *testing.T, text string) {
+		rules, _ := parseRules([]byte(text))
+		for _, r := range rules {
+			if r.Status != "Enabled" {
+				t.Errorf("%+v counts", r)
+			}
+		}
+	})
+}
