@@ -119,6 +119,7 @@ type Agent struct {
 	workspaces     *workspace.Manager
 	orders         atomic.Pointer[order.Runner] // nil until the journal of orders has been opened
 	journalTried   <-chan struct{}              // see startedRunner
+	depotBlock     depotBlock
 	uploads        *upload.Uploader
 	tokens         *token.Set
 	groups         *login.Groups
@@ -433,6 +434,9 @@ func (a *Agent) findings() []wire.Blocker {
 		out = append(out, *b)
 	}
 	if b := a.groupBlocker(); b != nil {
+		out = append(out, *b)
+	}
+	if b := a.depotBlock.warning.Load(); b != nil {
 		out = append(out, *b)
 	}
 	if e := a.sockErr.Load(); e != nil {

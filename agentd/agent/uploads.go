@@ -1,6 +1,12 @@
 package agent
 
 import (
+	"cmp"
+	"context"
+	"errors"
+	"net/url"
+	"sync/atomic"
+
 	"fleet.example/fleet/agentd/upload"
 	"fleet.example/fleet/core/depot"
 	"fleet.example/fleet/core/protocol/wire"
@@ -16,5 +22,44 @@ func (a *Agent) depotRoute() depot.Route {
 }
 
 func (a *Agent) dialDepot(grant *wire.DepotGrant) upload.Storage {
-	return depot.NewWriter(grant, a.depotRoute())
+	return watchedWriter{depot.NewWriter(grant, a.depotRoute()), func(err error) {
+		if a.depotBlock.note(err, grant.URL) {
+			a.probes.Recheck()
+		}
+	}}
+}
+
+// watchedWriter reports the result of each upload.
+type watchedWriter struct {
+	*depot.Writer
+	report func(error)
+}
+
+func (w watchedWriter) Put(ctx context.Context, o depot.Object, data []byte) error {
+	err := w.Writer.Put(ctx, o, data)
+	w.report(err)
+	return err
+}
+
+// depotBlock holds the warning depot_blocked, from an upload that the proxy forbids until one that reaches a depot. A
+// depot or a link that is only down changes nothing.
+type depotBlock struct{ warning atomic.Pointer[wire.Blocker] }
+
+// note takes the result of an upload, and reports whether the warning has begun or ended. The warning has only the
+// depot's port, because the plane must not learn where the depot or the proxy is.
+func (d *depotBlock) note(err error, depotURL string) (changed bool) {
+	if err == nil || errors.As(err, new(*depot.Refusal)) {
+		return d.warning.Swap(nil) != nil
+	}
+	u, badURL := url.Parse(depotURL)
+	if badURL != nil || !depot.ProxyForbids(err) {
+		return false
+	}
+	port := cmp.Or(u.Port(), "443")
+	remedy := "allow the depot's name and port at the proxy"
+	if port != "443" {
+		remedy = "allow CONNECT to port " + port + ` at the proxy (in Squid: SSL_ports), or follow "Use only port 443" in docs/guides/plane.md`
+	}
+	return d.warning.Swap(&wire.Blocker{Code: wire.CodeDepotBlocked, Severity: wire.SeverityWarn, Remedy: remedy,
+		Detail: "the machine's proxy refuses to connect to the depot on port " + port + ", so output, files and shells do not get through"}) == nil
 }

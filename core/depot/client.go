@@ -72,9 +72,18 @@ var (
 
 // Kinds of ErrUnreachable.
 type (
-	proxyError     struct{ error }
+	proxyError struct {
+		error
+		forbids bool
+	}
 	untrustedError struct{ error } // the system's roots do not verify the certificate
 )
+
+// ProxyForbids reports whether the rules of the proxy have kept a request from the depot.
+func ProxyForbids(err error) bool {
+	failure, _ := errors.AsType[proxyError](err)
+	return failure.forbids
+}
 
 // Refusal is an answer of the depot that is not a success.
 type Refusal struct {
@@ -204,7 +213,7 @@ func (c *Client) exchange(ctx context.Context, r request, receive func(*http.Res
 func (c *Client) unreachable(ctx context.Context, err error) error {
 	switch failure := proxy.Failure(err); {
 	case failure != nil:
-		err = proxyError{errors.New(strings.Replace(failure.Error(), "the plane", "the depot", 1))}
+		err = proxyError{errors.New(strings.Replace(failure.Error(), "the plane", "the depot", 1)), proxy.Forbids(err)}
 	case ctx.Err() != nil:
 		err = ErrSilent
 	case errors.As(err, new(*tls.CertificateVerificationError)):

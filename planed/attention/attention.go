@@ -18,7 +18,8 @@ import (
 )
 
 // kinds lists the concerns that the index of machines can find, the most urgent first.
-var kinds = []string{wire.ConcernSilent, wire.ConcernDown, wire.ConcernBlocked, wire.ConcernClone, wire.ConcernVersion, wire.ConcernHealth, wire.ConcernNever}
+var kinds = []string{wire.ConcernSilent, wire.ConcernDown, wire.ConcernBlocked, wire.ConcernClone, wire.ConcernVersion, wire.ConcernHealth,
+	wire.ConcernDepot, wire.ConcernNever}
 
 // Candidates selects the machines that can have this kind of concern, unless Grace or Down excuses them. It must not be
 // called for wire.ConcernStuck. The caller sets the policy and the time.

@@ -47,7 +47,8 @@ func (s Survey) selection(sel store.Selection) store.Selection {
 func (s Survey) Concerns(ctx context.Context, lists store.Lists, census store.Census, names int) ([]wire.Concern, error) {
 	atMost := map[string]int{wire.ConcernSilent: census.Silent, wire.ConcernDown: census.Stopped, wire.ConcernBlocked: census.Blocked,
 		wire.ConcernClone: census.Clones, wire.ConcernNever: census.Never,
-		wire.ConcernVersion: census.Blockers[wire.CodeVersionFailed], wire.ConcernHealth: census.Blockers[wire.CodeHealthFailing]}
+		wire.ConcernVersion: census.Blockers[wire.CodeVersionFailed], wire.ConcernHealth: census.Blockers[wire.CodeHealthFailing],
+		wire.ConcernDepot: census.Blockers[wire.CodeDepotBlocked]}
 	concerns := []wire.Concern{}
 	for _, kind := range kinds {
 		if atMost[kind] == 0 {

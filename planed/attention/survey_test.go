@@ -47,6 +47,7 @@ func TestOnlyUnexcusedMachinesNeedAttention(t *testing.T) {
 		{"uninstalled", "", storetest.Stopping(wire.ReasonUninstall), began},
 		{"fell-back", "", warned(wire.CodeVersionFailed), now},
 		{"sick", "", warned(wire.CodeHealthFailing), now},
+		{"walled", "", warned(wire.CodeDepotBlocked), now},
 		{"skewed", "", warned("clock_skew"), now},
 		{"full", "", storetest.Running("disk_floor"), now},
 	} {
@@ -74,7 +75,7 @@ func TestOnlyUnexcusedMachinesNeedAttention(t *testing.T) {
 	for _, c := range concerns {
 		got = append(got, fmt.Sprint(c.Kind, " ", c.Count, " ", c.First[0].Name))
 	}
-	want := []string{"silent 2 overslept", "down 2 rebooted", "blocked 1 full", "version_failed 1 fell-back", "health_failing 1 sick"}
+	want := []string{"silent 2 overslept", "down 2 rebooted", "blocked 1 full", "version_failed 1 fell-back", "health_failing 1 sick", "depot_blocked 1 walled"}
 	if err != nil || !slices.Equal(got, want) {
 		t.Errorf("got %q, want %q: %v", got, want, err)
 	}

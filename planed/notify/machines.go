@@ -23,6 +23,7 @@ const (
 	versionFailed
 	unhealthy
 	stuck
+	depotBlocked
 )
 
 // kinds maps each kind of trouble to the selection that finds the affected machines. Notifier.stuck has the rest.
@@ -32,6 +33,7 @@ var kinds = map[trouble]store.Selection{
 	cloned:        attention.Candidates(wire.ConcernClone),
 	versionFailed: attention.Candidates(wire.ConcernVersion),
 	unhealthy:     attention.Candidates(wire.ConcernHealth),
+	depotBlocked:  attention.Candidates(wire.ConcernDepot),
 }
 
 // condition is one kind of trouble on one machine.
@@ -77,9 +79,9 @@ func (n *Notifier) compare(ctx context.Context, now time.Time) error {
 	for id, has := range current {
 		differs := has ^ n.state.Reported[id]
 		if has&absent != 0 {
-			differs &^= blocked | versionFailed | unhealthy // report no change of an absent machine's blockers, because they are outdated
+			differs &^= blocked | versionFailed | unhealthy | depotBlocked // report no change of an absent machine's blockers, because they are outdated
 		}
-		for kind := absent; kind <= stuck; kind <<= 1 {
+		for kind := absent; kind <= depotBlocked; kind <<= 1 {
 			if c := (condition{id, kind}); differs&kind != 0 {
 				waiting[c] = cmp.Or(n.waiting[c], &scheduled{noticed: now, due: now.Add(n.settling(kind, has&kind != 0))})
 			}

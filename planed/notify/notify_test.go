@@ -105,7 +105,8 @@ func (p *plane) FindMachines(_ context.Context, sel store.Selection, _ wire.Mach
 		if last, silent := p.last[id]; silent && sel.Now.Sub(last) > sel.Policy.Silence() {
 			t |= absent
 		}
-		warned := t&versionFailed != 0 && sel.Blocker == wire.CodeVersionFailed || t&unhealthy != 0 && sel.Blocker == wire.CodeHealthFailing
+		warned := t&versionFailed != 0 && sel.Blocker == wire.CodeVersionFailed || t&unhealthy != 0 && sel.Blocker == wire.CodeHealthFailing ||
+			t&depotBlocked != 0 && sel.Blocker == wire.CodeDepotBlocked
 		if warned || t&absent == 0 && sel.Presence == wire.Present || t&absent != 0 && sel.Presence == wire.Absent || t&blocked != 0 && sel.Readiness == wire.Blocked || t&cloned != 0 && sel.CloneSuspected {
 			found = append(found, wire.MachinePlace{ID: id})
 		}

@@ -60,7 +60,7 @@ func TestStuckMachineIsReportedOnce(t *testing.T) {
 }
 
 func TestWarningsAndRecoveriesAreReported(t *testing.T) {
-	for kind, code := range map[trouble]string{versionFailed: wire.CodeVersionFailed, unhealthy: wire.CodeHealthFailing} {
+	for kind, code := range map[trouble]string{versionFailed: wire.CodeVersionFailed, unhealthy: wire.CodeHealthFailing, depotBlocked: wire.CodeDepotBlocked} {
 		withPlane(t, func(p *plane) {
 			p.set("web", kind)
 			p.expect(time.Hour, "web has the warning "+code)

@@ -32,6 +32,7 @@ var states = []state{
 	{"down", "Stopped and absent", attention.Candidates(wire.ConcernDown)},
 	{wire.ConcernVersion, "Failed version", attention.Candidates(wire.ConcernVersion)},
 	{wire.ConcernHealth, "Failing health check", attention.Candidates(wire.ConcernHealth)},
+	{wire.ConcernDepot, "Proxy refuses the depot", attention.Candidates(wire.ConcernDepot)},
 }
 
 // stateOf returns the most important state of a machine as one word.

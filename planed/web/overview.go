@@ -140,6 +140,7 @@ var concernTitles = map[string]struct{ title, state string }{
 	wire.ConcernClone:   {"Suspected clones", "clone"},
 	wire.ConcernVersion: {"Failed versions", wire.ConcernVersion},
 	wire.ConcernHealth:  {"Failing health checks", wire.ConcernHealth},
+	wire.ConcernDepot:   {"Kept from the depot by a proxy", wire.ConcernDepot},
 	wire.ConcernNever:   {"Never checked", "never"},
 }
 

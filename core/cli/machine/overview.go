@@ -35,10 +35,10 @@ func overviewCommand() *command.Command {
 		Name:    "overview",
 		Summary: "show what needs attention now",
 		Help: `fleet counts the machines that are silent, not back from a shutdown, blocked, suspected to be
-clones or have never checked, and those with a failed version, a failing health check or stuck
-orders. It also counts paused batches, the orders that failed within a day, and the machines that
-a rotation waits for. A machine within its label fleet.silence does not count, nor does an order
-that a person has stopped.
+clones or have never checked, and those with a failed version, a failing health check, a proxy
+that refuses the depot, or stuck orders. It also counts paused batches, the orders that failed
+within a day, and the machines that a rotation waits for. A machine within its label
+fleet.silence does not count, nor does an order that a person has stopped.
 
 A silent machine is absent although its agent did not say that it stops. Orders are stuck if the
 machine is present, and one has waited 15 minutes for a blocker or for another order, or has
@@ -283,6 +283,11 @@ func concernRow(c wire.Concern) []string {
 		state, next = "with a failed version", "fleet ls --blocker "+wire.CodeVersionFailed
 	case wire.ConcernHealth:
 		state, next = "failing a health check", "fleet ls --blocker "+wire.CodeHealthFailing
+	case wire.ConcernDepot:
+		state, next = "whose proxy refuses the depot", "fleet ls --blocker "+wire.CodeDepotBlocked
+		if c.Count == 1 && len(names) == 1 {
+			next = command.Quote("fleet", "show", names[0])
+		}
 	case wire.ConcernNever:
 		state, next = "never checked", "fleet ls --presence never"
 	case wire.ConcernStuck:

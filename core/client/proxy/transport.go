@@ -102,6 +102,15 @@ func (r refusal) Error() string {
 	return fmt.Sprintf("the proxy did not connect to the plane (status %d)", int(r))
 }
 
+// Forbids reports whether err says that the proxy works, and that its rules do not allow the connection.
+func Forbids(err error) bool {
+	if r, ok := errors.AsType[refusal](err); ok {
+		return r < http.StatusInternalServerError
+	}
+	op, ok := errors.AsType[*net.OpError](err) // net/http has no type for the replies of RFC 1928
+	return ok && strings.HasPrefix(op.Op, "socks") && strings.Contains(op.Err.Error(), "not allowed by ruleset")
+}
+
 // Failure returns a descriptive error if the proxy caused err, and nil otherwise. The result does not wrap
 // err, so that callers cannot mistake a bad proxy certificate for a bad plane certificate.
 func Failure(err error) error {

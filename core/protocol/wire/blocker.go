@@ -10,6 +10,7 @@ const (
 const (
 	CodeVersionFailed = "version_failed" // the machine has returned to the previous version of its agent
 	CodeHealthFailing = "health_failing" // one of the machine's own health checks fails
+	CodeDepotBlocked  = "depot_blocked"  // the machine's proxy does not allow the depot
 )
 
 // CodeDiskForgets is the warning of a machine whose data directory loses its changes at each boot, and the code of

@@ -142,6 +142,7 @@ const (
 	ConcernClone   = "clone_suspected"
 	ConcernVersion = CodeVersionFailed
 	ConcernHealth  = CodeHealthFailing
+	ConcernDepot   = CodeDepotBlocked
 	ConcernNever   = "never"
 	ConcernStuck   = "stuck" // see Overview.StuckOrders
 )

@@ -10,7 +10,7 @@ const (
 	NotifyBlocked      = "machine.blocked"
 	NotifyUnblocked    = "machine.unblocked"
 	NotifyClone        = "machine.clone_suspected"
-	NotifyWarning      = "machine.warning" // see ConcernVersion and ConcernHealth
+	NotifyWarning      = "machine.warning" // see ConcernVersion, ConcernHealth and ConcernDepot
 	NotifyRecovered    = "machine.recovered"
 	NotifyStuck        = "machine.stuck"
 	NotifyBatchPaused  = "batch.paused"
