@@ -262,5 +262,5 @@ func TestInstallOverDropbear(t *testing.T) {
 	for _, account := range []string{"root", "dana"} {
 		w.must("fleet", "uninstall", account)
 	}
-	w.nothing(h, "root", "ls -d /var/lib/fleet-agent/root /etc/systemd/system/fleet-agent* "+dataGlob+" 2>/dev/null; pgrep -a agentd")
+	w.nothing(h, "root", "ls -d /var/lib/fleet-agent/root /etc/systemd/system*/*fleet-agent* "+dataGlob+" 2>/dev/null; pgrep -a agentd")
 }

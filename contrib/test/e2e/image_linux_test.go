@@ -358,6 +358,7 @@ func TestEqualDevicesBecomeTwoMachines(t *testing.T) { // R7
 	for _, h := range []*lab.Host{first, twin} {
 		w.awaitErased(h)
 		w.sh(h, "root", "test -e /etc/ran")
+		w.sh(h, "root", applyPresets) // now for the agent's unit
 	}
 }
 

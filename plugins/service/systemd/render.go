@@ -43,7 +43,7 @@ var architectures = map[string][]string{"amd64": {"x86-64"}, "arm64": {"arm64"},
 // does not count the time of a suspend.
 const watchdogSeconds = 180
 
-// Render returns the unit file. It refuses a spec that a unit file cannot express
+// Render returns the unit file, and in system scope its preset. It refuses a spec that a unit file cannot express
 // exactly.
 func (Manager) Render(_ context.Context, f sdk.Facts, s sdk.Spec) (sdk.Rendered, error) {
 	if err := check(s); err != nil {
@@ -124,7 +124,17 @@ func (Manager) Render(_ context.Context, f sdk.Facts, s sdk.Spec) (sdk.Rendered,
 	}
 	file.Content = []byte(b.String())
 	out.Files = []sdk.File{file}
+	if s.Scope == sdk.ScopeSystem {
+		out.Files = append(out.Files, preset(out.Unit))
+	}
 	return out, nil
+}
+
+// preset keeps a unit enabled where the distribution has "disable *", which Fedora applies at each boot that finds no
+// machine ID. See systemd.preset(5).
+func preset(unit string) sdk.File {
+	return sdk.File{Path: "/etc/systemd/system-preset/00-" + strings.TrimSuffix(unit, ".service") + ".preset", Mode: 0o644, Owner: "root",
+		Content: []byte("enable " + unit + "\n")}
 }
 
 // unitUser returns the value of User=. It uses the user ID instead of the name if the name consists only of digits,

@@ -214,14 +214,18 @@ func TestSystemctlEnablesUnitInSystemScope(t *testing.T) {
 	s.Scope = sdk.ScopeSystem
 	r := render(t, s)
 	dir := filepath.Join(root, filepath.Dir(r.Files[0].Path))
-	if err := os.MkdirAll(dir, 0o755); err != nil {
-		t.Fatal(err)
+	for _, f := range append(r.Files, sdk.File{Path: "/usr/lib/systemd/system-preset/85-vendor.preset", Content: []byte("disable *\n")}) {
+		if err := os.MkdirAll(filepath.Dir(root+f.Path), 0o755); err != nil {
+			t.Fatal(err)
+		}
+		if err := os.WriteFile(root+f.Path, f.Content, 0o644); err != nil {
+			t.Fatal(err)
+		}
 	}
-	if err := os.WriteFile(filepath.Join(dir, r.Unit), r.Files[0].Content, 0o644); err != nil {
-		t.Fatal(err)
-	}
-	if out, err := exec.Command("systemctl", "--root="+root, "enable", r.Unit).CombinedOutput(); err != nil {
-		t.Fatalf("%v: %s", err, out)
+	for _, args := range [][]string{{"--root=" + root, "enable", r.Unit}, {"--root=" + root, "preset-all"}} {
+		if out, err := exec.Command("systemctl", args...).CombinedOutput(); err != nil {
+			t.Fatalf("%v: %s", err, out)
+		}
 	}
 	to, err := os.Readlink(filepath.Join(dir, "multi-user.target.wants", r.Unit))
 	if err != nil || filepath.Base(to) != r.Unit {
