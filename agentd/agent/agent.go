@@ -361,7 +361,7 @@ func (a *Agent) setUp(ctx context.Context) error {
 		Shim: filepath.Join(a.programs, "agentd-shim"), Account: a.Account, Getenv: a.Getenv, Umask: a.Umask,
 		Host: a.host, Machine: a.store.Machine, Log: a.Log, Changed: func() { a.probes.Recheck() }, Started: a.capacity.WorkStarted, Ended: a.orderEnded}
 	a.workspaces = &workspace.Manager{Dir: filepath.Join(a.Dirs.Data, place.WorkspacesDir), Run: a.Dirs.Runtime, Account: a.Account, Getenv: a.Getenv, Umask: a.Umask, Log: a.Log}
-	a.uploads = &upload.Uploader{Sessions: a.sessions, Dial: a.dialDepot, Paused: a.latched.Load, Key: a.signingKey, Log: a.Log}
+	a.uploads = &upload.Uploader{Sessions: a.sessions, Dial: a.dialDepot, Paused: a.latched.Load, Key: a.signingKey, PlaneNow: a.planeNow, Log: a.Log}
 	a.uploads.Init()
 	a.sessions.Delegated = a.underSystemd("user") || a.underSystemd("system")
 	a.sessions.Halted = a.haltsOrders
@@ -406,7 +406,7 @@ func (a *Agent) findings() []wire.Blocker {
 	if l := a.loop.Load(); l != nil {
 		if off := l.ClockProblem(); off != "" {
 			_, err := os.Stat("/run/systemd/system") // see sd_booted(3)
-			add("clock_skew", wire.SeverityBlock, off, timesync.Remedy(runtime.GOOS, err == nil))
+			add(wire.CodeClockSkew, wire.SeverityBlock, off, timesync.Remedy(runtime.GOOS, err == nil))
 		}
 		if words := l.CertificateProblem(); words != "" {
 			add("certificate_unusable", wire.SeverityWarn, words, "make the plane's mutual TLS listener reachable (planed serve --mtls-listen, --mtls-url), or run fleet rotate MACHINE --kind bearer")

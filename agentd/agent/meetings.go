@@ -49,14 +49,6 @@ func (s *orderSessions) startMeeting(ctx context.Context, o *wire.Order, id stri
 	}))
 }
 
-// planeNow returns the time by the plane's clock, as far as the machine knows it.
-func (a *Agent) planeNow() time.Time {
-	if off := a.loop.Load().Offset(); off != nil {
-		return time.Now().Add(*off)
-	}
-	return time.Now()
-}
-
 // meetingsOff reports whether the machine's owner has turned meetings off.
 func (a *Agent) meetingsOff() bool {
 	_, err := os.Lstat(filepath.Join(a.Dirs.Data, place.NoMeetingsFile))

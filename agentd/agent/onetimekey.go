@@ -25,7 +25,8 @@ type oneTimeKey struct {
 }
 
 // AdoptOneTime lets the machine accept the orders for the one-time key of its admission. It returns the machine's own keys.
-func AdoptOneTime(data string, oneTime join.OneTime, own address.Address) (join.Keys, error) {
+func AdoptOneTime(data string, admission *join.Admission, own address.Address) (join.Keys, error) {
+	oneTime := admission.OneTime
 	public, err := oneTime.Public()
 	if err != nil {
 		return join.Keys{}, err
@@ -34,7 +35,8 @@ func AdoptOneTime(data string, oneTime join.OneTime, own address.Address) (join.
 	if err != nil {
 		return join.Keys{}, err
 	}
-	until := wire.Time{Time: time.Now().Add(wire.MaxOrderLife + 24*time.Hour)}
+	// The machine's clock cannot date the join: it may be in 1970 now, and be set before the orders arrive.
+	until := wire.Time{Time: admission.ExpiresAt.Add(wire.MaxOrderLife + 24*time.Hour)}
 	content, err := json.Marshal(oneTimeKey{public.Address.String(), oneTime.Key.Reveal(), own.String(), until})
 	if err == nil {
 		err = durable.WriteFile(filepath.Join(data, place.OneTimeKeyFile), content, 0o600)
@@ -55,14 +57,14 @@ func OwnKeys(data string, own address.Address) (join.Keys, error) {
 }
 
 // readOneTimeKey returns the one-time key and its address, or a nil key. It removes a key that has expired.
-func readOneTimeKey(data string, own address.Address) (address.Address, order.Opener) {
+func readOneTimeKey(data string, own address.Address, now time.Time) (address.Address, order.Opener) {
 	file := filepath.Join(data, place.OneTimeKeyFile)
 	var kept oneTimeKey
 	content, err := durable.ReadPrivate(file, 1<<10)
 	if err != nil || json.Unmarshal(content, &kept) != nil {
 		return address.Address{}, nil
 	}
-	if time.Now().After(kept.Until.Time) {
+	if now.After(kept.Until.Time) {
 		durable.Remove(file) // it stays void if this fails
 		return address.Address{}, nil
 	}

@@ -18,10 +18,6 @@ import (
 	"fleet.example/fleet/core/system/place"
 )
 
-// clockMatters is the clock difference between machine and plane at which the machine stops starting orders.
-// The clock_skew blocker uses the same limit (R30).
-const clockMatters = time.Minute
-
 // journalWithin is how long after the start a request waits for the journal, so that a hung disk does not silence the socket.
 const journalWithin = 10 * time.Second
 
@@ -47,7 +43,9 @@ func (a *Agent) runOrders(ctx context.Context, tried func()) {
 	r.PlaneNow = a.planeNow
 	r.MeetingsOff = a.meetingsOff
 	a.endUntrustedSessions()
-	r.Gate.OneTime = func() (address.Address, order.Opener) { return readOneTimeKey(a.Dirs.Data, r.Gate.Address) }
+	r.Gate.OneTime = func() (address.Address, order.Opener) {
+		return readOneTimeKey(a.Dirs.Data, r.Gate.Address, a.clocks().Earliest())
+	}
 	sessions.openEach = r.Gate.OpenEach
 	a.continueOrders(j)
 	lostAt := a.journalLostAt.Load()
@@ -170,9 +168,8 @@ func (a *Agent) holdsOrders() string {
 	if a.draining.Load() {
 		return wire.CodeDraining
 	}
-	// Compare the clocks here, because the probes can take minutes to report a wrong clock.
-	if off := a.loop.Load().Offset(); off == nil || off.Abs() >= clockMatters {
-		return "clock_skew"
+	if _, known := a.planeTime(); !known {
+		return wire.CodeClockSkew
 	}
 	holds := ""
 	blockers, probed := a.probes.Blockers()

@@ -100,7 +100,7 @@ func (s *orderSessions) startSession(ctx context.Context, o *wire.Order, id stri
 		Alone:   o.Alone,
 		Repair:  o.Repair,
 		Upload:  upload.TicketFor(o),
-		Carry:   carry.PlanFor(o, each, s.route()),
+		Carry:   carry.PlanFor(o, each, s.route(), s.expiryOf(o, order.SignerOf(ctx))),
 		Phased:  o.Phases != nil,
 		Begin:   func() error { return begin(req) },
 	})
@@ -108,6 +108,15 @@ func (s *orderSessions) startSession(ctx context.Context, o *wire.Order, id stri
 		s.uploads.Changed()
 	}
 	return notStarted(err)
+}
+
+// expiryOf returns the expiry for the carrier, which compares it with both clocks. A clock that is ahead must not cut short
+// an order that only the plane's clock judges.
+func (s *orderSessions) expiryOf(o *wire.Order, by wire.Signer) time.Time {
+	if order.GoesByPlane(o, by) {
+		return o.ExpiresAt.Add(max(0, time.Since(s.planeNow())))
+	}
+	return o.ExpiresAt.Time
 }
 
 // explainConflict replaces a conflict error from workspace.Manager.Enter with a more specific error: either the

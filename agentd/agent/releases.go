@@ -67,7 +67,7 @@ func (a *Agent) fateOf(session string, j *order.Journal) release.Fate {
 func (s *orderSessions) startRelease(ctx context.Context, o *wire.Order, id string, begin func() error) error {
 	s.settle()
 	refused := func(code string) error { return &order.NotStarted{State: wire.OrderRefused, Code: code} }
-	switch err := s.releases.Reserve(*o.Release, id, time.Now()); {
+	switch err := s.releases.Reserve(*o.Release, id, s.planeNow()); {
 	case errors.Is(err, release.ErrCurrent):
 		return s.startSession(ctx, nothingToDo(o), id, func(wire.SessionRequest) error { return begin() })
 	case errors.Is(err, release.ErrOlder):

@@ -202,6 +202,9 @@ func (a *Agent) Status() wire.AgentStatus {
 	if l := a.loop.Load(); l != nil {
 		s.LastCheck = l.Status()
 	}
+	if now, known := a.planeTime(); known {
+		s.PlaneTime = wire.TimeOf(now)
+	}
 	return s
 }
 

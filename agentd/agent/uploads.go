@@ -14,7 +14,7 @@ import (
 
 // depotRoute returns the machine's current way to a depot.
 func (a *Agent) depotRoute() depot.Route {
-	route := depot.Route{Proxy: a.proxy.Load().Setting}
+	route := depot.Route{Proxy: a.proxy.Load().Setting, ClockLag: a.clockLag}
 	if p, _ := a.store.Plane(); p != nil {
 		route.ProxyRoots = p.RootsPEM
 	}

@@ -149,7 +149,11 @@ func (s *Server) cancelOrder(w http.ResponseWriter, r *http.Request) error {
 	if err := readBody(w, r, &req); err != nil {
 		return err
 	}
-	if !wire.IsOrderID(req.Order) || req.At.IsZero() || time.Until(req.At.Time) > wire.MaxOrderAhead {
+	now := time.Now()
+	if at := s.Agent.Status().PlaneTime; at != nil && at.After(now) { // neither clock alone may make the machine refuse a cancel
+		now = at.Time
+	}
+	if !wire.IsOrderID(req.Order) || req.At.IsZero() || req.At.Sub(now) > wire.MaxOrderAhead {
 		return refuse(http.StatusBadRequest, wire.CodeBadRequest, "malformed order ID or time")
 	}
 	if err := s.Agent.CancelOrder(req.Order, req.At.Time); err != nil {

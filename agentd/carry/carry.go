@@ -57,8 +57,8 @@ func (plan) Format(f fmt.State, _ rune) { fmt.Fprint(f, "[plan]") }
 func (p *plan) hasFiles() bool { return p.Files != nil || p.Each != nil }
 
 // PlanFor returns the content of shim.CarryFile for an order, or nil if the order has neither files nor phases. `each` is
-// the decrypted archive of o.Each.
-func PlanFor(o *wire.Order, each []byte, route depot.Route) []byte {
+// the decrypted archive of o.Each. `expiry` takes the place of o.ExpiresAt.
+func PlanFor(o *wire.Order, each []byte, route depot.Route, expiry time.Time) []byte {
 	if o.Depot.Content() == nil && o.Phases == nil && o.Each == nil {
 		return nil
 	}
@@ -76,7 +76,7 @@ func PlanFor(o *wire.Order, each []byte, route depot.Route) []byte {
 		p.Fetch = d.Fetch
 	}
 	if o.Phases != nil || !o.NotBefore.IsZero() { // for other orders, the expiry limits only the claim
-		p.StartBy = o.ExpiresAt.Time
+		p.StartBy = expiry
 	}
 	text, err := json.Marshal(p)
 	if err != nil {
@@ -92,6 +92,8 @@ type Session struct {
 	Stderr io.Writer
 	// Reach asks agentd to report the order's phase and to try the plane (see wire.PathOrderReach).
 	Reach func(context.Context) error
+	// Status asks agentd for its status.
+	Status func(context.Context) (wire.AgentStatus, error)
 }
 
 // Main carries out the order of a session, and returns its exit code. It may replace the process instead.

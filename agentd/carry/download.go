@@ -74,6 +74,7 @@ func (h *host) receive(ctx context.Context, dir string) error {
 	}
 	defer depot.CollectEarly()()
 	route := depot.Route{Proxy: proxy.Setting{URL: secret.Of(p.Proxy), NoProxy: p.NoProxy}, ProxyRoots: p.ProxyRoots}
+	route.ClockLag = func() time.Duration { return h.clockLag(ctx) }
 	client := depot.NewClient(p.URL, p.Pin, route)
 	defer client.Close()
 	tell, stop := recordProgress(h.Dir, p.Files.SizeBytes)

@@ -40,6 +40,8 @@ type machine interface {
 	reboot(ctx context.Context) error
 	shutdownPending() bool
 	shutdownUnderway() bool
+	// clockLag returns how far the machine's clock is behind the plane's, or 0 if it is not.
+	clockLag(ctx context.Context) time.Duration
 	// slept reports whether the machine has slept since the last call.
 	slept() bool
 	// stops returns the causes of the requests to stop so far. It is safe for concurrent use.
@@ -154,7 +156,7 @@ func (c *conductor) download(ctx context.Context) {
 	inTime := ctx
 	if !c.startBy.IsZero() { // a download that cannot be used any more only costs data
 		var cancel func()
-		inTime, cancel = context.WithDeadline(ctx, c.startBy)
+		inTime, cancel = context.WithDeadline(ctx, c.deadline(ctx))
 		defer cancel()
 	}
 	if err := c.machine.prepare(inTime); err != nil && inTime.Err() != nil {
@@ -171,10 +173,11 @@ func (c *conductor) download(ctx context.Context) {
 // mayBegin waits for a pending shutdown, and ends the order if its command must not begin any more.
 func (c *conductor) mayBegin(ctx context.Context) bool {
 	c.outlast(ctx, c.machine.shutdownPending)
+	expired := !c.startBy.IsZero() && time.Until(c.deadline(ctx)) <= 0
 	switch {
 	case ctx.Err() != nil:
 		c.notRun(ctx, "", errStopped)
-	case !c.startBy.IsZero() && !time.Now().Before(c.startBy):
+	case expired:
 		c.notRun(ctx, wire.OrderExpiredCode, errors.New("the order has expired"))
 	}
 	return c.result == nil

@@ -22,6 +22,7 @@ type kiosk struct {
 	phases  wire.OrderPhases
 	timeout time.Duration
 	startBy time.Time
+	lag     time.Duration // how far the clock is behind the plane's
 
 	// These functions replace what a step does. Each step takes half a second before them.
 	script, verify, undo func(ctx context.Context) int
@@ -185,6 +186,8 @@ func (k *kiosk) shutdownUnderway() bool {
 	k.op()
 	return !k.goesDownAt.IsZero() && !time.Now().Before(k.goesDownAt)
 }
+
+func (k *kiosk) clockLag(context.Context) time.Duration { return k.lag }
 
 func (k *kiosk) slept() bool {
 	defer func() { k.asleep = false }()
@@ -369,6 +372,12 @@ func TestNothingIsUndoneIfScriptNeverBegan(t *testing.T) { // R47
 	onKiosk(t, "disk full", func(t *testing.T, k *kiosk) {
 		k.diskFull = true
 		k.expect(t, "125 script", "")
+	})
+	onKiosk(t, "expired only by the plane's clock", func(t *testing.T, k *kiosk) {
+		k.startBy = time.Now().Add(time.Hour)
+		k.lag = time.Hour - time.Minute
+		k.pendingUntil = time.Now().Add(2 * time.Minute)
+		k.expect(t, "125 expired script", "")
 	})
 	onKiosk(t, "expired while a shutdown was pending", func(t *testing.T, k *kiosk) {
 		k.startBy = time.Now().Add(time.Minute)

@@ -131,6 +131,7 @@ func (l *Loop) noteOffset(at, now time.Time, took time.Duration) {
 	// clock, which cannot be set.
 	off := at.Sub(now.Add(-took / 2))
 	l.offset = &off
+	l.planeTime, l.planeElapsed = at.Add(took/2), l.Clock.Elapsed()
 	moved, elapsed := off-l.reportedOffset, l.Clock.Elapsed()
 	if l.Skewed == nil || moved.Abs() <= offsetMatters {
 		return

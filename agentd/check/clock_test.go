@@ -204,3 +204,13 @@ func TestFalsePlaneTimeRunsProbesAtMostOnceAMinute(t *testing.T) {
 		}
 	})
 }
+
+func TestPlaneTimeOutlastsSettingOfClock(t *testing.T) { // R37
+	onHost(t, &fake{answer: ok(3600)}, func(h *host, l *Loop) {
+		l.note(&wire.CheckAnswer{PlaneTime: time.Now().Add(time.Hour)}, l.Now(), 0)
+		h.change(func() { h.ahead, h.asleep = 1000*time.Hour, time.Minute })
+		if now, known := l.PlaneNow(); !known || time.Until(now) != time.Hour+time.Minute {
+			t.Errorf("the plane's time is %v, known %t", now, known)
+		}
+	})
+}

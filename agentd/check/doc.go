@@ -47,8 +47,9 @@
 //   - `Retry-After` (refusal): the time until the next attempt. At most 15 minutes, plus up to one interval.
 //   - `machine`, `generation`, `mark` (check): which of the machine's own credentials is current. The machine refuses
 //     an answer for another machine. It never deletes the credential that works because of an answer.
-//   - `plane_time` (check): the blocker `clock_skew`, and whether a certificate needs to be renewed. The machine never
-//     sets its clock by it. A wrong time can make the machine run its probes, but at most once a minute. Each new
+//   - `plane_time` (check): the warning `clock_skew`, whether a certificate needs to be renewed, and one of the two
+//     clocks that judge an order (see package order). The machine never sets its clock by
+//     it. A wrong time can make the machine run its probes, but at most once a minute. Each new
 //     certificate brings the plane's time again.
 //   - `requests.rotate`, `rotate_kind` (check): when the credential is rotated, and its kind. At most one rotation per
 //     check. It replaces files and adds none.

@@ -102,6 +102,8 @@ type Loop struct {
 	okElapsed         time.Duration // Clock.Elapsed at the last accepted check
 	clockProblem      string        // the result of ClockProblem
 	offset            *time.Duration
+	planeTime         time.Time     // the plane's clock at its last answer
+	planeElapsed      time.Duration // Clock.Elapsed at that answer
 	reportedOffset    time.Duration // the offset when Skewed was last called
 	skewedElapsed     time.Duration // Clock.Elapsed when Skewed was last called
 	clockSet          bool          // the machine's clock has been set since Skewed was last called
@@ -210,6 +212,14 @@ func (l *Loop) Offset() *time.Duration {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	return l.offset
+}
+
+// PlaneNow returns the present by the plane's clock. "known" is false before the first answer. Unlike the machine's time plus
+// Offset, the result stays right when somebody sets the machine's clock.
+func (l *Loop) PlaneNow() (now time.Time, known bool) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return l.planeTime.Add(l.Clock.Elapsed() - l.planeElapsed), l.offset != nil
 }
 
 // Run makes checks until the context ends.

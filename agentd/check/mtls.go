@@ -137,11 +137,10 @@ func (a auth) answers() time.Time {
 // planeNow returns the time on the plane's clock. If the clock offset is not known yet, it returns this
 // machine's time.
 func (l *Loop) planeNow() time.Time {
-	now := l.Now()
-	if off := l.Offset(); off != nil {
-		now = now.Add(*off)
+	if now, known := l.PlaneNow(); known {
+		return now
 	}
-	return now
+	return l.Now()
 }
 
 // choose returns the certificate or token for the next check. It returns false if the machine must first get a

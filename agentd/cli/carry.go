@@ -26,7 +26,11 @@ func carryCommand() *command.Command {
 			}
 			agent := newLocal(args[1])
 			reach := func(ctx context.Context) error { return agent.call(ctx, "POST", wire.PathOrderReach, nil, nil) }
-			return carry.Main(carry.Session{Dir: args[0], Cgroup: args[2], Stderr: std.Stderr, Reach: reach})
+			status := func(ctx context.Context) (s wire.AgentStatus, err error) {
+				err = agent.call(ctx, "GET", wire.PathStatus, nil, &s)
+				return s, err
+			}
+			return carry.Main(carry.Session{Status: status, Dir: args[0], Cgroup: args[2], Stderr: std.Stderr, Reach: reach})
 		},
 	}
 }

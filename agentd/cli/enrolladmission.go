@@ -61,7 +61,7 @@ func (e *enrolling) useAdmission(ctx context.Context, request enroll.Request) (g
 	}
 	request.Address = address
 	if !file.OneTime.Empty() {
-		own, err := agent.AdoptOneTime(e.dirs.Data, file.OneTime, address)
+		own, err := agent.AdoptOneTime(e.dirs.Data, file, address)
 		if err != nil {
 			return granted{}, fmt.Errorf("cannot store the machine's keys: %w", err)
 		}

@@ -23,7 +23,7 @@ func (m *machine) withProbes() {
 
 // The machine's clock is a day ahead of or behind the plane's. The plane's certificate is
 // valid at the plane's time.
-func TestClockOffByOneDayOnlyCausesBlocker(t *testing.T) { // R22, R27, R30
+func TestClockOffByOneDayOnlyCausesWarning(t *testing.T) { // R22, R27, R30
 	t.Parallel()
 	for name, ahead := range map[string]time.Duration{"behind": 24 * time.Hour, "ahead": -24 * time.Hour} {
 		t.Run("machine "+name, func(t *testing.T) {
@@ -39,7 +39,7 @@ func TestClockOffByOneDayOnlyCausesBlocker(t *testing.T) { // R22, R27, R30
 					return false
 				}
 				for _, b := range s.Body.Readiness.Blockers {
-					if b.Code == "clock_skew" && b.Severity == wire.SeverityBlock && b.Detail != "" && b.Remedy != "" {
+					if b.Code == "clock_skew" && b.Severity == wire.SeverityWarn && b.Detail != "" && b.Remedy != "" {
 						return true
 					}
 				}

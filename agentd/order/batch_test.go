@@ -95,7 +95,7 @@ func TestRepairStartsBesideHungOrders(t *testing.T) {
 
 func TestRepairOverridesOnlySomeBlockers(t *testing.T) {
 	for code, starts := range map[string]bool{"disk_floor": true, "memory_floor": true, "groups_changed": true,
-		"clock_skew": false, wire.CodeDraining: false} {
+		wire.CodeSessionUnusable: false, wire.CodeDraining: false} {
 		onBench(t, func(b bench) {
 			b.r.Holds = func() string { return code }
 			b.expect(b.hand("fix", repair), "holds "+code)
@@ -173,7 +173,7 @@ func TestOrderThatWasStoppedFirstNeverStarts(t *testing.T) {
 		b.expect(b.stop(b.signStop(thisMachine, "a")), "a refused stopped", "receipt a")
 		b.expect(b.hand("a", ordinary), "a refused stopped")
 		j, _, err := Open(b.world)
-		if err != nil || j.Check(b.newOrder("a", time.Hour), b.now) != errKnown || b.sessionOf("a") != nil {
+		if err != nil || j.Check(b.newOrder("a", time.Hour), at(b.now)) != errKnown || b.sessionOf("a") != nil {
 			t.Errorf("the order can start after a restart (%v)", err)
 		}
 	})

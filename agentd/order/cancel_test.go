@@ -23,14 +23,14 @@ func TestCancelOutlastsRestartAndSparesLaterOrder(t *testing.T) { // R48
 	if err != nil {
 		t.Fatal(err)
 	}
-	if why, _ := errors.AsType[*NotStarted](j.Check(o, now)); why == nil || why.Code != wire.OrderStopped {
+	if why, _ := errors.AsType[*NotStarted](j.Check(o, at(now))); why == nil || why.Code != wire.OrderStopped {
 		t.Errorf("the cancelled order is not refused: %v", why)
 	}
 	if n := len(j.Orders()); n != 0 {
 		t.Errorf("the plane would get %d reports", n)
 	}
 	o.SignedAt.Time = now.Add(time.Second)
-	if err := j.Check(o, now); err != nil {
+	if err := j.Check(o, at(now)); err != nil {
 		t.Errorf("a later order with the same ID: %v", err)
 	}
 }

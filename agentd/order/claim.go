@@ -112,8 +112,8 @@ func (r *Runner) claim(ctx context.Context, p Plane) error {
 		Stopped: r.takeReceipts(),
 		Recalls: true,
 	}
-	if request.Holds == "" { // so the clock is right
-		r.Journal.Forget(r.Now())
+	if request.Holds == "" { // so the plane's time is known, and the disk has room
+		r.Journal.Forget(r.clocks().Earliest())
 	}
 	offer, err := p.ClaimOrder(ctx, request)
 	if rejected(err) { // this version of the plane does not support orders
@@ -157,7 +157,7 @@ func (r *Runner) accept(ctx context.Context, offer *wire.OrderOffer) bool {
 	}
 	n := Name{o.Machine, o.ID}
 	s := start{workspaceDigest: r.Gate.Address.WorkspaceDigest(o), alone: excludesOthers(o), repair: o.Repair, meeting: o.Meeting != nil,
-		claim: offer.Claim, fetched: r.timeFor(o), by: by}
+		claim: offer.Claim, fetched: r.clocksFor(o, by.Signer), by: by}
 	b := r.busy()
 	err = r.Journal.Check(o, s.fetched)
 	switch {
@@ -167,7 +167,7 @@ func (r *Runner) accept(ctx context.Context, offer *wire.OrderOffer) bool {
 	case slices.Contains(b.have, o.ID): // the plane has handed out the order twice, and it is already being started
 		return true
 	}
-	// A blocker comes first, because the other verdicts are wrong if the clock is.
+	// A blocker comes first, because the other verdicts need the plane's time.
 	if err := cmp.Or(r.blocked(o), r.checkMeeting(o, by.Signer), checkUntil(by.Signer, s.fetched), err, r.canContinue(o), b.roomFor(o, s.workspaceDigest)); err != nil {
 		r.warn("did not start order "+o.ID, err)
 		return r.refuse(o.ID, offer.Claim, err)
@@ -241,7 +241,7 @@ func (r *Runner) start(ctx context.Context, o *wire.Order, n Name, s start) {
 	session, written := wire.NewSessionID(), false
 	err := r.Sessions.Start(ctx, o, session, func() error {
 		// Check again, because the preparation can take a long time.
-		if err := cmp.Or(ctx.Err(), r.blocked(o), checkUntil(s.by.Signer, r.Now())); err != nil {
+		if err := cmp.Or(ctx.Err(), r.blocked(o), checkUntil(s.by.Signer, r.clocks())); err != nil {
 			return err
 		}
 		onDisk, err := r.Journal.Start(o, s.by, s.workspaceDigest, session, s.fetched)

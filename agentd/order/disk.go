@@ -2,7 +2,7 @@ package order
 
 import "fleet.example/fleet/core/system/durable"
 
-// maxFile limits the size of the journal's file, in bytes. A journal with maxOrders orders is smaller.
+// maxFile limits the size of the journal's file, in bytes. A full journal is smaller.
 const maxFile = 16 << 20
 
 // Disk is the path of the journal. It implements File.

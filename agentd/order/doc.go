@@ -58,9 +58,15 @@
 // If the clock is ahead, the journal forgets orders too early. An order that was forgotten too early must not
 // run again. The journal therefore stores a cutoff time, `floor`: the latest retention deadline of any
 // forgotten order. It refuses every order that expires before the floor. If the floor were in the future, the
-// journal would also refuse new orders. The machine therefore starts and forgets orders only while its clock
-// agrees with the plane's clock. A plane that lies about the time can only delay and drop orders, which it can
-// do anyway.
+// journal would also refuse new orders. The machine therefore forgets an order only when its own clock and the
+// plane's agree that the order is old enough.
+//
+// # Two clocks
+//
+// A wrong clock holds no order by itself. An order's expiry, its earliest start and the end of its key must hold by both
+// clocks (see Clocks). On a machine whose clock is right, a plane that lies about the time can therefore only delay and
+// drop orders, which it can do anyway. The exception is a full signer's repair, which such a plane can start early or late,
+// but never twice. Only the plane's clock says whether a signature is from the future.
 //
 // # A lost journal
 //

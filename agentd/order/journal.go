@@ -22,9 +22,11 @@ const (
 	// comment explains why.
 	rememberAfter = 24 * time.Hour
 	// Once the journal holds more than `manyOrders` entries, it drops each order sooner: one day after that
-	// order expires. At `maxOrders` entries, it accepts no new orders.
+	// order expires. At `maxOrders` entries, it accepts only `repairRoom` more repairs. One of them can set a clock that
+	// keeps the journal from forgetting, or remove the key that has filled it.
 	manyOrders = 4096
 	maxOrders  = 16384
+	repairRoom = 1024
 )
 
 // File stores the journal. After a crash or an error during Create or Replace, it has either the complete
@@ -252,27 +254,30 @@ func (j *Journal) Save() error {
 
 // Check returns nil if the journal allows the order to start now. Otherwise, it returns errKnown or a
 // NotStarted error.
-func (j *Journal) Check(o *wire.Order, now time.Time) error {
+func (j *Journal) Check(o *wire.Order, now Clocks) error {
 	j.mu.Lock()
 	defer j.mu.Unlock()
 	return j.check(o, now)
 }
 
-func (j *Journal) check(o *wire.Order, now time.Time) error {
+func (j *Journal) check(o *wire.Order, now Clocks) error {
 	if _, known := j.orders[Name{o.Machine, o.ID}]; known {
 		return errKnown
 	}
-	switch {
-	case j.cancelled(o):
+	if j.cancelled(o) {
 		return refused(wire.OrderStopped)
-	case !now.Before(o.ExpiresAt.Time):
-		return refused(wire.OrderExpiredCode)
-	case o.SignedAt.After(now.Add(wire.MaxOrderAhead)):
+	}
+	if err := now.checkBefore(o.ExpiresAt.Time, wire.OrderExpiredCode); err != nil {
+		return err
+	}
+	switch {
+	case o.SignedAt.After(now.Plane.Add(wire.MaxOrderAhead)):
 		return refused(wire.OrderSignedAhead)
 	case !o.ExpiresAt.After(j.floor):
 		return refused(wire.OrderJournalLost)
-	case now.Before(o.NotBefore.Time):
-		return waits(wire.OrderNotBefore)
+	}
+	if err := now.checkDue(o.NotBefore.Time); err != nil {
+		return err
 	}
 	if o.Replaces != "" {
 		for n, e := range j.orders {
@@ -281,7 +286,11 @@ func (j *Journal) check(o *wire.Order, now time.Time) error {
 			}
 		}
 	}
-	if len(j.orders) >= maxOrders {
+	limit := maxOrders
+	if o.Repair {
+		limit += repairRoom
+	}
+	if len(j.orders) >= limit {
 		return waits(wire.OrderJournalFull)
 	}
 	return nil
@@ -290,7 +299,7 @@ func (j *Journal) check(o *wire.Order, now time.Time) error {
 // Start records that the order is about to start as a session. It fails if Check rejects the order or the
 // journal cannot be written. After an error, the caller must not create the session. On a read-only disk, a repair is
 // recorded only in memory until Save succeeds, and onDisk is false. So is a meeting on a full disk.
-func (j *Journal) Start(o *wire.Order, by Origin, workspaceDigest, session string, now time.Time) (onDisk bool, err error) {
+func (j *Journal) Start(o *wire.Order, by Origin, workspaceDigest, session string, now Clocks) (onDisk bool, err error) {
 	j.mu.Lock()
 	defer j.mu.Unlock()
 	if err := j.check(o, now); err != nil {
@@ -383,7 +392,7 @@ func (j *Journal) change(f func()) error {
 	return j.save()
 }
 
-// Forget removes old orders from the journal. Call it only while the clock is known to be correct; the package
+// Forget removes old orders from the journal. Both clocks must have reached the time "now"; the package
 // comment explains why.
 func (j *Journal) Forget(now time.Time) {
 	j.mu.Lock()

@@ -39,29 +39,29 @@ func TestJournalRemembersOrderUntilItCannotRun(t *testing.T) { // R38
 	first, second := w.newOrder("a", time.Hour), w.newOrder("b", time.Hour)
 	again := *first // the same order, signed a second time with a later expiry
 	again.SignedAt.Time, again.ExpiresAt.Time = w.now.Add(time.Hour), w.now.Add(20*24*time.Hour)
-	if _, err := j.Start(first, Origin{}, "", "s", w.now); err != nil {
+	if _, err := j.Start(first, Origin{}, "", "s", at(w.now)); err != nil {
 		t.Fatal(err)
 	}
 	j.End(Name{thisMachine, "a"}, Ending{State: wire.OrderDone, Exit: new(int)})
 	day := 24 * time.Hour
 	for _, after := range []time.Duration{2 * day, 19 * day, 30*day + time.Hour} {
 		j.Forget(w.now.Add(after))
-		if err := j.Check(&again, w.now); !errors.Is(err, errKnown) {
+		if err := j.Check(&again, at(w.now)); !errors.Is(err, errKnown) {
 			t.Errorf("after %v: %v", after, err)
 		}
 	}
 	// Simulate a clock that is two years ahead during Forget and correct afterwards. The journal then forgets orders
 	// that have not expired, and must still refuse to start them.
 	j.Forget(w.now.Add(2 * 365 * day))
-	if got := code(j.Check(&again, w.now)); got != wire.OrderJournalLost {
+	if got := code(j.Check(&again, at(w.now))); got != wire.OrderJournalLost {
 		t.Errorf("a forgotten order can start: %q", got)
 	}
-	if got := code(j.Check(second, w.now)); got != wire.OrderJournalLost {
+	if got := code(j.Check(second, at(w.now))); got != wire.OrderJournalLost {
 		t.Errorf("an order that is possibly forgotten can start: %q", got)
 	}
 	later := w.newOrder("c", time.Hour)
 	later.SignedAt.Time, later.ExpiresAt.Time = w.now.Add(30*day), w.now.Add(31*day)
-	if err := j.Check(later, w.now.Add(30*day)); err != nil {
+	if err := j.Check(later, at(w.now.Add(30*day))); err != nil {
 		t.Errorf("after a wrong clock, later orders are refused: %v", err)
 	}
 }
@@ -74,15 +74,15 @@ func TestOnlyNewestOrderWithKeyStarts(t *testing.T) { // R38
 		o.Replaces = "nightly"
 		o.SignedAt.Time = w.now.Add(time.Duration(i) * time.Minute)
 	}
-	if _, err := j.Start(tuesday, Origin{}, "", "s", w.now); err != nil {
+	if _, err := j.Start(tuesday, Origin{}, "", "s", at(w.now)); err != nil {
 		t.Fatal(err)
 	}
 	j.End(Name{thisMachine, "tue"}, Ending{State: wire.OrderDone, Exit: new(int)})
 	j.Forget(w.now.Add(20 * 24 * time.Hour)) // the newer order has expired, the older one has not
-	if got := code(j.Check(monday, w.now.Add(20*24*time.Hour))); got != wire.OrderReplaced {
+	if got := code(j.Check(monday, at(w.now.Add(20*24*time.Hour)))); got != wire.OrderReplaced {
 		t.Errorf("a replaced order can start: %q", got)
 	}
-	if err := j.Check(wednesday, w.now); err != nil {
+	if err := j.Check(wednesday, at(w.now)); err != nil {
 		t.Error(err)
 	}
 }
@@ -99,7 +99,7 @@ func TestFullJournalForgetsExpiredOrdersOnly(t *testing.T) {
 		j.orders[Name{thisMachine, o.ID}] = Entry{State: wire.OrderDone, SignedAt: wire.Time(o.SignedAt), ExpiresAt: wire.Time(o.ExpiresAt)}
 	}
 	o := w.newOrder("new", 3*24*time.Hour)
-	if got := code(j.Check(o, w.now)); got != wire.OrderJournalFull {
+	if got := code(j.Check(o, at(w.now))); got != wire.OrderJournalFull {
 		t.Errorf("%q", got)
 	}
 	now := w.now.Add(2 * 24 * time.Hour)
@@ -107,7 +107,7 @@ func TestFullJournalForgetsExpiredOrdersOnly(t *testing.T) {
 	if len(j.orders) != maxOrders/2 {
 		t.Errorf("%d orders are remembered", len(j.orders))
 	}
-	if err := j.Check(o, now); err != nil {
+	if err := j.Check(o, at(now)); err != nil {
 		t.Error(err)
 	}
 	if b := j.encode(); len(b) > maxFile/2 {
@@ -146,7 +146,7 @@ func TestOnlyLostJournalIsReplaced(t *testing.T) { // R38
 func FuzzOpen(f *testing.F) {
 	w := newWorld(f, 0)
 	j := openJournal(f, w)
-	if _, err := j.Start(w.newOrder("a", time.Hour), Origin{}, "", "s", w.now); err != nil {
+	if _, err := j.Start(w.newOrder("a", time.Hour), Origin{}, "", "s", at(w.now)); err != nil {
 		f.Fatal(err)
 	}
 	f.Add(w.journal)
@@ -169,7 +169,7 @@ func TestJournalWithAFlippedBitIsNeverMisread(t *testing.T) { // R38
 	w := newWorld(t, 0)
 	j := openJournal(t, w)
 	o := w.newOrder("a", time.Hour)
-	if _, err := j.Start(o, Origin{}, "", "s", w.now); err != nil {
+	if _, err := j.Start(o, Origin{}, "", "s", at(w.now)); err != nil {
 		t.Fatal(err)
 	}
 	good := j.encode()
@@ -188,7 +188,7 @@ func TestRewrittenJournalStillKnowsItsOrders(t *testing.T) { // R38
 	j := openJournal(t, w)
 	before := bytes.Clone(w.journal)
 	o := w.newOrder("a", time.Hour)
-	if _, err := j.Start(o, Origin{}, "", "s", w.now); err != nil || !j.Intact() {
+	if _, err := j.Start(o, Origin{}, "", "s", at(w.now)); err != nil || !j.Intact() {
 		t.Fatalf("%v; intact: %t", err, j.Intact())
 	}
 	w.journal = before
@@ -198,7 +198,7 @@ func TestRewrittenJournalStillKnowsItsOrders(t *testing.T) { // R38
 	if err := j.Rewrite(); err != nil {
 		t.Fatal(err)
 	}
-	if err := openJournal(t, w).Check(o, w.now); !errors.Is(err, errKnown) {
+	if err := openJournal(t, w).Check(o, at(w.now)); !errors.Is(err, errKnown) {
 		t.Errorf("the order can start again: %v", err)
 	}
 }

@@ -1,8 +1,6 @@
 package order
 
 import (
-	"time"
-
 	"fleet.example/fleet/core/protocol/order"
 	"fleet.example/fleet/core/protocol/wire"
 )
@@ -16,13 +14,13 @@ func confine(o *wire.Order, by wire.Signer) error {
 	return nil
 }
 
-// checkUntil returns a NotStarted error if the signer's time has run out. The signer chooses the time in its order, so
-// only the machine's clock counts. The machine starts no order while that clock differs from the plane's.
-func checkUntil(by wire.Signer, now time.Time) error {
-	if by.Expired(now) {
-		return refused(wire.OrderSignerExpired)
+// checkUntil returns a NotStarted error if the signer's time has run out. The time in the order does not count, because
+// the signer chooses it.
+func checkUntil(by wire.Signer, now Clocks) error {
+	if by.Limits == nil || by.Limits.Until.IsZero() {
+		return nil
 	}
-	return nil
+	return now.checkBefore(by.Limits.Until.Time, wire.OrderSignerExpired)
 }
 
 // ownerOf returns the value of Entry.Signer for an order of this signer.

@@ -2,7 +2,6 @@ package order
 
 import (
 	"context"
-	"time"
 
 	"fleet.example/fleet/core/protocol/wire"
 )
@@ -21,15 +20,6 @@ func (r *Runner) checkMeeting(o *wire.Order, by wire.Signer) error {
 		return refused(wire.OrderMeetingsOff)
 	}
 	return nil
-}
-
-// timeFor returns the time by which an order is judged. A meeting goes by the plane's clock, because it is the way to
-// repair the machine's. A plane that lies can then deliver it late, but only its signer can use it.
-func (r *Runner) timeFor(o *wire.Order) time.Time {
-	if o.Meeting != nil && r.PlaneNow != nil {
-		return r.PlaneNow()
-	}
-	return r.Now()
 }
 
 type signerKey struct{}

@@ -23,12 +23,13 @@ import (
 type world struct {
 	signer wire.Signer // has signed whatever the machine verifies next
 	testing.TB
-	rng    *rand.Rand    // nil: nothing fails
-	now    time.Time     // the correct time
-	ahead  time.Duration // how far the machine's clock is ahead
-	plane  plane
-	r      *Runner
-	events []string
+	rng        *rand.Rand    // nil: nothing fails
+	now        time.Time     // the correct time
+	ahead      time.Duration // how far the machine's clock is ahead
+	planeAhead time.Duration // how far the plane's clock is ahead
+	plane      plane
+	r          *Runner
+	events     []string
 
 	journal    []byte // the file; nil if it is missing
 	full       bool   // the disk is full
@@ -138,6 +139,9 @@ func (w *world) Start(_ context.Context, o *wire.Order, id string, begin func() 
 	if err != nil || !w.signed[string(text)] || o.Machine != thisMachine || o.Recipient != w.r.Gate.Address.Recipient {
 		w.fail("an order started that nobody signed for this machine: %+v", o)
 	}
+	if oneIsRight := w.ahead == 0 || w.planeAhead == 0; oneIsRight && !o.Repair && !w.now.Before(o.ExpiresAt.Time) {
+		w.fail("order %s started after its expiry, although one clock was right", o.ID)
+	}
 	w.op()
 	if w.chance(5) {
 		return ErrUnclear
@@ -239,12 +243,7 @@ func (w *world) boot() {
 	address := order.Address{Audience: audience, Recipient: j.Recipient()}
 	w.r = &Runner{Journal: j, Sessions: w, Log: hclog.NewNullLogger(), began: time.Now().Add(-time.Hour), spawn: func(f func()) { f() },
 		Now: func() time.Time { return w.now.Add(w.ahead) }, Dial: func() (Plane, error) { return w.plane, nil },
-		Holds: func() string {
-			if w.ahead.Abs() > time.Minute {
-				return "clock_skew"
-			}
-			return ""
-		},
+		PlaneNow: func() time.Time { return w.now.Add(w.planeAhead) }, Holds: func() string { return "" },
 		Gate: &Gate{Machine: func() string { return thisMachine }, Address: address, Key: w, Signature: func(namespace string, text, signature []byte) (wire.Signer, error) {
 			isRoot := strings.HasPrefix(string(text), "fleet-batch-root/")
 			if isRoot != (namespace == wire.NamespaceBatch) || !w.signed[string(text)] || string(text) != string(signature) {

@@ -24,7 +24,8 @@ func (r *Runner) recall(asked []wire.OrderRecall) {
 
 // mayHaveForgotten reports whether the order may have run although the journal does not have it.
 func (r *Runner) mayHaveForgotten(a wire.OrderRecall) bool {
-	// The clocks of the plane and the machine can differ.
-	lostSince := !r.JournalLostAt.IsZero() && r.JournalLostAt.Add(wire.MaxOrderAhead).After(a.SubmittedAt.Time)
+	// The machine's clock has dated the loss, and the plane's the order. If they disagree, the loss can be the later one.
+	mayBeLater := !r.clocks().agree() || r.JournalLostAt.Add(wire.MaxOrderAhead).After(a.SubmittedAt.Time)
+	lostSince := !r.JournalLostAt.IsZero() && mayBeLater
 	return lostSince || r.forgets() || !a.ExpiresAt.After(r.Journal.Floor())
 }

@@ -93,7 +93,7 @@ type Runner struct {
 	Sessions Sessions
 	Dial     func() (Plane, error)
 	// Holds returns the code of a blocker that prevents orders from starting, or "" if orders can start.
-	// While the machine's clock may be wrong, Holds must return a code. If several apply, it must prefer one
+	// While the plane's time is unknown, Holds must return a code. If several apply, it must prefer one
 	// for which wire.YieldsToRepair is false.
 	Holds func() string
 	Now   func() time.Time // the wall clock
@@ -151,7 +151,7 @@ type start struct {
 	claim           int64                   // see wire.OrderOffer
 	// fetched is when the order was fetched. The order's expiry is compared with this time and not with the start of
 	// its session, because preparing a workspace can take long.
-	fetched time.Time
+	fetched Clocks
 }
 
 func (r *Runner) init() {

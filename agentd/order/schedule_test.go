@@ -268,8 +268,8 @@ func (p *hostilePlane) collect() {
 	p.sealed = append(p.sealed, wire.OrderOffer{ID: o.ID, Sealed: sealed})
 }
 
-// The hostile plane can also lie about the time to match the machine's wrong clock, so that the machine claims orders
-// although its clock is wrong. world.Start fails the test if a forbidden order starts.
+// The hostile plane can also lie about the time, alone or to match the machine's wrong
+// clock. world.Start fails the test if a forbidden order starts.
 func TestHostilePlaneCannotRepeatOrForge(t *testing.T) { // R37, R38
 	for i := range *schedules {
 		w := newWorld(t, uint64(*firstSeed+i))
@@ -288,11 +288,16 @@ func TestHostilePlaneCannotRepeatOrForge(t *testing.T) { // R37, R38
 				w.disturb()
 			case 4:
 				w.now = w.now.Add(time.Duration(w.rng.Int64N(int64(24 * time.Hour))))
-				honest := w.r.Holds
-				w.ahead, w.r.Holds = time.Duration(w.rng.Int64N(int64(2*365*24*time.Hour))), func() string { return "" }
-				w.note("for one check, the clock is ahead by %v, and the plane confirms it", w.ahead)
+				w.planeAhead = time.Duration(w.rng.Int64N(int64(2 * 365 * 24 * time.Hour)))
+				if w.chance(30) {
+					w.planeAhead = -time.Duration(w.rng.Int64N(int64(7 * 24 * time.Hour)))
+				}
+				if w.chance(60) {
+					w.ahead = w.planeAhead
+				}
+				w.note("for one check, the clock is ahead by %v, and the plane's by %v", w.ahead, w.planeAhead)
 				w.check()
-				w.ahead, w.r.Holds = 0, honest
+				w.ahead, w.planeAhead = 0, 0
 			case 5:
 				if w.chance(20) {
 					w.note("the journal is lost")

@@ -30,7 +30,7 @@ func (r *Runner) takeStops(ctx context.Context, stops []wire.SealedStop) {
 		digest := sha256.Sum256(sealed.Sealed)
 		receipt := wire.StopReceipt{Order: sealed.Order, Digest: hex.EncodeToString(digest[:])}
 		stop, by, err := r.Gate.AdmitStop(sealed.Order, sealed.Sealed)
-		err = cmp.Or(err, checkUntil(by, r.Now()))
+		err = cmp.Or(err, checkUntil(by, r.clocks()))
 		if why, isRefused := errors.AsType[*NotStarted](err); isRefused {
 			r.warn("the plane sent a request to stop an order that this machine does not accept", errors.New(why.Code))
 			receipt.Refused = why.Code
@@ -87,9 +87,9 @@ func (r *Runner) obey(ctx context.Context, n Name, stop pendingStop) (refusal st
 	case ended:
 		r.reportAgain(n) // the plane seems to have missed the end
 		return "", nil
-	case stop.SignedAt.After(r.Now().Add(wire.MaxOrderAhead)): // the journal would keep it for too long
+	case stop.SignedAt.After(r.clocks().Plane.Add(wire.MaxOrderAhead)): // the journal would keep it for too long
 		return wire.OrderSignedAhead, nil
-	case !stop.Covers(r.Now().Add(-wire.MaxOrderLife)): // every order that it covers has expired
+	case !stop.Covers(r.clocks().Earliest().Add(-wire.MaxOrderLife)): // every order that it covers has expired
 		return wire.OrderExpiredCode, nil
 	}
 	return "", r.Journal.Forbid(stop.OrderStop)

@@ -90,7 +90,7 @@ func TestRunsProbesInDirectoryOfExecutable(t *testing.T) { // R30, R40
 		"credential_unwritable": "the last attempt to store a credential failed: disk quota exceeded",
 	} {
 		f, ok := got[code]
-		if !ok || f.Severity != wire.SeverityBlock || f.Remedy == "" || detail != "" && f.Detail != detail {
+		if !ok || f.Blocks() == (code == wire.CodeClockSkew) || f.Remedy == "" || detail != "" && f.Detail != detail {
 			t.Errorf("%s: %+v", code, f)
 		}
 	}

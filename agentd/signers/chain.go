@@ -119,7 +119,7 @@ func Follow(ctx context.Context, data string, d Delivery) (changed bool, err err
 	if err != nil || !followsAdmins(have, before, got.InForce) {
 		return false, err
 	}
-	unrecorded := recordNumber(data, got.List)
+	unrecorded := errors.Join(recordNumber(data, got.List), dateRemovals(data, got.InForce.Head.Former))
 	change := changeOf(before, *got)
 	news := change.TeamList
 	news.Keys = changedKeys(have, before, got.InForce)

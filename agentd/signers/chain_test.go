@@ -234,3 +234,20 @@ func TestKeyTakenOffMachineCannotReturnByOrder(t *testing.T) { // R49
 	m.gets(c.edit(dana, adding(zed)).inForce().Update(""), true, nil)
 	m.hasFull(dana, zed)
 }
+
+// The removal is from the machine's future, as on a board that has booted in 1970.
+func TestSlowClockLetsNoDelayedOrderUndoRemoval(t *testing.T) { // R37, R49
+	removedAt := time.Now().AddDate(50, 0, 0).UTC()
+	c := newCheckout()
+	m := newChainMachine(t, c)
+	c = c.edit(dana, func(r *teamlist.Roster) {
+		removing(mo)(r)
+		r.Former[0].At = removedAt
+	})
+	m.gets(c.inForce().ForNewParty(), true, nil)
+	m.hasFull(dana, ada)
+	delayed := Number(removedAt.Add(-time.Hour).UnixMilli())
+	if _, err := Set(m.data, []wire.Signer{mo.key()}, delayed); !errors.Is(err, ErrRemovedSince) {
+		t.Errorf("want the addition refused, got %v", err)
+	}
+}

@@ -11,6 +11,8 @@ import (
 	"slices"
 	"time"
 
+	"fleet.example/fleet/agentd/credential"
+	"fleet.example/fleet/core/protocol/teamlist"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/system/durable"
 	"fleet.example/fleet/core/system/place"
@@ -74,6 +76,30 @@ func checkNotRemoved(data string, keys []wire.Signer, number Number) error {
 		}
 	}
 	return nil
+}
+
+// dateRemovals records a team's removals that lie in the future by the machine's clock, with the dates in the signed list. A
+// clock that is behind would date them too early, and so let a delayed order add the keys again.
+func dateRemovals(data string, former []teamlist.Former) error {
+	var fingerprints []string
+	latest := time.Time{}
+	for _, key := range former {
+		if key.At.After(time.Now()) {
+			fingerprints = append(fingerprints, key.Fingerprint)
+			if key.At.After(latest) {
+				latest = key.At
+			}
+		}
+	}
+	if len(fingerprints) == 0 {
+		return nil
+	}
+	unlock, err := credential.Dir(data).Lock()
+	if err != nil {
+		return err
+	}
+	defer unlock()
+	return recordRemoval(data, fingerprints, Number(latest.UnixMilli()).justBefore())
 }
 
 // recordRemoval keeps the latest maxKeys removals. It replaces a damaged record, which must not prevent a removal.

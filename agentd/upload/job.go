@@ -94,7 +94,7 @@ func (j *job) upload(ctx context.Context) error {
 			retries.Reset()
 			pause = min(max(time.Since(began)/j.lookDivisor(), shortestLook), longestLook)
 			continue
-		case time.Now().After(j.ticket.Depot.Until.Time):
+		case j.PlaneNow().After(j.ticket.Depot.Until.Time):
 			return fmt.Errorf("%w: %w", errDeadline, err)
 		case !failing:
 			j.Log.Warn("cannot upload the output of an order; trying again", "order", j.ticket.Order, "error", err)

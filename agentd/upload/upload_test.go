@@ -62,7 +62,7 @@ func newMachine(t *testing.T, usedBytes int64) *machine {
 }
 
 func (m *machine) start() {
-	m.uploader = &Uploader{Sessions: m, Dial: func(*wire.DepotGrant) Storage { return m }, Paused: func() bool { return false }, Log: hclog.NewNullLogger()}
+	m.uploader = &Uploader{Sessions: m, Dial: func(*wire.DepotGrant) Storage { return m }, Paused: func() bool { return false }, PlaneNow: time.Now, Log: hclog.NewNullLogger()}
 	m.uploader.Init()
 	ctx, cancel := context.WithCancel(context.Background())
 	var running sync.WaitGroup

@@ -3,6 +3,7 @@ package upload
 import (
 	"context"
 	"sync"
+	"time"
 
 	"github.com/hashicorp/go-hclog"
 
@@ -37,7 +38,9 @@ type Uploader struct {
 	Paused func() bool
 	// Key returns the machine's signing key, or nil. The function can be nil too.
 	Key func() *machinekey.Key
-	Log hclog.Logger
+	// PlaneNow returns the time by the plane's clock, which says when a room has expired.
+	PlaneNow func() time.Time
+	Log      hclog.Logger
 
 	changed chan struct{}
 	sending chan struct{}

@@ -99,6 +99,9 @@ func (r *Refusal) Error() string {
 type Route struct {
 	Proxy      proxy.Setting
 	ProxyRoots string // see proxy.Setting.Apply
+	// ClockLag returns how far the local clock is known to be behind. A certificate without a pin is verified for that much
+	// later, so that a machine in 1970 reaches a bucket. It can be nil.
+	ClockLag func() time.Duration
 }
 
 // Client sends requests to a depot. It is safe for concurrent use. Its errors contain no token and no link.
@@ -123,6 +126,8 @@ func newClient(url, pin string, route Route, dial dialFunc) *Client {
 	if pin != "" {
 		config.InsecureSkipVerify = true // the pin replaces the check of names, dates and roots
 		config.VerifyConnection = checkPin
+	} else if route.ClockLag != nil {
+		config.Time = func() time.Time { return time.Now().Add(route.ClockLag()) }
 	}
 	transport := &http.Transport{
 		DialContext:            dialWatched(dial),

@@ -206,6 +206,9 @@ func (o *Order) Report(r *wire.OrderReport, now time.Time) (changed bool, events
 		}
 		o.StartedAt = time.Time{}
 		o.State, o.Blocker, o.RetryAt = wire.OrderWaiting, machine.Code(r.Code), now.UTC().Add(retryAfter)
+		if r.Code == wire.CodeClockSkew {
+			o.RetryAt = now.UTC().Add(wire.ClockSkewRetry)
+		}
 		return true, nil
 	case wire.OrderRunning:
 		changed = o.State != wire.OrderRunning

@@ -183,11 +183,11 @@ func (w *world) status(what string, ok func(wire.AgentStatus) bool) (s wire.Agen
 }
 
 func skewed(b wire.Blocker) bool {
-	return b.Code == "clock_skew" && b.Severity == wire.SeverityBlock && b.Detail != "" && b.Remedy != ""
+	return b.Code == "clock_skew" && b.Detail != "" && b.Remedy != ""
 }
 
 func checkedIn(m wire.Machine) bool {
-	return m.Presence == wire.Present && m.Accepting && m.Credential.Generation >= 2
+	return m.Presence == wire.Present && m.Accepting && m.Credential.Generation >= 2 && !slices.ContainsFunc(m.Readiness.Blockers, skewed)
 }
 
 const (
@@ -228,8 +228,8 @@ func TestWrongClockKeepsIdentity(t *testing.T) { // R21, R22, R27, R30
 				m := w.row("clock_skew at the plane", func(m wire.Machine) bool {
 					return slices.ContainsFunc(m.Readiness.Blockers, skewed) && m.Credential.Generation >= 2 && m.Presence == wire.Present
 				})
-				if m.Accepting || m.Lifecycle.State != wire.LifecycleRunning {
-					t.Errorf("want a running machine that is present and does not accept work, got %+v", m)
+				if slices.ContainsFunc(m.Readiness.Blockers, func(b wire.Blocker) bool { return skewed(b) && b.Blocks() }) || m.Lifecycle.State != wire.LifecycleRunning {
+					t.Errorf("want a running machine with only a warning, got %+v", m)
 				}
 			} else if off < 10*time.Minute || !strings.Contains(s.LastCheck.Error, "clock") {
 				t.Errorf("want a check that failed because of the clock, got %+v", s.LastCheck)

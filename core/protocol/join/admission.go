@@ -25,7 +25,7 @@ const MaxAdmission = 256 << 10
 type Admission struct {
 	Machine   string
 	Name      string
-	ExpiresAt time.Time // for display; the plane decides by its own clock
+	ExpiresAt time.Time // the plane decides by its own clock
 	Plane     wire.CredentialPlane
 	Gate      *wire.CredentialGate // nil if the plane has no gate token
 	// Credential is generation 1 of the machine's credential. The plane accepts it only to stage generation 2.

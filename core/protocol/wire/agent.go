@@ -109,8 +109,10 @@ type AgentStatus struct {
 	ExpiresAt      *Time  `json:"expires_at"`      // when the client certificate expires; null if there is none
 
 	LastCheck *LastCheck `json:"last_check"` // null if agentd has sent no check since it started
-	Blockers  []Blocker  `json:"blockers"`
-	Probed    bool       `json:"probed"` // the probes have finished; until then, Blockers may be incomplete
+	// PlaneTime is the present by the plane's clock. It is omitted until the plane has answered.
+	PlaneTime *Time     `json:"plane_time,omitempty"`
+	Blockers  []Blocker `json:"blockers"`
+	Probed    bool      `json:"probed"` // the probes have finished; until then, Blockers may be incomplete
 
 	// These fields count active work, which can defer an update (R4).
 	Sessions   int `json:"sessions"`

@@ -25,7 +25,7 @@ const (
 	// MaxOrderLife is how long an order can remain valid after it is signed. A machine remembers the order's
 	// ID for the same period.
 	MaxOrderLife = 30 * 24 * time.Hour
-	// MaxOrderAhead is how far the clock of the signing computer can be ahead of the machine's clock.
+	// MaxOrderAhead is how far the clock of the signing computer can be ahead of the plane's clock.
 	MaxOrderAhead = time.Hour
 )
 

@@ -1,5 +1,7 @@
 package wire
 
+import "time"
+
 // The plane's HTTP paths for orders.
 const (
 	// PathOrders accepts a new order (POST OrderSubmission, answered with OrderRecord) and lists
@@ -132,11 +134,19 @@ const (
 	OrderWaitsCheck  = "next_check"      // nothing holds the order back, and the machine has yet to ask for it
 )
 
+// CodeClockSkew is the warning of a machine whose clock differs from the plane's. It is also the reason why an order waits
+// that only the machine's clock forbids. Released agents report it with SeverityBlock, and start no order.
+const CodeClockSkew = "clock_skew"
+
+// ClockSkewRetry is how long the plane keeps an order that a machine has given back with CodeClockSkew. Such a wait can
+// last for days, and each try costs the traffic of the whole order.
+const ClockSkewRetry = 5 * time.Minute
+
 // HoldsOrders reports whether a blocker with this code and SeverityBlock prevents a machine from starting
 // orders (R38).
 func HoldsOrders(code string) bool {
 	switch code {
-	case CodeDraining, "disk_floor", "memory_floor", "clock_skew", "session_unusable", "groups_changed":
+	case CodeDraining, "disk_floor", "memory_floor", CodeClockSkew, "session_unusable", "groups_changed":
 		return true
 	}
 	return false

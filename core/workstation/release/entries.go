@@ -53,8 +53,8 @@ func copyTag(address order.Address, name string) string {
 	return hex.EncodeToString(sum[:16])
 }
 
-// oneTimeFor is how long a job passes on a copy for the address of an admission. A machine can read it for 31 days after it
-// has joined, and an order usually waits for at most seven.
+// oneTimeFor is how long a job passes on a copy for the address of an admission. A machine can read it for at least 31 days
+// after it has joined, and an order usually waits for at most seven.
 const oneTimeFor = 24 * 24 * time.Hour
 
 // acceptedObjects returns the documents of one kind whose names show a key that may add entries.

@@ -42,8 +42,7 @@ const (
 	inodeBlock = 1000
 	inodeWarn  = 10000
 
-	skewBlock = 60 * time.Second
-	skewWarn  = 10 * time.Second
+	skewWarn = 10 * time.Second
 )
 
 // Describe returns the plugin's description.
@@ -320,13 +319,7 @@ func clock(_ context.Context, _ sdk.Host, f sdk.Facts) ([]sdk.Finding, error) {
 		return nil, nil // the clocks were not compared yet
 	}
 	off := *f.ClockOffset
-	s := sdk.Severity("")
-	switch d := max(off, -off); {
-	case d >= skewBlock || d < 0: // d < 0 if taking the absolute value overflowed
-		s = sdk.SeverityBlock
-	case d >= skewWarn:
-		s = sdk.SeverityWarn
-	default:
+	if off.Abs() < skewWarn {
 		return nil, nil
 	}
 	direction := "ahead of"
@@ -334,9 +327,10 @@ func clock(_ context.Context, _ sdk.Host, f sdk.Facts) ([]sdk.Finding, error) {
 		direction = "behind"
 	}
 	return []sdk.Finding{{
-		Code: ClockSkew, Severity: s,
+		Code: ClockSkew, Severity: sdk.SeverityWarn,
 		Detail: fmt.Sprintf("the machine's clock is %s %s the plane's clock", strings.TrimPrefix(off.Round(time.Second).String(), "-"), direction),
-		Remedy: timesync.Remedy(f.OS, f.Init == "systemd"),
+		Remedy: timesync.Remedy(f.OS, f.Init == "systemd") + "; without NTP, set the clock from your computer: " +
+			timesync.SetByOrder(f.OS, f.User == "root"),
 	}}, nil
 }
 

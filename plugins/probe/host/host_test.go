@@ -129,11 +129,11 @@ func TestEachProblemIsReported(t *testing.T) { // R30
 		"few inodes":         {func(m *machine) { m.fs.FilesFree = 5000 }, InodeFloor, "warn"},
 		"no inode limit":     {func(m *machine) { m.fs.FilesTotal, m.fs.FilesFree = 0, 0 }, "", ""},
 		"no memory":          {func(m *machine) { m.files["/proc/meminfo"] = "MemAvailable: 1000 kB\n" }, MemoryFloor, "block"},
-		"clock ahead":        {offset(2 * time.Minute), ClockSkew, "block"},
-		"clock behind":       {offset(-24 * time.Hour), ClockSkew, "block"},
+		"clock ahead":        {offset(2 * time.Minute), ClockSkew, "warn"},
+		"clock behind":       {offset(-24 * time.Hour), ClockSkew, "warn"},
 		"clock a little off": {offset(20 * time.Second), ClockSkew, "warn"},
 		"clock fine":         {offset(-2 * time.Second), "", ""},
-		"clock absurd":       {offset(math.MinInt64), ClockSkew, "block"},
+		"clock absurd":       {offset(math.MinInt64), ClockSkew, "warn"},
 		"credential":         {func(m *machine) { m.facts.CredentialWriteError = "no space\nleft" }, CredentialUnwritable, "block"},
 	} {
 		m := healthy()

@@ -14,3 +14,18 @@ func Remedy(goos string, systemd bool) string {
 	}
 	return "turn on time synchronization: install and start an NTP client, such as chrony"
 }
+
+// SetByOrder returns the command with which a person gives a machine the time of their own computer. It is for networks that
+// block NTP. "root" says whether the agent runs as root. The first order only makes the machine ask more often, so that
+// the time in the second one is fresh when it arrives.
+func SetByOrder(goos string, root bool) string {
+	const order = "fleet run MACHINE --repair -- "
+	set := "date -u -s @$(date +%s)"
+	if goos == "darwin" {
+		set = "date -u -f %s $(date +%s)"
+	}
+	if !root {
+		set = "sudo -n " + set
+	}
+	return order + "true && " + order + set
+}

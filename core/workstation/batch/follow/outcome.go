@@ -69,7 +69,9 @@ func refusalHint(o wire.OrderRecord) string {
 	case wire.OrderReleaseOlder:
 		return "the machine has a later version of the release; to see it: fleet show " + name
 	case wire.OrderReleaseAhead:
-		return "the version was signed more than an hour ahead of the machine's clock; correct the clock of the computer that published it"
+		return "the version was signed more than an hour ahead of the plane's clock; correct the clock of the computer that published it"
+	case wire.OrderSignedAhead:
+		return "the order was signed more than an hour ahead of the plane's clock; correct the clock of the computer that signed it"
 	case wire.OrderReleasesFull:
 		return fmt.Sprintf("a machine has at most %d releases; to see them: fleet show %s", wire.MaxReleases, name)
 	case wire.OrderEachUnreadable:
@@ -133,6 +135,8 @@ func delayWords(reason string) string {
 		return "waiting for the machine to return from a shutdown"
 	case wire.AwaitsCheck:
 		return "a canary counts when its machine shows that it still runs"
+	case wire.CodeClockSkew:
+		return "the machine's clock is wrong; fleet show prints the command that sets it"
 	case wire.OrderNotProbed:
 		return "waiting for the first probes of the agent"
 	case wire.OrderSurvivors:

@@ -1,0 +1,28 @@
+package agent
+
+import (
+	"time"
+
+	"fleet.example/fleet/agentd/order"
+)
+
+// planeTime returns the present by the plane's clock, if the plane has answered.
+func (a *Agent) planeTime() (now time.Time, known bool) {
+	if l := a.loop.Load(); l != nil {
+		return l.PlaneNow()
+	}
+	return time.Time{}, false
+}
+
+// planeNow is like planeTime, but returns the machine's time until the plane has answered.
+func (a *Agent) planeNow() time.Time {
+	if now, known := a.planeTime(); known {
+		return now
+	}
+	return time.Now()
+}
+
+func (a *Agent) clocks() order.Clocks { return order.Clocks{Machine: time.Now(), Plane: a.planeNow()} }
+
+// clockLag returns how far the machine's clock is behind the plane's, or 0 if it is not.
+func (a *Agent) clockLag() time.Duration { return max(0, time.Until(a.planeNow())) }

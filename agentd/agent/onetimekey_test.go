@@ -1,0 +1,29 @@
+package agent
+
+import (
+	"testing"
+	"time"
+
+	"fleet.example/fleet/core/protocol/join"
+	address "fleet.example/fleet/core/protocol/order"
+	"fleet.example/fleet/core/protocol/wire"
+)
+
+// The admission is from the machine's future, as on a board that has booted in 1970.
+func TestOneTimeKeyOutlastsSettingOfClock(t *testing.T) { // R7
+	oneTime, err := join.NewOneTime()
+	if err != nil {
+		t.Fatal(err)
+	}
+	data, own := t.TempDir(), address.Address{Audience: "audience", Recipient: "recipient"}
+	trueTime := time.Now().AddDate(50, 0, 0)
+	if _, err := AdoptOneTime(data, &join.Admission{ExpiresAt: trueTime.Add(time.Hour), OneTime: oneTime}, own); err != nil {
+		t.Fatal(err)
+	}
+	if _, key := readOneTimeKey(data, own, trueTime.Add(wire.MaxOrderLife)); key == nil {
+		t.Error("the key is gone before the orders for it have expired")
+	}
+	if _, key := readOneTimeKey(data, own, trueTime.Add(2*wire.MaxOrderLife)); key != nil {
+		t.Error("the key does not expire")
+	}
+}
