@@ -1,12 +1,16 @@
 package agent
 
 import (
+	"os"
+	"path/filepath"
+	"strings"
 	"testing"
 	"time"
 
 	"fleet.example/fleet/core/protocol/join"
 	address "fleet.example/fleet/core/protocol/order"
 	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/system/place"
 )
 
 // The admission is from the machine's future, as on a board that has booted in 1970.
@@ -16,6 +20,9 @@ func TestOneTimeKeyOutlastsSettingOfClock(t *testing.T) { // R7
 		t.Fatal(err)
 	}
 	data, own := t.TempDir(), address.Address{Audience: "audience", Recipient: "recipient"}
+	if err := os.WriteFile(filepath.Join(data, place.InstallationFile), []byte(strings.Repeat("ab", 16)), 0o600); err != nil {
+		t.Fatal(err)
+	}
 	trueTime := time.Now().AddDate(50, 0, 0)
 	if _, err := AdoptOneTime(data, &join.Admission{ExpiresAt: trueTime.Add(time.Hour), OneTime: oneTime}, own); err != nil {
 		t.Fatal(err)

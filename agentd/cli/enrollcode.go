@@ -23,7 +23,7 @@ func (e *enrolling) awaitApproval(ctx context.Context, roots string, request enr
 	if err != nil {
 		return granted{}, err
 	}
-	options := planeclient.Options{URL: e.planeURL, RootsPEM: roots, Proxy: e.proxy.setting()}
+	options := planeclient.Options{URL: e.planeURL, RootsPEM: roots, Proxy: e.proxy.setting(), Joining: true}
 	if gate != nil {
 		options.Gate = secret.Of(gate.Value)
 	}

@@ -11,7 +11,7 @@
 //	stepped = wall − boot        somebody set the wall clock
 //
 // A virtual machine restored from a memory snapshot resumes with its old clocks and boot ID, so the restore
-// itself is invisible. It shows only when the plane's certificate appears not yet valid (see package plane), or
+// itself is invisible. It shows only when the plane's certificate appears not yet valid (see package planecert), or
 // as a step when the clock is corrected. A recent boot is detected from the short uptime. The wall clock may
 // then be wrong by years, because some machines have no clock battery.
 //

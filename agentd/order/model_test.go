@@ -139,7 +139,9 @@ func (w *world) Start(_ context.Context, o *wire.Order, id string, begin func() 
 	if err != nil || !w.signed[string(text)] || o.Machine != thisMachine || o.Recipient != w.r.Gate.Address.Recipient {
 		w.fail("an order started that nobody signed for this machine: %+v", o)
 	}
-	if oneIsRight := w.ahead == 0 || w.planeAhead == 0; oneIsRight && !o.Repair && !w.now.Before(o.ExpiresAt.Time) {
+	oneIsRight := w.ahead == 0 || w.planeAhead == 0
+	startsAtOnce := w.rng != nil // in a random schedule, no time passes between the claim and the start
+	if oneIsRight && startsAtOnce && !w.now.Before(o.ExpiresAt.Time) {
 		w.fail("order %s started after its expiry, although one clock was right", o.ID)
 	}
 	w.op()

@@ -28,6 +28,7 @@ import (
 	"time"
 
 	"fleet.example/fleet/agentd/credential"
+	"fleet.example/fleet/core/client/planecert"
 	"fleet.example/fleet/core/client/proxy"
 	"fleet.example/fleet/core/client/retryafter"
 	"fleet.example/fleet/core/protocol/wire"
@@ -89,7 +90,7 @@ func transport(p credential.Plane, via proxy.Setting) (*http.Transport, error) {
 	}
 	return via.Apply(&http.Transport{
 		DialContext:            dial,
-		TLSClientConfig:        tlsConfig(p, roots),
+		TLSClientConfig:        planecert.Config(p.URL, p.RootsPEM, roots),
 		TLSHandshakeTimeout:    connectTimeout,
 		ResponseHeaderTimeout:  answerTimeout,
 		MaxIdleConns:           2,

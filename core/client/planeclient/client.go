@@ -36,6 +36,7 @@ import (
 	"syscall"
 	"time"
 
+	"fleet.example/fleet/core/client/planecert"
 	"fleet.example/fleet/core/client/proxy"
 	"fleet.example/fleet/core/client/retryafter"
 	"fleet.example/fleet/core/fault"
@@ -72,6 +73,9 @@ type Options struct {
 	Context context.Context
 	// Proxy, if set, overrides HTTPS_PROXY and NO_PROXY. Do not use it with shared connections.
 	Proxy *proxy.Setting
+	// Joining is set by a machine that asks to join. It verifies the plane as its checks will: see package planecert. Do not
+	// use it with shared connections or with Client.At.
+	Joining bool
 }
 
 // Client is a client for one plane. It is safe for concurrent use.
@@ -99,6 +103,9 @@ func New(o Options) (*Client, error) {
 		if !conf.RootCAs.AppendCertsFromPEM([]byte(o.RootsPEM)) {
 			return nil, errors.New("the plane's trust roots contain no certificate")
 		}
+	}
+	if o.Joining {
+		conf = planecert.Config(u, o.RootsPEM, conf.RootCAs)
 	}
 	t, kept := transport(o.Context, u, o.RootsPEM, func() *http.Transport {
 		via := proxy.FromEnv(os.Getenv)

@@ -26,11 +26,16 @@ import (
 // fakePlane starts a TLS server with the certificates of a plane and the given handler.
 func fakePlane(t *testing.T, h http.HandlerFunc) (url string, authority *ca.Server) {
 	t.Helper()
+	return fakePlaneAt(t, time.Now(), h)
+}
+
+// fakePlaneAt is like fakePlane, but issues the certificates at the given time.
+func fakePlaneAt(t *testing.T, now time.Time, h http.HandlerFunc) (url string, authority *ca.Server) {
+	t.Helper()
 	key, err := ca.NewKey()
 	if err != nil {
 		t.Fatal(err)
 	}
-	now := time.Now()
 	root, err := ca.NewRoot(key, now)
 	if err != nil {
 		t.Fatal(err)
@@ -44,7 +49,7 @@ func fakePlane(t *testing.T, h http.HandlerFunc) (url string, authority *ca.Serv
 		t.Fatal(err)
 	}
 	srv := httptest.NewUnstartedServer(h)
-	authority = &ca.Server{Root: root, Intermediate: inter, Key: interKey, URL: "https://127.0.0.1", Now: time.Now}
+	authority = &ca.Server{Root: root, Intermediate: inter, Key: interKey, URL: "https://127.0.0.1", Now: func() time.Time { return now }}
 	chain, err := authority.Certificate()
 	if err != nil {
 		t.Fatal(err)

@@ -17,7 +17,9 @@ import (
 	"slices"
 	"strings"
 	"sync/atomic"
+	"time"
 
+	"fleet.example/fleet/core/client/planecert"
 	"fleet.example/fleet/core/client/proxy"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/protocol/roothint"
@@ -109,14 +111,11 @@ func pinned(chain []*x509.Certificate, want [sha256.Size]byte, host string) (*x5
 		return nil, errors.New("the plane presented no certificate")
 	}
 	var root *x509.Certificate
-	inter := x509.NewCertPool()
 	for _, c := range chain[1:] {
 		sum := sha256.Sum256(c.RawSubjectPublicKeyInfo)
 		if subtle.ConstantTimeCompare(sum[:], want[:]) == 1 && c.IsCA {
 			root = c
-			continue
 		}
-		inter.AddCert(c)
 	}
 	if root == nil {
 		last := sha256.Sum256(chain[len(chain)-1].RawSubjectPublicKeyInfo)
@@ -126,7 +125,7 @@ func pinned(chain []*x509.Certificate, want [sha256.Size]byte, host string) (*x5
 	}
 	roots := x509.NewCertPool()
 	roots.AddCert(root)
-	if _, err := chain[0].Verify(x509.VerifyOptions{Roots: roots, Intermediates: inter, DNSName: host}); err != nil {
+	if err := planecert.Verify(chain, host, roots, time.Now()); err != nil {
 		return nil, fmt.Errorf("cannot verify the plane's certificate: %w", err)
 	}
 	return root, nil

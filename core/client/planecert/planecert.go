@@ -1,22 +1,5 @@
-package plane
-
-import (
-	"crypto/tls"
-	"crypto/x509"
-	"errors"
-	"os"
-	"path/filepath"
-	"runtime"
-	"slices"
-	"time"
-
-	"fleet.example/fleet/agentd/credential"
-	"fleet.example/fleet/core/protocol/roothint"
-	"fleet.example/fleet/core/protocol/wire"
-	"fleet.example/fleet/core/text/textfile"
-)
-
-// This file verifies the plane's certificate as crypto/tls does, with two exceptions.
+// Package planecert verifies the plane's certificate for a machine, when it joins and when it checks. It does so as
+// crypto/tls does, with two exceptions.
 //
 // # A clock that is behind
 //
@@ -36,17 +19,36 @@ import (
 // # New roots of the system
 //
 // Package x509 reads the system's roots once. If they do not verify the plane, their files are read again.
+//
+// The package must know nothing about requests and credentials.
+package planecert
 
-// tlsConfig returns the configuration for connections to p.URL. If `roots` is nil, it trusts the system's roots.
-func tlsConfig(p credential.Plane, roots *x509.CertPool) *tls.Config {
-	host := wire.HostOf(p.URL)
+import (
+	"crypto/tls"
+	"crypto/x509"
+	"errors"
+	"os"
+	"path/filepath"
+	"runtime"
+	"slices"
+	"time"
+
+	"fleet.example/fleet/core/protocol/roothint"
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/text/textfile"
+)
+
+// Config returns the configuration for connections to the plane at url. `roots` has the certificates of rootsPEM. If it is
+// nil, the system's roots are trusted.
+func Config(url, rootsPEM string, roots *x509.CertPool) *tls.Config {
+	host := wire.HostOf(url)
 	return &tls.Config{
 		MinVersion:         tls.VersionTLS13,
-		NextProtos:         append([]string{"http/1.1"}, roothint.OfRoots(p.RootsPEM)...),
+		NextProtos:         append([]string{"http/1.1"}, roothint.OfRoots(rootsPEM)...),
 		RootCAs:            roots,
 		InsecureSkipVerify: true, // VerifyConnection takes the place of the default verification
 		VerifyConnection: func(state tls.ConnectionState) error {
-			if err := verify(state.PeerCertificates, host, roots, time.Now()); err != nil {
+			if err := Verify(state.PeerCertificates, host, roots, time.Now()); err != nil {
 				return &tls.CertificateVerificationError{UnverifiedCertificates: state.PeerCertificates, Err: err}
 			}
 			return nil
@@ -54,7 +56,8 @@ func tlsConfig(p credential.Plane, roots *x509.CertPool) *tls.Config {
 	}
 }
 
-func verify(chain []*x509.Certificate, host string, roots *x509.CertPool, now time.Time) error {
+// Verify returns nil if the chain, which begins with the server's certificate, is valid for the host.
+func Verify(chain []*x509.Certificate, host string, roots *x509.CertPool, now time.Time) error {
 	if len(chain) == 0 || host == "" { // without a host, Verify would accept any name
 		return errors.New("the server has no certificate, or the plane's URL has no host")
 	}

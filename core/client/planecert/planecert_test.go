@@ -1,4 +1,4 @@
-package plane
+package planecert
 
 import (
 	"crypto/ed25519"
@@ -35,16 +35,16 @@ func TestOnlyThePlanesOwnRootExcusesAClockThatIsBehind(t *testing.T) { // R27
 	stranger, _ := selfSigned(t, roothint.OwnRootName+"1")
 	public, publicRoots := selfSigned(t, "public")
 	epoch := time.Unix(0, 0)
-	if err := verify(own, "plane.example", ownRoots, epoch); err != nil {
+	if err := Verify(own, "plane.example", ownRoots, epoch); err != nil {
 		t.Error("the plane is refused in 1970:", err)
 	}
 	for name, err := range map[string]error{
-		"another host":         verify(own, "other.example", ownRoots, epoch),
-		"no host":              verify(own, "", ownRoots, epoch),
-		"another key":          verify(stranger, "plane.example", ownRoots, epoch),
-		"a pinned public root": verify(public, "plane.example", publicRoots, epoch),
-		"the system's roots":   verify(own, "plane.example", nil, time.Now()),
-		"an expired one":       verify(own, "plane.example", ownRoots, time.Now().Add(2*time.Hour)),
+		"another host":         Verify(own, "other.example", ownRoots, epoch),
+		"no host":              Verify(own, "", ownRoots, epoch),
+		"another key":          Verify(stranger, "plane.example", ownRoots, epoch),
+		"a pinned public root": Verify(public, "plane.example", publicRoots, epoch),
+		"the system's roots":   Verify(own, "plane.example", nil, time.Now()),
+		"an expired one":       Verify(own, "plane.example", ownRoots, time.Now().Add(2*time.Hour)),
 	} {
 		if err == nil {
 			t.Errorf("%s is accepted", name)
