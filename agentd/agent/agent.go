@@ -374,6 +374,7 @@ func (a *Agent) setUp(ctx context.Context) error {
 			a.AwaitsGroups(ctx, true)
 			a.capacity.Read()
 			a.lookAtMount()
+			a.fillReserve()
 			a.writeFacts()
 		}}
 	a.probes.Init()

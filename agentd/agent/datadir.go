@@ -6,6 +6,7 @@ import (
 	"path/filepath"
 	"syscall"
 
+	"fleet.example/fleet/agentd/reserve"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/system/place"
 )
@@ -25,6 +26,17 @@ func (a *Agent) replaced() bool {
 	is, isErr := os.Stat(a.Dirs.Data)
 	_, err := os.Stat(filepath.Join(a.Dirs.Data, place.InstallationFile))
 	return errors.Join(wasErr, isErr, err) == nil && !os.SameFile(was, is)
+}
+
+// fillReserve keeps room for the journal at its present size. Only the probes' goroutine calls it.
+func (a *Agent) fillReserve() {
+	var size int64
+	if journal, err := os.Stat(filepath.Join(a.Dirs.Data, place.OrdersFile)); err == nil {
+		size = journal.Size()
+	}
+	if err := reserve.Fill(a.Dirs.Data, size); err != nil { // a disk that is full or read-only has a blocker
+		a.Log.Debug("cannot fill the reserve for repairs", "error", err)
+	}
 }
 
 // diskBlocker returns a blocker if err, from a write to the data directory, shows an exhausted quota or a

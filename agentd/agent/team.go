@@ -6,6 +6,7 @@ import (
 
 	"fleet.example/fleet/agentd/authorizedkeys"
 	"fleet.example/fleet/agentd/order"
+	"fleet.example/fleet/agentd/reserve"
 	"fleet.example/fleet/agentd/signers"
 	"fleet.example/fleet/core/protocol/machinekey"
 	"fleet.example/fleet/core/protocol/signerfile"
@@ -16,8 +17,10 @@ import (
 // teamLists returns the function for order.Gate.Lists.
 func (a *Agent) teamLists(ctx context.Context) func([]byte, func() bool) error {
 	logins := func(list signerfile.TeamList) error {
-		_, err := authorizedkeys.Sync(authorizedkeys.Path(a.Account.Home), list)
-		return err
+		return reserve.Retry(a.Dirs.Data, func() error {
+			_, err := authorizedkeys.Sync(authorizedkeys.Path(a.Account.Home), list)
+			return err
+		})
 	}
 	return func(text []byte, byFullSigner func() bool) error {
 		update, err := teamlist.ParseUpdate(text)

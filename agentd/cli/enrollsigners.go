@@ -63,7 +63,7 @@ func (e *enrolling) writeSigners(ctx context.Context, keys []wire.Signer) error 
 		return e.replaceSigners(ctx, keys)
 	}
 	return signers.UnderList(ctx, e.dirs.Data, *e.team, signers.Now, func(change signers.Change) error {
-		if _, err := syncLogins(authorizedkeys.Path(e.account.Home), change.Logins()); err != nil {
+		if _, err := syncLogins(e.dirs.Data, authorizedkeys.Path(e.account.Home), change.Logins()); err != nil {
 			e.Notef("warning: %s", err) // the machine can join without it
 		}
 		// What is left of `keys` is the person who has admitted the machine.

@@ -9,6 +9,7 @@ import (
 	"strings"
 
 	"fleet.example/fleet/agentd/authorizedkeys"
+	"fleet.example/fleet/agentd/reserve"
 	"fleet.example/fleet/agentd/signers"
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
@@ -56,7 +57,7 @@ func (opts *signersSyncOptions) run(ctx context.Context, c *command.Call) error 
 		added, removed, err := signers.Sync(d.Data, change.TeamList, opts.exact, number)
 		printSignerChanges(c, "added", added)
 		printSignerChanges(c, "removed", removed)
-		changed, loginsErr := syncLogins(authorizedkeys.Path(account.Home), change.Logins())
+		changed, loginsErr := syncLogins(d.Data, authorizedkeys.Path(account.Home), change.Logins())
 		if changed {
 			c.Stdout.Printf("updated authorized_keys\n")
 		}
@@ -83,8 +84,12 @@ func printSignerChanges(c *command.Call, verb string, keys []wire.Signer) {
 }
 
 // syncLogins fails if a former key can still log in.
-func syncLogins(path string, list signerfile.TeamList) (changed bool, err error) {
-	result, err := authorizedkeys.Sync(path, list)
+func syncLogins(data, path string, list signerfile.TeamList) (changed bool, err error) {
+	var result authorizedkeys.Result
+	err = reserve.Retry(data, func() (err error) {
+		result, err = authorizedkeys.Sync(path, list)
+		return err
+	})
 	if err == nil && len(result.Former) > 0 {
 		err = fault.New(fault.Refused, "former_key_logs_in", "the signers follow the team, but %s still lets a former key log in: %s", path, strings.Join(result.Former, ", ")).
 			WithHint("remove the key from that file, or let fleet do it: fleet team sync --authorized-keys")

@@ -21,6 +21,7 @@
 //   - `one-time-key`: the key of a team's admission file, for the orders from before the machine joined.
 //   - `signing-key`: the secret of the key with which the machine signs results, output and fetched files.
 //   - `orders.note`: the public key of the journal, which shows when the journal was lost.
+//   - `disk-reserve/`: about 1 MiB, with which a full disk still records a repair and the removal of a key.
 //   - `boots`: the number of boots, which shows the plane a disk that forgets.
 //   - `*.copy`: checked copies of small files.
 //   - `installation`: the secret ID of this installation.

@@ -1,6 +1,9 @@
 package order
 
-import "fleet.example/fleet/core/system/durable"
+import (
+	"fleet.example/fleet/agentd/reserve"
+	"fleet.example/fleet/core/system/durable"
+)
 
 // maxFile limits the size of the journal's file, in bytes. A full journal is smaller.
 const maxFile = 16 << 20
@@ -11,3 +14,4 @@ type Disk string
 func (d Disk) Read() ([]byte, error)     { return durable.ReadPrivate(string(d), maxFile) }
 func (d Disk) Create(data []byte) error  { return durable.CreateFile(string(d), data, 0o600) }
 func (d Disk) Replace(data []byte) error { return durable.WriteFile(string(d), data, 0o600) }
+func (d Disk) Rescue(data []byte) error  { return reserve.WriteFile(string(d), data) }

@@ -88,3 +88,20 @@ func TestForgetfulMachinePromisesNothingAcrossBoot(t *testing.T) {
 		b.expect(b.offer(wire.OrderOffer{Recalls: []wire.OrderRecall{recall}}), "old refused journal_lost")
 	})
 }
+
+func TestRepairStartsOnFullDisk(t *testing.T) { // R38, R43
+	onBench(t, func(b bench) {
+		b.full, b.reserve = true, 1
+		if b.hand("ordinary", ordinary); b.sessionOf("ordinary") != nil || b.reserve != 1 {
+			t.Error("an ordinary order has started, or has used the reserve")
+		}
+		b.expect(b.hand("first", repair), "first running")
+		b.expect(b.hand("second", repair), "second running")
+		afterBoot := openJournal(t, b.world)
+		for id, onDisk := range map[string]bool{"first": true, "second": false} {
+			if _, known := afterBoot.Lookup(Name{thisMachine, id}); known != onDisk || b.sessionOf(id) == nil {
+				t.Errorf("%s: on the disk %t, session %v", id, known, b.sessionOf(id))
+			}
+		}
+	})
+}

@@ -35,6 +35,7 @@ type File interface {
 	Read() ([]byte, error)     // the error wraps fs.ErrNotExist if there is no file
 	Create(data []byte) error  // the error wraps fs.ErrExist if the file already exists
 	Replace(data []byte) error // returns after the new content is durable
+	Rescue(data []byte) error  // like Replace, but uses the reserve of a full disk
 }
 
 // Journal remembers the orders that the machine has started. It is safe for concurrent use.
@@ -220,10 +221,12 @@ func (j *Journal) Decrypt(sealed []byte) ([]byte, error) {
 }
 
 // save writes the journal. The caller holds the mutex.
-func (j *Journal) save() error {
+func (j *Journal) save() error { return j.saveWith(j.file.Replace) }
+
+func (j *Journal) saveWith(write func([]byte) error) error {
 	j.unsaved = true
 	content := j.encode()
-	if err := j.file.Replace(content); err != nil {
+	if err := write(content); err != nil {
 		return fmt.Errorf("cannot write the journal of orders: %w", err)
 	}
 	j.unsaved = false
@@ -297,8 +300,9 @@ func (j *Journal) check(o *wire.Order, now Clocks) error {
 }
 
 // Start records that the order is about to start as a session. It fails if Check rejects the order or the
-// journal cannot be written. After an error, the caller must not create the session. On a read-only disk, a repair is
-// recorded only in memory until Save succeeds, and onDisk is false. So is a meeting on a full disk.
+// journal cannot be written. After an error, the caller must not create the session. On a full disk, a repair uses the
+// reserve. If that is used up, or the disk is read-only, a repair is recorded only in memory until Save succeeds, and onDisk
+// is false. A meeting leaves the reserve alone, because only its signer could use it a second time.
 func (j *Journal) Start(o *wire.Order, by Origin, workspaceDigest, session string, now Clocks) (onDisk bool, err error) {
 	j.mu.Lock()
 	defer j.mu.Unlock()
@@ -308,8 +312,12 @@ func (j *Journal) Start(o *wire.Order, by Origin, workspaceDigest, session strin
 	n := Name{o.Machine, o.ID}
 	j.orders[n] = Entry{Session: session, State: wire.OrderRunning, WorkspaceDigest: workspaceDigest, Alone: excludesOthers(o), Repair: o.Repair, Replaces: o.Replaces,
 		Meeting: o.Meeting != nil, Signer: ownerOf(by.Signer), Ticket: by.Ticket, SignedAt: wire.Time(o.SignedAt), ExpiresAt: wire.Time(o.ExpiresAt)}
-	err = j.save()
-	if o.Repair && errors.Is(err, syscall.EROFS) || o.Meeting != nil && wire.DiskFull(err) {
+	write := j.file.Replace
+	if o.Repair && o.Meeting == nil {
+		write = j.file.Rescue
+	}
+	err = j.saveWith(write)
+	if o.Repair && (errors.Is(err, syscall.EROFS) || wire.DiskFull(err)) {
 		return false, nil
 	}
 	if err != nil {

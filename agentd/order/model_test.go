@@ -33,6 +33,7 @@ type world struct {
 
 	journal    []byte // the file; nil if it is missing
 	full       bool   // the disk is full
+	reserve    int    // how many writes the reserve takes
 	readOnly   bool
 	crashIn    int // number of operations until agentd crashes; 0: never
 	sessions   map[string]*session
@@ -107,10 +108,19 @@ func (w *world) Replace(b []byte) error {
 		if w.chance(20) { // only the last step of the write failed, so the file has the new content
 			w.journal = b
 		}
-		return errors.New("disk full")
+		return syscall.ENOSPC
 	}
 	w.journal = b
 	w.op()
+	return nil
+}
+
+func (w *world) Rescue(b []byte) error {
+	if !w.full || w.reserve == 0 {
+		return w.Replace(b)
+	}
+	w.reserve--
+	w.journal = b
 	return nil
 }
 

@@ -9,6 +9,7 @@ import (
 	"path/filepath"
 	"slices"
 
+	"fleet.example/fleet/agentd/reserve"
 	"fleet.example/fleet/core/protocol/signerfile"
 	"fleet.example/fleet/core/protocol/teamlist"
 	"fleet.example/fleet/core/protocol/wire"
@@ -47,7 +48,7 @@ func storeStaged(data string, staged *teamlist.Staged) error {
 	if staged == nil {
 		return nil
 	}
-	if err := durable.WriteFile(filepath.Join(data, place.TeamStagedFile), staged.Format(), 0o600); err != nil {
+	if err := reserve.WriteFile(filepath.Join(data, place.TeamStagedFile), staged.Format()); err != nil {
 		return fmt.Errorf("cannot store the team's lists: %w", err)
 	}
 	return nil
@@ -73,7 +74,7 @@ func stageStep(ctx context.Context, data string, step teamlist.Update) error {
 func storeChain(data string, before, inForce *teamlist.InForce) (err error) {
 	file := filepath.Join(data, place.TeamChainFile)
 	if inForce != nil {
-		err = durable.WriteFile(file, inForce.ForNewParty().Format(), 0o600)
+		err = reserve.WriteFile(file, inForce.ForNewParty().Format())
 	} else if err = os.Remove(file); errors.Is(err, fs.ErrNotExist) {
 		return nil
 	}

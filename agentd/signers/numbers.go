@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"fleet.example/fleet/agentd/credential"
+	"fleet.example/fleet/agentd/reserve"
 	"fleet.example/fleet/core/protocol/teamlist"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/system/durable"
@@ -119,7 +120,7 @@ func recordRemoval(data string, fingerprints []string, number Number) error {
 	if err != nil {
 		return err
 	}
-	if err := durable.WriteFile(filepath.Join(data, place.RemovedSignersFile), b, 0o600); err != nil {
+	if err := reserve.WriteFile(filepath.Join(data, place.RemovedSignersFile), b); err != nil {
 		return fmt.Errorf("cannot record the removal: %w", err)
 	}
 	return nil

@@ -26,6 +26,7 @@ import (
 	"slices"
 	"strings"
 
+	"fleet.example/fleet/agentd/reserve"
 	"fleet.example/fleet/agentd/spare"
 	"fleet.example/fleet/core/protocol/signerfile"
 	"fleet.example/fleet/core/protocol/wire"
@@ -97,7 +98,7 @@ func (l list) format(keys []wire.Signer) ([]byte, error) {
 }
 
 func (l list) write(data string, text []byte) error {
-	if err := durable.WriteFile(filepath.Join(data, l.name), text, 0o600); err != nil {
+	if err := reserve.WriteFile(filepath.Join(data, l.name), text); err != nil {
 		return fmt.Errorf("cannot write the signers: %w", err)
 	}
 	return nil

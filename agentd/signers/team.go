@@ -10,6 +10,7 @@ import (
 	"slices"
 	"time"
 
+	"fleet.example/fleet/agentd/reserve"
 	"fleet.example/fleet/core/protocol/signerfile"
 	"fleet.example/fleet/core/protocol/teamlist"
 	"fleet.example/fleet/core/protocol/wire"
@@ -82,7 +83,11 @@ func UnderList(ctx context.Context, data string, sent signerfile.TeamList, numbe
 
 // lockTeam keeps apart two orders that arrive together.
 func lockTeam(ctx context.Context, data string) (unlock func() error, err error) {
-	lock, err := os.OpenFile(filepath.Join(data, place.TeamListFile+".lock"), os.O_RDWR|os.O_CREATE, 0o600)
+	var lock *os.File
+	err = reserve.Retry(data, func() (err error) {
+		lock, err = os.OpenFile(filepath.Join(data, place.TeamListFile+".lock"), os.O_RDWR|os.O_CREATE, 0o600)
+		return err
+	})
 	if err != nil {
 		return nil, err
 	}
@@ -109,7 +114,7 @@ func recordNumber(data string, list signerfile.TeamList) error {
 	if err != nil {
 		return err
 	}
-	return durable.WriteFile(filepath.Join(data, place.TeamListFile), text, 0o600)
+	return reserve.WriteFile(filepath.Join(data, place.TeamListFile), text)
 }
 
 // Sync gives the team's keys their rights, and removes its former keys. With "exact", it removes all other keys too.

@@ -137,6 +137,8 @@ func (f *journalFile) Read() ([]byte, error) {
 
 func (f *journalFile) Create(content []byte) error { return f.Replace(content) }
 
+func (f *journalFile) Rescue(content []byte) error { return f.Replace(content) }
+
 func (f *journalFile) Replace(content []byte) error {
 	f.content = content
 	return nil

@@ -28,8 +28,10 @@ type imageWorld struct {
 	builder *lab.Host // its disk is the image
 }
 
-func newImageWorld(t *testing.T) imageWorld {
-	w := imageWorld{world: newWorld(t)}
+func newImageWorld(t *testing.T) imageWorld { return withImage(newWorld(t)) }
+
+func withImage(plain *world) imageWorld {
+	w, t := imageWorld{world: plain}, plain.t
 	w.must("planed", "gate", "new", w.dir+"/gate")
 	w.stopPlane()
 	w.args = append(w.args, "--gate-token-file", w.dir+"/gate")

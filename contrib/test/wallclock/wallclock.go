@@ -21,8 +21,11 @@ import (
 )
 
 // variable is the environment variable with the path of the offset file. Without it, a
-// program uses the real time.
+// program uses hostFile, and without that file the real time.
 const variable = "FLEET_TEST_WALLCLOCK"
+
+// hostFile is the offset file on a host of the lab, where a service does not pass its environment on.
+const hostFile = "/etc/fleet-test-wallclock"
 
 // overlay is a file that is added to the standard library's package time.
 const overlay = `package time
@@ -38,9 +41,12 @@ func mapWallOffset() *int64 {
 	none := new(int64)
 	name, ok := syscall.Getenv("` + variable + `")
 	if !ok {
-		return none
+		name = "` + hostFile + `"
 	}
 	fd, err := syscall.Open(name, syscall.O_RDONLY|syscall.O_CLOEXEC, 0)
+	if err != nil && !ok {
+		return none
+	}
 	if err != nil {
 		panic("cannot open the wall clock: " + err.Error())
 	}
@@ -98,6 +104,12 @@ type Clock struct{ file string }
 // New creates a clock in dir that shows the right time.
 func New(dir string) (*Clock, error) {
 	c := &Clock{file: filepath.Join(dir, "wallclock")}
+	return c, c.Set(0)
+}
+
+// OnHost is like New, but for all programs from Build that start on the host with this root directory.
+func OnHost(root string) (*Clock, error) {
+	c := &Clock{file: root + hostFile}
 	return c, c.Set(0)
 }
 

@@ -82,8 +82,9 @@ const (
 	RestartingFile     = "restarting"      // written before agentd exits for a restart; kept in the runtime directory instead
 	BootsFile          = "boots"           // how many boots the directory has seen, and the ID of the last one
 	LatchFile          = "latch"
-	DrainFile          = "drain"   // while this file exists, the machine starts no new sessions
-	ServiceDir         = "service" // the scripts and state of some service managers
+	DrainFile          = "drain"        // while this file exists, the machine starts no new sessions
+	ServiceDir         = "service"      // the scripts and state of some service managers
+	ReserveDir         = "disk-reserve" // space for the records of repairs and removals of keys
 	SessionsDir        = "sessions"
 	WorkspacesDir      = "workspaces"
 	VersionsDir        = "versions"
