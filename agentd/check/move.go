@@ -13,8 +13,12 @@ import (
 )
 
 // askPreviousAfter is the number of consecutive unanswered checks after which the machine looks for newer
-// signed statements at the plane's previous URL. It looks again each time the count doubles.
-const askPreviousAfter = 3
+// signed statements at the plane's previous URL. It looks again each time the count doubles, but at least once in
+// askPreviousEvery checks, so that a long outage does not delay the return.
+const (
+	askPreviousAfter = 3
+	askPreviousEvery = 12
+)
 
 // countUnanswered counts checks that the plane did not answer. Any answer, even a refusal, resets the count.
 func (l *Loop) countUnanswered(err error) {
@@ -26,7 +30,7 @@ func (l *Loop) countUnanswered(err error) {
 		return
 	}
 	l.unanswered++
-	if n := l.unanswered / askPreviousAfter; l.unanswered%askPreviousAfter == 0 && n&(n-1) == 0 {
+	if n := l.unanswered; n == askPreviousAfter || n == 2*askPreviousAfter || n%askPreviousEvery == 0 {
 		l.askPrevious = true
 		poke(l.work)
 	}

@@ -236,10 +236,9 @@ func (s *Store) SeekPlane(ctx context.Context, f Fetcher, try Try) (moved bool, 
 		if err != nil {
 			return false, err
 		}
-		if m == nil || s.skipped(kind) {
-			continue
+		if m != nil { // earlier failures delay nothing, because the machine is cut off until a trial succeeds
+			return s.move(ctx, m, try)
 		}
-		return s.move(ctx, m, try)
 	}
 	return false, nil
 }

@@ -289,6 +289,10 @@ func TestUnreachableNewPlaneIsRolledBack(t *testing.T) { // R26
 	if s.Previous().URL != placeA {
 		t.Fatalf("%+v", s.Previous())
 	}
+	unreachable := func(context.Context, Plane, *wire.Material) error { return errors.New("unreachable") }
+	if moved, err := s.SeekPlane(t.Context(), plane, unreachable); moved || err == nil { // this must not delay the next try
+		t.Fatalf("moved %t, %v", moved, err)
+	}
 	if moved, err := s.SeekPlane(t.Context(), plane, works); !moved || err != nil {
 		t.Fatal(moved, err)
 	}

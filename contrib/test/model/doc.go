@@ -24,7 +24,8 @@
 // A third test does the same for the plane's URL (R26, R37). People move the plane to other
 // URLs and abort such moves. They sign these changes with a key that the plane does not have.
 // Meanwhile, URLs become reachable and unreachable. The plane always accepts the URL that a
-// machine has in plane.json, even after a power cut, unless the machine was excluded. In the
+// machine has in plane.json, even after a power cut, unless the machine was excluded, or
+// had switched unnoticed before an abort. The test limits the outage of such a machine. In the
 // end, every machine uses the plane's URL.
 //
 // A run has a few thousand schedules. This command sets another number:

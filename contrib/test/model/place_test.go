@@ -118,7 +118,7 @@ func newMovingWorld(dir string, boxes int) (*world, error) {
 
 // TestURLMoveKeepsEveryMachine moves the plane to other URLs and back, with random faults.
 // No machine is ever left at a URL where it is refused, except those that were excluded
-// with --leave. In the end, all machines use the plane's URL.
+// with --leave, and for a limited time those that had switched unnoticed before an abort. In the end, all machines use the plane's URL.
 func TestURLMoveKeepsEveryMachine(t *testing.T) { // R26, R37
 	base := memory(t)
 	runFewer(t)
@@ -181,21 +181,45 @@ func (g *moveRun) planeOf(image map[string]*inode) (p wire.CredentialPlane) {
 	return p
 }
 
+func (g *moveRun) refuses(p wire.CredentialPlane) bool {
+	_, refused := g.plane.place.Judge(hostOf(p.URL))
+	return refused
+}
+
 func (g *moveRun) holds() {
 	g.r.Helper()
 	for _, b := range g.boxes {
 		for _, image := range b.disk.images() {
 			p := g.planeOf(image)
-			// An abort does not wait for a machine whose switch the plane has not heard of. settle checks that it returns.
-			unnoticed := g.aborted[p.URLVersion] && g.row(b.id).Held.URL < p.URLVersion
-			if _, refused := g.plane.place.Judge(hostOf(p.URL)); refused && !g.left[b.id] && !unnoticed {
+			if g.refuses(p) && !g.left[b.id] && !g.switchedUnnoticed(b, p) { // returnsInTime limits that outage
 				g.r.Fatalf("%s uses the URL %s, version %d, which the plane refuses, and was not excluded: %+v", b.id, p.URL, p.URLVersion, g.state().Run)
 			}
 		}
 	}
 }
 
-func runMove(r *rapid.T, w *world) {
+func (g *moveRun) abort() {
+	s := g.state()
+	url := g.before(s)
+	if url == "" {
+		return
+	}
+	again := g.sign(s.High+1, url)
+	g.steer(func(s *rotation.State) ([]audit.Event, error) { return s.Abort("person:dana", again, time.Now()) })
+	if run := g.state().Run; run.Aborted {
+		g.aborted[run.To] = true
+	}
+}
+
+func (g *moveRun) move(to string) {
+	if s := g.state(); !s.Running() && to != g.plane.place.Own()[0] {
+		b := rotation.Begin{By: "person:dana", Signing: g.sign(s.High+1, to)}
+		g.steer(func(s *rotation.State) ([]audit.Event, error) { return s.Start(b, time.Now()) })
+	}
+}
+
+// newMoveRun installs and starts the machines.
+func newMoveRun(r *rapid.T, w *world) *moveRun {
 	g := &moveRun{newRotating(r, w, wire.MaterialURL, rotation.ErrOther, rotation.ErrUnsigned), map[int64]bool{}}
 	keys := artifact.Signers{dana.PublicKey()}.Format()
 	for _, b := range w.boxes {
@@ -203,26 +227,14 @@ func runMove(r *rapid.T, w *world) {
 		g.must(credential.Replace(&process{disk: b.disk}, credential.SignersFile, keys))
 		w.start(b)
 	}
+	return g
+}
+
+func runMove(r *rapid.T, w *world) {
+	g := newMoveRun(r, w)
 	g.repeat(24, g.owners, g.holds, actions{
-		"move": func(r *rapid.T) {
-			to := rapid.SampledFrom(places).Draw(r, "to")
-			if s := g.state(); !s.Running() && to != w.plane.place.Own()[0] {
-				b := rotation.Begin{By: "person:dana", Signing: g.sign(s.High+1, to)}
-				g.steer(func(s *rotation.State) ([]audit.Event, error) { return s.Start(b, time.Now()) })
-			}
-		},
-		"abort": func(*rapid.T) {
-			s := g.state()
-			url := g.before(s)
-			if url == "" {
-				return
-			}
-			again := g.sign(s.High+1, url)
-			g.steer(func(s *rotation.State) ([]audit.Event, error) { return s.Abort("person:dana", again, time.Now()) })
-			if run := g.state().Run; run.Aborted {
-				g.aborted[run.To] = true
-			}
-		},
+		"move":  func(r *rapid.T) { g.move(rapid.SampledFrom(places).Draw(r, "to")) },
+		"abort": func(*rapid.T) { g.abort() },
 		"a URL becomes reachable or unreachable": func(r *rapid.T) {
 			host := hostOf(rapid.SampledFrom(places).Draw(r, "place"))
 			w.net.mu.Lock()
@@ -230,6 +242,9 @@ func runMove(r *rapid.T, w *world) {
 			w.net.mu.Unlock()
 		},
 	})
+	for _, b := range w.boxes {
+		g.returnsInTime(b)
+	}
 	g.settle()
 }
 

@@ -1,0 +1,103 @@
+package model
+
+import (
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"pgregory.net/rapid"
+
+	"fleet.example/fleet/core/protocol/wire"
+)
+
+// These are the longest outages of a machine that had switched to a URL unnoticed when the move was aborted. They count
+// from the end of all other faults. docs/reference/credentials.md states them.
+var (
+	outageIfURLAnswers = 2*gatePolicy.Interval + time.Minute
+	outageIfURLIsGone  = 13*gatePolicy.Interval + time.Minute
+)
+
+// switchedUnnoticed reports whether p is from an aborted move, and the plane has not heard that the machine has it. An abort
+// does not wait for such a machine.
+func (g *moveRun) switchedUnnoticed(b *box, p wire.CredentialPlane) bool {
+	return g.aborted[p.URLVersion] && g.row(b.id).Held.URL < p.URLVersion
+}
+
+// returnsInTime ends the faults of a machine that an abort has cut off, and measures its outage. Unlike settle, it does not
+// restart an agent that runs, because a restart would end its backoff. It reports whether the machine was cut off.
+func (g *moveRun) returnsInTime(b *box) bool {
+	synctest.Wait()
+	p := g.planeOf(b.disk.images()[0])
+	if !g.refuses(p) || !g.switchedUnnoticed(b, p) {
+		return false
+	}
+	limit, gone := outageIfURLAnswers, rapid.Bool().Draw(g.r, "the aborted URL is gone")
+	if gone {
+		limit = outageIfURLIsGone
+	}
+	g.plane.setDown(false)
+	g.net.mu.Lock()
+	g.net.fates, g.net.doors = nil, map[string]bool{hostOf(p.URL): gone}
+	g.net.mu.Unlock()
+	g.harm(b, func(d *disk) { d.full = false })
+	if b.reap(); len(b.agents) == 0 {
+		g.start(b)
+	}
+	process := b.agents[0].process
+	process.mu.Lock()
+	process.crashIn = 0
+	process.mu.Unlock()
+
+	began := time.Now()
+	time.Sleep(limit)
+	synctest.Wait()
+	if g.row(b.id).LastCheck.Before(began) || g.refuses(g.planeOf(b.disk.images()[0])) {
+		g.r.Fatalf("%s is still cut off after %s; the URL %s is gone: %t", b.id, limit, p.URL, gone)
+	}
+	return true
+}
+
+// TestAbortCutsMachineOffOnlyBriefly aborts each move between a machine's switch and its next check, which random schedules
+// seldom do. One of the URLs, or both, then fail for a while, so that the machine backs off.
+func TestAbortCutsMachineOffOnlyBriefly(t *testing.T) { // R26
+	base := memory(t)
+	runFewer(t)
+	rapid.Check(t, func(r *rapid.T) { schedule(t, r, base, newMovingWorld, runAbort) })
+}
+
+func runAbort(r *rapid.T, w *world) {
+	g, b := newMoveRun(r, w), w.boxes[0]
+	old, aborted := places[0], places[1]
+	shut := func(doors map[string]bool) {
+		w.net.mu.Lock()
+		defer w.net.mu.Unlock()
+		w.net.doors = doors
+	}
+	runUntil := func(what string, done func() bool) {
+		for end := time.Now().Add(time.Hour); !done(); synctest.Wait() {
+			if time.Now().After(end) {
+				r.Fatalf("%s does not happen: %+v, %s", what, g.state().Run, g.plane.engine.Problem())
+			}
+			g.owners()
+			g.pass()
+			time.Sleep(5 * time.Second) // less than the time between two checks
+		}
+	}
+	runUntil("the first check", func() bool { return !g.row(b.id).LastCheck.IsZero() })
+	g.move(aborted)
+	runUntil("the switch", func() bool { return b.agents[0].store.Status().Plane == aborted })
+	b.killAll()
+	g.abort()
+	runUntil("the end of the abort", func() bool { return g.refuses(wire.CredentialPlane{URL: aborted}) })
+
+	down := rapid.SampledFrom([]map[string]bool{
+		{hostOf(old): true},
+		{hostOf(old): true, hostOf(aborted): true},
+	}).Draw(r, "unreachable")
+	shut(down)
+	w.start(b)
+	time.Sleep(time.Duration(rapid.IntRange(0, 120).Draw(r, "minutes")) * time.Minute)
+	if !g.returnsInTime(b) {
+		r.Fatal("the abort has not cut the machine off")
+	}
+}
