@@ -2,7 +2,6 @@ package agent
 
 import (
 	"context"
-	"errors"
 	"os/exec"
 	"path/filepath"
 	"time"
@@ -15,12 +14,8 @@ import (
 	"fleet.example/fleet/core/system/place"
 )
 
-const (
-	// reportWithin is how long ReachPlane waits for the report about the phases.
-	reportWithin = 2 * time.Second
-	// askVersionWithin is how long another version of agentd may take to say whether it knows phases.
-	askVersionWithin = 10 * time.Second
-)
+// askVersionWithin is how long another version of agentd may take to say whether it knows phases.
+const askVersionWithin = 10 * time.Second
 
 // continueOrders lets the orders go on that a boot has interrupted. It needs neither the plane nor a probe.
 func (a *Agent) continueOrders(j *order.Journal) {
@@ -34,25 +29,6 @@ func (a *Agent) continueOrders(j *order.Journal) {
 // haltsOrders reports whether an interrupted order must wait. During a shutdown it would be cut off again, and a stopped
 // agent would fail its verification.
 func (a *Agent) haltsOrders() bool { return a.latched.Load() || shutdown.Underway(time.Now()) }
-
-// ReachPlane implements api.Agent.
-func (a *Agent) ReachPlane(ctx context.Context) error {
-	loop := a.loop.Load()
-	if loop == nil || a.latched.Load() {
-		return errors.New("the agent is stopped")
-	}
-	if err := loop.Reach(ctx); err != nil {
-		return err
-	}
-	ctx, cancel := context.WithTimeout(ctx, reportWithin)
-	defer cancel()
-	r := a.orders.Load()
-	paused := r != nil && !r.Report(ctx)
-	if last := loop.Status(); paused || last != nil && !last.OK {
-		a.checkSoon() // the way is open again, but failed checks have made the pause long
-	}
-	return nil
-}
 
 // canFinishOrders returns an error if an order is unfinished, and the installed version could not continue it.
 func (a *Agent) canFinishOrders(artifact string) error {

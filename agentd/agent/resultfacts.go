@@ -22,6 +22,7 @@ type withFacts struct {
 // ReportOrder implements order.Plane.
 func (p withFacts) ReportOrder(ctx context.Context, id string, r wire.OrderReport) (*wire.OrderLease, error) {
 	if r.State == wire.OrderDone || r.State == wire.OrderInterrupted {
+		r.Warning = p.agent.warningOf(id)
 		r.Facts = p.agent.facts.Fresh(factsWait)
 		r.Releases = p.agent.reportedReleases()
 		facts, _ := json.Marshal(r.Facts)
@@ -32,4 +33,13 @@ func (p withFacts) ReportOrder(ctx context.Context, id string, r wire.OrderRepor
 		}
 	}
 	return p.Plane.ReportOrder(ctx, id, r)
+}
+
+// warningOf returns the warning of an order that has ended. The session has it, because the journal's format is fixed.
+func (a *Agent) warningOf(id string) string {
+	e, known := a.orders.Load().Journal.Lookup(order.Name{Machine: a.store.Machine(), ID: id})
+	if !known || e.Session == "" {
+		return ""
+	}
+	return a.sessions.Warning(e.Session)
 }

@@ -6,16 +6,23 @@ import (
 	"errors"
 	"net/url"
 	"sync/atomic"
+	"time"
 
+	"fleet.example/fleet/agentd/credential"
 	"fleet.example/fleet/agentd/upload"
+	"fleet.example/fleet/core/client/proxy"
 	"fleet.example/fleet/core/depot"
 	"fleet.example/fleet/core/protocol/wire"
 )
 
 // depotRoute returns the machine's current way to a depot.
 func (a *Agent) depotRoute() depot.Route {
-	route := depot.Route{Proxy: a.proxy.Load().Setting, ClockLag: a.clockLag}
-	if p, _ := a.store.Plane(); p != nil {
+	return routeToDepot(a.store, a.proxy.Load().Setting, a.clockLag)
+}
+
+func routeToDepot(store *credential.Store, via proxy.Setting, clockLag func() time.Duration) depot.Route {
+	route := depot.Route{Proxy: via, ClockLag: clockLag}
+	if p, _ := store.Plane(); p != nil {
 		route.ProxyRoots = p.RootsPEM
 	}
 	return route

@@ -72,8 +72,8 @@ type Agent interface {
 	PickUpOrders(ctx context.Context, order string) (session string)
 	// CancelOrder keeps an order from starting: see wire.OrderCancel.
 	CancelOrder(order string, at time.Time) error
-	// ReachPlane returns nil if the plane has answered on a new connection: see wire.PathOrderReach.
-	ReachPlane(ctx context.Context) error
+	// Reach returns nil if the plane or the depot has answered a new process: see wire.PathOrderReach.
+	Reach(ctx context.Context, to wire.OrderReach) error
 	Reload()
 }
 
@@ -169,7 +169,7 @@ var mintRoutes = []route{
 	{"POST", wire.PathReload, noToken, (*Server).reload},
 	{"POST", wire.PathProbe, noToken, (*Server).probe},
 	{"GET", wire.PathHealthChecks, noToken, (*Server).healthChecks},
-	{"POST", wire.PathOrderReach, noToken, (*Server).reachPlane},
+	{"POST", wire.PathOrderReach, noToken, (*Server).reachAfresh},
 }
 
 func (s *Server) mux(routes []route) http.Handler {

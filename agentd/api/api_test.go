@@ -25,20 +25,20 @@ import (
 
 type fakeAgent struct{ stopped string }
 
-func (*fakeAgent) Identity() wire.Identity                     { return wire.Identity{Schema: wire.SchemaIdentity} }
-func (*fakeAgent) Status() wire.AgentStatus                    { return wire.AgentStatus{Schema: wire.SchemaAgent} }
-func (a *fakeAgent) Stop(reason string) error                  { a.stopped = reason; return nil }
-func (*fakeAgent) Start() error                                { return nil }
-func (*fakeAgent) Restart() error                              { return nil }
-func (*fakeAgent) Update(string, time.Duration) error          { return nil }
-func (*fakeAgent) Drain(bool) error                            { return nil }
-func (*fakeAgent) Draining() bool                              { return false }
-func (*fakeAgent) HealthChecks() wire.HealthChecks             { return wire.HealthChecks{} }
-func (*fakeAgent) Probe(context.Context) error                 { return nil }
-func (*fakeAgent) ReachPlane(context.Context) error            { return nil }
-func (*fakeAgent) CancelOrder(string, time.Time) error         { return nil }
-func (*fakeAgent) PickUpOrders(context.Context, string) string { return "" }
-func (*fakeAgent) Reload()                                     {}
+func (*fakeAgent) Identity() wire.Identity                      { return wire.Identity{Schema: wire.SchemaIdentity} }
+func (*fakeAgent) Status() wire.AgentStatus                     { return wire.AgentStatus{Schema: wire.SchemaAgent} }
+func (a *fakeAgent) Stop(reason string) error                   { a.stopped = reason; return nil }
+func (*fakeAgent) Start() error                                 { return nil }
+func (*fakeAgent) Restart() error                               { return nil }
+func (*fakeAgent) Update(string, time.Duration) error           { return nil }
+func (*fakeAgent) Drain(bool) error                             { return nil }
+func (*fakeAgent) Draining() bool                               { return false }
+func (*fakeAgent) HealthChecks() wire.HealthChecks              { return wire.HealthChecks{} }
+func (*fakeAgent) Probe(context.Context) error                  { return nil }
+func (*fakeAgent) Reach(context.Context, wire.OrderReach) error { return nil }
+func (*fakeAgent) CancelOrder(string, time.Time) error          { return nil }
+func (*fakeAgent) PickUpOrders(context.Context, string) string  { return "" }
+func (*fakeAgent) Reload()                                      {}
 
 func newTestServer(t testing.TB) (*Server, *fakeAgent) {
 	a := &fakeAgent{}

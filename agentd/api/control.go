@@ -162,8 +162,12 @@ func (s *Server) cancelOrder(w http.ResponseWriter, r *http.Request) error {
 	return s.answerStatus(w, nil)
 }
 
-func (s *Server) reachPlane(w http.ResponseWriter, r *http.Request) error {
-	if err := s.Agent.ReachPlane(r.Context()); err != nil {
+func (s *Server) reachAfresh(w http.ResponseWriter, r *http.Request) error {
+	var to wire.OrderReach
+	if err := readBody(w, r, &to); err != nil {
+		return err
+	}
+	if err := s.Agent.Reach(r.Context(), to); err != nil {
 		return refuse(http.StatusServiceUnavailable, wire.CodeCannotTell, err.Error())
 	}
 	return s.answerStatus(w, nil)

@@ -90,8 +90,8 @@ type Session struct {
 	Dir    string
 	Cgroup string // the directory of the session's cgroup, or ""
 	Stderr io.Writer
-	// Reach asks agentd to report the order's phase and to try the plane (see wire.PathOrderReach).
-	Reach func(context.Context) error
+	// Reach asks agentd to report the order's phase and to try the plane or a depot (see wire.PathOrderReach).
+	Reach func(context.Context, wire.OrderReach) error
 	// Status asks agentd for its status.
 	Status func(context.Context) (wire.AgentStatus, error)
 }
@@ -106,7 +106,9 @@ func Main(s Session) int {
 	defer h.stopOnInterrupt()()
 	c := conductor{state: h.load(), machine: h, phases: h.plan.Phases, startBy: h.plan.StartBy}
 	c.timeout = time.Duration(h.config.TimeoutS * float64(time.Second))
-	c.boot = cmp.Or(shutdown.BootID(), rand.Text()) // without an ID, every new carrier counts as a boot
+	if c.phases != nil {
+		c.boot = cmp.Or(shutdown.BootID(), rand.Text()) // without an ID, every new carrier counts as a boot
+	}
 	result := c.conduct()
 	if result == nil {
 		return h.runCommand()

@@ -9,6 +9,7 @@
 //  2. The command starts at most once. The undo starts at most three times, and only if the command may have started.
 //  3. An order with wire.Order.Phases has the exit code 0 only if its command has exited with 0, and the machine has
 //     then reached the plane, passed the verification and kept passing it for the soak, all without a boot or a sleep.
+//     It has reached the plane again after the soak, each time from a new process (see wire.PathOrderReach).
 //  4. Such an order goes on after any process is killed and after any boot, until it has a result.
 //  5. The files to fetch are packed before the session ends, so a later order cannot change them. The archive appears
 //     as a whole and never changes after that end, which lets package upload continue at any object.

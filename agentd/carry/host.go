@@ -144,16 +144,31 @@ func (h *host) load() state {
 }
 
 func (h *host) step(name string) shim.Step {
-	return shim.Step{Dir: h.Dir, Name: name, Cgroup: h.Cgroup}
+	return shim.Step{Dir: h.Dir, Name: name, Cgroup: h.Cgroup, Repeatable: name == wire.PhaseVerify}
 }
 
 func (h *host) run(ctx context.Context, name string, limit time.Duration) shim.Result {
+	return h.runInto(ctx, name, limit, os.Stdout, os.Stderr)
+}
+
+func (h *host) runQuietly(ctx context.Context, name string, limit time.Duration) shim.Result {
+	var stdout, stderr tail
+	r := h.runInto(ctx, name, limit, &stdout, &stderr)
+	if r.Exit != 0 {
+		os.Stdout.Write(stdout.kept)
+		os.Stderr.Write(stderr.kept)
+	}
+	return r
+}
+
+func (h *host) runInto(ctx context.Context, name string, limit time.Duration, stdout, stderr io.Writer) shim.Result {
 	argv, err := h.command(name)
 	if err != nil {
 		h.say("%v", err)
 		return shim.Result{Exit: err.exit(), Unstarted: true}
 	}
-	cmd := &exec.Cmd{Args: argv, Dir: h.cwd(), Env: h.env, Stdout: os.Stdout, Stderr: os.Stderr}
+	cmd := &exec.Cmd{Args: argv, Dir: h.cwd(), Env: h.env, Stdout: stdout, Stderr: stderr}
+	cmd.WaitDelay = time.Second // a process that the step leaves running can keep the pipes of runQuietly open
 	if name == wire.PhaseScript {
 		cmd.Stdin = os.Stdin
 	}
@@ -162,13 +177,25 @@ func (h *host) run(ctx context.Context, name string, limit time.Duration) shim.R
 	return step.Run(ctx, h.shim, cmd)
 }
 
+func (h *host) reachDepot(ctx context.Context) error {
+	if h.plan.URL == "" {
+		return nil
+	}
+	return h.Reach(ctx, wire.OrderReach{Depot: h.plan.URL, Pin: h.plan.Pin})
+}
+
+func (h *host) reboot(ctx context.Context, despiteInhibitors bool) error {
+	return shutdown.Reboot(ctx, despiteInhibitors)
+}
+
 func (h *host) lastResult(step string) (shim.Result, bool) { return h.step(step).Result() }
 func (h *host) forget(step string)                         { h.step(step).Forget() }
-func (h *host) reach(ctx context.Context) error            { return h.Reach(ctx) }
+func (h *host) reach(ctx context.Context) error            { return h.Reach(ctx, wire.OrderReach{}) }
 func (h *host) shutdownPending() bool                      { return shutdown.Pending(time.Now()) }
 func (h *host) shutdownUnderway() bool                     { return shutdown.Underway(time.Now()) }
+func (h *host) inhibitors() string                         { return shutdown.Inhibitors() }
+func (h *host) booting() bool                              { return shutdown.Booting() }
 func (h *host) stops() []string                            { return shim.ReadStops(h.Dir) }
-func (h *host) reboot(ctx context.Context) error           { return shutdown.Reboot(ctx) }
 func (h *host) slept() bool                                { return h.clock.Slept() }
 
 func (h *host) say(format string, args ...any) {

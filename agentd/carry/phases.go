@@ -32,12 +32,19 @@ type machine interface {
 	save(state) error
 	// run runs a step until it ends, the context ends, or the limit has passed. A limit of 0 is none.
 	run(ctx context.Context, step string, limit time.Duration) shim.Result
+	// runQuietly is like run, but a step that succeeds adds nothing to the output.
+	runQuietly(ctx context.Context, step string, limit time.Duration) shim.Result
 	// lastResult returns how the last run of a step has ended, if that is known. forget makes it unknown.
 	lastResult(step string) (shim.Result, bool)
 	forget(step string)
-	// reach makes agentd report the phase, and returns nil if the plane has answered on a new connection.
+	// reach makes agentd report the phase, and returns nil if the plane has answered a new process.
 	reach(ctx context.Context) error
-	reboot(ctx context.Context) error
+	// reachDepot does the same for the order's depot. It returns nil if the order has none.
+	reachDepot(ctx context.Context) error
+	reboot(ctx context.Context, despiteInhibitors bool) error
+	// inhibitors names the programs that block a shutdown, or returns "".
+	inhibitors() string
+	booting() bool
 	shutdownPending() bool
 	shutdownUnderway() bool
 	// clockLag returns how far the machine's clock is behind the plane's, or 0 if it is not.
@@ -311,44 +318,6 @@ func (c *conductor) enterVerification() {
 	} else {
 		c.enter(wire.PhaseVerify)
 	}
-}
-
-func (c *conductor) awaitBoot(ctx context.Context) {
-	if c.Boot != c.boot {
-		c.machine.say("the machine has booted")
-	} else if err := c.reboot(ctx); err != nil {
-		c.fail(ctx, exitUnverified, err)
-		return
-	}
-	c.enterVerification()
-}
-
-// reboot waits for the machine to go down. It returns nil only if a shutdown that a script has requested is called off.
-func (c *conductor) reboot(ctx context.Context) error {
-	c.machine.say("waiting for the reboot")
-	c.report(ctx)
-	going := c.machine.shutdownPending
-	if c.phases.Reboot && ctx.Err() == nil {
-		going = func() bool { return true } // not every system shows that it shuts down
-		if err := c.requestReboot(ctx); err != nil && !c.machine.shutdownUnderway() {
-			return fmt.Errorf("cannot reboot: %w", err)
-		}
-	}
-	c.outlast(ctx, going)
-	if ctx.Err() != nil || going() {
-		return fmt.Errorf("the machine has not rebooted within %v", shutdownWithin)
-	}
-	return nil
-}
-
-func (c *conductor) requestReboot(ctx context.Context) error {
-	if c.Starts == maxStarts {
-		return fmt.Errorf("%d requests have caused no new boot", maxStarts)
-	}
-	if err := c.noteStart(); err != nil {
-		return err
-	}
-	return c.machine.reboot(ctx)
 }
 
 // fail starts the undo, or ends the order.

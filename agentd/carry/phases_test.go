@@ -33,15 +33,19 @@ type kiosk struct {
 	goesDownAt           time.Time // a shutdown is underway from then on, and takes three seconds
 	rebootFails          bool
 	asleep               bool
+	bootTakes            time.Duration // how long the services take to start
+	inhibited            func() bool   // a program blocks shutdowns, and only a reboot in spite of it works
+	depotDown            bool
 
-	began   time.Time
-	changed bool
-	boots   int
-	ops     int
-	saved   state
-	results map[string]shim.Result
-	events  []string // the steps and the reboots
-	output  string
+	began    time.Time
+	bootedAt time.Time
+	changed  bool
+	boots    int
+	ops      int
+	saved    state
+	results  map[string]shim.Result
+	events   []string // the steps and the reboots
+	output   string
 
 	mu     sync.Mutex
 	causes []string
@@ -71,6 +75,7 @@ func (k *kiosk) conductUntilDown() *shim.Result {
 	defer func() {
 		if cause := recover(); cause == (down{}) {
 			k.boots++
+			k.bootedAt = time.Now()
 			k.pendingUntil = time.Time{}
 			k.goesDownAt = time.Time{}
 		} else if cause != nil {
@@ -170,7 +175,30 @@ func (k *kiosk) reach(ctx context.Context) error {
 	return nil
 }
 
-func (k *kiosk) reboot(context.Context) error {
+func (k *kiosk) runQuietly(ctx context.Context, step string, limit time.Duration) shim.Result {
+	return k.run(ctx, step, limit)
+}
+
+func (k *kiosk) reachDepot(ctx context.Context) error {
+	if k.depotDown {
+		return pause(ctx, time.Hour)
+	}
+	return nil
+}
+
+func (k *kiosk) booting() bool { return k.boots > 0 && time.Since(k.bootedAt) < k.bootTakes }
+
+func (k *kiosk) inhibitors() string {
+	if k.inhibited != nil && k.inhibited() {
+		return "the till"
+	}
+	return ""
+}
+
+func (k *kiosk) reboot(_ context.Context, despiteInhibitors bool) error {
+	if !despiteInhibitors && k.inhibitors() != "" {
+		return errors.New("operation inhibited")
+	}
 	if k.rebootFails {
 		return errors.New("sudo: a password is required")
 	}
@@ -229,6 +257,7 @@ func (k *kiosk) isChanged() bool { return k.changed }
 
 func TestVerification(t *testing.T) { // R47
 	onKiosk(t, "is tried every five seconds", func(t *testing.T, k *kiosk) {
+		k.phases.Undo = nil
 		k.verify = failsIf(func() bool { return k.age() < 19*time.Second })
 		k.expect(t, "0", "script verify")
 		if k.count("verify") != 5 || k.age() != 21*time.Second {
@@ -315,6 +344,70 @@ func TestSoak(t *testing.T) { // R47
 		if k.boots != 1 || k.age() < 3*time.Minute {
 			t.Errorf("%d boots in %v", k.boots, k.age())
 		}
+	})
+}
+
+func TestLateDamageIsFound(t *testing.T) { // R47
+	onKiosk(t, "15 seconds after the script", func(t *testing.T, k *kiosk) {
+		k.phases.Verify = nil
+		k.offline = func() bool { return k.changed && k.age() > 15*time.Second }
+		k.expect(t, "1 undone soak", "script undo")
+	})
+	onKiosk(t, "15 seconds after the end of the boot", func(t *testing.T, k *kiosk) {
+		k.phases = wire.OrderPhases{Reboot: true, WithinS: 300}
+		k.bootTakes = 2 * time.Minute
+		k.offline = func() bool { return k.age() > k.bootTakes+15*time.Second }
+		k.expect(t, "1 unverified soak", "script reboot")
+	})
+	onKiosk(t, "unless the soak is shorter", func(t *testing.T, k *kiosk) {
+		k.phases.SoakS = 1
+		k.offline = func() bool { return k.age() > 3*time.Second }
+		k.expect(t, "0", "script verify")
+	})
+	onKiosk(t, "but a boot gets only half of the time", func(t *testing.T, k *kiosk) {
+		k.phases = wire.OrderPhases{Reboot: true, WithinS: 60}
+		k.bootTakes = 1000 * time.Hour
+		k.expect(t, "0", "script reboot")
+		if k.age().Truncate(time.Second) != 45*time.Second {
+			t.Errorf("it took %v", k.age())
+		}
+	})
+}
+
+func TestSilentDepotIsOnlyWarning(t *testing.T) { // R47
+	onKiosk(t, "silent", func(t *testing.T, k *kiosk) {
+		k.depotDown = true
+		if r := k.finish(); *r != (shim.Result{Warning: wire.WarningDepotUnreachable}) || !k.changed {
+			t.Errorf("the result is %+v after %q", r, k.events)
+		}
+	})
+}
+
+func TestRebootWaitsForInhibitor(t *testing.T) { // R47
+	rebootsAfter := func(t *testing.T, k *kiosk, want time.Duration) {
+		k.phases.Reboot = true
+		k.expect(t, "0", "script reboot verify")
+		if after := k.bootedAt.Sub(k.began); after < want || after > want+3*time.Second || !strings.Contains(k.output, "the till") {
+			t.Errorf("the reboot came after %v, want %v and the holder's name\n%s", after, want, k.output)
+		}
+	}
+	onKiosk(t, "until it ends", func(t *testing.T, k *kiosk) {
+		k.inhibited = func() bool { return k.age() < 10*time.Minute }
+		rebootsAfter(t, k, 10*time.Minute)
+	})
+	onKiosk(t, "for at most 15 minutes", func(t *testing.T, k *kiosk) {
+		k.inhibited = func() bool { return true }
+		rebootsAfter(t, k, 15*time.Minute)
+	})
+	onKiosk(t, "that comes right before the request", func(t *testing.T, k *kiosk) {
+		k.inhibited = func() bool { return k.saved.Starts > 0 && k.age() < time.Minute }
+		rebootsAfter(t, k, time.Minute)
+	})
+	onKiosk(t, "until a person stops the order", func(t *testing.T, k *kiosk) {
+		k.phases.Reboot = true
+		k.inhibited = k.isChanged
+		time.AfterFunc(time.Minute, k.stop)
+		k.expect(t, "143 undone reboot", "script undo reboot verify")
 	})
 }
 
@@ -432,6 +525,7 @@ func TestReboot(t *testing.T) { // R47
 			k.pendingUntil = k.goesDownAt
 			return 0
 		}
+		k.phases.Undo = nil
 		k.verify = failsIf(func() bool { return k.boots == 0 })
 		k.expect(t, "0", "script verify")
 		if k.count("verify") != 1 {

@@ -16,6 +16,10 @@ const (
 	tryWithin = time.Minute
 	// firstReachPause grows to tryEvery. It is short, because agentd opens its socket a moment after a boot.
 	firstReachPause = 250 * time.Millisecond
+	// bootEvery is how often the carrier asks whether the boot has finished.
+	bootEvery = time.Second
+	// depotWithin is how long the depot has for an answer.
+	depotWithin = 15 * time.Second
 	// exitUnverified is the exit code of an order whose script has succeeded, and whose reboot or verification has not.
 	exitUnverified = 1
 )
@@ -45,26 +49,60 @@ func (c *conductor) verify(ctx context.Context) {
 	case c.undoing():
 		c.end(wire.OrderUndone, "the change is undone")
 	default:
+		c.result = &shim.Result{Warning: c.depotWarning(ctx)}
 		c.machine.say("the change is verified")
-		c.result = &shim.Result{}
 	}
+}
+
+// depotWarning returns the warning for a depot that does not answer, or "". That is no reason for an undo, because the
+// machine still gets orders.
+func (c *conductor) depotWarning(ctx context.Context) string {
+	try, cancel := context.WithTimeout(ctx, depotWithin)
+	defer cancel()
+	err := c.machine.reachDepot(try)
+	if err == nil || ctx.Err() != nil {
+		return ""
+	}
+	if try.Err() != nil {
+		err = fmt.Errorf("the depot has not answered within %v", depotWithin)
+	}
+	c.machine.say("warning: %v", err)
+	return wire.WarningDepotUnreachable
 }
 
 func (c *conductor) prove(ctx context.Context) error {
 	deadline := time.Now().Add(c.within())
+	if c.phases.Risky() {
+		c.awaitEndOfBoot(ctx)
+	}
 	if err := c.reachBy(ctx, deadline); err != nil {
 		return err
 	}
 	if err := c.passBy(ctx, deadline); err != nil {
 		return err
 	}
-	if c.undoing() || c.phases.SoakS == 0 {
+	if c.undoing() || c.phases.Soak() == 0 {
 		return nil
 	}
 	if err := c.soak(ctx); err != nil {
 		return err
 	}
 	return c.reachBy(ctx, time.Now().Add(c.within())) // a change can cut the network late, and nobody could undo it then
+}
+
+// awaitEndOfBoot waits until the services have started, because a late one can cut the network. Some boots never finish,
+// so it takes at most half of the time to verify.
+func (c *conductor) awaitEndOfBoot(ctx context.Context) {
+	ctx, cancel := context.WithTimeout(ctx, c.within()/2)
+	defer cancel()
+	for c.machine.booting() {
+		if err := pause(ctx, bootEvery); errors.Is(err, context.DeadlineExceeded) {
+			c.machine.say("the boot has not finished within %v, so the verification begins without it", c.within()/2)
+			return
+		} else if err != nil {
+			return
+		}
+	}
 }
 
 func (c *conductor) within() time.Duration { return time.Duration(c.phases.WithinS) * time.Second }
@@ -104,7 +142,7 @@ func (c *conductor) reachBy(ctx context.Context, deadline time.Time) error {
 func (c *conductor) passBy(ctx context.Context, deadline time.Time) error {
 	for {
 		began := time.Now()
-		err := c.try(ctx, max(min(time.Until(deadline), tryWithin), time.Second))
+		err := c.try(ctx, max(min(time.Until(deadline), tryWithin), time.Second), false)
 		if err != nil {
 			pause(ctx, min(tryEvery-time.Since(began), time.Until(deadline)))
 		}
@@ -117,9 +155,10 @@ func (c *conductor) passBy(ctx context.Context, deadline time.Time) error {
 	}
 }
 
-// soak returns nil if every try has passed, the last one at the end of the soak.
+// soak returns nil if every try has passed, the last one at the end of the soak. It can take a day, so a try that passes
+// writes nothing to the disk and sends nothing (R45).
 func (c *conductor) soak(ctx context.Context) error {
-	length := time.Duration(c.phases.SoakS) * time.Second
+	length := c.phases.Soak()
 	c.machine.say("soaking for %v", length)
 	c.enter(wire.PhaseSoak)
 	start := time.Now()
@@ -128,7 +167,7 @@ func (c *conductor) soak(ctx context.Context) error {
 			return err
 		}
 		began = time.Now()
-		err := c.try(ctx, tryWithin)
+		err := c.try(ctx, tryWithin, true)
 		if disturbed := c.disturbed(ctx); disturbed != nil {
 			return disturbed
 		}
@@ -140,11 +179,15 @@ func (c *conductor) soak(ctx context.Context) error {
 }
 
 // try runs the script that verifies, if the order has one.
-func (c *conductor) try(ctx context.Context, limit time.Duration) error {
+func (c *conductor) try(ctx context.Context, limit time.Duration, soaking bool) error {
 	if c.phases.Verify == nil {
 		return nil
 	}
-	if r := c.machine.run(ctx, wire.PhaseVerify, limit); r.Exit != 0 {
+	run := c.machine.run
+	if soaking {
+		run = c.machine.runQuietly
+	}
+	if r := run(ctx, wire.PhaseVerify, limit); r.Exit != 0 {
 		return stepError(string(c.phases.Verify.Name), r)
 	}
 	return nil

@@ -5,8 +5,10 @@ import (
 	"crypto/tls"
 	"errors"
 
+	"fleet.example/fleet/agentd/certificate"
 	"fleet.example/fleet/agentd/credential"
 	"fleet.example/fleet/agentd/plane"
+	"fleet.example/fleet/core/client/proxy"
 	"fleet.example/fleet/core/protocol/wire"
 )
 
@@ -53,22 +55,23 @@ func (l *Loop) connect(p *credential.Plane, gate *wire.CredentialGate) (Plane, e
 	return l.Dial(*p, gate)
 }
 
-// Reach opens a new connection the way that checks take. It returns nil after any answer, also a refusal: the server has
-// then shown the plane's certificate, so the way is open.
-func (l *Loop) Reach(ctx context.Context) error {
-	p, gate := l.Store.Plane()
-	if p == nil {
-		return errors.New("this machine has no credential")
+// Reach opens a new connection the way that the checks of a new agent would take. It returns nil after any answer, also a
+// refusal: the server has then shown the plane's certificate, so the way is open.
+func Reach(ctx context.Context, store *credential.Store, certs *certificate.Store, via proxy.Setting) (err error) {
+	p, gate := store.Plane()
+	if _, has := store.Present(); !has || p == nil {
+		return errors.New("this machine has no usable credential")
 	}
-	c, err := l.connect(p, gate)
+	var client *plane.Client
+	if cert := certs.Current(); cert != nil && cert.TLS != nil {
+		client, err = plane.NewMutual(*p, gate, via, listener(cert.URL, p, store.Previous()), func() *tls.Certificate { return cert.TLS })
+	} else {
+		client, err = plane.New(*p, gate, via)
+	}
 	if err != nil {
 		return err
 	}
-	defer c.Close()
-	client, ok := c.(interface{ Reach(context.Context) error })
-	if !ok {
-		return errors.New("this connection cannot be tested")
-	}
+	defer client.Close()
 	err = client.Reach(ctx)
 	if _, answered := errors.AsType[*plane.Refusal](err); answered {
 		return nil

@@ -25,7 +25,9 @@ func carryCommand() *command.Command {
 				return fault.Usage
 			}
 			agent := newLocal(args[1])
-			reach := func(ctx context.Context) error { return agent.call(ctx, "POST", wire.PathOrderReach, nil, nil) }
+			reach := func(ctx context.Context, to wire.OrderReach) error {
+				return agent.call(ctx, "POST", wire.PathOrderReach, to, nil)
+			}
 			status := func(ctx context.Context) (s wire.AgentStatus, err error) {
 				err = agent.call(ctx, "GET", wire.PathStatus, nil, &s)
 				return s, err

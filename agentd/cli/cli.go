@@ -33,7 +33,7 @@ func App(version string) *command.App {
 			runCommand(version), enrollCommand(version), credentialCommand(), idCommand(), signersCommand(), proxyCommand(), tokenCommand(), loginCommand(), bridgeCommand(),
 			stopCommand(version), startCommand(version), statusCommand(version), probeCommand(), healthCommand(), cleanCommand(), logsCommand(), outputCommand(),
 			sessionsCommand(), restartCommand(), rollbackCommand(),
-			updateCommand(), uninstallCommand(), versionCommand(version), carryCommand(), overseeCommand(), finishUninstallCommand(),
+			updateCommand(), uninstallCommand(), versionCommand(version), carryCommand(), reachCommand(), overseeCommand(), finishUninstallCommand(),
 		},
 	}
 }

@@ -41,7 +41,7 @@ func (c change) send(script, verify, undo string, adjust func(*wire.Order)) {
 		o.Argv = []wire.Exact{"deploy.sh", "v2"}
 		o.Script = []byte(script)
 		o.Dir = c.work
-		o.Phases = &wire.OrderPhases{WithinS: 60,
+		o.Phases = &wire.OrderPhases{WithinS: 60, SoakS: 1,
 			Verify: &wire.OrderScript{Name: "healthy.sh", Content: []byte(verify)},
 			Undo:   &wire.OrderScript{Name: "back.sh", Content: []byte(undo)}}
 		if adjust != nil {
@@ -120,6 +120,43 @@ func TestHungVerificationLeavesServiceOfScriptRunning(t *testing.T) { // R47
 	c.send(`sleep 1000 >/dev/null 2>&1 & echo $! >service`, `test -e undone || sleep 1000`, `kill $(cat service) && echo it ran; touch undone`,
 		func(o *wire.Order) { o.Phases.WithinS = 10 })
 	c.expect("done undone 1", "it ran")
+}
+
+// The running agent keeps working in each case, because it remembers what it has read.
+func TestChangeThatBreaksNextStartIsUndone(t *testing.T) { // R47
+	t.Parallel()
+	for name, c := range map[string]struct{ script, undo string }{
+		"data directory": {`chmod 755 "$D"`, `chmod 700 "$D"`},
+		"plane":          {`mkdir old; mv "$D"/plane.json* old`, `mv old/* "$D"`},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			change := newChange(t)
+			change.send(c.script, "true", c.undo, func(o *wire.Order) {
+				o.Env = map[string]wire.Exact{"D": wire.Exact(change.data)}
+				o.Phases.WithinS = 8
+			})
+			change.expect("done undone 1")
+		})
+	}
+}
+
+func TestSoakWritesOnlyTheTryThatFails(t *testing.T) { // R45, R47
+	t.Parallel()
+	c := newChange(t)
+	verify := `echo >>tries; n=$(($(wc -l <tries))); echo "try $n"; touch at-$n
+		if [ $n = 3 ]; then find "$D"/sessions/*/script -newer at-1 >written; exit 1; fi`
+	c.send("true", verify, "true", func(o *wire.Order) {
+		o.Env = map[string]wire.Exact{"D": wire.Exact(c.data)}
+		o.Phases.SoakS = 600
+	})
+	c.expect("done undone 1", "try 1", "try 3", "try 4")
+	if output := c.must("", "output", "change"); strings.Contains(output, "try 2") {
+		t.Errorf("the output has a try of the soak that has passed:\n%s", output)
+	}
+	if written, err := os.ReadFile(c.work + "/written"); err != nil || len(written) > 0 {
+		t.Errorf("the tries have written %q (%v)", written, err)
+	}
 }
 
 func TestUndoThatCannotStartPreventsChange(t *testing.T) { // R47

@@ -9,6 +9,9 @@ import (
 	"fleet.example/fleet/core/protocol/wire"
 )
 
+// maxRenewAfter limits wire.OrderLease.RenewS.
+const maxRenewAfter = 6 * time.Hour
+
 // answer is the report about an order that did not start.
 type answer struct {
 	id     string
@@ -114,7 +117,9 @@ func (r *Runner) reportRunning(ctx context.Context, p Plane, n Name) error {
 		lease, err = p.ReportOrder(ctx, n.ID, report)
 	}
 	after := maxAskAfter // time until the next renewal if the plane does not know the order or considers it finished
-	if err == nil && lease.LeaseS > 0 {
+	if err == nil && lease.RenewS > 0 {
+		after = within(lease.RenewS, lookEvery, maxRenewAfter)
+	} else if err == nil && lease.LeaseS > 0 {
 		after = within(lease.LeaseS/3, lookEvery, maxAskAfter)
 	} else if err != nil && !rejected(err) {
 		return err

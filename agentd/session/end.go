@@ -73,6 +73,12 @@ func (m *Manager) Outcome(id string) Outcome {
 	return o
 }
 
+// Warning returns wire.OrderRecord.Warning for the session of an order that has ended.
+func (m *Manager) Warning(id string) string {
+	result, _ := shim.ReadResult(filepath.Join(m.dirOf(id), shim.ResultFile))
+	return result.Warning
+}
+
 // Signal sends a signal to a session. `name` is the signal's name without SIG, such as TERM. A signal that asks a
 // program to end (see shim.EndsJob) goes to the whole job, and cuts it off with the cause wire.OrderKilled. Any other
 // signal goes to the command's process group. The error can wrap ErrNotFound, ErrEnded, ErrUnclear or ErrBadSignal.

@@ -21,6 +21,9 @@ const stepArg = "--step"
 // stopFD is a pipe to the process of a step or a check, from its parent. Its end terminates the job.
 const stopFD = 3
 
+// resultFD is a pipe on which the process of a step writes its Result.
+const resultFD = 4
+
 // Step is one run of a script in an order with phases. It is a job inside the session's job, with a process of
 // agentd-shim at its root. A time limit or a stop therefore ends all processes of the step, and none that an earlier
 // step has left running.
@@ -29,6 +32,8 @@ type Step struct {
 	Name    string        // the name of the step's Result in PhasesDir
 	Cgroup  string        // the session's cgroup, or ""
 	Timeout time.Duration // 0 means no limit
+	// Repeatable means that the step can run again freely. Its result is not recorded, so it writes nothing to the disk.
+	Repeatable bool
 }
 
 func (s Step) resultPath() string { return filepath.Join(s.Dir, PhasesDir, s.Name+".result") }
@@ -52,29 +57,47 @@ func (s Step) Run(ctx context.Context, program string, cmd *exec.Cmd) Result {
 	name := cmd.Args[0]
 	cmd.Path = program
 	cmd.Args = append([]string{program, stepArg, string(text)}, cmd.Args...)
-	theirs, stop, err := os.Pipe()
-	if err == nil {
-		defer stop.Close()
-		cmd.ExtraFiles = []*os.File{theirs}
-		err = cmd.Start()
-		theirs.Close()
-	}
+	stop, result, err := startWithPipes(cmd)
 	if err != nil {
 		fmt.Fprintf(cmd.Stderr, "agentd: cannot start %s: %v\n", name, err)
 		return Result{Exit: 126, Unstarted: true}
 	}
+	defer stop.Close()
+	defer result.Close()
 	defer context.AfterFunc(ctx, func() { stop.Close() })()
 	cmd.Wait()
-	if r, found := s.Result(); found {
-		return r
+	var told Result
+	if json.NewDecoder(result).Decode(&told) == nil {
+		return told
 	}
-	if code := cmd.ProcessState.ExitCode(); code >= 0 { // the disk has refused the result
-		return Result{Exit: code}
+	if r, found := s.Result(); found { // the process was killed between the two
+		return r
 	}
 	if s.Cgroup != "" {
 		cgroup.Kill(s.Cgroup)
 	}
 	return Result{Exit: wire.ExitCutOff, Code: abandoned}
+}
+
+// startWithPipes starts a process with stopFD and resultFD, and returns their other ends.
+func startWithPipes(cmd *exec.Cmd) (stop, result *os.File, err error) {
+	theirStop, stop, err := os.Pipe()
+	if err != nil {
+		return nil, nil, err
+	}
+	defer theirStop.Close()
+	result, theirResult, err := os.Pipe()
+	if err == nil {
+		defer theirResult.Close()
+		cmd.ExtraFiles = []*os.File{theirStop, theirResult}
+		err = cmd.Start()
+	}
+	if err != nil {
+		stop.Close()
+		result.Close()
+		return nil, nil, err
+	}
+	return stop, result, nil
 }
 
 // stepMain is the process of a step. It returns Result.Exit.
@@ -83,8 +106,12 @@ func stepMain(text string, argv []string) (exit int) {
 	if json.Unmarshal([]byte(text), &s) != nil {
 		return 126
 	}
+	syscall.CloseOnExec(resultFD)
 	r := s.supervise(argv)
-	r.Write(s.resultPath()) // see Run for a failure
+	if !s.Repeatable {
+		r.Write(s.resultPath()) // if the disk refuses it, the pipe still has it
+	}
+	json.NewEncoder(os.NewFile(resultFD, "result")).Encode(r)
 	return r.Exit
 }
 

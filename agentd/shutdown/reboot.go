@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"os"
 	"os/exec"
+	"path/filepath"
 	"strings"
 	"time"
 )
@@ -13,12 +14,17 @@ import (
 // rebootTimeout limits sudo, which may ask a directory service, and the program that requests the reboot.
 const rebootTimeout = 30 * time.Second
 
-// rebootProgram returns the path of reboot(8), which is often not in the PATH of an ordinary account.
+// openRCShutdown takes the place of reboot(8) on a system whose first process is openrc-init.
+const openRCShutdown = "openrc-shutdown"
+
+// rebootProgram returns the path of reboot(8), which is often not in the PATH of an ordinary account, or of openRCShutdown.
 func rebootProgram() (string, error) {
-	if path, err := exec.LookPath("/sbin/reboot"); err == nil {
-		return path, nil
+	for _, name := range []string{"/sbin/reboot", "reboot", "/sbin/" + openRCShutdown} {
+		if path, err := exec.LookPath(name); err == nil {
+			return path, nil
+		}
 	}
-	return exec.LookPath("reboot")
+	return "", errors.New("this machine has no program reboot")
 }
 
 // CanReboot returns an error unless this account is root, or may run reboot(8) with sudo and without a password.
@@ -32,36 +38,50 @@ func CanReboot(ctx context.Context) error {
 	}
 	// That test also passes for a rule that needs a password, as long as any other rule needs none.
 	rules, _ := run(ctx, "sudo", "-n", "-l")
-	if rebootsWithoutPassword(rules) {
+	if runsWithoutPassword(rules, filepath.Base(program)) {
 		return nil
 	}
 	_, err = run(ctx, "sudo", "-n", "true")
 	return err
 }
 
-// rebootsWithoutPassword reports whether the output of sudo -l names reboot(8) after the tag NOPASSWD.
-func rebootsWithoutPassword(rules string) bool {
+// runsWithoutPassword reports whether the output of sudo -l names a program after the tag NOPASSWD.
+func runsWithoutPassword(rules, name string) bool {
 	for _, rule := range strings.Split(rules, "(") { // each rule begins with the account to run as, and can have several lines
 		_, free, _ := strings.Cut(rule, "NOPASSWD:")
 		free, _, _ = strings.Cut(free, " PASSWD:")
-		if strings.Contains(free, "/reboot") {
+		if strings.Contains(free, "/"+name) {
 			return true
 		}
 	}
 	return false
 }
 
-// Reboot requests a reboot. It usually returns before the machine is down.
-func Reboot(ctx context.Context) error {
+// Reboot requests a reboot. It usually returns before the machine is down. From version 257 on, systemd refuses even root
+// while there are Inhibitors, unless `despiteInhibitors` is set.
+func Reboot(ctx context.Context, despiteInhibitors bool) error {
 	program, err := rebootProgram()
 	if err != nil {
 		return err
 	}
-	if os.Geteuid() == 0 {
-		_, err = run(ctx, program)
-	} else {
-		_, err = run(ctx, "sudo", "-n", program)
+	if filepath.Base(program) == openRCShutdown {
+		return runAsRoot(ctx, program, "--reboot", "now")
 	}
+	err = runAsRoot(ctx, program)
+	if err != nil && despiteInhibitors { // reboot(8) has no such option
+		if again := runAsRoot(ctx, "systemctl", "reboot", "--ignore-inhibitors"); again != nil {
+			return fmt.Errorf("%w; %w", err, again)
+		}
+		return nil
+	}
+	return err
+}
+
+func runAsRoot(ctx context.Context, argv ...string) error {
+	if os.Geteuid() != 0 {
+		argv = append([]string{"sudo", "-n"}, argv...)
+	}
+	_, err := run(ctx, argv...)
 	return err
 }
 

@@ -18,9 +18,11 @@ package shutdown
 import (
 	"context"
 	"io"
+	"io/fs"
 	"os"
 	"os/exec"
 	"path/filepath"
+	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -59,7 +61,7 @@ func (m machine) pending(now time.Time) bool {
 }
 
 func (m machine) underway(now time.Time) bool {
-	if _, err := os.Stat(filepath.Join(m.root, "run/systemd/system")); err != nil { // see sd_booted(3)
+	if !m.hasSystemd() {
 		return m.underwayWithoutSystemd(now)
 	}
 	preparing := m.ask("busctl", "--auto-start=no", "call", "org.freedesktop.login1", "/org/freedesktop/login1",
@@ -85,16 +87,29 @@ func (m machine) underwayWithoutSystemd(now time.Time) bool {
 func Rebooting() bool { return thisMachine().rebooting() }
 
 func (m machine) rebooting() bool {
-	if _, err := os.Stat(filepath.Join(m.root, "run/systemd/system")); err == nil {
+	if m.hasSystemd() {
 		jobs := m.ask("systemctl", "list-jobs", "--no-legend", "reboot.target", "kexec.target", "soft-reboot.target")
 		return strings.Contains(jobs, ".target")
 	}
-	return m.read("run/openrc/softlevel") == "reboot" || m.runLevel() == "6"
+	return m.openRCReboots() || m.runLevel() == "6"
+}
+
+// openRCReboots reports whether OpenRC is stopping the services for a reboot. It records the level "shutdown" for a reboot
+// too, so only its command line tells the two apart.
+func (m machine) openRCReboots() bool {
+	if level := m.read("run/openrc/softlevel"); level != "shutdown" {
+		return level == "reboot"
+	}
+	processes, _ := fs.Glob(os.DirFS(m.root), "proc/[0-9]*") // the pattern is valid
+	return slices.ContainsFunc(processes, func(dir string) bool {
+		argv := strings.Split(m.read(dir+"/cmdline"), "\x00")
+		return filepath.Base(argv[0]) == "openrc" && slices.Contains(argv[1:], "reboot")
+	})
 }
 
 // runLevel returns the current run level, or "" without sysvinit.
 func (m machine) runLevel() string {
-	if _, err := os.Stat(filepath.Join(m.root, "run/initctl")); err != nil {
+	if !m.has("run/initctl") {
 		return ""
 	}
 	_, current, _ := strings.Cut(m.ask(filepath.Join(m.root, "sbin/runlevel")), " ")
@@ -115,6 +130,14 @@ func parseSchedule(text string) (at time.Time, scheduled bool) {
 	return at, scheduled
 }
 
+// hasSystemd is sd_booted(3).
+func (m machine) hasSystemd() bool { return m.has("run/systemd/system") }
+
+func (m machine) has(name string) bool {
+	_, err := os.Stat(filepath.Join(m.root, name))
+	return err == nil
+}
+
 // read returns the beginning of a file, or "" if it cannot be read.
 func (m machine) read(name string) string {
 	f, err := os.Open(filepath.Join(m.root, name))
@@ -126,13 +149,19 @@ func (m machine) read(name string) string {
 	return strings.TrimSpace(string(b))
 }
 
-// output returns what a program prints. It ignores the exit code, because systemctl fails in every state but one.
+// tooSlow takes the place of the output of a program that has not ended within askTimeout.
+const tooSlow = "(no answer in time)"
+
+// output returns what a program prints, or tooSlow. It ignores the exit code, because systemctl fails in every state but one.
 func output(argv ...string) string {
 	ctx, cancel := context.WithTimeout(context.Background(), askTimeout)
 	defer cancel()
 	cmd := exec.CommandContext(ctx, argv[0], argv[1:]...)
 	cmd.Env = []string{} // with agentd's NOTIFY_SOCKET, these programs would report their exit to the service manager
 	cmd.WaitDelay = time.Second
-	out, _ := cmd.Output()
+	out, err := cmd.Output()
+	if err != nil && ctx.Err() != nil {
+		return tooSlow
+	}
 	return strings.TrimSpace(string(out))
 }

@@ -270,7 +270,7 @@ func refusedOrder(err error, machine, id string) error {
 // machineRequest identifies the machine that sent a request about its orders or its log.
 func (a *API) machineRequest(c *call) store.MachineRequest {
 	id, by := a.caller(c.r)
-	return store.MachineRequest{Machine: id, Presented: by, At: a.Now(), Gap: a.Policy.MinGap()}
+	return store.MachineRequest{Machine: id, Presented: by, At: a.Now(), Gap: a.Policy.MinGap(), Interval: a.Policy.Current()}
 }
 
 // maxHave is the maximum length of OrderClaim.Have, and also of OrderClaim.Busy.
@@ -361,6 +361,7 @@ func (a *API) takeReport(c *call, r *wire.OrderReport) error {
 		}
 		if !o.Ended() && o.State != wire.OrderWaiting {
 			out.LeaseS = order.Lease.Seconds()
+			out.RenewS = o.Renewal(did.Interval).Seconds()
 		}
 		if left := o.Terms.Return.UpAt.Sub(from.At); left > 0 {
 			out.CheckInS = left.Seconds()

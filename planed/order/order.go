@@ -150,11 +150,28 @@ func (o *Order) Silent(now, opened time.Time) bool {
 // Grace returns how much longer than Lease the machine can be away without being silent. A store adds it to the time of
 // each renewal. A change can reboot the machine, or cut its network until wire.DefaultWithin has passed and the undo has
 // run. The order must keep its place in the batch meanwhile, also on a replica that does not know phases.
-func (o *Order) Grace() time.Duration {
+//
+// `interval` is the time between the machine's checks. The machine repeats a failed renewal after its next check.
+func (o *Order) Grace(interval time.Duration) time.Duration {
+	if renewal := o.Renewal(interval); renewal > 0 {
+		return max(wire.DefaultWithin, renewal+interval)
+	}
 	if wire.PhaseRank(o.Terms.Phase) >= wire.PhaseRank(wire.PhaseScript) {
 		return wire.DefaultWithin
 	}
 	return 0
+}
+
+// checksPerRenewal keeps the renewals of a soak well below half of the traffic at rest (R45).
+const checksPerRenewal = 6
+
+// Renewal returns wire.OrderLease.RenewS for a machine with this time between its checks. A soak can take a day, and must
+// not undo the savings of a long interval.
+func (o *Order) Renewal(interval time.Duration) time.Duration {
+	if o.Terms.Phase != wire.PhaseSoak {
+		return 0
+	}
+	return max(Lease/3, checksPerRenewal*interval)
 }
 
 // Claim records that the order was delivered to its machine. Only the first delivery is audited, because a
@@ -261,6 +278,9 @@ func (o *Order) Report(r *wire.OrderReport, now time.Time) (changed bool, events
 		if code != "" && r.Exit != nil && *r.Exit == 0 { // a command that was cut off is never a success
 			o.Exit = new(wire.ExitCutOff)
 		}
+		if r.Warning != "" && o.Exit != nil && *o.Exit == 0 {
+			o.Terms.Warning = machine.Code(r.Warning)
+		}
 		if o.StartedAt.IsZero() { // the report of the start was lost
 			o.StartedAt = cmp.Or(o.ClaimedAt, now.UTC()) // after a restore, the claim can be lost too
 		}
@@ -333,7 +353,8 @@ func (o *Order) View(m *wire.Machine, name string, now, opened time.Time) wire.O
 		Code: o.Code, Exit: o.Exit, SubmittedAt: wire.Time{Time: o.SubmittedAt}, StartedAt: wire.TimeOf(o.StartedAt),
 		EndedAt: wire.TimeOf(o.EndedAt), ExpiresAt: wire.Time{Time: o.ExpiresAt}, SizeBytes: o.Size, Alone: o.Alone,
 		Batch: o.Terms.Batch, Retried: o.Terms.Retried, Repair: o.Terms.Repair, Meeting: o.Terms.Meeting, NotBefore: wire.TimeOf(o.Terms.NotBefore), Stop: o.Terms.Stop,
-		ShutdownPending: o.Terms.Return.Shutdown, Awaits: o.Awaits, Kind: o.Terms.Kind, Release: o.Terms.Release, Proof: o.Terms.Proof}
+		ShutdownPending: o.Terms.Return.Shutdown, Awaits: o.Awaits, Kind: o.Terms.Kind, Release: o.Terms.Release, Proof: o.Terms.Proof,
+		Warning: o.Terms.Warning}
 	if !o.Succeeded() { // an older planed takes a result and leaves the phase as it is
 		v.Phase = o.Terms.Phase
 	}

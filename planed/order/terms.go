@@ -52,11 +52,15 @@ type Terms struct {
 	Holds string `json:"holds,omitempty"` // see Holds
 	Stop  string `json:"stop,omitempty"`  // see wire.OrderRecord.Stop
 	Phase string `json:"phase,omitempty"` // see wire.OrderRecord.Phase
+	// RenewedAt is Order.RenewedAt if the next renewal is more than Lease away. A store may forget all other renewals when
+	// the plane restarts, because their machines report again in time.
+	RenewedAt time.Time `json:"renewed_at,omitzero"`
 
 	Download wire.OrderDownload `json:"download,omitzero"` // the last one that the machine has reported
 
-	Return Return           `json:"return,omitzero"` // set with the result
-	Proof  wire.ResultProof `json:"proof,omitzero"`  // likewise
+	Return  Return           `json:"return,omitzero"`   // set with the result
+	Proof   wire.ResultProof `json:"proof,omitzero"`    // likewise
+	Warning string           `json:"warning,omitempty"` // likewise
 }
 
 // Stored returns the order as a store must write it, together with its Terms.

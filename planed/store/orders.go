@@ -32,6 +32,7 @@ type MachineRequest struct {
 	Presented machine.Proof
 	At        time.Time
 	Gap       time.Duration // Policy.MinGap, for machine.Meter; 0 disables the rate limit
+	Interval  time.Duration // Policy.Current
 }
 
 // OrderOffer is the result of ClaimOrder.
@@ -70,6 +71,7 @@ type OrderReported struct {
 	Standing identity.Standing // if it is neither Current nor Next, the report was refused
 	Order    *order.Order      // nil if there is no such order
 	Changed  bool              // the report changed the state
+	Interval time.Duration     // the time between the checks of the machine
 }
 
 // OrderCounts holds the totals for unfinished orders.

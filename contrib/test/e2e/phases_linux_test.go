@@ -120,7 +120,7 @@ func TestPatchNightNeverHasTwoMachinesDown(t *testing.T) { // R42, R47
 		w.sh(h, "root", `echo 'dana ALL=(root) NOPASSWD: /sbin/reboot' >/etc/sudoers.d/dana`)
 	}
 
-	r := w.run("fleet", "run", "--all", "--parallel", "1", "--script", patch, "--reboot", "--verify", healthy)
+	r := w.run("fleet", "run", "--all", "--parallel", "1", "--script", patch, "--reboot", "--soak", "0", "--verify", healthy)
 	if r.exit != 0 {
 		t.Fatal(r)
 	}

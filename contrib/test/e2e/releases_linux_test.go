@@ -112,8 +112,8 @@ func (s *shops) build(version string, exit int) {
 func (s *shops) types(on *world, heading string, exit int) string {
 	s.t.Helper()
 	typed := s.sectionCommands(s.page, heading)
-	if exit == 0 { // a good version must not fail because the computer is busy
-		typed = strings.ReplaceAll(typed, "--within 30s", "--within "+longTimeout)
+	if exit == 0 { // a good version must not fail because the computer is busy, and needs no soak
+		typed = strings.ReplaceAll(typed, "--within 30s", "--soak 0 --within "+longTimeout)
 	}
 	const tolerant = `fleet() { command fleet "$@" || { code=$?; [ $code = 8 ] || return $code; }; }` + "\n"
 	system := *on

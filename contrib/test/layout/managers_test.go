@@ -19,6 +19,8 @@ var mayNameManager = map[string]string{
 	"agentd/cli/enroll.go":               "only systemd's user manager keeps /run/user",
 	"agentd/cli/otherhost.go":            "systemd would restart the agent of another host",
 	"agentd/probehost/probehost.go":      "old service records lack their needs",
+	"agentd/shutdown/boot.go":            "asks whether the machine boots, and whether it has made a soft reboot",
+	"agentd/shutdown/reboot.go":          "reboots in spite of an inhibitor",
 	"agentd/shutdown/shutdown.go":        "asks whether the machine shuts down",
 	"core/cli/clitest/samples.go":        "sample data",
 	"core/install/guard/guard.go":        "old services lack the guard",

@@ -27,15 +27,21 @@ type depotWorld struct {
 }
 
 func newDepotWorld(b *testing.B) *depotWorld {
+	w := newWorldOf(b, "planed", withoutBlockers(b, bin))
+	a := w.addressedAgent("box")
+	depot, arguments := w.startDepot()
+	return &depotWorld{w, a, depot, arguments}
+}
+
+// startDepot starts a depot, and makes fleet use it with the arguments that it returns.
+func (w *world) startDepot() (depot *process, arguments []string) {
+	b := w.t
 	if err := programs.Build(bin, nil, "depotd"); err != nil {
 		b.Fatal(err)
 	}
-	w := newWorldOf(b, "planed", withoutBlockers(b, bin))
-	a := w.addressedAgent("box")
-	var arguments []string
 	addr := freeAddr(b)
 	log := new(programs.Output)
-	depot := run(b, log, w.env, "depotd", "serve", "--data", w.root+"/depot", "--listen", addr, "--url", "https://"+addr, "--signers", w.key+".pub", "--max-gib", "100")
+	depot = run(b, log, w.env, "depotd", "serve", "--data", w.root+"/depot", "--listen", addr, "--url", "https://"+addr, "--signers", w.key+".pub", "--max-gib", "100")
 	b.Cleanup(func() { depot.end(syscall.SIGKILL) })
 	w.poll("the depot", func() error {
 		_, use, found := strings.Cut(log.String(), "  fleet ")
@@ -46,7 +52,7 @@ func newDepotWorld(b *testing.B) *depotWorld {
 		w.must("fleet", arguments...)
 		return nil
 	})
-	return &depotWorld{w, a, depot, arguments}
+	return depot, arguments
 }
 
 // addressedAgent starts a machine whose address for orders fleet knows.

@@ -14,6 +14,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"slices"
 	"strings"
 	"sync"
 	"syscall"
@@ -164,7 +165,11 @@ func newWorldOf(t testing.TB, planed, agentd string, flags ...string) *world {
 
 func (w *world) serve() {
 	w.t.Helper()
-	w.plane = run(w.t, &w.log, w.env, w.planed, w.args...)
+	env := w.env
+	if !slices.Contains(w.args, "--test-floor") { // planed accepts a silence for tests only together with it
+		env = slices.DeleteFunc(slices.Clone(env), func(v string) bool { return v == programs.SilenceVariable(programs.Silence) })
+	}
+	w.plane = run(w.t, &w.log, env, w.planed, w.args...)
 	w.poll("the plane to serve", func() error {
 		if _, _, exit := w.run("", w.planed, "status", "--data", w.data); exit != 0 {
 			select {

@@ -13,11 +13,13 @@ import (
 // phasesHelp explains the flags of phaseOptions in the help of fleet run.
 const phasesHelp = `With --verify, --soak, --undo, --within or --reboot, the machine proves that the change has worked.
 After the command, and after the reboot, it must reach the plane again and pass --verify, which is
-tried every 5 seconds. It has --within for both. Then --verify must keep passing for --soak. If
-anything fails, the machine runs --undo by itself and verifies again. The order then fails with the
-code undone, undo_failed or, without --undo, unverified. It goes on after a power cut. Both scripts
-get the files and variables of the order, and the arguments of --script. These flags imply
---max-failed 1. --reboot implies --alone, and needs root or sudo without a password.`
+tried every 5 seconds. It has --within for both. Then --verify must keep passing for --soak, and the
+machine must reach the plane once more. With --undo or --reboot, the soak takes 15 seconds unless
+you choose another time, and at least one second. If anything fails, the machine runs --undo by
+itself and verifies again. The order then fails with the code undone, undo_failed or, without
+--undo, unverified. It goes on after a power cut. Both scripts get the files and variables of the
+order, and the arguments of --script. These flags imply --max-failed 1. --reboot implies --alone,
+needs root or sudo without a password, and waits up to 15 minutes for programs that block shutdowns.`
 
 // phaseOptions holds the flags for wire.OrderPhases.
 type phaseOptions struct {
@@ -32,7 +34,7 @@ func (o *phaseOptions) flags() command.Flags {
 	return command.Flags{
 		command.String(&o.verify, "verify", "", "succeed only if the local script `FILE` then passes on the machine").SetAnywhere(&o.verifySet),
 		command.Duration(&o.within, "within", wire.DefaultWithin, "give the machine `D` to reach the plane again and to pass --verify").SetAnywhere(&o.withinSet),
-		command.Duration(&o.soak, "soak", 0, "succeed only if --verify keeps passing for `D`").SetAnywhere(&o.soakSet),
+		command.Duration(&o.soak, "soak", 0, "succeed only if --verify keeps passing for `D` (default: 15s with --undo or --reboot)").SetAnywhere(&o.soakSet),
 		command.String(&o.undo, "undo", "", "run the local script `FILE` on the machine if the command or its verification fails").SetAnywhere(&o.undoSet),
 		command.Bool(&o.reboot, "reboot", "reboot after the command and after an undo, and verify after the boot"),
 	}
@@ -68,6 +70,9 @@ func (o *phaseOptions) addTo(c *command.Call, work *batch.Work, input []byte) (e
 	}
 	if phases.Undo, err = readPhaseScript(c, "--undo", o.undo); err != nil {
 		return err
+	}
+	if o.soakSet && phases.Risky() {
+		phases.SoakS = max(phases.SoakS, 1) // in an order, 0 chooses the default
 	}
 	if len(work.Script)+len(input)+phases.Size() > wire.MaxOrderInput {
 		return fault.Usagef("the scripts and the input are longer than %d KiB together, the limit for an order", wire.MaxOrderInput>>10).

@@ -108,7 +108,7 @@ func (s *submitted) result(ctx context.Context, at *fanout.One) (fanout.Outcome,
 			done.Printed = true
 		}
 		done.Exit, err = s.exit(ctx, &o)
-		follow.NoteFailedPhase(at.Call, o)
+		follow.NotePhases(at.Call, o)
 	}
 	o.Schema = wire.SchemaOrder
 	done.Document = o

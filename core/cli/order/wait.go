@@ -91,7 +91,7 @@ func (opts *waitOptions) waitForOrder(ctx context.Context, c *command.Call, find
 			return err
 		}
 	}
-	follow.NoteFailedPhase(c, o)
+	follow.NotePhases(c, o)
 	exit, err := follow.Exit(o)
 	if err == nil && exit != 0 {
 		return &command.Exit{Status: exit}

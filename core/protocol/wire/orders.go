@@ -210,6 +210,8 @@ type OrderRecord struct {
 	// Phase is the phase of a running order that has files or Order.Phases, as far as its machine could report it. If
 	// such an order has failed, it is the phase that failed first.
 	Phase string `json:"phase,omitempty"`
+	// Warning is "", or a code such as WarningDepotUnreachable. Only an order that has succeeded has one.
+	Warning string `json:"warning,omitempty"`
 	// Download is set in PhaseDownload, once the download has taken some seconds.
 	Download *OrderDownload `json:"download,omitempty"`
 	// ShutdownPending means that the machine was about to shut down when it reported the result.
@@ -349,8 +351,9 @@ type OrderReport struct {
 	Claim int64  `json:"claim,omitempty"`
 	Code  string `json:"code,omitempty"` // why the order was refused, postponed or cut off; or OrderSurvivors
 	Exit  *int   `json:"exit,omitempty"` // the command's exit code; set only if State is OrderDone
-	// Phase and Download are as in OrderRecord. Older planes ignore them.
+	// Phase, Warning and Download are as in OrderRecord. Older planes ignore them.
 	Phase    string         `json:"phase,omitempty"`
+	Warning  string         `json:"warning,omitempty"`
 	Download *OrderDownload `json:"download,omitempty"`
 	// ShutdownPending means that the machine is shutting down, or will soon. It is set only with a result.
 	ShutdownPending bool `json:"shutdown_pending,omitempty"`
@@ -368,6 +371,8 @@ const MaxReportedFacts = 7 << 10
 // OrderLease is the plane's response when a machine renews its claim on an order or reports the order's state.
 type OrderLease struct {
 	LeaseS float64 `json:"lease_s"` // seconds until the plane marks the order as silent, unless the claim is renewed; 0 if no more reports are expected
+	// RenewS, if not 0, is the number of seconds until the next renewal. Otherwise a machine renews after a third of LeaseS.
+	RenewS float64 `json:"renew_s,omitempty"`
 	// CheckInS, if not 0, asks for one more check after this many seconds. It answers the result of a canary.
 	CheckInS float64 `json:"check_in_s,omitempty"`
 }

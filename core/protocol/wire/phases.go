@@ -10,7 +10,8 @@ import (
 // Limits of OrderPhases.
 const (
 	DefaultWithin = 5 * time.Minute
-	MaxPhaseTime  = 24 * time.Hour // of WithinS and of SoakS
+	DefaultSoak   = 15 * time.Second // see OrderPhases.Soak
+	MaxPhaseTime  = 24 * time.Hour   // of WithinS and of SoakS
 )
 
 // OrderPhases says how a machine proves that an order's command has worked, and how it takes the command back. After
@@ -20,7 +21,7 @@ type OrderPhases struct {
 	Undo   *OrderScript `json:"undo,omitempty"`
 	// WithinS is how many seconds the machine has to reach the plane and to pass Verify.
 	WithinS int64 `json:"within_s"`
-	SoakS   int64 `json:"soak_s,omitempty"` // how many seconds Verify must then keep passing
+	SoakS   int64 `json:"soak_s,omitempty"` // how many seconds Verify must then keep passing; 0 chooses the default
 	Reboot  bool  `json:"reboot,omitempty"` // reboot after the command, and after Undo; requires Order.Alone
 }
 
@@ -60,9 +61,29 @@ const (
 // neither root nor allowed to reboot with sudo -n.
 const OrderCannotReboot = "cannot_reboot"
 
-// PathOrderReach makes an agent report the phases of its orders, and then try the plane on a new connection. It is a
-// POST without a body to the agent's socket. The answer is an AgentStatus if the plane has answered.
+// WarningDepotUnreachable is the OrderRecord.Warning of a verified change after which the depot does not answer the machine.
+const WarningDepotUnreachable = "depot_unreachable"
+
+// PathOrderReach makes an agent try the plane from a new process, and then report the phases of its orders. It is a POST
+// to the agent's socket, with an optional OrderReach. The answer is an AgentStatus if the server has answered.
 const PathOrderReach = "/v1/orders/reach"
+
+// OrderReach names a depot to try instead of the plane. An older agent ignores it.
+type OrderReach struct {
+	Depot string `json:"depot,omitempty"` // the URL
+	Pin   string `json:"pin,omitempty"`
+}
+
+// Risky reports whether the order has an undo or a reboot. The damage of such a change often shows only some seconds later.
+func (p *OrderPhases) Risky() bool { return p.Undo != nil || p.Reboot }
+
+// Soak returns the length of the soak. The machine applies the default, so stored orders and releases get it too.
+func (p *OrderPhases) Soak() time.Duration {
+	if p.SoakS == 0 && p.Risky() {
+		return DefaultSoak
+	}
+	return time.Duration(p.SoakS) * time.Second
+}
 
 var errOrderPhaseTime = fmt.Errorf("the time to verify must be at least a second, and neither it nor the soak can exceed %d hours", int(MaxPhaseTime.Hours()))
 

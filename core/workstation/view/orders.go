@@ -28,6 +28,8 @@ func OrderState(o wire.OrderRecord) string {
 		why = o.WaitsFor
 	case o.Code != "":
 		why = []string{o.Code}
+	case o.Warning != "":
+		why = []string{"warning: " + o.Warning}
 	}
 	if o.Download != nil {
 		why = append([]string{DownloadWords(*o.Download)}, why...)

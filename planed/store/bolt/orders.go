@@ -40,6 +40,11 @@ func (s *Store) loadOrders(t *bbolt.Tx) error {
 		if err != nil {
 			return err
 		}
+		for _, e := range queue {
+			if at := e.Terms.RenewedAt; !at.IsZero() {
+				s.orders.renewed[e.Number] = at
+			}
+		}
 		summary, err := ledger.Summarize(s.reader(t), machine, queue)
 		if err != nil {
 			return err

@@ -354,10 +354,25 @@ func (s *Ledger) ReportOrder(ctx context.Context, req store.MachineRequest, id s
 			t.refund = true
 		}
 		if !o.Ended() {
-			t.Renew(o.Number, req.At.Add(o.Grace()))
+			out.Interval = max(req.Interval, r.Told.Interval.Duration())
+			t.renew(o, req.At, out.Interval)
 		}
 		return out, nil
 	})
+}
+
+// renew records that a machine with this time between its checks still has the order.
+func (t *tx) renew(o *order.Order, now time.Time, interval time.Duration) {
+	at := now.Add(o.Grace(interval))
+	t.Renew(o.Number, at)
+	var lasting time.Time
+	if renewal := o.Renewal(interval); renewal > 0 && renewal+interval > order.Lease {
+		lasting = at.UTC()
+	}
+	if !lasting.Equal(o.Terms.RenewedAt) {
+		o.Terms.RenewedAt = lasting
+		t.putRecords(o)
+	}
 }
 
 // hearResult stores the facts and the releases that came with a result.

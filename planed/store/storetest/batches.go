@@ -37,6 +37,7 @@ func runBatches(t *testing.T, fresh func(t *testing.T) Fixture) {
 		{"RetryExcusesMachineThatStaysDown", retryExcusesMachineThatStaysDown},
 		{"PhaseOnlyAdvances", phaseOnlyAdvances},
 		{"OrderWithPhasesKeepsItsPlaceForTenMinutes", orderWithPhasesKeepsItsPlaceForTenMinutes},
+		{"SoakIsRenewedAtMachinesOwnPace", soakIsRenewedAtMachinesOwnPace},
 		{"UndoneOrderFailsBatch", undoneOrderFailsBatch},
 		{"ParallelClaimsShareThePlaces", parallelClaimsShareThePlaces},
 		{"RepeatedSubmissionChangesNothing", repeatedSubmissionChangesNothing},

@@ -54,6 +54,26 @@ func orderWithPhasesKeepsItsPlaceForTenMinutes(t *testing.T, f Fixture) { // R42
 	clean(t, r.s)
 }
 
+func soakIsRenewedAtMachinesOwnPace(t *testing.T, f Fixture) { // R45, R47
+	r := newRollout(t, f, 2, wire.Pacing{Parallel: 1})
+	b := r.boxes
+	r.submit(0, b...)
+	r.gets(b[0], "up")
+	from := b[0].request(r.now)
+	from.Interval = 10 * time.Minute
+	did, err := r.s.ReportOrder(t.Context(), from, "up", &wire.OrderReport{State: wire.OrderRunning, Phase: wire.PhaseSoak})
+	if err != nil || did.Order.Renewal(did.Interval) != time.Hour {
+		t.Fatalf("got %+v, %v, want a renewal after an hour", did, err)
+	}
+	f.Crash(t, r.s)
+	r.s = f.Open(t)
+	r.now = r.now.Add(75 * time.Minute) // the renewal, a check that repeats it, and the lease
+	r.gets(b[1], "")
+	r.now = r.now.Add(time.Second)
+	r.gets(b[1], "up")
+	clean(t, r.s)
+}
+
 func undoneOrderFailsBatch(t *testing.T, f Fixture) { // R47
 	r := newRollout(t, f, 2, wire.Pacing{MaxFailed: 1})
 	b := r.boxes

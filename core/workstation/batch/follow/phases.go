@@ -55,12 +55,23 @@ func (s *watching) notePhase(m batch.Member) {
 	}
 }
 
-// NoteFailedPhase says what has become of a change that has failed, because its exit code does not. It prints nothing
-// for any other order.
-func NoteFailedPhase(c *command.Call, o wire.OrderRecord) {
+// NotePhases says what the exit code of an order does not: what has become of a change that has failed, or the warning of
+// one that has succeeded. It prints nothing for any other order.
+func NotePhases(c *command.Call, o wire.OrderRecord) {
+	if o.Warning != "" && !c.WantsJSON() {
+		c.Notef("%s: %s", view.OrderName(o), warningWords(o.Warning))
+	}
 	if cause := failedPhase(o, view.OrderName(o)); cause.Message != "" && !c.WantsJSON() {
 		NoteFailure(c, view.OrderName(o), fault.New(fault.Failure, o.Code, "%s", cause.Message).WithHint("%s", cause.Hint))
 	}
+}
+
+// warningWords explains wire.OrderRecord.Warning.
+func warningWords(code string) string {
+	if code == wire.WarningDepotUnreachable {
+		return "warning: after the change, the depot does not answer this machine; output, files and meetings need it"
+	}
+	return "warning: " + code
 }
 
 // failedPhase explains the exit code of an order that has failed in one of its phases. "name" names the order or its

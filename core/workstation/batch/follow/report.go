@@ -85,6 +85,9 @@ func (s *watching) report(m *watched) {
 		result.Err = batch.NotBegun(m.Order)
 	default:
 		result.Exit, result.Err = Exit(m.Order)
+		if m.Order.Warning != "" && !s.json {
+			s.notef("fleet: %s: %s", s.Report.Label(m.Machine), warningWords(m.Order.Warning))
+		}
 		result.Code = m.Order.Code
 		result.Cause = failedPhase(m.Order, s.Batch)
 		result.Quiet = s.single && result.Err == nil && m.Order.Code == "" // fleet has the command's exit code

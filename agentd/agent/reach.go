@@ -1,0 +1,103 @@
+package agent
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net/http"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"strings"
+	"time"
+
+	"fleet.example/fleet/agentd/certificate"
+	"fleet.example/fleet/agentd/check"
+	"fleet.example/fleet/agentd/credential"
+	"fleet.example/fleet/agentd/installation"
+	"fleet.example/fleet/core/client/proxy"
+	"fleet.example/fleet/core/depot"
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/system/place"
+)
+
+// A change is verified only if the agent would also reach the plane after its next start (R47). A running agent cannot
+// tell, because it remembers name servers, trust roots, the proxy and its credential. It therefore starts a process that
+// has only the service's environment, and reads everything else from the disk.
+
+// ReachVerb is the command of agentd that calls ReachAfresh. Its arguments are the data directory, and for a depot its URL,
+// its pin and depot.Route.ClockLag. It prints the reason for a failure to standard error.
+const ReachVerb = "reach"
+
+const (
+	// reachWithin limits the process of ReachVerb.
+	reachWithin = time.Minute
+	// reportWithin is how long Reach waits for the report about the phases.
+	reportWithin = 2 * time.Second
+)
+
+// Reach implements api.Agent.
+func (a *Agent) Reach(ctx context.Context, to wire.OrderReach) error {
+	loop := a.loop.Load()
+	if loop == nil || a.latched.Load() {
+		return errors.New("the agent is stopped")
+	}
+	if to.Depot != "" {
+		return a.reachInNewProcess(ctx, to.Depot, to.Pin, a.clockLag().String())
+	}
+	a.keepFiles() // a start repairs damaged files too
+	if err := a.reachInNewProcess(ctx); err != nil {
+		return err
+	}
+	ctx, cancel := context.WithTimeout(ctx, reportWithin)
+	defer cancel()
+	r := a.orders.Load()
+	paused := r != nil && !r.Report(ctx)
+	if last := loop.Status(); paused || last != nil && !last.OK {
+		a.checkSoon() // the way is open again, but failed checks have made the pause long
+	}
+	return nil
+}
+
+func (a *Agent) reachInNewProcess(ctx context.Context, depotArgs ...string) error {
+	if filepath.Base(filepath.Dir(a.programs)) == place.VersionsDir { // the service starts the program through this link
+		if _, err := exec.LookPath(filepath.Join(a.Dirs.Data, place.CurrentLink, "agentd")); err != nil {
+			return fmt.Errorf("the agent could not start again: %w", err)
+		}
+	}
+	ctx, cancel := context.WithTimeout(ctx, reachWithin)
+	defer cancel()
+	cmd := exec.CommandContext(ctx, filepath.Join(a.programs, "agentd"), append([]string{ReachVerb, a.Dirs.Data}, depotArgs...)...)
+	cmd.WaitDelay = time.Second
+	_, err := cmd.Output()
+	if failed, exited := errors.AsType[*exec.ExitError](err); exited && len(failed.Stderr) > 0 {
+		reason, _, _ := strings.Cut(string(failed.Stderr), "\n")
+		return errors.New(clip(reason, wire.MaxBlockerText))
+	}
+	if err != nil {
+		return fmt.Errorf("a new process of the agent has failed: %w", err)
+	}
+	return nil
+}
+
+// ReachAfresh returns nil if an agent that started now in this data directory would get an answer from the plane, or from
+// the depot that `to` names. It changes no file.
+func ReachAfresh(ctx context.Context, data string, to wire.OrderReach, clockLag time.Duration) error {
+	if err := installation.CheckPrivate(data); err != nil {
+		return fmt.Errorf("the agent could not start again: %w", err)
+	}
+	via := proxy.FromEnv(os.Getenv)
+	if stored, _ := proxy.Load(data); stored != nil { // a start ignores an unreadable setting too
+		via = *stored
+	}
+	store := credential.Open(credential.Dir(data))
+	if to.Depot == "" {
+		return check.Reach(ctx, store, certificate.Open(credential.Dir(data), store.Machine), via)
+	}
+	client := depot.NewClient(to.Depot, to.Pin, routeToDepot(store, via, func() time.Duration { return clockLag }))
+	defer client.Close()
+	if _, _, err := client.Ask(ctx, http.MethodHead, "/"); errors.Is(err, depot.ErrUnreachable) {
+		return err
+	}
+	return nil
+}

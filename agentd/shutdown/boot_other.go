@@ -1,0 +1,5 @@
+//go:build !darwin
+
+package shutdown
+
+func systemBootID() string { return thisMachine().bootID() }
