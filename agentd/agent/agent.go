@@ -61,6 +61,7 @@ import (
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/system/durable"
 	"fleet.example/fleet/core/system/place"
+	"fleet.example/fleet/core/text/printable"
 	"fleet.example/fleet/plugins/sdk/timesync"
 )
 
@@ -399,7 +400,7 @@ func (a *Agent) findings() []wire.Blocker {
 		add("credential_damaged", wire.SeverityWarn, strings.Join(st.Damaged, "; "), "if fleet ls shows this machine as absent, install the machine again; agentd keeps the damaged file")
 	}
 	if st.Refused != "" {
-		add("statement_refused", wire.SeverityWarn, st.Refused, "to change whose signatures this machine accepts, run fleet install HOST --signers FILE; to see the progress of the rotation, run fleet rotate url --status or fleet rotate ca --status")
+		add("statement_refused", wire.SeverityWarn, st.Refused, "to change whose signatures this machine accepts, run fleet signers add MACHINE or fleet install HOST --signers FILE; to see the progress of the rotation, run fleet rotate url --status or fleet rotate ca --status")
 	}
 	if st.State == wire.CredentialBehind {
 		add("credential_behind", wire.SeverityBlock, "the plane knows a newer generation of the credential than this machine has", "restore the newer credential file from a backup of the data directory, or delete the machine and install it again")
@@ -444,7 +445,7 @@ func (a *Agent) findings() []wire.Blocker {
 		add("socket_unusable", wire.SeverityBlock, *e, "make sure that the agent's account can write to its runtime directory; if the account has a new user ID, run fleet install again")
 	}
 	if err := a.readSigners(); err != nil {
-		add(wire.OrderSignersUnreadable, wire.SeverityBlock, err.Error(), replaceSigners)
+		add(wire.OrderSignersUnreadable, wire.SeverityBlock, err.Error(), a.signersRemedy(nil))
 	}
 	if err := a.proxy.Load().err; err != nil {
 		add("proxy_unreadable", wire.SeverityWarn, err.Error(), "store the proxy again with fleet proxy set MACHINE --proxy URL")
@@ -453,7 +454,8 @@ func (a *Agent) findings() []wire.Blocker {
 		add("orders_unusable", wire.SeverityWarn, *e, "make the agent's data directory readable and writable")
 	}
 	if e := a.loopErr.Load(); e != nil {
-		add("listener_unusable", wire.SeverityWarn, *e, "to use another port, run fleet install HOST --listen ADDR; to use none, run fleet install HOST --listen off")
+		add("listener_unusable", wire.SeverityWarn, *e, "to use another port, run fleet install HOST --listen ADDR; to use none, run fleet install HOST --listen off"+
+			byRepair+printable.Shell("rm", filepath.Join(a.Dirs.Data, place.ListenFile))+" && fleet restart MACHINE --or-order")
 	}
 	return out
 }

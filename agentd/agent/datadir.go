@@ -11,6 +11,9 @@ import (
 	"fleet.example/fleet/core/system/place"
 )
 
+// byRepair ends the remedy of a blocker that holds ordinary orders.
+const byRepair = "; without SSH: fleet run MACHINE --repair -- "
+
 // errReplaced is the error that Run returns if the data directory now belongs to a new installation.
 var errReplaced = errors.New("the data directory was deleted, and a new installation has replaced it")
 
@@ -52,5 +55,6 @@ func diskBlocker(data string, err error) *wire.Blocker {
 	default:
 		return nil
 	}
+	b.Remedy += byRepair + "COMMAND"
 	return b
 }

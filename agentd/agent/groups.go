@@ -58,5 +58,6 @@ func (a *Agent) groupBlocker() *wire.Blocker {
 	if a.underSystemd("user") {
 		b.Remedy = fmt.Sprintf("restart all services and sessions of the account: sudo systemctl restart user@%d.service", a.Account.UID)
 	}
+	b.Remedy += byRepair + "sudo -n reboot"
 	return b
 }

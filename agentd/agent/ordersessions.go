@@ -89,7 +89,11 @@ func (s *orderSessions) startSession(ctx context.Context, o *wire.Order, id stri
 		}
 	}
 	// Ask only here and not before each claim, because the question starts programs.
-	if shutdown.Pending(time.Now()) {
+	held := shutdown.Pending
+	if o.Repair { // it may be the order that calls a scheduled shutdown off
+		held = shutdown.Underway
+	}
+	if held(time.Now()) {
 		return &order.NotStarted{State: wire.OrderWaiting, Code: wire.OrderShuttingDown}
 	}
 	err = s.sessions.CreateForOrder(ctx, req, session.Order{

@@ -15,11 +15,13 @@ import (
 	"fleet.example/fleet/agentd/certificate"
 	"fleet.example/fleet/agentd/credential"
 	"fleet.example/fleet/agentd/enroll"
+	"fleet.example/fleet/agentd/signers"
 	"fleet.example/fleet/agentd/spare"
 	"fleet.example/fleet/core/client/proxy"
 	"fleet.example/fleet/core/protocol/signerfile"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/system/place"
+	"fleet.example/fleet/core/text/printable"
 )
 
 // spared lists the files that have a copy. The gate token needs none, because the machine can fetch it again. The journal
@@ -144,7 +146,22 @@ func (a *Agent) noteRepairs(repaired []string, err error) {
 	}
 }
 
-const replaceSigners = "run fleet install HOST --signers FILE"
+// signersRemedy says how to replace the lists of signers that are unreadable, and those that are named as damaged. An order
+// can do it only while the list of full signers is intact.
+func (a *Agent) signersRemedy(damaged []string) string {
+	const install = "run fleet install HOST --signers FILE"
+	lost := slices.Concat(damaged, signers.Unreadable(a.Dirs.Data))
+	slices.Sort(lost)
+	if len(lost) == 0 || slices.Contains(lost, place.SignersFile) {
+		return install + "; without SSH, run agentd enroll --signers FILE on the machine"
+	}
+	remove := []string{"rm", "-f"}
+	for _, name := range slices.Compact(lost) {
+		remove = append(remove, name, name+spare.Suffix)
+	}
+	return install + "; without SSH, drop the list and then add its keys again: fleet run MACHINE --repair --dir " +
+		printable.Shell(a.Dirs.Data) + " -- " + printable.Shell(remove...)
+}
 
 // fileBlockers repairs what it can, and returns the blockers for damaged files.
 func (a *Agent) fileBlockers() (out []wire.Blocker) {
@@ -159,7 +176,7 @@ func (a *Agent) fileBlockers() (out []wire.Blocker) {
 	if len(damaged) > 0 {
 		out = append(out, wire.Blocker{Code: "signers_damaged", Severity: wire.SeverityBlock,
 			Detail: "a list of signers is damaged or missing, so the machine may refuse keys that it should accept: " + strings.Join(damaged, ", "),
-			Remedy: replaceSigners + "; without SSH, run agentd enroll --signers FILE on the machine"})
+			Remedy: a.signersRemedy(damaged)})
 	}
 	id, err := os.ReadFile(filepath.Join(a.Dirs.Data, place.InstallationFile))
 	if err == nil && !isInstallationID(id) {

@@ -134,6 +134,16 @@ func Readable(data string) (distinct []wire.Signer, failure error) {
 	return distinct, failure
 }
 
+// Unreadable returns the names of the files that make List fail.
+func Unreadable(data string) (names []string) {
+	for _, l := range lists {
+		if _, err := l.read(data); err != nil {
+			names = append(names, l.name)
+		}
+	}
+	return names
+}
+
 // Report returns what the machine tells the plane about these signers.
 func Report(keys []wire.Signer) (fingerprints []string, kinds *wire.SignerKinds) {
 	keys = slices.SortedFunc(slices.Values(keys), func(a, b wire.Signer) int { return strings.Compare(a.Fingerprint, b.Fingerprint) })

@@ -1,10 +1,7 @@
 package e2e
 
 import (
-	"errors"
 	"fmt"
-	"os"
-	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -26,7 +23,7 @@ func TestBoardFrom1970IsRepairedByOrders(t *testing.T) { // R7, R37, R43, R49, R
 	b := bootBoard(t)
 	b.approves(b.awaitWaiting("SN-1")[0], "--name", "board", "--label", "role=kiosk")
 	b.awaitErased(b.h)
-	if skew := b.awaitBlocker(wire.CodeClockSkew); skew.Blocks() || !strings.Contains(skew.Remedy, "--repair -- date -u -s @$(date +%s)") {
+	if skew := b.awaitBlocker("board", wire.CodeClockSkew); skew.Blocks() || !strings.Contains(skew.Remedy, "--repair -- date -u -s @$(date +%s)") {
 		t.Errorf("want a warning with the command that sets the clock, got %+v", skew)
 	}
 	mo := b.newComputer("mo")
@@ -50,12 +47,7 @@ func TestBoardFrom1970IsRepairedByOrders(t *testing.T) { // R7, R37, R43, R49, R
 
 	b.check(b.clock.Set(0))
 	b.must("fleet", "run", "board", "--expires", "10m", "--", "true")
-	b.poll("the end of the warning", func() error {
-		if _, found := b.blocker(wire.CodeClockSkew); found {
-			return os.ErrExist
-		}
-		return nil
-	})
+	b.awaitNoBlocker("board", wire.CodeClockSkew)
 }
 
 func bootBoard(t *testing.T) board {
@@ -89,7 +81,7 @@ done 2>/dev/null`
 	b.must("fleet", "run", "board", "--", "systemd-run", "--unit", "hog", "sh", "/opt/hog.sh")
 	b.nothing(b.h, "root", "ls /run/full 2>&1 >/dev/null")
 	b.run("fleet", "probe", "board")
-	b.awaitBlocker("disk_floor")
+	b.awaitBlocker("board", "disk_floor")
 }
 
 func (b board) repairDisk() {
@@ -99,25 +91,4 @@ func (b board) repairDisk() {
 	b.sh(b.h, "root", "grep -q /look "+rootDataDir+"/orders") // the reserve has taken the record
 	b.must("fleet", "run", "board", "--repair", "--", "sh", "-c", "systemctl stop hog && rm -r /var/lib/fleet-agent/app")
 	b.must("fleet", "probe", "board")
-}
-
-func (b board) blocker(code string) (wire.Blocker, bool) {
-	all := b.show("board").Readiness.Blockers
-	i := slices.IndexFunc(all, func(one wire.Blocker) bool { return one.Code == code })
-	if i < 0 {
-		return wire.Blocker{}, false
-	}
-	return all[i], true
-}
-
-func (b board) awaitBlocker(code string) (got wire.Blocker) {
-	b.t.Helper()
-	b.poll(code, func() error {
-		var found bool
-		if got, found = b.blocker(code); !found {
-			return errors.New("the board does not report it")
-		}
-		return nil
-	})
-	return got
 }

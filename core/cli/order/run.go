@@ -62,9 +62,10 @@ reboots keeps its place until it is back, and fleet waits for it, for up to ten 
 counts only if its machine still runs 15 seconds after the end.
 
 TIME is a duration from now, a local date and time, or RFC 3339. The machine itself checks
---not-before and --expires, by its own clock and by the plane's. --repair overrides disk_floor,
-memory_floor, groups_changed and a wrong clock, but not a drain or a suspected clone. With the
-same --id, a repeated command runs only on the machines that do not have the order.
+--not-before and --expires, by its own clock and by the plane's. --repair overrides a full
+disk, memory_floor, groups_changed, a wrong clock and a scheduled shutdown, but not a drain or a
+suspected clone. With the same --id, a repeated command runs only on the machines that do not have
+the order.
 
 The exit code is 0 if all succeeded, 3 if some failed, and 8 if none failed and some still wait.
 With one machine that has run the command, it is that of the command.

@@ -45,6 +45,9 @@ const (
 	skewWarn = 10 * time.Second
 )
 
+// byRepair ends the remedy of a blocker that holds ordinary orders.
+const byRepair = "; without SSH: fleet run MACHINE --repair -- "
+
 // Describe returns the plugin's description.
 func Describe(version string) sdk.Description {
 	return sdk.Description{
@@ -238,7 +241,7 @@ func disk(ctx context.Context, h sdk.Host, f sdk.Facts) (found []sdk.Finding, er
 	if st.ReadOnly {
 		return []sdk.Finding{{
 			Code: DiskFloor, Severity: sdk.SeverityBlock, Detail: "the file system of " + where + " is mounted read-only",
-			Remedy: "check the disk for errors, then remount the file system writable",
+			Remedy: "check the disk for errors, then remount the file system writable" + byRepair + "COMMAND",
 		}}, nil
 	}
 	// Skip a file system that reports a size of 0, because it has no limit. ramfs and many FUSE mounts report that
@@ -247,7 +250,7 @@ func disk(ctx context.Context, h sdk.Host, f sdk.Facts) (found []sdk.Finding, er
 		found = append(found, sdk.Finding{
 			Code: DiskFloor, Severity: s,
 			Detail: fmt.Sprintf("%s free on the file system of %s; warnings start below %s, and work stops below %s", size(st.BytesFree), where, size(floor.DiskWarn), size(floor.DiskBlock)),
-			Remedy: "delete files on the file system of " + where,
+			Remedy: "delete files on the file system of " + where + byRepair + "rm FILE",
 		})
 	}
 	if st.FilesTotal > 0 {
@@ -255,7 +258,7 @@ func disk(ctx context.Context, h sdk.Host, f sdk.Facts) (found []sdk.Finding, er
 			found = append(found, sdk.Finding{
 				Code: InodeFloor, Severity: s,
 				Detail: fmt.Sprintf("%d inodes free on the file system of %s; warnings start below %d, and work stops below %d", st.FilesFree, where, inodeWarn, inodeBlock),
-				Remedy: "delete files on the file system of " + where,
+				Remedy: "delete files on the file system of " + where + byRepair + "rm FILE",
 			})
 		}
 	}
@@ -274,7 +277,7 @@ func memory(ctx context.Context, h sdk.Host, f sdk.Facts) ([]sdk.Finding, error)
 	return []sdk.Finding{{
 		Code: MemoryFloor, Severity: s,
 		Detail: fmt.Sprintf("%s of memory available; warnings start below %s, and work stops below %s", size(free), size(floor.MemoryWarn), size(floor.MemoryBlock)),
-		Remedy: "stop programs that use a lot of memory, or add memory",
+		Remedy: "stop programs that use a lot of memory, or add memory" + byRepair + "COMMAND",
 	}}, nil
 }
 
