@@ -21,14 +21,12 @@ import (
 	"context"
 	"crypto/sha256"
 	"encoding/hex"
-	"encoding/json"
 	"errors"
 	"io/fs"
 	"os"
 	"os/signal"
 	"path/filepath"
 	"runtime"
-	"runtime/debug"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -128,6 +126,7 @@ type Agent struct {
 	draining       atomic.Bool
 	latched        atomic.Bool
 	sockErr        atomic.Pointer[string]
+	factsWritten   atomic.Pointer[time.Time]    // nil if the next run of the probes must write its facts
 	unwritable     atomic.Pointer[wire.Blocker] // set while the data directory is read-only or over quota
 	loopErr        atomic.Pointer[string]
 	proxy          atomic.Pointer[proxyState]
@@ -458,29 +457,6 @@ func (a *Agent) findings() []wire.Blocker {
 			byRepair+printable.Shell("rm", filepath.Join(a.Dirs.Data, place.ListenFile))+" && fleet restart MACHINE --or-order")
 	}
 	return out
-}
-
-// writeFacts writes the facts that only agentd knows, such as the clock offset, to a file that the
-// probes read.
-func (a *Agent) writeFacts() {
-	f := wire.AgentFacts{Schema: wire.SchemaAgentFacts, CredentialError: cmp.Or(a.store.Status().Problem, a.certs.Status().Problem)}
-	if l := a.loop.Load(); l != nil {
-		if off := l.Offset(); off != nil {
-			ms := float64(off.Microseconds()) / 1000
-			f.ClockOffsetMS = &ms
-		}
-	}
-	b, err := json.Marshal(f)
-	if err != nil {
-		return
-	}
-	err = durable.WriteFile(filepath.Join(a.Dirs.Data, place.FactsFile), append(b, '\n'), 0o600)
-	a.unwritable.Store(diskBlocker(a.Dirs.Data, err))
-	if err != nil {
-		a.Log.Warn("cannot save the clock offset for the probes", "error", err)
-	}
-	// Return unused memory to the operating system, because agentd is idle most of the time.
-	debug.FreeOSMemory()
 }
 
 // OrderAudience returns the value that orders for this machine are addressed to. The value proves knowledge of

@@ -53,6 +53,7 @@ func (a *Agent) probeNow(ctx context.Context) error {
 	limited, cancel := context.WithTimeout(ctx, healthWait)
 	defer cancel()
 	a.health.Now(limited)
+	a.factsWritten.Store(nil) // the write tests the disk
 	return a.probes.Now(ctx)
 }
 

@@ -11,11 +11,13 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"fleet.example/fleet/contrib/test/programs"
 	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/system/place"
 )
 
 // BenchmarkSoak compares machines in a soak with machines at rest: the bytes that reach their disks, and their IP bytes.
-// The script that verifies prints a line, and the order has a depot. One iteration takes twelve minutes, in which the
+// Each machine has two health checks. The script that verifies prints a line, and the order has a depot. One iteration takes twelve minutes, in which the
 // machine with the longer interval renews its order once. The benchmark needs root.
 func BenchmarkSoak(b *testing.B) {
 	type subject struct {
@@ -32,7 +34,12 @@ func BenchmarkSoak(b *testing.B) {
 		s.agentd = withoutBlockers(b, bin)
 		s.link = s.meter(5 * time.Second)
 		s.written = mountDisk(b, s.root+"/box")
-		s.addressedAgent("box")
+		box := s.addressedAgent("box")
+		for _, check := range []string{"disk", "till"} {
+			if err := programs.WriteExecutable(box.data+"/"+place.ChecksDir+"/"+check, []byte("#!/bin/sh\necho fine\n")); err != nil {
+				b.Fatal(err)
+			}
+		}
 		s.startDepot()
 		if s.interval != "" {
 			s.must("fleet", "label", "box", "fleet.interval="+s.interval)

@@ -22,7 +22,7 @@ type ProbeFindings struct {
 const SchemaAgentFacts = "fleet.agent-facts/v1"
 
 // AgentFacts is the file facts.json in the data directory. It gives the probes facts that only
-// agentd knows. agentd writes it before each run of the probes.
+// agentd knows. agentd brings it up to date before each run of the probes.
 type AgentFacts struct {
 	Schema string `json:"schema"`
 	// ClockOffsetMS is the plane's clock minus the machine's clock, as of the last answered check. It is null
