@@ -37,17 +37,28 @@ func (m machine) softReboot() uint64 {
 	if !m.hasSystemd() || !m.has("usr/lib/systemd/system/soft-reboot.target") {
 		return 0
 	}
-	manager := m.ask("systemctl", "show", "--property=SoftRebootsCount,FinishTimestampMonotonic")
+	manager := m.askAgainIfSlow("systemctl", "show", "--property=SoftRebootsCount,FinishTimestampMonotonic")
 	if count, known := property(manager, "SoftRebootsCount"); known {
 		return count
 	}
 	// systemd 254 and 255 do not count. They keep the end of the first boot, and start sysinit.target again after it.
 	finished, _ := property(manager, "FinishTimestampMonotonic")
-	target := m.ask("systemctl", "show", "--property=ActiveEnterTimestampMonotonic", "sysinit.target")
+	target := m.askAgainIfSlow("systemctl", "show", "--property=ActiveEnterTimestampMonotonic", "sysinit.target")
 	if started, _ := property(target, "ActiveEnterTimestampMonotonic"); finished > 0 && started > finished {
 		return started
 	}
 	return 0
+}
+
+// askAgainIfSlow is for an answer that BootID keeps. Without it, a busy machine would miss its soft reboot.
+func (m machine) askAgainIfSlow(argv ...string) (answer string) {
+	const attempts = 5
+	for range attempts {
+		if answer = m.ask(argv...); answer != tooSlow {
+			break
+		}
+	}
+	return answer
 }
 
 // property returns a number from the output of systemctl show.
