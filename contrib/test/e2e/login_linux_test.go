@@ -113,6 +113,7 @@ echo salaries >/etc/payroll; chgrp payroll /etc/payroll; chmod 640 /etc/payroll;
 			}
 			if want {
 				_, remedy, _ = strings.Cut(m.Readiness.Blockers[i].Remedy, "sudo ")
+				remedy, _, _ = strings.Cut(remedy, "; without SSH:")
 			}
 			return nil
 		}
