@@ -37,7 +37,7 @@ func readCustom(dir string) (facts map[string]string, ignored []string) {
 		path := filepath.Join(dir, name)
 		text, err := readSmallFile(path)
 		if err == nil {
-			err = addFacts(facts, text)
+			err = addFacts(facts, string(textfile.Decode([]byte(text))))
 		}
 		if err != nil {
 			ignored = append(ignored, fmt.Sprintf("%q: %v", path, err))

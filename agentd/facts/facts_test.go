@@ -13,6 +13,7 @@ import (
 
 	"github.com/hashicorp/go-hclog"
 
+	"fleet.example/fleet/contrib/test/saved"
 	"fleet.example/fleet/core/protocol/wire"
 )
 
@@ -103,4 +104,17 @@ func FuzzAddFacts(f *testing.F) {
 			}
 		}
 	})
+}
+
+func TestFactsAsPeopleSaveThem(t *testing.T) {
+	for name, form := range saved.Forms("site=north\nrack=7\n") {
+		dir := t.TempDir()
+		if err := os.WriteFile(filepath.Join(dir, "exported"), []byte(form), 0o600); err != nil {
+			t.Fatal(err)
+		}
+		facts, ignored := readCustom(dir)
+		if facts["site"] != "north" || facts["rack"] != "7" || len(ignored) > 0 {
+			t.Errorf("%s: %v, ignored: %v", name, facts, ignored)
+		}
+	}
 }

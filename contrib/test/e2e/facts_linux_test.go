@@ -50,6 +50,11 @@ func TestFactsSayWhatRunsWhere(t *testing.T) { // R18, R44
 	prints(`(?s)"values": \{\s*"fact.app": "2.1, beta"\s*\},\s*"machines": 1,\s*"present": 1`, "ls", "--count-by", "fact.app", "--json")
 
 	w.fails(2, `no column "kernel"`, "ls", "-o", "name,kernel")
+	for fact, warns := range map[string]bool{"kernel!=1": false, "kernal!=1": true, "kernel=1": false} {
+		if r := w.run("fleet", "ls", "--fact", fact); strings.Contains(r.err, "warning") != warns {
+			t.Errorf("--fact %s: %s", fact, r.err)
+		}
+	}
 	w.fails(2, "--fact is empty", "stop", "--fact", "")
 	w.fails(2, "not a condition", "ls", "--fact", "kernel")
 }

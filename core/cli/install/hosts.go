@@ -172,11 +172,23 @@ func parseHosts(r io.Reader, base install.Options) ([]install.Options, error) {
 	return list.result()
 }
 
+// network matches the ways in which people write several addresses: with a prefix length, a netmask, a dash or a wildcard.
+var network = sync.OnceValue(func() *regexp.Regexp {
+	return regexp.MustCompile(`(^|@)\[?([0-9a-fA-F]*[.:][0-9a-fA-F.:]*/[\d.]+|(\d+\.){3}(\d+-[\d.]+|[xX])|[^@]*\*[^@]*)\]?(:\d+)?$`)
+})
+
+// noHosts has the words that spreadsheets put into the column of hosts, in lower case.
+var noHosts = []string{"total", "totals", "subtotal", "sum", "count", "summe", "gesamt", "ergebnis", "totale", "totaal", "n/a", "tbd", "?"}
+
 // checkHost validates the first word of a line. It rejects invalid SSH destinations and syntax from other
 // inventory formats.
 func checkHost(word string) error {
 	d, err := sshconfig.ParseDestination(word)
 	switch {
+	case network().MatchString(word):
+		return fmt.Errorf("%q stands for several hosts: list them, or write a range such as 192.0.2.[1-6]", word)
+	case slices.Contains(noHosts, strings.TrimSuffix(strings.ToLower(word), ":")):
+		return fmt.Errorf("%q looks like a sum or a gap in a spreadsheet: remove the row, or write ssh://%[1]s if it is a host", word)
 	case err != nil:
 		return err
 	case strings.ContainsFunc(word, func(c rune) bool { return !unicode.IsPrint(c) }):

@@ -107,3 +107,15 @@ func TestHostsFileListsAllErrors(t *testing.T) {
 		}
 	}
 }
+
+func TestHostsFileRefusesNetworksAndSums(t *testing.T) {
+	for word, isHost := range map[string]bool{
+		"192.0.2.0/29": false, "dana@192.0.2.0/255.255.255.0:22": false, "2001:db8::/64": false, "192.0.2.1-6": false,
+		"192.0.2.1-192.0.2.6": false, "192.0.2.*": false, "192.0.2.x": false, "web*": false, "Total": false, "Summe:": false, "N/A": false,
+		"192.0.2.[1-6]": true, "ssh://Total": true, "dana@total": true, "total.example.org": true, "web-1-6": true, "[2001:db8::1]:22": true,
+	} {
+		if _, err := parseHosts(strings.NewReader(word), install.Options{}); (err == nil) != isHost {
+			t.Errorf("%s: %v", word, err)
+		}
+	}
+}

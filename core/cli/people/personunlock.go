@@ -2,6 +2,7 @@ package people
 
 import (
 	"context"
+	"errors"
 	"slices"
 	"time"
 
@@ -9,6 +10,7 @@ import (
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/text/localtime"
 	"fleet.example/fleet/core/text/span"
 	"fleet.example/fleet/core/workstation/ask"
 	"fleet.example/fleet/core/workstation/view"
@@ -120,15 +122,14 @@ func pointInTime(text string, now time.Time) (time.Time, error) {
 	if d, err := span.Parse(text); err == nil {
 		return now.Add(-d), nil
 	}
-	if t, err := time.Parse(time.RFC3339, text); err == nil {
-		return t, nil
+	t, err := localtime.Parse(text, time.Local)
+	if errors.Is(err, localtime.ErrForm) {
+		return time.Time{}, fault.Usagef("--since: %q is neither a duration such as 2d nor a time such as 2026-01-31T08:00:00Z", view.Clean(text))
 	}
-	for _, layout := range []string{"2006-01-02T15:04", "2006-01-02 15:04", time.DateTime, time.DateOnly} {
-		if t, err := time.ParseInLocation(layout, text, time.Local); err == nil {
-			return t, nil
-		}
+	if err != nil {
+		return time.Time{}, fault.Usagef("--since: %w", err)
 	}
-	return time.Time{}, fault.Usagef("--since: %q is neither a duration such as 2d nor a time such as 2026-01-31T08:00:00Z", view.Clean(text))
+	return t, nil
 }
 
 // suspicious is the length of the period before an account was locked in which new keys count as suspicious. fleet

@@ -1,6 +1,7 @@
 package signerfile
 
 import (
+	"errors"
 	"fmt"
 	"io"
 	"path/filepath"
@@ -10,6 +11,7 @@ import (
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/text/localtime"
 	"fleet.example/fleet/core/text/textfile"
 )
 
@@ -104,13 +106,11 @@ func (n *Narrowing) limits(now time.Time) (*wire.SignerLimits, error) {
 
 // parseDate reads a time. A date alone means the start of that day in the local time zone, as it does for sshd.
 func parseDate(text string) (time.Time, error) {
-	for _, layout := range []string{time.DateOnly, "2006-01-02T15:04", "2006-01-02 15:04", time.DateTime, "2006-01-02T15:04:05", time.RFC3339} {
-		t, err := time.ParseInLocation(layout, text, time.Local)
-		if err == nil && t.UTC().Year() <= 9999 {
-			return t.UTC().Truncate(time.Second), nil
-		}
+	t, err := localtime.Parse(text, time.Local)
+	if errors.Is(err, localtime.ErrForm) || t.UTC().Year() > 9999 {
+		return time.Time{}, fmt.Errorf("%q is not a date such as 2027-03-31 or 2027-03-31T18:00", text)
 	}
-	return time.Time{}, fmt.Errorf("%q is not a date such as 2027-03-31 or 2027-03-31T18:00", text)
+	return t.UTC().Truncate(time.Second), err
 }
 
 // allowScript returns the limit that allows the script in a file, as fleet run --script sends it.

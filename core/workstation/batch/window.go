@@ -1,12 +1,13 @@
 package batch
 
 import (
+	"errors"
 	"fmt"
-	"strings"
 	"time"
 
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/text/localtime"
 	"fleet.example/fleet/core/text/span"
 )
 
@@ -90,41 +91,14 @@ func (o *Window) applyExpiry(w *Work, now time.Time) error {
 	return nil
 }
 
-// timeLayouts are the forms of a time. Those without a zone are in the zone of this computer.
-var timeLayouts = []string{
-	time.RFC3339, "2006-01-02T15:04Z07:00",
-	"2006-01-02 15:04:05", "2006-01-02T15:04:05", "2006-01-02 15:04", "2006-01-02T15:04", time.DateOnly,
-}
-
 // parseTime reads a duration from now, a time in the format of RFC 3339, or a local date with an optional time.
 func parseTime(text string, now time.Time) (t time.Time, relative bool, err error) {
 	if d, err := span.Parse(text); err == nil {
 		return now.Add(d), true, nil
 	}
-	for _, layout := range timeLayouts {
-		if t, err := time.ParseInLocation(layout, text, now.Location()); err == nil {
-			return t, false, checkLocal(t, layout, text)
-		}
+	t, err = localtime.ParseUnique(text, now.Location())
+	if !errors.Is(err, localtime.ErrForm) {
+		return t, false, err
 	}
 	return t, false, fmt.Errorf("%q is neither a duration such as 90s, 12h or 30d, nor a time such as '2027-01-31 22:00' or 2027-01-31T22:00:00Z", text)
-}
-
-// checkLocal refuses a local time that a change of the clocks skips or repeats. Package time would choose a moment
-// without saying so.
-func checkLocal(t time.Time, layout, text string) error {
-	if strings.HasSuffix(layout, "Z07:00") {
-		return nil
-	}
-	typed, _ := time.Parse(layout, text) // the caller has parsed it
-	showsTyped := func(at time.Time) bool { return at.Format(time.DateTime) == typed.Format(time.DateTime) }
-	moments := 0
-	for shift := -2 * time.Hour; shift <= 2*time.Hour; shift += 30 * time.Minute {
-		if showsTyped(t.Add(shift)) {
-			moments++
-		}
-	}
-	if moments == 1 {
-		return nil
-	}
-	return fmt.Errorf("the clocks skip or repeat %q in this time zone; add the offset, as in %s", text, t.Format(time.RFC3339))
 }

@@ -1,12 +1,10 @@
 package fanout
 
 import (
-	"context"
 	"io"
 	"slices"
 	"strings"
 
-	"fleet.example/fleet/core/client/planeclient"
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/protocol/wire"
@@ -131,37 +129,4 @@ func checkInputIsFree(c *command.Call) error {
 		return fault.Usagef("the list of machines and a flag cannot both read standard input")
 	}
 	return nil
-}
-
-// NoteSelector warns about the label keys of a selector that no machine has. A condition such as name!=web-1 would
-// otherwise select every machine without a word. "found" is the number of selected machines.
-func NoteSelector(ctx context.Context, c *command.Call, client *planeclient.Client, f wire.MachineFilter, found int) {
-	plain, sets, _ := wire.SplitSelector(f.Selector) // Filter has checked it
-	terms, _ := wire.ParseSelector(plain)
-	for _, set := range sets {
-		terms = append(terms, wire.SelectorTerm{Key: set.Key, Not: set.Not})
-	}
-	terms = slices.DeleteFunc(terms, func(t wire.SelectorTerm) bool { return found > 0 && !t.Not }) // a selected machine has the key
-	if len(terms) == 0 {
-		return
-	}
-	keys, err := client.Labels(ctx, "")
-	if err != nil || keys.More {
-		return // the warning is only a help
-	}
-	for _, term := range terms {
-		if slices.Contains(keys.Words, term.Key) {
-			continue
-		}
-		advice := ""
-		switch near := command.Nearest(term.Key, keys.Words); {
-		case term.Key == "name" && term.Not:
-			advice = "; to leave out a machine by its name, use --except"
-		case term.Key == "name":
-			advice = "; give names as arguments"
-		case len(near) > 0:
-			advice = "; did you mean " + strings.Join(near, " or ") + "?"
-		}
-		c.Notef("warning: no machine has the label %s%s", term.Key, advice)
-	}
 }
