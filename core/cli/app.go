@@ -57,6 +57,7 @@ func program(getenv func(string) string, version string, commands []*command.Com
 		Topics:    topics,
 		Examples:  examples,
 		ShortHelp: true,
+		JSONNotes: true,
 		Signals:   true,
 		Around:    teamcall.Around,
 		Config:    func() (map[string]string, error) { return operator.LoadSettings(operator.DirsOf(getenv)) },

@@ -1,6 +1,7 @@
 package cli
 
 import (
+	"slices"
 	"strings"
 	"testing"
 
@@ -48,4 +49,27 @@ func TestHelpShowsExamplesBeforeFlags(t *testing.T) {
 	if !found || !strings.Contains(before, "\nExamples:\n") {
 		t.Errorf("the page starts with:\n%s", before)
 	}
+}
+
+func TestEveryCommandHasJSON(t *testing.T) {
+	var check func(path string, commands []*command.Command)
+	check = func(path string, commands []*command.Command) {
+		for _, c := range commands {
+			name := path + " " + c.Name
+			check(name, slices.Concat(c.Sub, c.Verbs))
+			if c.Hidden || len(c.Sub) > 0 || name == "fleet completion" || name == "fleet depot serve" {
+				continue
+			}
+			flags := []string{"--json"}
+			if c.Name == "ls" {
+				flags = append(flags, "--jsonl", "--no-header")
+			}
+			var out strings.Builder
+			line := slices.Concat(strings.Fields(name), flags, []string{"--help"})
+			if Main(line, command.IO{Stdout: &out, Stderr: &out, Getenv: noVariables}, env.Build{}) != 0 {
+				t.Errorf("%s: %s", name, &out)
+			}
+		}
+	}
+	check("fleet", App(noVariables, env.Build{}).Commands)
 }

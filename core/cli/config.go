@@ -30,7 +30,7 @@ func configCommand() *command.Command {
 		Summary: "show each setting and where its value comes from",
 		Help: `With KEY, fleet prints only the value. To change a setting, edit ~/.config/fleet/config.toml.
 fleet help environment lists the keys and variables. This command does not contact the plane.`,
-		Flags:      command.JSONFlags(false).With(parallelFlag()),
+		Flags:      command.ListFlags().With(parallelFlag()),
 		Max:        1,
 		Positional: []*string{&opts.key},
 		Run:        func(_ context.Context, c *command.Call) error { return runConfig(c, opts) },
@@ -52,7 +52,7 @@ func runConfig(c *command.Call, opts configOptions) error {
 	}
 
 	if c.WantsJSON() {
-		return c.Print(wire.Config{Schema: wire.SchemaConfig, Settings: settings, Files: operator.DirsOf(c.Getenv).ConfigFiles()})
+		return command.PrintList(c, wire.Config{Schema: wire.SchemaConfig, Settings: settings, Files: operator.DirsOf(c.Getenv).ConfigFiles()}, settings)
 	}
 	if oneKey {
 		_, err := c.Stdout.Println(settings[0].Value)
@@ -62,5 +62,5 @@ func runConfig(c *command.Call, opts configOptions) error {
 	for _, s := range settings {
 		rows = append(rows, []string{s.Key, cmp.Or(s.Value, "-"), strings.TrimSpace(s.Source + " " + s.From)})
 	}
-	return c.Stdout.Columns(rows)
+	return c.Table(rows)
 }

@@ -5,6 +5,7 @@ import (
 	"slices"
 
 	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/protocol/wire"
 )
 
 // prepare checks that all required arguments and flags are present, and builds the Call.
@@ -63,6 +64,10 @@ func (a *App) call(ctx context.Context, inv *invocation, std IO) (*Call, error) 
 	}
 	call.JSONLines = values.Bool(jsonLinesFlag)
 	call.JSON = values.Bool(jsonFlag) && !call.JSONLines
+	if a.JSONNotes && call.WantsJSON() {
+		call.Stderr.note = &wire.Note{Schema: wire.SchemaNote}
+	}
+	call.NoHeader = values.Bool(noHeaderFlag)
 	call.noInput = values.Bool(noInputFlag)
 	call.Bind(inv.flags)
 	if inv.leaf != nil {

@@ -41,6 +41,8 @@ type App struct {
 
 	// ShortHelp makes `help` list only the basic commands. `help all` lists everything.
 	ShortHelp bool
+	// JSONNotes makes --json and --jsonl apply to the notes on standard error too.
+	JSONNotes bool
 
 	// Signals, if true, makes SIGINT and SIGTERM cancel the command's context. Daemons that handle signals
 	// themselves leave it false.
@@ -57,7 +59,13 @@ type App struct {
 }
 
 // Topic is a help page about a general subject, such as exit codes.
-type Topic struct{ Name, Summary, Text string }
+type Topic struct {
+	Name, Summary, Text string
+	// Index, if set, returns the names that Entry knows, each with a summary. The page lists them after its text.
+	Index func() [][2]string
+	// Entry returns the page of `help TOPIC NAME`, which is printed as it is.
+	Entry func(name string) (string, error)
+}
 
 // Rest selects how a command uses the words after `--`.
 type Rest int
@@ -164,6 +172,7 @@ type Call struct {
 	// JSON and JSONLines are the values of --json and --jsonl (see JSONFlags). --jsonl turns --json off, so that no
 	// command mixes both formats.
 	JSON, JSONLines bool
+	NoHeader        bool // tables omit their header
 
 	ctx     context.Context
 	dir     string
@@ -286,7 +295,7 @@ func (c *Call) Show(doc any, err error, text func() error) error {
 
 // Notef prints a line on stderr. Like Text.Printf, it escapes control characters in the arguments.
 func (c *Call) Notef(format string, args ...any) {
-	io.WriteString(c.Stderr.w, Sprintf(format, args...)+"\n")
+	io.WriteString(c.Stderr.Messages(), Sprintf(format, args...)+"\n")
 }
 
 // Main runs the program and returns its exit code.
@@ -347,11 +356,11 @@ func (a *App) report(std IO, inv *invocation, err error) int {
 
 // PrintError prints an error and its hint as text. All lines but the first are indented.
 func PrintError(w io.Writer, program string, f *fault.Error) {
-	t := NewText(w)
-	t.Printf("%s: %s\n", program, Paragraph{f.Msg, "  "})
+	text := Sprintf("%s: %s\n", program, Paragraph{f.Msg, "  "})
 	if f.Hint != "" {
-		t.Printf("hint: %s\n", Paragraph{f.Hint, "      "})
+		text += Sprintf("hint: %s\n", Paragraph{f.Hint, "      "})
 	}
+	io.WriteString(w, text)
 }
 
 // Exit is an error that sets the exit code and prints nothing. A command returns it if it

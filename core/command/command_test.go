@@ -60,7 +60,7 @@ func run(t *testing.T, args ...string) (g *got, exit int, out, errOut string) {
 			{Name: "exec", Args: "M -- CMD", Summary: "runs", Min: 1, Max: 1, Rest: RestRequired, Flags: flags(), Run: action},
 			{Name: "group", Summary: "groups", Sub: []*Command{{Name: "sub", Summary: "sub", Max: 0, Run: action}}},
 		},
-		Topics: []Topic{{"exit-codes", "what they mean", "0 is good"}},
+		Topics: []Topic{{Name: "exit-codes", Summary: "what they mean", Text: "0 is good"}},
 	}
 	var o, e strings.Builder
 	exit = app.run(t.Context(), append([]string{"fleet"}, args...), IO{Stdin: strings.NewReader(""), Stdout: &o, Stderr: &e, Getenv: func(string) string { return "" }})

@@ -106,7 +106,7 @@ func (a *App) candidates(ctx context.Context, with Completer, std IO, before []s
 	switch {
 	case inv.lacksValue != nil:
 		return a.flagValues(ctx, with, std, inv, inv.lacksValue, word)
-	case err != nil || inv.topic != "" || len(inv.rest) > 0:
+	case err != nil || inv.topic != nil || len(inv.rest) > 0:
 		return completion{}
 	case inv.missing:
 		c, err := a.call(ctx, inv, std)

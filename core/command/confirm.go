@@ -10,7 +10,7 @@ import (
 
 // Confirm asks a question on the terminal. It returns true only for the answers yes and y.
 func (c *Call) Confirm(ctx context.Context, question string) (bool, error) {
-	c.Stderr.Printf("%s", question)
+	c.Stderr.Plain().Printf("%s", question)
 	answer := make(chan string, 1)
 	go func() { // this goroutine ends when the person has typed a line, or when the program ends
 		line, _ := bufio.NewReader(c.Stdin).ReadString('\n')

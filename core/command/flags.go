@@ -158,6 +158,11 @@ func JSONFlags(lines bool) Flags {
 	return flags
 }
 
+// JSONErrorsFlag returns the flag --json for a command whose output is data in a form of its own, such as a file.
+func JSONErrorsFlag() Flag {
+	return Bool(new(bool), jsonFlag, "print notes and errors as JSON; the output stays")
+}
+
 // NoInputFlag returns the flag --no-input, which makes Call.Interactive return false.
 func NoInputFlag() Flag {
 	return Bool(new(bool), noInputFlag, "never prompt; instead, fail and name the flag that is needed")
@@ -167,6 +172,7 @@ func NoInputFlag() Flag {
 const (
 	jsonFlag      = "json"
 	jsonLinesFlag = "jsonl"
+	noHeaderFlag  = "no-header"
 	noInputFlag   = "no-input"
 )
 

@@ -4,6 +4,7 @@ import (
 	"bufio"
 	"fmt"
 	"io"
+	"slices"
 	"strings"
 	"unicode/utf8"
 
@@ -31,7 +32,8 @@ func (a *App) resolveHelp(inv *invocation, names []string) (*invocation, error) 
 			if i == 0 {
 				for _, t := range a.Topics {
 					if t.Name == name {
-						inv.topic = t.Text
+						inv.topic = &t
+						inv.args = slices.DeleteFunc(slices.Clone(names[1:]), func(word string) bool { return strings.HasPrefix(word, "-") })
 						return inv, nil
 					}
 				}
@@ -116,8 +118,10 @@ func (a *App) showHelp(std IO, inv *invocation) int {
 	page := bufio.NewWriter(std.Stdout)
 	w := printable.Lines(page)
 	switch {
-	case inv.topic != "":
-		fmt.Fprintln(w, paragraphs(inv.topic))
+	case inv.topic != nil:
+		if err := inv.topic.describe(w, inv.args); err != nil {
+			return a.report(std, nil, err)
+		}
 	case inv.leaf != nil:
 		a.describeCommand(w, inv)
 	case a.ShortHelp && !inv.all:
@@ -129,6 +133,23 @@ func (a *App) showHelp(std IO, inv *invocation) int {
 		return a.report(std, nil, fmt.Errorf("cannot print the help: %w", err))
 	}
 	return fault.OK
+}
+
+// describe prints a topic, or the entry of it that the arguments name.
+func (t *Topic) describe(w io.Writer, args []string) error {
+	if t.Entry != nil && len(args) > 0 {
+		page, err := t.Entry(args[0])
+		io.WriteString(w, page)
+		return err
+	}
+	fmt.Fprintln(w, paragraphs(t.Text))
+	if t.Index != nil {
+		fmt.Fprintln(w)
+		for _, row := range t.Index() {
+			listed(w, row[0], 26, row[1])
+		}
+	}
+	return nil
 }
 
 // fullHelp returns the command line that lists all commands, topics and global flags.

@@ -21,7 +21,7 @@ type invocation struct {
 	json    bool     // print errors as JSON documents
 	help    bool
 	all     bool // the help lists all commands, not only the basic ones
-	topic   string
+	topic   *Topic
 	missing bool   // the command line names a command that does not exist
 	unknown string // the unknown name if "missing" is set; may be the empty string
 

@@ -11,6 +11,7 @@ import (
 	"text/tabwriter"
 	"unicode/utf8"
 
+	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/text/printable"
 )
 
@@ -29,10 +30,12 @@ import (
 //   - Raw changes nothing. Use it only for these three things: data that the person asked for, such
 //     as files and the output of remote commands; escape sequences that are constants; and text
 //     that package printable has returned.
+//   - Messages escapes nothing either. It is for fleet's own messages, if Sprintf has formatted them.
 
 // Text is a stream of human-readable output: the standard output or standard error of a command.
 type Text struct {
 	w      io.Writer
+	note   *wire.Note            // if set, each message is printed as this note
 	failed atomic.Pointer[error] // the first write error in Printf, Println or Columns
 }
 
@@ -50,7 +53,7 @@ func (t *Text) Println(words ...string) (int, error) {
 }
 
 func (t *Text) print(s string) (int, error) {
-	n, err := io.WriteString(t.w, s)
+	n, err := io.WriteString(t.Messages(), s)
 	return n, t.record(err)
 }
 
@@ -73,7 +76,7 @@ func (t *Text) firstError() error {
 // Buffered returns a Text that prints nothing until flush() is called. flush() returns the first write
 // error.
 func (t *Text) Buffered() (b *Text, flush func() error) {
-	w := bufio.NewWriter(t.w)
+	w := bufio.NewWriter(t.Messages())
 	return &Text{w: w}, w.Flush
 }
 
@@ -83,7 +86,8 @@ const MaxColumn = 512
 
 // Columns prints rows as aligned columns, and escapes control characters in the cells.
 func (t *Text) Columns(rows [][]string) error {
-	w := tabwriter.NewWriter(t.w, 0, 8, 2, ' ', 0)
+	var table strings.Builder
+	w := tabwriter.NewWriter(&table, 0, 8, 2, ' ', 0)
 	for _, cells := range rows {
 		if slices.ContainsFunc(cells[:max(0, len(cells)-1)], func(c string) bool { return len(c) > MaxColumn }) {
 			cells = []string{strings.Join(cells, "  ")} // merge the cells, because tabwriter does not align a single-cell row
@@ -96,11 +100,13 @@ func (t *Text) Columns(rows [][]string) error {
 		}
 		io.WriteString(w, "\n")
 	}
-	return t.record(w.Flush()) // Flush also returns the error of an earlier write
+	w.Flush() // a Builder does not fail
+	_, err := t.print(table.String())
+	return err
 }
 
 // Lines returns a writer for the output of another program. See printable.Lines.
-func (t *Text) Lines() io.Writer { return printable.Lines(t.w) }
+func (t *Text) Lines() io.Writer { return printable.Lines(t.Messages()) }
 
 // Raw returns the underlying stream, which does not escape control characters.
 func (t *Text) Raw() io.Writer { return t.w }

@@ -99,7 +99,7 @@ func TestCommandsOnManyMachines(t *testing.T) {
 				t.Errorf("want the exact bytes in base64, got %+v", o)
 			}
 		}
-		if r := w.run("fleet", "exec", "--jsonl", "box-2", "--", "sh", "-c", "exit 9"); r.exit != 9 || strings.Count(r.out, "\n") != 1 || !strings.Contains(r.out, `"name":"box-2","ok":false,"exit":9,"error":null}`) {
+		if r := w.run("fleet", "exec", "--jsonl", "box-2", "--", "sh", "-c", "exit 9"); r.exit != 9 || strings.Count(r.out, "\n") != 1 || !strings.Contains(r.out, `"name":"box-2","ok":false,"exit":9,"error":null,"machine_id":`) {
 			t.Errorf("want exit 9 and one line with the result, got %s", r)
 		}
 	})

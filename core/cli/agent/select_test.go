@@ -66,7 +66,7 @@ func TestDryRunOfSSHCommands(t *testing.T) {
 		*asked = nil
 		out, errOut, exit := run(verb, "--all", "--dry-run", "--jsonl")
 		*asked = slices.DeleteFunc(*asked, func(request string) bool { return request == "POST "+wire.PathResolve }) // update asks for the versions
-		if exit != fault.Partial || strings.Count(out, `"status":"dry_run"}`) != 2 || !strings.Contains(out, `"name":"box-c","ok":false,"exit":5,"error":{"code":"no_destination"`) ||
+		if exit != fault.Partial || strings.Count(out, `"status":"dry_run","machine_id":`) != 2 || !strings.Contains(out, `"name":"box-c","ok":false,"exit":5,"error":{"code":"no_destination"`) ||
 			!strings.HasSuffix(out, `{"schema":"fleet.summary/v1","ok":2,"failed":1}`+"\n") || !slices.Equal(*asked, []string{"GET " + wire.PathMachines}) {
 			t.Errorf("%s: exit %d, asked %v: %s%s", verb, exit, *asked, out, errOut)
 		}

@@ -17,7 +17,7 @@ func imagesCommand() *command.Command {
 		Name:    "images",
 		Summary: "list the team's disk images",
 		Help:    "Each file from fleet artifact bundle --image has its own key, and its own row.",
-		Flags:   command.JSONFlags(false),
+		Flags:   command.ListFlags(),
 		Run:     runImages,
 	}
 }
@@ -60,11 +60,12 @@ func showImages(ctx context.Context, c *command.Call, p *operator.Plane) error {
 		doc.Images = append(doc.Images, imageDoc{i.Name, wire.Time{Time: i.Made}, i.By, i.Retired})
 		grid.Add(view.Words(i.Name, i.Made.Local().Format(time.DateTime), i.By, state)...)
 	}
-	return c.Show(doc, nil, func() error {
-		if len(images) == 0 {
-			c.Notef("no images; make one with: fleet artifact bundle --image NAME")
-			return nil
-		}
-		return grid.Write(view.ScreenOf(c))
-	})
+	if c.WantsJSON() {
+		return command.PrintList(c, doc, doc.Images)
+	}
+	if len(images) == 0 {
+		c.Notef("no images; make one with: fleet artifact bundle --image NAME")
+		return nil
+	}
+	return grid.Write(view.ScreenOf(c))
 }

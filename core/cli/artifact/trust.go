@@ -15,14 +15,14 @@ import (
 )
 
 func trustCommand(b env.Build) *command.Command {
-	return &command.Command{
+	return command.WithDone(&command.Command{
 		Name:    "trust",
 		Args:    "PUBLIC-KEY-FILE",
 		Summary: "trust the artifacts that are signed with a key",
 		Min:     1,
 		Max:     1,
 		Run:     env.With(b, runTrust),
-	}
+	})
 }
 
 func runTrust(_ context.Context, e *env.Env, c *command.Call) error {

@@ -26,7 +26,7 @@ func Command() *command.Command {
 	return &command.Command{
 		Name:    "audit",
 		Summary: "show the plane's audit log, or verify it",
-		Flags: command.JSONFlags(true).With(
+		Flags: command.ListFlags().With(
 			command.Duration(&opts.since, "since", 0, "only entries that are newer than `D`, such as 24h"),
 			command.String(&opts.machine, "machine", "", "only entries about `MACHINE`; for a deleted machine, give its ID").SetAnywhere(&opts.machineSet),
 		),

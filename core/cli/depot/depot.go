@@ -34,13 +34,13 @@ S3-compatible bucket works too: see fleet help depot use.`,
 }
 
 func forgetCommand() *command.Command {
-	return &command.Command{
+	return command.WithDone(&command.Command{
 		Name:    "forget",
 		Summary: "stop using the chosen depot",
 		Help: `Orders that are already submitted still upload their output. This computer keeps its key, so it
 can read that output if you choose the depot again. In a team, the team stops using the depot.`,
 		Run: runForget,
-	}
+	})
 }
 
 func runForget(_ context.Context, c *command.Call) error {

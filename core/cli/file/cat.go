@@ -28,6 +28,7 @@ func catCommand(via reach.Reach) *command.Command {
 			command.Int(&opts.from, "from", 0, "start at byte `N`"),
 			command.Int(&opts.bytes, "bytes", -1, "print at most `N` bytes").SetAnywhere(&opts.bytesSet),
 			opts.path.workspace.Flag(),
+			command.JSONErrorsFlag(),
 		},
 		Mux: command.Mux{Begins: command.BeginsOnSuccess}, // fleet-host prints a large file, because it can resume
 		Run: func(ctx context.Context, c *command.Call) error { return runCat(ctx, c, via, opts) },

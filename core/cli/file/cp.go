@@ -1,6 +1,7 @@
 package file
 
 import (
+	"cmp"
 	"context"
 	"os"
 	"path"
@@ -113,7 +114,7 @@ func (p *copyPlan) toNamedDestination(ctx context.Context, c *command.Call) erro
 	copier := &copier{copyPlan: p, call: c}
 	summary, err := copier.copyAll(ctx)
 	if summary != nil && c.WantsJSON() {
-		if err := c.Print(summary); err != nil {
+		if err := c.Print(copier.machine().About(summary)); err != nil {
 			return err
 		}
 	}
@@ -174,6 +175,14 @@ func (cp *copier) copyAll(ctx context.Context) (*wire.Copy, error) {
 	}
 	summary.ElapsedS = time.Since(began).Seconds()
 	return cp.conclude(summary)
+}
+
+// machine returns the machine that a finished copy is about: that of the destination, or else that of the first source.
+func (cp *copier) machine() fanout.Machine {
+	if agent := cmp.Or(cp.agents[cp.dst.machine], cp.agents[cp.sources[0].machine]); agent != nil {
+		return agent.One.Machine
+	}
+	return fanout.Machine{}
 }
 
 // open connects to the machine of a place, if it has one, and resolves its path against the workspace.

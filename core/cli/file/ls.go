@@ -11,6 +11,7 @@ import (
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/workstation/fanout"
 	"fleet.example/fleet/core/workstation/reach"
 	"fleet.example/fleet/core/workstation/view"
 )
@@ -42,7 +43,7 @@ func lsCommand(via reach.Reach) *command.Command {
 		Help:    "With --jsonl, or with " + strconv.Itoa(sortAtMost) + " entries or more, the list is not sorted.",
 		Min:     1, Max: 1,
 		Positional: []*string{&opts.path.word},
-		Flags: command.JSONFlags(true).With(
+		Flags: command.ListFlags().With(
 			command.Bool(&opts.directoryItself, "d", "show the attributes of a directory, not its entries").Alias("directory"),
 			opts.path.workspace.Flag(),
 		),
@@ -66,12 +67,12 @@ func runLs(ctx context.Context, c *command.Call, via reach.Reach, opts lsOptions
 	}
 	if opts.directoryItself || info.Type != wire.FileDirectory {
 		if c.WantsJSON() {
-			return c.Print(info)
+			return c.Print(agent.One.About(info))
 		}
 		return printFiles(c, []wire.FileInfo{*info})
 	}
 
-	list := &listing{call: c, held: []wire.FileInfo{}}
+	list := &listing{call: c, machine: agent.One.Machine, held: []wire.FileInfo{}}
 	if err := agent.List(ctx, path, list.add); err != nil {
 		return err
 	}
@@ -82,7 +83,7 @@ func runLs(ctx context.Context, c *command.Call, via reach.Reach, opts lsOptions
 		slices.SortFunc(list.held, func(a, b wire.FileInfo) int { return strings.Compare(string(a.Name), string(b.Name)) })
 	}
 	if c.JSON {
-		return c.Print(wire.Files{Schema: wire.SchemaFiles, Machine: agent.One.ID, Path: info.Path, Files: list.held})
+		return c.Print(agent.One.About(wire.Files{Schema: wire.SchemaFiles, Machine: agent.One.ID, Path: info.Path, Files: list.held}))
 	}
 	return printFiles(c, list.held)
 }
@@ -90,6 +91,7 @@ func runLs(ctx context.Context, c *command.Call, via reach.Reach, opts lsOptions
 // listing collects the entries of a directory.
 type listing struct {
 	call        *command.Call
+	machine     fanout.Machine
 	held        []wire.FileInfo // the entries that are not printed yet
 	heldBytes   int
 	printedSome bool
@@ -99,7 +101,7 @@ type listing struct {
 func (l *listing) add(entry wire.FileInfo) error {
 	if l.call.JSONLines {
 		entry.Schema = wire.SchemaFile
-		return l.call.Print(entry)
+		return l.call.Print(l.machine.About(entry))
 	}
 	l.held = append(l.held, entry)
 	l.heldBytes += memoryOf(entry)

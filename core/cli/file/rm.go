@@ -18,7 +18,7 @@ type rmOptions struct {
 
 func rmCommand(via reach.Reach) *command.Command {
 	var opts rmOptions
-	return &command.Command{
+	return command.WithDone(&command.Command{
 		Name:    "rm",
 		Args:    "MACHINE:PATH",
 		Summary: "remove a file, a link or an empty directory",
@@ -30,7 +30,7 @@ func rmCommand(via reach.Reach) *command.Command {
 			opts.path.workspace.Flag(),
 		},
 		Run: func(ctx context.Context, c *command.Call) error { return runRm(ctx, c, via, opts) },
-	}
+	})
 }
 
 func (opts *rmOptions) check(c *command.Call) error {

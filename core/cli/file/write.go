@@ -79,5 +79,5 @@ func runWrite(ctx context.Context, c *command.Call, via reach.Reach, opts writeO
 		put.OnConflict = wire.ConflictInPlace
 	}
 	info, err := agent.Write(ctx, path, put, c.Input())
-	return c.Show(info, err, nil)
+	return c.Show(agent.One.About(info), err, nil)
 }

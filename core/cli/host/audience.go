@@ -15,7 +15,7 @@ import (
 )
 
 func audienceCommand(b env.Build) *command.Command {
-	return &command.Command{
+	return command.WithDone(&command.Command{
 		Name:    "audience",
 		Args:    "MACHINE ADDRESS",
 		Summary: "record the address at which a machine accepts orders",
@@ -30,7 +30,7 @@ address and the signing key, so nobody has to go to the machine.`,
 		Min: 2,
 		Max: 2,
 		Run: env.With(b, runAudience),
-	}
+	})
 }
 
 // runAudience runs `fleet host audience`. It records an order address that a person has looked up on the

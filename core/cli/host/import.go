@@ -26,7 +26,7 @@ type importOptions struct {
 
 func importCommand() *command.Command {
 	var opts importOptions
-	return &command.Command{
+	return command.WithDone(&command.Command{
 		Name:       "import",
 		Args:       "[FILE|-]",
 		Summary:    "add the links of an exported document; existing links stay",
@@ -34,7 +34,7 @@ func importCommand() *command.Command {
 		Max:        1,
 		Positional: []*string{&opts.file},
 		Run:        func(ctx context.Context, c *command.Call) error { return runImport(ctx, c, opts) },
-	}
+	})
 }
 
 func runImport(ctx context.Context, c *command.Call, opts importOptions) error {

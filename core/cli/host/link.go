@@ -11,6 +11,7 @@ import (
 	"fleet.example/fleet/core/workstation/fanout"
 	"fleet.example/fleet/core/workstation/mux"
 	"fleet.example/fleet/core/workstation/operator"
+	"fleet.example/fleet/core/workstation/view"
 )
 
 type linkOptions struct {
@@ -62,7 +63,7 @@ func (opts *linkOptions) run(ctx context.Context, e *env.Env, c *command.Call) e
 	if err == nil && opts.local {
 		err = p.DropTeamChanges(operator.TeamChange{Kind: operator.ChangeLink, Subject: m.ID})
 	}
-	return c.Show(linkDoc{wire.SchemaLink, l}, err, func() error {
+	return c.Show(view.About(l.Machine, l.Name, linkDoc{wire.SchemaLink, l}), err, func() error {
 		c.Stdout.Printf("%s  %s  %s\n", l.Machine, l.Name, l.Host)
 		for _, old := range attachedElsewhere(ctx, c, l) {
 			c.Notef("running commands still use the connection to %s (clients: %d); new commands use %s", old.Host, old.Clients, l.Host)

@@ -15,7 +15,7 @@ func lsCommand() *command.Command {
 	return &command.Command{
 		Name:    "ls",
 		Summary: "list the links",
-		Flags:   command.JSONFlags(true),
+		Flags:   command.ListFlags(),
 		Mux:     command.Mux{Begins: command.BeginsWithOutput},
 		Run:     runLs,
 	}
@@ -29,11 +29,7 @@ func runLs(_ context.Context, c *command.Call) error {
 	switch {
 	case c.JSONLines:
 		for _, l := range links {
-			doc := struct {
-				Schema string `json:"schema"`
-				operator.Link
-			}{wire.SchemaLink, l}
-			if err := c.Print(doc); err != nil {
+			if err := c.Print(view.About(l.Machine, l.Name, linkDoc{wire.SchemaLink, l})); err != nil {
 				return err
 			}
 		}

@@ -15,7 +15,7 @@ type unlinkOptions struct {
 
 func unlinkCommand() *command.Command {
 	var opts unlinkOptions
-	return &command.Command{
+	return command.WithDone(&command.Command{
 		Name:       "unlink",
 		Args:       "MACHINE",
 		Summary:    "remove a link",
@@ -24,7 +24,7 @@ func unlinkCommand() *command.Command {
 		Max:        1,
 		Positional: []*string{&opts.machine},
 		Run:        func(ctx context.Context, c *command.Call) error { return runUnlink(ctx, c, opts) },
-	}
+	})
 }
 
 func runUnlink(ctx context.Context, c *command.Call, opts unlinkOptions) error {

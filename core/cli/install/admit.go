@@ -82,6 +82,7 @@ type admissionDoc struct {
 	File      string    `json:"file"`
 	ExpiresAt wire.Time `json:"expires_at"`
 	Replaces  string    `json:"replaces,omitempty"` // the ID of the old machine
+	wire.MachineRef
 }
 
 func (opts *admitOptions) file(name string) string { return filepath.Join(opts.out, name+".admission") }
@@ -236,7 +237,7 @@ func (opts *admitOptions) admit(ctx context.Context, plane keyring.Admitter, n n
 		}
 		return admissionDoc{}, errors.Join(err, p.ForgetAdmission(file.Machine))
 	}
-	return admissionDoc{file.Machine, n.name, opts.file(n.name), wire.Time{Time: file.ExpiresAt}, n.old}, p.NoteFirstLabels(file.Machine, n.labels)
+	return admissionDoc{file.Machine, n.name, opts.file(n.name), wire.Time{Time: file.ExpiresAt}, n.old, wire.RefTo(file.Machine, n.name)}, p.NoteFirstLabels(file.Machine, n.labels)
 }
 
 // store writes the file last, so that no machine can join before this computer is able to open its address.

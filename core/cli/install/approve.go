@@ -17,6 +17,7 @@ import (
 	"fleet.example/fleet/core/workstation/fanout"
 	"fleet.example/fleet/core/workstation/keyring"
 	"fleet.example/fleet/core/workstation/release/releasing"
+	"fleet.example/fleet/core/workstation/view"
 )
 
 type approveOptions struct {
@@ -55,7 +56,7 @@ entry of --each, unless you give --with-each.
 ` + releasing.CatchUpHelp,
 		Max:        1,
 		Positional: []*string{&opts.code},
-		Flags: command.JSONFlags(false).With(opts.identity.flags()...).With(
+		Flags: command.ListFlags().With(opts.identity.flags()...).With(
 			command.Bool(&opts.waiting, "waiting", "list the copies of images that wait for approval"),
 			command.String(&opts.from, "from", "", "admit the waiting copies whose serial numbers the CSV `FILE` has"),
 			command.Bool(&opts.replace, "replace", "take the place of the machine with the same name"),
@@ -147,7 +148,7 @@ func (opts *approveOptions) approveCode(ctx context.Context, plane keyring.Admit
 		err = cmp.Or(old.settle(ctx, m, install.Options{Name: n.name}, c.Notef), err)
 		welcome(ctx, plane, &opts.catchUp, []fanout.Machine{{ID: m.ID, Name: did.Name}})
 	}
-	return c.Show(did, err, func() error {
+	return c.Show(view.About(did.Machine, did.Name, did), err, func() error {
 		_, err := c.Stdout.Printf("%s  %s  admitted, belongs to %s\n", did.Machine, did.Name, did.Owner)
 		return err
 	})

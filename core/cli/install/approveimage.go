@@ -62,6 +62,7 @@ type approvalDoc struct {
 	Serial    string `json:"serial"`
 	Replaces  string `json:"replaces,omitempty"` // the ID of the old machine
 	CheckedIn bool   `json:"checked_in"`
+	wire.MachineRef
 }
 
 // approval is one run of fleet approve for copies.
@@ -219,7 +220,8 @@ func (a *approval) admitAll(ctx context.Context) (err error) {
 			break
 		}
 		machines = append(machines, fanout.Machine{ID: id, Name: one.name})
-		a.doc.Admitted = append(a.doc.Admitted, approvalDoc{Machine: id, Name: one.name, Serial: one.Serial, Replaces: one.old})
+		a.doc.Admitted = append(a.doc.Admitted, approvalDoc{Machine: id, Name: one.name, Serial: one.Serial, Replaces: one.old,
+			MachineRef: wire.RefTo(id, one.name)})
 	}
 	welcome(ctx, a.plane, &a.catchUp, machines)
 	a.awaitChecks(ctx)

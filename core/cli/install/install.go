@@ -18,6 +18,7 @@ import (
 	"fleet.example/fleet/core/workstation/keyring"
 	"fleet.example/fleet/core/workstation/reach"
 	"fleet.example/fleet/core/workstation/release/releasing"
+	"fleet.example/fleet/core/workstation/view"
 )
 
 type installOptions struct {
@@ -235,7 +236,7 @@ func (opts *installOptions) installOne(ctx context.Context, e *env.Env, c *comma
 	doc, err := installer.Install(ctx, o)
 	progress.Done()
 	if c.WantsJSON() { // the document shows the steps of a failed install too
-		if err := c.Print(doc); err != nil {
+		if err := c.Print(view.About("", o.Name, doc)); err != nil {
 			return err
 		}
 	}

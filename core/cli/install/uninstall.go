@@ -14,6 +14,7 @@ import (
 	"fleet.example/fleet/core/workstation/fanout"
 	"fleet.example/fleet/core/workstation/operator"
 	"fleet.example/fleet/core/workstation/upkeep"
+	"fleet.example/fleet/core/workstation/view"
 )
 
 type uninstallOptions struct {
@@ -132,7 +133,7 @@ func (opts *uninstallOptions) uninstallHost(ctx context.Context, e *env.Env, c *
 	doc, err := in.UninstallHost(ctx, o)
 	progress.Done()
 	if c.WantsJSON() {
-		return cmp.Or(c.Print(doc), err)
+		return cmp.Or(c.Print(view.About("", "", doc)), err)
 	}
 	if err != nil {
 		return err

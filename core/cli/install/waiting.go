@@ -144,11 +144,12 @@ func (w waitingCopies) show(c *command.Call) error {
 		doc.Waiting = append(doc.Waiting, one.doc())
 		grid.Add(append(view.Words(one.Code().Reveal(), cmp.Or(one.Serial, "-"), cmp.Or(one.Model, "-"), one.image), state)...)
 	}
-	return c.Show(doc, nil, func() error {
-		if len(w.copies) == 0 {
-			c.Notef("no copy of an image waits now")
-			return nil
-		}
-		return grid.Write(view.ScreenOf(c))
-	})
+	if c.WantsJSON() {
+		return command.PrintList(c, doc, doc.Waiting)
+	}
+	if len(w.copies) == 0 {
+		c.Notef("no copy of an image waits now")
+		return nil
+	}
+	return grid.Write(view.ScreenOf(c))
 }

@@ -48,7 +48,7 @@ check; fleet show lists them. -o ansible prints an inventory with a group for ea
 
 MACHINE lists all machines with this ID or name, or else with this prefix. If machines share a name,
 the table adds the start of each ID, which works as MACHINE, and the account of your link.`,
-		Flags: command.JSONFlags(true).With(fanout.SelectFlags()...).With(
+		Flags: command.ListFlags().With(fanout.SelectFlags()...).With(
 			command.Strings(&opts.releases, "release", "select by the version of a release: `NAME=VERSION`, NAME!=VERSION, or NAME for any"),
 			command.String(&opts.output, "output", "", "`FORMAT`: wide, ansible, or columns separated by commas").Alias("o").SetAnywhere(&opts.outputSet),
 			command.String(&opts.countBy, "count-by", "", "count the machines by their values in `COLUMNS`").SetAnywhere(&opts.counts),

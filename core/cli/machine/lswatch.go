@@ -68,7 +68,7 @@ func watchLines(c *command.Call, layout listLayout) func([]wire.Machine) error {
 
 func printChange(c *command.Call, layout listLayout, m wire.Machine) error {
 	if c.JSONLines {
-		return c.Print(m)
+		return c.Print(view.About(m.ID, m.Name, m))
 	}
 	fields := []string{view.MachineName(m.Name, m.ID), m.Presence, view.LifecycleWords(m.Lifecycle), m.Readiness.State}
 	if layout.wide {
@@ -83,7 +83,7 @@ func printChange(c *command.Call, layout listLayout, m wire.Machine) error {
 
 func printLeft(c *command.Call, m wire.Machine) error {
 	if c.JSONLines {
-		return c.Print(wire.MachineLeft{Schema: wire.SchemaMachineLeft, ID: m.ID, Name: m.Name})
+		return c.Print(view.About(m.ID, m.Name, wire.MachineLeft{Schema: wire.SchemaMachineLeft, ID: m.ID, Name: m.Name}))
 	}
 	_, err := c.Stdout.Printf("%s  is no longer in the list\n", view.MachineName(m.Name, m.ID))
 	return err

@@ -53,7 +53,7 @@ func runShow(ctx context.Context, c *command.Call, opts showOptions) error {
 	var gone *planeclient.DeletedError
 	if errors.As(err, &gone) && c.WantsJSON() {
 		doc := wire.DeletedMachine{Schema: wire.SchemaDeleted, State: wire.CodeDeleted, Deleted: gone.Deleted}
-		if err := c.Print(doc); err != nil {
+		if err := c.Print(view.About(doc.Machine, doc.Name, doc)); err != nil {
 			return err
 		}
 	}
@@ -63,7 +63,7 @@ func runShow(ctx context.Context, c *command.Call, opts showOptions) error {
 	meetings := latestMeetings(ctx, batch.NewResults(p, client), m)
 	if c.WantsJSON() && len(meetings) > 0 {
 		m.Schema = wire.SchemaMachine
-		return c.Print(metMachine{m, meetings})
+		return c.Print(view.About(m.ID, m.Name, metMachine{m, meetings}))
 	}
 	if err := printMachine(c, m); err != nil {
 		return err
@@ -105,7 +105,7 @@ func latestMeetings(ctx context.Context, results batch.Results, m wire.Machine) 
 func printMachine(c *command.Call, m wire.Machine) error {
 	if c.WantsJSON() {
 		m.Schema = wire.SchemaMachine
-		return c.Print(m)
+		return c.Print(view.About(m.ID, m.Name, m))
 	}
 	return describeMachine(c.Stdout, m)
 }

@@ -17,7 +17,7 @@ func statusCommand() *command.Command {
 	return &command.Command{
 		Name:    "status",
 		Summary: "show the shared connections",
-		Flags:   command.JSONFlags(false),
+		Flags:   command.ListFlags(),
 		Mux:     command.Mux{Begins: command.BeginsWithOutput},
 		Run:     runStatus,
 	}
@@ -33,7 +33,7 @@ func runStatus(ctx context.Context, c *command.Call) error {
 
 func showMux(c *command.Call, m *wire.Mux) error {
 	if c.WantsJSON() {
-		return c.Print(m)
+		return command.PrintList(c, m, m.Connections)
 	}
 	if !m.Running {
 		c.Notef("no shared connections")

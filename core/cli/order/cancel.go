@@ -18,6 +18,7 @@ import (
 type cancelOptions struct {
 	order   string
 	running bool
+	asBatch bool
 	signKey string
 }
 
@@ -46,6 +47,7 @@ stay for fleet order retry --cancelled, until you cancel the batch once more.`,
 		Positional: []*string{&opts.order},
 		Flags: command.JSONFlags(false).With(
 			command.Bool(&opts.running, "running", "also end the orders that run"),
+			batchFormFlag(&opts.asBatch),
 			keyring.Flag(&opts.signKey),
 		),
 		Run: func(ctx context.Context, c *command.Call) error { return runCancel(ctx, c, via, opts) },
@@ -62,6 +64,7 @@ func runCancel(ctx context.Context, c *command.Call, via reach.Reach, opts *canc
 	if err != nil {
 		return err
 	}
+	found.AsBatch = opts.asBatch
 	defer freeCancelled(ctx, o.Batches, found)
 	if found.Single() && !opts.running {
 		return cancelOrder(ctx, c, via, o.Finder, found.Orders[0])

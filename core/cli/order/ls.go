@@ -42,7 +42,7 @@ of colleagues, and BY is the member whose key has signed the order.
 
 With --watch, fleet redraws the list on a terminal. Otherwise it prints an order again whenever
 it changes.`,
-		Flags: append(append(command.JSONFlags(true),
+		Flags: append(append(command.ListFlags(),
 			command.Choice(&opts.state, "state", "", "only orders in `STATE`", wire.OrderWaiting, wire.OrderClaimed, wire.OrderRunning, wire.OrderDone, wire.OrderRefused, wire.OrderInterrupted, wire.OrderCancelled, wire.OrderExpired),
 			command.String(&opts.batch, "batch", "", "only orders of the batch `ID`, or PERSON:ID").SetAnywhere(&opts.batchSet),
 			command.Bool(&opts.failed, "failed", "only orders that have failed"),

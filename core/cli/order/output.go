@@ -28,14 +28,18 @@ the command still runs, fleet follows its output until the end. An interrupt end
 command.
 
 For a batch, each line starts with the name of its machine. fleet skips the orders that have
-not started. The exit code is 3 if it cannot get the output of some machines.
+not started. The exit code is 3 if it cannot get the output of some machines. --json and --jsonl
+always have this form, and need the plane. Their results are those of reading the output.
 
 With --to, fleet prints no output. It stores the files that --fetch has brought back, in a new
 directory DIR/MACHINE for each machine.
 
 With MACHINE/ID and SSH, fleet does not need the plane. The machine keeps the output as long as
 that of other sessions: see fleet help attach.`,
-		Flags: command.Flags{command.String(&to, "to", "", "store the fetched files below `DIR`").SetOutsideConfig(&toGiven), fanout.GroupFlag(&group)},
+		Flags: command.JSONFlags(true).With(
+			command.String(&to, "to", "", "store the fetched files below `DIR`").SetOutsideConfig(&toGiven),
+			fanout.GroupFlag(&group),
+		),
 		Run: func(ctx context.Context, c *command.Call) error {
 			if toGiven && to == "" {
 				return fault.Usagef("--to needs a directory")
@@ -54,7 +58,7 @@ func (r outputReader) run(ctx context.Context, c *command.Call, to string) error
 	if to != "" {
 		return r.storeFetched(ctx, c, c.Arg(0), to)
 	}
-	if ref.Machine != "" {
+	if ref.Machine != "" && !c.WantsJSON() {
 		return r.onMachine(ctx, c, ref)
 	}
 	finder, err := ordering.OpenFinder(c)
@@ -66,6 +70,7 @@ func (r outputReader) run(ctx context.Context, c *command.Call, to string) error
 	if err != nil {
 		return err
 	}
+	found.AsBatch = c.WantsJSON()
 	if !found.Single() {
 		return r.ofBatch(ctx, c, finder, found)
 	}

@@ -14,6 +14,7 @@ import (
 )
 
 func showCommand(via reach.Reach) *command.Command {
+	var asBatch bool
 	return &command.Command{
 		Name:    "show",
 		Args:    "ORDER",
@@ -28,12 +29,17 @@ Another computer can read the command from the machine over SSH if it has a link
 The machine keeps up to 8 KiB of the command until it removes the order's output.`,
 		Min:   1,
 		Max:   1,
-		Flags: command.JSONFlags(false),
-		Run:   func(ctx context.Context, c *command.Call) error { return runShow(ctx, c, via) },
+		Flags: command.JSONFlags(false).With(batchFormFlag(&asBatch)),
+		Run:   func(ctx context.Context, c *command.Call) error { return runShow(ctx, c, via, asBatch) },
 	}
 }
 
-func runShow(ctx context.Context, c *command.Call, via reach.Reach) error {
+// batchFormFlag is for scripts, which cannot know how many machines a selector has matched.
+func batchFormFlag(into *bool) command.Flag {
+	return command.Bool(into, "batch", "treat ORDER as a batch, even if it has only one machine")
+}
+
+func runShow(ctx context.Context, c *command.Call, via reach.Reach, asBatch bool) error {
 	finder, err := ordering.OpenFinder(c)
 	if err != nil {
 		return err
@@ -47,6 +53,7 @@ func runShow(ctx context.Context, c *command.Call, via reach.Reach) error {
 	defer teamRecords.Close()
 	teamRecords.Recall(ctx, found.Orders)
 	records := teamRecords.Records(found.Orders)
+	found.AsBatch = asBatch
 	if !found.Single() {
 		b := finder.Describe(found)
 		b.Records = records

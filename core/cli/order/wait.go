@@ -18,6 +18,7 @@ import (
 type waitOptions struct {
 	order   string
 	timeout time.Duration
+	asBatch bool
 }
 
 func waitCommand() *command.Command {
@@ -30,7 +31,8 @@ code is 0 if all orders succeeded, 3 if some failed or were cancelled, and 8 if 
 some have not ended at the --timeout. --json and --jsonl print what they print for fleet run.
 
 The exit code is 255 if fleet itself failed. An interrupt ends only this command. The orders stay.`,
-		Flags:      append(command.JSONFlags(true), command.Duration(&opts.timeout, "timeout", 0, "give up after `D`; 0 means no limit")),
+		Flags: append(command.JSONFlags(true), batchFormFlag(&opts.asBatch),
+			command.Duration(&opts.timeout, "timeout", 0, "give up after `D`; 0 means no limit")),
 		Positional: []*string{&opts.order},
 		Run:        opts.run}
 }
@@ -48,6 +50,7 @@ func (opts *waitOptions) run(ctx context.Context, c *command.Call) error {
 	if len(found.Orders) > 0 && found.Orders[0].Batch != "" {
 		defer tryToFree(ctx, c, finder, found.Orders[0].Batch)
 	}
+	found.AsBatch = opts.asBatch
 	if found.Single() {
 		return opts.waitForOrder(ctx, c, finder, found.Orders[0])
 	}

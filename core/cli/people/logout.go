@@ -11,14 +11,14 @@ import (
 )
 
 func logoutCommand() *command.Command {
-	return &command.Command{
+	return command.WithDone(&command.Command{
 		Name:    "logout",
 		Summary: "log out of the plane",
 		Help: `fleet ends all login sessions that this computer has opened at the plane, and their browser
 sessions. If the plane does not confirm this, the command fails. fleet then uses the sessions
 for nothing but the next fleet logout.`,
 		Run: runLogout,
-	}
+	})
 }
 
 func runLogout(ctx context.Context, c *command.Call) error {

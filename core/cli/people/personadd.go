@@ -25,7 +25,7 @@ type personAddOptions struct {
 
 func personAddCommand() *command.Command {
 	var opts personAddOptions
-	return &command.Command{
+	return command.WithDone(&command.Command{
 		Name:    "add",
 		Args:    "NAME",
 		Summary: "invite a person",
@@ -39,7 +39,7 @@ func personAddCommand() *command.Command {
 		Max:        1,
 		Positional: []*string{&opts.name},
 		Run:        func(ctx context.Context, c *command.Call) error { return runPersonAdd(ctx, c, opts) },
-	}
+	})
 }
 
 func (o personAddOptions) check(c *command.Call) error {

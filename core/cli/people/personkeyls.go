@@ -17,7 +17,7 @@ func personKeyLsCommand() *command.Command {
 		Name:       "ls",
 		Args:       "NAME",
 		Summary:    "list a person's keys",
-		Flags:      command.JSONFlags(false),
+		Flags:      command.ListFlags(),
 		Min:        1,
 		Max:        1,
 		Positional: []*string{&opts.name},
@@ -40,7 +40,7 @@ func runPersonKeyLs(ctx context.Context, c *command.Call, opts personOptions) er
 		return ask.UnknownPerson(ctx, client, opts.name, err)
 	}
 	if c.WantsJSON() {
-		return c.Print(person)
+		return command.PrintList(c, person, person.Keys)
 	}
 	return keyGrid(person.Keys, time.Now()).Write(view.ScreenOf(c))
 }

@@ -16,7 +16,7 @@ func personLsCommand() *command.Command {
 	return &command.Command{
 		Name:    "ls",
 		Summary: "list persons and open invitations",
-		Flags:   command.JSONFlags(false),
+		Flags:   command.ListFlags(),
 		Run:     runPersonLs,
 	}
 }
@@ -33,7 +33,7 @@ func runPersonLs(ctx context.Context, c *command.Call) error {
 		return err
 	}
 	if c.WantsJSON() {
-		return c.Print(list)
+		return command.PrintList(c, list, list.Persons)
 	}
 	me, err := client.Whoami(ctx)
 	if err != nil {

@@ -13,7 +13,7 @@ import (
 )
 
 func tokenLsCommand() *command.Command {
-	return &command.Command{Name: "ls", Summary: "list tokens", Flags: command.JSONFlags(false), Run: runTokenLs}
+	return &command.Command{Name: "ls", Summary: "list tokens", Flags: command.ListFlags(), Run: runTokenLs}
 }
 
 func runTokenLs(ctx context.Context, c *command.Call) error {
@@ -31,7 +31,7 @@ func runTokenLs(ctx context.Context, c *command.Call) error {
 		list.Tokens = []wire.Token{}
 	}
 	if c.WantsJSON() {
-		return c.Print(list)
+		return command.PrintList(c, list, list.Tokens)
 	}
 	if len(list.Tokens) == 0 {
 		c.Notef("no tokens")

@@ -13,7 +13,7 @@ type tokenRmOptions struct {
 
 func tokenRmCommand() *command.Command {
 	var opts tokenRmOptions
-	return &command.Command{
+	return command.WithDone(&command.Command{
 		Name:       "rm",
 		Args:       "NAME",
 		Summary:    "remove a token",
@@ -21,7 +21,7 @@ func tokenRmCommand() *command.Command {
 		Max:        1,
 		Positional: []*string{&opts.name},
 		Run:        func(ctx context.Context, c *command.Call) error { return runTokenRm(ctx, c, opts) },
-	}
+	})
 }
 
 func runTokenRm(ctx context.Context, c *command.Call, opts tokenRmOptions) error {

@@ -13,7 +13,7 @@ func listCommand(b env.Build) *command.Command {
 	return &command.Command{
 		Name:    "ls",
 		Summary: "list the paths searched for plugins, and why each file was accepted or rejected",
-		Flags:   command.JSONFlags(false),
+		Flags:   command.ListFlags(),
 		Run:     env.With(b, runList),
 	}
 }
@@ -24,7 +24,7 @@ func runList(_ context.Context, e *env.Env, c *command.Call) error {
 		return fmt.Errorf("cannot list plugins: %w", err)
 	}
 	if c.WantsJSON() {
-		return c.Print(doc)
+		return command.PrintList(c, doc, doc.Plugins)
 	}
 	rows := [][]string{{"PATH", "STATE", "WHY"}}
 	version := map[string]string{}
@@ -41,5 +41,5 @@ func runList(_ context.Context, e *env.Env, c *command.Call) error {
 		}
 		rows = append(rows, []string{p.Path, p.State, why})
 	}
-	return c.Stdout.Columns(rows)
+	return c.Table(rows)
 }

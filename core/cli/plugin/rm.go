@@ -14,7 +14,7 @@ type removeOptions struct {
 
 func removeCommand(b env.Build) *command.Command {
 	opts := new(removeOptions)
-	return &command.Command{
+	return command.WithDone(&command.Command{
 		Name:       "rm",
 		Args:       "PLUGIN",
 		Summary:    "remove a vendor's plugin",
@@ -23,7 +23,7 @@ func removeCommand(b env.Build) *command.Command {
 		Positional: []*string{&opts.plugin},
 		Flags:      command.Flags{command.Bool(&opts.system, systemFlag, "remove a plugin that is installed for all users; needs root")},
 		Run:        func(_ context.Context, c *command.Call) error { return opts.run(b, c) },
-	}
+	})
 }
 
 func (opts *removeOptions) run(b env.Build, c *command.Call) error {

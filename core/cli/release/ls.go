@@ -35,11 +35,18 @@ current. With NAME, it lists every machine.
   failed     its order has failed, or it has a version that is not good
   unhealthy  it is current, and the version's --verify fails now
 
-The states are the plane's word. --json always has all machines.`,
+The states are the plane's word. --json always has all machines.
+
+A token without the team's key cannot know which version is good. It gets only the version that
+each machine has reported.`,
 		Max:   -1,
-		Flags: command.JSONFlags(false),
+		Flags: command.ListFlags(),
 		Run: func(ctx context.Context, c *command.Call) error {
-			return withReleases(ctx, c, via, "", func(o opened) error { return runLs(c, o.book) })
+			err := withReleases(ctx, c, via, "", func(o opened) error { return runLs(c, o.book) })
+			if lacksTeam(c, err) {
+				return listReported(ctx, c)
+			}
+			return err
 		},
 	}
 }
@@ -50,7 +57,7 @@ func runLs(c *command.Call, book *release.Book) error {
 	case err != nil:
 		return err
 	case c.WantsJSON():
-		return c.Print(listDoc{schemaReleases, list})
+		return command.PrintList(c, listDoc{schemaReleases, list}, list)
 	case len(list) == 0:
 		c.Notef("the team has no releases; publish one with: fleet run --release NAME=VERSION")
 		return nil

@@ -39,6 +39,7 @@ interrupt also disconnects and does not end the session. Use fleet kill to end i
 			command.Int(&opts.from, "from", 0, "start at output offset `N`; -1 shows only new output"),
 			command.Bool(&opts.input, "i", "pass standard input to the session"),
 			opts.sshAgent.flag(),
+			command.JSONErrorsFlag(),
 		},
 		Run: func(ctx context.Context, c *command.Call) error { return runAttach(ctx, c, via, opts) },
 	}

@@ -20,6 +20,7 @@ import (
 	"fleet.example/fleet/core/workstation/fanout"
 	"fleet.example/fleet/core/workstation/meet"
 	"fleet.example/fleet/core/workstation/reach"
+	"fleet.example/fleet/core/workstation/view"
 )
 
 type forwardOptions struct {
@@ -218,7 +219,8 @@ type forwarding struct {
 func (f *forwarding) announce(l net.Listener, target, machine string) error {
 	at := l.Addr().(*net.TCPAddr)
 	if f.call.WantsJSON() {
-		return f.call.Print(wire.Forward{Schema: wire.SchemaForward, Machine: machine, Listen: at.String(), Port: at.Port, Target: target})
+		doc := wire.Forward{Schema: wire.SchemaForward, Machine: machine, Listen: at.String(), Port: at.Port, Target: target}
+		return f.call.Print(view.About(machine, f.name, doc))
 	}
 	_, err := f.call.Stdout.Printf("%s -> %s:%s\n", at, f.name, target)
 	return err

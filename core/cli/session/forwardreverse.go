@@ -15,6 +15,7 @@ import (
 	"fleet.example/fleet/core/fault/tooold"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/system/place"
+	"fleet.example/fleet/core/workstation/view"
 )
 
 // reverseSpec is one argument of fleet forward --reverse.
@@ -98,7 +99,7 @@ func (f *forwarding) reverse(ctx context.Context, s reverseSpec, machine string,
 	f.wg.Go(func() { end(l.Serve(ctx, func(text string) { f.trouble(errors.New(text)) }, arrived)) })
 	at, _ := netip.ParseAddrPort(l.Address) // for a UNIX socket, parsing fails and the port stays 0
 	doc := wire.Forward{Schema: wire.SchemaForward, Machine: machine, Listen: l.Address, Port: int(at.Port()), Target: s.target, Reverse: true}
-	return f.call.Show(doc, nil, func() error {
+	return f.call.Show(view.About(machine, f.name, doc), nil, func() error {
 		_, err := f.call.Stdout.Printf("%s:%s -> %s\n", f.name, l.Address, s.target)
 		return err
 	})

@@ -47,7 +47,7 @@ func runKill(ctx context.Context, c *command.Call, via reach.Reach, opts killOpt
 	}
 	defer agent.Close()
 	session, err := agent.Signal(ctx, opts.session, signal)
-	return c.Show(session, err, nil)
+	return c.Show(agent.One.About(session), err, nil)
 }
 
 // signalNames maps signal numbers to names, for the numbers that are the same on every system.

@@ -40,6 +40,7 @@ func rshCommand(via reach.Reach) *command.Command {
 		opts.sshAgent.flag(),
 		command.Bool(&opts.noSSHAgent, "a", "do not forward your ssh-agent"),
 		opts.workspace.FlagWithUsage("run in `WORKSPACE`"),
+		command.JSONErrorsFlag(),
 	}
 	for _, ignored := range []string{"4", "6", "C", "q", "x"} {
 		flags = append(flags, command.Bool(new(bool), ignored, "").Hidden())

@@ -35,7 +35,7 @@ and --json get the whole command.
 With several machines, --json prints one result for each machine, with its sessions in the field
 document. --jsonl prints the sessions of a machine, one per line, and then its result.`,
 		Max: -1,
-		Flags: command.JSONFlags(true).With(
+		Flags: command.ListFlags().With(
 			command.Bool(&opts.running, "running", "leave out the sessions that have ended"),
 			command.Bool(&opts.watch, "watch", "keep running and print changes"),
 		).With(sessionsSpec.Flags()...),
@@ -77,7 +77,7 @@ func listSessions(ctx context.Context, one *fanout.One, via reach.Reach, opts se
 	}
 	defer agent.Close()
 	if opts.watch {
-		err := agent.WatchSessions(ctx, view.WatchInterval, agent.NoteConnection, changePrinter(one.Call, opts.running))
+		err := agent.WatchSessions(ctx, view.WatchInterval, agent.NoteConnection, changePrinter(one.Call, one.Machine, opts.running))
 		return fanout.Outcome{Printed: true}, err
 	}
 	list, err := agent.Sessions(ctx)
@@ -90,7 +90,7 @@ func listSessions(ctx context.Context, one *fanout.One, via reach.Reach, opts se
 	if one.JSONLines {
 		for _, s := range list.Sessions {
 			s.Schema = wire.SchemaSession
-			if err := one.Print(s); err != nil {
+			if err := one.Print(one.About(s)); err != nil {
 				return fanout.Outcome{}, err
 			}
 		}
@@ -166,7 +166,7 @@ func sessionWords(s wire.Session) []string {
 }
 
 // changePrinter returns a function that prints each session that has changed. The comparison ignores the uptime.
-func changePrinter(c *command.Call, onlyRunning bool) func(*wire.Sessions) error {
+func changePrinter(c *command.Call, m fanout.Machine, onlyRunning bool) func(*wire.Sessions) error {
 	shown := map[string]string{} // the state of each session in the last list, by session ID
 	return func(list *wire.Sessions) error {
 		before := shown
@@ -185,7 +185,7 @@ func changePrinter(c *command.Call, onlyRunning bool) func(*wire.Sessions) error
 			}
 			if c.WantsJSON() {
 				s.Schema = wire.SchemaSession
-				if err := c.Print(s); err != nil {
+				if err := c.Print(m.About(s)); err != nil {
 					return err
 				}
 			} else if _, err := c.Stdout.Println(strings.Join(sessionWords(s), "  ")); err != nil {

@@ -28,7 +28,7 @@ func shellCommand(via reach.Reach) *command.Command {
 		Min:     1, Max: 1,
 		Positional:  []*string{&opts.machine},
 		FailureExit: fault.ExecFailure,
-		Flags:       command.Flags{opts.sshAgent.flag()}.With(opts.place.Flags()...),
+		Flags:       command.Flags{opts.sshAgent.flag(), command.JSONErrorsFlag()}.With(opts.place.Flags()...),
 		Run:         func(ctx context.Context, c *command.Call) error { return runShell(ctx, c, via, opts) },
 	}
 }

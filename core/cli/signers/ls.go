@@ -53,9 +53,10 @@ func listCommand(b env.Build) *command.Command {
 		Help: `fleet asks each machine over SSH. For a machine that SSH does not reach, it shows what the
 machine last reported to the plane, and how long ago that was. A report says that a key is
 limited, but not what it may run. The names of people come from your team and the plane.`,
-		Max:   -1,
-		Flags: signersFlags(command.Bool(&opts.reported, "reported", "show only what the machines reported to the plane, without trying SSH")),
-		Run:   env.With(b, opts.run),
+		Max: -1,
+		Flags: signersFlags(command.NoHeaderFlag(),
+			command.Bool(&opts.reported, "reported", "show only what the machines reported to the plane, without trying SSH")),
+		Run: env.With(b, opts.run),
 	}
 }
 

@@ -17,7 +17,7 @@ type forgetOptions struct {
 
 func forgetCommand() *command.Command {
 	opts := new(forgetOptions)
-	return &command.Command{
+	return command.WithDone(&command.Command{
 		Name:    "forget",
 		Args:    "[DIR]",
 		Summary: "stop using a team on this computer",
@@ -31,7 +31,7 @@ SSH host keys again.`,
 		Max:   1,
 		Flags: command.Flags{command.Bool(&opts.keepMachines, "keep-machines", "keep the team's machines and depot for a new team")},
 		Run:   opts.run,
-	}
+	})
 }
 
 // run does not read the directory, which may be gone or invalid.

@@ -24,7 +24,7 @@ func statusCommand() *command.Command {
 names the machines that still accept a key that the team has removed, and those that may, because
 they have not reported since. It checks the plane and the built-in depot too. The exit code is 8
 while any of them may accept such a key.`,
-		Flags: command.JSONFlags(false),
+		Flags: command.ListFlags(),
 		Run:   runStatus,
 	}
 }
@@ -108,7 +108,12 @@ func runStatus(ctx context.Context, c *command.Call) error {
 	}
 	var planeErr error
 	doc.Remains, planeErr = findRemains(ctx, c, p)
-	if err := c.Show(doc, nil, func() error { return doc.print(c, p.Team()) }); err != nil {
+	if c.WantsJSON() {
+		err = command.PrintList(c, doc, doc.People)
+	} else {
+		err = doc.print(c, p.Team())
+	}
+	if err != nil {
 		return err
 	}
 	switch {
@@ -128,7 +133,7 @@ func (doc teamDoc) print(c *command.Call, v *teamdir.View) error {
 			rows = append(rows, []string{person.Name, roleOf(person, key), fmt.Sprint(len(person.Readers)), key.Fingerprint})
 		}
 	}
-	if err := c.Stdout.Columns(rows); err != nil {
+	if err := c.Table(rows); err != nil {
 		return err
 	}
 	for _, problem := range doc.Ignored {

@@ -14,7 +14,7 @@ func listCommand(b env.Build) *command.Command {
 		Name:    "ls",
 		Summary: "list the pinned host keys",
 		// A released version accepts the hidden flags and ignores them, so they must not become errors.
-		Flags: command.JSONFlags(false).With(new(env.Destination).Flags().Hidden()...),
+		Flags: command.ListFlags().With(new(env.Destination).Flags().Hidden()...),
 		Run:   env.With(b, runList),
 	}
 }
@@ -28,7 +28,7 @@ func runList(_ context.Context, e *env.Env, c *command.Call) error {
 		if pins == nil {
 			pins = []hostkey.Entry{}
 		}
-		return c.Print(trustDoc{wire.SchemaTrust, pins})
+		return command.PrintList(c, trustDoc{wire.SchemaTrust, pins}, pins)
 	}
 	var rows [][]string
 	for _, p := range pins {

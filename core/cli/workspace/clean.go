@@ -45,5 +45,5 @@ func runClean(ctx context.Context, c *command.Call, via reach.Reach, opts cleanO
 	if err == nil && !kept.Cleanup {
 		c.Notef("fleet: workspace %s has no cleanup script", opts.name)
 	}
-	return c.Show(kept, err, nil)
+	return c.Show(agent.One.About(kept), err, nil)
 }

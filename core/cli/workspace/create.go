@@ -114,7 +114,7 @@ func runCreate(ctx context.Context, c *command.Call, via reach.Reach, opts creat
 		return err
 	}
 	if c.WantsJSON() {
-		return c.Print(workspace)
+		return c.Print(agent.One.About(workspace))
 	}
 	_, err = c.Stdout.Println(workspace.Path)
 	return err

@@ -28,7 +28,7 @@ A > before the size means that the machine has not seen all files.
 With several machines, --json prints one result for each machine, with its workspaces in the
 field document. --jsonl prints the workspaces of a machine, one per line, and then its result.`,
 		Max:   -1,
-		Flags: command.JSONFlags(true).With(workspaceLsSpec.Flags()...),
+		Flags: command.ListFlags().With(workspaceLsSpec.Flags()...),
 		Run:   func(ctx context.Context, c *command.Call) error { return runLs(ctx, c, via) },
 	}
 }
@@ -68,7 +68,7 @@ func listWorkspaces(ctx context.Context, one *fanout.One, via reach.Reach) (fano
 	if one.JSONLines {
 		for _, w := range list.Workspaces {
 			w.Schema = wire.SchemaWorkspace
-			if err := one.Print(w); err != nil {
+			if err := one.Print(one.About(w)); err != nil {
 				return fanout.Outcome{}, err
 			}
 		}

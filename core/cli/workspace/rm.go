@@ -59,7 +59,7 @@ func runRm(ctx context.Context, c *command.Call, via reach.Reach, opts rmOptions
 		return err
 	}
 	if c.WantsJSON() {
-		return c.Print(removed)
+		return c.Print(agent.One.About(removed))
 	}
 	if removed.Cleanup != "" {
 		reason := removed.Cleanup + "\n" + strings.TrimSpace(removed.Tail)

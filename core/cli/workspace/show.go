@@ -40,7 +40,7 @@ func runShow(ctx context.Context, c *command.Call, via reach.Reach, opts showOpt
 		return err
 	}
 	if c.WantsJSON() {
-		return c.Print(workspace)
+		return c.Print(agent.One.About(workspace))
 	}
 	return showWorkspace(c, workspace)
 }

@@ -53,3 +53,15 @@ type CLIErrorDetail struct {
 	Hint    string `json:"hint,omitempty"`
 	Exit    int    `json:"exit"`
 }
+
+// SchemaNote is the schema of Note.
+const SchemaNote = "fleet.note/v1"
+
+// Note is a warning or a remark that fleet writes to standard error with --json or --jsonl.
+type Note struct {
+	Schema  string `json:"schema"`
+	Message string `json:"message"`
+	// MachineID and MachineName are set if the note comes from the work on one of several machines.
+	MachineID   string `json:"machine_id,omitempty"`
+	MachineName string `json:"machine_name,omitempty"`
+}

@@ -176,6 +176,7 @@ type OrderRecord struct {
 	Schema      string `json:"schema,omitempty"`
 	ID          string `json:"id"`
 	Machine     string `json:"machine"`
+	MachineID   string `json:"machine_id,omitempty"` // equals Machine; only fleet sets it (see MachineRef)
 	MachineName string `json:"machine_name"`
 	Submitter   string `json:"submitter"` // the person in whose batch the order is
 	// Actor says who has submitted the order, as in the audit log, unless that was the Submitter in person: "token:ci" for a job,

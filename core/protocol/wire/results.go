@@ -6,6 +6,25 @@ const (
 	SchemaSummary = "fleet.summary/v1"
 )
 
+// SchemaDone is the schema of Done.
+const SchemaDone = "fleet.done/v1"
+
+// Done is the output of a command that has succeeded, and has nothing else to report.
+type Done struct {
+	Schema  string `json:"schema"`
+	Command string `json:"command"` // such as "token rm"
+}
+
+// MachineRef has the two fields that are the same in every document that fleet prints about a machine. A value that
+// fleet does not know is empty.
+type MachineRef struct {
+	MachineID   string `json:"machine_id"`
+	MachineName string `json:"machine_name"`
+}
+
+// RefTo returns the MachineRef of a machine.
+func RefTo(id, name string) MachineRef { return MachineRef{id, name} }
+
 // Values of Result.Status. `fleet rotate` also uses the values of Rotation.Status.
 const (
 	StatusDryRun   = "dry_run"   // skipped because of --dry-run
@@ -38,6 +57,7 @@ type Result struct {
 	OutputCut bool  `json:"output_cut,omitempty"`
 	// OutputMissing is set if an order has started, and fleet could not get all of its output.
 	OutputMissing *MissingOutput `json:"output_missing,omitempty"`
+	MachineRef
 }
 
 // FieldChange describes a change to a machine's name, to one of its labels, or to its version.
@@ -83,4 +103,5 @@ type Output struct {
 	Stream  string `json:"stream"`
 	Data    string `json:"data,omitempty"`
 	DataB64 []byte `json:"data_b64,omitempty"`
+	MachineRef
 }

@@ -81,10 +81,12 @@ type Found struct {
 	Batch *wire.Batch
 	// Orders is sorted by the machines' names, and has one order for each machine. Argv is set if this computer knows it.
 	Orders []wire.OrderRecord
+	// AsBatch makes one order count as a batch.
+	AsBatch bool
 }
 
 // Single reports whether the argument stands for exactly one order.
-func (f *Found) Single() bool { return len(f.Orders) == 1 }
+func (f *Found) Single() bool { return len(f.Orders) == 1 && !f.AsBatch }
 
 // Find looks up an ORDER argument.
 func (f *Finder) Find(ctx context.Context, word string) (*Found, error) {

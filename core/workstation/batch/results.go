@@ -69,9 +69,15 @@ func (r Results) Releases(ctx context.Context) (wire.ReleaseReport, error) {
 	return report, nil
 }
 
+// verify also completes the order for printing.
+func (r Results) verify(o *wire.OrderRecord) error {
+	o.MachineID = o.Machine
+	return r.store.verifyResult(o)
+}
+
 func (r Results) verifyAll(orders []wire.OrderRecord) error {
 	for i := range orders {
-		if err := r.store.verifyResult(&orders[i]); err != nil {
+		if err := r.verify(&orders[i]); err != nil {
 			return err
 		}
 	}
@@ -82,7 +88,7 @@ func (r Results) verifyAll(orders []wire.OrderRecord) error {
 func (r Results) verifyOrder(answer planeclient.Unverified[wire.OrderRecord], err error) (wire.OrderRecord, error) {
 	o := answer.WithoutVerifying()
 	if err == nil {
-		err = r.store.verifyResult(&o)
+		err = r.verify(&o)
 	}
 	if err != nil {
 		return wire.OrderRecord{}, err
@@ -100,7 +106,7 @@ func (r Results) verifySubmitted(answer planeclient.Unverified[[]wire.OrderResul
 		if result.Order == nil {
 			continue
 		}
-		if err := r.store.verifyResult(result.Order); err != nil {
+		if err := r.verify(result.Order); err != nil {
 			return nil, err
 		}
 	}

@@ -20,11 +20,11 @@ func AskHostKey(c *command.Call) func(context.Context, hostkey.SeenKey) (bool, e
 		if m.Jump {
 			what = "jump host "
 		}
-		c.Stderr.Printf("The host key of %s%s is not pinned yet:\n  %s\n", what, m.Place, hostkey.Describe(m.Key))
+		c.Stderr.Plain().Printf("The host key of %s%s is not pinned yet:\n  %s\n", what, m.Place, hostkey.Describe(m.Key))
 		for _, e := range m.Evidence {
-			c.Stderr.Printf("  %s\n", e)
+			c.Stderr.Plain().Printf("  %s\n", e)
 		}
-		c.Stderr.Printf("Compare it with the key on the host. Is it right (yes/no/fingerprint)? ")
+		c.Stderr.Plain().Printf("Compare it with the key on the host. Is it right (yes/no/fingerprint)? ")
 		for lines := bufio.NewScanner(textfile.Until(ctx, c.Stdin)); lines.Scan(); {
 			words := strings.Fields(lines.Text()) // the person may paste a whole line of ssh-keygen -l output
 			pasted := slices.IndexFunc(words, func(w string) bool { return strings.HasPrefix(w, "SHA256:") })
@@ -34,9 +34,9 @@ func AskHostKey(c *command.Call) func(context.Context, hostkey.SeenKey) (bool, e
 			case answer == "yes", pasted >= 0 && hostkey.SameFingerprint(words[pasted], m.Key):
 				return true, nil
 			case pasted >= 0:
-				c.Stderr.Printf("That fingerprint does not match. On the host, run: ssh-keygen -lf %s\n", hostkey.PublicFile(m.Key))
+				c.Stderr.Plain().Printf("That fingerprint does not match. On the host, run: ssh-keygen -lf %s\n", hostkey.PublicFile(m.Key))
 			}
-			c.Stderr.Printf("Please type yes, no or the fingerprint: ")
+			c.Stderr.Plain().Printf("Please type yes, no or the fingerprint: ")
 		}
 		return false, ctx.Err()
 	}

@@ -40,7 +40,7 @@ const patience = 200 * time.Millisecond
 const maxText = 72
 
 func newProgress(c *command.Call) *progress {
-	return &progress{w: c.Stderr, quiet: c.WantsJSON(), terminal: moves(c.Stderr, c.Getenv("TERM"), operator.GlobalsOf(c).Verbose)}
+	return &progress{w: c.Stderr.Plain(), quiet: c.WantsJSON(), terminal: moves(c.Stderr, c.Getenv("TERM"), operator.GlobalsOf(c).Verbose)}
 }
 
 // moves reports whether to show an animated progress line. -v disables the line, because verbose messages

@@ -29,7 +29,7 @@ func FailureOf(m Machine, err error) Failure {
 
 // CausesOn returns Causes that print on a command's standard error.
 func CausesOn(c *command.Call) *Causes {
-	return &Causes{Print: func(text []byte) { c.Stderr.Raw().Write(text) }}
+	return &Causes{Print: func(text []byte) { c.Stderr.Messages().Write(text) }}
 }
 
 // gatherFor is how long a failure waits for others with the same cause.

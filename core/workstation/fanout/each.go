@@ -91,7 +91,7 @@ func (s *Selection) single(ctx context.Context, c *command.Call, m Machine, do D
 	case streams:
 		printed = c.Print(res)
 	case c.WantsJSON() && what.Document != nil:
-		printed = c.Print(what.Document)
+		printed = c.Print(res.Document)
 	case err != nil || what.Exit != 0 || what.Printed:
 	case c.WantsJSON():
 		printed = c.Print(resultDoc{wire.SchemaResult, res})
@@ -125,7 +125,7 @@ func (s *Selection) resultOf(what Outcome, err error) Result {
 
 // each is Each for a list of machines.
 func (s *Selection) each(ctx context.Context, c *command.Call, machines []Machine, do Do, table func([]Done) error) error {
-	layout := Layout{Prefixed: true, Group: s.Group, Streams: s.Spec.Streams && !c.JSON, Live: !s.Spec.Streams || s.Spec.Ends, Successes: AsSorted}
+	layout := Layout{Prefixed: true, Group: s.Group, Streams: s.Spec.Streams && (!c.JSON || s.Spec.Ends), Live: !s.Spec.Streams || s.Spec.Ends, Successes: AsSorted}
 	switch {
 	case table != nil:
 		layout.Successes = NoSuccesses

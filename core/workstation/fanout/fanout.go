@@ -31,6 +31,7 @@ import (
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/text/printable"
 	"fleet.example/fleet/core/workstation/operator"
+	"fleet.example/fleet/core/workstation/view"
 )
 
 // DefaultParallel is the default value for --parallel.
@@ -86,6 +87,9 @@ func (m Machine) Label() string {
 	}
 	return printable.Line(m.Name)
 }
+
+// About is view.About for this machine.
+func (m Machine) About(doc any) any { return view.About(m.ID, m.Name, doc) }
 
 // One holds a command's state for a single machine. If several machines are selected, each line written
 // through the embedded Call is prefixed with the machine's name.

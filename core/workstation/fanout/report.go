@@ -55,7 +55,9 @@ type Result struct {
 
 // documentOf returns the JSON form of a result.
 func documentOf(m Machine, res Result) wire.Result {
-	doc := wire.Result{Machine: m.ID, Name: m.Name, Exit: res.Exit, Status: res.Status, Document: res.Document, Changes: res.Changes}
+	doc := wire.Result{Machine: m.ID, Name: m.Name, Exit: res.Exit, Status: res.Status, Changes: res.Changes}
+	doc.MachineRef = wire.RefTo(m.ID, m.Name)
+	doc.Document = m.About(res.Document)
 	if f := fault.Of(res.Err); f != nil {
 		doc.Exit = f.Exit
 		doc.Error = &wire.CLIErrorDetail{Code: f.Code, Message: f.Msg, Hint: f.Hint, Exit: f.Exit}
@@ -151,7 +153,7 @@ func (r *Report) Counts() wire.Summary {
 func (r *Report) Notes() *command.Call {
 	c := *r.call
 	c.Stdout = command.NewText(r.stdout())
-	c.Stderr = command.NewText(r.stderr())
+	c.Stderr = r.call.Stderr.Through(r.stderr())
 	return &c
 }
 
@@ -188,7 +190,9 @@ func (r *Report) One(i int) (one *One, flush func() error) {
 	}
 	one.Stdin = strings.NewReader("")
 	one.Stdout = command.NewText(one.Out)
-	if r.layout.Prefixed || c.WantsJSON() {
+	if notes := one.Stderr.NotesAbout(one.ID, one.Name); notes != nil {
+		one.Stderr = notes
+	} else if r.layout.Prefixed || c.WantsJSON() {
 		one.Stderr = command.NewText(buffer(&lines{render: prefixed(label), out: r.stderr()}))
 	}
 	return one, func() (err error) {

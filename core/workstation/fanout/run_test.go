@@ -244,7 +244,7 @@ func TestErrorOfSingleMachineIsErrorOfCommand(t *testing.T) {
 	if out, errOut, exit := u.run(t, "box"); exit != 255 || out != "" || errOut != "fleet: no way\n" {
 		t.Errorf("exit %d: %s%s", exit, out, errOut)
 	}
-	if out, _, exit := u.run(t, "--all --jsonl"); exit != fault.Partial || !strings.Contains(out, `"ok":false,"exit":255,"error":{"code":"no_destination","message":"no way","exit":255}}`) {
+	if out, _, exit := u.run(t, "--all --jsonl"); exit != fault.Partial || !strings.Contains(out, `"ok":false,"exit":255,"error":{"code":"no_destination","message":"no way","exit":255},`+endOfFirst) {
 		t.Errorf("exit %d: %s", exit, out)
 	}
 	u.do = func(context.Context, *One) (Outcome, error) { return Outcome{Exit: 42}, nil }
@@ -257,7 +257,7 @@ func TestErrorOfSingleMachineIsErrorOfCommand(t *testing.T) {
 	if out, errOut, exit := u.run(t, "box"); exit != 0 || out != "" || errOut != "box-0: stopped\n" {
 		t.Errorf("exit %d: %s%s", exit, out, errOut)
 	}
-	if out, errOut, exit := u.run(t, "box --jsonl"); exit != 0 || out != "{\"x\":1}\n" || errOut != "" {
+	if out, errOut, exit := u.run(t, "box --jsonl"); exit != 0 || out != `{"x":1,`+endOfFirst || errOut != "" {
 		t.Errorf("exit %d: %s%s", exit, out, errOut)
 	}
 	u.do = nil
@@ -323,3 +323,6 @@ func TestHintQuotesNameOfMachine(t *testing.T) {
 		t.Error(f.Hint)
 	}
 }
+
+// endOfFirst ends each JSON line about the first machine.
+const endOfFirst = `"machine_id":"m_00000000000000000000000000","machine_name":"box-0"}` + "\n"

@@ -56,7 +56,7 @@ func TestOutputIsPrintedAsJSONLines(t *testing.T) {
 	// For a single machine, the output has the same lines but no summary.
 	u.machines = u.machines[:1]
 	one, errOut, exit := u.run(t, "box-0 --jsonl")
-	if exit != 7 || errOut != "a notice\n" || one != strings.SplitAfter(out, `"exit":7,"error":null}`+"\n")[0] {
+	if exit != 7 || errOut != "a notice\n" || one != strings.SplitAfter(out, `"exit":7,"error":null,`+endOfFirst)[0] {
 		t.Errorf("exit %d: %s%s", exit, one, errOut)
 	}
 }

@@ -53,6 +53,7 @@ type MachineSummary struct {
 	Order    string `json:"order,omitempty"`
 	OnItsWay bool   `json:"on_its_way"`
 	Why      string `json:"why,omitempty"`
+	wire.MachineRef
 }
 
 // Lacking returns the names of the machines that are behind a good version, with no order on its way.
@@ -106,6 +107,7 @@ func (r *Release) summarize(sum *Summary) error {
 	for _, m := range s.machines {
 		*counts[m.State]++
 		one := MachineSummary{ID: m.ID, Name: m.label(), Presence: m.report.Presence, State: m.State, Version: m.has.Version, OnItsWay: standing.IsOpen(m.Order), Why: m.why()}
+		one.MachineRef = wire.RefTo(m.ID, m.Name)
 		if m.Order != nil {
 			one.Order = m.Order.ID
 		}

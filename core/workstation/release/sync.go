@@ -40,6 +40,7 @@ type Step struct {
 type Miss struct {
 	Machine string           `json:"machine"`
 	Error   wire.ErrorDetail `json:"error"`
+	wire.MachineRef
 }
 
 func detailOf(err error) wire.ErrorDetail {
@@ -183,7 +184,7 @@ func (s *sender) sendStep(ctx context.Context, r *Release, d *delivery, dryRun b
 
 func (s *Step) add(e *batch.Addressee) {
 	if e.Err != nil {
-		s.Missed = append(s.Missed, Miss{e.Label(), detailOf(e.Err)})
+		s.Missed = append(s.Missed, Miss{e.Label(), detailOf(e.Err), wire.RefTo(e.ID, e.Name)})
 		return
 	}
 	s.Machines = append(s.Machines, e.Label())

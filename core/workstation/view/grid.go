@@ -12,9 +12,10 @@ import (
 
 // Screen describes where a table is printed: the stream, its width, and whether it supports color.
 type Screen struct {
-	W     io.Writer
-	Width int
-	Color bool
+	W        io.Writer
+	Width    int
+	Color    bool
+	NoHeader bool
 }
 
 // tableWidth is the minimum screen width that tables are laid out for. On a narrower terminal, the lines wrap.
@@ -29,9 +30,9 @@ func ScreenOf(c *command.Call) Screen {
 	out := c.Stdout.Raw() // Grid.Add escapes control characters in the cells
 	width := command.TerminalWidth(out)
 	if width == 0 {
-		return Screen{W: out, Width: anyWidth}
+		return Screen{W: out, NoHeader: c.NoHeader, Width: anyWidth}
 	}
-	return Screen{W: out, Width: max(width, tableWidth), Color: c.Getenv("NO_COLOR") == "" && c.Getenv("TERM") != "dumb"}
+	return Screen{W: out, NoHeader: c.NoHeader, Width: max(width, tableWidth), Color: c.Getenv("NO_COLOR") == "" && c.Getenv("TERM") != "dumb"}
 }
 
 // Shade is the color of a word on a terminal.
@@ -204,7 +205,7 @@ func (t *Grid) Write(s Screen) error {
 		}
 		b.WriteByte('\n')
 	}
-	if t.above == nil {
+	if t.above == nil && !s.NoHeader {
 		writeRow(Words(t.Head...))
 	}
 	for _, r := range t.Rows {

@@ -50,7 +50,7 @@ func (l *LongList[T]) Add(row *T, memory int) (err error) {
 	l.count++
 	switch {
 	case l.call.JSONLines:
-		err = l.addLine(row)
+		err = l.encode(row)
 	case l.json:
 		err = l.addElement(row)
 	default:
@@ -63,13 +63,24 @@ func (l *LongList[T]) Add(row *T, memory int) (err error) {
 	return err
 }
 
-func (l *LongList[T]) addLine(row any) error {
-	m, ok := row.(*wire.Machine)
-	if !ok {
+// machineRow is a machine as a list prints it.
+type machineRow struct {
+	*wire.Machine
+	wire.MachineRef
+}
+
+// encode appends a row and a line break to the text.
+func (l *LongList[T]) encode(row any) error {
+	m, isMachine := row.(*wire.Machine)
+	if !isMachine {
 		return l.enc.Encode(row)
 	}
-	l.text.Write(append(m.AppendJSON(l.text.AvailableBuffer()), '\n'))
-	return nil
+	ref := wire.RefTo(m.ID, m.Name)
+	if l.json {
+		return l.enc.Encode(machineRow{m, ref})
+	}
+	l.text.Write(appendRef(m.AppendJSON(l.text.AvailableBuffer()), ref))
+	return l.text.WriteByte('\n')
 }
 
 func (l *LongList[T]) addElement(row *T) error {
@@ -82,7 +93,7 @@ func (l *LongList[T]) addElement(row *T) error {
 		l.text.Truncate(l.text.Len() - len("]\n}\n"))
 	}
 	l.text.WriteString("\n    ")
-	err := l.enc.Encode(row)
+	err := l.encode(row)
 	l.text.Truncate(l.text.Len() - len("\n"))
 	return err
 }

@@ -179,7 +179,7 @@ func NoteFailure(c *command.Call, label string, err error) {
 		text += start + printable.Line(strings.TrimSpace(line)) + "\n"
 		start = "        "
 	}
-	c.Stderr.Raw().Write([]byte(text))
+	c.Stderr.Messages().Write([]byte(text))
 }
 
 // whyOpen says in parentheses why an order has not ended, so that it can follow a name in a list.

@@ -61,7 +61,7 @@ func (o *CatchUp) Leave(ctx context.Context, c *command.Call, via reach.Reach) {
 	}
 	NoteSteps(c, steps, Noting{Withheld: true})
 	if err != nil {
-		command.PrintError(c.Stderr.Raw(), "fleet", fault.Of(err))
+		command.PrintError(c.Stderr.Messages(), "fleet", fault.Of(err))
 	}
 	if err != nil || slices.ContainsFunc(steps, func(s release.Step) bool { return s.Error != nil }) {
 		c.Notef("fleet: the machines may lack releases; to try again, run: fleet release sync")
@@ -137,5 +137,5 @@ func NoteSteps(c *command.Call, steps []release.Step, how Noting) {
 }
 
 func noteError(c *command.Call, prefix string, e wire.ErrorDetail) {
-	command.PrintError(c.Stderr.Raw(), prefix, fault.New(fault.Refused, e.Code, "%s", e.Message).WithHint("%s", e.Hint))
+	command.PrintError(c.Stderr.Messages(), prefix, fault.New(fault.Refused, e.Code, "%s", e.Message).WithHint("%s", e.Hint))
 }

@@ -19,7 +19,7 @@ func Around(ctx context.Context, c *command.Call, run func(context.Context) erro
 	err := run(ctx)
 	if changed := teams.Changed(); changed != nil {
 		if saveErr := saveAfterCommand(ctx, c, changed); saveErr != nil && !isLearnedByJob(c, changed) {
-			command.PrintError(c.Stderr.Raw(), "fleet", fault.Of(saveErr))
+			command.PrintError(c.Stderr.Messages(), "fleet", fault.Of(saveErr))
 			c.Notef("fleet: the team's directory does not have this change yet; to try again, run: fleet team save")
 		}
 	}

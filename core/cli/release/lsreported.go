@@ -1,0 +1,89 @@
+package release
+
+import (
+	"context"
+	"maps"
+	"slices"
+
+	"fleet.example/fleet/core/command"
+	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/protocol/standing"
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/text/nameset"
+	"fleet.example/fleet/core/workstation/ask"
+	"fleet.example/fleet/core/workstation/batch"
+	"fleet.example/fleet/core/workstation/operator"
+	"fleet.example/fleet/core/workstation/view"
+)
+
+// reportedDoc has those fields of listDoc that the plane knows.
+type reportedDoc struct {
+	Schema   string            `json:"schema"`
+	Releases []reportedRelease `json:"releases"`
+}
+
+type reportedRelease struct {
+	Name     string            `json:"name"`
+	Machines []reportedMachine `json:"machines"`
+}
+
+type reportedMachine struct {
+	ID       string `json:"id"`
+	Name     string `json:"name"`
+	Presence string `json:"presence"`
+	State    string `json:"state,omitempty"` // standing.Unhealthy or empty
+	Version  string `json:"version"`
+	wire.MachineRef
+}
+
+// lacksTeam reports whether a job with a token has failed to read the team's releases because it is not a full member.
+func lacksTeam(c *command.Call, err error) bool {
+	return operator.GlobalsOf(c).TokenFile != "" && slices.Contains([]string{"no_team", "no_team_key"}, fault.CodeOf(err))
+}
+
+// listReported prints the versions that machines have reported to the plane.
+func listReported(ctx context.Context, c *command.Call) error {
+	p, client, err := ask.ConnectPlane(c)
+	if err != nil {
+		return err
+	}
+	defer client.Close()
+	report, err := batch.NewResults(p, client).Releases(ctx)
+	if err != nil {
+		return err
+	}
+	list := byRelease(report.Machines, c.Args)
+	if c.WantsJSON() {
+		return command.PrintList(c, reportedDoc{schemaReleases, list}, list)
+	}
+	table := &view.Grid{Head: []string{"MACHINE", "PRESENCE", "RELEASE", "STATE"}, Flex: []int{0}}
+	for _, r := range list {
+		for _, m := range r.Machines {
+			table.Add(view.Words(m.Name, m.Presence, r.Name+"="+m.Version, m.State)...)
+		}
+	}
+	return table.Write(view.ScreenOf(c))
+}
+
+// byRelease groups the machines by the releases with these names, or by all releases if there are no names.
+func byRelease(machines []wire.ReleaseMachine, names []string) []reportedRelease {
+	slices.SortFunc(machines, func(a, b wire.ReleaseMachine) int { return nameset.Compare(a.Name, b.Name) })
+	having := map[string][]reportedMachine{}
+	for _, m := range machines {
+		for _, has := range m.Has {
+			if has.Removes() || len(names) > 0 && !slices.Contains(names, has.Name) {
+				continue
+			}
+			one := reportedMachine{ID: m.ID, Name: m.Name, Presence: m.Presence, Version: has.Version, MachineRef: wire.RefTo(m.ID, m.Name)}
+			if has.Unhealthy {
+				one.State = standing.Unhealthy
+			}
+			having[has.Name] = append(having[has.Name], one)
+		}
+	}
+	list := []reportedRelease{}
+	for _, name := range slices.Sorted(maps.Keys(having)) {
+		list = append(list, reportedRelease{name, having[name]})
+	}
+	return list
+}

@@ -1,0 +1,28 @@
+package command
+
+// ListFlags returns the flags of a command that prints a list: --json, --jsonl and --no-header.
+func ListFlags() Flags { return JSONFlags(true).With(NoHeaderFlag()) }
+
+// NoHeaderFlag returns the flag that sets Call.NoHeader.
+func NoHeaderFlag() Flag { return Bool(new(bool), noHeaderFlag, "print the table without its header") }
+
+// PrintList prints a list as JSON: each of its items on a line with --jsonl, and otherwise the document that has them.
+func PrintList[Document, Item any](c *Call, doc Document, items []Item) error {
+	if !c.JSONLines {
+		return c.Print(doc)
+	}
+	for _, item := range items {
+		if err := c.Print(item); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// Table prints rows as aligned columns on standard output. The first row is the header.
+func (c *Call) Table(rows [][]string) error {
+	if c.NoHeader {
+		rows = rows[1:]
+	}
+	return c.Stdout.Columns(rows)
+}

@@ -1,0 +1,49 @@
+package command
+
+import (
+	"io"
+	"strings"
+
+	"fleet.example/fleet/core/protocol/wire"
+)
+
+// With App.JSONNotes and --json or --jsonl, standard error prints each message as one line of JSON. Only Raw bypasses
+// that, for the output of other programs.
+
+// Messages returns a writer for text that is safe to print. Each write must be a whole message.
+func (t *Text) Messages() io.Writer {
+	if t.note == nil {
+		return t.w
+	}
+	return noteWriter{t.w, *t.note}
+}
+
+// Through returns a Text that prints in the same format, but to w.
+func (t *Text) Through(w io.Writer) *Text { return &Text{w: w, note: t.note} }
+
+// NotesAbout returns a Text whose notes name a machine, or nil if t prints plain text.
+func (t *Text) NotesAbout(id, name string) *Text {
+	if t.note == nil {
+		return nil
+	}
+	return &Text{w: t.w, note: &wire.Note{Schema: wire.SchemaNote, MachineID: id, MachineName: name}}
+}
+
+// Plain returns a Text that prints no JSON. It is for questions to a person.
+func (t *Text) Plain() *Text { return &Text{w: t.w} }
+
+type noteWriter struct {
+	w    io.Writer
+	note wire.Note
+}
+
+func (n noteWriter) Write(message []byte) (int, error) {
+	n.note.Message = strings.TrimPrefix(strings.TrimSpace(string(message)), "fleet: ")
+	if n.note.Message == "" {
+		return len(message), nil
+	}
+	if err := WriteJSON(n.w, n.note, false); err != nil {
+		return 0, err
+	}
+	return len(message), nil
+}
