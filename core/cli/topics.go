@@ -1,6 +1,9 @@
 package cli
 
-import "fleet.example/fleet/core/command"
+import (
+	"fleet.example/fleet/core/cli/catalog"
+	"fleet.example/fleet/core/command"
+)
 
 var topics = []command.Topic{
 	{Name: "exit-codes", Summary: "the meaning of exit codes", Text: `
@@ -25,7 +28,9 @@ and some still wait. With one machine that has run the command, fleet run return
 of the command.
 
 With --json or --jsonl, an error is one fleet.error/v1 document on standard error. It
-contains the exit code.`},
+contains the exit code, and a code that fleet help code explains.`},
+	catalog.CodeTopic(),
+	catalog.SchemaTopic(),
 	{Name: "selectors", Summary: "how to name one machine, or select many", Text: `
 MACHINE is an exact ID, an exact name, or a unique prefix of either. If several machines
 match, the command fails and lists them. delete, uninstall and host unlink cannot be undone

@@ -1,0 +1,140 @@
+package catalog
+
+import (
+	"cmp"
+	"go/types"
+	"reflect"
+	"slices"
+	"strings"
+	"testing"
+
+	"fleet.example/fleet/core/cli/catalog"
+)
+
+// shaper turns Go types into JSON Schema, by the rules of encoding/json.
+type shaper struct {
+	t            *testing.T
+	aboutMachine []types.Type // the types that fleet prints with view.About
+	open         []types.Type // the types whose shapes are being made
+}
+
+func shapeOf(kinds ...string) *catalog.Shape { return &catalog.Shape{Types: kinds} }
+
+func base64Shape() *catalog.Shape {
+	return &catalog.Shape{Types: []string{"string"}, Encoding: "base64"}
+}
+
+// ownEncoding returns the shape of a type that encodes itself, or nil for another type.
+func (s *shaper) ownEncoding(t types.Type) *catalog.Shape {
+	has := func(method string) bool { return types.NewMethodSet(types.NewPointer(t)).Lookup(nil, method) != nil }
+	switch name := types.TypeString(types.Unalias(t), (*types.Package).Name); {
+	case slices.Contains([]string{"time.Time", "wire.Time", "wire.HashedTime"}, name):
+		return &catalog.Shape{Types: []string{"string"}, Format: "date-time"}
+	case slices.Contains([]string{"wire.Exact", "wire.Bytes", "batch.FileName"}, name):
+		return &catalog.Shape{Types: []string{"string", "object"}, Properties: map[string]*catalog.Shape{"b64": base64Shape()}}
+	case name == "json.RawMessage":
+		return shapeOf()
+	case name == "wire.TimeText", has("MarshalText"):
+		return shapeOf("string")
+	case has("MarshalJSON"):
+		s.t.Errorf("no shape for %s, which has its own encoding", name)
+	}
+	return nil
+}
+
+// of returns the shape of a value. "omitted" means that nil is left out, and so never appears as null.
+func (s *shaper) of(t types.Type, omitted bool) *catalog.Shape {
+	if own := s.ownEncoding(t); own != nil {
+		return own
+	}
+	var shape *catalog.Shape
+	switch u := t.Underlying().(type) {
+	case *types.Basic:
+		kinds := map[types.BasicInfo]string{types.IsBoolean: "boolean", types.IsInteger: "integer", types.IsFloat: "number", types.IsString: "string"}
+		return shapeOf(kinds[u.Info()&^types.IsUnsigned])
+	case *types.Struct:
+		return s.ofStruct(t)
+	case *types.Array:
+		return &catalog.Shape{Types: []string{"array"}, Items: s.of(u.Elem(), false)}
+	case *types.Pointer:
+		shape = s.of(u.Elem(), true)
+	case *types.Map:
+		shape = &catalog.Shape{Types: []string{"object"}, Values: s.of(u.Elem(), false)}
+	case *types.Slice:
+		shape = &catalog.Shape{Types: []string{"array"}, Items: s.of(u.Elem(), false)}
+		if types.Identical(u.Elem(), types.Typ[types.Byte]) {
+			shape = base64Shape()
+		}
+	default:
+		return shapeOf()
+	}
+	if !omitted && len(shape.Types) > 0 {
+		shape.Types = append(shape.Types, "null")
+	}
+	return shape
+}
+
+func (s *shaper) ofStruct(t types.Type) *catalog.Shape {
+	shape := shapeOf("object")
+	if slices.Contains(s.open, t) {
+		return shape // the type contains itself
+	}
+	s.open = append(s.open, t)
+	defer func() { s.open = s.open[:len(s.open)-1] }()
+	shape.Properties = map[string]*catalog.Shape{}
+	if slices.Contains(s.aboutMachine, t) {
+		shape.Properties["machine_id"] = shapeOf("string")
+		shape.Properties["machine_name"] = shapeOf("string")
+	}
+	fields := t.Underlying().(*types.Struct)
+	for i := range fields.NumFields() {
+		field := fields.Field(i)
+		name, options, _ := strings.Cut(reflect.StructTag(fields.Tag(i)).Get("json"), ",")
+		switch {
+		case field.Embedded() && name == "":
+			s.embed(shape, field.Type())
+		case field.Exported() && name != "-":
+			name = cmp.Or(name, field.Name())
+			omitted := strings.Contains(options, "omit")
+			shape.Properties[name] = s.of(field.Type(), omitted)
+			if !omitted {
+				shape.Required = append(shape.Required, name)
+			}
+		}
+	}
+	slices.Sort(shape.Required)
+	shape.Required = slices.Compact(shape.Required)
+	return shape
+}
+
+func (s *shaper) embed(outer *catalog.Shape, t types.Type) {
+	inner := s.of(t, true)
+	for name, field := range inner.Properties {
+		outer.Properties[name] = cmp.Or(outer.Properties[name], field)
+	}
+	if _, canBeNil := t.(*types.Pointer); !canBeNil {
+		outer.Required = append(outer.Required, inner.Required...)
+	}
+}
+
+// union changes a so that it also accepts the values of b, and returns it. Either can be nil.
+func union(a, b *catalog.Shape) *catalog.Shape {
+	if a == nil || b == nil {
+		return cmp.Or(a, b)
+	}
+	for _, kind := range b.Types {
+		if !slices.Contains(a.Types, kind) {
+			a.Types = append(a.Types, kind)
+		}
+	}
+	a.Required = slices.DeleteFunc(a.Required, func(name string) bool { return !slices.Contains(b.Required, name) })
+	if a.Properties == nil {
+		a.Properties = b.Properties
+	}
+	for name, field := range b.Properties {
+		a.Properties[name] = union(a.Properties[name], field)
+	}
+	a.Items = union(a.Items, b.Items)
+	a.Values = union(a.Values, b.Values)
+	return a
+}

@@ -1,0 +1,29 @@
+package layout
+
+import (
+	"regexp"
+	"strings"
+	"testing"
+
+	"fleet.example/fleet/core/cli/catalog"
+)
+
+func TestCatalogNamesOnlyRealCommands(t *testing.T) {
+	var text strings.Builder
+	for _, code := range catalog.Codes() {
+		text.WriteString(code.Remedy)
+	}
+	for _, schema := range catalog.Schemas() {
+		text.WriteString(schema.Summary)
+	}
+	for _, quoted := range regexp.MustCompile("`([^`]+)`").FindAllStringSubmatch(text.String(), -1) {
+		name, _, _ := strings.Cut(quoted[1], " -")
+		words := strings.Fields(name)
+		page := help(t, words[0], words[1:]...)
+		for _, word := range strings.Fields(quoted[1]) {
+			if strings.HasPrefix(word, "-") && !strings.Contains(page, " "+word) {
+				t.Errorf("%s has no flag %s", name, word)
+			}
+		}
+	}
+}
