@@ -268,7 +268,13 @@ trait() {
 # is_same_device compares $serial and the traits in $1 with the stored ones. Ports and disks come and go, so one common
 # value of a kind is enough, and a kind that one side lacks says nothing.
 is_same_device() {
-  [ "$serial" = "$(cat "$home/serial")" ] || return 1
+  if [ -z "$serial" ] && [ -n "$(cat "$home/serial")" ]; then
+    # The number can be unreadable at one boot. A trait of the board then decides, because a disk can move.
+    values=$(printf '%s\n' "$1" | grep -E '^(uuid|board|mac) ') || return 1
+    grep -qsFx "$values" "$home/traits" || return 1
+  elif [ "$serial" != "$(cat "$home/serial")" ]; then
+    return 1
+  fi
   for kind in uuid board mac disk; do
     values=$(printf '%s\n' "$1" | grep "^$kind ") || continue
     ! grep -qs "^$kind " "$home/traits" || grep -qFx "$values" "$home/traits" || return 1

@@ -116,6 +116,8 @@ func TestKeysCountOnlyOnTheirHardware(t *testing.T) { // R7
 		"another number":  {files{productSerial: "SN-1"}, files{productSerial: "SN-2"}, false},
 		"a first number":  {nil, files{productSerial: "SN-1"}, false},
 		"no more number":  {files{productSerial: "SN-1"}, files{productSerial: ""}, false},
+		"a late number":   {files{serialCommand: "echo SN-1", productUUID: "a"}, files{serialCommand: "false"}, true},
+		"only the card":   {files{productSerial: "SN-1", "sys/block/mmcblk0/device/cid": "a"}, files{productSerial: ""}, false},
 		"another UUID":    {files{productSerial: "SN-1", productUUID: "a"}, files{productUUID: "b"}, false},
 		"another card":    {files{"sys/block/mmcblk0/device/cid": "a"}, files{"sys/block/mmcblk0/device/cid": "b"}, false},
 		"another address": {port("eth0", "b8:27:eb:00:00:01"), port("eth0", "b8:27:eb:00:00:02"), false},
