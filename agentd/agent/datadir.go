@@ -34,8 +34,10 @@ func (a *Agent) replaced() bool {
 // fillReserve keeps room for the journal at its present size. Only the probes' goroutine calls it.
 func (a *Agent) fillReserve() {
 	var size int64
-	if journal, err := os.Stat(filepath.Join(a.Dirs.Data, place.OrdersFile)); err == nil {
-		size = journal.Size()
+	for _, name := range []string{place.OrdersFile, place.TeamChainFile} {
+		if info, err := os.Stat(filepath.Join(a.Dirs.Data, name)); err == nil {
+			size += info.Size()
+		}
 	}
 	if err := reserve.Fill(a.Dirs.Data, size); err != nil { // a disk that is full or read-only has a blocker
 		a.Log.Debug("cannot fill the reserve for repairs", "error", err)
