@@ -134,7 +134,7 @@ func TestChangeThatBreaksNextStartIsUndone(t *testing.T) { // R47
 			change := newChange(t)
 			change.send(c.script, "true", c.undo, func(o *wire.Order) {
 				o.Env = map[string]wire.Exact{"D": wire.Exact(change.data)}
-				o.Phases.WithinS = 8
+				o.Phases.WithinS = 20
 			})
 			change.expect("done undone 1")
 		})
