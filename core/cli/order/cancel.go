@@ -77,6 +77,7 @@ func runCancel(ctx context.Context, c *command.Call, via reach.Reach, opts *canc
 	if err != nil {
 		return err
 	}
+	after.AsBatch = opts.asBatch
 	defer cancelOverSSH(ctx, c, via, o.Finder, after.Orders)
 	defer noteCancelledVersion(c, after.Batch)
 	cancellation := batch.NewCancellation(found, after)
