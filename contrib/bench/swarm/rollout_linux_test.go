@@ -296,3 +296,33 @@ func BenchmarkPacedBatch(b *testing.B) {
 		})
 	}
 }
+
+// BenchmarkNextStep measures the longest time between the end of one order and the start of the next, in a batch with one place.
+// The plane has the default interval.
+func BenchmarkNextStep(b *testing.B) {
+	for _, work := range []time.Duration{40 * time.Second, 70 * time.Second} {
+		b.Run(work.String(), func(b *testing.B) {
+			const machines = 4
+			starts := make(chan time.Time, machines)
+			r := newRollout(b, machines, 0, 30*time.Second, func(context.Context, *Machine, *wire.Order) int {
+				starts <- time.Now()
+				time.Sleep(work)
+				return 0
+			})
+			var longest time.Duration
+			for b.Loop() {
+				if out, err := r.fleetRun("--parallel", "1", "--", "true").CombinedOutput(); err != nil {
+					b.Fatalf("%v: %s", err, out)
+				}
+				previous := <-starts
+				for range machines - 1 {
+					start := <-starts
+					longest = max(longest, start.Sub(previous)-work)
+					previous = start
+				}
+			}
+			b.ReportMetric(0, "ns/op")
+			b.ReportMetric(longest.Seconds(), "s/step")
+		})
+	}
+}
