@@ -73,7 +73,7 @@ type Keeper struct {
 	running map[string]bool
 	problem string // why the directory is not run as a whole, or ""
 
-	telling sync.Mutex     // held during tell
+	telling sync.Mutex     // held during reportBlockers
 	told    []wire.Blocker // the blockers at the last call of Changed
 	noted   []string       // the names in the file Note
 }
@@ -164,7 +164,7 @@ func (k *Keeper) round(ctx context.Context) bool {
 		others = k.Others()
 	}
 	checks := k.adopt(files, others)
-	k.tell()
+	k.reportBlockers()
 	var all sync.WaitGroup
 	for _, c := range checks {
 		ended := make(chan struct{})
@@ -173,7 +173,7 @@ func (k *Keeper) round(ctx context.Context) bool {
 			outcome := k.turn(ctx, c)
 			if ctx.Err() == nil && outcome != (Outcome{}) {
 				k.record(c.Name, outcome)
-				k.tell()
+				k.reportBlockers()
 			}
 		})
 		select {
@@ -190,7 +190,7 @@ func (k *Keeper) cannotList(err error) {
 	k.mu.Lock()
 	k.problem = "cannot run the health checks: " + err.Error()
 	k.mu.Unlock()
-	k.tell()
+	k.reportBlockers()
 }
 
 // adopt makes the results match the files and the other checks, and returns the checks to run.
@@ -270,8 +270,8 @@ func (k *Keeper) record(name string, o Outcome) {
 	k.results[name] = result
 }
 
-// tell passes on a change of the blockers, and saves the names of the failing checks.
-func (k *Keeper) tell() {
+// reportBlockers passes on a change of the blockers, and saves the names of the failing checks.
+func (k *Keeper) reportBlockers() {
 	k.telling.Lock()
 	defer k.telling.Unlock()
 	if blockers := k.Blockers(); !slices.Equal(blockers, k.told) {

@@ -44,12 +44,12 @@ func TestCustomFactsDoNotCrowdOutBuiltInOnes(t *testing.T) {
 
 func TestFactsOutlastRestartButNotRollback(t *testing.T) { // R44
 	var r Row
-	r.tell(Check{}, &wire.CheckBody{Capacity: &wire.Capacity{}, Facts: map[string]string{"app": "1"}})
-	r.tell(Check{}, &wire.CheckBody{})
+	r.copyReport(Check{}, &wire.CheckBody{Capacity: &wire.Capacity{}, Facts: map[string]string{"app": "1"}})
+	r.copyReport(Check{}, &wire.CheckBody{})
 	if r.Told.Facts["app"] != "1" {
 		t.Error("the first check after a restart removed the facts")
 	}
-	r.tell(Check{}, &wire.CheckBody{Capacity: &wire.Capacity{}})
+	r.copyReport(Check{}, &wire.CheckBody{Capacity: &wire.Capacity{}})
 	if r.Told.Facts != nil {
 		t.Errorf("an agent that reports no facts has %v", r.Told.Facts)
 	}

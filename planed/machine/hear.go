@@ -103,7 +103,7 @@ func (r *Row) Hear(c Check, body *wire.CheckBody) Heard {
 	r.Told.Digest = c.Digest
 	r.Held = heldOf(body.Have)
 	before := r.Told
-	r.tell(c, body)
+	r.copyReport(c, body)
 	h.Events = append(h.Events, r.changesSince(&before, c.At)...)
 	r.answer(body.Echo)
 	if ev := r.adoptName(body.Name, c.At); ev != nil {
@@ -112,11 +112,11 @@ func (r *Row) Hear(c Check, body *wire.CheckBody) Heard {
 	return h
 }
 
-// bodyFormat is mixed into every BodyDigest. Increment it whenever Row.tell starts to read another field or feature.
+// bodyFormat is mixed into every BodyDigest. Increment it whenever Row.copyReport starts to read another field or feature.
 // Otherwise, an updated plane would skip a body that it had seen before the update, and miss that field.
 const bodyFormat = 12
 
-func (r *Row) tell(c Check, b *wire.CheckBody) {
+func (r *Row) copyReport(c Check, b *wire.CheckBody) {
 	t, now := &r.Told, c.At.UTC()
 	said, reason := wire.SaidRunning, ""
 	if b.Lifecycle.State == wire.SaidStopping {

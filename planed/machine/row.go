@@ -119,7 +119,7 @@ type Uses struct {
 }
 
 // Told is what the machine last reported about itself. Stores persist it as JSON, and the API returns the embedded
-// wire types unchanged. To add a field, you therefore only need to edit core/protocol/wire and Row.tell, and to increment
+// wire types unchanged. To add a field, you therefore only need to edit core/protocol/wire and Row.copyReport, and to increment
 // bodyFormat.
 type Told struct {
 	Instance string     `json:"instance,omitempty"` // identifies one run of agentd

@@ -50,7 +50,7 @@ func (b *Bucket) lifecycle(ctx context.Context) ([]lifecycleRule, error) {
 	b.readRules.Do(func() {
 		ctx, cancel := context.WithTimeout(ctx, depot.ReserveWithin)
 		defer cancel()
-		_, text, err := shelf{bucket: b}.ask(ctx, http.MethodGet, "", url.Values{"lifecycle": {""}})
+		_, text, err := shelf{bucket: b}.sendWithoutBody(ctx, http.MethodGet, "", url.Values{"lifecycle": {""}})
 		switch {
 		case errors.Is(err, depot.ErrMissing), err == nil && len(text) == 0: // the bucket has none
 		case err != nil:

@@ -59,8 +59,8 @@ func (s shelf) sign(method, key string, life time.Duration, query url.Values, he
 	return link.RequestURI(), nil
 }
 
-// ask sends a request without a body.
-func (s shelf) ask(ctx context.Context, method, key string, query url.Values) (header http.Header, body []byte, err error) {
+// sendWithoutBody sends a request, and reads the whole answer.
+func (s shelf) sendWithoutBody(ctx context.Context, method, key string, query url.Values) (header http.Header, body []byte, err error) {
 	link, err := s.signRequest(method, key, query)
 	if err != nil {
 		return nil, nil, err
@@ -114,7 +114,7 @@ type listing struct {
 
 func (s shelf) list(ctx context.Context, query url.Values) (page listing, err error) {
 	query.Set("list-type", "2")
-	_, text, err := s.ask(ctx, http.MethodGet, "", query)
+	_, text, err := s.sendWithoutBody(ctx, http.MethodGet, "", query)
 	if err == nil && xml.Unmarshal(text, &page) != nil {
 		err = depot.ErrListing
 	}
@@ -183,7 +183,7 @@ func (s shelf) Put(ctx context.Context, _ depot.Reservation, name string, data [
 	} else if s.bucket.expires(ctx, s.root+name) {
 		return s.bucket.errRuleCoversShelf()
 	}
-	answer, _, err := s.ask(ctx, http.MethodHead, s.root+name, nil) // some stores ignore If-None-Match
+	answer, _, err := s.sendWithoutBody(ctx, http.MethodHead, s.root+name, nil) // some stores ignore If-None-Match
 	if errors.Is(err, depot.ErrMissing) {
 		answer, err = s.create(ctx, name, data, until)
 	}
@@ -231,7 +231,7 @@ func (s shelf) Delete(ctx context.Context, _ depot.Reservation, name string) err
 }
 
 func (s shelf) remove(ctx context.Context, name string) error {
-	_, _, err := s.ask(ctx, http.MethodDelete, s.root+name, nil)
+	_, _, err := s.sendWithoutBody(ctx, http.MethodDelete, s.root+name, nil)
 	if errors.Is(err, depot.ErrMissing) {
 		return nil
 	}
@@ -253,7 +253,7 @@ func (s shelf) sweep(ctx context.Context) {
 		if end > now {
 			return
 		}
-		header, _, err := s.ask(ctx, http.MethodHead, s.root+name, nil)
+		header, _, err := s.sendWithoutBody(ctx, http.MethodHead, s.root+name, nil)
 		if err == nil && header.Get(headerUntil) == end { // otherwise the name was deleted and put again
 			err = s.remove(ctx, name)
 		}

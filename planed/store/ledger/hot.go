@@ -77,8 +77,8 @@ type Trace struct {
 	Used  [3]bool // the machine used the retiring version of a material; indexed like Kinds
 }
 
-// hear fills in the trace for a check that was accepted and arrived in order.
-func (t *Trace) hear(held machine.Held, c *machine.Check) {
+// recordCheck fills in the trace for a check that was accepted and arrived in order.
+func (t *Trace) recordCheck(held machine.Held, c *machine.Check) {
 	t.Heard = true
 	t.Used[1] = c.Wanted.URL != 0 && held.URL != c.Wanted.URL && held.URL >= c.Spared.URL
 	t.Used[2] = c.Wanted.Trust != 0 && held.Trust != c.Wanted.Trust && held.Trust >= c.Spared.Trust
@@ -111,7 +111,7 @@ func (h *Hot) Check(c *store.Check) (out store.Checked, trace Trace, done bool, 
 	}
 	out.Held = machine.Held{URL: int64(h.url), Trust: int64(h.trust)}
 	if !h.Sequence.Late(c.Mark.Instance, c.Mark.Seq) {
-		trace.hear(out.Held, &c.Check)
+		trace.recordCheck(out.Held, &c.Check)
 	}
 	return out, trace, true, nil
 }

@@ -41,7 +41,7 @@ func (s *Ledger) CheckRow(ctx context.Context, c store.Check, screened store.Che
 		}
 		if !check.Late {
 			var trace Trace
-			trace.hear(r.Held, &check)
+			trace.recordCheck(r.Held, &check)
 			t.Note(r.ID, trace, c.At)
 		}
 		return did, t.Append(heard.Events...)
