@@ -6,6 +6,7 @@ import (
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/workstation/env"
+	"fleet.example/fleet/core/workstation/view"
 )
 
 func denyCommand(b env.Build) *command.Command {
@@ -34,7 +35,7 @@ func runDeny(ctx context.Context, e *env.Env, c *command.Call) error {
 	}
 	defer client.Close()
 	did, err := client.Deny(ctx, code.Short)
-	return c.Show(did, err, func() error {
+	return c.Show(view.About(did.Machine, did.Name, did), err, func() error {
 		_, err := c.Stdout.Printf("denied; the machine reported: %s\n", describeReport(did.Report))
 		return err
 	})

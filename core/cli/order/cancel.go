@@ -93,15 +93,15 @@ func runCancel(ctx context.Context, c *command.Call, via reach.Reach, opts *canc
 func freeCancelled(ctx context.Context, client *batch.Client, found *batch.Found) {
 	freed, err := client.FreeCancelled(ctx, found)
 	if err != nil {
-		client.Progress.Remarkf("fleet: the files of the batch stay in the depot for now: %s", err)
+		client.Progress.Notef("fleet: the files of the batch stay in the depot for now: %s", err)
 	} else if freed > 0 {
-		client.Progress.Remarkf("fleet: freed the files of the batch in the depot")
+		client.Progress.Notef("fleet: freed the files of the batch in the depot")
 	}
 }
 
 // noteCancelledVersion says what the end of a batch means for the version that it has published. b can be nil.
 func noteCancelledVersion(c *command.Call, b *wire.Batch) {
-	if b == nil || b.State != wire.BatchCancelled || b.About == nil || c.WantsJSON() {
+	if b == nil || b.State != wire.BatchCancelled || b.About == nil {
 		return
 	}
 	if mark := b.About.Release; mark != nil && !mark.Removes() && !b.About.CatchesUp {

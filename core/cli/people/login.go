@@ -175,9 +175,7 @@ func (opts *Login) LogIn(ctx context.Context, c *command.Call, url string) (*wir
 			return nil, err
 		}
 	}
-	if !c.WantsJSON() {
-		nameNewKeys(ctx, c, client.As(secret.Of(answer.Token)), answer.Person, fp)
-	}
+	nameNewKeys(ctx, c, client.As(secret.Of(answer.Token)), answer.Person, fp)
 	return &wire.Whoami{Schema: wire.SchemaWhoami, Plane: url, Kind: "person", Name: answer.Person, Role: answer.Role, Key: fp, ExpiresAt: &answer.ExpiresAt}, nil
 }
 

@@ -36,9 +36,10 @@ type reportedMachine struct {
 	wire.MachineRef
 }
 
-// lacksTeam reports whether a job with a token has failed to read the team's releases because it is not a full member.
+// lacksTeam reports whether a job with a token has failed to read the team's releases because it has no access to them.
 func lacksTeam(c *command.Call, err error) bool {
-	return operator.GlobalsOf(c).TokenFile != "" && slices.Contains([]string{"no_team", "no_team_key"}, fault.CodeOf(err))
+	codes := []string{"no_team", "no_team_key", "no_depot", "team_not_upgraded"}
+	return operator.GlobalsOf(c).TokenFile != "" && slices.Contains(codes, fault.CodeOf(err))
 }
 
 // listReported prints the versions that machines have reported to the plane.
@@ -53,6 +54,11 @@ func listReported(ctx context.Context, c *command.Call) error {
 		return err
 	}
 	list := byRelease(report.Machines, c.Args)
+	for _, name := range c.Args {
+		if !slices.ContainsFunc(list, func(r reportedRelease) bool { return r.Name == name }) {
+			c.Notef("warning: no machine has the release %s", name)
+		}
+	}
 	if c.WantsJSON() {
 		return command.PrintList(c, reportedDoc{schemaReleases, list}, list)
 	}

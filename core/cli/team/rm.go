@@ -76,10 +76,8 @@ func runRemove(ctx context.Context, e *env.Env, c *command.Call, opts *removeOpt
 		return syncErr
 	}
 	remaining, reportErr := opts.awaitRemains(ctx, c, p)
-	if !c.WantsJSON() {
-		printRemains(c.Stderr, remaining)
-		noteLeft(c, p.Team(), opts)
-	}
+	printRemains(c.Stderr, remaining)
+	noteLeft(c, p.Team(), opts)
 	switch {
 	case fault.CodeOf(planeErr) == wire.CodeForbidden:
 		return fmt.Errorf("the removal is not complete, and needs an owner of the plane: the plane may still accept %s: %w", opts.Name, planeErr)

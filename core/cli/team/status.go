@@ -108,12 +108,7 @@ func runStatus(ctx context.Context, c *command.Call) error {
 	}
 	var planeErr error
 	doc.Remains, planeErr = findRemains(ctx, c, p)
-	if c.WantsJSON() {
-		err = command.PrintList(c, doc, doc.People)
-	} else {
-		err = doc.print(c, p.Team())
-	}
-	if err != nil {
+	if err := c.Show(doc, nil, func() error { return doc.print(c, p.Team()) }); err != nil {
 		return err
 	}
 	switch {

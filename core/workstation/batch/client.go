@@ -16,8 +16,6 @@ import (
 type Printer interface {
 	// Notef prints a line that the person must see.
 	Notef(format string, args ...any)
-	// Remarkf prints a line, unless a program reads the command's output.
-	Remarkf(format string, args ...any)
 	// Verbosef prints a line only for a person who has asked for details.
 	Verbosef(format string, args ...any)
 	// NameFailures gets the machines that can have no order, before anything is signed. It reports whether it has printed
@@ -81,7 +79,7 @@ func (c *Client) Send(ctx context.Context, plan *Plan) ([]Member, error) {
 		}
 	}
 	if known > 0 {
-		c.Progress.Remarkf("fleet: %s already submitted, and no machine runs an order twice", view.Count(known, "order was", "orders were"))
+		c.Progress.Notef("fleet: %s already submitted, and no machine runs an order twice", view.Count(known, "order was", "orders were"))
 	}
 	slices.SortStableFunc(members, func(x, y Member) int { return nameset.Compare(x.Name, y.Name) })
 	return members, nil

@@ -49,7 +49,6 @@ func (k *securityKey) PublicKey() (ssh.PublicKey, error) { return nil, errors.Er
 type notes struct{ bytes.Buffer }
 
 func (n *notes) Notef(format string, args ...any)    { fmt.Fprintf(n, format+"\n", args...) }
-func (n *notes) Remarkf(format string, args ...any)  { n.Notef(format, args...) }
 func (n *notes) Verbosef(format string, args ...any) { n.Notef(format, args...) }
 func (n *notes) NameFailures([]Member) bool          { return false }
 

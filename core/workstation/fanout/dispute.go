@@ -152,9 +152,7 @@ func (n *NameCheck) Report(ctx context.Context, c *command.Call) {
 	for _, name := range slices.Sorted(maps.Keys(n.renamed)) {
 		if other := n.others[name]; other != "" {
 			found[name] = operator.Dispute{Linked: n.linked[name], AtPlane: other}
-			if !c.WantsJSON() {
-				c.Notef("fleet: the name %s means machine %s at the plane, but machine %s on this computer", name, other, n.linked[name])
-			}
+			c.Notef("fleet: the name %s means machine %s at the plane, but machine %s on this computer", name, other, n.linked[name])
 		}
 	}
 	if len(found) > 0 {

@@ -97,7 +97,7 @@ func (p *Plane) followChosenTeam(c *command.Call) error {
 	if err != nil {
 		return err
 	}
-	if s := v.Settings; s != nil && (s.Plane != p.URL() || !p.HasPin(s.Pin)) && !c.WantsJSON() {
+	if s := v.Settings; s != nil && (s.Plane != p.URL() || !p.HasPin(s.Pin)) {
 		call.moved.Do(func() { p.noteMove(c, v) })
 	}
 	return p.follow(c, call, v)

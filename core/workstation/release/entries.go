@@ -136,7 +136,7 @@ func (s *eachSet) noteUnknown() {
 		delete(unknown, m.Name)
 	}
 	if len(unknown) > 0 {
-		s.shelf.client.Progress.Remarkf("fleet: these entries wait for machines with their names: %s", view.Names(slices.SortedFunc(maps.Keys(unknown), nameset.Compare)))
+		s.shelf.client.Progress.Notef("fleet: these entries wait for machines with their names: %s", view.Names(slices.SortedFunc(maps.Keys(unknown), nameset.Compare)))
 	}
 }
 

@@ -117,7 +117,7 @@ func (b *Book) addEntries(ctx context.Context, r *Release, opts Sync) error {
 		}
 	}
 	if len(added) > 0 {
-		b.client.Progress.Remarkf("%s the entries of %s to %s", verb, view.Names(added), r.Name)
+		b.client.Progress.Notef("%s the entries of %s to %s", verb, view.Names(added), r.Name)
 	}
 	return nil
 }

@@ -14,12 +14,6 @@ type printer struct{ call *command.Call }
 
 func (p printer) Notef(format string, args ...any) { p.call.Notef(format, args...) }
 
-func (p printer) Remarkf(format string, args ...any) {
-	if !p.call.WantsJSON() {
-		p.call.Notef(format, args...)
-	}
-}
-
 func (p printer) Verbosef(format string, args ...any) { operator.Verbosef(p.call, format, args...) }
 
 func (p printer) NameFailures(failed []batch.Member) bool {
