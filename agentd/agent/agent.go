@@ -55,6 +55,7 @@ import (
 	"fleet.example/fleet/agentd/token"
 	"fleet.example/fleet/agentd/upload"
 	"fleet.example/fleet/agentd/workspace"
+	"fleet.example/fleet/core/install/artifact"
 	"fleet.example/fleet/core/protocol/machinekey"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/system/durable"
@@ -101,7 +102,8 @@ type Agent struct {
 	record   wire.ServiceRecord
 	host     string
 	started  time.Time
-	programs string // directory of agentd, agentd-shim and agentd-probes
+	programs string               // directory of agentd, agentd-shim and agentd-probes
+	plugins  []wire.MachinePlugin // the plugins of vendors in that directory
 
 	lockFile, lockedDir *os.File // nil until the data directory is locked; see Agent.replaced
 
@@ -316,6 +318,7 @@ func (a *Agent) setUp(ctx context.Context) error {
 			exe = real
 		}
 		a.programs = filepath.Dir(exe)
+		a.plugins = artifact.ContentsIn(a.programs).Plugins
 	}
 	a.noteRepairs(a.Repaired, nil)
 	if rec, err := installation.ReadService(a.Dirs.Data); err == nil {

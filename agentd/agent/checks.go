@@ -79,6 +79,7 @@ func (a *Agent) body() wire.CheckBody {
 	b.Capacity = a.capacity.Last()
 	b.Facts = a.facts.Last() // after the capacity: to the plane, a capacity without facts means that there are none
 	b.Releases = a.reportedReleases()
+	b.Plugins = a.plugins[:min(len(a.plugins), wire.MaxPlugins)]
 	b.Readiness, b.Own = a.probes.Snapshot()
 	signers := a.signers.Load()
 	b.Signers, b.SignerKinds = signers.fingerprints, signers.kinds

@@ -19,6 +19,7 @@ type updateOptions struct {
 	signedBy    string
 	noDowngrade bool
 	stayUp      time.Duration
+	losses      artifact.Losses
 }
 
 func updateCommand() *command.Command {
@@ -29,33 +30,53 @@ The artifact must be signed with a key that this machine already trusts. The com
 does not run the script in a bundle, and changes neither the plane nor any signers.
 
 The agent tries the new version first. If the new version does not check in, the
-machine returns to the previous one. An older bundle installs the older version.
+machine returns to the previous one. An older bundle installs the older version. The
+command refuses a bundle that lacks a plugin of this machine, or has an older version of it.
 
 While sessions run, the update is deferred (exit code 8). The command can run as an
 order: its own session does not count.`,
 		Flags: command.JSONFlags(false).With(
 			command.String(&opts.signedBy, "signed-by", "", "trust the public `KEY` for this update, instead of the keys that the machine trusts"),
 			command.Bool(&opts.noDowngrade, "no-downgrade", "refuse a version that is older than the one that runs"),
+			command.Strings(&opts.losses.Remove, "remove-plugin", "accept a bundle without the plugin `KIND-NAME`"),
+			command.Strings(&opts.losses.Downgrade, "downgrade-plugin", "accept an older version of the plugin `KIND-NAME`"),
 			command.Duration(&opts.stayUp, "stay-up", 0, "return to the previous version unless the new one keeps running for `D`")),
 		Run: inInstallation(opts.run)}
 }
 
 func (opts *updateOptions) run(ctx context.Context, c *command.Call, d place.Dirs) error {
-	doc, err := maintain(ctx, c, d, "--artifact-signers", filepath.Join(d.Data, enroll.SignersFile),
+	if err := opts.losses.Check(); err != nil {
+		return err
+	}
+	args := append(opts.losses.Args(), "--artifact-signers", filepath.Join(d.Data, enroll.SignersFile),
 		"--signed-by", opts.signedBy, "--no-downgrade="+strconv.FormatBool(opts.noDowngrade), "--stay-up", opts.stayUp.String(), "update", c.Arg(0))
+	doc, err := maintain(ctx, c, d, args...)
 	return c.Show(doc, err, func() error {
 		words := "updated to"
 		if !slices.ContainsFunc(doc.Steps, func(s wire.Step) bool { return s.Name == "restart" }) {
 			words = "already runs"
 		}
-		_, err := c.Stdout.Println(words, doc.Artifact.Version)
+		_, err := c.Stdout.Println(words, artifact.Contents{Version: doc.Artifact.Version, Plugins: doc.Artifact.Plugins}.String())
 		return err
 	})
 }
 
+func (e *enrolling) current() artifact.Contents {
+	return artifact.ContentsIn(filepath.Join(e.dirs.Data, place.CurrentLink))
+}
+
+// isNewer reports whether the bundle has a newer agent, or the same agent with more or newer plugins.
+func (e *enrolling) isNewer(b *enroll.Bundle) bool {
+	has, offered := e.current(), artifact.ContentsIn(b.Dir)
+	if has.Version != offered.Version {
+		return artifact.Newer(offered.Version, has.Version)
+	}
+	return len(has.Changes(offered)) > 0 && has.CheckKept(offered, "", artifact.Losses{}) == nil
+}
+
 // updateOlder updates the installed agent if its service is registered and bundle b is newer.
 func (e *enrolling) updateOlder(ctx context.Context, b *enroll.Bundle) error {
-	if rec, _ := installation.ReadService(e.dirs.Data); rec == nil || !artifact.Newer(b.Version(), enroll.CurrentVersion(e.dirs.Data)) {
+	if rec, _ := installation.ReadService(e.dirs.Data); rec == nil || !e.isNewer(b) {
 		return nil
 	}
 	return e.update(ctx, b)
@@ -64,7 +85,19 @@ func (e *enrolling) updateOlder(ctx context.Context, b *enroll.Bundle) error {
 // place installs the bundle's files by calling Bundle.Place. However, an admitted machine that already has a
 // newer, intact version keeps that version and its artifact signers, because an old bundle may contain outdated
 // keys.
+//
+// A person has signed a version with plugins, and a colleague's bundle lacks that key. Bundle.Place would replace such a
+// version as untrusted, so here it only needs to be unaltered (R4).
 func (e *enrolling) place(b *enroll.Bundle, admitted bool) error {
+	has := e.current()
+	loss := has.CheckKept(artifact.ContentsIn(b.Dir), "", artifact.Losses{})
+	better := loss != nil || len(has.Plugins) > 0 && artifact.Newer(has.Version, b.Version())
+	if better && enroll.CurrentUnaltered(e.dirs.Data) {
+		return b.Store(e.dirs.Data)
+	}
+	if loss != nil {
+		return loss
+	}
 	if admitted && artifact.Newer(enroll.CurrentVersion(e.dirs.Data), b.Version()) && enroll.CurrentIntact(e.dirs.Data) {
 		return b.Store(e.dirs.Data)
 	}
@@ -78,13 +111,13 @@ func (e *enrolling) settleVersion(ctx context.Context, b *enroll.Bundle) error {
 	if err := newLocal(e.dirs.Runtime).call(ctx, "GET", wire.PathStatus, nil, &st); err != nil || st.Artifact == b.ID {
 		return err
 	}
-	current, installed := filepath.Join(e.dirs.Data, place.CurrentLink), enroll.CurrentVersion(e.dirs.Data)
+	current := filepath.Join(e.dirs.Data, place.CurrentLink)
 	// Also update if the `current` symlink already points to this bundle's version while the agent runs another one.
 	// Bundle.Place switches the symlink when it finds that the running version was altered or is no longer trusted.
-	if artifact.Newer(b.Version(), installed) || sameFile(current, artifact.VersionDir(e.dirs.Data, b.ID)) {
+	if e.isNewer(b) || sameFile(current, artifact.VersionDir(e.dirs.Data, b.ID)) {
 		return e.update(ctx, b)
 	}
-	e.Notef("the agent keeps version %s, because the bundle's version %s is not newer; to install the bundle anyway, run agentd update BUNDLE", installed, b.Version())
+	e.Notef("the agent keeps version %s, because the bundle's version %s is not newer; to install the bundle anyway, run agentd update BUNDLE", e.current(), artifact.ContentsIn(b.Dir))
 	return nil
 }
 

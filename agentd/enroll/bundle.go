@@ -98,6 +98,18 @@ func CurrentIntact(data string) bool {
 	return err == nil && b.intact(b.Dir) == nil
 }
 
+// CurrentUnaltered reports whether the active version still matches the content hash under which it was installed.
+func CurrentUnaltered(data string) bool {
+	dir, err := filepath.EvalSymlinks(filepath.Join(data, place.CurrentLink))
+	if err != nil {
+		return false
+	}
+	text, _ := artifact.ReadFile(filepath.Join(dir, artifact.ManifestFile), maxManifest)
+	b := &Bundle{ID: filepath.Base(dir)}
+	b.manifest, err = artifact.ParseManifest(text)
+	return err == nil && b.intact(dir) == nil
+}
+
 // Store copies the artifact to a version directory. It hashes the files while it writes them, so
 // that the copy is exactly what was signed.
 func (b *Bundle) Store(data string) error {

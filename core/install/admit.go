@@ -48,7 +48,7 @@ func (op *installer) admit(ctx context.Context) (bool, string, error) {
 		a, err = op.env.Plane.Admit(ctx, request)
 	}
 	if err != nil {
-		return false, "", err
+		return false, "", ExplainToken(ctx, op.env.Whoami, err)
 	}
 	op.admitted = a
 	op.inst.Machine = a.Machine
@@ -67,6 +67,17 @@ func (op *installer) admit(ctx context.Context) (bool, string, error) {
 			WithHint("run this on the machine, and install again: %s", hostshell.CommandLine([]string{"chmod", "-R", "go-rwx", op.inst.Dirs.Data}))
 	}
 	return true, a.Machine + " (already admitted)", op.refuseClone(ctx)
+}
+
+// ExplainToken says how a script can admit machines, if the plane has refused an automation token. whoami can be nil.
+func ExplainToken(ctx context.Context, whoami func(context.Context) (wire.Whoami, error), err error) error {
+	if whoami == nil || !steps.HasCode(err, wire.CodeForbidden) {
+		return err
+	}
+	if me, unknown := whoami(ctx); unknown != nil || me.Kind != "token" {
+		return err
+	}
+	return fault.Of(err).WithHint(`a script logs in with a key of its own; see "Install unattended" in fleet help install`)
 }
 
 // mayLeave returns an error if the machine belongs to another plane, unless the person asks to move it

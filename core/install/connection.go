@@ -5,7 +5,6 @@ import (
 	"context"
 	"fmt"
 	"io"
-	"os"
 	"slices"
 	"time"
 
@@ -49,7 +48,7 @@ func (c *overSSH) OpenAgent(ctx context.Context, dirs place.Dirs) (steps.Agent, 
 }
 
 // upload makes one attempt to send the archive in f.
-func (c *overSSH) upload(ctx context.Context, to string, f *os.File, size int64) (how string, err error) {
+func (c *overSSH) upload(ctx context.Context, to string, f *io.SectionReader, size int64) (how string, err error) {
 	return c.Upload(ctx, to, f, size, func(sent int64) { c.env.Sent(sent, size) })
 }
 
@@ -149,10 +148,10 @@ func (c *borrowedSSH) unlock() {
 
 // SendArchive does not resume, because it cannot replace the caller's connection.
 func (c *borrowedSSH) SendArchive(ctx context.Context, data string, art *artifact.Artifact) (string, error) {
-	f, err := os.Open(art.Path)
+	f, done, err := art.OpenArchive()
 	if err != nil {
-		return "", fmt.Errorf("cannot open artifact: %w", err)
+		return "", err
 	}
-	defer f.Close()
+	defer done()
 	return c.upload(ctx, steps.ArchivePath(data, art), f, art.Manifest.Archive.Size)
 }

@@ -5,6 +5,7 @@ import (
 
 	"fleet.example/fleet/core/client/proxy"
 	"fleet.example/fleet/core/install/artifact"
+	"fleet.example/fleet/core/install/compose"
 	"fleet.example/fleet/core/install/steps"
 	"fleet.example/fleet/core/protocol/signerfile"
 	"fleet.example/fleet/core/protocol/wire"
@@ -46,7 +47,9 @@ type Env struct {
 
 	ssh.Connector
 
-	Artifact func(goos, goarch string) (*artifact.Artifact, error)
+	Artifacts *compose.Composer
+	// Losses has the plugins that Update removes, or may downgrade.
+	Losses artifact.Losses
 
 	// Open connects to agentd on a machine.
 	Open OpenAgent
@@ -86,6 +89,8 @@ type Options struct {
 	Proxy proxy.Choice
 	// Replace allows moving a machine from another plane to this one.
 	Replace bool
+	// IgnoreMissing lets UninstallHost succeed if the host has no agent. Its last step is then "find".
+	IgnoreMissing bool
 }
 
 // OpenAgent connects to agentd over an SSH connection.

@@ -1,6 +1,7 @@
 package install
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -29,6 +30,8 @@ type installer struct {
 	inst    *steps.Installation
 	art     *artifact.Artifact
 	version string // the version that agentd should run; the old one if the update is deferred (R4)
+	// versionNote is the value of wire.InstallArtifact.Note.
+	versionNote string
 
 	// Set by "admit".
 	admitted wire.AdmitAnswer
@@ -97,7 +100,9 @@ func (op *installer) failed(ctx context.Context, step string, err error) error {
 }
 
 func (op *installer) upload(ctx context.Context) (bool, string, error) {
-	return op.inst.Upload(ctx, op.art, op.progress.Doc)
+	skipped, detail, err := op.inst.Upload(ctx, op.art, op.progress.Doc)
+	op.progress.Doc.Artifact.Note = op.versionNote
+	return skipped, cmp.Or(op.versionNote, detail), err
 }
 
 // verify unpacks the archive, and has the machine hash every file before the directory gets its final name
@@ -106,8 +111,8 @@ func (op *installer) verify(ctx context.Context) (bool, string, error) {
 	var err error
 	if op.progress.Doc.Artifact.Sent {
 		err = op.inst.Unpack(ctx, op.art)
-	} else {
-		err = op.inst.StoreArtifactSigners(ctx) // repairs a damaged list
+	} else if op.art.Signature != nil { // otherwise the list may have a colleague's key, which has signed this version
+		err = op.inst.StoreArtifactSigners(ctx, op.art) // repairs a damaged list
 	}
 	if err != nil {
 		return false, "", err

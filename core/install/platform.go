@@ -3,7 +3,6 @@ package install
 import (
 	"cmp"
 	"context"
-	"errors"
 	"fmt"
 	"path"
 	"reflect"
@@ -89,7 +88,13 @@ func (op *installer) platform(ctx context.Context) (bool, string, error) {
 	if op.inst, err = op.chooseInstallation(ctx, host, all); err != nil {
 		return false, "", err
 	}
-	if err := op.chooseArtifact(ctx); err != nil {
+	var current steps.Stored
+	if len(all) > 0 {
+		if current, err = op.inst.ReadCurrent(ctx); err != nil {
+			return false, "", err
+		}
+	}
+	if err := op.chooseArtifact(ctx, current); err != nil {
 		return false, "", err
 	}
 	if err := op.chooseService(ctx); err != nil {
@@ -99,6 +104,14 @@ func (op *installer) platform(ctx context.Context) (bool, string, error) {
 		return false, "", err
 	}
 	inst := op.inst
+	if inst.Found.Current != current.ID { // another install has changed the version before this one got the lock
+		if current, err = inst.ReadCurrent(ctx); err != nil {
+			return false, "", err
+		}
+		if err := op.chooseArtifact(ctx, current); err != nil {
+			return false, "", err
+		}
+	}
 	note, err := inst.JoinHome(ctx, host.places.Others)
 	if len(all) == 1 && all[0].scope != inst.Scope && host.places.Rival == "" {
 		note += fmt.Sprintf("; the account's installation in %s scope remains as a separate machine; to remove it, run: %s", all[0].scope, inst.UninstallCommand(all[0].scope))
@@ -133,25 +146,6 @@ func (op *installer) chooseInstallation(ctx context.Context, host *search, all [
 		return nil, err
 	}
 	return op.env.NewInstallation(op.conn, host.facts, scope, dirs), nil
-}
-
-// chooseArtifact picks the artifact for the host's platform. It fails if the artifact neither fits on the disk nor
-// is there already.
-func (op *installer) chooseArtifact(ctx context.Context) (err error) {
-	inst := op.inst
-	if op.art, err = op.env.Artifact(inst.Facts.GOOS, inst.Facts.GOARCH); err != nil {
-		return err
-	}
-	op.version = op.art.ID
-	full := checkSpace(inst.Facts)
-	if full == nil {
-		return nil
-	}
-	there, err := steps.Intact(ctx, inst.Remote, inst.Dirs.Data, op.art)
-	if err != nil || !there {
-		return errors.Join(err, full)
-	}
-	return nil
 }
 
 // chooseService starts the service manager's plugin. For a new service, it checks that the files can be written.

@@ -5,7 +5,6 @@ import (
 	"crypto/sha256"
 	"fmt"
 	"io"
-	"os"
 	"path"
 	"strconv"
 	"strings"
@@ -36,11 +35,11 @@ const (
 
 // SendArchive uploads the archive. If the connection is lost, it reconnects and resumes the upload.
 func (c *ownedSSH) SendArchive(ctx context.Context, data string, art *artifact.Artifact) (how string, err error) {
-	f, err := os.Open(art.Path)
+	f, done, err := art.OpenArchive()
 	if err != nil {
-		return "", fmt.Errorf("cannot open artifact: %w", err)
+		return "", err
 	}
-	defer f.Close()
+	defer done()
 	to := steps.ArchivePath(data, art)
 	size := art.Manifest.Archive.Size
 	holder, lockErr := c.RunOK(ctx, hostshell.Script{Args: []string{path.Join(data, lock.File)}, Body: `cat "$1"`, MaxStdout: 4 << 10})
@@ -140,7 +139,7 @@ mv -f .incoming-kept "$1" && echo "$n"`
 
 // keepBlocks truncates the partial upload to the leading blocks that match the archive, and returns the new
 // length in bytes.
-func (c *ownedSSH) keepBlocks(ctx context.Context, partial string, f *os.File, size int64) (int64, error) {
+func (c *ownedSSH) keepBlocks(ctx context.Context, partial string, f *io.SectionReader, size int64) (int64, error) {
 	const maxBlocks = 1000 // keeps the list of hashes within the size limit for script input
 	var sums []byte
 	blocks := min(size/resumeBlock, maxBlocks)

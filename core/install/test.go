@@ -292,7 +292,7 @@ func (t *tester) artifact(ctx context.Context, h *hostshell.Remote, facts *hosts
 		t.failed("artifact", begin, err)
 		return
 	}
-	a, err := t.Artifact(f.OS, f.Arch)
+	a, err := t.Artifacts.Stock(f.OS, f.Arch)
 	if err != nil {
 		t.failed("artifact", begin, err)
 		return

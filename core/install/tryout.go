@@ -146,7 +146,7 @@ func (t *Tryout) Prepare(ctx context.Context) (sdk.Spec, error) {
 	if err := checkPlatform(inst.Facts, inst.Scope); err != nil {
 		return sdk.Spec{}, err
 	}
-	art, err := t.env.Artifact(inst.Facts.GOOS, inst.Facts.GOARCH)
+	art, err := t.env.Artifacts.Stock(inst.Facts.GOOS, inst.Facts.GOARCH)
 	if err != nil {
 		return sdk.Spec{}, err
 	}

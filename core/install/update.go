@@ -14,7 +14,7 @@ import (
 	"fleet.example/fleet/core/workstation/operator"
 )
 
-// Update installs the workstation's agent artifact on a machine. The old version is kept for Rollback, and is
+// Update installs the workstation's agent and plugins on a machine. The old version is kept for Rollback, and is
 // restored automatically if the new version fails to complete a check.
 func (e *Env) Update(ctx context.Context, l operator.Link) (*wire.Install, error) {
 	m := e.newLinked(l)
@@ -27,7 +27,14 @@ func (e *Env) Update(ctx context.Context, l operator.Link) (*wire.Install, error
 	if _, err := m.match(ctx); err != nil {
 		return doc, err
 	}
-	art, err := e.Artifact(m.inst.Facts.GOOS, m.inst.Facts.GOARCH)
+	recipe, err := e.Artifacts.WithAll(m.inst.Facts.GOOS, m.inst.Facts.GOARCH, e.Losses.Remove...)
+	if err != nil {
+		return doc, err
+	}
+	if err := m.inst.CheckPluginsKept(ctx, recipe.Contents, e.Losses); err != nil {
+		return doc, err
+	}
+	art, err := artifactFor(ctx, m.inst, m.inst.Found.Current, recipe)
 	if err != nil {
 		return doc, err
 	}
@@ -46,13 +53,13 @@ var ErrNothing = errors.New("there is no newer version for the machine")
 
 // UpdateOver performs an automatic update over an existing connection, which it leaves open (R4). It installs
 // only a newer version, and never one that failed or was rolled back. Unlike a manual update, an automatic
-// update is also deferred while forwards or copies are active.
+// update is also deferred while forwards or copies are active. It adds, changes and removes no plugin.
 func (e *Env) UpdateOver(ctx context.Context, conn *ssh.Conn, l operator.Link, runs string) (*wire.Install, error) {
 	facts, err := conn.Facts(ctx)
 	if err != nil {
 		return nil, err
 	}
-	art, err := e.Artifact(facts.GOOS, facts.GOARCH)
+	art, err := e.Artifacts.Stock(facts.GOOS, facts.GOARCH)
 	if err != nil {
 		if fault.Of(err).Code == "no_artifact" { // the newer artifact is for another platform
 			err = ErrNothing
@@ -88,13 +95,42 @@ func (e *Env) UpdateOver(ctx context.Context, conn *ssh.Conn, l operator.Link, r
 	case m.inst.Found.Held == steps.Unreadable:
 		return doc, fault.New(fault.Refused, "held", "cannot read a version from %s, the file that says which version automatic updates must skip",
 			path.Join(m.inst.Dirs.Data, place.HeldFile)).WithHint("fleet update %s installs version %s anyway", l.Machine, art.Manifest.Version)
-	case m.inst.Found.Held == art.ID:
-		return doc, fault.New(fault.Refused, "held", "version %s failed or was rolled back on this machine", art.Manifest.Version).
-			WithHint("fleet update %s installs it anyway", l.Machine)
+	}
+	if err := refuseHeld(ctx, m.inst, l.Machine, art); err != nil {
+		return doc, err
+	}
+	if art, err = e.withSamePlugins(ctx, m.inst); err != nil {
+		return doc, err
 	}
 	changed, err := steps.AutomaticUpdate(m.progress, m.inst, art).Run(ctx)
 	if !changed {
 		return doc, err
 	}
 	return doc, m.recordVersion(ctx, art.ID)
+}
+
+// refuseHeld returns an error if the stock version has failed or was rolled back on the machine, with whichever plugins.
+func refuseHeld(ctx context.Context, inst *steps.Installation, machine string, stock *artifact.Artifact) error {
+	if inst.Found.Held == "" {
+		return nil
+	}
+	held, err := inst.ReadStored(ctx, artifact.VersionDir(inst.Dirs.Data, inst.Found.Held))
+	if err != nil || inst.Found.Held != stock.ID && held.Version != stock.Manifest.Version {
+		return err
+	}
+	return fault.New(fault.Refused, "held", "version %s failed or was rolled back on this machine", stock.Manifest.Version).
+		WithHint("fleet update %s installs it anyway", machine)
+}
+
+// withSamePlugins returns the stock agent with exactly the plugins that the machine has.
+func (e *Env) withSamePlugins(ctx context.Context, inst *steps.Installation) (*artifact.Artifact, error) {
+	current, err := inst.ReadCurrent(ctx)
+	if err != nil {
+		return nil, err
+	}
+	recipe, err := e.Artifacts.WithExactly(inst.Facts.GOOS, inst.Facts.GOARCH, current.Plugins)
+	if err != nil {
+		return nil, err
+	}
+	return recipe.Signed()
 }

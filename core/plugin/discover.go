@@ -162,6 +162,9 @@ func (c *Catalog) Discover() ([]Found, []Tried, error) {
 		}
 		for _, e := range entries {
 			p := filepath.Join(d.Path, e.Name())
+			if isLockedBuild(vendors, e.Name()) {
+				continue
+			}
 			kind, name, ok := sdk.ParseFileName(e.Name())
 			if !ok {
 				// The executable's directory also holds unrelated programs, so report a file there only if its name

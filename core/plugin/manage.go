@@ -46,6 +46,8 @@ type PluginDoc struct {
 	SHA256     string `json:"sha256"`  // from the lock file
 	Version    string `json:"version"` // from the lock file
 	Summary    string `json:"summary"`
+	// Platforms has the GOOS/GOARCH of each build of a vendor's probe or service manager.
+	Platforms []string `json:"platforms,omitempty"`
 }
 
 // PathDoc describes one searched path.
@@ -71,11 +73,15 @@ func (c *Catalog) List() (ListDoc, error) {
 }
 
 func (f Found) doc() PluginDoc {
-	return PluginDoc{
+	doc := PluginDoc{
 		File: filepath.Base(f.Path), Kind: string(f.Kind), Name: f.Name, Path: f.Path,
 		State: f.State, Why: f.Why, FirstParty: f.Own, Locked: f.Entry.File != "",
 		SHA256: f.Entry.SHA256, Version: f.Entry.Description.Version, Summary: f.Entry.Description.Summary,
 	}
+	if doc.Locked && !f.Own && f.Kind != sdk.KindTransport {
+		doc.Platforms = platforms(f.Entry)
+	}
+	return doc
 }
 
 // Lookup finds a plugin by its file name (fleet-probe-host), by KIND-NAME (probe-host) or by
@@ -215,8 +221,9 @@ func (p *process) await(ctx context.Context) {
 }
 
 // Install copies a vendor's plugin to the person's plugin directory and adds the copy to the lock file. It
-// refuses a plugin that has the same name as one of fleet's own.
-func (c *Catalog) Install(ctx context.Context, path string) (PluginDoc, error) {
+// refuses a plugin that has the same name as one of fleet's own. Further paths are the same plugin for other platforms,
+// in any order. They replace all builds that were installed before.
+func (c *Catalog) Install(ctx context.Context, path string, more ...string) (PluginDoc, error) {
 	if c.InstallDir == "" || c.PersonLock == "" {
 		return PluginDoc{}, errors.New("cannot install a plugin: HOME is not set")
 	}
@@ -238,17 +245,18 @@ func (c *Catalog) Install(ctx context.Context, path string) (PluginDoc, error) {
 		return PluginDoc{}, fmt.Errorf("cannot create the state directory: %w", err)
 	}
 	// Everything below uses the copy, because the original can change at any time.
-	b, err := readBounded(path)
+	own, others, err := readBuilds(append([]string{path}, more...))
 	if err != nil {
-		return PluginDoc{}, fmt.Errorf("cannot read %s: %w", path, err)
+		return PluginDoc{}, err
 	}
+	path = own.path
 	staged, err := os.MkdirTemp(c.InstallDir, ".new-")
 	if err != nil {
 		return PluginDoc{}, fmt.Errorf("cannot create the plugin directory: %w", err)
 	}
 	defer rmtree.Remove(staged)
 	tmp := filepath.Join(staged, file)
-	if err := durable.WriteFile(tmp, b, 0o755); err != nil {
+	if err := durable.WriteFile(tmp, own.program, 0o755); err != nil {
 		return PluginDoc{}, fmt.Errorf("cannot copy the plugin: %w", err)
 	}
 	d, sum, err := c.describe(ctx, tmp, path)
@@ -260,11 +268,17 @@ func (c *Catalog) Install(ctx context.Context, path string) (PluginDoc, error) {
 	}
 	// Update plugins.lock before replacing the plugin file. After a crash between the two steps, the old file no
 	// longer matches its entry, so fleet refuses to run the plugin until it is installed again.
-	entry := lock.Entry{File: file, SHA256: sum, Description: d}
+	entry := lock.Entry{File: file, SHA256: sum, Description: d, Builds: map[string]string{}}
+	for platform, b := range others {
+		entry.Builds[platform] = hashOf(b.program)
+	}
 	if err := c.changeLock(func(l lock.Lock) lock.Lock { return l.With(entry) }); err != nil {
 		return PluginDoc{}, err
 	}
 	dst := filepath.Join(c.InstallDir, file)
+	if err := replaceBuilds(dst, others); err != nil {
+		return PluginDoc{}, fmt.Errorf("cannot install the plugin: %w", err)
+	}
 	if err := durable.Rename(tmp, dst); err != nil {
 		return PluginDoc{}, fmt.Errorf("cannot install the plugin: %w", err)
 	}
@@ -317,7 +331,8 @@ func (c *Catalog) Remove(what string) error {
 			WithHint("fleet plugin ls lists the plugins; fleet's own plugins cannot be removed")
 	}
 	file := files[0]
-	if err := durable.Remove(filepath.Join(c.InstallDir, file)); err != nil {
+	path := filepath.Join(c.InstallDir, file)
+	if err := errors.Join(durable.Remove(path), replaceBuilds(path, nil)); err != nil {
 		return fmt.Errorf("cannot remove the plugin: %w", err)
 	}
 	return c.changeLock(func(l lock.Lock) lock.Lock { return l.Without(file) })

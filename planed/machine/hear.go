@@ -114,7 +114,7 @@ func (r *Row) Hear(c Check, body *wire.CheckBody) Heard {
 
 // bodyFormat is mixed into every BodyDigest. Increment it whenever Row.copyReport starts to read another field or feature.
 // Otherwise, an updated plane would skip a body that it had seen before the update, and miss that field.
-const bodyFormat = 12
+const bodyFormat = 13
 
 func (r *Row) copyReport(c Check, b *wire.CheckBody) {
 	t, now := &r.Told, c.At.UTC()
@@ -146,6 +146,7 @@ func (r *Row) copyReport(c Check, b *wire.CheckBody) {
 	t.Capacity, t.Answers = capacity(b.Capacity), answers(b.Answers)
 	t.tellSigners(b)
 	t.Releases = releases(b.Releases)
+	t.Plugins = plugins(b.Plugins)
 	if b.Facts != nil || b.Capacity != nil { // agentd collects both together, and an agent that knows no facts sends only its capacity
 		t.Facts = facts(b.Facts)
 	}

@@ -8,6 +8,7 @@ import (
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/install"
+	"fleet.example/fleet/core/install/artifact"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/system/backoff"
 	"fleet.example/fleet/core/workstation/env"
@@ -22,13 +23,14 @@ type updateOptions struct {
 	timeout    time.Duration
 	timeoutSet bool
 	stayUp     time.Duration // how long a new version must run; 0 without --canary and --max-failed
+	losses     artifact.Losses
 	orOrder    upkeep.Options
 }
 
 var updateSpec = fanout.Spec{Does: "update", Linked: true}
 
 func updateCommand(b env.Build) *command.Command {
-	opts := new(updateOptions)
+	opts := &updateOptions{orOrder: upkeep.Options{SignsOverSSH: true}}
 	return &command.Command{
 		Name:    "update",
 		Args:    "MACHINE…|SELECTOR",
@@ -41,6 +43,10 @@ previous one by itself. While sessions run on a machine, its update is deferred;
 With --canary or --max-failed, a machine counts as updated only when the new version has
 run for a minute without a restart. Otherwise it returns to the previous one.
 
+The machine also gets the probes and service managers of fleet plugin install, and your
+key then signs the artifact. If the machine has a plugin that this computer lacks, or a
+newer version of it, fleet refuses, unless a flag names that plugin.
+
 --dry-run shows from which version to which each machine would go. If the version of this
 fleet is older than that of a machine, fleet warns, and on a terminal it asks first.
 
@@ -52,7 +58,8 @@ older version, the process that shares SSH connections (fleet help mux) updates 
 after its sessions, forwards and copies end. The next command reports the update on
 standard error, and fleet mux status shows it. An automatic update never installs a
 version that failed on the machine, that was rolled back, or that fleet cannot compare
-with the current one. fleet update does.
+with the current one. fleet update does. An automatic update changes no plugin, so it
+skips a machine whose plugins this computer lacks.
 
 --updates notice only reports that a newer version exists, and --updates never turns
 automatic updates off. You can also set FLEET_UPDATES, or updates in the configuration.`,
@@ -60,6 +67,8 @@ automatic updates off. You can also set FLEET_UPDATES, or updates in the configu
 		Flags: slices.Concat(command.JSONFlags(true), updateSpec.Flags(), opts.orOrder.Flags(), command.Flags{
 			command.Bool(&opts.wait, "wait", "wait until no session runs"),
 			command.Bool(&opts.yes, "yes", "do not ask before a downgrade"),
+			command.Strings(&opts.losses.Remove, "remove-plugin", "remove the plugin `KIND-NAME` from the machines"),
+			command.Strings(&opts.losses.Downgrade, "downgrade-plugin", "allow an older version of the plugin `KIND-NAME`"),
 			command.Duration(&opts.timeout, "timeout", 5*time.Minute, "with --wait, give up after `D`; 0 means no limit").SetAnywhere(&opts.timeoutSet),
 			command.Duration(&opts.stayUp, "test-stay-up", time.Minute, "for test labs: replace the minute with `D`").Hidden(),
 		}),
@@ -71,6 +80,10 @@ func (opts *updateOptions) run(ctx context.Context, e *env.Env, c *command.Call)
 	if opts.timeoutSet && !opts.wait {
 		return fault.Usagef("--timeout needs --wait")
 	}
+	if err := opts.losses.Check(); err != nil {
+		return err
+	}
+	e.SignKey = opts.orOrder.SignKey
 	sel, err := opts.orOrder.Parse(c, updateSpec)
 	if err != nil {
 		return err
@@ -88,6 +101,7 @@ func (opts *updateOptions) run(ctx context.Context, e *env.Env, c *command.Call)
 
 func (opts *updateOptions) update(ctx context.Context, in *install.Env, link operator.Link) (*wire.Install, error) {
 	in.StayUp = opts.stayUp
+	in.Losses = opts.losses
 	if !opts.wait {
 		return in.Update(ctx, link)
 	}

@@ -4,13 +4,12 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"path/filepath"
 	"strings"
 
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/install/artifact"
+	"fleet.example/fleet/core/install/compose"
 	"fleet.example/fleet/core/protocol/wire"
-	"fleet.example/fleet/core/workstation/batch"
 	"fleet.example/fleet/core/workstation/env"
 	"fleet.example/fleet/core/workstation/fanout"
 	"fleet.example/fleet/core/workstation/upkeep"
@@ -19,11 +18,13 @@ import (
 
 // versionStep says from which version to which an update takes a machine.
 type versionStep struct {
-	from string // as the machine reported it to the plane
-	to   string
+	from artifact.Contents // as the machine reported it to the plane
+	to   compose.Recipe
 }
 
-func (s versionStep) downgrades() bool { return artifact.Newer(s.from, s.to) }
+func (s versionStep) downgrades() bool { return artifact.Newer(s.from.Version, s.to.Version) }
+
+func (s versionStep) changes() []wire.FieldChange { return s.from.Changes(s.to.Contents) }
 
 // updatePlan implements upkeep.Planned. It knows the versions of an update once Plan has succeeded.
 type updatePlan struct {
@@ -31,49 +32,50 @@ type updatePlan struct {
 	env       *env.Env
 	installer *upkeep.Installer
 
-	agents  map[string]wire.MachineAgent // by machine ID
-	signers artifact.Signers
-	targets map[string]updateTarget // by platform
+	agents    map[string]wire.MachineAgent // by machine ID
+	artifacts *compose.Composer
+	saved     map[string]string // the archives that were saved for orders, by content hash
 }
 
-// updateTarget is the artifact for a platform, or the reason why this computer has none.
-type updateTarget struct {
-	*artifact.Artifact
-	err error
-}
-
-// Plan finds the artifacts for the agents, without connecting to a machine.
-func (p *updatePlan) Plan(_ context.Context, agents map[string]wire.MachineAgent) error {
-	signers, err := p.env.Signers()
-	if err != nil {
+// Plan does not connect to a machine.
+func (p *updatePlan) Plan(_ context.Context, agents map[string]wire.MachineAgent) (err error) {
+	if p.artifacts, err = p.env.Artifacts(); err != nil {
 		return err
 	}
 	p.agents = agents
-	p.signers = signers
-	p.targets = map[string]updateTarget{}
-	for _, agent := range agents {
-		platform := platformOf(agent)
-		if _, known := p.targets[platform]; known || !artifact.SupportedPlatform(agent.OS, agent.Arch) {
-			continue
+	p.saved = map[string]string{}
+	for _, name := range p.opts.losses.Remove {
+		if !mayHave(agents, name) {
+			p.env.Call.Notef("warning: none of the machines has the plugin %s", name)
 		}
-		found, err := artifact.Find(p.env.ArtifactDirs(), agent.OS, agent.Arch, signers)
-		p.targets[platform] = updateTarget{found, err}
 	}
 	return nil
 }
 
-func platformOf(agent wire.MachineAgent) string { return agent.OS + "/" + agent.Arch }
+// mayHave reports whether an agent has the plugin, or does not report its plugins.
+func mayHave(agents map[string]wire.MachineAgent, plugin string) bool {
+	for _, agent := range agents {
+		if !reportsPlugins(agent) || artifact.ContentsOf(agent).Has(plugin) {
+			return true
+		}
+	}
+	return false
+}
 
-// step returns the versions for a machine with this agent. If the error is nil, both are known.
+// step returns the versions for a machine with this agent. If the error is nil, both are known, and the update is allowed.
 func (p *updatePlan) step(agent wire.MachineAgent) (versionStep, error) {
-	target, known := p.targets[platformOf(agent)]
-	if !known {
+	if !artifact.SupportedPlatform(agent.OS, agent.Arch) {
 		return versionStep{}, errNoPlatform
 	}
-	if target.err != nil {
-		return versionStep{}, target.err
+	to, err := p.artifacts.WithAll(agent.OS, agent.Arch, p.opts.losses.Remove...)
+	if err != nil {
+		return versionStep{}, err
 	}
-	return versionStep{from: view.Clean(agent.Version), to: target.Manifest.Version}, nil
+	from := artifact.ContentsOf(agent)
+	if err := from.CheckKept(to.Contents, agent.ServiceManager, p.opts.losses); err != nil {
+		return versionStep{}, err
+	}
+	return versionStep{from, to}, nil
 }
 
 var errNoPlatform = errors.New("the machine has not reported its platform")
@@ -84,10 +86,14 @@ func (p *updatePlan) words(m fanout.Machine) string {
 	switch {
 	case err == errNoPlatform:
 		return "would update"
+	case fault.CodeOf(err) == artifact.CodePluginKept:
+		return "would be refused, because " + fault.Of(err).Msg
 	case err != nil:
 		return "would update, but " + fault.Of(err).Msg
-	case step.from == step.to:
-		return "would keep " + step.to
+	case len(step.changes()) == 0:
+		return "would keep " + step.to.String()
+	case step.from.String() == step.to.String():
+		return "would update to another build of " + step.to.String()
 	case step.downgrades():
 		return fmt.Sprintf("would update from %s to the older %s", step.from, step.to)
 	}
@@ -101,56 +107,7 @@ func (p *updatePlan) OverSSH(ctx context.Context, one *fanout.One) (fanout.Outco
 // Preview says what a dry run would do to a machine, in words and for JSON.
 func (p *updatePlan) Preview(m fanout.Machine) (string, []wire.FieldChange) {
 	step, _ := p.step(p.agents[m.ID])
-	if step.from == step.to {
-		return p.words(m), nil
-	}
-	return p.words(m), []wire.FieldChange{{Field: "version", From: step.from, To: step.to}}
-}
-
-// watchedUpdate is the script of an update whose new version must stay up for $1. An agent without --stay-up installs the
-// new version, which then watches itself.
-const watchedUpdate = `period=$1; shift
-watches() { "$FLEET_AGENTD" help update | grep -q -e --stay-up; }
-watches || "$FLEET_AGENTD" update "$@" || exit
-watches || exit 0
-exec "$FLEET_AGENTD" update --stay-up "$period" "$@"`
-
-// AsOrder returns the order that updates a machine with this agent. The artifact travels through the depot.
-//
-// This computer has verified the artifact, as for an update over SSH, so the order names the keys that it trusts. The
-// plane can deliver the order after a later update, so the machine refuses a downgrade that nobody has asked for.
-func (p *updatePlan) AsOrder(agent wire.MachineAgent) (upkeep.Order, error) {
-	step, err := p.step(agent)
-	if err != nil {
-		return upkeep.Order{}, err
-	}
-	needless := ""
-	if step.from == step.to {
-		needless = "already runs " + step.to
-	}
-	if needless != "" && !upkeep.IsNewAgent(agent) {
-		return upkeep.Order{Needless: needless}, nil
-	}
-	archive, err := filepath.Abs(p.targets[platformOf(agent)].Path)
-	if err != nil {
-		return upkeep.Order{}, err
-	}
-	manifest := strings.TrimSuffix(archive, ".tar.gz") + ".json"
-	args := []string{"--signed-by", string(p.signers.Format())}
-	if !step.downgrades() {
-		args = append(args, "--no-downgrade")
-	}
-	args = append(args, filepath.Base(manifest))
-	order := upkeep.AgentdOrder(append([]string{"update"}, args...)...)
-	if p.opts.stayUp > 0 {
-		order = upkeep.ShellOrder(watchedUpdate, append([]string{p.opts.stayUp.String()}, args...)...)
-	}
-	order.Bring = batch.ChooseFiles(manifest, manifest+".sig", archive)
-	order.Kind = wire.KindUpdate
-	order.Alone = true
-	order.Replaces = "fleet-update"
-	order.Needless = needless
-	return order, upkeep.RequireNewAgent(agent)
+	return p.words(m), step.changes()
 }
 
 // namedDowngrades is the most machines that the warning about a downgrade names.

@@ -23,6 +23,7 @@ type bundleOptions struct {
 	out          string
 	signersFile  string
 	image        string
+	signKey      string
 }
 
 func bundleCommand(b env.Build) *command.Command {
@@ -32,7 +33,8 @@ func bundleCommand(b env.Build) *command.Command {
 		Summary: "write one file that enrolls or updates a machine without SSH",
 		Help: `The file is a shell archive with the agent, the URL and pin of your plane, and public
 keys. It contains no secret, and works for any number of machines. The command prints
-the SHA-256 of the file, as sha256sum does.
+the SHA-256 of the file, as sha256sum does. The agent comes with the probes and service
+managers of fleet plugin install, and your key then signs it.
 
 Copy the file to the machine, compare its SHA-256 there, and run sh fleet-join.sh. The
 machine shows a code for fleet approve. On an installed machine, agentd update
@@ -48,6 +50,7 @@ the output of --serial-command CMD. The key admits nothing. An image needs a tea
 			command.String(&opts.out, "out", "fleet-join.sh", "`FILE` to write"),
 			command.String(&opts.image, "image", "", "write the file for the disk image `NAME`, whose copies wait for approval"),
 			command.String(&opts.signersFile, "signers", "", "`FILE` with the public keys whose signatures a new machine accepts (default: your team's keys, or the key of your login)"),
+			keyring.Flag(&opts.signKey),
 		),
 		Run: env.With(b, opts.run),
 	}
@@ -89,10 +92,7 @@ func (opts *bundleOptions) run(ctx context.Context, e *env.Env, c *command.Call)
 	} else if b.Signers, err = bundleSigners(c, opts.signersFile, p); err != nil {
 		return err
 	}
-	if b.ArtifactSigners, err = e.Signers(); err != nil {
-		return err
-	}
-	if b.Artifact, err = artifact.Find(e.ArtifactDirs(), opts.goos, opts.goarch, b.ArtifactSigners); err != nil {
+	if err := opts.addArtifact(e, &b); err != nil {
 		return err
 	}
 	if b.Pin, err = operator.CurrentPin(ctx, p.URL(), p.RootsPEM()); err != nil {
@@ -115,7 +115,7 @@ func (opts *bundleOptions) run(ctx context.Context, e *env.Env, c *command.Call)
 	m := b.Artifact.Manifest
 	doc := bundleDoc{schemaBundle, out, fmt.Sprintf("%x", sha256.Sum256(content)), m.Version, m.OS, m.Arch, b.PlaneURL, b.Pin, opts.image}
 	return c.Show(doc, nil, func() error {
-		c.Notef("agent    %s for %s/%s\nplane    %s\nsigners  %s", m.Version, m.OS, m.Arch, b.PlaneURL, signerfile.Names(b.Signers))
+		c.Notef("agent    %s for %s/%s\nplane    %s\nsigners  %s", b.Artifact.Contents(), m.OS, m.Arch, b.PlaneURL, signerfile.Names(b.Signers))
 		if opts.image == "" {
 			c.Notef("Copy the file to the machine, compare its SHA-256 there, and run it with sh.")
 		} else {
@@ -125,6 +125,24 @@ func (opts *bundleOptions) run(ctx context.Context, e *env.Env, c *command.Call)
 		_, err := c.Stdout.Printf("%s  %s\n", doc.SHA256, out)
 		return err
 	})
+}
+
+// addArtifact adds the agent with this computer's plugins, and the keys that verify it.
+func (opts *bundleOptions) addArtifact(e *env.Env, b *artifact.Bundle) error {
+	e.SignKey = opts.signKey
+	artifacts, err := e.Artifacts()
+	if err != nil {
+		return err
+	}
+	recipe, err := artifacts.WithAll(opts.goos, opts.goarch)
+	if err != nil {
+		return err
+	}
+	if b.Artifact, err = recipe.Signed(); err != nil {
+		return err
+	}
+	b.ArtifactSigners = artifacts.Signers.For(b.Artifact)
+	return nil
 }
 
 // bundleSigners returns the keys in --signers, or else the key with which the person logged in.

@@ -29,6 +29,7 @@ type installOptions struct {
 	scope          string
 	serviceManager string
 	signersFile    string
+	signKey        string
 	listen         string
 	meetings       string
 	replace        bool
@@ -47,7 +48,8 @@ func installCommand(b env.Build) *command.Command {
 		Summary: "install the agent on a machine over SSH",
 		Help: `An install has ten steps: connect, host-key, platform, admit, upload, verify,
 credential, service, first-check, match. You can interrupt it and run it again at any
-time.
+time. The machine gets this computer's agent, with the probes and service managers of fleet
+plugin install. It keeps an agent that is newer, or that has more or newer plugins.
 
 If the host key is not pinned yet, fleet shows it and waits until you confirm it: at
 the prompt, with --fingerprint, or with --trust.
@@ -67,6 +69,10 @@ machine. The agent refuses browsers.
 If you are not logged in, fleet shows a short code on the terminal and waits until
 somebody who is logged in approves it, with fleet approve CODE or on the plane's web
 page. The machine then belongs to that person.
+
+Install unattended: a token cannot admit machines, so a script needs a person and an SSH
+key of its own. Run fleet person add once, and log in with the invitation and that key.
+The script then begins with fleet login URL --key FILE, which asks nothing.
 
 ` + releasing.CatchUpHelp + `
 
@@ -88,6 +94,7 @@ and label.KEY. fleet checks the whole file before it connects.`,
 				env.ScopeFlag(&opts.scope),
 				command.String(&opts.serviceManager, "service-manager", "auto", "service manager plugin `NAME`"),
 				command.String(&opts.signersFile, "signers", "", "`FILE` with the public keys whose signatures the machine accepts"),
+				command.String(&opts.signKey, "sign-key", "", "sign an agent with plugins with the key in `FILE` (default: your login key)"),
 				command.String(&opts.listen, "listen", "", "also serve the agent's API at the loopback address `ADDR`, such as 127.0.0.1:7750; use off to disable it"),
 				command.String(&opts.meetings, "meetings", "", "turn meetings at the depot `on|off` (default: as before, at first on)"),
 				command.Bool(&opts.replace, "replace", "move the machine from another plane to this one; after a reinstall, delete the old machine of the same name"),
@@ -104,12 +111,13 @@ func (opts *installOptions) paceFlags() command.Flags {
 	return command.Flags{
 		command.NumberOrPercent(&opts.pace.ParallelShare, "parallel", fanout.DefaultParallel, "with --hosts, install on `N` hosts at once, or on N% of them"),
 		command.Int(&opts.pace.MaxFailed, "max-failed", 0, "with --hosts, start no more installs after `N` failures; 0 means no limit"),
-		command.Bool(&opts.pace.DryRun, "dry-run", "with --hosts, only list the hosts, and the names and labels that would change"),
+		command.Bool(&opts.pace.DryRun, "dry-run", "with --hosts, only list the hosts, and the names, labels and versions that would change"),
 	}
 }
 
 func (opts *installOptions) run(ctx context.Context, e *env.Env, c *command.Call) error {
 	opts.host = strings.TrimSpace(opts.host)
+	e.SignKey = opts.signKey
 	request, err := opts.request(c)
 	if err != nil {
 		return err

@@ -8,6 +8,9 @@ import (
 
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/install"
+	"fleet.example/fleet/core/install/artifact"
+	"fleet.example/fleet/core/install/compose"
+	"fleet.example/fleet/core/plugin"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/ssh/sshconfig"
 	"fleet.example/fleet/core/workstation/ask"
@@ -53,6 +56,9 @@ func installMany(ctx context.Context, e *env.Env, base install.Options, file str
 	for _, l := range r.links {
 		r.byHost[l.Host] = append(r.byHost[l.Host], l)
 	}
+	if pace.DryRun {
+		notePlugins(e)
+	}
 	return manyHosts.Over(ctx, e.Call, pace, list, func(ctx context.Context, at *fanout.One) (fanout.Outcome, error) {
 		if pace.DryRun {
 			return r.preview(ctx, at, todo[at.Name])
@@ -76,6 +82,9 @@ func (r hostsRun) install(ctx context.Context, at *fanout.One, o install.Options
 	o.Replace = o.Replace && (o.Name == "" || o.Name == m.Name)
 	what.Changes, err = r.apply(ctx, m, o)
 	what.Machine, what.Words = &fanout.Machine{ID: m.ID, Name: m.Name}, o.Host+"  "+m.Presence+changeWords("; changed ", what.Changes)+keptWords(*m, o)
+	if note := doc.Artifact.Note; note != "" {
+		what.Words += "; " + note
+	}
 	if f := fault.Of(err); f != nil {
 		return what, fault.New(f.Exit, f.Code, "the agent is installed, but fleet cannot set its name and labels: %w", err).WithHint("%s", f.Hint)
 	}
@@ -122,11 +131,44 @@ func (r hostsRun) preview(ctx context.Context, at *fanout.One, o install.Options
 		if o.Name != m.Name {
 			r.noteNamesakes(ctx, at, o.Name)
 		}
+		changes = append(changes, r.agentChanges(at, m.Agent)...)
 		return fanout.Outcome{Changes: changes, Words: "already installed as " + m.Name + "; would repeat the install" + changeWords(" and change ", changes) + keptWords(m, o)}, nil
 	}
 	changes := slices.Concat(differences(wire.Machine{}, o))
 	r.noteNamesakes(ctx, at, o.Name)
 	return fanout.Outcome{Changes: changes, Words: "would install" + changeWords(" with ", changes)}, nil
+}
+
+// agentChanges returns how an install would change the version and the plugins of an agent, or notes why it would not.
+func (r hostsRun) agentChanges(at *fanout.One, agent wire.MachineAgent) []wire.FieldChange {
+	if !artifact.SupportedPlatform(agent.OS, agent.Arch) {
+		return nil // the machine has never checked in
+	}
+	var offered compose.Recipe
+	artifacts, err := r.env.Artifacts()
+	if err == nil {
+		offered, err = artifacts.WithAll(agent.OS, agent.Arch)
+	}
+	if err != nil {
+		at.Notef("cannot tell the versions: %s", fault.Of(err).Msg)
+		return nil
+	}
+	has := artifact.ContentsOf(agent)
+	if why := install.WhyKept(has, offered.Contents); why != "" {
+		at.Notef("%s", why)
+		return nil
+	}
+	return has.Changes(offered.Contents)
+}
+
+// notePlugins names the plugins that new machines would get. A dry run does not know their platforms.
+func notePlugins(e *env.Env) {
+	list, _ := e.Catalog.List() // the install reports a damaged lock file
+	for _, p := range list.Plugins {
+		if p.State == plugin.StateTaken && len(p.Platforms) > 0 {
+			e.Call.Notef("the agent comes with the plugin %s-%s %s, which is built for %s", p.Kind, p.Name, p.Version, strings.Join(p.Platforms, ", "))
+		}
+	}
 }
 
 // noteNamesakes warns if other machines already have this name.

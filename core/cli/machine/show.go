@@ -181,6 +181,9 @@ func describeMachine(out *command.Text, m wire.Machine) error {
 	if words := agentWords(m.Agent); words != "" {
 		row("agent", "%s", words)
 	}
+	if len(m.Agent.Plugins) > 0 {
+		row("plugins", "%s", wire.PluginList(m.Agent.Plugins))
+	}
 	if at := m.Agent.CheckURL; at != "" {
 		row("checks", "sent to %s, according to the machine", at)
 	}

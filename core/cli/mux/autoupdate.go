@@ -6,13 +6,17 @@ import (
 	"fmt"
 	"time"
 
+	"golang.org/x/crypto/ssh"
+
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/install"
 	"fleet.example/fleet/core/install/artifact"
+	"fleet.example/fleet/core/install/compose"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/system/backoff"
 	"fleet.example/fleet/core/text/printable"
+	"fleet.example/fleet/core/workstation/keyring"
 	"fleet.example/fleet/core/workstation/mux/server"
 	"fleet.example/fleet/core/workstation/operator"
 )
@@ -54,7 +58,7 @@ func (u *autoUpdater) attend(ctx context.Context, m server.Upkept) {
 	if !artifact.Offers(dirs, m.Runs) {
 		return
 	}
-	in, link, err := u.open(m, dirs)
+	in, link, err := u.open(m)
 	if err != nil {
 		return // the link was removed meanwhile
 	}
@@ -62,13 +66,15 @@ func (u *autoUpdater) attend(ctx context.Context, m server.Upkept) {
 	for {
 		up := wire.MuxUpdate{From: m.Runs}
 		if when == operator.UpdatesNotice {
-			if a, err := available(ctx, in, m); err == nil {
+			if a, err := available(ctx, u.artifacts(in, m, dirs), m); err == nil {
 				up.State, up.To = wire.UpdateAvailable, a.Manifest.Version
 				m.Say(up, fmt.Sprintf("%s runs %s; fleet update %s installs %s", name, m.Runs, command.Quote(link.Name), up.To))
 			}
 			return
 		}
-		doc, err := u.once(ctx, in, m, link)
+		attempt := *in
+		attempt.Artifacts = u.artifacts(in, m, dirs)
+		doc, err := u.once(ctx, &attempt, m, link)
 		if doc != nil && doc.Artifact != nil {
 			up.To = doc.Artifact.Version
 		}
@@ -90,6 +96,10 @@ func (u *autoUpdater) attend(ctx context.Context, m server.Upkept) {
 			up.State = wire.UpdateHeld
 			m.Say(up, "")
 			return
+		case code == artifact.CodePluginKept:
+			up.State = wire.UpdateSkipped
+			m.Say(up, fmt.Sprintf("%s is not updated to %s automatically: %s", name, up.To, up.Detail))
+			return
 		default:
 			up.State = wire.UpdateFailed
 			m.Say(up, fmt.Sprintf("cannot update %s from %s: %s", name, m.Runs, up.Detail))
@@ -102,7 +112,7 @@ func (u *autoUpdater) attend(ctx context.Context, m server.Upkept) {
 }
 
 // open returns the install environment and the SSH link needed to update m.
-func (u *autoUpdater) open(m server.Upkept, dirs []string) (*install.Env, operator.Link, error) {
+func (u *autoUpdater) open(m server.Upkept) (*install.Env, operator.Link, error) {
 	p, err := u.Dirs.OpenPlane(m.Hello.Plane)
 	if err != nil {
 		return nil, operator.Link{}, err
@@ -122,20 +132,43 @@ func (u *autoUpdater) open(m server.Upkept, dirs []string) (*install.Env, operat
 	if err != nil {
 		return nil, link, err
 	}
-	signers := in.Signers
-	in.Artifact = func(goos, goarch string) (*artifact.Artifact, error) {
-		return artifact.Find(dirs, goos, goarch, signers)
-	}
 	return in, link, nil
 }
 
+// artifacts returns a new composer. The mux keeps none, because artifacts are large and change while it runs.
+func (u *autoUpdater) artifacts(in *install.Env, m server.Upkept, dirs []string) *compose.Composer {
+	key := func() (ssh.Signer, func(), error) { return u.key(in.Links, m) }
+	return &compose.Composer{Dirs: dirs, Signers: in.Signers, Catalog: u.Catalog, Key: key, Notef: u.Notef}
+}
+
+// key returns the person's key if it signs without a touch. It asks the ssh-agent of the connection, because the
+// ssh-agent with which the mux has started may be gone.
+func (u *autoUpdater) key(plane *operator.Plane, m server.Upkept) (ssh.Signer, func(), error) {
+	call := *u.Call
+	call.Getenv = func(name string) string {
+		if socket := m.Conn.Config.IdentityAgent; name == "SSH_AUTH_SOCK" && socket != "" {
+			return socket
+		}
+		return u.Call.Getenv(name)
+	}
+	key, release, err := keyring.Login(&call, "fleet update --sign-key", "", plane)
+	if err != nil {
+		return nil, nil, fault.New(fault.Refused, artifact.CodePluginKept, "%s", fault.Of(err).Msg)
+	}
+	if keyring.NeedsTouch(key) {
+		release()
+		return nil, nil, fault.New(fault.Refused, artifact.CodePluginKept, "only fleet update asks you to touch your security key")
+	}
+	return key, release, nil
+}
+
 // available returns the artifact that an update would install.
-func available(ctx context.Context, in *install.Env, m server.Upkept) (*artifact.Artifact, error) {
+func available(ctx context.Context, artifacts *compose.Composer, m server.Upkept) (*artifact.Artifact, error) {
 	facts, err := m.Conn.Facts(ctx)
 	if err != nil {
 		return nil, err
 	}
-	a, err := in.Artifact(facts.GOOS, facts.GOARCH)
+	a, err := artifacts.Stock(facts.GOOS, facts.GOARCH)
 	if err == nil && !artifact.Newer(a.Manifest.Version, m.Runs) {
 		err = install.ErrNothing
 	}

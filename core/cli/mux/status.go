@@ -63,13 +63,14 @@ func updateWords(u wire.MuxUpdate) string {
 		wire.UpdateRunning:   "is being updated from %s%.0s",
 		wire.UpdateDone:      "was updated from %s to %s",
 		wire.UpdateHeld:      "runs %s; the update to %s failed or was rolled back; use fleet update or fleet install to retry it",
+		wire.UpdateSkipped:   "is not updated from %s to %s automatically",
 		wire.UpdateFailed:    "cannot be updated from %s to %s",
 	}[u.State]
 	if words == "" {
 		return u.State
 	}
 	text := fmt.Sprintf(words, u.From, u.To)
-	if u.Detail != "" && (u.State == wire.UpdateFailed || u.State == wire.UpdateDeferred) {
+	if u.Detail != "" && (u.State == wire.UpdateFailed || u.State == wire.UpdateDeferred || u.State == wire.UpdateSkipped) {
 		text += ": " + u.Detail
 	}
 	return text

@@ -2,6 +2,10 @@ package plugin
 
 import (
 	"context"
+	"maps"
+	"path/filepath"
+	"slices"
+	"strings"
 
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/plugin"
@@ -9,21 +13,24 @@ import (
 )
 
 type installOptions struct {
-	file   string
 	system bool
 }
 
 func installCommand(b env.Build) *command.Command {
 	opts := new(installOptions)
 	return &command.Command{
-		Name:       "install",
-		Args:       "FILE",
-		Summary:    "copy a vendor's plugin to your plugin directory and record its SHA-256",
-		Min:        1,
-		Max:        1,
-		Positional: []*string{&opts.file},
-		Flags:      command.JSONFlags(false).With(command.Bool(&opts.system, systemFlag, "install for all users of this computer; needs root")),
-		Run:        func(ctx context.Context, c *command.Call) error { return opts.run(ctx, b, c) },
+		Name:    "install",
+		Args:    "FILE…",
+		Summary: "copy a vendor's plugin to your plugin directory and record its SHA-256",
+		Help: `Machines get the installed probes and service managers with the next fleet install,
+fleet update or fleet artifact bundle.
+
+Files with the same name are builds of one plugin for different platforms. One of them
+must run on this computer. Give all builds at once, because they replace the former ones.`,
+		Min:   1,
+		Max:   -1,
+		Flags: command.JSONFlags(false).With(command.Bool(&opts.system, systemFlag, "install for all users of this computer; needs root")),
+		Run:   func(ctx context.Context, c *command.Call) error { return opts.run(ctx, b, c) },
 	}
 }
 
@@ -32,13 +39,35 @@ func (opts *installOptions) run(ctx context.Context, b env.Build, c *command.Cal
 	if err != nil {
 		return err
 	}
-	p, err := plugins.Install(ctx, opts.file)
-	if err != nil {
-		return err
+	builds := map[string][]string{}
+	for _, path := range c.Args {
+		file := filepath.Base(path)
+		builds[file] = append(builds[file], path)
+	}
+	doc := plugin.ListDoc{Schema: plugin.SchemaPlugins, Paths: []plugin.PathDoc{}}
+	for _, file := range slices.Sorted(maps.Keys(builds)) {
+		p, err := plugins.Install(ctx, builds[file][0], builds[file][1:]...)
+		if err != nil {
+			return err
+		}
+		doc.Plugins = append(doc.Plugins, p)
+		if err := printInstalled(c, p); err != nil {
+			return err
+		}
 	}
 	if c.WantsJSON() {
-		return c.Print(plugin.ListDoc{Schema: plugin.SchemaPlugins, Plugins: []plugin.PluginDoc{p}, Paths: []plugin.PathDoc{}})
+		return c.Print(doc)
 	}
-	_, err = c.Stdout.Printf("%s %s installed\nsha256 %s\n", p.File, p.Version, p.SHA256)
+	return nil
+}
+
+func printInstalled(c *command.Call, p plugin.PluginDoc) error {
+	if c.WantsJSON() {
+		return nil
+	}
+	_, err := c.Stdout.Printf("%s %s installed\nsha256 %s\n", p.File, p.Version, p.SHA256)
+	if len(p.Platforms) > 0 {
+		c.Notef("it is built for %s; machines get it with fleet update or fleet install", strings.Join(p.Platforms, ", "))
+	}
 	return err
 }

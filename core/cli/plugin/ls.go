@@ -3,6 +3,7 @@ package plugin
 import (
 	"context"
 	"fmt"
+	"strings"
 
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/plugin"
@@ -30,6 +31,9 @@ func runList(_ context.Context, e *env.Env, c *command.Call) error {
 	version := map[string]string{}
 	for _, p := range doc.Plugins {
 		version[p.Path] = p.Version
+		if len(p.Platforms) > 0 {
+			version[p.Path] += " for " + strings.Join(p.Platforms, ", ")
+		}
 	}
 	for _, p := range doc.Paths {
 		why := p.Why

@@ -195,5 +195,5 @@ func (c *Client) fetchPage(ctx context.Context, f wire.MachineFilter, q url.Valu
 
 // memoryOf estimates how many bytes m occupies in memory. `size` is the length of its JSON.
 func memoryOf(m *wire.Machine, size int) int {
-	return size + 1<<10 + 128*(len(m.Labels)+len(m.Facts)+len(m.Readiness.Blockers)) + 16*len(m.Agent.Answers)
+	return size + 1<<10 + 128*(len(m.Labels)+len(m.Facts)+len(m.Readiness.Blockers)+len(m.Agent.Plugins)) + 16*len(m.Agent.Answers)
 }

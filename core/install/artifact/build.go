@@ -32,6 +32,18 @@ var epoch = time.Unix(0, 0)
 
 // Write packs, signs and writes the artifact, and returns its content hash.
 func (b Build) Write(signer ssh.Signer) (id string, err error) {
+	a, err := b.Pack()
+	if err != nil {
+		return "", err
+	}
+	if a, err = a.SignedWith(signer); err != nil {
+		return "", err
+	}
+	return a.ID, a.WriteFiles(b.Out)
+}
+
+// Pack returns the artifact in memory, without a signature.
+func (b Build) Pack() (*Artifact, error) {
 	m := &Manifest{Schema: wire.SchemaArtifact, Version: b.Version, OS: b.OS, Arch: b.Arch}
 	for name, content := range b.Files {
 		mode := uint32(0o755)
@@ -39,7 +51,7 @@ func (b Build) Write(signer ssh.Signer) (id string, err error) {
 			mode = 0o644
 		} else if b.OS == "darwin" {
 			if err := checkMachO(name, b.Arch, content); err != nil {
-				return "", err
+				return nil, err
 			}
 		}
 		sum := sha256.Sum256(content)
@@ -50,41 +62,53 @@ func (b Build) Write(signer ssh.Signer) (id string, err error) {
 	}
 	sort.Slice(m.Files, func(i, j int) bool { return m.Files[i].Path < m.Files[j].Path })
 
-	archive, err := b.pack(m)
+	archive, err := b.archive(m)
 	if err != nil {
-		return "", fmt.Errorf("cannot pack artifact: %w", err)
+		return nil, fmt.Errorf("cannot pack artifact: %w", err)
 	}
 	sum := sha256.Sum256(archive)
 	m.Archive = Archive{SHA256: hex.EncodeToString(sum[:]), Size: int64(len(archive))}
 	manifest, err := m.Encode()
 	if err != nil {
-		return "", err
+		return nil, err
 	}
 	if _, err := ParseManifest(manifest); err != nil {
-		return "", fmt.Errorf("cannot build artifact: %w", err)
+		return nil, fmt.Errorf("cannot build artifact: %w", err)
 	}
-	sig, err := Sign(manifest, signer, wire.NamespaceArtifact)
-	if err != nil {
-		return "", err
+	plugins := ParseContents(manifest, b.Files[Lock]).Plugins
+	return &Artifact{Manifest: m, Bytes: manifest, ID: ID(manifest), Plugins: plugins, archive: archive}, nil
+}
+
+// SignedWith returns a copy of a packed artifact that has a signature.
+func (a Artifact) SignedWith(signer ssh.Signer) (_ *Artifact, err error) {
+	if a.Signature, err = Sign(a.Bytes, signer, wire.NamespaceArtifact); err != nil {
+		return nil, err
 	}
-	if err := os.MkdirAll(b.Out, 0o755); err != nil {
-		return "", fmt.Errorf("cannot write artifact: %w", err)
+	a.ownKey = signer.PublicKey()
+	a.SignedBy = ssh.FingerprintSHA256(a.ownKey)
+	return &a, nil
+}
+
+// WriteFiles writes the three files of an artifact from SignedWith.
+func (a *Artifact) WriteFiles(dir string) error {
+	if err := os.MkdirAll(dir, 0o755); err != nil {
+		return fmt.Errorf("cannot write artifact: %w", err)
 	}
-	base := filepath.Join(b.Out, BaseName(b.OS, b.Arch))
+	base := filepath.Join(dir, BaseName(a.Manifest.OS, a.Manifest.Arch))
 	// The manifest is written last. Open compares the archive and the signature with the manifest, so it
 	// refuses the files that an interrupted Write leaves behind.
 	for _, f := range []struct {
 		path string
 		b    []byte
-	}{{base + ".tar.gz", archive}, {base + ".json.sig", sig}, {base + ".json", manifest}} {
+	}{{base + ".tar.gz", a.archive}, {base + ".json.sig", a.Signature}, {base + ".json", a.Bytes}} {
 		if err := durable.WriteFile(f.path, f.b, 0o644); err != nil {
-			return "", fmt.Errorf("cannot write artifact: %w", err)
+			return fmt.Errorf("cannot write artifact: %w", err)
 		}
 	}
-	return ID(manifest), nil
+	return nil
 }
 
-func (b Build) pack(m *Manifest) ([]byte, error) {
+func (b Build) archive(m *Manifest) ([]byte, error) {
 	var out bytes.Buffer
 	z, err := gzip.NewWriterLevel(&out, 7) // level 9 takes several times as long and saves little
 	if err != nil {

@@ -142,5 +142,5 @@ func readBundle(path string, r io.Reader, signers Signers) (*Artifact, error) {
 	if err := a.checkArchive(path, bytes.NewReader(a.archive)); err != nil {
 		return nil, err
 	}
-	return a, nil
+	return a, a.readPlugins()
 }

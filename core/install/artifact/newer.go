@@ -78,17 +78,26 @@ func isNumber(s string) bool { return s != "" && strings.Trim(s, "0123456789") =
 // It does not verify signatures. If it returns false, there is no update, and fleet does not have to ask the machine
 // for its version.
 func Offers(dirs []string, version string) bool {
-	for _, dir := range dirs {
-		for _, p := range platforms {
-			goos, goarch, _ := strings.Cut(p, "/")
-			b, err := ReadFile(filepath.Join(dir, BaseName(goos, goarch)+".json"), maxManifest)
-			if err != nil {
-				continue
-			}
-			if m, err := ParseManifest(b); err == nil && Newer(m.Version, version) {
-				return true
-			}
+	for _, p := range platforms {
+		goos, goarch, _ := strings.Cut(p, "/")
+		if NewerIn(dirs, goos, goarch, version) != "" {
+			return true
 		}
 	}
 	return false
+}
+
+// NewerIn returns the first version for a platform in the directories that is newer than the given version, or "". It does
+// not verify signatures.
+func NewerIn(dirs []string, goos, goarch, version string) string {
+	for _, dir := range dirs {
+		b, err := ReadFile(filepath.Join(dir, BaseName(goos, goarch)+".json"), maxManifest)
+		if err != nil {
+			continue
+		}
+		if m, err := ParseManifest(b); err == nil && Newer(m.Version, version) {
+			return m.Version
+		}
+	}
+	return ""
 }

@@ -12,7 +12,10 @@ import (
 	"path/filepath"
 	"strings"
 
+	"golang.org/x/crypto/ssh"
+
 	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/text/textfile"
 )
 
@@ -20,11 +23,15 @@ import (
 type Artifact struct {
 	Manifest  *Manifest
 	Bytes     []byte // the signed bytes of the manifest
-	Signature []byte // armored SSHSIG
+	Signature []byte // armored SSHSIG; nil if the artifact only stands for a version that a machine has
 	ID        string // the content hash
 	SignedBy  string // fingerprint of the key that signed the manifest
-	Path      string // the path of the archive; "" for an artifact that is unpacked or in a bundle
-	archive   []byte // the verified archive, if the artifact comes from a bundle
+	Path      string // the path of the archive; "" for an artifact that is unpacked or in memory
+	// Plugins has the plugins of vendors, sorted by name.
+	Plugins []wire.MachinePlugin
+
+	archive []byte        // the verified archive, if it is in memory
+	ownKey  ssh.PublicKey // the key, if this process has signed the artifact
 }
 
 // Find searches dirs in order and opens the first artifact for the platform. If there is none, the error lists
@@ -47,7 +54,7 @@ func Find(dirs []string, goos, goarch string, signers Signers) (*Artifact, error
 // Open reads a manifest, and verifies its signature and the hash of the archive in the
 // same directory.
 func Open(manifest string, signers Signers) (*Artifact, error) {
-	a, err := OpenManifest(manifest, signers)
+	a, err := openSigned(manifest, signers)
 	if err != nil {
 		return nil, err
 	}
@@ -61,12 +68,21 @@ func Open(manifest string, signers Signers) (*Artifact, error) {
 	if err := a.checkArchive(manifest, f); err != nil {
 		return nil, err
 	}
-	return a, nil
+	return a, a.readPlugins()
 }
 
 // OpenManifest is like Open, for an artifact that is already unpacked. The result has no archive.
 // The caller must compare the unpacked files with the manifest.
 func OpenManifest(manifest string, signers Signers) (*Artifact, error) {
+	a, err := openSigned(manifest, signers)
+	if err != nil {
+		return nil, err
+	}
+	a.Plugins = ContentsIn(filepath.Dir(manifest)).Plugins
+	return a, nil
+}
+
+func openSigned(manifest string, signers Signers) (*Artifact, error) {
 	b, err := ReadFile(manifest, maxManifest)
 	if err != nil {
 		return nil, fmt.Errorf("cannot open artifact: %w", err)
@@ -118,6 +134,19 @@ func (a *Artifact) ReadArchive() ([]byte, error) {
 		return nil, fmt.Errorf("cannot read the archive of version %s: %w", a.Manifest.Version, err)
 	}
 	return b, a.checkArchive(a.Path, bytes.NewReader(b)) // the file may have changed since Open
+}
+
+// OpenArchive returns the archive for an upload, after which the machine verifies it. The caller must call done().
+func (a *Artifact) OpenArchive() (_ *io.SectionReader, done func(), _ error) {
+	size := a.Manifest.Archive.Size
+	if a.archive != nil {
+		return io.NewSectionReader(bytes.NewReader(a.archive), 0, size), func() {}, nil
+	}
+	f, err := os.Open(a.Path)
+	if err != nil {
+		return nil, nil, fmt.Errorf("cannot open artifact: %w", err)
+	}
+	return io.NewSectionReader(f, 0, size), func() { f.Close() }, nil
 }
 
 func refusal(path, format string, args ...any) *fault.Error {

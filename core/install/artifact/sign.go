@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
+	"slices"
 	"strings"
 
 	"github.com/hiddeco/sshsig"
@@ -113,6 +114,14 @@ func (s Signers) Add(k ssh.PublicKey) Signers {
 		}
 	}
 	return append(s, k)
+}
+
+// For returns the keys that a machine needs for an artifact: s, and the person's key if this process has signed with it.
+func (s Signers) For(a *Artifact) Signers {
+	if a.ownKey == nil {
+		return s
+	}
+	return slices.Clone(s).Add(a.ownKey)
 }
 
 // LoadSigners reads signers from a file. A missing file is treated as empty.

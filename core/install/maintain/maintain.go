@@ -59,6 +59,8 @@ func Main(args []string, version string, stdout, stderr io.Writer) int {
 	f.StringVar(&o.signers, "artifact-signers", "", "`file` with the public keys that verify artifacts")
 	f.StringVar(&o.signedBy, "signed-by", "", "public `key` that replaces those of --artifact-signers")
 	f.BoolVar(&o.local.NoDowngrade, "no-downgrade", false, "refuse an older version")
+	f.Func("remove-plugin", "allow the removal of this `plugin`", appendTo(&o.local.Losses.Remove))
+	f.Func("downgrade-plugin", "allow an older version of this `plugin`", appendTo(&o.local.Losses.Downgrade))
 	f.DurationVar(&o.local.StayUp, "stay-up", 0, "how `long` the new version must keep running")
 	f.BoolVar(&o.acceptLostWork, "accept-lost-work", false, "uninstall even if workspaces and running sessions are lost")
 	if f.Parse(args) != nil || !filepath.IsAbs(o.local.Dirs.Data) || !filepath.IsAbs(o.local.Dirs.Runtime) {
@@ -95,6 +97,13 @@ func Main(args []string, version string, stdout, stderr io.Writer) int {
 		return fault.Failure
 	}
 	return out.Exit
+}
+
+func appendTo(list *[]string) func(string) error {
+	return func(value string) error {
+		*list = append(*list, value)
+		return nil
+	}
 }
 
 func (o options) run(ctx context.Context, action, file string) (*wire.Install, error) {

@@ -24,6 +24,8 @@ type Local struct {
 	Session string // the ID of the session in which this program runs, or ""
 	// NoDowngrade makes Update refuse a version that is older than the one that runs.
 	NoDowngrade bool
+	// Losses has the plugins that Update may remove or downgrade.
+	Losses artifact.Losses
 	// The other fields have the same meaning as in Env.
 	StayUp time.Duration
 	Launch func(ctx context.Context, name string) (register.Manager, error)
@@ -116,6 +118,9 @@ func (l Local) update(ctx context.Context, p *Progress, art *artifact.Artifact) 
 	platform := art.Manifest.OS + "/" + art.Manifest.Arch
 	if platform != inst.Facts.String() && platform != runtime.GOOS+"/"+runtime.GOARCH {
 		return fault.New(fault.Refused, "artifact_refused", "the artifact is for %s, but this machine is %s", platform, inst.Facts)
+	}
+	if err := inst.CheckPluginsKept(ctx, art.Contents(), l.Losses); err != nil {
+		return err
 	}
 	st, err := inst.prepareSwitch(ctx)
 	switch {

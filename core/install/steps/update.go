@@ -53,7 +53,7 @@ func (op *updater) Run(ctx context.Context) (changed bool, err error) {
 		if err := op.inst.Remote.Remove(ctx, false, path.Join(op.inst.Dirs.Data, guard.ReturnLink)); err != nil {
 			return false, err
 		}
-		op.progress.Doc.Artifact = &wire.InstallArtifact{Version: op.art.Manifest.Version, SHA256: op.art.ID}
+		op.progress.Doc.Artifact = describe(op.art)
 		err := op.progress.Step(ctx, "verify", func(context.Context) (bool, string, error) { return true, "already runs this version", nil })
 		if err != nil {
 			return false, err
@@ -113,6 +113,9 @@ func (op *updater) upload(ctx context.Context) (bool, string, error) {
 }
 
 func (op *updater) verify(ctx context.Context) (bool, string, error) {
+	if op.art.Signature == nil {
+		return true, "already verified", nil
+	}
 	if !op.progress.Doc.Artifact.Sent {
 		return true, "already verified, signed by " + op.art.SignedBy, nil
 	}

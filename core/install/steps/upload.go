@@ -65,13 +65,16 @@ check_links "$@" && check_sums || exit 92`})
 // Upload sends the artifact's archive unless the version is on the machine already. It is the step "upload", and
 // describes the artifact in the result document.
 func (inst *Installation) Upload(ctx context.Context, art *artifact.Artifact, doc *wire.Install) (bool, string, error) {
-	doc.Artifact = &wire.InstallArtifact{Version: art.Manifest.Version, SHA256: art.ID}
+	doc.Artifact = describe(art)
 	ok, err := Intact(ctx, inst.Remote, inst.Dirs.Data, art)
 	if err != nil {
 		return false, "", err
 	}
 	if ok {
 		return true, "already on the machine", nil
+	}
+	if art.Signature == nil { // the version was intact when the artifact was chosen
+		return false, "", fault.New(fault.Refused, "artifact_altered", "the agent's files on the machine have just changed").WithHint("run the command again")
 	}
 	how, err := inst.Send(ctx, art)
 	if err != nil {
@@ -143,14 +146,14 @@ flush "$d"`})
 			return err
 		}
 	}
-	return inst.StoreArtifactSigners(ctx)
+	return inst.StoreArtifactSigners(ctx, art)
 }
 
-// StoreArtifactSigners gives the machine the keys with which it verifies an update from a bundle.
-func (inst *Installation) StoreArtifactSigners(ctx context.Context) error {
+// StoreArtifactSigners gives the machine the keys with which it verifies this artifact, and an update from a bundle.
+func (inst *Installation) StoreArtifactSigners(ctx context.Context, art *artifact.Artifact) error {
 	if len(inst.env.Signers) == 0 {
 		return nil
 	}
-	_, err := inst.Remote.WriteFile(ctx, path.Join(inst.Dirs.Data, "artifact-signers"), inst.env.Signers.Format(), 0o600, false)
+	_, err := inst.Remote.WriteFile(ctx, path.Join(inst.Dirs.Data, "artifact-signers"), inst.env.Signers.For(art).Format(), 0o600, false)
 	return err
 }

@@ -45,6 +45,8 @@ type Entry struct {
 	File        string          `json:"file"` // base name, such as fleet-probe-host
 	SHA256      string          `json:"sha256"`
 	Description sdk.Description `json:"description"`
+	// Builds has the hashes of the same plugin for other platforms, by GOOS/GOARCH.
+	Builds map[string]string `json:"builds,omitempty"`
 }
 
 // ErrMalformed is wrapped by every error about the content of a lock file.

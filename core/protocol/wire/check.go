@@ -164,6 +164,8 @@ type CheckBody struct {
 	Facts map[string]string `json:"facts,omitempty"`
 	// Releases has the machine's current versions, sorted by name. It omits removed releases.
 	Releases []MachineRelease `json:"releases,omitempty"`
+	// Plugins has the plugins of vendors that the running agent has, sorted by name.
+	Plugins []MachinePlugin `json:"plugins,omitempty"`
 }
 
 // Capacity describes a machine's resources and load. Values are rounded, so that an idle machine sends the

@@ -11,6 +11,8 @@ const (
 	FeaturePhases = "phases"
 	// FeatureHealth means that an agent runs the machine's own health checks.
 	FeatureHealth = "health"
+	// FeaturePlugins means that an agent reports the plugins of vendors, and refuses an update that would lose one.
+	FeaturePlugins = "plugins"
 	// FeatureDepotPuts means that an agent understands DepotGrant.Puts.
 	FeatureDepotPuts = "depot_puts"
 	// FeatureMeetings means that an agent understands Order.Meeting, or that a plane accepts OrderSubmission.Meeting.
@@ -30,7 +32,7 @@ const (
 // AgentFeatures is what this version of the agent sends as CheckBody.Answers: the optional requests that it answers, and
 // its features. The plane stores only these names. Nobody may change the slice.
 var AgentFeatures = []string{RequestLogs, RequestProbe, FeatureBatches, FeaturePhases, FeatureDepotPuts, FeatureHealth, FeatureMeetings, FeatureTeamChain, FeatureProofs, FeatureReleases,
-	FeatureTeamSteps}
+	FeatureTeamSteps, FeaturePlugins}
 
 // PlaneFeatures is what this version of the plane sends as Version.Features. Nobody may change the slice.
 var PlaneFeatures = []string{FeatureBatches, FeaturePhases, FeatureAdmissions, FeatureMeetings, FeatureProofs, FeatureReleases, FeatureSharedBatches}

@@ -58,6 +58,10 @@ type InstallArtifact struct {
 	Version string `json:"version"`
 	SHA256  string `json:"sha256"` // the content hash, which is the name of the version directory
 	Sent    bool   `json:"sent"`   // fleet uploaded the artifact; false if the machine already had it
+	// Plugins has the plugins of vendors in the artifact. A rollback omits them.
+	Plugins []MachinePlugin `json:"plugins,omitempty"`
+	// Note says why an install has kept the machine's agent, or has replaced it with an older one.
+	Note string `json:"note,omitempty"`
 }
 
 // Values of Step.Status.

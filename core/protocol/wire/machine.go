@@ -112,6 +112,8 @@ type MachineAgent struct {
 	CheckURL string   `json:"check_url,omitempty"`
 	Answers  []string `json:"answers,omitempty"` // what the agent can do; see AgentFeatures
 	Proxy    bool     `json:"proxy,omitempty"`   // the machine reaches the plane through a proxy
+	// Plugins has the plugins of vendors. Only an agent with FeaturePlugins reports them.
+	Plugins []MachinePlugin `json:"plugins,omitempty"`
 }
 
 // MachineOrders counts the machine's orders by state.

@@ -78,7 +78,14 @@ func (b jsonText) agent(a *MachineAgent) jsonText {
 	if a.Proxy {
 		b = b.raw(`,"proxy":true`)
 	}
+	if len(a.Plugins) > 0 {
+		b = jsonArray(b.raw(`,"plugins":`), a.Plugins, jsonText.plugin)
+	}
 	return b.raw("}")
+}
+
+func (b jsonText) plugin(p MachinePlugin) jsonText {
+	return b.str(`{"name":`, p.Name).str(`,"version":`, p.Version).str(`,"sha256":`, p.SHA256).raw("}")
 }
 
 func (b jsonText) requests(r *MachineRequests) jsonText {

@@ -62,7 +62,7 @@ type Result struct {
 
 // FieldChange describes a change to a machine's name, to one of its labels, or to its version.
 type FieldChange struct {
-	Field string `json:"field"` // "name", "label.KEY", "version" or "signers"
+	Field string `json:"field"` // "name", "label.KEY", "version", "plugin.KIND-NAME" or "signers"
 	From  string `json:"from"`  // the old value; empty if it was unset or the machine is unknown
 	To    string `json:"to"`
 }

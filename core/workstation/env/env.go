@@ -6,7 +6,7 @@ import (
 	"os"
 	"path/filepath"
 	"strings"
-	"sync"
+	"sync/atomic"
 
 	"github.com/hashicorp/go-hclog"
 
@@ -15,6 +15,7 @@ import (
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/install"
 	"fleet.example/fleet/core/install/artifact"
+	"fleet.example/fleet/core/install/compose"
 	"fleet.example/fleet/core/install/register"
 	"fleet.example/fleet/core/install/steps"
 	"fleet.example/fleet/core/plugin"
@@ -38,9 +39,11 @@ type Env struct {
 	Catalog   *plugin.Catalog
 	plugins   *plugin.Pool // the running transports and service managers
 	Refusals  ssh.Refusals
-	artifacts sync.Map // see env.artifact
+	artifacts atomic.Pointer[compose.Composer]
 	Resolver  sshconfig.Resolver
 	Pins      *hostkey.Store
+	// SignKey is the file of the key that signs an artifact with plugins, or "" for the login key.
+	SignKey string
 }
 
 // With returns the Run function for a command that needs the person's directories. If the first argument turns out
@@ -124,14 +127,6 @@ func (e *Env) Signers() (artifact.Signers, error) {
 // SignersFile returns the path of the keys that the person trusts to sign artifacts.
 func (e *Env) SignersFile() string { return filepath.Join(e.stateDir, "artifact-signers") }
 
-// artifact returns the artifact for a platform. A command verifies it once, for all of its machines. Each machine
-// compares what it receives with the signed manifest.
-func (e *Env) artifact(goos, goarch string, signers artifact.Signers) (*artifact.Artifact, error) {
-	find := sync.OnceValues(func() (*artifact.Artifact, error) { return artifact.Find(e.ArtifactDirs(), goos, goarch, signers) })
-	first, _ := e.artifacts.LoadOrStore(goos+"/"+goarch, find)
-	return first.(func() (*artifact.Artifact, error))()
-}
-
 // ArtifactDirs returns the directories to search for artifacts, in order.
 func (e *Env) ArtifactDirs() []string {
 	var dirs []string
@@ -166,6 +161,10 @@ func (e *Env) Installer(p *operator.Plane, client *planeclient.Client) (*install
 	if err != nil {
 		return nil, err
 	}
+	artifacts, err := e.Artifacts()
+	if err != nil {
+		return nil, err
+	}
 	plugins, _, err := e.Catalog.Discover()
 	if err != nil {
 		return nil, err
@@ -180,7 +179,7 @@ func (e *Env) Installer(p *operator.Plane, client *planeclient.Client) (*install
 			Verbosef: e.Notef,
 		},
 		Connector: e.Connector(),
-		Artifact:  func(goos, goarch string) (*artifact.Artifact, error) { return e.artifact(goos, goarch, signers) },
+		Artifacts: artifacts,
 		Open:      e.openAgent,
 		Sent:      func(int64, int64) {},
 	}

@@ -1,7 +1,6 @@
 package keyring
 
 import (
-	"strings"
 	"time"
 
 	"golang.org/x/crypto/ssh"
@@ -36,7 +35,7 @@ func (k *Key) NeedsTouch() (bool, error) {
 			return false, err
 		}
 	}
-	return strings.HasPrefix(k.Signer.PublicKey().Type(), "sk-"), nil
+	return NeedsTouch(k.Signer), nil
 }
 
 // PublicKey finds the key, and returns its public half.

@@ -100,4 +100,7 @@ func Touch(ctx context.Context, c *command.Call, p *operator.Plane, client *plan
 	return &wire.Touch{Nonce: ch.Nonce, PublicKey: strings.TrimSpace(string(ssh.MarshalAuthorizedKey(pub))), Signature: string(sig)}, nil
 }
 
-func isSecurityKey(c candidate) bool { return strings.HasPrefix(c.signer.PublicKey().Type(), "sk-") }
+func isSecurityKey(c candidate) bool { return NeedsTouch(c.signer) }
+
+// NeedsTouch reports whether the key is a security key.
+func NeedsTouch(key ssh.Signer) bool { return strings.HasPrefix(key.PublicKey().Type(), "sk-") }

@@ -8,6 +8,7 @@ import (
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/install"
+	"fleet.example/fleet/core/install/artifact"
 	"fleet.example/fleet/core/install/steps"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/workstation/env"
@@ -84,7 +85,7 @@ func doneWords(done string, doc *wire.Install) string {
 		return own[n-1].Detail
 	}
 	if doc.Artifact != nil && doc.Artifact.Version != "" {
-		return done + " to " + doc.Artifact.Version
+		return done + " to " + artifact.Contents{Version: doc.Artifact.Version, Plugins: doc.Artifact.Plugins}.String()
 	}
 	return done
 }

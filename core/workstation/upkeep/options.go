@@ -25,6 +25,8 @@ type Options struct {
 	canary   command.Share
 	window   batch.Window
 	SignKey  string
+	// SignsOverSSH means that the command can need --sign-key without an order.
+	SignsOverSSH bool
 	// Find, if set, looks up the machines of a command without --or-order.
 	Find fanout.Find
 }
@@ -47,7 +49,11 @@ func (o *Options) dependentFlags() command.Flags {
 
 // Check rejects conflicting flags.
 func (o *Options) Check(c *command.Call) error {
-	if flag := c.FirstGiven(o.dependentFlags()); flag != "" && !o.On && !o.ordersUnlinked(c) {
+	dependent := o.dependentFlags()
+	if o.SignsOverSSH {
+		dependent = command.Flags{ordering.ExpiresFlag(&o.window)}
+	}
+	if flag := c.FirstGiven(dependent); flag != "" && !o.On && !o.ordersUnlinked(c) {
 		return fault.Usagef("--%s needs --or-order", strings.TrimLeft(flag, "-"))
 	}
 	if o.canary.N < 0 {

@@ -19,6 +19,8 @@ type Order struct {
 	Needless string           // says why the machine needs no order, unless Work replaces one that waits
 	// RollsBack means that the machine may run an agent that signs nothing afterwards.
 	RollsBack bool
+	// Complete, if set, adds the parts that take time or need a key. It is called only for an order that is submitted.
+	Complete func(*Order) error
 }
 
 // orderLimit is the time limit of an order that changes an agent.

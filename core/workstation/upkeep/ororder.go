@@ -10,6 +10,7 @@ import (
 
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/install/artifact"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/text/nameset"
 	"fleet.example/fleet/core/workstation/batch"
@@ -134,7 +135,7 @@ func (r *orOrder) wouldDo(_ context.Context, o *fanout.One) (fanout.Outcome, err
 	order, err := r.orderFor(o.ID)
 	switch {
 	case r.onlyUnlinked && o.Link != nil:
-	case err != nil && o.Link == nil:
+	case err != nil && o.Link == nil, fault.CodeOf(err) == artifact.CodePluginKept:
 		return fanout.Outcome{}, err
 	case err != nil:
 		words += ", only if SSH works"
@@ -214,6 +215,9 @@ func (r *orOrder) jobsFor(report *fanout.Report, machines []fanout.Machine, unre
 		}
 		order, err := r.orderFor(m.ID)
 		err = cmp.Or(m.LeftOut, err)
+		if err == nil && order.Needless == "" && order.Complete != nil {
+			err = order.Complete(&order)
+		}
 		if err == nil && order.RollsBack {
 			err = r.client.Plane.ForgetMachineKey(m.ID)
 		}

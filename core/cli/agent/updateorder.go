@@ -1,0 +1,126 @@
+package agent
+
+import (
+	"path/filepath"
+	"slices"
+	"strings"
+
+	"fleet.example/fleet/core/install/artifact"
+	"fleet.example/fleet/core/install/compose"
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/workstation/batch"
+	"fleet.example/fleet/core/workstation/upkeep"
+)
+
+const plainUpdate = `exec "$FLEET_AGENTD" update "$@"`
+
+// watchedUpdate is the script of an update whose new version must stay up for $1. An agent without --stay-up installs the
+// new version, which then watches itself.
+const watchedUpdate = `period=$1; shift
+watches() { "$FLEET_AGENTD" help update | grep -q -e --stay-up; }
+watches || "$FLEET_AGENTD" update "$@" || exit
+watches || exit 0
+exec "$FLEET_AGENTD" update --stay-up "$period" "$@"`
+
+// requireKnownPlugins precedes the update of an agent that does not guard its plugins itself. It fails if the machine has a
+// vendor's plugin that is not one of the words in $1.
+const requireKnownPlugins = `known=$1; shift
+for file in "${FLEET_AGENTD%/*}"/fleet-probe-* "${FLEET_AGENTD%/*}"/fleet-service-*; do
+  [ -f "$file" ] && [ ! -L "$file" ] || continue
+  name=${file##*/fleet-}
+  case " $known " in *" $name "*) continue ;; esac
+  echo "the machine would lose the plugin $name; install it on your computer, or update with --remove-plugin $name" >&2
+  exit 9
+done
+`
+
+// AsOrder returns the order that updates a machine with this agent.
+func (p *updatePlan) AsOrder(agent wire.MachineAgent) (upkeep.Order, error) {
+	step, err := p.step(agent)
+	if err != nil {
+		return upkeep.Order{}, err
+	}
+	var order upkeep.Order
+	mayRemove := !reportsPlugins(agent) && len(p.opts.losses.Remove) > 0
+	if len(step.changes()) == 0 && !mayRemove {
+		order.Needless = "already runs " + step.to.String()
+	}
+	if order.Needless != "" && !upkeep.IsNewAgent(agent) {
+		return order, nil
+	}
+	order.Kind = wire.KindUpdate
+	order.Replaces = "fleet-update"
+	order.Complete = func(o *upkeep.Order) error { return p.complete(o, agent, step) }
+	return order, upkeep.RequireNewAgent(agent)
+}
+
+func reportsPlugins(agent wire.MachineAgent) bool {
+	return slices.Contains(agent.Answers, wire.FeaturePlugins)
+}
+
+// complete adds the command and the artifact to an order. The artifact travels through the depot.
+//
+// This computer has verified the artifact, as for an update over SSH, so the order names the keys that it trusts. The
+// plane can deliver the order after a later update, so the machine refuses a downgrade that nobody has asked for.
+func (p *updatePlan) complete(order *upkeep.Order, agent wire.MachineAgent, step versionStep) error {
+	art, err := step.to.Signed()
+	if err != nil {
+		return err
+	}
+	archive, err := p.archiveOf(art)
+	if err != nil {
+		return err
+	}
+	manifest := strings.TrimSuffix(archive, ".tar.gz") + ".json"
+	args := []string{"--signed-by", string(p.artifacts.Signers.For(art).Format())}
+	if !step.downgrades() {
+		args = append(args, "--no-downgrade")
+	}
+	if reportsPlugins(agent) {
+		args = append(args, p.opts.losses.Args()...)
+	}
+	args = append(args, filepath.Base(manifest))
+	script := plainUpdate
+	if p.opts.stayUp > 0 {
+		script = watchedUpdate
+		args = slices.Insert(args, 0, p.opts.stayUp.String())
+	}
+	if !reportsPlugins(agent) {
+		script = requireKnownPlugins + script
+		args = slices.Insert(args, 0, p.knownPlugins(agent, art))
+	}
+	work := upkeep.ShellOrder(script, args...).Work
+	work.Replaces = order.Replaces
+	work.Alone = true
+	order.Work = work
+	order.Bring = batch.ChooseFiles(manifest, manifest+".sig", archive)
+	return nil
+}
+
+// knownPlugins returns the argument of requireKnownPlugins.
+func (p *updatePlan) knownPlugins(agent wire.MachineAgent, art *artifact.Artifact) string {
+	names := slices.DeleteFunc(slices.Clone(p.opts.losses.Remove), func(name string) bool { return name == "service-"+agent.ServiceManager })
+	for _, plugin := range art.Plugins {
+		names = append(names, plugin.Name)
+	}
+	return strings.Join(names, " ")
+}
+
+// archiveOf returns the absolute path of an artifact's archive. It saves a composed artifact once.
+func (p *updatePlan) archiveOf(art *artifact.Artifact) (string, error) {
+	if art.Path != "" {
+		return filepath.Abs(art.Path)
+	}
+	if archive, saved := p.saved[art.ID]; saved {
+		return archive, nil
+	}
+	cache, err := p.env.Dirs.Cache()
+	if err != nil {
+		return "", err
+	}
+	archive, err := compose.Save(art, cache)
+	if err == nil {
+		p.saved[art.ID] = archive
+	}
+	return archive, err
+}

@@ -1,0 +1,181 @@
+package artifact
+
+import (
+	"encoding/json"
+	"path/filepath"
+	"slices"
+	"strings"
+
+	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/text/nameset"
+	"fleet.example/fleet/core/text/printable"
+)
+
+// PluginPrefix and the name of a wire.MachinePlugin form the name of its file.
+const PluginPrefix = "fleet-"
+
+// MaxLock is the size limit for the file Lock, in bytes.
+const MaxLock = 4 << 20
+
+// Contents is what an update compares: the agent's version, and the plugins of vendors.
+type Contents struct {
+	Version string
+	Plugins []wire.MachinePlugin // sorted by name
+}
+
+// Contents returns the version and the plugins of the artifact.
+func (a *Artifact) Contents() Contents { return Contents{a.Manifest.Version, a.Plugins} }
+
+// ContentsOf returns the contents that the plane reports for a machine.
+func ContentsOf(agent wire.MachineAgent) Contents {
+	c := Contents{Version: printable.Line(agent.Version)}
+	for _, p := range agent.Plugins {
+		p.Version = printable.Line(p.Version)
+		if p.Valid() {
+			c.Plugins = append(c.Plugins, p)
+		}
+	}
+	return c
+}
+
+// ContentsIn returns the contents of an unpacked artifact, which are empty if dir has none. It verifies nothing.
+func ContentsIn(dir string) Contents {
+	manifest, _ := ReadFile(filepath.Join(dir, ManifestFile), maxManifest)
+	lock, _ := ReadFile(filepath.Join(dir, Lock), MaxLock)
+	return ParseContents(manifest, lock)
+}
+
+// ParseContents reads an artifact's manifest and lock file. Each of them names the plugins, so a damaged file hides none.
+func ParseContents(manifest, lock []byte) Contents {
+	c := Contents{Plugins: lockedPlugins(lock)}
+	if m, err := ParseManifest(manifest); err == nil {
+		locked := c
+		c = Contents{Version: printable.Line(m.Version)}
+		for _, f := range m.Files {
+			name, isPlugin := strings.CutPrefix(f.Path, PluginPrefix)
+			if isPlugin && f.Link == "" { // first-party plugins are links
+				c.Plugins = append(c.Plugins, wire.MachinePlugin{Name: name, Version: locked.Plugin(name).Version, SHA256: f.SHA256})
+			}
+		}
+	}
+	c.Plugins = slices.DeleteFunc(c.Plugins, func(p wire.MachinePlugin) bool { return !p.Valid() })
+	return c
+}
+
+// lockedPlugins returns the vendors' plugins in a lock file. It does not use package lock, which would link gRPC into agentd.
+func lockedPlugins(lock []byte) (plugins []wire.MachinePlugin) {
+	var file struct {
+		Plugins []struct {
+			File, SHA256 string
+			Description  struct{ Version string }
+		}
+	}
+	if len(lock) > MaxLock || json.Unmarshal(lock, &file) != nil || len(file.Plugins) > maxFiles {
+		return nil
+	}
+	for _, e := range file.Plugins {
+		name := strings.TrimPrefix(e.File, PluginPrefix)
+		plugins = append(plugins, wire.MachinePlugin{Name: name, Version: printable.Line(e.Description.Version), SHA256: e.SHA256})
+	}
+	firstParty := Contents{Plugins: plugins}.Plugin("probe-host").SHA256 // all first-party plugins are one program
+	return slices.DeleteFunc(plugins, func(p wire.MachinePlugin) bool { return p.SHA256 == firstParty })
+}
+
+// Plugin returns the plugin with this name, or the zero value.
+func (c Contents) Plugin(name string) wire.MachinePlugin {
+	for _, p := range c.Plugins {
+		if p.Name == name {
+			return p
+		}
+	}
+	return wire.MachinePlugin{}
+}
+
+// Has reports whether there is a plugin with this name.
+func (c Contents) Has(name string) bool { return c.Plugin(name).Name != "" }
+
+// String returns a text such as "1.4.0 with probe-acme 1.0.0".
+func (c Contents) String() string {
+	if len(c.Plugins) == 0 {
+		return c.Version
+	}
+	return c.Version + " with " + wire.PluginList(c.Plugins)
+}
+
+// Changes lists the differences between c and next. Another build of the same version of a plugin is a difference too.
+func (c Contents) Changes(next Contents) (changes []wire.FieldChange) {
+	if c.Version != next.Version {
+		changes = append(changes, wire.FieldChange{Field: "version", From: c.Version, To: next.Version})
+	}
+	var names []string
+	for _, p := range slices.Concat(c.Plugins, next.Plugins) {
+		names = append(names, p.Name)
+	}
+	slices.Sort(names)
+	for _, name := range slices.Compact(names) {
+		from, to := c.Plugin(name), next.Plugin(name)
+		if from.SHA256 != to.SHA256 {
+			changes = append(changes, wire.FieldChange{Field: "plugin." + name, From: from.Version, To: to.Version})
+		}
+	}
+	return changes
+}
+
+// NewerPlugin is like Newer for the versions of a plugin, which can have any form. Other forms than MAJOR.MINOR.PATCH are
+// compared as text in which numbers count by their value.
+func NewerPlugin(a, b string) bool {
+	if versionText().MatchString(a) && versionText().MatchString(b) {
+		return Newer(a, b)
+	}
+	return nameset.Compare(strings.TrimPrefix(a, "v"), strings.TrimPrefix(b, "v")) > 0
+}
+
+// Losses has the names of the plugins that a person allows an update to remove or to downgrade.
+type Losses struct {
+	Remove, Downgrade []string
+}
+
+// Check rejects a malformed name.
+func (l Losses) Check() error {
+	for _, name := range slices.Concat(l.Remove, l.Downgrade) {
+		if !wire.IsMachinePluginName(name) {
+			return fault.Usagef("%q is not the name of a plugin on a machine", name).WithHint("write probe-NAME or service-NAME, as fleet show does")
+		}
+	}
+	return nil
+}
+
+// Args returns the flags that pass the names to agentd update.
+func (l Losses) Args() (args []string) {
+	for _, name := range l.Remove {
+		args = append(args, "--remove-plugin", name)
+	}
+	for _, name := range l.Downgrade {
+		args = append(args, "--downgrade-plugin", name)
+	}
+	return args
+}
+
+// CodePluginKept is the code of an update that is refused because of a machine's plugin.
+const CodePluginKept = "plugin_kept"
+
+// CheckKept returns an error if a machine that goes from c to next loses a plugin, or gets an older version of a plugin,
+// without permission (R4). Nothing permits the removal of `manager`, the service manager that runs the agent.
+func (c Contents) CheckKept(next Contents, manager string, allowed Losses) error {
+	for _, p := range c.Plugins {
+		to := next.Plugin(p.Name)
+		switch {
+		case to.Name == "" && p.Name == "service-"+manager:
+			return fault.New(fault.Refused, CodePluginKept, "the machine would lose the plugin %s, which manages the agent's service", p).
+				WithHint("install the plugin on your computer, with a build for the machine (fleet help plugin install); to change the service manager, uninstall the machine")
+		case to.Name == "" && !slices.Contains(allowed.Remove, p.Name):
+			return fault.New(fault.Refused, CodePluginKept, "the machine would lose the plugin %s", p).
+				WithHint("install the plugin on your computer, with a build for the machine (fleet help plugin install), or update with --remove-plugin %s", p.Name)
+		case to.Name != "" && NewerPlugin(p.Version, to.Version) && !slices.Contains(allowed.Downgrade, p.Name):
+			return fault.New(fault.Refused, CodePluginKept, "the plugin %s would go back to version %s", p, to.Version).
+				WithHint("install the newer plugin on your computer, or update with --downgrade-plugin %s", p.Name)
+		}
+	}
+	return nil
+}

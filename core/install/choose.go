@@ -1,0 +1,79 @@
+package install
+
+import (
+	"context"
+	"errors"
+	"fmt"
+
+	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/install/artifact"
+	"fleet.example/fleet/core/install/compose"
+	"fleet.example/fleet/core/install/steps"
+)
+
+// WhyKept says why an install leaves a machine's agent as it is. It returns "" if the install replaces the agent.
+func WhyKept(has, offered artifact.Contents) string {
+	if artifact.Newer(has.Version, offered.Version) {
+		return fmt.Sprintf("keeps the agent %s, because this computer has the older %s", has, offered.Version)
+	}
+	if err := has.CheckKept(offered, "", artifact.Losses{}); err != nil {
+		return fmt.Sprintf("keeps the agent %s, because otherwise %s", has.Version, fault.Of(err).Msg)
+	}
+	return ""
+}
+
+// chooseArtifact picks the artifact for a host that has the version `current`. It fails if the artifact neither fits on the
+// disk nor is there already.
+func (op *installer) chooseArtifact(ctx context.Context, current steps.Stored) (err error) {
+	inst := op.inst
+	if op.art, op.versionNote, err = op.keepOrReplace(ctx, current); err != nil {
+		return err
+	}
+	op.version = op.art.ID
+	full := checkSpace(inst.Facts)
+	if full == nil {
+		return nil
+	}
+	there, err := steps.Intact(ctx, inst.Remote, inst.Dirs.Data, op.art)
+	if err != nil || !there {
+		return errors.Join(err, full)
+	}
+	return nil
+}
+
+// keepOrReplace returns the machine's own artifact if that is newer or has more plugins, and else that of this computer. An
+// older agent can replace a damaged one, but not at the cost of a plugin.
+func (op *installer) keepOrReplace(ctx context.Context, current steps.Stored) (_ *artifact.Artifact, note string, _ error) {
+	inst := op.inst
+	recipe, err := op.env.Artifacts.WithAll(inst.Facts.GOOS, inst.Facts.GOARCH)
+	if err != nil {
+		return nil, "", err
+	}
+	if why := WhyKept(current.Contents, recipe.Contents); why != "" {
+		kept, err := inst.IntactArtifact(ctx, current)
+		if kept != nil || err != nil {
+			return kept, why, err
+		}
+		if err := current.CheckKept(recipe.Contents, "", artifact.Losses{}); err != nil {
+			return nil, "", fault.New(fault.Refused, artifact.CodePluginKept, "cannot replace the damaged agent: %s", fault.Of(err).Msg).
+				WithHint("install the machine's plugins on this computer first (fleet help plugin install)")
+		}
+		note = fmt.Sprintf("replaces the damaged agent %s with the older %s", current.Version, recipe.Version)
+	}
+	art, err := artifactFor(ctx, inst, current.ID, recipe)
+	return art, note, err
+}
+
+// artifactFor returns the artifact of a recipe. If the machine has it as its version `current`, no key is needed.
+func artifactFor(ctx context.Context, inst *steps.Installation, current string, recipe compose.Recipe) (*artifact.Artifact, error) {
+	art, err := recipe.Pack()
+	if err != nil {
+		return nil, err
+	}
+	if art.Signature == nil && art.ID == current {
+		if intact, err := steps.Intact(ctx, inst.Remote, inst.Dirs.Data, art); intact || err != nil {
+			return art, err
+		}
+	}
+	return recipe.Signed()
+}

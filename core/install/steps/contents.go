@@ -1,0 +1,79 @@
+package steps
+
+import (
+	"bytes"
+	"context"
+	"fmt"
+	"path"
+
+	"fleet.example/fleet/core/install/artifact"
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/system/hostshell"
+	"fleet.example/fleet/core/system/place"
+)
+
+// Stored is a version on a machine, as the machine's own files describe it. It is empty if there is no such version.
+type Stored struct {
+	artifact.Contents
+	ID       string // the name of its directory
+	manifest []byte
+}
+
+// storedScript prints the real path, the manifest and the lock file of the version directory $1, one on each line. It
+// replaces the line ends in the files with the byte 1, which valid JSON does not contain.
+const storedScript = `
+cd "$1" 2>/dev/null || exit 0
+pwd -P
+for f in manifest.json plugins.lock; do
+  [ ! -f "$f" ] || [ ! -r "$f" ] || LC_ALL=C tr '\n' '\001' < "$f" || exit 1
+  echo
+done`
+
+// ReadCurrent reads the current version.
+func (inst *Installation) ReadCurrent(ctx context.Context) (Stored, error) {
+	return inst.ReadStored(ctx, path.Join(inst.Dirs.Data, place.CurrentLink))
+}
+
+// ReadStored reads the version in a directory. Missing and damaged files are not errors, because an install repairs them.
+func (inst *Installation) ReadStored(ctx context.Context, dir string) (Stored, error) {
+	out, err := inst.Remote.RunOK(ctx, false, hostshell.Script{Args: []string{dir}, Body: storedScript, MaxStdout: 2 * artifact.MaxLock})
+	if err != nil {
+		return Stored{}, fmt.Errorf("cannot read the agent's version and plugins on the machine: %w", err)
+	}
+	lines := bytes.SplitN(out, []byte("\n"), 3)
+	if len(lines) < 3 {
+		return Stored{}, nil
+	}
+	manifest := bytes.ReplaceAll(lines[1], []byte{1}, []byte("\n"))
+	lock := bytes.ReplaceAll(lines[2], []byte{1}, []byte("\n"))
+	return Stored{Contents: artifact.ParseContents(manifest, lock), ID: path.Base(string(lines[0])), manifest: manifest}, nil
+}
+
+// IntactArtifact returns a stored version as an artifact without archive and signature, or nil if its files have changed.
+// The signature was verified when the version was installed.
+func (inst *Installation) IntactArtifact(ctx context.Context, s Stored) (*artifact.Artifact, error) {
+	m, err := artifact.ParseManifest(s.manifest)
+	if err != nil || artifact.ID(s.manifest) != s.ID {
+		return nil, nil
+	}
+	art := &artifact.Artifact{Manifest: m, Bytes: s.manifest, ID: s.ID, Plugins: s.Plugins}
+	if intact, err := Intact(ctx, inst.Remote, inst.Dirs.Data, art); !intact {
+		return nil, err
+	}
+	return art, nil
+}
+
+// CheckPluginsKept returns an error if a change to next would remove or downgrade a plugin without permission (R4). The
+// caller holds the lock.
+func (inst *Installation) CheckPluginsKept(ctx context.Context, next artifact.Contents, allowed artifact.Losses) error {
+	current, err := inst.ReadCurrent(ctx)
+	if err != nil {
+		return err
+	}
+	return current.CheckKept(next, inst.ManagerName(), allowed)
+}
+
+// describe returns an artifact's part of the result document.
+func describe(art *artifact.Artifact) *wire.InstallArtifact {
+	return &wire.InstallArtifact{Version: art.Manifest.Version, SHA256: art.ID, Plugins: art.Plugins}
+}

@@ -1,0 +1,170 @@
+package plugin
+
+import (
+	"bytes"
+	"crypto/sha256"
+	"encoding/binary"
+	"fmt"
+	"maps"
+	"runtime"
+	"slices"
+	"strings"
+
+	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/plugin/lock"
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/system/durable"
+	"fleet.example/fleet/plugins/sdk"
+)
+
+// A plugin has one build for this computer, and can have builds for the platforms of machines. Those are stored beside it,
+// as fleet-KIND-NAME.OS-ARCH, and never run here.
+
+// ownPlatform is the platform of this computer.
+const ownPlatform = runtime.GOOS + "/" + runtime.GOARCH
+
+func buildPath(plugin, platform string) string {
+	return plugin + "." + strings.ReplaceAll(platform, "/", "-")
+}
+
+// Build is a vendor's probe or service manager for one platform.
+type Build struct {
+	Path  string
+	Entry lock.Entry // for the lock file of an artifact
+}
+
+// Plugin describes the build as a machine reports it.
+func (b Build) Plugin() wire.MachinePlugin {
+	d := b.Entry.Description
+	return wire.MachinePlugin{Name: string(d.Kind) + "-" + d.Name, Version: d.Version, SHA256: b.Entry.SHA256}
+}
+
+// BuildsFor returns the installed plugins of vendors for machines of a platform. leftOut has one sentence for each plugin
+// that is meant for these machines and cannot go there.
+func (c *Catalog) BuildsFor(goos, goarch string) (builds []Build, leftOut []string, err error) {
+	found, _, err := c.Discover()
+	if err != nil {
+		return nil, nil, err
+	}
+	platform := goos + "/" + goarch
+	for _, f := range found {
+		e := f.Entry
+		if f.Own || f.Kind == sdk.KindTransport || e.File == "" || f.State == StateShadowed || !e.Description.ActsOn(goos, goarch) {
+			continue
+		}
+		b := Build{Path: f.Path, Entry: lock.Entry{File: e.File, SHA256: e.SHA256, Description: e.Description}}
+		if platform != ownPlatform {
+			b.Path = buildPath(f.Path, platform)
+			b.Entry.SHA256 = e.Builds[platform]
+		}
+		switch {
+		case f.State == StateRefused:
+			leftOut = append(leftOut, fmt.Sprintf("machines do not get %s: %s", f.Path, f.Why))
+		case b.Entry.SHA256 == "":
+			leftOut = append(leftOut, fmt.Sprintf("machines with %s do not get %s, because this computer has no build for them", platform, e.File))
+		default:
+			builds = append(builds, b)
+		}
+	}
+	return builds, leftOut, nil
+}
+
+// ReadBuild returns the program, if it has the hash that was recorded when it was installed.
+func (c *Catalog) ReadBuild(b Build) ([]byte, error) {
+	const hint = "install the plugin again with fleet plugin install"
+	program, err := readBounded(b.Path)
+	if err != nil {
+		return nil, c.problem(CodeAltered, b.Path, b.Entry.Description.Version, "cannot be read: %s", words(err)).WithHint(hint)
+	}
+	if hashOf(program) != b.Entry.SHA256 {
+		return nil, c.problem(CodeAltered, b.Path, b.Entry.Description.Version, "has changed since it was installed").WithHint(hint)
+	}
+	return program, nil
+}
+
+func hashOf(program []byte) string { return fmt.Sprintf("%x", sha256.Sum256(program)) }
+
+// platforms lists the platforms of an entry's builds.
+func platforms(e lock.Entry) []string {
+	all := []string{ownPlatform}
+	for platform := range e.Builds {
+		all = append(all, platform)
+	}
+	slices.Sort(all)
+	return all
+}
+
+// The platforms by e_machine of ELF, and by cputype of Mach-O.
+var (
+	elfPlatforms   = map[uint16]string{62: "linux/amd64", 183: "linux/arm64", 40: "linux/arm"}
+	machOPlatforms = map[uint32]string{0x1000007: "darwin/amd64", 0x100000c: "darwin/arm64"}
+)
+
+// platformOf reads the header of a program. It returns "" for a platform that fleet does not support, and for other files.
+func platformOf(program []byte) string {
+	switch {
+	case len(program) < 20:
+	case bytes.HasPrefix(program, []byte("\x7fELF")) && (program[7] == 0 || program[7] == 3): // the ABI is System V or Linux
+		return elfPlatforms[binary.LittleEndian.Uint16(program[18:])]
+	case bytes.HasPrefix(program, []byte("\xcf\xfa\xed\xfe")):
+		return machOPlatforms[binary.LittleEndian.Uint32(program[4:])]
+	}
+	return ""
+}
+
+// givenBuild is a file that a person installs.
+type givenBuild struct {
+	path    string
+	program []byte
+}
+
+// readBuilds reads the builds of one plugin. A single file is the build for this computer, whatever its format is.
+func readBuilds(paths []string) (own givenBuild, others map[string]givenBuild, err error) {
+	others = map[string]givenBuild{}
+	for _, path := range paths {
+		program, err := readBounded(path)
+		if err != nil {
+			return own, nil, fmt.Errorf("cannot read %s: %w", path, err)
+		}
+		platform := platformOf(program)
+		if len(paths) == 1 {
+			platform = ownPlatform
+		}
+		if platform == "" {
+			return own, nil, fault.Usagef("%s is not a program for a platform that fleet supports", path)
+		}
+		if first, twice := others[platform]; twice {
+			return own, nil, fault.Usagef("%s and %s are both for %s", first.path, path, platform)
+		}
+		others[platform] = givenBuild{path, program}
+	}
+	own, found := others[ownPlatform]
+	if !found {
+		return own, nil, fault.Usagef("%s is not for this computer, and neither are the other builds", paths[0]).
+			WithHint("add the build for %s, which fleet asks for the plugin's description", ownPlatform)
+	}
+	delete(others, ownPlatform)
+	return own, others, nil
+}
+
+// replaceBuilds stores the builds for other platforms beside a plugin, and removes all former builds.
+func replaceBuilds(plugin string, builds map[string]givenBuild) (err error) {
+	for _, platform := range slices.AppendSeq(slices.Collect(maps.Values(elfPlatforms)), maps.Values(machOPlatforms)) {
+		if b, given := builds[platform]; given {
+			err = durable.WriteFile(buildPath(plugin, platform), b.program, 0o644)
+		} else {
+			err = durable.Remove(buildPath(plugin, platform))
+		}
+		if err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// isLockedBuild reports whether the file is a build for another platform that the lock lists.
+func isLockedBuild(l lock.Lock, file string) bool {
+	plugin, platform, _ := strings.Cut(file, ".")
+	e, _ := l.Get(plugin)
+	return e.Builds[strings.Replace(platform, "-", "/", 1)] != ""
+}

@@ -1,0 +1,70 @@
+package plugin_test
+
+import (
+	"os"
+	"path/filepath"
+	"testing"
+
+	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/plugin"
+)
+
+const armHeader = "\x7fELF\x01\x01\x01\x00\x00\x00\x00\x00\x00\x00\x00\x00\x02\x00\x28\x00"
+
+func writeBuild(t testing.TB, content string) string {
+	path := filepath.Join(t.TempDir(), "fleet-probe-acme")
+	if err := os.WriteFile(path, []byte(content), 0o644); err != nil {
+		t.Fatal(err)
+	}
+	return path
+}
+
+func TestBuildsForOtherPlatforms(t *testing.T) { // R3
+	c, _ := home(t)
+	own := filepath.Join(built, "fleet-probe-acme")
+	arm := writeBuild(t, armHeader)
+	if _, err := c.Install(t.Context(), arm, own); err != nil {
+		t.Fatal(err)
+	}
+	for _, bad := range []string{own, writeBuild(t, "not a program")} {
+		if _, err := c.Install(t.Context(), own, bad); err == nil || fault.Of(err).Exit != fault.Usage {
+			t.Errorf("%s: %v", bad, err)
+		}
+	}
+	builds, _, err := c.BuildsFor("linux", "arm")
+	if err != nil || len(builds) != 1 {
+		t.Fatal(builds, err)
+	}
+	if program, err := c.ReadBuild(builds[0]); string(program) != armHeader {
+		t.Errorf("got %.30q, %v", program, err)
+	}
+	os.WriteFile(builds[0].Path, []byte("altered"), 0o644)
+	if _, err := c.ReadBuild(builds[0]); fault.CodeOf(err) != plugin.CodeAltered {
+		t.Errorf("an altered build: %v", err)
+	}
+	if builds, leftOut, _ := c.BuildsFor("darwin", "arm64"); len(builds)+len(leftOut) > 0 {
+		t.Errorf("a platform that is not a target: %v, %v", builds, leftOut)
+	}
+
+	c.Install(t.Context(), own)
+	if builds, leftOut, _ := c.BuildsFor("linux", "arm"); len(builds) > 0 || len(leftOut) != 1 {
+		t.Errorf("the build of a former version: %v, %v", builds, leftOut)
+	}
+	c.Install(t.Context(), own, arm)
+	err = c.Remove("acme")
+	if left, _ := os.ReadDir(c.InstallDir); err != nil || len(left) > 0 {
+		t.Errorf("after the removal: %v, %v", left, err)
+	}
+}
+
+func FuzzTwoBuildsForOnePlatformAreRefused(f *testing.F) {
+	f.Add(armHeader[:19])
+	f.Add("\xcf\xfa\xed\xfe\x07\x00\x00\x01" + armHeader)
+	f.Fuzz(func(t *testing.T, header string) {
+		c, _ := home(t)
+		build := writeBuild(t, header)
+		if _, err := c.Install(t.Context(), build, build); err == nil || fault.Of(err).Exit != fault.Usage {
+			t.Errorf("got %v", err)
+		}
+	})
+}
