@@ -12,9 +12,10 @@ import (
 
 // hostUninstaller is one uninstall at an SSH destination in progress.
 type hostUninstaller struct {
-	env   *Env
-	conn  *ownedSSH
-	scope string // the only scope to search, or ""
+	env           *Env
+	conn          *ownedSSH
+	ignoreMissing bool
+	scope         string // the only scope to search, or ""
 
 	// Set by "find".
 	inst  *steps.Installation
@@ -25,16 +26,21 @@ type hostUninstaller struct {
 }
 
 // UninstallHost is like Uninstall, but takes an SSH destination. It needs neither a link nor a machine record,
-// so Env.Plane and Env.Links can be nil. It uses only the options Host, SSH, Confirm and Scope.
+// so Env.Plane and Env.Links can be nil. It uses only the options Host, SSH, Confirm, Scope and IgnoreMissing.
 func (e *Env) UninstallHost(ctx context.Context, o Options) (*wire.Install, error) {
 	p := e.NewProgress(o.Host)
-	op := &hostUninstaller{env: e, conn: e.newOwnedSSH(o.Host, o.SSH), scope: o.Scope}
+	op := &hostUninstaller{env: e, conn: e.newOwnedSSH(o.Host, o.SSH), scope: o.Scope, ignoreMissing: o.IgnoreMissing}
 	defer op.close()
 	contact := firstContact{op.conn, o.Confirm, p.Doc}
 	err := p.Steps(ctx, []steps.NamedStep{
 		{Name: "connect", Do: contact.connect},
 		{Name: "host-key", Do: contact.hostKey},
 		{Name: "find", Do: op.find},
+	})
+	if err != nil || op.inst == nil {
+		return p.Doc, err
+	}
+	err = p.Steps(ctx, []steps.NamedStep{
 		{Name: "work", Do: op.work},
 		{Name: "service", Do: op.service},
 		{Name: "delete", Do: op.deleteRecord},
@@ -55,7 +61,11 @@ func (op *hostUninstaller) find(ctx context.Context) (bool, string, error) {
 	if err != nil {
 		return false, "", err
 	}
-	if op.inst, _, err = openToRemove(ctx, host, op.scope); err != nil {
+	op.inst, _, err = openToRemove(ctx, host, op.scope)
+	if op.ignoreMissing && steps.HasCode(err, codeNotInstalled) {
+		return true, "no agent is installed", nil
+	}
+	if err != nil {
 		return false, "", err
 	}
 	if op.was, err = op.inst.ReadAdmission(ctx); err != nil {

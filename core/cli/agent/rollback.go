@@ -26,7 +26,8 @@ func rollbackCommand(b env.Build) *command.Command {
 		Args:    "MACHINE…|SELECTOR",
 		Summary: "return machines to the version before the last update",
 		Help: `Running sessions continue. If the previous version does not check in, the machine
-returns to the current one by itself. A second rollback undoes the first.
+returns to the current one by itself. A second rollback undoes the first. In a script that
+can run again, select the machines with --agent-version and the version that they leave.
 
 ` + upkeep.Help,
 		Max:   -1,

@@ -14,6 +14,7 @@ import (
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/fault/tooold"
+	"fleet.example/fleet/core/install"
 	"fleet.example/fleet/core/protocol/join"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/secret"
@@ -27,11 +28,12 @@ import (
 )
 
 type admitOptions struct {
-	identity identityOptions
-	out      string
-	expires  time.Duration
-	replace  bool
-	catchUp  releasing.CatchUp
+	identity     identityOptions
+	out          string
+	expires      time.Duration
+	replace      bool
+	skipExisting bool
+	catchUp      releasing.CatchUp
 }
 
 func admitCommand(b env.Build) *command.Command {
@@ -62,6 +64,7 @@ your PATH replaces this command.`,
 			opts.identity.labelFlag(),
 			command.String(&opts.out, "out", "", "`DIR` for the files; required"),
 			command.Duration(&opts.expires, "expires", 24*time.Hour, "the files expire after `D`, at most 90 days"),
+			command.Bool(&opts.skipExisting, "skip-existing", "skip names that are admitted already, so that the command can run again"),
 			command.Bool(&opts.replace, "replace", "take the place of the machine with the same name"),
 		).With(opts.catchUp.Flags()...),
 		Run: env.With(b, opts.run),
@@ -105,6 +108,37 @@ func (opts *admitOptions) check(names []string) error {
 		if slices.Contains(names[:i], name) {
 			return fault.Usagef("the name %s is given twice", name)
 		}
+	}
+	if opts.skipExisting {
+		return nil
+	}
+	return opts.checkFiles(names)
+}
+
+// withoutAdmitted applies --skip-existing. With --replace, a machine has each name from the start, so the file must exist too.
+func (opts *admitOptions) withoutAdmitted(ctx context.Context, plane keyring.Admitter, names []string) (left []string, _ error) {
+	var skipped []string
+	for _, name := range names {
+		_, err := fanout.AtPlane(ctx, plane.Client, name, true)
+		if err != nil && fault.CodeOf(err) != wire.CodeNotFound {
+			return nil, err
+		}
+		_, noFile := os.Lstat(opts.file(name))
+		if err == nil && (!opts.replace || noFile == nil) {
+			skipped = append(skipped, name)
+		} else {
+			left = append(left, name)
+		}
+	}
+	if len(skipped) > 0 {
+		plane.Call.Notef("left out, because they are admitted already: %s", fanout.Counted(skipped))
+	}
+	return left, opts.checkFiles(left)
+}
+
+// checkFiles refuses to overwrite an admission.
+func (opts *admitOptions) checkFiles(names []string) error {
+	for _, name := range names {
 		_, err := os.Lstat(opts.file(name))
 		if err == nil {
 			return fault.New(fault.Refused, "exists", "%s already exists", opts.file(name)).WithHint("remove the file, or choose another directory with --out")
@@ -153,6 +187,14 @@ func (opts *admitOptions) run(ctx context.Context, e *env.Env, c *command.Call) 
 	}
 	defer client.Close()
 	plane := keyring.Admitter{Client: client, Call: c, Plane: p}
+	if opts.skipExisting {
+		if names, err = opts.withoutAdmitted(ctx, plane, names); err != nil {
+			return err
+		}
+	}
+	if len(names) == 0 {
+		return c.Show(admissionsDoc{Schema: schemaAdmissions, Admissions: []admissionDoc{}}, nil, func() error { return nil })
+	}
 	newcomers := make([]newcomer, len(names))
 	for i, name := range names {
 		if newcomers[i], err = newcomerFor(ctx, plane, name, labels, opts.replace); err != nil {
@@ -170,7 +212,7 @@ func (opts *admitOptions) run(ctx context.Context, e *env.Env, c *command.Call) 
 	}
 	welcome(ctx, plane, &opts.catchUp, machines)
 	if err != nil {
-		return err
+		return install.ExplainToken(ctx, client.Whoami, err)
 	}
 	return c.Show(doc, nil, func() error {
 		c.Notef("Each file is a secret, and works once until %s.", doc.Admissions[0].ExpiresAt.Local().Format(time.DateTime))
@@ -189,7 +231,7 @@ func (opts *admitOptions) admitAll(ctx context.Context, plane keyring.Admitter, 
 			return did.Machine, err
 		})
 		if err != nil && len(done) > 0 {
-			c.Notef("admitted %d of %d machines; repeat the command with the names from %s on", len(done), len(newcomers), n.name)
+			c.Notef("admitted %d of %d machines; repeat the command with the names from %s on, or with --skip-existing", len(done), len(newcomers), n.name)
 		}
 		if err != nil {
 			return done, err

@@ -102,7 +102,7 @@ func (opts *uninstallOptions) uninstallHost(ctx context.Context, e *env.Env, c *
 	if _, err := fanout.Filter(c); err != nil {
 		return err
 	}
-	// These are the flags that select and pace machines, without --yes.
+	// These are the flags that select and pace machines, without --yes and --ignore-missing.
 	forMachines := fanout.Spec{}.Flags()
 	if len(c.Args) != 1 || c.FirstGiven(forMachines) != "" || opts.orOrder.HasCanaries() {
 		return fault.Usagef("an uninstall by SSH destination takes one HOST, and does not accept a selector, --canary, --parallel, --max-failed or --dry-run")
@@ -127,6 +127,7 @@ func (opts *uninstallOptions) uninstallHost(ctx context.Context, e *env.Env, c *
 	}
 	in.AcceptLostWork = opts.acceptLostWork
 	progress := env.ShowProgress(c, in)
+	o.IgnoreMissing = uninstallSpec.IgnoresMissing(c)
 	if c.Interactive() && !c.WantsJSON() {
 		in.Ask = progress.Ask(c)
 	}
@@ -138,6 +139,10 @@ func (opts *uninstallOptions) uninstallHost(ctx context.Context, e *env.Env, c *
 	if err != nil {
 		return err
 	}
-	_, err = c.Stdout.Printf("%s  uninstalled\n", o.Host)
+	result := "uninstalled"
+	if last := doc.Steps[len(doc.Steps)-1]; last.Name == "find" {
+		result = last.Detail
+	}
+	_, err = c.Stdout.Printf("%s  %s\n", o.Host, result)
 	return err
 }

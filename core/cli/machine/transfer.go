@@ -75,6 +75,9 @@ func runTransfer(ctx context.Context, c *command.Call, opts transferOptions) err
 
 func transferOne(ctx context.Context, client *planeclient.Client, links []operator.Link, one *fanout.One, opts transferOptions) (fanout.Outcome, error) {
 	m, err := client.Transfer(ctx, one.ID, wire.TransferRequest{To: opts.to, KeepOrders: opts.keepOrders})
+	if fault.CodeOf(err) == wire.CodeForbidden {
+		m, err = alreadyTransferred(ctx, client, one.ID, opts.to, err)
+	}
 	if err != nil {
 		return fanout.Outcome{}, ask.UnknownPerson(ctx, client, opts.to, err)
 	}
@@ -84,4 +87,17 @@ func transferOne(ctx context.Context, client *planeclient.Client, links []operat
 	m.Schema = wire.SchemaMachine
 	result := "belongs to " + view.Clean(m.Owner)
 	return fanout.Outcome{Document: m, Words: result, Show: view.ShowResult(one.ID, one.Name, result)}, nil
+}
+
+// alreadyTransferred returns the machine if it belongs to the person, and else the refusal. A member who repeats the
+// command no longer owns the machines that the first run has transferred.
+func alreadyTransferred(ctx context.Context, client *planeclient.Client, id, to string, refusal error) (wire.Machine, error) {
+	m, err := client.Machine(ctx, id)
+	if err != nil || m.Owner != to {
+		return m, refusal
+	}
+	if me, err := client.Whoami(ctx); err != nil || me.Kind == "token" {
+		return m, refusal
+	}
+	return m, nil
 }

@@ -44,9 +44,10 @@ func (p Pace) check(cheap bool) error {
 
 // options holds the values of Spec.Flags, except for the filter.
 type options struct {
-	all       bool
-	yes       bool
-	reachable bool
+	all           bool
+	yes           bool
+	reachable     bool
+	ignoreMissing bool
 	Pace
 }
 
@@ -60,6 +61,7 @@ func (s Spec) flags(o *options) command.Flags {
 	}
 	if s.Destructive {
 		flags = append(flags, command.Bool(&o.yes, "yes", "confirm the command when you use a selector or --all"))
+		flags = append(flags, command.Bool(&o.ignoreMissing, "ignore-missing", "skip machines that do not exist, so that the command can run again"))
 	}
 	flags = append(flags, command.Bool(&o.DryRun, "dry-run", "only list the machines"))
 	if s.Paced {
@@ -71,6 +73,13 @@ func (s Spec) flags(o *options) command.Flags {
 	return append(flags,
 		command.NumberOrPercent(&o.ParallelShare, "parallel", DefaultParallel, "work on `N` machines at once, or on N% of them").SetOutsideConfig(&o.ParallelGiven),
 		command.Int(&o.MaxFailed, "max-failed", 0, "skip the remaining machines after `N` failures; 0 means no limit").SetOutsideConfig(&o.MaxFailedGiven))
+}
+
+// IgnoresMissing reports whether the command line has --ignore-missing, for a command that does not call Parse.
+func (s Spec) IgnoresMissing(c *command.Call) bool {
+	var o options
+	c.Bind(s.flags(&o))
+	return o.ignoreMissing
 }
 
 func allFlag(into *bool) command.Flag { return command.Bool(into, "all", "select every machine") }

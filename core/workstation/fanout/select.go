@@ -25,6 +25,8 @@ type Selection struct {
 	Group bool // print each different output once
 	// Confirmed is true if a destructive command has --yes.
 	Confirmed bool
+	// IgnoreMissing is true if names and patterns without a machine are not errors.
+	IgnoreMissing bool
 
 	filter    wire.MachineFilter // without Names and Except
 	words     Words
@@ -113,7 +115,8 @@ func (s Spec) parse(c *command.Call, args []string) (*Selection, error) {
 	if sel.words, err = ParseWords(args); err != nil {
 		return nil, err
 	}
-	sel.many = sel.bySelector() || len(args) > 1 || slices.ContainsFunc(args, IsSet) || len(sel.except) > 0 || o.reachable
+	sel.many = sel.bySelector() || len(args) > 1 || slices.ContainsFunc(args, IsSet) || len(sel.except) > 0 || o.reachable || o.ignoreMissing
+	sel.IgnoreMissing = o.ignoreMissing
 	sel.Confirmed = o.yes
 	unnamed := sel.bySelector() || len(sel.words.Patterns) > 0 || sel.words.Input
 	switch {
@@ -161,6 +164,7 @@ func (s *Selection) Machines(ctx context.Context, c *command.Call, find Find) ([
 		return nil, err
 	}
 	ctx = withBatch(ctx, slices.Concat(s.words.Typed, s.words.Exact))
+	var missing []string
 	for i, word := range slices.Concat(s.words.Typed, s.words.Exact) {
 		if i >= len(s.words.Typed) && slices.Contains(s.except, word) {
 			continue // a range can have gaps
@@ -169,10 +173,17 @@ func (s *Selection) Machines(ctx context.Context, c *command.Call, find Find) ([
 		if i >= len(s.words.Typed) {
 			err = checkExact(word, m, err)
 		}
+		if s.IgnoreMissing && isMissing(err) {
+			missing = append(missing, word)
+			continue
+		}
 		if err != nil {
-			return nil, err
+			return nil, s.adviseIgnoring(err)
 		}
 		out = append(out, m)
+	}
+	if len(missing) > 0 {
+		c.Notef("left out, because there is no such machine: %s", Counted(missing))
 	}
 	slices.SortStableFunc(out, func(a, b Machine) int { return cmp.Or(nameset.Compare(a.Name, b.Name), strings.Compare(a.ID, b.ID)) })
 	// Remove duplicates. A renamed machine can be given twice: by the old name in its link and by its current
@@ -189,6 +200,21 @@ func (s *Selection) Machines(ctx context.Context, c *command.Call, find Find) ([
 	out = s.withoutUnlinked(c, out)
 	s.resolve(len(out))
 	return out, nil
+}
+
+// isMissing reports whether the plane has answered that a machine does not exist. An unreachable plane gives other codes.
+func isMissing(err error) bool {
+	code := fault.CodeOf(err)
+	return code == wire.CodeNotFound || code == wire.CodeDeleted
+}
+
+// adviseIgnoring adds a hint if an earlier run of the same command may have removed the machine.
+func (s *Selection) adviseIgnoring(err error) error {
+	if !s.Spec.Destructive || !s.many || !isMissing(err) {
+		return err
+	}
+	f := fault.Of(err)
+	return f.WithHint("%s", strings.TrimSpace(f.Hint+"\n--ignore-missing skips the machines that are gone already"))
 }
 
 // checkExact turns the result for an abbreviation into an error.
@@ -220,7 +246,7 @@ func (s *Selection) listed(ctx context.Context, c *command.Call) ([]Machine, err
 		NoteFacts(c, s.filter)
 	}
 	for _, pattern := range s.words.Patterns {
-		if !s.bySelector() && !slices.ContainsFunc(list, func(m wire.MachinePlace) bool { return nameset.Match(pattern, m.Name) }) {
+		if !s.bySelector() && !s.IgnoreMissing && !slices.ContainsFunc(list, func(m wire.MachinePlace) bool { return nameset.Match(pattern, m.Name) }) {
 			return nil, fault.New(fault.NotFound, wire.CodeNotFound, "no machine matches %q", pattern).WithHint("fleet ls lists the machines")
 		}
 	}

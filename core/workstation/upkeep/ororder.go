@@ -51,6 +51,9 @@ func (r *orOrder) run(ctx context.Context, selected func() ([]fanout.Machine, er
 	if err != nil {
 		return err
 	}
+	if len(machines) == 0 && r.sel.IgnoreMissing {
+		return r.sel.Each(ctx, r.call, nil, r.wouldDo, nil) // prints an empty list
+	}
 	if len(machines) == 0 && !(r.sel.Spec.AllByDefault && r.sel.All()) {
 		return fanout.ErrNoMatch()
 	}
@@ -88,6 +91,9 @@ func (r *orOrder) run(ctx context.Context, selected func() ([]fanout.Machine, er
 
 func (r *orOrder) findMachine(ctx context.Context, c *command.Call, word string) (fanout.Machine, error) {
 	m, err := r.client.FindMachine(ctx, c, word)
+	if r.sel.IgnoreMissing && fault.CodeOf(err) == "ambiguous" { // web-1 can be gone, while web-10 and web-11 exist
+		return fanout.LinkedExactly(ctx, c, word)
+	}
 	if err == nil && r.sel.Spec.Destructive && word != m.Name && word != m.ID {
 		err = fault.New(fault.NotFound, wire.CodeNotFound, "no machine %q; this command does not accept an abbreviated name", word)
 	}
