@@ -8,6 +8,7 @@ import (
 	"testing"
 
 	"fleet.example/fleet/contrib/test/lab"
+	"fleet.example/fleet/contrib/test/released"
 )
 
 // buildTemplate copies the template of a service manager into a module of its own in $1, and builds it.
@@ -82,4 +83,33 @@ func TestVendorShipsServiceManager(t *testing.T) { // R40
 		root.types("chmod o-w /usr/lib/fleet/plugins/vendors.lock; /opt/fleet-host plugin rm --system acme", 0, "")
 		dana.types("test -e /usr/lib/fleet/plugins", 1, "")
 	})
+}
+
+// A released agent neither reports nor guards the probe that it has from fleet artifact build --with.
+func TestOrderKeepsPluginOfReleasedAgent(t *testing.T) { // R4
+	t.Parallel()
+	w := newWorld(t)
+	h := w.host(lab.HostSpec{})
+	w.vendor("fleet-probe-acme", "fleet-probe-acme")
+	probe := w.dir + "/fleet-probe-acme"
+	key, _ := w.newKey("own")
+	own := signedBuild{dir: w.dir + "/artifacts"}
+	w.must("fleet", "artifact", "trust", key+".pub")
+	w.must("fleet", "artifact", "build", released.Fourth.Need(t).AgentDir, "--os", "linux", "--arch", runtime.GOARCH,
+		"--as", "0.0.1+own", "--with", probe, "--sign-key", key, "--out", own.dir)
+	w.with(own, func() {
+		w.install(h, "dana", "box")
+		w.fails(0, own.dir, "update", "box") // warns that the directory hides a newer agent
+	})
+	use, _ := w.startDepot()
+	w.must("fleet", use...)
+	w.fails(9, "probe-acme", "update", "box")
+	w.sh(h, "root", "systemctl disable --now ssh")
+	w.fails(9, "probe-acme", "update", "box", "--or-order")
+
+	w.must("fleet", "plugin", "install", probe)
+	w.must("fleet", "update", "box", "--or-order")
+	if plugins := w.awaitCheck("box").Agent.Plugins; len(plugins) != 1 || plugins[0].String() != "probe-acme 1.0.0" {
+		t.Errorf("the new agent reports %v", plugins)
+	}
 }
