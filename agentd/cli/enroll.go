@@ -66,7 +66,7 @@ agent then gets its credential, is registered as a service and checks in. A pers
 gives fleet approve the long code becomes a signer, and can give orders at once.
 
 With --admission, the command shows no code and needs nobody. The file has the plane's URL,
-its root certificate and the gate token, so --plane and --ca-pin are not used.
+its root certificate and a join token, so --plane and --ca-pin are not used.
 
 The scope is system for root, and user for any other account. After an interruption,
 run the command again to finish. An admitted machine needs no second approval. If an
@@ -333,7 +333,7 @@ func (e *enrolling) ensureAdmitted(ctx context.Context, roots string, signers []
 	if err := e.writeSigners(ctx, signers); err != nil {
 		return err
 	}
-	if _, err := creds.Install(got.credential, e.opts.replace || machine != ""); err != nil {
+	if err := e.installCredential(ctx, creds, got.credential, e.opts.replace || machine != ""); err != nil {
 		return err
 	}
 	// When a deleted machine is enrolled again, its agent may still be running. Tell the agent to use the new

@@ -191,7 +191,11 @@ func (a *API) serve(rt *Route) http.Handler {
 		c.w, c.r = w, r
 		// Check the gate token and the host name before reading the body.
 		err := a.upToDate(rt, c)
-		if err == nil && rt.Who.gated() && (a.Gate != nil && !a.pass(c) || a.Place != nil && !a.rightPlace(c)) {
+		passed := true
+		if err == nil && rt.Who.gated() && a.Gate != nil {
+			passed, err = a.pass(rt, c)
+		}
+		if err == nil && rt.Who.gated() && (!passed || a.Place != nil && !a.rightPlace(c)) {
 			counters.refused(http.StatusUnauthorized).Inc()
 			abandonBody(w, r)
 			writeError(w, http.StatusUnauthorized, errUnauthorized.detail)

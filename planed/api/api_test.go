@@ -144,6 +144,9 @@ func TestRoutesAllowOnlyListedPrincipals(t *testing.T) { // R8
 		"POST /v1/rotations/{kind}":                    {"owner", "token:rotate", "token:all"}, // the tokens belong to an owner
 		"POST /v1/enroll":                              {"*"},
 		"POST /v1/enroll/poll":                         {}, // only with a poll secret
+		"GET /v1/join-tokens":                          read,
+		"POST /v1/join-tokens":                         persons,
+		"DELETE /v1/join-tokens/{digest}":              persons,
 		"POST /v1/enrollments/look":                    persons,
 		"POST /v1/enrollments/approve":                 persons,
 		"POST /v1/enrollments/deny":                    persons,

@@ -66,7 +66,7 @@ func BenchmarkAuthenticate(b *testing.B) {
 	c := &call{r: req}
 	b.ReportAllocs()
 	for b.Loop() {
-		if !a.pass(c) {
+		if passed, _ := a.pass(&Route{Path: wire.PathCheck}, c); !passed {
 			b.Fatal("the gate is closed")
 		}
 		_, presented := machineBearer(c.r)

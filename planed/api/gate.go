@@ -13,23 +13,24 @@ import (
 // proof is the context key that marks a request as the plane's own self-test (see Present).
 type proof struct{}
 
-// pass reports whether the request's gate token is acceptable. It rejects duplicate gate headers, because a
-// proxy in front of the plane might validate a different one than the plane does.
-func (a *API) pass(c *call) bool {
-	h := c.r.Header[wire.HeaderGate]
-	ok := len(h) == 1
-	if ok {
+// pass reports whether the request's gate token or join token is acceptable. It rejects duplicate gate headers,
+// because a proxy in front of the plane might validate a different one than the plane does.
+func (a *API) pass(rt *Route, c *call) (ok bool, err error) {
+	if h := c.r.Header[wire.HeaderGate]; len(h) == 1 {
 		c.gate, ok = a.Gate.Judge(h[0])
+		if !ok {
+			ok, err = a.opensForJoining(rt, c, h[0])
+		}
 	}
 	switch {
-	case ok && !c.gate.Retiring:
+	case err != nil, ok && !c.gate.Retiring:
 	case c.r.Context().Value(proof{}) != nil:
 		c.gate.Retiring = false // do not record a self-test as a use of the old token
 	case !ok:
 		a.metrics.gateRefused.Inc()
 		a.Gate.Refused.Add(a.Now(), a.Policy.Silence())
 	}
-	return ok
+	return ok, err
 }
 
 // retiring updates the metrics when a request uses the old gate token during a rotation. It also records the

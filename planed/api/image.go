@@ -57,7 +57,7 @@ func (a *API) imageRequests(c *call) error {
 	if err != nil {
 		return err
 	}
-	answer := wire.ImageRequests{Sealed: make([][]byte, len(requests)), Gated: a.gateValue() != nil}
+	answer := wire.ImageRequests{Sealed: make([][]byte, len(requests)), Gated: a.gateValue() != nil, JoinTokens: a.Member.OthersHave(wire.FeatureJoinTokens)}
 	for i, r := range requests {
 		answer.Sealed[i] = r.SealedRequest
 	}

@@ -82,21 +82,28 @@ func (a *API) admit(c *call, req wire.AdmitRequest) error {
 	if req.ExpiresS > 0 {
 		expires = a.Now().Add(time.Duration(req.ExpiresS * float64(time.Second)))
 	}
+	joinToken, err := a.admissionToken(req)
+	if err != nil {
+		return err
+	}
 	by, err := a.touched(c, req.Touch, wire.AdmitSubject(inst.Hex(), cred.Hex()))
 	if err != nil {
 		return err
 	}
 	did, err := a.Store.Admit(c.ctx(), machine.Admission{
 		By: by, Installation: inst, Credential: cred, Name: req.Name, Labels: req.Labels,
-		Scope: req.Scope, ServiceManager: req.ServiceManager, ExpiresAt: expires,
+		Scope: req.Scope, ServiceManager: req.ServiceManager, ExpiresAt: expires, JoinToken: joinToken,
 	}, a.Now())
 	if err != nil {
 		return err
 	}
 	r := did.Row
-	return c.answer(wire.AdmitAnswer{Gate: a.gateValue(),
-		Machine: r.ID, Generation: r.Credential.Generation, Status: admission(did.Outcome), Name: r.Name, Owner: r.Owner,
-	})
+	answer := wire.AdmitAnswer{Machine: r.ID, Generation: r.Credential.Generation, Status: admission(did.Outcome), Name: r.Name, Owner: r.Owner}
+	answer.JoinToken = !joinToken.IsZero() && did.Outcome == identity.Made
+	if !answer.JoinToken {
+		answer.Gate = a.gateValue()
+	}
+	return c.answer(answer)
 }
 
 func admission(o identity.Admission) string {

@@ -30,6 +30,10 @@ var operations = map[string]operation{
 	"POST " + wire.PathCertificate:                   op("certify", "Request a certificate for mutual TLS", wire.CertificateRequest{}, wire.CertificateAnswer{}),
 	"GET " + wire.PathTrustBundle:                    op("trustBundle", "Fetch the plane's roots as a SPIFFE bundle", nil, map[string]any{}),
 
+	"GET " + wire.PathJoinTokens:                  op("listJoinTokens", "List the images and admissions that have a join token", nil, wire.JoinTokens{}),
+	"POST " + wire.PathJoinTokens:                 op("addImageToken", "Add the join token of a disk image", wire.ImageTokenRequest{}, struct{}{}),
+	"DELETE " + wire.PathJoinTokens + "/{digest}": op("endImageToken", "End the join token of a disk image", nil, struct{}{}),
+
 	"POST " + wire.PathEnroll:            op("enroll", "Ask for a person's approval", wire.EnrollRequest{}, wire.EnrollAnswer{}),
 	"POST " + wire.PathEnrollPoll:        op("pollEnrollment", "Ask whether a person has decided", nil, wire.EnrollPollAnswer{}),
 	"POST " + wire.PathEnrollImage:       op("enrollImage", "Ask for approval as a copy of an image", wire.ImageRequest{}, wire.EnrollPollAnswer{}),

@@ -88,6 +88,8 @@ func (a *API) explain(err error) (int, wire.ErrorDetail) {
 			Hint: "create another key with ssh-keygen -t ed25519 -f ~/.ssh/id_fleet, and add --key ~/.ssh/id_fleet to the login"}
 	case errors.Is(err, store.ErrTooManyTokens):
 		return http.StatusConflict, wire.ErrorDetail{Code: wire.CodeConflict, Message: err.Error(), Hint: "remove old tokens with fleet token rm NAME"}
+	case errors.Is(err, store.ErrTooManyImages):
+		return http.StatusConflict, wire.ErrorDetail{Code: wire.CodeConflict, Message: err.Error(), Hint: "retire old images with fleet artifact retire NAME"}
 	case errors.Is(err, store.ErrLocked):
 		return http.StatusConflict, wire.ErrorDetail{Code: wire.CodeConflict, Message: err.Error(), Hint: "unlock the person with fleet person unlock NAME"}
 	case errors.Is(err, login.ErrNoTouch):

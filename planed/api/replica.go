@@ -35,7 +35,7 @@ func (a *API) upToDate(rt *Route, c *call) error {
 	_, refused := a.Place.Judge(c.r.Host)
 	if h := c.r.Header[wire.HeaderGate]; a.Gate != nil && len(h) == 1 && !refused {
 		_, ok := a.Gate.Judge(h[0])
-		refused = !ok
+		refused = !ok && !wire.IsJoinToken(h[0]) // no replica caches join tokens
 	}
 	if refused && c.ctx().Value(proof{}) == nil {
 		return a.refresh(c)

@@ -230,7 +230,8 @@ type Admission struct {
 	Labels         map[string]string
 	Scope          string
 	ServiceManager string
-	ExpiresAt      time.Time // set for an admission in advance
+	ExpiresAt      time.Time     // set for an admission in advance
+	JoinToken      secret.Digest // can be set for such an admission; only a new machine gets it
 }
 
 // New returns the row of a new machine.

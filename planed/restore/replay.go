@@ -8,6 +8,7 @@ import (
 	"strings"
 
 	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/secret"
 	"fleet.example/fleet/planed/audit"
 	"fleet.example/fleet/planed/machine"
 	"fleet.example/fleet/planed/store"
@@ -48,6 +49,7 @@ type target interface {
 	store.Machines
 	store.Principals
 	store.Persons
+	store.JoinTokens
 }
 
 // fate records what has happened to a machine since the backup.
@@ -85,6 +87,12 @@ func (p *replay) apply(ctx context.Context, e wire.AuditEntry) error {
 		return p.machine(ctx, e, name, by)
 	case kind == "person" && !p.removed[name]:
 		return p.person(ctx, e, name, by)
+	case e.Action == "image.retire":
+		digest, err := secret.ParseDigest(e.Detail["digest"])
+		if err != nil {
+			return err
+		}
+		return ignore(p.st.EndImageToken(ctx, digest, by, e.At.Time), store.ErrNotFound)
 	case e.Action == "token.delete":
 		_, err := p.st.DeleteToken(ctx, name, by, e.At.Time)
 		if err == nil {

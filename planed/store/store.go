@@ -378,6 +378,7 @@ type Store interface {
 	Principals
 	Persons
 	Enrollments
+	JoinTokens
 	Web
 	Material
 	Auditor

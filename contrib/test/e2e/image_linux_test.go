@@ -263,9 +263,12 @@ func TestCopiesAreHeldReplacedAndRetired(t *testing.T) { // R7, R48, R49
 	w.nothing(twin, "root", "ls /etc/new 2>&1 >/dev/null")
 	w.must("fleet", "delete", old.ID)
 
-	w.logs("artifact", "retire", "kiosk")
+	w.logs("rotate", "gate", "--leave-absent", "--timeout", longTimeout) // the image outlasts it
 	spare := w.boot(w.flash("k3", "SN-3"))
-	w.fails(9, "retired", "approve", w.awaitWaiting("SN-3")[0], "--yes")
+	spareCode := w.awaitWaiting("SN-3")[0]
+	w.logs("artifact", "retire", "kiosk")
+	w.fails(9, "retired", "approve", spareCode, "--yes")
+	w.showsSoon(`"gate_refused"`, "overview", "--json")
 	if said := w.logs("overview"); strings.Contains(said, "for approval") {
 		t.Errorf("want no copy of a retired image, got\n%s", said)
 	}

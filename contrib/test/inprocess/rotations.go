@@ -26,6 +26,7 @@ func SampleRotation() wire.MaterialRotation {
 // rotations serves a rotation of the gate token and one of the URL. Each ends when --leave names both stragglers, or
 // with --abort.
 func (p *Plane) rotations(mux *http.ServeMux) {
+	mux.HandleFunc("GET "+wire.PathJoinTokens, func(w http.ResponseWriter, _ *http.Request) { clitest.AnswerJSON(w, wire.JoinTokens{}) })
 	for _, kind := range []string{wire.MaterialGate, wire.MaterialURL} {
 		p.rotation(mux, kind)
 	}

@@ -40,8 +40,8 @@ Copy the file to the machine, compare its SHA-256 there, and run sh fleet-join.s
 machine shows a code for fleet approve. On an installed machine, agentd update
 fleet-join.sh updates the agent.
 
-With --image, the file is for a disk image, and is a secret: it has a new key, and the
-plane's gate token. While you build the image, run sh fleet-join.sh --at-boot as root.
+With --image, the file is for a disk image, and is a secret: it has a new key, and a
+join token. While you build the image, run sh fleet-join.sh --at-boot as root.
 Each copy then waits for fleet approve, with the serial number of its firmware, or with
 the output of --serial-command CMD. The key admits nothing. An image needs a team.`,
 		Flags: command.JSONFlags(false).With(

@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 
+	"fleet.example/fleet/core/client/planeclient"
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/install/artifact"
@@ -39,14 +40,31 @@ func addImage(ctx context.Context, c *command.Call, p *operator.Plane, name stri
 	if err != nil {
 		return err
 	}
-	if waiting.Gated {
-		if b.Gate, err = gateFile(ctx, keyring.Admitter{Client: client, Call: c, Plane: p}); err != nil {
-			return fmt.Errorf("cannot get the gate token for the image: %w", err)
-		}
-	}
 	key := join.NewImageKey()
+	switch {
+	case waiting.JoinTokens:
+		b.Gate, err = joinTokenFile(ctx, client, name, key)
+	case waiting.Gated:
+		c.Notef("the plane is too old for join tokens, so this image works only until the gate token is rotated")
+		b.Gate, err = gateFile(ctx, keyring.Admitter{Client: client, Call: c, Plane: p})
+	}
+	if err != nil {
+		return fmt.Errorf("cannot get a token for the image: %w", err)
+	}
 	b.ImageKey = key.Encode()
 	return team.AddImage(ctx, teamcall.Session(c, p, ""), name, key)
+}
+
+// joinTokenFile makes a join token for an image, and returns it as a file has it. The image also gets one at a plane
+// without a gate token, because the plane can get a gate token later.
+func joinTokenFile(ctx context.Context, client *planeclient.Client, name string, key join.ImageKey) ([]byte, error) {
+	public, err := key.Public()
+	if err != nil {
+		return nil, err
+	}
+	token := secret.New(wire.JoinTokenPrefix)
+	err = client.AddImageToken(ctx, wire.ImageTokenRequest{Digest: token.Digest().Hex(), Name: name, Key: string(public.Signing)})
+	return []byte(wire.JoinGate(token.Reveal()).Line()), err
 }
 
 // gateFile returns the gate token as a file has it. The plane hands it out only with an admission, so that the audit log

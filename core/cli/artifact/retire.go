@@ -4,6 +4,8 @@ import (
 	"context"
 
 	"fleet.example/fleet/core/command"
+	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/workstation/operator"
 	"fleet.example/fleet/core/workstation/team"
 	"fleet.example/fleet/core/workstation/team/teamcall"
@@ -16,8 +18,9 @@ func retireCommand() *command.Command {
 		Args:    "NAME",
 		Summary: "approve no more copies of a disk image",
 		Help: `This retires every file that fleet artifact bundle --image NAME has written so far, and cannot
-be undone. It counts on each computer that has pulled the team's directory. Machines that have
-joined are not affected, and a copy can still join with a file from fleet admit.`,
+be undone. It counts on each computer that has pulled the team's directory, and a plane with a
+gate token refuses the copies at once. Machines that have joined are not affected, and a copy can
+still join with a file from fleet admit.`,
 		Min:   1,
 		Max:   1,
 		Flags: command.JSONFlags(false),
@@ -30,12 +33,48 @@ func runRetire(ctx context.Context, c *command.Call) error {
 	if err != nil {
 		return err
 	}
-	retired, err := team.RetireImages(ctx, teamcall.Session(c, p, ""), c.Arg(0))
-	if err != nil {
+	name := c.Arg(0)
+	retired, err := team.RetireImages(ctx, teamcall.Session(c, p, ""), name)
+	if err != nil && fault.Of(err).Code != wire.CodeNotFound {
 		return err
+	}
+	// The plane can have the token of an image that nobody has recorded for the team.
+	ended, planeErr := endJoinTokens(ctx, c, name)
+	if err != nil && ended == 0 {
+		return err
+	}
+	if planeErr != nil {
+		c.Notef("fleet: warning: the plane may still let the copies ask for approval: %s\nto end that, log in as an operator or an owner, and run: %s",
+			planeErr, command.Quote("fleet", "artifact", "retire", name))
+	}
+	if ended > 0 {
+		c.Notef("ended %s at the plane", view.Count(ended, "join token", "join tokens"))
 	}
 	if retired > 0 {
 		c.Notef("retired %s in %s; commit that for your team", view.Count(retired, "image", "images"), p.Team().Dir)
 	}
 	return showImages(ctx, c, p)
+}
+
+// endJoinTokens ends the join tokens of all images with a name, and returns how many it has ended.
+func endJoinTokens(ctx context.Context, c *command.Call, name string) (ended int, err error) {
+	_, client, err := operator.Connect(c)
+	if err != nil {
+		return 0, err
+	}
+	defer client.Close()
+	tokens, err := client.JoinTokens(ctx)
+	if err != nil {
+		return 0, err
+	}
+	for _, token := range tokens.Images {
+		if token.Name != name {
+			continue
+		}
+		if err := client.EndImageToken(ctx, token.Digest); err != nil {
+			return ended, err
+		}
+		ended++
+	}
+	return ended, nil
 }

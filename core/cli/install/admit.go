@@ -257,9 +257,15 @@ func (opts *admitOptions) admit(ctx context.Context, plane keyring.Admitter, n n
 	}
 	file := join.Admission{Name: n.name, ExpiresAt: time.Now().Add(opts.expires), Plane: wire.CredentialPlane{URL: p.URL(), RootsPEM: p.RootsPEM()},
 		Credential: secret.New("fm_"), Signer: signer, Secret: opener.Secret, Recipient: recipient}
+	joinToken := secret.New(wire.JoinTokenPrefix)
 	// The installation digest is a placeholder. The machine creates its installation ID, and names it when it joins.
-	answer, err := plane.Admit(ctx, wire.AdmitRequest{InstallationDigest: secret.New("").Digest().Hex(), CredentialDigest: file.Credential.Digest().Hex(),
-		Name: n.name, Labels: n.labels, ExpiresS: opts.expires.Seconds()})
+	request := wire.AdmitRequest{InstallationDigest: secret.New("").Digest().Hex(), CredentialDigest: file.Credential.Digest().Hex(),
+		Name: n.name, Labels: n.labels, ExpiresS: opts.expires.Seconds(), JoinTokenDigest: joinToken.Digest().Hex()}
+	answer, err := plane.Admit(ctx, request)
+	if compat.RejectsField(err, "join_token_digest") {
+		request.JoinTokenDigest = ""
+		answer, err = plane.Admit(ctx, request)
+	}
 	if compat.RejectsField(err, "expires_s") {
 		return admissionDoc{}, tooold.Plane("to admit machines in advance").
 			WithHint("update planed, or let the machine show a code for fleet approve")
@@ -272,6 +278,9 @@ func (opts *admitOptions) admit(ctx context.Context, plane keyring.Admitter, n n
 	}
 	file.Machine = answer.Machine
 	file.Gate = answer.Gate
+	if answer.JoinToken {
+		file.Gate = wire.JoinGate(joinToken.Reveal())
+	}
 	if err := opts.store(p, &file, opener); err != nil {
 		_, deleteErr := plane.Delete(ctx, file.Machine)
 		if deleteErr != nil {

@@ -17,6 +17,7 @@ import (
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/text/nameset"
 	"fleet.example/fleet/core/workstation/ask"
+	"fleet.example/fleet/core/workstation/joinfiles"
 	"fleet.example/fleet/core/workstation/operator"
 	"fleet.example/fleet/core/workstation/release"
 	"fleet.example/fleet/core/workstation/release/releasing"
@@ -44,7 +45,8 @@ A silent machine is absent although its agent did not say that it stops. Orders 
 machine is present, and one has waited 15 minutes for a blocker or for another order, or has
 processes that the agent cannot end. In a team, fleet also names the machines that may still
 accept a key that the team has removed, those that are behind a release with no order on its way,
-and the copies of an image that wait for approval. A built-in depot needs attention when it is 75% full.
+and the copies of an image that wait for approval. It names the images and admissions that a
+rotation has made outdated. A built-in depot needs attention when it is 75% full.
 
 fleet without arguments prints the same. It waits only three seconds for the plane, and its
 exit code is 0 even without a login or a plane.`,
@@ -128,13 +130,19 @@ func printOverview(ctx context.Context, c *command.Call) error {
 	within, cancel = context.WithTimeout(ctx, copiesWithin)
 	defer cancel()
 	copies := team.CountWaiting(within, teamcall.Session(c, plane, ""), client)
+	var outdated joinfiles.Names
+	if doc.Machines.Never > 0 || team.HasImages(plane) {
+		files, _ := joinfiles.Find(within, teamcall.Session(c, plane, ""), client) // the rest of the overview is still of use
+		outdated = files.Outdated()
+	}
 	if c.WantsJSON() {
-		return c.Print(overviewDoc{doc, remains, usage, releases, copies})
+		return c.Print(overviewDoc{doc, remains, usage, releases, copies, outdated})
 	}
 	n := doc.Machines
 	head := fmt.Sprintf("%s: %s, %d accepting work, %d stopped", client.URL(), view.Count(n.All, "machine", "machines"), n.Accepting, n.Stopped)
 	local := append(teamConcerns(plane, remains), releaseConcerns(releases)...)
 	local = append(local, keyConcerns(c, plane)...)
+	local = append(local, outdatedConcerns(outdated)...)
 	if copies > 0 {
 		local = append(local, []string{"  " + view.Count(copies, "machine waits", "machines wait") + " for approval", "fleet approve --waiting"})
 	}
@@ -150,7 +158,7 @@ func printOverview(ctx context.Context, c *command.Call) error {
 const (
 	usageWithin    = 2 * time.Second  // how long the overview waits for the depot
 	releasesWithin = 10 * time.Second // how long it waits for the releases
-	copiesWithin   = 2 * time.Second  // how long it waits for the copies of images
+	copiesWithin   = 2 * time.Second  // how long it waits for images, their copies and admissions
 	fullDepot      = 75               // the percentage from which the depot needs attention
 )
 
@@ -162,6 +170,23 @@ type overviewDoc struct {
 	Releases *release.Concerns `json:"releases,omitempty"`
 	// WaitingCopies counts the copies of images that wait for approval.
 	WaitingCopies int `json:"waiting_copies,omitempty"`
+	// Outdated has the images and admissions with a former gate token, URL or root.
+	Outdated joinfiles.Names `json:"outdated,omitzero"`
+}
+
+// outdatedConcerns returns at most two table rows.
+func outdatedConcerns(outdated joinfiles.Names) (rows [][]string) {
+	add := func(names []string, noun string, next ...string) {
+		problem := view.Count(len(names), "outdated "+noun, "outdated "+noun+"s") + ": " + strings.Join(names, ", ")
+		rows = append(rows, []string{"  " + view.Fit(view.Clean(problem), 46), view.Clean(command.Quote(next...))})
+	}
+	if names := outdated.Images; len(names) > 0 {
+		add(names, "image", "fleet", "artifact", "bundle", "--image", names[0])
+	}
+	if names := outdated.Admissions; len(names) > 0 {
+		add(names, "admission", "fleet", "delete", names[0])
+	}
+	return rows
 }
 
 // releaseConcerns returns at most two table rows.

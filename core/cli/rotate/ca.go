@@ -53,6 +53,7 @@ func runCA(ctx context.Context, c *command.Call, opts signedOptions) error {
 	}
 	defer client.Close()
 
+	warnOfJoinFiles(ctx, c, plane, client, wire.MaterialTrust, opts.rolloutOptions)
 	c = silenced(c, opts.quiet)
 	mover := &signedMover{material: wire.MaterialTrust, opts: opts, call: c, plane: plane, client: client}
 	return runRollout(ctx, c, client, mover, opts.rolloutOptions)

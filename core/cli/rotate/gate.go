@@ -3,13 +3,20 @@ package rotate
 import (
 	"context"
 
+	"fleet.example/fleet/core/client/planeclient"
 	"fleet.example/fleet/core/command"
+	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/workstation/ask"
 )
 
+type gateOptions struct {
+	rolloutOptions
+	leaveAbsent bool
+}
+
 func gateCommand() *command.Command {
-	var opts rolloutOptions
+	var opts gateOptions
 	return &command.Command{
 		Name:    "gate",
 		Args:    "[--leave MACHINE…]",
@@ -27,26 +34,38 @@ follow the rotation.
 The plane does not start the last step while a machine still uses the old version. fleet
 lists these stragglers. Bring them back, delete them, or name them with --leave. A machine
 that you name with --leave fetches the new token by itself when it is back. For unknown
-callers, fleet lists the path that they call. Name that path with --leave.
+callers, fleet lists the path that they call. Name that path with --leave. --leave-absent suits
+cron: it also leaves the machines that fall asleep during the rotation.
+
+Images and admissions with a join token keep working. fleet first names those without one.
 
 If --timeout ends first, the exit code is 8 and the rotation continues. This command needs an
 owner, or an owner's token with the scopes read and rotate.`,
-		Flags: command.JSONFlags(true).With(opts.flags()...),
-		Max:   -1,
-		Run:   func(ctx context.Context, c *command.Call) error { return runGate(ctx, c, opts) },
+		Flags: command.JSONFlags(true).With(opts.flags()...).With(
+			command.Bool(&opts.leaveAbsent, "leave-absent", "do not wait for machines that are not present"),
+		),
+		Max: -1,
+		Run: func(ctx context.Context, c *command.Call) error { return runGate(ctx, c, opts) },
 	}
 }
 
-func runGate(ctx context.Context, c *command.Call, opts rolloutOptions) error {
+func runGate(ctx context.Context, c *command.Call, opts gateOptions) error {
 	if err := opts.check(c, wire.MaterialGate); err != nil {
 		return err
 	}
-	client, err := ask.Connect(c)
+	if opts.leaveAbsent && (opts.status || opts.abort) {
+		return fault.Usagef("--leave-absent has no effect with --status or --abort")
+	}
+	plane, client, err := ask.ConnectPlane(c)
 	if err != nil {
 		return err
 	}
 	defer client.Close()
-	return runRollout(ctx, silenced(c, opts.quiet), client, gateMover{}, opts)
+	files := warnOfJoinFiles(ctx, c, plane, client, wire.MaterialGate, opts.rolloutOptions)
+	mover := &leavingMover{call: c, client: client, leaves: func(s wire.RotationStraggler) bool {
+		return opts.leaveAbsent && isAway(s) || files.HasJoinToken(s.Machine)
+	}}
+	return runRollout(ctx, silenced(c, opts.quiet), client, mover, opts.rolloutOptions)
 }
 
 // gateMover is the mover for the gate token. The plane generates the new token itself.
@@ -63,3 +82,36 @@ func (gateMover) abort(context.Context, fetchRotation, *wire.RotationRequest) er
 func (gateMover) observe(context.Context, wire.MaterialRotation) {}
 
 func (gateMover) record(context.Context, wire.MaterialRotation) error { return nil }
+
+// isAway reports whether a straggler is a machine that is not present.
+func isAway(s wire.RotationStraggler) bool { return s.Machine != "" && s.Presence != wire.Present }
+
+// leavingMover is a gateMover that tells the plane not to wait for some stragglers. That loses no machine, because a
+// machine fetches the gate token with its credential alone (R26).
+type leavingMover struct {
+	gateMover
+	call    *command.Call
+	client  *planeclient.Client
+	leaves  func(wire.RotationStraggler) bool
+	refused bool
+}
+
+func (m *leavingMover) observe(ctx context.Context, r wire.MaterialRotation) {
+	if m.refused || r.Drill || r.Step != wire.StepRoll && r.Step != wire.StepProve {
+		return
+	}
+	request := wire.RotationRequest{Action: wire.RotationLeave}
+	for _, s := range blockingStragglers(r.Stragglers) {
+		if m.leaves(s) {
+			request.Leave = append(request.Leave, s.Machine)
+		}
+	}
+	if len(request.Leave) == 0 {
+		return
+	}
+	// After another kind of failure, the next call tries again.
+	if _, err := m.client.SteerRotation(ctx, r.Kind, request); err != nil && fault.Of(err).Exit == fault.Refused {
+		m.refused = true
+		m.call.Notef("fleet: warning: cannot leave the machines that are away: %s", err)
+	}
+}

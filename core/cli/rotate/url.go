@@ -50,6 +50,7 @@ func runURL(ctx context.Context, c *command.Call, opts signedOptions) error {
 	}
 	defer client.Close()
 
+	warnOfJoinFiles(ctx, c, plane, client, wire.MaterialURL, opts.rolloutOptions)
 	c = silenced(c, opts.quiet)
 	mover := &signedMover{material: wire.MaterialURL, newValue: url, opts: opts, call: c, plane: plane, client: client}
 	return runRollout(ctx, c, client, mover, opts.rolloutOptions)

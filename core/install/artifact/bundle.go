@@ -31,7 +31,7 @@ type Bundle struct {
 	Signers         []wire.Signer // the keys whose orders and statements the machine accepts
 	// Team is the list that the signers come from, or nil.
 	Team *signerfile.TeamList
-	// ImageKey and Gate are the files with the key of a disk image and with the plane's gate token. They can be empty.
+	// ImageKey and Gate are the files with the key of a disk image and with its join token or the gate token. They can be empty.
 	ImageKey, Gate []byte
 }
 

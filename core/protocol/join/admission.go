@@ -27,7 +27,7 @@ type Admission struct {
 	Name      string
 	ExpiresAt time.Time // the plane decides by its own clock
 	Plane     wire.CredentialPlane
-	Gate      *wire.CredentialGate // nil if the plane has no gate token
+	Gate      *wire.CredentialGate // a join token; from an older plane, its gate token or nil
 	// Credential is generation 1 of the machine's credential. The plane accepts it only to stage generation 2.
 	Credential secret.Text
 	Signer     string      // the public key of the admitting person, in the format of authorized_keys

@@ -16,6 +16,8 @@ type AdmitRequest struct {
 	// ExpiresS admits the machine in advance. It must join (see Joining) and check within this time, which is at most
 	// MaxAdmissionLife. Older planes refuse the field.
 	ExpiresS float64 `json:"expires_s,omitempty"`
+	// JoinTokenDigest is the SHA-256 of a join token for an admission in advance. Older planes refuse the field.
+	JoinTokenDigest string `json:"join_token_digest,omitempty"`
 }
 
 // MaxAdmissionLife is the longest time for which a machine can be admitted in advance.
@@ -44,6 +46,8 @@ type AdmitAnswer struct {
 	Owner      string `json:"owner"`
 	// Gate is the gate token that the machine should use, if the plane has one.
 	Gate *CredentialGate `json:"gate,omitempty"`
+	// JoinToken means that the request's join token takes the place of Gate. It is false while an older replica serves.
+	JoinToken bool `json:"join_token,omitempty"`
 }
 
 // CodeTouchRequired (status 403) means that a request to admit or approve a machine lacks the "touch" field. A

@@ -35,4 +35,5 @@ var AgentFeatures = []string{RequestLogs, RequestProbe, FeatureBatches, FeatureP
 	FeatureTeamSteps, FeaturePlugins}
 
 // PlaneFeatures is what this version of the plane sends as Version.Features. Nobody may change the slice.
-var PlaneFeatures = []string{FeatureBatches, FeaturePhases, FeatureAdmissions, FeatureMeetings, FeatureProofs, FeatureReleases, FeatureSharedBatches}
+var PlaneFeatures = []string{FeatureBatches, FeaturePhases, FeatureAdmissions, FeatureMeetings, FeatureProofs, FeatureReleases, FeatureSharedBatches,
+	FeatureJoinTokens}

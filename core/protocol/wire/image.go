@@ -23,6 +23,8 @@ type ImageRequest struct {
 // ImageRequests answers GET /v1/enrollments/images.
 type ImageRequests struct {
 	Sealed [][]byte `json:"sealed"` // of the machines that wait now
-	// Gated means that a new image needs the gate token. A person gets that only with an admission, which is audited.
+	// Gated means that an image without a join token needs the gate token. A person gets that only with an admission.
 	Gated bool `json:"gated"`
+	// JoinTokens means that all replicas accept join tokens.
+	JoinTokens bool `json:"join_tokens,omitempty"`
 }

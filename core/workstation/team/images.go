@@ -76,13 +76,19 @@ func OpenRequest(images []Image, sealed []byte) (join.Request, Image, bool) {
 	return join.Request{}, Image{}, false
 }
 
+// HasImages reports whether the plane has a team that has ever recorded an image.
+func HasImages(p *operator.Plane) bool {
+	if !p.Team().Chained() {
+		return false
+	}
+	_, err := os.Stat(filepath.Join(p.Team().Dir, teamdir.ImagesDir))
+	return err == nil
+}
+
 // CountWaiting returns how many copies of the team's images wait for approval. It leaves out those of retired images, and
 // returns 0 if this computer cannot tell.
 func CountWaiting(ctx context.Context, s Session, client *planeclient.Client) int {
-	if !s.Plane.Team().Chained() {
-		return 0
-	}
-	if _, err := os.Stat(filepath.Join(s.Plane.Team().Dir, teamdir.ImagesDir)); err != nil {
+	if !HasImages(s.Plane) {
 		return 0
 	}
 	requests, err := client.ImageRequests(ctx)

@@ -24,6 +24,7 @@ func (s *Ledger) Expire(ctx context.Context, now time.Time) {
 			delWhere(t, Guesses, func(r guessRecord) bool { return len(r.At) == 0 || now.Sub(r.At[len(r.At)-1]) >= enroll.Window }),
 			delWhere(t, Sessions, func(r sessionRecord) bool { return !now.Before(r.ExpiresAt) }),
 			delWhere(t, Tokens, func(r tokenRecord) bool { return now.Sub(r.ExpiresAt) >= ExpiredTokensFor }),
+			delWhere(t, JoinTokens, func(r joinTokenRecord) bool { return r.expired(now) }),
 			delWhere(t, Invitations, func(r invitationRecord) bool { return !now.Before(r.ExpiresAt) }))
 	})
 	s.inGroups(ctx, func(t *tx) (int, error) { return t.pruneLogs(now) })

@@ -196,6 +196,9 @@ func (s *Ledger) admit(t *tx, a machine.Admission, now time.Time) (out store.Adm
 		return out, t.Append(events...)
 	}
 	r, events := machine.New(wire.NewMachineID(), a, now)
+	if err := t.addAdmissionToken(r.ID, a); err != nil {
+		return out, err
+	}
 	out = store.Admitted{Row: r, Outcome: identity.Made}
 	t.AddMachine(r)
 	return out, t.Append(events...)

@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"time"
 
+	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/secret"
 	"fleet.example/fleet/planed/audit"
 	"fleet.example/fleet/planed/identity"
@@ -114,7 +115,7 @@ func (s *Ledger) Steer(ctx context.Context, kind string, session secret.Digest, 
 		if st, err = decodeRotation(kind, old); err != nil {
 			return st, err
 		}
-		retiring := st.Retiring()
+		retiring, before := st.Retiring(), st.Digest
 		events, err := f(&st)
 		if err != nil {
 			return st, err
@@ -124,6 +125,10 @@ func (s *Ledger) Steer(ctx context.Context, kind string, session secret.Digest, 
 			return st, nil
 		}
 		t.Put(Rotations, []byte(kind), b)
+		// The first gate token shuts older images out, as a later one does. The first URL and root replace nothing.
+		if st.Digest != before && len(events) > 0 && (kind == wire.MaterialGate || !before.IsZero()) {
+			t.Put(Replacements, []byte(kind), mustJSON(utc(events[0].At)))
+		}
 		if now := st.Retiring(); now != retiring && now != 0 {
 			if err := t.ResetUses(kind); err != nil {
 				return st, err

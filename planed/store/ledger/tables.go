@@ -46,12 +46,16 @@ const (
 	BatchAbouts   Table = "batch_about"   // number of the batch → wire.BatchAbout
 	Releases      Table = "release"       // name → order.Release
 	ReleaseOrders Table = "release_order" // machine ID, name, "/" and number of a version that is not installed → number of its latest order; see versionKey
+
+	// A planed without join tokens neither reads nor changes these.
+	JoinTokens   Table = "join_token"  // digest → joinTokenRecord
+	Replacements Table = "replacement" // kind of material → when its present value took over
 )
 
 // Tables lists the tables above.
 var Tables = []Table{Installations, Persons, Keys, RemovedKeys, Sessions, Invitations, Tokens, Approvals, Guesses, Rotations,
 	Logs, LogTexts, Orders, OrderIDs, OpenOrders, SealedOrders, OrderTerms, HiddenOrders, OrderStops, Recalls, Invited, Batches, BatchIDs, BatchOrders, KeyOrigins,
-	BatchAbouts, Releases, ReleaseOrders}
+	BatchAbouts, Releases, ReleaseOrders, JoinTokens, Replacements}
 
 // SeqKey returns the key of an order or audit entry with this number.
 func SeqKey(n uint64) []byte { return binary.BigEndian.AppendUint64(nil, n) }

@@ -64,6 +64,7 @@ func Run(t *testing.T, fresh func(t *testing.T) Fixture) {
 		{"ReopenedStoreHasAllChanges", reopen},
 		{"MachineStaysPresentIfCrashLosesFirstCheck", firstCheckLost},
 		{"Persons", persons},
+		{"JoinTokens", joinTokens},
 		{"KeyOrigins", keyOrigins},
 		{"Tokens", tokens},
 		{"TokensOfPersonAreLimited", tokensAreLimited},

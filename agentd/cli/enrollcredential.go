@@ -1,0 +1,33 @@
+package cli
+
+import (
+	"context"
+	"time"
+
+	"fleet.example/fleet/agentd/credential"
+	"fleet.example/fleet/agentd/plane"
+	"fleet.example/fleet/core/protocol/wire"
+)
+
+const fetchGateWithin = 15 * time.Second
+
+// installCredential stores a new credential. A join token opens no check, so the machine drops it and fetches the gate
+// token. That request can be the first use of the credential, which must therefore be on the disk before.
+func (e *enrolling) installCredential(ctx context.Context, creds *credential.Store, doc *wire.Credential, replace bool) error {
+	hadJoinToken := doc.Gate != nil && wire.IsJoinToken(doc.Gate.Value)
+	if hadJoinToken {
+		doc.Gate = nil
+	}
+	if _, err := creds.Install(doc, replace); err != nil || !hadJoinToken {
+		return err
+	}
+	client, err := plane.New(credential.Plane(doc.Plane), nil, *e.proxy.setting())
+	if err != nil {
+		return err
+	}
+	defer client.Close()
+	ctx, cancel := context.WithTimeout(ctx, fetchGateWithin)
+	defer cancel()
+	creds.SeekGate(ctx, client) // after a failure, the agent does the same when the plane has refused its first check
+	return nil
+}

@@ -1,0 +1,36 @@
+package rotate
+
+import (
+	"context"
+
+	"fleet.example/fleet/core/client/planeclient"
+	"fleet.example/fleet/core/command"
+	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/workstation/fanout"
+	"fleet.example/fleet/core/workstation/joinfiles"
+	"fleet.example/fleet/core/workstation/operator"
+	"fleet.example/fleet/core/workstation/team/teamcall"
+)
+
+// warnOfJoinFiles names the images and admissions that a rotation will make outdated, and returns all that it has found.
+// The call must not be silenced. A failure does not stop the rotation, which can be urgent.
+func warnOfJoinFiles(ctx context.Context, c *command.Call, plane *operator.Plane, client *planeclient.Client, kind string, opts rolloutOptions) joinfiles.Files {
+	if opts.status || opts.abort {
+		return joinfiles.Files{}
+	}
+	files, err := joinfiles.Find(ctx, teamcall.Session(c, plane, ""), client)
+	// The rotation itself reports a plane that is away or wants a login.
+	if f := fault.Of(err); f != nil && f.Exit != fault.Unreachable && f.Exit != fault.NeedPerson && ctx.Err() == nil {
+		c.Notef("fleet: warning: cannot tell which images and admissions have the present %s: %s", materialName(kind), err)
+	}
+	ended := files.EndedBy(kind)
+	if len(ended.Images) > 0 {
+		c.Notef("fleet: warning: these images have the present %s, and end with it: %s\nafter the rotation, build each one again: %s",
+			materialName(kind), fanout.Counted(ended.Images), command.Quote("fleet", "artifact", "bundle", "--image", ended.Images[0]))
+	}
+	if len(ended.Admissions) > 0 {
+		c.Notef("fleet: warning: these unused admissions have the present %s, and end with it: %s\ndelete these machines, and admit them again after the rotation",
+			materialName(kind), fanout.Counted(ended.Admissions))
+	}
+	return files
+}

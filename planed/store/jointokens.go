@@ -1,0 +1,30 @@
+package store
+
+import (
+	"context"
+	"fmt"
+	"time"
+
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/secret"
+	"fleet.example/fleet/planed/machine"
+)
+
+// MaxImageTokens is how many images with a join token one person can have.
+const MaxImageTokens = 1000
+
+// ErrTooManyImages means that a person has MaxImageTokens images.
+var ErrTooManyImages = fmt.Errorf("too many disk images (limit %d for each person)", MaxImageTokens)
+
+// JoinTokens is the part of a store that handles join tokens. Machines.Admit stores the token of an admission.
+type JoinTokens interface {
+	// AddImageToken returns ErrExists if the digest is in use, or ErrTooManyImages.
+	AddImageToken(ctx context.Context, d secret.Digest, name, key string, by machine.By, now time.Time) error
+	// EndImageToken returns ErrNotFound for an unknown token. It needs the token's maker, or a person who manages all machines.
+	EndImageToken(ctx context.Context, d secret.Digest, by machine.By, now time.Time) error
+	// JoinToken returns the ID of the machine whose admission has the token, or "" for the token of an image. The error is
+	// ErrNotFound if the token is unknown or has ended. JoinToken only reads, because anybody can present a token.
+	JoinToken(ctx context.Context, d secret.Digest, now time.Time) (machine string, err error)
+	// JoinTokens lists the tokens that have not ended.
+	JoinTokens(ctx context.Context, now time.Time) (wire.JoinTokens, error)
+}
