@@ -32,7 +32,7 @@ which you run this command. fleet runs it once on each SSH connection.`,
 			if err != nil {
 				return err
 			}
-			l := login.Read(ctx, acct.Home, login.Initial(opts.process))
+			l := login.ReadFrom(ctx, acct.Home, opts.process)
 			l.Env = append(l.Env, wire.Bytes("SHELL="+acct.Shell)) // the account's shell may have changed since the agent started
 			if opts.keep {
 				return login.Keep(d.Data, l)

@@ -2,6 +2,8 @@ package login
 
 import (
 	"context"
+	"fmt"
+	"os"
 	"os/exec"
 	"strconv"
 	"strings"
@@ -20,22 +22,34 @@ const (
 )
 
 // Inherited returns the resource limits that a child of this process inherits.
-func Inherited(ctx context.Context) (all []wire.Limit) {
+func Inherited(ctx context.Context) []wire.Limit { return inheritedFrom(ctx, 0) }
+
+// inheritedFrom is like Inherited. "shell" is the ID of the process from which this one has its limits, or 0.
+func inheritedFrom(ctx context.Context, shell int) (all []wire.Limit) {
 	for resource := range resources {
 		var l syscall.Rlimit
 		if syscall.Getrlimit(resource, &l) != nil {
 			continue
 		}
-		// The Go runtime raises RLIMIT_NOFILE for itself but restores the original value in child processes.
-		// Run a child process to read that value.
 		if resource == syscall.RLIMIT_NOFILE {
-			if n, err := strconv.ParseUint(output(ctx, "/bin/sh", "-c", "ulimit -Sn"), 10, 64); err == nil {
+			if n, err := strconv.ParseUint(openFiles(ctx, shell), 10, 64); err == nil {
 				l.Cur = n
 			}
 		}
 		all = append(all, wire.Limit{Resource: resource, Soft: l.Cur, Hard: l.Max})
 	}
 	return all
+}
+
+// openFiles returns the original soft limit on open files. The Go runtime raises that limit for itself, and restores it in
+// child processes. Starting one costs time on each new connection, so openFiles first looks at the shell (proc(5)).
+func openFiles(ctx context.Context, shell int) string {
+	limits, _ := os.ReadFile(fmt.Sprintf("/proc/%d/limits", shell))
+	_, rest, _ := strings.Cut(string(limits), "\nMax open files")
+	if values := strings.Fields(rest); len(values) > 0 {
+		return values[0]
+	}
+	return output(ctx, "/bin/sh", "-c", "ulimit -Sn")
 }
 
 // output returns what a program prints, or "" if it fails.

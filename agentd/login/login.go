@@ -72,7 +72,16 @@ func Initial(pid int) []string {
 
 // Read returns this process's umask and limits, and the variables from env and from environment.d(5).
 func Read(ctx context.Context, home string, env []string) *wire.SSHLogin {
-	l := &wire.SSHLogin{Umask: syscall.Umask(0o077), Limits: Inherited(ctx)}
+	return read(home, env, Inherited(ctx))
+}
+
+// ReadFrom is like Read, with the Initial variables of the shell that has started this process.
+func ReadFrom(ctx context.Context, home string, shell int) *wire.SSHLogin {
+	return read(home, Initial(shell), inheritedFrom(ctx, shell))
+}
+
+func read(home string, env []string, limits []wire.Limit) *wire.SSHLogin {
+	l := &wire.SSHLogin{Umask: syscall.Umask(0o077), Limits: limits}
 	syscall.Umask(l.Umask)
 	for _, kv := range addEnvironmentD(env, "/etc/environment.d", filepath.Join(home, ".config/environment.d")) {
 		if k, v, ok := strings.Cut(kv, "="); ok && passedOn(k, v) {

@@ -16,9 +16,8 @@ func (a *AgentSocket) LoginToken(ctx context.Context) (secret.Text, error) {
 	if a.conn.IsMeeting() {
 		return secret.Text{}, nil
 	}
-	r, err := a.conn.Run(ctx, hostshell.Script{Args: []string{a.dirs.Data, a.dirs.Runtime}, Timeout: agentDialTimeout, MaxStdout: 256,
-		Body: `[ -x "$1/current/agentd" ] || exit 2
-exec "$1/current/agentd" login --process $$ --data "$1" --runtime "$2"`})
+	r, err := a.conn.runAtOnce(ctx, hostshell.Script{Args: []string{a.dirs.Data, a.dirs.Runtime}, Timeout: agentDialTimeout, MaxStdout: 256,
+		Body: `[ -x "$1/current/agentd" ] || exit 2; exec "$1/current/agentd" login --process $$ --data "$1" --runtime "$2"`})
 	if err != nil {
 		return secret.Text{}, err
 	}

@@ -100,7 +100,12 @@ func (sh *shell) exec(s hostshell.Script, limit int64) (*hostshell.Result, error
 			return nil, err
 		}
 	}
-	r := &hostshell.Result{}
+	return sh.result(end, limit)
+}
+
+// result reads the output and the exit status of the script that has this end mark.
+func (sh *shell) result(end string, limit int64) (r *hostshell.Result, err error) {
+	r = &hostshell.Result{}
 	if err := sh.collect(r, end, limit); err != nil {
 		return nil, err
 	}

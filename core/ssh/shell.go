@@ -36,8 +36,9 @@ type shell struct {
 
 // command is the command line that starts the shell. It contains no exclamation mark, line break or inner
 // single quote, because some login shells interpret these. If sh is bash, it inherits options through an
-// exported SHELLOPTS, so the command turns off those that change the meaning of a script.
-const command = `sh -c 'set +efuC; command set +o pipefail 2>/dev/null; printf "%%s\n" %s; while IFS= read -r n; do s=$(dd bs=1 count="$n" 2>/dev/null) || exit 1; eval "$s"; done'`
+// exported SHELLOPTS, so the command turns off those that change the meaning of a script. Its two values are the
+// mark that says that the shell is ready, and the commands to run first (see runAtOnce).
+const command = `sh -c 'set +efuC; command set +o pipefail 2>/dev/null; printf "%%s\n" %s; %swhile IFS= read -r n; do s=$(dd bs=1 count="$n" 2>/dev/null) || exit 1; eval "$s"; done'`
 
 func mark() string {
 	var b [12]byte
@@ -92,17 +93,20 @@ func (c *Conn) putShell(sh *shell) {
 // openShell opens a channel, starts sh and waits until sh reads its standard input. Some dropbear
 // versions close the new channel if another one ends at the same moment. fleet has not sent
 // anything at that point, so openShell can try once more.
-func (c *Conn) openShell(ctx context.Context) (*shell, error) {
-	sh, err := c.openShellOnce(ctx)
+func (c *Conn) openShell(ctx context.Context) (*shell, error) { return c.openShellWith(ctx, "") }
+
+// openShellWith is like openShell, but the shell first runs commands that are safe to repeat.
+func (c *Conn) openShellWith(ctx context.Context, first string) (*shell, error) {
+	sh, err := c.openShellOnce(ctx, first)
 	if errors.Is(err, errUnanswered) && ctx.Err() == nil {
-		return c.openShellOnce(ctx)
+		return c.openShellOnce(ctx, first)
 	}
 	return sh, err
 }
 
 var errUnanswered = errors.New("the host closed the channel instead of running a command")
 
-func (c *Conn) openShellOnce(ctx context.Context) (*shell, error) {
+func (c *Conn) openShellOnce(ctx context.Context, first string) (*shell, error) {
 	session, gone, err := c.session(ctx)
 	if err != nil {
 		return nil, err
@@ -124,7 +128,7 @@ func (c *Conn) openShellOnce(ctx context.Context) (*shell, error) {
 				w.CloseWithError(err)
 			}()
 			sh.cut, sh.out = r, bufio.NewReaderSize(r, 64<<10)
-			if err = session.Start(fmt.Sprintf(command, ready)); errors.Is(err, io.EOF) {
+			if err = session.Start(fmt.Sprintf(command, ready, first)); errors.Is(err, io.EOF) {
 				err = errUnanswered
 			}
 		}

@@ -52,7 +52,7 @@ func TestLostConnectionLeavesFilesWhole(t *testing.T) {
 	file := filepath.Join(dir, "file")
 	body := scriptText(hostshell.Script{Input: []byte(content), Body: hostshell.Replace})
 	text, _, _ := script(body, []string{file, "0600", "077"})
-	shell := fmt.Sprintf(command, mark())
+	shell := fmt.Sprintf(command, mark(), "")
 	for _, old := range []string{"", "old", content} {
 		check := func(when, want string) {
 			t.Helper()

@@ -4,6 +4,7 @@
 //   - warm: commands over open connections, with and without a round trip of 100 ms, and
 //     commands on many accounts
 //   - connect: commands that first have to open a connection to the host
+//   - trips: the same with a round trip of one second, to count the round trips
 //   - jumps: new connections through two jump hosts
 //   - many: installs and commands on many machines, compared with pdsh, clush and pssh, and behind a jump host
 //   - links: commands among few and many links
@@ -65,7 +66,7 @@ func run(ctx context.Context, bin, part string, size manySize) error {
 	for _, p := range []struct {
 		name string
 		do   func(context.Context, *bench) error
-	}{{"warm", warm}, {"connect", connect}, {"jumps", jumps}, {"many", size.measure},
+	}{{"warm", warm}, {"connect", connect}, {"trips", trips}, {"jumps", jumps}, {"many", size.measure},
 		{"links", links}, {"copies", copies}, {"watches", watches}, {"sessions", sessions}, {"orders", orders}, {"meetings", meetings}} {
 		if part != "" && part != p.name {
 			continue

@@ -13,12 +13,19 @@ import (
 
 // connect compares commands that first have to open a connection to the host, with and without a round
 // trip of 100 ms.
-func connect(ctx context.Context, b *bench) (err error) {
+func connect(ctx context.Context, b *bench) error {
+	return connectAt(ctx, b, 100*time.Millisecond, 41, 15)
+}
+
+// trips counts the round trips of a new connection, also on a busy computer: each one takes a second.
+func trips(ctx context.Context, b *bench) error { return connectAt(ctx, b, time.Second, 5, 1) }
+
+func connectAt(ctx context.Context, b *bench, roundTrip time.Duration, nearRounds, farRounds int) (err error) {
 	h, err := b.lab.Host(ctx, lab.HostSpec{Name: "box", Accounts: []lab.Account{{Name: "dana"}}})
 	if err != nil {
 		return err
 	}
-	far, err := wan.Listen(ctx, "127.0.0.1:0", net.JoinHostPort(h.Addr(), "22"), wan.Profile{Delay: 50 * time.Millisecond})
+	far, err := wan.Listen(ctx, "127.0.0.1:0", net.JoinHostPort(h.Addr(), "22"), wan.Profile{Delay: roundTrip / 2})
 	if err != nil {
 		return err
 	}
@@ -37,7 +44,7 @@ func connect(ctx context.Context, b *bench) (err error) {
 	if err := b.do("fleet", "install", "box", "-F", file, "--name", "box", "--trust", "known_hosts"); err != nil {
 		return err
 	}
-	if err := turns(41,
+	if err := turns(nearRounds,
 		b.line("ssh true, new connection", "ssh", "-F", file, "box", "true"),
 		b.line("fleet --no-mux exec true, new connection", "fleet", "--no-mux", "exec", "box", "--", "true")); err != nil {
 		return err
@@ -48,7 +55,7 @@ func connect(ctx context.Context, b *bench) (err error) {
 	if err := b.do("fleet", "host", "link", "box", "far", "-F", file); err != nil {
 		return err
 	}
-	return turns(15,
-		b.line("ssh true, new connection, round trip of 100 ms", "ssh", "-F", file, "far", "true"),
-		b.line("fleet --no-mux exec true, new connection, round trip of 100 ms", "fleet", "--no-mux", "exec", "box", "--", "true"))
+	return turns(farRounds,
+		b.line("ssh true, new connection, round trip of "+roundTrip.String(), "ssh", "-F", file, "far", "true"),
+		b.line("fleet --no-mux exec true, new connection, round trip of "+roundTrip.String(), "fleet", "--no-mux", "exec", "box", "--", "true"))
 }

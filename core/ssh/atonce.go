@@ -1,0 +1,53 @@
+package ssh
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"strings"
+
+	"fleet.example/fleet/core/system/hostshell"
+)
+
+// runAtOnce is like Run, but puts the first script of a connection into the command line of its shell. That saves a round
+// trip, and the process that reads the script.
+//
+// Other accounts can see a command line, so the script must have no secret. It must be safe to repeat, have no input, and
+// set Timeout and MaxStdout. Its body must follow the rules of the constant "command".
+func (c *Conn) runAtOnce(ctx context.Context, s hostshell.Script) (*hostshell.Result, error) {
+	if !c.sessions.none() || slices.ContainsFunc(s.Args, needsQuotes) {
+		return c.Run(ctx, s)
+	}
+	if err := c.checkConfirmed(); err != nil {
+		return nil, err
+	}
+	ctx, cancel := context.WithTimeout(ctx, s.Timeout)
+	defer cancel()
+	defer c.endWith(ctx)()
+	end := mark()
+	first := fmt.Sprintf(`(set -- %s; %s) </dev/null; printf "\n%s %%s\n" "$?"; printf "\n%[3]s\n" >&2; `, strings.Join(s.Args, " "), s.Body, end)
+	sh, err := c.openShellWith(ctx, first)
+	if err != nil && !c.sessions.none() { // another script has taken the server's only session
+		return c.Run(ctx, s)
+	}
+	if err != nil {
+		return nil, err
+	}
+	stop := context.AfterFunc(ctx, sh.close)
+	defer stop()
+	r, err := sh.result(end, s.MaxStdout)
+	if err != nil {
+		sh.close()
+		return nil, c.lost(ctx, err, sh)
+	}
+	if stop() {
+		c.putShell(sh)
+	}
+	return r, nil
+}
+
+// needsQuotes reports whether any shell could take a word for something else.
+func needsQuotes(word string) bool {
+	const plain = "abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ0123456789/._-@"
+	return word == "" || strings.Trim(word, plain) != ""
+}
