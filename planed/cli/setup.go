@@ -18,14 +18,16 @@ func setupCommand() *command.Command {
 	return &command.Command{
 		Name:    "setup",
 		Summary: "create and start the plane and the depot on this host",
-		Help: `Run this as root on a host with systemd and the package fleet-plane. It starts the services planed
-and depotd, each with its own account, and writes one invitation for fleet login --invite-file.
+		Help: `Run this as root on a host with systemd. It starts the services planed and depotd, each with its
+own account, and writes one invitation for fleet login --invite-file. If no package has installed
+the services, setup copies both programs to /usr/local/bin, and writes their units.
 
 The depot gets port 8444 of the plane's host. Where machines can reach only port 443, give the depot
 a second name of this host in --depot-url. setup then configures nginx, with its module stream, to
 pass TLS through to both by name.
 
-You can repeat the command. It keeps all data, and restarts a service only to change its address.
+You can repeat the command. It keeps all data, and restarts a service only to change its address,
+or to replace a program that it has copied.
 Until somebody has logged in, it takes a corrected --url, and replaces an invitation that has expired
 or is gone. A new invitation ends no key; after a theft, first run planed recover-owner --lock-others.`,
 		Flags: append(command.JSONFlags(false),

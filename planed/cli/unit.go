@@ -11,7 +11,7 @@ import (
 	"syscall"
 )
 
-// unitHint suggests a fix if the systemd sandbox in contrib/units/planed.service may have caused err. Otherwise
+// unitHint suggests a fix if the systemd sandbox in planed/setup/units/planed.service may have caused err. Otherwise
 // it returns "".
 func unitHint(err error) string {
 	const add = "run systemctl edit planed, and add the following to the [Service] section:\n"

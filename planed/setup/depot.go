@@ -12,7 +12,7 @@ import (
 	"fleet.example/fleet/planed/ca"
 )
 
-// These files are those of contrib/units/depotd.service.
+// These files are those of planed/setup/units/depotd.service.
 const (
 	depotSettings = "/etc/fleet-depot/settings"
 	depotSigners  = "/etc/fleet-depot/signers"

@@ -1,5 +1,5 @@
 // Package setup turns a host with systemd into the server of a plane and a depot. It uses the units that the package
-// fleet-plane has installed.
+// fleet-plane has installed. Without them, it installs the running program and the depotd beside it, with the same units.
 //
 // # Invariants
 //

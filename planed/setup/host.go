@@ -124,21 +124,27 @@ func putFile(path, text string) error {
 	if text == "" {
 		return durable.Remove(path)
 	}
+	return putPublic(path, []byte(text), 0o644)
+}
+
+func putPublic(path string, content []byte, mode fs.FileMode) error {
 	if err := makeDir(filepath.Dir(path)); err != nil {
 		return err
 	}
-	if err := durable.WriteFile(path, []byte(text), 0o644); err != nil {
+	if err := durable.WriteFile(path, content, mode); err != nil {
 		return err
 	}
-	return os.Chmod(path, 0o644) // whatever the umask is
+	return os.Chmod(path, mode) // whatever the umask is
 }
 
 func makeDir(dir string) error {
-	err := os.Mkdir(dir, 0o755)
-	if errors.Is(err, fs.ErrExist) {
+	if exists(dir) {
 		return nil
 	}
-	if err != nil {
+	if err := makeDir(filepath.Dir(dir)); err != nil {
+		return err
+	}
+	if err := os.Mkdir(dir, 0o755); err != nil {
 		return err
 	}
 	return os.Chmod(dir, 0o755)

@@ -21,7 +21,7 @@ import (
 	"fleet.example/fleet/planed/datadir"
 )
 
-// PlaneDir is the data directory in contrib/units/planed.service.
+// PlaneDir is the data directory in planed/setup/units/planed.service.
 const PlaneDir = "/var/lib/fleet"
 
 const (
@@ -109,9 +109,9 @@ func (s *server) createPlane(ctx context.Context) error {
 	if err := os.Chown(PlaneDir, int(account.Uid), int(account.Gid)); err != nil {
 		return err
 	}
-	self, err := os.Executable()
-	if err != nil {
-		return err
+	self := "/proc/self/exe" // the account may have no access to the program's directory
+	if s.sources[planeUnit] != "" {
+		self = planeUnit.localProgram()
 	}
 	ctx, cancel := context.WithTimeout(ctx, programWithin)
 	defer cancel()

@@ -1,6 +1,7 @@
 package setup
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -10,6 +11,7 @@ import (
 	"os"
 	"slices"
 
+	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/system/filelock"
@@ -47,6 +49,7 @@ type server struct {
 	was, want layout
 	plane     datadir.Plane
 	depotPin  string
+	sources   map[unit]string // the programs of the units that Run installs
 }
 
 // Run creates what is missing, and starts the services.
@@ -65,10 +68,10 @@ func Run(ctx context.Context, o Options) (*Result, error) {
 	if filelock.Try(lock) != nil {
 		return nil, fault.New(fault.Refused, wire.CodeConflict, "another planed setup is running")
 	}
-	s := &server{Options: o}
+	s := &server{Options: o, sources: map[unit]string{}}
 	steps := []func(context.Context) error{
 		s.readLayout, s.checkUnits, s.checkURL, s.checkPorts, s.checkInviteFile,
-		s.createPlane, s.leaveNginx, s.startPlane, s.startDepot, s.startNginx,
+		s.installPrograms, s.createPlane, s.leaveNginx, s.startPlane, s.startDepot, s.startNginx,
 	}
 	for _, step := range steps {
 		if err := step(ctx); err != nil {
@@ -92,7 +95,9 @@ func checkHost() error {
 			WithHint("create the plane with planed init, and let your service manager run planed serve and depotd serve under two accounts")
 	}
 	if os.Geteuid() != 0 {
-		return fault.New(fault.Refused, wire.CodeForbidden, "only root can create services").WithHint("run the command with sudo")
+		self, _ := os.Executable() // sudo does not search the person's PATH
+		return fault.New(fault.Refused, wire.CodeForbidden, "only root can create services").
+			WithHint("run the command with sudo: %s\nwithout root, use planed init and planed serve", command.Quote(slices.Concat([]string{"sudo", cmp.Or(self, "planed")}, os.Args[1:])...))
 	}
 	return nil
 }
@@ -117,8 +122,15 @@ func (s *server) checkUnits(ctx context.Context) error {
 	}
 	for _, u := range slices.Sorted(maps.Keys(s.want.listeners())) {
 		state := u.property(ctx, "LoadState")
-		hint := "install the package fleet-plane"
+		hint := "systemctl status " + string(u)
 		switch {
+		case u.isOurs(ctx, state):
+			source, err := u.source()
+			if err != nil {
+				return err
+			}
+			s.sources[u] = source
+			continue
 		case state == "loaded":
 			continue
 		case state == "masked":

@@ -71,7 +71,7 @@ func TestStartPageWorks(t *testing.T) {
 	}
 	// Flags stand in for the answers that a reader gives at a terminal, and for the serial number in a kiosk's firmware.
 	answers := strings.NewReplacer(
-		"sudo planed", "SUDO_USER=dana SUDO_UID=$(id -u dana) planed",
+		"sudo ", "SUDO_USER=dana SUDO_UID=$(id -u dana) ",
 		"fleet login", "fleet login --new-team fleet-team",
 		"fleet approve", "fleet approve --yes",
 		"fleet install", "fleet install --fingerprint "+w.fingerprint(box),

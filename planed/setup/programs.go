@@ -1,0 +1,114 @@
+package setup
+
+import (
+	"bytes"
+	"context"
+	"embed"
+	"fmt"
+	"os"
+	"path/filepath"
+	"strings"
+
+	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/system/durable"
+)
+
+// Without the package, the programs can be in somebody's home. A service must not run them there: its sandbox hides the
+// homes, and their owner could replace the programs. Run therefore copies them to where sudo make install puts them.
+const (
+	localPrograms = "/usr/local/bin"
+	localUnits    = "/usr/local/lib/systemd/system"
+	ownUnitMark   = "# Written by planed setup. To change it, run systemctl edit.\n"
+)
+
+//go:embed units
+var unitFiles embed.FS
+
+func (u unit) localProgram() string { return filepath.Join(localPrograms, string(u)) }
+func (u unit) localFile() string    { return filepath.Join(localUnits, string(u)+".service") }
+
+// isOurs reports whether the unit is missing, or an earlier Run has written it.
+func (u unit) isOurs(ctx context.Context, loadState string) bool {
+	if u == nginxUnit {
+		return false
+	}
+	text, _ := readFile(u.localFile())
+	return loadState == "not-found" || strings.HasPrefix(text, ownUnitMark) && u.property(ctx, "FragmentPath") == u.localFile()
+}
+
+// source returns the path of the unit's program in the installation that runs now.
+func (u unit) source() (string, error) {
+	self, err := os.Executable()
+	if err != nil || u == planeUnit {
+		return self, err
+	}
+	path := filepath.Join(filepath.Dir(self), string(u))
+	if !exists(path) {
+		return "", fault.New(fault.NotFound, wire.CodeNotFound, "cannot create the service %s: there is no %s", u, path).
+			WithHint("put %s next to planed, or install the package fleet-plane", u)
+	}
+	return path, nil
+}
+
+// installPrograms installs or upgrades the services that no package has brought.
+func (s *server) installPrograms(ctx context.Context) error {
+	for _, u := range []unit{planeUnit, depotUnit} {
+		source := s.sources[u]
+		if source == "" {
+			continue
+		}
+		copied, err := u.copyProgram(ctx, source)
+		if err == nil {
+			err = u.writeUnit(ctx)
+		}
+		if err != nil {
+			return fmt.Errorf("cannot install the service %s: %w", u, err)
+		}
+		if copied {
+			s.Say("program", "copied %s to %s", source, localPrograms)
+		}
+	}
+	return nil
+}
+
+// copyProgram stops the unit before it replaces the program, so that a unit which runs has this version, also after an
+// interruption. It stops nothing if the disk has no room for the copy.
+func (u unit) copyProgram(ctx context.Context, source string) (copied bool, err error) {
+	program, err := os.ReadFile(source)
+	if err != nil {
+		return false, err
+	}
+	if old, _ := os.ReadFile(u.localProgram()); bytes.Equal(old, program) {
+		return false, nil
+	}
+	next := u.localProgram() + ".new"
+	defer os.Remove(next)
+	if err := putPublic(next, program, 0o755); err != nil {
+		return false, err
+	}
+	if exists(u.localFile()) {
+		if err := u.control(ctx, "stop"); err != nil {
+			return false, err
+		}
+	}
+	if err := os.Rename(next, u.localProgram()); err != nil {
+		return false, err
+	}
+	return true, durable.SyncDir(localPrograms)
+}
+
+func (u unit) writeUnit(ctx context.Context) error {
+	packaged, err := unitFiles.ReadFile("units/" + string(u) + ".service")
+	if err != nil {
+		return err
+	}
+	text := ownUnitMark + strings.Replace(string(packaged), "ExecStart=/usr/bin", "ExecStart="+localPrograms, 1)
+	if exists(u.localFile()) {
+		return u.configure(ctx, u.localFile(), text)
+	}
+	if err := putFile(u.localFile(), text); err != nil {
+		return err
+	}
+	return reloadUnits(ctx)
+}
