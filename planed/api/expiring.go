@@ -2,6 +2,7 @@ package api
 
 import (
 	"context"
+	"encoding/json"
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
@@ -9,6 +10,7 @@ import (
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/planed/expiry"
 	"fleet.example/fleet/planed/machine"
+	"fleet.example/fleet/planed/store"
 )
 
 // expiring is a Prometheus collector for the plane's certificates and for tokens.
@@ -48,4 +50,20 @@ func (e expiring) Collect(ch chan<- prometheus.Metric) {
 func (a *API) addExpiring(c *call, doc *wire.Overview) (err error) {
 	doc.Expiring, err = a.Expiry.Soon(c.ctx(), c.by(), a.Now())
 	return err
+}
+
+// warnOfTokenEnd tells a job that its token expires soon.
+func (a *API) warnOfTokenEnd(c *call) {
+	token := store.Token{Name: c.who.Name, Scopes: c.who.Scopes, CreatedAt: c.who.CreatedAt, ExpiresAt: c.who.ExpiresAt}
+	if c.who.Kind == "token" && expiry.WarnsJob(token, a.Now()) {
+		c.announceEnd(token)
+	}
+}
+
+// announceEnd describes a token to the caller who has presented it.
+func (c *call) announceEnd(t store.Token) {
+	text, err := json.Marshal(wire.Token{Name: t.Name, Scopes: t.Scopes, CreatedAt: wire.Time{Time: t.CreatedAt}, ExpiresAt: wire.Time{Time: t.ExpiresAt}})
+	if err == nil {
+		c.w.Header().Set(wire.HeaderTokenEnds, string(text))
+	}
 }

@@ -69,6 +69,9 @@ func (a *API) identify(rt *Route, c *call) error {
 	}
 	c.with = token.Digest()
 	p, err := a.Store.Principal(c.ctx(), c.with, a.Now())
+	if expired, is := errors.AsType[*store.ExpiredTokenError](err); is {
+		c.announceEnd(expired.Token)
+	}
 	if errors.Is(err, store.ErrNotFound) {
 		return errUnauthorized
 	}
@@ -79,6 +82,7 @@ func (a *API) identify(rt *Route, c *call) error {
 		return errForbidden
 	}
 	c.who = p
+	a.warnOfTokenEnd(c)
 	return nil
 }
 

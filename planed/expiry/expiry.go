@@ -69,6 +69,11 @@ func (w *Watch) Soon(ctx context.Context, by machine.By, now time.Time) ([]wire.
 	return soon, err
 }
 
+// WarnsJob reports whether the job that uses a token needs a warning.
+func WarnsJob(t store.Token, now time.Time) bool {
+	return t.ExpiresAt.Sub(t.CreatedAt) > shortToken && t.ExpiresAt.Sub(now) <= wire.JobNotice
+}
+
 // ends reports whether the time for a warning has come.
 func ends(from, until, now time.Time, ahead time.Duration) bool {
 	return now.After(until) || until.Sub(now) <= min(ahead, until.Sub(from)/4)

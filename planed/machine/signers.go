@@ -64,6 +64,7 @@ func kindsOf(keys []string, reported *wire.SignerKinds) *wire.SignerKinds {
 			kinds.OrdersOnly = append(kinds.OrdersOnly, key)
 		case wire.SignerLimited:
 			kinds.Limited = append(kinds.Limited, key)
+			kinds.AddEnd(key, reported.Until[key])
 		}
 	}
 	return kinds
@@ -78,6 +79,7 @@ func (r *Row) ReportedSigners() *wire.MachineSigners {
 	}
 	if t.SignerKinds != nil {
 		report.Incomplete = t.SignerKinds.Incomplete
+		report.Until = t.SignerKinds.Until
 		report.Team = t.SignerKinds.Team
 		return report
 	}

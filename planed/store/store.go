@@ -80,6 +80,12 @@ type LimitError struct{ Wait time.Duration }
 
 func (e *LimitError) Error() string { return "this machine sends too many requests" }
 
+// ExpiredTokenError is the ErrNotFound for a token that has expired and is still listed.
+type ExpiredTokenError struct{ Token Token }
+
+func (e *ExpiredTokenError) Error() string { return "the token has expired" }
+func (e *ExpiredTokenError) Unwrap() error { return ErrNotFound }
+
 // GoneError is the error for a machine that was deleted.
 type GoneError struct{ Deleted *wire.Deleted }
 
@@ -240,7 +246,8 @@ type Principal struct {
 	Person    string // the person, or the owner of the token
 	Role      string // role of the person, or of the token's owner
 	Scopes    []string
-	Key       string // fingerprint of the key that opened the session
+	Key       string    // fingerprint of the key that opened the session
+	CreatedAt time.Time // set only for a token
 	ExpiresAt time.Time
 }
 

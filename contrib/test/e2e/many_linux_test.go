@@ -165,7 +165,7 @@ func TestCommandsOnManyMachines(t *testing.T) {
 		both("present  running  ", "wait", "--all", "--for", "present", "--timeout", longTimeout)
 		both("labelled", "label", "--all", "tier=front")
 		both("s_", "exec", "--all", "--detach", "--", "true")
-		w.fails(3, "0 ok, 2 failed", "wait", "--all", "--for", "stopped", "--timeout", "100ms")
+		w.fails(8, "0 ok, 2 failed", "wait", "--all", "--for", "stopped", "--timeout", "100ms")
 	})
 
 	t.Run("logs and sessions", func(t *testing.T) {

@@ -20,7 +20,7 @@ type probeOptions struct {
 	timeout      time.Duration
 }
 
-var probeSpec = fanout.Spec{Does: "probe", ReadsOnly: true}
+var probeSpec = fanout.Spec{Does: "probe", ReadsOnly: true, Waits: true}
 
 func probeCommand(via reach.Reach) *command.Command {
 	var opts probeOptions

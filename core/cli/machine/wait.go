@@ -21,7 +21,7 @@ type waitOptions struct {
 	timeout time.Duration
 }
 
-var waitSpec = fanout.Spec{Does: "wait for it", ReadsOnly: true, Cheap: true}
+var waitSpec = fanout.Spec{Does: "wait for it", ReadsOnly: true, Cheap: true, Waits: true}
 
 func waitCommand() *command.Command {
 	var opts waitOptions

@@ -2,6 +2,7 @@ package rotate
 
 import (
 	"context"
+	"slices"
 	"time"
 
 	"fleet.example/fleet/core/command"
@@ -26,7 +27,7 @@ func drillRotateCommand() *command.Command {
 		Summary: "rehearse a rotation of the gate token, and list the stragglers",
 		Help: `Machines fetch and use a temporary version of the token, and then return to the current one.
 fleet lists the machines that did not take part. They would delay a real rotation. The exit
-code is 3 if there are any.
+code is 3 if there are any, or 8 if all of them are merely away.
 
 The drill never locks out a machine, so it can run from cron. A second drill joins one that
 is already running.`,
@@ -39,12 +40,12 @@ func runDrillRotate(ctx context.Context, c *command.Call, opts drillRotateOption
 	if opts.timeout <= 0 {
 		return fault.Usagef("--timeout must be more than 0")
 	}
-	c = silenced(c, opts.quiet)
 	client, err := ask.Connect(c)
 	if err != nil {
 		return err
 	}
 	defer client.Close()
+	c = silenced(c, opts.quiet)
 
 	r, err := client.SteerRotation(ctx, wire.MaterialGate, wire.RotationRequest{Action: wire.RotationStart, Drill: true, DrillS: opts.timeout.Seconds()})
 	if err != nil {
@@ -63,7 +64,14 @@ func runDrillRotate(ctx context.Context, c *command.Call, opts drillRotateOption
 		return fault.New(fault.Refused, "aborted", "the drill ended early: its state is %s", r.State)
 	case len(r.Missed) > 0:
 		count := view.Count(len(r.Missed), "machine or other client", "machines or other clients")
-		return fault.New(fault.Partial, "stragglers", "%s did not take part in the drill: %s", count, stragglerNames(r.Missed)).
+		exit := fault.Partial
+		if !slices.ContainsFunc(r.Missed, func(s wire.RotationStraggler) bool { return !isAway(s) }) {
+			exit = fault.NotYet
+		}
+		if exit == fault.NotYet && opts.quiet {
+			return &command.Exit{Status: exit}
+		}
+		return fault.New(exit, "stragglers", "%s did not take part in the drill: %s", count, stragglerNames(r.Missed)).
 			WithHint("a real rotation would wait for them, unless you skip them with --leave")
 	}
 	return nil

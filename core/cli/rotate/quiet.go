@@ -2,6 +2,7 @@ package rotate
 
 import (
 	"context"
+	"errors"
 	"io"
 	"slices"
 	"strings"
@@ -13,7 +14,8 @@ import (
 	"fleet.example/fleet/core/workstation/view"
 )
 
-// Cron mails whatever a job prints, and ignores its exit code. With --quiet, a rotation therefore prints only its error.
+// Cron mails whatever a job prints, and ignores its exit code. With --quiet, a rotation therefore prints only its error
+// and its warnings.
 
 func quietFlag(into *bool) command.Flag {
 	return command.Bool(into, "quiet", "print nothing on success, and one summary on failure; JSON is still printed")
@@ -35,17 +37,22 @@ func silenced(c *command.Call, quiet bool) *command.Call {
 // maxSummarized is how many failures a summary describes.
 const maxSummarized = 20
 
+// awayError is the error of a machine that is merely away.
+type awayError struct{ error }
+
+func (e awayError) Unwrap() error { return e.error }
+
 // failureLog collects the errors of a command on many machines. It is safe for concurrent use.
 type failureLog struct {
 	mu    sync.Mutex
 	lines []string
 }
 
-// around returns a function that calls do(), and records its error.
+// around returns a function that calls do(), and records its error unless the machine is away.
 func (l *failureLog) around(do fanout.Do) fanout.Do {
 	return func(ctx context.Context, one *fanout.One) (fanout.Outcome, error) {
 		outcome, err := do(ctx, one)
-		if err != nil && ctx.Err() == nil {
+		if err != nil && ctx.Err() == nil && !errors.As(err, new(awayError)) {
 			l.mu.Lock()
 			defer l.mu.Unlock()
 			l.lines = append(l.lines, one.Label()+": "+view.Clean(err.Error()))
@@ -54,12 +61,19 @@ func (l *failureLog) around(do fanout.Do) fanout.Do {
 	}
 }
 
-// summary returns the error for the failures among this number of machines.
-func (l *failureLog) summary(machines int) error {
+// summary turns the result of a silenced command on this number of machines into an error that names the failures.
+func (l *failureLog) summary(err error, machines int) error {
 	l.mu.Lock()
 	defer l.mu.Unlock()
+	if errors.As(err, new(awayError)) {
+		return &command.Exit{Status: fault.NotYet}
+	}
+	exit, wordless := errors.AsType[*command.Exit](err)
+	if !wordless || exit.Status != fault.Partial && len(l.lines) == 0 {
+		return err
+	}
 	slices.Sort(l.lines)
 	shown := l.lines[:min(len(l.lines), maxSummarized)]
-	return fault.New(fault.Partial, "not_rotated", "%d of %d machines have not rotated", len(l.lines), machines).
+	return fault.New(exit.Status, "not_rotated", "%d of %d machines have not rotated", len(l.lines), machines).
 		WithHint("%s\nwithout --quiet, the command prints the result of each machine", strings.Join(shown, "\n"))
 }

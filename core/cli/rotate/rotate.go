@@ -2,7 +2,6 @@ package rotate
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"slices"
 	"time"
@@ -33,7 +32,7 @@ type rotateOptions struct {
 	timeoutSet bool
 }
 
-var rotateSpec = fanout.Spec{Does: "rotate its credential", Cheap: true}
+var rotateSpec = fanout.Spec{Does: "rotate its credential", Cheap: true, Waits: true}
 
 func rotateCommand() *command.Command {
 	var opts rotateOptions
@@ -58,8 +57,9 @@ The status of a result is one of these:
              keeps trying
   failed     the request failed
 
-With --wait, the exit code is 8 if --timeout ends first. A token needs the scopes read and
-rotate.`,
+With --wait, the exit code is 8 if --timeout ends first. It is 3 if one of several machines
+has failed or is deferred. --quiet prints nothing about a machine that is away, and fails for a
+machine that cannot rotate. A token needs the scopes read and rotate.`,
 		Flags: command.JSONFlags(true).With(
 			command.String(&opts.kind, "kind", "", "change the credential to `KIND`: bearer or mtls").SetAnywhere(&opts.kindSet),
 			command.Duration(&opts.olderThan, "older-than", 0, "only credentials that are at least `D` old"),
@@ -87,7 +87,6 @@ func runRotate(ctx context.Context, c *command.Call, opts rotateOptions) error {
 	if err := opts.check(); err != nil {
 		return err
 	}
-	c = silenced(c, opts.quiet)
 	selection, err := rotateSpec.Parse(c)
 	if err != nil {
 		return err
@@ -97,6 +96,7 @@ func runRotate(ctx context.Context, c *command.Call, opts rotateOptions) error {
 		return err
 	}
 	defer client.Close()
+	c = silenced(c, opts.quiet) // the client still warns of a token that expires
 
 	machines, err := selection.Machines(ctx, c, ask.FindAtPlane(client))
 	if err != nil {
@@ -110,9 +110,8 @@ func runRotate(ctx context.Context, c *command.Call, opts rotateOptions) error {
 	}
 	var failures failureLog
 	err = selection.Each(ctx, c, machines, failures.around(r.rotateOne), nil)
-	var exit *command.Exit
-	if opts.quiet && errors.As(err, &exit) && exit.Status == fault.Partial {
-		return failures.summary(len(machines))
+	if opts.quiet {
+		return failures.summary(err, len(machines))
 	}
 	return err
 }
@@ -141,6 +140,10 @@ func (r *credentialRotation) rotateOne(ctx context.Context, one *fanout.One) (fa
 		return failed, fault.New(fault.Refused, b.Code, "%s does not rotate, because its next boot would lock it out: %s", name, b.Detail).
 			WithHint("%s\nthe request stays open, and the machine follows it afterwards", view.RemedyOf(*b, name))
 	}
+	if !r.opts.wait && r.opts.quiet && cannotRotate(m) { // nobody would see the status
+		words, hint := reasonForDelay(m)
+		return unrotated(m, asked), fault.New(fault.Refused, "not_rotated", "%s does not rotate: %s", one.Label(), view.Clean(words)).WithHint("%s", view.Clean(hint))
+	}
 	if !r.opts.wait {
 		return unrotated(m, asked), nil
 	}
@@ -157,7 +160,26 @@ func (r *credentialRotation) rotateOne(ctx context.Context, one *fanout.One) (fa
 	case ctx.Err() != nil || fault.Of(err).Exit != fault.NotYet:
 		return failed, err
 	}
-	return unrotated(m, asked), notRotated(m, r.opts.timeout)
+	err = notRotated(m, r.opts.timeout)
+	if (m.Presence != wire.Present || m.Lifecycle.State == wire.LifecycleStopped) && !cannotRotate(m) {
+		err = awayError{err}
+	}
+	return unrotated(m, asked), err
+}
+
+// cannotRotate reports whether a machine needs a person before it can rotate.
+func cannotRotate(m wire.Machine) bool {
+	return rotationBlocker(m) != nil || view.UsedOldGeneration(m) || isStuck(m)
+}
+
+// stuckAfter is shorter than the time between two nightly jobs.
+const stuckAfter = 12 * time.Hour
+
+// isStuck reports whether a machine keeps checking, long after it has staged a credential that it never uses. The age of the
+// request says nothing, because the machine may just have woken.
+func isStuck(m wire.Machine) bool {
+	staged := m.Credential.StagedAt
+	return m.Presence == wire.Present && staged != nil && m.LastCheck != nil && m.LastCheck.Sub(staged.Time) > stuckAfter
 }
 
 // request stores a rotation request at the plane, and returns the machine's record.
@@ -244,6 +266,8 @@ func reasonForDelay(m wire.Machine) (words, hint string) {
 	case view.UsedOldGeneration(m):
 		return "it uses an outdated credential: its disk was restored or copied",
 			fmt.Sprintf("restore the credential files in its data directory, or run fleet delete %s and install it again", name)
+	case isStuck(m):
+		return "it has begun a rotation and does not finish it", "fleet logs " + name + " --request --wait"
 	case m.Lifecycle.State == wire.LifecycleStopped:
 		return "it is stopped and will rotate after it is started", "fleet start " + name
 	case m.Presence == wire.Never:

@@ -75,3 +75,39 @@ func TestRotateContinuesAfterRefusal(t *testing.T) {
 		t.Fatal(p.Asked)
 	}
 }
+
+func TestQuietRotateTellsAwayFromBroken(t *testing.T) {
+	away := func(m *wire.Machine) { m.Presence = wire.Absent }
+	full := func(m *wire.Machine) {
+		m.Readiness.Blockers = []wire.Blocker{{Code: "credential_unwritable", Severity: wire.SeverityBlock}}
+	}
+	restored := func(m *wire.Machine) {
+		away(m)
+		m.Credential.BehindAt = &wire.Time{Time: m.LastCheck.Add(time.Minute)}
+	}
+	stuck := func(m *wire.Machine) { m.Credential.StagedAt = &wire.Time{Time: m.LastCheck.Add(-23 * time.Hour)} }
+	const wait = " --wait --timeout 10ms"
+	for _, x := range []struct {
+		change func(*wire.Machine)
+		args   string
+		exit   int
+		loud   bool
+	}{
+		{away, "--all", 0, false},
+		{away, "--all" + wait, 8, false},
+		{away, "web-1" + wait, 8, false},
+		{full, "--all", 3, true},
+		{full, "--all" + wait, 3, true},
+		{full, "web-1", 9, true},
+		{stuck, "--all", 3, true},
+		{restored, "--all", 3, true},
+		{restored, "--all" + wait, 3, true},
+	} {
+		p := inprocess.NewPlane(t)
+		x.change(&p.Machines[0])
+		out, errOut, exit := p.Run(strings.Fields("rotate --quiet " + x.args)...)
+		if exit != x.exit || out != "" || (errOut != "") != x.loud || x.loud && !strings.Contains(errOut, "web-1") {
+			t.Errorf("%+v: exit %d: %s%s", x, exit, out, errOut)
+		}
+	}
+}

@@ -130,7 +130,7 @@ func logOutput(one *fanout.One) io.Writer {
 func logsAtPlane(ctx context.Context, c *command.Call, opts logsOptions) error {
 	spec := fanout.Spec{Does: "show its uploaded log", ReadsOnly: true, Streams: true}
 	if opts.request {
-		spec = fanout.Spec{Does: "ask for its log", Streams: opts.wait}
+		spec = fanout.Spec{Does: "ask for its log", Streams: opts.wait, Waits: true}
 	}
 	selection, err := spec.Parse(c)
 	if err != nil {

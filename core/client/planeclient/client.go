@@ -67,7 +67,9 @@ type Options struct {
 	Token    secret.Text // the token of a login session, or an automation token; can be empty
 	// Automation means that Token comes from a token file. Logging in again does not renew such a token.
 	Automation bool
-	Gate       secret.Text // the gate token, sent when enrolling a machine; can be empty
+	// TokenEnds, if set, is called for each answer which says that the automation token expires soon.
+	TokenEnds func(wire.Token)
+	Gate      secret.Text // the gate token, sent when enrolling a machine; can be empty
 	// Context optionally carries a shared connection pool (see Connections.With). It is not used for
 	// cancellation.
 	Context context.Context
@@ -86,6 +88,8 @@ type Client struct {
 	gate  secret.Text
 	http  *http.Client
 	kept  bool // the HTTP transport is shared with other clients (see Connections)
+
+	tokenEnds func(wire.Token) // can be nil
 
 	signer *signer // signs changes to access rights; nil unless SignWith was called
 	signed string  // the signature for a single request; change() sets it on a copy of the client
@@ -124,7 +128,7 @@ func New(o Options) (*Client, error) {
 			DisableCompression:     true,
 		}, o.RootsPEM)
 	})
-	return &Client{url: u, token: o.Token, auto: o.Automation, gate: o.Gate, kept: kept, http: &http.Client{
+	return &Client{url: u, token: o.Token, auto: o.Automation, tokenEnds: o.TokenEnds, gate: o.Gate, kept: kept, http: &http.Client{
 		Transport:     t,
 		CheckRedirect: func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse },
 	}}, nil
@@ -248,6 +252,9 @@ func (c *Client) accept(resp *http.Response) error {
 			WithHint("a plane never compresses its responses, so check for a proxy between this computer and the plane")
 	}
 	if resp.StatusCode == http.StatusOK {
+		if token, ends := endingToken(resp.Header); ends && c.auto && c.tokenEnds != nil {
+			c.tokenEnds(token)
+		}
 		return nil
 	}
 	var e wire.Error
@@ -374,6 +381,10 @@ func (c *Client) refused(resp *http.Response, d wire.ErrorDetail) error {
 		if c.auto {
 			e.Msg = "the plane " + c.url + " does not accept this token: it is unknown or has expired"
 			e.Hint = "fleet token add NAME --scope read --expires 30d --out FILE"
+		}
+		if token, ended := endingToken(resp.Header); ended && c.auto {
+			e.Msg = "the plane " + c.url + " does not accept this token: " + token.Name + " has expired at " + token.ExpiresAt.UTC().Format(time.RFC3339)
+			e.Hint = RenewalHint(token)
 		}
 	case http.StatusNotFound:
 		e.Exit, e.Msg = fault.NotFound, "the plane answered: "+msg

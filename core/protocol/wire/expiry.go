@@ -11,6 +11,13 @@ const (
 	ExpiryToken        = "token"
 )
 
+// JobNotice is how long before its end a job is warned of its token or key.
+const JobNotice = 14 * 24 * time.Hour
+
+// HeaderTokenEnds is in the answers to an automation token that is within JobNotice of its end, or has expired. Its value
+// is that Token as JSON.
+const HeaderTokenEnds = "Fleet-Token-Ends"
+
 // Expiry is a certificate of the plane or a token that expires soon, or a certificate that has expired.
 type Expiry struct {
 	Kind      string `json:"kind"`

@@ -93,11 +93,16 @@ func (s Signer) SameRights(other Signer) bool {
 // MaxReportedSigners is the maximum length of CheckBody.Signers.
 const MaxReportedSigners = 256
 
-// SignerKinds completes CheckBody.Signers. A key that is in neither list is a full signer. The limits themselves stay
-// on the machine, because the plane must not learn commands (R39).
+// MaxReportedEnds limits SignerKinds.Until.
+const MaxReportedEnds = 16
+
+// SignerKinds completes CheckBody.Signers. A key that is in neither list is a full signer. Of the limits, only the time
+// leaves the machine, because the plane must not learn commands (R39).
 type SignerKinds struct {
 	OrdersOnly []string `json:"orders_only,omitempty"`
 	Limited    []string `json:"limited,omitempty"`
+	// Until has SignerLimits.Until by fingerprint, for at most MaxReportedEnds keys.
+	Until map[string]Time `json:"until,omitempty"`
 	// Incomplete means that the machine may accept more keys: it has too many to report, or cannot read their list.
 	Incomplete bool `json:"incomplete,omitempty"`
 	// Team is nil unless the machine holds the chain of a team's lists.
@@ -122,6 +127,18 @@ func (r *TeamReport) InBounds() bool {
 		len(r.Logins) <= MaxReportedSigners && !slices.ContainsFunc(r.Logins, isMalformed)
 }
 
+// AddEnd records until when a key counts, unless the report is full. It skips the zero time, and a year that JSON
+// cannot carry.
+func (k *SignerKinds) AddEnd(fingerprint string, until Time) {
+	if year := until.UTC().Year(); year <= 1 || year > 9999 || len(k.Until) == MaxReportedEnds {
+		return
+	}
+	if k.Until == nil {
+		k.Until = map[string]Time{}
+	}
+	k.Until[fingerprint] = until
+}
+
 // Of returns the kind of a reported key. k may be nil.
 func (k *SignerKinds) Of(fingerprint string) SignerKind {
 	switch {
@@ -142,9 +159,11 @@ type MachineSigners struct {
 	Incomplete bool        `json:"incomplete,omitempty"`
 	AgeS       *float64    `json:"age_s"` // the age of the machine's last check by the plane's clock; null before the first
 	Team       *TeamReport `json:"team,omitempty"`
+	// Until is SignerKinds.Until. It serves only for warnings.
+	Until map[string]Time `json:"until,omitempty"`
 }
 
-// Statement returns the text that the machine signs. It covers all of the report but its age. s.Team must not be nil.
+// Statement returns the text that the machine signs. It covers all of the report but AgeS and Until. s.Team must not be nil.
 func (s MachineSigners) Statement() []byte {
 	text := fmt.Appendf(nil, "team %q\nlist %q %d\nincomplete %t\n", s.Team.Identity, s.Team.List, s.Team.Number, s.Incomplete)
 	for _, key := range s.Signers {

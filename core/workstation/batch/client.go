@@ -37,6 +37,8 @@ type Client struct {
 	Dirs   operator.Dirs   // remembers how a bucket takes uploads
 	Route  depot.Route     // leads to the depot for meetings
 	Agents Agents          // fetches missing addresses
+	// WarnsOfKey is set for a job, where no person notices that the key's time runs out. The warning clears it.
+	WarnsOfKey bool
 
 	room     depot.Reservation // the last one that was made, or nil
 	roomNeed depot.Need

@@ -3,6 +3,7 @@ package fanout
 import (
 	"context"
 	"errors"
+	"slices"
 	"syscall"
 
 	"fleet.example/fleet/core/command"
@@ -161,10 +162,18 @@ func (s *Selection) each(ctx context.Context, c *command.Call, machines []Machin
 		return err
 	case ctx.Err() != nil && sum.OK < len(machines):
 		return ctx.Err()
+	case sum.Failed > 0 && s.Spec.Waits && !slices.ContainsFunc(report.Results(), isBroken):
+		return &command.Exit{Status: fault.NotYet}
 	case sum.Failed > 0:
 		return &command.Exit{Status: fault.Partial}
 	}
 	return nil
+}
+
+// isBroken reports whether more is wrong with a machine than that it has not answered in time.
+func isBroken(r wire.Result) bool {
+	late := r.Error != nil && r.Error.Code == "not_yet" && r.Status != wire.StatusDeferred
+	return !r.OK && !late && r.Status != wire.StatusNotBegun
 }
 
 // printSummary names the machines that are left to do. The counts come last, where scripts expect them.

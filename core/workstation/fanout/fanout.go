@@ -55,6 +55,9 @@ type Spec struct {
 	// Cheap marks a command that spends most of its time waiting. Such a command starts on all machines at
 	// once, and cancels its running work after --max-failed failures.
 	Cheap bool
+	// Waits marks a command that waits for machines which can be away. Its exit code is fault.NotYet, and not
+	// fault.Partial, if nothing has failed but the wait.
+	Waits bool
 	// Paced means that the plane decides when each machine begins. The command then declares --parallel and --max-failed
 	// itself, and Each applies neither. A paced command must be Cheap.
 	Paced bool

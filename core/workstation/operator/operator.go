@@ -6,6 +6,7 @@ import (
 	"fleet.example/fleet/core/client/planeclient"
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/secret"
 )
 
@@ -25,8 +26,20 @@ func Connect(c *command.Call) (*Plane, *planeclient.Client, error) {
 	if err != nil {
 		return nil, nil, err
 	}
-	client, err := planeclient.New(planeclient.Options{URL: p.URL(), RootsPEM: p.RootsPEM(), Token: token, Automation: GlobalsOf(c).TokenFile != "", Context: c.Context()})
+	client, err := planeclient.New(planeclient.Options{URL: p.URL(), RootsPEM: p.RootsPEM(), Token: token, Automation: GlobalsOf(c).TokenFile != "", Context: c.Context(),
+		TokenEnds: warnOfTokenEnd(c)})
 	return p, client, err
+}
+
+// warnOfTokenEnd returns a function that warns once for each command.
+func warnOfTokenEnd(c *command.Call) func(wire.Token) {
+	state := callStateOf(c)
+	return func(t wire.Token) {
+		state.ends.Do(func() {
+			end := wire.Expiry{Kind: wire.ExpiryToken, Name: t.Name, ExpiresAt: t.ExpiresAt}
+			c.Notef("fleet: warning: %s\n%s", end.Summary(), planeclient.RenewalHint(t))
+		})
+	}
 }
 
 // CurrentPlane returns the plane selected by the flags and settings. It works without a login session. If the plane

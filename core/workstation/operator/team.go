@@ -44,6 +44,7 @@ type ReadTeam func(ctx context.Context, c *command.Call, dir, pin string) error
 type CallState struct {
 	read  ReadTeam
 	moved sync.Once // says that the plane has moved
+	ends  sync.Once // says that the token expires soon
 
 	mu      sync.Mutex
 	views   map[string]*teamdir.View // by directory

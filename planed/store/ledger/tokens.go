@@ -99,17 +99,20 @@ func (t *tx) deleteToken(name string, by machine.By, now time.Time) (owner strin
 // tokenOwner returns the owner of a valid token, and notes the use for FlushTokens.
 func (s *Ledger) tokenOwner(t Reader, d secret.Digest, now time.Time) (store.Principal, error) {
 	r, ok, err := get[tokenRecord](t, Tokens, d.Hex())
-	if !ok || !now.Before(r.ExpiresAt) {
+	if !ok {
 		return store.Principal{}, cmp.Or(err, store.ErrNotFound)
 	}
 	p, ok, err := get[personRecord](t, Persons, r.Owner)
 	if !ok || p.locked() {
 		return store.Principal{}, cmp.Or(err, store.ErrNotFound)
 	}
+	if !now.Before(r.ExpiresAt) {
+		return store.Principal{}, &store.ExpiredTokenError{Token: r.token()}
+	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.used[d.Hex()] = now
-	return store.Principal{Kind: "token", Name: r.Name, Person: r.Owner, Role: p.Role, Scopes: r.Scopes, ExpiresAt: r.ExpiresAt}, nil
+	return store.Principal{Kind: "token", Name: r.Name, Person: r.Owner, Role: p.Role, Scopes: r.Scopes, CreatedAt: r.CreatedAt, ExpiresAt: r.ExpiresAt}, nil
 }
 
 func (s *Ledger) unflushed() map[string]time.Time {

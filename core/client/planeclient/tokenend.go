@@ -1,0 +1,37 @@
+package planeclient
+
+import (
+	"encoding/json"
+	"fmt"
+	"net/http"
+	"regexp"
+	"slices"
+	"strings"
+	"time"
+
+	"fleet.example/fleet/core/protocol/wire"
+)
+
+// maxTokenEnds limits wire.HeaderTokenEnds, in bytes.
+const maxTokenEnds = 1 << 10
+
+// endingToken returns the token that wire.HeaderTokenEnds describes. Its name and scopes are safe to print in a command.
+func endingToken(h http.Header) (t wire.Token, found bool) {
+	text := h.Get(wire.HeaderTokenEnds)
+	if text == "" || len(text) > maxTokenEnds || json.Unmarshal([]byte(text), &t) != nil {
+		return t, false
+	}
+	malformed := func(word string) bool { return wire.CheckName(word) != nil }
+	return t, !malformed(t.Name) && len(t.Scopes) > 0 && !slices.ContainsFunc(t.Scopes, malformed)
+}
+
+// RenewalHint says how to replace a token by one with the same scopes and the same life. The successor needs another name,
+// because removing the old token would cancel its waiting orders.
+func RenewalHint(t wire.Token) string {
+	const day = 24 * time.Hour
+	stem := regexp.MustCompile(`-[0-9]{8}$`).ReplaceAllString(t.Name, "")
+	name := fmt.Sprintf("%.54s-%s", stem, t.ExpiresAt.UTC().Format("20060102"))
+	days := max(1, int(t.ExpiresAt.Sub(t.CreatedAt.Time).Round(day)/day))
+	return fmt.Sprintf("with your own login, make a new token for the job: fleet token add %s --scope %s --expires %dd --out %[1]s.token",
+		name, strings.Join(t.Scopes, ","), days)
+}

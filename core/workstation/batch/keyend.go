@@ -1,0 +1,58 @@
+package batch
+
+import (
+	"context"
+	"time"
+
+	"golang.org/x/crypto/ssh"
+
+	"fleet.example/fleet/core/protocol/teamlist"
+	"fleet.example/fleet/core/protocol/wire"
+)
+
+// maxAskedForKeyEnd is for how many machines fleet reads until when they accept a job's key.
+const maxAskedForKeyEnd = 100
+
+// warnOfKeyEnd warns a job in the last two weeks of its key, and afterwards. A job that does not wait for its orders would
+// never see that the machines refuse them.
+func (c *Client) warnOfKeyEnd(ctx context.Context, addressees []*Addressee, now time.Time) {
+	if !c.WarnsOfKey {
+		return
+	}
+	key, err := c.Key.PublicKey()
+	if err != nil {
+		return // signing reports it
+	}
+	fingerprint := ssh.FingerprintSHA256(key)
+	until, renew := c.keyEnd(ctx, fingerprint, addressees)
+	if until.IsZero() || until.Sub(now) > wire.JobNotice {
+		return
+	}
+	c.WarnsOfKey = false
+	c.Progress.Notef("fleet: warning: machines accept the key %s only until %s\nto extend that, repeat its %s with a later --until",
+		fingerprint, until.UTC().Format(time.RFC3339), renew)
+}
+
+// keyEnd returns when the first machine stops accepting a key, and the command that has set this time. The time is zero if
+// the key has no end, or if fleet cannot tell.
+func (c *Client) keyEnd(ctx context.Context, fingerprint string, addressees []*Addressee) (until time.Time, setBy string) {
+	if inForce, _ := c.Plane.TeamLists(); inForce != nil {
+		if key, found := teamlist.FindKey(inForce.Keys, fingerprint); found {
+			if key.Limits != nil {
+				until = key.Limits.Until.Time
+			}
+			return until, "fleet team add"
+		}
+	}
+	var ids []string
+	for _, a := range addressees[:min(len(addressees), maxAskedForKeyEnd)] {
+		ids = append(ids, a.ID)
+	}
+	reports, _ := c.Client.Signers(ctx, ids) // a token without the scope read gets none
+	for _, report := range reports {
+		if end, ends := report.Until[fingerprint]; ends && (until.IsZero() || end.Before(until)) {
+			until = end.Time
+		}
+	}
+	return until, "fleet signers add"
+}
