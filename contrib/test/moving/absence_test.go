@@ -170,7 +170,7 @@ func TestQuietRotationSpeaksOnlyOfFailures(t *testing.T) {
 	}{
 		{"rotate --all", 0, ""},
 		{"rotate one", 0, ""},
-		{"rotate --all --wait --timeout 1s", 3, "2 of 2 machines have not rotated"},
+		{"rotate --all --wait --timeout 1s", 8, "2 of 2 machines have not rotated"},
 		{"rotate gate --timeout 1s", 8, "the rotation of the gate token is in step"},
 		{"rotate gate --leave kind!=server", 0, ""},
 		{"rotate gate --status", 2, "--quiet"},

@@ -34,10 +34,11 @@ func Connect(c *command.Call) (*Plane, *planeclient.Client, error) {
 // warnOfTokenEnd returns a function that warns once for each command.
 func warnOfTokenEnd(c *command.Call) func(wire.Token) {
 	state := callStateOf(c)
+	state.first.CompareAndSwap(nil, c)
 	return func(t wire.Token) {
 		state.ends.Do(func() {
 			end := wire.Expiry{Kind: wire.ExpiryToken, Name: t.Name, ExpiresAt: t.ExpiresAt}
-			c.Notef("fleet: warning: %s\n%s", end.Summary(), planeclient.RenewalHint(t))
+			state.first.Load().Notef("fleet: warning: %s\n%s", end.Summary(), planeclient.RenewalHint(t))
 		})
 	}
 }

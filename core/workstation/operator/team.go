@@ -10,6 +10,7 @@ import (
 	"path/filepath"
 	"slices"
 	"sync"
+	"sync/atomic"
 
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
@@ -45,6 +46,8 @@ type CallState struct {
 	read  ReadTeam
 	moved sync.Once // says that the plane has moved
 	ends  sync.Once // says that the token expires soon
+	// first is the call that has first connected to the plane. A later one can be silenced, or belong to one machine.
+	first atomic.Pointer[command.Call]
 
 	mu      sync.Mutex
 	views   map[string]*teamdir.View // by directory
