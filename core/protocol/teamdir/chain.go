@@ -47,8 +47,8 @@ func (n *named) add(name string, f teamlist.File) {
 	n.files = append(n.files, f)
 }
 
-// readAll reads the lists or additions in a subdirectory.
-func (r *reader) readAll(sub string, wanted func(name string) bool) (all named) {
+// readAll reads the lists or additions in a subdirectory that have a correct signature, and fit into the room.
+func (r *reader) readAll(sub string, wanted func(name string) bool, room *room) (all named) {
 	found, err := names(r.dir, sub)
 	if err != nil {
 		r.refuse(sub, err)
@@ -58,10 +58,18 @@ func (r *reader) readAll(sub string, wanted func(name string) bool) (all named) 
 			continue
 		}
 		name = filepath.Join(sub, name)
-		if f, err := readFile(r.dir, name, teamlist.MaxFile); err != nil {
-			r.refuse(name, err)
-		} else {
+		f, err := readFile(r.dir, name, teamlist.MaxFile)
+		var signer string
+		if err == nil {
+			signer, err = f.Signer()
+		}
+		if err == nil {
+			err = room.take(f, signer)
+		}
+		if err == nil {
 			all.add(name, f)
+		} else if err != errCopy {
+			r.refuse(name, err)
 		}
 	}
 	return all
@@ -240,7 +248,7 @@ func givenList(chain, checkout *teamlist.Chain, head *teamlist.Signed) *teamlist
 
 // readAdditions puts the people into the view, and returns the additions that the checkout has.
 func (r *reader) readAdditions(head *teamlist.Signed) []teamlist.File {
-	found := r.readAll(PeopleDir, func(string) bool { return true })
+	found := r.readAll(PeopleDir, func(string) bool { return true }, newRoom(additionsRoom, hasFullKey(&head.Roster)))
 	chain := r.next.Chain.chain
 	inCheckout, failures := chain.InForceAt(head, found.files)
 	present := map[teamlist.Digest]bool{}
@@ -291,7 +299,7 @@ func peopleOf(inForce, inCheckout *teamlist.InForce) (people []Person) {
 // team whose first list comes first.
 func identifyChain(dir, pin string) (Origin, bool) {
 	r := &reader{dir: dir, next: &Accepted{}}
-	lists := r.readAll(ListsDir, isListName).files
+	lists := r.readChainLists(&View{Anchor: pin}).files
 	s := pinnedList(lists, pin)
 	for i := 0; s == nil && i < len(lists); i++ {
 		if chain, _ := chainOf(lists[i].Digest(), lists); chain != nil {

@@ -23,6 +23,7 @@
 //  3. A computer keeps what it has accepted. A file that is missing, invalid or older changes nothing.
 //  4. A computer gives machines no right that its checkout lacks, and seals nothing for a computer that it lacks.
 //  5. No file is parsed before its signature has shown that a key of the team has written it.
+//  6. The files that a computer holds in memory have a limited total, in which no other key displaces a member's file.
 //
 // A computer that has accepted nothing yet cannot notice that the directory ends early, after its pin. It then believes
 // that list, and with it the people who have left since.

@@ -254,6 +254,7 @@ func (r *reader) signedChanges() (signed []acceptedChange, present map[teamlist.
 		}
 	}
 	present = map[teamlist.Digest]bool{}
+	room := newRoom(changesRoom, r.counts)
 	for _, sub := range []string{SettingsDir, MachinesDir, ImagesDir} {
 		found, err := names(r.dir, sub)
 		if err != nil {
@@ -269,7 +270,11 @@ func (r *reader) signedChanges() (signed []acceptedChange, present map[teamlist.
 			if err == nil && !slices.Equal(known[c.Digest], f) {
 				c.Signer, err = f.Signer()
 			}
+			if err == nil && r.hasCounted(c.Signer) {
+				err = room.take(f, c.Signer)
+			}
 			switch {
+			case err == errCopy:
 			case err != nil:
 				r.refuse(name, err)
 			case c.Signer == "":

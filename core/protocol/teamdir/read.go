@@ -55,7 +55,7 @@ func Read(dir string, previous *Accepted) (*Accepted, error) {
 	next := &Accepted{View: view, Machines: map[string]Signed[Machine]{}, Latest: map[string]Header{},
 		Lost: map[string]bool{}, LinkSigners: map[string]string{}}
 	r := &reader{dir: dir, previous: previous, next: next}
-	lists := r.readAll(ListsDir, isListName)
+	lists := r.readChainLists(&was)
 	var err error
 	if start := r.chainStart(lists.files); start != nil {
 		err = r.readChain(start, lists)

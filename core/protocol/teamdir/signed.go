@@ -128,7 +128,7 @@ func readFile(dir, name string, limit int) (teamlist.File, error) {
 	if len(content) > limit {
 		return nil, fmt.Errorf("it is larger than %d bytes", limit)
 	}
-	content = append(bytes.TrimSpace(textfile.Decode(content)), '\n')
+	content = slices.Concat(bytes.TrimSpace(textfile.Decode(content)), []byte{'\n'}) // a copy does not hold the padding
 	if bytes.HasPrefix(content, []byte("<<<<<<< ")) || bytes.Contains(content, []byte("\n<<<<<<< ")) {
 		return nil, errors.New("it has an unresolved merge conflict")
 	}
@@ -158,20 +158,23 @@ func readBlock(dir, name string) (block, error) {
 
 // names returns the names of the files in a subdirectory, without hidden files. A missing directory is empty.
 func names(dir, sub string) ([]string, error) {
-	entries, err := os.ReadDir(filepath.Join(dir, sub))
-	if err != nil && !os.IsNotExist(err) {
+	d, err := os.OpenFile(filepath.Join(dir, sub), os.O_RDONLY|syscall.O_DIRECTORY, 0)
+	if os.IsNotExist(err) {
+		return nil, nil
+	}
+	if err != nil {
 		return nil, err
 	}
-	if len(entries) > maxFiles {
+	defer d.Close()
+	all, err := d.Readdirnames(maxFiles + 1)
+	if err != nil && err != io.EOF {
+		return nil, err
+	}
+	if len(all) > maxFiles {
 		return nil, fmt.Errorf("it has more than %d files", maxFiles)
 	}
-	var all []string
-	for _, e := range entries {
-		if !strings.HasPrefix(e.Name(), ".") {
-			all = append(all, e.Name())
-		}
-	}
-	return all, nil
+	slices.Sort(all)
+	return slices.DeleteFunc(all, func(name string) bool { return strings.HasPrefix(name, ".") }), nil
 }
 
 // ParseKey parses one line of a file of signers.

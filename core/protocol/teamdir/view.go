@@ -116,9 +116,9 @@ func Stamp(dir string) string {
 	}
 	add(SettingsFile)
 	for _, sub := range []string{ListsDir, PeopleDir, MachinesDir, SettingsDir, KeysDir, ImagesDir} {
-		entries, _ := os.ReadDir(filepath.Join(dir, sub)) // the reader of the directory reports the error
-		for _, e := range entries {
-			add(filepath.Join(sub, e.Name()))
+		found, _ := names(dir, sub) // the reader of the directory reports the error
+		for _, name := range found {
+			add(filepath.Join(sub, name))
 		}
 	}
 	return hex.EncodeToString(h.Sum(nil))
