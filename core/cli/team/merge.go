@@ -18,6 +18,7 @@ func mergeCommand(b env.Build) *command.Command {
 		Help: `The lists fork if two administrators change the same one. fleet shows the list that joins the
 sides, and asks on a terminal. The narrower change wins, and a key with no command left is removed.
 If one side has removed the administrator who signed the other, the other side adds nothing.
+If your own side has done so, her lists remove nothing either.
 
 fleet first fetches the lists that the directory lacks, from the built-in depot and from machines
 that SSH reaches.

@@ -234,16 +234,22 @@ func givenList(chain, checkout *teamlist.Chain, head *teamlist.Signed) *teamlist
 		}
 		return nil
 	}
+	sides = withoutVoid(chain, head, sides)
 	switch {
 	case !slices.ContainsFunc(sides, func(s *teamlist.Signed) bool { return s.Digest == head.Digest }):
 		return nil // the computer has no side
 	case len(sides) == 1 || !teamlist.HaveCommonAdmin(sides...):
 		return head
 	}
-	if merged := chain.Merge(sides, time.Time{}); !head.Within(&merged) {
+	if merged := chain.Merge(head, sides, time.Time{}); !head.Within(&merged) {
 		return nil
 	}
 	return head
+}
+
+// withoutVoid returns the sides that somebody has signed who still has a say.
+func withoutVoid(chain *teamlist.Chain, head *teamlist.Signed, sides []*teamlist.Signed) []*teamlist.Signed {
+	return slices.DeleteFunc(slices.Clone(sides), func(s *teamlist.Signed) bool { return chain.IsVoid(head, s) })
 }
 
 // readAdditions puts the people into the view, and returns the additions that the checkout has.

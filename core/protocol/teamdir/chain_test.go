@@ -239,6 +239,24 @@ func TestFormerAdministratorCannotJoinSides(t *testing.T) { // R46
 	}
 }
 
+func TestForkByRemovedAdministratorStopsNobody(t *testing.T) { // R46
+	dana, ada, mo := newTeam(t)
+	eve := newPerson(t, "eve")
+	dana.editList(true, removing(ada.person))
+	ada.editList(true, adding(eve, true))
+	accomplice := ada.clone("eve")
+	accomplice.editList(true, removing(mo.person))
+	dana.pull(accomplice)
+	if _, stays := dana.gives(mo.person); !stays {
+		t.Error("the fork has removed mo")
+	}
+	dana.merge()
+	list := dana.accepted.View.List
+	if _, stays := dana.gives(mo.person); !stays || !list.IsFormer(eve.fingerprint()) || !slices.Contains(list.Returned, mo.fingerprint()) {
+		t.Errorf("the merge has made %+v", list)
+	}
+}
+
 func TestCheckoutWithoutAcceptedListGivesNoRightThatItLacks(t *testing.T) { // R46
 	eve := newPerson(t, "eve")
 	t.Run("rejected list", func(t *testing.T) {

@@ -43,7 +43,11 @@ func (w Writer) ReplaceList(roster teamlist.Roster, trust bool) (Replaced, error
 // Merged returns the sides of a fork, and the roster that joins them.
 func (a *Accepted) Merged(now time.Time) (sides []*teamlist.Signed, roster teamlist.Roster) {
 	sides = a.Chain.chain.Heads()
-	return sides, a.Chain.chain.Merge(sides, now)
+	head := a.Chain.inForce.Head
+	if others := withoutVoid(a.Chain.chain, head, sides); len(others) > 1 { // a void side must not keep these apart
+		sides = others
+	}
+	return sides, a.Chain.chain.Merge(head, sides, now)
 }
 
 // Merge writes the list that joins the sides of a fork.

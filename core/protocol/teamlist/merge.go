@@ -65,8 +65,35 @@ func HaveCommonAdmin(sides ...*Signed) bool {
 //
 // A change counts unless another side has made a narrower one. A key with no command left is removed, and so is a new key
 // of a member whom another side has removed. A side on which an administrator has signed whom another side has removed or
-// demoted only narrows.
-func (c *Chain) Merge(sides []*Signed, now time.Time) Roster {
+// demoted only narrows. A key that the accepted list has removed changes nothing on another side.
+func (c *Chain) Merge(accepted *Signed, sides []*Signed, now time.Time) Roster {
+	counted := make([]*Signed, len(sides))
+	for i, side := range sides {
+		counted[i] = new(*side)
+		counted[i].Roster = c.Undo(side.Roster, c.Between(accepted.Digest, side.Digest), func(s *Signed) bool {
+			return accepted.IsFormer(s.Signer) && !c.Follows(s.Digest, accepted.Digest)
+		})
+	}
+	roster := c.join(counted, now)
+	for _, side := range sides {
+		roster.Replace(&side.Roster, now)
+	}
+	return roster
+}
+
+// IsVoid reports whether a side of a fork is the work of keys that the accepted list has removed, and of the keys that
+// they have made administrators.
+func (c *Chain) IsVoid(accepted, side *Signed) bool {
+	if c.Follows(side.Digest, accepted.Digest) {
+		return false
+	}
+	base := c.Base(accepted, side)
+	hasSay := func(s *Signed) bool { return base.IsAdmin(s.Signer) && !accepted.IsFormer(s.Signer) }
+	return !slices.ContainsFunc(c.Between(accepted.Digest, side.Digest), hasSay)
+}
+
+// join is Merge for a party that is on no side.
+func (c *Chain) join(sides []*Signed, now time.Time) Roster {
 	base := c.Base(sides...)
 	before := base.standings()
 	merged := base.standings()

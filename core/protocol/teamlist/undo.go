@@ -1,0 +1,117 @@
+package teamlist
+
+import (
+	"maps"
+	"slices"
+	"time"
+)
+
+// Undo returns a roster without the changes that suspect lists have made. "lists" lead to that roster, each after those
+// that it follows. A list is also suspect if a suspect list has made its signer an administrator. If another list has
+// changed a key again, that change stays. A key that only suspect lists have named is in no part of the result.
+func (c *Chain) Undo(roster Roster, lists []*Signed, suspect func(*Signed) bool) Roster {
+	roster = roster.Clone()
+	earlier := map[string]*Roster{} // by fingerprint, the roster before the key's first suspect change
+	promoted := map[string]bool{}
+	for _, s := range lists {
+		if len(s.Previous) == 0 {
+			continue
+		}
+		isSuspect := suspect(s) || promoted[s.Signer]
+		was := c.rosterBefore(s)
+		before := was.standings()
+		after := s.standings()
+		for _, key := range changedKeys(before, after) {
+			promoted[key] = isSuspect && (promoted[key] || after[key].admin)
+			if !isSuspect {
+				delete(earlier, key)
+			} else if earlier[key] == nil {
+				earlier[key] = was
+			}
+		}
+		if isSuspect {
+			roster.Kept = slices.DeleteFunc(roster.Kept, func(key string) bool { return slices.Contains(s.Kept, key) && !slices.Contains(was.Kept, key) })
+		}
+	}
+	for _, key := range slices.Sorted(maps.Keys(earlier)) {
+		roster.copyKey(earlier[key], key)
+	}
+	return roster
+}
+
+// rosterBefore returns what a list would say if its signer had changed nothing.
+func (c *Chain) rosterBefore(s *Signed) *Roster {
+	var previous []*Signed
+	for _, d := range s.Previous {
+		previous = append(previous, c.lists[d])
+	}
+	if len(previous) == 1 {
+		return &previous[0].Roster
+	}
+	return new(c.join(previous, time.Time{}))
+}
+
+func changedKeys(before, after map[string]standing) []string {
+	all := maps.Clone(before)
+	maps.Copy(all, after)
+	return slices.DeleteFunc(slices.Collect(maps.Keys(all)), func(key string) bool { return before[key].same(after[key]) })
+}
+
+// copyKey makes r say about a key what "from" says.
+func (r *Roster) copyKey(from *Roster, fingerprint string) {
+	wasRemoved := r.IsFormer(fingerprint) || slices.Contains(r.Returned, fingerprint)
+	r.dropKey(fingerprint)
+	for _, f := range from.Former {
+		if f.Fingerprint == fingerprint {
+			r.Former = append(r.Former, f)
+		}
+	}
+	key, counts := FindKey(from.Keys(), fingerprint)
+	if !counts {
+		return
+	}
+	if r.Member(key.Comment) == nil {
+		r.Members = append(r.Members, Member{Name: key.Comment})
+	}
+	m := r.Member(key.Comment)
+	m.Admin = from.Member(m.Name).Admin
+	m.Keys = append(m.Keys, key.Line())
+	if wasRemoved {
+		r.Returned = append(r.Returned, fingerprint)
+	}
+}
+
+// dropKey takes a key out of all parts of the roster. A member goes with the last key.
+func (r *Roster) dropKey(fingerprint string) {
+	for i := range r.Members {
+		r.Members[i].Keys = slices.DeleteFunc(r.Members[i].Keys, func(line string) bool {
+			key, _ := ParseKey(line) // Check has parsed it
+			return key.Fingerprint == fingerprint
+		})
+	}
+	r.Members = slices.DeleteFunc(r.Members, func(m Member) bool { return len(m.Keys) == 0 })
+	r.Former = slices.DeleteFunc(r.Former, func(f Former) bool { return f.Fingerprint == fingerprint })
+	r.Returned = slices.DeleteFunc(r.Returned, func(key string) bool { return key == fingerprint })
+}
+
+// Remove makes a key a former one.
+func (r *Roster) Remove(key Former) {
+	r.dropKey(key.Fingerprint)
+	r.Former = append(r.Former, key)
+}
+
+// Replace prepares r for parties that hold "other". It names the keys that r lacks as former ones, and the former keys that
+// count in r as returned ones.
+func (r *Roster) Replace(other *Roster, now time.Time) {
+	ours := r.standings()
+	for _, key := range other.Keys() {
+		if _, named := ours[key.Fingerprint]; !named {
+			r.Remove(Former{Name: key.Comment, Fingerprint: key.Fingerprint, At: now})
+		}
+	}
+	for _, f := range other.Former {
+		if ours[f.Fingerprint].counts() && !slices.Contains(r.Returned, f.Fingerprint) {
+			r.Returned = append(r.Returned, f.Fingerprint)
+		}
+	}
+}
