@@ -89,9 +89,15 @@ func TestScripts(t *testing.T) {
 			"mode":      cmdMode,
 			"lines":     cmdLines,
 			"width":     cmdWidth,
+			"now":       cmdNow,
 			"until":     cmdUntil,
 		},
 	})
+}
+
+// cmdNow is the script command `now VARIABLE`. It sets the variable to the present time.
+func cmdNow(ts *testscript.TestScript, _ bool, args []string) {
+	ts.Setenv(args[0], time.Now().Format(time.RFC3339Nano))
 }
 
 // within is the time limit for one command in a script.

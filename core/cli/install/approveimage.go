@@ -13,7 +13,7 @@ import (
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/protocol/join"
 	"fleet.example/fleet/core/protocol/wire"
-	"fleet.example/fleet/core/workstation/batch"
+	"fleet.example/fleet/core/text/naming"
 	"fleet.example/fleet/core/workstation/env"
 	"fleet.example/fleet/core/workstation/fanout"
 	"fleet.example/fleet/core/workstation/keyring"
@@ -181,7 +181,7 @@ func (a *approval) choose(ctx context.Context, one imageCopy, name string, liste
 		labels[labelSerial] = serialKey(one.Serial)
 	}
 	if !a.catchUp.WithEach {
-		labels[batch.LabelUnconfirmed] = labelSerial
+		labels[naming.UnconfirmedLabel] = labelSerial
 	}
 	n, err := newcomerFor(ctx, a.plane, name, labels, a.replace)
 	if err == nil {

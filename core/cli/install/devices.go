@@ -12,8 +12,8 @@ import (
 
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/protocol/join"
+	"fleet.example/fleet/core/text/naming"
 	"fleet.example/fleet/core/text/textfile"
-	"fleet.example/fleet/core/workstation/batch"
 )
 
 // This file reads the table of fleet approve --from, as spreadsheets save it.
@@ -145,7 +145,7 @@ func deviceColumns(header []string, notef func(string, ...any)) ([]string, error
 			notef("the column %q is ignored; for a label, name it label.KEY", heading)
 		case column != "" && slices.Contains(columns[:i], column):
 			return nil, fmt.Errorf("it has two columns for the %s; rename one of them", column)
-		case column == "label."+labelSerial, column == "label."+batch.LabelUnconfirmed:
+		case column == "label."+labelSerial, column == "label."+naming.UnconfirmedLabel:
 			return nil, fmt.Errorf("fleet sets the %s itself; rename that column", column)
 		}
 	}

@@ -13,7 +13,6 @@ import (
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/text/naming"
 	"fleet.example/fleet/core/workstation/ask"
-	"fleet.example/fleet/core/workstation/batch"
 	"fleet.example/fleet/core/workstation/fanout"
 	"fleet.example/fleet/core/workstation/keyring"
 	"fleet.example/fleet/core/workstation/reach"
@@ -98,7 +97,7 @@ func inheritedLabels(plane keyring.Admitter, old wire.Machine) (map[string]strin
 		maps.Copy(labels, entry.Labels)
 	}
 	delete(labels, labelSerial)
-	delete(labels, batch.LabelUnconfirmed)
+	delete(labels, naming.UnconfirmedLabel)
 	delete(labels, naming.ReplacedLabel)
 	return labels, nil
 }

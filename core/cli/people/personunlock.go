@@ -2,7 +2,6 @@ package people
 
 import (
 	"context"
-	"errors"
 	"slices"
 	"time"
 
@@ -10,15 +9,12 @@ import (
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/protocol/wire"
-	"fleet.example/fleet/core/text/localtime"
-	"fleet.example/fleet/core/text/span"
 	"fleet.example/fleet/core/workstation/ask"
-	"fleet.example/fleet/core/workstation/view"
 )
 
 type personUnlockOptions struct {
 	name  string
-	since string   // in the format of pointInTime
+	since string   // in the format of ask.ParseSince
 	keep  []string // fingerprints
 }
 
@@ -50,12 +46,10 @@ func (o personUnlockOptions) check(now time.Time) (since time.Time, err error) {
 	if err := checkName(o.name); err != nil {
 		return since, err
 	}
-	since, err = pointInTime(o.since, now)
+	since, err = ask.ParseSince(o.since, now)
 	switch {
 	case err != nil:
 		return since, err
-	case since.After(now):
-		return since, fault.Usagef("--since: %s is in the future", view.Clean(o.since))
 	case len(o.keep) > 0 && since.IsZero():
 		return since, fault.Usagef("--keep needs --since")
 	}
@@ -112,24 +106,6 @@ func unlockPerson(ctx context.Context, client *planeclient.Client, name string, 
 func personExists(ctx context.Context, p *planeclient.Client, name string) bool {
 	_, err := p.Person(ctx, name)
 	return err == nil
-}
-
-// pointInTime parses a timestamp, or a duration such as "2d" (two days ago). For "", it returns the zero time.
-func pointInTime(text string, now time.Time) (time.Time, error) {
-	if text == "" {
-		return time.Time{}, nil
-	}
-	if d, err := span.Parse(text); err == nil {
-		return now.Add(-d), nil
-	}
-	t, err := localtime.Parse(text, time.Local)
-	if errors.Is(err, localtime.ErrForm) {
-		return time.Time{}, fault.Usagef("--since: %q is neither a duration such as 2d nor a time such as 2026-01-31T08:00:00Z", view.Clean(text))
-	}
-	if err != nil {
-		return time.Time{}, fault.Usagef("--since: %w", err)
-	}
-	return t, nil
 }
 
 // suspicious is the length of the period before an account was locked in which new keys count as suspicious. fleet

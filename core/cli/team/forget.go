@@ -4,15 +4,20 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"time"
 
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/protocol/teamdir"
 	"fleet.example/fleet/core/system/rmtree"
+	"fleet.example/fleet/core/workstation/ask"
 	"fleet.example/fleet/core/workstation/operator"
+	"fleet.example/fleet/core/workstation/team"
 )
 
 type forgetOptions struct {
 	keepMachines bool
+	since        string
 }
 
 func forgetCommand() *command.Command {
@@ -27,15 +32,25 @@ confirm it again.
 
 Before you start a new team for the same machines, add --keep-machines. This computer then keeps
 their links, addresses and labels, and the depot, and fleet team init takes them over. You confirm
-SSH host keys again.`,
-		Max:   1,
-		Flags: command.Flags{command.Bool(&opts.keepMachines, "keep-machines", "keep the team's machines and depot for a new team")},
-		Run:   opts.run,
+SSH host keys again. After a theft, --since leaves out all that this computer got after that time.`,
+		Max: 1,
+		Flags: command.Flags{
+			command.Bool(&opts.keepMachines, "keep-machines", "keep the team's machines and depot for a new team"),
+			command.String(&opts.since, "since", "", "with --keep-machines, drop all that has arrived since `TIME`: 2d, or 2026-01-31T08:00:00Z"),
+		},
+		Run: opts.run,
 	})
 }
 
 // run does not read the directory, which may be gone or invalid.
 func (opts *forgetOptions) run(ctx context.Context, c *command.Call) error {
+	if opts.since != "" && !opts.keepMachines {
+		return fault.Usagef("--since needs --keep-machines")
+	}
+	since, err := ask.ParseSince(opts.since, time.Now())
+	if err != nil {
+		return err
+	}
 	globals := operator.GlobalsOf(c)
 	dir, err := forgottenDir(c, cmp.Or(c.Arg(0), globals.Team))
 	if err != nil {
@@ -51,6 +66,11 @@ func (opts *forgetOptions) run(ctx context.Context, c *command.Call) error {
 	}
 	if v == nil && len(planes) == 0 {
 		return fault.New(fault.NotFound, "no_team", "this computer uses no team in %s", dir)
+	}
+	if !since.IsZero() {
+		if v, err = goBack(ctx, c, v, planes, since); err != nil {
+			return err
+		}
 	}
 	if opts.keepMachines && v != nil && v.Settings != nil && v.Settings.Depot != nil {
 		if err := operator.DirsOf(c.Getenv).KeepDepot(v.Settings.Depot.Place()); err != nil {
@@ -75,6 +95,20 @@ func (opts *forgetOptions) run(ctx context.Context, c *command.Call) error {
 		return err
 	}
 	return rmtree.Remove(state)
+}
+
+// goBack gives the planes the machines that the team had at a time, and returns the view of that time.
+func goBack(ctx context.Context, c *command.Call, v *teamdir.View, planes []*operator.Plane, to time.Time) (*teamdir.View, error) {
+	earlier, err := team.StateAt(operator.DirsOf(c.Getenv), v, to)
+	if err != nil {
+		return nil, err
+	}
+	for _, p := range planes {
+		if err := p.ReturnToMachines(ctx, earlier.All()); err != nil {
+			return nil, err
+		}
+	}
+	return &earlier.View, nil
 }
 
 // forgottenDir returns the directory that the person has typed, or else that of the current plane's team.

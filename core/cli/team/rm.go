@@ -5,12 +5,14 @@ import (
 	"context"
 	"fmt"
 	"strings"
+	"time"
 
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/protocol/teamdir"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/ssh/hostkey"
+	"fleet.example/fleet/core/workstation/ask"
 	"fleet.example/fleet/core/workstation/env"
 	"fleet.example/fleet/core/workstation/keyring"
 	"fleet.example/fleet/core/workstation/team"
@@ -19,7 +21,9 @@ import (
 
 type removeOptions struct {
 	team.Removal
-	Sync syncOptions
+	Sync  syncOptions
+	since string
+	yes   bool
 }
 
 func removeCommand(b env.Build) *command.Command {
@@ -36,7 +40,9 @@ Without --key, fleet also withdraws the person's unused admissions. For a job, i
 that has the job's name.
 
 fleet names the entries that the member had signed, and signs them with your key. With --distrust,
-it drops the links and pins that the member had chosen.
+it first lists each change, asks on a terminal, and drops the links and pins. For a stolen key, add
+--since: fleet then drops all of the key's changes that this computer got after that time, also
+deletions and changes of the list, and keeps the earlier ones.
 
 Meetings end, but SSH connections that are open stay open. fleet prints the command that ends them.
 
@@ -49,6 +55,8 @@ status name them until there are none.`,
 		Flags: command.JSONFlags(true).With(
 			command.String(&opts.Fingerprint, "key", "", "remove only the key with this `FINGERPRINT`"),
 			command.Bool(&opts.Distrust, "distrust", "drop the links and pins that the keys have chosen"),
+			command.String(&opts.since, "since", "", "with --distrust, drop all that has arrived since `TIME`: 2d, or 2026-01-31T08:00:00Z"),
+			command.Bool(&opts.yes, "yes", "with --distrust, do not ask before the change"),
 			authorizedKeysFlag(&opts.Sync),
 			keyring.Flag(&opts.Sync.OrOrder.SignKey),
 		),
@@ -56,7 +64,13 @@ status name them until there are none.`,
 	}
 }
 
-func runRemove(ctx context.Context, e *env.Env, c *command.Call, opts *removeOptions) error {
+func runRemove(ctx context.Context, e *env.Env, c *command.Call, opts *removeOptions) (err error) {
+	if opts.since != "" && !opts.Distrust {
+		return fault.Usagef("--since needs --distrust")
+	}
+	if opts.Since, err = ask.ParseSince(opts.since, time.Now()); err != nil {
+		return err
+	}
 	if opts.Fingerprint != "" {
 		if err := hostkey.CheckFingerprint(opts.Fingerprint); err != nil {
 			return fault.Usagef("--key: %s", err)
@@ -67,7 +81,8 @@ func runRemove(ctx context.Context, e *env.Env, c *command.Call, opts *removeOpt
 	if err != nil {
 		return err
 	}
-	if err := opts.RemoveFromList(ctx, teamcall.Session(c, p, opts.Sync.OrOrder.SignKey)); err != nil {
+	agree := func() error { return c.Agree(ctx, opts.yes, "Sign this (yes/no)? ") }
+	if err := opts.RemoveFromList(ctx, teamcall.Session(c, p, opts.Sync.OrOrder.SignKey), agree); err != nil {
 		return err
 	}
 	planeErr := opts.removeAtPlane(ctx, c, p)

@@ -112,7 +112,9 @@ func (r *removeOptions) awaitReports(ctx context.Context, find func() (team.Rema
 	end := time.Now().Add(reportsWithin)
 	for {
 		remains, err := find()
-		remains.FormerKeys = slices.DeleteFunc(remains.FormerKeys, func(key team.FormerKey) bool { return key.Person != r.Name })
+		if r.Since.IsZero() { // otherwise the list can also have removed the people whom a thief had added
+			remains.FormerKeys = slices.DeleteFunc(remains.FormerKeys, func(key team.FormerKey) bool { return key.Person != r.Name })
+		}
 		if err != nil || !r.expectsReport(remains) || time.Now().After(end) || !backoff.Sleep(ctx, 500*time.Millisecond) {
 			return remains, err
 		}

@@ -66,6 +66,9 @@ func (opts *saveOptions) save(ctx context.Context, c *command.Call, p *operator.
 			return err
 		}
 	}
+	if err := team.RepeatRemovals(ctx, teamcall.Session(c, p, opts.signKey)); err != nil {
+		return err
+	}
 	learnAdmitted(ctx, c, p)
 	if err := team.Save(ctx, teamcall.Session(c, p, opts.signKey)); err != nil {
 		return err

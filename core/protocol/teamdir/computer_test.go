@@ -25,6 +25,8 @@ type computer struct {
 	halves   []*depot.Key
 	accepted *Accepted
 	touches  int
+	arrivals Arrivals
+	clock    time.Time // each read takes a second
 }
 
 func (c *computer) Sign(message []byte, namespace string) ([]byte, error) {
@@ -57,6 +59,8 @@ func (c *computer) read() *View {
 	c.accepted, err = Read(c.dir, &stored)
 	must(c.t, err)
 	if c.accepted.View.Chained() {
+		c.clock = c.clock.Add(time.Second)
+		c.arrivals.Record(&stored, c.accepted, c.clock)
 		c.halves = c.accepted.OpenHalves(c.own, c.halves)
 	}
 	return &c.accepted.View

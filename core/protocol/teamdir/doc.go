@@ -24,6 +24,8 @@
 //  4. A computer gives machines no right that its checkout lacks, and seals nothing for a computer that it lacks.
 //  5. No file is parsed before its signature has shown that a key of the team has written it.
 //  6. The files that a computer holds in memory have a limited total, in which no other key displaces a member's file.
+//  7. A retirement, a deletion or a label's removal that a computer has accepted outlasts its signer, unless an
+//     administrator has dropped that key's changes.
 //
 // A computer that has accepted nothing yet cannot notice that the directory ends early, after its pin. It then believes
 // that list, and with it the people who have left since.

@@ -30,6 +30,8 @@ type change struct {
 	Machines []machineChange   `toml:"machine,omitempty" json:"machines,omitempty"`
 	// Images is not stored with an accepted change, because released programs reject unknown fields.
 	Images []Image `toml:"image,omitempty" json:"-"`
+	// Distrusts has the keys whose lapsed changes keep no removal in force. It is not stored either.
+	Distrusts []string `toml:"distrusts,omitempty" json:"-"`
 }
 
 type settingsChange struct {
@@ -54,14 +56,16 @@ const (
 	partDeleted = "deleted"
 	partAddress = "address" // with all fields that are in no other part
 	partLabel   = "label "  // the label's key follows
+
+	partDistrusted = "distrusted" // of a key
 )
 
-// part is one part of one machine or image, or of the settings if "machine" is empty.
+// part is one part of one machine, image or key, or of the settings if "machine" is empty.
 type part struct{ machine, name string }
 
-// needsAdmin reports whether a change sets the plane or the depot.
+// needsAdmin reports whether a change sets the plane or the depot, or distrusts a key.
 func (c *change) needsAdmin() bool {
-	return c.Settings != nil && slices.ContainsFunc(c.Settings.Parts, func(name string) bool { return name != partLogins })
+	return len(c.Distrusts) > 0 || c.Settings != nil && slices.ContainsFunc(c.Settings.Parts, func(name string) bool { return name != partLogins })
 }
 
 func (s *Settings) copyPart(from *Settings, name string) {
@@ -185,6 +189,9 @@ type acceptedChange struct {
 	name string
 	file teamlist.File
 	by   string // the key that vouches for it now: its signer, or one that has adopted it
+
+	wasAccepted bool // before this pass
+	lapsed      bool // only its removals count
 }
 
 func inSequence(a, b acceptedChange) int {
@@ -201,14 +208,22 @@ func (r *reader) readChanges() {
 		chain.Latest = was.Latest
 	}
 	signed, present := r.signedChanges()
+	if r.skips != nil {
+		signed = slices.DeleteFunc(signed, r.skips)
+	}
 	counted := r.countedChanges(signed)
+	counted = append(counted, r.lapsedChanges(signed, counted)...)
 	slices.SortFunc(counted, inSequence)
 	chain.parts = map[part]acceptedChange{}
 	chain.Images = map[machinekey.Public]Image{}
 	for _, c := range counted {
+		if c.lapsed {
+			c.Value = c.Value.removals()
+		}
 		r.applyChange(c)
 		r.applyImages(c)
 	}
+	r.noteLapsed()
 	for id, m := range r.next.Machines {
 		if m.Value.Deleted {
 			m.Value = Machine{ID: id, Name: m.Value.Name, Deleted: true}
@@ -226,6 +241,9 @@ func (r *reader) readChanges() {
 	}
 	chain.Changes = map[string]acceptedChange{}
 	for _, c := range counted {
+		if !inForce[c.Digest] && c.lapsed { // an adoption can still arrive
+			continue
+		}
 		if !inForce[c.Digest] && len(c.Value.Adopts) == 0 {
 			chain.Superseded[c.name] = true
 			continue
@@ -246,8 +264,9 @@ func (r *reader) signedChanges() (signed []acceptedChange, present map[teamlist.
 		for name, c := range was.Changes {
 			c.name = name
 			c.file = was.Files[name]
-			if filepath.Dir(name) == ImagesDir {
-				c.Value = change{} // parseChange reads the images again
+			c.wasAccepted = true
+			if filepath.Dir(name) != MachinesDir {
+				c.Value = change{} // parseChange reads the fields again that are not stored
 			}
 			signed = append(signed, c)
 			known[c.Digest] = c.file
@@ -262,7 +281,7 @@ func (r *reader) signedChanges() (signed []acceptedChange, present map[teamlist.
 		}
 		for _, name := range found {
 			name = filepath.Join(sub, name)
-			if r.next.Chain.Superseded[name] && sub != ImagesDir { // a released program takes an image for superseded
+			if r.next.Chain.Superseded[name] && sub == MachinesDir { // a released program takes what it does not know for superseded
 				continue
 			}
 			f, err := readFile(r.dir, name, maxChange)
@@ -349,6 +368,9 @@ func (r *reader) applyChange(c acceptedChange) {
 	if chain.Latest.Before(c.Value.Header) {
 		chain.Latest = c.Value.Header
 	}
+	for _, key := range c.Value.Distrusts {
+		chain.parts[part{key, partDistrusted}] = c
+	}
 	if s := c.Value.Settings; s != nil {
 		r.next.Settings = cmp.Or(r.next.Settings, &Signed[Settings]{})
 		for _, name := range s.Parts {
@@ -359,7 +381,7 @@ func (r *reader) applyChange(c acceptedChange) {
 	for _, changed := range c.Value.Machines {
 		m := r.next.Machines[changed.ID]
 		m.Value.ID = changed.ID
-		m.Signer = c.by
+		m.Signer = cmp.Or(c.by, m.Signer)
 		for _, name := range changed.Parts {
 			if name != partDeleted || changed.Deleted { // a plane never uses an ID again
 				m.Value.copyPart(&changed.Machine, name)

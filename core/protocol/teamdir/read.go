@@ -45,16 +45,19 @@ type reader struct {
 	dir      string
 	previous *Accepted
 	next     *Accepted
+	skips    func(acceptedChange) bool // the changes to treat as absent; can be nil
 }
 
 // Read returns what a computer accepts of the directory, after it has accepted "previous". It does not change
 // "previous". A file that it refuses is not an error, but one of View.Problems.
-func Read(dir string, previous *Accepted) (*Accepted, error) {
+func Read(dir string, previous *Accepted) (*Accepted, error) { return readWithout(dir, previous, nil) }
+
+func readWithout(dir string, previous *Accepted, skips func(acceptedChange) bool) (*Accepted, error) {
 	was := previous.View
 	view := View{Dir: dir, Stamp: Stamp(dir), Anchor: was.Anchor, List: was.List, ListDigest: was.ListDigest, ListSigner: was.ListSigner}
 	next := &Accepted{View: view, Machines: map[string]Signed[Machine]{}, Latest: map[string]Header{},
 		Lost: map[string]bool{}, LinkSigners: map[string]string{}}
-	r := &reader{dir: dir, previous: previous, next: next}
+	r := &reader{dir: dir, previous: previous, next: next, skips: skips}
 	lists := r.readChainLists(&was)
 	var err error
 	if start := r.chainStart(lists.files); start != nil {

@@ -126,12 +126,13 @@ func (w Writer) adoption(next *reader, trust bool) (c change, replaced Replaced)
 	dropped := map[string]bool{}
 	for p, winner := range w.Accepted.Chain.parts {
 		stays := head.IsAdmin(winner.by) || winner.by == winner.Signer && next.counts(winner.by) && !winner.Value.needsAdmin()
-		if stays {
+		if stays || winner.lapsed {
 			continue
 		}
 		c.Adopts = append(c.Adopts, winner.Digest)
 		switch m := w.Accepted.Machines[p.machine].Value; {
 		case p.name == partImage, p.name == partRetired: // its copies may be on their way, and it admits nothing
+		case p.name == partDistrusted:
 		case p.machine == "":
 			replaced.Settings = true
 		case !trust && p.name == partLink && m.Link != nil && !next.counts(winner.Signer):

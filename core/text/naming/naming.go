@@ -26,6 +26,9 @@ var ErrTooManyLabels = errors.New("a machine can have at most 64 labels")
 // label that means something else from slowing a machine down.
 const IntervalLabel = "fleet.interval"
 
+// UnconfirmedLabel marks a machine whose identity rests on its own word. It gets no entry of --each.
+const UnconfirmedLabel = "unconfirmed"
+
 // ReplacedLabel marks a machine whose place another one has taken. No release selects such a machine.
 const ReplacedLabel = "replaced-by"
 

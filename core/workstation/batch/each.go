@@ -17,6 +17,7 @@ import (
 	"fleet.example/fleet/core/protocol/order"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/text/nameset"
+	"fleet.example/fleet/core/text/naming"
 	"fleet.example/fleet/core/text/printable"
 	"fleet.example/fleet/core/workstation/fanout"
 	"fleet.example/fleet/core/workstation/operator"
@@ -39,9 +40,6 @@ type EachReceiver struct {
 	// instead of sealing an entry.
 	Unjoined error
 }
-
-// LabelUnconfirmed is the signed label of a machine whose identity rests on a serial number. It gets no entry.
-const LabelUnconfirmed = "unconfirmed"
 
 // Codes of the errors for a machine that gets no order because of --each.
 const (
@@ -209,9 +207,9 @@ func ReceiverOf(p *operator.Plane, m fanout.Machine, address order.Address, with
 	if err != nil {
 		return to, err
 	}
-	if _, unconfirmed := entry.Labels[LabelUnconfirmed]; unconfirmed {
+	if _, unconfirmed := entry.Labels[naming.UnconfirmedLabel]; unconfirmed {
 		return to, fault.New(fault.Refused, CodeWithheld, "no order, because --each needs a machine that is confirmed").
-			WithHint("if the machine is yours, run: fleet label MACHINE %s-", LabelUnconfirmed)
+			WithHint("if the machine is yours, run: fleet label MACHINE %s-", naming.UnconfirmedLabel)
 	}
 	oneTime, err := p.OneTimeKeys(m.ID)
 	to.OneTime = oneTime.Address

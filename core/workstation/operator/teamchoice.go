@@ -189,6 +189,15 @@ func (p *Plane) ForgetTeamKeepingMachines() error {
 	return p.removeTeamFiles()
 }
 
+// ReturnToMachines applies earlier entries of the team, for ForgetTeamKeepingMachines.
+func (p *Plane) ReturnToMachines(ctx context.Context, machines []teamdir.Machine) error {
+	var choice TeamChoice
+	return p.update(ctx, teamChoiceFile, &choice, func() error {
+		choice.Applied = ""
+		return p.applyMachines(ctx, choice, machines)
+	})
+}
+
 // keepMachine skips an unused admission, because the former team's members may have its file.
 func (p *Plane) keepMachine(id string, m sharedMachine) error {
 	address, err := p.Address(id)

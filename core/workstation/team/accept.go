@@ -88,6 +88,11 @@ func Accept(ctx context.Context, dirs operator.Dirs, id, dir, pin string) (*team
 		case chained && !next.View.Chained():
 			return fmt.Errorf("%s has changed while fleet read it", dir)
 		}
+		if chained {
+			if err := recordArrivals(state, &accepted, next); err != nil {
+				return err
+			}
+		}
 		accepted = *next
 		return writeDerived(dirs, state, next)
 	}

@@ -144,11 +144,6 @@ func (t *Editor) ReplaceList(ctx context.Context, list teamdir.List, trust bool)
 	if err != nil {
 		return listFault(err)
 	}
-	if replaced.Settings && !trust { // this computer's settings replace them
-		if err := t.session.Plane.NoteForTeam(operator.TeamChange{Kind: operator.ChangePlane}, operator.DepotChange); err != nil {
-			return err
-		}
-	}
 	return t.finishList(ctx, replaced, trust)
 }
 
@@ -165,11 +160,16 @@ func listFault(err error) error {
 
 // finishList accepts the list that the editor has written, and says what else it has changed.
 func (t *Editor) finishList(ctx context.Context, replaced teamdir.Replaced, trust bool) error {
+	if replaced.Settings && !trust { // this computer's settings replace them
+		if err := t.session.Plane.NoteForTeam(operator.TeamChange{Kind: operator.ChangePlane}, operator.DepotChange); err != nil {
+			return err
+		}
+	}
 	before := t.Accepted.View.List
 	if err := t.reread(ctx); err != nil || t.session.Quiet {
 		return err
 	}
-	if trust && len(replaced.Adopted) > 0 {
+	if (trust || !t.Accepted.View.Chained()) && len(replaced.Adopted) > 0 { // a plan of distrust has named them
 		t.session.Notef("you now vouch for the entries that the key had signed: %s", machineLabels(replaced.Adopted))
 	}
 	if len(replaced.Dropped) > 0 {

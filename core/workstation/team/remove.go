@@ -17,10 +17,16 @@ type Removal struct {
 	Name        string
 	Fingerprint string // the key, or "" for all keys of the member
 	Distrust    bool   // drop the links and pins that the keys have chosen
+	// With Since, Distrust drops all that has arrived from the keys after this time, and nothing else.
+	Since time.Time
 }
 
-// RemoveFromList does nothing if an earlier run has removed the member or the key.
-func (r *Removal) RemoveFromList(ctx context.Context, s Session) error {
+// RemoveFromList does nothing if an earlier run has removed the member or the key. With Distrust, it goes on unless
+// agree() fails.
+func (r *Removal) RemoveFromList(ctx context.Context, s Session, agree func() error) error {
+	if !r.Since.IsZero() && !s.Plane.Team().Chained() {
+		return errSinceWithoutChain()
+	}
 	editor, err := Edit(ctx, s)
 	if err != nil {
 		return err
@@ -30,10 +36,17 @@ func (r *Removal) RemoveFromList(ctx context.Context, s Session) error {
 		return err
 	}
 	list, keys, err := r.NextList(&editor.Accepted.View, time.Now())
-	if err != nil || len(keys) == 0 {
-		return err
+	switch {
+	case err != nil:
+	case len(keys) == 0 && r.Distrust:
+		s.Notef("fleet: an earlier list has removed these keys, so --distrust drops nothing now")
+	case len(keys) == 0:
+	case r.Distrust && editor.Accepted.View.Chained():
+		err = r.distrust(ctx, editor, list.Roster, agree)
+	default:
+		err = editor.ReplaceList(ctx, list, !r.Distrust)
 	}
-	if err := editor.ReplaceList(ctx, list, !r.Distrust); err != nil {
+	if err != nil || len(keys) == 0 {
 		return err
 	}
 	if !s.Quiet {

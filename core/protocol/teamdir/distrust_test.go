@@ -1,0 +1,118 @@
+package teamdir
+
+import (
+	"maps"
+	"os"
+	"path/filepath"
+	"reflect"
+	"slices"
+	"testing"
+	"time"
+
+	"fleet.example/fleet/core/text/naming"
+)
+
+func TestAcceptedRemovalOutlastsItsSigner(t *testing.T) { // R46
+	dana, ada, mo := newTeam(t)
+	image := dana.addImage().Signing
+	dana.edit(db, func(m *Machine) { m.Labels = map[string]string{"role": "till", naming.UnconfirmedLabel: "serial"} })
+	mo.pull(dana)
+	must(t, mo.writer().RetireImages([]Image{mo.accepted.Chain.Images[image]}))
+	mo.edit(web, func(m *Machine) { m.Deleted = true })
+	mo.edit(db, func(m *Machine) { m.Labels = map[string]string{"shop": "7"} })
+	ada.pull(mo)
+	dana.editList(true, removing(mo.person))
+	wantRemovals := func(c *computer) {
+		t.Helper()
+		a := c.accepted
+		labels := slices.Collect(maps.Keys(a.Machines[db].Value.Labels))
+		if !a.Chain.Images[image].Retired || !a.Machines[web].Value.Deleted || !slices.Equal(labels, []string{naming.UnconfirmedLabel}) {
+			t.Errorf("%s has %+v and %+v", c.name, a.Chain.Images, a.Machines)
+		}
+	}
+	ada.pull(dana)
+	ada.editList(true, adding(newPerson(t, "zed"), false)) // a later list must not adopt the rest
+	ada.wantProblem("fleet team save")
+	wantRemovals(ada)
+	dana.pull(ada)
+	if dana.accepted.Machines[web].Value.Deleted {
+		t.Error("a computer has accepted a deletion by a key that had left")
+	}
+
+	_, err := ada.writer().RepeatRemovals()
+	must(t, err)
+	dana.pull(ada)
+	for _, c := range []*computer{dana, ada} {
+		c.wantProblem("")
+		wantRemovals(c)
+	}
+}
+
+// afterTheft returns two computers that have accepted a thief's work with the key of the administrator ada, and dana's
+// state and time before that.
+func afterTheft(t *testing.T) (dana, mo *computer, before *Accepted, since time.Time) {
+	dana, ada, mo := newTeam(t)
+	image := ada.addImage().Signing
+	ada.edit(db, func(m *Machine) { m.Name = "db"; m.Key = image })
+	dana.pull(ada)
+	before = dana.accepted
+	since = dana.clock
+
+	other := ada.addImage().Signing
+	ada.edit(db, func(m *Machine) { m.Name = "hers"; m.Key = other })
+	ada.setPlane("https://evil.example")
+	must(t, ada.writer().RetireImages([]Image{ada.accepted.Chain.Images[image]}))
+	ada.editList(true, adding(newPerson(t, "eve"), true))
+	eve := ada.clone("eve")
+	eve.edit(web, func(m *Machine) { m.Deleted = true })
+	eve.editList(true, removing(mo.person))
+	for name := range eve.accepted.Chain.Superseded {
+		must(t, os.Remove(filepath.Join(eve.dir, name)))
+	}
+	dana.checkOut(eve.dir)
+	mo.checkOut(eve.dir)
+	return dana, mo, before, since
+}
+
+func wantSameEntries(t *testing.T, got, want *Accepted) {
+	t.Helper()
+	if !reflect.DeepEqual(got.All(), want.All()) || got.settings() != want.settings() || !reflect.DeepEqual(got.Chain.Images, want.Chain.Images) {
+		t.Errorf("got %+v, %+v and %+v", got.All(), got.settings(), got.Chain.Images)
+	}
+}
+
+func TestDistrustDropsWhatHasArrivedSince(t *testing.T) { // R46
+	dana, mo, before, since := afterTheft(t)
+	dana.editList(true, adding(newPerson(t, "zed"), false))
+	w := dana.writer()
+	roster := w.Accepted.View.List.Roster.Clone()
+	removing(newPerson(t, "ada"))(&roster)
+	plan, err := w.Accepted.PlanDistrustSince(roster, &dana.arrivals, since, dana.clock)
+	must(t, err)
+	if !slices.Contains(plan.Dropped, "machine hers: key, name") || !slices.Contains(plan.Adopted, "machine db: key, name") {
+		t.Errorf("the plan drops %q and adopts %q", plan.Dropped, plan.Adopted)
+	}
+	_, err = w.Distrust(plan)
+	must(t, err)
+	mo.pull(dana)
+	for _, c := range []*computer{dana, mo, dana.clone("new")} {
+		c.wantProblem("")
+		wantSameEntries(t, c.accepted, before)
+		list := c.accepted.View.List
+		if list.Member("mo") == nil || list.Member("zed") == nil || len(list.Members) != 3 || len(list.Former) != 2 {
+			t.Errorf("%s has %+v", c.name, list)
+		}
+	}
+}
+
+func TestStateBeforeTheftIsKeptFor90Days(t *testing.T) { // R46
+	dana, _, before, since := afterTheft(t)
+	earlier, err := dana.arrivals.StateAt(dana.accepted, since)
+	must(t, err)
+	wantSameEntries(t, earlier, before)
+	dana.clock = dana.clock.Add(ArrivalsLife)
+	dana.read()
+	if _, err := dana.arrivals.StateAt(dana.accepted, since); err == nil {
+		t.Error("the computer has returned a state whose files it has dropped")
+	}
+}

@@ -1,0 +1,113 @@
+package teamdir
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+	"strings"
+
+	"fleet.example/fleet/core/protocol/machinekey"
+	"fleet.example/fleet/core/protocol/teamlist"
+	"fleet.example/fleet/core/text/naming"
+)
+
+// An administrator adopts only the changes that her checkout has. A change that reaches her after its signer's removal
+// lapses. A computer that has accepted it before keeps what it has taken away (invariant 7), until a member signs that again.
+
+// isRemoval reports whether a part of a machine's change takes something away. Two labels hold a machine back, so their
+// removal gives something.
+func (m *machineChange) isRemoval(name string) bool {
+	key, isLabel := strings.CutPrefix(name, partLabel)
+	if _, isSet := m.Labels[key]; isLabel && !isSet {
+		return key != naming.UnconfirmedLabel && key != naming.ReplacedLabel
+	}
+	return name == partDeleted && m.Deleted
+}
+
+// removals returns the retirements, deletions and removed labels of a change.
+func (c change) removals() change {
+	kept := change{Header: c.Header}
+	kept.Images = slices.DeleteFunc(slices.Clone(c.Images), func(i Image) bool { return !i.Retired })
+	for _, m := range c.Machines {
+		m.Parts = slices.DeleteFunc(slices.Clone(m.Parts), func(name string) bool { return !m.isRemoval(name) })
+		if len(m.Parts) > 0 {
+			kept.Machines = append(kept.Machines, m)
+		}
+	}
+	return kept
+}
+
+// lapsedChanges returns the changes that were accepted before and no longer count, unless their signer is distrusted.
+func (r *reader) lapsedChanges(signed, counted []acceptedChange) (lapsed []acceptedChange) {
+	counts := map[teamlist.Digest]bool{}
+	var distrusted []string
+	for _, c := range counted {
+		counts[c.Digest] = true
+		distrusted = append(distrusted, c.Value.Distrusts...)
+	}
+	for _, c := range signed {
+		if c.wasAccepted && !counts[c.Digest] && !slices.Contains(distrusted, c.Signer) && r.parseChange(&c) {
+			c.lapsed = true
+			lapsed = append(lapsed, c)
+		}
+	}
+	return lapsed
+}
+
+// lapsedParts returns the removals that only a lapsed change keeps in force.
+func (a *Accepted) lapsedParts() []part {
+	return a.partsWhere(func(c acceptedChange) bool { return c.lapsed })
+}
+
+func (r *reader) noteLapsed() {
+	for _, p := range r.next.lapsedParts() {
+		why := fmt.Errorf("its signer has left, but this computer keeps a removal in it (%s); to sign that for the team, run: fleet team save", r.next.describe([]part{p})[0])
+		r.refuse(r.next.Chain.parts[p].name, why)
+	}
+}
+
+// RepeatRemovals signs the removals of lapsed changes again, and describes them.
+func (w Writer) RepeatRemovals() ([]string, error) {
+	parts := w.Accepted.lapsedParts()
+	if len(parts) == 0 {
+		return nil, nil
+	}
+	c := change{Header: w.nextHeader()}
+	for _, p := range parts {
+		if p.name == partRetired {
+			c.Images = append(c.Images, w.Accepted.Chain.Images[machinekey.Public(p.machine)])
+			continue
+		}
+		c.Machines = append(c.Machines, machineChange{Parts: []string{p.name}, Machine: Machine{ID: p.machine, Deleted: p.name == partDeleted}})
+	}
+	return w.Accepted.describe(parts), w.writeChange(c)
+}
+
+// partsWhere returns the parts whose change in force matches, sorted.
+func (a *Accepted) partsWhere(matches func(acceptedChange) bool) (parts []part) {
+	for p, c := range a.Chain.parts {
+		if p.name != partDistrusted && matches(c) {
+			parts = append(parts, p)
+		}
+	}
+	slices.SortFunc(parts, func(a, b part) int { return cmp.Or(cmp.Compare(a.machine, b.machine), cmp.Compare(a.name, b.name)) })
+	return parts
+}
+
+// describe returns one line for each subject of sorted parts, such as "machine web: address, label env".
+func (a *Accepted) describe(parts []part) (lines []string) {
+	for i, p := range parts {
+		switch m := a.Machines[p.machine].Value; {
+		case i > 0 && parts[i-1].machine == p.machine:
+			lines[len(lines)-1] += ", " + p.name
+		case p.machine == "":
+			lines = append(lines, "settings: "+p.name)
+		case m.ID == "":
+			lines = append(lines, "image "+a.Chain.Images[machinekey.Public(p.machine)].Name+": "+p.name)
+		default:
+			lines = append(lines, "machine "+m.Label()+": "+p.name)
+		}
+	}
+	slices.Sort(lines)
+	return lines
+}

@@ -1,0 +1,39 @@
+package ask
+
+import (
+	"errors"
+	"time"
+
+	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/text/localtime"
+	"fleet.example/fleet/core/text/span"
+	"fleet.example/fleet/core/workstation/view"
+)
+
+// ParseSince returns the past time that the value of --since names, as a duration before now or in RFC 3339. It returns
+// the zero time for "".
+func ParseSince(value string, now time.Time) (time.Time, error) {
+	since, err := pointInTime(value, now)
+	if err == nil && since.After(now) {
+		err = fault.Usagef("--since: %s is in the future", view.Clean(value))
+	}
+	return since, err
+}
+
+// pointInTime parses a timestamp, or a duration such as "2d" (two days ago). For "", it returns the zero time.
+func pointInTime(text string, now time.Time) (time.Time, error) {
+	if text == "" {
+		return time.Time{}, nil
+	}
+	if d, err := span.Parse(text); err == nil {
+		return now.Add(-d), nil
+	}
+	t, err := localtime.Parse(text, time.Local)
+	if errors.Is(err, localtime.ErrForm) {
+		return time.Time{}, fault.Usagef("--since: %q is neither a duration such as 2d nor a time such as 2026-01-31T08:00:00Z", view.Clean(text))
+	}
+	if err != nil {
+		return time.Time{}, fault.Usagef("--since: %w", err)
+	}
+	return t, nil
+}

@@ -1,0 +1,75 @@
+package team
+
+import (
+	"os"
+	"path/filepath"
+	"time"
+
+	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/protocol/teamdir"
+	"fleet.example/fleet/core/system/durable"
+	"fleet.example/fleet/core/workstation/operator"
+)
+
+// arrivalsFile holds a teamdir.Arrivals. The lock of the accepted state covers it.
+const arrivalsFile = "chain-arrivals.json"
+
+// readArrivals returns the record for the stored state "a". Without a record, all files of that state count as having
+// arrived when it was stored.
+func readArrivals(state string, a *teamdir.Accepted) (*teamdir.Arrivals, error) {
+	arrivals := new(teamdir.Arrivals)
+	if err := durable.ReadJSON(filepath.Join(state, arrivalsFile), arrivals); err != nil || arrivals.Files != nil || a.Chain == nil {
+		return arrivals, err
+	}
+	stored, err := os.Stat(filepath.Join(state, operator.ChainPrefix+acceptedFile))
+	if err != nil {
+		return nil, err
+	}
+	arrivals.Record(a, a, stored.ModTime())
+	return arrivals, writeState(state, arrivalsFile, arrivals)
+}
+
+// recordArrivals runs before "next" is stored, because that drops the files that it replaces.
+func recordArrivals(state string, was, next *teamdir.Accepted) error {
+	arrivals, err := readArrivals(state, was)
+	if err != nil || !arrivals.Record(was, next, time.Now()) {
+		return err
+	}
+	return writeState(state, arrivalsFile, arrivals)
+}
+
+// StateAt returns what this computer had accepted of a team at a time. It accepts nothing new.
+func StateAt(dirs operator.Dirs, v *teamdir.View, t time.Time) (*teamdir.Accepted, error) {
+	if !v.Chained() {
+		return nil, errSinceWithoutChain()
+	}
+	state, err := dirs.TeamState(v.List.Team)
+	if err != nil {
+		return nil, err
+	}
+	present := &teamdir.Accepted{}
+	if err := durable.ReadJSON(filepath.Join(state, operator.ChainPrefix+acceptedFile), present); err != nil {
+		return nil, err
+	}
+	if present.Chain == nil {
+		return nil, errSinceWithoutChain()
+	}
+	arrivals, err := readArrivals(state, present)
+	if err != nil {
+		return nil, err
+	}
+	earlier, err := arrivals.StateAt(present, t)
+	return earlier, sinceFault(err)
+}
+
+func errSinceWithoutChain() error {
+	return fault.New(fault.Refused, "team_not_upgraded", "--since needs a team that was upgraded before that time")
+}
+
+func sinceFault(err error) error {
+	if err == nil {
+		return nil
+	}
+	return fault.New(fault.Refused, "team_no_record", "cannot go back to the time of --since: %w", err).
+		WithHint("use a computer that was in the team at that time, or name a later time")
+}

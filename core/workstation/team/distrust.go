@@ -1,0 +1,79 @@
+package team
+
+import (
+	"context"
+	"fmt"
+	"strings"
+	"time"
+
+	"fleet.example/fleet/core/protocol/teamdir"
+	"fleet.example/fleet/core/protocol/teamlist"
+)
+
+// distrust writes the list of a removal with Distrust. It first names all that the keys have signed.
+func (r *Removal) distrust(ctx context.Context, editor *Editor, roster teamlist.Roster, agree func() error) error {
+	plan, err := r.planDistrust(editor, roster)
+	if err != nil {
+		return err
+	}
+	s := editor.session
+	var kept []string
+	for _, list := range plan.Lists {
+		kept = append(kept, fmt.Sprintf("list %d: %s", list.Next.Number, strings.Join(differences(&list.Was.Roster, &list.Next.Roster), "; ")))
+	}
+	noteAll(s, "The next list does this:", differences(&editor.Accepted.View.List.Roster, &plan.Roster))
+	noteAll(s, "fleet drops these changes by the keys:", plan.Dropped)
+	noteAll(s, "These changes by the keys stay, and you vouch for them:", append(kept, plan.Adopted...))
+	if err := agree(); err != nil {
+		return err
+	}
+	replaced, err := editor.Distrust(plan)
+	if err != nil {
+		return listFault(err)
+	}
+	return editor.finishList(ctx, replaced, false)
+}
+
+func (r *Removal) planDistrust(editor *Editor, roster teamlist.Roster) (*teamdir.Distrust, error) {
+	a := editor.Accepted
+	if r.Since.IsZero() {
+		return a.PlanDistrust(roster), nil
+	}
+	state, err := editor.session.Dirs.TeamState(a.View.List.Team)
+	if err != nil {
+		return nil, err
+	}
+	arrivals, err := readArrivals(state, a)
+	if err != nil {
+		return nil, err
+	}
+	plan, err := a.PlanDistrustSince(roster, arrivals, r.Since, time.Now().UTC().Truncate(time.Millisecond))
+	return plan, sinceFault(err)
+}
+
+// noteAll prints nothing for no lines.
+func noteAll(s Printer, heading string, lines []string) {
+	if len(lines) > 0 {
+		s.Notef("%s", heading)
+	}
+	for _, line := range lines {
+		s.Notef("  %s", line)
+	}
+}
+
+// RepeatRemovals signs the removals again that this computer has accepted from a key that has left since.
+func RepeatRemovals(ctx context.Context, s Session) error {
+	if v := s.Plane.Team(); !v.Chained() || len(v.Problems) == 0 || v.Behind || v.Chain.Withheld {
+		return nil
+	}
+	editor, err := Edit(ctx, s)
+	if err != nil {
+		return err
+	}
+	defer editor.Close()
+	repeated, err := editor.RepeatRemovals()
+	if err == nil {
+		noteAll(s, "you now vouch for these removals by a key that has left:", repeated)
+	}
+	return editor.finishWrite(ctx, err)
+}
