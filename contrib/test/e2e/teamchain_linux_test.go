@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"os"
 	"regexp"
+	"runtime"
 	"strings"
 	"testing"
 
@@ -171,6 +172,8 @@ func TestMergeFetchesSideThatWasNeverPushed(t *testing.T) { // R49
 	byDana, _ := w.newKey("by-dana")
 	ada.must("fleet", "team", "add", "zed", "--key", byAda+".pub")
 	ada.must("fleet", "team", "sync")
+	dana.showsSoon("or in another team: web", "team", "status")
+	dana.fails(9, "team_list_older", "artifact", "bundle", "--image", "kiosk", "--arch", runtime.GOARCH, "--out", dana.dir+"/image.sh", "--json") // R46
 	dana.must("fleet", "team", "add", "kim", "--key", byDana+".pub")
 	dana.fails(9, "another side of a fork", "team", "sync", "web")
 	dana.prints("runs", "run", "web", "--", "echo", "runs")

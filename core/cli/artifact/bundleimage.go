@@ -36,6 +36,9 @@ func addImage(ctx context.Context, c *command.Call, p *operator.Plane, name stri
 		return err
 	}
 	defer client.Close()
+	if err := teamcall.CheckMaySeal(ctx, c, p, client); err != nil {
+		return err
+	}
 	waiting, err := client.ImageRequests(ctx)
 	if err != nil {
 		return err

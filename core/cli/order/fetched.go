@@ -83,7 +83,8 @@ func storeArchive(ctx context.Context, source *follow.Depot, one *fanout.One, or
 		return "", fault.New(fault.Refused, wire.CodeConflict, "%s exists already", dir).WithHint("remove it, or choose another directory with --to")
 	}
 	if !source.Reaches(one.Machine) {
-		return "", fault.New(fault.Refused, "no_address", "this computer does not have the machine's address for orders").WithHint("fleet help host audience")
+		return "", fault.New(fault.Refused, "no_address", "this computer does not have the machine's address for orders").
+			WithHint("%s\nfleet help host audience", operator.PullHint)
 	}
 	archive, err := source.Fetched(ctx, one.ID, order)
 	if err != nil {

@@ -68,8 +68,9 @@ func (c *Client) findAddress(ctx context.Context, m fanout.Machine) (order.Addre
 	if err != nil {
 		why = err.Error()
 	}
-	return order.Address{}, fault.New(fault.Refused, "no_address", "an order for %s needs its address, and fleet cannot fetch it over SSH: %s", m.Label(), why).
+	missing := fault.New(fault.Refused, "no_address", "an order for %s needs its address, and fleet cannot fetch it over SSH: %s", m.Label(), why).
 		WithHint("run agentd id --audience on the machine, and then run this on your computer, with that output as ADDRESS: fleet host audience %s ADDRESS", name)
+	return order.Address{}, c.Plane.OrPull(missing)
 }
 
 // fetchAddress asks the agent for its address, and stores the answer. The connection verifies the machine against its
@@ -82,4 +83,13 @@ func (c *Client) fetchAddress(ctx context.Context, m fanout.Machine, known opera
 		return known, err
 	}
 	return c.Plane.LearnAddress(m.ID, *id)
+}
+
+// unlessUnknown adds the hint to pull for a machine that the team's directory lacks. A colleague's new machine that has not
+// checked yet looks like an old one.
+func (c *Client) unlessUnknown(m fanout.Machine, tooOld *fault.Error) *fault.Error {
+	if entry, _ := c.Plane.TeamEntry(m.ID); entry.ID != "" {
+		return tooOld
+	}
+	return c.Plane.OrPull(tooOld)
 }

@@ -42,6 +42,8 @@ type Client struct {
 
 	room     depot.Reservation // the last one that was made, or nil
 	roomNeed depot.Need
+	// lacksList is set once the depot or a machine has shown a list of the team that this computer lacks.
+	lacksList bool
 }
 
 // Submit prepares a request and sends it.

@@ -230,8 +230,9 @@ func knownName(p *operator.Plane, m fanout.Machine) (string, error) {
 		known.Name = m.Link.Name
 	}
 	if known.Name == "" || known.Name != m.Name {
-		return "", fault.New(fault.Refused, "renamed", "no order, because the plane calls the machine %q, and this computer knows it as %q", printable.Line(m.Name), known.Name).
+		renamed := fault.New(fault.Refused, "renamed", "no order, because the plane calls the machine %q, and this computer knows it as %q", printable.Line(m.Name), known.Name).
 			WithHint("if the plane's name is right, run: fleet rename %s NAME", m.ID)
+		return "", p.OrPull(renamed)
 	}
 	return known.Name, nil
 }

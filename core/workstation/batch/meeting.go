@@ -71,8 +71,9 @@ func (p *Plan) ableToMeet(ctx context.Context, job *Job, machines []fanout.Machi
 	for i, m := range machines {
 		addressees[i] = &Addressee{Machine: m, job: job}
 		if older.WithoutMeetings[m.ID] {
-			addressees[i].Err = tooold.Agent(m.Label(), "for meetings, or has never checked in").
+			tooOld := tooold.Agent(m.Label(), "for meetings, or has never checked in").
 				WithHint("fleet update %s --or-order", printable.Shell(m.Label()))
+			addressees[i].Err = p.by.unlessUnknown(m, tooOld)
 		}
 	}
 	return addressees, p.by.findAddresses(ctx, withoutError(addressees))

@@ -127,7 +127,7 @@ func (c *Client) Prepare(ctx context.Context, r Request) (*Plan, error) {
 		p.markUnjoined(ctx)
 	}
 	if err := checkAgents(p.Addressees); err != nil {
-		return nil, err
+		return nil, c.Plane.OrPull(fault.Of(err))
 	}
 	if err := c.findAddresses(ctx, p.Addressees); err != nil {
 		return nil, err

@@ -96,6 +96,7 @@ func (p *Plan) grantRoom(ctx context.Context, addressees []*Addressee, withFiles
 	if end := latest.order.ExpiresAt; end.Before(wanted) && time.Until(end.Time) < 5*24*time.Hour {
 		c.Progress.Notef("fleet: the orders expire at %s, before the credentials for S3 do", end.Local().Format(time.DateTime))
 	}
+	c.checkLatestList(ctx, addressees)
 	readers := c.outputReaders()
 	files := map[*Job]*wire.OrderFiles{}
 	for _, a := range addressees {
@@ -181,15 +182,32 @@ func (a *Addressee) grantIn(room depot.Reservation) (wire.DepotGrant, error) {
 	return room.Grant(slot, depot.Output)
 }
 
+// checkLatestList sets lacksList. The orders still run, because each machine judges their signer by its own list.
+func (c *Client) checkLatestList(ctx context.Context, addressees []*Addressee) {
+	if v := c.Plane.Team(); c.lacksList || !v.Chained() || v.Chain.Withheld { // addLists reports a withheld list
+		return
+	}
+	ids := make([]string, len(addressees))
+	for i, a := range addressees {
+		ids[i] = a.ID
+	}
+	if err := c.Plane.CheckLatestList(ctx, c.Client, c.Depot, ids); err != nil {
+		c.lacksList = true
+		c.Progress.Notef("fleet: only this computer can read the output: %s; %s", err, operator.PullHint)
+	}
+}
+
 // outputReaders returns the keys for which machines seal their output: this computer's, and those of the team. A team with
 // a chain has a key of its own, and none of its computers has a released fleet.
 func (c *Client) outputReaders() []string {
 	own := c.Depot.Key.Reader()
 	var others []string
 	v := c.Plane.Team()
-	if v.Chained() {
+	switch {
+	case v == nil || c.lacksList:
+	case v.Chained():
 		others = append([]string{v.Chain.Key}, v.Chain.Unsealed...)
-	} else if v != nil {
+	default:
 		others = v.Readers()
 	}
 	others = slices.DeleteFunc(others, func(r string) bool { return r == own })

@@ -99,6 +99,9 @@ func (c *Client) shelf() depot.Shelf { return c.Depot.Shelf(string(c.Plane.Team(
 // storeTeamRecords stores the records. The orders work without them, so a failure is only a note.
 func (p *Plan) storeTeamRecords(ctx context.Context) {
 	c := p.by
+	if c.lacksList {
+		return
+	}
 	ctx, cancel := context.WithTimeout(ctx, storeWithin)
 	defer cancel()
 	for _, d := range p.drafts {

@@ -150,7 +150,9 @@ func DepotFault(err error) error {
 	case errors.As(err, new(*fault.Error)):
 		return err
 	case errors.Is(err, depot.ErrPin):
-		return fault.New(fault.Refused, "depot_pin", "%w", err).WithHint("if the depot has a new certificate, run fleet depot use with its pin")
+		return fault.New(fault.Refused, "depot_pin", "%w", err).WithHint("if the depot has a new certificate, run fleet depot use with its pin\n%s", PullHint)
+	case errors.Is(err, depot.ErrNotReader), errors.Is(err, depot.ErrUnsigned):
+		return fault.Of(err).WithHint(PullHint)
 	case errors.Is(err, depot.ErrNoShelf):
 		return fault.New(fault.Refused, "depot_too_old", "%w", err)
 	case errors.Is(err, depot.ErrUnreachable):

@@ -252,6 +252,11 @@ func (s *eachSet) store(ctx context.Context) error {
 	if s == nil {
 		return nil
 	}
+	if len(s.newEntries) > 0 {
+		if err := s.shelf.checkMaySeal(ctx); err != nil {
+			return err
+		}
+	}
 	r := s.release
 	for _, part := range inParts(s.newEntries, func(e eachEntry) int { return len(e.Archive) }) {
 		sealed, err := seal(s.shelf, part)

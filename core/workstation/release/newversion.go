@@ -19,6 +19,9 @@ func (s *sender) newVersion(ctx context.Context, r *Release, name string, work *
 	if err != nil {
 		return nil, err
 	}
+	if err := s.shelf.checkMaySeal(ctx); err != nil {
+		return nil, err
+	}
 	v := &Version{signer: own.Fingerprint, body: work}
 	v.header = s.shelf.header(kindVersion, r.Name, r.nextNumber(time.Now()))
 	v.Version, v.First = name, v.Number

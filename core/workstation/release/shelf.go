@@ -1,6 +1,7 @@
 package release
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -187,6 +188,11 @@ func later(x, y time.Time) time.Time {
 	return y
 }
 
+// checkMaySeal returns an error if somebody who has left could open what seal returns.
+func (s *shelf) checkMaySeal(ctx context.Context) error {
+	return s.client.Plane.CheckLatestListOfTeam(ctx, s.client.Client, s.client.Depot)
+}
+
 // seal encrypts a value for the team's key, and for the members' computers that lack that key.
 func seal[T body | map[string]eachEntry](s *shelf, value T) ([]byte, error) {
 	text, err := json.Marshal(value)
@@ -203,7 +209,7 @@ func unseal[T body | map[string]eachEntry](s *shelf, sealed []byte) (value T, er
 	d := s.client.Depot
 	text, err := d.Key.Open(sealed)
 	if errors.Is(err, depot.ErrNotReader) {
-		hint := d.KeyAdvice
+		hint := cmp.Or(d.KeyAdvice, operator.PullHint)
 		if !slices.Contains(s.team.Readers(), d.Key.Reader()) {
 			hint += "\na job never gets that key; it sees the machines' versions with: fleet ls --count-by release.NAME"
 		}

@@ -9,6 +9,7 @@ import (
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/workstation/batch"
+	"fleet.example/fleet/core/workstation/operator"
 	"fleet.example/fleet/core/workstation/view"
 )
 
@@ -37,7 +38,8 @@ func Exit(o wire.OrderRecord) (int, error) {
 func unsignedError(o wire.OrderRecord) error {
 	name := command.Quote(view.MachineName(o.MachineName, o.Machine))
 	return fault.New(fault.Failure, o.Code, "the plane says that the order %s is done, but the machine has not signed that result", view.OrderName(o)).
-		WithHint("the plane may be compromised, or a replica of it is too old for signed results: ask its operator to update planed\n"+
+		WithHint(operator.PullHint+"\n"+
+			"the plane may be compromised, or a replica of it is too old for signed results: ask its operator to update planed\n"+
 			"if the agent was rolled back or installed again, connect once with fleet sessions %[1]s\n"+
 			"without SSH: run agentd id --audience on the machine, and then, with that output as ADDRESS: fleet host audience %[1]s ADDRESS", name)
 }
@@ -57,7 +59,8 @@ func refusalHint(o wire.OrderRecord) string {
 	case wire.OrderSignerExpired:
 		return "the time for which the machine accepts the key has run out; a signer can extend it with fleet signers add " + name + ", the same limits and a later --until"
 	case wire.OrderUnreadable, wire.OrderNotForMachine, wire.OrderJournalLost:
-		return "the machine was installed again or lost its key for orders; connect to it once, for example with fleet sessions " + name + ", and submit the order again with a new ID\n" +
+		return operator.PullHint + "\n" +
+			"the machine was installed again or lost its key for orders; connect to it once, for example with fleet sessions " + name + ", and submit the order again with a new ID\n" +
 			"if the machine has the blocker journal_lost, fleet show " + name + " prints a command that needs no connection\n" +
 			"without SSH: run agentd id --audience on the machine, and then run this on your computer, with that output as ADDRESS: fleet host audience " + name + " ADDRESS"
 	case wire.OrderForgotten:

@@ -1,8 +1,10 @@
 package teamcall
 
 import (
+	"context"
 	"errors"
 
+	"fleet.example/fleet/core/client/planeclient"
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/protocol/teamdir"
@@ -48,6 +50,20 @@ func Note(c *command.Call, change operator.TeamChange) error {
 		return err
 	}
 	return p.NoteForTeam(change)
+}
+
+// CheckMaySeal returns an error if the team's depot or a machine has a list that this computer lacks.
+func CheckMaySeal(ctx context.Context, c *command.Call, p *operator.Plane, client *planeclient.Client) error {
+	settings := p.Team().Settings
+	if settings == nil || settings.Depot == nil || settings.Depot.Bucket != "" {
+		return p.CheckLatestListOfTeam(ctx, client, nil)
+	}
+	d, err := operator.DepotAt(c, settings.Depot.Place())
+	if err != nil {
+		return err
+	}
+	defer d.Close()
+	return p.CheckLatestListOfTeam(ctx, client, d)
 }
 
 // touchingKey asks for each touch of a security key.

@@ -1,0 +1,76 @@
+package operator
+
+import (
+	"cmp"
+	"context"
+	"maps"
+	"slices"
+	"sync"
+
+	"fleet.example/fleet/core/client/planeclient"
+	"fleet.example/fleet/core/depot"
+	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/protocol/teamdir"
+	"fleet.example/fleet/core/protocol/teamlist"
+)
+
+// PullHint is the first remedy for each error that an old checkout can cause.
+const PullHint = "if your team's directory is in git, pull it first"
+
+// OrPull puts PullHint before the hint of an error, if the plane has a team.
+func (p *Plane) OrPull(f *fault.Error) *fault.Error {
+	if p.Team() == nil {
+		return f
+	}
+	return f.WithHint("%s\n%s", PullHint, f.Hint)
+}
+
+// CheckLatestList returns an error if the built-in depot or one of the machines holds a list that this computer lacks.
+// That list may have removed somebody who has the team's key, so the caller must seal nothing for the team (R46). A party
+// that does not answer shows nothing. d can be nil.
+func (p *Plane) CheckLatestList(ctx context.Context, client *planeclient.Client, d *Depot, machines []string) error {
+	inForce, err := p.TeamLists()
+	if inForce == nil {
+		return err
+	}
+	v := p.Team()
+	lacks := func(text string) bool {
+		list := teamlist.Digest(text)
+		isSide := slices.ContainsFunc(v.Chain.Sides, func(s teamdir.Side) bool { return s.Pin == list })
+		return list.Valid() && list != v.Chain.Pin && !inForce.Has(list) && !isSide
+	}
+	var atDepot depot.TeamState
+	var asking sync.WaitGroup
+	if builtIn, is := d.BuiltIn(); is {
+		asking.Go(func() { atDepot, _ = builtIn.TeamState(ctx, v.List.Team) })
+	}
+	reports, _ := client.Signers(ctx, machines)
+	asking.Wait()
+	if lacks(atDepot.List) {
+		return laterListAt("the depot")
+	}
+	for _, id := range machines {
+		held := reports[id].Team
+		if held == nil || held.Identity != string(v.Chain.Identity) || held.Number <= v.List.Number || !lacks(held.List) {
+			continue
+		}
+		if entry, _ := p.TeamEntry(id); entry.ID != "" && p.ConfirmedList(id, reports[id]) != nil {
+			return laterListAt(cmp.Or(entry.Name, id))
+		}
+	}
+	return ctx.Err()
+}
+
+// CheckLatestListOfTeam is CheckLatestList for all machines of the team.
+func (p *Plane) CheckLatestListOfTeam(ctx context.Context, client *planeclient.Client, d *Depot) error {
+	shared, err := p.sharedMachines()
+	if err != nil {
+		return err
+	}
+	return p.CheckLatestList(ctx, client, d, slices.Sorted(maps.Keys(shared)))
+}
+
+func laterListAt(party string) error {
+	return fault.New(fault.Refused, "team_list_older", "%s has a list of members that this computer lacks, so fleet seals nothing for the team", party).
+		WithHint("%s\nif nobody has that list, an administrator fetches it with fleet team merge, or replaces it with fleet team sync --take-over", PullHint)
+}
