@@ -61,7 +61,15 @@ func runAudience(ctx context.Context, e *env.Env, c *command.Call) error {
 	if err != nil {
 		return err
 	}
-	if err := p.KeepAddress(m.ID, operator.Address{Name: m.Name, Value: a.String()}); err != nil {
+	name := m.Name
+	if p.Team().Chained() && c.Arg(0) != m.Name { // a team signs no name that only the plane has given
+		known, err := p.Address(m.ID)
+		if err != nil {
+			return err
+		}
+		name = known.Name
+	}
+	if err := p.KeepAddress(m.ID, operator.Address{Name: name, Value: a.String()}); err != nil {
 		return err
 	}
 	_, err = c.Stdout.Printf("%s  %s  accepts orders at this address\n", m.ID, m.Name)

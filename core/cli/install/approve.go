@@ -141,6 +141,9 @@ func (opts *approveOptions) approveCode(ctx context.Context, plane keyring.Admit
 	}
 	if err == nil {
 		err = p.NoteFirstLabels(did.Machine, n.labels)
+		if err == nil && n.name != "" && refuseKnown(p, did.Machine) == nil {
+			err = p.NoteName(did.Machine, n.name)
+		}
 		shared.keepAddress(c, p, did.Machine, n.name)
 		// If no name was given, the machine will suggest its host name in its first check.
 		m := wire.Machine{ID: did.Machine, Name: cmp.Or(did.Name, waits.Report.Host), Owner: did.Owner}

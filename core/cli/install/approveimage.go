@@ -144,7 +144,7 @@ func (a *approval) chooseListed(ctx context.Context, waiting waitingCopies, devi
 				if err == nil {
 					continue
 				}
-				if fault.CodeOf(err) != codeNameTaken {
+				if fault.CodeOf(err) != operator.CodeNameTaken {
 					return fmt.Errorf("line %d: %w", d.line, err)
 				}
 				one.held = "another machine is named " + d.name

@@ -5,8 +5,10 @@ import (
 
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/install"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/text/naming"
+	"fleet.example/fleet/core/workstation/operator"
 )
 
 // identityOptions holds the flags that name and label a machine that is admitted.
@@ -49,4 +51,14 @@ func checkNaming(name string, labels map[string]string) error {
 		}
 	}
 	return naming.CheckLabels(labels)
+}
+
+// noteGivenName tells the team that the person has chosen the name of an installed machine, or accepts it with --with-each.
+func noteGivenName(p *operator.Plane, m *wire.Machine, o install.Options, withEach bool) error {
+	entry, err := p.TeamEntry(m.ID)
+	accepted := withEach && o.Name == "" && (entry.Name == "" || entry.Name == m.Name)
+	if err != nil || o.Name != m.Name && !accepted {
+		return err
+	}
+	return p.NoteName(m.ID, m.Name)
 }

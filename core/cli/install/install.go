@@ -254,6 +254,9 @@ func (opts *installOptions) installOne(ctx context.Context, e *env.Env, c *comma
 	if !c.WantsJSON() {
 		c.Stdout.Printf("%s  %s  %s\n", doc.Machine.ID, doc.Machine.Name, doc.Machine.Presence)
 	}
+	if err := noteGivenName(plane, doc.Machine, o, opts.catchUp.WithEach); err != nil {
+		return err
+	}
 	if !loggedIn {
 		return nil // fleet approve reports duplicate names
 	}

@@ -88,6 +88,9 @@ func (r hostsRun) install(ctx context.Context, at *fanout.One, o install.Options
 	if f := fault.Of(err); f != nil {
 		return what, fault.New(f.Exit, f.Code, "the agent is installed, but fleet cannot set its name and labels: %w", err).WithHint("%s", f.Hint)
 	}
+	if err := noteGivenName(r.plane, m, o, r.catchUp.WithEach); err != nil {
+		return what, err
+	}
 	r.catchUp.Add(m.ID)
 	return what, r.settle(ctx, *m, o, at.Notef)
 }

@@ -1,6 +1,7 @@
 package install
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"maps"
@@ -15,12 +16,11 @@ import (
 	"fleet.example/fleet/core/workstation/ask"
 	"fleet.example/fleet/core/workstation/fanout"
 	"fleet.example/fleet/core/workstation/keyring"
+	"fleet.example/fleet/core/workstation/operator"
 	"fleet.example/fleet/core/workstation/reach"
 	"fleet.example/fleet/core/workstation/release/releasing"
 	"fleet.example/fleet/core/workstation/view"
 )
-
-const codeNameTaken = "name_taken"
 
 const replaceHelp = `For new hardware, --replace gives the machine the name and the labels of an existing one, and
 with them its releases. The old machine loses them, and gets no further versions. fleet renames
@@ -46,9 +46,9 @@ func newcomerFor(ctx context.Context, plane keyring.Admitter, name string, label
 	taken := ask.Namesakes(ctx, plane.Client, nil, "", name)
 	switch {
 	case !replace && len(taken) == 0:
-		return newcomer{name: name, labels: labels}, checkNaming(name, labels)
+		return newcomer{name: name, labels: labels}, cmp.Or(checkNaming(name, labels), plane.Plane.CheckNameIsFree("", name))
 	case !replace:
-		return newcomer{}, fault.New(fault.Refused, codeNameTaken, "%s", taken[0]).WithHint("choose another name, or use --replace for new hardware")
+		return newcomer{}, fault.New(fault.Refused, operator.CodeNameTaken, "%s", taken[0]).WithHint("choose another name, or use --replace for new hardware")
 	case len(taken) > 1:
 		return newcomer{}, fault.New(fault.Refused, "ambiguous", "%d machines are named %s", len(taken), name).WithHint("first rename or delete all but one")
 	case len(taken) == 0:

@@ -1,9 +1,11 @@
 package machine
 
 import (
+	"cmp"
 	"context"
 	"slices"
 	"strings"
+	"sync"
 
 	"fleet.example/fleet/core/client/planeclient"
 	"fleet.example/fleet/core/command"
@@ -15,6 +17,8 @@ import (
 	"fleet.example/fleet/core/workstation/operator"
 	"fleet.example/fleet/core/workstation/reach"
 	"fleet.example/fleet/core/workstation/release/releasing"
+	"fleet.example/fleet/core/workstation/team"
+	"fleet.example/fleet/core/workstation/team/teamcall"
 )
 
 var labelSpec = fanout.Spec{Does: "label", Trailing: isLabelChange}
@@ -56,13 +60,21 @@ func runLabel(ctx context.Context, c *command.Call, via reach.Reach, catchUp *re
 		return err
 	}
 	defer catchUp.Leave(ctx, c, via)
-	return selection.Each(ctx, c, machines, func(ctx context.Context, one *fanout.One) (fanout.Outcome, error) {
-		outcome, err := labelOne(ctx, plane, client, one, req)
-		if err == nil {
-			catchUp.Add(one.ID)
-		}
-		return outcome, err
-	}, nil)
+	l := &labelling{plane: plane, client: client, req: req, catchUp: catchUp}
+	labelErr := selection.Each(ctx, c, machines, l.labelOne, nil)
+	offerErr := teamcall.OfferLabels(ctx, c, plane, l.earlier, !selection.Confirmed)
+	return cmp.Or(labelErr, offerErr)
+}
+
+// labelling is one run of fleet label.
+type labelling struct {
+	plane   *operator.Plane
+	client  *planeclient.Client
+	req     wire.LabelRequest
+	catchUp *releasing.CatchUp
+
+	mu      sync.Mutex
+	earlier []team.LabelDispute // the other labels of the machines that get their first signed one
 }
 
 // labelRequest parses the arguments K=V and K-.
@@ -88,14 +100,30 @@ func labelRequest(args []string) (wire.LabelRequest, error) {
 	return req, nil
 }
 
-func labelOne(ctx context.Context, plane *operator.Plane, client *planeclient.Client, one *fanout.One, req wire.LabelRequest) (fanout.Outcome, error) {
-	m, err := client.Label(ctx, one.ID, req)
+// noteEarlier keeps the labels that a machine's first signed label would void.
+func (l *labelling) noteEarlier(one *fanout.One, atPlane map[string]string) error {
+	entry, err := l.plane.TeamEntry(one.ID)
+	if err != nil || !l.plane.Team().Chained() || len(entry.GivenLabels()) > 0 {
+		return err
+	}
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.earlier = append(l.earlier, team.NewLabelDispute(operator.TeamEntry{ID: one.ID, Name: one.Label(), Labels: l.req.Set}, atPlane))
+	return nil
+}
+
+func (l *labelling) labelOne(ctx context.Context, one *fanout.One) (fanout.Outcome, error) {
+	m, err := l.client.Label(ctx, one.ID, l.req)
 	if err != nil {
 		return fanout.Outcome{}, err
 	}
-	if err := plane.NoteLabels(one.ID, req); err != nil {
+	if err := l.plane.NoteLabels(one.ID, l.req); err != nil {
 		return fanout.Outcome{}, err
 	}
+	if err := l.noteEarlier(one, m.Labels); err != nil {
+		return fanout.Outcome{}, err
+	}
+	l.catchUp.Add(one.ID)
 	m.Schema = wire.SchemaMachine
 	show := func(c *command.Call) error { return describeMachine(c.Stdout, m) }
 	return fanout.Outcome{Document: m, Words: "labelled", Show: show}, nil

@@ -58,7 +58,7 @@ the table adds the start of each ID, which works as MACHINE, and the account of 
 		Max: -1,
 		Mux: command.Mux{
 			Begins: command.BeginsWithOutput,
-			Only:   func(c *command.Call) bool { return !opts.watch && !slices.Contains(c.Args, "-") },
+			Only:   func(c *command.Call) bool { return !opts.watch && !opts.ansible() && !slices.Contains(c.Args, "-") },
 		},
 		Run: func(ctx context.Context, c *command.Call) error { return runLs(ctx, c, opts) },
 	}
@@ -128,7 +128,7 @@ func runLs(ctx context.Context, c *command.Call, opts lsOptions) error {
 	case opts.counts:
 		return printCounts(ctx, c, layout.columns, source)
 	case opts.ansible():
-		return printInventory(ctx, c, source)
+		return printInventory(ctx, c, plane, source)
 	case opts.watch:
 		return watchMachines(ctx, c, layout, source.all)
 	}

@@ -1,23 +1,75 @@
 package machine
 
 import (
+	"cmp"
 	"context"
 	"maps"
 	"slices"
 	"strings"
 
 	"fleet.example/fleet/core/command"
+	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/workstation/fanout"
+	"fleet.example/fleet/core/workstation/operator"
+	"fleet.example/fleet/core/workstation/view"
 )
 
 // printInventory prints the machines as an inventory for Ansible, in its INI format. Each label becomes a group.
 // Facts do not, because a machine could then put itself into a group that gets secrets.
-func printInventory(ctx context.Context, c *command.Call, source machineSource) error {
+func printInventory(ctx context.Context, c *command.Call, p *operator.Plane, source machineSource) error {
+	var selector string
+	if filtered, is := source.(filteredMachines); is && p.Team().Chained() {
+		selector = filtered.filter.Selector
+		filtered.filter.Selector = ""
+		source = filtered
+	}
+	matches, err := fanout.MatchLabels(selector)
+	if err != nil {
+		return fault.Usagef("%w", err)
+	}
 	list, err := source.all(ctx)
 	if err != nil {
 		return err
 	}
-	return writeInventory(c, list.Machines)
+	if p.Team().Chained() {
+		if err := useEntries(c, p, list.Machines); err != nil {
+			return err
+		}
+	}
+	return writeInventory(c, slices.DeleteFunc(list.Machines, func(m wire.Machine) bool { return !matches(m.Labels) }))
+}
+
+// useEntries gives the machines the names and labels of their entries, so that the plane chooses no play (R48). As for
+// a selector, a machine without any signed label keeps those of the plane.
+func useEntries(c *command.Call, p *operator.Plane, machines []wire.Machine) error {
+	var disputed, unsigned []string
+	for i := range machines {
+		m := &machines[i]
+		entry, err := p.TeamEntry(m.ID)
+		if err != nil {
+			return err
+		}
+		m.Name = cmp.Or(entry.Name, m.Name)
+		if p.CheckNameIsFree(m.ID, m.Name) != nil {
+			m.Name = m.ID
+		}
+		switch signed := entry.GivenLabels(); {
+		case maps.Equal(signed, m.Labels):
+		case len(signed) == 0:
+			unsigned = append(unsigned, view.MachineName(m.Name, m.ID))
+		default:
+			disputed = append(disputed, view.MachineName(m.Name, m.ID))
+			m.Labels = signed
+		}
+	}
+	if len(disputed) > 0 {
+		c.Notef("fleet: using the signed labels of %s, which differ at the plane; see fleet team status", view.Names(disputed))
+	}
+	if len(unsigned) > 0 {
+		c.Notef("fleet: using the plane's labels of %s, because the team has signed none; fleet label signs them", view.Names(unsigned))
+	}
+	return nil
 }
 
 func writeInventory(c *command.Call, machines []wire.Machine) error {

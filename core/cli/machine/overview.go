@@ -211,7 +211,7 @@ func releaseConcerns(found *release.Concerns) (rows [][]string) {
 	return rows
 }
 
-// teamConcerns returns at most two table rows.
+// teamConcerns returns at most three table rows.
 func teamConcerns(plane *operator.Plane, remains team.Remains) (rows [][]string) {
 	v := plane.Team()
 	if v == nil {
@@ -241,6 +241,14 @@ func teamConcerns(plane *operator.Plane, remains team.Remains) (rows [][]string)
 			problem := fmt.Sprintf("%d %s: %s", len(machines), problems[i], strings.Join(machines, ", "))
 			rows = append(rows, []string{"  " + view.Fit(problem, 46), "fleet team status"})
 		}
+	}
+	var disputed []string
+	for _, d := range remains.LabelDisputes {
+		disputed = append(disputed, d.Name)
+	}
+	if len(disputed) > 0 {
+		problem := fmt.Sprintf("%d with disputed labels: %s", len(disputed), strings.Join(disputed, ", "))
+		rows = append(rows, []string{"  " + view.Fit(problem, 46), "fleet team status"})
 	}
 	if unsaved, _ := plane.TeamChanges(); len(unsaved) > 0 || len(v.Problems) > 0 {
 		rows = append(rows, []string{"  the team's directory is not up to date", "fleet team status"})

@@ -68,6 +68,7 @@ func (opts *runOptions) publish(ctx context.Context, c *command.Call, client *or
 	if err != nil {
 		return err
 	}
+	book.NoteLeftOut(ctx, draft.Name, draft.Machines)
 	if selection.DryRun {
 		machines, err := book.Release(draft.Name).Machines(draft)
 		if err != nil {

@@ -42,7 +42,7 @@ each machine has reported.`,
 		Max:   -1,
 		Flags: command.ListFlags(),
 		Run: func(ctx context.Context, c *command.Call) error {
-			err := withReleases(ctx, c, via, "", func(o opened) error { return runLs(c, o.book) })
+			err := withReleases(ctx, c, via, "", func(o opened) error { return runLs(ctx, c, o.book) })
 			if lacksTeam(c, err) {
 				return listReported(ctx, c)
 			}
@@ -51,8 +51,13 @@ each machine has reported.`,
 	}
 }
 
-func runLs(c *command.Call, book *release.Book) error {
+func runLs(ctx context.Context, c *command.Call, book *release.Book) error {
 	list, err := book.List()
+	for _, r := range list {
+		if r.Latest != nil {
+			book.NoteLeftOut(ctx, r.Name, r.For)
+		}
+	}
 	switch {
 	case err != nil:
 		return err

@@ -40,7 +40,11 @@ func (opts *initOptions) run(ctx context.Context, c *command.Call) error {
 	if err != nil {
 		return err
 	}
-	if err := team.Start(ctx, teamcall.Session(c, p, opts.signKey), dir); err != nil {
+	session := teamcall.Session(c, p, opts.signKey)
+	if err := team.Start(ctx, session, dir); err != nil {
+		return err
+	}
+	if err := teamcall.OfferAllLabels(ctx, c, session, true); err != nil {
 		return err
 	}
 	return printTeam(c, p, "Commit the directory. To add a colleague, run: fleet team add NAME --key FILE --invite NAME.invite")

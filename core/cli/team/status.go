@@ -10,6 +10,7 @@ import (
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/protocol/teamdir"
 	"fleet.example/fleet/core/protocol/teamlist"
+	"fleet.example/fleet/core/text/naming"
 	"fleet.example/fleet/core/workstation/operator"
 	"fleet.example/fleet/core/workstation/team"
 	"fleet.example/fleet/core/workstation/team/teamcall"
@@ -47,6 +48,7 @@ type teamDoc struct {
 	Ignored     []string         `json:"ignored,omitempty"`
 	Unsaved     int              `json:"unsaved"`
 	Unconfirmed []string         `json:"unconfirmed,omitempty"` // the machines whose link waits for fleet team allow
+	OwnNames    []string         `json:"own_names,omitempty"`   // the machines whose names no person has confirmed
 	team.Remains
 }
 
@@ -60,6 +62,11 @@ func describeTeam(c *command.Call, p *operator.Plane) (teamDoc, error) {
 	machines, err := operator.DirsOf(c.Getenv).TeamMachines(v)
 	if err != nil {
 		return doc, err
+	}
+	for _, m := range machines {
+		if m.Labels[naming.UnconfirmedLabel] == naming.OwnName {
+			doc.OwnNames = append(doc.OwnNames, m.Label())
+		}
 	}
 	doc.Machines = len(slices.DeleteFunc(machines, func(m teamdir.Machine) bool { return m.Deleted }))
 	unsaved, err := p.TeamChanges()
@@ -149,6 +156,10 @@ func (doc teamDoc) print(c *command.Call, v *teamdir.View) error {
 		c.Stdout.Printf("%s not saved; run: fleet team save\n", view.Count(doc.Unsaved, "change is", "changes are"))
 	}
 	doc.noteUnconfirmed(c)
+	if len(doc.OwnNames) > 0 {
+		c.Stdout.Printf("%s\n", team.OwnNamesAdvice(doc.OwnNames))
+	}
+	printDisputes(c, doc.Remains)
 	printRemains(c.Stdout, doc.Remains)
 	return nil
 }

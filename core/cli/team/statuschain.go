@@ -8,6 +8,7 @@ import (
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/protocol/teamdir"
 	"fleet.example/fleet/core/workstation/operator"
+	"fleet.example/fleet/core/workstation/team"
 	"fleet.example/fleet/core/workstation/view"
 )
 
@@ -43,5 +44,19 @@ func printChain(c *command.Call, v *teamdir.View) {
 	}
 	if len(waiting) > 0 {
 		c.Stdout.Printf("computers of %s lack the team's key; run: fleet team save\n", view.Names(waiting))
+	}
+}
+
+// printDisputes says where the plane and the entries disagree.
+func printDisputes(c *command.Call, found team.Remains) {
+	if len(found.LabelDisputes)+len(found.NotAtPlane) > 0 {
+		c.Stdout.Printf("The plane and the team's entries differ; %s.\n", operator.PullHint)
+	}
+	for _, d := range found.LabelDisputes {
+		c.Stdout.Printf("  %s: if the plane is right: %s\n", d.Name, d.AcceptPlane())
+		c.Stdout.Printf("  %s: if the entry is right: %s\n", d.Name, d.AcceptEntry())
+	}
+	for _, id := range found.NotAtPlane {
+		c.Stdout.Printf("  the plane lacks a machine; if it was deleted: fleet delete %s\n", id)
 	}
 }

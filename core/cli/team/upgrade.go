@@ -36,7 +36,11 @@ func runUpgrade(ctx context.Context, e *env.Env, c *command.Call, opts *syncOpti
 	agree := func() error {
 		return c.Agree(ctx, opts.Yes, "Take these over, and make every colleague update fleet (yes/no)? ")
 	}
-	if err := team.Upgrade(ctx, teamcall.Session(c, p, opts.OrOrder.SignKey), agree); err != nil {
+	session := teamcall.Session(c, p, opts.OrOrder.SignKey)
+	if err := team.Upgrade(ctx, session, agree); err != nil {
+		return err
+	}
+	if err := teamcall.OfferAllLabels(ctx, c, session, !opts.Yes); err != nil {
 		return err
 	}
 	syncErr := opts.RunOnAll(ctx, e, p)

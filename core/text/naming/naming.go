@@ -29,6 +29,9 @@ const IntervalLabel = "fleet.interval"
 // UnconfirmedLabel marks a machine whose identity rests on its own word. It gets no entry of --each.
 const UnconfirmedLabel = "unconfirmed"
 
+// OwnName is the value of UnconfirmedLabel for a machine that has chosen its name. Only its entry has that label.
+const OwnName = "name"
+
 // ReplacedLabel marks a machine whose place another one has taken. No release selects such a machine.
 const ReplacedLabel = "replaced-by"
 

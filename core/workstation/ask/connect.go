@@ -40,11 +40,14 @@ func FindAtPlane(client *planeclient.Client) fanout.Find {
 // Rename renames a machine at the plane. It also updates the two local records that commands look up by name:
 // the machine's SSH link and its saved address for orders.
 func Rename(ctx context.Context, p *operator.Plane, client *planeclient.Client, id, name string) (wire.Machine, error) {
+	if err := p.CheckNameIsFree(id, name); err != nil {
+		return wire.Machine{}, err
+	}
 	m, err := client.Rename(ctx, id, name)
 	if err != nil {
 		return m, err
 	}
-	if err := p.NoteForTeam(operator.TeamChange{Kind: operator.ChangeName, Subject: id, Name: name}); err != nil {
+	if err := p.NoteName(id, name); err != nil {
 		return m, err
 	}
 	if err := p.UpdateLink(ctx, id, func(l *operator.Link) { l.Name = name }); err != nil {

@@ -226,7 +226,7 @@ func knownName(p *operator.Plane, m fanout.Machine) (string, error) {
 	if err != nil {
 		return "", err
 	}
-	if known.Name == "" && m.Link != nil {
+	if known.Name == "" && m.Link != nil && !p.Team().Chained() { // a team says which names of links are confirmed
 		known.Name = m.Link.Name
 	}
 	if known.Name == "" || known.Name != m.Name {
@@ -234,5 +234,5 @@ func knownName(p *operator.Plane, m fanout.Machine) (string, error) {
 			WithHint("if the plane's name is right, run: fleet rename %s NAME", m.ID)
 		return "", p.OrPull(renamed)
 	}
-	return known.Name, nil
+	return known.Name, p.CheckNameIsFree(m.ID, known.Name)
 }

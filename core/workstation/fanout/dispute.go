@@ -110,7 +110,7 @@ func disputed(p *operator.Plane, name string, d operator.Dispute) *fault.Error {
 		}
 	}
 	if p.Team() != nil {
-		hint = "update your copy of the team's directory; if that does not help, " + hint
+		hint = "update your copy of the team's directory; if that does not help, use the ID, and give each machine its name with fleet rename"
 	}
 	return fault.New(fault.Usage, "ambiguous", "%q is ambiguous: the plane uses this name for machine %s, but this computer uses it for machine %s", name, d.AtPlane, d.Linked).
 		WithHint("%s", hint)

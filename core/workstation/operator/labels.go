@@ -8,8 +8,8 @@ func (p *Plane) SignedLabels() (map[string]map[string]string, error) {
 	shared, err := p.sharedMachines()
 	labels := map[string]map[string]string{}
 	for id, m := range shared {
-		if len(m.Labels) > 0 {
-			labels[id] = m.Labels
+		if given := (TeamEntry{Labels: m.Labels}).GivenLabels(); len(given) > 0 {
+			labels[id] = given
 		}
 	}
 	return labels, err

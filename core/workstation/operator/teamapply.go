@@ -98,6 +98,7 @@ func (p *Plane) applyMachines(ctx context.Context, choice TeamChoice, machines [
 	p.team.mu.Lock()
 	defer p.team.mu.Unlock()
 	p.team.shared = nil
+	p.team.byName = nil
 	return writeJSON(p.file(teamSharedFile), a.after)
 }
 

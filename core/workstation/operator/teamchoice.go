@@ -46,6 +46,7 @@ type planeTeam struct {
 
 	mu      sync.Mutex
 	shared  map[string]sharedMachine // nil until it has been read
+	byName  map[string][]string      // the IDs in "shared"; likewise
 	inForce *teamlist.InForce        // likewise
 }
 

@@ -121,7 +121,7 @@ func readVersions(ctx context.Context, client *batch.Client, s *shelf, r *Releas
 	return nil
 }
 
-var errEnough = errors.New("enough machines have succeeded")
+var errEnough = errors.New("enough rows are read")
 
 // readEvidence asks the plane about a version's batch. It reads the orders only if they can decide, and only until they have.
 func readEvidence(ctx context.Context, client *batch.Client, r *Release, v *Version) (found evidence, _ error) {

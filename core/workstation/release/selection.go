@@ -8,7 +8,6 @@ import (
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/text/nameset"
-	"fleet.example/fleet/core/text/naming"
 	"fleet.example/fleet/core/workstation/fanout"
 )
 
@@ -42,7 +41,7 @@ func (s Selection) filter() *wire.MachineFilter {
 	return &wire.MachineFilter{Selector: s.Selector, Names: strings.Join(s.Names, " "), Except: strings.Join(s.Except, " ")}
 }
 
-// choose returns the machines whose signed entries match. An expired admission will bring no machine.
+// choose returns the machines whose signed entries match. A name counts only if a person has confirmed it.
 func (s Selection) choose(machines []*machine) ([]*machine, error) {
 	match, err := fanout.MatchLabels(s.Selector)
 	if err != nil {
@@ -50,8 +49,11 @@ func (s Selection) choose(machines []*machine) ([]*machine, error) {
 	}
 	names, except := planeclient.NewNameSet(s.Names), planeclient.NewNameSet(s.Except)
 	return slices.DeleteFunc(slices.Clone(machines), func(m *machine) bool {
-		_, replaced := m.Labels[naming.ReplacedLabel]
-		return replaced || m.neverJoins() || !match(m.Labels) || len(s.Names) > 0 && !names.Has(m.Name, m.ID) || except.Has(m.Name, m.ID)
+		name := m.Name
+		if m.HasOwnName() {
+			name = ""
+		}
+		return m.isRetired() || !match(m.Labels) || len(s.Names) > 0 && !names.Has(name, m.ID) || except.Has(m.Name, m.ID)
 	}), nil
 }
 

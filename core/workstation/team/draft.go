@@ -15,7 +15,6 @@ import (
 	"fleet.example/fleet/core/client/planeclient"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/protocol/teamdir"
-	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/ssh"
 	"fleet.example/fleet/core/ssh/hostkey"
 	"fleet.example/fleet/core/ssh/sshconfig"
@@ -31,6 +30,9 @@ type draft struct {
 	links    map[string]operator.Link
 	settings teamdir.Settings
 	machines map[string]*teamdir.Machine
+	// The new names, by ID. A person has chosen those in "given", and a machine or the plane those in "claimed".
+	given, claimed map[string]string
+	confirmed      map[string]bool // the person has just typed the name
 }
 
 func newDraft(s Session, accepted *teamdir.Accepted) (*draft, error) {
@@ -40,6 +42,9 @@ func newDraft(s Session, accepted *teamdir.Accepted) (*draft, error) {
 	}
 	links, err := linksByID(s.Plane)
 	d := &draft{session: s, pins: hostkey.OpenStore(state), plane: s.Plane, links: links, machines: map[string]*teamdir.Machine{}}
+	d.confirmed = map[string]bool{}
+	d.given = map[string]string{}
+	d.claimed = map[string]string{}
 	if accepted.Settings != nil {
 		d.settings = accepted.Settings.Value
 	}
@@ -79,10 +84,11 @@ func (d *draft) apply(ctx context.Context, change operator.TeamChange) error {
 	link, linked := d.links[id]
 	switch change.Kind {
 	case operator.ChangeName:
-		m.Name = change.Name
+		d.given[id] = change.Name
+		d.confirmed[id] = true
 	case operator.ChangeAddress:
 		m.Address = cmp.Or(address.Value, m.Address)
-		m.Name = cmp.Or(m.Name, link.Name, address.Name)
+		d.offerName(m, link, address)
 	case operator.ChangeKey:
 		m.Key, err = d.plane.MachineKey(id)
 	case operator.ChangeJoin:
@@ -92,13 +98,10 @@ func (d *draft) apply(ctx context.Context, change operator.TeamChange) error {
 		setLabel(m, change)
 	case operator.ChangeLink:
 		m.Address = cmp.Or(m.Address, address.Value)
-		m.Name = cmp.Or(link.Name, m.Name)
+		d.offerName(m, link, address)
 		if linked {
 			err = d.setLink(ctx, m, link)
 		}
-	}
-	if wire.CheckName(m.Name) != nil { // names come from the plane, and an invalid one must not block other changes
-		m.Name = ""
 	}
 	return err
 }

@@ -1,6 +1,7 @@
 package team
 
 import (
+	"cmp"
 	"context"
 	"maps"
 	"slices"
@@ -46,6 +47,10 @@ type Remains struct {
 	OtherSide []string `json:"other_side,omitempty"`
 	// OlderAgents has the machines whose agents know no chain of lists.
 	OlderAgents []string `json:"older_agents,omitempty"`
+
+	// The same comparison finds where the plane and the entries disagree. That holds up no removal.
+	LabelDisputes []LabelDispute `json:"label_disputes,omitempty"`
+	NotAtPlane    []string       `json:"not_at_plane,omitempty"` // IDs
 }
 
 // Open reports whether a removed person may still have access. A machine in OtherSide or OlderAgents confirms no removal,
@@ -59,10 +64,11 @@ func ReportedRemains(ctx context.Context, s Session, client *planeclient.Client)
 	if !CanRemain(v) {
 		return r, nil
 	}
-	names, older, err := allMachines(ctx, s.Dirs, v, client)
+	found, err := takeCensus(ctx, s.Plane, client)
 	if err != nil {
 		return r, err
 	}
+	names := found.names
 	reports, err := client.Signers(ctx, slices.Collect(maps.Keys(names)))
 	if f := fault.Of(err); f != nil && f.Code != wire.CodeBadRequest && f.Code != wire.CodeNotFound { // an older plane has no reports
 		return r, err
@@ -76,7 +82,8 @@ func ReportedRemains(ctx context.Context, s Session, client *planeclient.Client)
 			reports[id] = report
 		}
 		where = confirmed.whereUnconfirmed
-		r = Remains{Unexplained: confirmed.unexplained(), OtherSide: confirmed.otherSide(), OlderAgents: older}
+		r = Remains{Unexplained: confirmed.unexplained(), OtherSide: confirmed.otherSide(), OlderAgents: found.older,
+			LabelDisputes: found.disputes, NotAtPlane: found.missing}
 	}
 	var persons wire.Persons
 	if len(v.List.Former) > 0 {
@@ -115,29 +122,44 @@ func GoesWith(v *teamdir.View, key wire.PersonKey, former ...string) bool {
 	return isFormer(key.Fingerprint) || !stays && slices.ContainsFunc(key.AddedWith, isFormer)
 }
 
-// allMachines returns the names of the plane's and the team's machines by ID, and the names of those whose agents know no
-// chain.
-func allMachines(ctx context.Context, dirs operator.Dirs, v *teamdir.View, client *planeclient.Client) (names map[string]string, older []string, err error) {
-	names = map[string]string{}
-	_, err = client.EachMachine(ctx, wire.MachineFilter{}, func(m wire.Machine, _ int) error {
-		name := strings.Clone(view.MachineName(m.Name, m.ID)) // a clone does not keep the whole row in memory
-		names[strings.Clone(m.ID)] = name
-		if m.Presence != wire.Never && !slices.Contains(m.Agent.Answers, wire.FeatureTeamChain) {
-			older = append(older, name)
+// census compares the plane's machines with the team's.
+type census struct {
+	names    map[string]string // of both, by ID
+	older    []string          // the names of those whose agents know no chain
+	disputes []LabelDispute
+	missing  []string // the IDs that only the team has
+}
+
+func takeCensus(ctx context.Context, p *operator.Plane, client *planeclient.Client) (census, error) {
+	found := census{names: map[string]string{}}
+	_, err := client.EachMachine(ctx, wire.MachineFilter{}, func(m wire.Machine, _ int) error {
+		if _, repeated := found.names[m.ID]; repeated {
+			return nil
 		}
-		return nil
+		name := strings.Clone(view.MachineName(m.Name, m.ID)) // a clone does not keep the whole row in memory
+		found.names[strings.Clone(m.ID)] = name
+		if m.Presence != wire.Never && !slices.Contains(m.Agent.Answers, wire.FeatureTeamChain) {
+			found.older = append(found.older, name)
+		}
+		entry, err := p.TeamEntry(strings.Clone(m.ID))
+		if entry.ID != "" && !maps.Equal(entry.GivenLabels(), m.Labels) {
+			found.disputes = append(found.disputes, NewLabelDispute(entry, m.Labels))
+		}
+		return err
 	})
 	if err != nil {
-		return nil, nil, err
+		return census{}, err
 	}
-	slices.Sort(older)
-	entries, err := dirs.TeamMachines(v)
+	entries, err := p.TeamEntries()
 	for _, m := range entries {
-		if _, known := names[m.ID]; !known && !m.Deleted {
-			names[m.ID] = m.Label()
+		if _, known := found.names[m.ID]; !known {
+			found.names[m.ID] = cmp.Or(m.Name, m.ID)
+			found.missing = append(found.missing, m.ID)
 		}
 	}
-	return names, older, err
+	slices.Sort(found.older)
+	slices.Sort(found.missing)
+	return found, err
 }
 
 func whereAccepted(former teamlist.Former, names map[string]string, reports map[string]wire.MachineSigners, now time.Time) FormerKey {

@@ -86,6 +86,7 @@ func Save(ctx context.Context, s Session) error {
 			return err
 		}
 	}
+	draft.settleNames()
 	written, writeErr := writeDraft(editor, draft)
 	if err := editor.finishWrite(ctx, writeErr); err != nil {
 		return err

@@ -1,0 +1,47 @@
+package release
+
+import (
+	"context"
+	"strings"
+
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/text/naming"
+	"fleet.example/fleet/core/workstation/operator"
+	"fleet.example/fleet/core/workstation/view"
+)
+
+// maxLeftOut limits the names that NoteLeftOut collects from the plane.
+const maxLeftOut = 100_000
+
+// NoteLeftOut names the machines that a selection has by the plane's names and labels, and not by the signed ones. It
+// only informs, so it ignores errors.
+func (b *Book) NoteLeftOut(ctx context.Context, name string, s Selection) {
+	machines := b.Release(name).machines
+	chosen, _ := s.choose(machines)
+	explained := map[string]bool{}
+	for _, m := range machines {
+		explained[m.ID] = m.isRetired()
+	}
+	for _, m := range chosen {
+		explained[m.ID] = true
+	}
+	var names []string
+	_, _ = b.client.Client.EachMachine(ctx, *s.filter(), func(m wire.Machine, _ int) error {
+		if !explained[m.ID] && m.Admission == nil { // an unused admission is not a machine yet
+			names = append(names, strings.Clone(view.MachineName(m.Name, m.ID)))
+		}
+		if len(names) == maxLeftOut {
+			return errEnough
+		}
+		return nil
+	})
+	if len(names) > 0 {
+		b.client.Progress.Notef("fleet: %s leaves out %s, whose labels or names the team has not signed; %s, and then see fleet team status", name, view.Names(names), operator.PullHint)
+	}
+}
+
+// isRetired reports whether a machine belongs to no release. An expired admission will bring no machine.
+func (m *machine) isRetired() bool {
+	_, replaced := m.Labels[naming.ReplacedLabel]
+	return replaced || m.neverJoins()
+}

@@ -1,0 +1,72 @@
+package team
+
+import (
+	"cmp"
+	"context"
+	"maps"
+	"slices"
+	"strings"
+
+	"fleet.example/fleet/core/client/planeclient"
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/text/printable"
+	"fleet.example/fleet/core/workstation/operator"
+)
+
+// LabelDispute is a machine whose labels at the plane differ from those in its entry.
+type LabelDispute struct {
+	Machine string            `json:"machine"`
+	Name    string            `json:"name"`
+	Plane   map[string]string `json:"plane"`
+	Entry   map[string]string `json:"entry"`
+}
+
+// NewLabelDispute copies the labels of an entry, and those of the plane that are valid.
+func NewLabelDispute(entry operator.TeamEntry, atPlane map[string]string) LabelDispute {
+	d := LabelDispute{Machine: entry.ID, Name: cmp.Or(entry.Name, entry.ID), Plane: map[string]string{}, Entry: map[string]string{}}
+	maps.Copy(d.Entry, entry.GivenLabels())
+	for key, value := range atPlane {
+		if wire.CheckName(key) == nil && wire.CheckLabelValue(value) == nil { // the person may sign them
+			d.Plane[strings.Clone(key)] = strings.Clone(value)
+		}
+	}
+	return d
+}
+
+// LabelDisputes compares all machines.
+func LabelDisputes(ctx context.Context, p *operator.Plane, client *planeclient.Client) ([]LabelDispute, error) {
+	found, err := takeCensus(ctx, p, client)
+	return found.disputes, err
+}
+
+// Unsigned returns the plane's labels whose keys the entry lacks.
+func (d LabelDispute) Unsigned() map[string]string {
+	unsigned := maps.Clone(d.Plane)
+	for key := range d.Entry {
+		delete(unsigned, key)
+	}
+	return unsigned
+}
+
+// AcceptPlane returns the command that signs the plane's labels.
+func (d LabelDispute) AcceptPlane() string { return d.command(d.Entry, d.Plane) }
+
+// AcceptEntry returns the command that gives the plane the entry's labels.
+func (d LabelDispute) AcceptEntry() string { return d.command(d.Plane, d.Entry) }
+
+// command names the machine by its ID, because the plane could give its name to another one.
+func (d LabelDispute) command(from, to map[string]string) string {
+	var changes []string
+	for key, value := range to {
+		if was, has := from[key]; !has || was != value {
+			changes = append(changes, key+"="+value)
+		}
+	}
+	for key := range from {
+		if _, stays := to[key]; !stays {
+			changes = append(changes, key+"-")
+		}
+	}
+	slices.Sort(changes)
+	return "fleet label " + d.Machine + " " + printable.Shell(changes...)
+}

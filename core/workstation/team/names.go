@@ -1,0 +1,93 @@
+package team
+
+import (
+	"fmt"
+	"maps"
+	"net/netip"
+	"slices"
+	"strings"
+
+	"fleet.example/fleet/core/protocol/teamdir"
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/text/nameset"
+	"fleet.example/fleet/core/text/naming"
+	"fleet.example/fleet/core/text/printable"
+	"fleet.example/fleet/core/workstation/operator"
+)
+
+// A name selects releases and secrets, so no two entries get the same one, and a name that no person has chosen is marked (R48).
+
+// offerName finds a name for an entry that has none. A link has the name that the plane had, which can be the machine's
+// own suggestion. The founder of a team vouches for the names that her computer uses.
+func (d *draft) offerName(m *teamdir.Machine, link operator.Link, address operator.Address) {
+	v := d.plane.Team()
+	switch {
+	case m.Name != "":
+	case address.Name != "":
+		d.given[m.ID] = address.Name
+	case !v.Chained() || v.Settings == nil || isNameOfHost(link.Name, link.Host):
+		d.given[m.ID] = link.Name
+	default:
+		d.claimed[m.ID] = link.Name
+	}
+}
+
+// isNameOfHost reports whether a person has typed a name as the host of an SSH destination, or as its first part.
+func isNameOfHost(name, destination string) bool {
+	host := strings.TrimPrefix(destination, "ssh://")
+	host = host[strings.LastIndex(host, "@")+1:]
+	host, _, _ = strings.Cut(host, ":")
+	first, _, _ := strings.Cut(host, ".")
+	_, notAddress := netip.ParseAddr(host)
+	return name == host || name == first && notAddress != nil
+}
+
+// settleNames puts the new names into the entries. An entry whose new name is taken gets none.
+func (d *draft) settleNames() {
+	holders := map[string]string{}
+	for id, m := range d.machines {
+		if name, renamed := d.given[id]; !m.Deleted && (!renamed || name == m.Name) {
+			holders[m.Name] = id
+		}
+	}
+	for _, id := range slices.Sorted(maps.Keys(d.given)) {
+		m := d.machines[id]
+		delete(d.claimed, id)
+		if d.takeName(m, d.given[id], holders) && d.confirmed[id] && m.Labels[naming.UnconfirmedLabel] == naming.OwnName {
+			setLabel(m, operator.TeamChange{Name: naming.UnconfirmedLabel})
+		}
+	}
+	var unconfirmed []string
+	for _, id := range slices.Sorted(maps.Keys(d.claimed)) {
+		m := d.machines[id]
+		_, isHeld := m.Labels[naming.UnconfirmedLabel] // confirming the name must not end that
+		if !isHeld && d.takeName(m, d.claimed[id], holders) {
+			setLabel(m, operator.TeamChange{Name: naming.UnconfirmedLabel, Value: naming.OwnName, On: true})
+			unconfirmed = append(unconfirmed, m.Name)
+		}
+	}
+	if len(unconfirmed) > 0 {
+		d.session.Notef("%s", OwnNamesAdvice(unconfirmed))
+	}
+}
+
+// OwnNamesAdvice says how to confirm names that machines have chosen.
+func OwnNamesAdvice(names []string) string {
+	return fmt.Sprintf("a name that a machine has chosen selects no release and no secret; to confirm it, run: fleet label %s %s-",
+		printable.Shell(nameset.Fold(names)...), naming.UnconfirmedLabel)
+}
+
+// takeName reports whether the entry has got the name. An invalid name from the plane must not block other changes.
+func (d *draft) takeName(m *teamdir.Machine, name string, holders map[string]string) bool {
+	if m.Deleted || wire.CheckName(name) != nil {
+		return false
+	}
+	if holder := holders[name]; holder != "" && name != m.Name {
+		d.session.Notef("fleet: %s has no name in the team, because %s is named %s; to give it one, run: fleet rename %[1]s NAME", m.ID, holder, name)
+		m.Name = ""
+		return false
+	}
+	holders[name] = m.ID
+	m.Name = name
+	return true
+}

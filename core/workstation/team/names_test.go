@@ -1,0 +1,42 @@
+package team
+
+import (
+	"testing"
+
+	"fleet.example/fleet/core/protocol/teamdir"
+	"fleet.example/fleet/core/text/naming"
+)
+
+func TestOnlyTypedHostConfirmsName(t *testing.T) { // R48
+	for destination, want := range map[string]bool{
+		"web": true, "root@web": true, "ssh://root@web:2222": true, "web.example.org": true,
+		"web@db": false, "web2": false, "db.web": false, "[::1]:22": false,
+	} {
+		if got := isNameOfHost("web", destination); got != want {
+			t.Errorf("%s: got %v", destination, got)
+		}
+	}
+	if isNameOfHost("10", "10.0.0.5") {
+		t.Error("a part of an address counts as a name")
+	}
+}
+
+type silence struct{}
+
+func (silence) Notef(string, ...any) {}
+
+func TestNamesStayUniqueAndClaimsAreMarked(t *testing.T) { // R48
+	d := &draft{session: Session{Printer: silence{}}, machines: map[string]*teamdir.Machine{},
+		given:   map[string]string{"old": "aside", "new": "db", "second": "web"},
+		claimed: map[string]string{"impostor": "web", "rival": "db", "unnamed": "kiosk-9"}}
+	for id, name := range map[string]string{"first": "web", "old": "db", "new": "", "second": "", "impostor": "", "rival": "", "unnamed": ""} {
+		d.machines[id] = &teamdir.Machine{ID: id, Name: name}
+	}
+	d.settleNames()
+	want := map[string]string{"first": "web", "old": "aside", "new": "db", "unnamed": "kiosk-9"}
+	for id, m := range d.machines {
+		if marked := m.Labels[naming.UnconfirmedLabel] != ""; m.Name != want[id] || marked != (id == "unnamed") {
+			t.Errorf("%s has the name %q and the labels %v", id, m.Name, m.Labels)
+		}
+	}
+}
