@@ -12,6 +12,7 @@ import (
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/secret"
 	"fleet.example/fleet/core/system/hostshell"
+	"fleet.example/fleet/core/workstation/operator"
 )
 
 // admit creates or finds the machine record. The plane gets only the digests of the installation ID
@@ -123,6 +124,9 @@ func (op *installer) withdraw(ctx context.Context, cause error) error {
 		row, err := op.env.Plane.Machine(ctx, id)
 		if err == nil && row.LastCheck == nil {
 			_, err = op.env.Plane.Delete(ctx, id)
+			if err == nil { // the team must not get an entry for it
+				_ = op.env.Links.NoteForTeam(operator.TeamChange{Kind: operator.ChangeDeleted, Subject: id}) // fleet team status names one that stays
+			}
 		}
 		if err == nil || steps.UnknownAtPlane(err) {
 			if f.Code == "service_failed" {

@@ -281,18 +281,21 @@ func (opts *admitOptions) admit(ctx context.Context, plane keyring.Admitter, n n
 	if answer.JoinToken {
 		file.Gate = wire.JoinGate(joinToken.Reveal())
 	}
-	if err := opts.store(p, &file, opener); err != nil {
+	if err := opts.store(p, &file, opener, n.labels); err != nil {
 		_, deleteErr := plane.Delete(ctx, file.Machine)
 		if deleteErr != nil {
 			return admissionDoc{}, fault.Of(err).WithHint("the admission is useless without its file; to withdraw it, run: fleet delete %s", file.Machine)
 		}
-		return admissionDoc{}, errors.Join(err, p.ForgetAdmission(file.Machine))
+		return admissionDoc{}, errors.Join(err, p.ForgetMachines(ctx, file.Machine))
 	}
-	return admissionDoc{file.Machine, n.name, opts.file(n.name), wire.Time{Time: file.ExpiresAt}, n.old, wire.RefTo(file.Machine, n.name)}, p.NoteFirstLabels(file.Machine, n.labels)
+	return admissionDoc{file.Machine, n.name, opts.file(n.name), wire.Time{Time: file.ExpiresAt}, n.old, wire.RefTo(file.Machine, n.name)}, nil
 }
 
 // store writes the file last, so that no machine can join before this computer is able to open its address.
-func (opts *admitOptions) store(p *operator.Plane, file *join.Admission, opener join.Opener) error {
+func (opts *admitOptions) store(p *operator.Plane, file *join.Admission, opener join.Opener, labels map[string]string) error {
+	if err := p.NoteFirstLabels(file.Machine, labels); err != nil {
+		return err
+	}
 	if err := p.KeepAdmission(file.Machine, operator.Admission(opener)); err != nil {
 		return err
 	}

@@ -111,7 +111,7 @@ func (opts *approveOptions) approveCode(ctx context.Context, plane keyring.Admit
 	c, p := plane.Call, plane.Plane
 	waits, err := plane.LookAtCode(ctx, code.Short)
 	if err != nil {
-		return err
+		return withBegunApproval(p, code, err)
 	}
 	shared, err := openExchange(p, code, waits)
 	if err != nil {
@@ -131,6 +131,9 @@ func (opts *approveOptions) approveCode(ctx context.Context, plane keyring.Admit
 			return err
 		}
 	}
+	if err := shared.begin(p, code, cmp.Or(n.name, waits.Report.Host)); err != nil {
+		return err
+	}
 	var did wire.Enrolled
 	_, err = n.takePlace(ctx, plane, func() (string, error) {
 		did, err = sendApproval(ctx, plane, wire.CodeRequest{Code: code.Short, Name: n.name, Labels: n.labels, SealedSigner: shared.sealedSigner})
@@ -145,6 +148,7 @@ func (opts *approveOptions) approveCode(ctx context.Context, plane keyring.Admit
 			err = p.NoteName(did.Machine, n.name)
 		}
 		shared.keepAddress(c, p, did.Machine, n.name)
+		err = cmp.Or(err, p.EndApproval(code.Short))
 		// If no name was given, the machine will suggest its host name in its first check.
 		m := wire.Machine{ID: did.Machine, Name: cmp.Or(did.Name, waits.Report.Host), Owner: did.Owner}
 		old := replacer{p, plane.Client, ask.KnownLinks(p), asker(c, opts.yes, func() {})}

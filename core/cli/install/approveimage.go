@@ -27,7 +27,7 @@ import (
 const (
 	// arrivalWait is how long fleet waits for the first checks, so that the next command finds the machines present.
 	arrivalWait = 45 * time.Second
-	// admitGrace is how long an interrupt waits for the plane's answer. The keys of a copy that is admitted unseen are lost.
+	// admitGrace is how long an interrupt waits for the plane's answer.
 	admitGrace = 5 * time.Second
 )
 
@@ -174,6 +174,10 @@ func (a *approval) noteUnlisted(copies []imageCopy) {
 }
 
 func (a *approval) choose(ctx context.Context, one imageCopy, name string, listed map[string]string) error {
+	if b := one.begun; b != nil { // the plane may have the machine with this name
+		a.choices = append(a.choices, choice{one, newcomer{b.Name, b.Labels, b.Replaces, b.Moved}})
+		return nil
+	}
 	labels := map[string]string{}
 	maps.Copy(labels, a.labels)
 	maps.Copy(labels, listed)
@@ -224,6 +228,11 @@ func (a *approval) admitAll(ctx context.Context) (err error) {
 			MachineRef: wire.RefTo(id, one.name)})
 	}
 	welcome(ctx, a.plane, &a.catchUp, machines)
+	for _, one := range a.choices[:len(machines)] {
+		if ctx.Err() == nil { // otherwise a repetition leaves the orders
+			err = cmp.Or(err, a.plane.Plane.EndApproval(one.Code().Short))
+		}
+	}
 	a.awaitChecks(ctx)
 	return err
 }
@@ -232,20 +241,26 @@ func (a *approval) admit(ctx context.Context, one choice) (string, error) {
 	if ctx.Err() != nil {
 		return "", ctx.Err()
 	}
+	p := a.plane.Plane
+	code := one.Code().Short
+	if err := p.BeginApproval(code, operator.Approval{Name: one.name, Request: one.sealed, Labels: one.labels, Replaces: one.old, Moved: one.moved}); err != nil {
+		return "", err
+	}
 	patient, cancel := context.WithCancel(context.WithoutCancel(ctx))
 	defer cancel()
 	defer context.AfterFunc(ctx, func() { time.AfterFunc(admitGrace, cancel) })()
 	answer, err := a.plane.Admit(patient, wire.AdmitRequest{InstallationDigest: one.Installation.Hex(), CredentialDigest: one.Credential.Hex(),
 		Name: one.name, Labels: one.newcomer.labels, Scope: "system"})
-	if err != nil {
+	if err != nil && one.begun != nil { // the earlier attempt may have admitted it
 		return "", err
 	}
-	if answer.Status != wire.AdmitNew {
-		return "", fault.New(fault.Refused, wire.CodeConflict, "the plane has this installation already, as %q", answer.Machine).
-			WithHint("unless a colleague has just approved it, the image was copied from a machine that had booted")
+	if err == nil {
+		err = checkAdmitted(p, one, answer)
 	}
-	p := a.plane.Plane
-	if err := refuseKnown(p, answer.Machine); err != nil {
+	if err != nil && isRefusal(err) {
+		err = cmp.Or(p.EndApproval(code), err)
+	}
+	if err != nil {
 		return "", err
 	}
 	err = p.NoteFirstLabels(answer.Machine, one.newcomer.labels)
@@ -256,9 +271,27 @@ func (a *approval) admit(ctx context.Context, one choice) (string, error) {
 		err = p.KeepAddress(answer.Machine, operator.Address{Name: one.name, Value: one.Address.String()})
 	}
 	if err != nil {
-		return "", fault.Of(err).WithHint("the machine is admitted; to give it orders, run: fleet host audience %s %s", answer.Machine, one.Address)
+		return "", fault.Of(err).WithHint("the machine is admitted; when this computer can record that, repeat the command")
 	}
 	return answer.Machine, nil
+}
+
+// isRefusal reports whether an error leaves no approval to finish.
+func isRefusal(err error) bool {
+	exit := fault.Of(err).Exit
+	return exit == fault.Refused || exit == fault.Usage || exit == fault.NeedPerson
+}
+
+// checkAdmitted returns an error unless the plane's machine is new, or comes from an interrupted approval of this copy.
+func checkAdmitted(p *operator.Plane, one choice, answer wire.AdmitAnswer) error {
+	if answer.Status != wire.AdmitNew && one.begun == nil {
+		return fault.New(fault.Refused, wire.CodeConflict, "the plane has this installation already, as %q", answer.Machine).
+			WithHint("unless a colleague has just approved it, the image was copied from a machine that had booted")
+	}
+	if known, err := p.Address(answer.Machine); err == nil && one.begun != nil && known.Value == one.Address.String() {
+		return p.NoteForTeam(operator.TeamChange{Kind: operator.ChangeAddress, Subject: answer.Machine})
+	}
+	return refuseKnown(p, answer.Machine)
 }
 
 // awaitChecks sets CheckedIn for the machines that check in time.

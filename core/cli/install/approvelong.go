@@ -42,6 +42,25 @@ func longCodeUnsupported(code join.Code) error {
 		WithHint("approve with the short code, and record the address that the machine then prints: fleet approve %s", wire.ShowCode(code.Short))
 }
 
+// begin records the address of a long code, which the plane drops with the approval.
+func (x exchange) begin(p *operator.Plane, code join.Code, name string) error {
+	if x.sealedSigner == nil {
+		return nil
+	}
+	return p.BeginApproval(code.Short, operator.Approval{Name: name, Address: x.address.String()})
+}
+
+// withBegunApproval says how to finish an interrupted approval of a code that no longer waits. Only the lost answer had
+// the machine's ID, so the person names the machine.
+func withBegunApproval(p *operator.Plane, code join.Code, err error) error {
+	all, _ := p.BegunApprovals() // they only improve the hint
+	begun := all[code.Short]
+	if begun.Address == "" || fault.Of(err).Exit != fault.NotFound {
+		return err
+	}
+	return fault.Of(err).WithHint("an approval of this code was interrupted; if fleet ls shows the machine, run: %s", command.Quote("fleet", "host", "audience", begun.Name, begun.Address))
+}
+
 // keepAddress stores the address of the approved machine, or says what is left to do. "name" is the name that the
 // person gave, or "".
 func (x exchange) keepAddress(c *command.Call, p *operator.Plane, machine, name string) {

@@ -44,9 +44,15 @@ func (n newcomer) describe() string {
 // newcomerFor changes nothing. Without "replace", the name must be free. With it, one machine must have the name.
 func newcomerFor(ctx context.Context, plane keyring.Admitter, name string, labels map[string]string, replace bool) (newcomer, error) {
 	taken := ask.Namesakes(ctx, plane.Client, nil, "", name)
+	if replace && len(taken) == 0 {
+		taken = setAside(ctx, plane, name)
+	}
 	switch {
 	case !replace && len(taken) == 0:
 		return newcomer{name: name, labels: labels}, cmp.Or(checkNaming(name, labels), plane.Plane.CheckNameIsFree("", name))
+	case !replace && taken[0].Admission != nil:
+		return newcomer{}, fault.New(fault.Refused, operator.CodeNameTaken, "%s", taken[0]).
+			WithHint("its admission is not used; if nobody has the file, withdraw it with fleet delete %s, or use --replace", command.Quote(taken[0].ID))
 	case !replace:
 		return newcomer{}, fault.New(fault.Refused, operator.CodeNameTaken, "%s", taken[0]).WithHint("choose another name, or use --replace for new hardware")
 	case len(taken) > 1:
@@ -57,13 +63,25 @@ func newcomerFor(ctx context.Context, plane keyring.Admitter, name string, label
 		}
 		return newcomer{}, fault.New(fault.NotFound, wire.CodeNotFound, "no machine is named %s, so there is none to replace", name).WithHint("fleet ls lists the machines")
 	}
-	inherited, err := inheritedLabels(plane, taken[0].Machine)
+	inherited, err := inheritedLabels(plane, taken[0].Machine, name)
 	if err != nil {
 		return newcomer{}, err
 	}
 	moved := slices.DeleteFunc(slices.Sorted(maps.Keys(inherited)), isSetting)
 	maps.Copy(inherited, labels)
 	return newcomer{name, inherited, taken[0].ID, moved}, checkNaming(name, inherited)
+}
+
+// setAside returns the machine that an interrupted replacement has renamed, and that still has its labels.
+func setAside(ctx context.Context, plane keyring.Admitter, name string) (found []ask.Namesake) {
+	list, _ := plane.Machines(ctx, wire.MachineFilter{Names: "old-*"}) // the caller then finds none to replace
+	for _, m := range list.Machines {
+		_, retired := m.Labels[naming.ReplacedLabel]
+		if !retired && wire.IsMachineID(m.ID) && strings.HasSuffix(m.Name, "-"+name) && m.Name == asideName(name, m.ID) {
+			found = append(found, ask.Namesake{Machine: m})
+		}
+	}
+	return found
 }
 
 // isSetting reports whether a label says how often a machine reports. A replaced machine may still run, so it keeps those.
@@ -73,12 +91,12 @@ func isSetting(key string) bool {
 
 // inheritedLabels returns the labels of a machine, without those that describe its hardware. The person's key will sign
 // them, so in a team they never come from the plane (R48).
-func inheritedLabels(plane keyring.Admitter, old wire.Machine) (map[string]string, error) {
+func inheritedLabels(plane keyring.Admitter, old wire.Machine, name string) (map[string]string, error) {
 	known, err := plane.Plane.Address(old.ID)
 	if err != nil {
 		return nil, err
 	}
-	if !wire.IsMachineID(old.ID) || known.Name != "" && known.Name != old.Name {
+	if !wire.IsMachineID(old.ID) || known.Name != "" && known.Name != old.Name && known.Name != name {
 		return nil, fault.New(fault.Refused, "renamed", "the machine %q is named %s at the plane, but this computer knows it as %q", old.ID, old.Name, known.Name).
 			WithHint("if a colleague has renamed it, pull the team's directory")
 	}
@@ -130,9 +148,9 @@ func (n newcomer) retireOld(ctx context.Context, plane keyring.Admitter) {
 	for _, key := range n.moved {
 		changes = append(changes, key+"-")
 	}
-	_, err := plane.Label(ctx, n.old, req)
+	err := plane.Plane.NoteLabels(n.old, req) // the entry decides about releases, so it comes first
 	if err == nil {
-		err = plane.Plane.NoteLabels(n.old, req)
+		_, err = plane.Label(ctx, n.old, req)
 	}
 	if err != nil {
 		plane.Call.Notef("cannot take the labels from the old %s: %s; run: fleet label %s %s", n.name, fault.Of(err).Msg, n.old, command.Quote(changes...))

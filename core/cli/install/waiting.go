@@ -35,6 +35,8 @@ func serialKey(serial string) string {
 // imageCopy is a copy of a disk image that waits for approval.
 type imageCopy struct {
 	join.Request
+	sealed  []byte
+	begun   *operator.Approval // set if an approval was interrupted
 	image   string
 	retired bool
 	held    string // why its serial number does not approve it, or ""
@@ -60,7 +62,23 @@ func findCopies(ctx context.Context, plane keyring.Admitter) (waitingCopies, err
 	if err != nil {
 		return waitingCopies{}, err
 	}
+	begun, err := p.BegunApprovals()
+	if err != nil {
+		return waitingCopies{}, err
+	}
+	for _, approval := range begun {
+		if approval.Request != nil {
+			requests.Sealed = append(requests.Sealed, approval.Request)
+		}
+	}
 	w, unknown := openRequests(images, entries, requests.Sealed)
+	for i := range w.copies {
+		one := &w.copies[i]
+		if approval, found := begun[one.Code().Short]; found && !one.retired {
+			one.begun = &approval
+			one.held = ""
+		}
+	}
 	if unknown > 0 {
 		advice := cmp.Or(operator.DirsOf(c.Getenv).TeamKeyAdvice(p.Team()), "if a colleague has made the image, pull the team's directory")
 		c.Notef("fleet: ignoring %s from no image that this computer knows; %s", view.Count(unknown, "request", "requests"), advice)
@@ -81,7 +99,7 @@ func openRequests(images []team.Image, entries []operator.TeamEntry, requests []
 	seen := map[join.Request]bool{} // anybody can send a request again that they have seen
 	for _, sealed := range requests {
 		request, image, opened := team.OpenRequest(images, sealed)
-		one := imageCopy{Request: request, image: image.Name, retired: image.Retired}
+		one := imageCopy{Request: request, sealed: sealed, image: image.Name, retired: image.Retired}
 		if !opened {
 			unknown++
 		}
@@ -138,6 +156,9 @@ func (w waitingCopies) show(c *command.Call) error {
 	grid := &view.Grid{Head: []string{"CODE", "SERIAL", "MODEL", "IMAGE", "STATE"}, Flex: []int{2, 3}}
 	for _, one := range w.copies {
 		state := view.Cell{Text: "waiting"}
+		if one.begun != nil {
+			state.Text = "interrupted; approve it again"
+		}
 		if one.held != "" {
 			state = view.Cell{Text: "held: " + one.held, Shade: view.Bad}
 		}

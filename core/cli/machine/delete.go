@@ -141,10 +141,26 @@ func (d *deletion) find(ctx context.Context, _ *command.Call, idOrName string) (
 	if err == nil {
 		err = fanout.CheckPlaneName(ctx, d.plane, d.client, idOrName, m)
 	}
+	if fault.CodeOf(err) == wire.CodeNotFound {
+		err = cmp.Or(d.deletedEarlier(ctx, idOrName), err)
+	}
 	if err != nil && !d.dryRun {
 		err = errors.Join(err, forgetDeleted(ctx, d.plane, err))
 	}
 	return fanout.Machine{ID: m.ID, Name: m.Name}, err
+}
+
+// deletedEarlier returns the plane's error for a deleted machine that the team still has with this name, as after an
+// interrupted deletion. Otherwise it returns nil.
+func (d *deletion) deletedEarlier(ctx context.Context, name string) error {
+	known, found, _ := d.plane.FindAddressed(name) // the caller has an error already
+	if !found || d.plane.Team() == nil {
+		return nil
+	}
+	if _, err := d.client.Machine(ctx, known.Machine); errors.As(err, new(*planeclient.DeletedError)) {
+		return err
+	}
+	return nil
 }
 
 func (d *deletion) deleteOne(ctx context.Context, one *fanout.One) (fanout.Outcome, error) {

@@ -18,6 +18,7 @@
 //   - `planes/ID/links.json`: SSH destinations of machines.
 //   - `planes/ID/admissions/`: the secrets that open the order address of a machine that was admitted in advance, until
 //     its first order.
+//   - `planes/ID/approvals/`: the keys of machines whose approval has begun, and is not recorded yet.
 //   - `planes/ID/addresses/`: what fleet needs to encrypt orders for machines.
 //   - `planes/ID/machine-keys/`, `order-tickets/`, `passes-proofs`: what fleet needs to verify what machines sign.
 //   - `planes/ID/uploads/`: the keys to the files that this computer has put into a depot, and the right to free them.
