@@ -176,7 +176,7 @@ func (s *shops) publishesWhileKioskSleeps() {
 	s.must("fleet", "wait", "kiosk-2", "--for", "absent", "--timeout", longTimeout)
 
 	s.jobPublishes("v2", 0, 0)
-	s.ci.fails(9, "fleet ls --count-by release.NAME", "release", "ls")
+	s.ci.showsSoon("till=v2", "release", "ls")
 	s.awaitTill("v2", release.Counts{Current: 1, Behind: 1})
 	s.ci.showsSoon("v2", "ls", "--count-by", "release.till")
 	if out := s.jobPublishes("v3", 1, 3); !strings.Contains(out, "till=v3 has failed; machines that return or come later get v2") {
