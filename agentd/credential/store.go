@@ -65,9 +65,9 @@ type Record struct {
 	NoLab bool `json:"no_lab,omitempty"`
 }
 
-// recordInterval is the maximum age of the machine record on disk. To spare the disk, the record is
-// not written after every check.
-const recordInterval = 10 * time.Minute
+// recordInterval is the maximum age of the machine record on disk. Each write costs ext4 about 120 kB, and
+// an idle machine should write less than 1 MB a day (R45).
+const recordInterval = 12 * time.Hour
 
 // Rotator sends the digest of the machine's next secret to the plane, authenticating with c. If the plane
 // refuses c as outdated (wire.CodeBehind), the error's Behind method returns true.
@@ -439,13 +439,19 @@ func (s *Store) Status() Status {
 	return st
 }
 
+// outdates reports whether r is worth a write, if the disk has the record "saved".
+func (r *Record) outdates(saved Record) bool {
+	sameCredential := saved.Machine == r.Machine && saved.Generation == r.Generation && saved.Key == r.Key
+	return !sameCredential || saved.NoLab != r.NoLab || saved.lasts() != r.lasts() || r.At.Sub(saved.At) >= recordInterval
+}
+
 // saveRecord writes the machine record that the plane confirmed, if the one on disk is different or
 // too old. Losing the file is harmless.
 func (s *Store) saveRecord(record *Record) {
 	s.mu.Lock()
 	saved := s.savedRecord
 	s.mu.Unlock()
-	if record == nil || saved.Machine == record.Machine && saved.Generation == record.Generation && saved.Key == record.Key && saved.NoLab == record.NoLab && record.At.Sub(saved.At) < recordInterval {
+	if record == nil || !record.outdates(saved) {
 		return
 	}
 	b, err := json.Marshal(record)

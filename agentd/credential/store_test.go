@@ -511,3 +511,18 @@ func FuzzDecode(f *testing.F) {
 		}
 	})
 }
+
+func TestIdleMachineSavesItsRecordTwiceADay(t *testing.T) { // R45
+	start := time.Date(2026, 1, 1, 0, 0, 0, 0, time.UTC)
+	saved := Record{Machine: "m_1", Generation: 1, At: start, Since: start.Add(-lastsAfter)}
+	writes := 0
+	for confirmed := saved; confirmed.At.Sub(start) <= 24*time.Hour; confirmed.At = confirmed.At.Add(30 * time.Second) {
+		if confirmed.outdates(saved) {
+			saved = confirmed
+			writes++
+		}
+	}
+	if writes != 2 {
+		t.Errorf("the record was written %d times", writes)
+	}
+}
