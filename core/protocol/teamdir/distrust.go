@@ -19,6 +19,7 @@ type Distrust struct {
 	Adopted, Dropped []string
 
 	keys    []string
+	adopts  []teamlist.Digest        // the earlier changes of stolen keys that the thief has removed
 	without *Accepted                // the state without the dropped changes; nil if only links are dropped
 	earlier map[string]teamlist.File // the files that were in force before these
 }
@@ -44,16 +45,34 @@ func (a *Accepted) PlanDistrust(roster teamlist.Roster) *Distrust {
 }
 
 // PlanDistrustSince plans a removal that drops all that the removed keys have signed, if it has arrived after a time. That
-// includes their changes of the list, and the changes of the keys that they have added.
+// includes their changes of the list, and the changes of the keys that they have added. A thief can replace one stolen
+// key by another, so no key returns that belongs to a person who leaves, or that has added a stolen key after that time.
 func (a *Accepted) PlanDistrustSince(roster teamlist.Roster, arrivals *Arrivals, since, now time.Time) (d *Distrust, err error) {
 	d = &Distrust{}
 	if d.earlier, err = arrivals.inForceAt(a, since); err != nil {
 		return nil, err
 	}
 	head := a.Chain.inForce.Head
-	isStolen := func(key string) bool { return roster.IsFormer(key) && !head.IsFormer(key) }
 	isLate := func(s *teamlist.Signed) bool { return arrivals.isAfter(s.Digest, since) }
-	d.Roster = a.Chain.chain.Undo(head.Roster, a.Chain.inForce.Lists(), func(s *teamlist.Signed) bool { return isStolen(s.Signer) && isLate(s) })
+	var hidden []string // stolen keys that an earlier list has removed
+	isStolen := func(key string) bool {
+		return roster.IsFormer(key) && !head.IsFormer(key) || slices.Contains(hidden, key)
+	}
+	late := a.listsWhere(isLate)
+	for found := -1; found != len(hidden); {
+		found = len(hidden)
+		d.Roster = a.Chain.chain.Undo(head.Roster, a.Chain.inForce.Lists(), func(s *teamlist.Signed) bool { return isStolen(s.Signer) && isLate(s) })
+		for _, former := range head.Former {
+			key := former.Fingerprint
+			returns := slices.Contains(d.Roster.Returned, key)
+			ownerLeaves := head.Member(former.Name) != nil && roster.Member(former.Name) == nil
+			signedLate := slices.ContainsFunc(late, func(c ListChange) bool { return c.Next.Signer == key })
+			addedStolen := slices.ContainsFunc(late, func(c ListChange) bool { return c.Next.Signer == key && c.adds(isStolen) })
+			if !isStolen(key) && (ownerLeaves && (returns || signedLate) || returns && addedStolen) {
+				hidden = append(hidden, key)
+			}
+		}
+	}
 	for _, key := range roster.Former {
 		if _, counts := teamlist.FindKey(d.Roster.Keys(), key.Fingerprint); !counts || isStolen(key.Fingerprint) {
 			d.Roster.Remove(key)
@@ -62,7 +81,7 @@ func (a *Accepted) PlanDistrustSince(roster teamlist.Roster, arrivals *Arrivals,
 	d.Roster.Replace(&head.Roster, now)
 	d.Lists = a.listsWhere(func(s *teamlist.Signed) bool { return isStolen(s.Signer) && !isLate(s) })
 
-	d.keys = a.endingKeys(&d.Roster)
+	d.keys = append(a.endingKeys(&d.Roster), hidden...)
 	isDropped := func(c acceptedChange) bool {
 		return slices.Contains(d.keys, c.Signer) && arrivals.isAfter(c.Digest, since)
 	}
@@ -78,7 +97,35 @@ func (a *Accepted) PlanDistrustSince(roster teamlist.Roster, arrivals *Arrivals,
 	}
 	d.Dropped = a.describe(a.partsWhere(isDropped))
 	d.Adopted = d.without.describe(d.without.partsWhere(d.vouchesFor))
+	if len(hidden) == 0 {
+		return d, nil
+	}
+	before, err := arrivals.StateAt(a, since)
+	if err != nil {
+		return nil, err
+	}
+	d.adoptEarlier(before, hidden)
 	return d, nil
+}
+
+// adoptEarlier keeps what removed keys had vouched for before the theft. The thief's own adoption of it is dropped.
+func (d *Distrust) adoptEarlier(before *Accepted, keys []string) {
+	parts := before.partsWhere(func(c acceptedChange) bool { return slices.Contains(keys, c.by) })
+	for _, p := range parts {
+		d.adopts = append(d.adopts, before.Chain.parts[p].Digest)
+	}
+	slices.Sort(d.adopts)
+	d.adopts = slices.Compact(d.adopts)
+	d.Adopted = append(d.Adopted, before.describe(parts)...)
+}
+
+// adds reports whether the list has a new key that matches.
+func (c ListChange) adds(matches func(fingerprint string) bool) bool {
+	before := c.Was.Keys()
+	return slices.ContainsFunc(c.Next.Keys(), func(key teamlist.Key) bool {
+		_, known := teamlist.FindKey(before, key.Fingerprint)
+		return !known && matches(key.Fingerprint)
+	})
 }
 
 func (d *Distrust) vouchesFor(c acceptedChange) bool { return slices.Contains(d.keys, c.by) }
@@ -123,7 +170,7 @@ func (w Writer) Distrust(d *Distrust) (Replaced, error) {
 		}
 	}
 	header := Header{Kind: kindChange, Team: string(v.Chain.Identity), List: v.List.Number + 1, Number: 1}
-	if err := w.writeChange(change{Header: header, Distrusts: d.keys}); err != nil {
+	if err := w.writeChange(change{Header: header, Adopts: d.adopts, Distrusts: d.keys}); err != nil {
 		return Replaced{}, err
 	}
 	_, err := w.ReplaceList(d.Roster, true)

@@ -9,6 +9,7 @@ import (
 	"testing"
 	"time"
 
+	"fleet.example/fleet/core/protocol/teamlist"
 	"fleet.example/fleet/core/text/naming"
 )
 
@@ -114,5 +115,42 @@ func TestStateBeforeTheftIsKeptFor90Days(t *testing.T) { // R46
 	dana.read()
 	if _, err := dana.arrivals.StateAt(dana.accepted, since); err == nil {
 		t.Error("the computer has returned a state whose files it has dropped")
+	}
+}
+
+func TestStolenKeyThatThiefHasReplacedDoesNotReturn(t *testing.T) { // R46
+	for _, owner := range []string{"ada", "eve"} {
+		t.Run(owner, func(t *testing.T) {
+			dana, ada, _ := newTeam(t)
+			ada.edit(db, func(m *Machine) { m.Name = "db" })
+			dana.pull(ada)
+			before := dana.accepted
+			since := dana.clock
+
+			second := newPerson(t, "second")
+			second.name = owner
+			ada.edit(db, func(m *Machine) { m.Name = "hers" })
+			ada.editList(true, func(r *teamlist.Roster) {
+				if m := r.Member(owner); m != nil {
+					m.Keys = append(m.Keys, second.line())
+				} else {
+					adding(second, true)(r)
+				}
+			})
+			thief := ada.clone("second")
+			thief.editList(true, func(r *teamlist.Roster) { r.Remove(teamlist.Former{Name: "ada", Fingerprint: ada.fingerprint()}) })
+
+			roster := dana.pull(thief).List.Roster.Clone()
+			removing(second)(&roster)
+			plan, err := dana.accepted.PlanDistrustSince(roster, &dana.arrivals, since, dana.clock)
+			must(t, err)
+			_, err = dana.writer().Distrust(plan)
+			must(t, err)
+			if list := dana.read().List; !list.IsFormer(ada.fingerprint()) || !list.IsFormer(second.fingerprint()) {
+				t.Errorf("the list is %+v", list)
+			}
+			wantSameEntries(t, dana.accepted, before)
+			wantSameEntries(t, dana.clone("new").accepted, before)
+		})
 	}
 }
