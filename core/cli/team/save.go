@@ -17,6 +17,7 @@ import (
 type saveOptions struct {
 	all     bool
 	discard bool
+	yes     bool
 	signKey string
 }
 
@@ -31,6 +32,7 @@ admission from this computer, and seals the team's key for colleagues' new compu
 		Flags: command.JSONFlags(false).With(
 			command.Bool(&opts.all, "all", "also write what only this computer knows, and the files that the directory has lost"),
 			command.Bool(&opts.discard, "discard", "keep the changes on this computer, and do not save them"),
+			command.Bool(&opts.yes, "yes", "sign the removals by a key that has left, and do not ask"),
 			keyring.Flag(&opts.signKey),
 		),
 		Run: opts.run,
@@ -66,7 +68,8 @@ func (opts *saveOptions) save(ctx context.Context, c *command.Call, p *operator.
 			return err
 		}
 	}
-	if err := team.RepeatRemovals(ctx, teamcall.Session(c, p, opts.signKey)); err != nil {
+	confirm := func() (bool, error) { return opts.confirmRemovals(ctx, c) }
+	if err := team.RepeatRemovals(ctx, teamcall.Session(c, p, opts.signKey), confirm); err != nil {
 		return err
 	}
 	learnAdmitted(ctx, c, p)
@@ -77,6 +80,17 @@ func (opts *saveOptions) save(ctx context.Context, c *command.Call, p *operator.
 		return err
 	}
 	return team.ShareKey(ctx, teamcall.Session(c, p, ""), opts.all)
+}
+
+func (opts *saveOptions) confirmRemovals(ctx context.Context, c *command.Call) (bool, error) {
+	switch {
+	case opts.yes:
+		return true, nil
+	case c.Interactive() && !c.WantsJSON():
+		return c.Confirm(ctx, "Sign them for the team (yes/no)? ")
+	}
+	c.Notef("fleet: to sign them for the team, run: fleet team save --yes")
+	return false, nil
 }
 
 // learnAdmitted opens the addresses of the machines that were admitted in advance, and have joined since.

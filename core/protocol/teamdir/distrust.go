@@ -1,6 +1,7 @@
 package teamdir
 
 import (
+	"cmp"
 	"maps"
 	"path/filepath"
 	"slices"
@@ -153,13 +154,10 @@ func (a *Accepted) listsWhere(matches func(*teamlist.Signed) bool) (changes []Li
 
 // Distrust carries out a plan. Like ReplaceList, it writes the list last.
 func (w Writer) Distrust(d *Distrust) (Replaced, error) {
-	if d.without == nil {
-		return w.ReplaceList(d.Roster, false)
-	}
 	if err := w.checkRoster(&d.Roster); err != nil {
 		return Replaced{}, err
 	}
-	w.Accepted = d.without
+	w.Accepted = cmp.Or(d.without, w.Accepted)
 	v := &w.Accepted.View
 	for name, f := range d.earlier {
 		if present, _ := readFile(v.Dir, name, maxChange); filepath.Dir(name) == PeopleDir || slices.Equal(present, f) {
@@ -170,8 +168,13 @@ func (w Writer) Distrust(d *Distrust) (Replaced, error) {
 		}
 	}
 	header := Header{Kind: kindChange, Team: string(v.Chain.Identity), List: v.List.Number + 1, Number: 1}
-	if err := w.writeChange(change{Header: header, Adopts: d.adopts, Distrusts: d.keys}); err != nil {
-		return Replaced{}, err
+	if len(d.keys) > 0 {
+		if err := w.writeChange(change{Header: header, Adopts: d.adopts, Distrusts: d.keys}); err != nil {
+			return Replaced{}, err
+		}
+	}
+	if d.without == nil {
+		return w.ReplaceList(d.Roster, false)
 	}
 	_, err := w.ReplaceList(d.Roster, true)
 	return Replaced{}, err

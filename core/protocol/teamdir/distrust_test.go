@@ -40,8 +40,7 @@ func TestAcceptedRemovalOutlastsItsSigner(t *testing.T) { // R46
 		t.Error("a computer has accepted a deletion by a key that had left")
 	}
 
-	_, err := ada.writer().RepeatRemovals()
-	must(t, err)
+	must(t, ada.writer().RepeatRemovals())
 	dana.pull(ada)
 	for _, c := range []*computer{dana, ada} {
 		c.wantProblem("")
@@ -152,5 +151,19 @@ func TestStolenKeyThatThiefHasReplacedDoesNotReturn(t *testing.T) { // R46
 			wantSameEntries(t, dana.accepted, before)
 			wantSameEntries(t, dana.clone("new").accepted, before)
 		})
+	}
+}
+
+func TestDistrustEndsRemovalsThatOnlyColleagueHas(t *testing.T) { // R46
+	dana, ada, mo := newTeam(t)
+	mo.edit(web, func(m *Machine) { m.Deleted = true })
+	ada.pull(mo)
+	roster := dana.read().List.Roster.Clone()
+	removing(mo.person)(&roster)
+	_, err := dana.writer().Distrust(dana.accepted.PlanDistrust(roster))
+	must(t, err)
+	ada.pull(dana)
+	if lapsed := ada.accepted.LapsedRemovals(); len(lapsed) > 0 || ada.accepted.Machines[web].Value.Deleted {
+		t.Errorf("the deletion stays: %q", lapsed)
 	}
 }

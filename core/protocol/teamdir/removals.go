@@ -66,11 +66,14 @@ func (r *reader) noteLapsed() {
 	}
 }
 
-// RepeatRemovals signs the removals of lapsed changes again, and describes them.
-func (w Writer) RepeatRemovals() ([]string, error) {
+// LapsedRemovals describes what RepeatRemovals would sign.
+func (a *Accepted) LapsedRemovals() []string { return a.describe(a.lapsedParts()) }
+
+// RepeatRemovals signs the removals of lapsed changes again.
+func (w Writer) RepeatRemovals() error {
 	parts := w.Accepted.lapsedParts()
 	if len(parts) == 0 {
-		return nil, nil
+		return nil
 	}
 	c := change{Header: w.nextHeader()}
 	for _, p := range parts {
@@ -80,7 +83,7 @@ func (w Writer) RepeatRemovals() ([]string, error) {
 		}
 		c.Machines = append(c.Machines, machineChange{Parts: []string{p.name}, Machine: Machine{ID: p.machine, Deleted: p.name == partDeleted}})
 	}
-	return w.Accepted.describe(parts), w.writeChange(c)
+	return w.writeChange(c)
 }
 
 // partsWhere returns the parts whose change in force matches, sorted.

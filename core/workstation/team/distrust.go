@@ -61,8 +61,9 @@ func noteAll(s Printer, heading string, lines []string) {
 	}
 }
 
-// RepeatRemovals signs the removals again that this computer has accepted from a key that has left since.
-func RepeatRemovals(ctx context.Context, s Session) error {
+// RepeatRemovals signs the removals again that this computer has accepted from a key that has left since. They can be
+// a thief's, so it names them first, and signs only if confirm() returns true.
+func RepeatRemovals(ctx context.Context, s Session, confirm func() (bool, error)) error {
 	if v := s.Plane.Team(); !v.Chained() || len(v.Problems) == 0 || v.Behind || v.Chain.Withheld {
 		return nil
 	}
@@ -71,9 +72,13 @@ func RepeatRemovals(ctx context.Context, s Session) error {
 		return err
 	}
 	defer editor.Close()
-	repeated, err := editor.RepeatRemovals()
-	if err == nil {
-		noteAll(s, "you now vouch for these removals by a key that has left:", repeated)
+	removals := editor.Accepted.LapsedRemovals()
+	if len(removals) == 0 {
+		return nil
 	}
-	return editor.finishWrite(ctx, err)
+	noteAll(s, "This computer keeps these removals by a key that has left:", removals)
+	if agreed, err := confirm(); err != nil || !agreed {
+		return err
+	}
+	return editor.finishWrite(ctx, editor.RepeatRemovals())
 }
