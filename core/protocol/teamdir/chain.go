@@ -49,6 +49,9 @@ func (n *named) add(name string, f teamlist.File) {
 
 // readAll reads the lists or additions in a subdirectory that have a correct signature, and fit into the room.
 func (r *reader) readAll(sub string, wanted func(name string) bool, room *room) (all named) {
+	for _, f := range r.acceptedBefore(sub).files {
+		room.accepted[f.Digest()] = f
+	}
 	found, err := names(r.dir, sub)
 	if err != nil {
 		r.refuse(sub, err)
@@ -254,7 +257,7 @@ func withoutVoid(chain *teamlist.Chain, head *teamlist.Signed, sides []*teamlist
 
 // readAdditions puts the people into the view, and returns the additions that the checkout has.
 func (r *reader) readAdditions(head *teamlist.Signed) []teamlist.File {
-	found := r.readAll(PeopleDir, func(string) bool { return true }, newRoom(additionsRoom, hasFullKey(&head.Roster)))
+	found := r.readAll(PeopleDir, func(string) bool { return true }, newRoom(additionsRoom, &head.Roster, hasFullKey(&head.Roster)))
 	chain := r.next.Chain.chain
 	inCheckout, failures := chain.InForceAt(head, found.files)
 	present := map[teamlist.Digest]bool{}
@@ -304,7 +307,7 @@ func peopleOf(inForce, inCheckout *teamlist.InForce) (people []Person) {
 // identifyChain returns what the lists say about themselves: the one that the pin confirms, or else the latest of the
 // team whose first list comes first.
 func identifyChain(dir, pin string) (Origin, bool) {
-	r := &reader{dir: dir, next: &Accepted{}}
+	r := &reader{dir: dir, previous: &Accepted{}, next: &Accepted{}}
 	lists := r.readChainLists(&View{Anchor: pin}).files
 	s := pinnedList(lists, pin)
 	for i := 0; s == nil && i < len(lists); i++ {

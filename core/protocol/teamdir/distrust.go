@@ -176,6 +176,6 @@ func (w Writer) Distrust(d *Distrust) (Replaced, error) {
 	if d.without == nil {
 		return w.ReplaceList(d.Roster, false)
 	}
-	_, err := w.ReplaceList(d.Roster, true)
-	return Replaced{}, err
+	replaced, err := w.ReplaceList(d.Roster, true)
+	return Replaced{List: replaced.List}, err
 }

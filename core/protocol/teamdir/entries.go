@@ -273,7 +273,7 @@ func (r *reader) signedChanges() (signed []acceptedChange, present map[teamlist.
 		}
 	}
 	present = map[teamlist.Digest]bool{}
-	room := newRoom(changesRoom, r.counts)
+	room := newRoom(changesRoom, &r.next.View.List.Roster, r.counts)
 	for _, sub := range []string{SettingsDir, MachinesDir, ImagesDir} {
 		found, err := names(r.dir, sub)
 		if err != nil {

@@ -20,6 +20,8 @@ type Replaced struct {
 	Dropped []Machine // these have lost their link and their pins
 	// Settings is true if such a key had signed the settings.
 	Settings bool
+	// List is the digest of the new list, in a team with a chain.
+	List teamlist.Digest
 }
 
 // ErrOwnKey means that a list would take the rights from the key that signs it.
@@ -81,6 +83,7 @@ func (w Writer) followLists(roster teamlist.Roster, trust bool, previous ...*tea
 	r := &reader{dir: dir, previous: w.Accepted, next: &Accepted{Chain: &AcceptedChain{Files: map[string]teamlist.File{}, chain: was.chain}, Lost: map[string]bool{}}}
 	r.readAdditions(head)
 	adoption, replaced := w.adoption(r, trust)
+	replaced.List = head.Digest
 	if len(adoption.Adopts) > 0 {
 		adoption.Header = Header{Kind: kindChange, Team: string(head.Identity()), List: head.Number, Number: 1}
 		if err := w.writeChange(adoption); err != nil {

@@ -13,7 +13,9 @@ import (
 const (
 	// membersRoom is for the files of present full keys. It lets a team at teamlist.MaxTeamBytes remove all its keys.
 	membersRoom = 160 << 20
-	// The other rooms are for all other keys: former ones, limited ones, and those that the computer does not know yet.
+	// reservedRoom is divided among the full keys that the list names, and once more among its former and limited keys.
+	reservedRoom = 32 << 20
+	// The other rooms exist twice: for former and limited keys, and for those that the computer does not know yet.
 	listsRoom     = teamlist.MaxTeamBytes + 4<<20
 	additionsRoom = 4 << 20
 	changesRoom   = 4 * maxChange
@@ -30,22 +32,54 @@ type signedText struct {
 	signer string
 }
 
-// room admits signed files up to a total. Other keys cannot use up the share of the members.
+// room admits signed files up to a total. Each key of the list has a share that no other key can use up. Beyond it, the
+// key competes only with keys of its own kind.
 type room struct {
-	isMember        func(fingerprint string) bool
-	members, others int // the bytes that are left
-	has             map[signedText]bool
+	isMember func(fingerprint string) bool
+	// The bytes that are left.
+	shares                     map[string]int // by fingerprint
+	members, former, strangers int
+
+	accepted map[teamlist.Digest]teamlist.File // these need no room
+	has      map[signedText]bool
 }
 
-func newRoom(others int, isMember func(fingerprint string) bool) *room {
-	return &room{isMember: isMember, members: membersRoom, others: others, has: map[signedText]bool{}}
+func newRoom(others int, roster *teamlist.Roster, isMember func(fingerprint string) bool) *room {
+	r := &room{isMember: isMember, shares: map[string]int{}, members: membersRoom, former: others, strangers: others,
+		accepted: map[teamlist.Digest]teamlist.File{}, has: map[signedText]bool{}}
+	var full []teamlist.Key
+	var rest []string
+	for _, key := range roster.Keys() {
+		if key.Kind() == wire.SignerFull {
+			full = append(full, key)
+		} else {
+			rest = append(rest, key.Fingerprint)
+		}
+	}
+	for _, key := range roster.Former {
+		rest = append(rest, key.Fingerprint)
+	}
+	for _, key := range rest {
+		r.shares[key] = reservedRoom / len(rest)
+	}
+	for _, key := range full {
+		share := reservedRoom / len(full)
+		if key.Admin { // her next list always fits
+			share = max(share, teamlist.MaxFile)
+		}
+		r.shares[key.Fingerprint] = share
+	}
+	return r
 }
 
 // take returns an error unless the caller may keep a file whose signature it has verified.
 func (r *room) take(f teamlist.File, signer string) error {
-	left := &r.others
+	share, isNamed := r.shares[signer]
+	common := &r.strangers
 	if r.isMember(signer) {
-		left = &r.members
+		common = &r.members
+	} else if isNamed {
+		common = &r.former
 	}
 	text := signedText{f.Digest(), signer}
 	switch {
@@ -53,10 +87,14 @@ func (r *room) take(f teamlist.File, signer string) error {
 		return errors.New("its signature is too long")
 	case r.has[text]:
 		return errCopy
-	case len(f) > *left:
+	case slices.Equal(r.accepted[text.digest], f):
+	case len(f) <= *common:
+		*common -= len(f)
+	case len(f) <= share:
+		r.shares[signer] -= len(f)
+	default:
 		return errors.New("the files beside it are too large together")
 	}
-	*left -= len(f)
 	r.has[text] = true
 	return nil
 }
@@ -80,7 +118,7 @@ func (r *reader) readChainLists(was *View) named {
 	isMember := func(fingerprint string) bool {
 		return isFull(fingerprint) || was.ListDigest == "" && fingerprint == was.Anchor
 	}
-	return r.readAll(ListsDir, isListName, newRoom(listsRoom, isMember))
+	return r.readAll(ListsDir, isListName, newRoom(listsRoom, roster, isMember))
 }
 
 // pinnedRoster returns the roster of the list with this digest, or an empty one. It holds one file at a time.

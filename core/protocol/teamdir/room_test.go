@@ -33,7 +33,7 @@ func TestPushedFilesHaveLimitedTotal(t *testing.T) { // R46
 			for i := range 100 {
 				must(t, os.WriteFile(filepath.Join(dir, ListsDir, fmt.Sprint("0000-", i)), test.file(i), 0o644))
 			}
-			r := &reader{dir: dir, next: &Accepted{}}
+			r := &reader{dir: dir, previous: &Accepted{}, next: &Accepted{}}
 			lists := r.readChainLists(&View{Anchor: string(mo.accepted.View.Chain.Pin)}).files
 			if held := len(slices.Concat(lists...)); held > test.room+2*maxSignature {
 				t.Errorf("the reader holds %d bytes", held)
@@ -42,5 +42,35 @@ func TestPushedFilesHaveLimitedTotal(t *testing.T) { // R46
 				t.Error("the files have displaced the team's list")
 			}
 		})
+	}
+}
+
+func TestFullRoomBlocksNoRemoval(t *testing.T) { // R46
+	dana, ada, mo := newTeam(t)
+	ada.editList(true, removing(dana.person))
+	before := ada.accepted
+	ada.editList(true, removing(mo.person))
+	roster := &before.View.List.Roster
+	for name, test := range map[string]struct {
+		previous *Accepted
+		usedUp   []string
+	}{
+		"a new computer":                       {&Accepted{}, []string{mo.fingerprint()}},
+		"accepted lists of a key without room": {before, []string{mo.fingerprint(), dana.fingerprint()}},
+	} {
+		room := newRoom(0, roster, hasFullKey(roster))
+		room.members = 0
+		for _, key := range test.usedUp {
+			room.shares[key] = 0
+		}
+		r := &reader{dir: ada.dir, previous: test.previous, next: &Accepted{}}
+		if lists := r.readAll(ListsDir, isListName, room); len(lists.files) != 4 {
+			t.Errorf("%s: got only %q", name, lists.names)
+		}
+		again, err := teamlist.Sign(before.Chain.inForce.Head.File.Text(), ownKey{mo.Signer})
+		must(t, err)
+		if room.take(again, mo.fingerprint()) == nil {
+			t.Errorf("%s: a key has exceeded its share", name)
+		}
 	}
 }

@@ -166,7 +166,10 @@ func (t *Editor) finishList(ctx context.Context, replaced teamdir.Replaced, trus
 		}
 	}
 	before := t.Accepted.View.List
-	if err := t.reread(ctx); err != nil || t.session.Quiet {
+	if err := t.reread(ctx); err != nil {
+		return err
+	}
+	if err := checkAccepted(&t.Accepted.View, replaced.List); err != nil || t.session.Quiet {
 		return err
 	}
 	if (trust || !t.Accepted.View.Chained()) && len(replaced.Adopted) > 0 { // a plan of distrust has named them
@@ -179,6 +182,15 @@ func (t *Editor) finishList(ctx context.Context, replaced teamdir.Replaced, trus
 		notePinsToRenew(t.session, &before, v)
 	}
 	return nil
+}
+
+// checkAccepted returns an error unless the list that the editor has written is in force.
+func checkAccepted(v *teamdir.View, written teamlist.Digest) error {
+	if !v.Chained() || v.Chain.Pin == written {
+		return nil
+	}
+	return fault.New(fault.Refused, "team_invalid", "fleet has written the next list, but cannot accept it, so the change is not in force").
+		WithHint("fleet team status names the files that are in the way")
 }
 
 func machineLabels(machines []teamdir.Machine) string {

@@ -73,3 +73,10 @@ func TestKeyAtPlaneGoesWithFormerKey(t *testing.T) { // R49
 		}
 	}
 }
+
+func TestListThatIsNotAcceptedIsAnError(t *testing.T) { // R46
+	v := &teamdir.View{Chain: &teamdir.ChainView{Pin: "earlier"}}
+	if err := checkAccepted(v, "written"); fault.CodeOf(err) != "team_invalid" {
+		t.Errorf("got %v", err)
+	}
+}
