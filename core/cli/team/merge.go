@@ -4,6 +4,7 @@ import (
 	"context"
 
 	"fleet.example/fleet/core/command"
+	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/workstation/env"
 	"fleet.example/fleet/core/workstation/keyring"
 	"fleet.example/fleet/core/workstation/team"
@@ -18,7 +19,8 @@ func mergeCommand(b env.Build) *command.Command {
 		Help: `The lists fork if two administrators change the same one. fleet shows the list that joins the
 sides, and asks on a terminal. The narrower change wins, and a key with no command left is removed.
 If one side has removed the administrator who signed the other, the other side adds nothing.
-If your own side has done so, her lists remove nothing either.
+If your own side has done so, her lists remove nothing either. If the two have removed each other,
+a script needs --yes.
 
 fleet first fetches the lists that the directory lacks, from the built-in depot and from machines
 that SSH reaches.
@@ -40,7 +42,13 @@ func runMerge(ctx context.Context, e *env.Env, c *command.Call, opts *syncOption
 	if err := fetchLists(ctx, e, p, opts.OrOrder.SignKey); err != nil {
 		return err
 	}
-	agree := func() error { return c.Agree(ctx, opts.Yes, "Join the sides into this list (yes/no)? ") }
+	agree := func(mutual bool) error {
+		if mutual && !opts.Yes && (!c.Interactive() || c.WantsJSON()) {
+			return fault.New(fault.Refused, "not_confirmed", "two administrators have removed each other, so the merge needs your consent").
+				WithHint("%s\nto keep this computer's side, run: fleet team merge --yes", team.MutualRemovalAdvice)
+		}
+		return c.Agree(ctx, opts.Yes, "Join the sides into this list (yes/no)? ")
+	}
 	merged, err := team.Merge(ctx, teamcall.Session(c, p, opts.OrOrder.SignKey), agree)
 	if err != nil {
 		return err

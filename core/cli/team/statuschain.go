@@ -22,6 +22,9 @@ func printChain(c *command.Call, v *teamdir.View) {
 		for line := range strings.SplitSeq(fault.Of(operator.TeamUndecided(v)).Hint, "\n") {
 			c.Stdout.Printf("%s\n", line)
 		}
+	case len(v.MutualRemovals()) > 0:
+		c.Stdout.Printf("Two administrators have removed each other; %s.\n", team.MutualRemovalAdvice)
+		c.Stdout.Printf("An administrator of both sides then joins them with: fleet team merge\n")
 	case len(v.Chain.Sides) > 0 && !v.Chain.Withheld && !slices.ContainsFunc(v.Chain.Sides, func(s teamdir.Side) bool { return !v.List.IsFormer(s.Signer) }):
 		c.Stdout.Printf("A removed key has no say, so remove its files from members/. If a machine or a colleague follows that side, run: fleet team merge\n")
 	case len(v.Chain.Sides) > 0:

@@ -186,6 +186,7 @@ func (r *reader) readChain(start *teamlist.Signed, lists named) error {
 		r.keep(chainListFile(s), s.File, present)
 	}
 	additions := r.readAdditions(head)
+	v.noteMutualRemovals(chain, head)
 	if given := givenList(chain, checkout, head); given != nil {
 		r.next.Chain.Given, _ = chain.InForceAt(given, additions)
 	}

@@ -11,8 +11,12 @@ import (
 	"fleet.example/fleet/core/workstation/operator"
 )
 
+// MutualRemovalAdvice says what to do before a merge, if two administrators have removed each other.
+const MutualRemovalAdvice = "if this computer follows a thief, first run fleet team rm NAME --distrust --since TIME"
+
 // Merge joins the sides of a fork, and reports whether there was one. It shows the result first, and goes on unless agree() fails.
-func Merge(ctx context.Context, s Session, agree func() error) (merged bool, err error) {
+// "mutual" means that the result overrules one of two administrators who have removed each other.
+func Merge(ctx context.Context, s Session, agree func(mutual bool) error) (merged bool, err error) {
 	if !s.Plane.Team().Chained() {
 		return false, fault.New(fault.Refused, "team_not_upgraded", "this team's lists form no chain, so they cannot be joined").WithHint("fleet team upgrade")
 	}
@@ -42,7 +46,9 @@ func Merge(ctx context.Context, s Session, agree func() error) (merged bool, err
 			s.Notef("  %s", line)
 		}
 	}
-	if err := agree(); err != nil {
+	mutual := v.MutualRemovals()
+	noteAll(s, "The merge overrules one side of a mutual removal; "+MutualRemovalAdvice+":", mutual)
+	if err := agree(len(mutual) > 0); err != nil {
 		return false, err
 	}
 	replaced, err := editor.Writer.Merge(sides, roster)
