@@ -12,6 +12,7 @@ import (
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/protocol/teamdir"
 	"fleet.example/fleet/core/protocol/teamlist"
+	"fleet.example/fleet/core/protocol/wire"
 )
 
 // PullHint is the first remedy for each error that an old checkout can cause.
@@ -54,8 +55,9 @@ func (p *Plane) CheckLatestList(ctx context.Context, client *planeclient.Client,
 		if held == nil || held.Identity != string(v.Chain.Identity) || held.Number <= v.List.Number || !lacks(held.List) {
 			continue
 		}
-		if entry, _ := p.TeamEntry(id); entry.ID != "" && p.ConfirmedList(id, reports[id]) != nil {
-			return laterListAt(cmp.Or(entry.Name, id))
+		if entry, _ := p.TeamEntry(id); entry.ID != "" && p.hasSignedList(id, reports[id]) {
+			f := laterListAt(cmp.Or(entry.Name, id))
+			return f.WithHint("%s\nif the machine has invented the list, run: fleet delete %s", f.Hint, id)
 		}
 	}
 	return ctx.Err()
@@ -70,7 +72,13 @@ func (p *Plane) CheckLatestListOfTeam(ctx context.Context, client *planeclient.C
 	return p.CheckLatestList(ctx, client, d, slices.Sorted(maps.Keys(shared)))
 }
 
-func laterListAt(party string) error {
+// hasSignedList reports whether a report is proven to be the machine's. Without a known key, the plane could have made it.
+func (p *Plane) hasSignedList(machine string, report wire.MachineSigners) bool {
+	key, err := p.MachineKey(machine)
+	return err == nil && key != "" && p.ConfirmedList(machine, report) != nil
+}
+
+func laterListAt(party string) *fault.Error {
 	return fault.New(fault.Refused, "team_list_older", "%s has a list of members that this computer lacks, so fleet seals nothing for the team", party).
 		WithHint("%s\nif nobody has that list, an administrator fetches it with fleet team merge, or replaces it with fleet team sync --take-over", PullHint)
 }

@@ -29,6 +29,9 @@ func TestPlaneCannotAlterConfirmation(t *testing.T) { // R49
 	if p.ConfirmedList(machine, report(own)) == nil {
 		t.Fatal("the machine's own report confirms nothing")
 	}
+	if !p.hasSignedList(machine, report(own)) || p.hasSignedList(wire.NewMachineID(), report(own)) {
+		t.Error("a report must count as signed exactly if the machine's key is known")
+	}
 	for name, alter := range map[string]func(*wire.MachineSigners){
 		"another key":     func(s *wire.MachineSigners) { *s = report(other) },
 		"no signature":    func(s *wire.MachineSigners) { s.Team.Signature = nil },
