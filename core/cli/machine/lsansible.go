@@ -51,7 +51,8 @@ func useEntries(c *command.Call, p *operator.Plane, machines []wire.Machine) err
 			return err
 		}
 		m.Name = cmp.Or(entry.Name, m.Name)
-		if p.CheckNameIsFree(m.ID, m.Name) != nil {
+		unconfirmed := entry.HasOwnName() || entry.ID != "" && entry.Name == ""
+		if unconfirmed || p.CheckNameIsFree(m.ID, m.Name) != nil {
 			m.Name = m.ID
 		}
 		switch signed := entry.GivenLabels(); {

@@ -44,6 +44,7 @@ func isNameOfHost(name, destination string) bool {
 
 // settleNames puts the new names into the entries. An entry whose new name is taken gets none.
 func (d *draft) settleNames() {
+	d.dropContestedNames()
 	holders := map[string]string{}
 	for id, m := range d.machines {
 		if name, renamed := d.given[id]; !m.Deleted && (!renamed || name == m.Name) {
@@ -68,6 +69,23 @@ func (d *draft) settleNames() {
 	}
 	if len(unconfirmed) > 0 {
 		d.session.Notef("%s", OwnNamesAdvice(unconfirmed))
+	}
+}
+
+// dropContestedNames withdraws a name that is offered for several entries, except where the person has just typed it.
+func (d *draft) dropContestedNames() {
+	offers := map[string]int{}
+	for id, name := range d.given {
+		if name != "" && !d.machines[id].Deleted {
+			offers[name]++
+		}
+	}
+	for _, id := range slices.Sorted(maps.Keys(d.given)) {
+		if name := d.given[id]; offers[name] > 1 && !d.confirmed[id] {
+			d.session.Notef("fleet: %s has no name in the team, because several machines are named %s; to give it one, run: fleet rename %[1]s NAME", id, name)
+			delete(d.given, id)
+			delete(d.claimed, id)
+		}
 	}
 }
 

@@ -40,3 +40,17 @@ func TestNamesStayUniqueAndClaimsAreMarked(t *testing.T) { // R48
 		}
 	}
 }
+
+func TestNameThatIsOfferedTwiceGoesToNeither(t *testing.T) { // R48
+	d := &draft{session: Session{Printer: silence{}}, machines: map[string]*teamdir.Machine{},
+		given: map[string]string{"a": "web", "b": "web", "c": "db", "typed": "db"}, confirmed: map[string]bool{"typed": true}}
+	for id := range d.given {
+		d.machines[id] = &teamdir.Machine{ID: id}
+	}
+	d.settleNames()
+	for id, m := range d.machines {
+		if (m.Name != "") != (id == "typed") {
+			t.Errorf("%s has the name %q", id, m.Name)
+		}
+	}
+}
