@@ -27,6 +27,8 @@ func TestApprovalThatWasNotRecordedCanBeRepeated(t *testing.T) { // R7
 	w.check(os.Remove(obstacle))
 	w.awaitErased(h) // it has joined, and no longer asks
 
+	corrected := w.file("corrected.csv", "serial,name\nSN-1,kiosk-2\n")
+	w.fails(9, "kiosk-1", "approve", "--from", corrected, "--yes")
 	w.approves("--from", devices)
 	w.must("fleet", "run", "kiosk-1", "--", "touch", "/etc/ran")
 	w.nothing(h, "root", "ls /etc/ran 2>&1 >/dev/null")

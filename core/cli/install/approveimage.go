@@ -144,10 +144,14 @@ func (a *approval) chooseListed(ctx context.Context, waiting waitingCopies, devi
 				if err == nil {
 					continue
 				}
-				if fault.CodeOf(err) != operator.CodeNameTaken {
+				switch {
+				case fault.CodeOf(err) == operator.CodeNameTaken:
+					one.held = "another machine is named " + d.name
+				case one.isStuck(err):
+					one.held = fault.Of(err).Msg
+				default:
 					return fmt.Errorf("line %d: %w", d.line, err)
 				}
-				one.held = "another machine is named " + d.name
 			}
 			a.doc.Held = append(a.doc.Held, one.doc())
 		}
@@ -174,10 +178,6 @@ func (a *approval) noteUnlisted(copies []imageCopy) {
 }
 
 func (a *approval) choose(ctx context.Context, one imageCopy, name string, listed map[string]string) error {
-	if b := one.begun; b != nil { // the plane may have the machine with this name
-		a.choices = append(a.choices, choice{one, newcomer{b.Name, b.Labels, b.Replaces, b.Moved}})
-		return nil
-	}
 	labels := map[string]string{}
 	maps.Copy(labels, a.labels)
 	maps.Copy(labels, listed)
@@ -186,6 +186,15 @@ func (a *approval) choose(ctx context.Context, one imageCopy, name string, liste
 	}
 	if !a.catchUp.WithEach {
 		labels[naming.UnconfirmedLabel] = labelSerial
+	}
+	if b := one.begun; b != nil {
+		if repeats(b, name, labels, a.replace) { // the plane may have the machine with this name
+			a.choices = append(a.choices, choice{one, newcomer{b.Name, b.Labels, b.Replaces, b.Moved}})
+			return nil
+		}
+		if err := a.checkNotAdmitted(ctx, b); err != nil {
+			return err
+		}
 	}
 	n, err := newcomerFor(ctx, a.plane, name, labels, a.replace)
 	if err == nil {
@@ -214,23 +223,30 @@ func (a *approval) confirm(ctx context.Context) error {
 	return fault.New(fault.Refused, "not_approved", "nothing was approved; the machines are still waiting")
 }
 
-// admitAll stops at the first failure. The machines before it still get their orders.
+// admitAll stops at the first failure, except that of a stuck approval in a file. The machines before it still get their orders.
 func (a *approval) admitAll(ctx context.Context) (err error) {
 	var machines []fanout.Machine
+	var codes []string
 	for _, one := range a.choices {
-		var id string
-		if id, err = one.takePlace(ctx, a.plane, func() (string, error) { return a.admit(ctx, one) }); err != nil {
-			err = fmt.Errorf("cannot approve %s: %w", one.name, err)
+		id, failure := one.takePlace(ctx, a.plane, func() (string, error) { return a.admit(ctx, one) })
+		if a.from != "" && one.isStuck(failure) {
+			one.held = fault.Of(failure).Msg
+			a.doc.Held = append(a.doc.Held, one.doc())
+			continue
+		}
+		if failure != nil {
+			err = fmt.Errorf("cannot approve %s: %w", one.name, failure)
 			break
 		}
+		codes = append(codes, one.Code().Short)
 		machines = append(machines, fanout.Machine{ID: id, Name: one.name})
 		a.doc.Admitted = append(a.doc.Admitted, approvalDoc{Machine: id, Name: one.name, Serial: one.Serial, Replaces: one.old,
 			MachineRef: wire.RefTo(id, one.name)})
 	}
 	welcome(ctx, a.plane, &a.catchUp, machines)
-	for _, one := range a.choices[:len(machines)] {
+	for _, code := range codes {
 		if ctx.Err() == nil { // otherwise a repetition leaves the orders
-			err = cmp.Or(err, a.plane.Plane.EndApproval(one.Code().Short))
+			err = cmp.Or(err, a.plane.Plane.EndApproval(code))
 		}
 	}
 	a.awaitChecks(ctx)

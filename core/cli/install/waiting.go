@@ -46,6 +46,7 @@ type imageCopy struct {
 type waitingCopies struct {
 	copies []imageCopy       // sorted by serial number
 	used   map[string]string // the names of the team's machines, by serialKey
+	claims map[string]int    // the number of copies, by serialKey
 }
 
 func findCopies(ctx context.Context, plane keyring.Admitter) (waitingCopies, error) {
@@ -72,13 +73,7 @@ func findCopies(ctx context.Context, plane keyring.Admitter) (waitingCopies, err
 		}
 	}
 	w, unknown := openRequests(images, entries, requests.Sealed)
-	for i := range w.copies {
-		one := &w.copies[i]
-		if approval, found := begun[one.Code().Short]; found && !one.retired {
-			one.begun = &approval
-			one.held = ""
-		}
-	}
+	w.markBegun(begun)
 	if unknown > 0 {
 		advice := cmp.Or(operator.DirsOf(c.Getenv).TeamKeyAdvice(p.Team()), "if a colleague has made the image, pull the team's directory")
 		c.Notef("fleet: ignoring %s from no image that this computer knows; %s", view.Count(unknown, "request", "requests"), advice)
@@ -95,7 +90,7 @@ func openRequests(images []team.Image, entries []operator.TeamEntry, requests []
 			w.used[serial] = cmp.Or(e.Name, e.ID) // it can be a digest
 		}
 	}
-	claims := map[string]int{}
+	w.claims = map[string]int{}
 	seen := map[join.Request]bool{} // anybody can send a request again that they have seen
 	for _, sealed := range requests {
 		request, image, opened := team.OpenRequest(images, sealed)
@@ -109,7 +104,7 @@ func openRequests(images []team.Image, entries []operator.TeamEntry, requests []
 		seen[one.Request] = true
 		w.copies = append(w.copies, one)
 		if !one.retired {
-			claims[serialKey(one.Serial)]++
+			w.claims[serialKey(one.Serial)]++
 		}
 	}
 	for i := range w.copies {
@@ -119,8 +114,8 @@ func openRequests(images []team.Image, entries []operator.TeamEntry, requests []
 			one.held = "its image is retired"
 		case one.Serial == "":
 			one.held = "it has no serial number"
-		case claims[key] > 1:
-			one.held = fmt.Sprintf("%d machines claim this number", claims[key])
+		case w.claims[key] > 1:
+			one.held = fmt.Sprintf("%d machines claim this number", w.claims[key])
 		case w.used[key] != "":
 			one.held = w.used[key] + " has this number"
 		}

@@ -1,0 +1,42 @@
+package install
+
+import (
+	"testing"
+
+	"fleet.example/fleet/core/protocol/join"
+	"fleet.example/fleet/core/workstation/operator"
+)
+
+func TestBegunApprovalEndsOnlyItsOwnHold(t *testing.T) { // R7
+	for _, test := range []struct {
+		holder string
+		claims int
+		held   bool
+	}{{"kiosk-1", 1, false}, {"kiosk-1", 2, true}, {"", 2, true}, {"kiosk-2", 1, true}} {
+		one := imageCopy{Request: join.Request{Serial: "SN-1"}, held: "held"}
+		w := waitingCopies{copies: []imageCopy{one}, used: map[string]string{"SN-1": test.holder}, claims: map[string]int{"SN-1": test.claims}}
+		w.markBegun(map[string]operator.Approval{one.Code().Short: {Name: "kiosk-1"}})
+		if got := w.copies[0]; got.begun == nil || (got.held != "") != test.held {
+			t.Errorf("%+v: the hold is %q", test, got.held)
+		}
+	}
+}
+
+func TestCorrectedArgumentsRepeatNoApproval(t *testing.T) { // R7
+	b := &operator.Approval{Name: "k1", Labels: map[string]string{"shop": "7", "role": "till"}, Replaces: "old", Moved: []string{"role"}}
+	for _, test := range []struct {
+		name          string
+		labels        map[string]string
+		replace, want bool
+	}{
+		{"k1", map[string]string{"shop": "7"}, true, true},
+		{"k2", map[string]string{"shop": "7"}, true, false},
+		{"k1", map[string]string{"shop": "8"}, true, false},
+		{"k1", nil, true, false},
+		{"k1", b.Labels, false, false},
+	} {
+		if repeats(b, test.name, test.labels, test.replace) != test.want {
+			t.Errorf("wrong result for %+v", test)
+		}
+	}
+}
