@@ -15,11 +15,18 @@ import (
 const arrivalsFile = "chain-arrivals.json"
 
 // readArrivals returns the record for the stored state "a". Without a record, all files of that state count as having
-// arrived when it was stored.
+// arrived when it was stored. It sets an unreadable record aside, because that must not stop a removal.
 func readArrivals(state string, a *teamdir.Accepted) (*teamdir.Arrivals, error) {
 	arrivals := new(teamdir.Arrivals)
-	if err := durable.ReadJSON(filepath.Join(state, arrivalsFile), arrivals); err != nil || arrivals.Files != nil || a.Chain == nil {
-		return arrivals, err
+	path := filepath.Join(state, arrivalsFile)
+	if durable.ReadJSON(path, arrivals) != nil {
+		arrivals = new(teamdir.Arrivals)
+		if err := durable.Rename(path, path+".damaged"); err != nil {
+			return nil, err
+		}
+	}
+	if arrivals.Files != nil || a.Chain == nil {
+		return arrivals, nil
 	}
 	stored, err := os.Stat(filepath.Join(state, operator.ChainPrefix+acceptedFile))
 	if err != nil {
@@ -62,8 +69,10 @@ func StateAt(dirs operator.Dirs, v *teamdir.View, t time.Time) (*teamdir.Accepte
 	return earlier, sinceFault(err)
 }
 
+const omitSinceHint = "to go on now, omit --since; then check the machines and members, because the thief's changes stay"
+
 func errSinceWithoutChain() error {
-	return fault.New(fault.Refused, "team_not_upgraded", "--since needs a team that was upgraded before that time")
+	return fault.New(fault.Refused, "team_not_upgraded", "--since needs a team that was upgraded before that time").WithHint(omitSinceHint)
 }
 
 func sinceFault(err error) error {
@@ -71,5 +80,5 @@ func sinceFault(err error) error {
 		return nil
 	}
 	return fault.New(fault.Refused, "team_no_record", "cannot go back to the time of --since: %w", err).
-		WithHint("use a computer that was in the team at that time, or name a later time")
+		WithHint("use a computer that was in the team at that time, or name a later time\n%s", omitSinceHint)
 }
