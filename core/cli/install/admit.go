@@ -210,7 +210,7 @@ func (opts *admitOptions) run(ctx context.Context, e *env.Env, c *command.Call) 
 	for _, did := range doc.Admissions {
 		machines = append(machines, fanout.Machine{ID: did.Machine, Name: did.Name})
 	}
-	welcome(ctx, plane, &opts.catchUp, machines)
+	sendListAndReleases(ctx, plane, &opts.catchUp, machines)
 	if err != nil {
 		return install.ExplainToken(ctx, client.Whoami, err)
 	}

@@ -243,7 +243,7 @@ func (a *approval) admitAll(ctx context.Context) (err error) {
 		a.doc.Admitted = append(a.doc.Admitted, approvalDoc{Machine: id, Name: one.name, Serial: one.Serial, Replaces: one.old,
 			MachineRef: wire.RefTo(id, one.name)})
 	}
-	welcome(ctx, a.plane, &a.catchUp, machines)
+	sendListAndReleases(ctx, a.plane, &a.catchUp, machines)
 	for _, code := range codes {
 		if ctx.Err() == nil { // otherwise a repetition leaves the orders
 			err = cmp.Or(err, a.plane.Plane.EndApproval(code))

@@ -166,8 +166,8 @@ func asideName(name, id string) string {
 	return aside
 }
 
-// welcome leaves new machines the team's present list, and then the releases that they lack. A failure is only a warning.
-func welcome(ctx context.Context, plane keyring.Admitter, catchUp *releasing.CatchUp, machines []fanout.Machine) {
+// sendListAndReleases leaves new machines the team's present list, and then the releases that they lack. A failure is only a warning.
+func sendListAndReleases(ctx context.Context, plane keyring.Admitter, catchUp *releasing.CatchUp, machines []fanout.Machine) {
 	if len(machines) == 0 {
 		return
 	}
