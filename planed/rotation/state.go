@@ -104,11 +104,14 @@ func (s *State) Target() int64 {
 // Moved reports whether a machine on the given version already has the target value. Two versions can qualify:
 // aborting a rotation of signed material reissues the old value under a new version number, while machines that
 // never switched still report the original number.
+//
+// A drill must end by itself. On its way back, it waits only for the machines that have presented its value, and so not for
+// an unused admission or a machine that an earlier rotation has left.
 func (s *State) Moved(version int64) bool {
 	if version == s.Target() {
 		return true
 	}
-	return s.Running() && s.Run.Back && !s.Run.ToSigned.IsZero() && version < s.Run.To
+	return s.Running() && s.Run.Back && (s.Run.Drill || !s.Run.ToSigned.IsZero()) && version < s.Run.To
 }
 
 // Retiring returns the version that the plane will soon refuse, or 0. The plane

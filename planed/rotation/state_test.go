@@ -190,6 +190,9 @@ func TestDrillGoesBack(t *testing.T) { // R26
 	if ev, ok := s.Advance(Facts{Behind: 2, Missed: []string{"m_a", "m_b"}}, t0.Add(time.Hour)); !ok || !s.Run.Back || len(s.Run.Missed) != 2 || s.Target() != 1 || ev[0].Detail["missed"] != "2" {
 		t.Fatalf("%+v", s.Run)
 	}
+	if !s.Moved(0) || !s.Moved(1) || s.Moved(2) {
+		t.Error("only a machine with the drill's value may delay the way back")
+	}
 	// Even if all machines have the new value, the drill returns to the old value instead of narrowing.
 	s = at(t, wire.StepProve, true)
 	if _, ok := s.Advance(Facts{Flat: flat}, t0.Add(10*flat)); !ok || !s.Run.Back || len(s.Run.Missed) != 0 {
