@@ -59,7 +59,7 @@ func (opts *waitOptions) run(ctx context.Context, c *command.Call) error {
 		members[i] = batch.Member{Machine: fanout.Machine{ID: o.Machine, Name: o.MachineName}, Order: o}
 	}
 	report := follow.NewReport(c, follow.MachinesOf(members), true, false)
-	watch := follow.Watch{Report: report, Plane: finder.Results, Batch: found.Name, Patient: true, Limit: opts.timeout}
+	watch := follow.Watch{Report: report, Plane: finder.Results, Batch: found.Name, Patient: true, AsBatch: opts.asBatch, Limit: opts.timeout}
 	if err := watch.Run(ctx, members); err != nil || found.Batch == nil {
 		return err
 	}

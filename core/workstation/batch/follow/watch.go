@@ -36,6 +36,8 @@ type Watch struct {
 	Batch  string // the name of the batch in commands that the person can type
 	// Patient makes the watch wait for stalled orders too.
 	Patient bool
+	// AsBatch gives one machine the summary and the exit code of several.
+	AsBatch bool
 	// Limit, if not 0, ends the watch after this time.
 	Limit time.Duration
 	// Source and Waker can be nil. Without a Source, no output is printed.
@@ -147,7 +149,7 @@ func (w *Watch) begin(members []batch.Member) *watching {
 	notes := w.Report.Notes()
 	s := &watching{
 		Watch:      w,
-		single:     len(indexes) == 1,
+		single:     len(indexes) == 1 && !w.AsBatch,
 		json:       notes.WantsJSON(),
 		said:       map[string]bool{},
 		finished:   make(chan task, pickUpsAtOnce+outputsAtOnce),
