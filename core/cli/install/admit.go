@@ -119,9 +119,13 @@ func (opts *admitOptions) check(names []string) error {
 func (opts *admitOptions) withoutAdmitted(ctx context.Context, plane keyring.Admitter, names []string) (left []string, _ error) {
 	var skipped []string
 	for _, name := range names {
-		_, err := fanout.AtPlane(ctx, plane.Client, name, true)
+		m, err := fanout.AtPlane(ctx, plane.Client, name, true)
 		if err != nil && fault.CodeOf(err) != wire.CodeNotFound {
 			return nil, err
+		}
+		if err == nil && m.Admission != nil && m.Admission.Expired {
+			return nil, fault.New(fault.Refused, "not_joined", "the admission of %s expired before the machine joined", name).
+				WithHint("withdraw it, and then run this command again: %s && %s", command.Quote("fleet", "delete", name), command.Quote("rm", "-f", opts.file(name)))
 		}
 		_, noFile := os.Lstat(opts.file(name))
 		if err == nil && (!opts.replace || noFile == nil) {
@@ -141,7 +145,8 @@ func (opts *admitOptions) checkFiles(names []string) error {
 	for _, name := range names {
 		_, err := os.Lstat(opts.file(name))
 		if err == nil {
-			return fault.New(fault.Refused, "exists", "%s already exists", opts.file(name)).WithHint("remove the file, or choose another directory with --out")
+			return fault.New(fault.Refused, "exists", "%s already exists", opts.file(name)).
+				WithHint("remove the file, or choose another directory with --out; --skip-existing leaves out admitted machines")
 		}
 		if !errors.Is(err, fs.ErrNotExist) {
 			return fault.Usagef("--out: %s", err)
