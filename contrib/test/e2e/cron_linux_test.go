@@ -63,7 +63,7 @@ printf '#!/bin/sh\ncat >>/home/dana/mail\n' >/usr/sbin/sendmail; chmod 755 /usr/
 		t.Error("no rotation waits for the machine that sleeps")
 	}
 	giveToken("ending", "13d")
-	if exits, mail := w.cronRuns(h); exits != "0 0" || strings.Count(mail, "--scope read,rotate --expires 13d") != 2 {
+	if exits, mail := w.cronRuns(h); exits != "0 0" || strings.Count(mail, "--scope read,rotate --expires 30d") != 2 {
 		t.Errorf("want one warning from each job, got the exit codes %s and the mail\n%s", exits, mail)
 	}
 

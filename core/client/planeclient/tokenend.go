@@ -25,13 +25,14 @@ func endingToken(h http.Header) (t wire.Token, found bool) {
 	return t, !malformed(t.Name) && len(t.Scopes) > 0 && !slices.ContainsFunc(t.Scopes, malformed)
 }
 
-// RenewalHint says how to replace a token by one with the same scopes and the same life. The successor needs another name,
+// RenewalHint says how to replace a token by one with the same scopes and at least the same life. The successor needs another name,
 // because removing the old token would cancel its waiting orders.
 func RenewalHint(t wire.Token) string {
 	const day = 24 * time.Hour
 	stem := regexp.MustCompile(`-[0-9]{8}$`).ReplaceAllString(t.Name, "")
 	name := fmt.Sprintf("%.54s-%s", stem, t.ExpiresAt.UTC().Format("20060102"))
-	days := max(1, int(t.ExpiresAt.Sub(t.CreatedAt.Time).Round(day)/day))
+	const leastDays = 30 // a shorter life would soon cause the next warning
+	days := max(leastDays, int(t.ExpiresAt.Sub(t.CreatedAt.Time).Round(day)/day))
 	return fmt.Sprintf("with your own login, make a new token for the job: fleet token add %s --scope %s --expires %dd --out %[1]s.token",
 		name, strings.Join(t.Scopes, ","), days)
 }
