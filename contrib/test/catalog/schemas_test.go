@@ -70,10 +70,10 @@ func withoutPointer(t types.Type) types.Type {
 	return t
 }
 
-// extendedBy returns the type that a struct embeds first, if a JSON field follows it. Otherwise it returns nil.
+// extendedBy returns the type that a struct embeds first, if it ends with a JSON field. Otherwise it returns nil.
 func extendedBy(t types.Type) types.Type {
 	s, ok := t.Underlying().(*types.Struct)
-	if !ok || s.NumFields() < 2 || !s.Field(0).Embedded() || !strings.Contains(s.Tag(1), "json:") {
+	if !ok || s.NumFields() < 2 || !s.Field(0).Embedded() || !strings.Contains(s.Tag(s.NumFields()-1), "json:") {
 		return nil
 	}
 	return withoutPointer(s.Field(0).Type())
