@@ -357,7 +357,7 @@ func runHostile(t *testing.T, name, line, flag string, refuses bool) string {
 	}
 	var out, errOut bytes.Buffer
 	std := command.IO{Stdin: strings.NewReader(""), Stdout: &out, Stderr: &errOut, Getenv: getenv}
-	ctx, cancel := context.WithTimeout(t.Context(), 30*time.Second)
+	ctx, cancel := context.WithTimeout(t.Context(), 5*time.Minute) // only a hung command takes this long, also with the race detector
 	defer cancel()
 	via := reach.Reach{Find: fanout.Linked, Open: func(context.Context, *command.Call, fanout.Machine) (reach.Target, error) {
 		return hostileTarget{agent.Listener.Addr().String()}, nil
@@ -371,7 +371,7 @@ func runHostile(t *testing.T, name, line, flag string, refuses bool) string {
 	}
 	app.MainContext(ctx, words, std)
 	if ctx.Err() != nil {
-		t.Errorf("%q is still running after 30 seconds", words)
+		t.Errorf("%q is still running after five minutes", words)
 	}
 	if !raw[name] {
 		checkHarmless(t, words, out.String())
