@@ -214,7 +214,7 @@ func (v *View) setList(head *teamlist.Signed, chain *teamlist.Chain) {
 	v.List = List{Header: Header{Kind: KindList, Team: head.Team, Number: head.Number}, Roster: head.Roster}
 	v.ListDigest = string(head.Digest)
 	v.ListSigner = head.Signer
-	v.Chain = &ChainView{Identity: head.Identity(), Pin: head.Digest, Key: head.Key}
+	v.Chain = &ChainView{Identity: head.Identity(), Pin: head.Digest, Key: head.Key, Carrier: head.Carrier}
 	for _, s := range chain.Heads() {
 		if s.Digest != head.Digest {
 			v.Chain.Sides = append(v.Chain.Sides, Side{Pin: s.Digest, Number: s.Number, Signer: s.Signer})

@@ -334,7 +334,7 @@ func TestUpgradeKeepsEntriesAndOrigins(t *testing.T) {
 	dana.dir = f.dir
 	dana.accepted = f.accepted
 	mo.accepted = f.accepted
-	must(t, dana.writer().Upgrade())
+	must(t, dana.writer().Upgrade(teamlist.CarrierGit))
 	must(t, RemoveUnchained(f.dir))
 
 	v := mo.checkOut(f.dir) // without a pin
@@ -360,7 +360,7 @@ func TestUpgradeFromOlderListUndoesNoRemoval(t *testing.T) { // R46
 	stale := newComputer(t, "dana")
 	stale.accepted = f.accepted
 	stale.checkOut(f.dir)
-	must(t, stale.writer().Upgrade())
+	must(t, stale.writer().Upgrade(teamlist.CarrierGit))
 	f.changeList(f.dana, true, f.removeMo)
 	must(t, os.RemoveAll(f.dir))
 	copyFiles(t, f.dir, stale.dir)

@@ -193,7 +193,7 @@ func newTeam(t testing.TB) (dana, ada, mo *computer) {
 	dana = newComputer(t, "dana")
 	admin := dana.member()
 	admin.Admin = true
-	pin, err := Create(dana.dir, admin, dana.own.Reader(), ownKey{dana.Signer})
+	pin, err := Create(dana.dir, admin, dana.own.Reader(), teamlist.CarrierGit, ownKey{dana.Signer})
 	must(t, err)
 	dana.accepted = Unconfirmed(string(pin))
 	dana.setPlane("https://plane.example")

@@ -13,7 +13,6 @@ import (
 
 	"golang.org/x/crypto/ssh"
 
-	"fleet.example/fleet/core/depot"
 	"fleet.example/fleet/core/install/artifact"
 	"fleet.example/fleet/core/protocol/signerfile"
 	"fleet.example/fleet/core/protocol/teamlist"
@@ -27,12 +26,12 @@ fleet only adds files, so a merge has no conflicts.
 `
 
 // Create begins a team whose only member is its administrator, with one computer. It returns the first list's pin.
-func Create(dir string, admin teamlist.Member, computer string, key teamlist.SigningKey) (teamlist.Digest, error) {
-	half, err := depot.NewKey()
+func Create(dir string, admin teamlist.Member, computer string, carrier teamlist.Carrier, key teamlist.SigningKey) (teamlist.Digest, error) {
+	list := teamlist.List{Team: rand.Text(), Number: 1, Carrier: carrier, Roster: teamlist.Roster{Members: []teamlist.Member{admin}}}
+	keys, err := renewKeys(&list)
 	if err != nil {
 		return "", err
 	}
-	list := teamlist.List{Team: rand.Text(), Number: 1, Key: half.Reader(), Roster: teamlist.Roster{Members: []teamlist.Member{admin}}}
 	first, err := teamlist.SignList(list, key)
 	if err != nil {
 		return "", err
@@ -51,25 +50,46 @@ func Create(dir string, admin teamlist.Member, computer string, key teamlist.Sig
 	if err := writeFile(dir, personFile(admin.Name), addition); err != nil { // no other checkout can choose this name
 		return "", err
 	}
-	if _, err := sealHalves(dir, []*depot.Key{half}, []string{computer}, false); err != nil {
+	to := target{dir: dir}
+	if err := to.sealKeys(keys, []string{computer}); err != nil {
 		return "", err
 	}
-	if err := writeFile(dir, chainListFile(first), first.File); err != nil {
+	if err := to.writeList(first); err != nil {
 		return "", err
 	}
 	return first.Digest, writeNotice(dir)
 }
 
-// Upgrade gives a team a chain. Its first list takes over the members, and the keys and computers that they have added.
-// The writer signs the settings and the machines. The files of the released form go last, with RemoveUnchained.
-func (w Writer) Upgrade() error {
-	was := w.Accepted
-	dir := was.View.Dir
-	half, err := depot.NewKey()
+// Upgrade writes the list that names a carrier. The caller then runs RemoveUnchained and Fence.
+func (w Writer) Upgrade(carrier teamlist.Carrier) error {
+	if !w.Accepted.View.Chained() {
+		return w.beginChain(carrier)
+	}
+	head := w.Accepted.Chain.inForce.Head
+	list := teamlist.List{Carrier: carrier, Roster: head.Roster}
+	keys, err := renewKeys(&list)
 	if err != nil {
 		return err
 	}
-	list := teamlist.List{Team: was.View.List.Team, Number: was.View.List.Number + 1, Upgrades: was.View.ListDigest, Key: half.Reader(), Roster: was.View.List.Roster}
+	next, err := teamlist.SignList(list, w.Key, head)
+	if err != nil {
+		return err
+	}
+	if err := w.target().sealKeys(keys, append(w.Accepted.View.Readers(), w.Computer)); err != nil {
+		return err
+	}
+	return w.target().writeList(next)
+}
+
+// beginChain gives a team a chain. Its first list takes over the members, and the keys and computers that they have added.
+// The writer signs the settings and the machines. The files of the released form go last, with RemoveUnchained.
+func (w Writer) beginChain(carrier teamlist.Carrier) error {
+	was := w.Accepted
+	list := teamlist.List{Team: was.View.List.Team, Number: was.View.List.Number + 1, Upgrades: was.View.ListDigest, Carrier: carrier, Roster: was.View.List.Roster}
+	keys, err := renewKeys(&list)
+	if err != nil {
+		return err
+	}
 	for i, a := range was.Additions {
 		list.Additions = append(list.Additions, teamlist.Addition{Kind: a.Value.Kind, Signer: a.Signer, At: time.Unix(int64(i), 0).UTC(), Key: a.Value.Key})
 	}
@@ -87,10 +107,10 @@ func (w Writer) Upgrade() error {
 	if err := w.writeChange(all); err != nil {
 		return err
 	}
-	if _, err := sealHalves(dir, []*depot.Key{half}, append(was.View.Readers(), w.Computer), false); err != nil {
+	if err := w.target().sealKeys(keys, append(was.View.Readers(), w.Computer)); err != nil {
 		return err
 	}
-	return writeFile(dir, chainListFile(first), first.File)
+	return w.target().writeList(first)
 }
 
 // RemoveUnchained removes the files that an upgrade has replaced, and tells released programs why. It can be repeated.

@@ -83,11 +83,42 @@ func openHalf(dir, name string, computer *depot.Key) *depot.Key {
 // Seal gives the members' computers the halves that the writer has and they lack, and returns the number of files. With
 // "again", it also seals those that the directory seems to have, whose files somebody may have spoiled.
 func (w Writer) Seal(again bool) (int, error) {
-	return sealHalves(w.Accepted.View.Dir, w.Halves, w.Accepted.View.Readers(), again)
+	return w.target().sealHalves(w.Halves, w.Accepted.View.Readers(), again)
 }
 
-func sealHalves(dir string, halves []*depot.Key, computers []string, again bool) (written int, err error) {
-	sealed := sealedHalves(dir)
+// listKeys has the private halves of a list's new keys. "directory" is nil unless the depot is the carrier.
+type listKeys struct{ team, directory *depot.Key }
+
+// renewKeys gives a list new keys.
+func renewKeys(list *teamlist.List) (keys listKeys, err error) {
+	if keys.team, err = depot.NewKey(); err != nil {
+		return keys, err
+	}
+	list.Key = keys.team.Reader()
+	list.DirectoryKey = ""
+	if list.Carrier != teamlist.CarrierDepot {
+		return keys, nil
+	}
+	if keys.directory, err = depot.NewKey(); err != nil {
+		return keys, err
+	}
+	list.DirectoryKey = keys.directory.Reader()
+	return keys, nil
+}
+
+// sealKeys seals the team's key for the computers, and the directory's key for the team's key.
+func (t target) sealKeys(keys listKeys, computers []string) (err error) {
+	if keys.team != nil {
+		_, err = t.sealHalves([]*depot.Key{keys.team}, computers, false)
+	}
+	if keys.directory != nil && err == nil {
+		_, err = t.sealHalves([]*depot.Key{keys.directory}, []string{keys.team.Reader()}, false)
+	}
+	return err
+}
+
+func (t target) sealHalves(halves []*depot.Key, computers []string, again bool) (written int, err error) {
+	sealed := sealedHalves(t.dir)
 	for _, half := range halves {
 		for _, computer := range slices.Compact(slices.Sorted(slices.Values(computers))) {
 			prefix := tag(half.Reader()) + "-" + tag(computer)
@@ -96,7 +127,7 @@ func sealHalves(dir string, halves []*depot.Key, computers []string, again bool)
 			}
 			f, err := sealHalf(half, computer)
 			if err == nil {
-				err = writeFile(dir, filepath.Join(KeysDir, uniqueName(prefix, f)), f)
+				err = t.write(filepath.Join(KeysDir, uniqueName(prefix, f)), f)
 			}
 			if err != nil {
 				return written, err

@@ -1,6 +1,7 @@
 package teamdir
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"maps"
@@ -9,7 +10,6 @@ import (
 
 	"golang.org/x/crypto/ssh"
 
-	"fleet.example/fleet/core/depot"
 	"fleet.example/fleet/core/protocol/teamlist"
 	"fleet.example/fleet/core/protocol/wire"
 )
@@ -63,15 +63,16 @@ func (w Writer) followLists(roster teamlist.Roster, trust bool, previous ...*tea
 	if err := w.checkRoster(&roster); err != nil {
 		return replaced, err
 	}
-	list := teamlist.List{Key: was.inForce.Head.Key, Roster: roster}
-	var halves []*depot.Key
+	last := was.inForce.Head
+	list := teamlist.List{Key: last.Key, Carrier: last.Carrier, DirectoryKey: last.DirectoryKey, Roster: roster}
+	for _, side := range previous {
+		list.Carrier = cmp.Or(list.Carrier, side.Carrier)
+	}
+	var keys listKeys
 	if len(previous) > 1 || endsFullKey(was.inForce, &roster) {
-		half, err := depot.NewKey()
-		if err != nil {
+		if keys, err = renewKeys(&list); err != nil {
 			return replaced, err
 		}
-		list.Key = half.Reader()
-		halves = append(halves, half)
 	}
 	head, err := teamlist.SignList(list, w.Key, previous...)
 	if err != nil {
@@ -90,10 +91,10 @@ func (w Writer) followLists(roster teamlist.Roster, trust bool, previous ...*tea
 			return replaced, err
 		}
 	}
-	if _, err := sealHalves(dir, halves, append(r.next.View.Readers(), w.Computer), false); err != nil {
+	if err := w.target().sealKeys(keys, append(r.next.View.Readers(), w.Computer)); err != nil {
 		return replaced, err
 	}
-	return replaced, writeFile(dir, chainListFile(head), head.File)
+	return replaced, w.target().writeList(head)
 }
 
 func (w Writer) checkRoster(roster *teamlist.Roster) error {

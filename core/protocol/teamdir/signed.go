@@ -132,7 +132,7 @@ func readFile(dir, name string, limit int) (teamlist.File, error) {
 	if bytes.HasPrefix(content, []byte("<<<<<<< ")) || bytes.Contains(content, []byte("\n<<<<<<< ")) {
 		return nil, errors.New("it has an unresolved merge conflict")
 	}
-	return content, nil
+	return unfenced(content), nil
 }
 
 // readBlocks reads one file of the released form.

@@ -51,6 +51,8 @@ type ChainView struct {
 	Identity teamlist.Digest `json:"identity"`
 	Pin      teamlist.Digest `json:"pin"` // the digest of View.List
 	Key      string          `json:"key"` // the public half of the team's age key
+	// Carrier is that of the list. An older fleet rejects the field, and prints its name.
+	Carrier teamlist.Carrier `json:"carrier_that_needs_a_newer_fleet,omitempty"`
 	// Unsealed has the members' computers for which the directory lacks the private half of Key.
 	Unsealed []string `json:"unsealed,omitempty"`
 	// Sides has the other sides of a fork that the directory has.
@@ -68,6 +70,19 @@ type Side struct {
 
 // Chained reports whether the team's lists form a chain that machines verify. v can be nil.
 func (v *View) Chained() bool { return v != nil && v.Chain != nil }
+
+// Upgraded reports whether older command lines refuse the team. v can be nil.
+func (v *View) Upgraded() bool { return v.Chained() && v.Chain.Carrier != "" }
+
+// InDepot reports whether the built-in depot carries the directory. v can be nil.
+func (v *View) InDepot() bool {
+	return v.Chained() && v.Chain.Carrier == teamlist.CarrierDepot && v.HasBuiltInDepot()
+}
+
+// HasBuiltInDepot reports whether the team has a depot that is not a bucket.
+func (v *View) HasBuiltInDepot() bool {
+	return v.Settings != nil && v.Settings.Depot != nil && v.Settings.Depot.Bucket == ""
+}
 
 // Holder returns the person who has this key, and the key. Both are nil if nobody in the team has it.
 func (v *View) Holder(fingerprint string) (*Person, *Key) {

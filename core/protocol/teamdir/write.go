@@ -24,6 +24,36 @@ type Writer struct {
 	// Computer is the public age key of the writer's computer, and Halves are the team's private keys that it has.
 	Computer string
 	Halves   []*depot.Key
+	// Writing gets each new file of a team with a chain, before the directory does. It can be nil.
+	Writing func(name string, f teamlist.File) error
+}
+
+// target is a directory of a team with a chain, as a place for new files.
+type target struct {
+	dir      string
+	upgraded bool
+	writing  func(name string, f teamlist.File) error // can be nil
+}
+
+func (w Writer) target() target {
+	return target{dir: w.Accepted.View.Dir, upgraded: w.Accepted.View.Upgraded(), writing: w.Writing}
+}
+
+func (t target) write(name string, f teamlist.File) error {
+	if t.writing != nil {
+		if err := t.writing(name, f); err != nil {
+			return err
+		}
+	}
+	if t.upgraded {
+		name, f = fenced(name, f)
+	}
+	return writeFile(t.dir, name, f)
+}
+
+func (t target) writeList(s *teamlist.Signed) error {
+	t.upgraded = t.upgraded || s.Upgraded()
+	return t.write(chainListFile(s), s.File)
 }
 
 // NeedsAdmin reports whether only an administrator can replace the accepted settings by these.
@@ -92,7 +122,10 @@ func (w Writer) writeChange(c change) error {
 		sub = SettingsDir
 	}
 	name := uniqueName(fmt.Sprintf("%04d-%04d", c.List, c.Number), f)
-	return writeLimited(w.Accepted.View.Dir, filepath.Join(sub, name), f, maxChange)
+	if len(f) > maxChange {
+		return fmt.Errorf("cannot write the change: it would be larger than %d bytes", maxChange)
+	}
+	return w.target().write(filepath.Join(sub, name), f)
 }
 
 // Restore writes the accepted files that the directory has lost, and returns their number. With a chain, it signs nothing.
@@ -101,8 +134,9 @@ func (w Writer) Restore() (restored int, err error) {
 	if !a.View.Chained() {
 		return w.restoreUnchained()
 	}
+	w.Writing = nil // the files can have come from a branch
 	for name := range a.Lost {
-		if err := writeFile(a.View.Dir, name, a.Chain.Files[name]); err != nil {
+		if err := w.target().write(name, a.Chain.Files[name]); err != nil {
 			return restored, err
 		}
 		restored++
@@ -119,7 +153,7 @@ func (w Writer) AddLists(files []teamlist.File) (added int, err error) {
 		if slices.Contains(known, s) {
 			continue
 		}
-		if err := writeFile(w.Accepted.View.Dir, chainListFile(s), s.File); err != nil {
+		if err := w.target().writeList(s); err != nil {
 			return added, err
 		}
 		added++
@@ -137,7 +171,7 @@ func (w Writer) Add(person, kind, key string) error {
 	if err != nil {
 		return err
 	}
-	return writeFile(v.Dir, additionFile(person, f), f)
+	return w.target().write(additionFile(person, f), f)
 }
 
 func write[T document](w Writer, name string, value T) error {

@@ -34,8 +34,25 @@ type List struct {
 	Signer    string     `json:"signer"` // a fingerprint; the digest covers it
 	// Key is the public half of the team's age key.
 	Key string `json:"key"`
+	// Carrier is empty until the team is upgraded. Machines and older depots skip it, and still follow the chain.
+	Carrier Carrier `json:"carrier,omitempty"`
+	// DirectoryKey is the public half of the age key that seals the directory in the depot. Limited keys get its private
+	// half too. It is set with CarrierDepot, and changes together with Key.
+	DirectoryKey string `json:"directory_key,omitempty"`
 	Roster
 }
+
+// Carrier says what brings a team's directory to its members.
+type Carrier string
+
+// The carriers of an upgraded team.
+const (
+	CarrierGit   Carrier = "git"
+	CarrierDepot Carrier = "depot"
+)
+
+// Upgraded reports whether older command lines refuse the team, so that it can use what they would misread.
+func (l *List) Upgraded() bool { return l.Carrier != "" }
 
 // Roster is the part of a list that an administrator edits.
 type Roster struct {

@@ -75,3 +75,11 @@ func TeamUndecided(v *teamdir.View) error {
 		WithHint("if your checkout is old, pull\nif somebody has reverted the list, run: fleet team save --all\n"+
 			"if the team has rejected the list, run fleet team forget, and then: fleet team use %s --team-pin PIN", command.Quote(v.Dir))
 }
+
+// RequireUpgraded returns an error unless the team can use a feature that older command lines would misread.
+func RequireUpgraded(v *teamdir.View, feature string) error {
+	if v.Upgraded() {
+		return nil
+	}
+	return fault.New(fault.Refused, "team_not_upgraded", "%s needs a team that is upgraded", feature).WithHint("as an administrator, run: fleet team upgrade")
+}

@@ -86,7 +86,7 @@ func createList(s Session, dir string) (teamlist.Digest, error) {
 	if err != nil {
 		return "", err
 	}
-	pin, err := teamdir.Create(dir, admin, computer.Reader(), key)
+	pin, err := teamdir.Create(dir, admin, computer.Reader(), teamlist.CarrierGit, key)
 	if err != nil {
 		return "", fmt.Errorf("cannot create the team's directory: %w", err)
 	}

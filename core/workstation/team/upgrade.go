@@ -3,9 +3,11 @@ package team
 import (
 	"cmp"
 	"context"
+	"errors"
 
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/protocol/teamdir"
+	"fleet.example/fleet/core/protocol/teamlist"
 )
 
 // Upgrade gives a team a chain. It first shows whom and what the chain takes over, and goes on unless agree() fails. For a team
@@ -20,10 +22,7 @@ func Upgrade(ctx context.Context, s Session, agree func() error) error {
 		return err
 	}
 	v := &editor.Accepted.View
-	if v.Chained() && len(v.Problems) == 0 {
-		return nil
-	}
-	if !v.Chained() {
+	if !v.Upgraded() {
 		if v.Settings == nil {
 			return fault.New(fault.Refused, "team_invalid", "the team's directory names no plane").WithHint("fleet team save --all")
 		}
@@ -31,11 +30,11 @@ func Upgrade(ctx context.Context, s Session, agree func() error) error {
 		if err := agree(); err != nil {
 			return err
 		}
-		if err := editor.Writer.Upgrade(); err != nil {
+		if err := editor.Writer.Upgrade(teamlist.CarrierGit); err != nil {
 			return err
 		}
 	}
-	err = teamdir.RemoveUnchained(v.Dir)
+	err = errors.Join(teamdir.RemoveUnchained(v.Dir), teamdir.Fence(v.Dir))
 	return editor.finishWrite(ctx, err)
 }
 
