@@ -173,6 +173,9 @@ func (c *call) ctx() context.Context { return c.r.Context() }
 
 // by returns the caller's identity, for passing to the store.
 func (c *call) by() machine.By {
+	if c.r.Method == http.MethodGet {
+		return c.who.AsReader(c.with)
+	}
 	return c.who.By(c.with)
 }
 

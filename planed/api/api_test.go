@@ -194,6 +194,7 @@ func TestRoutesAllowOnlyListedPrincipals(t *testing.T) { // R8
 		"DELETE /v1/persons/{name}":                    {"owner"},
 		"POST /v1/persons/{name}/lock":                 {"owner"},
 		"POST /v1/persons/{name}/role":                 {"owner"},
+		"POST /v1/persons/{name}/access":               {"owner"},
 		"POST /v1/persons/{name}/unlock":               {"owner"},
 		"POST /v1/persons/{name}/unlock-since":         {"owner"},
 		"POST /v1/persons/{name}/keys":                 {"owner"}, // the key is for another person

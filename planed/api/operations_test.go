@@ -91,6 +91,7 @@ var operations = map[string]operation{
 	"DELETE /v1/persons/{name}":                    op("removePerson", "Remove a person", nil, wire.PersonChanged{}, signature),
 	"POST /v1/persons/{name}/lock":                 op("lockPerson", "Lock a person", nil, wire.PersonChanged{}, signature),
 	"POST /v1/persons/{name}/role":                 op("setRole", "Give a person another role", wire.RoleRequest{}, wire.PersonChanged{}, signature),
+	"POST /v1/persons/{name}/access":               op("setAccess", "Give a new or existing person a role and keys", wire.AccessRequest{}, wire.PersonChanged{}, signature),
 	"POST /v1/persons/{name}/unlock":               op("unlockPerson", "Unlock a person", nil, wire.PersonChanged{}, signature),
 	"POST /v1/persons/{name}/unlock-since":         op("unlockPersonSince", "Unlock a person, and remove recently added keys and tokens", wire.UnlockRequest{}, wire.PersonChanged{}, signature),
 	"POST /v1/persons/{name}/keys":                 op("addKey", "Add an SSH key", wire.KeyRequest{}, wire.PersonChanged{}, signature),

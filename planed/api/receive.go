@@ -78,6 +78,9 @@ func (a *API) identify(rt *Route, c *call) error {
 	if err != nil {
 		return err
 	}
+	if !withinLimits(rt, p) {
+		return errLimited
+	}
 	if !allowed(rt, p) {
 		return errForbidden
 	}

@@ -127,6 +127,7 @@ var Routes = []Route{
 	{"POST", wire.PathPersons + "/{name}/unlock", Owner, nil, smallBody, (*API).unlockPerson},
 	{"POST", wire.PathPersons + "/{name}/unlock-since", Owner, nil, smallBody, body((*API).unlockSince)},
 	{"POST", wire.PathPersons + "/{name}/role", Owner, nil, smallBody, body((*API).setRole)},
+	{"POST", wire.PathPersons + "/{name}/access", Owner, nil, adminBody, body((*API).setAccess)},
 	{"POST", wire.PathPersons + "/{name}/keys", Person, nil, adminBody, body((*API).addKey)},
 	{"DELETE", wire.PathPersons + "/{name}/keys/{fingerprint}", Person, nil, smallBody, (*API).removeKey},
 	{"GET", wire.PathTokens, Person, nil, 0, (*API).tokens},

@@ -69,6 +69,7 @@ func TestOldSessionChangesNoRights(t *testing.T) {
 		"DELETE /v1/persons/{name}":                    ``,
 		"POST /v1/persons/{name}/lock":                 ``,
 		"POST /v1/persons/{name}/role":                 `{"role":"operator"}`,
+		"POST /v1/persons/{name}/access":               `{"role":"operator","keys":[{"public_key":"` + aKey + `"}]}`,
 		"POST /v1/persons/{name}/unlock":               ``,
 		"POST /v1/persons/{name}/unlock-since":         `{"since":"2026-01-01T00:00:00Z"}`,
 		"POST /v1/persons/{name}/keys":                 `{"public_key":"` + aKey + `"}`,

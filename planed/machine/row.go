@@ -192,6 +192,7 @@ type By struct {
 	Person   string // the person, or the owner of the token
 	Owner    bool   // the person has the "owner" role
 	Operator bool   // the person has the "operator" role
+	Limited  bool   // the person has the "limited" role, and so no right from owning a machine
 	// Joined is when the person was created. It tells the person from an earlier one with the same name. The store sets
 	// it where it is needed.
 	Joined time.Time
@@ -207,6 +208,9 @@ type By struct {
 // their tokens.
 func (by By) ManagesAll() bool { return by.Owner || by.Operator }
 
+// Owns reports whether the person has the rights of a machine's owner, given that owner's name.
+func (by By) Owns(owner string) bool { return !by.Limited && by.Person != "" && by.Person == owner }
+
 // Errors returned by Row's methods.
 var (
 	ErrNotYours       = errors.New("the machine belongs to another person")
@@ -215,7 +219,7 @@ var (
 )
 
 func (r *Row) manages(by By) error {
-	if by.ManagesAll() || by.Person != "" && by.Person == r.Owner {
+	if by.ManagesAll() || by.Owns(r.Owner) {
 		return nil
 	}
 	return ErrNotYours

@@ -159,7 +159,7 @@ func Admit(queue []Entry, o *Order, by machine.By, held Held) (replaced []Entry,
 	var allBytes, ownBytes int64
 	for _, q := range queue {
 		mine := q.Submitter == o.Submitter
-		if !q.Claimed && e.Replaces != (Digest{}) && q.Replaces == e.Replaces && (mine || by.ManagesAll() || by.Person == o.Owner) {
+		if !q.Claimed && e.Replaces != (Digest{}) && q.Replaces == e.Replaces && (mine || by.ManagesAll() || by.Owns(o.Owner)) {
 			replaced = append(replaced, q)
 			held.Plane -= q.Size
 			if mine {

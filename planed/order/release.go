@@ -32,7 +32,7 @@ func RankOf(by machine.By, owner string) Rank {
 	switch {
 	case by.ManagesAll():
 		return RankManager
-	case by.Person == owner:
+	case by.Owns(owner):
 		return RankOwner
 	}
 	return RankOther

@@ -151,10 +151,14 @@ func (p *replay) person(ctx context.Context, e wire.AuditEntry, name string, by 
 	case "person.remove":
 		change.Remove, list, p.removed[name] = true, &p.out.Removed, true
 	case "person.role":
-		if !wire.IsRole(e.Detail["role"]) || !wire.Outranks(e.Detail["from"], e.Detail["role"]) {
+		known := wire.IsRole(e.Detail["role"]) || e.Detail["role"] == wire.RoleLimited
+		if !known || !wire.Outranks(e.Detail["from"], e.Detail["role"]) {
 			return nil
 		}
 		change.Role = e.Detail["role"]
+	case "person.key_limit":
+		p.not(e, "the log does not have the whole key; if the key is still in the team, repeat its fleet team add")
+		return nil
 	case "person.key_remove":
 		word = e.Detail["key"]
 		change.RemoveKey, list = word, &p.out.Keys

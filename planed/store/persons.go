@@ -103,6 +103,15 @@ type PersonChange struct {
 	Role      string // the new role
 	AddKey    *Key
 	RemoveKey string // a fingerprint
+	// Access goes with Role, and has the keys of a wire.AccessRequest.
+	Access []AccessKey
+}
+
+// AccessKey is a wire.AccessKey that the plane has parsed.
+type AccessKey struct {
+	Fingerprint, Key string
+	Until            time.Time
+	View             bool
 }
 
 // PersonChanged reports what a PersonChange revoked or cancelled.
@@ -134,6 +143,13 @@ type Persons interface {
 func (p Principal) By(session secret.Digest) machine.By {
 	return machine.By{
 		Actor: p.Kind + ":" + p.Name, Person: p.Person, Session: session,
-		Owner: p.Role == wire.RoleOwner, Operator: p.Role == wire.RoleOperator,
+		Owner: p.Role == wire.RoleOwner, Operator: p.Role == wire.RoleOperator, Limited: p.Role == wire.RoleLimited,
 	}
+}
+
+// AsReader is By for a request that changes nothing. A limited person reads the states of all orders, as an operator does.
+func (p Principal) AsReader(session secret.Digest) machine.By {
+	by := p.By(session)
+	by.Operator = by.Operator || by.Limited
+	return by
 }

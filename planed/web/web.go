@@ -235,7 +235,14 @@ type visitor struct {
 }
 
 func (v visitor) by() machine.By {
-	return v.Principal.By(v.session)
+	return v.AsReader(v.session) // a limited person gets no page that changes anything
+}
+
+// mayOpen reports whether the visitor is not limited, or the page only shows states.
+func (v visitor) mayOpen(path string) bool {
+	section, _, _ := strings.Cut(strings.TrimPrefix(path, "/"), "/")
+	showsStates := slices.Contains([]string{"", "machines", "orders", "batches", "releases"}, section)
+	return v.Role != wire.RoleLimited || showsStates || path == pathSignOut
 }
 
 // visitor returns the signed-in person. If nobody is signed in, it sends the sign-in page with the given
@@ -264,6 +271,11 @@ func (p *Pages) signedIn(status int, f func(http.ResponseWriter, *http.Request, 
 	return func(w http.ResponseWriter, r *http.Request) {
 		v, ok := p.visitor(w, r, status)
 		if !ok {
+			return
+		}
+		if !v.mayOpen(r.URL.Path) {
+			p.show(w, http.StatusForbidden, page{Title: "Not allowed", Person: v.Person, Token: p.formToken(v), Bad: true,
+				Message: "Your key is limited. It can open the pages of machines, releases and batches."})
 			return
 		}
 		if !p.enter(v.Person) {

@@ -46,6 +46,11 @@ func (c *Client) SetRole(ctx context.Context, name, role string) (wire.PersonCha
 	return askChange[wire.PersonChanged](ctx, c, "POST", personPath(name)+"/role", wire.RoleRequest{Role: role})
 }
 
+// SetAccess gives a person a role and keys. The plane needs wire.FeatureAccess.
+func (c *Client) SetAccess(ctx context.Context, name string, r wire.AccessRequest) (wire.PersonChanged, error) {
+	return askChange[wire.PersonChanged](ctx, c, "POST", personPath(name)+"/access", r)
+}
+
 // RemovePerson removes a person, or an invitation that nobody has used yet.
 func (c *Client) RemovePerson(ctx context.Context, name string) (wire.PersonChanged, error) {
 	return askChange[wire.PersonChanged](ctx, c, "DELETE", personPath(name), nil)

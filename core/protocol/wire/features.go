@@ -19,6 +19,8 @@ const (
 	FeatureMeetings = "meetings"
 	// FeatureTeamChain means that an agent verifies the chain of a team's lists, and sends a TeamReport.
 	FeatureTeamChain = "team_chain"
+	// FeatureAccess means that an agent knows SignerLimits.On and Fetch, or that a plane knows AccessRequest and RoleLimited.
+	FeatureAccess = "access"
 	// FeatureTeamSteps means that an agent takes a team's lists in steps, and starts from a pin.
 	FeatureTeamSteps = "team_steps"
 	// FeatureAdmissions means that a plane admits machines in advance, and passes on what a long code needs.
@@ -32,8 +34,8 @@ const (
 // AgentFeatures is what this version of the agent sends as CheckBody.Answers: the optional requests that it answers, and
 // its features. The plane stores only these names. Nobody may change the slice.
 var AgentFeatures = []string{RequestLogs, RequestProbe, FeatureBatches, FeaturePhases, FeatureDepotPuts, FeatureHealth, FeatureMeetings, FeatureTeamChain, FeatureProofs, FeatureReleases,
-	FeatureTeamSteps, FeaturePlugins}
+	FeatureTeamSteps, FeatureAccess, FeaturePlugins}
 
 // PlaneFeatures is what this version of the plane sends as Version.Features. Nobody may change the slice.
 var PlaneFeatures = []string{FeatureBatches, FeaturePhases, FeatureAdmissions, FeatureMeetings, FeatureProofs, FeatureReleases, FeatureSharedBatches,
-	FeatureJoinTokens}
+	FeatureJoinTokens, FeatureAccess}

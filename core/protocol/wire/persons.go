@@ -17,15 +17,17 @@ const (
 	RoleOwner    = "owner"    // manages all machines, persons, automation tokens and rotations of the plane
 	RoleOperator = "operator" // manages all machines and sees all orders
 	RoleMember   = "member"   // sees all machines and manages their own
+	// RoleLimited reads states, and submits and cancels its own orders. Only an AccessRequest gives this role.
+	RoleLimited = "limited"
 )
 
 // roles is sorted by rights. Each role has all rights of those before it.
 var roles = []string{RoleMember, RoleOperator, RoleOwner}
 
-// IsRole reports whether a person can have the role.
+// IsRole reports whether an invitation or a RoleRequest can give the role.
 func IsRole(role string) bool { return slices.Contains(roles, role) }
 
-// Outranks reports whether a role has more rights than another one. An unknown role has the fewest.
+// Outranks reports whether a role has more rights than another one. RoleLimited has the fewest.
 func Outranks(role, other string) bool { return slices.Index(roles, role) > slices.Index(roles, other) }
 
 // Person describes one person.
@@ -94,6 +96,20 @@ type KeyRequest struct {
 // RoleRequest is the body of POST /v1/persons/{name}/role.
 type RoleRequest struct {
 	Role string `json:"role"`
+}
+
+// AccessRequest is the body of POST /v1/persons/{name}/access. It gives a person a role and keys, and creates the person
+// if necessary. With RoleLimited, the person loses all other keys, and all tokens. A locked person stays locked.
+type AccessRequest struct {
+	Role string      `json:"role"`
+	Keys []AccessKey `json:"keys"`
+}
+
+// AccessKey is one key of an AccessRequest. Only RoleLimited can have Until and View.
+type AccessKey struct {
+	PublicKey string `json:"public_key"`     // in the format of authorized_keys
+	Until     Time   `json:"until,omitzero"` // from this time on, the plane refuses the key and its sessions
+	View      bool   `json:"view,omitempty"` // the key submits no orders
 }
 
 // UnlockRequest is the body of POST /v1/persons/{name}/unlock-since. The plane unlocks the person and removes

@@ -112,6 +112,7 @@ func (s *Ledger) dropKey(t *tx, c store.PersonChange) (store.PersonChanged, erro
 		return store.PersonChanged{}, err
 	}
 	t.Delete(Keys, []byte(c.RemoveKey))
+	t.Delete(KeyLimits, []byte(c.RemoveKey))
 	t.Delete(KeyOrigins, []byte(c.RemoveKey))
 	return e.changed(), s.end(t, c, e, "person.key_remove")
 }

@@ -185,7 +185,14 @@ func entryOf(t Reader, fingerprint string, invitation secret.Digest, now time.Ti
 	if e.person.locked() || !e.exists && !e.invited {
 		return e, store.ErrRefused
 	}
-	return e, nil
+	if e.person.Role != wire.RoleLimited || e.invited {
+		return e, nil
+	}
+	limit, _, err := get[limitRecord](t, KeyLimits, fingerprint)
+	if limit.ended(now) {
+		return e, store.ErrRefused
+	}
+	return e, err
 }
 
 // claim returns the audit event for taking a key away from a person who never logged in with it. It returns an

@@ -145,6 +145,9 @@ func (s *Ledger) changePerson(t *tx, c store.PersonChange, out *store.PersonChan
 	if err != nil {
 		return err
 	}
+	if len(c.Access) > 0 {
+		return s.setAccess(t, c, out)
+	}
 	if !ok {
 		if c.Remove {
 			return s.uninvite(t, c, out)
@@ -341,6 +344,7 @@ func (s *Ledger) removePerson(t *tx, c store.PersonChange, out *store.PersonChan
 	}
 	for _, k := range keys {
 		t.Delete(Keys, []byte(k.Fingerprint))
+		t.Delete(KeyLimits, []byte(k.Fingerprint))
 		t.Delete(KeyOrigins, []byte(k.Fingerprint))
 	}
 	// Also forget the removed keys, because another person can get the same name later.

@@ -26,6 +26,10 @@ func (s *Ledger) setRole(t *tx, c store.PersonChange, p personRecord, out *store
 		if wire.Outranks(p.Role, c.Role) {
 			e.sessions = all.sessions
 		}
+		if c.Role == wire.RoleLimited {
+			e.tokens = all.tokens
+			e.names = all.names
+		}
 	}
 	if p.Role == c.Role && len(e.invitations) == 0 {
 		return nil

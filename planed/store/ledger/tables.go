@@ -50,12 +50,15 @@ const (
 	// A planed without join tokens neither reads nor changes these.
 	JoinTokens   Table = "join_token"  // digest → joinTokenRecord
 	Replacements Table = "replacement" // kind of material → when its present value took over
+
+	// A planed without limited persons neither reads nor changes this.
+	KeyLimits Table = "key_limit" // fingerprint → limitRecord
 )
 
 // Tables lists the tables above.
 var Tables = []Table{Installations, Persons, Keys, RemovedKeys, Sessions, Invitations, Tokens, Approvals, Guesses, Rotations,
 	Logs, LogTexts, Orders, OrderIDs, OpenOrders, SealedOrders, OrderTerms, HiddenOrders, OrderStops, Recalls, Invited, Batches, BatchIDs, BatchOrders, KeyOrigins,
-	BatchAbouts, Releases, ReleaseOrders, JoinTokens, Replacements}
+	BatchAbouts, Releases, ReleaseOrders, JoinTokens, Replacements, KeyLimits}
 
 // SeqKey returns the key of an order or audit entry with this number.
 func SeqKey(n uint64) []byte { return binary.BigEndian.AppendUint64(nil, n) }

@@ -67,7 +67,7 @@ func sessionOwner(t Reader, d secret.Digest, kind string, now time.Time) (store.
 	if ended, err := loginEnded(t, r); ended {
 		return store.Principal{}, cmp.Or(err, store.ErrNotFound)
 	}
-	return store.Principal{Kind: "person", Name: r.Person, Person: r.Person, Role: p.Role, Key: r.Key, ExpiresAt: r.ExpiresAt}, nil
+	return withLimits(t, store.Principal{Kind: "person", Name: r.Person, Person: r.Person, Role: p.Role, Key: r.Key, ExpiresAt: r.ExpiresAt}, now)
 }
 
 // LinkOwner returns the name of the person who created a sign-in link.

@@ -1,0 +1,70 @@
+package api
+
+import (
+	"net/http"
+	"slices"
+
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/planed/login"
+	"fleet.example/fleet/planed/store"
+)
+
+// limitedRoutes has the only routes that a limited person may use, each with the scope that the session's key needs.
+var limitedRoutes = map[string]string{
+	"GET " + wire.PathWhoami:                                wire.ScopeRead,
+	"GET " + wire.PathMachines:                              wire.ScopeRead,
+	"GET " + wire.PathMachines + "/{id}":                    wire.ScopeRead,
+	"GET " + wire.PathNames:                                 wire.ScopeRead,
+	"GET " + wire.PathLabels:                                wire.ScopeRead,
+	"GET " + wire.PathOverview:                              wire.ScopeRead,
+	"GET " + wire.PathOrders:                                wire.ScopeRead,
+	"GET " + wire.PathOrders + "/{machine}/{id}":            wire.ScopeRead,
+	"GET " + wire.PathBatches:                               wire.ScopeRead,
+	"GET " + wire.PathBatches + "/{submitter}/{id}":         wire.ScopeRead,
+	"GET " + wire.PathReleases:                              wire.ScopeRead,
+	"POST " + wire.PathLogout:                               wire.ScopeRead,
+	"POST " + wire.PathWebLinks:                             wire.ScopeRead,
+	"POST " + wire.PathResolve:                              wire.ScopeRead,
+	"POST " + wire.PathOrderSupport:                         wire.ScopeRead,
+	"POST " + wire.PathOrders:                               wire.ScopeOrder,
+	"POST " + wire.PathOrders + "/{machine}/{id}/cancel":    wire.ScopeOrder,
+	"POST " + wire.PathOrderStops:                           wire.ScopeOrder,
+	"POST " + wire.PathBatches:                              wire.ScopeOrder,
+	"POST " + wire.PathBatches + "/{submitter}/{id}/cancel": wire.ScopeOrder,
+}
+
+var errLimited = &refusal{http.StatusForbidden, wire.ErrorDetail{Code: wire.CodeForbidden,
+	Message: "your key is limited, and may not do this", Hint: "fleet team status shows what the key may do"}}
+
+// withinLimits reports whether the caller is not limited, or has a key that may use the route.
+func withinLimits(rt *Route, p store.Principal) bool {
+	return p.Role != wire.RoleLimited || p.Kind == "person" && slices.Contains(p.Scopes, limitedRoutes[rt.Method+" "+rt.Path])
+}
+
+// setAccess handles POST /v1/persons/{name}/access.
+func (a *API) setAccess(c *call, req wire.AccessRequest) error {
+	limited := req.Role == wire.RoleLimited
+	switch {
+	case !limited && !wire.IsRole(req.Role):
+		return bad("role must be owner, operator, member or limited, not %.64q", req.Role)
+	case len(req.Keys) == 0 || len(req.Keys) > store.MaxKeys:
+		return bad(`"keys" must have 1 to %d elements`, store.MaxKeys)
+	case limited && !a.Member.OthersHave(wire.FeatureAccess): // it would take the person for a member
+		return bad("a replica of the plane is too old for limited persons")
+	}
+	change := store.PersonChange{Role: req.Role}
+	for _, k := range req.Keys {
+		key, err := login.ParseKey(k.PublicKey)
+		if err != nil {
+			return err
+		}
+		if !limited && (k.View || !k.Until.IsZero()) {
+			return bad(`"until" and "view" need the role limited`)
+		}
+		if year := k.Until.UTC().Year(); year < 1 || year > 9999 {
+			return bad(`"until" is out of range`)
+		}
+		change.Access = append(change.Access, store.AccessKey{Fingerprint: key.Fingerprint, Key: key.Authorized, Until: k.Until.Time, View: k.View})
+	}
+	return a.changePerson(c, change, wire.PersonRoleSet)
+}

@@ -1,0 +1,124 @@
+package ledger
+
+import (
+	"cmp"
+	"slices"
+	"strconv"
+	"time"
+
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/planed/store"
+)
+
+// limitRecord says what a key of a limited person may do. Without a record, the key only reads.
+type limitRecord struct {
+	Orders bool      `json:"orders,omitempty"`
+	Until  time.Time `json:"until,omitzero"`
+}
+
+func (r limitRecord) ended(now time.Time) bool { return !r.Until.IsZero() && !now.Before(r.Until) }
+
+// withLimits gives the session of a limited person the present limits of its key. It returns ErrNotFound after the key's end.
+func withLimits(t Reader, who store.Principal, now time.Time) (store.Principal, error) {
+	if who.Role != wire.RoleLimited {
+		return who, nil
+	}
+	limit, _, err := get[limitRecord](t, KeyLimits, who.Key)
+	if err != nil || limit.ended(now) {
+		return store.Principal{}, cmp.Or(err, store.ErrNotFound)
+	}
+	who.Scopes = []string{wire.ScopeRead}
+	if limit.Orders {
+		who.Scopes = append(who.Scopes, wire.ScopeOrder)
+	}
+	if limit.ended(who.ExpiresAt) {
+		who.ExpiresAt = limit.Until
+	}
+	return who, nil
+}
+
+// setAccess applies a wire.AccessRequest. Every refusal comes before the first write.
+func (s *Ledger) setAccess(t *tx, c store.PersonChange, out *store.PersonChanged) error {
+	p, exists, err := get[personRecord](t.Tx, Persons, c.Name)
+	if err != nil {
+		return err
+	}
+	others, err := t.checkAccessKeys(c)
+	if err != nil {
+		return err
+	}
+	if !exists {
+		p = personRecord{Role: c.Role, CreatedAt: c.At.UTC()}
+		if err := s.createPerson(t, c, p); err != nil {
+			return err
+		}
+	}
+	if err := s.setRole(t, c, p, out); err != nil {
+		return err
+	}
+	for _, key := range c.Access {
+		if err := t.putAccessKey(c, key); err != nil {
+			return err
+		}
+	}
+	if c.Role != wire.RoleLimited {
+		return nil
+	}
+	for _, c.RemoveKey = range others {
+		if _, err := s.dropKey(t, c); err != nil {
+			return err
+		}
+	}
+	out.Keys = others
+	return nil
+}
+
+// checkAccessKeys returns the fingerprints of the person's keys that the change does not name.
+func (t *tx) checkAccessKeys(c store.PersonChange) (others []string, err error) {
+	held, err := keysOf(t.Tx, c.Name)
+	if err != nil {
+		return nil, err
+	}
+	others = fingerprints(held)
+	for _, key := range c.Access {
+		r, taken, err := get[keyRecord](t.Tx, Keys, key.Fingerprint)
+		if err != nil || taken && r.Person != c.Name {
+			return nil, cmp.Or(err, store.ErrKeyTaken)
+		}
+		others = slices.DeleteFunc(others, func(fingerprint string) bool { return fingerprint == key.Fingerprint })
+	}
+	if c.Role != wire.RoleLimited && len(others)+len(c.Access) > store.MaxKeys {
+		return nil, store.ErrTooManyKeys
+	}
+	return others, nil
+}
+
+func (s *Ledger) createPerson(t *tx, c store.PersonChange, p personRecord) error {
+	t.Put(Persons, []byte(c.Name), mustJSON(p))
+	if _, err := s.endLeftBehind(t, c); err != nil { // a removed person with the same name may have left orders behind
+		return err
+	}
+	return t.appendSigned(c.By.Proof, (*change)(&c).event("person.create", map[string]string{"role": p.Role, "invited_by": c.By.Actor}))
+}
+
+// putAccessKey stores a key and its limits. Like a key from an invitation, it vouches at once and outlasts its inviter.
+func (t *tx) putAccessKey(c store.PersonChange, key store.AccessKey) error {
+	id := []byte(key.Fingerprint)
+	if t.Get(Keys, id) == nil {
+		t.Put(Keys, id, mustJSON(keyRecord{Person: c.Name, Key: key.Key, AddedAt: c.At.UTC()}))
+		t.Delete(RemovedKeys, id)
+		added := (*change)(&c).event("person.key_add", map[string]string{"key": key.Fingerprint, "invited_by": c.By.Actor})
+		if err := t.appendSigned(c.By.Proof, added); err != nil {
+			return err
+		}
+	}
+	if c.Role != wire.RoleLimited {
+		return nil
+	}
+	t.Put(KeyLimits, id, mustJSON(limitRecord{Orders: !key.View, Until: key.Until.UTC()}))
+	detail := map[string]string{"key": key.Fingerprint, "view": strconv.FormatBool(key.View)}
+	if !key.Until.IsZero() {
+		detail["until"] = wire.Time{Time: key.Until}.String()
+	}
+	return t.appendSigned(c.By.Proof, (*change)(&c).event("person.key_limit", detail))
+}
