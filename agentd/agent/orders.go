@@ -46,6 +46,7 @@ func (a *Agent) runOrders(ctx context.Context, tried func()) {
 	r.Gate.OneTime = func() (address.Address, order.Opener) {
 		return readOneTimeKey(a.Dirs.Data, r.Gate.Address, a.clocks().Earliest())
 	}
+	sessions.runtime = a.Dirs.Runtime
 	sessions.openEach = r.Gate.OpenEach
 	a.continueOrders(j)
 	lostAt := a.journalLostAt.Load()

@@ -26,6 +26,7 @@ type orderSessions struct {
 	uploads    *upload.Uploader
 	route      func() depot.Route
 	data       string // the data directory
+	runtime    string // the runtime directory
 	planeNow   func() time.Time
 	releases   *release.Keeper
 	settle     func() // see Agent.settleReleases
@@ -96,6 +97,7 @@ func (s *orderSessions) startSession(ctx context.Context, o *wire.Order, id stri
 	if held(time.Now()) {
 		return &order.NotStarted{State: wire.OrderWaiting, Code: wire.OrderShuttingDown}
 	}
+	fence := carry.FenceFor(order.SignerOf(ctx), s.data, s.runtime)
 	err = s.sessions.CreateForOrder(ctx, req, session.Order{
 		ID:      o.ID,
 		Input:   o.Input,
@@ -104,7 +106,7 @@ func (s *orderSessions) startSession(ctx context.Context, o *wire.Order, id stri
 		Alone:   o.Alone,
 		Repair:  o.Repair,
 		Upload:  upload.TicketFor(o),
-		Carry:   carry.PlanFor(o, each, s.route(), s.expiryOf(o, order.SignerOf(ctx))),
+		Carry:   carry.PlanFor(o, each, fence, s.route(), s.expiryOf(o, order.SignerOf(ctx))),
 		Phased:  o.Phases != nil,
 		Begin:   func() error { return begin(req) },
 	})

@@ -46,6 +46,7 @@ type plan struct {
 	GuardFiles bool              `json:"guarded,omitempty"` // see wire.Order
 	Enter      bool              `json:"enter"`             // the command starts in the directory of the files
 	Fetch      []wire.Exact      `json:"fetch"`
+	Fenced     *fencedFetch      `json:"fenced_fetch,omitempty"`
 	Phases     *wire.OrderPhases `json:"phases"`
 	StartBy    time.Time         `json:"start_by,omitzero"` // see conductor
 }
@@ -57,8 +58,8 @@ func (plan) Format(f fmt.State, _ rune) { fmt.Fprint(f, "[plan]") }
 func (p *plan) hasFiles() bool { return p.Files != nil || p.Each != nil }
 
 // PlanFor returns the content of shim.CarryFile for an order, or nil if the order has neither files nor phases. `each` is
-// the decrypted archive of o.Each. `expiry` takes the place of o.ExpiresAt.
-func PlanFor(o *wire.Order, each []byte, route depot.Route, expiry time.Time) []byte {
+// the decrypted archive of o.Each. `expiry` takes the place of o.ExpiresAt. `fence` can be nil.
+func PlanFor(o *wire.Order, each []byte, fence *Fence, route depot.Route, expiry time.Time) []byte {
 	if o.Depot.Content() == nil && o.Phases == nil && o.Each == nil {
 		return nil
 	}
@@ -74,6 +75,10 @@ func PlanFor(o *wire.Order, each []byte, route depot.Route, expiry time.Time) []
 		p.ProxyRoots = route.ProxyRoots
 		p.Files = d.Files
 		p.Fetch = d.Fetch
+	}
+	if fence != nil && len(p.Fetch) > 0 {
+		p.Fenced = &fencedFetch{*fence, p.Fetch}
+		p.Fetch = nil
 	}
 	if o.Phases != nil || !o.NotBefore.IsZero() { // for other orders, the expiry limits only the claim
 		p.StartBy = expiry
@@ -139,6 +144,9 @@ func (h *host) open() error {
 	}
 	if json.Unmarshal(text, &h.plan) != nil {
 		return errors.New("it is damaged")
+	}
+	if h.plan.Fenced != nil {
+		h.plan.Fetch = h.plan.Fenced.Paths
 	}
 	if h.config, err = shim.ReadSaved(h.Dir); err != nil {
 		return err

@@ -34,15 +34,15 @@ func (h *host) fetch(code string) {
 		h.say("no files are fetched, because the order was cancelled")
 		return
 	}
-	pack(h.Dir, h.plan.Fetch, h.Stderr)
+	pack(h.Dir, &h.plan, h.Stderr)
 }
 
 // pack writes the archive of the files to fetch, and prints what it cannot pack.
-func pack(dir string, paths []wire.Exact, stderr io.Writer) {
+func pack(dir string, p *plan, stderr io.Writer) {
 	failed := func(err error) { fmt.Fprintf(stderr, "agentd: cannot fetch: %v\n", err) }
 	unfinished := filepath.Join(dir, shim.PackingFile)
 	os.Remove(unfinished) // an earlier carrier may have left it
-	err := writeArchive(unfinished, paths, failed)
+	err := writeArchive(unfinished, p, failed)
 	if err == nil {
 		err = os.Rename(unfinished, filepath.Join(dir, shim.FetchedFile))
 	}
@@ -51,7 +51,7 @@ func pack(dir string, paths []wire.Exact, stderr io.Writer) {
 	}
 }
 
-func writeArchive(path string, paths []wire.Exact, failed func(error)) error {
+func writeArchive(path string, p *plan, failed func(error)) error {
 	file, err := os.OpenFile(path, os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o600)
 	if err != nil {
 		return err
@@ -60,7 +60,10 @@ func writeArchive(path string, paths []wire.Exact, failed func(error)) error {
 	packer := parcel.NewPacker(buffered)
 	packer.Failed = failed
 	packer.Fits = func(size int64) error { return fits(path, size) }
-	for _, path := range paths {
+	if p.Fenced != nil {
+		packer.Open = p.Fenced.Open
+	}
+	for _, path := range p.Fetch {
 		if err = packer.Add(string(path)); err != nil {
 			break
 		}

@@ -40,6 +40,7 @@ type Origin struct {
 // Admit decrypts and verifies an order, and applies the limits of its signer, except for the time limit. `id` is the
 // order's ID according to the plane. All errors have type *NotStarted.
 func (g *Gate) Admit(id string, sealed []byte) (*wire.Order, Origin, error) {
+	audience := g.Address.Audience // a one-time key has another one
 	g = g.forKeyOf(sealed)
 	text, opened, by, err := g.signedText(sealed)
 	if err != nil {
@@ -53,6 +54,8 @@ func (g *Gate) Admit(id string, sealed []byte) (*wire.Order, Origin, error) {
 		return nil, Origin{}, refused(wire.OrderNotForMachine)
 	case o.Recipient != g.Address.Recipient:
 		return nil, Origin{}, refused(wire.OrderJournalLost)
+	case !by.CountsOn(audience):
+		return nil, Origin{}, refused(wire.OrderNotAllowed)
 	}
 	ticket, err := g.Address.Ticket(o, opened) // before confine changes the order
 	if err != nil {

@@ -121,7 +121,7 @@ func Follow(ctx context.Context, data string, d Delivery) (changed bool, err err
 		return false, err
 	}
 	unrecorded := errors.Join(recordNumber(data, got.List), dateRemovals(data, got.InForce.Head.Former))
-	change := changeOf(before, *got)
+	change := changeOf(data, before, *got)
 	news := change.TeamList
 	news.Keys = changedKeys(have, before, got.InForce)
 	if _, _, err := Sync(data, news, false, Now); err != nil {
@@ -191,8 +191,7 @@ func changedKeys(have []wire.Signer, before, next *teamlist.InForce) (keys []wir
 			continue
 		}
 		origin, found := signerfile.Find(slices.Concat(keys, have), key.AddedWith)
-		narrows := key.Kind() != wire.SignerFull && hasFull(have, key.Fingerprint)
-		if key.AddedWith == "" || narrows || found && origin.SameRights(key.Signer) {
+		if key.AddedWith == "" || found && origin.SameRights(key.Signer) {
 			keys = append(keys, key.Signer)
 		}
 	}

@@ -36,7 +36,7 @@ func (c Change) Logins() signerfile.TeamList {
 	return list
 }
 
-func changeOf(before *teamlist.InForce, got teamlist.Received) Change {
+func changeOf(data string, before *teamlist.InForce, got teamlist.Received) Change {
 	c := Change{TeamList: got.List}
 	if got.InForce != nil {
 		c.kept = got.InForce.Head.Kept
@@ -47,6 +47,12 @@ func changeOf(before *teamlist.InForce, got teamlist.Received) Change {
 	for _, key := range before.Keys {
 		if !has(c.Keys, key.Fingerprint) && !slices.Contains(c.Former, key.Fingerprint) {
 			c.Former = append(c.Former, key.Fingerprint)
+		}
+	}
+	have, _ := Readable(data) // Sync reports the error
+	for _, fingerprint := range before.Lapsed {
+		if !has(c.Keys, fingerprint) && !hasFull(have, fingerprint) {
+			c.Former = append(c.Former, fingerprint)
 		}
 	}
 	return c
@@ -78,7 +84,7 @@ func UnderList(ctx context.Context, data string, sent signerfile.TeamList, numbe
 		return storeStaged(data, got.Staged)
 	}
 	unrecorded := recordNumber(data, got.List) // the keys change even without the record
-	return errors.Join(change(changeOf(before, got)), unrecorded, storeChain(data, before, got.InForce))
+	return errors.Join(change(changeOf(data, before, got)), unrecorded, storeChain(data, before, got.InForce))
 }
 
 // lockTeam keeps apart two orders that arrive together.

@@ -10,6 +10,7 @@ import (
 
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/protocol/order"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/workstation/batch"
 	"fleet.example/fleet/core/workstation/batch/ordering"
@@ -40,13 +41,17 @@ func (o *orderOptions) scriptFlag() command.Flag {
 	return command.String(&o.script, "script", "", "run the local `FILE` on the machine; the words after -- are its arguments").SetAnywhere(&o.scriptSet)
 }
 
+func (o *orderOptions) fetchFlag() command.Flag {
+	return command.Strings(&o.fetch, "fetch", "bring `PATH` back after the command, if any, for fleet order output --to")
+}
+
 // flags returns the flags. "timeout" is the default time limit.
 func (o *orderOptions) flags(timeout time.Duration, timeoutUsage string) command.Flags {
 	return slices.Concat(
 		command.Flags{
 			o.scriptFlag(),
 			command.Strings(&o.files, "file", "bring the local file or directory `PATH` to the machine, through the depot"),
-			command.Strings(&o.fetch, "fetch", "bring `PATH` back after the command, for fleet order output --to"),
+			o.fetchFlag(),
 			command.String(&o.id, "id", "", "`ID` of the batch (default: a random one)").SetAnywhere(&o.idSet),
 			command.String(&o.replaces, "replaces", "", "cancel the waiting orders that were submitted with the same --replaces `KEY`").SetAnywhere(&o.replacesSet),
 			command.Bool(&o.alone, "alone", "run only while nothing else runs on the machine"),
@@ -121,10 +126,13 @@ func (o *orderOptions) job(c *command.Call, now time.Time) (batch.Job, error) {
 	for _, word := range c.Rest {
 		job.Work.Argv = append(job.Work.Argv, wire.Exact(word))
 	}
+	if len(job.Work.Argv) == 0 {
+		job.Work.Argv = []wire.Exact{order.NoCommand}
+	}
 	if job.Values, err = o.values.read(c); err != nil {
 		return job, err
 	}
-	if !o.scriptSet && isForeignScript(c.Rest, job.Values.Input) {
+	if !o.scriptSet && len(c.Rest) > 0 && isForeignScript(c.Rest, job.Values.Input) {
 		noteForeignScript(c)
 	}
 	err = o.phases.addTo(c, &job.Work, job.Values.Input)

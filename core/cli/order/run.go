@@ -79,7 +79,7 @@ as this command.`,
 		Max:         -1,
 		Rest:        command.RestRequired,
 		ArgFlags:    fanout.Selectors(),
-		Program:     command.Flags{opts.scriptFlag()},
+		Program:     command.Flags{opts.scriptFlag(), opts.fetchFlag()},
 		Replaceable: true,
 		Flags: slices.Concat(
 			command.JSONFlags(true),

@@ -49,7 +49,7 @@ command, or 255 if it did not run or fleet itself failed.`,
 		Max:      -1,
 		Rest:     command.RestRequired,
 		ArgFlags: fanout.Selectors(),
-		Program:  command.Flags{opts.scriptFlag()},
+		Program:  command.Flags{opts.scriptFlag(), opts.fetchFlag()},
 		Flags: slices.Concat(
 			command.JSONFlags(true),
 			opts.flags(0, "end the command after it has run for `D`"),

@@ -14,6 +14,7 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"syscall"
 )
@@ -48,6 +49,8 @@ type Packer struct {
 	Failed func(error)
 	// Fits, if set, returns an error if there is no space for a file of this size.
 	Fits func(size int64) error
+	// Open, if set, opens each file and directory for reading, or refuses it. It must not wait for a pipe.
+	Open func(path string) (*os.File, error)
 
 	out     *tar.Writer
 	names   map[string]bool
@@ -73,7 +76,7 @@ func (p *Packer) AddAs(path, name string) error {
 		return p.Fail(fmt.Errorf("%s: each path needs a last name of its own", path))
 	}
 	p.names[name] = true
-	info, err := os.Stat(path)
+	info, err := p.stat(path)
 	if err != nil {
 		return p.Fail(err)
 	}
@@ -81,6 +84,36 @@ func (p *Packer) AddAs(path, name string) error {
 		return p.Fail(fmt.Errorf("%s is neither a regular file nor a directory", path))
 	}
 	return p.add(path, name, info)
+}
+
+func (p *Packer) open(path string) (*os.File, error) {
+	if p.Open != nil {
+		return p.Open(path)
+	}
+	return os.OpenFile(path, os.O_RDONLY|syscall.O_NONBLOCK, 0) // it may have become a pipe
+}
+
+func (p *Packer) stat(path string) (fs.FileInfo, error) {
+	if p.Open == nil {
+		return os.Stat(path)
+	}
+	file, err := p.Open(path)
+	if err != nil {
+		return nil, err
+	}
+	defer file.Close()
+	return file.Stat()
+}
+
+func (p *Packer) readDir(path string) ([]fs.DirEntry, error) {
+	dir, err := p.open(path)
+	if err != nil {
+		return nil, err
+	}
+	defer dir.Close()
+	entries, err := dir.ReadDir(-1)
+	slices.SortFunc(entries, func(a, b fs.DirEntry) int { return strings.Compare(a.Name(), b.Name()) })
+	return entries, err
 }
 
 // Fail records that something is missing from the archive. See Packer.Failed.
@@ -133,7 +166,7 @@ func (p *Packer) begin(header *tar.Header, kind byte) error {
 }
 
 func (p *Packer) addDirectory(path string, header *tar.Header) error {
-	entries, err := os.ReadDir(path)
+	entries, err := p.readDir(path)
 	if err != nil {
 		return p.Fail(err)
 	}
@@ -156,7 +189,7 @@ func (p *Packer) addDirectory(path string, header *tar.Header) error {
 
 // addFile packs as many bytes as the file has when it is opened, so a log that grows is no error.
 func (p *Packer) addFile(path string, header *tar.Header) error {
-	file, err := os.OpenFile(path, os.O_RDONLY|syscall.O_NONBLOCK, 0) // it may have become a pipe
+	file, err := p.open(path)
 	if err != nil {
 		return p.Fail(err)
 	}

@@ -11,6 +11,7 @@ import (
 	"strings"
 	"time"
 
+	"fleet.example/fleet/core/protocol/signerfile"
 	"fleet.example/fleet/core/protocol/wire"
 )
 
@@ -23,7 +24,7 @@ func Allows(s wire.Signer, o *wire.Order, now time.Time) error {
 	return WithinLimits(s, o)
 }
 
-// WithinLimits is Allows without the key's time limit.
+// WithinLimits is Allows without the key's time limit. Neither judges the machine: see wire.Signer.CountsOn.
 //
 // A key with a list of commands decides when an allowed command runs, for how long, and where its output goes. Nothing
 // else in the order reaches the command or another order, unless the limits say so. TestEveryOrderFieldIsJudged fails for a
@@ -32,13 +33,19 @@ func WithinLimits(s wire.Signer, o *wire.Order) error {
 	if !s.Confined() {
 		return nil
 	}
+	if s.ViewsOnly() {
+		return errors.New("the key may only read states")
+	}
 	if what := forbiddenOption(o); what != "" {
 		return fmt.Errorf("a limited key may not use %s", what)
 	}
 	if err := allowsRelease(s.Limits, o.Release); err != nil {
 		return err
 	}
-	if len(o.Script) == 0 && !allowsCommand(s.Limits, o.Argv) {
+	if err := allowsFetch(s.Limits, o); err != nil {
+		return err
+	}
+	if len(o.Script) == 0 && !allowsCommand(s.Limits, o.Argv) && !onlyFetches(o) {
 		return errors.New("the key may not run this command")
 	}
 	if len(o.Script) > 0 && len(o.Argv) > 1 {
@@ -85,14 +92,38 @@ func forbiddenOption(o *wire.Order) string {
 		return "--workspace"
 	case o.Dir != "":
 		return "--dir"
-	case o.Depot != nil && len(o.Depot.Fetch) > 0:
-		return "--fetch"
 	case o.Alone: // a reboot requires it
 		return "--alone or --reboot"
 	case o.Repair:
 		return "--repair"
 	}
 	return ""
+}
+
+// NoCommand is the command of an order that only fetches files.
+const NoCommand = "true"
+
+func fetches(o *wire.Order) bool { return o.Depot != nil && len(o.Depot.Fetch) > 0 }
+
+func onlyFetches(o *wire.Order) bool {
+	return fetches(o) && o.Phases == nil && slices.Equal(o.Argv, []wire.Exact{NoCommand})
+}
+
+// allowsFetch judges the paths as texts. The machine judges the links in them when it opens the files.
+func allowsFetch(limits *wire.SignerLimits, o *wire.Order) error {
+	if !fetches(o) {
+		return nil
+	}
+	if o.Release != nil { // a member may sign the version, and the machine would then follow every link
+		return errors.New("a limited key may not use --fetch in a release")
+	}
+	for _, file := range o.Depot.Fetch {
+		contains := func(dir string) bool { return signerfile.IsBelow(path.Clean(string(file)), dir) }
+		if !slices.ContainsFunc(limits.Fetch, contains) {
+			return fmt.Errorf("the key may not use --fetch %.200q, because no --allow-fetch covers that path", string(file))
+		}
+	}
+	return nil
 }
 
 func allowsRelease(limits *wire.SignerLimits, r *wire.ReleaseMark) error {

@@ -24,6 +24,8 @@ type Narrowing struct {
 	releases   []string
 	until      string
 	untilSet   bool
+	fetch      []string
+	view       bool
 }
 
 // Flags returns the flags.
@@ -36,6 +38,14 @@ func (n *Narrowing) Flags() command.Flags {
 		command.String(&n.until, "until", "", "accept the keys only before `DATE`: 2027-03-31, 2027-03-31T18:00 or RFC 3339").SetAnywhere(&n.untilSet),
 		command.Bool(&n.ordersOnly, "orders-only", "let the keys sign any order, but not a new URL or root certificate of the plane"),
 	}
+}
+
+// TeamFlags returns Flags, and those that only a team's list takes.
+func (n *Narrowing) TeamFlags() command.Flags {
+	return n.Flags().With(
+		command.Strings(&n.fetch, "allow-fetch", "let the keys fetch the regular files below `DIR`; can be repeated"),
+		command.Bool(&n.view, "view", "let the keys only read states, without output"),
+	)
 }
 
 // Apply returns the keys with the rights that the flags give. It refuses a key whose line has limits too, if the two
@@ -64,11 +74,13 @@ func (n *Narrowing) Apply(keys []wire.Signer, now time.Time) ([]wire.Signer, err
 func (n *Narrowing) limits(now time.Time) (*wire.SignerLimits, error) {
 	confines := len(n.commands)+len(n.scripts) > 0
 	switch {
+	case n.view && (confines || len(n.fetch) > 0 || n.ordersOnly):
+		return nil, fault.Usagef("--view excludes all other rights").WithHint("leave it out, because every key of a team can read states")
 	case n.files && len(n.scripts) == 0:
 		return nil, fault.Usagef("--allow-files needs --allow-script")
 	case len(n.releases) > 0 && !confines:
 		return nil, fault.Usagef("--allow-release needs --allow-script or --allow")
-	case !confines && !n.untilSet:
+	case !confines && !n.untilSet && !n.view && len(n.fetch) == 0:
 		return nil, nil
 	}
 	limits := &wire.SignerLimits{Files: n.files, Releases: slices.Compact(slices.Sorted(slices.Values(n.releases)))}
@@ -76,6 +88,13 @@ func (n *Narrowing) limits(now time.Time) (*wire.SignerLimits, error) {
 		if err := wire.CheckReleaseName(name); err != nil {
 			return nil, fault.Usagef("--allow-release %q: %w", name, err)
 		}
+	}
+	limits.View = n.view
+	for _, dir := range n.fetch {
+		if err := CheckFetchDir(filepath.Clean(dir)); err != nil {
+			return nil, fault.Usagef("--allow-fetch %q: %w", dir, err)
+		}
+		limits.Fetch = append(limits.Fetch, filepath.Clean(dir))
 	}
 	for _, text := range n.commands {
 		argv, err := ParseCommand(text)

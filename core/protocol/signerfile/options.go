@@ -74,6 +74,13 @@ func addLimit(limits *wire.SignerLimits, name, quoted string) error {
 		return errors.New("the value must be in double quotes")
 	}
 	value := strings.ReplaceAll(quoted[1:len(quoted)-1], `\"`, `"`)
+	if script, isRight := strings.CutPrefix(value, noScript+" "); isRight && name == optionScript && unpack(limits, script) {
+		return nil
+	}
+	return addValue(limits, name, value)
+}
+
+func addValue(limits *wire.SignerLimits, name, value string) error {
 	switch name {
 	case optionCommand:
 		argv, err := ParseCommand(value)
@@ -129,30 +136,56 @@ func formatOptions(limits *wire.SignerLimits) string {
 	if limits == nil {
 		return optionOrdersOnly
 	}
-	var options []string
-	add := func(name, value string) {
-		options = append(options, name+`="`+strings.ReplaceAll(value, `"`, `\"`)+`"`)
-	}
-	for _, argv := range limits.Commands {
-		add(optionCommand, FormatCommand(argv))
-	}
-	for _, script := range limits.Scripts {
-		add(optionScript, script.SHA256+" "+script.Name)
-	}
-	if limits.Files {
-		add(optionScript, noScript+" "+rightFiles)
-	}
-	for _, release := range limits.Releases {
-		add(optionScript, noScript+" "+rightRelease+release)
+	options := runOptions(limits)
+	if (wire.Signer{Limits: limits}).NeedsAccess() {
+		options = []option{{optionScript, noScript + " " + pack(limits)}}
 	}
 	if !limits.Until.IsZero() {
-		add(optionExpiry, limits.Until.UTC().Format(expiryLayout)+"Z")
+		options = append(options, option{optionExpiry, limits.Until.UTC().Format(expiryLayout) + "Z"})
 	}
-	return strings.Join(options, ",")
+	words := make([]string, len(options))
+	for i, o := range options {
+		words[i] = o.name + `="` + strings.ReplaceAll(o.value, `"`, `\"`) + `"`
+	}
+	return strings.Join(words, ",")
+}
+
+type option struct{ name, value string }
+
+// runOptions returns the options that say what a key may run.
+func runOptions(limits *wire.SignerLimits) (options []option) {
+	for _, argv := range limits.Commands {
+		options = append(options, option{optionCommand, FormatCommand(argv)})
+	}
+	for _, script := range limits.Scripts {
+		options = append(options, option{optionScript, script.SHA256 + " " + script.Name})
+	}
+	if limits.Files {
+		options = append(options, option{optionScript, noScript + " " + rightFiles})
+	}
+	for _, release := range limits.Releases {
+		options = append(options, option{optionScript, noScript + " " + rightRelease + release})
+	}
+	return options
 }
 
 // Describe says what a signer may sign, for a table or a note.
 func Describe(s wire.Signer) string {
+	words := DescribeWork(s)
+	if s.Limits != nil && len(s.Limits.On) > 0 {
+		words += fmt.Sprintf(", on %d of the team's machines", len(s.Limits.On))
+	}
+	if !s.End().IsZero() {
+		words += ", until " + s.End().UTC().Format(time.RFC3339)
+	}
+	return words
+}
+
+// DescribeWork is Describe without the machines and the time.
+func DescribeWork(s wire.Signer) string {
+	if s.ViewsOnly() {
+		return "only view"
+	}
 	switch s.Kind() {
 	case wire.SignerFull:
 		return "orders, plane"
@@ -172,12 +205,14 @@ func Describe(s wire.Signer) string {
 	for _, release := range s.Limits.Releases {
 		allowed = append(allowed, "as release "+release)
 	}
-	words := "orders"
-	if len(allowed) > 0 {
-		words = "only " + strings.Join(allowed, "; ")
+	for _, dir := range s.Limits.Fetch {
+		allowed = append(allowed, "fetch "+FormatCommand([]string{dir}))
 	}
-	if !s.Limits.Until.IsZero() {
-		words += ", until " + s.Limits.Until.UTC().Format(time.RFC3339)
+	switch {
+	case !s.Confined():
+		return "orders"
+	case len(allowed) == 0:
+		return "nothing"
 	}
-	return words
+	return "only " + strings.Join(allowed, "; ")
 }

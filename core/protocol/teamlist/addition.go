@@ -63,7 +63,7 @@ type Added struct {
 	File File // nil for one of List.Additions
 }
 
-// ErrEnded means that an addition was valid once, and that a removal has ended it.
+// ErrEnded means that an addition was valid once, and that a removal or a limit has ended it.
 var ErrEnded = errors.New("its signer or its key was removed")
 
 // additions judges files under one list (invariant 3).
@@ -72,6 +72,7 @@ type additions struct {
 	history History // of the list in force
 	keys    []Key
 	added   []Added
+	lapsed  []string
 }
 
 // applyFiles applies the files that count, and returns an error or nil for each file. It goes through the keys that count,
@@ -143,6 +144,12 @@ func (a *additions) apply(added Added, signer Key) error {
 	if _, known := FindKey(a.keys, key.Fingerprint); known || a.wasRemoved(key.Fingerprint, 0) {
 		return ErrEnded // the list decides about this key now
 	}
+	if signer.Kind() != wire.SignerFull {
+		if len(a.lapsed) < maxAdditions {
+			a.lapsed = append(a.lapsed, key.Fingerprint)
+		}
+		return ErrEnded // the signer may have had all rights when it signed
+	}
 	count := 0
 	for _, k := range a.keys {
 		if k.AddedWith != "" && k.Comment == signer.Comment {
@@ -152,7 +159,7 @@ func (a *additions) apply(added Added, signer Key) error {
 	if count >= maxAdded {
 		return fmt.Errorf("%s has too many added keys (limit %d)", signer.Comment, maxAdded)
 	}
-	rights := wire.Signer{Fingerprint: key.Fingerprint, Key: key.Key, Comment: signer.Comment, OrdersOnly: signer.OrdersOnly, Limits: signer.Limits}
+	rights := wire.Signer{Fingerprint: key.Fingerprint, Key: key.Key, Comment: signer.Comment}
 	a.keys = append(a.keys, Key{Signer: rights, AddedWith: signer.Fingerprint})
 	a.added = append(a.added, added)
 	return nil

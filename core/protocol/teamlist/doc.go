@@ -6,8 +6,8 @@
 //  1. The digest of the first list is the team's identity. Every other list names the digests of the lists before it, and
 //     counts only if its signer is an administrator in each of them. A list with several of them joins a fork.
 //  2. A party that holds a list accepts only a descendant of it.
-//  3. Every key comes from the list, or from an Addition by a key that counts. An added key has the rights of the key that
-//     added it, except that it signs no list. Removing or narrowing a key therefore does the same to all that it added, also
+//  3. Every key comes from the list, or from an Addition by a key that has all rights. An added key has all rights too,
+//     except that it signs no list, so an addition narrows no key. Removing or narrowing a key ends all that it added, also
 //     where nobody else has heard of them.
 //  4. No text is parsed before its signature or its digest has shown where it comes from.
 //  5. A party needs only the text of its list, the first list, and the History. A new party starts from these, the pin, if

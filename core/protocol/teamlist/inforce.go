@@ -15,7 +15,9 @@ type InForce struct {
 	Head  *Signed
 	Keys  []Key // those of the list, and then the added ones
 	Added []Added
-	chain *Chain // it ends with Head; its history has all lists, also those whose text it lacks
+	// Lapsed has the fingerprints of the keys whose addition a limited key has signed. Older agents have counted them.
+	Lapsed []string
+	chain  *Chain // it ends with Head; its history has all lists, also those whose text it lacks
 }
 
 // InForceAt returns what is in force under one list of the chain, and an error or nil for each of the additions.
@@ -28,7 +30,7 @@ func (c *Chain) InForceAt(head *Signed, files []File) (*InForce, []error) {
 	}
 	a := additions{first: c.first, history: own.history, keys: head.Keys()}
 	failures := a.applyFiles(files)
-	return &InForce{Head: head, Keys: a.keys, Added: a.added, chain: own}, failures
+	return &InForce{Head: head, Keys: a.keys, Added: a.added, Lapsed: a.lapsed, chain: own}, failures
 }
 
 // The reasons for which a party refuses an Update.

@@ -110,7 +110,7 @@ func TestAddedKeysFollowKeyThatAddedThem(t *testing.T) { // R46
 		t.Fatalf("the added key is %+v", key)
 	}
 	limited := next(admin, dana, func(r *Roster) { r.Member("ada").Keys = []string{`command="uptime" ` + ada.line()} })
-	if key, _ := FindKey(must(machine.Apply(limited.Update(""), nil)).Keys, tablet.fingerprint()); !key.Confined() {
+	if key, counts := FindKey(must(machine.Apply(limited.Update(""), nil)).Keys, tablet.fingerprint()); counts {
 		t.Errorf("after a narrowing, the added key is %+v", key)
 	}
 	removed := next(admin, dana, remove(ada))

@@ -23,8 +23,8 @@ type Signer struct {
 	Limits *SignerLimits `json:"limits,omitempty"`
 }
 
-// SignerLimits says what a limited key may run, and for how long. At least one field is set. Without commands and
-// scripts, the key may sign any order until its time runs out.
+// SignerLimits says what a limited key may run, and for how long. At least one field is set. With only Until, the key
+// may sign any order until its time runs out.
 type SignerLimits struct {
 	Commands [][]string      `json:"commands,omitempty"` // each is compared with the whole of Order.Argv
 	Scripts  []AllowedScript `json:"scripts,omitempty"`
@@ -32,6 +32,22 @@ type SignerLimits struct {
 	// Files lets the key bring files to its scripts. Releases has the names of the releases that it may publish.
 	Files    bool     `json:"files,omitempty"`
 	Releases []string `json:"releases,omitempty"`
+
+	// Fetch has the directories below which the key may fetch regular files. Each is a clean, absolute path.
+	Fetch []string `json:"fetch,omitempty"`
+	// On has the MachineTag of each machine on which the key counts. Without it, the key counts on all.
+	On []string `json:"on,omitempty"`
+	// Selector has the labels by which a person has chosen On. It grants nothing.
+	Selector string `json:"selector,omitempty"`
+	View     bool   `json:"view,omitempty"` // the key reads states at the plane, and signs nothing
+}
+
+// MachineTag names a machine in SignerLimits.On, given its audience or its whole address for orders. The plane chooses a
+// machine's ID and can change its labels, but has no part in the audience. The tag does not reveal the audience.
+func MachineTag(address string) string {
+	audience, _, _ := strings.Cut(address, ".")
+	sum := sha256.Sum256([]byte("fleet-machine-tag " + audience))
+	return base64.RawURLEncoding.EncodeToString(sum[:12])
 }
 
 // AllowedScript is a script that a limited key may run without arguments.
@@ -72,7 +88,34 @@ func (s Signer) Kind() SignerKind {
 // neither of these may run nothing.
 func (s Signer) Confined() bool {
 	l := s.Limits
-	return l != nil && (len(l.Commands)+len(l.Scripts)+len(l.Releases) > 0 || l.Files)
+	return l != nil && (len(l.Commands)+len(l.Scripts)+len(l.Releases) > 0 || l.Files || s.NeedsAccess())
+}
+
+// NeedsAccess reports whether the key has limits that only an agent with FeatureAccess knows.
+func (s Signer) NeedsAccess() bool {
+	l := s.Limits
+	return l != nil && (len(l.Fetch)+len(l.On) > 0 || l.View)
+}
+
+// CountsOn reports whether the key has its rights on the machine with this audience or address for orders.
+func (s Signer) CountsOn(address string) bool {
+	return s.Limits == nil || len(s.Limits.On) == 0 || slices.Contains(s.Limits.On, MachineTag(address))
+}
+
+// ViewsOnly reports whether the key may only read states.
+func (s Signer) ViewsOnly() bool { return s.Limits != nil && s.Limits.View }
+
+// MayPublish reports whether the key may write versions of a release, unless it has expired.
+func (s Signer) MayPublish(release string) bool {
+	return !s.Confined() || !s.ViewsOnly() && slices.Contains(s.Limits.Releases, release)
+}
+
+// End returns when the key's time runs out, or the zero time.
+func (s Signer) End() time.Time {
+	if s.Limits == nil {
+		return time.Time{}
+	}
+	return s.Limits.Until.Time
 }
 
 // Expired reports whether the key's time has run out.
@@ -87,7 +130,8 @@ func (s Signer) SameRights(other Signer) bool {
 	}
 	a, b := s.Limits, other.Limits
 	runsSame := slices.EqualFunc(a.Commands, b.Commands, slices.Equal) && slices.Equal(a.Scripts, b.Scripts)
-	return runsSame && a.Until.Equal(b.Until.Time) && a.Files == b.Files && slices.Equal(a.Releases, b.Releases)
+	reachesSame := slices.Equal(a.Fetch, b.Fetch) && slices.Equal(a.On, b.On) && a.View == b.View
+	return runsSame && reachesSame && a.Until.Equal(b.Until.Time) && a.Files == b.Files && slices.Equal(a.Releases, b.Releases)
 }
 
 // MaxReportedSigners is the maximum length of CheckBody.Signers.

@@ -50,8 +50,9 @@ func (m *TeamRecords) adoptJob(p *operator.Plane, job *Job, submitter string, fr
 
 // signerRights is what the team's directory says today about the signer of a record.
 type signerRights struct {
-	key    *wire.Signer    // nil if the team has removed it
-	inTeam map[string]bool // by the ID of the machine
+	key     *wire.Signer    // nil if the team has removed it
+	inTeam  map[string]bool // by the ID of the machine
+	outside []string        // the names of the machines on which the key does not count
 }
 
 func (m *TeamRecords) readRights(p *operator.Plane, of *teamRecord, machines []fanout.Machine) (signerRights, error) {
@@ -68,7 +69,14 @@ func (m *TeamRecords) readRights(p *operator.Plane, of *teamRecord, machines []f
 		if err != nil {
 			return rights, err
 		}
+		address, err := p.Address(machine.ID)
+		if err != nil {
+			return rights, err
+		}
 		rights.inTeam[machine.ID] = listed.ID != ""
+		if rights.key != nil && !rights.key.CountsOn(address.Value) {
+			rights.outside = append(rights.outside, machine.Label())
+		}
 	}
 	return rights, nil
 }
@@ -77,6 +85,9 @@ func (m *TeamRecords) readRights(p *operator.Plane, of *teamRecord, machines []f
 func (r signerRights) confine(job *Job, now time.Time) error {
 	if r.key == nil {
 		return errors.New("the team has removed the key")
+	}
+	if len(r.outside) > 0 {
+		return fmt.Errorf("the key has no right on %s", r.outside[0])
 	}
 	if err := job.Confine(*r.key, now); err != nil {
 		return err
@@ -103,6 +114,9 @@ func (j *Job) Confine(by wire.Signer, now time.Time) error {
 	sample := j.Sample(now)
 	if err := order.Allows(by, sample, now); err != nil {
 		return err
+	}
+	if by.Confined() && len(j.Work.Fetch) > 0 {
+		return errors.New("a machine limits --fetch only in an order that the limited key has signed itself")
 	}
 	order.Confine(by, sample) // the sample shares Argv and Phases with the work
 	j.Work.GuardFiles = sample.GuardFiles

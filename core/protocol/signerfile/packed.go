@@ -1,0 +1,100 @@
+package signerfile
+
+import (
+	"errors"
+	"net/url"
+	"path"
+	"strings"
+	"unicode"
+	"unicode/utf8"
+
+	"fleet.example/fleet/core/protocol/wire"
+)
+
+// packedRights begins the name of a script that stands for all rights of a key. Items of the form NAME:VALUE follow,
+// separated by commas. The values are escaped as in the query of a URL, so that ScriptName does not change them.
+const packedRights = "allow:only:"
+
+// The items that are not options too.
+const (
+	itemFetch    = "fetch"
+	itemOn       = "on"
+	itemSelector = "selector"
+	itemView     = "view"
+)
+
+// pack returns the name of the script that stands for the limits, except for their time.
+func pack(limits *wire.SignerLimits) string {
+	items := runOptions(limits)
+	for _, dir := range limits.Fetch {
+		items = append(items, option{itemFetch, dir})
+	}
+	if limits.View {
+		items = append(items, option{name: itemView})
+	}
+	if limits.Selector != "" {
+		items = append(items, option{itemSelector, limits.Selector})
+	}
+	for _, tag := range limits.On {
+		items = append(items, option{itemOn, tag})
+	}
+	words := make([]string, len(items))
+	for i, item := range items {
+		words[i] = item.name + ":" + strings.ReplaceAll(url.QueryEscape(item.value), "~", "%7E")
+	}
+	return packedRights + strings.Join(words, ",")
+}
+
+// unpack adds the rights in a result of pack. If it does not understand every item, it adds none and returns false,
+// because the unknown item could be a limit.
+func unpack(limits *wire.SignerLimits, name string) bool {
+	items, isPacked := strings.CutPrefix(name, packedRights)
+	if !isPacked {
+		return false
+	}
+	next := *limits
+	for word := range strings.SplitSeq(items, ",") {
+		item, escaped, _ := strings.Cut(word, ":")
+		value, err := url.QueryUnescape(escaped)
+		if err != nil || addItem(&next, item, value) != nil {
+			return false
+		}
+	}
+	if !(wire.Signer{Limits: &next}).NeedsAccess() {
+		return false
+	}
+	*limits = next
+	return true
+}
+
+func addItem(limits *wire.SignerLimits, name, value string) error {
+	switch name {
+	case optionCommand, optionScript:
+		return addValue(limits, name, value)
+	case itemFetch:
+		limits.Fetch = append(limits.Fetch, value)
+		return CheckFetchDir(value)
+	case itemOn:
+		limits.On = append(limits.On, value)
+	case itemSelector:
+		limits.Selector = value
+	case itemView:
+		limits.View = true
+	default:
+		return errors.New("unknown item")
+	}
+	return nil
+}
+
+// CheckFetchDir returns an error unless a path can be an element of wire.SignerLimits.Fetch.
+func CheckFetchDir(dir string) error {
+	if !path.IsAbs(dir) || path.Clean(dir) != dir || !utf8.ValidString(dir) || strings.ContainsFunc(dir, unicode.IsControl) {
+		return errors.New("it must be the absolute path of a directory on the machines, such as /srv/data")
+	}
+	return nil
+}
+
+// IsBelow reports whether a path is a directory or lies below it. Both must be clean and absolute.
+func IsBelow(file, dir string) bool {
+	return file == dir || strings.HasPrefix(file, strings.TrimSuffix(dir, "/")+"/")
+}
