@@ -23,7 +23,9 @@ type outputReader struct {
 }
 
 func (r outputReader) outputs(finder *batch.Finder) follow.Outputs {
-	return follow.Outputs{Plane: finder.Results, Links: follow.NewLinks(r.via), Depot: follow.NewDepot(r.depot, finder)}
+	links := follow.NewLinks(r.via)
+	links.OnlyWay = r.depot == nil
+	return follow.Outputs{Plane: finder.Results, Links: links, Depot: follow.NewDepot(r.depot, finder)}
 }
 
 // withDepot prints the output of one order over SSH or from the depot. It reports whether that settles the matter.

@@ -26,6 +26,8 @@ type Source interface {
 const (
 	// connectWithin is how long fleet waits for a machine over SSH. The order does not depend on the connection.
 	connectWithin = 4 * time.Second
+	// onlyWayWithin replaces connectWithin if no depot has the output. A login over a satellite takes six seconds.
+	onlyWayWithin = 20 * time.Second
 	// answerWithin limits a request to a connected agent. An agent answers a pickup within five seconds.
 	answerWithin = 8 * time.Second
 	// reconnectWithin is how long fleet tries to get the rest of the output after the connection is lost.
@@ -35,6 +37,9 @@ const (
 // Links gets output from the machines that the person's SSH reaches. It can also tell their agents to pick up orders. It
 // tries each machine only until a connection fails. The caller must close it.
 type Links struct {
+	// OnlyWay means that output cannot come from a depot. It must be set before the first use.
+	OnlyWay bool
+
 	via        reach.Reach
 	connecting chan struct{} // limits the connections that are being opened
 
@@ -80,7 +85,7 @@ func (l *Links) connect(ctx context.Context, one *fanout.One) (agent *reach.Agen
 	}
 	agent, err = l.via.AgentOf(ctx, one)
 	if err == nil {
-		err = awaitReady(ctx, agent)
+		err = l.awaitReady(ctx, agent)
 	}
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -97,8 +102,12 @@ func (l *Links) connect(ctx context.Context, one *fanout.One) (agent *reach.Agen
 }
 
 // awaitReady waits until the agent is connected. It closes the agent if that fails.
-func awaitReady(ctx context.Context, agent *reach.Agent) error {
-	within, cancel := context.WithTimeout(ctx, connectWithin)
+func (l *Links) awaitReady(ctx context.Context, agent *reach.Agent) error {
+	limit := connectWithin
+	if l.OnlyWay {
+		limit = onlyWayWithin
+	}
+	within, cancel := context.WithTimeout(ctx, limit)
 	defer cancel()
 	err := agent.Ready(within)
 	if err == nil {
@@ -106,7 +115,7 @@ func awaitReady(ctx context.Context, agent *reach.Agent) error {
 	}
 	agent.Close()
 	if ctx.Err() == nil && within.Err() != nil {
-		return fault.New(fault.Unreachable, "unreachable", "SSH has not reached %s within %v", agent.One.Label(), connectWithin)
+		return fault.New(fault.Unreachable, "unreachable", "SSH has not connected within %v", limit)
 	}
 	return err
 }

@@ -104,6 +104,7 @@ func (o *Client) Follow(ctx context.Context, report *fanout.Report, name string,
 		}
 	}
 	links := follow.NewLinks(o.via)
+	links.OnlyWay = uploaded == nil
 	defer links.Close()
 	watch.Source = follow.Outputs{Plane: o.Results, Links: links, Depot: uploaded}
 	watch.SuggestDepot = uploaded == nil
