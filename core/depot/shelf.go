@@ -33,6 +33,12 @@ type Shelf interface {
 	Link(room Reservation, name string) (string, error)
 }
 
+// These begin the names of the records of batches, and of the objects of releases. The name of a release follows.
+const (
+	ShelfRecords  = "batches/"
+	ShelfReleases = "releases/"
+)
+
 // ShelfItem describes an object on a shelf.
 type ShelfItem struct {
 	Name string    `json:"name"`

@@ -97,7 +97,7 @@ func (s *server) invite(ctx context.Context) (bool, error) {
 	s.Say("invitation", "%s %s for the owner %s; it works for one key, until %s", verb, s.InviteFile, cmp.Or(s.Owner, s.plane.Owner),
 		atDepot.ExpiresAt.Local().Format(time.DateTime))
 	if verb == "wrote" && s.was.plane != "" {
-		s.Say("invitation", "the owner's earlier one no longer works at the plane")
+		s.Say("invitation", "the owner's earlier one no longer works")
 	}
 	return true, nil
 }
@@ -115,8 +115,8 @@ func findCurrent(invited invitation.Invitation, signers string) (invitation.AtDe
 	return invitation.AtDepot{}, false
 }
 
-// newInvitation creates a secret at each server. The plane drops the owner's earlier invitation. The depot keeps those that
-// can stand for somebody's key, which none does until the plane is used.
+// newInvitation creates a secret at each server. The plane drops the owner's earlier invitation. At the depot, the earlier
+// ones expire. Their lines stay if they can stand for somebody's key, which none does until the plane is used.
 func (s *server) newInvitation(ctx context.Context, signers string, used bool) (i invitation.Invitation, atDepot invitation.AtDepot, err error) {
 	i.Servers = &invitation.Servers{DepotSecret: secret.New("fd_")}
 	atDepot = invitation.AtDepot{Digest: i.Servers.DepotSecret.Digest(), ExpiresAt: time.Now().Add(datadir.InvitationLife)}
@@ -136,6 +136,7 @@ func (s *server) newInvitation(ctx context.Context, signers string, used bool) (
 		isInvitation := func(line string) bool { return len(invitation.InSigners([]byte(line))) > 0 }
 		signers = strings.Join(slices.DeleteFunc(slices.Collect(strings.Lines(signers)), isInvitation), "")
 	}
+	signers = invitation.EndUnused(signers)
 	return i, atDepot, putFile(depotSigners, withLine(signers, atDepot.Line()))
 }
 

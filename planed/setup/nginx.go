@@ -32,6 +32,7 @@ stream {
 
     server {
 %s        ssl_preread on;
+        preread_timeout 10s;
         proxy_pass $fleet_server;
         # A machine keeps its connection between two checks, and so saves a handshake.
         proxy_timeout 65m;

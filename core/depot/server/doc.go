@@ -16,6 +16,8 @@
 //   - A meeting place joins a holder of the person's token with a holder of the machine's, and nobody else. It exists only
 //     in memory, so the tokens open it again after a restart. Its streams are cut when the room's key or time has ended.
 //   - Only a key in the file of signers or in the list of its team writes to a shelf, whose objects count like files.
+//   - A limited key stores only records and its own releases, fills at most a quarter of the depot, and gets no meeting.
+//   - A caller that the depot does not know costs no memory for a large body, and few such callers keep a connection.
 //   - An expired object is not returned, even if it is still on disk.
 //
 // The package must know nothing about the plane, machines or orders, and has no key that opens an object.

@@ -44,6 +44,11 @@ func TestInvitationAddsOneSignerWhileItsLineStays(t *testing.T) {
 	must(t, accept(early, f.signer))
 	refused(accept(early, other), "another key")
 
+	must(t, os.WriteFile(f.config.Signers, []byte(invitation.EndUnused(line(early)+line(late))), 0o600))
+	must(t, reserve(f.signer))
+	refused(accept(late, other), "expired")
+	must(t, os.WriteFile(f.config.Signers, []byte(line(early)+line(late)), 0o600))
+
 	f.stop()
 	f.ahead.Store(int64(11 * time.Minute))
 	f.start()

@@ -9,7 +9,6 @@ import (
 	"time"
 
 	"fleet.example/fleet/core/depot"
-	"fleet.example/fleet/core/protocol/signerfile"
 )
 
 // placeName matches the names that depot.MeetingRoom chooses.
@@ -26,6 +25,13 @@ func (s *Server) meet(w http.ResponseWriter, r *http.Request) error {
 	terms, err := s.authorize(r, depot.MeetingSlot(name, party))
 	if err != nil {
 		return err
+	}
+	keys, err := s.knownKeys()
+	if err != nil {
+		return err
+	}
+	if !mayMeet(keys, terms.Signer) { // the tokens can come from any room
+		return errNoMeeting
 	}
 	g := &guest{party: party}
 	if err := s.places.enter(placeKey{name, terms.Signer}, terms.Until, g); err != nil {
@@ -64,8 +70,7 @@ func (s *Server) watchPlaces(ctx context.Context) {
 		}
 		keys, err := s.knownKeys()
 		s.places.cut(func(signer string, until time.Time) bool {
-			_, known := signerfile.Find(keys, signer)
-			return !s.now().Before(until) || err == nil && !known
+			return !s.now().Before(until) || err == nil && !mayMeet(keys, signer)
 		})
 	}
 }

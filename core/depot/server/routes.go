@@ -96,8 +96,11 @@ func (s *Server) makeRoom(w http.ResponseWriter, r *http.Request) error {
 	if json.Unmarshal(signed.Text, &request) != nil || request.Pin != s.Pin() {
 		return errSignature
 	}
+	s.strangers.recognize(r)
 	now := s.now()
 	switch {
+	case r.URL.Path == depot.PathMeetings && !mayMeet(keys, signer):
+		return errNoMeeting
 	case now.Sub(request.SignedAt).Abs() > maxRequestAge:
 		return refusal{http.StatusBadRequest, "its clock and yours differ by more than an hour"}
 	case !request.Until.After(now) || request.Until.Sub(now) > depot.MaxRoomLife || request.LimitBytes <= 0:
@@ -123,7 +126,7 @@ func (s *Server) putObject(w http.ResponseWriter, r *http.Request) error {
 	if r.ContentLength < 0 || r.ContentLength > depot.MaxObject {
 		return errTooLarge
 	}
-	return s.answerFor(s.store.put(name[1], name[2], terms, incoming{r.Body, newTransfer(w)}, r.ContentLength))
+	return s.putInSlot(name[1], name[2], terms, incoming{r.Body, newTransfer(w)}, r.ContentLength)
 }
 
 // answerFor returns the answer for the writer of an object that was stored with this result.
@@ -155,6 +158,7 @@ func (s *Server) authorize(r *http.Request, slot string) (depot.Terms, error) {
 	if _, known := signerfile.Find(keys, terms.Signer); !known {
 		return terms, refusal{http.StatusForbidden, "the key that made the room is not in its file of signers"}
 	}
+	s.strangers.recognize(r)
 	return terms, nil
 }
 
@@ -175,11 +179,12 @@ func (s *Server) getObject(w http.ResponseWriter, r *http.Request) error {
 		return err
 	}
 	defer file.Close()
-	serveObject(w, r, file)
+	s.serveObject(w, r, file)
 	return nil
 }
 
-func serveObject(w http.ResponseWriter, r *http.Request, content io.ReadSeeker) {
+func (s *Server) serveObject(w http.ResponseWriter, r *http.Request, content io.ReadSeeker) {
+	s.strangers.recognize(r)
 	w.Header().Set("Content-Type", "application/octet-stream")
 	http.ServeContent(w, r, "", time.Time{}, outgoing{content, newTransfer(w)})
 }

@@ -49,6 +49,9 @@ type Server struct {
 	uploads  *uploads
 	places   places
 
+	strangers strangers
+	shares    shares
+
 	changingSigners sync.Mutex
 }
 
@@ -122,6 +125,8 @@ func (s *Server) Serve(ctx context.Context, listener net.Listener) error {
 		ReadTimeout:       silentFor, // see transfer
 		WriteTimeout:      silentFor,
 		IdleTimeout:       70 * time.Second,
+		ConnContext:       s.strangers.arrive,
+		ConnState:         s.strangers.noteState,
 		MaxHeaderBytes:    8 << 10,
 		ErrorLog:          slog.NewLogLogger(s.log.Handler(), slog.LevelDebug), // strangers cause failed handshakes
 	}

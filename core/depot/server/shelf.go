@@ -56,7 +56,7 @@ func (s *Server) getFromShelf(w http.ResponseWriter, r *http.Request) error {
 		return err
 	}
 	defer file.Close()
-	serveObject(w, r, content)
+	s.serveObject(w, r, content)
 	return nil
 }
 
@@ -83,6 +83,9 @@ func (s *Server) shelfWriter(r *http.Request) (fingerprint string, full bool, er
 	keys = slices.DeleteFunc(keys, s.expired)
 	if _, found := signerfile.Find(keys, terms.Signer); !found {
 		return "", false, refusal{http.StatusForbidden, "your SSH key is not in its file of signers, nor in the list that it has of this team"}
+	}
+	if r.Method != http.MethodDelete && !mayPut(keys, terms.Signer, r.PathValue("name")) {
+		return "", false, refusal{http.StatusForbidden, "a limited key stores only records, and the releases of its --allow-release"}
 	}
 	_, full = signerfile.Find(signerfile.OfKind(keys, wire.SignerFull), terms.Signer)
 	return terms.Signer, full, nil
@@ -114,7 +117,7 @@ func (s *Server) onShelf(r *http.Request) (destination, error) {
 		store: func(body io.Reader, size int64) error {
 			l.Size = size
 			l.At = s.now().UTC()
-			return s.answerFor(s.shelves.put(l, body))
+			return s.withinShare(l.Signer, size, s.store.filesLimit(), func(bool) error { return s.shelves.put(l, body) })
 		},
 	}, nil
 }

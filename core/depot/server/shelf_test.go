@@ -63,7 +63,7 @@ func (f *fixture) sendNewTeam(admin, job ssh.Signer) string {
 	teamKey, err := age.GenerateX25519Identity()
 	must(t, err)
 	limited := signerfile.Of(job.PublicKey())
-	limited.Limits = &wire.SignerLimits{Commands: [][]string{{"true"}}}
+	limited.Limits = &wire.SignerLimits{Commands: [][]string{{"true"}}, Releases: []string{"till"}}
 	list := teamlist.List{Team: rand.Text(), Number: 1, Key: teamKey.Recipient().String()}
 	list.Members = []teamlist.Member{
 		{Name: "dana", Admin: true, Keys: []string{signerfile.Of(admin.PublicKey()).Key}},
@@ -87,8 +87,9 @@ func TestOnlyItsTeamWritesToShelf(t *testing.T) { // R52
 		do, name string
 		works    bool
 	}{
-		{dana, "put", "dana", true}, {job, "put", "job1", true}, {job, "put", "job2", true}, {stranger, "put", "other", false},
-		{stranger, "delete", "dana", false}, {job, "delete", "dana", false}, {job, "delete", "job1", true}, {dana, "delete", "job2", true},
+		{dana, "put", "dana", true}, {job, "put", "batches/1", true}, {job, "put", "releases/till/2", true}, {stranger, "put", "other", false},
+		{job, "put", "releases/till2/1", false}, {job, "put", "other", false},
+		{stranger, "delete", "dana", false}, {job, "delete", "dana", false}, {job, "delete", "batches/1", true}, {dana, "delete", "releases/till/2", true},
 	} {
 		room, err := f.Reserve(t.Context(), need(step.by, wire.NamespaceRoom, time.Hour, 1))
 		must(t, err)

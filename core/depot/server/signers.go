@@ -135,13 +135,6 @@ func verify(keys []wire.Signer, namespace string, signed depot.SignedRequest) (s
 
 var errSignature = refusal{http.StatusBadRequest, "the signature is not valid for this depot"}
 
-func readSigned(r *http.Request) (signed depot.SignedRequest, err error) {
-	if json.NewDecoder(io.LimitReader(r.Body, maxSigned)).Decode(&signed) != nil {
-		return signed, errNotValid
-	}
-	return signed, nil
-}
-
 // openTeamRequest returns a request that a key with all rights has signed, and that key's fingerprint.
 func (s *Server) openTeamRequest(signed depot.SignedRequest) (request depot.TeamRequest, signer string, err error) {
 	keys, err := s.knownKeys()
@@ -159,11 +152,7 @@ func (s *Server) openTeamRequest(signed depot.SignedRequest) (request depot.Team
 
 // sendChain answers with a team's signed lists. They name people and commands, so only a key that may replace them gets them.
 func (s *Server) sendChain(w http.ResponseWriter, r *http.Request) error {
-	signed, err := readSigned(r)
-	if err != nil {
-		return err
-	}
-	_, signer, err := s.openTeamRequest(signed)
+	_, signer, err := s.readTeamRequest(r)
 	if err != nil {
 		return err
 	}
@@ -184,16 +173,12 @@ func (s *Server) sendChain(w http.ResponseWriter, r *http.Request) error {
 
 // putTeam stores a team's list, as a machine does: only for a key with all rights, and never an older one.
 func (s *Server) putTeam(_ http.ResponseWriter, r *http.Request) error {
-	signed, err := readSigned(r)
+	request, signer, err := s.readTeamRequest(r)
 	if err != nil {
 		return err
 	}
 	s.changingSigners.Lock()
 	defer s.changingSigners.Unlock()
-	request, signer, err := s.openTeamRequest(signed)
-	if err != nil {
-		return err
-	}
 	list, err := signerfile.ParseTeam([]byte(request.List))
 	if err != nil || strings.HasPrefix(list.Team, ".") {
 		return refusal{http.StatusBadRequest, "the list is not valid"}

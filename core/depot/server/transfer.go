@@ -96,7 +96,7 @@ func (s *Server) inSlot(r *http.Request) (destination, error) {
 		object: object,
 		open:   func() (io.Closer, error) { return s.store.open(slot, object, s.now()) },
 		store: func(body io.Reader, size int64) error {
-			return s.answerFor(s.store.put(slot, object, terms, body, size))
+			return s.putInSlot(slot, object, terms, body, size)
 		},
 	}, err
 }

@@ -41,3 +41,15 @@ func InSigners(text []byte) (found []AtDepot) {
 	}
 	return found
 }
+
+// EndUnused returns a depot's file of signers in which all invitations have expired. A key that has used one stays a signer.
+func EndUnused(signers string) string {
+	var ended strings.Builder
+	for line := range strings.Lines(signers) {
+		for _, a := range InSigners([]byte(line)) {
+			line = AtDepot{Digest: a.Digest, ExpiresAt: time.Unix(0, 0)}.Line()
+		}
+		ended.WriteString(line)
+	}
+	return ended.String()
+}

@@ -1,0 +1,139 @@
+package server
+
+import (
+	"errors"
+	"io"
+	"net/http"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"sync"
+
+	"fleet.example/fleet/core/depot"
+	"fleet.example/fleet/core/protocol/wire"
+)
+
+// This file has what a limited key may do at the depot. A key can be in several lists, and the widest entry counts.
+
+var (
+	errNoMeeting = refusal{http.StatusForbidden, "a limited key gets no meeting"}
+	errShareUsed = refusal{http.StatusInsufficientStorage, "a limited key may fill only a quarter of the depot"}
+)
+
+func hasRight(keys []wire.Signer, fingerprint string, may func(wire.Signer) bool) bool {
+	return slices.ContainsFunc(keys, func(key wire.Signer) bool { return key.Fingerprint == fingerprint && may(key) })
+}
+
+func mayMeet(keys []wire.Signer, fingerprint string) bool {
+	return hasRight(keys, fingerprint, func(key wire.Signer) bool { return key.Kind() != wire.SignerLimited })
+}
+
+// mayPut reports whether a key may store an object with this name on its team's shelf.
+func mayPut(keys []wire.Signer, fingerprint, name string) bool {
+	belongsTo := func(release string) bool { return strings.HasPrefix(name, depot.ShelfReleases+release+"/") }
+	return hasRight(keys, fingerprint, func(key wire.Signer) bool {
+		return !key.Confined() || strings.HasPrefix(name, depot.ShelfRecords) || slices.ContainsFunc(key.Limits.Releases, belongsTo)
+	})
+}
+
+const (
+	// shareDivisor says which part of the depot one limited key may fill.
+	shareDivisor = 4
+	// ownerPrefix begins the name of an empty file in the slot of a limited key. The name of an object contains a dot.
+	ownerPrefix = "owner-"
+)
+
+// shares counts the space of limited keys. Removals do not lower a count, so a key that seems to be at its limit is counted
+// again on the disk. The zero value is ready, and is safe for concurrent use.
+type shares struct {
+	mu    sync.Mutex
+	byKey map[string]*share
+}
+
+// share has bytes as depot.Cost counts them.
+type share struct{ stored, arriving int64 }
+
+// reserve returns errShareUsed, or the function to call when the object has been stored or refused.
+func (s *shares) reserve(key string, cost, limit int64, count func() int64) (settle func(), err error) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.byKey == nil {
+		s.byKey = map[string]*share{}
+	}
+	own, counted := s.byKey[key]
+	if !counted {
+		own = new(share)
+		s.byKey[key] = own
+	}
+	fits := func() bool { return own.stored+own.arriving+cost <= limit }
+	if !counted || !fits() {
+		own.stored = count()
+	}
+	if !fits() {
+		return nil, errShareUsed
+	}
+	own.arriving += cost
+	return func() {
+		s.mu.Lock()
+		defer s.mu.Unlock()
+		own.arriving -= cost
+		own.stored += cost
+	}, nil
+}
+
+// withinShare calls put() unless that would take a limited key beyond its part of the limit. It returns the answer for the
+// writer.
+func (s *Server) withinShare(fingerprint string, size, limit int64, put func(limited bool) error) error {
+	keys, err := s.knownKeys()
+	if err != nil {
+		return err
+	}
+	limited := !hasRight(keys, fingerprint, func(key wire.Signer) bool { return !key.Confined() })
+	if limited {
+		count := func() int64 { return s.store.usedBy(fingerprint) + s.shelves.usedBy(fingerprint) }
+		settle, err := s.shares.reserve(fingerprint, depot.Cost(size), limit/shareDivisor, count)
+		if err != nil {
+			return err
+		}
+		defer settle()
+	}
+	return s.answerFor(put(limited))
+}
+
+// putInSlot stores an object, and returns the answer for the writer.
+func (s *Server) putInSlot(slot, object string, terms depot.Terms, body io.Reader, size int64) error {
+	return s.withinShare(terms.Signer, size, s.store.limitFor(object), func(limited bool) error {
+		if err := s.store.put(slot, object, terms, body, size); err != nil || !limited {
+			return err
+		}
+		return os.WriteFile(s.store.ownerFile(slot, terms.Signer), nil, 0o600)
+	})
+}
+
+func (s *store) ownerFile(slot, fingerprint string) string {
+	return filepath.Join(s.slots, slot, ownerPrefix+strings.ReplaceAll(fingerprint, "/", "_"))
+}
+
+// usedBy returns the size of the slots that a limited key has written to.
+func (s *store) usedBy(fingerprint string) (used int64) {
+	entries, _ := os.ReadDir(s.slots) // sweep reports the errors
+	for _, e := range entries {
+		if _, err := os.Lstat(s.ownerFile(e.Name(), fingerprint)); !errors.Is(err, os.ErrNotExist) {
+			record, _ := s.record(e.Name())
+			used += record.UsedBytes
+		}
+	}
+	return used
+}
+
+func (s *shelves) usedBy(fingerprint string) (used int64) {
+	s.mu.RLock()
+	defer s.mu.RUnlock()
+	for _, l := range s.labels {
+		if l.Signer == fingerprint {
+			used += depot.Cost(l.Size)
+		}
+	}
+	return used
+}

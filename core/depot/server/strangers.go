@@ -1,0 +1,178 @@
+package server
+
+import (
+	"context"
+	"crypto/tls"
+	"encoding/json"
+	"io"
+	"net"
+	"net/http"
+	"os"
+	"slices"
+	"sync"
+	"time"
+
+	"fleet.example/fleet/core/depot"
+	"fleet.example/fleet/core/protocol/wire"
+)
+
+const (
+	// lingerAfter is how long a connection has to show a token, a signature or the name of an object.
+	lingerAfter = 3 * time.Second
+	// maxLingering is how many connections may take longer, as they do on a slow link. The nginx of Debian passes on about
+	// 380 connections for each processor, and the plane needs most of them.
+	maxLingering = 96
+	// maxUnverified limits, in bytes, all bodies whose signatures the depot has yet to verify.
+	maxUnverified = 2 * maxSigned
+)
+
+// strangers limits what callers cost until the depot knows them (R19). At each limit, the connection that has used it for
+// the longest time is closed. Refusing the newest one would let a few idle connections lock everybody out. The zero value
+// is ready, and is safe for concurrent use.
+type strangers struct {
+	mu        sync.Mutex
+	arrived   map[net.Conn]*time.Timer // the timer adds the connection to lingering
+	lingering []net.Conn               // the oldest first
+	bodies    []*unverifiedBody        // likewise
+
+	decoding sync.Mutex // only one large body is in memory
+}
+
+type connKey struct{}
+
+// arrive is an http.Server.ConnContext.
+func (s *strangers) arrive(ctx context.Context, conn net.Conn) context.Context {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.arrived == nil {
+		s.arrived = map[net.Conn]*time.Timer{}
+	}
+	s.arrived[conn] = time.AfterFunc(lingerAfter, func() { s.linger(conn) })
+	return context.WithValue(ctx, connKey{}, conn)
+}
+
+// connOf returns nil for a request without a connection.
+func connOf(r *http.Request) net.Conn {
+	conn, _ := r.Context().Value(connKey{}).(net.Conn)
+	return conn
+}
+
+func (s *strangers) linger(conn net.Conn) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.arrived[conn] == nil {
+		return
+	}
+	s.lingering = append(s.lingering, conn)
+	if len(s.lingering) > maxLingering {
+		cutOff(s.lingering[0])
+		s.lingering = slices.Delete(s.lingering, 0, 1)
+	}
+}
+
+// cutOff does not wait to say goodbye in TLS.
+func cutOff(conn net.Conn) {
+	if secure, ok := conn.(*tls.Conn); ok {
+		conn = secure.NetConn()
+	}
+	if conn != nil {
+		conn.Close()
+	}
+}
+
+// noteState is an http.Server.ConnState.
+func (s *strangers) noteState(conn net.Conn, state http.ConnState) {
+	if state == http.StateClosed || state == http.StateHijacked {
+		s.forget(conn)
+	}
+}
+
+// recognize says that the caller is not a stranger, for as long as its connection lasts.
+func (s *strangers) recognize(r *http.Request) { s.forget(connOf(r)) }
+
+func (s *strangers) forget(conn net.Conn) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if timer := s.arrived[conn]; timer != nil {
+		timer.Stop()
+		delete(s.arrived, conn)
+		s.lingering = slices.DeleteFunc(s.lingering, func(c net.Conn) bool { return c == conn })
+	}
+}
+
+// unverifiedBody counts the bytes that are written to it.
+type unverifiedBody struct {
+	of   *strangers
+	conn net.Conn
+	file *os.File
+	size int
+}
+
+func (b *unverifiedBody) Write(p []byte) (int, error) {
+	s := b.of
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	b.size += len(p)
+	total := 0
+	for _, other := range s.bodies {
+		total += other.size
+	}
+	for total > maxUnverified {
+		total -= s.bodies[0].size
+		cutOff(s.bodies[0].conn)
+		s.bodies[0].file.Truncate(0) // its request may be waiting for its turn
+		s.bodies = slices.Delete(s.bodies, 0, 1)
+	}
+	if !slices.Contains(s.bodies, b) {
+		return 0, errCutOff
+	}
+	return len(p), nil
+}
+
+// count returns a writer that counts for maxUnverified, until release() is called.
+func (s *strangers) count(r *http.Request, file *os.File) (_ io.Writer, release func()) {
+	b := &unverifiedBody{of: s, conn: connOf(r), file: file}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.bodies = append(s.bodies, b)
+	return b, func() {
+		s.mu.Lock()
+		defer s.mu.Unlock()
+		s.bodies = slices.DeleteFunc(s.bodies, func(other *unverifiedBody) bool { return other == b })
+	}
+}
+
+// readTeamRequest is openTeamRequest for the body of a request. The signature follows the text, so a large body waits on
+// the disk until it is complete.
+func (s *Server) readTeamRequest(r *http.Request) (request depot.TeamRequest, signer string, err error) {
+	body := io.LimitReader(r.Body, maxSigned)
+	if r.ContentLength < 0 || r.ContentLength > maxRoomRequest {
+		file, err := os.CreateTemp(s.store.incoming, "")
+		if err != nil {
+			return request, "", err
+		}
+		defer os.Remove(file.Name())
+		defer file.Close()
+		counter, release := s.strangers.count(r, file)
+		defer release()
+		size, err := io.Copy(io.MultiWriter(counter, file), body)
+		if wire.DiskFull(err) {
+			return request, "", s.answerFor(err)
+		}
+		if err != nil {
+			return request, "", errCutOff
+		}
+		body = io.NewSectionReader(file, 0, size)
+		s.strangers.decoding.Lock()
+		defer s.strangers.decoding.Unlock()
+	}
+	var signed depot.SignedRequest
+	if json.NewDecoder(body).Decode(&signed) != nil {
+		return request, "", errNotValid
+	}
+	if request, signer, err = s.openTeamRequest(signed); err != nil {
+		return request, "", err
+	}
+	s.strangers.recognize(r)
+	return request, signer, nil
+}
