@@ -23,7 +23,7 @@ func (a *Agent) setUpHealth() {
 		Dir:    filepath.Join(a.Dirs.Data, place.ChecksDir),
 		Note:   filepath.Join(a.Dirs.Data, place.FailingChecksFile),
 		Run:    a.runHealthCheck,
-		Others: a.releaseChecks,
+		Others: releaseChecks{a}.all,
 		Paused: a.latched.Load,
 		Changed: func() {
 			a.probes.Recheck()

@@ -9,6 +9,7 @@ import (
 	"reflect"
 	"time"
 
+	"fleet.example/fleet/agentd/clock"
 	"fleet.example/fleet/agentd/order"
 	"fleet.example/fleet/agentd/plane"
 	"fleet.example/fleet/agentd/shutdown"
@@ -33,14 +34,16 @@ func (a *Agent) runOrders(ctx context.Context, tried func()) {
 	}
 	a.readSigners() // a new key signs the report; findings reports an error
 	sessions := &orderSessions{sessions: a.sessions, workspaces: a.workspaces, uploads: a.uploads, route: a.depotRoute, data: a.Dirs.Data,
-		planeNow: a.planeNow, releases: a.releases, settle: a.settleReleases}
+		planeNow: a.planeNow, releases: a.releases, checks: releaseChecks{a}, settle: a.settleReleases}
 	r := &order.Runner{Journal: j, Sessions: sessions, Dial: a.dialForOrders, Holds: a.holdsOrders,
 		Now: time.Now, Log: a.Log, ShutdownPending: func() bool { return shutdown.Pending(time.Now()) }, Check: a.checkSoon, DiskForgets: a.diskForgets,
 		SigningKey: a.signingKey,
 		Gate: &order.Gate{Machine: a.store.Machine, Key: j, Lists: a.teamLists(ctx),
 			Address:   address.Address{Audience: OrderAudience(a.Dirs.Data), Recipient: j.Recipient()},
-			Signature: order.SignedBy(func() ([]wire.Signer, error) { return signers.Readable(a.Dirs.Data) })}}
+			Signature: order.SignedBy(a.readableSigners)}}
 	r.PlaneNow = a.planeNow
+	r.Zone = clock.Zone
+	r.Signers = a.readableSigners
 	r.MeetingsOff = a.meetingsOff
 	a.endUntrustedSessions()
 	r.Gate.OneTime = func() (address.Address, order.Opener) {
@@ -62,6 +65,8 @@ func (a *Agent) runOrders(ctx context.Context, tried func()) {
 	r.Run(ctx)
 	a.mendJournal() // a bit can flip without a change of the file's size or time
 }
+
+func (a *Agent) readableSigners() ([]wire.Signer, error) { return signers.Readable(a.Dirs.Data) }
 
 // startedRunner returns the runner for a request, or nil if the machine cannot run orders. The socket opens before the
 // journal does, so it first waits for one attempt to open the journal.
@@ -149,6 +154,7 @@ func (a *Agent) readSigners() error {
 	old := a.signers.Swap(report)
 	if old != nil && !reflect.DeepEqual(old, report) {
 		a.endUntrustedSessions()
+		a.health.Refresh() // a check ends with its author
 		a.checkSoon()
 	}
 	return err

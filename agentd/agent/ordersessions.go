@@ -29,6 +29,7 @@ type orderSessions struct {
 	runtime    string // the runtime directory
 	planeNow   func() time.Time
 	releases   *release.Keeper
+	checks     releaseChecks
 	settle     func() // see Agent.settleReleases
 	openEach   func(sealed []byte) ([]byte, error)
 }
@@ -81,6 +82,7 @@ func (s *orderSessions) startSession(ctx context.Context, o *wire.Order, id stri
 	if r := o.Release; r != nil {
 		req.Env["FLEET_RELEASE"] = r.Name
 		req.Env["FLEET_VERSION"] = r.Version
+		req.Env[wire.AuthorVariable] = authorOf(o, order.SignerOf(ctx))
 	}
 	timeout := time.Duration(min(o.TimeoutS, int64(math.MaxInt64/time.Second))) * time.Second
 	if o.Phases != nil && o.Phases.Reboot {
@@ -106,7 +108,7 @@ func (s *orderSessions) startSession(ctx context.Context, o *wire.Order, id stri
 		Alone:   o.Alone,
 		Repair:  o.Repair,
 		Upload:  upload.TicketFor(o),
-		Carry:   carry.PlanFor(o, each, fence, s.route(), s.expiryOf(o, order.SignerOf(ctx))),
+		Carry:   carry.PlanFor(o, each, fence, s.route(), s.expiryOf(o, order.SignerOf(ctx)), s.checks.forCarrier(ctx, o, req)),
 		Phased:  o.Phases != nil,
 		Begin:   func() error { return begin(req) },
 	})

@@ -153,6 +153,7 @@ var agentRoutes = []route{
 	{"POST", wire.PathDrain, fullToken, (*Server).drain},
 	{"POST", wire.PathUndrain, fullToken, (*Server).undrain},
 	{"POST", wire.PathProbe, fullToken, (*Server).probe},
+	{"GET", wire.PathHealthChecks, fullToken, (*Server).healthChecks},
 	{"POST", wire.PathOrderPickup, fullToken, (*Server).pickUpOrders},
 	{"POST", wire.PathOrderCancel, fullToken, (*Server).cancelOrder},
 }

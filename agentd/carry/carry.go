@@ -49,6 +49,8 @@ type plan struct {
 	Fenced     *fencedFetch      `json:"fenced_fetch,omitempty"`
 	Phases     *wire.OrderPhases `json:"phases"`
 	StartBy    time.Time         `json:"start_by,omitzero"` // see conductor
+	Window     wire.DailyWindow  `json:"window,omitzero"`
+	Checks     *Checks           `json:"checks,omitempty"`
 }
 
 // Format implements fmt.Formatter, because a plan contains secrets.
@@ -58,12 +60,12 @@ func (plan) Format(f fmt.State, _ rune) { fmt.Fprint(f, "[plan]") }
 func (p *plan) hasFiles() bool { return p.Files != nil || p.Each != nil }
 
 // PlanFor returns the content of shim.CarryFile for an order, or nil if the order has neither files nor phases. `each` is
-// the decrypted archive of o.Each. `expiry` takes the place of o.ExpiresAt. `fence` can be nil.
-func PlanFor(o *wire.Order, each []byte, fence *Fence, route depot.Route, expiry time.Time) []byte {
+// the decrypted archive of o.Each. `expiry` takes the place of o.ExpiresAt. `fence` and `checks` can be nil.
+func PlanFor(o *wire.Order, each []byte, fence *Fence, route depot.Route, expiry time.Time, checks *Checks) []byte {
 	if o.Depot.Content() == nil && o.Phases == nil && o.Each == nil {
 		return nil
 	}
-	p := plan{Phases: o.Phases, GuardFiles: o.GuardFiles, Enter: o.Dir == "" && o.Workspace == ""}
+	p := plan{Phases: o.Phases, Window: o.Window, Checks: checks, GuardFiles: o.GuardFiles, Enter: o.Dir == "" && o.Workspace == ""}
 	if o.Each != nil {
 		p.Each = &entry{o.Each.Name, each}
 	}
@@ -80,7 +82,7 @@ func PlanFor(o *wire.Order, each []byte, fence *Fence, route depot.Route, expiry
 		p.Fenced = &fencedFetch{*fence, p.Fetch}
 		p.Fetch = nil
 	}
-	if o.Phases != nil || !o.NotBefore.IsZero() { // for other orders, the expiry limits only the claim
+	if o.Phases != nil || !o.NotBefore.IsZero() || !o.Window.IsZero() { // for other orders, the expiry limits only the claim
 		p.StartBy = expiry
 	}
 	text, err := json.Marshal(p)
@@ -109,7 +111,7 @@ func Main(s Session) int {
 		return ExitNotRun // without a result, so agentd tries again and then gives the order up
 	}
 	defer h.stopOnInterrupt()()
-	c := conductor{state: h.load(), machine: h, phases: h.plan.Phases, startBy: h.plan.StartBy}
+	c := conductor{state: h.load(), machine: h, phases: h.plan.Phases, startBy: h.plan.StartBy, window: h.plan.Window, checks: h.plan.Checks}
 	c.timeout = time.Duration(h.config.TimeoutS * float64(time.Second))
 	if c.phases != nil {
 		c.boot = cmp.Or(shutdown.BootID(), rand.Text()) // without an ID, every new carrier counts as a boot

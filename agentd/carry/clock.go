@@ -29,3 +29,27 @@ func (h *host) clockLag(ctx context.Context) time.Duration {
 func (c *conductor) deadline(ctx context.Context) time.Time {
 	return c.startBy.Add(-c.machine.clockLag(ctx))
 }
+
+// windowGrace is how long after the end of its window an order that has started in time can still begin its command.
+// Without it, an order that arrives in the last second would occupy the machine for a day.
+const windowGrace = 5 * time.Minute
+
+func (h *host) zone() *time.Location { return clock.Zone() }
+
+// awaitWindow waits for the next window if the download, or a time without power, has outlasted the one in which the
+// order has started. Giving up would lose the download, so a slow link would never get the files.
+func (c *conductor) awaitWindow(ctx context.Context) {
+	open := func() bool {
+		now := time.Now().In(c.machine.zone())
+		return c.window.Open(now) || c.window.Open(now.Add(-windowGrace))
+	}
+	if open() {
+		return
+	}
+	c.machine.say("the window %s has closed, so the command waits for the next one", c.window)
+	for !open() && time.Now().Before(c.startBy) {
+		if pause(ctx, time.Minute/2) != nil {
+			return
+		}
+	}
+}

@@ -10,6 +10,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"slices"
 	"time"
 
 	"fleet.example/fleet/agentd/clock"
@@ -114,6 +115,9 @@ func (h *host) prepare(ctx context.Context) error {
 	if h.plan.Phases == nil {
 		return nil
 	}
+	if err := h.keepEntry(); err != nil {
+		return fmt.Errorf("its check cannot be stored: %w", err)
+	}
 	if err := shim.FlushTree(filepath.Join(h.Dir, shim.ScriptDir)); err != nil {
 		return fmt.Errorf("its script cannot be stored: %w", err)
 	}
@@ -144,7 +148,7 @@ func (h *host) load() state {
 }
 
 func (h *host) step(name string) shim.Step {
-	return shim.Step{Dir: h.Dir, Name: name, Cgroup: h.Cgroup, Repeatable: name == wire.PhaseVerify}
+	return shim.Step{Dir: h.Dir, Name: name, Cgroup: h.Cgroup, Repeatable: name != wire.PhaseScript && name != wire.PhaseUndo}
 }
 
 func (h *host) run(ctx context.Context, name string, limit time.Duration) shim.Result {
@@ -161,13 +165,34 @@ func (h *host) runQuietly(ctx context.Context, name string, limit time.Duration)
 	return r
 }
 
+// process returns the Args, Dir and Env of a step.
+func (h *host) process(step string) (*exec.Cmd, error) {
+	switch {
+	case step == stepCheck:
+		return h.plan.Checks.Own.Command()
+	case step == wire.PhaseUndoVerify && h.plan.Checks != nil:
+		return h.plan.Checks.Previous.Command()
+	case step == wire.PhaseUndoVerify:
+		step = wire.PhaseVerify
+	}
+	argv, failure := h.command(step)
+	if failure != nil {
+		return nil, failure.error
+	}
+	return &exec.Cmd{Args: argv, Dir: h.cwd(), Env: slices.Clone(h.env)}, nil
+}
+
 func (h *host) runInto(ctx context.Context, name string, limit time.Duration, stdout, stderr io.Writer) shim.Result {
-	argv, err := h.command(name)
+	cmd, err := h.process(name)
 	if err != nil {
 		h.say("%v", err)
-		return shim.Result{Exit: err.exit(), Unstarted: true}
+		return shim.Result{Exit: (&cannotStart{err}).exit(), Unstarted: true}
 	}
-	cmd := &exec.Cmd{Args: argv, Dir: h.cwd(), Env: h.env, Stdout: stdout, Stderr: stderr}
+	if name == wire.PhaseUndoVerify {
+		cmd.Env = append(cmd.Env, undoneVariable)
+	}
+	cmd.Stdout = stdout
+	cmd.Stderr = stderr
 	cmd.WaitDelay = time.Second // a process that the step leaves running can keep the pipes of runQuietly open
 	if name == wire.PhaseScript {
 		cmd.Stdin = os.Stdin

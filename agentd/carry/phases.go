@@ -25,7 +25,8 @@ const (
 	reportWithin = 5 * time.Second
 )
 
-// machine is what the phases act on. The name of a step is wire.PhaseScript, PhaseVerify or PhaseUndo.
+// machine is what the phases act on. The name of a step is wire.PhaseScript, PhaseVerify, PhaseUndo,
+// PhaseUndoVerify or stepCheck.
 type machine interface {
 	// prepare puts the files and scripts on the disk.
 	prepare(ctx context.Context) error
@@ -49,6 +50,7 @@ type machine interface {
 	shutdownUnderway() bool
 	// clockLag returns how far the machine's clock is behind the plane's, or 0 if it is not.
 	clockLag(ctx context.Context) time.Duration
+	zone() *time.Location
 	// slept reports whether the machine has slept since the last call.
 	slept() bool
 	// stops returns the causes of the requests to stop so far. It is safe for concurrent use.
@@ -74,7 +76,9 @@ type conductor struct {
 	phases  *wire.OrderPhases // nil if the order has only files
 	timeout time.Duration     // of the script and of the undo, or 0
 	startBy time.Time         // the script must begin before this time, unless it is zero
-	boot    string            // the current boot
+	window  wire.DailyWindow
+	checks  *Checks // nil unless the order is that of a release
+	boot    string  // the current boot
 
 	result *shim.Result // nil until the order has ended
 }
@@ -177,8 +181,9 @@ func (c *conductor) download(ctx context.Context) {
 	}
 }
 
-// mayBegin waits for a pending shutdown, and ends the order if its command must not begin any more.
+// mayBegin waits for the window and for a pending shutdown, and ends the order if its command must not begin any more.
 func (c *conductor) mayBegin(ctx context.Context) bool {
+	c.awaitWindow(ctx)
 	c.outlast(ctx, c.machine.shutdownPending)
 	expired := !c.startBy.IsZero() && time.Until(c.deadline(ctx)) <= 0
 	switch {

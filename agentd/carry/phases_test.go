@@ -22,10 +22,13 @@ type kiosk struct {
 	phases  wire.OrderPhases
 	timeout time.Duration
 	startBy time.Time
+	window  wire.DailyWindow
+	checks  *Checks
 	lag     time.Duration // how far the clock is behind the plane's
 
 	// These functions replace what a step does. Each step takes half a second before them.
 	script, verify, undo func(ctx context.Context) int
+	check, previousCheck func(ctx context.Context) int
 	offline              func() bool
 	cutAt                int // the power is cut at this operation; 0: never
 	diskFull             bool
@@ -82,7 +85,8 @@ func (k *kiosk) conductUntilDown() *shim.Result {
 			panic(cause)
 		}
 	}()
-	c := conductor{state: k.saved, machine: k, phases: &k.phases, timeout: k.timeout, startBy: k.startBy, boot: fmt.Sprint(k.boots)}
+	c := conductor{state: k.saved, machine: k, phases: &k.phases, timeout: k.timeout, startBy: k.startBy, boot: fmt.Sprint(k.boots),
+		window: k.window, checks: k.checks}
 	return c.conduct()
 }
 
@@ -130,6 +134,9 @@ func (k *kiosk) save(s state) error {
 }
 
 func (k *kiosk) run(ctx context.Context, step string, limit time.Duration) shim.Result {
+	if step == wire.PhaseUndoVerify && k.checks == nil { // the same script runs
+		step = wire.PhaseVerify
+	}
 	k.forget(step)
 	k.events = append(k.events, step)
 	k.changed = k.changed || step == wire.PhaseScript
@@ -141,7 +148,8 @@ func (k *kiosk) run(ctx context.Context, step string, limit time.Duration) shim.
 	}
 	var r shim.Result
 	pause(job, time.Second/2)
-	if does := map[string]func(context.Context) int{wire.PhaseScript: k.script, wire.PhaseVerify: k.verify, wire.PhaseUndo: k.undo}[step]; does != nil {
+	if does := map[string]func(context.Context) int{wire.PhaseScript: k.script, wire.PhaseVerify: k.verify, wire.PhaseUndo: k.undo,
+		stepCheck: k.check, wire.PhaseUndoVerify: k.previousCheck}[step]; does != nil {
 		r.Exit = does(job)
 	}
 	switch {
@@ -216,6 +224,8 @@ func (k *kiosk) shutdownUnderway() bool {
 }
 
 func (k *kiosk) clockLag(context.Context) time.Duration { return k.lag }
+
+func (k *kiosk) zone() *time.Location { return time.FixedZone("", 3600) }
 
 func (k *kiosk) slept() bool {
 	defer func() { k.asleep = false }()

@@ -1,6 +1,7 @@
 package carry
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -39,7 +40,11 @@ func (c *conductor) verify(ctx context.Context) {
 		return
 	}
 	c.machine.slept()
+	var warning string
 	err := c.prove(ctx)
+	if err == nil {
+		warning, err = c.tryCheck(ctx)
+	}
 	switch {
 	case errors.Is(err, errSlept):
 		c.machine.say("the machine has slept, so the verification begins again")
@@ -49,7 +54,8 @@ func (c *conductor) verify(ctx context.Context) {
 	case c.undoing():
 		c.end(wire.OrderUndone, "the change is undone")
 	default:
-		c.result = &shim.Result{Warning: c.depotWarning(ctx)}
+		ofDepot := c.depotWarning(ctx)
+		c.result = &shim.Result{Warning: cmp.Or(warning, ofDepot)}
 		c.machine.say("the change is verified")
 	}
 }
@@ -179,16 +185,17 @@ func (c *conductor) soak(ctx context.Context) error {
 }
 
 // try runs the script that verifies, if the order has one.
-func (c *conductor) try(ctx context.Context, limit time.Duration, soaking bool) error {
-	if c.phases.Verify == nil {
+func (c *conductor) try(ctx context.Context, limit time.Duration, quietly bool) error {
+	step, name := c.verifier()
+	if step == "" {
 		return nil
 	}
 	run := c.machine.run
-	if soaking {
+	if quietly {
 		run = c.machine.runQuietly
 	}
-	if r := run(ctx, wire.PhaseVerify, limit); r.Exit != 0 {
-		return stepError(string(c.phases.Verify.Name), r)
+	if r := run(ctx, step, limit); r.Exit != 0 {
+		return stepError(string(name), r)
 	}
 	return nil
 }

@@ -2,8 +2,6 @@ package cli
 
 import (
 	"context"
-	"fmt"
-	"strings"
 	"time"
 
 	"fleet.example/fleet/core/command"
@@ -25,26 +23,9 @@ func showHealth(ctx context.Context, c *command.Call, d place.Dirs) error {
 		if len(doc.Checks) == 0 {
 			c.Notef("the agent has found no health checks in %s", doc.Dir)
 		}
-		for _, check := range doc.Checks {
-			c.Stdout.Printf("%s: %s\n", check.Name, healthWords(check))
-			for line := range strings.Lines(check.Output) {
-				c.Stdout.Printf("  %s\n", strings.TrimRight(line, "\r\n"))
-			}
+		for _, line := range doc.Lines(time.Now()) {
+			c.Stdout.Printf("%s\n", line)
 		}
 		return nil
 	})
-}
-
-func healthWords(check wire.HealthCheck) string {
-	words := check.State
-	if check.At != nil {
-		words += fmt.Sprintf(" %v ago", time.Since(check.At.Time).Round(time.Second))
-	}
-	if check.Failures > 1 {
-		words += fmt.Sprintf(", %d failures in a row", check.Failures)
-	}
-	if check.Reason != "" {
-		words += " (" + check.Reason + ")"
-	}
-	return words
 }

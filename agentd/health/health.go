@@ -42,7 +42,7 @@ const (
 	maxNoteSize = 64 << 10
 )
 
-const remedy = `to see its last output, run: fleet run MACHINE -- sh -c '"$FLEET_AGENTD" health'`
+const remedy = "to see its last output, run: fleet checks MACHINE"
 
 // Check is one check to run.
 type Check struct {
@@ -264,7 +264,7 @@ func (k *Keeper) record(name string, o Outcome) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	result := wire.HealthCheck{Name: name, State: o.State, Reason: o.Reason, Output: o.Output, At: wire.TimeOf(time.Now())}
-	if o.State != wire.HealthOK {
+	if o.State != wire.HealthOK && o.State != wire.HealthStopped {
 		result.Failures = k.results[name].Failures + 1
 	}
 	k.results[name] = result
@@ -307,6 +307,13 @@ func (k *Keeper) Fails(name string) bool {
 	return k.results[name].Failures >= failuresToWarn
 }
 
+// Stopped reports whether the last outcome of a check was wire.HealthStopped.
+func (k *Keeper) Stopped(name string) bool {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	return k.results[name].State == wire.HealthStopped
+}
+
 // Results returns the last result of each file, sorted by name.
 func (k *Keeper) Results() []wire.HealthCheck {
 	k.mu.Lock()
@@ -318,7 +325,7 @@ func (k *Keeper) Results() []wire.HealthCheck {
 	return results
 }
 
-// Blockers returns a warning for each failing check. Its text stays the same while the check fails, so that the plane
+// Blockers returns a warning for each failing or stopped check. Its text stays the same while the check fails, so that the plane
 // has nothing to write.
 func (k *Keeper) Blockers() (blockers []wire.Blocker) {
 	warn := func(detail, remedy string) {
@@ -326,6 +333,11 @@ func (k *Keeper) Blockers() (blockers []wire.Blocker) {
 	}
 	for _, name := range k.failing() {
 		warn("the health check "+name+" fails", remedy)
+	}
+	for _, result := range k.Results() {
+		if result.State == wire.HealthStopped {
+			warn("the health check "+result.Name+" is stopped, because the key that wrote it has ended", result.Reason)
+		}
 	}
 	k.mu.Lock()
 	defer k.mu.Unlock()

@@ -61,6 +61,9 @@ func (g *Gate) Admit(id string, sealed []byte) (*wire.Order, Origin, error) {
 	if err != nil {
 		return nil, Origin{}, refused(wire.OrderUnreadable)
 	}
+	if _, message, err := order.ParseMember(opened); err == nil {
+		ticket.Evidence = order.Evidence(message, by.Fingerprint, o)
+	}
 	if err := confine(o, by); err != nil {
 		return nil, Origin{}, err
 	}

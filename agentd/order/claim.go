@@ -77,8 +77,9 @@ func (r *Runner) holds(b busy) string {
 // ordinary orders asks too, because the plane may have a repair or a stop for it, and shows the reason for the orders
 // that wait.
 func (r *Runner) mayClaim() bool {
+	_, shifted := r.dayShift()
 	r.mu.Lock()
-	wanted := r.announced.Load() || !time.Now().Before(r.askAt)
+	wanted := shifted || r.announced.Load() || !time.Now().Before(r.askAt)
 	told := r.toldHolds
 	oldPlane := r.deafPlane.Likely()
 	r.mu.Unlock()
@@ -112,6 +113,8 @@ func (r *Runner) claim(ctx context.Context, p Plane) error {
 		Stopped: r.takeReceipts(),
 		Recalls: true,
 	}
+	shift, _ := r.dayShift()
+	request.DayShiftS = int32(shift / time.Second)
 	if request.Holds == "" { // so the plane's time is known, and the disk has room
 		r.Journal.Forget(r.clocks().Earliest())
 	}
@@ -125,6 +128,7 @@ func (r *Runner) claim(ctx context.Context, p Plane) error {
 	r.mu.Lock()
 	r.askAt = time.Now().Add(askAfter(offer))
 	r.toldHolds = request.Holds
+	r.toldShift = shift
 	r.deafPlane.Heard(offer.Batches)
 	r.mu.Unlock()
 	r.takeStops(ctx, offer.Stops)
@@ -168,7 +172,9 @@ func (r *Runner) accept(ctx context.Context, offer *wire.OrderOffer) bool {
 		return true
 	}
 	// A blocker comes first, because the other verdicts need the plane's time.
-	if err := cmp.Or(r.blocked(o), r.checkMeeting(o, by.Signer), checkUntil(by.Signer, s.fetched), err, r.canContinue(o), b.roomFor(o, s.workspaceDigest)); err != nil {
+	err = cmp.Or(r.blocked(o), r.checkMeeting(o, by.Signer), checkUntil(by.Signer, s.fetched), r.checkAuthor(o), err,
+		r.checkWindow(o), r.canContinue(o), b.roomFor(o, s.workspaceDigest))
+	if err != nil {
 		r.warn("did not start order "+o.ID, err)
 		return r.refuse(o.ID, offer.Claim, err)
 	}
@@ -241,7 +247,7 @@ func (r *Runner) start(ctx context.Context, o *wire.Order, n Name, s start) {
 	session, written := wire.NewSessionID(), false
 	err := r.Sessions.Start(ctx, o, session, func() error {
 		// Check again, because the preparation can take a long time.
-		if err := cmp.Or(ctx.Err(), r.blocked(o), checkUntil(s.by.Signer, r.clocks())); err != nil {
+		if err := cmp.Or(ctx.Err(), r.blocked(o), checkUntil(s.by.Signer, r.clocks()), r.checkAuthor(o), r.checkWindow(o)); err != nil {
 			return err
 		}
 		onDisk, err := r.Journal.Start(o, s.by, s.workspaceDigest, session, s.fetched)

@@ -92,6 +92,7 @@ type Runner struct {
 	Gate     *Gate
 	Sessions Sessions
 	Dial     func() (Plane, error)
+	Signers  func() ([]wire.Signer, error) // as for SignedBy
 	// Holds returns the code of a blocker that prevents orders from starting, or "" if orders can start.
 	// While the plane's time is unknown, Holds must return a code. If several apply, it must prefer one
 	// for which wire.YieldsToRepair is false.
@@ -101,6 +102,8 @@ type Runner struct {
 	// PlaneNow returns the time by the plane's clock. MeetingsOff reports whether the machine refuses meetings. Both can be nil.
 	PlaneNow    func() time.Time
 	MeetingsOff func() bool
+	// Zone returns the machine's time zone. If it is nil, that is UTC.
+	Zone func() *time.Location
 	// SigningKey returns the key that signs results. It can be nil, or return nil.
 	SigningKey func() *machinekey.Key
 	// JournalLostAt is when a new journal has last replaced a lost one, or zero.
@@ -134,6 +137,7 @@ type Runner struct {
 	stops         map[Name]pendingStop // verified stops that are not carried out yet
 	receipts      []wire.StopReceipt   // for the next claim
 	toldHolds     string               // wire.OrderClaim.Holds of the last claim
+	toldShift     time.Duration        // likewise for DayShiftS
 	deafPlane     compat.DeafPlane
 	checkTimer    *time.Timer // calls Check; nil until the plane has asked for that
 	steps         stepCount

@@ -226,7 +226,7 @@ func (k *Keeper) settle() {
 	k.mu.Lock()
 	since := map[string]*wire.Time{}
 	for _, b := range k.blockers {
-		since[b.Code] = b.Since
+		since[b.Identity()] = b.Since
 	}
 	now := &wire.Time{Time: time.Now()}
 	blockers := append([]wire.Blocker{}, k.own...)
@@ -242,7 +242,7 @@ func (k *Keeper) settle() {
 	for i := range blockers {
 		b := &blockers[i]
 		b.Severity = cmp.Or(b.Severity, wire.SeverityBlock)
-		b.Since = cmp.Or(since[b.Code], now)
+		b.Since = cmp.Or(since[b.Identity()], now)
 	}
 	sort.SliceStable(blockers, func(i, j int) bool { return blockers[i].Code < blockers[j].Code })
 	same := len(blockers) == len(k.blockers)

@@ -12,10 +12,11 @@ import (
 	"fleet.example/fleet/core/system/rmtree"
 )
 
-// Each check has a directory with the ID of its session as the name, and these two entries.
+// Each check has a directory with the ID of its session as the name, and these entries.
 const (
 	settingsFile = "check.json"
 	scriptDir    = "script"
+	eachDir      = "each"
 )
 
 // Check is the script that verifies a version, with what its order gave it. The variables can be secrets, so it is kept
@@ -30,6 +31,34 @@ type Check struct {
 // Format implements fmt.Formatter, because a check contains secrets.
 func (Check) Format(f fmt.State, _ rune) { fmt.Fprint(f, "[check]") }
 
+// Author returns the fingerprint of the key that wrote the check. It is "" if an older agent has stored the check.
+func (c *Check) Author() string { return string(c.Env[wire.AuthorVariable]) }
+
+// ScriptPath returns the file of the script that a session's check has, or will have.
+func (k *Keeper) ScriptPath(session string, c *Check) string {
+	return filepath.Join(k.Dir, session, scriptDir, string(c.Argv[0]))
+}
+
+// EachDir returns the directory in which the order of a session leaves the machine's entry for its check.
+func (k *Keeper) EachDir(session string) string { return filepath.Join(k.Dir, session, eachDir) }
+
+// SetAuthor makes another key the author of the check that a release has now.
+func (k *Keeper) SetAuthor(name, fingerprint string) error {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	v := k.doc.Current[name]
+	if !v.Checked {
+		return nil
+	}
+	c, _, err := k.ReadCheck(v)
+	if err != nil || c.Author() == fingerprint {
+		return err
+	}
+	defer k.Changed()
+	c.Env[wire.AuthorVariable] = wire.Exact(fingerprint)
+	return k.storeCheck(v.Session, &c)
+}
+
 func (k *Keeper) storeCheck(session string, c *Check) error {
 	dir := filepath.Join(k.Dir, session)
 	if err := os.MkdirAll(filepath.Join(dir, scriptDir), 0o700); err != nil {
@@ -37,7 +66,7 @@ func (k *Keeper) storeCheck(session string, c *Check) error {
 	}
 	settings, _ := json.Marshal(c) // never fails: it has only strings
 	return errors.Join(
-		durable.WriteFile(filepath.Join(dir, scriptDir, string(c.Argv[0])), c.Script, 0o700),
+		durable.WriteFile(k.ScriptPath(session, c), c.Script, 0o700),
 		durable.WriteFile(filepath.Join(dir, settingsFile), settings, 0o600),
 		durable.SyncDir(k.Dir))
 }
@@ -52,7 +81,10 @@ func (k *Keeper) ReadCheck(v Version) (c Check, path string, err error) {
 	if json.Unmarshal(settings, &c) != nil || len(c.Argv) == 0 {
 		return c, "", errors.New("its settings are damaged")
 	}
-	path = filepath.Join(dir, scriptDir, string(c.Argv[0]))
+	if c.Env == nil {
+		c.Env = map[string]wire.Exact{}
+	}
+	path = k.ScriptPath(v.Session, &c)
 	c.Script, err = durable.ReadPrivate(path, wire.MaxOrderInput)
 	return c, path, err
 }
@@ -62,7 +94,7 @@ func (k *Keeper) sweepChecks() {
 	named := map[string]bool{}
 	for _, versions := range []map[string]Version{k.doc.Current, k.doc.Attempts} {
 		for _, v := range versions {
-			named[v.Session] = true
+			named[v.Session] = v.Checked
 		}
 	}
 	entries, _ := os.ReadDir(k.Dir)

@@ -69,6 +69,7 @@ type Fate int
 const (
 	Undecided Fate = iota
 	Succeeded
+	SucceededWithoutCheck // see wire.WarningCheckNotKept
 	Failed
 )
 
@@ -230,6 +231,9 @@ func (k *Keeper) Settle(fate func(session string) Fate) error {
 		switch fate(attempt.Session) {
 		case Undecided:
 			continue
+		case SucceededWithoutCheck:
+			attempt.Checked = false
+			fallthrough
 		case Succeeded:
 			k.doc.Current[name] = attempt
 			changed = true

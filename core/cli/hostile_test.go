@@ -62,7 +62,7 @@ var hostileLines = map[string]string{
 	"order submit":  "order submit " + evilID + " --id " + evilID + " --sign-key $PRIVATE -- true", "order ls": "order ls", "order show": "order show x|order show many", "order wait": "order wait x|order wait many",
 	"order cancel": "order cancel x|order cancel many|order cancel x --running --sign-key $PRIVATE", "order output": "order output x|order output many", "order retry": "order retry x",
 	"run": "run " + evilID + " --sign-key $PRIVATE -- true", "order run": "order run " + evilID + " --detach --sign-key $PRIVATE -- true",
-	"probe": "probe " + evilID + " --timeout 2s",
+	"probe": "probe " + evilID + " --timeout 2s", "checks": "checks " + evilID,
 	"audit": "audit", "audit verify": "audit verify",
 	"token add": "token add t --scope read --expires 1h --out $OUT", "token ls": "token ls", "token rm": "token rm t",
 	"person add": "person add mo --out $OUT", "person ls": "person ls", "person show": "person show mo", "person lock": "person lock mo", "person role": "person role mo operator", "person unlock": "person unlock mo",

@@ -20,7 +20,7 @@ var sections = []struct {
 	{"Work for offline or unreachable machines", []string{"run", "release", "order", "depot", "signers"}},
 	{"Reaching machines", []string{
 		"exec", "shell", "rsh", "sessions", "attach", "kill", "logs", "cp", "file", "forward", "workspace",
-		"stop", "start", "restart", "drain", "undrain", "probe",
+		"stop", "start", "restart", "drain", "undrain", "probe", "checks",
 	}},
 	{"Administration", []string{"audit", "token", "person", "team"}},
 	{"Tools", []string{"plugin", "artifact", "mux", "config", "completion", "version"}},

@@ -216,7 +216,8 @@ func (a *API) orderSupport(c *call, req wire.OrderSupportRequest) error {
 			return bad("%.64q is not a machine ID", id)
 		}
 	}
-	out := wire.OrderSupport{Older: []string{}, WithoutPhases: []string{}, WithoutPuts: []string{}, WithoutMeetings: []string{}, WithoutReleases: []string{}}
+	out := wire.OrderSupport{Older: []string{}, WithoutPhases: []string{}, WithoutPuts: []string{}, WithoutMeetings: []string{}, WithoutReleases: []string{},
+		WithoutWindows: []string{}}
 	for part := range slices.Chunk(req.Machines, ordersPage) { // a row can take 64 KB
 		rows, err := a.Store.MachinesByID(c.ctx(), part)
 		if err != nil {
@@ -238,10 +239,16 @@ func (a *API) orderSupport(c *call, req wire.OrderSupportRequest) error {
 			if r := rows[id]; r == nil || !slices.Contains(r.Told.Answers, wire.FeatureReleases) {
 				out.WithoutReleases = append(out.WithoutReleases, id)
 			}
+			if r := rows[id]; r == nil || !slices.Contains(r.Told.Answers, wire.FeatureWindows) {
+				out.WithoutWindows = append(out.WithoutWindows, id)
+			}
 		}
 	}
 	if !a.Member.OthersHave(wire.FeatureReleases) { // see features
 		out.WithoutReleases = nil
+	}
+	if !a.Member.OthersHave(wire.FeatureWindows) { // another replica would drop the window
+		out.WithoutWindows = nil
 	}
 	return c.answer(out)
 }

@@ -54,8 +54,8 @@ func checkSubmission(s *wire.OrderSubmission, now time.Time) error {
 // submitOrder handles POST /v1/orders. The plane accepts orders from every person for every machine,
 // because the machine itself decides whose signatures it accepts (R37).
 func (a *API) submitOrder(c *call, s wire.OrderSubmission) error {
-	if s.InTurn || s.Repair || !s.NotBefore.IsZero() {
-		return bad(`only %s accepts "in_turn", "repair" and "not_before"`, wire.PathBatches)
+	if s.InTurn || s.Repair || !s.NotBefore.IsZero() || !s.Window.IsZero() {
+		return bad(`only %s accepts "in_turn", "repair", "not_before" and "window"`, wire.PathBatches)
 	}
 	now := a.Now()
 	if err := checkSubmission(&s, now); err != nil {

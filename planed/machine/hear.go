@@ -202,7 +202,7 @@ func stopReason(s string) string {
 func blockers(old, found []wire.Blocker, now time.Time, ownURL func(string) bool) []wire.Blocker {
 	since := make(map[string]*wire.Time, len(old))
 	for _, b := range old {
-		since[b.Code] = b.Since
+		since[b.Identity()] = b.Since
 	}
 	if len(found) > maxBlockers {
 		found = found[:maxBlockers]
@@ -213,7 +213,7 @@ func blockers(old, found []wire.Blocker, now time.Time, ownURL func(string) bool
 		if b.Severity != wire.SeverityWarn {
 			b.Severity = wire.SeverityBlock
 		}
-		if at, ok := since[b.Code]; ok {
+		if at, ok := since[b.Identity()]; ok {
 			b.Since = at
 		}
 		set = append(set, b)

@@ -10,18 +10,19 @@ import (
 
 // Claim is what a machine reports when it asks for an order.
 type Claim struct {
-	Have    []string // see wire.OrderClaim
-	Busy    []Digest
-	Idle    bool
-	Holds   string
-	Stopped []wire.StopReceipt
-	Recalls bool
-	soon    bool // also consider orders whose retry delay has not passed yet
+	Have      []string // see wire.OrderClaim
+	Busy      []Digest
+	Idle      bool
+	Holds     string
+	Stopped   []wire.StopReceipt
+	Recalls   bool
+	DayShiftS int32
+	soon      bool // also consider orders whose retry delay has not passed yet
 }
 
 // ClaimOf converts a machine's claim request from its wire format.
 func ClaimOf(c *wire.OrderClaim) Claim {
-	out := Claim{Have: c.Have, Idle: c.Idle, Stopped: c.Stopped, Recalls: c.Recalls}
+	out := Claim{Have: c.Have, Idle: c.Idle, Stopped: c.Stopped, Recalls: c.Recalls, DayShiftS: c.DayShiftS}
 	if c.Holds != "" {
 		out.Holds = machine.Code(c.Holds)
 	}
@@ -45,7 +46,10 @@ func holdsBack(reason string, t Terms) bool {
 // Expired reports whether the order is waiting and can no longer be handed out.
 func (e *Entry) Expired(now time.Time) bool { return !e.Claimed && !now.Before(e.ExpiresAt) }
 
-func (e *Entry) early(now time.Time) bool { return !e.Claimed && now.Before(e.Terms.NotBefore) }
+// early reports whether the order waits for its earliest start, or for its window.
+func (e *Entry) early(now time.Time) bool {
+	return !e.Claimed && (now.Before(e.Terms.NotBefore) || e.Terms.Window.opensIn(now) > 0)
+}
 
 // ready reports whether the order waits, and only its batch or other orders can hold it back.
 func (e *Entry) ready(c Claim, now time.Time) bool {
@@ -137,6 +141,8 @@ func LikelyClaim(queue []Entry) Claim {
 	for i := range queue {
 		if queue[i].Claimed {
 			c.Have = append(c.Have, queue[i].ID)
+		} else if w := queue[i].Terms.Window; w.Known {
+			c.DayShiftS = w.ShiftS
 		}
 	}
 	return c
@@ -152,7 +158,8 @@ func RetryIn(queue []Entry, now time.Time) time.Duration {
 	wait := Every
 	for i := range queue {
 		e := &queue[i]
-		if left := Later(e.RetryAt, e.Terms.NotBefore).Sub(now); !e.Claimed && left > 0 {
+		left := max(Later(e.RetryAt, e.Terms.NotBefore).Sub(now), e.Terms.Window.opensIn(now))
+		if !e.Claimed && left > 0 {
 			wait = min(wait, left)
 		}
 	}

@@ -67,7 +67,8 @@ type Order struct {
 // New returns a new order. The store must set its number.
 func New(s *wire.OrderSubmission, by machine.By, owner string, now time.Time) *Order {
 	terms := Terms{Machine: s.Machine, InTurn: s.InTurn, Repair: s.Repair, Meeting: s.Meeting, NotBefore: s.NotBefore.UTC(), NamedAt: Later(now, by.Joined)}
-	terms.NeedsBatches = s.InTurn || s.Repair || !s.NotBefore.IsZero()
+	terms.Window.Daily = s.Window
+	terms.NeedsBatches = s.InTurn || s.Repair || !s.NotBefore.IsZero() || !s.Window.IsZero()
 	return &Order{Terms: terms, Machine: s.Machine, ID: s.ID, Submitter: by.Person, Owner: owner, Content: s.Content, Replaces: s.Replaces, WorkspaceDigest: s.WorkspaceDigest,
 		Alone: s.Alone, Size: int64(len(s.Sealed)), State: wire.OrderWaiting, SubmittedAt: now.UTC(), ExpiresAt: s.ExpiresAt.UTC()}
 }
@@ -223,6 +224,9 @@ func (o *Order) Report(r *wire.OrderReport, now time.Time) (changed bool, events
 		}
 		o.StartedAt = time.Time{}
 		o.State, o.Blocker, o.RetryAt = wire.OrderWaiting, machine.Code(r.Code), now.UTC().Add(retryAfter)
+		if r.Code == wire.OrderOutsideWindow && o.Terms.Window.Known {
+			o.Blocker = "" // Explain names this reason for as long as it holds
+		}
 		if r.Code == wire.CodeClockSkew {
 			o.RetryAt = now.UTC().Add(wire.ClockSkewRetry)
 		}
@@ -354,7 +358,7 @@ func (o *Order) View(m *wire.Machine, name string, now, opened time.Time) wire.O
 		EndedAt: wire.TimeOf(o.EndedAt), ExpiresAt: wire.Time{Time: o.ExpiresAt}, SizeBytes: o.Size, Alone: o.Alone,
 		Batch: o.Terms.Batch, Retried: o.Terms.Retried, Repair: o.Terms.Repair, Meeting: o.Terms.Meeting, NotBefore: wire.TimeOf(o.Terms.NotBefore), Stop: o.Terms.Stop,
 		ShutdownPending: o.Terms.Return.Shutdown, Awaits: o.Awaits, Kind: o.Terms.Kind, Release: o.Terms.Release, Proof: o.Terms.Proof,
-		Warning: o.Terms.Warning}
+		Warning: o.Terms.Warning, Window: o.Terms.Window.Daily.String()}
 	if !o.Succeeded() { // an older planed takes a result and leaves the phase as it is
 		v.Phase = o.Terms.Phase
 	}

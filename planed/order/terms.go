@@ -28,6 +28,7 @@ type Terms struct {
 	Repair       bool      `json:"repair,omitempty"`
 	Meeting      bool      `json:"meeting,omitempty"` // a planed without meetings drops it, and then sees a repair
 	NotBefore    time.Time `json:"not_before,omitzero"`
+	Window       Window    `json:"window,omitzero"`
 	RetryAt      time.Time `json:"retry_at,omitzero"` // the real Order.RetryAt of an order with NeedsBatches
 
 	Kind         string            `json:"kind,omitempty"`          // from the wire.BatchAbout of the batch

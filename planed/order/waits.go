@@ -19,14 +19,17 @@ func Holds(queue []Entry) string {
 	return ""
 }
 
-// Remember updates the terms in the queue so that Holds returns this reason. It returns the entries that it changed.
-func Remember(queue []Entry, holds string) (changed []Entry) {
+// Remember updates the terms in the queue with the claim's reason for Holds and with its time of day. It returns the
+// entries that it changed.
+func Remember(queue []Entry, c Claim) (changed []Entry) {
+	holds := c.Holds
 	for i := range queue {
 		e := &queue[i]
 		if e.Claimed {
 			continue
 		}
-		if e.Terms.Holds != holds {
+		if window := e.Terms.Window.after(c); e.Terms.Holds != holds || e.Terms.Window != window {
+			e.Terms.Window = window
 			e.Terms.Holds = holds
 			changed = append(changed, *e)
 		}
@@ -76,8 +79,10 @@ func (o *Order) Explain(queue []Entry, now time.Time) {
 	if holds := Holds(queue); holdsBack(holds, e.Terms) {
 		o.Waits = append(o.Waits, holds)
 	}
-	if e.early(now) {
+	if !e.Claimed && now.Before(e.Terms.NotBefore) {
 		o.Waits = append(o.Waits, wire.OrderNotBefore)
+	} else if e.early(now) && !e.Terms.Window.unknown() {
+		o.Waits = append(o.Waits, wire.OrderOutsideWindow)
 	}
 	if e.Gate != "" {
 		o.Waits = append(o.Waits, e.Gate)
@@ -136,7 +141,7 @@ func (o *Order) Overdue(now time.Time) bool {
 	if o.State == wire.OrderRunning {
 		return o.Code == wire.OrderSurvivors
 	}
-	return o.StateAt(now) == wire.OrderWaiting && now.Sub(Later(o.SubmittedAt, o.Terms.NotBefore)) >= wire.StuckAfter
+	return o.StateAt(now) == wire.OrderWaiting && now.Sub(Later(o.SubmittedAt, o.Terms.NotBefore)) >= o.Terms.Window.stuckAfter()
 }
 
 // Stuck reports whether the order needs a person's attention: see wire.Overview.StuckOrders. An order that its batch

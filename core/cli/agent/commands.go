@@ -1,5 +1,5 @@
 // Package agent has the commands that look after the agent of a machine: start, stop, restart, drain, undrain, probe,
-// proxy, update and rollback.
+// checks, proxy, update and rollback.
 package agent
 
 import (
@@ -11,7 +11,7 @@ import (
 
 // Commands returns the commands of this package.
 func Commands(b env.Build, via reach.Reach) []*command.Command {
-	return append(meet.Commands(via, drainCommands),
+	return append(meet.Commands(via, meetingCommands),
 		probeCommand(via),
 		proxyCommand(b),
 		restartCommand(via),
@@ -22,7 +22,7 @@ func Commands(b env.Build, via reach.Reach) []*command.Command {
 	)
 }
 
-// drainCommands work over a meeting too, because a drained machine starts no session.
-func drainCommands(via reach.Reach) []*command.Command {
-	return []*command.Command{drainCommand(via), undrainCommand(via)}
+// meetingCommands work over a meeting too.
+func meetingCommands(via reach.Reach) []*command.Command {
+	return []*command.Command{checksCommand(via), drainCommand(via), undrainCommand(via)}
 }

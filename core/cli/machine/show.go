@@ -149,6 +149,8 @@ func describeMachine(out *command.Text, m wire.Machine) error {
 		health := ""
 		if r.Unhealthy {
 			health = ", its check fails"
+		} else if r.CheckStopped {
+			health = ", its check is stopped"
 		}
 		w.Printf("%-12s %s%s\n", heading, view.Clean(r.String()), health)
 		heading = ""

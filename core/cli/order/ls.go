@@ -245,7 +245,7 @@ func orderGrid(list []wire.OrderRecord, now time.Time) *view.Grid {
 		text := "-"
 		switch {
 		case o.Kind != "" && (o.Kind != wire.KindRun || len(o.Argv) == 0):
-			text = "(" + view.Clean(o.Title()) + ")"
+			text = view.Fit(titledCommand(o.Title(), o.Argv), 60)
 		case len(o.Argv) > 0:
 			text = view.Fit(commandLine(o.Argv), 60)
 		}

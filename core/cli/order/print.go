@@ -31,7 +31,7 @@ func printOrder(c *command.Call, o wire.OrderRecord) error {
 	}
 	switch {
 	case isOwnWork(o.Kind):
-		row("command", "%s", ownWork(o.Title(), len(o.Argv) > 0))
+		row("command", "%s", titledCommand(o.Title(), o.Argv))
 	case o.ArgvCut:
 		row("command", "%s…", commandLine(o.Argv))
 	case len(o.Argv) > 0:
@@ -48,6 +48,9 @@ func printOrder(c *command.Call, o wire.OrderRecord) error {
 	}
 	if o.NotBefore != nil {
 		row("earliest", "%s", o.NotBefore)
+	}
+	if o.Window != "" {
+		row("window", "%s by the machine's clock", o.Window)
 	}
 	if o.State == wire.OrderWaiting {
 		row("expires", "%s", o.ExpiresAt)
@@ -74,15 +77,13 @@ func commandLine(argv []wire.Exact) string {
 	return command.Quote(words...)
 }
 
-// isOwnWork reports whether fleet has written the command of this kind of batch. Its text would tell a person nothing.
+// isOwnWork reports whether fleet has written the command of this kind of batch.
 func isOwnWork(kind string) bool {
 	return kind != "" && kind != wire.KindRun && kind != wire.KindRelease
 }
 
-// ownWork stands for such a command. The kind is only the submitter's word, so it says where the text is, if fleet has it.
-func ownWork(title string, hasText bool) string {
-	if hasText {
-		title += "; --json has the text"
-	}
-	return "(" + view.Clean(title) + ")"
+// titledCommand returns the title of a batch, and its command if fleet knows it. The title is only the submitter's word,
+// so it must not hide the command.
+func titledCommand(title string, argv []wire.Exact) string {
+	return strings.TrimSpace("(" + view.Clean(title) + ") " + commandLine(argv))
 }

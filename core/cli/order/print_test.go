@@ -14,8 +14,8 @@ func TestShowNamesWorkThatFleetHasWritten(t *testing.T) {
 	for kind, want := range map[string]string{
 		"":               "sh text",
 		wire.KindRun:     "sh text",
-		wire.KindSigners: "(change of signers; --json has the text)",
-		wire.KindUpdate:  "(update; --json has the text)",
+		wire.KindSigners: "(change of signers) sh text",
+		wire.KindUpdate:  "(update) sh text",
 	} {
 		var out strings.Builder
 		c := &command.Call{Stdout: command.NewText(&out)}

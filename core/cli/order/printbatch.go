@@ -26,8 +26,11 @@ func printBatch(c *command.Call, b wire.Batch) error {
 	row("state", b.State)
 	switch {
 	case b.About != nil && isOwnWork(b.About.Kind):
-		hasText := len(b.Argv) > 0 || slices.ContainsFunc(b.Orders, func(o wire.OrderRecord) bool { return len(o.Argv) > 0 })
-		row("command", ownWork(b.About.Title(), hasText))
+		argv := b.Argv
+		if len(argv) == 0 && len(b.Orders) > 0 {
+			argv = b.Orders[0].Argv
+		}
+		row("command", titledCommand(b.About.Title(), argv))
 	case b.Script != "":
 		row("script", commandLine(b.Argv))
 	case len(b.Argv) > 0:

@@ -47,7 +47,7 @@ it. Its signer must still be in the team, and a limited key must still be allowe
 Otherwise run this on the computer that submitted the batch, which keeps the command for 30 days.
 Only a release keeps variables and standard input.
 For another batch, give them again with --env, --env-file and -i; fleet checks that they are the same. If
-the window of the batch has closed, choose a new one with --expires.
+the expiry of the batch has passed, choose a new one with --expires.
 
 fleet prints the ID of the batch. With --wait, it follows the new orders as fleet run does, and
 has the same exit codes.`,

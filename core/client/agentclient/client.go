@@ -432,6 +432,12 @@ func (c *Client) Probe(ctx context.Context) (*wire.AgentStatus, error) {
 	return c.act(ctx, wire.PathProbe, nil)
 }
 
+// HealthChecks returns the last result of each health check. An older agent answers wire.CodeNotFound.
+func (c *Client) HealthChecks(ctx context.Context) (checks wire.HealthChecks, err error) {
+	err = c.call(ctx, "GET", wire.PathHealthChecks, nil, &checks)
+	return checks, err
+}
+
 // PickUpOrders tells the agent to ask the plane for orders now. It returns the session of the order with this ID, or ""
 // if that order has not started. An agent without wire.FeatureBatches refuses the request.
 func (c *Client) PickUpOrders(ctx context.Context, order string) (session string, err error) {

@@ -27,14 +27,14 @@ func batchPath(submitter, id string) string {
 
 // Older says which programs lack a feature of orders. The keys are machine IDs.
 type Older struct {
-	WithoutBatches, WithoutPhases, WithoutPuts, WithoutMeetings, WithoutReleases     map[string]bool
-	PlaneWithoutPhases, PlaneWithoutPuts, PlaneWithoutMeetings, PlaneWithoutReleases bool
+	WithoutBatches, WithoutPhases, WithoutPuts, WithoutMeetings, WithoutReleases, WithoutWindows          map[string]bool
+	PlaneWithoutPhases, PlaneWithoutPuts, PlaneWithoutMeetings, PlaneWithoutReleases, PlaneWithoutWindows bool
 }
 
 // OlderAgents returns what the agents of these machines lack.
 func (c *Client) OlderAgents(ctx context.Context, machines []string) (Older, error) {
 	older := Older{WithoutBatches: map[string]bool{}, WithoutPhases: map[string]bool{}, WithoutPuts: map[string]bool{}, WithoutMeetings: map[string]bool{},
-		WithoutReleases: map[string]bool{}}
+		WithoutReleases: map[string]bool{}, WithoutWindows: map[string]bool{}}
 	for part := range slices.Chunk(machines, wire.MaxOrderSupport) {
 		answer, err := request[wire.OrderSupport](ctx, c, "POST", wire.PathOrderSupport, wire.OrderSupportRequest{Machines: part})
 		if err != nil {
@@ -55,6 +55,10 @@ func (c *Client) OlderAgents(ctx context.Context, machines []string) (Older, err
 		for _, id := range answer.WithoutReleases {
 			older.WithoutReleases[id] = true
 		}
+		for _, id := range answer.WithoutWindows {
+			older.WithoutWindows[id] = true
+		}
+		older.PlaneWithoutWindows = older.PlaneWithoutWindows || answer.WithoutWindows == nil
 		older.PlaneWithoutReleases = older.PlaneWithoutReleases || answer.WithoutReleases == nil
 		older.PlaneWithoutMeetings = older.PlaneWithoutMeetings || answer.WithoutMeetings == nil
 		older.PlaneWithoutPuts = older.PlaneWithoutPuts || answer.WithoutPuts == nil

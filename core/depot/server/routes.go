@@ -99,6 +99,8 @@ func (s *Server) makeRoom(w http.ResponseWriter, r *http.Request) error {
 	s.strangers.recognize(r)
 	now := s.now()
 	switch {
+	case !hasRight(keys, signer, func(key wire.Signer) bool { return !key.ViewsOnly() }):
+		return refusal{http.StatusForbidden, "your SSH key may only read states"}
 	case r.URL.Path == depot.PathMeetings && !mayMeet(keys, signer):
 		return errNoMeeting
 	case now.Sub(request.SignedAt).Abs() > maxRequestAge:

@@ -128,6 +128,7 @@ func (a Address) Submission(o *wire.Order, text, signature []byte) (*wire.OrderS
 	s.Repair = o.Repair
 	s.Meeting = o.Meeting != nil
 	s.NotBefore = wire.Time(o.NotBefore)
+	s.Window = o.Window
 	s.Content, err = a.content(o)
 	if err != nil {
 		return nil, err

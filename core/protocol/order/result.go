@@ -20,6 +20,7 @@ import (
 type Ticket struct {
 	Digest    string `json:"digest"`
 	Challenge string `json:"challenge,omitempty"` // empty if the order is no member of a batch
+	Evidence  string `json:"evidence,omitempty"`  // see Evidence; only a machine keeps it
 }
 
 // ticketDigits is the length of each value. A journal keeps thousands of tickets in memory, and 128 bits suffice.
@@ -65,7 +66,8 @@ func (r Result) Prove(key *machinekey.Key, t Ticket) (wire.ResultProof, error) {
 	if err != nil {
 		return wire.ResultProof{}, err
 	}
-	return wire.ResultProof{Digest: t.Digest, Signature: base64.StdEncoding.EncodeToString(signature), Voucher: t.voucher(key.Public())}, nil
+	return wire.ResultProof{Digest: t.Digest, Signature: base64.StdEncoding.EncodeToString(signature), Voucher: t.voucher(key.Public()),
+		Evidence: t.Evidence}, nil
 }
 
 // SignedBy reports whether the key has signed the result, for an order with the digest in the proof.

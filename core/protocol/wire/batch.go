@@ -187,4 +187,6 @@ type OrderSupport struct {
 	WithoutMeetings []string `json:"without_meetings"`
 	// WithoutReleases does the same for FeatureReleases.
 	WithoutReleases []string `json:"without_releases"`
+	// WithoutWindows does the same for FeatureWindows.
+	WithoutWindows []string `json:"without_windows"`
 }

@@ -1,6 +1,12 @@
 package wire
 
-// PathHealthChecks returns HealthChecks (GET). The agent serves it on mint.sock.
+import (
+	"fmt"
+	"strings"
+	"time"
+)
+
+// PathHealthChecks returns HealthChecks (GET). The agent serves it on both sockets.
 const PathHealthChecks = "/v1/health-checks"
 
 // SchemaHealthChecks is the schema of HealthChecks.
@@ -30,5 +36,27 @@ const (
 	HealthCritical = "critical"
 	HealthUnknown  = "unknown"
 	HealthPending  = "pending" // it has not run yet
+	HealthStopped  = "stopped" // the key that wrote the check of a release has ended
 	HealthSkipped  = "skipped" // the file is no check
 )
+
+// Lines returns the state of each check for people, followed by its output. The caller must escape control characters.
+func (h *HealthChecks) Lines(now time.Time) (lines []string) {
+	for _, check := range h.Checks {
+		words := check.Name + ": " + check.State
+		if check.At != nil {
+			words += fmt.Sprintf(" %v ago", max(0, now.Sub(check.At.Time)).Round(time.Second))
+		}
+		if check.Failures > 1 {
+			words += fmt.Sprintf(", %d failures in a row", check.Failures)
+		}
+		if check.Reason != "" {
+			words += " (" + check.Reason + ")"
+		}
+		lines = append(lines, words)
+		for line := range strings.Lines(check.Output) {
+			lines = append(lines, "  "+strings.TrimRight(line, "\r\n"))
+		}
+	}
+	return lines
+}

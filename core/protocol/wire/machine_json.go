@@ -64,6 +64,9 @@ func (b jsonText) release(r MachineRelease) jsonText {
 	if r.Unhealthy {
 		b = b.raw(`,"unhealthy":true`)
 	}
+	if r.CheckStopped {
+		b = b.raw(`,"check_stopped":true`)
+	}
 	return b.raw("}")
 }
 

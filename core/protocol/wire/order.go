@@ -71,6 +71,9 @@ type Order struct {
 	// Phases, if set, make the machine verify the command. An agent without FeaturePhases refuses the order.
 	Phases *OrderPhases `json:"phases,omitempty"`
 
+	// Window is the part of the machine's day in which the order can start. An agent without FeatureWindows refuses the order.
+	Window DailyWindow `json:"window,omitzero"`
+
 	// Meeting, if set, replaces the command. An agent without FeatureMeetings refuses the order.
 	Meeting *OrderMeeting `json:"meeting,omitempty"`
 

@@ -31,13 +31,14 @@ type OrderSubmission struct {
 	Alone           bool   `json:"alone,omitempty"`
 	// Meeting is true if the order has an Order.Meeting. Repair is then set too.
 	Meeting bool `json:"meeting,omitempty"`
-	// The next three fields repeat those of Order, so that the plane knows when to hand the order out. Only
+	// The next four fields repeat those of Order, so that the plane knows when to hand the order out. Only
 	// PathBatches accepts them. InTurn can be set for an agent that does not know Order.InTurn.
-	InTurn    bool   `json:"in_turn,omitempty"`
-	Repair    bool   `json:"repair,omitempty"`
-	NotBefore Time   `json:"not_before,omitzero"`
-	ExpiresAt Time   `json:"expires_at"`
-	Sealed    []byte `json:"sealed"` // the text and its signature, encrypted for the machine (R39)
+	InTurn    bool        `json:"in_turn,omitempty"`
+	Repair    bool        `json:"repair,omitempty"`
+	NotBefore Time        `json:"not_before,omitzero"`
+	Window    DailyWindow `json:"window,omitzero"`
+	ExpiresAt Time        `json:"expires_at"`
+	Sealed    []byte      `json:"sealed"` // the text and its signature, encrypted for the machine (R39)
 }
 
 // States of an order.
@@ -200,9 +201,10 @@ type OrderRecord struct {
 	// Batch is the ID of the submitter's batch. It is empty if the plane that stored the order did not know batches.
 	Batch string `json:"batch,omitempty"`
 	// Retried means that a later order of the batch has replaced this one.
-	Retried   bool  `json:"retried,omitempty"`
-	Repair    bool  `json:"repair,omitempty"`
-	NotBefore *Time `json:"not_before,omitempty"`
+	Retried   bool   `json:"retried,omitempty"`
+	Repair    bool   `json:"repair,omitempty"`
+	NotBefore *Time  `json:"not_before,omitempty"`
+	Window    string `json:"window,omitempty"` // see DailyWindow
 	// Meeting means that the order holds a meeting, from StartedAt to EndedAt.
 	Meeting bool `json:"meeting,omitempty"`
 	// Stop is empty unless a person has asked to end the running order. It is then StopSent, StopAccepted, or the
@@ -306,6 +308,9 @@ type OrderClaim struct {
 	Stopped []StopReceipt `json:"stopped,omitempty"`
 	// Recalls is true if the agent answers OrderOffer.Recalls.
 	Recalls bool `json:"recalls,omitempty"`
+	// DayShiftS is how far the machine's time of day is ahead of the plane's time of day in UTC, in seconds. It includes the
+	// time zone and the error of the clock.
+	DayShiftS int32 `json:"day_shift_s,omitempty"`
 }
 
 // OrderOffer answers an OrderClaim.

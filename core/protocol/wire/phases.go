@@ -64,6 +64,9 @@ const OrderCannotReboot = "cannot_reboot"
 // WarningDepotUnreachable is the OrderRecord.Warning of a verified change after which the depot does not answer the machine.
 const WarningDepotUnreachable = "depot_unreachable"
 
+// WarningCheckNotKept is the OrderRecord.Warning of a version whose --verify script passes only with the order's files.
+const WarningCheckNotKept = "check_not_kept"
+
 // PathOrderReach makes an agent try the plane from a new process, and then report the phases of its orders. It is a POST
 // to the agent's socket, with an optional OrderReach. The answer is an AgentStatus if the server has answered.
 const PathOrderReach = "/v1/orders/reach"

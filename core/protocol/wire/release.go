@@ -100,6 +100,8 @@ type MachineRelease struct {
 	ReleaseMark
 	// Unhealthy means that the version's --verify script fails now.
 	Unhealthy bool `json:"unhealthy,omitempty"`
+	// CheckStopped means that the machine no longer runs that script, because the key that wrote it has ended.
+	CheckStopped bool `json:"check_stopped,omitempty"`
 }
 
 // Release returns the machine's version of a release. Its fields are empty if the machine has none.

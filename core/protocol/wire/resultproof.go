@@ -7,6 +7,8 @@ type ResultProof struct {
 	// Voucher shows the order's submitter that the signing key is the machine's. It is empty for an order that has a
 	// signature of its own.
 	Voucher string `json:"voucher,omitempty"`
+	// Evidence binds the team's record to the order. It is empty with an older agent or plane.
+	Evidence string `json:"evidence,omitempty"`
 }
 
 // maxResultProof limits the fields of a ResultProof together, in bytes.
@@ -14,7 +16,7 @@ const maxResultProof = 512
 
 // Fits reports whether the proof is small enough for a plane to keep.
 func (p ResultProof) Fits() bool {
-	return len(p.Digest)+len(p.Signature)+len(p.Voucher) <= maxResultProof
+	return len(p.Digest)+len(p.Signature)+len(p.Voucher)+len(p.Evidence) <= maxResultProof
 }
 
 // OrderUnsigned is the code of an order that the plane calls done, without the signature that its machine must give.

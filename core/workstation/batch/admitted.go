@@ -101,6 +101,7 @@ func (p *Plan) markUnjoined(ctx context.Context) {
 			a.older = false
 			a.withoutPhases = false
 			a.withoutReleases = false
+			a.withoutWindows = false
 			a.withoutPuts = nil
 		}
 		leftOut := notJoined && (a.job.Filter != nil || a.job.Work.Release != nil)

@@ -30,6 +30,7 @@ func (m *TeamRecords) adoptJob(p *operator.Plane, job *Job, submitter string, fr
 		return fault.New(fault.Refused, wire.OrderNotAllowed, "cannot repeat what %s has signed for the batch %s: %v", name, from.Batch, err).
 			WithHint("submit a new batch if you agree with what this prints: %s", printable.Shell("fleet", "order", "show", submitter+":"+from.Batch))
 	}
+	job.Author = from.author()
 	m.progress.Notef("fleet: repeating what %s signed at %s: %s", name, from.At.Local().Format(time.DateTime), quoteExact(job.Work.Argv))
 	if len(job.Work.Files) == 0 || job.Work.Release != nil {
 		return nil

@@ -24,6 +24,8 @@ func (j *Job) needsReleases() bool {
 
 func (a *Addressee) hasPhases() bool { return a.job != nil && a.job.Work.Phases != nil }
 
+func (a *Addressee) hasWindow() bool { return a.job != nil && !a.job.Work.Window.IsZero() }
+
 // readOlder asks the plane which programs are older, and calls markOlder.
 func (p *Plan) readOlder(ctx context.Context) error {
 	ids := make([]string, len(p.Addressees))
@@ -47,6 +49,10 @@ func (p *Plan) markOlder(older planeclient.Older, olderPlane bool) error {
 		a.older = p.olderPlane || older.WithoutBatches[a.ID]
 		a.withoutPhases = older.WithoutPhases[a.ID]
 		a.withoutReleases = older.WithoutReleases[a.ID]
+		a.withoutWindows = older.WithoutWindows[a.ID]
+		if a.hasWindow() && (p.olderPlane || older.PlaneWithoutWindows) {
+			return tooold.Plane("for --window; nothing was submitted")
+		}
 		if older.PlaneWithoutPuts {
 			a.withoutPuts = tooold.Plane(forPuts)
 		} else if older.WithoutPuts[a.ID] {
@@ -75,6 +81,8 @@ func checkAgents(addressees []*Addressee) error {
 		if a.job.Work.Release != nil && a.withoutReleases {
 			// One old agent must not hold up a release, with which it can catch up after its update.
 			a.LeftOut = tooold.Agent(a.Label(), "for releases")
+		} else if a.hasWindow() && a.withoutWindows {
+			a.LeftOut = tooold.Agent(a.Label(), "for --window")
 		} else if a.job.needsReleases() && a.withoutReleases {
 			names = append(names, a.Label())
 			needs = "--each"

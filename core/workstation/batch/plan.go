@@ -39,6 +39,8 @@ type Job struct {
 	Work       Work
 	Values     Values
 	Machines   []fanout.Machine
+	// Author is the fingerprint of the key that wrote the work. It can be empty if that key signs the orders.
+	Author string
 	// RollsBack means that the result must not teach the signing key, because the next agent may sign nothing.
 	RollsBack bool
 	// Lists replaces the team's lists that each order would bring. It is nil for all jobs but those of a team's sync.
@@ -77,6 +79,7 @@ type Addressee struct {
 	older           bool // the agent or the plane does not know batches
 	withoutPhases   bool // the agent does not know phases
 	withoutReleases bool // the agent knows neither releases nor --each
+	withoutWindows  bool // the agent does not know --window
 	each            *wire.OrderEach
 	withoutPuts     error // why the machine cannot upload with presigned PUT, or nil
 	order           *wire.Order

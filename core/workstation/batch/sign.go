@@ -58,6 +58,9 @@ func (p *Plan) signOrders(ctx context.Context, addressees []*Addressee, now time
 	if err != nil {
 		return err
 	}
+	if err := p.nameAuthors(addressees); err != nil {
+		return err
+	}
 	c.warnOfKeyEnd(ctx, addressees, now)
 	if err := p.addDepot(ctx, together); err != nil {
 		return err

@@ -29,6 +29,7 @@ import (
 //     always shown with its signer.
 //   - A record speaks only for the orders that it names, with their machines and their expiry time, and with their digests
 //     once a machine has signed one. It is stored before the plane gets the orders, so the oldest such record counts.
+//   - Once a machine has reported order.Evidence, only a record that has the order's signature and work speaks for it.
 //   - A record has no value of a variable, no input and no path of a local file.
 type teamRecord struct {
 	Schema string `json:"schema"`
@@ -38,10 +39,14 @@ type teamRecord struct {
 	ExpiresAt time.Time         `json:"expires_at"`
 	Selected  []selectedMachine `json:"selected"`
 	Upload    *sharedUpload     `json:"upload,omitempty"`
+	// Author is wire.Order.Author. Only an upgraded team records it, because released programs refuse unknown fields.
+	Author string `json:"author,omitempty"`
 
 	// The reader sets the remaining fields.
-	key     string            // the fingerprint of the signer
-	digests map[string]string // by machine
+	key      string            // the fingerprint of the signer
+	digests  map[string]string // by machine
+	evidence string            // see order.Evidence
+	noted    bool              // see noteFalseRecords
 }
 
 const schemaRecord = "fleet.batch-record/v1"
@@ -64,7 +69,7 @@ type sharedUpload struct {
 func (sharedUpload) Format(f fmt.State, _ rune) { fmt.Fprint(f, "[upload]") }
 
 const (
-	recordsDir = "batches/"
+	recordsDir = depot.ShelfRecords
 	// withUpload ends the name of a record that has an Upload, so that fleet can free files without reading all records.
 	withUpload = ".files"
 )
@@ -103,6 +108,7 @@ func parseRecord(v *teamdir.View, opened []byte) (*teamRecord, error) {
 	if decoder.Decode(m) != nil || m.Schema != schemaRecord || m.Team != string(v.Chain.Identity) || len(m.Work.Argv) == 0 {
 		return nil, errNoRecord
 	}
+	m.evidence = order.Evidence(message, key, m.sample())
 	m.Machines, m.Missed = nil, nil
 	for _, selected := range m.Selected {
 		if selected.Digest == "" {
@@ -115,8 +121,22 @@ func parseRecord(v *teamdir.View, opened []byte) (*teamRecord, error) {
 	return m, nil
 }
 
+// sample returns an order with all that the record says of its work.
+func (m *teamRecord) sample() *wire.Order {
+	job := Job{Work: m.Work, Values: Values{Env: map[string]wire.Exact{}, Input: m.InputDigest}}
+	for _, name := range m.Variables {
+		job.Values.Env[name] = ""
+	}
+	return job.Sample(m.At)
+}
+
 // describes reports whether the record speaks for an order of the plane.
 func (m *teamRecord) describes(o wire.OrderRecord) bool {
+	return m.names(o) && (o.Proof.Evidence == "" || o.Proof.Evidence == m.evidence)
+}
+
+// names reports whether the record claims to speak for an order.
+func (m *teamRecord) names(o wire.OrderRecord) bool {
 	digest, named := m.digests[o.Machine]
 	return named && m.Batch == o.Batch && m.Order == o.ID && m.ExpiresAt.Equal(o.ExpiresAt.Time) && (o.Proof.Digest == "" || o.Proof.Digest == digest)
 }

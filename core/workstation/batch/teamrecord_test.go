@@ -108,3 +108,32 @@ func FuzzParseRecord(f *testing.F) {
 		}
 	})
 }
+
+func TestRecordIsBoundToOrderThatRan(t *testing.T) { // R52
+	file, key := signedRecord(t, 1, func(*teamRecord) {})
+	later, _ := signedRecord(t, 1, func(*teamRecord) {})
+	member, _, _ := bytes.Cut(file, []byte{0})
+	_, message, _ := order.ParseMember(member)
+	same := []wire.Exact{"true"}
+	for name, c := range map[string]struct {
+		record []byte
+		ran    wire.Order
+		speaks bool
+	}{
+		"honest":           {file, wire.Order{Argv: same}, true},
+		"with an author":   {file, wire.Order{Argv: same, Env: map[string]wire.Exact{wire.AuthorVariable: "key"}}, true},
+		"signed afterward": {later, wire.Order{Argv: same}, false},
+		"other command":    {file, wire.Order{Argv: []wire.Exact{"halt"}}, false},
+		"hidden script":    {file, wire.Order{Argv: same, Script: []byte("halt")}, false},
+		"hidden variable":  {file, wire.Order{Argv: same, Env: map[string]wire.Exact{"PATH": "/tmp"}}, false},
+		"hidden input":     {file, wire.Order{Argv: same, Input: []byte("halt")}, false},
+		"hidden undo":      {file, wire.Order{Argv: same, Phases: &wire.OrderPhases{Undo: &wire.OrderScript{Content: []byte("halt")}}}, false},
+	} {
+		m, err := parseRecord(teamWith(key, ""), c.record)
+		o := wire.OrderRecord{Batch: "b", ID: "o", Machine: "m1", ExpiresAt: wire.Time{Time: recordExpiry}}
+		o.Proof = wire.ResultProof{Digest: "digest", Evidence: order.Evidence(message, key, &c.ran)}
+		if err != nil || m.describes(o) != c.speaks {
+			t.Errorf("%s: want speaks=%t: %v", name, c.speaks, err)
+		}
+	}
+}

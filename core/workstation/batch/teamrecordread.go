@@ -179,6 +179,19 @@ func (m *TeamRecords) Recall(ctx context.Context, orders []wire.OrderRecord) {
 			if len(o.Argv) == 0 {
 				orders[i].Argv = found.Work.Argv
 			}
+		} else {
+			m.noteFalseRecords(o)
+		}
+	}
+}
+
+// noteFalseRecords names, once each, the records that claim an order whose machine contradicts them.
+func (m *TeamRecords) noteFalseRecords(o wire.OrderRecord) {
+	for _, record := range m.records[recordDir(m.team, o.Batch)] {
+		if record.names(o) && !record.noted {
+			record.noted = true
+			name, _ := m.signer(record)
+			m.progress.Notef("fleet: ignoring the record that %s has signed for the batch %s, because another order has run", name, o.Batch)
 		}
 	}
 }

@@ -71,6 +71,9 @@ func (p *Plan) draftTeamRecords(now time.Time) error {
 func (p *Plan) teamRecordOf(job *Job, sample *wire.Order, now time.Time) (*teamRecord, error) {
 	m := &teamRecord{Schema: schemaRecord, Team: string(p.by.Plane.Team().Chain.Identity), ExpiresAt: sample.ExpiresAt.Time, Upload: job.shared}
 	m.Submission = Submission{Batch: p.request.Batch, At: now, FirstOrder: job.FirstOrder, Order: sample.ID, Filter: job.Filter, Work: job.Work}
+	if p.by.Plane.Team().Upgraded() {
+		m.Author = sample.Author()
+	}
 	job.Values.addDigests(&m.Submission)
 	for _, sent := range p.shipments {
 		if sent.job == job {

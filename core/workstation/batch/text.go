@@ -57,6 +57,7 @@ func orderFor(a *Addressee, round int, now time.Time) *wire.Order {
 		InTurn:     work.InTurn && !a.older, // the plane alone keeps the sequence for an older agent
 		Repair:     work.Repair,
 		Phases:     work.Phases,
+		Window:     work.Window,
 		Release:    work.Release,
 		GuardFiles: work.GuardFiles,
 		Each:       a.each,

@@ -19,11 +19,17 @@ const UsualExpiry = 7 * 24 * time.Hour
 type Window struct {
 	NotBefore, Expires       string
 	NotBeforeSet, ExpiresSet bool
+	// Daily is the text of a wire.DailyWindow, or "any".
+	Daily    string
+	DailySet bool
 }
 
 // Apply stores the window in w. For a retry, w has the window of the earlier round, and the flags override it.
 func (o *Window) Apply(w *Work, now time.Time) error {
-	var err error
+	err := o.applyDaily(w)
+	if err != nil {
+		return err
+	}
 	if o.NotBeforeSet {
 		if w.NotBefore, _, err = parseTime(o.NotBefore, now); err != nil {
 			return fault.Usagef("--not-before: %s", err)
@@ -45,6 +51,19 @@ func (o *Window) Apply(w *Work, now time.Time) error {
 	if !w.NotBefore.Before(end) {
 		return fault.Usagef("the order would expire at %s, before it may start at %s", end.Format(time.DateTime), w.NotBefore.Format(time.DateTime)).
 			WithHint("--expires counts from now, like --not-before, and is at most %dd", maxOrderDays)
+	}
+	return nil
+}
+
+func (o *Window) applyDaily(w *Work) (err error) {
+	switch {
+	case !o.DailySet:
+	case o.Daily == "any":
+		w.Window = wire.DailyWindow{}
+	default:
+		if w.Window, err = wire.ParseDailyWindow(o.Daily); err != nil {
+			return fault.Usagef("--window %q: %s", o.Daily, err)
+		}
 	}
 	return nil
 }

@@ -64,6 +64,7 @@ func optionWords(s *Submission) []string {
 		w.addSeconds("--soak", phases.SoakS)
 		w.addIf(phases.Reboot, "--reboot")
 	}
+	w.addIf(!work.Window.IsZero(), "--window", work.Window.String())
 	w.addIf(!work.NotBefore.IsZero(), "--not-before", work.NotBefore.UTC().Format(time.RFC3339))
 	w.addIf(!work.Until.IsZero(), "--expires", work.Until.UTC().Format(time.RFC3339))
 	w.addIf(work.Until.IsZero() && work.Life != UsualExpiry, "--expires", work.Life.Round(time.Second).String())

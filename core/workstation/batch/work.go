@@ -17,16 +17,17 @@ import (
 // Work is a command and its options. It can come from another key, so it has no path of this computer. The fields that
 // wire.Order has too mean the same here.
 type Work struct {
-	Argv      []wire.Exact `json:"argv"`
-	Script    []byte       `json:"script,omitempty"`
-	Workspace string       `json:"workspace,omitempty"`
-	Dir       string       `json:"dir,omitempty"`
-	TimeoutS  int64        `json:"timeout_s,omitempty"`
-	Replaces  string       `json:"replaces,omitempty"`
-	Alone     bool         `json:"alone,omitempty"`
-	InTurn    bool         `json:"in_turn,omitempty"`
-	Repair    bool         `json:"repair,omitempty"`
-	NotBefore time.Time    `json:"not_before,omitzero"`
+	Argv      []wire.Exact     `json:"argv"`
+	Script    []byte           `json:"script,omitempty"`
+	Workspace string           `json:"workspace,omitempty"`
+	Dir       string           `json:"dir,omitempty"`
+	TimeoutS  int64            `json:"timeout_s,omitempty"`
+	Replaces  string           `json:"replaces,omitempty"`
+	Alone     bool             `json:"alone,omitempty"`
+	InTurn    bool             `json:"in_turn,omitempty"`
+	Repair    bool             `json:"repair,omitempty"`
+	NotBefore time.Time        `json:"not_before,omitzero"`
+	Window    wire.DailyWindow `json:"window,omitzero"`
 	// Files has the names of the files of --file, and FilesSHA256 the digest of their archive once it is uploaded.
 	Files       []FileName   `json:"files,omitempty"`
 	FilesSHA256 string       `json:"files_sha256,omitempty"`
@@ -39,7 +40,7 @@ type Work struct {
 	Each wire.Exact `json:"each,omitempty"`
 	// GuardFiles is set if a limited key has chosen the files, and another key signs the work.
 	GuardFiles bool `json:"guarded,omitempty"`
-	// Until is the end of a window that the person chose. If it is zero, an order expires Life after it is signed.
+	// Until is an expiry time that the person chose. If it is zero, an order expires Life after it is signed.
 	Until time.Time     `json:"until,omitzero"`
 	Life  time.Duration `json:"life_ns,omitempty"`
 }

@@ -60,7 +60,11 @@ func PrintBlockers(w *command.Text, name string, all []wire.Blocker) {
 		if severity == "" {
 			severity = wire.SeverityBlock
 		}
-		w.Printf("  %s %s: %s\n", severity, x.Code, x.Detail)
+		since := ""
+		if x.Code == wire.CodeHealthFailing && x.Since != nil {
+			since = fmt.Sprintf(" (since %s)", x.Since)
+		}
+		w.Printf("  %s %s: %s%s\n", severity, x.Code, x.Detail, since)
 		if remedy := RemedyOf(x, name); remedy != "" {
 			w.Printf("    %s\n", remedy)
 		}

@@ -47,6 +47,7 @@ func runBatches(t *testing.T, fresh func(t *testing.T) Fixture) {
 		{"StopTravelsUntilAcknowledged", stopTravelsUntilAcknowledged},
 		{"SmallBatchInvitesMachine", smallBatchInvitesMachine},
 		{"MachineThatWaitsLongOnlyChecks", machineThatWaitsLongOnlyChecks},
+		{"OrderOutsideItsWindowIsOutOfTheWay", orderOutsideItsWindowIsOutOfTheWay},
 		{"OrderForLaterIsAnnouncedInItsLastMinute", orderForLaterIsAnnouncedInItsLastMinute},
 		{"BlockedMachineOnlyChecks", blockedMachineOnlyChecks},
 		{"MachineWithOwnIntervalNeverPolls", machineWithOwnIntervalNeverPolls},

@@ -67,6 +67,29 @@ func orderForLaterIsAnnouncedInItsLastMinute(t *testing.T, f Fixture) { // R45
 	r.wantAnnounced(b, true)
 }
 
+func orderOutsideItsWindowIsOutOfTheWay(t *testing.T, f Fixture) { // R45
+	r := newRollout(t, f, 1, wire.Pacing{})
+	b := r.boxes[0]
+	window, _ := wire.ParseDailyWindow(Base.Add(5*time.Hour).UTC().Format("15:04-") + Base.Add(6*time.Hour).UTC().Format("15:04"))
+	twoHoursEast := order.Claim{Idle: true, DayShiftS: 2 * 3600}
+	r.single(b, "night", Owner, func(o *wire.OrderSubmission) { o.Window = window })
+	r.wantAnnounced(b, true) // the plane needs the machine's time of day
+	r.single(b, "later", Owner, inTurn)
+	if offer := r.offer(b, twoHoursEast); offer.Order == nil || offer.Order.ID != "later" {
+		t.Fatalf("outside the window, a claim gets %+v", offer)
+	}
+	r.exits(b, "later", 0)
+	r.waits(b, "night", wire.OrderOutsideWindow)
+	for _, step := range []struct {
+		hours time.Duration
+		open  bool
+	}{{2, false}, {3, true}, {4, false}, {5, false}} {
+		r.now = Base.Add(step.hours * time.Hour)
+		r.wantAnnounced(b, step.open)
+	}
+	r.gets(b, "night") // the machine has moved to UTC
+}
+
 func blockedMachineOnlyChecks(t *testing.T, f Fixture) { // R43, R45
 	r := newRollout(t, f, 1, wire.Pacing{})
 	b := r.boxes[0]

@@ -58,6 +58,11 @@ func refusalHint(o wire.OrderRecord) string {
 			"a directory, a workspace, --alone, --reboot or --repair; files need --allow-files, and a release needs --allow-release\nto see what it may run: fleet signers ls " + name
 	case wire.OrderSignerExpired:
 		return "the time for which the machine accepts the key has run out; a signer can extend it with fleet signers add " + name + ", the same limits and a later --until"
+	case wire.OrderAuthorEnded:
+		if o.Release != nil {
+			return "the key that wrote this version has ended; if you trust the version: fleet release keep " + command.Quote(o.Release.Name)
+		}
+		return "the key that wrote this work has ended; if you trust the work, submit it as a new batch"
 	case wire.OrderUnreadable, wire.OrderNotForMachine, wire.OrderJournalLost:
 		return operator.PullHint + "\n" +
 			"the machine was installed again or lost its key for orders; connect to it once, for example with fleet sessions " + name + ", and submit the order again with a new ID\n" +

@@ -68,7 +68,10 @@ func NotePhases(c *command.Call, o wire.OrderRecord) {
 
 // warningWords explains wire.OrderRecord.Warning.
 func warningWords(code string) string {
-	if code == wire.WarningDepotUnreachable {
+	switch code {
+	case wire.WarningCheckNotKept:
+		return "warning: the --verify script fails without $FLEET_FILES, so the machine keeps no health check for this version"
+	case wire.WarningDepotUnreachable:
 		return "warning: after the change, the depot does not answer this machine; output, files and meetings need it"
 	}
 	return "warning: " + code

@@ -1,0 +1,30 @@
+package order
+
+import (
+	"fleet.example/fleet/core/protocol/signerfile"
+	"fleet.example/fleet/core/protocol/wire"
+)
+
+// CheckAuthor returns a NotStarted error unless work of this key can still start on the machine with this audience.
+// `release` is nil for other work than a version. It does not compare scripts, so that a new text
+// of an allowed script ends nothing that is published.
+func CheckAuthor(signers func() ([]wire.Signer, error), audience, fingerprint string, release *wire.ReleaseMark, now Clocks) error {
+	all, unreadable := signers()
+	author, found := signerfile.Find(all, fingerprint)
+	switch {
+	case !found && unreadable != nil:
+		return waits(wire.OrderSignersUnreadable)
+	case !found, author.ViewsOnly(), !author.CountsOn(audience), release != nil && !author.MayPublish(release.Name):
+		return refused(wire.OrderAuthorEnded)
+	case author.Limits == nil || author.Limits.Until.IsZero():
+		return nil
+	}
+	return now.checkBefore(author.Limits.Until.Time, wire.OrderAuthorEnded)
+}
+
+func (r *Runner) checkAuthor(o *wire.Order) error {
+	if o.Author() == "" {
+		return nil
+	}
+	return CheckAuthor(r.Signers, r.Gate.Address.Audience, o.Author(), o.Release, r.clocks())
+}

@@ -1,0 +1,37 @@
+package order
+
+import (
+	"time"
+
+	"fleet.example/fleet/core/protocol/wire"
+)
+
+// localNow returns the time by the machine's clock, in its zone.
+func (r *Runner) localNow() time.Time {
+	if r.Zone == nil {
+		return r.Now().UTC()
+	}
+	return r.Now().In(r.Zone())
+}
+
+// checkWindow returns a NotStarted error outside the order's window.
+func (r *Runner) checkWindow(o *wire.Order) error {
+	if o.Window.Open(r.localNow()) {
+		return nil
+	}
+	return waits(wire.OrderOutsideWindow)
+}
+
+// dayShift returns the value for wire.OrderClaim.DayShiftS, and whether the last claim had another one. It ignores a
+// change below clockMatters, so that a drifting clock causes neither claims nor writes at the plane.
+func (r *Runner) dayShift() (shift time.Duration, changed bool) {
+	_, zone := r.localNow().Zone()
+	now := r.clocks()
+	shift = (now.Machine.Sub(now.Plane).Round(time.Second) + time.Duration(zone)*time.Second) % (24 * time.Hour)
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if (shift - r.toldShift).Abs() < clockMatters {
+		return r.toldShift, false
+	}
+	return shift, true
+}
