@@ -38,7 +38,7 @@ func TestTeamRemembersBatches(t *testing.T) { // R52
 	ci.fails(125, "may not bring", "run", "kiosk", "--id", "guarded", "--file", w.saveScript("os.py", ""), "--script", allowed)
 	ci.fails(1, "", "run", "kiosk", "--id", "left", "--script", allowed)
 	ci.fails(3, "not_allowed", "run", "kiosk", "--id", "beyond", "--", "id")
-	if o := mo.order("ci:build"); o.Submitter != "dana" || o.By() != "ci" || o.Signer != "ci" {
+	if o := mo.order("ci:build"); o.Submitter != "dana" || o.By() != "token:ci" || o.Signer != "ci" {
 		t.Errorf("the job's order is by %s, signed by %s, in the batch of %s", o.By(), o.Signer, o.Submitter)
 	}
 	mo.fails(9, "may not run this command", "order", "retry", "beyond")

@@ -135,14 +135,16 @@ func printOverview(ctx context.Context, c *command.Call) error {
 		files, _ := joinfiles.Find(within, teamcall.Session(c, plane, ""), client) // the rest of the overview is still of use
 		outdated = files.Outdated()
 	}
+	ending := team.EndingSoon(plane.Team(), time.Now())
 	if c.WantsJSON() {
-		return c.Print(overviewDoc{doc, remains, usage, releases, copies, outdated})
+		return c.Print(overviewDoc{doc, remains, usage, releases, copies, outdated, ending})
 	}
 	n := doc.Machines
 	head := fmt.Sprintf("%s: %s, %d accepting work, %d stopped", client.URL(), view.Count(n.All, "machine", "machines"), n.Accepting, n.Stopped)
 	local := append(teamConcerns(plane, remains), releaseConcerns(releases)...)
 	local = append(local, keyConcerns(c, plane)...)
 	local = append(local, outdatedConcerns(outdated)...)
+	local = append(local, endingConcerns(ending)...)
 	if copies > 0 {
 		local = append(local, []string{"  " + view.Count(copies, "machine waits", "machines wait") + " for approval", "fleet approve --waiting"})
 	}
@@ -172,6 +174,20 @@ type overviewDoc struct {
 	WaitingCopies int `json:"waiting_copies,omitempty"`
 	// Outdated has the images and admissions with a former gate token, URL or root.
 	Outdated joinfiles.Names `json:"outdated,omitzero"`
+	// EndingKeys has the team's keys whose time runs out within two weeks.
+	EndingKeys []team.KeyEnd `json:"ending_keys,omitempty"`
+}
+
+// endingConcerns returns at most one table row.
+func endingConcerns(ending []team.KeyEnd) [][]string {
+	if len(ending) == 0 {
+		return nil
+	}
+	problem := fmt.Sprintf("  %s's key expires on %s", ending[0].Name, ending[0].Until.Local().Format(time.DateOnly))
+	if len(ending) > 1 {
+		problem += fmt.Sprintf(", and %d more", len(ending)-1)
+	}
+	return [][]string{{problem, "fleet team status"}}
 }
 
 // outdatedConcerns returns at most two table rows.

@@ -77,11 +77,8 @@ func (r outputReader) storeFetched(ctx context.Context, c *command.Call, word, d
 // isPlainName reports whether a text from the plane can name a directory.
 func isPlainName(name string) bool { return wire.IsOrderID(name) }
 
-// storeArchive creates the directory with one machine's files. It appears only after the whole archive has arrived.
+// storeArchive adds one machine's files to its directory. They appear only after the whole archive has arrived.
 func storeArchive(ctx context.Context, source *follow.Depot, one *fanout.One, order, dir string) (words string, err error) {
-	if operator.Exists(dir) {
-		return "", fault.New(fault.Refused, wire.CodeConflict, "%s exists already", dir).WithHint("remove it, or choose another directory with --to")
-	}
 	if !source.Reaches(one.Machine) {
 		return "", fault.New(fault.Refused, "no_address", "this computer does not have the machine's address for orders").
 			WithHint("%s\nfleet help host audience", operator.PullHint)
@@ -107,8 +104,13 @@ func storeArchive(ctx context.Context, source *follow.Depot, one *fanout.One, or
 	if failed != "" && contents.Files == 0 {
 		return "", fmt.Errorf("the machine has packed no file: %s", failed)
 	}
-	if err := os.Rename(unfinished, dir); err != nil {
+	differing, err := mergeTree(unfinished, dir)
+	if err != nil {
 		return "", err
+	}
+	if len(differing) > 0 {
+		return "", fault.New(fault.Refused, wire.CodeConflict, "a file exists already with other content, and stays: %s", view.Names(differing)).
+			WithHint("fleet has stored the rest; remove the file, or choose another directory with --to")
 	}
 	if len(contents.Skipped) > 0 {
 		one.Notef("fleet: links and special files were skipped: %s", strings.Join(contents.Skipped, ", "))

@@ -31,8 +31,9 @@ For a batch, each line starts with the name of its machine. fleet skips the orde
 not started. The exit code is 3 if it cannot get the output of some machines. --json and --jsonl
 always have this form, and need the plane. Their results are those of reading the output.
 
-With --to, fleet prints no output. It stores the files that --fetch has brought back, in a new
-directory DIR/MACHINE for each machine.
+With --to, fleet prints no output. It stores the files that --fetch has brought back, in the
+directory DIR/MACHINE for each machine. It adds to a directory that exists, and replaces nothing:
+a file that is there with other content is an error.
 
 With MACHINE/ID and SSH, fleet does not need the plane. The machine keeps the output as long as
 that of other sessions: see fleet help attach.`,

@@ -6,6 +6,7 @@ import (
 	"encoding/json"
 	"errors"
 	"maps"
+	"slices"
 	"strings"
 	"sync"
 	"time"
@@ -14,6 +15,7 @@ import (
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/install"
 	"fleet.example/fleet/core/protocol/signerfile"
+	"fleet.example/fleet/core/protocol/teamlist"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/workstation/env"
 	"fleet.example/fleet/core/workstation/fanout"
@@ -26,7 +28,7 @@ import (
 type signersDoc struct {
 	Schema  string         `json:"schema"`
 	Signers []listedSigner `json:"signers"`
-	// Reported means that the list comes from the plane. It then has no keys, comments and limits.
+	// Reported means that the list comes from the plane. It then has no keys and comments, and only the team's limits.
 	Reported   bool     `json:"reported"`
 	AgeS       *float64 `json:"age_s"`      // 0 over SSH; null if the machine has never sent a check
 	Incomplete bool     `json:"incomplete"` // the machine may accept other keys too
@@ -52,7 +54,8 @@ func listCommand(b env.Build) *command.Command {
 		Summary: "list the signers of machines",
 		Help: `fleet asks each machine over SSH. For a machine that SSH does not reach, it shows what the
 machine last reported to the plane, and how long ago that was. A report says that a key is
-limited, but not what it may run. The names of people come from your team and the plane.`,
+limited, but not what it may run, so fleet adds what the team's list says. The names of
+people come from your team and the plane.`,
 		Max: -1,
 		Flags: signersFlags(command.NoHeaderFlag(),
 			command.Bool(&opts.reported, "reported", "show only what the machines reported to the plane, without trying SSH")),
@@ -65,6 +68,7 @@ type signersLister struct {
 	installer *install.Env // nil with --reported
 	reports   func() (map[string]wire.MachineSigners, error)
 	people    func() map[string]string
+	teamKeys  []teamlist.Key
 }
 
 func (opts *listOptions) run(ctx context.Context, e *env.Env, c *command.Call) error {
@@ -86,6 +90,9 @@ func (opts *listOptions) run(ctx context.Context, e *env.Env, c *command.Call) e
 		}),
 		people: sync.OnceValue(func() map[string]string { return peopleByKey(ctx, c) }),
 	}
+	if v := p.Team(); v != nil {
+		lister.teamKeys = v.List.Keys()
+	}
 	if !opts.reported {
 		if lister.installer, err = e.Installer(p, nil); err != nil {
 			return err
@@ -101,6 +108,9 @@ func (l signersLister) list(ctx context.Context, o *fanout.One) (fanout.Outcome,
 	}
 	for i, s := range doc.Signers {
 		doc.Signers[i].Person = l.people()[s.Fingerprint]
+		if listed, _ := teamlist.FindKey(l.teamKeys, s.Fingerprint); doc.Reported && s.Kind == wire.SignerLimited {
+			doc.Signers[i].Limits = listed.Limits
+		}
 	}
 	what := fanout.Outcome{Document: doc}
 	what.Show = func(c *command.Call) error {
@@ -210,6 +220,9 @@ func printSigners(c *command.Call, done []fanout.Done, many bool) error {
 		case len(doc.Signers) == 0:
 			c.Notef("%s has no signers (as of %s)", d.Label(), doc.asOf())
 		}
+		if !many && slices.ContainsFunc(doc.Signers, listedSigner.hidesLimits) {
+			c.Notef("to see the limits of all keys: %s", command.Quote("fleet", "run", d.Label(), "--", "sh", "-c", `"$FLEET_AGENTD" signers ls`))
+		}
 		for _, s := range doc.Signers {
 			row := view.Words(cmp.Or(s.Person, "-"), s.rights(), doc.asOf(), s.Fingerprint, strings.TrimSpace(s.Comment))
 			if many {
@@ -233,7 +246,7 @@ func (d signersDoc) asOf() string {
 
 func (s listedSigner) rights() string {
 	switch {
-	case s.Kind == wire.SignerLimited && s.Limits == nil:
+	case s.hidesLimits():
 		return "limited orders"
 	case s.Kind != s.Signer.Kind(): // an older agent does not report the kinds
 		return "orders, maybe plane"
@@ -242,3 +255,5 @@ func (s listedSigner) rights() string {
 	}
 	return signerfile.Describe(s.Signer)
 }
+
+func (s listedSigner) hidesLimits() bool { return s.Kind == wire.SignerLimited && s.Limits == nil }

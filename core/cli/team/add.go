@@ -26,6 +26,7 @@ type addOptions struct {
 	team.Addition
 	keyFile   string
 	narrowing signerfile.Narrowing
+	on        []string
 	invite    string
 	sync      syncOptions
 }
@@ -36,15 +37,24 @@ func addCommand(b env.Build) *command.Command {
 		Name:    "add",
 		Args:    "NAME",
 		Summary: "add a member or a key to the team's list, as an administrator",
-		Help: `Get the public key from the person, and not from the plane. Use the name that the person has at the
-plane. Machines accept the key after fleet team sync.
+		Help: `Get the public key from the person, and not from the plane. With --invite, fleet does all that is
+needed at the machines, the depot and the plane, and has the exit code of fleet team sync. You must
+be an owner of the plane, as --admin makes the member. Send the person the file. Without --invite,
+machines accept the key after fleet team sync, and a new member cannot log in.
 
-With --invite, fleet also runs that sync and has its exit code. It invites the person to the plane
-as an operator, for which you must be an owner there. Send the person the file, which has the
-team's pin too.
+A member can run anything on all machines. These flags limit the key:
 
-For a CI job, limit the key with --allow, as in fleet help signers add. Such a key cannot change
-the directory. For a member, --admin and --admin=false change the role.`,
+  --allow, --allow-script  only these commands and scripts, as in fleet help signers add
+  --allow-fetch            only --fetch below DIR, but not from the agent's directory
+  --on                     only on the machines that match now; a later label changes nothing
+  --until                  only before DATE, at the machines, the depot and the plane
+  --view                   no orders and no output
+
+A limited key logs in by itself. At the plane, it reads states, and submits and cancels its own
+orders. It cannot change the team.
+
+To change the rights of a key, repeat the command with all flags that it should have. --admin and
+--admin=false need no --key.`,
 		Min:        1,
 		Max:        1,
 		Positional: []*string{&opts.Name},
@@ -53,7 +63,7 @@ the directory. For a member, --admin and --admin=false change the role.`,
 			command.Bool(&opts.Admin, "admin", "let the member sign the list of members").SetAnywhere(&opts.AdminSet),
 			command.String(&opts.invite, "invite", "", "also sync, and write an invitation to the new private `FILE`"),
 			keyring.Flag(&opts.sync.OrOrder.SignKey),
-		).With(opts.narrowing.Flags()...),
+		).With(opts.limitFlags()...),
 		Run: env.With(b, opts.run),
 	}
 }
@@ -70,9 +80,19 @@ func (opts *addOptions) run(ctx context.Context, e *env.Env, c *command.Call) er
 	if err := opts.checkInvite(p.Team(), keys); err != nil {
 		return err
 	}
+	if err := opts.checkLimits(p, keys); err != nil {
+		return err
+	}
+	if keys, err = opts.limitToMachines(ctx, c, p, keys); err != nil {
+		return err
+	}
 	next, err := opts.changeList(ctx, c, p, keys)
 	if err != nil {
 		return err
+	}
+	if err := opts.updatePlane(ctx, c, p); err != nil {
+		command.PrintError(c.Stderr.Messages(), "fleet", fault.Of(err))
+		c.Notef("fleet: warning: if %s can log in, the plane keeps the earlier rights until an owner repeats this command", opts.Name)
 	}
 	if opts.invite == "" {
 		return printTeam(c, p, next)
@@ -96,8 +116,6 @@ func (opts *addOptions) checkInvite(v *teamdir.View, keys []wire.Signer) error {
 		return nil
 	case !v.Chained():
 		return fault.New(fault.Refused, "team_not_upgraded", "--invite needs a team whose lists form a chain").WithHint("fleet team upgrade")
-	case len(keys) > 0 && len(signerfile.OfKind(keys, wire.SignerFull)) == 0:
-		return fault.Usagef("a limited key does not log in, so it needs no invitation").WithHint("give the job a token with fleet token add")
 	case opts.invite == "-" || operator.Exists(opts.invite) || !operator.Exists(filepath.Dir(opts.invite)):
 		return fault.Usagef("--invite must name a new file in a directory that exists, not %q", opts.invite)
 	}
@@ -140,7 +158,7 @@ func (opts *addOptions) keys(c *command.Call) ([]wire.Signer, error) {
 		return nil, fault.Usagef("%q: %s", opts.Name, err)
 	}
 	if opts.keyFile == "" {
-		if !opts.AdminSet || c.FirstGiven(opts.narrowing.Flags()) != "" {
+		if !opts.AdminSet || c.FirstGiven(opts.limitFlags()) != "" {
 			return nil, fault.Usagef("--key is missing").WithHint("ask %s for a public key, such as ~/.ssh/id_ed25519.pub", opts.Name)
 		}
 		return nil, nil

@@ -3,6 +3,7 @@ package team
 import (
 	"context"
 	"slices"
+	"strings"
 	"time"
 
 	"fleet.example/fleet/core/client/planeclient"
@@ -17,8 +18,8 @@ import (
 	"fleet.example/fleet/core/workstation/view"
 )
 
-// removeAtPlane locks the person, or removes the keys and all that they added. It finds the person by name and by key, because the names in the
-// team and at the plane can differ. With a whole member, it also ends a job's token or a person's unused admissions.
+// removeAtPlane locks the person, or removes the keys and all that they added. With a whole member, it also ends a job's token,
+// and a person's invitation and unused admissions.
 func (r *removeOptions) removeAtPlane(ctx context.Context, c *command.Call, p *operator.Plane) error {
 	client, err := ask.Connect(c)
 	if err != nil {
@@ -29,42 +30,78 @@ func (r *removeOptions) removeAtPlane(ctx context.Context, c *command.Call, p *o
 	if err != nil {
 		return err
 	}
-	former := r.FormerKeys(p.Team())
 	for _, person := range persons.Persons {
-		if r.Fingerprint == "" && person.Name == r.Name {
-			if _, err := client.LockPerson(ctx, person.Name); err != nil {
-				return fault.Of(err).WithHint("as an owner of the plane, run: fleet person lock %s", r.Name)
-			}
-			c.Notef("locked %s at the plane", person.Name)
-			continue
+		end := r.removeKeys
+		if team.IsLeaver(p.Team(), r.Name, person) {
+			end = r.lockOut
 		}
-		for _, key := range person.Keys {
-			if !team.GoesWith(p.Team(), key, former...) {
-				continue
-			}
-			if _, err := client.RemoveKey(ctx, person.Name, key.Fingerprint); err != nil {
-				return err
-			}
-			c.Notef("removed the key %s of %s at the plane", key.Fingerprint, person.Name)
+		if err := end(ctx, c, p, client, person); err != nil {
+			return err
 		}
 	}
-	if r.Fingerprint != "" {
+	hasAccount := func(person wire.Person) bool {
+		return person.Role != wire.RoleLimited && (person.Name == r.Name || team.IsLeaver(p.Team(), r.Name, person))
+	}
+	if r.Fingerprint != "" || slices.ContainsFunc(persons.Persons, hasAccount) {
 		return nil
 	}
-	if !slices.ContainsFunc(persons.Persons, func(p wire.Person) bool { return p.Name == r.Name }) {
-		return endToken(ctx, c, client, r.Name)
+	isInvited := slices.ContainsFunc(persons.Invitations, func(i wire.Invitation) bool { return i.Name == r.Name })
+	exists := slices.ContainsFunc(persons.Persons, func(person wire.Person) bool { return person.Name == r.Name })
+	if isInvited && !exists {
+		if _, err := client.RemovePerson(ctx, r.Name); err != nil {
+			return err
+		}
+		c.Notef("withdrew the invitation of %s at the plane", r.Name)
 	}
-	return r.withdrawAdmissions(ctx, c, p, client)
+	err = endToken(ctx, c, client, r.Name)
+	if fault.CodeOf(err) != wire.CodeNotFound {
+		return err
+	}
+	if !isInvited && !exists {
+		c.Notef("the plane has no person or token %s; if it is a job whose token has another name, end that too: fleet token ls", r.Name)
+	}
+	return nil
+}
+
+// lockOut ends a person's logins, tokens, waiting orders and unused admissions.
+func (r *removeOptions) lockOut(ctx context.Context, c *command.Call, p *operator.Plane, client *planeclient.Client, person wire.Person) error {
+	did, err := client.LockPerson(ctx, person.Name)
+	if err != nil {
+		return fault.Of(err).WithHint("as an owner of the plane, run: fleet person lock %s", command.Quote(person.Name))
+	}
+	c.Notef("locked %s at the plane", person.Name)
+	if len(did.Tokens) > 0 {
+		c.Notef("ended the tokens of %s: %s", person.Name, strings.Join(did.Tokens, ", "))
+	}
+	if did.Orders > 0 {
+		c.Notef("cancelled %s of %s", view.Count(did.Orders, "waiting order", "waiting orders"), person.Name)
+	}
+	return r.withdrawAdmissions(ctx, c, p, client, person.Name)
+}
+
+// removeKeys takes the removed keys from a person who stays, and names what that person keeps.
+func (r *removeOptions) removeKeys(ctx context.Context, c *command.Call, p *operator.Plane, client *planeclient.Client, person wire.Person) error {
+	former := r.FormerKeys(p.Team())
+	keys := slices.DeleteFunc(slices.Clone(person.Keys), func(key wire.PersonKey) bool { return !team.GoesWith(p.Team(), key, former...) })
+	for _, key := range keys {
+		if _, err := client.RemoveKey(ctx, person.Name, key.Fingerprint); err != nil {
+			return err
+		}
+		c.Notef("removed the key %s of %s at the plane", key.Fingerprint, person.Name)
+	}
+	if len(keys) > 0 && len(person.Tokens) > 0 {
+		c.Notef("%s keeps these tokens, which fleet token rm ends: %s", person.Name, strings.Join(person.Tokens, ", "))
+	}
+	if r.Fingerprint == "" && person.Name == r.Name && !person.Locked {
+		c.Notef("the plane's person %s has other keys, and stays; if that is the same person, run: fleet person lock %[1]s", r.Name)
+	}
+	return nil
 }
 
 // endToken deletes the token that has the name of a job.
 func endToken(ctx context.Context, c *command.Call, client *planeclient.Client, name string) error {
 	_, err := client.DeleteToken(ctx, name)
-	switch {
-	case fault.CodeOf(err) == wire.CodeNotFound:
-		c.Notef("the plane has no person or token %s; if it is a job whose token has another name, end that too: fleet token ls", name)
-		return nil
-	case err == nil:
+	if err == nil {
 		c.Notef("ended the token %s at the plane", name)
 	}
 	return err
@@ -72,9 +109,9 @@ func endToken(ctx context.Context, c *command.Call, client *planeclient.Client, 
 
 // withdrawAdmissions deletes the person's machines that have not joined. The person must be locked, so that no further
 // one appears.
-func (r *removeOptions) withdrawAdmissions(ctx context.Context, c *command.Call, p *operator.Plane, client *planeclient.Client) error {
+func (r *removeOptions) withdrawAdmissions(ctx context.Context, c *command.Call, p *operator.Plane, client *planeclient.Client, person string) error {
 	var unused []wire.Machine
-	_, err := client.EachMachine(ctx, wire.MachineFilter{Owner: r.Name, Presence: wire.Never}, func(m wire.Machine, _ int) error {
+	_, err := client.EachMachine(ctx, wire.MachineFilter{Owner: person, Presence: wire.Never}, func(m wire.Machine, _ int) error {
 		if m.Admission != nil {
 			unused = append(unused, m)
 		}

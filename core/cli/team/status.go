@@ -21,7 +21,10 @@ func statusCommand() *command.Command {
 	return &command.Command{
 		Name:    "status",
 		Summary: "show the team, and what is left to do",
-		Help: `fleet shows the members, the files that it ignores, and the changes that are not saved. It also
+		Help: `One table says who can do what, on which machines, and until when. It also has the signers, people
+and tokens that the list does not explain. Only an owner of the plane sees all tokens.
+
+fleet then shows the files that it ignores, and the changes that are not saved. It also
 names the machines that still accept a key that the team has removed, and those that may, because
 they have not reported since. It checks the plane and the built-in depot too. The exit code is 8
 while any of them may accept such a key.`,
@@ -49,6 +52,8 @@ type teamDoc struct {
 	Unsaved     int              `json:"unsaved"`
 	Unconfirmed []string         `json:"unconfirmed,omitempty"` // the machines whose link waits for fleet team allow
 	OwnNames    []string         `json:"own_names,omitempty"`   // the machines whose names no person has confirmed
+	// Access is set only by fleet team status.
+	Access []team.Access `json:"access,omitempty"`
 	team.Remains
 }
 
@@ -113,6 +118,9 @@ func runStatus(ctx context.Context, c *command.Call) error {
 	if err != nil {
 		return err
 	}
+	if doc.Access, err = listAccess(ctx, c, p); err != nil {
+		return err
+	}
 	var planeErr error
 	doc.Remains, planeErr = findRemains(ctx, c, p)
 	if err := c.Show(doc, nil, func() error { return doc.print(c, p.Team()) }); err != nil {
@@ -129,13 +137,7 @@ func runStatus(ctx context.Context, c *command.Call) error {
 
 func (doc teamDoc) print(c *command.Call, v *teamdir.View) error {
 	c.Stdout.Printf("%s\nA new computer joins with: fleet team use DIR %s\n\n", doc.summary(), v.Confirmation())
-	rows := [][]string{{"NAME", "ROLE", "COMPUTERS", "KEY"}}
-	for _, person := range doc.People {
-		for _, key := range person.Keys {
-			rows = append(rows, []string{person.Name, roleOf(person, key), fmt.Sprint(len(person.Readers)), key.Fingerprint})
-		}
-	}
-	if err := c.Table(rows); err != nil {
+	if err := doc.printAccess(c); err != nil {
 		return err
 	}
 	for _, problem := range doc.Ignored {
@@ -162,14 +164,4 @@ func (doc teamDoc) print(c *command.Call, v *teamdir.View) error {
 	printDisputes(c, doc.Remains)
 	printRemains(c.Stdout, doc.Remains)
 	return nil
-}
-
-func roleOf(person teamdir.Person, key teamdir.Key) string {
-	switch {
-	case key.Limited:
-		return "limited"
-	case person.Admin && key.AddedWith == "":
-		return "administrator"
-	}
-	return "member"
 }

@@ -113,8 +113,16 @@ type Batch struct {
 	Records []BatchRecord `json:"records,omitempty"`
 }
 
-// By returns the name of the job or person who has submitted the batch.
-func (b Batch) By() string { return ActorName(b.Actor, b.Submitter) }
+// By returns who has submitted the batch: a person's name, or token:NAME.
+func (b Batch) By() string { return shownActor(b.Actor, b.Submitter) }
+
+// shownActor keeps the prefix of a token, because anybody can give a token the name of a colleague.
+func shownActor(actor, submitter string) string {
+	if strings.HasPrefix(actor, "token:") {
+		return actor
+	}
+	return ActorName(actor, submitter)
+}
 
 // ActorName returns the name in an actor such as "token:ci", or the submitter if the actor is empty.
 func ActorName(actor, submitter string) string {

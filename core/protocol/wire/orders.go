@@ -237,8 +237,8 @@ type OrderRecord struct {
 	Record *BatchRecord `json:"record,omitempty"`
 }
 
-// By returns the name of the job or person who has submitted the order.
-func (o OrderRecord) By() string { return ActorName(o.Actor, o.Submitter) }
+// By returns who has submitted the order: a person's name, or token:NAME.
+func (o OrderRecord) By() string { return shownActor(o.Actor, o.Submitter) }
 
 // Values of OrderRecord.Stop.
 const (

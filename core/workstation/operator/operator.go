@@ -21,7 +21,7 @@ func Connect(c *command.Call) (*Plane, *planeclient.Client, error) {
 	if f := GlobalsOf(c).TokenFile; f != "" {
 		token, err = TokenFile(c.File(f))
 	} else {
-		token, err = p.Session()
+		token, err = p.ownSession(c)
 	}
 	if err != nil {
 		return nil, nil, err

@@ -126,17 +126,7 @@ func (d Dirs) SaveLogin(ctx context.Context, url, rootsPEM, key string, a wire.L
 	}
 	p := &Plane{dir: dir}
 	first := !Exists(p.file("plane.json"))
-	err = p.update(ctx, "plane.json", &p.rec, func() error {
-		if err := p.retireSession(); err != nil {
-			return err
-		}
-		p.rec.URL, p.rec.RootsPEM, p.rec.Person, p.rec.Key, p.rec.Expires = url, rootsPEM, a.Person, key, a.ExpiresAt.String()
-		return durable.WriteFile(p.file("session"), []byte(a.Token+"\n"), 0o600)
-	})
-	if err == nil && slices.Contains(a.Features, wire.FeatureProofs) {
-		err = p.ExpectProofs()
-	}
-	if err != nil {
+	if err := p.KeepLogin(ctx, url, rootsPEM, key, a); err != nil {
 		return nil, err
 	}
 	p.copyFromOtherURLs(ctx, first)

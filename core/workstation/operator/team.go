@@ -43,7 +43,10 @@ type ReadTeam func(ctx context.Context, c *command.Call, dir, pin string) error
 
 // CallState is what one command knows about teams and links. It is safe for concurrent use.
 type CallState struct {
-	read  ReadTeam
+	read ReadTeam
+	// LogIn can be set before the command runs.
+	LogIn LogIn
+	login ownLogin
 	moved sync.Once // says that the plane has moved
 	ends  sync.Once // says that the token expires soon
 	// first is the call that has first connected to the plane. A later one can be silenced, or belong to one machine.

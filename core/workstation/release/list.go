@@ -125,7 +125,7 @@ func (r *Release) describe(v *Version) *VersionSummary {
 	}
 	sum := &VersionSummary{Version: v.Version, Number: v.Number, SignedAt: wire.Time{Time: v.Mark().Time()}, SignedBy: r.rights.personOf(v.signer), State: v.state}
 	if v.batch != nil {
-		sum.Batch = v.batch.By() + ":" + v.batchID()
+		sum.Batch = wire.ActorName(v.batch.Actor, v.batch.Submitter) + ":" + v.batchID()
 	}
 	return sum
 }

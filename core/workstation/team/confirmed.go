@@ -63,7 +63,7 @@ func (c confirmations) unexplained() (keys []UnexplainedKey) {
 	for id, name := range c.names {
 		for _, s := range c.reports[id].Signers {
 			key, counts := teamlist.FindKey(c.inForce.Keys, s.Fingerprint)
-			widened := key.Kind() == wire.SignerLimited && s.Kind == wire.SignerOrdersOnly || key.Kind() != wire.SignerFull && s.Kind == wire.SignerFull
+			widened := isWidened(key.Kind(), s.Kind)
 			if (!counts || widened) && !head.IsFormer(s.Fingerprint) && !slices.Contains(head.Kept, s.Fingerprint) {
 				machines[s.Fingerprint] = append(machines[s.Fingerprint], name)
 			}

@@ -49,7 +49,7 @@ func colleagueAddsRoundOnOwnRights(t *testing.T, f Fixture) { // R52
 	if err := submit(ola, "mo", 1); err != nil {
 		t.Fatal(err)
 	}
-	if b, err := r.s.Batch(ctx, "mo", "up", mo, Base); err != nil || b.By() != "ci" || b.Round != 1 || b.Counts.All != 2 {
+	if b, err := r.s.Batch(ctx, "mo", "up", mo, Base); err != nil || b.By() != "token:ci" || b.Round != 1 || b.Counts.All != 2 {
 		t.Errorf("the batch is %+v: %v", b, err)
 	}
 	for name, want := range map[string]int{"ci": 2, "ola": 2, "mo": 4, "dana": 0} {

@@ -49,15 +49,18 @@ func refusalHint(o wire.OrderRecord) string {
 	name := command.Quote(view.MachineName(o.MachineName, o.Machine))
 	switch o.Code {
 	case wire.OrderSignerUnknown:
-		return "the machine does not accept the key that signed the order; to accept yours: fleet signers add " + name
+		return "the machine does not accept the key that signed the order\n" +
+			"in a team, an administrator gives the key the rights that it needs with fleet team add, and then runs: fleet team sync " + name + "\n" +
+			"without a team, see: fleet help signers add"
 	case wire.OrderListsMissing:
 		return "the machine lacks lists of the team that the order could not bring; update your copy of the team's directory, and run: fleet team sync " + name + "\n" +
 			"if the machine refuses that too, first update its agent: fleet update --or-order " + name
 	case wire.OrderNotAllowed:
 		return "the key is limited: it runs only its allowed commands and scripts, with exactly their arguments, and without variables, input, " +
-			"a directory, a workspace, --alone, --reboot or --repair; files need --allow-files, and a release needs --allow-release\nto see what it may run: fleet signers ls " + name
+			"a directory, a workspace, --alone, --reboot or --repair; files need --allow-files, --fetch needs --allow-fetch, and a release needs --allow-release\n" +
+			"to see what it may run, and on which machines: fleet team status\nfor a key outside a team, ask the person who has added it to " + name
 	case wire.OrderSignerExpired:
-		return "the time for which the machine accepts the key has run out; a signer can extend it with fleet signers add " + name + ", the same limits and a later --until"
+		return "the time for which the machine accepts the key has run out; to extend it, repeat its fleet team add or fleet signers add with the same limits and a later --until"
 	case wire.OrderAuthorEnded:
 		if o.Release != nil {
 			return "the key that wrote this version has ended; if you trust the version: fleet release keep " + command.Quote(o.Release.Name)

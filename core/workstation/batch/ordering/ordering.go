@@ -48,7 +48,7 @@ func OpenForMeetings(c *command.Call, via reach.Reach, signKey string) (*Client,
 	}
 	key := &keyring.Key{Call: c, Plane: finder.Plane, File: signKey}
 	batches := &batch.Client{Finder: finder, Key: key, Dirs: operator.DirsOf(c.Getenv), Route: Route(c), Agents: linkedAgents{c, via}}
-	batches.WarnsOfKey = operator.GlobalsOf(c).TokenFile != ""
+	batches.WarnsOfKey = operator.GlobalsOf(c).TokenFile != "" || finder.Plane.HasLimitedKey()
 	return &Client{Batches: batches, Call: c, via: via, key: key}, nil
 }
 

@@ -16,6 +16,7 @@ import (
 // If saving fails, Around only warns. The command has done its work, and the changes stay noted.
 func Around(ctx context.Context, c *command.Call, run func(context.Context) error) error {
 	ctx, teams := operator.WithTeams(ctx, readDirectory)
+	teams.LogIn = logInAlone
 	err := run(ctx)
 	if changed := teams.Changed(); changed != nil {
 		if saveErr := saveAfterCommand(ctx, c, changed); saveErr != nil && !isLearnedByJob(c, changed) {
@@ -51,7 +52,8 @@ func isLearnedByJob(c *command.Call, p *operator.Plane) bool {
 	isChosen := func(change operator.TeamChange) bool {
 		return change.Kind != operator.ChangeKey && change.Kind != operator.ChangeAddress
 	}
-	return err == nil && operator.GlobalsOf(c).TokenFile != "" && p.Team().Chained() && !slices.ContainsFunc(changes, isChosen)
+	isJob := operator.GlobalsOf(c).TokenFile != "" || p.HasLimitedKey()
+	return err == nil && isJob && p.Team().Chained() && !slices.ContainsFunc(changes, isChosen)
 }
 
 // SaveNow saves what the command has changed so far, for a command that goes on to rely on the signed entries.

@@ -1,0 +1,70 @@
+package order
+
+import (
+	"bytes"
+	"crypto/sha256"
+	"errors"
+	"io"
+	"io/fs"
+	"os"
+	"path/filepath"
+)
+
+// mergeTree moves a file or a tree to a path that may exist. It replaces nothing and follows no link there. It returns the
+// paths that have other content already.
+func mergeTree(from, to string) (differing []string, err error) {
+	have, err := os.Lstat(to)
+	if errors.Is(err, fs.ErrNotExist) {
+		return nil, os.Rename(from, to)
+	}
+	if err != nil {
+		return nil, err
+	}
+	got, err := os.Lstat(from)
+	switch {
+	case err != nil:
+		return nil, err
+	case have.IsDir() && got.IsDir():
+		return mergeEntries(from, to)
+	case have.Mode().IsRegular() && got.Mode().IsRegular() && have.Size() == got.Size():
+		if same, err := sameContent(from, to); same || err != nil {
+			return nil, err
+		}
+	}
+	return []string{to}, nil
+}
+
+func mergeEntries(from, to string) (differing []string, err error) {
+	entries, err := os.ReadDir(from)
+	if err != nil {
+		return nil, err
+	}
+	for _, entry := range entries {
+		more, err := mergeTree(filepath.Join(from, entry.Name()), filepath.Join(to, entry.Name()))
+		if err != nil {
+			return nil, err
+		}
+		differing = append(differing, more...)
+	}
+	return differing, nil
+}
+
+func sameContent(a, b string) (bool, error) {
+	first, err := digestOfFile(a)
+	if err != nil {
+		return false, err
+	}
+	second, err := digestOfFile(b)
+	return bytes.Equal(first, second), err
+}
+
+func digestOfFile(path string) ([]byte, error) {
+	file, err := os.Open(path)
+	if err != nil {
+		return nil, err
+	}
+	defer file.Close()
+	h := sha256.New()
+	_, err = io.Copy(h, file)
+	return h.Sum(nil), err
+}

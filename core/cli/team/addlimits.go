@@ -1,0 +1,95 @@
+package team
+
+import (
+	"context"
+	"slices"
+
+	"fleet.example/fleet/core/command"
+	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/workstation/ask"
+	"fleet.example/fleet/core/workstation/operator"
+	"fleet.example/fleet/core/workstation/team"
+	"fleet.example/fleet/core/workstation/team/teamcall"
+)
+
+// limitFlags returns the flags that narrow the keys.
+func (opts *addOptions) limitFlags() command.Flags {
+	return opts.narrowing.TeamFlags().With(
+		command.Strings(&opts.on, "on", "let limited keys work only on these `MACHINES`: names, or a selector such as site=moor"))
+}
+
+// checkLimits refuses limits that the team or the member cannot have.
+func (opts *addOptions) checkLimits(p *operator.Plane, keys []wire.Signer) error {
+	isLimited := func(key wire.Signer) bool { return key.Kind() != wire.SignerFull }
+	if len(opts.on) > 0 || slices.ContainsFunc(keys, wire.Signer.NeedsAccess) {
+		if opts.Admin {
+			return fault.Usagef("--admin excludes --on, --allow-fetch and --view")
+		}
+		if err := operator.RequireUpgraded(p.Team(), "a key with --on, --allow-fetch or --view"); err != nil {
+			return err
+		}
+	}
+	if opts.invite == "" || !slices.ContainsFunc(keys, isLimited) {
+		return nil
+	}
+	list, err := opts.NextList(p.Team(), keys)
+	if err != nil {
+		return err
+	}
+	for _, key := range list.Keys() {
+		if key.Comment == opts.Name && !isLimited(key.Signer) {
+			return fault.Usagef("a limited key cannot log in as %s, who also has a key with all rights", opts.Name).WithHint("give the limited key a name of its own")
+		}
+	}
+	return operator.RequireUpgraded(p.Team(), "--invite for a limited key")
+}
+
+// limitToMachines applies --on.
+func (opts *addOptions) limitToMachines(ctx context.Context, c *command.Call, p *operator.Plane, keys []wire.Signer) ([]wire.Signer, error) {
+	if len(opts.on) == 0 {
+		return keys, nil
+	}
+	scope, err := team.ParseScope(opts.on)
+	if err != nil {
+		return nil, err
+	}
+	learnAdmitted(ctx, c, p)
+	if err := team.Save(ctx, teamcall.Session(c, p, opts.sync.OrOrder.SignKey)); err != nil {
+		return nil, err
+	}
+	machines, err := operator.DirsOf(c.Getenv).TeamMachines(p.Team())
+	if err != nil {
+		return nil, err
+	}
+	keys, chosen, err := scope.Limit(keys, machines)
+	if err != nil {
+		return nil, err
+	}
+	var names []string
+	for _, m := range chosen {
+		if m.Address == "" {
+			c.Notef("fleet: %s is left out, because the team lacks its address; repeat this command when it has joined", m.Label())
+		} else {
+			names = append(names, m.Label())
+		}
+	}
+	if !c.WantsJSON() {
+		c.Notef("--on chooses: %s", foldNames(names))
+	}
+	return keys, nil
+}
+
+// updatePlane gives a member who can log in already the role and the limits of the list.
+func (opts *addOptions) updatePlane(ctx context.Context, c *command.Call, p *operator.Plane) error {
+	demote := opts.AdminSet && !opts.Admin
+	if !p.Team().Upgraded() || opts.invite != "" && !demote { // the invitation does the rest
+		return nil
+	}
+	client, err := ask.Connect(c)
+	if err != nil {
+		return err
+	}
+	defer client.Close()
+	return team.UpdateAccess(ctx, client, p.Team(), opts.Name, demote)
+}

@@ -1,0 +1,101 @@
+package team
+
+import (
+	"cmp"
+	"context"
+	"strconv"
+	"strings"
+	"time"
+
+	"fleet.example/fleet/core/command"
+	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/text/nameset"
+	"fleet.example/fleet/core/workstation/operator"
+	"fleet.example/fleet/core/workstation/team"
+)
+
+// listAccess compares the list with the plane. Without the plane's answers, it has only the list.
+func listAccess(ctx context.Context, c *command.Call, p *operator.Plane) ([]team.Access, error) {
+	machines, err := operator.DirsOf(c.Getenv).TeamMachines(p.Team())
+	if err != nil {
+		return nil, err
+	}
+	var registers team.Registers
+	_, client, err := operator.Connect(c)
+	if err == nil {
+		defer client.Close()
+		registers, err = team.ReadRegisters(ctx, client, machines)
+	}
+	if err != nil && fault.CodeOf(err) != wire.CodeForbidden && !c.WantsJSON() {
+		c.Notef("fleet: the table may lack signers, people and tokens outside the list: %s", fault.Of(err).Msg)
+	}
+	return team.ListAccess(p.Team(), machines, registers, time.Now()), nil
+}
+
+// printAccess prints who can do what, where and until when.
+func (doc teamDoc) printAccess(c *command.Call) error {
+	computers := map[string]string{}
+	for _, person := range doc.People {
+		computers[person.Name] = strconv.Itoa(len(person.Readers))
+	}
+	rows := [][]string{{"NAME", "ROLE", "COMPUTERS", "KEY", "PLANE", "ON", "UNTIL", "MAY"}}
+	for _, a := range doc.Access {
+		role, count := a.Role, computers[a.Name]
+		if !a.Listed {
+			role, count = "unlisted "+a.Role, "-"
+		}
+		rows = append(rows, []string{cmp.Or(a.Name, "-"), role, count, cmp.Or(a.Key, "-"), planeCell(a), machinesCell(a), untilCell(a), a.May})
+	}
+	if err := c.Table(rows); err != nil {
+		return err
+	}
+	for _, a := range doc.Access {
+		printGaps(c.Stdout, a)
+	}
+	return nil
+}
+
+func planeCell(a team.Access) string {
+	if a.Person == "" || a.Person == a.Name {
+		return cmp.Or(a.PlaneRole, "-")
+	}
+	return strings.TrimSpace(a.PlaneRole + " as " + a.Person)
+}
+
+func machinesCell(a team.Access) string {
+	if a.Everywhere {
+		return "all"
+	}
+	return cmp.Or(foldNames(a.Machines), "-")
+}
+
+func foldNames(names []string) string { return strings.Join(nameset.Fold(names), ",") }
+
+func untilCell(a team.Access) string {
+	end := strings.TrimSuffix(a.Until.Local().Format("2006-01-02T15:04"), "T00:00")
+	switch {
+	case a.Until.IsZero():
+		return "-"
+	case time.Now().Before(a.Until.Time):
+		return end
+	}
+	return "ended " + end
+}
+
+// printGaps says where a key of the list has less or more than it should.
+func printGaps(out *command.Text, a team.Access) {
+	if len(a.Lacking) > 0 {
+		out.Printf("these machines match %s now, and lack %s's key: %s; to add them, repeat its fleet team add\n", a.Selector, a.Name, foldNames(a.Lacking))
+	}
+	if len(a.OlderAgents) > 0 {
+		out.Printf("these agents are too old for %s's limits, and run nothing for the key; run: fleet update --or-order %s\n", a.Name, command.Quote(nameset.Fold(a.OlderAgents)...))
+	}
+	switch {
+	case a.PlaneRole == "":
+	case a.Role == team.RoleAdmin && a.PlaneRole != wire.RoleOwner:
+		out.Printf("%s cannot finish a removal at the plane; as an owner, run: fleet person role %s owner\n", a.Name, command.Quote(a.Person))
+	case (a.Role == team.RoleLimited || a.Role == team.RoleViewer) && a.PlaneRole != wire.RoleLimited:
+		out.Printf("%s's key is limited, but its login is not; in an upgraded team, repeat its fleet team add as an owner of the plane\n", a.Name)
+	}
+}

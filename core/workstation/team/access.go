@@ -1,0 +1,228 @@
+package team
+
+import (
+	"cmp"
+	"context"
+	"maps"
+	"slices"
+	"strings"
+	"time"
+
+	"fleet.example/fleet/core/client/planeclient"
+	"fleet.example/fleet/core/protocol/signerfile"
+	"fleet.example/fleet/core/protocol/teamdir"
+	"fleet.example/fleet/core/protocol/teamlist"
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/text/nameset"
+)
+
+// Access says what one key, person or token can do, where, and until when.
+type Access struct {
+	Name string `json:"name"`
+	// Role is administrator, member, limited or viewer for a key of the list. It is signer, person or token for an access
+	// that the list does not explain.
+	Role   string    `json:"role"`
+	Listed bool      `json:"listed"`
+	Key    string    `json:"key,omitempty"` // a fingerprint
+	May    string    `json:"may"`
+	Until  wire.Time `json:"until,omitzero"`
+	// Everywhere means all machines of the team. Otherwise Machines has their names.
+	Everywhere bool     `json:"everywhere"`
+	Machines   []string `json:"machines,omitempty"`
+	// Lacking has the machines that match Selector now, and on which the key does not count.
+	Selector string   `json:"selector,omitempty"`
+	Lacking  []string `json:"lacking,omitempty"`
+	// OlderAgents has the machines that run nothing for the key, because their agents do not know its limits.
+	OlderAgents []string `json:"older_agents,omitempty"`
+	// Person and PlaneRole say as whom the key logs in. They are empty if it does not, or if the caller may not know.
+	Person    string `json:"person,omitempty"`
+	PlaneRole string `json:"plane_role,omitempty"`
+}
+
+// Values of Access.Role for the keys of the list.
+const (
+	RoleAdmin   = "administrator"
+	RoleMember  = "member"
+	RoleLimited = "limited"
+	RoleViewer  = "viewer"
+)
+
+// Registers is what the plane says about access. A part that the caller may not read is empty.
+type Registers struct {
+	Persons wire.Persons
+	Tokens  []wire.Token
+	Signers map[string]wire.MachineSigners // by the ID of the machine
+	Older   map[string]string              // the names of the machines without wire.FeatureAccess, by ID
+}
+
+// ReadRegisters returns as much as it can read, and the first error.
+func ReadRegisters(ctx context.Context, client *planeclient.Client, machines []teamdir.Machine) (r Registers, err error) {
+	if r.Older, err = AgentsWithout(ctx, client, wire.FeatureAccess); err != nil {
+		return r, err
+	}
+	var ids []string
+	for _, m := range machines {
+		if !m.Deleted {
+			ids = append(ids, m.ID)
+		}
+	}
+	signers, signersErr := client.Signers(ctx, ids)
+	persons, personsErr := client.Persons(ctx)
+	tokens, tokensErr := client.Tokens(ctx)
+	return Registers{persons, tokens.Tokens, signers, r.Older}, cmp.Or(signersErr, personsErr, tokensErr)
+}
+
+// AgentsWithout returns the names of the machines whose agents lack a feature, by ID.
+func AgentsWithout(ctx context.Context, client *planeclient.Client, feature string) (map[string]string, error) {
+	names := map[string]string{}
+	_, err := client.EachMachine(ctx, wire.MachineFilter{}, func(m wire.Machine, _ int) error {
+		if m.Presence != wire.Never && !slices.Contains(m.Agent.Answers, feature) {
+			names[strings.Clone(m.ID)] = strings.Clone(cmp.Or(m.Name, m.ID))
+		}
+		return nil
+	})
+	return names, err
+}
+
+// ListAccess returns the keys of the list, and then all that the list does not explain.
+func ListAccess(v *teamdir.View, machines []teamdir.Machine, r Registers, now time.Time) (all []Access) {
+	machines, _ = Scope{}.Choose(machines) // an empty selector is valid
+	for _, member := range v.People {
+		for _, key := range SignersOf(member) {
+			a := accessOf(v, member, key)
+			a.addMachines(key, machines, r.Older)
+			a.addLogin(r.Persons.Persons)
+			all = append(all, a)
+		}
+	}
+	return slices.Concat(all, unlistedSigners(v, machines, r.Signers), unlistedAtPlane(v, r, now))
+}
+
+func accessOf(v *teamdir.View, member teamdir.Person, key wire.Signer) Access {
+	a := Access{Name: member.Name, Role: RoleMember, Listed: true, Key: key.Fingerprint, May: "run anything", Until: wire.Time{Time: key.End()}}
+	switch _, listed := v.Holder(key.Fingerprint); {
+	case key.ViewsOnly():
+		a.Role = RoleViewer
+	case listed.Limited:
+		a.Role = RoleLimited
+	case member.Admin && listed.AddedWith == "":
+		a.Role = RoleAdmin
+	}
+	if key.Confined() {
+		a.May = signerfile.DescribeWork(key)
+	}
+	return a
+}
+
+func (a *Access) addMachines(key wire.Signer, machines []teamdir.Machine, older map[string]string) {
+	a.Everywhere = key.Limits == nil || len(key.Limits.On) == 0
+	if !key.NeedsAccess() || key.ViewsOnly() {
+		return
+	}
+	for _, m := range machines {
+		if !key.CountsOn(m.Address) {
+			continue
+		}
+		if !a.Everywhere {
+			a.Machines = append(a.Machines, m.Label())
+		}
+		if older[m.ID] != "" {
+			a.OlderAgents = append(a.OlderAgents, m.Label())
+		}
+	}
+	a.Selector = key.Limits.Selector
+	if a.Selector == "" {
+		return
+	}
+	matching, _ := Scope{Selector: a.Selector}.Choose(machines) // a malformed selector matches nothing
+	for _, m := range matching {
+		if !key.CountsOn(m.Address) {
+			a.Lacking = append(a.Lacking, m.Label())
+		}
+	}
+}
+
+func (a *Access) addLogin(persons []wire.Person) {
+	for _, person := range persons {
+		if !person.Locked && slices.ContainsFunc(person.Keys, func(k wire.PersonKey) bool { return k.Fingerprint == a.Key }) {
+			a.Person = person.Name
+			a.PlaneRole = person.Role
+		}
+	}
+}
+
+// unlistedSigners returns the signers of machines that the list lacks, or limits more than the machines do.
+func unlistedSigners(v *teamdir.View, machines []teamdir.Machine, reports map[string]wire.MachineSigners) []Access {
+	found := map[wire.ReportedSigner]Access{}
+	listed := v.List.Keys()
+	names := v.Names()
+	for _, m := range machines {
+		for _, s := range reports[m.ID].Signers {
+			key, _ := teamlist.FindKey(listed, s.Fingerprint)
+			if holder, _ := v.Holder(s.Fingerprint); holder != nil && !isWidened(key.Kind(), s.Kind) {
+				continue
+			}
+			a, seen := found[s]
+			if !seen {
+				a = Access{Name: names[s.Fingerprint], Role: "signer", Key: s.Fingerprint, May: "run anything"}
+			}
+			if s.Kind == wire.SignerLimited {
+				a.May = "what the machine allows"
+			}
+			if end := reports[m.ID].Until[s.Fingerprint]; !seen || end.IsZero() || !a.Until.IsZero() && end.After(a.Until.Time) {
+				a.Until = end
+			}
+			a.Machines = append(a.Machines, m.Label())
+			found[s] = a
+		}
+	}
+	return slices.SortedFunc(maps.Values(found), func(a, b Access) int {
+		return cmp.Or(cmp.Compare(a.Key, b.Key), nameset.Compare(a.Machines[0], b.Machines[0]))
+	})
+}
+
+// isWidened reports whether a machine gives a key more rights than the list does.
+func isWidened(listed, reported wire.SignerKind) bool {
+	return listed == wire.SignerLimited && reported == wire.SignerOrdersOnly || listed != wire.SignerFull && reported == wire.SignerFull
+}
+
+// unlistedAtPlane returns the plane's keys that the list lacks, its open invitations, and its tokens.
+func unlistedAtPlane(v *teamdir.View, r Registers, now time.Time) (all []Access) {
+	for _, p := range r.Persons.Persons {
+		for _, key := range p.Keys {
+			if holder, _ := v.Holder(key.Fingerprint); holder == nil && !p.Locked {
+				all = append(all, Access{Name: p.Name, Role: "person", Key: key.Fingerprint, May: "log in", Person: p.Name, PlaneRole: p.Role})
+			}
+		}
+	}
+	for _, i := range r.Persons.Invitations {
+		all = append(all, Access{Name: i.Name, Role: "person", May: "use an invitation", Until: i.ExpiresAt, Person: i.Name, PlaneRole: i.Role})
+	}
+	for _, t := range r.Tokens {
+		if now.Before(t.ExpiresAt.Time) {
+			all = append(all, Access{Name: "token:" + t.Name, Role: "token", May: strings.Join(t.Scopes, ", "), Until: t.ExpiresAt, Person: t.Owner})
+		}
+	}
+	return all
+}
+
+// EndingSoon returns the keys whose time runs out within two weeks, the earliest first. v can be nil.
+func EndingSoon(v *teamdir.View, now time.Time) (ending []KeyEnd) {
+	if v == nil {
+		return nil
+	}
+	for _, key := range v.List.Keys() {
+		if left := key.End().Sub(now); left > 0 && left <= wire.JobNotice {
+			ending = append(ending, KeyEnd{key.Comment, key.Fingerprint, key.Limits.Until})
+		}
+	}
+	slices.SortStableFunc(ending, func(a, b KeyEnd) int { return a.Until.Compare(b.Until.Time) })
+	return ending
+}
+
+// KeyEnd says when a member's key ends.
+type KeyEnd struct {
+	Name  string    `json:"name"`
+	Key   string    `json:"key"` // a fingerprint
+	Until wire.Time `json:"until"`
+}

@@ -1,0 +1,103 @@
+package team
+
+import (
+	"cmp"
+	"slices"
+	"strings"
+
+	"fleet.example/fleet/core/client/planeclient"
+	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/protocol/teamdir"
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/text/nameset"
+	"fleet.example/fleet/core/text/naming"
+	"fleet.example/fleet/core/workstation/fanout"
+)
+
+// Scope is the value of --on: names of machines, or a selector of labels. It chooses by the signed entries.
+type Scope struct {
+	Names    []string // names, IDs and patterns
+	Selector string
+}
+
+// ParseScope reads the values of --on.
+func ParseScope(values []string) (s Scope, err error) {
+	var selectors []string
+	for _, value := range values {
+		if strings.ContainsAny(value, "=(") || strings.HasPrefix(value, "!") {
+			selectors = append(selectors, value)
+			continue
+		}
+		names, err := nameset.Expand(value)
+		if err != nil {
+			return s, fault.Usagef("--on %q: %w", value, err)
+		}
+		s.Names = append(s.Names, names...)
+	}
+	if len(selectors) > 0 && len(values) > 1 {
+		return s, fault.Usagef("--on takes either names or one selector").WithHint("a selector can have several values: --on 'site in (moor,fen)'")
+	}
+	s.Selector = strings.Join(selectors, "")
+	if s.Selector == "" && len(s.Names) == 0 || slices.Contains(s.Names, "") {
+		return s, fault.Usagef("--on needs names of machines, or a selector such as site=moor")
+	}
+	return s, nil
+}
+
+// Choose returns the machines that match, in the order of their names. A name counts only if a person has confirmed it.
+func (s Scope) Choose(machines []teamdir.Machine) (chosen []teamdir.Machine, err error) {
+	match, err := fanout.MatchLabels(s.Selector)
+	if err != nil {
+		return nil, fault.Usagef("--on: %w", err)
+	}
+	names := planeclient.NewNameSet(s.Names)
+	for _, m := range machines {
+		name := m.Name
+		if m.Labels[naming.UnconfirmedLabel] == naming.OwnName {
+			name = ""
+		}
+		if !m.Deleted && match(m.Labels) && (len(s.Names) == 0 || names.Has(name, m.ID)) {
+			chosen = append(chosen, m)
+		}
+	}
+	slices.SortFunc(chosen, func(a, b teamdir.Machine) int { return nameset.Compare(a.Label(), b.Label()) })
+	return chosen, nil
+}
+
+// Limit returns the keys with rights only on the machines that match now, and these machines. A machine without an address
+// gets no right. The list has no name of a machine, because the depot can read it.
+func (s Scope) Limit(keys []wire.Signer, machines []teamdir.Machine) (limited []wire.Signer, chosen []teamdir.Machine, err error) {
+	if slices.ContainsFunc(keys, func(key wire.Signer) bool { return !key.Confined() || key.ViewsOnly() }) {
+		return nil, nil, fault.Usagef("--on needs --allow, --allow-script or --allow-fetch")
+	}
+	if chosen, err = s.Choose(machines); err != nil {
+		return nil, nil, err
+	}
+	for _, word := range s.Names {
+		if found, _ := (Scope{Names: []string{word}}).Choose(chosen); len(found) == 0 { // it has no selector that could be wrong
+			return nil, nil, errNoMachine(word)
+		}
+	}
+	var tags []string
+	for _, m := range chosen {
+		if m.Address != "" {
+			tags = append(tags, wire.MachineTag(m.Address))
+		}
+	}
+	if len(tags) == 0 {
+		return nil, nil, errNoMachine(cmp.Or(s.Selector, strings.Join(s.Names, " ")))
+	}
+	slices.Sort(tags)
+	for _, key := range keys {
+		key.Limits = new(*key.Limits)
+		key.Limits.On = tags
+		key.Limits.Selector = s.Selector
+		limited = append(limited, key)
+	}
+	return limited, chosen, nil
+}
+
+func errNoMachine(what string) error {
+	return fault.New(fault.NotFound, wire.CodeNotFound, "--on: no machine that has joined the team matches %q", what).
+		WithHint("--on goes by the names and labels that a person has signed; fleet team status names those that differ from the plane's")
+}
