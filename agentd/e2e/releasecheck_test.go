@@ -18,7 +18,7 @@ func (c change) verified(number int64, verify string) func(*wire.Order) {
 		till(number)(o)
 		c.each(false, "kiosk")(o)
 		o.Dir = c.work
-		o.Phases = &wire.OrderPhases{WithinS: 60, SoakS: 1, Undo: &wire.OrderScript{Name: "back.sh", Content: []byte("true")},
+		o.Phases = &wire.OrderPhases{WithinS: 60, SoakS: 1, Undo: &wire.OrderScript{Name: "back.sh", Content: []byte("touch undone")},
 			Verify: &wire.OrderScript{Name: "healthy.sh", Content: []byte(verify)}}
 	}
 }
@@ -39,6 +39,7 @@ func TestCheckKeepsEntryAndJudgesUndo(t *testing.T) { // R47, R51
 	c.awaitChecks("v1 kiosk no")
 
 	c.send("exit 3", "", "", c.verified(2, "false"))
+	c.awaitFile("undone")
 	c.expect("done 3 undone script", "v1 kiosk 1")
 
 	c.plane.send(c.signed(c.plane, c.orderAddress(), c.key, "files", "true", c.verified(3, `test -e "$FLEET_FILES/kiosk"`)))

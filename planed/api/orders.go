@@ -37,6 +37,8 @@ func checkSubmission(s *wire.OrderSubmission, now time.Time) error {
 		return bad(`"sealed" must be encrypted with age`)
 	case len(s.Sealed) > wire.MaxSealedOrder:
 		return bad("the encrypted order has %d bytes (limit %d)", len(s.Sealed), wire.MaxSealedOrder)
+	case s.Window.Check() != nil:
+		return bad(`"window" must have the form 02:00-04:00`)
 	case s.Meeting && !s.Repair:
 		return bad(`"meeting" needs "repair"`)
 	case s.Repair && (s.Alone || s.InTurn):

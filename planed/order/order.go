@@ -358,7 +358,7 @@ func (o *Order) View(m *wire.Machine, name string, now, opened time.Time) wire.O
 		EndedAt: wire.TimeOf(o.EndedAt), ExpiresAt: wire.Time{Time: o.ExpiresAt}, SizeBytes: o.Size, Alone: o.Alone,
 		Batch: o.Terms.Batch, Retried: o.Terms.Retried, Repair: o.Terms.Repair, Meeting: o.Terms.Meeting, NotBefore: wire.TimeOf(o.Terms.NotBefore), Stop: o.Terms.Stop,
 		ShutdownPending: o.Terms.Return.Shutdown, Awaits: o.Awaits, Kind: o.Terms.Kind, Release: o.Terms.Release, Proof: o.Terms.Proof,
-		Warning: o.Terms.Warning, Window: o.Terms.Window.Daily.String()}
+		Warning: o.Terms.Warning, Window: o.Terms.Window.Daily}
 	if !o.Succeeded() { // an older planed takes a result and leaves the phase as it is
 		v.Phase = o.Terms.Phase
 	}

@@ -197,7 +197,7 @@ func (o *Order) Check() error {
 			return errOrderZeroByte
 		}
 	}
-	return cmp.Or(o.Release.Check(), o.Each.check(), o.Phases.check(o.Alone))
+	return cmp.Or(o.Window.Check(), o.Release.Check(), o.Each.check(), o.Phases.check(o.Alone))
 }
 
 // NeedsBatches reports whether only an agent with FeatureBatches understands the order.

@@ -201,10 +201,10 @@ type OrderRecord struct {
 	// Batch is the ID of the submitter's batch. It is empty if the plane that stored the order did not know batches.
 	Batch string `json:"batch,omitempty"`
 	// Retried means that a later order of the batch has replaced this one.
-	Retried   bool   `json:"retried,omitempty"`
-	Repair    bool   `json:"repair,omitempty"`
-	NotBefore *Time  `json:"not_before,omitempty"`
-	Window    string `json:"window,omitempty"` // see DailyWindow
+	Retried   bool        `json:"retried,omitempty"`
+	Repair    bool        `json:"repair,omitempty"`
+	NotBefore *Time       `json:"not_before,omitempty"`
+	Window    DailyWindow `json:"window,omitempty"`
 	// Meeting means that the order holds a meeting, from StartedAt to EndedAt.
 	Meeting bool `json:"meeting,omitempty"`
 	// Stop is empty unless a person has asked to end the running order. It is then StopSent, StopAccepted, or the

@@ -17,45 +17,44 @@ const minutesPerDay = 24 * 60
 
 // DailyWindow is a part of every day, such as 02:00-04:00. It includes its start, excludes its end, and can span
 // midnight. The zero value is always open.
-type DailyWindow struct{ from, to int } // minutes since midnight
+type DailyWindow string
 
 var errWindow = errors.New("a window has two different times of day, such as 02:00-04:00 or 22:30-01:00")
 
-// ParseDailyWindow reads the format of DailyWindow.String. The end can also be 24:00.
+// ParseDailyWindow returns a window in the form HH:MM-HH:MM. The text can have hours of one digit, and end with 24:00.
 func ParseDailyWindow(text string) (DailyWindow, error) {
-	start, end, _ := strings.Cut(text, "-")
-	if end == "24:00" {
-		end = "00:00"
+	from, to, err := DailyWindow(text).bounds()
+	if err != nil {
+		return "", err
 	}
-	from, fromErr := time.Parse("15:04", start)
-	to, toErr := time.Parse("15:04", end)
-	if fromErr != nil || toErr != nil || from.Equal(to) {
-		return DailyWindow{}, errWindow
+	return DailyWindow(fmt.Sprintf("%02d:%02d-%02d:%02d", from/60, from%60, to/60, to%60)), nil
+}
+
+// bounds returns minutes since midnight.
+func (w DailyWindow) bounds() (from, to int, err error) {
+	first, last, _ := strings.Cut(string(w), "-")
+	if last == "24:00" {
+		last = "00:00"
 	}
-	return DailyWindow{minuteOfDay(from), minuteOfDay(to)}, nil
+	start, startErr := time.Parse("15:04", first)
+	end, endErr := time.Parse("15:04", last)
+	if startErr != nil || endErr != nil || start.Equal(end) {
+		return 0, 0, errWindow
+	}
+	return minuteOfDay(start), minuteOfDay(end), nil
 }
 
 func minuteOfDay(t time.Time) int { return t.Hour()*60 + t.Minute() }
 
 // IsZero reports whether there is no window.
-func (w DailyWindow) IsZero() bool { return w == DailyWindow{} }
+func (w DailyWindow) IsZero() bool { return w == "" }
 
-// String returns HH:MM-HH:MM, or "" for the zero value.
-func (w DailyWindow) String() string {
-	if w.IsZero() {
-		return ""
-	}
-	return fmt.Sprintf("%02d:%02d-%02d:%02d", w.from/60, w.from%60, w.to/60, w.to%60)
-}
+func (w DailyWindow) String() string { return string(w) }
 
-// MarshalText implements encoding.TextMarshaler.
-func (w DailyWindow) MarshalText() ([]byte, error) { return []byte(w.String()), nil }
-
-// UnmarshalText implements encoding.TextUnmarshaler.
-func (w *DailyWindow) UnmarshalText(text []byte) (err error) {
-	*w = DailyWindow{}
-	if len(text) > 0 {
-		*w, err = ParseDailyWindow(string(text))
+// Check returns an error unless the window is valid or zero.
+func (w DailyWindow) Check() (err error) {
+	if !w.IsZero() {
+		_, _, err = w.bounds()
 	}
 	return err
 }
@@ -65,9 +64,13 @@ func (w DailyWindow) Open(local time.Time) bool { return w.OpensIn(local) == 0 }
 
 // OpensIn returns the time until the window opens, or 0 if it is open. It does not foresee a change to or from summer time.
 func (w DailyWindow) OpensIn(local time.Time) time.Duration {
-	length := (w.to - w.from + minutesPerDay) % minutesPerDay
-	sinceStart := (minuteOfDay(local) - w.from + minutesPerDay) % minutesPerDay
-	if w.IsZero() || sinceStart < length {
+	if w.IsZero() {
+		return 0
+	}
+	from, to, _ := w.bounds() // a window that is not valid has no length
+	length := (to - from + minutesPerDay) % minutesPerDay
+	sinceStart := (minuteOfDay(local) - from + minutesPerDay) % minutesPerDay
+	if sinceStart < length {
 		return 0
 	}
 	return time.Duration(minutesPerDay-sinceStart)*time.Minute - time.Duration(local.Second())*time.Second

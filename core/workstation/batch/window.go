@@ -59,7 +59,7 @@ func (o *Window) applyDaily(w *Work) (err error) {
 	switch {
 	case !o.DailySet:
 	case o.Daily == "any":
-		w.Window = wire.DailyWindow{}
+		w.Window = ""
 	default:
 		if w.Window, err = wire.ParseDailyWindow(o.Daily); err != nil {
 			return fault.Usagef("--window %q: %s", o.Daily, err)
