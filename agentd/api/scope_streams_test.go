@@ -17,6 +17,7 @@ import (
 	"testing"
 	"time"
 
+	"fleet.example/fleet/contrib/test/tier"
 	"fleet.example/fleet/core/client/agentclient"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/protocol/tree"
@@ -249,6 +250,7 @@ func TestWorkspaceTokenLimitsCopies(t *testing.T) { // R33
 }
 
 func TestCopiesCannotEscapeByRace(t *testing.T) { // R33
+	tier.Slow(t)
 	a := newScopeTest(t)
 	mine, here := a.dir+"/workspaces/mine", t.TempDir()
 	if err := os.MkdirAll(mine+"/real/sub", 0o700); err != nil {

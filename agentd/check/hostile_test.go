@@ -14,6 +14,7 @@ import (
 
 	"fleet.example/fleet/agentd/credential"
 	"fleet.example/fleet/agentd/plane"
+	"fleet.example/fleet/contrib/test/tier"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/secret"
 )
@@ -119,6 +120,7 @@ func (h *hostile) certify(s side, c credential.Credential, req wire.CertificateR
 // A hostile plane cannot lock a machine out for good. Once the plane is honest again, it accepts the machine's checks
 // within 12 hours. If the hostile plane reported the machine as deleted, this takes about a day.
 func TestMachineReturnsAfterAnyHostileAnswers(t *testing.T) { // R9, R22, R27
+	tier.Slow(t)
 	for seed := range uint64(16) {
 		once := seed%4 < 2
 		withMTLS(t, func(r *row, l *Loop, _ func() *Loop) {

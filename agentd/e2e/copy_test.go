@@ -10,6 +10,7 @@ import (
 	"strings"
 	"testing"
 
+	"fleet.example/fleet/contrib/test/tier"
 	"fleet.example/fleet/core/protocol/wire"
 )
 
@@ -75,6 +76,7 @@ func TestCopyCommand(t *testing.T) {
 // Copies to, from and between machines continue after lost connections, and the result is
 // complete.
 func TestCopyContinuesAfterLostConnections(t *testing.T) {
+	tier.Slow(t)
 	t.Parallel()
 	m, _, _ := installed(t)
 	m.start()

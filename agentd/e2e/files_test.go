@@ -12,6 +12,7 @@ import (
 	"strings"
 	"testing"
 
+	"fleet.example/fleet/contrib/test/tier"
 	"fleet.example/fleet/core/client/agentclient"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/protocol/wire"
@@ -106,6 +107,7 @@ func TestFileCommands(t *testing.T) {
 
 // A large directory is listed completely, and the agent's memory does not grow with it.
 func TestListLargeDirectory(t *testing.T) {
+	tier.Slow(t)
 	t.Parallel()
 	m, _, _ := installed(t)
 	m.start()

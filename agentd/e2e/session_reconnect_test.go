@@ -77,6 +77,7 @@ func (c *streamChecker) Write(p []byte) (int, error) {
 // killed at random offsets. This holds for a client that reconnects by itself, and for one
 // that gives the offset explicitly.
 func TestLargeOutputSurvivesLostConnections(t *testing.T) { // R34
+	tier.Slow(t)
 	t.Parallel()
 	size, cuts, kills := int64(1<<30+12_345), 60, 8
 	if testing.Short() {

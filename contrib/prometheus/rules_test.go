@@ -41,6 +41,7 @@ func run(t *testing.T, stdin []byte, name string, args ...string) {
 }
 
 func TestRulesPassPromtool(t *testing.T) {
+	tier.Slow(t)
 	t.Parallel()
 	tool := promtool(t)
 	run(t, nil, tool, "check", "rules", "--lint=all", "--lint-fatal", "fleet.rules.yml")

@@ -18,6 +18,7 @@ import (
 	"golang.org/x/crypto/ssh"
 	"golang.org/x/sys/unix"
 
+	"fleet.example/fleet/contrib/test/tier"
 	"fleet.example/fleet/core/fault"
 	fleetssh "fleet.example/fleet/core/ssh"
 	"fleet.example/fleet/core/system/hostshell"
@@ -26,6 +27,7 @@ import (
 
 // The error names the program that runs instead of a shell, and its output.
 func TestErrorNamesWhatRunsInsteadOfShell(t *testing.T) {
+	tier.Slow(t)
 	sftpServer := "/usr/lib/openssh/sftp-server"
 	if _, err := os.Stat(sftpServer); err != nil {
 		t.Skipf("no sftp server: %v", err)

@@ -18,6 +18,7 @@ import (
 
 	"github.com/hashicorp/go-hclog"
 
+	"fleet.example/fleet/contrib/test/tier"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/secret"
 	"fleet.example/fleet/planed/machine"
@@ -127,6 +128,7 @@ func (w *world) check(id string, k secret.Text, mark, body string) *httptest.Res
 // Every route is tried with every kind of principal. A principal is allowed to call
 // a route if the status is neither 401 nor 403.
 func TestRoutesAllowOnlyListedPrincipals(t *testing.T) { // R8
+	tier.Slow(t)
 	persons := []string{"owner", "member"}
 	read := append([]string{"token:read", "token:all"}, persons...)
 	anyone := append([]string{"token:read", "token:rotate", "token:order", "token:logs", "token:all"}, persons...)

@@ -14,6 +14,8 @@ import (
 
 	"github.com/chromedp/cdproto/emulation"
 	"github.com/chromedp/chromedp"
+
+	"fleet.example/fleet/contrib/test/tier"
 )
 
 var pictures = flag.String("pictures", "", "write a picture of each page to this `directory`")
@@ -102,6 +104,7 @@ func enter(selector, text string) chromedp.Action[chromedp.Void] {
 }
 
 func TestPersonUsesPagesInChromium(t *testing.T) { // R7
+	tier.Slow(t)
 	if ranInOwnNetwork(t) {
 		return
 	}

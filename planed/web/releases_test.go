@@ -9,6 +9,7 @@ import (
 
 	"github.com/chromedp/chromedp"
 
+	"fleet.example/fleet/contrib/test/tier"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/secret"
 	"fleet.example/fleet/core/text/naming"
@@ -128,6 +129,7 @@ func TestPageCountsBadVersionAsFailed(t *testing.T) {
 }
 
 func TestPagesFitWithManyMachinesInChromium(t *testing.T) {
+	tier.Slow(t)
 	if ranInOwnNetwork(t) {
 		return
 	}

@@ -17,6 +17,7 @@ import (
 	"time"
 
 	"fleet.example/fleet/contrib/test/lab"
+	"fleet.example/fleet/contrib/test/tier"
 )
 
 // bound returns a context with a timeout for one step of a test.
@@ -105,6 +106,7 @@ func must(t *testing.T, err error) {
 }
 
 func TestHostHasOwnSystemAndIdentity(t *testing.T) {
+	tier.Slow(t)
 	l := newLab(t)
 	h := newHost(t, l, lab.HostSpec{Name: "one"})
 	if got := mustSSH(t, l, h, "hostname; id -un; pwd"); got != "one\nuser\n/home/user" {
@@ -131,6 +133,7 @@ func TestHostHasOwnSystemAndIdentity(t *testing.T) {
 }
 
 func TestDiskSurvivesRebootPowerOffAndPowerCut(t *testing.T) {
+	tier.Slow(t)
 	l := newLab(t)
 	h := newHost(t, l, lab.HostSpec{Name: "one"})
 	id := mustExec(t, h, "root", "cat", "/etc/machine-id")
@@ -187,6 +190,7 @@ func TestDiskSurvivesRebootPowerOffAndPowerCut(t *testing.T) {
 }
 
 func TestSuspendStopsTheHostAndResumeContinuesIt(t *testing.T) {
+	tier.Slow(t)
 	l := newLab(t)
 	h := newHost(t, l, lab.HostSpec{Name: "one"})
 	must(t, h.Suspend())
@@ -198,6 +202,7 @@ func TestSuspendStopsTheHostAndResumeContinuesIt(t *testing.T) {
 }
 
 func TestHomeCanBeFullReadOnlyOrNoexec(t *testing.T) {
+	tier.Slow(t)
 	l := newLab(t)
 	h := newHost(t, l, lab.HostSpec{Name: "one", Accounts: []lab.Account{
 		{Name: "odd", Home: "/srv/a home with spaces", HomeBytes: 1 << 20, NoExec: true, Shell: "/bin/sh"},
@@ -236,6 +241,7 @@ func TestHomeCanBeFullReadOnlyOrNoexec(t *testing.T) {
 }
 
 func TestHostCanRunOtherSSHServers(t *testing.T) {
+	tier.Slow(t)
 	l := newLab(t)
 	h := newHost(t, l, lab.HostSpec{Name: "strict", NoSFTP: true, SSHDConfig: "MaxSessions 1\nForceCommand echo forced\nPort 2222\n"})
 	if got, err := ssh(t, l, h, "hostname", "-p", "2222", "-o", "StrictHostKeyChecking=no"); err != nil || got != "forced" {

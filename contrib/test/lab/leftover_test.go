@@ -17,6 +17,7 @@ import (
 	"time"
 
 	"fleet.example/fleet/contrib/test/lab"
+	"fleet.example/fleet/contrib/test/tier"
 )
 
 func itoa(n int) string { return strconv.Itoa(n) }
@@ -125,6 +126,7 @@ func listeners(t *testing.T) map[string]bool {
 }
 
 func TestCloseLeavesNothing(t *testing.T) {
+	tier.Slow(t)
 	lab.Need(t)
 	before := machineState(t)
 	l := newLab(t)
@@ -193,6 +195,7 @@ func killedOwner(t *testing.T, before func(owner int)) (id, init int, was string
 }
 
 func TestWatcherCleansUpAfterKilledOwner(t *testing.T) {
+	tier.Slow(t)
 	id, init, was := killedOwner(t, func(int) {})
 	began := time.Now()
 	eventually(t, func() error {
@@ -208,6 +211,7 @@ func TestWatcherCleansUpAfterKilledOwner(t *testing.T) {
 }
 
 func TestNextLabCleansUpAfterKilledWatcher(t *testing.T) {
+	tier.Slow(t)
 	id, init, _ := killedOwner(t, func(owner int) {
 		killed := false
 		children, _ := filepath.Glob(fmt.Sprintf("/proc/%d/task/*/children", owner))
@@ -243,6 +247,7 @@ func TestNextLabCleansUpAfterKilledWatcher(t *testing.T) {
 }
 
 func TestTwoLabsCanRunAtOnce(t *testing.T) {
+	tier.Slow(t)
 	a := newLab(t)
 	b := newLab(t)
 	if a.ID() == b.ID() {
@@ -280,6 +285,7 @@ func (r *recorder) Fatalf(f string, args ...any) { r.said = fmt.Sprintf(f, args.
 
 // If a program still tries to connect to a closed lab, its packets must not leave this machine.
 func TestClosedLabIsUnreachable(t *testing.T) {
+	tier.Slow(t)
 	lab.Need(t)
 	must(t, newLab(t).Close())
 	const never = "10.97.255.2" // no lab has this address

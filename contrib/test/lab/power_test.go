@@ -7,10 +7,13 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+
+	"fleet.example/fleet/contrib/test/tier"
 )
 
 // The test calls only the check, never the ioctl that it protects.
 func TestPowerCutRefusesDirectoryWithoutItsImage(t *testing.T) {
+	tier.Slow(t)
 	m := image{file: filepath.Join(t.TempDir(), "disk.ext4"), mount: t.TempDir()}
 	dir, err := os.Open(m.mount)
 	if err != nil {

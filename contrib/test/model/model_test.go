@@ -12,6 +12,7 @@ import (
 
 	"pgregory.net/rapid"
 
+	"fleet.example/fleet/contrib/test/tier"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/planed/store"
 )
@@ -76,6 +77,7 @@ func memory(t *testing.T) string {
 }
 
 func TestOnlyCurrentCredentialsWork(t *testing.T) { // R16, R20-R23, R25
+	tier.Slow(t)
 	base := memory(t)
 	for i := range parts {
 		t.Run(strconv.Itoa(i+1), func(t *testing.T) {

@@ -15,6 +15,7 @@ import (
 	"time"
 
 	"fleet.example/fleet/contrib/test/released"
+	"fleet.example/fleet/contrib/test/tier"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/planed/ca"
 )
@@ -91,6 +92,7 @@ func (a *agent) launch() {
 
 // TestPublicCertificateAndBack also replaces the public root while agentd runs.
 func TestPublicCertificateAndBack(t *testing.T) { // R26
+	tier.Slow(t)
 	t.Parallel()
 	w := newWorld(t)
 	own, withoutPublic := readFile(t, w.data+"/root.pem"), w.args
@@ -128,6 +130,7 @@ func TestPublicCertificateKeepsReleasedAgents(t *testing.T) { // R26
 }
 
 func TestInstallerReplacesOnlyARootThatFails(t *testing.T) { // R26
+	tier.Slow(t)
 	t.Parallel()
 	w := newWorld(t)
 	old := readFile(t, w.data+"/root.pem")
@@ -156,6 +159,7 @@ func TestInstallerReplacesOnlyARootThatFails(t *testing.T) { // R26
 }
 
 func TestQuietRotationSpeaksOnlyOfFailures(t *testing.T) {
+	tier.Slow(t)
 	t.Parallel()
 	w := newWorld(t)
 	w.must("planed", "gate", "new", w.root+"/gate")

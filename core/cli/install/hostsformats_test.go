@@ -11,6 +11,7 @@ import (
 	"testing"
 
 	"fleet.example/fleet/contrib/test/saved"
+	"fleet.example/fleet/contrib/test/tier"
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/install"
 	"fleet.example/fleet/core/workstation/view"
@@ -64,6 +65,7 @@ func TestHostsFileAsSpreadsheetsSaveIt(t *testing.T) {
 }
 
 func TestHostsFileFromAnsible(t *testing.T) {
+	tier.Slow(t)
 	if _, err := exec.LookPath("ansible-inventory"); err != nil {
 		t.Skip("needs ansible-inventory")
 	}
@@ -128,6 +130,7 @@ func TestJoinedExportsGiveNoHostCalledHost(t *testing.T) {
 }
 
 func TestInventoryGivesTheAccountThatAnsibleUses(t *testing.T) {
+	tier.Slow(t)
 	const listed = `{"_meta": {"hostvars": {"a": {"ansible_user": "root", "ansible_ssh_user": "bob", "ansible_host": {"__ansible_unsafe": "10.0.0.9"}}}}, "all": {"hosts": ["a"]}}`
 	if got := hostsIn(t, "hosts.json", []byte(listed)); !strings.HasPrefix(got, "bob@10.0.0.9 a") {
 		t.Errorf("got %q", got)

@@ -16,6 +16,8 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 	"github.com/rogpeppe/go-internal/txtar"
+
+	"fleet.example/fleet/contrib/test/tier"
 )
 
 // needSSH skips a test if there is no ssh to compare with.
@@ -182,6 +184,7 @@ func (c *configCase) expandedBySSH(t *testing.T, keyword, value string) string {
 }
 
 func TestCasesAgreeWithSSH(t *testing.T) {
+	tier.Slow(t)
 	needSSH(t)
 	files, err := filepath.Glob("testdata/cases/*.txtar")
 	if err != nil || len(files) < 100 {
