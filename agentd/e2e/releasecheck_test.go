@@ -40,7 +40,7 @@ func TestCheckKeepsEntryAndJudgesUndo(t *testing.T) { // R47, R51
 
 	c.send("exit 3", "", "", c.verified(2, "false"))
 	c.awaitFile("undone")
-	c.expect("done 3 undone script", "v1 kiosk 1")
+	c.expect("done undone 3", "v1 kiosk 1")
 
 	c.plane.send(c.signed(c.plane, c.orderAddress(), c.key, "files", "true", c.verified(3, `test -e "$FLEET_FILES/kiosk"`)))
 	c.ends("files", "done 0")
