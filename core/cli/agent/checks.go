@@ -18,10 +18,11 @@ func checksCommand(via reach.Reach) *command.Command {
 		Summary: "print the last result and output of a machine's health checks",
 		Help: `The output never reaches the plane, so fleet asks the machine: over SSH, or else through the
 depot. The exit code is 0 even if a check fails. fleet probe runs the checks now.`,
-		Min:   1,
-		Max:   1,
-		Flags: command.JSONFlags(false),
-		Run:   func(ctx context.Context, c *command.Call) error { return runChecks(ctx, c, via) },
+		Replaceable: true,
+		Min:         1,
+		Max:         1,
+		Flags:       command.JSONFlags(false),
+		Run:         func(ctx context.Context, c *command.Call) error { return runChecks(ctx, c, via) },
 	}
 }
 
