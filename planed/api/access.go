@@ -58,13 +58,13 @@ func (a *API) setAccess(c *call, req wire.AccessRequest) error {
 		if err != nil {
 			return err
 		}
-		if !limited && (k.View || !k.Until.IsZero()) {
-			return bad(`"until" and "view" need the role limited`)
+		if !limited && (k.View || len(k.Releases) > 0 || !k.Until.IsZero()) {
+			return bad(`"until", "view" and "releases" need the role limited`)
 		}
 		if year := k.Until.UTC().Year(); year < 1 || year > 9999 {
 			return bad(`"until" is out of range`)
 		}
-		change.Access = append(change.Access, store.AccessKey{Fingerprint: key.Fingerprint, Key: key.Authorized, Until: k.Until.Time, View: k.View})
+		change.Access = append(change.Access, store.AccessKey{Fingerprint: key.Fingerprint, Key: key.Authorized, Until: k.Until.Time, View: k.View, Releases: k.Releases})
 	}
 	return a.changePerson(c, change, wire.PersonRoleSet)
 }

@@ -188,11 +188,12 @@ type Deleted struct {
 // By identifies who requests a change. It comes from the authenticated identity and
 // never from the content of a request.
 type By struct {
-	Actor    string // as in the audit log: person:dana, token:ci
-	Person   string // the person, or the owner of the token
-	Owner    bool   // the person has the "owner" role
-	Operator bool   // the person has the "operator" role
-	Limited  bool   // the person has the "limited" role, and so no right from owning a machine
+	Actor    string   // as in the audit log: person:dana, token:ci
+	Person   string   // the person, or the owner of the token
+	Owner    bool     // the person has the "owner" role
+	Operator bool     // the person has the "operator" role
+	Limited  bool     // the person has the "limited" role, and so no right from owning a machine
+	Releases []string // the releases that a limited person may publish
 	// Joined is when the person was created. It tells the person from an earlier one with the same name. The store sets
 	// it where it is needed.
 	Joined time.Time

@@ -97,7 +97,7 @@ func NewBatch(s *wire.BatchSubmission, by machine.By, now time.Time) *Batch {
 		b.Kind = s.About.Kind
 		b.Release = s.About.Release
 		b.CatchesUp = s.About.CatchesUp
-		b.Managed = b.Release != nil && by.ManagesAll()
+		b.Managed = b.Release != nil && managesMark(by, b.Release)
 	}
 	return b
 }

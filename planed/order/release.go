@@ -28,14 +28,19 @@ const (
 )
 
 // RankOf returns the rank of a person's order for a machine with this owner.
-func RankOf(by machine.By, owner string) Rank {
+func RankOf(by machine.By, owner string, mark *wire.ReleaseMark) Rank {
 	switch {
-	case by.ManagesAll():
+	case managesMark(by, mark):
 		return RankManager
 	case by.Owns(owner):
 		return RankOwner
 	}
 	return RankOther
+}
+
+// managesMark reports whether a person's version replaces those of everybody else. A limited person removes no release.
+func managesMark(by machine.By, mark *wire.ReleaseMark) bool {
+	return by.ManagesAll() || !mark.Removes() && slices.Contains(by.Releases, mark.Name)
 }
 
 // Release is what the plane remembers of a release, also after its batches are gone. Stores keep it in this JSON format.

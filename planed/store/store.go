@@ -246,6 +246,7 @@ type Principal struct {
 	Person    string    // the person, or the owner of the token
 	Role      string    // role of the person, or of the token's owner
 	Scopes    []string  // of a token, or of the key of a limited person
+	Releases  []string  // see wire.AccessKey
 	Key       string    // fingerprint of the key that opened the session
 	CreatedAt time.Time // set only for a token
 	ExpiresAt time.Time

@@ -105,11 +105,13 @@ type AccessRequest struct {
 	Keys []AccessKey `json:"keys"`
 }
 
-// AccessKey is one key of an AccessRequest. Only RoleLimited can have Until and View.
+// AccessKey is one key of an AccessRequest. Only RoleLimited can have more than PublicKey.
 type AccessKey struct {
 	PublicKey string `json:"public_key"`     // in the format of authorized_keys
 	Until     Time   `json:"until,omitzero"` // from this time on, the plane refuses the key and its sessions
 	View      bool   `json:"view,omitempty"` // the key submits no orders
+	// Releases has the names of the releases for which the key's versions count like those of an operator.
+	Releases []string `json:"releases,omitempty"`
 }
 
 // UnlockRequest is the body of POST /v1/persons/{name}/unlock-since. The plane unlocks the person and removes

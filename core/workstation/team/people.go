@@ -108,7 +108,7 @@ func PlanGrant(v *teamdir.View, name string, persons []wire.Person, demote bool)
 	g := Grant{Person: name, Request: wire.AccessRequest{Role: role}}
 	for _, key := range keys {
 		if _, listed := v.Holder(key.Fingerprint); listed.AddedWith == "" { // fleet team add-key has told the plane of the others
-			g.Request.Keys = append(g.Request.Keys, wire.AccessKey{PublicKey: key.Key, Until: wire.Time{Time: key.End()}, View: key.ViewsOnly()})
+			g.Request.Keys = append(g.Request.Keys, accessKeyOf(key))
 		}
 	}
 	own := slices.Concat(fingerprintsOf(member), (&Removal{Name: name}).FormerKeys(v))
@@ -133,6 +133,13 @@ func PlanGrant(v *teamdir.View, name string, persons []wire.Person, demote bool)
 	}
 	err := g.planDrops(v, *person)
 	return g, err
+}
+
+func accessKeyOf(key wire.Signer) wire.AccessKey {
+	if key.Limits == nil {
+		return wire.AccessKey{PublicKey: key.Key}
+	}
+	return wire.AccessKey{PublicKey: key.Key, Until: key.Limits.Until, View: key.Limits.View, Releases: key.Limits.Releases}
 }
 
 // checkRole refuses a change of the role that would reach somebody else's key.

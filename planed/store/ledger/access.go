@@ -12,8 +12,9 @@ import (
 
 // limitRecord says what a key of a limited person may do. Without a record, the key only reads.
 type limitRecord struct {
-	Orders bool      `json:"orders,omitempty"`
-	Until  time.Time `json:"until,omitzero"`
+	Orders   bool      `json:"orders,omitempty"`
+	Until    time.Time `json:"until,omitzero"`
+	Releases []string  `json:"releases,omitempty"`
 }
 
 func (r limitRecord) ended(now time.Time) bool { return !r.Until.IsZero() && !now.Before(r.Until) }
@@ -27,6 +28,7 @@ func withLimits(t Reader, who store.Principal, now time.Time) (store.Principal, 
 	if err != nil || limit.ended(now) {
 		return store.Principal{}, cmp.Or(err, store.ErrNotFound)
 	}
+	who.Releases = limit.Releases
 	who.Scopes = []string{wire.ScopeRead}
 	if limit.Orders {
 		who.Scopes = append(who.Scopes, wire.ScopeOrder)
@@ -115,7 +117,7 @@ func (t *tx) putAccessKey(c store.PersonChange, key store.AccessKey) error {
 	if c.Role != wire.RoleLimited {
 		return nil
 	}
-	t.Put(KeyLimits, id, mustJSON(limitRecord{Orders: !key.View, Until: key.Until.UTC()}))
+	t.Put(KeyLimits, id, mustJSON(limitRecord{Orders: !key.View, Until: key.Until.UTC(), Releases: key.Releases}))
 	detail := map[string]string{"key": key.Fingerprint, "view": strconv.FormatBool(key.View)}
 	if !key.Until.IsZero() {
 		detail["until"] = wire.Time{Time: key.Until}.String()

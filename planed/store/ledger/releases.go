@@ -188,7 +188,7 @@ func (n *submission) storeVersion(o *order.Order, events []audit.Event) error {
 		n.since = r.Since
 	}
 	o.Terms.ReleaseSince = n.since
-	o.Terms.Rank = order.RankOf(n.by, o.Owner)
+	o.Terms.Rank = order.RankOf(n.by, o.Owner, o.Terms.Release)
 	o.Terms.HadRelease = slices.ContainsFunc(n.rows[o.Machine].Told.Releases, func(r wire.MachineRelease) bool { return r.Name == o.Terms.Release.Name })
 	t.Put(ReleaseOrders, versionKey(o.Terms), SeqKey(o.Number))
 	if err := n.ledger.putOrder(t, o, events...); err != nil {
