@@ -84,7 +84,7 @@ type Person struct {
 type Key struct {
 	Fingerprint string `json:"fingerprint"`
 	Line        string `json:"line"` // as in a file of signers
-	// Limited is true if the line narrows the key. Such a key signs nothing in the directory, and does not log in.
+	// Limited is true if the line narrows the key. Such a key signs nothing in the directory.
 	Limited bool `json:"limited,omitempty"`
 	// AddedWith is the fingerprint of the person's key that signed this one. It is empty for a key of the List.
 	AddedWith string `json:"added_with,omitempty"`
