@@ -42,7 +42,8 @@ func App(getenv func(string) string, b env.Build) *command.App {
 	app.External = func() []*command.Command { return externalCommands(getenv("PATH")) }
 	itself := func() *command.App { return app }
 	completer := command.Completer{Values: complete.Values, External: completeExternal}
-	app.Commands = append(app.Commands, command.ManualCommand(itself, "1"), command.CompleteCommand(itself, completer))
+	app.Commands = append(app.Commands, command.ManualCommand(itself, "1"))
+	app.Commands = append(app.Commands, light(command.CompleteCommand(itself, completer))...)
 	return app
 }
 
@@ -67,8 +68,8 @@ func program(getenv func(string) string, version string, commands []*command.Com
 // commands returns the table of commands. sections.go decides their places in the help.
 func commands(b env.Build, via reach.Reach) []*command.Command {
 	return slices.Concat(
-		agent.Commands(b, via),
-		meet.Commands(via, meetingCommands),
+		light(agent.Commands(b, via)...),
+		light(meet.Commands(via, meetingCommands)...),
 		host.Commands(b),
 		install.Commands(b),
 		machine.Commands(via),
@@ -90,6 +91,14 @@ func commands(b env.Build, via reach.Reach) []*command.Command {
 			versionCommand(b.Version),
 		},
 	)
+}
+
+// light marks commands that ask the depot for the team's directory only if they lack a link, or sign something.
+func light(commands ...*command.Command) []*command.Command {
+	for _, c := range commands {
+		c.Light = true
+	}
+	return commands
 }
 
 // meetingCommands returns the commands that work on a machine, and can meet it at the depot for that.

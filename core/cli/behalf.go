@@ -48,7 +48,7 @@ func runForClient(client reach.Behalf, commands []*command.Command) {
 func allows(rule command.Mux, c *command.Call) bool {
 	globals := operator.GlobalsOf(c)
 	switch {
-	case rule.Begins == command.NotInMux, globals.NoMux, globals.Verbose:
+	case rule.Begins == command.NotInMux, globals.NoMux, globals.Verbose, c.Getenv(operator.InviteVariable) != "":
 		return false
 	case globals.TokenFile != "" && !reach.SameEverywhere(c.File(globals.TokenFile)):
 		return false

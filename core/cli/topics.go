@@ -89,6 +89,7 @@ fleet config shows each value and where it comes from.
 
   FLEET_PLANE         URL of the plane
   FLEET_TEAM          the team's directory
+  FLEET_INVITE_FILE   private file of a job, from fleet team add --invite
   FLEET_TEAM_ADMIN    fingerprint that confirms a new team
   FLEET_CA_PIN        pin of the plane's root key; a token then needs no login
   FLEET_TOKEN_FILE    private file with an automation token

@@ -120,3 +120,8 @@ func (a *App) runExternal(ctx context.Context, inv *invocation, std IO) error {
 	c.Args = inv.raw
 	return cmd.Run(ctx, c)
 }
+
+// IsLight reports whether the command or one of its groups is Light. So is each command that the mux can run.
+func (c *Call) IsLight() bool {
+	return c.line != nil && slices.ContainsFunc(c.line.path, func(cmd *Command) bool { return cmd.Light || cmd.Mux.Begins != NotInMux })
+}

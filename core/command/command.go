@@ -108,6 +108,8 @@ type Command struct {
 	// top-level command whose name was free in a release, so that a person's own program keeps working.
 	Replaceable bool
 	Mux         Mux
+	// Light tells App.Around that this command and those below it must not wait for a slow preparation.
+	Light bool
 
 	Run func(ctx context.Context, c *Call) error
 	// Raw is used instead of Run if another program parses the arguments. "args" holds all words after the

@@ -14,7 +14,14 @@ import (
 )
 
 // BuiltIn is the Storage for the built-in depot.
-type BuiltIn struct{ *Client }
+type BuiltIn struct {
+	*Client
+	// Pass is needed for the directory and the shelf of a team whose directory the depot keeps. It can be nil.
+	Pass *Pass
+}
+
+// tokenPattern matches a room or a token.
+const tokenPattern = `^[0-9A-Za-z,:+/]+\.[0-9a-f]{64}$`
 
 // Get implements Storage.
 func (b BuiltIn) Get(ctx context.Context, o Object) ([]byte, error) {
@@ -56,7 +63,7 @@ func (b BuiltIn) makeRoom(ctx context.Context, path string, need Need) (Room, er
 	if err != nil {
 		return Room{}, err
 	}
-	if valid, _ := regexp.Match(`^[0-9A-Za-z,:+/]+\.[0-9a-f]{64}$`, room); !valid {
+	if valid, _ := regexp.Match(tokenPattern, room); !valid {
 		return Room{}, errors.New("the answer of the depot is not a room")
 	}
 	return Room{secret.Of(string(room))}, nil
@@ -107,6 +114,8 @@ type TeamState struct {
 	InSigners []string `json:"in_signers,omitempty"`
 	// TakesSteps is false for an older depot, which needs all lists in one text.
 	TakesSteps bool `json:"takes_steps,omitempty"`
+	// KeepsDirectories is false for an older depot.
+	KeepsDirectories bool `json:"keeps_directories,omitempty"`
 }
 
 // TeamState asks the depot about the team with this ID.

@@ -18,7 +18,7 @@ const (
 	// "after" (GET, answered with ShelfPage). Followed by ID/NAME, it returns the object (GET) or removes it (DELETE).
 	PathShelves = "/v1/shelves/"
 	// PathShelfUploads, followed by ID/NAME, works like PathUploads. HeaderUpload has the object's SHA-256, and the
-	// parameter "until" has its end in Unix time, if it has one.
+	// parameter "until" has its end in Unix time, if it has one. SealedUnder sets the parameter "list".
 	PathShelfUploads = "/v1/shelf-uploads/"
 )
 
@@ -35,17 +35,32 @@ func ShelfSlot(id string) string { return "shelf " + id }
 var ErrNoShelf = errors.New("depotd is too old to keep releases and records of batches; update the package fleet-plane on its host")
 
 // Shelf implements Storage.
-func (b BuiltIn) Shelf(team string) Shelf { return builtInShelf{b.Client, ShelfID(team)} }
+func (b BuiltIn) Shelf(team string) Shelf {
+	return builtInShelf{client: b.Client, id: ShelfID(team), pass: b.Pass}
+}
 
 type builtInShelf struct {
 	client *Client
 	id     string
+	pass   *Pass
+	list   string // see SealedUnder
+}
+
+// SealedUnder returns the shelf for objects that are sealed under the list with this digest. A depot that keeps the team's
+// directory refuses them if it has another list.
+func SealedUnder(shelf Shelf, list string) Shelf {
+	builtIn, is := shelf.(builtInShelf)
+	if !is {
+		return shelf
+	}
+	builtIn.list = list
+	return builtIn
 }
 
 func (s builtInShelf) List(ctx context.Context, prefix string) (items []ShelfItem, err error) {
 	query := url.Values{"prefix": {prefix}}
 	for {
-		text, err := s.client.do(ctx, request{method: http.MethodGet, path: PathShelves + s.id + "?" + query.Encode(), limit: MaxObject})
+		text, err := s.pass.do(ctx, s.client, request{method: http.MethodGet, path: PathShelves + s.id + "?" + query.Encode(), limit: MaxObject})
 		if missing(err) {
 			return nil, ErrNoShelf
 		}
@@ -64,11 +79,14 @@ func (s builtInShelf) List(ctx context.Context, prefix string) (items []ShelfIte
 }
 
 func (s builtInShelf) Get(ctx context.Context, name string) ([]byte, error) {
-	link, err := s.Link(nil, name)
-	if err != nil {
+	if err := CheckShelfName(name); err != nil {
 		return nil, err
 	}
-	data, err := s.client.Follow(ctx, link)
+	var data []byte
+	err := s.pass.present(ctx, s.client, func(header http.Header) (err error) {
+		data, err = s.client.followWith(ctx, PathShelves+s.id+"/"+name, header)
+		return err
+	})
 	if errors.Is(err, ErrMissing) { // a depot without shelves answers with the same status
 		if _, err := s.List(ctx, name); err != nil {
 			return nil, err
@@ -77,8 +95,14 @@ func (s builtInShelf) Get(ctx context.Context, name string) ([]byte, error) {
 	return data, err
 }
 
-func (s builtInShelf) Link(_ Reservation, name string) (string, error) {
-	return PathShelves + s.id + "/" + name, CheckShelfName(name)
+func (s builtInShelf) Link(room Reservation, name string) (string, error) {
+	builtIn, is := room.(*builtInRoom)
+	if !is {
+		return "", ErrOtherDepot
+	}
+	path := s.id + "/" + name
+	query := url.Values{"token": {builtIn.room.token(LinkSlot(path)).Reveal()}}
+	return PathShelves + path + "?" + query.Encode(), CheckShelfName(name)
 }
 
 func (s builtInShelf) token(room Reservation) (string, error) {
@@ -94,10 +118,11 @@ func (s builtInShelf) Put(ctx context.Context, room Reservation, name string, da
 	if err = errors.Join(err, CheckShelfObject(name, data)); err != nil {
 		return err
 	}
-	path := PathShelfUploads + s.id + "/" + name
+	query := url.Values{"list": {s.list}}
 	if !until.IsZero() {
-		path += "?until=" + strconv.FormatInt(until.Unix(), 10)
+		query.Set("until", strconv.FormatInt(until.Unix(), 10))
 	}
+	path := PathShelfUploads + s.id + "/" + name + "?" + query.Encode()
 	w := &Writer{client: s.client, grant: &wire.DepotGrant{Token: token}}
 	digest := sha256Hex(data)
 	err = persist(ctx, personPatience, func() error { return w.putRest(ctx, path, digest, data) })

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"maps"
 	"net/http"
 	"os"
 	"strings"
@@ -19,8 +20,9 @@ var ErrArriving = fmt.Errorf("%w yet", ErrMissing)
 
 // arrival is the beginning of an object that is being downloaded.
 type arrival struct {
-	data bytes.Buffer
-	most int // the greatest length that data has had
+	header http.Header // of each request; can be nil
+	data   bytes.Buffer
+	most   int // the greatest length that data has had
 	// file has a copy of data, and grown is called when data has become longer. Both can be nil.
 	file  *os.File
 	grown func()
@@ -29,7 +31,11 @@ type arrival struct {
 // Follow returns the bytes behind a link (see Reservation.Link), which are not verified yet, or ErrMissing. Once bytes
 // have arrived, it continues after a lost connection.
 func (c *Client) Follow(ctx context.Context, link string) ([]byte, error) {
-	var a arrival
+	return c.followWith(ctx, link, nil)
+}
+
+func (c *Client) followWith(ctx context.Context, link string, header http.Header) ([]byte, error) {
+	a := arrival{header: header}
 	attempt := func() error { return c.resume(ctx, link, &a) }
 	err := attempt()
 	if Progressed(err) {
@@ -43,9 +49,10 @@ func (c *Client) Follow(ctx context.Context, link string) ([]byte, error) {
 
 // resume makes one attempt to get the rest of an object.
 func (c *Client) resume(ctx context.Context, link string, a *arrival) error {
-	r := request{method: http.MethodGet, path: link}
+	r := request{method: http.MethodGet, path: link, header: http.Header{}}
+	maps.Copy(r.header, a.header)
 	if a.data.Len() > 0 {
-		r.header = http.Header{"Range": {fmt.Sprintf("bytes=%d-", a.data.Len())}}
+		r.header.Set("Range", fmt.Sprintf("bytes=%d-", a.data.Len()))
 	}
 	before := a.most
 	var local error

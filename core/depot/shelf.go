@@ -16,7 +16,8 @@ import (
 // use.
 //
 // The shelf adds no protection to the content: callers sign and seal it, and believe neither a name nor a listing.
-// Everybody who knows the team's identity can list and read the built-in shelf. Writing needs a room from a key that
+// If the built-in depot keeps the team's directory, reading needs a Pass or a link.
+// Otherwise, everybody who knows the team's identity can list and read the shelf. Writing needs a room from a key that
 // counts in the team's list or is in the depot's file of signers. A key without all rights deletes only what it has put.
 // In a bucket, the credentials alone decide.
 type Shelf interface {

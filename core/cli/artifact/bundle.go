@@ -16,6 +16,7 @@ import (
 	"fleet.example/fleet/core/workstation/env"
 	"fleet.example/fleet/core/workstation/keyring"
 	"fleet.example/fleet/core/workstation/operator"
+	"fleet.example/fleet/core/workstation/team"
 )
 
 type bundleOptions struct {
@@ -119,7 +120,7 @@ func (opts *bundleOptions) run(ctx context.Context, e *env.Env, c *command.Call)
 		if opts.image == "" {
 			c.Notef("Copy the file to the machine, compare its SHA-256 there, and run it with sh.")
 		} else {
-			c.Notef("recorded the image %s in %s; commit that for your team", opts.image, p.Team().Dir)
+			c.Notef("recorded the image %s in %s%s", opts.image, p.Team().Dir, team.WithGit(p.Team(), "; commit that for your team"))
 			c.Notef("The file is a secret. In the image, run as root: %s", command.Quote("sh", filepath.Base(out), "--at-boot"))
 		}
 		_, err := c.Stdout.Printf("%s  %s\n", doc.SHA256, out)

@@ -51,7 +51,7 @@ func runRetire(ctx context.Context, c *command.Call) error {
 		c.Notef("ended %s at the plane", view.Count(ended, "join token", "join tokens"))
 	}
 	if retired > 0 {
-		c.Notef("retired %s in %s; commit that for your team", view.Count(retired, "image", "images"), p.Team().Dir)
+		c.Notef("retired %s in %s%s", view.Count(retired, "image", "images"), p.Team().Dir, team.WithGit(p.Team(), "; commit that for your team"))
 	}
 	return showImages(ctx, c, p)
 }

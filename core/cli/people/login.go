@@ -17,6 +17,7 @@ import (
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/install/artifact"
 	"fleet.example/fleet/core/protocol/invitation"
+	"fleet.example/fleet/core/protocol/teamdir"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/secret"
 	"fleet.example/fleet/core/workstation/keyring"
@@ -44,6 +45,9 @@ pin. With it, fleet also makes your key a signer of the depot, chooses that depo
 offers to start a team. If you have no SSH key, fleet creates ~/.ssh/id_ed25519. After
 an interruption, run the same command again.
 
+The invitation of fleet team add needs nothing else either, if the depot keeps the team's
+directory. It works once, within a week, and only with the key that was added.
+
 Otherwise, without URL, fleet logs in to the plane that --plane names, or else to the
 plane of the last login.
 
@@ -62,7 +66,8 @@ The login session ends after 12 hours.`,
 			command.String(&opts.KeyFile, "key", "", keyring.Usage),
 			command.String(&opts.newTeam, "new-team", "", "start a team in `DIR` without asking, as fleet team init does"),
 		),
-		Run: opts.run,
+		Light: true,
+		Run:   opts.run,
 	}
 }
 
@@ -70,6 +75,12 @@ func (opts *Login) run(ctx context.Context, c *command.Call) error {
 	invite, err := opts.Invitation(c)
 	if err != nil {
 		return err
+	}
+	var invitedTo *teamdir.View
+	if invite.Directory != nil {
+		if invitedTo, err = opts.confirmInvitedTeam(ctx, c); err != nil {
+			return err
+		}
 	}
 	url, err := opts.planeURL(c, invite.Servers)
 	if err != nil {
@@ -82,7 +93,9 @@ func (opts *Login) run(ctx context.Context, c *command.Call) error {
 	if !c.WantsJSON() {
 		c.Stdout.Printf("logged in to %s as %s (%s), until %s\n", url, me.Name, me.Role, me.ExpiresAt.Local().Format(time.DateTime))
 	}
-	if invite.Servers != nil || opts.newTeam != "" {
+	if invitedTo != nil {
+		err = opts.joinTeam(ctx, c, url, invitedTo)
+	} else if invite.Servers != nil || opts.newTeam != "" {
 		err = opts.prepareComputer(ctx, c, url, invite.Servers)
 	}
 	if err != nil || !c.WantsJSON() {
@@ -216,6 +229,10 @@ func (opts *Login) planeURL(c *command.Call, invited *invitation.Servers) (strin
 		return operator.NormalURL(selected)
 	}
 	p, err := operator.DirsOf(c.Getenv).OpenPlane("")
+	if errors.Is(err, operator.ErrNoPlane) && opts.invite.TeamPin != "" {
+		return "", fault.Usagef("the team of this invitation keeps its directory in git").
+			WithHint("check it out as DIR, and run: fleet team use DIR --invite-file %s", command.Quote(opts.InviteFile))
+	}
 	if errors.Is(err, operator.ErrNoPlane) {
 		return "", fault.Usagef("the first login needs a URL").
 			WithHint("the invitation of planed setup has it: fleet login --invite-file fleet.invite\nusage: %s", c.Usage)

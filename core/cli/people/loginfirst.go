@@ -80,7 +80,7 @@ func (opts *Login) prepareComputer(ctx context.Context, c *command.Call, url str
 	}
 	c.Stdout.Printf("your team is in %s\n", dir)
 	c.Notef("Machines obey only the team's keys. While you are its only member, keep a backup of your SSH key, %s and %s.", dir, state)
-	c.Notef("To share the team, put its directory into git, and run: fleet team add NAME --key NAME.pub --admin --invite NAME.invite")
+	c.Notef("To share the team, %srun: fleet team add NAME --key NAME.pub --admin --invite NAME.invite", team.WithGit(p.Team(), "put its directory into git, and "))
 	return nil
 }
 

@@ -12,6 +12,7 @@ import (
 
 func logoutCommand() *command.Command {
 	return command.WithDone(&command.Command{
+		Light:   true,
 		Name:    "logout",
 		Summary: "log out of the plane",
 		Help: `fleet ends all login sessions that this computer has opened at the plane, and their browser

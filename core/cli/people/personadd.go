@@ -75,7 +75,9 @@ func runPersonAdd(ctx context.Context, c *command.Call, opts personAddOptions) e
 	}
 	c.Notef("%[1]s is invited as %[2]s. The invitation expires at %[3]s. To log in, %[1]s runs:", invited.Name, role, invited.ExpiresAt)
 	c.Notef("  fleet login %s%s --invite-file %s", command.Quote(plane.URL()), pinFlag(plane.RootsPEM()), command.Quote(opts.out.path))
-	if v := plane.Team(); v != nil {
+	if v := plane.Team(); v.InDepot() {
+		c.Notef("That gives no access to the team's machines. For that, run: fleet team add %[1]s --key FILE --invite %[1]s.invite", invited.Name)
+	} else if v != nil {
 		c.Notef("  fleet team use DIR %s", v.Confirmation())
 		if v.List.Member(invited.Name) == nil {
 			c.Notef("%[1]s is not in the team yet. With %[1]s's public key in FILE, run: fleet team add %[1]s --key FILE", invited.Name)

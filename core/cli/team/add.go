@@ -3,12 +3,10 @@ package team
 import (
 	"context"
 	"fmt"
-	"path/filepath"
 	"reflect"
 	"slices"
 	"time"
 
-	"fleet.example/fleet/core/cli/people"
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/protocol/signerfile"
@@ -53,8 +51,8 @@ A member can run anything on all machines. These flags limit the key:
 A limited key logs in by itself. At the plane, it reads states, and submits and cancels its own
 orders. It cannot change the team.
 
-To change the rights of a key, repeat the command with all flags that it should have. --admin and
---admin=false need no --key.`,
+To change the rights of a key, repeat the command with all flags that it should have. --admin,
+--admin=false and a new --invite need no --key.`,
 		Min:        1,
 		Max:        1,
 		Positional: []*string{&opts.Name},
@@ -77,7 +75,7 @@ func (opts *addOptions) run(ctx context.Context, e *env.Env, c *command.Call) er
 	if err != nil {
 		return err
 	}
-	if err := opts.checkInvite(p.Team(), keys); err != nil {
+	if err := opts.checkInvite(p.Team()); err != nil {
 		return err
 	}
 	if err := opts.checkLimits(p, keys); err != nil {
@@ -87,6 +85,9 @@ func (opts *addOptions) run(ctx context.Context, e *env.Env, c *command.Call) er
 		return err
 	}
 	next, err := opts.changeList(ctx, c, p, keys)
+	if err == nil {
+		err = storeOrGoOn(ctx, c, p)
+	}
 	if err != nil {
 		return err
 	}
@@ -97,29 +98,25 @@ func (opts *addOptions) run(ctx context.Context, e *env.Env, c *command.Call) er
 	if opts.invite == "" {
 		return printTeam(c, p, next)
 	}
-	inviteErr := people.InviteMember(ctx, c, opts.Name, opts.invite, p.Team().Chain.Pin)
+	file := &invitationFile{path: opts.invite, member: opts.Name, keys: keys, signKey: opts.sync.OrOrder.SignKey}
+	inviteErr := file.writeWithAccess(ctx, c, p)
 	syncErr := opts.sync.RunOnAll(ctx, e, p)
 	if inviteErr != nil {
 		return fmt.Errorf("%s is in the list, but has no invitation; you can run this command again: %w", opts.Name, inviteErr)
 	}
-	if !c.WantsJSON() {
-		c.Notef("Commit and push the directory, and send %s the file. With a checkout in DIR, %[1]s runs:", opts.Name)
-		c.Notef("  fleet team use DIR --invite-file %s", command.Quote(filepath.Base(opts.invite)))
-	}
+	file.explain(c)
 	return syncErr
 }
 
 // checkInvite finds the usual mistakes before anything changes.
-func (opts *addOptions) checkInvite(v *teamdir.View, keys []wire.Signer) error {
+func (opts *addOptions) checkInvite(v *teamdir.View) error {
 	switch {
 	case opts.invite == "":
 		return nil
 	case !v.Chained():
 		return fault.New(fault.Refused, "team_not_upgraded", "--invite needs a team whose lists form a chain").WithHint("fleet team upgrade")
-	case opts.invite == "-" || operator.Exists(opts.invite) || !operator.Exists(filepath.Dir(opts.invite)):
-		return fault.Usagef("--invite must name a new file in a directory that exists, not %q", opts.invite)
 	}
-	return nil
+	return checkInvitePath(opts.invite)
 }
 
 // changeList writes the next list, unless it would be the same. It returns what the person does next.
@@ -146,7 +143,7 @@ func (opts *addOptions) changeList(ctx context.Context, c *command.Call, p *oper
 			c.Notef("fleet: warning: %s", warning)
 		}
 	}
-	next = "Commit the directory, and give the machines the new list: fleet team sync"
+	next = commitFirst(p.Team()) + "Give the machines the new list: fleet team sync"
 	if was.Member(opts.Name) == nil && slices.ContainsFunc(was.Former, func(f teamlist.Former) bool { return f.Name == opts.Name }) {
 		next += "\nIf the plane has locked " + opts.Name + ", run: fleet person unlock " + opts.Name
 	}
@@ -158,7 +155,7 @@ func (opts *addOptions) keys(c *command.Call) ([]wire.Signer, error) {
 		return nil, fault.Usagef("%q: %s", opts.Name, err)
 	}
 	if opts.keyFile == "" {
-		if !opts.AdminSet || c.FirstGiven(opts.limitFlags()) != "" {
+		if !opts.AdminSet && opts.invite == "" || c.FirstGiven(opts.limitFlags()) != "" {
 			return nil, fault.Usagef("--key is missing").WithHint("ask %s for a public key, such as ~/.ssh/id_ed25519.pub", opts.Name)
 		}
 		return nil, nil

@@ -6,17 +6,21 @@ import (
 
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/protocol/teamdir"
 	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/secret"
 	"fleet.example/fleet/core/workstation/ask"
 	"fleet.example/fleet/core/workstation/env"
 	"fleet.example/fleet/core/workstation/keyring"
+	"fleet.example/fleet/core/workstation/operator"
 	"fleet.example/fleet/core/workstation/team"
 	"fleet.example/fleet/core/workstation/team/teamcall"
 )
 
 type addKeyOptions struct {
-	file string
-	sync syncOptions
+	file   string
+	invite string
+	sync   syncOptions
 }
 
 func addKeyCommand(b env.Build) *command.Command {
@@ -26,15 +30,19 @@ func addKeyCommand(b env.Build) *command.Command {
 		Args:    "FILE",
 		Summary: "add the public key of your new computer",
 		Help: `Run this on a computer that you already use. fleet adds the key to the team's directory, to your
-account at the plane, and to the signers of all machines. Commit the directory, and run the
-command that fleet prints on the new computer. You need not be an administrator.
+account at the plane, and to the signers of all machines. Run the command that fleet prints on the
+new computer. It needs the file of --invite, or a checkout in a team with git. The key can also be
+one that you already use. You need not be an administrator.
 
 The exit code is that of fleet team sync.`,
 		Min:        1,
 		Max:        1,
 		Positional: []*string{&opts.file},
-		Flags:      command.JSONFlags(true).With(keyring.Flag(&opts.sync.OrOrder.SignKey)),
-		Run:        env.With(b, opts.run),
+		Flags: command.JSONFlags(true).With(
+			command.String(&opts.invite, "invite", "", "write an invitation for the new computer to the new private `FILE`"),
+			keyring.Flag(&opts.sync.OrOrder.SignKey),
+		),
+		Run: env.With(b, opts.run),
 	}
 }
 
@@ -50,6 +58,9 @@ func (opts *addKeyOptions) run(ctx context.Context, e *env.Env, c *command.Call)
 	if err != nil {
 		return err
 	}
+	if err := opts.checkInvite(p.Team()); err != nil {
+		return err
+	}
 	if err := addKeyAtPlane(ctx, c, keys[0]); err != nil {
 		return err
 	}
@@ -57,13 +68,43 @@ func (opts *addKeyOptions) run(ctx context.Context, e *env.Env, c *command.Call)
 		return err
 	}
 	syncErr := opts.sync.RunOnAll(ctx, e, p)
+	if err := opts.inviteComputer(ctx, c, p, keys); err != nil {
+		return err
+	}
 	if !c.WantsJSON() {
-		c.Notef("Commit the directory. On the new computer, check it out as DIR, and run:\n  fleet team use DIR %s", p.Team().Confirmation())
 		if holder, _ := p.Team().Holder(keys[0].Fingerprint); p.Team().Chained() && holder != nil && holder.Admin {
 			c.Notef("An added key signs no list of members. To allow that, run: fleet team add %s", command.Quote(holder.Name, "--key", opts.file))
 		}
 	}
 	return syncErr
+}
+
+func (opts *addKeyOptions) checkInvite(v *teamdir.View) error {
+	switch {
+	case opts.invite == "":
+		return nil
+	case !v.InDepot():
+		return fault.Usagef("--invite needs a team whose directory the depot keeps").WithHint("omit it, and check the directory out on the new computer")
+	}
+	return checkInvitePath(opts.invite)
+}
+
+// inviteComputer writes the invitation, if there is one, and says what the new computer runs.
+func (opts *addKeyOptions) inviteComputer(ctx context.Context, c *command.Call, p *operator.Plane, keys []wire.Signer) error {
+	switch v := p.Team(); {
+	case opts.invite != "":
+		file := &invitationFile{path: opts.invite, member: v.SignerName(keys[0].Fingerprint), keys: keys, signKey: opts.sync.OrOrder.SignKey}
+		if err := file.write(ctx, c, p, secret.Text{}); err != nil {
+			return err
+		}
+		file.explain(c)
+	case c.WantsJSON():
+	case v.InDepot():
+		c.Notef("The new computer needs an invitation: fleet team add-key %s --invite laptop.invite", command.Quote(opts.file))
+	default:
+		c.Notef("Commit the directory. On the new computer, check it out as DIR, and run:\n  fleet team use DIR %s", v.Confirmation())
+	}
+	return nil
 }
 
 // addKeyAtPlane adds a key to the person's account, unless it is there already.

@@ -4,6 +4,7 @@ import (
 	"context"
 
 	"fleet.example/fleet/core/command"
+	"fleet.example/fleet/core/protocol/teamdir"
 	"fleet.example/fleet/core/workstation/keyring"
 	"fleet.example/fleet/core/workstation/operator"
 	"fleet.example/fleet/core/workstation/team"
@@ -13,6 +14,7 @@ import (
 type initOptions struct {
 	dir     string
 	signKey string
+	git     bool
 }
 
 func initCommand() *command.Command {
@@ -22,11 +24,12 @@ func initCommand() *command.Command {
 		Args:    "DIR",
 		Summary: "start a team, with you as its administrator",
 		Help: `fleet writes your plane, your depot and the machines that this computer knows into DIR, and uses
-DIR from then on. Commit the directory, and add your colleagues with fleet team add.`,
+DIR from then on. A built-in depot brings the directory to your colleagues. With a bucket or without
+a depot, you share it through git. Add your colleagues with fleet team add.`,
 		Min:        1,
 		Max:        1,
 		Positional: []*string{&opts.dir},
-		Flags:      command.JSONFlags(false).With(keyring.Flag(&opts.signKey)),
+		Flags:      command.JSONFlags(false).With(gitFlag(&opts.git), keyring.Flag(&opts.signKey)),
 		Run:        opts.run,
 	}
 }
@@ -41,11 +44,19 @@ func (opts *initOptions) run(ctx context.Context, c *command.Call) error {
 		return err
 	}
 	session := teamcall.Session(c, p, opts.signKey)
+	session.PrefersGit = opts.git
 	if err := team.Start(ctx, session, dir); err != nil {
 		return err
 	}
 	if err := teamcall.OfferAllLabels(ctx, c, session, true); err != nil {
 		return err
 	}
-	return printTeam(c, p, "Commit the directory. To add a colleague, run: fleet team add NAME --key FILE --invite NAME.invite")
+	return printTeam(c, p, commitFirst(p.Team())+"To add a colleague, run: fleet team add NAME --key FILE --invite NAME.invite")
 }
+
+func gitFlag(into *bool) command.Flag {
+	return command.Bool(into, "git", "share the directory through git, although the team has a built-in depot")
+}
+
+// commitFirst returns the sentence that begins the advice after a change, or "".
+func commitFirst(v *teamdir.View) string { return team.WithGit(v, "Commit the directory. ") }

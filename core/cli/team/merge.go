@@ -58,7 +58,7 @@ func runMerge(ctx context.Context, e *env.Env, c *command.Call, opts *syncOption
 	}
 	syncErr := opts.RunOnAll(ctx, e, p)
 	if !c.WantsJSON() {
-		c.Notef("List %d joins the sides. Commit the directory.", p.Team().List.Number)
+		c.Notef("List %d joins the sides.%s", p.Team().List.Number, team.WithGit(p.Team(), " Commit the directory."))
 	}
 	return syncErr
 }

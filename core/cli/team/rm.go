@@ -109,7 +109,7 @@ func runRemove(ctx context.Context, e *env.Env, c *command.Call, opts *removeOpt
 const disconnectScript = `pkill -u "$(id -u)" -f "^sshd(-session)?: .*@"; [ $? -le 1 ]`
 
 func noteLeft(c *command.Call, v *teamdir.View, opts *removeOptions) {
-	c.Notef("Commit the directory. SSH connections that are open stay open, also %s's. This ends everybody's:", opts.Name)
+	c.Notef("%sSSH connections that are open stay open, also %s's. This ends everybody's:", commitFirst(v), opts.Name)
 	c.Notef("  fleet run --all -- sh -c %s", command.Quote(disconnectScript))
 	c.Notef("fleet cannot end what a full signer has left on a machine: other accounts, programs, other keys in authorized_keys, and known secrets.")
 	if v.Settings != nil && v.Settings.Depot != nil && v.Settings.Depot.Bucket != "" {

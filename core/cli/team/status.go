@@ -27,7 +27,7 @@ and tokens that the list does not explain. Only an owner of the plane sees all t
 fleet then shows the files that it ignores, and the changes that are not saved. It also
 names the machines that still accept a key that the team has removed, and those that may, because
 they have not reported since. It checks the plane and the built-in depot too. The exit code is 8
-while any of them may accept such a key.`,
+while any of them may accept such a key, or the depot lacks a change from this computer.`,
 		Flags: command.ListFlags(),
 		Run:   runStatus,
 	}
@@ -44,14 +44,17 @@ type teamDoc struct {
 	// Admin is the value of --team-admin for a new computer.
 	Admin string `json:"admin"`
 	// Pin is the value of --team-pin, and Fork has the other sides of a fork. A team without a chain has neither.
-	Pin         teamlist.Digest  `json:"pin,omitempty"`
-	Fork        []teamdir.Side   `json:"fork,omitempty"`
-	People      []teamdir.Person `json:"people"`
-	Machines    int              `json:"machines"`
-	Ignored     []string         `json:"ignored,omitempty"`
-	Unsaved     int              `json:"unsaved"`
-	Unconfirmed []string         `json:"unconfirmed,omitempty"` // the machines whose link waits for fleet team allow
-	OwnNames    []string         `json:"own_names,omitempty"`   // the machines whose names no person has confirmed
+	Pin      teamlist.Digest  `json:"pin,omitempty"`
+	Fork     []teamdir.Side   `json:"fork,omitempty"`
+	People   []teamdir.Person `json:"people"`
+	Machines int              `json:"machines"`
+	Ignored  []string         `json:"ignored,omitempty"`
+	Unsaved  int              `json:"unsaved"`
+	// InDepot is true if the depot keeps the directory. Unstored then counts this computer's files that it lacks.
+	InDepot     bool     `json:"in_depot,omitempty"`
+	Unstored    int      `json:"unstored,omitempty"`
+	Unconfirmed []string `json:"unconfirmed,omitempty"` // the machines whose link waits for fleet team allow
+	OwnNames    []string `json:"own_names,omitempty"`   // the machines whose names no person has confirmed
 	// Access is set only by fleet team status.
 	Access []team.Access `json:"access,omitempty"`
 	team.Remains
@@ -63,6 +66,8 @@ func describeTeam(c *command.Call, p *operator.Plane) (teamDoc, error) {
 	if v.Chained() {
 		doc.Pin = v.Chain.Pin
 		doc.Fork = v.Chain.Sides
+		doc.InDepot = v.InDepot()
+		doc.Unstored = team.Unstored(operator.DirsOf(c.Getenv), v)
 	}
 	machines, err := operator.DirsOf(c.Getenv).TeamMachines(v)
 	if err != nil {
@@ -88,6 +93,9 @@ func describeTeam(c *command.Call, p *operator.Plane) (teamDoc, error) {
 
 // printTeam prints the result of a command that has changed the team. "next" says what the person does next, or is "".
 func printTeam(c *command.Call, p *operator.Plane, next string) error {
+	if err := storeOrGoOn(c.Context(), c, p); err != nil {
+		return err
+	}
 	doc, err := describeTeam(c, p)
 	return c.Show(doc, err, func() error {
 		c.Stdout.Printf("%s\n", doc.summary())
@@ -129,14 +137,18 @@ func runStatus(ctx context.Context, c *command.Call) error {
 	switch {
 	case planeErr != nil:
 		return fmt.Errorf("cannot tell which machines accept a removed key: %w", planeErr)
-	case doc.Open():
+	case doc.Open() || doc.Unstored > 0:
 		return &command.Exit{Status: fault.NotYet}
 	}
 	return nil
 }
 
 func (doc teamDoc) print(c *command.Call, v *teamdir.View) error {
-	c.Stdout.Printf("%s\nA new computer joins with: fleet team use DIR %s\n\n", doc.summary(), v.Confirmation())
+	if doc.InDepot {
+		c.Stdout.Printf("%s\nThe depot keeps the directory. The team's pin is %s\n\n", doc.summary(), doc.Pin)
+	} else {
+		c.Stdout.Printf("%s\nA new computer joins with: fleet team use DIR %s\n\n", doc.summary(), v.Confirmation())
+	}
 	if err := doc.printAccess(c); err != nil {
 		return err
 	}
@@ -153,6 +165,9 @@ func (doc teamDoc) print(c *command.Call, v *teamdir.View) error {
 	}
 	if !v.Chained() {
 		c.Stdout.Printf("Machines do not verify this team's lists. An administrator changes that with: fleet team upgrade\n")
+	}
+	if doc.Unstored > 0 {
+		c.Stdout.Printf("%s for the depot; each command tries again\n", view.Count(doc.Unstored, "file waits", "files wait"))
 	}
 	if doc.Unsaved > 0 {
 		c.Stdout.Printf("%s not saved; run: fleet team save\n", view.Count(doc.Unsaved, "change is", "changes are"))

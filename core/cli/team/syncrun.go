@@ -63,6 +63,9 @@ func (opts *syncOptions) RunOnAll(ctx context.Context, e *env.Env, p *operator.P
 
 // Run gives the team's list to the depot and to the selected machines.
 func (opts *syncOptions) Run(ctx context.Context, e *env.Env, p *operator.Plane, machines *fanout.Selection) error {
+	if err := storeOrGoOn(ctx, e.Call, p); err != nil && !opts.TakeOver {
+		return err
+	}
 	installer, err := e.Installer(p, nil)
 	if err != nil {
 		return err
@@ -123,6 +126,13 @@ func (s *syncRun) sendToDepot(ctx context.Context) error {
 	defer key.Close()
 	defer client.Close()
 	sign := func(message []byte) ([]byte, error) { return key.Sign(message, wire.NamespaceDepotTeam) }
+	if v := s.plane.Team(); v.InDepot() {
+		state, err := client.TeamState(ctx, s.List.Team)
+		waits := team.Unstored(operator.DirsOf(s.call.Getenv), v) > 0 // the command ends by saying so
+		if state.List == string(v.Chain.Pin) || err != nil && waits {
+			return nil
+		}
+	}
 	var state depot.TeamState
 	if s.IsLong() {
 		var err error

@@ -9,10 +9,11 @@ import (
 func Command(b env.Build) *command.Command {
 	return &command.Command{
 		Name:    "team",
-		Summary: "share machines with your team, through a directory that you keep in git",
-		Help: `The directory has the plane's URL and pin, the depot, people's public keys, and each machine's
+		Summary: "share machines with your team",
+		Help: `A team's directory has the plane's URL and pin, the depot, people's public keys, and each machine's
 link, pins and address for orders. It has no readable secret, and its entries are signed. Commands such as
-install, trust, rename and delete keep it current. You commit, push and pull it.
+install, trust, rename and delete keep it current. The built-in depot brings it to your colleagues. With a
+bucket or without a depot, you commit, push and pull it.
 
 An administrator signs the list of members, and fleet team sync makes the machines' signers
 follow that list.`,

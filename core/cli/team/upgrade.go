@@ -12,23 +12,28 @@ import (
 
 func upgradeCommand(b env.Build) *command.Command {
 	opts := new(syncOptions)
+	var git bool
 	return &command.Command{
 		Name:    "upgrade",
-		Summary: "give an older team a chain that machines verify, as an administrator",
+		Summary: "move an older team's directory to the depot, as an administrator",
 		Help: `fleet shows the members and entries that it takes over, and asks on a terminal. It then rewrites
-the directory. Pull first, and push at once: from then on, colleagues and CI jobs need this version
-of fleet, and an older one says so.
+the directory, and uploads it if the team has a built-in depot. A team that stays with git needs
+the upgrade for limits such as --on, and for rings.
+
+Pull first, and push at once: from then on, colleagues and CI jobs need this version of fleet, and
+an older one says so. Machines need no update.
 
 fleet then runs fleet team sync on all machines, and has its exit code.`,
 		Flags: command.JSONFlags(true).With(
 			command.Bool(&opts.Yes, "yes", "do not ask before the change"),
+			gitFlag(&git),
 			keyring.Flag(&opts.OrOrder.SignKey),
 		),
-		Run: env.With(b, func(ctx context.Context, e *env.Env, c *command.Call) error { return runUpgrade(ctx, e, c, opts) }),
+		Run: env.With(b, func(ctx context.Context, e *env.Env, c *command.Call) error { return runUpgrade(ctx, e, c, opts, git) }),
 	}
 }
 
-func runUpgrade(ctx context.Context, e *env.Env, c *command.Call, opts *syncOptions) error {
+func runUpgrade(ctx context.Context, e *env.Env, c *command.Call, opts *syncOptions, git bool) error {
 	p, err := teamcall.Plane(c)
 	if err != nil {
 		return err
@@ -37,6 +42,7 @@ func runUpgrade(ctx context.Context, e *env.Env, c *command.Call, opts *syncOpti
 		return c.Agree(ctx, opts.Yes, "Take these over, and make every colleague update fleet (yes/no)? ")
 	}
 	session := teamcall.Session(c, p, opts.OrOrder.SignKey)
+	session.PrefersGit = git
 	if err := team.Upgrade(ctx, session, agree); err != nil {
 		return err
 	}
@@ -44,7 +50,12 @@ func runUpgrade(ctx context.Context, e *env.Env, c *command.Call, opts *syncOpti
 		return err
 	}
 	syncErr := opts.RunOnAll(ctx, e, p)
-	if !c.WantsJSON() {
+	switch {
+	case c.WantsJSON():
+	case p.Team().InDepot():
+		c.Notef("Commit and push the directory one last time. After one more pull, your colleagues need no git.")
+		c.Notef("Give each CI job this version of fleet, and the file from: fleet team add NAME --invite FILE")
+	default:
 		c.Notef("Commit the directory. Give each CI job this version of fleet, and FLEET_TEAM_PIN=%s", p.Team().Chain.Pin)
 	}
 	return syncErr

@@ -3,6 +3,8 @@ package team
 import (
 	"context"
 
+	"golang.org/x/crypto/ssh"
+
 	"fleet.example/fleet/core/cli/people"
 	"fleet.example/fleet/core/client/planeclient"
 	"fleet.example/fleet/core/command"
@@ -27,7 +29,9 @@ func useCommand() *command.Command {
 		Name:    "use",
 		Args:    "DIR",
 		Summary: "work with the machines of the team in DIR",
-		Help: `A computer confirms a team once, by the pin of a recent list. An invitation from fleet team add has
+		Help: `This is for a team that uses git. Otherwise, fleet login --invite-file does all of it.
+
+A computer confirms a team once, by the pin of a recent list. An invitation from fleet team add has
 it. Otherwise, get it from a colleague and not from the directory, and give it with --team-pin. On
 a terminal, fleet can also show the pin and ask.
 
@@ -42,10 +46,11 @@ A script needs no fleet team use. It sets FLEET_TEAM and FLEET_TEAM_PIN.`,
 		Flags: command.JSONFlags(false).With(
 			command.String(&opts.login.KeyFile, "key", "", keyring.Usage),
 			command.String(&opts.login.InviteFile, "invite-file", "", "`FILE` with your invitation, if you have never logged in"),
-			command.Strings(&opts.ssh.Identities, "i", "identity `FILE` for the team's machines; may be given more than once"),
+			command.Strings(&opts.ssh.Identities, "i", "identity `FILE` for the team's machines and the login; may be given more than once"),
 			command.String(&opts.ssh.ConfigFile, "F", "", "ssh configuration `FILE` for the team's machines"),
 		),
-		Run: opts.run,
+		Light: true,
+		Run:   opts.run,
 	}
 }
 
@@ -57,6 +62,12 @@ func (opts *useOptions) run(ctx context.Context, c *command.Call) error {
 	invited, err := opts.login.Invitation(c)
 	if err != nil {
 		return err
+	}
+	if invited.Directory != nil {
+		opts.chooseLoginKey(c, nil)
+		if err := opts.login.FetchDirectory(ctx, c, dir); err != nil {
+			return err
+		}
 	}
 	v, err := confirmTeam(ctx, c, dir, invited.TeamPin)
 	if err != nil {
@@ -84,6 +95,11 @@ func (opts *useOptions) run(ctx context.Context, c *command.Call) error {
 	if err := operator.DirsOf(c.Getenv).SetDefaultPlane(p.URL()); err != nil {
 		return err
 	}
+	if !invited.Key.Empty() {
+		if err := team.Redeem(ctx, teamcall.Session(c, p, ""), invited); err != nil {
+			return err
+		}
+	}
 	next := ""
 	switch _, key := v.Holder(p.Key()); {
 	case p.Key() == "":
@@ -96,6 +112,26 @@ func (opts *useOptions) run(ctx context.Context, c *command.Call) error {
 		next = operator.DirsOf(c.Getenv).TeamKeyAdvice(p.Team())
 	}
 	return printTeam(c, p, next)
+}
+
+// chooseLoginKey takes the first key of -i that the team has, unless --key names one. "v" is nil while the depot has yet to
+// give the directory; the first key that can sign counts then.
+func (opts *useOptions) chooseLoginKey(c *command.Call, v *teamdir.View) {
+	for _, file := range opts.ssh.Identities {
+		if opts.login.KeyFile != "" {
+			return
+		}
+		signer, done, err := keyring.Login(c, "-i", file, nil)
+		if err != nil {
+			continue // it may serve only for machines
+		}
+		done()
+		if v == nil {
+			opts.login.KeyFile = file
+		} else if _, key := v.Holder(ssh.FingerprintSHA256(signer.PublicKey())); key != nil {
+			opts.login.KeyFile = file
+		}
+	}
 }
 
 // openPlane returns the team's plane. It logs the person in, unless there is a session or a token.
@@ -117,6 +153,7 @@ func (opts *useOptions) openPlane(ctx context.Context, c *command.Call, v *teamd
 	if opts.login.KeyFile+opts.login.InviteFile+opts.login.Pin == "" && hasSession(ctx, p) {
 		return p, nil
 	}
+	opts.chooseLoginKey(c, v)
 	if _, err := opts.login.LogIn(ctx, c, p.URL()); err != nil {
 		return nil, err
 	}

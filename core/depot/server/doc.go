@@ -18,6 +18,9 @@
 //   - Only a key in the file of signers or in the list of its team writes to a shelf, whose objects count like files.
 //   - A limited key stores only records and its own releases, fills at most a quarter of the depot, and gets no meeting.
 //   - A caller that the depot does not know costs no memory for a large body, and few such callers keep a connection.
+//   - If a team's list names the depot as its carrier, only that list's present keys read the directory and the shelf, and
+//     the links of their rooms. The directory takes a list only if it continues the depot's, and nothing that is sealed
+//     under another one. An envelope goes only to the key that it names.
 //   - An expired object is not returned, even if it is still on disk.
 //
 // The package must know nothing about the plane, machines or orders, and has no key that opens an object.

@@ -35,6 +35,7 @@ func (r refusal) Error() string { return r.text }
 
 var (
 	errNotValid = refusal{http.StatusBadRequest, "the request is not valid"}
+	errClocks   = refusal{http.StatusBadRequest, "its clock and yours differ by more than an hour"}
 	errNoObject = refusal{http.StatusNotFound, "no such object"}
 	errTooLarge = refusal{http.StatusRequestEntityTooLarge, "an object needs a length of at most 8 MiB"}
 )
@@ -56,11 +57,16 @@ func (s *Server) routes() http.Handler {
 	mux.Handle("POST "+depot.PathMeetings, s.handle(s.makeRoom))               // a signer
 	mux.Handle("GET "+depot.PathMeetings+"/{place}/{party}", s.handle(s.meet)) // the holder of the party's token
 
-	mux.Handle("GET "+depot.PathShelves+"{id}", s.handle(s.listShelf))                    // everybody who knows the team's identity
+	mux.Handle("GET "+depot.PathShelves+"{id}", s.handle(s.listShelf))                    // see checkMayRead
 	mux.Handle("GET "+depot.PathShelves+"{id}/{name...}", s.handle(s.getFromShelf))       // the same
 	mux.Handle("DELETE "+depot.PathShelves+"{id}/{name...}", s.handle(s.deleteFromShelf)) // a signer of the depot or of that team
 	mux.Handle("PUT "+depot.PathShelfUploads+"{id}/{name...}", s.uploading(s.onShelf))    // the same
 	mux.Handle("GET "+depot.PathShelfUploads+"{id}/{name...}", s.uploading(s.onShelf))    // the same
+
+	mux.Handle("POST "+depot.PathDirectories+"{team}/pass", s.handle(s.givePass))                        // a present key of that team
+	mux.Handle("GET "+depot.PathDirectories+"{team}", s.handle(s.readDirectory))                         // the holder of its pass
+	mux.Handle("POST "+depot.PathDirectories+"{team}", s.handle(s.addToDirectory))                       // the same, with all rights
+	mux.Handle("DELETE "+depot.PathDirectories+"{team}/invitations/{name}", s.handle(s.useUpInvitation)) // the same, if invited
 	return mux
 }
 
@@ -104,7 +110,7 @@ func (s *Server) makeRoom(w http.ResponseWriter, r *http.Request) error {
 	case r.URL.Path == depot.PathMeetings && !mayMeet(keys, signer):
 		return errNoMeeting
 	case now.Sub(request.SignedAt).Abs() > maxRequestAge:
-		return refusal{http.StatusBadRequest, "its clock and yours differ by more than an hour"}
+		return errClocks
 	case !request.Until.After(now) || request.Until.Sub(now) > depot.MaxRoomLife || request.LimitBytes <= 0:
 		return refusal{http.StatusBadRequest, "a room needs a limit, and an end within 45 days"}
 	case r.URL.Path == depot.PathRooms && s.store.used.Load()+depot.MaxPart > s.store.limit:

@@ -48,6 +48,7 @@ type Server struct {
 	shelves  *shelves
 	uploads  *uploads
 	places   places
+	cache    teamCache
 
 	strangers strangers
 	shares    shares

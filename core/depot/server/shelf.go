@@ -25,13 +25,16 @@ const shelfPage = 1000
 // shelfPath returns the label.Path of the object that a request names.
 func shelfPath(r *http.Request) (string, error) {
 	id, name := r.PathValue("id"), r.PathValue("name")
-	if len(id) != 64 || strings.Trim(id, "0123456789abcdef") != "" || depot.CheckShelfName(name) != nil {
+	if !isDigest(id) || depot.CheckShelfName(name) != nil {
 		return "", refusal{http.StatusBadRequest, "the name is not valid"}
 	}
 	return id + "/" + name, nil
 }
 
 func (s *Server) listShelf(w http.ResponseWriter, r *http.Request) error {
+	if err := s.checkMayRead(r); err != nil {
+		return err
+	}
 	shelf := r.PathValue("id") + "/"
 	query := r.URL.Query()
 	labels, more := s.shelves.list(shelf+query.Get("prefix"), shelf+query.Get("after"), shelfPage, s.now())
@@ -46,6 +49,9 @@ func (s *Server) listShelf(w http.ResponseWriter, r *http.Request) error {
 func (s *Server) getFromShelf(w http.ResponseWriter, r *http.Request) error {
 	path, err := shelfPath(r)
 	if err != nil {
+		return err
+	}
+	if err := s.checkMayRead(r); err != nil {
 		return err
 	}
 	file, content, err := s.shelves.open(path, s.now())
@@ -115,6 +121,9 @@ func (s *Server) onShelf(r *http.Request) (destination, error) {
 			return file, err
 		},
 		store: func(body io.Reader, size int64) error {
+			if err := s.checkSealedUnder(r); err != nil {
+				return err
+			}
 			l.Size = size
 			l.At = s.now().UTC()
 			return s.withinShare(l.Signer, size, s.store.filesLimit(), func(bool) error { return s.shelves.put(l, body) })

@@ -43,6 +43,9 @@ type label struct {
 
 func (l label) expired(now time.Time) bool { return !l.Until.IsZero() && !now.Before(l.Until) }
 
+// name returns the last element of the path.
+func (l label) name() string { return filepath.Base(l.Path) }
+
 var errNotOwn = errors.New("a key without all rights deletes only what it has put")
 
 // openShelves reads all labels. It leaves out a damaged file, so that the rest of the depot stays in service.
@@ -107,6 +110,31 @@ func (s *shelves) list(prefix, after string, limit int, now time.Time) (labels [
 	return labels, false
 }
 
+// all returns the labels whose paths have the prefix.
+func (s *shelves) all(prefix string, now time.Time) []label {
+	labels, _ := s.list(prefix, "", depot.MaxShelfItems, now)
+	return labels
+}
+
+// first returns the first of them.
+func (s *shelves) first(prefix string, now time.Time) (l label, found bool) {
+	labels, _ := s.list(prefix, "", 1, now)
+	if len(labels) == 0 {
+		return l, false
+	}
+	return labels[0], true
+}
+
+// read returns an object's content.
+func (s *shelves) read(path string, now time.Time) ([]byte, error) {
+	file, content, err := s.open(path, now)
+	if err != nil {
+		return nil, err
+	}
+	defer file.Close()
+	return io.ReadAll(content)
+}
+
 // open returns an object's file and its content, or an error that wraps fs.ErrNotExist. The caller must close the file.
 func (s *shelves) open(path string, now time.Time) (*os.File, *io.SectionReader, error) {
 	s.mu.RLock()
@@ -130,6 +158,11 @@ func (s *shelves) open(path string, now time.Time) (*os.File, *io.SectionReader,
 
 // put stores an object of exactly l.Size bytes, unless it exists.
 func (s *shelves) put(l label, body io.Reader) error {
+	return s.putWithin(s.store.filesLimit(), l, body)
+}
+
+// putWithin is like put, and lets the depot fill up to "limit" bytes.
+func (s *shelves) putWithin(limit int64, l label, body io.Reader) error {
 	line, err := json.Marshal(l)
 	if err != nil {
 		return err
@@ -137,7 +170,7 @@ func (s *shelves) put(l label, body io.Reader) error {
 	line = append(line, '\n')
 	cost := depot.Cost(l.Size)
 	content := io.MultiReader(bytes.NewReader(line), body)
-	return s.store.receive(content, int64(len(line))+l.Size, cost, s.store.filesLimit(), func(upload string) error {
+	return s.store.receive(content, int64(len(line))+l.Size, cost, limit, func(upload string) error {
 		if err := s.commit(l, upload); err != nil {
 			return err
 		}

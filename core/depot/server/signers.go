@@ -197,7 +197,11 @@ func (s *Server) putTeam(_ http.ResponseWriter, r *http.Request) error {
 	if got.IsStep {
 		return s.storeStaged(list.Team, got.Staged)
 	}
-	list = got.List
+	return s.storeList(got.List, signer)
+}
+
+// storeList puts a list into force. The caller holds changingSigners.
+func (s *Server) storeList(list signerfile.TeamList, signer string) error {
 	text := list.Format()
 	if len(text) > signerfile.MaxTeamText { // teamLists could not read it
 		return refusal{http.StatusRequestEntityTooLarge, "the team's list is too large"}
@@ -261,7 +265,7 @@ func (s *Server) getList(w http.ResponseWriter, r *http.Request) error {
 	if err != nil {
 		return err
 	}
-	state := depot.TeamState{TakesSteps: true}
+	state := depot.TeamState{TakesSteps: true, KeepsDirectories: true}
 	for _, list := range lists {
 		if list.Team != r.PathValue("id") {
 			continue

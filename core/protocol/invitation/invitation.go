@@ -6,6 +6,7 @@
 package invitation
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"slices"
@@ -26,6 +27,19 @@ type Invitation struct {
 	TeamPin teamlist.Digest
 	// Servers is set in the invitation that planed setup writes.
 	Servers *Servers
+	// Key is a private age key of this invitation alone. The keys of the team are sealed for it in the depot, and so is the
+	// output of a job.
+	Key secret.Text
+	// Directory is set, together with Key and TeamPin, if the depot keeps the team's directory.
+	Directory *Directory
+	// Lasting is true for the file of a limited key, which works again and again.
+	Lasting bool
+}
+
+// Directory says where a team's directory is.
+type Directory struct {
+	Team            string // its ID
+	Depot, DepotPin string
 }
 
 // Servers says where a plane and its depot are. The pins have the form sha256:HEX.
@@ -42,12 +56,25 @@ const (
 	wordDepot       = "depot"
 	wordDepotSecret = "depot-secret"
 	wordDepotPin    = "depot-pin"
+	wordKey         = "key"
+	wordLastingKey  = "lasting-key"
+	wordTeam        = "team"
 )
 
 // Format returns the text of the file, without its last line break.
 func (i Invitation) Format() secret.Text {
 	lines := []string{i.Secret.Reveal()}
 	add := func(word, value string) { lines = append(lines, word+" "+value) }
+	if i.Lasting {
+		add(wordLastingKey, i.Key.Reveal())
+	} else if !i.Key.Empty() {
+		add(wordKey, i.Key.Reveal())
+	}
+	if d := i.Directory; d != nil {
+		add(wordTeam, d.Team)
+		add(wordDepot, d.Depot)
+		add(wordDepotPin, d.DepotPin)
+	}
 	if i.TeamPin != "" {
 		add(wordTeamPin, string(i.TeamPin))
 	}
@@ -75,12 +102,38 @@ func Parse(text []byte) (i Invitation, err error) {
 	if slices.Contains(words, wordTeamPin) && !i.TeamPin.Valid() {
 		return Invitation{}, errors.New("the team's pin in it is cut short or malformed")
 	}
+	if err := i.parseTeam(words); err != nil {
+		return Invitation{}, err
+	}
 	if slices.Contains(words, wordPlane) {
 		if i.Servers, err = parseServers(words); err != nil {
 			return Invitation{}, err
 		}
 	}
 	return i, nil
+}
+
+var errMalformed = errors.New("it is cut short or malformed")
+
+// parseTeam sets Key, Lasting and Directory. The team's pin follows them, so it shows that they are complete.
+func (i *Invitation) parseTeam(words []string) error {
+	i.Lasting = slices.Contains(words, wordLastingKey)
+	if !i.Lasting && !slices.Contains(words, wordKey) {
+		return nil
+	}
+	i.Key = secret.Of(cmp.Or(valueOf(words, wordLastingKey), valueOf(words, wordKey)))
+	if i.Key.Empty() || i.TeamPin == "" {
+		return errMalformed
+	}
+	if !slices.Contains(words, wordTeam) {
+		return nil
+	}
+	url, err := wire.PlaneURL(valueOf(words, wordDepot))
+	i.Directory = &Directory{Team: valueOf(words, wordTeam), Depot: url, DepotPin: valueOf(words, wordDepotPin)}
+	if err != nil || !teamlist.IsTeamID(i.Directory.Team) || !isPin(i.Directory.DepotPin) {
+		return errMalformed
+	}
+	return nil
 }
 
 // valueOf returns what follows a word, or "".
@@ -97,7 +150,7 @@ func parseServers(words []string) (*Servers, error) {
 	s := &Servers{Plane: plane, CAPin: valueOf(words, wordCAPin), Depot: depot, DepotPin: valueOf(words, wordDepotPin),
 		DepotSecret: secret.Of(valueOf(words, wordDepotSecret))}
 	if planeErr != nil || depotErr != nil || !isPin(s.CAPin) || !isPin(s.DepotPin) || s.DepotSecret.Empty() {
-		return nil, errors.New("it is cut short or malformed")
+		return nil, errMalformed
 	}
 	return s, nil
 }

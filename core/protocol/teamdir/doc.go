@@ -5,7 +5,7 @@
 //	members/    the lists (teamlist.List)
 //	people/     the keys and computers that members have added (teamlist.Addition)
 //	machines/   changes of the machines' entries (change)
-//	settings/   changes of the settings
+//	settings/   changes of the settings, and invitations
 //	images/     changes that record and retire disk images
 //	keys/       the private halves of the team's age keys, each sealed for one computer
 //
@@ -29,6 +29,16 @@
 //
 // A computer that has accepted nothing yet cannot notice that the directory ends early, after its pin. It then believes
 // that list, and with it the people who have left since.
+//
+// # The depot as the carrier
+//
+// A Mirror does what people do with git. The depot is trusted no more than a repository, so the rules above still decide.
+//
+//  8. Changes travel sealed for the list's DirectoryKey, which a removal replaces. Members get it through the team's key,
+//     and invitations through an envelope.
+//  9. A computer uploads only what it has written or fetched, and the lists that these follow. A file is in the Outbox
+//     before it is in the directory, and leaves the outbox after the ledger has it. A crash can only repeat an upload.
+//  10. A fetched file has a name that its content decides, so it replaces no other file. Their total is limited.
 //
 // # Teams without a chain
 //

@@ -32,6 +32,8 @@ type change struct {
 	Images []Image `toml:"image,omitempty" json:"-"`
 	// Distrusts has the keys whose lapsed changes keep no removal in force. It is not stored either.
 	Distrusts []string `toml:"distrusts,omitempty" json:"-"`
+	// Invitations is not stored either.
+	Invitations []Invitation `toml:"invitation,omitempty" json:"-"`
 }
 
 type settingsChange struct {
@@ -167,6 +169,11 @@ func (c *change) check(identity teamlist.Digest) error {
 	}
 	for _, image := range c.Images {
 		if err := image.check(); err != nil {
+			return err
+		}
+	}
+	for _, invitation := range c.Invitations {
+		if err := invitation.check(); err != nil {
 			return err
 		}
 	}
@@ -370,6 +377,9 @@ func (r *reader) applyChange(c acceptedChange) {
 	}
 	for _, key := range c.Value.Distrusts {
 		chain.parts[part{key, partDistrusted}] = c
+	}
+	for _, invitation := range c.Value.Invitations {
+		chain.parts[part{invitation.For, partInvitation}] = c
 	}
 	if s := c.Value.Settings; s != nil {
 		r.next.Settings = cmp.Or(r.next.Settings, &Signed[Settings]{})

@@ -33,7 +33,7 @@ func fenced(name string, f teamlist.File) (string, []byte) {
 	return fencedName(name), f
 }
 
-// unfenced returns the content of a file as it was signed.
+// unfenced undoes what fenced does to the content.
 func unfenced(content []byte) teamlist.File {
 	if !bytes.Contains(content, []byte(fencedSignature)) {
 		return content

@@ -68,6 +68,10 @@ func openHalf(dir, name string, computer *depot.Key) *depot.Key {
 	if err != nil {
 		return nil
 	}
+	return openSealedHalf(f, computer)
+}
+
+func openSealedHalf(f []byte, computer *depot.Key) *depot.Key {
 	r, err := age.Decrypt(armor.NewReader(bytes.NewReader(f)), computer)
 	if err != nil {
 		return nil

@@ -105,6 +105,8 @@ func (a *Accepted) describe(parts []part) (lines []string) {
 			lines[len(lines)-1] += ", " + p.name
 		case p.machine == "":
 			lines = append(lines, "settings: "+p.name)
+		case p.name == partInvitation:
+			lines = append(lines, "member "+a.View.SignerName(p.machine)+": "+p.name)
 		case m.ID == "":
 			lines = append(lines, "image "+a.Chain.Images[machinekey.Public(p.machine)].Name+": "+p.name)
 		default:

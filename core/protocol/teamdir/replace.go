@@ -136,7 +136,7 @@ func (w Writer) adoption(next *reader, trust bool) (c change, replaced Replaced)
 		c.Adopts = append(c.Adopts, winner.Digest)
 		switch m := w.Accepted.Machines[p.machine].Value; {
 		case p.name == partImage, p.name == partRetired: // its copies may be on their way, and it admits nothing
-		case p.name == partDistrusted:
+		case p.name == partDistrusted, p.name == partInvitation:
 		case p.machine == "":
 			replaced.Settings = true
 		case !trust && p.name == partLink && m.Link != nil && !next.counts(winner.Signer):

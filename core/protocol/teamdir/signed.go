@@ -128,11 +128,16 @@ func readFile(dir, name string, limit int) (teamlist.File, error) {
 	if len(content) > limit {
 		return nil, fmt.Errorf("it is larger than %d bytes", limit)
 	}
-	content = slices.Concat(bytes.TrimSpace(textfile.Decode(content)), []byte{'\n'}) // a copy does not hold the padding
+	content = plainText(content)
 	if bytes.HasPrefix(content, []byte("<<<<<<< ")) || bytes.Contains(content, []byte("\n<<<<<<< ")) {
 		return nil, errors.New("it has an unresolved merge conflict")
 	}
-	return unfenced(content), nil
+	return content, nil
+}
+
+// plainText returns the content of a file as it was signed. It makes a copy, which does not hold the padding.
+func plainText(content []byte) []byte {
+	return unfenced(slices.Concat(bytes.TrimSpace(textfile.Decode(content)), []byte{'\n'}))
 }
 
 // readBlocks reads one file of the released form.

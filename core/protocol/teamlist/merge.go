@@ -1,6 +1,7 @@
 package teamlist
 
 import (
+	"cmp"
 	"slices"
 	"time"
 
@@ -176,4 +177,27 @@ func rosterOf(merged map[string]standing, base *Signed, sides []*Signed, now tim
 		return slices.ContainsFunc(sides, func(s *Signed) bool { return !slices.Contains(s.Kept, kept) })
 	})
 	return r
+}
+
+// Contested returns the members whom one side of a fork has changed, while the other side has changed them too, or has
+// their signature.
+func (c *Chain) Contested(one, other *Signed) []string {
+	base := c.Base(one, other).standings()
+	changedBy := func(side *Signed) (members []string) {
+		after := side.standings()
+		for _, key := range changedKeys(base, after) {
+			members = append(members, cmp.Or(after[key].member, base[key].member))
+		}
+		return members
+	}
+	against := func(side, opposite *Signed) []string {
+		involved := changedBy(opposite)
+		for _, s := range c.Between(side.Digest, opposite.Digest) {
+			involved = append(involved, base[s.Signer].member)
+		}
+		return slices.DeleteFunc(changedBy(side), func(name string) bool { return !slices.Contains(involved, name) })
+	}
+	contested := append(against(one, other), against(other, one)...)
+	slices.Sort(contested)
+	return slices.Compact(contested)
 }

@@ -11,6 +11,7 @@ const (
 	NamespaceBatch     = "fleet-batch@v1"      // for the root of a batch of orders or stops
 	NamespaceRoom      = "fleet-depot-room@v1" // for a request to make room in a depot
 	NamespaceDepotTeam = "fleet-depot-team@v1" // for a request that gives a depot the list of a team
+	NamespacePass      = "fleet-depot-pass@v1" // for a request to read what a team keeps in a depot
 	NamespaceTeam      = "fleet-team@v1"       // for a text in the directory of a team
 	NamespaceOrder     = "fleet-order@v1"
 )

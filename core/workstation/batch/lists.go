@@ -29,13 +29,18 @@ func (p *Plan) addLists(ctx context.Context, entries []*Addressee) error {
 	if inForce == nil {
 		return err
 	}
+	ids := make([]string, len(entries))
+	for i, e := range entries {
+		ids[i] = e.ID
+	}
+	if about := p.request.About; about == nil || about.Kind != wire.KindSigners { // a take-over is the remedy
+		if err := p.by.Plane.CheckNotWithheld(ctx, p.by.Client, ids); err != nil {
+			return err
+		}
+	}
 	updates := map[teamlist.Digest]*teamlist.Update{"": new(inForce.Update(""))}
 	var reports map[string]wire.MachineSigners
 	if updates[""].Size() > fewLists {
-		ids := make([]string, len(entries))
-		for i, e := range entries {
-			ids[i] = e.ID
-		}
 		reports, _ = p.by.Client.Signers(ctx, ids) // without a report, the order brings all lists
 	}
 	if updates[""].Size() > wire.MaxSealedOrder {

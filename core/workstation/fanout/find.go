@@ -37,7 +37,7 @@ func WithLinks(p *operator.Plane, rows []wire.MachinePlace) ([]Machine, error) {
 // has priority over a prefix match. If the plane does not answer, Linked refuses a prefix match, because the argument
 // may be the full name of another machine that only the plane knows.
 func Linked(ctx context.Context, c *command.Call, word string) (Machine, error) {
-	p, err := operator.CurrentPlane(c)
+	p, err := operator.PlaneWithLink(c, word)
 	if err != nil {
 		return Machine{}, err
 	}
@@ -106,7 +106,7 @@ func ofLink(l operator.Link) Machine { return Machine{ID: l.Machine, Name: l.Nam
 // LinkedExactly is like Linked, but for commands that cannot be undone. It requires a full name or ID. Names are
 // checked with the plane, because the locally stored name may be outdated.
 func LinkedExactly(ctx context.Context, c *command.Call, word string) (Machine, error) {
-	p, err := operator.CurrentPlane(c)
+	p, err := operator.PlaneWithLink(c, word)
 	if err != nil {
 		return Machine{}, err
 	}

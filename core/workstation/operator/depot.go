@@ -97,6 +97,7 @@ type Depot struct {
 
 	place  depot.Place
 	client *depot.Client
+	pass   *depot.Pass // nil without a team
 }
 
 // Name identifies the depot in local records.
@@ -153,7 +154,7 @@ func DepotFault(err error) error {
 		return fault.New(fault.Refused, "depot_pin", "%w", err).WithHint("if the depot has a new certificate, run fleet depot use with its pin\n%s", PullHint)
 	case errors.Is(err, depot.ErrNotReader), errors.Is(err, depot.ErrUnsigned):
 		return fault.Of(err).WithHint(PullHint)
-	case errors.Is(err, depot.ErrNoShelf):
+	case errors.Is(err, depot.ErrNoShelf), errors.Is(err, depot.ErrNoDirectories):
 		return fault.New(fault.Refused, "depot_too_old", "%w", err)
 	case errors.Is(err, depot.ErrUnreachable):
 		return fault.New(fault.Unreachable, "depot_unreachable", "%w", err)
@@ -171,19 +172,15 @@ func DepotAt(c *command.Call, place depot.Place) (*Depot, error) {
 	if err != nil {
 		return nil, err
 	}
-	var advice string
-	if p, err := KnownPlane(c); err == nil { // a depot also works without a plane
-		halves, err := DirsOf(c.Getenv).TeamHalves(p.Team())
-		if err != nil {
+	d := &Depot{Route: depot.Route{Proxy: proxy.FromEnv(c.Getenv)}, Key: key, place: place}
+	if p, err := KnownPlane(c); err == nil && p.Team().Chained() { // a depot also works without a plane
+		if err := d.addTeam(c, p); err != nil {
 			return nil, err
 		}
-		key = key.With(halves)
-		advice = DirsOf(c.Getenv).TeamKeyAdvice(p.Team())
 	}
-	d := &Depot{Route: depot.Route{Proxy: proxy.FromEnv(c.Getenv)}, Key: key, KeyAdvice: advice, place: place}
 	if place.Bucket == "" {
 		d.client = depot.NewClient(place.URL, place.Pin, d.Route)
-		d.Storage = depot.BuiltIn{Client: d.client}
+		d.Storage = depot.BuiltIn{Client: d.client, Pass: d.pass}
 		return d, nil
 	}
 	bucket, err := s3.Open(place, d.Route, c.Getenv)

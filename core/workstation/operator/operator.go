@@ -55,6 +55,10 @@ func PlaneAt(c *command.Call, url string) (*Plane, error) {
 }
 
 func planeFor(c *command.Call, globals Globals) (*Plane, error) {
+	globals, err := withJobInvitation(c, globals)
+	if err != nil {
+		return nil, err
+	}
 	if globals.Team != "" {
 		return planeOfTeam(c, globals)
 	}

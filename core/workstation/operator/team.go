@@ -52,6 +52,12 @@ type CallState struct {
 	// first is the call that has first connected to the plane. A later one can be silenced, or belong to one machine.
 	first atomic.Pointer[command.Call]
 
+	// Carrier can be set before the command runs. While FetchesLate is true, opening a plane does not ask the depot.
+	Carrier         Carrier
+	FetchesLate     atomic.Bool
+	fetched, joined sync.Once
+	joinErr         error
+
 	mu      sync.Mutex
 	views   map[string]*teamdir.View // by directory
 	links   sync.Map                 // a *linkStore for each directory of a plane
@@ -81,7 +87,7 @@ func (t *CallState) Changed() *Plane {
 }
 
 // view returns what this computer accepts of a directory. It looks at the directory once for each command.
-func (t *CallState) view(c *command.Call, dir string) (*teamdir.View, error) {
+func (t *CallState) view(c *command.Call, g Globals, dir string) (*teamdir.View, error) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if v := t.views[dir]; v != nil {
@@ -92,7 +98,6 @@ func (t *CallState) view(c *command.Call, dir string) (*teamdir.View, error) {
 	if err != nil {
 		return nil, err
 	}
-	g := GlobalsOf(c)
 	if err := g.CheckTeamPin(); err != nil {
 		return nil, err
 	}
@@ -176,7 +181,7 @@ func planeOfTeam(c *command.Call, g Globals) (*Plane, error) {
 		return nil, err
 	}
 	call := callStateOf(c)
-	v, err := call.view(c, dir)
+	v, err := call.view(c, g, dir)
 	if err != nil {
 		return nil, err
 	}
@@ -188,7 +193,7 @@ func planeOfTeam(c *command.Call, g Globals) (*Plane, error) {
 	if err != nil || !slices.Contains(urls.Known, v.Settings.Plane) {
 		return p, err
 	}
-	return p, p.follow(c, call, v)
+	return p, p.followAndFetch(c, call, v)
 }
 
 // OpenTeamPlane returns the plane that the flags select, with the team's plane as the default. The team's pin applies
@@ -212,7 +217,10 @@ func OpenTeamPlane(c *command.Call, g Globals, v *teamdir.View) (*Plane, error) 
 
 // KnownPlane is like CurrentPlane, but without a team it never contacts the plane.
 func KnownPlane(c *command.Call) (*Plane, error) {
-	g := GlobalsOf(c)
+	g, err := withJobInvitation(c, GlobalsOf(c))
+	if err != nil {
+		return nil, err
+	}
 	if g.Team != "" {
 		return planeOfTeam(c, g)
 	}

@@ -94,14 +94,33 @@ func (p *Plane) followChosenTeam(c *command.Call) error {
 		return err
 	}
 	call := callStateOf(c)
-	v, err := call.view(c, choice.Dir)
+	v, err := call.view(c, GlobalsOf(c), choice.Dir)
 	if err != nil {
 		return err
 	}
+	if err := p.followAndFetch(c, call, v); err != nil {
+		return err
+	}
+	v = p.Team()
 	if s := v.Settings; s != nil && (s.Plane != p.URL() || !p.HasPin(s.Pin)) {
 		call.moved.Do(func() { p.noteMove(c, v) })
 	}
-	return p.follow(c, call, v)
+	return nil
+}
+
+// followAndFetch follows a view, and then what the depot adds to it.
+func (p *Plane) followAndFetch(c *command.Call, call *CallState, v *teamdir.View) error {
+	if err := p.follow(c, call, v); err != nil {
+		return err
+	}
+	call.fetch(p)
+	call.mu.Lock()
+	latest := call.views[v.Dir] // another goroutine may have fetched
+	call.mu.Unlock()
+	if latest == p.Team() {
+		return nil
+	}
+	return p.follow(c, call, latest)
 }
 
 // noteMove says that a colleague has rotated the plane's URL or root, unless this computer is ahead of the directory.

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"maps"
+	"path/filepath"
 	"slices"
 	"sync"
 
@@ -18,12 +19,26 @@ import (
 // PullHint is the first remedy for each error that an old checkout can cause.
 const PullHint = "if your team's directory is in git, pull it first"
 
-// OrPull puts PullHint before the hint of an error, if the plane has a team.
+// OrPull puts PullHint before the hint of an error, if the plane has a team that git brings to this computer.
 func (p *Plane) OrPull(f *fault.Error) *fault.Error {
-	if p.Team() == nil {
+	if p.Team() == nil || p.FollowsDepot() {
 		return f
 	}
 	return f.WithHint("%s\n%s", PullHint, f.Hint)
+}
+
+// FollowsDepot reports whether this computer gets its team's directory from the depot.
+func (p *Plane) FollowsDepot() bool {
+	return p.Team().InDepot() && Exists(filepath.Join(p.team.state, TeamLedgerFile))
+}
+
+// CheckNotWithheld returns an error if the depot is this computer's carrier, and one of the machines has confirmed a later
+// list than the depot has brought. The caller must then sign nothing.
+func (p *Plane) CheckNotWithheld(ctx context.Context, client *planeclient.Client, machines []string) error {
+	if !p.FollowsDepot() {
+		return nil
+	}
+	return p.CheckLatestList(ctx, client, nil, machines)
 }
 
 // CheckLatestList returns an error if the built-in depot or one of the machines holds a list that this computer lacks.
@@ -48,15 +63,15 @@ func (p *Plane) CheckLatestList(ctx context.Context, client *planeclient.Client,
 	reports, _ := client.Signers(ctx, machines)
 	asking.Wait()
 	if lacks(atDepot.List) {
-		return laterListAt("the depot")
+		return p.laterListAt("the depot")
 	}
 	for _, id := range machines {
 		held := reports[id].Team
 		if held == nil || held.Identity != string(v.Chain.Identity) || held.Number <= v.List.Number || !lacks(held.List) {
 			continue
 		}
-		if entry, _ := p.TeamEntry(id); entry.ID != "" && p.hasSignedList(id, reports[id]) {
-			f := laterListAt(cmp.Or(entry.Name, id))
+		if entry, _ := p.TeamEntry(id); entry.ID != "" && p.hasSignedList(id, reports[id]) && !p.HasTeamChange(TeamChange{Kind: ChangeDeleted, Subject: id}) {
+			f := p.laterListAt(cmp.Or(entry.Name, id))
 			return f.WithHint("%s\nif the machine has invented the list, run: fleet delete %s", f.Hint, id)
 		}
 	}
@@ -78,7 +93,12 @@ func (p *Plane) hasSignedList(machine string, report wire.MachineSigners) bool {
 	return err == nil && key != "" && p.ConfirmedList(machine, report) != nil
 }
 
-func laterListAt(party string) *fault.Error {
+func (p *Plane) laterListAt(party string) *fault.Error {
+	if p.FollowsDepot() {
+		return fault.New(fault.Refused, "team_list_older", "%s has a list of members that the depot has not given this computer, so fleet signs and seals nothing for the team", party).
+			WithHint("ask the administrator who has changed the list to run fleet team status, which stores it; then try again\n" +
+				"if nobody has that list, an administrator fetches it with fleet team merge, or replaces it with fleet team sync --take-over")
+	}
 	return fault.New(fault.Refused, "team_list_older", "%s has a list of members that this computer lacks, so fleet seals nothing for the team", party).
 		WithHint("%s\nif nobody has that list, an administrator fetches it with fleet team merge, or replaces it with fleet team sync --take-over", PullHint)
 }

@@ -70,6 +70,9 @@ func (d Dirs) TeamKeyAdvice(v *teamdir.View) string {
 	if !v.Chained() || slices.ContainsFunc(halves, func(k *depot.Key) bool { return k.Reader() == v.Chain.Key }) {
 		return ""
 	}
+	if v.InDepot() {
+		return "this computer lacks the team's key, which opens releases, images and earlier output; a full member runs fleet team save, and gets it with a colleague's next command"
+	}
 	own, err := d.DepotKey()
 	if err != nil || !slices.Contains(v.Readers(), own.Reader()) {
 		return "this computer is not in the team's directory, so it lacks the team's key; as a full member, run fleet team save, and push"

@@ -109,7 +109,11 @@ func (s *shelf) writeText(ctx context.Context, r *Release, h header, text []byte
 		return err
 	}
 	o := h.objectOf(file, own.Fingerprint)
-	if err := s.store.Put(ctx, room, o.name, file, time.Time{}); err != nil {
+	store := s.store
+	if o.kind == kindVersion || o.kind == kindEntries {
+		store = depot.SealedUnder(store, string(s.team.Chain.Pin))
+	}
+	if err := store.Put(ctx, room, o.name, file, time.Time{}); err != nil {
 		return operator.DepotFault(fmt.Errorf("cannot store %s: %w", what, err))
 	}
 	r.objects = append(r.objects, o)

@@ -79,7 +79,7 @@ func Accept(ctx context.Context, dirs operator.Dirs, id, dir, pin string) (*team
 		case errors.Is(err, teamdir.ErrNotConfirmed), err == nil && next.View.List.Team != id:
 			return unconfirmedTeam(dir, pin)
 		case errors.Is(err, teamdir.ErrOtherSide):
-			return fault.New(fault.Refused, "team_forked", "this computer is on another side of a fork than the pin %s", pin).
+			return fault.New(fault.Refused, CodeForked, "this computer is on another side of a fork than the pin %s", pin).
 				WithHint("to take the pin's side, first run: fleet team forget %s", printable.Shell(dir))
 		case err != nil:
 			return err

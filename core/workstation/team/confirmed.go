@@ -112,6 +112,6 @@ func Keep(ctx context.Context, s Session, fingerprints []string) error {
 	if err := editor.ReplaceList(ctx, list, true); err != nil {
 		return err
 	}
-	s.Notef("list %d keeps the keys; commit the directory", list.Number+1)
+	s.Notef("list %d keeps the keys%s", list.Number+1, WithGit(s.Plane.Team(), "; commit the directory"))
 	return nil
 }

@@ -176,7 +176,7 @@ func (d *draft) setLink(ctx context.Context, m *teamdir.Machine, l operator.Link
 		return nil
 	}
 	if shared.Program() != "" && (m.Link == nil || m.Link.Program() != shared.Program()) {
-		s.Notef("fleet: the team's link for %s has this command; do not commit it if it contains a secret: %s", m.Label(), shared.Program())
+		s.Notef("fleet: the team's link for %s has this command, which must contain no secret: %s", m.Label(), shared.Program())
 	}
 	m.Link = shared
 	m.Pins = nil

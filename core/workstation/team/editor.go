@@ -25,6 +25,7 @@ import (
 type Editor struct {
 	teamdir.Writer
 	session Session
+	outbox  teamdir.Outbox
 	// me is the member who has the key, and fingerprint is that key's.
 	me          teamdir.Person
 	fingerprint string
@@ -36,6 +37,11 @@ const editWithin = 2 * time.Minute
 
 // Edit returns an editor for the team of a plane.
 func Edit(ctx context.Context, s Session) (*Editor, error) {
+	if s.BeforeEdit != nil {
+		if err := s.BeforeEdit(ctx); err != nil {
+			return nil, err
+		}
+	}
 	t, err := OpenEditor(ctx, s)
 	if err != nil {
 		return nil, err
@@ -56,7 +62,7 @@ func OpenEditor(ctx context.Context, s Session) (*Editor, error) {
 	if err != nil {
 		return nil, err
 	}
-	t := &Editor{session: s}
+	t := &Editor{session: s, outbox: outboxIn(state)}
 	t.Key = t.session.Key
 	if t.lock, err = os.OpenFile(filepath.Join(state, "edit.lock"), os.O_RDWR|os.O_CREATE, 0o600); err != nil {
 		return nil, err
@@ -112,6 +118,9 @@ func (t *Editor) reread(ctx context.Context) (err error) {
 		return err
 	}
 	t.Computer = computer.Reader()
+	if chain := t.Accepted.View.Chain; chain != nil && chain.Carrier == teamlist.CarrierDepot {
+		t.Writing = t.outbox.Add
+	}
 	if t.Halves, err = dirs.TeamHalves(&t.Accepted.View); err != nil {
 		return err
 	}
@@ -217,7 +226,9 @@ func notePinsToRenew(s Printer, before *teamdir.List, v *teamdir.View) {
 		switch {
 		case len(person.Readers) > 0:
 		case slices.ContainsFunc(person.Keys, func(k teamdir.Key) bool { return k.Limited }):
-			s.Notef("  %s: put it into the job's FLEET_TEAM_PIN", person.Name)
+			s.Notef("  %[1]s: put it into the job's FLEET_TEAM_PIN, or replace its file: fleet team add %[1]s --invite %[1]s.invite", person.Name)
+		case v.InDepot():
+			s.Notef("  %[1]s has no computer in the team yet, and needs a new invitation: fleet team add %[1]s --invite %[1]s.invite", person.Name)
 		default:
 			s.Notef("  %s has no computer in the team yet: send it, for fleet team use --team-pin", person.Name)
 		}

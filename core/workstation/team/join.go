@@ -66,8 +66,6 @@ func AddComputer(ctx context.Context, s Session) error {
 	if err := editor.Add(editor.me.Name, teamdir.KindComputer, key.Reader()); err != nil {
 		return err
 	}
-	if !s.Quiet {
-		s.Notef("added this computer to %s; commit that, so that it can read the output of your colleagues' orders", filepath.Join(s.Plane.Team().Dir, teamdir.PeopleDir))
-	}
+	s.noteToCommit("added this computer to %s; commit that, so that it can read the output of your colleagues' orders", filepath.Join(s.Plane.Team().Dir, teamdir.PeopleDir))
 	return editor.reread(ctx)
 }

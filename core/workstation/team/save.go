@@ -24,7 +24,7 @@ func Restore(ctx context.Context, s Session) error {
 	defer editor.Close()
 	restored, err := editor.Restore()
 	if restored > 0 && !s.Quiet {
-		s.Notef("restored %s in %s; commit that for your team", view.Count(restored, "file", "files"), s.Plane.Team().Dir)
+		s.Notef("restored %s in %s%s", view.Count(restored, "file", "files"), s.Plane.Team().Dir, WithGit(s.Plane.Team(), "; commit that for your team"))
 	}
 	return editor.finishWrite(ctx, err)
 }
@@ -47,9 +47,7 @@ func ShareKey(ctx context.Context, s Session, again bool) error {
 	if sealed == 0 {
 		return err
 	}
-	if !s.Quiet {
-		s.Notef("sealed the team's key for its computers in %s; commit that for your team", s.Plane.Team().Dir)
-	}
+	s.noteToCommit("sealed the team's key for its computers in %s; commit that for your team", s.Plane.Team().Dir)
 	return editor.finishWrite(ctx, err)
 }
 
@@ -91,8 +89,8 @@ func Save(ctx context.Context, s Session) error {
 	if err := editor.finishWrite(ctx, writeErr); err != nil {
 		return err
 	}
-	if written > 0 && !s.Quiet {
-		s.Notef("changed %s in %s; commit that for your team", view.Count(written, "entry", "entries"), s.Plane.Team().Dir)
+	if written > 0 {
+		s.noteToCommit("changed %s in %s; commit that for your team", view.Count(written, "entry", "entries"), s.Plane.Team().Dir)
 	}
 	editor.Close()
 	if err := s.Plane.DropTeamChanges(changes...); err != nil {

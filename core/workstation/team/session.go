@@ -1,6 +1,7 @@
 package team
 
 import (
+	"context"
 	"fleet.example/fleet/core/protocol/teamdir"
 	"fleet.example/fleet/core/protocol/teamlist"
 	"fleet.example/fleet/core/workstation/operator"
@@ -27,4 +28,23 @@ type Session struct {
 	// Follow makes Plane use a view that has just been accepted. Choose also changes the person's decisions.
 	Follow func(*teamdir.View) error
 	Choose func(v *teamdir.View, change func(*operator.TeamChoice)) error
+	// BeforeEdit returns an error if this computer must sign nothing for the team. It can be nil.
+	BeforeEdit func(context.Context) error
+	// PrefersGit keeps the directory of a new or upgraded team out of the depot.
+	PrefersGit bool
+}
+
+// noteToCommit prints a note about files that a person must bring to the team.
+func (s Session) noteToCommit(format string, args ...any) {
+	if !s.Quiet && !s.Plane.Team().InDepot() {
+		s.Notef(format, args...)
+	}
+}
+
+// WithGit returns a part of a message that only a team with git needs, or "".
+func WithGit(v *teamdir.View, text string) string {
+	if v.InDepot() {
+		return ""
+	}
+	return text
 }

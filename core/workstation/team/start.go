@@ -19,7 +19,7 @@ func Start(ctx context.Context, s Session, dir string) error {
 	if err := checkNewTeam(s, dir); err != nil {
 		return err
 	}
-	pin, err := createList(s, dir)
+	pin, err := createList(ctx, s, dir)
 	if err != nil {
 		return err
 	}
@@ -53,6 +53,11 @@ func finishStart(ctx context.Context, s Session, dir, pin string) error {
 	if err := s.Choose(v, func(choice *operator.TeamChoice) { choice.Dir = dir }); err != nil {
 		return err
 	}
+	if v.Settings == nil && v.Chained() && v.Chain.Carrier == teamlist.CarrierDepot {
+		if err := queueFirstFiles(ctx, s); err != nil {
+			return err
+		}
+	}
 	if err := NoteEverything(s.Plane); err != nil {
 		return err
 	}
@@ -60,6 +65,16 @@ func finishStart(ctx context.Context, s Session, dir, pin string) error {
 		return fault.Of(err).WithHint("the team exists, but its directory is not complete; to finish it, run: fleet team save")
 	}
 	return nil
+}
+
+// queueFirstFiles puts the files of teamdir.Create into the outbox.
+func queueFirstFiles(ctx context.Context, s Session) error {
+	editor, err := OpenEditor(ctx, s)
+	if err != nil {
+		return err
+	}
+	defer editor.Close()
+	return editor.outbox.AddAccepted(editor.Accepted)
 }
 
 func checkNewTeam(s Session, dir string) error {
@@ -73,7 +88,7 @@ func checkNewTeam(s Session, dir string) error {
 }
 
 // createList writes the first list, and returns its pin.
-func createList(s Session, dir string) (teamlist.Digest, error) {
+func createList(ctx context.Context, s Session, dir string) (teamlist.Digest, error) {
 	key := s.Key
 	defer key.Close()
 	public, err := key.PublicKey()
@@ -86,7 +101,11 @@ func createList(s Session, dir string) (teamlist.Digest, error) {
 	if err != nil {
 		return "", err
 	}
-	pin, err := teamdir.Create(dir, admin, computer.Reader(), teamlist.CarrierGit, key)
+	chosen, err := s.Dirs.Depot()
+	if err != nil {
+		return "", err
+	}
+	pin, err := teamdir.Create(dir, admin, computer.Reader(), carrierFor(ctx, s, chosen), key)
 	if err != nil {
 		return "", fmt.Errorf("cannot create the team's directory: %w", err)
 	}

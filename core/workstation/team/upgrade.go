@@ -5,13 +5,15 @@ import (
 	"context"
 	"errors"
 
+	"fleet.example/fleet/core/depot"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/protocol/teamdir"
 	"fleet.example/fleet/core/protocol/teamlist"
+	"fleet.example/fleet/core/protocol/wire"
 )
 
-// Upgrade gives a team a chain. It first shows whom and what the chain takes over, and goes on unless agree() fails. For a team
-// with a chain, it only finishes an upgrade that was interrupted.
+// Upgrade makes older command lines refuse a team, and makes a built-in depot its carrier. It first shows whom and what it
+// takes over, and goes on unless agree() fails. For an upgraded team, it only finishes what was interrupted.
 func Upgrade(ctx context.Context, s Session, agree func() error) error {
 	editor, err := Edit(ctx, s)
 	if err != nil {
@@ -22,20 +24,40 @@ func Upgrade(ctx context.Context, s Session, agree func() error) error {
 		return err
 	}
 	v := &editor.Accepted.View
-	if !v.Upgraded() {
-		if v.Settings == nil {
-			return fault.New(fault.Refused, "team_invalid", "the team's directory names no plane").WithHint("fleet team save --all")
-		}
+	if v.Settings == nil {
+		return fault.New(fault.Refused, "team_invalid", "the team's directory names no plane").WithHint("fleet team save --all")
+	}
+	if s.PrefersGit && v.InDepot() {
+		return fault.New(fault.Refused, wire.CodeConflict, "the depot already keeps the team's directory, and --git cannot undo that")
+	}
+	carrier := carrierFor(ctx, s, (*depot.Place)(v.Settings.Depot))
+	if !v.Upgraded() || carrier == teamlist.CarrierDepot && !v.InDepot() {
 		showTakenOver(s, editor.Accepted)
+		if carrier == teamlist.CarrierDepot {
+			s.Notef("From then on, the depot keeps the directory, and the team needs no git.")
+		}
 		if err := agree(); err != nil {
 			return err
 		}
-		if err := editor.Writer.Upgrade(teamlist.CarrierGit); err != nil {
+		if err := editor.upgradeTo(carrier); err != nil {
 			return err
 		}
 	}
 	err = errors.Join(teamdir.RemoveUnchained(v.Dir), teamdir.Fence(v.Dir))
 	return editor.finishWrite(ctx, err)
+}
+
+// upgradeTo fills the outbox before it writes the list, so that an interruption leaves nothing out.
+func (t *Editor) upgradeTo(carrier teamlist.Carrier) error {
+	if carrier == teamlist.CarrierDepot {
+		t.Writing = t.outbox.Add
+	}
+	if carrier == teamlist.CarrierDepot && t.Accepted.View.Chained() {
+		if err := t.outbox.AddAccepted(t.Accepted); err != nil {
+			return err
+		}
+	}
+	return t.Writer.Upgrade(carrier)
 }
 
 func showTakenOver(s Printer, a *teamdir.Accepted) {
@@ -51,7 +73,7 @@ func showTakenOver(s Printer, a *teamdir.Accepted) {
 			}
 		}
 	}
-	s.Notef("  the plane %s (%s), signed by %s", v.Settings.Plane, v.Settings.Pin, v.SignerName(a.Settings.Signer))
+	s.Notef("  the plane %s (%s), signed by %s", v.Settings.Plane, v.Settings.Pin, cmp.Or(v.SignerName(a.Settings.Signer), "an administrator"))
 	if depot := v.Settings.Depot; depot != nil {
 		s.Notef("  the depot %s (%s)", depot.URL, cmp.Or(depot.Bucket, depot.Pin))
 	}

@@ -42,6 +42,7 @@ func Open(c *command.Call, via reach.Reach, signKey string) (*Client, error) {
 
 // OpenForMeetings is like Open, but leaves out the depot for output and files, which may need credentials.
 func OpenForMeetings(c *command.Call, via reach.Reach, signKey string) (*Client, error) {
+	operator.FetchTeam(c)
 	finder, err := OpenFinder(c)
 	if err != nil {
 		return nil, err

@@ -13,16 +13,37 @@ import (
 // Around is the function for command.App.Around. It lets each command read the team's directory, and saves what the
 // command has changed there, also after a failure.
 //
-// If saving fails, Around only warns. The command has done its work, and the changes stay noted.
+// If saving fails, Around only warns. The command has done its work, and the changes stay noted. If only the depot
+// lacks a change that a person has asked for, the exit code is 8.
 func Around(ctx context.Context, c *command.Call, run func(context.Context) error) error {
 	ctx, teams := operator.WithTeams(ctx, readDirectory)
 	teams.LogIn = logInAlone
+	carrier := &carrier{call: c}
+	teams.Carrier = carrier
+	teams.FetchesLate.Store(c.IsLight())
+	ctx = context.WithValue(ctx, carrierKey{}, carrier)
 	err := run(ctx)
+	if teams.FetchesLate.Load() {
+		fetchAfterFailure(c, err)
+	}
+	isAskedFor := carrier.editedPlane() != nil
 	if changed := teams.Changed(); changed != nil {
+		isAskedFor = isAskedFor || !isOnlyLearned(changed)
 		if saveErr := saveAfterCommand(ctx, c, changed); saveErr != nil && !isLearnedByJob(c, changed) {
 			command.PrintError(c.Stderr.Messages(), "fleet", fault.Of(saveErr))
 			c.Notef("fleet: the team's directory does not have this change yet; to try again, run: fleet team save")
 		}
+	}
+	edited := carrier.editedPlane()
+	if edited == nil || fault.CodeOf(err) == CodeUnstored || fault.CodeOf(err) == team.CodeForked {
+		return err
+	}
+	storeErr := Store(ctx, c, edited)
+	if err == nil && isAskedFor {
+		return storeErr
+	}
+	if storeErr != nil && ctx.Err() == nil {
+		c.Notef("fleet: %s", fault.Of(storeErr).Msg)
 	}
 	return err
 }
@@ -42,18 +63,33 @@ func saveAfterCommand(ctx context.Context, c *command.Call, changed *operator.Pl
 	if p.Team() == nil {
 		return errNoTeam(p)
 	}
-	return team.Save(ctx, Session(&text, p, ""))
+	carrier := carrierOf(c)
+	carrier.Fetch(p) // the command can have taken long, and its change must follow those of colleagues
+	before := p.Team()
+	if err := team.Save(ctx, Session(&text, p, "")); err != nil {
+		return err
+	}
+	if after := p.Team(); before.InDepot() && (!after.InDepot() || *after.Settings.Depot != *before.Settings.Depot) {
+		carrier.announceMove(ctx, p, before.Settings.Depot.Place())
+	}
+	Store(ctx, c, p) // Around reports a failure
+	return nil
 }
 
 // isLearnedByJob reports whether a job has only learned the keys of machines, as any order can teach them. A job usually
 // cannot sign entries, and the first member who sees these keys records them.
 func isLearnedByJob(c *command.Call, p *operator.Plane) bool {
+	isJob := operator.GlobalsOf(c).TokenFile != "" || p.HasLimitedKey()
+	return isJob && p.Team().Chained() && isOnlyLearned(p)
+}
+
+// isOnlyLearned reports whether the noted changes are only keys and addresses of machines.
+func isOnlyLearned(p *operator.Plane) bool {
 	changes, err := p.TeamChanges()
 	isChosen := func(change operator.TeamChange) bool {
 		return change.Kind != operator.ChangeKey && change.Kind != operator.ChangeAddress
 	}
-	isJob := operator.GlobalsOf(c).TokenFile != "" || p.HasLimitedKey()
-	return err == nil && isJob && p.Team().Chained() && !slices.ContainsFunc(changes, isChosen)
+	return err == nil && !slices.ContainsFunc(changes, isChosen)
 }
 
 // SaveNow saves what the command has changed so far, for a command that goes on to rely on the signed entries.

@@ -16,13 +16,14 @@ import (
 // Session returns what package team needs of a command. "signKey" is the value of --sign-key.
 func Session(c *command.Call, p *operator.Plane, signKey string) team.Session {
 	return team.Session{
-		Printer: c,
-		Quiet:   c.WantsJSON(),
-		Dirs:    operator.DirsOf(c.Getenv),
-		Plane:   p,
-		Key:     &touchingKey{keyring.Key{Call: c, Plane: p, File: signKey}},
-		Follow:  func(v *teamdir.View) error { return p.FollowTeam(c, v) },
-		Choose:  func(v *teamdir.View, change func(*operator.TeamChoice)) error { return p.ChooseTeam(c, v, change) },
+		Printer:    c,
+		Quiet:      c.WantsJSON(),
+		Dirs:       operator.DirsOf(c.Getenv),
+		Plane:      p,
+		Key:        &touchingKey{keyring.Key{Call: c, Plane: p, File: signKey}},
+		Follow:     func(v *teamdir.View) error { return p.FollowTeam(c, v) },
+		Choose:     func(v *teamdir.View, change func(*operator.TeamChoice)) error { return p.ChooseTeam(c, v, change) },
+		BeforeEdit: func(ctx context.Context) error { return carrierOf(c).beforeEdit(ctx, p) },
 	}
 }
 

@@ -1,0 +1,102 @@
+package people
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+
+	"golang.org/x/crypto/ssh"
+
+	"fleet.example/fleet/core/command"
+	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/install/artifact"
+	"fleet.example/fleet/core/protocol/teamdir"
+	"fleet.example/fleet/core/ssh/sshconfig"
+	"fleet.example/fleet/core/workstation/keyring"
+	"fleet.example/fleet/core/workstation/operator"
+	"fleet.example/fleet/core/workstation/team"
+	"fleet.example/fleet/core/workstation/team/teamcall"
+)
+
+// FetchDirectory gets the directory of an invitation that names one into "dir".
+func (opts *Login) FetchDirectory(ctx context.Context, c *command.Call, dir string) error {
+	known, _ := operator.DirsOf(c.Getenv).OpenPlane("") // it only helps to choose among several keys
+	signer, done, err := keyring.Login(c, "--key", opts.KeyFile, known)
+	if err != nil {
+		return err
+	}
+	defer done()
+	s := team.Session{Printer: c, Dirs: operator.DirsOf(c.Getenv), Key: chosenKey{signer, c}}
+	return team.FetchInvited(ctx, s, opts.invite, dir)
+}
+
+// chosenKey is a team.SigningKey that its finder closes.
+type chosenKey struct {
+	signer ssh.Signer
+	call   *command.Call
+}
+
+func (k chosenKey) PublicKey() (ssh.PublicKey, error) { return k.signer.PublicKey(), nil }
+func (k chosenKey) Close()                            {}
+
+func (k chosenKey) Sign(message []byte, namespace string) ([]byte, error) {
+	if keyring.NeedsTouch(k.signer) {
+		k.call.Notef("touch your security key to read the team's directory")
+	}
+	return artifact.Sign(message, k.signer, namespace)
+}
+
+// confirmInvitedTeam fetches and accepts the team of the invitation. The team's settings name the plane and its root.
+func (opts *Login) confirmInvitedTeam(ctx context.Context, c *command.Call) (*teamdir.View, error) {
+	dirs := operator.DirsOf(c.Getenv)
+	id := opts.invite.Directory.Team
+	if opts.newTeam != "" {
+		return nil, fault.Usagef("--new-team cannot be used with the invitation of a team")
+	}
+	if err := operator.GlobalsOf(c).CheckTeamPin(); err != nil {
+		return nil, err
+	}
+	dir, err := dirs.TeamCopy(id)
+	if err != nil {
+		return nil, err
+	}
+	if err := opts.FetchDirectory(ctx, c, dir); err != nil {
+		return nil, err
+	}
+	accepted, err := team.Accept(ctx, dirs, id, dir, cmp.Or(operator.GlobalsOf(c).TeamPin, string(opts.invite.TeamPin)))
+	if err != nil {
+		return nil, err
+	}
+	v := &accepted.View
+	if v.Settings == nil {
+		return nil, fault.New(fault.Refused, "team_invalid", "the team's directory in the depot names no plane").WithHint("ask an administrator to run: fleet team save --all")
+	}
+	opts.url = cmp.Or(opts.url, v.Settings.Plane)
+	opts.Pin = v.Settings.Pin
+	known, _ := dirs.OpenPlane(v.Settings.Plane) // the login reports a damaged one
+	return v, team.CheckOneTeam(dirs, known, dir, id)
+}
+
+// joinTeam follows the login with a team's invitation. The key of --key also serves for the team's links.
+func (opts *Login) joinTeam(ctx context.Context, c *command.Call, url string, v *teamdir.View) error {
+	p, err := operator.DirsOf(c.Getenv).OpenPlane(url)
+	if err != nil {
+		return err
+	}
+	err = p.ChooseTeam(c, v, func(choice *operator.TeamChoice) {
+		choice.Dir = v.Dir
+		if opts.KeyFile != "" && len(choice.SSHArgs) == 0 {
+			choice.SSHArgs = sshconfig.Flags{Identities: []string{opts.KeyFile}}.Absolute().Args()
+		}
+	})
+	if err == nil {
+		err = team.Redeem(ctx, teamcall.Session(c, p, opts.KeyFile), opts.invite)
+	}
+	if err != nil {
+		return fmt.Errorf("you are logged in, but this computer is not in the team yet, so run this command again: %w", err)
+	}
+	if !c.WantsJSON() {
+		c.Stdout.Printf("joined the team; fleet ls shows its machines\n")
+	}
+	return nil
+}

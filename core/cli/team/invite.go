@@ -1,0 +1,92 @@
+package team
+
+import (
+	"context"
+	"path/filepath"
+
+	"fleet.example/fleet/core/cli/people"
+	"fleet.example/fleet/core/command"
+	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/protocol/invitation"
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/secret"
+	"fleet.example/fleet/core/workstation/ask"
+	"fleet.example/fleet/core/workstation/operator"
+	"fleet.example/fleet/core/workstation/team"
+	"fleet.example/fleet/core/workstation/team/teamcall"
+)
+
+// invitationFile is the file of --invite.
+type invitationFile struct {
+	path, member string
+	keys         []wire.Signer // or none, for all keys of the member
+	signKey      string
+	content      invitation.Invitation
+}
+
+func checkInvitePath(path string) error {
+	if path == "-" || operator.Exists(path) || !operator.Exists(filepath.Dir(path)) {
+		return fault.Usagef("--invite must name a new file in a directory that exists, not %q", path)
+	}
+	return nil
+}
+
+// writeWithAccess first lets the member into the plane.
+func (f *invitationFile) writeWithAccess(ctx context.Context, c *command.Call, p *operator.Plane) error {
+	client, err := ask.Connect(c)
+	if err != nil {
+		return err
+	}
+	defer client.Close()
+	atPlane, err := team.GiveAccess(ctx, client, p.Team(), f.member)
+	if err != nil {
+		return err
+	}
+	return f.write(ctx, c, p, atPlane)
+}
+
+// write records the invitation for the team, and writes the file. "atPlane" is empty if the plane knows the keys.
+func (f *invitationFile) write(ctx context.Context, c *command.Call, p *operator.Plane, atPlane secret.Text) (err error) {
+	var fingerprints []string
+	for _, key := range f.keys {
+		fingerprints = append(fingerprints, key.Fingerprint)
+	}
+	if f.content, err = team.Invite(ctx, teamcall.Session(c, p, f.signKey), f.member, fingerprints); err != nil {
+		return err
+	}
+	if err := storeOrGoOn(ctx, c, p); err != nil {
+		return err
+	}
+	f.content.Secret = atPlane
+	f.content.TeamPin = p.Team().Chain.Pin
+	return people.WriteInvitation(c, f.path, f.content)
+}
+
+// explain says how the file is used.
+func (f *invitationFile) explain(c *command.Call) {
+	name := command.Quote(filepath.Base(f.path))
+	variables := operator.InviteVariable + "=" + name + " FLEET_SIGN_KEY=KEY"
+	switch {
+	case c.WantsJSON():
+		return
+	case f.content.Directory == nil:
+		c.Notef("Commit and push the directory, and send %s the file. With a checkout in DIR, %[1]s runs:", f.member)
+		c.Notef("  fleet team use DIR --invite-file %s", name)
+		variables += " FLEET_TEAM=DIR"
+	case f.content.Lasting:
+		c.Notef("Send %s the file. %[1]s runs:\n  fleet login --invite-file %s", f.member, name)
+	default:
+		c.Notef("The file works once, within a week. On the new computer, %s runs:\n  fleet login --invite-file %s", f.member, name)
+	}
+	if f.content.Lasting {
+		c.Notef("A job sets these variables instead:\n  %s", variables)
+	}
+}
+
+// storeOrGoOn stores a change before the steps that depend on it. They work without the depot, but not after a conflict.
+func storeOrGoOn(ctx context.Context, c *command.Call, p *operator.Plane) error {
+	if err := teamcall.Store(ctx, c, p); fault.CodeOf(err) != teamcall.CodeUnstored {
+		return err
+	}
+	return nil
+}

@@ -1,0 +1,108 @@
+package depot
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"net/http"
+	"net/url"
+	"time"
+)
+
+// PathDirectories, followed by a team's ID, returns a DirectoryPage (GET, with the parameters "after" and "invitation") or
+// takes a Deposit (POST). Both need a Pass, which ID/pass returns (POST SignedRequest). ID/invitations/NAME uses up an
+// invitation (DELETE).
+const PathDirectories = "/v1/directories/"
+
+// StatusNoTeam answers a request for the directory of a team whose list the depot lacks.
+const StatusNoTeam = http.StatusGone
+
+// The limits of a directory, in bytes of JSON.
+const (
+	MaxDeposit   = 40 << 20 // it has room for the largest file
+	MaxDirectory = 256 << 20
+	// PageBytes is the size at which a page takes no further pack.
+	PageBytes = 4 << 20
+)
+
+// Pack is files of a team's directory that were stored together. The depot keeps the packs in sequence, for ever.
+type Pack struct {
+	// Lists and Additions say who is in the team, and Halves are sealed keys. They map names to contents.
+	Lists     map[string][]byte `json:"lists,omitempty"`
+	Additions map[string][]byte `json:"additions,omitempty"`
+	Halves    map[string][]byte `json:"halves,omitempty"`
+	// Sealed is such a map of all other files, encrypted for the public age key Key.
+	Sealed []byte `json:"sealed,omitempty"`
+	Key    string `json:"key,omitempty"`
+}
+
+// Envelope has private keys of the team, sealed for the age key of an invitation. The depot gives it only to one SSH key.
+type Envelope struct {
+	Invitation string    `json:"invitation"` // a result of InvitationName
+	For        string    `json:"for"`        // a fingerprint
+	Until      time.Time `json:"until,omitzero"`
+	Sealed     []byte    `json:"sealed"`
+}
+
+// InvitationName returns what stands for the public age key of an invitation in a depot.
+func InvitationName(reader string) string { return derive(reader, "invitation") }
+
+// Deposit adds to a directory. The depot takes all of it or answers with a conflict.
+type Deposit struct {
+	// List is the digest of the writer's list. It must be the depot's, or follow it by the lists of the pack. A deposit with
+	// only additions needs none.
+	List      string     `json:"list,omitempty"`
+	Pack      *Pack      `json:"pack,omitempty"`
+	Envelopes []Envelope `json:"envelopes,omitempty"`
+}
+
+// DirectoryPage is the packs that follow a cursor. Nothing has verified it.
+type DirectoryPage struct {
+	List string `json:"list"`          // the digest of the depot's list
+	Key  string `json:"key,omitempty"` // that list's key for the directory
+
+	Packs  []json.RawMessage `json:"packs,omitempty"`
+	Cursor string            `json:"cursor"`
+	More   bool              `json:"more,omitempty"`
+	// Restarted means that the depot does not know the caller's cursor, and has begun with its first pack.
+	Restarted bool `json:"restarted,omitempty"`
+
+	// Envelope is Envelope.Sealed for the caller's key and invitation.
+	Envelope []byte `json:"envelope,omitempty"`
+	// MayStore is true for a key with all rights. Served then has the invitations that need no envelope under Key.
+	MayStore bool     `json:"may_store,omitempty"`
+	Served   []string `json:"served,omitempty"`
+}
+
+// ErrNoDirectories means that the built-in depot does not know PathDirectories.
+var ErrNoDirectories = errors.New("depotd is too old to keep a team's directory; update the package fleet-plane on its host")
+
+// ReadDirectory returns the next page of the directory of b.Pass. "invitation" is an InvitationName, or "".
+func (b BuiltIn) ReadDirectory(ctx context.Context, after, invitation string) (page DirectoryPage, err error) {
+	query := url.Values{"after": {after}, "invitation": {invitation}}
+	r := request{method: http.MethodGet, path: PathDirectories + b.Pass.Team + "?" + query.Encode(), limit: MaxDeposit + 2*PageBytes, silence: ReserveWithin}
+	text, err := b.Pass.do(ctx, b.Client, r)
+	switch {
+	case missing(err):
+		return page, ErrNoDirectories
+	case err == nil && json.Unmarshal(text, &page) != nil:
+		return page, errors.New("the answer of the depot is not a page of a directory")
+	}
+	return page, err
+}
+
+// AddToDirectory stores a deposit in the directory of b.Pass.
+func (b BuiltIn) AddToDirectory(ctx context.Context, deposit Deposit) error {
+	body, err := json.Marshal(deposit)
+	if err != nil {
+		return err
+	}
+	_, err = b.Pass.do(ctx, b.Client, request{method: http.MethodPost, path: PathDirectories + b.Pass.Team, body: [][]byte{body}, limit: maxText})
+	return err
+}
+
+// UseUpInvitation makes the depot drop the envelopes of an invitation, and take no further ones. It can be repeated.
+func (b BuiltIn) UseUpInvitation(ctx context.Context, name string) error {
+	_, err := b.Pass.do(ctx, b.Client, request{method: http.MethodDelete, path: PathDirectories + b.Pass.Team + "/invitations/" + name, limit: maxText})
+	return err
+}

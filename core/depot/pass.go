@@ -1,0 +1,116 @@
+package depot
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"net/http"
+	"regexp"
+	"sync"
+	"time"
+
+	"fleet.example/fleet/core/secret"
+)
+
+// PassLife is how long a pass lasts, unless its key leaves the team earlier.
+const PassLife = 30 * 24 * time.Hour
+
+// PassRequest is the text that a key signs, in wire.NamespacePass, to get a pass.
+type PassRequest struct {
+	Pin      string    `json:"pin"` // of the depot
+	Team     string    `json:"team"`
+	SignedAt time.Time `json:"signed_at"`
+}
+
+// Pass is a token that stands for an SSH key at a team's directory and shelf, so that a security key needs no touch for
+// each command. It renews itself when the depot asks for that. It is safe for concurrent use.
+type Pass struct {
+	Team  string      // the team's ID
+	Token secret.Text // from an earlier command, or empty
+	// Sign signs in wire.NamespacePass, and Keep stores a new token. Each is called at most once.
+	Sign func(message []byte) ([]byte, error)
+	Keep func(secret.Text) error
+
+	mu      sync.Mutex
+	renewed bool
+	failure error // of the renewal
+}
+
+// PassSlot returns what stands for the name of a slot in a team's pass.
+func PassSlot(team string) string { return "pass " + team }
+
+// LinkSlot returns the same for the link of one object. The path is a ShelfID, a slash and the name.
+func LinkSlot(path string) string { return "link " + path }
+
+// PassFor is called by the depot. It returns the token of a pass.
+func (r Room) PassFor(team string) secret.Text { return r.token(PassSlot(team)) }
+
+func (p *Pass) header() http.Header {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	return http.Header{"Authorization": {"Bearer " + p.Token.Reveal()}}
+}
+
+// present runs a request with the pass's header, and again with a new pass if the depot wants one. p can be nil.
+func (p *Pass) present(ctx context.Context, c *Client, send func(http.Header) error) error {
+	if p == nil {
+		return send(nil)
+	}
+	if err := send(p.header()); !HasStatus(err, http.StatusUnauthorized) {
+		return err
+	}
+	if err := p.renewOnce(ctx, c); err != nil {
+		return err
+	}
+	return send(p.header())
+}
+
+func (p *Pass) renewOnce(ctx context.Context, c *Client) error {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if !p.renewed {
+		p.renewed = true
+		p.failure = p.renew(ctx, c)
+	}
+	return p.failure
+}
+
+func (p *Pass) renew(ctx context.Context, c *Client) error {
+	text, err := json.Marshal(PassRequest{Pin: c.pin, Team: p.Team, SignedAt: time.Now().UTC()})
+	if err != nil {
+		return err
+	}
+	signature, err := p.Sign(text)
+	if err != nil {
+		return err
+	}
+	body, err := json.Marshal(SignedRequest{Text: text, Signature: string(signature)})
+	if err != nil {
+		return err
+	}
+	token, err := c.do(ctx, request{method: http.MethodPost, path: PathDirectories + p.Team + "/pass", body: [][]byte{body}, limit: maxText})
+	if err != nil {
+		return err
+	}
+	if valid, _ := regexp.Match(tokenPattern, token); !valid {
+		return errors.New("the answer of the depot is not a pass")
+	}
+	p.Token = secret.Of(string(token))
+	return p.Keep(p.Token)
+}
+
+// do is Client.do with the pass. p can be nil.
+func (p *Pass) do(ctx context.Context, c *Client, r request) (body []byte, err error) {
+	err = p.present(ctx, c, func(header http.Header) (err error) {
+		r.header = header
+		body, err = c.do(ctx, r)
+		return err
+	})
+	return body, err
+}
+
+// HasStatus reports whether the depot has refused a request with this HTTP status.
+func HasStatus(err error, status int) bool {
+	refusal, refused := errors.AsType[*Refusal](err)
+	return refused && refusal.Status == status
+}

@@ -1,0 +1,232 @@
+package server
+
+import (
+	"bytes"
+	"crypto/rand"
+	"crypto/sha256"
+	"encoding/json"
+	"fmt"
+	"io"
+	"maps"
+	"net/http"
+	"slices"
+	"strconv"
+	"strings"
+
+	"fleet.example/fleet/core/depot"
+	"fleet.example/fleet/core/protocol/teamlist"
+	"fleet.example/fleet/core/protocol/wire"
+)
+
+// Directories lie among the shelves, under paths that no request can name:
+//
+//	packs/SHELF/NUMBER-RANDOM            the name is the cursor, so a restored depot does not know a later one
+//	envelopes/SHELF/INVITATION/FOR.KEY   for one SSH key, under one key of the directory
+//	envelopes/SHELF/INVITATION/used      until the invitation would have ended
+func packsOf(shelf string) string     { return "packs/" + shelf + "/" }
+func envelopesOf(shelf string) string { return "envelopes/" + shelf + "/" }
+
+const (
+	usedMark    = "used"
+	maxEnvelope = 1 << 20 // bytes
+)
+
+func (t *chainedTeam) envelopePrefix(invitation, fingerprint string) string {
+	return fmt.Sprintf("%s%s/%x.", envelopesOf(t.shelf), invitation, sha256.Sum256([]byte(fingerprint)))
+}
+
+var errOtherList = refusal{http.StatusConflict, "it has another list of the team's members; run the command again"}
+
+func (s *Server) readDirectory(w http.ResponseWriter, r *http.Request) error {
+	if _, _, err := s.passHolder(r); err != nil { // a stranger does not get the lock
+		return err
+	}
+	page, packs, err := s.beginPage(r)
+	if err != nil {
+		return err
+	}
+	size := 0
+	for _, l := range packs {
+		page.More = size >= depot.PageBytes
+		if page.More {
+			break
+		}
+		pack, err := s.shelves.read(l.Path, s.now())
+		if err != nil {
+			return err
+		}
+		if json.Valid(pack) { // a member that starts again stores the files of a damaged one
+			page.Packs = append(page.Packs, pack)
+		}
+		page.Cursor = l.name()
+		size += len(pack)
+	}
+	w.Header().Set("Content-Type", "application/json")
+	return json.NewEncoder(w).Encode(page)
+}
+
+// beginPage returns a page without its packs, and the packs that the caller lacks. It sees no half of a deposit.
+func (s *Server) beginPage(r *http.Request) (page depot.DirectoryPage, packs []label, err error) {
+	s.changingSigners.Lock()
+	defer s.changingSigners.Unlock()
+	team, key, err := s.passHolder(r)
+	if err != nil {
+		return page, nil, err
+	}
+	page = depot.DirectoryPage{List: string(team.Head.Digest), Key: team.Head.DirectoryKey, MayStore: key.Kind() == wire.SignerFull}
+	packs = s.shelves.all(packsOf(team.shelf), s.now())
+	after := r.URL.Query().Get("after")
+	known := slices.IndexFunc(packs, func(l label) bool { return l.name() == after })
+	page.Restarted = known < 0
+	if !page.Restarted {
+		page.Cursor = after
+	}
+	own := team.envelopePrefix(r.URL.Query().Get("invitation"), key.Fingerprint)
+	for _, l := range s.shelves.all(envelopesOf(team.shelf), s.now()) {
+		if page.MayStore && (l.name() == usedMark || strings.HasSuffix(l.Path, "."+page.Key)) {
+			invitation, _, _ := strings.Cut(strings.TrimPrefix(l.Path, envelopesOf(team.shelf)), "/")
+			page.Served = append(page.Served, invitation)
+		}
+		if strings.HasPrefix(l.Path, own) {
+			page.Envelope, err = s.shelves.read(l.Path, s.now())
+		}
+	}
+	return page, packs[known+1:], err
+}
+
+// addToDirectory stores the list last. After a crash before that, the members get the pack, and store its list again.
+func (s *Server) addToDirectory(w http.ResponseWriter, r *http.Request) error {
+	if _, _, err := s.directoryWriter(r); err != nil {
+		return err
+	}
+	var deposit depot.Deposit
+	if json.NewDecoder(io.LimitReader(incoming{r.Body, newTransfer(w)}, depot.MaxDeposit)).Decode(&deposit) != nil {
+		return errNotValid
+	}
+	s.changingSigners.Lock()
+	defer s.changingSigners.Unlock()
+	team, signer, err := s.directoryWriter(r) // the upload can have outlasted the key
+	if err != nil {
+		return err
+	}
+	next, err := team.after(deposit)
+	if err != nil {
+		return err
+	}
+	if deposit.Pack != nil {
+		if err := s.appendPack(team, signer, deposit.Pack); err != nil {
+			return err
+		}
+	}
+	for _, e := range deposit.Envelopes {
+		if err := s.replaceEnvelope(next, signer, e); err != nil {
+			return err
+		}
+	}
+	if next.Head.Digest == team.Head.Digest && len(next.Keys) == len(team.Keys) {
+		return nil
+	}
+	return s.storeList(next.Flat(next.ForNewParty()), signer)
+}
+
+func (s *Server) directoryWriter(r *http.Request) (team *chainedTeam, fingerprint string, err error) {
+	team, key, err := s.passHolder(r)
+	if err == nil && key.Kind() != wire.SignerFull {
+		err = refusal{http.StatusForbidden, "a limited key cannot change the team's directory"}
+	}
+	return team, key.Fingerprint, err
+}
+
+// after returns the team after a deposit, or a refusal unless the deposit continues the team's list.
+func (t *chainedTeam) after(deposit depot.Deposit) (*chainedTeam, error) {
+	var pack depot.Pack
+	if deposit.Pack != nil {
+		pack = *deposit.Pack
+	}
+	update := teamlist.Update{First: t.Head.Identity(), Head: teamlist.Digest(deposit.List), Lists: filesOf(pack.Lists), Additions: filesOf(pack.Additions)}
+	if deposit.List == "" && len(pack.Halves)+len(pack.Sealed)+len(deposit.Envelopes) == 0 {
+		update.Head = t.Head.Digest
+	}
+	next, err := t.Apply(update, nil)
+	switch {
+	case err != nil || next.Head.Digest != update.Head || next.Head.Carrier != teamlist.CarrierDepot:
+	case len(pack.Sealed) > 0 && pack.Key != next.Head.DirectoryKey:
+	case slices.ContainsFunc(update.Lists, func(f teamlist.File) bool { return !next.Has(f.Digest()) }):
+	default:
+		return &chainedTeam{next, t.shelf}, nil
+	}
+	return nil, errOtherList
+}
+
+func filesOf(named map[string][]byte) (files []teamlist.File) {
+	for _, name := range slices.Sorted(maps.Keys(named)) {
+		files = append(files, named[name])
+	}
+	return files
+}
+
+func (s *Server) appendPack(team *chainedTeam, signer string, pack *depot.Pack) error {
+	text, err := json.Marshal(pack)
+	if err != nil {
+		return err
+	}
+	number := 0
+	total := depot.Cost(int64(len(text)))
+	for _, l := range s.shelves.all(packsOf(team.shelf), s.now()) {
+		digits, _, _ := strings.Cut(l.name(), "-")
+		number, _ = strconv.Atoi(digits) // the depot has chosen the name
+		total += depot.Cost(l.Size)
+	}
+	if total > depot.MaxDirectory || len(text) > depot.MaxDeposit {
+		return refusal{http.StatusRequestEntityTooLarge, "the team's directory is too large (limit 256 MiB)"}
+	}
+	return s.keep(label{Path: fmt.Sprintf("%s%010d-%s", packsOf(team.shelf), number+1, rand.Text()), Signer: signer}, text)
+}
+
+// keep stores a part of a directory. It can use the last tenth of the depot, so that files do not hold a removal back.
+func (s *Server) keep(l label, content []byte) error {
+	l.Size = int64(len(content))
+	l.At = s.now().UTC()
+	return s.answerFor(s.shelves.putWithin(s.store.limit, l, bytes.NewReader(content)))
+}
+
+func (s *Server) replaceEnvelope(team *chainedTeam, signer string, e depot.Envelope) error {
+	if !isDigest(e.Invitation) || len(e.Sealed) > maxEnvelope {
+		return errNotValid
+	}
+	if _, used := s.shelves.first(envelopesOf(team.shelf)+e.Invitation+"/"+usedMark, s.now()); used {
+		return nil
+	}
+	prefix := team.envelopePrefix(e.Invitation, e.For)
+	if err := s.removeAll(s.shelves.all(prefix, s.now())); err != nil {
+		return err
+	}
+	return s.keep(label{Path: prefix + team.Head.DirectoryKey, Until: e.Until, Signer: signer}, e.Sealed)
+}
+
+func (s *Server) useUpInvitation(_ http.ResponseWriter, r *http.Request) error {
+	team, signer, err := s.directoryWriter(r)
+	if err != nil {
+		return err
+	}
+	s.changingSigners.Lock()
+	defer s.changingSigners.Unlock()
+	own, found := s.shelves.first(team.envelopePrefix(r.PathValue("name"), signer), s.now())
+	if !found {
+		return nil
+	}
+	prefix := strings.TrimSuffix(own.Path, own.name())
+	if err := s.keep(label{Path: prefix + usedMark, Until: own.Until, Signer: signer}, nil); err != nil {
+		return err
+	}
+	return s.removeAll(slices.DeleteFunc(s.shelves.all(prefix, s.now()), func(l label) bool { return l.name() == usedMark }))
+}
+
+func (s *Server) removeAll(labels []label) error {
+	for _, l := range labels {
+		if err := s.shelves.remove(l.Path, func(label) bool { return true }); err != nil {
+			return err
+		}
+	}
+	return nil
+}

@@ -1,0 +1,319 @@
+package teamdir
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"maps"
+	"os"
+	"path/filepath"
+	"slices"
+	"time"
+
+	"fleet.example/fleet/core/depot"
+	"fleet.example/fleet/core/protocol/teamlist"
+	"fleet.example/fleet/core/system/durable"
+	"fleet.example/fleet/core/system/filelock"
+)
+
+// Remote is the depot that keeps a team's directory.
+type Remote interface {
+	ReadDirectory(ctx context.Context, after, invitation string) (depot.DirectoryPage, error)
+	AddToDirectory(ctx context.Context, deposit depot.Deposit) error
+}
+
+// Mirror exchanges the files of a directory with the depot (invariants 8 to 10). It decides nothing about them: Read does
+// that, as after a pull. It is not safe for concurrent use, but several processes can each have one.
+type Mirror struct {
+	Dir    string
+	Ledger string // a private file
+	Outbox Outbox
+	Remote Remote
+	// Keys returns this computer's key, and the team's keys that it has. Invitation can be nil.
+	Keys       func() ([]*depot.Key, error)
+	Invitation *depot.Key
+
+	last depot.DirectoryPage // without its packs
+}
+
+// ledger is what a computer knows about the depot's copy. Losing it costs one complete fetch.
+type ledger struct {
+	Cursor string `json:"cursor"`
+	// Files has the digest of each file that this computer has stored or fetched, by name. The depot has lost those in Lacking.
+	Files   map[string]string `json:"files"`
+	Lacking map[string]bool   `json:"lacking"`
+	// Bytes is the size of all fetched files.
+	Bytes int64 `json:"bytes"`
+	// Skipped has the keys of the packs that this computer could not open.
+	Skipped map[string]bool `json:"skipped"`
+	// Settled is the directory's stamp when nothing was left to do.
+	Settled string `json:"settled"`
+}
+
+// lockWithin is how long a mirror waits for another process, which may be waiting for a touch.
+const lockWithin = 2 * time.Minute
+
+// withLedger runs a function under the ledger's lock. The function saves its changes.
+func (m *Mirror) withLedger(ctx context.Context, run func(*ledger) error) error {
+	lock, err := os.OpenFile(m.Ledger+".lock", os.O_RDWR|os.O_CREATE, 0o600)
+	if err != nil {
+		return err
+	}
+	defer lock.Close()
+	if err := filelock.Wait(ctx, lock, lockWithin, 10*time.Millisecond); err != nil {
+		return err
+	}
+	return run(m.readLedger())
+}
+
+func (m *Mirror) readLedger() *ledger {
+	l := new(ledger)
+	if durable.ReadJSON(m.Ledger, l) != nil || l.Files == nil || l.Lacking == nil || l.Skipped == nil {
+		return &ledger{Files: map[string]string{}, Lacking: map[string]bool{}, Skipped: map[string]bool{}}
+	}
+	return l
+}
+
+func (m *Mirror) save(l *ledger) error {
+	text, err := json.Marshal(l)
+	if err != nil {
+		return err
+	}
+	return durable.WriteFile(m.Ledger, text, 0o600)
+}
+
+// held returns a file of the ledger, or nil if the directory has lost or changed it.
+func (m *Mirror) held(l *ledger, name string) teamlist.File {
+	f, err := readFile(m.Dir, fencedName(name), maxChange)
+	if err != nil || digestOf(f) != l.Files[name] {
+		return nil
+	}
+	return f
+}
+
+// DepotList returns the list that the depot has named in its last answer.
+func (m *Mirror) DepotList() teamlist.Digest { return teamlist.Digest(m.last.List) }
+
+// MayStore reports whether the depot has said that it takes files from this computer's key.
+func (m *Mirror) MayStore() bool { return m.last.MayStore }
+
+func (m *Mirror) readPage(ctx context.Context, after string) (packs []json.RawMessage, err error) {
+	var invitation string
+	if m.Invitation != nil {
+		invitation = depot.InvitationName(m.Invitation.Reader())
+	}
+	m.last, err = m.Remote.ReadDirectory(ctx, after, invitation)
+	packs = m.last.Packs
+	m.last.Packs = nil
+	return packs, err
+}
+
+// IsCurrent reports whether nothing is to fetch or to store. It makes at most one request, takes no lock, and reads no file of
+// the directory.
+func (m *Mirror) IsCurrent(ctx context.Context, v *View) (bool, error) {
+	l := m.readLedger()
+	if l.Settled != v.Stamp || m.Outbox.Len() > 0 {
+		return false, nil
+	}
+	packs, err := m.readPage(ctx, l.Cursor)
+	return err == nil && len(packs) == 0 && !m.last.Restarted && m.DepotList() == v.Chain.Pin, err
+}
+
+// Settle notes that nothing is left to do for the directory as a view has it.
+func (m *Mirror) Settle(ctx context.Context, v *View) error {
+	return m.withLedger(ctx, func(l *ledger) error {
+		l.Settled = v.Stamp
+		return m.save(l)
+	})
+}
+
+// ErrNoDirectoryKey means that Fetch has taken nothing. A later list without the changes that come with it would end entries.
+var ErrNoDirectoryKey = errors.New("this computer lacks the key that opens the team's directory in the depot")
+
+var errDirectoryTooLarge = errors.New("the depot has sent more than a team's directory can have")
+
+// Fetch writes the depot's files that the directory lacks.
+func (m *Mirror) Fetch(ctx context.Context) error {
+	return m.withLedger(ctx, func(l *ledger) error {
+		for name := range l.Files {
+			if !l.Lacking[name] && m.held(l, name) == nil {
+				l.Cursor = ""
+				break
+			}
+		}
+		ring, err := m.fetch(ctx, l)
+		if err == nil && len(ring.findAll(slices.Collect(maps.Keys(l.Skipped)))) > 0 {
+			l.Cursor = ""
+			_, err = m.fetch(ctx, l)
+		}
+		return err
+	})
+}
+
+func (m *Mirror) fetch(ctx context.Context, l *ledger) (*keyRing, error) {
+	packs, err := m.download(ctx, l)
+	if err != nil {
+		return nil, err
+	}
+	ring, err := m.keyRing()
+	if err != nil {
+		return nil, err
+	}
+	for _, pack := range packs {
+		for name, half := range pack.Halves {
+			ring.offer(name, half)
+		}
+	}
+	if m.last.Key != "" && ring.find(m.last.Key) == nil {
+		return nil, ErrNoDirectoryKey
+	}
+	files := map[string]teamlist.File{}
+	for _, pack := range packs {
+		if !unpack(pack, ring, files) {
+			l.Skipped[pack.Key] = true
+		}
+	}
+	if err := m.take(l, files); err != nil {
+		return nil, err
+	}
+	l.Settled = ""
+	return ring, m.save(l)
+}
+
+// download returns all packs after the ledger's cursor, because the key of the first one can be in the last.
+func (m *Mirror) download(ctx context.Context, l *ledger) (packs []depot.Pack, _ error) {
+	total := int64(0)
+	for {
+		texts, err := m.readPage(ctx, l.Cursor)
+		if err != nil {
+			return nil, err
+		}
+		if m.last.Restarted || l.Cursor == "" {
+			clear(l.Skipped)
+			for name := range l.Files {
+				l.Lacking[name] = true
+			}
+		}
+		before := total
+		for _, text := range texts {
+			total += depot.Cost(int64(len(text)))
+			var pack depot.Pack
+			if total <= depot.MaxDirectory && json.Unmarshal(text, &pack) == nil && len(pack.Key) <= maxWord {
+				packs = append(packs, pack)
+			}
+		}
+		if m.last.More { // a depot cannot keep a command busy with small pages
+			total = max(total, before+depot.PageBytes)
+		}
+		if total > depot.MaxDirectory || len(m.last.Cursor) > maxWord {
+			return nil, errDirectoryTooLarge
+		}
+		l.Cursor = m.last.Cursor
+		if !m.last.More {
+			return packs, nil
+		}
+	}
+}
+
+// maxWord is the maximum length of a cursor or a public key.
+const maxWord = 100
+
+func (m *Mirror) keyRing() (*keyRing, error) {
+	keys, err := m.Keys()
+	return newKeyRing(m.Dir, slices.Concat(keys, m.invitedKeys())), err
+}
+
+// invitedKeys returns the keys in the envelope of the depot's last answer.
+func (m *Mirror) invitedKeys() []*depot.Key {
+	if m.Invitation == nil {
+		return nil
+	}
+	text, _ := m.Invitation.Open(m.last.Envelope) // a missing envelope has no keys
+	return parseKeys(text)
+}
+
+// InvitedHalves returns those of the team's keys that the invitation has brought.
+func (m *Mirror) InvitedHalves(a *Accepted) []*depot.Key {
+	isTeamKey := map[string]bool{}
+	for _, list := range a.Chain.inForce.Lists() {
+		isTeamKey[list.Key] = true
+	}
+	return slices.DeleteFunc(m.invitedKeys(), func(key *depot.Key) bool { return !isTeamKey[key.Reader()] })
+}
+
+// unpack adds the files of a pack that have valid names. It returns false if the ring lacks the pack's key.
+func unpack(pack depot.Pack, ring *keyRing, into map[string]teamlist.File) bool {
+	add := func(files map[string][]byte, subs ...string) {
+		for name, f := range files {
+			if isOwnName(name, f) && slices.Contains(subs, filepath.Dir(name)) && into[name] == nil && slices.Equal(plainText(f), f) {
+				into[name] = f
+			}
+		}
+	}
+	add(pack.Lists, ListsDir)
+	add(pack.Additions, PeopleDir)
+	add(pack.Halves, KeysDir)
+	if len(pack.Sealed) == 0 {
+		return true
+	}
+	key := ring.find(pack.Key)
+	if key == nil {
+		return false
+	}
+	var changes map[string][]byte
+	if text, err := key.Open(pack.Sealed); err == nil && json.Unmarshal(text, &changes) == nil {
+		add(changes, SettingsDir, MachinesDir, ImagesDir)
+	}
+	return true
+}
+
+// take writes fetched files. The lists come last, because another command can read the directory meanwhile.
+func (m *Mirror) take(l *ledger, files map[string]teamlist.File) error {
+	var others, lists []string
+	for name, f := range files {
+		if l.Files[name] == "" {
+			l.Files[name] = digestOf(f)
+			l.Bytes += int64(len(f))
+		}
+		if l.Files[name] != digestOf(f) {
+			continue
+		}
+		delete(l.Lacking, name)
+		switch {
+		case m.held(l, name) != nil:
+		case filepath.Dir(name) == ListsDir:
+			lists = append(lists, name)
+		default:
+			others = append(others, name)
+		}
+	}
+	if l.Bytes > depot.MaxDirectory || len(l.Files) > maxFiles {
+		return errDirectoryTooLarge
+	}
+	for _, name := range append(others, lists...) {
+		if err := m.writeFetched(fenced(name, files[name])); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// writeFetched does not wait for the disk. Fetch finds a file that a crash has lost, and gets it again.
+func (m *Mirror) writeFetched(name string, content []byte) error {
+	path := filepath.Join(m.Dir, name)
+	if err := errors.Join(os.MkdirAll(m.Dir, 0o755), checkSubdirectory(filepath.Dir(path))); err != nil {
+		return err
+	}
+	file, err := durable.CreateTemp(filepath.Split(path))
+	if err != nil {
+		return err
+	}
+	_, err = file.Write(content)
+	if err = errors.Join(err, file.Chmod(0o644), file.Close()); err == nil {
+		err = os.Rename(file.Name(), path)
+	}
+	if err != nil {
+		os.Remove(file.Name())
+	}
+	return err
+}

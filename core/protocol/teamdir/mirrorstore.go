@@ -1,0 +1,226 @@
+package teamdir
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"maps"
+	"os"
+	"path/filepath"
+	"slices"
+	"time"
+
+	"fleet.example/fleet/core/depot"
+	"fleet.example/fleet/core/protocol/teamlist"
+)
+
+// Errors of Mirror.Store.
+var (
+	ErrOtherList = errors.New("the depot has a list of members that this computer has not accepted")
+	// ErrFarBehind means that the depot must get Mirror.OwnLists first, because they do not fit into one deposit.
+	ErrFarBehind = errors.New("the depot lacks many of the team's lists")
+)
+
+// packBytes is the size of the files at which a pack takes no further one.
+const packBytes = 4 << 20
+
+// OwnLists returns the lists and additions that this computer may give the depot (invariant 9): the latest list that it has
+// written or fetched, with those before it. "a" must be a result of Read.
+func (m *Mirror) OwnLists(a *Accepted) (*teamlist.InForce, error) {
+	waiting, err := m.Outbox.files()
+	if err != nil {
+		return nil, err
+	}
+	return m.ownLists(a, m.readLedger(), waiting)
+}
+
+func (m *Mirror) ownLists(a *Accepted, l *ledger, waiting map[string]teamlist.File) (*teamlist.InForce, error) {
+	isOwn := func(name string) bool { return waiting[name] != nil || l.Files[name] != "" }
+	var additions []teamlist.File
+	for name, f := range a.Chain.Files {
+		if filepath.Dir(name) == PeopleDir && isOwn(name) {
+			additions = append(additions, f)
+		}
+	}
+	for _, list := range slices.Backward(a.Chain.inForce.Lists()) {
+		if list.Carrier == teamlist.CarrierDepot && (isOwn(chainListFile(list)) || list.Digest == m.DepotList()) {
+			own, _ := a.Chain.chain.InForceAt(list, additions)
+			return own, nil
+		}
+	}
+	return nil, ErrOtherList
+}
+
+// Store gives the depot the files of the outbox, those that it has lost, and the envelopes that it lacks. It reports whether
+// it has sent anything. It must follow Fetch, and "a" must be a result of Read after that.
+func (m *Mirror) Store(ctx context.Context, a *Accepted) (sent bool, err error) {
+	err = m.withLedger(ctx, func(l *ledger) error {
+		deposits, planErr := m.planDeposits(a, l)
+		for _, d := range deposits {
+			if err := m.send(ctx, l, d); err != nil {
+				return err
+			}
+			sent = true
+		}
+		return planErr
+	})
+	return sent, err
+}
+
+// plannedDeposit is a deposit before its pack is made.
+type plannedDeposit struct {
+	list      *teamlist.Signed // nil if it has only additions
+	files     map[string]teamlist.File
+	envelopes []depot.Envelope
+}
+
+// planDeposits can return deposits together with an error: a computer without the depot's list still announces itself, so
+// that a colleague seals the keys for it.
+func (m *Mirror) planDeposits(a *Accepted, l *ledger) ([]plannedDeposit, error) {
+	files, err := m.Outbox.files()
+	if err != nil {
+		return nil, err
+	}
+	own, err := m.ownLists(a, l, files)
+	if err != nil || !own.Has(m.DepotList()) {
+		maps.DeleteFunc(files, func(name string, _ teamlist.File) bool { return filepath.Dir(name) != PeopleDir })
+		return divide(nil, files), ErrOtherList
+	}
+	m.selectFiles(l, own, files)
+	deposits := divide(own.Head, files)
+	if len(deposits) > 1 && own.Head.Digest != m.DepotList() {
+		return nil, ErrFarBehind
+	}
+	served := m.last.Served
+	if m.last.Key != own.Head.DirectoryKey {
+		served = nil
+	}
+	ring, err := m.keyRing()
+	if err != nil || own.Head.Digest != a.View.Chain.Pin { // a list from a branch decides about no envelope
+		return deposits, err
+	}
+	envelopes, err := a.envelopes(ring, served, time.Now())
+	if len(deposits) == 0 && len(envelopes) > 0 {
+		deposits = []plannedDeposit{{list: own.Head}}
+	}
+	if len(deposits) > 0 {
+		deposits[0].envelopes = envelopes
+	}
+	return deposits, err
+}
+
+// selectFiles turns the files of the outbox into those that the depot needs.
+func (m *Mirror) selectFiles(l *ledger, own *teamlist.InForce, files map[string]teamlist.File) {
+	for name := range l.Lacking {
+		if f := m.held(l, name); f != nil {
+			files[name] = f
+		}
+	}
+	for name, f := range files {
+		isStored := l.Files[name] != "" && !l.Lacking[name]
+		if isStored || filepath.Dir(name) == ListsDir && !own.Has(f.Digest()) {
+			delete(files, name)
+			os.Remove(m.Outbox.path(name)) // otherwise the next command removes it
+		}
+	}
+	for _, list := range own.Lists() {
+		if name := chainListFile(list); l.Cursor != "" && l.Files[name] == "" {
+			files[name] = list.File
+		}
+	}
+	for _, f := range own.Update(m.DepotList()).Lists {
+		files[chainListFile(own.List(f.Digest()))] = f
+	}
+}
+
+// divide returns deposits of about packBytes. The lists come last, so that no computer gets one before its changes.
+func divide(list *teamlist.Signed, files map[string]teamlist.File) (deposits []plannedDeposit) {
+	size := packBytes
+	sorted := slices.Sorted(maps.Keys(files))
+	for _, sub := range []string{KeysDir, SettingsDir, MachinesDir, ImagesDir, PeopleDir, ListsDir} {
+		for _, name := range sorted {
+			if filepath.Dir(name) != sub {
+				continue
+			}
+			if size >= packBytes {
+				deposits = append(deposits, plannedDeposit{list: list, files: map[string]teamlist.File{}})
+				size = 0
+			}
+			deposits[len(deposits)-1].files[name] = files[name]
+			size += len(files[name])
+		}
+	}
+	return deposits
+}
+
+func (m *Mirror) send(ctx context.Context, l *ledger, planned plannedDeposit) error {
+	deposit, err := planned.seal()
+	if err != nil {
+		return err
+	}
+	if err := m.Remote.AddToDirectory(ctx, deposit); err != nil {
+		return err
+	}
+	for name, f := range planned.files {
+		l.Files[name] = digestOf(f)
+		delete(l.Lacking, name)
+	}
+	if err := m.save(l); err != nil {
+		return err
+	}
+	for name := range planned.files {
+		os.Remove(m.Outbox.path(name)) // selectFiles removes one that stays
+	}
+	return nil
+}
+
+func (p plannedDeposit) seal() (depot.Deposit, error) {
+	deposit := depot.Deposit{Envelopes: p.envelopes}
+	if p.list != nil {
+		deposit.List = string(p.list.Digest)
+	}
+	if len(p.files) == 0 {
+		return deposit, nil
+	}
+	in := func(subs ...string) map[string][]byte {
+		files := map[string][]byte{}
+		for name, f := range p.files {
+			if slices.Contains(subs, filepath.Dir(name)) {
+				files[name] = f
+			}
+		}
+		return files
+	}
+	deposit.Pack = &depot.Pack{Lists: in(ListsDir), Additions: in(PeopleDir), Halves: in(KeysDir)}
+	changes := in(SettingsDir, MachinesDir, ImagesDir)
+	if len(changes) == 0 {
+		return deposit, nil
+	}
+	text, err := json.Marshal(changes)
+	if err != nil {
+		return deposit, err
+	}
+	deposit.Pack.Key = p.list.DirectoryKey
+	deposit.Pack.Sealed, err = depot.Seal([]string{p.list.DirectoryKey}, text)
+	return deposit, err
+}
+
+// Race is a list that this computer has written, while another administrator has given the depot hers.
+type Race struct {
+	Ours, Theirs *teamlist.Signed
+	// Contested has the members that keep fleet from joining the two by itself.
+	Contested []string
+	Joined    teamlist.Roster
+}
+
+// LostRace returns nil unless the depot has another side of a fork than the list that waits in the outbox.
+func (m *Mirror) LostRace(a *Accepted, now time.Time) *Race {
+	chain := a.Chain.chain
+	ours := a.Chain.inForce.Head
+	theirs := chain.List(m.DepotList())
+	_, err := os.Lstat(m.Outbox.path(chainListFile(ours)))
+	if err != nil || theirs == nil || chain.Follows(ours.Digest, theirs.Digest) || chain.Follows(theirs.Digest, ours.Digest) {
+		return nil
+	}
+	return &Race{Ours: ours, Theirs: theirs, Contested: chain.Contested(ours, theirs), Joined: chain.Merge(ours, []*teamlist.Signed{ours, theirs}, now)}
+}

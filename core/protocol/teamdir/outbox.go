@@ -1,0 +1,76 @@
+package teamdir
+
+import (
+	"os"
+	"path/filepath"
+	"strings"
+
+	"fleet.example/fleet/core/protocol/teamlist"
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/system/durable"
+)
+
+// Outbox is a private directory with a copy of each file that this computer has written, until the depot has it.
+type Outbox string
+
+// fileLimits has the maximum size of a file in each subdirectory, in bytes.
+var fileLimits = map[string]int{ListsDir: teamlist.MaxFile, PeopleDir: teamlist.MaxFile, KeysDir: maxHalf,
+	SettingsDir: maxChange, MachinesDir: maxChange, ImagesDir: maxChange}
+
+// isOwnName reports whether a file can travel under a name. Such a name stays inside the directory, and has one content.
+func isOwnName(name string, f teamlist.File) bool {
+	sub, base, _ := strings.Cut(name, "/")
+	prefix, fits := strings.CutSuffix(base, uniqueName("", f))
+	return fits && len(f) > 0 && len(f) <= fileLimits[sub] && wire.CheckName(prefix) == nil && prefix[0] != '.'
+}
+
+// Add is a function for Writer.Writing.
+func (o Outbox) Add(name string, f teamlist.File) error {
+	if !isOwnName(name, f) { // somebody has renamed it
+		name = filepath.Join(filepath.Dir(name), uniqueName("file", f))
+	}
+	if err := os.MkdirAll(string(o), 0o700); err != nil {
+		return err
+	}
+	return durable.WriteFile(o.path(name), f, 0o600)
+}
+
+func (o Outbox) path(name string) string {
+	return filepath.Join(string(o), strings.Replace(name, "/", " ", 1))
+}
+
+// AddAccepted adds the files that are in force, and the sealed keys. The person must have agreed to them.
+func (o Outbox) AddAccepted(a *Accepted) error {
+	for name, f := range a.Chain.Files {
+		if err := o.Add(name, f); err != nil {
+			return err
+		}
+	}
+	halves, err := names(a.View.Dir, KeysDir)
+	for _, name := range halves {
+		name = filepath.Join(KeysDir, name)
+		if f, _ := readFile(a.View.Dir, name, maxHalf); isOwnName(name, f) && err == nil {
+			err = o.Add(name, f)
+		}
+	}
+	return err
+}
+
+// Len returns the number of files that wait.
+func (o Outbox) Len() int {
+	found, _ := names(string(o), "") // files reports the error
+	return len(found)
+}
+
+func (o Outbox) files() (map[string]teamlist.File, error) {
+	found, err := names(string(o), "")
+	files := map[string]teamlist.File{}
+	for _, base := range found {
+		f, err := readFile(string(o), base, maxChange)
+		if err != nil {
+			return nil, err
+		}
+		files[strings.Replace(base, " ", "/", 1)] = f
+	}
+	return files, err
+}

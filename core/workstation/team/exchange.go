@@ -1,0 +1,269 @@
+package team
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"net/http"
+	"path/filepath"
+	"slices"
+	"strings"
+	"time"
+
+	"fleet.example/fleet/core/client/proxy"
+	"fleet.example/fleet/core/depot"
+	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/protocol/teamdir"
+	"fleet.example/fleet/core/protocol/teamlist"
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/workstation/operator"
+)
+
+// mirror is a teamdir.Mirror with its connection. The caller must close it.
+type mirror struct {
+	teamdir.Mirror
+	depot.BuiltIn
+}
+
+// openMirror does not connect yet. The mirror has the keys of the session's team, if it has a plane.
+func openMirror(s Session, team, dir string, at depot.Place) (*mirror, error) {
+	state, err := s.Dirs.TeamState(team)
+	if err != nil {
+		return nil, err
+	}
+	m := &mirror{Mirror: teamdir.Mirror{Dir: dir, Ledger: filepath.Join(state, operator.TeamLedgerFile), Outbox: outboxIn(state)}}
+	m.Keys = func() ([]*depot.Key, error) {
+		computer, err := s.Dirs.DepotKey()
+		if err != nil || s.Plane == nil {
+			return []*depot.Key{computer}, err
+		}
+		halves, err := s.Dirs.TeamHalves(s.Plane.Team())
+		return append(halves, computer), err
+	}
+	if m.Invitation, err = s.Dirs.InvitationKey(team); err != nil {
+		return nil, err
+	}
+	if m.Pass, err = s.Dirs.TeamPass(team, s.signIn(wire.NamespacePass)); err != nil {
+		return nil, err
+	}
+	m.Client = s.clientAt(at)
+	m.Remote = m.BuiltIn
+	return m, nil
+}
+
+func (s Session) clientAt(at depot.Place) *depot.Client {
+	return depot.NewClient(at.URL, at.Pin, depot.Route{Proxy: proxy.FromEnv(s.Dirs.Getenv)})
+}
+
+func (s Session) signIn(namespace string) func(message []byte) ([]byte, error) {
+	return func(message []byte) ([]byte, error) {
+		defer s.Key.Close()
+		return s.Key.Sign(message, namespace)
+	}
+}
+
+func outboxIn(state string) teamdir.Outbox {
+	return teamdir.Outbox(filepath.Join(state, operator.TeamOutboxDir))
+}
+
+// Unstored returns the number of files that this computer has written, and the depot does not have yet.
+func Unstored(dirs operator.Dirs, v *teamdir.View) int {
+	if !v.InDepot() {
+		return 0
+	}
+	state, err := dirs.TeamState(v.List.Team)
+	if err != nil {
+		return 0 // the computer cannot have written any
+	}
+	return outboxIn(state).Len()
+}
+
+// Exchange fetches what the directory lacks from the depot, and stores what the depot lacks. It does nothing unless the
+// depot is the team's carrier. No Editor may be open.
+func Exchange(ctx context.Context, s Session) error {
+	v := s.Plane.Team()
+	if !v.InDepot() {
+		return nil
+	}
+	at := v.Settings.Depot.Place()
+	// A person names the team's new depot if the old one cannot tell this computer of it.
+	if chosen, _ := s.Dirs.Depot(); chosen != nil && chosen.Bucket == "" && s.Plane.HasTeamChange(operator.DepotChange) {
+		at = *chosen
+	}
+	err := ExchangeAt(ctx, s, at)
+	if now := s.Plane.Team(); now.InDepot() && *now.Settings.Depot != *v.Settings.Depot { // a colleague has moved the team
+		return ExchangeAt(ctx, s, now.Settings.Depot.Place())
+	}
+	return err
+}
+
+// exchangeRounds allows for a new depot, a colleague who is quicker twice, and reading back.
+const exchangeRounds = 6
+
+// ExchangeAt is Exchange with a given depot.
+func ExchangeAt(ctx context.Context, s Session, at depot.Place) error {
+	for range exchangeRounds {
+		if again, err := exchangeOnce(ctx, s, at); !again || err != nil {
+			return exchangeFault(err)
+		}
+	}
+	return fault.New(fault.Refused, "depot_refused", "the depot does not keep what this computer gives it").WithHint("to try again, run: fleet team status")
+}
+
+// exchangeOnce reports whether the depot has changed, so that another round must follow.
+func exchangeOnce(ctx context.Context, s Session, at depot.Place) (again bool, err error) {
+	v := s.Plane.Team()
+	m, err := openMirror(s, v.List.Team, v.Dir, at)
+	if err != nil {
+		return false, err
+	}
+	defer m.Close()
+	if m.hasOnlyCheckout(s) {
+		return false, nil
+	}
+	current, err := m.IsCurrent(ctx, v)
+	if current {
+		return false, nil
+	}
+	if err == nil {
+		err = m.Fetch(ctx)
+	}
+	lacksLists := depot.HasStatus(err, depot.StatusNoTeam) || depot.HasStatus(err, http.StatusForbidden)
+	if err != nil && !lacksLists && !errors.Is(err, teamdir.ErrNoDirectoryKey) {
+		return false, err
+	}
+	editor, openErr := OpenEditor(ctx, s)
+	if openErr != nil {
+		return false, openErr
+	}
+	defer editor.Close()
+	if lacksLists {
+		if sendErr := m.sendLists(ctx, editor); sendErr == nil || depot.HasStatus(err, depot.StatusNoTeam) {
+			return true, sendErr
+		}
+		return false, err
+	}
+	again, storeErr := m.store(ctx, editor)
+	if err = cmp.Or(err, storeErr); again || err != nil {
+		return again, err
+	}
+	return false, m.Settle(ctx, &editor.Accepted.View)
+}
+
+// hasOnlyCheckout reports whether nobody seals the directory's key for this computer, as for a job without an invitation.
+func (m *mirror) hasOnlyCheckout(s Session) bool {
+	if m.Invitation != nil || operator.Exists(m.Ledger) || m.Outbox.Len() > 0 {
+		return false
+	}
+	computer, err := s.Dirs.DepotKey()
+	return err == nil && !slices.Contains(s.Plane.Team().Readers(), computer.Reader())
+}
+
+// store does a member's part after a fetch. It reports whether the depot has changed.
+func (m *mirror) store(ctx context.Context, editor *Editor) (changed bool, err error) {
+	if !m.MayStore() {
+		return false, nil
+	}
+	if race := m.LostRace(editor.Accepted, time.Now().UTC().Truncate(time.Millisecond)); race != nil {
+		if err := editor.repeatOnTop(ctx, race); err != nil {
+			return false, err
+		}
+	}
+	if editor.checkDecided() == nil && editor.Accepted.Chain.Given.Has(m.DepotList()) {
+		if err := editor.shareKeys(ctx, m.InvitedHalves(editor.Accepted)); err != nil {
+			return false, err
+		}
+	}
+	changed, err = m.Store(ctx, editor.Accepted)
+	switch {
+	case errors.Is(err, teamdir.ErrFarBehind):
+		return true, m.sendLists(ctx, editor)
+	case depot.HasStatus(err, http.StatusConflict): // a colleague was quicker
+		return true, nil
+	}
+	return changed, err
+}
+
+// sendLists gives the lists to a depot that is new or far behind. The depot must know the person's key.
+func (m *mirror) sendLists(ctx context.Context, editor *Editor) error {
+	own, err := m.OwnLists(editor.Accepted)
+	if err != nil {
+		return err
+	}
+	state, err := m.TeamState(ctx, own.Head.Team)
+	if err != nil {
+		return err
+	}
+	if list := teamlist.Digest(state.List); list == own.Head.Digest || list != "" && !own.Has(list) {
+		return teamdir.ErrOtherList
+	}
+	delivery := Delivery{List: own.Flat(own.ForNewParty()), InForce: own}
+	for _, text := range delivery.Texts(teamlist.Digest(state.List)) {
+		if err := m.SendTeam(ctx, text, editor.session.signIn(wire.NamespaceDepotTeam)); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// shareKeys seals this computer's keys of the team, and further ones, for the members' computers that lack them.
+func (t *Editor) shareKeys(ctx context.Context, further []*depot.Key) error {
+	for _, half := range further {
+		if !slices.ContainsFunc(t.Halves, func(known *depot.Key) bool { return known.Reader() == half.Reader() }) {
+			t.Halves = append(t.Halves, half)
+		}
+	}
+	sealed, err := t.Seal(false)
+	if sealed == 0 {
+		return err
+	}
+	return t.finishWrite(ctx, err)
+}
+
+// repeatOnTop joins this computer's list and the depot's. Machines may hold either, so the result follows both.
+func (t *Editor) repeatOnTop(ctx context.Context, race *teamdir.Race) error {
+	colleague := t.Accepted.View.SignerName(race.Theirs.Signer)
+	if len(race.Contested) > 0 {
+		return fault.New(fault.Refused, CodeForked, "%s has changed the list at the same time, and both changes concern %s", colleague, strings.Join(race.Contested, ", ")).
+			WithHint("to see and join both changes, run: fleet team merge")
+	}
+	if err := t.findMember(); err != nil {
+		return err
+	}
+	replaced, err := t.Writer.Merge([]*teamlist.Signed{race.Ours, race.Theirs}, race.Joined)
+	if err != nil {
+		return listFault(err)
+	}
+	t.session.Notef("fleet: %s has changed the list at the same time; the next list has both changes", colleague)
+	return t.finishList(ctx, replaced, true)
+}
+
+// CodeForked means that a person must join two lists.
+const CodeForked = "team_forked"
+
+func exchangeFault(err error) error {
+	switch {
+	case errors.Is(err, teamdir.ErrNoDirectoryKey):
+		return fault.New(fault.Refused, "no_team_key", "%w", err).
+			WithHint("a member's computer gets it with a colleague's next command; a limited key needs a new file from fleet team add --invite")
+	case errors.Is(err, teamdir.ErrOtherList):
+		return fault.New(fault.Refused, "team_list_older", "%w", err).WithHint("an administrator fetches and joins it with: fleet team merge")
+	}
+	return operator.DepotFault(err)
+}
+
+// carrierFor returns the carrier for a team with this depot, which can be nil. A depot that does not answer gets the
+// directory later.
+func carrierFor(ctx context.Context, s Session, at *depot.Place) teamlist.Carrier {
+	if s.PrefersGit || at == nil || at.Bucket != "" {
+		return teamlist.CarrierGit
+	}
+	client := depot.BuiltIn{Client: s.clientAt(*at)}
+	defer client.Close()
+	state, err := client.TeamState(ctx, "none")
+	if err == nil && !state.KeepsDirectories || depot.HasStatus(err, http.StatusNotFound) {
+		s.Notef("fleet: %s, and run fleet team upgrade; until then, the team needs git", depot.ErrNoDirectories)
+		return teamlist.CarrierGit
+	}
+	return teamlist.CarrierDepot
+}

@@ -1,0 +1,101 @@
+package team
+
+import (
+	"context"
+	"errors"
+	"slices"
+	"time"
+
+	"fleet.example/fleet/core/depot"
+	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/protocol/invitation"
+	"fleet.example/fleet/core/protocol/teamdir"
+	"fleet.example/fleet/core/secret"
+	"fleet.example/fleet/core/workstation/operator"
+)
+
+// Invite returns an invitation for keys of a member, or for all of them if "fingerprints" is empty. The caller stores the
+// directory, and then adds the team's pin and the plane's secret.
+func Invite(ctx context.Context, s Session, name string, fingerprints []string) (invited invitation.Invitation, err error) {
+	v := s.Plane.Team()
+	var keys []teamdir.Key
+	for _, person := range v.People {
+		for _, key := range person.Keys {
+			if person.Name == name && (len(fingerprints) == 0 || slices.Contains(fingerprints, key.Fingerprint)) {
+				keys = append(keys, key)
+			}
+		}
+	}
+	// A file that lasts must never open the team's key.
+	full := slices.DeleteFunc(slices.Clone(keys), func(key teamdir.Key) bool { return key.Limited })
+	invited.Lasting = len(full) == 0
+	if !invited.Lasting && !v.InDepot() {
+		return invited, nil
+	}
+	if !invited.Lasting {
+		keys = full
+	}
+	own, err := depot.NewKey()
+	if err != nil {
+		return invited, err
+	}
+	invited.Key = own.Secret()
+	if !v.InDepot() {
+		return invited, nil
+	}
+	invited.Directory = &invitation.Directory{Team: v.List.Team, Depot: v.Settings.Depot.URL, DepotPin: v.Settings.Depot.Pin}
+	editor, err := Edit(ctx, s)
+	if err != nil {
+		return invited, err
+	}
+	defer editor.Close()
+	return invited, editor.finishWrite(ctx, editor.Invite(keys, own.Reader(), time.Now()))
+}
+
+func placeOf(d *invitation.Directory) depot.Place { return depot.Place{URL: d.Depot, Pin: d.DepotPin} }
+
+// FetchInvited gets the directory of an invitation into "dir". The caller confirms it with the invitation's pin. The session
+// needs no plane.
+func FetchInvited(ctx context.Context, s Session, invited invitation.Invitation, dir string) error {
+	if err := CheckOneTeam(s.Dirs, nil, dir, invited.Directory.Team); err != nil {
+		return err
+	}
+	m, err := openMirror(s, invited.Directory.Team, dir, placeOf(invited.Directory))
+	if err != nil {
+		return err
+	}
+	defer m.Close()
+	if m.Invitation, err = operator.KeyOfInvitation(invited); err != nil {
+		return err
+	}
+	m.Pass.Token = secret.Text{} // an earlier pass can be that of another key
+	if err = m.Fetch(ctx); errors.Is(err, teamdir.ErrNoDirectoryKey) {
+		return fault.New(fault.Refused, "invitation_ended", "the invitation was used or replaced, has expired, or is for another SSH key").
+			WithHint("ask an administrator for a new one, from: fleet team add NAME --key FILE --invite FILE")
+	}
+	return exchangeFault(err)
+}
+
+// Redeem follows a login with an invitation that has a key. A limited key keeps that key. A member's computer gets the team's
+// keys for itself, and only then uses the invitation up, so an interrupted login can be repeated.
+func Redeem(ctx context.Context, s Session, invited invitation.Invitation) error {
+	v := s.Plane.Team()
+	if err := s.Dirs.KeepInvitationKey(v.List.Team, invited.Key); err != nil || invited.Lasting || invited.Directory == nil {
+		return err
+	}
+	if err := AddComputer(ctx, s); err != nil {
+		return err
+	}
+	if err := Exchange(ctx, s); err != nil {
+		return err
+	}
+	m, err := openMirror(s, v.List.Team, v.Dir, placeOf(invited.Directory))
+	if err != nil {
+		return err
+	}
+	defer m.Close()
+	if err := m.UseUpInvitation(ctx, depot.InvitationName(m.Invitation.Reader())); err != nil {
+		return exchangeFault(err)
+	}
+	return s.Dirs.KeepInvitationKey(v.List.Team, secret.Text{})
+}
