@@ -276,7 +276,7 @@ func (w *world) endsShellOfRemovedMember(h *lab.Host) {
 	dana, mo := &computer{world: w, checkout: w.dir + "/home/team"}, w.newComputer("mo")
 	dana.git("init", "-q", "--bare", w.dir+"/team.git")
 	dana.clone()
-	w.must("fleet", "team", "init", dana.checkout)
+	w.must("fleet", "team", "init", dana.checkout, "--git")
 	w.must("fleet", "team", "add", "mo", "--key", mo.key+".pub", "--invite", w.dir+"/mo.invite")
 	w.must("fleet", "team", "sync", "--exact", "--yes")
 	w.must("fleet", "team", "save")

@@ -20,8 +20,8 @@ func TestTeamWorksAcrossVersions(t *testing.T) { // R7, R47, R49, R51, R52, R53
 		t.Parallel()
 		lab.Need(t)
 		old := release.Need(t).Bin
-		t.Run("up", func(t *testing.T) { testTeamChangesPrograms(t, old, bin) })
-		t.Run("down", func(t *testing.T) { testTeamChangesPrograms(t, bin, old) })
+		t.Run("up", func(t *testing.T) { testTeamChangesPrograms(t, old, bin, old) })
+		t.Run("down", func(t *testing.T) { testTeamChangesPrograms(t, bin, old, old) })
 	})
 }
 
@@ -29,13 +29,14 @@ func TestTeamWorksAcrossVersions(t *testing.T) { // R7, R47, R49, R51, R52, R53
 type changingTeam struct {
 	*upgrade
 	image *lab.Host
+	old   *world // starts the team, because it refuses one that this tree has started
 }
 
-func testTeamChangesPrograms(t *testing.T, from, to string) {
+func testTeamChangesPrograms(t *testing.T, from, to, old string) {
 	t.Parallel()
 	before := newWorldOf(t, from)
 	before.env = append(before.env, "FLEET_UPDATES=never")
-	team := changingTeam{upgrade: &upgrade{before: before, now: before.withPrograms(to)}}
+	team := changingTeam{upgrade: &upgrade{before: before, now: before.withPrograms(to)}, old: before.withPrograms(old)}
 	mo := team.now.newComputer("mo")
 
 	team.writesEverything(mo)
@@ -53,6 +54,9 @@ func testTeamChangesPrograms(t *testing.T, from, to string) {
 	mo.must("fleet", "release", "back", "till")
 	team.awaitVersion("v2", team.h, team.image)
 	team.removesColleague()
+	if from == old {
+		team.leavesGit()
+	}
 }
 
 // withPrograms returns the same computer and plane with the programs in another directory.
@@ -71,7 +75,7 @@ func (team *changingTeam) writesEverything(mo *computer) {
 	use, stop := w.startDepot()
 	team.stopDepot = stop
 	w.must("fleet", use...)
-	w.must("fleet", "team", "init", w.dir+"/team")
+	team.old.must("fleet", "team", "init", w.dir+"/team")
 	w.must("fleet", "label", "web", "role=kiosk")
 
 	w.must("fleet", "artifact", "bundle", "--image", "kiosk", "--arch", runtime.GOARCH, "--out", w.dir+"/image.sh")
@@ -142,4 +146,20 @@ func (team *changingTeam) removesColleague() {
 	w.nothing(team.h, "dana", "grep -F '"+key+"' "+dataGlob+"/signers")
 	w.nothing(team.image, "root", "grep -F '"+key+"' "+rootDataDir+"/signers")
 	team.before.must("fleet", "run", "--all", "--", "true")
+}
+
+// leavesGit upgrades the team. The released agents follow its lists, and the released client refuses it on each kind of computer.
+func (team *changingTeam) leavesGit() {
+	w := team.now
+	dir := w.dir + "/team"
+	ada := team.old.newComputer("ada")
+	w.must("fleet", "team", "add", "ada", "--key", ada.key+".pub", "--invite", w.dir+"/ada.invite")
+	ada.must("fleet", "team", "use", dir, "--invite-file", w.dir+"/ada.invite")
+	pin := ada.status().Pin
+	w.must("fleet", "team", "upgrade", "--yes")
+	team.old.fails(1, "needs_a_newer_fleet", "run", "web", "--", "true")
+	ada.fails(9, "needs-a-newer-fleet", "run", "web", "--", "true")
+	team.old.newComputer("job").fails(9, "needs a newer fleet", "--team", dir, "--team-pin", pin, "ls")
+	team.publishes(ada.updated().world, "v4")
+	w.must("fleet", "team", "rm", "ada")
 }

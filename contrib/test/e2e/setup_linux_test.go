@@ -125,7 +125,7 @@ for word in $(grep ^depot /home/dana/fleet.invite | cut -d' ' -f2); do if grep -
 	// The line about sharing the team works, and lets the colleague use the depot.
 	mo, _ := w.freshLaptop(server)
 	laptop.shows("", "team", "add", "mo", "--key", w.lab.KeyPath()+".pub", "--admin", "--invite", mo.dir+"/mo.invite")
-	mo.must("fleet", "team", "use", laptop.dir+"/fleet-team", "--invite-file", mo.dir+"/mo.invite", "--key", w.lab.KeyPath())
+	mo.must("fleet", "login", "--invite-file", mo.dir+"/mo.invite", "--key", w.lab.KeyPath())
 	mo.must("fleet", "depot", "use", "https://"+server.Addr()+":8444", "--pin", strings.Fields(w.sh(server, "dana", "grep ^depot-pin ~/fleet.invite"))[1])
 
 	laptop.install(kiosk, "dana", "kiosk")

@@ -102,7 +102,7 @@ func (team *teamOfThree) starts() {
 
 	dana.git("init", "-q", "--bare", dana.dir+"/team.git")
 	dana.clone()
-	dana.must("fleet", "team", "init", dana.checkout)
+	dana.must("fleet", "team", "init", dana.checkout, "--git")
 	dana.must("fleet", "team", "add", "mo", "--key", team.mo.key+".pub")
 	dana.must("fleet", "team", "add", "ira", "--key", team.ira.key+".pub")
 	dana.must("fleet", "team", "add", "ci", "--key", team.ci.key+".pub", "--allow", "echo deployed")

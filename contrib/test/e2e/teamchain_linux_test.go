@@ -57,7 +57,7 @@ func (team *chainedTeam) approvalBringsLists() {
 	dana.must("fleet", use...)
 	dana.git("init", "-q", "--bare", dana.dir+"/team.git")
 	dana.clone()
-	dana.must("fleet", "team", "init", dana.checkout)
+	dana.must("fleet", "team", "init", dana.checkout, "--git")
 	leaver, _ := dana.newKey("leaver")
 	dana.must("fleet", "team", "add", "ira", "--key", leaver+".pub")
 	team.kiosk.gets("fleet-join.sh", signedBuild{})

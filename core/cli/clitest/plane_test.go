@@ -31,7 +31,8 @@ import (
 // plane is a running planed with its own data directory, and a person's login session. Its
 // methods return errors, because some scripts expect them.
 type plane struct {
-	stopDepot func() // see cmdDepot
+	stopDepot    func() // see cmdDepot
+	restartDepot func()
 
 	pin                   string
 	dir, url, addr, roots string

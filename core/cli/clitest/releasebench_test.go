@@ -13,7 +13,7 @@ import (
 func BenchmarkReleases(b *testing.B) {
 	for _, machines := range []int{500, 1000} {
 		b.Run(fmt.Sprint(machines), func(b *testing.B) {
-			fleet := teamWithReleases(b, machines, 10)
+			fleet := teamWithReleases(b, b.TempDir(), machines, 10)
 			for _, args := range [][]string{{"release", "ls"}, {"release", "sync"}} {
 				b.Run(args[1], func(b *testing.B) {
 					for b.Loop() {
@@ -29,8 +29,7 @@ func BenchmarkReleases(b *testing.B) {
 }
 
 // teamWithReleases returns a function that runs fleet as a member, and returns its output.
-func teamWithReleases(b *testing.B, machines, releases int) func(args ...string) string {
-	dir := b.TempDir()
+func teamWithReleases(b *testing.B, dir string, machines, releases int) func(args ...string) string {
 	env := map[string]string{"HOME": dir + "/home", "PATH": binaries}
 	getenv := func(name string) string { return env[name] }
 	must := func(err error) {
@@ -59,13 +58,16 @@ func teamWithReleases(b *testing.B, machines, releases int) func(args ...string)
 		must(p.addKiosk(b.Context(), getenv, fmt.Sprint("kiosk-", i)))
 	}
 	run("ssh-keygen", "-q", "-t", "ed25519", "-N", "", "-f", "key")
-	fleet("person", "add", "dana", "--out", "invitation")
+	fleet("person", "add", "dana", "--role", "owner", "--out", "invitation")
 	fleet("login", "--key", dir+"/key", "--invite-file", "invitation")
 	use, stop, err := startDepot(dir+"/depot", dir+"/key.pub")
 	must(err)
 	b.Cleanup(stop)
 	fleet(use...)
 	fleet("team", "init", "team")
+	if machines == 0 {
+		return fleet
+	}
 	fleet("label", "--all", "role=kiosk")
 	for i := range releases {
 		fleet("run", "-l", "role=kiosk", "--release", fmt.Sprintf("app%d=v1", i), "--detach", "--", "true")

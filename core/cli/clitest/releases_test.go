@@ -41,6 +41,10 @@ func startDepot(dir, signers string) (use []string, stop func(), _ error) {
 	if err != nil {
 		return nil, nil, err
 	}
+	return startDepotAt(addr, dir, signers)
+}
+
+func startDepotAt(addr, dir, signers string) (use []string, stop func(), _ error) {
 	cmd := exec.Command(bin("fleet"), "depot", "serve", "--data", dir, "--listen", addr, "--url", "https://"+addr, "--signers", signers)
 	cmd.Env = []string{"HOME=" + dir + "-home", "PATH=" + binaries}
 	out, err := cmd.StdoutPipe()
@@ -63,17 +67,28 @@ func startDepot(dir, signers string) (use []string, stop func(), _ error) {
 	return nil, nil, errors.New("the depot has not started")
 }
 
-// cmdDepot is the script command `depot SIGNERS|stop`. It starts a depot in the directory "depot" and chooses it, or stops it.
+// cmdDepot is the script command `depot SIGNERS|stop|again`. It starts a depot in the directory "depot" and chooses it, or
+// stops it, or starts it again at its address.
 func cmdDepot(ts *testscript.TestScript, _ bool, args []string) {
-	if args[0] == "stop" {
-		current(ts).stopDepot()
-		return
+	p := current(ts)
+	started := func(use []string, stop func(), err error) []string {
+		ts.Check(err)
+		p.stopDepot = sync.OnceFunc(stop)
+		ts.Defer(p.stopDepot)
+		return use
 	}
-	use, stop, err := startDepot(ts.MkAbs("depot"), ts.MkAbs(args[0]))
-	ts.Check(err)
-	current(ts).stopDepot = sync.OnceFunc(stop)
-	ts.Defer(current(ts).stopDepot)
-	ts.Check(ts.Exec("fleet", use...))
+	switch args[0] {
+	case "stop":
+		p.stopDepot()
+	case "again":
+		p.restartDepot()
+	default:
+		use := started(startDepot(ts.MkAbs("depot"), ts.MkAbs(args[0])))
+		p.restartDepot = func() {
+			started(startDepotAt(strings.TrimPrefix(use[2], "https://"), ts.MkAbs("depot"), ts.MkAbs(args[0])))
+		}
+		ts.Check(ts.Exec("fleet", use...))
+	}
 }
 
 // cmdKiosk is the script command `kiosk NAME…`. It admits present machines whose address and key this computer knows.

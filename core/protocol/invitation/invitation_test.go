@@ -37,6 +37,21 @@ func TestInvitationOfSetupIsWholeOrRefused(t *testing.T) {
 	}
 }
 
+var ofJob = Invitation{Secret: example.Secret, TeamPin: example.TeamPin, Key: secret.Of("AGE-SECRET-KEY-1"), Lasting: true,
+	Directory: &Directory{Team: strings.Repeat("A", 26), Depot: ofSetup.Servers.Depot, DepotPin: ofSetup.Servers.DepotPin}}
+
+func TestInvitationOfTeamIsWholeOrRefused(t *testing.T) {
+	text := ofJob.Format().Reveal()
+	if got, err := Parse([]byte(strings.ReplaceAll(text, " ", "\r\n"))); err != nil || got.Format().Reveal() != text {
+		t.Fatalf("got %+v: %v", got.Directory, err)
+	}
+	for end := strings.Index(text, " "); end < len(text); end++ {
+		if _, err := Parse([]byte(text[:end])); err == nil {
+			t.Errorf("the first %d bytes are accepted", end)
+		}
+	}
+}
+
 func FuzzInSigners(f *testing.F) {
 	f.Add([]byte(AtDepot{Digest: example.Secret.Digest()}.Line()))
 	f.Fuzz(func(t *testing.T, text []byte) {
@@ -51,6 +66,7 @@ func FuzzInSigners(f *testing.F) {
 func FuzzParse(f *testing.F) {
 	f.Add([]byte(example.Format().Reveal()))
 	f.Add([]byte(ofSetup.Format().Reveal()))
+	f.Add([]byte(ofJob.Format().Reveal()))
 	f.Add([]byte("fi_secret\n"))
 	f.Fuzz(func(t *testing.T, text []byte) {
 		if got, err := Parse(text); err == nil && got.TeamPin != "" && !got.TeamPin.Valid() {

@@ -26,6 +26,7 @@ type computer struct {
 	accepted *Accepted
 	touches  int
 	arrivals Arrivals
+	mirror   *Mirror   // nil with git
 	clock    time.Time // each read takes a second
 }
 
@@ -68,7 +69,11 @@ func (c *computer) read() *View {
 
 func (c *computer) writer() Writer {
 	c.read()
-	return Writer{Accepted: c.accepted, Key: keyOfComputer{ownKey{c.Signer}, c}, Computer: c.own.Reader(), Halves: c.halves}
+	w := Writer{Accepted: c.accepted, Key: keyOfComputer{ownKey{c.Signer}, c}, Computer: c.own.Reader(), Halves: c.halves}
+	if c.mirror != nil {
+		w.Writing = c.mirror.Outbox.Add
+	}
+	return w
 }
 
 // copyFiles merges as git does. A file that both sides have with different content is a conflict.

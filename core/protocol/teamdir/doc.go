@@ -35,7 +35,7 @@
 // A Mirror does what people do with git. The depot is trusted no more than a repository, so the rules above still decide.
 //
 //  8. Changes travel sealed for the list's DirectoryKey, which a removal replaces. Members get it through the team's key,
-//     and invitations through an envelope.
+//     and invitations through an envelope. No computer seals a change again under an earlier key than it came with.
 //  9. A computer uploads only what it has written or fetched, and the lists that these follow. A file is in the Outbox
 //     before it is in the directory, and leaves the outbox after the ledger has it. A crash can only repeat an upload.
 //  10. A fetched file has a name that its content decides, so it replaces no other file. Their total is limited.

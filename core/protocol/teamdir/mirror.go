@@ -42,6 +42,8 @@ type ledger struct {
 	// Files has the digest of each file that this computer has stored or fetched, by name. The depot has lost those in Lacking.
 	Files   map[string]string `json:"files"`
 	Lacking map[string]bool   `json:"lacking"`
+	// SealedFor has the tag of the key under which each change has first come.
+	SealedFor map[string]string `json:"sealed_for"`
 	// Bytes is the size of all fetched files.
 	Bytes int64 `json:"bytes"`
 	// Skipped has the keys of the packs that this computer could not open.
@@ -68,8 +70,8 @@ func (m *Mirror) withLedger(ctx context.Context, run func(*ledger) error) error 
 
 func (m *Mirror) readLedger() *ledger {
 	l := new(ledger)
-	if durable.ReadJSON(m.Ledger, l) != nil || l.Files == nil || l.Lacking == nil || l.Skipped == nil {
-		return &ledger{Files: map[string]string{}, Lacking: map[string]bool{}, Skipped: map[string]bool{}}
+	if durable.ReadJSON(m.Ledger, l) != nil || l.Files == nil || l.Lacking == nil || l.Skipped == nil || l.SealedFor == nil {
+		return &ledger{Files: map[string]string{}, Lacking: map[string]bool{}, Skipped: map[string]bool{}, SealedFor: map[string]string{}}
 	}
 	return l
 }
@@ -169,9 +171,7 @@ func (m *Mirror) fetch(ctx context.Context, l *ledger) (*keyRing, error) {
 	}
 	files := map[string]teamlist.File{}
 	for _, pack := range packs {
-		if !unpack(pack, ring, files) {
-			l.Skipped[pack.Key] = true
-		}
+		l.unpack(pack, ring, files)
 	}
 	if err := m.take(l, files); err != nil {
 		return nil, err
@@ -241,8 +241,8 @@ func (m *Mirror) InvitedHalves(a *Accepted) []*depot.Key {
 	return slices.DeleteFunc(m.invitedKeys(), func(key *depot.Key) bool { return !isTeamKey[key.Reader()] })
 }
 
-// unpack adds the files of a pack that have valid names. It returns false if the ring lacks the pack's key.
-func unpack(pack depot.Pack, ring *keyRing, into map[string]teamlist.File) bool {
+// unpack adds the files of a pack that have valid names. It skips the changes if the ring lacks their key.
+func (l *ledger) unpack(pack depot.Pack, ring *keyRing, into map[string]teamlist.File) {
 	add := func(files map[string][]byte, subs ...string) {
 		for name, f := range files {
 			if isOwnName(name, f) && slices.Contains(subs, filepath.Dir(name)) && into[name] == nil && slices.Equal(plainText(f), f) {
@@ -254,17 +254,22 @@ func unpack(pack depot.Pack, ring *keyRing, into map[string]teamlist.File) bool 
 	add(pack.Additions, PeopleDir)
 	add(pack.Halves, KeysDir)
 	if len(pack.Sealed) == 0 {
-		return true
+		return
 	}
 	key := ring.find(pack.Key)
 	if key == nil {
-		return false
+		l.Skipped[pack.Key] = true
+		return
 	}
 	var changes map[string][]byte
 	if text, err := key.Open(pack.Sealed); err == nil && json.Unmarshal(text, &changes) == nil {
 		add(changes, SettingsDir, MachinesDir, ImagesDir)
 	}
-	return true
+	for name := range changes {
+		if into[name] != nil && l.SealedFor[name] == "" {
+			l.SealedFor[name] = tag(pack.Key)
+		}
+	}
 }
 
 // take writes fetched files. The lists come last, because another command can read the directory meanwhile.

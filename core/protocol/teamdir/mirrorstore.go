@@ -16,7 +16,8 @@ import (
 
 // Errors of Mirror.Store.
 var (
-	ErrOtherList = errors.New("the depot has a list of members that this computer has not accepted")
+	ErrOtherList   = errors.New("the depot has a list of members that this computer has not accepted")
+	ErrForeignList = errors.New("the directory has a list of members that neither this computer nor the depot has brought")
 	// ErrFarBehind means that the depot must get Mirror.OwnLists first, because they do not fit into one deposit.
 	ErrFarBehind = errors.New("the depot lacks many of the team's lists")
 )
@@ -86,6 +87,9 @@ func (m *Mirror) planDeposits(a *Accepted, l *ledger) ([]plannedDeposit, error) 
 		maps.DeleteFunc(files, func(name string, _ teamlist.File) bool { return filepath.Dir(name) != PeopleDir })
 		return divide(nil, files), ErrOtherList
 	}
+	if own.Head.Digest != a.View.Chain.Pin {
+		return nil, ErrForeignList
+	}
 	m.selectFiles(l, own, files)
 	deposits := divide(own.Head, files)
 	if len(deposits) > 1 && own.Head.Digest != m.DepotList() {
@@ -96,8 +100,8 @@ func (m *Mirror) planDeposits(a *Accepted, l *ledger) ([]plannedDeposit, error) 
 		served = nil
 	}
 	ring, err := m.keyRing()
-	if err != nil || own.Head.Digest != a.View.Chain.Pin { // a list from a branch decides about no envelope
-		return deposits, err
+	if err != nil {
+		return nil, err
 	}
 	envelopes, err := a.envelopes(ring, served, time.Now())
 	if len(deposits) == 0 && len(envelopes) > 0 {
@@ -111,8 +115,13 @@ func (m *Mirror) planDeposits(a *Accepted, l *ledger) ([]plannedDeposit, error) 
 
 // selectFiles turns the files of the outbox into those that the depot needs.
 func (m *Mirror) selectFiles(l *ledger, own *teamlist.InForce, files map[string]teamlist.File) {
+	// A depot can deliver a change without the removal before it. Sealing that again would show it to the removed person.
+	isEarlierKey := map[string]bool{"": true}
+	for _, list := range own.Lists() {
+		isEarlierKey[tag(list.DirectoryKey)] = true
+	}
 	for name := range l.Lacking {
-		if f := m.held(l, name); f != nil {
+		if f := m.held(l, name); f != nil && isEarlierKey[l.SealedFor[name]] {
 			files[name] = f
 		}
 	}

@@ -9,6 +9,8 @@ import (
 	"testing"
 
 	"fleet.example/fleet/agentd/signers"
+	"fleet.example/fleet/contrib/test/tier"
+	"fleet.example/fleet/core/depot"
 	"fleet.example/fleet/core/protocol/signerfile"
 	"fleet.example/fleet/core/protocol/teamlist"
 	"fleet.example/fleet/core/protocol/wire"
@@ -25,6 +27,7 @@ type model struct {
 	repo   string   // what was pushed
 	old    []string // earlier states of the repository
 	people int
+	depot  testDepot // replaces the repository, unless it is nil
 
 	machines  []string            // the directories of agents
 	updates   []teamlist.Update   // every update that somebody has sent
@@ -107,7 +110,7 @@ func (m *model) honestStep() {
 		}
 	case 2, 3:
 		c = pick(m, m.honest)
-		copyFiles(m.t, c.dir, m.repo)
+		m.pull(c)
 		_, err := c.writer().Restore()
 		must(m.t, err)
 		m.mergeIfPossible(c)
@@ -125,7 +128,20 @@ func (m *model) mergeIfPossible(c *computer) {
 	}
 }
 
+func (m *model) pull(c *computer) {
+	if m.depot == nil {
+		copyFiles(m.t, c.dir, m.repo)
+		return
+	}
+	must(m.t, c.mirror.Fetch(m.t.Context()))
+}
+
 func (m *model) push(c *computer) {
+	if m.depot != nil {
+		_ = c.exchange()                        // the depot can refuse it
+		m.old = append(m.old, m.her.snapshot()) // without a repository, she has only her own copies
+		return
+	}
 	copyFiles(m.t, m.repo, c.dir)
 	m.old = append(m.old, c.snapshot())
 }
@@ -154,6 +170,10 @@ func (m *model) herStep() {
 	case 3:
 		m.push(her)
 	case 4: // a revert, which a colleague pulls
+		if m.depot != nil { // the depot has no such request, but can forget by itself
+			m.push(pick(m, m.honest))
+			return
+		}
 		must(m.t, os.RemoveAll(m.repo))
 		copyFiles(m.t, m.repo, pick(m, m.old))
 		pick(m, m.honest).checkOut(m.repo)
@@ -174,6 +194,49 @@ func (m *model) isDone(list teamlist.Digest) bool {
 	})
 }
 
+// afterRemoval is a name that a machine gets after her removal.
+const afterRemoval = "after-removal"
+
+// useDepot moves the team to a depot, while her computer has all keys.
+func (m *model) useDepot(isHonest bool) {
+	dana := m.honest[0]
+	must(m.t, m.her.writer().Add(m.her.name, KindComputer, m.her.own.Reader()))
+	dana.pull(m.her)
+	dishonest := new(dishonestDepot)
+	m.depot = dishonest
+	if isHonest {
+		m.depot = startDepot(dana)
+	}
+	dana.moveTo(m.depot, m.honest[1], m.her)
+	lies := rand.New(rand.NewPCG(m.random.Uint64(), 0))
+	dishonest.shows = func(packs []depot.Pack) []depot.Pack {
+		packs[lies.IntN(len(packs))].Lists = nil
+		return slices.DeleteFunc(packs, func(depot.Pack) bool { return lies.IntN(3) == 0 })
+	}
+}
+
+// checkDepot runs after the last step. No depot can show her a later change. An honest one brings it to both administrators.
+func (m *model) checkDepot() {
+	for _, c := range slices.Concat(m.honest, m.honest) {
+		m.pull(c)
+		m.mergeIfPossible(c)
+		m.push(c)
+	}
+	dishonest, lies := m.depot.(*dishonestDepot)
+	if lies {
+		dishonest.shows = nil
+	}
+	herErr := m.her.mirror.Fetch(m.t.Context())
+	if m.her.hasText(afterRemoval) {
+		m.t.Error("she has read a change from after her removal")
+	}
+	for _, c := range m.honest {
+		if !lies && (herErr == nil || !c.hasText(afterRemoval) || c.accepted.View.Chain.Pin != c.mirror.DepotList()) {
+			m.t.Errorf("%s does not have what the depot has, or she still reads there (%v)", c.name, herErr)
+		}
+	}
+}
+
 func (m *model) check() {
 	m.done = m.done || m.isDone(m.removal)
 	narrowed := m.isDone(m.narrowed)
@@ -189,13 +252,16 @@ func (m *model) check() {
 	}
 }
 
-func playModel(t *testing.T, seed uint64, sheIsAdmin bool) (done bool) {
+func playModel(t *testing.T, carrier string, seed uint64, sheIsAdmin bool) (done bool) {
 	dana, ada, mo := newTeam(t)
 	ira := newPerson(t, "ira")
 	dana.editList(true, adding(ira, sheIsAdmin))
 	ada.pull(dana)
 	m := &model{t: t, random: rand.New(rand.NewPCG(seed, 0)), honest: []*computer{dana, ada}, her: dana.clone("ira"), mo: mo.person,
 		repo: filepath.Join(t.TempDir(), "repo"), herKeys: []person{ira}, confirmed: make([][]teamlist.Digest, 3)}
+	if carrier != "git" {
+		m.useDepot(carrier == "honest depot")
+	}
 	m.push(dana)
 	for i := range m.confirmed {
 		m.machines = append(m.machines, t.TempDir())
@@ -207,6 +273,7 @@ func playModel(t *testing.T, seed uint64, sheIsAdmin bool) (done bool) {
 			if c := m.admin(); c != nil {
 				c.editList(true, removing(ira))
 				m.removal = c.accepted.View.Chain.Pin
+				c.edit(web, renaming(afterRemoval))
 			} else {
 				m.honestStep()
 			}
@@ -217,18 +284,27 @@ func playModel(t *testing.T, seed uint64, sheIsAdmin bool) (done bool) {
 		}
 		m.check()
 	}
+	if m.depot != nil {
+		m.checkDepot()
+	}
 	return m.done
 }
 
 func TestRemovalThatIsDoneStaysDone(t *testing.T) { // R46
-	plays := 9
+	tier.Slow(t)
+	for carrier, plays := range map[string]int{"git": 9, "honest depot": 3, "dishonest depot": 3} {
+		t.Run(carrier, func(t *testing.T) { playModels(t, carrier, plays) })
+	}
+}
+
+func playModels(t *testing.T, carrier string, plays int) {
 	if testing.Short() {
 		plays = 3
 	}
 	done := 0
 	for seed := range uint64(plays) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
-			if playModel(t, seed, seed%3 > 0) {
+			if playModel(t, carrier, seed, seed%3 > 0) {
 				done++
 			}
 		})

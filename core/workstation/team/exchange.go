@@ -246,6 +246,9 @@ func exchangeFault(err error) error {
 	case errors.Is(err, teamdir.ErrNoDirectoryKey):
 		return fault.New(fault.Refused, "no_team_key", "%w", err).
 			WithHint("a member's computer gets it with a colleague's next command; a limited key needs a new file from fleet team add --invite")
+	case errors.Is(err, teamdir.ErrForeignList):
+		return fault.New(fault.Refused, "team_invalid", "%w", err).
+			WithHint("its signer stores it with any command; if the team has rejected it, remove its file, and run fleet team forget and fleet team use")
 	case errors.Is(err, teamdir.ErrOtherList):
 		return fault.New(fault.Refused, "team_list_older", "%w", err).WithHint("an administrator fetches and joins it with: fleet team merge")
 	}

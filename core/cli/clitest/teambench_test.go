@@ -1,0 +1,98 @@
+package clitest
+
+import (
+	"crypto/ed25519"
+	"fmt"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"strings"
+	"testing"
+	"time"
+
+	"golang.org/x/crypto/ssh"
+
+	"fleet.example/fleet/core/depot"
+	"fleet.example/fleet/core/install/artifact"
+	"fleet.example/fleet/core/protocol/signerfile"
+	"fleet.example/fleet/core/protocol/teamdir"
+	"fleet.example/fleet/core/protocol/teamlist"
+	"fleet.example/fleet/core/workstation/operator"
+)
+
+// BenchmarkTeamInDepot has 300 lists of 30 members, and 1,000 machines with a file each.
+func BenchmarkTeamInDepot(b *testing.B) {
+	dir := b.TempDir()
+	fleet := teamWithReleases(b, dir, 0, 0)
+	dirs := operator.DirsOf(func(name string) string { return map[string]string{"HOME": dir + "/home"}[name] })
+	v := orPanic(dirs.TeamAt(dir + "/team"))
+	state := orPanic(dirs.TeamState(v.List.Team))
+	outbox := teamdir.Outbox(filepath.Join(state, operator.TeamOutboxDir))
+	key := benchKey{orPanic(ssh.ParsePrivateKey(orPanic(os.ReadFile(dir + "/key"))))}
+	growTeam(teamdir.Writer{Accepted: orPanic(teamdir.Read(v.Dir, teamdir.Unconfirmed(v.ListDigest))), Key: key, Writing: outbox.Add})
+	fleet("team", "save")
+
+	b.Run("nothing new", func(b *testing.B) {
+		v := orPanic(dirs.TeamAt(v.Dir))
+		for b.Loop() {
+			remote := depot.BuiltIn{Client: depot.NewClient(v.Settings.Depot.URL, v.Settings.Depot.Pin, depot.Route{}), Pass: orPanic(dirs.TeamPass(v.List.Team, nil))}
+			mirror := teamdir.Mirror{Dir: v.Dir, Ledger: filepath.Join(state, operator.TeamLedgerFile), Outbox: outbox, Remote: remote}
+			if !orPanic(mirror.IsCurrent(b.Context(), v)) {
+				b.Fatal("the directory is not current")
+			}
+			remote.Close()
+		}
+	})
+	b.Run("new computer", func(b *testing.B) {
+		var cpu time.Duration
+		for b.Loop() {
+			b.StopTimer()
+			home := b.TempDir()
+			fleet("team", "add-key", "key.pub", "--invite", home+"/invite")
+			login := exec.Command(bin("fleet"), "login", "--invite-file", home+"/invite", "--key", dir+"/key")
+			login.Env = []string{"HOME=" + home, "PATH=" + binaries}
+			b.StartTimer()
+			if out, err := login.CombinedOutput(); err != nil {
+				b.Fatalf("%v: %s", err, out)
+			}
+			cpu += login.ProcessState.UserTime() + login.ProcessState.SystemTime()
+		}
+		b.ReportMetric(cpu.Seconds()/float64(b.N), "cpu-s/op")
+	})
+}
+
+func growTeam(w teamdir.Writer) {
+	for i := range 1000 {
+		letters := strings.Map(func(digit rune) rune { return digit - '0' + 'a' }, fmt.Sprintf("%025d", i))
+		m := teamdir.Machine{ID: "m_" + letters + "a", Name: fmt.Sprint("kiosk-", i), Labels: map[string]string{"role": "kiosk"}}
+		orPanic(w.Change(*w.Accepted.View.Settings, []teamdir.Machine{m}))
+	}
+	var files []teamlist.File
+	for head := w.Accepted.Chain.Given.Head; head.Number < 300; {
+		list := teamlist.List{Key: head.Key, Carrier: head.Carrier, DirectoryKey: head.DirectoryKey, Roster: head.Clone()}
+		if len(list.Members) < 30 {
+			public := ed25519.NewKeyFromSeed(fmt.Appendf(nil, "%32d", head.Number)).Public()
+			list.Members = append(list.Members, teamlist.Member{Name: fmt.Sprint("p", head.Number), Keys: []string{signerfile.Of(orPanic(ssh.NewPublicKey(public))).Key}})
+		}
+		head = orPanic(teamlist.SignList(list, w.Key, head))
+		files = append(files, head.File)
+	}
+	orPanic(w.AddLists(files))
+}
+
+// orPanic ends the benchmark after an error.
+func orPanic[T any](value T, err error) T {
+	if err != nil {
+		panic(err)
+	}
+	return value
+}
+
+// benchKey is a teamlist.SigningKey.
+type benchKey struct{ signer ssh.Signer }
+
+func (k benchKey) PublicKey() (ssh.PublicKey, error) { return k.signer.PublicKey(), nil }
+
+func (k benchKey) Sign(message []byte, namespace string) ([]byte, error) {
+	return artifact.Sign(message, k.signer, namespace)
+}

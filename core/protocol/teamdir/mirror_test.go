@@ -1,0 +1,170 @@
+package teamdir
+
+import (
+	"encoding/json"
+	"errors"
+	"net/http"
+	"os"
+	"path/filepath"
+	"slices"
+	"testing"
+	"time"
+
+	"fleet.example/fleet/core/depot"
+	"fleet.example/fleet/core/protocol/teamlist"
+	"fleet.example/fleet/core/protocol/wire"
+)
+
+func TestFileFromBranchIsNotUploaded(t *testing.T) { // R46
+	dana, ada, mo := newTeam(t)
+	dana.moveTo(startDepot(dana), ada, mo)
+	mo.edit(web, renaming("from-branch"))
+	dana.pull(mo)
+	dana.edit(web, renaming("own-change"))
+	must(t, dana.exchange())
+	must(t, ada.exchange())
+	if !ada.hasText("own-change") || ada.hasText("from-branch") {
+		t.Error("the colleague must get the computer's own change, and no other")
+	}
+	ada.editList(true, adding(newPerson(t, "zed"), false))
+	dana.pull(ada)
+	if err := dana.exchange(); !errors.Is(err, ErrForeignList) {
+		t.Errorf("with a list from a branch: %v", err)
+	}
+}
+
+func TestWithheldRemovalRevealsNoLaterChange(t *testing.T) { // R46
+	dana, ada, mo := newTeam(t)
+	d := new(dishonestDepot)
+	dana.moveTo(d, ada, mo)
+	dana.editList(true, removing(mo.person))
+	dana.edit(web, renaming("after-removal"))
+	must(t, dana.exchange())
+	d.packs[len(d.packs)-1].Lists = nil
+	must(t, ada.exchange())
+	d.packs = nil
+	must(t, ada.exchange())
+	must(t, mo.exchange())
+	if len(d.packs) == 0 || !ada.hasText("after-removal") || mo.hasText("after-removal") {
+		t.Error("the colleague must refill the depot without the later change")
+	}
+}
+
+func TestDepotTakesOnlyWhatContinuesItsList(t *testing.T) { // R46
+	dana, ada, mo := newTeam(t)
+	dana.moveTo(startDepot(dana), ada, mo)
+	ada.editList(true, adding(newPerson(t, "zed"), false))
+	mo.edit(web, renaming("late"))
+	dana.editList(true, adding(newPerson(t, "ira"), false))
+	must(t, dana.exchange())
+	for _, c := range []*computer{ada, mo} {
+		if _, err := c.mirror.Store(t.Context(), c.accepted); !depot.HasStatus(err, http.StatusConflict) {
+			t.Errorf("%s without the depot's list: %v", c.name, err)
+		}
+	}
+	must(t, mo.exchange())
+	if err := ada.exchange(); !errors.Is(err, ErrOtherList) || !ada.hasText("late") {
+		t.Errorf("the later administrator: %v", err)
+	}
+	if race := ada.mirror.LostRace(ada.accepted, time.Now()); race == nil || len(race.Contested) > 0 || len(race.Joined.Members) != 5 {
+		t.Errorf("got the race %+v", race)
+	}
+	ada.editList(true, removing(dana.person))
+	if race := ada.mirror.LostRace(ada.accepted, time.Now()); !slices.Equal(race.Contested, []string{"dana"}) {
+		t.Errorf("after the removal of the other signer, the contested members are %v", race.Contested)
+	}
+}
+
+func TestOnlyPresentKeysReadShelf(t *testing.T) { // R46
+	ctx := t.Context()
+	dana, _, mo := newTeam(t)
+	d := startDepot(dana)
+	identity := string(dana.accepted.View.Chain.Identity)
+	shelf := d.as(mo).Shelf(identity)
+	stranger := depot.BuiltIn{Client: d.client}.Shelf(identity)
+	room, err := d.as(mo).Reserve(ctx, depot.Need{Until: time.Now().Add(time.Hour), LimitBytes: 1, Sign: mo.signIn(wire.NamespaceRoom)})
+	must(t, err)
+	must(t, shelf.Put(ctx, room, "a/files.1.0", []byte("x"), time.Time{}))
+	earlier := dana.accepted.View.ListDigest
+	dana.moveTo(d, mo)
+	const name = "a/files.2.0"
+	if err := depot.SealedUnder(shelf, earlier).Put(ctx, room, name, []byte("x"), time.Time{}); !depot.HasStatus(err, http.StatusConflict) {
+		t.Errorf("under an earlier list: %v", err)
+	}
+	must(t, depot.SealedUnder(shelf, dana.accepted.View.ListDigest).Put(ctx, room, name, []byte("x"), time.Time{}))
+	link, err := shelf.Link(room, name)
+	must(t, err)
+	reads := func(s depot.Shelf, link string) [3]bool {
+		_, listErr := s.List(ctx, "")
+		_, getErr := s.Get(ctx, name)
+		_, linkErr := d.client.Follow(ctx, link)
+		return [3]bool{listErr == nil, getErr == nil, linkErr == nil}
+	}
+	mo.touches = 0
+	if got := reads(shelf, link); got != [3]bool{true, true, true} || mo.touches != 1 {
+		t.Errorf("a member reads %v, with %d signatures", got, mo.touches)
+	}
+	if got := reads(stranger, link+"0"); got != [3]bool{} {
+		t.Errorf("a stranger reads %v", got)
+	}
+	if _, err := stranger.Get(ctx, "a/files.1.0"); err != nil {
+		t.Errorf("the link of an order from before the upgrade: %v", err)
+	}
+	dana.editList(true, removing(mo.person))
+	must(t, dana.exchange())
+	if got := reads(shelf, link); got != [3]bool{} || mo.exchange() == nil {
+		t.Errorf("a former member reads %v, or the directory", got)
+	}
+}
+
+func TestInvitationOfPersonEndsAndThatOfJobLasts(t *testing.T) { // R46
+	dana, ada, mo := newTeam(t)
+	d := startDepot(dana)
+	dana.editList(true, limiting(mo.person, "true"))
+	dana.moveTo(d, ada)
+	job := ada.invite(d, "mo")
+	orphan := ada.invite(d, "dana")
+	must(t, dana.exchange())
+	dana.editList(true, removing(ada.person))
+	must(t, dana.exchange())
+	if err := orphan.exchange(); !errors.Is(err, ErrNoDirectoryKey) {
+		t.Errorf("after the removal of its signer: %v", err)
+	}
+	person := dana.invite(d, "dana")
+	must(t, person.exchange())
+	must(t, job.mirror.Fetch(t.Context()))
+	d.ahead.Store(int64(InvitationLife + time.Minute))
+	if err := person.exchange(); !errors.Is(err, ErrNoDirectoryKey) {
+		t.Errorf("after a week: %v", err)
+	}
+	must(t, os.RemoveAll(job.dir))
+	must(t, job.mirror.Fetch(t.Context()))
+	job.wantProblem("")
+	if len(job.accepted.Live()) != 1 || len(job.mirror.InvitedHalves(job.accepted)) > 0 {
+		t.Error("the job must have the machine, and no key of the team")
+	}
+	if err := job.mirror.Remote.AddToDirectory(t.Context(), depot.Deposit{}); !depot.HasStatus(err, http.StatusForbidden) {
+		t.Errorf("a deposit of the job: %v", err)
+	}
+}
+
+func FuzzUnpack(f *testing.F) {
+	content := []byte("text\n")
+	for _, prefix := range []string{"members/0001", "members/../../x", "members/.x", "/x", "members/"} {
+		text, _ := json.Marshal(depot.Pack{Lists: map[string][]byte{uniqueName(prefix, content): content}, Sealed: content})
+		f.Add(text)
+	}
+	f.Fuzz(func(t *testing.T, text []byte) {
+		var pack depot.Pack
+		if json.Unmarshal(text, &pack) != nil {
+			return
+		}
+		files := map[string]teamlist.File{}
+		new(Mirror).readLedger().unpack(pack, newKeyRing(os.DevNull, parseKeys(text)), files)
+		for name := range files {
+			if !filepath.IsLocal(name) || fileLimits[filepath.Dir(name)] == 0 || filepath.Base(name)[0] == '.' {
+				t.Errorf("a pack can write %q", name)
+			}
+		}
+	})
+}
