@@ -45,7 +45,7 @@ func (b BuiltIn) makeRoom(ctx context.Context, path string, need Need) (Room, er
 			return Room{}, err
 		}
 	}
-	text, err := json.Marshal(RoomRequest{Pin: b.pin, SignedAt: time.Now().UTC(), Until: need.Until.UTC(), LimitBytes: need.LimitBytes})
+	text, err := json.Marshal(RoomRequest{Pin: b.pin, SignedAt: time.Now().UTC(), Until: need.Until.UTC(), LimitBytes: need.LimitBytes, Urgent: need.Urgent})
 	if err != nil {
 		return Room{}, err
 	}

@@ -59,3 +59,43 @@ func (k *KeptFiles) Offer(ctx context.Context, shelf Shelf, room Reservation, ro
 	}
 	return withIndex(ctx, room, route, k.OrderFiles, key, index)
 }
+
+// Open returns the archive. The reader fetches and verifies one object at a time.
+func (k *KeptFiles) Open(ctx context.Context, shelf Shelf) io.Reader {
+	return &pieceReader{count: len(k.MACs), fetch: func(number int) ([]byte, error) {
+		key, err := ParseKey(secret.Of(k.Key))
+		if err != nil {
+			return nil, err
+		}
+		data, err := shelf.Get(ctx, k.name(number))
+		if err != nil {
+			return nil, err
+		}
+		if macHex(data) != k.MACs[number] {
+			return nil, ErrWrongFiles
+		}
+		piece, _, err := Object{filesSlot(&k.OrderFiles), Files, number}.Open(key, data)
+		return piece, err
+	}}
+}
+
+type pieceReader struct {
+	fetch       func(number int) ([]byte, error)
+	next, count int
+	rest        []byte
+}
+
+func (r *pieceReader) Read(p []byte) (n int, err error) {
+	for len(r.rest) == 0 {
+		if r.next == r.count {
+			return 0, io.EOF
+		}
+		if r.rest, err = r.fetch(r.next); err != nil {
+			return 0, err
+		}
+		r.next++
+	}
+	n = copy(p, r.rest)
+	r.rest = r.rest[n:]
+	return n, nil
+}

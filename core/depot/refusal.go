@@ -55,3 +55,9 @@ func missing(err error) bool {
 	refusal, refused := errors.AsType[*Refusal](err)
 	return refused && refusal.Status == http.StatusNotFound && !strings.HasPrefix(refusal.Text, "NoSuchBucket")
 }
+
+// IsFull reports whether the depot has refused something for lack of space.
+func IsFull(err error) bool {
+	refusal, refused := errors.AsType[*Refusal](err)
+	return refused && refusal.Status == http.StatusInsufficientStorage
+}

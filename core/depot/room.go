@@ -29,7 +29,8 @@ type RoomRequest struct {
 	Pin        string    `json:"pin"` // of the depot, which therefore cannot use the signature at another one
 	SignedAt   time.Time `json:"signed_at"`
 	Until      time.Time `json:"until"`
-	LimitBytes int64     `json:"limit_bytes"` // of each slot
+	LimitBytes int64     `json:"limit_bytes"`      // of each slot
+	Urgent     bool      `json:"urgent,omitempty"` // see Need
 }
 
 // TeamRequest is the text that a person signs, in wire.NamespaceDepotTeam, to let a team's members make room.

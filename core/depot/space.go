@@ -22,7 +22,8 @@ var ErrTooOld = errors.New("depotd is too old to free files or to say how full i
 
 // Usage says how full the built-in depot is.
 type Usage struct {
-	UsedBytes  int64 `json:"used_bytes"`
+	UsedBytes int64 `json:"used_bytes"`
+	// LimitBytes is the depot's limit, or less if its disk has no room for that.
 	LimitBytes int64 `json:"limit_bytes"`
 	// FilesLimitBytes is the value of UsedBytes from which the depot accepts only output.
 	FilesLimitBytes int64 `json:"files_limit_bytes"`

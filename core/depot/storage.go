@@ -28,6 +28,8 @@ type Need struct {
 	Sign func(message []byte) ([]byte, error)
 	// Touch says that a signature needs the person, who must not be asked for a depot that is down.
 	Touch bool
+	// Urgent asks a full built-in depot for its reserve, which has room for a few small objects. It needs a full key.
+	Urgent bool
 }
 
 // Reservation is room in a depot. Its methods do not use the network.

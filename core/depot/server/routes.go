@@ -113,6 +113,8 @@ func (s *Server) makeRoom(w http.ResponseWriter, r *http.Request) error {
 		return errClocks
 	case !request.Until.After(now) || request.Until.Sub(now) > depot.MaxRoomLife || request.LimitBytes <= 0:
 		return refusal{http.StatusBadRequest, "a room needs a limit, and an end within 45 days"}
+	case request.Urgent && hasRight(keys, signer, func(key wire.Signer) bool { return key.Kind() == wire.SignerFull }):
+		s.store.reserve.open()
 	case r.URL.Path == depot.PathRooms && s.store.used.Load()+depot.MaxPart > s.store.limit:
 		return refusal{http.StatusInsufficientStorage, errDepotFull.Error()}
 	}

@@ -151,6 +151,9 @@ func (s *Server) Serve(ctx context.Context, listener net.Listener) error {
 func (s *Server) sweepUntilDone(ctx context.Context) {
 	for {
 		s.uploads.sweep()
+		if err := s.store.reserve.refill(); err != nil {
+			s.log.Warn("cannot set space aside for a full disk", "error", err)
+		}
 		if err := errors.Join(s.store.sweep(s.now()), s.shelves.sweep(s.now())); err != nil {
 			s.log.Warn("cannot remove expired objects", "error", err)
 		}

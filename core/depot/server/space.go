@@ -9,7 +9,7 @@ import (
 
 func (s *Server) getUsage(w http.ResponseWriter, _ *http.Request) error {
 	w.Header().Set("Content-Type", "application/json")
-	return json.NewEncoder(w).Encode(depot.Usage{UsedBytes: s.store.used.Load(), LimitBytes: s.store.limit, FilesLimitBytes: s.store.filesLimit()})
+	return json.NewEncoder(w).Encode(s.store.usage())
 }
 
 func (s *Server) deleteSlot(_ http.ResponseWriter, r *http.Request) error {

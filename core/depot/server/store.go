@@ -23,6 +23,7 @@ type store struct {
 	slots, incoming string
 	limit           int64
 	used            atomic.Int64 // by all slots and shelves, and by the uploads in progress
+	reserve         reserve
 
 	seed  maphash.Seed
 	locks [64]sync.Mutex // a slot's lock guards its directory
@@ -43,6 +44,7 @@ var (
 
 func openStore(dir string, limit int64) (*store, error) {
 	s := &store{slots: filepath.Join(dir, "slots"), incoming: filepath.Join(dir, "incoming"), limit: limit, seed: maphash.MakeSeed()}
+	s.reserve.file = filepath.Join(dir, "reserve")
 	if err := rmtree.Remove(s.incoming); err != nil {
 		return nil, err
 	}
@@ -100,6 +102,9 @@ func (s *store) put(slot, object string, terms depot.Terms, body io.Reader, size
 
 // receive writes exactly "size" bytes to a file, which commit() can move away. Meanwhile they count with their cost.
 func (s *store) receive(body io.Reader, size, cost, limit int64, commit func(upload string) error) error {
+	if size <= maxFromReserve && s.reserve.isOpen() {
+		limit = s.limit + reserveBytes
+	}
 	defer s.used.Add(-cost)
 	if s.used.Add(cost) > limit {
 		return errDepotFull

@@ -39,6 +39,8 @@ type Client struct {
 	Agents Agents          // fetches missing addresses
 	// WarnsOfKey is set for a job, where no person notices that the key's time runs out. The warning clears it.
 	WarnsOfKey bool
+	// Urgent is set by a command that must work on a full depot: see depot.Need.
+	Urgent bool
 
 	room     depot.Reservation // the last one that was made, or nil
 	roomNeed depot.Need

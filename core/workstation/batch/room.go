@@ -117,12 +117,12 @@ func (p *Plan) grantRoom(ctx context.Context, addressees []*Addressee, withFiles
 // reserveRoom returns room for orders that expire at this time. The batches of one command share it if they can, so that a
 // security key needs one touch for all.
 func (c *Client) reserveRoom(ctx context.Context, expires time.Time, withFiles bool) (depot.Reservation, error) {
-	need := depot.Need{Until: expires.Add(outputLife), LimitBytes: depot.OutputLimit, Files: withFiles}
+	need := depot.Need{Until: expires.Add(outputLife), LimitBytes: depot.OutputLimit, Files: withFiles, Urgent: c.Urgent}
 	if withFiles {
 		need.LimitBytes += depot.FilesLimit
 	}
 	const slack = time.Hour // the command has taken some time since the last batch
-	if c.room != nil && need.Until.Before(c.roomNeed.Until.Add(slack)) && need.LimitBytes <= c.roomNeed.LimitBytes {
+	if c.room != nil && need.Until.Before(c.roomNeed.Until.Add(slack)) && need.LimitBytes <= c.roomNeed.LimitBytes && need.Urgent == c.roomNeed.Urgent {
 		return c.room, nil
 	}
 	room, err := Reserve(ctx, c.Progress, c.Depot, c.Key, need)
