@@ -62,7 +62,7 @@ func (a *Agent) fateOf(session string, j *order.Journal) release.Fate {
 func (s *orderSessions) startRelease(ctx context.Context, o *wire.Order, id string, begin func() error) error {
 	s.settle()
 	refused := func(code string) error { return &order.NotStarted{State: wire.OrderRefused, Code: code} }
-	switch err := s.releases.Reserve(*o.Release, id, s.planeNow()); {
+	switch err := s.releases.Reserve(o, id, s.planeNow()); {
 	case errors.Is(err, release.ErrCurrent):
 		return s.startSession(ctx, nothingToDo(o), id, func(wire.SessionRequest) error {
 			if err := begin(); err != nil {
@@ -73,6 +73,8 @@ func (s *orderSessions) startRelease(ctx context.Context, o *wire.Order, id stri
 		})
 	case errors.Is(err, release.ErrOlder):
 		return refused(wire.OrderReleaseOlder)
+	case errors.Is(err, release.ErrEntryOlder):
+		return refused(wire.OrderEntryOlder)
 	case errors.Is(err, release.ErrAhead):
 		return refused(wire.OrderReleaseAhead)
 	case errors.Is(err, release.ErrFull):
@@ -115,7 +117,7 @@ func (a *Agent) reportedReleases() []wire.MachineRelease {
 	reported := []wire.MachineRelease{}
 	for _, v := range current {
 		reported = append(reported, wire.MachineRelease{ReleaseMark: v.ReleaseMark, Unhealthy: v.Checked && a.health.Fails(checkName(v)),
-			CheckStopped: a.health.Stopped(checkName(v))})
+			Entry: v.Entry, CheckStopped: a.health.Stopped(checkName(v))})
 	}
 	return reported
 }

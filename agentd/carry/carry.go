@@ -24,9 +24,8 @@ import (
 	"fleet.example/fleet/core/system/durable"
 )
 
-// ExitNotRun is the exit code of an order whose command has not run, for example because its files have not arrived.
-// env(1) has it for its own failures too.
-const ExitNotRun = 125
+// ExitNotRun is the exit code of an order whose command has not run.
+const ExitNotRun = wire.ExitNotRun
 
 // Question is the argument with which the carrier of any version says whether it knows phases: it exits with 0 if so.
 const Question = "--knows-phases"

@@ -25,7 +25,10 @@ const (
 	exitUnverified = 1
 )
 
-var errSlept = errors.New("the machine has slept")
+var (
+	errSlept     = errors.New("the machine has slept")
+	errUnreached = errors.New("the machine has not reached the plane")
+)
 
 // verify runs a verification with its soak. It returns without a change of the phase if both must begin again.
 func (c *conductor) verify(ctx context.Context) {
@@ -49,6 +52,8 @@ func (c *conductor) verify(ctx context.Context) {
 	case errors.Is(err, errSlept):
 		c.machine.say("the machine has slept, so the verification begins again")
 	case err != nil && c.outlast(ctx, c.machine.shutdownUnderway): // a shutdown stops the services before it stops this process
+	case errors.Is(err, errUnreached) && c.checks != nil: // the plane can cause this, so it must not end a version (R53)
+		c.fail(ctx, wire.ExitPlaneUnreached, err)
 	case err != nil:
 		c.fail(ctx, exitUnverified, err)
 	case c.undoing():
@@ -139,7 +144,7 @@ func (c *conductor) reachBy(ctx context.Context, deadline time.Time) error {
 			return disturbed
 		}
 		if time.Until(deadline) <= 0 {
-			return fmt.Errorf("the machine has not reached the plane within %v: %w", c.within(), failure)
+			return fmt.Errorf("%w within %v: %w", errUnreached, c.within(), failure)
 		}
 	}
 }

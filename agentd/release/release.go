@@ -3,7 +3,8 @@
 //
 // # Invariants
 //
-//  1. A version becomes current only after the session of its order has succeeded. The number of a release never falls.
+//  1. A version becomes current only after the session of its order has succeeded. The number of a release never falls,
+//     and neither does that of its entry.
 //  2. A release has at most one attempt at a time, so an order is judged against a number that stays while it runs.
 //  3. A current version has the check that its order brought, or none.
 //
@@ -39,11 +40,12 @@ const (
 
 // Errors of Keeper.Reserve.
 var (
-	ErrCurrent = errors.New("the machine has this version")
-	ErrOlder   = errors.New("the machine has a later version")
-	ErrAhead   = errors.New("the version is from the future")
-	ErrFull    = errors.New("the machine has too many releases")
-	ErrBusy    = errors.New("another order of the release has not ended")
+	ErrCurrent    = errors.New("the machine has this version")
+	ErrOlder      = errors.New("the machine has a later version")
+	ErrEntryOlder = errors.New("the machine has a later entry")
+	ErrAhead      = errors.New("the version is from the future")
+	ErrFull       = errors.New("the machine has too many releases")
+	ErrBusy       = errors.New("another order of the release has not ended")
 )
 
 // ErrDamaged means that the file is lost, so the machine accepts any version.
@@ -54,6 +56,7 @@ type Version struct {
 	wire.ReleaseMark
 	Session string `json:"session"`
 	Checked bool   `json:"checked,omitempty"` // Keeper.Dir has a check under the session's ID
+	Entry   int64  `json:"entry,omitempty"`   // see wire.MachineRelease
 }
 
 // document is the content of the file. Its keys are the names of the releases.
@@ -157,7 +160,10 @@ func (k *Keeper) Deploying(name string) bool {
 
 // Reserve judges the order of a version, and makes it the release's attempt. After a success, the caller calls Record
 // before it creates the session, and Started in any case.
-func (k *Keeper) Reserve(mark wire.ReleaseMark, session string, now time.Time) error {
+//
+// With the number that the machine has, an order installs the version again, leaves the release, or returns to it.
+func (k *Keeper) Reserve(o *wire.Order, session string, now time.Time) error {
+	mark := *o.Release
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	if err := k.load(); err != nil && !errors.Is(err, ErrDamaged) {
@@ -166,18 +172,24 @@ func (k *Keeper) Reserve(mark wire.ReleaseMark, session string, now time.Time) e
 	has := k.doc.Current[mark.Name]
 	_, busy := k.doc.Attempts[mark.Name]
 	switch {
-	case mark.Time().After(now.Add(wire.MaxOrderAhead)):
+	case max(mark.Number, o.Each.Number()) > now.Add(wire.MaxOrderAhead).UnixMilli():
 		return ErrAhead
 	case mark.Number < has.Number:
 		return ErrOlder
 	case busy:
 		return ErrBusy
-	case mark.Number == has.Number:
+	case mark.Number == has.Number && mark.Removes() == has.Removes() && o.Env[wire.AgainVariable] == "":
 		return ErrCurrent
+	case o.Each != nil && o.Each.Number() < has.Entry:
+		return ErrEntryOlder
 	case !mark.Removes() && has.Removes() && k.count() >= wire.MaxReleases:
 		return ErrFull
 	}
-	k.doc.Attempts[mark.Name] = Version{ReleaseMark: mark, Session: session}
+	attempt := Version{ReleaseMark: mark, Session: session, Entry: max(o.Each.Number(), has.Entry)}
+	if mark.Removes() && mark.Number > has.Number { // the team has forgotten all entries
+		attempt.Entry = 0
+	}
+	k.doc.Attempts[mark.Name] = attempt
 	k.starting[mark.Name] = true
 	return nil
 }

@@ -20,7 +20,7 @@ func succeeded(string) Fate { return Succeeded }
 
 // install runs the order of a version, which succeeds.
 func install(k *Keeper, name, version string, number int64) error {
-	if err := k.Reserve(wire.ReleaseMark{Name: name, Version: version, Number: number}, wire.NewSessionID(), time.Now()); err != nil {
+	if err := k.Reserve(&wire.Order{Release: &wire.ReleaseMark{Name: name, Version: version, Number: number}}, wire.NewSessionID(), time.Now()); err != nil {
 		return err
 	}
 	err := k.Record(name, &Check{Script: []byte("true"), Argv: []wire.Exact{"healthy.sh"}})
@@ -57,7 +57,7 @@ func TestConcurrentReleasesKeepTheirChecksUpToLimit(t *testing.T) { // R51
 
 func TestAttemptHoldsItsReleaseUntilItFails(t *testing.T) { // R51
 	k := newKeeper(t.TempDir())
-	if err := k.Reserve(wire.ReleaseMark{Name: "till", Version: "v3", Number: 3}, wire.NewSessionID(), time.Now()); err != nil {
+	if err := k.Reserve(&wire.Order{Release: &wire.ReleaseMark{Name: "till", Version: "v3", Number: 3}}, wire.NewSessionID(), time.Now()); err != nil {
 		t.Fatal(err)
 	}
 	failed := func(string) Fate { return Failed }

@@ -1,6 +1,8 @@
 package api
 
 import (
+	"slices"
+
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/planed/machine"
 	"fleet.example/fleet/planed/order"
@@ -15,6 +17,8 @@ func (a *API) releases(c *call) error {
 		return err
 	}
 	report := wire.ReleaseReport{Latest: order.HighestMarks(found.Releases, found.Orders, now), Machines: []wire.ReleaseMachine{}}
+	report.Promotions = order.Promotions(found.Releases)
+	report.Rings = a.Member.OthersHave(wire.FeatureRings)
 	orders := map[string][]*order.Order{}
 	for _, o := range found.Orders {
 		orders[o.Machine] = append(orders[o.Machine], o)
@@ -26,6 +30,8 @@ func (a *API) releases(c *call) error {
 			entry.Admission = &wire.ReleaseAdmission{ExpiresAt: m.Admission.ExpiresAt, Expired: m.Admission.Expired}
 		}
 		entry.Orders = order.ViewLacked(orders[m.ID], &m, now, opened)
+		entry.Repeats = order.ViewRepeats(orders[m.ID], &m, now, opened)
+		entry.Rings = slices.Contains(r.Told.Answers, wire.FeatureRings)
 		report.Machines = append(report.Machines, entry)
 		return nil
 	})

@@ -62,9 +62,10 @@ type Batch struct {
 	Slow      bool    `json:"slow,omitempty"` // some orders have succeeded, and none within QuickStep
 
 	Kind string `json:"kind,omitempty"` // see wire.BatchAbout
-	// The next four fields are kept only for a release. The first two repeat those of the batch's wire.BatchAbout.
+	// The next six fields are kept only for a release. The first three repeat those of the batch's wire.BatchAbout.
 	Release   *wire.ReleaseMark `json:"release,omitempty"`
 	CatchesUp bool              `json:"catches_up,omitempty"`
+	Promotion int64             `json:"promotion,omitempty"`
 	Managed   bool              `json:"managed,omitempty"` // its submitter had RankManager
 	Worked    bool              `json:"worked,omitempty"`  // an order has succeeded
 	Listed    bool              `json:"listed,omitempty"`  // Release.Judge has last heard that the batch is good
@@ -98,6 +99,7 @@ func NewBatch(s *wire.BatchSubmission, by machine.By, now time.Time) *Batch {
 		b.Release = s.About.Release
 		b.CatchesUp = s.About.CatchesUp
 		b.Managed = b.Release != nil && managesMark(by, b.Release)
+		b.Promotion = s.About.Promotion()
 	}
 	return b
 }
@@ -246,7 +248,7 @@ func (b *Batch) count(o *Order, now time.Time) []audit.Event {
 		return nil
 	case o.State == wire.OrderWaiting, o.State == wire.OrderCancelled, o.State == wire.OrderExpired:
 		return nil
-	case o.State == wire.OrderRefused && (o.Code == wire.OrderExpiredCode || o.Code == wire.OrderReplaced || o.Code == wire.OrderReleaseOlder):
+	case o.State == wire.OrderRefused && (o.Code == wire.OrderEntryOlder || o.Code == wire.OrderExpiredCode || o.Code == wire.OrderReplaced || o.Code == wire.OrderReleaseOlder):
 		return nil // the machine has done what the plane does when it expires or cancels an order
 	}
 	return b.countFailure(now)

@@ -13,8 +13,10 @@ import (
 const (
 	// MaxReleases is how many releases a plane remembers. See Release.YieldsBefore.
 	MaxReleases = 256
-	// keptGood is how many good versions of a release it remembers, because the latest ones can still fail.
+	// keptGood is how many good versions of a ring it remembers, because the latest ones can still fail.
 	keptGood = 4
+	// maxGood limits the good versions of all rings of a release.
+	maxGood = 64
 )
 
 // Rank says whose orders the submitter of an order may cancel. Nobody has verified the mark of an order, so it acts only on those.
@@ -50,6 +52,8 @@ type Release struct {
 	Batch  uint64            `json:"batch"`          // the number of the batch that has brought Latest first
 	Latest wire.BatchAbout   `json:"latest"`         // has the highest mark
 	Good   []wire.BatchAbout `json:"good,omitempty"` // the latest first
+	// Promoting is the number of the batch of the last promotion, or 0.
+	Promoting uint64 `json:"promoting,omitempty"`
 	// Managed means that a batch with Batch.Managed has named the release. From then on, no other batch changes this record.
 	Managed bool `json:"managed,omitempty"`
 	// Proven is the highest mark that a machine has confirmed for an order with RankManager, or nil.
@@ -75,10 +79,12 @@ func (r *Release) Hear(b *Batch, about wire.BatchAbout) {
 	case r.Managed && !b.Managed:
 	case latest == nil, b.Managed && !r.Managed, latest.Removes() && mark.Number > latest.Number:
 		*r = Release{Since: mark.Number, Batch: b.Number, Latest: about, Managed: b.Managed, Proven: r.Proven}
+	case b.Promotion != 0 && !b.CatchesUp && mark.Number <= latest.Number:
+		r.Promoting = b.Number
 	case mark.Number > latest.Number:
 		r.Batch = b.Number
 		r.Latest = about
-	case mark.Number == latest.Number:
+	case mark.Number == latest.Number && b.Promotion == 0:
 		r.Latest = about
 	}
 }
@@ -86,15 +92,38 @@ func (r *Release) Hear(b *Batch, about wire.BatchAbout) {
 // Judge takes note that a batch of the release has become good, or has ceased to be.
 func (r *Release) Judge(b *Batch, about wire.BatchAbout, good bool) {
 	number := about.Release.Number
-	if r.Managed && !b.Managed || number < r.Since || !good && about.CatchesUp {
+	if r.Managed && !b.Managed || number < r.Since || !good && about.CatchesUp || about.Repeats() {
 		return
 	}
-	r.Good = slices.DeleteFunc(r.Good, func(a wire.BatchAbout) bool { return a.Release.Number == number })
-	if good {
-		r.Good = append(r.Good, about)
-		slices.SortFunc(r.Good, func(a, b wire.BatchAbout) int { return cmp.Compare(b.Release.Number, a.Release.Number) })
-		r.Good = r.Good[:min(len(r.Good), keptGood)]
+	r.Good = slices.DeleteFunc(r.Good, func(a wire.BatchAbout) bool {
+		return a.Release.Number == number && (a.Promotion() == b.Promotion || !good && b.Promotion == 0)
+	})
+	if !good {
+		return
 	}
+	r.Good = append(r.Good, about)
+	slices.SortStableFunc(r.Good, func(a, b wire.BatchAbout) int { return cmp.Compare(b.Release.Number, a.Release.Number) })
+	inRing := 0
+	r.Good = slices.DeleteFunc(r.Good, func(a wire.BatchAbout) bool {
+		if about.Ring != nil && !a.SameScopes(&about) {
+			return false
+		}
+		inRing++
+		return inRing > keptGood
+	})
+	r.Good = r.Good[:min(len(r.Good), maxGood)]
+}
+
+// Promotions returns wire.ReleaseReport.Promotions.
+func Promotions(releases []Release) (marks []wire.ReleaseMark) {
+	for _, r := range releases {
+		for _, about := range r.Good {
+			if r.Managed && about.Promotion() != 0 {
+				marks = append(marks, wire.ReleaseMark{Name: about.Release.Name, Version: about.Release.Version, Number: about.Promotion()})
+			}
+		}
+	}
+	return marks
 }
 
 // HighestMarks returns wire.ReleaseReport.Latest for the releases and the orders of versions that machines lack. A false
@@ -131,6 +160,16 @@ func ViewLacked(orders []*Order, m *wire.Machine, now, opened time.Time) (lacked
 	return lacked
 }
 
+// ViewRepeats returns wire.ReleaseMachine.Repeats.
+func ViewRepeats(orders []*Order, m *wire.Machine, now, opened time.Time) (repeats []wire.OrderRecord) {
+	for _, o := range orders {
+		if mark := o.Terms.Release; o.Terms.Repeats && mark.Number == m.Release(mark.Name).Number {
+			repeats = append(repeats, o.View(m, m.Name, now, opened))
+		}
+	}
+	return repeats
+}
+
 // Merit says whether the version of a batch is good, by the plane's records.
 type Merit int
 
@@ -160,7 +199,8 @@ func (b *Batch) Revokes() bool { return b.Release != nil && !b.CatchesUp && b.Wo
 // FallsWith reports whether the batch still hands out the version that another one Revokes, whose submitter may cancel it.
 func (b *Batch) FallsWith(closed *Batch) bool {
 	mayCancel := closed.Managed || !b.Managed && b.Submitter == closed.Submitter
-	return b.CatchesUp && *b.Release == *closed.Release && b.Open > 0 && mayCancel
+	follows := b.CatchesUp && b.Promotion == closed.Promotion || b.Promotion != 0 && closed.Promotion == 0
+	return follows && *b.Release == *closed.Release && b.Open > 0 && mayCancel
 }
 
 // superseded reports whether the order waits for the end of a later version's order.

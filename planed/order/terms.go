@@ -36,6 +36,8 @@ type Terms struct {
 	ReleaseSince int64             `json:"release_since,omitempty"` // see Release.Since
 	Rank         Rank              `json:"rank,omitempty"`          // set only for a release
 	HadRelease   bool              `json:"had_release,omitempty"`   // the machine had a version of the release at the submission
+	// Repeats means that the machine had the number of Release when the order was submitted.
+	Repeats bool `json:"repeats,omitempty"`
 
 	Token string `json:"token,omitempty"` // the digest of the token that submitted the order
 	Key   string `json:"key,omitempty"`   // the fingerprint of the key whose login submitted the order

@@ -3,16 +3,18 @@ package web
 import (
 	"net/http"
 	"slices"
+	"strings"
 
 	"fleet.example/fleet/core/protocol/standing"
 	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/text/nameset"
 	"fleet.example/fleet/core/text/naming"
 	"fleet.example/fleet/planed/machine"
 	"fleet.example/fleet/planed/order"
 )
 
 // The standings of a machine in a release, in the sequence in which the page shows them.
-var standings = []string{standing.Failed, standing.Unhealthy, standing.Behind, standing.Current}
+var standings = []string{standing.Failed, standing.Unhealthy, standing.Behind, standing.Ahead, standing.Current}
 
 // shownRelease is a release with the machines that it selects by the plane's labels.
 type shownRelease struct {
@@ -20,6 +22,16 @@ type shownRelease struct {
 	Scope  string
 	All    int
 	Groups []standingGroup // one for each of the standings
+
+	latest *shownRing
+	good   []*shownRing // the latest first
+}
+
+// shownRing is a version with its selection.
+type shownRing struct {
+	wire.ReleaseMark
+	Scope string
+	Count int // of the machines that should have it
 
 	selects func(*wire.Machine) bool
 }
@@ -42,22 +54,25 @@ type releaseMachine struct {
 	Order  *wire.OrderRecord // see standing.Machine
 }
 
-// newShownRelease shows the machines of the last good version, and those of a version that is being tried. "closed" is as in
+// newShownRelease shows the machines of the good versions, and those of a version that is being tried. "closed" is as in
 // store.Releases.
 func newShownRelease(r order.Release, closed bool) *shownRelease {
-	shown := &shownRelease{Release: standing.Release{Latest: *r.Latest.Release, Trying: !closed}}
-	target := r.Latest
-	if len(r.Good) > 0 {
-		target = r.Good[0]
-		shown.Good = target.Release
-		shown.Trying = !closed && shown.Good.Number < shown.Latest.Number
+	shown := &shownRelease{Release: standing.Release{Latest: *r.Latest.Release, Trying: !closed}, latest: newShownRing(r.Latest)}
+	shown.Scope = shown.latest.Scope
+	var floor int64
+	for _, about := range r.Good {
+		if about.Release.Number < floor {
+			break
+		}
+		shown.good = append(shown.good, newShownRing(about))
+		if about.Ring == nil || !about.Ring.KeepsEarlier {
+			floor = about.Release.Number
+		}
 	}
-	shown.Scope = scopeOf(&target)
-	ofTarget, ofLatest := selectorOf(target), selectorOf(r.Latest)
-	shown.selects = func(m *wire.Machine) bool {
-		neverJoins := m.Admission != nil && m.Admission.Expired
-		_, replaced := m.Labels[naming.ReplacedLabel]
-		return !neverJoins && !replaced && (ofTarget(m) || shown.Trying && ofLatest(m))
+	if len(r.Good) > 0 {
+		shown.Scope = shown.good[0].Scope
+		shown.Good = r.Good[0].Release
+		shown.Trying = !closed && shown.Good.Number < shown.Latest.Number
 	}
 	for _, state := range standings {
 		shown.Groups = append(shown.Groups, standingGroup{Standing: state})
@@ -65,27 +80,86 @@ func newShownRelease(r order.Release, closed bool) *shownRelease {
 	return shown
 }
 
-// selectorOf returns the test for the machines of a release. A selector that the plane cannot read selects none.
-func selectorOf(about wire.BatchAbout) func(*wire.Machine) bool {
-	if about.Selector == "" {
-		named := map[string]bool{}
-		for _, name := range about.Names {
-			named[name] = true
+func newShownRing(about wire.BatchAbout) *shownRing {
+	var words []string
+	var tests []func(*wire.Machine) bool
+	for _, scope := range about.Scopes() {
+		text := scopeOf(&wire.BatchAbout{Selector: scope.Selector, Names: scope.Names, All: scope.Selector == "" && len(scope.Names) == 0})
+		if len(scope.Except) > 0 {
+			text += " except " + someNames(scope.Except, len(scope.Except))
 		}
-		return func(m *wire.Machine) bool { return about.All || named[m.Name] || named[m.ID] }
+		words = append(words, text)
+		tests = append(tests, selectorOf(scope))
 	}
-	plain, sets, splitErr := wire.SplitSelector(about.Selector)
+	return &shownRing{ReleaseMark: *about.Release, Scope: strings.Join(words, " or "), selects: func(m *wire.Machine) bool {
+		return slices.ContainsFunc(tests, func(test func(*wire.Machine) bool) bool { return test(m) })
+	}}
+}
+
+// Rings returns the good versions that machines should have, unless that is only the last one.
+func (r *shownRelease) Rings() []*shownRing {
+	rings := slices.DeleteFunc(slices.Clone(r.good), func(ring *shownRing) bool { return ring.Count == 0 && ring != r.good[0] })
+	if len(rings) < 2 {
+		return nil
+	}
+	return rings
+}
+
+// selectorOf returns the test for the machines of a scope. A selector that the plane cannot read selects none.
+func selectorOf(scope wire.ReleaseScope) func(*wire.Machine) bool {
+	named, excepted := nameTest(scope.Names), nameTest(scope.Except)
+	plain, sets, splitErr := wire.SplitSelector(scope.Selector)
 	terms, parseErr := wire.ParseSelector(plain)
 	return func(m *wire.Machine) bool {
 		outside := func(s wire.LabelSet) bool { return !s.Match(m.Labels) }
-		return splitErr == nil && parseErr == nil && terms.Match(m.Labels) && !slices.ContainsFunc(sets, outside)
+		labels := splitErr == nil && parseErr == nil && terms.Match(m.Labels) && !slices.ContainsFunc(sets, outside)
+		return labels && (len(scope.Names) == 0 || named(m)) && !excepted(m)
 	}
 }
 
-// add counts a machine with its wire.ReleaseMachine.Orders.
+// maxPatterns limits the work that one list of names causes for each machine.
+const maxPatterns = 32
+
+// nameTest returns the test for a list of names, IDs and patterns.
+func nameTest(words []string) func(*wire.Machine) bool {
+	exact := map[string]bool{}
+	var patterns []string
+	for _, word := range words {
+		exact[word] = true
+		if nameset.IsPattern(word) && len(patterns) < maxPatterns {
+			patterns = append(patterns, word)
+		}
+	}
+	return func(m *wire.Machine) bool {
+		return exact[m.Name] || exact[m.ID] || slices.ContainsFunc(patterns, func(pattern string) bool { return nameset.Match(pattern, m.Name) })
+	}
+}
+
+// versionsFor returns the versions that select a machine, and counts it for its ring.
+func (r *shownRelease) versionsFor(m *wire.Machine) (versions standing.Release, belongs bool) {
+	if _, replaced := m.Labels[naming.ReplacedLabel]; replaced || m.Admission != nil && m.Admission.Expired {
+		return versions, false
+	}
+	if i := slices.IndexFunc(r.good, func(ring *shownRing) bool { return ring.selects(m) }); i >= 0 {
+		r.good[i].Count++
+		versions = standing.Release{Latest: r.good[i].ReleaseMark, Good: &r.good[i].ReleaseMark}
+		belongs = true
+	}
+	if r.latest.selects(m) {
+		versions.Latest, versions.Trying = r.Latest, r.Trying
+		belongs = belongs || r.Trying || r.Good == nil
+	}
+	return versions, belongs
+}
+
+// add counts a machine with its wire.ReleaseMachine.Orders, if it belongs to the release.
 func (r *shownRelease) add(m *wire.Machine, orders []wire.OrderRecord) {
+	versions, belongs := r.versionsFor(m)
+	if !belongs {
+		return
+	}
 	has := m.Release(r.Latest.Name)
-	stands := r.Of(has, orders)
+	stands := versions.Of(has, orders)
 	r.All++
 	g := &r.Groups[slices.Index(standings, stands.State)]
 	g.Count++
@@ -99,7 +173,7 @@ func (r *shownRelease) add(m *wire.Machine, orders []wire.OrderRecord) {
 	g.Machines = g.Machines[:min(len(g.Machines), pageRows)]
 }
 
-// Bar returns the parts of the release's bar. The machines that are behind are the rest.
+// Bar returns the parts of the release's bar. The machines that are behind or ahead are the rest.
 func (r *shownRelease) Bar() []barPart {
 	count := func(state string) int { return r.Groups[slices.Index(standings, state)].Count }
 	return inSequence([]barPart{{Class: "succeeded", Len: count(standing.Current)}, {Class: "cancelled", Len: count(standing.Unhealthy)},
@@ -140,9 +214,7 @@ func (p *Pages) releases(r *http.Request, v visitor) (any, error) {
 		}
 		lacked := order.ViewLacked(orders[m.ID], &m, now, p.Store.Epoch().Opened)
 		for _, release := range out.Releases {
-			if release.selects(&m) {
-				release.add(&m, lacked)
-			}
+			release.add(&m, lacked)
 		}
 		return nil
 	})

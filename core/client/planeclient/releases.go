@@ -36,6 +36,9 @@ func (c *Client) Releases(ctx context.Context) (Unverified[wire.ReleaseReport], 
 		for i := range m.Orders {
 			clearLocalFields(&m.Orders[i])
 		}
+		for i := range m.Repeats {
+			clearLocalFields(&m.Repeats[i])
+		}
 	}
 	return Unverified[wire.ReleaseReport]{report}, nil
 }

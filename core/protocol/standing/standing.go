@@ -12,11 +12,12 @@ import (
 const (
 	Current   = "current"
 	Behind    = "behind"
+	Ahead     = "ahead"     // it has a later version than any that selects it
 	Failed    = "failed"    // its order has failed, or it has a version that is not good
 	Unhealthy = "unhealthy" // it is current, and the version's --verify fails
 )
 
-// Release has the versions by which machines are judged.
+// Release has the versions that select one machine.
 type Release struct {
 	Latest wire.ReleaseMark
 	Good   *wire.ReleaseMark // the last good version, or nil
@@ -39,6 +40,11 @@ func (r Release) Of(has wire.MachineRelease, orders []wire.OrderRecord) Machine 
 	switch {
 	case has.Number == r.Latest.Number && r.Trying:
 		m.State = Current
+	case has.Number > r.Latest.Number:
+		m.State = Ahead
+	case forLatest != nil && forLatest.Code == wire.OrderReleaseOlder: // it has left the release with a later version
+		m.State = Ahead
+		m.Order = forLatest
 	case IsOpen(forLatest):
 		m.Order = forLatest
 	case has.Number > target.Number, has.Number == target.Number && r.Good == nil: // its version is not good
@@ -82,9 +88,9 @@ func HasFailed(o *wire.OrderRecord) bool {
 	return o != nil && (o.Failed() && !HasExpired(o) || o.Code == wire.OrderBatchFailed || o.MayHaveRun())
 }
 
-// HasExpired reports whether the plane or the machine has found the order too old. o may be nil.
+// HasExpired reports whether the plane or the machine has found the order or its entry too old. o may be nil.
 func HasExpired(o *wire.OrderRecord) bool {
-	return o != nil && (o.State == wire.OrderExpired || o.State == wire.OrderRefused && o.Code == wire.OrderExpiredCode)
+	return o != nil && (o.State == wire.OrderExpired || o.State == wire.OrderRefused && (o.Code == wire.OrderExpiredCode || o.Code == wire.OrderEntryOlder))
 }
 
 // leftChanged reports whether a failed order has begun, and has not been undone.

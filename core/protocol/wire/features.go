@@ -34,8 +34,8 @@ const (
 // AgentFeatures is what this version of the agent sends as CheckBody.Answers: the optional requests that it answers, and
 // its features. The plane stores only these names. Nobody may change the slice.
 var AgentFeatures = []string{RequestLogs, RequestProbe, FeatureBatches, FeaturePhases, FeatureDepotPuts, FeatureHealth, FeatureMeetings, FeatureTeamChain, FeatureProofs, FeatureReleases,
-	FeatureTeamSteps, FeatureAccess, FeaturePlugins, FeatureWindows, FeatureAuthors}
+	FeatureTeamSteps, FeatureAccess, FeaturePlugins, FeatureWindows, FeatureAuthors, FeatureRings}
 
 // PlaneFeatures is what this version of the plane sends as Version.Features. Nobody may change the slice.
 var PlaneFeatures = []string{FeatureBatches, FeaturePhases, FeatureAdmissions, FeatureMeetings, FeatureProofs, FeatureReleases, FeatureSharedBatches,
-	FeatureJoinTokens, FeatureAccess, FeatureWindows}
+	FeatureJoinTokens, FeatureAccess, FeatureWindows, FeatureRings}

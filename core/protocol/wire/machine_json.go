@@ -67,6 +67,9 @@ func (b jsonText) release(r MachineRelease) jsonText {
 	if r.CheckStopped {
 		b = b.raw(`,"check_stopped":true`)
 	}
+	if r.Entry != 0 {
+		b = strconv.AppendInt(b.raw(`,"entry":`), r.Entry, 10)
+	}
 	return b.raw("}")
 }
 

@@ -102,6 +102,8 @@ type MachineRelease struct {
 	Unhealthy bool `json:"unhealthy,omitempty"`
 	// CheckStopped means that the machine no longer runs that script, because the key that wrote it has ended.
 	CheckStopped bool `json:"check_stopped,omitempty"`
+	// Entry is the highest OrderEach.Number that the machine has installed, or 0.
+	Entry int64 `json:"entry,omitempty"`
 }
 
 // Release returns the machine's version of a release. Its fields are empty if the machine has none.
@@ -206,6 +208,8 @@ type BatchAbout struct {
 	Release *ReleaseMark `json:"release,omitempty"`
 	// CatchesUp means that the version is good, and that this is not the batch that published it.
 	CatchesUp bool `json:"catches_up,omitempty"`
+	// Ring is set for a release of an upgraded team. It needs FeatureRings.
+	Ring *ReleaseRing `json:"ring,omitempty"`
 }
 
 // MaxAboutNames limits BatchAbout.Names.
@@ -222,7 +226,7 @@ func (a *BatchAbout) Check() error {
 		return errors.New("the kind of the batch is not valid")
 	case (a.Kind == KindRelease) != (a.Release != nil), a.CatchesUp && a.Release == nil:
 		return errors.New("a batch has a release if and only if that is its kind")
-	case len(a.Selector) > maxSelector, len(a.Names) > MaxAboutNames, slices.ContainsFunc(a.Names, tooLong):
+	case len(a.Selector) > maxSelector, len(a.Names) > MaxAboutNames, slices.ContainsFunc(a.Names, tooLong), !a.Ring.fits(tooLong):
 		return fmt.Errorf("the selector of the batch is too long, or it names more than %d machines", MaxAboutNames)
 	}
 	return a.Release.Check()
@@ -254,6 +258,10 @@ type ReleaseReport struct {
 	// Latest has the highest mark of each release, including removals. A mark counts if an owner or operator of the plane has
 	// submitted it, and if a machine has confirmed it or one of its orders has not ended.
 	Latest []ReleaseMark `json:"latest"`
+	// Promotions has the good promotions. Each has its own number in the place of that of its version.
+	Promotions []ReleaseMark `json:"promotions,omitempty"`
+	// Rings means that the plane has FeatureRings.
+	Rings bool `json:"rings,omitempty"`
 	// Machines has every machine, also those without a release.
 	Machines []ReleaseMachine `json:"machines"`
 }
@@ -267,6 +275,10 @@ type ReleaseMachine struct {
 	// Orders has, for each version of a release that the machine does not have yet, its latest order. It omits replaced
 	// orders, those up to one that has succeeded, and those of another person who may not cancel the machine's orders.
 	Orders []OrderRecord `json:"orders,omitempty"`
+	// Repeats is like Orders, for the numbers that the machine has.
+	Repeats []OrderRecord `json:"repeats,omitempty"`
+	// Rings means that the agent has FeatureRings.
+	Rings bool `json:"rings,omitempty"`
 	// Admission is set until a machine that was admitted in advance has joined.
 	Admission *ReleaseAdmission `json:"admission,omitempty"`
 }

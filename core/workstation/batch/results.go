@@ -1,6 +1,7 @@
 package batch
 
 import (
+	"cmp"
 	"context"
 
 	"fleet.example/fleet/core/client/planeclient"
@@ -62,7 +63,7 @@ func (r Results) Releases(ctx context.Context) (wire.ReleaseReport, error) {
 	}
 	report := answer.WithoutVerifying()
 	for _, m := range report.Machines {
-		if err := r.verifyAll(m.Orders); err != nil {
+		if err := cmp.Or(r.verifyAll(m.Orders), r.verifyAll(m.Repeats)); err != nil {
 			return wire.ReleaseReport{}, err
 		}
 	}

@@ -62,7 +62,7 @@ func (t *tx) putAbout(b *order.Batch, about *wire.BatchAbout) error {
 		return nil
 	}
 	t.Put(BatchAbouts, SeqKey(b.Number), mustJSON(about))
-	if about.Release == nil {
+	if about.Release == nil || about.Repeats() {
 		return nil
 	}
 	r, known, err := get[order.Release](t, Releases, about.Release.Name)
@@ -126,7 +126,7 @@ func (s *Ledger) stopCatchingUp(ctx context.Context, number uint64, now time.Tim
 			return nil, err
 		}
 		err = t.Scan(Batches, Range{}, func(k, v []byte) error {
-			if !bytes.Contains(v, []byte(`"catches_up":true`)) {
+			if !bytes.Contains(v, []byte(`"catches_up":true`)) && !bytes.Contains(v, []byte(`"promotion":`)) {
 				return nil
 			}
 			b, err := decodeBatch(k, v)
@@ -157,7 +157,7 @@ func latestOrders(t Reader) (map[uint64]bool, error) {
 	var batches []uint64
 	err := each(t, Releases, func(_ string, r order.Release) error {
 		if !r.Latest.Release.Removes() {
-			batches = append(batches, r.Batch)
+			batches = append(batches, r.Batch, r.Promoting)
 		}
 		return nil
 	})
@@ -190,6 +190,9 @@ func (n *submission) storeVersion(o *order.Order, events []audit.Event) error {
 	o.Terms.ReleaseSince = n.since
 	o.Terms.Rank = order.RankOf(n.by, o.Owner, o.Terms.Release)
 	o.Terms.HadRelease = slices.ContainsFunc(n.rows[o.Machine].Told.Releases, func(r wire.MachineRelease) bool { return r.Name == o.Terms.Release.Name })
+	o.Terms.Repeats = slices.ContainsFunc(n.rows[o.Machine].Told.Releases, func(r wire.MachineRelease) bool {
+		return r.Name == o.Terms.Release.Name && r.Number == o.Terms.Release.Number
+	})
 	t.Put(ReleaseOrders, versionKey(o.Terms), SeqKey(o.Number))
 	if err := n.ledger.putOrder(t, o, events...); err != nil {
 		return err

@@ -1,0 +1,110 @@
+package wire
+
+import (
+	"slices"
+	"strconv"
+	"strings"
+)
+
+// FeatureRings means that an agent understands AgainVariable, the numbers of entries, and a removal with the number that it
+// has. For a plane, it means BatchAbout.Ring.
+const FeatureRings = "rings"
+
+// AgainVariable is set in an order that installs a version once more on a machine that has it.
+const AgainVariable = "FLEET_AGAIN"
+
+// OrderEntryOlder is the code with which a machine refuses an entry of --each with a lower number than it has.
+const OrderEntryOlder = "entry_older"
+
+// Exit codes that say nothing about the work of an order. A machine signs the exit code, and not the order's code.
+const (
+	// ExitPlaneUnreached ends the order of a release whose machine has not reached the plane after the change. It is
+	// EX_UNAVAILABLE of sysexits.h.
+	ExitPlaneUnreached = 69
+	// ExitNotRun ends an order whose command has not run, for example because its files have not arrived. env(1) has it
+	// for its own failures too.
+	ExitNotRun = 125
+)
+
+// WithNumber returns the entry with a number, which orders the entries of one machine and release. The number is a part of
+// Digest, so that older agents accept the order.
+func (e OrderEach) WithNumber(number int64) *OrderEach {
+	e.Digest = strconv.FormatInt(number, 10) + "." + e.Digest
+	return &e
+}
+
+// Number returns the value of WithNumber, or 0. e may be nil.
+func (e *OrderEach) Number() int64 {
+	if e == nil {
+		return 0
+	}
+	text, _, found := strings.Cut(e.Digest, ".")
+	number, err := strconv.ParseInt(text, 10, 64)
+	if !found || err != nil {
+		return 0
+	}
+	return max(number, 0)
+}
+
+// ReleaseRing describes a batch of a release whose versions can be for different machines.
+type ReleaseRing struct {
+	// Scopes has the version's selection. A machine belongs if it matches any of them.
+	Scopes []ReleaseScope `json:"scopes"`
+	// KeepsEarlier means that other machines stay at earlier versions.
+	KeepsEarlier bool `json:"keeps_earlier,omitempty"`
+	// Promotion is the number of the promotion that has added Scopes to the version, or 0.
+	Promotion int64 `json:"promotion,omitempty"`
+	// Repeats means that the machines have this number already, so that the batch says nothing about the release.
+	Repeats bool `json:"repeats,omitempty"`
+}
+
+// ReleaseScope selects the machines that match all its fields. Names and Except have names, IDs and patterns.
+type ReleaseScope struct {
+	Selector string   `json:"selector,omitempty"`
+	Names    []string `json:"names,omitempty"`
+	Except   []string `json:"except,omitempty"`
+}
+
+// maxScopes limits ReleaseRing.Scopes.
+const maxScopes = 256
+
+// fits reports whether r is nil or within the limits of a BatchAbout.
+func (r *ReleaseRing) fits(tooLong func(name string) bool) bool {
+	if r == nil {
+		return true
+	}
+	var names []string
+	for _, scope := range r.Scopes {
+		if len(scope.Selector) > maxSelector {
+			return false
+		}
+		names = append(append(names, scope.Names...), scope.Except...)
+	}
+	return len(r.Scopes) <= maxScopes && len(names) <= MaxAboutNames && !slices.ContainsFunc(names, tooLong)
+}
+
+// Repeats returns ReleaseRing.Repeats.
+func (a *BatchAbout) Repeats() bool { return a.Ring != nil && a.Ring.Repeats }
+
+// Promotion returns ReleaseRing.Promotion.
+func (a *BatchAbout) Promotion() int64 {
+	if a.Ring == nil {
+		return 0
+	}
+	return a.Ring.Promotion
+}
+
+// Scopes returns the selection of a release's batch.
+func (a *BatchAbout) Scopes() []ReleaseScope {
+	if a.Ring != nil {
+		return a.Ring.Scopes
+	}
+	return []ReleaseScope{{Selector: a.Selector, Names: a.Names}}
+}
+
+// SameScopes reports whether two batches of a release have the same selection.
+func (a *BatchAbout) SameScopes(other *BatchAbout) bool {
+	return slices.EqualFunc(a.Scopes(), other.Scopes(), func(x, y ReleaseScope) bool {
+		return x.Selector == y.Selector && slices.Equal(x.Names, y.Names) && slices.Equal(x.Except, y.Except)
+	})
+}
