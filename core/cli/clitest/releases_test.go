@@ -187,7 +187,7 @@ func (p *plane) install(ctx context.Context, name, result string) (*wire.Order, 
 	if result == "expired" {
 		report = wire.OrderReport{State: wire.OrderRefused, Code: wire.OrderExpiredCode, Claim: offer.Claim}
 	} else if exit == 0 {
-		report.Releases = m.kiosk.keep(*o.Release)
+		report.Releases = m.kiosk.keep(*o.Release, o.Each.Number())
 	}
 	if report.Exit != nil && result != "unsigned" {
 		if report.Proof, err = (order.Result{Machine: m.id, Order: o.ID, Exit: exit}).Prove(m.kiosk.signing, ticket); err != nil {
@@ -217,10 +217,10 @@ func (k *kiosk) open(sealed []byte) (*wire.Order, order.Ticket, error) {
 }
 
 // keep returns all versions that the kiosk has afterwards.
-func (k *kiosk) keep(mark wire.ReleaseMark) []wire.MachineRelease {
+func (k *kiosk) keep(mark wire.ReleaseMark, entry int64) []wire.MachineRelease {
 	k.releases = slices.DeleteFunc(k.releases, func(r wire.MachineRelease) bool { return r.Name == mark.Name })
 	if !mark.Removes() {
-		k.releases = append(k.releases, wire.MachineRelease{ReleaseMark: mark})
+		k.releases = append(k.releases, wire.MachineRelease{ReleaseMark: mark, Entry: entry})
 	}
 	return append([]wire.MachineRelease{}, k.releases...)
 }

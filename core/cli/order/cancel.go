@@ -12,6 +12,7 @@ import (
 	"fleet.example/fleet/core/workstation/batch/ordering"
 	"fleet.example/fleet/core/workstation/keyring"
 	"fleet.example/fleet/core/workstation/reach"
+	"fleet.example/fleet/core/workstation/release"
 	"fleet.example/fleet/core/workstation/view"
 )
 
@@ -37,6 +38,8 @@ the plane. A machine obeys if you are one of its signers: the whole job gets SIG
 SIGKILL ten seconds later. fleet waits up to 20 seconds, and then prints for each order whether
 it has ended, or whether the request was sent, accepted or refused. The exit code is 0 if all
 orders have ended, 8 if some have yet to end, and 9 if a request was refused or cannot be sent.
+
+If a full member cancels the batch of a version, fleet signs that the version is not good.
 
 If an order has --undo, the first request starts the undo, and a second one ends the undo.
 
@@ -67,6 +70,9 @@ func runCancel(ctx context.Context, c *command.Call, via reach.Reach, opts *canc
 	found.AsBatch = opts.asBatch
 	defer freeCancelled(ctx, o.Batches, found)
 	if found.Single() && !opts.running {
+		if b := found.Batch; b != nil && b.Counts.All == 1 && b.EndedAt != nil && cancelVersion(ctx, c, o.Batches, b, false) {
+			return printCancellation(c, batch.NewCancellation(found, found), o.Finder)
+		}
 		return cancelOrder(ctx, c, via, o.Finder, found.Orders[0])
 	}
 
@@ -79,7 +85,9 @@ func runCancel(ctx context.Context, c *command.Call, via reach.Reach, opts *canc
 	}
 	after.AsBatch = opts.asBatch
 	defer cancelOverSSH(ctx, c, via, o.Finder, after.Orders)
-	defer noteCancelledVersion(c, after.Batch)
+	if b := found.Batch; b != nil && (!found.Single() || b.Counts.All == 1) {
+		defer cancelVersion(ctx, c, o.Batches, b, b.EndedAt == nil || b.State == wire.BatchCancelled)
+	}
 	cancellation := batch.NewCancellation(found, after)
 	if opts.running && len(cancellation.Claimed) > 0 {
 		err = stopRunning(ctx, c, via, o.Batches, cancellation)
@@ -99,15 +107,26 @@ func freeCancelled(ctx context.Context, client *batch.Client, found *batch.Found
 	}
 }
 
-// noteCancelledVersion says what the end of a batch means for the version that it has published. b can be nil.
-func noteCancelledVersion(c *command.Call, b *wire.Batch) {
-	if b == nil || b.State != wire.BatchCancelled || b.About == nil {
-		return
+// cancelVersion signs that the version which a batch has published is not good: see release.Book.SignCancel.
+func cancelVersion(ctx context.Context, c *command.Call, client *batch.Client, b *wire.Batch, cancelled bool) (signed bool) {
+	if b.About == nil || b.About.Release == nil || b.About.Release.Removes() || b.About.CatchesUp {
+		return false
 	}
-	if mark := b.About.Release; mark != nil && !mark.Removes() && !b.About.CatchesUp {
-		c.Notef("fleet: %s is not good now, so no machine catches up with it; to go on with it: %s", view.Clean(mark.String()),
-			command.Quote("fleet", "order", "retry", view.Clean(b.Submitter+":"+b.ID), "--cancelled"))
+	what, name := view.Clean(b.About.Release.String()), view.Clean(b.Submitter+":"+b.ID)
+	if b.About.Promotion() != 0 {
+		what = "the promotion of " + what
 	}
+	book, err := release.Open(ctx, client, b.About.Release.Name)
+	if err == nil {
+		signed, err = book.SignCancel(ctx, b, cancelled)
+	}
+	if err != nil {
+		c.Notef("fleet: cannot sign that %s is not good: %s", what, err)
+		c.Notef("fleet: its machines may catch up with no version until a full member runs: %s", command.Quote("fleet", "order", "cancel", name))
+	} else if signed {
+		c.Notef("fleet: %s is not good now, so no machine catches up with it; to go on with it: %s", what, command.Quote("fleet", "order", "retry", name, "--cancelled"))
+	}
+	return signed
 }
 
 // cancelOrder cancels a single order that waits.

@@ -32,7 +32,7 @@ type orderOptions struct {
 	timeout            time.Duration
 	timeoutSet         bool
 	window             batch.Window
-	pacing             pacingOptions
+	pacing             ordering.Pacing
 	phases             phaseOptions
 	signKey            string
 }
@@ -63,7 +63,7 @@ func (o *orderOptions) flags(timeout time.Duration, timeoutUsage string) command
 		o.values.flags(),
 		command.Flags{command.Duration(&o.timeout, "timeout", timeout, timeoutUsage).SetAnywhere(&o.timeoutSet)},
 		ordering.WindowFlags(&o.window),
-		o.pacing.flags(),
+		o.pacing.Flags(),
 		command.Flags{keyring.Flag(&o.signKey)},
 	)
 }
@@ -90,7 +90,7 @@ func (o *orderOptions) check() error {
 	if err := o.phases.check(o.repair); err != nil {
 		return err
 	}
-	if err := o.pacing.check(); err != nil {
+	if err := o.pacing.Check(); err != nil {
 		return err
 	}
 	return o.workDir.Check()
@@ -170,7 +170,7 @@ func (o *orderOptions) newFlag() string {
 		return "--repair"
 	case o.window.NotBeforeSet:
 		return "--not-before"
-	case o.pacing.paces():
+	case o.pacing.Paces():
 		return "--canary, --parallel and --max-failed"
 	}
 	return ""

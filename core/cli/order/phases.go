@@ -98,11 +98,6 @@ func readPhaseScript(c *command.Call, flag, file string) (*wire.OrderScript, err
 // wholeSeconds rounds up.
 func wholeSeconds(d time.Duration) int64 { return int64((d + time.Second - 1) / time.Second) }
 
-// batchPacing returns the pacing of the batch. A change that verifies itself stops at its first failure by default.
 func (o *orderOptions) batchPacing(machines int) wire.Pacing {
-	pacing := o.pacing.value(machines)
-	if o.phases.given() && !o.pacing.maxFailedGiven {
-		pacing.MaxFailed = 1
-	}
-	return pacing
+	return o.pacing.Value(machines, o.phases.given())
 }

@@ -18,16 +18,29 @@ import (
 const releaseHelp = `With --release, the team remembers the run, and machines that return or come later catch up with
 it (fleet help release). It selects only by names and by the labels that the team has signed. A
 version never changes, but giving it again adds entries of --each and missing orders. A new version
-without --each keeps the previous entries.`
+without --each keeps the previous entries. In an upgraded team, the machines outside the selection
+keep their versions, unless you add --only.`
 
-// releaseOptions holds --release.
+// releaseOptions holds --release and the flags that need it.
 type releaseOptions struct {
-	text string
-	set  bool
+	text            string
+	set             bool
+	only, acceptGap bool
 }
 
-func (o *releaseOptions) flag() command.Flag {
-	return command.String(&o.text, "release", "", "publish the run as `NAME=VERSION`").SetAnywhere(&o.set)
+func (o *releaseOptions) flags() command.Flags {
+	return command.Flags{
+		command.String(&o.text, "release", "", "publish the run as `NAME=VERSION`").SetAnywhere(&o.set),
+		command.Bool(&o.only, "only", "take all other machines out of the release"),
+		command.Bool(&o.acceptGap, "accept-gap", "publish although the depot has lost a version of the release"),
+	}
+}
+
+func (o *releaseOptions) check() error {
+	if !o.set && (o.only || o.acceptGap) {
+		return fault.Usagef("--only and --accept-gap need --release")
+	}
+	return nil
 }
 
 // draft returns the version that the command line gives, without its job.
@@ -48,6 +61,7 @@ func (opts *runOptions) draft(selection *fanout.Selection) (d release.Draft, err
 		return d, fault.Usagef("--release %q: %w", opts.release.text, err)
 	}
 	d.Each = batch.EachDir(opts.each.dir)
+	d.Only, d.AcceptGap = opts.release.only, opts.release.acceptGap
 	d.Pacing = opts.batchPacing
 	if !selection.OnlyLabelsAndNames() {
 		return d, fault.Usagef("--release selects only by labels and names, because the team has signed nothing else")
@@ -69,12 +83,16 @@ func (opts *runOptions) publish(ctx context.Context, c *command.Call, client *or
 		return err
 	}
 	book.NoteLeftOut(ctx, draft.Name, draft.Machines)
+	if err := book.CheckDraft(ctx, draft); err != nil {
+		return err
+	}
+	effect, err := book.Preview(draft)
+	if err != nil {
+		return err
+	}
+	releasing.NoteEffect(c, wire.ReleaseMark{Name: draft.Name, Version: draft.Version}, effect)
 	if selection.DryRun {
-		machines, err := book.Release(draft.Name).Machines(draft)
-		if err != nil {
-			return err
-		}
-		return selection.Each(ctx, c, machines, nil, nil)
+		return selection.Each(ctx, c, effect.Machines, nil, nil)
 	}
 	sent, err := book.Publish(ctx, draft)
 	if err != nil {

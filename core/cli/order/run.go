@@ -83,7 +83,7 @@ as this command.`,
 		Replaceable: true,
 		Flags: slices.Concat(
 			command.JSONFlags(true),
-			command.Flags{opts.release.flag()},
+			opts.release.flags(),
 			opts.flags(time.Hour, "end the command after it has run for `D`; 0 means no limit"),
 			command.Flags{command.Bool(&opts.detach, "detach", "print the ID of the batch and do not wait"), fanout.GroupFlag(&opts.group)},
 			runSpec.Flags(),
@@ -108,7 +108,7 @@ func (opts *runOptions) run(ctx context.Context, c *command.Call, via reach.Reac
 	if err := opts.checkSubmit(selection.Many()); err != nil {
 		return err
 	}
-	if err := opts.check(); err != nil {
+	if err := cmp.Or(opts.check(), opts.release.check()); err != nil {
 		return err
 	}
 	if err := fanout.CheckGroup(c, opts.group); err != nil {
@@ -174,6 +174,6 @@ func (opts *runOptions) request(ctx context.Context, client *ordering.Client, jo
 	if !opts.idSet {
 		return request, nil
 	}
-	err := opts.pacing.keepPercentages(ctx, client, &request)
+	err := opts.pacing.KeepPercentages(ctx, client, &request)
 	return request, err
 }

@@ -82,9 +82,9 @@ func (opts *runOptions) checkSubmit(many bool) error {
 	case !opts.submitOnly:
 	case opts.timeoutSet && opts.timeout == 0:
 		return fault.Usagef("--timeout must be at least 1s")
-	case !many && opts.pacing.maxFailedGiven:
+	case !many && opts.pacing.MaxFailedGiven:
 		return fault.Usagef("--max-failed needs a selector or --all")
-	case !many && opts.pacing.paces():
+	case !many && opts.pacing.Paces():
 		return fault.Usagef("--canary and --parallel need a selector or --all")
 	}
 	return nil

@@ -13,6 +13,7 @@ import (
 type backOptions struct {
 	name, signKey string
 	dryRun        bool
+	selectOptions
 	releasing.Following
 }
 
@@ -20,19 +21,22 @@ func backCommand(via reach.Reach) *command.Command {
 	opts := &backOptions{Following: releasing.Following{Many: true}}
 	return &command.Command{
 		Name:    "back",
-		Args:    "NAME",
+		Args:    "NAME [MACHINE…|SELECTOR]",
 		Summary: "publish the previous good version again",
-		Help: `If the latest version is not good, fleet returns to the last good one. Otherwise it returns to the
-good one before it. The version gets a new number, so every machine of the release runs it again,
-with the files, the entries and the pacing that it had. fleet never returns to a version that was
-taken back, so a second command does not undo the first one.
+		Help: `The machines of the latest version or promotion return to the good version before it. Other rings
+stay as they are. With MACHINE or a selector, only those machines return.
+
+The earlier version gets a new number, so the machines run it again, with its files, pacing and
+window. In an upgraded team, each machine keeps its latest entry of --each. fleet never returns to
+a version that was taken back, so a second command does not undo the first. It also never steps
+over a version that is lost or undecided.
 
 fleet follows the orders as fleet run does, and has the same output and exit codes.`,
 		Min:        1,
-		Max:        1,
+		Max:        -1,
 		Positional: []*string{&opts.name},
-		Flags: command.JSONFlags(true).With(
-			command.Bool(&opts.dryRun, "dry-run", "only say which version that is"),
+		Flags: command.JSONFlags(true).With(opts.flags()...).With(
+			command.Bool(&opts.dryRun, "dry-run", "only say which machines would return to which version"),
 			command.Bool(&opts.Detach, "detach", "print the ID of the batch and do not wait"),
 			fanout.GroupFlag(&opts.Group),
 			keyring.Flag(&opts.signKey),
@@ -41,7 +45,7 @@ fleet follows the orders as fleet run does, and has the same output and exit cod
 			if err := fanout.CheckGroup(c, opts.Group); err != nil {
 				return err
 			}
-			return withReleases(ctx, c, via, opts.signKey, func(o opened) error { return runBack(ctx, c, o, opts) })
+			return withReleases(ctx, c, via, opts.signKey, c.Args[:1], func(o opened) error { return runBack(ctx, c, o, opts) })
 		},
 	}
 }
@@ -51,24 +55,25 @@ func runBack(ctx context.Context, c *command.Call, o opened, opts *backOptions) 
 	if err := r.CheckExists(); err != nil {
 		return err
 	}
-	previous, err := r.Previous()
+	typed, err := opts.selection(c.Args[1:])
 	if err != nil {
 		return err
 	}
-	if r.HasUnknownAfter(previous) {
-		c.Notef("fleet: skipping the versions of %s whose keys this computer does not know", r.Name)
+	way, err := r.PlanBack(typed)
+	if err != nil {
+		return err
 	}
 	if opts.dryRun && c.WantsJSON() {
-		return c.Print(newChangeDoc(previous.Mark(), true))
+		return c.Print(newChangeDoc(way.To.Mark(), true))
 	}
 	if opts.dryRun {
-		_, err := c.Stdout.Printf("would publish %s again, for %s\n", previous.Mark(), previous.Selection())
+		_, err := c.Stdout.Printf("would publish %s again, for %s\n", way.To.Mark(), way.For)
 		return err
 	}
 	if !c.WantsJSON() {
-		c.Notef("publishing %s again, for %s", previous.Mark(), previous.Selection())
+		c.Notef("publishing %s again, for %s", way.To.Mark(), way.For)
 	}
-	sent, err := o.book.Back(ctx, r, previous)
+	sent, err := o.book.Back(ctx, r, way)
 	if err != nil {
 		return err
 	}

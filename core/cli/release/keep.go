@@ -3,10 +3,12 @@ package release
 import (
 	"context"
 	"fmt"
+	"slices"
 
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/workstation/reach"
 	"fleet.example/fleet/core/workstation/release"
+	"fleet.example/fleet/core/workstation/release/releasing"
 )
 
 func keepCommand(via reach.Reach) *command.Command {
@@ -14,16 +16,22 @@ func keepCommand(via reach.Reach) *command.Command {
 	return &command.Command{
 		Name:    "keep",
 		Args:    "NAME",
-		Summary: "accept a release whose publisher has lost the right to it",
+		Summary: "accept the versions of a release that are held or undecided",
 		Help: `If the team removes or narrows a key, the versions that this key has published are held: no member
-signs further orders for them. An administrator lifts that with this command, which shows each
-held version and then signs it. If you doubt the version, use fleet release back instead.`,
+signs further orders for them, and machines stop their checks. With this command, an administrator
+sees each held version, and becomes its author. fleet then restores the checks and the waiting
+orders. No machine installs a version again.
+
+A version is undecided if its batch has ended, and no signature shows why. With this command, any
+full member signs that the version stays good.
+
+If you doubt the version, use fleet release back instead.`,
 		Min:        1,
 		Max:        1,
 		Positional: []*string{&opts.name},
 		Flags:      opts.flags(),
 		Run: func(ctx context.Context, c *command.Call) error {
-			return withReleases(ctx, c, via, opts.signKey, func(o opened) error { return runKeep(ctx, c, o.book, opts) })
+			return withReleases(ctx, c, via, opts.signKey, c.Args, func(o opened) error { return runKeep(ctx, c, o.book, opts) })
 		},
 	}
 }
@@ -45,10 +53,15 @@ func runKeep(ctx context.Context, c *command.Call, book *release.Book, opts *cha
 		if err := c.Agree(ctx, opts.yes, fmt.Sprintf("Keep %s, and sign for it (yes/no)? ", r.Name)); err != nil {
 			return err
 		}
-		if err := book.Keep(ctx, r); err != nil {
+		steps, err := book.Keep(ctx, r)
+		releasing.NoteSteps(c, steps, releasing.Noting{Withheld: true})
+		if err != nil {
 			return err
 		}
-		result = "kept " + r.Name + "; to leave the orders that machines lack: fleet release sync"
+		result = "kept " + r.Name
+		if slices.ContainsFunc(steps, release.Step.HasFailed) {
+			result += ", but some machines lack their orders; to try again: fleet release sync"
+		}
 	}
 	if c.WantsJSON() {
 		return c.Print(newChangeDoc(r.Mark(), false))

@@ -27,13 +27,15 @@ func lsCommand(via reach.Reach) *command.Command {
 		Name:    "ls",
 		Args:    "[NAME…]",
 		Summary: "show the releases, and which machines have them",
-		Help: `fleet counts the machines of each release, also the absent ones, and names those that are not
-current. With NAME, it lists every machine.
+		Help: `fleet shows each version that machines should have, with its selection. A machine counts in the
+first row that selects it, also while it is absent. fleet names the machines that are not current.
+With NAME, it lists every machine.
 
-  current    it has the last good version, or the one that is being tried
-  behind     it lacks that version; an order may be on its way
-  failed     its order has failed, or it has a version that is not good
-  unhealthy  it is current, and the version's --verify fails now
+  current    has the latest good version that selects it, or a version that is being tried
+  behind     lacks that version or its new entry; an order may be on its way
+  ahead      has a later version than it should have, as a former pilot does
+  failed     has a failed order, or a version that is not good
+  unhealthy  is current, and the version's --verify fails now
 
 The states are the plane's word. --json always has all machines.
 
@@ -42,7 +44,7 @@ each machine has reported.`,
 		Max:   -1,
 		Flags: command.ListFlags(),
 		Run: func(ctx context.Context, c *command.Call) error {
-			err := withReleases(ctx, c, via, "", func(o opened) error { return runLs(ctx, c, o.book) })
+			err := withReleases(ctx, c, via, "", c.Args, func(o opened) error { return runLs(ctx, c, o.book) })
 			if lacksTeam(c, err) {
 				return listReported(ctx, c)
 			}
@@ -54,9 +56,7 @@ each machine has reported.`,
 func runLs(ctx context.Context, c *command.Call, book *release.Book) error {
 	list, err := book.List()
 	for _, r := range list {
-		if r.Latest != nil {
-			book.NoteLeftOut(ctx, r.Name, r.For)
-		}
+		book.NoteLeftOutOfRings(ctx, r.Name)
 	}
 	switch {
 	case err != nil:
@@ -82,18 +82,32 @@ func runLs(ctx context.Context, c *command.Call, book *release.Book) error {
 
 func releaseTable(list []release.Summary) *view.Grid {
 	table := &view.Grid{Head: []string{"RELEASE", "GOOD", "FOR", "CURRENT", "BEHIND", "FAILED", "UNHEALTHY"}, Flex: []int{2}}
+	if slices.ContainsFunc(list, func(r release.Summary) bool { return r.Counts.Ahead > 0 }) {
+		table.Head = append(table.Head, "AHEAD")
+	}
 	for _, r := range list {
-		good, machines := "-", "-"
-		if r.Good != nil {
-			good = r.Good.Version
+		rings := r.Rings
+		if len(rings) == 0 {
+			rings = []release.Ring{{}}
 		}
-		if r.Latest != nil {
-			machines = r.For.String()
+		for _, ring := range rings {
+			table.Add(ringRow(r.Name, ring)[:len(table.Head)]...)
 		}
-		n := r.Counts
-		table.Add(append(view.Words(r.Name, good, machines, strconv.Itoa(n.Current)), count(n.Behind, view.Warning), count(n.Failed, view.Bad), count(n.Unhealthy, view.Bad))...)
 	}
 	return table
+}
+
+func ringRow(name string, ring release.Ring) []view.Cell {
+	good, machines := "-", "-"
+	if ring.State == release.Good {
+		good = ring.Version
+	}
+	if ring.For != nil {
+		machines = ring.For.String()
+	}
+	n := ring.Counts
+	return append(view.Words(name, good, machines, strconv.Itoa(n.Current)),
+		count(n.Behind, view.Warning), count(n.Failed, view.Bad), count(n.Unhealthy, view.Bad), count(n.Ahead, view.Warning))
 }
 
 func count(n int, shade view.Shade) view.Cell {
@@ -103,7 +117,7 @@ func count(n int, shade view.Shade) view.Cell {
 	return view.Cell{Text: strconv.Itoa(n), Shade: shade}
 }
 
-var shades = map[string]view.Shade{standing.Current: view.Good, standing.Behind: view.Warning, standing.Failed: view.Bad, standing.Unhealthy: view.Bad}
+var shades = map[string]view.Shade{standing.Current: view.Good, standing.Behind: view.Warning, standing.Ahead: view.Warning, standing.Failed: view.Bad, standing.Unhealthy: view.Bad}
 
 func machineTable(r release.Summary) *view.Grid {
 	table := &view.Grid{Head: []string{"MACHINE", "PRESENCE", "RELEASE", "STATE", "ORDER"}, Flex: []int{4}}
@@ -128,7 +142,14 @@ func printRemarks(c *command.Call, r release.Summary, withMachines bool) {
 		}
 	}
 	if v := r.Latest; v != nil && v.State != release.Good {
-		lines = append(lines, view.Clean(r.Name+"="+v.Version+" of "+v.SignedBy+" "+release.StateWords(v.State)+whereToLook(v)))
+		what := r.Name + "=" + v.Version + " of " + v.SignedBy
+		if v.Promoted {
+			what = "the promotion of " + r.Name + "=" + v.Version + " by " + v.SignedBy
+		}
+		if v.For != nil && r.Good != nil && v.For.String() != r.For.String() {
+			what += " for " + v.For.String()
+		}
+		lines = append(lines, view.Clean(what+" "+release.StateWords(v.State)+whereToLook(v)))
 	}
 	for _, g := range groupMachines(r) {
 		if withMachines {
@@ -174,13 +195,28 @@ func remedies(r release.Summary) (lines []string) {
 	case r.Counts.Failed == 0, r.Latest.State == release.Unproven:
 	case r.Latest.State == release.Good:
 		lines = append(lines, "to repeat the failed orders: fleet release sync --failed "+r.Name)
-	default:
-		lines = append(lines, "to return all machines to "+r.Good.Version+": fleet release back "+r.Name)
+	case r.BackTo != "":
+		lines = append(lines, "to return the machines of "+r.Latest.Version+" to "+r.BackTo+": fleet release back "+r.Name)
 	}
-	if r.Counts.Unhealthy > 0 && r.Latest.State == release.Good {
-		lines = append(lines, "if "+r.Good.Version+" is the cause: fleet release back "+r.Name)
+	if m, found := firstIn(r, standing.Ahead); found && m.Version != "" && m.Target != "" && r.BackTo != "" {
+		lines = append(lines, view.Clean("to take a machine back: "+command.Quote("fleet", "release", "back", r.Name, m.Name)))
+	}
+	if m, found := firstIn(r, standing.Unhealthy); found {
+		lines = append(lines, view.Clean("to install it once more: "+command.Quote("fleet", "release", "sync", r.Name, "--again", m.Name)))
+		if r.Latest.State == release.Good && m.Version == r.Latest.Version && r.BackTo != "" {
+			lines = append(lines, "if "+r.Latest.Version+" is the cause: fleet release back "+r.Name)
+		}
 	}
 	return lines
+}
+
+func firstIn(r release.Summary, state string) (_ release.MachineSummary, found bool) {
+	for _, m := range r.Machines {
+		if m.State == state {
+			return m, true
+		}
+	}
+	return release.MachineSummary{}, false
 }
 
 type group struct {
@@ -192,7 +228,7 @@ type group struct {
 func groupMachines(r release.Summary) (groups []group) {
 	index := map[string]int{}
 	for _, m := range r.Machines {
-		if m.State == standing.Current {
+		if m.State == standing.Current && m.Why == "" {
 			continue
 		}
 		words := m.State

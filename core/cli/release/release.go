@@ -19,17 +19,22 @@ func Command(via reach.Reach) *command.Command {
 it stores the scripts, files, variables and options in the depot, sealed for the team, and leaves
 the orders. A release needs a team, also for one person, and a depot.
 
-A version is good once its canaries have succeeded, or one machine if there are none, and for as
-long as its batch has not failed. A machine that returns or comes later gets only the last good
-version. fleet admit, approve, install and label leave the orders that a machine lacks, and fleet
-release sync does so for all machines. The plane starts nothing by itself.
+A machine should have the latest good version that selects it. A version for a few pilots
+therefore leaves all other machines at their version, until you promote it. Such rings need an
+upgraded team (fleet team upgrade).
 
-A machine refuses a version that was signed before the one that it has. It keeps the --verify
+A version is good once its canaries have signed their success, or one machine if there are no
+canaries. Signed failures that stop its batch end that, and so does a member's fleet order cancel.
+
+Orders wait for 30 days. fleet admit, approve, install and label leave the orders that a machine
+lacks, and fleet release sync does so for all machines. The plane starts nothing by itself.
+
+A machine refuses a version that was signed before its present version. It keeps the --verify
 script of its version as a health check.
 
 A program named fleet-release on your PATH replaces this command.`,
 		Replaceable: true,
-		Sub:         []*command.Command{lsCommand(via), syncCommand(via), backCommand(via), removeCommand(via), keepCommand(via)},
+		Sub:         []*command.Command{lsCommand(via), syncCommand(via), promoteCommand(via), backCommand(via), getCommand(via), removeCommand(via), keepCommand(via)},
 	}
 }
 
@@ -39,14 +44,14 @@ type opened struct {
 	book   *release.Book
 }
 
-// withReleases reads the releases that the arguments name, or all, and calls use().
-func withReleases(ctx context.Context, c *command.Call, via reach.Reach, signKey string, use func(opened) error) error {
+// withReleases reads the releases with these names, or all, and calls use().
+func withReleases(ctx context.Context, c *command.Call, via reach.Reach, signKey string, names []string, use func(opened) error) error {
 	client, err := ordering.Open(c, via, signKey)
 	if err != nil {
 		return err
 	}
 	defer client.Close()
-	book, err := release.Open(ctx, client.Batches, c.Args...)
+	book, err := release.Open(ctx, client.Batches, names...)
 	if err != nil {
 		return err
 	}

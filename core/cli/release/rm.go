@@ -51,7 +51,7 @@ installed stays. fleet does not wait for the machines.`,
 		Positional: []*string{&opts.name},
 		Flags:      opts.flags(),
 		Run: func(ctx context.Context, c *command.Call) error {
-			return withReleases(ctx, c, via, opts.signKey, func(o opened) error { return runRemove(ctx, c, o.book, opts) })
+			return withReleases(ctx, c, via, opts.signKey, c.Args, func(o opened) error { return runRemove(ctx, c, o.book, opts) })
 		},
 	}
 }

@@ -35,21 +35,26 @@ func syncCommand(via reach.Reach) *command.Command {
 		Name:    "sync",
 		Args:    "[NAME…]",
 		Summary: "leave the orders that machines lack",
-		Help: `Each machine that lacks the last good version of a release gets an order for it, with the
-release's pacing. That includes machines whose orders have expired. fleet does not wait for them.
-It also removes the versions that nobody needs from the depot.
+		Help: `Each machine that lacks the latest good version that selects it gets an order, with the version's
+pacing and window. That includes machines whose orders have expired. A machine that no version
+selects any more loses its waiting orders and the release's check. fleet does not wait for the
+machines. It also removes the versions that nobody needs from the depot.
 
---each adds entries for further machines to one release. An entry that the release has never
-changes; publish a new version for that.
+--each adds entries for further machines to one release, and changes no entry.
+
+--again installs a machine's version once more, and concerns no other machine. With --each, the
+machine first gets its new entry, which all versions use from then on. The result does not change
+whether the version is good. --again needs an upgraded team.
 
 You can repeat the command. It prints nothing if there is nothing to do, so it suits cron. It
 signs orders, so it needs the key of a full member there.
 
-The exit code is 3 if a release is held, or if a machine cannot get its order.`,
+The exit code is 3 if a release is held or undecided, or if a machine cannot get its order.`,
 		Max: -1,
 		Flags: command.JSONFlags(false).With(
 			command.Bool(&opts.DryRun, "dry-run", "only say which orders are missing"),
 			command.Bool(&opts.Failed, "failed", "also repeat the orders that have failed"),
+			command.Strings(&opts.Again, "again", "install the version once more on `MACHINE`, which can be a range or a pattern"),
 			command.String(&opts.each, "each", "", "first add the entries in `DIR` that the release lacks").SetAnywhere(&opts.eachSet),
 			ordering.WithEachFlag(&opts.WithEach),
 			keyring.Flag(&opts.signKey),
@@ -59,7 +64,14 @@ The exit code is 3 if a release is held, or if a machine cannot get its order.`,
 			if opts.eachSet && (opts.each == "" || len(c.Args) != 1) {
 				return fault.Usagef("--each needs a directory, and the name of one release")
 			}
-			return withReleases(ctx, c, via, opts.signKey, func(o opened) error { return runSync(ctx, c, o.book, opts) })
+			if len(opts.Again) > 0 && len(c.Args) != 1 {
+				return fault.Usagef("--again needs the name of one release").WithHint("for several machines, repeat --again")
+			}
+			var err error
+			if opts.Again, err = expandNames(opts.Again); err != nil {
+				return err
+			}
+			return withReleases(ctx, c, via, opts.signKey, c.Args, func(o opened) error { return runSync(ctx, c, o.book, opts) })
 		},
 	}
 }
@@ -70,7 +82,7 @@ func runSync(ctx context.Context, c *command.Call, book *release.Book, opts *syn
 		return err
 	}
 	if !c.WantsJSON() {
-		releasing.NoteSteps(c, steps, releasing.Noting{DryRun: opts.DryRun, Withheld: opts.DryRun || opts.eachSet || c.Interactive()})
+		releasing.NoteSteps(c, steps, releasing.Noting{DryRun: opts.DryRun, Withheld: opts.DryRun || opts.eachSet || len(opts.Again) > 0 || c.Interactive()})
 	} else if err := c.Print(syncDoc{schemaSync, opts.DryRun, steps}); err != nil {
 		return err
 	}

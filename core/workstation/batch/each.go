@@ -93,7 +93,7 @@ func (b *boundedBuffer) Write(p []byte) (int, error) {
 func (d EachDir) Archive(machine string, as wire.Exact) ([]byte, error) {
 	path := filepath.Join(string(d), machine)
 	if _, err := os.Lstat(path); wire.CheckName(machine) != nil || errors.Is(err, fs.ErrNotExist) {
-		return nil, fault.New(fault.NotFound, CodeNoEntry, "no order, because %s has no entry with the machine's name", string(d))
+		return nil, fault.New(fault.NotFound, CodeNoEntry, "no order, because %s has no entry with the machine's name%s", string(d), NearMiss(machine, d.names()))
 	}
 	var archive boundedBuffer
 	packer := parcel.NewPacker(&archive)

@@ -10,69 +10,170 @@ import (
 	"fleet.example/fleet/core/protocol/wire"
 )
 
-// Previous returns the version to which Back returns: the last good one if the latest is not good or is held, and
-// otherwise the good one before it. It never returns one that was taken back, so the command can be repeated.
-func (r *Release) Previous() (*Version, error) {
+// WayBack is an earlier version, and the machines that return to it.
+type WayBack struct {
+	To  *Version
+	For Selection
+
+	from *Version
+}
+
+// PlanBack decides what fleet release back does for the machines of a selection, or of the latest version if it is nil.
+// They return to the last good version that has selected all of them. That is never a version that was taken back, so the
+// command can be repeated.
+func (r *Release) PlanBack(typed *Selection) (WayBack, error) {
 	if err := r.checkComplete(); err != nil {
-		return nil, err
+		return WayBack{}, err
 	}
-	latest := r.latest()
-	if errors.Is(latest.unreadable, errNoTeamKey) {
-		return nil, latest.unreadable
+	way := WayBack{from: r.latest()}
+	if errors.Is(way.from.unreadable, errNoTeamKey) {
+		return way, way.from.unreadable
 	}
-	inForce := latest.state == Good && r.checkNotHeld(latest) == nil
-	if inForce && r.takesBack(latest) != 0 {
-		return nil, fault.New(fault.Refused, "already_back", "%s is already back at %s", r.Name, latest.Version).
+	var err error
+	hasRing := r.rings && way.from.body != nil
+	if typed != nil {
+		hasRing = true
+		way.from, way.For, err = r.narrowBack(*typed)
+	} else if hasRing {
+		way.For = r.ringOf(way.from)
+	}
+	var machines []*machine
+	if err == nil && hasRing {
+		machines, err = way.For.choose(r.machines)
+	}
+	if err == nil {
+		way.To, err = r.before(way.from, machines)
+	}
+	if err == nil && !hasRing {
+		way.For = way.To.Selection()
+	}
+	return way, err
+}
+
+// ringOf selects the machines of a version or promotion. It leaves out the pilots that should keep a later good version,
+// or the same version after a failed promotion.
+func (r *Release) ringOf(v *Version) Selection {
+	all := r.candidates()
+	parts := v.Selection().parts()
+	for _, other := range all {
+		if isGood(v) && isGood(other) && other.Mark() == v.Mark() && other.body != nil {
+			parts = append(parts, other.Selection().parts()...)
+		}
+	}
+	ring := anyOf(parts)
+	machines, _ := ring.choose(r.machines) // setBody has parsed each part
+	pilots := keep(machines, func(m *machine) bool {
+		target := all.assign(m).target
+		return target != nil && target != v && (target.Mark().Number > v.Mark().Number || target.Mark() == v.Mark() && target.state != v.state)
+	})
+	parts = ring.parts()
+	for i := range parts {
+		parts[i].Except = slices.Concat(parts[i].Except, labelsOf(pilots))
+	}
+	return anyOf(parts)
+}
+
+// narrowBack returns the version that the selected machines leave, and a selection that adds no machine to the release.
+func (r *Release) narrowBack(typed Selection) (from *Version, _ Selection, _ error) {
+	if err := r.requireRings("a selection for fleet release back"); err != nil {
+		return nil, typed, err
+	}
+	machines, err := typed.chooseTyped(r.machines)
+	if err != nil {
+		return nil, typed, err
+	}
+	all := r.candidates()
+	machines = keep(machines, func(m *machine) bool { return all.assign(m).latest != nil })
+	var parts []Selection
+	for _, m := range machines {
+		leaves := all.assign(m).latest
+		if leaves.unreadable != nil {
+			return nil, typed, leaves.unreadable
+		}
+		parts = anyOf(append(parts, leaves.Selection().parts()...)).parts()
+		if has := r.version(m.has(r.Name).Number); has != nil && has.Number > leaves.Mark().Number {
+			leaves = has
+		}
+		if from != nil && from.Mark() != leaves.Mark() {
+			return nil, typed, fault.Usagef("%s is at %s, and %s is at %s", machines[0].label(), from.Version, m.label(), leaves.Version).
+				WithHint("select the machines of one version; fleet release ls %s shows them", r.Name)
+		}
+		from = leaves
+	}
+	if from == nil {
+		return nil, typed, fault.New(fault.NotFound, wire.CodeNotFound, "no machine of %s matches %s", r.Name, typed)
+	}
+	if len(typed.Names) > 0 {
+		return from, Selection{Names: labelsOf(machines)}, nil
+	}
+	for i, part := range parts {
+		switch {
+		case Selection{Selector: part.Selector}.covers(typed):
+			parts[i].Selector = typed.Selector
+		case !(Selection{Selector: typed.Selector}).covers(part):
+			parts[i].Selector += "," + typed.Selector
+		}
+		parts[i].Except = slices.Concat(part.Except, typed.Except)
+	}
+	return from, anyOf(parts), nil
+}
+
+// before returns the good version to which these machines return from a version. Without machines, any good version fits.
+func (r *Release) before(from *Version, machines []*machine) (*Version, error) {
+	inForce := from.state == Good && r.checkNotHeld(from) == nil
+	if inForce && from.TakesBack != 0 {
+		return nil, fault.New(fault.Refused, "already_back", "%s is already back at %s", r.Name, from.Version).
 			WithHint("to see the machines: fleet release ls %s\nfor any other version, publish it again with fleet run --release", r.Name)
 	}
-	v := r.findGood(func(v *Version) bool {
-		takenBack := slices.ContainsFunc(r.versions, func(later *Version) bool { return r.takesBack(later) == v.Number })
-		return v == latest || takenBack || inForce && v.Version == latest.Version
+	concerns := func(v *Version) bool { return len(machines) == 0 || slices.ContainsFunc(machines, v.selects) }
+	earlier := slices.DeleteFunc(r.history(), func(v *Version) bool {
+		takenBack := find(r.versions, func(later *Version) bool { return later.TakesBack == v.Mark().Number && concerns(later) }) != nil
+		return !v.hidesEarlier() || v.Mark().Number >= from.Mark().Number || !concerns(v) || takenBack || inForce && v.Version == from.Version
 	})
-	if v == nil {
-		return nil, fault.New(fault.NotFound, wire.CodeNotFound, "%s has no good version before %s", r.Name, latest.Version).
-			WithHint("publish a new version, or forget the release: fleet release rm %s", r.Name)
+	hadVersion := keep(machines, func(m *machine) bool { return candidates(earlier).assign(m).target != nil })
+	v := find(earlier, func(v *Version) bool {
+		same := candidates(slices.DeleteFunc(slices.Clone(earlier), func(other *Version) bool { return other.Mark() != v.Mark() }))
+		return v.state == Undecided || !slices.ContainsFunc(hadVersion, func(m *machine) bool { return same.assign(m).target == nil })
+	})
+	switch {
+	case v == nil && len(earlier) > 0:
+		return nil, fault.Usagef("the machines of %s had different versions before it", from.Mark()).
+			WithHint("take back one ring after the other: fleet release back %s -l SELECTOR", r.Name)
+	case v == nil:
+		return nil, fault.New(fault.NotFound, wire.CodeNotFound, "%s has no good version before %s", r.Name, from.Version).WithHint("publish a new version")
+	case len(r.gaps) > 0 && r.gaps[0].number > v.Number:
+		return nil, r.gapError(r.gaps[0]).WithHint("publish the version that you want with fleet run --release")
+	case v.state == Undecided:
+		return nil, undecidedError(v)
 	}
 	if err := r.checkNotHeld(v); err != nil {
 		return nil, fault.Of(err).WithHint("publish a new version, or as an administrator run: fleet release keep %s", r.Name)
 	}
-	return v, nil
+	return v, r.checkFiles(v)
 }
 
-// HasUnknownAfter reports whether a key that this computer does not know has signed a later version.
-func (r *Release) HasUnknownAfter(v *Version) bool { return r.checkKnown(v) != nil }
-
-// takesBack returns v.TakesBack if a full member has signed it. A job must not be able to block the way back.
-func (r *Release) takesBack(v *Version) int64 {
-	if r.trustOf(v.signer) <= limited {
-		return 0
-	}
-	return v.TakesBack
-}
-
-// Selection returns the machines that a result of Previous is for.
-func (v *Version) Selection() Selection { return v.body.Machines }
-
-// Back publishes a result of Previous under a new number.
-func (b *Book) Back(ctx context.Context, r *Release, previous *Version) (Sent, error) {
+// Back publishes a result of PlanBack under a new number.
+func (b *Book) Back(ctx context.Context, r *Release, way WayBack) (Sent, error) {
 	if err := b.shelf.requireFull(r, "fleet release back"); err != nil {
 		return Sent{}, err
 	}
+	b.client.Urgent = true
+	previous := way.To
 	work := *previous.body
-	machines, err := work.Machines.choose(r.machines)
-	if err != nil {
-		return Sent{}, err
-	}
+	work.Machines = way.For
 	v, err := b.sender.newVersion(ctx, r, previous.Version, &work)
 	if err != nil {
 		return Sent{}, err
 	}
 	v.Files, v.setID = previous.Files, previous.setID
-	v.TakesBack = max(r.takesBack(r.latest()), r.takesBack(previous))
-	if r.latest().state == Good {
-		v.TakesBack = r.latest().Number
+	if previous.author() != v.signer {
+		v.Author = previous.author()
 	}
-	d := newDelivery(v, machines)
-	d.renewWindow(time.Now())
+	v.TakesBack = max(way.from.TakesBack, previous.TakesBack)
+	if way.from.hidesEarlier() {
+		v.TakesBack = way.from.Mark().Number
+	}
+	d := newDelivery(v, keep(r.machines, r.withinReach(v, v.selects)))
+	d.renewExpiry(time.Now())
 	return b.sender.publish(ctx, r, d)
 }

@@ -8,6 +8,9 @@ import (
 	"fleet.example/fleet/core/workstation/batch"
 )
 
+// orderLife is how long the orders of a release wait without --expires. A bucket shortens that for orders with files.
+const orderLife = wire.MaxOrderLife
+
 // delivery says which machines get a version, when, and in which batch. It is plain data.
 type delivery struct {
 	version  *Version
@@ -16,6 +19,8 @@ type delivery struct {
 	// At most one of the next two is set. Without them, the orders form the batch that publishes the version.
 	catchesUp bool        // they form a batch of their own, whose failure does not count against the version
 	continues *wire.Batch // they are added to this batch
+	// repeats means that the machines have this number already, so that the batch says nothing about the version.
+	repeats bool
 
 	expiryChosen, withEach bool             // see batch.Job
 	files                  batch.LocalFiles // those of a draft
@@ -27,21 +32,21 @@ func newDelivery(v *Version, machines []*machine) *delivery {
 	return &delivery{version: v, body: *v.body, machines: machines}
 }
 
-// renewWindow gives the orders a new window, because that of the first ones may have closed.
-func (d *delivery) renewWindow(now time.Time) {
+// renewExpiry gives the orders a new expiry time, because that of the first ones may have passed. They keep their --window.
+func (d *delivery) renewExpiry(now time.Time) {
 	work := &d.body.Work
 	work.Until = time.Time{}
 	if !work.NotBefore.After(now) {
 		work.NotBefore = time.Time{}
 	}
-	work.Life = min(max(work.Life, max(work.NotBefore.Sub(now), 0)+batch.UsualExpiry), wire.MaxOrderLife)
+	work.Life = orderLife
 }
 
 // newCatchUp returns a batch that gives a version to machines that lack it.
 func newCatchUp(v *Version, machines []*machine, now time.Time) *delivery {
 	d := newDelivery(v, machines)
 	d.catchesUp = true
-	d.renewWindow(now)
+	d.renewExpiry(now)
 	return d
 }
 
@@ -49,22 +54,25 @@ func newCatchUp(v *Version, machines []*machine, now time.Time) *delivery {
 func newRound(v *Version, machines []*machine, live *wire.Batch, now time.Time) *delivery {
 	d := newDelivery(v, machines)
 	d.continues = live
-	d.renewWindow(now)
+	d.renewExpiry(now)
 	return d
 }
 
-// suitNewcomers makes the orders last as long as the admissions. Machines that have not joined serve nobody, so a batch
-// that has only those needs no pacing, and the failure of one does not cancel the others.
-func (d *delivery) suitNewcomers(now time.Time) {
-	work := &d.body.Work
-	unjoined := 0
-	for _, m := range d.machines {
-		if a := m.report.Admission; a != nil {
-			unjoined++
-			work.Life = min(max(work.Life, a.ExpiresAt.Sub(now)+time.Hour), wire.MaxOrderLife)
-		}
-	}
-	if unjoined == len(d.machines) {
+// newNotice returns a batch that installs nothing, for machines that have the version with this mark. Its command runs
+// only if the mark removes the release, or if the plane has lied about the machine's version.
+func newNotice(mark wire.ReleaseMark, author, command string, machines []*machine, now time.Time) *delivery {
+	v := &Version{signer: author, body: &body{Work: batch.Work{Argv: []wire.Exact{wire.Exact(command)}, InTurn: true, Release: &mark}}}
+	v.header = header{Release: mark.Name, Number: mark.Number}
+	v.Version = mark.Version
+	d := newCatchUp(v, machines, now)
+	d.repeats = true
+	return d
+}
+
+// suitNewcomers drops the pacing of a batch whose machines have not joined. They serve nobody, so the failure of one need
+// not cancel the others.
+func (d *delivery) suitNewcomers() {
+	if !slices.ContainsFunc(d.machines, func(m *machine) bool { return m.report.Admission == nil }) {
 		d.body.Pacing = wire.Pacing{}
 	}
 }
@@ -82,4 +90,11 @@ func roundFor(live *wire.Batch, members map[string]bool, machines []*machine) in
 // keep returns the machines for which wanted() returns true.
 func keep(machines []*machine, wanted func(*machine) bool) []*machine {
 	return slices.DeleteFunc(slices.Clone(machines), func(m *machine) bool { return !wanted(m) })
+}
+
+func labelsOf(machines []*machine) (names []string) {
+	for _, m := range machines {
+		names = append(names, m.label())
+	}
+	return names
 }

@@ -26,6 +26,7 @@ const (
 	kindEntries = "entries"
 	kindCopies  = "copies"
 	kindFiles   = "files"
+	kindIndex   = "index"
 )
 
 // object is the name of an object on the shelf. Nothing has verified it.
@@ -92,14 +93,48 @@ type versionDoc struct {
 	// Submitter has the batch that publishes the version, and Canary is the number of successes that prove it.
 	Submitter string `json:"submitter"`
 	Canary    int    `json:"canary"`
-	// TakesBack is the number of the good version that fleet release back has left, or 0.
-	TakesBack int64 `json:"takes_back,omitempty"`
 	// Files is the number in the names of the version's files, or 0.
 	Files int64 `json:"files,omitempty"`
 	setID
 	// Digest tells whether the same version is given again. It is a batch.SlowDigest, because the body may hold secrets.
 	Digest []byte `json:"digest"`
 	Body   []byte `json:"body"`
+
+	// MaxFailed is the number of failures that end the version after its canaries have succeeded, or 0.
+	MaxFailed int `json:"max_failed,omitempty"`
+	// LastGood is the number of the latest good link at the time of signing, or 0.
+	LastGood int64 `json:"last_good,omitempty"`
+	// EntryParts is the number of documents with which this link has begun a set of entries.
+	EntryParts int `json:"entry_parts,omitempty"`
+	// Guarded means that a limited key has chosen the files, although another key has signed this document.
+	Guarded bool `json:"guarded,omitempty"`
+
+	// Rings is set in an upgraded team, and so are the next two fields. Without it, a good version ends all earlier ones.
+	Rings bool `json:"rings,omitempty"`
+	// Previous is the number of the link before this one, or 0.
+	Previous int64 `json:"previous,omitempty"`
+	// Scope is a batch.SlowDigest of the selection, which Digest then leaves out. It shows a job which versions have the same ring.
+	Scope []byte `json:"scope,omitempty"`
+
+	memberFields
+}
+
+// memberFields count only if a full member has signed them.
+type memberFields struct {
+	// TakesBack is the number of the good version that fleet release back has left, or 0.
+	TakesBack int64 `json:"takes_back,omitempty"`
+	// Author is the key that wrote the work, if that is not the signer.
+	Author string `json:"author,omitempty"`
+	// Only means that the version ends all earlier ones, once it is good.
+	Only bool `json:"only,omitempty"`
+	// Lost has the numbers of missing links that the signer has confirmed.
+	Lost []int64 `json:"lost,omitempty"`
+	// Promotes is the number of the version to which this link adds its selection, or 0.
+	Promotes int64 `json:"promotes,omitempty"`
+	// NoOrders means that no machine lacked the promoted version, so that the promotion needs no proof.
+	NoOrders bool `json:"no_orders,omitempty"`
+	// NewEntries means that this link only replaces the entries of the machines that it selects.
+	NewEntries bool `json:"new_entries,omitempty"`
 }
 
 // setID names the entries of a version. It is empty if there are none.
@@ -128,6 +163,24 @@ type verdictDoc struct {
 	State string    `json:"state"` // Good, Failed or Cancelled
 	Round int       `json:"round"` // of the batch
 	At    time.Time `json:"at"`
+	// Decided means that a member keeps the version good, although the plane has closed this round of its batch.
+	Decided bool `json:"decided,omitempty"`
+	// Results has the evidence. A job's verdict counts only as far as they prove it.
+	Results []signedResult `json:"results,omitempty"`
+}
+
+// signedResult is the result of an order, with its machine's signature.
+type signedResult struct {
+	Machine string           `json:"machine"`
+	Order   string           `json:"order"`
+	Exit    int              `json:"exit"`
+	Proof   wire.ResultProof `json:"proof"`
+}
+
+// indexDoc says that the links up to its number were removed on purpose, except for those in Kept.
+type indexDoc struct {
+	header
+	Kept []int64 `json:"kept"`
 }
 
 type entriesDoc struct {
@@ -143,7 +196,7 @@ type copiesDoc struct {
 }
 
 type document interface {
-	header | versionDoc | verdictDoc | entriesDoc | copiesDoc
+	header | versionDoc | verdictDoc | entriesDoc | copiesDoc | indexDoc
 	head() header
 }
 

@@ -1,7 +1,6 @@
 package release
 
 import (
-	"bytes"
 	"context"
 	"crypto/rand"
 	"crypto/sha256"
@@ -54,7 +53,7 @@ func copyTag(address order.Address, name string) string {
 }
 
 // oneTimeFor is how long a job passes on a copy for the address of an admission. A machine can read it for at least 31 days
-// after it has joined, and an order usually waits for at most seven.
+// after it has joined, which leaves a week for the order.
 const oneTimeFor = 24 * 24 * time.Hour
 
 // acceptedObjects returns the documents of one kind whose names show a key that may add entries.
@@ -97,6 +96,9 @@ func (s *eachSet) readEntries(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+	if begun := s.release.version(s.Entries); begun != nil && len(docs) < begun.EntryParts {
+		return fault.New(fault.Refused, CodeMissing, "the depot lacks entries of %s", begun.Mark()).WithHint("restore the depot, or publish a new version with --each")
+	}
 	slices.SortFunc(docs, func(x, y signedDoc[entriesDoc]) int { return y.doc.At.Compare(x.doc.At) })
 	entries := map[string]eachEntry{}
 	for _, d := range docs {
@@ -116,19 +118,6 @@ func (s *eachSet) readEntries(ctx context.Context) error {
 // maxEntriesBytes limits the archives of one set together.
 const maxEntriesBytes = 64 << 20
 
-// add is addMissing, but returns an error if the directory has another entry for a machine than the set.
-func (s *eachSet) add(ctx context.Context, dir batch.EachDir) error {
-	changed, err := s.addMissing(ctx, dir)
-	if len(changed) > 0 {
-		return fault.New(fault.Refused, codeDiffers, "the version has other entries for %s, and an entry never changes", view.Names(changed)).
-			WithHint("to change them, publish a new version; to add the others, leave these out of the directory")
-	}
-	if err == nil {
-		s.noteUnknown()
-	}
-	return err
-}
-
 // noteUnknown names the new entries for which the team has no machine, because they can be stray or misnamed files.
 func (s *eachSet) noteUnknown() {
 	unknown := maps.Clone(s.newEntries)
@@ -140,8 +129,9 @@ func (s *eachSet) noteUnknown() {
 	}
 }
 
-// addMissing takes up the entries of a directory that the set lacks, also those for machines that do not exist yet.
-func (s *eachSet) addMissing(ctx context.Context, dir batch.EachDir) (changed []string, _ error) {
+// addMissing takes up the entries of a directory that the set lacks, also those for machines that do not exist yet. It returns
+// the archives that differ from those of the set.
+func (s *eachSet) addMissing(ctx context.Context, dir batch.EachDir) (changed map[string][]byte, _ error) {
 	if err := s.readEntries(ctx); err != nil {
 		return nil, err
 	}
@@ -150,12 +140,17 @@ func (s *eachSet) addMissing(ctx context.Context, dir batch.EachDir) (changed []
 		return nil, fault.Usagef("cannot use --each: %w", err)
 	}
 	size := 0
+	changed = map[string][]byte{}
 	for _, file := range files {
 		name := file.Name()
-		if wire.CheckName(name) != nil { // such as .git
+		if wire.CheckName(name) != nil || batch.IsStray(name) && s.release.machineNamed(name) == nil {
 			continue
 		}
 		archive, err := dir.Archive(name, s.EachName)
+		if err != nil && s.release.machineNamed(name) == nil {
+			s.shelf.client.Progress.Notef("fleet: skipping %s, which is not the name of a machine: %s", name, err)
+			continue
+		}
 		if err != nil {
 			return nil, err
 		}
@@ -165,8 +160,8 @@ func (s *eachSet) addMissing(ctx context.Context, dir batch.EachDir) (changed []
 		if known, has := s.entries[name]; !has {
 			s.entries[name] = eachEntry{archive, rand.Text()}
 			s.newEntries[name] = s.entries[name]
-		} else if !bytes.Equal(known.Archive, archive) {
-			changed = append(changed, name)
+		} else if !batch.SameEntry(known.Archive, archive) {
+			changed[name] = archive
 		}
 	}
 	return changed, nil
@@ -194,8 +189,7 @@ func (s *eachSet) source(ctx context.Context) batch.EachSource {
 		}
 		e, has := s.entries[to.Name]
 		if !has {
-			return nil, fault.New(fault.NotFound, batch.CodeNoEntry, "no order, because %s has no entry with the machine's name", s.release.Name).
-				WithHint("to add it: fleet release sync %s --each DIR", s.release.Name)
+			return nil, s.errNoEntry(to.Name)
 		}
 		each, err := batch.SealEach(s.EachName, e.Archive, e.Digest, to.Address)
 		if err != nil {
@@ -204,6 +198,12 @@ func (s *eachSet) source(ctx context.Context) batch.EachSource {
 		s.copies[tag], s.newCopies[tag] = each, each
 		return each, nil
 	}
+}
+
+func (s *eachSet) errNoEntry(name string) error {
+	nearMiss := batch.NearMiss(name, slices.Sorted(maps.Keys(s.entries)))
+	return fault.New(fault.NotFound, batch.CodeNoEntry, "no order, because %s has no entry with the machine's name%s", s.release.Name, nearMiss).
+		WithHint("to add it: fleet release sync %s --each DIR", s.release.Name)
 }
 
 // copyForAdmission returns the copy that a member has sealed before the machine joined. It is all that a job can pass on.
@@ -221,9 +221,8 @@ func (s *eachSet) copyForAdmission(to batch.EachReceiver) (*wire.OrderEach, erro
 }
 
 // sealFor makes the copies that a job needs for these machines, as far as they may have an entry.
-func (s *eachSet) sealFor(ctx context.Context, machines []*machine) error {
+func (s *sender) sealFor(ctx context.Context, source batch.EachSource, machines []machineState) error {
 	p := s.shelf.client.Plane
-	source := s.source(ctx)
 	for _, m := range machines {
 		known, err := p.Address(m.ID)
 		if err == nil && known.Value == "" && m.report.Admission == nil && s.shelf.client.OpenAdmitted(ctx, m.ID) == nil { // it has just joined
@@ -240,18 +239,15 @@ func (s *eachSet) sealFor(ctx context.Context, machines []*machine) error {
 		if err != nil {
 			continue
 		}
-		if _, err := source(to); err != nil && fault.Of(err).Code != batch.CodeNoEntry && fault.Of(err).Code != batch.CodeWithheld {
+		if _, err := source(to); err != nil && !slices.Contains([]string{batch.CodeNoEntry, batch.CodeWithheld, wire.OrderEntryOlder}, fault.CodeOf(err)) {
 			return err
 		}
 	}
 	return nil
 }
 
-// store writes the new entries and copies. s may be nil.
+// store writes the new entries and copies.
 func (s *eachSet) store(ctx context.Context) error {
-	if s == nil {
-		return nil
-	}
 	if len(s.newEntries) > 0 {
 		if err := s.shelf.checkMaySeal(ctx); err != nil {
 			return err

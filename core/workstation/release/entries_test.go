@@ -49,7 +49,7 @@ func TestJobPassesOnEntryOfAdmissionFor24Days(t *testing.T) { // R53
 		file, _ := signed(t, text)
 		member, err := file.Signer()
 		must(err)
-		r.rights.keys = []teamlist.Key{{Signer: wire.Signer{Fingerprint: member}}}
+		r.rights = newRights([]teamlist.Key{{Signer: wire.Signer{Fingerprint: member}}}, nil, nil, now)
 		o := h.objectOf(file, member)
 		store.files[o.name] = file
 		r.objects = append(r.objects, o)

@@ -1,10 +1,9 @@
 package release
 
 import (
+	"cmp"
 	"context"
-	"encoding/json"
 	"fmt"
-	"reflect"
 	"slices"
 	"time"
 
@@ -16,48 +15,168 @@ import (
 	"fleet.example/fleet/core/workstation/operator"
 )
 
-// WhyHeld returns the reasons for which the versions of a release are held. It fails if Keep cannot lift them.
+// relied returns the links that machines get now, or after one step back, and those whose entries they can get.
+func (r *Release) relied() []*Version {
+	whole := r.needed(fewestGood)
+	sets := r.neededSets(whole)
+	return slices.DeleteFunc(slices.Clone(r.versions), func(v *Version) bool {
+		ownsSet := sets[v.Number] && isGood(v) && r.rights.wasFull(v.EntriesBy)
+		return !slices.Contains(whole, v) && !v.NewEntries && !ownsSet
+	})
+}
+
+// toKeep returns the links that are held or undecided.
+func (r *Release) toKeep() []*Version {
+	return slices.DeleteFunc(r.relied(), func(v *Version) bool {
+		if r.checkNotHeld(v) != nil {
+			return v.unreadable != nil && !slices.Contains(r.inForce(), v)
+		}
+		return v.state != Undecided || !v.canBeKept() && !slices.Contains(r.inForce(), v)
+	})
+}
+
+// WhyHeld returns the reasons for which the versions of a release are held or undecided. It fails if Keep cannot lift them.
 func (b *Book) WhyHeld(r *Release) (reasons []string, err error) {
-	if err := r.checkComplete(); err != nil {
+	if err := cmp.Or(r.checkComplete(), b.shelf.requireFull(r, "fleet release keep")); err != nil {
 		return nil, err
 	}
-	own, err := b.shelf.ownKey(r)
-	if err != nil {
-		return nil, err
-	}
-	if !own.Admin {
-		return nil, fault.New(fault.Refused, wire.CodeForbidden, "only an administrator of the team keeps a release")
-	}
-	for _, v := range r.needed() {
-		if v.unreadable != nil {
+	for _, v := range r.toKeep() {
+		held := r.checkNotHeld(v) != nil
+		switch {
+		case v.unreadable != nil:
 			return nil, v.unreadable
+		case !held && !v.canBeKept():
+			return nil, undecidedError(v)
+		case held:
+			if err := b.requireAdmin(r); err != nil {
+				return nil, err
+			}
 		}
-		if err := r.checkNotHeld(v); err != nil {
-			reason := fmt.Sprintf("%s; it was signed at %s, and runs %s on %s", fault.Of(err).Msg, v.Mark().Time().Format(time.DateTime),
-				describeWork(v.body.Work), v.body.Machines)
-			reasons = append(reasons, reason)
+		does := "runs " + describeWork(v.body.Work) + " on"
+		if v.NewEntries {
+			does = "replaces the entries of"
 		}
+		signed := time.UnixMilli(v.Number).Format(time.DateTime)
+		reasons = append(reasons, fmt.Sprintf("%s; it was signed at %s, and %s %s", fault.Of(r.checkUsable(v)).Msg, signed, does, v.Selection()))
 	}
-	return slices.Compact(reasons), nil
+	return reasons, nil
+}
+
+func (b *Book) requireAdmin(r *Release) error {
+	own, err := b.shelf.ownKey(r)
+	if err == nil && !own.Admin {
+		return fault.New(fault.Refused, wire.CodeForbidden, "only an administrator of the team keeps a release that is held")
+	}
+	return err
 }
 
 func describeWork(w batch.Work) string {
 	if len(w.Script) > 0 {
 		return fmt.Sprintf("the script %s (SHA-256 %.16s…)", printable.Line(string(w.Argv[0])), wire.ScriptDigest(w.Script))
 	}
+	return printable.Line(quoteCommand(w))
+}
+
+func quoteCommand(w batch.Work) string {
 	words := make([]string, len(w.Argv))
 	for i, word := range w.Argv {
 		words[i] = string(word)
 	}
-	return printable.Line(printable.Shell(words...))
+	return printable.Shell(words...)
 }
 
-// Keep signs the documents that hold a release anew, and removes the former signatures. WhyHeld must have succeeded.
-func (b *Book) Keep(ctx context.Context, r *Release) error {
-	kept := r.needed()
+// Keep lifts what WhyHeld has returned. It then restores the checks and the waiting orders of these versions.
+func (b *Book) Keep(ctx context.Context, r *Release) ([]Step, error) {
+	links := r.toKeep()
+	for _, v := range links {
+		followsBase := v.base != nil && slices.Contains(links, v.base) && v.batch == nil
+		if v.state == Undecided && v.canBeKept() && !followsBase {
+			if err := b.shelf.signVerdict(ctx, r, v, verdictDoc{State: Good, Decided: true}); err != nil {
+				return nil, err
+			}
+		}
+	}
+	return b.adopt(ctx, r, links, nil)
+}
+
+// adopt signs these links anew, as far as they rely on keys that have ended or are leaving.
+func (b *Book) adopt(ctx context.Context, r *Release, links []*Version, leaving []string) ([]Step, error) {
+	kept := map[int64]bool{}
+	for _, v := range links {
+		changesAuthor := v.forbidden != nil || v.isBy(leaving)
+		if err := b.adoptVerdict(ctx, r, v, changesAuthor, leaving); err != nil {
+			return nil, err
+		}
+		if err := b.adoptEntries(ctx, r, v, leaving); err != nil {
+			return nil, err
+		}
+		if !changesAuthor {
+			continue
+		}
+		if err := b.adoptDocument(ctx, r, v); err != nil {
+			return nil, err
+		}
+		kept[v.Mark().Number] = true
+	}
+	fresh, err := Open(ctx, b.client, r.Name)
+	if err != nil {
+		return nil, err
+	}
+	isKept := func(o wire.OrderRecord) bool {
+		return o.Release != nil && o.Release.Name == r.Name && kept[o.Release.Number]
+	}
+	for _, m := range fresh.Release(r.Name).machines {
+		waiting := slices.DeleteFunc(m.waitingFor(r.Name), func(o wire.OrderRecord) bool { return !isKept(o) })
+		if err := fresh.withdraw(ctx, m, waiting, false); err != nil { // they name the former author
+			return nil, err
+		}
+		m.expire(func(o wire.OrderRecord) bool {
+			return isKept(o) && (o.State == wire.OrderRefused || o.State == wire.OrderCancelled)
+		})
+	}
+	return fresh.Sync(ctx, Sync{kept: kept})
+}
+
+// isBy reports whether one of these keys has signed a link, or has written its work.
+func (v *Version) isBy(keys []string) bool {
+	return slices.Contains(keys, v.signer) || slices.Contains(keys, v.Author)
+}
+
+// adoptVerdict makes sure that a member who stays has signed a link's state. A job's verdict ends with the job's document.
+func (b *Book) adoptVerdict(ctx context.Context, r *Release, v *Version, changesAuthor bool, leaving []string) error {
+	if !v.hasBatch() || v.state != Good && v.state != Failed {
+		return nil
+	}
+	doc := verdictDoc{State: v.state}
+	if old := v.verdict; old != nil {
+		if old.doc.State == v.state && r.trustOf(old.signer) == full && !slices.Contains(leaving, old.signer) {
+			return nil
+		}
+		doc.Decided = old.doc.Decided && isGood(v)
+	} else if !changesAuthor {
+		return nil
+	}
+	return b.shelf.signVerdict(ctx, r, v, doc)
+}
+
+// adoptDocument signs the document that the person was shown, and removes the former signatures.
+func (b *Book) adoptDocument(ctx context.Context, r *Release, v *Version) error {
+	former := r.objectsOf(kindVersion, v.Number)
+	doc := v.versionDoc
+	doc.Author = ""
+	doc.Guarded = v.Guarded || !r.rights.wasFull(v.author()) && (v.Files != 0 || v.Entries != 0)
+	if err := writeDocument(ctx, b.shelf, r, doc, v.Mark().String()); err != nil {
+		return err
+	}
+	written := r.objects[len(r.objects)-1] // an interrupted command can have written it before
+	return b.shelf.remove(ctx, r, slices.DeleteFunc(former, func(o object) bool { return o == written }))
+}
+
+func (b *Book) adoptEntries(ctx context.Context, r *Release, v *Version, leaving []string) error {
 	for _, o := range slices.Clone(r.objects) {
-		i := slices.IndexFunc(kept, func(v *Version) bool { return v.uses(o) })
-		if i < 0 || !r.needsKeeping(o, kept[i]) {
+		signer := r.rights.signerOf(o)
+		stays := r.rights.mayAddEntries(signer, r.Name) && !slices.Contains(leaving, signer)
+		if o.kind != kindEntries && o.kind != kindCopies || !v.uses(o) || stays {
 			continue
 		}
 		file, err := b.shelf.store.Get(ctx, o.name)
@@ -65,11 +184,11 @@ func (b *Book) Keep(ctx context.Context, r *Release) error {
 			return operator.DepotFault(err)
 		}
 		signed, err := openDocument[header](b.shelf.team.Chain.Identity, o, file)
-		if err != nil || signed.signer != r.rights.signerOf(o) || o.kind == kindVersion && !kept[i].isText(file) {
-			continue // nothing relies on it
-		}
-		if err := b.shelf.writeText(ctx, r, signed.doc, teamlist.File(file).Text(), "a part of "+kept[i].Mark().String()); err != nil {
-			return err
+		hasCounted := err == nil && signed.signer == signer && (r.rights.wasFull(signer) || signer == v.EntriesBy)
+		if hasCounted {
+			if err := b.shelf.writeText(ctx, r, signed.doc, teamlist.File(file).Text(), "a part of "+v.Mark().String()); err != nil {
+				return err
+			}
 		}
 		if err := b.shelf.remove(ctx, r, []object{o}); err != nil {
 			return err
@@ -78,21 +197,23 @@ func (b *Book) Keep(ctx context.Context, r *Release) error {
 	return nil
 }
 
-// isText reports whether a file is the document that the person was shown.
-func (v *Version) isText(file teamlist.File) bool {
-	var doc versionDoc
-	return json.Unmarshal(file.Text(), &doc) == nil && reflect.DeepEqual(doc, v.versionDoc)
-}
-
-func (r *Release) needsKeeping(o object, v *Version) bool {
-	signer := r.rights.signerOf(o)
+// SignCancel records that the version or promotion with this batch is not good. "cancelled" says that the command has
+// cancelled the batch. Otherwise it only decides about an undecided version. It reports whether the version is cancelled now.
+func (b *Book) SignCancel(ctx context.Context, live *wire.Batch, cancelled bool) (bool, error) {
+	r := b.Release(live.About.Release.Name)
+	v := find(r.history(), func(v *Version) bool { return v.batchID() == live.ID && v.Submitter == live.Submitter })
 	switch {
-	case signer == "":
-		return false
-	case o.kind == kindEntries, o.kind == kindCopies:
-		return !r.rights.mayAddEntries(signer, o.release)
-	case o.kind == kindVerdict: // that of a job counts only for its own version
-		return r.trustOf(signer) < limited || signer == v.signer && v.checkPublisher() != nil
+	case v == nil, v.state == Failed:
+		return false, nil
+	case v.state == Cancelled:
+		return true, nil
+	case !cancelled && v.state != Undecided:
+		return false, nil
 	}
-	return o.kind == kindVersion && v.checkPublisher() != nil
+	if err := b.shelf.requireFull(r, "that"); err != nil {
+		return false, err
+	}
+	b.client.Urgent = true
+	err := b.shelf.signVerdict(ctx, r, v, verdictDoc{State: Cancelled})
+	return err == nil, err
 }

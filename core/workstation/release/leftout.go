@@ -40,6 +40,27 @@ func (b *Book) NoteLeftOut(ctx context.Context, name string, s Selection) {
 	}
 }
 
+// NoteLeftOutOfRings is NoteLeftOut for the versions that machines should have, or for the latest one if none is good.
+func (b *Book) NoteLeftOutOfRings(ctx context.Context, name string) {
+	r := b.Release(name)
+	versions := r.inForce()
+	if len(versions) == 0 && r.exists() {
+		versions = []*Version{r.latest()}
+	}
+	var parts []Selection
+	for _, v := range versions {
+		if v.body != nil {
+			parts = append(parts, v.Selection().parts()...)
+		}
+	}
+	if len(parts) == 0 {
+		return
+	}
+	for _, part := range anyOf(parts).parts() {
+		b.NoteLeftOut(ctx, name, part)
+	}
+}
+
 // isRetired reports whether a machine belongs to no release. An expired admission will bring no machine.
 func (m *machine) isRetired() bool {
 	_, replaced := m.Labels[naming.ReplacedLabel]

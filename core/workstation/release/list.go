@@ -14,24 +14,36 @@ import (
 // Summary is the state of one release, as fleet release ls --json prints it.
 type Summary struct {
 	Name string `json:"name"`
-	// Latest is the version that was published last. Good is the one that machines get if they return or come later.
+	// Latest is the version that was published last. Good is the latest good one, and For has its machines.
 	Latest *VersionSummary `json:"latest"`
 	Good   *VersionSummary `json:"good"`
 	For    Selection       `json:"for"`
+	// Rings has the versions that machines should have, the latest first. A machine counts for the first one that selects it.
+	Rings []Ring `json:"rings"`
+	// BackTo is the version to which fleet release back would return. It is empty if that command would refuse.
+	BackTo string `json:"back_to,omitempty"`
 	// Problem says why no member signs orders for the release.
 	Problem  *wire.ErrorDetail `json:"problem,omitempty"`
 	Counts   Counts            `json:"counts"`
 	Machines []MachineSummary  `json:"machines"`
 }
 
+// Ring is a version with the machines that should have it.
+type Ring struct {
+	VersionSummary
+	Counts Counts `json:"counts"`
+}
+
 // VersionSummary describes a version.
 type VersionSummary struct {
-	Version  string    `json:"version"`
-	Number   int64     `json:"number"`
-	SignedAt wire.Time `json:"signed_at"`
-	SignedBy string    `json:"signed_by"`
-	State    string    `json:"state"` // Good, Unproven, Failed or Cancelled
-	Batch    string    `json:"batch"` // as PERSON:ID; empty if the plane does not have it
+	Version  string     `json:"version"`
+	Number   int64      `json:"number"`
+	SignedAt wire.Time  `json:"signed_at"`
+	SignedBy string     `json:"signed_by"`
+	State    string     `json:"state"` // Good, Unproven, Failed, Cancelled or Undecided
+	Batch    string     `json:"batch"` // as PERSON:ID; empty if the plane does not have it
+	For      *Selection `json:"for,omitempty"`
+	Promoted bool       `json:"promoted,omitempty"` // the other fields describe a promotion of the version
 }
 
 // Counts counts the machines of a release by their states.
@@ -40,6 +52,22 @@ type Counts struct {
 	Behind    int `json:"behind"`
 	Failed    int `json:"failed"`
 	Unhealthy int `json:"unhealthy"`
+	Ahead     int `json:"ahead"`
+}
+
+func (c *Counts) add(state string) {
+	switch state {
+	case standing.Current:
+		c.Current++
+	case standing.Behind:
+		c.Behind++
+	case standing.Failed:
+		c.Failed++
+	case standing.Unhealthy:
+		c.Unhealthy++
+	case standing.Ahead:
+		c.Ahead++
+	}
 }
 
 // MachineSummary is the state of one machine in a release.
@@ -49,6 +77,7 @@ type MachineSummary struct {
 	Presence string `json:"presence"`
 	State    string `json:"state"`   // see package standing
 	Version  string `json:"version"` // empty if it has none
+	Target   string `json:"target"`  // the version that it should have; empty if no good version selects it
 	// Order is the ID of the order that is on its way or has failed. Why describes it for a person.
 	Order    string `json:"order,omitempty"`
 	OnItsWay bool   `json:"on_its_way"`
@@ -59,7 +88,7 @@ type MachineSummary struct {
 // Lacking returns the names of the machines that are behind a good version, with no order on its way.
 func (s Summary) Lacking() (names []string) {
 	for _, m := range s.Machines {
-		if s.Good != nil && m.State == standing.Behind && !m.OnItsWay {
+		if m.Target != "" && m.State == standing.Behind && !m.OnItsWay {
 			names = append(names, m.Name)
 		}
 	}
@@ -76,11 +105,11 @@ func (b *Book) List() ([]Summary, error) {
 		if r.CheckExists() != nil {
 			continue
 		}
-		sum := Summary{Name: r.Name, Machines: []MachineSummary{}}
+		sum := Summary{Name: r.Name, Rings: []Ring{}, Machines: []MachineSummary{}}
 		problem := r.checkComplete()
 		if r.exists() {
 			err := r.summarize(&sum)
-			if err != nil && fault.Of(err).Code != CodeHeld {
+			if errors.Is(err, errNoTeamKey) {
 				return nil, err
 			}
 			problem = cmp.Or(problem, err)
@@ -94,36 +123,64 @@ func (b *Book) List() ([]Summary, error) {
 }
 
 // summarize fills in as much as it can, also for a release that is held.
-func (r *Release) summarize(sum *Summary) error {
-	s, err := r.survey()
+func (r *Release) summarize(sum *Summary) (problem error) {
+	machines, err := r.survey()
 	if err != nil {
 		return err
 	}
-	sum.Latest = r.describe(s.latest)
-	sum.Good = r.describe(s.good)
-	sum.For = s.target().body.Machines
-	counts := map[string]*int{standing.Current: &sum.Counts.Current, standing.Behind: &sum.Counts.Behind, standing.Failed: &sum.Counts.Failed,
-		standing.Unhealthy: &sum.Counts.Unhealthy}
-	for _, m := range s.machines {
-		*counts[m.State]++
-		one := MachineSummary{ID: m.ID, Name: m.label(), Presence: m.report.Presence, State: m.State, Version: m.has.Version, OnItsWay: standing.IsOpen(m.Order), Why: m.why()}
-		one.MachineRef = wire.RefTo(m.ID, m.Name)
-		if m.Order != nil {
-			one.Order = m.Order.ID
+	sum.Latest = r.describe(r.latest())
+	sum.Good = r.describe(r.lastGood())
+	if selection := cmp.Or(sum.Good, sum.Latest).For; selection != nil {
+		sum.For = *selection
+	}
+	if back, err := r.PlanBack(nil); err == nil {
+		sum.BackTo = back.To.Version
+	}
+	counts := map[*Version]*Counts{}
+	for _, v := range r.inForce() {
+		counts[v] = new(Counts)
+	}
+	for _, m := range machines {
+		ring := cmp.Or(m.target, m.latest)
+		if counts[ring] == nil {
+			counts[ring] = new(Counts)
 		}
-		sum.Machines = append(sum.Machines, one)
+		counts[ring].add(m.State)
+		sum.Counts.add(m.State)
+		sum.Machines = append(sum.Machines, m.describe())
 	}
-	if err := r.checkCatchingUp(s); err != nil || s.latest.state != Unproven {
-		return err
+	for _, v := range r.candidates() {
+		if counts[v] != nil {
+			sum.Rings = append(sum.Rings, Ring{*r.describe(v), *counts[v]})
+		}
+		if counts[v] != nil || v == r.latest() && v.state == Unproven {
+			problem = cmp.Or(problem, r.checkUsable(v))
+		}
 	}
-	return r.checkNotHeld(s.latest)
+	return problem
+}
+
+func (s machineState) describe() MachineSummary {
+	sum := MachineSummary{ID: s.ID, Name: s.label(), Presence: s.report.Presence, State: s.State, Version: s.has.Version, OnItsWay: standing.IsOpen(s.Order), Why: s.why()}
+	sum.MachineRef = wire.RefTo(s.ID, s.Name)
+	if s.target != nil && s.target.state == Good {
+		sum.Target = s.target.Version
+	}
+	if s.Order != nil {
+		sum.Order = s.Order.ID
+	}
+	return sum
 }
 
 func (r *Release) describe(v *Version) *VersionSummary {
 	if v == nil {
 		return nil
 	}
-	sum := &VersionSummary{Version: v.Version, Number: v.Number, SignedAt: wire.Time{Time: v.Mark().Time()}, SignedBy: r.rights.personOf(v.signer), State: v.state}
+	sum := &VersionSummary{Version: v.Version, Number: v.Mark().Number, SignedAt: wire.Time{Time: v.Mark().Time()}, SignedBy: r.rights.personOf(v.signer), State: v.state}
+	sum.Promoted = v.Promotes != 0
+	if v.body != nil {
+		sum.For = new(v.Selection())
+	}
 	if v.batch != nil {
 		sum.Batch = wire.ActorName(v.batch.Actor, v.batch.Submitter) + ":" + v.batchID()
 	}

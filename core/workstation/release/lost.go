@@ -1,7 +1,7 @@
 package release
 
 import (
-	"fmt"
+	"cmp"
 	"slices"
 	"time"
 
@@ -9,10 +9,11 @@ import (
 	"fleet.example/fleet/core/protocol/standing"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/text/printable"
+	"fleet.example/fleet/core/workstation/operator"
 )
 
-// lostVersion is a number of a release that is later than any in the depot. It is empty if nobody knows one.
-type lostVersion struct {
+// gap is a link of a release that somebody knows, and that the depot lacks.
+type gap struct {
 	number  int64
 	knownBy string
 	batch   string // a batch with open orders for that number, or ""
@@ -37,40 +38,111 @@ func sightings(remembered map[string]int64, machines []*machine, report wire.Rel
 	for _, m := range machines {
 		for _, has := range m.report.Has {
 			all = append(all, sighting{m.label(), has.ReleaseMark})
+			if has.Entry > has.Number {
+				all = append(all, sighting{m.label(), wire.ReleaseMark{Name: has.Name, Number: has.Entry}})
+			}
 		}
 	}
-	for _, mark := range report.Latest {
+	for _, mark := range slices.Concat(report.Latest, report.Promotions) {
 		all = append(all, sighting{"the plane", mark})
 	}
 	return slices.DeleteFunc(all, func(s sighting) bool { return wire.CheckReleaseName(s.mark.Name) != nil || isAhead(s.mark.Number, now) })
 }
 
-// findLost returns the latest version that somebody knows and the depot lacks.
-func (r *Release) findLost(seen []sighting, report wire.ReleaseReport) (lost lostVersion) {
+// findGaps returns the links that somebody knows and the depot lacks, the latest first.
+func (r *Release) findGaps(seen []sighting, report wire.ReleaseReport) (gaps []gap) {
+	known := map[int64]bool{}
+	chainedFrom := r.head() // without rings, fleet removes earlier versions and leaves no index
+	for _, v := range r.versions {
+		known[v.Number] = true
+		if v.Rings {
+			chainedFrom = v.Number
+		}
+	}
+	note := func(number int64, by string) {
+		if number > 0 && !known[number] && !r.wasRemoved(number) {
+			gaps = append(gaps, gap{number: number, knownBy: by})
+		}
+		known[number] = true
+	}
 	for _, s := range seen {
-		if s.mark.Name == r.Name && (r.latest() == nil || s.mark.Number > r.latest().Number) && s.mark.Number > lost.number {
-			lost = lostVersion{number: s.mark.Number, knownBy: s.by}
+		if s.mark.Name == r.Name && (s.mark.Number > chainedFrom || r.hasUnknownKey(s.mark.Number)) {
+			note(s.mark.Number, s.by)
 		}
 	}
-	for _, m := range report.Machines {
-		if o := standing.OrderFor(m.Orders, wire.ReleaseMark{Name: r.Name, Number: lost.number}); standing.IsOpen(o) {
-			lost.batch = o.Submitter + ":" + o.Batch
+	for _, v := range r.versions {
+		for _, number := range []int64{v.Previous, v.LastGood, v.Promotes} {
+			if number < v.Number {
+				note(number, v.Mark().String())
+			}
+		}
+		for _, number := range v.Lost {
+			note(number, v.Mark().String())
 		}
 	}
-	return lost
+	for _, index := range r.indexes {
+		for _, number := range index.Kept {
+			note(number, "the release's index")
+		}
+	}
+	slices.SortFunc(gaps, func(x, y gap) int { return cmp.Compare(y.number, x.number) })
+	if len(gaps) > 0 {
+		gaps[0].batch = openBatch(report, wire.ReleaseMark{Name: r.Name, Number: gaps[0].number})
+	}
+	return gaps
 }
 
-func (r *Release) isComplete() bool { return r.lost.number == 0 }
+// openBatch returns a batch with open orders for a version, or "".
+func openBatch(report wire.ReleaseReport, mark wire.ReleaseMark) string {
+	for _, m := range report.Machines {
+		if o := standing.OrderFor(m.Orders, mark); standing.IsOpen(o) {
+			return o.Submitter + ":" + o.Batch
+		}
+	}
+	return ""
+}
 
-// checkComplete returns an error if the depot has lost or hides a version.
+func (r *Release) wasRemoved(number int64) bool {
+	return slices.ContainsFunc(r.indexes, func(index indexDoc) bool { return number <= index.Number && !slices.Contains(index.Kept, number) })
+}
+
+// hasUnknownKey reports whether the depot lists a version with this number from a key that never had the right, as far as
+// this computer knows.
+func (r *Release) hasUnknownKey(number int64) bool {
+	return slices.ContainsFunc(r.ignored, func(o object) bool { return o.kind == kindVersion && o.number == number })
+}
+
+// openGaps returns the gaps that can hide what a machine should have, and that no member has confirmed.
+func (r *Release) openGaps() []gap {
+	floor := r.floor()
+	return slices.DeleteFunc(slices.Clone(r.gaps), func(g gap) bool {
+		return g.number < floor || find(r.versions, func(v *Version) bool { return slices.Contains(v.Lost, g.number) }) != nil
+	})
+}
+
+func (r *Release) isComplete() bool { return len(r.openGaps()) == 0 }
+
+// CodeMissing is the code of the error for a release with a gap.
+const CodeMissing = "release_missing"
+
+// checkComplete returns an error if the depot has lost or hides a link.
 func (r *Release) checkComplete() error {
-	if r.isComplete() {
-		return nil
+	if open := r.openGaps(); len(open) > 0 {
+		return r.gapError(open[0])
 	}
-	hint := fmt.Sprintf("restore the depot; if the version is lost, run fleet release rm %s, and publish it again", r.Name)
-	if r.lost.batch != "" {
-		hint += "\nif nobody has published that version: " + printable.Shell("fleet", "order", "cancel", r.lost.batch)
+	return nil
+}
+
+func (r *Release) gapError(g gap) *fault.Error {
+	signed := time.UnixMilli(g.number).Format(time.DateTime)
+	hint := "if the version is lost, publish a new one with fleet run --release and --accept-gap, which keeps the entries in the depot"
+	if g.batch != "" {
+		hint += "\nif nobody has published that version: " + printable.Shell("fleet", "order", "cancel", g.batch)
 	}
-	return fault.New(fault.Refused, "release_missing", "the depot lacks the version of %s that was signed at %s, which %s knows",
-		r.Name, time.UnixMilli(r.lost.number).Format(time.DateTime), r.lost.knownBy).WithHint("%s", hint)
+	if r.hasUnknownKey(g.number) {
+		return fault.New(fault.Refused, CodeMissing, "%s has a version that was signed at %s, and this computer does not know its key", r.Name, signed).
+			WithHint("%s\n%s", operator.PullHint, hint)
+	}
+	return fault.New(fault.Refused, CodeMissing, "the depot lacks the version of %s that was signed at %s, which %s knows", r.Name, signed, g.knownBy).
+		WithHint("restore the depot; %s", hint)
 }

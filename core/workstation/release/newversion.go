@@ -2,6 +2,7 @@ package release
 
 import (
 	"context"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"slices"
@@ -28,9 +29,27 @@ func (s *sender) newVersion(ctx context.Context, r *Release, name string, work *
 	if r.exists() {
 		v.First = r.first()
 	}
+	if good := r.lastGood(); good != nil {
+		v.LastGood = good.Number
+	}
+	if r.rings {
+		v.Rings = true
+		v.Previous = r.head()
+		v.Scope = s.shelf.scopeOf(r, work.Machines)
+	}
+	if v.selects, err = work.Machines.matcher(); err != nil {
+		return nil, err
+	}
+	v.MaxFailed = work.Pacing.MaxFailed
 	work.Work.Release = new(v.Mark())
 	v.Submitter, err = s.client.Person(ctx)
 	return v, err
+}
+
+// scopeOf returns versionDoc.Scope.
+func (s *shelf) scopeOf(r *Release, machines Selection) []byte {
+	text, _ := json.Marshal(machines) // cannot fail
+	return batch.SlowDigest(fmt.Appendf(nil, "fleet ring %s %s", s.team.Chain.Identity, r.Name), text)
 }
 
 // publish stores a new version and submits its batch. It stores nothing if no machine can get an order.
@@ -54,7 +73,7 @@ func (s *sender) publish(ctx context.Context, r *Release, d *delivery) (Sent, er
 			ready++
 		}
 	}
-	if ready == 0 && !v.removes() {
+	if ready == 0 && v.hasBatch() {
 		s.client.Progress.Notef("fleet: %s is not published, because no machine can get it", v.Mark())
 		return s.sendPlan(ctx, v, request, plan)
 	}
@@ -72,30 +91,46 @@ func (s *sender) publish(ctx context.Context, r *Release, d *delivery) (Sent, er
 	return sent, err
 }
 
-// storeParts uploads the files and entries of a new version, and completes its document.
-func (s *sender) storeParts(ctx context.Context, r *Release, v *Version, job *batch.Job) error {
-	work := v.body
-	room, err := s.client.Room(ctx, later(job.Work.Until, time.Now().Add(max(job.Work.Life, batch.UsualExpiry))))
-	if err != nil {
-		return operator.DepotFault(err)
-	}
+// storeParts uploads the files and entries of a new link, and completes its document.
+func (s *sender) storeParts(ctx context.Context, r *Release, v *Version, job *batch.Job) (err error) {
 	if v.Files == v.Number {
-		archive, done := batch.Archive(job.Files)
-		work.Files, err = depot.KeepFiles(ctx, s.shelf.store, room, filesPrefix(v.Release, v.Number), archive)
-		done()
-		if err != nil {
-			return operator.DepotFault(errors.Join(fmt.Errorf("cannot upload the files: %w", err), s.dropFiles(ctx, r, v)))
+		err = s.storeFiles(ctx, r, v, job)
+		if depot.IsFull(err) && s.shelf.removeUnneeded(ctx, r, fewestGood) == nil {
+			err = s.storeFiles(ctx, r, v, job)
 		}
-		work.Work.FilesSHA256, job.Work.FilesSHA256 = work.Files.SHA256, work.Files.SHA256
+		if err != nil {
+			return operator.DepotFault(err)
+		}
 	}
-	if err := s.entriesOf(r, v).store(ctx); err != nil {
+	if err := s.storeEntries(ctx, r); err != nil {
 		return err
 	}
-	if v.Digest, err = work.digest(v.Number); err != nil {
+	v.EntryParts = len(r.objectsOf(kindEntries, v.Number))
+	work := *v.body
+	if v.Promotes != 0 {
+		work = work.ofPromotion()
+	}
+	if v.Digest, err = work.digest(v); err != nil {
 		return err
 	}
-	v.Body, err = seal(s.shelf, *work)
+	v.Body, err = seal(s.shelf, work)
 	return err
+}
+
+func (s *sender) storeFiles(ctx context.Context, r *Release, v *Version, job *batch.Job) error {
+	room, err := s.shelf.room(ctx)
+	if err != nil {
+		return err
+	}
+	work := v.body
+	archive, done := batch.Archive(job.Files)
+	work.Files, err = depot.KeepFiles(ctx, s.shelf.store, room, filesPrefix(v.Release, v.Number), archive)
+	done()
+	if err != nil {
+		return errors.Join(fmt.Errorf("cannot upload the files: %w", err), s.dropFiles(ctx, r, v))
+	}
+	work.Work.FilesSHA256, job.Work.FilesSHA256 = work.Files.SHA256, work.Files.SHA256
+	return nil
 }
 
 // storeDocument writes the document of a version that storeParts has completed.
@@ -108,7 +143,6 @@ func (s *sender) storeDocument(ctx context.Context, r *Release, v *Version) erro
 		return err
 	}
 	r.versions = slices.Insert(r.versions, 0, v)
-	r.lost = lostVersion{}
 	rememberNumbers(s.client, r)
 	return nil
 }

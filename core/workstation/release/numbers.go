@@ -38,8 +38,8 @@ func writeNumbers(client *batch.Client, releases []*Release) error {
 	}
 	numbers := maps.Clone(before)
 	for _, r := range releases {
-		if v := r.latest(); v != nil && !r.isFromStranger(v) {
-			numbers[r.Name] = max(numbers[r.Name], v.Number)
+		if r.head() != 0 {
+			numbers[r.Name] = max(numbers[r.Name], r.head())
 		}
 	}
 	if maps.Equal(before, numbers) {

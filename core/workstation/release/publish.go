@@ -2,6 +2,7 @@ package release
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"encoding/json"
 	"slices"
@@ -11,7 +12,6 @@ import (
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/workstation/batch"
-	"fleet.example/fleet/core/workstation/fanout"
 )
 
 // Draft is a version as a command line gives it.
@@ -21,27 +21,56 @@ type Draft struct {
 	Job           batch.Job // without machines
 	Each          batch.EachDir
 	Pacing        func(machines int) wire.Pacing
+	Only          bool // machines outside the selection leave the release
+	AcceptGap     bool // publish although the depot lacks a version
 }
 
 const codeDiffers = "version_differs"
 
-// Machines returns the machines that a draft is for.
-func (r *Release) Machines(draft Draft) ([]fanout.Machine, error) {
-	machines, err := draft.Machines.chooseTyped(r.machines)
-	list := make([]fanout.Machine, len(machines))
-	for i, m := range machines {
-		list[i] = fanout.Machine{ID: m.ID, Name: m.label()}
+// CheckDraft returns an error if this key cannot publish a draft in the release's present state.
+func (b *Book) CheckDraft(ctx context.Context, draft Draft) error {
+	r := b.Release(draft.Name)
+	if draft.Only {
+		if err := b.shelf.requireFull(r, "--only"); err != nil {
+			return err
+		}
 	}
-	return list, err
+	switch {
+	case r.isComplete():
+		return nil
+	case draft.AcceptGap:
+		return b.shelf.requireFull(r, "--accept-gap")
+	}
+	return cmp.Or(b.shelf.checkMaySeal(ctx), r.checkComplete()) // an old list of the team also explains a gap
+}
+
+// chooseFor returns the machines of a draft on which the command's key counts.
+func (b *Book) chooseFor(r *Release, draft Draft) ([]*machine, error) {
+	machines, err := draft.Machines.chooseTyped(r.machines)
+	if err != nil {
+		return nil, err
+	}
+	own, err := b.shelf.ownKey(r)
+	if err != nil {
+		return machines, nil // a dry run needs no key, and signing reports the error
+	}
+	machines = keep(machines, func(m *machine) bool { return own.CountsOn(m.address) })
+	if len(machines) == 0 {
+		return nil, fault.New(fault.Refused, wire.OrderNotAllowed, "the key of %s counts on no machine that matches %s", own.Comment, draft.Machines)
+	}
+	return machines, nil
 }
 
 // Publish stores a version, and submits its batch. If the draft is the latest version, it adds what is missing.
 func (b *Book) Publish(ctx context.Context, draft Draft) (Sent, error) {
 	r := b.Release(draft.Name)
-	if err := r.checkComplete(); err != nil {
+	if err := b.CheckDraft(ctx, draft); err != nil {
 		return Sent{}, err
 	}
-	machines, err := draft.Machines.chooseTyped(r.machines)
+	if !draft.Job.ExpiryChosen {
+		draft.Job.Work.Life = orderLife
+	}
+	machines, err := b.chooseFor(r, draft)
 	if err != nil {
 		return Sent{}, err
 	}
@@ -51,8 +80,8 @@ func (b *Book) Publish(ctx context.Context, draft Draft) (Sent, error) {
 		if err := checkSame(earlier, draft, work); err != nil {
 			return Sent{}, err
 		}
-		if r.canRepeat(earlier) {
-			repeat, err := r.planRepetition(draft, work, machines, time.Now())
+		if b.repeats(r, earlier, draft) {
+			repeat, err := r.planRepetition(earlier, draft, work, machines, time.Now())
 			if err != nil {
 				return Sent{}, err
 			}
@@ -63,12 +92,16 @@ func (b *Book) Publish(ctx context.Context, draft Draft) (Sent, error) {
 	if err != nil {
 		return Sent{}, err
 	}
+	v.Only = draft.Only && r.rings
+	for _, g := range r.openGaps() {
+		v.Lost = append(v.Lost, g.number)
+	}
 	if len(work.Work.Files) > 0 {
 		v.Files = v.Number
 	}
 	if draft.Each != "" {
 		v.setID = setID{v.Number, draft.Job.Work.Each, v.signer}
-		err = b.sender.entriesOf(r, v).add(ctx, draft.Each)
+		err = b.sender.addEntries(ctx, r, v, draft.Each)
 	} else {
 		err = r.inheritEntries(v)
 	}
@@ -81,7 +114,7 @@ func (b *Book) Publish(ctx context.Context, draft Draft) (Sent, error) {
 	return b.sender.publish(ctx, r, d)
 }
 
-// takeOptions gives the orders the window and the options of a command line.
+// takeOptions gives the orders the times and the options of a command line.
 func (d *delivery) takeOptions(typed batch.Job) {
 	d.body.Work.NotBefore = typed.Work.NotBefore
 	d.body.Work.Until = typed.Work.Until
@@ -92,15 +125,16 @@ func (d *delivery) takeOptions(typed batch.Job) {
 
 // lastNamed returns the latest version with this name since the release was last removed, or nil.
 func (r *Release) lastNamed(name string) *Version {
-	for _, v := range r.versions {
-		if v.removes() {
-			break
-		}
-		if v.Version == name && (v == r.latest() || !r.isFromStranger(v)) {
-			return v
-		}
+	return find(r.history(), func(v *Version) bool { return v.Version == name && v.Promotes == 0 })
+}
+
+// repeats reports whether a draft only adds missing orders to the version with its name, which can be nil. With rings,
+// the same work for other machines is a new publication.
+func (b *Book) repeats(r *Release, v *Version, draft Draft) bool {
+	if v == nil || !r.isComplete() || !r.canRepeat(v) {
+		return false
 	}
-	return nil
+	return !v.Rings || (v.Only || !draft.Only) && bytes.Equal(v.Scope, b.shelf.scopeOf(r, draft.Machines))
 }
 
 // inheritEntries gives a new version without --each the entries of the version before it.
@@ -108,9 +142,11 @@ func (r *Release) inheritEntries(v *Version) error {
 	if !r.exists() {
 		return nil
 	}
-	before := r.latest()
-	if r.isFromStranger(before) {
-		return strangerError(before)
+	before := r.history()[0]
+	if r.rings { // the entries of a pilot that has failed, or is still being tried, do not spread to other rings
+		before = cmp.Or(find(r.history(), func(other *Version) bool {
+			return other.Entries != 0 && (other.state == Good || !other.Rings || bytes.Equal(other.Scope, v.Scope))
+		}), before)
 	}
 	v.setID, v.body.Work.Each = before.setID, before.EachName
 	if slices.ContainsFunc(v.body.Work.Files, func(name batch.FileName) bool { return name.String() == string(v.EachName) }) {
@@ -119,8 +155,11 @@ func (r *Release) inheritEntries(v *Version) error {
 	return r.checkEntries(before)
 }
 
-// digest covers what a version does, and on which machines. It leaves out when and how quickly.
-func (w body) digest(number int64) ([]byte, error) {
+// digest covers what a version does, and without rings also on which machines. It leaves out when and how quickly.
+func (w body) digest(v *Version) ([]byte, error) {
+	if v.Rings {
+		w.Machines = Selection{}
+	}
 	w.Pacing, w.Files = wire.Pacing{}, nil
 	w.Work.Release, w.Work.Each = nil, ""
 	w.Work.GuardFiles = false
@@ -128,7 +167,7 @@ func (w body) digest(number int64) ([]byte, error) {
 	w.Work.Until = time.Time{}
 	w.Work.Life = 0
 	text, err := json.Marshal(w)
-	return batch.SlowDigest(strconv.AppendInt([]byte("fleet release "), number, 10), text), err
+	return batch.SlowDigest(strconv.AppendInt([]byte("fleet release "), v.Number, 10), text), err
 }
 
 // checkSame returns an error unless a draft does what the version with its name does.
@@ -138,7 +177,7 @@ func checkSame(v *Version, draft Draft, work *body) (err error) {
 			return err
 		}
 	}
-	digest, err := work.digest(v.Number)
+	digest, err := work.digest(v)
 	if err == nil && (!bytes.Equal(digest, v.Digest) || draft.Each != "" && v.Entries == 0) {
 		return fault.New(fault.Refused, codeDiffers, "%s is published with other scripts, files, options or machines, and a version never changes", v.Mark()).
 			WithHint("publish this under a new version")

@@ -45,18 +45,32 @@ func readReleases(ctx context.Context, client *batch.Client, s *shelf, names []s
 	if len(names) == 0 {
 		names = namesIn(objects, seen)
 	}
+	keys := newRights(accepted.Keys, client.Plane.Team().List.Former, listedKeys(accepted), now)
 	var releases []*Release
 	for _, name := range slices.Compact(slices.Sorted(slices.Values(names))) {
-		r := &Release{Name: name, machines: machines, rights: rights{accepted.Keys, client.Plane.Team().List.Former, now}}
-		r.objects = slices.DeleteFunc(slices.Clone(objects), func(o object) bool { return o.release != name })
+		r := &Release{Name: name, machines: machines, rights: keys, rings: client.Plane.Team().Upgraded(), planeHasRings: report.Rings}
+		r.addObjects(objects)
 		if err := readVersions(ctx, client, s, r); err != nil {
 			return nil, err
 		}
-		r.lost = r.findLost(seen, report)
+		r.gaps = r.findGaps(seen, report)
 		releases = append(releases, r)
 	}
 	slices.SortStableFunc(releases, func(x, y *Release) int { return cmp.Compare(x.first(), y.first()) })
 	return releases, nil
+}
+
+// addObjects takes the release's names. It sets those aside whose signers never had the right, so that nothing reads them.
+func (r *Release) addObjects(all []object) {
+	for _, o := range all {
+		switch {
+		case o.release != r.Name:
+		case o.kind == kindFiles || r.rights.admits(r.rights.signerOf(o), r.Name, o.kind):
+			r.objects = append(r.objects, o)
+		default:
+			r.ignored = append(r.ignored, o)
+		}
+	}
 }
 
 func namesIn(objects []object, seen []sighting) []string {
@@ -77,15 +91,20 @@ func readMachines(p *operator.Plane, report wire.ReleaseReport) (machines []*mac
 		if err != nil {
 			return nil, err
 		}
-		if entry.ID != "" {
-			machines = append(machines, &machine{entry, row})
+		if entry.ID == "" {
+			continue
 		}
+		address, err := p.Address(row.ID)
+		if err != nil {
+			return nil, err
+		}
+		machines = append(machines, &machine{entry, row, address.Value})
 	}
 	slices.SortFunc(machines, func(x, y *machine) int { return cmp.Or(nameset.Compare(x.Name, y.Name), cmp.Compare(x.ID, y.ID)) })
 	return slices.CompactFunc(machines, func(x, y *machine) bool { return x.ID == y.ID }), nil
 }
 
-// readVersions reads, opens and judges the versions of a release. It opens nothing that a stranger has signed.
+// readVersions reads, opens and judges the versions of a release.
 func readVersions(ctx context.Context, client *batch.Client, s *shelf, r *Release) error {
 	versions, err := readDocuments[versionDoc](ctx, s, r.objectsOf(kindVersion, 0))
 	if err != nil {
@@ -95,82 +114,123 @@ func readVersions(ctx context.Context, client *batch.Client, s *shelf, r *Releas
 	if err != nil {
 		return err
 	}
+	indexes, err := readDocuments[indexDoc](ctx, s, r.objectsOf(kindIndex, 0))
+	if err != nil {
+		return err
+	}
+	for _, index := range indexes {
+		r.indexes = append(r.indexes, index.doc)
+	}
 	for _, doc := range versions {
 		r.addVersion(doc)
 	}
 	for _, doc := range verdicts {
 		r.addVerdict(doc)
 	}
-	for _, v := range r.versions {
-		if r.isFromStranger(v) {
-			v.unreadable = strangerError(v)
-		} else if opened, err := unseal[body](s, v.Body); err != nil {
+	for _, v := range slices.Backward(r.versions) { // a promotion needs the body of its version
+		v.base = r.version(v.Promotes)
+		if opened, err := unseal[body](s, v.Body); err != nil {
 			v.unreadable = err
 		} else {
 			r.setBody(v, opened)
 		}
-		if r.isFromStranger(v) && v != r.latest() {
-			continue
-		}
-		found, err := readEvidence(ctx, client, r, v)
-		if err != nil {
-			return err
-		}
-		v.judgement = r.judge(v, found)
 	}
+	return judgeVersions(ctx, client, r)
+}
+
+// judgeVersions sets the state of each link. It asks the plane about the last two good versions of each ring, and believes
+// the verdicts on earlier versions.
+func judgeVersions(ctx context.Context, client *batch.Client, r *Release) error {
+	goodInRing := map[string]int{}
+	for _, v := range r.versions {
+		found := evidence{claimed: verifyClaim(ctx, client, v)}
+		v.judgement = r.judge(v, found)
+		isOld := v.Rings && goodInRing[string(v.Scope)] >= 2 && v.state != Undecided && v.state != Unproven
+		if v.hasBatch() && !isOld {
+			if err := readEvidence(ctx, client, r, v, &found); err != nil {
+				return err
+			}
+			v.judgement = r.judge(v, found)
+		}
+		if v.state == Good {
+			goodInRing[string(v.Scope)]++
+		}
+	}
+	r.judgePromotions()
 	return nil
+}
+
+// verifyClaim returns the results in a job's verdict that machines of the team have signed for this version.
+func verifyClaim(ctx context.Context, client *batch.Client, v *Version) (verified results) {
+	if v.claim == nil {
+		return nil
+	}
+	doc := v.claim.doc
+	proving := v.provingOrders(doc.Round)
+	for _, result := range doc.Results[:min(len(doc.Results), maxResults)] {
+		if slices.Contains(proving, result.Order) && isSignedByTeam(ctx, client, result) {
+			verified.add(result)
+		}
+	}
+	return verified
 }
 
 var errEnough = errors.New("enough rows are read")
 
+// spareProofs is how many successes a verdict keeps beyond those that it needs, because machines can be deleted.
+const spareProofs = 3
+
 // readEvidence asks the plane about a version's batch. It reads the orders only if they can decide, and only until they have.
-func readEvidence(ctx context.Context, client *batch.Client, r *Release, v *Version) (found evidence, _ error) {
-	if v.removes() {
-		return found, nil
-	}
+func readEvidence(ctx context.Context, client *batch.Client, r *Release, v *Version, found *evidence) error {
 	live, err := client.Client.Batch(ctx, v.Submitter, v.batchID())
 	if err != nil && fault.Of(err).Exit == fault.NotFound {
-		return found, nil
+		return nil
 	}
 	if err != nil {
-		return found, err
+		return err
 	}
 	found.batch = &live
-	if r.judge(v, found).state != Unproven || live.Counts.Succeeded == 0 && !hasEndedWithFailures(&live) {
-		return found, nil
+	if state := r.judge(v, *found).state; state != Unproven && state != Undecided || live.Counts.Succeeded+live.Counts.Failed == 0 {
+		return nil
 	}
-	proving := provingOrders(v, &live)
-	provedBy := map[string]bool{}
+	proving := v.provingOrders(live.Round)
 	err = client.Results.EachOrder(ctx, wire.OrderFilter{Batch: live.ID, Submitter: live.Submitter}, func(o wire.OrderRecord, _ int) error {
 		found.failure = found.failure || o.Failed() && !standing.HasExpired(&o)
 		if !slices.Contains(proving, o.ID) {
 			return nil
 		}
 		found.orders++
-		if o.Succeeded() && o.Settled() && isSignedByTeam(ctx, client, o) {
-			provedBy[o.Machine] = true
-		}
-		found.proofs = len(provedBy)
-		if found.proofs == v.proofsNeeded() {
+		hasProofs := found.signed.successes() >= v.proofsNeeded()+spareProofs
+		if hasProofs && live.State != wire.BatchFailed {
 			return errEnough
+		}
+		isNews := o.Succeeded() && o.Settled() && !hasProofs || o.Failed() && found.signed.failures() < max(v.maxFailed(), 1)
+		if !isNews || o.Exit == nil {
+			return nil
+		}
+		if result := (signedResult{o.Machine, o.ID, *o.Exit, o.Proof}); isSignedByTeam(ctx, client, result) {
+			found.signed.add(result)
 		}
 		return nil
 	})
 	if errors.Is(err, errEnough) {
-		err = nil
+		return nil
 	}
-	return found, err
+	return err
 }
 
 // isSignedByTeam reports whether a machine of the team has signed a result. Without a recorded key, a result proves nothing.
-func isSignedByTeam(ctx context.Context, client *batch.Client, o wire.OrderRecord) bool {
+func isSignedByTeam(ctx context.Context, client *batch.Client, result signedResult) bool {
 	p := client.Plane
-	if entry, _ := p.TeamEntry(o.Machine); entry.ID == "" {
+	if !wire.IsMachineID(result.Machine) {
 		return false
 	}
-	key, err := p.MachineKey(o.Machine)
-	if err == nil && key == "" && client.OpenAdmitted(ctx, o.Machine) == nil { // it has joined after it got the order
-		key, err = p.MachineKey(o.Machine)
+	if entry, _ := p.TeamEntry(result.Machine); entry.ID == "" {
+		return false
 	}
-	return err == nil && key != "" && order.Result{Machine: o.Machine, Order: o.ID, Exit: *o.Exit}.SignedBy(key, o.Proof)
+	key, err := p.MachineKey(result.Machine)
+	if err == nil && key == "" && client.OpenAdmitted(ctx, result.Machine) == nil { // it has joined after it got the order
+		key, err = p.MachineKey(result.Machine)
+	}
+	return err == nil && key != "" && order.Result{Machine: result.Machine, Order: result.Order, Exit: result.Exit}.SignedBy(key, result.Proof)
 }

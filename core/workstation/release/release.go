@@ -16,7 +16,8 @@ import (
 // machine is a machine of the team, with what the plane says about it.
 type machine struct {
 	operator.TeamEntry
-	report wire.ReleaseMachine
+	report  wire.ReleaseMachine
+	address string // for orders; empty if this computer has none
 }
 
 func (m *machine) label() string { return cmp.Or(m.Name, m.ID) }
@@ -36,36 +37,64 @@ func (m *machine) orderFor(v *Version) *wire.OrderRecord {
 	return standing.OrderFor(m.report.Orders, v.Mark())
 }
 
+// repeatOf returns the machine's last order with the number that it has of a release, unless that order has succeeded.
+func (m *machine) repeatOf(release string) *wire.OrderRecord {
+	return standing.OrderFor(m.report.Repeats, m.has(release).ReleaseMark)
+}
+
+// waitingFor returns the machine's orders of a release that it has not claimed.
+func (m *machine) waitingFor(release string) []wire.OrderRecord {
+	return slices.DeleteFunc(slices.Concat(m.report.Orders, m.report.Repeats), func(o wire.OrderRecord) bool {
+		return o.Release == nil || o.Release.Name != release || o.State != wire.OrderWaiting
+	})
+}
+
 // lacks reports whether the machine has neither this version, nor a later one, nor an open order for it.
 func (m *machine) lacks(v *Version) bool {
-	return m.has(v.Release).Number < v.Number && !standing.IsOpen(m.orderFor(v))
+	return m.has(v.Release).Number < v.Mark().Number && !standing.IsOpen(m.orderFor(v))
 }
 
 // Release is all that was read about one name. It is plain data, and its methods read and write nothing.
 type Release struct {
-	Name     string
-	versions []*Version // the latest first
-	objects  []object   // all that the shelf has for it
-	lost     lostVersion
-	rights   rights
-	machines []*machine // all of the team, sorted by name
+	Name          string
+	versions      []*Version // the links of the chain, the latest first
+	indexes       []indexDoc
+	objects       []object // what the shelf has for it from keys that have had the right
+	ignored       []object // the other names
+	gaps          []gap    // the latest first
+	rings         bool     // the team is upgraded
+	planeHasRings bool     // see wire.FeatureRings
+	rights        rights
+	machines      []*machine // all of the team, sorted by name
 }
 
-// Version is one version of a release.
+// Version is one link of a release's chain. A promotion has a number and a batch of its own, and the work and the Mark
+// of the version that it promotes.
 type Version struct {
 	versionDoc
-	judgement // empty for a stranger's version, unless that is the latest
-	signer    string
-	verdict   *signedDoc[verdictDoc] // the latest one, or nil
+	judgement
+	signer  string
+	verdict *signedDoc[verdictDoc] // the latest one of a member, or nil
+	claim   *signedDoc[verdictDoc] // the latest one of the job that has published it, or nil
+	base    *Version               // the version that a promotion promotes, or nil
+	selects func(*machine) bool    // true for all machines if the body cannot be opened
 
 	body       *body // nil if it cannot be opened
 	unreadable error // why body is nil
 	forbidden  error // why its signer could not sign its orders today
 }
 
-// Mark returns the version's name and number.
+// Mark returns the name and the number that machines get.
 func (v *Version) Mark() wire.ReleaseMark {
-	return wire.ReleaseMark{Name: v.Release, Version: v.Version, Number: v.Number}
+	return wire.ReleaseMark{Name: v.Release, Version: v.Version, Number: cmp.Or(v.Promotes, v.Number)}
+}
+
+// author returns the fingerprint of the key that answers for the work.
+func (v *Version) author() string {
+	if v.base != nil {
+		return v.base.author()
+	}
+	return cmp.Or(v.Author, v.signer)
 }
 
 func (v *Version) removes() bool { return v.Version == "" }
@@ -76,12 +105,25 @@ func (v *Version) batchID() string {
 	return fmt.Sprintf("%s-%.16s-%s", v.Release, version, strconv.FormatInt(v.Number, 36))
 }
 
-// latest returns nil if the depot has no version.
+// latest returns the last version, promotion or removal. It returns nil if the depot has none.
 func (r *Release) latest() *Version {
+	return find(r.versions, func(v *Version) bool { return !v.NewEntries })
+}
+
+// head returns the number of the last link, or 0.
+func (r *Release) head() int64 {
 	if len(r.versions) == 0 {
-		return nil
+		return 0
 	}
-	return r.versions[0]
+	return r.versions[0].Number
+}
+
+// find returns the first version for which wanted() returns true, or nil.
+func find(versions []*Version, wanted func(*Version) bool) *Version {
+	if i := slices.IndexFunc(versions, wanted); i >= 0 {
+		return versions[i]
+	}
+	return nil
 }
 
 // Mark returns the latest version of a release whose versions the depot has.
@@ -97,10 +139,7 @@ func (r *Release) first() int64 {
 }
 
 func (r *Release) version(number int64) *Version {
-	if i := slices.IndexFunc(r.versions, func(v *Version) bool { return v.Number == number }); i >= 0 {
-		return r.versions[i]
-	}
-	return nil
+	return find(r.versions, func(v *Version) bool { return v.Number == number })
 }
 
 // objectsOf returns the names of one kind. A number other than 0 selects among them.
@@ -115,40 +154,50 @@ func (r *Release) objectsOf(kind string, number int64) (list []object) {
 
 func (r *Release) trustOf(fingerprint string) trust { return r.rights.trustOf(fingerprint, r.Name) }
 
-func (r *Release) isFromStranger(v *Version) bool { return r.trustOf(v.signer) == stranger }
-
 // addVersion keeps one document for each number. An administrator's signature takes the place of an earlier one.
 func (r *Release) addVersion(s signedDoc[versionDoc]) {
-	v := &Version{versionDoc: s.doc, signer: s.signer}
-	if mark := v.Mark(); mark.Check() != nil {
+	v := &Version{versionDoc: s.doc, signer: s.signer, selects: func(*machine) bool { return true }}
+	if mark := v.Mark(); mark.Check() != nil || !r.rights.admits(s.signer, r.Name, kindVersion) {
 		return
+	}
+	if !r.rights.wasFull(s.signer) {
+		if v.removes() || v.Promotes != 0 || v.NewEntries {
+			return
+		}
+		v.memberFields = memberFields{}
 	}
 	i, found := slices.BinarySearchFunc(r.versions, v, func(x, y *Version) int { return cmp.Compare(y.Number, x.Number) })
 	switch {
 	case !found:
 		r.versions = slices.Insert(r.versions, i, v)
-	case r.trustOf(v.signer) > r.trustOf(r.versions[i].signer):
+	case r.trustOf(v.author()) > r.trustOf(r.versions[i].author()):
 		r.versions[i] = v
 	}
 }
 
-// addVerdict ignores a stranger's verdict, and that of a job about another key's version.
+// addVerdict ignores the verdict of a job about another key's version.
 func (r *Release) addVerdict(s signedDoc[verdictDoc]) {
 	v := r.version(s.doc.Number)
-	trust := r.trustOf(s.signer)
-	if v == nil || trust == stranger || trust == limited && s.signer != v.signer || !slices.Contains([]string{Good, Failed, Cancelled}, s.doc.State) {
+	if v == nil || !slices.Contains([]string{Good, Failed, Cancelled}, s.doc.State) {
 		return
 	}
-	if v.verdict == nil || cmp.Or(s.doc.At.Compare(v.verdict.doc.At), cmp.Compare(trust, r.trustOf(v.verdict.signer))) > 0 {
+	replaces := func(old *signedDoc[verdictDoc]) bool {
+		return old == nil || cmp.Or(s.doc.At.Compare(old.doc.At), cmp.Compare(r.trustOf(s.signer), r.trustOf(old.signer))) > 0
+	}
+	byMember := r.rights.wasFull(s.signer)
+	switch {
+	case byMember && replaces(v.verdict):
 		v.verdict = &s
+	case !byMember && s.signer == v.signer && replaces(v.claim):
+		v.claim = &s
 	}
 }
 
 // nextNumber returns the number for a new version. It is the present time, unless a clock was ahead.
 func (r *Release) nextNumber(now time.Time) int64 {
-	number := max(now.UnixMilli(), r.lost.number+1)
-	if r.latest() != nil {
-		number = max(number, r.latest().Number+1)
+	number := max(now.UnixMilli(), r.head()+1)
+	if len(r.gaps) > 0 {
+		number = max(number, r.gaps[0].number+1)
 	}
 	return number
 }

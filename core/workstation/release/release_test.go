@@ -16,14 +16,18 @@ import (
 var testNow = time.Date(2027, 1, 1, 0, 0, 0, 0, time.UTC)
 
 // testRights has a key of each kind. Its fingerprint is its name.
-var testRights = rights{now: testNow, former: []teamlist.Former{{Name: "gone", Fingerprint: "gone"}}, keys: []teamlist.Key{
+var testRights = newRights([]teamlist.Key{
 	{Signer: wire.Signer{Fingerprint: "member"}},
 	limitedKey("job", wire.SignerLimits{Commands: [][]string{{"deploy"}}, Releases: []string{"till"}}),
 	limitedKey("uploader", wire.SignerLimits{Commands: [][]string{{"deploy"}}, Releases: []string{"till"}, Files: true}),
 	limitedKey("narrowed", wire.SignerLimits{Commands: [][]string{{"true"}}, Releases: []string{"till"}}),
 	limitedKey("other", wire.SignerLimits{Commands: [][]string{{"deploy"}}, Releases: []string{"site"}}),
 	limitedKey("expired", wire.SignerLimits{Until: wire.Time{Time: testNow}}),
-}}
+	limitedKey("moved", wire.SignerLimits{Commands: [][]string{{"deploy"}}, Releases: []string{"site"}}),
+}, []teamlist.Former{{Name: "gone", Fingerprint: "gone"}}, []teamlist.Key{
+	{Signer: wire.Signer{Fingerprint: "gone"}},
+	limitedKey("moved", wire.SignerLimits{Commands: [][]string{{"deploy"}}, Releases: []string{"till"}}),
+}, testNow)
 
 func limitedKey(name string, limits wire.SignerLimits) teamlist.Key {
 	return teamlist.Key{Signer: wire.Signer{Fingerprint: name, Comment: name, OrdersOnly: true, Limits: &limits}}
@@ -37,13 +41,12 @@ func testRelease(versions ...string) *Release {
 		words := append(strings.Fields(text), "member")
 		doc := versionDoc{header: header{Release: r.Name, Number: int64(i + 1)}, Version: strings.Trim(words[0], "-")}
 		r.addVersion(signedDoc[versionDoc]{doc, words[2]})
-		v := r.latest()
-		v.judgement = judgement{state: words[1], batch: &wire.Batch{ID: v.batchID()}}
-		if r.isFromStranger(v) {
-			v.unreadable = strangerError(v)
-		} else {
-			r.setBody(v, body{Work: batch.Work{Argv: []wire.Exact{"deploy"}}, Pacing: wire.Pacing{Canary: 1}, Machines: Selection{Except: []string{"outside"}}})
+		v := r.version(doc.Number)
+		if v == nil {
+			continue
 		}
+		v.judgement = judgement{state: words[1], batch: &wire.Batch{ID: v.batchID()}}
+		r.setBody(v, body{Work: batch.Work{Argv: []wire.Exact{"deploy"}}, Pacing: wire.Pacing{Canary: 1}, Machines: Selection{Except: []string{"outside"}}})
 	}
 	return r
 }
@@ -114,9 +117,9 @@ func TestDepotCannotGoBackUnnoticed(t *testing.T) { // R53
 		r := testRelease("v1 good", "v2 good")
 		r.addMachine("kiosk", 0).report.Has = []wire.MachineRelease{{ReleaseMark: mark(c.atMachine)}}
 		report := wire.ReleaseReport{Latest: []wire.ReleaseMark{mark(c.atPlane)}}
-		r.lost = r.findLost(sightings(map[string]int64{"till": c.remembered, "site": 9}, r.machines, report, testNow), report)
-		if r.lost.knownBy != c.want || (r.checkComplete() == nil) != (c.want == "") {
-			t.Errorf("%s: got %+v", name, r.lost)
+		r.gaps = r.findGaps(sightings(map[string]int64{"till": c.remembered, "site": 9}, r.machines, report, testNow), report)
+		if append(r.gaps, gap{})[0].knownBy != c.want || (r.checkComplete() == nil) != (c.want == "") {
+			t.Errorf("%s: got %+v", name, r.gaps)
 		}
 	}
 }

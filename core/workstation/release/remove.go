@@ -22,6 +22,7 @@ func (b *Book) Remove(ctx context.Context, r *Release) (Sent, error) {
 	if err := b.shelf.requireFull(r, "fleet release rm"); err != nil {
 		return Sent{}, err
 	}
+	b.client.Urgent = true
 	work := &body{Work: batch.Work{Argv: []wire.Exact{"true"}, InTurn: true, Life: wire.MaxOrderLife}}
 	v, err := b.sender.newVersion(ctx, r, "", work)
 	if err != nil {
@@ -31,7 +32,7 @@ func (b *Book) Remove(ctx context.Context, r *Release) (Sent, error) {
 	if err != nil {
 		return sent, err
 	}
-	return sent, b.shelf.remove(ctx, r, r.unneeded([]*Version{v}))
+	return sent, b.shelf.remove(ctx, r, append(r.unneeded([]*Version{v}, []*Version{v}), r.ignored...))
 }
 
 // stillToRemoveFrom returns the machines that have a removed release or an order for it, and no order that removes it.

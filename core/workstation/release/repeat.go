@@ -1,8 +1,10 @@
 package release
 
 import (
+	"bytes"
 	"context"
 	"errors"
+	"slices"
 	"time"
 
 	"fleet.example/fleet/core/protocol/standing"
@@ -21,12 +23,16 @@ type repetition struct {
 // canRepeat reports whether a version keeps its number if it is given again. Without its batch, nothing can prove a
 // version, and machines may know the IDs of its orders.
 func (r *Release) canRepeat(v *Version) bool {
-	return v == r.latest() && (v.state == Good || v.batch != nil)
+	if v == r.latest() {
+		return v.state == Good || v.batch != nil
+	}
+	lastOfRing := find(r.history(), func(other *Version) bool { return bytes.Equal(other.Scope, v.Scope) })
+	return v.Rings && v == lastOfRing && v.state == Good && slices.Contains(r.inForce(), v)
 }
 
-// planRepetition decides what a draft adds to the latest version, which has the same work and for which canRepeat is true.
-func (r *Release) planRepetition(draft Draft, work *body, machines []*machine, now time.Time) (repetition, error) {
-	v := *r.latest()
+// planRepetition decides what a draft adds to a version that has the same work and for which canRepeat is true.
+func (r *Release) planRepetition(given *Version, draft Draft, work *body, machines []*machine, now time.Time) (repetition, error) {
+	v := *given
 	// A job cannot open the version. It has the same work, and uploads the same files for these orders alone.
 	isJob := errors.Is(v.unreadable, errNoTeamKey)
 	var err error
@@ -41,7 +47,7 @@ func (r *Release) planRepetition(draft Draft, work *body, machines []*machine, n
 		return repetition{}, err
 	}
 	var repeat repetition
-	lacking := keep(machines, func(m *machine) bool { return m.lacks(&v) })
+	lacking := r.lacking(given, machines)
 	if v.state == Good {
 		repeat.delivery = newCatchUp(&v, lacking, now)
 	} else {
@@ -62,9 +68,8 @@ func (r *Release) planRepetition(draft Draft, work *body, machines []*machine, n
 
 func (s *sender) sendRepetition(ctx context.Context, r *Release, repeat repetition) (Sent, error) {
 	v := repeat.version
-	entries := s.entriesOf(r, v)
 	if repeat.addEntries != "" {
-		if err := entries.add(ctx, repeat.addEntries); err != nil {
+		if err := s.addEntries(ctx, r, v, repeat.addEntries); err != nil {
 			return Sent{}, err
 		}
 	}
@@ -79,9 +84,9 @@ func (s *sender) sendRepetition(ctx context.Context, r *Release, repeat repetiti
 	if err := s.checkOwnLimits(r, &request.Jobs[0]); err != nil {
 		return Sent{}, err
 	}
-	sent := Sent{Version: v.Mark(), Batch: v.Submitter + ":" + v.batchID()}
+	sent := Sent{Version: v.Mark(), Batch: v.Submitter + ":" + v.batchID(), link: v.Number}
 	if len(repeat.machines) == 0 {
-		err = entries.store(ctx)
+		err = s.storeEntries(ctx, r)
 	} else {
 		sent, err = s.send(ctx, r, v, request)
 	}

@@ -37,7 +37,7 @@ func TestVersionThatIsGivenAgainAddsOnlyWhatIsMissing(t *testing.T) { // R53
 		}
 		window := batch.Work{NotBefore: testNow.Add(time.Hour), Until: testNow.Add(2 * time.Hour), Life: time.Minute}
 		draft := Draft{Each: "secrets", Job: batch.Job{Work: window, WithEach: true, ExpiryChosen: true}}
-		got, err := r.planRepetition(draft, &typed, r.machines, testNow)
+		got, err := r.planRepetition(r.latest(), draft, &typed, r.machines, testNow)
 		if codeOf(err) != c.code {
 			t.Errorf("%s: %v", name, err)
 		}

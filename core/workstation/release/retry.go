@@ -2,6 +2,7 @@ package release
 
 import (
 	"context"
+	"slices"
 	"strings"
 	"time"
 
@@ -30,7 +31,7 @@ func (b *Book) Retry(ctx context.Context, named *batch.Named, opts RetryOptions)
 		return Sent{}, err
 	}
 	if len(d.machines) == 0 {
-		return Sent{Version: *live.About.Release, Batch: live.ID}, nil
+		return Sent{Version: *live.About.Release, Batch: live.ID, link: d.version.Number}, nil
 	}
 	request, err := b.sender.newRequest(ctx, r, d)
 	if err != nil {
@@ -46,6 +47,9 @@ func (r *Release) planRetry(live *wire.Batch, repeats map[string]bool, opts Retr
 	if mark.Removes() {
 		return nil, fault.Usagef("the batch removes the release %s", mark.Name).WithHint("to repeat that: fleet release sync --failed")
 	}
+	if live.About.Repeats() {
+		return nil, fault.Usagef("the machines of this batch have %s already", mark).WithHint("to install it once more: fleet release sync %s --again MACHINE", mark.Name)
+	}
 	if err := r.CheckExists(); err != nil {
 		return nil, err
 	}
@@ -56,23 +60,17 @@ func (r *Release) planRetry(live *wire.Batch, repeats map[string]bool, opts Retr
 	if err != nil {
 		return nil, err
 	}
-	v := r.version(mark.Number)
-	if v == nil || v != s.latest && v != s.good || !strings.HasPrefix(live.ID, v.batchID()) {
-		return nil, fault.New(fault.Refused, wire.OrderReplaced, "%s has replaced the version of this batch", s.latest.Mark()).WithHint("fleet release sync --failed %s", r.Name)
-	}
-	if err := r.checkKnown(v); err != nil {
-		return nil, err
+	v := find(r.versions, func(v *Version) bool { return v.Mark() == mark && strings.HasPrefix(live.ID, v.batchID()) })
+	concerns := func(m machineState) bool { return m.latest == v || m.target == v }
+	if v == nil || v != r.latest() && !slices.ContainsFunc(s, concerns) && !slices.Contains(r.inForce(), v) {
+		return nil, fault.New(fault.Refused, wire.OrderReplaced, "%s has replaced the version of this batch", r.Mark()).WithHint("fleet release sync --failed %s", r.Name)
 	}
 	if err := r.checkNotHeld(v); err != nil {
 		return nil, err
 	}
-	machines, err := v.body.Machines.choose(r.machines)
-	if err != nil {
-		return nil, err
-	}
-	machines = keep(machines, func(m *machine) bool {
+	machines := keep(r.lacking(v, r.machines), func(m *machine) bool {
 		repeat, inBatch := repeats[m.ID]
-		return (repeat || !inBatch && opts.New) && m.lacks(v)
+		return (repeat || !inBatch && opts.New) && v.selects(m)
 	})
 	d := newRound(v, machines, live, now)
 	if len(machines) == 0 {

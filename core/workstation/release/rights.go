@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"fmt"
 	"slices"
+	"strings"
 	"time"
 
 	"fleet.example/fleet/core/fault"
@@ -16,9 +17,8 @@ import (
 type trust int
 
 const (
-	stranger trust = iota // the team has never had the key
-	former                // it was removed, has expired, or may not publish this release
-	limited               // it may publish the release within its limits
+	former  trust = iota // it was removed, has expired, or may not publish this release
+	limited              // it may publish the release within its limits
 	full
 )
 
@@ -26,17 +26,92 @@ const (
 type rights struct {
 	keys   []teamlist.Key // those that count
 	former []teamlist.Former
+	past   map[string][]wire.Signer // by fingerprint, all rights that a key has had in any list
+	byTag  map[string]string        // the fingerprints in past, by signerTag
 	now    time.Time
+}
+
+// newRights takes the keys that count, the removed keys, and the keys of all lists.
+func newRights(keys []teamlist.Key, removed []teamlist.Former, listed []teamlist.Key, now time.Time) rights {
+	t := rights{keys, removed, map[string][]wire.Signer{}, map[string]string{}, now}
+	byPerson := map[string][]wire.Signer{}
+	for _, key := range slices.Concat(keys, listed) {
+		t.past[key.Fingerprint] = append(t.past[key.Fingerprint], key.Signer)
+		byPerson[key.Comment] = append(byPerson[key.Comment], key.Signer)
+	}
+	for _, key := range removed {
+		if t.past[key.Fingerprint] == nil { // no list names a key that its holder has added
+			t.past[key.Fingerprint] = byPerson[key.Name]
+		}
+	}
+	for fingerprint := range t.past {
+		t.byTag[signerTag(fingerprint)] = fingerprint
+	}
+	return t
+}
+
+// listedKeys returns each line of the team's lists once.
+func listedKeys(accepted *teamlist.InForce) []teamlist.Key {
+	var all teamlist.Roster
+	seen := map[string]bool{}
+	for _, list := range accepted.Lists() {
+		for _, member := range list.Members {
+			if lines := strings.Join(member.Keys, "\n"); !seen[lines] {
+				seen[lines] = true
+				all.Members = append(all.Members, member)
+			}
+		}
+	}
+	return all.Keys()
+}
+
+// admits reports whether a key has ever had the right to write this kind of document. All other documents do not exist.
+func (t rights) admits(fingerprint, release, kind string) bool {
+	return slices.ContainsFunc(t.past[fingerprint], func(key wire.Signer) bool {
+		switch kind {
+		case kindVersion, kindVerdict:
+			return key.MayPublish(release)
+		case kindEntries, kindCopies:
+			return key.MayPublish(release) && (!key.Confined() || key.Limits.Files)
+		}
+		return key.Kind() == wire.SignerFull
+	})
+}
+
+// wasFull reports whether a key is or was that of a full member.
+func (t rights) wasFull(fingerprint string) bool {
+	return slices.ContainsFunc(t.past[fingerprint], func(key wire.Signer) bool { return key.Kind() == wire.SignerFull })
+}
+
+// withEarlierScripts returns a key that may also run the earlier texts of its scripts. A new text ends no published version.
+func (t rights) withEarlierScripts(key wire.Signer) wire.Signer {
+	if !key.Confined() {
+		return key
+	}
+	allowed := map[string]bool{}
+	for _, script := range key.Limits.Scripts {
+		allowed[script.Name] = true
+	}
+	limits := *key.Limits
+	limits.Scripts = slices.Clone(limits.Scripts)
+	for _, earlier := range t.past[key.Fingerprint] {
+		if earlier.Limits == nil {
+			continue
+		}
+		for _, script := range earlier.Limits.Scripts {
+			if allowed[script.Name] {
+				limits.Scripts = append(limits.Scripts, script)
+			}
+		}
+	}
+	key.Limits = &limits
+	return key
 }
 
 func (t rights) trustOf(fingerprint, release string) trust {
 	key, counts := teamlist.FindKey(t.keys, fingerprint)
 	switch {
-	case !counts && slices.ContainsFunc(t.former, func(f teamlist.Former) bool { return f.Fingerprint == fingerprint }):
-		return former
-	case !counts:
-		return stranger
-	case key.Expired(t.now), key.Confined() && !slices.Contains(key.Limits.Releases, release):
+	case !counts, key.Expired(t.now), !key.MayPublish(release):
 		return former
 	case key.Kind() != wire.SignerFull:
 		return limited
@@ -51,19 +126,7 @@ func (t rights) mayAddEntries(fingerprint, release string) bool {
 }
 
 // signerOf returns the fingerprint for the tag in a document's name, or "" for a stranger.
-func (t rights) signerOf(o object) string {
-	for _, key := range t.keys {
-		if signerTag(key.Fingerprint) == o.signer {
-			return key.Fingerprint
-		}
-	}
-	for _, key := range t.former {
-		if signerTag(key.Fingerprint) == o.signer {
-			return key.Fingerprint
-		}
-	}
-	return ""
-}
+func (t rights) signerOf(o object) string { return t.byTag[o.signer] }
 
 // personOf returns the name of a key's holder.
 func (t rights) personOf(fingerprint string) string {
@@ -86,51 +149,59 @@ func heldError(v *Version, format string, args ...any) *fault.Error {
 		WithHint("as an administrator, run fleet release keep %s, or take it back: fleet release back %[1]s", v.Release)
 }
 
-func strangerError(v *Version) error {
-	return heldError(v, "this computer does not know its key %s", v.signer).
-		WithHint("pull the team's directory; if the key stays unknown, run: fleet release back %s", v.Release)
-}
-
-// checkKnown returns an error if a stranger has signed a version after this one, which can be nil. The team's directory is
-// then probably out of date, and the stranger's version may be the last good one.
-func (r *Release) checkKnown(good *Version) error {
-	for _, v := range r.versions {
-		switch {
-		case r.isFromStranger(v):
-			return strangerError(v)
-		case v == good, v.removes():
-			return nil
-		}
-	}
-	return nil
-}
-
 // setBody gives a version its opened body. It confines the work of a limited key as a machine would, because another key
 // may sign it.
 func (r *Release) setBody(v *Version, opened body) {
+	if v.Promotes != 0 {
+		r.setPromotion(v, opened)
+		return
+	}
 	// The limits of a key judge the work, so nothing else may decide what the orders contain.
 	opened.Work.Release = new(v.Mark())
 	opened.Work.Each = ""
 	if v.Entries != 0 {
 		opened.Work.Each = v.EachName
 	}
+	opened.Work.GuardFiles = opened.Work.GuardFiles || v.Guarded
+	matches, err := opened.Machines.matcher()
 	hasFiles := len(opened.Work.Files) > 0
-	if hasFiles != (opened.Files != nil) || hasFiles != (v.Files != 0) || len(opened.Work.Argv) == 0 {
+	if err != nil || hasFiles != (opened.Files != nil) || hasFiles != (v.Files != 0) || len(opened.Work.Argv) == 0 {
 		v.unreadable = fmt.Errorf("%s is damaged", v.Mark())
 		return
 	}
 	v.body = &opened
-	key, counts := teamlist.FindKey(r.rights.keys, v.signer)
+	v.selects = r.withinReach(v, matches)
+	key, counts := teamlist.FindKey(r.rights.keys, v.author())
 	if !counts {
-		v.forbidden = heldError(v, "the key of %s that published it was removed", r.rights.personOf(v.signer))
+		v.forbidden = heldError(v, "the key of %s that published it was removed", r.rights.personOf(v.author()))
+		return
+	}
+	if v.forbidden = r.checkStillFull(v); v.forbidden != nil {
 		return
 	}
 	job := opened.job()
-	if err := job.Confine(key.Signer, r.rights.now); err != nil {
+	if err := job.Confine(r.rights.withEarlierScripts(key.Signer), r.rights.now); err != nil {
 		v.forbidden = heldError(v, "it is outside the limits of %s: %s", key.Comment, err)
 		return
 	}
 	v.body.Work = job.Work
+}
+
+// checkStillFull returns an error if a link needs a full member, and its signer is none any more.
+func (r *Release) checkStillFull(v *Version) error {
+	needsMember := v.Author != "" || v.Only || v.Promotes != 0 || v.NewEntries
+	if needsMember && r.trustOf(v.signer) != full {
+		return heldError(v, "the key of %s that changed it was removed or narrowed", r.rights.personOf(v.signer))
+	}
+	return nil
+}
+
+// withinReach narrows a version's selection to the machines on which its author counts, or has counted.
+func (r *Release) withinReach(v *Version, matches func(*machine) bool) func(*machine) bool {
+	had := r.rights.past[v.author()]
+	return func(m *machine) bool {
+		return matches(m) && slices.ContainsFunc(had, func(key wire.Signer) bool { return key.CountsOn(m.address) })
+	}
 }
 
 // job returns the work of a version, without machines, files and entries.
@@ -159,8 +230,16 @@ func (r *Release) checkNotHeld(v *Version) error {
 	if err := v.checkPublisher(); err != nil {
 		return err
 	}
-	if by := v.vouchedBy; by != "" && r.trustOf(by) < limited {
+	if by := v.vouchedBy; by != "" && r.trustOf(by) != full {
 		return heldError(v, "only a former key of %s says that it is good", r.rights.personOf(by))
+	}
+	if v.base != nil {
+		return r.checkNotHeld(v.base)
+	}
+	for _, link := range r.versions {
+		if link.NewEntries && v.Entries != 0 && link.Entries > v.Entries && r.checkEntries(link) != nil {
+			return heldError(v, "some entries come from a key of %s that was removed or narrowed", r.rights.personOf(link.signer))
+		}
 	}
 	return r.checkEntries(v)
 }

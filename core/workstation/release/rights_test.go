@@ -1,7 +1,12 @@
 package release
 
 import (
+	"strings"
 	"testing"
+
+	"fleet.example/fleet/core/protocol/teamlist"
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/workstation/batch"
 )
 
 func TestMemberSignsOnlyWhatPublisherCouldSignToday(t *testing.T) { // R53
@@ -13,10 +18,9 @@ func TestMemberSignsOnlyWhatPublisherCouldSignToday(t *testing.T) { // R53
 		"job":      {limited, false, false},
 		"uploader": {limited, false, true},
 		"narrowed": {limited, true, false},
-		"other":    {former, true, false},
+		"moved":    {former, true, false},
 		"expired":  {former, true, false},
 		"gone":     {former, true, false},
-		"stranger": {stranger, true, false},
 	} {
 		r := testRelease("v1 good " + signer)
 		err := r.checkNotHeld(r.latest())
@@ -29,13 +33,67 @@ func TestMemberSignsOnlyWhatPublisherCouldSignToday(t *testing.T) { // R53
 func TestVerdictOrEntriesOfFormerKeyHoldVersion(t *testing.T) { // R53
 	for by, want := range map[string]string{"member": "", "uploader": "", "gone": CodeHeld} {
 		r := testRelease("v1 good", "v2 good")
-		r.version(1).vouchedBy = by
+		if r.rights.wasFull(by) {
+			r.version(1).vouchedBy = by
+		}
 		r.version(2).Entries = 2
 		r.objects = []object{{kind: kindEntries, number: 2, signer: signerTag(by)}}
 		for _, v := range r.versions {
 			if got := codeOf(r.checkNotHeld(v)); got != want {
 				t.Errorf("%s, with a document of %s: got %q", v.Version, by, got)
 			}
+		}
+	}
+}
+
+func TestDocumentOfKeyThatNeverHadTheRightIsNotRead(t *testing.T) { // R53
+	for signer, want := range map[string]string{
+		"gone": "version verdict entries copies index", "uploader": "version verdict entries copies", "job": "version verdict", "moved": "version verdict",
+		"other": "", "stranger": "",
+	} {
+		r := testRelease()
+		for _, kind := range []string{kindVersion, kindVerdict, kindEntries, kindCopies, kindIndex} {
+			r.addObjects([]object{{release: r.Name, kind: kind, signer: signerTag(signer)}})
+		}
+		var read []string
+		for _, o := range r.objects {
+			read = append(read, o.kind)
+		}
+		if strings.Join(read, " ") != want {
+			t.Errorf("of %s, fleet reads %v", signer, read)
+		}
+	}
+}
+
+func TestJobWritesNothingThatNeedsMember(t *testing.T) { // R53
+	for name, doc := range map[string]versionDoc{
+		"removal":     {},
+		"promotion":   {Version: "v1", memberFields: memberFields{Promotes: 1}},
+		"new entries": {Version: "v1", memberFields: memberFields{NewEntries: true}},
+		"options":     {Version: "v2", Rings: true, memberFields: memberFields{Only: true, TakesBack: 1, Author: "member", Lost: []int64{1}}},
+		"no rings":    {Version: "v2"},
+	} {
+		r := ringRelease("v1 good role=kiosk")
+		doc.header = header{Release: r.Name, Number: 2}
+		r.addVersion(signedDoc[versionDoc]{doc, "job"})
+		v := r.versions[0]
+		v.state = Good
+		if r.floor() != 0 || (v.Number == 2) != (doc.Version == "v2") || v.TakesBack != 0 || v.Author != "" || v.Lost != nil {
+			t.Errorf("%s: the release ends with %+v", name, v.versionDoc)
+		}
+	}
+}
+
+func TestNewTextOfScriptHoldsNoVersion(t *testing.T) { // R53
+	allowing := func(name, text string) []teamlist.Key {
+		return []teamlist.Key{limitedKey("job", wire.SignerLimits{Releases: []string{"till"}, Scripts: []wire.AllowedScript{{Name: name, SHA256: wire.ScriptDigest([]byte(text))}}})}
+	}
+	for _, c := range []struct{ allowedNow, published, code string }{{"deploy.sh", "old", ""}, {"deploy.sh", "never allowed", CodeHeld}, {"other.sh", "old", CodeHeld}} {
+		r := testRelease("v1 good job")
+		r.rights = newRights(allowing(c.allowedNow, "new"), nil, allowing("deploy.sh", "old"), testNow)
+		r.setBody(r.latest(), body{Work: batch.Work{Argv: []wire.Exact{"deploy.sh"}, Script: []byte(c.published)}})
+		if err := r.checkNotHeld(r.latest()); codeOf(err) != c.code {
+			t.Errorf("%+v: %v", c, err)
 		}
 	}
 }

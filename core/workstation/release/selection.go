@@ -8,6 +8,7 @@ import (
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/text/nameset"
+	"fleet.example/fleet/core/text/printable"
 	"fleet.example/fleet/core/workstation/fanout"
 )
 
@@ -16,6 +17,58 @@ type Selection struct {
 	Selector string   `json:"selector,omitempty"`
 	Names    []string `json:"names,omitempty"` // names, IDs and patterns
 	Except   []string `json:"except,omitempty"`
+	// Or has further selections, whose machines belong too. They have no Or of their own.
+	Or []Selection `json:"or,omitempty"`
+}
+
+// parts returns the alternatives of a selection, each without Or.
+func (s Selection) parts() []Selection {
+	others := s.Or
+	s.Or = nil
+	return append([]Selection{s}, others...)
+}
+
+// anyOf returns the selection that has the machines of all parts. There must be at least one part.
+func anyOf(parts []Selection) Selection {
+	var needed []Selection
+	for _, part := range parts {
+		if !part.isCoveredBy(needed) {
+			needed = append(slices.DeleteFunc(needed, part.covers), part)
+		}
+	}
+	all := needed[0]
+	all.Or = needed[1:]
+	return all
+}
+
+// covers reports whether the texts of two parts show that s has every machine of the other part, now and later.
+func (s Selection) covers(other Selection) bool {
+	labels := s.Selector == "" || s.Selector == other.Selector
+	if !labels && !strings.Contains(s.Selector+other.Selector, "(") {
+		labels = isSubset(strings.Split(s.Selector, ","), strings.Split(other.Selector, ","))
+	}
+	names := len(s.Names) == 0 || len(other.Names) > 0 && isSubset(other.Names, s.Names)
+	return labels && names && isSubset(s.Except, other.Except)
+}
+
+func (s Selection) isCoveredBy(parts []Selection) bool {
+	for _, own := range s.parts() {
+		if !slices.ContainsFunc(parts, func(part Selection) bool { return part.covers(own) }) {
+			return false
+		}
+	}
+	return true
+}
+
+func isSubset(some, all []string) bool {
+	return !slices.ContainsFunc(some, func(word string) bool { return !slices.Contains(all, word) })
+}
+
+// namesOnly reports whether each part lists its machines by name, so that no further machine can come to match.
+func (s Selection) namesOnly() bool {
+	return !slices.ContainsFunc(s.parts(), func(part Selection) bool {
+		return len(part.Names) == 0 || slices.ContainsFunc(part.Names, nameset.IsPattern)
+	})
 }
 
 func (s Selection) String() string {
@@ -29,7 +82,10 @@ func (s Selection) String() string {
 	if len(s.Except) > 0 {
 		words = slices.Concat(words, []string{"except"}, s.Except)
 	}
-	return strings.Join(words, " ")
+	for _, other := range s.Or {
+		words = append(words, "or", other.String())
+	}
+	return printable.Line(strings.Join(words, " "))
 }
 
 func (s Selection) about(mark wire.ReleaseMark) *wire.BatchAbout {
@@ -41,20 +97,35 @@ func (s Selection) filter() *wire.MachineFilter {
 	return &wire.MachineFilter{Selector: s.Selector, Names: strings.Join(s.Names, " "), Except: strings.Join(s.Except, " ")}
 }
 
-// choose returns the machines whose signed entries match. A name counts only if a person has confirmed it.
-func (s Selection) choose(machines []*machine) ([]*machine, error) {
-	match, err := fanout.MatchLabels(s.Selector)
-	if err != nil {
-		return nil, fault.Usagef("%w", err)
-	}
-	names, except := planeclient.NewNameSet(s.Names), planeclient.NewNameSet(s.Except)
-	return slices.DeleteFunc(slices.Clone(machines), func(m *machine) bool {
-		name := m.Name
-		if m.HasOwnName() {
-			name = ""
+// matcher returns the test for a machine's signed entry. A name counts only if a person has confirmed it.
+func (s Selection) matcher() (func(*machine) bool, error) {
+	var tests []func(*machine) bool
+	for _, part := range s.parts() {
+		match, err := fanout.MatchLabels(part.Selector)
+		if err != nil {
+			return nil, fault.Usagef("%w", err)
 		}
-		return m.isRetired() || !match(m.Labels) || len(s.Names) > 0 && !names.Has(name, m.ID) || except.Has(m.Name, m.ID)
-	}), nil
+		names, except := planeclient.NewNameSet(part.Names), planeclient.NewNameSet(part.Except)
+		tests = append(tests, func(m *machine) bool {
+			name := m.Name
+			if m.HasOwnName() {
+				name = ""
+			}
+			return match(m.Labels) && (len(part.Names) == 0 || names.Has(name, m.ID)) && !except.Has(m.Name, m.ID)
+		})
+	}
+	return func(m *machine) bool {
+		return !m.isRetired() && slices.ContainsFunc(tests, func(test func(*machine) bool) bool { return test(m) })
+	}, nil
+}
+
+// choose returns the machines that match.
+func (s Selection) choose(machines []*machine) ([]*machine, error) {
+	matches, err := s.matcher()
+	if err != nil {
+		return nil, err
+	}
+	return keep(machines, matches), nil
 }
 
 // chooseTyped is choose for a selection that a person has just typed, and that may therefore have a mistake.

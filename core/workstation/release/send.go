@@ -19,6 +19,8 @@ type Sent struct {
 	Version wire.ReleaseMark
 	Batch   string // an ORDER argument for it
 	Members []batch.Member
+
+	link int64 // the number of the version or promotion
 }
 
 // sender turns deliveries into batches, and submits them.
@@ -62,6 +64,9 @@ func (s *sender) newRequest(ctx context.Context, r *Release, d *delivery) (reque
 		request.Batch += "-" + strings.ToLower(rand.Text()[:4])
 		request.About.CatchesUp = !v.removes()
 	}
+	if r.rings && r.planeHasRings {
+		request.About.Ring = d.ring()
+	}
 	if d.continues != nil {
 		if err := s.continueBatch(ctx, r, d, &request); err != nil {
 			return request, err
@@ -69,12 +74,13 @@ func (s *sender) newRequest(ctx context.Context, r *Release, d *delivery) (reque
 	}
 	job := d.body.job()
 	job.FirstOrder = request.Batch
+	job.Author = v.author()
 	job.WithEach = d.withEach
 	job.ExpiryChosen = d.expiryChosen
 	job.Files = d.files
 	job.Filter = d.body.Machines.filter()
-	if entries := s.entriesOf(r, v); entries != nil {
-		job.Each = entries.source(ctx)
+	if v.Entries != 0 {
+		job.Each = s.eachSource(ctx, r, v)
 	}
 	if v.Files != 0 && !d.uploadsOwnFiles {
 		job.KeptFiles = func(ctx context.Context, room depot.Reservation) (*wire.OrderFiles, error) {
@@ -84,6 +90,19 @@ func (s *sender) newRequest(ctx context.Context, r *Release, d *delivery) (reque
 	job.Machines, err = s.withLinks(d.machines)
 	request.Jobs = []batch.Job{job}
 	return request, err
+}
+
+// ring tells the plane what it needs for its page of releases.
+func (d *delivery) ring() *wire.ReleaseRing {
+	v := d.version
+	ring := &wire.ReleaseRing{KeepsEarlier: v.Rings && !v.Only, Repeats: d.repeats}
+	if v.Promotes != 0 {
+		ring.Promotion = v.Number
+	}
+	for _, part := range d.body.Machines.parts() {
+		ring.Scopes = append(ring.Scopes, wire.ReleaseScope{Selector: part.Selector, Names: part.Names, Except: part.Except})
+	}
+	return ring
 }
 
 // continueBatch makes a request add its orders to a batch that the plane has.
@@ -110,14 +129,14 @@ func (s *sender) send(ctx context.Context, r *Release, v *Version, request batch
 	if err != nil {
 		return Sent{}, err
 	}
-	if err := s.entriesOf(r, v).store(ctx); err != nil {
+	if err := s.storeEntries(ctx, r); err != nil {
 		return Sent{}, err
 	}
 	return s.sendPlan(ctx, v, request, plan)
 }
 
 func (s *sender) sendPlan(ctx context.Context, v *Version, request batch.Request, plan *batch.Plan) (Sent, error) {
-	sent := Sent{Version: v.Mark(), Batch: request.Batch}
+	sent := Sent{Version: v.Mark(), Batch: request.Batch, link: v.Number}
 	if person, _ := s.client.Person(ctx); request.Submitter != "" && request.Submitter != person { // the long form is right in any case
 		sent.Batch = request.Submitter + ":" + sent.Batch
 	}

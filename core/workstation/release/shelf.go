@@ -137,7 +137,7 @@ func (s *shelf) remove(ctx context.Context, r *Release, objects []object) error 
 
 // room returns the right to write. The command's batches get the same one, unless they last longer.
 func (s *shelf) room(ctx context.Context) (depot.Reservation, error) {
-	room, err := s.client.Room(ctx, time.Now().Add(batch.UsualExpiry))
+	room, err := s.client.Room(ctx, time.Now().Add(orderLife))
 	return room, operator.DepotFault(err)
 }
 
@@ -165,23 +165,42 @@ func (s *shelf) requireFull(r *Release, what string) error {
 	return err
 }
 
-// writeVerdict records what the plane has shown about a version, if that is new and the command's key may say it.
+// writeVerdict records what signed results show about a version, if that is new and the command's key may say it.
 func (s *shelf) writeVerdict(ctx context.Context, r *Release, v *Version) error {
-	if !r.needsVerdict(v) {
-		return nil
-	}
 	own, err := s.ownKey(r)
-	if err != nil || r.trustOf(own.Fingerprint) != full && own.Fingerprint != v.signer {
+	if err != nil || !r.needsVerdict(v, own.Fingerprint) {
 		return err
 	}
-	doc := verdictDoc{s.header(kindVerdict, r.Name, v.Number), v.state, v.batch.Round, time.Now().UTC()}
-	if v.verdict != nil { // its signer's clock may be ahead
-		doc.At = later(doc.At, v.verdict.doc.At.Add(time.Millisecond))
-	}
-	if err := writeDocument(ctx, s, r, doc, fmt.Sprintf("that %s is %s", v.Mark(), v.state)); err != nil {
+	return s.signVerdict(ctx, r, v, verdictDoc{State: v.state, Results: v.signed[:min(len(v.signed), maxResults)]})
+}
+
+// signVerdict completes a verdict for the present round of a version's batch, and stores it.
+func (s *shelf) signVerdict(ctx context.Context, r *Release, v *Version, doc verdictDoc) error {
+	own, err := s.ownKey(r)
+	if err != nil {
 		return err
 	}
-	v.verdict = &signedDoc[verdictDoc]{doc, own.Fingerprint}
+	doc.header = s.header(kindVerdict, r.Name, v.Number)
+	doc.At = time.Now().UTC()
+	earlier := v.claim
+	if r.rights.wasFull(own.Fingerprint) {
+		earlier = v.verdict
+	}
+	if earlier != nil { // its signer's clock may be ahead
+		doc.At = later(doc.At, earlier.doc.At.Add(time.Millisecond))
+		doc.Round = earlier.doc.Round
+	}
+	if v.batch != nil {
+		doc.Round = v.batch.Round
+	} else if v.claim != nil {
+		doc.Round = max(doc.Round, v.claim.doc.Round)
+	}
+	if err := writeDocument(ctx, s, r, doc, fmt.Sprintf("that %s is %s", v.Mark(), doc.State)); err != nil {
+		return err
+	}
+	r.addVerdict(signedDoc[verdictDoc]{doc, own.Fingerprint})
+	v.state = doc.State
+	v.vouchedBy = ""
 	return nil
 }
 

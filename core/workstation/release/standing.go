@@ -2,6 +2,7 @@ package release
 
 import (
 	"cmp"
+	"errors"
 	"fmt"
 
 	"fleet.example/fleet/core/protocol/standing"
@@ -13,66 +14,68 @@ import (
 type machineState struct {
 	*machine
 	standing.Machine
+	assignment
 	has wire.MachineRelease
 }
 
-// survey is the state of a release.
-type survey struct {
-	latest, good *Version // good can be nil
-	machines     []machineState
-}
-
-// target returns the version that the machines should have.
-func (s *survey) target() *Version { return cmp.Or(s.good, s.latest) }
-
-// checkCatchingUp returns an error unless machines may catch up.
-func (r *Release) checkCatchingUp(s *survey) error {
-	if err := r.checkKnown(s.good); err != nil {
-		return err
-	}
-	return r.checkNotHeld(s.target())
-}
-
-// survey compares the machines with a release that has a version.
-func (r *Release) survey() (*survey, error) {
-	s := &survey{latest: r.latest(), good: r.lastGood()}
-	ofTarget, err := r.machinesOf(s.target())
-	if err != nil {
-		return nil, err
-	}
-	var ofLatest map[*machine]bool
-	if s.latest.state == Unproven && !r.isFromStranger(s.latest) {
-		if ofLatest, err = r.machinesOf(s.latest); err != nil {
-			return nil, err
-		}
-	}
-	versions := standing.Release{Latest: s.latest.Mark(), Trying: s.latest.state == Unproven}
-	if s.good != nil {
-		versions.Good = new(s.good.Mark())
-	}
-	for _, m := range r.machines {
-		if ofTarget[m] || ofLatest[m] {
-			has := m.has(r.Name)
-			one := machineState{m, versions.Of(has, m.report.Orders), has}
-			one.Lacks = one.Lacks && ofTarget[m]
-			one.Renew = one.Renew && ofLatest[m]
-			s.machines = append(s.machines, one)
-		}
-	}
-	return s, nil
-}
-
-// machinesOf returns the machines that a version is for.
-func (r *Release) machinesOf(v *Version) (map[*machine]bool, error) {
-	if v.unreadable != nil {
+// survey compares the machines with a release that has a version. It leaves out those that the release is not for.
+func (r *Release) survey() (machines []machineState, _ error) {
+	all := r.candidates()
+	if v := find(all, func(v *Version) bool { return errors.Is(v.unreadable, errNoTeamKey) }); v != nil {
 		return nil, v.unreadable
 	}
-	machines, err := v.body.Machines.choose(r.machines)
-	set := make(map[*machine]bool, len(machines))
-	for _, m := range machines {
-		set[m] = true
+	noGood := find(all, isGood) == nil
+	for _, m := range r.machines {
+		a := all.assign(m)
+		if a.latest == nil {
+			continue
+		}
+		isTried := a.latest.state == Unproven || noGood
+		if a.target != nil || isTried && (r.rings || a.latest == r.latest()) || r.rings && m.has(r.Name).Number != 0 {
+			machines = append(machines, r.stateOf(m, a))
+		}
 	}
-	return set, err
+	return machines, nil
+}
+
+func (r *Release) stateOf(m *machine, a assignment) machineState {
+	has := m.has(r.Name)
+	versions := standing.Release{Latest: a.latest.Mark(), Trying: a.latest.state == Unproven}
+	if a.target != nil {
+		versions.Good = new(a.target.Mark())
+	}
+	s := machineState{m, versions.Of(has, m.report.Orders), a, has}
+	installed := r.version(has.Number)
+	repeat := m.repeatOf(r.Name)
+	switch {
+	case s.State == standing.Ahead && installed != nil && (installed.state == Failed || installed.state == Cancelled):
+		s.State = standing.Failed
+	case !s.isUpToDate():
+	case standing.IsOpen(repeat):
+		s.Order = repeat
+	case standing.HasFailed(repeat):
+		s.State = standing.Failed
+		s.Order = repeat
+	}
+	if s.isUpToDate() && r.lacksEntry(m) {
+		s.State = standing.Behind
+	}
+	return s
+}
+
+func (s machineState) isUpToDate() bool {
+	return s.State == standing.Current || s.State == standing.Unhealthy
+}
+
+// installed returns the version that the machine has and should have, or nil.
+func (s machineState) installed() *Version {
+	switch {
+	case s.target != nil && s.has.Number == s.target.Mark().Number:
+		return s.target
+	case s.latest.state == Unproven && s.has.Number == s.latest.Mark().Number:
+		return s.latest
+	}
+	return nil
 }
 
 // why explains a state in a few words.
@@ -84,6 +87,12 @@ func (s machineState) why() string {
 		return view.Clean(s.Order.Release.Version) + " " + view.OrderState(*s.Order)
 	case s.State == standing.Failed:
 		return "has " + view.Clean(s.has.Version) + ", which is not good"
+	case s.State == standing.Ahead:
+		return "should have " + cmp.Or(s.target, s.latest).Version
+	case s.has.CheckStopped:
+		return "its check has stopped"
+	case s.State == standing.Behind && s.installed() != nil:
+		return "lacks its new entry"
 	case s.State == standing.Behind:
 		return "no order on its way"
 	}

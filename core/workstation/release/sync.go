@@ -20,6 +20,10 @@ type Sync struct {
 	WithEach bool
 	DryRun   bool
 	Only     map[string]bool // the IDs of the machines; nil for all
+	// Again names machines that install their version once more. Each then replaces their entries. The Book must have one release.
+	Again []string
+
+	kept map[int64]bool // the numbers of the versions that have just got a new author
 }
 
 func (s Sync) concerns(m *machine) bool { return s.Only == nil || s.Only[m.ID] }
@@ -30,7 +34,11 @@ type Step struct {
 	Version string `json:"version"` // empty if the orders remove the release, or if it has an error
 	Batch   string `json:"batch,omitempty"`
 	// Machines has the names of those that have got an order, or would get one in a dry run.
-	Machines  []string          `json:"machines"`
+	Machines []string `json:"machines"`
+	// CheckOnly means that the orders install nothing, and only restore the version's check.
+	CheckOnly bool `json:"check_only,omitempty"`
+	// Cancelled names the machines whose waiting orders were cancelled, because the version no longer selects them.
+	Cancelled []string          `json:"cancelled,omitempty"`
 	ExpiresAt wire.Time         `json:"expires_at,omitzero"`
 	Missed    []Miss            `json:"missed,omitempty"`
 	Error     *wire.ErrorDetail `json:"error,omitempty"`
@@ -59,7 +67,11 @@ func (b *Book) Sync(ctx context.Context, opts Sync) ([]Step, error) {
 			return nil, err
 		}
 	}
-	if opts.Each != "" {
+	if len(opts.Again) > 0 {
+		if err := b.prepareAgain(ctx, releases[0], &opts); err != nil {
+			return nil, err
+		}
+	} else if opts.Each != "" {
 		if err := b.addEntries(ctx, releases[0], opts); err != nil {
 			return nil, err
 		}
@@ -78,42 +90,38 @@ func (b *Book) Sync(ctx context.Context, opts Sync) ([]Step, error) {
 	return steps, nil
 }
 
-// addEntries adds those of a directory to the latest version. If the last good one has others, it gets the new ones too,
-// because it is the one that new machines run.
+// addEntries adds those of a directory to the latest version, and to the versions that new machines get.
 func (b *Book) addEntries(ctx context.Context, r *Release, opts Sync) error {
 	if err := r.checkComplete(); err != nil {
 		return err
 	}
-	s, err := r.survey()
-	if err != nil {
-		return err
+	versions := slices.DeleteFunc(append([]*Version{r.latest()}, r.inForce()...), func(v *Version) bool { return v.Entries == 0 })
+	if len(versions) == 0 {
+		return errNoEntries(r.latest())
 	}
-	if err := r.checkNotHeld(s.latest); err != nil {
-		return err
-	}
-	if err := r.checkCatchingUp(s); err != nil {
-		return err
-	}
-	sets := slices.Compact([]*eachSet{b.sender.entriesOf(r, s.latest), b.sender.entriesOf(r, s.target())})
-	if sets[0] == nil {
-		return fault.Usagef("%s has no entries", s.latest.Mark()).WithHint("publish a new version with --each")
-	}
-	if err := sets[0].add(ctx, opts.Each); err != nil {
-		return err
-	}
-	if len(sets) > 1 && sets[1] != nil {
-		if _, err := sets[1].addMissing(ctx, opts.Each); err != nil {
+	fresh := map[string]eachEntry{}
+	for i, v := range versions {
+		if err := r.checkNotHeld(v); err != nil {
 			return err
 		}
+		set := b.sender.entriesOf(r, v)
+		var err error
+		if i == 0 {
+			err = b.sender.addEntries(ctx, r, v, opts.Each)
+		} else {
+			_, err = set.addMissing(ctx, opts.Each)
+		}
+		if err != nil {
+			return err
+		}
+		maps.Copy(fresh, set.newEntries)
 	}
-	added := slices.SortedFunc(maps.Keys(sets[0].newEntries), nameset.Compare)
+	added := slices.SortedFunc(maps.Keys(fresh), nameset.Compare)
 	verb := "would add"
 	if !opts.DryRun {
 		verb = "added"
-		for _, set := range sets {
-			if err := set.store(ctx); err != nil {
-				return err
-			}
+		if err := b.sender.storeEntries(ctx, r); err != nil {
+			return err
 		}
 	}
 	if len(added) > 0 {
@@ -122,13 +130,23 @@ func (b *Book) addEntries(ctx context.Context, r *Release, opts Sync) error {
 	return nil
 }
 
+func errNoEntries(v *Version) error {
+	return fault.Usagef("%s has no entries", v.Mark()).WithHint("publish a new version with --each")
+}
+
 func (b *Book) syncOne(ctx context.Context, r *Release, opts Sync) (steps []Step, err error) {
+	if steps, err = b.leave(ctx, r, opts); err != nil {
+		return steps, err
+	}
 	plan, err := r.planSync(opts, time.Now())
 	if plan.noGood && opts.Only != nil {
 		b.client.Progress.Notef("fleet: %s has no good version yet, so no machine catches up with it", r.Name)
 	}
 	if err == nil && !opts.DryRun && len(plan.concerned) > 0 {
 		err = b.sender.sealForJobs(ctx, r, plan.concerned)
+	}
+	if len(plan.missed) > 0 {
+		steps = append(steps, Step{Release: r.Name, Version: r.latest().Version, Machines: []string{}, Missed: plan.missed})
 	}
 	for _, d := range plan.deliveries {
 		step, err := b.sender.sendStep(ctx, r, d, opts.DryRun)
@@ -139,27 +157,20 @@ func (b *Book) syncOne(ctx context.Context, r *Release, opts Sync) (steps []Step
 			steps = append(steps, step)
 		}
 	}
-	if err == nil && !opts.DryRun && opts.Only == nil {
+	switch {
+	case err != nil || opts.DryRun:
+	case opts.Only == nil:
 		err = b.shelf.tidy(ctx, r)
+	case len(plan.concerned) > 0: // a new machine often replaces one whose result has proved the version
+		err = b.shelf.writeVerdicts(ctx, r)
 	}
 	return steps, err
-}
-
-// sealForJobs makes sure that a job's next version reaches the machines with their entries.
-func (s *sender) sealForJobs(ctx context.Context, r *Release, machines []*machine) error {
-	set := s.entriesOf(r, r.latest())
-	if set == nil || r.isFromStranger(r.latest()) || r.checkEntries(r.latest()) != nil {
-		return nil
-	}
-	if err := set.sealFor(ctx, machines); err != nil {
-		return err
-	}
-	return set.store(ctx)
 }
 
 // sendStep submits a batch, and says which machines it has reached.
 func (s *sender) sendStep(ctx context.Context, r *Release, d *delivery, dryRun bool) (Step, error) {
 	step := Step{Release: r.Name, Version: d.version.Version, Machines: []string{}}
+	step.CheckOnly = d.repeats && !d.version.removes() && d.body.Env[wire.AgainVariable] == ""
 	request, err := s.newRequest(ctx, r, d)
 	if err != nil {
 		return step, err
@@ -169,7 +180,7 @@ func (s *sender) sendStep(ctx context.Context, r *Release, d *delivery, dryRun b
 		return step, err
 	}
 	if !dryRun {
-		if err := s.entriesOf(r, d.version).store(ctx); err != nil {
+		if err := s.storeEntries(ctx, r); err != nil {
 			return step, err
 		}
 		if err := plan.Send(ctx); err != nil {

@@ -1,17 +1,23 @@
 package release
 
 import (
+	"cmp"
+	"maps"
+	"slices"
 	"time"
 
 	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/fault/tooold"
 	"fleet.example/fleet/core/protocol/standing"
+	"fleet.example/fleet/core/protocol/wire"
 )
 
 // syncPlan has the batches that a release needs.
 type syncPlan struct {
 	deliveries []*delivery
-	concerned  []*machine // the machines of the release that the Sync is for
-	noGood     bool       // some machines are concerned, and there is no version that they could get
+	concerned  []machineState // the machines of the release that the Sync is for
+	missed     []Miss         // the machines that cannot install a version again
+	noGood     bool           // some machines are concerned, and there is no version that they could get
 }
 
 // planSync decides which machines get which version. With an error, the plan has the batches that can still be sent.
@@ -22,45 +28,98 @@ func (r *Release) planSync(opts Sync, now time.Time) (plan syncPlan, _ error) {
 	if !r.exists() {
 		return r.planRemoval(opts, now)
 	}
-	s, err := r.survey()
+	machines, err := r.survey()
 	if err != nil {
 		return plan, err
 	}
-	var lacking, expired []*machine
-	for _, m := range s.machines {
-		if !opts.concerns(m.machine) {
-			continue
+	plan.concerned = slices.DeleteFunc(machines, func(m machineState) bool { return !opts.concerns(m.machine) })
+	needs := map[need][]*machine{}
+	targets := map[*Version]bool{}
+	for _, m := range plan.concerned {
+		targets[cmp.Or(m.target, m.latest)] = true
+		for _, n := range r.needsOf(m, opts) {
+			if n.kind == needsAgain && !m.report.Rings {
+				plan.missed = append(plan.missed, Miss{m.label(), detailOf(tooold.Agent(m.label(), "for --again")), wire.RefTo(m.ID, m.Name)})
+			} else {
+				needs[n] = append(needs[n], m.machine)
+			}
 		}
-		plan.concerned = append(plan.concerned, m.machine)
-		if m.Lacks && (m.State != standing.Failed || opts.Failed) {
-			lacking = append(lacking, m.machine)
+	}
+	for _, v := range slices.Backward(r.candidates()) {
+		unusable := r.checkUsable(v)
+		for kind := range needKinds {
+			group := needs[need{v, kind}]
+			if len(group) > 0 || targets[v] {
+				err = cmp.Or(unusable, err)
+			}
+			if len(group) > 0 && unusable == nil {
+				d := need{v, kind}.delivery(group, now)
+				d.withEach = opts.WithEach
+				plan.deliveries = append(plan.deliveries, d)
+			}
 		}
-		if m.Renew && s.latest.batch != nil {
-			expired = append(expired, m.machine)
-		}
 	}
-	if len(plan.concerned) == 0 {
-		return plan, nil
+	hasTarget := func(m machineState) bool { return m.target != nil }
+	plan.noGood = len(plan.concerned) > 0 && len(needs) == 0 && !slices.ContainsFunc(plan.concerned, hasTarget)
+	return plan, err
+}
+
+type needKind int
+
+const (
+	needsVersion needKind = iota // the machine lacks its good version
+	needsRound                   // its order for a version that is being tried has expired
+	needsAgain                   // it installs its version once more
+	needsCheck                   // its check gets the version's present author
+	needKinds
+)
+
+// need is one order that a machine lacks.
+type need struct {
+	version *Version
+	kind    needKind
+}
+
+func (r *Release) needsOf(m machineState, opts Sync) (needs []need) {
+	again := len(opts.Again) > 0
+	mayRetry := m.State != standing.Failed || opts.Failed || again
+	installed := m.installed()
+	idle := !standing.IsOpen(m.repeatOf(r.Name))
+	switch {
+	case m.Lacks && mayRetry:
+		needs = append(needs, need{m.target, needsVersion})
+	case installed == nil:
+	case again, idle && mayRetry && r.lacksEntry(m.machine), opts.Failed && standing.HasFailed(m.repeatOf(r.Name)):
+		needs = append(needs, need{installed, needsAgain})
+	case idle && mayRetry && m.has.CheckStopped, opts.kept[m.has.Number] && installed.hasCheck() && m.report.Rings:
+		needs = append(needs, need{installed, needsCheck})
 	}
-	if err := r.checkCatchingUp(s); err != nil {
-		return plan, err
+	if m.Renew && m.latest.batch != nil {
+		needs = append(needs, need{m.latest, needsRound})
 	}
-	plan.noGood = s.good == nil && len(expired) == 0
-	if len(lacking) > 0 {
-		d := newCatchUp(s.good, lacking, now)
-		d.withEach = opts.WithEach
-		d.suitNewcomers(now)
-		plan.deliveries = append(plan.deliveries, d)
+	return needs
+}
+
+func (v *Version) hasCheck() bool {
+	return v.body != nil && v.body.Work.Phases != nil && v.body.Work.Phases.Verify != nil
+}
+
+func (n need) delivery(machines []*machine, now time.Time) *delivery {
+	v := n.version
+	switch n.kind {
+	case needsRound:
+		return newRound(v, machines, v.batch, now)
+	case needsCheck:
+		return newNotice(v.Mark(), v.author(), "false", machines, now)
 	}
-	if len(expired) > 0 { // these get the unproven version again
-		if err := r.checkNotHeld(s.latest); err != nil {
-			return plan, err
-		}
-		d := newRound(s.latest, expired, s.latest.batch, now)
-		d.withEach = opts.WithEach
-		plan.deliveries = append(plan.deliveries, d)
+	d := newCatchUp(v, machines, now)
+	d.suitNewcomers()
+	if n.kind == needsAgain {
+		d.repeats = true
+		d.body.Env = map[string]wire.Exact{wire.AgainVariable: "1"}
+		maps.Copy(d.body.Env, v.body.Env)
 	}
-	return plan, nil
+	return d
 }
 
 // planRemoval is planSync for a release that was removed.

@@ -1,6 +1,7 @@
 package release
 
 import (
+	"fmt"
 	"slices"
 	"strings"
 	"testing"
@@ -12,7 +13,7 @@ func TestFirstUploadThatWasCutOffGoesAfterADay(t *testing.T) {
 	old := object{name: "old", kind: kindFiles, number: now.Add(-unfinishedFor - time.Minute).UnixMilli()}
 	running := object{name: "running", kind: kindFiles, number: now.Add(-time.Hour).UnixMilli()}
 	r := &Release{Name: "till", objects: []object{old, running}, rights: rights{now: now}}
-	if got := r.unneeded(r.needed()); !slices.Equal(got, []object{old}) {
+	if got := r.unneeded(nil, nil); !slices.Equal(got, []object{old}) {
 		t.Errorf("these objects go: %v", got)
 	}
 }
@@ -33,11 +34,34 @@ func TestTidyingKeepsWhatMachinesMayNeed(t *testing.T) { // R53
 			r.objects = append(r.objects, object{kind: kindVersion, number: v.Number})
 		}
 		var goes []int64
-		for _, o := range r.unneeded(append(r.needed(), r.undecided()...)) {
+		for _, o := range r.unneeded(r.needed(fewestGood), r.needed(fewestGood)) {
 			goes = append(goes, o.number)
 		}
 		if !slices.Equal(goes, c.goes) {
 			t.Errorf("%+v: the versions %v go", c, goes)
+		}
+	}
+}
+
+func TestDepotKeepsStableVersionBehindManyPilots(t *testing.T) { // R53
+	links := []string{"stable good role=kiosk"}
+	for i := range 60 {
+		links = append(links, fmt.Sprintf("b%d good ring=beta", i))
+	}
+	for _, asJob := range []bool{false, true} {
+		r := ringRelease(links...)
+		for _, v := range r.versions {
+			if asJob {
+				v.body, v.selects = nil, func(*machine) bool { return true }
+			}
+		}
+		for _, good := range []int{mostGood, fewestGood} {
+			if whole := r.needed(good); len(whole) != good+1 || whole[good].Version != "stable" {
+				t.Errorf("as a job: %v: %d versions keep their files, and not %d and the stable one", asJob, len(whole), good)
+			}
+		}
+		if kept := r.neededLinks(r.needed(mostGood)); len(kept) != keptLinks+1 {
+			t.Errorf("%d documents stay", len(kept))
 		}
 	}
 }

@@ -1,19 +1,24 @@
 package release
 
 import (
-	"cmp"
+	"bytes"
 	"fmt"
+	"slices"
+	"strings"
 
+	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/text/printable"
 	"fleet.example/fleet/core/workstation/batch"
 )
 
 // States of a version.
 const (
-	Good      = "good"     // its canaries have succeeded, and its batch has not failed
-	Unproven  = "unproven" // too few machines have succeeded so far
-	Failed    = "failed"
-	Cancelled = "cancelled"
+	Good      = "good"      // its canaries have signed their success, and nothing has ended it
+	Unproven  = "unproven"  // too few machines have succeeded so far
+	Failed    = "failed"    // machines have signed its failure
+	Cancelled = "cancelled" // a member has signed that it is not good
+	Undecided = "undecided" // it seems to have ended, or to have been good, and no signature shows that
 )
 
 // judgement is the state of a version.
@@ -22,114 +27,234 @@ type judgement struct {
 	batch *wire.Batch // nil if the plane does not have it
 	// vouchedBy is the key whose verdict is the only evidence that the version is good, or "".
 	vouchedBy string
+	proved    bool    // its canaries have succeeded, whatever has happened since
+	signed    results // from the plane
 }
 
-// evidence is what the plane has shown about a version. The last three fields are zero unless its orders were read.
+// results has verified results, at most one for each machine.
+type results []signedResult
+
+// maxResults limits the results in one verdict.
+const maxResults = 4000
+
+// add leaves out the failures that the plane or the depot can cause, because they say nothing about the version.
+func (all *results) add(result signedResult) {
+	known := slices.ContainsFunc(*all, func(other signedResult) bool { return other.Machine == result.Machine })
+	if !known && result.Exit != wire.ExitPlaneUnreached && result.Exit != wire.ExitNotRun {
+		*all = append(*all, result)
+	}
+}
+
+func (all results) successes() (n int) {
+	for _, result := range all {
+		if result.Exit == 0 {
+			n++
+		}
+	}
+	return n
+}
+
+func (all results) failures() int { return len(all) - all.successes() }
+
+// evidence is what the plane and a job have shown about a version. The last three fields are zero unless its orders were read.
 type evidence struct {
+	claimed results     // from Version.claim
 	batch   *wire.Batch // nil if the plane does not have it
 	orders  int         // how many orders could prove the version: see provingOrders
-	proofs  int         // how many machines of the team have signed the success of such an order
-	failure bool        // a machine has failed; the counts of a batch also include the orders that have expired
+	signed  results     // of those orders
+	failure bool        // the plane says that a machine has failed; the counts of a batch also include expired orders
 }
+
+func (v *Version) hasBatch() bool { return !v.removes() && !v.NewEntries && !v.NoOrders }
 
 func (v *Version) proofsNeeded() int { return max(v.Canary, 1) }
 
-// provingOrders returns the IDs of the orders whose successes prove a version. After a retry, the canaries start again.
-func provingOrders(v *Version, live *wire.Batch) []string {
-	ids := []string{batch.OrderID(v.batchID(), live.Round)}
-	if live.Pacing.Canary == 0 && live.Pacing.MaxFailed == 0 { // the batch cannot fail, so a retry takes nothing back
+// maxFailed prefers the body, because older programs leave the value out of the plain text.
+func (v *Version) maxFailed() int {
+	if v.body != nil {
+		return v.body.Pacing.MaxFailed
+	}
+	return v.MaxFailed
+}
+
+// provingOrders returns the IDs of the orders whose results judge a version. After a retry, the canaries start again.
+func (v *Version) provingOrders(round int) []string {
+	ids := []string{batch.OrderID(v.batchID(), round)}
+	ended := v.verdict != nil && v.verdict.doc.State != Good
+	if v.Canary == 0 && v.maxFailed() == 0 && !ended { // the batch cannot fail, so a retry takes nothing back
 		ids = append(ids, v.batchID())
 	}
 	return ids
 }
 
-func hasEndedWithFailures(live *wire.Batch) bool {
-	return live.State == wire.BatchDone && live.Counts.Failed > 0
+// isEndedBy reports whether signed failures in one round end a version, by the pacing that its author has signed.
+func (v *Version) isEndedBy(signed results, round int, proved bool) bool {
+	failures := signed.failures()
+	inCanaries := !proved || round > 0 && signed.successes() < v.Canary
+	return failures > 0 && (inCanaries || v.maxFailed() > 0 && failures >= v.maxFailed())
 }
 
-// judge returns the state of a version. The batch decides for as long as the plane has it, because a retry can mend it.
+// judge returns the state of a version. A retry begins a new round, which can mend what an earlier round has ended.
 func (r *Release) judge(v *Version, found evidence) judgement {
-	var recorded signedDoc[verdictDoc]
+	var verdict, claim signedDoc[verdictDoc]
 	if v.verdict != nil {
-		recorded = *v.verdict
+		verdict = *v.verdict
 	}
-	live, verdict := found.batch, recorded.doc
-	j := judgement{state: Unproven, batch: live}
+	if v.claim != nil {
+		claim = *v.claim
+	}
+	var live wire.Batch
+	if found.batch != nil {
+		live = *found.batch
+	}
+	ended := verdict.signer != "" && verdict.doc.State != Good
+	saidGood := verdict.doc.State == Good
+	successes := found.signed.successes()
+	hasProofs := successes >= v.proofsNeeded() || live.Round > 0 && successes > 0 && successes == found.orders
+	if found.claimed.successes() >= v.proofsNeeded() && (!ended || claim.doc.Round > verdict.doc.Round) {
+		hasProofs = true
+	}
+	j := judgement{state: Unproven, batch: found.batch, proved: hasProofs || saidGood, signed: found.signed}
+	decided := verdict.doc.Decided && live.Round <= verdict.doc.Round
+	claimEnds := claim.signer != "" && claim.doc.State != Good && live.Round <= claim.doc.Round && !(saidGood && verdict.doc.Round > claim.doc.Round)
+	allFailed := live.State == wire.BatchDone && live.Counts.Succeeded == 0 && found.failure && !j.proved
+	saidFailed := live.State == wire.BatchFailed || allFailed
 	switch {
-	case v.removes():
+	case !v.hasBatch():
 		j.state = Good
-	case live == nil:
-		j.state = cmp.Or(verdict.State, Unproven)
-		j.vouchedBy = recorded.signer
-	case live.State == wire.BatchFailed:
+	case ended && live.Round <= verdict.doc.Round && (found.batch != nil || !hasProofs):
+		j.state = verdict.doc.State
+	case decided:
+		j.state = Good
+		j.vouchedBy = verdict.signer
+	case claimEnds && v.isEndedBy(found.claimed, claim.doc.Round, j.proved), saidFailed && v.isEndedBy(found.signed, live.Round, j.proved):
 		j.state = Failed
-	case live.State == wire.BatchCancelled:
-		j.state = Cancelled
-	case verdict.State == Good && r.trustOf(recorded.signer) >= limited:
+	case saidFailed, live.State == wire.BatchCancelled, claimEnds && found.batch == nil:
+		j.state = Undecided
+	case hasProofs, saidGood && r.trustOf(verdict.signer) == full:
 		j.state = Good
-	case verdict.State == Good && live.Counts.Succeeded == 0: // the plane forgets the earliest results first
+	case saidGood && live.Counts.Succeeded == 0: // the plane forgets the earliest results first
 		j.state = Good
-		j.vouchedBy = recorded.signer
-	case verdict.State != "" && verdict.State != Good && live.Round <= verdict.Round: // the plane cannot take a failure back
-		j.state = verdict.State
-	case found.proofs >= v.proofsNeeded(), live.Round > 0 && found.orders > 0 && found.proofs == found.orders:
-		j.state = Good
-	case live.Counts.Succeeded == 0 && hasEndedWithFailures(live) && found.failure:
-		j.state = Failed
+		j.vouchedBy = verdict.signer
+	case saidGood, !ended && r.wasGood(v, found):
+		j.state = Undecided
 	}
 	return j
 }
 
-// findGood returns the latest good version for which skip() returns false, or nil. A removal ends the search.
-func (r *Release) findGood(skip func(*Version) bool) *Version {
+// wasGood reports whether there is a sign that a version has lost its proof. Without that sign, the depot could bring
+// an earlier version back by hiding a verdict.
+func (r *Release) wasGood(v *Version, found evidence) bool {
+	if v.claim != nil && v.claim.doc.State == Good || find(r.versions, func(later *Version) bool { return later.LastGood == v.Number }) != nil {
+		return true
+	}
+	return found.batch == nil && slices.ContainsFunc(r.machines, func(m *machine) bool { return m.has(r.Name).Number == v.Mark().Number })
+}
+
+// judgePromotions makes each promotion end with the version that it promotes.
+func (r *Release) judgePromotions() {
 	for _, v := range r.versions {
-		switch {
-		case r.isFromStranger(v):
-		case v.removes():
-			return nil
-		case v.state == Good && !skip(v):
-			return v
+		if v.base != nil && v.base.state != Good && v.state != Failed && v.state != Cancelled {
+			v.judgement = judgement{state: v.base.state}
 		}
 	}
-	return nil
 }
 
-// lastGood returns the version that a machine gets if it returns or comes later, or nil.
-func (r *Release) lastGood() *Version { return r.findGood(func(*Version) bool { return false }) }
+func isGood(v *Version) bool { return v.state == Good }
 
-// previousGood returns the good version before this one that has another name, or nil.
-func (r *Release) previousGood(than *Version) *Version {
-	return r.findGood(func(v *Version) bool { return v.Number > than.Number || v.Version == than.Version })
-}
+// lastGood returns the good version with the highest number, or nil.
+func (r *Release) lastGood() *Version { return find(r.history(), isGood) }
 
-// needsVerdict reports whether the plane has shown something about a version that no verdict records.
-func (r *Release) needsVerdict(v *Version) bool {
-	if v.batch == nil || v.state == Unproven || v.vouchedBy != "" {
+// needsVerdict reports whether signed results show something about a version that this key should record.
+func (r *Release) needsVerdict(v *Version, own string) bool {
+	followsBase := v.base != nil && v.base.state != Good
+	if v.state != Good && v.state != Failed || v.vouchedBy != "" || !v.hasBatch() || followsBase {
 		return false
 	}
-	return v.verdict == nil || v.verdict.doc.State != v.state || r.trustOf(v.verdict.signer) < limited
+	if v.verdict != nil && v.verdict.doc.State == v.state && r.trustOf(v.verdict.signer) == full {
+		return false
+	}
+	claimed := v.claim != nil && v.claim.doc.State == v.state && len(v.claim.doc.Results) > 0
+	if r.trustOf(own) == full { // a member's word outlasts the machines that have signed
+		return !claimed || v.state == Failed || slices.Contains(r.inForce(), v)
+	}
+	return own == v.signer && !claimed && len(v.signed) > 0
 }
 
-// fateOf says what has become of a version that a command has sent, or returns "".
-func (r *Release) fateOf(mark wire.ReleaseMark) string {
-	good, v := r.lastGood(), r.version(mark.Number)
+// CodeUndecided is the code of the error for a version that needs a member's decision.
+const CodeUndecided = "release_undecided"
+
+func undecidedError(v *Version) *fault.Error {
+	if v.base != nil && v.base.state == Undecided {
+		v = v.base
+	}
+	cause := "the proof of its state is lost"
+	var hints []string
+	if v.canBeKept() {
+		hints = append(hints, "if it is good: fleet release keep "+v.Release)
+	}
+	if live := v.batch; live != nil {
+		name := printable.Shell(printable.Line(v.Submitter) + ":" + v.batchID())
+		hints = append(hints, "to try it again: fleet order retry "+name+" --cancelled", "if it is not good: fleet order cancel "+name)
+		if live.State == wire.BatchCancelled {
+			cause = "its batch was cancelled without a member's signature"
+		} else if live.State == wire.BatchFailed || live.Counts.Failed > 0 {
+			cause = "its batch has failed, and no signed result shows that the version is the cause"
+		}
+	}
+	return fault.New(fault.Refused, CodeUndecided, "%s needs a member's decision, because %s; until then, its machines catch up with no version", v.Mark(), cause).
+		WithHint("%s", strings.Join(append(hints, "or publish a new version"), "\n"))
+}
+
+// canBeKept reports whether a member may call an undecided version good. While the plane has the results, they must prove it.
+func (v *Version) canBeKept() bool {
+	return v.proved || v.batch == nil || v.batch.State != wire.BatchCancelled && v.batch.State != wire.BatchFailed && v.batch.Counts.Failed == 0
+}
+
+// checkUsable returns an error unless machines may catch up with a version.
+func (r *Release) checkUsable(v *Version) error {
+	if err := r.checkNotHeld(v); err != nil || v.state != Undecided {
+		return err
+	}
+	return undecidedError(v)
+}
+
+// fateOf says what has become of a version that a command has sent, or returns "". v is nil if it was removed.
+func (r *Release) fateOf(mark wire.ReleaseMark, v *Version) string {
+	good := slices.DeleteFunc(r.inForce(), func(v *Version) bool { return !isGood(v) })
 	switch {
-	case r.latest() == nil:
+	case r.latest() == nil, !r.isComplete():
 		return ""
 	case !r.exists():
 		return fmt.Sprintf("%s has removed %s in the meantime", r.rights.personOf(r.latest().signer), r.Name)
-	case v != nil && v == good:
+	case slices.Contains(good, v):
 		return fmt.Sprintf("%s is good; machines that return or come later get it", mark)
-	case v != r.latest():
+	case v == nil, v != r.latest() && (v.state == Good || bytes.Equal(v.Scope, r.latest().Scope)):
 		return fmt.Sprintf("%s of %s is later than %s, and takes its place", r.Mark(), r.rights.personOf(r.latest().signer), mark.Version)
+	case v.state == Good:
+		return fmt.Sprintf("%s is good, and its machines have later versions", mark)
 	case v.state == Unproven:
 		return fmt.Sprintf("%s is published, and not proved yet; fleet release ls shows its state", mark)
-	case good == nil:
+	case v.state == Undecided:
+		return undecidedError(v).Msg + "; fleet release ls shows the choices"
+	case len(good) == 0:
 		return fmt.Sprintf("%s %s, and %s has no good version", mark, StateWords(v.state), r.Name)
-	case v.batch != nil && v.batch.Counts.Succeeded > 0:
-		return fmt.Sprintf("%s %s, but some machines have it; to return them to %s: fleet release back %s", mark, StateWords(v.state), good.Version, r.Name)
 	}
-	return fmt.Sprintf("%s %s; machines that return or come later get %s", mark, StateWords(v.state), good.Version)
+	what := mark.String()
+	if v.Promotes != 0 {
+		what = "the promotion of " + what
+	}
+	fallback := good[0].Version
+	if len(good) > 1 {
+		fallback = "their last good version"
+	}
+	switch {
+	case len(r.gaps) > 0 && r.gaps[0].number > good[len(good)-1].Number, len(good) < len(r.inForce()):
+		return fmt.Sprintf("%s %s, and the version before it is lost or undecided; publish a new version", what, StateWords(v.state))
+	case v.batch != nil && v.batch.Counts.Succeeded > 0:
+		return fmt.Sprintf("%s %s, but some machines have it; to return them to %s: fleet release back %s", what, StateWords(v.state), fallback, r.Name)
+	}
+	return fmt.Sprintf("%s %s; machines that return or come later get %s", what, StateWords(v.state), fallback)
 }
 
 // StateWords returns the words that follow a version in a sentence about its state.
@@ -139,6 +264,8 @@ func StateWords(state string) string {
 		return "has failed"
 	case Cancelled:
 		return "was cancelled"
+	case Undecided:
+		return "needs a decision"
 	case Unproven:
 		return "is not proved yet"
 	}

@@ -16,7 +16,7 @@ func WindowFlags(w *batch.Window) command.Flags {
 
 // ExpiresFlag returns --expires.
 func ExpiresFlag(w *batch.Window) command.Flag {
-	return command.String(&w.Expires, "expires", "", "drop the order if the machine has not fetched it by `TIME` (default: 7d, at most 30d)").SetAnywhere(&w.ExpiresSet)
+	return command.String(&w.Expires, "expires", "", "drop the order if the machine has not fetched it by `TIME` (default: 7d; for a release, and at most, 30d)").SetAnywhere(&w.ExpiresSet)
 }
 
 // WithEachFlag returns --with-each.

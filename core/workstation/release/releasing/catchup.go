@@ -109,11 +109,18 @@ func NoteSteps(c *command.Call, steps []release.Step, how Noting) {
 		if s.Version == "" {
 			what = "the removal of " + s.Release
 		}
+		if s.CheckOnly {
+			what = "the check of " + what
+		}
 		switch {
 		case s.Error != nil && strings.Contains(s.Error.Message, s.Release+"="):
 			noteError(c, "fleet", *s.Error)
 		case s.Error != nil:
 			noteError(c, "fleet: "+s.Release, *s.Error)
+		case len(s.Cancelled) > 0 && how.DryRun:
+			c.Notef("would cancel the waiting orders of %s that no longer apply to %s", s.Release, view.Names(s.Cancelled))
+		case len(s.Cancelled) > 0:
+			c.Notef("cancelled the waiting orders of %s that no longer apply to %s", s.Release, view.Names(s.Cancelled))
 		case len(s.Machines) == 0:
 		case how.DryRun:
 			c.Notef("would leave %s for %s", what, view.Names(s.Machines))

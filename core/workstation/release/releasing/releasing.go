@@ -5,15 +5,20 @@ package releasing
 
 import (
 	"context"
+	"slices"
+	"strings"
+	"time"
 
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/workstation/batch"
 	"fleet.example/fleet/core/workstation/batch/follow"
 	"fleet.example/fleet/core/workstation/batch/ordering"
 	"fleet.example/fleet/core/workstation/operator"
 	"fleet.example/fleet/core/workstation/reach"
 	"fleet.example/fleet/core/workstation/release"
+	"fleet.example/fleet/core/workstation/view"
 )
 
 // Following says how a command reports on a batch.
@@ -26,7 +31,7 @@ type Following struct {
 // says what the team should do next.
 func Follow(ctx context.Context, client *ordering.Client, book *release.Book, sent release.Sent, how Following) error {
 	c := client.Call
-	defer conclude(ctx, c, book, sent.Version)
+	defer conclude(ctx, c, book, sent)
 	if len(sent.Members) == 0 {
 		if !c.WantsJSON() {
 			c.Notef("fleet: no machine needs another order for %s", sent.Version)
@@ -34,20 +39,57 @@ func Follow(ctx context.Context, client *ordering.Client, book *release.Book, se
 		}
 		how.Detach = true
 	}
+	noteExpiry(c, sent)
 	report := follow.NewReport(c, follow.MachinesOf(sent.Members), how.Many || len(sent.Members) > 1, how.Group)
 	return client.Follow(ctx, report, sent.Batch, sent.Members, how.Detach)
 }
 
-func conclude(ctx context.Context, c *command.Call, book *release.Book, mark wire.ReleaseMark) {
+func noteExpiry(c *command.Call, sent release.Sent) {
+	i := slices.IndexFunc(sent.Members, func(m batch.Member) bool { return m.Err == nil })
+	if i >= 0 && !c.WantsJSON() {
+		c.Notef("the orders wait until %s; after that, fleet release sync leaves new ones", sent.Members[i].Order.ExpiresAt.Local().Format(time.DateTime))
+	}
+}
+
+// NoteEffect says which machines get a version, and what becomes of the others. With --json, it prints only warnings.
+func NoteEffect(c *command.Call, mark wire.ReleaseMark, e release.Effect) {
+	parts := []string{view.Count(len(e.Machines), "machine gets", "machines get") + " " + mark.String()}
+	for _, g := range e.Overtakes {
+		parts = append(parts, "it overtakes "+g.Version+" on "+view.Names(g.Names))
+	}
+	var dropped []string
+	for _, g := range e.Others {
+		if e.Drops {
+			dropped = append(dropped, g.Names...)
+		} else {
+			parts = append(parts, view.Count(len(g.Names), "keeps", "keep")+" "+g.Version+" ("+view.Names(g.Names)+")")
+		}
+	}
+	if !c.WantsJSON() {
+		c.Notef("%s", strings.Join(parts, "; "))
+	}
+	if len(dropped) > 0 {
+		c.Notef("fleet: once %s is good, these machines leave %s: %s", mark.Version, mark.Name, view.Names(dropped))
+	}
+	if len(dropped) > 0 && e.NeedsUpgrade {
+		c.Notef("fleet: for versions that let the other machines stay, an administrator first runs: fleet team upgrade")
+	}
+	for _, note := range e.Notes {
+		c.Notef("%s", note)
+	}
+}
+
+func conclude(ctx context.Context, c *command.Call, book *release.Book, sent release.Sent) {
 	if ctx.Err() != nil {
 		return
 	}
-	fate, err := book.Conclude(ctx, mark)
+	end, err := book.Conclude(ctx, sent)
+	NoteSteps(c, end.Steps, Noting{})
 	if err != nil && ctx.Err() == nil {
-		c.Notef("fleet: cannot bring %s up to date in the depot: %s; fleet release sync tries again", mark.Name, err)
+		c.Notef("fleet: cannot bring %s up to date in the depot: %s; fleet release sync tries again", sent.Version.Name, err)
 	}
-	if fate != "" && !c.WantsJSON() {
-		c.Notef("%s", fate)
+	if end.Fate != "" && !c.WantsJSON() {
+		c.Notef("%s", end.Fate)
 	}
 }
 

@@ -1,0 +1,65 @@
+package release
+
+import (
+	"context"
+	"strings"
+
+	"fleet.example/fleet/core/command"
+	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/workstation/keyring"
+	"fleet.example/fleet/core/workstation/reach"
+	"fleet.example/fleet/core/workstation/release"
+)
+
+type getOptions struct {
+	version, dir, signKey string
+	entries               bool
+}
+
+func getCommand(via reach.Reach) *command.Command {
+	opts := new(getOptions)
+	return &command.Command{
+		Name:    "get",
+		Args:    "NAME[=VERSION] DIR",
+		Summary: "write the scripts and files of a version into a directory",
+		Help: `Without VERSION, fleet takes the latest good version. DIR must be new or empty. It gets:
+
+  command                the command, or the script's name and arguments
+  script, verify, undo   the scripts of --script, --verify and --undo
+  files/                 the files of --file
+  each/                  with --entries, the present entry of each machine, as --each reads it
+
+fleet writes no variables and no input. The command needs a full member.`,
+		Min:        2,
+		Max:        2,
+		Positional: []*string{&opts.version, &opts.dir},
+		Flags: command.JSONFlags(false).With(
+			command.Bool(&opts.entries, "entries", "also write the entries of --each, which are often secrets"),
+			keyring.Flag(&opts.signKey),
+		),
+		Run: func(ctx context.Context, c *command.Call) error {
+			name, version, named := strings.Cut(opts.version, "=")
+			if named && version == "" || opts.dir == "" {
+				return fault.Usagef("VERSION and DIR must not be empty")
+			}
+			return withReleases(ctx, c, via, opts.signKey, []string{name}, func(o opened) error {
+				return runGet(ctx, c, o.book, o.book.Release(name), version, opts)
+			})
+		},
+	}
+}
+
+func runGet(ctx context.Context, c *command.Call, book *release.Book, r *release.Release, version string, opts *getOptions) error {
+	if err := r.CheckExists(); err != nil {
+		return err
+	}
+	mark, err := book.Get(ctx, r, version, opts.dir, opts.entries)
+	if err != nil {
+		return err
+	}
+	if c.WantsJSON() {
+		return c.Print(newChangeDoc(mark, false))
+	}
+	_, err = c.Stdout.Printf("wrote %s to %s\n", mark, opts.dir)
+	return err
+}

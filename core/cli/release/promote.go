@@ -1,0 +1,99 @@
+package release
+
+import (
+	"cmp"
+	"context"
+	"slices"
+	"strings"
+
+	"fleet.example/fleet/core/command"
+	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/workstation/batch"
+	"fleet.example/fleet/core/workstation/batch/ordering"
+	"fleet.example/fleet/core/workstation/fanout"
+	"fleet.example/fleet/core/workstation/keyring"
+	"fleet.example/fleet/core/workstation/reach"
+	"fleet.example/fleet/core/workstation/release"
+	"fleet.example/fleet/core/workstation/release/releasing"
+)
+
+type promoteOptions struct {
+	version, signKey string
+	dryRun, withEach bool
+	pacing           ordering.Pacing
+	window           batch.Window
+	selectOptions
+	releasing.Following
+}
+
+func promoteCommand(via reach.Reach) *command.Command {
+	opts := &promoteOptions{Following: releasing.Following{Many: true}}
+	return &command.Command{
+		Name:    "promote",
+		Args:    "NAME=VERSION [MACHINE…|SELECTOR]",
+		Summary: "give a good version to further machines",
+		Help: `fleet adds a selection to a good version: by default, the selections of the earlier versions. The
+version keeps its number, so its pilots run nothing, and pilots with a later version keep that
+version. Nothing is uploaded.
+
+A promotion has its own pacing, and the version's window unless you give --window. If the
+promotion fails, the version stays good for its pilots.
+
+The command needs a full member of an upgraded team. A job publishes the version again, for more
+machines. fleet follows the orders as fleet run does, and has the same output and exit codes.`,
+		Min:        1,
+		Max:        -1,
+		Positional: []*string{&opts.version},
+		Flags: slices.Concat(command.JSONFlags(true), opts.flags(), opts.pacing.Flags(), ordering.WindowFlags(&opts.window)).With(
+			command.Bool(&opts.dryRun, "dry-run", "only say which machines would get the version"),
+			command.Bool(&opts.Detach, "detach", "print the ID of the batch and do not wait"),
+			ordering.WithEachFlag(&opts.withEach),
+			fanout.GroupFlag(&opts.Group),
+			keyring.Flag(&opts.signKey),
+		),
+		Run: func(ctx context.Context, c *command.Call) error {
+			if err := cmp.Or(fanout.CheckGroup(c, opts.Group), opts.pacing.Check()); err != nil {
+				return err
+			}
+			name, version, _ := strings.Cut(opts.version, "=")
+			if version == "" {
+				return fault.Usagef("name the version as NAME=VERSION, such as till=v5")
+			}
+			return withReleases(ctx, c, via, opts.signKey, []string{name}, func(o opened) error {
+				return runPromote(ctx, c, o, o.book.Release(name), version, opts)
+			})
+		},
+	}
+}
+
+func runPromote(ctx context.Context, c *command.Call, o opened, r *release.Release, version string, opts *promoteOptions) error {
+	typed, err := opts.selection(c.Args[1:])
+	if err := cmp.Or(err, r.CheckExists()); err != nil {
+		return err
+	}
+	promotion, err := r.PlanPromotion(version, typed)
+	if err != nil {
+		return err
+	}
+	mark := promotion.Version.Mark()
+	switch {
+	case c.WantsJSON() && opts.dryRun:
+		return c.Print(newChangeDoc(mark, true))
+	case c.WantsJSON():
+	case promotion.Done:
+		c.Notef("%s is already for %s; fleet release sync leaves missing orders", mark, promotion.For)
+		return nil
+	case opts.dryRun:
+		releasing.NoteEffect(c, mark, promotion.Effect)
+		_, err := c.Stdout.Printf("would promote %s to %s\n", mark, promotion.For)
+		return err
+	default:
+		c.Notef("promoting %s to %s", mark, promotion.For)
+		releasing.NoteEffect(c, mark, promotion.Effect)
+	}
+	sent, err := o.book.Promote(ctx, r, promotion, release.PromoteOptions{Pacing: opts.pacing.Value, Window: &opts.window, WithEach: opts.withEach})
+	if err != nil {
+		return err
+	}
+	return releasing.Follow(ctx, o.client, o.book, sent, opts.Following)
+}

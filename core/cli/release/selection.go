@@ -1,0 +1,58 @@
+package release
+
+import (
+	"slices"
+	"strings"
+
+	"fleet.example/fleet/core/command"
+	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/text/nameset"
+	"fleet.example/fleet/core/workstation/release"
+)
+
+// selectOptions holds the flags with which fleet release promote and back select machines.
+type selectOptions struct {
+	labels, except []string
+	all            bool
+}
+
+func (o *selectOptions) flags() command.Flags {
+	return command.Flags{
+		command.Strings(&o.labels, "selector", "select by labels, `K=V,K2!=V2` or 'K in (A,B)'").Alias("l"),
+		command.Bool(&o.all, "all", "select all machines"),
+		command.Strings(&o.except, "except", "leave out `MACHINE`, which can be a range or a pattern"),
+	}
+}
+
+// selection returns nil if neither the flags nor the MACHINE arguments select anything.
+func (o *selectOptions) selection(words []string) (_ *release.Selection, err error) {
+	selects := o.all || len(o.labels) > 0
+	switch {
+	case slices.ContainsFunc(o.labels, func(text string) bool { return strings.TrimSpace(text) == "" }):
+		return nil, fault.Usagef("--selector is empty")
+	case selects && len(words) > 0, o.all && len(o.labels) > 0:
+		return nil, fault.Usagef("give only one of MACHINE, --selector and --all")
+	case !selects && len(words) == 0 && len(o.except) > 0:
+		return nil, fault.Usagef("--except needs MACHINE, --selector or --all")
+	case !selects && len(words) == 0:
+		return nil, nil
+	}
+	s := &release.Selection{Selector: strings.Join(o.labels, ",")}
+	if s.Names, err = expandNames(words); err != nil {
+		return nil, err
+	}
+	s.Except, err = expandNames(o.except)
+	return s, err
+}
+
+// expandNames replaces each range by its names.
+func expandNames(words []string) (names []string, _ error) {
+	for _, word := range words {
+		expanded, err := nameset.Expand(word)
+		if err != nil || word == "" {
+			return nil, fault.Usagef("%q is not the name of a machine, a range or a pattern", word)
+		}
+		names = append(names, expanded...)
+	}
+	return names, nil
+}

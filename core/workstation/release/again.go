@@ -1,0 +1,120 @@
+package release
+
+import (
+	"cmp"
+	"context"
+	"crypto/rand"
+	"fmt"
+	"maps"
+	"slices"
+
+	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/text/nameset"
+	"fleet.example/fleet/core/text/printable"
+	"fleet.example/fleet/core/workstation/batch"
+	"fleet.example/fleet/core/workstation/view"
+)
+
+// prepareAgain limits a Sync to the machines of --again, and first gives them their new entries.
+func (b *Book) prepareAgain(ctx context.Context, r *Release, opts *Sync) error {
+	machines, err := r.chooseAgain(opts.Again)
+	if err != nil {
+		return err
+	}
+	opts.Only = map[string]bool{}
+	for _, m := range machines {
+		opts.Only[m.ID] = true
+	}
+	if opts.Each != "" {
+		if err := b.replaceEntries(ctx, r, machines, *opts); err != nil {
+			return err
+		}
+	}
+	for _, m := range machines { // the new orders take their place, and have the new entries
+		if err := b.withdraw(ctx, m.machine, m.waitingFor(r.Name), opts.DryRun); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// chooseAgain returns the machines with these names. It returns an error unless each can get the version that it should have.
+func (r *Release) chooseAgain(names []string) (chosen []machineState, _ error) {
+	if err := cmp.Or(r.requireRings("--again"), r.checkComplete()); err != nil {
+		return nil, err
+	}
+	machines, err := Selection{Names: names}.chooseTyped(r.machines)
+	if err != nil {
+		return nil, err
+	}
+	all := r.candidates()
+	for _, m := range machines {
+		a := all.assign(m)
+		if a.target == nil {
+			return nil, fault.New(fault.NotFound, wire.CodeNotFound, "no good version of %s selects %s", r.Name, m.label()).WithHint("fleet release ls %s", r.Name)
+		}
+		if err := r.checkUsable(a.target); err != nil {
+			return nil, err
+		}
+		state := r.stateOf(m, a)
+		if state.installed() == nil && state.has.Number > a.target.Mark().Number {
+			return nil, fault.New(fault.Refused, wire.OrderReleaseOlder, "%s has %s, which is later than the version that it should have", m.label(), view.Clean(state.has.String())).
+				WithHint("to return it to %s: %s", a.target.Version, printable.Shell("fleet", "release", "back", r.Name, m.label()))
+		}
+		chosen = append(chosen, state)
+	}
+	return chosen, nil
+}
+
+// replaceEntries adds a link with the entries of a directory for these machines. As a link, the depot cannot hide it.
+func (b *Book) replaceEntries(ctx context.Context, r *Release, machines []machineState, opts Sync) error {
+	first := machines[0].target
+	entries := map[string]eachEntry{}
+	for _, m := range machines {
+		if m.target.Entries == 0 {
+			return errNoEntries(m.target)
+		}
+		archive, err := opts.Each.Archive(m.Name, first.EachName)
+		if err != nil {
+			return fmt.Errorf("%s: %w", m.label(), err)
+		}
+		entries[m.Name] = eachEntry{archive, rand.Text()}
+	}
+	names := slices.SortedFunc(maps.Keys(entries), nameset.Compare)
+	work := &body{Work: batch.Work{Argv: []wire.Exact{"true"}}, Machines: Selection{Names: names}}
+	link, err := b.sender.newVersion(ctx, r, first.Version, work)
+	if err != nil {
+		return err
+	}
+	link.NewEntries = true
+	link.state = Good
+	link.setID = setID{link.Number, first.EachName, link.signer}
+	set := b.sender.entriesOf(r, link)
+	set.entries, set.newEntries = entries, maps.Clone(entries)
+	if opts.DryRun {
+		r.versions = slices.Insert(r.versions, 0, link)
+		b.client.Progress.Notef("would replace the entries of %s in %s", view.Names(names), r.Name)
+		return nil
+	}
+	if err := b.sender.storeParts(ctx, r, link, nil); err != nil {
+		return err
+	}
+	if err := b.sender.storeDocument(ctx, r, link); err != nil {
+		return err
+	}
+	b.client.Progress.Notef("replaced the entries of %s in %s", view.Names(names), r.Name)
+	return nil
+}
+
+// lacksEntry reports whether a member has replaced the entry with which a machine has installed its version.
+func (r *Release) lacksEntry(m *machine) bool {
+	has := m.has(r.Name)
+	installed := r.version(has.Number)
+	if !m.report.Rings || installed == nil || installed.Entries == 0 {
+		return false
+	}
+	return find(r.versions, func(v *Version) bool {
+		return v.NewEntries && v.Entries > max(has.Entry, installed.Entries) && v.selects(m)
+	}) != nil
+}

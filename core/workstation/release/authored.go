@@ -1,0 +1,92 @@
+package release
+
+import (
+	"cmp"
+	"context"
+	"slices"
+
+	"fleet.example/fleet/core/protocol/order"
+	"fleet.example/fleet/core/protocol/wire"
+)
+
+// Authored is a version that relies on a key.
+type Authored struct {
+	Version wire.ReleaseMark
+	Good    bool
+	Checks  []string           // the names of the machines that run a check that the key wrote
+	Waiting []wire.OrderRecord // the waiting orders with work that the key wrote
+}
+
+// reliesOn reports whether the removal of these keys holds a link.
+func (r *Release) reliesOn(v *Version, keys []string) bool {
+	addsEntries := func(o object) bool {
+		return o.kind == kindEntries && v.uses(o) && slices.Contains(keys, r.rights.signerOf(o))
+	}
+	vouches := isGood(v) && v.verdict != nil && slices.Contains(keys, v.verdict.signer)
+	return !v.removes() && (v.isBy(keys) || vouches || slices.ContainsFunc(r.objects, addsEntries))
+}
+
+// WorkOf returns the versions that rely on the keys with these fingerprints, and that machines have, await or should have.
+func (b *Book) WorkOf(keys ...string) (list []Authored) {
+	for _, r := range b.releases {
+		inForce := r.inForce()
+		for _, v := range r.history() {
+			if v.Promotes != 0 {
+				continue
+			}
+			work := Authored{Version: v.Mark(), Good: isGood(v)}
+			if slices.Contains(keys, v.author()) {
+				r.addMachinesTo(&work, v)
+			}
+			isNeeded := find(inForce, func(other *Version) bool { return other.Mark() == v.Mark() }) != nil
+			relies := find(r.versions, func(link *Version) bool {
+				isPart := link.Mark() == v.Mark() || link.NewEntries && v.Entries != 0 && link.Entries > v.Entries
+				return isPart && r.reliesOn(link, keys)
+			}) != nil
+			if isNeeded && relies || len(work.Checks)+len(work.Waiting) > 0 {
+				list = append(list, work)
+			}
+		}
+	}
+	return list
+}
+
+func (r *Release) addMachinesTo(work *Authored, v *Version) {
+	for _, m := range r.machines {
+		if m.has(r.Name).Number == v.Number && v.hasCheck() {
+			work.Checks = append(work.Checks, m.label())
+		}
+		for _, o := range m.waitingFor(r.Name) {
+			if *o.Release == v.Mark() {
+				work.Waiting = append(work.Waiting, o)
+			}
+		}
+	}
+}
+
+// KeepGood is Keep for the good versions that rely on the keys with these fingerprints, before or after their removal.
+// It keeps no work that was outside all limits that its author has had.
+func (b *Book) KeepGood(ctx context.Context, keys ...string) (steps []Step, failed error) {
+	for _, r := range b.releases {
+		links := slices.DeleteFunc(r.relied(), func(v *Version) bool { return !isGood(v) || !r.reliesOn(v, keys) || !r.wasAllowed(v) })
+		if len(links) == 0 {
+			continue
+		}
+		var done []Step
+		err := cmp.Or(b.requireAdmin(r), r.checkComplete())
+		if err == nil {
+			done, err = b.adopt(ctx, r, links, keys)
+		}
+		steps = append(steps, done...)
+		failed = cmp.Or(failed, err)
+	}
+	return steps, failed
+}
+
+func (r *Release) wasAllowed(v *Version) bool {
+	if v.body == nil {
+		return false
+	}
+	job := v.body.job()
+	return slices.ContainsFunc(r.rights.past[v.author()], func(key wire.Signer) bool { return order.WithinLimits(key, job.Sample(r.rights.now)) == nil })
+}

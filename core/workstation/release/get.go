@@ -1,0 +1,147 @@
+package release
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io/fs"
+	"maps"
+	"os"
+	"path/filepath"
+	"slices"
+
+	"fleet.example/fleet/core/depot/parcel"
+	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/system/rmtree"
+	"fleet.example/fleet/core/text/printable"
+	"fleet.example/fleet/core/workstation/batch"
+	"fleet.example/fleet/core/workstation/operator"
+)
+
+// Get writes the scripts and files of a version into a new or empty directory, and its entries if withEntries is set.
+// Without a name, it takes the latest good version. It runs nothing, so it also writes a version that is held.
+func (b *Book) Get(ctx context.Context, r *Release, version, dir string, withEntries bool) (wire.ReleaseMark, error) {
+	if err := b.shelf.requireFull(r, "fleet release get"); err != nil {
+		return wire.ReleaseMark{}, err
+	}
+	v := r.lastNamed(version)
+	if version == "" {
+		if err := r.checkComplete(); err != nil {
+			return wire.ReleaseMark{}, fault.Of(err).WithHint("name a version that the depot has: fleet release get %s=VERSION DIR", r.Name)
+		}
+		v = cmp.Or(r.lastGood(), r.latest())
+	}
+	switch {
+	case v == nil:
+		return wire.ReleaseMark{}, r.errNoVersion(version)
+	case v.unreadable != nil:
+		return v.Mark(), v.unreadable
+	case withEntries && v.Entries == 0:
+		return v.Mark(), errNoEntries(v)
+	}
+	if err := r.checkFiles(v); err != nil {
+		return v.Mark(), err
+	}
+	return v.Mark(), fillDirectory(dir, func(scratch string) error {
+		if err := writeScripts(v.body.Work, scratch); err != nil {
+			return err
+		}
+		if err := b.writeFiles(ctx, v, filepath.Join(scratch, "files")); err != nil || !withEntries {
+			return err
+		}
+		return b.writeEntries(ctx, r, v, scratch)
+	})
+}
+
+// fillDirectory lets fill() write into a private directory, and then moves its content to a new or empty directory.
+func fillDirectory(dir string, fill func(scratch string) error) error {
+	if err := os.MkdirAll(dir, 0o700); err != nil {
+		return err
+	}
+	if names, err := os.ReadDir(dir); err != nil || len(names) > 0 {
+		return cmp.Or(err, error(fault.Usagef("%s is not empty", dir).WithHint("name a new directory")))
+	}
+	scratch, err := os.MkdirTemp(dir, ".incomplete-")
+	if err != nil {
+		return err
+	}
+	defer rmtree.Remove(scratch)
+	if err := fill(scratch); err != nil {
+		return err
+	}
+	written, err := os.ReadDir(scratch)
+	for _, entry := range written {
+		err = cmp.Or(err, os.Rename(filepath.Join(scratch, entry.Name()), filepath.Join(dir, entry.Name())))
+	}
+	return err
+}
+
+// writeScripts names each script for its flag, because the author chooses the scripts' own names.
+func writeScripts(work batch.Work, dir string) error {
+	texts := map[string][]byte{"command": []byte(quoteCommand(work) + "\n"), "script": work.Script}
+	if p := work.Phases; p != nil && p.Verify != nil {
+		texts["verify"] = p.Verify.Content
+	}
+	if p := work.Phases; p != nil && p.Undo != nil {
+		texts["undo"] = p.Undo.Content
+	}
+	for name, text := range texts {
+		if len(text) == 0 {
+			continue
+		}
+		if err := os.WriteFile(filepath.Join(dir, name), text, 0o600); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+func (b *Book) writeFiles(ctx context.Context, v *Version, dir string) error {
+	if v.Files == 0 {
+		return nil
+	}
+	if err := os.Mkdir(dir, 0o700); err != nil {
+		return err
+	}
+	_, err := parcel.Unpack(v.body.Files.Open(ctx, b.shelf.store), dir, true)
+	return operator.DepotFault(err)
+}
+
+// writeEntries writes the entry that each machine gets with a version, in the form that --each reads.
+func (b *Book) writeEntries(ctx context.Context, r *Release, v *Version, dir string) error {
+	own := b.sender.entriesOf(r, v)
+	if err := cmp.Or(r.checkEntries(v), own.readEntries(ctx), os.Mkdir(filepath.Join(dir, "each"), 0o700)); err != nil {
+		return err
+	}
+	names := slices.AppendSeq(labelsOf(r.machines), maps.Keys(own.entries))
+	slices.Sort(names)
+	for _, name := range slices.Compact(names) {
+		archive, err := b.sender.entryOf(ctx, r, v, name)
+		if err == nil && archive != nil && wire.CheckName(name) == nil {
+			err = unpackEntry(archive, dir, filepath.Join(dir, "each", name))
+		}
+		if err != nil {
+			return fmt.Errorf("cannot write the entry of %s: %w", printable.Line(name), err)
+		}
+	}
+	return nil
+}
+
+func unpackEntry(archive []byte, parent, path string) error {
+	scratch, err := os.MkdirTemp(parent, "entry-")
+	if err != nil {
+		return err
+	}
+	defer rmtree.Remove(scratch)
+	if _, err := parcel.Unpack(bytes.NewReader(archive), scratch, true); err != nil {
+		return err
+	}
+	top, err := os.ReadDir(scratch)
+	if err != nil || len(top) != 1 || top[0].Type()&fs.ModeSymlink != 0 { // a later --each would follow the link
+		return cmp.Or(err, errors.New("it is not one file or directory"))
+	}
+	return os.Rename(filepath.Join(scratch, top[0].Name()), path)
+}

@@ -1,0 +1,117 @@
+package release
+
+import (
+	"context"
+	"maps"
+	"slices"
+	"time"
+
+	"fleet.example/fleet/core/protocol/standing"
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/workstation/batch"
+)
+
+// departure is what one machine loses, because versions no longer select it.
+type departure struct {
+	*machine
+	cancels []wire.OrderRecord
+	forgets bool // no version selects it, so it drops the release and its check
+}
+
+// planDepartures decides which waiting orders and checks end. It relies only on a release that is complete and readable.
+func (r *Release) planDepartures(opts Sync) (list []departure) {
+	all := r.candidates()
+	if !r.rings || !r.exists() || !r.isComplete() || find(all, func(v *Version) bool { return v.body == nil }) != nil {
+		return nil
+	}
+	for _, m := range r.machines {
+		if !opts.concerns(m) || m.isRetired() {
+			continue
+		}
+		belongs := all.assign(m).latest != nil
+		d := departure{machine: m}
+		d.cancels = slices.DeleteFunc(m.waitingFor(r.Name), func(o wire.OrderRecord) bool {
+			if o.Release.Removes() { // a machine that belongs again stays
+				return !belongs || o.Release.Number != m.has(r.Name).Number
+			}
+			return belongs && find(r.versions, func(v *Version) bool { return v.Mark() == *o.Release && v.selects(m) }) != nil
+		})
+		last := m.repeatOf(r.Name)
+		told := last != nil && last.Release.Removes() && (standing.IsOpen(last) || standing.HasFailed(last) && !opts.Failed)
+		d.forgets = !belongs && m.has(r.Name).Number != 0 && !told
+		if d.forgets || len(d.cancels) > 0 {
+			list = append(list, d)
+		}
+	}
+	return list
+}
+
+// leave carries out planDepartures. A machine forgets the release under the number that it has, so that it can belong again.
+func (b *Book) leave(ctx context.Context, r *Release, opts Sync) (steps []Step, _ error) {
+	var cancelled []string
+	forgetting := map[int64][]*machine{}
+	for _, d := range r.planDepartures(opts) {
+		row, err := b.client.Client.Machine(ctx, d.ID)
+		if err != nil {
+			return nil, err
+		}
+		atPlane := *d.machine
+		atPlane.Name, atPlane.Labels = row.Name, row.Labels
+		if all := r.candidates(); all.assign(&atPlane) != all.assign(d.machine) {
+			continue // a colleague may have changed the entry, and this computer lacks the change
+		}
+		if len(d.cancels) > 0 {
+			cancelled = append(cancelled, d.label())
+		}
+		if err := b.withdraw(ctx, d.machine, d.cancels, opts.DryRun); err != nil {
+			return nil, err
+		}
+		switch number := d.has(r.Name).Number; {
+		case d.forgets && d.report.Rings && r.planeHasRings:
+			forgetting[number] = append(forgetting[number], d.machine)
+		case d.forgets && (opts.Only != nil || opts.DryRun): // cron would repeat this for ever
+			b.client.Progress.Notef("fleet: %s keeps the check of %s, because its agent or the plane is too old; after the update, run: fleet release sync", d.label(), r.Name)
+		}
+	}
+	if len(cancelled) > 0 {
+		steps = append(steps, Step{Release: r.Name, Machines: []string{}, Cancelled: cancelled})
+	}
+	for _, number := range slices.Sorted(maps.Keys(forgetting)) {
+		d := newNotice(wire.ReleaseMark{Name: r.Name, Number: number}, "", "true", forgetting[number], time.Now())
+		step, err := b.sender.sendStep(ctx, r, d, opts.DryRun)
+		if err != nil {
+			return steps, err
+		}
+		steps = append(steps, step)
+	}
+	return steps, nil
+}
+
+// withdraw cancels waiting orders of a machine. The rest of the command sees them as expired, and so renews those that
+// the machine still needs.
+func (b *Book) withdraw(ctx context.Context, m *machine, orders []wire.OrderRecord, dryRun bool) error {
+	for _, o := range orders {
+		if !dryRun {
+			_, err := b.client.Results.CancelOrder(ctx, m.ID, o.ID)
+			if batch.IsConflict(err) { // the machine has just claimed it
+				continue
+			}
+			if err != nil {
+				return err
+			}
+		}
+		m.expire(func(other wire.OrderRecord) bool { return other.ID == o.ID })
+	}
+	return nil
+}
+
+// expire changes this command's copy of the orders for which wanted() returns true.
+func (m *machine) expire(wanted func(wire.OrderRecord) bool) {
+	for _, orders := range [][]wire.OrderRecord{m.report.Orders, m.report.Repeats} {
+		for i, o := range orders {
+			if wanted(o) {
+				orders[i].State, orders[i].Code = wire.OrderExpired, ""
+			}
+		}
+	}
+}

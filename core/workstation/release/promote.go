@@ -1,0 +1,170 @@
+package release
+
+import (
+	"cmp"
+	"context"
+	"slices"
+	"time"
+
+	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/protocol/standing"
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/text/printable"
+	"fleet.example/fleet/core/workstation/batch"
+)
+
+// ofPromotion returns the part of a body that a promotion chooses. The rest is that of the version.
+func (w body) ofPromotion() body {
+	return body{Machines: w.Machines, Pacing: w.Pacing, Work: batch.Work{Window: w.Work.Window, NotBefore: w.Work.NotBefore}}
+}
+
+// setPromotion is setBody for a promotion. It takes the work from the version, so a member's signature on a promotion
+// vouches for no work.
+func (r *Release) setPromotion(v *Version, opened body) {
+	base := v.base
+	matches, err := opened.Machines.matcher()
+	if err == nil {
+		v.selects = matches
+	}
+	if err != nil || base == nil || base.body == nil || base.Mark() != v.Mark() {
+		v.unreadable = fault.New(fault.Refused, CodeMissing, "the promoted version %s is lost or damaged", v.Mark()).WithHint("publish a new version")
+		return
+	}
+	work := *base.body
+	work.Machines, work.Pacing = opened.Machines, opened.Pacing
+	work.Work.Window, work.Work.NotBefore = opened.Work.Window, opened.Work.NotBefore
+	v.body = &work
+	v.Files, v.setID = base.Files, base.setID
+	v.selects = r.withinReach(v, matches)
+	v.forbidden = r.checkStillFull(v)
+}
+
+// Promotion adds a selection to a good version.
+type Promotion struct {
+	Version *Version
+	For     Selection
+	Effect  Effect
+	// Done means that the version has this selection already.
+	Done bool
+
+	machines []*machine // those that get an order
+}
+
+// PlanPromotion decides which machines get a version. Without a selection, it takes those of the earlier versions.
+func (r *Release) PlanPromotion(version string, typed *Selection) (p Promotion, _ error) {
+	if err := cmp.Or(r.requireRings("fleet release promote"), r.checkComplete()); err != nil {
+		return p, err
+	}
+	v := r.lastNamed(version)
+	if v == nil {
+		return p, r.errNoVersion(version)
+	}
+	if err := r.checkPromotable(v); err != nil {
+		return p, err
+	}
+	var own, earlier []Selection
+	for _, other := range r.inForce() {
+		switch {
+		case other.unreadable != nil:
+			return p, other.unreadable
+		case other.Mark().Number < v.Number:
+			earlier = append(earlier, other.Selection().parts()...)
+		case other.Mark() == v.Mark() && isGood(other):
+			own = append(own, other.Selection().parts()...)
+		}
+	}
+	p.Version = v
+	switch {
+	case typed != nil:
+		if _, err := typed.chooseTyped(r.machines); err != nil {
+			return p, err
+		}
+		p.For = *typed
+	case len(earlier) > 0:
+		p.For = anyOf(earlier)
+	case len(own) > 0:
+		p.For = anyOf(own)
+	default:
+		return p, fault.New(fault.Refused, wire.OrderReplaced, "all machines should have later versions than %s", v.Mark()).WithHint("fleet release ls %s", r.Name)
+	}
+	p.Done = p.For.isCoveredBy(own)
+	matches, err := p.For.matcher()
+	if err != nil || p.Done {
+		return p, err
+	}
+	selected := keep(r.machines, r.withinReach(v, matches))
+	for _, other := range r.candidates() {
+		waits := func(m *machine) bool { return standing.IsOpen(m.orderFor(v)) && m.orderFor(v).Batch == other.batchID() }
+		if other.base == v && other.state == Unproven && slices.ContainsFunc(selected, waits) {
+			return p, fault.New(fault.NotYet, "not_yet", "a promotion of %s is under way", v.Mark()).
+				WithHint("%s", printable.Shell("fleet", "order", "wait", other.Submitter+":"+other.batchID()))
+		}
+	}
+	p.machines = r.lacking(v, selected)
+	p.Effect = r.effectOn(p.machines, p.For)
+	return p, nil
+}
+
+func (r *Release) errNoVersion(version string) error {
+	return fault.New(fault.NotFound, wire.CodeNotFound, "%s has no version %q", r.Name, version).WithHint("fleet release ls %s", r.Name)
+}
+
+func (r *Release) checkPromotable(v *Version) error {
+	if err := r.checkUsable(v); err != nil {
+		return err
+	}
+	why := ""
+	switch {
+	case v.state != Good:
+		why = StateWords(v.state)
+	case v.Number < r.floor():
+		why = "was ended by a later version"
+	case !slices.Contains(r.inForce(), v) && find(r.versions, func(later *Version) bool { return later.TakesBack == v.Number }) != nil:
+		why = "was taken back"
+	default:
+		return r.checkFiles(v)
+	}
+	return fault.New(fault.Refused, "version_not_good", "cannot promote %s, because it %s", v.Mark(), why).WithHint("fleet release ls %s", r.Name)
+}
+
+// PromoteOptions says how quickly and when the machines of a promotion get the version.
+type PromoteOptions struct {
+	// Pacing gets the number of machines, and whether the version has --verify, --undo or --reboot.
+	Pacing   func(machines int, phased bool) wire.Pacing
+	Window   *batch.Window
+	WithEach bool
+}
+
+// Promote stores a result of PlanPromotion, and submits its batch.
+func (b *Book) Promote(ctx context.Context, r *Release, p Promotion, opts PromoteOptions) (Sent, error) {
+	if err := b.shelf.requireFull(r, "fleet release promote"); err != nil || p.Done {
+		return Sent{Version: p.Version.Mark()}, err
+	}
+	base := p.Version
+	now := time.Now()
+	d := newDelivery(base, p.machines)
+	d.renewExpiry(now)
+	work := &d.body
+	if err := opts.Window.Apply(&work.Work, now); err != nil {
+		return Sent{}, err
+	}
+	if !opts.Window.ExpiresSet {
+		work.Work.Life = orderLife
+	}
+	work.Machines = p.For
+	work.Pacing = opts.Pacing(len(p.machines), work.Work.Phases != nil)
+	v, err := b.sender.newVersion(ctx, r, base.Version, work)
+	if err != nil {
+		return Sent{}, err
+	}
+	v.base, v.Promotes = base, base.Number
+	v.Files, v.setID = base.Files, base.setID
+	v.NoOrders = len(p.machines) == 0
+	work.Work.Release = new(v.Mark())
+	d.version = v
+	d.withEach, d.expiryChosen = opts.WithEach, opts.Window.ExpiresSet
+	for _, note := range r.windowNotes(work.Work, p.machines) {
+		b.client.Progress.Notef("%s", note)
+	}
+	return b.sender.publish(ctx, r, d)
+}

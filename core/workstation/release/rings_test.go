@@ -1,0 +1,146 @@
+package release
+
+import (
+	"slices"
+	"strings"
+	"testing"
+
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/workstation/batch"
+)
+
+// ringRelease returns the release "till" of an upgraded team, with the new machines "stable", "pilot" and "office". Each
+// link is "NAME STATE SELECTOR [only|old|promotion|entries|each]", the earliest first and with the number 1.
+func ringRelease(links ...string) *Release {
+	r := &Release{Name: "till", rights: testRights, rings: true, planeHasRings: true}
+	for i, text := range links {
+		words := append(strings.Fields(text), "")
+		kind := words[3]
+		doc := versionDoc{header: header{Release: r.Name, Number: int64(i + 1)}, Version: words[0], Rings: kind != "old", Previous: int64(i), Scope: []byte(words[2])}
+		doc.Only, doc.NewEntries = kind == "only", kind == "entries"
+		if kind == "promotion" {
+			doc.Promotes = r.lastNamed(doc.Version).Number
+		}
+		if kind == "entries" || kind == "each" {
+			doc.Entries = doc.Number
+		}
+		r.addVersion(signedDoc[versionDoc]{doc, "member"})
+		v := r.versions[0]
+		v.base = r.version(v.Promotes)
+		v.judgement = judgement{state: words[1], batch: &wire.Batch{ID: v.batchID()}}
+		r.setBody(v, body{Work: batch.Work{Argv: []wire.Exact{"deploy"}}, Machines: Selection{Selector: words[2]}})
+	}
+	r.judgePromotions()
+	r.addMachine("stable", 0).Labels = map[string]string{"role": "kiosk", "site": "north"}
+	r.addMachine("pilot", 0).Labels = map[string]string{"role": "kiosk", "ring": "beta"}
+	r.addMachine("office", 0).Labels = map[string]string{"site": "north"}
+	return r
+}
+
+const stableAndBeta = "v4 good role=kiosk;v5 good ring=beta"
+
+func TestMachineGetsLatestGoodVersionThatSelectsIt(t *testing.T) { // R53
+	for links, want := range map[string]string{
+		stableAndBeta:                                                            "v4 stable, v5 pilot",
+		stableAndBeta + " only":                                                  "v5 pilot",
+		stableAndBeta + ";v6 good role=kiosk":                                    "v6 stable pilot",
+		stableAndBeta + ";v6 failed ring=beta only":                              "v4 stable, v5 pilot",
+		stableAndBeta + ";v6 undecided ring=beta":                                "v4 stable, " + CodeUndecided,
+		stableAndBeta + ";v5 failed role=kiosk promotion":                        "v4 stable, v5 pilot",
+		stableAndBeta + ";v5 undecided role=kiosk promotion":                     "v5 pilot, " + CodeUndecided,
+		stableAndBeta + ";v7 good ring=beta;v5 good role=kiosk promotion":        "v5 stable, v7 pilot",
+		"v4 good role=kiosk;v5 cancelled ring=beta;v5 good role=kiosk promotion": "v4 stable pilot",
+		"v4 good role=kiosk old;v5 good ring=beta old;v6 good ring=beta":         "v6 pilot",
+		"v4 good role=kiosk old;v5 good ring=beta":                               "v4 stable, v5 pilot",
+	} {
+		plan, err := ringRelease(strings.Split(links, ";")...).planSync(Sync{}, testNow)
+		var got []string
+		for _, d := range plan.deliveries {
+			got = append(got, d.version.Version+" "+namesOf(d.machines))
+		}
+		if err != nil {
+			got = append(got, codeOf(err))
+		}
+		if strings.Join(got, ", ") != want {
+			t.Errorf("%s: got %q", links, got)
+		}
+	}
+}
+
+func TestWayBackConcernsOneRing(t *testing.T) { // R53
+	for _, c := range []struct{ later, selector, want string }{
+		{"", "", "v4 pilot"},
+		{";v6 good role=kiosk", "", "v4 stable pilot"},
+		{";v6 good role=kiosk", "ring=beta", "v5 pilot"},
+		{";v6 good role=kiosk", "site=north", "v4 stable"},
+		{";v5 failed role=kiosk promotion", "", "v4 stable"},
+		{";v5 good role=kiosk promotion", "", "v4 stable pilot"},
+		{";v7 good ring=beta;v5 good role=kiosk promotion", "", "v4 stable"},
+		{";v5 good role=kiosk promotion;v6 good role=kiosk", "", "v5 stable pilot"},
+		{"", "role=kiosk", "usage"},
+		{"", "site=north", wire.CodeNotFound},
+	} {
+		r := ringRelease(strings.Split(stableAndBeta+c.later, ";")...)
+		var typed *Selection
+		if c.selector != "" {
+			typed = &Selection{Selector: c.selector}
+		}
+		way, err := r.PlanBack(typed)
+		got := codeOf(err)
+		if err == nil {
+			machines, _ := way.For.choose(r.machines)
+			got = way.To.Version + " " + namesOf(machines)
+		}
+		if got != c.want {
+			t.Errorf("%+v: got %q", c, got)
+		}
+	}
+}
+
+func TestEachHiddenLinkShows(t *testing.T) { // R53
+	for hidden := int64(1); hidden <= 4; hidden++ {
+		r := ringRelease("v4 good role=kiosk", "v5 good ring=beta", "v4 good site=north entries", "v5 failed role=kiosk promotion", "v6 failed role=kiosk")
+		r.versions = slices.DeleteFunc(r.versions, func(v *Version) bool { return v.Number == hidden })
+		complete := func() bool {
+			r.gaps = r.findGaps(nil, wire.ReleaseReport{})
+			return r.isComplete()
+		}
+		if complete() {
+			t.Errorf("the loss of link %d does not show", hidden)
+		}
+		r.indexes = []indexDoc{{header{Number: 5}, []int64{hidden, 5}}}
+		if complete() {
+			t.Errorf("an index that keeps link %d excuses its loss", hidden)
+		}
+		r.indexes[0].Kept = []int64{5}
+		if !complete() {
+			t.Errorf("link %d was removed on purpose, and is a gap", hidden)
+		}
+		r.indexes = nil
+		r.latest().Lost = []int64{hidden}
+		if !complete() {
+			t.Errorf("the confirmed loss of link %d stops the release", hidden)
+		}
+		if _, err := r.PlanBack(nil); hidden > 1 && codeOf(err) != CodeMissing {
+			t.Errorf("the way back steps over link %d: %v", hidden, err)
+		}
+	}
+}
+
+func TestPilotsEntriesStayInTheirRing(t *testing.T) { // R53
+	r := ringRelease("v4 good role=kiosk each", "v5 good ring=beta each", "v4 good site=north entries", "v5 good role=kiosk promotion")
+	for _, c := range []struct {
+		link, hasEntry int64
+		want           []int64
+	}{{1, 0, []int64{3, 1}}, {1, 2, []int64{3, 2, 1}}, {2, 1, []int64{3, 2}}, {4, 0, []int64{3, 2, 1}}} {
+		m := r.machines[0]
+		m.report.Has = []wire.MachineRelease{{ReleaseMark: wire.ReleaseMark{Name: r.Name}, Entry: c.hasEntry}}
+		var got []int64
+		for _, link := range r.setsFor(r.version(c.link), m) {
+			got = append(got, link.Entries)
+		}
+		if !slices.Equal(got, c.want) {
+			t.Errorf("%+v: got the sets %v", c, got)
+		}
+	}
+}
