@@ -24,6 +24,12 @@ type removeOptions struct {
 	Sync  syncOptions
 	since string
 	yes   bool
+
+	keepReleases, keepSet bool
+
+	// The plane's step finds these. inDoubt means that it has left a person who could be the member.
+	locked  []string
+	inDoubt bool
 }
 
 func removeCommand(b env.Build) *command.Command {
@@ -38,6 +44,10 @@ step fails, fleet does the others, and you can run the command again.
 
 Without --key, fleet also withdraws the person's unused admissions. For a job, it ends the token
 that has the job's name.
+
+Work ends with its key. fleet cancels the waiting orders that the keys have written, and names the
+running ones. Their releases are held, and their checks stop. On a terminal, or with --keep-releases,
+you become the author of the good versions instead.
 
 fleet names the entries that the member had signed, and signs them with your key. With --distrust,
 it first lists each change, asks on a terminal, and drops the links and pins. For a stolen key, add
@@ -57,6 +67,7 @@ status name them until there are none.`,
 			command.Bool(&opts.Distrust, "distrust", "drop the links and pins that the keys have chosen"),
 			command.String(&opts.since, "since", "", "with --distrust, drop all that has arrived since `TIME`: 2d, or 2026-01-31T08:00:00Z"),
 			command.Bool(&opts.yes, "yes", "with --distrust, do not ask before the change"),
+			command.Bool(&opts.keepReleases, "keep-releases", "become the author of the good versions, without a prompt").SetAnywhere(&opts.keepSet),
 			authorizedKeysFlag(&opts.Sync),
 			keyring.Flag(&opts.Sync.OrOrder.SignKey),
 		),
@@ -67,6 +78,9 @@ status name them until there are none.`,
 func runRemove(ctx context.Context, e *env.Env, c *command.Call, opts *removeOptions) (err error) {
 	if opts.since != "" && !opts.Distrust {
 		return fault.Usagef("--since needs --distrust")
+	}
+	if opts.keepReleases && opts.Distrust {
+		return fault.Usagef("--keep-releases and --distrust exclude each other").WithHint("look at each release afterwards, and keep it with fleet release keep")
 	}
 	if opts.Since, err = ask.ParseSince(opts.since, time.Now()); err != nil {
 		return err
@@ -86,19 +100,27 @@ func runRemove(ctx context.Context, e *env.Env, c *command.Call, opts *removeOpt
 		return err
 	}
 	planeErr := opts.removeAtPlane(ctx, c, p)
+	keys := opts.FormerKeys(p.Team())
+	work, workErr := opts.endWork(ctx, c, keys)
 	syncErr := opts.Sync.RunOnAll(ctx, e, p)
 	if ctx.Err() != nil {
 		return syncErr
 	}
+	keepErr := opts.keepGood(ctx, c, work, keys)
 	remaining, reportErr := opts.awaitRemains(ctx, c, p)
 	printRemains(c.Stderr, remaining)
+	if workErr != nil && planeErr == nil { // no failure, because a machine refuses such work once it has the list
+		c.Notef("fleet: warning: cannot find or cancel all of %s's work; you can run this command again: %s", opts.Name, fault.Of(workErr).Msg)
+	}
 	noteLeft(c, p.Team(), opts)
 	switch {
 	case fault.CodeOf(planeErr) == wire.CodeForbidden:
 		return fmt.Errorf("the removal is not complete, and needs an owner of the plane: the plane may still accept %s: %w", opts.Name, planeErr)
 	case planeErr != nil:
 		return fmt.Errorf("the removal is not complete, so run this command again: the plane may still accept %s: %w", opts.Name, planeErr)
-	case syncErr == nil && remaining.Open():
+	case keepErr != nil:
+		return fmt.Errorf("the list has removed %s, but fleet cannot keep the versions; you can run this command again: %w", opts.Name, keepErr)
+	case syncErr == nil && (remaining.Open() || opts.inDoubt):
 		return &command.Exit{Status: fault.NotYet}
 	}
 	return cmp.Or(syncErr, reportErr)

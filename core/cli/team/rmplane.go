@@ -69,6 +69,7 @@ func (r *removeOptions) lockOut(ctx context.Context, c *command.Call, p *operato
 	if err != nil {
 		return fault.Of(err).WithHint("as an owner of the plane, run: fleet person lock %s", command.Quote(person.Name))
 	}
+	r.locked = append(r.locked, person.Name)
 	c.Notef("locked %s at the plane", person.Name)
 	if len(did.Tokens) > 0 {
 		c.Notef("ended the tokens of %s: %s", person.Name, strings.Join(did.Tokens, ", "))
@@ -92,8 +93,14 @@ func (r *removeOptions) removeKeys(ctx context.Context, c *command.Call, p *oper
 	if len(keys) > 0 && len(person.Tokens) > 0 {
 		c.Notef("%s keeps these tokens, which fleet token rm ends: %s", person.Name, strings.Join(person.Tokens, ", "))
 	}
-	if r.Fingerprint == "" && person.Name == r.Name && !person.Locked {
+	if r.Fingerprint == "" && len(person.Keys) == 0 && len(person.Tokens) > 0 {
+		r.inDoubt = true
+		c.Notef("the plane's person %s has tokens but no key, and could be %s; to end them, run: fleet person lock %s", person.Name, r.Name, command.Quote(person.Name))
+	}
+	if r.Fingerprint == "" && person.Name == r.Name && team.IsUnlisted(p.Team(), person) {
+		r.inDoubt = true
 		c.Notef("the plane's person %s has other keys, and stays; if that is the same person, run: fleet person lock %[1]s", r.Name)
+		c.Notef("  otherwise: fleet team sync --keep %s", command.Quote(person.Keys[0].Fingerprint))
 	}
 	return nil
 }

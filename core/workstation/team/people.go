@@ -248,3 +248,9 @@ func IsLeaver(v *teamdir.View, name string, person wire.Person) bool {
 	stays := func(key wire.PersonKey) bool { return !GoesWith(v, key, former...) }
 	return holds(person, name, former) || !slices.ContainsFunc(person.Keys, stays)
 }
+
+// IsUnlisted reports whether a person can log in, although the list neither has nor keeps any of the person's keys.
+func IsUnlisted(v *teamdir.View, person wire.Person) bool {
+	isKept := func(key wire.PersonKey) bool { return slices.Contains(v.List.Kept, key.Fingerprint) }
+	return !person.Locked && len(person.Keys) > 0 && len(membersAt(v, person)) == 0 && !slices.ContainsFunc(person.Keys, isKept)
+}

@@ -51,7 +51,7 @@ func refusalHint(o wire.OrderRecord) string {
 	case wire.OrderSignerUnknown:
 		return "the machine does not accept the key that signed the order\n" +
 			"in a team, an administrator gives the key the rights that it needs with fleet team add, and then runs: fleet team sync " + name + "\n" +
-			"without a team, see: fleet help signers add"
+			"on your own machine without a team, to accept your login key: fleet signers add " + name
 	case wire.OrderListsMissing:
 		return "the machine lacks lists of the team that the order could not bring; update your copy of the team's directory, and run: fleet team sync " + name + "\n" +
 			"if the machine refuses that too, first update its agent: fleet update --or-order " + name

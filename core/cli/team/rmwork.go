@@ -1,0 +1,179 @@
+package team
+
+import (
+	"context"
+	"errors"
+	"maps"
+	"slices"
+	"strings"
+
+	"fleet.example/fleet/core/command"
+	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/text/nameset"
+	"fleet.example/fleet/core/workstation/batch/ordering"
+	"fleet.example/fleet/core/workstation/reach"
+	"fleet.example/fleet/core/workstation/release"
+	"fleet.example/fleet/core/workstation/release/releasing"
+	"fleet.example/fleet/core/workstation/team"
+	"fleet.example/fleet/core/workstation/view"
+)
+
+// leftWork is what the removed keys have written, and machines still have or await.
+type leftWork struct {
+	versions         []release.Authored
+	waiting, running []wire.OrderRecord
+}
+
+// endWork cancels the waiting orders whose work the keys have written, whoever has signed them. It returns what it has
+// found, also after an error.
+func (r *removeOptions) endWork(ctx context.Context, c *command.Call, keys []string) (work leftWork, err error) {
+	client, err := ordering.Open(c, reach.OverLinks(), r.Sync.OrOrder.SignKey)
+	if err != nil {
+		return work, err
+	}
+	defer client.Close()
+	ordersErr := work.findOrders(ctx, client, keys, r.locked)
+	versionsErr := work.findVersions(ctx, client, keys)
+	cancelErr := work.cancelWaiting(ctx, client)
+	work.note(c, r.Name)
+	if len(work.versions)+len(work.waiting) > 0 {
+		err = noteOlderAgents(ctx, client)
+	}
+	return work, errors.Join(ordersErr, versionsErr, cancelErr, err)
+}
+
+// findOrders goes by the team's records. For an order without one, it goes by the locked persons.
+func (w *leftWork) findOrders(ctx context.Context, client *ordering.Client, keys, persons []string) error {
+	records := client.TeamRecords(client.Depot)
+	for _, state := range []string{wire.OrderWaiting, wire.OrderClaimed, wire.OrderRunning} {
+		orders, err := client.Results.Orders(ctx, wire.OrderFilter{State: state})
+		if err != nil {
+			return err
+		}
+		records.Recall(ctx, orders)
+		for _, o := range orders {
+			switch author := records.AuthorOf(o); {
+			case slices.Contains(keys, author) && state == wire.OrderWaiting:
+				w.waiting = append(w.waiting, o)
+			case slices.Contains(keys, author), author == "" && state != wire.OrderWaiting && slices.Contains(persons, o.Submitter):
+				w.running = append(w.running, o)
+			}
+		}
+	}
+	return nil
+}
+
+func (w *leftWork) findVersions(ctx context.Context, client *ordering.Client, keys []string) error {
+	book, err := release.OpenIfAny(ctx, client.Batches)
+	if book == nil {
+		return err
+	}
+	w.versions = book.WorkOf(keys...)
+	for _, v := range w.versions {
+		w.waiting = append(w.waiting, v.Waiting...)
+	}
+	return nil
+}
+
+// cancelWaiting leaves in w.waiting only the orders that it has cancelled. It cancels no whole batch, because that would
+// leave a version undecided.
+func (w *leftWork) cancelWaiting(ctx context.Context, client *ordering.Client) error {
+	orders := w.waiting
+	w.waiting = nil
+	seen := map[[2]string]bool{}
+	for _, o := range orders {
+		if seen[[2]string{o.Machine, o.ID}] {
+			continue
+		}
+		seen[[2]string{o.Machine, o.ID}] = true
+		switch _, err := client.Results.CancelOrder(ctx, o.Machine, o.ID); {
+		case fault.CodeOf(err) == wire.CodeConflict: // its machine has just taken it
+			w.running = append(w.running, o)
+		case err != nil:
+			return err
+		default:
+			w.waiting = append(w.waiting, o)
+		}
+	}
+	return nil
+}
+
+func (w leftWork) note(c *command.Call, name string) {
+	var cancelled []string
+	for _, o := range w.waiting {
+		cancelled = append(cancelled, view.OrderName(o))
+	}
+	if len(cancelled) > 0 {
+		c.Notef("cancelled the waiting orders with %s's work: %s", name, view.Names(cancelled))
+	}
+	for _, o := range w.running {
+		c.Notef("an order with %s's work has begun, and goes on; to end it: fleet order cancel --running %s", name, command.Quote(view.OrderName(o)))
+	}
+	for _, v := range w.versions {
+		c.Notef("%s=%s relies on %s's key, so it is held", v.Version.Name, v.Version.Version, name)
+		if len(v.Checks) > 0 {
+			c.Notef("  its check stops on: %s", foldNames(v.Checks))
+		}
+	}
+}
+
+func noteOlderAgents(ctx context.Context, client *ordering.Client) error {
+	older, err := team.AgentsWithout(ctx, client.Client, wire.FeatureAuthors)
+	if len(older) > 0 {
+		names := slices.Sorted(maps.Values(older))
+		client.Call.Notef("these agents are too old to end work with its author, so checks go on there; run: fleet update --or-order %s", command.Quote(nameset.Fold(names)...))
+	}
+	return err
+}
+
+// keepGood makes the administrator the author of the good versions, if she has asked for that or agrees at a terminal.
+func (r *removeOptions) keepGood(ctx context.Context, c *command.Call, work leftWork, keys []string) (err error) {
+	var good []string
+	for _, v := range work.versions {
+		if v.Good {
+			good = append(good, v.Version.Name+"="+v.Version.Version)
+		}
+	}
+	keep := r.keepReleases
+	if len(good) > 0 && !r.keepSet && !r.Distrust && c.Interactive() && !c.WantsJSON() {
+		if keep, err = c.Confirm(ctx, "Keep "+strings.Join(good, ", ")+", with you as the author (yes/no)? "); err != nil {
+			return err
+		}
+	}
+	held := work.versions
+	if keep {
+		if held, err = r.keepVersions(ctx, c, keys); err != nil {
+			return err
+		}
+	}
+	for _, v := range work.versions {
+		if slices.ContainsFunc(held, func(h release.Authored) bool { return h.Version == v.Version }) {
+			c.Notef("%s=%s stays held; if you trust it, run: fleet release keep %[1]s", v.Version.Name, v.Version.Version)
+		} else {
+			c.Notef("kept %s=%s, with you as the author", v.Version.Name, v.Version.Version)
+		}
+	}
+	return nil
+}
+
+// keepVersions returns the versions that still rely on the keys afterwards.
+func (r *removeOptions) keepVersions(ctx context.Context, c *command.Call, keys []string) ([]release.Authored, error) {
+	client, err := ordering.Open(c, reach.OverLinks(), r.Sync.OrOrder.SignKey)
+	if err != nil {
+		return nil, err
+	}
+	defer client.Close()
+	book, err := release.OpenIfAny(ctx, client.Batches)
+	if book == nil {
+		return nil, err
+	}
+	steps, err := book.KeepGood(ctx, keys...)
+	releasing.NoteSteps(c, steps, releasing.Noting{})
+	if err != nil {
+		return nil, err
+	}
+	var rest leftWork
+	err = rest.findVersions(ctx, client, keys)
+	return rest.versions, err
+}
