@@ -104,6 +104,8 @@ type versionDoc struct {
 	MaxFailed int `json:"max_failed,omitempty"`
 	// LastGood is the number of the latest good link at the time of signing, or 0.
 	LastGood int64 `json:"last_good,omitempty"`
+	// Ended has the numbers of the last links that had failed or were cancelled at that time.
+	Ended []int64 `json:"ended,omitempty"`
 	// EntryParts is the number of documents with which this link has begun a set of entries.
 	EntryParts int `json:"entry_parts,omitempty"`
 	// Guarded means that a limited key has chosen the files, although another key has signed this document.

@@ -32,6 +32,11 @@ func (s *sender) newVersion(ctx context.Context, r *Release, name string, work *
 	if good := r.lastGood(); good != nil {
 		v.LastGood = good.Number
 	}
+	for _, earlier := range r.versions[:min(len(r.versions), keptLinks)] {
+		if earlier.state == Failed || earlier.state == Cancelled {
+			v.Ended = append(v.Ended, earlier.Number)
+		}
+	}
 	if r.rings {
 		v.Rings = true
 		v.Previous = r.head()

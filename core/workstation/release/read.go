@@ -200,6 +200,7 @@ func readEvidence(ctx context.Context, client *batch.Client, r *Release, v *Vers
 			return nil
 		}
 		found.orders++
+		found.success = found.success || o.Succeeded()
 		hasProofs := found.signed.successes() >= v.proofsNeeded()+spareProofs
 		if hasProofs && live.State != wire.BatchFailed {
 			return errEnough

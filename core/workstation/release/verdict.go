@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+	"time"
 
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/protocol/wire"
@@ -56,12 +57,13 @@ func (all results) successes() (n int) {
 
 func (all results) failures() int { return len(all) - all.successes() }
 
-// evidence is what the plane and a job have shown about a version. The last three fields are zero unless its orders were read.
+// evidence is what the plane and a job have shown about a version. The last four fields are zero unless its orders were read.
 type evidence struct {
 	claimed results     // from Version.claim
 	batch   *wire.Batch // nil if the plane does not have it
 	orders  int         // how many orders could prove the version: see provingOrders
 	signed  results     // of those orders
+	success bool        // the plane says that one of those orders has succeeded
 	failure bool        // the plane says that a machine has failed; the counts of a batch also include expired orders
 }
 
@@ -124,11 +126,15 @@ func (r *Release) judge(v *Version, found evidence) judgement {
 		j.state = Good
 	case ended && live.Round <= verdict.doc.Round && (found.batch != nil || !hasProofs):
 		j.state = verdict.doc.State
+	case found.batch == nil && j.proved && !claimEnds && r.hasEndedSince(v, later(verdict.doc.At, claim.doc.At)):
+		j.state = Undecided
 	case decided:
 		j.state = Good
 		j.vouchedBy = verdict.signer
 	case claimEnds && v.isEndedBy(found.claimed, claim.doc.Round, j.proved), saidFailed && v.isEndedBy(found.signed, live.Round, j.proved):
 		j.state = Failed
+	case claimEnds && !v.Rings && !j.proved && found.batch == nil: // older programs record no results
+		j.state = claim.doc.State
 	case saidFailed, live.State == wire.BatchCancelled, claimEnds && found.batch == nil:
 		j.state = Undecided
 	case hasProofs, saidGood && r.trustOf(verdict.signer) == full:
@@ -148,7 +154,17 @@ func (r *Release) wasGood(v *Version, found evidence) bool {
 	if v.claim != nil && v.claim.doc.State == Good || find(r.versions, func(later *Version) bool { return later.LastGood == v.Number }) != nil {
 		return true
 	}
-	return found.batch == nil && slices.ContainsFunc(r.machines, func(m *machine) bool { return m.has(r.Name).Number == v.Mark().Number })
+	having := len(keep(r.machines, func(m *machine) bool { return m.has(r.Name).Number == v.Mark().Number }))
+	if found.batch == nil {
+		return having > 0
+	}
+	// A new round hides the earlier results. A member records them first, and a mere token cannot.
+	return found.batch.Round > 0 && !found.success && v.claim == nil && v.Promotes == 0 && having >= v.proofsNeeded()
+}
+
+// hasEndedSince reports whether a link that was signed after this time calls a version ended. Its verdict is then hidden.
+func (r *Release) hasEndedSince(v *Version, at time.Time) bool {
+	return find(r.versions, func(link *Version) bool { return link.Number > at.UnixMilli() && slices.Contains(link.Ended, v.Number) }) != nil
 }
 
 // judgePromotions makes each promotion end with the version that it promotes.

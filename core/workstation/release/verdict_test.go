@@ -55,6 +55,7 @@ func TestOnlySignedResultsMakeVersionGood(t *testing.T) { // R53
 		r := testRelease("v1 unproven job")
 		v := r.latest()
 		v.Canary = 2
+		v.Rings = true
 		v.body.Pacing.MaxFailed = 2
 		if state, signer, has := strings.Cut(c.verdict, " "); has {
 			r.addVerdict(signedDoc[verdictDoc]{verdictDoc{header: v.header, State: state}, signer})
@@ -106,12 +107,24 @@ func TestLastGoodAndWayBack(t *testing.T) { // R53
 func TestHiddenVerdictBringsNoEarlierVersionBack(t *testing.T) { // R53
 	for name, sign := range map[string]func(*Release){
 		"a machine has the version": func(r *Release) { r.addMachine("kiosk", 2) },
-		"a later version names it":  func(r *Release) { r.latest().LastGood = 2 },
+		"a later version calls it ended": func(r *Release) {
+			r.addVerdict(signedDoc[verdictDoc]{verdictDoc{header: r.version(2).header, State: Good}, "member"})
+			r.latest().Ended = []int64{2}
+		},
+		"a later version names it": func(r *Release) { r.latest().LastGood = 2 },
 	} {
 		r := testRelease("v1 good", "v2 good", "v3 failed")
 		sign(r)
 		if got := r.judge(r.version(2), evidence{}); got.state != Undecided {
 			t.Errorf("%s, and it is %s", name, got.state)
 		}
+	}
+}
+
+func TestUnsignedRoundBringsNoEarlierVersionBack(t *testing.T) { // R53
+	r := testRelease("v1 good", "v2 good")
+	r.addMachine("kiosk", 2)
+	if got := r.judge(r.latest(), evidence{batch: &wire.Batch{State: wire.BatchActive, Round: 1}, orders: 1}); got.state != Undecided {
+		t.Errorf("the version is %s", got.state)
 	}
 }
