@@ -166,10 +166,14 @@ func (s *shops) jobPublishes(version string, programExit, exit int) string {
 	return s.types(&job, "Publish from the job", exit)
 }
 
+func (s *shops) letsJobPublish() {
+	s.types(s.world, "Let CI publish", 0)
+	s.ci.env = append(s.ci.env, "FLEET_TEAM="+s.dir+"/team", "FLEET_INVITE_FILE="+s.dir+"/ci.invite", "FLEET_SIGN_KEY="+s.ci.key)
+}
+
 func (s *shops) publishesWhileKioskSleeps() {
 	s.awaitTill("v1", release.Counts{Current: 2})
-	s.types(s.world, "Let CI publish", 0)
-	s.ci.env = append(s.ci.env, "FLEET_TEAM="+s.dir+"/team", "FLEET_TOKEN_FILE="+s.dir+"/ci.token", "FLEET_TEAM_PIN="+s.mo.status().Pin)
+	s.letsJobPublish()
 	if err := s.far.PowerOff(s.t.Context()); err != nil {
 		s.t.Fatal(err)
 	}
