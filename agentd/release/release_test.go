@@ -82,3 +82,38 @@ func TestDamagedRecordIsReportedAndReplaced(t *testing.T) {
 		t.Error(k.Current(), err)
 	}
 }
+
+func TestMachineRepeatsAndLeavesButTakesNoEarlierEntry(t *testing.T) { // R51
+	dir := t.TempDir()
+	for i, c := range []struct {
+		version       string
+		number, entry int64
+		again         wire.Exact
+		want          error
+	}{
+		{"v1", 10, 10, "", nil},
+		{"v1", 10, 10, "", ErrCurrent},
+		{"v1", 10, 30, "1", nil},
+		{"v1", 10, 10, "1", ErrEntryOlder},
+		{"v2", 20, 20, "", ErrEntryOlder},
+		{"v2", 20, time.Now().AddDate(1, 0, 0).UnixMilli(), "", ErrAhead},
+		{"", 10, 0, "", nil},
+		{"v1", 10, 10, "", ErrEntryOlder},
+		{"v1", 10, 30, "", nil},
+		{"v0", 5, 30, "1", ErrOlder},
+	} {
+		o := &wire.Order{Release: &wire.ReleaseMark{Name: "till", Version: c.version, Number: c.number}, Env: map[string]wire.Exact{wire.AgainVariable: c.again}}
+		if c.entry != 0 {
+			o.Each = wire.OrderEach{Digest: "digest"}.WithNumber(c.entry)
+		}
+		k := newKeeper(dir)
+		err := k.Reserve(o, wire.NewSessionID(), time.Now())
+		if err == nil {
+			k.Started("till")
+			err = k.Settle(succeeded)
+		}
+		if !errors.Is(err, c.want) {
+			t.Fatalf("step %d: want %v, got %v", i, c.want, err)
+		}
+	}
+}

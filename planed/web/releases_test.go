@@ -143,3 +143,26 @@ func TestPagesFitWithManyMachinesInChromium(t *testing.T) {
 	b.reach("many-batches", "role=kiosk", click(`nav a[href="/batches"]`))
 	b.reach("many-batch", "194 succeeded", click("tbody a"))
 }
+
+func TestPageShowsEachRing(t *testing.T) {
+	s := newSite(t)
+	s.shops(9)
+	ids := map[string]string{"pilot": s.running("pilot", ""), "kiosk-100": s.running("kiosk-100", "")}
+	ring := &wire.ReleaseRing{KeepsEarlier: true, Scopes: []wire.ReleaseScope{{Names: []string{"pilot"}}}}
+	for number := int64(5); number <= 10; number++ {
+		mark := wire.ReleaseMark{Name: "till", Version: fmt.Sprint("v", number), Number: number}
+		for name, id := range ids {
+			now := s.clock.Now()
+			batch := &wire.BatchSubmission{ID: mark.Version, Size: len(ids), About: &wire.BatchAbout{Kind: wire.KindRelease, Release: &mark, Ring: ring},
+				Orders: []wire.OrderSubmission{{Machine: id, ID: mark.Version, ExpiresAt: wire.Time{Time: now.Add(time.Hour)}, Sealed: []byte("text")}}}
+			_, err := s.store.SubmitBatch(t.Context(), batch, s.by["dana"], now)
+			must(t, err)
+			from := store.MachineRequest{Machine: id, Presented: machine.Bearer(secret.Of(name).Digest()), At: now}
+			_, err = s.store.ClaimOrder(t.Context(), from, order.Claim{Idle: true})
+			must(t, err)
+			_, err = s.store.ReportOrder(t.Context(), from, batch.ID, &wire.OrderReport{State: wire.OrderDone, Exit: new(0), Releases: []wire.MachineRelease{{ReleaseMark: mark}}})
+			must(t, err)
+		}
+	}
+	s.signedIn("dana").do("GET", "/releases", nil).shows(t, http.StatusOK, "v10 for pilot (1) v4 for role=kiosk (10)", "1 ahead kiosk-100 v10", "3 current")
+}

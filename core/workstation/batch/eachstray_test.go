@@ -1,0 +1,56 @@
+package batch
+
+import (
+	"errors"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"fleet.example/fleet/core/protocol/wire"
+)
+
+func entryWith(t testing.TB, content string, mode os.FileMode) []byte {
+	dir := t.TempDir()
+	file := filepath.Join(dir, "k1")
+	written := errors.Join(os.WriteFile(file, []byte(content), mode), os.Chmod(file, mode))
+	archive, err := EachDir(dir).Archive("k1", "secrets")
+	if written != nil || err != nil {
+		t.Fatal(written, err)
+	}
+	return archive
+}
+
+func TestEntriesDifferOnlyInContentAndExecutableBit(t *testing.T) {
+	for _, c := range []struct {
+		content string
+		mode    os.FileMode
+		same    bool
+	}{{"one", 0o664, true}, {"one", 0o700, false}, {"two", 0o600, false}} {
+		if SameEntry(entryWith(t, "one", 0o600), entryWith(t, c.content, c.mode)) != c.same {
+			t.Errorf("%+v: got the opposite", c)
+		}
+	}
+}
+
+func TestNearMissIsNamed(t *testing.T) {
+	for name, want := range map[string]bool{"K-1": true, "k-1.txt": true, "k_1": true, "k-10": false} {
+		if got := NearMiss("k-1", []string{"other", name}); strings.Contains(got, name) != want {
+			t.Errorf("%s: got %q", name, got)
+		}
+	}
+}
+
+func FuzzEntryFiles(f *testing.F) {
+	f.Add(entryWith(f, "one", 0o600))
+	f.Fuzz(func(t *testing.T, archive []byte) {
+		files, _ := entryFiles(archive)
+		size := 0
+		for _, file := range files {
+			size += len(file.content)
+		}
+		if size > wire.MaxOrderEach {
+			t.Errorf("the entry takes %d bytes", size)
+		}
+	})
+}
