@@ -39,7 +39,7 @@ With NAME, it lists every machine.
 
 The states are the plane's word. --json always has all machines.
 
-A token without the team's key cannot know which version is good. It gets only the version that
+A job without the team's key cannot know which version is good. It gets only the version that
 each machine has reported.`,
 		Max:   -1,
 		Flags: command.ListFlags(),

@@ -36,10 +36,14 @@ type reportedMachine struct {
 	wire.MachineRef
 }
 
-// lacksTeam reports whether a job with a token has failed to read the team's releases because it has no access to them.
+// lacksTeam reports whether a token or a limited key has failed to read the team's releases because it has no access to them.
 func lacksTeam(c *command.Call, err error) bool {
 	codes := []string{"no_team", "no_team_key", "no_depot", "team_not_upgraded"}
-	return operator.GlobalsOf(c).TokenFile != "" && slices.Contains(codes, fault.CodeOf(err))
+	if !slices.Contains(codes, fault.CodeOf(err)) {
+		return false
+	}
+	p, err := operator.KnownPlane(c)
+	return operator.GlobalsOf(c).TokenFile != "" || err == nil && p.HasLimitedKey()
 }
 
 // listReported prints the versions that machines have reported to the plane.
