@@ -145,9 +145,17 @@ func (opts *addOptions) changeList(ctx context.Context, c *command.Call, p *oper
 	}
 	next = commitFirst(p.Team()) + "Give the machines the new list: fleet team sync"
 	if was.Member(opts.Name) == nil && slices.ContainsFunc(was.Former, func(f teamlist.Former) bool { return f.Name == opts.Name }) {
-		next += "\nIf the plane has locked " + opts.Name + ", run: fleet person unlock " + opts.Name
+		next += "\nIf the plane has locked " + opts.Name + ", run: " + opts.unlockHint(p.Team())
 	}
 	return next, editor.ReplaceList(ctx, list, true)
+}
+
+// unlockHint prefers an invitation, because a plain unlock gives the person the earlier role and keys back.
+func (opts *addOptions) unlockHint(v *teamdir.View) string {
+	if v.Upgraded() {
+		return fmt.Sprintf("fleet team add %s --invite %[1]s.invite", opts.Name)
+	}
+	return "fleet person unlock " + opts.Name
 }
 
 func (opts *addOptions) keys(c *command.Call) ([]wire.Signer, error) {

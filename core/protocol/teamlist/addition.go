@@ -136,6 +136,11 @@ func (a *additions) apply(added Added, signer Key) error {
 		return errors.New("it was signed under a list that is not in force")
 	case a.wasRemoved(signer.Fingerprint, under.Number):
 		return ErrEnded
+	case signer.Kind() != wire.SignerFull:
+		if key, err := ParseKey(added.Key); err == nil && len(a.lapsed) < maxAdditions {
+			a.lapsed = append(a.lapsed, key.Fingerprint)
+		}
+		return ErrEnded // the signer may have had all rights when it signed
 	case added.Kind == KindComputer:
 		a.added = append(a.added, added)
 		return nil
@@ -143,12 +148,6 @@ func (a *additions) apply(added Added, signer Key) error {
 	key, _ := ParseKey(added.Key) // check has parsed it
 	if _, known := FindKey(a.keys, key.Fingerprint); known || a.wasRemoved(key.Fingerprint, 0) {
 		return ErrEnded // the list decides about this key now
-	}
-	if signer.Kind() != wire.SignerFull {
-		if len(a.lapsed) < maxAdditions {
-			a.lapsed = append(a.lapsed, key.Fingerprint)
-		}
-		return ErrEnded // the signer may have had all rights when it signed
 	}
 	count := 0
 	for _, k := range a.keys {
