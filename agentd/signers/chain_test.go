@@ -251,3 +251,16 @@ func TestSlowClockLetsNoDelayedOrderUndoRemoval(t *testing.T) { // R37, R49
 		t.Errorf("want the addition refused, got %v", err)
 	}
 }
+
+func TestKeyThatOlderAgentTookFromLimitedKeyEnds(t *testing.T) { // R46
+	c := newCheckout().edit(dana, func(r *teamlist.Roster) { r.Member("mo").Keys = []string{`command="true" ` + mo.key().Key} })
+	m := newChainMachine(t, c)
+	stored := c.inForce().Update("")
+	stored.Additions = c.addKey(mo, zed).additions
+	if err := os.WriteFile(filepath.Join(m.data, place.TeamChainFile), stored.Format(), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	must(Set(m.data, []wire.Signer{must(teamlist.ParseKey(`command="true" ` + zed.key().Key))}, Now))
+	m.gets(c.edit(dana, removing(mo)).inForce().Update(""), false, nil)
+	m.accepts(dana.key(), ada.key())
+}

@@ -140,6 +140,8 @@ func (w *world) carriesFiles() {
 	}
 	w.wantFile("fetched/kiosk/result/copy", content)
 	w.fails(2, "--to needs a directory", "order", "output", "carry", "--to", "")
+	w.must("fleet", "order", "output", "carry", "--to", w.dir+"/fetched")
+	w.saveScript("fetched/kiosk/result/copy", "edited")
 	w.fails(3, "exists already", "order", "output", "carry", "--to", w.dir+"/fetched")
 
 	w.fails(0, "cannot fetch", "run", "kiosk", "--id", "missing", "--fetch", "nothing", "--", "true")

@@ -1,0 +1,152 @@
+package access
+
+import (
+	"bytes"
+	"crypto/ed25519"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+	"time"
+
+	"golang.org/x/crypto/ssh"
+
+	agentorder "fleet.example/fleet/agentd/order"
+	"fleet.example/fleet/agentd/signers"
+	"fleet.example/fleet/core/depot"
+	"fleet.example/fleet/core/install/artifact"
+	"fleet.example/fleet/core/protocol/order"
+	"fleet.example/fleet/core/protocol/signerfile"
+	"fleet.example/fleet/core/protocol/teamdir"
+	"fleet.example/fleet/core/protocol/teamlist"
+	"fleet.example/fleet/core/protocol/wire"
+)
+
+func check(err error) {
+	if err != nil {
+		panic(err)
+	}
+}
+
+func must[T any](value T, err error) T {
+	check(err)
+	return value
+}
+
+// person is a teamlist.SigningKey. The same name gives the same key.
+type person string
+
+const admin, job, emergency, stranger person = "admin", "job", "emergency", "stranger"
+
+func (p person) signer() ssh.Signer {
+	seed := make([]byte, ed25519.SeedSize)
+	copy(seed, p)
+	return must(ssh.NewSignerFromKey(ed25519.NewKeyFromSeed(seed)))
+}
+
+func (p person) PublicKey() (ssh.PublicKey, error) { return p.signer().PublicKey(), nil }
+
+func (p person) Sign(message []byte, namespace string) ([]byte, error) {
+	return artifact.Sign(message, p.signer(), namespace)
+}
+
+func (p person) key() wire.Signer { return signerfile.Of(p.signer().PublicKey()) }
+
+// computer is the administrator's.
+type computer struct {
+	dir string
+	pin teamlist.Digest
+	own *depot.Key
+}
+
+func newComputer(t *testing.T) computer {
+	c := computer{dir: t.TempDir(), own: must(depot.NewKey())}
+	first := teamlist.Member{Name: string(admin), Admin: true, Keys: []string{admin.key().Key}}
+	c.pin = must(teamdir.Create(c.dir, first, c.own.Reader(), teamlist.CarrierGit, admin))
+	return c
+}
+
+func (c computer) read() *teamdir.Accepted {
+	return must(teamdir.Read(c.dir, teamdir.Unconfirmed(string(c.pin))))
+}
+
+func (c computer) writer() teamdir.Writer {
+	accepted := c.read()
+	return teamdir.Writer{Accepted: accepted, Key: admin, Computer: c.own.Reader(), Halves: accepted.OpenHalves(c.own, nil)}
+}
+
+// forge lets the administrator make a change in a copy of the directory. It puts the new files into the real directory with
+// the job as their signer, and returns them as an update for machines.
+func (c computer) forge(t *testing.T, change func(teamdir.Writer)) teamlist.Update {
+	draft := c
+	draft.dir = t.TempDir()
+	check(os.CopyFS(draft.dir, os.DirFS(c.dir)))
+	change(draft.writer())
+	update := c.read().Chain.Given.Update("")
+	for _, path := range must(filepath.Glob(draft.dir + "/*/*")) {
+		name := strings.TrimPrefix(path, draft.dir+"/")
+		text := teamlist.File(must(os.ReadFile(path))).Text()
+		if _, err := os.Stat(filepath.Join(c.dir, name)); err == nil {
+			continue
+		}
+		forged := must(teamlist.Sign(bytes.ReplaceAll(text, []byte(admin.key().Fingerprint), []byte(job.key().Fingerprint)), job))
+		check(os.MkdirAll(filepath.Join(c.dir, filepath.Dir(name)), 0o755))
+		check(os.WriteFile(filepath.Join(c.dir, name+"0"), forged, 0o644))
+		switch filepath.Dir(name) {
+		case teamdir.ListsDir:
+			update.Lists = append(update.Lists, forged)
+			update.Head = forged.Digest()
+		case teamdir.PeopleDir:
+			update.Additions = append(update.Additions, forged)
+		}
+	}
+	return update
+}
+
+// machine has the team's keys, and an emergency key that the team does not know.
+type machine struct {
+	teamdir.Machine
+	data string
+	gate agentorder.Gate
+}
+
+// newMachine takes a name of one hexadecimal letter.
+func newMachine(t *testing.T, name string, lists *teamlist.InForce) *machine {
+	key := must(order.NewKey())
+	address := order.Address{Audience: strings.Repeat(name, 64), Recipient: key.Recipient()}
+	m := &machine{data: t.TempDir(), Machine: teamdir.Machine{ID: wire.NewMachineID(), Name: name, Address: address.String()}}
+	m.gate = agentorder.Gate{Machine: func() string { return m.ID }, Address: address, Key: key, Signature: agentorder.SignedBy(m.signers)}
+	must(signers.Set(m.data, []wire.Signer{emergency.key()}, signers.Now))
+	check(signers.UnderList(t.Context(), m.data, lists.Flat(lists.ForNewParty()), signers.Now, func(c signers.Change) error {
+		_, _, err := signers.Sync(m.data, c.TeamList, false, signers.Now)
+		return err
+	}))
+	return m
+}
+
+func (m *machine) signers() ([]wire.Signer, error) { return signers.Readable(m.data) }
+
+// follow gives the machine an update, as any order does.
+func (m *machine) follow(t *testing.T, u teamlist.Update) error {
+	_, err := signers.Follow(t.Context(), m.data, signers.Delivery{Update: u,
+		ByFullSigner: func() bool { return false }, Logins: func(signerfile.TeamList) error { return nil }})
+	return err
+}
+
+// starts reports whether the machine admits an order with the job's work, and accepts the job as its author.
+func (m *machine) starts(o wire.Order, signer person, now time.Time) bool {
+	o.Schema = wire.SchemaOrderText
+	o.ID = "order"
+	o.Machine = m.ID
+	o.Audience = m.gate.Address.Audience
+	o.Recipient = m.gate.Address.Recipient
+	o.SignedAt = wire.HashedTime{Time: now}
+	o.ExpiresAt = wire.HashedTime{Time: now.Add(time.Hour)}
+	text := must(o.Text())
+	sealed := must(m.gate.Address.Submission(&o, text, must(signer.Sign(text, wire.NamespaceOrder)))).Sealed
+	_, by, err := m.gate.Admit(o.ID, sealed)
+	if err == nil && signer != job {
+		err = agentorder.CheckAuthor(m.signers, o.Audience, job.key().Fingerprint, o.Release, agentorder.Clocks{Machine: now, Plane: now})
+	}
+	return err == nil && !by.Expired(now)
+}

@@ -1,0 +1,137 @@
+package e2e
+
+import (
+	"os"
+	"strings"
+	"testing"
+	"time"
+
+	"fleet.example/fleet/contrib/test/lab"
+	"fleet.example/fleet/contrib/test/released"
+)
+
+// newJob adds a limited key to the team, and returns a computer that has only that key and its file.
+func (w *world) newJob(name string, limits ...string) *computer {
+	w.t.Helper()
+	job := w.newComputer(name)
+	invite := w.dir + "/" + name + ".invite"
+	w.must("fleet", append([]string{"team", "add", name, "--key", job.key + ".pub", "--invite", invite}, limits...)...)
+	job.env = append(job.env, "FLEET_SIGN_KEY="+job.key, "FLEET_INVITE_FILE="+invite)
+	return job
+}
+
+func TestLimitedKeysHaveOnlyWhatTheyWereGiven(t *testing.T) { // R37, R46
+	t.Parallel()
+	w := newWorld(t)
+	h := w.host(lab.HostSpec{})
+	w.install(h, "dana", "moor")
+	w.install(w.host(lab.HostSpec{Name: "fen"}), "dana", "fen")
+	use, _ := w.startDepot()
+	w.must("fleet", use...)
+	w.must("fleet", "team", "init", w.dir+"/team")
+	w.must("fleet", "label", "moor", "site=moor")
+	w.collectsEachDaysFile(h)
+
+	soon := time.Now().AddDate(0, 0, 7).Format(time.DateOnly)
+	stu := w.newJob("stu", "--allow", "echo restarted", "--allow", "sleep 600", "--on", "site=moor", "--until", soon)
+	w.must("fleet", "label", "fen", "site=moor")
+	stu.says("restarted", "run", "moor", "--id", "restart", "--", "echo", "restarted")
+	stu.fails(3, "not_allowed", "run", "fen", "--", "echo", "restarted")
+	(&computer{world: w}).says("ending_keys", "overview", "--json")
+	boss := w.newJob("boss", "--view")
+	boss.says("restart", "order", "ls")
+	if r := boss.run("fleet", "order", "output", "stu:restart"); r.exit == 0 || strings.Contains(r.out, "restarted") {
+		t.Errorf("a viewer gets output: %s", r)
+	}
+
+	stu.must("fleet", "order", "submit", "moor", "--id", "long", "--", "sleep", "600")
+	w.nothing(h, "dana", "pgrep -fx 'sleep 600' >/dev/null || echo not started")
+	w.fails(0, "fleet order cancel --running moor/long", "team", "rm", "stu")
+	w.must("fleet", "order", "cancel", "--running", "moor/long")
+	if r := stu.run("fleet", "ls"); r.exit == 0 {
+		t.Errorf("a removed key reads states: %s", r)
+	}
+	w.endsAndKeepsWorkOfJob()
+}
+
+// endsAndKeepsWorkOfJob removes a job while a member's order with the job's version waits for the machine fen.
+func (w *world) endsAndKeepsWorkOfJob() {
+	script := w.saveScript("deploy.sh", "true")
+	ci := w.newJob("ci", "--allow-script", script, "--allow-release", "till")
+	w.must("fleet", "label", "moor", "role=kiosk")
+	ci.must("fleet", "run", "-l", "role=kiosk", "--release", "till=v1", "--script", script, "--verify", script)
+	w.must("fleet", "stop", "fen")
+	w.must("fleet", "label", "fen", "role=kiosk")
+	waits := func() bool {
+		return strings.Contains(w.must("fleet", "order", "ls", "--machine", "fen", "--state", "waiting", "--json"), `"till"`)
+	}
+	if !waits() {
+		w.t.Fatal("fen has no order for the job's version")
+	}
+	w.fails(8, "fleet release keep till", "team", "rm", "ci")
+	if waits() {
+		w.t.Error("the job's version still waits")
+	}
+	w.fails(8, "kept till=v1", "team", "rm", "ci", "--keep-releases")
+	if !waits() {
+		w.t.Error("the kept version has no order")
+	}
+}
+
+// collectsEachDaysFile runs the script of docs/guides/access.md for a machine that is away for three days.
+func (w *world) collectsEachDaysFile(h *lab.Host) {
+	w.sh(h, "root", "mkdir -p /srv/data; cd /srv/data; for day in 1 2 3 4; do echo day $day >$day.csv; done; ln -s /etc/passwd out; chmod -R a+rX .")
+	pull := w.newJob("pull", "--allow-fetch", "/srv/data", "--allow-fetch", "/home")
+	pull.typesSection(readMatching(w.t, "../../../docs/guides/access.md"), "Collect each day's file")
+	w.must("fleet", "stop", "moor")
+	pull.collects("1s", "1 2 3")
+	w.must("fleet", "start", "moor")
+	pull.collects(longTimeout, "4 4")
+	for _, day := range []string{"1", "2", "3", "4"} {
+		w.wantFile("data/moor/"+day+".csv", "day "+day+"\n")
+	}
+	if pending, err := os.ReadDir(w.dir + "/pending"); len(pending) > 0 || err != nil {
+		w.t.Errorf("these days are still pending: %v, %v", pending, err)
+	}
+
+	pull.fails(3, "not_allowed", "run", "fen", "--fetch", "/etc/passwd")
+	pull.fails(3, "not_allowed", "run", "fen", "--fetch", "/srv/data/1.csv", "--", "id")
+	pull.says("agent's directory", "run", "moor", "--id", "out", "--fetch", "/srv/data/out", "--fetch", "/home/dana/.local/share/fleet-agent")
+	pull.fails(3, "packed no file", "order", "output", "out", "--to", w.dir+"/out")
+}
+
+// collects runs the guide's script once for each of the days.
+func (c *computer) collects(wait, days string) {
+	system := *c.world
+	system.bin = "/bin"
+	c.t.Log(system.run("sh", "-c", "cd "+c.dir+"; for day in "+days+"; do WAIT="+wait+" sh collect.sh $day; done"))
+}
+
+func TestReleasedProgramsRunNothingForNewKindsOfKeys(t *testing.T) { // R7, R37
+	t.Parallel()
+	lab.Need(t)
+	w := newWorld(t)
+	w.env = append(w.env, "FLEET_UPDATES=never")
+	old := w.withPrograms(released.Fourth.Need(t).Bin)
+	old.install(w.host(lab.HostSpec{}), "dana", "web")
+	use, _ := old.startDepot()
+	w.must("fleet", use...)
+	w.must("fleet", "team", "init", "--git", w.dir+"/team")
+	keys := map[string]string{}
+	for name, limits := range map[string]string{"stu": "--allow true --on web", "pull": "--allow-fetch /etc", "boss": "--view"} {
+		keys[name], _ = w.newKey(name)
+		w.must("fleet", append([]string{"team", "add", name, "--key", keys[name] + ".pub"}, strings.Fields(limits)...)...)
+	}
+	w.must("fleet", "team", "sync")
+	for _, key := range keys {
+		w.fails(3, "not_allowed", "run", "web", "--sign-key", key, "--", "true")
+		w.fails(3, "not_allowed", "run", "web", "--sign-key", key, "--fetch", "/etc/passwd")
+		if r := old.run("fleet", "team", "add", "eve", "--key", key+".pub", "--sign-key", key); r.exit == 0 {
+			t.Errorf("the released fleet lets a limited key change the team: %s", r)
+		}
+	}
+	(&computer{world: w}).says("fleet update --or-order web", "team", "status")
+	w.must("fleet", "team", "rm", "boss") // the agent and the depot have confirmed the next list
+	w.must("fleet", "update", "web")
+	w.must("fleet", "run", "web", "--sign-key", keys["stu"], "--", "true")
+}
