@@ -36,8 +36,10 @@ func (r *Release) planDepartures(opts Sync) (list []departure) {
 			}
 			return belongs && find(r.versions, func(v *Version) bool { return v.Mark() == *o.Release && v.selects(m) }) != nil
 		})
-		last := m.repeatOf(r.Name)
-		told := last != nil && last.Release.Removes() && (standing.IsOpen(last) || standing.HasFailed(last) && !opts.Failed)
+		told := slices.ContainsFunc(slices.Concat(m.report.Orders, m.report.Repeats), func(o wire.OrderRecord) bool {
+			removes := o.Release != nil && o.Release.Name == r.Name && o.Release.Removes()
+			return removes && (standing.IsOpen(&o) || standing.HasFailed(&o) && !opts.Failed)
+		})
 		d.forgets = !belongs && m.has(r.Name).Number != 0 && !told
 		if d.forgets || len(d.cancels) > 0 {
 			list = append(list, d)
