@@ -27,7 +27,7 @@ func getCommand(via reach.Reach) *command.Command {
   command                the command, or the script's name and arguments
   script, verify, undo   the scripts of --script, --verify and --undo
   files/                 the files of --file
-  each/                  with --entries, the present entry of each machine, as --each reads it
+  each/                  with --entries, the present entry of each machine
 
 fleet writes no variables and no input. The command needs a full member.`,
 		Min:        2,

@@ -31,7 +31,7 @@ func lsCommand(via reach.Reach) *command.Command {
 first row that selects it, also while it is absent. fleet names the machines that are not current.
 With NAME, it lists every machine.
 
-  current    has the latest good version that selects it, or a version that is being tried
+  current    has the latest good version that selects it, or a version on trial
   behind     lacks that version or its new entry; an order may be on its way
   ahead      has a later version than it should have, as a former pilot does
   failed     has a failed order, or a version that is not good
