@@ -8,6 +8,7 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+	"syscall"
 
 	"golang.org/x/sys/unix"
 
@@ -64,29 +65,68 @@ func (f *Fence) resolveAndOpen(path string) (*os.File, error) {
 		if slices.ContainsFunc(f.Below, isAbove) { // it could be a link out of the other directory
 			continue
 		}
-		if top, err := filepath.EvalSymlinks(dir); err == nil && signerfile.IsBelow(resolved, top) {
-			return f.openBelow(top, strings.TrimPrefix(resolved, top))
+		if top, err := resolveOwnLinks(dir); err == nil && signerfile.IsBelow(resolved, top) {
+			return f.openResolved(resolved)
 		}
 	}
 	return nil, errOutside
 }
 
-// openBelow opens a path below a directory. Neither may contain a link.
-func (f *Fence) openBelow(top, rest string) (*os.File, error) {
-	for dir := top; dir != "/"; dir = filepath.Dir(dir) {
-		if err := f.check(os.Lstat(dir)); err != nil {
-			return nil, err
+// maxLinks is how many links Linux follows in one path.
+const maxLinks = 40
+
+// resolveOwnLinks resolves an absolute path, but follows only the links of root and of the agent's account. Another account
+// could otherwise replace an allowed directory with a link to any place.
+func resolveOwnLinks(path string) (string, error) {
+	resolved, links := "/", 0
+	for path != "" {
+		name, rest, _ := strings.Cut(path, "/")
+		path = rest
+		next := filepath.Join(resolved, name)
+		info, err := os.Lstat(next)
+		if err != nil {
+			return "", err
 		}
+		if info.Mode().Type() != fs.ModeSymlink {
+			resolved = next
+			continue
+		}
+		links++
+		target, err := readOwnLink(next, info)
+		if err != nil || links > maxLinks {
+			return "", errOutside
+		}
+		if filepath.IsAbs(target) {
+			resolved = "/"
+		}
+		path = target + "/" + path
 	}
-	if err := f.check(os.Lstat(filepath.Join(top, rest))); err != nil { // opening a device can have an effect
+	return resolved, nil
+}
+
+// readOwnLink also asks who owns the link's directory, because that account can exchange the link at any time.
+func readOwnLink(path string, link fs.FileInfo) (string, error) {
+	isOwn := func(info fs.FileInfo) bool {
+		owner := int(info.Sys().(*syscall.Stat_t).Uid)
+		return owner == 0 || owner == os.Geteuid()
+	}
+	if dir, err := os.Lstat(filepath.Dir(path)); err != nil || !isOwn(dir) || !isOwn(link) {
+		return "", errOutside
+	}
+	return os.Readlink(path)
+}
+
+// openResolved opens an absolute path that has no link.
+func (f *Fence) openResolved(path string) (*os.File, error) {
+	if err := f.check(os.Lstat(path)); err != nil { // opening a device can have an effect
 		return nil, err
 	}
 	const flags = unix.O_RDONLY | unix.O_NOFOLLOW | unix.O_NONBLOCK | unix.O_NOCTTY | unix.O_CLOEXEC
-	file, err := os.OpenFile(top, flags, 0)
+	file, err := os.OpenFile("/", flags, 0)
 	if err != nil {
 		return nil, err
 	}
-	for name := range strings.FieldsFuncSeq(rest, func(r rune) bool { return r == '/' }) {
+	for name := range strings.FieldsFuncSeq(path, func(r rune) bool { return r == '/' }) {
 		fd, err := unix.Openat(int(file.Fd()), name, flags, 0)
 		file.Close()
 		if err != nil {

@@ -48,6 +48,20 @@ func TestFenceLetsOnlyRegularFilesBelowItsDirectoryOut(t *testing.T) { // R37
 	}
 }
 
+func TestFenceDoesNotMoveWithLinkOfAnotherAccount(t *testing.T) { // R37
+	link := t.TempDir() + "/out"
+	if err := os.Symlink(t.TempDir(), link); err != nil {
+		t.Fatal(err)
+	}
+	if err := os.Lchown(link, 12345, 12345); err != nil {
+		t.Skip("only root can give a link away:", err)
+	}
+	if file, err := (&Fence{Below: []string{link}}).Open(link); err == nil {
+		file.Close()
+		t.Error("the fence has followed the link")
+	}
+}
+
 func fetchedNames(t *testing.T, p *plan) (names []string) {
 	session, unpacked := t.TempDir(), t.TempDir()
 	pack(session, p, io.Discard)
