@@ -6,6 +6,7 @@ import (
 
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/planed/login"
+	"fleet.example/fleet/planed/machine"
 	"fleet.example/fleet/planed/store"
 )
 
@@ -58,13 +59,14 @@ func (a *API) setAccess(c *call, req wire.AccessRequest) error {
 		if err != nil {
 			return err
 		}
-		if !limited && (k.View || len(k.Releases) > 0 || !k.Until.IsZero()) {
-			return bad(`"until", "view" and "releases" need the role limited`)
+		if !limited && (k.View || len(k.Releases)+len(k.Machines) > 0 || !k.Until.IsZero()) {
+			return bad(`"until", "view", "releases" and "machines" need the role limited`)
 		}
 		if year := k.Until.UTC().Year(); year < 1 || year > 9999 {
 			return bad(`"until" is out of range`)
 		}
-		change.Access = append(change.Access, store.AccessKey{Fingerprint: key.Fingerprint, Key: key.Authorized, Until: k.Until.Time, View: k.View, Releases: k.Releases})
+		change.Access = append(change.Access, store.AccessKey{Fingerprint: key.Fingerprint, Key: key.Authorized, Until: k.Until.Time, View: k.View,
+			Publishes: machine.Publishing{Releases: k.Releases, Machines: k.Machines}})
 	}
 	return a.changePerson(c, change, wire.PersonRoleSet)
 }

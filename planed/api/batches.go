@@ -65,6 +65,9 @@ func (a *API) submitBatch(c *call, s wire.BatchSubmission) error {
 		return &refusal{http.StatusConflict, wire.ErrorDetail{Code: wire.CodeConflict, Message: err.Error(),
 			Hint: "see the batch with fleet order show " + s.ID + ", or choose another ID"}}
 	}
+	if errors.Is(err, order.ErrNotYours) && c.by().Limited {
+		return errLimited
+	}
 	if errors.Is(err, order.ErrNotYours) {
 		return &refusal{http.StatusForbidden, wire.ErrorDetail{Code: wire.CodeForbidden, Message: err.Error(),
 			Hint: "an owner of the plane can run: fleet person role " + c.who.Person + " operator"}}

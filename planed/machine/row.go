@@ -16,6 +16,7 @@ import (
 	"encoding/base64"
 	"errors"
 	"maps"
+	"slices"
 	"time"
 
 	"fleet.example/fleet/core/protocol/wire"
@@ -188,12 +189,12 @@ type Deleted struct {
 // By identifies who requests a change. It comes from the authenticated identity and
 // never from the content of a request.
 type By struct {
-	Actor    string   // as in the audit log: person:dana, token:ci
-	Person   string   // the person, or the owner of the token
-	Owner    bool     // the person has the "owner" role
-	Operator bool     // the person has the "operator" role
-	Limited  bool     // the person has the "limited" role, and so no right from owning a machine
-	Releases []string // the releases that a limited person may publish
+	Actor     string // as in the audit log: person:dana, token:ci
+	Person    string // the person, or the owner of the token
+	Owner     bool   // the person has the "owner" role
+	Operator  bool   // the person has the "operator" role
+	Limited   bool   // the person has the "limited" role, and so no right from owning a machine
+	Publishes Publishing
 	// Joined is when the person was created. It tells the person from an earlier one with the same name. The store sets
 	// it where it is needed.
 	Joined time.Time
@@ -203,6 +204,17 @@ type By struct {
 	// Proof shows that the person authorized this request (see package vouch). Changes to access rights require
 	// it in addition to a valid session.
 	Proof vouch.Proof
+}
+
+// Publishing says where the versions of a limited person count like those of an operator (see wire.AccessKey).
+type Publishing struct {
+	Releases []string `json:"releases,omitempty"`
+	Machines []string `json:"machines,omitempty"`
+}
+
+// Reaches reports whether that is so on the machine with this ID.
+func (p Publishing) Reaches(id string) bool {
+	return len(p.Machines) == 0 || slices.Contains(p.Machines, id)
 }
 
 // ManagesAll reports whether the person manages all machines and sees all orders. It gives no right over persons or

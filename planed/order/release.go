@@ -29,12 +29,12 @@ const (
 	RankManager             // all orders of the plane
 )
 
-// RankOf returns the rank of a person's order for a machine with this owner.
-func RankOf(by machine.By, owner string, mark *wire.ReleaseMark) Rank {
+// RankOf returns the rank of a person's order for a version.
+func RankOf(by machine.By, o *Order) Rank {
 	switch {
-	case managesMark(by, mark):
+	case managesMark(by, o.Terms.Release) && by.Publishes.Reaches(o.Machine):
 		return RankManager
-	case by.Owns(owner):
+	case by.Owns(o.Owner):
 		return RankOwner
 	}
 	return RankOther
@@ -42,7 +42,7 @@ func RankOf(by machine.By, owner string, mark *wire.ReleaseMark) Rank {
 
 // managesMark reports whether a person's version replaces those of everybody else. A limited person removes no release.
 func managesMark(by machine.By, mark *wire.ReleaseMark) bool {
-	return by.ManagesAll() || !mark.Removes() && slices.Contains(by.Releases, mark.Name)
+	return by.ManagesAll() || !mark.Removes() && slices.Contains(by.Publishes.Releases, mark.Name)
 }
 
 // Release is what the plane remembers of a release, also after its batches are gone. Stores keep it in this JSON format.

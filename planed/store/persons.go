@@ -112,7 +112,7 @@ type AccessKey struct {
 	Fingerprint, Key string
 	Until            time.Time
 	View             bool
-	Releases         []string
+	Publishes        machine.Publishing
 }
 
 // PersonChanged reports what a PersonChange revoked or cancelled.
@@ -144,7 +144,7 @@ type Persons interface {
 func (p Principal) By(session secret.Digest) machine.By {
 	return machine.By{
 		Actor: p.Kind + ":" + p.Name, Person: p.Person, Session: session,
-		Owner: p.Role == wire.RoleOwner, Operator: p.Role == wire.RoleOperator, Limited: p.Role == wire.RoleLimited, Releases: p.Releases,
+		Owner: p.Role == wire.RoleOwner, Operator: p.Role == wire.RoleOperator, Limited: p.Role == wire.RoleLimited, Publishes: p.Publishes,
 	}
 }
 

@@ -241,12 +241,12 @@ type Person struct {
 // Principal describes the owner of a presented session secret or token, with their
 // current role.
 type Principal struct {
-	Kind      string    // "person" or "token"
-	Name      string    // name of the person or the token
-	Person    string    // the person, or the owner of the token
-	Role      string    // role of the person, or of the token's owner
-	Scopes    []string  // of a token, or of the key of a limited person
-	Releases  []string  // see wire.AccessKey
+	Kind      string   // "person" or "token"
+	Name      string   // name of the person or the token
+	Person    string   // the person, or the owner of the token
+	Role      string   // role of the person, or of the token's owner
+	Scopes    []string // of a token, or of the key of a limited person
+	Publishes machine.Publishing
 	Key       string    // fingerprint of the key that opened the session
 	CreatedAt time.Time // set only for a token
 	ExpiresAt time.Time

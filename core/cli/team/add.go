@@ -42,11 +42,12 @@ machines accept the key after fleet team sync, and a new member cannot log in.
 
 A member can run anything on all machines. These flags limit the key:
 
-  --allow, --allow-script  only these commands and scripts, as in fleet help signers add
-  --allow-fetch            only --fetch below DIR, but not from the agent's directory
-  --on                     only on the machines that match now; a later label changes nothing
-  --until                  only before DATE, at the machines, the depot and the plane
-  --view                   no orders and no output
+  --allow         only this command, as in fleet help signers add
+  --allow-script  only this script
+  --allow-fetch   only --fetch below DIR, but not from the agent's directory
+  --on            only on the machines that match now, whatever comes later
+  --until         only before DATE, at the machines, the depot and the plane
+  --view          no orders and no output
 
 A limited key logs in by itself. At the plane, it reads states, and submits and cancels its own
 orders. It cannot change the team.
@@ -84,6 +85,10 @@ func (opts *addOptions) run(ctx context.Context, e *env.Env, c *command.Call) er
 	if keys, err = opts.limitToMachines(ctx, c, p, keys); err != nil {
 		return err
 	}
+	before := listedKeys(p)
+	if err := opts.confirmWidening(ctx, c, before, keys); err != nil {
+		return err
+	}
 	next, err := opts.changeList(ctx, c, p, keys)
 	if err == nil {
 		err = storeOrGoOn(ctx, c, p)
@@ -91,15 +96,19 @@ func (opts *addOptions) run(ctx context.Context, e *env.Env, c *command.Call) er
 	if err != nil {
 		return err
 	}
-	if err := opts.updatePlane(ctx, c, p); err != nil {
-		command.PrintError(c.Stderr.Messages(), "fleet", fault.Of(err))
+	planeErr := opts.updatePlane(ctx, c, p, before, keys)
+	if planeErr != nil && opts.invite == "" {
+		command.PrintError(c.Stderr.Messages(), "fleet", fault.Of(planeErr))
 		c.Notef("fleet: warning: if %s can log in, the plane keeps the earlier rights until an owner repeats this command", opts.Name)
 	}
 	if opts.invite == "" {
 		return printTeam(c, p, next)
 	}
 	file := &invitationFile{path: opts.invite, member: opts.Name, keys: keys, signKey: opts.sync.OrOrder.SignKey}
-	inviteErr := file.writeWithAccess(ctx, c, p)
+	inviteErr := planeErr
+	if inviteErr == nil {
+		inviteErr = file.writeWithAccess(ctx, c, p)
+	}
 	syncErr := opts.sync.RunOnAll(ctx, e, p)
 	if inviteErr != nil {
 		return fmt.Errorf("%s is in the list, but has no invitation; you can run this command again: %w", opts.Name, inviteErr)

@@ -6,6 +6,7 @@ import (
 
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/protocol/signerfile"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/workstation/ask"
 	"fleet.example/fleet/core/workstation/operator"
@@ -80,9 +81,34 @@ func (opts *addOptions) limitToMachines(ctx context.Context, c *command.Call, p 
 	return keys, nil
 }
 
+// listedKeys returns the keys of the list in force.
+func listedKeys(p *operator.Plane) (keys []wire.Signer) {
+	for _, member := range p.Team().People {
+		keys = append(keys, team.SignersOf(member)...)
+	}
+	return keys
+}
+
+// losesLimits reports whether a key is limited in "from", and has all rights in "to".
+func losesLimits(from, to []wire.Signer) bool {
+	return slices.ContainsFunc(signerfile.OfKind(to, wire.SignerFull), func(key wire.Signer) bool {
+		was, found := signerfile.Find(from, key.Fingerprint)
+		return found && was.Kind() != wire.SignerFull
+	})
+}
+
+// confirmWidening guards against a repeated command that lacks its limits.
+func (opts *addOptions) confirmWidening(ctx context.Context, c *command.Call, before, keys []wire.Signer) error {
+	if !losesLimits(before, keys) {
+		return nil
+	}
+	c.Notef("fleet: warning: %s's key is limited, and this command gives it all rights", opts.Name)
+	return c.Agree(ctx, false, "Remove its limits (yes/no)? ")
+}
+
 // updatePlane gives a member who can log in already the role and the limits of the list.
-func (opts *addOptions) updatePlane(ctx context.Context, c *command.Call, p *operator.Plane) error {
-	demote := opts.AdminSet && !opts.Admin
+func (opts *addOptions) updatePlane(ctx context.Context, c *command.Call, p *operator.Plane, before, keys []wire.Signer) error {
+	demote := opts.AdminSet && !opts.Admin || losesLimits(keys, before)
 	if !p.Team().Upgraded() || opts.invite != "" && !demote { // the invitation does the rest
 		return nil
 	}
@@ -91,5 +117,5 @@ func (opts *addOptions) updatePlane(ctx context.Context, c *command.Call, p *ope
 		return err
 	}
 	defer client.Close()
-	return team.UpdateAccess(ctx, client, p.Team(), opts.Name, demote)
+	return team.UpdateAccess(ctx, teamcall.Session(c, p, ""), client, opts.Name, demote)
 }

@@ -38,7 +38,7 @@ func (f *invitationFile) writeWithAccess(ctx context.Context, c *command.Call, p
 		return err
 	}
 	defer client.Close()
-	atPlane, err := team.GiveAccess(ctx, client, p.Team(), f.member)
+	atPlane, err := team.GiveAccess(ctx, teamcall.Session(c, p, ""), client, f.member)
 	if err != nil {
 		return err
 	}

@@ -100,7 +100,7 @@ func runRemove(ctx context.Context, e *env.Env, c *command.Call, opts *removeOpt
 		return err
 	}
 	planeErr := opts.removeAtPlane(ctx, c, p)
-	keys := opts.FormerKeys(p.Team())
+	keys := opts.LatestKeys(p.Team())
 	work, workErr := opts.endWork(ctx, c, keys)
 	syncErr := opts.Sync.RunOnAll(ctx, e, p)
 	if ctx.Err() != nil {

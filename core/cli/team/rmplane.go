@@ -39,25 +39,34 @@ func (r *removeOptions) removeAtPlane(ctx context.Context, c *command.Call, p *o
 			return err
 		}
 	}
-	hasAccount := func(person wire.Person) bool {
-		return person.Role != wire.RoleLimited && (person.Name == r.Name || team.IsLeaver(p.Team(), r.Name, person))
-	}
-	if r.Fingerprint != "" || slices.ContainsFunc(persons.Persons, hasAccount) {
+	if r.Fingerprint != "" {
 		return nil
 	}
-	isInvited := slices.ContainsFunc(persons.Invitations, func(i wire.Invitation) bool { return i.Name == r.Name })
-	exists := slices.ContainsFunc(persons.Persons, func(person wire.Person) bool { return person.Name == r.Name })
-	if isInvited && !exists {
+	if len(r.locked) == 0 && !slices.ContainsFunc(persons.Persons, func(person wire.Person) bool { return person.Name == r.Name }) {
+		return r.endWithoutPerson(ctx, c, client, persons.Invitations)
+	}
+	for _, person := range persons.Persons {
+		if slices.Contains(person.Tokens, r.Name) && !slices.Contains(r.locked, person.Name) {
+			c.Notef("%s's token %s stays; if %[2]s has it, run: fleet token rm %[2]s", person.Name, r.Name)
+		}
+	}
+	return nil
+}
+
+// endWithoutPerson ends the invitation and the token with the name of a member who has never logged in.
+func (r *removeOptions) endWithoutPerson(ctx context.Context, c *command.Call, client *planeclient.Client, invitations []wire.Invitation) error {
+	isInvited := slices.ContainsFunc(invitations, func(i wire.Invitation) bool { return i.Name == r.Name })
+	if isInvited {
 		if _, err := client.RemovePerson(ctx, r.Name); err != nil {
 			return err
 		}
 		c.Notef("withdrew the invitation of %s at the plane", r.Name)
 	}
-	err = endToken(ctx, c, client, r.Name)
+	err := endToken(ctx, c, client, r.Name)
 	if fault.CodeOf(err) != wire.CodeNotFound {
 		return err
 	}
-	if !isInvited && !exists {
+	if !isInvited {
 		c.Notef("the plane has no person or token %s; if it is a job whose token has another name, end that too: fleet token ls", r.Name)
 	}
 	return nil
@@ -93,13 +102,12 @@ func (r *removeOptions) removeKeys(ctx context.Context, c *command.Call, p *oper
 	if len(keys) > 0 && len(person.Tokens) > 0 {
 		c.Notef("%s keeps these tokens, which fleet token rm ends: %s", person.Name, strings.Join(person.Tokens, ", "))
 	}
-	if r.Fingerprint == "" && len(person.Keys) == 0 && len(person.Tokens) > 0 {
-		r.inDoubt = true
-		c.Notef("the plane's person %s has tokens but no key, and could be %s; to end them, run: fleet person lock %s", person.Name, r.Name, command.Quote(person.Name))
+	if !team.MayBeLeaver(p.Team(), r.Name, person) {
+		return nil
 	}
-	if r.Fingerprint == "" && person.Name == r.Name && team.IsUnlisted(p.Team(), person) {
-		r.inDoubt = true
-		c.Notef("the plane's person %s has other keys, and stays; if that is the same person, run: fleet person lock %[1]s", r.Name)
+	r.inDoubt = true
+	c.Notef("the plane's person %s stays, because the keys do not show that it is %s; if it is, run: fleet person lock %s", person.Name, r.Name, command.Quote(person.Name))
+	if len(keys) == 0 && len(person.Keys) > 0 {
 		c.Notef("  otherwise: fleet team sync --keep %s", command.Quote(person.Keys[0].Fingerprint))
 	}
 	return nil

@@ -86,7 +86,7 @@ func untilCell(a team.Access) string {
 // printGaps says where a key of the list has less or more than it should.
 func printGaps(out *command.Text, a team.Access) {
 	if len(a.Lacking) > 0 {
-		out.Printf("these machines match %s now, and lack %s's key: %s; to add them, repeat its fleet team add\n", a.Selector, a.Name, foldNames(a.Lacking))
+		out.Printf("these machines match %s now, and lack %s's key: %s; to add them, repeat its fleet team add with all its limits\n", a.Selector, a.Name, foldNames(a.Lacking))
 	}
 	if len(a.OlderAgents) > 0 {
 		out.Printf("these agents are too old for %s's limits, and run nothing for the key; run: fleet update --or-order %s\n", a.Name, command.Quote(nameset.Fold(a.OlderAgents)...))
@@ -96,6 +96,6 @@ func printGaps(out *command.Text, a team.Access) {
 	case a.Role == team.RoleAdmin && a.PlaneRole != wire.RoleOwner:
 		out.Printf("%s cannot finish a removal at the plane; as an owner, run: fleet person role %s owner\n", a.Name, command.Quote(a.Person))
 	case (a.Role == team.RoleLimited || a.Role == team.RoleViewer) && a.PlaneRole != wire.RoleLimited:
-		out.Printf("%s's key is limited, but its login is not; in an upgraded team, repeat its fleet team add as an owner of the plane\n", a.Name)
+		out.Printf("%s's key is limited, but its login is not; in an upgraded team, run: fleet team add %[1]s --invite %[1]s.invite\n", a.Name)
 	}
 }

@@ -112,6 +112,8 @@ type AccessKey struct {
 	View      bool   `json:"view,omitempty"` // the key submits no orders
 	// Releases has the names of the releases for which the key's versions count like those of an operator.
 	Releases []string `json:"releases,omitempty"`
+	// Machines has the IDs of the only machines on which they do. Without it, they do on all.
+	Machines []string `json:"machines,omitempty"`
 }
 
 // UnlockRequest is the body of POST /v1/persons/{name}/unlock-since. The plane unlocks the person and removes

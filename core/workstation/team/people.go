@@ -92,13 +92,14 @@ func strangeKey(person wire.Person, own []string) string {
 type Grant struct {
 	Person  string // the name at the plane
 	Request wire.AccessRequest
+	Limits  bool // the person becomes limited, and so loses all tokens
 	// For a member who returns, the plane first drops the keys that the list does not have, and then unlocks the person.
 	Unlock bool
 	Drop   []string
 }
 
 // PlanGrant decides about one member. An owner stays one, unless "demote" is true or the member is limited.
-func PlanGrant(v *teamdir.View, name string, persons []wire.Person, demote bool) (Grant, error) {
+func PlanGrant(v *teamdir.View, machines []teamdir.Machine, name string, persons []wire.Person, demote bool) (Grant, error) {
 	i := slices.IndexFunc(v.People, func(p teamdir.Person) bool { return p.Name == name })
 	if i < 0 {
 		return Grant{}, noMember(name)
@@ -108,7 +109,7 @@ func PlanGrant(v *teamdir.View, name string, persons []wire.Person, demote bool)
 	g := Grant{Person: name, Request: wire.AccessRequest{Role: role}}
 	for _, key := range keys {
 		if _, listed := v.Holder(key.Fingerprint); listed.AddedWith == "" { // fleet team add-key has told the plane of the others
-			g.Request.Keys = append(g.Request.Keys, accessKeyOf(key))
+			g.Request.Keys = append(g.Request.Keys, accessKeyOf(key, machines))
 		}
 	}
 	own := slices.Concat(fingerprintsOf(member), (&Removal{Name: name}).FormerKeys(v))
@@ -119,13 +120,13 @@ func PlanGrant(v *teamdir.View, name string, persons []wire.Person, demote bool)
 			return g, nil
 		}
 		person = &persons[i]
-		if strangeKey(*person, own) != "" {
-			return g, fault.New(fault.Refused, wire.CodeConflict, "the plane has a person %s with other keys", name).
-				WithHint("if that is somebody else, run fleet team rm %[1]s, and choose another name\nif it is the same person, run: fleet person key add %[1]s FILE", name)
+		if strangeKey(*person, own) != "" || len(person.Keys) == 0 && len(person.Tokens) > 0 {
+			return g, errNamesake(name, role)
 		}
 	}
 	g.Person = person.Name
-	if person.Role == wire.RoleOwner && role == wire.RoleOperator && !demote {
+	g.Limits = role == wire.RoleLimited && person.Role != role
+	if person.Role == wire.RoleOwner && role == wire.RoleOperator && !demote && !person.Locked {
 		g.Request.Role = wire.RoleOwner
 	}
 	if err := g.checkRole(v, name, *person, own); err != nil {
@@ -135,11 +136,31 @@ func PlanGrant(v *teamdir.View, name string, persons []wire.Person, demote bool)
 	return g, err
 }
 
-func accessKeyOf(key wire.Signer) wire.AccessKey {
+func errNamesake(name, role string) error {
+	hint := "run fleet team rm " + name + ", and choose another name"
+	if role != wire.RoleLimited { // a limited key would get that person's role
+		hint += "\nif it is the same person, run instead: fleet person key add " + name + " FILE"
+	}
+	return fault.New(fault.Refused, wire.CodeConflict, "the plane has a person %s with other keys or tokens", name).WithHint("%s", hint)
+}
+
+func accessKeyOf(key wire.Signer, machines []teamdir.Machine) wire.AccessKey {
 	if key.Limits == nil {
 		return wire.AccessKey{PublicKey: key.Key}
 	}
-	return wire.AccessKey{PublicKey: key.Key, Until: key.Limits.Until, View: key.Limits.View, Releases: key.Limits.Releases}
+	access := wire.AccessKey{PublicKey: key.Key, Until: key.Limits.Until, View: key.Limits.View, Releases: key.Limits.Releases}
+	if len(access.Releases) == 0 || len(key.Limits.On) == 0 {
+		return access
+	}
+	for _, m := range machines {
+		if key.CountsOn(m.Address) {
+			access.Machines = append(access.Machines, m.ID)
+		}
+	}
+	if len(access.Machines) == 0 { // that would mean all
+		access.Releases = nil
+	}
+	return access
 }
 
 // checkRole refuses a change of the role that would reach somebody else's key.
@@ -149,6 +170,9 @@ func (g *Grant) checkRole(v *teamdir.View, name string, person wire.Person, own 
 	case len(others) > 0:
 		return fault.New(fault.Refused, wire.CodeConflict, "%s and %s both log in to the plane as %s", name, others[0], person.Name).
 			WithHint("remove the keys of one of them with fleet person key rm; to list them, run: fleet person key ls %s", person.Name)
+	case strange != "" && g.Limits:
+		return fault.New(fault.Refused, wire.CodeConflict, "%s's key logs in to the plane as %s, who also has the key %s", name, person.Name, strange).
+			WithHint("remove one of the two with fleet person key rm; to list them, run: fleet person key ls %s", person.Name)
 	case strange != "" && wire.Outranks(g.Request.Role, person.Role):
 		return fault.New(fault.Refused, wire.CodeConflict, "%s at the plane also has the key %s, which the team does not know", person.Name, strange).
 			WithHint("if that key is %s's too, run: fleet person role %s %s", name, person.Name, g.Request.Role)
@@ -175,17 +199,29 @@ func errLocked(person string) error {
 	return fault.New(fault.Refused, wire.CodeConflict, "the plane has locked %s", person).WithHint("fleet person unlock %s", person)
 }
 
-func (g Grant) apply(ctx context.Context, client *planeclient.Client) error {
+func (g Grant) apply(ctx context.Context, out Printer, client *planeclient.Client) error {
 	for _, fingerprint := range g.Drop {
 		if _, err := client.RemoveKey(ctx, g.Person, fingerprint); err != nil {
 			return err
 		}
 	}
-	if _, err := client.SetAccess(ctx, g.Person, g.Request); err != nil || !g.Unlock {
+	did, err := client.SetAccess(ctx, g.Person, g.Request)
+	if err != nil {
 		return err
 	}
-	_, err := client.UnlockPerson(ctx, g.Person)
+	noteAll(out, "the plane has ended these keys and tokens of "+g.Person+":", slices.Concat(g.Drop, did.Keys, did.Tokens))
+	if g.Unlock {
+		_, err = client.UnlockPerson(ctx, g.Person)
+	}
 	return err
+}
+
+func planGrant(s Session, name string, persons []wire.Person, demote bool) (Grant, error) {
+	machines, err := s.Dirs.TeamMachines(s.Plane.Team())
+	if err != nil {
+		return Grant{}, err
+	}
+	return PlanGrant(s.Plane.Team(), machines, name, persons, demote)
 }
 
 func takesAccess(ctx context.Context, client *planeclient.Client) (bool, error) {
@@ -195,12 +231,12 @@ func takesAccess(ctx context.Context, client *planeclient.Client) (bool, error) 
 
 // GiveAccess lets a member's keys log in to the plane. The result is empty, unless an older plane or a team that is not
 // upgraded needs an invitation for that.
-func GiveAccess(ctx context.Context, client *planeclient.Client, v *teamdir.View, name string) (planeInvitation secret.Text, err error) {
+func GiveAccess(ctx context.Context, s Session, client *planeclient.Client, name string) (planeInvitation secret.Text, err error) {
 	persons, err := client.Persons(ctx)
 	if err != nil {
 		return secret.Text{}, err
 	}
-	g, err := PlanGrant(v, name, persons.Persons, false)
+	g, err := planGrant(s, name, persons.Persons, false)
 	if err != nil {
 		return secret.Text{}, err
 	}
@@ -208,8 +244,8 @@ func GiveAccess(ctx context.Context, client *planeclient.Client, v *teamdir.View
 	switch direct, err := takesAccess(ctx, client); {
 	case err != nil:
 		return secret.Text{}, err
-	case direct && (v.Upgraded() || limited):
-		return secret.Text{}, g.apply(ctx, client)
+	case direct && (s.Plane.Team().Upgraded() || limited):
+		return secret.Text{}, g.apply(ctx, s, client)
 	case limited:
 		return secret.Text{}, tooold.Plane("for the login of a limited key")
 	case g.Unlock:
@@ -220,20 +256,24 @@ func GiveAccess(ctx context.Context, client *planeclient.Client, v *teamdir.View
 }
 
 // UpdateAccess makes the plane follow the list for a member who can log in already. It does nothing for others.
-func UpdateAccess(ctx context.Context, client *planeclient.Client, v *teamdir.View, name string, demote bool) error {
+// "demote" means that the command has taken the role of an administrator away, or has limited a full key.
+func UpdateAccess(ctx context.Context, s Session, client *planeclient.Client, name string, demote bool) error {
 	persons, err := client.Persons(ctx)
-	logsIn := func(p wire.Person) bool { return !p.Locked && slices.Contains(membersAt(v, p), name) }
+	logsIn := func(p wire.Person) bool { return !p.Locked && slices.Contains(membersAt(s.Plane.Team(), p), name) }
 	if err != nil || !slices.ContainsFunc(persons.Persons, logsIn) {
 		return err
 	}
-	g, err := PlanGrant(v, name, persons.Persons, demote)
+	g, err := planGrant(s, name, persons.Persons, demote)
+	if g.Limits && !demote { // somebody has given this limited key a wider login on purpose
+		return nil
+	}
 	if err != nil || g.Unlock {
 		return err
 	}
 	if direct, err := takesAccess(ctx, client); !direct {
 		return cmp.Or[error](err, tooold.Plane("for roles that follow the team's list"))
 	}
-	return g.apply(ctx, client)
+	return g.apply(ctx, s, client)
 }
 
 // IsLeaver reports whether a person at the plane is the member who has left the team, and no other member.
@@ -249,8 +289,12 @@ func IsLeaver(v *teamdir.View, name string, person wire.Person) bool {
 	return holds(person, name, former) || !slices.ContainsFunc(person.Keys, stays)
 }
 
-// IsUnlisted reports whether a person can log in, although the list neither has nor keeps any of the person's keys.
-func IsUnlisted(v *teamdir.View, person wire.Person) bool {
+// MayBeLeaver reports whether a person for whom IsLeaver is false could still be the member who has left. An administrator
+// settles that by locking the person, or by keeping one of the person's keys.
+func MayBeLeaver(v *teamdir.View, name string, person wire.Person) bool {
 	isKept := func(key wire.PersonKey) bool { return slices.Contains(v.List.Kept, key.Fingerprint) }
-	return !person.Locked && len(person.Keys) > 0 && len(membersAt(v, person)) == 0 && !slices.ContainsFunc(person.Keys, isKept)
+	if v.List.Member(name) != nil || person.Locked || slices.ContainsFunc(person.Keys, isKept) {
+		return false
+	}
+	return person.Name == name || holds(person, name, (&Removal{Name: name}).FormerKeys(v)) || len(person.Keys) == 0 && len(person.Tokens) > 0
 }

@@ -109,3 +109,19 @@ func (r *Removal) FormerKeys(v *teamdir.View) (keys []string) {
 	}
 	return keys
 }
+
+// LatestKeys returns the keys that this removal has taken. The member's earlier former keys may have been stolen.
+func (r *Removal) LatestKeys(v *teamdir.View) (keys []string) {
+	var at time.Time
+	for _, f := range v.List.Former {
+		if f.Name == r.Name && (r.Fingerprint == "" || f.Fingerprint == r.Fingerprint) {
+			at = f.At
+		}
+	}
+	for _, f := range v.List.Former {
+		if f.Name == r.Name && f.At.Equal(at) {
+			keys = append(keys, f.Fingerprint)
+		}
+	}
+	return keys
+}

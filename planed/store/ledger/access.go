@@ -7,14 +7,15 @@ import (
 	"time"
 
 	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/planed/machine"
 	"fleet.example/fleet/planed/store"
 )
 
-// limitRecord says what a key of a limited person may do. Without a record, the key only reads.
+// limitRecord says what a key of a limited person may do. Without a record, the key does not log in.
 type limitRecord struct {
-	Orders   bool      `json:"orders,omitempty"`
-	Until    time.Time `json:"until,omitzero"`
-	Releases []string  `json:"releases,omitempty"`
+	Orders bool      `json:"orders,omitempty"`
+	Until  time.Time `json:"until,omitzero"`
+	machine.Publishing
 }
 
 func (r limitRecord) ended(now time.Time) bool { return !r.Until.IsZero() && !now.Before(r.Until) }
@@ -24,11 +25,11 @@ func withLimits(t Reader, who store.Principal, now time.Time) (store.Principal, 
 	if who.Role != wire.RoleLimited {
 		return who, nil
 	}
-	limit, _, err := get[limitRecord](t, KeyLimits, who.Key)
-	if err != nil || limit.ended(now) {
+	limit, found, err := get[limitRecord](t, KeyLimits, who.Key)
+	if err != nil || !found || limit.ended(now) {
 		return store.Principal{}, cmp.Or(err, store.ErrNotFound)
 	}
-	who.Releases = limit.Releases
+	who.Publishes = limit.Publishing
 	who.Scopes = []string{wire.ScopeRead}
 	if limit.Orders {
 		who.Scopes = append(who.Scopes, wire.ScopeOrder)
@@ -117,7 +118,7 @@ func (t *tx) putAccessKey(c store.PersonChange, key store.AccessKey) error {
 	if c.Role != wire.RoleLimited {
 		return nil
 	}
-	t.Put(KeyLimits, id, mustJSON(limitRecord{Orders: !key.View, Until: key.Until.UTC(), Releases: key.Releases}))
+	t.Put(KeyLimits, id, mustJSON(limitRecord{Orders: !key.View, Until: key.Until.UTC(), Publishing: key.Publishes}))
 	detail := map[string]string{"key": key.Fingerprint, "view": strconv.FormatBool(key.View)}
 	if !key.Until.IsZero() {
 		detail["until"] = wire.Time{Time: key.Until}.String()

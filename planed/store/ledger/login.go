@@ -188,8 +188,8 @@ func entryOf(t Reader, fingerprint string, invitation secret.Digest, now time.Ti
 	if e.person.Role != wire.RoleLimited || e.invited {
 		return e, nil
 	}
-	limit, _, err := get[limitRecord](t, KeyLimits, fingerprint)
-	if limit.ended(now) {
+	limit, found, err := get[limitRecord](t, KeyLimits, fingerprint)
+	if err == nil && (!found || limit.ended(now)) {
 		return e, store.ErrRefused
 	}
 	return e, err

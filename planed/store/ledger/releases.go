@@ -188,7 +188,7 @@ func (n *submission) storeVersion(o *order.Order, events []audit.Event) error {
 		n.since = r.Since
 	}
 	o.Terms.ReleaseSince = n.since
-	o.Terms.Rank = order.RankOf(n.by, o.Owner, o.Terms.Release)
+	o.Terms.Rank = order.RankOf(n.by, o)
 	o.Terms.HadRelease = slices.ContainsFunc(n.rows[o.Machine].Told.Releases, func(r wire.MachineRelease) bool { return r.Name == o.Terms.Release.Name })
 	o.Terms.Repeats = slices.ContainsFunc(n.rows[o.Machine].Told.Releases, func(r wire.MachineRelease) bool {
 		return r.Name == o.Terms.Release.Name && r.Number == o.Terms.Release.Number
