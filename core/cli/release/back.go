@@ -1,9 +1,11 @@
 package release
 
 import (
+	"cmp"
 	"context"
 
 	"fleet.example/fleet/core/command"
+	"fleet.example/fleet/core/workstation/batch"
 	"fleet.example/fleet/core/workstation/fanout"
 	"fleet.example/fleet/core/workstation/keyring"
 	"fleet.example/fleet/core/workstation/reach"
@@ -13,6 +15,7 @@ import (
 type backOptions struct {
 	name, signKey string
 	dryRun        bool
+	window        batch.Window
 	selectOptions
 	releasing.Following
 }
@@ -38,11 +41,12 @@ fleet follows the orders as fleet run does, and has the same output and exit cod
 		Flags: command.JSONFlags(true).With(opts.flags()...).With(
 			command.Bool(&opts.dryRun, "dry-run", "only say which machines would return to which version"),
 			command.Bool(&opts.Detach, "detach", "print the ID of the batch and do not wait"),
+			windowFlag(&opts.window),
 			fanout.GroupFlag(&opts.Group),
 			keyring.Flag(&opts.signKey),
 		),
 		Run: func(ctx context.Context, c *command.Call) error {
-			if err := fanout.CheckGroup(c, opts.Group); err != nil {
+			if err := cmp.Or(fanout.CheckGroup(c, opts.Group), checkWindow(opts.window)); err != nil {
 				return err
 			}
 			return withReleases(ctx, c, via, opts.signKey, c.Args[:1], func(o opened) error { return runBack(ctx, c, o, opts) })
@@ -73,7 +77,7 @@ func runBack(ctx context.Context, c *command.Call, o opened, opts *backOptions) 
 	if !c.WantsJSON() {
 		c.Notef("publishing %s again, for %s", way.To.Mark(), way.For)
 	}
-	sent, err := o.book.Back(ctx, r, way)
+	sent, err := o.book.Back(ctx, r, way, opts.window)
 	if err != nil {
 		return err
 	}

@@ -5,6 +5,7 @@ import (
 	"context"
 
 	"fleet.example/fleet/core/command"
+	"fleet.example/fleet/core/workstation/batch"
 	"fleet.example/fleet/core/workstation/batch/ordering"
 	"fleet.example/fleet/core/workstation/reach"
 	"fleet.example/fleet/core/workstation/release"
@@ -37,6 +38,13 @@ A program named fleet-release on your PATH replaces this command.`,
 		Sub:         []*command.Command{lsCommand(via), syncCommand(via), promoteCommand(via), backCommand(via), getCommand(via), removeCommand(via), keepCommand(via)},
 	}
 }
+
+// windowFlag returns --window for a command whose orders would have the window of their version.
+func windowFlag(w *batch.Window) command.Flag {
+	return command.String(&w.Daily, "window", "", "start these orders within `HH:MM-HH:MM`, or at \"any\" time (default: the version's window)").SetAnywhere(&w.DailySet)
+}
+
+func checkWindow(w batch.Window) error { return w.ApplyDaily(new(batch.Work)) }
 
 // opened has the releases that a command works on.
 type opened struct {

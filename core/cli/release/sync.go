@@ -56,6 +56,7 @@ The exit code is 3 if a release is held or undecided, or if a machine cannot get
 			command.Bool(&opts.Failed, "failed", "also repeat the orders that have failed"),
 			command.Strings(&opts.Again, "again", "install the version once more on `MACHINE`, which can be a range or a pattern"),
 			command.String(&opts.each, "each", "", "first add the entries in `DIR` that the release lacks").SetAnywhere(&opts.eachSet),
+			windowFlag(&opts.Window),
 			ordering.WithEachFlag(&opts.WithEach),
 			keyring.Flag(&opts.signKey),
 		),
@@ -67,7 +68,13 @@ The exit code is 3 if a release is held or undecided, or if a machine cannot get
 			if len(opts.Again) > 0 && len(c.Args) != 1 {
 				return fault.Usagef("--again needs the name of one release").WithHint("for several machines, repeat --again")
 			}
-			var err error
+			if opts.Window.DailySet && len(opts.Again) == 0 {
+				return fault.Usagef("--window needs --again")
+			}
+			err := checkWindow(opts.Window)
+			if err != nil {
+				return err
+			}
 			if opts.Again, err = expandNames(opts.Again); err != nil {
 				return err
 			}

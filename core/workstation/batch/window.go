@@ -26,7 +26,7 @@ type Window struct {
 
 // Apply stores the window in w. For a retry, w has the window of the earlier round, and the flags override it.
 func (o *Window) Apply(w *Work, now time.Time) error {
-	err := o.applyDaily(w)
+	err := o.ApplyDaily(w)
 	if err != nil {
 		return err
 	}
@@ -55,7 +55,8 @@ func (o *Window) Apply(w *Work, now time.Time) error {
 	return nil
 }
 
-func (o *Window) applyDaily(w *Work) (err error) {
+// ApplyDaily is Apply for --window alone.
+func (o *Window) ApplyDaily(w *Work) (err error) {
 	switch {
 	case !o.DailySet:
 	case o.Daily == "any":

@@ -8,6 +8,7 @@ import (
 
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/workstation/batch"
 )
 
 // WayBack is an earlier version, and the machines that return to it.
@@ -152,8 +153,8 @@ func (r *Release) before(from *Version, machines []*machine) (*Version, error) {
 	return v, r.checkFiles(v)
 }
 
-// Back publishes a result of PlanBack under a new number.
-func (b *Book) Back(ctx context.Context, r *Release, way WayBack) (Sent, error) {
+// Back publishes a result of PlanBack under a new number. A typed window counts only for the first orders.
+func (b *Book) Back(ctx context.Context, r *Release, way WayBack, window batch.Window) (Sent, error) {
 	if err := b.shelf.requireFull(r, "fleet release back"); err != nil {
 		return Sent{}, err
 	}
@@ -175,5 +176,8 @@ func (b *Book) Back(ctx context.Context, r *Release, way WayBack) (Sent, error) 
 	}
 	d := newDelivery(v, keep(r.machines, r.withinReach(v, v.selects)))
 	d.renewExpiry(time.Now())
+	if err := b.sender.chooseWindow(d, window); err != nil {
+		return Sent{}, err
+	}
 	return b.sender.publish(ctx, r, d)
 }

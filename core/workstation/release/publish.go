@@ -12,6 +12,7 @@ import (
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/workstation/batch"
+	"fleet.example/fleet/core/workstation/operator"
 )
 
 // Draft is a version as a command line gives it.
@@ -30,6 +31,11 @@ const codeDiffers = "version_differs"
 // CheckDraft returns an error if this key cannot publish a draft in the release's present state.
 func (b *Book) CheckDraft(ctx context.Context, draft Draft) error {
 	r := b.Release(draft.Name)
+	if !draft.Job.Work.Window.IsZero() { // an older fleet would catch up without the window
+		if err := operator.RequireUpgraded(b.shelf.team, "--window in a release"); err != nil {
+			return err
+		}
+	}
 	if draft.Only {
 		if err := b.shelf.requireFull(r, "--only"); err != nil {
 			return err

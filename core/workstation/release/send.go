@@ -92,6 +92,14 @@ func (s *sender) newRequest(ctx context.Context, r *Release, d *delivery) (reque
 	return request, err
 }
 
+// chooseWindow gives the orders the window that the person has typed. Otherwise it names the window of their version.
+func (s *sender) chooseWindow(d *delivery, typed batch.Window) error {
+	if kept := d.body.Work.Window; !typed.DailySet && !kept.IsZero() {
+		s.client.Progress.Notef("fleet: the orders of %s wait for its window %s; to start at once, add --window any", d.version.Mark(), kept)
+	}
+	return typed.ApplyDaily(&d.body.Work)
+}
+
 // ring tells the plane what it needs for its page of releases.
 func (d *delivery) ring() *wire.ReleaseRing {
 	v := d.version

@@ -21,7 +21,8 @@ type Sync struct {
 	DryRun   bool
 	Only     map[string]bool // the IDs of the machines; nil for all
 	// Again names machines that install their version once more. Each then replaces their entries. The Book must have one release.
-	Again []string
+	Again  []string
+	Window batch.Window // only its Daily counts, and only with Again
 
 	kept map[int64]bool // the numbers of the versions that have just got a new author
 }
@@ -149,6 +150,11 @@ func (b *Book) syncOne(ctx context.Context, r *Release, opts Sync) (steps []Step
 		steps = append(steps, Step{Release: r.Name, Version: r.latest().Version, Machines: []string{}, Missed: plan.missed})
 	}
 	for _, d := range plan.deliveries {
+		if len(opts.Again) > 0 {
+			if err := b.sender.chooseWindow(d, opts.Window); err != nil {
+				return steps, err
+			}
+		}
 		step, err := b.sender.sendStep(ctx, r, d, opts.DryRun)
 		if err != nil {
 			return steps, err
