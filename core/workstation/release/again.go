@@ -54,7 +54,7 @@ func (r *Release) chooseAgain(names []string) (chosen []machineState, _ error) {
 		if a.target == nil {
 			return nil, fault.New(fault.NotFound, wire.CodeNotFound, "no good version of %s selects %s", r.Name, m.label()).WithHint("fleet release ls %s", r.Name)
 		}
-		if err := r.checkUsable(a.target); err != nil {
+		if err := cmp.Or(r.checkUsable(a.target), r.checkAfterGaps(a.target)); err != nil {
 			return nil, err
 		}
 		state := r.stateOf(m, a)

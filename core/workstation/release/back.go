@@ -1,6 +1,7 @@
 package release
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"slices"
@@ -167,6 +168,7 @@ func (b *Book) Back(ctx context.Context, r *Release, way WayBack, window batch.W
 		return Sent{}, err
 	}
 	v.Files, v.setID = previous.Files, previous.setID
+	v.Reach = cmp.Or(previous.base, previous).Reach
 	if previous.author() != v.signer {
 		v.Author = previous.author()
 	}

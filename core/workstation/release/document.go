@@ -127,6 +127,8 @@ type memberFields struct {
 	TakesBack int64 `json:"takes_back,omitempty"`
 	// Author is the key that wrote the work, if that is not the signer.
 	Author string `json:"author,omitempty"`
+	// Reach is the key that first wrote the work, if that is not the author. Its --on still limits the version.
+	Reach string `json:"reach,omitempty"`
 	// Only means that the version ends all earlier ones, once it is good.
 	Only bool `json:"only,omitempty"`
 	// Lost has the numbers of missing links that the signer has confirmed.

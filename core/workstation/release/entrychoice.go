@@ -76,6 +76,10 @@ func (s *sender) findEntry(r *Release, v *Version, m *machine, take func(*eachSe
 		switch {
 		case link.NewEntries && m != nil && !link.selects(m):
 			continue
+		case m != nil && !r.rights.reaches(link.EntriesBy, m.address):
+			missing = fault.New(fault.NotFound, batch.CodeNoEntry, "no order, because the entries of %s come from a key that does not count on the machine", r.Name).
+				WithHint("to give it an entry: fleet release sync %s --again MACHINE --each DIR", r.Name)
+			continue
 		case link.Entries < v.Entries && (held != nil || len(r.objectsOf(kindEntries, link.Entries)) == 0):
 			continue
 		case held != nil && !r.rights.wasFull(link.EntriesBy):

@@ -163,7 +163,7 @@ func (b *Book) adoptVerdict(ctx context.Context, r *Release, v *Version, changes
 func (b *Book) adoptDocument(ctx context.Context, r *Release, v *Version) error {
 	former := r.objectsOf(kindVersion, v.Number)
 	doc := v.versionDoc
-	doc.Author = ""
+	doc.Author, doc.Reach = "", v.origin()
 	doc.Guarded = v.Guarded || !r.rights.wasFull(v.author()) && (v.Files != 0 || v.Entries != 0)
 	if err := writeDocument(ctx, b.shelf, r, doc, v.Mark().String()); err != nil {
 		return err

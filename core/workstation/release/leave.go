@@ -2,6 +2,7 @@ package release
 
 import (
 	"context"
+	"errors"
 	"maps"
 	"slices"
 	"time"
@@ -21,11 +22,14 @@ type departure struct {
 // planDepartures decides which waiting orders and checks end. It relies only on a release that is complete and readable.
 func (r *Release) planDepartures(opts Sync) (list []departure) {
 	all := r.candidates()
-	if !r.rings || !r.exists() || !r.isComplete() || find(all, func(v *Version) bool { return v.body == nil }) != nil {
+	if !r.rings || !r.exists() || !r.isComplete() || find(all, func(v *Version) bool { return errors.Is(v.unreadable, errNoTeamKey) }) != nil {
 		return nil
 	}
+	if floor := r.version(r.floor()); floor != nil && (!isGood(floor) || r.trustOf(floor.signer) != full) {
+		all = r.history() // only a member takes machines out of a release
+	}
 	for _, m := range r.machines {
-		if !opts.concerns(m) || m.isRetired() {
+		if !opts.concerns(m) || m.isRetired() || r.checkAfterGaps(all.assign(m).target) != nil {
 			continue
 		}
 		belongs := all.assign(m).latest != nil

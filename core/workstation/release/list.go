@@ -145,6 +145,7 @@ func (r *Release) summarize(sum *Summary) (problem error) {
 		if counts[ring] == nil {
 			counts[ring] = new(Counts)
 		}
+		problem = cmp.Or(problem, r.checkAfterGaps(ring))
 		counts[ring].add(m.State)
 		sum.Counts.add(m.State)
 		sum.Machines = append(sum.Machines, m.describe())

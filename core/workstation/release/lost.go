@@ -133,6 +133,14 @@ func (r *Release) checkComplete() error {
 	return nil
 }
 
+// checkAfterGaps returns an error if a lost version may have taken the place of this version, which can be nil.
+func (r *Release) checkAfterGaps(v *Version) error {
+	if len(r.gaps) == 0 || r.gaps[0].number < r.floor() || v != nil && v.Number > r.gaps[0].number {
+		return nil
+	}
+	return r.gapError(r.gaps[0]).WithHint("no machine catches up with a version from before that time; publish a version for these machines too")
+}
+
 func (r *Release) gapError(g gap) *fault.Error {
 	signed := time.UnixMilli(g.number).Format(time.DateTime)
 	hint := "if the version is lost, publish a new one with fleet run --release and --accept-gap, which keeps the entries in the depot"

@@ -101,8 +101,23 @@ func (r *Release) PlanPromotion(version string, typed *Selection) (p Promotion, 
 		}
 	}
 	p.machines = r.lacking(v, selected)
+	if len(p.machines) == 0 {
+		return p, r.checkNotOvertaken(v, selected)
+	}
 	p.Effect = r.effectOn(p.machines, p.For)
 	return p, nil
+}
+
+// checkNotOvertaken returns an error if a machine that is not a pilot of a version should have a later number.
+func (r *Release) checkNotOvertaken(v *Version, machines []*machine) error {
+	all := r.candidates()
+	for _, m := range machines {
+		if target := all.assign(m).target; target != nil && target.Mark().Number > v.Number && !v.selects(m) {
+			return fault.New(fault.Refused, wire.OrderReplaced, "no machine would get %s, because %s for %s was published after it", v.Mark(), target.Version, m.label()).
+				WithHint("publish %s again for these machines with fleet run --release; fleet release get writes its files", v.Version)
+		}
+	}
+	return nil
 }
 
 func (r *Release) errNoVersion(version string) error {
@@ -110,7 +125,7 @@ func (r *Release) errNoVersion(version string) error {
 }
 
 func (r *Release) checkPromotable(v *Version) error {
-	if err := r.checkUsable(v); err != nil {
+	if err := cmp.Or(r.checkUsable(v), r.checkAfterGaps(v)); err != nil {
 		return err
 	}
 	why := ""

@@ -124,6 +124,7 @@ func readVersions(ctx context.Context, client *batch.Client, s *shelf, r *Releas
 	for _, doc := range versions {
 		r.addVersion(doc)
 	}
+	r.dropFalseRemovals()
 	for _, doc := range verdicts {
 		r.addVerdict(doc)
 	}
@@ -145,7 +146,7 @@ func judgeVersions(ctx context.Context, client *batch.Client, r *Release) error 
 	for _, v := range r.versions {
 		found := evidence{claimed: verifyClaim(ctx, client, v)}
 		v.judgement = r.judge(v, found)
-		isOld := v.Rings && goodInRing[string(v.Scope)] >= 2 && v.state != Undecided && v.state != Unproven
+		isOld := v.Rings && goodInRing[r.ringKey(v)] >= 2 && v.state != Undecided && v.state != Unproven
 		if v.hasBatch() && !isOld {
 			if err := readEvidence(ctx, client, r, v, &found); err != nil {
 				return err
@@ -153,7 +154,7 @@ func judgeVersions(ctx context.Context, client *batch.Client, r *Release) error 
 			v.judgement = r.judge(v, found)
 		}
 		if v.state == Good {
-			goodInRing[string(v.Scope)]++
+			goodInRing[r.ringKey(v)]++
 		}
 	}
 	r.judgePromotions()

@@ -77,7 +77,7 @@ type Version struct {
 	verdict *signedDoc[verdictDoc] // the latest one of a member, or nil
 	claim   *signedDoc[verdictDoc] // the latest one of the job that has published it, or nil
 	base    *Version               // the version that a promotion promotes, or nil
-	selects func(*machine) bool    // true for all machines if the body cannot be opened
+	selects func(*machine) bool    // true for all machines within its reach if the body cannot be opened
 
 	body       *body // nil if it cannot be opened
 	unreadable error // why body is nil
@@ -95,6 +95,14 @@ func (v *Version) author() string {
 		return v.base.author()
 	}
 	return cmp.Or(v.Author, v.signer)
+}
+
+// origin returns the fingerprint of the key that first wrote the work.
+func (v *Version) origin() string {
+	if v.base != nil {
+		return v.base.origin()
+	}
+	return cmp.Or(v.Reach, v.author())
 }
 
 func (v *Version) removes() bool { return v.Version == "" }
@@ -156,7 +164,7 @@ func (r *Release) trustOf(fingerprint string) trust { return r.rights.trustOf(fi
 
 // addVersion keeps one document for each number. An administrator's signature takes the place of an earlier one.
 func (r *Release) addVersion(s signedDoc[versionDoc]) {
-	v := &Version{versionDoc: s.doc, signer: s.signer, selects: func(*machine) bool { return true }}
+	v := &Version{versionDoc: s.doc, signer: s.signer}
 	if mark := v.Mark(); mark.Check() != nil || !r.rights.admits(s.signer, r.Name, kindVersion) {
 		return
 	}
@@ -166,6 +174,8 @@ func (r *Release) addVersion(s signedDoc[versionDoc]) {
 		}
 		v.memberFields = memberFields{}
 	}
+	v.NoOrders = v.NoOrders && v.Promotes != 0
+	v.selects = r.withinReach(v, func(*machine) bool { return true })
 	i, found := slices.BinarySearchFunc(r.versions, v, func(x, y *Version) int { return cmp.Compare(y.Number, x.Number) })
 	switch {
 	case !found:
@@ -173,6 +183,15 @@ func (r *Release) addVersion(s signedDoc[versionDoc]) {
 	case r.trustOf(v.author()) > r.trustOf(r.versions[i].author()):
 		r.versions[i] = v
 	}
+}
+
+// dropFalseRemovals ignores the removal of a narrowed key while earlier versions exist. A member's removal deletes those.
+func (r *Release) dropFalseRemovals() {
+	if len(r.versions) == 0 {
+		return
+	}
+	oldest := r.versions[len(r.versions)-1]
+	r.versions = slices.DeleteFunc(r.versions, func(v *Version) bool { return v.removes() && v != oldest && r.rights.wasNarrowed(v.signer) })
 }
 
 // addVerdict ignores the verdict of a job about another key's version.

@@ -27,7 +27,7 @@ func (r *Release) canRepeat(v *Version) bool {
 		return v.state == Good || v.batch != nil
 	}
 	lastOfRing := find(r.history(), func(other *Version) bool { return bytes.Equal(other.Scope, v.Scope) })
-	return v.Rings && v == lastOfRing && v.state == Good && slices.Contains(r.inForce(), v)
+	return v.Rings && r.checkAfterGaps(v) == nil && v == lastOfRing && v.state == Good && slices.Contains(r.inForce(), v)
 }
 
 // planRepetition decides what a draft adds to a version that has the same work and for which canRepeat is true.

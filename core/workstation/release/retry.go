@@ -1,6 +1,7 @@
 package release
 
 import (
+	"cmp"
 	"context"
 	"slices"
 	"strings"
@@ -65,7 +66,7 @@ func (r *Release) planRetry(live *wire.Batch, repeats map[string]bool, opts Retr
 	if v == nil || v != r.latest() && !slices.ContainsFunc(s, concerns) && !slices.Contains(r.inForce(), v) {
 		return nil, fault.New(fault.Refused, wire.OrderReplaced, "%s has replaced the version of this batch", r.Mark()).WithHint("fleet release sync --failed %s", r.Name)
 	}
-	if err := r.checkNotHeld(v); err != nil {
+	if err := cmp.Or(r.checkNotHeld(v), r.checkAfterGaps(v)); err != nil {
 		return nil, err
 	}
 	machines := keep(r.lacking(v, r.machines), func(m *machine) bool {

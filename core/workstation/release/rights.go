@@ -83,6 +83,18 @@ func (t rights) wasFull(fingerprint string) bool {
 	return slices.ContainsFunc(t.past[fingerprint], func(key wire.Signer) bool { return key.Kind() == wire.SignerFull })
 }
 
+// wasNarrowed reports whether a former member's key has been a limited key too. It could then still write to the depot.
+func (t rights) wasNarrowed(fingerprint string) bool {
+	isLimited := func(key wire.Signer) bool { return key.Kind() != wire.SignerFull }
+	key, counts := teamlist.FindKey(t.keys, fingerprint)
+	return (!counts || isLimited(key.Signer)) && t.wasFull(fingerprint) && slices.ContainsFunc(t.past[fingerprint], isLimited)
+}
+
+// reaches reports whether a key counts, or has counted, on the machine with this address. For "", that means all machines.
+func (t rights) reaches(fingerprint, address string) bool {
+	return slices.ContainsFunc(t.past[fingerprint], func(key wire.Signer) bool { return key.CountsOn(address) })
+}
+
 // withEarlierScripts returns a key that may also run the earlier texts of its scripts. A new text ends no published version.
 func (t rights) withEarlierScripts(key wire.Signer) wire.Signer {
 	if !key.Confined() {
@@ -189,19 +201,17 @@ func (r *Release) setBody(v *Version, opened body) {
 
 // checkStillFull returns an error if a link needs a full member, and its signer is none any more.
 func (r *Release) checkStillFull(v *Version) error {
-	needsMember := v.Author != "" || v.Only || v.Promotes != 0 || v.NewEntries
+	needsMember := v.Author != "" || v.Reach != "" || v.Only || v.Promotes != 0 || v.NewEntries
 	if needsMember && r.trustOf(v.signer) != full {
 		return heldError(v, "the key of %s that changed it was removed or narrowed", r.rights.personOf(v.signer))
 	}
 	return nil
 }
 
-// withinReach narrows a version's selection to the machines on which its author counts, or has counted.
+// withinReach narrows a version's selection to the machines that its first author reaches.
 func (r *Release) withinReach(v *Version, matches func(*machine) bool) func(*machine) bool {
-	had := r.rights.past[v.author()]
-	return func(m *machine) bool {
-		return matches(m) && slices.ContainsFunc(had, func(key wire.Signer) bool { return key.CountsOn(m.address) })
-	}
+	origin := v.origin()
+	return func(m *machine) bool { return matches(m) && r.rights.reaches(origin, m.address) }
 }
 
 // job returns the work of a version, without machines, files and entries.
@@ -237,7 +247,7 @@ func (r *Release) checkNotHeld(v *Version) error {
 		return r.checkNotHeld(v.base)
 	}
 	for _, link := range r.versions {
-		if link.NewEntries && v.Entries != 0 && link.Entries > v.Entries && r.checkEntries(link) != nil {
+		if link.NewEntries && v.Entries != 0 && link.Entries > v.Entries && cmp.Or(link.forbidden, r.checkEntries(link)) != nil {
 			return heldError(v, "some entries come from a key of %s that was removed or narrowed", r.rights.personOf(link.signer))
 		}
 	}

@@ -2,6 +2,7 @@ package release
 
 import (
 	"cmp"
+	"errors"
 	"slices"
 
 	"fleet.example/fleet/core/fault"
@@ -31,13 +32,14 @@ func (r *Release) history() (list []*Version) {
 // endsEarlier reports whether no machine should have a version before this one. A job cannot achieve that by writing the
 // format without rings into a release that has them.
 func (r *Release) endsEarlier(v *Version) bool {
-	if v.state != Good {
+	wasGood := v.state == Good || v.state == Undecided && v.proved
+	if !wasGood {
 		return false
 	}
 	if v.removes() || v.Only {
 		return true
 	}
-	return !v.Rings && find(r.versions, func(other *Version) bool { return other.Rings && other.Number < v.Number }) == nil
+	return !v.Rings && r.rights.reaches(v.origin(), "") && find(r.versions, func(other *Version) bool { return other.Rings && other.Number < v.Number }) == nil
 }
 
 // floor returns the number before which all versions have ended, or 0.
@@ -92,22 +94,33 @@ func (r *Release) inForce() (list []*Version) {
 		if !v.hidesEarlier() {
 			continue
 		}
-		overtaken := v.Rings && scopes[string(v.Scope)]
+		overtaken := v.Rings && scopes[r.ringKey(v)]
 		if v.body != nil {
 			selection := v.Selection()
-			overtaken = selection.isCoveredBy(later) || selection.namesOnly() && slices.ContainsFunc(r.machines, v.selects)
+			sameKey := overtaken && !r.rights.reaches(v.origin(), "")
+			overtaken = sameKey || selection.isCoveredBy(later) || selection.namesOnly() && slices.ContainsFunc(r.machines, v.selects)
 		}
-		if targets[v] || !overtaken {
+		damaged := v.unreadable != nil && !errors.Is(v.unreadable, errNoTeamKey)
+		if targets[v] || !overtaken && !damaged {
 			list = append(list, v)
 		}
-		if v.state == Good {
-			scopes[string(v.Scope)] = true
+		if v.state != Good {
+			continue
 		}
-		if v.state == Good && v.body != nil {
+		scopes[r.ringKey(v)] = true
+		if v.body != nil && r.rights.reaches(v.origin(), "") {
 			later = append(later, v.Selection().parts()...)
 		}
 	}
 	return list
+}
+
+// ringKey is the same for versions that have the same selection, and whose authors reach the same machines.
+func (r *Release) ringKey(v *Version) string {
+	if r.rights.reaches(v.origin(), "") {
+		return string(v.Scope)
+	}
+	return string(v.Scope) + v.origin()
 }
 
 // Selection returns the machines that a version is for. Its body must be open.

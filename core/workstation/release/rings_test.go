@@ -1,10 +1,12 @@
 package release
 
 import (
+	"maps"
 	"slices"
 	"strings"
 	"testing"
 
+	"fleet.example/fleet/core/protocol/teamlist"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/workstation/batch"
 )
@@ -142,5 +144,67 @@ func TestPilotsEntriesStayInTheirRing(t *testing.T) { // R53
 		if !slices.Equal(got, c.want) {
 			t.Errorf("%+v: got the sets %v", c, got)
 		}
+	}
+}
+
+// withKey adds rights to the key "job", which has signed the latest link.
+func (r *Release) withKey(now teamlist.Key, before ...teamlist.Key) {
+	r.rights = newRights([]teamlist.Key{testRights.keys[0], now}, nil, before, testNow)
+	r.latest().signer = "job"
+	r.setBody(r.latest(), *r.latest().body)
+}
+
+func TestKeptVersionStaysOnMachinesOfItsAuthor(t *testing.T) { // R53
+	r := ringRelease("v4 good role=kiosk", "v5 good role=kiosk")
+	r.latest().Reach = "job"
+	r.withKey(limitedKey("job", wire.SignerLimits{Commands: [][]string{{"deploy"}}, Releases: []string{"till"}, On: []string{wire.MachineTag("another")}}))
+	r.latest().signer = "member"
+	r.setBody(r.latest(), *r.latest().body)
+	if got := r.candidates().assign(r.machines[0]).target; got.Version != "v4" {
+		t.Errorf("a machine outside --on should have %s", got.Version)
+	}
+	r.machines = nil
+	if !slices.Contains(r.inForce(), r.version(1)) {
+		t.Error("the version for later machines is not kept")
+	}
+}
+
+func TestOnlyMemberTakesMachinesOutOfRelease(t *testing.T) { // R53
+	job := testRights.keys[1]
+	for name, c := range map[string]struct {
+		kind   string
+		change func(*Release)
+		leaves bool
+	}{
+		"a member":            {"only", func(*Release) {}, true},
+		"a job without rings": {"old", func(r *Release) { r.withKey(job) }, false},
+		"a narrowed member":   {"only", func(r *Release) { r.withKey(job, teamlist.Key{Signer: wire.Signer{Fingerprint: "job"}}) }, false},
+		"an unsigned cancel":  {"only", func(r *Release) { r.latest().judgement = judgement{state: Undecided, proved: true} }, false},
+	} {
+		r := ringRelease("v4 good role=kiosk old", "v5 good ring=beta "+c.kind)
+		c.change(r)
+		if r.candidates().assign(r.machines[0]).target != nil {
+			t.Errorf("%s: the ended version is back", name)
+		}
+		r.machines[0].report.Has = []wire.MachineRelease{{ReleaseMark: r.version(1).Mark()}}
+		if got := len(r.planDepartures(Sync{})) > 0; got != c.leaves {
+			t.Errorf("%s: the machine leaves: %v", name, got)
+		}
+	}
+}
+
+func TestPromotionThatReachesNobodyIsRefused(t *testing.T) {
+	r := ringRelease("v4 good role=kiosk", "v5 good ring=beta", "hotfix good site=north")
+	r.machines[1].report.Has = []wire.MachineRelease{{ReleaseMark: r.version(2).Mark()}}
+	if _, err := r.PlanPromotion("v5", nil); codeOf(err) != wire.OrderReplaced {
+		t.Error(err)
+	}
+}
+
+func TestEntriesOfRingOutlastTheirVersion(t *testing.T) { // R53
+	r := ringRelease("v3 good role=kiosk each", "v4 good role=kiosk each", "v4 good site=north entries", "v5 good ring=beta each", "v6 good role=kiosk")
+	r.latest().Entries = 4
+	if got := slices.Sorted(maps.Keys(r.neededSets(r.versions[:1]))); !slices.Equal(got, []int64{2, 3, 4}) {
+		t.Errorf("the sets %v stay", got)
 	}
 }

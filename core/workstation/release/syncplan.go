@@ -46,7 +46,10 @@ func (r *Release) planSync(opts Sync, now time.Time) (plan syncPlan, _ error) {
 		}
 	}
 	for _, v := range slices.Backward(r.candidates()) {
-		unusable := r.checkUsable(v)
+		unusable := cmp.Or(r.checkUsable(v), r.checkAfterGaps(v))
+		if unusable == nil && len(needs[need{v, needsVersion}])+len(needs[need{v, needsAgain}]) > 0 {
+			unusable = r.checkFiles(v)
+		}
 		for kind := range needKinds {
 			group := needs[need{v, kind}]
 			if len(group) > 0 || targets[v] {

@@ -98,6 +98,9 @@ func (s *shelf) removeUnneeded(ctx context.Context, r *Release, good int) error 
 	if err != nil || !r.isComplete() {
 		return err
 	}
+	if floor := r.version(r.floor()); floor != nil && (!isGood(floor) || floor.Only && r.rights.wasNarrowed(floor.signer)) {
+		return nil // the earlier versions may be needed again
+	}
 	isMember := own.Kind() == wire.SignerFull
 	whole := r.needed(good)
 	links := whole
@@ -185,8 +188,17 @@ func (r *Release) neededSets(whole []*Version) map[int64]bool {
 			sets[entry] = true
 		}
 	}
+	oldestOfRing := oldest
+	rings := map[string]bool{}
+	for _, v := range r.history() { // a set serves its ring until a later --each for the same ring is good
+		if isGood(v) && v.Entries != 0 && (v.Entries == v.Number || !v.Rings) && !rings[r.ringKey(v)] {
+			rings[r.ringKey(v)] = true
+			sets[v.Entries] = true
+			oldestOfRing = min(oldestOfRing, v.Entries)
+		}
+	}
 	for _, v := range r.versions {
-		if v.Entries > oldest {
+		if v.Entries > oldest || v.NewEntries && v.Entries > oldestOfRing {
 			sets[v.Entries] = true
 		}
 	}
@@ -199,7 +211,8 @@ func (r *Release) neededLinks(whole []*Version) (links []*Version) {
 	numbers := map[int64]bool{r.floor(): true}
 	for i, v := range r.versions {
 		takesBack := slices.Contains(whole, r.version(v.TakesBack))
-		if i < keptLinks || slices.Contains(whole, v) || sets[v.Number] || numbers[v.Number] || takesBack {
+		namesSet := sets[v.Number] || !v.Rings && sets[v.Entries]
+		if i < keptLinks || slices.Contains(whole, v) || namesSet || len(v.Lost) > 0 || numbers[v.Number] || takesBack {
 			links = append(links, v)
 			numbers[v.Promotes] = true
 		}

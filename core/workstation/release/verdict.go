@@ -110,6 +110,8 @@ func (r *Release) judge(v *Version, found evidence) judgement {
 		live = *found.batch
 	}
 	ended := verdict.signer != "" && verdict.doc.State != Good
+	doubted := ended && r.rights.wasNarrowed(verdict.signer)
+	ended = ended && !doubted
 	saidGood := verdict.doc.State == Good
 	successes := found.signed.successes()
 	hasProofs := successes >= v.proofsNeeded() || live.Round > 0 && successes > 0 && successes == found.orders
@@ -135,7 +137,7 @@ func (r *Release) judge(v *Version, found evidence) judgement {
 		j.state = Failed
 	case claimEnds && !v.Rings && !j.proved && found.batch == nil: // older programs record no results
 		j.state = claim.doc.State
-	case saidFailed, live.State == wire.BatchCancelled, claimEnds && found.batch == nil:
+	case doubted && live.Round <= verdict.doc.Round, saidFailed, live.State == wire.BatchCancelled, claimEnds && found.batch == nil:
 		j.state = Undecided
 	case hasProofs, saidGood && r.trustOf(verdict.signer) == full:
 		j.state = Good
@@ -215,7 +217,7 @@ func undecidedError(v *Version) *fault.Error {
 		if live.State == wire.BatchCancelled {
 			cause = "its batch was cancelled without a member's signature"
 		} else if live.State == wire.BatchFailed || live.Counts.Failed > 0 {
-			cause = "its batch has failed, and no signed result shows that the version is the cause"
+			cause = "its batch has failed, and no signed result shows that the version is the cause (the plane or the depot can cause the exit codes 69 and 125)"
 		}
 	}
 	return fault.New(fault.Refused, CodeUndecided, "%s needs a member's decision, because %s; until then, its machines catch up with no version", v.Mark(), cause).
@@ -224,6 +226,9 @@ func undecidedError(v *Version) *fault.Error {
 
 // canBeKept reports whether a member may call an undecided version good. While the plane has the results, they must prove it.
 func (v *Version) canBeKept() bool {
+	if v.claim != nil && v.claim.doc.State != Good {
+		return v.proved
+	}
 	return v.proved || v.batch == nil || v.batch.State != wire.BatchCancelled && v.batch.State != wire.BatchFailed && v.batch.Counts.Failed == 0
 }
 
