@@ -1,6 +1,10 @@
 package cli
 
 import (
+	"io/fs"
+	"os"
+	"path/filepath"
+	"regexp"
 	"slices"
 	"strings"
 	"testing"
@@ -44,10 +48,45 @@ func TestHelpFitsOnOneScreen(t *testing.T) {
 	}
 }
 
-func TestHelpShowsExamplesBeforeFlags(t *testing.T) {
-	before, _, found := strings.Cut(help(t, "exec"), "\nFlags:\n")
-	if !found || !strings.Contains(before, "\nExamples:\n") {
-		t.Errorf("the page starts with:\n%s", before)
+func TestEveryHelpBeginsWithExamplesAndHasShortForm(t *testing.T) {
+	var check func(path []string, commands []*command.Command)
+	check = func(path []string, commands []*command.Command) {
+		for _, c := range commands {
+			if c.Hidden {
+				continue
+			}
+			words := append(slices.Clip(path), c.Name)
+			check(words, slices.Concat(c.Sub, c.Verbs))
+			if page := help(t, words...); !strings.HasPrefix(strings.Split(page, "\n\n")[2], "Examples:") {
+				t.Errorf("the examples do not follow the summary:\n%s", page)
+			}
+			var out strings.Builder
+			exit := Main(slices.Concat([]string{"fleet"}, words, []string{"-h"}), command.IO{Stdout: &out, Stderr: &out, Getenv: noVariables}, env.Build{})
+			if exit != 0 || strings.Count(out.String(), "\n") > command.Screen {
+				t.Errorf("%s -h does not fit a screen:\n%s", words, &out)
+			}
+		}
+	}
+	check(nil, App(noVariables, env.Build{}).Commands)
+}
+
+func TestHelpNamesEveryVariableThatFleetReads(t *testing.T) {
+	page := help(t, "environment")
+	read := regexp.MustCompile(`(?i:env)\("(FLEET_\w+)"\)`)
+	err := filepath.WalkDir("..", func(path string, _ fs.DirEntry, err error) error {
+		if err != nil || filepath.Ext(path) != ".go" || strings.Contains(path, "test") {
+			return err
+		}
+		source, err := os.ReadFile(path)
+		for _, found := range read.FindAllStringSubmatch(string(source), -1) {
+			if !strings.Contains(page, found[1]+" ") {
+				t.Errorf("%s reads %s", path, found[1])
+			}
+		}
+		return err
+	})
+	if err != nil {
+		t.Fatal(err)
 	}
 }
 

@@ -80,6 +80,7 @@ var hostileLines = map[string]string{
 	"depot use": "", "depot show": "", "depot forget": "", "depot serve": "",
 	"signers ls": "", "signers add": "", "signers rm": "", "test": "", "trust": "", "trust ls": "", "trust rm": "", "install": "", "ssh-config": "",
 	"plugin ls": "", "plugin install": "", "plugin rm": "", "plugin describe": "", "plugin test": "", "plugin relay": "",
+	"image build": "", "image ls": "", "image retire": "",
 	"artifact build": "", "artifact bundle": "", "artifact images": "", "artifact retire": "", "artifact verify": "", "artifact trust": "",
 	"mux start": "", "mux status": "", "mux stop": "", "version": "", "config": "", "completion": "",
 }

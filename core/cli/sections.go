@@ -11,25 +11,24 @@ var sections = []struct {
 	heading  string
 	commands []string
 }{
-	{"Session", []string{"login", "logout", "whoami", "web"}},
-	{"Machines", []string{
-		"test", "trust", "install", "approve", "deny", "admit", "update", "rollback", "uninstall",
-		"overview", "ls", "show", "wait", "host", "rename", "label", "rotate", "drill", "transfer", "delete",
-		"proxy", "ssh-config",
+	{"Log in", []string{"login", "logout", "whoami"}},
+	{"Add and remove machines", []string{"install", "image", "approve", "deny", "admit", "label", "rename", "uninstall", "delete"}},
+	{"See their state", []string{"overview", "ls", "show", "checks", "logs", "wait", "web"}},
+	{"Change them, also while they are away", []string{"run", "release", "order"}},
+	{"Work on them now", []string{"exec", "shell", "cp", "file", "forward", "sessions", "attach", "kill"}},
+	{"Look after their agents", []string{"update", "rollback", "rotate", "stop", "start", "restart", "drain", "undrain", "probe"}},
+	{"Work with others", []string{"team", "audit"}},
+	{"Set up this computer", []string{"plugin", "config", "completion", "version"}},
+	{command.Advanced, []string{
+		"test", "trust", "host", "ssh-config", "rsh", "workspace", "proxy", "transfer", "drill",
+		"signers", "person", "token", "depot", "artifact", "mux",
 	}},
-	{"Work for offline or unreachable machines", []string{"run", "release", "order", "depot", "signers"}},
-	{"Reaching machines", []string{
-		"exec", "shell", "rsh", "sessions", "attach", "kill", "logs", "cp", "file", "forward", "workspace",
-		"stop", "start", "restart", "drain", "undrain", "probe", "checks",
-	}},
-	{"Administration", []string{"audit", "token", "person", "team"}},
-	{"Tools", []string{"plugin", "artifact", "mux", "config", "completion", "version"}},
 }
 
-// basic lists the commands that a person needs in the first week. fleet help shows only these.
+// basic lists the commands that the guides use most. fleet help shows only these.
 var basic = []string{
-	"login", "web", "install", "approve", "update", "uninstall", "ls", "show", "label",
-	"run", "release", "order", "exec", "shell", "logs", "cp",
+	"login", "install", "image", "approve", "label", "ls", "show", "run", "release", "order",
+	"shell", "cp", "update", "rotate", "team", "plugin",
 }
 
 // arrange gives each command its heading, and sorts the commands for the help. Commands that are in no section come

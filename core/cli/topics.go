@@ -1,8 +1,13 @@
 package cli
 
 import (
+	"strings"
+
 	"fleet.example/fleet/core/cli/catalog"
+	"fleet.example/fleet/core/cli/order"
 	"fleet.example/fleet/core/command"
+	"fleet.example/fleet/core/workstation/fanout"
+	"fleet.example/fleet/core/workstation/operator"
 )
 
 var topics = []command.Topic{
@@ -31,7 +36,7 @@ With --json or --jsonl, an error is one fleet.error/v1 document on standard erro
 contains the exit code, and a code that fleet help code explains.`},
 	catalog.CodeTopic(),
 	catalog.SchemaTopic(),
-	{Name: "selectors", Summary: "how to name one machine, or select many", Text: `
+	{Name: "selectors", Summary: "how to name one machine, or select many", Index: selectorFlags, Text: `
 MACHINE is an exact ID, an exact name, or a unique prefix of either. If several machines
 match, the command fails and lists them. delete, uninstall and host unlink cannot be undone
 and accept no prefix.
@@ -48,13 +53,11 @@ If the usage says MACHINE…|SELECTOR, you can name several machines. Quote rang
   -               the names on standard input, for example from fleet ls -o name
 
 Flags can select machines instead. -l k=v,k2!=v2 and -l 'k in (a,b)' select by labels;
-k!=v and 'k notin (a,b)' also select machines without the label. --presence, --lifecycle,
---readiness, --blocker, --accepting and --agent-version select by state, and --owner by
-person. --fact k=v selects by what machines say about themselves, which nobody verifies.
+k!=v and 'k notin (a,b)' also select machines without the label. The flags at the end of this
+page select by other things. Nobody verifies the facts that machines report.
 A machine must match all given flags. --all selects every machine. The plane is asked once,
 at the start.
 
-  --except NAMES  leave machines out, by name, range or pattern
   --reachable     leave out the machines that have no link
   --yes           confirm the selection, for commands that cannot be undone
   --dry-run       list the machines and connect to none
@@ -64,7 +67,7 @@ at the start.
                   finished, and the other machines count as not begun
 
 For run and order submit, the plane applies --parallel and --max-failed, and --parallel has no
-default: see fleet help run. For run, a selector that matches no machine is an error.
+default: see fleet help rollouts. For run, a selector that matches no machine is an error.
 
 Each machine has one result. Failures with the same cause share a message, and the summary has
 the command that repeats the work for the machines that failed or were not begun. The exit code is 3 if some machines failed, and 0 if none was
@@ -81,29 +84,32 @@ the remote command, or 255 with an "error" if fleet itself failed.
 
 An interrupt is passed to the commands that exec runs. Orders stay at the plane. All other
 commands stop.`},
-	{Name: "environment", Summary: "configuration, variables and files", Text: `
-A flag overrides its variable. The variable overrides $XDG_CONFIG_HOME/fleet/config.toml,
-and that file overrides /etc/fleet/config.toml. The keys in these files are plane,
-ca_pin, token_file, team, team_admin, no_input, no_mux, updates, verbose and parallel. An unknown key is an error.
-fleet config shows each value and where it comes from.
+	order.FilesTopic,
+	order.RolloutsTopic,
+}
 
-  FLEET_PLANE         URL of the plane
-  FLEET_TEAM          the team's directory
-  FLEET_INVITE_FILE   private file of a job, from fleet team add --invite
-  FLEET_TEAM_ADMIN    fingerprint that confirms a new team
-  FLEET_CA_PIN        pin of the plane's root key; a token then needs no login
-  FLEET_TOKEN_FILE    private file with an automation token
-  FLEET_NO_INPUT      never prompt
-  FLEET_NO_MUX        share no SSH connection with other commands
-  FLEET_UPDATES       when to update machines: on-connect, notice or never
-                      (fleet help update)
-  FLEET_VERBOSE       print more details
-  FLEET_PLUGIN_DIR    first directory to search for plugins
-  FLEET_ARTIFACT_DIR  first directory to search for artifacts
-  FLEET_SIGN_KEY      private key that signs artifacts
-  NO_COLOR, TERM=dumb print no colors
+func selectorFlags() [][2]string { return fanout.SelectFlags()[1:].Index() }
+
+// environmentTopic takes the keys and the variables from the code that reads them.
+func environmentTopic(app *command.App) command.Topic {
+	variables := func() [][2]string { return app.Variables(otherVariables) }
+	return command.Topic{Name: "environment", Summary: "configuration, variables and files", Index: variables, Text: `
+A flag overrides its variable. The variable overrides $XDG_CONFIG_HOME/fleet/config.toml, and that
+file overrides /etc/fleet/config.toml. These files have the keys ` + strings.Join(operator.SettingKeys(), ", ") + `.
+An unknown key is an error. fleet config shows each value and where it comes from.
 
 Login sessions, host key pins and links are in $XDG_STATE_HOME/fleet. Sockets are in
 $XDG_RUNTIME_DIR/fleet, /run/user/UID/fleet or /tmp/fleet-UID. $XDG_CACHE_HOME/fleet caches
-your SSH configuration and can be deleted.`},
+your SSH configuration and can be deleted.`}
+}
+
+// otherVariables has the variables that are more than the value of a flag.
+var otherVariables = [][2]string{
+	{"FLEET_ARTIFACT_DIR", "the first directory to search for artifacts"},
+	{operator.InviteVariable, "the file from fleet team add --invite with which a job finds its team"},
+	{"FLEET_PLUGIN_DIR", "the first directory to search for plugins"},
+	{"FLEET_SIGN_KEY", "the private key of a job, or the one that signs artifacts"},
+	{"HTTPS_PROXY, NO_PROXY", "the proxy for the plane and the depot"},
+	{"NO_COLOR, TERM=dumb", "print no colors"},
+	{"SSH_AUTH_SOCK", "the socket of your ssh-agent"},
 }

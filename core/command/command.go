@@ -61,7 +61,7 @@ type App struct {
 // Topic is a help page about a general subject, such as exit codes.
 type Topic struct {
 	Name, Summary, Text string
-	// Index, if set, returns the names that Entry knows, each with a summary. The page lists them after its text.
+	// Index, if set, returns names, such as those that Entry knows, each with a summary. The page lists them after its text.
 	Index func() [][2]string
 	// Entry returns the page of `help TOPIC NAME`, which is printed as it is.
 	Entry func(name string) (string, error)

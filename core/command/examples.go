@@ -19,6 +19,9 @@ func (a *App) examplesOf(path []*Command) (examples []string) {
 		return examples
 	}
 	for _, sub := range path[len(path)-1].Sub {
+		if isAdvanced(sub) {
+			continue
+		}
 		all := a.examplesOf(append(slices.Clip(path), sub))
 		examples = append(examples, all[:min(1, len(all))]...)
 	}

@@ -16,6 +16,8 @@ type Flag struct {
 	variable    string   // the environment variable, if there is one
 	initial     string   // the default as the help shows it, or ""
 	allowed     []string // the words that a Choice accepts
+	subject     string   // see Flags.For
+	inTopic     bool     // see Flags.InTopic
 	kind        flagKind
 	hidden      bool
 	required    bool
@@ -30,6 +32,25 @@ type Flags []Flag
 
 // With returns the list followed by more flags. It does not change the list.
 func (list Flags) With(more ...Flag) Flags { return slices.Concat(list, more) }
+
+// For returns the flags with a heading of their own in the help: "Flags for SUBJECT".
+func (list Flags) For(subject string) Flags {
+	list = slices.Clone(list)
+	for i := range list {
+		list[i].subject = subject
+	}
+	return list
+}
+
+// InTopic returns flags that many commands share, so that a topic lists them in place of each command's help. Manual pages
+// and completion still have them.
+func (list Flags) InTopic() Flags {
+	list = slices.Clone(list)
+	for i := range list {
+		list[i].inTopic = true
+	}
+	return list
+}
 
 type flagKind int
 

@@ -122,6 +122,8 @@ func (a *App) showHelp(std IO, inv *invocation) int {
 		if err := inv.topic.describe(w, inv.args); err != nil {
 			return a.report(std, nil, err)
 		}
+	case inv.leaf != nil && inv.brief && a.ShortHelp:
+		a.describeBriefly(w, inv)
 	case inv.leaf != nil:
 		a.describeCommand(w, inv)
 	case a.ShortHelp && !inv.all:
@@ -192,26 +194,6 @@ func (a *App) listAll(w io.Writer, inv *invocation) {
 	listFlags(w, "Global flags, for every command", a.Flags)
 }
 
-// describeCommand prints the help page of one command.
-func (a *App) describeCommand(w io.Writer, inv *invocation) {
-	fmt.Fprintf(w, "%s\n\n%s\n", Wrap("Usage: "+a.usageLine(inv), "    "), Wrap(upperFirst(inv.leaf.Summary)+".", ""))
-	if inv.leaf.Help != "" {
-		fmt.Fprintf(w, "\n%s\n", paragraphs(inv.leaf.Help))
-	}
-	listCommands(w, inv.leaf.Sub)
-	listCommands(w, inv.leaf.Verbs)
-	for i, example := range a.examplesOf(inv.path) {
-		if i == 0 {
-			fmt.Fprint(w, "\nExamples:")
-		}
-		fmt.Fprintf(w, "\n  %s\n", strings.ReplaceAll(example, "\n", "\n  "))
-	}
-	listFlags(w, "Flags", inv.flags[len(a.Flags):])
-	if len(a.Flags) > 0 {
-		fmt.Fprintf(w, "\n%s lists the global flags.\n", a.fullHelp())
-	}
-}
-
 // Width is the maximum length of a line on a terminal, in characters.
 const Width = 80
 
@@ -277,6 +259,9 @@ func listCommands(w io.Writer, table []*Command) {
 		}
 		by[c.Group] = append(by[c.Group], c)
 	}
+	if i := slices.Index(groups, Advanced); i >= 0 && by[""] != nil {
+		groups = append(slices.Delete(groups, i, i+1), Advanced)
+	}
 	for _, g := range groups {
 		if g == "" {
 			fmt.Fprintf(w, "\nCommands:\n")
@@ -286,16 +271,6 @@ func listCommands(w io.Writer, table []*Command) {
 		for _, c := range by[g] {
 			listed(w, c.Name, 12, c.Summary)
 		}
-	}
-}
-
-func listFlags(w io.Writer, heading string, flags Flags) {
-	for i, f := range flags.shown() {
-		if i == 0 {
-			fmt.Fprintf(w, "\n%s:\n", heading)
-		}
-		head, usage := describeFlag(f)
-		listed(w, head, 26, usage)
 	}
 }
 

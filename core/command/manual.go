@@ -53,6 +53,11 @@ func (a *App) manual(section string) (pages []*manPage) {
 		p := begin(a.Name+"-"+t.Name, "7", t.Summary)
 		root.item(p.name+"(7)", t.Summary)
 		p.text("DESCRIPTION", t.Text)
+		if t.Index != nil && t.Entry == nil {
+			for _, row := range t.Index() {
+				p.item(row[0], row[1])
+			}
+		}
 		p.text("SEE ALSO", a.Name+"("+section+")")
 	}
 	walk(a.Commands, nil, func(path []*Command) {

@@ -16,6 +16,7 @@ type invocation struct {
 	flags   Flags      // the flags that the command accepts
 	normal  []string   // the given flags as --name=value or --name, in order
 	args    []string
+	brief   bool     // the help must fit a screen
 	rest    []string // the remote command and its arguments (see RestRequired and RestFollows)
 	raw     []string // the unparsed arguments for Command.Raw or an external command
 	json    bool     // print errors as JSON documents
@@ -46,6 +47,7 @@ func (a *App) resolveInto(inv *invocation, line []string) (*invocation, error) {
 			switch {
 			case word == "-h" || word == "--help":
 				inv.help = true
+				inv.brief = word == "-h"
 				return inv, nil
 			case word == "--version" && len(inv.path) == 0:
 				word = "version"
@@ -106,6 +108,7 @@ func (a *App) resolveInto(inv *invocation, line []string) (*invocation, error) {
 			return inv, nil
 		case word == "-h" && !inv.flags.has("h") || word == "--help":
 			inv.help = true
+			inv.brief = word == "-h"
 			return inv, nil
 		case strings.HasPrefix(word, "-") && word != "-":
 			n, err := inv.flag(args)

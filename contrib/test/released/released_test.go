@@ -1,6 +1,7 @@
 package released
 
 import (
+	"bytes"
 	"maps"
 	"os"
 	"os/exec"
@@ -59,6 +60,10 @@ func crawl(t *testing.T, program string) map[string]page {
 			}
 		}
 		p := parse(string(out))
+		if strings.Contains(string(out), "more: fleet help selectors") { // that topic ends with the other flags of selectors
+			topic, _ := help("selectors")
+			p.flags = append(p.flags, parse(string(topic[bytes.LastIndex(topic, []byte("\n\n")):])).flags...)
+		}
 		pages[strings.Join(words, " ")] = p
 		if len(words) < 3 {
 			for _, name := range p.commands {

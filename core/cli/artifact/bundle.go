@@ -41,20 +41,23 @@ Copy the file to the machine, compare its SHA-256 there, and run sh fleet-join.s
 machine shows a code for fleet approve. On an installed machine, agentd update
 fleet-join.sh updates the agent.
 
-With --image, the file is for a disk image, and is a secret: it has a new key, and a
-join token. While you build the image, run sh fleet-join.sh --at-boot as root.
-Each copy then waits for fleet approve, with the serial number of its firmware, or with
-the output of --serial-command CMD. The key admits nothing. An image needs a team.`,
-		Flags: command.JSONFlags(false).With(
-			command.String(&opts.goos, "os", "linux", "`GOOS` of the machine: linux or darwin"),
-			command.String(&opts.goarch, "arch", "amd64", "`GOARCH` of the machine: amd64, arm64 or arm"),
-			command.String(&opts.out, "out", "fleet-join.sh", "`FILE` to write"),
+With --image, this is fleet image build.`,
+		Flags: opts.flags().With(
 			command.String(&opts.image, "image", "", "write the file for the disk image `NAME`, whose copies wait for approval"),
 			command.String(&opts.signersFile, "signers", "", "`FILE` with the public keys whose signatures a new machine accepts (default: your team's keys, or the key of your login)"),
-			keyring.Flag(&opts.signKey),
 		),
 		Run: env.With(b, opts.run),
 	}
+}
+
+// flags returns those that fleet image build has too.
+func (opts *bundleOptions) flags() command.Flags {
+	return command.JSONFlags(false).With(
+		command.String(&opts.goos, "os", "linux", "`GOOS` of the machine: linux or darwin"),
+		command.String(&opts.goarch, "arch", "amd64", "`GOARCH` of the machine: amd64, arm64 or arm"),
+		command.String(&opts.out, "out", "fleet-join.sh", "`FILE` to write"),
+		keyring.Flag(&opts.signKey),
+	)
 }
 
 const schemaBundle = "fleet.artifact-bundle/v1"

@@ -16,7 +16,7 @@ func imagesCommand() *command.Command {
 	return &command.Command{
 		Name:    "images",
 		Summary: "list the team's disk images",
-		Help:    "Each file from fleet artifact bundle --image has its own key, and its own row.",
+		Help:    "Each file from fleet image build has its own key, and its own row.",
 		Flags:   command.ListFlags(),
 		Run:     runImages,
 	}
@@ -64,7 +64,7 @@ func showImages(ctx context.Context, c *command.Call, p *operator.Plane) error {
 		return command.PrintList(c, doc, doc.Images)
 	}
 	if len(images) == 0 {
-		c.Notef("no images; make one with: fleet artifact bundle --image NAME")
+		c.Notef("no images; make one with: fleet image build NAME")
 		return nil
 	}
 	return grid.Write(view.ScreenOf(c))

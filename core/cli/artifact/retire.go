@@ -17,7 +17,7 @@ func retireCommand() *command.Command {
 		Name:    "retire",
 		Args:    "NAME",
 		Summary: "approve no more copies of a disk image",
-		Help: `This retires every file that fleet artifact bundle --image NAME has written so far, and cannot
+		Help: `This retires every file that fleet image build NAME has written so far, and cannot
 be undone. It counts on each computer that has pulled the team's directory, and a plane with a
 gate token refuses the copies at once. Machines that have joined are not affected, and a copy can
 still join with a file from fleet admit.`,
@@ -45,7 +45,7 @@ func runRetire(ctx context.Context, c *command.Call) error {
 	}
 	if planeErr != nil {
 		c.Notef("fleet: warning: the plane may still let the copies ask for approval: %s\nto end that, log in as an operator or an owner, and run: %s",
-			planeErr, command.Quote("fleet", "artifact", "retire", name))
+			planeErr, command.Quote("fleet", "image", "retire", name))
 	}
 	if ended > 0 {
 		c.Notef("ended %s at the plane", view.Count(ended, "join token", "join tokens"))

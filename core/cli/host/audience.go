@@ -17,6 +17,7 @@ import (
 func audienceCommand(b env.Build) *command.Command {
 	return command.WithDone(&command.Command{
 		Name:    "audience",
+		Group:   command.Advanced,
 		Args:    "MACHINE ADDRESS",
 		Summary: "record the address at which a machine accepts orders",
 		Help: `fleet needs this address to submit orders. It learns the address by itself when it connects to

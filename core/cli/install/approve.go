@@ -44,7 +44,7 @@ If the machine shows a long code, enter all of it. fleet sends the plane only th
 eight characters. With the rest, it learns the machine's address for orders and makes
 your login key a signer, so that fleet run works at once.
 
-The copies of a disk image (fleet artifact bundle --image) ask with their serial numbers.
+The copies of a disk image (fleet image build) ask with their serial numbers.
 --waiting lists them, with their codes. --from admits those that wait now and that a CSV
 file has. Its columns are serial, name and label.KEY. It holds a number that two machines
 claim, or that a machine of the team has; the exit code is then 9. If none waits, it is 8.

@@ -23,7 +23,7 @@ func denyCommand(b env.Build) *command.Command {
 
 func runDeny(ctx context.Context, e *env.Env, c *command.Call) error {
 	if requestCode(c.Arg(0)) != "" {
-		return fault.Usagef("a copy of an image cannot be denied, because it would ask again").WithHint("leave it waiting, or run: fleet artifact retire IMAGE")
+		return fault.Usagef("a copy of an image cannot be denied, because it would ask again").WithHint("leave it waiting, or run: fleet image retire IMAGE")
 	}
 	code, err := parseCode(c.Arg(0))
 	if err != nil {

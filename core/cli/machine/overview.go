@@ -197,7 +197,7 @@ func outdatedConcerns(outdated joinfiles.Names) (rows [][]string) {
 		rows = append(rows, []string{"  " + view.Fit(view.Clean(problem), 46), view.Clean(command.Quote(next...))})
 	}
 	if names := outdated.Images; len(names) > 0 {
-		add(names, "image", "fleet", "artifact", "bundle", "--image", names[0])
+		add(names, "image", "fleet", "image", "build", names[0])
 	}
 	if names := outdated.Admissions; len(names) > 0 {
 		add(names, "admission", "fleet", "delete", names[0])
@@ -410,7 +410,7 @@ func concerns(doc wire.Overview, ofTeam [][]string) (rows [][]string) {
 	rows = append(ofTeam, rows...)
 	if doc.Machines.All == 0 && len(ofTeam) == 0 {
 		add(true, "add the first machine", "fleet install HOST")
-		add(true, "or many, from a disk image", "fleet artifact bundle --image NAME")
+		add(true, "or many, from a disk image", "fleet image build NAME")
 	}
 	// The machines that are still counted as silent are allowed to be.
 	if n := doc.Machines.All - doc.Machines.Accepting - doc.Machines.Stopped - doc.Machines.Silent; len(rows) == 0 && n > 0 {

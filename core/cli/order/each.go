@@ -9,7 +9,7 @@ import (
 	"fleet.example/fleet/core/workstation/batch/ordering"
 )
 
-// eachHelp explains the flags of eachOptions in the help of fleet run.
+// eachHelp explains the flags of eachOptions in FilesTopic.
 const eachHelp = `--each DIR gives each machine only DIR/NAME, a file or a directory of up to 127 KiB, at the path
 $FLEET_EACH. It needs no depot. A machine without an entry is named, and gets no order. So is one
 that has not joined yet, unless you add --with-each, and one with the label unconfirmed.`

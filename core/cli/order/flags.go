@@ -50,21 +50,23 @@ func (o *orderOptions) flags(timeout time.Duration, timeoutUsage string) command
 	return slices.Concat(
 		command.Flags{
 			o.scriptFlag(),
+			command.String(&o.id, "id", "", "`ID` of the batch (default: a random one)").SetAnywhere(&o.idSet),
+			keyring.Flag(&o.signKey),
+		},
+		command.Flags{
 			command.Strings(&o.files, "file", "bring the local file or directory `PATH` to the machine, through the depot"),
 			o.fetchFlag(),
-			command.String(&o.id, "id", "", "`ID` of the batch (default: a random one)").SetAnywhere(&o.idSet),
+		}.With(o.each.flags()...).For("files"),
+		o.phases.flags().For("verification"),
+		o.pacing.Flags().For("pacing"),
+		ordering.WindowFlags(&o.window).With(
 			command.String(&o.replaces, "replaces", "", "cancel the waiting orders that were submitted with the same --replaces `KEY`").SetAnywhere(&o.replacesSet),
 			command.Bool(&o.alone, "alone", "run only while nothing else runs on the machine"),
 			command.Bool(&o.repair, "repair", "start beside hung and --alone orders, and although disk or memory is low"),
-		},
-		o.each.flags(),
-		o.phases.flags(),
-		o.workDir.Flags(),
-		o.values.flags(),
-		command.Flags{command.Duration(&o.timeout, "timeout", timeout, timeoutUsage).SetAnywhere(&o.timeoutSet)},
-		ordering.WindowFlags(&o.window),
-		o.pacing.Flags(),
-		command.Flags{keyring.Flag(&o.signKey)},
+		).For("the start"),
+		slices.Concat(o.workDir.Flags(), o.values.flags()).With(
+			command.Duration(&o.timeout, "timeout", timeout, timeoutUsage).SetAnywhere(&o.timeoutSet),
+		).For("the command"),
 	)
 }
 

@@ -10,7 +10,7 @@ import (
 	"fleet.example/fleet/core/workstation/batch"
 )
 
-// phasesHelp explains the flags of phaseOptions in the help of fleet run.
+// phasesHelp explains the flags of phaseOptions in RolloutsTopic.
 const phasesHelp = `With --verify, --soak, --undo, --within or --reboot, the machine proves that the change has worked.
 After the command, and after the reboot, it must reach the plane again and pass --verify, which is
 tried every 5 seconds. It has --within for both. Then --verify must keep passing for --soak, and the

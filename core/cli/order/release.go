@@ -14,7 +14,7 @@ import (
 	"fleet.example/fleet/core/workstation/release/releasing"
 )
 
-// releaseHelp explains --release in the help of fleet run.
+// releaseHelp explains --release in RolloutsTopic.
 const releaseHelp = `With --release, the team remembers the run, and machines that return or come later catch up with
 it (fleet help release). It selects only by names and by the labels that the team has signed. A
 version never changes, but giving it again adds entries of --each and missing orders. A new version

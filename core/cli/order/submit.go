@@ -17,6 +17,7 @@ func submitCommand(via reach.Reach) *command.Command {
 	opts := &runOptions{submitOnly: true}
 	return &command.Command{
 		Name:    "submit",
+		Group:   command.Advanced,
 		Args:    "MACHINE…|SELECTOR -- CMD…",
 		Summary: "leave a command for a machine",
 		Help: `fleet signs the order with the SSH key of your login, or with --sign-key, and encrypts it for
@@ -42,7 +43,7 @@ therefore runs once after the machine was off for a week. With --alone, an order
 nothing else runs on the machine. Until it ends, only an order with --repair can start there.
 
 The plane applies --canary, --parallel and --max-failed, also after fleet has ended: see fleet
-help run, which also explains --verify, --soak, --undo and --reboot.
+help rollouts, which also explains --verify, --soak, --undo and --reboot.
 
 With --wait, fleet waits until the command has ended. The exit code is then that of the
 command, or 255 if it did not run or fleet itself failed.`,

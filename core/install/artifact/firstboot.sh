@@ -173,7 +173,7 @@ install_service() {
     say "installed the service fleet-join; from its next boot, each copy of this disk waits for fleet approve"
   else
     say "installed the service fleet-join; each copy of this disk needs a file from fleet admit on its boot partition"
-    say "for fleet approve, write the bundle with: fleet artifact bundle --image NAME"
+    say "for fleet approve, write the bundle with: fleet image build NAME"
   fi
 }
 

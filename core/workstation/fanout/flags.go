@@ -121,8 +121,8 @@ func (v filterValue) check(name string, allowed ...string) error {
 }
 
 func (o *filterOptions) flags() command.Flags {
-	return command.Flags{
-		command.Strings(&o.labels, "selector", "select by labels, `K=V,K2!=V2` or 'K in (A,B)'").Alias("l"),
+	byLabels := command.Strings(&o.labels, "selector", "select by `LABELS`; more: fleet help selectors").Alias("l")
+	others := command.Flags{
 		command.Strings(&o.except, "except", "leave out `MACHINE`, which can be a range or a pattern"),
 		command.Strings(&o.facts, "fact", "select by what machines say about themselves, `K=V` or K!=V"),
 		o.owner.flag("owner", "select the machines of `PERSON`"),
@@ -133,6 +133,7 @@ func (o *filterOptions) flags() command.Flags {
 		o.agentVersion.flag("agent-version", "select by the `VERSION` of the agent"),
 		command.Bool(&o.accepting, "accepting", "select the machines that accept work").SetAnywhere(&o.acceptingSet),
 	}
+	return append(command.Flags{byLabels}, others.InTopic()...)
 }
 
 // Filter builds a machine filter from the flags that SelectFlags defines.

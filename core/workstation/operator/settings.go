@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"io/fs"
 	"path/filepath"
+	"reflect"
 	"strconv"
 	"strings"
 
@@ -31,6 +32,15 @@ type file struct {
 	Updates   *string `toml:"updates"`
 
 	Transports []transportTable `toml:"transport"` // has no flag that it sets
+}
+
+// SettingKeys returns the keys of config.toml.
+func SettingKeys() (keys []string) {
+	schema := reflect.TypeFor[file]()
+	for i := range schema.NumField() {
+		keys = append(keys, schema.Field(i).Tag.Get("toml"))
+	}
+	return keys
 }
 
 // transportTable is one [[transport]] table.

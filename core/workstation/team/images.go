@@ -137,7 +137,7 @@ func RetireImages(ctx context.Context, s Session, name string) (int, error) {
 	defer editor.Close()
 	images := slices.DeleteFunc(editor.images(), func(i teamdir.Image) bool { return i.Name != name })
 	if len(images) == 0 {
-		return 0, fault.New(fault.NotFound, wire.CodeNotFound, "the team has no image with the name %q", name).WithHint("fleet artifact images")
+		return 0, fault.New(fault.NotFound, wire.CodeNotFound, "the team has no image with the name %q", name).WithHint("fleet image ls")
 	}
 	images = slices.DeleteFunc(images, func(i teamdir.Image) bool { return i.Retired })
 	if len(images) == 0 {

@@ -1,0 +1,44 @@
+package artifact
+
+import (
+	"context"
+
+	"fleet.example/fleet/core/command"
+	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/workstation/env"
+)
+
+// ImageCommand returns fleet image. Its commands are also fleet artifact bundle --image, images and retire.
+func ImageCommand(b env.Build) *command.Command {
+	list := imagesCommand()
+	list.Name = "ls"
+	return &command.Command{
+		Name:        "image",
+		Summary:     "prepare disk images whose copies join by themselves",
+		Replaceable: true,
+		Sub:         []*command.Command{buildImageCommand(b), list, retireCommand()},
+	}
+}
+
+func buildImageCommand(b env.Build) *command.Command {
+	opts := new(bundleOptions)
+	return &command.Command{
+		Name:    "build",
+		Args:    "NAME",
+		Summary: "write the file that puts the agent into a disk image",
+		Help: `While you build the image, run sh fleet-join.sh --at-boot as root. Each copy then waits for
+fleet approve, with the serial number of its firmware, or with the output of --serial-command CMD.
+
+The file is a secret: it has a new key, and a join token. The key admits nothing. An image needs a team.`,
+		Min:        1,
+		Max:        1,
+		Positional: []*string{&opts.image},
+		Flags:      opts.flags(),
+		Run: env.With(b, func(ctx context.Context, e *env.Env, c *command.Call) error {
+			if opts.image == "" {
+				return fault.Usagef("the name of the image is empty")
+			}
+			return opts.run(ctx, e, c)
+		}),
+	}
+}

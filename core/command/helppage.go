@@ -1,0 +1,127 @@
+package command
+
+import (
+	"cmp"
+	"fmt"
+	"io"
+	"slices"
+	"strings"
+)
+
+// Screen is the number of lines that a terminal shows above the next prompt.
+const Screen = 23
+
+// Advanced is the Group of the subcommands that few people need. Their group's help lists them last, and without examples.
+const Advanced = "Advanced"
+
+// describeCommand prints the help page of one command.
+func (a *App) describeCommand(w io.Writer, inv *invocation) {
+	io.WriteString(w, a.heading(inv)+exampleSection(a.examplesOf(inv.path)))
+	if inv.leaf.Help != "" {
+		fmt.Fprintf(w, "\n%s\n", paragraphs(inv.leaf.Help))
+	}
+	listCommands(w, inv.leaf.Sub)
+	listCommands(w, inv.leaf.Verbs)
+	listFlags(w, "Flags", inv.flags[len(a.Flags):])
+	if len(a.Flags) > 0 {
+		fmt.Fprintf(w, "\n%s lists the global flags.\n", a.fullHelp())
+	}
+}
+
+// describeBriefly prints the page of -h. It has the names of the commands and flags, and as many examples as fit a screen.
+func (a *App) describeBriefly(w io.Writer, inv *invocation) {
+	var end strings.Builder
+	list := func(heading string, names []string) {
+		if len(names) > 0 {
+			fmt.Fprintf(&end, "\n%s\n", Wrap(heading+": "+strings.Join(names, " "), "  "))
+		}
+	}
+	list("Commands", shownNames(slices.DeleteFunc(slices.Concat(inv.leaf.Sub, inv.leaf.Verbs), isAdvanced)))
+	var flags []string
+	for _, f := range inv.flags[len(a.Flags):].onPage() {
+		head, _ := describeFlag(f)
+		flags = append(flags, strings.TrimSuffix(strings.Fields(head)[0], ","))
+	}
+	list("Flags", flags)
+	fmt.Fprintf(&end, "\n%s has the details.\n", a.helpOf(inv.path))
+
+	examples := a.examplesOf(inv.path)
+	page := func() string { return a.heading(inv) + exampleSection(examples) + end.String() }
+	for len(examples) > 1 && strings.Count(page(), "\n") > Screen {
+		examples = examples[:len(examples)-1]
+	}
+	io.WriteString(w, page())
+}
+
+func isAdvanced(c *Command) bool { return c.Group == Advanced }
+
+func (a *App) heading(inv *invocation) string {
+	return Wrap("Usage: "+a.usageLine(inv), "    ") + "\n\n" + Wrap(upperFirst(inv.leaf.Summary)+".", "") + "\n"
+}
+
+func exampleSection(examples []string) string {
+	var section strings.Builder
+	for i, example := range examples {
+		if i == 0 {
+			section.WriteString("\nExamples:")
+		}
+		fmt.Fprintf(&section, "\n  %s\n", strings.ReplaceAll(example, "\n", "\n  "))
+	}
+	return section.String()
+}
+
+// onPage returns the flags that the help of a command lists.
+func (list Flags) onPage() Flags {
+	return slices.DeleteFunc(list.shown(), func(f Flag) bool { return f.inTopic })
+}
+
+// listFlags prints the flags without a subject first.
+func listFlags(w io.Writer, heading string, flags Flags) {
+	headings := []string{heading}
+	under := map[string]Flags{}
+	for _, f := range flags.onPage() {
+		own := heading
+		if f.subject != "" {
+			own += " for " + f.subject
+		}
+		if !slices.Contains(headings, own) {
+			headings = append(headings, own)
+		}
+		under[own] = append(under[own], f)
+	}
+	for _, own := range headings {
+		for i, row := range under[own].Index() {
+			if i == 0 {
+				fmt.Fprintf(w, "\n%s:\n", own)
+			}
+			listed(w, row[0], 26, row[1])
+		}
+	}
+}
+
+// Index returns the syntax and the description of each flag, for Topic.Index.
+func (list Flags) Index() (rows [][2]string) {
+	for _, f := range list {
+		head, usage := describeFlag(f)
+		rows = append(rows, [2]string{head, usage})
+	}
+	return rows
+}
+
+// Variables returns the environment variables of all flags with their descriptions, for Topic.Index. "others" has the
+// variables that belong to no flag, or that need another description.
+func (a *App) Variables(others [][2]string) [][2]string {
+	rows := slices.Clone(others)
+	add := func(flags Flags) {
+		for _, f := range flags {
+			if f.variable != "" {
+				_, usage := valueName(f)
+				rows = append(rows, [2]string{f.variable, "--" + f.name + ": " + usage})
+			}
+		}
+	}
+	add(a.Flags)
+	walk(a.Commands, nil, func(path []*Command) { add(path[len(path)-1].Flags) })
+	slices.SortStableFunc(rows, func(x, y [2]string) int { return cmp.Compare(x[0], y[0]) })
+	return slices.CompactFunc(rows, func(x, y [2]string) bool { return x[0] == y[0] })
+}
