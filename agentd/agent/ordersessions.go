@@ -99,7 +99,16 @@ func (s *orderSessions) startSession(ctx context.Context, o *wire.Order, id stri
 	if held(time.Now()) {
 		return &order.NotStarted{State: wire.OrderWaiting, Code: wire.OrderShuttingDown}
 	}
-	fence := carry.FenceFor(order.SignerOf(ctx), s.data, s.runtime)
+	signer := order.SignerOf(ctx)
+	setting := carry.Setting{
+		Each:   each,
+		Route:  s.route(),
+		Expiry: s.expiryOf(o, signer),
+		Fence:  carry.FenceFor(signer, s.data, s.runtime),
+		Checks: s.checks.forCarrier(ctx, o, req),
+		Keys: &carry.Keys{Data: wire.Exact(s.data), Audience: OrderAudience(s.data), Release: o.Release,
+			Fingerprints: []string{signer.Fingerprint, authorOf(o, signer)}},
+	}
 	err = s.sessions.CreateForOrder(ctx, req, session.Order{
 		ID:      o.ID,
 		Input:   o.Input,
@@ -108,7 +117,7 @@ func (s *orderSessions) startSession(ctx context.Context, o *wire.Order, id stri
 		Alone:   o.Alone,
 		Repair:  o.Repair,
 		Upload:  upload.TicketFor(o),
-		Carry:   carry.PlanFor(o, each, fence, s.route(), s.expiryOf(o, order.SignerOf(ctx)), s.checks.forCarrier(ctx, o, req)),
+		Carry:   carry.PlanFor(o, setting),
 		Phased:  o.Phases != nil,
 		Begin:   func() error { return begin(req) },
 	})

@@ -117,7 +117,7 @@ func (a *Agent) reportedReleases() []wire.MachineRelease {
 	reported := []wire.MachineRelease{}
 	for _, v := range current {
 		reported = append(reported, wire.MachineRelease{ReleaseMark: v.ReleaseMark, Unhealthy: v.Checked && a.health.Fails(checkName(v)),
-			Entry: v.Entry, CheckStopped: a.health.Stopped(checkName(v))})
+			Entry: v.Entry, CheckStopped: a.health.Stopped(checkName(v)), CheckUnbound: v.Checked && !v.Bound})
 	}
 	return reported
 }

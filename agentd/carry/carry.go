@@ -50,6 +50,7 @@ type plan struct {
 	StartBy    time.Time         `json:"start_by,omitzero"` // see conductor
 	Window     wire.DailyWindow  `json:"window,omitzero"`
 	Checks     *Checks           `json:"checks,omitempty"`
+	Keys       *Keys             `json:"keys,omitempty"`
 }
 
 // Format implements fmt.Formatter, because a plan contains secrets.
@@ -58,31 +59,40 @@ func (plan) Format(f fmt.State, _ rune) { fmt.Fprint(f, "[plan]") }
 // hasFiles reports whether the order has a directory of files.
 func (p *plan) hasFiles() bool { return p.Files != nil || p.Each != nil }
 
-// PlanFor returns the content of shim.CarryFile for an order, or nil if the order has neither files nor phases. `each` is
-// the decrypted archive of o.Each. `expiry` takes the place of o.ExpiresAt. `fence` and `checks` can be nil.
-func PlanFor(o *wire.Order, each []byte, fence *Fence, route depot.Route, expiry time.Time, checks *Checks) []byte {
+// Setting is what a carrier needs besides the order. The pointers can be nil.
+type Setting struct {
+	Each   []byte // the decrypted archive of wire.Order.Each
+	Route  depot.Route
+	Expiry time.Time // takes the place of wire.Order.ExpiresAt
+	Fence  *Fence
+	Checks *Checks
+	Keys   *Keys
+}
+
+// PlanFor returns the content of shim.CarryFile for an order, or nil if the order has neither files nor phases.
+func PlanFor(o *wire.Order, s Setting) []byte {
 	if o.Depot.Content() == nil && o.Phases == nil && o.Each == nil {
 		return nil
 	}
-	p := plan{Phases: o.Phases, Window: o.Window, Checks: checks, GuardFiles: o.GuardFiles, Enter: o.Dir == "" && o.Workspace == ""}
+	p := plan{Phases: o.Phases, Window: o.Window, Checks: s.Checks, Keys: s.Keys, GuardFiles: o.GuardFiles, Enter: o.Dir == "" && o.Workspace == ""}
 	if o.Each != nil {
-		p.Each = &entry{o.Each.Name, each}
+		p.Each = &entry{o.Each.Name, s.Each}
 	}
 	if d := o.Depot; d != nil {
 		p.URL = d.URL
 		p.Pin = d.Pin
-		p.Proxy = route.Proxy.URL.Reveal()
-		p.NoProxy = route.Proxy.NoProxy
-		p.ProxyRoots = route.ProxyRoots
+		p.Proxy = s.Route.Proxy.URL.Reveal()
+		p.NoProxy = s.Route.Proxy.NoProxy
+		p.ProxyRoots = s.Route.ProxyRoots
 		p.Files = d.Files
 		p.Fetch = d.Fetch
 	}
-	if fence != nil && len(p.Fetch) > 0 {
-		p.Fenced = &fencedFetch{*fence, p.Fetch}
+	if s.Fence != nil && len(p.Fetch) > 0 {
+		p.Fenced = &fencedFetch{*s.Fence, p.Fetch}
 		p.Fetch = nil
 	}
 	if o.Phases != nil || !o.NotBefore.IsZero() || !o.Window.IsZero() { // for other orders, the expiry limits only the claim
-		p.StartBy = expiry
+		p.StartBy = s.Expiry
 	}
 	text, err := json.Marshal(p)
 	if err != nil {

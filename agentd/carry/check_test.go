@@ -54,6 +54,12 @@ func TestCommandWaitsForNextWindow(t *testing.T) {
 			k.expect(t, "0", "script verify")
 		})
 	}
+	onKiosk(t, "and ends with its key", func(t *testing.T, k *kiosk) {
+		k.window = "00:00-00:30"
+		k.startBy = k.began.Add(48 * time.Hour)
+		k.keyEnds = time.Hour
+		k.expect(t, "125 "+wire.OrderAuthorEnded+" script", "")
+	})
 	onKiosk(t, "until the order expires", func(t *testing.T, k *kiosk) {
 		k.window, _ = wire.ParseDailyWindow("00:00-00:30")
 		k.startBy = k.began.Add(time.Hour)

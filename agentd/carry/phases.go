@@ -51,6 +51,8 @@ type machine interface {
 	// clockLag returns how far the machine's clock is behind the plane's, or 0 if it is not.
 	clockLag(ctx context.Context) time.Duration
 	zone() *time.Location
+	// keyEnded reports whether the machine no longer accepts the signer or the author of the order.
+	keyEnded(ctx context.Context) bool
 	// slept reports whether the machine has slept since the last call.
 	slept() bool
 	// stops returns the causes of the requests to stop so far. It is safe for concurrent use.
@@ -175,6 +177,7 @@ func (c *conductor) download(ctx context.Context) {
 	} else if err != nil {
 		c.notRun(ctx, "", err)
 	} else if c.phases != nil {
+		c.awaitWindow(ctx) // the plane can tell this wait from a command that runs
 		c.enter(wire.PhaseScript)
 	} else if c.mayBegin(ctx) {
 		c.Phase = wire.PhaseScript
@@ -191,6 +194,8 @@ func (c *conductor) mayBegin(ctx context.Context) bool {
 		c.notRun(ctx, "", errStopped)
 	case expired:
 		c.notRun(ctx, wire.OrderExpiredCode, errors.New("the order has expired"))
+	case c.machine.keyEnded(ctx):
+		c.notRun(ctx, wire.OrderAuthorEnded, errors.New("the key that wrote or signed it has ended"))
 	}
 	return c.result == nil
 }

@@ -38,6 +38,7 @@ type kiosk struct {
 	asleep               bool
 	bootTakes            time.Duration // how long the services take to start
 	inhibited            func() bool   // a program blocks shutdowns, and only a reboot in spite of it works
+	keyEnds              time.Duration // after the start; 0: never
 	depotDown            bool
 
 	began    time.Time
@@ -226,6 +227,8 @@ func (k *kiosk) shutdownUnderway() bool {
 func (k *kiosk) clockLag(context.Context) time.Duration { return k.lag }
 
 func (k *kiosk) zone() *time.Location { return time.FixedZone("", 3600) }
+
+func (k *kiosk) keyEnded(context.Context) bool { return k.keyEnds > 0 && k.age() >= k.keyEnds }
 
 func (k *kiosk) slept() bool {
 	defer func() { k.asleep = false }()

@@ -51,12 +51,18 @@ func (k *Keeper) SetAuthor(name, fingerprint string) error {
 		return nil
 	}
 	c, _, err := k.ReadCheck(v)
-	if err != nil || c.Author() == fingerprint {
+	if err != nil || v.Bound && c.Author() == fingerprint {
 		return err
 	}
 	defer k.Changed()
 	c.Env[wire.AuthorVariable] = wire.Exact(fingerprint)
-	return k.storeCheck(v.Session, &c)
+	if err := k.storeCheck(v.Session, &c); err != nil {
+		return err
+	}
+	v.Bound = true
+	k.doc.Current[name] = v
+	k.publish()
+	return k.save()
 }
 
 func (k *Keeper) storeCheck(session string, c *Check) error {

@@ -56,6 +56,7 @@ type Version struct {
 	wire.ReleaseMark
 	Session string `json:"session"`
 	Checked bool   `json:"checked,omitempty"` // Keeper.Dir has a check under the session's ID
+	Bound   bool   `json:"bound,omitempty"`   // that check names its author
 	Entry   int64  `json:"entry,omitempty"`   // see wire.MachineRelease
 }
 
@@ -216,6 +217,7 @@ func (k *Keeper) Record(name string, check *Check) error {
 			return fmt.Errorf("cannot store the check of a release: %w", err)
 		}
 		attempt.Checked = true
+		attempt.Bound = check.Author() != ""
 		k.doc.Attempts[name] = attempt
 	}
 	return k.save()

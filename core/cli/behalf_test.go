@@ -80,7 +80,7 @@ func TestOrderOfCommandsDoesNotChangeWhatMuxRuns(t *testing.T) {
 		}
 		runForClient(idleClient{}, table)
 		for _, cmd := range all {
-			cmd.Run(t.Context(), &command.Call{Args: []string{"box"}, Stdout: command.NewText(io.Discard)})
+			cmd.Run(t.Context(), &command.Call{Args: []string{"box"}, Stdout: command.NewText(io.Discard), Getenv: noVariables})
 		}
 		slices.Sort(ran)
 		if want := slices.Sorted(maps.Keys(inMux)); !slices.Equal(ran, want) {

@@ -111,5 +111,9 @@ var otherVariables = [][2]string{
 	{"FLEET_SIGN_KEY", "the private key of a job, or the one that signs artifacts"},
 	{"HTTPS_PROXY, NO_PROXY", "the proxy for the plane and the depot"},
 	{"NO_COLOR, TERM=dumb", "print no colors"},
+	{"AWS_*", "the credentials for a depot in a bucket: see fleet help depot use"},
+	{"SSL_CERT_FILE, SSL_CERT_DIR", "the public roots of trust"},
+	{"TMPDIR, TZ", "the directory for temporary files, and the time zone"},
+	{"XDG_DATA_HOME", "has your plugins and artifacts, below fleet"},
 	{"SSH_AUTH_SOCK", "the socket of your ssh-agent"},
 }

@@ -89,7 +89,7 @@ func (a *API) explain(err error) (int, wire.ErrorDetail) {
 	case errors.Is(err, store.ErrTooManyTokens):
 		return http.StatusConflict, wire.ErrorDetail{Code: wire.CodeConflict, Message: err.Error(), Hint: "remove old tokens with fleet token rm NAME"}
 	case errors.Is(err, store.ErrTooManyImages):
-		return http.StatusConflict, wire.ErrorDetail{Code: wire.CodeConflict, Message: err.Error(), Hint: "retire old images with fleet image retire NAME"}
+		return http.StatusConflict, wire.ErrorDetail{Code: wire.CodeConflict, Message: err.Error(), Hint: "retire old images with fleet artifact retire NAME"}
 	case errors.Is(err, store.ErrLocked):
 		return http.StatusConflict, wire.ErrorDetail{Code: wire.CodeConflict, Message: err.Error(), Hint: "unlock the person with fleet person unlock NAME"}
 	case errors.Is(err, login.ErrNoTouch):

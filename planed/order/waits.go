@@ -139,7 +139,7 @@ func rebooting(l wire.MachineLifecycle, now time.Time) bool {
 // Overdue reports whether the order is stuck if its machine is present and holds it back (see Stuck).
 func (o *Order) Overdue(now time.Time) bool {
 	if o.State == wire.OrderRunning {
-		return o.Code == wire.OrderSurvivors
+		return o.Code == wire.OrderSurvivors || o.downloads() && o.Terms.Window.longClosed(now)
 	}
 	return o.StateAt(now) == wire.OrderWaiting && now.Sub(Later(o.SubmittedAt, o.Terms.NotBefore)) >= o.Terms.Window.stuckAfter()
 }

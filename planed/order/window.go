@@ -46,3 +46,9 @@ func (w Window) stuckAfter() time.Duration {
 	}
 	return missedWindows * 24 * time.Hour
 }
+
+// longClosed reports whether the window closed wire.StuckAfter ago. An order that is still in its download then holds up its
+// machine until the next window.
+func (w Window) longClosed(now time.Time) bool {
+	return w.Known && w.opensIn(now) > 0 && w.opensIn(now.Add(-wire.StuckAfter)) > 0
+}

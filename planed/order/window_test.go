@@ -17,3 +17,12 @@ func TestOrderIsStuckAfterThreeWindows(t *testing.T) {
 		}
 	}
 }
+
+func TestDownloadBeyondItsWindowIsStuck(t *testing.T) {
+	o := Order{State: wire.OrderRunning, Terms: Terms{Phase: wire.PhaseDownload, Window: Window{Daily: "02:00-04:00", Known: true}}}
+	for hour, want := range map[int]bool{3: false, 4: false, 5: true} {
+		if got := o.Stuck(&wire.Machine{Presence: wire.Present}, time.Date(2027, 1, 1, hour, 0, 0, 0, time.UTC)); got != want {
+			t.Errorf("at %d o'clock, stuck is %t", hour, got)
+		}
+	}
+}

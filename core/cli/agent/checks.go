@@ -2,6 +2,7 @@ package agent
 
 import (
 	"context"
+	"strings"
 	"time"
 
 	"fleet.example/fleet/core/command"
@@ -29,14 +30,14 @@ depot. The exit code is 0 even if a check fails. fleet probe runs the checks now
 func runChecks(ctx context.Context, c *command.Call, via reach.Reach) error {
 	agent, err := via.Agent(ctx, c, c.Arg(0))
 	if err != nil {
-		return err
+		return orByOrder(err, c.Arg(0))
 	}
 	defer agent.Close()
 	doc, err := agent.HealthChecks(ctx)
 	if fault.CodeOf(err) == wire.CodeNotFound {
-		return tooold.Agent(agent.One.Label(), "for fleet checks")
+		err = tooold.Agent(agent.One.Label(), "for fleet checks")
 	}
-	return c.Show(doc, err, func() error {
+	return c.Show(doc, orByOrder(err, c.Arg(0)), func() error {
 		if len(doc.Checks) == 0 {
 			c.Notef("%s has no health checks", agent.One.Label())
 		}
@@ -45,4 +46,14 @@ func runChecks(ctx context.Context, c *command.Call, via reach.Reach) error {
 		}
 		return nil
 	})
+}
+
+// orByOrder adds to an error the way that needs no connection to the machine.
+func orByOrder(err error, machine string) error {
+	f := fault.Of(err)
+	if err == nil || f.Code == wire.CodeNotFound || f.Exit == fault.Usage || f.Exit == fault.Interrupted {
+		return err
+	}
+	order := command.Quote("fleet", "run", machine, "--", "sh", "-c", `"$FLEET_AGENTD" health`)
+	return f.WithHint("%s", strings.TrimSpace(f.Hint+"\nan order prints the same: "+order))
 }

@@ -16,7 +16,8 @@ After the command, and after the reboot, it must reach the plane again and pass 
 tried every 5 seconds. It has --within for both. Then --verify must keep passing for --soak, and the
 machine must reach the plane once more. With --undo or --reboot, the soak takes 15 seconds unless
 you choose another time, and at least one second. If anything fails, the machine runs --undo by
-itself and verifies again. The order then fails with the code undone, undo_failed or, without
+itself and verifies again, with FLEET_UNDONE=1; for a release, the check of the previous version
+decides. The order then fails with the code undone, undo_failed or, without
 --undo, unverified. It goes on after a power cut. Both scripts get the files and variables of the
 order, and the arguments of --script. These flags imply --max-failed 1. --reboot implies --alone,
 needs root or sudo without a password, and waits up to 15 minutes for programs that block shutdowns.`

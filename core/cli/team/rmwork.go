@@ -61,6 +61,9 @@ func (w *leftWork) findOrders(ctx context.Context, client *ordering.Client, keys
 			}
 		}
 	}
+	if records.Failed() {
+		client.Call.Notef("without the records, fleet cannot cancel a colleague's retry of the removed work; only an older agent would still run it")
+	}
 	return nil
 }
 
@@ -115,6 +118,9 @@ func (w leftWork) note(c *command.Call, name string) {
 		if len(v.Checks) > 0 {
 			c.Notef("  its check stops on: %s", foldNames(v.Checks))
 		}
+		if len(v.Unbound) > 0 {
+			c.Notef("  its check goes on until the next version, because an older agent has stored it, on: %s", foldNames(v.Unbound))
+		}
 	}
 }
 
@@ -122,7 +128,7 @@ func noteOlderAgents(ctx context.Context, client *ordering.Client) error {
 	older, err := team.AgentsWithout(ctx, client.Client, wire.FeatureAuthors)
 	if len(older) > 0 {
 		names := slices.Sorted(maps.Values(older))
-		client.Call.Notef("these agents are too old to end work with its author, so checks go on there; run: fleet update --or-order %s", command.Quote(nameset.Fold(names)...))
+		client.Call.Notef("these agents are too old to end work with its author; run: fleet update --or-order %s", command.Quote(nameset.Fold(names)...))
 	}
 	return err
 }

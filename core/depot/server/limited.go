@@ -17,7 +17,7 @@ import (
 // This file has what a limited key may do at the depot. A key can be in several lists, and the widest entry counts.
 
 var (
-	errNoMeeting = refusal{http.StatusForbidden, "a limited key gets no meeting"}
+	errNoMeeting = refusal{http.StatusForbidden, "only a full signer gets a meeting"}
 	errShareUsed = refusal{http.StatusInsufficientStorage, "a limited key may fill only a quarter of the depot"}
 )
 
@@ -26,7 +26,7 @@ func hasRight(keys []wire.Signer, fingerprint string, may func(wire.Signer) bool
 }
 
 func mayMeet(keys []wire.Signer, fingerprint string) bool {
-	return hasRight(keys, fingerprint, func(key wire.Signer) bool { return key.Kind() != wire.SignerLimited })
+	return hasRight(keys, fingerprint, func(key wire.Signer) bool { return key.Kind() == wire.SignerFull })
 }
 
 // mayPut reports whether a key may store an object with this name on its team's shelf.
@@ -52,33 +52,42 @@ type shares struct {
 }
 
 // share has bytes as depot.Cost counts them.
-type share struct{ stored, arriving int64 }
+type share struct {
+	mu               sync.Mutex // counting one key does not hold up another
+	counted          bool
+	stored, arriving int64
+}
 
-// reserve returns errShareUsed, or the function to call when the object has been stored or refused.
-func (s *shares) reserve(key string, cost, limit int64, count func() int64) (settle func(), err error) {
+func (s *shares) of(key string) *share {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.byKey == nil {
 		s.byKey = map[string]*share{}
 	}
-	own, counted := s.byKey[key]
-	if !counted {
-		own = new(share)
-		s.byKey[key] = own
+	if s.byKey[key] == nil {
+		s.byKey[key] = new(share)
 	}
-	fits := func() bool { return own.stored+own.arriving+cost <= limit }
-	if !counted || !fits() {
-		own.stored = count()
+	return s.byKey[key]
+}
+
+// reserve returns errShareUsed, or the function to call when the object has been stored or refused.
+func (s *share) reserve(cost, limit int64, count func() int64) (settle func(), err error) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	fits := func() bool { return s.stored+s.arriving+cost <= limit }
+	if !s.counted || !fits() {
+		s.stored = count()
+		s.counted = true
 	}
 	if !fits() {
 		return nil, errShareUsed
 	}
-	own.arriving += cost
+	s.arriving += cost
 	return func() {
 		s.mu.Lock()
 		defer s.mu.Unlock()
-		own.arriving -= cost
-		own.stored += cost
+		s.arriving -= cost
+		s.stored += cost
 	}, nil
 }
 
@@ -92,7 +101,7 @@ func (s *Server) withinShare(fingerprint string, size, limit int64, put func(lim
 	limited := !hasRight(keys, fingerprint, func(key wire.Signer) bool { return !key.Confined() })
 	if limited {
 		count := func() int64 { return s.store.usedBy(fingerprint) + s.shelves.usedBy(fingerprint) }
-		settle, err := s.shares.reserve(fingerprint, depot.Cost(size), limit/shareDivisor, count)
+		settle, err := s.shares.of(fingerprint).reserve(depot.Cost(size), limit/shareDivisor, count)
 		if err != nil {
 			return err
 		}

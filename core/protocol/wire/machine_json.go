@@ -67,6 +67,9 @@ func (b jsonText) release(r MachineRelease) jsonText {
 	if r.CheckStopped {
 		b = b.raw(`,"check_stopped":true`)
 	}
+	if r.CheckUnbound {
+		b = b.raw(`,"check_unbound":true`)
+	}
 	if r.Entry != 0 {
 		b = strconv.AppendInt(b.raw(`,"entry":`), r.Entry, 10)
 	}

@@ -102,6 +102,8 @@ type MachineRelease struct {
 	Unhealthy bool `json:"unhealthy,omitempty"`
 	// CheckStopped means that the machine no longer runs that script, because the key that wrote it has ended.
 	CheckStopped bool `json:"check_stopped,omitempty"`
+	// CheckUnbound means that an agent without FeatureAuthors has stored the check, so that it may outlast its key.
+	CheckUnbound bool `json:"check_unbound,omitempty"`
 	// Entry is the highest OrderEach.Number that the machine has installed, or 0.
 	Entry int64 `json:"entry,omitempty"`
 }

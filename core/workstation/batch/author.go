@@ -6,6 +6,7 @@ import (
 
 	"golang.org/x/crypto/ssh"
 
+	"fleet.example/fleet/core/protocol/teamdir"
 	"fleet.example/fleet/core/protocol/teamlist"
 	"fleet.example/fleet/core/protocol/wire"
 )
@@ -22,11 +23,8 @@ func (p *Plan) nameAuthors(addressees []*Addressee) error {
 		return err
 	}
 	own := ssh.FingerprintSHA256(public)
-	if _, key := team.Holder(own); key != nil {
-		signer, err := teamlist.ParseKey(key.Line)
-		if err != nil || signer.Confined() {
-			return err
-		}
+	if _, key := team.Holder(own); key != nil && !isUnconfined(team, own) {
+		return nil
 	}
 	for _, a := range addressees {
 		if author := a.job.Author; author != "" && author != own {
@@ -48,4 +46,14 @@ func (m *TeamRecords) AuthorOf(o wire.OrderRecord) string {
 		return found.author()
 	}
 	return ""
+}
+
+// isUnconfined reports whether a key is in the team, and may run anything.
+func isUnconfined(team *teamdir.View, fingerprint string) bool {
+	_, key := team.Holder(fingerprint)
+	if key == nil {
+		return false
+	}
+	signer, err := teamlist.ParseKey(key.Line)
+	return err == nil && !signer.Confined()
 }

@@ -108,6 +108,9 @@ func parseRecord(v *teamdir.View, opened []byte) (*teamRecord, error) {
 	if decoder.Decode(m) != nil || m.Schema != schemaRecord || m.Team != string(v.Chain.Identity) || len(m.Work.Argv) == 0 {
 		return nil, errNoRecord
 	}
+	if !isUnconfined(v, key) { // a limited key must not pass its work off as that of another key
+		m.Author = ""
+	}
 	m.evidence = order.Evidence(message, key, m.sample())
 	m.Machines, m.Missed = nil, nil
 	for _, selected := range m.Selected {

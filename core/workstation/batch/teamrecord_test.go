@@ -137,3 +137,10 @@ func TestRecordIsBoundToOrderThatRan(t *testing.T) { // R52
 		}
 	}
 }
+
+func TestRemovedKeyCannotNameAnotherAuthor(t *testing.T) { // R52
+	file, key := signedRecord(t, 1, func(m *teamRecord) { m.Author = "administrator" })
+	if m, err := parseRecord(teamWith("administrator", key), file); err != nil || m.author() != key {
+		t.Errorf("want the signer as the author, got %+v, %v", m, err)
+	}
+}

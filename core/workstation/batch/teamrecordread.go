@@ -7,6 +7,7 @@ import (
 	"path"
 	"slices"
 	"strings"
+	"sync"
 	"time"
 
 	"golang.org/x/sync/errgroup"
@@ -23,6 +24,8 @@ const (
 	recallWithin = 30 * time.Second
 	// recallAtOnce is the number of requests to the depot at the same time.
 	recallAtOnce = 16
+	// maxLimitedRecords is how many bytes of records one command keeps of a key that is limited or removed.
+	maxLimitedRecords = 64 << 20
 )
 
 // TeamRecords reads what a team remembers of its batches. It reads each batch once. It is not safe for concurrent use. A nil
@@ -33,6 +36,9 @@ type TeamRecords struct {
 	depot    *operator.Depot
 	records  map[string][]*teamRecord // by recordDir, the oldest first
 
+	keeping sync.Mutex
+	kept    map[string]int // bytes by signer; see maxLimitedRecords
+
 	locked bool // a record is sealed for a key that this computer lacks
 	failed bool // Recall has reported an error
 }
@@ -42,7 +48,7 @@ func (f *Finder) TeamRecords(d *operator.Depot) *TeamRecords {
 	if !f.Plane.Team().Chained() || d == nil {
 		return nil
 	}
-	return &TeamRecords{progress: f.Progress, team: f.Plane.Team(), depot: d, records: map[string][]*teamRecord{}}
+	return &TeamRecords{progress: f.Progress, team: f.Plane.Team(), depot: d, records: map[string][]*teamRecord{}, kept: map[string]int{}}
 }
 
 // Close closes the connections to the depot.
@@ -121,8 +127,22 @@ func (m *TeamRecords) openRecord(file []byte) (*teamRecord, error) {
 	if err != nil {
 		return nil, err
 	}
-	return parseRecord(m.team, opened)
+	record, err := parseRecord(m.team, opened)
+	if err != nil || isUnconfined(m.team, record.key) {
+		return record, err
+	}
+	m.keeping.Lock()
+	defer m.keeping.Unlock()
+	m.kept[record.key] += len(opened)
+	if m.kept[record.key] > maxLimitedRecords {
+		name, _ := m.signer(record)
+		return nil, fmt.Errorf("the records of %s have more than %d MiB", name, maxLimitedRecords>>20)
+	}
+	return record, nil
 }
+
+// Failed reports whether Recall could not read all records.
+func (m *TeamRecords) Failed() bool { return m != nil && m.failed }
 
 func (m *TeamRecords) noteRefused(err error) {
 	switch {

@@ -14,6 +14,7 @@ type Authored struct {
 	Version wire.ReleaseMark
 	Good    bool
 	Checks  []string           // the names of the machines that run a check that the key wrote
+	Unbound []string           // likewise, where the check does not end with the key
 	Waiting []wire.OrderRecord // the waiting orders with work that the key wrote
 }
 
@@ -43,7 +44,7 @@ func (b *Book) WorkOf(keys ...string) (list []Authored) {
 				isPart := link.Mark() == v.Mark() || link.NewEntries && v.Entries != 0 && link.Entries > v.Entries
 				return isPart && r.reliesOn(link, keys)
 			}) != nil
-			if isNeeded && relies || len(work.Checks)+len(work.Waiting) > 0 {
+			if isNeeded && relies || len(work.Checks)+len(work.Unbound)+len(work.Waiting) > 0 {
 				list = append(list, work)
 			}
 		}
@@ -53,7 +54,11 @@ func (b *Book) WorkOf(keys ...string) (list []Authored) {
 
 func (r *Release) addMachinesTo(work *Authored, v *Version) {
 	for _, m := range r.machines {
-		if m.has(r.Name).Number == v.Number && v.hasCheck() {
+		switch has := m.has(r.Name); {
+		case has.Number != v.Number || !v.hasCheck():
+		case has.CheckUnbound || !m.report.Rings: // an agent without rings knows no authors either
+			work.Unbound = append(work.Unbound, m.label())
+		default:
 			work.Checks = append(work.Checks, m.label())
 		}
 		for _, o := range m.waitingFor(r.Name) {
