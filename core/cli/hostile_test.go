@@ -206,6 +206,7 @@ func hostileAnswers(agent bool) *http.ServeMux {
 	on("GET "+wire.PathTokens, withSchema[wire.Tokens](wire.SchemaTokens))
 	on("POST "+wire.PathTokens, filled[wire.TokenCreated]())
 	on("DELETE "+wire.PathTokens+"/", struct{}{})
+	on("GET "+wire.PathVersion, withSchema[wire.Version](wire.SchemaVersion))
 	on("GET "+wire.PathPersons, withSchema[wire.Persons](wire.SchemaPersons))
 	on("POST "+wire.PathPersons, filled[wire.PersonInvited]())
 	on(wire.PathPersons+"/", withSchema[wire.PersonChanged](wire.SchemaPersonChanged))
