@@ -76,7 +76,7 @@ func (opts *Login) run(ctx context.Context, c *command.Call) error {
 	if err != nil {
 		return err
 	}
-	var invitedTo *teamdir.View
+	var invitedTo *teamdir.Accepted
 	if invite.Directory != nil {
 		if invitedTo, err = opts.confirmInvitedTeam(ctx, c); err != nil {
 			return err

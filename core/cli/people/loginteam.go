@@ -47,7 +47,7 @@ func (k chosenKey) Sign(message []byte, namespace string) ([]byte, error) {
 }
 
 // confirmInvitedTeam fetches and accepts the team of the invitation. The team's settings name the plane and its root.
-func (opts *Login) confirmInvitedTeam(ctx context.Context, c *command.Call) (*teamdir.View, error) {
+func (opts *Login) confirmInvitedTeam(ctx context.Context, c *command.Call) (*teamdir.Accepted, error) {
 	dirs := operator.DirsOf(c.Getenv)
 	id := opts.invite.Directory.Team
 	if opts.newTeam != "" {
@@ -74,11 +74,12 @@ func (opts *Login) confirmInvitedTeam(ctx context.Context, c *command.Call) (*te
 	opts.url = cmp.Or(opts.url, v.Settings.Plane)
 	opts.Pin = v.Settings.Pin
 	known, _ := dirs.OpenPlane(v.Settings.Plane) // the login reports a damaged one
-	return v, team.CheckOneTeam(dirs, known, dir, id)
+	return accepted, team.CheckOneTeam(dirs, known, dir, id)
 }
 
 // joinTeam follows the login with a team's invitation. The key of --key also serves for the team's links.
-func (opts *Login) joinTeam(ctx context.Context, c *command.Call, url string, v *teamdir.View) error {
+func (opts *Login) joinTeam(ctx context.Context, c *command.Call, url string, accepted *teamdir.Accepted) error {
+	v := &accepted.View
 	p, err := operator.DirsOf(c.Getenv).OpenPlane(url)
 	if err != nil {
 		return err
@@ -90,7 +91,9 @@ func (opts *Login) joinTeam(ctx context.Context, c *command.Call, url string, v 
 		}
 	})
 	if err == nil {
-		err = team.Redeem(ctx, teamcall.Session(c, p, opts.KeyFile), opts.invite)
+		s := teamcall.Session(c, p, opts.KeyFile)
+		s.LastRead.Store(accepted)
+		err = team.Redeem(ctx, s, opts.invite)
 	}
 	if err != nil {
 		return fmt.Errorf("you are logged in, but this computer is not in the team yet, so run this command again: %w", err)

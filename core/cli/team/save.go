@@ -79,7 +79,10 @@ func (opts *saveOptions) save(ctx context.Context, c *command.Call, p *operator.
 	if err := team.AddComputer(ctx, teamcall.Session(c, p, opts.signKey)); err != nil {
 		return err
 	}
-	return team.ShareKey(ctx, teamcall.Session(c, p, ""), opts.all)
+	if err := team.ShareKey(ctx, teamcall.Session(c, p, ""), opts.all); err != nil || !opts.all {
+		return err
+	}
+	return team.ExchangeAll(ctx, teamcall.Session(c, p, opts.signKey))
 }
 
 func (opts *saveOptions) confirmRemovals(ctx context.Context, c *command.Call) (bool, error) {

@@ -55,7 +55,7 @@ func (s *Server) readDirectory(w http.ResponseWriter, r *http.Request) error {
 		if err != nil {
 			return err
 		}
-		if json.Valid(pack) { // a member that starts again stores the files of a damaged one
+		if json.Valid(pack) { // fleet team save --all stores the files of a damaged one
 			page.Packs = append(page.Packs, pack)
 		}
 		page.Cursor = l.name()
@@ -177,8 +177,12 @@ func (s *Server) appendPack(team *chainedTeam, signer string, pack *depot.Pack) 
 		number, _ = strconv.Atoi(digits) // the depot has chosen the name
 		total += depot.Cost(l.Size)
 	}
-	if total > depot.MaxDirectory || len(text) > depot.MaxDeposit {
-		return refusal{http.StatusRequestEntityTooLarge, "the team's directory is too large (limit 256 MiB)"}
+	limit := int64(depot.MaxDirectory)
+	if !team.Head.IsAdmin(signer) { // a member cannot take the room for her own removal
+		limit -= limit / 4
+	}
+	if total > limit || len(text) > depot.MaxDeposit {
+		return refusal{http.StatusRequestEntityTooLarge, fmt.Sprintf("the team's directory is too large (limit %d MiB)", limit>>20)}
 	}
 	return s.keep(label{Path: fmt.Sprintf("%s%010d-%s", packsOf(team.shelf), number+1, rand.Text()), Signer: signer}, text)
 }

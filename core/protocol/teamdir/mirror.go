@@ -129,6 +129,15 @@ func (m *Mirror) Settle(ctx context.Context, v *View) error {
 	})
 }
 
+// Rewind makes the next Fetch read all packs, so that it finds the files that a damaged depot has lost.
+func (m *Mirror) Rewind(ctx context.Context) error {
+	return m.withLedger(ctx, func(l *ledger) error {
+		l.Cursor = ""
+		l.Settled = ""
+		return m.save(l)
+	})
+}
+
 // ErrNoDirectoryKey means that Fetch has taken nothing. A later list without the changes that come with it would end entries.
 var ErrNoDirectoryKey = errors.New("this computer lacks the key that opens the team's directory in the depot")
 

@@ -9,6 +9,7 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+	"sync/atomic"
 	"time"
 
 	"golang.org/x/crypto/ssh"
@@ -108,9 +109,8 @@ func (t *Editor) findMember() error {
 
 // reread accepts what the editor has written, and applies it to the plane's links.
 func (t *Editor) reread(ctx context.Context) (err error) {
-	v := t.session.Plane.Team()
 	dirs := t.session.Dirs
-	if t.Accepted, err = Accept(ctx, dirs, v.List.Team, v.Dir, ""); err != nil {
+	if t.Accepted, err = t.session.accept(ctx); err != nil {
 		return err
 	}
 	computer, err := dirs.DepotKey()
@@ -125,6 +125,20 @@ func (t *Editor) reread(ctx context.Context) (err error) {
 		return err
 	}
 	return t.session.Follow(&t.Accepted.View)
+}
+
+// accept is Accept for the session's team. The caller holds the editor's lock.
+func (s Session) accept(ctx context.Context) (*teamdir.Accepted, error) {
+	v := s.Plane.Team()
+	lastRead := cmp.Or(s.LastRead, new(atomic.Pointer[teamdir.Accepted]))
+	if last := lastRead.Load(); last != nil && &last.View == v && v.InDepot() && v.Stamp == teamdir.Stamp(v.Dir) {
+		return last, nil
+	}
+	accepted, err := Accept(ctx, s.Dirs, v.List.Team, v.Dir, "")
+	if err == nil {
+		lastRead.Store(accepted)
+	}
+	return accepted, err
 }
 
 // RequireAdmin returns an error unless the editor's key may sign the next list.

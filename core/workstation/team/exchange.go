@@ -97,6 +97,23 @@ func Exchange(ctx context.Context, s Session) error {
 	return err
 }
 
+// ExchangeAll is like Exchange, but compares every file.
+func ExchangeAll(ctx context.Context, s Session) error {
+	if !s.Plane.FollowsDepot() {
+		return nil
+	}
+	v := s.Plane.Team()
+	m, err := openMirror(s, v.List.Team, v.Dir, v.Settings.Depot.Place())
+	if err != nil {
+		return err
+	}
+	defer m.Close()
+	if err := m.Rewind(ctx); err != nil {
+		return err
+	}
+	return Exchange(ctx, s)
+}
+
 // exchangeRounds allows for a new depot, a colleague who is quicker twice, and reading back.
 const exchangeRounds = 6
 

@@ -5,6 +5,7 @@ import (
 	"fleet.example/fleet/core/protocol/teamdir"
 	"fleet.example/fleet/core/protocol/teamlist"
 	"fleet.example/fleet/core/workstation/operator"
+	"sync/atomic"
 )
 
 // Printer gets the notes for a person.
@@ -30,6 +31,8 @@ type Session struct {
 	Choose func(v *teamdir.View, change func(*operator.TeamChoice)) error
 	// BeforeEdit returns an error if this computer must sign nothing for the team. It can be nil.
 	BeforeEdit func(context.Context) error
+	// LastRead spares the editors of one command reading a directory that has not changed. It can be nil.
+	LastRead *atomic.Pointer[teamdir.Accepted]
 	// PrefersGit keeps the directory of a new or upgraded team out of the depot.
 	PrefersGit bool
 }

@@ -5,12 +5,14 @@ import (
 	"errors"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/depot"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/protocol/invitation"
+	"fleet.example/fleet/core/protocol/teamdir"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/workstation/keyring"
 	"fleet.example/fleet/core/workstation/operator"
@@ -19,7 +21,8 @@ import (
 
 // carrier implements operator.Carrier, and remembers what one command has done with the depot. It is safe for concurrent use.
 type carrier struct {
-	call *command.Call
+	call     *command.Call
+	lastRead atomic.Pointer[teamdir.Accepted]
 
 	mu     sync.Mutex
 	edited *operator.Plane // whose directory the command may have changed
@@ -167,7 +170,7 @@ func (k *carrier) announceMove(ctx context.Context, p *operator.Plane, from depo
 // fetchAfterFailure looks in the depot after a link has failed, because a colleague may have changed it or its host's key.
 func fetchAfterFailure(c *command.Call, failure error) {
 	f, is := errors.AsType[*fault.Error](failure)
-	if !is || f.Exit != fault.Unreachable && !strings.HasPrefix(f.Code, "host_key") {
+	if !is || strings.HasPrefix(f.Code, "plane_") || f.Exit != fault.Unreachable && !strings.HasPrefix(f.Code, "host_key") {
 		return
 	}
 	before, err := operator.KnownPlane(c)

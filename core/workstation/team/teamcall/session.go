@@ -23,6 +23,7 @@ func Session(c *command.Call, p *operator.Plane, signKey string) team.Session {
 		Key:        &touchingKey{keyring.Key{Call: c, Plane: p, File: signKey}},
 		Follow:     func(v *teamdir.View) error { return p.FollowTeam(c, v) },
 		Choose:     func(v *teamdir.View, change func(*operator.TeamChoice)) error { return p.ChooseTeam(c, v, change) },
+		LastRead:   &carrierOf(c).lastRead,
 		BeforeEdit: func(ctx context.Context) error { return carrierOf(c).beforeEdit(ctx, p) },
 	}
 }
