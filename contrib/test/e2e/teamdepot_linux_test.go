@@ -42,7 +42,7 @@ func TestTeamWorksWithoutGit(t *testing.T) { // R46, R49
 	publish(mo.world, "v1")
 	mo.must("fleet", "run", "kiosk-north", "--id", "greeting", "--", "echo", "from mo")
 
-	dana.prints("v1", "exec", "kiosk-north", "--", "cat", "/var/tmp/till") // her computer has not heard of the machine
+	dana.prints("v1", "exec", "--via-depot", "kiosk-north", "--", "cat", "/var/tmp/till") // her computer has not heard of the machine
 	dana.prints("from mo", "order", "output", "kiosk-north/greeting")
 	publish(dana, "v2")
 	dana.wantNowhere("kiosk-north", dana.dir+"/depot")

@@ -104,6 +104,9 @@ func (r *reader) keep(name string, f teamlist.File, present map[teamlist.Digest]
 func pinnedList(lists []teamlist.File, pin string) (latest *teamlist.Signed) {
 	for _, f := range lists {
 		if string(f.Digest()) != pin {
+			if teamlist.Digest(pin).Valid() {
+				continue
+			}
 			if signer, _ := f.Signer(); signer == "" || signer != pin {
 				continue
 			}
@@ -146,7 +149,10 @@ var ErrOtherSide = errors.New("the pin is on another side of a fork")
 // readChain reads a directory whose lists form a chain.
 func (r *reader) readChain(start *teamlist.Signed, lists named) error {
 	v := &r.next.View
-	chain, _ := chainOf(start.Identity(), slices.Concat(r.acceptedBefore(ListsDir).files, lists.files))
+	chain, _ := chainOf(start.Identity(), r.acceptedBefore(ListsDir).files)
+	if chain == nil {
+		chain, _ = chainOf(start.Identity(), lists.files)
+	}
 	if chain == nil || chain.List(start.Digest) == nil {
 		return ErrNotConfirmed
 	}
@@ -166,7 +172,7 @@ func (r *reader) readChain(start *teamlist.Signed, lists named) error {
 		}
 	}
 	head := lastBeforeFork(chain, start)
-	checkout, _ := chainOf(start.Identity(), lists.files)
+	checkout := chain.Only(lists.files)
 	r.next.Chain = &AcceptedChain{Files: map[string]teamlist.File{}, chain: chain}
 	v.setList(head, chain)
 	v.Behind = checkout == nil || checkout.List(head.Digest) == nil

@@ -14,6 +14,7 @@ import (
 	"strings"
 	"sync"
 	"syscall"
+	"unicode/utf8"
 
 	"github.com/BurntSushi/toml"
 
@@ -137,7 +138,10 @@ func readFile(dir, name string, limit int) (teamlist.File, error) {
 
 // plainText returns the content of a file as it was signed. It makes a copy, which does not hold the padding.
 func plainText(content []byte) []byte {
-	return unfenced(slices.Concat(bytes.TrimSpace(textfile.Decode(content)), []byte{'\n'}))
+	if slices.ContainsFunc(content, func(b byte) bool { return b == 0 || b == '\r' || b >= utf8.RuneSelf }) { // decoding is slow
+		content = textfile.Decode(content)
+	}
+	return unfenced(slices.Concat(bytes.TrimSpace(content), []byte{'\n'}))
 }
 
 // readBlocks reads one file of the released form.

@@ -8,6 +8,7 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+	"strings"
 	"syscall"
 
 	"fleet.example/fleet/core/protocol/teamlist"
@@ -134,6 +135,9 @@ func Stamp(dir string) string {
 		found, _ := names(dir, sub) // the reader of the directory reports the error
 		for _, name := range found {
 			add(filepath.Join(sub, name))
+			if strings.HasSuffix(name, fencedSuffix) { // the view of an older fleet lacks this file, and must not look current
+				fmt.Fprintln(h, fencedSuffix)
+			}
 		}
 	}
 	return hex.EncodeToString(h.Sum(nil))

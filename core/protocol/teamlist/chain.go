@@ -1,6 +1,7 @@
 package teamlist
 
 import (
+	"bytes"
 	"cmp"
 	"errors"
 	"fmt"
@@ -55,7 +56,24 @@ func (c *Chain) List(d Digest) *Signed { return c.lists[d] }
 var errPreviousMissing = errors.New("the list before it is missing")
 
 // Add takes up the files that are valid lists of the team, in any order. It returns an error or nil for each file.
-func (c *Chain) Add(files []File) []error {
+func (c *Chain) Add(files []File) []error { return c.add(files, nil) }
+
+// Only returns the chain that these files alone make, or nil without the first list. It verifies no file again that c has.
+func (c *Chain) Only(files []File) *Chain {
+	for _, f := range files {
+		if !bytes.Equal(f.Text(), c.first.File.Text()) {
+			continue
+		}
+		if only, err := NewChain(f); err == nil {
+			only.add(files, c.lists)
+			return only
+		}
+	}
+	return nil
+}
+
+func (c *Chain) add(files []File, verified map[Digest]*Signed) []error {
+	keys := parsedKeys{}
 	failures := make([]error, len(files))
 	signers := map[int]string{} // of the files that wait for another one
 	opened := map[int]*Signed{}
@@ -63,6 +81,11 @@ func (c *Chain) Add(files []File) []error {
 	for i, f := range files {
 		digests[i] = f.Digest()
 		if c.lists[digests[i]] != nil {
+			continue
+		}
+		if s := verified[digests[i]]; s != nil && bytes.Equal(s.File, f) {
+			signers[i] = s.Signer
+			opened[i] = s
 			continue
 		}
 		var signer string
@@ -79,7 +102,7 @@ func (c *Chain) Add(files []File) []error {
 				continue
 			}
 			if opened[i] == nil {
-				opened[i], failures[i] = openList(files[i], signers[i])
+				opened[i], failures[i] = openList(files[i], signers[i], keys)
 			}
 			if opened[i] != nil {
 				failures[i] = c.link(opened[i])

@@ -149,7 +149,23 @@ func FindKey(keys []Key, fingerprint string) (Key, bool) {
 }
 
 // Check returns an error if a roster is malformed, or has no administrator.
-func (r *Roster) Check() error {
+func (r *Roster) Check() error { return r.checkWith(parsedKeys{}) }
+
+// parsedKeys has the results of ParseKey by line, because each list of a chain repeats most lines.
+type parsedKeys map[string]wire.Signer
+
+func (p parsedKeys) parse(line string) (wire.Signer, error) {
+	if key, known := p[line]; known {
+		return key, nil
+	}
+	key, err := ParseKey(line)
+	if err == nil {
+		p[line] = key
+	}
+	return key, err
+}
+
+func (r *Roster) checkWith(keys parsedKeys) error {
 	seen := map[string]bool{} // names and fingerprints
 	for _, f := range r.Former {
 		if wire.CheckName(f.Name) != nil || !wire.IsFingerprint(f.Fingerprint) {
@@ -164,7 +180,7 @@ func (r *Roster) Check() error {
 		}
 		seen[m.Name] = true
 		for _, line := range m.Keys {
-			key, err := ParseKey(line)
+			key, err := keys.parse(line)
 			if err != nil {
 				return fmt.Errorf("%s: %w", m.Name, err)
 			}
@@ -189,7 +205,7 @@ func IsTeamID(id string) bool {
 	return len(id) == 26 && strings.Trim(id, "ABCDEFGHIJKLMNOPQRSTUVWXYZ234567") == ""
 }
 
-func (l *List) check() error {
+func (l *List) check(keys parsedKeys) error {
 	_, keyErr := age.ParseX25519Recipient(l.Key)
 	switch {
 	case l.Kind != kindList:
@@ -201,7 +217,7 @@ func (l *List) check() error {
 	case keyErr != nil:
 		return errors.New("the team's key is not an age key")
 	}
-	return l.Check()
+	return l.checkWith(keys)
 }
 
 // Signed is a list whose signature is correct.
@@ -217,21 +233,23 @@ type Signed struct {
 func (s *Signed) IsAdmin(fingerprint string) bool { return slices.Contains(s.admins, fingerprint) }
 
 // openList parses a file that "signer" has signed.
-func openList(f File, signer string) (*Signed, error) {
+func openList(f File, signer string, keys parsedKeys) (*Signed, error) {
 	list, err := parse[List](f)
 	if err != nil {
 		return nil, err
 	}
-	if err := list.check(); err != nil {
+	if err := list.check(keys); err != nil {
 		return nil, err
 	}
 	if list.Signer != signer {
 		return nil, errors.New("it names another signer")
 	}
 	s := &Signed{List: list, Digest: f.Digest(), File: f}
-	for _, key := range list.Keys() {
-		if key.Admin {
-			s.admins = append(s.admins, key.Fingerprint)
+	for _, m := range list.Members {
+		for _, line := range m.Keys {
+			if key := keys[line]; m.Admin && key.Kind() == wire.SignerFull {
+				s.admins = append(s.admins, key.Fingerprint)
+			}
 		}
 	}
 	return s, nil
@@ -244,7 +262,7 @@ func Open(f File) (*Signed, error) {
 	if err != nil {
 		return nil, err
 	}
-	return openList(f, signer)
+	return openList(f, signer, parsedKeys{})
 }
 
 // Identity returns the digest of the team's first list.
@@ -273,7 +291,7 @@ func SignList(list List, key SigningKey, previous ...*Signed) (*Signed, error) {
 		list.Number = max(list.Number, p.Number+1)
 		list.Previous = append(list.Previous, p.Digest)
 	}
-	if err := list.check(); err != nil {
+	if err := list.check(parsedKeys{}); err != nil {
 		return nil, err
 	}
 	list.forgetOldestRemovals(previous)

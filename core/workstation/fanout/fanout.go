@@ -162,7 +162,7 @@ func NoDestination(c *command.Call, m Machine) error {
 	hint := "fleet host link " + name + " HOST"
 	if p, err := operator.KnownPlane(c); err == nil && p.AwaitsConfirmation(m.ID) {
 		hint = "the team's link runs a program on this computer; to see and confirm it, run: fleet team allow " + name
-	} else if err == nil && p.Team() != nil {
+	} else if err == nil && p.Team() != nil && !p.FollowsDepot() {
 		hint = operator.PullHint + "\n" + hint
 	}
 	if instead := withoutSSHHint(c, name); instead != "" {
