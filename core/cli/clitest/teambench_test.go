@@ -6,6 +6,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -34,14 +35,22 @@ func BenchmarkTeamInDepot(b *testing.B) {
 
 	b.Run("nothing new", func(b *testing.B) {
 		v := orPanic(dirs.TeamAt(v.Dir))
+		var times []time.Duration
 		for b.Loop() {
-			remote := depot.BuiltIn{Client: depot.NewClient(v.Settings.Depot.URL, v.Settings.Depot.Pin, depot.Route{}), Pass: orPanic(dirs.TeamPass(v.List.Team, nil))}
-			mirror := teamdir.Mirror{Dir: v.Dir, Ledger: filepath.Join(state, operator.TeamLedgerFile), Outbox: outbox, Remote: remote}
-			if !orPanic(mirror.IsCurrent(b.Context(), v)) {
-				b.Fatal("the directory is not current")
+			for range 25 {
+				start := time.Now()
+				remote := depot.BuiltIn{Client: depot.NewClient(v.Settings.Depot.URL, v.Settings.Depot.Pin, depot.Route{}), Pass: orPanic(dirs.TeamPass(v.List.Team, nil))}
+				mirror := teamdir.Mirror{Dir: v.Dir, Ledger: filepath.Join(state, operator.TeamLedgerFile), Outbox: outbox, Remote: remote}
+				if !orPanic(mirror.IsCurrent(b.Context(), v)) {
+					b.Fatal("the directory is not current")
+				}
+				remote.Close()
+				times = append(times, time.Since(start))
 			}
-			remote.Close()
 		}
+		slices.Sort(times)
+		b.ReportMetric(float64(times[len(times)/2]), "ns/op") // the median of one request
+		b.ReportMetric(float64(times[0]), "best-ns")
 	})
 	b.Run("new computer", func(b *testing.B) {
 		var cpu time.Duration

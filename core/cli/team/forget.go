@@ -13,10 +13,12 @@ import (
 	"fleet.example/fleet/core/workstation/ask"
 	"fleet.example/fleet/core/workstation/operator"
 	"fleet.example/fleet/core/workstation/team"
+	"fleet.example/fleet/core/workstation/team/teamcall"
 )
 
 type forgetOptions struct {
 	keepMachines bool
+	discard      bool
 	since        string
 }
 
@@ -28,7 +30,8 @@ func forgetCommand() *command.Command {
 		Summary: "stop using a team on this computer",
 		Help: `fleet removes the links, pins and addresses that came from the team, and forgets which list of
 members it has accepted. The directory and the machines do not change. To use the team again, you
-confirm it again.
+confirm it again. A computer that has joined with fleet login loses its copy of the directory, and
+needs a new invitation.
 
 Before you start a new team for the same machines, add --keep-machines. This computer then keeps
 their links, addresses and labels, and the depot, and fleet team init takes them over. You confirm
@@ -36,6 +39,7 @@ SSH host keys again. After a theft, --since leaves out all that this computer go
 		Max: 1,
 		Flags: command.Flags{
 			command.Bool(&opts.keepMachines, "keep-machines", "keep the team's machines and depot for a new team"),
+			command.Bool(&opts.discard, "discard", "also drop the changes that the depot does not have yet"),
 			command.String(&opts.since, "since", "", "with --keep-machines, drop all that has arrived since `TIME`: 2d, or 2026-01-31T08:00:00Z"),
 		},
 		Run: opts.run,
@@ -66,6 +70,10 @@ func (opts *forgetOptions) run(ctx context.Context, c *command.Call) error {
 	}
 	if v == nil && len(planes) == 0 {
 		return fault.New(fault.NotFound, "no_team", "this computer uses no team in %s", dir)
+	}
+	if team.Unstored(operator.DirsOf(c.Getenv), v) > 0 && !opts.discard && !opts.keepMachines {
+		return fault.New(fault.Refused, teamcall.CodeUnstored, "this computer has changes that the depot does not have yet").
+			WithHint("store them with fleet team status, or drop them with --discard")
 	}
 	if !since.IsZero() {
 		if v, err = goBack(ctx, c, v, planes, since); err != nil {

@@ -126,11 +126,9 @@ func (s *syncRun) sendToDepot(ctx context.Context) error {
 	defer key.Close()
 	defer client.Close()
 	sign := func(message []byte) ([]byte, error) { return key.Sign(message, wire.NamespaceDepotTeam) }
-	if v := s.plane.Team(); v.InDepot() {
-		state, err := client.TeamState(ctx, s.List.Team)
-		waits := team.Unstored(operator.DirsOf(s.call.Getenv), v) > 0 // the command ends by saying so
-		if state.List == string(v.Chain.Pin) || err != nil && waits {
-			return nil
+	if s.plane.Team().InDepot() && !s.opts.TakeOver {
+		if needed, err := s.needsBareList(ctx, client); !needed {
+			return err
 		}
 	}
 	var state depot.TeamState
@@ -149,6 +147,21 @@ func (s *syncRun) sendToDepot(ctx context.Context) error {
 		}
 	}
 	return nil
+}
+
+// needsBareList reports whether a depot that keeps the directory must get the list without its files. That locks the
+// colleagues out until the files follow, so it only serves to end a key's access at a depot that refuses them.
+func (s *syncRun) needsBareList(ctx context.Context, client *depot.BuiltIn) (bool, error) {
+	state, err := client.TeamState(ctx, s.List.Team)
+	switch {
+	case state.List == string(s.InForce.Head.Digest):
+		return false, nil
+	case team.IsUnstoredList(operator.DirsOf(s.call.Getenv), s.InForce.Head): // the command ends by saying what still waits
+		return err == nil && fault.CodeOf(teamcall.StoreAgain(ctx, s.call, s.plane)) == teamcall.CodeUnstored, nil
+	case err != nil:
+		return false, err
+	}
+	return false, fault.New(fault.Refused, "team_list_older", "it has another list, and this computer has no list of its own for it").WithHint("fleet team status says more")
 }
 
 // syncRun is one run of fleet team sync, and implements all interfaces of upkeep.Change. It sends the list also to machines

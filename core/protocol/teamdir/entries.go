@@ -65,8 +65,11 @@ const (
 // part is one part of one machine, image or key, or of the settings if "machine" is empty.
 type part struct{ machine, name string }
 
-// needsAdmin reports whether a change sets the plane or the depot, or distrusts a key.
+// needsAdmin reports whether a change sets the plane or the depot, distrusts a key, or invites a limited one.
 func (c *change) needsAdmin() bool {
+	if slices.ContainsFunc(c.Invitations, Invitation.isLasting) {
+		return true
+	}
 	return len(c.Distrusts) > 0 || c.Settings != nil && slices.ContainsFunc(c.Settings.Parts, func(name string) bool { return name != partLogins })
 }
 
@@ -343,7 +346,7 @@ func (r *reader) countedChanges(signed []acceptedChange) (counted []acceptedChan
 		case head.IsAdmin(c.by) || !c.Value.needsAdmin():
 			counted = append(counted, c)
 		case c.Value.List == head.Number: // an earlier one can be from the signer's time as an administrator
-			r.refuse(c.name, errors.New("only an administrator changes the plane or the depot"))
+			r.refuse(c.name, errors.New("only an administrator changes the plane or the depot, or invites a limited key"))
 		}
 	}
 	return counted

@@ -25,7 +25,9 @@ type Invitation struct {
 	Until time.Time `toml:"until,omitempty"`
 }
 
-func (i *Invitation) check() error {
+func (i Invitation) isLasting() bool { return i.Until.IsZero() }
+
+func (i Invitation) check() error {
 	if _, err := age.ParseX25519Recipient(i.Reader); err != nil || !wire.IsFingerprint(i.For) {
 		return errors.New("an invitation has an invalid key")
 	}
@@ -45,6 +47,21 @@ func (w Writer) Invite(keys []Key, reader string, now time.Time) error {
 	return w.writeChange(c)
 }
 
+// CloseInvitation records that an invitation is used, so that no member seals a later key for it, whatever the depot says.
+func (w Writer) CloseInvitation(reader string, now time.Time) error {
+	c := change{Header: w.nextHeader()}
+	for _, i := range w.Accepted.openInvitations(now) {
+		if i.Reader == reader {
+			i.Until = time.Unix(1, 0).UTC()
+			c.Invitations = append(c.Invitations, i)
+		}
+	}
+	if len(c.Invitations) == 0 {
+		return nil
+	}
+	return w.writeChange(c)
+}
+
 // openInvitations returns the invitations that get the present keys. The signer of an invitation may have kept its file,
 // so a person's invitation ends with its signer.
 func (a *Accepted) openInvitations(now time.Time) (open []Invitation) {
@@ -57,8 +74,10 @@ func (a *Accepted) openInvitations(now time.Time) (open []Invitation) {
 			continue
 		}
 		i := c.Value.Invitations[slices.IndexFunc(c.Value.Invitations, func(i Invitation) bool { return i.For == p.machine })]
-		_, key := a.View.Holder(i.For)
-		if key != nil && i.Until.IsZero() || now.Before(i.Until) && isFull(i.For) && isFull(c.Signer) {
+		person, key := a.View.Holder(i.For)
+		author, _ := a.View.Holder(c.Signer)
+		mayInvite := isFull(c.Signer) && (author.Admin || author == person)
+		if key != nil && key.Limited && i.isLasting() || now.Before(i.Until) && isFull(i.For) && mayInvite {
 			open = append(open, i)
 		}
 	}
@@ -75,7 +94,7 @@ func (a *Accepted) envelopes(ring *keyRing, served []string, now time.Time) (env
 		}
 		var public []string
 		for _, list := range a.Chain.inForce.Lists() {
-			if i.Until.IsZero() {
+			if i.isLasting() {
 				public = append(public, list.DirectoryKey)
 			} else {
 				public = append(public, list.Key)

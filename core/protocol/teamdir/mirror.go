@@ -33,7 +33,8 @@ type Mirror struct {
 	Keys       func() ([]*depot.Key, error)
 	Invitation *depot.Key
 
-	last depot.DirectoryPage // without its packs
+	arrived map[string]teamlist.File // the files that were new to this computer
+	last    depot.DirectoryPage      // without its packs
 }
 
 // ledger is what a computer knows about the depot's copy. Losing it costs one complete fetch.
@@ -284,9 +285,13 @@ func (l *ledger) unpack(pack depot.Pack, ring *keyRing, into map[string]teamlist
 // take writes fetched files. The lists come last, because another command can read the directory meanwhile.
 func (m *Mirror) take(l *ledger, files map[string]teamlist.File) error {
 	var others, lists []string
+	if m.arrived == nil {
+		m.arrived = map[string]teamlist.File{}
+	}
 	for name, f := range files {
 		if l.Files[name] == "" {
 			l.Files[name] = digestOf(f)
+			m.arrived[name] = f
 			l.Bytes += int64(len(f))
 		}
 		if l.Files[name] != digestOf(f) {

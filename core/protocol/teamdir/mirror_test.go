@@ -69,9 +69,42 @@ func TestDepotTakesOnlyWhatContinuesItsList(t *testing.T) { // R46
 	if race := ada.mirror.LostRace(ada.accepted, time.Now()); race == nil || len(race.Contested) > 0 || len(race.Joined.Members) != 5 {
 		t.Errorf("got the race %+v", race)
 	}
-	ada.editList(true, removing(dana.person))
+	ada.editList(true, limiting(dana.person, "true"))
 	if race := ada.mirror.LostRace(ada.accepted, time.Now()); !slices.Equal(race.Contested, []string{"dana"}) {
-		t.Errorf("after the removal of the other signer, the contested members are %v", race.Contested)
+		t.Errorf("after a change of the other signer, the contested members are %v", race.Contested)
+	}
+	ada.editList(true, removing(dana.person))
+	if race := ada.mirror.LostRace(ada.accepted, time.Now()); len(race.Contested) > 0 || race.Joined.Member("ira") != nil {
+		t.Errorf("after the removal of the other signer: %+v", race)
+	}
+}
+
+func TestRemovalAdoptsWhatDepotTookBefore(t *testing.T) { // R46
+	dana, ada, mo := newTeam(t)
+	dana.moveTo(startDepot(dana), ada, mo)
+	dana.editList(true, removing(mo.person))
+	mo.edit(web, renaming("last-change"))
+	must(t, mo.exchange())
+	must(t, dana.mirror.Fetch(t.Context()))
+	_, err := dana.mirror.AdoptLate(dana.writer())
+	must(t, errors.Join(err, dana.exchange(), ada.exchange()))
+	if name := ada.accepted.Machines[web].Value.Name; name != "last-change" {
+		t.Errorf("the machine has the name %q", name)
+	}
+}
+
+func TestOnlyRightfulAndUnusedInvitationsGetKeys(t *testing.T) { // R46
+	dana, _, mo := newTeam(t)
+	for _, key := range []Key{{Fingerprint: dana.fingerprint()}, {Fingerprint: mo.fingerprint()}, {Fingerprint: dana.fingerprint(), Limited: true}} {
+		must(t, mo.writer().Invite([]Key{key}, mo.own.Reader(), time.Now()))
+	}
+	w := mo.writer()
+	if open := w.Accepted.openInvitations(time.Now()); len(open) != 1 || open[0].For != mo.fingerprint() {
+		t.Errorf("a member has opened %+v", open)
+	}
+	must(t, w.CloseInvitation(mo.own.Reader(), time.Now()))
+	if open := mo.writer().Accepted.openInvitations(time.Now()); len(open) > 0 {
+		t.Errorf("after its use, %+v is open", open)
 	}
 }
 

@@ -214,22 +214,13 @@ func (p plannedDeposit) seal() (depot.Deposit, error) {
 	return deposit, err
 }
 
-// Race is a list that this computer has written, while another administrator has given the depot hers.
-type Race struct {
-	Ours, Theirs *teamlist.Signed
-	// Contested has the members that keep fleet from joining the two by itself.
-	Contested []string
-	Joined    teamlist.Roster
-}
-
-// LostRace returns nil unless the depot has another side of a fork than the list that waits in the outbox.
-func (m *Mirror) LostRace(a *Accepted, now time.Time) *Race {
-	chain := a.Chain.chain
-	ours := a.Chain.inForce.Head
-	theirs := chain.List(m.DepotList())
-	_, err := os.Lstat(m.Outbox.path(chainListFile(ours)))
-	if err != nil || theirs == nil || chain.Follows(ours.Digest, theirs.Digest) || chain.Follows(theirs.Digest, ours.Digest) {
-		return nil
-	}
-	return &Race{Ours: ours, Theirs: theirs, Contested: chain.Contested(ours, theirs), Joined: chain.Merge(ours, []*teamlist.Signed{ours, theirs}, now)}
+// Strays returns the files that are in force on this computer, and neither in the depot nor on their way there.
+func (m *Mirror) Strays(a *Accepted) map[string]teamlist.File {
+	l := m.readLedger()
+	strays := maps.Clone(a.Chain.Files)
+	maps.DeleteFunc(strays, func(name string, f teamlist.File) bool {
+		_, err := os.Lstat(m.Outbox.path(name))
+		return l.Files[name] != "" || err == nil || !isOwnName(name, f)
+	})
+	return strays
 }

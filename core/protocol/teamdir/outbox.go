@@ -56,6 +56,12 @@ func (o Outbox) AddAccepted(a *Accepted) error {
 	return err
 }
 
+// HasList reports whether a list waits.
+func (o Outbox) HasList(list *teamlist.Signed) bool {
+	_, err := os.Lstat(o.path(chainListFile(list)))
+	return err == nil
+}
+
 // Len returns the number of files that wait.
 func (o Outbox) Len() int {
 	found, _ := names(string(o), "") // files reports the error

@@ -34,7 +34,7 @@ func (p *Plan) addLists(ctx context.Context, entries []*Addressee) error {
 		ids[i] = e.ID
 	}
 	if about := p.request.About; about == nil || about.Kind != wire.KindSigners { // a take-over is the remedy
-		if err := p.by.Plane.CheckNotWithheld(ctx, p.by.Client, ids); err != nil {
+		if err := p.by.Plane.CheckNotWithheld(ctx, p.by.Client); err != nil {
 			return err
 		}
 	}

@@ -32,13 +32,13 @@ func (p *Plane) FollowsDepot() bool {
 	return p.Team().InDepot() && Exists(filepath.Join(p.team.state, TeamLedgerFile))
 }
 
-// CheckNotWithheld returns an error if the depot is this computer's carrier, and one of the machines has confirmed a later
+// CheckNotWithheld returns an error if the depot is this computer's carrier, and any machine of the team has confirmed a later
 // list than the depot has brought. The caller must then sign nothing.
-func (p *Plane) CheckNotWithheld(ctx context.Context, client *planeclient.Client, machines []string) error {
+func (p *Plane) CheckNotWithheld(ctx context.Context, client *planeclient.Client) error {
 	if !p.FollowsDepot() {
 		return nil
 	}
-	return p.CheckLatestList(ctx, client, nil, machines)
+	return p.CheckLatestListOfTeam(ctx, client, nil)
 }
 
 // CheckLatestList returns an error if the built-in depot or one of the machines holds a list that this computer lacks.

@@ -16,7 +16,9 @@ import (
 	"fleet.example/fleet/core/protocol/teamdir"
 	"fleet.example/fleet/core/protocol/teamlist"
 	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/secret"
 	"fleet.example/fleet/core/workstation/operator"
+	"fleet.example/fleet/core/workstation/view"
 )
 
 // mirror is a teamdir.Mirror with its connection. The caller must close it.
@@ -78,6 +80,12 @@ func Unstored(dirs operator.Dirs, v *teamdir.View) int {
 	return outboxIn(state).Len()
 }
 
+// IsUnstoredList reports whether this computer has written a list, which waits for the depot.
+func IsUnstoredList(dirs operator.Dirs, list *teamlist.Signed) bool {
+	state, err := dirs.TeamState(list.Team)
+	return err == nil && outboxIn(state).HasList(list)
+}
+
 // Exchange fetches what the directory lacks from the depot, and stores what the depot lacks. It does nothing unless the
 // depot is the team's carrier. No Editor may be open.
 func Exchange(ctx context.Context, s Session) error {
@@ -108,6 +116,9 @@ func ExchangeAll(ctx context.Context, s Session) error {
 		return err
 	}
 	defer m.Close()
+	if err := m.queueOwnStrays(ctx, s); err != nil {
+		return err
+	}
 	if err := m.Rewind(ctx); err != nil {
 		return err
 	}
@@ -138,6 +149,7 @@ func exchangeOnce(ctx context.Context, s Session, at depot.Place) (again bool, e
 	if m.hasOnlyCheckout(s) {
 		return false, nil
 	}
+	earlierPass := m.Pass.Token.Digest()
 	current, err := m.IsCurrent(ctx, v)
 	if current {
 		return false, nil
@@ -160,9 +172,15 @@ func exchangeOnce(ctx context.Context, s Session, at depot.Place) (again bool, e
 		}
 		return false, err
 	}
+	if !m.MayStore() && m.Outbox.Len() > 0 && m.Pass.Token.Digest() == earlierPass && !s.Plane.HasLimitedKey() {
+		return true, m.Pass.Keep(secret.Text{}) // a limited key has left its pass on this computer
+	}
 	again, storeErr := m.store(ctx, editor)
 	if err = cmp.Or(err, storeErr); again || err != nil {
 		return again, err
+	}
+	if strays := len(m.Strays(editor.Accepted)); strays > 0 {
+		s.Notef("fleet: the depot lacks %s in %s; their signer stores them with: fleet team save --all", view.Count(strays, "file", "files"), v.Dir)
 	}
 	return false, m.Settle(ctx, &editor.Accepted.View)
 }
@@ -186,6 +204,9 @@ func (m *mirror) store(ctx context.Context, editor *Editor) (changed bool, err e
 			return false, err
 		}
 	}
+	if err := m.adoptLate(ctx, editor); err != nil {
+		return false, err
+	}
 	if editor.checkDecided() == nil && editor.Accepted.Chain.Given.Has(m.DepotList()) {
 		if err := editor.shareKeys(ctx, m.InvitedHalves(editor.Accepted)); err != nil {
 			return false, err
@@ -199,6 +220,33 @@ func (m *mirror) store(ctx context.Context, editor *Editor) (changed bool, err e
 		return true, nil
 	}
 	return changed, err
+}
+
+func (m *mirror) adoptLate(ctx context.Context, editor *Editor) error {
+	adopted, err := m.AdoptLate(editor.Writer)
+	if len(adopted) == 0 {
+		return err
+	}
+	editor.session.Notef("fleet: you also vouch for what a removed key has stored before the depot got its removal: %s", view.Names(adopted))
+	return editor.finishWrite(ctx, err)
+}
+
+// queueOwnStrays puts the files into the outbox that the person has signed while git was the carrier.
+func (m *mirror) queueOwnStrays(ctx context.Context, s Session) error {
+	editor, err := Edit(ctx, s)
+	if err != nil {
+		return err
+	}
+	defer editor.Close()
+	for name, f := range m.Strays(editor.Accepted) {
+		if signer, _ := f.Signer(); signer != editor.fingerprint {
+			continue
+		}
+		if err := m.Outbox.Add(name, f); err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
 // sendLists gives the lists to a depot that is new or far behind. The depot must know the person's key.
@@ -251,7 +299,7 @@ func (t *Editor) repeatOnTop(ctx context.Context, race *teamdir.Race) error {
 	if err != nil {
 		return listFault(err)
 	}
-	t.session.Notef("fleet: %s has changed the list at the same time; the next list has both changes", colleague)
+	t.session.Notef("fleet: %s has changed the list at the same time; the next list joins both", colleague)
 	return t.finishList(ctx, replaced, true)
 }
 
@@ -262,10 +310,10 @@ func exchangeFault(err error) error {
 	switch {
 	case errors.Is(err, teamdir.ErrNoDirectoryKey):
 		return fault.New(fault.Refused, "no_team_key", "%w", err).
-			WithHint("a member's computer gets it with a colleague's next command; a limited key needs a new file from fleet team add --invite")
+			WithHint("a member's computer gets it with the next command of the administrator who has last changed the list; a limited key needs a new file from fleet team add --invite")
 	case errors.Is(err, teamdir.ErrForeignList):
 		return fault.New(fault.Refused, "team_invalid", "%w", err).
-			WithHint("its signer stores it with any command; if the team has rejected it, remove its file, and run fleet team forget and fleet team use")
+			WithHint("its signer stores it with fleet team save --all; if the team has rejected it, remove its file, run fleet team forget, and join again")
 	case errors.Is(err, teamdir.ErrOtherList):
 		return fault.New(fault.Refused, "team_list_older", "%w", err).WithHint("an administrator fetches and joins it with: fleet team merge")
 	}

@@ -83,7 +83,7 @@ func Redeem(ctx context.Context, s Session, invited invitation.Invitation) error
 	if err := s.Dirs.KeepInvitationKey(v.List.Team, invited.Key); err != nil || invited.Lasting || invited.Directory == nil {
 		return err
 	}
-	if err := AddComputer(ctx, s); err != nil {
+	if err := replaceInvitation(ctx, s, invited); err != nil {
 		return err
 	}
 	if err := Exchange(ctx, s); err != nil {
@@ -98,4 +98,24 @@ func Redeem(ctx context.Context, s Session, invited invitation.Invitation) error
 		return exchangeFault(err)
 	}
 	return s.Dirs.KeepInvitationKey(v.List.Team, secret.Text{})
+}
+
+// replaceInvitation puts this computer in the place of an invitation.
+func replaceInvitation(ctx context.Context, s Session, invited invitation.Invitation) error {
+	key, err := operator.KeyOfInvitation(invited)
+	if err != nil {
+		return err
+	}
+	editor, err := Edit(ctx, s)
+	if err != nil {
+		return err
+	}
+	defer editor.Close()
+	if !slices.Contains(editor.me.Readers, editor.Computer) {
+		err = editor.Add(editor.me.Name, teamdir.KindComputer, editor.Computer)
+	}
+	if err == nil {
+		err = editor.CloseInvitation(key.Reader(), time.Now())
+	}
+	return editor.finishWrite(ctx, err)
 }

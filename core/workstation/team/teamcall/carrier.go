@@ -156,6 +156,15 @@ func Store(ctx context.Context, c *command.Call, p *operator.Plane) error {
 		WithHint("%s", strings.TrimSpace(fault.Of(err).Hint+"\nyour next command stores it, such as: fleet team status"))
 }
 
+// StoreAgain is Store for a depot that has answered since the last attempt.
+func StoreAgain(ctx context.Context, c *command.Call, p *operator.Plane) error {
+	k := carrierOf(c)
+	k.mu.Lock()
+	k.downAt = time.Time{}
+	k.mu.Unlock()
+	return Store(ctx, c, p)
+}
+
 // announceMove tells the depot that a team has left, because the colleagues still ask there.
 func (k *carrier) announceMove(ctx context.Context, p *operator.Plane, from depot.Place) {
 	if err := team.ExchangeAt(ctx, k.session(p), from); err != nil {
