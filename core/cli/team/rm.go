@@ -95,6 +95,7 @@ func runRemove(ctx context.Context, e *env.Env, c *command.Call, opts *removeOpt
 	if err != nil {
 		return err
 	}
+	wasConfined := isConfined(p.Team(), opts.Name)
 	agree := func() error { return c.Agree(ctx, opts.yes, "Sign this (yes/no)? ") }
 	if err := opts.RemoveFromList(ctx, teamcall.Session(c, p, opts.Sync.OrOrder.SignKey), agree); err != nil {
 		return err
@@ -112,7 +113,7 @@ func runRemove(ctx context.Context, e *env.Env, c *command.Call, opts *removeOpt
 	if workErr != nil && planeErr == nil { // no failure, because a machine refuses such work once it has the list
 		c.Notef("fleet: warning: cannot find or cancel all of %s's work; you can run this command again: %s", opts.Name, fault.Of(workErr).Msg)
 	}
-	noteLeft(c, p.Team(), opts)
+	noteLeft(c, p.Team(), opts, wasConfined)
 	switch {
 	case fault.CodeOf(planeErr) == wire.CodeForbidden:
 		return fmt.Errorf("the removal is not complete, and needs an owner of the plane: the plane may still accept %s: %w", opts.Name, planeErr)
@@ -130,10 +131,27 @@ func runRemove(ctx context.Context, e *env.Env, c *command.Call, opts *removeOpt
 // sessions survive that.
 const disconnectScript = `pkill -u "$(id -u)" -f "^sshd(-session)?: .*@"; [ $? -le 1 ]`
 
-func noteLeft(c *command.Call, v *teamdir.View, opts *removeOptions) {
-	c.Notef("%sSSH connections that are open stay open, also %s's. This ends everybody's:", commitFirst(v), opts.Name)
-	c.Notef("  fleet run --all -- sh -c %s", command.Quote(disconnectScript))
-	c.Notef("fleet cannot end what a full signer has left on a machine: other accounts, programs, other keys in authorized_keys, and known secrets.")
+// isConfined reports whether a member has keys, and none of them may run everything.
+func isConfined(v *teamdir.View, name string) bool {
+	confined := false
+	for _, key := range v.List.Keys() {
+		if holder, _ := v.Holder(key.Fingerprint); holder != nil && holder.Name == name {
+			if confined = key.Confined(); !confined {
+				break
+			}
+		}
+	}
+	return confined
+}
+
+func noteLeft(c *command.Call, v *teamdir.View, opts *removeOptions, wasConfined bool) {
+	if wasConfined {
+		c.Notef("%sWhat %s's commands have changed on the machines stays.", commitFirst(v), opts.Name)
+	} else {
+		c.Notef("%sSSH connections that are open stay open, also %s's. This ends everybody's:", commitFirst(v), opts.Name)
+		c.Notef("  fleet run --all -- sh -c %s", command.Quote(disconnectScript))
+		c.Notef("fleet cannot end what a full signer has left on a machine: other accounts, programs, other keys in authorized_keys, and known secrets.")
+	}
 	if v.Settings != nil && v.Settings.Depot != nil && v.Settings.Depot.Bucket != "" {
 		c.Notef("End %s's credentials for the bucket %s yourself.", opts.Name, v.Settings.Depot.Bucket)
 	}

@@ -279,11 +279,15 @@ func (m *meeter) openLink(ctx context.Context, c *command.Call, machine fanout.M
 	return t, nil
 }
 
-// suggestViaDepot adds --via-depot to the hint of an error that says that SSH does not reach a machine.
+// suggestViaDepot adds --via-depot to the hint of an error that says that SSH does not reach a machine, or
+// does not let the person in.
 func suggestViaDepot(c *command.Call, err error) error {
 	f := fault.Of(err)
-	if f == nil || f.Code != "unreachable" && f.Code != "no_destination" {
+	if f == nil || f.Code != "unreachable" && f.Code != "no_destination" && f.Code != "auth_failed" {
 		return err
+	}
+	if p, unknown := operator.CurrentPlane(c); unknown == nil && p.HasLimitedKey() { // the usual hint would void the limits
+		return f.WithHint("a limited key works only with fleet run; fleet team status shows what it may run")
 	}
 	if chosen, _ := operator.MeetingDepot(c); chosen == nil {
 		return err

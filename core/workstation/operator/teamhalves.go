@@ -71,7 +71,7 @@ func (d Dirs) TeamKeyAdvice(v *teamdir.View) string {
 		return ""
 	}
 	if v.InDepot() {
-		return "this computer lacks the team's key, which opens releases, images and earlier output; a full member runs fleet team save, and gets it with a colleague's next command"
+		return "this computer lacks the team's key, which opens releases, images and earlier output; a limited key never gets it; a full member runs fleet team save, and gets it with a colleague's next command"
 	}
 	own, err := d.DepotKey()
 	if err != nil || !slices.Contains(v.Readers(), own.Reader()) {

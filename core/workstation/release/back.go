@@ -132,6 +132,11 @@ func (r *Release) before(from *Version, machines []*machine) (*Version, error) {
 		takenBack := find(r.versions, func(later *Version) bool { return later.TakesBack == v.Mark().Number && concerns(later) }) != nil
 		return !v.hidesEarlier() || v.Mark().Number >= from.Mark().Number || !concerns(v) || takenBack || inForce && v.Version == from.Version
 	})
+	if isHeld := func(v *Version) bool { return v.forbidden != nil }; isHeld(from) { // a removed key has often written several
+		if trusted := slices.DeleteFunc(slices.Clone(earlier), isHeld); len(trusted) > 0 {
+			earlier = trusted
+		}
+	}
 	hadVersion := keep(machines, func(m *machine) bool { return candidates(earlier).assign(m).target != nil })
 	v := find(earlier, func(v *Version) bool {
 		same := candidates(slices.DeleteFunc(slices.Clone(earlier), func(other *Version) bool { return other.Mark() != v.Mark() }))

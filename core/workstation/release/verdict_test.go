@@ -87,6 +87,7 @@ func TestLastGoodAndWayBack(t *testing.T) { // R53
 		{"v1 good,v2 good,v3 failed", 0, 2, 2, ""},
 		{"v1 good,v2 good,v2 good", 0, 3, 1, ""},
 		{"v1 good,v2 good gone", 0, 2, 1, ""},
+		{"v1 good,v2 good gone,v3 good gone", 0, 3, 1, ""},
 		{"v1 good,v2 good stranger", 0, 1, 0, wire.CodeNotFound},
 		{"v1 good,v2 good,v1 good", 2, 3, 0, "already_back"},
 		{"v1 good,v2 good,v1 failed", 2, 2, 1, ""},
