@@ -22,8 +22,8 @@ import (
 	"fleet.example/fleet/core/text/printable"
 )
 
-// Place says where a depot is, and how to recognize it.
-type Place struct {
+// Location says where a depot is, and how to recognize it.
+type Location struct {
 	URL string `json:"url"`
 	Pin string `json:"pin"` // can be empty for S3
 	// The remaining fields are set only for S3. URL is then the endpoint.

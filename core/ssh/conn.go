@@ -31,7 +31,7 @@ type Params struct {
 	Config *sshconfig.Config
 	Dial   Dialer
 	Pins   *hostkey.Store
-	// Chain names the jump hosts that lead to this host, as in hostkey.Place. It is empty for a
+	// Chain names the jump hosts that lead to this host, as in hostkey.Server. It is empty for a
 	// direct connection.
 	Chain string
 	// Args holds the arguments that identify this host in a suggested `fleet trust` command.
@@ -68,7 +68,7 @@ const (
 // goroutines.
 type Conn struct {
 	Config   *sshconfig.Config
-	Place    hostkey.Place
+	Place    hostkey.Server
 	Key      ssh.PublicKey // the host key or its certificate
 	Pinned   bool          // the key was already pinned
 	Evidence []hostkey.Evidence
@@ -120,7 +120,7 @@ func Dial(ctx context.Context, p Params) (c *Conn, err error) {
 }
 
 func dial(ctx context.Context, p Params) (*Conn, error) {
-	c := &Conn{Config: p.Config, Place: hostkey.Place{Name: p.Config.HostKeyName(), Chain: p.Chain}, params: p, pins: p.Pins, notef: p.Notef,
+	c := &Conn{Config: p.Config, Place: hostkey.Server{Name: p.Config.HostKeyName(), Chain: p.Chain}, params: p, pins: p.Pins, notef: p.Notef,
 		siblings: make(chan struct{}, maxSiblings), sessions: sessions{changed: make(chan struct{}, 1)},
 		keyed: make(chan struct{}), closed: make(chan struct{})}
 	if c.notef == nil {

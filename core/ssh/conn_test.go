@@ -136,7 +136,7 @@ func TestChangedKeyStopsConnection(t *testing.T) { // R2
 	s := server(t, "")
 	o := operator(t, s)
 	_, other := mustKey(t)
-	if err := o.pins.Set(t.Context(), hostkey.Place{Name: o.params.Config.HostKeyName()}, other, hostkey.ByPrompt); err != nil {
+	if err := o.pins.Set(t.Context(), hostkey.Server{Name: o.params.Config.HostKeyName()}, other, hostkey.ByPrompt); err != nil {
 		t.Fatal(err)
 	}
 	_, err := fleetssh.Dial(t.Context(), o.params)

@@ -98,7 +98,7 @@ func (k *Connector) ConnectChain(ctx context.Context, chain *sshconfig.Chain, c 
 	if c == nil || len(c.Fingerprints) == 0 {
 		return Dial(ctx, params)
 	}
-	search := &keySearch{given: c.Fingerprints, servers: map[hostkey.Place]searched{}}
+	search := &keySearch{given: c.Fingerprints, servers: map[hostkey.Server]searched{}}
 	route.search, params.search = search, search
 	jumps := &jumpReports{report: k.JumpKey}
 	if k.JumpKey != nil {

@@ -44,7 +44,7 @@ func TestTrustSaysWhyThereIsNoEvidence(t *testing.T) { // R2
 		"expired for authority": {known, hostkey.ByCertAuthority, expired, "is not valid: it expired at ", "--fingerprint SHA256:"},
 	} {
 		p, err := newPeer(&sshconfig.Config{Alias: "box", HostName: "box", Port: 22, User: "dana", UserKnownHostsFiles: []string{c.file}},
-			hostkey.Place{Name: "box"}, hostkey.OpenStore(dir), false, t.Logf)
+			hostkey.Server{Name: "box"}, hostkey.OpenStore(dir), false, t.Logf)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -61,7 +61,7 @@ func TestTrustSaysWhyThereIsNoEvidence(t *testing.T) { // R2
 func TestUnreadableKnownHostsFileStopsConnection(t *testing.T) { // R2
 	dir := t.TempDir() // a directory can be opened, but not read as a file
 	_, err := newPeer(&sshconfig.Config{Alias: "box", HostName: "box", Port: 22, User: "dana", UserKnownHostsFiles: []string{dir}},
-		hostkey.Place{Name: "box"}, hostkey.OpenStore(t.TempDir()), false, t.Logf)
+		hostkey.Server{Name: "box"}, hostkey.OpenStore(t.TempDir()), false, t.Logf)
 	if f := fault.Of(err); f == nil || f.Exit != fault.HostKey || !strings.Contains(f.Msg, dir) || !strings.Contains(f.Hint, "UserKnownHostsFile") {
 		t.Errorf("%+v", f)
 	}
@@ -72,7 +72,7 @@ func TestUnreadableKnownHostsFileStopsConnection(t *testing.T) { // R2
 func TestHostKeyAlgorithmsRunWhileKeyIsChecked(t *testing.T) {
 	host, _ := signers(t)
 	p, err := newPeer(&sshconfig.Config{Alias: "box", HostName: "box", Port: 22, User: "dana", HostKeyAlgorithms: []string{ssh.KeyAlgoRSASHA512}},
-		hostkey.Place{Name: "box"}, hostkey.OpenStore(t.TempDir()), false, t.Logf)
+		hostkey.Server{Name: "box"}, hostkey.OpenStore(t.TempDir()), false, t.Logf)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -89,7 +89,7 @@ func TestHostKeyAlgorithmsRunWhileKeyIsChecked(t *testing.T) {
 
 func TestChangedKeyWithCertificateNeedsNoFingerprint(t *testing.T) { // R2
 	old, _ := signers(t)
-	store, place := hostkey.OpenStore(t.TempDir()), hostkey.Place{Name: "box"}
+	store, place := hostkey.OpenStore(t.TempDir()), hostkey.Server{Name: "box"}
 	if err := store.Set(t.Context(), place, old.PublicKey(), hostkey.ByCertAuthority); err != nil {
 		t.Fatal(err)
 	}

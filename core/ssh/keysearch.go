@@ -22,9 +22,9 @@ type keySearch struct {
 	given []hostkey.Fingerprint
 
 	mu        sync.Mutex
-	servers   map[hostkey.Place]searched
-	again     bool           // fleet rejected the last connection, but another attempt may succeed
-	searching *hostkey.Place // the server whose keys have not matched so far; nil if there is none
+	servers   map[hostkey.Server]searched
+	again     bool            // fleet rejected the last connection, but another attempt may succeed
+	searching *hostkey.Server // the server whose keys have not matched so far; nil if there is none
 }
 
 type searched struct {
@@ -36,7 +36,7 @@ type searched struct {
 // dial calls connect repeatedly, until the host keys match the fingerprints or a retry cannot help.
 func (s *keySearch) dial(ctx context.Context, connect func() (*Conn, error)) (*Conn, error) {
 	var first error // the first fingerprint mismatch on the current server
-	var at *hostkey.Place
+	var at *hostkey.Server
 	for {
 		conn, err := connect()
 		s.mu.Lock()
@@ -60,7 +60,7 @@ func (s *keySearch) dial(ctx context.Context, connect func() (*Conn, error)) (*C
 
 // ruledOut returns the host key algorithms that have already been tried without a match. If the result is not
 // empty, fleet offers all remaining algorithms, even to a server with a pin.
-func (s *keySearch) ruledOut(place hostkey.Place, pinned bool) []string {
+func (s *keySearch) ruledOut(place hostkey.Server, pinned bool) []string {
 	if s == nil {
 		return nil
 	}
@@ -104,7 +104,7 @@ type jumpReports struct {
 	report func(seen hostkey.SeenKey, by string, err error)
 
 	mu       sync.Mutex
-	accepted []hostkey.Place
+	accepted []hostkey.Server
 	refused  *hostkey.SeenKey // the first key that was refused at the current jump host
 }
 

@@ -22,7 +22,7 @@ import (
 // concurrent use, because a transport plugin can trigger them at any time. The other methods are not.
 type Peer struct {
 	Config   *sshconfig.Config
-	Place    hostkey.Place
+	Place    hostkey.Server
 	Args     []string // the arguments that select this server in a `fleet trust` command
 	Jump     bool     // the server is a jump host
 	Key      ssh.PublicKey
@@ -37,7 +37,7 @@ type Peer struct {
 }
 
 // newPeer loads a server's known_hosts lines and, unless ignorePins is set, its pins.
-func newPeer(c *sshconfig.Config, place hostkey.Place, store *hostkey.Store, ignorePins bool, notef func(string, ...any)) (*Peer, error) {
+func newPeer(c *sshconfig.Config, place hostkey.Server, store *hostkey.Store, ignorePins bool, notef func(string, ...any)) (*Peer, error) {
 	p := &Peer{Config: c, Place: place, store: store, auth: &auth{config: c, notef: notef}}
 	if err := checkPublicKeyAllowed(c); err != nil {
 		return nil, err
@@ -213,8 +213,8 @@ const viaTransport = "transport:"
 
 // PlacesOf returns the Place under which each host in a chain is pinned. The hosts are in the order in which fleet
 // connects to them, so the target comes last.
-func PlacesOf(c *sshconfig.Chain) []hostkey.Place {
-	var places []hostkey.Place
+func PlacesOf(c *sshconfig.Chain) []hostkey.Server {
+	var places []hostkey.Server
 	var before []string
 	if t := c.Target.Transport; t != nil && !t.IsOwn() {
 		before = append(before, viaTransport+t.Name)
@@ -223,7 +223,7 @@ func PlacesOf(c *sshconfig.Chain) []hostkey.Place {
 		before = append(before, viaCommand)
 	}
 	for _, hop := range c.Hops() {
-		places = append(places, hostkey.Place{Name: hop.HostKeyName(), Chain: strings.Join(before, ",")})
+		places = append(places, hostkey.Server{Name: hop.HostKeyName(), Chain: strings.Join(before, ",")})
 		before = append(before, hop.HostKeyName())
 	}
 	return places

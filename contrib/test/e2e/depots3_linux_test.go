@@ -57,7 +57,7 @@ func newWorldWithBucket(t *testing.T) *world {
 }
 
 // startS3 runs an S3 server with one bucket. Only its S3 port is reachable from the hosts.
-func (w *world) startS3(weed string) depot.Place {
+func (w *world) startS3(weed string) depot.Location {
 	w.t.Helper()
 	dir := w.dir + "/s3"
 	if err := os.Mkdir(dir, 0o700); err != nil {
@@ -106,10 +106,10 @@ func (w *world) startS3(weed string) depot.Place {
 		_, err := admin.PutObject(ctx, "bucket", "first", strings.NewReader("x"), 1, minio.PutObjectOptions{})
 		return err
 	})
-	return depot.Place{URL: "https://" + address, Pin: depot.PinOf(certificate.Leaf), Bucket: "bucket", Prefix: "fleet", Region: "us-east-1"}
+	return depot.Location{URL: "https://" + address, Pin: depot.PinOf(certificate.Leaf), Bucket: "bucket", Prefix: "fleet", Region: "us-east-1"}
 }
 
-func openBucket(t *testing.T, place depot.Place) *s3.Bucket {
+func openBucket(t *testing.T, place depot.Location) *s3.Bucket {
 	variables := map[string]string{"AWS_ACCESS_KEY_ID": s3AccessKey, "AWS_SECRET_ACCESS_KEY": s3SecretKey}
 	bucket, err := s3.Open(place, depot.Route{}, func(name string) string { return variables[name] })
 	if err != nil {
@@ -119,7 +119,7 @@ func openBucket(t *testing.T, place depot.Place) *s3.Bucket {
 	return bucket
 }
 
-func checkShelf(t *testing.T, place depot.Place) {
+func checkShelf(t *testing.T, place depot.Location) {
 	bucket := openBucket(t, place)
 	room, err := bucket.Reserve(t.Context(), depot.Need{Until: time.Now().Add(time.Hour)})
 	if err != nil {
@@ -129,7 +129,7 @@ func checkShelf(t *testing.T, place depot.Place) {
 }
 
 // checkPolicy checks that the server enforces the limits of a grant.
-func checkPolicy(t *testing.T, place depot.Place) {
+func checkPolicy(t *testing.T, place depot.Location) {
 	bucket := openBucket(t, place)
 	own := depot.RandomSlot()
 	for name, c := range map[string]struct {
@@ -191,7 +191,7 @@ func TestDepotInS3Bucket(t *testing.T) { // R39
 }
 
 // withoutPost returns a stand-in for a store that has no POST policies. It passes all other requests on.
-func (w *world) withoutPost(place depot.Place) depot.Place {
+func (w *world) withoutPost(place depot.Location) depot.Location {
 	proxy := httputil.NewSingleHostReverseProxy(&url.URL{Scheme: "https", Host: strings.TrimPrefix(place.URL, "https://")})
 	proxy.Transport = &http.Transport{TLSClientConfig: &tls.Config{InsecureSkipVerify: true}, DisableKeepAlives: true}
 	server := httptest.NewUnstartedServer(http.HandlerFunc(func(answer http.ResponseWriter, r *http.Request) {

@@ -56,7 +56,7 @@ const (
 func completePaths(ctx context.Context, c *command.Call, machine, lead, typed string) (found []command.Candidate) {
 	dir, start := path.Split(typed)
 	lead += dir
-	var place reach.Place
+	var place reach.WorkDir
 	c.Bind(place.Flags())
 	workspace := place.Workspace
 	reach.IfConnected(ctx, c, machine, func(a *agentclient.Client) {

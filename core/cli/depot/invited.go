@@ -14,7 +14,7 @@ import (
 // UseInvited makes the login key a signer of an invitation's depot, tests the depot and chooses it. It returns false if the
 // plane's team has another depot, which stays the choice.
 func UseInvited(ctx context.Context, c *command.Call, plane *operator.Plane, invited *invitation.Servers) (chosen bool, err error) {
-	place := depot.Place{URL: invited.Depot, Pin: invited.DepotPin}
+	place := depot.Location{URL: invited.Depot, Pin: invited.DepotPin}
 	d, err := operator.DepotAt(c, place)
 	if err != nil {
 		return false, err

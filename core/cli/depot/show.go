@@ -19,7 +19,7 @@ import (
 
 type depotDoc struct {
 	Schema string `json:"schema"`
-	depot.Place
+	depot.Location
 	Reader string `json:"reader"` // this computer's public age key
 	// Uploads is set only by fleet depot use, for a bucket.
 	Uploads s3.Uploads `json:"uploads,omitempty"`
@@ -60,7 +60,7 @@ func runShow(ctx context.Context, c *command.Call) error {
 	if place == nil {
 		return fault.New(fault.NotFound, wire.CodeNotFound, "no depot is chosen").WithHint("fleet help depot")
 	}
-	doc := depotDoc{Place: *place}
+	doc := depotDoc{Location: *place}
 	if place.Bucket == "" {
 		if err := doc.addUsage(ctx, c); err != nil {
 			c.Notef("fleet: cannot tell how full the depot is: %s", err)
@@ -70,7 +70,7 @@ func runShow(ctx context.Context, c *command.Call) error {
 }
 
 func (doc *depotDoc) addUsage(ctx context.Context, c *command.Call) error {
-	d, err := operator.DepotAt(c, doc.Place)
+	d, err := operator.DepotAt(c, doc.Location)
 	if err != nil {
 		return err
 	}

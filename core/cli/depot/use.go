@@ -55,7 +55,7 @@ one if they differ.`,
 	}
 }
 
-func (opts *useOptions) place(getenv func(string) string) (place depot.Place, err error) {
+func (opts *useOptions) place(getenv func(string) string) (place depot.Location, err error) {
 	if bucket, isBucket := strings.CutPrefix(opts.url, "s3://"); isBucket {
 		return opts.bucket(bucket, getenv)
 	}
@@ -72,7 +72,7 @@ func (opts *useOptions) place(getenv func(string) string) (place depot.Place, er
 }
 
 // bucket returns the place for BUCKET[/PREFIX].
-func (opts *useOptions) bucket(name string, getenv func(string) string) (place depot.Place, err error) {
+func (opts *useOptions) bucket(name string, getenv func(string) string) (place depot.Location, err error) {
 	place.Bucket, place.Prefix, _ = strings.Cut(strings.TrimSuffix(name, "/"), "/")
 	place.Region = cmp.Or(opts.region, s3.Region(getenv))
 	plain, _ := regexp.MatchString(`^[\w-][\w.-]*(/[\w-][\w.-]*)*/?$`, name)
@@ -124,18 +124,18 @@ func (opts *useOptions) run(ctx context.Context, e *env.Env, c *command.Call) er
 			c.Notef("fleet: warning: %s", advice)
 		}
 	}
-	return printDepot(c, depotDoc{Place: place, Uploads: d.Uploads()})
+	return printDepot(c, depotDoc{Location: place, Uploads: d.Uploads()})
 }
 
 // choose stores the choice for this computer, and for the plane's team if it has one.
-func choose(c *command.Call, plane *operator.Plane, place depot.Place) error {
+func choose(c *command.Call, plane *operator.Plane, place depot.Location) error {
 	if err := operator.DirsOf(c.Getenv).KeepDepot(place); err != nil {
 		return err
 	}
 	return plane.NoteForTeam(operator.DepotChange)
 }
 
-func useForMeetings(ctx context.Context, c *command.Call, place depot.Place, key batch.Key) error {
+func useForMeetings(ctx context.Context, c *command.Call, place depot.Location, key batch.Key) error {
 	if place.Bucket != "" {
 		return fault.Usagef("--for-meetings needs a built-in depot, because a bucket cannot join streams")
 	}
@@ -145,7 +145,7 @@ func useForMeetings(ctx context.Context, c *command.Call, place depot.Place, key
 	if err := operator.DirsOf(c.Getenv).KeepMeetingDepot(&place); err != nil {
 		return err
 	}
-	return printDepot(c, depotDoc{Place: place})
+	return printDepot(c, depotDoc{Location: place})
 }
 
 // testDepot does what a submission, a machine and a reader do.

@@ -27,7 +27,7 @@ type orderOptions struct {
 	files, fetch       []string
 	each               eachOptions
 	alone, repair      bool
-	workDir            reach.Place
+	workDir            reach.WorkDir
 	values             valueOptions
 	timeout            time.Duration
 	timeoutSet         bool

@@ -20,7 +20,7 @@ type execOptions struct {
 	input     bool
 	detach    bool
 	sshAgent  sshAgentFlag
-	place     reach.Place
+	place     reach.WorkDir
 	variables reach.Variables
 	group     bool
 	timeout   time.Duration

@@ -15,7 +15,7 @@ import (
 type shellOptions struct {
 	machine  string
 	sshAgent sshAgentFlag
-	place    reach.Place
+	place    reach.WorkDir
 }
 
 func shellCommand(via reach.Reach) *command.Command {

@@ -33,7 +33,7 @@ func runList(_ context.Context, e *env.Env, c *command.Call) error {
 	var rows [][]string
 	for _, p := range pins {
 		for _, k := range p.Keys {
-			rows = append(rows, []string{hostkey.Place{Name: p.Name, Chain: p.Chain}.String(), k.Type, k.Fingerprint, k.By})
+			rows = append(rows, []string{hostkey.Server{Name: p.Name, Chain: p.Chain}.String(), k.Type, k.Fingerprint, k.By})
 		}
 	}
 	return c.Stdout.Columns(rows)

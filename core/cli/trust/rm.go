@@ -45,7 +45,7 @@ func (opts *removeOptions) run(ctx context.Context, e *env.Env, c *command.Call)
 		return err
 	}
 	name, chain, _ := strings.Cut(opts.host, hostkey.Via)
-	err := removePin(ctx, e, hostkey.Place{Name: name, Chain: chain})
+	err := removePin(ctx, e, hostkey.Server{Name: name, Chain: chain})
 	if err == nil || fault.Of(err).Exit != fault.NotFound || chain != "" {
 		return err
 	}
@@ -61,7 +61,7 @@ func (opts *removeOptions) run(ctx context.Context, e *env.Env, c *command.Call)
 }
 
 // removePin removes the person's pin. It fails if a team's pin keeps the same key trusted.
-func removePin(ctx context.Context, e *env.Env, place hostkey.Place) error {
+func removePin(ctx context.Context, e *env.Env, place hostkey.Server) error {
 	p, planeErr := operator.KnownPlane(e.Call) // this also brings the team's pins up to date
 	own, ownErr := e.Pins.OwnPins(place)
 	shared, sharedErr := e.Pins.TeamPins(place)

@@ -74,10 +74,10 @@ type trustDoc struct {
 }
 
 // placeOf returns the lookup key for a destination's pinned host key.
-func placeOf(ctx context.Context, e *env.Env, h operator.HostArgument) (hostkey.Place, error) {
+func placeOf(ctx context.Context, e *env.Env, h operator.HostArgument) (hostkey.Server, error) {
 	chain, err := e.Resolver.Chain(ctx, h.Destination, h.Flags)
 	if err != nil {
-		return hostkey.Place{}, err
+		return hostkey.Server{}, err
 	}
 	places := ssh.PlacesOf(chain)
 	return places[len(places)-1], nil
@@ -136,6 +136,6 @@ func trusted(e *env.Env, peer *ssh.Peer, what string) error {
 	return nil
 }
 
-func pinChange(place hostkey.Place) operator.TeamChange {
+func pinChange(place hostkey.Server) operator.TeamChange {
 	return operator.TeamChange{Kind: operator.ChangePin, Subject: place.String()}
 }

@@ -36,7 +36,7 @@ type Bucket struct {
 	// Uploads says which grants the bucket gets. The caller sets it to the result of Probe before the first use.
 	Uploads Uploads
 
-	place  depot.Place
+	place  depot.Location
 	route  depot.Route
 	keys   keys
 	signer *minio.Client
@@ -48,7 +48,7 @@ type Bucket struct {
 }
 
 // Open returns the bucket at a place. It does not connect to it yet.
-func Open(place depot.Place, route depot.Route, getenv func(string) string) (*Bucket, error) {
+func Open(place depot.Location, route depot.Route, getenv func(string) string) (*Bucket, error) {
 	keys, err := findKeys(getenv)
 	if err != nil {
 		return nil, err

@@ -53,7 +53,7 @@ type Settings struct {
 	Depot          *Depot `toml:"depot,omitempty" json:"depot,omitempty"`
 }
 
-// Depot has the fields of a depot.Place.
+// Depot has the fields of a depot.Location.
 type Depot struct {
 	URL    string `toml:"url" json:"url"`
 	Pin    string `toml:"pin,omitempty" json:"pin,omitempty"`
@@ -63,7 +63,7 @@ type Depot struct {
 }
 
 // Place returns the depot as package depot names it.
-func (d Depot) Place() depot.Place { return depot.Place(d) }
+func (d Depot) Place() depot.Location { return depot.Location(d) }
 
 // Addition is a further SSH key of a person, or the age key of one of the person's computers. The person signs it.
 type Addition struct {

@@ -36,7 +36,7 @@ func TestPinsBelongToOnePlace(t *testing.T) { // R2
 	s := store(t)
 	a, _ := newKey(t)
 	b, _ := newKey(t)
-	place, other := Place{Name: "box"}, Place{Name: "box", Chain: "bastion"}
+	place, other := Server{Name: "box"}, Server{Name: "box", Chain: "bastion"}
 	if err := s.Set(t.Context(), place, a, ByFingerprint); err != nil {
 		t.Fatal(err)
 	}

@@ -113,8 +113,8 @@ func TestLineWithoutPortIsEvidenceForSameKey(t *testing.T) {
 func TestFingerprintAppliesToNamedHost(t *testing.T) { // R2
 	k, _ := newKey(t)
 	const fp = "SHA256:AAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAA"
-	jump := SeenKey{Place: Place{Name: "[j]:2222"}, Key: k, Names: []string{"bastion", "[j]:2222", "j"}, Jump: true}
-	target := SeenKey{Place: Place{Name: "box"}, Key: k, Names: []string{"box"}}
+	jump := SeenKey{Place: Server{Name: "[j]:2222"}, Key: k, Names: []string{"bastion", "[j]:2222", "j"}, Jump: true}
+	target := SeenKey{Place: Server{Name: "box"}, Key: k, Names: []string{"box"}}
 	for arg, want := range map[string][2]bool{
 		fp: {false, true}, "bastion=" + fp: {true, false}, "[j]:2222=" + fp + "=": {true, false}, "BOX=" + fp: {false, true}, "x=" + fp: {false, false},
 	} {

@@ -29,21 +29,21 @@ import (
 	"fleet.example/fleet/core/system/durable"
 )
 
-// Place is the identity under which a server's keys are pinned. It consists of the host key name
+// Server is the identity under which a server's keys are pinned. It consists of the host key name
 // (HostKeyAlias, host, or [host]:port) and the jump hosts that lead to the server.
-type Place struct {
+type Server struct {
 	Name  string
 	Chain string // "" for a direct connection
 }
 
-func (p Place) String() string {
+func (p Server) String() string {
 	if p.Chain == "" {
 		return p.Name
 	}
 	return p.Name + Via + p.Chain
 }
 
-// Via separates the name from the chain in Place.String.
+// Via separates the name from the chain in Server.String.
 const Via = " via "
 
 // Values of Pin.By, which say how the person confirmed the key.
@@ -64,7 +64,7 @@ type Pin struct {
 	At          wire.TimeText `json:"at"`
 }
 
-// Entry holds the pins for one Place.
+// Entry holds the pins for one Server.
 type Entry struct {
 	Name  string `json:"name"`
 	Chain string `json:"chain,omitempty"`
@@ -96,14 +96,14 @@ func (s *Store) List() ([]Entry, error) {
 	if err != nil {
 		return nil, err
 	}
-	own := map[Place]string{}
+	own := map[Server]string{}
 	for _, e := range f.Entries {
 		for _, pin := range e.Keys {
-			own[Place{e.Name, e.Chain}] = pin.Key
+			own[Server{e.Name, e.Chain}] = pin.Key
 		}
 	}
 	for _, e := range shared {
-		if len(e.Keys) > 0 && own[Place{e.Name, e.Chain}] != e.Keys[0].Key {
+		if len(e.Keys) > 0 && own[Server{e.Name, e.Chain}] != e.Keys[0].Key {
 			f.Entries = append(f.Entries, e)
 		}
 	}
@@ -137,7 +137,7 @@ func stampOf(file string) string {
 }
 
 // OwnPins returns the keys that the person has pinned for p.
-func (s *Store) OwnPins(p Place) ([]Pin, error) {
+func (s *Store) OwnPins(p Server) ([]Pin, error) {
 	f, err := s.own.Read(s.path)
 	return pinsOf(f.Entries, p), err
 }
@@ -149,7 +149,7 @@ func PinOf(key ssh.PublicKey, by string) Pin {
 
 // Set pins the given key for p, replacing any existing pins. It also stores how the person confirmed the key
 // (see Pin.By).
-func (s *Store) Set(ctx context.Context, p Place, key ssh.PublicKey, by string) error {
+func (s *Store) Set(ctx context.Context, p Server, key ssh.PublicKey, by string) error {
 	pin := PinOf(key, by)
 	pin.At = wire.TimeTextOf(time.Now())
 	return s.update(ctx, func(f *pinFile) error {
@@ -160,7 +160,7 @@ func (s *Store) Set(ctx context.Context, p Place, key ssh.PublicKey, by string) 
 }
 
 // Remove removes the pins of p. It returns an error if there are none.
-func (s *Store) Remove(ctx context.Context, p Place) error {
+func (s *Store) Remove(ctx context.Context, p Server) error {
 	return s.update(ctx, func(f *pinFile) error {
 		if !f.drop(p) {
 			return fault.New(fault.NotFound, "not_found", "no key is pinned for %s", p)
@@ -169,7 +169,7 @@ func (s *Store) Remove(ctx context.Context, p Place) error {
 	})
 }
 
-func (f *pinFile) drop(p Place) bool {
+func (f *pinFile) drop(p Server) bool {
 	for i, e := range f.Entries {
 		if e.Name == p.Name && e.Chain == p.Chain {
 			f.Entries = append(f.Entries[:i], f.Entries[i+1:]...)
@@ -186,7 +186,7 @@ func (s *Store) update(ctx context.Context, change func(*pinFile) error) error {
 
 // Check compares a server's host key with the keys pinned for that server. It returns true if the key is
 // pinned, false if there are no pins, and an error if only other keys are pinned.
-func Check(p Place, pins []Pin, key ssh.PublicKey) (pinned bool, err error) {
+func Check(p Server, pins []Pin, key ssh.PublicKey) (pinned bool, err error) {
 	if len(pins) == 0 {
 		return false, nil
 	}

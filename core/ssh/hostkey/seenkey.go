@@ -10,7 +10,7 @@ import (
 
 // SeenKey is the host key that a server presented, and what fleet knows about it.
 type SeenKey struct {
-	Place    Place
+	Place    Server
 	Key      ssh.PublicKey
 	Evidence []Evidence
 	// KnownHosts are the known_hosts files that were searched for evidence.

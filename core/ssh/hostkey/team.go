@@ -41,12 +41,12 @@ func (s *Store) teamEntries() ([]Entry, error) {
 }
 
 // TeamPins returns the keys that teams have pinned for p.
-func (s *Store) TeamPins(p Place) ([]Pin, error) {
+func (s *Store) TeamPins(p Server) ([]Pin, error) {
 	entries, err := s.teamEntries()
 	return pinsOf(entries, p), err
 }
 
-func pinsOf(entries []Entry, p Place) (pins []Pin) {
+func pinsOf(entries []Entry, p Server) (pins []Pin) {
 	for _, e := range entries {
 		if e.Name == p.Name && e.Chain == p.Chain {
 			pins = append(pins, e.Keys...)
@@ -60,7 +60,7 @@ const CodeDisputed = "host_key_disputed"
 
 // Pins returns the keys that the person or a team has pinned for p. If they differ, it returns an error, because fleet
 // cannot know which one is right (R2).
-func (s *Store) Pins(p Place) ([]Pin, error) {
+func (s *Store) Pins(p Server) ([]Pin, error) {
 	own, ownErr := s.OwnPins(p)
 	shared, sharedErr := s.TeamPins(p)
 	if err := cmp.Or(ownErr, sharedErr); err != nil || len(shared) == 0 {

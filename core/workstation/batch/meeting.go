@@ -30,7 +30,7 @@ type Invitation struct {
 
 // Invite asks the machines to come to a built-in depot, with one signature for the depot and one for all orders. It returns
 // one result for each machine. It keeps no Submission, because a meeting cannot be retried.
-func (c *Client) Invite(ctx context.Context, builtIn depot.Place, machines []fanout.Machine) ([]Invitation, error) {
+func (c *Client) Invite(ctx context.Context, builtIn depot.Location, machines []fanout.Machine) ([]Invitation, error) {
 	id := wire.NewOrderID()
 	job := &Job{FirstOrder: id, Work: Work{Argv: []wire.Exact{wire.MeetingVerb}, Repair: true, Life: meetingOrderLife}}
 	plan := &Plan{by: c, request: Request{Batch: id, About: &wire.BatchAbout{Kind: wire.KindMeeting}}}
@@ -80,7 +80,7 @@ func (p *Plan) ableToMeet(ctx context.Context, job *Job, machines []fanout.Machi
 }
 
 // signMeetings gives each addressee a signed order with a place and keys of its own.
-func (c *Client) signMeetings(ctx context.Context, builtIn depot.Place, addressees []*Addressee) (map[*Addressee]*operator.Meeting, error) {
+func (c *Client) signMeetings(ctx context.Context, builtIn depot.Location, addressees []*Addressee) (map[*Addressee]*operator.Meeting, error) {
 	if len(addressees) == 0 {
 		return nil, nil
 	}
@@ -105,7 +105,7 @@ func (c *Client) signMeetings(ctx context.Context, builtIn depot.Place, addresse
 }
 
 // ReserveMeetings makes room for meetings in a built-in depot.
-func ReserveMeetings(ctx context.Context, progress Printer, builtIn depot.Place, route depot.Route, key Key, until time.Time) (depot.MeetingRoom, error) {
+func ReserveMeetings(ctx context.Context, progress Printer, builtIn depot.Location, route depot.Route, key Key, until time.Time) (depot.MeetingRoom, error) {
 	need, err := signedBy(progress, key, depot.Need{Until: until})
 	if err != nil {
 		return depot.MeetingRoom{}, err

@@ -195,7 +195,7 @@ func (m *meeter) failureOf(machine fanout.Machine) error {
 }
 
 // submitInvitations submits the orders, and records a meeting or a failure for each machine. The caller holds m.mu.
-func (m *meeter) submitInvitations(ctx context.Context, p *operator.Plane, chosen depot.Place, machines []fanout.Machine) {
+func (m *meeter) submitInvitations(ctx context.Context, p *operator.Plane, chosen depot.Location, machines []fanout.Machine) {
 	results, err := m.client.Invite(ctx, chosen, machines)
 	m.unusedMu.Lock()
 	defer m.unusedMu.Unlock()
@@ -215,15 +215,15 @@ func (m *meeter) submitInvitations(ctx context.Context, p *operator.Plane, chose
 	}
 }
 
-func meetingDepot(c *command.Call) (depot.Place, error) {
+func meetingDepot(c *command.Call) (depot.Location, error) {
 	chosen, err := operator.MeetingDepot(c)
 	switch {
 	case err != nil:
-		return depot.Place{}, err
+		return depot.Location{}, err
 	case chosen == nil:
-		return depot.Place{}, fault.New(fault.Refused, "no_depot", "a meeting needs the built-in depot, and none is chosen").WithHint("fleet help depot")
+		return depot.Location{}, fault.New(fault.Refused, "no_depot", "a meeting needs the built-in depot, and none is chosen").WithHint("fleet help depot")
 	case chosen.Bucket != "":
-		return depot.Place{}, fault.New(fault.Refused, "no_depot", "a bucket cannot hold a meeting; run depotd for meetings alone, and choose it with: fleet depot use URL --pin PIN --for-meetings")
+		return depot.Location{}, fault.New(fault.Refused, "no_depot", "a bucket cannot hold a meeting; run depotd for meetings alone, and choose it with: fleet depot use URL --pin PIN --for-meetings")
 	}
 	return *chosen, nil
 }

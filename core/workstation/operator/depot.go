@@ -30,12 +30,12 @@ func (d Dirs) stateFile(name string) (string, error) {
 }
 
 // Depot returns the depot that the person has chosen, or nil.
-func (d Dirs) Depot() (*depot.Place, error) {
+func (d Dirs) Depot() (*depot.Location, error) {
 	path, err := d.stateFile(depotFile)
 	if errors.Is(err, errNoState) {
 		return nil, nil
 	}
-	var place *depot.Place
+	var place *depot.Location
 	if err == nil {
 		err = durable.ReadJSON(path, &place)
 	}
@@ -43,7 +43,7 @@ func (d Dirs) Depot() (*depot.Place, error) {
 }
 
 // KeepDepot stores the choice of a depot.
-func (d Dirs) KeepDepot(place depot.Place) error {
+func (d Dirs) KeepDepot(place depot.Location) error {
 	path, err := d.stateFile(depotFile)
 	if err != nil {
 		return err
@@ -95,7 +95,7 @@ type Depot struct {
 	// KeyAdvice says how this computer gets the team's key. It is empty if Key has it, or if there is none.
 	KeyAdvice string
 
-	place  depot.Place
+	place  depot.Location
 	client *depot.Client
 	pass   *depot.Pass // nil without a team
 }
@@ -167,7 +167,7 @@ func DepotFault(err error) error {
 }
 
 // DepotAt returns a connection to a depot, which the caller must close. It does not connect yet.
-func DepotAt(c *command.Call, place depot.Place) (*Depot, error) {
+func DepotAt(c *command.Call, place depot.Location) (*Depot, error) {
 	key, err := DirsOf(c.Getenv).DepotKey()
 	if err != nil {
 		return nil, err
@@ -194,7 +194,7 @@ func DepotAt(c *command.Call, place depot.Place) (*Depot, error) {
 
 // DepotPlace returns the team's depot, or else the one that the person has chosen, or nil. A choice that is not in the
 // team's directory yet counts first.
-func DepotPlace(c *command.Call) (*depot.Place, error) {
+func DepotPlace(c *command.Call) (*depot.Location, error) {
 	p, err := KnownPlane(c)
 	if err == nil && p.Team() != nil && !p.HasTeamChange(DepotChange) {
 		if s := p.Team().Settings; s != nil && s.Depot != nil {

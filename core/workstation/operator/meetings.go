@@ -104,7 +104,7 @@ func (p *Plane) LockMeetings(ctx context.Context) (unlock func(), err error) {
 const meetingDepotFile = "meeting-depot.json"
 
 // KeepMeetingDepot stores the built-in depot that serves meetings beside a bucket. A nil place removes it.
-func (d Dirs) KeepMeetingDepot(place *depot.Place) error {
+func (d Dirs) KeepMeetingDepot(place *depot.Location) error {
 	path, err := d.stateFile(meetingDepotFile)
 	if err != nil {
 		return err
@@ -117,7 +117,7 @@ func (d Dirs) KeepMeetingDepot(place *depot.Place) error {
 
 // MeetingDepot returns the depot for meetings: the chosen one if it is built in, or else that of KeepMeetingDepot, or else
 // the chosen bucket, or nil.
-func MeetingDepot(c *command.Call) (*depot.Place, error) {
+func MeetingDepot(c *command.Call) (*depot.Location, error) {
 	place, err := DepotPlace(c)
 	if err != nil || place != nil && place.Bucket == "" {
 		return place, err
@@ -126,6 +126,6 @@ func MeetingDepot(c *command.Call) (*depot.Place, error) {
 	if err != nil || !Exists(path) {
 		return place, nil
 	}
-	var beside depot.Place
+	var beside depot.Location
 	return &beside, durable.ReadJSON(path, &beside)
 }

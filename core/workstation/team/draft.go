@@ -135,7 +135,7 @@ func (d *draft) setDepot() error {
 // setPin gives every entry that leads through a host the person's pin of it, or none.
 func (d *draft) setPin(host string) error {
 	name, chain, _ := strings.Cut(host, hostkey.Via)
-	own, err := d.pins.OwnPins(hostkey.Place{Name: name, Chain: chain})
+	own, err := d.pins.OwnPins(hostkey.Server{Name: name, Chain: chain})
 	if err != nil {
 		return err
 	}

@@ -28,7 +28,7 @@ type mirror struct {
 }
 
 // openMirror does not connect yet. The mirror has the keys of the session's team, if it has a plane.
-func openMirror(s Session, team, dir string, at depot.Place) (*mirror, error) {
+func openMirror(s Session, team, dir string, at depot.Location) (*mirror, error) {
 	state, err := s.Dirs.TeamState(team)
 	if err != nil {
 		return nil, err
@@ -53,7 +53,7 @@ func openMirror(s Session, team, dir string, at depot.Place) (*mirror, error) {
 	return m, nil
 }
 
-func (s Session) clientAt(at depot.Place) *depot.Client {
+func (s Session) clientAt(at depot.Location) *depot.Client {
 	return depot.NewClient(at.URL, at.Pin, depot.Route{Proxy: proxy.FromEnv(s.Dirs.Getenv)})
 }
 
@@ -129,7 +129,7 @@ func ExchangeAll(ctx context.Context, s Session) error {
 const exchangeRounds = 6
 
 // ExchangeAt is Exchange with a given depot.
-func ExchangeAt(ctx context.Context, s Session, at depot.Place) error {
+func ExchangeAt(ctx context.Context, s Session, at depot.Location) error {
 	for range exchangeRounds {
 		if again, err := exchangeOnce(ctx, s, at); !again || err != nil {
 			return exchangeFault(err)
@@ -139,7 +139,7 @@ func ExchangeAt(ctx context.Context, s Session, at depot.Place) error {
 }
 
 // exchangeOnce reports whether the depot has changed, so that another round must follow.
-func exchangeOnce(ctx context.Context, s Session, at depot.Place) (again bool, err error) {
+func exchangeOnce(ctx context.Context, s Session, at depot.Location) (again bool, err error) {
 	v := s.Plane.Team()
 	m, err := openMirror(s, v.List.Team, v.Dir, at)
 	if err != nil {
@@ -322,7 +322,7 @@ func exchangeFault(err error) error {
 
 // carrierFor returns the carrier for a team with this depot, which can be nil. A depot that does not answer gets the
 // directory later.
-func carrierFor(ctx context.Context, s Session, at *depot.Place) teamlist.Carrier {
+func carrierFor(ctx context.Context, s Session, at *depot.Location) teamlist.Carrier {
 	if s.PrefersGit || at == nil || at.Bucket != "" {
 		return teamlist.CarrierGit
 	}

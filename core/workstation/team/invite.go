@@ -52,7 +52,9 @@ func Invite(ctx context.Context, s Session, name string, fingerprints []string) 
 	return invited, editor.finishWrite(ctx, editor.Invite(keys, own.Reader(), time.Now()))
 }
 
-func placeOf(d *invitation.Directory) depot.Place { return depot.Place{URL: d.Depot, Pin: d.DepotPin} }
+func placeOf(d *invitation.Directory) depot.Location {
+	return depot.Location{URL: d.Depot, Pin: d.DepotPin}
+}
 
 // FetchInvited gets the directory of an invitation into "dir". The caller confirms it with the invitation's pin. The session
 // needs no plane.

@@ -30,7 +30,7 @@ func Upgrade(ctx context.Context, s Session, agree func() error) error {
 	if s.PrefersGit && v.InDepot() {
 		return fault.New(fault.Refused, wire.CodeConflict, "the depot already keeps the team's directory, and --git cannot undo that")
 	}
-	carrier := carrierFor(ctx, s, (*depot.Place)(v.Settings.Depot))
+	carrier := carrierFor(ctx, s, (*depot.Location)(v.Settings.Depot))
 	if !v.Upgraded() || carrier == teamlist.CarrierDepot && !v.InDepot() {
 		showTakenOver(s, editor.Accepted)
 		if carrier == teamlist.CarrierDepot {

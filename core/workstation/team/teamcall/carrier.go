@@ -166,7 +166,7 @@ func StoreAgain(ctx context.Context, c *command.Call, p *operator.Plane) error {
 }
 
 // announceMove tells the depot that a team has left, because the colleagues still ask there.
-func (k *carrier) announceMove(ctx context.Context, p *operator.Plane, from depot.Place) {
+func (k *carrier) announceMove(ctx context.Context, p *operator.Plane, from depot.Location) {
 	if err := team.ExchangeAt(ctx, k.session(p), from); err != nil {
 		k.call.Notef("fleet: the former depot cannot tell your colleagues, so each of them must run this command too: %s", fault.Of(err).Msg)
 	}

@@ -6,15 +6,15 @@ import (
 	"fleet.example/fleet/core/protocol/wire"
 )
 
-// Place holds the flags that say where a process runs on a machine.
-type Place struct {
+// WorkDir holds the flags that say where a process runs on a machine.
+type WorkDir struct {
 	Workspace, Dir string
 
 	dirSet bool
 }
 
 // Flags returns -w and --dir.
-func (p *Place) Flags() command.Flags {
+func (p *WorkDir) Flags() command.Flags {
 	return command.Flags{
 		command.String(&p.Workspace, "w", "", "run in `WORKSPACE`").Alias("workspace"),
 		command.String(&p.Dir, "dir", "", "run in `DIR`, relative to the home directory or, with -w, to the workspace").SetAnywhere(&p.dirSet),
@@ -22,7 +22,7 @@ func (p *Place) Flags() command.Flags {
 }
 
 // Check rejects an invalid workspace name and an empty --dir.
-func (p *Place) Check() error {
+func (p *WorkDir) Check() error {
 	if p.Workspace != "" {
 		if err := wire.CheckWorkspaceName(p.Workspace); err != nil {
 			return fault.Usagef("-w: %s", err)
