@@ -283,7 +283,7 @@ func (m *meeter) openLink(ctx context.Context, c *command.Call, machine fanout.M
 // does not let the person in.
 func suggestViaDepot(c *command.Call, err error) error {
 	f := fault.Of(err)
-	if f == nil || f.Code != "unreachable" && f.Code != "no_destination" && f.Code != "auth_failed" {
+	if f == nil || f.Code != "unreachable" && f.Code != "no_destination" && f.Code != wire.CodeAuthFailed {
 		return err
 	}
 	if p, unknown := operator.CurrentPlane(c); unknown == nil && p.HasLimitedKey() { // the usual hint would void the limits

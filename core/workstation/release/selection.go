@@ -10,6 +10,7 @@ import (
 	"fleet.example/fleet/core/text/nameset"
 	"fleet.example/fleet/core/text/printable"
 	"fleet.example/fleet/core/workstation/fanout"
+	"fleet.example/fleet/core/workstation/operator"
 )
 
 // Selection says which machines a release is for, now and later. An empty one selects all.
@@ -136,7 +137,7 @@ func (s Selection) chooseTyped(machines []*machine) ([]*machine, error) {
 	chosen, err := s.choose(machines)
 	if err == nil && len(chosen) == 0 {
 		err = fault.New(fault.NotFound, wire.CodeNotFound, "no machine of the team matches %s", s).
-			WithHint("a release selects by the labels in the team's directory; pull it, or set them with fleet label")
+			WithHint("a release selects by the labels in the team's directory; set them with fleet label; " + operator.PullHint)
 	}
 	return chosen, err
 }
@@ -150,7 +151,7 @@ func (s Selection) checkNames(machines []*machine) error {
 	for _, word := range slices.Concat(s.Names, s.Except) {
 		if !known[word] && !nameset.IsPattern(word) {
 			return fault.New(fault.NotFound, wire.CodeNotFound, "the team has no machine with the name %q", word).
-				WithHint("a release needs whole names; pull the team's directory, or run: fleet team save --all")
+				WithHint("a release needs whole names; " + operator.PullHint + "; otherwise run: fleet team save --all")
 		}
 	}
 	return nil

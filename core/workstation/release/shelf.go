@@ -151,7 +151,7 @@ func (s *shelf) ownKey(r *Release) (teamlist.Key, error) {
 	key, counts := teamlist.FindKey(r.rights.keys, fingerprint)
 	if !counts {
 		return key, fault.New(fault.Refused, wire.CodeForbidden, "the key %s is not in the team, so it cannot sign for a release", fingerprint).
-			WithHint("pull the team's directory, or name another key with --sign-key")
+			WithHint("name another key with --sign-key; " + operator.PullHint)
 	}
 	return key, nil
 }
