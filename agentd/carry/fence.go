@@ -127,7 +127,11 @@ func (f *Fence) openResolved(path string) (*os.File, error) {
 		return nil, err
 	}
 	for name := range strings.FieldsFuncSeq(path, func(r rune) bool { return r == '/' }) {
-		fd, err := unix.Openat(int(file.Fd()), name, flags, 0)
+		mode := flags
+		if filepath.Join(file.Name(), name) != path {
+			mode |= unix.O_DIRECTORY | searchOnly
+		}
+		fd, err := unix.Openat(int(file.Fd()), name, mode, 0)
 		file.Close()
 		if err != nil {
 			return nil, err

@@ -33,8 +33,7 @@ type Mirror struct {
 	Keys       func() ([]*depot.Key, error)
 	Invitation *depot.Key
 
-	arrived map[string]teamlist.File // the files that were new to this computer
-	last    depot.DirectoryPage      // without its packs
+	last depot.DirectoryPage // without its packs
 }
 
 // ledger is what a computer knows about the depot's copy. Losing it costs one complete fetch.
@@ -49,6 +48,8 @@ type ledger struct {
 	Bytes int64 `json:"bytes"`
 	// Skipped has the keys of the packs that this computer could not open.
 	Skipped map[string]bool `json:"skipped"`
+	// Late has the names of the files that have arrived while the outbox was not empty. See AdoptLate.
+	Late []string `json:"late,omitempty"`
 	// Settled is the directory's stamp when nothing was left to do.
 	Settled string `json:"settled"`
 }
@@ -126,6 +127,9 @@ func (m *Mirror) IsCurrent(ctx context.Context, v *View) (bool, error) {
 func (m *Mirror) Settle(ctx context.Context, v *View) error {
 	return m.withLedger(ctx, func(l *ledger) error {
 		l.Settled = v.Stamp
+		if m.Outbox.Len() == 0 {
+			l.Late = nil
+		}
 		return m.save(l)
 	})
 }
@@ -285,13 +289,16 @@ func (l *ledger) unpack(pack depot.Pack, ring *keyRing, into map[string]teamlist
 // take writes fetched files. The lists come last, because another command can read the directory meanwhile.
 func (m *Mirror) take(l *ledger, files map[string]teamlist.File) error {
 	var others, lists []string
-	if m.arrived == nil {
-		m.arrived = map[string]teamlist.File{}
+	ownChangeWaits := m.Outbox.Len() > 0
+	if !ownChangeWaits {
+		l.Late = nil
 	}
 	for name, f := range files {
 		if l.Files[name] == "" {
 			l.Files[name] = digestOf(f)
-			m.arrived[name] = f
+			if ownChangeWaits {
+				l.Late = append(l.Late, name)
+			}
 			l.Bytes += int64(len(f))
 		}
 		if l.Files[name] != digestOf(f) {

@@ -1,7 +1,6 @@
 package teamdir
 
 import (
-	"maps"
 	"path/filepath"
 	"slices"
 	"time"
@@ -32,7 +31,7 @@ func (m *Mirror) LostRace(a *Accepted, now time.Time) *Race {
 	return race
 }
 
-// AdoptLate adopts the changes that have just arrived from a key whose removal still waits in the outbox. The depot took them
+// AdoptLate adopts the changes that have arrived from a key whose removal still waits in the outbox. The depot took them
 // while the key counted, and they can have the only address of a machine. It returns their names, and skips distrusted keys.
 func (m *Mirror) AdoptLate(w Writer) (adopted []string, _ error) {
 	a := w.Accepted
@@ -42,8 +41,9 @@ func (m *Mirror) AdoptLate(w Writer) (adopted []string, _ error) {
 	}
 	wasFull := hasFullKey(&before.Roster)
 	adoption := change{Header: w.nextHeader()}
-	for _, name := range slices.Sorted(maps.Keys(m.arrived)) {
-		f := m.arrived[name]
+	l := m.readLedger()
+	for _, name := range slices.Sorted(slices.Values(l.Late)) {
+		f := m.held(l, name)
 		signer, _ := f.Signer() // a file without one has no full key
 		_, isDistrusted := a.Chain.parts[part{signer, partDistrusted}]
 		if sub := filepath.Dir(name); sub != MachinesDir && sub != ImagesDir || !wasFull(signer) || !a.View.List.IsFormer(signer) || isDistrusted {

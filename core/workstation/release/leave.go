@@ -1,6 +1,7 @@
 package release
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"maps"
@@ -29,7 +30,8 @@ func (r *Release) planDepartures(opts Sync) (list []departure) {
 		all = r.history() // only a member takes machines out of a release
 	}
 	for _, m := range r.machines {
-		if !opts.concerns(m) || m.isRetired() || r.checkAfterGaps(all.assign(m).target) != nil {
+		known := cmp.Or(all.assign(m).target, r.version(m.has(r.Name).Number)) // a lost version before it does not matter
+		if !opts.concerns(m) || m.isRetired() || r.checkAfterGaps(known) != nil {
 			continue
 		}
 		belongs := all.assign(m).latest != nil

@@ -165,8 +165,12 @@ func (r *Release) wasGood(v *Version, found evidence) bool {
 }
 
 // hasEndedSince reports whether a link that was signed after this time calls a version ended. Its verdict is then hidden.
+// A job has that say only about its own versions.
 func (r *Release) hasEndedSince(v *Version, at time.Time) bool {
-	return find(r.versions, func(link *Version) bool { return link.Number > at.UnixMilli() && slices.Contains(link.Ended, v.Number) }) != nil
+	return find(r.versions, func(link *Version) bool {
+		hasSay := link.signer == v.signer || r.rights.wasFull(link.signer) && !r.rights.wasNarrowed(link.signer)
+		return hasSay && link.Number > at.UnixMilli() && slices.Contains(link.Ended, v.Number)
+	}) != nil
 }
 
 // judgePromotions makes each promotion end with the version that it promotes.
@@ -226,7 +230,7 @@ func undecidedError(v *Version) *fault.Error {
 
 // canBeKept reports whether a member may call an undecided version good. While the plane has the results, they must prove it.
 func (v *Version) canBeKept() bool {
-	if v.claim != nil && v.claim.doc.State != Good {
+	if v.claim != nil && v.claim.doc.State != Good || v.verdict != nil && v.verdict.doc.State != Good {
 		return v.proved
 	}
 	return v.proved || v.batch == nil || v.batch.State != wire.BatchCancelled && v.batch.State != wire.BatchFailed && v.batch.Counts.Failed == 0
