@@ -186,10 +186,7 @@ func TestCopiesOfImageJoinAndRunRelease(t *testing.T) { // R7, R49
 	w := newImageWorld(t)
 	mo := w.newComputer("mo") // the image does not have this member
 	w.must("fleet", "team", "add", "mo", "--key", mo.key+".pub", "--invite", w.dir+"/mo.invite")
-	mo.must("fleet", "team", "use", w.teamDir, "--invite-file", w.dir+"/mo.invite")
-	mo.shows("this computer lacks the team's key", "overview")
-	w.shows("1 computer lacks the team's key  fleet team save", "overview")
-	w.must("fleet", "team", "save")
+	mo.must("fleet", "team", "use", w.teamDir, "--invite-file", w.dir+"/mo.invite") // the invitation brings the key that approves copies
 
 	first, rebooted, late := w.boot(w.flash("k1", "SN-1")), w.boot(w.flash("k2", "sn-2")), w.flash("k3", "00:1b:44:11:3a:b7")
 	mend := w.cutUplink(late)
