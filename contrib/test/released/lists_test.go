@@ -73,7 +73,7 @@ func testLongListsWorkAcrossVersions(t *testing.T, release Release) {
 		if w.must(fleet, "audit", "--json", "--since", "1h") != w.must(oldFleet, "audit", "--json") {
 			t.Errorf("round %d: the audit logs differ", round)
 		}
-		want(1, fmt.Sprint(machines, " never checked"), fleet, "")
+		want(1, fmt.Sprint(machines, " never checked"), fleet, "overview") // a bare fleet gives the plane only three seconds
 		want(11, "web-", fleet, "ls web-500 web-6000")
 		want(1, "web-6000", oldFleet, "show web-6000")
 
