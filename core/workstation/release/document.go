@@ -17,7 +17,7 @@ import (
 )
 
 // shelfPrefix begins the names of all objects.
-const shelfPrefix = "releases/"
+const shelfPrefix = depot.ShelfReleases
 
 // Kinds of objects.
 const (
