@@ -18,7 +18,7 @@ func retireCommand() *command.Command {
 		Args:    "NAME",
 		Summary: "approve no more copies of a disk image",
 		Help: `This retires every file that fleet image build NAME has written so far, and cannot
-be undone. It counts on each computer that has pulled the team's directory, and a plane with a
+be undone. It counts on each computer that has got the change, and a plane with a
 gate token refuses the copies at once. Machines that have joined are not affected, and a copy can
 still join with a file from fleet admit.`,
 		Min:   1,

@@ -87,7 +87,7 @@ func greet(ctx context.Context, c *command.Call) error {
 
   set up a server:  sudo planed setup --url https://HOST
   log in to it:     fleet login --invite-file fleet.invite
-  or join a team:   fleet team use DIR --invite-file FILE
+  or join a team:   fleet login --invite-file FILE
 
 `)
 	default:

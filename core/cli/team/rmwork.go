@@ -25,8 +25,8 @@ type leftWork struct {
 	waiting, running []wire.OrderRecord
 }
 
-// endWork cancels the waiting orders whose work the keys have written, whoever has signed them. It returns what it has
-// found, also after an error.
+// endWork cancels the waiting orders with work that these keys have written, even if another key has signed the order.
+// It returns the work that it has found, also after an error.
 func (r *removeOptions) endWork(ctx context.Context, c *command.Call, keys []string) (work leftWork, err error) {
 	client, err := ordering.Open(c, reach.OverLinks(), r.Sync.OrOrder.SignKey)
 	if err != nil {
