@@ -27,7 +27,7 @@ var sections = []struct {
 
 // basic lists the commands that the guides use most. fleet help shows only these.
 var basic = []string{
-	"login", "install", "image", "approve", "label", "ls", "show", "run", "release", "order",
+	"login", "install", "image", "approve", "label", "delete", "ls", "checks", "run", "release", "order",
 	"shell", "cp", "update", "rotate", "team", "plugin",
 }
 

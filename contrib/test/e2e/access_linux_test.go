@@ -84,9 +84,10 @@ func (w *world) collectsEachDaysFile(h *lab.Host) {
 	pull := w.newJob("pull", "--allow-fetch", "/srv/data", "--allow-fetch", "/home")
 	pull.typesSection(readMatching(w.t, "../../../docs/guides/access.md"), "Collect each day's file")
 	w.must("fleet", "stop", "moor")
-	pull.collects("1s", "1 2 3")
+	pull.collects("1 2 3")
 	w.must("fleet", "start", "moor")
-	pull.collects(longTimeout, "4 4")
+	w.must("fleet", "wait", "moor", "--for", "ready", "--timeout", longTimeout)
+	pull.collects("4 4")
 	for _, day := range []string{"1", "2", "3", "4"} {
 		w.wantFile("data/moor/"+day+".csv", "day "+day+"\n")
 	}
@@ -101,10 +102,10 @@ func (w *world) collectsEachDaysFile(h *lab.Host) {
 }
 
 // collects runs the guide's script once for each of the days.
-func (c *computer) collects(wait, days string) {
+func (c *computer) collects(days string) {
 	system := *c.world
 	system.bin = "/bin"
-	c.t.Log(system.run("sh", "-c", "cd "+c.dir+"; for day in "+days+"; do WAIT="+wait+" sh collect.sh $day; done"))
+	c.t.Log(system.run("sh", "-c", "cd "+c.dir+"; for day in "+days+"; do sh collect.sh $day; done"))
 }
 
 func TestReleasedProgramsRunNothingForNewKindsOfKeys(t *testing.T) { // R7, R37
