@@ -28,7 +28,7 @@ var sections = []struct {
 // basic lists the commands that the guides use most. fleet help shows only these.
 var basic = []string{
 	"login", "install", "image", "approve", "label", "delete", "ls", "checks", "run", "release", "order",
-	"shell", "cp", "update", "rotate", "team", "plugin",
+	"shell", "update", "rotate", "team", "plugin",
 }
 
 // arrange gives each command its heading, and sorts the commands for the help. Commands that are in no section come
