@@ -28,6 +28,7 @@ import (
 	"time"
 
 	"fleet.example/fleet/agentd/credential"
+	"fleet.example/fleet/core/client/dialer"
 	"fleet.example/fleet/core/client/planecert"
 	"fleet.example/fleet/core/client/proxy"
 	"fleet.example/fleet/core/client/retryafter"
@@ -128,7 +129,7 @@ func dial(ctx context.Context, network, addr string) (net.Conn, error) {
 	// Send no TCP keepalive probes. They would wake up a laptop, and the next check notices a dead
 	// connection anyway.
 	d := net.Dialer{Timeout: connectTimeout, KeepAliveConfig: net.KeepAliveConfig{Enable: false}, KeepAlive: -1}
-	c, err := d.DialContext(ctx, network, addr)
+	c, err := dialer.Or(&d)(ctx, network, addr)
 	if err != nil {
 		if hint := privacy.NetworkHint(runtime.GOOS, err); hint != "" {
 			err = fmt.Errorf("%w (%s)", err, hint)

@@ -17,6 +17,7 @@ import (
 	"strings"
 	"time"
 
+	"fleet.example/fleet/core/client/dialer"
 	"fleet.example/fleet/core/client/proxy"
 	"fleet.example/fleet/core/secret"
 	"fleet.example/fleet/core/text/printable"
@@ -112,7 +113,7 @@ type Client struct {
 
 // NewClient returns a client, which the caller must close. Without a pin, the system's roots verify the depot.
 func NewClient(url, pin string, route Route) *Client {
-	return newClient(url, pin, route, (&net.Dialer{Timeout: connectWithin}).DialContext)
+	return newClient(url, pin, route, dialer.Or(&net.Dialer{Timeout: connectWithin}))
 }
 
 func newClient(url, pin string, route Route, dial dialFunc) *Client {

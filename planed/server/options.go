@@ -39,5 +39,9 @@ type Options struct {
 	Version         string
 	Log             hclog.Logger
 
+	// Listener, if it is not nil, takes the place of Listen. The plane then has no admin socket, so a simulation can run
+	// it without any socket of the system.
+	Listener net.Listener
+
 	kept map[string]net.Listener // listeners that stay open while the plane is paused, by address
 }

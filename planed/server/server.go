@@ -289,6 +289,10 @@ func (s *Server) listen(mtls net.Listener) error {
 	if s.replica != nil {
 		s.replica.tickets.Use(s.public.TLSConfig) // not needed for mutual TLS, which disables session resumption
 	}
+	if l := o.Listener; l != nil {
+		s.attach(l, func() error { return s.public.ServeTLS(s.guard.listen(l), "", "") })
+		return nil
+	}
 	for _, addr := range o.Listen {
 		l, err := s.listenKept(addr, "--listen")
 		if err != nil {

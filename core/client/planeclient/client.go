@@ -36,6 +36,7 @@ import (
 	"syscall"
 	"time"
 
+	"fleet.example/fleet/core/client/dialer"
 	"fleet.example/fleet/core/client/planecert"
 	"fleet.example/fleet/core/client/proxy"
 	"fleet.example/fleet/core/client/retryafter"
@@ -118,7 +119,7 @@ func New(o Options) (*Client, error) {
 		}
 		conf.NextProtos = slices.Concat(personProtocols, roothint.OfRoots(o.RootsPEM))
 		return via.Apply(&http.Transport{
-			DialContext:            (&net.Dialer{Timeout: connectFor, KeepAlive: 15 * time.Second}).DialContext,
+			DialContext:            dialer.Or(&net.Dialer{Timeout: connectFor, KeepAlive: 15 * time.Second}),
 			TLSClientConfig:        conf,
 			TLSHandshakeTimeout:    connectFor,
 			ResponseHeaderTimeout:  headerFor,

@@ -19,6 +19,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"fleet.example/fleet/core/client/dialer"
 	"fleet.example/fleet/core/client/planecert"
 	"fleet.example/fleet/core/client/proxy"
 	"fleet.example/fleet/core/fault"
@@ -76,7 +77,7 @@ func verifyPin(ctx context.Context, plane, pin string, via proxy.Setting, protoc
 	}
 	var root atomic.Pointer[x509.Certificate]
 	t := via.Apply(&http.Transport{
-		DialContext:            (&net.Dialer{Timeout: connectFor}).DialContext,
+		DialContext:            dialer.Or(&net.Dialer{Timeout: connectFor}),
 		TLSHandshakeTimeout:    connectFor,
 		MaxResponseHeaderBytes: 64 << 10,
 		DisableKeepAlives:      true,
