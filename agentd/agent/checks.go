@@ -78,7 +78,7 @@ func (a *Agent) body() wire.CheckBody {
 	b.Echo.Probe, b.Echo.Logs = a.probeRequests.echo.Load(), a.logRequests.echo.Load()
 	b.Capacity = a.capacity.Last()
 	b.Facts = a.facts.Last() // after the capacity: to the plane, a capacity without facts means that there are none
-	b.Releases = a.reportedReleases()
+	b.Releases = ReportReleases(a.releases, a.health)
 	b.Plugins = a.plugins[:min(len(a.plugins), wire.MaxPlugins)]
 	b.Readiness, b.Own = a.probes.Snapshot()
 	signers := a.signers.Load()

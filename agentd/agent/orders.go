@@ -37,18 +37,14 @@ func (a *Agent) runOrders(ctx context.Context, tried func()) {
 		planeNow: a.planeNow, releases: a.releases, checks: releaseChecks{a}, settle: a.settleReleases}
 	r := &order.Runner{Journal: j, Sessions: sessions, Dial: a.dialForOrders, Holds: a.holdsOrders,
 		Now: time.Now, Log: a.Log, ShutdownPending: func() bool { return shutdown.Pending(time.Now()) }, Check: a.checkSoon, DiskForgets: a.diskForgets,
-		SigningKey: a.signingKey,
-		Gate: &order.Gate{Machine: a.store.Machine, Key: j, Lists: a.teamLists(ctx),
-			Address:   address.Address{Audience: OrderAudience(a.Dirs.Data), Recipient: j.Recipient()},
-			Signature: order.SignedBy(a.readableSigners)}}
+		SigningKey: a.signingKey}
+	r.Gate = NewGate(a.Dirs.Data, j, a.store.Machine, func() time.Time { return a.clocks().Earliest() })
+	r.Gate.Lists = a.teamLists(ctx)
 	r.PlaneNow = a.planeNow
 	r.Zone = clock.Zone
 	r.Signers = a.readableSigners
 	r.MeetingsOff = a.meetingsOff
 	a.endUntrustedSessions()
-	r.Gate.OneTime = func() (address.Address, order.Opener) {
-		return readOneTimeKey(a.Dirs.Data, r.Gate.Address, a.clocks().Earliest())
-	}
 	sessions.runtime = a.Dirs.Runtime
 	sessions.openEach = r.Gate.OpenEach
 	a.continueOrders(j)
@@ -64,6 +60,14 @@ func (a *Agent) runOrders(ctx context.Context, tried func()) {
 	}
 	r.Run(ctx)
 	a.mendJournal() // a bit can flip without a change of the file's size or time
+}
+
+// NewGate returns the gate for the keys and the signers in a data directory. The caller sets its Lists.
+func NewGate(data string, j *order.Journal, machine func() string, now func() time.Time) *order.Gate {
+	own := address.Address{Audience: OrderAudience(data), Recipient: j.Recipient()}
+	return &order.Gate{Machine: machine, Key: j, Address: own,
+		Signature: order.SignedBy(func() ([]wire.Signer, error) { return signers.Readable(data) }),
+		OneTime:   func() (address.Address, order.Opener) { return readOneTimeKey(data, own, now()) }}
 }
 
 func (a *Agent) readableSigners() ([]wire.Signer, error) { return signers.Readable(a.Dirs.Data) }
@@ -146,11 +150,8 @@ type signerReport struct {
 func (a *Agent) readSigners() error {
 	a.readingSigners.Lock()
 	defer a.readingSigners.Unlock()
-	keys, err := signers.List(a.Dirs.Data)
-	report := new(signerReport)
-	report.fingerprints, report.kinds = signers.Report(keys)
-	report.kinds.Incomplete = report.kinds.Incomplete || err != nil
-	a.confirmList(report)
+	fingerprints, kinds, err := ReportSigners(a.Dirs.Data, a.Account.Home, a.store.Machine(), a.signingKey)
+	report := &signerReport{fingerprints, kinds}
 	old := a.signers.Swap(report)
 	if old != nil && !reflect.DeepEqual(old, report) {
 		a.endUntrustedSessions()

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"path/filepath"
 
+	"fleet.example/fleet/agentd/health"
 	"fleet.example/fleet/agentd/order"
 	"fleet.example/fleet/agentd/release"
 	"fleet.example/fleet/core/protocol/wire"
@@ -61,7 +62,6 @@ func (a *Agent) fateOf(session string, j *order.Journal) release.Fate {
 // startRelease is Start for the order of a release (R51).
 func (s *orderSessions) startRelease(ctx context.Context, o *wire.Order, id string, begin func() error) error {
 	s.settle()
-	refused := func(code string) error { return &order.NotStarted{State: wire.OrderRefused, Code: code} }
 	switch err := s.releases.Reserve(o, id, s.planeNow()); {
 	case errors.Is(err, release.ErrCurrent):
 		return s.startSession(ctx, nothingToDo(o), id, func(wire.SessionRequest) error {
@@ -71,6 +71,22 @@ func (s *orderSessions) startRelease(ctx context.Context, o *wire.Order, id stri
 			s.checks.adopt(o, order.SignerOf(ctx))
 			return nil
 		})
+	case err != nil:
+		return NotReserved(err)
+	}
+	defer s.releases.Started(o.Release.Name)
+	return s.startSession(ctx, o, id, func(req wire.SessionRequest) error {
+		if err := s.releases.Record(o.Release.Name, s.checks.of(o, req)); err != nil {
+			return err
+		}
+		return begin()
+	})
+}
+
+// NotReserved translates an error of release.Keeper.Reserve into one that package order understands.
+func NotReserved(err error) error {
+	refused := func(code string) error { return &order.NotStarted{State: wire.OrderRefused, Code: code} }
+	switch {
 	case errors.Is(err, release.ErrOlder):
 		return refused(wire.OrderReleaseOlder)
 	case errors.Is(err, release.ErrEntryOlder):
@@ -81,16 +97,8 @@ func (s *orderSessions) startRelease(ctx context.Context, o *wire.Order, id stri
 		return refused(wire.OrderReleasesFull)
 	case errors.Is(err, release.ErrBusy):
 		return &order.NotStarted{State: wire.OrderWaiting, Code: wire.OrderWaitsTurn}
-	case err != nil:
-		return err
 	}
-	defer s.releases.Started(o.Release.Name)
-	return s.startSession(ctx, o, id, func(req wire.SessionRequest) error {
-		if err := s.releases.Record(o.Release.Name, s.checks.of(o, req)); err != nil {
-			return err
-		}
-		return begin()
-	})
+	return err
 }
 
 // nothingToDo returns the order that takes the place of one whose version the machine has.
@@ -108,16 +116,16 @@ func nothingToDo(o *wire.Order) *wire.Order {
 	return idle
 }
 
-// reportedReleases returns wire.OrderReport.Releases. It reads only memory.
-func (a *Agent) reportedReleases() []wire.MachineRelease {
-	current := a.releases.Current()
+// ReportReleases returns wire.OrderReport.Releases. It reads only memory.
+func ReportReleases(releases *release.Keeper, checks *health.Keeper) []wire.MachineRelease {
+	current := releases.Current()
 	if current == nil {
 		return nil
 	}
 	reported := []wire.MachineRelease{}
 	for _, v := range current {
-		reported = append(reported, wire.MachineRelease{ReleaseMark: v.ReleaseMark, Unhealthy: v.Checked && a.health.Fails(checkName(v)),
-			Entry: v.Entry, CheckStopped: a.health.Stopped(checkName(v)), CheckUnbound: v.Checked && !v.Bound})
+		reported = append(reported, wire.MachineRelease{ReleaseMark: v.ReleaseMark, Unhealthy: v.Checked && checks.Fails(checkName(v)),
+			Entry: v.Entry, CheckStopped: checks.Stopped(checkName(v)), CheckUnbound: v.Checked && !v.Bound})
 	}
 	return reported
 }

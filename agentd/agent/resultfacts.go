@@ -24,7 +24,7 @@ func (p withFacts) ReportOrder(ctx context.Context, id string, r wire.OrderRepor
 	if r.State == wire.OrderDone || r.State == wire.OrderInterrupted {
 		r.Warning = p.agent.warningOf(id)
 		r.Facts = p.agent.facts.Fresh(factsWait)
-		r.Releases = p.agent.reportedReleases()
+		r.Releases = ReportReleases(p.agent.releases, p.agent.health)
 		facts, _ := json.Marshal(r.Facts)
 		releases, _ := json.Marshal(r.Releases)
 		if len(facts)+len(releases) > wire.MaxReportedFacts {

@@ -45,26 +45,30 @@ func (a *Agent) teamLists(ctx context.Context) func([]byte, func() bool) error {
 	}
 }
 
-// confirmList adds the team's list to a report, and signs both (R49).
-func (a *Agent) confirmList(report *signerReport) {
-	inForce := signers.Chain(a.Dirs.Data)
+// ReportSigners returns what a check says about the signers in a data directory. In a team, it adds the list and signs
+// both (R49). With an error, the report is incomplete. signingKey can return nil.
+func ReportSigners(data, home, machine string, signingKey func() *machinekey.Key) ([]string, *wire.SignerKinds, error) {
+	keys, unreadable := signers.List(data)
+	fingerprints, kinds := signers.Report(keys)
+	kinds.Incomplete = kinds.Incomplete || unreadable != nil
+	inForce := signers.Chain(data)
 	if inForce == nil {
-		return
+		return fingerprints, kinds, unreadable
 	}
 	var former []string
 	for _, f := range inForce.Head.Former {
 		former = append(former, f.Fingerprint)
 	}
-	logins, err := authorizedkeys.Find(authorizedkeys.Path(a.Account.Home), former)
-	kinds := report.kinds
+	logins, err := authorizedkeys.Find(authorizedkeys.Path(home), former)
 	kinds.Incomplete = kinds.Incomplete || err != nil || len(logins) > wire.MaxReportedSigners
 	kinds.Team = &wire.TeamReport{Identity: string(inForce.Head.Identity()), List: string(inForce.Head.Digest), Number: inForce.Head.Number,
 		Logins: logins[:min(len(logins), wire.MaxReportedSigners)]}
 	said := wire.MachineSigners{Incomplete: kinds.Incomplete, Team: kinds.Team}
-	for _, f := range report.fingerprints {
+	for _, f := range fingerprints {
 		said.Signers = append(said.Signers, wire.ReportedSigner{Fingerprint: f, Kind: kinds.Of(f)})
 	}
-	if key := a.signingKey(); key != nil {
-		kinds.Team.Signature, _ = key.Sign(machinekey.Signers, a.store.Machine(), said.Statement()) // without it, the list is unconfirmed
+	if key := signingKey(); key != nil {
+		kinds.Team.Signature, _ = key.Sign(machinekey.Signers, machine, said.Statement()) // without it, the list is unconfirmed
 	}
+	return fingerprints, kinds, unreadable
 }
