@@ -178,6 +178,7 @@ func TestRoutesAllowOnlyListedPrincipals(t *testing.T) { // R8
 		"GET /v1/orders":                               readOrder,
 		"GET /v1/orders/{machine}/{id}":                readOrder,
 		"POST /v1/orders/{machine}/{id}/cancel":        order,
+		"POST /v1/orders/dismissals":                   persons,
 		"POST /v1/orders/stops":                        order,
 		"POST /v1/orders/support":                      readOrder,
 		"POST /v1/batches":                             order,

@@ -141,9 +141,9 @@ func parseQueryTime(name, value string) (time.Time, error) {
 
 func parseOrderFilter(q url.Values) (store.OrderFilter, error) {
 	f := store.OrderFilter{Limit: ordersPage}
-	var since, endedSince, failed, meetings, after string
+	var since, endedSince, failed, unresolved, meetings, after string
 	err := bindQuery(q, map[string]*string{"machine": &f.Machine, "id": &f.ID, "state": &f.State, "submitter": &f.Submitter,
-		"batch": &f.Batch, "failed": &failed, "meetings": &meetings, "since": &since, "ended_since": &endedSince, "after": &after})
+		"batch": &f.Batch, "failed": &failed, "unresolved": &unresolved, "meetings": &meetings, "since": &since, "ended_since": &endedSince, "after": &after})
 	if err != nil {
 		return f, err
 	}
@@ -161,12 +161,15 @@ func parseOrderFilter(q url.Values) (store.OrderFilter, error) {
 		return f, fmt.Errorf("%.64q is not the ID of a batch", f.Batch)
 	case failed != "" && failed != "true" && failed != "false":
 		return f, errors.New(`"failed" must be true or false`)
+	case unresolved != "" && unresolved != "true" && unresolved != "false":
+		return f, errors.New(`"unresolved" must be true or false`)
 	case meetings != "" && meetings != "true" && meetings != "false":
 		return f, errors.New(`"meetings" must be true or false`)
 	case f.Submitter != "" && wire.CheckName(f.Submitter) != nil:
 		return f, fmt.Errorf("submitter: %s", wire.ErrName)
 	}
 	f.Failed = failed == "true"
+	f.Unresolved = unresolved == "true"
 	f.Meetings = meetings == "true"
 	if f.Since, err = parseQueryTime("since", since); err != nil {
 		return f, err
@@ -247,6 +250,20 @@ func (a *API) cancelOrder(c *call) error {
 		return refusedOrder(err, machine, id)
 	}
 	return a.showOrder(c, o)
+}
+
+// dismissOrders handles POST /v1/orders/dismissals.
+func (a *API) dismissOrders(c *call, d wire.Dismissal) error {
+	switch {
+	case d.All && d.Submitter+d.Batch != "":
+		return bad(`"all" excludes "submitter" and "batch"`)
+	case !d.All && (wire.CheckName(d.Submitter) != nil || !wire.IsOrderID(d.Batch)):
+		return bad(`without "all", "submitter" must name a person and "batch" a batch`)
+	case d.Machine != "" && !wire.IsMachineID(d.Machine):
+		return bad("%.64q is not a machine ID", d.Machine)
+	}
+	n, err := a.Store.DismissOrders(c.ctx(), d, c.by(), a.Now())
+	return c.answerOr(wire.Dismissed{Schema: wire.SchemaDismissed, Orders: n}, err)
 }
 
 // refusedOrder converts a store error from submitting or cancelling an order into an API error with a hint.

@@ -52,11 +52,11 @@ func (a *API) addMachines(c *call, doc *wire.Overview) error {
 
 func (a *API) addOrders(c *call, doc *wire.Overview) error {
 	survey := a.survey(c)
-	failed, err := survey.FailedOrders(c.ctx(), wire.MaxPage)
+	var err error
+	doc.FailedOrders, doc.FailedBatches, err = survey.FailedBatches(c.ctx())
 	if err != nil {
 		return err
 	}
-	doc.FailedOrders = len(failed)
 	doc.PausedBatches, err = survey.PausedBatches(c.ctx())
 	return err
 }

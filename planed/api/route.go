@@ -106,6 +106,7 @@ var Routes = []Route{
 	{"GET", wire.PathOrders + "/{machine}/{id}", Scoped, readOrderScope, 0, (*API).order},
 	{"POST", wire.PathOrders + "/{machine}/{id}/cancel", Scoped, orderScope, smallBody, (*API).cancelOrder},
 	{"POST", wire.PathOrderStops, Scoped, orderScope, wire.MaxBatchPartBytes, body((*API).stopOrders)},
+	{"POST", wire.PathOrderDismissals, Person, nil, smallBody, body((*API).dismissOrders)},
 	{"POST", wire.PathOrderSupport, Scoped, readOrderScope, supportBody, body((*API).orderSupport)},
 	{"POST", wire.PathBatches, Scoped, orderScope, wire.MaxBatchPartBytes, body((*API).submitBatch)},
 	{"GET", wire.PathBatches, Scoped, readOrderScope, 0, (*API).batches},

@@ -92,6 +92,7 @@ func TestOldSessionChangesNoRights(t *testing.T) {
 		"POST /v1/machines/{id}/labels":            "it gives no right",
 		"POST /v1/machines/{id}/requests":          "the machine creates its own credential",
 		"POST /v1/orders":                          "the machine checks the signature of the order itself",
+		"POST /v1/orders/dismissals":               "it changes no result and no right",
 		"POST /v1/orders/stops":                    "the machine checks the signature of the stop itself",
 		"POST /v1/join-tokens":                     "a join token admits nothing",
 		"DELETE /v1/join-tokens/{digest}":          "it gives no right",

@@ -3,6 +3,7 @@
 //
 // The invariant: something needs attention if it has gone wrong and nobody has chosen or allowed it. A machine within the
 // silence that its label allows, an agent that a person has stopped and an order that a person has stopped need none.
+// A failed order needs attention until it is resolved (see store.OrderFilter.Unresolved), or its record is deleted.
 //
 // The package must not know HTTP, or how a message reaches a person.
 package attention
@@ -13,7 +14,6 @@ import (
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/text/naming"
 	"fleet.example/fleet/planed/machine"
-	"fleet.example/fleet/planed/order"
 	"fleet.example/fleet/planed/store"
 )
 
@@ -49,12 +49,4 @@ func Grace(r *machine.Row, now time.Time) time.Duration {
 // Down reports whether an agent that has stopped for this reason should have started again.
 func Down(reason string) bool {
 	return reason != wire.ReasonPerson && reason != wire.ReasonUninstall && reason != wire.ReasonRevoked
-}
-
-// Failure reports whether an order has failed, and not because a person has ended it. An undo that has failed needs
-// attention, also if a person has started it.
-func Failure(o *order.Order, now time.Time) bool {
-	stopped := o.Code == wire.OrderStopped || o.Code == wire.OrderKilled ||
-		o.Terms.Stop == wire.StopAccepted && (o.Code == wire.OrderUndone || o.Code == wire.OrderUnverified)
-	return o.Failed(now) && !stopped
 }

@@ -14,11 +14,12 @@ import (
 	"fleet.example/fleet/planed/store"
 )
 
-// Orders is the part of the plane's store that Survey.Stuck, FailedOrders and PausedBatches read.
+// Orders is the part of the plane's store that Survey.Stuck, EachFailure and PausedBatches read.
 type Orders interface {
 	Epoch() machine.Epoch
 	Orders(ctx context.Context, f store.OrderFilter, by machine.By) ([]*order.Order, uint64, error)
 	OverdueOrders(ctx context.Context, sel store.Selection, by machine.By, f func(*order.Order, *machine.Row)) error
+	MachinesByID(ctx context.Context, ids []string) (map[string]*machine.Row, error)
 	Batches(ctx context.Context, f store.BatchFilter, by machine.By) ([]wire.Batch, error)
 }
 
@@ -29,13 +30,6 @@ type Survey struct {
 	By     machine.By
 	Now    time.Time
 }
-
-const (
-	// failedFor is how long a failed order needs attention.
-	failedFor = 24 * time.Hour
-	// maxPages limits how many pages of stopped orders FailedOrders skips.
-	maxPages = 10
-)
 
 func (s Survey) selection(sel store.Selection) store.Selection {
 	sel.Policy, sel.Now = s.Policy, s.Now
@@ -137,20 +131,58 @@ func (s Survey) Stuck(ctx context.Context) ([]wire.MachinePlace, error) {
 	return slices.SortedFunc(maps.Keys(stuck), wire.MachinePlace.Compare), err
 }
 
-// FailedOrders returns up to "limit" orders that have become a Failure within a day, the latest first.
-func (s Survey) FailedOrders(ctx context.Context, limit int) (failed []*order.Order, err error) {
-	f := store.OrderFilter{Failed: true, EndedSince: s.Now.Add(-failedFor), Limit: wire.MaxPage, Now: s.Now}
-	for range maxPages {
-		var page []*order.Order
-		if page, f.Before, err = s.Orders.Orders(ctx, f, s.By); err != nil {
-			return nil, err
+// EachFailure calls visit() for each failed order that needs attention, the latest first.
+func (s Survey) EachFailure(ctx context.Context, visit func(*order.Order)) error {
+	filter := store.OrderFilter{Unresolved: true, Limit: wire.MaxPage, Now: s.Now}
+	for {
+		page, next, err := s.Orders.Orders(ctx, filter, s.By)
+		for _, o := range page {
+			visit(o)
 		}
-		failed = append(failed, slices.DeleteFunc(page, func(o *order.Order) bool { return !Failure(o, s.Now) })...)
-		if f.Before == 0 || len(failed) >= limit {
-			break
+		if err != nil || next == 0 {
+			return err
 		}
+		filter.Before = next
 	}
-	return failed[:min(len(failed), limit)], nil
+}
+
+// FailedBatches returns wire.Overview.FailedOrders and FailedBatches.
+func (s Survey) FailedBatches(ctx context.Context) (orders int, batches []wire.FailedBatch, _ error) {
+	var machines []string
+	err := s.EachFailure(ctx, func(o *order.Order) {
+		orders++
+		i := slices.IndexFunc(batches, func(b wire.FailedBatch) bool { return b.Submitter == o.Submitter && b.ID == o.BatchOrID() })
+		if i < 0 && len(batches) == wire.OverviewNames {
+			return
+		}
+		if i < 0 {
+			i = len(batches)
+			batches = append(batches, wire.FailedBatch{Submitter: o.Submitter, ID: o.BatchOrID(), Single: o.Terms.Batch == "", Kind: o.Terms.Kind, Release: o.Terms.Release})
+		}
+		b := &batches[i]
+		b.Count++
+		b.EndedAt.Time = order.Later(b.EndedAt.Time, o.EndAt(s.Now))
+		if o.Retrying {
+			b.Retrying++
+		}
+		if len(b.First) < wire.OverviewNames {
+			b.First = append(b.First, wire.MachinePlace{ID: o.Machine})
+			machines = append(machines, o.Machine)
+		}
+	})
+	if err != nil || orders == 0 {
+		return 0, nil, err
+	}
+	rows, err := s.Orders.MachinesByID(ctx, machines)
+	for _, b := range batches {
+		for i, place := range b.First {
+			if r := rows[place.ID]; r != nil {
+				b.First[i].Name = r.Name
+			}
+		}
+		slices.SortFunc(b.First, wire.MachinePlace.Compare)
+	}
+	return orders, batches, err
 }
 
 // PausedBatches returns the batches that wait for silent machines, the latest first.

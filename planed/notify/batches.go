@@ -53,7 +53,7 @@ func (n *Notifier) failedBatchOf(ctx context.Context, o *order.Order, now time.T
 	}
 	// An order that has expired has no end until the store has noticed that.
 	failed = slices.DeleteFunc(failed, func(o *order.Order) bool {
-		return o.EndedAt.IsZero() || o.Terms.Round != doc.Round || !attention.Failure(o, now)
+		return o.EndedAt.IsZero() || o.Terms.Round != doc.Round || !o.WentWrong(now)
 	})
 	if len(failed) > 0 {
 		b.first = slices.MinFunc(failed, func(x, y *order.Order) int {

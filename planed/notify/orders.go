@@ -70,7 +70,7 @@ func (n *Notifier) reportOrder(ctx context.Context, e *endedOrder, now time.Time
 		return false, nil
 	}
 	found, _, err := n.Store.Orders(ctx, store.OrderFilter{Machine: e.Machine, ID: e.ID, Failed: true, Limit: 1, Now: now}, asOwner)
-	if err != nil || len(found) == 0 || !attention.Failure(found[0], now) {
+	if err != nil || len(found) == 0 || !found[0].WentWrong(now) {
 		return true, err
 	}
 	batch, err := n.failedBatchOf(ctx, found[0], now)

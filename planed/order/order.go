@@ -60,6 +60,7 @@ type Order struct {
 	RenewedAt time.Time `json:"-"` // when the machine last reported that it has the order, plus Grace
 	Unheard   bool      `json:"-"` // the batch has found the machine silent, and it has not reported since
 	Awaits    string    `json:"-"` // see Return.Awaits; set by the store
+	Retrying  bool      `json:"-"` // a retry is on its way; set by the store for an unresolved failure
 	Terms     Terms     `json:"-"` // stored separately
 	Waits     []string  `json:"-"` // why the queue or the batch holds the order back; set by Explain
 }
@@ -289,6 +290,7 @@ func (o *Order) Report(r *wire.OrderReport, now time.Time) (changed bool, events
 			o.StartedAt = cmp.Or(o.ClaimedAt, now.UTC()) // after a restore, the claim can be lost too
 		}
 	}
+	o.Terms.Resolved = false // nobody has seen this result
 	return true, o.end(state, code, "machine:"+o.Machine, now)
 }
 

@@ -64,6 +64,10 @@ type Terms struct {
 	Return  Return           `json:"return,omitzero"`   // set with the result
 	Proof   wire.ResultProof `json:"proof,omitzero"`    // likewise
 	Warning string           `json:"warning,omitempty"` // likewise
+
+	// Resolved means that a person has dismissed the failure, or that a later update of the agent has succeeded. An older
+	// planed drops it if it rewrites the record, and the failure then needs attention again.
+	Resolved bool `json:"resolved,omitempty"`
 }
 
 // Stored returns the order as a store must write it, together with its Terms.

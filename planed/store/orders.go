@@ -24,6 +24,9 @@ type OrderFilter struct {
 	Before     uint64 // only orders with a lower number
 	Limit      int    // the maximum number of orders; it must be set
 	Now        time.Time
+	// Unresolved selects the orders that went wrong and still need attention. That ends when a retry has a result, the
+	// machine has installed the version or a later one, the machine is deleted, or a person has dismissed the order.
+	Unresolved bool
 }
 
 // MachineRequest identifies the machine that sends an order request or uploads a log.
@@ -125,6 +128,8 @@ type Orders interface {
 	// Orders returns the orders that the person is allowed to see, newest first. To get the following page,
 	// pass next as OrderFilter.Before. On the last page, next is 0.
 	Orders(ctx context.Context, f OrderFilter, by machine.By) (all []*order.Order, next uint64, err error)
+	// DismissOrders resolves the selected failures that the person is allowed to see, and returns their number.
+	DismissOrders(ctx context.Context, d wire.Dismissal, by machine.By, now time.Time) (int, error)
 	// ClaimOrder hands out the next order. Before that, it checks again whether the submitter is locked, whether the
 	// submitting token or key was removed, and whether the machine has changed owners. In each case, it cancels the
 	// order and tries the next one. A claim that changes nothing needs no write transaction.

@@ -41,7 +41,7 @@ func (p *Pages) orders(r *http.Request, v visitor) (any, error) {
 	if err != nil {
 		return nil, err
 	}
-	if out.Orders, n, err = p.findOrders(r.Context(), store.OrderFilter{Machine: out.Machine, Failed: out.Failed, Before: n, Limit: pageRows}, v); n != 0 {
+	if out.Orders, n, err = p.findOrders(r.Context(), store.OrderFilter{Machine: out.Machine, Unresolved: out.Failed, Before: n, Limit: pageRows}, v); n != 0 {
 		out.Next = nextPage(r, "before", strconv.FormatUint(n, 10))
 	}
 	return out, err

@@ -26,15 +26,16 @@ const (
 // overviewPage is the data for the Overview page.
 type overviewPage struct {
 	store.Counts
-	Attention  []card
-	Stragglers map[string][]wire.Machine // by the kind of material
-	Failed     []failureGroup
-	Stuck      []wire.MachinePlace
-	Paused     []shownBatch
-	Expiring   []wire.Expiry
-	By         string   // the label key to group by
-	Keys       []string // the labels in use
-	Groups     []card
+	Attention   []card
+	Stragglers  map[string][]wire.Machine // by the kind of material
+	Failed      []failureGroup
+	FailedCount int
+	Stuck       []wire.MachinePlace
+	Paused      []shownBatch
+	Expiring    []wire.Expiry
+	By          string   // the label key to group by
+	Keys        []string // the labels in use
+	Groups      []card
 }
 
 // card is a box on the Overview page that previews a list of machines.
@@ -76,7 +77,13 @@ func (p *Pages) overview(r *http.Request, v visitor) (_ any, err error) {
 	if out.Stragglers, err = p.stragglers(ctx); err != nil {
 		return nil, err
 	}
-	failed, err := survey.FailedOrders(ctx, wire.MaxPage)
+	var failed []*order.Order
+	err = survey.EachFailure(ctx, func(o *order.Order) {
+		out.FailedCount++
+		if len(failed) < wire.MaxPage {
+			failed = append(failed, o)
+		}
+	})
 	if err != nil {
 		return nil, err
 	}
@@ -110,7 +117,7 @@ func (p *Pages) groupFailures(ctx context.Context, failed []*order.Order, now ti
 	var causes []cause
 	members := map[cause][]*order.Order{}
 	for _, o := range failed {
-		c := cause{o.Submitter, cmp.Or(o.Terms.Batch, o.ID), o.StateAt(now), o.Code, o.Terms.Phase, 0}
+		c := cause{o.Submitter, o.BatchOrID(), o.StateAt(now), o.Code, o.Terms.Phase, 0}
 		if o.Exit != nil {
 			c.exit = *o.Exit
 		}

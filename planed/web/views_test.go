@@ -86,7 +86,7 @@ func TestOverviewBeginsWithTrouble(t *testing.T) {
 	b.do("GET", "/", nil).shows(t, 200, "There are no machines yet")
 	s.smallFleet()
 	b.do("GET", "/", nil).shows(t, 200, "5 of 7 machines accept work",
-		"Needs attention Silent 1 kiosk-2 last check 25m ago Blocked 1 db-1 disk_floor Failed orders backup on laptop exit code 3 Machines",
+		"Needs attention Silent 1 kiosk-2 last check 25m ago Blocked 1 db-1 disk_floor Failed orders 1 backup on laptop exit code 3",
 		"env=prod 3 db-1 disk_floor web-1 ready web-2 ready env=shop 3", "Others 1 laptop ready")
 	b.do("GET", "/?by=role", nil).shows(t, 200, "role=web 2 web-1 ready web-2 ready")
 	_, err := s.store.Steer(t.Context(), wire.MaterialGate, secret.Digest{}, func(st *rotation.State) ([]audit.Event, error) {
@@ -161,19 +161,22 @@ func TestApprovalChecksNameAndLabels(t *testing.T) {
 	b.do("GET", "/machines?labels=site%3Da", nil).shows(t, 200, "web never", "env=prod site=a")
 }
 
-func TestFailedOrderNeedsAttentionForOneDayAfterItsEnd(t *testing.T) {
+func TestFailedOrderNeedsAttentionUntilItIsDismissed(t *testing.T) {
 	const day = 24 * time.Hour
 	s := newSite(t)
 	now := s.clock.Now()
 	id := s.admit("laptop", "")
-	for name, expires := range map[string]time.Duration{"old": -2 * day, "recent": -time.Hour, "waiting": day} {
+	for name, expires := range map[string]time.Duration{"old": -21 * day, "recent": -time.Hour, "waiting": day} {
 		_, _, err := s.store.SubmitOrder(t.Context(), &wire.OrderSubmission{Machine: id, ID: name, ExpiresAt: wire.Time{Time: now.Add(expires)}, Sealed: []byte("text")},
-			s.by["dana"], now.Add(-20*day))
+			s.by["dana"], now.Add(-25*day))
 		must(t, err)
 	}
 	b := s.browser()
 	b.signIn("dana")
-	b.do("GET", "/", nil).shows(t, 200, "Failed orders recent on laptop expired Machines")
+	b.do("GET", "/", nil).shows(t, 200, "Failed orders 2", "old on laptop expired "+now.Add(-21*day).UTC().Format(time.DateTime)+" UTC, batch dana:old")
+	_, err := s.store.DismissOrders(t.Context(), wire.Dismissal{Submitter: "dana", Batch: "old"}, s.by["dana"], now)
+	must(t, err)
+	b.do("GET", "/", nil).shows(t, 200, "Failed orders 1 recent on laptop expired")
 }
 
 func TestMachinePageShowsFactsAsUnverified(t *testing.T) { // R44

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"slices"
 	"time"
 
 	"fleet.example/fleet/core/client/planeclient"
@@ -34,8 +35,8 @@ all orders. The plane keeps an order for 30 days after it has ended.
 STATE names in parentheses what an order waits for, or why it did not run. COMMAND names in
 parentheses an order that is no plain command, such as a release or an update.
 
---batch lists the current order of each machine in a batch. --failed lists the orders that
-ended without success and were not cancelled, unless a retry has succeeded.
+--batch lists the current order of each machine in a batch. --failed lists the failed orders
+that need attention. With --batch or --since, it lists all that no retry has made good.
 
 BY is the person or the job. With --machine or --batch, a team with a depot also sees the commands
 of colleagues, and BY is the member whose key has signed the order.
@@ -107,6 +108,13 @@ func (opts *listOptions) run(ctx context.Context, c *command.Call) error {
 		if filter.Submitter, err = finder.Submitter(ctx, batch.Reference{Person: filter.Submitter, Id: filter.Batch}); err != nil {
 			return err
 		}
+	}
+	if opts.failed && !opts.batchSet && opts.since == 0 {
+		version, err := finder.Client.Version(ctx)
+		if err != nil {
+			return err
+		}
+		filter.Unresolved = slices.Contains(version.Features, wire.FeatureDismissals)
 	}
 	list := orderList{finder: finder, filter: filter}
 	if opts.machineSet || opts.batchSet {
@@ -197,6 +205,7 @@ func (l orderList) eachOfPlane(ctx context.Context, visit func(o wire.OrderRecor
 	older.ID = older.Batch
 	older.Batch = ""
 	older.Failed = false
+	older.Unresolved = false
 	return l.finder.Results.EachOrder(ctx, older, selected)
 }
 

@@ -22,7 +22,7 @@ If an ID stands for exactly one order, the commands treat it as that order.
 An order waits, is claimed by the machine, and then runs until it is done. It can also end
 as refused, with a code that says why the machine does not run it, as cancelled, or as
 expired. An interrupted order was started, but its result is not known.`,
-		Sub: []*command.Command{submitCommand(via), retryCommand(via), cancelCommand(via), hiddenRunCommand(via), outputCommand(via),
+		Sub: []*command.Command{submitCommand(via), retryCommand(via), cancelCommand(via), dismissCommand(), hiddenRunCommand(via), outputCommand(via),
 			listCommand(), showCommand(via), waitCommand()},
 	}
 }

@@ -3,6 +3,7 @@ package release
 import (
 	"cmp"
 	"context"
+	"maps"
 	"slices"
 	"strconv"
 	"strings"
@@ -35,7 +36,7 @@ With NAME, it lists every machine.
   behind     lacks that version or its new entry; an order may be on its way
   ahead      has a later version than it should have, as a former pilot does
   failed     has a failed order, or a version that is not good
-  unhealthy  is current, and the version's --verify fails now
+  unhealthy  is current, and the version's --verify fails now or has stopped
 
 The states are the plane's word. --json always has all machines.
 
@@ -156,6 +157,9 @@ func printRemarks(c *command.Call, r release.Summary, withMachines bool) {
 			lines = append(lines, r.Name+": "+g.words+": "+view.Names(g.names))
 		}
 	}
+	if withMachines {
+		lines = append(lines, versionsInUse(r)...)
+	}
 	lines = append(lines, remedies(r)...)
 	if len(lines) > 0 {
 		c.Stdout.Printf("\n")
@@ -163,6 +167,20 @@ func printRemarks(c *command.Call, r release.Summary, withMachines bool) {
 	for _, line := range lines {
 		c.Stdout.Printf("%s\n", line)
 	}
+}
+
+// versionsInUse names the machines of each version that the table does not show.
+func versionsInUse(r release.Summary) (lines []string) {
+	names := map[string][]string{}
+	for _, m := range r.Machines {
+		if m.Version != "" && m.Version != m.Target {
+			names[m.Version] = append(names[m.Version], m.Name)
+		}
+	}
+	for _, version := range slices.Sorted(maps.Keys(names)) {
+		lines = append(lines, view.Clean(r.Name+"="+version+" is on "+view.Names(names[version])))
+	}
+	return lines
 }
 
 // whereToLook ends the sentence about a version that is not good.
@@ -201,7 +219,9 @@ func remedies(r release.Summary) (lines []string) {
 	if m, found := firstIn(r, standing.Ahead); found && m.Version != "" && m.Target != "" && r.BackTo != "" {
 		lines = append(lines, view.Clean("to take a machine back: "+command.Quote("fleet", "release", "back", r.Name, m.Name)))
 	}
-	if m, found := firstIn(r, standing.Unhealthy); found {
+	if m, found := firstIn(r, standing.Unhealthy); found && m.CheckStopped {
+		lines = append(lines, "to start the check again: fleet release sync "+r.Name)
+	} else if found {
 		lines = append(lines, view.Clean("to install it once more: "+command.Quote("fleet", "release", "sync", r.Name, "--again", m.Name)))
 		if r.Latest.State == release.Good && m.Version == r.Latest.Version && r.BackTo != "" {
 			lines = append(lines, "if "+r.Latest.Version+" is the cause: fleet release back "+r.Name)

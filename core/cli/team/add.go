@@ -53,7 +53,7 @@ A limited key logs in by itself. At the plane, it reads states, and submits and 
 orders. It cannot change the team.
 
 To change the rights of a key, repeat the command with all flags that it should have. --admin,
---admin=false and a new --invite need no --key.`,
+--admin=false, a new --invite and another --until need no --key.`,
 		Min:        1,
 		Max:        1,
 		Positional: []*string{&opts.Name},
@@ -170,6 +170,9 @@ func (opts *addOptions) unlockHint(v *teamdir.View) string {
 func (opts *addOptions) keys(c *command.Call) ([]wire.Signer, error) {
 	if err := wire.CheckName(opts.Name); err != nil {
 		return nil, fault.Usagef("%q: %s", opts.Name, err)
+	}
+	if opts.keyFile == "" && opts.narrowing.OnlyUntil() && len(opts.on) == 0 {
+		return opts.keysWithNewEnd(c)
 	}
 	if opts.keyFile == "" {
 		if !opts.AdminSet && opts.invite == "" || c.FirstGiven(opts.limitFlags()) != "" {

@@ -3,6 +3,7 @@ package team
 import (
 	"context"
 	"slices"
+	"time"
 
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
@@ -79,6 +80,30 @@ func (opts *addOptions) limitToMachines(ctx context.Context, c *command.Call, p 
 		c.Notef("--on chooses: %s", foldNames(names))
 	}
 	return keys, nil
+}
+
+// keysWithNewEnd applies --until to the member's keys that have an end. It brings back a key that has ended only if the
+// member has no other key.
+func (opts *addOptions) keysWithNewEnd(c *command.Call) ([]wire.Signer, error) {
+	p, err := teamcall.Plane(c)
+	if err != nil {
+		return nil, err
+	}
+	var own []wire.Signer
+	for _, member := range p.Team().People {
+		if member.Name == opts.Name {
+			own = team.SignersOf(member)
+		}
+	}
+	now := time.Now()
+	if len(own) > 1 {
+		own = slices.DeleteFunc(own, func(key wire.Signer) bool { return key.Expired(now) })
+	}
+	keys, err := opts.narrowing.MoveEnd(own, now)
+	if err == nil && len(keys) == 0 {
+		err = fault.Usagef("--key is missing, because %s has no key whose end --until could move", opts.Name)
+	}
+	return keys, err
 }
 
 // listedKeys returns the keys of the list in force.

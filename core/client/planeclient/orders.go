@@ -7,6 +7,7 @@ import (
 	"strconv"
 
 	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/fault/tooold"
 	"fleet.example/fleet/core/protocol/wire"
 )
 
@@ -102,6 +103,9 @@ func (c *Client) ordersPage(ctx context.Context, f wire.OrderFilter, each func(o
 	if f.Failed {
 		q.Set("failed", "true")
 	}
+	if f.Unresolved {
+		q.Set("unresolved", "true")
+	}
 	if f.Meetings {
 		q.Set("meetings", "true")
 	}
@@ -129,4 +133,13 @@ func (c *Client) Orders(ctx context.Context, f wire.OrderFilter) (Unverified[[]w
 		return checkMemory(memory, "select fewer orders, for example with --since, or print them with --jsonl")
 	})
 	return Unverified[[]wire.OrderRecord]{all}, err
+}
+
+// DismissOrders ends the attention that failed orders need, for everybody.
+func (c *Client) DismissOrders(ctx context.Context, d wire.Dismissal) (wire.Dismissed, error) {
+	answer, err := request[wire.Dismissed](ctx, c, "POST", wire.PathOrderDismissals, d)
+	if fault.CodeOf(err) == wire.CodeNotFound {
+		err = tooold.Plane("to dismiss orders")
+	}
+	return answer, err
 }

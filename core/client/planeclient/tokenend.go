@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/text/printable"
 )
 
 // maxTokenEnds limits wire.HeaderTokenEnds, in bytes.
@@ -25,14 +26,23 @@ func endingToken(h http.Header) (t wire.Token, found bool) {
 	return t, !malformed(t.Name) && len(t.Scopes) > 0 && !slices.ContainsFunc(t.Scopes, malformed)
 }
 
-// RenewalHint says how to replace a token by one with the same scopes and at least the same life. The successor needs another name,
-// because removing the old token would cancel its waiting orders.
+// RenewalHint tells the owner of a job to run RenewalCommand.
 func RenewalHint(t wire.Token) string {
-	const day = 24 * time.Hour
+	return "with your own login, make a new token for the job: " + RenewalCommand(t)
+}
+
+// SuccessorName returns the name of the token that RenewalCommand makes.
+func SuccessorName(t wire.Token) string {
 	stem := regexp.MustCompile(`-[0-9]{8}$`).ReplaceAllString(t.Name, "")
-	name := fmt.Sprintf("%.54s-%s", stem, t.ExpiresAt.UTC().Format("20060102"))
+	return fmt.Sprintf("%.54s-%s", stem, t.ExpiresAt.UTC().Format("20060102"))
+}
+
+// RenewalCommand replaces a token by one with the same scopes and at least the same life. The successor needs another name,
+// because removing the old token would cancel its waiting orders.
+func RenewalCommand(t wire.Token) string {
+	const day = 24 * time.Hour
+	name := SuccessorName(t)
 	const leastDays = 30 // a shorter life would soon cause the next warning
 	days := max(leastDays, int(t.ExpiresAt.Sub(t.CreatedAt.Time).Round(day)/day))
-	return fmt.Sprintf("with your own login, make a new token for the job: fleet token add %s --scope %s --expires %dd --out %[1]s.token",
-		name, strings.Join(t.Scopes, ","), days)
+	return printable.Shell("fleet", "token", "add", name, "--scope", strings.Join(t.Scopes, ","), "--expires", fmt.Sprint(days, "d"), "--out", name+".token")
 }

@@ -70,6 +70,27 @@ func (n *Narrowing) Apply(keys []wire.Signer, now time.Time) ([]wire.Signer, err
 	return keys, nil
 }
 
+// OnlyUntil reports whether --until is the only flag that was given.
+func (n *Narrowing) OnlyUntil() bool {
+	return n.untilSet && !n.ordersOnly && !n.files && !n.view && len(n.commands)+len(n.scripts)+len(n.releases)+len(n.fetch) == 0
+}
+
+// MoveEnd returns those of the keys that have an end, with the end of --until. Their other limits stay. OnlyUntil must be true.
+func (n *Narrowing) MoveEnd(keys []wire.Signer, now time.Time) (moved []wire.Signer, _ error) {
+	flags, err := n.limits(now)
+	if err != nil {
+		return nil, err
+	}
+	for _, key := range keys {
+		if !key.End().IsZero() {
+			key.Limits = new(*key.Limits)
+			key.Limits.Until = flags.Until
+			moved = append(moved, key)
+		}
+	}
+	return moved, nil
+}
+
 // limits returns the limits that the flags give, or nil.
 func (n *Narrowing) limits(now time.Time) (*wire.SignerLimits, error) {
 	confines := len(n.commands)+len(n.scripts) > 0

@@ -14,7 +14,7 @@ const (
 	Behind    = "behind"
 	Ahead     = "ahead"     // it has a later version than any that selects it
 	Failed    = "failed"    // its order has failed, or it has a version that is not good
-	Unhealthy = "unhealthy" // it is current, and the version's --verify fails
+	Unhealthy = "unhealthy" // it is current, and the version's --verify fails or has stopped
 )
 
 // Release has the versions that select one machine.
@@ -63,7 +63,7 @@ func (r Release) Of(has wire.MachineRelease, orders []wire.OrderRecord) Machine 
 	default:
 		m.Lacks = r.Good != nil
 	}
-	if m.State == Current && has.Unhealthy {
+	if m.State == Current && (has.Unhealthy || has.CheckStopped) {
 		m.State = Unhealthy
 	}
 	return m

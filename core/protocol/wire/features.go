@@ -38,4 +38,4 @@ var AgentFeatures = []string{RequestLogs, RequestProbe, FeatureBatches, FeatureP
 
 // PlaneFeatures is what this version of the plane sends as Version.Features. Nobody may change the slice.
 var PlaneFeatures = []string{FeatureBatches, FeaturePhases, FeatureAdmissions, FeatureMeetings, FeatureProofs, FeatureReleases, FeatureSharedBatches,
-	FeatureJoinTokens, FeatureAccess, FeatureWindows, FeatureRings}
+	FeatureJoinTokens, FeatureAccess, FeatureWindows, FeatureRings, FeatureDismissals}

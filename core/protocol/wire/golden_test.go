@@ -30,6 +30,7 @@ func TestDocumentsKeepTheirFields(t *testing.T) {
 		"health-checks":     wire.HealthChecks{Schema: wire.SchemaHealthChecks},
 		"probed":            wire.Probed{Schema: wire.SchemaProbed},
 		"machine":           wire.Machine{Schema: wire.SchemaMachine},
+		"dismissed":         wire.Dismissed{Schema: wire.SchemaDismissed},
 		"overview":          wire.Overview{Schema: wire.SchemaOverview},
 		"notification":      wire.Notification{Schema: wire.SchemaNotification},
 		"words":             wire.Words{Schema: wire.SchemaWords},

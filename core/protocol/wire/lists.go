@@ -110,9 +110,10 @@ type Overview struct {
 	Blocked []MachinePlace `json:"blocked,omitempty"`
 	Clones  []MachinePlace `json:"clone_suspected,omitempty"`
 	Never   []MachinePlace `json:"never,omitempty"`
-	// FailedOrders is the number of orders that failed in the last 24 hours, capped at MaxPage. It includes
-	// only orders that the caller may see, and none that a person has stopped.
-	FailedOrders int `json:"failed_orders"`
+	// FailedOrders counts the orders that OrderFilter.Unresolved selects for the caller. FailedBatches describes the latest
+	// OverviewNames of their batches. A plane without FeatureDismissals counts the failures of one day, and names no batch.
+	FailedOrders  int           `json:"failed_orders"`
+	FailedBatches []FailedBatch `json:"failed_batches,omitempty"`
 	// StuckOrders is the number of machines that are present, but whose orders do not proceed: one has survivors, or
 	// one has waited for StuckAfter because of a blocker or of another order. Stuck names up to OverviewNames of them.
 	StuckOrders int            `json:"stuck_orders,omitempty"`

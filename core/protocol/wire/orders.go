@@ -286,6 +286,7 @@ type OrderFilter struct {
 	Failed     bool   // selects the orders that have failed, unless a retry has succeeded
 	EndedSince Time   // selects the orders that ended at this time or later; the parameter is "ended_since"
 	Meetings   bool   // selects the meetings that have begun; only a plane with FeatureMeetings accepts it
+	Unresolved bool   // selects the failed orders that need attention; only a plane with FeatureDismissals accepts it
 	After      string // the pagination cursor: Orders.Next from the previous page
 }
 

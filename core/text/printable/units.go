@@ -28,3 +28,6 @@ func Size(n int64) string {
 	}
 	return fmt.Sprintf("%.1fTiB", float64(n)/(1<<40))
 }
+
+// Time formats a moment as all messages and tables do: in this computer's zone, and in a form that every flag accepts.
+func Time(t time.Time) string { return t.Local().Format(time.DateTime) }

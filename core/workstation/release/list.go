@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"slices"
 
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/protocol/standing"
@@ -22,6 +23,8 @@ type Summary struct {
 	Rings []Ring `json:"rings"`
 	// BackTo is the version to which fleet release back would return. It is empty if that command would refuse.
 	BackTo string `json:"back_to,omitempty"`
+	// BackArgs has the arguments of fleet release back for the first machine with RemedyBack. It is nil if there is no way back.
+	BackArgs []string `json:"-"`
 	// Problem says why no member signs orders for the release.
 	Problem  *wire.ErrorDetail `json:"problem,omitempty"`
 	Counts   Counts            `json:"counts"`
@@ -82,8 +85,20 @@ type MachineSummary struct {
 	Order    string `json:"order,omitempty"`
 	OnItsWay bool   `json:"on_its_way"`
 	Why      string `json:"why,omitempty"`
+	// CheckStopped means that the machine no longer runs the version's check. It then counts as unhealthy.
+	CheckStopped bool `json:"check_stopped,omitempty"`
+	// Remedy is one of the constants below, or empty if the machine needs none or only a new version helps.
+	Remedy string `json:"remedy,omitempty"`
 	wire.MachineRef
 }
+
+// Values of MachineSummary.Remedy.
+const (
+	RemedySync   = "sync"   // fleet release sync
+	RemedyFailed = "failed" // fleet release sync --failed
+	RemedyAgain  = "again"  // fleet release sync --again
+	RemedyBack   = "back"   // fleet release back
+)
 
 // Lacking returns the names of the machines that are behind a good version, with no order on its way.
 func (s Summary) Lacking() (names []string) {
@@ -148,7 +163,15 @@ func (r *Release) summarize(sum *Summary) (problem error) {
 		problem = cmp.Or(problem, r.checkAfterGaps(ring))
 		counts[ring].add(m.State)
 		sum.Counts.add(m.State)
-		sum.Machines = append(sum.Machines, m.describe())
+		described := m.describe()
+		described.Remedy = r.remedyFor(m)
+		sum.Machines = append(sum.Machines, described)
+	}
+	if i := slices.IndexFunc(sum.Machines, func(m MachineSummary) bool { return m.Remedy == RemedyBack }); i >= 0 {
+		sum.BackArgs = r.wayBack(sum.Machines[i].Name)
+		if sum.BackTo != "" && sum.Latest.State != Good && sum.Latest.State != Unproven && sum.Machines[i].State == standing.Failed {
+			sum.BackArgs = []string{r.Name} // one command for all machines of the bad version
+		}
 	}
 	for _, v := range r.candidates() {
 		if counts[v] != nil {
@@ -161,8 +184,39 @@ func (r *Release) summarize(sum *Summary) (problem error) {
 	return problem
 }
 
+// remedyFor asks the code that plans a sync, so that a hint names only a command that does something.
+func (r *Release) remedyFor(m machineState) string {
+	switch {
+	case standing.IsOpen(m.Order):
+		return ""
+	case len(r.needsOf(m, Sync{})) > 0:
+		return RemedySync
+	case len(r.needsOf(m, Sync{Failed: true})) > 0:
+		return RemedyFailed
+	case m.State == standing.Current, m.State == standing.Behind, m.target == nil:
+		return ""
+	case m.State == standing.Unhealthy && r.rings && m.report.Rings:
+		return RemedyAgain
+	case m.State == standing.Unhealthy:
+		return ""
+	}
+	return RemedyBack
+}
+
+// wayBack returns the arguments with which fleet release back works for this machine, or nil.
+func (r *Release) wayBack(machine string) []string {
+	if _, err := r.PlanBack(&Selection{Names: []string{machine}}); err == nil {
+		return []string{r.Name, machine}
+	}
+	if _, err := r.PlanBack(nil); err == nil && !r.rings {
+		return []string{r.Name}
+	}
+	return nil
+}
+
 func (s machineState) describe() MachineSummary {
 	sum := MachineSummary{ID: s.ID, Name: s.label(), Presence: s.report.Presence, State: s.State, Version: s.has.Version, OnItsWay: standing.IsOpen(s.Order), Why: s.why()}
+	sum.CheckStopped = s.has.CheckStopped
 	sum.MachineRef = wire.RefTo(s.ID, s.Name)
 	if s.target != nil && s.target.state == Good {
 		sum.Target = s.target.Version
@@ -198,14 +252,21 @@ type Concerns struct {
 	Error string `json:"error,omitempty"`
 }
 
-// ConcernsOf returns nil if nothing needs attention, or if the person has no releases or may not read them.
-func ConcernsOf(ctx context.Context, client *batch.Client) *Concerns {
-	var list []Summary
+// ListIfAny is Book.List for all releases. It returns nothing if the person has no releases or may not read them.
+func ListIfAny(ctx context.Context, client *batch.Client) (list []Summary, err error) {
 	b, err := OpenIfAny(ctx, client)
 	if b != nil {
 		list, err = b.List()
 	}
-	if err != nil && !errors.Is(err, errNoTeamKey) {
+	if errors.Is(err, errNoTeamKey) {
+		return nil, nil
+	}
+	return list, err
+}
+
+// ConcernsOf sums up a result of ListIfAny. It returns nil if all fields would be empty.
+func ConcernsOf(list []Summary, err error) *Concerns {
+	if err != nil {
 		return &Concerns{Error: fault.Of(err).Msg}
 	}
 	found := &Concerns{Behind: map[string][]string{}}

@@ -2,6 +2,7 @@ package view
 
 import (
 	"fmt"
+	"strings"
 
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
@@ -89,4 +90,12 @@ func RotateVerb(kind string) string {
 func UsedOldGeneration(m wire.Machine) bool {
 	at := m.Credential.BehindAt
 	return at != nil && (m.LastCheck == nil || at.After(m.LastCheck.Time))
+}
+
+// ForHost puts a machine's SSH destination in place of the word HOST in a remedy. It changes nothing if host is empty.
+func ForHost(remedy, host string) string {
+	if host == "" {
+		return remedy
+	}
+	return strings.ReplaceAll(remedy, " HOST", " "+command.Quote(host))
 }

@@ -40,6 +40,7 @@ func (s *Ledger) Orders(ctx context.Context, f store.OrderFilter, by machine.By)
 
 // findOrders also returns the batches that need catchUp.
 func (s *Ledger) findOrders(ctx context.Context, f store.OrderFilter, by machine.By) (all []*order.Order, next uint64, stale []uint64, err error) {
+	f.Failed = f.Failed || f.Unresolved
 	q := &orderSearch{OrderFilter: f, by: by, next: f.Before}
 	for more := true; more; more = q.next != 0 && len(q.found) < f.Limit {
 		if err := ctx.Err(); err != nil {
@@ -161,6 +162,9 @@ func (q *orderSearch) sift(t Reader, page []*order.Order) (kept []*order.Order, 
 		if named && o.Sees(q.by) && (!q.Meetings || o.Terms.Meeting && !o.StartedAt.IsZero()) {
 			kept = append(kept, o)
 		}
+	}
+	if q.Unresolved {
+		return unresolved(t, kept, q.Now)
 	}
 	return kept, nil
 }

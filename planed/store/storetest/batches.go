@@ -21,6 +21,9 @@ func runBatches(t *testing.T, fresh func(t *testing.T) Fixture) {
 		f    func(*testing.T, Fixture)
 	}{
 		{"CanariesGoFirst", canariesGoFirst},
+		{"FailureNeedsAttentionUntilResolved", failureNeedsAttentionUntilResolved},
+		{"LaterVersionResolvesFailure", laterVersionResolvesFailure},
+		{"LaterUpdateResolvesFailure", laterUpdateResolvesFailure},
 		{"FailedCanaryEndsBatchUntilRetry", failedCanaryEndsBatchUntilRetry},
 		{"SilentMachinePausesBatch", silentMachinePausesBatch},
 		{"RebootingMachineKeepsItsPlace", rebootingMachineKeepsItsPlace},

@@ -93,15 +93,15 @@ func conclude(ctx context.Context, c *command.Call, book *release.Book, sent rel
 	}
 }
 
-// ConcernsOf is release.ConcernsOf for the selected plane.
-func ConcernsOf(ctx context.Context, c *command.Call, p *operator.Plane) *release.Concerns {
+// ListIfAny is release.ListIfAny for a command that has no client for orders.
+func ListIfAny(ctx context.Context, c *command.Call, p *operator.Plane) ([]release.Summary, error) {
 	if !p.Team().Chained() {
-		return nil
+		return nil, nil
 	}
 	client, err := ordering.Open(c, reach.OverLinks(), "")
 	if err != nil {
-		return &release.Concerns{Error: fault.Of(err).Msg}
+		return nil, err
 	}
 	defer client.Close()
-	return release.ConcernsOf(ctx, client.Batches)
+	return release.ListIfAny(ctx, client.Batches)
 }

@@ -191,3 +191,11 @@ func fetchAfterFailure(c *command.Call, failure error) {
 		c.Notef("fleet: colleagues have changed the team's machines, so the command may work if you run it again")
 	}
 }
+
+// ExchangeError returns why the command's last exchange of the team's directory with the depot has failed, or nil.
+func ExchangeError(c *command.Call) error {
+	k := carrierOf(c)
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	return k.failed
+}

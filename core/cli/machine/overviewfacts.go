@@ -1,0 +1,175 @@
+package machine
+
+import (
+	"context"
+	"path/filepath"
+	"slices"
+	"time"
+
+	"fleet.example/fleet/core/client/compat"
+	"fleet.example/fleet/core/client/planeclient"
+	"fleet.example/fleet/core/command"
+	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/protocol/teamdir"
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/workstation/advice"
+	"fleet.example/fleet/core/workstation/batch"
+	"fleet.example/fleet/core/workstation/joinfiles"
+	"fleet.example/fleet/core/workstation/operator"
+	"fleet.example/fleet/core/workstation/release/releasing"
+	"fleet.example/fleet/core/workstation/team"
+	"fleet.example/fleet/core/workstation/team/teamcall"
+)
+
+const (
+	usageWithin = 2 * time.Second  // how long the overview waits for the depot
+	partWithin  = 10 * time.Second // how long it waits for each other part that it can do without
+)
+
+// survey gathers the facts for the overview.
+type survey struct {
+	advice.Facts
+	call   *command.Call
+	plane  *operator.Plane
+	client *planeclient.Client
+}
+
+func (s *survey) session() team.Session { return teamcall.Session(s.call, s.plane, "") }
+
+// gather gives the plane only greetWithin for its first answer to a greeting. The other parts have their own time, so that a
+// slow line causes no false alarm.
+func (s *survey) gather(ctx context.Context, isGreeting bool) error {
+	first := ctx
+	if isGreeting {
+		var cancel context.CancelFunc
+		first, cancel = context.WithTimeout(ctx, greetWithin)
+		defer cancel()
+	}
+	err := s.askPlane(first)
+	if err != nil && first.Err() != nil && ctx.Err() == nil {
+		return fault.New(fault.Unreachable, fault.CodeOf(err), "the plane has not answered within %s", greetWithin).WithHint("to wait longer, run: fleet overview")
+	}
+	if err != nil {
+		return err
+	}
+	me, err := s.client.Whoami(ctx)
+	if err != nil {
+		return err
+	}
+	s.Caller = advice.NewCaller(me, s.plane.Team())
+	if err := s.readTeam(ctx); err != nil {
+		return err
+	}
+	for _, read := range []func(context.Context){s.readMachines, s.readSecrets, s.readDepot, s.readReleases, s.readImages} {
+		within, cancel := context.WithTimeout(ctx, partWithin)
+		read(within)
+		cancel()
+	}
+	s.Now = time.Now()
+	return ctx.Err()
+}
+
+func (s *survey) askPlane(ctx context.Context) (err error) {
+	s.Overview, err = s.client.Overview(ctx)
+	if fault.CodeOf(err) == wire.CodeNotFound {
+		s.call.Notef("this plane is too old for a full overview, so orders and rotations are not counted")
+		s.Overview, err = overviewOfList(ctx, s.client)
+	}
+	return err
+}
+
+// overviewOfList computes the overview from the machine list, for older planes that have no overview endpoint.
+func overviewOfList(ctx context.Context, p *planeclient.Client) (wire.Overview, error) {
+	doc := wire.Overview{Schema: wire.SchemaOverview}
+	head, err := p.EachMachine(ctx, wire.MachineFilter{}, func(m wire.Machine, _ int) error {
+		compat.CountInOverview(&doc, m)
+		return nil
+	})
+	doc.GateRefused = head.GateRefused
+	return doc, err
+}
+
+func (s *survey) readTeam(ctx context.Context) error {
+	v := s.plane.Team()
+	if v == nil {
+		return nil
+	}
+	remains, err := team.ReportedRemains(ctx, s.session(), s.client)
+	if err != nil {
+		return err
+	}
+	unsaved, err := s.plane.TeamChanges()
+	if err != nil {
+		return err
+	}
+	dirs := operator.DirsOf(s.call.Getenv)
+	s.Team = &advice.Team{Remains: remains, Dir: v.Dir, InGit: !s.plane.FollowsDepot() && isInGit(v.Dir), ExchangeErr: teamcall.ExchangeError(s.call),
+		Unsaved: len(unsaved), Unstored: team.Unstored(dirs, v), Ignored: v.Problems, Ending: team.EndingSoon(v, time.Now())}
+	if v.Chained() {
+		s.Team.Forked = slices.ContainsFunc(v.Chain.Sides, func(side teamdir.Side) bool { return v.Chain.Withheld || !v.List.IsFormer(side.Signer) })
+		s.Team.KeyAdvice = dirs.TeamKeyAdvice(v)
+		s.Team.Unsealed = len(v.Chain.Unsealed)
+	}
+	return nil
+}
+
+// isInGit reports whether a directory is part of a checkout.
+func isInGit(dir string) bool {
+	parent := filepath.Dir(dir)
+	return operator.Exists(filepath.Join(dir, ".git")) || parent != dir && isInGit(parent)
+}
+
+// readMachines ignores errors, because the steps then name machines by their IDs and lead to fleet show.
+func (s *survey) readMachines(ctx context.Context) {
+	var words []string
+	s.Hosts = map[string]string{}
+	for _, c := range advice.Concerns(s.Overview) {
+		for _, m := range c.First[:min(len(c.First), wire.OverviewNames)] {
+			words = append(words, m.ID)
+			if m.Name != "" {
+				words = append(words, m.Name)
+			}
+			link, _, _ := s.plane.Link(m.ID)
+			s.Hosts[m.ID] = link.Host
+		}
+		if c.Kind == wire.ConcernStuck && len(c.First) > 0 {
+			orders, _ := batch.NewResults(s.plane, s.client).Orders(ctx, wire.OrderFilter{Machine: c.First[0].ID})
+			s.StuckOrders = slices.DeleteFunc(orders, func(o wire.OrderRecord) bool { return wire.OrderEnded(o.State) })
+		}
+	}
+	s.Machines, _ = s.client.Resolve(ctx, words)
+}
+
+// readSecrets reads the tokens that expire and the rotations that wait, as far as the caller may.
+func (s *survey) readSecrets(ctx context.Context) {
+	if len(s.Overview.Expiring) > 0 {
+		list, _ := s.client.Tokens(ctx)
+		s.Tokens = list.Tokens
+	}
+	s.Rotations = map[string]wire.MaterialRotation{}
+	for _, kind := range []string{wire.MaterialGate, wire.MaterialURL, wire.MaterialTrust} {
+		if s.Overview.Stragglers[kind] > 0 {
+			s.Rotations[kind], _ = s.client.MaterialRotation(ctx, kind)
+		}
+	}
+}
+
+func (s *survey) readDepot(ctx context.Context) {
+	ctx, cancel := context.WithTimeout(ctx, usageWithin)
+	defer cancel()
+	place, _ := operator.DepotPlace(s.call) // a command that needs the depot reports bad settings
+	s.HasDepot = place != nil
+	s.Usage = operator.DepotUsage(ctx, s.call)
+}
+
+func (s *survey) readReleases(ctx context.Context) {
+	s.Releases, s.ReleasesErr = releasing.ListIfAny(ctx, s.call, s.plane)
+}
+
+func (s *survey) readImages(ctx context.Context) {
+	s.WaitingCopies = team.CountWaiting(ctx, s.session(), s.client)
+	if s.Overview.Machines.Never > 0 || team.HasImages(s.plane) {
+		files, _ := joinfiles.Find(ctx, s.session(), s.client) // the rest of the overview is still of use
+		s.Outdated = files.Outdated()
+	}
+}

@@ -1,0 +1,79 @@
+package order
+
+import (
+	"cmp"
+	"context"
+
+	"fleet.example/fleet/core/command"
+	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/workstation/batch"
+	"fleet.example/fleet/core/workstation/batch/ordering"
+	"fleet.example/fleet/core/workstation/view"
+)
+
+type dismissOptions struct {
+	all bool
+}
+
+func dismissCommand() *command.Command {
+	opts := new(dismissOptions)
+	return &command.Command{
+		Name:    "dismiss",
+		Args:    "ORDER…|--all",
+		Summary: "say that failed orders need no more attention",
+		Help: `The dismissal holds for all your colleagues, and the audit log records it. The orders keep their
+results and their output, and you can still retry them. A limited key and a token cannot dismiss.`,
+		Max:   -1,
+		Flags: command.JSONFlags(false).With(command.Bool(&opts.all, "all", "dismiss all that fleet order ls --failed lists")),
+		Run:   opts.run,
+	}
+}
+
+func (opts *dismissOptions) run(ctx context.Context, c *command.Call) error {
+	if opts.all == (len(c.Args) > 0) {
+		return fault.Usagef("name the orders, or give only --all").WithHint("to list them: fleet order ls --failed")
+	}
+	finder, err := ordering.OpenFinder(c)
+	if err != nil {
+		return err
+	}
+	defer finder.Client.Close()
+	dismissals, err := opts.choose(ctx, finder, c.Args)
+	if err != nil {
+		return err
+	}
+	sum := wire.Dismissed{Schema: wire.SchemaDismissed}
+	for _, d := range dismissals {
+		did, err := finder.Client.DismissOrders(ctx, d)
+		if err != nil {
+			return err
+		}
+		sum.Orders += did.Orders
+	}
+	return c.Show(sum, nil, func() error {
+		_, err := c.Stdout.Printf("dismissed %s\n", view.Count(sum.Orders, "failed order", "failed orders"))
+		return err
+	})
+}
+
+// choose looks up all arguments first, so that a mistyped one dismisses nothing.
+func (opts *dismissOptions) choose(ctx context.Context, finder *batch.Finder, words []string) (dismissals []wire.Dismissal, _ error) {
+	if opts.all {
+		return []wire.Dismissal{{All: true}}, nil
+	}
+	for _, word := range words {
+		found, err := finder.Find(ctx, word)
+		if err != nil {
+			return nil, err
+		}
+		if b := found.Batch; b != nil {
+			dismissals = append(dismissals, wire.Dismissal{Submitter: b.Submitter, Batch: b.ID})
+			continue
+		}
+		for _, o := range found.Orders {
+			dismissals = append(dismissals, wire.Dismissal{Submitter: o.Submitter, Batch: cmp.Or(o.Batch, o.ID), Machine: o.Machine})
+		}
+	}
+	return dismissals, nil
+}

@@ -1,0 +1,38 @@
+package wire
+
+// PathOrderDismissals ends the attention that failed orders need (POST Dismissal, answered with Dismissed).
+const PathOrderDismissals = "/v1/orders/dismissals"
+
+// FeatureDismissals means that a plane has PathOrderDismissals, and accepts OrderFilter.Unresolved.
+const FeatureDismissals = "dismissals"
+
+// SchemaDismissed names a Dismissed.
+const SchemaDismissed = "fleet.dismissed/v1"
+
+// Dismissal selects failed orders among those that the caller may cancel. It has either All, or Submitter and Batch.
+type Dismissal struct {
+	All       bool   `json:"all,omitempty"`
+	Submitter string `json:"submitter,omitempty"`
+	Batch     string `json:"batch,omitempty"`   // or the ID of orders that are in no batch
+	Machine   string `json:"machine,omitempty"` // a machine ID; empty for all machines
+}
+
+// Dismissed counts the orders that needed attention until a Dismissal.
+type Dismissed struct {
+	Schema string `json:"schema"`
+	Orders int    `json:"orders"`
+}
+
+// FailedBatch sums up the failed orders of one batch that need attention.
+type FailedBatch struct {
+	Submitter string `json:"submitter"`
+	ID        string `json:"id"`
+	// Single means that ID names orders that are in no batch, so that nobody can retry them.
+	Single   bool           `json:"single,omitempty"`
+	Kind     string         `json:"kind,omitempty"` // see BatchAbout
+	Release  *ReleaseMark   `json:"release,omitempty"`
+	Count    int            `json:"count"`
+	Retrying int            `json:"retrying,omitempty"` // how many of the orders have a retry on its way
+	First    []MachinePlace `json:"first"`              // up to OverviewNames of the machines
+	EndedAt  Time           `json:"ended_at"`           // of the latest failure
+}

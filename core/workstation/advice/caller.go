@@ -1,0 +1,82 @@
+package advice
+
+import (
+	"cmp"
+	"slices"
+
+	"fleet.example/fleet/core/protocol/teamdir"
+	"fleet.example/fleet/core/protocol/wire"
+)
+
+// Caller says what the person or job that asks may do. Its unexported methods return the Step.Who for a kind of command.
+type Caller struct {
+	Name     string // at the plane
+	Role     string // at the plane; empty for a token
+	InTeam   bool   // the computer uses a team
+	IsMember bool   // the caller has a key of the team without limits
+	IsAdmin  bool
+	// Members and Admins have the names of the people whom the caller can ask.
+	Members, Admins []string
+}
+
+// NewCaller joins the plane's answer with the team's list, which can be nil.
+func NewCaller(me wire.Whoami, v *teamdir.View) Caller {
+	c := Caller{Name: me.Name, Role: me.Role, InTeam: v != nil}
+	if v == nil {
+		return c
+	}
+	if person, key := v.Holder(me.Key); key != nil && !key.Limited {
+		c.IsMember = true
+		c.IsAdmin = person.Admin && key.AddedWith == ""
+	}
+	for _, person := range v.People {
+		if !slices.ContainsFunc(person.Keys, func(key teamdir.Key) bool { return !key.Limited }) {
+			continue
+		}
+		c.Members = append(c.Members, person.Name)
+		if person.Admin {
+			c.Admins = append(c.Admins, person.Name)
+		}
+	}
+	return c
+}
+
+// People who act somewhere else.
+const (
+	atMachine = "somebody at the machine"
+	atPlane   = "root on the plane's host"
+	atDepot   = "root on the depot's host"
+)
+
+func (c Caller) admin() string {
+	if c.IsAdmin {
+		return ""
+	}
+	return "an administrator (" + someNames(c.Admins, len(c.Admins)) + ")"
+}
+
+// member is for a command that needs a person without limits.
+func (c Caller) member() string {
+	switch {
+	case c.InTeam && !c.IsMember:
+		return "a member of the team (" + someNames(c.Members, len(c.Members)) + ")"
+	case c.Role == "" || c.Role == wire.RoleLimited:
+		return "an operator of the plane"
+	}
+	return ""
+}
+
+// manager is for a command that changes a machine with this owner, who can be unknown.
+func (c Caller) manager(owner string) string {
+	if c.Role == wire.RoleMember && c.Name != owner {
+		return cmp.Or(owner, "the machine's owner") + " or an operator of the plane"
+	}
+	return c.member()
+}
+
+func (c Caller) owner() string {
+	if c.Role == wire.RoleOwner {
+		return ""
+	}
+	return "an owner of the plane"
+}

@@ -1,0 +1,81 @@
+package advice
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/text/printable"
+	"fleet.example/fleet/core/workstation/release"
+	"fleet.example/fleet/core/workstation/view"
+)
+
+func batchArg(submitter, id string) string { return word(submitter) + ":" + word(id) }
+
+func (f *Facts) orders() (items []Item) {
+	if paused := f.Overview.PausedBatches; len(paused) > 0 {
+		name := batchArg(paused[0].Submitter, paused[0].ID)
+		lost := "its waiting orders"
+		if about := paused[0].About; about != nil && about.Release != nil && !about.CatchesUp {
+			lost += ", and " + about.Release.String() + " is then not good"
+		}
+		items = append(items, item("paused", view.Count(len(paused), "batch is", "batches are")+" paused: "+paused[0].ID,
+			look("order", "show", name),
+			step(Mend, "bring back its silent machines; the batch then goes on").by(atMachine),
+			step(Remove, "to give it up", "order", "cancel", name).by(f.Caller.member()).destroying(lost)))
+	}
+	if f.Overview.FailedOrders > 0 {
+		items = append(items, f.failures())
+	}
+	return items
+}
+
+func (f *Facts) failures() Item {
+	count, batches := f.Overview.FailedOrders, firstFew(f.Overview.FailedBatches)
+	it := item("failed_orders", view.Count(count, "order", "orders")+" failed", look("order", "ls", "--failed"))
+	if len(batches) == 0 {
+		it.Problem += " in the last 24 hours"
+		it.Steps = append(it.Steps, step(Accept, "wait a day; this plane is too old to dismiss orders"))
+		return it
+	}
+	dismiss := []string{"order", "dismiss"}
+	for _, b := range batches {
+		count -= b.Count
+		dismiss = append(dismiss, batchArg(b.Submitter, b.ID))
+		it.Machines = append(it.Machines, namesOf(b.First)...)
+		it.Steps = append(it.Steps, f.failedBatch(b)...)
+	}
+	if count > 0 {
+		dismiss = []string{"order", "dismiss", "--all"}
+	}
+	it.Machines = sortedOnce(it.Machines)
+	it.Steps = append(it.Steps, step(Accept, "if no more is to be done", dismiss...).by(f.Caller.member()))
+	return it
+}
+
+func (f *Facts) failedBatch(b wire.FailedBatch) []Step {
+	name := batchArg(b.Submitter, b.ID)
+	what := "on " + someNames(namesOf(b.First), b.Count)
+	if b.Release != nil {
+		what = b.Release.String() + " " + what
+	}
+	show := step(Look, fmt.Sprintf("%s, %s ago", what, printable.Age(f.Now.Sub(b.EndedAt.Time))), "order", "show", name)
+	retry := step(Mend, "to run it again", "order", "retry", name).by(f.Caller.member())
+	isLatest := func(r release.Summary) bool {
+		return r.Problem == nil && r.Latest != nil && r.Latest.State != release.Good && strings.HasSuffix(r.Latest.Batch, ":"+b.ID)
+	}
+	switch {
+	case b.Retrying == b.Count:
+		retry = step(Mend, "wait for the retry that is on its way")
+	case b.Release != nil && slices.ContainsFunc(f.Releases, isLatest):
+		retry.Text = "unless the version is the cause"
+	case b.Single, b.Release != nil: // a machine that lacks its version has an item of its own
+		return []Step{show}
+	case b.Kind == wire.KindSigners && f.Team != nil: // a retry would bring an old list
+		retry = step(Mend, "to send the team's present list", "team", "sync").by(f.Caller.member())
+	case b.Submitter != f.Caller.Name && (f.Team == nil || !f.HasDepot):
+		retry.Who = b.Submitter + ", on the computer that submitted it"
+	}
+	return []Step{show, retry}
+}

@@ -1,0 +1,132 @@
+package advice
+
+import (
+	"fmt"
+	"slices"
+
+	"fleet.example/fleet/core/client/planeclient"
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/workstation/view"
+)
+
+// asPlane starts a command of planed under the account of its service.
+const asPlane = "runuser -u fleet -- planed "
+
+// FullDepot is the percentage from which the depot needs attention.
+const FullDepot = 75
+
+func onPlaneHost(effect Effect, text, command string) Step {
+	return Step{Effect: effect, Text: text, Command: command, Who: atPlane}
+}
+
+// server returns what is wrong with the plane and the depot themselves.
+func (f *Facts) server() (items []Item) {
+	if f.Overview.CannotWrite {
+		items = append(items, item("cannot_write", "the plane cannot write to its disk",
+			onPlaneHost(Look, "to see why", asPlane+"status"), onPlaneHost(Mend, "free or repair the disk; the plane then goes on by itself", "")))
+	}
+	if f.Usage != nil && f.Usage.Percent() >= FullDepot {
+		it := item("depot_full", fmt.Sprintf("the depot is %d%% full", f.Usage.Percent()),
+			step(Mend, "to free the files that no order needs", "depot", "show").by(f.Caller.member()))
+		it.Steps = append(it.Steps, step(Mend, "give the depot a larger disk, or raise its limit").by(atDepot))
+		items = append(items, it)
+	}
+	var tokens []Item // they come last, because every machine depends on a certificate
+	for _, e := range f.Overview.Expiring {
+		it := item("expiring", e.Summary(), f.renewal(e)...)
+		if e.Kind == wire.ExpiryToken {
+			tokens = append(tokens, it)
+		} else {
+			items = append(items, it)
+		}
+	}
+	return append(items, tokens...)
+}
+
+func (f *Facts) renewal(e wire.Expiry) []Step {
+	switch e.Kind {
+	case wire.ExpiryToken:
+		return f.tokenRenewal(e.Name)
+	case wire.ExpiryIntermediate:
+		return []Step{onPlaneHost(Mend, "in a directory with root.key", asPlane+"ca renew --root-key root.key && systemctl reload planed")}
+	case wire.ExpiryRoot:
+		return []Step{onPlaneHost(Mend, "make a new root, and give it to the machines", ""), step(Look, "for the steps", "help", "rotate", "ca")}
+	}
+	return []Step{onPlaneHost(Mend, "after renewing the certificate's file", "systemctl reload planed")}
+}
+
+func (f *Facts) tokenRenewal(name string) (steps []Step) {
+	index := func(name string) int {
+		return slices.IndexFunc(f.Tokens, func(t wire.Token) bool { return t.Name == name })
+	}
+	i := index(name)
+	if i < 0 || word(name) != name {
+		return []Step{step(Mend, "make a new token for the job").by("the person who has made the token")}
+	}
+	next := planeclient.SuccessorName(f.Tokens[i])
+	if index(next) < 0 {
+		steps = append(steps, Step{Effect: Mend, Text: "to make a new one", Command: planeclient.RenewalCommand(f.Tokens[i])})
+	}
+	return append(steps, step(Remove, "once the job has "+next+".token", "token", "rm", name).destroying("the old token and its waiting orders"))
+}
+
+// joining returns what keeps new machines from joining.
+func (f *Facts) joining() (items []Item) {
+	who := f.Caller.member()
+	if n := f.WaitingCopies; n > 0 {
+		items = append(items, item("waiting_copies", view.Count(n, "machine waits", "machines wait")+" for approval", step(Mend, "", "approve", "--waiting").by(who)))
+	}
+	if names := f.Outdated.Images; len(names) > 0 {
+		name := word(names[0])
+		items = append(items, item("outdated_image", view.Count(len(names), "outdated image", "outdated images")+": "+someNames(names, len(names)),
+			step(Mend, "", "image", "build", name).by(who),
+			step(Remove, "if nobody flashes it any more", "image", "retire", name).by(who).destroying("the way in for its copies that have not joined")))
+	}
+	if names := f.Outdated.Admissions; len(names) > 0 {
+		items = append(items, about("outdated_admission", "with an outdated admission", names,
+			step(Remove, "before you admit it again", "delete", word(names[0])).by(who).destroying("its labels, its waiting orders and its admission")))
+	}
+	return items
+}
+
+func (f *Facts) rotations() (items []Item) {
+	for _, kind := range []string{wire.MaterialGate, wire.MaterialURL, wire.MaterialTrust} {
+		if n := f.Overview.Stragglers[kind]; n > 0 {
+			items = append(items, f.rotation(kind, n))
+		}
+	}
+	if g := f.Overview.GateRefused; g != nil {
+		items = append(items, item("gate_refused", view.Count(int(g.Requests), "request", "requests")+" had a wrong gate token",
+			look("ls", "--presence", "absent"),
+			step(Mend, "wait a few minutes; a machine of yours fetches the right token by itself"),
+			step(Mend, "if it goes on, switch off or flash again the copy of a retired or outdated image").by(atMachine)))
+	}
+	return items
+}
+
+func (f *Facts) rotation(kind string, behind int) Item {
+	verb := view.RotateVerb(kind)
+	status := look("rotate", verb, "--status")
+	if f.Caller.Role == wire.RoleLimited {
+		status.Who = f.Caller.owner()
+	}
+	it := item("rotation", "a rotation waits for "+view.Count(behind, "machine", "machines"), status,
+		step(Mend, "wait; a machine follows with its next check"))
+	var ids []string
+	for _, s := range f.Rotations[kind].Stragglers {
+		if s.Machine != "" && !s.Left && s.Presence != wire.Present && len(ids) < wire.OverviewNames {
+			ids = append(ids, s.Machine)
+			it.Machines = append(it.Machines, view.MachineName(s.Name, s.Machine))
+		}
+	}
+	if len(ids) == 0 {
+		return it
+	}
+	leave := step(Accept, "to finish without "+someNames(it.Machines, len(ids)), withNames(ids, "rotate", verb, "--leave")...).by(f.Caller.owner())
+	if kind != wire.MaterialGate {
+		leave.Effect = Remove
+		leave.Destroys = "their way back, once the plane no longer has its former URL or root"
+	}
+	it.Steps = append(it.Steps, leave)
+	return it
+}

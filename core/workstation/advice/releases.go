@@ -1,0 +1,96 @@
+package advice
+
+import (
+	"slices"
+	"strings"
+
+	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/protocol/standing"
+	"fleet.example/fleet/core/workstation/release"
+)
+
+func (f *Facts) releases() (items []Item) {
+	if f.ReleasesErr != nil && (f.Team == nil || f.Team.ExchangeErr == nil) { // otherwise the cause has its item
+		items = append(items, f.failure("release_unreadable", "cannot read the releases", f.ReleasesErr, "release", "ls"))
+	}
+	for _, r := range f.Releases {
+		if r.Problem != nil {
+			items = append(items, f.stoppedRelease(r))
+		} else {
+			items = append(items, f.offVersion(r)...)
+		}
+	}
+	return items
+}
+
+// failure returns the item for an error of the depot, with its whole cause. "again" is a command that asks once more.
+func (f *Facts) failure(kind, what string, err error, again ...string) Item {
+	cause := fault.Of(err)
+	it := item(kind, what+": "+cause.Msg)
+	if cause.Exit == fault.Unreachable || cause.Hint == "" {
+		it.Steps = append(it.Steps, Step{Effect: Mend, Text: "if a built-in depot is down", Command: "systemctl restart depotd", Who: atDepot})
+	}
+	for line := range strings.Lines(cause.Hint) {
+		it.Steps = append(it.Steps, step(Mend, strings.TrimSpace(line)))
+	}
+	it.Steps = append(it.Steps, step(Look, "to try again", again...))
+	return it
+}
+
+func (f *Facts) stoppedRelease(r release.Summary) Item {
+	it := item("release_stopped", "no machine catches up with "+r.Name, look("release", "ls", r.Name), step(Look, r.Problem.Message))
+	who := f.Caller.member()
+	if r.Problem.Code == release.CodeHeld {
+		it.Steps = append(it.Steps, step(Mend, "if you trust that version", "release", "keep", r.Name).by(f.Caller.admin()))
+		if r.BackTo != "" {
+			it.Steps = append(it.Steps, step(Mend, "or return its machines to "+r.BackTo, "release", "back", r.Name).by(who))
+		}
+		return it
+	}
+	// Package release writes each of its hints as a sentence, or as "CONDITION: COMMAND".
+	for line := range strings.Lines(r.Problem.Hint) {
+		text, args, hasCommand := strings.Cut(strings.TrimSpace(line), ": fleet ")
+		s := step(Mend, text).by(who)
+		if hasCommand {
+			s.Command = "fleet " + args
+		}
+		if strings.HasPrefix(args, "order cancel") {
+			s.Effect = Remove
+			s.Destroys = "the waiting orders of that version"
+		}
+		it.Steps = append(it.Steps, s)
+	}
+	if r.Problem.Hint == "" {
+		it.Steps = append(it.Steps, step(Mend, "publish a new version of "+r.Name).by(who))
+	}
+	return it
+}
+
+// offVersion returns the items for the machines that are not at their good version, and have no order on its way. Nobody can
+// dismiss them.
+func (f *Facts) offVersion(r release.Summary) (items []Item) {
+	byRemedy := map[string][]string{}
+	for _, m := range r.Machines {
+		if m.State != standing.Unhealthy { // the plane reports a failing check
+			byRemedy[m.Remedy] = append(byRemedy[m.Remedy], m.Name)
+		}
+	}
+	who := f.Caller.member()
+	show := look("release", "ls", r.Name)
+	publish := step(Mend, "or publish a new version of "+r.Name).by(who)
+	if names := byRemedy[release.RemedySync]; names != nil {
+		items = append(items, about("release_behind", "behind, with no order", names, step(Mend, "", "release", "sync", r.Name).by(who)))
+	}
+	if names := byRemedy[release.RemedyFailed]; names != nil {
+		items = append(items, about("release_failed", "failed to install "+r.Name, names, show,
+			step(Mend, "to try again", "release", "sync", r.Name, "--failed").by(who), publish))
+	}
+	if names := byRemedy[release.RemedyBack]; names != nil {
+		back := step(Mend, "to return to the good version", slices.Concat([]string{"release", "back"}, r.BackArgs)...)
+		if r.BackArgs == nil {
+			back = step(Mend, "publish a new version of "+r.Name+", because there is no way back")
+		}
+		items = append(items, about("release_ahead", "not at the good version of "+r.Name, names, show, back.by(who)))
+	}
+	return items
+}

@@ -1,0 +1,171 @@
+package advice
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+	"time"
+
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/text/nameset"
+	"fleet.example/fleet/core/text/printable"
+	"fleet.example/fleet/core/workstation/team"
+	"fleet.example/fleet/core/workstation/view"
+)
+
+// Team is what this computer knows of its team.
+type Team struct {
+	team.Remains
+	Dir   string
+	InGit bool // people bring the directory up to date, and not the depot
+	// ExchangeErr is why the depot has not brought the directory up to date.
+	ExchangeErr error
+	Unsaved     int // changes that are not signed yet
+	Unstored    int // signed files that the depot lacks
+	Ignored     []string
+	Forked      bool
+	KeyAdvice   string // see operator.Dirs.TeamKeyAdvice
+	Unsealed    int    // computers that lack the team's key
+	Ending      []team.KeyEnd
+}
+
+func sortedOnce(names []string) []string {
+	return slices.Compact(slices.SortedFunc(slices.Values(names), nameset.Compare))
+}
+
+func (f *Facts) team() []Item {
+	if f.Team == nil {
+		return nil
+	}
+	items := slices.Concat(f.directory(), f.removals(), f.keys())
+	if f.Team.ExchangeErr == nil { // otherwise a colleague's change looks like a difference
+		items = append(items, f.differences()...)
+	}
+	return items
+}
+
+// afterPull puts the step first that ends most differences in a team with git.
+func (f *Facts) afterPull(steps ...Step) []Step {
+	if !f.Team.InGit {
+		return steps
+	}
+	return append([]Step{{Effect: Mend, Text: "first", Command: printable.Shell("git", "-C", f.Team.Dir, "pull")}}, steps...)
+}
+
+func (f *Facts) directory() (items []Item) {
+	t := f.Team
+	if t.ExchangeErr != nil {
+		items = append(items, f.failure("team_unreachable", "this computer may lack changes of your colleagues", t.ExchangeErr, "team", "status"))
+	}
+	if t.Unstored > 0 {
+		items = append(items, item("team_unstored", "your colleagues lack a change from this computer", step(Mend, "once the depot answers", "team", "save")))
+	}
+	if t.Unsaved > 0 && f.Caller.IsMember {
+		items = append(items, item("team_unsaved", view.Count(t.Unsaved, "change is", "changes are")+" not saved for the team", step(Mend, "", "team", "save")))
+	}
+	switch {
+	case t.Forked:
+		items = append(items, item("team_directory", "two people have changed the team at once",
+			look("team", "status"), step(Mend, "to join both changes", "team", "merge").by(f.Caller.admin())))
+	case len(t.Ignored) > 0:
+		steps := f.afterPull(step(Mend, "to write back what this computer has accepted", "team", "save", "--all").by(f.Caller.member()),
+			step(Mend, "move a file that stays invalid out of "+t.Dir))
+		items = append(items, item("team_directory", "the team's directory is not up to date",
+			append([]Step{look("team", "status"), step(Look, t.Ignored[0])}, steps...)...))
+	}
+	return items
+}
+
+func (f *Facts) removals() (items []Item) {
+	var obeying []string
+	admin := f.Caller.admin()
+	sync := step(Mend, "", "team", "sync").by(f.Caller.member())
+	for _, key := range f.Team.FormerKeys {
+		obeying = slices.Concat(obeying, key.Still, key.Maybe)
+		keep := step(Accept, "if the key may stay there", "team", "sync", "--keep", key.Fingerprint).by(admin)
+		if len(key.Logins) > 0 {
+			items = append(items, about("removed_login", "with "+key.Person+"'s removed key in authorized_keys", key.Logins, keep,
+				step(Remove, "to let the team's keys log in there instead", withNames(firstFew(key.Logins), "team", "sync", "--authorized-keys")...).
+					by(f.Caller.member()).destroying("the SSH access of all removed keys to that account")))
+		}
+		if key.Plane != "" {
+			items = append(items, item("removed_login", key.Plane+" can log in with a removed key", f.lock(key)))
+		}
+	}
+	if obeying = sortedOnce(obeying); len(obeying) > 0 {
+		items = append(items, about("removed_key", "may accept a removed key", obeying, sync,
+			step(Mend, "after that, an absent machine drops the key when it returns")))
+	}
+	if names := f.Team.OlderAgents; len(names) > 0 {
+		sync.Text = "after that"
+		items = append(items, about("older_agent", "too old for the team's lists", names,
+			step(Mend, "", withNames(firstFew(names), "update", "--or-order")...).by(f.Caller.member()), sync))
+	}
+	return items
+}
+
+func (f *Facts) lock(key team.FormerKey) Step {
+	if key.OnlyOwner {
+		return Step{Effect: Remove, Text: "that is the only owner", Who: atPlane, Destroys: "the access of all other keys and people to the plane",
+			Command: asPlane + printable.Shell("recover-owner", "--owner", word(key.Plane), "--lock-others")}
+	}
+	return step(Remove, "", "person", "lock", word(key.Plane)).by(f.Caller.owner()).destroying("that person's logins, tokens and waiting orders")
+}
+
+// furtherMonths is how much longer the advice lets a key last.
+const furtherMonths = 6
+
+func (f *Facts) keys() (items []Item) {
+	switch t := f.Team; {
+	case !f.Caller.IsMember: // only a member gets and passes on the team's key
+	case t.KeyAdvice != "":
+		items = append(items, item("team_key", "this computer lacks the team's key", step(Mend, "", "team", "save"),
+			step(Mend, "after that", "team", "save").by("a member at a computer that has the key")))
+	case t.Unsealed > 0:
+		items = append(items, item("team_key", view.Count(t.Unsealed, "computer lacks", "computers lack")+" the team's key", step(Mend, "", "team", "save")))
+	}
+	admin := f.Caller.admin()
+	for _, key := range f.Team.Ending {
+		later := key.Until.Local().AddDate(0, furtherMonths, 0).Format(time.DateOnly)
+		extend := step(Mend, "to extend it", "team", "add", key.Name, "--until", later).by(admin)
+		extend.Command += " && fleet team sync"
+		items = append(items, item("key_ends", fmt.Sprintf("%s's key expires at %s", key.Name, printable.Time(key.Until.Time)), extend,
+			step(Remove, "or let it run out, or end it now", "team", "rm", key.Name).by(admin).destroying(key.Name+"'s access and waiting orders")))
+	}
+	return items
+}
+
+// differences returns where the machines or the plane differ from the team's directory.
+func (f *Facts) differences() (items []Item) {
+	t := f.Team
+	member, admin := f.Caller.member(), f.Caller.admin()
+	for _, key := range firstFew(t.Unexplained) {
+		items = append(items, about("unexplained_signer", "with an unexplained signer", key.Machines, f.afterPull(
+			step(Accept, "if you know the key", "team", "sync", "--keep", key.Fingerprint).by(admin),
+			step(Remove, "otherwise", withNames(firstFew(key.Machines), "team", "sync", "--exact")...).by(member).
+				destroying("the access of every key outside the team to these machines"))...))
+	}
+	if len(t.OtherSide) > 0 {
+		items = append(items, about("other_list", "with another list", t.OtherSide, f.afterPull(
+			step(Mend, "to share the missing change", "team", "save", "--all").by("the administrator who has last changed the team"),
+			step(Remove, "if no colleague has that change", withNames(firstFew(t.OtherSide), "team", "sync", "--take-over")...).by(admin).
+				destroying("that change on these machines, also if it has removed a key"))...))
+	}
+	share := step(Mend, "to share a change that still waits", "team", "save").by("the colleague who has made it")
+	if len(t.LabelDisputes) > 0 && t.Unsaved == 0 {
+		var names []string
+		for _, d := range t.LabelDisputes {
+			names = append(names, d.Name)
+		}
+		d := t.LabelDisputes[0]
+		who := f.Caller.manager("")
+		items = append(items, about("disputed_labels", "with disputed labels", names, f.afterPull(share,
+			Step{Effect: Mend, Text: "if the team is right about " + d.Name, Command: d.AcceptEntry(), Who: who},
+			Step{Effect: Mend, Text: "if the plane is right", Command: d.AcceptPlane(), Who: who})...))
+	}
+	if len(t.NotAtPlane) > 0 && t.Unsaved == 0 {
+		items = append(items, about("not_at_plane", "in the team, but not at the plane", t.NotAtPlane, f.afterPull(
+			step(Remove, "if it was deleted, or before it joins again", "delete", word(t.NotAtPlane[0])).by(member).destroying("its name and labels in the team"))...))
+	}
+	return items
+}

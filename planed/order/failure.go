@@ -1,0 +1,41 @@
+package order
+
+import (
+	"cmp"
+	"slices"
+	"time"
+
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/planed/audit"
+	"fleet.example/fleet/planed/machine"
+)
+
+// WentWrong reports whether the order has failed, and not because a person has ended it. An undo that has failed counts,
+// also if a person has started it.
+func (o *Order) WentWrong(now time.Time) bool {
+	stopped := o.Code == wire.OrderStopped || o.Code == wire.OrderKilled ||
+		o.Terms.Stop == wire.StopAccepted && (o.Code == wire.OrderUndone || o.Code == wire.OrderUnverified)
+	return o.Failed(now) && !stopped
+}
+
+// OutdatedOn reports whether the order's result no longer matters, because its machine is deleted, or has installed the
+// order's version or a later one since. The row can be nil.
+func (o *Order) OutdatedOn(r *machine.Row) bool {
+	if r == nil || r.Deleted != nil {
+		return true
+	}
+	mark := o.Terms.Release
+	return mark != nil && slices.ContainsFunc(r.Told.Releases, func(has wire.MachineRelease) bool {
+		return has.Name == mark.Name && (has.Number > mark.Number || has.Number == mark.Number && !o.Terms.Repeats)
+	})
+}
+
+// BatchOrID returns the ID by which a person names the order together with those that were submitted with it.
+func (o *Order) BatchOrID() string { return cmp.Or(o.Terms.Batch, o.GivenID()) }
+
+// Dismiss records that a person has seen the failure.
+func (o *Order) Dismiss(by machine.By, now time.Time) audit.Event {
+	o.Terms.Resolved = true
+	o.Terms.Machine = o.Machine // an order that a planed without batches has accepted lacks it
+	return o.event(now, by.Actor, "order.dismiss", "")
+}

@@ -1,0 +1,136 @@
+package ledger
+
+import (
+	"context"
+	"errors"
+	"slices"
+	"time"
+
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/planed/audit"
+	"fleet.example/fleet/planed/machine"
+	"fleet.example/fleet/planed/order"
+	"fleet.example/fleet/planed/store"
+)
+
+// unresolved applies store.OrderFilter.Unresolved to failed orders.
+func unresolved(t Reader, failed []*order.Order, now time.Time) (open []*order.Order, err error) {
+	failed = slices.DeleteFunc(failed, func(o *order.Order) bool { return o.Terms.Resolved || !o.WentWrong(now) })
+	if len(failed) == 0 {
+		return nil, nil
+	}
+	rows, err := t.Machines(machinesOf(failed))
+	if err != nil {
+		return nil, err
+	}
+	failed = slices.DeleteFunc(failed, func(o *order.Order) bool { return o.OutdatedOn(rows[o.Machine]) })
+	var versions [][]byte
+	for _, o := range failed {
+		if o.Terms.Release != nil {
+			versions = append(versions, versionKey(o.Terms))
+		}
+	}
+	prefetchTargets(t, ReleaseOrders, versions)
+	for _, o := range failed {
+		latest, err := latestAttempt(t, o)
+		if err != nil {
+			return nil, err
+		}
+		if latest == nil || latest.Number != o.Number && (latest.Succeeded() || latest.WentWrong(now)) {
+			continue
+		}
+		o.Retrying = !wire.OrderEnded(latest.StateAt(now))
+		open = append(open, o)
+	}
+	return open, nil
+}
+
+// latestAttempt returns the last order that has tried the same work on the machine, which can be o itself. It returns nil if
+// the machine no longer needs the order's version, or if the record of the last attempt is deleted.
+func latestAttempt(t Reader, o *order.Order) (*order.Order, error) {
+	if o.Terms.Release == nil {
+		if o.Terms.Retried {
+			return currentOrder(t, o.Terms.BatchNumber, o.Machine)
+		}
+		return o, nil
+	}
+	number := t.Get(ReleaseOrders, versionKey(o.Terms))
+	if number == nil {
+		return nil, nil
+	}
+	latest, err := orderAt(t, number)
+	if errors.Is(err, store.ErrNotFound) {
+		return nil, nil
+	}
+	return latest, err
+}
+
+// resolveUpdatesBefore resolves the failed updates of an agent that a later update has made good. Any submitter can call
+// an order an update, so a limited person's order resolves nothing of others.
+func (t *tx) resolveUpdatesBefore(success *order.Order, now time.Time) error {
+	person, _, err := get[personRecord](t, Persons, success.Terms.Person(success.Submitter))
+	if err != nil {
+		return err
+	}
+	numbers, err := numbersUnder(t, OrderIDs, []byte(success.Machine))
+	if err != nil {
+		return err
+	}
+	earlier, err := ordersAt(t, slices.DeleteFunc(numbers, func(n uint64) bool { return n >= success.Number }))
+	for _, o := range earlier {
+		counts := person.role() != wire.RoleLimited || o.Submitter == success.Submitter
+		if counts && o.Terms.Kind == wire.KindUpdate && o.Failed(now) && !o.Terms.Resolved {
+			o.Terms.Resolved = true
+			t.putRecords(o)
+		}
+	}
+	return err
+}
+
+// DismissOrders implements store.Orders.
+func (s *Ledger) DismissOrders(ctx context.Context, d wire.Dismissal, by machine.By, now time.Time) (count int, _ error) {
+	filter := store.OrderFilter{Unresolved: true, Machine: d.Machine, Limit: perGroup, Now: now}
+	for {
+		page, next, err := s.Orders(ctx, filter, by)
+		if err != nil {
+			return count, err
+		}
+		var numbers []uint64
+		for _, o := range page {
+			if d.All || o.Submitter == d.Submitter && o.BatchOrID() == d.Batch {
+				numbers = append(numbers, o.Number)
+			}
+		}
+		if len(numbers) > 0 {
+			n, err := doFor(ctx, s, func(t *tx) (int, error) { return t.dismiss(numbers, by, now) })
+			if err != nil {
+				return count, err
+			}
+			count += n
+		}
+		if next == 0 {
+			return count, nil
+		}
+		filter.Before = next
+	}
+}
+
+// dismiss reads the orders again, because they can have changed since the search.
+func (t *tx) dismiss(numbers []uint64, by machine.By, now time.Time) (int, error) {
+	by, err := t.caller(by)
+	if err != nil {
+		return 0, err
+	}
+	orders, err := ordersAt(t, numbers)
+	if err != nil {
+		return 0, err
+	}
+	var events []audit.Event
+	for _, o := range orders {
+		if o.Sees(by) && o.Failed(now) && !o.Terms.Resolved {
+			events = append(events, o.Dismiss(by, now))
+			t.putRecords(o)
+		}
+	}
+	return len(events), t.Append(events...)
+}

@@ -1,0 +1,102 @@
+package storetest
+
+import (
+	"slices"
+	"testing"
+	"time"
+
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/planed/machine"
+	"fleet.example/fleet/planed/store"
+)
+
+// unresolved checks the IDs of the failures that need attention, the latest first.
+func (r *rollout) unresolved(want ...string) {
+	r.Helper()
+	var got []string
+	for _, o := range r.orders(store.OrderFilter{Unresolved: true}, Owner) {
+		got = append(got, o.ID)
+	}
+	if !slices.Equal(got, want) {
+		r.Errorf("the unresolved failures are %q, want %q", got, want)
+	}
+}
+
+func (r *rollout) dismisses(d wire.Dismissal, by machine.By, want int) {
+	r.Helper()
+	if n, err := r.s.DismissOrders(r.Context(), d, by, r.now); n != want || err != nil {
+		r.Errorf("%+v dismisses %d orders, want %d: %v", d, n, want, err)
+	}
+}
+
+func failureNeedsAttentionUntilResolved(t *testing.T, f Fixture) {
+	r := newRollout(t, f, 4, wire.Pacing{})
+	stranger := authorOf(t, r.s, join(t, r.s, "mia", wire.RoleMember, "SHA256:m"))
+	b := r.boxes
+	r.submit(0, b...)
+	for _, box := range b {
+		r.runs(box, "up", 1)
+	}
+	r.dismisses(wire.Dismissal{All: true}, stranger, 0)
+	r.dismisses(wire.Dismissal{Submitter: Owner.Person, Batch: "other"}, Owner, 0)
+	r.dismisses(wire.Dismissal{Submitter: Owner.Person, Batch: "up", Machine: b[0].ID}, Owner, 1)
+	f.Crash(t, r.s)
+	r.s = f.Open(t)
+	r.submit(1, b[:3]...)
+	r.unresolved("up", "up", "up")
+
+	r.runs(b[0], "up.1", 1) // a dismissal does not cover a later failure
+	r.runs(b[1], "up.1", 1) // a second failure takes the place of the first
+	r.runs(b[2], "up.1", 0)
+	r.now = r.now.Add(21 * 24 * time.Hour)
+	r.unresolved("up.1", "up.1", "up")
+	if _, err := r.s.Delete(t.Context(), b[3].ID, Owner, r.now); err != nil {
+		t.Fatal(err)
+	}
+	r.dismisses(wire.Dismissal{All: true}, Owner, 2)
+	r.unresolved()
+	if n := r.audited("order.dismiss"); n != 3 {
+		t.Errorf("the audit log has %d dismissals", n)
+	}
+	clean(t, r.s)
+}
+
+func laterVersionResolvesFailure(t *testing.T, f Fixture) {
+	r := newRollout(t, f, 1, wire.Pacing{})
+	b := r.boxes[0]
+	r.publish(version("till", 1), Owner)
+	r.runs(b, "till1", 1)
+	r.publish(version("menu", 2), Owner)
+	r.installs(b, "menu2", version("menu", 2))
+	r.publish(version("till", 3), Owner)
+	r.unresolved("till1")
+	r.installs(b, "till3", version("menu", 2), version("till", 3))
+	r.unresolved()
+
+	again := wire.BatchAbout{Release: new(version("till", 3)), CatchesUp: true}
+	r.handOut("again", again, Owner, b)
+	r.runs(b, "again", 1)
+	r.unresolved("again")
+	r.handOut("once-more", again, Owner, b)
+	r.installs(b, "once-more", version("menu", 2), version("till", 3))
+	r.unresolved()
+}
+
+func laterUpdateResolvesFailure(t *testing.T, f Fixture) {
+	r := newRollout(t, f, 1, wire.Pacing{})
+	b := r.boxes[0]
+	run := func(id, kind string, exit int) {
+		batch := &wire.BatchSubmission{ID: id, Size: 1, About: &wire.BatchAbout{Kind: kind}}
+		batch.Orders = append(batch.Orders, orderFor(b, id))
+		if _, err := r.s.SubmitBatch(t.Context(), batch, Owner, r.now); err != nil {
+			t.Fatal(err)
+		}
+		r.runs(b, id, exit)
+	}
+	run("update1", wire.KindUpdate, 1)
+	run("backup", wire.KindRun, 1)
+	run("report", wire.KindRun, 0)
+	r.unresolved("backup", "update1")
+	run("update2", wire.KindUpdate, 0)
+	r.unresolved("backup")
+}
