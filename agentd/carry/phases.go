@@ -324,8 +324,10 @@ func (c *conductor) enterVerification() {
 	c.Boot = c.boot
 	c.Boots = 0
 	if c.undoing() {
+		c.machine.say("verifying the undo")
 		c.enter(wire.PhaseUndoVerify)
 	} else {
+		c.machine.say("verifying the change")
 		c.enter(wire.PhaseVerify)
 	}
 }

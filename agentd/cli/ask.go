@@ -1,6 +1,7 @@
 package cli
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"io"
@@ -208,7 +209,7 @@ func printReadiness(w *command.Text, s wire.AgentStatus) {
 	for _, b := range s.Blockers {
 		w.Printf("%-11s %s: %s\n", b.Severity, b.Code, b.Detail)
 		if b.Remedy != "" {
-			w.Printf("            remedy: %s\n", b.Remedy)
+			w.Printf("            remedy: %s\n", fault.ForMachine(b.Remedy, cmp.Or(s.Machine, "MACHINE")))
 		}
 	}
 }

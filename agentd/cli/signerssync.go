@@ -6,8 +6,10 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"slices"
 	"strings"
 
+	"fleet.example/fleet/agentd/agent"
 	"fleet.example/fleet/agentd/authorizedkeys"
 	"fleet.example/fleet/agentd/reserve"
 	"fleet.example/fleet/agentd/signers"
@@ -55,7 +57,7 @@ func (opts *signersSyncOptions) run(ctx context.Context, c *command.Call) error 
 	number := cmp.Or(signers.Number(opts.number), signers.Now)
 	err = signers.UnderList(ctx, d.Data, list, number, func(change signers.Change) error {
 		added, removed, err := signers.Sync(d.Data, change.TeamList, opts.exact, number)
-		printSignerChanges(c, "added", added)
+		printSignerChanges(c, "added", countingOn(agent.OrderAudience(d.Data), added))
 		printSignerChanges(c, "removed", removed)
 		changed, loginsErr := syncLogins(d.Data, authorizedkeys.Path(account.Home), change.Logins())
 		if changed {
@@ -71,6 +73,11 @@ func (opts *signersSyncOptions) run(ctx context.Context, c *command.Call) error 
 			WithHint("update your copy of the team's directory, and join a fork with fleet team merge; to replace the machine's team: fleet team sync --take-over")
 	}
 	return cmp.Or(err, reportLostRemoval(ctx, d))
+}
+
+// countingOn leaves out the keys that are limited to other machines than the one with this address, which can be unknown.
+func countingOn(address string, keys []wire.Signer) []wire.Signer {
+	return slices.DeleteFunc(keys, func(key wire.Signer) bool { return address != "" && !key.CountsOn(address) })
 }
 
 func printSignerChanges(c *command.Call, verb string, keys []wire.Signer) {

@@ -1,6 +1,7 @@
 package command
 
 import (
+	"net/url"
 	"slices"
 	"strings"
 )
@@ -30,6 +31,31 @@ func (c *Call) Typed() []TypedFlag {
 func (c *Call) Without(flag string) []string {
 	return c.Line(c.Args, slices.DeleteFunc(c.Typed(), func(f TypedFlag) bool { return f.Name == flag }))
 }
+
+// Again returns the command line for a hint, with further flags. See Repeat.
+func (c *Call) Again(more ...TypedFlag) string {
+	replaced := func(f TypedFlag) bool {
+		return slices.ContainsFunc(more, func(m TypedFlag) bool { return m.Name == f.Name })
+	}
+	return c.Repeat(c.Args, append(slices.DeleteFunc(c.Typed(), replaced), more...))
+}
+
+// Repeat is Line, quoted for a hint. It hides the values of variables, which may be secrets, because hints end up in logs.
+func (c *Call) Repeat(args []string, flags []TypedFlag) string {
+	flags = slices.Clone(flags)
+	for i, f := range flags {
+		if f.SetsVariable() {
+			name, _, _ := strings.Cut(f.Value, "=")
+			flags[i].Value = name + "=…"
+		} else if u, err := url.Parse(f.Value); err == nil && u.User != nil {
+			flags[i].Value = u.Redacted() // a proxy's password
+		}
+	}
+	return Quote(c.Line(args, flags)...)
+}
+
+// SetsVariable reports whether the flag is --env NAME=VALUE.
+func (f TypedFlag) SetsVariable() bool { return f.Name == "env" && strings.Contains(f.Value, "=") }
 
 // Line returns the words of this command with other arguments and flags.
 func (c *Call) Line(args []string, flags []TypedFlag) []string {

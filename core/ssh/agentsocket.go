@@ -193,7 +193,7 @@ func AgentStopped(c *Conn, machine string) error {
 
 func startHint(machine string) string {
 	if machine == "" {
-		return "fleet start MACHINE starts the agent; fleet ls shows the name of the machine"
+		return "fleet ls shows the name of the machine, and fleet start with that name starts the agent"
 	}
 	return "fleet start " + machine
 }

@@ -302,7 +302,7 @@ func (c *Conn) explain(err error) error {
 func (p *Peer) Refused(text string) error {
 	f := fault.New(fault.Unreachable, wire.CodeAuthFailed, "cannot log in to %s: %s", p.Config, strings.TrimPrefix(text, "ssh: handshake failed: "))
 	if strings.Contains(text, sshlogin.TooMany) {
-		return f.WithHint("the server hung up before fleet had offered all keys: name the right key with -i or IdentityFile, so that it is offered first,\n" +
+		return f.WithHint("the server hung up before fleet had offered all keys: name the right key with IdentityFile in ~/.ssh/config, so that it is offered first,\n" +
 			"or set IdentitiesOnly yes, so that the ssh-agent's other keys are not offered")
 	}
 	// The text ends with "Permission denied (METHODS)" only if the server refused all offered keys.

@@ -68,7 +68,7 @@ var operations = map[string]operation{
 	"POST /v1/rotations/{kind}": op("steerRotation", "Start, advance or abort a rotation", wire.RotationRequest{}, wire.MaterialRotation{}),
 
 	"POST /v1/orders":                          op("submitOrder", "Submit a signed order", wire.OrderSubmission{}, wire.OrderRecord{}),
-	"GET /v1/orders":                           op("listOrders", "List orders, newest first", nil, wire.Orders{}, "machine", "id", "state", "submitter", "batch", "failed", "since", "ended_since", "after"),
+	"GET /v1/orders":                           op("listOrders", "List orders, newest first", nil, wire.Orders{}, "machine", "id", "state", "submitter", "batch", "failed", "unresolved", "since", "ended_since", "after"),
 	"GET /v1/orders/{machine}/{id}":            op("showOrder", "Show an order", nil, wire.OrderRecord{}),
 	"POST /v1/orders/{machine}/{id}/cancel":    op("cancelOrder", "Cancel an order that has not started", nil, wire.OrderRecord{}),
 	"POST " + wire.PathOrderDismissals:         op("dismissOrders", "End the attention that failed orders need", wire.Dismissal{}, wire.Dismissed{}),

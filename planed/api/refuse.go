@@ -79,7 +79,7 @@ func (a *API) explain(err error) (int, wire.ErrorDetail) {
 			Hint: "invite another owner first: fleet person add NAME --role owner --out FILE"}
 	case errors.Is(err, store.ErrOwnsMachines):
 		return http.StatusConflict, wire.ErrorDetail{Code: wire.CodeConflict, Message: err.Error(),
-			Hint: "give the machines away with fleet transfer MACHINE… --to PERSON, or lock the person with fleet person lock NAME"}
+			Hint: "give the machines away with fleet transfer, or lock the person with fleet person lock"}
 	case errors.As(err, &others):
 		return http.StatusConflict, wire.ErrorDetail{Code: wire.CodeConflict, Message: err.Error(),
 			Hint: "log in with another key (--key FILE), or ask an owner to remove this key from the other person: fleet person key rm " + others.Owner + " " + others.Key}
@@ -89,9 +89,9 @@ func (a *API) explain(err error) (int, wire.ErrorDetail) {
 	case errors.Is(err, store.ErrTooManyTokens):
 		return http.StatusConflict, wire.ErrorDetail{Code: wire.CodeConflict, Message: err.Error(), Hint: "remove old tokens with fleet token rm NAME"}
 	case errors.Is(err, store.ErrTooManyImages):
-		return http.StatusConflict, wire.ErrorDetail{Code: wire.CodeConflict, Message: err.Error(), Hint: "retire old images with fleet artifact retire NAME"}
+		return http.StatusConflict, wire.ErrorDetail{Code: wire.CodeConflict, Message: err.Error(), Hint: "retire old images with fleet image retire NAME"}
 	case errors.Is(err, store.ErrLocked):
-		return http.StatusConflict, wire.ErrorDetail{Code: wire.CodeConflict, Message: err.Error(), Hint: "unlock the person with fleet person unlock NAME"}
+		return http.StatusConflict, wire.ErrorDetail{Code: wire.CodeConflict, Message: err.Error(), Hint: "unlock the person with fleet person unlock"}
 	case errors.Is(err, login.ErrNoTouch):
 		return errTouch.status, errTouch.detail
 	case errors.Is(err, machine.ErrNoKind), errors.Is(err, naming.ErrTooManyLabels), errors.Is(err, identity.ErrNoDigest), errors.Is(err, login.ErrKey),

@@ -213,7 +213,7 @@ func checkNobodyIsCutOff(ctx context.Context, c *command.Call, force bool) error
 			return nil
 		}
 		return fault.New(fault.Refused, "machines_behind", "a renewal cuts off machines that have a former root, and these have not confirmed the current one: %s", behind).
-			WithHint("wait until they are back, or delete them; fleet show MACHINE says why one that is present does not move\n" +
+			WithHint("wait until they are back, or delete them; fleet show says why one that is present does not move\n" +
 				"with --force, each of them that has a former root needs fleet install again")
 	})
 	if err != nil && force {

@@ -137,7 +137,7 @@ func (s *Server) listenMTLS() (net.Listener, error) {
 		}
 		if n := certified.Machines; n > 0 {
 			return nil, fault.New(fault.Refused, "mtls_listener_missing", "%d machines use mutual TLS and would be unable to connect without --mtls-listen", n).
-				WithHint("start the plane with --mtls-listen ADDR; to stop using mutual TLS, first run fleet rotate --kind bearer MACHINE… for these machines")
+				WithHint("start the plane with --mtls-listen ADDR; to stop using mutual TLS, first run fleet rotate --kind bearer for these machines")
 		}
 		return nil, nil
 	}

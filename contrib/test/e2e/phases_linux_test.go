@@ -155,7 +155,7 @@ func TestOutputOverSSHGoesOnAfterReboot(t *testing.T) { // R47
 	if err := h.Reboot(t.Context()); err != nil {
 		t.Fatal(err)
 	}
-	if r := <-ended; r.exit != 0 || r.out != "patched\nhealthy\n" || !strings.Contains(r.err, "fleet: box: phase verify\n") {
+	if r := <-ended; r.exit != 0 || r.out != "patched\nhealthy\n" || !strings.Contains(r.err, "verifying the change\nagentd: the change is verified\n") {
 		t.Error(r)
 	}
 }

@@ -136,7 +136,7 @@ func (team *teamOfThree) colleaguesJoin() {
 	ira := team.ira
 	invite := filepath.Join(ira.dir, "ira.invite")
 	said := team.dana.run("fleet", "person", "add", "ira", "--role", "operator", "--out", invite)
-	_, pin, _ := strings.Cut(strings.TrimSpace(said.err), "fleet team use DIR --team-pin ")
+	_, pin, _ := strings.Cut(strings.TrimSpace(said.err), "fleet team use . --team-pin ")
 	ira.clone()
 	ira.must("fleet", "login", ira.url, "--ca-pin", ira.pin, "--invite-file", invite)
 	ira.fails(4, "has not confirmed the team", "team", "use", ira.checkout)

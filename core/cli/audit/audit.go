@@ -9,6 +9,7 @@ import (
 	"fleet.example/fleet/core/client/planeclient"
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/text/printable"
 	"fleet.example/fleet/core/workstation/ask"
 	"fleet.example/fleet/core/workstation/fanout"
 	"fleet.example/fleet/core/workstation/view"
@@ -116,7 +117,7 @@ func auditGrid(entries []wire.AuditEntry, names auditNames) *view.Grid {
 	}
 	g := &view.Grid{Head: []string{"SEQ", "AT", "ACTOR", "ACTION", "SUBJECT", "DETAIL"}, Flex: []int{2, 4}, Spare: []int{5}}
 	for _, e := range entries {
-		g.Add(view.Words(fmt.Sprint(e.Seq), e.At.UTC().Format("2006-01-02T15:04:05Z"), show(e.Actor), e.Action,
+		g.Add(view.Words(fmt.Sprint(e.Seq), printable.Time(e.At.Time), show(e.Actor), e.Action,
 			strings.TrimPrefix(show(e.Subject), machinePrefix), view.Pairs(e.Detail))...)
 	}
 	return g

@@ -137,13 +137,15 @@ func cmdInstalls(ts *testscript.TestScript, neg bool, args []string) {
 	})
 }
 
-// cmdUnhealthy is the script command `unhealthy MACHINE`. The machine reports that the checks of its versions fail.
+// cmdUnhealthy is the script command `unhealthy MACHINE [stopped]`. The machine reports that the checks of its versions fail,
+// or have stopped.
 func cmdUnhealthy(ts *testscript.TestScript, neg bool, args []string) {
 	do(ts, neg, func(ctx context.Context) error {
 		p := current(ts)
 		k := p.machines[args[0]].kiosk
 		for i := range k.releases {
-			k.releases[i].Unhealthy = true
+			k.releases[i].Unhealthy = len(args) == 1
+			k.releases[i].CheckStopped = len(args) > 1
 		}
 		return p.check(ctx, args[0], k.checkBody())
 	})

@@ -120,7 +120,7 @@ func printDepot(c *command.Call, doc depotDoc) error {
 	}
 	for _, f := range doc.Files {
 		c.Stdout.Printf("files   %s until %s, or until: %s\n",
-			printable.Size(f.SizeBytes), f.Until.Local().Format(time.DateOnly), command.Quote("fleet", "order", "cancel", f.Batch))
+			printable.Size(f.SizeBytes), f.Until.Shown(), command.Quote("fleet", "order", "cancel", f.Batch))
 	}
 	return err
 }

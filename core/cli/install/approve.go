@@ -207,5 +207,5 @@ func showWaiting(c *command.Call, w wire.Enrollment) {
 	for _, l := range [][2]string{{"host", r.Host}, {"account", r.Account}, {"platform", r.OS + "/" + r.Arch}, {"agent", r.Version}, {"scope", r.Scope}} {
 		c.Notef("  %-9s %s", l[0], l[1])
 	}
-	c.Notef("  requested %s, valid until %s", w.RequestedAt.Local().Format(time.DateTime), w.ExpiresAt.Local().Format(time.TimeOnly))
+	c.Notef("  requested %s, valid until %s", w.RequestedAt.Local().Format(time.DateTime), w.ExpiresAt.Shown())
 }

@@ -19,6 +19,7 @@ import (
 	"fleet.example/fleet/core/workstation/release/releasing"
 	"fleet.example/fleet/core/workstation/team"
 	"fleet.example/fleet/core/workstation/team/teamcall"
+	"fleet.example/fleet/core/workstation/view"
 )
 
 var labelSpec = fanout.Spec{Does: "label", Trailing: isLabelChange}
@@ -125,6 +126,9 @@ func (l *labelling) labelOne(ctx context.Context, one *fanout.One) (fanout.Outco
 	}
 	l.catchUp.Add(one.ID)
 	m.Schema = wire.SchemaMachine
-	show := func(c *command.Call) error { return describeMachine(c.Stdout, m) }
+	show := func(c *command.Call) error {
+		_, err := c.Stdout.Printf("%s  %s\n", view.MachineName(m.Name, m.ID), cmp.Or(view.Pairs(m.Labels), "no labels"))
+		return err
+	}
 	return fanout.Outcome{Document: m, Words: "labelled", Show: show}, nil
 }

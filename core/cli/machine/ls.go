@@ -210,6 +210,6 @@ func printMachines(ctx context.Context, c *command.Call, layout listLayout, sour
 // explains why some running machines may be listed as absent.
 func noteRefused(c *command.Call, list wire.Machines) {
 	if g := list.GateRefused; g != nil {
-		c.Notef("%[1]s refused because of a wrong gate token (counted since %[2]s); machines with a wrong token are listed as absent", view.Count(int(g.Requests), "request was", "requests were"), g.Since)
+		c.Notef("%[1]s refused because of a wrong gate token (counted since %[2]s); machines with a wrong token are listed as absent", view.Count(int(g.Requests), "request was", "requests were"), g.Since.Shown())
 	}
 }

@@ -113,15 +113,19 @@ func machineGrid(machines []wire.Machine) *view.Grid {
 			view.Cell{Text: m.Presence, Shade: view.ShadeOf(m.Presence)},
 			view.Cell{Text: view.Age(m.LastCheckAgeS)},
 			view.Cell{Text: cmp.Or(view.AdmissionWords(m.Admission), view.LifecycleWords(m.Lifecycle)), Shade: view.ShadeOf(m.Lifecycle.State)},
-			readinessCell(m.Readiness),
+			readinessCell(m),
 			view.Cell{Text: m.Owner},
 		)
 	}
 	return g
 }
 
-// readinessCell does not call a machine ready while one of its health checks fails.
-func readinessCell(r wire.MachineReadiness) view.Cell {
+// readinessCell does not call a machine ready while one of its health checks fails, or while it gets no orders as a clone.
+func readinessCell(m wire.Machine) view.Cell {
+	r := m.Readiness
+	if r.State == wire.Ready && m.CloneSuspected {
+		return view.Cell{Text: wire.ConcernClone, Shade: view.Bad}
+	}
 	if r.State == wire.Ready && r.FailsHealthCheck() {
 		return view.Cell{Text: wire.CodeHealthFailing, Shade: view.Warning}
 	}

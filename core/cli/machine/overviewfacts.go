@@ -56,6 +56,7 @@ func (s *survey) gather(ctx context.Context, isGreeting bool) error {
 	if err != nil {
 		return err
 	}
+	s.ClockErr = s.client.WrongClock(ctx)
 	s.Caller = advice.NewCaller(me, s.plane.Team())
 	if err := s.readTeam(ctx); err != nil {
 		return err

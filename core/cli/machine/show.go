@@ -16,6 +16,7 @@ import (
 	"fleet.example/fleet/core/workstation/ask"
 	"fleet.example/fleet/core/workstation/batch"
 	"fleet.example/fleet/core/workstation/fanout"
+	"fleet.example/fleet/core/workstation/operator"
 	"fleet.example/fleet/core/workstation/view"
 )
 
@@ -107,11 +108,11 @@ func printMachine(c *command.Call, m wire.Machine) error {
 		m.Schema = wire.SchemaMachine
 		return c.Print(view.About(m.ID, m.Name, m))
 	}
-	return describeMachine(c.Stdout, m)
+	return describeMachine(c, m)
 }
 
-func describeMachine(out *command.Text, m wire.Machine) error {
-	w, flush := out.Buffered()
+func describeMachine(c *command.Call, m wire.Machine) error {
+	w, flush := c.Stdout.Buffered()
 	row := func(k, format string, args ...any) { w.Printf("%-12s %s\n", k+":", fmt.Sprintf(format, args...)) }
 	row("id", "%s", m.ID)
 	if m.Name != "" {
@@ -138,8 +139,14 @@ func describeMachine(out *command.Text, m wire.Machine) error {
 		row("admission", "%s, valid until %s", view.AdmissionWords(a), a.ExpiresAt.Local().Format(time.DateTime))
 	}
 	row("readiness", "%s", m.Readiness.State)
-	view.PrintBlockers(w, view.MachineName(m.Name, m.ID), m.Readiness.Blockers)
-	row("accepting", "%t", m.Accepting)
+	if len(m.Readiness.Blockers) > 0 {
+		view.PrintBlockers(w, view.MachineName(m.Name, m.ID), operator.HostOf(c, m.ID), m.Readiness.Blockers)
+	}
+	if m.Accepting {
+		row("accepting", "true")
+	} else {
+		row("accepting", "false, because %s", view.WhyNoWork(m))
+	}
 	if c := m.Capacity; c != nil {
 		row("capacity", "%s, load %.1f, %s of memory and %s of disk free", view.Count(c.CPUs, "processor", "processors"), c.Load, printable.Size(c.MemoryBytes), printable.Size(c.DiskBytes))
 		row("running", "%s, %s", view.Count(c.Sessions, "session", "sessions"), view.Count(c.Orders, "order", "orders"))
@@ -162,7 +169,7 @@ func describeMachine(out *command.Text, m wire.Machine) error {
 	}
 	cred := fmt.Sprintf("%s, generation %d", m.Credential.Kind, m.Credential.Generation)
 	if at := m.Credential.ExpiresAt; at != nil {
-		cred += ", certificate until " + at.String()
+		cred += ", certificate until " + at.Shown()
 	}
 	if m.Credential.NextPending {
 		cred += ", next generation pending"
@@ -196,10 +203,10 @@ func describeMachine(out *command.Text, m wire.Machine) error {
 		row("orders", "%d waiting, %d running", n.Waiting, n.Running)
 	}
 	if at := m.Requests.Logs; at != nil {
-		row("log", "requested at %s, not uploaded yet", at)
+		row("log", "requested at %s, not uploaded yet", at.Shown())
 	}
 	if m.CloneSuspected {
-		row("clone", "two machines use this credential, probably from a copied disk. Run fleet rotate.")
+		row("clone", "two machines use this credential, probably from a copied disk. Run fleet rotate %s.", m.ID)
 		w.Printf("%-12s %s\n", "", "The first machine to check in keeps the credential. Install the other one again.")
 	}
 	return flush()

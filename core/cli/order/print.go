@@ -37,23 +37,23 @@ func printOrder(c *command.Call, o wire.OrderRecord) error {
 	case len(o.Argv) > 0:
 		row("command", "%s", commandLine(o.Argv))
 	}
-	row("submitted", "%s by %s", o.SubmittedAt, o.By())
+	row("submitted", "%s by %s", o.SubmittedAt.Shown(), o.By())
 	for _, t := range []struct {
 		name string
 		at   *wire.Time
 	}{{"claimed", o.ClaimedAt}, {"started", o.StartedAt}, {"ended", o.EndedAt}} {
 		if t.at != nil {
-			row(t.name, "%s", t.at)
+			row(t.name, "%s", t.at.Shown())
 		}
 	}
 	if o.NotBefore != nil {
-		row("earliest", "%s", o.NotBefore)
+		row("earliest", "%s", o.NotBefore.Shown())
 	}
 	if o.Window != "" {
 		row("window", "%s by the machine's clock", o.Window)
 	}
 	if o.State == wire.OrderWaiting {
-		row("expires", "%s", o.ExpiresAt)
+		row("expires", "%s", o.ExpiresAt.Shown())
 	}
 	if o.Alone {
 		row("alone", "nothing else runs at the same time")

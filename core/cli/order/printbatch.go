@@ -39,12 +39,12 @@ func printBatch(c *command.Call, b wire.Batch) error {
 		row("command", "not the same for all machines")
 	}
 	row("pacing", pacingWords(b.Pacing))
-	row("submitted", fmt.Sprintf("%s by %s", b.SubmittedAt, b.By()))
+	row("submitted", fmt.Sprintf("%s by %s", b.SubmittedAt.Shown(), b.By()))
 	if b.Round > 0 {
 		row("retries", strconv.Itoa(b.Round))
 	}
 	if b.EndedAt != nil {
-		row("ended", b.EndedAt.String())
+		row("ended", b.EndedAt.Shown())
 	}
 	row("machines", machineWords(b))
 	var exits []string

@@ -22,7 +22,7 @@ func printRecords(w *command.Text, records []wire.BatchRecord) {
 			key += ", since removed"
 		}
 		w.Printf("\n")
-		row("signed", fmt.Sprintf("%s by %s (%s)", r.SignedAt, r.Signer, key))
+		row("signed", fmt.Sprintf("%s by %s (%s)", r.SignedAt.Shown(), r.Signer, key))
 		if len(records) > 1 {
 			row("orders", r.Order)
 			row("command", commandLine(r.Argv))

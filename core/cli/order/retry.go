@@ -154,6 +154,6 @@ func noteCancelled(c *command.Call, named *batch.Named, word string) {
 func noteUnsure(c *command.Call, retry *batch.Retry) {
 	if len(retry.Unsure) > 0 {
 		c.Notef("fleet: left out, because the order may have run before the plane was restored: %s", view.Names(retry.Unsure))
-		c.Notef("fleet: try again when they have answered, or repeat the order on one of them with fleet order retry MACHINE/%s", retry.Request.Batch)
+		c.Notef("fleet: try again when they have answered, or repeat the order on one of them with: %s", command.Quote("fleet", "order", "retry", retry.Unsure[0]+"/"+retry.Request.Batch))
 	}
 }

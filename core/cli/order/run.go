@@ -130,10 +130,19 @@ func (opts *runOptions) run(ctx context.Context, c *command.Call, via reach.Reac
 		return err
 	}
 	if len(opts.fetch) > 0 && !c.WantsJSON() {
-		c.Notef("fleet: to store the fetched files: fleet order output %s --to DIR", command.Quote(request.Batch))
+		defer noteFetch(ctx, c, client, request.Batch)
 	}
 	report := follow.NewReport(c, follow.MachinesOf(members), selection.Many(), opts.group)
 	return client.Follow(ctx, report, request.Batch, members, opts.detach)
+}
+
+// noteFetch says how to get the files of --fetch, unless no order of the batch has run or can still run.
+func noteFetch(ctx context.Context, c *command.Call, client *ordering.Client, id string) {
+	found, err := client.Find(ctx, id)
+	mayBringFiles := func(o wire.OrderRecord) bool { return o.StartedAt != nil || !wire.OrderEnded(o.State) }
+	if err == nil && slices.ContainsFunc(found.Orders, mayBringFiles) {
+		c.Notef("fleet: to store the fetched files: %s", command.Quote("fleet", "order", "output", id, "--to", id))
+	}
 }
 
 // request returns the batch that consists of the job.

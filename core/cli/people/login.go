@@ -203,7 +203,7 @@ func nameNewKeys(ctx context.Context, c *command.Call, client *planeclient.Clien
 	}
 	for _, k := range p.Keys {
 		if k.VouchesAt != nil && time.Now().Before(k.VouchesAt.Time) && k.Fingerprint != own {
-			c.Notef("a key was added to your account at %s; if you did not add it, remove it: fleet person key rm %s", k.AddedAt, command.Quote(person, k.Fingerprint))
+			c.Notef("a key was added to your account at %s; if you did not add it, remove it: fleet person key rm %s", k.AddedAt.Shown(), command.Quote(person, k.Fingerprint))
 		}
 	}
 }
@@ -231,7 +231,7 @@ func (opts *Login) planeURL(c *command.Call, invited *invitation.Servers) (strin
 	p, err := operator.DirsOf(c.Getenv).OpenPlane("")
 	if errors.Is(err, operator.ErrNoPlane) && opts.invite.TeamPin != "" {
 		return "", fault.Usagef("the team of this invitation keeps its directory in git").
-			WithHint("check it out as DIR, and run: fleet team use DIR --invite-file %s", command.Quote(opts.InviteFile))
+			WithHint("check it out as ./team, and run: fleet team use team --invite-file %s", command.Quote(opts.InviteFile))
 	}
 	if errors.Is(err, operator.ErrNoPlane) {
 		return "", fault.Usagef("the first login needs a URL").

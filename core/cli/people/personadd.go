@@ -73,12 +73,12 @@ func runPersonAdd(ctx context.Context, c *command.Call, opts personAddOptions) e
 	if err := opts.out.write(c, invited.Invitation); err != nil {
 		return err
 	}
-	c.Notef("%[1]s is invited as %[2]s. The invitation expires at %[3]s. To log in, %[1]s runs:", invited.Name, role, invited.ExpiresAt)
+	c.Notef("%[1]s is invited as %[2]s. The invitation expires at %[3]s. To log in, %[1]s runs:", invited.Name, role, invited.ExpiresAt.Shown())
 	c.Notef("  fleet login %s%s --invite-file %s", command.Quote(plane.URL()), pinFlag(plane.RootsPEM()), command.Quote(opts.out.path))
 	if v := plane.Team(); v.InDepot() {
 		c.Notef("That gives no access to the team's machines. For that, run: fleet team add %[1]s --key FILE --invite %[1]s.invite", invited.Name)
 	} else if v != nil {
-		c.Notef("  fleet team use DIR %s", v.Confirmation())
+		c.Notef("and then, in a checkout of the team's directory:\n  fleet team use . %s", v.Confirmation())
 		if v.List.Member(invited.Name) == nil {
 			c.Notef("%[1]s is not in the team yet. With %[1]s's public key in FILE, run: fleet team add %[1]s --key FILE", invited.Name)
 		}

@@ -43,7 +43,7 @@ func runPersonLs(ctx context.Context, c *command.Call) error {
 		return err
 	}
 	for _, i := range list.Invitations {
-		c.Notef("%s is invited as %s by %s; the invitation expires at %s", i.Name, i.Role, i.By, i.ExpiresAt)
+		c.Notef("%s is invited as %s by %s; the invitation expires at %s", i.Name, i.Role, i.By, i.ExpiresAt.Shown())
 	}
 	return nil
 }

@@ -52,9 +52,9 @@ func describePerson(out *command.Text, p wire.Person) error {
 	row("name", "%s", view.Clean(p.Name))
 	row("role", "%s", view.Clean(p.Role))
 	if p.LockedAt != nil {
-		row("locked", "at %s by %s", p.LockedAt, view.Clean(p.LockedBy))
+		row("locked", "at %s by %s", p.LockedAt.Shown(), view.Clean(p.LockedBy))
 	}
-	row("since", "%s", p.CreatedAt)
+	row("since", "%s", p.CreatedAt.Shown())
 	if p.LastLogin != nil {
 		row("last login", "%s", p.LastLogin)
 	}
@@ -68,10 +68,10 @@ func describePerson(out *command.Text, p wire.Person) error {
 	for _, k := range p.Keys {
 		used := "never used"
 		if k.LastUsed != nil {
-			used = "last used " + k.LastUsed.String()
+			used = "last used " + k.LastUsed.Shown()
 		}
 		if k.VouchesAt != nil && time.Now().Before(k.VouchesAt.Time) {
-			used += ", cannot sign changes until " + k.VouchesAt.String()
+			used += ", cannot sign changes until " + k.VouchesAt.Shown()
 		}
 		row("key", "%s %s, %s", view.Clean(k.Type), view.Clean(k.Fingerprint), used)
 	}

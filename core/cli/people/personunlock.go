@@ -123,7 +123,7 @@ func showKeysLeft(c *command.Call, name string, p wire.Person, removed []string)
 	c.Notef("keys of %s:", name)
 	var late []string
 	for _, k := range left {
-		c.Notef("  %s %s, added at %s", k.Type, k.Fingerprint, k.AddedAt)
+		c.Notef("  %s %s, added at %s", k.Type, k.Fingerprint, k.AddedAt.Shown())
 		if p.LockedAt != nil && k.AddedAt.After(p.LockedAt.Add(-suspicious)) && len(removed) == 0 {
 			late = append(late, k.Fingerprint)
 		}

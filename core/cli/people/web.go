@@ -71,7 +71,7 @@ func runWeb(ctx context.Context, c *command.Call, opts webOptions) error {
 		c.Notef("the browser, and continue only if its SHA-256 fingerprint is:")
 		c.Notef("  %x", sha256.Sum256(certificate.Raw))
 	}
-	c.Notef("open this link in your browser before it expires at %s:", link.ExpiresAt)
+	c.Notef("open this link in your browser before it expires at %s:", link.ExpiresAt.Shown())
 	_, err = c.Stdout.Println(link.URL)
 	return err
 }

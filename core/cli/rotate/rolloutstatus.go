@@ -19,12 +19,12 @@ func showRotation(c *command.Call, r wire.MaterialRotation) error {
 		return nil
 	}
 	if r.State != wire.RotationRunning {
-		w.Printf("from version %d to %d, started by %s at %s\n", r.From, r.To, r.By, r.StartedAt)
+		w.Printf("from version %d to %d, started by %s at %s\n", r.From, r.To, r.By, r.StartedAt.Shown())
 	}
 	if r.Retiring != 0 && r.State == wire.RotationRunning {
 		last := "never"
 		if r.Uses.LastAt != nil {
-			last = r.Uses.LastAt.String()
+			last = r.Uses.LastAt.Shown()
 		}
 		w.Printf("uses of version %d: %d, last use: %s\n", r.Retiring, r.Uses.Count, last)
 	}
@@ -32,7 +32,7 @@ func showRotation(c *command.Call, r wire.MaterialRotation) error {
 		w.Printf("waiting for %s\n", r.Waiting)
 	}
 	if r.ProvedAt != nil {
-		w.Printf("a self-test at %s confirmed that the plane refuses the old version\n", r.ProvedAt)
+		w.Printf("a self-test at %s confirmed that the plane refuses the old version\n", r.ProvedAt.Shown())
 	}
 	showStragglers(w, "straggler", r.Stragglers)
 	showStragglers(w, "missed", r.Missed)
@@ -72,7 +72,7 @@ func showStragglers(w *command.Text, heading string, all []wire.RotationStraggle
 			w.Printf("  %s  %s  version %d", s.Machine, s.Presence, s.Version)
 		}
 		if s.LastCheck != nil {
-			w.Printf(", last check %s", s.LastCheck)
+			w.Printf(", last check %s", s.LastCheck.Shown())
 		}
 		if s.Uses > 0 {
 			w.Printf(", %s of the version that is being replaced", view.Count(int(s.Uses), "use", "uses"))

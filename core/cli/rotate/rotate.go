@@ -207,7 +207,7 @@ func rotated(m wire.Machine, why string) fanout.Outcome {
 		words += ", client certificate"
 	}
 	if at := m.Credential.IssuedAt; at != nil {
-		words += ", issued at " + at.Format(time.RFC3339)
+		words += ", issued at " + at.Shown()
 	}
 	if why != "" {
 		words += ": " + why

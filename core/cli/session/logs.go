@@ -229,7 +229,7 @@ func showUploaded(ctx context.Context, one *fanout.One, plane *planeclient.Clien
 	if err != nil {
 		return fanout.Outcome{}, err
 	}
-	one.Notef("uploaded at %s", log.UploadedAt)
+	one.Notef("uploaded at %s", log.UploadedAt.Shown())
 	if m.Requests.Logs != nil {
 		one.Notef("a request for a newer log is pending; %s", ask.WhenAnswered(m))
 	}

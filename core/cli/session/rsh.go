@@ -143,12 +143,15 @@ func checkRshMachine(m fanout.Machine, word string, users []string) error {
 	return nil
 }
 
+// loginShellScript runs its first argument as sshd runs a command.
+const loginShellScript = `exec "$SHELL" -c "$1"`
+
 // rshRequest builds the session request from the command line. It also returns the user names given with -l or
 // -o User.
 func rshRequest(c *command.Call, opts rshOptions) (req wire.SessionRequest, users []string) {
 	req = wire.SessionRequest{Shell: len(c.Rest) == 0, Stdin: !opts.noInput, Workspace: opts.workspace.Name, Env: map[string]string{}}
 	if !req.Shell { // rely on $SHELL, which even old agents set to the login shell
-		req.Argv = []string{"/bin/sh", "-c", `exec "$SHELL" -c "$1"`, "sh", strings.Join(c.Rest, " ")}
+		req.Argv = []string{"/bin/sh", "-c", loginShellScript, "sh", strings.Join(c.Rest, " ")}
 	}
 	wantsTerminal := opts.terminal || req.Shell && command.IsTerminal(c.Stdin)
 	if wantsTerminal && req.Stdin && !opts.noTerminal {

@@ -11,8 +11,10 @@ import (
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/workstation/batch"
 	"fleet.example/fleet/core/workstation/fanout"
 	"fleet.example/fleet/core/workstation/reach"
+	"fleet.example/fleet/core/workstation/upkeep"
 	"fleet.example/fleet/core/workstation/view"
 )
 
@@ -29,8 +31,8 @@ func sessionsCommand(via reach.Reach) *command.Command {
 		Name:    "sessions",
 		Args:    "MACHINE…|SELECTOR",
 		Summary: "list the running and ended sessions of a machine",
-		Help: `COMMAND has the arguments too, except for orders. A terminal shows as much as fits; a pipe
-and --json get the whole command.
+		Help: `A terminal shows as much of COMMAND as fits, and a pipe gets all of it. Only --json has the scripts
+with which fleet itself runs a command or maintains the agent.
 
 With several machines, --json prints one result for each machine, with its sessions in the field
 document. --jsonl prints the sessions of a machine, one per line, and then its result.`,
@@ -143,13 +145,7 @@ func sessionWords(s wire.Session) []string {
 		}
 	}
 	up := (time.Duration(s.UptimeS) * time.Second).String()
-	text := view.Fit(s.Argv0, 28)
-	if len(s.Argv) > 0 {
-		text = command.Quote(s.Argv...)
-	}
-	if s.ArgvCut {
-		text += "…"
-	}
+	text := sessionCommand(s)
 	if s.Order != "" {
 		text += " (order " + s.Order + ")"
 	}
@@ -163,6 +159,34 @@ func sessionWords(s wire.Session) []string {
 		text += " (" + s.CutOff + ")"
 	}
 	return []string{s.ID, s.State, exit, up, fmt.Sprint(s.Clients), cmp.Or(s.Workspace, "-"), text}
+}
+
+// sessionCommand returns the command that a person has asked for, without the script in which fleet has wrapped it.
+func sessionCommand(s wire.Session) string {
+	argv := s.Argv
+	if len(argv) == 0 {
+		return view.Fit(s.Argv0, 28)
+	}
+	text := command.Quote(argv...)
+	if len(argv) >= 3 && argv[1] == "-c" {
+		switch script, args := argv[2], argv[3:]; {
+		case script == loginShellScript && len(args) == 2:
+			text = args[1]
+		case batch.IsScriptWrapper(script) && len(args) > 0:
+			text = command.Quote(args...)
+		case s.Order == "" || argv[0] != "/bin/sh":
+		case script == upkeep.AgentdScript:
+			text = command.Quote(args...)
+		case script == `echo "$0"`: // the agent's answer to a version that it has already
+			return "(nothing to install)"
+		case len(args) > 0 && args[0] == "agentd", len(args) == 0 && s.ArgvCut && strings.Contains(script, "FLEET_AGENTD"):
+			return "(upkeep of the agent)"
+		}
+	}
+	if s.ArgvCut {
+		text += "…"
+	}
+	return text
 }
 
 // changePrinter returns a function that prints each session that has changed. The comparison ignores the uptime.

@@ -102,7 +102,7 @@ func (opts *addKeyOptions) inviteComputer(ctx context.Context, c *command.Call, 
 	case v.InDepot():
 		c.Notef("The new computer needs an invitation: fleet team add-key %s --invite laptop.invite", command.Quote(opts.file))
 	default:
-		c.Notef("Commit the directory. On the new computer, check it out as DIR, and run:\n  fleet team use DIR %s", v.Confirmation())
+		c.Notef("Commit the directory. On the new computer, run in a checkout of it:\n  fleet team use . %s", v.Confirmation())
 	}
 	return nil
 }

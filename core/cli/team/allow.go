@@ -71,7 +71,7 @@ func (opts *allowOptions) confirm(ctx context.Context, c *command.Call) error {
 		return nil
 	}
 	if !c.Interactive() {
-		return fault.Usagef("cannot prompt for a confirmation").WithHint("to allow these commands, add --yes")
+		return fault.Usagef("cannot prompt for a confirmation").WithHint("to allow these commands: %s", c.Again(command.TypedFlag{Name: "yes"}))
 	}
 	agreed, err := c.Confirm(ctx, "Run these programs when you connect (yes/no)? ")
 	if err != nil || agreed {

@@ -70,9 +70,9 @@ func (f *invitationFile) explain(c *command.Call) {
 	case c.WantsJSON():
 		return
 	case f.content.Directory == nil:
-		c.Notef("Commit and push the directory, and send %s the file. With a checkout in DIR, %[1]s runs:", f.member)
-		c.Notef("  fleet team use DIR --invite-file %s", name)
-		variables += " FLEET_TEAM=DIR"
+		c.Notef("Commit and push the directory, and send %s the file. With a checkout in ./team, %[1]s runs:", f.member)
+		c.Notef("  fleet team use team --invite-file %s", name)
+		variables += " FLEET_TEAM=team"
 	case f.content.Lasting:
 		c.Notef("Send %s the file. %[1]s runs:\n  fleet login --invite-file %s", f.member, name)
 	default:

@@ -147,7 +147,7 @@ func (doc teamDoc) print(c *command.Call, v *teamdir.View) error {
 	if doc.InDepot {
 		c.Stdout.Printf("%s\nThe depot keeps the directory. The team's pin is %s\n\n", doc.summary(), doc.Pin)
 	} else {
-		c.Stdout.Printf("%s\nA new computer joins with: fleet team use DIR %s\n\n", doc.summary(), v.Confirmation())
+		c.Stdout.Printf("%s\nA new computer joins in its checkout with: fleet team use . %s\n\n", doc.summary(), v.Confirmation())
 	}
 	if err := doc.printAccess(c); err != nil {
 		return err

@@ -73,7 +73,7 @@ func machinesCell(a team.Access) string {
 func foldNames(names []string) string { return strings.Join(nameset.Fold(names), ",") }
 
 func untilCell(a team.Access) string {
-	end := strings.TrimSuffix(a.Until.Local().Format("2006-01-02T15:04"), "T00:00")
+	end := strings.TrimSuffix(a.Until.Shown(), " 00:00:00")
 	switch {
 	case a.Until.IsZero():
 		return "-"

@@ -39,7 +39,9 @@ type syncOptions struct {
 	Yes               bool
 	OrOrder           upkeep.Options
 
-	given sync.Map // its keys are the names of the machines that have taken the list
+	// agreed skips the preview. It rests on the last reports, which can be older than the change before this one.
+	agreed bool
+	given  sync.Map // its keys are the names of the machines that have taken the list
 }
 
 // hasGiven reports whether Run has given the list to the machine with this name.
@@ -57,7 +59,7 @@ var syncSpec = fanout.Spec{Does: "give it the team's list", AllByDefault: true}
 
 // RunOnAll is the last step of a command that the person has already agreed to.
 func (opts *syncOptions) RunOnAll(ctx context.Context, e *env.Env, p *operator.Plane) error {
-	opts.Yes = true
+	opts.agreed = true
 	return opts.Run(ctx, e, p, syncSpec.List())
 }
 
@@ -206,7 +208,7 @@ func (s *syncRun) BeforeMachines(ctx context.Context) error {
 // Confirm prints each difference once, with its machines, and asks at a terminal.
 func (s *syncRun) Confirm(ctx context.Context, machines []fanout.Machine) error {
 	c := s.call
-	if c.WantsJSON() || len(machines) == 0 {
+	if s.opts.agreed || c.WantsJSON() || len(machines) == 0 {
 		return nil
 	}
 	byDifference := map[string][]string{}
@@ -351,5 +353,11 @@ func (s *syncRun) orderWith(text []byte) upkeep.Order {
 }
 
 func (s *syncRun) difference(id string) string {
-	return team.Difference(s.List, s.opts.Exact, s.reports[id], s.names)
+	list, report := s.List, s.reports[id]
+	address, _ := s.plane.Address(id) // without it, the preview names all keys
+	list.Keys = slices.DeleteFunc(slices.Clone(list.Keys), func(key wire.Signer) bool {
+		isReported := slices.ContainsFunc(report.Signers, func(r wire.ReportedSigner) bool { return r.Fingerprint == key.Fingerprint })
+		return address.Value != "" && !key.CountsOn(address.Value) && !isReported
+	})
+	return team.Difference(list, s.opts.Exact, report, s.names)
 }

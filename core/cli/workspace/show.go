@@ -62,7 +62,7 @@ func showWorkspace(c *command.Call, w *wire.Workspace) error {
 		rows = append(rows, [2]string{"bound", b})
 	}
 	rows = append(rows, [2]string{"shell", w.Shell}, [2]string{"prepare", yes[w.Prepare]}, [2]string{"cleanup", yes[w.Cleanup]},
-		[2]string{"sessions", fmt.Sprint(w.Sessions)}, [2]string{"created", w.CreatedAt.Local().Format("2006-01-02 15:04:05")})
+		[2]string{"sessions", fmt.Sprint(w.Sessions)}, [2]string{"created", w.CreatedAt.Shown()})
 	if w.Removing {
 		rows = append(rows, [2]string{"removing", "not finished; run fleet workspace rm again"})
 	}

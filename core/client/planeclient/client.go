@@ -322,7 +322,7 @@ func (c *Client) unreachable(err error) error {
 	var invalid x509.CertificateInvalidError
 	switch {
 	case errors.Is(err, syscall.ECONNREFUSED):
-		e.Hint = "on the plane's host, check that planed is running: planed status --data DIR"
+		e.Hint = "on the plane's host, check that planed is running: sudo planed status"
 	case errors.As(err, &unknown):
 		e.Code = "plane_untrusted"
 		e.Hint = "the certificate is not signed by this plane's root: another server may have answered; if the root has changed, log in again with --ca-pin"
@@ -331,7 +331,7 @@ func (c *Client) unreachable(err error) error {
 		e.Hint = "the certificate is for another host name; use the URL that was given to planed init"
 	case errors.As(err, &invalid) && invalid.Reason == x509.Expired:
 		e.Code = "plane_untrusted"
-		e.Hint = "compare the clock of this computer with the plane's clock"
+		e.Hint = "the clock of this computer says " + printable.Time(time.Now()) + "; if that is wrong, set it, and otherwise ask the plane's operator to check its clock and certificate"
 	}
 	return e
 }
@@ -362,9 +362,9 @@ func (e *DeletedError) Error() string {
 	}
 	last := "its credential was never used"
 	if d.LastPresented != nil {
-		last = "its credential was last used at " + d.LastPresented.String()
+		last = "its credential was last used at " + d.LastPresented.Shown()
 	}
-	return fmt.Sprintf("%s was deleted at %s by %s; %s", name, d.At, d.By, last)
+	return fmt.Sprintf("%s was deleted at %s by %s; %s", name, d.At.Shown(), d.By, last)
 }
 
 // refused converts the plane's error response to an error with an exit code.
@@ -384,7 +384,7 @@ func (c *Client) refused(resp *http.Response, d wire.ErrorDetail) error {
 			e.Hint = "fleet token add NAME --scope read --expires 30d --out FILE"
 		}
 		if token, ended := endingToken(resp.Header); ended && c.auto {
-			e.Msg = "the plane " + c.url + " does not accept this token: " + token.Name + " has expired at " + token.ExpiresAt.UTC().Format(time.RFC3339)
+			e.Msg = "the plane " + c.url + " does not accept this token: " + token.Name + " has expired at " + token.ExpiresAt.Shown()
 			e.Hint = RenewalHint(token)
 		}
 	case http.StatusNotFound:

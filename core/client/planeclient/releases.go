@@ -3,12 +3,16 @@ package planeclient
 import (
 	"cmp"
 	"context"
+	"crypto/x509"
+	"errors"
+	"io"
 	"net/http"
 	"time"
 
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/fault/tooold"
 	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/text/printable"
 )
 
 // maxReleaseReport has room for 20,000 machines that each wait for ten releases, in bytes.
@@ -52,6 +56,27 @@ func checkClock(h http.Header, now time.Time) error {
 	if err != nil || now.Sub(planes).Abs() <= maxClockError {
 		return nil
 	}
-	return fault.New(fault.Refused, "clock_wrong", "releases need the right time, but it is %s on this computer and %s at the plane",
-		now.UTC().Format(time.DateTime+" MST"), planes.UTC().Format(time.DateTime+" MST")).WithHint("set the clock that is wrong")
+	return fault.New(fault.Refused, CodeClockWrong, "the clock of this computer or of the plane is wrong: it is %s here, and %s at the plane",
+		printable.Time(now), printable.Time(planes)).WithHint("set the clock that is wrong")
+}
+
+// CodeClockWrong means that the clocks of this computer and the plane differ by more than maxClockError.
+const CodeClockWrong = "clock_wrong"
+
+// WrongClock returns an error if the plane's time or the dates of its certificate contradict this computer's clock. It needs no
+// login, and returns nil if the plane does not answer.
+func (c *Client) WrongClock(ctx context.Context) error {
+	const within = 3 * time.Second
+	ctx, cancel := context.WithTimeout(ctx, within)
+	defer cancel()
+	resp, err := c.open(ctx, "GET", wire.PathVersion, nil)
+	if invalid, is := errors.AsType[x509.CertificateInvalidError](err); is && invalid.Reason == x509.Expired {
+		return err
+	}
+	if err != nil {
+		return nil
+	}
+	defer resp.Body.Close()
+	io.CopyN(io.Discard, resp.Body, maxRefusal) // see readEnd
+	return checkClock(resp.Header, time.Now())
 }

@@ -19,7 +19,7 @@ import (
 // It does not change the order.
 func Allows(s wire.Signer, o *wire.Order, now time.Time) error {
 	if s.Expired(now) {
-		return fmt.Errorf("the key's time ran out at %s", s.Limits.Until.UTC().Format(time.RFC3339))
+		return fmt.Errorf("the key's time ran out at %s", s.Limits.Until.Shown())
 	}
 	return WithinLimits(s, o)
 }

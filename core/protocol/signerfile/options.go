@@ -176,7 +176,7 @@ func Describe(s wire.Signer) string {
 		words += fmt.Sprintf(", on %d of the team's machines", len(s.Limits.On))
 	}
 	if !s.End().IsZero() {
-		words += ", until " + s.End().UTC().Format(time.RFC3339)
+		words += ", until " + s.Limits.Until.Shown()
 	}
 	return words
 }

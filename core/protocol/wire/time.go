@@ -23,7 +23,15 @@ const (
 	shortLayout = "2006-01-02T15:04:05.999Z"
 )
 
-// String formats the time for display, without trailing zeros in the fraction.
+// Shown returns the time as printable.Time does, or "-" for nil.
+func (t *Time) Shown() string {
+	if t == nil {
+		return "-"
+	}
+	return t.Local().Format(time.DateTime)
+}
+
+// String formats the time for a program, without trailing zeros in the fraction.
 func (t Time) String() string { return t.UTC().Format(shortLayout) }
 
 // MarshalJSON implements json.Marshaler.

@@ -47,6 +47,7 @@ type Step struct {
 // Facts is all that the advice rests on. A part that the caller may not read is empty.
 type Facts struct {
 	Now      time.Time
+	ClockErr error // see planeclient.Client.WrongClock
 	Caller   Caller
 	Overview wire.Overview
 	// Machines has the machines of the overview's concerns by ID, and also by name if that is unique.

@@ -21,6 +21,10 @@ func onPlaneHost(effect Effect, text, command string) Step {
 
 // server returns what is wrong with the plane and the depot themselves.
 func (f *Facts) server() (items []Item) {
+	if f.ClockErr != nil {
+		items = append(items, item(planeclient.CodeClockWrong, f.ClockErr.Error(), step(Mend, "if this computer is wrong, set its clock"),
+			onPlaneHost(Mend, "otherwise", "timedatectl set-ntp true")))
+	}
 	if f.Overview.CannotWrite {
 		items = append(items, item("cannot_write", "the plane cannot write to its disk",
 			onPlaneHost(Look, "to see why", asPlane+"status"), onPlaneHost(Mend, "free or repair the disk; the plane then goes on by itself", "")))
@@ -28,7 +32,7 @@ func (f *Facts) server() (items []Item) {
 	if f.Usage != nil && f.Usage.Percent() >= FullDepot {
 		it := item("depot_full", fmt.Sprintf("the depot is %d%% full", f.Usage.Percent()),
 			step(Mend, "to free the files that no order needs", "depot", "show").by(f.Caller.member()))
-		it.Steps = append(it.Steps, step(Mend, "give the depot a larger disk, or raise its limit").by(atDepot))
+		it.Steps = append(it.Steps, step(Mend, "free its disk, or raise --max-gib with systemctl edit --full depotd").by(atDepot))
 		items = append(items, it)
 	}
 	var tokens []Item // they come last, because every machine depends on a certificate

@@ -10,7 +10,7 @@ import (
 )
 
 func (f *Facts) releases() (items []Item) {
-	if f.ReleasesErr != nil && (f.Team == nil || f.Team.ExchangeErr == nil) { // otherwise the cause has its item
+	if f.ReleasesErr != nil && f.ClockErr == nil && (f.Team == nil || f.Team.ExchangeErr == nil) { // otherwise the cause has its item
 		items = append(items, f.failure("release_unreadable", "cannot read the releases", f.ReleasesErr, "release", "ls"))
 	}
 	for _, r := range f.Releases {

@@ -1,6 +1,7 @@
 package ask
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"strings"
@@ -50,8 +51,7 @@ func notYet(m wire.Machine, want string, limit time.Duration) error {
 		return fault.New(fault.NotYet, "not_yet", "after %v %s is not %s: its agent is %s", limit, name, want, view.Clean(view.LifecycleWords(m.Lifecycle))).
 			WithHint("fleet start %s", command.Quote(name))
 	}
-	f := fault.New(fault.NotYet, "not_yet", "after %v %s is not %s: it is %s, %s, %s", limit, name, want,
-		m.Presence, m.Lifecycle.State, m.Readiness.State)
+	f := fault.New(fault.NotYet, "not_yet", "after %v %s is not %s: %s", limit, name, want, view.Clean(cmp.Or(view.WhyNoWork(m), "it is present, and accepts work")))
 	var remedies []string
 	for _, b := range m.Readiness.Blockers {
 		if want != wire.Ready || !b.Blocks() {

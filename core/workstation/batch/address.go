@@ -70,6 +70,9 @@ func (c *Client) findAddress(ctx context.Context, m fanout.Machine) (order.Addre
 	}
 	missing := fault.New(fault.Refused, "no_address", "an order for %s needs its address, and fleet cannot fetch it over SSH: %s", m.Label(), why).
 		WithHint("run agentd id --audience on the machine, and then run this on your computer, with that output as ADDRESS: fleet host audience %s ADDRESS", name)
+	if c.Plane.Team() != nil { // a colleague's computer usually has the address, which saves a visit
+		missing.Hint = "ask the person who admitted the machine to run: fleet team save --all\nonly if that does not help, " + missing.Hint
+	}
 	return order.Address{}, c.Plane.OrPull(missing)
 }
 

@@ -170,9 +170,7 @@ func nameInHints(addressees []*Addressee) {
 			names = append(names, a.Label())
 		}
 		words := nameset.Fold(names)
-		if len(words) > wordsInHint {
-			continue
-		}
+		words = words[:min(len(words), wordsInHint)] // the next run names the others
 		why := fault.Of(same[0].Err)
 		named := why.WithHint("%s", fault.ForMachine(why.Hint, printable.Shell(words...)))
 		for _, a := range same {
@@ -231,7 +229,7 @@ func knownName(p *operator.Plane, m fanout.Machine) (string, error) {
 	}
 	if known.Name == "" || known.Name != m.Name {
 		renamed := fault.New(fault.Refused, "renamed", "no order, because the plane calls the machine %q, and this computer knows it as %q", printable.Line(m.Name), known.Name).
-			WithHint("if the plane's name is right, run: fleet rename %s NAME", m.ID)
+			WithHint("if the plane's name is right, run: %s", printable.Shell("fleet", "rename", m.ID, printable.Line(m.Name)))
 		return "", p.OrPull(renamed)
 	}
 	return known.Name, p.CheckNameIsFree(m.ID, known.Name)

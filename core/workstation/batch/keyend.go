@@ -8,6 +8,7 @@ import (
 
 	"fleet.example/fleet/core/protocol/teamlist"
 	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/text/printable"
 )
 
 // maxAskedForKeyEnd is for how many machines fleet reads until when they accept a job's key.
@@ -30,7 +31,7 @@ func (c *Client) warnOfKeyEnd(ctx context.Context, addressees []*Addressee, now 
 	}
 	c.WarnsOfKey = false
 	c.Progress.Notef("fleet: warning: machines accept the key %s only until %s\nto extend that, repeat its %s with a later --until",
-		fingerprint, until.UTC().Format(time.RFC3339), renew)
+		fingerprint, printable.Time(until), renew)
 }
 
 // keyEnd returns when the first machine stops accepting a key, and the command that has set this time. The time is zero if

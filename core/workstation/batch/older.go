@@ -6,6 +6,7 @@ import (
 	"fleet.example/fleet/core/client/planeclient"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/fault/tooold"
+	"fleet.example/fleet/core/text/nameset"
 	"fleet.example/fleet/core/text/printable"
 	"fleet.example/fleet/core/workstation/view"
 )
@@ -97,10 +98,7 @@ func checkAgents(addressees []*Addressee) error {
 	if len(names) == 0 {
 		return nil
 	}
-	update := "fleet update MACHINE"
-	if len(names) == 1 {
-		update = printable.Shell("fleet", "update", names[0])
-	}
+	update := "fleet update " + printable.Shell(nameset.Fold(names)...)
 	return fault.New(fault.Refused, tooold.CodeAgent, "nothing was submitted, because %s needs a newer agent on %s", needs, view.Names(names)).
 		WithHint("%s\nwithout SSH: create a bundle with fleet artifact bundle, then run it on the machine\na machine that has never checked counts as too old", update)
 }

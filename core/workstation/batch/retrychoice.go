@@ -181,5 +181,5 @@ func (choice *retryChoice) addOutsiders(records []*source, withMissed bool) {
 
 func errNotRecorded(b *wire.Batch, what string) error {
 	return fault.New(fault.NotFound, "no_record", "this computer does not have the command of %s", what).
-		WithHint("run fleet order retry %s on the computer that submitted it at %s; that computer keeps the command for 30 days", b.ID, b.SubmittedAt)
+		WithHint("run fleet order retry %s on the computer that submitted it at %s; that computer keeps the command for 30 days", b.ID, b.SubmittedAt.Shown())
 }

@@ -95,6 +95,12 @@ func (j *Job) Sample(now time.Time) *wire.Order {
 // remove the file, also after a time limit.
 const scriptWrapper = `f=$(mktemp) || exit 126; trap 'rm -f "$f"' EXIT; trap 'exit 143' TERM; cat >"$f" || exit 126; %s "$f" "$@" </dev/null`
 
+// IsScriptWrapper reports whether a shell script is the one with which an older agent runs a --script.
+func IsScriptWrapper(script string) bool {
+	start, end, _ := strings.Cut(scriptWrapper, "%s")
+	return strings.HasPrefix(script, start) && strings.HasSuffix(script, end)
+}
+
 // wrappedScript returns the command with which an agent that does not know wire.Order.Script runs a script from its
 // standard input. argv has the script's name and arguments. The command names the interpreter itself, because the
 // temporary directory may not allow programs.

@@ -89,7 +89,7 @@ func (o *Window) applyExpiry(w *Work, now time.Time) error {
 	if !o.ExpiresSet {
 		if !w.Until.IsZero() && !w.Until.After(now) {
 			return fault.Usagef("the window of the batch closed at %s", w.Until.Local().Format(time.DateTime)).
-				WithHint("choose a new one with --expires and, if you like, --not-before")
+				WithHint("to open a new one, repeat the command with --expires 1d and, if you like, --not-before")
 		}
 		if w.Life == 0 || o.NotBeforeSet {
 			w.Life = min(max(w.NotBefore.Sub(now), 0)+UsualExpiry, wire.MaxOrderLife)

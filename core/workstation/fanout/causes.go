@@ -102,15 +102,15 @@ var token = sync.OnceValue(func() *regexp.Regexp { return regexp.MustCompile(`[\
 
 var address = sync.OnceValue(func() *regexp.Regexp { return regexp.MustCompile(`@|^\[.*\]|^\d+\.\d+\.\d+\.\d+|:\d+$`) })
 
-// placeholder returns the word that stands for a token in a message about several machines, or the token itself.
+// placeholder returns what stands for a token when failures are compared, or the token itself. It is never printed.
 func (f Failure) placeholder(word string) string {
 	switch {
 	case word == f.ID || word == f.Name || word == f.Label:
-		return "MACHINE"
+		return "<machine>"
 	case f.Link != nil && word == f.Link.Host, address().MatchString(word):
-		return "HOST"
+		return "<host>"
 	case strings.HasPrefix(word, "s_"), strings.HasPrefix(word, "o_"):
-		return "ID"
+		return "<id>"
 	}
 	return word
 }
@@ -119,24 +119,23 @@ func (f Failure) generalize(text string) string {
 	return token().ReplaceAllStringFunc(text, f.placeholder)
 }
 
-// commonText returns the text of the first failure, with a placeholder for each token in which the failures differ.
-func commonText(failures []Failure, text func(Failure) string) string {
-	first := failures[0]
-	tokens := token().FindAllString(text(first), -1)
-	differs := make([]bool, len(tokens))
-	for _, f := range failures[1:] {
-		for i, word := range token().FindAllString(text(f), len(tokens)) {
-			differs[i] = differs[i] || word != tokens[i]
+// hintedMachines is for how many machines of one cause fleet prints the hint.
+const hintedMachines = 3
+
+// hintLines returns the different lines of the first few hints, so that each command works as printed.
+func hintLines(failures []Failure) (lines []string) {
+	for i, f := range failures {
+		for line := range strings.Lines(f.Hint) {
+			switch line = oneLine(line); {
+			case slices.Contains(lines, line):
+			case i >= hintedMachines:
+				return append(lines, "and likewise for the other machines")
+			default:
+				lines = append(lines, line)
+			}
 		}
 	}
-	i := -1
-	return token().ReplaceAllStringFunc(text(first), func(word string) string {
-		i++
-		if differs[i] {
-			return first.placeholder(word)
-		}
-		return word
-	})
+	return lines
 }
 
 // namesInMessage is how many folded names a message has at most.
@@ -147,11 +146,14 @@ func describe(failures []Failure) []byte {
 	for _, f := range failures {
 		labels = append(labels, f.Label)
 	}
-	message := commonText(failures, func(f Failure) string { return f.Message })
+	message := failures[0].Message
+	if slices.ContainsFunc(failures, func(f Failure) bool { return f.Message != message }) {
+		message += " (likewise for the others)"
+	}
 	text := command.Wrap(Counted(labels)+": "+oneLine(message), "  ") + "\n"
 	start := "  hint: "
-	for line := range strings.Lines(commonText(failures, func(f Failure) string { return f.Hint })) { // a command in a hint must stay on one line
-		text += start + oneLine(line) + "\n"
+	for _, line := range hintLines(failures) { // a command in a hint must stay on one line
+		text += start + line + "\n"
 		start = "        "
 	}
 	return []byte(text)

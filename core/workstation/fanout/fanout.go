@@ -24,6 +24,7 @@ import (
 	"context"
 	"errors"
 	"io"
+	"slices"
 	"strings"
 
 	"fleet.example/fleet/core/command"
@@ -140,6 +141,8 @@ type Do func(ctx context.Context, o *One) (Outcome, error)
 
 const orOrder = "add --or-order"
 
+var orOrderFlag = command.TypedFlag{Name: "or-order"}
+
 // withoutSSH maps command names to hints on how to do the same without SSH access.
 var withoutSSH = map[string]string{
 	"exec":        "fleet run MACHINE -- CMD",
@@ -167,6 +170,9 @@ func NoDestination(c *command.Call, m Machine) error {
 	}
 	if instead := withoutSSHHint(c, name); instead != "" {
 		hint += "\nwithout SSH: " + instead
+		if instead == orOrder && slices.Equal(c.Args, []string{m.Label()}) { // the summary has the line for several machines
+			hint += ": " + c.Again(orOrderFlag)
+		}
 	}
 	return fault.New(fault.NotFound, codeNoDestination, "no SSH destination is known for %s", m.Label()).WithHint("%s", hint)
 }
@@ -178,7 +184,11 @@ func withoutSSHHint(c *command.Call, machines string) string {
 	_, usage, _ := strings.Cut(c.Usage, " ")
 	for words, instead := range withoutSSH {
 		if strings.HasPrefix(usage+" ", words+" ") {
-			return strings.Replace(instead, "MACHINE", machines, 1)
+			instead = fault.ForMachine(instead, machines)
+			if start, takesCommand := strings.CutSuffix(instead, "CMD"); takesCommand && len(c.Rest) > 0 {
+				return start + command.Quote(c.Rest...)
+			}
+			return instead
 		}
 	}
 	return ""

@@ -60,7 +60,7 @@ func (s labelSelector) dispute(m wire.Machine, signed map[string]string) error {
 		atPlane, inEntry := labelWord(m.Labels, key), labelWord(signed, key)
 		if atPlane != inEntry {
 			return fault.New(fault.Refused, "label_disputed", "left out: the plane has %s, but the team's entry has %s", printable.Line(atPlane), inEntry).
-				WithHint("update your checkout of the team; if they still differ, set the right value: fleet label %s %s=VALUE", command.Quote(m.ID), key)
+				WithHint("update your checkout of the team; if they still differ, fleet overview names both ways to settle it")
 		}
 	}
 	return nil

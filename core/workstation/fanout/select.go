@@ -127,7 +127,8 @@ func (s Spec) parse(c *command.Call, args []string) (*Selection, error) {
 	case sel.bySelector() && !sel.words.OnlyPatterns():
 		return nil, fault.Usagef("use MACHINE arguments or a selector, not both")
 	case s.Destructive && unnamed && !o.yes && !o.DryRun:
-		return nil, fault.Usagef("a selector needs --yes, because this command cannot be undone").WithHint("--dry-run lists the selected machines")
+		return nil, fault.Usagef("a selector needs --yes, because this command cannot be undone").
+			WithHint("to list the selected machines: %s\nto go ahead: %s", c.Again(command.TypedFlag{Name: "dry-run"}), c.Again(command.TypedFlag{Name: "yes"}))
 	case sel.words.Input:
 		err = checkInputIsFree(c)
 	}

@@ -5,7 +5,9 @@ import (
 	"slices"
 	"sync"
 
+	"fleet.example/fleet/core/client/planeclient"
 	"fleet.example/fleet/core/command"
+	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/secret"
 	"fleet.example/fleet/core/system/durable"
@@ -24,13 +26,31 @@ type ownLogin struct {
 func (p *Plane) ownSession(c *command.Call) (secret.Text, error) {
 	state := callStateOf(c)
 	if state.LogIn == nil || p.Team() == nil {
-		return p.Session()
+		return p.sessionOrClock(c.Context())
 	}
 	state.login.once.Do(func() { state.login.err = state.LogIn(c, p) })
 	if state.login.err != nil {
 		return secret.Text{}, state.login.err
 	}
-	return p.Session()
+	return p.sessionOrClock(c.Context())
+}
+
+// sessionOrClock is Session, but names a wrong clock as the cause. Another login would not help then.
+func (p *Plane) sessionOrClock(ctx context.Context) (secret.Text, error) {
+	token, expired := p.Session()
+	if expired == nil || !p.sessionSeemsOver() {
+		return token, expired
+	}
+	client, err := planeclient.New(planeclient.Options{URL: p.URL(), RootsPEM: p.RootsPEM(), Context: ctx})
+	if err != nil {
+		return token, expired
+	}
+	defer client.Close()
+	if wrong := fault.Of(client.WrongClock(ctx)); wrong != nil {
+		wrong.Exit = fault.NeedPerson
+		return token, wrong
+	}
+	return token, expired
 }
 
 // HasLimitedKey reports whether the key of the last login is a limited key of the team.

@@ -231,10 +231,16 @@ func (p *Plane) Session() (secret.Text, error) {
 	if err != nil {
 		return secret.Text{}, fmt.Errorf("cannot read the login session: %w", err)
 	}
-	if at, err := time.Parse(time.RFC3339Nano, p.rec.Expires); err == nil && time.Now().After(at) {
+	if p.sessionSeemsOver() {
 		return secret.Text{}, need("the login session at the plane %s has expired")
 	}
 	return secret.Of(string(b)), nil
+}
+
+// sessionSeemsOver reports whether the session has expired by this computer's clock.
+func (p *Plane) sessionSeemsOver() bool {
+	at, err := time.Parse(time.RFC3339Nano, p.rec.Expires)
+	return err == nil && time.Now().After(at)
 }
 
 // ReadSecret reads a secret from a file. It fails if other accounts can access the file, and suggests the

@@ -71,6 +71,7 @@ func (r *Release) chooseAgain(names []string) (chosen []machineState, _ error) {
 func (b *Book) replaceEntries(ctx context.Context, r *Release, machines []machineState, opts Sync) error {
 	first := machines[0].target
 	entries := map[string]eachEntry{}
+	var changed, same []string
 	for _, m := range machines {
 		if m.target.Entries == 0 {
 			return errNoEntries(m.target)
@@ -80,6 +81,11 @@ func (b *Book) replaceEntries(ctx context.Context, r *Release, machines []machin
 			return fmt.Errorf("%s: %w", m.label(), err)
 		}
 		entries[m.Name] = eachEntry{archive, rand.Text()}
+		if current, err := b.sender.entryOf(ctx, r, m.target, m.Name); err == nil && current != nil && batch.SameEntry(current, archive) {
+			same = append(same, m.Name) // it still goes into the link, because the machine may have another entry than the depot
+		} else {
+			changed = append(changed, m.Name)
+		}
 	}
 	names := slices.SortedFunc(maps.Keys(entries), nameset.Compare)
 	work := &body{Work: batch.Work{Argv: []wire.Exact{"true"}}, Machines: Selection{Names: names}}
@@ -94,7 +100,7 @@ func (b *Book) replaceEntries(ctx context.Context, r *Release, machines []machin
 	set.entries, set.newEntries = entries, maps.Clone(entries)
 	if opts.DryRun {
 		r.versions = slices.Insert(r.versions, 0, link)
-		b.client.Progress.Notef("would replace the entries of %s in %s", view.Names(names), r.Name)
+		b.noteEntries(r, "would replace", changed, same)
 		return nil
 	}
 	if err := b.sender.storeParts(ctx, r, link, nil); err != nil {
@@ -103,8 +109,17 @@ func (b *Book) replaceEntries(ctx context.Context, r *Release, machines []machin
 	if err := b.sender.storeDocument(ctx, r, link); err != nil {
 		return err
 	}
-	b.client.Progress.Notef("replaced the entries of %s in %s", view.Names(names), r.Name)
+	b.noteEntries(r, "replaced", changed, same)
 	return nil
+}
+
+func (b *Book) noteEntries(r *Release, verb string, changed, same []string) {
+	if len(changed) > 0 {
+		b.client.Progress.Notef("%s the entries of %s in %s", verb, view.Names(changed), r.Name)
+	}
+	if len(same) > 0 {
+		b.client.Progress.Notef("the entries of %s in %s are the same as before", view.Names(same), r.Name)
+	}
 }
 
 // lacksEntry reports whether a member has replaced the entry with which a machine has installed its version.

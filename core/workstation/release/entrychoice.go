@@ -63,7 +63,7 @@ func (s *sender) eachSource(ctx context.Context, r *Release, v *Version) batch.E
 		}
 		if m != nil && number < m.has(r.Name).Entry {
 			return nil, fault.New(fault.Refused, wire.OrderEntryOlder, "no order, because the machine has a later entry of %s than the depot has for it", r.Name).
-				WithHint("to give the entry again: fleet release sync %s --again MACHINE --each DIR\nor publish a new version with --each", r.Name)
+				WithHint("to give the entry again: fleet release sync %s --again %s --each DIR\nor publish a new version with --each", r.Name, printable.Shell(m.label()))
 		}
 		return each.WithNumber(number), nil
 	}
@@ -78,7 +78,7 @@ func (s *sender) findEntry(r *Release, v *Version, m *machine, take func(*eachSe
 			continue
 		case m != nil && !r.rights.reaches(link.EntriesBy, m.address):
 			missing = fault.New(fault.NotFound, batch.CodeNoEntry, "no order, because the entries of %s come from a key that does not count on the machine", r.Name).
-				WithHint("to give it an entry: fleet release sync %s --again MACHINE --each DIR", r.Name)
+				WithHint("to give it an entry: fleet release sync %s --again %s --each DIR", r.Name, printable.Shell(m.label()))
 			continue
 		case link.Entries < v.Entries && (held != nil || len(r.objectsOf(kindEntries, link.Entries)) == 0):
 			continue

@@ -49,7 +49,7 @@ func (r *Release) planRetry(live *wire.Batch, repeats map[string]bool, opts Retr
 		return nil, fault.Usagef("the batch removes the release %s", mark.Name).WithHint("to repeat that: fleet release sync --failed")
 	}
 	if live.About.Repeats() {
-		return nil, fault.Usagef("the machines of this batch have %s already", mark).WithHint("to install it once more: fleet release sync %s --again MACHINE", mark.Name)
+		return nil, fault.Usagef("the machines of this batch have %s already", mark).WithHint("to repeat the orders that have failed: fleet release sync %s --failed", mark.Name)
 	}
 	if err := r.CheckExists(); err != nil {
 		return nil, err

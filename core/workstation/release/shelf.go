@@ -234,7 +234,7 @@ func unseal[T body | map[string]eachEntry](s *shelf, sealed []byte) (value T, er
 	if errors.Is(err, depot.ErrNotReader) {
 		hint := cmp.Or(d.KeyAdvice, operator.PullHint)
 		if !slices.Contains(s.team.Readers(), d.Key.Reader()) {
-			hint += "\na job never gets that key; it sees the machines' versions with: fleet ls --count-by release.NAME"
+			hint += "\na job never gets that key; it sees the machines' versions with: fleet release ls"
 		}
 		return value, fault.New(fault.Refused, "no_team_key", "%w", errNoTeamKey).WithHint("%s", hint)
 	}

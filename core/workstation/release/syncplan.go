@@ -135,7 +135,7 @@ func (r *Release) planRemoval(opts Sync, now time.Time) (plan syncPlan, _ error)
 		return plan, nil
 	}
 	if err := v.checkPublisher(); err != nil {
-		return plan, fault.Of(err).WithHint("to remove it yourself: fleet release rm %s", v.Release)
+		return plan, fault.Of(err).WithHint("to remove it yourself, with all its versions, files and secrets: fleet release rm %s", v.Release)
 	}
 	plan.deliveries = []*delivery{newCatchUp(v, machines, now)}
 	return plan, nil

@@ -101,7 +101,7 @@ func (t *Editor) findMember() error {
 	me, key := v.Holder(t.fingerprint)
 	if key == nil || key.Limited {
 		return fault.New(fault.Refused, "not_a_member", "your key %s is not that of a member", t.fingerprint).
-			WithHint("%s\nask an administrator to run: fleet team add NAME --key FILE", operator.PullHint)
+			WithHint("%s\nask a member to do this, or ask an administrator for a member's rights", operator.PullHint)
 	}
 	t.me = *me
 	return nil

@@ -29,7 +29,7 @@ func RequireImages(p *operator.Plane) error {
 	switch v := p.Team(); {
 	case v == nil:
 		return fault.New(fault.NotFound, "no_team", "a disk image needs a team, which can consist of you alone").
-			WithHint("join a team with fleet login --invite-file FILE or fleet team use DIR, or start one with fleet team init DIR")
+			WithHint("join a team with fleet login --invite-file FILE, or start one with fleet team init DIR")
 	case !v.Chained():
 		return fault.New(fault.Refused, "team_not_upgraded", "a disk image needs a team that is upgraded").WithHint("as an administrator, run: fleet team upgrade")
 	}

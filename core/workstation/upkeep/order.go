@@ -26,9 +26,12 @@ type Order struct {
 // orderLimit is the time limit of an order that changes an agent.
 const orderLimit = time.Hour
 
+// AgentdScript is the script of AgentdOrder.
+const AgentdScript = `exec "$FLEET_AGENTD" "$@"`
+
 // AgentdOrder returns an order that runs the agentd of the machine.
 func AgentdOrder(args ...string) Order {
-	return ShellOrder(`exec "$FLEET_AGENTD" "$@"`, args...)
+	return ShellOrder(AgentdScript, args...)
 }
 
 // ShellOrder returns an order that runs a script with these arguments.

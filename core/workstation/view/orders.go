@@ -55,7 +55,7 @@ func OrderTime(o wire.OrderRecord, now time.Time) string {
 		verb = "ran"
 	}
 	at := o.StartedAt.Time
-	return fmt.Sprintf("%s %s ago, at %s", verb, printable.Age(max(0, now.Sub(at))), at.Local().Format(time.DateTime+" MST"))
+	return fmt.Sprintf("%s %s ago, at %s", verb, printable.Age(max(0, now.Sub(at))), printable.Time(at))
 }
 
 // StopWords describes a value of wire.OrderRecord.Stop.

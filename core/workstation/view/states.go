@@ -54,8 +54,8 @@ func blockerSummary(b []wire.Blocker) string {
 	return first
 }
 
-// PrintBlockers prints the blockers of the named machine, each with its remedy.
-func PrintBlockers(w *command.Text, name string, all []wire.Blocker) {
+// PrintBlockers prints the blockers of the named machine, each with its remedy. host is its SSH destination, or "".
+func PrintBlockers(w *command.Text, name, host string, all []wire.Blocker) {
 	for _, x := range all {
 		severity := x.Severity
 		if severity == "" {
@@ -63,10 +63,10 @@ func PrintBlockers(w *command.Text, name string, all []wire.Blocker) {
 		}
 		since := ""
 		if x.Code == wire.CodeHealthFailing && x.Since != nil {
-			since = fmt.Sprintf(" (since %s)", x.Since)
+			since = fmt.Sprintf(" (since %s)", x.Since.Shown())
 		}
 		w.Printf("  %s %s: %s%s\n", severity, x.Code, x.Detail, since)
-		if remedy := RemedyOf(x, name); remedy != "" {
+		if remedy := ForHost(RemedyOf(x, name), host); remedy != "" {
 			w.Printf("    %s\n", remedy)
 		}
 	}
@@ -98,4 +98,23 @@ func ForHost(remedy, host string) string {
 		return remedy
 	}
 	return strings.ReplaceAll(remedy, " HOST", " "+command.Quote(host))
+}
+
+// WhyNoWork says why a machine accepts no work, or returns "" if it does.
+func WhyNoWork(m wire.Machine) string {
+	switch {
+	case m.Presence == wire.Never:
+		return "it has never checked in"
+	case m.Lifecycle.State == wire.LifecycleStopped:
+		return "its agent is " + LifecycleWords(m.Lifecycle)
+	case m.Presence != wire.Present:
+		return "it is absent, and its last check was " + Age(m.LastCheckAgeS) + " ago"
+	case m.CloneSuspected:
+		return "two machines seem to have its identity"
+	case m.Readiness.State == wire.Blocked:
+		return "it is blocked by " + ReadinessWords(m.Readiness)
+	case !m.Accepting:
+		return "its agent is starting, and has not reported the result of its probes yet"
+	}
+	return ""
 }

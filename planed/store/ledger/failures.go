@@ -78,7 +78,7 @@ func (t *tx) resolveUpdatesBefore(success *order.Order, now time.Time) error {
 	}
 	earlier, err := ordersAt(t, slices.DeleteFunc(numbers, func(n uint64) bool { return n >= success.Number }))
 	for _, o := range earlier {
-		counts := person.role() != wire.RoleLimited || o.Submitter == success.Submitter
+		counts := person.person("").Role != wire.RoleLimited || o.Submitter == success.Submitter
 		if counts && o.Terms.Kind == wire.KindUpdate && o.Failed(now) && !o.Terms.Resolved {
 			o.Terms.Resolved = true
 			t.putRecords(o)

@@ -44,10 +44,12 @@ func (o Outputs) printAcrossBoots(ctx context.Context, one *fanout.One, order st
 	return err
 }
 
-// notePhase says that an order has gone beyond its script, once for each phase.
-func (s *watching) notePhase(m batch.Member) {
+// notePhase says that an order has gone beyond its script, once for each phase. If fleet prints the order's output, the
+// machine's own lines say that. The plane hears of a phase later, so its word would follow the phase's result.
+func (s *watching) notePhase(m *watched) {
 	phase := m.Order.Phase
-	if s.json || s.Report.Grouped() || wire.PhaseRank(phase) <= wire.PhaseRank(wire.PhaseScript) {
+	printsOutput := s.Source != nil && m.missing == nil
+	if printsOutput || s.json || s.Report.Grouped() || wire.PhaseRank(phase) <= wire.PhaseRank(wire.PhaseScript) {
 		return
 	}
 	if s.firstTime("phase " + m.ID + " " + phase) {

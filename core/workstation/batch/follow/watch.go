@@ -209,7 +209,7 @@ func (s *watching) step(ctx context.Context) (done bool) {
 			patient := s.Patient && m.Order.Awaits == "" // a machine that has its result may be switched off for good
 			proceeds = proceeds || patient || !Stalled(m.Order) || machineHolds(m.Order) && time.Now().Before(m.outdatedUntil)
 			s.explainDelay(m.Member)
-			s.notePhase(m.Member)
+			s.notePhase(m)
 			s.noteDownload(m)
 			if m.Order.State == wire.OrderWaiting {
 				waiting++

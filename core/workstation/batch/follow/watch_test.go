@@ -349,3 +349,18 @@ func TestMachineThatDoesNotReturnIsNotOK(t *testing.T) {
 		})
 	}
 }
+
+func TestPlaneNamesPhaseOnlyIfOutputCannot(t *testing.T) {
+	for _, links := range []bool{true, false} {
+		synctest.Test(t, func(t *testing.T) {
+			f := newFakeFleet(present(1)...)
+			f.orders[0].State = wire.OrderRunning
+			f.orders[0].StartedAt = wire.TimeOf(time.Now())
+			f.orders[0].Phase = wire.PhaseVerify
+			f.after(time.Minute, func() { f.end(0, 0) })
+			if r := f.watch(t.Context(), links); strings.Contains(fmt.Sprint(r), "phase verify") == links {
+				t.Errorf("with links %t: %+v", links, r)
+			}
+		})
+	}
+}

@@ -99,7 +99,8 @@ func explainRefusal(f *fault.Error, p *operator.Plane, fingerprint string) error
 	case !listed:
 		return f.WithHint("the key %s is not in the team; an administrator gives it access with fleet team add", fingerprint)
 	case key.Expired(time.Now()):
-		return f.WithHint("the key's time ran out at %s; an administrator can repeat its fleet team add with the same limits and a later --until", key.Limits.Until)
+		return f.WithHint("the key's time ran out at %s; to extend it, an administrator runs: fleet team add %s --until %s && fleet team sync",
+			key.Limits.Until.Shown(), key.Comment, time.Now().AddDate(0, 1, 0).Format(time.DateOnly))
 	default:
 		return f.WithHint("unless the team has removed the key, an administrator can run: fleet team add %s --invite %[1]s.invite", key.Comment)
 	}

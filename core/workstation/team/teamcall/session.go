@@ -39,7 +39,7 @@ func Plane(c *command.Call) (*operator.Plane, error) {
 
 func errNoTeam(p *operator.Plane) error {
 	return fault.New(fault.NotFound, "no_team", "this computer uses no team with the plane %s", p.URL()).
-		WithHint("join a team with fleet login --invite-file FILE or fleet team use DIR, or start one with fleet team init DIR")
+		WithHint("join a team with fleet login --invite-file FILE, or start one with fleet team init DIR")
 }
 
 // Note notes a change for the team of a command that also works without a plane.

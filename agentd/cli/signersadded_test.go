@@ -1,0 +1,17 @@
+package cli
+
+import (
+	"testing"
+
+	"fleet.example/fleet/core/protocol/wire"
+)
+
+func TestKeyForOtherMachinesIsNotCalledAdded(t *testing.T) {
+	on := func(address string) *wire.SignerLimits {
+		return &wire.SignerLimits{On: []string{wire.MachineTag(address)}}
+	}
+	got := countingOn("here", []wire.Signer{{Comment: "dana"}, {Comment: "stu", Limits: on("there")}, {Comment: "ira", Limits: on("here")}})
+	if len(got) != 2 || got[1].Comment != "ira" {
+		t.Error(got)
+	}
+}

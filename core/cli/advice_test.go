@@ -1,0 +1,146 @@
+package cli
+
+import (
+	"errors"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"fleet.example/fleet/core/depot"
+	"fleet.example/fleet/core/protocol/standing"
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/workstation/advice"
+	"fleet.example/fleet/core/workstation/joinfiles"
+	"fleet.example/fleet/core/workstation/release"
+	"fleet.example/fleet/core/workstation/team"
+)
+
+const troubledID = "m_aaaaaaaaaaaaaaaaaaaaaaaaaa"
+
+// everythingWrong returns facts with every kind of item.
+func everythingWrong(caller advice.Caller, host string) *advice.Facts {
+	box, names := []wire.MachinePlace{{Name: "box", ID: troubledID}}, []string{"box"}
+	m := wire.Machine{ID: troubledID, Name: "box", Owner: "dana", Presence: wire.Present}
+	m.Readiness.Blockers = []wire.Blocker{{Code: "disk_floor", Remedy: "fleet run MACHINE --repair -- rm big"}}
+	f := &advice.Facts{Now: time.Now(), Caller: caller, HasDepot: true, WaitingCopies: 1,
+		Machines: map[string]wire.Machine{"box": m, troubledID: m}, Hosts: map[string]string{troubledID: host},
+		StuckOrders: []wire.OrderRecord{{ID: "long", Machine: troubledID, State: wire.OrderRunning}},
+		Usage:       &depot.Usage{UsedBytes: 9, LimitBytes: 10}, Outdated: joinfiles.Names{Images: names, Admissions: names},
+		Rotations: map[string]wire.MaterialRotation{wire.MaterialTrust: {Stragglers: []wire.RotationStraggler{{Machine: troubledID}}}},
+	}
+	f.Overview = wire.Overview{CannotWrite: true, GateRefused: &wire.GateRefused{}, Stragglers: map[string]int{wire.MaterialTrust: 1},
+		PausedBatches: []wire.Batch{{ID: "patch", Submitter: "dana"}}, FailedOrders: 1,
+		FailedBatches: []wire.FailedBatch{{Submitter: "dana", ID: "backup", Count: 1, First: box}},
+		Expiring:      []wire.Expiry{{Kind: wire.ExpiryToken, Name: "ci"}, {Kind: wire.ExpiryRoot}, {Kind: wire.ExpiryIntermediate}, {Kind: wire.ExpiryPages}},
+	}
+	for _, kind := range []string{wire.ConcernSilent, wire.ConcernDown, wire.ConcernNever, wire.ConcernBlocked, wire.ConcernClone,
+		wire.ConcernVersion, wire.ConcernHealth, wire.ConcernDepot, wire.ConcernStuck} {
+		f.Overview.Concerns = append(f.Overview.Concerns, wire.Concern{Kind: kind, Count: 1, First: box})
+	}
+	if caller.Role == wire.RoleOwner {
+		f.Tokens = []wire.Token{{Name: "ci", Scopes: []string{wire.ScopeRead}}}
+	}
+	if !caller.InTeam {
+		return f
+	}
+	key := "SHA256:" + strings.Repeat("A", 43)
+	f.Team = &advice.Team{Forked: true, Unsealed: 1, Ending: []team.KeyEnd{{Name: "stu", Until: wire.Time{Time: f.Now}}}}
+	f.Team.Remains = team.Remains{OtherSide: names, OlderAgents: names, NotAtPlane: []string{troubledID},
+		FormerKeys:    []team.FormerKey{{Person: "ira", Fingerprint: key, Still: names, Logins: names, Plane: "ira"}},
+		Unexplained:   []team.UnexplainedKey{{Fingerprint: key, Machines: names}},
+		LabelDisputes: []team.LabelDispute{{Machine: troubledID, Name: "box", Plane: map[string]string{"site": "moor"}}},
+	}
+	f.Releases = []release.Summary{
+		{Name: "held", BackTo: "v1", Problem: &wire.ErrorDetail{Code: release.CodeHeld}},
+		{Name: "open", Problem: &wire.ErrorDetail{Code: release.CodeUndecided, Hint: "if it is not good: fleet order cancel dana:v2"}},
+		{Name: "till", BackArgs: []string{"till", "c"}, Machines: []release.MachineSummary{
+			{Name: "a", Remedy: release.RemedySync}, {Name: "b", Remedy: release.RemedyFailed}, {Name: "c", Remedy: release.RemedyBack},
+			{ID: troubledID, Name: "box", State: standing.Unhealthy, Remedy: release.RemedyAgain}}},
+	}
+	return f
+}
+
+var adviceAdmin = advice.Caller{Name: "dana", Role: wire.RoleOwner, InTeam: true, IsMember: true, IsAdmin: true}
+
+func containsAny(line string, parts ...string) bool {
+	return slices.ContainsFunc(parts, func(part string) bool { return strings.Contains(line, part) })
+}
+
+func TestAdviceFitsRightsOfCaller(t *testing.T) {
+	onlyReads := func(line string) bool {
+		return containsAny(line, " ls", "fleet show", "order show", "team status", "help")
+	}
+	isNotForOwners := func(line string) bool {
+		return !containsAny(line, "team add", "team rm", "team merge", "--keep", "--take-over", "person lock", "--leave", "release keep held")
+	}
+	for name, c := range map[string]struct {
+		caller advice.Caller
+		may    func(line string) bool
+	}{
+		"administrator":         {adviceAdmin, func(string) bool { return true }},
+		"operator":              {advice.Caller{Name: "mo", Role: wire.RoleOperator, InTeam: true, IsMember: true}, isNotForOwners},
+		"viewer or limited key": {advice.Caller{Name: "stu", Role: wire.RoleLimited, InTeam: true}, onlyReads},
+		"token":                 {advice.Caller{Name: "ci"}, func(line string) bool { return onlyReads(line) || containsAny(line, "--status") }},
+		"operator without a team": {advice.Caller{Name: "mo", Role: wire.RoleOperator},
+			func(line string) bool { return isNotForOwners(line) && !containsAny(line, "team", "retry") }},
+	} {
+		for _, host := range []string{"", "pi@box"} {
+			for _, item := range everythingWrong(c.caller, host).Items() {
+				if !slices.ContainsFunc(item.Steps, func(s advice.Step) bool { return s.Effect != advice.Look }) {
+					t.Errorf("%s: no step ends %s", name, item.Kind)
+				}
+				for _, s := range item.Steps {
+					needsSSH := containsAny(s.Command, "fleet start", "fleet install")
+					if s.Command != "" && s.Who == "" && (!c.may(s.Command) || needsSSH && host == "") {
+						t.Errorf("%s with the host %q cannot run: %s", name, host, s.Command)
+					}
+				}
+			}
+		}
+	}
+}
+
+func TestAdviceDestroysLastAndSaysSo(t *testing.T) {
+	for _, item := range everythingWrong(adviceAdmin, "").Items() {
+		for i, s := range item.Steps {
+			destroys := containsAny(s.Command, " delete ", " rm ", " cancel ", " retire ", " lock ", "--exact", "--take-over")
+			if destroys && (s.Destroys == "" || s.Effect != advice.Remove || i < len(item.Steps)-1) || containsAny(s.Text+s.Command, "release rm", "MACHINE") {
+				t.Errorf("%s: %+v", item.Kind, s)
+			}
+		}
+	}
+}
+
+func TestAdviceRestsOnNoOldCopyOfTeam(t *testing.T) {
+	f := everythingWrong(adviceAdmin, "")
+	f.Team.ExchangeErr = errors.New("the depot is down")
+	for _, item := range f.Items() {
+		if containsAny(item.Kind, "disputed_labels", "other_list", "unexplained_signer", "not_at_plane") {
+			t.Error(item)
+		}
+	}
+}
+
+func TestPlaneCannotWidenCommandOfAdvice(t *testing.T) {
+	for _, name := range []string{"--all", "*", "a,b"} {
+		f := &advice.Facts{Caller: adviceAdmin, Machines: map[string]wire.Machine{name: {ID: troubledID}}}
+		f.Overview.Concerns = []wire.Concern{{Kind: wire.ConcernSilent, Count: 1, First: []wire.MachinePlace{{Name: name, ID: troubledID}}}}
+		for _, s := range f.Items()[0].Steps {
+			if strings.Contains(s.Command, name) {
+				t.Error(s.Command)
+			}
+		}
+	}
+}
+
+func TestMachineThatMayBeSilentNeedsNoAdvice(t *testing.T) {
+	f := advice.Facts{Overview: wire.Overview{Machines: wire.MachineCounts{All: 1, Silent: 1}, Concerns: []wire.Concern{}}}
+	if items := f.Items(); len(items) != 0 {
+		t.Error(items)
+	}
+	f.Overview.Concerns = nil // an older plane
+	if items := f.Items(); len(items) != 1 {
+		t.Error(items)
+	}
+}

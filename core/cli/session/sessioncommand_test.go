@@ -1,0 +1,26 @@
+package session
+
+import (
+	"testing"
+
+	"fleet.example/fleet/core/install"
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/workstation/upkeep"
+)
+
+func TestSessionsOmitOwnScripts(t *testing.T) {
+	shell := func(order string, args ...string) wire.Session {
+		return wire.Session{Order: order, Argv: append([]string{"/bin/sh", "-c"}, args...)}
+	}
+	for want, s := range map[string]wire.Session{
+		"uptime | wc":           shell("", loginShellScript, "sh", "uptime | wc"),
+		"agentd restart":        shell("o_1", upkeep.AgentdScript, "agentd", "restart"),
+		"(upkeep of the agent)": shell("o_1", install.SyncSignersOrder, "agentd", "a long list"),
+		"/bin/sh -c 'rm x'":     shell("o_1", "rm x"),
+		"/bin/sh -c id agentd":  shell("", "id", "agentd"),
+	} {
+		if got := sessionCommand(s); got != want {
+			t.Errorf("got %q, want %q", got, want)
+		}
+	}
+}

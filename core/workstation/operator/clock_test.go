@@ -1,0 +1,38 @@
+package operator
+
+import (
+	"encoding/pem"
+	"io"
+	"net/http"
+	"net/http/httptest"
+	"testing"
+	"time"
+
+	"fleet.example/fleet/core/client/planeclient"
+	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/protocol/wire"
+)
+
+func TestWrongClockIsNotCalledExpiredSession(t *testing.T) {
+	for ahead, want := range map[time.Duration]string{0: wire.CodeLoginRequired, 48 * time.Hour: planeclient.CodeClockWrong} {
+		server := httptest.NewTLSServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
+			w.Header().Set("Content-Type", "application/json")
+			w.Header().Set("Date", time.Now().Add(-ahead).UTC().Format(http.TimeFormat))
+			io.WriteString(w, "{}")
+		}))
+		defer server.Close()
+		env := map[string]string{"HOME": t.TempDir()}
+		p, err := DirsOf(func(name string) string { return env[name] }).OpenPlane(server.URL)
+		if err != nil {
+			t.Fatal(err)
+		}
+		roots := pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: server.Certificate().Raw})
+		login := wire.LoginAnswer{Token: "session", ExpiresAt: wire.Time{Time: time.Now().Add(-time.Hour)}}
+		if err := p.KeepLogin(t.Context(), server.URL, string(roots), "", login); err != nil {
+			t.Fatal(err)
+		}
+		if _, err := p.sessionOrClock(t.Context()); fault.CodeOf(err) != want || fault.Of(err).Exit != fault.NeedPerson {
+			t.Errorf("with a clock that is %s ahead: %v", ahead, err)
+		}
+	}
+}
