@@ -11,6 +11,7 @@ import (
 	"fleet.example/fleet/core/protocol/standing"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/workstation/advice"
+	"fleet.example/fleet/core/workstation/env"
 	"fleet.example/fleet/core/workstation/joinfiles"
 	"fleet.example/fleet/core/workstation/release"
 	"fleet.example/fleet/core/workstation/team"
@@ -142,5 +143,21 @@ func TestMachineThatMayBeSilentNeedsNoAdvice(t *testing.T) {
 	f.Overview.Concerns = nil // an older plane
 	if items := f.Items(); len(items) != 1 {
 		t.Error(items)
+	}
+}
+
+func TestEveryCommandOfAdviceParses(t *testing.T) {
+	app := App(noVariables, env.Build{})
+	var lines string
+	for _, item := range everythingWrong(adviceAdmin, "pi@box").Items() {
+		for _, s := range item.Steps {
+			lines += "# " + item.Kind + "\n" + strings.ReplaceAll(s.Command, " && ", "\n") + "\n"
+		}
+	}
+	const heading = "== overview\n"
+	before, after, found := strings.Cut(app.Examples, heading)
+	app.Examples = before + heading + lines + after
+	if err := app.CheckExamples(t.Context()); err != nil || !found {
+		t.Errorf("with the heading found %t: %v", found, err)
 	}
 }

@@ -9,7 +9,6 @@ import (
 	"time"
 
 	"fleet.example/fleet/core/protocol/wire"
-	"fleet.example/fleet/planed/attention"
 	"fleet.example/fleet/planed/store"
 )
 

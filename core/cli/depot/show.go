@@ -5,7 +5,6 @@ import (
 	"context"
 	"fmt"
 	"path"
-	"time"
 
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/depot"

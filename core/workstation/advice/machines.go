@@ -6,7 +6,6 @@ import (
 	"slices"
 	"strings"
 
-	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/protocol/standing"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/text/naming"

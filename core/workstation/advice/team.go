@@ -1,12 +1,10 @@
 package advice
 
 import (
-	"cmp"
 	"fmt"
 	"slices"
 	"time"
 
-	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/text/nameset"
 	"fleet.example/fleet/core/text/printable"
 	"fleet.example/fleet/core/workstation/team"

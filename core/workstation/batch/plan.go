@@ -100,6 +100,7 @@ type Plan struct {
 	keepsAbout bool // the plane accepts wire.BatchSubmission.About
 	shipments  []shipment
 	drafts     []*recordDraft
+	noRoom     error // why the depot takes no output; it matters only if the plane accepts an order
 }
 
 // Prepare finds out how each machine can get its order. It returns an error if the plane or an agent cannot understand
@@ -164,6 +165,9 @@ func (p *Plan) Send(ctx context.Context) error {
 		p.sendOneByOne(ctx, ready)
 	} else {
 		p.sendInParts(ctx, ready)
+	}
+	if p.noRoom != nil && len(withoutError(ready)) > 0 {
+		p.by.Progress.Notef("fleet: %s; the output of this batch stays on the machines", p.noRoom)
 	}
 	p.correctRecords(records)
 	p.keepTickets(ready, now)

@@ -68,7 +68,7 @@ func (p *Plan) addDepot(ctx context.Context, addressees []*Addressee) error {
 	case err != nil && withFiles:
 		return fmt.Errorf("%w; nothing was submitted", operator.DepotFault(err))
 	case err != nil:
-		c.Progress.Notef("fleet: %s; the output of this batch stays on the machines", err)
+		p.noRoom = err
 	}
 	return nil
 }
