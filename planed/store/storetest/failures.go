@@ -50,7 +50,7 @@ func failureNeedsAttentionUntilResolved(t *testing.T, f Fixture) {
 	r.runs(b[2], "up.1", 0)
 	r.now = r.now.Add(21 * 24 * time.Hour)
 	r.unresolved("up.1", "up.1", "up")
-	if _, err := r.s.Delete(t.Context(), b[3].ID, Owner, r.now); err != nil {
+	if _, err := r.s.Edit(t.Context(), b[3].ID, store.Change{Delete: true, By: Owner, At: r.now}); err != nil {
 		t.Fatal(err)
 	}
 	r.dismisses(wire.Dismissal{All: true}, Owner, 2)
