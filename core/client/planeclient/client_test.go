@@ -127,7 +127,7 @@ func TestRefusalsHaveExitCodes(t *testing.T) {
 		{403, "forbidden", fault.Refused, "because"},
 		{404, "not_found", fault.NotFound, "because"},
 		{409, "conflict", fault.Refused, "because"},
-		{410, "deleted", fault.NotFound, "web (m_x) was deleted at 2026-01-02T03:04:05Z by person:dana; its credential was never used"},
+		{410, "deleted", fault.NotFound, "web (m_x) was deleted at " + time.Date(2026, 1, 2, 3, 4, 5, 0, time.UTC).Local().Format(time.DateTime) + " by person:dana; its credential was never used"},
 		{400, "bad_request", fault.Usage, "because"},
 		{429, "busy", fault.Unreachable, "because"},
 		{503, "busy", fault.Unreachable, "because"},

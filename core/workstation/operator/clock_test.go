@@ -22,13 +22,11 @@ func TestWrongClockIsNotCalledExpiredSession(t *testing.T) {
 		}))
 		defer server.Close()
 		env := map[string]string{"HOME": t.TempDir()}
-		p, err := DirsOf(func(name string) string { return env[name] }).OpenPlane(server.URL)
-		if err != nil {
-			t.Fatal(err)
-		}
+		dirs := DirsOf(func(name string) string { return env[name] })
 		roots := pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: server.Certificate().Raw})
 		login := wire.LoginAnswer{Token: "session", ExpiresAt: wire.Time{Time: time.Now().Add(-time.Hour)}}
-		if err := p.KeepLogin(t.Context(), server.URL, string(roots), "", login); err != nil {
+		p, err := dirs.SaveLogin(t.Context(), server.URL, string(roots), "", login)
+		if err != nil {
 			t.Fatal(err)
 		}
 		if _, err := p.sessionOrClock(t.Context()); fault.CodeOf(err) != want || fault.Of(err).Exit != fault.NeedPerson {
