@@ -47,7 +47,7 @@ func everythingWrong(caller advice.Caller, host string) *advice.Facts {
 	}
 	key := "SHA256:" + strings.Repeat("A", 43)
 	f.Team = &advice.Team{Forked: true, Unsealed: 1, Ending: []team.KeyEnd{{Name: "stu", Until: wire.Time{Time: f.Now}}}}
-	f.Team.Remains = team.Remains{OtherSide: names, OlderAgents: names, NotAtPlane: []string{troubledID},
+	f.Team.Remains = team.Remains{OtherSide: names, NotInTeam: box, OlderAgents: names, NotAtPlane: []string{troubledID},
 		FormerKeys:    []team.FormerKey{{Person: "ira", Fingerprint: key, Still: names, Logins: names, Plane: "ira"}},
 		Unexplained:   []team.UnexplainedKey{{Fingerprint: key, Machines: names}},
 		LabelDisputes: []team.LabelDispute{{Machine: troubledID, Name: "box", Plane: map[string]string{"site": "moor"}}},
@@ -159,5 +159,13 @@ func TestEveryCommandOfAdviceParses(t *testing.T) {
 	app.Examples = before + heading + lines + after
 	if err := app.CheckExamples(t.Context()); err != nil || !found {
 		t.Errorf("with the heading found %t: %v", found, err)
+	}
+}
+
+func TestAbsentMachineWithRemovedKeyHasWayOut(t *testing.T) {
+	f := &advice.Facts{Caller: adviceAdmin, Team: new(advice.Team), Machines: map[string]wire.Machine{"box": {Name: "box", Presence: wire.Absent}}}
+	f.Team.FormerKeys = []team.FormerKey{{Maybe: []string{"box"}}}
+	if steps := f.Items()[0].Steps; len(steps) != 3 || steps[1].Who == "" || steps[2].Command != "fleet delete box" {
+		t.Error(steps)
 	}
 }

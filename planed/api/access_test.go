@@ -8,6 +8,7 @@ import (
 	"testing"
 	"time"
 
+	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/secret"
 	"fleet.example/fleet/planed/login"
 	"fleet.example/fleet/planed/machine"
@@ -41,7 +42,7 @@ func TestLimitedPersonOnlyReadsStatesAndOrders(t *testing.T) { // R8
 				continue
 			}
 			rec := w.do(rt.Method, parameter.ReplaceAllString(rt.Path, "stu"), session, "")
-			if may := reads.MatchString(route) || !view && orders.MatchString(route); may == (rec.Code == http.StatusForbidden) {
+			if may := reads.MatchString(route) || !view && orders.MatchString(route) && rt.Path != wire.PathOrderDismissals; may == (rec.Code == http.StatusForbidden) {
 				t.Errorf("view %t: %s: %d %s", view, route, rec.Code, rec.Body)
 			}
 		}

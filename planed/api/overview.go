@@ -53,7 +53,7 @@ func (a *API) addMachines(c *call, doc *wire.Overview) error {
 func (a *API) addOrders(c *call, doc *wire.Overview) error {
 	survey := a.survey(c)
 	var err error
-	doc.FailedOrders, doc.FailedBatches, err = survey.FailedBatches(c.ctx())
+	doc.FailedOrders, doc.FailedBatches, err = survey.FailedBatches(c.ctx(), a.Store)
 	if err != nil {
 		return err
 	}

@@ -19,7 +19,6 @@ type Orders interface {
 	Epoch() machine.Epoch
 	Orders(ctx context.Context, f store.OrderFilter, by machine.By) ([]*order.Order, uint64, error)
 	OverdueOrders(ctx context.Context, sel store.Selection, by machine.By, f func(*order.Order, *machine.Row)) error
-	MachinesByID(ctx context.Context, ids []string) (map[string]*machine.Row, error)
 	Batches(ctx context.Context, f store.BatchFilter, by machine.By) ([]wire.Batch, error)
 }
 
@@ -146,8 +145,13 @@ func (s Survey) EachFailure(ctx context.Context, visit func(*order.Order)) error
 	}
 }
 
+// Rows is the part of the store from which FailedBatches takes the names of machines.
+type Rows interface {
+	MachinesByID(ctx context.Context, ids []string) (map[string]*machine.Row, error)
+}
+
 // FailedBatches returns wire.Overview.FailedOrders and FailedBatches.
-func (s Survey) FailedBatches(ctx context.Context) (orders int, batches []wire.FailedBatch, _ error) {
+func (s Survey) FailedBatches(ctx context.Context, from Rows) (orders int, batches []wire.FailedBatch, _ error) {
 	var machines []string
 	err := s.EachFailure(ctx, func(o *order.Order) {
 		orders++
@@ -173,7 +177,7 @@ func (s Survey) FailedBatches(ctx context.Context) (orders int, batches []wire.F
 	if err != nil || orders == 0 {
 		return 0, nil, err
 	}
-	rows, err := s.Orders.MachinesByID(ctx, machines)
+	rows, err := from.MachinesByID(ctx, machines)
 	for _, b := range batches {
 		for i, place := range b.First {
 			if r := rows[place.ID]; r != nil {

@@ -70,7 +70,6 @@ type Store interface {
 	Batches(ctx context.Context, f store.BatchFilter, by machine.By) ([]wire.Batch, error)
 	Releases(ctx context.Context, by machine.By, now time.Time) (store.Releases, error)
 	Machine(ctx context.Context, id string) (*machine.Row, error)
-	MachinesByID(ctx context.Context, ids []string) (map[string]*machine.Row, error)
 	EachMachine(ctx context.Context, f func(*machine.Row) error) error
 	Epoch() machine.Epoch
 	RotationState(ctx context.Context, kind string) (rotation.State, error)

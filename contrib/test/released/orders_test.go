@@ -45,6 +45,15 @@ func testReleasedPlanedOpensStoreWithOrders(t *testing.T, release Release) {
 	if _, _, err := s.SubmitOrder(t.Context(), sub, by, now); err != nil {
 		t.Fatal(err)
 	}
+	expired := *sub
+	expired.ID = "dismissed"
+	expired.ExpiresAt.Time = now.Add(-time.Minute)
+	if _, _, err := s.SubmitOrder(t.Context(), &expired, by, now.Add(-time.Hour)); err != nil {
+		t.Fatal(err)
+	}
+	if n, err := s.DismissOrders(t.Context(), wire.Dismissal{All: true}, by, now); n != 1 || err != nil {
+		t.Fatal(n, err)
+	}
 	paced := *sub
 	paced.ID = "b"
 	about := &wire.BatchAbout{Kind: wire.KindRelease, All: true, Release: &wire.ReleaseMark{Name: "till", Version: "v1", Number: 1}}
@@ -60,7 +69,7 @@ func testReleasedPlanedOpensStoreWithOrders(t *testing.T, release Release) {
 	s = open()
 	defer s.Close()
 	all, _, err := s.Orders(t.Context(), store.OrderFilter{Limit: 9, Now: now}, by)
-	if err != nil || len(all) != 2 || all[0].State != wire.OrderWaiting || all[0].Terms.Batch != "b" || all[1].State != wire.OrderWaiting {
+	if err != nil || len(all) != 3 || !all[1].Terms.Resolved || all[0].State != wire.OrderWaiting || all[0].Terms.Batch != "b" || all[2].State != wire.OrderWaiting {
 		t.Error(all, err)
 	}
 	if found, err := s.Releases(t.Context(), by, now); err != nil || len(found.Releases) != 1 || len(found.Orders) != 1 {

@@ -122,7 +122,7 @@ func isInGit(dir string) bool {
 
 // readMachines ignores errors, because the steps then name machines by their IDs and lead to fleet show.
 func (s *survey) readMachines(ctx context.Context) {
-	var words []string
+	words := s.Team.MachineWords()
 	s.Hosts = map[string]string{}
 	for _, c := range advice.Concerns(s.Overview) {
 		for _, m := range c.First[:min(len(c.First), wire.OverviewNames)] {

@@ -56,7 +56,7 @@ func describePerson(out *command.Text, p wire.Person) error {
 	}
 	row("since", "%s", p.CreatedAt.Shown())
 	if p.LastLogin != nil {
-		row("last login", "%s", p.LastLogin)
+		row("last login", "%s", p.LastLogin.Shown())
 	}
 	row("sessions", "%d", p.Sessions)
 	if len(p.Tokens) > 0 {

@@ -5,6 +5,7 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"time"
 
 	"golang.org/x/crypto/ssh"
 
@@ -21,8 +22,8 @@ func TestOptionsNarrowKey(t *testing.T) { // R37
 		`command="backup --all"`:               "only backup --all",
 		`COMMAND="echo \"a, b\"",command="id"`: "only echo 'a, b'; id",
 		`command="df | head"`:                  "only sh -c 'df | head'",
-		`expiry-time="20270102Z"`:              "orders, until 2027-01-02T00:00:00Z",
-		`expiry-time="202701020304Z",expiry-time="20280101Z",command="id"`: "only id, until 2027-01-02T03:04:00Z",
+		`expiry-time="20270102Z"`:              "orders, until " + wire.TimeOf(time.Date(2027, 1, 2, 0, 0, 0, 0, time.UTC)).Shown(),
+		`expiry-time="202701020304Z",expiry-time="20280101Z",command="id"`: "only id, until " + wire.TimeOf(time.Date(2027, 1, 2, 3, 4, 0, 0, time.UTC)).Shown(),
 	} {
 		keys, warnings, err := Read([]byte(options + " " + key + " ci\n"))
 		if err != nil || len(warnings) > 0 || Describe(keys[0]) != want || keys[0].Comment != "ci" {

@@ -58,7 +58,7 @@ var concernKinds = map[string]concernKind{
 	wire.ConcernNever:   {"never checked", []string{"--presence", "never"}, (*Facts).neverChecked},
 	wire.ConcernBlocked: {"blocked", []string{"--readiness", "blocked"}, (*Facts).blocked},
 	wire.ConcernClone:   {"possibly cloned", nil, (*Facts).cloned},
-	wire.ConcernVersion: {"with a failed update of the agent", []string{"--blocker", wire.CodeVersionFailed}, (*Facts).failedUpdate},
+	wire.ConcernVersion: {"with a failed version of the agent", []string{"--blocker", wire.CodeVersionFailed}, (*Facts).failedUpdate},
 	wire.ConcernHealth:  {"failing a health check", []string{"--blocker", wire.CodeHealthFailing}, (*Facts).unhealthy},
 	wire.ConcernDepot:   {"whose proxy refuses the depot", []string{"--blocker", wire.CodeDepotBlocked}, (*Facts).keptFromDepot},
 	wire.ConcernStuck:   {"with stuck orders", nil, (*Facts).stuck},
@@ -99,6 +99,11 @@ func deletion(machine, who string) Step {
 const furtherSilence = 30
 
 func (f *Facts) absent(m subject) (steps []Step) {
+	if _, replaced := m.Labels[naming.ReplacedLabel]; replaced {
+		remove := deletion(m.arg, m.who)
+		remove.Text = "another machine has replaced it"
+		return []Step{remove}
+	}
 	if m.host != "" {
 		steps = append(steps, step(Mend, "if SSH reaches it", "start", m.arg).by(m.who))
 	}

@@ -1,11 +1,14 @@
 package advice
 
 import (
+	"cmp"
 	"slices"
 	"strings"
 
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/protocol/standing"
+	"fleet.example/fleet/core/text/naming"
+	"fleet.example/fleet/core/workstation/batch"
 	"fleet.example/fleet/core/workstation/release"
 )
 
@@ -70,10 +73,18 @@ func (f *Facts) stoppedRelease(r release.Summary) Item {
 // dismiss them.
 func (f *Facts) offVersion(r release.Summary) (items []Item) {
 	byRemedy := map[string][]string{}
+	var hindered []release.MachineSummary
 	for _, m := range r.Machines {
-		if m.State != standing.Unhealthy { // the plane reports a failing check
+		switch {
+		case m.State == standing.Unhealthy: // the plane reports a failing check
+		case m.Obstacle == nil:
 			byRemedy[m.Remedy] = append(byRemedy[m.Remedy], m.Name)
+		case m.Obstacle.Code != release.CodeUnjoined: // the plane reports a machine that has never checked
+			hindered = append(hindered, m)
 		}
+	}
+	if len(hindered) > 0 {
+		items = append(items, f.hindered(r.Name, hindered))
 	}
 	who := f.Caller.member()
 	show := look("release", "ls", r.Name)
@@ -93,4 +104,24 @@ func (f *Facts) offVersion(r release.Summary) (items []Item) {
 		items = append(items, about("release_ahead", "not at the good version of "+r.Name, names, show, back.by(who)))
 	}
 	return items
+}
+
+// hindered returns the item for machines to which a sync cannot give their version, with the steps for the first one.
+func (f *Facts) hindered(name string, machines []release.MachineSummary) Item {
+	var names []string
+	for _, m := range machines {
+		names = append(names, m.Name)
+	}
+	it := about("release_behind", "cannot get "+name, names)
+	m, who := machines[0], f.Caller.member()
+	switch m.Obstacle.Code {
+	case batch.CodeWithheld:
+		it.Steps = []Step{step(Mend, "if "+m.Name+" is yours and may have its secrets", "label", word(m.Name), naming.UnconfirmedLabel+"-").by(who),
+			step(Remove, "if it is not yours", "delete", word(m.Name)).by(who).destroying("its labels and its access")}
+	case batch.CodeNoEntry:
+		it.Steps = []Step{step(Mend, m.Obstacle.Msg+"; run fleet release sync "+name+" with --each and the directory that has them").by(who)}
+	default:
+		it.Steps = []Step{step(Look, m.Obstacle.Msg), step(Mend, cmp.Or(m.Obstacle.Hint, "publish a new version of "+name)).by(who)}
+	}
+	return it
 }

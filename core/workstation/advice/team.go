@@ -1,10 +1,12 @@
 package advice
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
 	"time"
 
+	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/text/nameset"
 	"fleet.example/fleet/core/text/printable"
 	"fleet.example/fleet/core/workstation/team"
@@ -25,6 +27,20 @@ type Team struct {
 	KeyAdvice   string // see operator.Dirs.TeamKeyAdvice
 	Unsealed    int    // computers that lack the team's key
 	Ending      []team.KeyEnd
+}
+
+// MachineWords returns the names and IDs that Facts.Machines should have for the team's items. t can be nil.
+func (t *Team) MachineWords() (words []string) {
+	if t == nil {
+		return nil
+	}
+	for _, key := range t.FormerKeys {
+		words = slices.Concat(words, firstFew(key.Still), firstFew(key.Maybe))
+	}
+	for _, m := range firstFew(t.NotInTeam) {
+		words = append(words, m.ID, cmp.Or(m.Name, m.ID))
+	}
+	return sortedOnce(words)
 }
 
 func sortedOnce(names []string) []string {
@@ -91,8 +107,7 @@ func (f *Facts) removals() (items []Item) {
 		}
 	}
 	if obeying = sortedOnce(obeying); len(obeying) > 0 {
-		items = append(items, about("removed_key", "may accept a removed key", obeying, sync,
-			step(Mend, "after that, an absent machine drops the key when it returns")))
+		items = append(items, about("removed_key", "may accept a removed key", obeying, f.dropKey(obeying, sync)...))
 	}
 	if names := f.Team.OlderAgents; len(names) > 0 {
 		sync.Text = "after that"
@@ -100,6 +115,19 @@ func (f *Facts) removals() (items []Item) {
 			step(Mend, "", withNames(firstFew(names), "update", "--or-order")...).by(f.Caller.member()), sync))
 	}
 	return items
+}
+
+// dropKey returns the steps for machines that may accept a removed key. A sync is not enough for an absent one.
+func (f *Facts) dropKey(names []string, sync Step) []Step {
+	for _, name := range names {
+		if m, known := f.Machines[name]; known && m.Presence != wire.Present && (m.Name == name || m.ID == name) {
+			if m.Orders.Waiting > 0 {
+				sync.Text = "unless you have done so since the removal"
+			}
+			return []Step{sync, step(Mend, "switch on "+name+"; it drops the key when it returns").by(atMachine), deletion(word(name), f.Caller.manager(m.Owner))}
+		}
+	}
+	return []Step{sync, step(Mend, "after that, wait for the next check of each machine")}
 }
 
 func (f *Facts) lock(key team.FormerKey) Step {
@@ -127,8 +155,11 @@ func (f *Facts) keys() (items []Item) {
 		later := key.Until.Local().AddDate(0, furtherMonths, 0).Format(time.DateOnly)
 		extend := step(Mend, "to extend it", "team", "add", key.Name, "--until", later).by(admin)
 		extend.Command += " && fleet team sync"
-		items = append(items, item("key_ends", fmt.Sprintf("%s's key expires at %s", key.Name, printable.Time(key.Until.Time)), extend,
-			step(Remove, "or let it run out, or end it now", "team", "rm", key.Name).by(admin).destroying(key.Name+"'s access and waiting orders")))
+		it := item("key_ends", fmt.Sprintf("%s's key expires at %s", key.Name, printable.Time(key.Until.Time)), extend)
+		if !slices.Contains(f.Caller.Members, key.Name) { // a member would lose the other keys too
+			it.Steps = append(it.Steps, step(Remove, "or let it run out, or end it now", "team", "rm", key.Name).by(admin).destroying(key.Name+"'s access and waiting orders"))
+		}
+		items = append(items, it)
 	}
 	return items
 }
@@ -160,6 +191,18 @@ func (f *Facts) differences() (items []Item) {
 		items = append(items, about("disputed_labels", "with disputed labels", names, f.afterPull(share,
 			Step{Effect: Mend, Text: "if the team is right about " + d.Name, Command: d.AcceptEntry(), Who: who},
 			Step{Effect: Mend, Text: "if the plane is right", Command: d.AcceptPlane(), Who: who})...))
+	}
+	if len(t.NotInTeam) > 0 && t.Unsaved == 0 {
+		m := f.subjectAt(t.NotInTeam[0])
+		save := step(Mend, "on the computer that has admitted "+m.arg, "team", "save", "--all")
+		if m.Owner != f.Caller.Name || member != "" {
+			save.Who = cmp.Or(m.Owner, "its owner")
+		}
+		remove := deletion(m.arg, m.who)
+		remove.Text = "only if that does not help"
+		names := namesOf(t.NotInTeam)
+		problem := fmt.Sprintf("%d at the plane, but not in the team: %s", len(t.NotInTeam), someNames(names, len(t.NotInTeam)))
+		items = append(items, Item{"not_in_team", problem, names, f.afterPull(save, remove)})
 	}
 	if len(t.NotAtPlane) > 0 && t.Unsaved == 0 {
 		items = append(items, about("not_at_plane", "in the team, but not at the plane", t.NotAtPlane, f.afterPull(

@@ -89,6 +89,8 @@ type MachineSummary struct {
 	CheckStopped bool `json:"check_stopped,omitempty"`
 	// Remedy is one of the constants below, or empty if the machine needs none or only a new version helps.
 	Remedy string `json:"remedy,omitempty"`
+	// Obstacle is why that remedy would fail. Only ListIfAny sets it.
+	Obstacle *fault.Error `json:"-"`
 	wire.MachineRef
 }
 
@@ -260,6 +262,9 @@ func ListIfAny(ctx context.Context, client *batch.Client) (list []Summary, err e
 	}
 	if errors.Is(err, errNoTeamKey) {
 		return nil, nil
+	}
+	for i := range list {
+		b.addObstacles(ctx, &list[i])
 	}
 	return list, err
 }

@@ -51,6 +51,8 @@ type Remains struct {
 	// The same comparison finds where the plane and the entries disagree. That holds up no removal.
 	LabelDisputes []LabelDispute `json:"label_disputes,omitempty"`
 	NotAtPlane    []string       `json:"not_at_plane,omitempty"` // IDs
+	// NotInTeam has the machines of members that only the plane has, as after an admission that was cut off.
+	NotInTeam []wire.MachinePlace `json:"-"`
 }
 
 // Open reports whether a removed person may still have access. A machine in OtherSide or OlderAgents confirms no removal,
@@ -83,7 +85,7 @@ func ReportedRemains(ctx context.Context, s Session, client *planeclient.Client)
 		}
 		where = confirmed.whereUnconfirmed
 		r = Remains{Unexplained: confirmed.unexplained(), OtherSide: confirmed.otherSide(), OlderAgents: found.older,
-			LabelDisputes: found.disputes, NotAtPlane: found.missing}
+			LabelDisputes: found.disputes, NotInTeam: found.unshared, NotAtPlane: found.missing}
 	}
 	var persons wire.Persons
 	if len(v.List.Former) > 0 {
@@ -127,6 +129,7 @@ type census struct {
 	names    map[string]string // of both, by ID
 	older    []string          // the names of those whose agents know no chain
 	disputes []LabelDispute
+	unshared []wire.MachinePlace
 	missing  []string // the IDs that only the team has
 }
 
@@ -142,6 +145,9 @@ func takeCensus(ctx context.Context, p *operator.Plane, client *planeclient.Clie
 			found.older = append(found.older, name)
 		}
 		entry, err := p.TeamEntry(strings.Clone(m.ID))
+		if entry.ID == "" && p.Team().List.Member(m.Owner) != nil {
+			found.unshared = append(found.unshared, wire.MachinePlace{Name: strings.Clone(m.Name), ID: strings.Clone(m.ID)})
+		}
 		if entry.ID != "" && !maps.Equal(entry.GivenLabels(), m.Labels) {
 			found.disputes = append(found.disputes, NewLabelDispute(entry, m.Labels))
 		}

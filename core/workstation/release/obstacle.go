@@ -1,0 +1,44 @@
+package release
+
+import (
+	"context"
+
+	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/text/naming"
+	"fleet.example/fleet/core/workstation/batch"
+)
+
+// CodeUnjoined is the code of the obstacle of a machine that gets its entry only after it has joined.
+const CodeUnjoined = "not_joined"
+
+// addObstacles sets MachineSummary.Obstacle, so that nobody is told to repeat a sync that cannot help.
+func (b *Book) addObstacles(ctx context.Context, sum *Summary) {
+	r := b.Release(sum.Name)
+	if sum.Problem != nil {
+		return
+	}
+	states, _ := r.survey() // the summary has these machines, in this sequence
+	for i, m := range states {
+		if remedy := sum.Machines[i].Remedy; m.target != nil && (remedy == RemedySync || remedy == RemedyFailed) {
+			sum.Machines[i].Obstacle = fault.Of(b.obstacle(ctx, r, m))
+		}
+	}
+}
+
+// obstacle returns why a sync cannot give a machine its good version, or nil.
+func (b *Book) obstacle(ctx context.Context, r *Release, m machineState) error {
+	if err := r.checkFiles(m.target); err != nil || m.target.Entries == 0 {
+		return err
+	}
+	if _, unconfirmed := m.Labels[naming.UnconfirmedLabel]; unconfirmed {
+		return fault.New(fault.Refused, batch.CodeWithheld, "nobody has confirmed %s", m.label())
+	}
+	if m.report.Admission != nil {
+		return fault.New(fault.Refused, CodeUnjoined, "%s has not joined yet", m.label())
+	}
+	archive, err := b.sender.entryOf(ctx, r, m.target, m.Name)
+	if err == nil && archive == nil {
+		return fault.New(fault.NotFound, batch.CodeNoEntry, "%s has no files of --each for %s", r.Name, m.label())
+	}
+	return err
+}
