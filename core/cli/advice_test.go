@@ -92,7 +92,7 @@ func TestAdviceFitsRightsOfCaller(t *testing.T) {
 					t.Errorf("%s: no step ends %s", name, item.Kind)
 				}
 				for _, s := range item.Steps {
-					needsSSH := containsAny(s.Command, "fleet start", "fleet install")
+					needsSSH := containsAny(s.Command, "fleet start", "fleet install", "fleet checks") && !containsAny(s.Command, "--via-depot")
 					if s.Command != "" && s.Who == "" && (!c.may(s.Command) || needsSSH && host == "") {
 						t.Errorf("%s with the host %q cannot run: %s", name, host, s.Command)
 					}
@@ -149,7 +149,7 @@ func TestMachineThatMayBeSilentNeedsNoAdvice(t *testing.T) {
 func TestEveryCommandOfAdviceParses(t *testing.T) {
 	app := App(noVariables, env.Build{})
 	var lines string
-	for _, item := range everythingWrong(adviceAdmin, "pi@box").Items() {
+	for _, item := range append(everythingWrong(adviceAdmin, "pi@box").Items(), everythingWrong(adviceAdmin, "").Items()...) {
 		for _, s := range item.Steps {
 			lines += "# " + item.Kind + "\n" + strings.ReplaceAll(s.Command, " && ", "\n") + "\n"
 		}

@@ -14,6 +14,7 @@ func TestSessionsOmitOwnScripts(t *testing.T) {
 	}
 	for want, s := range map[string]wire.Session{
 		"uptime | wc":           shell("", loginShellScript, "sh", "uptime | wc"),
+		"meeting":               {Order: "o_1", Person: "dana", Argv: []string{"/data/fleet-plugins", wire.MeetingVerb}},
 		"agentd restart":        shell("o_1", upkeep.AgentdScript, "agentd", "restart"),
 		"(upkeep of the agent)": shell("o_1", install.SyncSignersOrder, "agentd", "a long list"),
 		"/bin/sh -c 'rm x'":     shell("o_1", "rm x"),

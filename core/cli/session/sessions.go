@@ -167,6 +167,9 @@ func sessionCommand(s wire.Session) string {
 	if len(argv) == 0 {
 		return view.Fit(s.Argv0, 28)
 	}
+	if s.Person != "" && len(argv) == 2 && argv[1] == wire.MeetingVerb {
+		return wire.MeetingVerb
+	}
 	text := command.Quote(argv...)
 	if len(argv) >= 3 && argv[1] == "-c" {
 		switch script, args := argv[2], argv[3:]; {

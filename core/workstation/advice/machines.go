@@ -135,6 +135,14 @@ func (f *Facts) neverChecked(m subject) []Step {
 // canConnect reports whether a command gets to the machine's agent, over SSH or through the built-in depot.
 func (f *Facts) canConnect(m subject) bool { return m.host != "" || f.Usage != nil }
 
+// connecting returns the arguments of such a command. Only a terminal chooses the depot by itself.
+func (m subject) connecting(verb string) []string {
+	if m.host == "" {
+		return []string{verb, m.arg, "--via-depot"}
+	}
+	return []string{verb, m.arg}
+}
+
 func (f *Facts) blocked(m subject) (steps []Step) {
 	blockers := slices.DeleteFunc(slices.Clone(m.Readiness.Blockers), func(b wire.Blocker) bool { return !b.Blocks() })
 	for _, b := range firstFew(blockers) {
@@ -144,7 +152,7 @@ func (f *Facts) blocked(m subject) (steps []Step) {
 			remedy := view.ForHost(view.RemedyOf(b, m.arg), m.host)
 			steps = append(steps, step(Mend, cmp.Or(remedy, "remove that cause")).by(m.who))
 		case f.canConnect(m):
-			return []Step{step(Mend, "a person has drained it; to end that", "undrain", m.arg).by(m.who)}
+			return []Step{step(Mend, "a person has drained it; to end that", m.connecting("undrain")...).by(m.who)}
 		default:
 			return []Step{step(Mend, "a person has drained it; to end that", "undrain", m.arg).by("somebody whose SSH reaches it")}
 		}
@@ -168,7 +176,7 @@ func (f *Facts) failedUpdate(m subject) []Step {
 
 func (f *Facts) unhealthy(m subject) (steps []Step) {
 	if f.canConnect(m) {
-		steps = append(steps, step(Look, "to see why", "checks", m.arg).by(m.who))
+		steps = append(steps, step(Look, "to see why", m.connecting("checks")...).by(m.who))
 	} else {
 		steps = append(steps, step(Look, "to see which check", "show", m.arg))
 	}

@@ -211,7 +211,7 @@ func (f *Finder) LaterBatches(ctx context.Context, b *wire.Batch, retry Request)
 	for _, filter := range filters {
 		err := f.Results.EachOrder(ctx, filter, func(o wire.OrderRecord, _ int) error {
 			own := o.Batch == b.ID && o.Submitter == b.Submitter
-			if unseen[o.Machine] && !own && o.StartedAt != nil { // the list begins with the latest order
+			if unseen[o.Machine] && !own && !o.Meeting && o.StartedAt != nil { // the list begins with the latest order
 				delete(unseen, o.Machine)
 				name := o.Submitter + ":" + cmp.Or(o.Batch, o.ID)
 				later[name] = append(later[name], view.MachineName(o.MachineName, o.Machine))
