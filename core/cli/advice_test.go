@@ -2,6 +2,7 @@ package cli
 
 import (
 	"errors"
+	"fmt"
 	"slices"
 	"strings"
 	"testing"
@@ -24,7 +25,7 @@ func everythingWrong(caller advice.Caller, host string) *advice.Facts {
 	box, names := []wire.MachinePlace{{Name: "box", ID: troubledID}}, []string{"box"}
 	m := wire.Machine{ID: troubledID, Name: "box", Owner: "dana", Presence: wire.Present}
 	m.Readiness.Blockers = []wire.Blocker{{Code: "disk_floor", Remedy: "fleet run MACHINE --repair -- rm big"}}
-	f := &advice.Facts{Now: time.Now(), Caller: caller, HasDepot: true, WaitingCopies: 1,
+	f := &advice.Facts{Now: time.Now(), Caller: caller, HasDepot: true, CanMeet: true, WaitingCopies: 1,
 		Machines: map[string]wire.Machine{"box": m, troubledID: m}, Hosts: map[string]string{troubledID: host},
 		StuckOrders: []wire.OrderRecord{{ID: "long", Machine: troubledID, State: wire.OrderRunning}},
 		Usage:       &depot.Usage{UsedBytes: 9, LimitBytes: 10}, Outdated: joinfiles.Names{Images: names, Admissions: names},
@@ -167,5 +168,34 @@ func TestAbsentMachineWithRemovedKeyHasWayOut(t *testing.T) {
 	f.Team.FormerKeys = []team.FormerKey{{Maybe: []string{"box"}}}
 	if steps := f.Items()[0].Steps; len(steps) != 3 || steps[1].Who == "" || steps[2].Command != "fleet delete box" {
 		t.Error(steps)
+	}
+}
+
+func TestRetryIsOfferedToThoseWhoCanDoIt(t *testing.T) {
+	member := adviceAdmin
+	member.Limited = []string{"pull"}
+	member.Former = []string{"ira"}
+	job := advice.Caller{Name: "pull", Role: wire.RoleLimited, InTeam: true}
+	for _, c := range []struct {
+		caller    advice.Caller
+		submitter string
+		offered   bool
+	}{{member, "mo", true}, {member, "pull", false}, {member, "ira", false}, {job, "pull", true}, {job, "mo", false}} {
+		f := advice.Facts{Caller: c.caller, Team: new(advice.Team), HasDepot: true}
+		f.Overview = wire.Overview{FailedOrders: 1, FailedBatches: []wire.FailedBatch{{Submitter: c.submitter, ID: "data", Count: 1}}}
+		isOwnRetry := func(s advice.Step) bool { return s.Who == "" && strings.Contains(s.Command, "retry") }
+		if steps := f.Items()[0].Steps; slices.ContainsFunc(steps, isOwnRetry) != c.offered {
+			t.Errorf("%s, for a batch of %s: %+v", c.caller.Name, c.submitter, steps)
+		}
+	}
+}
+
+func TestRemedyOfMachineFitsItsLink(t *testing.T) {
+	for host, want := range map[string]string{"pi@box": "fleet install pi@box", "": "suggests: without SSH: fleet run box"} {
+		f := everythingWrong(adviceAdmin, host)
+		f.Machines[troubledID].Readiness.Blockers[0].Remedy = "fleet install HOST; without SSH: fleet run MACHINE -- mend"
+		if text := fmt.Sprint(f.Items()); !strings.Contains(text, want) || strings.Contains(text, "HOST") {
+			t.Error(text)
+		}
 	}
 }

@@ -160,7 +160,12 @@ func (s *survey) readDepot(ctx context.Context) {
 	defer cancel()
 	place, _ := operator.DepotPlace(s.call) // a command that needs the depot reports bad settings
 	s.HasDepot = place != nil
+	meetings, _ := operator.MeetingDepot(s.call)
+	s.CanMeet = meetings != nil
 	s.Usage = operator.DepotUsage(ctx, s.call)
+	if s.HasDepot && place.Bucket == "" && s.Usage == nil {
+		s.noteUnread("how full the depot is")
+	}
 }
 
 func (s *survey) readReleases(ctx context.Context) {
@@ -170,7 +175,17 @@ func (s *survey) readReleases(ctx context.Context) {
 func (s *survey) readImages(ctx context.Context) {
 	s.WaitingCopies = team.CountWaiting(ctx, s.session(), s.client)
 	if s.Overview.Machines.Never > 0 || team.HasImages(s.plane) {
-		files, _ := joinfiles.Find(ctx, s.session(), s.client) // the rest of the overview is still of use
+		files, err := joinfiles.Find(ctx, s.session(), s.client)
+		if err != nil && (ctx.Err() != nil || fault.Of(err).Exit == fault.Unreachable) { // not everybody may read them
+			s.noteUnread("which images and admissions are outdated")
+		}
 		s.Outdated = files.Outdated()
+	}
+}
+
+// noteUnread keeps the overview from claiming more than it has seen.
+func (s *survey) noteUnread(what string) {
+	if !s.call.WantsJSON() {
+		s.call.Notef("fleet: cannot tell %s", what)
 	}
 }

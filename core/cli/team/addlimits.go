@@ -82,8 +82,7 @@ func (opts *addOptions) limitToMachines(ctx context.Context, c *command.Call, p 
 	return keys, nil
 }
 
-// keysWithNewEnd applies --until to the member's keys that have an end. It brings back a key that has ended only if the
-// member has no other key.
+// keysWithNewEnd applies --until to the member's keys that have an end. They must all have the same one.
 func (opts *addOptions) keysWithNewEnd(c *command.Call) ([]wire.Signer, error) {
 	p, err := teamcall.Plane(c)
 	if err != nil {
@@ -95,11 +94,12 @@ func (opts *addOptions) keysWithNewEnd(c *command.Call) ([]wire.Signer, error) {
 			own = team.SignersOf(member)
 		}
 	}
-	now := time.Now()
-	if len(own) > 1 {
-		own = slices.DeleteFunc(own, func(key wire.Signer) bool { return key.Expired(now) })
+	own = slices.DeleteFunc(own, func(key wire.Signer) bool { return key.End().IsZero() })
+	if slices.ContainsFunc(own, func(key wire.Signer) bool { return !key.End().Equal(own[0].End()) }) {
+		return nil, fault.Usagef("--key is missing, because the keys of %s end at different times", opts.Name).
+			WithHint("repeat the command with --key and all limits of that key, which fleet team status shows")
 	}
-	keys, err := opts.narrowing.MoveEnd(own, now)
+	keys, err := opts.narrowing.MoveEnd(own, time.Now())
 	if err == nil && len(keys) == 0 {
 		err = fault.Usagef("--key is missing, because %s has no key whose end --until could move", opts.Name)
 	}

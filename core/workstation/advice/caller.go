@@ -17,6 +17,7 @@ type Caller struct {
 	IsAdmin  bool
 	// Members and Admins have the names of the people whom the caller can ask.
 	Members, Admins []string
+	Limited, Former []string // the people and jobs that have only limited keys, and those that have left
 }
 
 // NewCaller joins the plane's answer with the team's list, which can be nil.
@@ -29,8 +30,14 @@ func NewCaller(me wire.Whoami, v *teamdir.View) Caller {
 		c.IsMember = true
 		c.IsAdmin = person.Admin && key.AddedWith == ""
 	}
+	for _, key := range v.List.Former {
+		if v.List.Member(key.Name) == nil {
+			c.Former = append(c.Former, key.Name)
+		}
+	}
 	for _, person := range v.People {
 		if !slices.ContainsFunc(person.Keys, func(key teamdir.Key) bool { return !key.Limited }) {
+			c.Limited = append(c.Limited, person.Name)
 			continue
 		}
 		c.Members = append(c.Members, person.Name)

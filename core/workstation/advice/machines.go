@@ -113,8 +113,9 @@ func (f *Facts) absent(m subject) (steps []Step) {
 	}
 	away := fmt.Sprintf("if %s may be off (last check %s ago)", m.arg, view.Age(m.LastCheckAgeS))
 	return append(steps,
-		step(Accept, away, "label", m.arg, fmt.Sprintf("%s=%dd", naming.SilenceLabel, days)).by(m.who),
-		step(Mend, "check its power and its network; it then returns by itself").by(atMachine),
+		step(Mend, "if it should be on, check its power and its network").by(atMachine),
+		step(Accept, away, "label", m.arg, fmt.Sprintf("%s=%dd", naming.SilenceLabel, days)).by(m.who).
+			destroying(fmt.Sprintf("its alarm for every silence under %d days, until you remove the label", days)),
 		deletion(m.arg, m.who))
 }
 
@@ -133,7 +134,7 @@ func (f *Facts) neverChecked(m subject) []Step {
 }
 
 // canConnect reports whether a command gets to the machine's agent, over SSH or through the built-in depot.
-func (f *Facts) canConnect(m subject) bool { return m.host != "" || f.Usage != nil }
+func (f *Facts) canConnect(m subject) bool { return m.host != "" || f.CanMeet }
 
 // connecting returns the arguments of such a command. Only a terminal chooses the depot by itself.
 func (m subject) connecting(verb string) []string {

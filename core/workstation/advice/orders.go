@@ -46,11 +46,12 @@ func (f *Facts) failures() Item {
 		it.Machines = append(it.Machines, namesOf(b.First)...)
 		it.Steps = append(it.Steps, f.failedBatch(b)...)
 	}
-	if count > 0 {
-		dismiss = []string{"order", "dismiss", "--all"}
-	}
 	it.Machines = sortedOnce(it.Machines)
 	it.Steps = append(it.Steps, step(Accept, "if no more is to be done", dismiss...).by(f.Caller.member()))
+	if count > 0 {
+		it.Steps = append(it.Steps, step(Accept, "if that holds for the whole list", "order", "dismiss", "--all").by(f.Caller.member()).
+			destroying("the alarm for "+view.Count(count, "more order", "more orders")+" too, for everybody"))
+	}
 	return it
 }
 
@@ -70,11 +71,18 @@ func (f *Facts) failedBatch(b wire.FailedBatch) []Step {
 		retry = step(Mend, "wait for the retry that is on its way")
 	case b.Release != nil && slices.ContainsFunc(f.Releases, isLatest):
 		retry.Text = "unless the version is the cause"
-	case b.Single, b.Release != nil: // a machine that lacks its version has an item of its own
+	case b.Release != nil && b.Release.Removes():
+		retry = step(Mend, "to repeat the removal", "release", "sync", "--failed").by(f.Caller.member())
+	case b.Single, b.Release != nil, slices.Contains(f.Caller.Former, b.Submitter): // a machine that lacks its version has its own item
 		return []Step{show}
-	case b.Kind == wire.KindSigners && f.Team != nil: // a retry would bring an old list
-		retry = step(Mend, "to send the team's present list", "team", "sync").by(f.Caller.member())
-	case b.Submitter != f.Caller.Name && (f.Team == nil || !f.HasDepot):
+	case b.Kind == wire.KindSigners && f.Team != nil: // the retry of a sync would bring an old list
+		sync := step(Mend, "if it was a change of the team", "order", "dismiss", name).by(f.Caller.member())
+		sync.Command += " && fleet team sync"
+		retry.Text = "if it came from fleet signers"
+		return []Step{show, sync, retry}
+	case b.Submitter == f.Caller.Name && f.Caller.Role != "":
+		retry.Who = ""
+	case f.Team == nil, !f.HasDepot, slices.Contains(f.Caller.Limited, b.Submitter): // no member can repeat a limited key's --fetch
 		retry.Who = b.Submitter + ", on the computer that submitted it"
 	}
 	return []Step{show, retry}

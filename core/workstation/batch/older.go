@@ -100,7 +100,7 @@ func checkAgents(addressees []*Addressee) error {
 	}
 	update := "fleet update " + printable.Shell(nameset.Fold(names)...)
 	return fault.New(fault.Refused, tooold.CodeAgent, "nothing was submitted, because %s needs a newer agent on %s", needs, view.Names(names)).
-		WithHint("%s\nwithout SSH: create a bundle with fleet artifact bundle, then run it on the machine\na machine that has never checked counts as too old", update)
+		WithHint("%s --or-order\na machine that has never checked counts as too old", update)
 }
 
 // needsNewAgent returns the flags for which an older agent has no equivalent, or "".

@@ -53,5 +53,5 @@ func RequireNewAgent(agent wire.MachineAgent) error {
 		return nil
 	}
 	return fault.New(fault.Refused, tooold.CodeAgent, "SSH does not reach the machine, and its agent is too old to do this as an order").
-		WithHint("create a bundle with fleet artifact bundle, then run it on the machine")
+		WithHint("create a bundle with fleet artifact bundle, then run it on the machine; an order can download and run it, as the guide on upgrading shows")
 }

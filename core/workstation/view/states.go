@@ -92,12 +92,16 @@ func UsedOldGeneration(m wire.Machine) bool {
 	return at != nil && (m.LastCheck == nil || at.After(m.LastCheck.Time))
 }
 
-// ForHost puts a machine's SSH destination in place of the word HOST in a remedy. It changes nothing if host is empty.
+// ForHost puts a machine's SSH destination in place of the word HOST in a remedy. If host is empty, it keeps only
+// the way without SSH, or else says what the word stands for.
 func ForHost(remedy, host string) string {
-	if host == "" {
-		return remedy
+	if host != "" || !strings.Contains(remedy, " HOST") {
+		return strings.ReplaceAll(remedy, " HOST", " "+command.Quote(host))
 	}
-	return strings.ReplaceAll(remedy, " HOST", " "+command.Quote(host))
+	if _, instead, found := strings.Cut(remedy, "; without SSH"); found {
+		return fault.SuggestedBy("the machine", "without SSH"+instead)
+	}
+	return remedy + " (HOST is its SSH destination, which this computer does not know)"
 }
 
 // WhyNoWork says why a machine accepts no work, or returns "" if it does.
