@@ -31,7 +31,7 @@ func everythingWrong(caller advice.Caller, host string) *advice.Facts {
 		Usage:       &depot.Usage{UsedBytes: 9, LimitBytes: 10}, Outdated: joinfiles.Names{Images: names, Admissions: names},
 		Rotations: map[string]wire.MaterialRotation{wire.MaterialTrust: {Stragglers: []wire.RotationStraggler{{Machine: troubledID}}}},
 	}
-	f.Overview = wire.Overview{CannotWrite: true, GateRefused: &wire.GateRefused{}, Stragglers: map[string]int{wire.MaterialTrust: 1},
+	f.Overview = wire.Overview{CannotWrite: true, Backup: &wire.BackupState{Overdue: true}, GateRefused: &wire.GateRefused{}, Stragglers: map[string]int{wire.MaterialTrust: 1},
 		PausedBatches: []wire.Batch{{ID: "patch", Submitter: "dana"}}, FailedOrders: 1,
 		FailedBatches: []wire.FailedBatch{{Submitter: "dana", ID: "backup", Count: 1, First: box}},
 		Expiring:      []wire.Expiry{{Kind: wire.ExpiryToken, Name: "ci"}, {Kind: wire.ExpiryRoot}, {Kind: wire.ExpiryIntermediate}, {Kind: wire.ExpiryPages}},
@@ -48,7 +48,7 @@ func everythingWrong(caller advice.Caller, host string) *advice.Facts {
 	}
 	key := "SHA256:" + strings.Repeat("A", 43)
 	f.Team = &advice.Team{Forked: true, Unsealed: 1, Ending: []team.KeyEnd{{Name: "stu", Until: wire.Time{Time: f.Now}}}}
-	f.Team.Remains = team.Remains{OtherSide: names, NotInTeam: box, OlderAgents: names, NotAtPlane: []string{troubledID},
+	f.Team.Remains = team.Remains{OtherSide: names, NotInTeam: box, OlderAgents: names, NotAtPlane: []string{troubledID}, Revived: []string{troubledID},
 		FormerKeys:    []team.FormerKey{{Person: "ira", Fingerprint: key, Still: names, Logins: names, Plane: "ira"}},
 		Unexplained:   []team.UnexplainedKey{{Fingerprint: key, Machines: names}},
 		LabelDisputes: []team.LabelDispute{{Machine: troubledID, Name: "box", Plane: map[string]string{"site": "moor"}}},

@@ -12,9 +12,14 @@ const PathSigners = "/v1/signers"
 
 // AcceptInvitation makes a public key a signer of the depot. It can be repeated with the same key.
 func (b BuiltIn) AcceptInvitation(ctx context.Context, invitation secret.Text, key string) error {
+	return b.withInvitation(ctx, invitation, request{method: http.MethodPost, path: PathSigners, body: [][]byte{[]byte(key)}})
+}
+
+func (b BuiltIn) withInvitation(ctx context.Context, invitation secret.Text, r request) error {
 	ctx, cancel := context.WithTimeout(ctx, ReserveWithin)
 	defer cancel()
-	header := http.Header{"Authorization": {"Bearer " + invitation.Reveal()}}
-	_, err := b.do(ctx, request{method: http.MethodPost, path: PathSigners, header: header, body: [][]byte{[]byte(key)}, limit: maxText})
+	r.header = http.Header{"Authorization": {"Bearer " + invitation.Reveal()}}
+	r.limit = maxText
+	_, err := b.do(ctx, r)
 	return err
 }

@@ -18,6 +18,7 @@ import (
 
 	"github.com/hashicorp/go-hclog"
 
+	"fleet.example/fleet/core/protocol/restoremark"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/secret"
 	"fleet.example/fleet/planed/expiry"
@@ -72,6 +73,10 @@ type Config struct {
 	// Member represents this process among the plane's replicas. It is nil if the store does not support
 	// replicas.
 	Member *replica.Member
+	// Restored keeps people out of a restored plane. It can be nil.
+	Restored *restoremark.Mark
+	// LastBackup is datadir.LastBackup for the plane's directory. It can be nil.
+	LastBackup func() (at time.Time, isOn bool)
 }
 
 // API is the HTTP interface of the plane.

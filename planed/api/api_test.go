@@ -137,6 +137,8 @@ func TestRoutesAllowOnlyListedPrincipals(t *testing.T) { // R8
 	may := map[string][]string{
 		"GET /healthz":                                 {"*"},
 		"GET /version":                                 {"*"},
+		"POST /v1/restore":                             {"*"},
+		"DELETE /v1/restore":                           {"owner"},
 		"POST /v1/check":                               {"machine"},
 		"POST /v1/credential/rotate":                   {"machine"},
 		"POST /v1/credential/certificate":              {}, // only for machines with a known key or a request to move to mutual TLS

@@ -48,6 +48,9 @@ var operations = map[string]operation{
 	"POST " + wire.PathLogout:    op("logout", "End this login session", nil, struct{}{}),
 	"GET " + wire.PathWhoami:     op("whoami", "Show the owner of this session or token", nil, wire.Whoami{}),
 
+	"POST " + wire.PathRestore:   op("claimRestore", "Let a key into a restored plane", wire.RestoreClaim{}, wire.RestoreState{}),
+	"DELETE " + wire.PathRestore: op("endRestore", "Open a restored plane for everybody", nil, struct{}{}),
+
 	"GET /v1/machines": op("listMachines", "List machines", nil, wire.Machines{},
 		"match", "selector", "presence", "lifecycle", "readiness", "blocker", "agent_version", "owner", "accepting", "limit", "after"),
 	"POST /v1/machines":               op("admitMachine", "Admit an installation", wire.AdmitRequest{}, wire.AdmitAnswer{}),

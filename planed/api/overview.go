@@ -8,7 +8,7 @@ import (
 // overview handles GET /v1/overview.
 func (a *API) overview(c *call) error {
 	doc := wire.Overview{Schema: wire.SchemaOverview, GateRefused: a.gateRefused(), CannotWrite: a.Store.Stats().WriteError != ""}
-	for _, add := range []func(*call, *wire.Overview) error{a.addMachines, a.addOrders, a.addStragglers, a.addExpiring} {
+	for _, add := range []func(*call, *wire.Overview) error{a.addMachines, a.addOrders, a.addStragglers, a.addExpiring, a.addBackup} {
 		if err := add(c, &doc); err != nil {
 			return err
 		}

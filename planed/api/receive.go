@@ -69,6 +69,9 @@ func (a *API) identify(rt *Route, c *call) error {
 	}
 	c.with = token.Digest()
 	p, err := a.Store.Principal(c.ctx(), c.with, a.Now())
+	if err := a.checkRestored(rt, p); err != nil {
+		return err
+	}
 	if expired, is := errors.AsType[*store.ExpiredTokenError](err); is {
 		c.announceEnd(expired.Token)
 	}

@@ -82,6 +82,8 @@ var Routes = []Route{
 	{"POST", wire.PathLogin, Public, nil, loginBody, (*API).login},
 	{"POST", wire.PathLogout, Person, nil, smallBody, (*API).logout},
 	{"GET", wire.PathWhoami, AnyOne, nil, 0, (*API).whoami},
+	{"POST", wire.PathRestore, Public, nil, loginBody, body((*API).claimRestore)},
+	{"DELETE", wire.PathRestore, Owner, nil, tinyBody, (*API).endRestore},
 
 	{"GET", wire.PathMachines, Scoped, readScope, 0, (*API).machines},
 	{"POST", wire.PathMachines, Person, nil, adminBody, body((*API).admit)},

@@ -26,6 +26,8 @@
 //     agents that have pinned the root cannot connect until you start once without it.
 //   - `owner.invite`: invitation of an owner. It works once, for seven days. `planed recover-owner` writes a new one.
 //   - `plane.db.before-restore`: the store that the last restore replaced.
+//   - `backup.json`: the time of the last nightly backup. Without it, fleet does not warn of an old backup.
+//   - `restored.json`: keeps people out of a restored plane (package restoremark).
 //   - `postgres.json`: the path of the file with the connection string, while the store is in PostgreSQL. If it is
 //     lost, start with `--postgres-dsn-file`.
 //   - `migrate.lock`: the lock that a paused plane waits for.

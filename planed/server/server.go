@@ -23,6 +23,7 @@ import (
 	"github.com/coreos/go-systemd/v22/daemon"
 
 	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/protocol/restoremark"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/secret"
 	"fleet.example/fleet/core/system/durable"
@@ -192,6 +193,8 @@ func Start(o *Options) (_ *Server, err error) {
 			Key: formKey, Ready: ready, Expiry: s.expiry,
 			Deciding: func(session secret.Digest, who store.Principal) time.Duration { return s.api.Admitting(session, who) }}).Handlers(),
 		PagesURL:    o.PagesURL,
+		Restored:    restoremark.Open(o.Dir),
+		LastBackup:  func() (time.Time, bool) { return datadir.LastBackup(o.Dir) },
 		Expiry:      s.expiry,
 		Refused:     s.pacer.Refused,
 		NextCheckIn: nextCheckIn,

@@ -83,6 +83,9 @@ func runDelete(ctx context.Context, c *command.Call) error {
 				c.Notef("%s had not joined, and its admission is withdrawn", m.Label())
 				continue
 			}
+			if _, isForgotten := d.forgotten.Load(m.ID); isForgotten {
+				c.Notef("only the team still had %s; to let it join again, remove its agent, and add it as a new machine", m.Label())
+			}
 			c.Notef("the agent is still on %s; to remove it, %s", m.Label(), howToUninstall(links, m.ID))
 		}
 	}
@@ -133,6 +136,8 @@ type deletion struct {
 	dryRun  bool
 	remove  func(ctx context.Context, id string) (wire.DeleteAnswer, error)
 	deleted sync.Map // the keys are the IDs of the machines that were deleted
+	// forgotten has the IDs of the machines that only the team has.
+	forgotten sync.Map
 }
 
 // find looks up an exact ID or name. If that machine is already deleted, find removes its link.
@@ -141,8 +146,11 @@ func (d *deletion) find(ctx context.Context, _ *command.Call, idOrName string) (
 	if err == nil {
 		err = fanout.CheckPlaneName(ctx, d.plane, d.client, idOrName, m)
 	}
-	if fault.CodeOf(err) == wire.CodeNotFound {
-		err = cmp.Or(d.deletedEarlier(ctx, idOrName), err)
+	if isNotAtPlane(err) {
+		if entry, found := d.onlyInTeam(ctx, idOrName); found {
+			d.forgotten.Store(entry.ID, true)
+			return fanout.Machine{ID: entry.ID, Name: entry.Name}, nil
+		}
 	}
 	if err != nil && !d.dryRun {
 		err = errors.Join(err, forgetDeleted(ctx, d.plane, err))
@@ -150,21 +158,26 @@ func (d *deletion) find(ctx context.Context, _ *command.Call, idOrName string) (
 	return fanout.Machine{ID: m.ID, Name: m.Name}, err
 }
 
-// deletedEarlier returns the plane's error for a deleted machine that the team still has with this name, as after an
-// interrupted deletion. Otherwise it returns nil.
-func (d *deletion) deletedEarlier(ctx context.Context, name string) error {
-	known, found, _ := d.plane.FindAddressed(name) // the caller has an error already
-	if !found || d.plane.Team() == nil {
-		return nil
+// onlyInTeam finds a machine of the team that the plane lacks, as after a restore or an interrupted deletion.
+func (d *deletion) onlyInTeam(ctx context.Context, idOrName string) (entry operator.TeamEntry, found bool) {
+	entries, _ := d.plane.TeamEntries() // the caller has an error already
+	entries = slices.DeleteFunc(entries, func(e operator.TeamEntry) bool { return e.ID != idOrName && e.Name != idOrName })
+	if len(entries) != 1 || d.plane.Team() == nil || d.plane.HasLimitedKey() {
+		return entry, false
 	}
-	if _, err := d.client.Machine(ctx, known.Machine); errors.As(err, new(*planeclient.DeletedError)) {
-		return err
-	}
-	return nil
+	_, err := d.client.Machine(ctx, entries[0].ID)
+	return entries[0], isNotAtPlane(err)
+}
+
+// isNotAtPlane reports whether the plane has said that it has deleted a machine, or does not know it.
+func isNotAtPlane(err error) bool {
+	return fault.CodeOf(err) == wire.CodeNotFound || errors.As(err, new(*planeclient.DeletedError))
 }
 
 func (d *deletion) deleteOne(ctx context.Context, one *fanout.One) (fanout.Outcome, error) {
-	if _, err := d.remove(ctx, one.ID); err != nil {
+	_, err := d.remove(ctx, one.ID) // the plane also says whether the caller may delete
+	_, isForgotten := d.forgotten.Load(one.ID)
+	if err != nil && (!isForgotten || !isNotAtPlane(err)) {
 		return fanout.Outcome{}, err
 	}
 	d.deleted.Store(one.ID, true)

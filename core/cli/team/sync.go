@@ -49,6 +49,7 @@ If the plane does not answer, fleet still changes the machines that SSH reaches,
 			command.Bool(&opts.TakeOver, "take-over", "replace another team, or another side of a fork, on the machines"),
 			command.Strings(&keep, "keep", "as an administrator, stop naming the key with this `FINGERPRINT`"),
 			authorizedKeysFlag(opts),
+			command.String(&opts.InviteFile, "invite-file", "", "first bring a restored server up to date, with its invitation `FILE`"),
 			command.Bool(&opts.Yes, "yes", "do not ask before the change"),
 			keyring.Flag(&opts.OrOrder.SignKey),
 		}, syncSpec.Flags()),
@@ -68,11 +69,19 @@ func runSync(ctx context.Context, e *env.Env, c *command.Call, opts *syncOptions
 		}
 		keep[i] = strings.TrimSuffix(fingerprint, "=")
 	}
-	p, err := teamcall.Plane(c)
+	machines, err := syncSpec.Parse(c)
 	if err != nil {
 		return err
 	}
-	machines, err := syncSpec.Parse(c)
+	if opts.InviteFile != "" {
+		if machines.DryRun {
+			return fault.Usagef("--invite-file and --dry-run exclude each other")
+		}
+		if err := bringUpToDate(ctx, c, opts); err != nil {
+			return err
+		}
+	}
+	p, err := teamcall.Plane(c)
 	if err != nil {
 		return err
 	}

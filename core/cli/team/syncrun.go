@@ -37,6 +37,7 @@ type syncOptions struct {
 	AuthorizedKeys    bool
 	AuthorizedKeysSet bool
 	Yes               bool
+	InviteFile        string
 	OrOrder           upkeep.Options
 
 	// agreed skips the preview. It rests on the last reports, which can be older than the change before this one.
@@ -68,23 +69,13 @@ func (opts *syncOptions) Run(ctx context.Context, e *env.Env, p *operator.Plane,
 	if err := storeOrGoOn(ctx, e.Call, p); err != nil && !opts.TakeOver {
 		return err
 	}
-	installer, err := e.Installer(p, nil)
+	s, err := opts.newRun(e.Call, p)
 	if err != nil {
 		return err
 	}
-	list, err := p.TeamForMachines()
-	if err != nil {
+	s.selection = machines
+	if s.installer, err = e.Installer(p, nil); err != nil {
 		return err
-	}
-	list.TakeOver = opts.TakeOver
-	inForce, err := p.TeamLists()
-	if err != nil {
-		return err
-	}
-	s := &syncRun{Delivery: team.Delivery{List: *list, InForce: inForce}, opts: opts, call: e.Call, plane: p, selection: machines,
-		installer: installer, hadLogins: list.AuthorizedKeys, names: p.Team().Names(), number: upkeep.ChangeNumber()}
-	if opts.AuthorizedKeysSet {
-		s.List.AuthorizedKeys = opts.AuthorizedKeys
 	}
 	opts.OrOrder.On = true
 	err = opts.OrOrder.Run(ctx, e.Call, machines, s)
@@ -96,6 +87,25 @@ func (opts *syncOptions) Run(ctx context.Context, e *env.Env, p *operator.Plane,
 		return operator.DepotFault(fmt.Errorf("the depot does not have the team's list: %w", s.depotErr))
 	}
 	return err
+}
+
+// newRun returns a run that has no machines yet.
+func (opts *syncOptions) newRun(c *command.Call, p *operator.Plane) (*syncRun, error) {
+	list, err := p.TeamForMachines()
+	if err != nil {
+		return nil, err
+	}
+	list.TakeOver = opts.TakeOver
+	inForce, err := p.TeamLists()
+	if err != nil {
+		return nil, err
+	}
+	s := &syncRun{Delivery: team.Delivery{List: *list, InForce: inForce}, opts: opts, call: c, plane: p,
+		hadLogins: list.AuthorizedKeys, names: p.Team().Names(), number: upkeep.ChangeNumber()}
+	if opts.AuthorizedKeysSet {
+		s.List.AuthorizedKeys = opts.AuthorizedKeys
+	}
+	return s, nil
 }
 
 // withoutPlane gives the list to the selected machines that have a link. It prints their results.

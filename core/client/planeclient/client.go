@@ -397,6 +397,10 @@ func (c *Client) refused(resp *http.Response, d wire.ErrorDetail) error {
 		}
 	case http.StatusForbidden, http.StatusConflict:
 		e.Exit = fault.Refused
+		if d.Code == wire.CodeServerRestored {
+			e.Msg = "the server needs attention: it was restored from a backup, and serves only machines until it is up to date"
+			e.Hint = wire.RestoredHint
+		}
 	case http.StatusBadRequest:
 		e.Exit = fault.Usage
 	case http.StatusTooManyRequests, http.StatusServiceUnavailable:

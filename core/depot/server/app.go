@@ -10,6 +10,7 @@ import (
 	"fleet.example/fleet/core/depot"
 	"fleet.example/fleet/core/depot/serveflag"
 	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/secret"
 )
 
 const maxGiB = 1 << 20
@@ -17,11 +18,17 @@ const maxGiB = 1 << 20
 // App describes the program depotd.
 func App(version string) *command.App {
 	return &command.App{
-		Name:     "depotd",
-		Summary:  "the built-in depot of fleet",
-		Version:  version,
-		Signals:  true,
-		Commands: []*command.Command{serveflag.Command(runServe), {Name: "version", Summary: "print the version", Run: runVersion}},
+		Name:    "depotd",
+		Summary: "the built-in depot of fleet",
+		Version: version,
+		Signals: true,
+		Commands: []*command.Command{
+			serveflag.Command(runServe),
+			{Name: "version", Summary: "print the version", Run: runVersion},
+			// planed runs these two under the depot's account.
+			{Name: "save-part", Args: "DIR", Summary: "print the depot's part of a backup", Min: 1, Max: 1, Hidden: true, Run: runSavePart},
+			{Name: "restore-part", Args: "DIR [DIGEST]", Summary: "read the depot's part of a backup", Min: 1, Max: 2, Hidden: true, Run: runRestorePart},
+		},
 	}
 }
 
@@ -54,4 +61,16 @@ func runServe(ctx context.Context, c *command.Call, opts *serveflag.Options) err
 	c.Stdout.Printf("The depot listens on %s. To use it, run on your computer:\n", listener.Addr())
 	c.Stdout.Printf("  %s\n", command.Quote("fleet", "depot", "use", url, "--pin", server.Pin()))
 	return server.Serve(ctx, listener)
+}
+
+func runSavePart(_ context.Context, c *command.Call) error { return Backup(c.Stdout.Raw(), c.Arg(0)) }
+
+func runRestorePart(_ context.Context, c *command.Call) (err error) {
+	var invitation secret.Digest
+	if c.Arg(1) != "" {
+		if invitation, err = secret.ParseDigest(c.Arg(1)); err != nil {
+			return err
+		}
+	}
+	return Restore(c.Input(), c.Arg(0), invitation)
 }

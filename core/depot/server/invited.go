@@ -3,13 +3,11 @@ package server
 import (
 	"bytes"
 	"errors"
-	"io"
 	"io/fs"
 	"net/http"
 	"os"
 	"path/filepath"
 	"slices"
-	"strings"
 
 	"golang.org/x/crypto/ssh"
 
@@ -82,23 +80,22 @@ func (s *Server) endInvited(former []string) error {
 
 // acceptInvitation stores the first key that comes with the secret of an invitation.
 func (s *Server) acceptInvitation(_ http.ResponseWriter, r *http.Request) error {
+	if err := s.checkRestored(""); err != nil {
+		return err
+	}
 	signers, err := s.readSigners()
 	if err != nil {
 		return err
 	}
-	presented := secret.Of(strings.TrimPrefix(r.Header.Get("Authorization"), "Bearer ")).Digest()
+	presented := bearer(r).Digest()
 	all := invitation.InSigners(signers)
 	n := slices.IndexFunc(all, func(i invitation.AtDepot) bool { return secret.Match(presented, i.Digest) == 0 })
 	if n < 0 {
 		return refusal{http.StatusForbidden, "it does not know this invitation"}
 	}
-	body, err := io.ReadAll(io.LimitReader(r.Body, maxKeyLine))
+	key, err := keyInBody(r)
 	if err != nil {
-		return errNotValid
-	}
-	key, _, _, _, err := ssh.ParseAuthorizedKey(body)
-	if err != nil {
-		return errNotValid
+		return err
 	}
 	return s.storeInvited(all[n], key)
 }

@@ -23,6 +23,9 @@ func (s *Server) meet(w http.ResponseWriter, r *http.Request) error {
 		return refusal{http.StatusBadRequest, "the request is not valid"}
 	}
 	terms, err := s.authorize(r, depot.MeetingSlot(name, party))
+	if err == nil {
+		err = s.checkRestored(terms.Signer)
+	}
 	if err != nil {
 		return err
 	}

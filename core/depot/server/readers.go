@@ -103,7 +103,10 @@ func (s *Server) givePass(w http.ResponseWriter, r *http.Request) error {
 	if json.NewDecoder(io.LimitReader(r.Body, maxRoomRequest)).Decode(&signed) != nil {
 		return errNotValid
 	}
-	signer, err := verify(slices.DeleteFunc(team.Signers(), s.expired), wire.NamespacePass, signed)
+	if err := s.checkRestoredSigner(wire.NamespacePass, signed); err != nil {
+		return err
+	}
+	signer, err := s.verify(slices.DeleteFunc(team.Signers(), s.expired), wire.NamespacePass, signed)
 	if err != nil {
 		return refusal{http.StatusForbidden, "your SSH key is not in the list that it has of this team, or has expired"}
 	}
@@ -127,7 +130,7 @@ func (s *Server) presentKey(r *http.Request, team *chainedTeam, slots ...string)
 		key, present := teamlist.FindKey(team.Keys, terms.Signer)
 		if valid && present && s.now().Before(terms.Until) && !s.expired(key.Signer) {
 			s.strangers.recognize(r)
-			return key, nil
+			return key, s.checkRestored(key.Fingerprint)
 		}
 	}
 	return teamlist.Key{}, errNoPass

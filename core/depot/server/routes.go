@@ -67,6 +67,9 @@ func (s *Server) routes() http.Handler {
 	mux.Handle("GET "+depot.PathDirectories+"{team}", s.handle(s.readDirectory))                         // the holder of its pass
 	mux.Handle("POST "+depot.PathDirectories+"{team}", s.handle(s.addToDirectory))                       // the same, with all rights
 	mux.Handle("DELETE "+depot.PathDirectories+"{team}/invitations/{name}", s.handle(s.useUpInvitation)) // the same, if invited
+
+	mux.Handle("POST "+depot.PathRestore, s.handle(s.claimRestore)) // the holder of the restore's invitation
+	mux.Handle("DELETE "+depot.PathRestore, s.handle(s.endRestore)) // the same
 	return mux
 }
 
@@ -94,7 +97,7 @@ func (s *Server) makeRoom(w http.ResponseWriter, r *http.Request) error {
 	if err != nil {
 		return err
 	}
-	signer, err := verify(keys, wire.NamespaceRoom, signed)
+	signer, err := s.verify(keys, wire.NamespaceRoom, signed)
 	if err != nil {
 		return err
 	}

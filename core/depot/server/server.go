@@ -17,6 +17,7 @@ import (
 	"golang.org/x/net/netutil"
 
 	"fleet.example/fleet/core/depot"
+	"fleet.example/fleet/core/protocol/restoremark"
 	"fleet.example/fleet/core/system/filelock"
 )
 
@@ -49,6 +50,7 @@ type Server struct {
 	uploads  *uploads
 	places   places
 	cache    teamCache
+	restored *restoremark.Mark
 
 	strangers strangers
 	shares    shares
@@ -59,7 +61,7 @@ type Server struct {
 // Open locks the depot's directory, and creates what is missing in it.
 func Open(c Config) (*Server, error) {
 	s := &Server{signers: c.Signers, teams: filepath.Join(c.Data, teamsDir), staged: filepath.Join(c.Data, stagedDir),
-		invited: filepath.Join(c.Data, invitedDir), log: c.Log, now: c.Now}
+		invited: filepath.Join(c.Data, invitedDir), restored: restoremark.Open(c.Data), log: c.Log, now: c.Now}
 	_, err := s.knownKeys()
 	if err != nil {
 		return nil, err

@@ -70,6 +70,9 @@ func (s *Server) getFromShelf(w http.ResponseWriter, r *http.Request) error {
 func (s *Server) shelfWriter(r *http.Request) (fingerprint string, full bool, err error) {
 	id := r.PathValue("id")
 	terms, err := s.authorize(r, depot.ShelfSlot(id))
+	if err == nil {
+		err = s.checkRestored(terms.Signer)
+	}
 	if err != nil {
 		return "", false, err
 	}

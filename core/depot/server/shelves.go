@@ -21,6 +21,8 @@ import (
 	"fleet.example/fleet/core/system/durable"
 )
 
+const shelvesDir = "shelves"
+
 // shelves keeps the objects of all teams' shelves in DIR/shelves. Each is one file, whose name is the hash of its path,
 // and which has a line with its label before the content. An object therefore appears and goes as a whole. It is safe for
 // concurrent use.
@@ -50,7 +52,7 @@ var errNotOwn = errors.New("a key without all rights deletes only what it has pu
 
 // openShelves reads all labels. It leaves out a damaged file, so that the rest of the depot stays in service.
 func openShelves(dir string, store *store, log *slog.Logger) (*shelves, error) {
-	s := &shelves{dir: filepath.Join(dir, "shelves"), store: store}
+	s := &shelves{dir: filepath.Join(dir, shelvesDir), store: store}
 	if err := errors.Join(os.MkdirAll(s.dir, 0o700), durable.SyncDir(dir)); err != nil {
 		return nil, err
 	}

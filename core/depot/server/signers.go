@@ -79,7 +79,8 @@ func (s *Server) ownKeys(lists []signerfile.TeamList) ([]wire.Signer, error) {
 	for _, list := range lists {
 		keys = slices.DeleteFunc(keys, func(key wire.Signer) bool { return slices.Contains(list.Former, key.Fingerprint) })
 	}
-	return keys, nil
+	restoring, err := s.restoringKeys()
+	return append(keys, restoring...), err
 }
 
 // knownKeys returns the keys that may make room.
@@ -118,12 +119,15 @@ func (s *Server) maySend(fingerprint, team string, lists []signerfile.TeamList) 
 }
 
 // verify returns the fingerprint of the key that has signed a request.
-func verify(keys []wire.Signer, namespace string, signed depot.SignedRequest) (string, error) {
+func (s *Server) verify(keys []wire.Signer, namespace string, signed depot.SignedRequest) (string, error) {
 	public, err := signerfile.PublicKeys(keys)
 	if err != nil {
 		return "", err
 	}
 	signer, err := artifact.Signers(public).VerifyIn(namespace, signed.Text, []byte(signed.Signature))
+	if err := s.checkRestored(signer); err != nil {
+		return "", err
+	}
 	switch {
 	case errors.Is(err, artifact.ErrUntrusted):
 		return "", refusal{http.StatusForbidden, "your SSH key is not in its file of signers, nor in a team's list"}
@@ -141,7 +145,7 @@ func (s *Server) openTeamRequest(signed depot.SignedRequest) (request depot.Team
 	if err != nil {
 		return request, "", err
 	}
-	if signer, err = verify(signerfile.OfKind(keys, wire.SignerFull), wire.NamespaceDepotTeam, signed); err != nil {
+	if signer, err = s.verify(signerfile.OfKind(keys, wire.SignerFull), wire.NamespaceDepotTeam, signed); err != nil {
 		return request, "", err
 	}
 	if json.Unmarshal(signed.Text, &request) != nil || request.Pin != s.Pin() {

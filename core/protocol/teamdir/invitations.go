@@ -108,3 +108,9 @@ func (a *Accepted) envelopes(ring *keyRing, served []string, now time.Time) (env
 	}
 	return envelopes, nil
 }
+
+// WasInvited reports whether the directory records an invitation for a key, also one that has ended.
+func (a *Accepted) WasInvited(fingerprint string) bool {
+	_, found := a.Chain.parts[part{fingerprint, partInvitation}]
+	return found
+}

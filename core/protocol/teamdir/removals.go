@@ -116,3 +116,9 @@ func (a *Accepted) describe(parts []part) (lines []string) {
 	slices.Sort(lines)
 	return lines
 }
+
+// HasDecidedLabel reports whether a member has set or removed a label of a machine.
+func (a *Accepted) HasDecidedLabel(machine, key string) bool {
+	_, found := a.Chain.parts[part{machine, partLabel + key}]
+	return found
+}

@@ -126,6 +126,8 @@ type Overview struct {
 	// see all tokens.
 	Expiring    []Expiry `json:"expiring,omitempty"`
 	CannotWrite bool     `json:"cannot_write"` // the last write to the store failed
+	// Backup is omitted unless planed setup has turned on the nightly backup.
+	Backup *BackupState `json:"backup,omitempty"`
 }
 
 // Concern names the machines that need attention for one reason.

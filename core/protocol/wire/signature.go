@@ -6,6 +6,7 @@ const (
 	NamespaceLogin     = "fleet-login@v1"      // for a LoginMessage: a person logs in
 	NamespaceAdmit     = "fleet-admit@v1"      // for an AdmitMessage: a person touches a security key to admit a machine
 	NamespaceChange    = "fleet-change@v1"     // for a ChangeMessage: a person changes access rights (R8)
+	NamespaceBackup    = "fleet-backup@v1"     // for the digest of a server's backup
 	NamespaceArtifact  = "fleet-artifact@v1"   // for the manifest of an artifact
 	NamespaceMaterial  = "fleet-material@v1"   // for a Statement
 	NamespaceBatch     = "fleet-batch@v1"      // for the root of a batch of orders or stops

@@ -14,6 +14,7 @@ import (
 	"fleet.example/fleet/core/depot"
 	"fleet.example/fleet/core/depot/s3"
 	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/secret"
 	"fleet.example/fleet/core/system/durable"
 )
@@ -160,6 +161,8 @@ func DepotFault(err error) error {
 		return fault.New(fault.Unreachable, "depot_unreachable", "%w", err)
 	case refused && refusal.Status == http.StatusInsufficientStorage:
 		return fault.New(fault.Refused, "depot_refused", "%w", err).WithHint("to see what it holds, run: fleet depot show\nits operator can raise --max-gib")
+	case refused && refusal.Status == depot.StatusRestored:
+		return fault.New(fault.Refused, wire.CodeServerRestored, "%w", err).WithHint(wire.RestoredHint)
 	case refused:
 		return fault.New(fault.Refused, "depot_refused", "%w", err)
 	}

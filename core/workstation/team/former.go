@@ -53,6 +53,8 @@ type Remains struct {
 	NotAtPlane    []string       `json:"not_at_plane,omitempty"` // IDs
 	// NotInTeam has the machines of members that only the plane has, as after an admission that was cut off.
 	NotInTeam []wire.MachinePlace `json:"-"`
+	// Revived has the IDs of the machines that the team has deleted, and that a restore has brought back at the plane.
+	Revived []string `json:"revived,omitempty"`
 }
 
 // Open reports whether a removed person may still have access. A machine in OtherSide or OlderAgents confirms no removal,
@@ -86,6 +88,10 @@ func ReportedRemains(ctx context.Context, s Session, client *planeclient.Client)
 		where = confirmed.whereUnconfirmed
 		r = Remains{Unexplained: confirmed.unexplained(), OtherSide: confirmed.otherSide(), OlderAgents: found.older,
 			LabelDisputes: found.disputes, NotInTeam: found.unshared, NotAtPlane: found.missing}
+		if r.Revived, err = deletedAmong(s, found.extra); err != nil {
+			return r, err
+		}
+		r.NotInTeam = slices.DeleteFunc(r.NotInTeam, func(m wire.MachinePlace) bool { return slices.Contains(r.Revived, m.ID) })
 	}
 	var persons wire.Persons
 	if len(v.List.Former) > 0 {
@@ -131,6 +137,7 @@ type census struct {
 	disputes []LabelDispute
 	unshared []wire.MachinePlace
 	missing  []string // the IDs that only the team has
+	extra    []string // the IDs that only the plane has
 }
 
 func takeCensus(ctx context.Context, p *operator.Plane, client *planeclient.Client) (census, error) {
@@ -147,6 +154,9 @@ func takeCensus(ctx context.Context, p *operator.Plane, client *planeclient.Clie
 		entry, err := p.TeamEntry(strings.Clone(m.ID))
 		if entry.ID == "" && p.Team().List.Member(m.Owner) != nil {
 			found.unshared = append(found.unshared, wire.MachinePlace{Name: strings.Clone(m.Name), ID: strings.Clone(m.ID)})
+		}
+		if entry.ID == "" {
+			found.extra = append(found.extra, strings.Clone(m.ID))
 		}
 		if entry.ID != "" && !maps.Equal(entry.GivenLabels(), m.Labels) {
 			found.disputes = append(found.disputes, NewLabelDispute(entry, m.Labels))

@@ -94,7 +94,7 @@ func logIn(c *command.Call, p *operator.Plane, client *planeclient.Client, key s
 // explainRefusal adds what the team's list says about a key that the plane has refused.
 func explainRefusal(f *fault.Error, p *operator.Plane, fingerprint string) error {
 	switch key, listed := teamlist.FindKey(p.Team().List.Keys(), fingerprint); {
-	case f.Exit != fault.NeedPerson && f.Exit != fault.Refused:
+	case f.Exit != fault.NeedPerson && f.Exit != fault.Refused, f.Code == wire.CodeServerRestored:
 		return f
 	case !listed:
 		return f.WithHint("the key %s is not in the team; an administrator gives it access with fleet team add", fingerprint)

@@ -1,0 +1,233 @@
+package team
+
+import (
+	"context"
+	"strings"
+	"time"
+
+	"fleet.example/fleet/core/cli/people"
+	"fleet.example/fleet/core/client/planeclient"
+	"fleet.example/fleet/core/client/proxy"
+	"fleet.example/fleet/core/command"
+	"fleet.example/fleet/core/depot"
+	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/protocol/invitation"
+	"fleet.example/fleet/core/protocol/signerfile"
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/text/printable"
+	"fleet.example/fleet/core/workstation/ask"
+	"fleet.example/fleet/core/workstation/keyring"
+	"fleet.example/fleet/core/workstation/operator"
+	"fleet.example/fleet/core/workstation/release/releasing"
+	"fleet.example/fleet/core/workstation/team"
+	"fleet.example/fleet/core/workstation/team/teamcall"
+)
+
+// restoredServer is the part of fleet team sync --invite-file that comes before the machines. The server stays closed until the
+// last step, and each step can be repeated. The depot opens before the plane, so an open plane means that nothing is left.
+type restoredServer struct {
+	call    *command.Call
+	opts    *syncOptions
+	invited invitation.Invitation
+	key     wire.Signer
+	depot   depot.BuiltIn
+	plane   *operator.Plane
+}
+
+func bringUpToDate(ctx context.Context, c *command.Call, opts *syncOptions) error {
+	r := &restoredServer{call: c, opts: opts}
+	if err := r.read(opts.InviteFile); err != nil {
+		return err
+	}
+	at := r.invited.Servers
+	r.depot.Client = depot.NewClient(at.Depot, at.DepotPin, depot.Route{Proxy: proxy.FromEnv(c.Getenv)})
+	defer r.depot.Close()
+	if err := r.refillDepot(ctx); err != nil {
+		return err
+	}
+	state, err := r.logIn(ctx)
+	if err != nil {
+		return err
+	}
+	if !state.Restored {
+		c.Notef("the server is up to date already")
+		return r.openDepot(ctx)
+	}
+	return r.catchUp(ctx, state)
+}
+
+// read finds the invitation and the person's key. It does not open the team, because that would ask the closed depot.
+func (r *restoredServer) read(inviteFile string) (err error) {
+	if r.invited, err = (&people.Login{InviteFile: inviteFile}).Invitation(r.call); err != nil {
+		return err
+	}
+	if r.invited.Servers == nil {
+		return fault.Usagef("%s is not the invitation of planed setup --restore", inviteFile)
+	}
+	p, err := operator.PlaneWithoutTeam(r.call)
+	if err != nil {
+		return err
+	}
+	if url := r.invited.Servers.Plane; url != p.URL() {
+		return fault.Usagef("the restored plane is %s, but this computer uses %s", url, p.URL()).
+			WithHint("choose the plane with --plane; if it has moved after the backup, restore a later backup")
+	}
+	key := keyring.Key{Call: r.call, Plane: p, File: r.opts.OrOrder.SignKey}
+	defer key.Close()
+	public, err := key.PublicKey()
+	if err != nil {
+		return err
+	}
+	r.key = signerfile.Of(public)
+	return nil
+}
+
+func (r *restoredServer) session() team.Session {
+	return teamcall.Session(r.call, r.plane, r.opts.OrOrder.SignKey)
+}
+
+// usesDepot reports whether the restored depot is the team's.
+func (r *restoredServer) usesDepot() bool {
+	v := r.plane.Team()
+	return v.HasBuiltInDepot() && v.Settings.Depot.Pin == r.invited.Servers.DepotPin
+}
+
+// refillDepot also fetches what the backup has and this computer lacks.
+func (r *restoredServer) refillDepot(ctx context.Context) (err error) {
+	claimErr := r.depot.ClaimRestore(ctx, r.invited.Servers.DepotSecret, r.key.Key)
+	if r.plane, err = teamcall.Plane(r.call); err != nil {
+		return err
+	}
+	if claimErr != nil && r.usesDepot() {
+		return operator.DepotFault(claimErr)
+	}
+	return team.Exchange(ctx, r.session())
+}
+
+func (r *restoredServer) logIn(ctx context.Context) (state wire.RestoreState, err error) {
+	member, key := r.plane.Team().Holder(r.key.Fingerprint)
+	if member == nil || !member.Admin || key.Limited {
+		return state, fault.New(fault.Refused, wire.CodeForbidden, "only an administrator of the team brings a restored server up to date").
+			WithHint("give the invitation to an administrator; fleet team status names them")
+	}
+	client, err := planeclient.New(planeclient.Options{URL: r.plane.URL(), RootsPEM: r.plane.RootsPEM(), Context: ctx})
+	if err != nil {
+		return state, err
+	}
+	defer client.Close()
+	claim := wire.RestoreClaim{Invite: r.invited.Secret.Reveal(), PublicKey: r.key.Key, Name: member.Name}
+	if state, err = client.ClaimRestore(ctx, claim); err != nil {
+		return state, err
+	}
+	login := people.Login{KeyFile: r.opts.OrOrder.SignKey}
+	_, err = login.LogIn(ctx, r.call, r.plane.URL())
+	return state, err
+}
+
+func (r *restoredServer) catchUp(ctx context.Context, state wire.RestoreState) error {
+	c := r.call
+	client, err := ask.Connect(c)
+	if err != nil {
+		return err
+	}
+	defer client.Close()
+	if err := r.checkOwnList(ctx, client, state); err != nil {
+		return err
+	}
+	left, err := team.CatchUp(ctx, r.session(), client, state.BackupAt.Time)
+	if err != nil {
+		return err
+	}
+	if err := r.sendList(ctx); err != nil {
+		return err
+	}
+	noteLeftovers(c, left, state.BackupAt.Time)
+	if err := c.Agree(ctx, r.opts.Yes, "Open the server for everybody (yes/no)? "); err != nil {
+		return fault.New(fault.Refused, "not_confirmed", "the server stays closed to everybody but you").WithHint("when you are ready, run this command again")
+	}
+	r.opts.Yes = true
+	if err := r.openDepot(ctx); err != nil {
+		return err
+	}
+	if err := client.EndRestore(ctx); err != nil {
+		return err
+	}
+	c.Notef("The server is open again. Your colleagues run: fleet login")
+	releases, _ := releasing.ListIfAny(ctx, c, r.plane) // the overview reports the error
+	for _, release := range releases {
+		if release.Problem != nil {
+			c.Notef("%s; for the next step, run: %s", release.Problem.Message, command.Quote("fleet", "release", "ls", release.Name))
+		}
+	}
+	return nil
+}
+
+// checkOwnList keeps a computer that has missed a removal from letting the removed person in again.
+func (r *restoredServer) checkOwnList(ctx context.Context, client *planeclient.Client, state wire.RestoreState) error {
+	all, back, err := team.CountWitnesses(ctx, r.session(), client, state)
+	if err != nil {
+		return err
+	}
+	if err := r.plane.CheckLatestListOfTeam(ctx, client, nil); err != nil && !r.opts.TakeOver {
+		return fault.Of(err).WithHint("%sthe administrator who has last changed the team runs this command, with the same invitation\n"+
+			"if no computer has that change any more, add --take-over, and then repeat its fleet team rm or add", team.WithGit(r.plane.Team(), operator.PullHint+"\n"))
+	}
+	if all > 0 && back == 0 && !r.opts.Yes {
+		return fault.New(fault.NotYet, "no_machine_back", "no machine has checked since the restore, so nothing shows that this computer knows of every removal").
+			WithHint("run this command again in a few minutes\nif nobody else has changed the team since your last command, you can add --yes")
+	}
+	return nil
+}
+
+// sendList gives the list to a depot that does not keep the directory, and makes sure that the depot has it.
+func (r *restoredServer) sendList(ctx context.Context) error {
+	if !r.usesDepot() {
+		return nil
+	}
+	run, err := r.opts.newRun(r.call, r.plane)
+	if err != nil {
+		return err
+	}
+	if err := run.sendToDepot(ctx); err != nil {
+		return operator.DepotFault(err)
+	}
+	v := r.plane.Team()
+	state, err := r.depot.TeamState(ctx, v.List.Team)
+	if err == nil && v.Chained() && state.List != string(v.Chain.Pin) {
+		return fault.New(fault.Refused, "depot_refused", "the depot has not taken the team's list, so the server stays closed").WithHint("fleet team status says more")
+	}
+	return operator.DepotFault(err)
+}
+
+func (r *restoredServer) openDepot(ctx context.Context) error {
+	err := r.depot.EndRestore(ctx, r.invited.Servers.DepotSecret)
+	if err != nil && !r.usesDepot() {
+		r.call.Notef("fleet: warning: the server's depot, which the team does not use, stays closed: %s", err)
+		return nil
+	}
+	return operator.DepotFault(err)
+}
+
+func noteLeftovers(c *command.Call, left team.Leftovers, backupAt time.Time) {
+	c.Notef("The backup is from %s. The team's computers cannot repeat everything since then:", printable.Time(backupAt))
+	for _, m := range left.Forgotten {
+		c.Notef("  %s came after the backup, and must join again; first run: fleet delete %s", m.Label(), m.ID)
+	}
+	for _, name := range left.Images {
+		c.Notef("  the image %s is newer, so a plane with a gate token refuses its copies; then run: fleet image build %[1]s", name)
+	}
+	for _, name := range left.NoLogin {
+		c.Notef("  %s cannot log in; to change that, run: fleet team add %[1]s --invite %[1]s.invite", name)
+	}
+	for _, a := range left.Unlisted {
+		if token, isToken := strings.CutPrefix(a.Name, "token:"); isToken {
+			c.Notef("  the token %s of %s works; if it was ended since, run: %s", token, a.Person, command.Quote("fleet", "token", "rm", token))
+		} else {
+			c.Notef("  %s logs in with the key %s, which is not in the team; if that was ended since, run: %s", a.Person, a.Key,
+				command.Quote("fleet", "person", "key", "rm", a.Person, a.Key))
+		}
+	}
+	c.Notef("  newer tokens, and all invitations of fleet person add, no longer work")
+	c.Notef("  a fleet person lock, and a rotation of the gate token, the URL or the root, must be repeated")
+	c.Notef("  newer orders and versions, and the output of all orders, are not in a backup")
+}

@@ -1,0 +1,25 @@
+package depot
+
+import (
+	"context"
+	"net/http"
+
+	"fleet.example/fleet/core/secret"
+)
+
+// PathRestore lets a key into a restored depot (POST its line of authorized_keys), and opens that depot for everybody (DELETE).
+// The bearer token is the depot's secret in the invitation of the restore. A depot that is up to date ignores both.
+const PathRestore = "/v1/restore"
+
+// StatusRestored is the answer of a restored depot to every other key.
+const StatusRestored = http.StatusLocked
+
+// ClaimRestore makes a public key a signer of a restored depot, until EndRestore.
+func (b BuiltIn) ClaimRestore(ctx context.Context, invitation secret.Text, key string) error {
+	return b.withInvitation(ctx, invitation, request{method: http.MethodPost, path: PathRestore, body: [][]byte{[]byte(key)}})
+}
+
+// EndRestore tells a restored depot that it is up to date.
+func (b BuiltIn) EndRestore(ctx context.Context, invitation secret.Text) error {
+	return b.withInvitation(ctx, invitation, request{method: http.MethodDelete, path: PathRestore})
+}

@@ -1,0 +1,79 @@
+package server
+
+import (
+	"bytes"
+	"net/http"
+	"testing"
+	"time"
+
+	"golang.org/x/crypto/ssh"
+
+	"fleet.example/fleet/core/depot"
+	"fleet.example/fleet/core/protocol/signerfile"
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/secret"
+)
+
+func TestRestoredDepotServesOnlyMachinesAndTheInvitedKey(t *testing.T) { // R54
+	f := newFixture(t)
+	ctx := t.Context()
+	room := f.room(1 << 20)
+	output := depot.Object{Slot: depot.RandomSlot(), Stream: depot.Output}
+	must(t, f.put(room, output, "some output"))
+	must(t, f.Shelf("team").Put(ctx, room, "version", []byte("v1"), time.Time{}))
+	var saved bytes.Buffer
+	must(t, Backup(&saved, f.config.Data))
+	if bytes.Contains(saved.Bytes(), []byte("some output")) {
+		t.Error("the backup has output")
+	}
+	f.stop()
+	f.config.Data = t.TempDir()
+	invite := secret.New("fd_")
+	if Restore(bytes.NewReader(saved.Bytes()[:1024]), f.config.Data, invite.Digest()) == nil {
+		t.Error("half an archive counts as a whole one")
+	}
+	must(t, Restore(&saved, f.config.Data, invite.Digest()))
+	f.start()
+
+	admin := newSigner(t)
+	reserve := func(by ssh.Signer) error {
+		_, err := f.Reserve(ctx, need(by, wire.NamespaceRoom, time.Hour, 1))
+		return err
+	}
+	refused := func(status int, err error) {
+		t.Helper()
+		if !depot.HasStatus(err, status) {
+			t.Errorf("want %d, got %v", status, err)
+		}
+	}
+	must(t, f.put(room, output, "late output"))
+	must(t, f.ClaimRestore(ctx, invite, signerfile.Of(admin.PublicKey()).Key))
+	must(t, reserve(admin))
+	refused(http.StatusForbidden, f.ClaimRestore(ctx, secret.Of("guess"), signerfile.Of(f.signer.PublicKey()).Key))
+	refused(http.StatusForbidden, f.EndRestore(ctx, secret.Of("guess")))
+	refused(depot.StatusRestored, reserve(f.signer))
+	refused(depot.StatusRestored, f.Shelf("team").Delete(ctx, room, "version"))
+	refused(depot.StatusRestored, f.SendTeam(ctx, nil, need(f.signer, wire.NamespaceDepotTeam, 0, 0).Sign))
+
+	must(t, f.EndRestore(ctx, invite))
+	must(t, reserve(f.signer))
+	refused(http.StatusForbidden, reserve(admin))
+	_, err := f.Shelf("team").Get(ctx, "version")
+	must(t, err)
+}
+
+func TestRestoreKeepsTheDepotThatIsThere(t *testing.T) {
+	f := newFixture(t)
+	var own, other bytes.Buffer
+	must(t, Backup(&own, f.config.Data))
+	must(t, Backup(&other, newFixture(t).config.Data))
+	must(t, f.Shelf("team").Put(t.Context(), f.room(1), "newer", []byte("v2"), time.Time{}))
+	f.stop()
+	if Restore(&other, f.config.Data, secret.Digest{}) == nil {
+		t.Error("restored over another depot")
+	}
+	must(t, Restore(&own, f.config.Data, secret.Digest{}))
+	f.start()
+	_, err := f.Shelf("team").Get(t.Context(), "newer")
+	must(t, err)
+}

@@ -1,0 +1,97 @@
+package server
+
+import (
+	"errors"
+	"io"
+	"net/http"
+	"path/filepath"
+	"strings"
+
+	"golang.org/x/crypto/ssh"
+
+	"fleet.example/fleet/core/depot"
+	"fleet.example/fleet/core/protocol/restoremark"
+	"fleet.example/fleet/core/protocol/signerfile"
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/secret"
+	"fleet.example/fleet/core/system/durable"
+)
+
+// checkRestored refuses a key that a restored depot does not serve.
+func (s *Server) checkRestored(fingerprint string) error {
+	return restoreRefusal(s.restored.Check(fingerprint))
+}
+
+// checkRestoredSigner is checkRestored for the key that has signed a request, which need not be in the depot's list.
+func (s *Server) checkRestoredSigner(namespace string, signed depot.SignedRequest) error {
+	keys, err := s.restoringKeys()
+	if err != nil {
+		return err
+	}
+	signer, _ := s.verify(keys, namespace, signed) // it is empty for every other key
+	return s.checkRestored(signer)
+}
+
+func restoreRefusal(err error) error {
+	switch {
+	case errors.Is(err, restoremark.ErrRestored):
+		return refusal{depot.StatusRestored, err.Error()}
+	case errors.Is(err, restoremark.ErrSecret):
+		return refusal{http.StatusForbidden, err.Error()}
+	}
+	return err
+}
+
+// restoringKeys returns the keys that bring a restored depot up to date. Its list can be older than they are.
+func (s *Server) restoringKeys() ([]wire.Signer, error) {
+	state, err := s.restored.Read()
+	if state == nil {
+		return nil, err
+	}
+	var lines []byte
+	for _, key := range state.Keys {
+		lines = append(lines, key.Line...)
+	}
+	keys, _, err := signerfile.Parse(lines)
+	return keys, err
+}
+
+func bearer(r *http.Request) secret.Text {
+	return secret.Of(strings.TrimPrefix(r.Header.Get("Authorization"), "Bearer "))
+}
+
+func (s *Server) claimRestore(_ http.ResponseWriter, r *http.Request) error {
+	key, err := keyInBody(r)
+	if err != nil {
+		return err
+	}
+	_, err = s.restored.Claim(bearer(r), key)
+	return restoreRefusal(err)
+}
+
+func keyInBody(r *http.Request) (ssh.PublicKey, error) {
+	body, err := io.ReadAll(io.LimitReader(r.Body, maxKeyLine))
+	if err != nil {
+		return nil, errNotValid
+	}
+	key, _, _, _, err := ssh.ParseAuthorizedKey(body)
+	if err != nil {
+		return nil, errNotValid
+	}
+	return key, nil
+}
+
+func (s *Server) endRestore(_ http.ResponseWriter, r *http.Request) error {
+	if state, err := s.restored.Verify(bearer(r)); state == nil {
+		return restoreRefusal(err)
+	}
+	s.log.Info("the restored depot is up to date")
+	return openRestored(filepath.Dir(s.teams), s.restored)
+}
+
+func openRestored(dir string, mark *restoremark.Mark) error {
+	if err := durable.Remove(filepath.Join(dir, unpackedFile)); err != nil {
+		return err
+	}
+	return mark.Remove()
+}

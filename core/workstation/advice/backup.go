@@ -1,0 +1,19 @@
+package advice
+
+
+// backups returns the items for an old backup, and for what a restore has brought back. A restored server that is not up to date
+// gives no overview, and its refusal has the step.
+func (f *Facts) backups() (items []Item) {
+	if b := f.Overview.Backup; b != nil && b.Overdue {
+		problem := "the server has no backup"
+		if b.At != nil {
+			problem = "the server's last backup is from " + b.At.Shown()
+		}
+		items = append(items, item("old_backup", problem, onPlaneHost(Mend, "to back up now and every night", "sudo planed setup")))
+	}
+	if f.Team != nil && len(f.Team.Revived) > 0 {
+		items = append(items, about("revived", "deleted in the team, but not at the plane", f.Team.Revived,
+			step(Remove, "", "delete", word(f.Team.Revived[0])).by(f.Caller.member()).destroying("its credential and its waiting orders")))
+	}
+	return items
+}

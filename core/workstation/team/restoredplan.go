@@ -1,0 +1,79 @@
+package team
+
+import (
+	"slices"
+
+	"fleet.example/fleet/core/protocol/teamdir"
+	"fleet.example/fleet/core/protocol/teamlist"
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/workstation/operator"
+)
+
+// ending is what a restored plane must take from one person.
+type ending struct {
+	lock   bool
+	keys   []string // fingerprints
+	tokens []string
+}
+
+// planEnding repeats the team's removals for a person. A person who loses a key also loses all tokens, because they may have been
+// on the same stolen computer. A job's token has the job's name.
+func planEnding(v *teamdir.View, person wire.Person, tokens []wire.Token) (e ending) {
+	if person.Locked {
+		return e
+	}
+	var former []string
+	for _, f := range v.List.Former {
+		if IsLeaver(v, f.Name, person) {
+			return ending{lock: true}
+		}
+		former = append(former, f.Fingerprint)
+	}
+	for _, key := range person.Keys {
+		if GoesWith(v, key, former...) {
+			e.keys = append(e.keys, key.Fingerprint)
+		}
+	}
+	for _, token := range tokens {
+		hasLeft := func(f teamlist.Former) bool { return f.Name == token.Name && token.CreatedAt.Unix() <= f.At.Unix() }
+		if token.Owner == person.Name && (len(e.keys) > 0 || slices.ContainsFunc(v.List.Former, hasLeft)) {
+			e.tokens = append(e.tokens, token.Name)
+		}
+	}
+	return e
+}
+
+// wasDemoted reports whether an earlier list has given a member a wider role. Only then does the list lower a role at the
+// plane, which an owner can also have raised on purpose.
+func wasDemoted(member teamdir.Person, lists []*teamlist.Signed) bool {
+	role, _ := loginOf(member)
+	for _, list := range lists {
+		earlier := list.Member(member.Name)
+		if earlier != nil && earlier.Admin && !member.Admin {
+			return true
+		}
+		wasFull := func(key teamlist.Key) bool { return key.Comment == member.Name && key.Kind() == wire.SignerFull }
+		if role == wire.RoleLimited && slices.ContainsFunc(list.Keys(), wasFull) {
+			return true
+		}
+	}
+	return false
+}
+
+// planLabels returns the change that gives the plane an entry's labels. A label that no member has decided about stays.
+func planLabels(entry teamdir.Machine, atPlane map[string]string, isDecided func(machine, key string) bool) wire.LabelRequest {
+	change := wire.LabelRequest{Set: map[string]string{}}
+	signed := operator.TeamEntry{Labels: entry.Labels}.GivenLabels()
+	for key, value := range signed {
+		if was, has := atPlane[key]; !has || was != value {
+			change.Set[key] = value
+		}
+	}
+	for key := range atPlane {
+		if _, stays := signed[key]; !stays && isDecided(entry.ID, key) {
+			change.Remove = append(change.Remove, key)
+		}
+	}
+	slices.Sort(change.Remove)
+	return change
+}

@@ -1,0 +1,122 @@
+package api
+
+import (
+	"context"
+	"errors"
+	"net/http"
+	"slices"
+
+	"golang.org/x/crypto/ssh"
+
+	"fleet.example/fleet/core/protocol/restoremark"
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/secret"
+	"fleet.example/fleet/planed/login"
+	"fleet.example/fleet/planed/machine"
+	"fleet.example/fleet/planed/store"
+)
+
+var errRestored = &refusal{http.StatusConflict, wire.ErrorDetail{Code: wire.CodeServerRestored,
+	Message: restoremark.ErrRestored.Error(), Hint: "fleet team sync --invite-file fleet.invite"}}
+
+// closedWhileRestored has the routes that a restored plane refuses even to the administrator who brings it up to date.
+var closedWhileRestored = []string{
+	"GET " + wire.PathOverview, "POST " + wire.PathOrders, "POST " + wire.PathBatches, "POST " + wire.PathTokens, "POST " + wire.PathWebLinks,
+}
+
+// checkRestoredKey refuses a key that a restored plane does not serve.
+func (a *API) checkRestoredKey(fingerprint string) error {
+	err := a.Restored.Check(fingerprint)
+	if errors.Is(err, restoremark.ErrRestored) {
+		return errRestored
+	}
+	return err
+}
+
+// checkRestored also refuses a caller whose session is unknown, so that nobody is told to log in again in vain.
+func (a *API) checkRestored(rt *Route, who store.Principal) error {
+	if who.Kind != "person" || slices.Contains(closedWhileRestored, rt.Method+" "+rt.Path) {
+		return a.checkRestoredKey("")
+	}
+	return a.checkRestoredKey(who.Key)
+}
+
+// claimRestore handles POST /v1/restore.
+func (a *API) claimRestore(c *call, req wire.RestoreClaim) error {
+	if err := wire.CheckName(req.Name); err != nil {
+		return bad("name: %s", err)
+	}
+	key, err := login.ParseKey(req.PublicKey)
+	if err != nil {
+		return err
+	}
+	public, _, _, _, err := ssh.ParseAuthorizedKey([]byte(key.Authorized))
+	if err != nil {
+		return err
+	}
+	state, err := a.Restored.Claim(secret.Of(req.Invite), public)
+	if errors.Is(err, restoremark.ErrSecret) {
+		return a.refuseLogin(c, &refusal{http.StatusForbidden, wire.ErrorDetail{Code: wire.CodeForbidden, Message: err.Error()}}, key.Fingerprint)
+	}
+	if err != nil || state == nil {
+		return c.answerOr(wire.RestoreState{}, err)
+	}
+	err = a.makeOwner(c.ctx(), req.Name, store.AccessKey{Fingerprint: key.Fingerprint, Key: key.Authorized})
+	return c.answerOr(wire.RestoreState{Restored: true, BackupAt: wire.Time{Time: state.BackupAt}, AgeS: a.Now().Sub(state.RestoredAt).Seconds()}, err)
+}
+
+func (a *API) makeOwner(ctx context.Context, name string, key store.AccessKey) error {
+	persons, _, err := a.Store.Persons(ctx, a.Now())
+	if err != nil {
+		return err
+	}
+	for _, change := range ownerChanges(persons, name, key) {
+		change.By = machine.By{Actor: "local:restore", Owner: true}
+		change.At = a.Now()
+		if _, err := a.Store.ChangePerson(ctx, change); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// ownerChanges returns the changes that let a key log in as an owner. No other key gains a right by them. The team's list
+// brings back the keys that the person should have.
+func ownerChanges(persons []store.PersonInfo, name string, key store.AccessKey) (changes []store.PersonChange) {
+	for _, p := range persons {
+		i := slices.IndexFunc(p.Keys, func(k store.Key) bool { return k.Fingerprint == key.Fingerprint })
+		switch {
+		case i < 0 || p.Name == name:
+		case p.Keys[i].LastUsed.IsZero(): // anybody can add a public key to their own account
+			changes = append(changes, store.PersonChange{Name: p.Name, RemoveKey: key.Fingerprint})
+		default:
+			name = p.Name
+		}
+	}
+	for _, p := range persons {
+		if p.Name != name || p.Role == wire.RoleOwner && p.LockedAt.IsZero() {
+			continue
+		}
+		for _, other := range p.Keys {
+			if other.Fingerprint != key.Fingerprint {
+				changes = append(changes, store.PersonChange{Name: name, RemoveKey: other.Fingerprint})
+			}
+		}
+		changes = append(changes, store.PersonChange{Name: name, Lock: true}) // this ends the tokens
+		changes = append(changes, store.PersonChange{Name: name, Unlock: true})
+	}
+	return append(changes, store.PersonChange{Name: name, Role: wire.RoleOwner, Access: []store.AccessKey{key}})
+}
+
+// endRestore handles DELETE /v1/restore.
+func (a *API) endRestore(c *call) error { return c.answerOr(struct{}{}, a.Restored.Remove()) }
+
+func (a *API) addBackup(_ *call, doc *wire.Overview) error {
+	if a.LastBackup == nil {
+		return nil
+	}
+	if at, isOn := a.LastBackup(); isOn {
+		doc.Backup = &wire.BackupState{At: wire.TimeOf(at), Overdue: a.Now().Sub(at).Abs() > wire.BackupOverdueAfter}
+	}
+	return nil
+}
