@@ -15,20 +15,33 @@ import (
 	"fleet.example/fleet/planed/admin"
 	"fleet.example/fleet/planed/datadir"
 	"fleet.example/fleet/planed/restore"
+	"fleet.example/fleet/planed/setup"
 )
 
 func backupCommand() *command.Command {
+	var whole bool
 	return &command.Command{
-		Name: "backup", Args: "FILE", Summary: "write a consistent copy of the store to FILE", Min: 1, Max: 1,
-		Help: `FILE must not exist yet. It gets mode 0600, and its checksum is written to FILE.sha256 in
+		Name: "backup", Args: "FILE|--server", Summary: "back up the store to FILE, or the whole server", Max: 1,
+		Help: `With --server, as root, this does what planed setup does every night: it writes one encrypted file
+for planed setup --restore, and prints its path.
+
+FILE must not exist yet. It gets mode 0600, and its checksum is written to FILE.sha256 in
 the format of sha256sum. If FILE is a directory, the backup is a new file in it, with the time
 in its name. If FILE is -, the backup goes to standard output; this needs room for one copy
 of the store in the data directory.
 
-The backup does not contain the certificates and keys in the data directory. A plane cannot
-use the backup directly: planed restore turns it into a store.`,
-		Flags: command.Flags{dataFlag()},
-		Run:   func(ctx context.Context, c *command.Call) error { return runBackup(ctx, c, c.Arg(0)) },
+FILE does not contain the certificates and keys in the data directory. A plane cannot
+use it directly: planed restore turns it into a store.`,
+		Flags: command.Flags{dataFlag(), command.Bool(&whole, "server", "back up the plane and the depot into "+setup.BackupDir)},
+		Run: func(ctx context.Context, c *command.Call) error {
+			if whole == (len(c.Args) == 1) {
+				return fault.Usagef("give either FILE or --server").WithHint("usage: %s", c.Usage)
+			}
+			if whole {
+				return runServerBackup(ctx, c)
+			}
+			return runBackup(ctx, c, c.Arg(0))
+		},
 	}
 }
 
@@ -43,12 +56,12 @@ func runBackup(ctx context.Context, c *command.Call, file string) error {
 		if st, err := os.Stat(file); err == nil && st.IsDir() {
 			file = filepath.Join(file, "plane-"+time.Now().UTC().Format("20060102T150405.000Z")+".db")
 		}
-		return backup(ctx, file, dir, m)
+		return backUpStore(ctx, file, dir, m)
 	})
 }
 
-// backup writes a backup and its checksum to new files.
-func backup(ctx context.Context, file, dir string, m admin.Maintenance) error {
+// backUpStore writes a backup and its checksum to new files.
+func backUpStore(ctx context.Context, file, dir string, m admin.Maintenance) error {
 	return createFile(file, "write the backup", func(f *os.File) error {
 		if err := fillBackup(ctx, f, dir, m); err != nil {
 			return err

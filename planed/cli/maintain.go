@@ -13,6 +13,7 @@ import (
 
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/protocol/restoremark"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/system/durable"
 	"fleet.example/fleet/planed/admin"
@@ -64,6 +65,9 @@ func statusCommand() *command.Command {
 			ctx, cancel := context.WithTimeout(ctx, 10*time.Second)
 			defer cancel()
 			s, err := client.Status(ctx)
+			if closed := restoremark.Open(dir).Check(""); closed != nil {
+				c.Notef("planed: warning: %s\n%s", closed, wire.RestoredHint)
+			}
 			return c.Show(s, err, func() error { return printStatus(c.Stdout, s) })
 		},
 	}
@@ -244,6 +248,9 @@ store to a new database with planed migrate.`,
 			}
 			o := restore.Options{Dir: dir, Backup: opts.file, Audit: opts.replayAudit, Accept: opts.acceptLostDeletions,
 				DatabaseLost: opts.databaseLost, OtherRoot: opts.acceptOtherRoot, Now: time.Now}
+			if isServerBackup(opts.file) {
+				return fault.Usagef("%s is the backup of a whole server", opts.file).WithHint("%s", command.Quote("sudo", "planed", "setup", "--restore", opts.file))
+			}
 			if (o.Audit == "") != o.Accept {
 				return fault.Usagef("use either --replay-audit FILE or --accept-lost-deletions").
 					WithHint("the backup does not contain the deletions and locks made after it; see planed help restore")
@@ -261,6 +268,17 @@ store to a new database with planed migrate.`,
 func printRestored(out *command.Text, r *restore.Report, audit string) error {
 	w, flush := out.Buffered()
 	line := func(k, format string, args ...any) { w.Printf("%-12s %s\n", k, fmt.Sprintf(format, args...)) }
+	printRestoreReport(r, line)
+	if audit != "" {
+		line("next", "if planed serve --audit-sink writes to %s, move that file away: the plane does not start if this file has entries that the store does not have", audit)
+	} else {
+		line("next", "if you run planed serve with --audit-sink FILE, move that file away: the plane does not start if this file has entries that the store does not have")
+	}
+	line("next", "start the plane; people must log in again and run fleet audit verify --reset once")
+	return flush()
+}
+
+func printRestoreReport(r *restore.Report, line func(subject, format string, args ...any)) {
 	age := "made at an unknown time"
 	if r.AgeS != nil {
 		age = "made " + r.BackupAt.UTC().Format(time.RFC3339)
@@ -270,6 +288,7 @@ func printRestored(out *command.Text, r *restore.Report, audit string) error {
 	}
 	line("backup", "%s, audit entry %d", age, r.Head.Seq)
 	line("invalidated", "%d sessions, %d invitations, %d waiting machines", r.Sessions, r.Invitations, r.Enrollments)
+	line("unknown", "all tokens that are newer than the backup, also the join tokens of images and admissions")
 	if r.OtherRoot {
 		line("root", "the machines do not trust the root in the data directory; install each of them again")
 	}
@@ -307,13 +326,6 @@ func printRestored(out *command.Text, r *restore.Report, audit string) error {
 	if r.Database != "" {
 		line("next", "the store is now a file; to run replicas, move the store to a new database with planed migrate --from")
 	}
-	if audit != "" {
-		line("next", "if planed serve --audit-sink writes to %s, move that file away: the plane does not start if this file has entries that the store does not have", audit)
-	} else {
-		line("next", "if you run planed serve with --audit-sink FILE, move that file away: the plane does not start if this file has entries that the store does not have")
-	}
-	line("next", "start the plane; people must log in again and run fleet audit verify --reset once")
-	return flush()
 }
 
 type recoverOptions struct {

@@ -1,6 +1,7 @@
 package cli
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"path/filepath"
@@ -13,8 +14,14 @@ import (
 	"fleet.example/fleet/planed/setup"
 )
 
+type setupOptions struct {
+	setup.Options
+	restore setup.RestoreOptions
+	unpack  string
+}
+
 func setupCommand() *command.Command {
-	var opts setup.Options
+	var opts setupOptions
 	return &command.Command{
 		Name:    "setup",
 		Summary: "create and start the plane and the depot on this host",
@@ -26,24 +33,32 @@ The depot gets port 8444 of the plane's host. Where machines can reach only port
 a second name of this host in --depot-url. setup then configures nginx, with its module stream, to
 pass TLS through to both by name.
 
-You can repeat the command. It keeps all data, and restarts a service only to change its address,
+You can repeat the command. It keeps all data, and restarts a service only to change its settings,
 or to replace a program that it has copied.
 Until somebody has logged in, it takes a corrected --url, and replaces an invitation that has expired
-or is gone. A new invitation ends no key; after a theft, first run planed recover-owner --lock-others.`,
+or is gone. A new invitation ends no key; after a theft, first run planed recover-owner --lock-others.
+
+setup turns on the audit file and a nightly backup, and writes the recovery key that opens the
+backups. --restore verifies such a backup, and brings the server back with the same URLs and pins.
+It then serves only machines, until an administrator has run fleet team sync --invite-file with the
+new invitation. Without a team, add --replay-audit or --accept-lost-deletions.`,
 		Flags: append(command.JSONFlags(false),
 			command.String(&opts.URL, "url", "", "`URL` at which machines and people reach the plane: https://HOST[:PORT]"),
 			command.String(&opts.DepotURL, "depot-url", "", "`URL` at which they reach the depot (default: the one that it has, or https://HOST:8444)"),
 			command.String(&opts.Owner, "owner", "", "`NAME` of the first owner (default: the account that has run sudo, or admin)"),
 			command.String(&opts.InviteFile, "invite-out", "fleet.invite", "write the invitation to `FILE`"),
 			command.Bool(&opts.NewInvitation, "new-invitation", "write a new invitation, also if somebody has logged in"),
-		),
+			command.String(&opts.RecoveryKey, "recovery-key", "", "`FILE` of the recovery key (default: fleet-recovery.key, beside the invitation)"),
+			command.Bool(&opts.NewRecoveryKey, "new-recovery-key", "write a new recovery key for all later backups"),
+			command.String(&opts.restore.File, "restore", "", "bring the server back from the backup in `FILE`"),
+		).With(opts.restoreFlags()...),
 		Run: func(ctx context.Context, c *command.Call) error { return runSetup(ctx, c, opts) },
 	}
 }
 
-func runSetup(ctx context.Context, c *command.Call, opts setup.Options) (err error) {
-	if opts.URL == "" {
-		return fault.Usagef("--url URL is missing").WithHint("planed setup --url https://HOST")
+func runSetup(ctx context.Context, c *command.Call, opts setupOptions) (err error) {
+	if err := opts.checkRestore(c); err != nil {
+		return err
 	}
 	if err := wire.CheckName(opts.Owner); err != nil && opts.Owner != "" {
 		return fault.Usagef("--owner: %s", err)
@@ -56,12 +71,18 @@ func runSetup(ctx context.Context, c *command.Call, opts setup.Options) (err err
 	if opts.InviteFile, err = filepath.Abs(opts.InviteFile); err != nil {
 		return err
 	}
+	if opts.RecoveryKey, err = filepath.Abs(cmp.Or(opts.RecoveryKey, filepath.Join(filepath.Dir(opts.InviteFile), "fleet-recovery.key"))); err != nil {
+		return err
+	}
 	opts.Say = func(subject, format string, args ...any) {
 		if !c.WantsJSON() {
 			c.Stdout.Printf("%-11s %s\n", subject, fmt.Sprintf(format, args...))
 		}
 	}
-	result, err := setup.Run(ctx, opts)
+	if opts.restore.File != "" {
+		return runSetupRestore(ctx, c, opts)
+	}
+	result, err := setup.Run(ctx, opts.Options)
 	if err != nil {
 		return err
 	}
@@ -70,9 +91,13 @@ func runSetup(ctx context.Context, c *command.Call, opts setup.Options) (err err
 		noteNextSteps(c, result, opts.InviteFile)
 		return nil
 	}
+	return printPlane(c, result, opts.InviteFile)
+}
+
+func printPlane(c *command.Call, result *setup.Result, inviteFile string) error {
 	doc := wire.Plane{Schema: wire.SchemaPlane, URL: result.Plane.URL, CAPin: result.Plane.CAPin}
 	if result.Invited {
-		doc.InviteFile = opts.InviteFile
+		doc.InviteFile = inviteFile
 	}
 	return c.Print(doc)
 }
@@ -91,6 +116,10 @@ func noteNextSteps(c *command.Call, result *setup.Result, inviteFile string) {
 	if result.RootKey != "" {
 		c.Notef("Move %s off this host, into a password manager or onto an offline disk. Only planed ca needs it.", result.RootKey)
 	}
+	if result.RecoveryKey != "" {
+		c.Notef("Move %s off this host, into a password manager. No backup opens without it.", result.RecoveryKey)
+	}
+	c.Notef("Let another computer fetch the backup every day: scp %s .", result.LatestBackup)
 	if result.Invited {
 		c.Notef("Copy the invitation to your computer, and run there: fleet login --invite-file %s", command.Quote(filepath.Base(inviteFile)))
 	}

@@ -16,7 +16,8 @@ import (
 const (
 	depotSettings = "/etc/fleet-depot/settings"
 	depotSigners  = "/etc/fleet-depot/signers"
-	depotIdentity = "/var/lib/fleet-depot/identity.pem"
+	depotDir      = "/var/lib/fleet-depot"
+	depotIdentity = depotDir + "/identity.pem"
 )
 
 // setting returns the value of a variable in an EnvironmentFile of systemd, or "".
@@ -73,8 +74,7 @@ func (s *server) startDepot(ctx context.Context) error {
 	return nil
 }
 
-// findDepot sets depotPin, and returns an error until the depot answers. "listen" is empty for the unit's default.
-func (s *server) findDepot(ctx context.Context, listen string) error {
+func (s *server) readDepotPin() error {
 	text, err := readFile(depotIdentity)
 	if err != nil {
 		return err
@@ -91,6 +91,14 @@ func (s *server) findDepot(ctx context.Context, listen string) error {
 		return err
 	}
 	s.depotPin = ca.Pin(certificate)
+	return nil
+}
+
+// findDepot sets depotPin, and returns an error until the depot answers. "listen" is empty for the unit's default.
+func (s *server) findDepot(ctx context.Context, listen string) error {
+	if err := s.readDepotPin(); err != nil {
+		return err
+	}
 	if listen == "" {
 		listen = net.JoinHostPort("", depotPort)
 	}

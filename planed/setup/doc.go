@@ -10,6 +10,10 @@
 //   - Nothing that the plane's account can read has the depot's secret, and the plane's files do not name the depot. The
 //     depot has only the digest of its own secret.
 //   - Run withdraws a configuration that nginx refuses, and never reloads nginx with it.
+//   - In a backup or a restore, the plane and the depot each handle their own data, under their own accounts. Only root sees both
+//     parts, and only in pipes.
+//   - Restore changes nothing until the whole backup is verified. It disables the services while it changes their data, and Run
+//     refuses the host for as long. A repeated Restore starts again, and removes nothing that is not from a backup.
 //
 // The package must not link the depot's code. It knows the depot as an administrator does: by its unit, its settings, its
 // file of signers and its certificate.

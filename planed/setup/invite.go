@@ -58,6 +58,10 @@ func (s *server) checkInviteFile(context.Context) error {
 
 // invite writes the invitation, and returns false if none is needed.
 func (s *server) invite(ctx context.Context) (bool, error) {
+	if isRestored() {
+		s.Say("invitation", "the server waits for fleet team sync --invite-file with the invitation of its restore; if that is lost, repeat the restore")
+		return false, nil
+	}
 	used, err := hasPeople(ctx)
 	if err != nil {
 		return false, err
@@ -86,12 +90,7 @@ func (s *server) invite(ctx context.Context) (bool, error) {
 			return false, err
 		}
 	}
-	invited.Servers = &invitation.Servers{Plane: s.want.plane, CAPin: s.plane.CAPin, Depot: s.want.depot, DepotPin: s.depotPin,
-		DepotSecret: invited.Servers.DepotSecret}
-	if err := durable.WriteFile(s.InviteFile, []byte(invited.Format().Reveal()+"\n"), 0o600); err != nil {
-		return false, fmt.Errorf("cannot write the invitation: %w", err)
-	}
-	if err := os.Lchown(s.InviteFile, s.InviteUID, -1); err != nil {
+	if err := s.putInvitation(invited.Secret, invited.Servers.DepotSecret); err != nil {
 		return false, err
 	}
 	s.Say("invitation", "%s %s for the owner %s; it works for one key, until %s", verb, s.InviteFile, cmp.Or(s.Owner, s.plane.Owner),
@@ -100,6 +99,15 @@ func (s *server) invite(ctx context.Context) (bool, error) {
 		s.Say("invitation", "the owner's earlier one no longer works")
 	}
 	return true, nil
+}
+
+func (s *server) putInvitation(atPlane, atDepot secret.Text) error {
+	servers := &invitation.Servers{Plane: s.want.plane, CAPin: s.plane.CAPin, Depot: s.want.depot, DepotPin: s.depotPin, DepotSecret: atDepot}
+	text := invitation.Invitation{Secret: atPlane, Servers: servers}.Format()
+	if err := durable.WriteFile(s.InviteFile, []byte(text.Reveal()+"\n"), 0o600); err != nil {
+		return fmt.Errorf("cannot write the invitation: %w", err)
+	}
+	return os.Lchown(s.InviteFile, s.InviteUID, -1)
 }
 
 // findCurrent reports whether both servers would take an invitation that nobody has used.

@@ -7,9 +7,9 @@ import (
 	"fmt"
 	"io/fs"
 	"os"
-	"os/exec"
 	"os/user"
 	"strconv"
+	"strings"
 	"syscall"
 	"time"
 
@@ -85,13 +85,41 @@ func (s *server) planeAccount(ctx context.Context) (*syscall.Credential, error) 
 	if err != nil {
 		return nil, err
 	}
-	if name == "fleet" && account.HomeDir != PlaneDir {
+	if name == "fleet" && account.HomeDir != PlaneDir && s.was.plane == "" {
 		return nil, fault.New(fault.Refused, wire.CodeConflict, "the account fleet has another purpose, and could read the plane's keys").
 			WithHint("set another User= with systemctl edit planed, and run planed setup again")
 	}
 	uid, uidErr := strconv.ParseUint(account.Uid, 10, 32)
 	gid, gidErr := strconv.ParseUint(account.Gid, 10, 32)
-	return &syscall.Credential{Uid: uint32(uid), Gid: uint32(gid)}, cmp.Or(uidErr, gidErr)
+	return &syscall.Credential{Uid: uint32(uid), Gid: uint32(gid), Groups: groupsOf(ctx, account)}, cmp.Or(uidErr, gidErr)
+}
+
+// groupsOf returns the further groups that the plane's service has, as for the key of --tls-key.
+func groupsOf(ctx context.Context, account *user.User) (groups []uint32) {
+	ids, _ := account.GroupIds() // without them, the file that needs one gives the error
+	for name := range strings.FieldsSeq(planeUnit.property(ctx, "SupplementaryGroups") + " " + planeUnit.property(ctx, "Group")) {
+		if group, err := user.LookupGroup(name); err == nil {
+			ids = append(ids, group.Gid)
+		}
+	}
+	for _, id := range ids {
+		if gid, err := strconv.ParseUint(id, 10, 32); err == nil {
+			groups = append(groups, uint32(gid))
+		}
+	}
+	return groups
+}
+
+// makePlaneDir returns the plane's account, which then owns the data directory.
+func (s *server) makePlaneDir(ctx context.Context) (*syscall.Credential, error) {
+	account, err := s.planeAccount(ctx)
+	if err != nil {
+		return nil, err
+	}
+	if err := os.Mkdir(PlaneDir, 0o700); err != nil && !errors.Is(err, fs.ErrExist) {
+		return nil, err
+	}
+	return account, os.Chown(PlaneDir, int(account.Uid), int(account.Gid))
 }
 
 // createPlane runs planed init under the plane's account, so that an interruption leaves no file of root.
@@ -99,14 +127,8 @@ func (s *server) createPlane(ctx context.Context) error {
 	if s.was.plane != "" {
 		return nil
 	}
-	account, err := s.planeAccount(ctx)
+	account, err := s.makePlaneDir(ctx)
 	if err != nil {
-		return err
-	}
-	if err := os.Mkdir(PlaneDir, 0o700); err != nil && !errors.Is(err, fs.ErrExist) {
-		return err
-	}
-	if err := os.Chown(PlaneDir, int(account.Uid), int(account.Gid)); err != nil {
 		return err
 	}
 	self := "/proc/self/exe" // the account may have no access to the program's directory
@@ -115,10 +137,7 @@ func (s *server) createPlane(ctx context.Context) error {
 	}
 	ctx, cancel := context.WithTimeout(ctx, programWithin)
 	defer cancel()
-	cmd := exec.CommandContext(ctx, self, "init", "--data", PlaneDir, "--url", s.want.plane, "--owner", cmp.Or(s.Owner, s.DefaultOwner))
-	cmd.Dir = "/"
-	cmd.Env = []string{}
-	cmd.SysProcAttr = &syscall.SysProcAttr{Credential: account}
+	cmd := commandAs(ctx, account, self, "init", "--data", PlaneDir, "--url", s.want.plane, "--owner", cmp.Or(s.Owner, s.DefaultOwner))
 	if _, err := output(cmd); err != nil {
 		return fmt.Errorf("cannot create the plane: %w", err)
 	}

@@ -9,25 +9,31 @@ import (
 	"maps"
 	"net"
 	"os"
+	"path/filepath"
 	"slices"
+	"time"
 
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/system/filelock"
+	"fleet.example/fleet/planed/backup"
 	"fleet.example/fleet/planed/datadir"
+	"fleet.example/fleet/planed/restore"
 )
 
 const lockFile = "/run/planed-setup.lock"
 
 // Options are the options of Run. The URLs are as the person has typed them.
 type Options struct {
-	URL, DepotURL string // DepotURL can be empty
-	Owner         string // the name to invite; if empty, that of an existing plane, or else DefaultOwner
-	DefaultOwner  string
-	InviteFile    string // an absolute path
-	InviteUID     int    // the account that gets the file
-	NewInvitation bool
+	URL, DepotURL  string // DepotURL can be empty, and so can the URL of an existing plane
+	Owner          string // the name to invite; if empty, that of an existing plane, or else DefaultOwner
+	DefaultOwner   string
+	InviteFile     string // an absolute path
+	InviteUID      int    // the account that gets the file
+	NewInvitation  bool
+	RecoveryKey    string // the absolute path of its file
+	NewRecoveryKey bool
 	// Say reports a step when it is done.
 	Say func(subject, format string, args ...any)
 }
@@ -39,6 +45,10 @@ type Result struct {
 	Invited bool
 	RootKey string // the path of the root key, if it is still in the data directory
 	Ports   []string
+	// RecoveryKey is the path of that key, if it is still on the host.
+	RecoveryKey  string
+	LatestBackup string          // as an argument of scp
+	Restored     *restore.Report // nil after Run
 	// Doubts has an error for each URL that does not lead from this host to its server.
 	Doubts []error
 }
@@ -54,9 +64,67 @@ type server struct {
 
 // Run creates what is missing, and starts the services.
 func Run(ctx context.Context, o Options) (*Result, error) {
-	if _, err := parseURL("--url", o.URL); err != nil {
+	if err := checkTypedURL(o.URL); err != nil {
 		return nil, err
 	}
+	unlock, err := lockHost()
+	if err != nil {
+		return nil, err
+	}
+	defer unlock()
+	s := &server{Options: o, sources: map[unit]string{}}
+	err = runSteps(ctx, s.checkNoRestore, s.readLayout, s.checkUnits, s.checkURL, s.checkPorts, s.checkInviteFile, s.checkRecoveryKeyFile,
+		s.installPrograms, s.createPlane, s.leaveNginx, s.turnOnAudit, s.startPlane, s.startDepot, s.startNginx)
+	if err != nil {
+		return nil, err
+	}
+	invited, err := s.invite(ctx)
+	if err != nil {
+		return nil, err
+	}
+	if err := s.turnOnBackup(ctx); err != nil {
+		return nil, err
+	}
+	result := s.result(ctx)
+	result.Invited = invited
+	return result, nil
+}
+
+// checkTypedURL accepts no URL if the host may have a plane, which has its own.
+func checkTypedURL(url string) error {
+	if url != "" {
+		_, err := parseURL("--url", url)
+		return err
+	}
+	if _, err := datadir.Load(PlaneDir); errors.Is(err, fs.ErrNotExist) && !exists(restoringFile) {
+		return fault.Usagef("--url URL is missing").WithHint("planed setup --url https://HOST")
+	}
+	return nil
+}
+
+func runSteps(ctx context.Context, steps ...func(context.Context) error) error {
+	for _, step := range steps {
+		if err := step(ctx); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+func (s *server) result(ctx context.Context) *Result {
+	result := &Result{Plane: s.plane, Ports: slices.Compact([]string{portOf(s.want.plane), portOf(s.want.depot)}), Doubts: s.tryURLs(ctx)}
+	if exists(rootKey) {
+		result.RootKey = rootKey
+	}
+	if exists(s.RecoveryKey) {
+		result.RecoveryKey = s.RecoveryKey
+	}
+	result.LatestBackup = hostOf(s.want.plane) + ":" + filepath.Join(BackupDir, backup.Latest)
+	return result
+}
+
+// lockHost lets one setup, backup or restore run at a time.
+func lockHost() (unlock func(), err error) {
 	if err := checkHost(); err != nil {
 		return nil, err
 	}
@@ -64,29 +132,11 @@ func Run(ctx context.Context, o Options) (*Result, error) {
 	if err != nil {
 		return nil, err
 	}
-	defer lock.Close()
-	if filelock.Try(lock) != nil {
-		return nil, fault.New(fault.Refused, wire.CodeConflict, "another planed setup is running")
+	if filelock.Wait(context.Background(), lock, connectWithin, 100*time.Millisecond) != nil { // a timer that setup starts can be due at once
+		lock.Close()
+		return nil, fault.New(fault.Refused, wire.CodeConflict, "another planed setup or backup is running")
 	}
-	s := &server{Options: o, sources: map[unit]string{}}
-	steps := []func(context.Context) error{
-		s.readLayout, s.checkUnits, s.checkURL, s.checkPorts, s.checkInviteFile,
-		s.installPrograms, s.createPlane, s.leaveNginx, s.startPlane, s.startDepot, s.startNginx,
-	}
-	for _, step := range steps {
-		if err := step(ctx); err != nil {
-			return nil, err
-		}
-	}
-	result := &Result{Plane: s.plane, Ports: slices.Compact([]string{portOf(s.want.plane), portOf(s.want.depot)})}
-	if result.Invited, err = s.invite(ctx); err != nil {
-		return nil, err
-	}
-	if exists(rootKey) {
-		result.RootKey = rootKey
-	}
-	result.Doubts = s.tryURLs(ctx)
-	return result, nil
+	return func() { lock.Close() }, nil
 }
 
 func checkHost() error {
@@ -96,7 +146,7 @@ func checkHost() error {
 	}
 	if os.Geteuid() != 0 {
 		self, _ := os.Executable() // sudo does not search the person's PATH
-		return fault.New(fault.Refused, wire.CodeForbidden, "only root can create services").
+		return fault.New(fault.Refused, wire.CodeForbidden, "only root can set up, back up or restore the services").
 			WithHint("run the command with sudo: %s\nwithout root, use planed init and planed serve", command.Quote(slices.Concat([]string{"sudo", cmp.Or(self, "planed")}, os.Args[1:])...))
 	}
 	return nil
@@ -111,6 +161,7 @@ func (s *server) readLayout(context.Context) (err error) {
 		return err
 	}
 	s.was.plane = s.plane.URL
+	s.URL = cmp.Or(s.URL, s.plane.URL)
 	s.was.depot, _ = wire.PlaneURL(setting(settings, "URL")) // a depot without a valid URL gets one
 	s.want, err = wantedLayout(s.Options, s.was)
 	return err

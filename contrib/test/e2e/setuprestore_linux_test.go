@@ -1,0 +1,114 @@
+package e2e
+
+import (
+	"errors"
+	"strings"
+	"testing"
+
+	"fleet.example/fleet/contrib/test/lab"
+)
+
+const (
+	giveOptions = `set -e
+printf '#!/bin/sh\ncat >/dev/null\n' >/usr/local/bin/tell; chmod 755 /usr/local/bin/tell
+install -d -o fleet -m 700 /etc/planed
+printf '%s\n' [Service] ExecStart= 'ExecStart=/usr/bin/planed serve --data /var/lib/fleet --notify /usr/local/bin/tell' \
+  Environment=PLANED_CONFIG=/etc/planed/options >/etc/systemd/system/planed.service.d/override.conf
+runuser -u fleet -- sh -c 'umask 077; echo check-interval = 10s >/etc/planed/options'
+systemctl daemon-reload; systemctl restart planed`
+
+	// emptyServer leaves only the home, and the programs of an archive. The host keeps its address, as a new one would get the name.
+	emptyServer = `set -e
+systemctl disable --now planed depotd planed-backup.timer
+mv /usr/bin/planed /usr/bin/depotd /usr/local/sbin
+rm -r /var/lib/fleet* /var/lib/private/fleet* /var/log/fleet /var/backups/fleet* /etc/fleet-* /etc/planed /usr/local/bin/tell \
+  /etc/systemd/system/planed* /usr/lib/systemd/system/planed.service /usr/lib/systemd/system/depotd.service /usr/local/lib/systemd/system/planed*
+userdel fleet; systemctl daemon-reload`
+
+	// killRestore ends a restore between the plane and the depot.
+	killRestore = `cd /home/dana; mkdir /root/kills; printf '#!/bin/sh\nkill -KILL $PPID\n' >/root/kills/systemd-run; chmod +x /root/kills/*
+PATH=/root/kills:$PATH planed setup --restore latest.backup
+test $? = 137 && test -e /var/lib/fleet/plane.db && ! systemctl is-enabled planed`
+
+	isWholeServer = `set -ex
+for unit in planed depotd planed-backup.timer; do systemctl is-enabled $unit; systemctl is-active $unit; done
+process() { echo /proc/$(systemctl show -P MainPID $1); }
+test $(stat -c %U $(process planed)) = fleet; test $(stat -c %u $(process depotd)) -gt 60000
+grep -a /usr/local/bin/tell $(process planed)/cmdline; planed status | grep '^interval *10s'
+test -z "$(find /var/lib/fleet /etc/planed ! -user fleet)"; test -e /var/log/fleet/audit.log; test ! -e /var/lib/fleet/root.key
+for word in $(grep ^depot /home/dana/fleet.invite | cut -d' ' -f2); do if grep -rF -e "$word" /var/lib/fleet; then exit 1; fi; done`
+)
+
+// TestServerComesBackFromItsBackup follows docs/guides/backup.md (R54).
+func TestServerComesBackFromItsBackup(t *testing.T) {
+	t.Parallel()
+	w := newWorld(t)
+	kiosk := w.host(lab.HostSpec{Name: "kiosk"})
+	server := w.freshServer(lab.HostSpec{From: []string{"kiosk"}})
+	url := "--url https://" + server.Addr()
+	w.setup(server, 0, "/home/dana/fleet-recovery.key\nscp ", url)
+	w.sh(server, "root", giveOptions)
+	dana, invite := w.freshLaptop(server)
+	dana.must("fleet", "login", "--invite-file", invite, "--new-team", dana.dir+"/team")
+	mo, _ := w.freshLaptop(server)
+	dana.must("fleet", "team", "add", "mo", "--key", w.lab.KeyPath()+".pub", "--admin", "--invite", mo.dir+"/mo.invite")
+	mo.must("fleet", "login", "--invite-file", mo.dir+"/mo.invite", "--key", w.lab.KeyPath())
+	dana.install(kiosk, "dana", "kiosk")
+	dana.must("fleet", "wait", "kiosk", "--for", "ready", "--timeout", longTimeout)
+	dana.must("fleet", "run", "kiosk", "--release", "prices=v1", "--file", dana.saveScript("prices.txt", "tea 3"), "--", "cat", "prices.txt")
+
+	// An old backup needs attention until its hint has run. The key can be replaced.
+	w.sh(server, "root", `echo '{"at": "2020-01-01T00:00:00Z"}' >/var/lib/fleet/backup.json`)
+	dana.shows("sudo planed setup", "overview")
+	w.setup(server, 0, "", "")
+	dana.shows(`"overdue": false`, "overview", "--json")
+	w.setup(server, 9, "--recovery-key", "--new-recovery-key")
+	w.sh(server, "dana", "cd; mv fleet-recovery.key old.key")
+	w.setup(server, 0, "", "--new-recovery-key")
+	w.sh(server, "root", "systemctl start planed-backup.service")
+	w.sh(server, "dana", `set -e; cd; cp /var/backups/fleet-server/latest.backup .; head -c -1 latest.backup >cut.backup
+planed setup --restore latest.backup --unpack files; test ! -e files/plane/root.key -a ! -e files/depot/slots
+planed restore --data files/plane --accept-lost-deletions files/plane/store.db`)
+	w.setup(server, 9, "systemctl stop planed", "--restore latest.backup")
+
+	mo.must("fleet", "team", "status")
+	dana.run("fleet", "team", "rm", "mo") // the lab's key stays in authorized_keys
+	w.sh(server, "root", emptyServer)
+	w.setup(server, 9, "", "--restore cut.backup")
+	w.setup(server, 9, "--recovery-key", "--restore latest.backup --recovery-key old.key")
+	w.setup(server, 9, "--ca-pin", "--restore latest.backup --ca-pin sha256:"+strings.Repeat("0", 64))
+	w.nothing(server, "root", "ls -d /var/lib/fleet* /etc/fleet-* /usr/local/bin/planed 2>/dev/null")
+	w.sh(server, "root", killRestore)
+	w.setup(server, 9, "--restore /home/dana/latest.backup", url)
+	w.setup(server, 0, "fleet team sync --invite-file fleet.invite", "--restore latest.backup")
+	w.sh(server, "root", isWholeServer)
+
+	// Even with the invitation, a computer that has missed a removal cannot open the server, because the machine knows better.
+	_, invite = w.freshLaptop(server)
+	mo.fails(9, "server_restored", "login", "--json")
+	w.poll("the machine's return", func() error {
+		if r := mo.run("fleet", "team", "sync", "--invite-file", invite, "--json"); !strings.Contains(r.err, "team_list_older") {
+			return errors.New(r.String())
+		}
+		return nil
+	})
+	dana.shows("", "team", "sync", "--invite-file", invite)
+	mo.fails(4, "", "login")
+	dana.must("fleet", "release", "get", "prices", dana.dir+"/got")
+	dana.shows("tea 4", "run", "kiosk", "--release", "prices=v2", "--file", dana.saveScript("prices.txt", "tea 4"), "--", "cat", "prices.txt")
+
+	// On the same host, the audit file does the administrator's part, and the depot keeps what it has.
+	w.sh(server, "root", "planed backup --server")
+	dana.must("fleet", "delete", "kiosk")
+	w.sh(server, "root", "until grep -q machine.delete /var/log/fleet/audit.log; do sleep 0.1; done; systemctl stop planed; : >/var/lib/fleet/plane.db")
+	w.setup(server, 0, "deleted", "--restore /var/backups/fleet-server/latest.backup --replay-audit /var/log/fleet/audit.log")
+	dana.must("fleet", "login")
+	dana.fails(5, "", "show", "kiosk")
+
+	// A setup that came before the restore gives way.
+	w.sh(server, "root", "systemctl stop planed depotd; rm -r /var/lib/fleet /var/lib/private/fleet-depot /var/log/fleet /etc/fleet-*")
+	w.setup(server, 0, "", url+" --recovery-key needless.key")
+	w.setup(server, 0, "unused", "--restore latest.backup --accept-lost-deletions")
+	w.sh(server, "root", isWholeServer)
+	dana.must("fleet", "login")
+}

@@ -1,0 +1,180 @@
+package backup
+
+import (
+	"archive/tar"
+	"bytes"
+	"crypto/sha256"
+	"encoding/hex"
+	"errors"
+	"fmt"
+	"hash"
+	"io"
+	"strings"
+
+	"filippo.io/age"
+
+	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/system/tarfiles"
+)
+
+// digester computes what the signature covers.
+type digester struct{ hash.Hash }
+
+// through returns the content of the next file. The caller must read all of it.
+func (d digester) through(name string, size int64, content io.Reader) io.Reader {
+	fmt.Fprintf(d, "%d %s %d\n", len(name), name, size)
+	return io.TeeReader(content, d)
+}
+
+func (d digester) hex() string { return hex.EncodeToString(d.Sum(nil)) }
+
+// Writer writes a backup. It keeps no plain text anywhere.
+type Writer struct {
+	encrypted io.WriteCloser
+	archive   *tar.Writer
+	digest    digester
+}
+
+// NewWriter begins a backup for a RecoveryKey.Recipient.
+func NewWriter(w io.Writer, recipient string) (*Writer, error) {
+	to, err := age.ParseX25519Recipient(recipient)
+	if err != nil {
+		return nil, err
+	}
+	encrypted, err := age.Encrypt(w, to)
+	if err != nil {
+		return nil, err
+	}
+	return &Writer{encrypted, tar.NewWriter(encrypted), digester{sha256.New()}}, nil
+}
+
+// Add writes one file.
+func (w *Writer) Add(name string, content []byte) error {
+	return w.add(name, int64(len(content)), bytes.NewReader(content))
+}
+
+func (w *Writer) add(name string, size int64, content io.Reader) error {
+	return tarfiles.Add(w.archive, name, size, w.digest.through(name, size, content))
+}
+
+// AddPart writes the files of a tar archive below a directory, which they cannot leave.
+func (w *Writer) AddPart(dir string, part io.Reader) error {
+	return tarfiles.Each(part, func(name string, size int64, content io.Reader) error { return w.add(dir+"/"+name, size, content) })
+}
+
+// Finish ends the backup. sign() returns the result of Sign.
+func (w *Writer) Finish(sign func(digest string) ([]byte, error)) error {
+	text, err := sign(w.digest.hex())
+	if err != nil {
+		return err
+	}
+	if _, err := signerOf(text, w.digest.hex()); err != nil {
+		return err
+	}
+	return errors.Join(w.Add(signatureFile, text), w.archive.Close(), w.encrypted.Close())
+}
+
+// Archive is a verified backup. Its file must stay open.
+type Archive struct {
+	plain io.ReaderAt
+	size  int64
+}
+
+// Open verifies a backup against the key's pin.
+func Open(file io.ReaderAt, size int64, key RecoveryKey) (*Archive, error) {
+	identity, err := age.ParseX25519Identity(key.Private.Reveal())
+	if err != nil {
+		return nil, errNoKey
+	}
+	if !IsServerBackup(file) {
+		return nil, fault.New(fault.Refused, "backup_unusable", "it is not the backup of a server").
+			WithHint("for a file of planed backup FILE, see: planed help restore")
+	}
+	a := new(Archive)
+	a.plain, a.size, err = age.DecryptReaderAt(file, size, identity)
+	if errors.As(err, new(*age.NoIdentityMatchError)) {
+		return nil, fault.New(fault.Refused, "other_recovery_key", "it was made for another recovery key").
+			WithHint("name the key that the server had at the time of the backup with --recovery-key")
+	}
+	var pin string
+	if err == nil {
+		pin, err = a.verify()
+	}
+	if err != nil {
+		return nil, fault.New(fault.Refused, "backup_altered", "it is cut short, damaged or forged: %w", err).WithHint("copy it again, or use another backup")
+	}
+	if pin != key.Pin { // the message lacks the file's own pin, which a person would only copy
+		return nil, fault.New(fault.Refused, "other_root", "the plane with the pin %s has not signed it", key.Pin).
+			WithHint("if the plane has got a new root since, give that root's pin in --ca-pin")
+	}
+	return a, nil
+}
+
+// IsServerBackup reports whether a file begins as a server's backup does.
+func IsServerBackup(file io.ReaderAt) bool {
+	const magic = "age-encryption.org/"
+	start := make([]byte, len(magic))
+	_, err := file.ReadAt(start, 0)
+	return err == nil && string(start) == magic
+}
+
+func (a *Archive) verify() (pin string, err error) {
+	digest := digester{sha256.New()}
+	var signed []byte
+	err = a.Each(func(name string, size int64, content io.Reader) (err error) {
+		switch {
+		case signed != nil:
+			err = errors.New("a file follows the signature")
+		case name == signatureFile && size <= maxSignature:
+			signed, err = io.ReadAll(content)
+		default:
+			_, err = io.Copy(io.Discard, digest.through(name, size, content))
+		}
+		return err
+	})
+	if err != nil {
+		return "", err
+	}
+	return signerOf(signed, digest.hex())
+}
+
+// Each visits all files.
+func (a *Archive) Each(visit tarfiles.Visit) error {
+	return tarfiles.Each(io.NewSectionReader(a.plain, 0, a.size), visit)
+}
+
+// Read returns one file of at most "limit" bytes.
+func (a *Archive) Read(wanted string, limit int64) (text []byte, err error) {
+	errFound := errors.New("found")
+	err = a.Each(func(name string, size int64, content io.Reader) (err error) {
+		if name != wanted || size > limit {
+			return nil
+		}
+		if text, err = io.ReadAll(content); err != nil {
+			return err
+		}
+		return errFound
+	})
+	switch err {
+	case errFound:
+		return text, nil
+	case nil:
+		return nil, fmt.Errorf("the backup has no usable %s", wanted)
+	}
+	return nil, err
+}
+
+// WritePart writes the tar archive that Writer.AddPart has got.
+func (a *Archive) WritePart(w io.Writer, dir string) error {
+	part := tar.NewWriter(w)
+	err := a.Each(func(name string, size int64, content io.Reader) error {
+		if within, found := strings.CutPrefix(name, dir+"/"); found {
+			return tarfiles.Add(part, within, size, content)
+		}
+		return nil
+	})
+	if err != nil {
+		return err
+	}
+	return part.Close()
+}

@@ -1,0 +1,176 @@
+package backup
+
+import (
+	"archive/tar"
+	"bytes"
+	"encoding/base64"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"syscall"
+	"testing"
+	"time"
+
+	"filippo.io/age"
+
+	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/system/tarfiles"
+	"fleet.example/fleet/planed/ca"
+)
+
+func must[T any](value T, err error) T {
+	if err != nil {
+		panic(err)
+	}
+	return value
+}
+
+func newAuthority() *ca.Server {
+	rootKey := must(ca.NewKey())
+	a := &ca.Server{Root: must(ca.NewRoot(rootKey, time.Now())), Key: must(ca.NewKey())}
+	a.Intermediate = must(ca.NewIntermediate(a.Root, rootKey, a.Key, time.Now()))
+	return a
+}
+
+// plainBackup returns the tar archive in a backup.
+func plainBackup(t testing.TB, a *ca.Server, key RecoveryKey) []byte {
+	var file bytes.Buffer
+	w := must(NewWriter(&file, key.Recipient))
+	err := errors.Join(w.Add("plane/ab", []byte("the content")), w.Finish(func(digest string) ([]byte, error) { return Sign(a, digest) }))
+	if err != nil {
+		t.Fatal(err)
+	}
+	return must(io.ReadAll(must(age.Decrypt(&file, must(age.ParseX25519Identity(key.Private.Reveal()))))))
+}
+
+func encrypt(key RecoveryKey, plain []byte) []byte {
+	var file bytes.Buffer
+	w := must(age.Encrypt(&file, must(age.ParseX25519Recipient(key.Recipient))))
+	must(w.Write(plain))
+	w.Close()
+	return file.Bytes()
+}
+
+// entry returns one empty file of a tar archive.
+func entry(h tar.Header) []byte {
+	var b bytes.Buffer
+	must(0, tar.NewWriter(&b).WriteHeader(&h))
+	return b.Bytes()
+}
+
+func TestOpenAcceptsOnlyWhatThePlaneHasSigned(t *testing.T) {
+	ours, other := newAuthority(), newAuthority()
+	key := must(NewRecoveryKey(ca.Pin(ours.Root)))
+	plain := plainBackup(t, ours, key)
+	good := encrypt(key, plain)
+	added := entry(tar.Header{Name: "host/etc/cron.d/x"})
+	ourRoot := base64.StdEncoding.AppendEncode(nil, ours.Root.Raw)
+	var borrowed bytes.Buffer // another plane's signature, with our root
+	w := tar.NewWriter(&borrowed)
+	must(0, tarfiles.Each(bytes.NewReader(plainBackup(t, other, key)), func(name string, _ int64, content io.Reader) error {
+		text := bytes.ReplaceAll(must(io.ReadAll(content)), base64.StdEncoding.AppendEncode(nil, other.Root.Raw), ourRoot)
+		return tarfiles.Add(w, name, int64(len(text)), bytes.NewReader(text))
+	}))
+	w.Close()
+	for name, c := range map[string]struct {
+		file []byte
+		code string
+	}{
+		"whole":         {good, ""},
+		"empty":         {nil, "backup_unusable"},
+		"cut short":     {good[:len(good)-1], "backup_altered"},
+		"other key":     {encrypt(must(NewRecoveryKey("")), plain), "other_recovery_key"},
+		"other plane":   {encrypt(key, plainBackup(t, other, key)), "other_root"},
+		"borrowed root": {encrypt(key, borrowed.Bytes()), "backup_altered"},
+		"other content": {encrypt(key, bytes.Replace(plain, []byte("the content"), []byte("bad content"), 1)), "backup_altered"},
+		"other name":    {encrypt(key, bytes.Replace(plain, []byte("plane/ab"), []byte("plane/ba"), 1)), "backup_altered"},
+		"file before":   {encrypt(key, slices.Concat(added, plain)), "backup_altered"},
+		"file after":    {encrypt(key, slices.Concat(plain[:len(plain)-1024], added)), "backup_altered"},
+		"unsigned":      {encrypt(key, added), "backup_altered"},
+	} {
+		if _, err := Open(bytes.NewReader(c.file), int64(len(c.file)), key); fault.CodeOf(err) != c.code {
+			t.Errorf("%s: got %v, want the code %q", name, err, c.code)
+		}
+	}
+}
+
+func TestPartCannotLeaveItsDirectory(t *testing.T) {
+	for _, h := range []tar.Header{
+		{Name: "../host/etc/x"}, {Name: "/etc/x"}, {Name: "a/../../x"}, {Name: "."},
+		{Name: "x", Typeflag: tar.TypeSymlink, Linkname: "/etc"}, {Name: "x", Typeflag: tar.TypeLink, Linkname: "y"}, {Name: "x", Typeflag: tar.TypeFifo},
+	} {
+		w := must(NewWriter(io.Discard, must(NewRecoveryKey("")).Recipient))
+		if w.AddPart("plane", bytes.NewReader(entry(h))) == nil {
+			t.Errorf("took %+v", h)
+		}
+	}
+}
+
+func FuzzOpen(f *testing.F) {
+	a := newAuthority()
+	key := must(NewRecoveryKey(ca.Pin(a.Root)))
+	f.Add(plainBackup(f, a, key))
+	f.Fuzz(func(t *testing.T, plain []byte) {
+		file := encrypt(key, plain)
+		if archive, err := Open(bytes.NewReader(file), int64(len(file)), key); err == nil && string(must(archive.Read("plane/ab", 100))) != "the content" {
+			t.Error("opened other content")
+		}
+	})
+}
+
+func TestRecoveryKeySurvivesPasswordManager(t *testing.T) {
+	key := must(NewRecoveryKey("sha256:00"))
+	for _, lineEnd := range []string{"\n", "\r\n", " "} {
+		if got, err := ParseRecoveryKey([]byte("\ufeff" + strings.ReplaceAll(key.Text().Reveal(), "\n", lineEnd))); got != key {
+			t.Errorf("%q: %v", lineEnd, err)
+		}
+	}
+}
+
+func FuzzParseRecoveryKey(f *testing.F) {
+	f.Add([]byte(must(NewRecoveryKey("sha256:00")).Text().Reveal()))
+	f.Fuzz(func(t *testing.T, text []byte) {
+		if key, err := ParseRecoveryKey(text); err == nil {
+			must(NewWriter(io.Discard, key.Recipient))
+		}
+	})
+}
+
+func TestDirLimitsItsUseOfTheDisk(t *testing.T) {
+	free := int64(1 << 40)
+	d := Dir{Path: t.TempDir(), Free: func(string) (int64, error) { return free, nil }}
+	add := func(day int) (string, error) {
+		return d.Add(time.Date(2026, 1, day, 3, 15, 0, 0, time.UTC), func(w io.Writer) error {
+			_, err := fmt.Fprint(w, day)
+			return err
+		})
+	}
+	expect := func(count int, latest string) {
+		t.Helper()
+		got := string(must(os.ReadFile(filepath.Join(d.Path, Latest))))
+		if files := must(os.ReadDir(d.Path)); len(files) != count+2 || got != latest {
+			t.Fatalf("the latest is %s among %v, want %s among %d backups", got, files, latest, count)
+		}
+	}
+	must(0, os.WriteFile(filepath.Join(d.Path, "mine.backup"), nil, 0o600))
+	for day := 10; day <= 20; day++ {
+		must(add(day))
+	}
+	expect(Kept, "20")
+	must(add(1)) // the clock was set back
+	expect(Kept, "1")
+	for _, c := range []struct {
+		free  int64
+		count int
+	}{{spareBytes, Kept}, {0, 1}} {
+		free = c.free
+		if _, err := add(21); !errors.Is(err, syscall.ENOSPC) {
+			t.Fatal(err)
+		}
+		expect(c.count, "1")
+	}
+}

@@ -1,0 +1,126 @@
+package backup
+
+import (
+	"bufio"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"path/filepath"
+	"slices"
+	"syscall"
+	"time"
+
+	"fleet.example/fleet/core/system/durable"
+)
+
+const (
+	// Latest is the name of the link to the newest backup in a Dir.
+	Latest = "latest.backup"
+	// Kept is the number of backups in a Dir: a week of nights.
+	Kept = 7
+	// spareBytes stay free on the disk, so that a backup does not stop the plane.
+	spareBytes = 128 << 20
+
+	nameLayout  = "server-20060102T150405.000Z.backup"
+	partialFile = ".partial"
+)
+
+// Dir is a directory of backups. Only one process may add to it at a time.
+type Dir struct {
+	Path string
+	Free func(path string) (bytes int64, err error) // FreeBytes, except in tests
+}
+
+// FreeBytes returns how much every account can still write to the file system of a path.
+func FreeBytes(path string) (int64, error) {
+	var st syscall.Statfs_t
+	err := syscall.Statfs(path, &st)
+	return int64(st.Bavail) * int64(st.Bsize), err
+}
+
+// Add stores what write() writes, removes old backups, and returns the new one's path. Everybody may read it, so that copying it
+// off the host needs no root.
+func (d Dir) Add(now time.Time, write func(io.Writer) error) (string, error) {
+	partial := filepath.Join(d.Path, partialFile)
+	if err := durable.Remove(partial); err != nil {
+		return "", err
+	}
+	defer os.Remove(partial)
+	if err := d.prune(); err != nil { // the disk can have filled up since the last backup
+		return "", err
+	}
+	if err := d.fill(partial, write); err != nil {
+		return "", err
+	}
+	name := now.UTC().Format(nameLayout)
+	path := filepath.Join(d.Path, name)
+	if err := durable.Rename(partial, path); err != nil {
+		return "", err
+	}
+	if err := os.Symlink(name, partial); err != nil {
+		return "", err
+	}
+	if err := durable.Rename(partial, filepath.Join(d.Path, Latest)); err != nil {
+		return "", err
+	}
+	return path, d.prune()
+}
+
+func (d Dir) fill(path string, write func(io.Writer) error) error {
+	file, err := os.OpenFile(path, os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o644)
+	if err != nil {
+		return err
+	}
+	defer file.Close()
+	buffered := bufio.NewWriterSize(sparing{d, file}, 1<<20)
+	if err := write(buffered); err != nil {
+		return err
+	}
+	return errors.Join(buffered.Flush(), file.Chmod(0o644), file.Sync())
+}
+
+// sparing is a writer that fails before the disk is full.
+type sparing struct {
+	dir  Dir
+	file *os.File
+}
+
+func (s sparing) Write(p []byte) (int, error) {
+	if free, err := s.dir.Free(s.dir.Path); err == nil && free-int64(len(p)) < spareBytes {
+		return 0, fmt.Errorf("it would leave less than %d MiB in %s: %w", spareBytes>>20, s.dir.Path, syscall.ENOSPC)
+	}
+	return s.file.Write(p)
+}
+
+// prune removes the oldest backups while there are more than Kept, or while they take more of the disk than is free. It keeps the
+// latest one, whatever the clock has said.
+func (d Dir) prune() error {
+	entries, err := os.ReadDir(d.Path)
+	if err != nil {
+		return err
+	}
+	var backups []os.FileInfo
+	var total int64
+	for _, e := range entries {
+		_, otherName := time.Parse(nameLayout, e.Name())
+		if info, err := e.Info(); err == nil && otherName == nil {
+			backups = append(backups, info)
+			total += info.Size()
+		}
+	}
+	latest, _ := os.Readlink(filepath.Join(d.Path, Latest)) // without the link, the last name stays
+	count := len(backups)
+	for _, old := range slices.DeleteFunc(backups, func(b os.FileInfo) bool { return b.Name() == latest }) {
+		free, err := d.Free(d.Path)
+		if err != nil || count == 1 || count <= Kept && total <= free {
+			return err
+		}
+		if err := durable.Remove(filepath.Join(d.Path, old.Name())); err != nil {
+			return err
+		}
+		count--
+		total -= old.Size()
+	}
+	return nil
+}

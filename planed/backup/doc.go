@@ -1,0 +1,19 @@
+// Package backup writes and opens the one file that brings a server back, and keeps a directory of such files.
+//
+// # Format
+//
+// The file is a tar archive of regular files, encrypted with age for the recovery key. Its last file, signature.json, has the
+// plane's root and intermediate certificates, and the intermediate's SSHSIG over a digest of the names, sizes and contents of all
+// other files, in their sequence.
+//
+// # Invariants
+//
+//   - Open returns nothing of a file until all of it has matched the signature, and the root has matched the pin. It writes
+//     nothing, and its memory does not depend on the file.
+//   - An Archive keeps the file's age key, so a file that changes after Open gives an error, and never other content.
+//   - The server has only the public half of the recovery key. Only root reads that half, so the plane's account can neither open
+//     a backup nor make one that the recovery key opens.
+//   - A backup gets its name only when it is complete and on the disk. A failed one displaces no other.
+//
+// The package must not know what the files mean, or anything of services and accounts.
+package backup

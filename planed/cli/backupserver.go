@@ -1,0 +1,110 @@
+package cli
+
+import (
+	"context"
+	"encoding/json"
+	"fmt"
+	"os"
+	"time"
+
+	"fleet.example/fleet/core/command"
+	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/secret"
+	"fleet.example/fleet/planed/admin"
+	"fleet.example/fleet/planed/backup"
+	"fleet.example/fleet/planed/datadir"
+	"fleet.example/fleet/planed/restore"
+	"fleet.example/fleet/planed/setup"
+)
+
+func runServerBackup(ctx context.Context, c *command.Call) error {
+	if dir := givenDataDir(c); dir != "" && dir != setup.PlaneDir {
+		return fault.Usagef("--server backs up only the plane of planed setup, in %s", setup.PlaneDir)
+	}
+	path, err := setup.Backup(ctx, func(_, format string, args ...any) { c.Notef("planed: %s", fmt.Sprintf(format, args...)) })
+	if err != nil {
+		return err
+	}
+	_, err = c.Stdout.Printf("%s\n", path)
+	return err
+}
+
+func isServerBackup(path string) bool {
+	if info, err := os.Stat(path); err != nil || !info.Mode().IsRegular() { // a pipe can be opened only once
+		return false
+	}
+	file, err := os.Open(path)
+	if err != nil {
+		return false
+	}
+	defer file.Close()
+	return backup.IsServerBackup(file)
+}
+
+// Package setup runs the following commands under the plane's account.
+
+func savePartCommand() *command.Command {
+	return &command.Command{
+		Name: "save-part", Summary: "print the plane's part of a server's backup", Hidden: true,
+		Flags: command.Flags{dataFlag()},
+		Run: func(ctx context.Context, c *command.Call) error {
+			return maintain(c, func(dir string, _ datadir.Plane, m admin.Maintenance) error {
+				return restore.SavePlane(ctx, c.Stdout.Raw(), dir, m, time.Now())
+			})
+		},
+	}
+}
+
+func signBackupCommand() *command.Command {
+	return &command.Command{
+		Name: "sign-backup", Args: "DIGEST", Summary: "print the signature of a server's backup", Hidden: true, Min: 1, Max: 1,
+		Flags: command.Flags{dataFlag()},
+		Run:   runSignBackup,
+	}
+}
+
+func runSignBackup(_ context.Context, c *command.Call) error {
+	dir, plane, err := openDir(c)
+	if err != nil {
+		return err
+	}
+	authority, err := datadir.Authority(dir, plane)
+	if err != nil {
+		return err
+	}
+	signature, err := backup.Sign(authority, c.Arg(0))
+	if err != nil {
+		return err
+	}
+	_, err = c.Stdout.Raw().Write(signature)
+	return err
+}
+
+func restorePartCommand() *command.Command {
+	var replay bool
+	return &command.Command{
+		Name: "restore-part", Args: "[DIGEST]", Summary: "read the plane's part of a server's backup", Hidden: true, Max: 1,
+		Flags: command.Flags{requiredDataFlag(), command.Bool(&replay, "replay-audit", "read a copy of the audit log from file descriptor 3")},
+		Run:   func(ctx context.Context, c *command.Call) error { return runRestorePart(ctx, c, replay) },
+	}
+}
+
+func runRestorePart(ctx context.Context, c *command.Call, replay bool) (err error) {
+	o := restore.PlaneOptions{Now: time.Now}
+	if o.Dir, err = dataDir(c); err != nil {
+		return err
+	}
+	if c.Arg(0) != "" {
+		if o.Invitation, err = secret.ParseDigest(c.Arg(0)); err != nil {
+			return err
+		}
+	}
+	if replay {
+		o.Audit = os.NewFile(3, "the audit log")
+	}
+	report, err := restore.Plane(ctx, c.Input(), o)
+	if err != nil {
+		return err
+	}
+	return json.NewEncoder(c.Stdout.Raw()).Encode(report)
+}

@@ -1,0 +1,79 @@
+package cli
+
+import (
+	"context"
+	"path/filepath"
+	"strings"
+
+	"fleet.example/fleet/core/command"
+	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/planed/restore"
+	"fleet.example/fleet/planed/setup"
+)
+
+// restoreFlags returns the flags that need --restore.
+func (opts *setupOptions) restoreFlags() command.Flags {
+	return command.Flags{
+		command.String(&opts.restore.Pin, "ca-pin", "", "verify the backup against `PIN` (default: the one in the recovery key's file)"),
+		command.String(&opts.restore.Audit, "replay-audit", "", "without a team, repeat the deletions and locks in the audit `FILE`"),
+		command.Bool(&opts.restore.Accept, "accept-lost-deletions", "without a team, let all that was deleted or locked since the backup work again"),
+		command.String(&opts.unpack, "unpack", "", "only verify the backup, and write its files into the new `DIR`"),
+	}
+}
+
+func (opts *setupOptions) checkRestore(c *command.Call) error {
+	from := opts.restore
+	switch given := c.FirstGiven(opts.restoreFlags()); {
+	case from.File == "" && given != "":
+		return fault.Usagef("--%s needs --restore", strings.TrimLeft(given, "-"))
+	case from.File != "" && (opts.NewRecoveryKey || opts.NewInvitation || opts.Owner != ""):
+		return fault.Usagef("--restore cannot be used with --new-recovery-key, --new-invitation or --owner")
+	case from.Audit != "" && from.Accept, opts.unpack != "" && (from.Audit != "" || from.Accept):
+		return fault.Usagef("--replay-audit, --accept-lost-deletions and --unpack exclude each other")
+	}
+	return nil
+}
+
+func runSetupRestore(ctx context.Context, c *command.Call, opts setupOptions) error {
+	if opts.unpack != "" {
+		return runUnpack(c, opts)
+	}
+	result, err := setup.Restore(ctx, opts.Options, opts.restore)
+	if err != nil {
+		return err
+	}
+	for _, doubt := range result.Doubts {
+		c.Notef("planed: warning: %s", doubt)
+	}
+	if c.WantsJSON() {
+		return printPlane(c, result, opts.InviteFile)
+	}
+	if !result.Invited {
+		printRestoreReport(result.Restored, opts.Say)
+	}
+	c.Notef("\nLet %s lead to this host, and let the firewall pass TCP to port %s.", result.Plane.URL, strings.Join(result.Ports, " and port "))
+	c.Notef("Remove this host's copy of %s once the server works.", opts.RecoveryKey)
+	if !result.Invited {
+		c.Notef("Everybody logs in again: fleet login")
+		return nil
+	}
+	c.Notef("The server now serves only machines. Copy the invitation to the computer of an administrator of the team, and run there:")
+	c.Notef("  fleet team sync --invite-file %s", command.Quote(filepath.Base(opts.InviteFile)))
+	c.Notef("Without a team, run this command again with --replay-audit and a copy of the audit file, or with --accept-lost-deletions.")
+	return nil
+}
+
+func runUnpack(c *command.Call, opts setupOptions) error {
+	plane, err := setup.Unpack(opts.Options, opts.restore, opts.unpack)
+	if err != nil {
+		return err
+	}
+	if c.WantsJSON() {
+		return printPlane(c, &setup.Result{Plane: plane}, "")
+	}
+	dir := filepath.Join(opts.unpack, "plane")
+	c.Notef("%s has the server's secret keys. Its directories plane and depot are data directories, and host has the options.", opts.unpack)
+	c.Notef("Before you start that plane, run this with --replay-audit or --accept-lost-deletions:\n  %s",
+		command.Quote("planed", "restore", "--data", dir, filepath.Join(dir, restore.PartStore)))
+	return nil
+}

@@ -1,0 +1,212 @@
+package setup
+
+import (
+	"cmp"
+	"context"
+	"encoding/json"
+	"fmt"
+	"io"
+	"os/exec"
+	"path/filepath"
+	"slices"
+	"syscall"
+	"time"
+
+	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/protocol/restoremark"
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/planed/backup"
+	"fleet.example/fleet/planed/datadir"
+)
+
+// BackupDir has the server's backups. It belongs to root.
+const BackupDir = "/var/backups/fleet-server"
+
+// The names in a backup.
+const (
+	planePart  = "plane"
+	depotPart  = "depot"
+	hostPart   = "host"
+	serverFile = "server.json"
+)
+
+// savedServer is the content of serverFile.
+type savedServer struct {
+	Format   int             `json:"format"`
+	At       time.Time       `json:"at"`
+	Plane    datadir.Plane   `json:"plane"`
+	Depot    string          `json:"depot"` // its URL
+	Programs map[unit]string `json:"programs"`
+	Files    []hostFile      `json:"files"`
+}
+
+const savedFormat = 1
+
+const (
+	backupTimer   unit = "planed-backup.timer"
+	backupService      = "planed-backup.service"
+
+	backupTimerText = ownUnitMark + `[Unit]
+Description=nightly backup of the fleet server
+
+[Timer]
+OnCalendar=03:15
+Persistent=yes
+
+[Install]
+WantedBy=timers.target
+`
+	// backupServiceText takes the path of planed.
+	backupServiceText = ownUnitMark + `[Unit]
+Description=backup of the fleet server
+After=planed.service depotd.service
+ConditionPathExists=%s
+
+[Service]
+Type=oneshot
+ExecStart=%[1]s backup --server
+Nice=10
+NoNewPrivileges=yes
+`
+)
+
+func (s *server) startBackupTimer(ctx context.Context) error {
+	if err := putFile(filepath.Join(localUnits, backupService), fmt.Sprintf(backupServiceText, planeUnit.program(ctx))); err != nil {
+		return err
+	}
+	if err := putFile(filepath.Join(localUnits, string(backupTimer)), backupTimerText); err != nil {
+		return err
+	}
+	if err := reloadUnits(ctx); err != nil {
+		return err
+	}
+	_, err := backupTimer.start(ctx)
+	return err
+}
+
+// turnOnBackup also makes a backup, unless there is one from the last day for the same key.
+func (s *server) turnOnBackup(ctx context.Context) error {
+	last, _ := datadir.LastBackup(PlaneDir)
+	if s.needsRecoveryKey() {
+		last = time.Time{}
+		if err := recordBackup(last); err != nil {
+			return err
+		}
+		if err := s.writeRecoveryKey(); err != nil {
+			return err
+		}
+	}
+	if err := s.startBackupTimer(ctx); err != nil {
+		return err
+	}
+	isDue := time.Since(last).Abs() > 24*time.Hour || !exists(filepath.Join(BackupDir, backup.Latest))
+	if isDue && !isRestored() {
+		if _, err := s.backUp(ctx); err != nil {
+			return fmt.Errorf("the plane and the depot run, but have no new backup: %w", err)
+		}
+	}
+	s.Say("backup", "every night into %s, which keeps the last %d", BackupDir, backup.Kept)
+	return nil
+}
+
+func recordBackup(at time.Time) error {
+	restoreOwner := datadir.KeepOwner(PlaneDir)
+	return cmp.Or(datadir.RecordBackup(PlaneDir, at), restoreOwner())
+}
+
+// isRestored reports whether the plane waits for an administrator to bring it up to date.
+func isRestored() bool { return exists(filepath.Join(PlaneDir, restoremark.File)) }
+
+// Backup writes a backup of the server that Run has set up, and returns its path. say() is as in Options.
+func Backup(ctx context.Context, say func(subject, format string, args ...any)) (string, error) {
+	unlock, err := lockHost()
+	if err != nil {
+		return "", err
+	}
+	defer unlock()
+	if !exists(recipientFile) {
+		return "", fault.New(fault.NotFound, wire.CodeNotFound, "this host has no recovery key for its backups").WithHint("sudo planed setup")
+	}
+	if isRestored() { // the old state must not displace a later backup
+		return "", fault.New(fault.Refused, wire.CodeServerRestored, "%w", restoremark.ErrRestored).WithHint(wire.RestoredHint)
+	}
+	s := &server{Options: Options{Say: say}}
+	if err := runSteps(ctx, s.checkNoRestore, s.readLayout); err != nil {
+		return "", err
+	}
+	return s.backUp(ctx)
+}
+
+func (s *server) backUp(ctx context.Context) (string, error) {
+	ctx, cancel := context.WithTimeout(ctx, partWithin)
+	defer cancel()
+	to, err := readRecipient()
+	if err != nil {
+		return "", fault.Of(err).WithHint("sudo planed setup --new-recovery-key")
+	}
+	if to.Pin != s.plane.CAPin {
+		s.Say("backup", "the plane has a new root, so a restore needs --ca-pin %s, until you run: sudo planed setup --new-recovery-key", s.plane.CAPin)
+	}
+	if err := makeDir(BackupDir); err != nil {
+		return "", err
+	}
+	now := time.Now()
+	path, err := backup.Dir{Path: BackupDir, Free: backup.FreeBytes}.Add(now, func(file io.Writer) error {
+		w, err := backup.NewWriter(file, to.Recipient)
+		if err != nil {
+			return err
+		}
+		return s.writeBackup(ctx, w, now)
+	})
+	if err != nil {
+		return "", fmt.Errorf("cannot write the backup: %w", err)
+	}
+	return path, recordBackup(now)
+}
+
+// writeBackup saves the plane before the depot. A publisher writes in the opposite sequence, so the depot has each version that
+// the plane knows.
+func (s *server) writeBackup(ctx context.Context, w *backup.Writer, now time.Time) error {
+	account, err := s.planeAccount(ctx)
+	if err != nil {
+		return err
+	}
+	if err := s.saveHost(ctx, w, account, now); err != nil {
+		return err
+	}
+	addPart := func(dir string, cmd *exec.Cmd) error {
+		return readFrom(cmd, func(part io.Reader) error { return w.AddPart(dir, part) })
+	}
+	planed := planeUnit.program(ctx)
+	if err := addPart(planePart, commandAs(ctx, account, planed, "save-part")); err != nil {
+		return err
+	}
+	if err := withDepotd(ctx, "save-part", func(cmd *exec.Cmd) error { return addPart(depotPart, cmd) }); err != nil {
+		return err
+	}
+	return w.Finish(func(digest string) ([]byte, error) {
+		signature, err := output(commandAs(ctx, account, planed, "sign-backup", digest))
+		return []byte(signature), err
+	})
+}
+
+func (s *server) saveHost(ctx context.Context, w *backup.Writer, plane *syscall.Credential, now time.Time) error {
+	options, err := readPlaneOptions(ctx, plane)
+	if err != nil {
+		return err
+	}
+	settings, err := saveHostFiles(ctx, w, settingsFiles(ctx), nil)
+	if err != nil {
+		return err
+	}
+	named, err := saveHostFiles(ctx, w, options.files(), plane)
+	if err != nil {
+		return err
+	}
+	programs := map[unit]string{planeUnit: planeUnit.program(ctx), depotUnit: depotUnit.program(ctx)}
+	text, err := json.Marshal(savedServer{savedFormat, now.UTC(), s.plane, s.want.depot, programs, slices.Concat(settings, named)})
+	if err != nil {
+		return err
+	}
+	return w.Add(serverFile, text)
+}

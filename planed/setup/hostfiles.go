@@ -1,0 +1,171 @@
+package setup
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"syscall"
+
+	"fleet.example/fleet/core/system/durable"
+	"fleet.example/fleet/planed/backup"
+)
+
+// maxHostFile has room for the program of --notify, in bytes.
+const maxHostFile = 128 << 20
+
+// hostFile describes a file with settings, or one that an option of the plane names. Its content is in the backup, below hostPart.
+type hostFile struct {
+	Path string      `json:"path"`
+	Mode fs.FileMode `json:"mode"`
+	// ForPlane is true if the plane reads the file. The other two say what belongs to the plane's account.
+	ForPlane   bool `json:"for_plane,omitempty"`
+	OfPlane    bool `json:"of_plane,omitempty"`
+	DirOfPlane bool `json:"dir_of_plane,omitempty"`
+}
+
+// settingsFiles returns the paths of the files that only root chooses. Some may not exist.
+func settingsFiles(ctx context.Context) []string {
+	paths := []string{depotSettings, depotSigners}
+	for _, name := range []string{"planed.service", "depotd.service", backupService, string(backupTimer)} {
+		dropIns, _ := filepath.Glob("/etc/systemd/system/" + name + ".d/*.conf") // the pattern is valid
+		paths = slices.Concat(paths, dropIns, []string{"/etc/systemd/system/" + name})
+	}
+	paths = slices.Concat(paths, planeUnit.environmentFiles(ctx), depotUnit.environmentFiles(ctx))
+	slices.Sort(paths)
+	return slices.Compact(paths)
+}
+
+// readAs reads a file with an account's rights, or root's if that is nil. The plane's account can have chosen the path.
+func readAs(ctx context.Context, account *syscall.Credential, path string) (content []byte, err error) {
+	ctx, cancel := context.WithTimeout(ctx, programWithin)
+	defer cancel()
+	err = readFrom(commandAs(ctx, account, "cat", "--", path), func(r io.Reader) (err error) {
+		content, err = io.ReadAll(io.LimitReader(r, maxHostFile+1))
+		if len(content) > maxHostFile {
+			return fmt.Errorf("%s is too large (limit %d MiB)", path, maxHostFile>>20)
+		}
+		return err
+	})
+	return content, err
+}
+
+// saveHostFiles adds the regular files among the paths. "plane" is the account of the plane if it reads them, and otherwise nil.
+func saveHostFiles(ctx context.Context, w *backup.Writer, paths []string, plane *syscall.Credential) (saved []hostFile, _ error) {
+	isOfPlane := func(path string) bool {
+		info, err := os.Stat(path)
+		return err == nil && plane != nil && ownerOf(info).Uid == plane.Uid
+	}
+	for _, path := range paths {
+		info, err := os.Stat(path)
+		if err != nil || !info.Mode().IsRegular() || strings.HasPrefix(path, "/run/") {
+			continue
+		}
+		content, err := readAs(ctx, plane, path)
+		if err != nil {
+			return nil, err
+		}
+		if err := w.Add(hostPart+path, content); err != nil {
+			return nil, err
+		}
+		saved = append(saved, hostFile{path, info.Mode().Perm(), plane != nil, isOfPlane(path), isOfPlane(filepath.Dir(path))})
+	}
+	return saved, nil
+}
+
+// restoreSettings comes before restoreOptionFiles, because a setting can name the plane's account.
+func (r *restoration) restoreSettings(ctx context.Context) error {
+	var moved []string // the old host can have had the package, and this one the archive
+	for u, old := range r.saved.Programs {
+		if !exists(old) {
+			moved = append(moved, "ExecStart="+old, "ExecStart="+u.program(ctx))
+		}
+	}
+	err := r.eachHostFile(false, func(f hostFile, content []byte) error {
+		return putPublic(f.Path, []byte(strings.NewReplacer(moved...).Replace(string(content))), f.Mode.Perm())
+	})
+	if err != nil {
+		return err
+	}
+	return reloadUnits(ctx)
+}
+
+func (r *restoration) restoreOptionFiles(ctx context.Context) error {
+	account, err := r.makePlaneDir(ctx)
+	if err != nil {
+		return err
+	}
+	return r.eachHostFile(true, func(f hostFile, content []byte) error { return f.place(content, account) })
+}
+
+// eachHostFile skips a file that the host has, because that is newer, or a person's correction after a first attempt.
+func (r *restoration) eachHostFile(forPlane bool, place func(hostFile, []byte) error) error {
+	for _, f := range r.saved.Files {
+		if f.ForPlane != forPlane {
+			continue
+		}
+		content, err := r.archive.Read(hostPart+f.Path, maxHostFile)
+		if err != nil {
+			return err
+		}
+		if exists(f.Path) {
+			r.Say("options", "kept this host's %s", f.Path)
+			continue
+		}
+		if err := place(f, content); err != nil {
+			return fmt.Errorf("cannot restore %s: %w", f.Path, err)
+		}
+		r.Say("options", "restored %s", f.Path)
+	}
+	return nil
+}
+
+// place gives the file its name only after its owner. It gets the plane's group, because this host may lack its former one.
+func (f hostFile) place(content []byte, plane *syscall.Credential) error {
+	dir := filepath.Dir(f.Path)
+	if f.DirOfPlane {
+		if err := makeDirFor(plane, dir); err != nil {
+			return err
+		}
+	}
+	if err := makeDir(dir); err != nil {
+		return err
+	}
+	file, err := durable.CreateTemp(dir, filepath.Base(f.Path))
+	if err != nil {
+		return err
+	}
+	defer os.Remove(file.Name())
+	uid := 0
+	if f.OfPlane {
+		uid = int(plane.Uid)
+	}
+	_, err = file.Write(content)
+	if err := errors.Join(err, file.Chown(uid, int(plane.Gid)), file.Chmod(f.Mode.Perm()&^0o022), file.Sync(), file.Close()); err != nil {
+		return err
+	}
+	return durable.Rename(file.Name(), f.Path)
+}
+
+// makeDirFor creates a private directory of an account, unless it exists.
+func makeDirFor(account *syscall.Credential, dir string) error {
+	if exists(dir) {
+		return nil
+	}
+	if err := makeDir(filepath.Dir(dir)); err != nil {
+		return err
+	}
+	made, err := os.MkdirTemp(filepath.Dir(dir), ".fleet-")
+	if err != nil {
+		return err
+	}
+	if err := os.Lchown(made, int(account.Uid), int(account.Gid)); err != nil {
+		return err
+	}
+	return durable.Rename(made, dir)
+}

@@ -1,0 +1,127 @@
+package setup
+
+import (
+	"cmp"
+	"context"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"regexp"
+	"strings"
+	"syscall"
+
+	"fleet.example/fleet/planed/restore"
+)
+
+const (
+	auditFile   = "/var/log/fleet/audit.log"
+	auditDropIn = "/etc/systemd/system/planed.service.d/10-audit.conf" // an administrator's override.conf is read later
+	auditOn     = "# Written by planed setup.\n[Service]\nLogsDirectory=fleet\nEnvironment=PLANED_AUDIT_SINK=" + auditFile + "\n"
+)
+
+// planeOptions has the sources of the options of planed serve, as the unit gives them.
+type planeOptions struct {
+	commandLine string // as systemctl show prints ExecStart
+	variables   string // lines, as in an EnvironmentFile
+	config      string // the text of the file in PLANED_CONFIG
+}
+
+var variableInUnit = regexp.MustCompile(`"[^"]*"|\S+`)
+
+func readPlaneOptions(ctx context.Context, account *syscall.Credential) (o planeOptions, err error) {
+	o.commandLine = planeUnit.property(ctx, "ExecStart")
+	for _, variable := range variableInUnit.FindAllString(planeUnit.property(ctx, "Environment"), -1) {
+		o.variables += strings.Trim(variable, `"`) + "\n"
+	}
+	for _, file := range planeUnit.environmentFiles(ctx) {
+		text, err := readFile(file)
+		if err != nil {
+			return o, err
+		}
+		o.variables += text + "\n"
+	}
+	if file := o.get("config"); exists(file) {
+		text, err := readAs(ctx, account, file)
+		o.config = string(text)
+		return o, err
+	}
+	return o, nil
+}
+
+func (u unit) environmentFiles(ctx context.Context) (paths []string) {
+	for line := range strings.Lines(u.property(ctx, "EnvironmentFiles")) {
+		path, _, _ := strings.Cut(line, " (ignore_errors=")
+		paths = append(paths, path)
+	}
+	return paths
+}
+
+// get returns the value of the flag with this name, or "".
+func (o planeOptions) get(name string) string {
+	variable := "PLANED_" + strings.ToUpper(strings.ReplaceAll(name, "-", "_"))
+	return cmp.Or(o.inCommandLine(name), setting(o.variables, variable), o.inConfig(name))
+}
+
+// inCommandLine takes a value up to the next flag, because systemd prints the words without their quotes.
+func (o planeOptions) inCommandLine(name string) string {
+	expanded := os.Expand(o.commandLine, func(variable string) string { return setting(o.variables, variable) })
+	if found := regexp.MustCompile(` --?` + name + `[ =](.+?)( +-| +;|$)`).FindStringSubmatch(expanded); found != nil {
+		return found[1]
+	}
+	return ""
+}
+
+func (o planeOptions) inConfig(name string) string {
+	for line := range strings.Lines(o.config) {
+		if key, value, _ := strings.Cut(line, "="); strings.TrimSpace(key) == name {
+			return strings.TrimSpace(value)
+		}
+	}
+	return ""
+}
+
+// files returns the paths of the files that the options name, and that the plane needs for its start.
+func (o planeOptions) files() (paths []string) {
+	for _, name := range []string{"config", "notify", "tls-cert", "tls-key", "pages-tls-cert", "pages-tls-key", "gate-token-file", "gate-token-secondary-file"} {
+		path := o.get(name)
+		switch {
+		case path == "":
+			continue
+		case name == "notify" && !strings.Contains(path, "/"):
+			path, _ = exec.LookPath(path) // a missing program is no file
+		case name == "gate-token-file":
+			paths = append(paths, filepath.Join("/", path)+".secondary")
+		}
+		paths = append(paths, filepath.Join("/", path))
+	}
+	return paths
+}
+
+// turnOnAudit gives the plane an audit file, unless a person has chosen where the log goes.
+func (s *server) turnOnAudit(ctx context.Context) error {
+	options, err := s.planeOptions(ctx)
+	switch {
+	case err != nil:
+		return err
+	case options.inConfig("audit-sink") != "": // our variable would hide it
+		return planeUnit.configure(ctx, auditDropIn, "")
+	case options.get("audit-sink") != "":
+		return nil
+	}
+	if err := restore.SetAside(auditFile, ".old"); err != nil { // the plane does not start with a file that its log does not continue
+		return err
+	}
+	if err := planeUnit.configure(ctx, auditDropIn, auditOn); err != nil {
+		return err
+	}
+	s.Say("audit", "the plane copies its audit log to %s", auditFile)
+	return nil
+}
+
+func (s *server) planeOptions(ctx context.Context) (planeOptions, error) {
+	account, err := s.planeAccount(ctx)
+	if err != nil {
+		return planeOptions{}, err
+	}
+	return readPlaneOptions(ctx, account)
+}

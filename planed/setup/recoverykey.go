@@ -1,0 +1,115 @@
+package setup
+
+import (
+	"context"
+	"encoding/json"
+	"fmt"
+	"os"
+	"path/filepath"
+	"strings"
+
+	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/system/durable"
+	"fleet.example/fleet/core/text/textfile"
+	"fleet.example/fleet/planed/backup"
+)
+
+const (
+	// backupSettings is a directory that only root can read.
+	backupSettings = "/etc/fleet-backup"
+	recipientFile  = backupSettings + "/recipient.json"
+)
+
+// recipient is what the server keeps of the recovery key.
+type recipient struct {
+	Recipient string `json:"recipient"`
+	Pin       string `json:"ca_pin"` // the one in the key's file
+}
+
+func readRecipient() (r recipient, err error) {
+	err = durable.ReadJSON(recipientFile, &r)
+	return r, err
+}
+
+func keepRecipient(key backup.RecoveryKey) error {
+	text, err := json.Marshal(recipient{key.Recipient, key.Pin})
+	if err != nil {
+		return err
+	}
+	return putBackupSetting(recipientFile, text)
+}
+
+func putBackupSetting(path string, text []byte) error {
+	if err := os.MkdirAll(backupSettings, 0o700); err != nil {
+		return err
+	}
+	return durable.WriteFile(path, text, 0o600)
+}
+
+func readRecoveryKey(path string) (key backup.RecoveryKey, err error) {
+	text, err := textfile.ReadFile(path, backup.MaxKeyFile)
+	if err == nil {
+		key, err = backup.ParseRecoveryKey(text)
+	}
+	if err != nil {
+		return key, fault.Of(fmt.Errorf("cannot read the recovery key %s: %w", path, err)).
+			WithHint("planed setup has written it as fleet-recovery.key; name your copy with --recovery-key")
+	}
+	return key, nil
+}
+
+func (s *server) needsRecoveryKey() bool { return s.NewRecoveryKey || !exists(recipientFile) }
+
+// leftRecoveryKey returns the key that an interrupted first run has written.
+func (s *server) leftRecoveryKey() (key backup.RecoveryKey, found bool) {
+	info, err := os.Lstat(s.RecoveryKey)
+	if err != nil || s.NewRecoveryKey || info.Mode() != 0o600 || ownerOf(info).Uid != 0 && int(ownerOf(info).Uid) != s.InviteUID {
+		return key, false
+	}
+	key, err = readRecoveryKey(s.RecoveryKey)
+	return key, err == nil && key.Pin != "" && key.Pin == s.plane.CAPin
+}
+
+func (s *server) checkRecoveryKeyFile(context.Context) error {
+	if _, found := s.leftRecoveryKey(); found || !s.needsRecoveryKey() {
+		return nil
+	}
+	const hint = "name another file with --recovery-key"
+	dir, err := filepath.EvalSymlinks(filepath.Dir(s.RecoveryKey))
+	if err != nil {
+		return fmt.Errorf("cannot write the recovery key: %w", err)
+	}
+	if strings.HasPrefix(dir+"/", PlaneDir+"/") || dir == BackupDir || s.RecoveryKey == s.InviteFile {
+		return fault.Usagef("the recovery key needs a file of its own, outside of %s and %s", PlaneDir, BackupDir).WithHint(hint)
+	}
+	if _, err := os.Lstat(s.RecoveryKey); err == nil {
+		return fault.New(fault.Refused, wire.CodeConflict, "%s exists, and earlier backups may need it", s.RecoveryKey).
+			WithHint("%s\nto bring a server back from its backup, add --restore and the backup's file", hint)
+	}
+	return nil
+}
+
+// writeRecoveryKey writes the private half first, so that no backup is for a key that nobody has.
+func (s *server) writeRecoveryKey() (err error) {
+	key, found := s.leftRecoveryKey()
+	if !found {
+		if key, err = backup.NewRecoveryKey(s.plane.CAPin); err != nil {
+			return err
+		}
+		if err := durable.CreateFile(s.RecoveryKey, []byte(key.Text().Reveal()+"\n"), 0o600); err != nil {
+			return fmt.Errorf("cannot write the recovery key: %w", err)
+		}
+	}
+	if err := os.Lchown(s.RecoveryKey, s.InviteUID, -1); err != nil {
+		return err
+	}
+	if err := keepRecipient(key); err != nil {
+		return err
+	}
+	s.Say("backup", "wrote the recovery key %s", s.RecoveryKey)
+	if s.NewRecoveryKey {
+		s.Say("backup", "earlier backups still open with the earlier key, and only with that")
+	}
+	return nil
+}

@@ -1,0 +1,330 @@
+package setup
+
+import (
+	"cmp"
+	"context"
+	"encoding/json"
+	"fmt"
+	"io"
+	"os"
+	"os/exec"
+	"path/filepath"
+
+	"fleet.example/fleet/core/command"
+	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/secret"
+	"fleet.example/fleet/core/system/durable"
+	"fleet.example/fleet/core/system/tarfiles"
+	"fleet.example/fleet/core/text/printable"
+	"fleet.example/fleet/planed/backup"
+	"fleet.example/fleet/planed/datadir"
+	"fleet.example/fleet/planed/restore"
+)
+
+// restoringFile exists while a restore changes the data. The services are disabled for as long.
+const restoringFile = backupSettings + "/restoring"
+
+// RestoreOptions are the further options of Restore.
+type RestoreOptions struct {
+	File string
+	Pin  string // replaces the pin in the recovery key's file
+	// With one of these, as in restore.Options, the server does not wait for a team's administrator.
+	Audit  string
+	Accept bool
+}
+
+// restoration is one run of Restore.
+type restoration struct {
+	*server
+	RestoreOptions
+	key     backup.RecoveryKey
+	file    *os.File
+	archive *backup.Archive
+	saved   savedServer
+	unused  bool // the host has another plane, where nobody has logged in
+
+	planeSecret, depotSecret secret.Text // empty unless the server waits for an administrator
+	report                   restore.Report
+}
+
+// Restore brings a server back from a backup, and starts it.
+func Restore(ctx context.Context, o Options, from RestoreOptions) (*Result, error) {
+	unlock, err := lockHost()
+	if fault.CodeOf(err) == "no_systemd" {
+		return nil, fault.Of(err).WithHint("to verify the backup and get its files, add: --unpack restored")
+	}
+	if err != nil {
+		return nil, err
+	}
+	defer unlock()
+	s := &server{Options: o, sources: map[unit]string{}}
+	r := &restoration{server: s, RestoreOptions: from}
+	if err := r.open(); err != nil {
+		return nil, err
+	}
+	defer r.file.Close()
+	waits := from.Audit == "" && !from.Accept
+	if waits {
+		r.planeSecret = secret.New("fi_")
+		r.depotSecret = secret.New("fd_")
+	}
+	ctx, cancel := context.WithTimeout(ctx, partWithin)
+	defer cancel()
+	err = runSteps(ctx, r.checkPresentPlane, r.checkAuditFile, s.readLayout, s.checkUnits, s.checkPorts, s.checkInviteFile,
+		s.installPrograms, r.begin, r.setUnusedAside, r.restoreSettings, r.restoreOptionFiles, r.restorePlane, r.restoreDepot,
+		r.writeInvitation, r.finish,
+		s.readLayout, s.leaveNginx, s.turnOnAudit, s.startPlane, s.startDepot, s.startNginx, s.startBackupTimer)
+	if err != nil {
+		return nil, err
+	}
+	result := s.result(ctx)
+	result.Invited = waits
+	result.Restored = &r.report
+	return result, nil
+}
+
+// Unpack verifies a backup, and writes its files into a new directory. It needs neither root nor systemd.
+func Unpack(o Options, from RestoreOptions, dir string) (datadir.Plane, error) {
+	r := &restoration{server: &server{Options: o}, RestoreOptions: from}
+	if err := r.open(); err != nil {
+		return datadir.Plane{}, err
+	}
+	defer r.file.Close()
+	if err := os.Mkdir(dir, 0o700); err != nil {
+		return datadir.Plane{}, fault.Of(err).WithHint("name a new directory in --unpack")
+	}
+	err := r.archive.Each(func(name string, _ int64, content io.Reader) error {
+		return tarfiles.Extract(filepath.Join(dir, name), content)
+	})
+	if err != nil {
+		return datadir.Plane{}, err
+	}
+	return r.saved.Plane, durable.WriteFile(filepath.Join(dir, depotPart, "depot.lock"), nil, 0o600) // depotd knows its directory by this file
+}
+
+// open verifies the backup. After a success, the caller must close r.file.
+func (r *restoration) open() (err error) {
+	if r.key, err = readRecoveryKey(r.RecoveryKey); err != nil {
+		return err
+	}
+	verifying := r.key
+	verifying.Pin = cmp.Or(r.Pin, r.key.Pin)
+	if verifying.Pin == "" {
+		return fault.Usagef("%s lacks the line with the plane's pin", r.RecoveryKey).WithHint("give the pin in --ca-pin; the first fleet.invite has it")
+	}
+	if r.file, err = os.Open(r.File); err != nil {
+		return fmt.Errorf("cannot read the backup: %w", err)
+	}
+	if err := r.verify(verifying); err != nil {
+		r.file.Close()
+		return fmt.Errorf("cannot restore %s: %w", r.File, err)
+	}
+	r.Say("backup", "verified: %s as of %s", r.saved.Plane.URL, printable.Time(r.saved.At))
+	return nil
+}
+
+func (r *restoration) verify(key backup.RecoveryKey) error {
+	info, err := r.file.Stat()
+	if err != nil {
+		return err
+	}
+	if r.archive, err = backup.Open(r.file, info.Size(), key); err != nil {
+		return err
+	}
+	text, err := r.archive.Read(serverFile, maxFile)
+	if err != nil {
+		return err
+	}
+	if json.Unmarshal(text, &r.saved) != nil || r.saved.Format != savedFormat {
+		return fault.New(fault.Refused, "backup_unusable", "a newer planed has written it").WithHint("install that version on this host")
+	}
+	return nil
+}
+
+// checkPresentPlane keeps a restore from replacing a plane that people use. It chooses the URLs.
+func (r *restoration) checkPresentPlane(ctx context.Context) error {
+	if typed, _ := wire.PlaneURL(r.URL); r.URL != "" && typed != r.saved.Plane.URL || r.DepotURL != "" {
+		return fault.Usagef("the machines look for the server at %s and %s, so a restore keeps these URLs", r.saved.Plane.URL, r.saved.Depot).
+			WithHint("leave out --url and --depot-url, and let the names lead to this host")
+	}
+	present, err := datadir.Load(PlaneDir)
+	isSame := err == nil && present.CreatedAt.Equal(r.saved.Plane.CreatedAt.Time)
+	switch {
+	case isSame && planeUnit.active(ctx) && !isRestored():
+		return fault.New(fault.Refused, wire.CodeConflict, "this plane is running, and a restore would undo all its changes since the backup").
+			WithHint("if you want that, run systemctl stop planed, and then this command again\nto finish a restore that has started the plane, run: sudo planed setup")
+	case isSame: // the host's own URLs are at least as new
+		r.URL = present.URL
+		if !exists(depotSettings) {
+			r.DepotURL = r.saved.Depot
+		}
+		return nil
+	}
+	r.URL = r.saved.Plane.URL
+	r.DepotURL = r.saved.Depot
+	if err != nil { // readLayout reports a damaged file
+		return nil
+	}
+	if used, err := hasPeople(ctx); err != nil || used {
+		return cmp.Or[error](err, fault.New(fault.Refused, wire.CodeConflict, "this host has another plane, %s, where somebody has logged in", present.URL).
+			WithHint("use another host, or stop planed and depotd, and move these away: %s", command.Quote(serverDirs()...)))
+	}
+	r.unused = true
+	return nil
+}
+
+// serverDirs returns the directories of a server. The plane's comes last, because it shows that a host has one.
+func serverDirs() []string {
+	depot, _ := filepath.EvalSymlinks(depotDir) // a missing one stays missing
+	return []string{cmp.Or(depot, depotDir), filepath.Dir(depotSettings), recipientFile, PlaneDir}
+}
+
+func (r *restoration) checkAuditFile(context.Context) error {
+	if _, err := os.Stat(r.Audit); err != nil && r.Audit != "" {
+		return fmt.Errorf("cannot read the audit log: %w", err)
+	}
+	return nil
+}
+
+func (s *server) checkNoRestore(context.Context) error {
+	file, err := readFile(restoringFile)
+	if err != nil || file == "" {
+		return err
+	}
+	return fault.New(fault.Refused, wire.CodeConflict, "a restore has not finished on this host").
+		WithHint("%s\nto give up a restore that has changed no data, remove %s", command.Quote("sudo", "planed", "setup", "--restore", file), restoringFile)
+}
+
+// begin keeps a reboot from starting half a server.
+func (r *restoration) begin(ctx context.Context) error {
+	if _, err := run(ctx, "systemctl", "disable", "--now", string(planeUnit), string(depotUnit)); err != nil {
+		return err
+	}
+	file, err := filepath.Abs(r.File)
+	if err != nil {
+		return err
+	}
+	return putBackupSetting(restoringFile, []byte(file))
+}
+
+// setUnusedAside undoes a planed setup that a person has run before the restore.
+func (r *restoration) setUnusedAside(context.Context) error {
+	if !r.unused {
+		return nil
+	}
+	for _, path := range serverDirs() {
+		if err := restore.SetAside(path, ".unused"); err != nil {
+			return err
+		}
+	}
+	r.Say("plane", "moved the plane where nobody has logged in to %s.unused.*", PlaneDir)
+	return nil
+}
+
+// feed gives a part of the backup to the command that restores it.
+func (r *restoration) feed(cmd *exec.Cmd, part string, opensWith secret.Text) ([]byte, error) {
+	if !opensWith.Empty() {
+		cmd.Args = append(cmd.Args, opensWith.Digest().Hex())
+	}
+	return writeTo(cmd, func(w io.Writer) error { return r.archive.WritePart(w, part) })
+}
+
+func (r *restoration) restorePlane(ctx context.Context) error {
+	account, err := r.planeAccount(ctx)
+	if err != nil {
+		return err
+	}
+	cmd := commandAs(ctx, account, planeUnit.program(ctx), "restore-part", "--data", PlaneDir)
+	if r.Audit != "" {
+		audit, err := os.Open(r.Audit)
+		if err != nil {
+			return err
+		}
+		defer audit.Close()
+		cmd.ExtraFiles = []*os.File{audit}
+		cmd.Args = append(cmd.Args, "--replay-audit")
+	}
+	report, err := r.feed(cmd, planePart, r.planeSecret)
+	if err != nil {
+		return err
+	}
+	if r.plane, err = datadir.Load(PlaneDir); err != nil {
+		return err
+	}
+	r.Say("plane", "restored in %s, with the pin %s", PlaneDir, r.plane.CAPin)
+	return json.Unmarshal(report, &r.report)
+}
+
+func (r *restoration) restoreDepot(ctx context.Context) error {
+	if !exists(depotDir) { // systemd chooses the depot's account
+		_, err := run(ctx, "systemd-run", "--collect", "--service-type=oneshot", "-pDynamicUser=yes", "-pUser="+string(depotUnit),
+			"-pStateDirectory="+filepath.Base(depotDir), "-pStateDirectoryMode=0700", "true")
+		if err != nil {
+			return err
+		}
+	}
+	err := withDepotd(ctx, "restore-part", func(cmd *exec.Cmd) error {
+		_, err := r.feed(cmd, depotPart, r.depotSecret)
+		return err
+	})
+	if err != nil {
+		return err
+	}
+	if err := r.readDepotPin(); err != nil {
+		return err
+	}
+	r.Say("depot", "restored in %s, with the pin %s", depotDir, r.depotPin)
+	return nil
+}
+
+func (r *restoration) writeInvitation(context.Context) error {
+	if r.planeSecret.Empty() {
+		return nil
+	}
+	if err := r.putInvitation(r.planeSecret, r.depotSecret); err != nil {
+		return err
+	}
+	r.Say("invitation", "wrote %s; it works until the server is up to date", r.InviteFile)
+	return nil
+}
+
+// finish leaves a host on which Run can do the rest.
+func (r *restoration) finish(ctx context.Context) error {
+	if !exists(recipientFile) {
+		if err := keepRecipient(r.key); err != nil {
+			return err
+		}
+	}
+	if err := recordBackup(r.saved.At); err != nil {
+		return err
+	}
+	if err := r.renewAuditFile(ctx); err != nil {
+		return err
+	}
+	return durable.Remove(restoringFile)
+}
+
+// renewAuditFile makes room for a new copy of the audit log, because the restored log does not continue the old copy.
+func (r *restoration) renewAuditFile(ctx context.Context) error {
+	account, err := r.planeAccount(ctx)
+	if err != nil {
+		return err
+	}
+	options, err := readPlaneOptions(ctx, account)
+	if options.get("postgres-dsn-file") != "" {
+		r.Say("plane", "the store is a file now; remove --postgres-dsn-file from the options, or run planed migrate")
+	}
+	sink := options.get("audit-sink")
+	if err != nil || !filepath.IsAbs(sink) {
+		return err
+	}
+	if info, err := os.Lstat(sink); err != nil || !info.Mode().IsRegular() || ownerOf(info).Uid != account.Uid {
+		return makeDirFor(account, filepath.Dir(sink))
+	}
+	if err := restore.SetAside(sink, ".before-restore"); err != nil {
+		return err
+	}
+	r.Say("audit", "moved %s to %[1]s.before-restore.*", sink)
+	return nil
+}
