@@ -25,7 +25,11 @@ type invitationFile struct {
 }
 
 func checkInvitePath(path string) error {
-	if path == "-" || operator.Exists(path) || !operator.Exists(filepath.Dir(path)) {
+	if operator.Exists(path) {
+		return fault.Usagef("--invite must name a new file, and %q exists", path).
+			WithHint("if an interrupted run has written it, it works; to finish that run: fleet team sync\nfor a new invitation, name another file")
+	}
+	if path == "-" || !operator.Exists(filepath.Dir(path)) {
 		return fault.Usagef("--invite must name a new file in a directory that exists, not %q", path)
 	}
 	return nil
