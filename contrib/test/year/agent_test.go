@@ -1,0 +1,190 @@
+package year
+
+import (
+	"context"
+	"errors"
+	"path/filepath"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/hashicorp/go-hclog"
+
+	"fleet.example/fleet/agentd/agent"
+	"fleet.example/fleet/agentd/check"
+	"fleet.example/fleet/agentd/credential"
+	"fleet.example/fleet/agentd/health"
+	"fleet.example/fleet/agentd/order"
+	"fleet.example/fleet/agentd/plane"
+	"fleet.example/fleet/agentd/release"
+	"fleet.example/fleet/agentd/signers"
+	"fleet.example/fleet/agentd/upload"
+	"fleet.example/fleet/core/client/proxy"
+	"fleet.example/fleet/core/depot"
+	"fleet.example/fleet/core/protocol/machinekey"
+	"fleet.example/fleet/core/protocol/signerfile"
+	"fleet.example/fleet/core/protocol/teamlist"
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/system/place"
+)
+
+// boot is one run of a device's agent. It connects the agent's packages as agent.Agent does, which needs sockets,
+// signals and processes.
+type boot struct {
+	*device
+	ctx     context.Context
+	working sync.WaitGroup
+
+	key      *machinekey.Key
+	store    *credential.Store
+	loop     *check.Loop
+	runner   *order.Runner
+	releases *release.Keeper
+	health   *health.Keeper
+	uploads  *upload.Uploader
+
+	readingSigners sync.Mutex
+	signers        atomic.Pointer[wire.CheckBody] // has only the fields about signers
+}
+
+var noLog = hclog.NewNullLogger()
+
+// runAgent returns when the context has ended.
+func runAgent(ctx context.Context, d *device) (err error) {
+	b := &boot{device: d, ctx: ctx, store: credential.Open(credential.Dir(d.data))}
+	if b.key, err = agent.SigningKey(d.data); err != nil {
+		return err
+	}
+	if err := b.openOrders(); err != nil {
+		return err
+	}
+	b.loop = &check.Loop{Store: b.store, Body: b.checkBody, Log: noLog, Changed: func() {}, Skewed: func() {},
+		Accepted: func(a *wire.CheckAnswer) { b.runner.Checked(a.OrdersWaiting) },
+		Dial: func(p credential.Plane, gate *wire.CredentialGate) (check.Plane, error) {
+			return plane.New(p, gate, proxy.Setting{})
+		}}
+	b.loop.Init()
+	never := func() bool { return false }
+	b.health = &health.Keeper{Dir: b.path(place.ChecksDir), Note: b.path(place.FailingChecksFile), Others: b.releaseChecks,
+		Paused: never, Changed: b.loop.Kick, Log: noLog}
+	b.health.Init()
+	b.uploads = &upload.Uploader{Sessions: b, Paused: never, Key: b.runner.SigningKey, PlaneNow: time.Now, Log: noLog,
+		Dial: func(grant *wire.DepotGrant) upload.Storage { return depot.NewWriter(grant, depot.Route{}) }}
+	b.uploads.Init()
+	b.releases = &release.Keeper{File: b.path(place.ReleasesFile), Dir: b.path(place.ReleaseChecksDir), Changed: b.reportSoon}
+	b.settleReleases()
+	b.readSigners()
+	b.continueSessions()
+	for _, part := range []func(context.Context){b.loop.Run, b.runner.Run, b.health.Serve, b.uploads.Run} {
+		b.working.Go(func() { part(ctx) })
+	}
+	b.working.Wait()
+	return nil
+}
+
+func (d *device) path(name string) string { return filepath.Join(d.data, name) }
+
+func (d *device) readableSigners() ([]wire.Signer, error) { return signers.Readable(d.data) }
+
+func (b *boot) openOrders() error {
+	journal, _, err := order.Open(order.Disk(b.path(place.OrdersFile)))
+	if err != nil {
+		return err
+	}
+	gate := agent.NewGate(b.data, journal, b.store.Machine, time.Now)
+	gate.Lists = b.followLists
+	b.runner = &order.Runner{Journal: journal, Gate: gate, Sessions: b, Dial: b.dialForOrders, Signers: b.readableSigners,
+		Now: time.Now, Log: noLog,
+		Holds:      func() string { return "" },
+		Check:      func() { b.loop.Kick() },
+		SigningKey: func() *machinekey.Key { return b.key }}
+	return nil
+}
+
+func (b *boot) reportSoon() {
+	b.health.Refresh()
+	b.loop.Kick()
+}
+
+func (b *boot) checkBody() wire.CheckBody {
+	body := *b.signers.Load()
+	body.Name = "localhost"
+	body.Version = programVersion
+	body.OS = "linux"
+	body.Arch = "amd64"
+	body.Answers = wire.AgentFeatures
+	body.Have = b.store.Status().Have
+	body.Readiness = &wire.CheckReadiness{Blockers: b.health.Blockers()}
+	body.Releases = agent.ReportReleases(b.releases, b.health)
+	return body
+}
+
+func (b *boot) readSigners() {
+	b.readingSigners.Lock()
+	defer b.readingSigners.Unlock()
+	fingerprints, kinds, err := agent.ReportSigners(b.data, filepath.Dir(b.data), b.store.Machine(), b.runner.SigningKey)
+	b.noteTrouble(err)
+	b.signers.Store(&wire.CheckBody{Signers: fingerprints, SignerKinds: kinds})
+	b.reportSoon()
+}
+
+func (b *boot) followLists(text []byte, byFullSigner func() bool) error {
+	update, err := teamlist.ParseUpdate(text)
+	if err != nil {
+		return nil // the order brings no list
+	}
+	noLogins := func(signerfile.TeamList) error { return nil }
+	changed, err := signers.Follow(b.ctx, b.data, signers.Delivery{Update: update, ByFullSigner: byFullSigner, Logins: noLogins})
+	if changed {
+		b.readSigners()
+	}
+	if errors.Is(err, teamlist.ErrGap) {
+		return &order.NotStarted{State: wire.OrderRefused, Code: wire.OrderListsMissing}
+	}
+	return nil
+}
+
+func (b *boot) dialForOrders() (order.Plane, error) {
+	client, cred, err := b.loop.Share()
+	if err != nil {
+		return nil, err
+	}
+	return withReleases{plane.Orders{Client: client.(*plane.Client), Credential: cred}, b}, nil
+}
+
+// withReleases adds the machine's versions to each result.
+type withReleases struct {
+	order.Plane
+	boot *boot
+}
+
+func (p withReleases) ReportOrder(ctx context.Context, id string, r wire.OrderReport) (*wire.OrderLease, error) {
+	if r.State == wire.OrderDone {
+		r.Releases = agent.ReportReleases(p.boot.releases, p.boot.health)
+	}
+	return p.Plane.ReportOrder(ctx, id, r)
+}
+
+func (b *boot) releaseChecks() (checks []health.Check) {
+	for _, v := range b.releases.Current() {
+		if v.Checked {
+			run := func(context.Context) health.Outcome { return b.runCheck(v) }
+			checks = append(checks, health.Check{Name: "release/" + v.String(), Limit: time.Minute, Run: run})
+		}
+	}
+	return checks
+}
+
+func (b *boot) runCheck(v release.Version) health.Outcome {
+	stored, _, err := b.releases.ReadCheck(v)
+	now := order.Clocks{Machine: time.Now(), Plane: time.Now()}
+	switch {
+	case err != nil:
+		return health.CannotStart(err)
+	case order.CheckAuthor(b.readableSigners, b.runner.Gate.Address.Audience, stored.Author(), &v.ReleaseMark, now) != nil:
+		return health.Outcome{State: wire.HealthStopped}
+	case b.program(v.Name).crashed:
+		return health.Outcome{State: wire.HealthCritical}
+	}
+	return health.Outcome{State: wire.HealthOK}
+}

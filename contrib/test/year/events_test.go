@@ -1,0 +1,113 @@
+package year
+
+import (
+	"fmt"
+	"math/rand/v2"
+	"path/filepath"
+	"slices"
+	"time"
+
+	"golang.org/x/crypto/ssh"
+
+	"fleet.example/fleet/core/install/artifact"
+	"fleet.example/fleet/core/workstation/env"
+)
+
+// event is something that happens in an ordinary year. If it needs another event before it, it plays that event first.
+type event struct {
+	name  string
+	times int
+	play  func(*world)
+}
+
+var events = []event{
+	{"a person comes", 1, (*world).personComes},
+	{"a person goes", 1, (*world).personGoes},
+	{"a job comes", 1, (*world).jobComes},
+	{"a job goes", 1, (*world).jobGoes},
+	{"an order fails", 1, (*world).orderFails},
+	{"a version is published", 1, (*world).publishAny},
+	{"a version fails", 1, (*world).publishBroken},
+	{"a version is piloted", 1, (*world).pilot},
+	{"a version is promoted", 1, (*world).promote},
+	{"a version is taken back", 1, (*world).takeBack},
+	{"a program crashes", 1, (*world).programCrashes},
+	{"a secret rotates", 1, (*world).rotateSecret},
+	{"credentials rotate", 1, (*world).rotateCredentials},
+	{"a machine joins", 1, (*world).machineJoins},
+	{"a machine sleeps", 2, (*world).machineSleeps},
+	{"a machine oversleeps", 1, (*world).machineOversleeps},
+	{"a machine moves", 1, (*world).machineMoves},
+	{"a machine is flashed again", 1, (*world).flashAgain},
+	{"a machine retires", 1, (*world).machineRetires},
+	{"a command is killed", 3, (*world).killCommand},
+	{"the server is restored", 2, (*world).restoreServer},
+	{"days pass", 1, func(w *world) { w.passDays(1 + w.dice.IntN(10)) }},
+	{"months pass", 2, func(w *world) { w.passDays(35 + w.dice.IntN(80)) }},
+}
+
+// certainHints are the kinds of hints that the events need, in whatever sequence they come.
+var certainHints = []string{"login", "server_restored", "silent", "health_failing", "failed_orders", "release_behind", "removed_key"}
+
+// deal returns the events of a seed. Each run of `hands` seeds, from 1 on, shares one shuffled deck, so no event depends on luck.
+func deal(seed, hands int) (hand []event) {
+	var deck []event
+	for _, e := range events {
+		deck = append(deck, slices.Repeat([]event{e}, e.times)...)
+	}
+	shuffled := rand.New(rand.NewPCG(uint64((seed-1)/hands), 1)).Perm(len(deck))
+	for i := (seed - 1) % hands; i < len(deck); i += hands {
+		hand = append(hand, deck[shuffled[i]])
+	}
+	return hand
+}
+
+func (w *world) playYear(hand []event) {
+	end := time.Now().AddDate(1, 0, 0)
+	w.begin()
+	for _, e := range hand {
+		w.play(e)
+		if w.oneIn(4) {
+			w.settle()
+		}
+	}
+	w.passDays(max(int(time.Until(end)/day), 1))
+	w.wakeAll()
+	w.settle()
+	w.formerPeopleTry()
+}
+
+// play counts an event only if it has added something to the story.
+func (w *world) play(e event) {
+	fmt.Fprintf(&w.story, "\n## %s: %s\n", time.Now().Format(time.DateTime), e.name)
+	before := w.story.Len()
+	e.play(w)
+	if w.story.Len() > before {
+		w.counts["event: "+e.name]++
+	}
+}
+
+// begin follows the guide "Get started", and adds a second administrator.
+func (w *world) begin() {
+	key, _ := w.newKey()
+	w.build = env.Build{Version: programVersion, ArtifactSigner: string(ssh.MarshalAuthorizedKey(key.PublicKey()))}
+	unused := []byte("no device runs this")
+	_, err := artifact.Build{OS: "linux", Arch: "amd64", Version: programVersion, Out: filepath.Join(w.dir, "artifacts"),
+		Links: map[string]string{artifact.Probes: artifact.Plugins},
+		Files: map[string][]byte{artifact.Agent: unused, artifact.Shim: unused, artifact.Plugins: unused}}.Write(key)
+	w.check(err)
+
+	dana := w.newPerson("dana", administrator)
+	w.people = []*person{dana}
+	w.write(dana.home, "fleet.invite", w.setUpServer(dana.name))
+	w.mustf(dana, "fleet login --invite-file fleet.invite")
+	w.mustf(dana, "fleet image build logger")
+	w.image, err = readImage(filepath.Join(dana.home, "fleet-join.sh"), w.read(w.server.planeDir, "root.pem"))
+	w.check(err)
+	w.add(w.newPerson("mo", administrator))
+	w.addMachine(coast)
+	w.addMachine(moor)
+	w.addMachine(moor, mayBeSilent)
+	w.publish(dana, logger, allLoggers, w.eachFlag(dana))
+	w.backUp()
+}

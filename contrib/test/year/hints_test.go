@@ -1,0 +1,227 @@
+package year
+
+import (
+	"slices"
+	"strings"
+	"time"
+
+	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/workstation/advice"
+)
+
+// A few commands are this many for one problem, and this many for all that a few events have left.
+const (
+	stepsForOne = 3
+	stepsForAll = 12
+)
+
+// settle makes fleet content, and then asks the model.
+func (w *world) settle() {
+	w.followHints(w.anyone(administrator, member))
+	w.verify()
+}
+
+// sitting is the time from a person's first `fleet` until nothing needs attention.
+type sitting struct {
+	*world
+	person *person
+	taken  map[string][]advice.Step // by problem
+	// before is what the team had before the first command. warned has the commands that have said what they destroy.
+	before []holding
+	warned []string
+}
+
+// followHints returns the number of steps that it took to make fleet content.
+func (w *world) followHints(p *person) (steps int) {
+	killNext := w.killNext
+	w.killNext = false
+	s := &sitting{world: w, person: p, taken: map[string][]advice.Step{}}
+	for items := s.ask(); len(items) > 0; items = s.ask() {
+		if steps == stepsForAll {
+			w.failf("fleet is not content after %d steps", steps)
+		}
+		if !slices.ContainsFunc(items, s.seeTo) {
+			w.failf("no hint is left for %s: %s", items[0].Kind, items[0].Problem)
+		}
+		steps++
+	}
+	if s.before != nil {
+		s.verifyNoLoss()
+	}
+	w.killNext = killNext
+	return steps
+}
+
+// ask types `fleet` when the machines have done their work, and returns what needs attention.
+func (s *sitting) ask() []advice.Item {
+	s.rest()
+	for _, d := range s.devices {
+		d.locked(func() { s.check(d.trouble) })
+	}
+	screen := s.run(s.person, "fleet").screen
+	if strings.Contains(screen, "Nothing needs attention.") {
+		return nil
+	}
+	if strings.Contains(screen, "fleet overview\n") {
+		screen = s.run(s.person, "fleet overview").screen
+	}
+	// The document tells conditions from commands, which a person does by reading.
+	items := query[struct{ Attention []advice.Item }](s.world, s.person, "fleet overview").Attention
+	if len(items) == 0 {
+		s.failf("fleet is not content, and names no problem")
+	}
+	for _, item := range items {
+		for _, step := range item.Steps {
+			if !strings.Contains(screen, step.Command+"\n") || !strings.Contains(screen, step.Destroys) {
+				s.failf("fleet has not printed the step %+v", step)
+			}
+		}
+	}
+	return items
+}
+
+// seeTo takes the first new step of an item whose condition holds. It returns false if there is none.
+func (s *sitting) seeTo(item advice.Item) bool {
+	for _, step := range item.Steps {
+		if step.Effect == advice.Look {
+			s.look(item, step)
+			continue
+		}
+		if slices.Contains(s.taken[item.Problem], step) || !s.take(item, step) {
+			continue
+		}
+		s.counts["hint: "+item.Kind]++
+		s.taken[item.Problem] = append(s.taken[item.Problem], step)
+		if len(s.taken[item.Problem]) > stepsForOne {
+			s.failf("one problem takes more than %d steps: %s", stepsForOne, item.Problem)
+		}
+		return true
+	}
+	return false
+}
+
+// look runs a command that only shows more, the first time that the year has such a problem.
+func (s *sitting) look(item advice.Item, step advice.Step) {
+	needsMeeting := strings.HasPrefix(step.Command, "fleet checks")
+	if step.Command == "" || step.Who != "" || needsMeeting || s.counts["hint: "+item.Kind] > 0 {
+		return
+	}
+	if exit := s.run(s.person, step.Command).exit; exit == fault.Usage || exit == fault.NotFound {
+		s.failf("a hint does not work as printed: %s", step.Command)
+	}
+}
+
+func (s *sitting) take(item advice.Item, step advice.Step) bool {
+	if step.Command == "" {
+		return s.doByHand(item, step)
+	}
+	if !s.conditionHolds(item, step) {
+		return false
+	}
+	if s.before == nil {
+		s.before = s.holdings(s.person)
+	}
+	if step.Destroys != "" {
+		s.warned = append(s.warned, step.Command)
+	}
+	for _, p := range s.addressees(step) {
+		s.typeHint(p, step.Command)
+	}
+	s.noteEffect(strings.Fields(step.Command))
+	return true
+}
+
+func (s *sitting) typeHint(p *person, hint string) {
+	for line := range strings.SplitSeq(hint, " && ") {
+		if !s.run(p, line).worked() {
+			s.failf("a hint does not work as printed: %s", line)
+		}
+	}
+}
+
+func (s *sitting) addressees(step advice.Step) []*person {
+	switch {
+	case step.Who == "":
+		return []*person{s.person}
+	case strings.HasPrefix(step.Who, "an administrator"), strings.HasPrefix(step.Who, "an owner"):
+		return []*person{s.anyone(administrator)}
+	}
+	return s.withRole(administrator, member) // such as "the colleague who has made it"
+}
+
+// named returns the machines in service that have one of these names or IDs.
+func (w *world) named(names ...string) []*machine {
+	return where(w.machines, func(m *machine) bool { return slices.Contains(names, m.name) || slices.Contains(names, m.id()) })
+}
+
+// conditionHolds answers the "if" of a step from what the people know.
+func (s *sitting) conditionHolds(item advice.Item, step advice.Step) bool {
+	machines := s.named(strings.Fields(step.Command)...)
+	switch {
+	case strings.Contains(step.Command, "fleet.silence="):
+		return len(machines) > 0 && !machines[0].isOn() && s.oneIn(3)
+	case strings.HasPrefix(step.Command, "fleet delete"):
+		return len(machines) == 0 || item.Kind == "not_at_plane"
+	case strings.HasPrefix(step.Command, "fleet order retry"):
+		return !strings.Contains(step.Command, brokenSuffix)
+	case strings.HasPrefix(step.Command, "fleet team sync --keep"): // the story has no key outside the team
+		return false
+	}
+	return true
+}
+
+// noteEffect tells the model of a decision that a hint has made.
+func (s *sitting) noteEffect(words []string) {
+	for _, m := range s.named(words...) {
+		switch {
+		case words[1] == "delete":
+			s.joinAgain(m)
+		case words[2] == "back":
+			s.returnTo(s.latest(words[3], m), m.name)
+		}
+	}
+}
+
+func (s *sitting) joinAgain(m *machine) {
+	if m.joined.Before(s.restoredTo) || s.restoredTo.IsZero() {
+		s.failf("fleet sends somebody to %s, although no restore has lost it", m.name)
+	}
+	m.switchOff()
+	s.machines = without(s.machines, m)
+	s.enroll(m, m.labelFlags())
+	s.machines = append(s.machines, m)
+}
+
+// doByHand takes a step that has no command.
+func (s *sitting) doByHand(item advice.Item, step advice.Step) bool {
+	machines := s.named(item.Machines...)
+	if item.Kind == "paused" {
+		machines = s.machines
+	}
+	switch {
+	case strings.Contains(step.Text, "publish a") && item.Kind == "release_stopped":
+		s.publishAgain(item, step)
+	case strings.Contains(step.Text, "--each"):
+		s.typeHint(s.person, "fleet release sync logger"+s.eachFlag(s.person))
+	case slices.ContainsFunc(machines, func(m *machine) bool { return !m.isOn() }):
+		s.wake(machines...)
+	case strings.HasPrefix(step.Text, "wait"):
+		s.tellf("%s waits", s.person.name)
+		s.wait(5 * time.Minute)
+	default:
+		return false
+	}
+	return true
+}
+
+func (s *sitting) publishAgain(item advice.Item, step advice.Step) {
+	flags := ""
+	if strings.Contains(step.Text, "--accept-gap") {
+		flags = " --accept-gap"
+	}
+	if strings.Contains(item.Problem, tide) {
+		s.publish(s.person, tide, coast, flags)
+	} else {
+		s.publish(s.person, logger, allLoggers, flags+s.eachFlag(s.person))
+	}
+}

@@ -1,0 +1,78 @@
+package year
+
+import (
+	"bytes"
+	"regexp"
+	"strings"
+	"time"
+
+	depotd "fleet.example/fleet/core/depot/server"
+	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/secret"
+	"fleet.example/fleet/planed/datadir"
+	"fleet.example/fleet/planed/restore"
+)
+
+// backup has the two parts of the file of planed backup --server.
+type backup struct {
+	at           time.Time
+	plane, depot *bytes.Buffer
+}
+
+func (w *world) backUp() {
+	s := w.server
+	b := backup{time.Now(), new(bytes.Buffer), new(bytes.Buffer)}
+	w.check(restore.SavePlane(w.t.Context(), b.plane, s.planeDir, s.plane, b.at))
+	w.check(depotd.Backup(b.depot, s.depotDir))
+	w.check(datadir.RecordBackup(s.planeDir, b.at))
+	s.backups = append(s.backups, b)
+}
+
+// restoreServer brings one of the last two backups to a new host.
+func (w *world) restoreServer() {
+	s := w.server
+	w.rest()
+	b := pick(w, s.backups[max(len(s.backups)-2, 0):])
+	w.tellf("the server dies, and is restored from the backup of %s", b.at.Format(time.DateTime))
+	w.stopServer()
+	s.planeDir = w.newDir("plane")
+	s.depotDir = w.newDir("depot")
+	s.pins.DepotSecret = secret.New("fd_")
+	atPlane := secret.New("fi_")
+	_, err := restore.Plane(w.t.Context(), b.plane, restore.PlaneOptions{Dir: s.planeDir, Invitation: atPlane.Digest(), Now: time.Now})
+	w.check(err)
+	w.check(depotd.Restore(b.depot, s.depotDir, s.pins.DepotSecret.Digest()))
+	w.startServer()
+	w.wait(5 * time.Minute)
+	w.restoredTo = b.at
+	w.openServer(s.invitation(atPlane))
+	w.settle()
+	s.backups = nil
+	w.backUp()
+}
+
+var restoredHint = regexp.MustCompile(`fleet team sync --invite-file .*`)
+
+// openServer follows the hint of a restored server. An administrator whose computer has missed a change passes the
+// invitation on, as fleet says.
+func (w *world) openServer(invitation string) {
+	admins := w.withRole(administrator)
+	for _, i := range w.dice.Perm(len(admins)) {
+		p := admins[i]
+		w.write(p.home, "fleet.invite", invitation)
+		hint := restoredHint.FindString(w.run(p, "fleet").screen)
+		if hint == "" {
+			w.failf("fleet does not say that the server is restored")
+		}
+		w.counts["hint: server_restored"]++
+		r := w.run(p, hint)
+		if r.exit == fault.NotYet && strings.Contains(r.screen, "--yes") { // no machine of the backup is on
+			w.wakeAll()
+			r = w.run(p, hint+" --yes")
+		}
+		if r.worked() {
+			return
+		}
+	}
+	w.failf("no administrator can bring the server up to date")
+}

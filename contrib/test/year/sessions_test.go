@@ -1,0 +1,255 @@
+package year
+
+import (
+	"archive/tar"
+	"bytes"
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"path/filepath"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"fleet.example/fleet/agentd/agent"
+	"fleet.example/fleet/agentd/order"
+	"fleet.example/fleet/agentd/release"
+	"fleet.example/fleet/agentd/shim"
+	"fleet.example/fleet/agentd/signers"
+	"fleet.example/fleet/agentd/upload"
+	"fleet.example/fleet/core/depot"
+	"fleet.example/fleet/core/install"
+	"fleet.example/fleet/core/protocol/signerfile"
+	"fleet.example/fleet/core/protocol/wire"
+)
+
+// session is an order that a device has started.
+type session struct {
+	order   *wire.Order
+	dir     string
+	secret  string   // the entry of --each
+	keys    []string // the fingerprints of the signer and the author
+	began   time.Time
+	idle    bool // the device has the version already
+	outcome order.Outcome
+}
+
+// Start implements order.Sessions.
+func (b *boot) Start(ctx context.Context, o *wire.Order, id string, begin func() error) error {
+	signer := order.SignerOf(ctx)
+	author := cmp.Or(o.Author(), signer.Fingerprint)
+	s := &session{order: o, dir: b.path("session-" + id), keys: []string{signer.Fingerprint, author}, began: time.Now(),
+		outcome: order.Outcome{State: wire.SessionRunning}}
+	if o.Release == nil {
+		return b.startSession(id, s, begin)
+	}
+	b.settleReleases()
+	err := b.releases.Reserve(o, id, time.Now())
+	if errors.Is(err, release.ErrCurrent) {
+		s.idle = true
+		if !signer.Confined() {
+			b.noteTrouble(b.releases.SetAuthor(o.Release.Name, author))
+		}
+		return b.startSession(id, s, begin)
+	}
+	if err != nil {
+		return agent.NotReserved(err)
+	}
+	defer b.releases.Started(o.Release.Name)
+	var check *release.Check
+	if o.Phases != nil {
+		check = &release.Check{Script: o.Phases.Verify.Content, Argv: []wire.Exact{o.Phases.Verify.Name},
+			Env: map[string]wire.Exact{wire.AuthorVariable: wire.Exact(author)}}
+	}
+	if err := b.releases.Record(o.Release.Name, check); err != nil {
+		return err
+	}
+	return b.startSession(id, s, begin)
+}
+
+func (b *boot) startSession(id string, s *session, begin func() error) error {
+	if each := s.order.Each; each != nil && !s.idle {
+		archive, err := b.runner.Gate.OpenEach(each.Sealed)
+		if err != nil {
+			return &order.NotStarted{State: wire.OrderRefused, Code: wire.OrderEachUnreadable}
+		}
+		s.secret, err = onlyFile(bytes.NewReader(archive))
+		b.noteTrouble(err)
+	}
+	if err := begin(); err != nil {
+		return err
+	}
+	b.noteTrouble(os.Mkdir(s.dir, 0o700))
+	if ticket := upload.TicketFor(s.order); ticket != nil {
+		b.noteTrouble(os.WriteFile(filepath.Join(s.dir, shim.UploadFile), ticket, 0o600))
+	}
+	b.locked(func() { b.sessions[id] = s })
+	b.working.Go(func() { b.runSession(s) })
+	return nil
+}
+
+// onlyFile returns the content of the file in a tar archive.
+func onlyFile(r io.Reader) (string, error) {
+	archive := tar.NewReader(r)
+	if _, err := archive.Next(); err != nil {
+		return "", err
+	}
+	content, err := io.ReadAll(archive)
+	return string(content), err
+}
+
+// continueSessions starts the sessions again that were cut off. None of them has changed anything yet.
+func (b *boot) continueSessions() {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	for _, s := range b.sessions {
+		if s.outcome.State == wire.SessionRunning {
+			b.working.Go(func() { b.runSession(s) })
+		}
+	}
+}
+
+func (b *boot) runSession(s *session) {
+	build, err := b.download(s)
+	if !pause(b.ctx, 500*time.Millisecond) {
+		return
+	}
+	outcome := order.Outcome{Exit: wire.ExitNotRun, Phase: wire.PhaseDownload}
+	if err == nil {
+		outcome = b.actOut(s, build)
+	}
+	outcome.State = wire.SessionExited
+	b.locked(func() { s.outcome = outcome })
+	b.uploads.Changed()
+	b.runner.SessionEnded()
+}
+
+// download returns the content of the order's file, or "".
+func (b *boot) download(s *session) (string, error) {
+	at := s.order.Depot
+	if s.idle || at == nil || at.Files == nil {
+		return "", nil
+	}
+	client := depot.NewClient(at.URL, at.Pin, depot.Route{})
+	defer client.Close()
+	archive, err := client.ReceiveFiles(b.ctx, at.Files, s.dir, func(wire.OrderDownload) {})
+	if err != nil {
+		return "", err
+	}
+	defer archive.Close()
+	return onlyFile(archive)
+}
+
+// brokenSuffix ends the name of a version that fails its check on every machine.
+const brokenSuffix = "-broken"
+
+// actOut does what the order's command would do.
+func (b *boot) actOut(s *session, build string) order.Outcome {
+	var argv []string
+	for _, word := range s.order.Argv {
+		argv = append(argv, string(word))
+	}
+	name := argv[0]
+	if name == "/bin/sh" {
+		name = argv[2]
+	}
+	switch {
+	case s.idle, name == "true", name == ":":
+	case name == "false":
+		return order.Outcome{Exit: 1}
+	case name == install.SyncSignersOrder:
+		if b.syncSigners(argv[4:]) != nil {
+			return order.Outcome{Exit: 1}
+		}
+	case name == "deploy.sh":
+		if b.takeGlitch() || strings.HasSuffix(build, brokenSuffix) {
+			return order.Outcome{Exit: 1, CutOff: wire.OrderUndone, Phase: wire.PhaseVerify}
+		}
+		b.locked(func() { b.programs[s.order.Release.Name] = program{version: build, secret: s.secret} })
+	case name == "restart-logger":
+		if b.takeGlitch() {
+			return order.Outcome{Exit: 1}
+		}
+	default:
+		b.noteTrouble(fmt.Errorf("the simulation cannot act out %q", argv))
+	}
+	return order.Outcome{}
+}
+
+func (d *device) takeGlitch() bool {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	had := d.glitch
+	d.glitch = false
+	return had
+}
+
+// syncSigners takes the arguments of install.SyncSignersOrder.
+func (b *boot) syncSigners(args []string) error {
+	end := slices.Index(args, "")
+	list, err := signerfile.ParseTeam([]byte(strings.Join(args[:end], "")))
+	if err != nil {
+		return err
+	}
+	exact := strings.Contains(args[end+1], "--exact")
+	number, err := strconv.ParseInt(strings.TrimPrefix(args[end+2], "--number="), 10, 64)
+	b.noteTrouble(err)
+	defer b.readSigners()
+	return signers.UnderList(b.ctx, b.data, list, signers.Number(number), func(change signers.Change) error {
+		_, _, err := signers.Sync(b.data, change.TeamList, exact, signers.Number(number))
+		return err
+	})
+}
+
+func (d *device) outcome(id string) order.Outcome {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	if s := d.sessions[id]; s != nil {
+		return s.outcome
+	}
+	return order.Outcome{State: wire.SessionGone}
+}
+
+func (b *boot) settleReleases() {
+	b.noteTrouble(b.releases.Settle(func(id string) release.Fate {
+		switch o := b.outcome(id); {
+		case o.State == wire.SessionRunning:
+			return release.Undecided
+		case o.State == wire.SessionExited && o.Exit == 0:
+			return release.Succeeded
+		}
+		return release.Failed
+	}))
+}
+
+// Look implements order.Sessions.
+func (b *boot) Look(id string) order.Outcome {
+	defer b.settleReleases()
+	return b.outcome(id)
+}
+
+// Stop implements order.Sessions. The sessions of the story end by themselves.
+func (*boot) Stop(context.Context, string, time.Time) error { return nil }
+
+// Idle implements order.Sessions. No order of the story runs alone.
+func (*boot) Idle() bool { return true }
+
+// Finished implements upload.Sessions.
+func (d *device) Finished(id string) bool { return d.outcome(id).State != wire.SessionRunning }
+
+// Uploads implements upload.Sessions.
+func (d *device) Uploads() map[string]string {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	dirs := map[string]string{}
+	for id, s := range d.sessions {
+		if shim.Marked(s.dir, shim.UploadFile) {
+			dirs[id] = s.dir
+		}
+	}
+	return dirs
+}
