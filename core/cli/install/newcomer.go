@@ -62,6 +62,9 @@ func newcomerFor(ctx context.Context, plane keyring.Admitter, name string, label
 			return newcomer{}, err
 		}
 		return newcomer{}, fault.New(fault.NotFound, wire.CodeNotFound, "no machine is named %s, so there is none to replace", name).WithHint("fleet ls lists the machines")
+	case taken[0].Admission != nil && len(setAside(ctx, plane, name)) > 0: // the labels are still with the machine before it
+		return newcomer{}, fault.New(fault.Refused, operator.CodeNameTaken, "an interrupted replacement has left an unused admission named %s", name).
+			WithHint("withdraw it, and then run this command again: fleet delete %s", command.Quote(taken[0].ID))
 	}
 	inherited, err := inheritedLabels(plane, taken[0].Machine, name)
 	if err != nil {
