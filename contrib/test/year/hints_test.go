@@ -140,7 +140,9 @@ func (s *sitting) typeHint(p *person, hint string) {
 }
 
 func (s *sitting) addressees(step advice.Step) []*person {
-	switch {
+	switch named := where(s.people, func(p *person) bool { return p.name == step.Who }); {
+	case len(named) > 0:
+		return named
 	case step.Who == "":
 		return []*person{s.person}
 	case strings.HasPrefix(step.Who, "an administrator"), strings.HasPrefix(step.Who, "an owner"):
@@ -201,6 +203,8 @@ func (s *sitting) doByHand(item advice.Item, step advice.Step) bool {
 	switch {
 	case strings.Contains(step.Text, "publish a") && item.Kind == "release_stopped":
 		s.publishAgain(item, step)
+	case item.Kind == "not_in_team" && step.Who != "": // the colleague goes on
+		s.person = s.addressees(step)[0]
 	case strings.Contains(step.Text, "--each"):
 		s.typeHint(s.person, "fleet release sync logger"+s.eachFlag(s.person))
 	case slices.ContainsFunc(machines, func(m *machine) bool { return !m.isOn() }):

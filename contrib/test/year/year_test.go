@@ -51,11 +51,7 @@ func TestYear(t *testing.T) {
 	total := map[string]int{}
 	for seed := first; seed <= last; seed++ {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
-			dir := memoryDir(t)
-			t.Chdir(dir)
-			synctest.Test(t, func(t *testing.T) {
-				w := newWorld(t, seed, dir)
-				defer w.close()
+			inWorld(t, seed, func(w *world) {
 				w.playYear(deal(seed, *hands))
 				total["years"]++
 				for kind, n := range w.counts {
@@ -83,6 +79,16 @@ func requireAllKinds(t *testing.T, counts map[string]int) {
 			t.Errorf("nobody has followed a hint of the kind %s", kind)
 		}
 	}
+}
+
+func inWorld(t *testing.T, seed int, play func(*world)) {
+	dir := memoryDir(t)
+	t.Chdir(dir)
+	synctest.Test(t, func(t *testing.T) {
+		w := newWorld(t, seed, dir)
+		defer w.close()
+		play(w)
+	})
 }
 
 // memoryDir prefers a tmpfs, because the programs flush thousands of files.

@@ -130,7 +130,11 @@ func (n newcomer) takePlace(ctx context.Context, plane keyring.Admitter, admit f
 		return admit()
 	}
 	aside := asideName(n.name, n.old)
-	if _, err := ask.Rename(ctx, plane.Plane, plane.Client, n.old, aside); err != nil {
+	_, err := ask.Rename(ctx, plane.Plane, plane.Client, n.old, aside)
+	if err != nil && fault.Of(err).Exit == fault.NotFound { // somebody has deleted it since an interrupted approval
+		return admit()
+	}
+	if err != nil {
 		return "", fmt.Errorf("cannot rename the old %s: %w", n.name, err)
 	}
 	id, err := admit()

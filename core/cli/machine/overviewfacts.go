@@ -173,6 +173,7 @@ func (s *survey) readReleases(ctx context.Context) {
 }
 
 func (s *survey) readImages(ctx context.Context) {
+	s.Approvals, _ = s.plane.BegunApprovals() // fleet approve reports a damaged record
 	s.WaitingCopies = team.CountWaiting(ctx, s.session(), s.client)
 	if s.Overview.Machines.Never > 0 || team.HasImages(s.plane) {
 		files, err := joinfiles.Find(ctx, s.session(), s.client)

@@ -11,6 +11,7 @@ import (
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/text/printable"
 	"fleet.example/fleet/core/workstation/joinfiles"
+	"fleet.example/fleet/core/workstation/operator"
 	"fleet.example/fleet/core/workstation/release"
 )
 
@@ -65,6 +66,7 @@ type Facts struct {
 	ReleasesErr   error
 	Outdated      joinfiles.Names
 	WaitingCopies int
+	Approvals     map[string]operator.Approval // see operator.Plane.BegunApprovals
 }
 
 // Items returns what needs attention, causes before their effects. The result is never nil.

@@ -1,6 +1,5 @@
 package advice
 
-
 // backups returns the items for an old backup, and for what a restore has brought back. A restored server that is not up to date
 // gives no overview, and its refusal has the step.
 func (f *Facts) backups() (items []Item) {

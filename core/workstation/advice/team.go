@@ -3,11 +3,13 @@ package advice
 import (
 	"cmp"
 	"fmt"
+	"maps"
 	"slices"
 	"time"
 
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/text/nameset"
+	"fleet.example/fleet/core/text/naming"
 	"fleet.example/fleet/core/text/printable"
 	"fleet.example/fleet/core/workstation/team"
 	"fleet.example/fleet/core/workstation/view"
@@ -203,11 +205,34 @@ func (f *Facts) differences() (items []Item) {
 		remove.Text = "only if that does not help"
 		names := namesOf(t.NotInTeam)
 		problem := fmt.Sprintf("%d at the plane, but not in the team: %s", len(t.NotInTeam), someNames(names, len(t.NotInTeam)))
-		items = append(items, Item{"not_in_team", problem, names, f.afterPull(save, remove)})
+		items = append(items, Item{"not_in_team", problem, names, f.afterPull(append(f.finishApproval(m, save), remove)...)})
 	}
 	if len(t.NotAtPlane) > 0 && t.Unsaved == 0 {
 		items = append(items, about("not_at_plane", "in the team, but not at the plane", t.NotAtPlane, f.afterPull(
 			step(Remove, "if it was deleted, or before it joins again", "delete", word(t.NotAtPlane[0])).by(member).destroying("its name and labels in the team"))...))
 	}
 	return items
+}
+
+// finishApproval returns the steps that bring a machine into the team. After an interrupted approval, "save" does not, and
+// only the approver's computer has the command that does.
+func (f *Facts) finishApproval(m subject, save Step) []Step {
+	for _, code := range slices.Sorted(maps.Keys(f.Approvals)) {
+		a := f.Approvals[code]
+		if a.Request == nil || a.Name != m.Name || a.Labels["serial"] != m.Labels["serial"] {
+			continue
+		}
+		args := []string{"approve", code, "--name", a.Name}
+		for _, key := range slices.Sorted(maps.Keys(a.Labels)) {
+			args = append(args, "--label", key+"="+a.Labels[key])
+		}
+		if a.Replaces != "" {
+			args = append(args, "--replace")
+		}
+		if a.Labels[naming.UnconfirmedLabel] == "" {
+			args = append(args, "--with-each")
+		}
+		return []Step{step(Mend, "to finish its interrupted approval", args...)}
+	}
+	return []Step{save, step(Mend, "if fleet approve was interrupted, repeat it on that computer").by(save.Who)}
 }
