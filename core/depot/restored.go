@@ -2,6 +2,7 @@ package depot
 
 import (
 	"context"
+	"encoding/json"
 	"net/http"
 
 	"fleet.example/fleet/core/secret"
@@ -14,12 +15,24 @@ const PathRestore = "/v1/restore"
 // StatusRestored is the answer of a restored depot to every other key.
 const StatusRestored = http.StatusLocked
 
+// RestoreState answers a claim.
+type RestoreState struct {
+	Restored bool `json:"restored"`
+	// Saved has the digests of the lists in the backup, and the fingerprints of their keys.
+	Saved []string `json:"saved,omitempty"`
+}
+
 // ClaimRestore makes a public key a signer of a restored depot, until EndRestore.
-func (b BuiltIn) ClaimRestore(ctx context.Context, invitation secret.Text, key string) error {
-	return b.withInvitation(ctx, invitation, request{method: http.MethodPost, path: PathRestore, body: [][]byte{[]byte(key)}})
+func (b BuiltIn) ClaimRestore(ctx context.Context, invitation secret.Text, key string) (state RestoreState, err error) {
+	text, err := b.withInvitation(ctx, invitation, request{method: http.MethodPost, path: PathRestore, body: [][]byte{[]byte(key)}})
+	if err == nil {
+		err = json.Unmarshal(text, &state)
+	}
+	return state, err
 }
 
 // EndRestore tells a restored depot that it is up to date.
 func (b BuiltIn) EndRestore(ctx context.Context, invitation secret.Text) error {
-	return b.withInvitation(ctx, invitation, request{method: http.MethodDelete, path: PathRestore})
+	_, err := b.withInvitation(ctx, invitation, request{method: http.MethodDelete, path: PathRestore})
+	return err
 }

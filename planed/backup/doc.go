@@ -13,7 +13,7 @@
 //   - An Archive keeps the file's age key, so a file that changes after Open gives an error, and never other content.
 //   - The server has only the public half of the recovery key. Only root reads that half, so the plane's account can neither open
 //     a backup nor make one that the recovery key opens.
-//   - A backup gets its name only when it is complete and on the disk. A failed one displaces no other.
+//   - A backup gets its name only when it is complete and on the disk. The latest one is never removed to make room.
 //
 // The package must not know what the files mean, or anything of services and accounts.
 package backup

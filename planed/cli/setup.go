@@ -119,7 +119,7 @@ func noteNextSteps(c *command.Call, result *setup.Result, inviteFile string) {
 	if result.RecoveryKey != "" {
 		c.Notef("Move %s off this host, into a password manager. No backup opens without it.", result.RecoveryKey)
 	}
-	c.Notef("Let another computer fetch the backup every day: scp %s .", result.LatestBackup)
+	c.Notef("Let another computer fetch the backup every day: scp %s new.backup && mv new.backup latest.backup", result.LatestBackup)
 	if result.Invited {
 		c.Notef("Copy the invitation to your computer, and run there: fleet login --invite-file %s", command.Quote(filepath.Base(inviteFile)))
 	}

@@ -52,7 +52,7 @@ func runSetupRestore(ctx context.Context, c *command.Call, opts setupOptions) er
 		printRestoreReport(result.Restored, opts.Say)
 	}
 	c.Notef("\nLet %s lead to this host, and let the firewall pass TCP to port %s.", result.Plane.URL, strings.Join(result.Ports, " and port "))
-	c.Notef("Remove this host's copy of %s once the server works.", opts.RecoveryKey)
+	c.Notef("Move %s off this host once the server works.", opts.RecoveryKey)
 	if !result.Invited {
 		c.Notef("Everybody logs in again: fleet login")
 		return nil

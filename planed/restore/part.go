@@ -10,8 +10,10 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+	"strings"
 	"time"
 
+	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/protocol/restoremark"
 	"fleet.example/fleet/core/secret"
 	"fleet.example/fleet/core/system/durable"
@@ -117,6 +119,7 @@ func Plane(ctx context.Context, part io.Reader, o PlaneOptions) (*Report, error)
 		return nil, err
 	}
 	mark := restoremark.Open(o.Dir)
+	run.isRepeated = mark.Check("") != nil
 	state := restoremark.State{Digest: o.Invitation.Hex(), RestoredAt: o.Now().UTC()}
 	if !o.Invitation.IsZero() { // the old store is never without the mark
 		if err := mark.Set(state); err != nil {
@@ -124,6 +127,10 @@ func Plane(ctx context.Context, part io.Reader, o PlaneOptions) (*Report, error)
 		}
 	}
 	report, err := Run(ctx, run)
+	if f := fault.Of(err); f != nil && run.Audit != "" { // the person does not know the copy
+		f.Msg = strings.ReplaceAll(f.Msg, run.Audit, "--replay-audit")
+		return nil, f
+	}
 	if err != nil {
 		return nil, err
 	}
@@ -192,10 +199,15 @@ func SetAside(path, suffix string) error {
 	if _, err := os.Lstat(path); errors.Is(err, fs.ErrNotExist) {
 		return nil
 	}
+	return durable.Rename(path, FreeName(path+suffix))
+}
+
+// FreeName returns a path with the first number that no file has.
+func FreeName(path string) string {
 	for n := 1; ; n++ {
-		aside := fmt.Sprintf("%s%s.%d", path, suffix, n)
-		if _, err := os.Lstat(aside); err != nil {
-			return durable.Rename(path, aside)
+		numbered := fmt.Sprintf("%s.%d", path, n)
+		if _, err := os.Lstat(numbered); err != nil {
+			return numbered
 		}
 	}
 }

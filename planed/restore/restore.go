@@ -116,6 +116,8 @@ type Options struct {
 	// OtherRoot lets the restore continue although the machines do not trust the root in Dir.
 	OtherRoot bool
 	Now       func() time.Time
+
+	isRepeated bool // the plane has not been open since an earlier restore
 }
 
 // actor is the actor name for the audit entries that a restore writes.
@@ -254,6 +256,9 @@ func (o Options) replay(ctx context.Context, st target, r *Report) error {
 	p := &replay{st: st, out: r.Replayed, machines: map[string]*fate{}, removed: map[string]bool{}}
 	var failed error
 	c := chain{head: r.Head, apply: func(e wire.AuditEntry) error {
+		if o.isRepeated && r.Replayed.Entries == 0 && e.Actor == actor {
+			return errors.New("the restored plane has written it, so it lacks the later changes; the earlier file has before-restore in its name")
+		}
 		r.Replayed.Entries++
 		if failed = ctx.Err(); failed == nil {
 			failed = p.apply(ctx, e)

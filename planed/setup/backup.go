@@ -203,6 +203,9 @@ func (s *server) saveHost(ctx context.Context, w *backup.Writer, plane *syscall.
 	if err != nil {
 		return err
 	}
+	for i, f := range named {
+		named[i].ChosenByPlane = !slices.Contains(options.ofRoot().files(), f.Path)
+	}
 	programs := map[unit]string{planeUnit: planeUnit.program(ctx), depotUnit: depotUnit.program(ctx)}
 	text, err := json.Marshal(savedServer{savedFormat, now.UTC(), s.plane, s.want.depot, programs, slices.Concat(settings, named)})
 	if err != nil {

@@ -1,6 +1,7 @@
 package setup
 
 import (
+	"bytes"
 	"context"
 	"errors"
 	"fmt"
@@ -12,6 +13,7 @@ import (
 	"strings"
 	"syscall"
 
+	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/system/durable"
 	"fleet.example/fleet/planed/backup"
 )
@@ -27,6 +29,8 @@ type hostFile struct {
 	ForPlane   bool `json:"for_plane,omitempty"`
 	OfPlane    bool `json:"of_plane,omitempty"`
 	DirOfPlane bool `json:"dir_of_plane,omitempty"`
+	// ChosenByPlane is true if that account can have chosen the path. Root then does not write there.
+	ChosenByPlane bool `json:"chosen_by_plane,omitempty"`
 }
 
 // settingsFiles returns the paths of the files that only root chooses. Some may not exist.
@@ -73,9 +77,39 @@ func saveHostFiles(ctx context.Context, w *backup.Writer, paths []string, plane 
 		if err := w.Add(hostPart+path, content); err != nil {
 			return nil, err
 		}
-		saved = append(saved, hostFile{path, info.Mode().Perm(), plane != nil, isOfPlane(path), isOfPlane(filepath.Dir(path))})
+		saved = append(saved, hostFile{Path: path, Mode: modeWithin(path, info.Mode().Perm()), ForPlane: plane != nil,
+			OfPlane: isOfPlane(path), DirOfPlane: isOfPlane(filepath.Dir(path))})
 	}
 	return saved, nil
+}
+
+// anyAlong reports whether a file, or a directory above it, exists and matches. It also looks where links lead.
+func anyAlong(path string, matches func(os.FileInfo) bool) bool {
+	for ; path != filepath.Dir(path); path = filepath.Dir(path) {
+		if info, err := os.Stat(path); err == nil && matches(info) {
+			return true
+		}
+		if target, err := filepath.EvalSymlinks(path); err == nil && target != path && anyAlong(target, matches) {
+			return true
+		}
+	}
+	return false
+}
+
+// isOnlyRoots reports whether no other account can change what a path leads to.
+func isOnlyRoots(path string) bool {
+	return !anyAlong(path, func(info os.FileInfo) bool {
+		owner := ownerOf(info)
+		return owner.Uid != 0 || info.Mode()&0o002 != 0 || info.Mode()&0o020 != 0 && owner.Gid != 0
+	})
+}
+
+// modeWithin gives a file the protection of its directories, which a restore creates for everybody.
+func modeWithin(path string, mode fs.FileMode) fs.FileMode {
+	if anyAlong(path, func(info os.FileInfo) bool { return info.IsDir() && info.Mode()&0o001 == 0 }) {
+		return mode &^ 0o007
+	}
+	return mode
 }
 
 // restoreSettings comes before restoreOptionFiles, because a setting can name the plane's account.
@@ -100,7 +134,7 @@ func (r *restoration) restoreOptionFiles(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	return r.eachHostFile(true, func(f hostFile, content []byte) error { return f.place(content, account) })
+	return r.eachHostFile(true, func(f hostFile, content []byte) error { return f.place(ctx, content, account) })
 }
 
 // eachHostFile skips a file that the host has, because that is newer, or a person's correction after a first attempt.
@@ -118,7 +152,8 @@ func (r *restoration) eachHostFile(forPlane bool, place func(hostFile, []byte) e
 			continue
 		}
 		if err := place(f, content); err != nil {
-			return fmt.Errorf("cannot restore %s: %w", f.Path, err)
+			return fault.Of(fmt.Errorf("cannot restore %s: %w", f.Path, err)).
+				WithHint("if the plane should have that file, get it with --unpack, put it there, and run this command again")
 		}
 		r.Say("options", "restored %s", f.Path)
 	}
@@ -126,12 +161,19 @@ func (r *restoration) eachHostFile(forPlane bool, place func(hostFile, []byte) e
 }
 
 // place gives the file its name only after its owner. It gets the plane's group, because this host may lack its former one.
-func (f hostFile) place(content []byte, plane *syscall.Credential) error {
+func (f hostFile) place(ctx context.Context, content []byte, plane *syscall.Credential) error {
 	dir := filepath.Dir(f.Path)
-	if f.DirOfPlane {
+	if f.DirOfPlane && !f.ChosenByPlane {
 		if err := makeDirFor(plane, dir); err != nil {
 			return err
 		}
+	}
+	if f.ChosenByPlane || !isOnlyRoots(dir) {
+		const write = `umask 077; mkdir -p "$1"; cat >"$2.new"; chmod "$3" "$2.new"; sync "$2.new"; mv "$2.new" "$2"`
+		cmd := commandAs(ctx, plane, "sh", "-ec", write, "sh", dir, f.Path, fmt.Sprintf("%o", f.Mode.Perm()))
+		cmd.Stdin = bytes.NewReader(content)
+		_, err := output(cmd)
+		return err
 	}
 	if err := makeDir(dir); err != nil {
 		return err
@@ -152,9 +194,9 @@ func (f hostFile) place(content []byte, plane *syscall.Credential) error {
 	return durable.Rename(file.Name(), f.Path)
 }
 
-// makeDirFor creates a private directory of an account, unless it exists.
+// makeDirFor creates a private directory of an account, unless it exists, or another account than root could redirect it.
 func makeDirFor(account *syscall.Credential, dir string) error {
-	if exists(dir) {
+	if exists(dir) || !isOnlyRoots(dir) {
 		return nil
 	}
 	if err := makeDir(filepath.Dir(dir)); err != nil {

@@ -80,6 +80,14 @@ func (o planeOptions) inConfig(name string) string {
 	return ""
 }
 
+// ofRoot leaves out a file of settings that the plane's account could have written.
+func (o planeOptions) ofRoot() planeOptions {
+	if !isOnlyRoots(o.get("config")) {
+		o.config = ""
+	}
+	return o
+}
+
 // files returns the paths of the files that the options name, and that the plane needs for its start.
 func (o planeOptions) files() (paths []string) {
 	for _, name := range []string{"config", "notify", "tls-cert", "tls-key", "pages-tls-cert", "pages-tls-key", "gate-token-file", "gate-token-secondary-file"} {

@@ -1,6 +1,7 @@
 package setup
 
 import (
+	"os"
 	"slices"
 	"testing"
 )
@@ -14,5 +15,21 @@ func TestOptionsNameTheirFiles(t *testing.T) {
 	want := []string{"/etc/planed.conf", "/opt/my tools/mail", "/c", "/k", "/etc/gate.secondary", "/etc/gate"}
 	if got := o.files(); !slices.Equal(got, want) || o.get("audit-sink") != "-" {
 		t.Errorf("got %q and the sink %q", got, o.get("audit-sink"))
+	}
+}
+
+func TestRootTakesNoPathFromFileThatOthersCanChange(t *testing.T) {
+	dir := t.TempDir()
+	if err := os.Chmod(dir, 0o772); err != nil {
+		t.Fatal(err)
+	}
+	for config, want := range map[string]string{"/planed.conf": "/x", dir + "/planed.conf": ""} {
+		o := planeOptions{variables: "PLANED_CONFIG=" + config, config: "notify = /x"}
+		if got := o.ofRoot().get("notify"); got != want {
+			t.Errorf("%s: got %q, want %q", config, got, want)
+		}
+	}
+	if got := modeWithin(dir+"/key", 0o644); got != 0o640 {
+		t.Errorf("a file in a closed directory gets the mode %o", got)
 	}
 }

@@ -22,7 +22,7 @@ import (
 	"fleet.example/fleet/planed/restore"
 )
 
-// restoringFile exists while a restore changes the data. The services are disabled for as long.
+// restoringFile exists while a restore changes the data, and has its command. The services are disabled for as long.
 const restoringFile = backupSettings + "/restoring"
 
 // RestoreOptions are the further options of Restore.
@@ -188,12 +188,12 @@ func (r *restoration) checkAuditFile(context.Context) error {
 }
 
 func (s *server) checkNoRestore(context.Context) error {
-	file, err := readFile(restoringFile)
-	if err != nil || file == "" {
+	again, err := readFile(restoringFile)
+	if err != nil || again == "" {
 		return err
 	}
 	return fault.New(fault.Refused, wire.CodeConflict, "a restore has not finished on this host").
-		WithHint("%s\nto give up a restore that has changed no data, remove %s", command.Quote("sudo", "planed", "setup", "--restore", file), restoringFile)
+		WithHint("%s\nto give up a restore that has changed no data, remove %s", again, restoringFile)
 }
 
 // begin keeps a reboot from starting half a server.
@@ -201,17 +201,23 @@ func (r *restoration) begin(ctx context.Context) error {
 	if _, err := run(ctx, "systemctl", "disable", "--now", string(planeUnit), string(depotUnit)); err != nil {
 		return err
 	}
-	file, err := filepath.Abs(r.File)
+	dir, err := os.Getwd()
 	if err != nil {
 		return err
 	}
-	return putBackupSetting(restoringFile, []byte(file))
+	return putBackupSetting(restoringFile, []byte(command.Quote("cd", dir)+" && "+sameWithSudo()))
 }
 
 // setUnusedAside undoes a planed setup that a person has run before the restore.
 func (r *restoration) setUnusedAside(context.Context) error {
 	if !r.unused {
 		return nil
+	}
+	latest := filepath.Join(BackupDir, backup.Latest)
+	if _, err := os.Readlink(latest); err == nil { // the daily fetch must not replace a real backup with that plane's
+		if err := durable.Remove(latest); err != nil {
+			return err
+		}
 	}
 	for _, path := range serverDirs() {
 		if err := restore.SetAside(path, ".unused"); err != nil {
@@ -295,6 +301,7 @@ func (r *restoration) finish(ctx context.Context) error {
 		if err := keepRecipient(r.key); err != nil {
 			return err
 		}
+		r.Say("backup", "later backups open with %s; if you have replaced that key since, run: sudo planed setup --new-recovery-key --recovery-key new.key", r.RecoveryKey)
 	}
 	if err := recordBackup(r.saved.At); err != nil {
 		return err
@@ -319,12 +326,22 @@ func (r *restoration) renewAuditFile(ctx context.Context) error {
 	if err != nil || !filepath.IsAbs(sink) {
 		return err
 	}
-	if info, err := os.Lstat(sink); err != nil || !info.Mode().IsRegular() || ownerOf(info).Uid != account.Uid {
-		return makeDirFor(account, filepath.Dir(sink))
+	if sink != options.inConfig("audit-sink") { // only root writes the unit
+		if err := makeDirFor(account, filepath.Dir(sink)); err != nil {
+			return err
+		}
 	}
-	if err := restore.SetAside(sink, ".before-restore"); err != nil {
+	if info, err := os.Lstat(sink); err != nil || !info.Mode().IsRegular() {
+		_, err := output(commandAs(ctx, account, "mkdir", "-p", filepath.Dir(sink)))
+		if err != nil && filepath.Dir(sink) != filepath.Dir(auditFile) { // systemd creates the usual directory
+			r.Say("audit", "create the directory of %s for the plane's account", sink)
+		}
+		return nil
+	}
+	aside := restore.FreeName(sink + ".before-restore")
+	if _, err := output(commandAs(ctx, account, "mv", sink, aside)); err != nil {
 		return err
 	}
-	r.Say("audit", "moved %s to %[1]s.before-restore.*", sink)
+	r.Say("audit", "the audit file from before this restore, for --replay-audit, is now %s", aside)
 	return nil
 }

@@ -145,11 +145,16 @@ func checkHost() error {
 			WithHint("create the plane with planed init, and let your service manager run planed serve and depotd serve under two accounts")
 	}
 	if os.Geteuid() != 0 {
-		self, _ := os.Executable() // sudo does not search the person's PATH
 		return fault.New(fault.Refused, wire.CodeForbidden, "only root can set up, back up or restore the services").
-			WithHint("run the command with sudo: %s\nwithout root, use planed init and planed serve", command.Quote(slices.Concat([]string{"sudo", cmp.Or(self, "planed")}, os.Args[1:])...))
+			WithHint("run the command with sudo: %s\nwithout root, use planed init and planed serve", sameWithSudo())
 	}
 	return nil
+}
+
+// sameWithSudo returns the running command for a hint.
+func sameWithSudo() string {
+	self, _ := os.Executable() // sudo does not search the person's PATH
+	return command.Quote(slices.Concat([]string{"sudo", cmp.Or(self, "planed")}, os.Args[1:])...)
 }
 
 func (s *server) readLayout(context.Context) (err error) {

@@ -260,6 +260,9 @@ func watchRotation(ctx context.Context, c *command.Call, p *planeclient.Client, 
 				c.Notef("%s", step)
 			}
 		}
+		if r.State == wire.RotationDone && !c.WantsJSON() {
+			c.Notef("earlier backups lack this rotation; on a server of planed setup, run: sudo planed backup --server")
+		}
 		if r.State != wire.RotationRunning {
 			return r, nil
 		}

@@ -21,6 +21,7 @@ import (
 	"fleet.example/fleet/core/workstation/release/releasing"
 	"fleet.example/fleet/core/workstation/team"
 	"fleet.example/fleet/core/workstation/team/teamcall"
+	"fleet.example/fleet/core/workstation/view"
 )
 
 // restoredServer is the part of fleet team sync --invite-file that comes before the machines. The server stays closed until the
@@ -32,6 +33,7 @@ type restoredServer struct {
 	key     wire.Signer
 	depot   depot.BuiltIn
 	plane   *operator.Plane
+	from    team.Restored
 }
 
 func bringUpToDate(ctx context.Context, c *command.Call, opts *syncOptions) error {
@@ -49,10 +51,8 @@ func bringUpToDate(ctx context.Context, c *command.Call, opts *syncOptions) erro
 	if err != nil {
 		return err
 	}
-	if !state.Restored {
-		c.Notef("the server is up to date already")
-		return r.openDepot(ctx)
-	}
+	r.from.BackupAt = state.BackupAt.Time
+	r.from.IsOpen = r.from.IsOpen || !state.Restored
 	return r.catchUp(ctx, state)
 }
 
@@ -70,7 +70,10 @@ func (r *restoredServer) read(inviteFile string) (err error) {
 	}
 	if url := r.invited.Servers.Plane; url != p.URL() {
 		return fault.Usagef("the restored plane is %s, but this computer uses %s", url, p.URL()).
-			WithHint("choose the plane with --plane; if it has moved after the backup, restore a later backup")
+			WithHint("choose the plane with --plane; a backup from before fleet rotate url serves only the former URL")
+	}
+	if pin := r.invited.Servers.CAPin; p.RootsPEM() != planeclient.SystemRoots && !p.HasPin(pin) {
+		r.call.Notef("fleet: warning: this computer does not trust the backup's root; after fleet rotate ca, the machines need a later backup too")
 	}
 	key := keyring.Key{Call: r.call, Plane: p, File: r.opts.OrOrder.SignKey}
 	defer key.Close()
@@ -94,22 +97,26 @@ func (r *restoredServer) usesDepot() bool {
 
 // refillDepot also fetches what the backup has and this computer lacks.
 func (r *restoredServer) refillDepot(ctx context.Context) (err error) {
-	claimErr := r.depot.ClaimRestore(ctx, r.invited.Servers.DepotSecret, r.key.Key)
+	state, claimErr := r.depot.ClaimRestore(ctx, r.invited.Servers.DepotSecret, r.key.Key)
 	if r.plane, err = teamcall.Plane(r.call); err != nil {
 		return err
 	}
 	if claimErr != nil && r.usesDepot() {
 		return operator.DepotFault(claimErr)
 	}
+	if r.usesDepot() {
+		r.from = team.Restored{Saved: state.Saved, IsOpen: !state.Restored}
+	}
 	return team.Exchange(ctx, r.session())
 }
 
 func (r *restoredServer) logIn(ctx context.Context) (state wire.RestoreState, err error) {
 	member, key := r.plane.Team().Holder(r.key.Fingerprint)
-	if member == nil || !member.Admin || key.Limited {
+	if member == nil || key.Limited || !member.Admin && !r.opts.TakeOver {
 		return state, fault.New(fault.Refused, wire.CodeForbidden, "only an administrator of the team brings a restored server up to date").
-			WithHint("give the invitation to an administrator; fleet team status names them")
+			WithHint("give the invitation to an administrator; if none has a key left, a full member adds --take-over, and so becomes an owner of the plane")
 	}
+	r.from.Self = member.Name
 	client, err := planeclient.New(planeclient.Options{URL: r.plane.URL(), RootsPEM: r.plane.RootsPEM(), Context: ctx})
 	if err != nil {
 		return state, err
@@ -131,19 +138,27 @@ func (r *restoredServer) catchUp(ctx context.Context, state wire.RestoreState) e
 		return err
 	}
 	defer client.Close()
-	if err := r.checkOwnList(ctx, client, state); err != nil {
+	missing, err := team.MissingWitnesses(ctx, r.session(), client, state)
+	if err != nil {
 		return err
 	}
-	left, err := team.CatchUp(ctx, r.session(), client, state.BackupAt.Time)
+	if err := r.checkOwnList(ctx, client); err != nil {
+		return err
+	}
+	left, err := team.CatchUp(ctx, r.session(), client, r.from)
 	if err != nil {
 		return err
 	}
 	if err := r.sendList(ctx); err != nil {
 		return err
 	}
+	if !state.Restored {
+		c.Notef("the server is open already, so fleet has repeated only removals and deletions")
+		return r.openDepot(ctx)
+	}
 	noteLeftovers(c, left, state.BackupAt.Time)
-	if err := c.Agree(ctx, r.opts.Yes, "Open the server for everybody (yes/no)? "); err != nil {
-		return fault.New(fault.Refused, "not_confirmed", "the server stays closed to everybody but you").WithHint("when you are ready, run this command again")
+	if err := r.confirm(ctx, left, missing); err != nil {
+		return err
 	}
 	r.opts.Yes = true
 	if err := r.openDepot(ctx); err != nil {
@@ -163,20 +178,35 @@ func (r *restoredServer) catchUp(ctx context.Context, state wire.RestoreState) e
 }
 
 // checkOwnList keeps a computer that has missed a removal from letting the removed person in again.
-func (r *restoredServer) checkOwnList(ctx context.Context, client *planeclient.Client, state wire.RestoreState) error {
-	all, back, err := team.CountWitnesses(ctx, r.session(), client, state)
-	if err != nil {
-		return err
-	}
+func (r *restoredServer) checkOwnList(ctx context.Context, client *planeclient.Client) error {
 	if err := r.plane.CheckLatestListOfTeam(ctx, client, nil); err != nil && !r.opts.TakeOver {
 		return fault.Of(err).WithHint("%sthe administrator who has last changed the team runs this command, with the same invitation\n"+
 			"if no computer has that change any more, add --take-over, and then repeat its fleet team rm or add", team.WithGit(r.plane.Team(), operator.PullHint+"\n"))
 	}
-	if all > 0 && back == 0 && !r.opts.Yes {
-		return fault.New(fault.NotYet, "no_machine_back", "no machine has checked since the restore, so nothing shows that this computer knows of every removal").
-			WithHint("run this command again in a few minutes\nif nobody else has changed the team since your last command, you can add --yes")
-	}
 	return nil
+}
+
+// confirm lets a person decide if the open server could let somebody in who was removed.
+func (r *restoredServer) confirm(ctx context.Context, left team.Leftovers, missing []string) error {
+	c := r.call
+	if len(missing) > 0 {
+		c.Notef("fleet: warning: these machines are not back yet, and may know of a removal that this computer has missed: %s", view.Names(missing))
+	}
+	if r.opts.Yes || len(missing)+len(left.Unlisted) == 0 {
+		return nil
+	}
+	if c.Interactive() && !c.WantsJSON() {
+		if agreed, err := c.Confirm(ctx, "Open the server for everybody (yes/no)? "); agreed || err != nil {
+			return err
+		}
+	}
+	const closed = "the server stays closed to everybody but you"
+	anyway := command.Quote("fleet", "team", "sync", "--invite-file", r.opts.InviteFile, "--yes")
+	if len(missing) > 0 {
+		return fault.New(fault.NotYet, "machines_not_back", closed).
+			WithHint("try again in a few minutes; if no colleague has changed the team since your last command, run: %s", anyway)
+	}
+	return fault.New(fault.Refused, "not_confirmed", closed).WithHint("end the tokens and keys above that must not work, and then run: %s", anyway)
 }
 
 // sendList gives the list to a depot that does not keep the directory, and makes sure that the depot has it.
@@ -228,6 +258,6 @@ func noteLeftovers(c *command.Call, left team.Leftovers, backupAt time.Time) {
 		}
 	}
 	c.Notef("  newer tokens, and all invitations of fleet person add, no longer work")
-	c.Notef("  a fleet person lock, and a rotation of the gate token, the URL or the root, must be repeated")
+	c.Notef("  changes by fleet person (lock, role, rm, key rm), and rotations of the gate token, the URL or the root, are undone")
 	c.Notef("  newer orders and versions, and the output of all orders, are not in a backup")
 }

@@ -3,6 +3,7 @@ package server
 import (
 	"archive/tar"
 	"bytes"
+	"cmp"
 	"errors"
 	"fmt"
 	"io"
@@ -14,6 +15,8 @@ import (
 	"strings"
 
 	"fleet.example/fleet/core/protocol/restoremark"
+	"fleet.example/fleet/core/protocol/signerfile"
+	"fleet.example/fleet/core/protocol/teamlist"
 	"fleet.example/fleet/core/secret"
 	"fleet.example/fleet/core/system/durable"
 	"fleet.example/fleet/core/system/rmtree"
@@ -63,59 +66,94 @@ func Restore(archive io.Reader, dir string, invitation secret.Digest) error {
 		return err
 	}
 	defer lock.Close()
-	own, err := os.ReadFile(filepath.Join(dir, identityFile))
-	if err != nil && !errors.Is(err, fs.ErrNotExist) {
-		return err
-	}
 	mark := restoremark.Open(dir)
-	state := restoremark.State{Digest: invitation.Hex()}
-	if _, notUnpacked := os.Lstat(filepath.Join(dir, unpackedFile)); own != nil && notUnpacked != nil {
-		err = checkSameDepot(archive, own)
-	} else if err = mark.Set(state); err == nil {
-		err = unpack(archive, dir)
+	r := &restoration{dir: dir, state: restoremark.State{Digest: invitation.Hex()}}
+	err = r.prepare(mark)
+	if err == nil {
+		err = tarfiles.Each(archive, r.take)
 	}
 	switch {
-	case err != nil:
-		return fmt.Errorf("cannot restore the depot: %w", err)
+	case err != nil || !r.complete:
+		return fmt.Errorf("cannot restore the depot: %w", cmp.Or(err, io.ErrUnexpectedEOF))
 	case invitation.IsZero():
 		return openRestored(dir, mark)
 	}
-	return mark.Set(state)
+	return mark.Set(r.state)
 }
 
-func checkSameDepot(archive io.Reader, own []byte) error {
-	var saved []byte
-	err := tarfiles.Each(archive, func(name string, _ int64, content io.Reader) (err error) {
-		if name == identityFile {
-			saved, err = io.ReadAll(io.LimitReader(content, int64(len(own))+1))
-		}
-		return err
-	})
-	if err == nil && !bytes.Equal(saved, own) {
-		return errors.New("its directory has the key of another depot; move that directory away")
+// restoration is one run of Restore.
+type restoration struct {
+	dir      string
+	state    restoremark.State
+	keeps    bool // the directory has data that is not from a backup
+	complete bool
+}
+
+func (r *restoration) has(name string) bool {
+	_, err := os.Lstat(filepath.Join(r.dir, name))
+	return !errors.Is(err, fs.ErrNotExist)
+}
+
+func (r *restoration) prepare(mark *restoremark.Mark) error {
+	r.keeps = r.has(shelvesDir) && !r.has(unpackedFile)
+	if r.keeps {
+		return nil
 	}
-	return err
-}
-
-func unpack(archive io.Reader, dir string) error {
-	if err := durable.WriteFile(filepath.Join(dir, unpackedFile), nil, 0o600); err != nil {
+	if err := mark.Set(r.state); err != nil {
+		return err
+	}
+	if err := durable.WriteFile(filepath.Join(r.dir, unpackedFile), nil, 0o600); err != nil {
 		return err
 	}
 	for _, sub := range savedDirs {
-		if err := rmtree.Remove(filepath.Join(dir, sub)); err != nil {
+		if err := rmtree.Remove(filepath.Join(r.dir, sub)); err != nil {
 			return err
 		}
 	}
-	complete := false
-	err := tarfiles.Each(archive, func(name string, _ int64, content io.Reader) error {
-		complete = name == identityFile
-		if !complete && !slices.Contains(savedDirs, path.Dir(name)) {
-			return fmt.Errorf("this depotd does not know the file %q", name)
+	return nil
+}
+
+func (r *restoration) take(name string, _ int64, content io.Reader) error {
+	r.complete = name == identityFile
+	if !r.complete && !slices.Contains(savedDirs, path.Dir(name)) {
+		return fmt.Errorf("this depotd does not know the file %q", name)
+	}
+	if path.Dir(name) == teamsDir {
+		text, err := io.ReadAll(io.LimitReader(content, signerfile.MaxTeamText))
+		if err != nil {
+			return err
 		}
-		return tarfiles.Extract(filepath.Join(dir, name), content)
-	})
-	if err == nil && !complete {
-		return io.ErrUnexpectedEOF
+		r.noteList(text)
+		content = bytes.NewReader(text)
+	}
+	switch {
+	case name == identityFile && r.has(name):
+		return r.checkSameKey(content)
+	case name != identityFile && r.keeps:
+		return nil
+	}
+	return tarfiles.Extract(filepath.Join(r.dir, name), content)
+}
+
+func (r *restoration) noteList(text []byte) {
+	inForce, _ := teamlist.Load(text) // a damaged chain counts as none
+	if inForce == nil {
+		return
+	}
+	r.state.Saved = append(r.state.Saved, string(inForce.Head.Digest))
+	for _, key := range inForce.Keys {
+		r.state.Saved = append(r.state.Saved, key.Fingerprint)
+	}
+}
+
+func (r *restoration) checkSameKey(content io.Reader) error {
+	own, err := os.ReadFile(filepath.Join(r.dir, identityFile))
+	if err != nil {
+		return err
+	}
+	saved, err := io.ReadAll(io.LimitReader(content, int64(len(own))+1))
+	if err == nil && !bytes.Equal(saved, own) {
+		return errors.New("its directory has another key; move that directory away, or only its " + identityFile + " to keep the content")
 	}
 	return err
 }

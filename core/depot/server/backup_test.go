@@ -3,6 +3,7 @@ package server
 import (
 	"bytes"
 	"net/http"
+	"os"
 	"testing"
 	"time"
 
@@ -47,9 +48,11 @@ func TestRestoredDepotServesOnlyMachinesAndTheInvitedKey(t *testing.T) { // R54
 		}
 	}
 	must(t, f.put(room, output, "late output"))
-	must(t, f.ClaimRestore(ctx, invite, signerfile.Of(admin.PublicKey()).Key))
+	_, err := f.ClaimRestore(ctx, invite, signerfile.Of(admin.PublicKey()).Key)
+	must(t, err)
 	must(t, reserve(admin))
-	refused(http.StatusForbidden, f.ClaimRestore(ctx, secret.Of("guess"), signerfile.Of(f.signer.PublicKey()).Key))
+	_, err = f.ClaimRestore(ctx, secret.Of("guess"), signerfile.Of(f.signer.PublicKey()).Key)
+	refused(http.StatusForbidden, err)
 	refused(http.StatusForbidden, f.EndRestore(ctx, secret.Of("guess")))
 	refused(depot.StatusRestored, reserve(f.signer))
 	refused(depot.StatusRestored, f.Shelf("team").Delete(ctx, room, "version"))
@@ -58,7 +61,7 @@ func TestRestoredDepotServesOnlyMachinesAndTheInvitedKey(t *testing.T) { // R54
 	must(t, f.EndRestore(ctx, invite))
 	must(t, reserve(f.signer))
 	refused(http.StatusForbidden, reserve(admin))
-	_, err := f.Shelf("team").Get(ctx, "version")
+	_, err = f.Shelf("team").Get(ctx, "version")
 	must(t, err)
 }
 
@@ -72,6 +75,7 @@ func TestRestoreKeepsTheDepotThatIsThere(t *testing.T) {
 	if Restore(&other, f.config.Data, secret.Digest{}) == nil {
 		t.Error("restored over another depot")
 	}
+	must(t, os.Remove(f.config.Data+"/"+identityFile))
 	must(t, Restore(&own, f.config.Data, secret.Digest{}))
 	f.start()
 	_, err := f.Shelf("team").Get(t.Context(), "newer")

@@ -1,6 +1,7 @@
 package server
 
 import (
+	"encoding/json"
 	"errors"
 	"io"
 	"net/http"
@@ -60,13 +61,20 @@ func bearer(r *http.Request) secret.Text {
 	return secret.Of(strings.TrimPrefix(r.Header.Get("Authorization"), "Bearer "))
 }
 
-func (s *Server) claimRestore(_ http.ResponseWriter, r *http.Request) error {
+func (s *Server) claimRestore(w http.ResponseWriter, r *http.Request) error {
 	key, err := keyInBody(r)
 	if err != nil {
 		return err
 	}
-	_, err = s.restored.Claim(bearer(r), key)
-	return restoreRefusal(err)
+	state, err := s.restored.Claim(bearer(r), key)
+	if err != nil {
+		return restoreRefusal(err)
+	}
+	var answer depot.RestoreState
+	if state != nil {
+		answer = depot.RestoreState{Restored: true, Saved: state.Saved}
+	}
+	return json.NewEncoder(w).Encode(answer)
 }
 
 func keyInBody(r *http.Request) (ssh.PublicKey, error) {

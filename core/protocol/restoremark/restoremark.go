@@ -44,6 +44,8 @@ type State struct {
 	BackupAt   time.Time `json:"backup_at,omitzero"`
 	RestoredAt time.Time `json:"restored_at,omitzero"`
 	Keys       []Key     `json:"keys,omitempty"`
+	// Saved has the digests of the teams' lists in a depot's backup, and the fingerprints of their keys.
+	Saved []string `json:"saved,omitempty"`
 }
 
 // Key is an SSH key that has come with the secret.

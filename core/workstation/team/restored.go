@@ -27,24 +27,34 @@ type Leftovers struct {
 	NoLogin []string
 }
 
+// Restored says what a server's backup has known.
+type Restored struct {
+	BackupAt time.Time
+	// Saved is depot.RestoreState.Saved. Without it, every key of the team counts as newer than the backup.
+	Saved []string
+	// IsOpen means that people can have changed the plane since the restore. CatchUp then only takes away.
+	IsOpen bool
+	Self   string // the name of the member who catches up, and must stay an owner for that
+}
+
 // catchUp is one run of CatchUp.
 type catchUp struct {
 	Session
 	client   *planeclient.Client
 	accepted *teamdir.Accepted
 	entries  []teamdir.Machine
-	backupAt time.Time
-	left     Leftovers
+	Restored
+	left Leftovers
 }
 
 // CatchUp repeats at a restored plane what the team has signed: removals, members, deletions, names, labels and retired images.
 // It signs nothing, and so the plane's old state cannot become the team's. Each step compares first, so it can be repeated.
-func CatchUp(ctx context.Context, s Session, client *planeclient.Client, backupAt time.Time) (Leftovers, error) {
+func CatchUp(ctx context.Context, s Session, client *planeclient.Client, from Restored) (Leftovers, error) {
 	editor, err := OpenEditor(ctx, s)
 	if err != nil {
 		return Leftovers{}, err
 	}
-	u := &catchUp{Session: s, client: client, accepted: editor.Accepted, backupAt: backupAt}
+	u := &catchUp{Session: s, client: client, accepted: editor.Accepted, Restored: from}
 	err = editor.checkDecided()
 	editor.Close()
 	if err != nil {
@@ -111,8 +121,12 @@ func (u *catchUp) members(ctx context.Context) error {
 	if inForce == nil {
 		return err
 	}
+	lists := inForce.Lists()
+	saved := slices.IndexFunc(lists, func(l *teamlist.Signed) bool { return slices.Contains(u.Saved, string(l.Digest)) })
+	since := lists[max(saved, 0):]
 	for _, member := range u.Plane.Team().People {
-		err := u.member(ctx, member, wasDemoted(member, inForce.Lists()))
+		demote := member.Name != u.Self && wasDemoted(member, since)
+		err := u.member(ctx, member, saved < 0 || hasChanged(member.Name, since), demote)
 		if fault.CodeOf(err) == wire.CodeConflict { // only a person can settle it
 			u.Notef("fleet: warning: %s has the login of the backup: %s\nhint: %s", member.Name, fault.Of(err).Msg, fault.Of(err).Hint)
 		} else if err != nil {
@@ -122,31 +136,44 @@ func (u *catchUp) members(ctx context.Context) error {
 	return nil
 }
 
-func (u *catchUp) member(ctx context.Context, member teamdir.Person, demote bool) error {
+// member leaves the login alone unless the list has changed the member, because an owner can have narrowed it before the backup.
+func (u *catchUp) member(ctx context.Context, member teamdir.Person, changed, demote bool) error {
 	persons, err := u.client.Persons(ctx)
 	if err != nil {
 		return err
 	}
 	person := personOf(member, persons.Persons)
-	wasLetIn := len(member.Readers) > 0 || slices.ContainsFunc(fingerprintsOf(member), u.accepted.WasInvited)
-	if person == nil && !wasLetIn {
+	hasNamesake := slices.ContainsFunc(persons.Persons, func(p wire.Person) bool { return p.Name == member.Name })
+	wasLetIn := hasNamesake || len(member.Readers) > 0 || slices.ContainsFunc(fingerprintsOf(member), u.accepted.WasInvited)
+	switch {
+	case person == nil && (!wasLetIn || !changed || u.IsOpen):
 		u.left.NoLogin = append(u.left.NoLogin, member.Name)
 		return nil
+	case u.IsOpen && (person.Locked || !demote && person.Role != wire.RoleLimited):
+		return nil
+	case !changed:
+		return u.addedKeys(ctx, member, person.Name)
 	}
 	grant, err := PlanGrant(u.Plane.Team(), u.entries, member.Name, persons.Persons, demote)
 	if err != nil || grant.Limits && !demote {
 		return err
 	}
-	if person != nil && person.Role == wire.RoleMember && grant.Request.Role == wire.RoleOperator {
-		grant.Request.Role = wire.RoleMember // only an owner's choice gives this role
+	if person != nil {
+		grant.Request = narrowed(grant.Request, *person, u.isNewKey)
+	}
+	if len(grant.Request.Keys) == 0 {
+		return nil
 	}
 	if err := grant.apply(ctx, u, u.client); err != nil {
 		return err
 	}
-	if person == nil || person.Role != grant.Request.Role || grant.Unlock {
-		u.Notef("%s logs in as %s", member.Name, grant.Request.Role)
-	}
+	u.Notef("%s logs in as %s, with %s of the list", member.Name, grant.Request.Role, view.Count(len(grant.Request.Keys), "key", "keys"))
 	return u.addedKeys(ctx, member, grant.Person)
+}
+
+// isNewKey reports whether the plane can lack a key of the team only because of the restore.
+func (u *catchUp) isNewKey(fingerprint string) bool {
+	return !u.IsOpen && !slices.Contains(u.Saved, fingerprint)
 }
 
 // addedKeys repeats fleet team add-key.
@@ -156,8 +183,7 @@ func (u *catchUp) addedKeys(ctx context.Context, member teamdir.Person, name str
 		return err
 	}
 	for _, key := range member.Keys {
-		isKnown := slices.ContainsFunc(person.Keys, func(k wire.PersonKey) bool { return k.Fingerprint == key.Fingerprint })
-		if key.AddedWith == "" || key.Limited || isKnown {
+		if key.AddedWith == "" || key.Limited || hasKey(person, key.Fingerprint) || !u.isNewKey(key.Fingerprint) {
 			continue
 		}
 		signer, err := teamlist.ParseKey(key.Line)
@@ -167,6 +193,7 @@ func (u *catchUp) addedKeys(ctx context.Context, member teamdir.Person, name str
 		if _, err := u.client.AddKey(ctx, name, signer.Key); err != nil {
 			return err
 		}
+		u.Notef("added the key %s of %s again", key.Fingerprint, name)
 	}
 	return nil
 }
@@ -185,7 +212,7 @@ func (u *catchUp) machines(ctx context.Context) error {
 		if !entry.Deleted && (!known || row.Admission != nil && entry.Address != "") {
 			u.left.Forgotten = append(u.left.Forgotten, entry)
 		}
-		if !known {
+		if !known || u.IsOpen && !entry.Deleted {
 			continue
 		}
 		if err := u.machine(ctx, entry, row); err != nil {
@@ -241,7 +268,7 @@ func (u *catchUp) images(ctx context.Context) error {
 	}
 	for _, image := range images {
 		hasToken := slices.ContainsFunc(tokens.Images, func(t wire.ImageToken) bool { return t.Key == string(image.Key) })
-		if !image.Retired && !hasToken && image.Made.Unix() >= u.backupAt.Unix() {
+		if !image.Retired && !hasToken && image.Made.Unix() >= u.BackupAt.Unix() {
 			u.left.Images = append(u.left.Images, image.Name)
 		}
 	}
@@ -256,28 +283,24 @@ func (u *catchUp) unlisted(ctx context.Context) error {
 	return err
 }
 
-// CountWitnesses returns how many of the team's machines had checked before a restore, and how many of them have done so since.
-// The reports of the latter show whether this computer has missed a list.
-func CountWitnesses(ctx context.Context, s Session, client *planeclient.Client, state wire.RestoreState) (all, back int, err error) {
+// MissingWitnesses returns the names of the machines whose next check could show that this computer has missed a list.
+func MissingWitnesses(ctx context.Context, s Session, client *planeclient.Client, state wire.RestoreState) ([]string, error) {
 	entries, err := s.Plane.TeamEntries()
 	if err != nil {
-		return 0, 0, err
+		return nil, err
 	}
 	var ids []string
 	for _, entry := range entries {
 		ids = append(ids, entry.ID)
 	}
 	reports, err := client.Signers(ctx, ids)
-	for _, report := range reports {
-		if report.AgeS == nil {
-			continue
-		}
-		all++
-		if *report.AgeS <= state.AgeS {
-			back++
+	silent := map[string]float64{}
+	for _, entry := range entries {
+		if age := reports[entry.ID].AgeS; age != nil {
+			silent[view.MachineName(entry.Name, entry.ID)] = *age
 		}
 	}
-	return all, back, err
+	return missingWitnesses(silent, state.AgeS, time.Since(state.BackupAt.Time).Seconds()), err
 }
 
 // deletedAmong returns those of the machines that the team has deleted.

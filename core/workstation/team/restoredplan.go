@@ -1,7 +1,10 @@
 package team
 
 import (
+	"maps"
+	"reflect"
 	"slices"
+	"time"
 
 	"fleet.example/fleet/core/protocol/teamdir"
 	"fleet.example/fleet/core/protocol/teamlist"
@@ -76,4 +79,35 @@ func planLabels(entry teamdir.Machine, atPlane map[string]string, isDecided func
 	}
 	slices.Sort(change.Remove)
 	return change
+}
+
+// hasChanged reports whether the lists differ in what they say about a member.
+func hasChanged(member string, lists []*teamlist.Signed) bool {
+	return slices.ContainsFunc(lists, func(l *teamlist.Signed) bool { return !reflect.DeepEqual(l.Member(member), lists[0].Member(member)) })
+}
+
+func hasKey(person wire.Person, fingerprint string) bool {
+	return slices.ContainsFunc(person.Keys, func(k wire.PersonKey) bool { return k.Fingerprint == fingerprint })
+}
+
+// narrowed leaves out of a request what an owner has kept from a person.
+func narrowed(r wire.AccessRequest, person wire.Person, isNew func(fingerprint string) bool) wire.AccessRequest {
+	if person.Role == wire.RoleMember && r.Role == wire.RoleOperator {
+		r.Role = wire.RoleMember
+	}
+	r.Keys = slices.DeleteFunc(r.Keys, func(access wire.AccessKey) bool {
+		key, err := teamlist.ParseKey(access.PublicKey)
+		return err != nil || !hasKey(person, key.Fingerprint) && !isNew(key.Fingerprint)
+	})
+	return r
+}
+
+// missingWitnesses returns the machines that have checked in the hour before a backup, and not since its restore. While no machine
+// is back, it returns all. "silent" has the ages of their last checks. All ages are in seconds.
+func missingWitnesses(silent map[string]float64, restoreAge, backupAge float64) []string {
+	away := slices.DeleteFunc(slices.Sorted(maps.Keys(silent)), func(name string) bool { return silent[name] <= restoreAge })
+	if len(away) == len(silent) {
+		return away
+	}
+	return slices.DeleteFunc(away, func(name string) bool { return silent[name] > backupAge+time.Hour.Seconds() })
 }
