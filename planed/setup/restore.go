@@ -198,8 +198,10 @@ func (s *server) checkNoRestore(context.Context) error {
 
 // begin keeps a reboot from starting half a server.
 func (r *restoration) begin(ctx context.Context) error {
-	if _, err := run(ctx, "systemctl", "disable", "--now", string(planeUnit), string(depotUnit)); err != nil {
-		return err
+	for _, u := range []unit{planeUnit, depotUnit} {
+		if err := cmp.Or(u.control(ctx, "disable"), u.control(ctx, "stop")); err != nil {
+			return err
+		}
 	}
 	dir, err := os.Getwd()
 	if err != nil {
