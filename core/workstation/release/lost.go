@@ -116,8 +116,15 @@ func (r *Release) hasUnknownKey(number int64) bool {
 func (r *Release) openGaps() []gap {
 	floor := r.floor()
 	return slices.DeleteFunc(slices.Clone(r.gaps), func(g gap) bool {
-		return g.number < floor || find(r.versions, func(v *Version) bool { return slices.Contains(v.Lost, g.number) }) != nil
+		return g.number < floor || find(r.versions, func(v *Version) bool { return v.confirmsLoss(g.number) }) != nil
 	})
+}
+
+// confirmsLoss reports whether a member has accepted that a link is lost. A restore loses all links after the backup, and
+// the member cannot know those that only a colleague or a sleeping machine has seen.
+func (v *Version) confirmsLoss(number int64) bool {
+	isAtEnd := func(lost int64) bool { return v.Previous < lost && lost < v.Number }
+	return slices.Contains(v.Lost, number) || v.Rings && isAtEnd(number) && slices.ContainsFunc(v.Lost, isAtEnd)
 }
 
 func (r *Release) isComplete() bool { return len(r.openGaps()) == 0 }
@@ -143,7 +150,7 @@ func (r *Release) checkAfterGaps(v *Version) error {
 
 func (r *Release) gapError(g gap) *fault.Error {
 	signed := time.UnixMilli(g.number).Format(time.DateTime)
-	hint := "if the version is lost, publish a new one with fleet run --release and --accept-gap, which keeps the entries in the depot"
+	hint := "if the version is lost, publish a new one with fleet run --release and --accept-gap, which keeps the entries in the depot; add --each if they have changed since"
 	if g.batch != "" {
 		hint += "\nif nobody has published that version: " + printable.Shell("fleet", "order", "cancel", g.batch)
 	}

@@ -129,6 +129,24 @@ func TestEachHiddenLinkShows(t *testing.T) { // R53
 	}
 }
 
+func TestAcceptedGapCoversAllLinksAfterBackup(t *testing.T) { // R53
+	for _, c := range []struct {
+		accepted, seenLater int64
+		complete            bool
+	}{{30, 40, true}, {40, 30, true}, {30, 10, false}, {30, 60, false}, {10, 30, false}} {
+		r := ringRelease("v1 good role=kiosk", "v2 good role=kiosk", "v5 good role=kiosk")
+		r.versions[1].Number = 20
+		latest := r.versions[0]
+		latest.Number = 50
+		latest.Previous = 20
+		latest.Lost = []int64{c.accepted}
+		r.gaps = []gap{{number: c.accepted}, {number: c.seenLater}}
+		if r.isComplete() != c.complete {
+			t.Errorf("%+v: the open gaps are %v", c, r.openGaps())
+		}
+	}
+}
+
 func TestPilotsEntriesStayInTheirRing(t *testing.T) { // R53
 	r := ringRelease("v4 good role=kiosk each", "v5 good ring=beta each", "v4 good site=north entries", "v5 good role=kiosk promotion")
 	for _, c := range []struct {
