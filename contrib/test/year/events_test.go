@@ -46,6 +46,12 @@ var events = []event{
 	{"months pass", 2, func(w *world) { w.passDays(35 + w.dice.IntN(80)) }},
 }
 
+// anyChange plays an event that changes the team, a machine or a release.
+func (w *world) anyChange() {
+	pick(w, []func(){w.publishForAll, w.promote, w.takeBack, w.rotateSecret, w.personComes, w.personGoes, w.machineMoves,
+		w.flashAgain, w.machineRetires})()
+}
+
 // certainHints are the kinds of hints that the events need, in whatever sequence they come.
 var certainHints = []string{"login", "server_restored", "silent", "health_failing", "failed_orders", "release_behind", "removed_key"}
 
@@ -65,7 +71,8 @@ func deal(seed, hands int) (hand []event) {
 func (w *world) playYear(hand []event) {
 	end := time.Now().AddDate(1, 0, 0)
 	w.begin()
-	for _, e := range hand {
+	for i, e := range hand {
+		w.dice = rand.New(rand.NewPCG(uint64(w.seed), uint64(i+2))) // one more hint in this run does not change all later events
 		w.play(e)
 		if w.oneIn(4) {
 			w.settle()

@@ -1,7 +1,6 @@
 package year
 
 import (
-	"cmp"
 	"strings"
 )
 
@@ -18,17 +17,9 @@ type change struct {
 	suffices func() bool
 }
 
-// usualWrites stands in for a kind of command that has not run yet.
-const usualWrites = 40
-
 func (w *world) carryOut(c change) {
-	words := strings.Fields(c.line)
-	kind := words[1]
-	if kind == "team" || kind == "release" {
-		kind += " " + words[2]
-	}
-	if !w.killNext || !w.survivesKill(c, kind) {
-		w.writes[kind] = w.mustf(c.by, "%s", c.line).writes
+	if !w.killNext || !w.survivesKill(c) {
+		w.mustf(c.by, "%s", c.line)
 	}
 	if c.apply != nil {
 		c.apply()
@@ -36,15 +27,15 @@ func (w *world) carryOut(c change) {
 }
 
 // survivesKill kills a command at a random request, and reports whether the change has come about all the same.
-func (w *world) survivesKill(c change, kind string) bool {
+func (w *world) survivesKill(c change) bool {
 	w.run(c.by, "fleet whoami")
-	at := 1 + int(w.dice.Float64()*float64(cmp.Or(w.writes[kind], usualWrites)))
+	at := 1 + w.dice.IntN(pick(w, []int{25, 50, 90})) // a label takes few writes, and a version many
 	forgets := w.oneIn(2)
 	if r := w.enter(c.by, c.line, at); r.exit != exitKilled {
 		return r.worked()
 	}
 	w.killNext = false
-	w.counts["killed: "+kind]++
+	w.counts["killed: "+strings.Fields(c.line)[1]]++
 	if c.shows == nil {
 		return c.suffices != nil && c.suffices()
 	}
@@ -61,8 +52,7 @@ func (w *world) survivesKill(c change, kind string) bool {
 func (w *world) killCommand() {
 	w.killNext = true
 	for w.killNext {
-		pick(w, []func(){w.publishForAll, w.promote, w.takeBack, w.rotateSecret, w.personComes, w.personGoes, w.machineMoves,
-			w.flashAgain, w.machineRetires})()
+		w.anyChange()
 	}
 	w.settle()
 }

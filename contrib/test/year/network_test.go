@@ -103,15 +103,14 @@ func (u *uplink) carries(fromServer bool) bool {
 	return true
 }
 
-// cut closes all connections, as the end of a process does. It returns the number of writes.
-func (u *uplink) cut() int {
+// cut closes all connections, as the end of a process does.
+func (u *uplink) cut() {
 	u.mu.Lock()
 	defer u.mu.Unlock()
 	u.isCut = true
 	for _, c := range u.conns {
 		c.Close()
 	}
-	return u.writes
 }
 
 // stream is one direction of a connection. Unlike net.Pipe it has a buffer, because both sides of TLS write at once.

@@ -31,6 +31,7 @@ func (w *world) backUp() {
 // restoreServer brings one of the last two backups to a new host.
 func (w *world) restoreServer() {
 	s := w.server
+	w.anyChange() // so that the backup is out of date
 	w.rest()
 	b := pick(w, s.backups[max(len(s.backups)-2, 0):])
 	w.tellf("the server dies, and is restored from the backup of %s", b.at.Format(time.DateTime))

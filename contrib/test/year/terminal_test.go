@@ -56,7 +56,6 @@ func (t *terminal) String() string {
 type result struct {
 	exit           int
 	stdout, screen string
-	writes         int
 }
 
 // worked allows for machines that are away.
@@ -92,7 +91,7 @@ func (w *world) execute(p *person, line string, killAt int) (r result) {
 	var running sync.WaitGroup
 	end := func() {
 		cancel()
-		r.writes = link.cut()
+		link.cut()
 		running.Wait()
 	}
 	defer end()

@@ -36,14 +36,13 @@ type world struct {
 	story    strings.Builder
 	counts   map[string]int // of the events, and of the hints that people have followed
 	numbers  map[string]int // see fresh
-	writes   map[string]int // how often each kind of command wrote to the network at its last run
 	killNext bool           // see change
 }
 
 func newWorld(t *testing.T, seed int, dir string) *world {
 	return &world{t: t, seed: seed, dice: rand.New(rand.NewPCG(uint64(seed), 0)), dir: dir, model: model{secrets: map[string]string{}},
 		network: &network{listeners: map[string]*listener{}},
-		counts:  map[string]int{}, numbers: map[string]int{}, writes: map[string]int{}}
+		counts:  map[string]int{}, numbers: map[string]int{}}
 }
 
 func (w *world) close() {
