@@ -26,16 +26,16 @@ type sitting struct {
 	*world
 	person *person
 	taken  map[string][]advice.Step // by problem
-	// before is what the team had before the first command. warned has the commands that have said what they destroy.
-	before []holding
-	warned []string
+	// before is what the team had before the first command.
+	before      []holding
+	firstWarned int // an index into world.warned; a step can lead to another sitting
 }
 
 // followHints returns the number of steps that it took to make fleet content.
 func (w *world) followHints(p *person) (steps int) {
 	killNext := w.killNext
 	w.killNext = false
-	s := &sitting{world: w, person: p, taken: map[string][]advice.Step{}}
+	s := &sitting{world: w, person: p, firstWarned: len(w.warned), taken: map[string][]advice.Step{}}
 	for items := s.ask(); len(items) > 0; items = s.ask() {
 		if steps == stepsForAll {
 			w.failf("fleet is not content after %d steps", steps)
@@ -131,10 +131,10 @@ func (s *sitting) take(item advice.Item, step advice.Step) bool {
 	return true
 }
 
-func (s *sitting) typeHint(p *person, hint string) {
+func (w *world) typeHint(p *person, hint string) {
 	for line := range strings.SplitSeq(hint, " && ") {
-		if !s.run(p, line).worked() {
-			s.failf("a hint does not work as printed: %s", line)
+		if !w.run(p, line).worked() {
+			w.failf("a hint does not work as printed: %s", line)
 		}
 	}
 }

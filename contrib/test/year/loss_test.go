@@ -42,7 +42,7 @@ func (w *world) holdings(p *person) (all []holding) {
 // verifyNoLoss allows the loss of what a command has named, if its hint has said that it destroys something.
 func (s *sitting) verifyNoLoss() {
 	after := s.holdings(s.person)
-	named := strings.Fields(strings.Join(s.warned, " "))
+	named := strings.Fields(strings.Join(s.warned[s.firstWarned:], " "))
 	for _, had := range s.before {
 		kept := slices.ContainsFunc(after, func(h holding) bool { return h == had || h.id != "" && h.id == had.id })
 		if !kept && !slices.Contains(named, had.name) && !slices.Contains(named, had.id) {

@@ -72,8 +72,21 @@ func (w *world) openServer(invitation string) {
 			r = w.run(p, hint+" --yes")
 		}
 		if r.worked() {
+			w.tellColleagues(p, r.screen)
 			return
 		}
 	}
 	w.failf("no administrator can bring the server up to date")
+}
+
+var colleaguesHint = regexp.MustCompile(`Your colleagues run: (.*)`)
+
+func (w *world) tellColleagues(admin *person, screen string) {
+	hint := colleaguesHint.FindStringSubmatch(screen)
+	if hint == nil {
+		w.failf("fleet does not say what the colleagues must do")
+	}
+	for _, p := range without(w.withRole(administrator, member), admin) {
+		w.typeHint(p, hint[1])
+	}
 }

@@ -167,7 +167,8 @@ func (r *restoredServer) catchUp(ctx context.Context, state wire.RestoreState) e
 	if err := client.EndRestore(ctx); err != nil {
 		return err
 	}
-	c.Notef("The server is open again. Your colleagues run: fleet login")
+	c.Notef("The server is open again. It still lacks the changes that only other computers have.")
+	c.Notef("Your colleagues run: fleet login && fleet")
 	releases, _ := releasing.ListIfAny(ctx, c, r.plane) // the overview reports the error
 	for _, release := range releases {
 		if release.Problem != nil {
