@@ -166,6 +166,9 @@ func (s Survey) FailedBatches(ctx context.Context, from Rows) (orders int, batch
 		b := &batches[i]
 		b.Count++
 		b.EndedAt.Time = order.Later(b.EndedAt.Time, o.EndAt(s.Now))
+		if o.Code == wire.OrderNotAllowed {
+			b.NotAllowed++
+		}
 		if o.Retrying {
 			b.Retrying++
 		}

@@ -121,6 +121,9 @@ func printOverview(ctx context.Context, c *command.Call, isGreeting bool) error 
 	}
 	n := s.Overview.Machines
 	head := fmt.Sprintf("%s: %s, %d accepting work, %d stopped", client.URL(), view.Count(n.All, "machine", "machines"), n.Accepting, n.Stopped)
+	if starting := surelyStarting(n); starting > 0 && len(items) > 0 {
+		head += fmt.Sprintf(", %d still starting", starting)
+	}
 	if s.Usage != nil && s.Usage.Percent() < advice.FullDepot {
 		head += fmt.Sprintf("; depot %d%% full", s.Usage.Percent())
 	}
@@ -134,6 +137,11 @@ func printOverview(ctx context.Context, c *command.Call, isGreeting bool) error 
 	return nil
 }
 
+// surelyStarting counts the machines that accept no work for no other reason. It can be too low, because the states overlap.
+func surelyStarting(n wire.MachineCounts) int {
+	return n.All - n.Accepting - n.Stopped - n.Silent - n.Never - n.Blocked - n.Clones
+}
+
 // contentLines returns the text for a fleet in which nothing needs attention. It says why some machines accept no work.
 func contentLines(n wire.MachineCounts, caller advice.Caller) []string {
 	if n.All == 0 && caller.Role != "" && caller.Role != wire.RoleLimited {
@@ -143,7 +151,7 @@ func contentLines(n wire.MachineCounts, caller advice.Caller) []string {
 	if n.Silent > 0 {
 		line += fmt.Sprintf(" Away, as the label %s allows: %d.", naming.SilenceLabel, n.Silent)
 	}
-	if starting := n.All - n.Accepting - n.Stopped - n.Silent; starting > 0 {
+	if starting := surelyStarting(n); starting > 0 {
 		line += fmt.Sprintf(" Still starting: %d.", starting)
 	}
 	return []string{line}

@@ -2,10 +2,13 @@ package order
 
 import (
 	"fmt"
+	"slices"
 	"strings"
 
 	"fleet.example/fleet/core/command"
+	"fleet.example/fleet/core/install"
 	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/workstation/upkeep"
 	"fleet.example/fleet/core/workstation/view"
 )
 
@@ -85,5 +88,28 @@ func isOwnWork(kind string) bool {
 // titledCommand returns the title of a batch, and its command if fleet knows it. The title is only the submitter's word,
 // so it must not hide the command.
 func titledCommand(title string, argv []wire.Exact) string {
-	return strings.TrimSpace("(" + view.Clean(title) + ") " + commandLine(argv))
+	return strings.TrimSpace("(" + view.Clean(title) + ") " + commandLine(withoutOwnScript(argv)))
+}
+
+// withoutOwnScript replaces a script that is exactly one of fleet's by the call of agentd that it makes.
+func withoutOwnScript(argv []wire.Exact) []wire.Exact {
+	if len(argv) < 5 || argv[0] != "/bin/sh" || argv[1] != "-c" {
+		return argv
+	}
+	args := argv[4:]
+	switch string(argv[2]) {
+	case upkeep.AgentdScript:
+		return append([]wire.Exact{"agentd"}, args...)
+	case install.RemoveSignersOrder:
+		return append([]wire.Exact{"agentd", "signers", "rm"}, args[1:]...)
+	case install.SyncSignersOrder: // the pieces of the list end with an empty word, and the arguments of agentd follow
+		if i := slices.Index(args, ""); i >= 0 && i+1 < len(args) {
+			call := []wire.Exact{"agentd"}
+			for word := range strings.FieldsSeq(string(args[i+1])) {
+				call = append(call, wire.Exact(word))
+			}
+			return call
+		}
+	}
+	return argv
 }

@@ -55,7 +55,7 @@ func printRemains(out *command.Text, remains team.Remains) {
 		out.Printf("  run fleet update for them, and then: fleet team sync\n")
 	}
 	if slices.ContainsFunc(keys, func(key team.FormerKey) bool { return len(key.Still)+len(key.Maybe) > 0 || key.Depot }) {
-		out.Printf("To send the team's list again, run: fleet team sync\n")
+		out.Printf("An absent machine gets the list when it returns. Only if no such order waits, or for the depot, run: fleet team sync\n")
 	}
 }
 

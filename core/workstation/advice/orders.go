@@ -62,13 +62,16 @@ func (f *Facts) failedBatch(b wire.FailedBatch) []Step {
 		what = b.Release.String() + " " + what
 	}
 	show := step(Look, fmt.Sprintf("%s, %s ago", what, printable.Age(f.Now.Sub(b.EndedAt.Time))), "order", "show", name)
-	retry := step(Mend, "to run it again", "order", "retry", name).by(f.Caller.member())
+	retry := step(Mend, "once the cause is gone", "order", "retry", name).by(f.Caller.member())
 	isLatest := func(r release.Summary) bool {
 		return r.Problem == nil && r.Latest != nil && r.Latest.State != release.Good && strings.HasSuffix(r.Latest.Batch, ":"+b.ID)
 	}
 	switch {
 	case b.Retrying == b.Count:
 		retry = step(Mend, "wait for the retry that is on its way")
+	case b.NotAllowed == b.Count:
+		show.Text += ", beyond the limits of its key"
+		return []Step{show}
 	case b.Release != nil && slices.ContainsFunc(f.Releases, isLatest):
 		retry.Text = "unless the version is the cause"
 	case b.Release != nil && b.Release.Removes():
