@@ -39,3 +39,9 @@ func (o *Order) Dismiss(by machine.By, now time.Time) audit.Event {
 	o.Terms.Machine = o.Machine // an order that a planed without batches has accepted lacks it
 	return o.event(now, by.Actor, "order.dismiss", "")
 }
+
+// BringsUpToDate reports whether the order updates the agent or the team's list. Its success makes up for the earlier
+// orders of its kind that have tried the same.
+func (o *Order) BringsUpToDate() bool {
+	return o.Terms.Kind == wire.KindUpdate || wire.IsTeamSync(o.Terms.Kind, o.Terms.Batch)
+}

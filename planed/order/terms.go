@@ -65,7 +65,7 @@ type Terms struct {
 	Proof   wire.ResultProof `json:"proof,omitzero"`    // likewise
 	Warning string           `json:"warning,omitempty"` // likewise
 
-	// Resolved means that a person has dismissed the failure, or that a later update of the agent has succeeded. An older
+	// Resolved means that a person has dismissed the failure, or that a later order that BringsUpToDate has succeeded. An older
 	// planed drops it if it rewrites the record, and the failure then needs attention again.
 	Resolved bool `json:"resolved,omitempty"`
 }

@@ -71,6 +71,7 @@ type approval struct {
 	plane   keyring.Admitter
 	labels  map[string]string // of --label
 	choices []choice
+	found   waitingCopies
 	doc     approvalsDoc
 }
 
@@ -89,6 +90,7 @@ func (opts *approveOptions) runForCopies(ctx context.Context, e *env.Env, c *com
 	a := &approval{approveOptions: opts, plane: keyring.Admitter{Client: client, Call: c, Plane: p}, labels: labels,
 		doc: approvalsDoc{Schema: schemaApprovals, Admitted: []approvalDoc{}, Held: []copyDoc{}, Absent: []string{}}}
 	waiting, err := findCopies(ctx, a.plane)
+	a.found = waiting
 	switch {
 	case err != nil:
 		return err
@@ -379,7 +381,7 @@ func (a *approval) leftOver() error {
 	switch {
 	case len(a.doc.Held) > 0:
 		return fault.New(fault.Refused, "held", "%s held", view.Count(len(a.doc.Held), "request is", "requests are")).
-			WithHint("read the code on the machine's own screen, and run: fleet approve CODE --name NAME [--replace]")
+			WithHint("%s", strings.Join(a.found.nextSteps(a.doc.Held), "\n"))
 	case len(a.doc.Admitted) == 0 && len(a.doc.Absent) > 0:
 		return fault.New(fault.NotYet, "not_waiting", "no machine of the file waits now").WithHint("when the machines are on, run the command again")
 	}

@@ -167,5 +167,30 @@ func (w waitingCopies) show(c *command.Call) error {
 		c.Notef("no copy of an image waits now")
 		return nil
 	}
-	return grid.Write(view.ScreenOf(c))
+	err := grid.Write(view.ScreenOf(c))
+	for _, line := range w.nextSteps(doc.Waiting) {
+		c.Notef("%s", line)
+	}
+	return err
+}
+
+// hintedCopies is for how many copies fleet prints the command that approves them.
+const hintedCopies = 3
+
+// nextSteps returns the commands that approve the first of these copies. Anybody with the image can claim a serial number,
+// so each line names the condition.
+func (w waitingCopies) nextSteps(among []copyDoc) (lines []string) {
+	for _, one := range w.copies {
+		code := one.Code().Reveal()
+		if one.retired || len(lines) == hintedCopies || !slices.ContainsFunc(among, func(d copyDoc) bool { return d.Code == code }) {
+			continue
+		}
+		if old := w.used[serialKey(one.Serial)]; old != "" && one.begun == nil {
+			lines = append(lines, "if "+old+" was flashed again, and its own screen shows this code: "+
+				command.Quote("fleet", "approve", code, "--name", old, "--replace", "--with-each"))
+		} else {
+			lines = append(lines, "if your machine's own screen shows this code, choose its name: fleet approve "+code+" --name NAME")
+		}
+	}
+	return lines
 }

@@ -220,5 +220,5 @@ func howToUninstall(links map[string]operator.Link, id string) string {
 	if link, ok := links[id]; ok {
 		return "run: " + command.Quote(link.UninstallAtHost()...)
 	}
-	return "run fleet uninstall ACCOUNT@HOST, or agentd uninstall on the machine"
+	return "run agentd uninstall on the machine"
 }

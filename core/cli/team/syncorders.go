@@ -117,7 +117,7 @@ func stepJob(index int, step teamlist.Update, machines []fanout.Machine) batch.J
 
 // submitJobs submits one batch, and does not wait for the machines.
 func submitJobs(ctx context.Context, client *ordering.Client, jobs []batch.Job) error {
-	id := wire.NewOrderID()
+	id := wire.NewTeamSyncID()
 	for i := range jobs {
 		jobs[i].FirstOrder = id
 	}

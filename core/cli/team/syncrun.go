@@ -78,6 +78,7 @@ func (opts *syncOptions) Run(ctx context.Context, e *env.Env, p *operator.Plane,
 		return err
 	}
 	opts.OrOrder.On = true
+	opts.OrOrder.Batch = wire.NewTeamSyncID()
 	err = opts.OrOrder.Run(ctx, e.Call, machines, s)
 	if f := fault.Of(err); f != nil && f.Exit == fault.Unreachable && !s.begun && !machines.DryRun && ctx.Err() == nil {
 		s.withoutPlane(ctx)

@@ -1,5 +1,7 @@
 package wire
 
+import "strings"
+
 // PathOrderDismissals ends the attention that failed orders need (POST Dismissal, answered with Dismissed).
 const PathOrderDismissals = "/v1/orders/dismissals"
 
@@ -36,4 +38,15 @@ type FailedBatch struct {
 	NotAllowed int            `json:"not_allowed,omitempty"` // how many were refused with OrderNotAllowed
 	First      []MachinePlace `json:"first"`                 // up to OverviewNames of the machines
 	EndedAt    Time           `json:"ended_at"`              // of the latest failure
+}
+
+// teamSyncPrefix starts the ID of a batch that brings the team's whole list. Other changes of signers have the same kind.
+const teamSyncPrefix = "o_team_"
+
+// NewTeamSyncID returns a random ID for such a batch.
+func NewTeamSyncID() string { return teamSyncPrefix + strings.TrimPrefix(NewOrderID(), "o_") }
+
+// IsTeamSync reports whether a batch with this kind and ID brings the team's whole list.
+func IsTeamSync(kind, id string) bool {
+	return kind == KindSigners && strings.HasPrefix(id, teamSyncPrefix)
 }

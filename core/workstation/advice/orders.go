@@ -78,11 +78,8 @@ func (f *Facts) failedBatch(b wire.FailedBatch) []Step {
 		retry = step(Mend, "to repeat the removal", "release", "sync", "--failed").by(f.Caller.member())
 	case b.Single, b.Release != nil, slices.Contains(f.Caller.Former, b.Submitter): // a machine that lacks its version has its own item
 		return []Step{show}
-	case b.Kind == wire.KindSigners && f.Team != nil: // the retry of a sync would bring an old list
-		sync := step(Mend, "if it was a change of the team", "order", "dismiss", name).by(f.Caller.member())
-		sync.Command += " && fleet team sync"
-		retry.Text = "if it came from fleet signers"
-		return []Step{show, sync, retry}
+	case wire.IsTeamSync(b.Kind, b.ID) && f.Team != nil: // a retry would bring an old list
+		retry = step(Mend, "once the cause is gone", "team", "sync").by(f.Caller.member())
 	case b.Submitter == f.Caller.Name && f.Caller.Role != "":
 		retry.Who = ""
 	case f.Team == nil, !f.HasDepot, slices.Contains(f.Caller.Limited, b.Submitter): // no member can repeat a limited key's --fetch

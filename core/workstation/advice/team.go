@@ -98,11 +98,11 @@ func (f *Facts) removals() (items []Item) {
 	sync := step(Mend, "", "team", "sync").by(f.Caller.member())
 	for _, key := range f.Team.FormerKeys {
 		obeying = slices.Concat(obeying, key.Still, key.Maybe)
-		keep := step(Accept, "if the key may stay there", "team", "sync", "--keep", key.Fingerprint).by(admin)
+		keep := step(Accept, "only if the key is not stolen, and may stay there", "team", "sync", "--keep", key.Fingerprint).by(admin)
 		if len(key.Logins) > 0 {
-			items = append(items, about("removed_login", "with "+key.Person+"'s removed key in authorized_keys", key.Logins, keep,
-				step(Remove, "to let the team's keys log in there instead", withNames(firstFew(key.Logins), "team", "sync", "--authorized-keys")...).
-					by(f.Caller.member()).destroying("the SSH access of all removed keys to that account")))
+			items = append(items, about("removed_login", "with "+key.Person+"'s removed key in authorized_keys", key.Logins,
+				step(Mend, "to let the team's keys log in there instead", withNames(firstFew(key.Logins), "team", "sync", "--authorized-keys")...).
+					by(f.Caller.member()).destroying("the SSH access of all removed keys to that account"), keep)) // --keep is not harmless after a theft
 		}
 		if key.Plane != "" {
 			items = append(items, item("removed_login", key.Plane+" can log in with a removed key", f.lock(key)))

@@ -25,6 +25,7 @@ type Options struct {
 	canary   command.Share
 	window   batch.Window
 	SignKey  string
+	Batch    string // the ID of the batch; empty for a random one
 	// SignsOverSSH means that the command can need --sign-key without an order.
 	SignsOverSSH bool
 	// Find, if set, looks up the machines of a command without --or-order.

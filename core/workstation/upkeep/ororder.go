@@ -174,7 +174,7 @@ func (r *orOrder) carryOut(ctx context.Context, machines []fanout.Machine) error
 		if preparer, ok := r.change.(Preparer); ok {
 			jobs = preparer.PrepareOrders(ctx, r.client, jobs)
 		}
-		id = wire.NewOrderID()
+		id = cmp.Or(r.opts.Batch, wire.NewOrderID())
 		ordered = r.submitJobs(ctx, id, jobs, failedOverSSH)
 	}
 	if ctx.Err() != nil {

@@ -417,7 +417,7 @@ func (s *Ledger) applyReport(t *tx, o *order.Order, report *wire.OrderReport, r 
 	if err == nil && o.Terms.Release != nil && o.Succeeded() {
 		err = s.installed(t, o, report.Releases, now)
 	}
-	if err == nil && o.Terms.Kind == wire.KindUpdate && o.Succeeded() {
+	if err == nil && o.BringsUpToDate() && o.Succeeded() {
 		err = t.resolveUpdatesBefore(o, now)
 	}
 	return true, err

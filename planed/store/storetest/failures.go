@@ -99,4 +99,8 @@ func laterUpdateResolvesFailure(t *testing.T, f Fixture) {
 	r.unresolved("backup", "update1")
 	run("update2", wire.KindUpdate, 0)
 	r.unresolved("backup")
+	run(wire.NewTeamSyncID(), wire.KindSigners, 9)
+	run("removal", wire.KindSigners, 1)
+	run(wire.NewTeamSyncID(), wire.KindSigners, 0)
+	r.unresolved("removal", "backup")
 }
