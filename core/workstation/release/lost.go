@@ -145,7 +145,11 @@ func (r *Release) checkAfterGaps(v *Version) error {
 	if len(r.gaps) == 0 || r.gaps[0].number < r.floor() || v != nil && v.Number > r.gaps[0].number {
 		return nil
 	}
-	return r.gapError(r.gaps[0]).WithHint("no machine catches up with a version from before that time; publish a version for these machines too")
+	missing := r.gapError(r.gaps[0])
+	if v == nil {
+		return missing.WithHint("the lost version may have selected further machines, so publish a new version for them too")
+	}
+	return missing.WithHint("the lost version may have replaced %s, so publish a new version for %s too, or promote a later version", v.Version, v.Selection())
 }
 
 func (r *Release) gapError(g gap) *fault.Error {
@@ -159,5 +163,5 @@ func (r *Release) gapError(g gap) *fault.Error {
 			WithHint("%s\n%s", operator.PullHint, hint)
 	}
 	return fault.New(fault.Refused, CodeMissing, "the depot lacks the version of %s that was signed at %s, which %s knows", r.Name, signed, g.knownBy).
-		WithHint("restore the depot; %s", hint)
+		WithHint("%s", hint)
 }
