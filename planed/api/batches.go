@@ -201,7 +201,7 @@ func (a *API) stopOrders(c *call, s wire.StopSubmissions) error {
 		switch {
 		case r.Err != nil:
 			did[i].Err = noOrder(s.Stops[i].Machine, s.Stops[i].Order)
-		case r.Order.Held():
+		case r.Order.WithMachine():
 			a.metrics.orders.stops.Inc()
 		}
 	}

@@ -49,19 +49,19 @@ func (a *API) certify(c *call) error {
 		return bad("%s", err)
 	}
 	id, bearer := machineBearer(c.r)
-	var held secret.Digest
+	var presented secret.Digest
 	if cert := verified(c.r.TLS); cert != nil {
 		holder, err := a.Certificates.Identify(cert, a.Now())
 		if err != nil || holder != id {
 			id, bearer = "", secret.Digest{}
 		} else {
-			held = secret.Digest(ca.KeyDigest(cert))
+			presented = secret.Digest(ca.KeyDigest(cert))
 		}
 	}
 	now := a.Now().Truncate(time.Millisecond)
 	until := now.Add(a.CertificateLife).Truncate(time.Second)
 	did, err := a.Store.Certify(c.ctx(), store.Certification{Machine: id, Gap: a.Policy.MinGap(), Certification: machine.Certification{
-		Bearer: bearer, Held: held, Key: secret.Digest(asked.Digest), Until: until, At: now}})
+		Bearer: bearer, Presented: presented, Key: secret.Digest(asked.Digest), Until: until, At: now}})
 	if err != nil {
 		a.metrics.certificates.refused.Inc()
 		return err

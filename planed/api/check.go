@@ -115,7 +115,7 @@ func (a *API) check(c *call) error {
 	if did.Asked != (machine.Asked{}) {
 		b = appendAsked(b, did.Asked, did.Toward)
 	}
-	b = a.appendWants(b, c.gate.Version, did.Held)
+	b = a.appendWants(b, c.gate.Version, did.Versions)
 	if did.Orders {
 		b = append(b, `,"orders_waiting":true`...)
 	}
@@ -155,7 +155,7 @@ func readCheck(c *call) (machine.Check, error) {
 
 // hasNews reports whether the answer to a check has anything that a wire.ShortAnswer cannot hold.
 func (a *API) hasNews(c *call, did *store.Checked) bool {
-	return did.Orders || did.Forgot || did.Asked != (machine.Asked{}) || len(a.appendWants(c.made[:0], c.gate.Version, did.Held)) > 0
+	return did.Orders || did.Forgot || did.Asked != (machine.Asked{}) || len(a.appendWants(c.made[:0], c.gate.Version, did.Versions)) > 0
 }
 
 func answerShort(c *call, answer wire.ShortAnswer) {
@@ -167,7 +167,7 @@ func answerShort(c *call, answer wire.ShortAnswer) {
 }
 
 // appendWants adds the versions of material that the machine should fetch.
-func (a *API) appendWants(b []byte, gate int64, held machine.Held) []byte {
+func (a *API) appendWants(b []byte, gate int64, versions machine.Versions) []byte {
 	next := `,"want":{"`
 	add := func(kind string, version int64, ok bool) {
 		if ok {
@@ -180,9 +180,9 @@ func (a *API) appendWants(b []byte, gate int64, held machine.Held) []byte {
 		v, ok := a.Gate.Want(gate)
 		add(wire.MaterialGate, v, ok)
 	}
-	v, ok := a.now(wire.MaterialURL).Want(held.URL)
+	v, ok := a.now(wire.MaterialURL).Want(versions.URL)
 	add(wire.MaterialURL, v, ok)
-	v, ok = a.now(wire.MaterialTrust).Want(held.Trust)
+	v, ok = a.now(wire.MaterialTrust).Want(versions.Trust)
 	add(wire.MaterialTrust, v, ok)
 	if next == `,"` {
 		b = append(b, '}')

@@ -40,7 +40,7 @@ type Check struct {
 	// other times. If a check reports a different version, that counts as a use of the old version. Spared is set
 	// only during a rollback, and holds the version that is being rolled back. A machine with a lower version needs
 	// no update, so its checks do not count as uses.
-	Wanted, Spared Held
+	Wanted, Spared Versions
 	// OwnURL reports whether a URL belongs to the plane. The plane removes network addresses from reported text
 	// (R18), except in such URLs. If OwnURL is nil, the plane removes all addresses.
 	OwnURL func(url string) bool
@@ -101,7 +101,7 @@ func (r *Row) Hear(c Check, body *wire.CheckBody) Heard {
 	}
 	h.Changed = true
 	r.Told.Digest = c.Digest
-	r.Held = heldOf(body.Have)
+	r.Versions = versionsOf(body.Have)
 	before := r.Told
 	r.copyReport(c, body)
 	h.Events = append(h.Events, r.changesSince(&before, c.At)...)

@@ -61,17 +61,17 @@ type Row struct {
 	// Gate is the version of the gate token that was last presented, 0 for none.
 	Gate     int64
 	GateUses Uses
-	// Held contains the versions of the plane's URL and trust roots that the machine last reported.
-	Held               Held
+	// Versions contains the versions of the plane's URL and trust roots that the machine last reported.
+	Versions           Versions
 	URLUses, TrustUses Uses
 	Deleted            *Deleted
 	Waiting, Claimed   int // numbers of waiting and claimed orders. Only in memory
 }
 
-// Held contains a machine's versions of the two signed materials: the plane's URL and the trust roots. A
+// Versions contains a machine's versions of the two signed materials: the plane's URL and the trust roots. A
 // version is 0 if the machine has none. The machine reports these versions itself. They are not verified,
 // because a false report affects only that machine.
-type Held struct {
+type Versions struct {
 	URL   int64 `json:"url,omitempty"`
 	Trust int64 `json:"trust,omitempty"`
 }
@@ -79,24 +79,24 @@ type Held struct {
 // maxHeld is the highest URL or trust-root version that a machine may report.
 const maxHeld = 1<<31 - 1
 
-// heldOf extracts the URL and trust-root versions from the version map in a check.
-func heldOf(have map[string]int64) Held {
+// versionsOf extracts the URL and trust-root versions from the version map in a check.
+func versionsOf(have map[string]int64) Versions {
 	bound := func(v int64) int64 {
 		if v < 0 || v > maxHeld {
 			return 0
 		}
 		return v
 	}
-	return Held{bound(have[wire.MaterialURL]), bound(have[wire.MaterialTrust])}
+	return Versions{bound(have[wire.MaterialURL]), bound(have[wire.MaterialTrust])}
 }
 
 // Holds returns the version of the given material that the machine last presented.
 func (r *Row) Holds(kind string) int64 {
 	switch kind {
 	case wire.MaterialURL:
-		return r.Held.URL
+		return r.Versions.URL
 	case wire.MaterialTrust:
-		return r.Held.Trust
+		return r.Versions.Trust
 	}
 	return r.Gate
 }
@@ -396,7 +396,7 @@ func (r *Row) Delete(by By, now time.Time) ([]audit.Event, error) {
 	r.Advance = Advance{}
 	r.Labels, r.Told, r.Asked, r.StagedAt, r.CloneSuspected = nil, Told{}, Asked{}, time.Time{}, false
 	r.Gate, r.GateUses = 0, Uses{}
-	r.Held, r.URLUses, r.TrustUses = Held{}, Uses{}, Uses{}
+	r.Versions, r.URLUses, r.TrustUses = Versions{}, Uses{}, Uses{}
 	r.CertifiedTo = time.Time{}
 	return r.events(now, by.Actor, "machine.delete", map[string]string{"name": r.Name, "owner": r.Owner}), nil
 }
@@ -488,11 +488,11 @@ func (r *Row) promoted(now time.Time) []audit.Event {
 
 // Certification is a machine's request for a certificate.
 type Certification struct {
-	Bearer secret.Digest // digest of the presented secret
-	Held   secret.Digest // digest of the key in the connection's client certificate, or zero
-	Key    secret.Digest // digest of the key to certify
-	Until  time.Time     // when the certificate will expire
-	At     time.Time
+	Bearer    secret.Digest // digest of the presented secret
+	Presented secret.Digest // digest of the key in the connection's client certificate, or zero
+	Key       secret.Digest // digest of the key to certify
+	Until     time.Time     // when the certificate will expire
+	At        time.Time
 }
 
 // Certify decides whether the machine gets a certificate. Renewals for the same key are not
@@ -503,7 +503,7 @@ func (r *Row) Certify(c Certification) (did Rotated, ev []audit.Event, err error
 	}
 	keys := r.Credential.Keys
 	var changed bool
-	did.Standing, changed, err = r.Credential.Certify(c.Bearer, c.Held, c.Key)
+	did.Standing, changed, err = r.Credential.Certify(c.Bearer, c.Presented, c.Key)
 	if err != nil || did.Standing != identity.Current && did.Standing != identity.Next {
 		return did, nil, err
 	}

@@ -201,7 +201,7 @@ func (b *Batch) Note(o *Order, now time.Time) []audit.Event {
 		b.Owners = append(b.Owners, o.Owner)
 	}
 	i := b.place(o.Number)
-	if o.Held() {
+	if o.WithMachine() {
 		if i < 0 && b.paces() {
 			b.Flight = append(b.Flight, Place{Number: o.Number, Heard: Later(o.ClaimedAt, o.StartedAt).UnixMilli()})
 		}

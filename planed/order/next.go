@@ -101,10 +101,10 @@ func Next(queue []Entry, c Claim, now time.Time) int {
 			if e.Claimed != again || again && !c.Lacks(e) || e.Expired(now) || e.early(now) {
 				continue
 			}
-			held := c.Refuses(e) || !c.soon && now.Before(e.RetryAt) || !again && e.Gate != ""
+			mustWait := c.Refuses(e) || !c.soon && now.Before(e.RetryAt) || !again && e.Gate != ""
 			behind := excluded || e.Alone && !idle || e.WorkspaceDigest != Digest{} && busy[e.WorkspaceDigest] ||
 				!again && e.Terms.InTurn && turnTaken
-			if !held && (!behind || e.Terms.Repair) {
+			if !mustWait && (!behind || e.Terms.Repair) {
 				return i
 			}
 			if e.inLine(now) {

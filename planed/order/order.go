@@ -102,8 +102,10 @@ func (o *Order) event(now time.Time, actor, action, code string) audit.Event {
 // Ended reports whether the order has ended.
 func (o *Order) Ended() bool { return wire.OrderEnded(o.State) }
 
-// Held reports whether the machine has the order.
-func (o *Order) Held() bool { return o.State == wire.OrderClaimed || o.State == wire.OrderRunning }
+// WithMachine reports whether the machine has the order.
+func (o *Order) WithMachine() bool {
+	return o.State == wire.OrderClaimed || o.State == wire.OrderRunning
+}
 
 // Succeeded reports whether the command has run to its end with exit code 0.
 func (o *Order) Succeeded() bool { return o.State == wire.OrderDone && o.Exit != nil && *o.Exit == 0 }
@@ -146,7 +148,7 @@ func (o *Order) Silent(now, opened time.Time) bool {
 			last = t
 		}
 	}
-	return o.Held() && (o.Unheard || now.Sub(last) > Lease)
+	return o.WithMachine() && (o.Unheard || now.Sub(last) > Lease)
 }
 
 // Grace returns how much longer than Lease the machine can be away without being silent. A store adds it to the time of

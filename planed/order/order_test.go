@@ -204,7 +204,7 @@ func TestOrderReplacesOnlyWhatSubmitterMayCancel(t *testing.T) {
 		claimed.Claim(now)
 		o := example(5)
 		o.Submitter, o.Replaces = c.by.Person, key
-		replaced, err := Admit([]Entry{first.Entry(), second.Entry(), claimed.Entry(), other.Entry()}, o, c.by, Held{})
+		replaced, err := Admit([]Entry{first.Entry(), second.Entry(), claimed.Entry(), other.Entry()}, o, c.by, Usage{})
 		var got []uint64
 		for _, e := range replaced {
 			got = append(got, e.Number)
@@ -222,17 +222,17 @@ func TestLimitsOfUnfinishedOrders(t *testing.T) {
 	for _, c := range []struct {
 		name  string
 		queue []Entry
-		held  Held
+		held  Usage
 		words string // "": the order is accepted
 	}{
-		{"own", many(maxForPair-1, "mo", 1), Held{}, ""},
-		{"too many own", many(maxForPair, "mo", 1), Held{}, "256 unfinished orders of mo for this machine (limit 256)"},
-		{"many of others", many(maxForPair, "eve", 1), Held{}, ""},
-		{"too many", many(maxForMachine, "eve", 1), Held{}, "2048 unfinished orders for this machine"},
-		{"too large", many(1, "mo", maxPairBytes), Held{}, "of mo for this machine would need 32.0 MiB (limit 32 MiB)"},
-		{"machine full", many(1, "eve", maxMachine), Held{}, "for this machine would need"},
-		{"submitter full", nil, Held{Submitter: maxSubmitter}, "of mo would need"},
-		{"plane full", nil, Held{Plane: maxPlane}, "at this plane would need"},
+		{"own", many(maxForPair-1, "mo", 1), Usage{}, ""},
+		{"too many own", many(maxForPair, "mo", 1), Usage{}, "256 unfinished orders of mo for this machine (limit 256)"},
+		{"many of others", many(maxForPair, "eve", 1), Usage{}, ""},
+		{"too many", many(maxForMachine, "eve", 1), Usage{}, "2048 unfinished orders for this machine"},
+		{"too large", many(1, "mo", maxPairBytes), Usage{}, "of mo for this machine would need 32.0 MiB (limit 32 MiB)"},
+		{"machine full", many(1, "eve", maxMachine), Usage{}, "for this machine would need"},
+		{"submitter full", nil, Usage{Submitter: maxSubmitter}, "of mo would need"},
+		{"plane full", nil, Usage{Plane: maxPlane}, "at this plane would need"},
 	} {
 		_, err := Admit(c.queue, example(1), mo, c.held)
 		var full *FullError

@@ -144,8 +144,8 @@ func tooLarge(of string, size, limit int64) error {
 	return &FullError{fmt.Sprintf("with this order, the unfinished orders %s would need %.1f MiB (limit %d MiB)", of, float64(size)/(1<<20), limit>>20)}
 }
 
-// Held is the size of all orders that have not ended, in bytes.
-type Held struct {
+// Usage is the size of all orders that have not ended, in bytes.
+type Usage struct {
 	Plane     int64
 	Submitter int64 // the share that belongs to the new order's submitter
 }
@@ -153,7 +153,7 @@ type Held struct {
 // Admit checks a new order against the queue limits, and returns the waiting orders that it supersedes. An
 // order is superseded if it has the same Replaces key and the submitter is allowed to cancel it. The queue must
 // not contain expired orders.
-func Admit(queue []Entry, o *Order, by machine.By, held Held) (replaced []Entry, err error) {
+func Admit(queue []Entry, o *Order, by machine.By, usage Usage) (replaced []Entry, err error) {
 	e := o.Entry()
 	var all, own int
 	var allBytes, ownBytes int64
@@ -161,9 +161,9 @@ func Admit(queue []Entry, o *Order, by machine.By, held Held) (replaced []Entry,
 		mine := q.Submitter == o.Submitter
 		if !q.Claimed && e.Replaces != (Digest{}) && q.Replaces == e.Replaces && (mine || by.ManagesAll() || by.Owns(o.Owner)) {
 			replaced = append(replaced, q)
-			held.Plane -= q.Size
+			usage.Plane -= q.Size
 			if mine {
-				held.Submitter -= q.Size
+				usage.Submitter -= q.Size
 			}
 			continue
 		}
@@ -184,7 +184,7 @@ func Admit(queue []Entry, o *Order, by machine.By, held Held) (replaced []Entry,
 		has, limit int64
 	}{
 		{pair, ownBytes, maxPairBytes}, {"for this machine", allBytes, maxMachine},
-		{"of " + o.Submitter, held.Submitter, maxSubmitter}, {"at this plane", held.Plane, maxPlane},
+		{"of " + o.Submitter, usage.Submitter, maxSubmitter}, {"at this plane", usage.Plane, maxPlane},
 	} {
 		if size := l.has + e.Size; size > l.limit {
 			return nil, tooLarge(l.of, size, l.limit)

@@ -106,7 +106,7 @@ type Checked struct {
 	Generation int64 // current generation
 	Asked      machine.Asked
 	Toward     identity.Kind       // the target credential kind, if a rotation is requested
-	Held       machine.Held        // the versions of signed material that the machine reported
+	Versions   machine.Versions    // the versions of signed material that the machine reported
 	Orders     bool                // an order is waiting, and the machine may be able to start it
 	Interval   machine.OwnInterval // the machine's own interval, if it has one
 	Forgot     bool                // see wire.CheckAnswer.DiskForgot; certain to be set only if the check changes the row

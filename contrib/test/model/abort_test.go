@@ -21,7 +21,7 @@ var (
 // switchedUnnoticed reports whether p is from an aborted move, and the plane has not heard that the machine has it. An abort
 // does not wait for such a machine.
 func (g *moveRun) switchedUnnoticed(b *box, p wire.CredentialPlane) bool {
-	return g.aborted[p.URLVersion] && g.row(b.id).Held.URL < p.URLVersion
+	return g.aborted[p.URLVersion] && g.row(b.id).Versions.URL < p.URLVersion
 }
 
 // returnsInTime ends the faults of a machine that an abort has cut off, and measures its outage. Unlike settle, it does not

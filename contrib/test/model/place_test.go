@@ -262,8 +262,8 @@ func (g *moveRun) settle() {
 		if p.URL != at || time.Since(row.LastCheck) > time.Minute || st.Refused != "" {
 			g.r.Fatalf("%s uses the URL %s, and the plane's URL is %s; last check %s ago, %+v", b.id, p.URL, at, time.Since(row.LastCheck), st)
 		}
-		if !s.Signed.IsZero() && (p.URLVersion != s.Version || row.Held.URL != s.Version) {
-			g.r.Fatalf("%s has version %d of the URL and reported %d, the plane has %d", b.id, p.URLVersion, row.Held.URL, s.Version)
+		if !s.Signed.IsZero() && (p.URLVersion != s.Version || row.Versions.URL != s.Version) {
+			g.r.Fatalf("%s has version %d of the URL and reported %d, the plane has %d", b.id, p.URLVersion, row.Versions.URL, s.Version)
 		}
 		if left := files(b.disk); slices.Contains(left, "plane.next") {
 			g.r.Fatalf("%s still has an unused statement: %v", b.id, left)

@@ -72,7 +72,7 @@ func runLs(ctx context.Context, c *command.Call, via reach.Reach, opts lsOptions
 		return printFiles(c, []wire.FileInfo{*info})
 	}
 
-	list := &listing{call: c, machine: agent.One.Machine, held: []wire.FileInfo{}}
+	list := &listing{call: c, machine: agent.One.Machine, unprinted: []wire.FileInfo{}}
 	if err := agent.List(ctx, path, list.add); err != nil {
 		return err
 	}
@@ -80,21 +80,21 @@ func runLs(ctx context.Context, c *command.Call, via reach.Reach, opts lsOptions
 		return nil
 	}
 	if !list.printedSome {
-		slices.SortFunc(list.held, func(a, b wire.FileInfo) int { return strings.Compare(string(a.Name), string(b.Name)) })
+		slices.SortFunc(list.unprinted, func(a, b wire.FileInfo) int { return strings.Compare(string(a.Name), string(b.Name)) })
 	}
 	if c.JSON {
-		return c.Print(agent.One.About(wire.Files{Schema: wire.SchemaFiles, Machine: agent.One.ID, Path: info.Path, Files: list.held}))
+		return c.Print(agent.One.About(wire.Files{Schema: wire.SchemaFiles, Machine: agent.One.ID, Path: info.Path, Files: list.unprinted}))
 	}
-	return printFiles(c, list.held)
+	return printFiles(c, list.unprinted)
 }
 
 // listing collects the entries of a directory.
 type listing struct {
-	call        *command.Call
-	machine     fanout.Machine
-	held        []wire.FileInfo // the entries that are not printed yet
-	heldBytes   int
-	printedSome bool
+	call           *command.Call
+	machine        fanout.Machine
+	unprinted      []wire.FileInfo // the entries that are not printed yet
+	unprintedBytes int
+	printedSome    bool
 }
 
 // add holds an entry back for sorting. It prints at once with --jsonl, and when the entries are too many to sort.
@@ -103,17 +103,17 @@ func (l *listing) add(entry wire.FileInfo) error {
 		entry.Schema = wire.SchemaFile
 		return l.call.Print(l.machine.About(entry))
 	}
-	l.held = append(l.held, entry)
-	l.heldBytes += memoryOf(entry)
-	if len(l.held) > listAtMost || l.heldBytes > listBytes {
+	l.unprinted = append(l.unprinted, entry)
+	l.unprintedBytes += memoryOf(entry)
+	if len(l.unprinted) > listAtMost || l.unprintedBytes > listBytes {
 		return fault.New(fault.Failure, wire.CodeTooLarge, "the directory has more than %d entries, or its listing is too large", listAtMost).WithHint("use --jsonl")
 	}
-	if l.call.JSON || len(l.held) < sortAtMost && l.heldBytes < sortBytes {
+	if l.call.JSON || len(l.unprinted) < sortAtMost && l.unprintedBytes < sortBytes {
 		return nil
 	}
-	err := printFiles(l.call, l.held)
-	l.held = nil
-	l.heldBytes = 0
+	err := printFiles(l.call, l.unprinted)
+	l.unprinted = nil
+	l.unprintedBytes = 0
 	l.printedSome = true
 	return err
 }

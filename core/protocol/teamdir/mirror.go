@@ -86,8 +86,8 @@ func (m *Mirror) save(l *ledger) error {
 	return durable.WriteFile(m.Ledger, text, 0o600)
 }
 
-// held returns a file of the ledger, or nil if the directory has lost or changed it.
-func (m *Mirror) held(l *ledger, name string) teamlist.File {
+// recordedFile returns a file of the ledger, or nil if the directory has lost or changed it.
+func (m *Mirror) recordedFile(l *ledger, name string) teamlist.File {
 	f, err := readFile(m.Dir, fencedName(name), maxChange)
 	if err != nil || digestOf(f) != l.Files[name] {
 		return nil
@@ -152,7 +152,7 @@ var errDirectoryTooLarge = errors.New("the depot has sent more than a team's dir
 func (m *Mirror) Fetch(ctx context.Context) error {
 	return m.withLedger(ctx, func(l *ledger) error {
 		for name := range l.Files {
-			if !l.Lacking[name] && m.held(l, name) == nil {
+			if !l.Lacking[name] && m.recordedFile(l, name) == nil {
 				l.Cursor = ""
 				break
 			}
@@ -306,7 +306,7 @@ func (m *Mirror) take(l *ledger, files map[string]teamlist.File) error {
 		}
 		delete(l.Lacking, name)
 		switch {
-		case m.held(l, name) != nil:
+		case m.recordedFile(l, name) != nil:
 		case filepath.Dir(name) == ListsDir:
 			lists = append(lists, name)
 		default:

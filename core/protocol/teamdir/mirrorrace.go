@@ -43,7 +43,7 @@ func (m *Mirror) AdoptLate(w Writer) (adopted []string, _ error) {
 	adoption := change{Header: w.nextHeader()}
 	l := m.readLedger()
 	for _, name := range slices.Sorted(slices.Values(l.Late)) {
-		f := m.held(l, name)
+		f := m.recordedFile(l, name)
 		signer, _ := f.Signer() // a file without one has no full key
 		_, isDistrusted := a.Chain.parts[part{signer, partDistrusted}]
 		if sub := filepath.Dir(name); sub != MachinesDir && sub != ImagesDir || !wasFull(signer) || !a.View.List.IsFormer(signer) || isDistrusted {

@@ -121,7 +121,7 @@ func (m *Mirror) selectFiles(l *ledger, own *teamlist.InForce, files map[string]
 		isEarlierKey[tag(list.DirectoryKey)] = true
 	}
 	for name := range l.Lacking {
-		if f := m.held(l, name); f != nil && isEarlierKey[l.SealedFor[name]] {
+		if f := m.recordedFile(l, name); f != nil && isEarlierKey[l.SealedFor[name]] {
 			files[name] = f
 		}
 	}

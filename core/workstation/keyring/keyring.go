@@ -42,7 +42,7 @@ func withFingerprint(keys []candidate, fingerprint string) ssh.Signer {
 // IdentityAgent and IdentityFile only on demand, because that runs ssh, and can make a password manager ask to be unlocked.
 type keyring struct {
 	call       *command.Call
-	held       []candidate // the keys in the ssh-agents
+	inAgents   []candidate // the keys in the ssh-agents
 	files      []string
 	configured bool // addConfigured has run
 	closers    []func()
@@ -89,7 +89,7 @@ func (k *keyring) addAgent(socket string) {
 	k.agentErr = err
 	for _, s := range signers {
 		if _, isCert := s.PublicKey().(*ssh.Certificate); !isCert {
-			k.held = append(k.held, candidate{s, "ssh-agent"})
+			k.inAgents = append(k.inAgents, candidate{s, "ssh-agent"})
 		}
 	}
 }
@@ -117,7 +117,7 @@ func (k *keyring) addConfigured() {
 
 // named returns the key that a file holds or names.
 func (k *keyring) named(path string) (ssh.Signer, error) {
-	s, err := namedKey(path, k.held)
+	s, err := namedKey(path, k.inAgents)
 	var f *fault.Error
 	needsAgent := errors.As(err, &f) && (f.Code == "key_encrypted" || f.Code == "key_not_in_agent")
 	if !needsAgent || k.configured {
@@ -128,18 +128,18 @@ func (k *keyring) named(path string) (ssh.Signer, error) {
 		return s, err
 	}
 	k.addConfigured()
-	return namedKey(path, k.held)
+	return namedKey(path, k.inAgents)
 }
 
 // usable returns each key that can sign once.
 func (k *keyring) usable() ([]candidate, error) {
 	k.unusable, k.unusableFiles = nil, nil
-	found := slices.Clone(k.held)
+	found := slices.Clone(k.inAgents)
 	for _, path := range k.files {
 		if _, err := os.Stat(path); err != nil {
 			continue
 		}
-		s, err := namedKey(path, k.held)
+		s, err := namedKey(path, k.inAgents)
 		switch {
 		case err == nil:
 			found = append(found, candidate{s, path})

@@ -47,13 +47,13 @@ func WantsTouch(err error) bool {
 // ssh-agent must hold exactly one security key. done() closes the connection to the ssh-agent.
 func securityKey(c *command.Call, p *operator.Plane) (key ssh.Signer, done func(), err error) {
 	ring := openKeyring(c)
-	if !slices.ContainsFunc(ring.held, isSecurityKey) {
+	if !slices.ContainsFunc(ring.inAgents, isSecurityKey) {
 		ring.addConfigured()
 	}
 	done = ring.close
 	var keys []ssh.Signer
 	var names []string
-	for _, held := range ring.held {
+	for _, held := range ring.inAgents {
 		if !isSecurityKey(held) {
 			continue
 		}

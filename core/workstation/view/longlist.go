@@ -23,15 +23,15 @@ type LongList[T any] struct {
 	// are inserted. Set Head before calling Add or End.
 	Head any
 
-	call    *command.Call
-	json    bool
-	count   int
-	text    bytes.Buffer  // JSON that was not printed yet
-	enc     *json.Encoder // writes to the "text" buffer
-	table   func([]T) *Grid
-	held    []T   // rows of the table that were not printed yet
-	memory  int   // approximate size of the held rows, in bytes
-	printed *Grid // the last batch of rows printed; supplies the column widths
+	call      *command.Call
+	json      bool
+	count     int
+	text      bytes.Buffer  // JSON that was not printed yet
+	enc       *json.Encoder // writes to the "text" buffer
+	table     func([]T) *Grid
+	unprinted []T   // rows of the table that were not printed yet
+	memory    int   // approximate size of these rows, in bytes
+	printed   *Grid // the last batch of rows printed; supplies the column widths
 }
 
 // NewLongList returns a list that prints in the format that the call asks for. table() lays out one batch of rows.
@@ -54,10 +54,10 @@ func (l *LongList[T]) Add(row *T, memory int) (err error) {
 	case l.json:
 		err = l.addElement(row)
 	default:
-		l.held = append(l.held, *row)
+		l.unprinted = append(l.unprinted, *row)
 		l.memory += memory
 	}
-	if err == nil && (len(l.held) == tableRows || l.memory >= TableMemory || l.text.Len() >= 60<<10) {
+	if err == nil && (len(l.unprinted) == tableRows || l.memory >= TableMemory || l.text.Len() >= 60<<10) {
 		err = l.flush()
 	}
 	return err
@@ -99,15 +99,15 @@ func (l *LongList[T]) addElement(row *T) error {
 }
 
 func (l *LongList[T]) flush() error {
-	if len(l.held) == 0 {
+	if len(l.unprinted) == 0 {
 		_, err := l.text.WriteTo(l.call.Stdout.Lines())
 		return err
 	}
-	g := l.table(l.held)
+	g := l.table(l.unprinted)
 	g.follow(l.printed)
-	clear(l.held)
+	clear(l.unprinted)
 	l.printed = g
-	l.held = l.held[:0]
+	l.unprinted = l.unprinted[:0]
 	l.memory = 0
 	return g.Write(ScreenOf(l.call))
 }

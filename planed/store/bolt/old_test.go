@@ -169,8 +169,8 @@ func TestFormat4RecordKeepsReports(t *testing.T) {
 	want := machine.Told{Instance: "a", Seq: 9, Digest: machine.BodyDigest{1}, Said: wire.SaidStopping, Reason: wire.ReasonUpdate, Since: at(10, 123456789), Boot: "b",
 		MachineAgent: wire.MachineAgent{Version: "1.4.0", OS: "linux", Arch: "amd64", Scope: "user", ServiceManager: "systemd"},
 		Blockers:     []wire.Blocker{{Code: "clock_skew", Severity: wire.SeverityWarn, Detail: "d", Remedy: "r", Since: wire.TimeOf(at(11, 5e8))}}, ProbedAt: at(12, 0)}
-	if !reflect.DeepEqual(r.Told, want) || r.Held != (machine.Held{URL: 2, Trust: 1}) {
-		t.Errorf("%+v, %+v", r.Told, r.Held)
+	if !reflect.DeepEqual(r.Told, want) || r.Versions != (machine.Versions{URL: 2, Trust: 1}) {
+		t.Errorf("%+v, %+v", r.Told, r.Versions)
 	}
 }
 

@@ -70,26 +70,26 @@ func (s *Store) warmOrders(machine string, q ledger.Queued) {
 
 // Hold implements ledger.Tx.
 func (t *tx) Hold(submitter string, size int64) {
-	if t.held == nil {
-		t.held = map[string]int64{}
-		t.after = append(t.after, func() { t.s.keepHeld(t.held) })
+	if t.usage == nil {
+		t.usage = map[string]int64{}
+		t.after = append(t.after, func() { t.s.keepUsage(t.usage) })
 	}
-	t.held[submitter] += size
+	t.usage[submitter] += size
 }
 
-// Held implements ledger.Tx.
-func (t *tx) Held(submitter string) order.Held {
+// Usage implements ledger.Tx.
+func (t *tx) Usage(submitter string) order.Usage {
 	s := t.s
 	s.orders.mu.Lock()
 	defer s.orders.mu.Unlock()
-	h := order.Held{Plane: s.orders.counts.Bytes, Submitter: s.orders.bytes[submitter] + t.held[submitter]}
-	for _, n := range t.held {
+	h := order.Usage{Plane: s.orders.counts.Bytes, Submitter: s.orders.bytes[submitter] + t.usage[submitter]}
+	for _, n := range t.usage {
 		h.Plane += n
 	}
 	return h
 }
 
-func (s *Store) keepHeld(changes map[string]int64) {
+func (s *Store) keepUsage(changes map[string]int64) {
 	s.orders.mu.Lock()
 	defer s.orders.mu.Unlock()
 	for submitter, n := range changes {

@@ -47,7 +47,7 @@ type tx struct {
 
 	entries, logged int64 // number of audit entries, and their total size in bytes
 
-	held map[string]int64 // change in the total size of each submitter's unfinished orders
+	usage map[string]int64 // change in the total size of each submitter's unfinished orders
 }
 
 // put writes a record. Like tx.del and tx.Append, it returns the first write error of the current operation. Callers

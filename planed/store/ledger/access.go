@@ -78,11 +78,11 @@ func (s *Ledger) setAccess(t *tx, c store.PersonChange, out *store.PersonChanged
 
 // checkAccessKeys returns the fingerprints of the person's keys that the change does not name.
 func (t *tx) checkAccessKeys(c store.PersonChange) (others []string, err error) {
-	held, err := keysOf(t.Tx, c.Name)
+	ownKeys, err := keysOf(t.Tx, c.Name)
 	if err != nil {
 		return nil, err
 	}
-	others = fingerprints(held)
+	others = fingerprints(ownKeys)
 	for _, key := range c.Access {
 		r, taken, err := get[keyRecord](t.Tx, Keys, key.Fingerprint)
 		if err != nil || taken && r.Person != c.Name {

@@ -229,14 +229,14 @@ func (b *book) recall(orders []*order.Order, now time.Time) error {
 	if err := b.findAwaited(orders); err != nil {
 		return err
 	}
-	held := slices.DeleteFunc(slices.Clone(orders), func(o *order.Order) bool { return !o.Held() && o.Awaits == "" })
+	occupying := slices.DeleteFunc(slices.Clone(orders), func(o *order.Order) bool { return !o.WithMachine() && o.Awaits == "" })
 	var numbers, batches []uint64
-	for _, o := range held {
+	for _, o := range occupying {
 		numbers, batches = append(numbers, o.Number), append(batches, o.Terms.BatchNumber)
 	}
 	b.PrefetchRenewals(numbers)
 	b.PrefetchKeys(Batches, numberKeys(batches))
-	for _, o := range held {
+	for _, o := range occupying {
 		o.RenewedAt = b.Renewed(o.Number)
 		batch, err := b.batch(o.Terms.BatchNumber)
 		if err != nil {

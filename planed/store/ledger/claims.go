@@ -342,7 +342,7 @@ func (s *Ledger) ReportOrder(ctx context.Context, req store.MachineRequest, id s
 			}
 		}
 		// Repeat the announcement of a stop, because a planed without batches drops it when it changes the queue.
-		if out.Changed || answered || o.Held() && o.Terms.Stop == wire.StopSent {
+		if out.Changed || answered || o.WithMachine() && o.Terms.Stop == wire.StopSent {
 			if err := s.requeue(t, req.Machine); err != nil {
 				return out, err
 			}
@@ -407,7 +407,7 @@ func (s *Ledger) applyReport(t *tx, o *order.Order, report *wire.OrderReport, r 
 	case o.Ended():
 		o.Expect(report, r, b, req.Gap)
 		err = s.invite(t, o, now)
-	case o.Held():
+	case o.WithMachine():
 	case b != nil && b.Closed != "":
 		events = b.Withdraw(o, now)
 	case o.Terms.Stop != "":

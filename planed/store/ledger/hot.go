@@ -50,7 +50,7 @@ func (h *Hot) Warm(r *machine.Row) {
 	h.logs, h.Rotate = milli(r.Asked.Logs), milli(r.Asked.Rotate)
 	h.probe, h.logLines = milli(r.Asked.Probe), int32(r.Asked.LogLines)
 	h.Staged = milli(r.StagedAt)
-	h.gate, h.url, h.trust = r.Gate, int32(r.Held.URL), int32(r.Held.Trust)
+	h.gate, h.url, h.trust = r.Gate, int32(r.Versions.URL), int32(r.Versions.Trust)
 	h.Until = 0
 	if r.Credential.Keys.Mtls && r.Deleted == nil {
 		h.Until = milli(r.CertifiedTo)
@@ -78,10 +78,10 @@ type Trace struct {
 }
 
 // recordCheck fills in the trace for a check that was accepted and arrived in order.
-func (t *Trace) recordCheck(held machine.Held, c *machine.Check) {
+func (t *Trace) recordCheck(versions machine.Versions, c *machine.Check) {
 	t.Heard = true
-	t.Used[1] = c.Wanted.URL != 0 && held.URL != c.Wanted.URL && held.URL >= c.Spared.URL
-	t.Used[2] = c.Wanted.Trust != 0 && held.Trust != c.Wanted.Trust && held.Trust >= c.Spared.Trust
+	t.Used[1] = c.Wanted.URL != 0 && versions.URL != c.Wanted.URL && versions.URL >= c.Spared.URL
+	t.Used[2] = c.Wanted.Trust != 0 && versions.Trust != c.Wanted.Trust && versions.Trust >= c.Spared.Trust
 }
 
 // Check answers the checks that change no row: plain, short and refused ones. For any other check, "done" is
@@ -109,9 +109,9 @@ func (h *Hot) Check(c *store.Check) (out store.Checked, trace Trace, done bool, 
 		trace.Heard = err != nil // a machine whose check is refused by the rate limit still counts as present
 		return out, trace, err != nil, err
 	}
-	out.Held = machine.Held{URL: int64(h.url), Trust: int64(h.trust)}
+	out.Versions = machine.Versions{URL: int64(h.url), Trust: int64(h.trust)}
 	if !h.Sequence.Late(c.Mark.Instance, c.Mark.Seq) {
-		trace.recordCheck(out.Held, &c.Check)
+		trace.recordCheck(out.Versions, &c.Check)
 	}
 	return out, trace, true, nil
 }

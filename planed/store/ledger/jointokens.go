@@ -52,17 +52,17 @@ func (s *Ledger) AddImageToken(ctx context.Context, d secret.Digest, name, key s
 		if err := checkUnusedJoinToken(t.Tx, d); err != nil {
 			return err
 		}
-		held := 0
+		owned := 0
 		err := each(t.Tx, JoinTokens, func(_ string, r joinTokenRecord) error {
 			if r.Maker == by.Person {
-				held++
+				owned++
 			}
 			return nil
 		})
 		if err != nil {
 			return err
 		}
-		if held >= store.MaxImageTokens {
+		if owned >= store.MaxImageTokens {
 			return store.ErrTooManyImages
 		}
 		t.Put(JoinTokens, []byte(d.Hex()), mustJSON(joinTokenRecord{Image: name, Key: key, Maker: by.Person, CreatedAt: utc(now)}))

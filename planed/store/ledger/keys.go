@@ -70,11 +70,11 @@ func (s *Ledger) addKey(t *tx, c store.PersonChange) error {
 	case taken:
 		return store.ErrKeyTaken
 	}
-	held, err := keysOf(t.Tx, c.Name)
+	ownKeys, err := keysOf(t.Tx, c.Name)
 	if err != nil {
 		return err
 	}
-	if len(held) >= store.MaxKeys {
+	if len(ownKeys) >= store.MaxKeys {
 		return store.ErrTooManyKeys
 	}
 	if err := t.recordOrigin(c); err != nil {
@@ -139,17 +139,17 @@ func (t *tx) rememberRemoved(c store.PersonChange) error {
 
 // addedSince returns the fingerprints of the recently added keys that must be removed when c unlocks a person.
 func (t *tx) addedSince(c store.PersonChange) ([]string, error) {
-	held, err := keysOf(t.Tx, c.Name)
+	ownKeys, err := keysOf(t.Tx, c.Name)
 	if err != nil {
 		return nil, err
 	}
 	for _, keep := range c.Keep {
-		if !slices.ContainsFunc(held, func(k store.Key) bool { return k.Fingerprint == keep }) {
+		if !slices.ContainsFunc(ownKeys, func(k store.Key) bool { return k.Fingerprint == keep }) {
 			return nil, &store.NoKeyError{Key: keep} // otherwise, a typo would remove the key that was meant to stay
 		}
 	}
 	var gone []string
-	for _, k := range held {
+	for _, k := range ownKeys {
 		if !k.AddedAt.Before(c.Since) && !slices.Contains(c.Keep, k.Fingerprint) {
 			gone = append(gone, k.Fingerprint)
 		}

@@ -98,7 +98,7 @@ type Tx interface {
 	Requeue(machine string, q Queued)
 	// Hold adjusts the total size of the submitter's unfinished orders by size, which can be negative.
 	Hold(submitter string, size int64)
-	Held(submitter string) order.Held
+	Usage(submitter string) order.Usage
 	// Renew records when the machine last confirmed that it holds an order. The zero time removes the record.
 	Renew(number uint64, at time.Time)
 

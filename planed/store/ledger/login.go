@@ -101,11 +101,11 @@ func (s *Ledger) Login(ctx context.Context, l store.Login) (store.Person, error)
 			} else if ok && gone.Person == name && !strings.HasPrefix(inv.By, "local:") {
 				return store.ErrKeyRemoved
 			}
-			held, err := keysOf(t.Tx, name)
+			ownKeys, err := keysOf(t.Tx, name)
 			if err != nil {
 				return err
 			}
-			if len(held) >= store.MaxKeys {
+			if len(ownKeys) >= store.MaxKeys {
 				return store.ErrTooManyKeys
 			}
 			key = keyRecord{Person: name, Key: l.Key, AddedAt: l.At.UTC()}

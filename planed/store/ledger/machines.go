@@ -32,7 +32,7 @@ func (s *Ledger) CheckRow(ctx context.Context, c store.Check, screened store.Che
 		check.Late = t.Late(r.ID, c.Mark)
 		heard := r.Hear(check, body)
 		did = store.Checked{Standing: heard.Standing, Generation: r.Credential.Generation, Asked: r.Asked, Toward: r.Credential.Keys.Toward,
-			Held: r.Held, Orders: screened.Orders, Interval: r.Told.Interval, Forgot: r.Told.Forgot}
+			Versions: r.Versions, Orders: screened.Orders, Interval: r.Told.Interval, Forgot: r.Told.Forgot}
 		if !accepted(heard.Standing) {
 			return did, nil
 		}
@@ -41,7 +41,7 @@ func (s *Ledger) CheckRow(ctx context.Context, c store.Check, screened store.Che
 		}
 		if !check.Late {
 			var trace Trace
-			trace.recordCheck(r.Held, &check)
+			trace.recordCheck(r.Versions, &check)
 			t.Note(r.ID, trace, c.At)
 		}
 		return did, t.Append(heard.Events...)
@@ -112,7 +112,7 @@ func (s *Ledger) Certify(ctx context.Context, c store.Certification) (store.Cert
 	var trial identity.Row
 	judge := func(r *identity.Row) identity.Standing {
 		trial = *r
-		standing, _, _ := trial.Certify(c.Bearer, c.Held, c.Key)
+		standing, _, _ := trial.Certify(c.Bearer, c.Presented, c.Key)
 		return standing
 	}
 	standing, err := s.screen(ctx, c.Machine, c.At, judge, func(h *Hot, standing identity.Standing) error {

@@ -42,7 +42,7 @@ type record struct {
 	LogLines     int               `json:"log_lines,omitempty"`
 	Clone        bool              `json:"clone_suspected,omitempty"`
 	Gate         int64             `json:"gate,omitempty"`
-	Held         machine.Held      `json:"held,omitzero"`
+	Versions     machine.Versions  `json:"held,omitzero"`
 	DeletedAt    time.Time         `json:"deleted_at,omitzero"`
 	DeletedBy    string            `json:"deleted_by,omitempty"`
 }
@@ -79,7 +79,7 @@ func EncodeMachine(r *machine.Row, index uint32) []byte {
 		},
 		Told: r.Told,
 		Logs: r.Asked.Logs, Rotate: r.Asked.Rotate, Probe: r.Asked.Probe, LogLines: r.Asked.LogLines,
-		Clone: r.CloneSuspected, Gate: r.Gate, Held: r.Held,
+		Clone: r.CloneSuspected, Gate: r.Gate, Versions: r.Versions,
 	}
 	for _, d := range r.Credential.Superseded {
 		if !d.IsZero() {
@@ -110,7 +110,7 @@ func DecodeMachine(id string, b []byte) (*machine.Row, uint32, error) {
 		IssuedAt: rec.Credential.IssuedAt, StagedAt: rec.Credential.StagedAt, CertifiedTo: rec.Credential.CertifiedTo,
 		Told:           rec.Told,
 		Asked:          machine.Asked{Logs: rec.Logs, Rotate: rec.Rotate, Probe: rec.Probe, LogLines: rec.LogLines},
-		CloneSuspected: rec.Clone, Gate: rec.Gate, Held: rec.Held,
+		CloneSuspected: rec.Clone, Gate: rec.Gate, Versions: rec.Versions,
 	}
 	// Old records lack StagedAt. Use IssuedAt instead, which is the earliest time at which the next secret can
 	// have been staged.

@@ -56,7 +56,7 @@ func (s *Ledger) stopOrder(t *tx, stop wire.SealedStop, by machine.By, now time.
 	switch {
 	case !o.Sees(by):
 		return nil, store.ErrNotFound
-	case o.Held():
+	case o.WithMachine():
 		events = append(events, o.AskToStop(by, now))
 		t.Put(OrderStops, openKey(o.Machine, o.Number), stop.Sealed)
 	case o.StateAt(now) == wire.OrderWaiting:

@@ -226,21 +226,21 @@ func (n *submission) makeRoom(o *order.Order) error {
 		return err
 	}
 	var queue, over []order.Entry
-	held := n.t.Held(o.Submitter)
+	usage := n.t.Usage(o.Submitter)
 	for _, e := range all {
 		if !e.Expired(n.now) {
 			queue = append(queue, e)
 			continue
 		}
 		over = append(over, e)
-		held.Plane -= e.Size
+		usage.Plane -= e.Size
 		if e.Submitter == o.Submitter {
-			held.Submitter -= e.Size
+			usage.Submitter -= e.Size
 		}
 	}
 	var replaced []order.Entry
 	if !n.closed() {
-		if replaced, err = order.Admit(queue, o, n.by, held); err != nil {
+		if replaced, err = order.Admit(queue, o, n.by, usage); err != nil {
 			return err
 		}
 	}

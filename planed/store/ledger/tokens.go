@@ -38,11 +38,11 @@ func (s *Ledger) CreateToken(ctx context.Context, k store.Token, d secret.Digest
 		if err := t.vouched(by.Session, by.Proof, k.CreatedAt); err != nil {
 			return err
 		}
-		taken, held := false, 0
+		taken, owned := false, 0
 		err := each(t.Tx, Tokens, func(_ string, r tokenRecord) error {
 			taken = taken || r.Name == k.Name
 			if r.Owner == k.Owner {
-				held++
+				owned++
 			}
 			return nil
 		})
@@ -51,7 +51,7 @@ func (s *Ledger) CreateToken(ctx context.Context, k store.Token, d secret.Digest
 			return err
 		case taken:
 			return store.ErrExists
-		case held >= store.MaxTokens:
+		case owned >= store.MaxTokens:
 			return store.ErrTooManyTokens
 		}
 		rec := tokenRecord{Name: k.Name, Owner: k.Owner, Scopes: k.Scopes, CreatedAt: k.CreatedAt.UTC(), ExpiresAt: k.ExpiresAt.UTC()}

@@ -95,11 +95,11 @@ func (t *tx) appendSigned(p vouch.Proof, events ...audit.Event) error {
 func (t *tx) vouchedFor(c store.PersonChange) error {
 	p := c.By.Proof
 	if p.NeedsTouch && c.AddKey != nil && c.By.Person == c.Name && isSecurityKey(*c.AddKey) {
-		held, err := keysOf(t.Tx, c.Name)
+		ownKeys, err := keysOf(t.Tx, c.Name)
 		if err != nil {
 			return err
 		}
-		p.NeedsTouch = slices.ContainsFunc(held, isSecurityKey)
+		p.NeedsTouch = slices.ContainsFunc(ownKeys, isSecurityKey)
 	}
 	return t.vouched(c.By.Session, p, c.At)
 }

@@ -228,17 +228,17 @@ func (t *tx) Requeue(machine string, q ledger.Queued) {
 }
 
 func (t *tx) Hold(submitter string, size int64) {
-	t.cache.held.add(submitter, size)
+	t.cache.usage.add(submitter, size)
 	t.write(`INSERT INTO held (submitter, size) VALUES ($1, $2) ON CONFLICT (submitter) DO UPDATE SET size = held.size + excluded.size`, []byte(submitter), size)
 }
 
-func (t *tx) Held(submitter string) (h order.Held) {
-	if held := t.cache.held; held != nil && held.submitter == submitter {
-		return held.Held
+func (t *tx) Usage(submitter string) (h order.Usage) {
+	if usage := t.cache.usage; usage != nil && usage.submitter == submitter {
+		return usage.Usage
 	}
 	t.query(`SELECT coalesce(sum(size), 0)::bigint, coalesce(sum(size) FILTER (WHERE submitter = $1), 0)::bigint FROM held`,
 		args{[]byte(submitter)}, args{&h.Plane, &h.Submitter}, nil)
-	t.cache.held = &heldBy{h, submitter}
+	t.cache.usage = &usageOf{h, submitter}
 	return h
 }
 

@@ -14,7 +14,7 @@ import (
 type cache struct {
 	tables  map[ledger.Table]*records
 	renewed map[uint64]int64
-	held    *heldBy
+	usage   *usageOf
 }
 
 // records is the known part of one table.
@@ -24,13 +24,13 @@ type records struct {
 	prefixes map[string]map[string]bool
 }
 
-// heldBy is a result of tx.Held.
-type heldBy struct {
-	order.Held
+// usageOf is a result of tx.Usage.
+type usageOf struct {
+	order.Usage
 	submitter string
 }
 
-func (h *heldBy) add(submitter string, size int64) {
+func (h *usageOf) add(submitter string, size int64) {
 	if h == nil {
 		return
 	}

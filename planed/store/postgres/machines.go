@@ -56,7 +56,7 @@ func machineValues(r *machine.Row) args {
 		deleted = micros(r.Deleted.At)
 	}
 	return args{[]byte(r.ID), h.Summary(), []byte(r.Name), []byte(r.Owner), []byte(r.Told.Version), labels, slices.CompactFunc(blockers, bytes.Equal),
-		int64(r.Traits()), deleted, r.Gate, r.Held.URL, r.Held.Trust, h.Rotate * 1000, h.Staged * 1000, h.Until * 1000, ledger.EncodeMachine(r, 0)}
+		int64(r.Traits()), deleted, r.Gate, r.Versions.URL, r.Versions.Trust, h.Rotate * 1000, h.Staged * 1000, h.Until * 1000, ledger.EncodeMachine(r, 0)}
 }
 
 // seenValues returns the values to insert into seenTable for a new machine.

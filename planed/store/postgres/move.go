@@ -157,7 +157,7 @@ type loader struct {
 }
 
 func (l *loader) load(t *tx, group []ledger.Item) error {
-	rows, held := map[table][]args{}, map[string]int64{}
+	rows, usage := map[table][]args{}, map[string]int64{}
 	queues := map[string][]order.Entry{}
 	var stopping [][]byte // machines that have a stop to fetch
 	var recalled [][]byte // machines that have a question to answer
@@ -184,7 +184,7 @@ func (l *loader) load(t *tx, group []ledger.Item) error {
 		}
 		l.queue = append(l.queue, e)
 		queues[id] = l.queue
-		held[e.Submitter] += e.Size
+		usage[e.Submitter] += e.Size
 	}
 	ctx, cancel := context.WithTimeout(t.ctx, t.mode.limit)
 	defer cancel()
@@ -198,7 +198,7 @@ func (l *loader) load(t *tx, group []ledger.Item) error {
 	}
 	t.write(`UPDATE machine SET announce = true WHERE id = ANY($1) AND claimed > 0`, stopping)
 	t.write(`UPDATE machine SET announce = true WHERE id = ANY($1)`, recalled)
-	for submitter, size := range held {
+	for submitter, size := range usage {
 		t.Hold(submitter, size)
 	}
 	return nil

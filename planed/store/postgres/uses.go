@@ -107,8 +107,8 @@ func roundOf(kind string) string {
 	return `coalesce((SELECT n FROM counter WHERE name = 'round:' || ` + kind + `::text), 0)`
 }
 
-// heldColumn returns the column in the "machine" table that holds the given material's version.
-func heldColumn(kind string) string {
+// versionColumn returns the column in the "machine" table that holds the given material's version.
+func versionColumn(kind string) string {
 	return []string{"gate", "url", "trust"}[max(0, slices.Index(ledger.Kinds, kind))]
 }
 
@@ -124,7 +124,7 @@ func (s *Store) Tally(ctx context.Context, kind string, moved func(int64) bool, 
 	var version, count, last int64
 	var left bool
 	var machines int
-	err = s.scan(ctx, `SELECT `+heldColumn(kind)+`, id = ANY($2), count(*), coalesce(sum(n), 0)::bigint, coalesce(max(at), 0)
+	err = s.scan(ctx, `SELECT `+versionColumn(kind)+`, id = ANY($2), count(*), coalesce(sum(n), 0)::bigint, coalesce(max(at), 0)
 		FROM machine LEFT JOIN used ON kind = $1 AND caller = false AND who = id AND round = `+roundOf("$1")+`
 		WHERE deleted_at = 0 GROUP BY 1, 2`, args{kind, ids}, args{&version, &left, &machines, &count, &last}, func() error {
 		ledger.Count(&n, machines, moved(version), machine.Uses{Count: count, Last: timeOf(last)}, func() bool { return left })
@@ -153,8 +153,8 @@ func (s *Store) Behind(ctx context.Context, kind string, moved func(int64) bool,
 	err = s.run(ctx, scanning, func(t *tx) error {
 		var versions []int64
 		var id []byte
-		t.query(`SELECT array_agg(DISTINCT `+heldColumn(kind)+`) FROM machine WHERE deleted_at = 0`, nil, args{&versions}, nil)
-		return t.query(`SELECT id FROM machine WHERE deleted_at = 0 AND `+heldColumn(kind)+` = ANY($1) ORDER BY id LIMIT $2`,
+		t.query(`SELECT array_agg(DISTINCT `+versionColumn(kind)+`) FROM machine WHERE deleted_at = 0`, nil, args{&versions}, nil)
+		return t.query(`SELECT id FROM machine WHERE deleted_at = 0 AND `+versionColumn(kind)+` = ANY($1) ORDER BY id LIMIT $2`,
 			args{slices.DeleteFunc(versions, moved), limit}, args{&id}, func() error {
 				ids = append(ids, string(id))
 				return nil

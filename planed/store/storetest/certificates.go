@@ -37,9 +37,9 @@ func credentialKinds(t *testing.T, fx Fixture) { // R23, R27
 		}
 		return did.Standing
 	}
-	certify := func(bearer, held, key secret.Digest) identity.Standing {
+	certify := func(bearer, presented, key secret.Digest) identity.Standing {
 		t.Helper()
-		did, err := s.Certify(ctx, store.Certification{Machine: id, Certification: machine.Certification{Bearer: bearer, Held: held, Key: key, Until: Base.Add(8 * time.Hour), At: Base}})
+		did, err := s.Certify(ctx, store.Certification{Machine: id, Certification: machine.Certification{Bearer: bearer, Presented: presented, Key: key, Until: Base.Add(8 * time.Hour), At: Base}})
 		if err != nil && !errors.Is(err, identity.ErrSuperseded) {
 			t.Fatal(err)
 		}
