@@ -154,7 +154,7 @@ func (r *Release) checkAfterGaps(v *Version) error {
 
 func (r *Release) gapError(g gap) *fault.Error {
 	signed := time.UnixMilli(g.number).Format(time.DateTime)
-	hint := "if the version is lost, publish a new one with fleet run --release and --accept-gap, which keeps the entries in the depot; add --each if they have changed since"
+	hint := "to publish a lost version again, a member without limits repeats its fleet run with --accept-gap, and with --each if those files have changed"
 	if g.batch != "" {
 		hint += "\nif nobody has published that version: " + printable.Shell("fleet", "order", "cancel", g.batch)
 	}
