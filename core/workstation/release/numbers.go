@@ -2,8 +2,10 @@ package release
 
 import (
 	"encoding/json"
+	"errors"
 	"maps"
 	"path/filepath"
+	"slices"
 
 	"fleet.example/fleet/core/system/durable"
 	"fleet.example/fleet/core/workstation/batch"
@@ -39,7 +41,7 @@ func writeNumbers(client *batch.Client, releases []*Release) error {
 	numbers := maps.Clone(before)
 	for _, r := range releases {
 		if r.head() != 0 {
-			numbers[r.Name] = max(numbers[r.Name], r.head())
+			numbers[r.Name] = r.numberToRemember(numbers[r.Name])
 		}
 	}
 	if maps.Equal(before, numbers) {
@@ -47,4 +49,15 @@ func writeNumbers(client *batch.Client, releases []*Release) error {
 	}
 	text, _ := json.Marshal(numbers) // cannot fail
 	return durable.WriteFile(path, text, 0o600)
+}
+
+// numberToRemember keeps the number of a lost link until a member has accepted the loss, because this computer may be the
+// only witness. A job moves on, because it can accept nothing.
+func (r *Release) numberToRemember(before int64) int64 {
+	isLost := slices.ContainsFunc(r.openGaps(), func(g gap) bool { return g.number == before })
+	isJob := slices.ContainsFunc(r.versions, func(v *Version) bool { return errors.Is(v.unreadable, errNoTeamKey) })
+	if isLost && !isJob {
+		return before
+	}
+	return max(before, r.head())
 }

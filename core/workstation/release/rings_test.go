@@ -147,6 +147,24 @@ func TestAcceptedGapCoversAllLinksAfterBackup(t *testing.T) { // R53
 	}
 }
 
+func TestOnlyWitnessRemembersLostLink(t *testing.T) { // R53
+	for name, c := range map[string]struct {
+		accepted   []int64
+		unreadable error
+		want       int64
+	}{"open": {want: 20}, "accepted": {accepted: []int64{20}, want: 30}, "job": {unreadable: errNoTeamKey, want: 30}} {
+		r := ringRelease("v1 good role=kiosk", "v3 good role=kiosk")
+		latest := r.versions[0]
+		latest.Number = 30
+		latest.Lost = c.accepted
+		latest.unreadable = c.unreadable
+		r.gaps = []gap{{number: 20}}
+		if got := r.numberToRemember(20); got != c.want {
+			t.Errorf("%s: the computer remembers %d, want %d", name, got, c.want)
+		}
+	}
+}
+
 func TestPilotsEntriesStayInTheirRing(t *testing.T) { // R53
 	r := ringRelease("v4 good role=kiosk each", "v5 good ring=beta each", "v4 good site=north entries", "v5 good role=kiosk promotion")
 	for _, c := range []struct {
