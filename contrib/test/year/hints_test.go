@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/workstation/advice"
 )
 
@@ -190,7 +191,11 @@ func (s *sitting) joinAgain(m *machine) {
 	}
 	m.switchOff()
 	s.machines = without(s.machines, m)
-	s.enroll(m, m.labelFlags())
+	flags := m.labelFlags()
+	if slices.ContainsFunc(s.records(s.person), func(r wire.Machine) bool { return r.Name == m.name }) {
+		flags += " --replace" // the backup has the disk before it
+	}
+	s.enroll(m, flags)
 	s.machines = append(s.machines, m)
 }
 

@@ -80,11 +80,6 @@ func (w *world) verify() {
 			w.verifyKeys(m)
 		}
 	}
-	for _, p := range w.former {
-		if p.gone.IsZero() {
-			p.gone = time.Now()
-		}
-	}
 }
 
 func (w *world) verifyPrograms(m *machine) {
@@ -119,7 +114,7 @@ func (w *world) verifyKeys(m *machine) {
 			w.failf("fleet is content, but %s obeys the removed key of %s", m.name, p.name)
 		}
 		for _, s := range m.sessions {
-			if !p.gone.IsZero() && s.began.After(p.gone) && slices.Contains(s.keys, p.fingerprint) {
+			if s.began.After(p.gone) && slices.Contains(s.keys, p.fingerprint) {
 				w.failf("%s has run the order %s for the removed key of %s", m.name, s.order.ID, p.name)
 			}
 		}

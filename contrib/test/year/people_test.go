@@ -30,7 +30,7 @@ type person struct {
 	role                   role
 	home                   string
 	publicKey, fingerprint string
-	gone                   time.Time // when fleet was first content after the removal
+	gone                   time.Time // when fleet team rm ended
 }
 
 func (w *world) newKey() (_ ssh.Signer, file string) {
@@ -89,8 +89,9 @@ func (w *world) remove(p *person) {
 	w.people = without(w.people, p)
 	admin := w.anyone(administrator)
 	w.carryOut(change{by: admin, line: "fleet team rm " + p.name + pick(w, []string{"", " --keep-releases=false"}),
-		apply: func() { w.former = append(w.former, p) },
 		shows: func() bool { return !slices.Contains(w.teamNames(admin), p.name) }})
+	p.gone = time.Now()
+	w.former = append(w.former, p)
 }
 
 func (w *world) personComes() {
@@ -124,7 +125,12 @@ func (w *world) jobGoes() {
 	if len(w.withRole(job)) == 0 {
 		w.jobComes()
 	}
-	w.remove(w.anyone(job))
+	p := w.anyone(job)
+	if w.oneIn(2) { // its last version still waits for a machine
+		w.machineSleeps()
+		w.publish(p, logger, allLoggers, "")
+	}
+	w.remove(p)
 }
 
 // formerPeopleTry shows that a removal has reached the servers too.

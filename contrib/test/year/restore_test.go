@@ -3,6 +3,7 @@ package year
 import (
 	"bytes"
 	"regexp"
+	"slices"
 	"strings"
 	"time"
 
@@ -30,10 +31,18 @@ func (w *world) backUp() {
 
 // restoreServer brings one of the last two backups to a new host.
 func (w *world) restoreServer() {
-	s := w.server
 	w.anyChange() // so that the backup is out of date
+	backups := w.server.backups
+	admins := w.withRole(administrator)
+	if w.oneIn(2) {
+		slices.Reverse(admins)
+	}
+	w.restoreFrom(pick(w, backups[max(len(backups)-2, 0):]), admins)
+}
+
+func (w *world) restoreFrom(b backup, admins []*person) {
+	s := w.server
 	w.rest()
-	b := pick(w, s.backups[max(len(s.backups)-2, 0):])
 	w.tellf("the server dies, and is restored from the backup of %s", b.at.Format(time.DateTime))
 	w.stopServer()
 	s.planeDir = w.newDir("plane")
@@ -46,8 +55,11 @@ func (w *world) restoreServer() {
 	w.startServer()
 	w.wait(5 * time.Minute)
 	w.restoredTo = b.at
-	w.openServer(s.invitation(atPlane))
-	w.settle()
+	w.openServer(s.invitation(atPlane), admins)
+	for _, p := range w.withRole(administrator, member) {
+		w.followHints(p)
+	}
+	w.verify()
 	s.backups = nil
 	w.backUp()
 }
@@ -56,10 +68,8 @@ var restoredHint = regexp.MustCompile(`fleet team sync --invite-file .*`)
 
 // openServer follows the hint of a restored server. An administrator whose computer has missed a change passes the
 // invitation on, as fleet says.
-func (w *world) openServer(invitation string) {
-	admins := w.withRole(administrator)
-	for _, i := range w.dice.Perm(len(admins)) {
-		p := admins[i]
+func (w *world) openServer(invitation string, admins []*person) {
+	for _, p := range admins {
 		w.write(p.home, "fleet.invite", invitation)
 		hint := restoredHint.FindString(w.run(p, "fleet").screen)
 		if hint == "" {

@@ -33,3 +33,12 @@ func TestHintsFinishKilledApproval(t *testing.T) {
 		w.followHints(mo)
 	})
 }
+
+func TestRestoreGetsReplacementThatOnlyColleagueKnows(t *testing.T) {
+	playStory(t, func(w *world, dana, mo *person) {
+		w.people = []*person{dana}
+		w.flashAgain()
+		w.people = []*person{mo, dana}
+		w.restoreFrom(w.server.backups[0], w.people)
+	})
+}

@@ -99,7 +99,8 @@ func inheritedLabels(plane keyring.Admitter, old wire.Machine, name string) (map
 	if err != nil {
 		return nil, err
 	}
-	if !wire.IsMachineID(old.ID) || known.Name != "" && known.Name != old.Name && known.Name != name {
+	// A restored plane can lack the name that an earlier replacement has given the machine.
+	if !wire.IsMachineID(old.ID) || !slices.Contains([]string{"", old.Name, name, asideName(name, old.ID)}, known.Name) {
 		return nil, fault.New(fault.Refused, "renamed", "the machine %q is named %s at the plane, but this computer knows it as %q", old.ID, old.Name, known.Name).
 			WithHint("if a colleague has renamed it, pull the team's directory")
 	}
