@@ -2,6 +2,7 @@ package year
 
 import (
 	"testing"
+	"time"
 
 	"fleet.example/fleet/contrib/test/tier"
 )
@@ -28,6 +29,7 @@ func TestHintsFinishKilledApproval(t *testing.T) {
 			if w.enter(dana, "fleet approve "+m.console()+" --replace --name "+m.name, at).exit != exitKilled {
 				w.failf("the approval has ended before the plane had the machine")
 			}
+			w.wait(time.Second) // the plane finishes the last request
 		}
 		w.mustf(mo, "fleet delete %s", old)
 		w.followHints(mo)
