@@ -146,7 +146,7 @@ func (r *Release) checkAfterGaps(v *Version) error {
 		return nil
 	}
 	missing := r.gapError(r.gaps[0])
-	if v == nil {
+	if v == nil || v.body == nil {
 		return missing.WithHint("the lost version may have selected further machines, so publish a new version for them too")
 	}
 	return missing.WithHint("the lost version may have replaced %s, so publish a new version for %s too, or promote a later version", v.Version, v.Selection())
