@@ -33,7 +33,7 @@ func everythingWrong(caller advice.Caller, host string) *advice.Facts {
 	}
 	f.Overview = wire.Overview{CannotWrite: true, Backup: &wire.BackupState{Overdue: true}, GateRefused: &wire.GateRefused{}, Stragglers: map[string]int{wire.MaterialTrust: 1},
 		PausedBatches: []wire.Batch{{ID: "patch", Submitter: "dana"}}, FailedOrders: 1,
-		FailedBatches: []wire.FailedBatch{{Submitter: "dana", ID: "backup", Count: 1, First: box}},
+		FailedBatches: []wire.FailedBatch{{Submitter: "dana", ID: "backup", Count: 1, EndedAt: wire.Time{Time: f.Now}, First: box}},
 		Expiring:      []wire.Expiry{{Kind: wire.ExpiryToken, Name: "ci"}, {Kind: wire.ExpiryRoot}, {Kind: wire.ExpiryIntermediate}, {Kind: wire.ExpiryPages}},
 	}
 	for _, kind := range []string{wire.ConcernSilent, wire.ConcernDown, wire.ConcernNever, wire.ConcernBlocked, wire.ConcernClone,
@@ -186,6 +186,17 @@ func TestRetryIsOfferedToThoseWhoCanDoIt(t *testing.T) {
 		isOwnRetry := func(s advice.Step) bool { return s.Who == "" && strings.Contains(s.Command, "retry") }
 		if steps := f.Items()[0].Steps; slices.ContainsFunc(steps, isOwnRetry) != c.offered {
 			t.Errorf("%s, for a batch of %s: %+v", c.caller.Name, c.submitter, steps)
+		}
+	}
+}
+
+func TestRetryIsNotOfferedAfterCommandIsForgotten(t *testing.T) {
+	for days, offered := range map[int]bool{29: true, 31: false} {
+		f := advice.Facts{Now: time.Now(), Caller: adviceAdmin, Team: new(advice.Team), HasDepot: true}
+		ended := wire.Time{Time: f.Now.AddDate(0, 0, -days)}
+		f.Overview = wire.Overview{FailedOrders: 1, FailedBatches: []wire.FailedBatch{{Submitter: "mo", ID: "data", Count: 1, EndedAt: ended}}}
+		if text := fmt.Sprint(f.Items()); strings.Contains(text, "order retry") != offered || !strings.Contains(text, "order dismiss") {
+			t.Errorf("after %d days: %s", days, text)
 		}
 	}
 }

@@ -123,7 +123,7 @@ func (s *sitting) take(item advice.Item, step advice.Step) bool {
 		s.before = s.holdings(s.person)
 	}
 	if step.Destroys != "" {
-		s.warned = append(s.warned, step.Command)
+		s.noteWarning(strings.Fields(step.Command))
 	}
 	for _, p := range s.addressees(step) {
 		s.typeHint(p, step.Command)

@@ -2,7 +2,6 @@ package year
 
 import (
 	"slices"
-	"strings"
 )
 
 // holding is something that a hint could destroy.
@@ -39,10 +38,21 @@ func (w *world) holdings(p *person) (all []holding) {
 	return all
 }
 
+// noteWarning takes the words of a command whose hint says that it destroys something. It adds the IDs of the machines,
+// because their names can change.
+func (s *sitting) noteWarning(words []string) {
+	s.warned = append(s.warned, words...)
+	for _, m := range s.records(s.person) {
+		if slices.Contains(words, m.Name) {
+			s.warned = append(s.warned, m.ID)
+		}
+	}
+}
+
 // verifyNoLoss allows the loss of what a command has named, if its hint has said that it destroys something.
 func (s *sitting) verifyNoLoss() {
 	after := s.holdings(s.person)
-	named := strings.Fields(strings.Join(s.warned[s.firstWarned:], " "))
+	named := s.warned[s.firstWarned:]
 	for _, had := range s.before {
 		kept := slices.ContainsFunc(after, func(h holding) bool { return h == had || h.id != "" && h.id == had.id })
 		if !kept && !slices.Contains(named, had.name) && !slices.Contains(named, had.id) {

@@ -36,7 +36,7 @@ type world struct {
 	story    strings.Builder
 	counts   map[string]int // of the events, and of the hints that people have followed
 	numbers  map[string]int // see fresh
-	warned   []string       // the followed hints that have said what they destroy
+	warned   []string       // see noteWarning
 	killNext bool           // see change
 }
 

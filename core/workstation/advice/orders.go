@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+	"time"
 
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/text/printable"
@@ -55,6 +56,9 @@ func (f *Facts) failures() Item {
 	return it
 }
 
+// retryFor is how long the command of a batch is kept. A failure can need attention for longer.
+const retryFor = 30 * 24 * time.Hour
+
 func (f *Facts) failedBatch(b wire.FailedBatch) []Step {
 	name := batchArg(b.Submitter, b.ID)
 	what := "on " + someNames(namesOf(b.First), b.Count)
@@ -80,6 +84,9 @@ func (f *Facts) failedBatch(b wire.FailedBatch) []Step {
 		return []Step{show}
 	case wire.IsTeamSync(b.Kind, b.ID) && f.Team != nil: // a retry would bring an old list
 		retry = step(Mend, "once the cause is gone", "team", "sync").by(f.Caller.member())
+	case f.Now.Sub(b.EndedAt.Time) > retryFor:
+		show.Text += ", too old for a retry"
+		return []Step{show}
 	case b.Submitter == f.Caller.Name && f.Caller.Role != "":
 		retry.Who = ""
 	case f.Team == nil, !f.HasDepot, slices.Contains(f.Caller.Limited, b.Submitter): // no member can repeat a limited key's --fetch
