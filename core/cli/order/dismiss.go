@@ -25,14 +25,14 @@ func dismissCommand() *command.Command {
 		Help: `The dismissal holds for all your colleagues, and the audit log records it. The orders keep their
 results and their output, and you can still retry them. A limited key and a token cannot dismiss.`,
 		Max:   -1,
-		Flags: command.JSONFlags(false).With(command.Bool(&opts.all, "all", "dismiss all that fleet order ls --failed lists")),
+		Flags: command.JSONFlags(false).With(command.Bool(&opts.all, "all", "dismiss all that fleet order ls --unresolved lists")),
 		Run:   opts.run,
 	}
 }
 
 func (opts *dismissOptions) run(ctx context.Context, c *command.Call) error {
 	if opts.all == (len(c.Args) > 0) {
-		return fault.Usagef("name the orders, or give only --all").WithHint("to list them: fleet order ls --failed")
+		return fault.Usagef("name the orders, or give only --all").WithHint("to list them: fleet order ls --unresolved")
 	}
 	finder, err := ordering.OpenFinder(c)
 	if err != nil {

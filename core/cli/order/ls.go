@@ -10,6 +10,7 @@ import (
 	"fleet.example/fleet/core/client/planeclient"
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/fault/tooold"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/text/printable"
 	"fleet.example/fleet/core/workstation/batch"
@@ -23,7 +24,7 @@ type listOptions struct {
 	machine, submitter, batch          string
 	machineSet, submitterSet, batchSet bool
 	since                              time.Duration
-	failed, watch                      bool
+	failed, unresolved, watch          bool
 }
 
 func listCommand() *command.Command {
@@ -35,8 +36,9 @@ all orders. The plane keeps an order for 30 days after it has ended.
 STATE names in parentheses what an order waits for, or why it did not run. COMMAND names in
 parentheses an order that is no plain command, such as a release or an update.
 
---batch lists the current order of each machine in a batch. --failed lists the failed orders
-that need attention. With --batch or --since, it lists all that no retry has made good.
+--batch lists the current order of each machine in a batch. --failed lists the orders that
+ended without success and were not cancelled, unless a retry has succeeded. --unresolved also
+leaves out the failures that are dismissed, or that no longer matter.
 
 BY is the person or the job. With --machine or --batch, a team with a depot also sees the commands
 of colleagues, and BY is the member whose key has signed the order.
@@ -47,6 +49,7 @@ it changes.`,
 			command.Choice(&opts.state, "state", "", "only orders in `STATE`", wire.OrderWaiting, wire.OrderClaimed, wire.OrderRunning, wire.OrderDone, wire.OrderRefused, wire.OrderInterrupted, wire.OrderCancelled, wire.OrderExpired),
 			command.String(&opts.batch, "batch", "", "only orders of the batch `ID`, or PERSON:ID").SetAnywhere(&opts.batchSet),
 			command.Bool(&opts.failed, "failed", "only orders that have failed"),
+			command.Bool(&opts.unresolved, "unresolved", "only failed orders that need attention"),
 			command.String(&opts.machine, "machine", "", "only orders for `MACHINE`").SetAnywhere(&opts.machineSet),
 			command.String(&opts.submitter, "submitter", "", "only orders that `PERSON` submitted").SetAnywhere(&opts.submitterSet),
 			command.Duration(&opts.since, "since", 0, "only orders that were submitted within the last `D`"),
@@ -56,7 +59,7 @@ it changes.`,
 
 // check returns the part of the filter that needs no request.
 func (opts *listOptions) check(c *command.Call, selected bool) (wire.OrderFilter, error) {
-	f := wire.OrderFilter{State: opts.state, Submitter: opts.submitter, Failed: opts.failed}
+	f := wire.OrderFilter{State: opts.state, Submitter: opts.submitter, Failed: opts.failed || opts.unresolved}
 	switch {
 	case opts.machineSet && selected:
 		return f, fault.Usagef("--machine and selectors exclude each other")
@@ -109,12 +112,15 @@ func (opts *listOptions) run(ctx context.Context, c *command.Call) error {
 			return err
 		}
 	}
-	if opts.failed && !opts.batchSet && opts.since == 0 {
+	if opts.unresolved {
 		version, err := finder.Client.Version(ctx)
 		if err != nil {
 			return err
 		}
-		filter.Unresolved = slices.Contains(version.Features, wire.FeatureDismissals)
+		if !slices.Contains(version.Features, wire.FeatureDismissals) {
+			return tooold.Plane("for --unresolved")
+		}
+		filter.Unresolved = true
 	}
 	list := orderList{finder: finder, filter: filter}
 	if opts.machineSet || opts.batchSet {

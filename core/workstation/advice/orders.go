@@ -34,10 +34,10 @@ func (f *Facts) orders() (items []Item) {
 
 func (f *Facts) failures() Item {
 	count, batches := f.Overview.FailedOrders, firstFew(f.Overview.FailedBatches)
-	it := item("failed_orders", view.Count(count, "order", "orders")+" failed", look("order", "ls", "--failed"))
+	it := item("failed_orders", view.Count(count, "order", "orders")+" failed", look("order", "ls", "--unresolved"))
 	if len(batches) == 0 {
 		it.Problem += " in the last 24 hours"
-		it.Steps = append(it.Steps, step(Accept, "wait a day; this plane is too old to dismiss orders"))
+		it.Steps = []Step{look("order", "ls", "--failed"), step(Accept, "wait a day; this plane is too old to dismiss orders")}
 		return it
 	}
 	dismiss := []string{"order", "dismiss"}
