@@ -46,5 +46,5 @@ func SyncApproved(ctx context.Context, c *command.Call, p *operator.Plane, machi
 	}
 	defer client.Close()
 	job.Work = order.Work
-	return submitJobs(ctx, client, []batch.Job{job})
+	return submitJobs(ctx, client, wire.NewTeamSyncID(), []batch.Job{job})
 }

@@ -39,7 +39,7 @@ func (s *syncRun) PrepareOrders(ctx context.Context, client *ordering.Client, jo
 	}
 	plan := s.planOrders(jobs)
 	for _, round := range plan.rounds {
-		if err := submitJobs(ctx, client, round); err != nil {
+		if err := submitJobs(ctx, client, wire.NewOrderID(), round); err != nil { // a step is not a sync, and makes up for no failure
 			s.call.Notef("fleet: cannot leave the earlier lists for a machine that is far behind: %s", fault.Of(err).Msg)
 		}
 	}
@@ -116,8 +116,7 @@ func stepJob(index int, step teamlist.Update, machines []fanout.Machine) batch.J
 }
 
 // submitJobs submits one batch, and does not wait for the machines.
-func submitJobs(ctx context.Context, client *ordering.Client, jobs []batch.Job) error {
-	id := wire.NewTeamSyncID()
+func submitJobs(ctx context.Context, client *ordering.Client, id string, jobs []batch.Job) error {
 	for i := range jobs {
 		jobs[i].FirstOrder = id
 	}

@@ -180,11 +180,17 @@ func (r *restoredServer) catchUp(ctx context.Context, state wire.RestoreState) e
 
 // checkOwnList keeps a computer that has missed a removal from letting the removed person in again.
 func (r *restoredServer) checkOwnList(ctx context.Context, client *planeclient.Client) error {
-	if err := r.plane.CheckLatestListOfTeam(ctx, client, nil); err != nil && !r.opts.TakeOver {
-		return fault.Of(err).WithHint("%sthe administrator who has last changed the team runs this command, with the same invitation\n"+
-			"if no computer has that change any more, add --take-over, and then repeat its fleet team rm or add", team.WithGit(r.plane.Team(), operator.PullHint+"\n"))
+	err := r.plane.CheckLatestListOfTeam(ctx, client, nil)
+	switch {
+	case err == nil:
+		return nil
+	case r.opts.TakeOver && r.opts.Yes:
+		r.call.Notef("fleet: warning: this computer has missed a change of the team; repeat its fleet team rm or add")
+		return nil
 	}
-	return nil
+	return fault.Of(err).WithHint("%sthe administrator who has last changed the team runs this command, with the same invitation\n"+
+		"if no computer has that change any more, add --take-over and --yes, and then repeat its fleet team rm or add",
+		team.WithGit(r.plane.Team(), operator.PullHint+"\n"))
 }
 
 // confirm lets a person decide if the open server could let somebody in who was removed.
@@ -202,7 +208,7 @@ func (r *restoredServer) confirm(ctx context.Context, left team.Leftovers, missi
 		}
 	}
 	const closed = "the server stays closed to everybody but you"
-	anyway := command.Quote("fleet", "team", "sync", "--invite-file", r.opts.InviteFile, "--yes")
+	anyway := c.Again(command.TypedFlag{Name: "yes"})
 	if len(missing) > 0 {
 		return fault.New(fault.NotYet, "machines_not_back", closed).
 			WithHint("try again in a few minutes; if no colleague has changed the team since your last command, run: %s", anyway)
