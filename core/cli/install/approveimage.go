@@ -381,7 +381,7 @@ func (a *approval) leftOver() error {
 	switch {
 	case len(a.doc.Held) > 0:
 		return fault.New(fault.Refused, "held", "%s held", view.Count(len(a.doc.Held), "request is", "requests are")).
-			WithHint("%s", strings.Join(a.found.nextSteps(a.doc.Held), "\n"))
+			WithHint("%s", cmp.Or(strings.Join(a.found.nextSteps(a.doc.Held), "\n"), "flash these machines with a current image"))
 	case len(a.doc.Admitted) == 0 && len(a.doc.Absent) > 0:
 		return fault.New(fault.NotYet, "not_waiting", "no machine of the file waits now").WithHint("when the machines are on, run the command again")
 	}

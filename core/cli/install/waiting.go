@@ -85,7 +85,9 @@ func findCopies(ctx context.Context, plane keyring.Admitter) (waitingCopies, err
 func openRequests(images []team.Image, entries []operator.TeamEntry, requests [][]byte) (w waitingCopies, unknown int) {
 	w.used = map[string]string{}
 	for _, e := range entries {
-		if serial := e.Labels[labelSerial]; serial != "" {
+		serial := e.Labels[labelSerial]
+		hasSuccessor := e.Labels[naming.ReplacedLabel] != "" && w.used[serial] != ""
+		if serial != "" && !hasSuccessor {
 			w.used[serialKey(serial)] = cmp.Or(e.Name, e.ID)
 			w.used[serial] = cmp.Or(e.Name, e.ID) // it can be a digest
 		}
@@ -170,6 +172,9 @@ func (w waitingCopies) show(c *command.Call) error {
 	err := grid.Write(view.ScreenOf(c))
 	for _, line := range w.nextSteps(doc.Waiting) {
 		c.Notef("%s", line)
+	}
+	if len(w.copies) > 1 {
+		c.Notef("for many machines, write devices.csv with the columns serial and name, and run: fleet approve --from devices.csv")
 	}
 	return err
 }

@@ -253,7 +253,7 @@ func (r *Release) fateOf(mark wire.ReleaseMark, v *Version) string {
 	case !r.exists():
 		return fmt.Sprintf("%s has removed %s in the meantime", r.rights.personOf(r.latest().signer), r.Name)
 	case slices.Contains(good, v):
-		return fmt.Sprintf("%s is good; machines that return or come later get it", mark)
+		return fmt.Sprintf("%s is good; the machines that it selects get it, also if they return or come later", mark)
 	case v == nil, v != r.latest() && (v.state == Good || bytes.Equal(v.Scope, r.latest().Scope)):
 		return fmt.Sprintf("%s of %s is later than %s, and takes its place", r.Mark(), r.rights.personOf(r.latest().signer), mark.Version)
 	case v.state == Good:
