@@ -8,7 +8,7 @@
 //  1. A few commands make fleet content, and each of them works as printed.
 //  2. A hint takes away no machine, person, release or secret, unless it has said so.
 //  3. If fleet is content, the model is too (model_test.go): each machine that is on has its version and its own secret, and
-//     obeys no removed key.
+//     no machine obeys a removed key.
 //
 // # What is real
 //
@@ -19,5 +19,6 @@
 // Everything runs in one bubble of testing/synctest, on a network in memory. Servers and machines stand still while days
 // pass, because their timers would take most of the test's time.
 //
-// A seed fixes the events, but not the sequence in which machines check. The invariants must hold for every such sequence.
+// A seed fixes the events, but not the sequence in which machines check, or the exact request at which a command is killed.
+// The invariants must hold for each of them.
 package year

@@ -52,8 +52,10 @@ func (w *world) anyChange() {
 		w.flashAgain, w.machineRetires})()
 }
 
-// certainHints are the kinds of hints that the events need, in whatever sequence they come.
-var certainHints = []string{"login", "server_restored", "silent", "health_failing", "failed_orders", "release_behind", "removed_key"}
+// The events need these hints, and show these problems, in whatever sequence they come. The step for one problem can end
+// another problem too.
+var certainCounts = []string{"hint: login", "hint: server_restored", "hint: health_failing", "hint: failed_orders", "hint: removed_key",
+	"shown: silent", "shown: release_behind"}
 
 // deal returns the events of a seed. Each run of `hands` seeds, from 1 on, shares one shuffled deck, so no event depends on luck.
 func deal(seed, hands int) (hand []event) {
@@ -116,5 +118,8 @@ func (w *world) begin() {
 	w.addMachine(moor)
 	w.addMachine(moor, mayBeSilent)
 	w.publish(dana, logger, allLoggers, w.eachFlag(dana))
+	if !slices.Contains(w.holdings(dana), holding{kind: "the secret of", name: w.machines[0].name}) {
+		w.failf("the test cannot read the secrets, so it would not notice their loss")
+	}
 	w.backUp()
 }

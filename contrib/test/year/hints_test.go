@@ -46,9 +46,7 @@ func (w *world) followHints(p *person) (steps int) {
 		}
 		steps++
 	}
-	if s.before != nil {
-		s.verifyNoLoss()
-	}
+	s.verifyNoLoss()
 	w.killNext = killNext
 	return steps
 }
@@ -72,6 +70,7 @@ func (s *sitting) ask() []advice.Item {
 		s.failf("fleet is not content, and names no problem")
 	}
 	for _, item := range items {
+		s.counts["shown: "+item.Kind]++
 		for _, step := range item.Steps {
 			if !strings.Contains(screen, step.Command+"\n") || !strings.Contains(screen, step.Destroys) {
 				s.failf("fleet has not printed the step %+v", step)
@@ -122,7 +121,7 @@ func (s *sitting) take(item advice.Item, step advice.Step) bool {
 	if s.before == nil {
 		s.before = s.holdings(s.person)
 	}
-	if step.Destroys != "" {
+	if step.Destroys != "" && step.Effect == advice.Remove {
 		s.noteWarning(strings.Fields(step.Command))
 	}
 	for _, p := range s.addressees(step) {
@@ -148,6 +147,8 @@ func (s *sitting) addressees(step advice.Step) []*person {
 		return []*person{s.person}
 	case strings.HasPrefix(step.Who, "an administrator"), strings.HasPrefix(step.Who, "an owner"):
 		return []*person{s.anyone(administrator)}
+	case !strings.Contains(step.Who, " "):
+		s.failf("a hint names %s, who is not in the team", step.Who)
 	}
 	return s.withRole(administrator, member) // such as "the colleague who has made it"
 }
@@ -211,8 +212,9 @@ func (s *sitting) doByHand(item advice.Item, step advice.Step) bool {
 	case item.Kind == "not_in_team" && step.Who != "": // the colleague goes on
 		s.person = s.addressees(step)[0]
 	case strings.Contains(step.Text, "--each"):
+		s.verifyNoLoss() // the person's own copy must not hide a loss
 		s.typeHint(s.person, "fleet release sync logger"+s.eachFlag(s.person))
-	case slices.ContainsFunc(machines, func(m *machine) bool { return !m.isOn() }):
+	case step.Who == "somebody at the machine" && slices.ContainsFunc(machines, func(m *machine) bool { return !m.isOn() }):
 		s.wake(machines...)
 	case strings.HasPrefix(step.Text, "wait"):
 		s.tellf("%s waits", s.person.name)
@@ -230,7 +232,11 @@ func (s *sitting) publishAgain(item advice.Item, step advice.Step) {
 	}
 	if strings.Contains(item.Problem, tide) {
 		s.publish(s.person, tide, coast, flags)
-	} else {
-		s.publish(s.person, logger, allLoggers, flags+s.eachFlag(s.person))
+		return
 	}
+	if !s.secretChanged.Before(s.restoredTo) {
+		flags += s.eachFlag(s.person)
+	}
+	s.publish(s.person, logger, allLoggers, flags)
+	s.reversible = false // no way back leads over a gap
 }

@@ -26,7 +26,7 @@ func (w *world) carryOut(c change) {
 	}
 }
 
-// survivesKill kills a command at a random request, and reports whether the change has come about all the same.
+// survivesKill kills a command at a random write to the network, and reports whether the change has come about all the same.
 func (w *world) survivesKill(c change) bool {
 	w.run(c.by, "fleet whoami")
 	at := 1 + w.dice.IntN(pick(w, []int{25, 50, 90})) // a label takes few writes, and a version many

@@ -51,6 +51,9 @@ func (s *sitting) noteWarning(words []string) {
 
 // verifyNoLoss allows the loss of what a command has named, if its hint has said that it destroys something.
 func (s *sitting) verifyNoLoss() {
+	if s.before == nil {
+		return
+	}
 	after := s.holdings(s.person)
 	named := s.warned[s.firstWarned:]
 	for _, had := range s.before {

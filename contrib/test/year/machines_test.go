@@ -31,6 +31,9 @@ func (w *world) newDevice() *device {
 func (w *world) enroll(m *machine, flags string) {
 	p := w.anyone(administrator, member)
 	d := w.newDevice()
+	if m.device != nil {
+		d.serial = m.serial
+	}
 	if w.latest(logger) == nil || !w.oneIn(3) { // people forget this flag
 		flags += " --with-each"
 	}
@@ -73,7 +76,7 @@ func (m *machine) labelFlags() string { return " --label " + strings.Join(m.labe
 
 func (w *world) addMachine(labels ...string) {
 	m := &machine{name: w.fresh("logger-"), labels: append(labels, allLoggers)}
-	w.secrets[m.name] = w.fresh(m.name + "/")
+	w.newSecret(m)
 	if w.latest(logger) != nil && !w.oneIn(3) { // people forget this step
 		p := w.anyone(administrator, member)
 		w.mustf(p, "fleet release sync logger%s", w.eachFlag(p))

@@ -21,13 +21,14 @@ const (
 
 // model is what the people have asked for. It uses none of fleet's code to decide what a machine should have.
 type model struct {
-	people     []*person
-	former     []*person
-	machines   []*machine
-	versions   []*version        // the good ones, the latest last
-	secrets    map[string]string // by the names of machines
-	reversible bool              // the latest version of logger is good, and takes no other back
-	restoredTo time.Time         // the time of the backup that was restored last
+	people        []*person
+	former        []*person
+	machines      []*machine
+	versions      []*version        // the good ones, the latest last
+	secrets       map[string]string // by the names of machines
+	reversible    bool              // the latest version of logger is good, and takes no other back
+	secretChanged time.Time
+	restoredTo    time.Time // the time of the backup that was restored last
 }
 
 // machine is a name with the device that has it now.
@@ -77,8 +78,8 @@ func (w *world) verify() {
 	for _, m := range w.machines {
 		if m.isOn() {
 			w.verifyPrograms(m)
-			w.verifyKeys(m)
 		}
+		w.verifyKeys(m)
 	}
 }
 

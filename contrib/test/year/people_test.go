@@ -9,6 +9,7 @@ import (
 
 	"golang.org/x/crypto/ssh"
 
+	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/system/rmtree"
 )
 
@@ -133,11 +134,11 @@ func (w *world) jobGoes() {
 	w.remove(p)
 }
 
-// formerPeopleTry shows that a removal has reached the servers too.
+// formerPeopleTry shows that a removal has reached the plane too.
 func (w *world) formerPeopleTry() {
 	for _, p := range w.former {
-		if w.run(p, "fleet ls").worked() {
-			w.failf("fleet is content, but the plane obeys the removed key of %s", p.name)
+		if r := w.run(p, "fleet ls"); r.worked() || r.exit == fault.Unreachable {
+			w.failf("fleet is content, but the plane has not refused the removed key of %s", p.name)
 		}
 	}
 }

@@ -6,6 +6,11 @@ import (
 	"time"
 )
 
+func (w *world) newSecret(m *machine) {
+	w.secrets[m.name] = w.fresh(m.name + "/")
+	w.secretChanged = time.Now()
+}
+
 // eachFlag gives a person the present secrets.
 func (w *world) eachFlag(p *person) string {
 	for name, secret := range w.secrets {
@@ -99,14 +104,14 @@ func (w *world) rotateSecret() {
 	p := w.anyone(administrator, member)
 	if w.oneIn(3) {
 		for _, m := range w.machines {
-			w.secrets[m.name] = w.fresh(m.name + "/")
+			w.newSecret(m)
 		}
 		w.publish(p, logger, allLoggers, w.eachFlag(p))
 		w.reversible = true
 		return
 	}
 	m := pick(w, w.machines)
-	w.secrets[m.name] = w.fresh(m.name + "/")
+	w.newSecret(m)
 	w.carryOut(change{by: p, line: "fleet release sync logger --again " + m.name + w.eachFlag(p),
 		shows: func() bool { return m.program(logger).secret == w.secrets[m.name] }})
 }

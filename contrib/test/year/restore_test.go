@@ -60,6 +60,7 @@ func (w *world) restoreFrom(b backup, admins []*person) {
 		w.followHints(p)
 	}
 	w.verify()
+	w.formerPeopleTry()
 	s.backups = nil
 	w.backUp()
 }

@@ -132,6 +132,13 @@ func (w *world) passDays(days int) {
 	}
 	w.stopServer()
 	w.check(filepath.WalkDir(w.dir, stampFile))
+	if days > 62 { // a running plane ends the expired orders, and drops them a month later
+		time.Sleep(31 * day)
+		days -= 31
+		w.startServer()
+		w.wait(time.Minute)
+		w.stopServer()
+	}
 	time.Sleep(time.Duration(days) * day)
 	w.startServer()
 	for _, d := range on {

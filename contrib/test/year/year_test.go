@@ -74,9 +74,9 @@ func requireAllKinds(t *testing.T, counts map[string]int) {
 			t.Errorf("no year had the event %q", e.name)
 		}
 	}
-	for _, kind := range certainHints {
-		if counts["hint: "+kind] == 0 {
-			t.Errorf("nobody has followed a hint of the kind %s", kind)
+	for _, kind := range certainCounts {
+		if counts[kind] == 0 {
+			t.Errorf("no year has counted %q", kind)
 		}
 	}
 }
