@@ -152,12 +152,19 @@ func (w *world) run(p *person, line string) result {
 	return r
 }
 
+// administratorHint matches the way back to a held version. No machine needs that version, so it needs no attention.
+var administratorHint = regexp.MustCompile(`hint: publish a new version, or as an administrator run: (.*)`)
+
 // mustf runs a command that has to work. If fleet refuses it, a person first sees to what needs attention.
 func (w *world) mustf(p *person, format string, args ...any) result {
 	line := fmt.Sprintf(format, args...)
 	r := w.run(p, line)
 	if !r.worked() {
-		w.followHints(w.anyone(administrator))
+		admin := w.anyone(administrator)
+		w.followHints(admin)
+		if hint := administratorHint.FindStringSubmatch(r.screen); hint != nil {
+			w.typeHint(admin, hint[1])
+		}
 		r = w.run(p, line)
 	}
 	if !r.worked() {
