@@ -34,6 +34,11 @@ type sitting struct {
 
 // followHints returns the number of steps that it took to make fleet content.
 func (w *world) followHints(p *person) (steps int) {
+	w.sittings++
+	defer func() { w.sittings-- }()
+	if w.sittings > 2 {
+		w.failf("the hints go in a circle")
+	}
 	killNext := w.killNext
 	w.killNext = false
 	s := &sitting{world: w, person: p, firstWarned: len(w.warned), taken: map[string][]advice.Step{}}

@@ -37,6 +37,7 @@ type world struct {
 	counts   map[string]int // of the events, and of the hints that people have followed
 	numbers  map[string]int // see fresh
 	warned   []string       // see noteWarning
+	sittings int            // that have not ended
 	killNext bool           // see change
 }
 
