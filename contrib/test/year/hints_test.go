@@ -239,7 +239,7 @@ func (s *sitting) publishAgain(item advice.Item, step advice.Step) {
 		s.publish(s.person, tide, coast, flags)
 		return
 	}
-	if !s.secretChanged.Before(s.restoredTo) {
+	if !s.secretChanged.Before(s.restoredTo) || len(s.former) > 0 && strings.Contains(step.Text, "has left") {
 		flags += s.eachFlag(s.person)
 	}
 	s.publish(s.person, logger, allLoggers, flags)

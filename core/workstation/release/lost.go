@@ -154,7 +154,7 @@ func (r *Release) checkAfterGaps(v *Version) error {
 
 func (r *Release) gapError(g gap) *fault.Error {
 	signed := time.UnixMilli(g.number).Format(time.DateTime)
-	hint := "to publish a lost version again, a member without limits repeats its fleet run with --accept-gap, and with --each if those files have changed"
+	hint := "to publish a lost version again, a member without limits repeats its fleet run with --accept-gap, and with --each if those files have changed or their author has left"
 	if g.batch != "" {
 		hint += "\nif nobody has published that version: " + printable.Shell("fleet", "order", "cancel", g.batch)
 	}
