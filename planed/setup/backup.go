@@ -42,9 +42,10 @@ type savedServer struct {
 
 const savedFormat = 1
 
+const backupTimer unit = "planed-backup.timer"
+
 const (
-	backupTimer   unit = "planed-backup.timer"
-	backupService      = "planed-backup.service"
+	backupService = "planed-backup.service"
 
 	backupTimerText = ownUnitMark + `[Unit]
 Description=nightly backup of the fleet server
