@@ -395,8 +395,11 @@ func (r *Row) Delete(by By, now time.Time) ([]audit.Event, error) {
 	r.Installation = secret.Digest{}
 	r.Advance = Advance{}
 	r.Labels, r.Told, r.Asked, r.StagedAt, r.CloneSuspected = nil, Told{}, Asked{}, time.Time{}, false
-	r.Gate, r.GateUses = 0, Uses{}
-	r.Versions, r.URLUses, r.TrustUses = Versions{}, Uses{}, Uses{}
+	r.Gate = 0
+	r.GateUses = Uses{}
+	r.Versions = Versions{}
+	r.URLUses = Uses{}
+	r.TrustUses = Uses{}
 	r.CertifiedTo = time.Time{}
 	return r.events(now, by.Actor, "machine.delete", map[string]string{"name": r.Name, "owner": r.Owner}), nil
 }

@@ -112,7 +112,9 @@ func (s *server) turnOnBackup(ctx context.Context) error {
 
 func recordBackup(at time.Time) error {
 	restoreOwner := datadir.KeepOwner(PlaneDir)
-	return cmp.Or(datadir.RecordBackup(PlaneDir, at), restoreOwner())
+	err := datadir.RecordBackup(PlaneDir, at)
+	ownerErr := restoreOwner() // also after a failure, so that root leaves no file of its own
+	return cmp.Or(err, ownerErr)
 }
 
 // isRestored reports whether the plane waits for an administrator to bring it up to date.

@@ -199,7 +199,10 @@ func (s *server) checkNoRestore(context.Context) error {
 // begin keeps a reboot from starting half a server.
 func (r *restoration) begin(ctx context.Context) error {
 	for _, u := range []unit{planeUnit, depotUnit} {
-		if err := cmp.Or(u.control(ctx, "disable"), u.control(ctx, "stop")); err != nil {
+		if err := u.control(ctx, "disable"); err != nil {
+			return err
+		}
+		if err := u.control(ctx, "stop"); err != nil {
 			return err
 		}
 	}

@@ -50,7 +50,9 @@ func (h *Hot) Warm(r *machine.Row) {
 	h.logs, h.Rotate = milli(r.Asked.Logs), milli(r.Asked.Rotate)
 	h.probe, h.logLines = milli(r.Asked.Probe), int32(r.Asked.LogLines)
 	h.Staged = milli(r.StagedAt)
-	h.gate, h.url, h.trust = r.Gate, int32(r.Versions.URL), int32(r.Versions.Trust)
+	h.gate = r.Gate
+	h.url = int32(r.Versions.URL)
+	h.trust = int32(r.Versions.Trust)
 	h.Until = 0
 	if r.Credential.Keys.Mtls && r.Deleted == nil {
 		h.Until = milli(r.CertifiedTo)
