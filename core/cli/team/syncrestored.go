@@ -207,7 +207,7 @@ func (r *restoredServer) confirm(ctx context.Context, left team.Leftovers, missi
 			return err
 		}
 	}
-	const closed = "the server stays closed to everybody but you"
+	const closed = "the server stays closed, except to the people who have used its invitation"
 	anyway := c.Again(command.TypedFlag{Name: "yes"})
 	if len(missing) > 0 {
 		return fault.New(fault.NotYet, "machines_not_back", closed).

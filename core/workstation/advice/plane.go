@@ -32,7 +32,7 @@ func (f *Facts) server() (items []Item) {
 	if f.Usage != nil && f.Usage.Percent() >= FullDepot {
 		it := item("depot_full", fmt.Sprintf("the depot is %d%% full", f.Usage.Percent()),
 			step(Mend, "to free the files that no order needs", "depot", "show").by(f.Caller.member()))
-		it.Steps = append(it.Steps, step(Mend, "free its disk, or raise --max-gib with systemctl edit --full depotd").by(atDepot))
+		it.Steps = append(it.Steps, step(Mend, "free its disk, or raise MAX_GIB in /etc/fleet-depot/settings and restart depotd").by(atDepot))
 		items = append(items, it)
 	}
 	var tokens []Item // they come last, because every machine depends on a certificate
