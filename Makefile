@@ -34,6 +34,8 @@ SIGNER    = -ldflags '$(LDFLAGS) -X "main.artifactSigner=$(shell cut -d" " -f1,2
 NO_INLINE = fleet.example/fleet/... net/... crypto/tls crypto/x509/... github.com/... encoding/json/... encoding/asn1 regexp/... text/... mime/... \
             archive/... vendor/golang.org/x/net/... vendor/golang.org/x/text/... vendor/golang.org/x/crypto/cryptobyte golang.org/x/crypto/ssh/...
 SMALL     = $(NO_INLINE:%=-gcflags '%=-l') -ldflags '$(LDFLAGS) -funcalign=16'
+# agentd speaks only HTTP/1.1, so it leaves out the code for HTTP/2.
+NO_HTTP2 := nethttpomithttp2
 
 .PHONY: help build planed-pkcs11 artifacts demo test test-all test-quick test-portable test-32bit e2e lint bench load fuzz packages install uninstall clean
 
@@ -60,12 +62,12 @@ planed-pkcs11: ## build a planed that opens keys in PKCS #11 tokens; needs a C c
 
 artifacts: build $(PLATFORMS:%=artifact-%) ## build and sign what is installed on machines
 
-FOR_MACHINE = GOOS=$(word 1,$(subst -, ,$*)) GOARCH=$(word 2,$(subst -, ,$*)) $(call BUILD,$(COMMA)onmachine) -o $(CROSS)/$*/
+FOR_MACHINE = GOOS=$(word 1,$(subst -, ,$*)) GOARCH=$(word 2,$(subst -, ,$*)) $(call BUILD,$(COMMA)onmachine$(1)) -o $(CROSS)/$*/
 
 artifact-%: build
 	@mkdir -p $(CROSS)/$*
 	$(FOR_MACHINE) ./cmd/agentd-shim ./cmd/fleet-plugins
-	$(FOR_MACHINE) $(SMALL) ./cmd/agentd
+	$(call FOR_MACHINE,$(COMMA)$(NO_HTTP2)) $(SMALL) ./cmd/agentd
 	$(BIN)/fleet-host artifact build $(CROSS)/$* --os $(word 1,$(subst -, ,$*)) --arch $(word 2,$(subst -, ,$*)) \
 		--as $(VERSION) --sign-key $(SIGN_KEY) --out $(BIN)/artifacts
 
