@@ -144,6 +144,16 @@ func (w *world) carriesFiles() {
 	w.saveScript("fetched/kiosk/result/copy", "edited")
 	w.fails(3, "exists already", "order", "output", "carry", "--to", w.dir+"/fetched")
 
+	w.fails(2, "--to needs --fetch", "run", "kiosk", "--to", w.dir+"/direct", "--", "true")
+	w.fails(2, "--to cannot be used", append(args, "--to", w.dir+"/direct", "--detach")...)
+	for dir, exit := range map[string]int{"/direct": 6, "/fetched": 3} {
+		if r := w.input("input\n", "fleet", append(args, "--to", w.dir+dir)...); r.exit != exit {
+			w.t.Errorf("want the exit code %d with --to %s, got %s", exit, dir, r)
+		}
+	}
+	w.wantFile("direct/kiosk/result/copy", content)
+	w.wantFile("fetched/kiosk/result/copy", "edited")
+
 	w.fails(0, "cannot fetch", "run", "kiosk", "--id", "missing", "--fetch", "nothing", "--", "true")
 	w.fails(3, "packed no file", "order", "output", "kiosk/missing", "--to", w.dir+"/missing")
 	w.fails(143, "timed_out", "run", "kiosk", "--id", "cut", "--timeout", "5s", "--fetch", "log", "--", "sh", "-c", "echo so far >log; sleep 600")

@@ -1,11 +1,13 @@
 package order
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 
 	"fleet.example/fleet/core/command"
@@ -14,6 +16,7 @@ import (
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/system/rmtree"
+	"fleet.example/fleet/core/workstation/batch"
 	"fleet.example/fleet/core/workstation/batch/follow"
 	"fleet.example/fleet/core/workstation/batch/ordering"
 	"fleet.example/fleet/core/workstation/fanout"
@@ -23,6 +26,46 @@ import (
 
 // fetchedAtOnce limits the downloads, because each holds an object in memory.
 const fetchedAtOnce = 2
+
+// destination is --to of fleet run. Only the command line sets it, because other commands have a flag of that name.
+type destination struct {
+	dir   string
+	typed bool
+}
+
+func (d *destination) flag() command.Flag {
+	return command.String(&d.dir, "to", "", "store the files of --fetch in `DIR`/MACHINE").SetOnCommandLine(&d.typed)
+}
+
+func (opts *runOptions) checkDestination(c *command.Call) error {
+	switch {
+	case !opts.to.typed:
+	case opts.to.dir == "":
+		return fault.Usagef("--to needs a directory")
+	case len(opts.fetch) == 0:
+		return fault.Usagef("--to needs --fetch")
+	case opts.detach || opts.release.set || c.WantsJSON():
+		return fault.Usagef("--to cannot be used with --detach, --release, --json or --jsonl").WithHint("store the files afterwards with fleet order output --to")
+	}
+	return nil
+}
+
+// storeAfterRun stores the files of the orders that have run. "ran" is the result of following the batch, and counts
+// unless some files cannot be stored.
+func storeAfterRun(ctx context.Context, c *command.Call, client *ordering.Client, id, dir string, ran error) error {
+	found, err := client.Find(ctx, id)
+	if err != nil {
+		return err
+	}
+	if slices.ContainsFunc(found.Orders, func(o wire.OrderRecord) bool { return !wire.OrderEnded(o.State) }) {
+		defer c.Notef("fleet: to store the files of the other machines later: %s", command.Quote("fleet", "order", "output", id, "--to", dir))
+	}
+	ended := slices.DeleteFunc(found.Orders, func(o wire.OrderRecord) bool { return o.StartedAt == nil || !wire.OrderEnded(o.State) })
+	if len(ended) == 0 {
+		return ran
+	}
+	return cmp.Or(storeOrders(ctx, c, client.Finder, follow.NewDepot(client.Depot, client.Finder), ended, dir), ran)
+}
 
 // storeFetched runs fleet order output --to.
 func (r outputReader) storeFetched(ctx context.Context, c *command.Call, word, dir string) error {
@@ -42,6 +85,11 @@ func (r outputReader) storeFetched(ctx context.Context, c *command.Call, word, d
 	if err != nil {
 		return err
 	}
+	return storeOrders(ctx, c, finder, follow.NewDepot(r.depot, finder), started, dir)
+}
+
+// storeOrders adds the fetched files of each order to its machine's directory below dir.
+func storeOrders(ctx context.Context, c *command.Call, finder *batch.Finder, source *follow.Depot, started []wire.OrderRecord, dir string) error {
 	machines, err := finder.Machines(started)
 	if err != nil {
 		return err
@@ -50,7 +98,6 @@ func (r outputReader) storeFetched(ctx context.Context, c *command.Call, word, d
 		return err
 	}
 	defer depot.CollectEarly()()
-	source := follow.NewDepot(r.depot, finder)
 	ids := map[string]string{}
 	namesakes := map[string]int{}
 	for _, o := range started {

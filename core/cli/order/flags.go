@@ -42,7 +42,7 @@ func (o *orderOptions) scriptFlag() command.Flag {
 }
 
 func (o *orderOptions) fetchFlag() command.Flag {
-	return command.Strings(&o.fetch, "fetch", "bring `PATH` back after the command, if any, for fleet order output --to")
+	return command.Strings(&o.fetch, "fetch", "bring `PATH` back after the command, if any; fleet run and order output store it with --to")
 }
 
 // flags returns the flags. "timeout" is the default time limit.

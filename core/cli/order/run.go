@@ -19,6 +19,7 @@ import (
 type runOptions struct {
 	orderOptions
 	release releaseOptions // only for fleet run
+	to      destination    // only for fleet run
 	detach  bool
 	group   bool
 	wait    bool // only for fleet order submit
@@ -66,6 +67,7 @@ as this command.`,
 			command.JSONFlags(true),
 			opts.release.flags(),
 			opts.flags(time.Hour, "end the command after it has run for `D`; 0 means no limit"),
+			command.Flags{opts.to.flag()}.For("files"),
 			command.Flags{command.Bool(&opts.detach, "detach", "print the ID of the batch and do not wait"), fanout.GroupFlag(&opts.group)},
 			runSpec.Flags(),
 		),
@@ -89,7 +91,7 @@ func (opts *runOptions) run(ctx context.Context, c *command.Call, via reach.Reac
 	if err := opts.checkSubmit(selection.Many()); err != nil {
 		return err
 	}
-	if err := cmp.Or(opts.check(), opts.release.check()); err != nil {
+	if err := cmp.Or(opts.check(), opts.release.check(), opts.checkDestination(c)); err != nil {
 		return err
 	}
 	if err := fanout.CheckGroup(c, opts.group); err != nil {
@@ -129,11 +131,15 @@ func (opts *runOptions) run(ctx context.Context, c *command.Call, via reach.Reac
 	if err != nil {
 		return err
 	}
-	if len(opts.fetch) > 0 && !c.WantsJSON() {
+	if len(opts.fetch) > 0 && !opts.to.typed && !c.WantsJSON() {
 		defer noteFetch(ctx, c, client, request.Batch)
 	}
 	report := follow.NewReport(c, follow.MachinesOf(members), selection.Many(), opts.group)
-	return client.Follow(ctx, report, request.Batch, members, opts.detach)
+	err = client.Follow(ctx, report, request.Batch, members, opts.detach)
+	if !opts.to.typed || ctx.Err() != nil {
+		return err
+	}
+	return storeAfterRun(ctx, c, client, request.Batch, opts.to.dir, err)
 }
 
 // noteFetch says how to get the files of --fetch, unless no order of the batch has run or can still run.
