@@ -58,7 +58,8 @@ func everythingWrong(caller advice.Caller, host string) *advice.Facts {
 		{Name: "open", Problem: &wire.ErrorDetail{Code: release.CodeUndecided, Hint: "if it is not good: fleet order cancel dana:v2"}},
 		{Name: "till", BackArgs: []string{"till", "c"}, Machines: []release.MachineSummary{
 			{Name: "a", Remedy: release.RemedySync}, {Name: "b", Remedy: release.RemedyFailed}, {Name: "c", Remedy: release.RemedyBack},
-			{ID: troubledID, Name: "box", State: standing.Unhealthy, Remedy: release.RemedyAgain}}},
+			{ID: troubledID, Name: "box", State: standing.Unhealthy, Remedy: release.RemedyAgain,
+				Back: &release.BackHint{From: "v2", To: "v1", Machines: names, Args: []string{"till", "-l", "ring=beta"}}}}},
 	}
 	return f
 }

@@ -173,6 +173,8 @@ func (s *sitting) conditionHolds(item advice.Item, step advice.Step) bool {
 		return len(machines) == 0 || item.Kind == "not_at_plane"
 	case strings.HasPrefix(step.Command, "fleet order retry"):
 		return !strings.Contains(step.Command, brokenSuffix)
+	case strings.HasPrefix(step.Text, "if the version is the cause"): // in the story, no broken version becomes good
+		return false
 	case strings.HasPrefix(step.Command, "fleet team sync --keep"): // the story has no key outside the team
 		return false
 	}

@@ -27,7 +27,8 @@ func backCommand(via reach.Reach) *command.Command {
 		Args:    "NAME [MACHINE…|SELECTOR]",
 		Summary: "publish the previous good version again",
 		Help: `The machines of the latest version or promotion return to the good version before it. Other rings
-stay as they are. With MACHINE or a selector, only those machines return.
+stay as they are. With MACHINE or a selector, only those machines return. fleet asks for a
+selection if another ring has a later version, or is the only ring that fails its health check.
 
 The earlier version gets a new number, so the machines run it again, with its files, pacing and
 window. In an upgraded team, each machine keeps its latest entry of --each. fleet never returns to

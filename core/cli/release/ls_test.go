@@ -14,8 +14,9 @@ func TestUnhealthyVersionNamesTheWayBack(t *testing.T) {
 	if got := remedies(r); got != nil {
 		t.Errorf("want no remedy for healthy machines, got %q", got)
 	}
-	r.Machines = []release.MachineSummary{{Name: "k1", State: standing.Unhealthy, Version: "v3"}}
-	if got, want := remedies(r), []string{"to install it once more: fleet release sync till --again k1", "if v3 is the cause: fleet release back till"}; !slices.Equal(got, want) {
+	back := &release.BackHint{From: "v3", To: "v2", Machines: []string{"k1", "k2"}, Args: []string{"till", "--all"}}
+	r.Machines = []release.MachineSummary{{Name: "k1", State: standing.Unhealthy, Version: "v3", Back: back}}
+	if got, want := remedies(r), []string{"to install it once more: fleet release sync till --again k1", "if the version is the cause, return k1, k2 from v3 to v2: fleet release back till --all"}; !slices.Equal(got, want) {
 		t.Errorf("want %q, got %q", want, got)
 	}
 }

@@ -37,7 +37,8 @@ version keeps its number, so its pilots run nothing, and pilots with a later ver
 version. Nothing is uploaded.
 
 A promotion has its own pacing, and the version's window unless you give --window. If the
-promotion fails, the version stays good for its pilots.
+promotion fails, the version stays good for its pilots. fleet refuses a version whose health check
+fails on all of its pilots.
 
 The command needs a full member of an upgraded team. A job publishes the version again, for more
 machines. fleet follows the orders as fleet run does, and has the same output and exit codes.`,

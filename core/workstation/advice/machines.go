@@ -194,6 +194,10 @@ func (f *Facts) unhealthy(m subject) (steps []Step) {
 		case r.Machines[i].Remedy == release.RemedyAgain:
 			steps = append(steps, step(Mend, "to install "+r.Name+" once more", "release", "sync", r.Name, "--again", word(r.Machines[i].Name)).by(m.who))
 		}
+		if i >= 0 && r.Machines[i].Back != nil {
+			back := r.Machines[i].Back
+			steps = append(steps, step(Mend, "if the version is the cause, "+back.Effect(), slices.Concat([]string{"release", "back"}, back.Args)...).by(f.Caller.member()))
+		}
 	}
 	return append(steps, step(Mend, "mend what the check reports; its next success ends the warning").by(m.who))
 }

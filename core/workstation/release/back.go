@@ -20,10 +20,19 @@ type WayBack struct {
 	from *Version
 }
 
-// PlanBack decides what fleet release back does for the machines of a selection, or of the latest version if it is nil.
-// They return to the last good version that has selected all of them. That is never a version that was taken back, so the
-// command can be repeated.
+// PlanBack decides what fleet release back does for the machines of a selection. If that is nil, it takes the machines
+// of the latest version or promotion, unless that would be a guess.
 func (r *Release) PlanBack(typed *Selection) (WayBack, error) {
+	way, err := r.planBack(typed)
+	if err == nil && typed == nil {
+		err = r.checkOneSuspect(way.from)
+	}
+	return way, err
+}
+
+// planBack returns machines to the last good version that has selected all of them. That is never a version that was
+// taken back, so the command can be repeated.
+func (r *Release) planBack(typed *Selection) (WayBack, error) {
 	if err := r.checkComplete(); err != nil {
 		return WayBack{}, err
 	}

@@ -91,6 +91,8 @@ type MachineSummary struct {
 	Remedy string `json:"remedy,omitempty"`
 	// Obstacle is why that remedy would fail. Only ListIfAny sets it.
 	Obstacle *fault.Error `json:"-"`
+	// Back takes back the version whose check fails on the machine. It is nil without such a version or a way back.
+	Back *BackHint `json:"-"`
 	wire.MachineRef
 }
 
@@ -157,6 +159,7 @@ func (r *Release) summarize(sum *Summary) (problem error) {
 	for _, v := range r.inForce() {
 		counts[v] = new(Counts)
 	}
+	backHints := map[*Version]*BackHint{}
 	for _, m := range machines {
 		ring := cmp.Or(m.target, m.latest)
 		if counts[ring] == nil {
@@ -167,6 +170,12 @@ func (r *Release) summarize(sum *Summary) (problem error) {
 		sum.Counts.add(m.State)
 		described := m.describe()
 		described.Remedy = r.remedyFor(m)
+		if m.failsCheck() && m.installed() == ring {
+			if _, known := backHints[ring]; !known {
+				backHints[ring] = r.hintBack(ring)
+			}
+			described.Back = backHints[ring]
+		}
 		sum.Machines = append(sum.Machines, described)
 	}
 	if i := slices.IndexFunc(sum.Machines, func(m MachineSummary) bool { return m.Remedy == RemedyBack }); i >= 0 {

@@ -3,6 +3,7 @@ package release
 import (
 	"cmp"
 	"context"
+	"fmt"
 	"slices"
 	"time"
 
@@ -11,6 +12,7 @@ import (
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/text/printable"
 	"fleet.example/fleet/core/workstation/batch"
+	"fleet.example/fleet/core/workstation/view"
 )
 
 // ofPromotion returns the part of a body that a promotion chooses. The rest is that of the version.
@@ -100,12 +102,37 @@ func (r *Release) PlanPromotion(version string, typed *Selection) (p Promotion, 
 				WithHint("%s", printable.Shell("fleet", "order", "wait", other.Submitter+":"+other.batchID()))
 		}
 	}
+	warnings, err := r.judgePilots(v)
+	if err != nil {
+		return p, err
+	}
 	p.machines = r.lacking(v, selected)
 	if len(p.machines) == 0 {
 		return p, r.checkNotOvertaken(v, selected)
 	}
 	p.Effect = r.effectOn(p.machines, p.For)
+	p.Effect.Notes = warnings
 	return p, nil
+}
+
+// judgePilots returns a warning if a version's check fails on some of the machines that have it, and an error if on all.
+func (r *Release) judgePilots(v *Version) (warnings []string, _ error) {
+	machines, err := r.survey()
+	pilots := slices.DeleteFunc(machines, func(m machineState) bool { return m.has.Number != v.Number })
+	var failing []string
+	for _, m := range pilots {
+		if m.failsCheck() {
+			failing = append(failing, m.label())
+		}
+	}
+	if len(failing) == 0 {
+		return nil, err
+	}
+	if len(failing) < len(pilots) {
+		return []string{fmt.Sprintf("fleet: the health check of %s fails on %s", v.Mark(), view.Names(failing))}, nil
+	}
+	return nil, fault.New(fault.Refused, "version_not_good", "cannot promote %s, because its health check fails on each machine that has it: %s", v.Mark(), view.Names(failing)).
+		WithHint("to see what to do: fleet\nif the version is not the cause, mend the machine, or publish the version for all with fleet run --release")
 }
 
 // checkNotOvertaken returns an error if a machine that is not a pilot of a version should have a later number.

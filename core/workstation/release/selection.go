@@ -89,6 +89,24 @@ func (s Selection) String() string {
 	return printable.Line(strings.Join(words, " "))
 }
 
+// args returns the words that make this selection on a command line, or nil if no words do.
+func (s Selection) args() (words []string) {
+	switch {
+	case len(s.Or) > 0, s.Selector != "" && len(s.Names) > 0:
+		return nil
+	case s.Selector != "":
+		words = []string{"-l", s.Selector}
+	case len(s.Names) > 0:
+		words = slices.Clone(s.Names)
+	default:
+		words = []string{"--all"}
+	}
+	for _, name := range s.Except {
+		words = append(words, "--except", name)
+	}
+	return words
+}
+
 func (s Selection) about(mark wire.ReleaseMark) *wire.BatchAbout {
 	return &wire.BatchAbout{Kind: wire.KindRelease, Release: &mark, Selector: s.Selector, Names: s.Names, All: s.Selector == "" && len(s.Names) == 0}
 }
