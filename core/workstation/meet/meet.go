@@ -292,5 +292,5 @@ func suggestViaDepot(c *command.Call, err error) error {
 	if chosen, _ := operator.MeetingDepot(c); chosen == nil {
 		return err
 	}
-	return f.WithHint("%s", strings.TrimSpace(f.Hint+"\nto meet the machine at the depot, add --via-depot"))
+	return f.WithHint("%s", strings.TrimSpace("to meet the machine at the depot, add --via-depot\n"+f.Hint))
 }
