@@ -146,15 +146,17 @@ func (w *world) carriesFiles() {
 
 	w.fails(2, "--to needs --fetch", "run", "kiosk", "--to", w.dir+"/direct", "--", "true")
 	w.fails(2, "--to cannot be used", append(args, "--to", w.dir+"/direct", "--detach")...)
-	for dir, exit := range map[string]int{"/direct": 6, "/fetched": 3} {
-		if r := w.input("input\n", "fleet", append(args, "--to", w.dir+dir)...); r.exit != exit {
-			w.t.Errorf("want the exit code %d with --to %s, got %s", exit, dir, r)
+	w.fails(2, "cannot create", append(args, "--to", data)...)
+	for _, dir := range []string{"/direct", "/fetched"} {
+		if r := w.input("input\n", "fleet", append(args, "--to", w.dir+dir)...); r.exit != 6 || r.out != "input\n" {
+			w.t.Errorf("want the output and the exit code of the script with --to %s, got %s", dir, r)
 		}
 	}
 	w.wantFile("direct/kiosk/result/copy", content)
 	w.wantFile("fetched/kiosk/result/copy", "edited")
 
 	w.fails(0, "cannot fetch", "run", "kiosk", "--id", "missing", "--fetch", "nothing", "--", "true")
+	w.fails(3, "packed no file", "run", "kiosk", "--id", "missing", "--fetch", "nothing", "--to", w.dir+"/missing", "--", "true")
 	w.fails(3, "packed no file", "order", "output", "kiosk/missing", "--to", w.dir+"/missing")
 	w.fails(143, "timed_out", "run", "kiosk", "--id", "cut", "--timeout", "5s", "--fetch", "log", "--", "sh", "-c", "echo so far >log; sleep 600")
 	w.must("fleet", "order", "output", "cut", "--to", w.dir+"/cut")

@@ -1,7 +1,6 @@
 package order
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -50,21 +49,32 @@ func (opts *runOptions) checkDestination(c *command.Call) error {
 	return nil
 }
 
-// storeAfterRun stores the files of the orders that have run. "ran" is the result of following the batch, and counts
-// unless some files cannot be stored.
+// storeAfterRun stores the files of the orders that have run. "ran" is the result of following the batch. A failure of
+// the batch counts more than a failure to store its files.
 func storeAfterRun(ctx context.Context, c *command.Call, client *ordering.Client, id, dir string, ran error) error {
-	found, err := client.Find(ctx, id)
-	if err != nil {
+	someWait, err := storeEnded(ctx, c, client, id, dir)
+	if someWait || err != nil {
+		c.Notef("fleet: to store the other files later: %s", command.Quote("fleet", "order", "output", id, "--to", dir))
+	}
+	if err != nil && (ran == nil || someWait && ctx.Err() == nil) {
 		return err
 	}
-	if slices.ContainsFunc(found.Orders, func(o wire.OrderRecord) bool { return !wire.OrderEnded(o.State) }) {
-		defer c.Notef("fleet: to store the files of the other machines later: %s", command.Quote("fleet", "order", "output", id, "--to", dir))
+	return ran
+}
+
+func storeEnded(ctx context.Context, c *command.Call, client *ordering.Client, id, dir string) (someWait bool, _ error) {
+	found, err := client.Find(ctx, id)
+	if err != nil {
+		return false, err
 	}
+	someWait = slices.ContainsFunc(found.Orders, func(o wire.OrderRecord) bool { return !wire.OrderEnded(o.State) })
 	ended := slices.DeleteFunc(found.Orders, func(o wire.OrderRecord) bool { return o.StartedAt == nil || !wire.OrderEnded(o.State) })
 	if len(ended) == 0 {
-		return ran
+		return someWait, nil
 	}
-	return cmp.Or(storeOrders(ctx, c, client.Finder, follow.NewDepot(client.Depot, client.Finder), ended, dir), ran)
+	aside := *c
+	aside.Stdout = c.Stderr // stdout has only the output of the command
+	return someWait, storeOrders(ctx, &aside, client.Finder, follow.NewDepot(client.Depot, client.Finder), ended, dir)
 }
 
 // storeFetched runs fleet order output --to.
@@ -157,7 +167,7 @@ func storeArchive(ctx context.Context, source *follow.Depot, one *fanout.One, or
 	}
 	if len(differing) > 0 {
 		return "", fault.New(fault.Refused, wire.CodeConflict, "a file exists already with other content, and stays: %s", view.Names(differing)).
-			WithHint("fleet has stored the rest; remove the file, or choose another directory with --to")
+			WithHint("fleet has stored the rest; remove the file, or give fleet order output another directory")
 	}
 	if len(contents.Skipped) > 0 {
 		one.Notef("fleet: links and special files were skipped: %s", strings.Join(contents.Skipped, ", "))

@@ -3,10 +3,12 @@ package order
 import (
 	"cmp"
 	"context"
+	"os"
 	"slices"
 	"time"
 
 	"fleet.example/fleet/core/command"
+	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/workstation/batch"
 	"fleet.example/fleet/core/workstation/batch/follow"
@@ -127,6 +129,11 @@ func (opts *runOptions) run(ctx context.Context, c *command.Call, via reach.Reac
 	if opts.submitOnly {
 		return submitAndList(ctx, c, client, selection, request, opts.wait)
 	}
+	if opts.to.typed {
+		if err := os.MkdirAll(opts.to.dir, 0o700); err != nil {
+			return fault.Usagef("cannot create the directory of --to: %w", err)
+		}
+	}
 	members, err := client.Submit(ctx, request)
 	if err != nil {
 		return err
@@ -136,7 +143,7 @@ func (opts *runOptions) run(ctx context.Context, c *command.Call, via reach.Reac
 	}
 	report := follow.NewReport(c, follow.MachinesOf(members), selection.Many(), opts.group)
 	err = client.Follow(ctx, report, request.Batch, members, opts.detach)
-	if !opts.to.typed || ctx.Err() != nil {
+	if !opts.to.typed {
 		return err
 	}
 	return storeAfterRun(ctx, c, client, request.Batch, opts.to.dir, err)

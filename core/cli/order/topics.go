@@ -8,8 +8,8 @@ var FilesTopic = command.Topic{Name: "files", Summary: "how fleet run brings fil
 a private directory, $FLEET_FILES, which is removed at the end. The command starts there, unless
 --dir or -w is given. If they do not arrive, the exit code is 125.
 
---to DIR stores the fetched files in DIR/MACHINE, and replaces no file. The exit code is 3 if some
-cannot be stored. For a machine that returns later, repeat the command with the same --id.
+--to DIR stores the fetched files in DIR/MACHINE, and replaces no file. If some cannot be stored,
+the exit code is 3 in place of 0 or 8. fleet order output --to stores the files that come later.
 
 ` + eachHelp}
 
