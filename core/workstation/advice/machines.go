@@ -194,12 +194,20 @@ func (f *Facts) unhealthy(m subject) (steps []Step) {
 		case r.Machines[i].Remedy == release.RemedyAgain:
 			steps = append(steps, step(Mend, "to install "+r.Name+" once more", "release", "sync", r.Name, "--again", word(r.Machines[i].Name)).by(m.who))
 		}
-		if i >= 0 && r.Machines[i].Back != nil {
-			back := r.Machines[i].Back
-			steps = append(steps, step(Mend, "if the version is the cause, "+back.Effect(), slices.Concat([]string{"release", "back"}, back.Args)...).by(f.Caller.member()))
-		}
+		steps = append(steps, f.stepsBack(r, m.ID)...)
 	}
 	return append(steps, step(Mend, "mend what the check reports; its next success ends the warning").by(m.who))
+}
+
+// stepsBack returns the step that takes back the version whose check fails on a machine, if there is a way back.
+func (f *Facts) stepsBack(r release.Summary, id string) []Step {
+	i := slices.IndexFunc(r.Machines, func(in release.MachineSummary) bool { return in.ID == id && in.Back != nil })
+	if i < 0 {
+		return nil
+	}
+	back := r.Machines[i].Back
+	args := slices.Concat([]string{"release", "back"}, back.Args)
+	return []Step{step(Mend, "if the version is the cause, "+back.Effect(), args...).by(f.Caller.member())}
 }
 
 func (f *Facts) keptFromDepot(m subject) []Step {

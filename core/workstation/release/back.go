@@ -96,8 +96,12 @@ func (r *Release) narrowBack(typed Selection) (from *Version, _ Selection, _ err
 	all := r.candidates()
 	machines = keep(machines, func(m *machine) bool { return all.assign(m).latest != nil })
 	var parts []Selection
+	blamesTarget := r.blamesTarget(machines)
 	for _, m := range machines {
 		leaves := all.assign(m).latest
+		if blamesTarget {
+			leaves = all.assign(m).target
+		}
 		if leaves.unreadable != nil {
 			return nil, typed, leaves.unreadable
 		}

@@ -1,12 +1,10 @@
 package release
 
 import (
-	"cmp"
 	"fmt"
 	"slices"
 
 	"fleet.example/fleet/core/fault"
-	"fleet.example/fleet/core/protocol/standing"
 	"fleet.example/fleet/core/text/printable"
 	"fleet.example/fleet/core/workstation/view"
 )
@@ -64,8 +62,27 @@ func (r *Release) typable(ring Selection, machines []*machine) Selection {
 	return Selection{Except: labelsOf(others)}
 }
 
-// failsCheck reports whether the machine has its version, and that version's check runs and fails.
-func (s machineState) failsCheck() bool { return s.State == standing.Unhealthy && !s.has.CheckStopped }
+// failsCheck reports whether the check of the version that the machine has runs and fails.
+func (s machineState) failsCheck() bool { return s.has.Unhealthy && !s.has.CheckStopped }
+
+// failsAtTarget reports whether the machine has the version that it should have, and fails that version's check.
+func (s machineState) failsAtTarget() bool {
+	return s.failsCheck() && s.target != nil && s.has.Number == s.target.Mark().Number
+}
+
+// blamesTarget reports whether all these machines have the version that they should have, and one fails its check. A
+// later version that has failed has then left nothing to take back.
+func (r *Release) blamesTarget(machines []*machine) (fails bool) {
+	all := r.candidates()
+	for _, m := range machines {
+		s := r.stateOf(m, all.assign(m))
+		if s.target == nil || s.latest.state == Unproven || !s.isUpToDate() {
+			return false
+		}
+		fails = fails || s.failsAtTarget()
+	}
+	return fails
+}
 
 // checkOneSuspect returns an error if a person who selects no machines can well mean another version than the last
 // change. That is a later version on pilots, or a version that fails its check while the last change passes.
@@ -77,28 +94,23 @@ func (r *Release) checkOneSuspect(last *Version) error {
 	if err != nil {
 		return err
 	}
-	machines = slices.DeleteFunc(machines, func(m machineState) bool { return m.target == nil })
-	lastFails := slices.ContainsFunc(machines, func(m machineState) bool { return m.target.Mark() == last.Mark() && m.failsCheck() })
-	seen := map[int64]bool{last.Mark().Number: true}
+	lastFails := slices.ContainsFunc(machines, func(m machineState) bool { return m.failsAtTarget() && m.target.Mark() == last.Mark() })
 	for _, m := range machines {
-		number := m.target.Mark().Number
-		isSuspect := number > last.Mark().Number || m.failsCheck() && !lastFails
-		if !isSuspect || seen[number] {
+		if m.target == nil || m.target.TakesBack != 0 {
 			continue
 		}
-		seen[number] = true
-		if other := r.hintBack(m.target); other != nil {
-			return r.errTwoSuspects(last, other)
+		if m.target.Mark().Number > last.Mark().Number || m.failsAtTarget() && !lastFails {
+			return fault.Usagef("fleet cannot tell whether to take back %s or %s, so select the machines", m.target.Version, last.Version).
+				WithHint("%s\n%s", r.lineBack(m.target), r.lineBack(last))
 		}
 	}
 	return nil
 }
 
-func (r *Release) errTwoSuspects(last *Version, other *BackHint) error {
-	forLast := ""
-	if own := r.hintBack(last); own != nil {
-		forLast = "to " + own.Effect() + ": " + own.Command()
+// lineBack returns the line of a hint that takes back one version.
+func (r *Release) lineBack(v *Version) string {
+	if back := r.hintBack(v); back != nil {
+		return "to " + back.Effect() + ": " + back.Command()
 	}
-	return fault.Usagef("you can mean %s or %s, so select the machines that go back", other.From, last.Version).
-		WithHint("to %s: %s\n%s", other.Effect(), other.Command(), cmp.Or(forLast, "to see the other machines: fleet release ls "+r.Name))
+	return "to see the machines of " + v.Version + ": fleet release ls " + r.Name
 }

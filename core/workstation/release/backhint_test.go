@@ -35,7 +35,9 @@ func TestBackDoesNotGuessBetweenTwoVersions(t *testing.T) { // R53
 		{pilotedLast, "", nil},
 		{pilotedLast, "pilot", nil},
 		{pilotedLast, "stable pilot", nil},
-		{stableAndBeta, "stable", nil}, // v4 has no way back
+		{stableAndBeta, "stable", []string{beta}}, // v4 has no way back
+		{stableAndBeta + ";v7 good ring=beta;v8 failed ring=beta;v5 good role=kiosk promotion", "pilot", []string{beta, stable}},
+		{stableAndBeta + ";v7 good ring=beta;v8 unproven ring=beta;v5 good role=kiosk promotion", "pilot", []string{stable}},
 	} {
 		_, err := installedRelease(c.links, c.unhealthy).PlanBack(nil)
 		var hints []string
@@ -52,6 +54,7 @@ func TestFailingCheckHasWayBackForItsRing(t *testing.T) { // R53
 	for links, want := range map[string]string{
 		stableAndBeta + ";v7 good ring=beta;v5 good role=kiosk promotion": "v5: till -l ring=beta",
 		stableAndBeta + ";v5 good site=north promotion":                   "v4: till --all",
+		"v3 good role=kiosk;v4 good role=kiosk;v5 failed ring=beta":       "v3: till -l role=kiosk",
 		"v4 good role=kiosk": "",
 	} {
 		var sum Summary
@@ -79,5 +82,17 @@ func TestPromotionHeedsChecksOfPilots(t *testing.T) { // R53
 		if codeOf(err) != c.code || len(p.Effect.Notes) != c.warnings {
 			t.Errorf("%+v: got %q, %v", c, p.Effect.Notes, err)
 		}
+	}
+}
+
+func TestFailedRepairDoesNotHideFailingCheck(t *testing.T) { // R53
+	r := installedRelease(stableAndBeta, "pilot")
+	r.machines[1].report.Repeats = []wire.OrderRecord{{State: wire.OrderDone, Exit: new(1), Release: new(r.Mark())}}
+	if _, err := r.PlanPromotion("v5", nil); codeOf(err) != "version_not_good" {
+		t.Errorf("the promotion gets %v", err)
+	}
+	var sum Summary
+	if err := r.summarize(&sum); err != nil || sum.Counts.Failed != 1 || sum.Machines[1].Back == nil {
+		t.Errorf("want a failed machine with a way back, got %+v, %v", sum.Machines, err)
 	}
 }

@@ -170,7 +170,7 @@ func (r *Release) summarize(sum *Summary) (problem error) {
 		sum.Counts.add(m.State)
 		described := m.describe()
 		described.Remedy = r.remedyFor(m)
-		if m.failsCheck() && m.installed() == ring {
+		if m.failsAtTarget() {
 			if _, known := backHints[ring]; !known {
 				backHints[ring] = r.hintBack(ring)
 			}
