@@ -75,7 +75,7 @@ func commands(b env.Build, via reach.Reach) []*command.Command {
 		install.Commands(b),
 		machine.Commands(via),
 		order.Commands(via),
-		people.Commands(),
+		people.Commands(team.Reopen(b)),
 		rotate.Commands(),
 		[]*command.Command{
 			artifact.Command(b),

@@ -17,7 +17,7 @@ import (
 )
 
 var errRestored = &refusal{http.StatusConflict, wire.ErrorDetail{Code: wire.CodeServerRestored,
-	Message: restoremark.ErrRestored.Error(), Hint: "fleet team sync --invite-file fleet.invite"}}
+	Message: restoremark.ErrRestored.Error(), Hint: "fleet login --invite-file fleet.invite"}}
 
 // closedWhileRestored has the routes that a restored plane refuses even to the administrator who brings it up to date.
 var closedWhileRestored = []string{

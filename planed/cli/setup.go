@@ -40,7 +40,7 @@ or is gone. A new invitation ends no key; after a theft, first run planed recove
 
 setup turns on the audit file and a nightly backup, and writes the recovery key that opens the
 backups. --restore verifies such a backup, and brings the server back with the same URLs and pins.
-It then serves only machines, until an administrator has run fleet team sync --invite-file with the
+It then serves only machines, until an administrator has run fleet login --invite-file with the
 new invitation. Without a team, add --replay-audit or --accept-lost-deletions.`,
 		Flags: append(command.JSONFlags(false),
 			command.String(&opts.URL, "url", "", "`URL` at which machines and people reach the plane: https://HOST[:PORT]"),

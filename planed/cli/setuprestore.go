@@ -58,7 +58,7 @@ func runSetupRestore(ctx context.Context, c *command.Call, opts setupOptions) er
 		return nil
 	}
 	c.Notef("The server now serves only machines. Copy the invitation to the computer of an administrator of the team, and run there:")
-	c.Notef("  fleet team sync --invite-file %s", command.Quote(filepath.Base(opts.InviteFile)))
+	c.Notef("  fleet login --invite-file %s", command.Quote(filepath.Base(opts.InviteFile)))
 	c.Notef("Without a team, run this command again with --replay-audit and a copy of the audit file, or with --accept-lost-deletions.")
 	return nil
 }

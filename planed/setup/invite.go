@@ -59,7 +59,7 @@ func (s *server) checkInviteFile(context.Context) error {
 // invite writes the invitation, and returns false if none is needed.
 func (s *server) invite(ctx context.Context) (bool, error) {
 	if isRestored() {
-		s.Say("invitation", "the server waits for fleet team sync --invite-file with the invitation of its restore; if that is lost, repeat the restore")
+		s.Say("invitation", "the server waits for fleet login --invite-file with the invitation of its restore; if that is lost, repeat the restore")
 		return false, nil
 	}
 	used, err := hasPeople(ctx)
@@ -103,7 +103,7 @@ func (s *server) invite(ctx context.Context) (bool, error) {
 
 func (s *server) putInvitation(atPlane, atDepot secret.Text) error {
 	servers := &invitation.Servers{Plane: s.want.plane, CAPin: s.plane.CAPin, Depot: s.want.depot, DepotPin: s.depotPin, DepotSecret: atDepot}
-	text := invitation.Invitation{Secret: atPlane, Servers: servers}.Format()
+	text := invitation.Invitation{Secret: atPlane, Servers: servers, Restored: isRestored()}.Format()
 	if err := durable.WriteFile(s.InviteFile, []byte(text.Reveal()+"\n"), 0o600); err != nil {
 		return fmt.Errorf("cannot write the invitation: %w", err)
 	}

@@ -83,19 +83,19 @@ planed restore --data files/plane --accept-lost-deletions files/plane/store.db`)
 	w.nothing(server, "root", "ls -d /var/lib/fleet* /etc/fleet-* /usr/local/bin/planed 2>/dev/null")
 	w.sh(server, "root", killRestore)
 	w.setup(server, 9, "--restore latest.backup", url)
-	w.setup(server, 0, "fleet team sync --invite-file fleet.invite", "--restore latest.backup")
+	w.setup(server, 0, "fleet login --invite-file fleet.invite", "--restore latest.backup")
 	w.sh(server, "root", isWholeServer)
 
 	// Even with the invitation, a computer that has missed a removal cannot open the server, because the machine knows better.
 	_, invite = w.freshLaptop(server)
 	mo.fails(9, "server_restored", "login", "--json")
 	w.poll("the machine's return", func() error {
-		if r := mo.run("fleet", "team", "sync", "--invite-file", invite, "--json"); !strings.Contains(r.err, "team_list_older") {
+		if r := mo.run("fleet", "login", "--invite-file", invite, "--json"); !strings.Contains(r.err, "team_list_older") {
 			return errors.New(r.String())
 		}
 		return nil
 	})
-	dana.shows("fleet delete", "team", "sync", "--invite-file", invite)
+	dana.shows("fleet delete", "login", "--invite-file", invite)
 	dana.shows("", "delete", "late")
 	dana.install(late, "dana", "late")
 	dana.must("fleet", "wait", "late", "--for", "ready", "--timeout", longTimeout)

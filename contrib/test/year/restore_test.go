@@ -4,11 +4,11 @@ import (
 	"bytes"
 	"regexp"
 	"slices"
-	"strings"
 	"time"
 
 	depotd "fleet.example/fleet/core/depot/server"
 	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/protocol/invitation"
 	"fleet.example/fleet/core/secret"
 	"fleet.example/fleet/planed/datadir"
 	"fleet.example/fleet/planed/restore"
@@ -55,7 +55,8 @@ func (w *world) restoreFrom(b backup, admins []*person) {
 	w.startServer()
 	w.wait(5 * time.Minute)
 	w.restoredTo = b.at
-	w.openServer(s.invitation(atPlane), admins)
+	invited := invitation.Invitation{Secret: atPlane, Servers: &s.pins, Restored: true}
+	w.openServer(invited.Format().Reveal(), admins)
 	for _, p := range w.withRole(administrator, member) {
 		w.followHints(p)
 	}
@@ -65,22 +66,22 @@ func (w *world) restoreFrom(b backup, admins []*person) {
 	w.backUp()
 }
 
-var restoredHint = regexp.MustCompile(`fleet team sync --invite-file .*`)
+var restoredHint = regexp.MustCompile(`fleet login --invite-file .*`)
 
 // openServer follows the hint of a restored server. An administrator whose computer has missed a change passes the
 // invitation on, as fleet says.
-func (w *world) openServer(invitation string, admins []*person) {
+func (w *world) openServer(invited string, admins []*person) {
 	for _, p := range admins {
-		w.write(p.home, "fleet.invite", invitation)
+		w.write(p.home, "fleet.invite", invited)
 		hint := restoredHint.FindString(w.run(p, "fleet").screen)
 		if hint == "" {
 			w.failf("fleet does not say that the server is restored")
 		}
 		w.counts["hint: server_restored"]++
 		r := w.run(p, hint)
-		if r.exit == fault.NotYet && strings.Contains(r.screen, "--yes") { // no machine of the backup is on
+		if r.exit == fault.NotYet { // machines of the backup are off
 			w.wakeAll()
-			r = w.run(p, hint+" --yes")
+			r = w.run(p, hint+" --accept-risk absent-machines")
 		}
 		if r.worked() {
 			w.tellColleagues(p, r.screen)

@@ -5,9 +5,9 @@ package people
 import "fleet.example/fleet/core/command"
 
 // Commands returns the commands of this package.
-func Commands() []*command.Command {
+func Commands(reopen Reopen) []*command.Command {
 	return []*command.Command{
-		loginCommand(),
+		loginCommand(reopen),
 		logoutCommand(),
 		personCommand(),
 		tokenCommand(),

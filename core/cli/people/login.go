@@ -30,11 +30,15 @@ type Login struct {
 	InviteFile string
 	KeyFile    string
 	Pin        string // replaces the stored root, as --ca-pin does
+	Risks      string // the value of --accept-risk
 	newTeam    string
 	invite     invitation.Invitation
 }
 
-func loginCommand() *command.Command {
+// Reopen logs in with the invitation of a restored server, and brings that server up to date. It prints only notes.
+type Reopen func(context.Context, *command.Call, *Login) (*wire.Whoami, error)
+
+func loginCommand(reopen Reopen) *command.Command {
 	opts := new(Login)
 	return &command.Command{
 		Name:    "login",
@@ -47,6 +51,10 @@ an interruption, run the same command again.
 
 The invitation of fleet team add needs nothing else either, if the depot keeps the team's
 directory. It works once, within a week, and only with the key that was added.
+
+With the invitation of planed setup --restore, an administrator's login repeats the team's
+changes since the backup, and opens the server. If that could let a removed person in, fleet
+stops and names the risk.
 
 Otherwise, without URL, fleet logs in to the plane that --plane names, or else to the
 plane of the last login.
@@ -65,16 +73,23 @@ The login session ends after 12 hours.`,
 			command.String(&opts.InviteFile, "invite-file", "", "`FILE` with the invitation for this key, or - for standard input"),
 			command.String(&opts.KeyFile, "key", "", keyring.Usage),
 			command.String(&opts.newTeam, "new-team", "", "start a team in `DIR` without asking, as fleet team init does"),
+			command.String(&opts.Risks, "accept-risk", "", "open a restored server despite the `RISKS` that fleet has named"),
 		),
 		Light: true,
-		Run:   opts.run,
+		Run:   func(ctx context.Context, c *command.Call) error { return opts.run(ctx, c, reopen) },
 	}
 }
 
-func (opts *Login) run(ctx context.Context, c *command.Call) error {
+func (opts *Login) run(ctx context.Context, c *command.Call, reopen Reopen) error {
 	invite, err := opts.Invitation(c)
 	if err != nil {
 		return err
+	}
+	if invite.Restored {
+		return opts.runRestored(ctx, c, reopen)
+	}
+	if opts.Risks != "" {
+		return fault.Usagef("--accept-risk needs the invitation of planed setup --restore")
 	}
 	var invitedTo *teamdir.Accepted
 	if invite.Directory != nil {
@@ -91,7 +106,7 @@ func (opts *Login) run(ctx context.Context, c *command.Call) error {
 		return err
 	}
 	if !c.WantsJSON() {
-		c.Stdout.Printf("logged in to %s as %s (%s), until %s\n", url, me.Name, me.Role, me.ExpiresAt.Local().Format(time.DateTime))
+		printLogin(c, me)
 	}
 	if invitedTo != nil {
 		err = opts.joinTeam(ctx, c, url, invitedTo)
@@ -102,6 +117,25 @@ func (opts *Login) run(ctx context.Context, c *command.Call) error {
 		return err
 	}
 	return c.Print(me)
+}
+
+func (opts *Login) runRestored(ctx context.Context, c *command.Call, reopen Reopen) error {
+	if opts.url != "" || opts.newTeam != "" {
+		return fault.Usagef("the invitation of a restore takes neither a URL nor --new-team")
+	}
+	me, err := reopen(ctx, c, opts)
+	if err != nil {
+		return err
+	}
+	if c.WantsJSON() {
+		return c.Print(me)
+	}
+	printLogin(c, me)
+	return nil
+}
+
+func printLogin(c *command.Call, me *wire.Whoami) {
+	c.Stdout.Printf("logged in to %s as %s (%s), until %s\n", me.Plane, me.Name, me.Role, me.ExpiresAt.Shown())
 }
 
 // LogIn starts a login session at a plane, and stores it.

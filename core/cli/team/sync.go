@@ -49,7 +49,6 @@ If the plane does not answer, fleet still changes the machines that SSH reaches,
 			command.Bool(&opts.TakeOver, "take-over", "replace another team, or another side of a fork, on the machines"),
 			command.Strings(&keep, "keep", "as an administrator, stop naming the key with this `FINGERPRINT`"),
 			authorizedKeysFlag(opts),
-			command.String(&opts.InviteFile, "invite-file", "", "first bring a restored server up to date, with its invitation `FILE`"),
 			command.Bool(&opts.Yes, "yes", "do not ask before the change"),
 			keyring.Flag(&opts.OrOrder.SignKey),
 		}, syncSpec.Flags()),
@@ -72,14 +71,6 @@ func runSync(ctx context.Context, e *env.Env, c *command.Call, opts *syncOptions
 	machines, err := syncSpec.Parse(c)
 	if err != nil {
 		return err
-	}
-	if opts.InviteFile != "" {
-		if machines.DryRun {
-			return fault.Usagef("--invite-file and --dry-run exclude each other")
-		}
-		if err := bringUpToDate(ctx, c, opts); err != nil {
-			return err
-		}
 	}
 	p, err := teamcall.Plane(c)
 	if err != nil {

@@ -16,39 +16,80 @@ import (
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/text/printable"
 	"fleet.example/fleet/core/workstation/ask"
+	"fleet.example/fleet/core/workstation/env"
 	"fleet.example/fleet/core/workstation/keyring"
 	"fleet.example/fleet/core/workstation/operator"
 	"fleet.example/fleet/core/workstation/release/releasing"
 	"fleet.example/fleet/core/workstation/team"
 	"fleet.example/fleet/core/workstation/team/teamcall"
-	"fleet.example/fleet/core/workstation/view"
 )
 
-// restoredServer is the part of fleet team sync --invite-file that comes before the machines. The server stays closed until the
+// restoredServer is one fleet login with the invitation of a restore. The server stays closed until the
 // last step, and each step can be repeated. The depot opens before the plane, so an open plane means that nothing is left.
 type restoredServer struct {
-	call    *command.Call
-	opts    *syncOptions
-	invited invitation.Invitation
-	key     wire.Signer
-	depot   depot.BuiltIn
-	plane   *operator.Plane
-	from    team.Restored
+	call      *command.Call
+	opts      *syncOptions
+	invited   invitation.Invitation
+	key       wire.Signer
+	depot     depot.BuiltIn
+	plane     *operator.Plane
+	from      team.Restored
+	accepted  []risk
+	witnesses team.Witnesses
+	me        *wire.Whoami
 }
 
-func bringUpToDate(ctx context.Context, c *command.Call, opts *syncOptions) error {
-	r := &restoredServer{call: c, opts: opts}
-	if err := r.read(opts.InviteFile); err != nil {
-		return err
+// Reopen returns the part of fleet login that needs the team.
+func Reopen(b env.Build) people.Reopen {
+	return func(ctx context.Context, c *command.Call, login *people.Login) (*wire.Whoami, error) {
+		r := &restoredServer{call: c, opts: new(syncOptions)}
+		r.opts.OrOrder.SignKey = login.KeyFile
+		if err := r.read(login); err != nil {
+			return nil, err
+		}
+		if err := r.bringUpToDate(ctx); err != nil {
+			return nil, err
+		}
+		if len(r.witnesses.Ahead) > 0 {
+			r.noteLostList()
+		} else if r.me.Role == wire.RoleOwner {
+			r.syncMachines(ctx, b)
+		}
+		return r.me, ctx.Err()
 	}
+}
+
+// syncMachines replaces the orders with the team's list that the restore has ended. The login has succeeded whatever the machines do.
+func (r *restoredServer) syncMachines(ctx context.Context, b env.Build) {
+	r.opts.OrOrder.Detach = true
+	asNotes := *r.call
+	asNotes.Stdout = r.call.Stderr
+	asNotes.JSON = false
+	r.call.Notef("giving the machines the team's keys")
+	sync := env.With(b, func(ctx context.Context, e *env.Env, _ *command.Call) error { return r.opts.RunOnAll(ctx, e, r.plane) })
+	if err := sync(ctx, &asNotes); err != nil && fault.Of(err).Exit != fault.NotYet {
+		r.call.Notef("fleet: warning: not all machines have the team's keys; to try again, run: fleet team sync")
+	}
+}
+
+func (r *restoredServer) bringUpToDate(ctx context.Context) error {
 	at := r.invited.Servers
-	r.depot.Client = depot.NewClient(at.Depot, at.DepotPin, depot.Route{Proxy: proxy.FromEnv(c.Getenv)})
+	r.depot.Client = depot.NewClient(at.Depot, at.DepotPin, depot.Route{Proxy: proxy.FromEnv(r.call.Getenv)})
 	defer r.depot.Close()
 	if err := r.refillDepot(ctx); err != nil {
 		return err
 	}
-	state, err := r.logIn(ctx)
+	if err := r.checkAdmin(); err != nil {
+		if r.from.IsOpen { // a colleague has got the invitation too
+			return r.logIn(ctx)
+		}
+		return err
+	}
+	state, err := r.claimPlane(ctx)
 	if err != nil {
+		return err
+	}
+	if err := r.logIn(ctx); err != nil {
 		return err
 	}
 	r.from.BackupAt = state.BackupAt.Time
@@ -57,16 +98,16 @@ func bringUpToDate(ctx context.Context, c *command.Call, opts *syncOptions) erro
 }
 
 // read finds the invitation and the person's key. It does not open the team, because that would ask the closed depot.
-func (r *restoredServer) read(inviteFile string) (err error) {
-	if r.invited, err = (&people.Login{InviteFile: inviteFile}).Invitation(r.call); err != nil {
+func (r *restoredServer) read(login *people.Login) (err error) {
+	if r.accepted, err = parseRisks(login.Risks); err != nil {
 		return err
 	}
-	if r.invited.Servers == nil {
-		return fault.Usagef("%s is not the invitation of planed setup --restore", inviteFile)
+	if r.invited, err = login.Invitation(r.call); err != nil {
+		return err
 	}
 	p, err := operator.PlaneWithoutTeam(r.call)
 	if err != nil {
-		return err
+		return fault.Of(err).WithHint("the invitation of a restore needs a computer that has used the team\n%s", wire.RestoredHint)
 	}
 	if url := r.invited.Servers.Plane; url != p.URL() {
 		return fault.Usagef("the restored plane is %s, but this computer uses %s", url, p.URL()).
@@ -98,7 +139,12 @@ func (r *restoredServer) usesDepot() bool {
 // refillDepot also fetches what the backup has and this computer lacks.
 func (r *restoredServer) refillDepot(ctx context.Context) (err error) {
 	state, claimErr := r.depot.ClaimRestore(ctx, r.invited.Servers.DepotSecret, r.key.Key)
-	if r.plane, err = teamcall.Plane(r.call); err != nil {
+	operator.FetchTeam(r.call)
+	r.plane, err = teamcall.Plane(r.call)
+	if fault.CodeOf(err) == "no_team" {
+		return fault.Of(err).WithHint(wire.RestoredHint)
+	}
+	if err != nil {
 		return err
 	}
 	if claimErr != nil && r.usesDepot() {
@@ -110,25 +156,19 @@ func (r *restoredServer) refillDepot(ctx context.Context) (err error) {
 	return team.Exchange(ctx, r.session())
 }
 
-func (r *restoredServer) logIn(ctx context.Context) (state wire.RestoreState, err error) {
-	member, key := r.plane.Team().Holder(r.key.Fingerprint)
-	if member == nil || key.Limited || !member.Admin && !r.opts.TakeOver {
-		return state, fault.New(fault.Refused, wire.CodeForbidden, "only an administrator of the team brings a restored server up to date").
-			WithHint("give the invitation to an administrator; if none has a key left, a full member adds --take-over, and so becomes an owner of the plane")
-	}
-	r.from.Self = member.Name
+func (r *restoredServer) claimPlane(ctx context.Context) (state wire.RestoreState, err error) {
 	client, err := planeclient.New(planeclient.Options{URL: r.plane.URL(), RootsPEM: r.plane.RootsPEM(), Context: ctx})
 	if err != nil {
 		return state, err
 	}
 	defer client.Close()
-	claim := wire.RestoreClaim{Invite: r.invited.Secret.Reveal(), PublicKey: r.key.Key, Name: member.Name}
-	if state, err = client.ClaimRestore(ctx, claim); err != nil {
-		return state, err
-	}
+	return client.ClaimRestore(ctx, wire.RestoreClaim{Invite: r.invited.Secret.Reveal(), PublicKey: r.key.Key, Name: r.from.Self})
+}
+
+func (r *restoredServer) logIn(ctx context.Context) (err error) {
 	login := people.Login{KeyFile: r.opts.OrOrder.SignKey}
-	_, err = login.LogIn(ctx, r.call, r.plane.URL())
-	return state, err
+	r.me, err = login.LogIn(ctx, r.call, r.plane.URL())
+	return err
 }
 
 func (r *restoredServer) catchUp(ctx context.Context, state wire.RestoreState) error {
@@ -138,13 +178,14 @@ func (r *restoredServer) catchUp(ctx context.Context, state wire.RestoreState) e
 		return err
 	}
 	defer client.Close()
-	missing, err := team.MissingWitnesses(ctx, r.session(), client, state)
+	r.witnesses, err = team.AskWitnesses(ctx, r.session(), client, state)
 	if err != nil {
 		return err
 	}
-	if err := r.checkOwnList(ctx, client); err != nil {
+	if err := r.checkOwnList(); err != nil {
 		return err
 	}
+	r.from.Dropped = r.witnesses.Dropped
 	left, err := team.CatchUp(ctx, r.session(), client, r.from)
 	if err != nil {
 		return err
@@ -156,11 +197,13 @@ func (r *restoredServer) catchUp(ctx context.Context, state wire.RestoreState) e
 		c.Notef("the server is open already, so fleet has repeated only removals and deletions")
 		return r.openDepot(ctx)
 	}
-	noteLeftovers(c, left, state.BackupAt.Time)
-	if err := r.confirm(ctx, left, missing); err != nil {
+	if err := r.checkMachinesBack(); err != nil {
 		return err
 	}
-	r.opts.Yes = true
+	noteLeftovers(c, left, state.BackupAt.Time)
+	if err := r.confirmUnlisted(ctx, left); err != nil {
+		return err
+	}
 	if err := r.openDepot(ctx); err != nil {
 		return err
 	}
@@ -176,44 +219,6 @@ func (r *restoredServer) catchUp(ctx context.Context, state wire.RestoreState) e
 		}
 	}
 	return nil
-}
-
-// checkOwnList keeps a computer that has missed a removal from letting the removed person in again.
-func (r *restoredServer) checkOwnList(ctx context.Context, client *planeclient.Client) error {
-	err := r.plane.CheckLatestListOfTeam(ctx, client, nil)
-	switch {
-	case err == nil:
-		return nil
-	case r.opts.TakeOver && r.opts.Yes:
-		r.call.Notef("fleet: warning: this computer has missed a change of the team; repeat its fleet team rm or add")
-		return nil
-	}
-	return fault.Of(err).WithHint("%sthe administrator who has last changed the team runs this command, with the same invitation\n"+
-		"if no computer has that change any more, add --take-over and --yes, and then repeat its fleet team rm or add",
-		team.WithGit(r.plane.Team(), operator.PullHint+"\n"))
-}
-
-// confirm lets a person decide if the open server could let somebody in who was removed.
-func (r *restoredServer) confirm(ctx context.Context, left team.Leftovers, missing []string) error {
-	c := r.call
-	if len(missing) > 0 {
-		c.Notef("fleet: warning: these machines are not back yet, and may know of a removal that this computer has missed: %s", view.Names(missing))
-	}
-	if r.opts.Yes || len(missing)+len(left.Unlisted) == 0 {
-		return nil
-	}
-	if c.Interactive() && !c.WantsJSON() {
-		if agreed, err := c.Confirm(ctx, "Open the server for everybody (yes/no)? "); agreed || err != nil {
-			return err
-		}
-	}
-	const closed = "the server stays closed, except to the people who have used its invitation"
-	anyway := c.Again(command.TypedFlag{Name: "yes"})
-	if len(missing) > 0 {
-		return fault.New(fault.NotYet, "machines_not_back", closed).
-			WithHint("try again in a few minutes; if no colleague has changed the team since your last command, run: %s", anyway)
-	}
-	return fault.New(fault.Refused, "not_confirmed", closed).WithHint("end the tokens and keys above that must not work, and then run: %s", anyway)
 }
 
 // sendList gives the list to a depot that does not keep the directory, and makes sure that the depot has it.

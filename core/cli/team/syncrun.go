@@ -37,7 +37,6 @@ type syncOptions struct {
 	AuthorizedKeys    bool
 	AuthorizedKeysSet bool
 	Yes               bool
-	InviteFile        string
 	OrOrder           upkeep.Options
 
 	// agreed skips the preview. It rests on the last reports, which can be older than the change before this one.

@@ -27,6 +27,8 @@ type Invitation struct {
 	TeamPin teamlist.Digest
 	// Servers is set in the invitation that planed setup writes.
 	Servers *Servers
+	// Restored is true, together with Servers, in the invitation of a server that was restored from a backup.
+	Restored bool
 	// Key is a private age key of this invitation alone. The keys of the team are sealed for it in the depot, and so is the
 	// output of a job.
 	Key secret.Text
@@ -59,6 +61,7 @@ const (
 	wordKey         = "key"
 	wordLastingKey  = "lasting-key"
 	wordTeam        = "team"
+	wordRestored    = "restored"
 )
 
 // Format returns the text of the file, without its last line break.
@@ -80,6 +83,9 @@ func (i Invitation) Format() secret.Text {
 	}
 	if s := i.Servers; s != nil {
 		add(wordPlane, s.Plane)
+		if i.Restored {
+			add(wordRestored, "yes")
+		}
 		add(wordCAPin, s.CAPin)
 		add(wordDepot, s.Depot)
 		add(wordDepotSecret, s.DepotSecret.Reveal())
@@ -106,6 +112,7 @@ func Parse(text []byte) (i Invitation, err error) {
 		return Invitation{}, err
 	}
 	if slices.Contains(words, wordPlane) {
+		i.Restored = slices.Contains(words, wordRestored)
 		if i.Servers, err = parseServers(words); err != nil {
 			return Invitation{}, err
 		}

@@ -50,11 +50,6 @@ func (p *Plane) CheckLatestList(ctx context.Context, client *planeclient.Client,
 		return err
 	}
 	v := p.Team()
-	lacks := func(text string) bool {
-		list := teamlist.Digest(text)
-		isSide := slices.ContainsFunc(v.Chain.Sides, func(s teamdir.Side) bool { return s.Pin == list })
-		return list.Valid() && list != v.Chain.Pin && !inForce.Has(list) && !isSide
-	}
 	var atDepot depot.TeamState
 	var asking sync.WaitGroup
 	if builtIn, is := d.BuiltIn(); is {
@@ -62,20 +57,35 @@ func (p *Plane) CheckLatestList(ctx context.Context, client *planeclient.Client,
 	}
 	reports, _ := client.Signers(ctx, machines)
 	asking.Wait()
-	if lacks(atDepot.List) {
+	if p.lacksList(inForce, atDepot.List) {
 		return p.laterListAt("the depot")
 	}
 	for _, id := range machines {
-		held := reports[id].Team
-		if held == nil || held.Identity != string(v.Chain.Identity) || held.Number <= v.List.Number || !lacks(held.List) {
-			continue
-		}
-		if entry, _ := p.TeamEntry(id); entry.ID != "" && p.hasSignedList(id, reports[id]) && !p.HasTeamChange(TeamChange{Kind: ChangeDeleted, Subject: id}) {
+		if p.HasLaterList(inForce, id, reports[id]) {
+			entry, _ := p.TeamEntry(id) // HasLaterList has read it
 			f := p.laterListAt(cmp.Or(entry.Name, id))
 			return f.WithHint("%s\nif the machine has invented the list, run: fleet delete %s", f.Hint, id)
 		}
 	}
 	return ctx.Err()
+}
+
+// HasLaterList reports whether a machine of the team has confirmed a list that follows those of TeamLists.
+func (p *Plane) HasLaterList(inForce *teamlist.InForce, machine string, report wire.MachineSigners) bool {
+	v := p.Team()
+	held := report.Team
+	if held == nil || held.Identity != string(v.Chain.Identity) || held.Number <= v.List.Number || !p.lacksList(inForce, held.List) {
+		return false
+	}
+	entry, _ := p.TeamEntry(machine)
+	return entry.ID != "" && p.hasSignedList(machine, report) && !p.HasTeamChange(TeamChange{Kind: ChangeDeleted, Subject: machine})
+}
+
+func (p *Plane) lacksList(inForce *teamlist.InForce, digest string) bool {
+	chain := p.Team().Chain
+	list := teamlist.Digest(digest)
+	isSide := slices.ContainsFunc(chain.Sides, func(s teamdir.Side) bool { return s.Pin == list })
+	return list.Valid() && list != chain.Pin && !inForce.Has(list) && !isSide
 }
 
 // CheckLatestListOfTeam is CheckLatestList for all machines of the team.

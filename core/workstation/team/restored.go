@@ -35,6 +35,8 @@ type Restored struct {
 	// IsOpen means that people can have changed the plane since the restore. CatchUp then only takes away.
 	IsOpen bool
 	Self   string // the name of the member who catches up, and must stay an owner for that
+	// Dropped is Witnesses.Dropped.
+	Dropped []string
 }
 
 // catchUp is one run of CatchUp.
@@ -63,7 +65,7 @@ func CatchUp(ctx context.Context, s Session, client *planeclient.Client, from Re
 	if u.entries, err = s.Dirs.TeamMachines(s.Plane.Team()); err != nil {
 		return Leftovers{}, err
 	}
-	for _, step := range []func(context.Context) error{u.removals, u.members, u.machines, u.images, u.unlisted} {
+	for _, step := range []func(context.Context) error{u.removals, u.members, u.dropped, u.machines, u.images, u.unlisted} {
 		if err := step(ctx); err != nil {
 			return Leftovers{}, err
 		}
@@ -87,6 +89,20 @@ func (u *catchUp) removals(ctx context.Context) error {
 	}
 	for _, person := range r.Persons.Persons {
 		if err := u.end(ctx, person.Name, planEnding(u.Plane.Team(), person, r.Tokens)); err != nil {
+			return fmt.Errorf("cannot repeat a removal for %s: %w", person.Name, err)
+		}
+	}
+	return nil
+}
+
+// dropped ends the access of the keys that a lost list has removed.
+func (u *catchUp) dropped(ctx context.Context) error {
+	r, err := u.registers(ctx)
+	if err != nil {
+		return err
+	}
+	for _, person := range r.Persons.Persons {
+		if err := u.end(ctx, person.Name, planDropping(person, r.Tokens, u.Dropped)); err != nil {
 			return fmt.Errorf("cannot repeat a removal for %s: %w", person.Name, err)
 		}
 	}
@@ -125,8 +141,11 @@ func (u *catchUp) members(ctx context.Context) error {
 	saved := slices.IndexFunc(lists, func(l *teamlist.Signed) bool { return slices.Contains(u.Saved, string(l.Digest)) })
 	since := lists[max(saved, 0):]
 	for _, member := range u.Plane.Team().People {
-		demote := member.Name != u.Self && wasDemoted(member, since)
-		err := u.member(ctx, member, saved < 0 || hasChanged(member.Name, since), demote)
+		err := u.member(ctx, member, history{
+			changed:  saved < 0 || hasChanged(member.Name, since),
+			demoted:  member.Name != u.Self && wasDemoted(member, since),
+			promoted: saved >= 0 && wasPromoted(member, since),
+		})
 		if fault.CodeOf(err) == wire.CodeConflict { // only a person can settle it
 			u.Notef("fleet: warning: %s has the login of the backup: %s\nhint: %s", member.Name, fault.Of(err).Msg, fault.Of(err).Hint)
 		} else if err != nil {
@@ -137,7 +156,7 @@ func (u *catchUp) members(ctx context.Context) error {
 }
 
 // member leaves the login alone unless the list has changed the member, because an owner can have narrowed it before the backup.
-func (u *catchUp) member(ctx context.Context, member teamdir.Person, changed, demote bool) error {
+func (u *catchUp) member(ctx context.Context, member teamdir.Person, h history) error {
 	persons, err := u.client.Persons(ctx)
 	if err != nil {
 		return err
@@ -146,20 +165,20 @@ func (u *catchUp) member(ctx context.Context, member teamdir.Person, changed, de
 	hasNamesake := slices.ContainsFunc(persons.Persons, func(p wire.Person) bool { return p.Name == member.Name })
 	wasLetIn := hasNamesake || len(member.Readers) > 0 || slices.ContainsFunc(fingerprintsOf(member), u.accepted.WasInvited)
 	switch {
-	case person == nil && (!wasLetIn || !changed || u.IsOpen):
+	case person == nil && (!wasLetIn || !h.changed || u.IsOpen):
 		u.left.NoLogin = append(u.left.NoLogin, member.Name)
 		return nil
-	case u.IsOpen && (person.Locked || !demote && person.Role != wire.RoleLimited):
+	case u.IsOpen && (person.Locked || !h.demoted && person.Role != wire.RoleLimited):
 		return nil
-	case !changed:
+	case !h.changed:
 		return u.addedKeys(ctx, member, person.Name)
 	}
-	grant, err := PlanGrant(u.Plane.Team(), u.entries, member.Name, persons.Persons, demote)
-	if err != nil || grant.Limits && !demote {
+	grant, err := PlanGrant(u.Plane.Team(), u.entries, member.Name, persons.Persons, h.demoted)
+	if err != nil || grant.Limits && !h.demoted {
 		return err
 	}
 	if person != nil {
-		grant.Request = narrowed(grant.Request, *person, u.isNewKey)
+		grant.Request = narrowed(grant.Request, *person, h.promoted, u.isNewKey)
 	}
 	if len(grant.Request.Keys) == 0 {
 		return nil
@@ -281,26 +300,6 @@ func (u *catchUp) unlisted(ctx context.Context) error {
 	r, err := u.registers(ctx)
 	u.left.Unlisted = unlistedAtPlane(u.Plane.Team(), r, time.Now())
 	return err
-}
-
-// MissingWitnesses returns the names of the machines whose next check could show that this computer has missed a list.
-func MissingWitnesses(ctx context.Context, s Session, client *planeclient.Client, state wire.RestoreState) ([]string, error) {
-	entries, err := s.Plane.TeamEntries()
-	if err != nil {
-		return nil, err
-	}
-	var ids []string
-	for _, entry := range entries {
-		ids = append(ids, entry.ID)
-	}
-	reports, err := client.Signers(ctx, ids)
-	silent := map[string]float64{}
-	for _, entry := range entries {
-		if age := reports[entry.ID].AgeS; age != nil {
-			silent[view.MachineName(entry.Name, entry.ID)] = *age
-		}
-	}
-	return missingWitnesses(silent, state.AgeS, time.Since(state.BackupAt.Time).Seconds()), err
 }
 
 // deletedAmong returns those of the machines that the team has deleted.

@@ -46,6 +46,40 @@ func planEnding(v *teamdir.View, person wire.Person, tokens []wire.Token) (e end
 	return e
 }
 
+// planDropping is planEnding for keys whose removal only the machines know.
+func planDropping(person wire.Person, tokens []wire.Token, dropped []string) (e ending) {
+	isDropped := func(fingerprint string) bool { return slices.Contains(dropped, fingerprint) }
+	for _, key := range person.Keys {
+		if isDropped(key.Fingerprint) || slices.ContainsFunc(key.AddedWith, isDropped) {
+			e.keys = append(e.keys, key.Fingerprint)
+		}
+	}
+	if person.Locked || len(e.keys) == 0 {
+		return ending{}
+	}
+	if len(e.keys) == len(person.Keys) {
+		return ending{lock: true}
+	}
+	for _, token := range tokens {
+		if token.Owner == person.Name {
+			e.tokens = append(e.tokens, token.Name)
+		}
+	}
+	return e
+}
+
+// history is what the lists since the backup have done to a member.
+type history struct{ changed, demoted, promoted bool }
+
+// wasPromoted reports whether a member has become an administrator. Only then does the list raise a role at the plane, which an
+// owner can also have lowered on purpose.
+func wasPromoted(member teamdir.Person, lists []*teamlist.Signed) bool {
+	return member.Admin && slices.ContainsFunc(lists, func(l *teamlist.Signed) bool {
+		earlier := l.Member(member.Name)
+		return earlier == nil || !earlier.Admin
+	})
+}
+
 // wasDemoted reports whether an earlier list has given a member a wider role. Only then does the list lower a role at the
 // plane, which an owner can also have raised on purpose.
 func wasDemoted(member teamdir.Person, lists []*teamlist.Signed) bool {
@@ -91,9 +125,9 @@ func hasKey(person wire.Person, fingerprint string) bool {
 }
 
 // narrowed leaves out of a request what an owner has kept from a person.
-func narrowed(r wire.AccessRequest, person wire.Person, isNew func(fingerprint string) bool) wire.AccessRequest {
-	if person.Role == wire.RoleMember && r.Role == wire.RoleOperator {
-		r.Role = wire.RoleMember
+func narrowed(r wire.AccessRequest, person wire.Person, promoted bool, isNew func(fingerprint string) bool) wire.AccessRequest {
+	if !promoted && person.Role != wire.RoleLimited && wire.Outranks(r.Role, person.Role) {
+		r.Role = person.Role
 	}
 	r.Keys = slices.DeleteFunc(r.Keys, func(access wire.AccessKey) bool {
 		key, err := teamlist.ParseKey(access.PublicKey)

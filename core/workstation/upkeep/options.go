@@ -26,6 +26,7 @@ type Options struct {
 	window   batch.Window
 	SignKey  string
 	Batch    string // the ID of the batch; empty for a random one
+	Detach   bool   // leave the orders, and do not wait for them
 	// SignsOverSSH means that the command can need --sign-key without an order.
 	SignsOverSSH bool
 	// Find, if set, looks up the machines of a command without --or-order.

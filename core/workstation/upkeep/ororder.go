@@ -180,7 +180,7 @@ func (r *orOrder) carryOut(ctx context.Context, machines []fanout.Machine) error
 	if ctx.Err() != nil {
 		return batch.Interrupted("batch", id)
 	}
-	err := r.client.Follow(ctx, report, id, ordered, false)
+	err := r.client.Follow(ctx, report, id, ordered, r.opts.Detach)
 	if finisher, ok := r.change.(Finisher); ok && ctx.Err() == nil {
 		finishErr := finisher.Finish(ctx, r.client.Batches, ordered) // also after a failure, for the orders that have succeeded
 		err = cmp.Or(err, finishErr)

@@ -1,0 +1,148 @@
+package team
+
+import (
+	"context"
+	"slices"
+	"strings"
+
+	"fleet.example/fleet/core/command"
+	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/protocol/teamdir"
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/workstation/operator"
+	"fleet.example/fleet/core/workstation/team"
+	"fleet.example/fleet/core/workstation/view"
+)
+
+// risk is a reason to keep a restored server closed. A person accepts each risk by its name, so that neither a habit nor the
+// answer to another risk lets a removed person in.
+type risk string
+
+const (
+	riskNoAdmin        risk = "no-admin"
+	riskLostChange     risk = "lost-change"
+	riskAbsentMachines risk = "absent-machines"
+	riskOldAccess      risk = "old-access"
+)
+
+const staysClosed = "the server stays closed, except to the people who have used its invitation"
+
+func parseRisks(text string) (risks []risk, err error) {
+	for _, name := range strings.Fields(strings.ReplaceAll(text, ",", " ")) {
+		if !slices.Contains([]risk{riskNoAdmin, riskLostChange, riskAbsentMachines, riskOldAccess}, risk(name)) {
+			return nil, fault.Usagef("--accept-risk: unknown risk %q", name).WithHint("leave out the flag, and fleet names each risk that it finds")
+		}
+		risks = append(risks, risk(name))
+	}
+	return risks, nil
+}
+
+func (r *restoredServer) accepts(one risk) bool { return slices.Contains(r.accepted, one) }
+
+// accepting returns the command that accepts one more risk.
+func (r *restoredServer) accepting(more risk) string {
+	value := ""
+	for _, earlier := range r.accepted {
+		value += string(earlier) + ","
+	}
+	return r.call.Again(command.TypedFlag{Name: "accept-risk", Value: value + string(more), Valued: true})
+}
+
+// isDropped reports whether the machines accept none of a member's keys any more.
+func (r *restoredServer) isDropped(member teamdir.Person) bool {
+	for _, key := range member.Keys {
+		if !slices.Contains(r.witnesses.Dropped, key.Fingerprint) {
+			return false
+		}
+	}
+	return true
+}
+
+// passOn returns the hint that names the other administrators.
+func (r *restoredServer) passOn() string {
+	var names []string
+	for _, member := range r.plane.Team().People {
+		if member.Admin && member.Name != r.from.Self && !r.isDropped(member) {
+			names = append(names, member.Name)
+		}
+	}
+	const login = "fleet login --invite-file fleet.invite"
+	if len(names) == 0 {
+		return "copy the invitation to the computer that has last changed the team, and run there: " + login
+	}
+	return "give the invitation to " + strings.Join(names, " or ") + ", who runs: " + login
+}
+
+// checkAdmin also notes the person's name.
+func (r *restoredServer) checkAdmin() error {
+	refusal := fault.New(fault.Refused, wire.CodeForbidden, "only an administrator of the team brings a restored server up to date")
+	member, key := r.plane.Team().Holder(r.key.Fingerprint)
+	if member == nil || key.Limited {
+		return refusal.WithHint("%s", r.passOn())
+	}
+	r.from.Self = member.Name
+	if member.Admin || r.accepts(riskNoAdmin) {
+		return nil
+	}
+	return refusal.WithHint("%s\nif no administrator has a key left, this makes you an owner of the plane: %s", r.passOn(), r.accepting(riskNoAdmin))
+}
+
+// checkOwnList keeps a computer that has missed a removal from letting the removed person in again.
+func (r *restoredServer) checkOwnList() error {
+	ahead := r.witnesses.Ahead
+	if len(ahead) == 0 {
+		return nil
+	}
+	refusal := fault.New(fault.Refused, "team_list_older", "this computer has missed a change of the team that has reached %s", view.Names(ahead))
+	hint := team.WithGit(r.plane.Team(), operator.PullHint+"\n") + r.passOn()
+	if slices.Contains(r.witnesses.Dropped, r.key.Fingerprint) {
+		return refusal.WithHint("%s\nthat change has removed your key; if the machine has invented it, run: %s", hint, command.Quote("fleet", "delete", ahead[0]))
+	}
+	if r.accepts(riskLostChange) {
+		return nil
+	}
+	return refusal.WithHint("%s\nonly if no computer has that change any more, run: %s", hint, r.accepting(riskLostChange))
+}
+
+// noteLostList says how to repeat a change that only the machines have.
+func (r *restoredServer) noteLostList() {
+	c := r.call
+	c.Notef("The team still lacks the lost change, so the depot accepts the keys that it has removed. Repeat the change now:")
+	for _, member := range r.plane.Team().People {
+		if r.isDropped(member) {
+			c.Notef("  %s", command.Quote("fleet", "team", "rm", member.Name))
+			continue
+		}
+		for _, key := range member.Keys {
+			if slices.Contains(r.witnesses.Dropped, key.Fingerprint) {
+				c.Notef("  %s", command.Quote("fleet", "team", "rm", member.Name, "--key", key.Fingerprint))
+			}
+		}
+	}
+	c.Notef("  fleet team sync --take-over")
+}
+
+func (r *restoredServer) checkMachinesBack() error {
+	missing := r.witnesses.Missing
+	if len(missing) == 0 || r.accepts(riskAbsentMachines) {
+		return nil
+	}
+	return fault.New(fault.NotYet, "machines_not_back", "these machines are not back yet, and may know of a removal that this computer has missed: %s", view.Names(missing)).
+		WithHint("%s; try again in a few minutes\nif you are sure that nobody has changed the team since your last command, run: %s",
+			staysClosed, r.accepting(riskAbsentMachines))
+}
+
+// confirmUnlisted lets a person end the tokens and keys that noteLeftovers has named, before they work again.
+func (r *restoredServer) confirmUnlisted(ctx context.Context, left team.Leftovers) error {
+	c := r.call
+	if len(left.Unlisted) == 0 || r.accepts(riskOldAccess) {
+		return nil
+	}
+	if c.Interactive() && !c.WantsJSON() {
+		if agreed, err := c.Confirm(ctx, "Open the server, also for the tokens and keys above (yes/no)? "); agreed || err != nil {
+			return err
+		}
+	}
+	return fault.New(fault.Refused, "not_confirmed", staysClosed).
+		WithHint("end the tokens and keys above that must not work, and then run: %s", r.accepting(riskOldAccess))
+}
