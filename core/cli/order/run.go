@@ -15,6 +15,7 @@ import (
 	"fleet.example/fleet/core/workstation/batch/ordering"
 	"fleet.example/fleet/core/workstation/fanout"
 	"fleet.example/fleet/core/workstation/reach"
+	"fleet.example/fleet/core/workstation/release/releasing"
 )
 
 // runOptions holds the flags of fleet run and fleet order submit.
@@ -103,14 +104,14 @@ func (opts *runOptions) run(ctx context.Context, c *command.Call, via reach.Reac
 	if err != nil {
 		return err
 	}
+	if opts.release.set {
+		return releasing.WithClient(c, via, opts.signKey, func(client *ordering.Client) error { return opts.publish(ctx, c, client, selection, job) })
+	}
 	client, err := ordering.Open(c, via, opts.signKey)
 	if err != nil {
 		return err
 	}
 	defer client.Close()
-	if opts.release.set {
-		return opts.publish(ctx, c, client, selection, job)
-	}
 	if job.Machines, err = selection.Machines(ctx, c, client.FindMachine); err != nil {
 		return err
 	}

@@ -9,6 +9,7 @@ import (
 	"fleet.example/fleet/core/workstation/batch/ordering"
 	"fleet.example/fleet/core/workstation/reach"
 	"fleet.example/fleet/core/workstation/release"
+	"fleet.example/fleet/core/workstation/release/releasing"
 )
 
 // Command returns fleet release.
@@ -54,14 +55,11 @@ type opened struct {
 
 // withReleases reads the releases with these names, or all, and calls use().
 func withReleases(ctx context.Context, c *command.Call, via reach.Reach, signKey string, names []string, use func(opened) error) error {
-	client, err := ordering.Open(c, via, signKey)
-	if err != nil {
-		return err
-	}
-	defer client.Close()
-	book, err := release.Open(ctx, client.Batches, names...)
-	if err != nil {
-		return err
-	}
-	return use(opened{client, book})
+	return releasing.WithClient(c, via, signKey, func(client *ordering.Client) error {
+		book, err := release.Open(ctx, client.Batches, names...)
+		if err != nil {
+			return err
+		}
+		return use(opened{client, book})
+	})
 }

@@ -199,3 +199,6 @@ func ExchangeError(c *command.Call) error {
 	defer k.mu.Unlock()
 	return k.failed
 }
+
+// Fetch gets what colleagues have changed since the command began. A failure is only a warning.
+func Fetch(c *command.Call, p *operator.Plane) { carrierOf(c).Fetch(p) }
