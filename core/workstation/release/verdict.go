@@ -274,12 +274,27 @@ func (r *Release) fateOf(mark wire.ReleaseMark, v *Version) string {
 		fallback = "their last good version"
 	}
 	switch {
-	case len(r.gaps) > 0 && r.gaps[0].number > good[len(good)-1].Number, len(good) < len(r.inForce()):
-		return fmt.Sprintf("%s %s, and the version before it is lost or undecided; publish a new version", what, StateWords(v.state))
+	case slices.ContainsFunc(r.fallbacksOf(v), func(earlier *Version) bool { return !isGood(earlier) || r.checkAfterGaps(earlier) != nil }):
+		return fmt.Sprintf("%s %s, and an earlier version is lost or undecided; a full member sees the next step with: fleet", what, StateWords(v.state))
 	case v.batch != nil && v.batch.Counts.Succeeded > 0:
 		return fmt.Sprintf("%s %s, but some machines have it; to return them to %s: fleet release back %s", what, StateWords(v.state), fallback, r.Name)
 	}
 	return fmt.Sprintf("%s %s; machines that return or come later get %s", what, StateWords(v.state), fallback)
+}
+
+// fallbacksOf returns the versions that the machines of an ended version should have. A job cannot read selections, so it
+// gets all versions in force back to the last one of the same ring.
+func (r *Release) fallbacksOf(ended *Version) (list []*Version) {
+	all := r.candidates()
+	for _, v := range r.inForce() {
+		if ended.body == nil || slices.ContainsFunc(r.machines, func(m *machine) bool { return ended.selects(m) && all.assign(m).target == v }) {
+			list = append(list, v)
+		}
+		if r.ringKey(v) == r.ringKey(ended) {
+			break
+		}
+	}
+	return list
 }
 
 // StateWords returns the words that follow a version in a sentence about its state.
