@@ -57,6 +57,7 @@ func readImage(file, rootsPEM string) (i image, err error) {
 type program struct {
 	version, secret string
 	crashed         bool
+	published       time.Time
 }
 
 // device is a disk that was flashed once. All its fields but `stop` outlast a boot.

@@ -9,6 +9,8 @@
 //  2. A hint takes away no machine, person, release or secret, unless it has said so.
 //  3. If fleet is content, the model is too (model_test.go): each machine that is on has its version and its own secret, and
 //     no machine obeys a removed key.
+//  4. Opening a restored server installs nothing. A machine keeps a lost version until a later one selects it, and the
+//     other machines get the versions of the backup.
 //
 // # What is real
 //

@@ -1,6 +1,7 @@
 package year
 
 import (
+	"regexp"
 	"slices"
 	"strings"
 	"time"
@@ -171,6 +172,9 @@ func (s *sitting) conditionHolds(item advice.Item, step advice.Step) bool {
 		return len(machines) > 0 && !machines[0].isOn() && s.oneIn(3)
 	case strings.HasPrefix(step.Command, "fleet delete"):
 		return len(machines) == 0 || item.Kind == "not_at_plane"
+	case strings.HasPrefix(step.Command, "fleet release promote"):
+		_, name, _ := strings.Cut(step.Command, "=")
+		return slices.Contains(s.promoted, name)
 	case strings.HasPrefix(step.Command, "fleet order retry"):
 		return !strings.Contains(step.Command, brokenSuffix)
 	case strings.HasPrefix(step.Text, "if the version is the cause"): // in the story, no broken version becomes good
@@ -183,6 +187,11 @@ func (s *sitting) conditionHolds(item advice.Item, step advice.Step) bool {
 
 // noteEffect tells the model of a decision that a hint has made.
 func (s *sitting) noteEffect(words []string) {
+	for _, v := range s.versions {
+		if slices.Contains(words, "promote") && slices.Contains(words, v.release+"="+v.name) {
+			v.selectors = append(v.selectors, allLoggers)
+		}
+	}
 	for _, m := range s.named(words...) {
 		switch {
 		case words[1] == "delete":
@@ -215,12 +224,14 @@ func (s *sitting) doByHand(item advice.Item, step advice.Step) bool {
 	}
 	switch {
 	case strings.Contains(step.Text, "publish a") && item.Kind == "release_stopped":
-		s.publishAgain(item, step)
+		s.publishAgain(item.Problem)
+	case strings.Contains(step.Text, "publish it again"):
+		s.publishAgain(step.Text)
 	case item.Kind == "not_in_team" && step.Who != "": // the colleague goes on
 		s.person = s.addressees(step)[0]
 	case strings.Contains(step.Text, "--each"):
 		s.verifyNoLoss() // the person's own copy must not hide a loss
-		s.typeHint(s.person, "fleet release sync logger"+s.eachFlag(s.person))
+		s.typeHint(s.person, syncHint.FindString(step.Text)+s.eachFlag(s.person))
 	case step.Who == "somebody at the machine" && slices.ContainsFunc(machines, func(m *machine) bool { return !m.isOn() }):
 		s.wake(machines...)
 	case strings.HasPrefix(step.Text, "wait"):
@@ -232,18 +243,12 @@ func (s *sitting) doByHand(item advice.Item, step advice.Step) bool {
 	return true
 }
 
-func (s *sitting) publishAgain(item advice.Item, step advice.Step) {
-	flags := ""
-	if strings.Contains(step.Text, "--accept-gap") {
-		flags = " --accept-gap"
+var syncHint = regexp.MustCompile(`fleet release sync \w+( --again \S+)*`)
+
+func (s *sitting) publishAgain(text string) {
+	if strings.Contains(text, tide) {
+		s.publish(s.person, tide, coast, "")
+	} else {
+		s.publish(s.person, logger, allLoggers, "")
 	}
-	if strings.Contains(item.Problem, tide) {
-		s.publish(s.person, tide, coast, flags)
-		return
-	}
-	if !s.secretChanged.Before(s.restoredTo) || len(s.former) > 0 && strings.Contains(step.Text, "has left") {
-		flags += s.eachFlag(s.person)
-	}
-	s.publish(s.person, logger, allLoggers, flags)
-	s.reversible = false // no way back leads over a gap
 }

@@ -1,6 +1,7 @@
 package year
 
 import (
+	"cmp"
 	"slices"
 	"strings"
 	"time"
@@ -21,14 +22,15 @@ const (
 
 // model is what the people have asked for. It uses none of fleet's code to decide what a machine should have.
 type model struct {
-	people        []*person
-	former        []*person
-	machines      []*machine
-	versions      []*version        // the good ones, the latest last
-	secrets       map[string]string // by the names of machines
-	reversible    bool              // the latest version of logger is good, and takes no other back
-	secretChanged time.Time
-	restoredTo    time.Time // the time of the backup that was restored last
+	people     []*person
+	former     []*person
+	machines   []*machine
+	versions   []*version           // the good ones, the latest last
+	secrets    map[string]string    // by the names of machines
+	reversible bool                 // the latest version of logger is good, and takes no other back
+	secretMade map[string]time.Time // by the secret
+	promoted   []string             // the names of versions, also if a restore has lost the promotion
+	restoredTo time.Time            // the time of the backup that was restored last
 }
 
 // machine is a name with the device that has it now.
@@ -43,6 +45,9 @@ type version struct {
 	release, name string
 	selectors     []string // labels, or names of machines
 	takenBack     bool
+	// A lost version selects no machine. Only one device keeps it, with the secret that it had.
+	keptBy     *device
+	keptSecret string
 }
 
 func (m *machine) matches(selector string) bool {
@@ -66,7 +71,18 @@ func (m *model) matching(selector string) []*machine {
 // latest returns the latest good version of a release that selects all these machines, or nil.
 func (m *model) latest(release string, machines ...*machine) *version {
 	for _, v := range slices.Backward(m.versions) {
-		if v.release == release && !v.takenBack && len(where(machines, v.selects)) == len(machines) {
+		if v.release == release && !v.takenBack && v.keptBy == nil && len(where(machines, v.selects)) == len(machines) {
+			return v
+		}
+	}
+	return nil
+}
+
+// wanted is like latest for one machine, but also returns a lost version that the machine keeps.
+func (m *model) wanted(release string, on *machine) *version {
+	latest := m.latest(release, on)
+	for _, v := range slices.Backward(m.versions) {
+		if v == latest || v.release == release && v.keptBy == on.device {
 			return v
 		}
 	}
@@ -89,7 +105,7 @@ func (w *world) verifyPrograms(m *machine) {
 	}
 	for _, release := range []string{logger, tide} {
 		has := m.program(release)
-		switch want := w.latest(release, m); {
+		switch want := w.wanted(release, m); {
 		case want == nil:
 		case has.version != want.name:
 			w.failf("fleet is content, but %s lacks its version: it has %s=%s, and should have %s", m.name, release, has.version, want.name)
@@ -97,11 +113,12 @@ func (w *world) verifyPrograms(m *machine) {
 			w.failf("fleet is content, but %s has crashed on %s", release, m.name)
 		}
 	}
+	want := cmp.Or(w.wanted(logger, m).keptSecret, w.secrets[m.name])
 	switch has := m.program(logger).secret; {
 	case !strings.HasPrefix(has, m.name+"/"):
 		w.failf("fleet is content, but %s has another's secret: %q", m.name, has)
-	case has != w.secrets[m.name]:
-		w.failf("fleet is content, but %s has the secret %s, and should have %s", m.name, has, w.secrets[m.name])
+	case has != want:
+		w.failf("fleet is content, but %s has the secret %s, and should have %s", m.name, has, want)
 	}
 }
 

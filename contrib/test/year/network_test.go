@@ -7,6 +7,7 @@ import (
 	"net"
 	"os"
 	"sync"
+	"sync/atomic"
 	"syscall"
 	"time"
 )
@@ -55,6 +56,9 @@ type uplink struct {
 	// limit, unless it is 0, is the last write that arrives. The process gets no answer to it, and `stalled` is closed.
 	limit   int
 	stalled chan struct{}
+	// duringUpload, unless it is nil, runs once when the process has sent half of largeUpload.
+	duringUpload func()
+	sentBytes    atomic.Int64
 
 	mu     sync.Mutex
 	writes int
@@ -101,6 +105,16 @@ func (u *uplink) carries(fromServer bool) bool {
 		}
 	}
 	return true
+}
+
+// largeUpload is more bytes than a command sends without files.
+const largeUpload = 1 << 20
+
+func (u *uplink) countSent(n int64) {
+	sent := u.sentBytes.Add(n)
+	if u.duringUpload != nil && sent-n < largeUpload/2 && sent >= largeUpload/2 {
+		u.duringUpload()
+	}
 }
 
 // cut closes all connections, as the end of a process does.
@@ -163,6 +177,9 @@ func (c *conn) Read(p []byte) (int, error) {
 }
 
 func (c *conn) Write(p []byte) (n int, err error) {
+	if !c.atServer {
+		c.uplink.countSent(int64(len(p)))
+	}
 	if !c.uplink.carries(c.atServer) {
 		return len(p), nil
 	}

@@ -8,7 +8,7 @@ import (
 
 func (w *world) newSecret(m *machine) {
 	w.secrets[m.name] = w.fresh(m.name + "/")
-	w.secretChanged = time.Now()
+	w.secretMade[w.secrets[m.name]] = time.Now()
 }
 
 // eachFlag gives a person the present secrets.
@@ -73,6 +73,7 @@ func (w *world) promote() {
 	v := w.latest(logger)
 	others := where(w.machines, func(m *machine) bool { return m.program(logger).version != v.name && !v.selects(m) })
 	w.awakeAmong(others)
+	w.promoted = append(w.promoted, v.name)
 	w.carryOut(change{by: w.anyone(administrator, member), line: "fleet release promote logger=" + v.name + " --canary 1",
 		apply: func() { v.selectors = append(v.selectors, allLoggers) },
 		shows: func() bool { return v.isOnAny(others) }})

@@ -2,6 +2,7 @@ package year
 
 import (
 	"bytes"
+	"maps"
 	"regexp"
 	"slices"
 	"time"
@@ -18,11 +19,17 @@ import (
 type backup struct {
 	at           time.Time
 	plane, depot *bytes.Buffer
+	// The model had these at that time.
+	versions []version
+	secrets  map[string]string
 }
 
 func (w *world) backUp() {
 	s := w.server
-	b := backup{time.Now(), new(bytes.Buffer), new(bytes.Buffer)}
+	b := backup{at: time.Now(), plane: new(bytes.Buffer), depot: new(bytes.Buffer), secrets: maps.Clone(w.secrets)}
+	for _, v := range w.versions {
+		b.versions = append(b.versions, *v)
+	}
 	w.check(restore.SavePlane(w.t.Context(), b.plane, s.planeDir, s.plane, b.at))
 	w.check(depotd.Backup(b.depot, s.depotDir))
 	w.check(datadir.RecordBackup(s.planeDir, b.at))
@@ -54,7 +61,7 @@ func (w *world) restoreFrom(b backup, admins []*person) {
 	w.check(depotd.Restore(b.depot, s.depotDir, s.pins.DepotSecret.Digest()))
 	w.startServer()
 	w.wait(5 * time.Minute)
-	w.restoredTo = b.at
+	w.forgetSince(b)
 	invited := invitation.Invitation{Secret: atPlane, Servers: &s.pins, Restored: true}
 	w.openServer(invited.Format().Reveal(), admins)
 	for _, p := range w.withRole(administrator, member) {
@@ -64,6 +71,29 @@ func (w *world) restoreFrom(b backup, admins []*person) {
 	w.formerPeopleTry()
 	s.backups = nil
 	w.backUp()
+}
+
+// forgetSince takes from the model what only the lost server had.
+func (m *model) forgetSince(b backup) {
+	m.restoredTo = b.at
+	m.reversible = false
+	m.versions = nil
+	for _, v := range b.versions {
+		m.versions = append(m.versions, &v)
+	}
+	for _, each := range m.machines {
+		for _, release := range []string{logger, tide} {
+			if has := each.program(release); has.published.After(b.at) {
+				m.versions = append(m.versions, &version{release: release, name: has.version, keptBy: each.device, keptSecret: has.secret})
+			}
+		}
+		// fleet asks for a lost secret only if a machine of the backup has one.
+		has := each.program(logger).secret
+		isNoticed := each.joined.Before(b.at) && !m.secretMade[has].Before(b.at)
+		if earlier, had := b.secrets[each.name]; had && !isNoticed {
+			m.secrets[each.name] = earlier
+		}
+	}
 }
 
 var restoredHint = regexp.MustCompile(`fleet login --invite-file .*`)

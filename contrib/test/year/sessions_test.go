@@ -169,7 +169,8 @@ func (b *boot) actOut(s *session, build string) order.Outcome {
 		if b.takeGlitch() || strings.HasSuffix(build, brokenSuffix) {
 			return order.Outcome{Exit: 1, CutOff: wire.OrderUndone, Phase: wire.PhaseVerify}
 		}
-		b.locked(func() { b.programs[s.order.Release.Name] = program{version: build, secret: s.secret} })
+		installed := program{version: build, secret: s.secret, published: s.order.Release.Time()}
+		b.locked(func() { b.programs[s.order.Release.Name] = installed })
 	case name == "restart-logger":
 		if b.takeGlitch() {
 			return order.Outcome{Exit: 1}

@@ -1,6 +1,11 @@
 package year
 
 import (
+	"crypto/rand"
+	"os"
+	"path/filepath"
+	"regexp"
+	"slices"
 	"testing"
 	"time"
 
@@ -42,5 +47,83 @@ func TestRestoreGetsReplacementThatOnlyColleagueKnows(t *testing.T) {
 		w.flashAgain()
 		w.people = []*person{mo, dana}
 		w.restoreFrom(w.server.backups[0], w.people)
+	})
+}
+
+func TestJobPublishesAfterRestoreHasLostItsPilot(t *testing.T) {
+	playStory(t, func(w *world, dana, mo *person) {
+		w.jobComes()
+		pilot := w.awake(pilots)
+		w.backUp()
+		w.publish(w.anyone(job), logger, pilots, "")
+		w.restoreFrom(w.server.backups[1], []*person{dana})
+		if w.counts["shown: release_stopped"]+w.counts["shown: release_ahead"] > 0 || w.wanted(logger, pilot).keptBy == nil {
+			w.failf("the restore has needed more than one command")
+		}
+		w.machineJoins()
+		w.settle()
+		w.publish(w.anyone(job), logger, pilots, "")
+	})
+}
+
+func TestHintsBringBackLostPromotionAndSecret(t *testing.T) {
+	playStory(t, func(w *world, dana, mo *person) {
+		w.pilot()
+		w.backUp()
+		w.promote()
+		pilot := w.awake(pilots)
+		w.newSecret(pilot)
+		w.publish(mo, logger, pilots, w.eachFlag(mo))
+		w.restoreFrom(w.server.backups[1], []*person{dana})
+		if !slices.Contains(w.latest(logger).selectors, allLoggers) {
+			w.failf("the hints have not repeated the promotion")
+		}
+		w.jobComes()
+	})
+}
+
+func TestJobPublishesWhileTeamChanges(t *testing.T) {
+	playStory(t, func(w *world, dana, mo *person) {
+		ci := w.newPerson("ci", job)
+		w.add(ci)
+		noise := make([]byte, largeUpload)
+		rand.Read(noise)
+		w.write(ci.home, "noise", string(noise))
+		removal := result{exit: exitKilled}
+		w.duringUpload = func() {
+			removal = w.enter(dana, "fleet team rm mo", 0)
+			w.check(os.Chdir(ci.home))
+		}
+		v := &version{release: logger, name: w.fresh("v"), selectors: []string{allLoggers}}
+		if w.enter(ci, w.publication(ci, v)+" --file noise", 0).exit != 0 || !removal.worked() {
+			w.failf("one of the two commands has failed")
+		}
+		w.versions = append(w.versions, v)
+	})
+}
+
+func TestJobIsToldWhoEndsGap(t *testing.T) {
+	playStory(t, func(w *world, dana, mo *person) {
+		w.jobComes()
+		w.backUp()
+		earlier := filepath.Join(w.dir, "earlier-depot")
+		w.check(copyTree(w.server.depotDir, earlier))
+		w.publishForAll()
+		w.publishTide()
+		w.stopServer()
+		w.server.depotDir = earlier
+		w.startServer()
+		w.forgetSince(w.server.backups[1])
+
+		ci := w.anyone(job)
+		r := w.run(ci, w.publication(ci, &version{release: logger, name: "next", selectors: []string{allLoggers}}))
+		hint := regexp.MustCompile(`dana.*: (fleet .*)`).FindStringSubmatch(r.screen)
+		if r.worked() || hint == nil || w.run(ci, hint[1]).worked() {
+			w.failf("the gap does not stop the job, or fleet names no member")
+		}
+		w.typeHint(dana, hint[1])
+		w.settle()
+		w.programCrashes()
+		w.typeHint(mo, "fleet release rm tide") // only a machine still has it
 	})
 }

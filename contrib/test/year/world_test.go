@@ -33,16 +33,18 @@ type world struct {
 	image   image
 	devices []*device // also those that are out of service
 
-	story    strings.Builder
-	counts   map[string]int // of the events, and of the hints that people have followed
-	numbers  map[string]int // see fresh
-	warned   []string       // see noteWarning
-	sittings int            // that have not ended
-	killNext bool           // see change
+	story        strings.Builder
+	counts       map[string]int // of the events, and of the hints that people have followed
+	numbers      map[string]int // see fresh
+	warned       []string       // see noteWarning
+	sittings     int            // that have not ended
+	duringUpload func()         // for the uplink of the next command
+	killNext     bool           // see change
 }
 
 func newWorld(t *testing.T, seed int, dir string) *world {
-	return &world{t: t, seed: seed, dice: rand.New(rand.NewPCG(uint64(seed), 0)), dir: dir, model: model{secrets: map[string]string{}},
+	return &world{t: t, seed: seed, dice: rand.New(rand.NewPCG(uint64(seed), 0)), dir: dir,
+		model:   model{secrets: map[string]string{}, secretMade: map[string]time.Time{}},
 		network: &network{listeners: map[string]*listener{}},
 		counts:  map[string]int{}, numbers: map[string]int{}}
 }

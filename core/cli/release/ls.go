@@ -216,13 +216,15 @@ func remedies(r release.Summary) (lines []string) {
 	case r.BackTo != "":
 		lines = append(lines, "to return the machines of "+r.Latest.Version+" to "+r.BackTo+": fleet release back "+r.Name)
 	}
-	if m, found := firstIn(r, standing.Ahead); found && m.Version != "" && m.Target != "" && r.BackArgs != nil {
+	if m, found := firstIn(r, standing.Ahead); found && !m.Lost && m.Version != "" && m.Target != "" && r.BackArgs != nil {
 		lines = append(lines, view.Clean("to take a machine back: "+command.Quote("fleet", "release", "back", r.Name, m.Name)))
 	}
-	if m, found := firstIn(r, standing.Unhealthy); found && m.CheckStopped {
+	if m, found := firstIn(r, standing.Unhealthy); found && m.CheckStopped && !m.Lost {
 		lines = append(lines, "to start the check again: fleet release sync "+r.Name)
 	} else if found {
-		lines = append(lines, view.Clean("to install it once more: "+command.Quote("fleet", "release", "sync", r.Name, "--again", m.Name)))
+		if !m.Lost {
+			lines = append(lines, view.Clean("to install it once more: "+command.Quote("fleet", "release", "sync", r.Name, "--again", m.Name)))
+		}
 		if m.Back != nil {
 			lines = append(lines, view.Clean("if the version is the cause, "+m.Back.Effect()+": "+m.Back.Command()))
 		}

@@ -46,6 +46,9 @@ machines. It also removes the versions that nobody needs from the depot.
 machine first gets its new entry, which all versions use from then on. The result does not change
 whether the version is good. --again needs an upgraded team.
 
+--accept-gap forgets the versions, promotions and entries that the depot has lost. A machine that has
+a lost version keeps it. Other machines get what the depot has; --dry-run shows that first.
+
 You can repeat the command. It prints nothing if there is nothing to do, so it suits cron. It
 signs orders, so it needs the key of a full member there.
 
@@ -54,6 +57,7 @@ The exit code is 3 if a release is held or undecided, or if a machine cannot get
 		Flags: command.JSONFlags(false).With(
 			command.Bool(&opts.DryRun, "dry-run", "only say which orders are missing"),
 			command.Bool(&opts.Failed, "failed", "also repeat the orders that have failed"),
+			command.Bool(&opts.AcceptGap, "accept-gap", "go on without the versions that the depot has lost"),
 			command.Strings(&opts.Again, "again", "install the version once more on `MACHINE`, which can be a range or a pattern"),
 			command.String(&opts.each, "each", "", "first add the entries in `DIR` that the release lacks").SetAnywhere(&opts.eachSet),
 			windowFlag(&opts.Window),
@@ -67,6 +71,9 @@ The exit code is 3 if a release is held or undecided, or if a machine cannot get
 			}
 			if len(opts.Again) > 0 && len(c.Args) != 1 {
 				return fault.Usagef("--again needs the name of one release").WithHint("for several machines, repeat --again")
+			}
+			if opts.AcceptGap && len(c.Args) != 1 {
+				return fault.Usagef("--accept-gap needs the name of one release")
 			}
 			if opts.Window.DailySet && len(opts.Again) == 0 {
 				return fault.Usagef("--window needs --again")

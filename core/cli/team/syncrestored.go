@@ -207,17 +207,14 @@ func (r *restoredServer) catchUp(ctx context.Context, state wire.RestoreState) e
 	if err := r.openDepot(ctx); err != nil {
 		return err
 	}
+	if r.usesDepot() {
+		releasing.AcceptLoss(ctx, c, r.opts.OrOrder.SignKey, state.BackupAt.Time)
+	}
 	if err := client.EndRestore(ctx); err != nil {
 		return err
 	}
 	c.Notef("The server is open again. It still lacks the changes that only other computers have.")
 	c.Notef("Your colleagues run: fleet login && fleet")
-	releases, _ := releasing.ListIfAny(ctx, c, r.plane) // the overview reports the error
-	for _, release := range releases {
-		if release.Problem != nil {
-			c.Notef("%s; for the next step, run: %s", release.Problem.Message, command.Quote("fleet", "release", "ls", release.Name))
-		}
-	}
 	return nil
 }
 

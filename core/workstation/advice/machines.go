@@ -189,6 +189,8 @@ func (f *Facts) unhealthy(m subject) (steps []Step) {
 			return append(steps, step(Mend, "first follow the steps for the release "+r.Name).by(f.Caller.member()))
 		case r.Machines[i].OnItsWay:
 			return append(steps, step(Mend, "wait for the order of "+r.Name+" that is on its way"))
+		case r.Machines[i].Lost:
+			steps = append(steps, step(Mend, "the depot has lost this machine's version of "+r.Name+"; publish it again, or a new version").by(f.Caller.member()))
 		case r.Machines[i].CheckStopped:
 			return []Step{step(Mend, "the check of "+r.Name+" has stopped; to start it", "release", "sync", r.Name).by(m.who)}
 		case r.Machines[i].Remedy == release.RemedyAgain:

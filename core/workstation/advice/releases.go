@@ -57,6 +57,10 @@ func (f *Facts) stoppedRelease(r release.Summary) Item {
 		if hasCommand {
 			s.Command = "fleet " + args
 		}
+		if strings.HasSuffix(args, "--accept-gap") {
+			s.Effect = Remove
+			s.Destroys = "the team's memory of the lost changes, so other machines may get an earlier version"
+		}
 		if strings.HasPrefix(args, "order cancel") {
 			s.Effect = Remove
 			s.Destroys = "the waiting orders of that version"
@@ -76,7 +80,7 @@ func (f *Facts) offVersion(r release.Summary) (items []Item) {
 	var hindered []release.MachineSummary
 	for _, m := range r.Machines {
 		switch {
-		case m.State == standing.Unhealthy: // the plane reports a failing check
+		case m.State == standing.Unhealthy && m.Remedy != release.RemedyEach: // the plane reports a failing check
 		case m.Obstacle == nil:
 			byRemedy[m.Remedy] = append(byRemedy[m.Remedy], m.Name)
 		case m.Obstacle.Code != release.CodeUnjoined: // the plane reports a machine that has never checked
@@ -96,12 +100,21 @@ func (f *Facts) offVersion(r release.Summary) (items []Item) {
 		items = append(items, about("release_failed", "failed to install "+r.Name, names, show,
 			step(Mend, "to try again", "release", "sync", r.Name, "--failed").by(who), publish))
 	}
+	if names := byRemedy[release.RemedyEach]; names != nil {
+		again := "fleet release sync " + r.Name + " --again " + strings.Join(names, " --again ")
+		items = append(items, about("release_each_lost", "cannot get the next version of "+r.Name, names,
+			step(Mend, "the depot has lost their files of --each; run "+again+" with --each and the directory that has them").by(who)))
+	}
 	if names := byRemedy[release.RemedyBack]; names != nil {
 		back := step(Mend, "to return to the good version", slices.Concat([]string{"release", "back"}, r.BackArgs)...)
 		if r.BackArgs == nil {
 			back = step(Mend, "publish a new version of "+r.Name+", because there is no way back")
 		}
-		items = append(items, about("release_ahead", "not at the good version of "+r.Name, names, show, back.by(who)))
+		steps := []Step{show}
+		if i := slices.IndexFunc(r.Machines, func(m release.MachineSummary) bool { return m.MayLackPromotion }); i >= 0 {
+			steps = append(steps, step(Mend, "if the depot has lost the promotion", "release", "promote", r.Name+"="+r.Machines[i].Version).by(who))
+		}
+		items = append(items, about("release_ahead", "not at the good version of "+r.Name, names, append(steps, back.by(who))...))
 	}
 	return items
 }

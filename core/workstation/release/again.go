@@ -18,7 +18,7 @@ import (
 
 // prepareAgain limits a Sync to the machines of --again, and first gives them their new entries.
 func (b *Book) prepareAgain(ctx context.Context, r *Release, opts *Sync) error {
-	machines, err := r.chooseAgain(opts.Again)
+	machines, err := r.chooseAgain(opts.Again, opts.Each != "")
 	if err != nil {
 		return err
 	}
@@ -32,6 +32,9 @@ func (b *Book) prepareAgain(ctx context.Context, r *Release, opts *Sync) error {
 		}
 	}
 	for _, m := range machines { // the new orders take their place, and have the new entries
+		if m.lost {
+			b.client.Progress.Notef("%s gets its entry only with its next version, because the depot has lost %s", m.label(), view.Clean(m.has.String()))
+		}
 		if err := b.withdraw(ctx, m.machine, m.waitingFor(r.Name), opts.DryRun); err != nil {
 			return err
 		}
@@ -40,7 +43,8 @@ func (b *Book) prepareAgain(ctx context.Context, r *Release, opts *Sync) error {
 }
 
 // chooseAgain returns the machines with these names. It returns an error unless each can get the version that it should have.
-func (r *Release) chooseAgain(names []string) (chosen []machineState, _ error) {
+// A machine with a lost version can only get a new entry, for its next version.
+func (r *Release) chooseAgain(names []string, newEntries bool) (chosen []machineState, _ error) {
 	if err := cmp.Or(r.requireRings("--again"), r.checkComplete()); err != nil {
 		return nil, err
 	}
@@ -58,7 +62,11 @@ func (r *Release) chooseAgain(names []string) (chosen []machineState, _ error) {
 			return nil, err
 		}
 		state := r.stateOf(m, a)
-		if state.installed() == nil && state.has.Number > a.target.Mark().Number {
+		if state.lost && !newEntries {
+			return nil, fault.New(fault.Refused, CodeMissing, "%s has %s, which the depot has lost", m.label(), view.Clean(state.has.String())).
+				WithHint("publish that version again, or return the machine to %s: %s", a.target.Version, printable.Shell("fleet", "release", "back", r.Name, m.label()))
+		}
+		if !state.lost && state.installed() == nil && state.has.Number > a.target.Mark().Number {
 			return nil, fault.New(fault.Refused, wire.OrderReleaseOlder, "%s has %s, which is later than the version that it should have", m.label(), view.Clean(state.has.String())).
 				WithHint("to return it to %s: %s", a.target.Version, printable.Shell("fleet", "release", "back", r.Name, m.label()))
 		}

@@ -25,7 +25,7 @@ type WayBack struct {
 func (r *Release) PlanBack(typed *Selection) (WayBack, error) {
 	way, err := r.planBack(typed)
 	if err == nil && typed == nil {
-		err = r.checkOneSuspect(way.from)
+		err = cmp.Or(r.checkLatestNotLost(way), r.checkOneSuspect(way.from))
 	}
 	return way, err
 }
@@ -108,6 +108,8 @@ func (r *Release) narrowBack(typed Selection) (from *Version, _ Selection, _ err
 		parts = anyOf(append(parts, leaves.Selection().parts()...)).parts()
 		if has := r.version(m.has(r.Name).Number); has != nil && has.Number > leaves.Mark().Number {
 			leaves = has
+		} else if r.keepsLost(m, leaves) {
+			leaves = r.lostVersionOf(m)
 		}
 		if from != nil && from.Mark() != leaves.Mark() {
 			return nil, typed, fault.Usagef("%s is at %s, and %s is at %s", machines[0].label(), from.Version, m.label(), leaves.Version).
@@ -162,7 +164,7 @@ func (r *Release) before(from *Version, machines []*machine) (*Version, error) {
 	case v == nil:
 		return nil, fault.New(fault.NotFound, wire.CodeNotFound, "%s has no good version before %s", r.Name, from.Version).WithHint("publish a new version")
 	case len(r.gaps) > 0 && r.gaps[0].number > v.Number:
-		return nil, r.gapError(r.gaps[0]).WithHint("publish the version that you want with fleet run --release")
+		return nil, r.gapError(r.gaps[0])
 	case v.state == Undecided:
 		return nil, undecidedError(v)
 	}

@@ -8,7 +8,7 @@
 //	version  one link of the release's chain: its numbers and batch in plain text, and its work sealed for the team's key.
 //	         A link is a version, a promotion of a version, new entries for some machines, or the removal.
 //	verdict  that a version or promotion is good or has ended; it outlasts the batch at the plane
-//	index    which links a member has left in the depot, so that the removed links are no gap
+//	index    which links a member has left in the depot, so that the removed links and accepted losses are no gap
 //	entries  some entries of --each, sealed for the team's key; NUMBER is that of the version that began the set
 //	copies   some of these entries, each sealed for its machine, so that a job can pass them on without reading them
 //	files    the objects of a depot.KeptFiles, as files.NUMBER.PIECE
@@ -24,7 +24,8 @@
 //     and an undecided or held version hides the earlier ones.
 //  4. The depot cannot go back unnoticed. fleet reads the plane first and the depot second, and a publisher writes in the
 //     opposite sequence. A later number at the plane, on a machine or on this computer therefore means a lost document.
-//     Each link names its predecessor, so a lost document in the middle shows too (lost.go).
+//     Each link names its predecessor, so a lost document in the middle shows too (lost.go). Only a full member
+//     ends a gap (acceptloss.go).
 //  5. A version's document is written after its files and entries. An index is written before a document is removed.
 //  6. A machine never returns to an earlier entry (entrychoice.go). The machine enforces that too.
 //

@@ -185,6 +185,8 @@ type signedResult struct {
 type indexDoc struct {
 	header
 	Kept []int64 `json:"kept"`
+	// Lost has the numbers among them that no member has removed, but whose loss a member has accepted.
+	Lost []span `json:"lost,omitempty"`
 }
 
 type entriesDoc struct {

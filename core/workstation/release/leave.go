@@ -46,7 +46,7 @@ func (r *Release) planDepartures(opts Sync) (list []departure) {
 			removes := o.Release != nil && o.Release.Name == r.Name && o.Release.Removes()
 			return removes && (standing.IsOpen(&o) || standing.HasFailed(&o) && !opts.Failed)
 		})
-		d.forgets = !belongs && m.has(r.Name).Number != 0 && !told
+		d.forgets = !belongs && m.has(r.Name).Number != 0 && !told && !r.keepsLost(m, nil)
 		if d.forgets || len(d.cancels) > 0 {
 			list = append(list, d)
 		}

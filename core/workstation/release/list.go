@@ -87,6 +87,10 @@ type MachineSummary struct {
 	Why      string `json:"why,omitempty"`
 	// CheckStopped means that the machine no longer runs the version's check. It then counts as unhealthy.
 	CheckStopped bool `json:"check_stopped,omitempty"`
+	// Lost means that the depot has lost the machine's version. The machine keeps it until a later version selects it.
+	Lost bool `json:"lost,omitempty"`
+	// MayLackPromotion means that the depot may have lost the promotion that gave the machine its version.
+	MayLackPromotion bool `json:"-"`
 	// Remedy is one of the constants below, or empty if the machine needs none or only a new version helps.
 	Remedy string `json:"remedy,omitempty"`
 	// Obstacle is why that remedy would fail. Only ListIfAny sets it.
@@ -101,6 +105,7 @@ const (
 	RemedySync   = "sync"   // fleet release sync
 	RemedyFailed = "failed" // fleet release sync --failed
 	RemedyAgain  = "again"  // fleet release sync --again
+	RemedyEach   = "each"   // fleet release sync --again --each
 	RemedyBack   = "back"   // fleet release back
 )
 
@@ -170,11 +175,14 @@ func (r *Release) summarize(sum *Summary) (problem error) {
 		sum.Counts.add(m.State)
 		described := m.describe()
 		described.Remedy = r.remedyFor(m)
+		described.MayLackPromotion = r.mayLackPromotion(m)
 		if m.failsAtTarget() {
 			if _, known := backHints[ring]; !known {
 				backHints[ring] = r.hintBack(ring)
 			}
 			described.Back = backHints[ring]
+		} else if m.lost && m.State == standing.Unhealthy {
+			described.Back = r.hintBackFromLost(m)
 		}
 		sum.Machines = append(sum.Machines, described)
 	}
@@ -200,11 +208,13 @@ func (r *Release) remedyFor(m machineState) string {
 	switch {
 	case standing.IsOpen(m.Order):
 		return ""
+	case r.hasLostEntry(m):
+		return RemedyEach
 	case len(r.needsOf(m, Sync{})) > 0:
 		return RemedySync
 	case len(r.needsOf(m, Sync{Failed: true})) > 0:
 		return RemedyFailed
-	case m.State == standing.Current, m.State == standing.Behind, m.target == nil:
+	case m.State == standing.Current, m.State == standing.Behind, m.target == nil, m.lost && m.State != standing.Failed:
 		return ""
 	case m.State == standing.Unhealthy && r.rings && m.report.Rings:
 		return RemedyAgain
@@ -227,6 +237,7 @@ func (r *Release) wayBack(machine string) []string {
 
 func (s machineState) describe() MachineSummary {
 	sum := MachineSummary{ID: s.ID, Name: s.label(), Presence: s.report.Presence, State: s.State, Version: s.has.Version, OnItsWay: standing.IsOpen(s.Order), Why: s.why()}
+	sum.Lost = s.lost
 	sum.CheckStopped = s.has.CheckStopped
 	sum.MachineRef = wire.RefTo(s.ID, s.Name)
 	if s.target != nil && s.target.state == Good {

@@ -2,6 +2,7 @@ package release
 
 import (
 	"cmp"
+	"fmt"
 	"slices"
 	"time"
 
@@ -10,12 +11,14 @@ import (
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/text/printable"
 	"fleet.example/fleet/core/workstation/operator"
+	"fleet.example/fleet/core/workstation/view"
 )
 
 // gap is a link of a release that somebody knows, and that the depot lacks.
 type gap struct {
 	number  int64
 	knownBy string
+	version string // its name as a machine or the plane reports it, or ""
 	batch   string // a batch with open orders for that number, or ""
 }
 
@@ -82,7 +85,16 @@ func (r *Release) findGaps(seen []sighting, report wire.ReleaseReport) (gaps []g
 	}
 	for _, index := range r.indexes {
 		for _, number := range index.Kept {
-			note(number, "the release's index")
+			if r.rings || number > chainedFrom {
+				note(number, "the release's index")
+			}
+		}
+	}
+	for i, g := range gaps {
+		for _, s := range seen {
+			if s.mark.Name == r.Name && s.mark.Number == g.number {
+				gaps[i].version = cmp.Or(gaps[i].version, s.mark.Version)
+			}
 		}
 	}
 	slices.SortFunc(gaps, func(x, y gap) int { return cmp.Compare(y.number, x.number) })
@@ -145,16 +157,21 @@ func (r *Release) checkAfterGaps(v *Version) error {
 	if len(r.gaps) == 0 || r.gaps[0].number < r.floor() || v != nil && v.Number > r.gaps[0].number {
 		return nil
 	}
-	missing := r.gapError(r.gaps[0])
-	if v == nil || v.body == nil {
-		return missing.WithHint("the lost version may have selected further machines, so publish a new version for them too")
+	return r.gapError(r.gaps[0])
+}
+
+// nameOf names a lost link in a sentence.
+func (r *Release) nameOf(g gap) string {
+	signed := printable.Time(time.UnixMilli(g.number))
+	if g.version == "" {
+		return fmt.Sprintf("a change of %s from %s", r.Name, signed)
 	}
-	return missing.WithHint("the lost version may have replaced %s, so publish a new version for %s too, or promote a later version", v.Version, v.Selection())
+	return fmt.Sprintf("%s=%s from %s", r.Name, printable.Line(g.version), signed)
 }
 
 func (r *Release) gapError(g gap) *fault.Error {
 	signed := time.UnixMilli(g.number).Format(time.DateTime)
-	hint := "to publish a lost version again, a member without limits repeats its fleet run with --accept-gap, and with --each if those files have changed or their author has left"
+	hint := "to go on from the versions that the depot has: " + r.acceptCommand()
 	if g.batch != "" {
 		hint += "\nif nobody has published that version: " + printable.Shell("fleet", "order", "cancel", g.batch)
 	}
@@ -162,6 +179,19 @@ func (r *Release) gapError(g gap) *fault.Error {
 		return fault.New(fault.Refused, CodeMissing, "%s has a version that was signed at %s, and this computer does not know its key", r.Name, signed).
 			WithHint("%s\n%s", operator.PullHint, hint)
 	}
-	return fault.New(fault.Refused, CodeMissing, "the depot lacks the version of %s that was signed at %s, which %s knows", r.Name, signed, g.knownBy).
+	return fault.New(fault.Refused, CodeMissing, "the depot lacks %s, which %s knows", r.nameOf(g), g.knownBy).
 		WithHint("%s", hint)
+}
+
+func (r *Release) acceptCommand() string { return "fleet release sync " + r.Name + " --accept-gap" }
+
+// askMember gives the error for a gap the hint for a key that cannot accept it.
+func (r *Release) askMember(missing error) error {
+	var members []string
+	for _, key := range r.rights.keys {
+		if r.trustOf(key.Fingerprint) == full && !slices.Contains(members, key.Comment) {
+			members = append(members, key.Comment)
+		}
+	}
+	return fault.Of(missing).WithHint("ask a full member (%s) to run: %s", view.Names(members), r.acceptCommand())
 }

@@ -41,13 +41,17 @@ func (b *Book) CheckDraft(ctx context.Context, draft Draft) error {
 			return err
 		}
 	}
-	switch {
-	case r.isComplete():
-		return nil
-	case draft.AcceptGap:
-		return b.shelf.requireFull(r, "--accept-gap")
+	missing := r.checkComplete()
+	if missing != nil && draft.AcceptGap {
+		missing = b.shelf.requireFull(r, "--accept-gap")
 	}
-	return cmp.Or(b.shelf.checkMaySeal(ctx), r.checkComplete()) // an old list of the team also explains a gap
+	if missing == nil {
+		return nil
+	}
+	if own, err := b.shelf.ownKey(r); err == nil && own.Kind() != wire.SignerFull {
+		missing = r.askMember(missing)
+	}
+	return cmp.Or(b.shelf.checkMaySeal(ctx), missing) // an old list of the team also explains a gap
 }
 
 // chooseFor returns the machines of a draft on which the command's key counts.

@@ -218,5 +218,8 @@ func (r *Release) nextNumber(now time.Time) int64 {
 	if len(r.gaps) > 0 {
 		number = max(number, r.gaps[0].number+1)
 	}
+	for _, index := range r.indexes { // an index would excuse the loss of a link with a lower number
+		number = max(number, index.Number+1)
+	}
 	return number
 }

@@ -9,9 +9,12 @@ import (
 	"fleet.example/fleet/core/workstation/batch"
 )
 
-// CheckRemovable is like CheckExists, but also accepts a release whose removal is not complete.
+// CheckRemovable is like CheckExists, but also accepts a release whose removal is not complete, or that only machines have.
 func (r *Release) CheckRemovable() error {
 	if removal := r.latest(); removal != nil && (len(r.versions) > 1 || len(r.stillToRemoveFrom(removal)) > 0) {
+		return nil
+	}
+	if slices.ContainsFunc(r.machines, func(m *machine) bool { return r.keepsLost(m, nil) }) {
 		return nil
 	}
 	return r.CheckExists()

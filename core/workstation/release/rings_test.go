@@ -111,7 +111,7 @@ func TestEachHiddenLinkShows(t *testing.T) { // R53
 		if complete() {
 			t.Errorf("the loss of link %d does not show", hidden)
 		}
-		r.indexes = []indexDoc{{header{Number: 5}, []int64{hidden, 5}}}
+		r.indexes = []indexDoc{{header: header{Number: 5}, Kept: []int64{hidden, 5}}}
 		if complete() {
 			t.Errorf("an index that keeps link %d excuses its loss", hidden)
 		}

@@ -15,7 +15,8 @@ type machineState struct {
 	*machine
 	standing.Machine
 	assignment
-	has wire.MachineRelease
+	has  wire.MachineRelease
+	lost bool // see Release.keepsLost
 }
 
 // survey compares the machines with a release that has a version. It leaves out those that the release is not for.
@@ -44,12 +45,21 @@ func (r *Release) stateOf(m *machine, a assignment) machineState {
 	if a.target != nil {
 		versions.Good = new(a.target.Mark())
 	}
-	s := machineState{m, versions.Of(has, m.report.Orders), a, has}
+	lost := r.keepsLost(m, a.target)
+	if lost {
+		versions.Good = &has.ReleaseMark
+		if has.Number > versions.Latest.Number {
+			versions.Latest = has.ReleaseMark
+		}
+	}
+	s := machineState{m, versions.Of(has, m.report.Orders), a, has, lost}
 	installed := r.version(has.Number)
 	repeat := m.repeatOf(r.Name)
 	switch {
 	case s.State == standing.Ahead && installed != nil && (installed.state == Failed || installed.state == Cancelled):
 		s.State = standing.Failed
+	case lost && s.State == standing.Current:
+		s.State = standing.Ahead
 	case !s.isUpToDate():
 	case standing.IsOpen(repeat):
 		s.Order = repeat
@@ -87,6 +97,8 @@ func (s machineState) why() string {
 		return view.Clean(s.Order.Release.Version) + " " + view.OrderState(*s.Order)
 	case s.State == standing.Failed:
 		return "has " + view.Clean(s.has.Version) + ", which is not good"
+	case s.lost && !s.has.CheckStopped:
+		return "keeps a version that the depot has lost"
 	case s.State == standing.Ahead:
 		return "should have " + cmp.Or(s.target, s.latest).Version
 	case s.has.CheckStopped:

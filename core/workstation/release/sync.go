@@ -1,6 +1,7 @@
 package release
 
 import (
+	"cmp"
 	"context"
 	"maps"
 	"slices"
@@ -15,11 +16,12 @@ import (
 
 // Sync says which of the orders that machines lack are left for them.
 type Sync struct {
-	Failed   bool          // repeat orders that have failed
-	Each     batch.EachDir // entries to add first, or ""; the Book must have one release
-	WithEach bool
-	DryRun   bool
-	Only     map[string]bool // the IDs of the machines; nil for all
+	Failed    bool          // repeat orders that have failed
+	Each      batch.EachDir // entries to add first, or ""; the Book must have one release
+	WithEach  bool
+	DryRun    bool
+	AcceptGap bool            // first accept the loss of the links that the depot lacks; the Book must have one release
+	Only      map[string]bool // the IDs of the machines; nil for all
 	// Again names machines that install their version once more. Each then replaces their entries. The Book must have one release.
 	Again  []string
 	Window batch.Window // only its Daily counts, and only with Again
@@ -68,6 +70,11 @@ func (b *Book) Sync(ctx context.Context, opts Sync) ([]Step, error) {
 			return nil, err
 		}
 	}
+	if opts.AcceptGap && len(releases[0].gaps) > 0 {
+		if err := b.acceptLoss(ctx, releases[0], 0, opts.DryRun); err != nil {
+			return nil, err
+		}
+	}
 	if len(opts.Again) > 0 {
 		if err := b.prepareAgain(ctx, releases[0], &opts); err != nil {
 			return nil, err
@@ -93,7 +100,7 @@ func (b *Book) Sync(ctx context.Context, opts Sync) ([]Step, error) {
 
 // addEntries adds those of a directory to the latest version, and to the versions that new machines get.
 func (b *Book) addEntries(ctx context.Context, r *Release, opts Sync) error {
-	if err := r.checkComplete(); err != nil {
+	if err := cmp.Or(r.checkComplete(), r.CheckExists()); err != nil {
 		return err
 	}
 	versions := slices.DeleteFunc(append([]*Version{r.latest()}, r.inForce()...), func(v *Version) bool { return v.Entries == 0 })

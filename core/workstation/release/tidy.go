@@ -122,10 +122,10 @@ func (s *shelf) removeUnneeded(ctx context.Context, r *Release, good int) error 
 
 // writeIndex returns the indexes that the new one replaces.
 func (s *shelf) writeIndex(ctx context.Context, r *Release, links []*Version) (replaced []object, _ error) {
-	index := indexDoc{header: s.header(kindIndex, r.Name, r.head())}
+	index := indexDoc{header: s.header(kindIndex, r.Name, r.head()), Lost: r.lostSpans()}
 	for _, v := range links {
 		index.Kept = append(index.Kept, v.Number)
-		index.Kept = append(index.Kept, v.Lost...) // they stay a gap for the way back
+		index.Kept = append(index.Kept, slices.DeleteFunc(slices.Clone(v.Lost), r.wasRemoved)...) // they stay a gap for the way back
 	}
 	replaced = slices.DeleteFunc(r.objectsOf(kindIndex, 0), func(o object) bool { return o.number >= index.Number })
 	return replaced, writeDocument(ctx, s, r, index, "the index of "+r.Name)
@@ -238,7 +238,7 @@ func (r *Release) unneeded(whole, links []*Version) []object {
 		case kindEntries, kindCopies:
 			stays = sets[o.number]
 		case kindIndex:
-			stays = r.latest() == nil || r.exists()
+			stays = r.latest() == nil || r.exists() || o.number > r.head()
 		}
 		abandoned := o.kind != kindVersion && r.rights.now.Sub(time.UnixMilli(o.number)) > unfinishedFor && !r.hasUnknownKey(o.number)
 		switch {

@@ -104,3 +104,18 @@ func ListIfAny(ctx context.Context, c *command.Call, p *operator.Plane) ([]relea
 	defer client.Close()
 	return release.ListIfAny(ctx, client.Batches)
 }
+
+// AcceptLoss lets the releases go on from what a restored depot has. A failure is only a warning, because the server must
+// open all the same, and a release with a gap stays stopped.
+func AcceptLoss(ctx context.Context, c *command.Call, signKey string, backupAt time.Time) {
+	err := WithClient(c, reach.OverLinks(), signKey, func(client *ordering.Client) error {
+		book, err := release.OpenIfAny(ctx, client.Batches)
+		if book == nil {
+			return err
+		}
+		return book.AcceptLoss(ctx, backupAt)
+	})
+	if err != nil {
+		c.Notef("fleet: warning: cannot bring the releases up to date: %s; for the next step, run: fleet", err)
+	}
+}
