@@ -308,7 +308,7 @@ func (w *world) withdrawsAtInterrupt(h *lab.Host) {
 	w.poll("the order", waiting(1))
 	io.WriteString(shell.terminal, "\x03")
 	w.poll("the withdrawal", waiting(0))
-	if out := w.must("fleet", "order", "ls", "--machine", "kiosk", "--state", "cancelled"); !strings.Contains(out, "(meeting)") {
+	if out := w.must("fleet", "order", "ls", "--machine", "kiosk", "--state", "cancelled"); !strings.Contains(out, "(connection") {
 		w.t.Errorf("want a cancelled meeting, got %s", out)
 	}
 }

@@ -12,28 +12,6 @@ import (
 	"fleet.example/fleet/core/workstation/upkeep"
 )
 
-const plainUpdate = `exec "$FLEET_AGENTD" update "$@"`
-
-// watchedUpdate is the script of an update whose new version must stay up for $1. An agent without --stay-up installs the
-// new version, which then watches itself.
-const watchedUpdate = `period=$1; shift
-watches() { "$FLEET_AGENTD" help update | grep -q -e --stay-up; }
-watches || "$FLEET_AGENTD" update "$@" || exit
-watches || exit 0
-exec "$FLEET_AGENTD" update --stay-up "$period" "$@"`
-
-// requireKnownPlugins precedes the update of an agent that does not guard its plugins itself. It fails if the machine has a
-// vendor's plugin that is not one of the words in $1.
-const requireKnownPlugins = `known=$1; shift
-for file in "${FLEET_AGENTD%/*}"/fleet-probe-* "${FLEET_AGENTD%/*}"/fleet-service-*; do
-  [ -f "$file" ] && [ ! -L "$file" ] || continue
-  name=${file##*/fleet-}
-  case " $known " in *" $name "*) continue ;; esac
-  echo "the machine would lose the plugin $name; install it on your computer, or update with --remove-plugin $name" >&2
-  exit 9
-done
-`
-
 // AsOrder returns the order that updates a machine with this agent.
 func (p *updatePlan) AsOrder(agent wire.MachineAgent) (upkeep.Order, error) {
 	step, err := p.step(agent)
@@ -80,13 +58,13 @@ func (p *updatePlan) complete(order *upkeep.Order, agent wire.MachineAgent, step
 		args = append(args, p.opts.losses.Args()...)
 	}
 	args = append(args, filepath.Base(manifest))
-	script := plainUpdate
+	script := upkeep.PlainUpdate
 	if p.opts.stayUp > 0 {
-		script = watchedUpdate
+		script = upkeep.WatchedUpdate
 		args = slices.Insert(args, 0, p.opts.stayUp.String())
 	}
 	if !reportsPlugins(agent) {
-		script = requireKnownPlugins + script
+		script = upkeep.RequireKnownPlugins + script
 		args = slices.Insert(args, 0, p.knownPlugins(agent, art))
 	}
 	work := upkeep.ShellOrder(script, args...).Work
@@ -97,7 +75,7 @@ func (p *updatePlan) complete(order *upkeep.Order, agent wire.MachineAgent, step
 	return nil
 }
 
-// knownPlugins returns the argument of requireKnownPlugins.
+// knownPlugins returns the argument of upkeep.RequireKnownPlugins.
 func (p *updatePlan) knownPlugins(agent wire.MachineAgent, art *artifact.Artifact) string {
 	names := slices.DeleteFunc(slices.Clone(p.opts.losses.Remove), func(name string) bool { return name == "service-"+agent.ServiceManager })
 	for _, plugin := range art.Plugins {

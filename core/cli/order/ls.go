@@ -200,6 +200,9 @@ func (l orderList) eachOfPlane(ctx context.Context, visit func(o wire.OrderRecor
 			return nil
 		}
 		o.Argv = local.Command(o)
+		if record := local.OfOrder(o); record != nil {
+			o.Fetch = record.Work.Fetch
+		}
 		return visit(o, memory)
 	}
 	err := l.finder.Results.EachOrder(ctx, l.filter, selected)
@@ -254,16 +257,10 @@ func orderGrid(list []wire.OrderRecord, now time.Time) *view.Grid {
 	g := &view.Grid{Head: []string{"ORDER", "MACHINE", "STATE", "EXIT", "AGE", "BY", "COMMAND"}, Flex: []int{0, 1, 2, 5, 6}}
 	for _, o := range list {
 		exit := "-"
-		if o.Exit != nil {
+		if o.Exit != nil && !o.Meeting { // a meeting's exit code is not that of the person's commands
 			exit = fmt.Sprint(*o.Exit)
 		}
-		text := "-"
-		switch {
-		case o.Kind != "" && (o.Kind != wire.KindRun || len(o.Argv) == 0):
-			text = view.Fit(titledCommand(o.Title(), o.Argv), 60)
-		case len(o.Argv) > 0:
-			text = view.Fit(commandLine(o.Argv), 60)
-		}
+		text := view.Fit(workOf(o), 60)
 		g.Add(view.Cell{Text: o.ID}, view.Cell{Text: view.MachineName(o.MachineName, o.Machine)}, view.Cell{Text: view.OrderState(o), Shade: orderShade(o)}, view.Cell{Text: exit},
 			view.Cell{Text: printable.Age(now.Sub(o.SubmittedAt.Time))}, view.Cell{Text: cmp.Or(o.Signer, o.By())}, view.Cell{Text: text})
 	}
@@ -272,6 +269,8 @@ func orderGrid(list []wire.OrderRecord, now time.Time) *view.Grid {
 
 func orderShade(o wire.OrderRecord) view.Shade {
 	switch {
+	case o.Meeting && o.State == wire.OrderDone:
+		return view.Plain
 	case o.Silent || o.State == wire.OrderCancelled:
 		return view.Warning
 	case o.State == wire.OrderRunning, o.State == wire.OrderDone && o.Exit != nil && *o.Exit == 0:

@@ -1,10 +1,12 @@
 package order
 
 import (
+	"fmt"
 	"strings"
 	"testing"
 
 	"fleet.example/fleet/core/install"
+	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/workstation/upkeep"
 )
 
@@ -17,5 +19,19 @@ func TestOnlyExactlyOwnScriptIsLeftOut(t *testing.T) {
 	}
 	if got := shown(install.SyncSignersOrder + "; other"); !strings.Contains(got, "other") {
 		t.Error(got)
+	}
+}
+
+func TestListNamesFetchesAndConnections(t *testing.T) {
+	paths := []wire.Exact{"/srv/a"}
+	for want, o := range map[string]wire.OrderRecord{
+		"true":                          {Kind: wire.KindRun, Argv: []wire.Exact{"true"}},
+		"(fetch /srv/a)":                {Kind: wire.KindRun, Argv: []wire.Exact{"true"}, Fetch: paths},
+		"dump (fetch /srv/a)":           {Kind: wire.KindRun, Argv: []wire.Exact{"dump"}, Fetch: paths},
+		"(connection, such as a shell)": {Kind: wire.KindMeeting, Meeting: true, Exit: new(143)},
+	} {
+		if row := fmt.Sprint(orderGrid([]wire.OrderRecord{o}, o.SubmittedAt.Time)); !strings.Contains(row, "{"+want) || strings.Contains(row, "143") {
+			t.Errorf("want %s: %s", want, row)
+		}
 	}
 }

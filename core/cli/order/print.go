@@ -2,11 +2,10 @@ package order
 
 import (
 	"fmt"
-	"slices"
 	"strings"
 
 	"fleet.example/fleet/core/command"
-	"fleet.example/fleet/core/install"
+	"fleet.example/fleet/core/protocol/order"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/workstation/upkeep"
 	"fleet.example/fleet/core/workstation/view"
@@ -72,12 +71,14 @@ func printOrder(c *command.Call, o wire.OrderRecord) error {
 }
 
 // commandLine joins argv into a shell-quoted command line.
-func commandLine(argv []wire.Exact) string {
+func commandLine(argv []wire.Exact) string { return command.Quote(wordsOf(argv)...) }
+
+func wordsOf(argv []wire.Exact) []string {
 	words := make([]string, len(argv))
 	for i, a := range argv {
 		words[i] = string(a)
 	}
-	return command.Quote(words...)
+	return words
 }
 
 // isOwnWork reports whether fleet has written the command of this kind of batch.
@@ -88,28 +89,23 @@ func isOwnWork(kind string) bool {
 // titledCommand returns the title of a batch, and its command if fleet knows it. The title is only the submitter's word,
 // so it must not hide the command.
 func titledCommand(title string, argv []wire.Exact) string {
-	return strings.TrimSpace("(" + view.Clean(title) + ") " + commandLine(withoutOwnScript(argv)))
+	return strings.TrimSpace("(" + view.Clean(title) + ") " + command.Quote(upkeep.WithoutOwnScript(wordsOf(argv))...))
 }
 
-// withoutOwnScript replaces a script that is exactly one of fleet's by the call of agentd that it makes.
-func withoutOwnScript(argv []wire.Exact) []wire.Exact {
-	if len(argv) < 5 || argv[0] != "/bin/sh" || argv[1] != "-c" {
-		return argv
+// workOf says in one line what an order does.
+func workOf(o wire.OrderRecord) string {
+	fetch := "(fetch " + commandLine(o.Fetch) + ")"
+	switch {
+	case o.Meeting && len(o.Argv) == 0:
+		return "(connection, such as a shell)"
+	case o.Kind != "" && (o.Kind != wire.KindRun || len(o.Argv) == 0):
+		return titledCommand(o.Title(), o.Argv)
+	case len(o.Argv) == 0:
+		return "-"
+	case len(o.Fetch) == 0:
+		return commandLine(o.Argv)
+	case commandLine(o.Argv) == order.NoCommand:
+		return fetch
 	}
-	args := argv[4:]
-	switch string(argv[2]) {
-	case upkeep.AgentdScript:
-		return append([]wire.Exact{"agentd"}, args...)
-	case install.RemoveSignersOrder:
-		return append([]wire.Exact{"agentd", "signers", "rm"}, args[1:]...)
-	case install.SyncSignersOrder: // the pieces of the list end with an empty word, and the arguments of agentd follow
-		if i := slices.Index(args, ""); i >= 0 && i+1 < len(args) {
-			call := []wire.Exact{"agentd"}
-			for word := range strings.FieldsSeq(string(args[i+1])) {
-				call = append(call, wire.Exact(word))
-			}
-			return call
-		}
-	}
-	return argv
+	return commandLine(o.Argv) + " " + fetch
 }

@@ -13,12 +13,14 @@ func TestSessionsOmitOwnScripts(t *testing.T) {
 		return wire.Session{Order: order, Argv: append([]string{"/bin/sh", "-c"}, args...)}
 	}
 	for want, s := range map[string]wire.Session{
-		"uptime | wc":           shell("", loginShellScript, "sh", "uptime | wc"),
-		"meeting":               {Order: "o_1", Person: "dana", Argv: []string{"/data/fleet-plugins", wire.MeetingVerb}},
-		"agentd restart":        shell("o_1", upkeep.AgentdScript, "agentd", "restart"),
-		"(upkeep of the agent)": shell("o_1", install.SyncSignersOrder, "agentd", "a long list"),
-		"/bin/sh -c 'rm x'":     shell("o_1", "rm x"),
-		"/bin/sh -c id agentd":  shell("", "id", "agentd"),
+		"uptime | wc":            shell("", loginShellScript, "sh", "uptime | wc"),
+		"meeting":                {Order: "o_1", Person: "dana", Argv: []string{"/data/fleet-plugins", wire.MeetingVerb}},
+		"agentd restart":         shell("o_1", upkeep.AgentdScript, "agentd", "restart"),
+		"agentd signers sync":    shell("o_1", install.SyncSignersOrder, "agentd", "a long list", "", "signers sync"),
+		"agentd update a.json":   shell("o_1", upkeep.RequireKnownPlugins+upkeep.PlainUpdate, "agentd", "probe-x", "a.json"),
+		"/bin/sh -c id agentd x": shell("o_1", "id", "agentd", "x"),
+		"/bin/sh -c 'rm x'":      shell("o_1", "rm x"),
+		"/bin/sh -c id agentd":   shell("", "id", "agentd"),
 	} {
 		if got := sessionCommand(s); got != want {
 			t.Errorf("got %q, want %q", got, want)

@@ -178,12 +178,10 @@ func sessionCommand(s wire.Session) string {
 		case batch.IsScriptWrapper(script) && len(args) > 0:
 			text = command.Quote(args...)
 		case s.Order == "" || argv[0] != "/bin/sh":
-		case script == upkeep.AgentdScript:
-			text = command.Quote(args...)
 		case script == `echo "$0"`: // the agent's answer to a version that it has already
 			return "(nothing to install)"
-		case len(args) > 0 && args[0] == "agentd", len(args) == 0 && s.ArgvCut && strings.Contains(script, "FLEET_AGENTD"):
-			return "(upkeep of the agent)"
+		default:
+			text = command.Quote(upkeep.WithoutOwnScript(argv)...)
 		}
 	}
 	if s.ArgvCut {

@@ -138,18 +138,10 @@ func (a signersAddition) add(ctx context.Context, link operator.Link) error {
 	return nil
 }
 
-// addScript runs agentd with the keys in $1 as its input. The keys are an argument, so that fleet order retry has them.
-// A usage error comes from an agent that a rollback has brought back, and that does not know the flag --number.
-const addScript = `keys=$1; shift
-printf %s "$keys" | "$FLEET_AGENTD" "$@"
-code=$?
-[ $code = 2 ] || exit $code
-echo "this agent is too old to add keys by an order; update it" >&2; exit 1`
-
 func (a signersAddition) AsOrder(agent wire.MachineAgent) (upkeep.Order, error) {
 	args, input := a.command()
 	words := slices.Concat([]string{string(input)}, args, []string{a.number})
-	order := upkeep.ShellOrder(addScript, words...)
+	order := upkeep.ShellOrder(upkeep.AddSignersScript, words...)
 	order.Kind = wire.KindSigners
 	return order, upkeep.RequireNewAgent(agent)
 }

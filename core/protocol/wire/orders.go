@@ -232,6 +232,8 @@ type OrderRecord struct {
 	// ArgvCut is true if Argv is truncated. Argv then comes from the machine, which keeps only the start of a long
 	// command.
 	ArgvCut bool `json:"argv_cut,omitempty"`
+	// Fetch has the paths of --fetch. fleet fills it in for its table of orders.
+	Fetch []Exact `json:"-"`
 	// Signer is the member who has signed the order, and Record is the team's record of it. fleet fills them in from the depot.
 	Signer string       `json:"signer,omitempty"`
 	Record *BatchRecord `json:"record,omitempty"`

@@ -198,6 +198,7 @@ func (m *TeamRecords) Recall(ctx context.Context, orders []wire.OrderRecord) {
 			orders[i].Signer, _ = m.signer(found)
 			if len(o.Argv) == 0 {
 				orders[i].Argv = found.Work.Argv
+				orders[i].Fetch = found.Work.Fetch
 			}
 		} else {
 			m.noteFalseRecords(o)
