@@ -130,6 +130,11 @@ func (opts *runOptions) run(ctx context.Context, c *command.Call, via reach.Reac
 	if opts.submitOnly {
 		return submitAndList(ctx, c, client, selection, request, opts.wait)
 	}
+	if !opts.detach && !opts.idSet {
+		if err := checkOwnLimits(c, client, job); err != nil {
+			return err
+		}
+	}
 	if opts.to.typed {
 		if err := os.MkdirAll(opts.to.dir, 0o700); err != nil {
 			return fault.Usagef("cannot create the directory of --to: %w", err)

@@ -287,7 +287,8 @@ func suggestViaDepot(c *command.Call, err error) error {
 		return err
 	}
 	if p, unknown := operator.CurrentPlane(c); unknown == nil && p.HasLimitedKey() { // the usual hint would void the limits
-		return f.WithHint("a limited key works only with fleet run; fleet team status shows what it may run")
+		return fault.New(f.Exit, f.Code, "your key is limited, and cannot connect to a machine").
+			WithHint("a limited key works only with fleet run; fleet team status shows what it may run")
 	}
 	if chosen, _ := operator.MeetingDepot(c); chosen == nil {
 		return err

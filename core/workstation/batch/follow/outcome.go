@@ -56,8 +56,7 @@ func refusalHint(o wire.OrderRecord) string {
 		return "the machine lacks lists of the team that the order could not bring; update your copy of the team's directory, and run: fleet team sync " + name + "\n" +
 			"if the machine refuses that too, first update its agent: fleet update --or-order " + name
 	case wire.OrderNotAllowed:
-		return "the key is limited: it runs only its allowed commands and scripts, with exactly their arguments, on the machines of its --on, and without variables, input, " +
-			"a directory, a workspace, --alone, --reboot or --repair; files need --allow-files, --fetch needs --allow-fetch for that path, and a release needs --allow-release\n" +
+		return "the key is limited, and may not use this command, one of its arguments or options, or this machine\n" +
 			"to see what it may run, and on which machines: fleet team status\nfor a key outside a team, ask the person who has added it to " + name
 	case wire.OrderSignerExpired:
 		return "the time for which the machine accepts the key has run out; to extend it, repeat its fleet team add or fleet signers add with the same limits and a later --until"
@@ -135,7 +134,7 @@ func delayWords(reason string) string {
 	case wire.OrderWaitsCanary:
 		return "the other machines wait until the canaries have succeeded"
 	case wire.OrderWaitsPlace:
-		return "the other machines wait for a place in the batch"
+		return "the other machines wait for a place in the batch; --parallel sets how many run at once"
 	case wire.OrderWaitsTurn:
 		return "waiting for an earlier order"
 	case wire.OrderWaitsRelease:

@@ -22,7 +22,7 @@ type Pacing struct {
 func (o *Pacing) Flags() command.Flags {
 	return command.Flags{
 		command.NumberOrPercent(&o.canary, "canary", 0, "start no other machine until `N`, or N%, have succeeded"),
-		command.NumberOrPercent(&o.parallel, "parallel", 0, "run on at most `N` machines at once, or on N% (default: all)").SetOnCommandLine(&o.parallelTyped),
+		command.NumberOrPercent(&o.parallel, "parallel", 0, "run on at most `N` machines at once, or on N% (default: all; with --max-failed or phases, one more after each success)").SetOnCommandLine(&o.parallelTyped),
 		command.Int(&o.maxFailed, "max-failed", 0, "cancel the rest after `N` failures; 0 means no limit").SetOutsideConfig(&o.MaxFailedGiven),
 	}
 }

@@ -1,0 +1,54 @@
+package order
+
+import (
+	"errors"
+	"slices"
+	"time"
+
+	"golang.org/x/crypto/ssh"
+
+	"fleet.example/fleet/core/command"
+	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/protocol/order"
+	"fleet.example/fleet/core/protocol/signerfile"
+	"fleet.example/fleet/core/protocol/teamlist"
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/workstation/batch"
+	"fleet.example/fleet/core/workstation/batch/ordering"
+	"fleet.example/fleet/core/workstation/fanout"
+	"fleet.example/fleet/core/workstation/operator"
+	"fleet.example/fleet/core/workstation/team/teamcall"
+)
+
+// checkOwnLimits refuses a person's work that every machine would refuse, with the same exit code. A typing mistake then
+// leaves no failed order. A job still leaves its orders, because only their failure tells the team that the job is broken.
+func checkOwnLimits(c *command.Call, client *ordering.Client, job batch.Job) error {
+	p := client.Plane
+	isJob := c.WantsJSON() || c.Getenv(operator.InviteVariable) != "" || operator.GlobalsOf(c).TokenFile != ""
+	hasLatestList := p.FollowsDepot() && teamcall.ExchangeError(c) == nil
+	if isJob || !hasLatestList || !p.HasLimitedKey() {
+		return nil
+	}
+	public, err := client.Batches.Key.PublicKey()
+	if err != nil {
+		return err
+	}
+	key, listed := teamlist.FindKey(p.Team().List.Keys(), ssh.FingerprintSHA256(public))
+	if !listed || key.ViewsOnly() { // the plane refuses a viewer's orders
+		return nil
+	}
+	mayCount := func(m fanout.Machine) bool {
+		address, _ := p.Address(m.ID) // the submission reports a missing address
+		return address.Value == "" || key.CountsOn(address.Value)
+	}
+	hint := "your key allows " + signerfile.DescribeWork(key.Signer)
+	err = order.WithinLimits(key.Signer, job.Sample(time.Now()))
+	if !slices.ContainsFunc(job.Machines, mayCount) {
+		err = errors.New("the key is limited to other machines")
+		hint = "to see them: fleet team status"
+	}
+	if err != nil {
+		return fault.New(fault.Partial, wire.OrderNotAllowed, "no order was left (%s): %w", wire.OrderNotAllowed, err).WithHint("%s", hint)
+	}
+	return nil
+}
