@@ -86,7 +86,7 @@ func runDelete(ctx context.Context, c *command.Call) error {
 			if _, isForgotten := d.forgotten.Load(m.ID); isForgotten {
 				c.Notef("only the team still had %s; to let it join again, add it as a new machine", m.Label())
 			}
-			c.Notef("the agent may still be on %s; to remove it, %s", m.Label(), howToUninstall(links, m.ID))
+			c.Notef("the agent may still be on %s; to remove it, %s", m.Label(), howToUninstall(links, m.ID, rows[m.ID].Agent))
 		}
 	}
 	return cmp.Or(unlinkErr, deleteErr)
@@ -216,9 +216,12 @@ func unlinkDeleted(ctx context.Context, p *operator.Plane, machines []fanout.Mac
 }
 
 // howToUninstall returns instructions for removing the agent from a deleted machine.
-func howToUninstall(links map[string]operator.Link, id string) string {
+func howToUninstall(links map[string]operator.Link, id string, agent wire.MachineAgent) string {
 	if link, ok := links[id]; ok {
 		return "run: " + command.Quote(link.UninstallAtHost()...)
 	}
-	return "run agentd uninstall on the machine"
+	if agent.Scope == "system" {
+		return "run there, as the account of the agent: /var/lib/fleet-agent/$(id -un)/current/agentd uninstall"
+	}
+	return "run there, as the account of the agent: ~/.local/share/fleet-agent/*/current/agentd uninstall"
 }
