@@ -58,7 +58,7 @@ func (opts *signersSyncOptions) run(ctx context.Context, c *command.Call) error 
 	err = signers.UnderList(ctx, d.Data, list, number, func(change signers.Change) error {
 		added, removed, err := signers.Sync(d.Data, change.TeamList, opts.exact, number)
 		printSignerChanges(c, "added", countingOn(agent.OrderAudience(d.Data), added))
-		printSignerChanges(c, "removed", removed)
+		printSignerChanges(c, "removed", countingOn(agent.OrderAudience(d.Data), removed))
 		changed, loginsErr := syncLogins(d.Data, authorizedkeys.Path(account.Home), change.Logins())
 		if changed {
 			c.Stdout.Printf("updated authorized_keys\n")

@@ -46,7 +46,11 @@ func TestLimitedKeysHaveOnlyWhatTheyWereGiven(t *testing.T) { // R37, R46
 
 	stu.must("fleet", "order", "submit", "moor", "--id", "long", "--", "sleep", "600")
 	w.nothing(h, "dana", "pgrep -fx 'sleep 600' >/dev/null || echo not started")
-	w.fails(0, "fleet order cancel --running moor/long", "team", "rm", "stu")
+	removal := w.run("fleet", "team", "rm", "stu")
+	said := removal.out + removal.err
+	if removal.exit != 0 || !strings.Contains(said, "fleet order cancel --running moor/long") || !strings.Contains(said, "moor: removed stu") || strings.Contains(said, "fen: removed") {
+		t.Errorf("want the running order, and a removal only on moor: %s", removal)
+	}
 	w.must("fleet", "order", "cancel", "--running", "moor/long")
 	if r := stu.run("fleet", "ls"); r.exit == 0 {
 		t.Errorf("a removed key reads states: %s", r)

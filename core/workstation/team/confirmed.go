@@ -4,6 +4,7 @@ import (
 	"context"
 	"maps"
 	"slices"
+	"sync"
 
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/protocol/teamlist"
@@ -18,9 +19,10 @@ type UnexplainedKey struct {
 
 // confirmations compares what machines have signed with a team's chain (R49).
 type confirmations struct {
-	inForce *teamlist.InForce              // nil if this computer gives out no list
-	names   map[string]string              // by ID
-	reports map[string]wire.MachineSigners // by ID; Team is nil unless the machine has signed it
+	inForce   *teamlist.InForce              // nil if this computer gives out no list
+	names     map[string]string              // by ID
+	addresses map[string]string              // for orders, by ID; only of machines that lack the latest list
+	reports   map[string]wire.MachineSigners // by ID; Team is nil unless the machine has signed it
 }
 
 // listRemoves reports whether the digest names a list of the chain that has removed the key.
@@ -37,11 +39,15 @@ func listRemoves(inForce *teamlist.InForce, digest string, former teamlist.Forme
 func (c confirmations) whereUnconfirmed(former teamlist.Former) FormerKey {
 	key := FormerKey{Person: former.Name, Fingerprint: former.Fingerprint, Still: []string{}, Maybe: []string{}}
 	isKey := func(s wire.ReportedSigner) bool { return s.Fingerprint == former.Fingerprint }
+	rights := sync.OnceValue(func() []wire.Signer { return c.pastRights(former.Fingerprint) })
 	for id, name := range c.names {
-		switch report := c.reports[id]; {
+		report := c.reports[id]
+		hasRemoval := report.Team != nil && listRemoves(c.inForce, report.Team.List, former)
+		switch {
+		case !hasRemoval && c.followsChain(report) && neverCounted(rights(), c.addresses[id], report):
 		case slices.ContainsFunc(report.Signers, isKey):
 			key.Still = append(key.Still, name)
-		case report.Incomplete || report.Team == nil || !listRemoves(c.inForce, report.Team.List, former):
+		case report.Incomplete || !hasRemoval:
 			key.Maybe = append(key.Maybe, name)
 		case slices.Contains(report.Team.Logins, former.Fingerprint) && !slices.Contains(c.inForce.Head.Kept, former.Fingerprint):
 			key.Logins = append(key.Logins, name)
@@ -51,6 +57,33 @@ func (c confirmations) whereUnconfirmed(former teamlist.Former) FormerKey {
 	slices.Sort(key.Maybe)
 	slices.Sort(key.Logins)
 	return key
+}
+
+// pastRights returns a key as each list of the chain has had it.
+func (c confirmations) pastRights(fingerprint string) (rights []wire.Signer) {
+	for _, list := range c.inForce.Lists() {
+		if key, found := teamlist.FindKey(list.Keys(), fingerprint); found {
+			rights = append(rights, key.Signer)
+		}
+	}
+	return rights
+}
+
+// followsChain reports whether a machine has signed all its signers, together with a list of the chain.
+func (c confirmations) followsChain(report wire.MachineSigners) bool {
+	return c.inForce != nil && !report.Incomplete && report.Team != nil && c.inForce.Has(teamlist.Digest(report.Team.List))
+}
+
+// neverCounted reports whether no list has given a key a right on a machine, and the machine's signed report shows none.
+// A machine also stores and reports the keys that are limited to other machines.
+func neverCounted(rights []wire.Signer, address string, report wire.MachineSigners) bool {
+	counts := func(key wire.Signer) bool { return !key.ViewsOnly() && (address == "" || key.CountsOn(address)) }
+	if len(rights) == 0 || slices.ContainsFunc(rights, counts) {
+		return false
+	}
+	key := rights[0]
+	isWider := func(s wire.ReportedSigner) bool { return s.Fingerprint == key.Fingerprint && s.Kind != key.Kind() }
+	return !slices.ContainsFunc(report.Signers, isWider) && !slices.Contains(report.Team.Logins, key.Fingerprint)
 }
 
 // unexplained returns nothing before the team's first removal.

@@ -80,10 +80,14 @@ func ReportedRemains(ctx context.Context, s Session, client *planeclient.Client)
 	where := func(former teamlist.Former) FormerKey { return whereAccepted(former, names, reports, time.Now()) }
 	if v.Chained() {
 		inForce, _ := s.Plane.TeamLists() // without lists, nothing is confirmed
-		confirmed := confirmations{inForce: inForce, names: names, reports: reports}
+		confirmed := confirmations{inForce: inForce, names: names, addresses: map[string]string{}, reports: reports}
 		for id, report := range reports {
 			report.Team = s.Plane.ConfirmedList(id, report)
 			reports[id] = report
+			if inForce != nil && report.Team != nil && report.Team.List != string(inForce.Head.Digest) {
+				address, _ := s.Plane.Address(id) // without it, every key may count there
+				confirmed.addresses[id] = address.Value
+			}
 		}
 		where = confirmed.whereUnconfirmed
 		r = Remains{Unexplained: confirmed.unexplained(), OtherSide: confirmed.otherSide(), OlderAgents: found.older,
