@@ -13,6 +13,7 @@ import (
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/workstation/ask"
+	"fleet.example/fleet/core/workstation/team"
 )
 
 type personAddOptions struct {
@@ -76,7 +77,7 @@ func runPersonAdd(ctx context.Context, c *command.Call, opts personAddOptions) e
 	c.Notef("%[1]s is invited as %[2]s. The invitation expires at %[3]s. To log in, %[1]s runs:", invited.Name, role, invited.ExpiresAt.Shown())
 	c.Notef("  fleet login %s%s --invite-file %s", command.Quote(plane.URL()), pinFlag(plane.RootsPEM()), command.Quote(opts.out.path))
 	if v := plane.Team(); v.InDepot() {
-		c.Notef("That gives no access to the team's machines. For that, run: fleet team add %[1]s --key FILE --invite %[1]s.invite", invited.Name)
+		c.Notef("That gives no access to the team's machines. For that, run: fleet team add %s --key FILE --invite %s", invited.Name, team.NewInviteFile(invited.Name))
 	} else if v != nil {
 		c.Notef("and then, in a checkout of the team's directory:\n  fleet team use . %s", v.Confirmation())
 		if v.List.Member(invited.Name) == nil {

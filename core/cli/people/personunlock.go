@@ -10,6 +10,7 @@ import (
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/workstation/ask"
+	"fleet.example/fleet/core/workstation/team"
 )
 
 type personUnlockOptions struct {
@@ -117,7 +118,7 @@ const suspicious = 24 * time.Hour
 func showKeysLeft(c *command.Call, name string, p wire.Person, removed []string) {
 	left := slices.DeleteFunc(slices.Clone(p.Keys), func(k wire.PersonKey) bool { return slices.Contains(removed, k.Fingerprint) })
 	if len(left) == 0 {
-		c.Notef("%s has no key left; invite them again: fleet person add %s --out %s.invite", name, name, name)
+		c.Notef("%s has no key left; invite them again: fleet person add %s --out %s", name, name, team.NewInviteFile(name))
 		return
 	}
 	c.Notef("keys of %s:", name)

@@ -100,7 +100,7 @@ func (opts *addKeyOptions) inviteComputer(ctx context.Context, c *command.Call, 
 		file.explain(c)
 	case c.WantsJSON():
 	case v.InDepot():
-		c.Notef("The new computer needs an invitation: fleet team add-key %s --invite laptop.invite", command.Quote(opts.file))
+		c.Notef("The new computer needs an invitation: fleet team add-key %s --invite %s", command.Quote(opts.file), team.NewInviteFile("laptop"))
 	default:
 		c.Notef("Commit the directory. On the new computer, run in a checkout of it:\n  fleet team use . %s", v.Confirmation())
 	}

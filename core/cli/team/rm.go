@@ -3,6 +3,7 @@ package team
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"strings"
 	"time"
@@ -56,9 +57,9 @@ deletions and changes of the list, and keeps the earlier ones.
 
 Meetings end, but SSH connections that are open stay open. fleet prints the command that ends them.
 
-The exit code is 0 if the plane, the depot and all machines have confirmed the removal. It is 8 while
-one has not, or while a machine has a signer that the list does not explain. fleet and fleet team
-status name them until there are none.`,
+The exit code is 0 if the plane, the depot and the key's machines have confirmed the removal. It is 8
+while one has not, or while a machine has a signer that the list does not explain. fleet and fleet
+team status name them until there are none.`,
 		Min:        1,
 		Max:        1,
 		Positional: []*string{&opts.Name},
@@ -79,8 +80,9 @@ func runRemove(ctx context.Context, e *env.Env, c *command.Call, opts *removeOpt
 	if opts.since != "" && !opts.Distrust {
 		return fault.Usagef("--since needs --distrust")
 	}
+	// Only the signer and the depot say when a version was written, and a stolen laptop can have the keys of both.
 	if opts.keepReleases && opts.Distrust {
-		return fault.Usagef("--keep-releases and --distrust exclude each other").WithHint("look at each release afterwards, and keep it with fleet release keep")
+		return fault.Usagef("--keep-releases and --distrust exclude each other").WithHint("a thief can give a version any date; afterwards, publish each release again with new secrets")
 	}
 	if opts.Since, err = ask.ParseSince(opts.since, time.Now()); err != nil {
 		return err
@@ -96,11 +98,15 @@ func runRemove(ctx context.Context, e *env.Env, c *command.Call, opts *removeOpt
 		return err
 	}
 	wasConfined := isConfined(p.Team(), opts.Name)
+	entries, _ := p.TeamEntries() // nothing may hold up a removal, and fleet names the labels that still differ
 	agree := func() error { return c.Agree(ctx, opts.yes, "Sign this (yes/no)? ") }
 	if err := opts.RemoveFromList(ctx, teamcall.Session(c, p, opts.Sync.OrOrder.SignKey), agree); err != nil {
 		return err
 	}
 	planeErr := opts.removeAtPlane(ctx, c, p)
+	if !opts.Since.IsZero() {
+		restoreLabels(ctx, c, p, entries)
+	}
 	keys := opts.LatestKeys(p.Team())
 	work, workErr := opts.endWork(ctx, c, keys)
 	syncErr := opts.Sync.RunOnAll(ctx, e, p)
@@ -114,6 +120,10 @@ func runRemove(ctx context.Context, e *env.Env, c *command.Call, opts *removeOpt
 		c.Notef("fleet: warning: cannot find or cancel all of %s's work; you can run this command again: %s", opts.Name, fault.Of(workErr).Msg)
 	}
 	noteLeft(c, p.Team(), opts, wasConfined)
+	var waits *command.Exit
+	if errors.As(syncErr, &waits) && waits.Status == fault.NotYet && reportErr == nil {
+		syncErr = nil // the remains say whether the removal needs the machines that are away
+	}
 	switch {
 	case fault.CodeOf(planeErr) == wire.CodeForbidden:
 		return fmt.Errorf("the removal is not complete, and needs an owner of the plane: the plane may still accept %s: %w", opts.Name, planeErr)

@@ -2,6 +2,7 @@ package team
 
 import (
 	"context"
+	"maps"
 	"slices"
 	"strings"
 	"time"
@@ -149,6 +150,33 @@ func (r *removeOptions) withdrawAdmissions(ctx context.Context, c *command.Call,
 	text.JSON = false
 	text.JSONLines = false
 	return team.Save(ctx, teamcall.Session(&text, p, r.Sync.OrOrder.SignKey))
+}
+
+// restoreLabels takes back at the plane the changes of labels that the removal has dropped from these entries.
+func restoreLabels(ctx context.Context, c *command.Call, p *operator.Plane, before []operator.TeamEntry) {
+	client, connectErr := ask.Connect(c)
+	if connectErr == nil {
+		defer client.Close()
+	}
+	for _, was := range before {
+		entry, err := p.TeamEntry(was.ID)
+		if err != nil || entry.ID == "" || maps.Equal(entry.GivenLabels(), was.GivenLabels()) {
+			continue
+		}
+		dropped := team.NewLabelDispute(entry, was.GivenLabels())
+		err = connectErr
+		if err == nil {
+			_, err = client.Label(ctx, entry.ID, dropped.ToEntry())
+		}
+		if err == nil {
+			c.Notef("gave %s its earlier labels at the plane", dropped.Name)
+			continue
+		}
+		c.Notef("fleet: warning: the plane may still have the dropped labels of %s; run: %s", dropped.Name, dropped.AcceptEntry())
+		if fault.Of(err).Exit == fault.Unreachable {
+			connectErr = err // the machines must get the list without more delay
+		}
+	}
 }
 
 // reportsWithin is how long fleet waits for the reports of machines that have just changed their signers.

@@ -114,7 +114,7 @@ func (w leftWork) note(c *command.Call, name string) {
 		c.Notef("an order with %s's work has begun, and goes on; to end it: fleet order cancel --running %s", name, command.Quote(view.OrderName(o)))
 	}
 	for _, v := range w.versions {
-		c.Notef("%s=%s relies on %s's key, so it is held", v.Version.Name, v.Version.Version, name)
+		c.Notef("%s=%s is held, because %s's key has %s", v.Version.Name, v.Version.Version, name, v.Did)
 		if len(v.Checks) > 0 {
 			c.Notef("  its check stops on: %s", foldNames(v.Checks))
 		}
@@ -153,11 +153,19 @@ func (r *removeOptions) keepGood(ctx context.Context, c *command.Call, work left
 			return err
 		}
 	}
+	var releases []string
 	for _, v := range work.versions {
 		if slices.ContainsFunc(held, func(h release.Authored) bool { return h.Version == v.Version }) {
-			c.Notef("%s=%s stays held; if you trust it, run: fleet release keep %[1]s", v.Version.Name, v.Version.Version)
+			releases = append(releases, v.Version.Name)
 		} else {
 			c.Notef("kept %s=%s, with you as the author", v.Version.Name, v.Version.Version)
+		}
+	}
+	for _, name := range slices.Compact(releases) {
+		if r.Distrust {
+			c.Notef("publish a new version of %s for all its machines with fleet run, and give it new secrets, because a thief may know the old ones", name)
+		} else {
+			c.Notef("publish a new version of %s, or if you trust %s's work, run: fleet release keep %[1]s", name, r.Name)
 		}
 	}
 	return nil

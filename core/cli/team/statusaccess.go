@@ -96,6 +96,6 @@ func printGaps(out *command.Text, a team.Access) {
 	case a.Role == team.RoleAdmin && a.PlaneRole != wire.RoleOwner:
 		out.Printf("%s cannot finish a removal at the plane; as an owner, run: fleet person role %s owner\n", a.Name, command.Quote(a.Person))
 	case (a.Role == team.RoleLimited || a.Role == team.RoleViewer) && a.PlaneRole != wire.RoleLimited:
-		out.Printf("%s's key is limited, but its login is not; in an upgraded team, run: fleet team add %[1]s --invite %[1]s.invite\n", a.Name)
+		out.Printf("%s's key is limited, but its login is not; in an upgraded team, run: %s\n", a.Name, team.InviteCommand(a.Name))
 	}
 }

@@ -67,6 +67,9 @@ var concernKinds = map[string]concernKind{
 func (f *Facts) machines() (items []Item) {
 	for _, c := range Concerns(f.Overview) {
 		kind, known := concernKinds[c.Kind] // a newer plane can know more kinds
+		if c.Kind == wire.ConcernHealth {
+			kind.state = cmp.Or(f.stoppedChecks(c), kind.state)
+		}
 		names := namesOf(c.First)
 		it := Item{Kind: c.Kind, Machines: names, Problem: fmt.Sprintf("%d %s: %s", c.Count, cmp.Or(kind.state, c.Kind), someNames(names, c.Count))}
 		if kind.filter != nil || !known || len(names) == 0 {
@@ -78,6 +81,30 @@ func (f *Facts) machines() (items []Item) {
 		items = append(items, it)
 	}
 	return items
+}
+
+// stoppedChecks returns the state of unhealthy machines if a check has stopped on one of them, and otherwise "".
+func (f *Facts) stoppedChecks(c wire.Concern) string {
+	var warnings, stopped int
+	for _, place := range c.First {
+		for _, b := range f.Machines[place.ID].Readiness.Blockers {
+			if b.Code == wire.CodeHealthFailing {
+				warnings++
+			}
+		}
+		for _, r := range f.Machines[place.ID].Releases {
+			if r.CheckStopped {
+				stopped++
+			}
+		}
+	}
+	switch {
+	case stopped == 0:
+		return ""
+	case stopped < warnings, len(c.First) < c.Count:
+		return "with a stopped or failing health check"
+	}
+	return "with a stopped health check"
 }
 
 // stepsFor prefers a machine that is present, because no command reaches the others.

@@ -48,7 +48,11 @@ func (f *Facts) stoppedRelease(r release.Summary) Item {
 		if r.BackTo != "" {
 			it.Steps = append(it.Steps, step(Mend, "or return its machines to "+r.BackTo, "release", "back", r.Name).by(who))
 		}
+		it.Steps = append(it.Steps, step(Mend, "after a theft, publish a new version of "+r.Name+" with new secrets instead").by(who))
 		return it
+	}
+	if r.Held != "" {
+		it.Steps = append(it.Steps, step(Look, r.Held))
 	}
 	// Package release writes each of its hints as a sentence, or as "CONDITION: COMMAND".
 	for line := range strings.Lines(r.Problem.Hint) {

@@ -13,18 +13,33 @@ import (
 type Authored struct {
 	Version wire.ReleaseMark
 	Good    bool
+	Did     string             // what the key did to the version, such as "published it"
 	Checks  []string           // the names of the machines that run a check that the key wrote
 	Unbound []string           // likewise, where the check does not end with the key
 	Waiting []wire.OrderRecord // the waiting orders with work that the key wrote
 }
 
 // reliesOn reports whether the removal of these keys holds a link.
-func (r *Release) reliesOn(v *Version, keys []string) bool {
+func (r *Release) reliesOn(v *Version, keys []string) bool { return r.partOf(v, keys) != "" }
+
+// partOf returns Authored.Did for a link, or "" if the link does not rely on these keys.
+func (r *Release) partOf(v *Version, keys []string) string {
 	addsEntries := func(o object) bool {
 		return o.kind == kindEntries && v.uses(o) && slices.Contains(keys, r.rights.signerOf(o))
 	}
-	vouches := isGood(v) && v.verdict != nil && slices.Contains(keys, v.verdict.signer)
-	return !v.removes() && (v.isBy(keys) || vouches || slices.ContainsFunc(r.objects, addsEntries))
+	switch {
+	case v.removes():
+		return ""
+	case v.isBy(keys) && v.Promotes != 0:
+		return "promoted it"
+	case v.isBy(keys) && !v.NewEntries:
+		return "published or kept it"
+	case v.isBy(keys), slices.ContainsFunc(r.objects, addsEntries):
+		return "signed its files of --each"
+	case isGood(v) && v.verdict != nil && slices.Contains(keys, v.verdict.signer):
+		return "signed that it is good"
+	}
+	return ""
 }
 
 // WorkOf returns the versions that rely on the keys with these fingerprints, and that machines have, await or should have.
@@ -35,16 +50,18 @@ func (b *Book) WorkOf(keys ...string) (list []Authored) {
 			if v.Promotes != 0 {
 				continue
 			}
-			work := Authored{Version: v.Mark(), Good: isGood(v)}
+			work := Authored{Version: v.Mark(), Good: isGood(v), Did: r.partOf(v, keys)}
 			if slices.Contains(keys, v.author()) {
+				work.Did = cmp.Or(work.Did, "published it") // a removal can have waiting orders too
 				r.addMachinesTo(&work, v)
 			}
 			isNeeded := find(inForce, func(other *Version) bool { return other.Mark() == v.Mark() }) != nil
-			relies := find(r.versions, func(link *Version) bool {
-				isPart := link.Mark() == v.Mark() || link.NewEntries && v.Entries != 0 && link.Entries > v.Entries
-				return isPart && r.reliesOn(link, keys)
-			}) != nil
-			if isNeeded && relies || len(work.Checks)+len(work.Unbound)+len(work.Waiting) > 0 {
+			for _, link := range r.versions {
+				if link.Mark() == v.Mark() || link.NewEntries && v.Entries != 0 && link.Entries > v.Entries {
+					work.Did = cmp.Or(work.Did, r.partOf(link, keys))
+				}
+			}
+			if isNeeded && !v.removes() && work.Did != "" || len(work.Checks)+len(work.Unbound)+len(work.Waiting) > 0 {
 				list = append(list, work)
 			}
 		}

@@ -26,9 +26,11 @@ type Summary struct {
 	// BackArgs has the arguments of fleet release back for the first machine with RemedyBack. It is nil if there is no way back.
 	BackArgs []string `json:"-"`
 	// Problem says why no member signs orders for the release.
-	Problem  *wire.ErrorDetail `json:"problem,omitempty"`
-	Counts   Counts            `json:"counts"`
-	Machines []MachineSummary  `json:"machines"`
+	Problem *wire.ErrorDetail `json:"problem,omitempty"`
+	// Held says why a version in force is held, also if Problem is another one.
+	Held     string           `json:"-"`
+	Counts   Counts           `json:"counts"`
+	Machines []MachineSummary `json:"machines"`
 }
 
 // Ring is a version with the machines that should have it.
@@ -195,6 +197,12 @@ func (r *Release) summarize(sum *Summary) (problem error) {
 	for _, v := range r.candidates() {
 		if counts[v] != nil {
 			sum.Rings = append(sum.Rings, Ring{*r.describe(v), *counts[v]})
+			if err := r.checkNotHeld(v); fault.CodeOf(err) == CodeHeld {
+				if *counts[v] == (Counts{}) && v != r.latest() {
+					continue // later versions have all its machines, so it holds up nothing
+				}
+				sum.Held = cmp.Or(sum.Held, err.Error())
+			}
 		}
 		if counts[v] != nil || v == r.latest() && v.state == Unproven {
 			problem = cmp.Or(problem, r.checkUsable(v))

@@ -240,9 +240,9 @@ func notePinsToRenew(s Printer, before *teamdir.List, v *teamdir.View) {
 		switch {
 		case len(person.Readers) > 0:
 		case slices.ContainsFunc(person.Keys, func(k teamdir.Key) bool { return k.Limited }):
-			s.Notef("  %[1]s: put it into the job's FLEET_TEAM_PIN, or replace its file: fleet team add %[1]s --invite %[1]s.invite", person.Name)
+			s.Notef("  %s has an earlier pin in an invitation or in FLEET_TEAM_PIN; for a new invitation: %s", person.Name, InviteCommand(person.Name))
 		case v.InDepot():
-			s.Notef("  %[1]s has no computer in the team yet, and needs a new invitation: fleet team add %[1]s --invite %[1]s.invite", person.Name)
+			s.Notef("  %s has no computer in the team yet, and needs a new invitation: %s", person.Name, InviteCommand(person.Name))
 		default:
 			s.Notef("  %s has no computer in the team yet: send it, for fleet team use --team-pin", person.Name)
 		}

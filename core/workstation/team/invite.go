@@ -3,6 +3,8 @@ package team
 import (
 	"context"
 	"errors"
+	"fmt"
+	"os"
 	"slices"
 	"time"
 
@@ -11,6 +13,7 @@ import (
 	"fleet.example/fleet/core/protocol/invitation"
 	"fleet.example/fleet/core/protocol/teamdir"
 	"fleet.example/fleet/core/secret"
+	"fleet.example/fleet/core/text/printable"
 	"fleet.example/fleet/core/workstation/operator"
 )
 
@@ -50,6 +53,22 @@ func Invite(ctx context.Context, s Session, name string, fingerprints []string) 
 	}
 	defer editor.Close()
 	return invited, editor.finishWrite(ctx, editor.Invite(keys, own.Reader(), time.Now()))
+}
+
+// NewInviteFile returns a name for a member's invitation that no file in the working directory has.
+func NewInviteFile(member string) string {
+	file := member + ".invite"
+	for n := 2; ; n++ {
+		if _, err := os.Lstat(file); err != nil {
+			return file
+		}
+		file = fmt.Sprintf("%s-%d.invite", member, n)
+	}
+}
+
+// InviteCommand returns the command that invites a member again.
+func InviteCommand(member string) string {
+	return printable.Shell("fleet", "team", "add", member, "--invite", NewInviteFile(member))
 }
 
 func placeOf(d *invitation.Directory) depot.Location {

@@ -54,19 +54,34 @@ func (d LabelDispute) AcceptPlane() string { return d.command(d.Entry, d.Plane) 
 // AcceptEntry returns the command that gives the plane the entry's labels.
 func (d LabelDispute) AcceptEntry() string { return d.command(d.Plane, d.Entry) }
 
-// command names the machine by its ID, because the plane could give its name to another one.
-func (d LabelDispute) command(from, to map[string]string) string {
-	var changes []string
+// ToEntry returns the request that gives the plane the entry's labels.
+func (d LabelDispute) ToEntry() wire.LabelRequest { return labelChanges(d.Plane, d.Entry) }
+
+func labelChanges(from, to map[string]string) wire.LabelRequest {
+	changes := wire.LabelRequest{Set: map[string]string{}}
 	for key, value := range to {
 		if was, has := from[key]; !has || was != value {
-			changes = append(changes, key+"="+value)
+			changes.Set[key] = value
 		}
 	}
 	for key := range from {
 		if _, stays := to[key]; !stays {
-			changes = append(changes, key+"-")
+			changes.Remove = append(changes.Remove, key)
 		}
 	}
-	slices.Sort(changes)
-	return "fleet label " + d.Machine + " " + printable.Shell(changes...)
+	return changes
+}
+
+// command names the machine by its ID, because the plane could give its name to another one.
+func (d LabelDispute) command(from, to map[string]string) string {
+	var words []string
+	changes := labelChanges(from, to)
+	for key, value := range changes.Set {
+		words = append(words, key+"="+value)
+	}
+	for _, key := range changes.Remove {
+		words = append(words, key+"-")
+	}
+	slices.Sort(words)
+	return "fleet label " + d.Machine + " " + printable.Shell(words...)
 }

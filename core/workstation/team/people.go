@@ -265,7 +265,7 @@ func UpdateAccess(ctx context.Context, s Session, client *planeclient.Client, na
 	}
 	g, err := planGrant(s, name, persons.Persons, demote)
 	if g.Limits && !demote { // somebody may have given this limited key a wider login on purpose
-		s.Notef("fleet: warning: %s's key is limited, but its login at the plane is not; to limit that too, add --invite %[1]s.invite", name)
+		s.Notef("fleet: warning: %s's key is limited, but its login at the plane is not; to limit that too, add --invite %s", name, NewInviteFile(name))
 		return nil
 	}
 	if err != nil || g.Unlock {

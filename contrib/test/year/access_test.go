@@ -1,0 +1,91 @@
+package year
+
+import (
+	"regexp"
+	"strings"
+	"testing"
+	"time"
+
+	"fleet.example/fleet/core/fault"
+)
+
+// exits runs a command that must have this exit code, and must print these texts.
+func (w *world) exits(exit int, p *person, line string, texts ...string) result {
+	r := w.run(p, line)
+	if r.exit != exit {
+		w.failf("want the exit code %d", exit)
+	}
+	for _, text := range texts {
+		if !strings.Contains(r.screen, text) {
+			w.failf("the output lacks %q", text)
+		}
+	}
+	return r
+}
+
+func (w *world) requireContent(p *person) {
+	w.rest()
+	w.exits(0, p, "fleet", "Nothing needs attention.")
+}
+
+func TestStolenLaptopNeedsThreeCommands(t *testing.T) {
+	playStory(t, func(w *world, dana, mo *person) {
+		w.add(w.newPerson("stu", student))
+		w.write(mo.home, "stu.invite", "the first invitation")
+		ci := w.newPerson("ci", job)
+		w.add(ci)
+		w.publish(ci, logger, allLoggers, "")
+		w.publish(dana, logger, pilots, "")
+		w.requireContent(mo)
+		w.rest()
+		theft := time.Now().Format(time.RFC3339)
+		w.mustf(dana, "fleet label logger-2 site=den thief=yes")
+
+		removal := w.exits(0, mo, "fleet team rm dana --distrust --since "+theft, "published or kept it", "--each")
+		w.people = without(w.people, dana)
+		w.rest()
+		w.exits(0, mo, "fleet", "stopped health check", "is held")
+		w.typeHint(mo, regexp.MustCompile(`fleet team add stu .*`).FindString(removal.screen))
+		for _, m := range w.machines {
+			w.newSecret(m)
+		}
+		w.add(w.newPerson("dana2", administrator))
+		v := &version{release: logger, name: "fresh", selectors: []string{allLoggers}}
+		w.exits(0, mo, w.publication(mo, v)+w.eachFlag(mo))
+		w.versions = append(w.versions, v)
+		w.requireContent(mo)
+		w.exits(0, mo, "fleet release sync")
+	})
+}
+
+func TestStudentRaisesNoNeedlessAlarm(t *testing.T) {
+	playStory(t, func(w *world, dana, mo *person) {
+		stu := w.newPerson("stu", " --allow restart-logger --on logger-1")
+		w.add(stu)
+		w.add(w.newPerson("sam", " --allow restart-logger --on logger-3"))
+		w.mustf(dana, "fleet team add sam --key %s --allow restart-logger --on logger-1", w.keyFileOf(dana, w.people[3]))
+		w.exits(fault.Partial, stu, "fleet run logger-1 -- restart", "restart-logger")
+		w.exits(fault.Partial, stu, "fleet run logger-2 -- restart-logger")
+		w.exits(fault.NotFound, stu, "fleet --no-input sessions logger-1", "key is limited")
+		w.exits(0, stu, "fleet run logger-1 -- restart-logger")
+		w.requireContent(dana)
+
+		w.switchOff(w.machines[2])
+		w.people = []*person{dana, mo}
+		w.exits(0, dana, "fleet team rm stu")
+		w.requireContent(dana)
+		w.exits(fault.NotYet, dana, "fleet team rm sam") // an earlier list gave sam the machine that is off
+		w.wakeAll()
+
+		w.mustf(dana, "fleet run logger-1 --detach --not-before 1d --fetch /srv/data")
+		w.exits(0, dana, "fleet order ls --machine logger-1", "fetch /srv/data")
+		w.exits(0, mo, "fleet order ls --machine logger-1", "fetch /srv/data")
+	})
+}
+
+// keyFileOf gives an administrator a person's public key.
+func (w *world) keyFileOf(admin, p *person) string {
+	file := w.fresh("key") + ".pub"
+	w.write(admin.home, file, p.publicKey)
+	return file
+}
