@@ -211,3 +211,18 @@ func TestRemedyOfMachineFitsItsLink(t *testing.T) {
 		}
 	}
 }
+
+func TestFailedSyncOfOlderFleetIsOfferedSync(t *testing.T) {
+	f := advice.Facts{Caller: adviceAdmin, Team: new(advice.Team), HasDepot: true}
+	f.Overview = wire.Overview{FailedOrders: 1, FailedBatches: []wire.FailedBatch{{Submitter: "mo", ID: "o_1", Kind: wire.KindSigners, Count: 1}}}
+	if steps := f.Items()[0].Steps; steps[2].Command != "fleet order dismiss mo:o_1 && fleet team sync" || steps[3].Command != "fleet order retry mo:o_1" {
+		t.Error(steps)
+	}
+}
+
+func TestOtherProblemDoesNotHideThatReleaseIsHeld(t *testing.T) {
+	f := advice.Facts{Releases: []release.Summary{{Name: "till", Held: "v2 is held", Problem: &wire.ErrorDetail{Code: release.CodeUndecided}}}}
+	if text := fmt.Sprint(f.Items()); !strings.Contains(text, "v2 is held") {
+		t.Error(text)
+	}
+}

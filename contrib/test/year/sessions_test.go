@@ -114,6 +114,9 @@ func (b *boot) continueSessions() {
 }
 
 func (b *boot) runSession(s *session) {
+	if s.hangs() {
+		return
+	}
 	build, err := b.download(s)
 	if !pause(b.ctx, 500*time.Millisecond) {
 		return
@@ -233,8 +236,18 @@ func (b *boot) Look(id string) order.Outcome {
 	return b.outcome(id)
 }
 
-// Stop implements order.Sessions. The sessions of the story end by themselves.
-func (*boot) Stop(context.Context, string, time.Time) error { return nil }
+// Stop implements order.Sessions. The other sessions of the story end by themselves.
+func (b *boot) Stop(_ context.Context, id string, _ time.Time) error {
+	b.locked(func() {
+		if s := b.sessions[id]; s != nil && s.hangs() {
+			s.outcome = order.Outcome{State: wire.SessionExited, Exit: 143, CutOff: wire.OrderStopped}
+			b.working.Go(b.runner.SessionEnded)
+		}
+	})
+	return nil
+}
+
+func (s *session) hangs() bool { return s.order.Argv[0] == "hang" }
 
 // Idle implements order.Sessions. No order of the story runs alone.
 func (*boot) Idle() bool { return true }

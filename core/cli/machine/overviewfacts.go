@@ -181,6 +181,9 @@ func (s *survey) readImages(ctx context.Context) {
 			s.noteUnread("which images and admissions are outdated")
 		}
 		s.Outdated = files.Outdated()
+		if len(s.Outdated.Images) > 0 {
+			s.ImageBuild = s.plane.ImageBuild(s.Outdated.Images[0])
+		}
 	}
 }
 

@@ -25,8 +25,8 @@ func warnOfJoinFiles(ctx context.Context, c *command.Call, plane *operator.Plane
 	}
 	ended := files.EndedBy(kind)
 	if len(ended.Images) > 0 {
-		c.Notef("fleet: warning: these images have the present %s, and end with it: %s\nafter the rotation, build each one again: %s",
-			materialName(kind), fanout.Counted(ended.Images), command.Quote("fleet", "image", "build", ended.Images[0]))
+		c.Notef("fleet: warning: these images have the present %s, and end with it: %s\nafter the rotation, fleet prints the command that builds each one again",
+			materialName(kind), fanout.Counted(ended.Images))
 	}
 	if len(ended.Admissions) > 0 {
 		c.Notef("fleet: warning: these unused admissions have the present %s, and end with it: %s\ndelete these machines, and admit them again after the rotation",

@@ -13,6 +13,7 @@ import (
 	"fleet.example/fleet/core/protocol/teamdir"
 	"fleet.example/fleet/core/protocol/teamlist"
 	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/ssh/hostkey"
 	"fleet.example/fleet/core/workstation/env"
 	"fleet.example/fleet/core/workstation/keyring"
 	"fleet.example/fleet/core/workstation/operator"
@@ -53,7 +54,8 @@ A limited key logs in by itself. At the plane, it reads states, and submits and 
 orders. It cannot change the team.
 
 To change the rights of a key, repeat the command with all flags that it should have. --admin,
---admin=false, a new --invite and another --until need no --key.`,
+--admin=false, a new --invite and another --until need no --key. To move the end of only one key,
+give its fingerprint in --key.`,
 		Min:        1,
 		Max:        1,
 		Positional: []*string{&opts.Name},
@@ -162,7 +164,7 @@ func (opts *addOptions) changeList(ctx context.Context, c *command.Call, p *oper
 // unlockHint prefers an invitation, because a plain unlock gives the person the earlier role and keys back.
 func (opts *addOptions) unlockHint(v *teamdir.View) string {
 	if v.Upgraded() {
-		return fmt.Sprintf("fleet team add %s --invite %[1]s.invite", opts.Name)
+		return team.InviteCommand(opts.Name)
 	}
 	return "fleet person unlock " + opts.Name
 }
@@ -171,7 +173,8 @@ func (opts *addOptions) keys(c *command.Call) ([]wire.Signer, error) {
 	if err := wire.CheckName(opts.Name); err != nil {
 		return nil, fault.Usagef("%q: %s", opts.Name, err)
 	}
-	if opts.keyFile == "" && opts.narrowing.OnlyUntil() && len(opts.on) == 0 {
+	namesListedKeys := opts.keyFile == "" || hostkey.CheckFingerprint(opts.keyFile) == nil
+	if namesListedKeys && opts.narrowing.OnlyUntil() && len(opts.on) == 0 {
 		return opts.keysWithNewEnd(c)
 	}
 	if opts.keyFile == "" {

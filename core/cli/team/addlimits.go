@@ -3,6 +3,7 @@ package team
 import (
 	"context"
 	"slices"
+	"strings"
 	"time"
 
 	"fleet.example/fleet/core/command"
@@ -82,7 +83,8 @@ func (opts *addOptions) limitToMachines(ctx context.Context, c *command.Call, p 
 	return keys, nil
 }
 
-// keysWithNewEnd applies --until to the member's keys that have an end. They must all have the same one.
+// keysWithNewEnd applies --until to the member's keys that have an end, or to the one whose fingerprint is in --key. They
+// must all have the same end.
 func (opts *addOptions) keysWithNewEnd(c *command.Call) ([]wire.Signer, error) {
 	p, err := teamcall.Plane(c)
 	if err != nil {
@@ -95,9 +97,16 @@ func (opts *addOptions) keysWithNewEnd(c *command.Call) ([]wire.Signer, error) {
 		}
 	}
 	own = slices.DeleteFunc(own, func(key wire.Signer) bool { return key.End().IsZero() })
+	if opts.keyFile != "" {
+		key, found := signerfile.Find(own, strings.TrimSuffix(opts.keyFile, "="))
+		if !found {
+			return nil, fault.Usagef("%s has no key %s whose end --until could move", opts.Name, opts.keyFile).WithHint("fleet team status lists the keys")
+		}
+		own = []wire.Signer{key}
+	}
 	if slices.ContainsFunc(own, func(key wire.Signer) bool { return !key.End().Equal(own[0].End()) }) {
 		return nil, fault.Usagef("--key is missing, because the keys of %s end at different times", opts.Name).
-			WithHint("repeat the command with --key and all limits of that key, which fleet team status shows")
+			WithHint("repeat the command with --key and the fingerprint of one key, which fleet team status shows")
 	}
 	keys, err := opts.narrowing.MoveEnd(own, time.Now())
 	if err == nil && len(keys) == 0 {

@@ -65,6 +65,7 @@ type Facts struct {
 	Releases      []release.Summary
 	ReleasesErr   error
 	Outdated      joinfiles.Names
+	ImageBuild    *operator.ImageBuild // of the first outdated image, or nil
 	WaitingCopies int
 	Approvals     map[string]operator.Approval // see operator.Plane.BegunApprovals
 }

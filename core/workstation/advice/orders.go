@@ -92,5 +92,11 @@ func (f *Facts) failedBatch(b wire.FailedBatch) []Step {
 	case f.Team == nil, !f.HasDepot, slices.Contains(f.Caller.Limited, b.Submitter): // no member can repeat a limited key's --fetch
 		retry.Who = b.Submitter + ", on the computer that submitted it"
 	}
+	if b.Kind == wire.KindSigners && f.Team != nil && strings.HasPrefix(retry.Command, "fleet order retry") { // an older fleet does not mark a sync
+		sync := step(Mend, "if that shows signers sync", "order", "dismiss", name).by(f.Caller.member())
+		sync.Command += " && fleet team sync"
+		retry.Text = "otherwise"
+		return []Step{show, sync, retry}
+	}
 	return []Step{show, retry}
 }

@@ -52,7 +52,7 @@ func (f *Facts) renewal(e wire.Expiry) []Step {
 	case wire.ExpiryToken:
 		return f.tokenRenewal(e.Name)
 	case wire.ExpiryIntermediate:
-		return []Step{onPlaneHost(Mend, "in a directory with root.key", asPlane+"ca renew --root-key root.key && systemctl reload planed")}
+		return []Step{onPlaneHost(Mend, "in a directory with root.key, which the account fleet must be able to read", asPlane+"ca renew --root-key root.key && systemctl reload planed")}
 	case wire.ExpiryRoot:
 		return []Step{onPlaneHost(Mend, "make a new root, and give it to the machines", ""), step(Look, "for the steps", "help", "rotate", "ca")}
 	}
@@ -82,8 +82,12 @@ func (f *Facts) joining() (items []Item) {
 	}
 	if names := f.Outdated.Images; len(names) > 0 {
 		name := word(names[0])
+		build := step(Mend, "add --arch unless its machines are amd64", "image", "build", name)
+		if was := f.ImageBuild; was != nil {
+			build = step(Mend, "", "image", "build", name, "--os", was.OS, "--arch", was.Arch, "--out", was.Out)
+		}
 		items = append(items, item("outdated_image", view.Count(len(names), "outdated image", "outdated images")+": "+someNames(names, len(names)),
-			step(Mend, "", "image", "build", name).by(who),
+			build.by(who),
 			step(Remove, "if nobody flashes it any more", "image", "retire", name).by(who).destroying("the way in for its copies that have not joined")))
 	}
 	if names := f.Outdated.Admissions; len(names) > 0 {

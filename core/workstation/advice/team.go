@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"maps"
 	"slices"
-	"time"
 
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/text/nameset"
@@ -154,12 +153,11 @@ func (f *Facts) keys() (items []Item) {
 	}
 	admin := f.Caller.admin()
 	for _, key := range f.Team.Ending {
-		later := key.Until.Local().AddDate(0, furtherMonths, 0).Format(time.DateOnly)
-		extend := step(Mend, "if "+key.Name+" still needs access", "team", "add", key.Name, "--until", later).by(admin)
-		extend.Command += " && fleet team sync"
+		extend := step(Mend, "if "+key.Name+" still needs access").by(admin)
+		extend.Command = key.ExtendCommand(key.Until.Local().AddDate(0, furtherMonths, 0))
 		it := item("key_ends", fmt.Sprintf("%s's key expires at %s", key.Name, printable.Time(key.Until.Time)),
 			step(Accept, "if the access should end then, do nothing"), extend)
-		if !slices.Contains(f.Caller.Members, key.Name) { // a member would lose the other keys too
+		if !key.OneOfSeveral && !slices.Contains(f.Caller.Members, key.Name) { // the person would lose the other keys too
 			it.Steps = append(it.Steps, step(Remove, "to end it now", "team", "rm", key.Name).by(admin).destroying(key.Name+"'s access and waiting orders"))
 		}
 		items = append(items, it)

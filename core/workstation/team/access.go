@@ -14,6 +14,7 @@ import (
 	"fleet.example/fleet/core/protocol/teamlist"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/text/nameset"
+	"fleet.example/fleet/core/text/printable"
 )
 
 // Access says what one key, person or token can do, where, and until when.
@@ -213,7 +214,7 @@ func EndingSoon(v *teamdir.View, now time.Time) (ending []KeyEnd) {
 	}
 	for _, key := range v.List.Keys() {
 		if left := key.End().Sub(now); left > 0 && left <= wire.JobNotice {
-			ending = append(ending, KeyEnd{key.Comment, key.Fingerprint, key.Limits.Until})
+			ending = append(ending, EndOf(v, key))
 		}
 	}
 	slices.SortStableFunc(ending, func(a, b KeyEnd) int { return a.Until.Compare(b.Until.Time) })
@@ -225,4 +226,21 @@ type KeyEnd struct {
 	Name  string    `json:"name"`
 	Key   string    `json:"key"` // a fingerprint
 	Until wire.Time `json:"until"`
+	// OneOfSeveral means that the member has a key with another end, or without one.
+	OneOfSeveral bool `json:"-"`
+}
+
+// EndOf takes a listed key that has an end.
+func EndOf(v *teamdir.View, key teamlist.Key) KeyEnd {
+	differs := func(other teamlist.Key) bool { return other.Comment == key.Comment && !other.End().Equal(key.End()) }
+	return KeyEnd{key.Comment, key.Fingerprint, key.Limits.Until, slices.ContainsFunc(v.List.Keys(), differs)}
+}
+
+// ExtendCommand returns the line for the shell that lets the key last until a day.
+func (k KeyEnd) ExtendCommand(day time.Time) string {
+	words := []string{"fleet", "team", "add", k.Name, "--until", day.Format(time.DateOnly)}
+	if k.OneOfSeveral {
+		words = append(words, "--key", k.Key)
+	}
+	return printable.Shell(words...) + " && fleet team sync"
 }

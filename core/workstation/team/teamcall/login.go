@@ -15,6 +15,7 @@ import (
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/workstation/keyring"
 	"fleet.example/fleet/core/workstation/operator"
+	"fleet.example/fleet/core/workstation/team"
 )
 
 // renewWithin is how much of a session must be left, so that it outlasts a command that waits for its orders.
@@ -99,9 +100,10 @@ func explainRefusal(f *fault.Error, p *operator.Plane, fingerprint string) error
 	case !listed:
 		return f.WithHint("the key %s is not in the team; an administrator gives it access with fleet team add", fingerprint)
 	case key.Expired(time.Now()):
-		return f.WithHint("the key's time ran out at %s; to extend it, an administrator runs: fleet team add %s --until %s && fleet team sync",
-			key.Limits.Until.Shown(), key.Comment, time.Now().AddDate(0, 1, 0).Format(time.DateOnly))
-	default:
-		return f.WithHint("unless the team has removed the key, an administrator can run: fleet team add %s --invite %[1]s.invite", key.Comment)
+		return f.WithHint("the key's time ran out at %s; to extend it, an administrator runs: %s",
+			key.Limits.Until.Shown(), team.EndOf(p.Team(), key).ExtendCommand(time.Now().AddDate(0, 1, 0)))
+	default: // the administrator may still have the file of the first invitation
+		return f.WithHint("unless the team has removed the key, an administrator can run: fleet team add %s --invite %[1]s-%s.invite",
+			key.Comment, time.Now().Format(time.DateOnly))
 	}
 }
