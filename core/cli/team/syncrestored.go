@@ -256,7 +256,7 @@ func noteLeftovers(c *command.Call, left team.Leftovers, backupAt time.Time) {
 		c.Notef("  the image %s is newer, so a plane with a gate token refuses its copies; then run: fleet image build %[1]s", name)
 	}
 	for _, name := range left.NoLogin {
-		c.Notef("  %s cannot log in; to change that, run: fleet team add %[1]s --invite %[1]s.invite", name)
+		c.Notef("  %s cannot log in; to change that, run: %s", name, team.InviteCommand(name))
 	}
 	for _, a := range left.Unlisted {
 		if token, isToken := strings.CutPrefix(a.Name, "token:"); isToken {
