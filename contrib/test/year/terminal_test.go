@@ -163,6 +163,9 @@ func (w *world) mustf(p *person, format string, args ...any) result {
 	if !r.worked() {
 		admin := w.anyone(administrator)
 		w.followHints(admin)
+		if r.exit == fault.Partial && strings.HasPrefix(line, "fleet release back") { // it is published, and the hints have done the rest
+			return r
+		}
 		if hint := administratorHint.FindStringSubmatch(r.screen); hint != nil {
 			w.typeHint(admin, hint[1])
 		}
