@@ -119,7 +119,7 @@ func showAuthority(_ context.Context, c *command.Call) error {
 		return c.Print(doc)
 	}
 	line := func(what string, d certificateDoc) {
-		c.Stdout.Printf("%-12s %s, expires %s, renew by %s\n%-12s %s\n", what, d.Subject, d.NotAfter, d.RenewBy, "", d.Pin)
+		c.Stdout.Printf("%-12s %s, expires %s, renew by %s\n%-12s %s\n", what, d.Subject, d.NotAfter.Shown(), d.RenewBy.Shown(), "", d.Pin)
 	}
 	line("root", doc.Root)
 	line("intermediate", doc.Intermediate)

@@ -81,7 +81,7 @@ func printStatus(out *command.Text, s admin.Status) error {
 		stored = func(k, _ string, _ ...any) { line(k, "unknown") }
 	}
 	line("url", "%s", s.URL)
-	line("version", "%s, pid %d, since %s", s.Version, s.PID, s.StartedAt)
+	line("version", "%s, pid %d, since %s", s.Version, s.PID, s.StartedAt.Shown())
 	if s.CAPin != "" {
 		line("ca_pin", "%s", s.CAPin)
 	}
@@ -106,7 +106,7 @@ func printStatus(out *command.Text, s admin.Status) error {
 			line("gate_problem", "%s", g.Problem)
 		}
 		if g.RefusedSince != nil {
-			line("gate_refused", "%d requests since %s; machines with a wrong gate token look absent", g.Refused, g.RefusedSince.Format(time.RFC3339))
+			line("gate_refused", "%d requests since %s; machines with a wrong gate token look absent", g.Refused, g.RefusedSince.Shown())
 		}
 	}
 	if s.StoreError != "" {
@@ -131,7 +131,7 @@ func printStatus(out *command.Text, s admin.Status) error {
 		for _, kind := range slices.Sorted(maps.Keys(r.Accepts)) {
 			accepts += fmt.Sprintf(", %s %v", kind, r.Accepts[kind])
 		}
-		line("replica", "%s: %s, version %s%s, reported %s", name, r.State, r.Version, accepts, r.ReportedAt.UTC().Format(time.RFC3339))
+		line("replica", "%s: %s, version %s%s, reported %s", name, r.State, r.Version, accepts, r.ReportedAt.Shown())
 		for _, words := range r.Waiting {
 			line("", "  waits for %s", words)
 		}
@@ -281,7 +281,7 @@ func printRestored(out *command.Text, r *restore.Report, audit string) error {
 func printRestoreReport(r *restore.Report, line func(subject, format string, args ...any)) {
 	age := "made at an unknown time"
 	if r.AgeS != nil {
-		age = "made " + r.BackupAt.UTC().Format(time.RFC3339)
+		age = "made " + r.BackupAt.Shown()
 		if *r.AgeS >= 0 { // a negative age means that the clock was set back
 			age += fmt.Sprintf(", %s ago", time.Duration(*r.AgeS*float64(time.Second)).Round(time.Second))
 		}
@@ -298,7 +298,7 @@ func printRestoreReport(r *restore.Report, line func(subject, format string, arg
 	if p := r.Replayed; p == nil {
 		line("replayed", "nothing, so machines and tokens that were deleted after the backup work again, and people who were locked after it are unlocked")
 	} else {
-		line("replayed", "%d audit entries, up to entry %d of %s", p.Entries, p.Until.Seq, p.At.UTC().Format(time.RFC3339))
+		line("replayed", "%d audit entries, up to entry %d of %s", p.Entries, p.Until.Seq, p.At.Shown())
 		for _, part := range []struct {
 			name  string
 			words []string
@@ -366,7 +366,7 @@ func recoverCommand() *command.Command {
 						c.Notef("The earlier keys, logins and tokens of %s have ended. Give each job that used such a token a new one: fleet token add", r.Owner)
 					}
 					for _, k := range r.Keys {
-						c.Notef("This key can still log in as %s: %s, added at %s", r.Owner, k.Fingerprint, k.AddedAt)
+						c.Notef("This key can still log in as %s: %s, added at %s", r.Owner, k.Fingerprint, k.AddedAt.Shown())
 					}
 					if len(r.Others) > 0 {
 						c.Notef("Other owners: %s", strings.Join(r.Others, ", "))

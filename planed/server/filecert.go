@@ -13,6 +13,7 @@ import (
 	"github.com/hashicorp/go-hclog"
 
 	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/text/printable"
 	"fleet.example/fleet/core/text/textfile"
 )
 
@@ -87,7 +88,7 @@ func readCertificate(certFile, keyFile string) (*loadedCert, error) {
 // outdated returns an error unless the certificate is valid at this time.
 func (c *loadedCert) outdated(now time.Time) error {
 	if now.Before(c.Leaf.NotBefore) {
-		return fmt.Errorf("the certificate is not valid before %s", c.Leaf.NotBefore.UTC().Format(time.RFC3339))
+		return fmt.Errorf("the certificate is not valid before %s", printable.Time(c.Leaf.NotBefore))
 	}
 	return expired(c.shortest, now)
 }
@@ -102,7 +103,7 @@ func (c *loadedCert) misnamed(url string) error {
 
 func expired(c *x509.Certificate, now time.Time) error {
 	if now.After(c.NotAfter) {
-		return fmt.Errorf("the certificate %q expired at %s", c.Subject.CommonName, c.NotAfter.UTC().Format(time.RFC3339))
+		return fmt.Errorf("the certificate %q expired at %s", c.Subject.CommonName, printable.Time(c.NotAfter))
 	}
 	return nil
 }

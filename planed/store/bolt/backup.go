@@ -11,6 +11,7 @@ import (
 
 	"go.etcd.io/bbolt"
 
+	"fleet.example/fleet/core/text/printable"
 	"fleet.example/fleet/planed/audit"
 	"fleet.example/fleet/planed/store"
 	"fleet.example/fleet/planed/store/ledger"
@@ -30,7 +31,7 @@ type BackupError struct {
 }
 
 func (e *BackupError) Error() string {
-	return fmt.Sprintf("%s is a backup of the store as of %s; use planed restore to make it usable", e.Path, e.At.UTC().Format(time.RFC3339))
+	return fmt.Sprintf("%s is a backup of the store as of %s; use planed restore to make it usable", e.Path, printable.Time(e.At))
 }
 
 // MarkBackup marks a file written by Store.Backup, so that a plane refuses to use it without a restore.
