@@ -17,9 +17,10 @@ import (
 // Without the package, the programs can be in somebody's home. A service must not run them there: its sandbox hides the
 // homes, and their owner could replace the programs. Run therefore copies them to where sudo make install puts them.
 const (
-	localPrograms = "/usr/local/bin"
-	localUnits    = "/usr/local/lib/systemd/system"
-	ownUnitMark   = "# Written by planed setup. To change it, run systemctl edit.\n"
+	systemPrograms = "/usr/bin"
+	localPrograms  = "/usr/local/bin"
+	localUnits     = "/usr/local/lib/systemd/system"
+	ownUnitMark    = "# Written by planed setup. To change it, run systemctl edit.\n"
 )
 
 //go:embed units
@@ -65,8 +66,8 @@ func (s *server) installPrograms(ctx context.Context) error {
 		if err != nil {
 			return fmt.Errorf("cannot install the service %s: %w", u, err)
 		}
-		if copied {
-			s.Say("program", "copied %s to %s", source, localPrograms)
+		if copied && !isSystemProgram(source) {
+			s.Say("program", "copied %s to %s; to upgrade it, install the package, or run setup of the new version", source, localPrograms)
 		}
 	}
 	return nil
@@ -84,7 +85,12 @@ func (u unit) copyProgram(ctx context.Context, source string) (copied bool, err 
 	}
 	next := u.localProgram() + ".new"
 	defer os.Remove(next)
-	if err := putPublic(next, program, 0o755); err != nil {
+	if isSystemProgram(source) { // a copy would hide the next version there
+		err = putLink(next, source)
+	} else {
+		err = putPublic(next, program, 0o755)
+	}
+	if err != nil {
 		return false, err
 	}
 	if exists(u.localFile()) {
@@ -96,6 +102,20 @@ func (u unit) copyProgram(ctx context.Context, source string) (copied bool, err 
 		return false, err
 	}
 	return true, durable.SyncDir(localPrograms)
+}
+
+func isSystemProgram(path string) bool {
+	return filepath.Dir(path) == systemPrograms && isOnlyRoots(path)
+}
+
+func putLink(path, target string) error {
+	if err := makeDir(filepath.Dir(path)); err != nil {
+		return err
+	}
+	if err := durable.Remove(path); err != nil {
+		return err
+	}
+	return os.Symlink(target, path)
 }
 
 func (u unit) writeUnit(ctx context.Context) error {

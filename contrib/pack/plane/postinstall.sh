@@ -12,12 +12,27 @@ fi
 for dir in /var/lib/fleet /var/log/fleet; do
   [ -e $dir ] || install -d -o fleet -g "$(id -g fleet)" -m 700 $dir
 done
+# The units and copies that planed setup has made without a package would hide this version. A link replaces each copy,
+# because the nightly backup and drop-ins name its path. The unit goes last, so that a repeated run finishes the work.
+for name in planed depotd; do
+  unit=/usr/local/lib/systemd/system/$name.service
+  grep -qs '^# Written by planed setup' $unit || continue
+  ln -sf /usr/bin/$name /usr/local/bin/$name
+  for link in /etc/systemd/system/*.wants/"$name".service; do
+    if [ -L "$link" ]; then ln -sf /usr/lib/systemd/system/$name.service "$link"; fi
+  done
+  rm $unit
+  echo "This package replaces the copy of $name that planed setup has made."
+done
 if [ -d /run/systemd/system ]; then
   { systemctl daemon-reload && systemctl try-restart planed.service; } || echo "cannot restart the plane; see journalctl -u planed" >&2
   systemctl try-restart depotd.service || echo "cannot restart the depot; see journalctl -u depotd" >&2
 fi
 if [ -f /etc/systemd/system/planed.service ]; then
   echo "/etc/systemd/system/planed.service overrides the unit of this package. See /usr/share/doc/fleet-plane/docs/guides/upgrading.md"
+fi
+if [ -f /usr/local/bin/planed ] && [ ! -L /usr/local/bin/planed ]; then
+  echo "WARNING: /usr/local/bin/planed hides the program of this package. Remove that installation (make uninstall), and run: planed setup" >&2
 fi
 if [ ! -e /var/lib/fleet/plane.json ]; then
   echo "To create and start the plane and the depot, run as root:

@@ -3,6 +3,9 @@
 # installed again. The account stays as long as its data does.
 set -e
 if [ -d /run/systemd/system ]; then systemctl daemon-reload || true; fi
+for name in planed depotd; do # the links of postinstall.sh
+  if [ ! -e /usr/bin/$name ] && [ "$(readlink /usr/local/bin/$name)" = /usr/bin/$name ]; then rm /usr/local/bin/$name; fi
+done
 case $1 in
 purge | 0)
   rmdir /var/lib/fleet /var/log/fleet 2>/dev/null || true

@@ -39,4 +39,14 @@ func TestPlaneStartsFromInstallInHome(t *testing.T) {
 	if after := strings.Fields(w.sh(h, "root", servicePIDs)); after[0] != before[0] || after[1] == before[1] {
 		t.Errorf("want a restart of the depot alone, got the processes %v and then %v", before, after)
 	}
+
+	// A program in /usr/bin gets no copy, and a later package replaces the copies and their units.
+	w.sh(h, "root", "set -e; cp "+bin+"/planed "+bin+"/depotd /usr/bin; echo a third >>/usr/bin/depotd; /usr/bin/planed setup; test -L /usr/local/bin/depotd")
+	w.sys("cp", "../../units/planed.service", "../../units/depotd.service", h.Root()+"/usr/lib/systemd/system")
+	w.sys("cp", "../../pack/plane/postinstall.sh", h.Root()+"/root")
+	w.sh(h, "root", `set -ex; sh /root/postinstall.sh; systemctl start planed-backup.service
+for name in planed depotd; do
+  test /proc/$(systemctl show -P MainPID $name)/exe -ef /usr/bin/$name; test $(command -v $name) -ef /usr/bin/$name
+  systemctl is-enabled $name; test -e /etc/systemd/system/multi-user.target.wants/$name.service
+done`)
 }
