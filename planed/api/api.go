@@ -75,8 +75,8 @@ type Config struct {
 	Member *replica.Member
 	// Restored keeps people out of a restored plane. It can be nil.
 	Restored *restoremark.Mark
-	// LastBackup is datadir.LastBackup for the plane's directory. It can be nil.
-	LastBackup func() (at time.Time, isOn bool)
+	// LastBackup returns nil if the server makes no backups. It leaves Overdue to the API, and can be nil.
+	LastBackup func() *wire.BackupState
 }
 
 // API is the HTTP interface of the plane.

@@ -115,8 +115,9 @@ func (a *API) addBackup(_ *call, doc *wire.Overview) error {
 	if a.LastBackup == nil {
 		return nil
 	}
-	if at, isOn := a.LastBackup(); isOn {
-		doc.Backup = &wire.BackupState{At: wire.TimeOf(at), Overdue: a.Now().Sub(at).Abs() > wire.BackupOverdueAfter}
+	doc.Backup = a.LastBackup()
+	if b := doc.Backup; b != nil {
+		b.Overdue = b.At == nil || b.BeforeRotation || a.Now().Sub(b.At.Time).Abs() > wire.BackupOverdueAfter
 	}
 	return nil
 }

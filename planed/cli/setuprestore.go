@@ -52,12 +52,15 @@ func runSetupRestore(ctx context.Context, c *command.Call, opts setupOptions) er
 		printRestoreReport(result.Restored, opts.Say)
 	}
 	c.Notef("\nLet %s lead to this host, and let the firewall pass TCP to port %s.", result.Plane.URL, strings.Join(result.Ports, " and port "))
+	if opts.URL == "" {
+		c.Notef("If fleet rotate url has moved the plane since the backup, run this command again with that URL in --url.")
+	}
 	c.Notef("Move %s off this host once the server works.", opts.RecoveryKey)
 	if !result.Invited {
 		c.Notef("Everybody logs in again: fleet login")
 		return nil
 	}
-	c.Notef("The server now serves only machines. Copy the invitation to the computer of an administrator of the team, and run there:")
+	c.Notef("The server now serves only machines. Copy the invitation to the administrator who has last changed the team, who runs:")
 	c.Notef("  fleet login --invite-file %s", command.Quote(filepath.Base(opts.InviteFile)))
 	c.Notef("Without a team, run this command again with --replay-audit and a copy of the audit file, or with --accept-lost-deletions.")
 	return nil

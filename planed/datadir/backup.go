@@ -17,21 +17,29 @@ const fileLastBackup = "backup.json"
 // SavedFiles are the files that a server's backup has beside the store. A root key is never among them.
 var SavedFiles = slices.Concat(SharedFiles, []string{filePresented, FilePace, FileNotified, FileReplicaKey})
 
-type lastBackup struct {
+// BackupRecord describes a server's last backup. The zero value only says that the plane should have backups.
+type BackupRecord struct {
 	At time.Time `json:"at,omitzero"`
+	// URL and CAPin are those of the plane in the backup.
+	URL   string `json:"url,omitempty"`
+	CAPin string `json:"ca_pin,omitempty"`
+	// BeforeRotation is set by LastBackup if the plane has another URL or root by now.
+	BeforeRotation bool `json:"-"`
 }
 
-// RecordBackup notes the time of the server's last backup. The zero time only says that the plane should have backups.
-func RecordBackup(dir string, at time.Time) error {
-	return durable.WriteFile(filepath.Join(dir, fileLastBackup), indent(lastBackup{at.UTC()}), 0o600)
+// RecordBackup notes the time of the server's last backup, and the plane that the backup has.
+func RecordBackup(dir string, at time.Time, saved Plane) error {
+	return durable.WriteFile(filepath.Join(dir, fileLastBackup), indent(BackupRecord{At: at.UTC(), URL: saved.URL, CAPin: saved.CAPin}), 0o600)
 }
 
 // LastBackup returns what RecordBackup has noted. A damaged record counts as no backup.
-func LastBackup(dir string) (at time.Time, isOn bool) {
-	var last lastBackup
+func LastBackup(dir string) (last BackupRecord, isOn bool) {
 	text, err := textfile.ReadFile(filepath.Join(dir, fileLastBackup), maxFile)
 	if err != nil || json.Unmarshal(text, &last) != nil {
-		return time.Time{}, !errors.Is(err, fs.ErrNotExist)
+		return BackupRecord{}, !errors.Is(err, fs.ErrNotExist)
 	}
-	return last.At, true
+	if now, err := Load(dir); err == nil && last.URL != "" {
+		last.BeforeRotation = now.URL != last.URL || now.CAPin != last.CAPin
+	}
+	return last, true
 }

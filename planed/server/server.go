@@ -194,7 +194,7 @@ func Start(o *Options) (_ *Server, err error) {
 			Deciding: func(session secret.Digest, who store.Principal) time.Duration { return s.api.Admitting(session, who) }}).Handlers(),
 		PagesURL:    o.PagesURL,
 		Restored:    restoremark.Open(o.Dir),
-		LastBackup:  func() (time.Time, bool) { return datadir.LastBackup(o.Dir) },
+		LastBackup:  func() *wire.BackupState { return lastBackup(o.Dir) },
 		Expiry:      s.expiry,
 		Refused:     s.pacer.Refused,
 		NextCheckIn: nextCheckIn,

@@ -85,12 +85,12 @@ func (s *server) startBackupTimer(ctx context.Context) error {
 	return err
 }
 
-// turnOnBackup also makes a backup, unless there is one from the last day for the same key.
+// turnOnBackup also makes a backup, unless there is one from the last day for the same key, URL and root.
 func (s *server) turnOnBackup(ctx context.Context) error {
 	last, _ := datadir.LastBackup(PlaneDir)
 	if s.needsRecoveryKey() {
-		last = time.Time{}
-		if err := recordBackup(last); err != nil {
+		last = datadir.BackupRecord{}
+		if err := recordBackup(last.At, s.plane); err != nil {
 			return err
 		}
 		if err := s.writeRecoveryKey(); err != nil {
@@ -100,7 +100,7 @@ func (s *server) turnOnBackup(ctx context.Context) error {
 	if err := s.startBackupTimer(ctx); err != nil {
 		return err
 	}
-	isDue := time.Since(last).Abs() > 24*time.Hour || !exists(filepath.Join(BackupDir, backup.Latest))
+	isDue := time.Since(last.At).Abs() > 24*time.Hour || last.BeforeRotation || !exists(filepath.Join(BackupDir, backup.Latest))
 	if isDue && !isRestored() {
 		if _, err := s.backUp(ctx); err != nil {
 			return fmt.Errorf("the plane and the depot run, but have no new backup: %w", err)
@@ -110,9 +110,9 @@ func (s *server) turnOnBackup(ctx context.Context) error {
 	return nil
 }
 
-func recordBackup(at time.Time) error {
+func recordBackup(at time.Time, saved datadir.Plane) error {
 	restoreOwner := datadir.KeepOwner(PlaneDir)
-	err := datadir.RecordBackup(PlaneDir, at)
+	err := datadir.RecordBackup(PlaneDir, at, saved)
 	ownerErr := restoreOwner() // also after a failure, so that root leaves no file of its own
 	return cmp.Or(err, ownerErr)
 }
@@ -164,7 +164,7 @@ func (s *server) backUp(ctx context.Context) (string, error) {
 	if err != nil {
 		return "", fmt.Errorf("cannot write the backup: %w", err)
 	}
-	return path, recordBackup(now)
+	return path, recordBackup(now, s.plane)
 }
 
 // writeBackup saves the plane before the depot. A publisher writes in the opposite sequence, so the depot has each version that

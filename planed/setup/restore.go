@@ -9,6 +9,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"slices"
 
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
@@ -73,7 +74,7 @@ func Restore(ctx context.Context, o Options, from RestoreOptions) (*Result, erro
 	defer cancel()
 	err = runSteps(ctx, r.checkPresentPlane, r.checkAuditFile, s.readLayout, s.checkUnits, s.checkPorts, s.checkInviteFile,
 		s.installPrograms, r.begin, r.setUnusedAside, r.restoreSettings, r.restoreOptionFiles, r.restorePlane, r.restoreDepot,
-		r.writeInvitation, r.finish,
+		r.takeLaterURL, r.writeInvitation, r.finish,
 		s.readLayout, s.leaveNginx, s.turnOnAudit, s.startPlane, s.startDepot, s.startNginx, s.startBackupTimer)
 	if err != nil {
 		return nil, err
@@ -144,10 +145,6 @@ func (r *restoration) verify(key backup.RecoveryKey) error {
 
 // checkPresentPlane keeps a restore from replacing a plane that people use. It chooses the URLs.
 func (r *restoration) checkPresentPlane(ctx context.Context) error {
-	if typed, _ := wire.PlaneURL(r.URL); r.URL != "" && typed != r.saved.Plane.URL || r.DepotURL != "" {
-		return fault.Usagef("the machines look for the server at %s and %s, so a restore keeps these URLs", r.saved.Plane.URL, r.saved.Depot).
-			WithHint("leave out --url and --depot-url, and let the names lead to this host")
-	}
 	present, err := datadir.Load(PlaneDir)
 	isSame := err == nil && present.CreatedAt.Equal(r.saved.Plane.CreatedAt.Time)
 	switch {
@@ -155,14 +152,13 @@ func (r *restoration) checkPresentPlane(ctx context.Context) error {
 		return fault.New(fault.Refused, wire.CodeConflict, "this plane is running, and a restore would undo all its changes since the backup").
 			WithHint("if you want that, run systemctl stop planed, and then this command again\nto finish a restore that has started the plane, run: sudo planed setup")
 	case isSame: // the host's own URLs are at least as new
-		r.URL = present.URL
-		if !exists(depotSettings) {
-			r.DepotURL = r.saved.Depot
-		}
-		return nil
+		settings, err := readFile(depotSettings)
+		r.URL = cmp.Or(r.URL, present.URL)
+		r.DepotURL = cmp.Or(r.DepotURL, setting(settings, "URL"), r.saved.Depot)
+		return err
 	}
-	r.URL = r.saved.Plane.URL
-	r.DepotURL = r.saved.Depot
+	r.URL = cmp.Or(r.URL, r.saved.Plane.URL)
+	r.DepotURL = cmp.Or(r.DepotURL, r.saved.Depot)
 	if err != nil { // readLayout reports a damaged file
 		return nil
 	}
@@ -267,6 +263,24 @@ func (r *restoration) restorePlane(ctx context.Context) error {
 	return json.Unmarshal(report, &r.report)
 }
 
+// takeLaterURL gives the plane the URL to which its machines have moved since the backup.
+func (r *restoration) takeLaterURL(context.Context) (err error) {
+	was := r.plane.URL
+	if was == r.want.plane {
+		return nil
+	}
+	restoreOwner := datadir.KeepOwner(PlaneDir)
+	r.plane, err = datadir.Update(PlaneDir, func(p *datadir.Plane) {
+		p.URL = r.want.plane
+		p.Former = slices.DeleteFunc(slices.Insert(p.Former, 0, was), func(url string) bool { return url == p.URL })
+	})
+	if err := cmp.Or(err, restoreOwner()); err != nil {
+		return err
+	}
+	r.Say("plane", "has the URL %s in place of %s; only the machines that fleet rotate url has moved there find it", r.plane.URL, was)
+	return nil
+}
+
 func (r *restoration) restoreDepot(ctx context.Context) error {
 	if !exists(depotDir) { // systemd chooses the depot's account
 		_, err := run(ctx, "systemd-run", "--collect", "--service-type=oneshot", "-pDynamicUser=yes", "-pUser="+string(depotUnit),
@@ -308,7 +322,7 @@ func (r *restoration) finish(ctx context.Context) error {
 		}
 		r.Say("backup", "later backups open with %s; if you have replaced that key since, run: sudo planed setup --new-recovery-key --recovery-key new.key", r.RecoveryKey)
 	}
-	if err := recordBackup(r.saved.At); err != nil {
+	if err := recordBackup(r.saved.At, r.saved.Plane); err != nil {
 		return err
 	}
 	if err := r.renewAuditFile(ctx); err != nil {

@@ -32,7 +32,7 @@ func (w *world) backUp() {
 	}
 	w.check(restore.SavePlane(w.t.Context(), b.plane, s.planeDir, s.plane, b.at))
 	w.check(depotd.Backup(b.depot, s.depotDir))
-	w.check(datadir.RecordBackup(s.planeDir, b.at))
+	w.check(datadir.RecordBackup(s.planeDir, b.at, datadir.Plane{}))
 	s.backups = append(s.backups, b)
 }
 

@@ -5,6 +5,7 @@ import (
 	"slices"
 	"strings"
 
+	"fleet.example/fleet/core/client/planeclient"
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/protocol/teamdir"
@@ -19,6 +20,7 @@ import (
 type risk string
 
 const (
+	riskOtherRoot      risk = "other-root"
 	riskNoAdmin        risk = "no-admin"
 	riskLostChange     risk = "lost-change"
 	riskAbsentMachines risk = "absent-machines"
@@ -29,7 +31,7 @@ const staysClosed = "the server stays closed, except to the people who have used
 
 func parseRisks(text string) (risks []risk, err error) {
 	for _, name := range strings.Fields(strings.ReplaceAll(text, ",", " ")) {
-		if !slices.Contains([]risk{riskNoAdmin, riskLostChange, riskAbsentMachines, riskOldAccess}, risk(name)) {
+		if !slices.Contains([]risk{riskOtherRoot, riskNoAdmin, riskLostChange, riskAbsentMachines, riskOldAccess}, risk(name)) {
 			return nil, fault.Usagef("--accept-risk: unknown risk %q", name).WithHint("leave out the flag, and fleet names each risk that it finds")
 		}
 		risks = append(risks, risk(name))
@@ -71,6 +73,21 @@ func (r *restoredServer) passOn() string {
 		return "copy the invitation to the computer that has last changed the team, and run there: " + login
 	}
 	return "give the invitation to " + strings.Join(names, " or ") + ", who runs: " + login
+}
+
+// checkRoot keeps a computer from returning silently to a root that the team has replaced.
+func (r *restoredServer) checkRoot(p *operator.Plane) error {
+	pin := r.invited.Servers.CAPin
+	if p.RootsPEM() == planeclient.SystemRoots || p.HasPin(pin) {
+		return nil
+	}
+	if r.accepts(riskOtherRoot) {
+		r.otherPin = pin
+		return nil
+	}
+	return fault.New(fault.Refused, "other_root", "this computer does not trust the root of the restored plane").
+		WithHint("if fleet rotate ca has run since the backup, restore a later backup\n"+
+			"without one, you must repeat that rotation, and install the machines again; first run: %s", r.accepting(riskOtherRoot))
 }
 
 // checkAdmin also notes the person's name.

@@ -35,6 +35,7 @@ type restoredServer struct {
 	plane     *operator.Plane
 	from      team.Restored
 	accepted  []risk
+	otherPin  string // of the backup's root, if this computer does not trust that root yet
 	witnesses team.Witnesses
 	me        *wire.Whoami
 }
@@ -111,10 +112,10 @@ func (r *restoredServer) read(login *people.Login) (err error) {
 	}
 	if url := r.invited.Servers.Plane; url != p.URL() {
 		return fault.Usagef("the restored plane is %s, but this computer uses %s", url, p.URL()).
-			WithHint("choose the plane with --plane; a backup from before fleet rotate url serves only the former URL")
+			WithHint("if the plane has moved since the backup, repeat the restore on the server with --url %s\notherwise choose the plane with --plane", p.URL())
 	}
-	if pin := r.invited.Servers.CAPin; p.RootsPEM() != planeclient.SystemRoots && !p.HasPin(pin) {
-		r.call.Notef("fleet: warning: this computer does not trust the backup's root; after fleet rotate ca, the machines need a later backup too")
+	if err := r.checkRoot(p); err != nil {
+		return err
 	}
 	key := keyring.Key{Call: r.call, Plane: p, File: r.opts.OrOrder.SignKey}
 	defer key.Close()
@@ -157,7 +158,13 @@ func (r *restoredServer) refillDepot(ctx context.Context) (err error) {
 }
 
 func (r *restoredServer) claimPlane(ctx context.Context) (state wire.RestoreState, err error) {
-	client, err := planeclient.New(planeclient.Options{URL: r.plane.URL(), RootsPEM: r.plane.RootsPEM(), Context: ctx})
+	roots := r.plane.RootsPEM()
+	if r.otherPin != "" {
+		if roots, err = operator.RootsOfPin(ctx, r.plane.URL(), r.otherPin); err != nil {
+			return state, err
+		}
+	}
+	client, err := planeclient.New(planeclient.Options{URL: r.plane.URL(), RootsPEM: roots, Context: ctx})
 	if err != nil {
 		return state, err
 	}
@@ -166,7 +173,7 @@ func (r *restoredServer) claimPlane(ctx context.Context) (state wire.RestoreStat
 }
 
 func (r *restoredServer) logIn(ctx context.Context) (err error) {
-	login := people.Login{KeyFile: r.opts.OrOrder.SignKey}
+	login := people.Login{KeyFile: r.opts.OrOrder.SignKey, Pin: r.otherPin}
 	r.me, err = login.LogIn(ctx, r.call, r.plane.URL())
 	return err
 }
@@ -267,6 +274,6 @@ func noteLeftovers(c *command.Call, left team.Leftovers, backupAt time.Time) {
 		}
 	}
 	c.Notef("  newer tokens, and all invitations of fleet person add, no longer work")
-	c.Notef("  changes by fleet person (lock, role, rm, key rm), and rotations of the gate token, the URL or the root, are undone")
+	c.Notef("  changes by fleet person (lock, role, rm, key rm), and rotations of the gate token or the root, are undone")
 	c.Notef("  newer orders and versions, and the output of all orders, are not in a backup")
 }

@@ -36,4 +36,6 @@ const BackupOverdueAfter = 3 * 24 * time.Hour
 type BackupState struct {
 	At      *Time `json:"at"` // of the last backup; null if none has succeeded
 	Overdue bool  `json:"overdue"`
+	// BeforeRotation means that the plane has got another URL or root since. The backup is then overdue.
+	BeforeRotation bool `json:"before_rotation,omitempty"`
 }

@@ -8,6 +8,9 @@ func (f *Facts) backups() (items []Item) {
 		if b.At != nil {
 			problem = "the server's last backup is from " + b.At.Shown()
 		}
+		if b.BeforeRotation {
+			problem = "the server's last backup lacks its new URL or root"
+		}
 		items = append(items, item("old_backup", problem, onPlaneHost(Mend, "to back up now and every night", "sudo planed setup")))
 	}
 	if f.Team != nil && len(f.Team.Revived) > 0 {
