@@ -82,15 +82,16 @@ func runSignBackup(_ context.Context, c *command.Call) error {
 
 func restorePartCommand() *command.Command {
 	var replay bool
+	o := restore.PlaneOptions{Now: time.Now}
 	return &command.Command{
 		Name: "restore-part", Args: "[DIGEST]", Summary: "read the plane's part of a server's backup", Hidden: true, Max: 1,
-		Flags: command.Flags{requiredDataFlag(), command.Bool(&replay, "replay-audit", "read a copy of the audit log from file descriptor 3")},
-		Run:   func(ctx context.Context, c *command.Call) error { return runRestorePart(ctx, c, replay) },
+		Flags: command.Flags{requiredDataFlag(), databaseLostFlag(&o.DatabaseLost),
+			command.Bool(&replay, "replay-audit", "read a copy of the audit log from file descriptor 3")},
+		Run: func(ctx context.Context, c *command.Call) error { return runRestorePart(ctx, c, o, replay) },
 	}
 }
 
-func runRestorePart(ctx context.Context, c *command.Call, replay bool) (err error) {
-	o := restore.PlaneOptions{Now: time.Now}
+func runRestorePart(ctx context.Context, c *command.Call, o restore.PlaneOptions, replay bool) (err error) {
 	if o.Dir, err = dataDir(c); err != nil {
 		return err
 	}

@@ -238,7 +238,7 @@ A PostgreSQL plane is restored to a file too. Stop all replicas first. Afterward
 store to a new database with planed migrate.`,
 		Flags: append(command.JSONFlags(false), requiredDataFlag(),
 			command.String(&opts.replayAudit, "replay-audit", "", "read a copy of the audit log from `FILE`, and apply the deletions and locks made since the backup"),
-			command.Bool(&opts.databaseLost, "database-lost", "continue even if the plane's PostgreSQL database cannot be marked as retired"),
+			databaseLostFlag(&opts.databaseLost),
 			command.Bool(&opts.acceptOtherRoot, "accept-other-root", "restore although the machines do not trust the root in the data directory"),
 			command.Bool(&opts.acceptLostDeletions, "accept-lost-deletions", "restore without a copy of the audit log")),
 		Run: func(ctx context.Context, c *command.Call) error {

@@ -3,6 +3,7 @@ package cli_test
 import (
 	"bytes"
 	"errors"
+	"fmt"
 	"io/fs"
 	"net/http"
 	"os"
@@ -20,6 +21,7 @@ import (
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/secret"
+	"fleet.example/fleet/planed/datadir"
 	"fleet.example/fleet/planed/store/postgres"
 )
 
@@ -194,5 +196,21 @@ func TestStoppedPostgresPlaneCanBeMaintained(t *testing.T) {
 		t.Error(out)
 	}
 	wantExit(t, 0, "", "migrate", "--from", p.dir, "--postgres-dsn-file", p.dsnFile(pgtest.NewDatabase(t).DSN()))
+	wantExit(t, 0, "consistent", "check", "--data", p.dir)
+}
+
+func TestServerRestoreCanGiveUpItsDatabase(t *testing.T) {
+	p := initPlane(t, filepath.Join(t.TempDir(), "plane"))
+	part := wantExit(t, 0, "", "save-part", "--data", p.dir)
+	if err := datadir.SetDSNFile(p.dir, filepath.Join(p.dir, "lost.dsn")); err != nil {
+		t.Fatal(err)
+	}
+	for _, isLost := range []bool{false, true} {
+		cmd := exec.Command(binary(), "restore-part", "--data", p.dir, fmt.Sprintf("--database-lost=%t", isLost))
+		cmd.Stdin = strings.NewReader(part)
+		if out, err := cmd.CombinedOutput(); (err == nil) != isLost {
+			t.Fatalf("--database-lost=%t: %v: %s", isLost, err, out)
+		}
+	}
 	wantExit(t, 0, "consistent", "check", "--data", p.dir)
 }

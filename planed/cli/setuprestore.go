@@ -17,8 +17,13 @@ func (opts *setupOptions) restoreFlags() command.Flags {
 		command.String(&opts.restore.Pin, "ca-pin", "", "verify the backup against `PIN` (default: the one in the recovery key's file)"),
 		command.String(&opts.restore.Audit, "replay-audit", "", "without a team, repeat the deletions and locks in the audit `FILE`"),
 		command.Bool(&opts.restore.Accept, "accept-lost-deletions", "without a team, let all that was deleted or locked since the backup work again"),
+		databaseLostFlag(&opts.restore.DatabaseLost),
 		command.String(&opts.unpack, "unpack", "", "only verify the backup, and write its files into the new `DIR`"),
 	}
+}
+
+func databaseLostFlag(into *bool) command.Flag {
+	return command.Bool(into, "database-lost", "continue even if the plane's PostgreSQL database cannot be marked as retired")
 }
 
 func (opts *setupOptions) checkRestore(c *command.Call) error {

@@ -84,9 +84,10 @@ func checkCopy(ctx context.Context, path string, now time.Time) error {
 type PlaneOptions struct {
 	Dir string
 	// Invitation is the digest of the secret that opens the plane (package restoremark). If it is zero, the plane is open.
-	Invitation secret.Digest
-	Audit      io.Reader // a copy of the audit log to replay, or nil
-	Now        func() time.Time
+	Invitation   secret.Digest
+	Audit        io.Reader // a copy of the audit log to replay, or nil
+	DatabaseLost bool      // as in Options
+	Now          func() time.Time
 }
 
 // Plane restores what SavePlane has written. A directory that has a plane keeps its own keys, which are at least as new.
@@ -105,7 +106,7 @@ func Plane(ctx context.Context, part io.Reader, o PlaneOptions) (*Report, error)
 	if err := unpack(part, unpacked); err != nil {
 		return nil, fmt.Errorf("cannot unpack the plane: %w", err)
 	}
-	run := Options{Dir: o.Dir, Backup: filepath.Join(unpacked, PartStore), Accept: o.Audit == nil, Now: o.Now}
+	run := Options{Dir: o.Dir, Backup: filepath.Join(unpacked, PartStore), Accept: o.Audit == nil, DatabaseLost: o.DatabaseLost, Now: o.Now}
 	if o.Audit != nil {
 		run.Audit = filepath.Join(unpacked, "audit.log")
 		if err := tarfiles.Extract(run.Audit, o.Audit); err != nil {

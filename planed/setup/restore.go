@@ -33,6 +33,8 @@ type RestoreOptions struct {
 	// With one of these, as in restore.Options, the server does not wait for a team's administrator.
 	Audit  string
 	Accept bool
+
+	DatabaseLost bool // as in restore.Options
 }
 
 // restoration is one run of Restore.
@@ -251,6 +253,9 @@ func (r *restoration) restorePlane(ctx context.Context) error {
 		defer audit.Close()
 		cmd.ExtraFiles = []*os.File{audit}
 		cmd.Args = append(cmd.Args, "--replay-audit")
+	}
+	if r.DatabaseLost {
+		cmd.Args = append(cmd.Args, "--database-lost")
 	}
 	report, err := r.feed(cmd, planePart, r.planeSecret)
 	if err != nil {
