@@ -51,10 +51,7 @@ func TestServerComesBackFromItsBackup(t *testing.T) {
 	w.sh(server, "root", giveOptions)
 	dana, invite := w.freshLaptop(server)
 	dana.must("fleet", "login", "--invite-file", invite, "--new-team", dana.dir+"/team")
-	mo, _ := w.freshLaptop(server)
-	w.sys("ssh-keygen", "-q", "-t", "ed25519", "-N", "", "-f", mo.dir+"/key")
-	dana.must("fleet", "team", "add", "mo", "--key", mo.dir+"/key.pub", "--admin", "--invite", mo.dir+"/mo.invite")
-	mo.must("fleet", "login", "--invite-file", mo.dir+"/mo.invite", "--key", mo.dir+"/key")
+	mo := dana.newAdministrator(server, "mo")
 	dana.install(kiosk, "dana", "kiosk")
 	dana.must("fleet", "wait", "kiosk", "--for", "ready", "--timeout", longTimeout)
 	dana.must("fleet", "run", "kiosk", "--release", "prices=v1", "--file", dana.saveScript("prices.txt", "tea 3"), "--", "cat", "prices.txt")
@@ -89,12 +86,7 @@ planed restore --data files/plane --accept-lost-deletions files/plane/store.db`)
 	// Even with the invitation, a computer that has missed a removal cannot open the server, because the machine knows better.
 	_, invite = w.freshLaptop(server)
 	mo.fails(9, "server_restored", "login", "--json")
-	w.poll("the machine's return", func() error {
-		if r := mo.run("fleet", "login", "--invite-file", invite, "--json"); !strings.Contains(r.err, "team_list_older") {
-			return errors.New(r.String())
-		}
-		return nil
-	})
+	mo.awaitLaterList(invite)
 	dana.shows("fleet delete", "login", "--invite-file", invite)
 	dana.shows("", "delete", "late")
 	dana.install(late, "dana", "late")
@@ -122,4 +114,65 @@ planed restore --data files/plane --accept-lost-deletions files/plane/store.db`)
 	w.setup(server, 0, "unused", "--restore latest.backup --accept-lost-deletions")
 	w.sh(server, "root", isWholeServer+"\ntest ! -e /var/backups/fleet-server/latest.backup")
 	dana.must("fleet", "login")
+}
+
+// TestRestoreOutlivesTheOnlyCurrentComputer loses dana's computer with the server, so that only a machine knows her last change (R54).
+func TestRestoreOutlivesTheOnlyCurrentComputer(t *testing.T) {
+	t.Parallel()
+	w := newWorld(t)
+	kiosk := w.host(lab.HostSpec{Name: "kiosk"})
+	server := w.freshServer(lab.HostSpec{From: []string{"kiosk"}})
+	w.setup(server, 0, "", "--url https://"+server.Addr())
+	w.sh(server, "root", giveOptions)
+	dana, invite := w.freshLaptop(server)
+	dana.must("fleet", "login", "--invite-file", invite, "--new-team", dana.dir+"/team")
+	ira := dana.newAdministrator(server, "ira")
+	mo := dana.newAdministrator(server, "mo")
+	dana.install(kiosk, "dana", "kiosk")
+	dana.must("fleet", "wait", "kiosk", "--for", "ready", "--timeout", longTimeout)
+	w.sh(server, "root", "planed backup --server && cp /var/backups/fleet-server/latest.backup /home/dana")
+	dana.must("fleet", "team", "add", "ira", "--admin=false")
+	dana.run("fleet", "team", "rm", "ira") // its exit code depends on the time of the next check
+	w.sh(server, "root", emptyServer)
+	w.setup(server, 0, "", "--restore latest.backup")
+
+	_, invite = w.freshLaptop(server)
+	mo.awaitLaterList(invite)
+	mo.fails(9, "to dana, who", "login", "--invite-file", invite, "--accept-risk", "absent-machines,old-access")
+	ira.fails(9, "team_list_older", "login", "--invite-file", invite, "--accept-risk", "lost-change", "--json")
+	mo.shows("", "login", "--invite-file", invite, "--accept-risk", "lost-change")
+	ira.fails(4, "", "login")
+	mo.showsSoon("Nothing needs attention", "overview")
+	mo.shows("2 members", "team", "status")
+
+	// A restore takes the URL of a later rotation, and the backup then needs a successor.
+	moved := "https://" + server.Addr() + ":9443"
+	w.sh(server, "root", "systemctl stop planed")
+	w.setup(server, 0, "", "--restore latest.backup --accept-lost-deletions --url "+moved)
+	mo.must("fleet", "login", moved, "--key", mo.dir+"/key", "--ca-pin", strings.Fields(w.sh(server, "dana", "grep ^ca-pin ~/fleet.invite"))[1])
+	mo.shows(`"before_rotation": true`+"\nold_backup", "overview", "--json")
+	w.setup(server, 0, "", "")
+	mo.shows(`"overdue": false`, "overview", "--json")
+}
+
+// newAdministrator adds a person to the team, and returns that person's computer.
+func (w *world) newAdministrator(server *lab.Host, name string) *world {
+	w.t.Helper()
+	laptop, _ := w.freshLaptop(server)
+	key := laptop.dir + "/key"
+	w.sys("ssh-keygen", "-q", "-t", "ed25519", "-N", "", "-f", key)
+	w.must("fleet", "team", "add", name, "--key", key+".pub", "--admin", "--invite", key+".invite")
+	laptop.must("fleet", "login", "--invite-file", key+".invite", "--key", key)
+	return laptop
+}
+
+// awaitLaterList tries to open a restored server, until a machine has returned with a list that this computer lacks.
+func (w *world) awaitLaterList(invite string) {
+	w.t.Helper()
+	w.poll("the machine's return", func() error {
+		if r := w.run("fleet", "login", "--invite-file", invite, "--json"); !strings.Contains(r.err, "team_list_older") {
+			return errors.New(r.String())
+		}
+		return nil
+	})
 }

@@ -87,7 +87,7 @@ func (r *restoredServer) checkRoot(p *operator.Plane) error {
 	}
 	return fault.New(fault.Refused, "other_root", "this computer does not trust the root of the restored plane").
 		WithHint("if fleet rotate ca has run since the backup, restore a later backup\n"+
-			"without one, you must repeat that rotation, and install the machines again; first run: %s", r.accepting(riskOtherRoot))
+			"without one, you must install the machines again, and then repeat the rotation; first run: %s", r.accepting(riskOtherRoot))
 }
 
 // checkAdmin also notes the person's name.
@@ -104,8 +104,8 @@ func (r *restoredServer) checkAdmin() error {
 	return refusal.WithHint("%s\nif no administrator has a key left, this makes you an owner of the plane: %s", r.passOn(), r.accepting(riskNoAdmin))
 }
 
-// checkOwnList keeps a computer that has missed a removal from letting the removed person in again.
-func (r *restoredServer) checkOwnList() error {
+// settleOwnList keeps a computer that has missed a removal from letting the removed person in again.
+func (r *restoredServer) settleOwnList(ctx context.Context) error {
 	ahead := r.witnesses.Ahead
 	if len(ahead) == 0 {
 		return nil
@@ -116,27 +116,33 @@ func (r *restoredServer) checkOwnList() error {
 		return refusal.WithHint("%s\nthat change has removed your key; if the machine has invented it, run: %s", hint, command.Quote("fleet", "delete", ahead[0]))
 	}
 	if r.accepts(riskLostChange) {
-		return nil
+		return r.replaceLostList(ctx)
 	}
-	return refusal.WithHint("%s\nonly if no computer has that change any more, run: %s", hint, r.accepting(riskLostChange))
+	effect := "this undoes the change"
+	var names []string
+	for _, removal := range r.witnesses.Removals(r.plane.Team().People) {
+		names = append(names, strings.TrimSpace(removal.Name+" "+removal.Fingerprint))
+	}
+	if len(names) > 0 {
+		effect = "this removes " + strings.Join(names, ", ") + " again, and undoes the rest of the change"
+	}
+	return refusal.WithHint("%s\nonly if no computer has that change any more, %s: %s", hint, effect, r.accepting(riskLostChange))
 }
 
-// noteLostList says how to repeat a change that only the machines have.
-func (r *restoredServer) noteLostList() {
-	c := r.call
-	c.Notef("The team still lacks the lost change, so the depot accepts the keys that it has removed. Repeat the change now:")
-	for _, member := range r.plane.Team().People {
-		if r.isDropped(member) {
-			c.Notef("  %s", command.Quote("fleet", "team", "rm", member.Name))
-			continue
-		}
-		for _, key := range member.Keys {
-			if slices.Contains(r.witnesses.Dropped, key.Fingerprint) {
-				c.Notef("  %s", command.Quote("fleet", "team", "rm", member.Name, "--key", key.Fingerprint))
-			}
-		}
+func (r *restoredServer) replaceLostList(ctx context.Context) error {
+	if err := r.checkMachinesBack(); err != nil && !r.from.IsOpen {
+		return err
 	}
-	c.Notef("  fleet team sync --take-over")
+	err := team.ReplaceLostList(ctx, r.session(), r.witnesses)
+	if fault.CodeOf(err) == "not_an_admin" {
+		return fault.Of(err).WithHint("%s\nif no administrator has a key left, repeat the restore with --accept-lost-deletions, "+
+			"lock the removed people, and start a new team", r.passOn())
+	}
+	if err != nil {
+		return err
+	}
+	r.call.Notef("fleet: warning: if the lost change has added somebody or narrowed a right, repeat that with fleet team add")
+	return team.Exchange(ctx, r.session())
 }
 
 func (r *restoredServer) checkMachinesBack() error {

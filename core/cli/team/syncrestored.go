@@ -51,9 +51,7 @@ func Reopen(b env.Build) people.Reopen {
 		if err := r.bringUpToDate(ctx); err != nil {
 			return nil, err
 		}
-		if len(r.witnesses.Ahead) > 0 {
-			r.noteLostList()
-		} else if r.me.Role == wire.RoleOwner {
+		if r.me.Role == wire.RoleOwner {
 			r.syncMachines(ctx, b)
 		}
 		return r.me, ctx.Err()
@@ -62,11 +60,12 @@ func Reopen(b env.Build) people.Reopen {
 
 // syncMachines replaces the orders with the team's list that the restore has ended. The login has succeeded whatever the machines do.
 func (r *restoredServer) syncMachines(ctx context.Context, b env.Build) {
+	r.opts.TakeOver = r.accepts(riskLostChange)
 	r.opts.OrOrder.Detach = true
 	asNotes := *r.call
 	asNotes.Stdout = r.call.Stderr
 	asNotes.JSON = false
-	r.call.Notef("giving the machines the team's keys")
+	r.call.Notef("giving the machines the team's keys, over SSH or by order:")
 	sync := env.With(b, func(ctx context.Context, e *env.Env, _ *command.Call) error { return r.opts.RunOnAll(ctx, e, r.plane) })
 	if err := sync(ctx, &asNotes); err != nil && fault.Of(err).Exit != fault.NotYet {
 		r.call.Notef("fleet: warning: not all machines have the team's keys; to try again, run: fleet team sync")
@@ -189,10 +188,9 @@ func (r *restoredServer) catchUp(ctx context.Context, state wire.RestoreState) e
 	if err != nil {
 		return err
 	}
-	if err := r.checkOwnList(); err != nil {
+	if err := r.settleOwnList(ctx); err != nil {
 		return err
 	}
-	r.from.Dropped = r.witnesses.Dropped
 	left, err := team.CatchUp(ctx, r.session(), client, r.from)
 	if err != nil {
 		return err

@@ -35,8 +35,6 @@ type Restored struct {
 	// IsOpen means that people can have changed the plane since the restore. CatchUp then only takes away.
 	IsOpen bool
 	Self   string // the name of the member who catches up, and must stay an owner for that
-	// Dropped is Witnesses.Dropped.
-	Dropped []string
 }
 
 // catchUp is one run of CatchUp.
@@ -65,7 +63,7 @@ func CatchUp(ctx context.Context, s Session, client *planeclient.Client, from Re
 	if u.entries, err = s.Dirs.TeamMachines(s.Plane.Team()); err != nil {
 		return Leftovers{}, err
 	}
-	for _, step := range []func(context.Context) error{u.removals, u.members, u.dropped, u.machines, u.images, u.unlisted} {
+	for _, step := range []func(context.Context) error{u.removals, u.members, u.machines, u.images, u.unlisted} {
 		if err := step(ctx); err != nil {
 			return Leftovers{}, err
 		}
@@ -89,20 +87,6 @@ func (u *catchUp) removals(ctx context.Context) error {
 	}
 	for _, person := range r.Persons.Persons {
 		if err := u.end(ctx, person.Name, planEnding(u.Plane.Team(), person, r.Tokens)); err != nil {
-			return fmt.Errorf("cannot repeat a removal for %s: %w", person.Name, err)
-		}
-	}
-	return nil
-}
-
-// dropped ends the access of the keys that a lost list has removed.
-func (u *catchUp) dropped(ctx context.Context) error {
-	r, err := u.registers(ctx)
-	if err != nil {
-		return err
-	}
-	for _, person := range r.Persons.Persons {
-		if err := u.end(ctx, person.Name, planDropping(person, r.Tokens, u.Dropped)); err != nil {
 			return fmt.Errorf("cannot repeat a removal for %s: %w", person.Name, err)
 		}
 	}

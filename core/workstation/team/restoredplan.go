@@ -46,28 +46,6 @@ func planEnding(v *teamdir.View, person wire.Person, tokens []wire.Token) (e end
 	return e
 }
 
-// planDropping is planEnding for keys whose removal only the machines know.
-func planDropping(person wire.Person, tokens []wire.Token, dropped []string) (e ending) {
-	isDropped := func(fingerprint string) bool { return slices.Contains(dropped, fingerprint) }
-	for _, key := range person.Keys {
-		if isDropped(key.Fingerprint) || slices.ContainsFunc(key.AddedWith, isDropped) {
-			e.keys = append(e.keys, key.Fingerprint)
-		}
-	}
-	if person.Locked || len(e.keys) == 0 {
-		return ending{}
-	}
-	if len(e.keys) == len(person.Keys) {
-		return ending{lock: true}
-	}
-	for _, token := range tokens {
-		if token.Owner == person.Name {
-			e.tokens = append(e.tokens, token.Name)
-		}
-	}
-	return e
-}
-
 // history is what the lists since the backup have done to a member.
 type history struct{ changed, demoted, promoted bool }
 

@@ -79,3 +79,43 @@ func droppedKeys(members []teamdir.Person, address string, report wire.MachineSi
 	}
 	return dropped
 }
+
+// Removals returns what takes the dropped keys from the members.
+func (w Witnesses) Removals(members []teamdir.Person) (removals []Removal) {
+	stays := func(fingerprint string) bool { return !slices.Contains(w.Dropped, fingerprint) }
+	for _, member := range members {
+		dropped := slices.DeleteFunc(fingerprintsOf(member), stays)
+		if len(dropped) > 0 && len(dropped) == len(member.Keys) {
+			removals = append(removals, Removal{Name: member.Name})
+			continue
+		}
+		for _, fingerprint := range dropped {
+			removals = append(removals, Removal{Name: member.Name, Fingerprint: fingerprint})
+		}
+	}
+	return removals
+}
+
+// ReplaceLostList signs a list without the dropped keys, in place of the list that only machines have. It does so also if no key is
+// dropped, because a machine can be taken over to another side of a fork, but never to an earlier list.
+func ReplaceLostList(ctx context.Context, s Session, w Witnesses) error {
+	s.BeforeEdit = nil // it would refuse because of the lost list
+	removals := w.Removals(s.Plane.Team().People)
+	for _, removal := range removals {
+		if err := removal.RemoveFromList(ctx, s, func() error { return nil }); err != nil {
+			return err
+		}
+	}
+	if len(removals) > 0 {
+		return nil
+	}
+	editor, err := Edit(ctx, s)
+	if err != nil {
+		return err
+	}
+	defer editor.Close()
+	if err := editor.RequireAdmin(); err != nil {
+		return err
+	}
+	return editor.ReplaceList(ctx, editor.Accepted.View.List, true)
+}

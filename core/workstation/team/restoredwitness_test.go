@@ -1,0 +1,56 @@
+package team
+
+import (
+	"encoding/pem"
+	"net/http"
+	"net/http/httptest"
+	"os"
+	"path/filepath"
+	"reflect"
+	"testing"
+
+	"fleet.example/fleet/core/client/planeclient"
+	"fleet.example/fleet/core/protocol/teamdir"
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/workstation/operator"
+)
+
+func TestLostListTakesOnlyTheDroppedKeys(t *testing.T) { // R54
+	member := func(name string, fingerprints ...string) teamdir.Person {
+		p := teamdir.Person{Name: name}
+		for _, fingerprint := range fingerprints {
+			p.Keys = append(p.Keys, teamdir.Key{Fingerprint: fingerprint})
+		}
+		return p
+	}
+	members := []teamdir.Person{member("dana", "d"), member("ira", "i1", "i2"), member("mo", "m1", "m2")}
+	got := Witnesses{Dropped: []string{"i1", "i2", "m2"}}.Removals(members)
+	if want := []Removal{{Name: "ira"}, {Name: "mo", Fingerprint: "m2"}}; !reflect.DeepEqual(got, want) {
+		t.Errorf("got %+v, want %+v", got, want)
+	}
+}
+
+func TestComparisonWithMachinesNeedsAnAnswer(t *testing.T) { // R54
+	check := func(err error) {
+		t.Helper()
+		if err != nil {
+			t.Fatal(err)
+		}
+	}
+	server := httptest.NewTLSServer(http.NotFoundHandler())
+	defer server.Close()
+	roots := string(pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: server.Certificate().Raw}))
+	state := t.TempDir()
+	dirs := operator.DirsOf(func(name string) string { return map[string]string{"HOME": state}[name] })
+	plane, err := dirs.SaveLogin(t.Context(), server.URL, roots, "key", wire.LoginAnswer{Person: "dana", Token: "token"})
+	check(err)
+	stored, err := filepath.Glob(state + "/.local/state/fleet/planes/*/plane.json")
+	check(err)
+	check(os.WriteFile(filepath.Join(filepath.Dir(stored[0]), "team-machines.json"), []byte(`{"m_1": {}}`), 0o600))
+	client, err := planeclient.New(planeclient.Options{URL: server.URL, RootsPEM: roots})
+	check(err)
+	defer client.Close()
+	if got, err := AskWitnesses(t.Context(), Session{Plane: plane}, client, wire.RestoreState{}); err == nil {
+		t.Errorf("want an error, got %+v", got)
+	}
+}
