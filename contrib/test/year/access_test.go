@@ -62,8 +62,6 @@ func TestStudentRaisesNoNeedlessAlarm(t *testing.T) {
 	playStory(t, func(w *world, dana, mo *person) {
 		stu := w.newPerson("stu", " --allow restart-logger --on logger-1")
 		w.add(stu)
-		w.add(w.newPerson("sam", " --allow restart-logger --on logger-3"))
-		w.mustf(dana, "fleet team add sam --key %s --allow restart-logger --on logger-1", w.keyFileOf(dana, w.people[3]))
 		w.exits(fault.Partial, stu, "fleet run logger-1 -- restart", "restart-logger")
 		w.exits(fault.Partial, stu, "fleet run logger-2 -- restart-logger")
 		w.exits(fault.NotFound, stu, "fleet --no-input sessions logger-1", "key is limited")
@@ -71,10 +69,11 @@ func TestStudentRaisesNoNeedlessAlarm(t *testing.T) {
 		w.requireContent(dana)
 
 		w.switchOff(w.machines[2])
+		w.add(w.newPerson("sue", " --allow restart-logger --on logger-1"))
 		w.people = []*person{dana, mo}
-		w.exits(0, dana, "fleet team rm stu")
+		w.exits(0, dana, "fleet team rm sue")
 		w.requireContent(dana)
-		w.exits(fault.NotYet, dana, "fleet team rm sam") // an earlier list gave sam the machine that is off
+		w.exits(fault.NotYet, dana, "fleet team rm stu") // the machine that is off has stu's key
 		w.wakeAll()
 
 		w.mustf(dana, "fleet run logger-1 --detach --not-before 1d --fetch /srv/data")

@@ -74,16 +74,16 @@ func (c confirmations) followsChain(report wire.MachineSigners) bool {
 	return c.inForce != nil && !report.Incomplete && report.Team != nil && c.inForce.Has(teamlist.Digest(report.Team.List))
 }
 
-// neverCounted reports whether no list has given a key a right on a machine, and the machine's signed report shows none.
-// A machine also stores and reports the keys that are limited to other machines.
+// neverCounted reports whether no list has given a key a right on a machine, and the machine's signed report lacks the key.
+// A report does not show a key's limits, so a key in it may have got a right from fleet signers add.
 func neverCounted(rights []wire.Signer, address string, report wire.MachineSigners) bool {
 	counts := func(key wire.Signer) bool { return !key.ViewsOnly() && (address == "" || key.CountsOn(address)) }
 	if len(rights) == 0 || slices.ContainsFunc(rights, counts) {
 		return false
 	}
 	key := rights[0]
-	isWider := func(s wire.ReportedSigner) bool { return s.Fingerprint == key.Fingerprint && s.Kind != key.Kind() }
-	return !slices.ContainsFunc(report.Signers, isWider) && !slices.Contains(report.Team.Logins, key.Fingerprint)
+	isKey := func(s wire.ReportedSigner) bool { return s.Fingerprint == key.Fingerprint }
+	return !slices.ContainsFunc(report.Signers, isKey) && !slices.Contains(report.Team.Logins, key.Fingerprint)
 }
 
 // unexplained returns nothing before the team's first removal.

@@ -14,18 +14,18 @@ func TestOnlyKeyThatNeverCountedNeedsNoConfirmation(t *testing.T) { // R49
 	for name, c := range map[string]struct {
 		rights  []wire.Signer
 		address string
-		kind    wire.SignerKind
+		signer  string
 		logins  []string
 		want    bool
 	}{
-		"limited to others":   {elsewhere, "here", wire.SignerLimited, nil, true},
-		"counted earlier":     {append(elsewhere, on("here")), "here", wire.SignerLimited, nil, false},
-		"in no list":          {nil, "here", wire.SignerLimited, nil, false},
-		"unknown address":     {elsewhere, "", wire.SignerLimited, nil, false},
-		"full on the machine": {elsewhere, "here", wire.SignerFull, nil, false},
-		"in authorized_keys":  {elsewhere, "here", wire.SignerLimited, []string{"stu"}, false},
+		"limited to others":  {elsewhere, "here", "sam", nil, true},
+		"counted earlier":    {append(elsewhere, on("here")), "here", "sam", nil, false},
+		"in no list":         {nil, "here", "sam", nil, false},
+		"unknown address":    {elsewhere, "", "sam", nil, false},
+		"on the machine":     {elsewhere, "here", "stu", nil, false},
+		"in authorized_keys": {elsewhere, "here", "sam", []string{"stu"}, false},
 	} {
-		report := wire.MachineSigners{Signers: []wire.ReportedSigner{{Fingerprint: "stu", Kind: c.kind}}, Team: &wire.TeamReport{Logins: c.logins}}
+		report := wire.MachineSigners{Signers: []wire.ReportedSigner{{Fingerprint: c.signer, Kind: wire.SignerLimited}}, Team: &wire.TeamReport{Logins: c.logins}}
 		if neverCounted(c.rights, c.address, report) != c.want {
 			t.Errorf("%s: want %t", name, c.want)
 		}
