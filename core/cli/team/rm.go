@@ -104,12 +104,12 @@ func runRemove(ctx context.Context, e *env.Env, c *command.Call, opts *removeOpt
 		return err
 	}
 	planeErr := opts.removeAtPlane(ctx, c, p)
-	if !opts.Since.IsZero() {
-		restoreLabels(ctx, c, p, entries)
-	}
 	keys := opts.LatestKeys(p.Team())
 	work, workErr := opts.endWork(ctx, c, keys)
 	syncErr := opts.Sync.RunOnAll(ctx, e, p)
+	if !opts.Since.IsZero() {
+		restoreLabels(ctx, c, p, entries)
+	}
 	if ctx.Err() != nil {
 		return syncErr
 	}

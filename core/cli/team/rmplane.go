@@ -174,7 +174,7 @@ func restoreLabels(ctx context.Context, c *command.Call, p *operator.Plane, befo
 		}
 		c.Notef("fleet: warning: the plane may still have the dropped labels of %s; run: %s", dropped.Name, dropped.AcceptEntry())
 		if fault.Of(err).Exit == fault.Unreachable {
-			connectErr = err // the machines must get the list without more delay
+			connectErr = err // further attempts would only wait
 		}
 	}
 }
