@@ -105,10 +105,10 @@ func (opts *bundleOptions) run(ctx context.Context, e *env.Env, c *command.Call)
 	mode := os.FileMode(0o644)
 	if opts.image != "" {
 		mode = 0o600
-		if err := p.KeepImageBuild(opts.image, operator.ImageBuild{OS: opts.goos, Arch: opts.goarch, Out: filepath.Base(out)}); err != nil {
+		if err := addImage(ctx, c, p, opts.image, &b); err != nil {
 			return err
 		}
-		if err := addImage(ctx, c, p, opts.image, &b); err != nil {
+		if err := p.KeepImageBuild(opts.image, operator.ImageBuild{OS: opts.goos, Arch: opts.goarch, Out: filepath.Base(out)}); err != nil {
 			return err
 		}
 	}

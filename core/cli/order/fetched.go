@@ -54,10 +54,16 @@ func (opts *runOptions) checkDestination(c *command.Call) error {
 func storeAfterRun(ctx context.Context, c *command.Call, client *ordering.Client, id, dir string, ran error) error {
 	someWait, err := storeEnded(ctx, c, client, id, dir)
 	if someWait || err != nil {
-		c.Notef("fleet: to store the other files later: %s", command.Quote("fleet", "order", "output", id, "--to", dir))
+		c.Notef("fleet: to store the missing files later: %s", command.Quote("fleet", "order", "output", id, "--to", dir))
 	}
-	if err != nil && (ran == nil || someWait && ctx.Err() == nil) {
+	var exit *command.Exit
+	onlyWaits := someWait && errors.As(ran, &exit) && exit.Status == fault.NotYet
+	switch {
+	case err == nil, ran != nil && ctx.Err() != nil:
+	case ran == nil, onlyWaits:
 		return err
+	case !errors.As(err, &exit): // otherwise each machine's cause is printed
+		c.Notef("fleet: cannot store the files: %s", fault.Of(err).Msg)
 	}
 	return ran
 }

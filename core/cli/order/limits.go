@@ -20,7 +20,7 @@ import (
 	"fleet.example/fleet/core/workstation/team/teamcall"
 )
 
-// checkOwnLimits refuses a person's work that every machine would refuse, with the same exit code. A typing mistake then
+// checkOwnLimits refuses a person's work that the team's list forbids, with a machine's exit code. A typing mistake then
 // leaves no failed order. A job still leaves its orders, because only their failure tells the team that the job is broken.
 func checkOwnLimits(c *command.Call, client *ordering.Client, job batch.Job) error {
 	p := client.Plane
@@ -48,7 +48,8 @@ func checkOwnLimits(c *command.Call, client *ordering.Client, job batch.Job) err
 		hint = "to see them: fleet team status"
 	}
 	if err != nil {
-		return fault.New(fault.Partial, wire.OrderNotAllowed, "no order was left (%s): %w", wire.OrderNotAllowed, err).WithHint("%s", hint)
+		return fault.New(fault.Partial, wire.OrderNotAllowed, "no order was left (%s): %w", wire.OrderNotAllowed, err).
+			WithHint("%s\nif fleet signers add has given your key more on a machine, add --detach", hint)
 	}
 	return nil
 }

@@ -66,11 +66,11 @@ The exit code is 3 if a release is held or undecided, or if a machine cannot get
 		),
 		Run: func(ctx context.Context, c *command.Call) error {
 			opts.Each = batch.EachDir(opts.each)
+			if len(opts.Again) > 0 && len(c.Args) != 1 {
+				return fault.Usagef("--again needs the name of one release").WithHint("--again takes a machine, a range or a pattern, but no labels; for several machines, repeat --again")
+			}
 			if opts.eachSet && (opts.each == "" || len(c.Args) != 1) {
 				return fault.Usagef("--each needs a directory, and the name of one release")
-			}
-			if len(opts.Again) > 0 && len(c.Args) != 1 {
-				return fault.Usagef("--again needs the name of one release").WithHint("for several machines, repeat --again")
 			}
 			if opts.AcceptGap && len(c.Args) != 1 {
 				return fault.Usagef("--accept-gap needs the name of one release")

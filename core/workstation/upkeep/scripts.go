@@ -49,8 +49,8 @@ func WithoutOwnScript(argv []string) []string {
 	switch argv[2] {
 	case AgentdScript:
 		return call("", args)
-	case AddSignersScript:
-		return call("", args[1:])
+	case AddSignersScript: // the keys are the input, and a reader needs them most
+		return call("", slices.Concat(args[1:], args[:1]))
 	case install.RemoveSignersOrder:
 		return call("signers rm", args[1:])
 	case PlainUpdate:
@@ -65,7 +65,7 @@ func WithoutOwnScript(argv []string) []string {
 		if i := slices.Index(args, ""); i >= 0 && i+1 < len(args) {
 			return call(args[i+1], nil)
 		}
-		return call("", nil)
+		return call("", []string{"with a long input, such as the keys of a team"})
 	}
 	return argv
 }
