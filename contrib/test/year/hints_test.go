@@ -133,7 +133,11 @@ func (s *sitting) take(item advice.Item, step advice.Step) bool {
 	for _, p := range s.addressees(step) {
 		s.typeHint(p, step.Command)
 	}
-	s.noteEffect(strings.Fields(step.Command))
+	if item.Kind == "release_back_lost" {
+		s.noteBack(s.latest(logger, s.named(item.Machines...)...))
+	} else {
+		s.noteEffect(strings.Fields(step.Command))
+	}
 	return true
 }
 

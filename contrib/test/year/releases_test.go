@@ -88,10 +88,13 @@ func (w *world) takeBack() {
 	witness := w.awakeAmong(machines)
 	w.carryOut(change{by: w.anyone(administrator, member), line: "fleet release back logger",
 		shows: func() bool { return witness.program(logger).version != from.name },
-		apply: func() {
-			from.takenBack = true
-			w.returnTo(w.latest(logger, machines...), from.selectors...)
-		}})
+		apply: func() { w.noteBack(from) }})
+}
+
+// noteBack records that all machines of a version have gone back.
+func (w *world) noteBack(from *version) {
+	from.takenBack = true
+	w.returnTo(w.latest(logger, where(w.machines, from.selects)...), from.selectors...)
 }
 
 // returnTo records that an earlier version was published again.

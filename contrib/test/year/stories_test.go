@@ -2,10 +2,12 @@ package year
 
 import (
 	"crypto/rand"
+	"fmt"
 	"os"
 	"path/filepath"
 	"regexp"
 	"slices"
+	"strings"
 	"testing"
 	"time"
 
@@ -89,6 +91,7 @@ func TestJobPublishesWhileTeamChanges(t *testing.T) {
 		noise := make([]byte, largeUpload)
 		rand.Read(noise)
 		w.write(ci.home, "noise", string(noise))
+		before := w.bytesInDepot()
 		removal := result{exit: exitKilled}
 		w.duringUpload = func() {
 			removal = w.enter(dana, "fleet team rm mo", 0)
@@ -98,6 +101,9 @@ func TestJobPublishesWhileTeamChanges(t *testing.T) {
 		if w.enter(ci, w.publication(ci, v)+" --file noise", 0).exit != 0 || !removal.worked() {
 			w.failf("one of the two commands has failed")
 		}
+		if n := w.bytesInDepot() - before; n >= 2*largeUpload {
+			w.failf("the depot has grown by %d bytes, so it keeps the refused upload", n)
+		}
 		w.versions = append(w.versions, v)
 	})
 }
@@ -105,15 +111,10 @@ func TestJobPublishesWhileTeamChanges(t *testing.T) {
 func TestJobIsToldWhoEndsGap(t *testing.T) {
 	playStory(t, func(w *world, dana, mo *person) {
 		w.jobComes()
-		w.backUp()
-		earlier := filepath.Join(w.dir, "earlier-depot")
-		w.check(copyTree(w.server.depotDir, earlier))
-		w.publishForAll()
-		w.publishTide()
-		w.stopServer()
-		w.server.depotDir = earlier
-		w.startServer()
-		w.forgetSince(w.server.backups[1])
+		w.loseInDepot(func() {
+			w.publishForAll()
+			w.publishTide()
+		})
 
 		ci := w.anyone(job)
 		r := w.run(ci, w.publication(ci, &version{release: logger, name: "next", selectors: []string{allLoggers}}))
@@ -122,8 +123,85 @@ func TestJobIsToldWhoEndsGap(t *testing.T) {
 			w.failf("the gap does not stop the job, or fleet names no member")
 		}
 		w.typeHint(dana, hint[1])
+		w.typeHint(mo, "fleet release sync tide --accept-gap")
+		w.typeHint(mo, "fleet release rm tide") // only a machine still has it
 		w.settle()
 		w.programCrashes()
-		w.typeHint(mo, "fleet release rm tide") // only a machine still has it
 	})
+}
+
+func TestHintsRepeatLostBack(t *testing.T) {
+	playStory(t, func(w *world, dana, mo *person) {
+		w.publishForAll()
+		bad := w.latest(logger).name
+		w.backUp()
+		w.takeBack()
+		w.restoreFrom(w.server.backups[1], []*person{dana})
+		w.machineJoins()
+		w.settle()
+		if w.latest(logger).name == bad {
+			w.failf("new machines get the version that was taken back")
+		}
+	})
+}
+
+func TestVersionNeedsLostFirstSecrets(t *testing.T) {
+	playStory(t, func(w *world, dana, mo *person) {
+		w.publishTide()
+		w.loseInDepot(func() { w.publish(mo, tide, coast, w.eachFlag(mo)) })
+		w.typeHint(dana, "fleet release sync tide --accept-gap")
+		if !strings.Contains(w.run(dana, "fleet overview --json").screen, "release_each_lost") {
+			w.failf("fleet does not ask for the secrets")
+		}
+		if w.run(dana, w.publication(dana, &version{release: tide, name: "next", selectors: []string{coast}})).worked() {
+			w.failf("a version runs without its secrets")
+		}
+		w.publish(dana, tide, coast, w.eachFlag(dana))
+		w.settle()
+	})
+}
+
+func TestMemberEndsGapThatOnlyAnotherComputerSees(t *testing.T) {
+	playStory(t, func(w *world, dana, mo *person) {
+		w.typeHint(mo, "fleet release ls")
+		lost := time.Now().UnixMilli()
+		w.check(filepath.WalkDir(mo.home, func(path string, entry os.DirEntry, err error) error {
+			if err != nil || entry.Name() != "releases.json" {
+				return err
+			}
+			return os.WriteFile(path, fmt.Appendf(nil, `{"logger": %d, "tide": %[1]d}`, lost), 0o600)
+		}))
+		for _, release := range []string{logger, tide} {
+			if w.run(mo, "fleet release sync "+release).worked() {
+				w.failf("the gap does not stop %s", release)
+			}
+			w.typeHint(dana, "fleet release sync "+release+" --accept-gap")
+			if strings.Contains(w.run(mo, "fleet release sync --json "+release).screen, "release_missing") {
+				w.failf("the gap still stops %s", release)
+			}
+			w.publish(mo, release, coast, "")
+		}
+	})
+}
+
+// loseInDepot returns the depot alone to its state before a change.
+func (w *world) loseInDepot(change func()) {
+	w.backUp()
+	earlier := filepath.Join(w.dir, "earlier-depot")
+	w.check(copyTree(w.server.depotDir, earlier))
+	change()
+	w.stopServer()
+	w.server.depotDir = earlier
+	w.startServer()
+	w.forgetSince(w.server.backups[1])
+}
+
+func (w *world) bytesInDepot() (sum int64) {
+	w.check(filepath.Walk(w.server.depotDir, func(_ string, info os.FileInfo, err error) error {
+		if err == nil && !info.IsDir() {
+			sum += info.Size()
+		}
+		return err
+	}))
+	return sum
 }

@@ -88,8 +88,8 @@ func releaseTable(list []release.Summary) *view.Grid {
 	}
 	for _, r := range list {
 		rings := r.Rings
-		if len(rings) == 0 {
-			rings = []release.Ring{{}}
+		if len(rings) == 0 || r.Unselected != (release.Counts{}) {
+			rings = append(slices.Clip(rings), release.Ring{Counts: r.Unselected})
 		}
 		for _, ring := range rings {
 			table.Add(ringRow(r.Name, ring)[:len(table.Head)]...)
@@ -215,6 +215,13 @@ func remedies(r release.Summary) (lines []string) {
 		lines = append(lines, "to repeat the failed orders: fleet release sync --failed "+r.Name)
 	case r.BackTo != "":
 		lines = append(lines, "to return the machines of "+r.Latest.Version+" to "+r.BackTo+": fleet release back "+r.Name)
+	case r.BackArgs != nil:
+		lines = append(lines, view.Clean("to return to the good version: fleet release back "+command.Quote(r.BackArgs...)))
+	}
+	if r.LostBack != nil {
+		for _, back := range r.LostBack.Repeats {
+			lines = append(lines, view.Clean("the depot has lost a fleet release back; to "+back.Effect()+": "+back.Command()))
+		}
 	}
 	if m, found := firstIn(r, standing.Ahead); found && !m.Lost && m.Version != "" && m.Target != "" && r.BackArgs != nil {
 		lines = append(lines, view.Clean("to take a machine back: "+command.Quote("fleet", "release", "back", r.Name, m.Name)))

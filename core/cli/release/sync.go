@@ -48,6 +48,7 @@ whether the version is good. --again needs an upgraded team.
 
 --accept-gap forgets the versions, promotions and entries that the depot has lost. A machine that has
 a lost version keeps it. Other machines get what the depot has; --dry-run shows that first.
+It needs an upgraded team; other teams use fleet run --accept-gap.
 
 You can repeat the command. It prints nothing if there is nothing to do, so it suits cron. It
 signs orders, so it needs the key of a full member there.

@@ -65,6 +65,10 @@ func (f *Facts) stoppedRelease(r release.Summary) Item {
 			s.Effect = Remove
 			s.Destroys = "the team's memory of the lost changes, so other machines may get an earlier version"
 		}
+		if strings.HasPrefix(args, "release rm") {
+			s.Effect = Remove
+			s.Destroys = "the release, with its health check on all machines"
+		}
 		if strings.HasPrefix(args, "order cancel") {
 			s.Effect = Remove
 			s.Destroys = "the waiting orders of that version"
@@ -107,7 +111,19 @@ func (f *Facts) offVersion(r release.Summary) (items []Item) {
 	if names := byRemedy[release.RemedyEach]; names != nil {
 		again := "fleet release sync " + r.Name + " --again " + strings.Join(names, " --again ")
 		items = append(items, about("release_each_lost", "cannot get the next version of "+r.Name, names,
-			step(Mend, "the depot has lost their files of --each; run "+again+" with --each and the directory that has them").by(who)))
+			step(Mend, "the depot may have lost their files of --each; run "+again+" with --each and the directory that has them").by(who)))
+	}
+	if r.LostEach != nil {
+		items = append(items, about("release_each_lost", "cannot get the next version of "+r.Name, r.LostEach,
+			step(Mend, "the depot has lost all files of --each; publish a version of "+r.Name+" with --each and the directory that has them").by(who)))
+	}
+	if lost := r.LostBack; lost != nil {
+		steps := []Step{show, step(Look, "the depot has lost that step, so other and new machines still get "+lost.From)}
+		for _, back := range lost.Repeats {
+			steps = append(steps, step(Mend, "to "+back.Effect(), slices.Concat([]string{"release", "back"}, back.Args)...).by(who))
+		}
+		steps = append(steps, step(Mend, "a new version of "+r.Name+" also ends this warning").by(who))
+		items = append(items, about("release_back_lost", "taken back from "+r.Name+"="+lost.From, lost.Machines, steps...))
 	}
 	if names := byRemedy[release.RemedyBack]; names != nil {
 		back := step(Mend, "to return to the good version", slices.Concat([]string{"release", "back"}, r.BackArgs)...)

@@ -4,6 +4,7 @@ import (
 	"strings"
 	"testing"
 
+	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/protocol/standing"
 	"fleet.example/fleet/core/protocol/wire"
 )
@@ -81,5 +82,87 @@ func TestGapOfAnotherRingDoesNotChangeFate(t *testing.T) {
 		if after := r.fateOf(r.Mark(), r.latest()); (after != before) != isConcerned {
 			t.Errorf("%s: %s", ring, after)
 		}
+	}
+}
+
+func summaryOf(t *testing.T, r *Release) Summary {
+	t.Helper()
+	list, err := (&Book{releases: []*Release{r}, named: true}).List()
+	if err != nil {
+		t.Fatal(err)
+	}
+	return list[0]
+}
+
+func TestRestoreExcusesNoUnseenLinkBeforeBackup(t *testing.T) { // R53
+	r := ringRelease("v1 good role=kiosk")
+	r.indexes = []indexDoc{r.indexWithoutGaps(header{Number: 20}, 10)}
+	r.gaps = r.findGaps([]sighting{{"this computer", wire.ReleaseMark{Name: r.Name, Number: 5}}}, wire.ReleaseReport{})
+	if r.isComplete() {
+		t.Error("a colleague who knows the link sees no gap")
+	}
+}
+
+func TestLostBackCanBeRepeated(t *testing.T) { // R53
+	for _, links := range []string{stableAndBeta, "v4 good role=kiosk;v5 good role=kiosk", stableAndBeta + ";v6 failed ring=beta"} {
+		r, pilot := afterLoss(strings.Split(links, ";")...)
+		pilot.report.Has[0].Version = "v4"
+		way, err := r.PlanBack(&Selection{Selector: "ring=beta"})
+		if err != nil || way.To.Version != "v4" || way.from != r.version(2) {
+			t.Errorf("%s: the way back is %+v, %v", links, way.To, err)
+		}
+	}
+}
+
+func TestBareBackAfterFailureLeavesLostVersion(t *testing.T) { // R53
+	for ring, want := range map[string]string{"role=kiosk": "", "site=north": "v4"} {
+		r, _ := afterLoss("v4 good role=kiosk", "v10 failed "+ring)
+		r.latest().Number = 30
+		if got := summaryOf(t, r).BackTo; got != want {
+			t.Errorf("%s goes back to %q", ring, got)
+		}
+	}
+}
+
+func TestMachineWithOnlyLostVersionIsListed(t *testing.T) {
+	r, _ := afterLoss("v4 good site=north", "v5 good site=north")
+	if sum := summaryOf(t, r); sum.Counts.Ahead != 1 || len(sum.Machines) != 3 || sum.Problem != nil {
+		t.Errorf("the summary is %+v", sum)
+	}
+	if _, err := r.PlanBack(nil); err == nil || strings.Contains(fault.Of(err).Hint, "back till pilot") {
+		t.Errorf("without a selection: %#v", err)
+	}
+	if _, err := r.PlanBack(&Selection{Names: []string{"pilot"}}); codeOf(err) != CodeMissing {
+		t.Errorf("by name: %v", err)
+	}
+}
+
+func TestReleaseThatOnlyMachinesHaveNeedsAttention(t *testing.T) {
+	r, _ := afterLoss()
+	if sum := summaryOf(t, r); sum.Problem == nil || len(sum.Machines) != 1 {
+		t.Errorf("the summary is %+v", sum)
+	}
+}
+
+func TestUnreportedEntryOfLostVersionCountsAsLost(t *testing.T) { // R53
+	for reported, want := range map[int64]string{0: RemedyEach, 1: "", 9: RemedyEach} {
+		r, pilot := afterLoss("v1 good ring=beta each")
+		pilot.report.Has[0].Entry = reported
+		if got := summaryOf(t, r).Machines[0].Remedy; got != want {
+			t.Errorf("with the entry %d, the remedy is %q", reported, got)
+		}
+	}
+}
+
+func TestGapOfTeamWithoutRingsNeedsNewVersion(t *testing.T) { // R53
+	r := ringRelease("v1 good role=kiosk old", "v2 good role=kiosk old")
+	r.rings = false
+	r.gaps = []gap{{number: 3}}
+	if hint := fault.Of(r.checkComplete()).Hint; strings.Contains(hint, r.acceptCommand()) {
+		t.Fatalf("the hint is %q", hint)
+	}
+	_, err := (&Book{releases: []*Release{r}}).Sync(t.Context(), Sync{AcceptGap: true})
+	if codeOf(err) != "team_not_upgraded" || r.isComplete() {
+		t.Errorf("sync --accept-gap: %v", err)
 	}
 }

@@ -89,17 +89,18 @@ func (r *Release) narrowBack(typed Selection) (from *Version, _ Selection, _ err
 	if err := r.requireRings("a selection for fleet release back"); err != nil {
 		return nil, typed, err
 	}
-	machines, err := typed.chooseTyped(r.machines)
+	chosen, err := typed.chooseTyped(r.machines)
 	if err != nil {
 		return nil, typed, err
 	}
 	all := r.candidates()
-	machines = keep(machines, func(m *machine) bool { return all.assign(m).latest != nil })
+	machines := keep(chosen, func(m *machine) bool { return all.assign(m).latest != nil })
 	var parts []Selection
 	blamesTarget := r.blamesTarget(machines)
 	for _, m := range machines {
 		leaves := all.assign(m).latest
-		if blamesTarget {
+		repeatsBack := r.hasLostBack(m, all.assign(m).target)
+		if blamesTarget || repeatsBack {
 			leaves = all.assign(m).target
 		}
 		if leaves.unreadable != nil {
@@ -108,7 +109,7 @@ func (r *Release) narrowBack(typed Selection) (from *Version, _ Selection, _ err
 		parts = anyOf(append(parts, leaves.Selection().parts()...)).parts()
 		if has := r.version(m.has(r.Name).Number); has != nil && has.Number > leaves.Mark().Number {
 			leaves = has
-		} else if r.keepsLost(m, leaves) {
+		} else if r.keepsLost(m, leaves) && !repeatsBack {
 			leaves = r.lostVersionOf(m)
 		}
 		if from != nil && from.Mark() != leaves.Mark() {
@@ -118,6 +119,9 @@ func (r *Release) narrowBack(typed Selection) (from *Version, _ Selection, _ err
 		from = leaves
 	}
 	if from == nil {
+		if err := r.checkNoKeeper(chosen); err != nil {
+			return nil, typed, err
+		}
 		return nil, typed, fault.New(fault.NotFound, wire.CodeNotFound, "no machine of %s matches %s", r.Name, typed)
 	}
 	if len(typed.Names) > 0 {

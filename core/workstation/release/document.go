@@ -185,6 +185,7 @@ type signedResult struct {
 type indexDoc struct {
 	header
 	Kept []int64 `json:"kept"`
+	From int64   `json:"from,omitempty"` // the index excuses no link with a lower number
 	// Lost has the numbers among them that no member has removed, but whose loss a member has accepted.
 	Lost []span `json:"lost,omitempty"`
 }

@@ -61,8 +61,8 @@ func (s *sender) eachSource(ctx context.Context, r *Release, v *Version) batch.E
 		if err != nil {
 			return nil, err
 		}
-		if m != nil && number < m.has(r.Name).Entry {
-			return nil, fault.New(fault.Refused, wire.OrderEntryOlder, "no order, because the machine has a later entry of %s than the depot has for it", r.Name).
+		if m != nil && number < r.entryOn(m) {
+			return nil, fault.New(fault.Refused, wire.OrderEntryOlder, "no order, because the machine may have a later entry of %s than the depot has for it", r.Name).
 				WithHint("to give the entry again: fleet release sync %s --again %s --each DIR\nor publish a new version with --each", r.Name, printable.Shell(m.label()))
 		}
 		return each.WithNumber(number), nil

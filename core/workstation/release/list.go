@@ -21,10 +21,16 @@ type Summary struct {
 	For    Selection       `json:"for"`
 	// Rings has the versions that machines should have, the latest first. A machine counts for the first one that selects it.
 	Rings []Ring `json:"rings"`
+	// Unselected counts the machines that keep a lost version, and are in no ring.
+	Unselected Counts `json:"-"`
 	// BackTo is the version to which fleet release back would return. It is empty if that command would refuse.
 	BackTo string `json:"back_to,omitempty"`
 	// BackArgs has the arguments of fleet release back for the first machine with RemedyBack. It is nil if there is no way back.
 	BackArgs []string `json:"-"`
+	// LostBack is nil unless a member should repeat a fleet release back.
+	LostBack *LostBack `json:"-"`
+	// LostEach names the machines whose next version needs --each, because the depot has lost the first such files.
+	LostEach []string `json:"-"`
 	// Problem says why no member signs orders for the release.
 	Problem *wire.ErrorDetail `json:"problem,omitempty"`
 	// Held says why a version in force is held, also if Problem is another one.
@@ -123,22 +129,28 @@ func (s Summary) Lacking() (names []string) {
 
 // List describes the releases that were read.
 func (b *Book) List() ([]Summary, error) {
-	if err := b.checkNamed(); err != nil {
-		return nil, err
-	}
 	list := []Summary{}
 	for _, r := range b.releases {
-		if r.CheckExists() != nil {
+		problem := cmp.Or(r.checkComplete(), r.checkNotAllLost())
+		if err := r.CheckExists(); err != nil && problem == nil {
+			if b.named {
+				return nil, err
+			}
 			continue
 		}
 		sum := Summary{Name: r.Name, Rings: []Ring{}, Machines: []MachineSummary{}}
-		problem := r.checkComplete()
 		if r.exists() {
 			err := r.summarize(&sum)
 			if errors.Is(err, errNoTeamKey) {
 				return nil, err
 			}
 			problem = cmp.Or(problem, err)
+		}
+		for _, m := range r.keepersOfLost() {
+			described := r.describeKeeper(m)
+			sum.Counts.add(described.State)
+			sum.Unselected.add(described.State)
+			sum.Machines = append(sum.Machines, described)
 		}
 		if f := fault.Of(problem); f != nil {
 			sum.Problem = &wire.ErrorDetail{Code: f.Code, Message: f.Msg, Hint: f.Hint}
@@ -162,6 +174,7 @@ func (r *Release) summarize(sum *Summary) (problem error) {
 	if back, err := r.PlanBack(nil); err == nil {
 		sum.BackTo = back.To.Version
 	}
+	sum.LostBack = r.findLostBack(machines)
 	counts := map[*Version]*Counts{}
 	for _, v := range r.inForce() {
 		counts[v] = new(Counts)
@@ -178,13 +191,16 @@ func (r *Release) summarize(sum *Summary) (problem error) {
 		described := m.describe()
 		described.Remedy = r.remedyFor(m)
 		described.MayLackPromotion = r.mayLackPromotion(m)
+		if m.lost && r.needsLostEach(m.machine, m.target) && !described.OnItsWay {
+			sum.LostEach = append(sum.LostEach, m.label())
+		}
 		if m.failsAtTarget() {
 			if _, known := backHints[ring]; !known {
 				backHints[ring] = r.hintBack(ring)
 			}
 			described.Back = backHints[ring]
 		} else if m.lost && m.State == standing.Unhealthy {
-			described.Back = r.hintBackFromLost(m)
+			described.Back = r.hintBackFromLost(m.machine)
 		}
 		sum.Machines = append(sum.Machines, described)
 	}

@@ -85,9 +85,7 @@ func (r *Release) findGaps(seen []sighting, report wire.ReleaseReport) (gaps []g
 	}
 	for _, index := range r.indexes {
 		for _, number := range index.Kept {
-			if r.rings || number > chainedFrom {
-				note(number, "the release's index")
-			}
+			note(number, "the release's index")
 		}
 	}
 	for i, g := range gaps {
@@ -115,7 +113,9 @@ func openBatch(report wire.ReleaseReport, mark wire.ReleaseMark) string {
 }
 
 func (r *Release) wasRemoved(number int64) bool {
-	return slices.ContainsFunc(r.indexes, func(index indexDoc) bool { return number <= index.Number && !slices.Contains(index.Kept, number) })
+	return slices.ContainsFunc(r.indexes, func(index indexDoc) bool {
+		return index.From <= number && number <= index.Number && !slices.Contains(index.Kept, number)
+	})
 }
 
 // hasUnknownKey reports whether the depot lists a version with this number from a key that never had the right, as far as
@@ -157,7 +157,11 @@ func (r *Release) checkAfterGaps(v *Version) error {
 	if len(r.gaps) == 0 || r.gaps[0].number < r.floor() || v != nil && v.Number > r.gaps[0].number {
 		return nil
 	}
-	return r.gapError(r.gaps[0])
+	missing := r.gapError(r.gaps[0])
+	if r.rings {
+		return missing
+	}
+	return missing.WithHint("the lost version may have replaced the good version, so publish a new version")
 }
 
 // nameOf names a lost link in a sentence.
@@ -169,9 +173,15 @@ func (r *Release) nameOf(g gap) string {
 	return fmt.Sprintf("%s=%s from %s", r.Name, printable.Line(g.version), signed)
 }
 
+// republishHint ends a gap in a team that is not upgraded.
+const republishHint = "to publish a lost version again, a member without limits repeats its fleet run with --accept-gap, and with --each if those files have changed or their author has left"
+
 func (r *Release) gapError(g gap) *fault.Error {
 	signed := time.UnixMilli(g.number).Format(time.DateTime)
-	hint := "to go on from the versions that the depot has: " + r.acceptCommand()
+	hint := republishHint
+	if r.rings {
+		hint = "to go on from the versions that the depot has: " + r.acceptCommand()
+	}
 	if g.batch != "" {
 		hint += "\nif nobody has published that version: " + printable.Shell("fleet", "order", "cancel", g.batch)
 	}

@@ -5,6 +5,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"net/http"
 	"slices"
 	"strconv"
 	"time"
@@ -84,9 +85,11 @@ func (s *sender) publish(ctx context.Context, r *Release, d *delivery) (Sent, er
 	}
 	v.Canary = min(v.body.Pacing.Canary, ready)
 	if err := s.storeParts(ctx, r, v, job); err != nil {
+		s.dropRefused(ctx, r, v, err)
 		return Sent{}, fmt.Errorf("%w; nothing was published", err)
 	}
 	if err := s.storeDocument(ctx, r, v); err != nil { // only the answer may be lost
+		s.dropRefused(ctx, r, v, err)
 		return Sent{}, fmt.Errorf("%w; no machine has an order, so repeat the command", err)
 	}
 	sent, err := s.sendPlan(ctx, v, request, plan)
@@ -164,4 +167,21 @@ func (s *sender) dropFiles(ctx context.Context, r *Release, v *Version) error {
 		return errors.New("a part of them stays in the depot for a day")
 	}
 	return nil
+}
+
+// dropRefused frees the files and entries of a link that the depot has refused because the team has changed. The next
+// attempt uploads its own. After a failure here, they stay until a command tidies up.
+func (s *sender) dropRefused(ctx context.Context, r *Release, v *Version, cause error) {
+	if !depot.HasStatus(cause, http.StatusConflict) {
+		return
+	}
+	parts, err := s.shelf.list(ctx)
+	parts = slices.DeleteFunc(parts, func(o object) bool { return o.release != r.Name || o.number != v.Number || o.kind == kindIndex })
+	isStored := slices.ContainsFunc(parts, func(o object) bool { return o.kind == kindVersion }) // only a repeated request was refused
+	if err == nil && !isStored {
+		err = s.shelf.remove(ctx, r, parts)
+	}
+	if err != nil {
+		s.client.Progress.Verbosef("cannot remove the upload of %s: %v", v.Mark(), err)
+	}
 }

@@ -17,7 +17,7 @@ func (b *Book) addObstacles(ctx context.Context, sum *Summary) {
 	if sum.Problem != nil {
 		return
 	}
-	states, _ := r.survey() // the summary has these machines, in this sequence
+	states, _ := r.survey() // the summary begins with these machines, in this sequence
 	for i, m := range states {
 		if remedy := sum.Machines[i].Remedy; m.target != nil && (remedy == RemedySync || remedy == RemedyFailed) {
 			sum.Machines[i].Obstacle = fault.Of(b.obstacle(ctx, r, m))

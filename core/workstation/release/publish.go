@@ -48,7 +48,7 @@ func (b *Book) CheckDraft(ctx context.Context, draft Draft) error {
 	if missing == nil {
 		return nil
 	}
-	if own, err := b.shelf.ownKey(r); err == nil && own.Kind() != wire.SignerFull {
+	if own, err := b.shelf.ownKey(r); err == nil && own.Kind() != wire.SignerFull && r.rings {
 		missing = r.askMember(missing)
 	}
 	return cmp.Or(b.shelf.checkMaySeal(ctx), missing) // an old list of the team also explains a gap
@@ -115,7 +115,7 @@ func (b *Book) Publish(ctx context.Context, draft Draft) (Sent, error) {
 	} else {
 		err = r.inheritEntries(v)
 	}
-	if err != nil {
+	if err := cmp.Or(err, r.checkEachNotLost(v, machines)); err != nil {
 		return Sent{}, err
 	}
 	d := newDelivery(v, machines)

@@ -61,17 +61,16 @@ func detailOf(err error) wire.ErrorDetail {
 
 // Sync works on the releases in their sequence. A failure of one does not stop the others.
 func (b *Book) Sync(ctx context.Context, opts Sync) ([]Step, error) {
-	if err := b.checkNamed(); err != nil {
+	if opts.AcceptGap {
+		if err := b.acceptGap(ctx, b.releases[0], opts.DryRun); err != nil {
+			return nil, err
+		}
+	} else if err := b.checkNamed(); err != nil {
 		return nil, err
 	}
 	releases := b.releases
 	if !opts.DryRun && len(releases) > 0 {
 		if err := b.shelf.requireFull(releases[0], "catching up"); err != nil {
-			return nil, err
-		}
-	}
-	if opts.AcceptGap && len(releases[0].gaps) > 0 {
-		if err := b.acceptLoss(ctx, releases[0], 0, opts.DryRun); err != nil {
 			return nil, err
 		}
 	}
