@@ -1,6 +1,7 @@
 package e2e
 
 import (
+	"errors"
 	"fmt"
 	"os"
 	"strings"
@@ -111,7 +112,15 @@ func TestStartPageWorks(t *testing.T) {
 		}
 		w.sh(h, "root", "systemctl disable --now ssh")
 	}
-	w.nothing(laptop, "dana", "[ $(/opt/fleet/fleet approve --waiting 2>&1 | grep -c SN-) = 3 ] || echo not all kiosks wait")
+	w.poll("all kiosks to ask for approval", func() error {
+		table := w.sh(laptop, "dana", "/opt/fleet/fleet approve --waiting 2>&1 || true")
+		for i, h := range kiosks {
+			if !strings.Contains(table, fmt.Sprintf(" SN-%d ", i+1)) {
+				return errors.New(table + w.sh(h, "root", "journalctl -u fleet-join -n 20"))
+			}
+		}
+		return nil
+	})
 	began := time.Now()
 	if w.gaveUpOnCopy(types(laptop, "dana", "5. Approve the kiosks"), began) {
 		w.sh(laptop, "dana", "/opt/fleet/fleet wait --all --for present --timeout "+longTimeout)
