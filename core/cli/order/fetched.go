@@ -54,7 +54,7 @@ func (opts *runOptions) checkDestination(c *command.Call) error {
 func storeAfterRun(ctx context.Context, c *command.Call, client *ordering.Client, id, dir string, ran error) error {
 	someWait, err := storeEnded(ctx, c, client, id, dir)
 	if someWait || err != nil {
-		c.Notef("fleet: to store the missing files later: %s", command.Quote("fleet", "order", "output", id, "--to", dir))
+		c.Notef("fleet: to ask the depot again later: %s", command.Quote("fleet", "order", "output", id, "--to", dir))
 	}
 	var exit *command.Exit
 	onlyWaits := someWait && errors.As(ran, &exit) && exit.Status == fault.NotYet
@@ -134,7 +134,7 @@ func storeOrders(ctx context.Context, c *command.Call, finder *batch.Finder, sou
 		words, err := storeArchive(ctx, source, one, ids[one.ID], filepath.Join(dir, name))
 		return fanout.Outcome{Words: words}, operator.DepotFault(err)
 	}
-	return fanout.Spec{}.List().Each(ctx, c, machines, storeOne, nil)
+	return fanout.Spec{Counts: "storing the files"}.List().Each(ctx, c, machines, storeOne, nil)
 }
 
 // isPlainName reports whether a text from the plane can name a directory.
