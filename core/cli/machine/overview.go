@@ -75,7 +75,7 @@ func greet(ctx context.Context, c *command.Call) error {
 `)
 	default:
 		command.PrintError(c.Stdout.Raw(), "fleet", fault.Of(err))
-		c.Stdout.Printf("You can still use linked machines without the plane. To list them: fleet host ls\n")
+		c.Stdout.Printf("Machines that your SSH logs in to need no plane. To list them: fleet host ls\n")
 	}
 	_, err = c.Stdout.Printf("fleet help lists the commands.\n")
 	return err

@@ -88,6 +88,10 @@ func failedPhase(o wire.OrderRecord, name string) (cause fanout.ExitCause) {
 	switch o.Code {
 	case wire.OrderUndoFailed:
 		cause.Hint = "the machine may be in any state; fleet order output " + command.Quote(name) + " says what has failed"
+	case wire.OrderUndone:
+		if o.Phase == wire.PhaseVerify {
+			cause.Hint = "the machine did not reach the plane in time, or failed --verify; fleet order output " + command.Quote(name) + " says which"
+		}
 	case wire.OrderUnverified:
 		cause.Hint = "the change stays, because the order has no --undo"
 	}

@@ -103,7 +103,7 @@ func explainRefusal(f *fault.Error, p *operator.Plane, fingerprint string) error
 		return f.WithHint("the key's time ran out at %s; to extend it, an administrator runs: %s",
 			key.Limits.Until.Shown(), team.EndOf(p.Team(), key).ExtendCommand(time.Now().AddDate(0, 1, 0)))
 	default: // the administrator may still have the file of the first invitation
-		return f.WithHint("unless the team has removed the key, an administrator can run: fleet team add %s --invite %[1]s-%s.invite",
+		return f.WithHint("the team may have ended your access; if not, an administrator can run: fleet team add %s --invite %[1]s-%s.invite",
 			key.Comment, time.Now().Format(time.DateOnly))
 	}
 }
