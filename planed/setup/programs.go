@@ -80,8 +80,10 @@ func (u unit) copyProgram(ctx context.Context, source string) (copied bool, err 
 	if err != nil {
 		return false, err
 	}
-	if old, _ := os.ReadFile(u.localProgram()); bytes.Equal(old, program) {
-		return false, nil
+	old, _ := os.ReadFile(u.localProgram())
+	needsLink := isSystemProgram(source) && !isSameFile(u.localProgram(), source)
+	if bytes.Equal(old, program) && !needsLink {
+		return false, u.stopIfReplaced(ctx)
 	}
 	next := u.localProgram() + ".new"
 	defer os.Remove(next)
@@ -102,6 +104,22 @@ func (u unit) copyProgram(ctx context.Context, source string) (copied bool, err 
 		return false, err
 	}
 	return true, durable.SyncDir(localPrograms)
+}
+
+// stopIfReplaced stops a unit whose program has been upgraded behind its link.
+func (u unit) stopIfReplaced(ctx context.Context) error {
+	running := filepath.Join("/proc", u.property(ctx, "MainPID"), "exe")
+	target, _ := os.Readlink(u.localProgram()) // a copy has none
+	if target == "" || !exists(running) || isSameFile(running, u.localProgram()) {
+		return nil
+	}
+	return u.control(ctx, "stop")
+}
+
+func isSameFile(a, b string) bool {
+	infoA, errA := os.Stat(a)
+	infoB, errB := os.Stat(b)
+	return errA == nil && errB == nil && os.SameFile(infoA, infoB)
 }
 
 func isSystemProgram(path string) bool {

@@ -42,6 +42,9 @@ func TestPlaneStartsFromInstallInHome(t *testing.T) {
 
 	// A program in /usr/bin gets no copy, and a later package replaces the copies and their units.
 	w.sh(h, "root", "set -e; cp "+bin+"/planed "+bin+"/depotd /usr/bin; echo a third >>/usr/bin/depotd; /usr/bin/planed setup; test -L /usr/local/bin/depotd")
+	w.sh(h, "root", `set -ex; test -L /usr/local/bin/planed; plane=$(systemctl show -P MainPID planed)
+install `+bin+`/depotd /usr/bin; /usr/bin/planed setup
+test /proc/$(systemctl show -P MainPID depotd)/exe -ef /usr/bin/depotd; test $(systemctl show -P MainPID planed) = $plane`)
 	w.sys("cp", "../../units/planed.service", "../../units/depotd.service", h.Root()+"/usr/lib/systemd/system")
 	w.sys("cp", "../../pack/plane/postinstall.sh", h.Root()+"/root")
 	w.sh(h, "root", `set -ex; sh /root/postinstall.sh; systemctl start planed-backup.service
