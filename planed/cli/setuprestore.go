@@ -58,7 +58,7 @@ func runSetupRestore(ctx context.Context, c *command.Call, opts setupOptions) er
 	}
 	c.Notef("\nLet %s lead to this host, and let the firewall pass TCP to port %s.", result.Plane.URL, strings.Join(result.Ports, " and port "))
 	if opts.URL == "" {
-		c.Notef("If fleet rotate url has moved the plane since the backup, run this command again with that URL in --url.")
+		c.Notef("If the plane or the depot has moved since the backup, run systemctl stop planed, and this command with --url or --depot-url.")
 	}
 	c.Notef("Move %s off this host once the server works.", opts.RecoveryKey)
 	if !result.Invited {

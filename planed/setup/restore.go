@@ -61,7 +61,7 @@ func Restore(ctx context.Context, o Options, from RestoreOptions) (*Result, erro
 		return nil, err
 	}
 	defer unlock()
-	s := &server{Options: o, sources: map[unit]string{}}
+	s := &server{Options: o, sources: map[unit]string{}, isRestore: true}
 	r := &restoration{server: s, RestoreOptions: from}
 	if err := r.open(); err != nil {
 		return nil, err
@@ -76,7 +76,7 @@ func Restore(ctx context.Context, o Options, from RestoreOptions) (*Result, erro
 	defer cancel()
 	err = runSteps(ctx, r.checkPresentPlane, r.checkAuditFile, s.readLayout, s.checkUnits, s.checkPorts, s.checkInviteFile,
 		s.installPrograms, r.begin, r.setUnusedAside, r.restoreSettings, r.restoreOptionFiles, r.restorePlane, r.restoreDepot,
-		r.takeLaterURL, r.writeInvitation, r.finish,
+		r.takeLaterURL, r.noteOtherURLs, r.writeInvitation, r.finish,
 		s.readLayout, s.leaveNginx, s.turnOnAudit, s.startPlane, s.startDepot, s.startNginx, s.startBackupTimer)
 	if err != nil {
 		return nil, err
@@ -279,10 +279,18 @@ func (r *restoration) takeLaterURL(context.Context) (err error) {
 		p.URL = r.want.plane
 		p.Former = slices.DeleteFunc(slices.Insert(p.Former, 0, was), func(url string) bool { return url == p.URL })
 	})
-	if err := cmp.Or(err, restoreOwner()); err != nil {
-		return err
+	return cmp.Or(err, restoreOwner())
+}
+
+// noteOtherURLs gives the way back, because a repeated restore keeps the host's URLs.
+func (r *restoration) noteOtherURLs(context.Context) error {
+	const note = "has the URL %s; if the machines have not moved there, run systemctl stop planed, and this command with %s %s"
+	if r.want.plane != r.saved.Plane.URL {
+		r.Say("plane", note, r.want.plane, "--url", r.saved.Plane.URL)
 	}
-	r.Say("plane", "has the URL %s in place of %s; only the machines that fleet rotate url has moved there find it", r.plane.URL, was)
+	if saved, err := wire.PlaneURL(r.saved.Depot); err == nil && r.want.depot != saved {
+		r.Say("depot", note, r.want.depot, "--depot-url", saved)
+	}
 	return nil
 }
 

@@ -60,6 +60,7 @@ type server struct {
 	plane     datadir.Plane
 	depotPin  string
 	sources   map[unit]string // the programs of the units that Run installs
+	isRestore bool
 }
 
 // Run creates what is missing, and starts the services.
@@ -232,6 +233,7 @@ func (s *server) checkPorts(ctx context.Context) error {
 		_, port, _ := net.SplitHostPort(listeners[u])
 		hint := fmt.Sprintf("to see which program has the port, run: ss -ltnp 'sport = :%s'\nstop that program", port)
 		switch {
+		case s.isRestore: // the machines would not find another port
 		case u == depotUnit && !s.want.sharesPort():
 			hint += ", or name another port in --depot-url"
 		case u == nginxUnit || !s.want.sharesPort():

@@ -148,7 +148,7 @@ func TestRestoreOutlivesTheOnlyCurrentComputer(t *testing.T) {
 	// A restore takes the URL of a later rotation, and the backup then needs a successor.
 	moved := "https://" + server.Addr() + ":9443"
 	w.sh(server, "root", "systemctl stop planed")
-	w.setup(server, 0, "", "--restore latest.backup --accept-lost-deletions --url "+moved)
+	w.setup(server, 0, "--url https://"+server.Addr(), "--restore latest.backup --accept-lost-deletions --url "+moved)
 	mo.must("fleet", "login", moved, "--key", mo.dir+"/key", "--ca-pin", strings.Fields(w.sh(server, "dana", "grep ^ca-pin ~/fleet.invite"))[1])
 	mo.shows(`"before_rotation": true`+"\nold_backup", "overview", "--json")
 	w.setup(server, 0, "", "")
