@@ -56,7 +56,7 @@ run fleet audit verify first. Afterwards, planed 0.1.0-442 and older cannot open
 and fleet of these versions cannot verify the log. The file of the store does not get
 smaller, but its free space is used again.`,
 				Flags: append(command.JSONFlags(false), dataFlag(),
-					command.String(&prune.before, "before", "", "remove the entries before `SEQ|TIME`: an entry's number, a date, or a time in RFC 3339 format"),
+					command.String(&prune.before, "before", "", "remove the entries before `SEQ|TIME`: an entry's number, a date (UTC), a date and time (this host's zone), or RFC 3339"),
 					command.String(&prune.exported, "exported", "", "`FILE` to which the entries were exported")),
 				Run: func(ctx context.Context, c *command.Call) error { return pruneAudit(ctx, c, prune) },
 			},
