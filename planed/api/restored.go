@@ -61,28 +61,29 @@ func (a *API) claimRestore(c *call, req wire.RestoreClaim) error {
 	if err != nil || state == nil {
 		return c.answerOr(wire.RestoreState{}, err)
 	}
-	err = a.makeOwner(c.ctx(), req.Name, store.AccessKey{Fingerprint: key.Fingerprint, Key: key.Authorized})
-	return c.answerOr(wire.RestoreState{Restored: true, BackupAt: wire.Time{Time: state.BackupAt}, AgeS: a.Now().Sub(state.RestoredAt).Seconds()}, err)
+	raised, err := a.makeOwner(c.ctx(), req.Name, store.AccessKey{Fingerprint: key.Fingerprint, Key: key.Authorized})
+	return c.answerOr(wire.RestoreState{Restored: true, BackupAt: wire.Time{Time: state.BackupAt}, AgeS: a.Now().Sub(state.RestoredAt).Seconds(), Raised: raised}, err)
 }
 
-func (a *API) makeOwner(ctx context.Context, name string, key store.AccessKey) error {
+func (a *API) makeOwner(ctx context.Context, name string, key store.AccessKey) (*wire.RaisedPerson, error) {
 	persons, _, err := a.Store.Persons(ctx, a.Now())
 	if err != nil {
-		return err
+		return nil, err
 	}
-	for _, change := range ownerChanges(persons, name, key) {
+	changes, raised := ownerChanges(persons, name, key)
+	for _, change := range changes {
 		change.By = machine.By{Actor: "local:restore", Owner: true}
 		change.At = a.Now()
 		if _, err := a.Store.ChangePerson(ctx, change); err != nil {
-			return err
+			return nil, err
 		}
 	}
-	return nil
+	return raised, nil
 }
 
 // ownerChanges returns the changes that let a key log in as an owner. No other key gains a right by them. The team's list
 // brings back the keys that the person should have.
-func ownerChanges(persons []store.PersonInfo, name string, key store.AccessKey) (changes []store.PersonChange) {
+func ownerChanges(persons []store.PersonInfo, name string, key store.AccessKey) (changes []store.PersonChange, raised *wire.RaisedPerson) {
 	for _, p := range persons {
 		i := slices.IndexFunc(p.Keys, func(k store.Key) bool { return k.Fingerprint == key.Fingerprint })
 		switch {
@@ -97,15 +98,17 @@ func ownerChanges(persons []store.PersonInfo, name string, key store.AccessKey) 
 		if p.Name != name || p.Role == wire.RoleOwner && p.LockedAt.IsZero() {
 			continue
 		}
+		raised = &wire.RaisedPerson{Name: name, Role: p.Role, Tokens: p.Tokens}
 		for _, other := range p.Keys {
 			if other.Fingerprint != key.Fingerprint {
 				changes = append(changes, store.PersonChange{Name: name, RemoveKey: other.Fingerprint})
+				raised.Keys = append(raised.Keys, other.Fingerprint)
 			}
 		}
 		changes = append(changes, store.PersonChange{Name: name, Lock: true}) // this ends the tokens
 		changes = append(changes, store.PersonChange{Name: name, Unlock: true})
 	}
-	return append(changes, store.PersonChange{Name: name, Role: wire.RoleOwner, Access: []store.AccessKey{key}})
+	return append(changes, store.PersonChange{Name: name, Role: wire.RoleOwner, Access: []store.AccessKey{key}}), raised
 }
 
 // endRestore handles DELETE /v1/restore.

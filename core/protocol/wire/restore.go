@@ -27,6 +27,16 @@ type RestoreState struct {
 	Restored bool    `json:"restored"`
 	BackupAt Time    `json:"backup_at,omitzero"`
 	AgeS     float64 `json:"age_s,omitempty"` // the time since the restore
+	// Raised is set if the claim has unlocked a person, or has raised the person's role.
+	Raised *RaisedPerson `json:"raised,omitempty"`
+}
+
+// RaisedPerson is what a person has lost in becoming an owner by a RestoreClaim.
+type RaisedPerson struct {
+	Name   string   `json:"name"`
+	Role   string   `json:"role"`           // before the claim
+	Keys   []string `json:"keys,omitempty"` // fingerprints
+	Tokens []string `json:"tokens,omitempty"`
 }
 
 // BackupOverdueAfter lets two nightly backups fail before a person must act.
