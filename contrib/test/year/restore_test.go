@@ -47,7 +47,8 @@ func (w *world) restoreServer() {
 	w.restoreFrom(pick(w, backups[max(len(backups)-2, 0):]), admins)
 }
 
-func (w *world) restoreFrom(b backup, admins []*person) {
+// replaceServer returns the invitation of the new, closed server.
+func (w *world) replaceServer(b backup) string {
 	s := w.server
 	w.rest()
 	w.tellf("the server dies, and is restored from the backup of %s", b.at.Format(time.DateTime))
@@ -63,13 +64,17 @@ func (w *world) restoreFrom(b backup, admins []*person) {
 	w.wait(5 * time.Minute)
 	w.forgetSince(b)
 	invited := invitation.Invitation{Secret: atPlane, Servers: &s.pins, Restored: true}
-	w.openServer(invited.Format().Reveal(), admins)
+	return invited.Format().Reveal()
+}
+
+func (w *world) restoreFrom(b backup, admins []*person) {
+	w.openServer(w.replaceServer(b), admins)
 	for _, p := range w.withRole(administrator, member) {
 		w.followHints(p)
 	}
 	w.verify()
 	w.formerPeopleTry()
-	s.backups = nil
+	w.server.backups = nil
 	w.backUp()
 }
 

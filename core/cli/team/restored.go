@@ -2,6 +2,8 @@ package team
 
 import (
 	"context"
+	"maps"
+	"slices"
 	"strings"
 	"time"
 
@@ -45,7 +47,7 @@ func Reopen(b env.Build) people.Reopen {
 	return func(ctx context.Context, c *command.Call, login *people.Login) (*wire.Whoami, error) {
 		r := &restoredServer{call: c, opts: new(syncOptions)}
 		r.opts.OrOrder.SignKey = login.KeyFile
-		if err := r.read(login); err != nil {
+		if err := r.read(ctx, login); err != nil {
 			return nil, err
 		}
 		if err := r.bringUpToDate(ctx); err != nil {
@@ -60,7 +62,7 @@ func Reopen(b env.Build) people.Reopen {
 
 // syncMachines replaces the orders with the team's list that the restore has ended. The login has succeeded whatever the machines do.
 func (r *restoredServer) syncMachines(ctx context.Context, b env.Build) {
-	r.opts.TakeOver = r.accepts(riskLostChange)
+	r.opts.takeOverOnly = r.witnesses.Compared // settleOwnList has refused, or has replaced their list
 	r.opts.OrOrder.Detach = true
 	asNotes := *r.call
 	asNotes.Stdout = r.call.Stderr
@@ -68,7 +70,11 @@ func (r *restoredServer) syncMachines(ctx context.Context, b env.Build) {
 	r.call.Notef("giving the machines the team's keys, over SSH or by order:")
 	sync := env.With(b, func(ctx context.Context, e *env.Env, _ *command.Call) error { return r.opts.RunOnAll(ctx, e, r.plane) })
 	if err := sync(ctx, &asNotes); err != nil && fault.Of(err).Exit != fault.NotYet {
-		r.call.Notef("fleet: warning: not all machines have the team's keys; to try again, run: fleet team sync")
+		r.call.Notef("fleet: warning: not all machines have the team's keys; to try again, run:")
+		if names := slices.Sorted(maps.Values(r.witnesses.Compared)); len(names) > 0 {
+			r.call.Notef("  fleet team sync --take-over %s", command.Quote(names...))
+		}
+		r.call.Notef("  fleet team sync")
 	}
 }
 
@@ -89,6 +95,7 @@ func (r *restoredServer) bringUpToDate(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+	noteRaise(r.call, state.Raised)
 	if err := r.logIn(ctx); err != nil {
 		return err
 	}
@@ -98,7 +105,7 @@ func (r *restoredServer) bringUpToDate(ctx context.Context) error {
 }
 
 // read finds the invitation and the person's key. It does not open the team, because that would ask the closed depot.
-func (r *restoredServer) read(login *people.Login) (err error) {
+func (r *restoredServer) read(ctx context.Context, login *people.Login) (err error) {
 	if r.accepted, err = parseRisks(login.Risks); err != nil {
 		return err
 	}
@@ -111,9 +118,10 @@ func (r *restoredServer) read(login *people.Login) (err error) {
 	}
 	if url := r.invited.Servers.Plane; url != p.URL() {
 		return fault.Usagef("the restored plane is %s, but this computer uses %s", url, p.URL()).
-			WithHint("if the plane has moved since the backup, repeat the restore on the server with --url %s\notherwise choose the plane with --plane", p.URL())
+			WithHint("if the plane has moved since the backup, repeat the restore on the server with --url %s, and with --depot-url if the depot has moved too\n"+
+				"otherwise choose the plane with --plane", p.URL())
 	}
-	if err := r.checkRoot(p); err != nil {
+	if err := r.checkRoot(ctx, p); err != nil {
 		return err
 	}
 	key := keyring.Key{Call: r.call, Plane: p, File: r.opts.OrOrder.SignKey}
@@ -219,7 +227,11 @@ func (r *restoredServer) catchUp(ctx context.Context, state wire.RestoreState) e
 		return err
 	}
 	c.Notef("The server is open again. It still lacks the changes that only other computers have.")
-	c.Notef("Your colleagues run: fleet login && fleet")
+	login := "fleet login"
+	if r.accepts(riskOtherRoot) {
+		login += " --ca-pin " + r.invited.Servers.CAPin
+	}
+	c.Notef("Your colleagues run: %s && fleet", login)
 	return nil
 }
 
@@ -252,6 +264,19 @@ func (r *restoredServer) openDepot(ctx context.Context) error {
 	return operator.DepotFault(err)
 }
 
+func noteRaise(c *command.Call, raised *wire.RaisedPerson) {
+	if raised == nil {
+		return
+	}
+	c.Notef("the invitation has made %s an owner of the plane, even if this command fails; the backup has the role %s", raised.Name, raised.Role)
+	for _, key := range raised.Keys {
+		c.Notef("  that has removed the key %s", key)
+	}
+	for _, token := range raised.Tokens {
+		c.Notef("  that has ended the token %s", token)
+	}
+}
+
 func noteLeftovers(c *command.Call, left team.Leftovers, backupAt time.Time) {
 	c.Notef("The backup is from %s. The team's computers cannot repeat everything since then:", printable.Time(backupAt))
 	for _, m := range left.Forgotten {
@@ -262,6 +287,10 @@ func noteLeftovers(c *command.Call, left team.Leftovers, backupAt time.Time) {
 	}
 	for _, name := range left.NoLogin {
 		c.Notef("  %s cannot log in; to change that, run: %s", name, team.InviteCommand(name))
+	}
+	for _, name := range left.Owners {
+		c.Notef("  %s is an owner of the plane, but no administrator; if only the invitation has caused that, run: %s", name,
+			command.Quote("fleet", "person", "role", name, wire.RoleOperator))
 	}
 	for _, a := range left.Unlisted {
 		if token, isToken := strings.CutPrefix(a.Name, "token:"); isToken {

@@ -2,6 +2,8 @@ package team
 
 import (
 	"context"
+	"crypto/x509"
+	"errors"
 	"slices"
 	"strings"
 
@@ -76,10 +78,15 @@ func (r *restoredServer) passOn() string {
 }
 
 // checkRoot keeps a computer from returning silently to a root that the team has replaced.
-func (r *restoredServer) checkRoot(p *operator.Plane) error {
+func (r *restoredServer) checkRoot(ctx context.Context, p *operator.Plane) error {
 	pin := r.invited.Servers.CAPin
-	if p.RootsPEM() == planeclient.SystemRoots || p.HasPin(pin) {
-		return nil
+	client, err := planeclient.New(planeclient.Options{URL: p.URL(), RootsPEM: p.RootsPEM(), Context: ctx})
+	if err != nil {
+		return err
+	}
+	defer client.Close()
+	if _, err := client.Version(ctx); p.HasPin(pin) || !errors.As(err, new(x509.UnknownAuthorityError)) {
+		return nil // the claim reports any other failure
 	}
 	if r.accepts(riskOtherRoot) {
 		r.otherPin = pin
@@ -87,7 +94,8 @@ func (r *restoredServer) checkRoot(p *operator.Plane) error {
 	}
 	return fault.New(fault.Refused, "other_root", "this computer does not trust the root of the restored plane").
 		WithHint("if fleet rotate ca has run since the backup, restore a later backup\n"+
-			"without one, you must install the machines again, and then repeat the rotation; first run: %s", r.accepting(riskOtherRoot))
+			"without one, you must install the machines again, and then repeat the rotation\n"+
+			"in that case, or if this computer has only missed an earlier rotation, or if the server is open already, run: %s", r.accepting(riskOtherRoot))
 }
 
 // checkAdmin also notes the person's name.
@@ -111,12 +119,16 @@ func (r *restoredServer) settleOwnList(ctx context.Context) error {
 		return nil
 	}
 	refusal := fault.New(fault.Refused, "team_list_older", "this computer has missed a change of the team that has reached %s", view.Names(ahead))
-	hint := team.WithGit(r.plane.Team(), operator.PullHint+"\n") + r.passOn()
 	if slices.Contains(r.witnesses.Dropped, r.key.Fingerprint) {
-		return refusal.WithHint("%s\nthat change has removed your key; if the machine has invented it, run: %s", hint, command.Quote("fleet", "delete", ahead[0]))
+		return refusal.WithHint("%s", r.passOn())
 	}
 	if r.accepts(riskLostChange) {
 		return r.replaceLostList(ctx)
+	}
+	hint := team.WithGit(r.plane.Team(), operator.PullHint+"\n") + r.passOn()
+	hint += "\nif SSH reaches one of these machines, fetch the change with fleet team merge, and try again"
+	for _, limit := range r.limitsOfReplacement() {
+		hint += "\n" + limit
 	}
 	effect := "this undoes the change"
 	var names []string
@@ -127,6 +139,17 @@ func (r *restoredServer) settleOwnList(ctx context.Context) error {
 		effect = "this removes " + strings.Join(names, ", ") + " again, and undoes the rest of the change"
 	}
 	return refusal.WithHint("%s\nonly if no computer has that change any more, %s: %s", hint, effect, r.accepting(riskLostChange))
+}
+
+// limitsOfReplacement returns what the machines' reports do not show about the lost change.
+func (r *restoredServer) limitsOfReplacement() (limits []string) {
+	if names := r.witnesses.Doubtful(r.plane.Team().People); len(names) > 0 {
+		limits = append(limits, "the machines do not show whether the change has removed "+strings.Join(names, ", ")+"; they keep their access until fleet team rm")
+	}
+	if len(r.witnesses.Dropped) > 0 {
+		limits = append(limits, "a repeated removal keeps all that the key has signed, even if the lost one had --distrust")
+	}
+	return limits
 }
 
 func (r *restoredServer) replaceLostList(ctx context.Context) error {
@@ -140,6 +163,9 @@ func (r *restoredServer) replaceLostList(ctx context.Context) error {
 	}
 	if err != nil {
 		return err
+	}
+	for _, limit := range r.limitsOfReplacement() {
+		r.call.Notef("fleet: warning: %s", limit)
 	}
 	r.call.Notef("fleet: warning: if the lost change has added somebody or narrowed a right, repeat that with fleet team add")
 	return team.Exchange(ctx, r.session())

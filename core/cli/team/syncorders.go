@@ -34,6 +34,7 @@ func (s *syncRun) reportedList(machine string) teamlist.Digest {
 // PrepareOrders gives each machine only the lists after its last report, if the chain is long. It leaves the steps for
 // those that are far behind. A failure is only a note, because the other machines must still get the list.
 func (s *syncRun) PrepareOrders(ctx context.Context, client *ordering.Client, jobs []batch.Job) []batch.Job {
+	jobs = s.splitTakeOvers(jobs)
 	if s.FitsOrder() {
 		return jobs
 	}
@@ -47,6 +48,24 @@ func (s *syncRun) PrepareOrders(ctx context.Context, client *ordering.Client, jo
 		s.call.Notef("fleet: too many machines are far behind; when the others have the list, run fleet team sync again for: %s", view.Names(plan.postponed))
 	}
 	return plan.jobs
+}
+
+// splitTakeOvers gives the machines of takeOverOnly their own jobs.
+func (s *syncRun) splitTakeOvers(jobs []batch.Job) (split []batch.Job) {
+	for _, job := range jobs {
+		taken := job
+		taken.Machines = slices.DeleteFunc(slices.Clone(job.Machines), func(m fanout.Machine) bool { return !s.takesOver(m) })
+		if len(taken.Machines) > 0 {
+			first := taken.Machines[0] // the machines of a job get the same text
+			taken.Work.Argv = s.orderWith(s.forMachine(first).OrderText(takesSteps(s.agents[first.ID]))).Argv
+			split = append(split, taken)
+		}
+		job.Machines = slices.DeleteFunc(slices.Clone(job.Machines), s.takesOver)
+		if len(job.Machines) > 0 {
+			split = append(split, job)
+		}
+	}
+	return split
 }
 
 // orderPlan is the orders of a sync.

@@ -39,6 +39,8 @@ type syncOptions struct {
 	Yes               bool
 	OrOrder           upkeep.Options
 
+	// takeOverOnly has the names, by ID, of the machines that are taken over without TakeOver.
+	takeOverOnly map[string]string
 	// agreed skips the preview. It rests on the last reports, which can be older than the change before this one.
 	agreed bool
 	given  sync.Map // its keys are the names of the machines that have taken the list
@@ -248,8 +250,17 @@ func (s *syncRun) args() []string {
 	return args
 }
 
+func (s *syncRun) takesOver(m fanout.Machine) bool { return s.opts.takeOverOnly[m.ID] != "" }
+
+// forMachine returns the run with the list that one machine gets.
+func (s *syncRun) forMachine(m fanout.Machine) *syncRun {
+	one := *s
+	one.List.TakeOver = s.List.TakeOver || s.takesOver(m)
+	return &one
+}
+
 func (s *syncRun) OverSSH(ctx context.Context, o *fanout.One) (fanout.Outcome, error) {
-	outcome, err := s.overLink(ctx, *o.Link)
+	outcome, err := s.forMachine(o.Machine).overLink(ctx, *o.Link)
 	if err == nil {
 		s.opts.noteGiven(o.Machine)
 	}

@@ -61,8 +61,8 @@ func (p *Plane) CheckLatestList(ctx context.Context, client *planeclient.Client,
 		return p.laterListAt("the depot")
 	}
 	for _, id := range machines {
-		if p.HasLaterList(inForce, id, reports[id]) {
-			entry, _ := p.TeamEntry(id) // HasLaterList has read it
+		if p.HasUnknownList(inForce, id, reports[id]) && reports[id].Team.Number > v.List.Number {
+			entry, _ := p.TeamEntry(id) // HasUnknownList has read it
 			f := p.laterListAt(cmp.Or(entry.Name, id))
 			return f.WithHint("%s\nif the machine has invented the list, run: fleet delete %s", f.Hint, id)
 		}
@@ -70,11 +70,11 @@ func (p *Plane) CheckLatestList(ctx context.Context, client *planeclient.Client,
 	return ctx.Err()
 }
 
-// HasLaterList reports whether a machine of the team has confirmed a list that follows those of TeamLists.
-func (p *Plane) HasLaterList(inForce *teamlist.InForce, machine string, report wire.MachineSigners) bool {
+// HasUnknownList reports whether a machine of the team has confirmed a list that this computer lacks, whatever its number.
+func (p *Plane) HasUnknownList(inForce *teamlist.InForce, machine string, report wire.MachineSigners) bool {
 	v := p.Team()
 	held := report.Team
-	if held == nil || held.Identity != string(v.Chain.Identity) || held.Number <= v.List.Number || !p.lacksList(inForce, held.List) {
+	if held == nil || held.Identity != string(v.Chain.Identity) || !p.lacksList(inForce, held.List) {
 		return false
 	}
 	entry, _ := p.TeamEntry(machine)
@@ -104,11 +104,12 @@ func (p *Plane) hasSignedList(machine string, report wire.MachineSigners) bool {
 }
 
 func (p *Plane) laterListAt(party string) *fault.Error {
+	const ifLost = "if nobody has that list, an administrator fetches it with fleet team merge\n" +
+		"fleet team sync --take-over replaces only another side of a fork, never a successor of your list"
 	if p.FollowsDepot() {
 		return fault.New(fault.Refused, "team_list_older", "%s has a list of members that the depot has not given this computer, so fleet signs and seals nothing for the team", party).
-			WithHint("ask the administrator who has changed the list to run fleet team status, which stores it; then try again\n" +
-				"if nobody has that list, an administrator fetches it with fleet team merge, or replaces it with fleet team sync --take-over")
+			WithHint("ask the administrator who has changed the list to run fleet team status, which stores it; then try again\n%s", ifLost)
 	}
 	return fault.New(fault.Refused, "team_list_older", "%s has a list of members that this computer lacks, so fleet seals nothing for the team", party).
-		WithHint("%s\nif nobody has that list, an administrator fetches it with fleet team merge, or replaces it with fleet team sync --take-over", PullHint)
+		WithHint("%s\n%s", PullHint, ifLost)
 }

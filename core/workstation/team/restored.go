@@ -25,6 +25,8 @@ type Leftovers struct {
 	Unlisted []Access
 	// NoLogin has the members who cannot log in.
 	NoLogin []string
+	// Owners has the owners of the plane who are members, but no administrators. The invitation may have raised them.
+	Owners []string
 }
 
 // Restored says what a server's backup has known.
@@ -283,6 +285,11 @@ func (u *catchUp) images(ctx context.Context) error {
 func (u *catchUp) unlisted(ctx context.Context) error {
 	r, err := u.registers(ctx)
 	u.left.Unlisted = unlistedAtPlane(u.Plane.Team(), r, time.Now())
+	for _, member := range u.Plane.Team().People {
+		if p := personOf(member, r.Persons.Persons); p != nil && p.Role == wire.RoleOwner && !p.Locked && !member.Admin {
+			u.left.Owners = append(u.left.Owners, p.Name)
+		}
+	}
 	return err
 }
 

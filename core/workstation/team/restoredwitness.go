@@ -3,11 +3,13 @@ package team
 import (
 	"context"
 	"fmt"
+	"maps"
 	"slices"
 	"time"
 
 	"fleet.example/fleet/core/client/planeclient"
 	"fleet.example/fleet/core/protocol/teamdir"
+	"fleet.example/fleet/core/protocol/teamlist"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/workstation/view"
 )
@@ -16,10 +18,22 @@ import (
 type Witnesses struct {
 	// Missing has the names of the machines whose next check could show that this computer has missed a list.
 	Missing []string
-	// Ahead has the names of the machines that have confirmed a later list.
+	// Ahead has the names of the machines that have confirmed a list that this computer lacks.
 	Ahead []string
-	// Dropped has the fingerprints of the members' keys that these machines no longer accept.
+	// Compared has the names of those among them that have reported all their keys, by ID. Any other machine could get a
+	// removed key back with this computer's list.
+	Compared map[string]string
+	// Dropped has the fingerprints of the members' keys that the compared machines no longer accept.
 	Dropped []string
+	// Unproven has the fingerprints of the other keys, if they count on none of these machines, or the machines disagree.
+	Unproven []string
+}
+
+// witness is the complete report of a machine with a list that this computer lacks.
+type witness struct {
+	address   string
+	report    wire.MachineSigners
+	newerKeys []string // the fingerprints that this computer's side of a fork has added
 }
 
 // AskWitnesses takes all its facts from one answer of the plane, and fails without that answer.
@@ -40,6 +54,8 @@ func AskWitnesses(ctx context.Context, s Session, client *planeclient.Client, st
 	if err != nil {
 		return w, fmt.Errorf("cannot compare the team with the machines: %w", err)
 	}
+	var compared []witness
+	w.Compared = map[string]string{}
 	silent := map[string]float64{}
 	for _, entry := range entries {
 		name := view.MachineName(entry.Name, entry.ID)
@@ -47,7 +63,7 @@ func AskWitnesses(ctx context.Context, s Session, client *planeclient.Client, st
 		if report.AgeS != nil {
 			silent[name] = *report.AgeS
 		}
-		if inForce == nil || !s.Plane.HasLaterList(inForce, entry.ID, report) {
+		if inForce == nil || !s.Plane.HasUnknownList(inForce, entry.ID, report) {
 			continue
 		}
 		address, err := s.Plane.Address(entry.ID)
@@ -55,29 +71,68 @@ func AskWitnesses(ctx context.Context, s Session, client *planeclient.Client, st
 			return w, err
 		}
 		w.Ahead = append(w.Ahead, name)
-		w.Dropped = append(w.Dropped, droppedKeys(s.Plane.Team().People, address.Value, report)...)
+		if !report.Incomplete {
+			w.Compared[entry.ID] = name
+			compared = append(compared, witness{address.Value, report, keysAddedFrom(inForce.Lists(), report.Team)})
+		}
 	}
 	slices.Sort(w.Ahead)
-	slices.Sort(w.Dropped)
-	w.Dropped = slices.Compact(w.Dropped)
+	for _, member := range s.Plane.Team().People {
+		for _, key := range SignersOf(member) {
+			w.judge(key, compared)
+		}
+	}
 	w.Missing = missingWitnesses(silent, state.AgeS, time.Since(state.BackupAt.Time).Seconds())
 	return w, nil
 }
 
-// droppedKeys returns the fingerprints of the keys that the machine with this address should accept, and does not.
-func droppedKeys(members []teamdir.Person, address string, report wire.MachineSigners) (dropped []string) {
-	if report.Incomplete {
-		return nil
-	}
-	for _, member := range members {
-		for _, key := range SignersOf(member) {
-			isReported := slices.ContainsFunc(report.Signers, func(r wire.ReportedSigner) bool { return r.Fingerprint == key.Fingerprint })
-			if key.CountsOn(address) && !isReported {
-				dropped = append(dropped, key.Fingerprint)
-			}
+// keysAddedFrom returns the fingerprints that are only in lists which cannot precede the held one.
+func keysAddedFrom(lists []*teamlist.Signed, held *wire.TeamReport) []string {
+	isOlder := map[string]bool{}
+	for _, list := range lists {
+		for _, key := range list.Keys() {
+			isOlder[key.Fingerprint] = isOlder[key.Fingerprint] || list.Number < held.Number
 		}
 	}
-	return dropped
+	maps.DeleteFunc(isOlder, func(_ string, older bool) bool { return older })
+	return slices.Collect(maps.Keys(isOlder))
+}
+
+// judge notes a key as dropped if at least half of the machines with one list lack it. Machines with another list cannot
+// outvote them, because theirs may be from before the removal.
+func (w *Witnesses) judge(key wire.Signer, compared []witness) {
+	accepting := map[string]int{} // by list
+	lacking := map[string]int{}
+	isKey := func(r wire.ReportedSigner) bool { return r.Fingerprint == key.Fingerprint }
+	for _, m := range compared {
+		switch {
+		case !key.CountsOn(m.address):
+		case slices.ContainsFunc(m.report.Signers, isKey) || slices.Contains(m.newerKeys, key.Fingerprint):
+			accepting[m.report.Team.List]++
+		default:
+			lacking[m.report.Team.List]++
+		}
+	}
+	for list, count := range lacking {
+		if count >= accepting[list] {
+			w.Dropped = append(w.Dropped, key.Fingerprint)
+			return
+		}
+	}
+	if len(accepting) == 0 || len(lacking) > 0 {
+		w.Unproven = append(w.Unproven, key.Fingerprint)
+	}
+}
+
+// Doubtful returns the names of the members with an unproven key.
+func (w Witnesses) Doubtful(members []teamdir.Person) (names []string) {
+	isUnproven := func(key teamdir.Key) bool { return slices.Contains(w.Unproven, key.Fingerprint) }
+	for _, member := range members {
+		if slices.ContainsFunc(member.Keys, isUnproven) {
+			names = append(names, member.Name)
+		}
+	}
+	return names
 }
 
 // Removals returns what takes the dropped keys from the members.

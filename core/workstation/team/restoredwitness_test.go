@@ -54,3 +54,28 @@ func TestComparisonWithMachinesNeedsAnAnswer(t *testing.T) { // R54
 		t.Errorf("want an error, got %+v", got)
 	}
 }
+
+func TestOnlyMachinesWithTheSameListOutvoteARemoval(t *testing.T) { // R54
+	lacks := func(list string) witness {
+		return witness{report: wire.MachineSigners{Team: &wire.TeamReport{List: list}}}
+	}
+	has := lacks("6")
+	has.report.Signers = []wire.ReportedSigner{{Fingerprint: "key"}}
+	key := []string{"key"}
+	for name, test := range map[string]struct {
+		compared []witness
+		want     Witnesses
+	}{
+		"no complete report": {nil, Witnesses{Unproven: key}},
+		"accepted":           {[]witness{has}, Witnesses{}},
+		"a tie":              {[]witness{has, lacks("6")}, Witnesses{Dropped: key}},
+		"one faulty machine": {[]witness{has, has, lacks("6")}, Witnesses{Unproven: key}},
+		"a later list":       {[]witness{has, has, lacks("7")}, Witnesses{Dropped: key}},
+	} {
+		var got Witnesses
+		got.judge(wire.Signer{Fingerprint: "key"}, test.compared)
+		if !reflect.DeepEqual(got, test.want) {
+			t.Errorf("%s: got %+v", name, got)
+		}
+	}
+}
