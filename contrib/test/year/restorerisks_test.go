@@ -36,7 +36,7 @@ func TestOwnListDoesNotHideLostRemoval(t *testing.T) { // R54
 		if strings.Contains(w.exits(fault.Refused, ira, reopen, "dana or mo").screen, "fleet delete") {
 			w.failf("a removed person is told to delete a witness")
 		}
-		w.exits(fault.Refused, mo, reopen, "removes ira again", "fleet team merge", "--distrust")
+		w.exits(fault.Refused, mo, reopen, "removes ira again", "--distrust")
 		w.exits(0, mo, reopen+" --accept-risk lost-change")
 		if w.run(ira, "fleet login").worked() {
 			w.failf("ira is back")

@@ -126,7 +126,7 @@ func (r *restoredServer) settleOwnList(ctx context.Context) error {
 		return r.replaceLostList(ctx)
 	}
 	hint := team.WithGit(r.plane.Team(), operator.PullHint+"\n") + r.passOn()
-	hint += "\nif SSH reaches one of these machines, fetch the change with fleet team merge, and try again"
+	// fleet team merge is no remedy: it fetches the list without the team's new key, and the depot's directory then stays locked.
 	for _, limit := range r.limitsOfReplacement() {
 		hint += "\n" + limit
 	}

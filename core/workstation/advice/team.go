@@ -178,7 +178,6 @@ func (f *Facts) differences() (items []Item) {
 	if len(t.OtherSide) > 0 {
 		items = append(items, about("other_list", "with another list", t.OtherSide, f.afterPull(
 			step(Mend, "to share the missing change", "team", "save", "--all").by("the administrator who has last changed the team"),
-			step(Mend, "to fetch it from a machine that SSH reaches", "team", "merge").by(admin),
 			step(Remove, "if no colleague has that change, and it is a fork or another team", withNames(firstFew(t.OtherSide), "team", "sync", "--take-over")...).by(admin).
 				destroying("that change on these machines, also if it has removed a key"))...))
 	}

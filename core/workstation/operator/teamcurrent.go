@@ -104,7 +104,8 @@ func (p *Plane) hasSignedList(machine string, report wire.MachineSigners) bool {
 }
 
 func (p *Plane) laterListAt(party string) *fault.Error {
-	const ifLost = "if nobody has that list, an administrator fetches it with fleet team merge\n" +
+	const ifLost = "if a restore has lost that list, an administrator runs: fleet login --invite-file fleet.invite\n" +
+		"otherwise fleet team merge fetches it, but without the new team key of a removal\n" +
 		"fleet team sync --take-over replaces only another side of a fork, never a successor of your list"
 	if p.FollowsDepot() {
 		return fault.New(fault.Refused, "team_list_older", "%s has a list of members that the depot has not given this computer, so fleet signs and seals nothing for the team", party).
