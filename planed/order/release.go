@@ -210,6 +210,7 @@ func (e *Entry) superseded() bool { return e.Gate == wire.OrderWaitsRelease }
 //
 // A waiting order gives way to the order of a later version, if that one's Rank allows it. Of those that do, the latest good
 // one stays as a fallback, and so does a later one that is on trial. The others are Replaced, and a removal replaces all.
+// An order that repeats the machine's version is a repair, and does not wait for the window or the start of later orders.
 //
 // The remaining orders of releases then line up by Terms.ReleaseSince. None passes an order that is no release, because a
 // person may rely on that sequence. An order with RankOther changes places only with those of its submitter.
@@ -222,7 +223,7 @@ func Arrange(queue []Entry, now time.Time) {
 		}
 	}
 	for _, versions := range byName {
-		supersede(versions)
+		supersede(versions, now)
 	}
 	if len(byName) > 1 {
 		lineUp(queue)
@@ -230,15 +231,20 @@ func Arrange(queue []Entry, now time.Time) {
 }
 
 // supersede handles the orders of one release.
-func supersede(orders []*Entry) {
+func supersede(orders []*Entry, now time.Time) {
 	slices.SortFunc(orders, func(a, b *Entry) int {
 		return cmp.Or(cmp.Compare(b.Terms.Release.Number, a.Terms.Release.Number), cmp.Compare(b.Number, a.Number))
 	})
 	var ranked laterOrders // those that count against everybody's orders
 	own := map[string]laterOrders{}
+	var due int64 // the highest number of an order whose time has come
 	for _, e := range orders {
 		mark, mine := e.Terms.Release, own[e.Submitter]
-		if !e.Claimed && mark.Number < max(ranked.highest, mine.highest) {
+		if !e.early(now) {
+			due = max(due, mark.Number)
+		}
+		repairsFirst := e.Terms.Repeats && mark.Number == due
+		if !e.Claimed && !repairsFirst && mark.Number < max(ranked.highest, mine.highest) {
 			e.Gate = wire.OrderWaitsRelease
 			e.Replaced = ranked.suffice || mine.suffice || e.Merit == Unproven && !mark.Removes()
 		}

@@ -123,10 +123,6 @@ func (w *world) rotateSecret() {
 func (w *world) programCrashes() {
 	m := w.awake(allLoggers)
 	w.settle()
-	w.tellf("logger crashes on %s, until it is installed again", m.name)
-	crashed := m.program(logger)
-	crashed.crashed = true
-	m.locked(func() { m.programs[logger] = crashed })
-	w.wait(4 * time.Minute) // a check must fail three times
+	w.crash(m)
 	w.settle()
 }

@@ -209,11 +209,15 @@ func (f *Facts) unhealthy(m subject) (steps []Step) {
 		steps = append(steps, step(Look, "to see which check", "show", m.arg))
 	}
 	for _, r := range f.Releases {
-		i := slices.IndexFunc(r.Machines, func(in release.MachineSummary) bool { return in.ID == m.ID && in.State == standing.Unhealthy })
+		i := slices.IndexFunc(r.Machines, func(in release.MachineSummary) bool {
+			return in.ID == m.ID && (in.State == standing.Unhealthy || in.FailsCheck)
+		})
 		switch {
 		case i < 0:
 		case r.Problem != nil:
 			return append(steps, step(Mend, "first follow the steps for the release "+r.Name).by(f.Caller.member()))
+		case r.Machines[i].Windowed != nil && r.Machines[i].Target != "" && !r.Machines[i].Lost:
+			steps = append(steps, f.stepsBeforeWindow(r.Name, r.Machines[i])...)
 		case r.Machines[i].OnItsWay:
 			return append(steps, step(Mend, "wait for the order of "+r.Name+" that is on its way"))
 		case r.Machines[i].Lost:

@@ -2,11 +2,13 @@ package advice
 
 import (
 	"cmp"
+	"fmt"
 	"slices"
 	"strings"
 
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/protocol/standing"
+	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/text/naming"
 	"fleet.example/fleet/core/workstation/batch"
 	"fleet.example/fleet/core/workstation/release"
@@ -21,6 +23,7 @@ func (f *Facts) releases() (items []Item) {
 			items = append(items, f.stoppedRelease(r))
 		} else {
 			items = append(items, f.offVersion(r)...)
+			items = append(items, f.emptyUntilWindow(r)...)
 		}
 	}
 	return items
@@ -157,4 +160,36 @@ func (f *Facts) hindered(name string, machines []release.MachineSummary) Item {
 		it.Steps = []Step{step(Look, m.Obstacle.Msg), step(Mend, cmp.Or(m.Obstacle.Hint, "publish a new version of "+name)).by(who)}
 	}
 	return it
+}
+
+// emptyUntilWindow returns an item for the machines that have no version until a window opens, such as a disk that was
+// flashed in the morning.
+func (f *Facts) emptyUntilWindow(r release.Summary) []Item {
+	var names []string
+	var steps []Step
+	for _, m := range r.Machines {
+		if m.Windowed == nil || m.Version != "" || m.Target == "" || m.Presence != wire.Present {
+			continue
+		}
+		if names == nil {
+			steps = append(f.stepsBeforeWindow(r.Name, m), step(Accept, "if the window is early enough, do nothing"))
+		}
+		names = append(names, m.Name)
+	}
+	if names == nil {
+		return nil
+	}
+	return []Item{about("release_waits", "without "+r.Name+" until its window opens", names, steps...)}
+}
+
+// stepsBeforeWindow returns the steps for a machine that cannot wait for the window of its order.
+func (f *Facts) stepsBeforeWindow(name string, m release.MachineSummary) (steps []Step) {
+	who := f.Caller.member()
+	again := []string{"release", "sync", name, "--again", word(m.Name)}
+	coming := m.Windowed.Release.Version
+	if m.Version == m.Target && m.Version != coming {
+		steps = append(steps, step(Mend, "to install "+m.Version+" once more", again...).by(who))
+	}
+	atOnce := fmt.Sprintf("to install %s now, outside its window %s", coming, m.Windowed.Window)
+	return append(steps, step(Mend, atOnce, append(again, "--window", "any")...).by(who))
 }

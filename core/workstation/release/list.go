@@ -103,6 +103,10 @@ type MachineSummary struct {
 	Remedy string `json:"remedy,omitempty"`
 	// Obstacle is why that remedy would fail. Only ListIfAny sets it.
 	Obstacle *fault.Error `json:"-"`
+	// FailsCheck means that the check of the machine's version fails, whatever its state is.
+	FailsCheck bool `json:"-"`
+	// Windowed is the order that is on its way, if that waits for its window.
+	Windowed *wire.OrderRecord `json:"-"`
 	// Back takes back the version whose check fails on the machine. It is nil without such a version or a way back.
 	Back *BackHint `json:"-"`
 	wire.MachineRef
@@ -262,6 +266,10 @@ func (r *Release) wayBack(machine string) []string {
 func (s machineState) describe() MachineSummary {
 	sum := MachineSummary{ID: s.ID, Name: s.label(), Presence: s.report.Presence, State: s.State, Version: s.has.Version, OnItsWay: standing.IsOpen(s.Order), Why: s.why()}
 	sum.Lost = s.lost
+	sum.FailsCheck = s.failsCheck()
+	if sum.OnItsWay && slices.Contains(s.Order.WaitsFor, wire.OrderOutsideWindow) {
+		sum.Windowed = s.Order
+	}
 	sum.CheckStopped = s.has.CheckStopped
 	sum.MachineRef = wire.RefTo(s.ID, s.Name)
 	if s.target != nil && s.target.state == Good {

@@ -168,6 +168,9 @@ func (b *Book) syncOne(ctx context.Context, r *Release, opts Sync) (steps []Step
 		if len(step.Machines)+len(step.Missed) > 0 {
 			steps = append(steps, step)
 		}
+		if window := d.body.Work.Window; len(opts.Again) == 0 && len(step.Machines) > 0 && !window.IsZero() {
+			b.client.Progress.Notef("fleet: machines install %s only in its window %s", d.version.Mark(), window)
+		}
 	}
 	switch {
 	case err != nil || opts.DryRun:

@@ -1,0 +1,76 @@
+package year
+
+import (
+	"regexp"
+	"testing"
+	"time"
+
+	"fleet.example/fleet/core/fault"
+)
+
+// crash lets the logger on a machine fail until it is installed again, and waits for the alarm.
+func (w *world) crash(m *machine) {
+	w.tellf("logger crashes on %s, until it is installed again", m.name)
+	crashed := m.program(logger)
+	crashed.crashed = true
+	m.locked(func() { m.programs[logger] = crashed })
+	w.wait(4 * time.Minute) // a check must fail three times
+}
+
+// typeStep types the command that fleet prints after these words.
+func (w *world) typeStep(p *person, words string) {
+	screen := w.exits(0, p, "fleet", words).screen
+	w.typeHint(p, regexp.MustCompile(words + `.*: (fleet .*)`).FindStringSubmatch(screen)[1])
+	w.rest()
+}
+
+func (w *world) requireRunning(m *machine, v *version) {
+	if got := m.program(logger); got.version != v.name || got.crashed {
+		w.failf("%s should run %s, and has %+v", m.name, v.name, got)
+	}
+}
+
+func TestRepairsNeedNotWaitForTheNight(t *testing.T) { // R51
+	playStory(t, func(w *world, dana, mo *person) {
+		stable := w.latest(logger)
+		w.publish(dana, logger, pilots, "")
+		beta := w.latest(logger)
+		night := time.Now().Add(2*time.Hour).Format("15:04-") + time.Now().Add(3*time.Hour).Format("15:04")
+		w.mustf(dana, "fleet release promote logger=%s --window %s", beta.name, night)
+		m := where(w.machines, func(m *machine) bool { return !beta.selects(m) })[0]
+		w.crash(m)
+		w.typeStep(mo, "once more")
+		w.requireRunning(m, stable)
+
+		w.wait(3 * time.Hour)
+		beta.selectors = append(beta.selectors, allLoggers)
+		w.requireRunning(m, beta)
+		w.switchOff(m)
+		w.machines = without(w.machines, m)
+		w.enroll(m, " --replace --with-each")
+		w.machines = append(w.machines, m)
+		w.rest()
+		w.typeStep(mo, "outside its window")
+		w.requireRunning(m, beta)
+		w.settle()
+	})
+}
+
+func TestHintTakesBackBetaThatCrashesLate(t *testing.T) { // R53
+	playStory(t, func(w *world, dana, mo *person) {
+		w.publish(dana, logger, pilots, "")
+		good := w.latest(logger)
+		w.publish(dana, logger, pilots, "")
+		bad := w.latest(logger)
+		w.mustf(dana, "fleet release promote logger=%s", good.name)
+		good.selectors = append(good.selectors, allLoggers)
+		for _, m := range w.matching(pilots) {
+			w.crash(m)
+		}
+		w.exits(fault.Refused, mo, "fleet release promote logger="+bad.name)
+		w.exits(fault.Usage, mo, "fleet release back logger")
+		w.typeStep(mo, "if the version is the cause")
+		bad.takenBack = true
+		w.requireContent(mo)
+	})
+}
