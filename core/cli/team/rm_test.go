@@ -42,3 +42,14 @@ func TestRemovalWaitsOnlyForMachinesThatTookList(t *testing.T) { // R49
 		})
 	}
 }
+
+func TestRemovalWaitsForReportOfAuthorizedKeys(t *testing.T) { // R49
+	r := new(removeOptions)
+	r.Sync.noteGiven(fanout.Machine{ID: "m_1", Name: "synced"})
+	for machine, want := range map[string]bool{"synced": true, "failed": false} {
+		remains := team.Remains{FormerKeys: []team.FormerKey{{Logins: []string{machine}}}}
+		if got := r.expectsReport(remains); got != want {
+			t.Errorf("%s: want %t, got %t", machine, want, got)
+		}
+	}
+}

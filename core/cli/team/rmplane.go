@@ -201,12 +201,13 @@ func (r *removeOptions) awaitReports(ctx context.Context, find func() (team.Rema
 	}
 }
 
-// expectsReport reports whether the next report of a machine can shorten the remains.
+// expectsReport reports whether the next report of a machine can shorten the remains. An agent reports the list that
+// an order brings before that order changes authorized_keys. A sync fails if the key stays there.
 func (r *removeOptions) expectsReport(remains team.Remains) bool {
 	canConfirm := func(machine string) bool {
 		return r.Sync.hasGiven(machine) && !slices.Contains(remains.OlderAgents, machine)
 	}
 	return slices.ContainsFunc(remains.FormerKeys, func(key team.FormerKey) bool {
-		return slices.ContainsFunc(key.Still, r.Sync.hasGiven) || slices.ContainsFunc(key.Maybe, canConfirm)
+		return slices.ContainsFunc(slices.Concat(key.Still, key.Logins), r.Sync.hasGiven) || slices.ContainsFunc(key.Maybe, canConfirm)
 	})
 }
