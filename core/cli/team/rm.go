@@ -101,7 +101,7 @@ func runRemove(ctx context.Context, e *env.Env, c *command.Call, opts *removeOpt
 	entries, _ := p.TeamEntries() // nothing may hold up a removal, and fleet names the labels that still differ
 	agree := func() error { return c.Agree(ctx, opts.yes, "Sign this (yes/no)? ") }
 	if err := opts.RemoveFromList(ctx, teamcall.Session(c, p, opts.Sync.OrOrder.SignKey), agree); err != nil {
-		return err
+		return opts.explainRefusedSince(err)
 	}
 	planeErr := opts.removeAtPlane(ctx, c, p)
 	keys := opts.LatestKeys(p.Team())
@@ -135,6 +135,27 @@ func runRemove(ctx context.Context, e *env.Env, c *command.Call, opts *removeOpt
 		return &command.Exit{Status: fault.NotYet}
 	}
 	return cmp.Or(syncErr, reportErr)
+}
+
+// explainRefusedSince adds the command without --since to a refusal of that flag. It returns other errors unchanged.
+func (r *removeOptions) explainRefusedSince(err error) error {
+	f := fault.Of(err)
+	if r.Since.IsZero() || f.Code != "team_no_record" && f.Code != "team_not_upgraded" {
+		return err
+	}
+	words := []string{"fleet", "team", "rm", r.Name, "--distrust"}
+	if r.Fingerprint != "" {
+		words = append(words, "--key", r.Fingerprint)
+	}
+	if r.Sync.AuthorizedKeys {
+		words = append(words, "--authorized-keys")
+	} else if r.Sync.AuthorizedKeysSet {
+		words = append(words, "--authorized-keys=false")
+	}
+	if key := r.Sync.OrOrder.SignKey; key != "" {
+		words = append(words, "--sign-key", key)
+	}
+	return fault.New(f.Exit, f.Code, "nobody is locked out yet: %w", err).WithHint("%s:\n  %s", f.Hint, command.Quote(words...))
 }
 
 // disconnectScript ends the account's SSH connections. Only the process of a connection has "@" in its title. fleet's

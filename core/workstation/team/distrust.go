@@ -8,6 +8,7 @@ import (
 
 	"fleet.example/fleet/core/protocol/teamdir"
 	"fleet.example/fleet/core/protocol/teamlist"
+	"fleet.example/fleet/core/text/printable"
 )
 
 // distrust writes the list of a removal with Distrust. It first names all that the keys have signed.
@@ -31,7 +32,22 @@ func (r *Removal) distrust(ctx context.Context, editor *Editor, roster teamlist.
 	if err != nil {
 		return listFault(err)
 	}
-	return editor.finishList(ctx, replaced, false)
+	if err := editor.finishList(ctx, replaced, false); err != nil {
+		return err
+	}
+	r.noteImages(s, editor.images())
+	return nil
+}
+
+// noteImages names the member's images, because a stolen file of an image can still ask for approval.
+func (r *Removal) noteImages(s Printer, images []teamdir.Image) {
+	named := map[string]bool{}
+	for _, image := range images {
+		if image.By == r.Name && !image.Retired && !named[image.Name] {
+			named[image.Name] = true
+			s.Notef("%s has built the image %s; if a stolen computer still had its file, run: fleet image retire %s", r.Name, image.Name, printable.Shell(image.Name))
+		}
+	}
 }
 
 func (r *Removal) planDistrust(editor *Editor, roster teamlist.Roster) (*teamdir.Distrust, error) {
