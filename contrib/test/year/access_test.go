@@ -6,6 +6,7 @@ import (
 	"testing"
 	"time"
 
+	"fleet.example/fleet/contrib/test/tier"
 	"fleet.example/fleet/core/fault"
 )
 
@@ -41,7 +42,7 @@ func TestStolenLaptopNeedsThreeCommands(t *testing.T) {
 		theft := time.Now().Format(time.RFC3339)
 		w.mustf(dana, "fleet label logger-2 site=den thief=yes")
 
-		removal := w.exits(0, mo, "fleet team rm dana --distrust --since "+theft, "published or kept it", "--each")
+		removal := w.exits(0, mo, "fleet team rm dana --distrust --since "+theft, "published or kept it", "--each", "fleet image retire logger")
 		w.people = without(w.people, dana)
 		w.rest()
 		w.exits(0, mo, "fleet", "stopped health check", "is held")
@@ -55,6 +56,21 @@ func TestStolenLaptopNeedsThreeCommands(t *testing.T) {
 		w.versions = append(w.versions, v)
 		w.requireContent(mo)
 		w.exits(0, mo, "fleet release sync")
+	})
+}
+
+func TestRepeatedFetchSkipsDeletedMachine(t *testing.T) {
+	tier.Slow(t)
+	inWorld(t, 0, func(w *world) {
+		w.begin()
+		dana := w.people[0]
+		fetch := " --id day --fetch /srv/data --to " + t.TempDir()
+		w.run(dana, "fleet run --all"+fetch) // a simulated machine packs no files
+		w.mustf(dana, "fleet delete logger-2")
+		again := w.run(dana, "fleet run --all"+fetch)
+		if !strings.Contains(again.screen, "storing the files") || strings.Contains(again.screen, "address for orders") {
+			w.failf("want fleet to store the files of the remaining machines only")
+		}
 	})
 }
 

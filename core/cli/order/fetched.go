@@ -51,8 +51,8 @@ func (opts *runOptions) checkDestination(c *command.Call) error {
 
 // storeAfterRun stores the files of the orders that have run. "ran" is the result of following the batch. A failure of
 // the batch counts more than a failure to store its files.
-func storeAfterRun(ctx context.Context, c *command.Call, client *ordering.Client, id, dir string, ran error) error {
-	someWait, err := storeEnded(ctx, c, client, id, dir)
+func storeAfterRun(ctx context.Context, c *command.Call, client *ordering.Client, id string, members []batch.Member, dir string, ran error) error {
+	someWait, err := storeEnded(ctx, c, client, id, members, dir)
 	if someWait || err != nil {
 		c.Notef("fleet: to ask the depot again later: %s", command.Quote("fleet", "order", "output", id, "--to", dir))
 	}
@@ -68,19 +68,30 @@ func storeAfterRun(ctx context.Context, c *command.Call, client *ordering.Client
 	return ran
 }
 
-func storeEnded(ctx context.Context, c *command.Call, client *ordering.Client, id, dir string) (someWait bool, _ error) {
+func storeEnded(ctx context.Context, c *command.Call, client *ordering.Client, id string, members []batch.Member, dir string) (someWait bool, _ error) {
 	found, err := client.Find(ctx, id)
 	if err != nil {
 		return false, err
 	}
-	someWait = slices.ContainsFunc(found.Orders, func(o wire.OrderRecord) bool { return !wire.OrderEnded(o.State) })
-	ended := slices.DeleteFunc(found.Orders, func(o wire.OrderRecord) bool { return o.StartedAt == nil || !wire.OrderEnded(o.State) })
+	orders := ordersOfMembers(found.Orders, members)
+	someWait = slices.ContainsFunc(orders, func(o wire.OrderRecord) bool { return !wire.OrderEnded(o.State) })
+	ended := slices.DeleteFunc(orders, func(o wire.OrderRecord) bool { return o.StartedAt == nil || !wire.OrderEnded(o.State) })
 	if len(ended) == 0 {
 		return someWait, nil
 	}
 	aside := *c
 	aside.Stdout = c.Stderr // stdout has only the output of the command
 	return someWait, storeOrders(ctx, &aside, client.Finder, follow.NewDepot(client.Depot, client.Finder), ended, dir)
+}
+
+// ordersOfMembers keeps the orders for the machines of this run. A repeated batch also has orders for machines that were
+// deleted since, or are no longer selected.
+func ordersOfMembers(orders []wire.OrderRecord, members []batch.Member) []wire.OrderRecord {
+	isMember := map[string]bool{}
+	for _, m := range members {
+		isMember[m.ID] = true
+	}
+	return slices.DeleteFunc(orders, func(o wire.OrderRecord) bool { return !isMember[o.Machine] })
 }
 
 // storeFetched runs fleet order output --to.
@@ -158,7 +169,8 @@ func storeArchive(ctx context.Context, source *follow.Depot, one *fanout.One, or
 	defer rmtree.Remove(unfinished)
 	contents, err := parcel.Unpack(archive, unfinished, false)
 	if errors.Is(err, follow.ErrNotUploaded) {
-		return "", fault.New(fault.NotFound, "not_uploaded", "cannot get the files: %w", err).WithHint("only an order with --fetch uploads files; a large upload may need more time")
+		return "", fault.New(fault.NotFound, "not_uploaded", "cannot get the files: %w", err).
+			WithHint("only an order with --fetch uploads files; a large upload may need more time\nafter a restore, fetch them again with a new --id")
 	}
 	if err != nil {
 		return "", err

@@ -152,7 +152,7 @@ func (opts *runOptions) run(ctx context.Context, c *command.Call, via reach.Reac
 	if !opts.to.typed {
 		return err
 	}
-	return storeAfterRun(ctx, c, client, request.Batch, opts.to.dir, err)
+	return storeAfterRun(ctx, c, client, request.Batch, members, opts.to.dir, err)
 }
 
 // noteFetch says how to get the files of --fetch, unless no order of the batch has run or can still run.

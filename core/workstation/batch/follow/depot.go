@@ -69,7 +69,7 @@ const (
 )
 
 // ErrNotUploaded means that the depot lacks all or the rest of a stream.
-var ErrNotUploaded = errors.New("it may be on its way, or it stays on the machine")
+var ErrNotUploaded = errors.New("the machine has not uploaded it so far, or it has expired or was lost in a restore")
 
 // address returns the zero value if the depot cannot have output of the machine. d may be nil.
 func (d *Depot) address(machine string) order.Address {
