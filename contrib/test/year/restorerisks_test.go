@@ -37,7 +37,7 @@ func TestOwnListDoesNotHideLostRemoval(t *testing.T) { // R54
 			w.failf("a removed person is told to delete a witness")
 		}
 		w.exits(fault.Refused, mo, reopen, "removes ira again", "--distrust")
-		w.exits(0, mo, reopen+" --accept-risk lost-change")
+		w.exits(0, mo, reopen+" --accept-risk lost-change", "fleet order wait o_team_")
 		if w.run(ira, "fleet login").worked() {
 			w.failf("ira is back")
 		}

@@ -48,7 +48,8 @@ func printRemains(out *command.Text, remains team.Remains) {
 	}
 	if len(remains.OtherSide) > 0 {
 		out.Printf("these machines have a later list, or are on another side of a fork, or in another team: %s\n", strings.Join(remains.OtherSide, ", "))
-		out.Printf("  update your copy of the directory; if that does not help, run: fleet team merge\n")
+		out.Printf("  update your copy of the directory; for a fork, run: fleet team merge\n")
+		out.Printf("  if a restore has lost that list, do not merge; the administrator who has signed it runs: fleet team save --all\n")
 	}
 	if len(remains.OlderAgents) > 0 {
 		out.Printf("the agents of these machines are too old to verify the team's lists: %s\n", strings.Join(remains.OlderAgents, ", "))

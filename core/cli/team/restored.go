@@ -226,7 +226,7 @@ func (r *restoredServer) catchUp(ctx context.Context, state wire.RestoreState) e
 	if err := client.EndRestore(ctx); err != nil {
 		return err
 	}
-	c.Notef("The server is open again. It still lacks the changes that only other computers have.")
+	c.Notef("The server is open again. It may lack changes that only other computers have.")
 	login := "fleet login"
 	if r.accepts(riskOtherRoot) {
 		login += " --ca-pin " + r.invited.Servers.CAPin

@@ -180,12 +180,20 @@ func (r *orOrder) carryOut(ctx context.Context, machines []fanout.Machine) error
 	if ctx.Err() != nil {
 		return batch.Interrupted("batch", id)
 	}
-	err := r.client.Follow(ctx, report, id, ordered, r.opts.Detach)
+	err := r.followOrders(ctx, report, id, ordered)
 	if finisher, ok := r.change.(Finisher); ok && ctx.Err() == nil {
 		finishErr := finisher.Finish(ctx, r.client.Batches, ordered) // also after a failure, for the orders that have succeeded
 		err = cmp.Or(err, finishErr)
 	}
 	return err
+}
+
+func (r *orOrder) followOrders(ctx context.Context, report *fanout.Report, id string, ordered []batch.Member) error {
+	if r.opts.Detach {
+		watch := follow.Watch{Report: report, Plane: r.client.Results, Batch: id, Incidental: true}
+		return watch.Detach(ordered)
+	}
+	return r.client.Follow(ctx, report, id, ordered, false)
 }
 
 func (r *orOrder) overSSH(ctx context.Context, one *fanout.One) (fanout.Outcome, error) {

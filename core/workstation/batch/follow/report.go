@@ -152,6 +152,10 @@ func (s *watching) printSummary(c *command.Call, left fanout.Left) error {
 		}
 		return nil
 	}
+	if s.detached && s.Incidental {
+		c.Notef("fleet does not wait for the orders; to see their results: %s", command.Quote("fleet", "order", "wait", s.Batch))
+		return nil
+	}
 	if s.detached {
 		_, err := c.Stdout.Println(s.Batch)
 		return err

@@ -45,6 +45,8 @@ type Watch struct {
 	Waker  Waker
 	// SuggestDepot makes the note about output that stays on a machine say how to get a depot.
 	SuggestDepot bool
+	// Incidental means that the batch is not the command's result, so Detach prints a note instead of the bare ID.
+	Incidental bool
 }
 
 const (
