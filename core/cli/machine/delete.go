@@ -223,6 +223,5 @@ func howToUninstall(links map[string]operator.Link, id string, agent wire.Machin
 	if agent.Scope == "system" {
 		return "run there, as the account of the agent: /var/lib/fleet-agent/$(id -un)/current/agentd uninstall"
 	}
-	return "run there, as the account of the agent: ~/.local/share/fleet-agent/*/current/agentd uninstall\n" +
-		"(in a shared home, take this host's directory; a system service lies below /var/lib/fleet-agent)"
+	return "run there, as the account of the agent (in a shared home, * is that host's directory): ~/.local/share/fleet-agent/*/current/agentd uninstall"
 }
