@@ -237,21 +237,17 @@ func supersede(orders []*Entry, now time.Time) {
 	})
 	var ranked laterOrders // those that count against everybody's orders
 	own := map[string]laterOrders{}
-	var due int64 // the highest number of an order whose time has come
 	for _, e := range orders {
 		mark, mine := e.Terms.Release, own[e.Submitter]
-		if !e.early(now) {
-			due = max(due, mark.Number)
-		}
-		repairsFirst := e.Terms.Repeats && mark.Number == due
+		repairsFirst := e.Terms.Repeats && !e.early(now) && mark.Number >= max(ranked.due, mine.due)
 		if !e.Claimed && !repairsFirst && mark.Number < max(ranked.highest, mine.highest) {
 			e.Gate = wire.OrderWaitsRelease
 			e.Replaced = ranked.suffice || mine.suffice || e.Merit == Unproven && !mark.Removes()
 		}
 		if e.Terms.Rank == RankOther {
-			own[e.Submitter] = mine.with(e)
+			own[e.Submitter] = mine.with(e, now)
 		} else {
-			ranked = ranked.with(e)
+			ranked = ranked.with(e, now)
 		}
 	}
 }
@@ -259,12 +255,16 @@ func supersede(orders []*Entry, now time.Time) {
 // laterOrders sums up orders of one release that come before another one in supersede.
 type laterOrders struct {
 	highest int64 // their highest number
+	due     int64 // the highest number of those whose time has come, and that wait for no other
 	suffice bool  // one of them is the fallback, or a removal
 }
 
-func (l laterOrders) with(e *Entry) laterOrders {
+func (l laterOrders) with(e *Entry, now time.Time) laterOrders {
 	mark := e.Terms.Release
-	return laterOrders{max(l.highest, mark.Number), l.suffice || mark.Removes() || e.superseded() && e.Merit == Good}
+	if !e.early(now) && !e.superseded() {
+		l.due = max(l.due, mark.Number)
+	}
+	return laterOrders{max(l.highest, mark.Number), l.due, l.suffice || mark.Removes() || e.superseded() && e.Merit == Good}
 }
 
 // lineUp sorts each run of waiting orders of releases.

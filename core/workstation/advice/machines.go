@@ -217,7 +217,9 @@ func (f *Facts) unhealthy(m subject) (steps []Step) {
 		case r.Problem != nil:
 			return append(steps, step(Mend, "first follow the steps for the release "+r.Name).by(f.Caller.member()))
 		case r.Machines[i].Windowed != nil && r.Machines[i].Target != "" && !r.Machines[i].Lost:
-			steps = append(steps, f.stepsBeforeWindow(r.Name, r.Machines[i])...)
+			steps = append(steps, f.stepBeforeWindow(r.Name, r.Machines[i]))
+		case r.Machines[i].OnItsWay && r.Machines[i].State != standing.Unhealthy:
+			steps = append(steps, step(Look, "an order of "+r.Name+" is on its way", "order", "ls", "--machine", m.arg))
 		case r.Machines[i].OnItsWay:
 			return append(steps, step(Mend, "wait for the order of "+r.Name+" that is on its way"))
 		case r.Machines[i].Lost:

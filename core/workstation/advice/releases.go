@@ -165,31 +165,31 @@ func (f *Facts) hindered(name string, machines []release.MachineSummary) Item {
 // emptyUntilWindow returns an item for the machines that have no version until a window opens, such as a disk that was
 // flashed in the morning.
 func (f *Facts) emptyUntilWindow(r release.Summary) []Item {
+	var empty []release.MachineSummary
 	var names []string
-	var steps []Step
 	for _, m := range r.Machines {
-		if m.Windowed == nil || m.Version != "" || m.Target == "" || m.Presence != wire.Present {
-			continue
+		if m.Windowed != nil && m.Version == "" && m.Target != "" && m.Presence == wire.Present {
+			empty = append(empty, m)
+			names = append(names, m.Name)
 		}
-		if names == nil {
-			steps = append(f.stepsBeforeWindow(r.Name, m), step(Accept, "if the window is early enough, do nothing"))
-		}
-		names = append(names, m.Name)
 	}
-	if names == nil {
+	if empty == nil {
 		return nil
 	}
-	return []Item{about("release_waits", "without "+r.Name+" until its window opens", names, steps...)}
+	return []Item{about("release_waits", "without "+r.Name+" until its window opens", names,
+		step(Accept, "if the window is early enough, do nothing"), f.stepBeforeWindow(r.Name, empty...))}
 }
 
-// stepsBeforeWindow returns the steps for a machine that cannot wait for the window of its order.
-func (f *Facts) stepsBeforeWindow(name string, m release.MachineSummary) (steps []Step) {
-	who := f.Caller.member()
-	again := []string{"release", "sync", name, "--again", word(m.Name)}
-	coming := m.Windowed.Release.Version
-	if m.Version == m.Target && m.Version != coming {
-		steps = append(steps, step(Mend, "to install "+m.Version+" once more", again...).by(who))
+// stepBeforeWindow returns the step for machines that cannot wait for the window of their orders. Its text fits the first one.
+func (f *Facts) stepBeforeWindow(name string, machines ...release.MachineSummary) Step {
+	first := machines[0]
+	text := fmt.Sprintf("to install %s now, outside its window %s", first.Windowed.Release.Version, first.Windowed.Window)
+	if first.Version == first.Target {
+		text = "to install " + first.Version + " once more, now"
 	}
-	atOnce := fmt.Sprintf("to install %s now, outside its window %s", coming, m.Windowed.Window)
-	return append(steps, step(Mend, atOnce, append(again, "--window", "any")...).by(who))
+	args := []string{"release", "sync", name, "--window", "any"}
+	for _, m := range machines {
+		args = append(args, "--again", word(m.Name))
+	}
+	return step(Mend, text, args...).by(f.Caller.member())
 }

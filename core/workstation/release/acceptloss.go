@@ -53,9 +53,9 @@ func (b *Book) acceptGap(ctx context.Context, r *Release, dryRun bool) error {
 		return fault.Of(r.requireRings("fleet release sync --accept-gap")).WithHint(republishHint)
 	}
 	if r.CheckExists() != nil {
-		b.client.Progress.Notef("The depot has no version of %s.", r.Name)
+		b.client.Progress.Notef("The depot has no version of %s. If the name is mistyped, fleet release ls shows the right one.", r.Name)
 	}
-	if err := b.acceptLoss(ctx, r, 0, dryRun); err != nil {
+	if err := b.acceptLoss(ctx, r, 0, dryRun); err != nil || dryRun {
 		return err
 	}
 	b.client.Progress.Notef(forgottenNote)

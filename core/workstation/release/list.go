@@ -267,8 +267,12 @@ func (s machineState) describe() MachineSummary {
 	sum := MachineSummary{ID: s.ID, Name: s.label(), Presence: s.report.Presence, State: s.State, Version: s.has.Version, OnItsWay: standing.IsOpen(s.Order), Why: s.why()}
 	sum.Lost = s.lost
 	sum.FailsCheck = s.failsCheck()
-	if sum.OnItsWay && slices.Contains(s.Order.WaitsFor, wire.OrderOutsideWindow) {
-		sum.Windowed = s.Order
+	next := s.Order
+	if repair := s.repeatOf(s.has.Name); standing.IsOpen(repair) {
+		next = repair
+	}
+	if standing.IsOpen(next) && slices.Contains(next.WaitsFor, wire.OrderOutsideWindow) {
+		sum.Windowed = next
 	}
 	sum.CheckStopped = s.has.CheckStopped
 	sum.MachineRef = wire.RefTo(s.ID, s.Name)

@@ -155,8 +155,11 @@ func (b *Book) syncOne(ctx context.Context, r *Release, opts Sync) (steps []Step
 	if len(plan.missed) > 0 {
 		steps = append(steps, Step{Release: r.Name, Version: r.latest().Version, Machines: []string{}, Missed: plan.missed})
 	}
+	repairs := slices.ContainsFunc(plan.deliveries, func(d *delivery) bool { return d.repeats })
 	for _, d := range plan.deliveries {
-		if len(opts.Again) > 0 {
+		// A repair in a hurry must not also hurry a later version that is being tried.
+		keepsWindow := len(opts.Again) == 0 || repairs && d.continues != nil
+		if !keepsWindow {
 			if err := b.sender.chooseWindow(d, opts.Window); err != nil {
 				return steps, err
 			}
@@ -168,7 +171,7 @@ func (b *Book) syncOne(ctx context.Context, r *Release, opts Sync) (steps []Step
 		if len(step.Machines)+len(step.Missed) > 0 {
 			steps = append(steps, step)
 		}
-		if window := d.body.Work.Window; len(opts.Again) == 0 && len(step.Machines) > 0 && !window.IsZero() {
+		if window := d.body.Work.Window; keepsWindow && len(step.Machines) > 0 && !window.IsZero() {
 			b.client.Progress.Notef("fleet: machines install %s only in its window %s", d.version.Mark(), window)
 		}
 	}
