@@ -48,28 +48,6 @@ func TestHelpFitsOnOneScreen(t *testing.T) {
 	}
 }
 
-func TestEveryHelpBeginsWithExamplesAndHasShortForm(t *testing.T) {
-	var check func(path []string, commands []*command.Command)
-	check = func(path []string, commands []*command.Command) {
-		for _, c := range commands {
-			if c.Hidden {
-				continue
-			}
-			words := append(slices.Clip(path), c.Name)
-			check(words, slices.Concat(c.Sub, c.Verbs))
-			if page := help(t, words...); !strings.HasPrefix(strings.Split(page, "\n\n")[2], "Examples:") {
-				t.Errorf("the examples do not follow the summary:\n%s", page)
-			}
-			var out strings.Builder
-			exit := Main(slices.Concat([]string{"fleet"}, words, []string{"-h"}), command.IO{Stdout: &out, Stderr: &out, Getenv: noVariables}, env.Build{})
-			if exit != 0 || strings.Count(out.String(), "\n") > command.Screen {
-				t.Errorf("%s -h does not fit a screen:\n%s", words, &out)
-			}
-		}
-	}
-	check(nil, App(noVariables, env.Build{}).Commands)
-}
-
 func TestHelpNamesEveryVariableThatFleetReads(t *testing.T) {
 	page := help(t, "environment")
 	read := regexp.MustCompile(`(?i:env)\("(FLEET_\w+)"\)`)

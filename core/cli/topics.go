@@ -3,7 +3,9 @@ package cli
 import (
 	"strings"
 
+	"fleet.example/fleet/core/cli/agent"
 	"fleet.example/fleet/core/cli/catalog"
+	"fleet.example/fleet/core/cli/install"
 	"fleet.example/fleet/core/cli/order"
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/workstation/fanout"
@@ -86,6 +88,8 @@ An interrupt is passed to the commands that exec runs. Orders stay at the plane.
 commands stop.`},
 	order.FilesTopic,
 	order.RolloutsTopic,
+	install.HostsTopic,
+	agent.UpdatesTopic,
 }
 
 func selectorFlags() [][2]string { return fanout.SelectFlags()[1:].Index() }

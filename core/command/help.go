@@ -122,7 +122,7 @@ func (a *App) showHelp(std IO, inv *invocation) int {
 		if err := inv.topic.describe(w, inv.args); err != nil {
 			return a.report(std, nil, err)
 		}
-	case inv.leaf != nil && inv.brief && a.ShortHelp:
+	case inv.leaf != nil && inv.brief:
 		a.describeBriefly(w, inv)
 	case inv.leaf != nil:
 		a.describeCommand(w, inv)

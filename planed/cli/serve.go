@@ -9,6 +9,7 @@ import (
 	"os/exec"
 	"os/signal"
 	"path/filepath"
+	"slices"
 	"strings"
 	"sync"
 	"syscall"
@@ -69,34 +70,7 @@ func serveCommand(version string) *command.Command {
 			"previous ones. For systemd, use Type=notify. The watchdog is supported.\n\n" +
 			"Each flag can also be set by a variable, such as PLANED_TLS_CERT for --tls-cert, or by a line\n" +
 			"such as \"tls-cert = FILE\" in the file that PLANED_CONFIG names.",
-		Flags: command.Flags{requiredDataFlag(),
-			command.Strings(&opts.listen, "listen", "listen on `ADDR` (default: all addresses, port of the URL); can be given several times"),
-			command.String(&opts.dsnFile, "postgres-dsn-file", "", "run as a replica on the PostgreSQL database whose connection string is in `FILE` (see planed migrate)"),
-			command.String(&opts.replicaName, "replica-name", "", "call this replica `NAME` (default: host name and port)"),
-			command.String(&opts.metricsListen, "metrics-listen", "", "serve /metrics and /debug/pprof/ on the loopback address `ADDR`"),
-			command.Bool(&opts.metricsRemote, "metrics-remote", "allow any address in --metrics-listen, and serve no profiles"),
-			command.String(&opts.mtlsListen, "mtls-listen", "", "listen on `ADDR` for mutual TLS; load balancers must pass TLS through"),
-			command.String(&opts.mtlsURL, "mtls-url", "", "`URL` at which machines reach --mtls-listen (default: host of the plane's URL, port of ADDR)").SetAnywhere(&opts.mtlsURLSet),
-			command.Duration(&opts.certificateLife, "certificate-life", api.CertificateLife, "machine certificates are valid for `D`").SetAnywhere(&opts.certificateLifeSet),
-			command.Duration(&opts.checkInterval, "check-interval", 30*time.Second, "machines check every `D`").SetAnywhere(&opts.checkIntervalSet),
-			command.Int(&opts.checkRate, "check-rate", pace.DefaultRate, "lengthen the check interval to keep the plane under `N` checks per second; the interval is fixed if N is 0, or if --check-interval is given without this flag").SetAnywhere(&opts.checkRateSet),
-			command.String(&opts.tlsCert, "tls-cert", "", "use the certificate chain in `FILE` instead of the plane's own"),
-			command.String(&opts.tlsKey, "tls-key", "", "read the key for --tls-cert from `FILE`"),
-			command.String(&opts.pages.url, "pages-url", "", "send browsers to `URL`, a second name of the plane for its web pages"),
-			command.String(&opts.pages.cert, "pages-tls-cert", "", "use the certificate chain in `FILE` for the name in --pages-url"),
-			command.String(&opts.pages.key, "pages-tls-key", "", "read the key for --pages-tls-cert from `FILE`"),
-			command.String(&opts.gateTokenFile, "gate-token-file", "", "require the gate token in `FILE` from machines (create it with planed gate new)"),
-			command.String(&opts.gateTokenSecondaryFile, "gate-token-secondary-file", "", "also accept the token in `FILE`; a rotation writes the new token to this file (default: the path of --gate-token-file plus .secondary)"),
-			command.Int(&opts.keepConnections, "keep-connections", 8192, "keep at most `N` connections open between requests"),
-			command.Duration(&opts.drainDelay, "drain-delay", 0, "after SIGTERM, keep serving for `D` while /healthz fails, so that a load balancer has time to stop sending requests"),
-			command.Bool(&opts.requireTouch, "require-touch", "require a touch of a security key to admit and approve machines"),
-			command.String(&opts.auditSink, "audit-sink", "", "copy the audit log to `FILE`, to standard output if the value is -, or to the system log if it is syslog"),
-			command.String(&opts.notify, "notify", "", "run `PROGRAM` with a JSON document on standard input when a machine or an order needs attention"),
-			command.String(&opts.logLevel, "log-level", "info", "debug, info, warn or error"),
-			command.Bool(&opts.logJSON, "log-json", "write the log as JSON Lines"),
-			command.Duration(&opts.testFloor, "test-floor", 0, "for test labs only: lower the minimum time between checks from 10 s to `D`"),
-			command.Duration(&opts.testSilence, "test-silence", 0, "for test labs only: a machine stays present for at least `D` after a check (default: twelve times --test-floor)"),
-		},
+		Flags: opts.flags(),
 		Run: func(ctx context.Context, c *command.Call) error {
 			o, err := serverOptions(c, opts, version)
 			if err == nil {
@@ -108,6 +82,47 @@ func serveCommand(version string) *command.Command {
 			return err
 		},
 	}
+}
+
+func (opts *serveOptions) flags() command.Flags {
+	general := command.Flags{
+		requiredDataFlag(),
+		command.Strings(&opts.listen, "listen", "listen on `ADDR` (default: all addresses, port of the URL); can be given several times"),
+		command.String(&opts.auditSink, "audit-sink", "", "copy the audit log to `FILE`, to standard output if the value is -, or to the system log if it is syslog"),
+		command.String(&opts.notify, "notify", "", "run `PROGRAM` with a JSON document on standard input when a machine or an order needs attention"),
+		command.Bool(&opts.requireTouch, "require-touch", "require a touch of a security key to admit and approve machines"),
+		command.String(&opts.logLevel, "log-level", "info", "debug, info, warn or error"),
+		command.Bool(&opts.logJSON, "log-json", "write the log as JSON Lines"),
+		command.Int(&opts.keepConnections, "keep-connections", 8192, "keep at most `N` connections open between requests"),
+		command.String(&opts.metricsListen, "metrics-listen", "", "serve /metrics and /debug/pprof/ on the loopback address `ADDR`"),
+		command.Bool(&opts.metricsRemote, "metrics-remote", "allow any address in --metrics-listen, and serve no profiles"),
+	}
+	checks := command.Flags{
+		command.Duration(&opts.checkInterval, "check-interval", 30*time.Second, "machines check every `D`").SetAnywhere(&opts.checkIntervalSet),
+		command.Int(&opts.checkRate, "check-rate", pace.DefaultRate, "lengthen the check interval to keep the plane under `N` checks per second; the interval is fixed if N is 0, or if --check-interval is given without this flag").SetAnywhere(&opts.checkRateSet),
+		command.String(&opts.gateTokenFile, "gate-token-file", "", "require the gate token in `FILE` from machines (create it with planed gate new)"),
+		command.String(&opts.gateTokenSecondaryFile, "gate-token-secondary-file", "", "also accept the token in `FILE`; a rotation writes the new token to this file (default: the path of --gate-token-file plus .secondary)"),
+	}
+	certificates := command.Flags{
+		command.String(&opts.tlsCert, "tls-cert", "", "use the certificate chain in `FILE` instead of the plane's own"),
+		command.String(&opts.tlsKey, "tls-key", "", "read the key for --tls-cert from `FILE`"),
+		command.String(&opts.pages.url, "pages-url", "", "send browsers to `URL`, a second name of the plane for its web pages"),
+		command.String(&opts.pages.cert, "pages-tls-cert", "", "use the certificate chain in `FILE` for the name in --pages-url"),
+		command.String(&opts.pages.key, "pages-tls-key", "", "read the key for --pages-tls-cert from `FILE`"),
+		command.String(&opts.mtlsListen, "mtls-listen", "", "listen on `ADDR` for mutual TLS; load balancers must pass TLS through"),
+		command.String(&opts.mtlsURL, "mtls-url", "", "`URL` at which machines reach --mtls-listen (default: host of the plane's URL, port of ADDR)").SetAnywhere(&opts.mtlsURLSet),
+		command.Duration(&opts.certificateLife, "certificate-life", api.CertificateLife, "machine certificates are valid for `D`").SetAnywhere(&opts.certificateLifeSet),
+	}
+	replicas := command.Flags{
+		command.String(&opts.dsnFile, "postgres-dsn-file", "", "run as a replica on the PostgreSQL database whose connection string is in `FILE` (see planed migrate)"),
+		command.String(&opts.replicaName, "replica-name", "", "call this replica `NAME` (default: host name and port)"),
+		command.Duration(&opts.drainDelay, "drain-delay", 0, "after SIGTERM, keep serving for `D` while /healthz fails, so that a load balancer has time to stop sending requests"),
+	}
+	labs := command.Flags{
+		command.Duration(&opts.testFloor, "test-floor", 0, "lower the minimum time between checks from 10 s to `D`"),
+		command.Duration(&opts.testSilence, "test-silence", 0, "a machine stays present for at least `D` after a check (default: twelve times --test-floor)"),
+	}
+	return slices.Concat(general, checks.For("checks"), certificates.For("certificates"), replicas.For("replicas"), labs.For("test labs"))
 }
 
 // serverOptions checks the options of planed serve, and converts them to those of the server.

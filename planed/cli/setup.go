@@ -50,8 +50,9 @@ new invitation. Without a team, add --replay-audit or --accept-lost-deletions.`,
 			command.Bool(&opts.NewInvitation, "new-invitation", "write a new invitation, also if somebody has logged in"),
 			command.String(&opts.RecoveryKey, "recovery-key", "", "`FILE` of the recovery key (default: fleet-recovery.key, beside the invitation)"),
 			command.Bool(&opts.NewRecoveryKey, "new-recovery-key", "write a new recovery key for all later backups"),
+		).With(command.Flags{
 			command.String(&opts.restore.File, "restore", "", "bring the server back from the backup in `FILE`"),
-		).With(opts.restoreFlags()...),
+		}.With(opts.restoreFlags()...).For("a restore")...),
 		Run: func(ctx context.Context, c *command.Call) error { return runSetup(ctx, c, opts) },
 	}
 }

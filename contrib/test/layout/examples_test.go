@@ -10,16 +10,21 @@ import (
 	agentd "fleet.example/fleet/agentd/cli"
 	"fleet.example/fleet/core/cli"
 	"fleet.example/fleet/core/command"
+	depotd "fleet.example/fleet/core/depot/server"
 	"fleet.example/fleet/core/workstation/env"
 	planed "fleet.example/fleet/planed/cli"
 )
 
 func noVariables(string) string { return "" }
 
+func apps() []*command.App {
+	return []*command.App{cli.App(noVariables, env.Build{Version: "1"}), planed.App("1"), agentd.App("1"), depotd.App("1")}
+}
+
 func TestEveryCommandHasExamplesThatParse(t *testing.T) {
-	for dir, app := range map[string]*command.App{"core": cli.App(noVariables, env.Build{Version: "1"}), "planed": planed.App("1"), "agentd": agentd.App("1")} {
+	for _, app := range apps() {
 		if err := app.CheckExamples(t.Context()); err != nil {
-			t.Errorf("correct %s/cli/examples.txt:\n%v", dir, err)
+			t.Errorf("correct the examples of %s:\n%v", app.Name, err)
 		}
 	}
 }

@@ -2,6 +2,7 @@ package layout
 
 import (
 	"bytes"
+	"slices"
 	"strings"
 	"testing"
 	"unicode/utf8"
@@ -80,6 +81,64 @@ func TestHelpFitsATerminal(t *testing.T) {
 		}
 		if pages < 8 {
 			t.Errorf("%s has only %d help pages; does this test still find them?", program, pages)
+		}
+	}
+}
+
+// eachHelp visits the full and the short help of every command that is not hidden, in all programs.
+func eachHelp(t *testing.T, visit func(name, full, short string)) {
+	for _, app := range apps() {
+		page := func(words []string, flag string) string {
+			var out strings.Builder
+			if app.Main(append(slices.Clip(words), flag), command.IO{Stdout: &out, Stderr: &out, Getenv: noVariables}) != 0 {
+				t.Errorf("%s %s: %s", words, flag, &out)
+			}
+			return out.String()
+		}
+		var walk func(path []string, commands []*command.Command)
+		walk = func(path []string, commands []*command.Command) {
+			for _, c := range commands {
+				if !c.Hidden {
+					words := append(slices.Clip(path), c.Name)
+					visit(strings.Join(words, " "), page(words, "--help"), page(words, "-h"))
+					walk(words, slices.Concat(c.Sub, c.Verbs))
+				}
+			}
+		}
+		walk([]string{app.Name}, app.Commands)
+	}
+}
+
+func TestEveryHelpBeginsWithExamplesAndHasShortForm(t *testing.T) {
+	eachHelp(t, func(name, full, short string) {
+		if !strings.HasPrefix(strings.Split(full, "\n\n")[2], "Examples:") {
+			t.Errorf("the examples of %s do not follow the summary:\n%s", name, full)
+		}
+		if strings.Count(short, "\n") > command.Screen {
+			t.Errorf("%s -h does not fit a screen:\n%s", name, short)
+		}
+	})
+}
+
+func TestManyFlagsAreGrouped(t *testing.T) {
+	const longestList = 15
+	eachHelp(t, func(name, full, _ string) {
+		for section := range strings.SplitSeq(full, "\n\n") {
+			if n := strings.Count(section, "\n  -"); strings.HasPrefix(section, "Flags") && n > longestList {
+				t.Errorf("%s has %d flags in one list; group them with Flags.For", name, n)
+			}
+		}
+		if strings.Contains(full, "\n  --presence ") {
+			t.Errorf("%s repeats the flags of fleet help selectors", name)
+		}
+	})
+}
+
+func TestRareCommandsAreListedAsAdvanced(t *testing.T) {
+	for group, name := range map[string]string{"all": "signers", "order": "submit", "host": "audience"} {
+		usual, advanced, _ := strings.Cut(help(t, "fleet", group), "\n"+command.Advanced)
+		if slices.Contains(listed(usual), name) || !slices.Contains(listed(advanced), name) {
+			t.Errorf("fleet help %s must list %s only as advanced", group, name)
 		}
 	}
 }

@@ -27,6 +27,19 @@ type updateOptions struct {
 	orOrder    upkeep.Options
 }
 
+// UpdatesTopic is fleet help updates.
+var UpdatesTopic = command.Topic{Name: "updates", Summary: "when fleet updates an agent automatically", Text: `
+When you connect to a machine that runs an
+older version, the process that shares SSH connections (fleet help mux) updates it
+after its sessions, forwards and copies end. The next command reports the update on
+standard error, and fleet mux status shows it. An automatic update never installs a
+version that failed on the machine, that was rolled back, or that fleet cannot compare
+with the current one. fleet update does. An automatic update changes no plugin, so it
+skips a machine whose plugins this computer lacks.
+
+--updates notice only reports that a newer version exists, and --updates never turns
+automatic updates off. You can also set FLEET_UPDATES, or updates in the configuration.`}
+
 var updateSpec = fanout.Spec{Does: "update", Linked: true}
 
 func updateCommand(b env.Build) *command.Command {
@@ -53,16 +66,7 @@ fleet is older than that of a machine, fleet warns, and on a terminal it asks fi
 ` + upkeep.Help + ` The orders need a depot (fleet help depot), and wait until
 nothing else runs on their machines.
 
-fleet also updates machines automatically. When you connect to a machine that runs an
-older version, the process that shares SSH connections (fleet help mux) updates it
-after its sessions, forwards and copies end. The next command reports the update on
-standard error, and fleet mux status shows it. An automatic update never installs a
-version that failed on the machine, that was rolled back, or that fleet cannot compare
-with the current one. fleet update does. An automatic update changes no plugin, so it
-skips a machine whose plugins this computer lacks.
-
---updates notice only reports that a newer version exists, and --updates never turns
-automatic updates off. You can also set FLEET_UPDATES, or updates in the configuration.`,
+fleet also updates machines automatically: see fleet help updates.`,
 		Max: -1,
 		Flags: slices.Concat(command.JSONFlags(true), updateSpec.Flags(), opts.orOrder.Flags(), command.Flags{
 			command.Bool(&opts.wait, "wait", "wait until no session runs"),

@@ -28,9 +28,9 @@ have several values are lists.
 The command does not connect, and writes no files of OpenSSH. With -v, it lists the settings
 that fleet ignores on standard error. The transport is not part of this configuration;
 fleet test -v shows it.`,
-		Flags: command.JSONFlags(false).With(operator.SSHFlags(&opts.ssh)...).With(
+		Flags: command.JSONFlags(false).With(operator.SSHFlags(&opts.ssh).With(
 			command.String(&opts.ssh.User, "l", "", "log in as `USER`"),
-		),
+		).For("SSH")...),
 		Min:        1,
 		Max:        1,
 		Positional: []*string{&opts.host},

@@ -54,18 +54,6 @@ plugin install. It keeps an agent that is newer, or that has more or newer plugi
 If the host key is not pinned yet, fleet shows it and waits until you confirm it: at
 the prompt, with --fingerprint, or with --trust.
 
-The machine accepts orders (fleet order), and a new URL or root certificate of the plane
-(fleet rotate url, fleet rotate ca), only if a key in --signers signed them. Without
---signers, a machine that you admit gets your key, and a machine that is already admitted
-keeps its signers. The plane cannot change them; fleet signers can.
-
-The machine reaches the plane through the proxy in --proxy, or else through HTTPS_PROXY
-of the account's login. fleet proxy changes the proxy later.
-
-With --listen, programs on the machine that cannot use a UNIX socket reach the agent
-through a loopback port. Each request needs a token, which agentd token creates on the
-machine. The agent refuses browsers.
-
 If you are not logged in, fleet shows a short code on the terminal and waits until
 somebody who is logged in approves it, with fleet approve CODE or on the plane's web
 page. The machine then belongs to that person.
@@ -80,13 +68,7 @@ The script then begins with fleet login URL --key FILE, which asks nothing.
 of the same name, such as that of a wiped account. On a terminal, fleet asks first, except
 with --yes, --json or --hosts.
 
-With --hosts, each line of FILE is HOST [fingerprint=SHA256:…] [name=NAME]
-[label.KEY=VALUE]. Each host has one result, as described in fleet help selectors.
-Without --json, the results are lines of text on a terminal and JSON Lines elsewhere.
-A machine that is already admitted gets the name and the labels of its line. Its other
-labels stay. HOST and NAME can have a range, such as web[01:12]. FILE can also be an
-Ansible inventory, or a CSV file with the columns host, user, port, name, fingerprint
-and label.KEY. fleet checks the whole file before it connects.`,
+fleet help hosts explains --hosts, --signers, --proxy and --listen.`,
 		Max:        1,
 		Positional: []*string{&opts.host},
 		Flags: slices.Concat(command.JSONFlags(true), opts.destination.Flags(), opts.proxy.Flags(), opts.identity.flags(),
@@ -99,11 +81,15 @@ and label.KEY. fleet checks the whole file before it connects.`,
 				command.String(&opts.meetings, "meetings", "", "turn meetings at the depot `on|off` (default: as before, at first on)"),
 				command.Bool(&opts.replace, "replace", "move the machine from another plane to this one; after a reinstall, delete the old machine of the same name"),
 				command.Bool(&opts.yes, "yes", "do not ask whether to replace a machine; replace it only if --replace is given"),
-				command.String(&opts.hostsFile, "hosts", "", "install on every host in `FILE`, or - for standard input"),
 			},
-			opts.catchUp.Flags(), opts.paceFlags()),
+			opts.catchUp.Flags().For("releases"), opts.hostsFlags().For("many hosts")),
 		Run: env.With(b, opts.run),
 	}
+}
+
+func (opts *installOptions) hostsFlags() command.Flags {
+	file := command.String(&opts.hostsFile, "hosts", "", "install on every host in `FILE`, or - for standard input")
+	return command.Flags{file}.With(opts.paceFlags()...)
 }
 
 // paceFlags returns the flags that need --hosts.

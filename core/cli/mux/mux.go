@@ -17,7 +17,7 @@ func Command(b env.Build, runFor RunFor) *command.Command {
 		Help: "A command that connects to a machine from a terminal starts a background process. That process keeps the SSH " +
 			"connection for the next commands, and ends after ten idle minutes. Without a terminal, for example under cron, a " +
 			"command uses that process if it is running, but does not start it. --no-mux turns sharing off for one command. The process also " +
-			"updates machines; see fleet help update.",
+			"updates machines; see fleet help updates.",
 		Sub: []*command.Command{serveCommand(b, runFor), startCommand(), statusCommand(), stopCommand()},
 	}
 }

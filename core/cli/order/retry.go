@@ -62,7 +62,7 @@ has the same exit codes.`,
 			},
 			opts.values.flags(),
 			opts.each.flags(),
-			ordering.WindowFlags(&opts.window),
+			ordering.WindowFlags(&opts.window).For("the start"),
 			command.Flags{
 				keyring.Flag(&opts.signKey),
 				command.Bool(&opts.wait, "wait", "wait for the machines that are present, and print their output"),

@@ -45,7 +45,7 @@ machines. fleet follows the orders as fleet run does, and has the same output an
 		Min:        1,
 		Max:        -1,
 		Positional: []*string{&opts.version},
-		Flags: slices.Concat(command.JSONFlags(true), opts.flags(), opts.pacing.Flags(), ordering.WindowFlags(&opts.window)).With(
+		Flags: slices.Concat(command.JSONFlags(true), opts.flags(), opts.pacing.Flags().For("pacing"), ordering.WindowFlags(&opts.window).For("the start")).With(
 			command.Bool(&opts.dryRun, "dry-run", "only say which machines would get the version"),
 			command.Bool(&opts.Detach, "detach", "print the ID of the batch and do not wait"),
 			ordering.WithEachFlag(&opts.withEach),

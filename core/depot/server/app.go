@@ -15,13 +15,24 @@ import (
 
 const maxGiB = 1 << 20
 
+const examples = `== serve
+# Run a depot in which the keys in team.pub can make room.
+depotd serve --data ~/depot --url https://depot.example.org:8444 \
+  --signers team.pub
+
+== version
+# See which version is installed.
+depotd version
+`
+
 // App describes the program depotd.
 func App(version string) *command.App {
 	return &command.App{
-		Name:    "depotd",
-		Summary: "the built-in depot of fleet",
-		Version: version,
-		Signals: true,
+		Name:     "depotd",
+		Summary:  "the built-in depot of fleet",
+		Version:  version,
+		Signals:  true,
+		Examples: examples,
 		Commands: []*command.Command{
 			serveflag.Command(runServe),
 			{Name: "version", Summary: "print the version", Run: runVersion},

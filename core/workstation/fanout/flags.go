@@ -51,8 +51,13 @@ type options struct {
 	Pace
 }
 
+// ManyMachines is the subject under which the help lists the flags that select machines and pace the work.
+const ManyMachines = "many machines"
+
 // Flags returns the flags of a command that can run on many machines. Parse reads them.
-func (s Spec) Flags() command.Flags { return SelectFlags().With(s.flags(new(options))...) }
+func (s Spec) Flags() command.Flags {
+	return SelectFlags().With(s.flags(new(options))...).For(ManyMachines)
+}
 
 func (s Spec) flags(o *options) command.Flags {
 	flags := command.Flags{allFlag(&o.all)}

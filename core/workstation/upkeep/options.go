@@ -1,6 +1,7 @@
 package upkeep
 
 import (
+	"slices"
 	"strings"
 
 	"fleet.example/fleet/core/command"
@@ -36,10 +37,9 @@ type Options struct {
 // Flags returns --canary, --or-order and the flags that depend on it.
 func (o *Options) Flags() command.Flags {
 	o.declared = true
-	return command.Flags{
-		command.NumberOrPercent(&o.canary, "canary", 0, "start no other machine until `N`, or N%, have succeeded"),
-		command.Bool(&o.On, "or-order", "leave an order for machines that SSH does not reach").SetAnywhere(&o.onSet),
-	}.With(o.dependentFlags()...)
+	pacing := command.Flags{command.NumberOrPercent(&o.canary, "canary", 0, "start no other machine until `N`, or N%, have succeeded")}
+	orders := command.Flags{command.Bool(&o.On, "or-order", "leave an order for machines that SSH does not reach").SetAnywhere(&o.onSet)}
+	return slices.Concat(pacing.For(fanout.ManyMachines), orders.With(o.dependentFlags()...).For("orders"))
 }
 
 func (o *Options) dependentFlags() command.Flags {
