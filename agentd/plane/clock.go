@@ -19,13 +19,14 @@ type ClockError struct {
 	NotBefore, NotAfter time.Time
 }
 
+// Error names the zone, because people elsewhere read the text too.
 func (e *ClockError) Error() string {
 	if e.Off < 0 {
-		return fmt.Sprintf("the plane's certificate is not valid before %s: this machine's clock is at least %s behind, or the plane's clock is ahead",
-			e.NotBefore.UTC().Format(time.RFC3339), words(-e.Off))
+		return fmt.Sprintf("the plane's certificate is not valid before %s UTC: this machine's clock is at least %s behind, or the plane's clock is ahead",
+			e.NotBefore.UTC().Format(time.DateTime), words(-e.Off))
 	}
-	return fmt.Sprintf("the plane's certificate expired at %s: this machine's clock is at least %s ahead, or the certificate was not renewed",
-		e.NotAfter.UTC().Format(time.RFC3339), words(e.Off))
+	return fmt.Sprintf("the plane's certificate expired at %s UTC: this machine's clock is at least %s ahead, or the certificate was not renewed",
+		e.NotAfter.UTC().Format(time.DateTime), words(e.Off))
 }
 
 // `words` formats a duration for people to read, using years or days if it is long.

@@ -74,6 +74,18 @@ func ForMachine(hint, quotedName string) string {
 	return strings.ReplaceAll(hint, " MACHINE", " "+quotedName)
 }
 
+// ForHost puts a machine's SSH destination, quoted for the shell, in place of the word HOST in a remedy. Without a
+// destination, it keeps only the way without SSH, or else says what the word stands for.
+func ForHost(remedy, quotedHost string) string {
+	if quotedHost != "" || !strings.Contains(remedy, " HOST") {
+		return strings.ReplaceAll(remedy, " HOST", " "+quotedHost)
+	}
+	if _, instead, found := strings.Cut(remedy, "; without SSH"); found {
+		return "without SSH" + instead
+	}
+	return remedy + " (HOST is the machine's SSH destination)"
+}
+
 // Usagef returns a usage error, for invalid flags or arguments.
 func Usagef(format string, args ...any) *Error { return New(Usage, CodeUsage, format, args...) }
 

@@ -20,13 +20,14 @@ const (
 
 // functions are the helpers that templates can call.
 var functions = template.FuncMap{
-	"line":       printable.Line,
-	"join":       strings.Join,
-	"size":       printable.Size,
-	"forMachine": fault.ForMachine,
-	"state":      stateOf,
-	"readiness":  readinessOf,
-	"failing":    failingChecks,
+	"line":      printable.Line,
+	"join":      strings.Join,
+	"size":      printable.Size,
+	"remedy":    func(remedy, machineID string) string { return fault.ForHost(fault.ForMachine(remedy, machineID), "") },
+	"detail":    func(value string) string { return printable.Line(printable.Timestamp(value, time.UTC)) },
+	"state":     stateOf,
+	"readiness": readinessOf,
+	"failing":   failingChecks,
 	"ago": func(seconds *float64) string {
 		if seconds == nil {
 			return "never"

@@ -93,7 +93,8 @@ func TestSSHHintsNameNoFlagThatCommandsLack(t *testing.T) {
 func TestCommandsPrintTimesInOneForm(t *testing.T) {
 	eachSourceNode(t, func(path string, n ast.Node) {
 		name, is := n.(*ast.SelectorExpr)
-		if is && strings.HasPrefix(path, "core/cli/") && slices.Contains([]string{"RFC3339", "RFC1123", "TimeOnly"}, name.Sel.Name) {
+		printsForPeople := strings.HasPrefix(path, "core/cli/") || strings.HasPrefix(path, "core/ssh/") || strings.HasPrefix(path, "core/protocol/teamdir/")
+		if is && printsForPeople && slices.Contains([]string{"RFC3339", "RFC1123", "TimeOnly"}, name.Sel.Name) {
 			t.Errorf("%s: use printable.Time, not time.%s", path, name.Sel.Name)
 		}
 	})

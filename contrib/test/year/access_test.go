@@ -43,6 +43,8 @@ func TestStolenLaptopNeedsThreeCommands(t *testing.T) {
 		w.mustf(dana, "fleet label logger-2 site=den thief=yes")
 
 		removal := w.exits(0, mo, "fleet team rm dana --distrust --since "+theft, "published or kept it", "--each", "fleet image retire logger")
+		w.typeHint(mo, "fleet image retire logger")
+		w.exits(0, mo, "fleet image ls", "logger", "retired")
 		w.people = without(w.people, dana)
 		w.rest()
 		w.exits(0, mo, "fleet", "stopped health check", "is held")

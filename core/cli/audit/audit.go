@@ -117,8 +117,12 @@ func auditGrid(entries []wire.AuditEntry, names auditNames) *view.Grid {
 	}
 	g := &view.Grid{Head: []string{"SEQ", "AT", "ACTOR", "ACTION", "SUBJECT", "DETAIL"}, Flex: []int{2, 4}, Spare: []int{5}}
 	for _, e := range entries {
+		detail := map[string]string{}
+		for key, value := range e.Detail {
+			detail[key] = printable.Timestamp(value, time.Local)
+		}
 		g.Add(view.Words(fmt.Sprint(e.Seq), printable.Time(e.At.Time), show(e.Actor), e.Action,
-			strings.TrimPrefix(show(e.Subject), machinePrefix), view.Pairs(e.Detail))...)
+			strings.TrimPrefix(show(e.Subject), machinePrefix), view.Pairs(detail))...)
 	}
 	return g
 }

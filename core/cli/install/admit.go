@@ -221,7 +221,8 @@ func (opts *admitOptions) run(ctx context.Context, e *env.Env, c *command.Call) 
 	}
 	return c.Show(doc, nil, func() error {
 		c.Notef("Each file is a secret, and works once until %s.", doc.Admissions[0].ExpiresAt.Local().Format(time.DateTime))
-		c.Notef("On the machine, run: sh fleet-join.sh --admission FILE")
+		first := doc.Admissions[0]
+		c.Notef("Copy each file to its machine. On %s, run: %s", first.Name, command.Quote("sh", "fleet-join.sh", "--admission", filepath.Base(first.File)))
 		return nil
 	})
 }

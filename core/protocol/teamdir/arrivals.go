@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"fleet.example/fleet/core/protocol/teamlist"
+	"fleet.example/fleet/core/text/printable"
 )
 
 const (
@@ -93,7 +94,7 @@ func (r *Arrivals) isAfter(digest teamlist.Digest, t time.Time) bool {
 // inForceAt returns the files that were in force at a time, by name. It looks for those that it has not kept in the directory.
 func (r *Arrivals) inForceAt(a *Accepted, t time.Time) (map[string]teamlist.File, error) {
 	if t.Before(r.Since) {
-		return nil, fmt.Errorf("this computer's record of the team's files begins at %s", r.Since.Add(time.Second).UTC().Format(time.RFC3339))
+		return nil, fmt.Errorf("this computer's record of the team's files begins at %s", printable.Time(r.Since.Add(time.Second)))
 	}
 	current := map[teamlist.Digest]teamlist.File{}
 	for _, f := range a.Chain.Files {

@@ -19,6 +19,7 @@ import (
 	"golang.org/x/crypto/ssh"
 
 	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/text/printable"
 	"fleet.example/fleet/core/text/textfile"
 )
 
@@ -242,7 +243,7 @@ func checkHostCert(cert *ssh.Certificate, name string, now time.Time) error {
 		// not identify this host.
 		return errors.New("it names no host")
 	case cert.ValidBefore != ssh.CertTimeInfinity && now.Unix() >= int64(cert.ValidBefore):
-		return fmt.Errorf("it expired at %s", time.Unix(int64(cert.ValidBefore), 0).UTC().Format(time.RFC3339))
+		return fmt.Errorf("it expired at %s", printable.Time(time.Unix(int64(cert.ValidBefore), 0)))
 	}
 	// As in OpenSSH 10.3, a principal can contain * and ?. CheckCert does not support these wildcards, so match them
 	// here and pass CheckCert the matching principal instead of the host name.

@@ -31,3 +31,12 @@ func Size(n int64) string {
 
 // Time formats a moment as all messages and tables do: in this computer's zone, and in a form that every flag accepts.
 func Time(t time.Time) string { return t.Local().Format(time.DateTime) }
+
+// Timestamp gives a time in RFC 3339 the form of Time, in a zone. It returns any other text unchanged.
+func Timestamp(text string, zone *time.Location) string {
+	t, err := time.Parse(time.RFC3339, text)
+	if err != nil {
+		return text
+	}
+	return t.In(zone).Format(time.DateTime)
+}

@@ -146,7 +146,7 @@ var orOrderFlag = command.TypedFlag{Name: "or-order"}
 // withoutSSH maps command names to hints on how to do the same without SSH access.
 var withoutSSH = map[string]string{
 	"exec":        "fleet run MACHINE -- CMD",
-	"cp":          "fleet run MACHINE --file FILE -- CMD",
+	"cp":          "fleet run sends and fetches files; see fleet help files",
 	"logs":        "fleet logs MACHINE --request --wait",
 	"update":      orOrder,
 	"rollback":    orOrder,

@@ -2,7 +2,6 @@ package view
 
 import (
 	"fmt"
-	"strings"
 
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
@@ -66,15 +65,19 @@ func PrintBlockers(w *command.Text, name, host string, all []wire.Blocker) {
 			since = fmt.Sprintf(" (since %s)", x.Since.Shown())
 		}
 		w.Printf("  %s %s: %s%s\n", severity, x.Code, x.Detail, since)
-		if remedy := ForHost(RemedyOf(x, name), host); remedy != "" {
+		if remedy := RemedyOf(x, name, host); remedy != "" {
 			w.Printf("    %s\n", remedy)
 		}
 	}
 }
 
-// RemedyOf returns the remedy of a blocker as a hint for the named machine, or "" if it has none.
-func RemedyOf(b wire.Blocker, name string) string {
-	return fault.ForMachine(fault.SuggestedBy("the machine", b.Remedy), command.Quote(name))
+// RemedyOf returns the remedy of a blocker as a hint for the named machine, or "" if it has none. host is the
+// machine's SSH destination, or "" if the caller does not know it.
+func RemedyOf(b wire.Blocker, name, host string) string {
+	if host != "" {
+		host = command.Quote(host)
+	}
+	return fault.SuggestedBy("the machine", fault.ForHost(fault.ForMachine(b.Remedy, command.Quote(name)), host))
 }
 
 // RotateVerb maps a material kind to its `fleet rotate` subcommand: gate, url or ca.
@@ -90,18 +93,6 @@ func RotateVerb(kind string) string {
 func UsedOldGeneration(m wire.Machine) bool {
 	at := m.Credential.BehindAt
 	return at != nil && (m.LastCheck == nil || at.After(m.LastCheck.Time))
-}
-
-// ForHost puts a machine's SSH destination in place of the word HOST in a remedy. If host is empty, it keeps only
-// the way without SSH, or else says what the word stands for.
-func ForHost(remedy, host string) string {
-	if host != "" || !strings.Contains(remedy, " HOST") {
-		return strings.ReplaceAll(remedy, " HOST", " "+command.Quote(host))
-	}
-	if _, instead, found := strings.Cut(remedy, "; without SSH"); found {
-		return fault.SuggestedBy("the machine", "without SSH"+instead)
-	}
-	return remedy + " (HOST is its SSH destination, which this computer does not know)"
 }
 
 // WhyNoWork says why a machine accepts no work, or returns "" if it does.
