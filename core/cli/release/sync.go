@@ -12,6 +12,7 @@ import (
 	"fleet.example/fleet/core/workstation/reach"
 	"fleet.example/fleet/core/workstation/release"
 	"fleet.example/fleet/core/workstation/release/releasing"
+	"fleet.example/fleet/core/workstation/team"
 )
 
 const schemaSync = "fleet.release-sync/v1"
@@ -24,6 +25,7 @@ type syncDoc struct {
 
 type syncOptions struct {
 	release.Sync
+	again   []string
 	each    string
 	eachSet bool
 	signKey string
@@ -59,7 +61,7 @@ The exit code is 3 if a release is held or undecided, or if a machine cannot get
 			command.Bool(&opts.DryRun, "dry-run", "only say which orders are missing"),
 			command.Bool(&opts.Failed, "failed", "also repeat the orders that have failed"),
 			command.Bool(&opts.AcceptGap, "accept-gap", "go on without the versions that the depot has lost"),
-			command.Strings(&opts.Again, "again", "install the version once more on `MACHINE`, which can be a range or a pattern"),
+			command.Strings(&opts.again, "again", "install the version once more on these `MACHINES`: names, or a selector such as site=moor"),
 			command.String(&opts.each, "each", "", "first add the entries in `DIR` that the release lacks").SetAnywhere(&opts.eachSet),
 			windowFlag(&opts.Window),
 			ordering.WithEachFlag(&opts.WithEach),
@@ -67,8 +69,9 @@ The exit code is 3 if a release is held or undecided, or if a machine cannot get
 		),
 		Run: func(ctx context.Context, c *command.Call) error {
 			opts.Each = batch.EachDir(opts.each)
-			if len(opts.Again) > 0 && len(c.Args) != 1 {
-				return fault.Usagef("--again needs the name of one release").WithHint("--again takes a machine, a range or a pattern, but no labels; for several machines, repeat --again")
+			err := opts.readAgain(c.Args)
+			if err != nil {
+				return err
 			}
 			if opts.eachSet && (opts.each == "" || len(c.Args) != 1) {
 				return fault.Usagef("--each needs a directory, and the name of one release")
@@ -76,19 +79,35 @@ The exit code is 3 if a release is held or undecided, or if a machine cannot get
 			if opts.AcceptGap && len(c.Args) != 1 {
 				return fault.Usagef("--accept-gap needs the name of one release")
 			}
-			if opts.Window.DailySet && len(opts.Again) == 0 {
+			if opts.Window.DailySet && opts.Again == nil {
 				return fault.Usagef("--window needs --again")
 			}
-			err := checkWindow(opts.Window)
-			if err != nil {
-				return err
-			}
-			if opts.Again, err = expandNames(opts.Again); err != nil {
+			if err := checkWindow(opts.Window); err != nil {
 				return err
 			}
 			return withReleases(ctx, c, via, opts.signKey, c.Args, func(o opened) error { return runSync(ctx, c, o.book, opts) })
 		},
 	}
+}
+
+// readAgain sets Again from the flag. releases has the arguments of the command.
+func (opts *syncOptions) readAgain(releases []string) error {
+	switch {
+	case len(opts.again) == 0:
+		return nil
+	case slices.Contains(opts.again, "-l") || slices.Contains(opts.again, "--selector"):
+		return fault.Usagef("--again takes a selector without -l").WithHint("leave out that flag, as in --again site=moor")
+	case len(releases) == 0:
+		return fault.Usagef("--again needs the name of one release")
+	case len(releases) > 1:
+		return fault.Usagef("--again works on one release, but the command has %d arguments", len(releases)).WithHint("for several machines, repeat --again")
+	}
+	scope, err := team.ParseScope("--again", opts.again)
+	if err != nil {
+		return err
+	}
+	opts.Again = &release.Selection{Names: scope.Names, Selector: scope.Selector}
+	return nil
 }
 
 func runSync(ctx context.Context, c *command.Call, book *release.Book, opts *syncOptions) error {
@@ -97,7 +116,7 @@ func runSync(ctx context.Context, c *command.Call, book *release.Book, opts *syn
 		return err
 	}
 	if !c.WantsJSON() {
-		releasing.NoteSteps(c, steps, releasing.Noting{DryRun: opts.DryRun, Withheld: opts.DryRun || opts.eachSet || len(opts.Again) > 0 || c.Interactive()})
+		releasing.NoteSteps(c, steps, releasing.Noting{DryRun: opts.DryRun, Withheld: opts.DryRun || opts.eachSet || opts.Again != nil || c.Interactive()})
 	} else if err := c.Print(syncDoc{schemaSync, opts.DryRun, steps}); err != nil {
 		return err
 	}

@@ -53,7 +53,7 @@ func (opts *addOptions) limitToMachines(ctx context.Context, c *command.Call, p 
 	if len(opts.on) == 0 {
 		return keys, nil
 	}
-	scope, err := team.ParseScope(opts.on)
+	scope, err := team.ParseScope("--on", opts.on)
 	if err != nil {
 		return nil, err
 	}

@@ -65,7 +65,7 @@ func TestOnlyNamedMachineLeavesLostVersion(t *testing.T) { // R53
 	if _, err := r.PlanBack(nil); codeOf(err) != "usage" {
 		t.Errorf("without a selection: %v", err)
 	}
-	if _, err := r.chooseAgain([]string{"pilot"}, false); codeOf(err) != CodeMissing {
+	if _, err := r.chooseAgain(Selection{Names: []string{"pilot"}}, false); codeOf(err) != CodeMissing {
 		t.Errorf("--again: %v", err)
 	}
 	if way, err := r.PlanBack(&Selection{Names: []string{"pilot"}}); err != nil || way.To.Version != "v5" {

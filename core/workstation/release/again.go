@@ -18,7 +18,7 @@ import (
 
 // prepareAgain limits a Sync to the machines of --again, and first gives them their new entries.
 func (b *Book) prepareAgain(ctx context.Context, r *Release, opts *Sync) error {
-	machines, err := r.chooseAgain(opts.Again, opts.Each != "")
+	machines, err := r.chooseAgain(*opts.Again, opts.Each != "")
 	if err != nil {
 		return err
 	}
@@ -42,13 +42,13 @@ func (b *Book) prepareAgain(ctx context.Context, r *Release, opts *Sync) error {
 	return nil
 }
 
-// chooseAgain returns the machines with these names. It returns an error unless each can get the version that it should have.
+// chooseAgain returns the selected machines. It returns an error unless each can get the version that it should have.
 // A machine with a lost version can only get a new entry, for its next version.
-func (r *Release) chooseAgain(names []string, newEntries bool) (chosen []machineState, _ error) {
+func (r *Release) chooseAgain(typed Selection, newEntries bool) (chosen []machineState, _ error) {
 	if err := cmp.Or(r.requireRings("--again"), r.checkComplete()); err != nil {
 		return nil, err
 	}
-	machines, err := Selection{Names: names}.chooseTyped(r.machines)
+	machines, err := typed.chooseTyped(r.machines)
 	if err != nil {
 		return nil, err
 	}

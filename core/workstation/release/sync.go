@@ -22,8 +22,8 @@ type Sync struct {
 	DryRun    bool
 	AcceptGap bool            // first accept the loss of the links that the depot lacks; the Book must have one release
 	Only      map[string]bool // the IDs of the machines; nil for all
-	// Again names machines that install their version once more. Each then replaces their entries. The Book must have one release.
-	Again  []string
+	// Again, unless it is nil, selects machines that install their version once more. Each then replaces their entries. The Book must have one release.
+	Again  *Selection
 	Window batch.Window // only its Daily counts, and only with Again
 
 	kept map[int64]bool // the numbers of the versions that have just got a new author
@@ -74,7 +74,7 @@ func (b *Book) Sync(ctx context.Context, opts Sync) ([]Step, error) {
 			return nil, err
 		}
 	}
-	if len(opts.Again) > 0 {
+	if opts.Again != nil {
 		if err := b.prepareAgain(ctx, releases[0], &opts); err != nil {
 			return nil, err
 		}
@@ -158,7 +158,7 @@ func (b *Book) syncOne(ctx context.Context, r *Release, opts Sync) (steps []Step
 	repairs := slices.ContainsFunc(plan.deliveries, func(d *delivery) bool { return d.repeats })
 	for _, d := range plan.deliveries {
 		// A repair in a hurry must not also hurry a later version that is being tried.
-		keepsWindow := len(opts.Again) == 0 || repairs && d.continues != nil
+		keepsWindow := opts.Again == nil || repairs && d.continues != nil
 		if !keepsWindow {
 			if err := b.sender.chooseWindow(d, opts.Window); err != nil {
 				return steps, err

@@ -84,7 +84,7 @@ type need struct {
 }
 
 func (r *Release) needsOf(m machineState, opts Sync) (needs []need) {
-	again := len(opts.Again) > 0
+	again := opts.Again != nil
 	mayRetry := m.State != standing.Failed || opts.Failed || again
 	installed := m.installed()
 	idle := !standing.IsOpen(m.repeatOf(r.Name))

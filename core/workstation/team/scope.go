@@ -20,8 +20,8 @@ type Scope struct {
 	Selector string
 }
 
-// ParseScope reads the values of --on.
-func ParseScope(values []string) (s Scope, err error) {
+// ParseScope reads the values of a flag such as --on.
+func ParseScope(flag string, values []string) (s Scope, err error) {
 	var selectors []string
 	for _, value := range values {
 		if strings.ContainsAny(value, "=(") || strings.HasPrefix(value, "!") {
@@ -30,16 +30,16 @@ func ParseScope(values []string) (s Scope, err error) {
 		}
 		names, err := nameset.Expand(value)
 		if err != nil {
-			return s, fault.Usagef("--on %q: %w", value, err)
+			return s, fault.Usagef("%s %q: %w", flag, value, err)
 		}
 		s.Names = append(s.Names, names...)
 	}
 	if len(selectors) > 0 && len(values) > 1 {
-		return s, fault.Usagef("--on takes either names or one selector").WithHint("a selector can have several values: --on 'site in (moor,fen)'")
+		return s, fault.Usagef("%s takes either names or one selector", flag).WithHint("a selector can have several values: %s 'site in (moor,fen)'", flag)
 	}
 	s.Selector = strings.Join(selectors, "")
 	if s.Selector == "" && len(s.Names) == 0 || slices.Contains(s.Names, "") {
-		return s, fault.Usagef("--on needs names of machines, or a selector such as site=moor")
+		return s, fault.Usagef("%s needs names of machines, or a selector such as site=moor", flag)
 	}
 	return s, nil
 }
