@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"fleet.example/fleet/contrib/test/tier"
+	"fleet.example/fleet/core/fault"
 )
 
 // This file has the stories that only a few seeds draw.
@@ -141,6 +142,32 @@ func TestHintsRepeatLostBack(t *testing.T) {
 		w.settle()
 		if w.latest(logger).name == bad {
 			w.failf("new machines get the version that was taken back")
+		}
+	})
+}
+
+func TestHintsBringBackLostSecretsBeforeAddingOne(t *testing.T) {
+	playStory(t, func(w *world, dana, mo *person) {
+		w.newSecret(w.machines[0])
+		w.publish(mo, logger, allLoggers, w.eachFlag(mo))
+		w.machineJoins()
+		w.settle()
+		w.restoreFrom(w.server.backups[0], []*person{dana, mo})
+	})
+}
+
+func TestHintReplacesAllChangedSecretsAndAddsNewOne(t *testing.T) {
+	playStory(t, func(w *world, dana, mo *person) {
+		w.newSecret(w.machines[0])
+		w.newSecret(w.machines[1])
+		w.write(dana.home, "secrets/later", "later/1")
+		refusal := w.exits(fault.Refused, dana, "fleet release sync logger"+w.eachFlag(dana))
+		w.typeHint(dana, regexp.MustCompile(`fleet release sync .*`).FindString(refusal.screen))
+		w.requireContent(mo)
+		got := w.newDir("got")
+		w.mustf(mo, "fleet release get logger --entries '%s'", got)
+		if !exists(got, "each/later") {
+			w.failf("the hint has not added the new secret")
 		}
 	})
 }

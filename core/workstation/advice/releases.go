@@ -98,9 +98,6 @@ func (f *Facts) offVersion(r release.Summary) (items []Item) {
 			hindered = append(hindered, m)
 		}
 	}
-	if len(hindered) > 0 {
-		items = append(items, f.hindered(r.Name, hindered))
-	}
 	who := f.Caller.member()
 	show := look("release", "ls", r.Name)
 	publish := step(Mend, "or publish a new version of "+r.Name).by(who)
@@ -119,6 +116,9 @@ func (f *Facts) offVersion(r release.Summary) (items []Item) {
 	if r.LostEach != nil {
 		items = append(items, about("release_each_lost", "cannot get the next version of "+r.Name, r.LostEach,
 			step(Mend, "the depot has lost all files of --each; publish a version of "+r.Name+" with --each and the directory that has them").by(who)))
+	}
+	if len(hindered) > 0 { // after the lost entries, because a sync with --each refuses to change them
+		items = append(items, f.hindered(r.Name, hindered))
 	}
 	if lost := r.LostBack; lost != nil {
 		steps := []Step{show, step(Look, "the depot has lost that step, so other and new machines still get "+lost.From)}

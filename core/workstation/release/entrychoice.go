@@ -143,9 +143,14 @@ func (s *sender) addEntries(ctx context.Context, r *Release, v *Version, dir bat
 		}
 	}
 	if len(changed) > 0 {
+		sync := []string{"fleet", "release", "sync", r.Name, "--each", string(dir)}
+		again := slices.Clone(sync)
+		for _, names := range nameset.Fold(changed) {
+			again = append(again, "--again", names)
+		}
 		return fault.New(fault.Refused, codeDiffers, "the version has other entries for %s", view.Names(changed)).
-			WithHint("to replace an entry: %s\nto add only the new entries, leave the changed ones out of the directory",
-				printable.Shell("fleet", "release", "sync", r.Name, "--again", changed[0], "--each", string(dir)))
+			WithHint("to replace them first: %s && %s\nto add only the new entries, leave the changed ones out of the directory",
+				printable.Shell(again...), printable.Shell(sync...))
 	}
 	if len(unused) > 0 {
 		s.client.Progress.Notef("fleet: %s keeps its earlier entries for %s, because no machine has such a name", r.Name, view.Names(unused))
