@@ -106,3 +106,13 @@ func (w *world) keyFileOf(admin, p *person) string {
 	w.write(admin.home, file, p.publicKey)
 	return file
 }
+
+func TestStudentLearnsWhyHerKeyIsRefused(t *testing.T) {
+	playStory(t, func(w *world, dana, mo *person) {
+		stu := w.newPerson("stu", student)
+		w.add(stu)
+		w.exits(fault.ExecFailure, stu, "fleet --no-mux exec logger-1 --via-depot -- true", "your key is limited")
+		w.passDays(130)
+		w.exits(fault.NeedPerson, stu, "fleet login", "fleet team add stu --until")
+	})
+}

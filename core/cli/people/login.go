@@ -22,6 +22,7 @@ import (
 	"fleet.example/fleet/core/secret"
 	"fleet.example/fleet/core/workstation/keyring"
 	"fleet.example/fleet/core/workstation/operator"
+	"fleet.example/fleet/core/workstation/team/teamcall"
 )
 
 // Login holds the flags of a login. fleet team use logs in with it too.
@@ -191,6 +192,10 @@ func (opts *Login) LogIn(ctx context.Context, c *command.Call, url string) (*wir
 	}
 	answer, err := client.Login(ctx, wire.LoginRequest{Nonce: challenge.Nonce, URL: url,
 		PublicKey: strings.TrimSpace(string(ssh.MarshalAuthorizedKey(key.PublicKey()))), Signature: string(sig), Invite: invite.Secret.Reveal()})
+	fp := ssh.FingerprintSHA256(key.PublicKey())
+	if fault.CodeOf(err) == wire.CodeUnauthorized && invite.Secret.Reveal() == "" {
+		return nil, teamcall.ExplainLimitedKey(c, url, fp, err)
+	}
 	if err != nil {
 		return nil, explainAtSetup(err, invite.Servers)
 	}
@@ -198,7 +203,6 @@ func (opts *Login) LogIn(ctx context.Context, c *command.Call, url string) (*wir
 		// Warn if the account has changed: anybody can add someone else's public key to their own account.
 		c.Notef("this key belongs to %s, but your last login here was as %s", answer.Person, known.Person())
 	}
-	fp := ssh.FingerprintSHA256(key.PublicKey())
 	saved, err := operator.DirsOf(c.Getenv).SaveLogin(ctx, url, roots, fp, answer)
 	if err != nil {
 		return nil, err

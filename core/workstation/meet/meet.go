@@ -15,6 +15,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"net/http"
 	"slices"
 	"strings"
 	"sync"
@@ -197,6 +198,9 @@ func (m *meeter) failureOf(machine fanout.Machine) error {
 // submitInvitations submits the orders, and records a meeting or a failure for each machine. The caller holds m.mu.
 func (m *meeter) submitInvitations(ctx context.Context, p *operator.Plane, chosen depot.Location, machines []fanout.Machine) {
 	results, err := m.client.Invite(ctx, chosen, machines)
+	if refusal, is := errors.AsType[*depot.Refusal](err); is && refusal.Status == http.StatusForbidden && p.HasLimitedKey() {
+		err = fault.Of(err).WithHint("your key is limited, so it works only with fleet run; to see what it allows: fleet team status")
+	}
 	m.unusedMu.Lock()
 	defer m.unusedMu.Unlock()
 	for i, machine := range machines {

@@ -92,6 +92,16 @@ func logIn(c *command.Call, p *operator.Plane, client *planeclient.Client, key s
 	return p.KeepKey(ctx, public.Key)
 }
 
+// ExplainLimitedKey gives a refused fleet login the hint that other commands give, if the key is a limited key of the team.
+// It returns the errors of other keys unchanged.
+func ExplainLimitedKey(c *command.Call, url, fingerprint string, refusal error) error {
+	p, err := operator.PlaneAt(c, url)
+	if err != nil || p.Key() != fingerprint || !p.HasLimitedKey() {
+		return refusal
+	}
+	return explainRefusal(fault.Of(refusal), p, fingerprint)
+}
+
 // explainRefusal adds what the team's list says about a key that the plane has refused.
 func explainRefusal(f *fault.Error, p *operator.Plane, fingerprint string) error {
 	switch key, listed := teamlist.FindKey(p.Team().List.Keys(), fingerprint); {
