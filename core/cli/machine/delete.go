@@ -220,8 +220,16 @@ func howToUninstall(links map[string]operator.Link, id string, agent wire.Machin
 	if link, ok := links[id]; ok {
 		return "run: " + command.Quote(link.UninstallAtHost()...)
 	}
-	if agent.Scope == "system" {
-		return "run there, as the account of the agent: /var/lib/fleet-agent/$(id -un)/current/agentd uninstall"
+	const (
+		there  = "run there, as the account of the agent"
+		system = "/var/lib/fleet-agent/$(id -un)/current/agentd uninstall"
+		user   = " (in a shared home, * is that host's directory): ~/.local/share/fleet-agent/*/current/agentd uninstall"
+	)
+	switch agent.Scope {
+	case "system":
+		return there + ": " + system
+	case "": // the plane has no report of the machine
+		return there + user + "; for a system service: " + system
 	}
-	return "run there, as the account of the agent (in a shared home, * is that host's directory): ~/.local/share/fleet-agent/*/current/agentd uninstall"
+	return there + user
 }
