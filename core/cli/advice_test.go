@@ -27,8 +27,8 @@ func everythingWrong(caller advice.Caller, host string) *advice.Facts {
 	m.Readiness.Blockers = []wire.Blocker{{Code: "disk_floor", Remedy: "fleet run MACHINE --repair -- rm big"}}
 	f := &advice.Facts{Now: time.Now(), Caller: caller, HasDepot: true, CanMeet: true, WaitingCopies: 1,
 		Machines: map[string]wire.Machine{"box": m, troubledID: m}, Hosts: map[string]string{troubledID: host},
-		StuckOrders: []wire.OrderRecord{{ID: "long", Machine: troubledID, State: wire.OrderRunning}},
-		Usage:       &depot.Usage{UsedBytes: 9, LimitBytes: 10}, Outdated: joinfiles.Names{Images: names, Admissions: names},
+		OpenOrders: map[string][]wire.OrderRecord{troubledID: {{ID: "long", State: wire.OrderRunning}}},
+		Usage:      &depot.Usage{UsedBytes: 9, LimitBytes: 10}, Outdated: joinfiles.Names{Images: names, Admissions: names},
 		Rotations: map[string]wire.MaterialRotation{wire.MaterialTrust: {Stragglers: []wire.RotationStraggler{{Machine: troubledID}}}},
 	}
 	f.Overview = wire.Overview{CannotWrite: true, Backup: &wire.BackupState{Overdue: true}, GateRefused: &wire.GateRefused{}, Stragglers: map[string]int{wire.MaterialTrust: 1},
@@ -112,6 +112,18 @@ func TestAdviceDestroysLastAndSaysSo(t *testing.T) {
 				t.Errorf("%s: %+v", item.Kind, s)
 			}
 		}
+	}
+}
+
+func TestAdviceNamesOrderDuringWhichMachineWentAway(t *testing.T) {
+	named := 0
+	for _, item := range everythingWrong(adviceAdmin, "").Items() {
+		if (item.Kind == wire.ConcernSilent || item.Kind == wire.ConcernDown) && item.Steps[1].Command == "fleet order show box/long" {
+			named++
+		}
+	}
+	if named != 2 {
+		t.Errorf("%d of the two items begin with the order", named)
 	}
 }
 

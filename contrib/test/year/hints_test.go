@@ -108,7 +108,7 @@ func (s *sitting) seeTo(item advice.Item) bool {
 
 // look runs a command that only shows more, the first time that the year has such a problem.
 func (s *sitting) look(item advice.Item, step advice.Step) {
-	needsMeeting := strings.HasPrefix(step.Command, "fleet checks")
+	needsMeeting := strings.HasPrefix(step.Command, "fleet checks") || strings.HasPrefix(step.Command, "fleet shell")
 	if step.Command == "" || step.Who != "" || needsMeeting || s.counts["hint: "+item.Kind] > 0 {
 		return
 	}

@@ -124,6 +124,7 @@ func isInGit(dir string) bool {
 func (s *survey) readMachines(ctx context.Context) {
 	words := s.Team.MachineWords()
 	s.Hosts = map[string]string{}
+	s.OpenOrders = map[string][]wire.OrderRecord{}
 	for _, c := range advice.Concerns(s.Overview) {
 		for _, m := range c.First[:min(len(c.First), wire.OverviewNames)] {
 			words = append(words, m.ID)
@@ -133,9 +134,9 @@ func (s *survey) readMachines(ctx context.Context) {
 			link, _, _ := s.plane.Link(m.ID)
 			s.Hosts[m.ID] = link.Host
 		}
-		if c.Kind == wire.ConcernStuck && len(c.First) > 0 {
+		if slices.Contains([]string{wire.ConcernStuck, wire.ConcernSilent, wire.ConcernDown}, c.Kind) && len(c.First) > 0 {
 			orders, _ := batch.NewResults(s.plane, s.client).Orders(ctx, wire.OrderFilter{Machine: c.First[0].ID})
-			s.StuckOrders = slices.DeleteFunc(orders, func(o wire.OrderRecord) bool { return wire.OrderEnded(o.State) })
+			s.OpenOrders[c.First[0].ID] = slices.DeleteFunc(orders, func(o wire.OrderRecord) bool { return wire.OrderEnded(o.State) })
 		}
 	}
 	s.Machines, _ = s.client.Resolve(ctx, words)

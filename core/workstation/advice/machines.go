@@ -131,6 +131,11 @@ func (f *Facts) absent(m subject) (steps []Step) {
 		remove.Text = "another machine has replaced it"
 		return []Step{remove}
 	}
+	changes := func(o wire.OrderRecord) bool { return o.State == wire.OrderRunning && !o.Meeting }
+	if i := slices.IndexFunc(f.OpenOrders[m.ID], changes); i >= 0 {
+		order := m.arg + "/" + word(f.OpenOrders[m.ID][i].ID)
+		steps = append(steps, step(Look, "it went away during an order; its --undo, if any, may bring it back", "order", "show", order))
+	}
 	if m.host != "" {
 		steps = append(steps, step(Mend, "if SSH reaches it", "start", m.arg).by(m.who))
 	}
@@ -204,7 +209,8 @@ func (f *Facts) failedUpdate(m subject) []Step {
 
 func (f *Facts) unhealthy(m subject) (steps []Step) {
 	if f.canConnect(m) {
-		steps = append(steps, step(Look, "to see why", m.connecting("checks")...).by(m.who))
+		steps = append(steps, step(Look, "to see why", m.connecting("checks")...).by(m.who),
+			step(Look, "to work on it", "shell", m.arg).by(m.who))
 	} else {
 		steps = append(steps, step(Look, "to see which check", "show", m.arg))
 	}
@@ -221,7 +227,8 @@ func (f *Facts) unhealthy(m subject) (steps []Step) {
 		case r.Machines[i].OnItsWay && r.Machines[i].State != standing.Unhealthy:
 			steps = append(steps, step(Look, "an order of "+r.Name+" is on its way", "order", "ls", "--machine", m.arg))
 		case r.Machines[i].OnItsWay:
-			return append(steps, step(Mend, "wait for the order of "+r.Name+" that is on its way"))
+			return append(steps, step(Mend, "wait for the order of "+r.Name+" that is on its way"),
+				step(Look, "to see what it waits for", "order", "ls", "--machine", m.arg))
 		case r.Machines[i].Lost:
 			steps = append(steps, step(Mend, "the depot has lost this machine's version of "+r.Name+"; publish it again, or a new version").by(f.Caller.member()))
 		case r.Machines[i].CheckStopped:
@@ -253,9 +260,9 @@ func (f *Facts) keptFromDepot(m subject) []Step {
 func (f *Facts) stuck(m subject) []Step {
 	steps := []Step{look("order", "ls", "--machine", m.arg)}
 	var oldest *wire.OrderRecord
-	for _, o := range slices.Backward(f.StuckOrders) {
+	for _, o := range slices.Backward(f.OpenOrders[m.ID]) {
 		switch {
-		case o.Meeting || o.Machine != m.ID:
+		case o.Meeting:
 		case o.Code == wire.OrderSurvivors:
 			return append(steps, step(Remove, "the agent cannot end the processes of "+o.ID+"; to reboot", "run", m.arg, "--repair", "--", "sh", "-c", "reboot || sudo -n reboot").
 				by(m.who).destroying("the unfinished work of all that runs on "+m.arg))
