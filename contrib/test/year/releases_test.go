@@ -33,7 +33,7 @@ func (v *version) isOnAny(machines []*machine) bool {
 
 func (w *world) publish(p *person, release, label, flags string) {
 	w.awake(label)
-	v := &version{release: release, name: w.fresh("v"), selectors: []string{label}}
+	v := &version{release: release, name: w.fresh("v"), selectors: []string{label}, author: p}
 	w.carryOut(change{by: p, line: w.publication(p, v) + flags,
 		apply: func() { w.versions = append(w.versions, v) },
 		shows: func() bool { return v.isOnAny(w.machines) }})
@@ -80,7 +80,7 @@ func (w *world) promote() {
 }
 
 func (w *world) takeBack() {
-	if !w.reversible || !slices.ContainsFunc(w.machines, w.latest(logger).selects) {
+	if !w.reversible || !slices.ContainsFunc(w.machines, w.latest(logger).selects) || w.mayStepOverVersions() {
 		w.publishForAll()
 	}
 	from := w.latest(logger)
@@ -89,6 +89,13 @@ func (w *world) takeBack() {
 	w.carryOut(change{by: w.anyone(administrator, member), line: "fleet release back logger",
 		shows: func() bool { return witness.program(logger).version != from.name },
 		apply: func() { w.noteBack(from) }})
+}
+
+// mayStepOverVersions reports whether former people have written the latest version and another one. fleet release back then
+// steps over those that are held, and the model does not know which were kept.
+func (w *world) mayStepOverVersions() bool {
+	isFormer := func(v *version) bool { return slices.Contains(w.former, v.author) }
+	return isFormer(w.latest(logger)) && len(where(w.versions, isFormer)) > 1
 }
 
 // noteBack records that all machines of a version have gone back.

@@ -74,3 +74,16 @@ func TestHintTakesBackBetaThatCrashesLate(t *testing.T) { // R53
 		w.requireContent(mo)
 	})
 }
+
+func TestBackStepsOverVersionsOfRemovedKey(t *testing.T) { // R53
+	playStory(t, func(w *world, dana, mo *person) {
+		trusted := w.latest(logger)
+		w.jobComes()
+		ci := w.anyone(job)
+		w.publish(ci, logger, allLoggers, "")
+		w.mustf(dana, "fleet team rm %s --keep-releases=false", ci.name)
+		w.mustf(mo, "fleet release back logger")
+		w.returnTo(trusted, allLoggers)
+		w.requireContent(mo)
+	})
+}

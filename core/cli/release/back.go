@@ -34,7 +34,8 @@ The earlier version gets a new number, so the machines run it again, with its fi
 window. In an upgraded team, each machine keeps its latest entry of --each. fleet never returns to
 a version that was taken back, so a second command does not undo the first. It never steps over
 an undecided version, and over a lost version only after a member has accepted the loss. Machines
-that keep a lost version leave it only if you select them.
+that keep a lost version leave it only if you select them. From a held version, fleet returns to
+the last one that is not held.
 
 fleet follows the orders as fleet run does, and has the same output and exit codes.`,
 		Min:        1,
