@@ -40,9 +40,20 @@ func TestGlossaryDefinesEachTermOnce(t *testing.T) {
 		}
 		defined[row[1]] = true
 	}
-	for term := range strings.FieldsSeq("plane depot machine label team order release image check invitation pin address token list fork") {
+	for term := range strings.FieldsSeq("pin address token list fork") {
 		if !defined[term] {
 			t.Errorf("the glossary lacks %q", term)
 		}
+	}
+}
+
+func TestGlossaryBeginsWithTenTerms(t *testing.T) {
+	first, _, _ := strings.Cut(readPage(t, manualDir+"/reference/glossary.md"), "\n## Machines")
+	var terms []string
+	for _, row := range glossaryTerm.FindAllStringSubmatch(first, -1) {
+		terms = append(terms, row[1])
+	}
+	if got, want := strings.Join(terms, ", "), "plane, depot, machine, label, team, order, release, image, health check, invitation"; got != want {
+		t.Errorf("got %s, want %s", got, want)
 	}
 }
