@@ -189,8 +189,10 @@ func (d *device) takeFirstSigners(list signers.Change) error {
 }
 
 func (d *device) useAdmission(ctx context.Context, client *plane.Client, request enroll.Request) (*wire.Credential, error) {
-	if _, err := agent.AdoptOneTime(d.data, d.admission, request.Address); err != nil {
-		return nil, err
+	if !d.admission.OneTime.Empty() { // only a team's admission has these keys
+		if _, err := agent.AdoptOneTime(d.data, d.admission, request.Address); err != nil {
+			return nil, err
+		}
 	}
 	request.Notice = func(string, ...any) {}
 	return enroll.Join(ctx, client, d.admission, request)

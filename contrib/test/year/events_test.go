@@ -10,6 +10,7 @@ import (
 	"golang.org/x/crypto/ssh"
 
 	"fleet.example/fleet/core/install/artifact"
+	"fleet.example/fleet/core/protocol/join"
 	"fleet.example/fleet/core/workstation/env"
 )
 
@@ -28,7 +29,7 @@ var events = []event{
 	{"an order fails", 1, (*world).orderFails},
 	{"a version is published", 1, (*world).publishAny},
 	{"a version fails", 1, (*world).publishBroken},
-	{"a version is piloted", 1, (*world).pilot},
+	{"a machine joins during a pilot", 1, (*world).machineJoinsDuringPilot},
 	{"a version is promoted", 1, (*world).promote},
 	{"a version is taken back", 1, (*world).takeBack},
 	{"a program crashes", 1, (*world).programCrashes},
@@ -40,7 +41,8 @@ var events = []event{
 	{"a machine moves", 1, (*world).machineMoves},
 	{"a machine is flashed again", 1, (*world).flashAgain},
 	{"a machine retires", 1, (*world).machineRetires},
-	{"a command is killed", 3, (*world).killCommand},
+	{"a command is killed", 2, (*world).killCommand},
+	{"an approval is killed", 1, (*world).killApproval},
 	{"the server is restored", 2, (*world).restoreServer},
 	{"days pass", 1, func(w *world) { w.passDays(1 + w.dice.IntN(10)) }},
 	{"months pass", 2, func(w *world) { w.passDays(35 + w.dice.IntN(80)) }},
@@ -96,7 +98,8 @@ func (w *world) play(e event) {
 	}
 }
 
-// begin follows the guide "Get started", and adds a second administrator.
+// begin follows the guide "Get started", and adds a second administrator. In one year of four, the first machine is
+// older than the team.
 func (w *world) begin() {
 	key, _ := w.newKey()
 	w.build = env.Build{Version: programVersion, ArtifactSigner: string(ssh.MarshalAuthorizedKey(key.PublicKey()))}
@@ -109,12 +112,16 @@ func (w *world) begin() {
 	dana := w.newPerson("dana", administrator)
 	w.people = []*person{dana}
 	w.write(dana.home, "fleet.invite", w.setUpServer(dana.name))
-	w.mustf(dana, "fleet login --invite-file fleet.invite")
-	w.mustf(dana, "fleet image build logger")
-	w.image, err = readImage(filepath.Join(dana.home, "fleet-join.sh"), w.read(w.server.planeDir, "root.pem"))
-	w.check(err)
+	if w.seed%4 == 1 {
+		w.startTeamAfterMachine(dana)
+	} else {
+		w.mustf(dana, "fleet login --invite-file fleet.invite")
+		w.buildImage(dana)
+	}
 	w.add(w.newPerson("mo", administrator))
-	w.addMachine(coast)
+	if len(w.machines) == 0 {
+		w.addMachine(coast)
+	}
 	w.addMachine(moor)
 	w.addMachine(moor, mayBeSilent)
 	w.publish(dana, logger, allLoggers, w.eachFlag(dana))
@@ -122,4 +129,34 @@ func (w *world) begin() {
 		w.failf("the test cannot read the secrets, so it would not notice their loss")
 	}
 	w.backUp()
+}
+
+func (w *world) buildImage(p *person) {
+	w.mustf(p, "fleet image build logger")
+	built, err := readImage(filepath.Join(p.home, "fleet-join.sh"), w.read(w.server.planeDir, "root.pem"))
+	w.check(err)
+	w.image = built
+}
+
+// startTeamAfterMachine admits a machine before there is a team, so only the plane has its first labels. They must still
+// select the machine after it gets another label.
+func (w *world) startTeamAfterMachine(p *person) {
+	w.mustf(p, "fleet login --invite-file fleet.invite --json") // with --json, the login offers no team
+	m := &machine{name: w.fresh("logger-"), labels: []string{coast, allLoggers}}
+	w.newSecret(m)
+	m.device = w.newDevice()
+	w.mustf(p, "fleet admit %s%s --out early", m.name, m.labelFlags())
+	admission, err := join.ParseAdmission([]byte(w.read(p.home, "early/"+m.name+".admission")))
+	w.check(err)
+	w.mustf(p, "fleet team init fleet-team")
+	w.buildImage(p)
+	m.image = w.image
+	m.admission = admission
+	m.joined = time.Now()
+	w.machines = append(w.machines, m)
+	w.wake(m)
+	w.label(m, "rack=7")
+	if !w.run(p, "fleet run -l "+coast+" -- restart-logger").worked() {
+		w.failf("%s no longer selects %s after it got another label", coast, m.name)
+	}
 }

@@ -1,7 +1,11 @@
 package year
 
 import (
+	"slices"
 	"strings"
+	"time"
+
+	"fleet.example/fleet/core/protocol/wire"
 )
 
 // change is a command that can be killed halfway.
@@ -53,6 +57,31 @@ func (w *world) killCommand() {
 	w.killNext = true
 	for w.killNext {
 		w.anyChange()
+	}
+	w.settle()
+}
+
+// killApproval loses the answer with which the plane admits a new machine, and repeats the command. A random kill rarely
+// hits that request.
+func (w *world) killApproval() {
+	p := w.anyone(administrator, member)
+	m := &machine{device: w.newDevice(), name: w.fresh("logger-"), labels: []string{moor, allLoggers}}
+	w.newSecret(m)
+	w.wake(m)
+	w.run(p, "fleet whoami")
+	line := "fleet approve " + m.console() + " --name " + m.name + m.labelFlags() + " --with-each"
+	isNew := func(r wire.Machine) bool { return r.Name == m.name }
+	for at := 1; !slices.ContainsFunc(w.records(p), isNew); at++ {
+		if w.enter(p, line, at).exit != exitKilled {
+			w.failf("the approval has ended before the plane had the machine")
+		}
+		w.wait(time.Second) // the plane finishes the last request
+	}
+	m.joined = time.Now()
+	w.machines = append(w.machines, m)
+	w.rest() // the machine stops asking
+	if !w.run(p, line).worked() {
+		w.failf("a killed approval cannot be repeated: %s", line)
 	}
 	w.settle()
 }

@@ -87,6 +87,13 @@ func (w *world) addMachine(labels ...string) {
 
 func (w *world) machineJoins() { w.addMachine(pick(w, []string{coast, moor})) }
 
+// machineJoinsDuringPilot settles at once, because the next version for all machines would hide that the new one has none.
+func (w *world) machineJoinsDuringPilot() {
+	w.pilot()
+	w.machineJoins()
+	w.settle()
+}
+
 // flashAgain leaves the record of the old disk to fleet's hints.
 func (w *world) flashAgain() {
 	m := pick(w, w.machines)
