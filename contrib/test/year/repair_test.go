@@ -2,6 +2,7 @@ package year
 
 import (
 	"regexp"
+	"strings"
 	"testing"
 	"time"
 
@@ -85,5 +86,21 @@ func TestBackStepsOverVersionsOfRemovedKey(t *testing.T) { // R53
 		w.mustf(mo, "fleet release back logger")
 		w.returnTo(trusted, allLoggers)
 		w.requireContent(mo)
+	})
+}
+
+func TestDeletionOffersUninstallOnlyWhereItIsSafe(t *testing.T) {
+	playStory(t, func(w *world, dana, mo *person) {
+		flashed, retired := w.machines[0], w.machines[1]
+		old := flashed.id()
+		w.switchOff(flashed)
+		w.machines = without(w.machines, flashed)
+		w.enroll(flashed, " --replace --with-each")
+		if r := w.exits(0, mo, "fleet delete "+old, "has replaced"); strings.Contains(r.screen, "uninstall") {
+			w.failf("the hint would remove the agent of the new disk")
+		}
+		w.exits(0, mo, "fleet delete "+retired.name, "fleet uninstall "+retired.id()+" --or-order")
+		w.machines = append(without(w.machines, retired), flashed)
+		w.settle()
 	})
 }

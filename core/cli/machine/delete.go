@@ -11,6 +11,7 @@ import (
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/text/naming"
 	"fleet.example/fleet/core/workstation/fanout"
 	"fleet.example/fleet/core/workstation/operator"
 	"fleet.example/fleet/core/workstation/view"
@@ -66,10 +67,10 @@ func runDelete(ctx context.Context, c *command.Call) error {
 	var rows map[string]wire.Machine
 	asks := c.Interactive() && !selection.Confirmed
 	if (asks || !c.WantsJSON()) && !selection.DryRun {
-		rows = unlinkedRows(ctx, client, machines, links)
+		rows, _ = client.Resolve(ctx, fanout.IDs(machines)) // the records only improve a hint and a question
 	}
 	if asks {
-		if err := confirmOutOfReach(ctx, c, machines, rows); err != nil {
+		if err := confirmOutOfReach(ctx, c, machines, rows, links); err != nil {
 			return err
 		}
 	}
@@ -83,6 +84,10 @@ func runDelete(ctx context.Context, c *command.Call) error {
 				c.Notef("%s had not joined, and its admission is withdrawn", m.Label())
 				continue
 			}
+			if _, isReplaced := rows[m.ID].Labels[naming.ReplacedLabel]; isReplaced { // an uninstall there could remove the new agent
+				c.Notef("another machine has replaced %s; if its old disk still exists, erase that disk", m.Label())
+				continue
+			}
 			if _, isForgotten := d.forgotten.Load(m.ID); isForgotten {
 				c.Notef("only the team still had %s; to let it join again, add it as a new machine", m.Label())
 			}
@@ -94,10 +99,10 @@ func runDelete(ctx context.Context, c *command.Call) error {
 
 // confirmOutOfReach asks before present machines without a link are deleted, because somebody must go to them to
 // bring them back.
-func confirmOutOfReach(ctx context.Context, c *command.Call, machines []fanout.Machine, unlinked map[string]wire.Machine) error {
+func confirmOutOfReach(ctx context.Context, c *command.Call, machines []fanout.Machine, rows map[string]wire.Machine, links map[string]operator.Link) error {
 	var names []string
 	for _, m := range machines {
-		if unlinked[m.ID].Presence == wire.Present {
+		if _, linked := links[m.ID]; !linked && rows[m.ID].Presence == wire.Present {
 			names = append(names, m.Label())
 		}
 	}
@@ -106,27 +111,14 @@ func confirmOutOfReach(ctx context.Context, c *command.Call, machines []fanout.M
 	}
 	c.Notef("present, and without an SSH link on this computer: %s", view.Names(names))
 	c.Notef("a deleted machine takes no more orders, so somebody may have to go there to let it join again")
+	if len(machines) == 1 && rows[machines[0].ID].Accepting {
+		c.Notef("to remove its agent too, answer no and run: %s", command.Quote("fleet", "uninstall", machines[0].ID, "--or-order"))
+	}
 	agreed, err := c.Confirm(ctx, "Delete (yes/no)? ")
 	if err != nil || agreed {
 		return err
 	}
 	return fault.New(fault.Refused, "not_confirmed", "nothing was deleted")
-}
-
-// unlinkedRows returns the records of the machines without a link, which include the unused admissions. They only improve
-// a hint and a question, so it ignores errors.
-func unlinkedRows(ctx context.Context, client *planeclient.Client, machines []fanout.Machine, links map[string]operator.Link) map[string]wire.Machine {
-	var ids []string
-	for _, m := range machines {
-		if _, linked := links[m.ID]; !linked {
-			ids = append(ids, m.ID)
-		}
-	}
-	if len(ids) == 0 {
-		return nil
-	}
-	rows, _ := client.Resolve(ctx, ids)
-	return rows
 }
 
 // deletion holds the state of a running fleet delete command.
