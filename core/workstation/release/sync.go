@@ -102,7 +102,9 @@ func (b *Book) addEntries(ctx context.Context, r *Release, opts Sync) error {
 	if err := cmp.Or(r.checkComplete(), r.CheckExists()); err != nil {
 		return err
 	}
-	versions := slices.DeleteFunc(append([]*Version{r.latest()}, r.inForce()...), func(v *Version) bool { return v.Entries == 0 })
+	// A held version of another ring gets no orders, so it must not keep the entries from the other versions.
+	usable := slices.DeleteFunc(r.inForce(), func(v *Version) bool { return r.checkNotHeld(v) != nil })
+	versions := slices.DeleteFunc(append([]*Version{r.latest()}, usable...), func(v *Version) bool { return v.Entries == 0 })
 	if len(versions) == 0 {
 		return errNoEntries(r.latest())
 	}
