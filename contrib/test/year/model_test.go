@@ -90,6 +90,11 @@ func (m *model) wanted(release string, on *machine) *version {
 	return nil
 }
 
+// forgetReplaced drops the lost versions that later ones have replaced on a machine. They do not return if it leaves a ring.
+func (m *model) forgetReplaced(on *machine) {
+	m.versions = where(m.versions, func(v *version) bool { return v.keptBy != on.device || v == m.wanted(v.release, on) })
+}
+
 // verify compares the machines with the model, while fleet is content.
 func (w *world) verify() {
 	for _, m := range w.machines {

@@ -12,7 +12,6 @@ import (
 	"time"
 
 	"fleet.example/fleet/contrib/test/tier"
-	"fleet.example/fleet/core/fault"
 )
 
 // This file has the stories that only a few seeds draw.
@@ -153,6 +152,36 @@ func TestHintsBringBackLostSecretsBeforeAddingOne(t *testing.T) {
 		w.machineJoins()
 		w.settle()
 		w.restoreFrom(w.server.backups[0], []*person{dana, mo})
+		if w.counts["hint: release_each_lost"] == 0 || w.counts["hint: replace"] > 0 {
+			w.failf("fleet has not asked for the lost secret first")
+		}
+	})
+}
+
+func TestMachineThatRestoreHasLostNeedsNoSync(t *testing.T) {
+	playStory(t, func(w *world, dana, mo *person) {
+		w.personComes()
+		w.remove(w.people[2])
+		w.backUp()
+		w.machineJoins()
+		w.openServer(w.replaceServer(w.server.backups[1]), []*person{dana, mo})
+		w.rest()
+		if r := w.exits(0, dana, "fleet", "not at the plane: "+w.machines[3].name); strings.Contains(r.screen, "team sync") {
+			w.failf("fleet offers a sync, which does not reach the machine")
+		}
+		w.settle()
+	})
+}
+
+func TestHeldPilotDoesNotKeepSecretFromNewMachine(t *testing.T) {
+	playStory(t, func(w *world, dana, mo *person) {
+		w.publish(mo, logger, pilots, "")
+		w.publish(dana, logger, allLoggers, "")
+		w.people = without(w.people, mo)
+		w.mustf(dana, "fleet team rm mo --keep-releases=false")
+		w.requireContent(dana)
+		w.write(dana.home, "secrets/later", "later/1")
+		w.exits(0, dana, "fleet release sync logger"+w.eachFlag(dana), "added")
 	})
 }
 
@@ -161,7 +190,7 @@ func TestHintReplacesAllChangedSecretsAndAddsNewOne(t *testing.T) {
 		w.newSecret(w.machines[0])
 		w.newSecret(w.machines[1])
 		w.write(dana.home, "secrets/later", "later/1")
-		refusal := w.exits(fault.Refused, dana, "fleet release sync logger"+w.eachFlag(dana))
+		refusal := w.enter(dana, "fleet release sync logger"+w.eachFlag(dana), 0)
 		w.typeHint(dana, regexp.MustCompile(`fleet release sync .*`).FindString(refusal.screen))
 		w.requireContent(mo)
 		got := w.newDir("got")

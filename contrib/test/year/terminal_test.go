@@ -135,6 +135,7 @@ func (w *world) enter(p *person, line string, killAt int) result {
 // firstHints match the commands that an error asks for before a second try, by their kinds.
 var firstHints = map[string]*regexp.Regexp{
 	"login":    regexp.MustCompile(`(?m)(fleet login( https://\S+)?)$`),
+	"replace":  regexp.MustCompile(`hint: to replace them first: (.*) &&`),
 	"withdraw": regexp.MustCompile(`hint: .*withdraw it.*(fleet delete m_\w+)`),
 }
 

@@ -89,7 +89,7 @@ func runDelete(ctx context.Context, c *command.Call) error {
 				continue
 			}
 			if _, isForgotten := d.forgotten.Load(m.ID); isForgotten {
-				c.Notef("only the team still had %s; to let it join again, add it as a new machine", m.Label())
+				c.Notef("only the team still had %s; to let it join again, flash it again, or remove its agent and add it as a new machine", m.Label())
 			}
 			c.Notef("the agent may still be on %s; to remove it, %s", m.Label(), howToUninstall(links, m.ID, rows[m.ID].Agent))
 		}

@@ -101,13 +101,7 @@ func (f *Facts) offVersion(r release.Summary) (items []Item) {
 	who := f.Caller.member()
 	show := look("release", "ls", r.Name)
 	publish := step(Mend, "or publish a new version of "+r.Name).by(who)
-	if names := byRemedy[release.RemedySync]; names != nil {
-		items = append(items, about("release_behind", "behind, with no order", names, step(Mend, "", "release", "sync", r.Name).by(who)))
-	}
-	if names := byRemedy[release.RemedyFailed]; names != nil {
-		items = append(items, about("release_failed", "failed to install "+r.Name, names, show,
-			step(Mend, "to try again", "release", "sync", r.Name, "--failed").by(who), publish))
-	}
+	// A sync with --each refuses to change lost entries, and any sync fails while a machine is hindered.
 	if names := byRemedy[release.RemedyEach]; names != nil {
 		again := "fleet release sync " + r.Name + " --again " + strings.Join(names, " --again ")
 		items = append(items, about("release_each_lost", "cannot get the next version of "+r.Name, names,
@@ -117,8 +111,15 @@ func (f *Facts) offVersion(r release.Summary) (items []Item) {
 		items = append(items, about("release_each_lost", "cannot get the next version of "+r.Name, r.LostEach,
 			step(Mend, "the depot has lost all files of --each; publish a version of "+r.Name+" with --each and the directory that has them").by(who)))
 	}
-	if len(hindered) > 0 { // after the lost entries, because a sync with --each refuses to change them
+	if len(hindered) > 0 {
 		items = append(items, f.hindered(r.Name, hindered))
+	}
+	if names := byRemedy[release.RemedySync]; names != nil {
+		items = append(items, about("release_behind", "behind, with no order", names, step(Mend, "", "release", "sync", r.Name).by(who)))
+	}
+	if names := byRemedy[release.RemedyFailed]; names != nil {
+		items = append(items, about("release_failed", "failed to install "+r.Name, names, show,
+			step(Mend, "to try again", "release", "sync", r.Name, "--failed").by(who), publish))
 	}
 	if lost := r.LostBack; lost != nil {
 		steps := []Step{show, step(Look, "the depot has lost that step, so other and new machines still get "+lost.From)}

@@ -48,6 +48,28 @@ func sortedOnce(names []string) []string {
 	return slices.Compact(slices.SortedFunc(slices.Values(names), nameset.Compare))
 }
 
+// namesNotAtPlane returns the machines of the item not_at_plane, or nil if a difference proves nothing.
+func (t *Team) namesNotAtPlane() (names []string) {
+	if t.ExchangeErr != nil || t.Unsaved > 0 {
+		return nil
+	}
+	for _, id := range t.NotAtPlane {
+		names = append(names, cmp.Or(t.Names[id], id))
+	}
+	return names
+}
+
+// withoutEach removes one name for each of the others, because two machines can have the same name.
+func withoutEach(names, others []string) []string {
+	names = slices.Clone(names)
+	for _, other := range others {
+		if i := slices.Index(names, other); i >= 0 {
+			names = slices.Delete(names, i, i+1)
+		}
+	}
+	return names
+}
+
 func (f *Facts) team() []Item {
 	if f.Team == nil {
 		return nil
@@ -96,7 +118,7 @@ func (f *Facts) removals() (items []Item) {
 	admin := f.Caller.admin()
 	sync := step(Mend, "", "team", "sync").by(f.Caller.member())
 	for _, key := range f.Team.FormerKeys {
-		obeying = slices.Concat(obeying, key.Still, key.Maybe)
+		obeying = slices.Concat(obeying, key.Still, withoutEach(key.Maybe, f.Team.namesNotAtPlane())) // no sync reaches those
 		keep := step(Accept, "only if the key is not stolen, and may stay there", "team", "sync", "--keep", key.Fingerprint).by(admin)
 		if len(key.Logins) > 0 {
 			items = append(items, about("removed_login", "with "+key.Person+"'s removed key in authorized_keys", key.Logins,
@@ -205,9 +227,12 @@ func (f *Facts) differences() (items []Item) {
 		problem := fmt.Sprintf("%d at the plane, but not in the team: %s", len(t.NotInTeam), someNames(names, len(t.NotInTeam)))
 		items = append(items, Item{"not_in_team", problem, names, f.afterPull(append(f.finishApproval(m, save), remove)...)})
 	}
-	if len(t.NotAtPlane) > 0 && t.Unsaved == 0 {
-		items = append(items, about("not_at_plane", "in the team, but not at the plane", t.NotAtPlane, f.afterPull(
-			step(Remove, "if it was deleted, or before it joins again", "delete", word(t.NotAtPlane[0])).by(member).destroying("its name and labels in the team"))...))
+	if names := t.namesNotAtPlane(); len(names) > 0 {
+		it := about("not_at_plane", "in the team, but not at the plane", names, f.afterPull(
+			step(Look, "no order reaches "+names[0]+", so it keeps the keys that it has, also removed ones"),
+			step(Remove, "if it was deleted, or before it joins again", "delete", word(t.NotAtPlane[0])).by(member).destroying("its name and labels in the team"))...)
+		it.Machines = t.NotAtPlane
+		items = append(items, it)
 	}
 	return items
 }

@@ -51,6 +51,8 @@ type Remains struct {
 	// The same comparison finds where the plane and the entries disagree. That holds up no removal.
 	LabelDisputes []LabelDispute `json:"label_disputes,omitempty"`
 	NotAtPlane    []string       `json:"not_at_plane,omitempty"` // IDs
+	// Names has the names by which FormerKeys calls the machines, by ID.
+	Names map[string]string `json:"-"`
 	// NotInTeam has the machines of members that only the plane has, as after an admission that was cut off.
 	NotInTeam []wire.MachinePlace `json:"-"`
 	// Revived has the IDs of the machines that the team has deleted, and that a restore has brought back at the plane.
@@ -91,7 +93,7 @@ func ReportedRemains(ctx context.Context, s Session, client *planeclient.Client)
 		}
 		where = confirmed.whereUnconfirmed
 		r = Remains{Unexplained: confirmed.unexplained(), OtherSide: confirmed.otherSide(), OlderAgents: found.older,
-			LabelDisputes: found.disputes, NotInTeam: found.unshared, NotAtPlane: found.missing}
+			LabelDisputes: found.disputes, NotInTeam: found.unshared, NotAtPlane: found.missing, Names: names}
 		if r.Revived, err = deletedAmong(s, found.extra); err != nil {
 			return r, err
 		}
