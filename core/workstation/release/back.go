@@ -77,11 +77,7 @@ func (r *Release) ringOf(v *Version) Selection {
 		target := all.assign(m).target
 		return target != nil && target != v && (target.Mark().Number > v.Mark().Number || target.Mark() == v.Mark() && target.state != v.state)
 	})
-	parts = ring.parts()
-	for i := range parts {
-		parts[i].Except = slices.Concat(parts[i].Except, labelsOf(pilots))
-	}
-	return anyOf(parts)
+	return ring.without(pilots)
 }
 
 // narrowBack returns the version that the selected machines leave, and a selection that adds no machine to the release.

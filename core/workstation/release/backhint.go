@@ -31,7 +31,7 @@ func (r *Release) hintBack(v *Version) *BackHint {
 	if !isGood(v) || v.body == nil {
 		return nil
 	}
-	ring := r.ringOf(v)
+	ring := r.withoutKeepers(r.ringOf(v), v)
 	machines, _ := ring.choose(r.machines) // setBody has parsed each part
 	typed := new(r.typable(ring, machines))
 	args := append([]string{r.Name}, typed.args()...)
@@ -44,6 +44,13 @@ func (r *Release) hintBack(v *Version) *BackHint {
 		return nil
 	}
 	return &BackHint{From: v.Version, To: way.To.Version, Machines: labelsOf(machines), Args: args}
+}
+
+// withoutKeepers leaves out the machines that keep a lost version after v, because they have no way back in common with
+// the others. Those that a lost way back has returned stay in the ring.
+func (r *Release) withoutKeepers(ring Selection, v *Version) Selection {
+	machines, _ := ring.choose(r.machines) // setBody has parsed each part
+	return ring.without(keep(machines, func(m *machine) bool { return r.keepsLost(m, v) && !r.hasLostBack(m, v) }))
 }
 
 // typable returns a selection for a command line that has the machines of a ring. Their names would not do, because

@@ -42,6 +42,15 @@ func anyOf(parts []Selection) Selection {
 	return all
 }
 
+// without returns the selection with these machines as further exceptions.
+func (s Selection) without(machines []*machine) Selection {
+	parts := s.parts()
+	for i := range parts {
+		parts[i].Except = slices.Concat(parts[i].Except, labelsOf(machines))
+	}
+	return anyOf(parts)
+}
+
 // covers reports whether the texts of two parts show that s has every machine of the other part, now and later.
 func (s Selection) covers(other Selection) bool {
 	labels := s.Selector == "" || s.Selector == other.Selector
