@@ -106,6 +106,11 @@ func (s *survey) readTeam(ctx context.Context) error {
 	dirs := operator.DirsOf(s.call.Getenv)
 	s.Team = &advice.Team{Remains: remains, Dir: v.Dir, InGit: !s.plane.FollowsDepot() && isInGit(v.Dir), ExchangeErr: teamcall.ExchangeError(s.call),
 		Unsaved: len(unsaved), Unstored: team.Unstored(dirs, v), Ignored: v.Problems, Ending: team.EndingSoon(v, time.Now())}
+	for _, former := range v.List.Former {
+		if former.At.After(s.Team.LastRemoval) {
+			s.Team.LastRemoval = former.At
+		}
+	}
 	if v.Chained() {
 		s.Team.Forked = slices.ContainsFunc(v.Chain.Sides, func(side teamdir.Side) bool { return v.Chain.Withheld || !v.List.IsFormer(side.Signer) })
 		s.Team.KeyAdvice = dirs.TeamKeyAdvice(v)
@@ -124,7 +129,7 @@ func isInGit(dir string) bool {
 func (s *survey) readMachines(ctx context.Context) {
 	words := s.Team.MachineWords()
 	s.Hosts = map[string]string{}
-	s.OpenOrders = map[string][]wire.OrderRecord{}
+	var withOrders []string
 	for _, c := range advice.Concerns(s.Overview) {
 		for _, m := range c.First[:min(len(c.First), wire.OverviewNames)] {
 			words = append(words, m.ID)
@@ -135,11 +140,17 @@ func (s *survey) readMachines(ctx context.Context) {
 			s.Hosts[m.ID] = link.Host
 		}
 		if slices.Contains([]string{wire.ConcernStuck, wire.ConcernSilent, wire.ConcernDown}, c.Kind) && len(c.First) > 0 {
-			orders, _ := batch.NewResults(s.plane, s.client).Orders(ctx, wire.OrderFilter{Machine: c.First[0].ID})
-			s.OpenOrders[c.First[0].ID] = slices.DeleteFunc(orders, func(o wire.OrderRecord) bool { return wire.OrderEnded(o.State) })
+			withOrders = append(withOrders, c.First[0].ID)
 		}
 	}
 	s.Machines, _ = s.client.Resolve(ctx, words)
+	s.OpenOrders = map[string][]wire.OrderRecord{}
+	for _, id := range append(withOrders, s.AwayWithRemovedKey()...) {
+		if _, isRead := s.OpenOrders[id]; !isRead {
+			orders, _ := batch.NewResults(s.plane, s.client).Orders(ctx, wire.OrderFilter{Machine: id})
+			s.OpenOrders[id] = slices.DeleteFunc(orders, func(o wire.OrderRecord) bool { return wire.OrderEnded(o.State) })
+		}
+	}
 }
 
 // readSecrets reads the tokens that expire and the rotations that wait, as far as the caller may.

@@ -220,7 +220,7 @@ func (f *Facts) unhealthy(m subject) (steps []Step) {
 		})
 		switch {
 		case i < 0:
-		case r.Problem != nil:
+		case r.Problem != nil, r.Machines[i].Lost && slices.ContainsFunc(r.Machines, lacksEntry):
 			return append(steps, step(Mend, "first follow the steps for the release "+r.Name).by(f.Caller.member()))
 		case r.Machines[i].Windowed != nil && r.Machines[i].Target != "" && !r.Machines[i].Lost:
 			steps = append(steps, f.stepBeforeWindow(r.Name, r.Machines[i]))
@@ -240,6 +240,9 @@ func (f *Facts) unhealthy(m subject) (steps []Step) {
 	}
 	return append(steps, step(Mend, "mend what the check reports; its next success ends the warning").by(m.who))
 }
+
+// lacksEntry reports whether a machine refuses every new version until a member gives its entry again.
+func lacksEntry(m release.MachineSummary) bool { return m.Remedy == release.RemedyEach }
 
 // stepsBack returns the step that takes back the version whose check fails on a machine, if there is a way back.
 func (f *Facts) stepsBack(r release.Summary, id string) []Step {

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"maps"
 	"slices"
+	"time"
 
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/text/nameset"
@@ -28,6 +29,7 @@ type Team struct {
 	KeyAdvice   string // see operator.Dirs.TeamKeyAdvice
 	Unsealed    int    // computers that lack the team's key
 	Ending      []team.KeyEnd
+	LastRemoval time.Time // when the latest key was removed
 }
 
 // MachineWords returns the names and IDs that Facts.Machines should have for the team's items. t can be nil.
@@ -140,17 +142,47 @@ func (f *Facts) removals() (items []Item) {
 	return items
 }
 
-// dropKey returns the steps for machines that may accept a removed key. A sync is not enough for an absent one.
-func (f *Facts) dropKey(names []string, sync Step) []Step {
+// dropKey returns the steps for machines that may accept a removed key. A sync is not enough for one that is away, and
+// adds nothing if the list waits for all of them.
+func (f *Facts) dropKey(names []string, sync Step) (steps []Step) {
+	if slices.ContainsFunc(names, func(name string) bool { return !f.awaitsList(name) }) {
+		steps = append(steps, sync)
+	}
 	for _, name := range names {
-		if m, known := f.Machines[name]; known && m.Presence != wire.Present && (m.Name == name || m.ID == name) {
-			if m.Orders.Waiting > 0 {
-				sync.Text = "unless you have done so since the removal"
-			}
-			return []Step{sync, step(Mend, "switch on "+name+"; it drops the key when it returns").by(atMachine), deletion(word(name), f.Caller.manager(m.Owner))}
+		if m, isAway := f.away(name); isAway {
+			return append(steps, step(Mend, "switch on "+name+"; it drops the key when it returns").by(atMachine), deletion(word(name), f.Caller.manager(m.Owner)))
 		}
 	}
-	return []Step{sync, step(Mend, "after that, wait for the next check of each machine")}
+	return append(steps, step(Mend, "after that, wait for the next check of each machine"))
+}
+
+// away returns the machine with exactly this name or ID, and whether it has stopped checking in.
+func (f *Facts) away(name string) (wire.Machine, bool) {
+	m, known := f.Machines[name]
+	return m, known && (m.Name == name || m.ID == name) && (m.Presence != wire.Present || m.Lifecycle.State == wire.LifecycleStopped)
+}
+
+// awaitsList reports whether a machine is away, and has a waiting sync from after the last removal.
+func (f *Facts) awaitsList(name string) bool {
+	m, isAway := f.away(name)
+	return isAway && slices.ContainsFunc(f.OpenOrders[m.ID], func(o wire.OrderRecord) bool {
+		return o.State == wire.OrderWaiting && wire.IsTeamSync(wire.KindSigners, o.ID) && !o.SubmittedAt.Before(f.Team.LastRemoval)
+	})
+}
+
+// AwayWithRemovedKey returns the IDs of the first machines that are away and may accept a removed key. Machines must be set.
+func (f *Facts) AwayWithRemovedKey() (ids []string) {
+	if f.Team == nil {
+		return nil
+	}
+	for _, key := range f.Team.FormerKeys {
+		for _, name := range slices.Concat(key.Still, key.Maybe) {
+			if m, isAway := f.away(name); isAway {
+				ids = append(ids, m.ID)
+			}
+		}
+	}
+	return firstFew(sortedOnce(ids))
 }
 
 func (f *Facts) lock(key team.FormerKey) Step {
