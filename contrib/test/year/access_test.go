@@ -116,3 +116,18 @@ func TestStudentLearnsWhyHerKeyIsRefused(t *testing.T) {
 		w.exits(fault.NeedPerson, stu, "fleet login", "fleet team add stu --until")
 	})
 }
+
+func TestSyncIsOfferedOnlyIfNoneWaits(t *testing.T) {
+	playStory(t, func(w *world, dana, mo *person) {
+		w.switchOff(w.machines[2])
+		w.remove(mo)
+		w.rest()
+		if r := w.exits(0, dana, "fleet", "removed key", "switch on"); strings.Contains(r.screen, "team sync") {
+			w.failf("fleet offers a sync, although one waits")
+		}
+		w.passDays(35)
+		w.exits(0, dana, "fleet", "removed key: logger-3  fleet team sync")
+		w.wakeAll()
+		w.settle()
+	})
+}

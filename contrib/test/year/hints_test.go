@@ -134,11 +134,23 @@ func (s *sitting) take(item advice.Item, step advice.Step) bool {
 		s.typeHint(p, step.Command)
 	}
 	if item.Kind == "release_back_lost" {
-		s.noteBack(s.latest(logger, s.named(item.Machines...)...))
+		s.noteRepeatedBack(s.named(item.Machines...))
 	} else {
 		s.noteEffect(strings.Fields(step.Command))
 	}
 	return true
+}
+
+// noteRepeatedBack records a way back that only these machines had taken. Machines with another lost version keep it.
+func (s *sitting) noteRepeatedBack(returned []*machine) {
+	var kept []*version
+	for _, m := range s.machines {
+		if v := s.wanted(logger, m); v != nil && v.keptBy != nil && !slices.Contains(returned, m) {
+			kept = append(kept, v)
+		}
+	}
+	s.noteBack(s.latest(logger, returned...))
+	s.versions = append(s.versions, kept...)
 }
 
 func (w *world) typeHint(p *person, hint string) {

@@ -131,7 +131,6 @@ func (w *world) recordOf(p *person, m *machine) wire.Machine {
 // label replaces the label with the same key.
 func (w *world) label(m *machine, label string) {
 	p := w.anyone(administrator, member)
-	w.forgetReplaced(m)
 	key, value, _ := strings.Cut(label, "=")
 	others := where(m.labels, func(l string) bool { return !strings.HasPrefix(l, key+"=") })
 	w.carryOut(change{by: p, line: "fleet label " + m.name + " " + label,

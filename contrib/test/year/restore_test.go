@@ -89,7 +89,7 @@ func (m *model) forgetSince(b backup) {
 	for _, each := range m.machines {
 		for _, release := range []string{logger, tide} {
 			if has := each.program(release); has.published.After(b.at) {
-				m.versions = append(m.versions, &version{release: release, name: has.version, keptBy: each.device, keptSecret: has.secret})
+				m.versions = append(m.versions, &version{release: release, name: has.version, keptBy: each.device, keptSecret: has.secret, published: has.published})
 			}
 		}
 		// fleet asks for a lost secret only if a machine of the backup has one.

@@ -145,6 +145,30 @@ func TestHintsRepeatLostBack(t *testing.T) {
 	})
 }
 
+func TestHintsRepeatLostBackBesideLostPilot(t *testing.T) {
+	playStory(t, func(w *world, dana, mo *person) {
+		w.publishForAll()
+		w.backUp()
+		w.takeBack()
+		w.pilot()
+		w.restoreFrom(w.server.backups[1], []*person{dana, mo})
+		w.machineJoins()
+		w.settle()
+	})
+}
+
+func TestLostSecretsComeBeforeLostVersionThatFails(t *testing.T) {
+	playStory(t, func(w *world, dana, mo *person) {
+		for _, m := range w.machines {
+			w.newSecret(m)
+		}
+		w.publish(mo, logger, allLoggers, w.eachFlag(mo))
+		w.openServer(w.replaceServer(w.server.backups[0]), []*person{dana, mo})
+		w.crash(w.machines[0])
+		w.settle()
+	})
+}
+
 func TestHintsBringBackLostSecretsBeforeAddingOne(t *testing.T) {
 	playStory(t, func(w *world, dana, mo *person) {
 		w.newSecret(w.machines[0])
