@@ -53,6 +53,10 @@ func (r *Release) chooseAgain(typed Selection, newEntries bool) (chosen []machin
 		return nil, err
 	}
 	all := r.candidates()
+	inRelease := keep(machines, func(m *machine) bool { return all.assign(m).target != nil })
+	if typed.Selector != "" && len(inRelease) > 0 { // a site can have other machines too
+		machines = inRelease
+	}
 	for _, m := range machines {
 		a := all.assign(m)
 		if a.target == nil {

@@ -77,7 +77,7 @@ func (r *Release) ringOf(v *Version) Selection {
 		target := all.assign(m).target
 		return target != nil && target != v && (target.Mark().Number > v.Mark().Number || target.Mark() == v.Mark() && target.state != v.state)
 	})
-	return ring.without(pilots)
+	return ring.without(labelsOf(pilots))
 }
 
 // narrowBack returns the version that the selected machines leave, and a selection that adds no machine to the release.

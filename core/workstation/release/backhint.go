@@ -47,10 +47,17 @@ func (r *Release) hintBack(v *Version) *BackHint {
 }
 
 // withoutKeepers leaves out the machines that keep a lost version after v, because they have no way back in common with
-// the others. Those that a lost way back has returned stay in the ring.
+// the others. Those that a lost way back has returned stay in the ring. The exceptions are IDs, because a new disk
+// with the same name must not get the version that is taken back.
 func (r *Release) withoutKeepers(ring Selection, v *Version) Selection {
 	machines, _ := ring.choose(r.machines) // setBody has parsed each part
-	return ring.without(keep(machines, func(m *machine) bool { return r.keepsLost(m, v) && !r.hasLostBack(m, v) }))
+	var keepers []string
+	for _, m := range machines {
+		if r.keepsLost(m, v) && !r.hasLostBack(m, v) {
+			keepers = append(keepers, m.ID)
+		}
+	}
+	return ring.without(keepers)
 }
 
 // typable returns a selection for a command line that has the machines of a ring. Their names would not do, because

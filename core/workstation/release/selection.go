@@ -42,11 +42,11 @@ func anyOf(parts []Selection) Selection {
 	return all
 }
 
-// without returns the selection with these machines as further exceptions.
-func (s Selection) without(machines []*machine) Selection {
+// without returns the selection with these names or IDs as further exceptions.
+func (s Selection) without(machines []string) Selection {
 	parts := s.parts()
 	for i := range parts {
-		parts[i].Except = slices.Concat(parts[i].Except, labelsOf(machines))
+		parts[i].Except = slices.Concat(parts[i].Except, machines)
 	}
 	return anyOf(parts)
 }
