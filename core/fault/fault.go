@@ -74,14 +74,10 @@ func ForMachine(hint, quotedName string) string {
 	return strings.ReplaceAll(hint, " MACHINE", " "+quotedName)
 }
 
-// ForHost puts a machine's SSH destination, quoted for the shell, in place of the word HOST in a remedy. Without a
-// destination, it keeps only the way without SSH, or else says what the word stands for.
-func ForHost(remedy, quotedHost string) string {
-	if quotedHost != "" || !strings.Contains(remedy, " HOST") {
-		return strings.ReplaceAll(remedy, " HOST", " "+quotedHost)
-	}
-	if _, instead, found := strings.Cut(remedy, "; without SSH"); found {
-		return "without SSH" + instead
+// ExplainHost says what the word HOST stands for, if a remedy has it.
+func ExplainHost(remedy string) string {
+	if !strings.Contains(remedy, " HOST") {
+		return remedy
 	}
 	return remedy + " (HOST is the machine's SSH destination)"
 }

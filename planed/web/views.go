@@ -23,7 +23,7 @@ var functions = template.FuncMap{
 	"line":      printable.Line,
 	"join":      strings.Join,
 	"size":      printable.Size,
-	"remedy":    func(remedy, machineID string) string { return fault.ForHost(fault.ForMachine(remedy, machineID), "") },
+	"remedy":    func(remedy, machineID string) string { return fault.ExplainHost(fault.ForMachine(remedy, machineID)) },
 	"detail":    func(value string) string { return printable.Line(printable.Timestamp(value, time.UTC)) },
 	"state":     stateOf,
 	"readiness": readinessOf,

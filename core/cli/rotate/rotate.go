@@ -138,7 +138,7 @@ func (r *credentialRotation) rotateOne(ctx context.Context, one *fanout.One) (fa
 	if b := wire.FindBlocker(m.Readiness.Blockers, wire.CodeDiskForgets); b != nil {
 		name := view.MachineName(m.Name, m.ID)
 		return failed, fault.New(fault.Refused, b.Code, "%s does not rotate, because its next boot would lock it out: %s", name, b.Detail).
-			WithHint("%s\nthe request stays open, and the machine follows it afterwards", view.RemedyOf(*b, name, ""))
+			WithHint("%s\nthe request stays open, and the machine follows it afterwards", view.RemedyOf(*b, name))
 	}
 	if !r.opts.wait && r.opts.quiet && cannotRotate(m) { // nobody would see the status
 		words, hint := reasonForDelay(m)
@@ -260,9 +260,9 @@ func reasonForDelay(m wire.Machine) (words, hint string) {
 	name := command.Quote(view.MachineName(m.Name, m.ID))
 	switch b := rotationBlocker(m); {
 	case b != nil && b.Code == "certificate_unusable":
-		return "it " + b.Detail, view.RemedyOf(*b, view.MachineName(m.Name, m.ID), "")
+		return "it " + b.Detail, view.RemedyOf(*b, view.MachineName(m.Name, m.ID))
 	case b != nil:
-		return "it cannot save its new credential: " + b.Detail, view.RemedyOf(*b, view.MachineName(m.Name, m.ID), "")
+		return "it cannot save its new credential: " + b.Detail, view.RemedyOf(*b, view.MachineName(m.Name, m.ID))
 	case view.UsedOldGeneration(m):
 		return "it uses an outdated credential: its disk was restored or copied",
 			fmt.Sprintf("restore the credential files in its data directory, or run fleet delete %s and install it again", name)

@@ -182,7 +182,7 @@ func (f *Facts) blocked(m subject) (steps []Step) {
 		switch {
 		case b.Code != wire.CodeDraining:
 			steps = append(steps, step(Look, fmt.Sprintf("%s has %s: %s", m.arg, b.Code, b.Detail)))
-			remedy := view.RemedyOf(b, m.arg, m.host)
+			remedy := view.RemedyAt(b, m.arg, m.host)
 			steps = append(steps, step(Mend, cmp.Or(remedy, "remove that cause")).by(m.who))
 		case f.canConnect(m):
 			return []Step{step(Mend, "a person has drained it; to end that", m.connecting("undrain")...).by(m.who)}

@@ -59,7 +59,7 @@ func notYet(m wire.Machine, want string, limit time.Duration) error {
 		}
 		f.Msg += fmt.Sprintf("; %s: %s", view.Clean(b.Code), view.Clean(b.Detail))
 		if b.Remedy != "" {
-			remedies = append(remedies, view.Clean(view.RemedyOf(b, name, "")))
+			remedies = append(remedies, view.Clean(view.RemedyOf(b, name)))
 		}
 	}
 	f.Hint = strings.Join(remedies, "\n")

@@ -2,6 +2,7 @@ package view
 
 import (
 	"fmt"
+	"strings"
 
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
@@ -65,19 +66,28 @@ func PrintBlockers(w *command.Text, name, host string, all []wire.Blocker) {
 			since = fmt.Sprintf(" (since %s)", x.Since.Shown())
 		}
 		w.Printf("  %s %s: %s%s\n", severity, x.Code, x.Detail, since)
-		if remedy := RemedyOf(x, name, host); remedy != "" {
+		if remedy := RemedyAt(x, name, host); remedy != "" {
 			w.Printf("    %s\n", remedy)
 		}
 	}
 }
 
-// RemedyOf returns the remedy of a blocker as a hint for the named machine, or "" if it has none. host is the
-// machine's SSH destination, or "" if the caller does not know it.
-func RemedyOf(b wire.Blocker, name, host string) string {
-	if host != "" {
-		host = command.Quote(host)
+// RemedyOf returns the remedy of a blocker as a hint for the named machine, or "" if it has none.
+func RemedyOf(b wire.Blocker, name string) string {
+	return fault.SuggestedBy("the machine", fault.ExplainHost(fault.ForMachine(b.Remedy, command.Quote(name))))
+}
+
+// RemedyAt is like RemedyOf, for a caller that has looked up the machine's SSH destination. If there is none, it keeps
+// only the way without SSH.
+func RemedyAt(b wire.Blocker, name, host string) string {
+	_, instead, hasOtherWay := strings.Cut(b.Remedy, "; without SSH")
+	switch {
+	case host != "":
+		b.Remedy = strings.ReplaceAll(b.Remedy, " HOST", " "+command.Quote(host))
+	case hasOtherWay && strings.Contains(b.Remedy, " HOST"):
+		b.Remedy = "without SSH" + instead
 	}
-	return fault.SuggestedBy("the machine", fault.ForHost(fault.ForMachine(b.Remedy, command.Quote(name)), host))
+	return RemedyOf(b, name)
 }
 
 // RotateVerb maps a material kind to its `fleet rotate` subcommand: gate, url or ca.
