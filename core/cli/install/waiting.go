@@ -173,7 +173,7 @@ func (w waitingCopies) show(c *command.Call) error {
 	for _, line := range w.nextSteps(doc.Waiting) {
 		c.Notef("%s", line)
 	}
-	if len(w.copies) > 1 {
+	if len(w.copies) > 1 && slices.ContainsFunc(w.copies, func(one imageCopy) bool { return one.Serial != "" }) {
 		c.Notef("for many machines, write devices.csv with the columns serial and name, and run: fleet approve --from devices.csv")
 	}
 	return err

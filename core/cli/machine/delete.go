@@ -74,6 +74,11 @@ func runDelete(ctx context.Context, c *command.Call) error {
 			return err
 		}
 	}
+	replaced := map[string]bool{}
+	for _, m := range machines {
+		entry, _ := plane.TeamEntry(m.ID) // a restored plane can lack the label
+		replaced[m.ID] = rows[m.ID].Labels[naming.ReplacedLabel] != "" || entry.Labels[naming.ReplacedLabel] != ""
+	}
 	deleteErr := selection.Each(ctx, c, machines, d.deleteOne, nil)
 
 	deleted := slices.DeleteFunc(machines, d.stillExists)
@@ -84,8 +89,8 @@ func runDelete(ctx context.Context, c *command.Call) error {
 				c.Notef("%s had not joined, and its admission is withdrawn", m.Label())
 				continue
 			}
-			if _, isReplaced := rows[m.ID].Labels[naming.ReplacedLabel]; isReplaced { // an uninstall there could remove the new agent
-				c.Notef("another machine has replaced %s; if its old disk still exists, erase that disk", m.Label())
+			if replaced[m.ID] { // an uninstall there could remove the new agent
+				c.Notef("another machine has replaced %s; if the old disk was taken out, it still has the agent and your files", m.Label())
 				continue
 			}
 			if _, isForgotten := d.forgotten.Load(m.ID); isForgotten {

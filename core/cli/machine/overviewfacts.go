@@ -129,7 +129,7 @@ func isInGit(dir string) bool {
 func (s *survey) readMachines(ctx context.Context) {
 	words := s.Team.MachineWords()
 	s.Hosts = map[string]string{}
-	var withOrders []string
+	s.OpenOrders = map[string][]wire.OrderRecord{}
 	for _, c := range advice.Concerns(s.Overview) {
 		for _, m := range c.First[:min(len(c.First), wire.OverviewNames)] {
 			words = append(words, m.ID)
@@ -139,18 +139,25 @@ func (s *survey) readMachines(ctx context.Context) {
 			link, _, _ := s.plane.Link(m.ID)
 			s.Hosts[m.ID] = link.Host
 		}
-		if slices.Contains([]string{wire.ConcernStuck, wire.ConcernSilent, wire.ConcernDown}, c.Kind) && len(c.First) > 0 {
-			withOrders = append(withOrders, c.First[0].ID)
+		switch {
+		case len(c.First) == 0:
+		case c.Kind == wire.ConcernStuck:
+			s.readOrders(ctx, c.First[0].ID, "")
+		case c.Kind == wire.ConcernSilent, c.Kind == wire.ConcernDown:
+			s.readOrders(ctx, c.First[0].ID, wire.OrderRunning)
 		}
 	}
 	s.Machines, _ = s.client.Resolve(ctx, words)
-	s.OpenOrders = map[string][]wire.OrderRecord{}
-	for _, id := range append(withOrders, s.AwayWithRemovedKey()...) {
-		if _, isRead := s.OpenOrders[id]; !isRead {
-			orders, _ := batch.NewResults(s.plane, s.client).Orders(ctx, wire.OrderFilter{Machine: id})
-			s.OpenOrders[id] = slices.DeleteFunc(orders, func(o wire.OrderRecord) bool { return wire.OrderEnded(o.State) })
-		}
+	for _, id := range s.AwayWithRemovedKey() {
+		s.readOrders(ctx, id, wire.OrderWaiting)
 	}
+}
+
+// readOrders adds a machine's open orders in one state, or with "" in all states.
+func (s *survey) readOrders(ctx context.Context, machine, state string) {
+	orders, _ := batch.NewResults(s.plane, s.client).Orders(ctx, wire.OrderFilter{Machine: machine, State: state})
+	open := slices.DeleteFunc(orders, func(o wire.OrderRecord) bool { return wire.OrderEnded(o.State) })
+	s.OpenOrders[machine] = append(s.OpenOrders[machine], open...)
 }
 
 // readSecrets reads the tokens that expire and the rotations that wait, as far as the caller may.

@@ -54,7 +54,7 @@ type Facts struct {
 	// Machines has the machines of the overview's concerns by ID, and also by name if that is unique.
 	Machines map[string]wire.Machine
 	Hosts    map[string]string // the SSH destinations of those machines, by ID
-	// OpenOrders has the open orders of a few machines that are stuck or away, by ID, the latest first.
+	// OpenOrders has open orders of a few machines that are stuck or away, by ID, the latest first.
 	OpenOrders    map[string][]wire.OrderRecord
 	Rotations     map[string]wire.MaterialRotation // by the keys of Overview.Stragglers
 	Tokens        []wire.Token

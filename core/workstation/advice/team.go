@@ -146,6 +146,9 @@ func (f *Facts) removals() (items []Item) {
 // adds nothing if the list waits for all of them.
 func (f *Facts) dropKey(names []string, sync Step) (steps []Step) {
 	if slices.ContainsFunc(names, func(name string) bool { return !f.awaitsList(name) }) {
+		if slices.ContainsFunc(names, f.awaitsList) { // fleet has read the orders of only a few machines
+			sync.Text = "unless you have done so since the removal"
+		}
 		steps = append(steps, sync)
 	}
 	for _, name := range names {
