@@ -131,3 +131,16 @@ func TestSyncIsOfferedOnlyIfNoneWaits(t *testing.T) {
 		w.settle()
 	})
 }
+
+func TestSyncHasConditionIfManyMachinesAreAway(t *testing.T) {
+	playStory(t, func(w *world, dana, mo *person) {
+		w.machineJoins()
+		w.settle()
+		for _, m := range w.machines {
+			w.switchOff(m)
+		}
+		w.remove(mo)
+		w.exits(0, dana, "fleet", "unless you have done so since the removal: fleet team sync")
+		w.wakeAll()
+	})
+}

@@ -95,8 +95,9 @@ func (w *world) machineJoinsDuringPilot() {
 }
 
 // flashAgain leaves the record of the old disk to fleet's hints.
-func (w *world) flashAgain() {
-	m := pick(w, w.machines)
+func (w *world) flashAgain() { w.flash(pick(w, w.machines)) }
+
+func (w *world) flash(m *machine) {
 	w.switchOff(m)
 	w.machines = without(w.machines, m)
 	w.enroll(m, " --replace")
@@ -131,6 +132,7 @@ func (w *world) recordOf(p *person, m *machine) wire.Machine {
 // label replaces the label with the same key.
 func (w *world) label(m *machine, label string) {
 	p := w.anyone(administrator, member)
+	w.forgetReplaced()
 	key, value, _ := strings.Cut(label, "=")
 	others := where(m.labels, func(l string) bool { return !strings.HasPrefix(l, key+"=") })
 	w.carryOut(change{by: p, line: "fleet label " + m.name + " " + label,

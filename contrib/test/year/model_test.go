@@ -49,7 +49,6 @@ type version struct {
 	// A lost version selects no machine. Only one device keeps it, with the secret that it had.
 	keptBy     *device
 	keptSecret string
-	published  time.Time // of a lost version
 }
 
 func (m *machine) matches(selector string) bool {
@@ -80,15 +79,22 @@ func (m *model) latest(release string, machines ...*machine) *version {
 	return nil
 }
 
-// wanted is like latest for one machine, but also returns a lost version that the machine keeps until it gets a later one.
+// wanted is like latest for one machine, but also returns a lost version that the machine keeps.
 func (m *model) wanted(release string, on *machine) *version {
 	latest := m.latest(release, on)
 	for _, v := range slices.Backward(m.versions) {
-		if v == latest || v.release == release && v.keptBy == on.device && !on.program(release).published.After(v.published) {
+		if v == latest || v.release == release && v.keptBy == on.device {
 			return v
 		}
 	}
 	return nil
+}
+
+// forgetReplaced drops the lost versions that later ones have replaced. They do not return when a machine leaves a ring.
+func (m *model) forgetReplaced() {
+	for _, on := range m.machines {
+		m.versions = where(m.versions, func(v *version) bool { return v.keptBy != on.device || v == m.wanted(v.release, on) })
+	}
 }
 
 // verify compares the machines with the model, while fleet is content.

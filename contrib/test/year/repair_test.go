@@ -93,14 +93,24 @@ func TestDeletionOffersUninstallOnlyWhereItIsSafe(t *testing.T) {
 	playStory(t, func(w *world, dana, mo *person) {
 		flashed, retired := w.machines[0], w.machines[1]
 		old := flashed.id()
-		w.switchOff(flashed)
-		w.machines = without(w.machines, flashed)
-		w.enroll(flashed, " --replace --with-each")
+		w.flash(flashed)
 		if r := w.exits(0, mo, "fleet delete "+old, "has replaced"); strings.Contains(r.screen, "uninstall") {
 			w.failf("the hint would remove the agent of the new disk")
 		}
 		w.exits(0, mo, "fleet delete "+retired.name, "fleet uninstall "+retired.id()+" --or-order")
-		w.machines = append(without(w.machines, retired), flashed)
+		w.machines = without(w.machines, retired)
+		w.settle()
+	})
+}
+
+func TestDeletionKnowsReplacementThatRestoreHasLost(t *testing.T) {
+	playStory(t, func(w *world, dana, mo *person) {
+		w.machineJoins()
+		w.settle()
+		old := w.machines[3].id()
+		w.flash(w.machines[3])
+		w.openServer(w.replaceServer(w.server.backups[0]), []*person{dana, mo})
+		w.exits(0, dana, "fleet delete "+old, "has replaced")
 		w.settle()
 	})
 }

@@ -25,6 +25,7 @@ type backup struct {
 }
 
 func (w *world) backUp() {
+	w.forgetReplaced()
 	s := w.server
 	b := backup{at: time.Now(), plane: new(bytes.Buffer), depot: new(bytes.Buffer), secrets: maps.Clone(w.secrets)}
 	for _, v := range w.versions {
@@ -89,7 +90,7 @@ func (m *model) forgetSince(b backup) {
 	for _, each := range m.machines {
 		for _, release := range []string{logger, tide} {
 			if has := each.program(release); has.published.After(b.at) {
-				m.versions = append(m.versions, &version{release: release, name: has.version, keptBy: each.device, keptSecret: has.secret, published: has.published})
+				m.versions = append(m.versions, &version{release: release, name: has.version, keptBy: each.device, keptSecret: has.secret})
 			}
 		}
 		// fleet asks for a lost secret only if a machine of the backup has one.

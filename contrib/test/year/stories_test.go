@@ -153,6 +153,7 @@ func TestHintsRepeatLostBackBesideLostPilot(t *testing.T) {
 		w.pilot()
 		w.restoreFrom(w.server.backups[1], []*person{dana, mo})
 		w.machineJoins()
+		w.flash(w.matching(pilots)[0])
 		w.settle()
 	})
 }
