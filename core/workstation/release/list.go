@@ -217,10 +217,12 @@ func (r *Release) summarize(sum *Summary) (problem error) {
 	for _, v := range r.candidates() {
 		if counts[v] != nil {
 			sum.Rings = append(sum.Rings, Ring{*r.describe(v), *counts[v]})
-			if err := r.checkNotHeld(v); fault.CodeOf(err) == CodeHeld {
-				if *counts[v] == (Counts{}) && v != r.latest() {
-					continue // later versions have all its machines, so it holds up nothing
-				}
+			err := r.checkUsable(v)
+			code := fault.CodeOf(err)
+			if (code == CodeHeld || code == CodeUndecided) && *counts[v] == (Counts{}) && v != r.latest() {
+				continue // later versions have all its machines, so it holds up nothing
+			}
+			if code == CodeHeld {
 				sum.Held = cmp.Or(sum.Held, err.Error())
 			}
 		}

@@ -224,8 +224,12 @@ func undecidedError(v *Version) *fault.Error {
 			cause = "its batch has failed, and no signed result shows that the version is the cause (the plane or the depot can cause the exit codes 69 and 125)"
 		}
 	}
+	publish := "publish a new version"
+	if len(hints) > 0 {
+		publish = "or " + publish
+	}
 	return fault.New(fault.Refused, CodeUndecided, "%s needs a member's decision, because %s; until then, its machines catch up with no version", v.Mark(), cause).
-		WithHint("%s", strings.Join(append(hints, "or publish a new version"), "\n"))
+		WithHint("%s", strings.Join(append(hints, publish), "\n"))
 }
 
 // canBeKept reports whether a member may call an undecided version good. While the plane has the results, they must prove it.
