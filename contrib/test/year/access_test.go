@@ -112,6 +112,9 @@ func TestStudentLearnsWhyHerKeyIsRefused(t *testing.T) {
 		stu := w.newPerson("stu", student)
 		w.add(stu)
 		w.exits(fault.ExecFailure, stu, "fleet --no-mux exec logger-1 --via-depot -- true", "your key is limited")
+		if strings.Contains(w.run(stu, "fleet --no-mux checks logger-1 --via-depot").screen, "FLEET_AGENTD") {
+			w.failf("fleet offers a command that her key does not allow")
+		}
 		w.passDays(130)
 		w.exits(fault.NeedPerson, stu, "fleet login", "fleet team add stu --until")
 	})

@@ -241,6 +241,8 @@ func (s *sitting) doByHand(item advice.Item, step advice.Step) bool {
 	switch {
 	case strings.Contains(step.Text, "publish a") && item.Kind == "release_stopped":
 		s.publishAgain(item.Problem)
+	case strings.Contains(step.Text, "--only") && strings.Contains(step.Text, tide):
+		s.publish(s.person, tide, coast, " --only")
 	case strings.Contains(step.Text, "publish it again"):
 		s.publishAgain(step.Text)
 	case item.Kind == "not_in_team" && step.Who != "": // the colleague goes on

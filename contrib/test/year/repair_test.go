@@ -114,3 +114,33 @@ func TestDeletionKnowsReplacementThatRestoreHasLost(t *testing.T) {
 		w.settle()
 	})
 }
+
+func TestFailedPilotOfRetiredMachineNeedsNoDecision(t *testing.T) { // R53
+	playStory(t, func(w *world, dana, mo *person) {
+		w.jobComes()
+		ci := w.anyone(job)
+		pilot := w.awake(pilots)
+		w.run(ci, w.publication(ci, &version{release: logger, name: "beta" + brokenSuffix, selectors: []string{pilots}}))
+		w.switchOff(pilot)
+		w.machines = without(w.machines, pilot)
+		w.mustf(dana, "fleet delete %s", pilot.name)
+		w.publish(ci, logger, allLoggers, "")
+		w.passDays(35)
+		w.requireContent(dana)
+	})
+}
+
+func TestHintsFreeMachineThatHasOnlyLostVersion(t *testing.T) {
+	playStory(t, func(w *world, dana, mo *person) {
+		moved := w.machines[1]
+		w.label(moved, coast)
+		w.publish(mo, tide, coast, "")
+		w.switchOff(moved)
+		w.label(moved, moor)
+		w.openServer(w.replaceServer(w.server.backups[0]), []*person{dana, mo})
+		w.wakeAll()
+		w.settle()
+		w.remove(mo)
+		w.settle()
+	})
+}

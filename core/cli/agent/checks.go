@@ -9,6 +9,7 @@ import (
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/fault/tooold"
 	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/workstation/operator"
 	"fleet.example/fleet/core/workstation/reach"
 )
 
@@ -51,7 +52,7 @@ func runChecks(ctx context.Context, c *command.Call, via reach.Reach) error {
 // orByOrder adds to an error the way that needs no connection to the machine.
 func orByOrder(err error, machine string) error {
 	f := fault.Of(err)
-	if err == nil || f.Code == wire.CodeNotFound || f.Exit == fault.Usage || f.Exit == fault.Interrupted {
+	if err == nil || f.Code == wire.CodeNotFound || f.Exit == fault.Usage || f.Exit == fault.Interrupted || f.Hint == operator.LimitedKeyHint {
 		return err
 	}
 	order := command.Quote("fleet", "run", machine, "--", "sh", "-c", `"$FLEET_AGENTD" health`)

@@ -50,13 +50,22 @@ func sortedOnce(names []string) []string {
 	return slices.Compact(slices.SortedFunc(slices.Values(names), nameset.Compare))
 }
 
-// namesNotAtPlane returns the machines of the item not_at_plane, or nil if a difference proves nothing.
+// namesNotAtPlane returns the machines that only the team has.
 func (t *Team) namesNotAtPlane() (names []string) {
+	for _, id := range t.NotAtPlane {
+		names = append(names, cmp.Or(t.Names[id], id))
+	}
+	return names
+}
+
+// beyondSync returns the machines that only the plane or only the team has. No sync reaches them, and they have their own items.
+func (t *Team) beyondSync() []string {
 	if t.ExchangeErr != nil || t.Unsaved > 0 {
 		return nil
 	}
-	for _, id := range t.NotAtPlane {
-		names = append(names, cmp.Or(t.Names[id], id))
+	names := t.namesNotAtPlane()
+	for _, m := range t.NotInTeam {
+		names = append(names, cmp.Or(t.Names[m.ID], m.ID))
 	}
 	return names
 }
@@ -120,7 +129,7 @@ func (f *Facts) removals() (items []Item) {
 	admin := f.Caller.admin()
 	sync := step(Mend, "", "team", "sync").by(f.Caller.member())
 	for _, key := range f.Team.FormerKeys {
-		obeying = slices.Concat(obeying, key.Still, withoutEach(key.Maybe, f.Team.namesNotAtPlane())) // no sync reaches those
+		obeying = slices.Concat(obeying, key.Still, withoutEach(key.Maybe, f.Team.beyondSync()))
 		keep := step(Accept, "only if the key is not stolen, and may stay there", "team", "sync", "--keep", key.Fingerprint).by(admin)
 		if len(key.Logins) > 0 {
 			items = append(items, about("removed_login", "with "+key.Person+"'s removed key in authorized_keys", key.Logins,
@@ -262,7 +271,7 @@ func (f *Facts) differences() (items []Item) {
 		problem := fmt.Sprintf("%d at the plane, but not in the team: %s", len(t.NotInTeam), someNames(names, len(t.NotInTeam)))
 		items = append(items, Item{"not_in_team", problem, names, f.afterPull(append(f.finishApproval(m, save), remove)...)})
 	}
-	if names := t.namesNotAtPlane(); len(names) > 0 {
+	if names := t.namesNotAtPlane(); len(names) > 0 && t.Unsaved == 0 {
 		it := about("not_at_plane", "in the team, but not at the plane", names, f.afterPull(
 			step(Look, "no order reaches "+names[0]+", so it keeps the keys that it has, also removed ones"),
 			step(Remove, "if it was deleted, or before it joins again", "delete", word(t.NotAtPlane[0])).by(member).destroying("its name and labels in the team"))...)

@@ -199,7 +199,7 @@ func (m *meeter) failureOf(machine fanout.Machine) error {
 func (m *meeter) submitInvitations(ctx context.Context, p *operator.Plane, chosen depot.Location, machines []fanout.Machine) {
 	results, err := m.client.Invite(ctx, chosen, machines)
 	if refusal, is := errors.AsType[*depot.Refusal](err); is && refusal.Status == http.StatusForbidden && p.HasLimitedKey() {
-		err = fault.Of(err).WithHint("your key is limited, so it works only with fleet run; to see what it allows: fleet team status")
+		err = fault.Of(err).WithHint(operator.LimitedKeyHint)
 	}
 	m.unusedMu.Lock()
 	defer m.unusedMu.Unlock()

@@ -53,6 +53,9 @@ func (p *Plane) sessionOrClock(ctx context.Context) (secret.Text, error) {
 	return token, expired
 }
 
+// LimitedKeyHint explains why a limited key gets no connection to a machine.
+const LimitedKeyHint = "your key is limited, so it works only with fleet run; to see what it allows: fleet team status"
+
 // HasLimitedKey reports whether the key of the last login is a limited key of the team.
 func (p *Plane) HasLimitedKey() bool {
 	if p.Team() == nil {
