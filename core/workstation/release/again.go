@@ -53,7 +53,7 @@ func (r *Release) chooseAgain(typed Selection, newEntries bool) (chosen []machin
 		return nil, err
 	}
 	all := r.candidates()
-	inRelease := keep(machines, func(m *machine) bool { return all.assign(m).target != nil })
+	inRelease := keep(machines, func(m *machine) bool { return all.assign(m).latest != nil || m.has(r.Name).Number != 0 })
 	if typed.Selector != "" && len(inRelease) > 0 { // a site can have other machines too
 		machines = inRelease
 	}

@@ -31,9 +31,10 @@ func (r *Release) hintBack(v *Version) *BackHint {
 	if !isGood(v) || v.body == nil {
 		return nil
 	}
-	ring := r.withoutKeepers(r.ringOf(v), v)
+	ring := r.ringOf(v)
 	machines, _ := ring.choose(r.machines) // setBody has parsed each part
-	typed := new(r.typable(ring, machines))
+	typed := new(r.withoutKeepers(r.typable(ring, machines), v))
+	machines, _ = typed.choose(machines)
 	args := append([]string{r.Name}, typed.args()...)
 	if !r.rings || !r.planeHasRings {
 		typed = nil
