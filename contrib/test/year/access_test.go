@@ -147,3 +147,33 @@ func TestSyncHasConditionIfManyMachinesAreAway(t *testing.T) {
 		w.wakeAll()
 	})
 }
+
+func TestSyncHasNoConditionIfMachineLacksIt(t *testing.T) {
+	playStory(t, func(w *world, dana, mo *person) {
+		w.switchOff(w.machines[1])
+		w.switchOff(w.machines[2])
+		w.remove(mo)
+		w.passDays(35)
+		w.mustf(dana, "fleet team sync logger-3")
+		w.wake(w.machines[1])
+		w.exits(0, dana, "fleet", "removed key: logger-2, logger-3  fleet team sync")
+		w.wakeAll()
+		w.settle()
+	})
+}
+
+func TestRemovedKeyIsNamedForMachineOutsideTeam(t *testing.T) {
+	playStory(t, func(w *world, dana, mo *person) {
+		m := &machine{device: w.newDevice(), name: "logger-4", labels: []string{moor, allLoggers}}
+		w.newSecret(m)
+		w.wake(m)
+		line := w.cutOffApproval(dana, m)
+		w.switchOff(m)
+		w.people = without(w.people, mo)
+		w.exits(fault.Partial, dana, "fleet team rm mo")
+		w.exits(0, dana, "fleet", "removed key: logger-4", "once logger-4 is in the team: fleet team sync")
+		w.wake(m)
+		w.mustf(dana, "%s", line)
+		w.settle()
+	})
+}

@@ -195,6 +195,8 @@ func (s *sitting) conditionHolds(item advice.Item, step advice.Step) bool {
 		return !strings.Contains(step.Command, brokenSuffix)
 	case strings.HasPrefix(step.Text, "if the version is the cause"): // in the story, no broken version becomes good
 		return false
+	case strings.HasSuffix(step.Text, " is in the team"): // the step for that comes first
+		return false
 	case strings.HasPrefix(step.Command, "fleet team sync --keep"): // the story has no key outside the team
 		return false
 	}

@@ -68,6 +68,16 @@ func (w *world) killApproval() {
 	m := &machine{device: w.newDevice(), name: w.fresh("logger-"), labels: []string{moor, allLoggers}}
 	w.newSecret(m)
 	w.wake(m)
+	line := w.cutOffApproval(p, m)
+	w.rest() // the machine stops asking
+	if !w.run(p, line).worked() {
+		w.failf("a killed approval cannot be repeated: %s", line)
+	}
+	w.settle()
+}
+
+// cutOffApproval kills an approval as soon as the plane has the machine, and returns the command.
+func (w *world) cutOffApproval(p *person, m *machine) string {
 	w.run(p, "fleet whoami")
 	line := "fleet approve " + m.console() + " --name " + m.name + m.labelFlags() + " --with-each"
 	isNew := func(r wire.Machine) bool { return r.Name == m.name }
@@ -79,9 +89,5 @@ func (w *world) killApproval() {
 	}
 	m.joined = time.Now()
 	w.machines = append(w.machines, m)
-	w.rest() // the machine stops asking
-	if !w.run(p, line).worked() {
-		w.failf("a killed approval cannot be repeated: %s", line)
-	}
-	w.settle()
+	return line
 }

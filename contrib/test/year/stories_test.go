@@ -158,6 +158,23 @@ func TestHintsRepeatLostBackBesideLostPilot(t *testing.T) {
 	})
 }
 
+func TestHintsRepeatLostBackOfTwoSitesBesideLostPilot(t *testing.T) {
+	playStory(t, func(w *world, dana, mo *person) {
+		w.label(w.machines[1], pilots) // its site has another machine, without which the hint would miss the site
+		w.publish(dana, logger, moor, "")
+		both := w.latest(logger)
+		w.mustf(dana, "fleet release promote logger=%s -l %s", both.name, coast)
+		both.selectors = append(both.selectors, coast)
+		w.rest()
+		w.backUp()
+		w.takeBack()
+		w.pilot()
+		w.restoreFrom(w.server.backups[1], []*person{dana, mo})
+		w.flash(w.matching(pilots)[0])
+		w.settle()
+	})
+}
+
 func TestLostSecretsComeBeforeLostVersionThatFails(t *testing.T) {
 	playStory(t, func(w *world, dana, mo *person) {
 		for _, m := range w.machines {

@@ -230,8 +230,9 @@ func (f *Facts) unhealthy(m subject) (steps []Step) {
 			return append(steps, step(Mend, "wait for the order of "+r.Name+" that is on its way"),
 				step(Look, "to see what it waits for", "order", "ls", "--machine", m.arg))
 		case r.Machines[i].Lost && r.Machines[i].Target == "":
-			steps = append(steps, step(Mend, "the depot has lost this machine's version of "+r.Name+"; publish a version for the machine, "+
-				"or take it out of the release with a version for all other machines and --only").by(f.Caller.member()))
+			return append(steps, step(Mend, "the depot has lost this machine's version of "+r.Name+"; publish a version that selects the machine").by(f.Caller.member()),
+				step(Remove, "if it should leave "+r.Name+", publish a version with --only for all machines that should stay").by(f.Caller.member()).
+					destroying("all earlier versions and pilots of "+r.Name))
 		case r.Machines[i].Lost:
 			steps = append(steps, step(Mend, "the depot has lost this machine's version of "+r.Name+"; publish it again, or a new version").by(f.Caller.member()))
 		case r.Machines[i].CheckStopped:

@@ -50,22 +50,13 @@ func sortedOnce(names []string) []string {
 	return slices.Compact(slices.SortedFunc(slices.Values(names), nameset.Compare))
 }
 
-// namesNotAtPlane returns the machines that only the team has.
+// namesNotAtPlane returns the machines of the item not_at_plane, or nil if a difference proves nothing.
 func (t *Team) namesNotAtPlane() (names []string) {
-	for _, id := range t.NotAtPlane {
-		names = append(names, cmp.Or(t.Names[id], id))
-	}
-	return names
-}
-
-// beyondSync returns the machines that only the plane or only the team has. No sync reaches them, and they have their own items.
-func (t *Team) beyondSync() []string {
 	if t.ExchangeErr != nil || t.Unsaved > 0 {
 		return nil
 	}
-	names := t.namesNotAtPlane()
-	for _, m := range t.NotInTeam {
-		names = append(names, cmp.Or(t.Names[m.ID], m.ID))
+	for _, id := range t.NotAtPlane {
+		names = append(names, cmp.Or(t.Names[id], id))
 	}
 	return names
 }
@@ -129,7 +120,7 @@ func (f *Facts) removals() (items []Item) {
 	admin := f.Caller.admin()
 	sync := step(Mend, "", "team", "sync").by(f.Caller.member())
 	for _, key := range f.Team.FormerKeys {
-		obeying = slices.Concat(obeying, key.Still, withoutEach(key.Maybe, f.Team.beyondSync()))
+		obeying = slices.Concat(obeying, key.Still, withoutEach(key.Maybe, f.Team.namesNotAtPlane())) // no sync reaches those
 		keep := step(Accept, "only if the key is not stolen, and may stay there", "team", "sync", "--keep", key.Fingerprint).by(admin)
 		if len(key.Logins) > 0 {
 			items = append(items, about("removed_login", "with "+key.Person+"'s removed key in authorized_keys", key.Logins,
@@ -154,10 +145,16 @@ func (f *Facts) removals() (items []Item) {
 // dropKey returns the steps for machines that may accept a removed key. A sync is not enough for one that is away, and
 // adds nothing if the list waits for all of them.
 func (f *Facts) dropKey(names []string, sync Step) (steps []Step) {
-	if slices.ContainsFunc(names, func(name string) bool { return !f.awaitsList(name) }) {
-		if slices.ContainsFunc(names, f.awaitsList) { // fleet has read the orders of only a few machines
-			sync.Text = "unless you have done so since the removal"
+	lacking := slices.DeleteFunc(slices.Clone(names), f.awaitsList)
+	if len(lacking) < len(names) && !slices.ContainsFunc(lacking, f.knowsOrdersOf) {
+		sync.Text = "unless you have done so since the removal"
+	}
+	for _, m := range f.Team.NotInTeam {
+		if name := f.Team.Names[m.ID]; slices.Contains(names, name) {
+			sync.Text = "once " + name + " is in the team"
 		}
+	}
+	if len(lacking) > 0 {
 		steps = append(steps, sync)
 	}
 	for _, name := range names {
@@ -180,6 +177,12 @@ func (f *Facts) awaitsList(name string) bool {
 	return isAway && slices.ContainsFunc(f.OpenOrders[m.ID], func(o wire.OrderRecord) bool {
 		return o.State == wire.OrderWaiting && wire.IsTeamSync(wire.KindSigners, o.ID) && !o.SubmittedAt.Before(f.Team.LastRemoval)
 	})
+}
+
+// knowsOrdersOf reports whether a false awaitsList is certain. fleet reads the orders of only a few machines.
+func (f *Facts) knowsOrdersOf(name string) bool {
+	m, isAway := f.away(name)
+	return m.ID != "" && (!isAway || slices.Contains(f.AwayWithRemovedKey(), m.ID))
 }
 
 // AwayWithRemovedKey returns the IDs of the first machines that are away and may accept a removed key. Machines must be set.
@@ -271,7 +274,7 @@ func (f *Facts) differences() (items []Item) {
 		problem := fmt.Sprintf("%d at the plane, but not in the team: %s", len(t.NotInTeam), someNames(names, len(t.NotInTeam)))
 		items = append(items, Item{"not_in_team", problem, names, f.afterPull(append(f.finishApproval(m, save), remove)...)})
 	}
-	if names := t.namesNotAtPlane(); len(names) > 0 && t.Unsaved == 0 {
+	if names := t.namesNotAtPlane(); len(names) > 0 {
 		it := about("not_at_plane", "in the team, but not at the plane", names, f.afterPull(
 			step(Look, "no order reaches "+names[0]+", so it keeps the keys that it has, also removed ones"),
 			step(Remove, "if it was deleted, or before it joins again", "delete", word(t.NotAtPlane[0])).by(member).destroying("its name and labels in the team"))...)
