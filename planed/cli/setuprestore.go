@@ -61,6 +61,7 @@ func runSetupRestore(ctx context.Context, c *command.Call, opts setupOptions) er
 		c.Notef("If the plane or the depot has moved since the backup, run systemctl stop planed, and this command with --url or --depot-url.")
 	}
 	c.Notef("Move %s off this host once the server works.", opts.RecoveryKey)
+	c.Notef("The next backup is at night; keep %s until then.", opts.restore.File)
 	if !result.Invited {
 		c.Notef("Everybody logs in again: fleet login")
 		return nil

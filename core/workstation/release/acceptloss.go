@@ -17,7 +17,8 @@ import (
 //
 // A team that is not upgraded can have programs that read no index. Only fleet run --accept-gap ends its gaps.
 
-const forgottenNote = "fleet forgets each lost version, fleet release back, promote or rm, and change of --each, also if only an absent machine knows it. Repeat what you still want."
+const forgottenNote = "fleet forgets the lost changes, also those that only an absent machine knows.\n" +
+	"  Repeat the ones that you still want: versions, new files of --each, and fleet release back, promote or rm."
 
 // span has the numbers from First to Last, inclusive.
 type span struct {
