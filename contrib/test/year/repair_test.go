@@ -144,3 +144,12 @@ func TestHintsFreeMachineThatHasOnlyLostVersion(t *testing.T) {
 		w.settle()
 	})
 }
+
+func TestFormerPilotThatHasGoneBackNeedsNoAttention(t *testing.T) { // R53
+	playStory(t, func(w *world, dana, mo *person) {
+		w.pilot()
+		w.takeBack()
+		w.label(w.matching(pilots)[0], "ring=stable")
+		w.requireContent(mo)
+	})
+}

@@ -246,6 +246,8 @@ func (r *Release) remedyFor(m machineState) string {
 		return RemedyFailed
 	case m.State == standing.Current, m.State == standing.Behind, m.target == nil, m.lost && m.State != standing.Failed:
 		return ""
+	case m.State == standing.Ahead && m.has.Version == m.target.Version: // a former pilot that has gone back
+		return ""
 	case m.State == standing.Unhealthy && r.rings && m.report.Rings:
 		return RemedyAgain
 	case m.State == standing.Unhealthy:
