@@ -31,7 +31,7 @@ func Values(ctx context.Context, c *command.Call, s command.Slot) (found []comma
 		return completeCopyPlace(ctx, c, s.Word)
 	case s.Takes("MACHINE:PATH"):
 		return completePlace(ctx, c, s.Word), false
-	case s.Takes("MACHINE", "USER@MACHINE"):
+	case s.Takes("MACHINE", "MACHINES", "USER@MACHINE"):
 		return slices.DeleteFunc(completeMachines(ctx, c, s.Word, ""), func(m command.Candidate) bool { return slices.Contains(c.Args, m.Word) }), false
 	case s.Takes("ORDER"), s.Flag == "batch":
 		return completeOrders(ctx, c), false
