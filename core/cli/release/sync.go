@@ -96,7 +96,7 @@ func (opts *syncOptions) readAgain(releases []string) error {
 	case len(opts.again) == 0:
 		return nil
 	case slices.Contains(opts.again, "-l") || slices.Contains(opts.again, "--selector"):
-		return fault.Usagef("--again takes a selector without -l").WithHint("leave out that flag, as in --again site=moor")
+		return fault.Usagef("--again takes a selector without -l").WithHint("leave out -l, as in --again site=moor")
 	case len(releases) == 0:
 		return fault.Usagef("--again needs the name of one release")
 	case len(releases) > 1:
