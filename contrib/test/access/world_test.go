@@ -17,9 +17,9 @@ import (
 	"fleet.example/fleet/core/install/artifact"
 	"fleet.example/fleet/core/protocol/order"
 	"fleet.example/fleet/core/protocol/signerfile"
-	"fleet.example/fleet/core/protocol/teamdir"
 	"fleet.example/fleet/core/protocol/teamlist"
 	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/workstation/teamdir"
 )
 
 func check(err error) {

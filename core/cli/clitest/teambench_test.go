@@ -16,9 +16,9 @@ import (
 	"fleet.example/fleet/core/depot"
 	"fleet.example/fleet/core/install/artifact"
 	"fleet.example/fleet/core/protocol/signerfile"
-	"fleet.example/fleet/core/protocol/teamdir"
 	"fleet.example/fleet/core/protocol/teamlist"
 	"fleet.example/fleet/core/workstation/operator"
+	"fleet.example/fleet/core/workstation/teamdir"
 )
 
 // BenchmarkTeamInDepot has 300 lists of 30 members, and 1,000 machines with a file each.

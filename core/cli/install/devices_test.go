@@ -8,10 +8,10 @@ import (
 	"testing"
 
 	"fleet.example/fleet/core/protocol/join"
-	"fleet.example/fleet/core/protocol/teamdir"
 	"fleet.example/fleet/core/secret"
 	"fleet.example/fleet/core/workstation/operator"
 	"fleet.example/fleet/core/workstation/team"
+	"fleet.example/fleet/core/workstation/teamdir"
 )
 
 func noNotes(string, ...any) {}

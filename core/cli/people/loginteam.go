@@ -10,12 +10,12 @@ import (
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/install/artifact"
-	"fleet.example/fleet/core/protocol/teamdir"
 	"fleet.example/fleet/core/ssh/sshconfig"
 	"fleet.example/fleet/core/workstation/keyring"
 	"fleet.example/fleet/core/workstation/operator"
 	"fleet.example/fleet/core/workstation/team"
 	"fleet.example/fleet/core/workstation/team/teamcall"
+	"fleet.example/fleet/core/workstation/teamdir"
 )
 
 // FetchDirectory gets the directory of an invitation that names one into "dir".

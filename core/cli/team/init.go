@@ -4,11 +4,11 @@ import (
 	"context"
 
 	"fleet.example/fleet/core/command"
-	"fleet.example/fleet/core/protocol/teamdir"
 	"fleet.example/fleet/core/workstation/keyring"
 	"fleet.example/fleet/core/workstation/operator"
 	"fleet.example/fleet/core/workstation/team"
 	"fleet.example/fleet/core/workstation/team/teamcall"
+	"fleet.example/fleet/core/workstation/teamdir"
 )
 
 type initOptions struct {

@@ -4,8 +4,8 @@ import (
 	"cmp"
 	"slices"
 
-	"fleet.example/fleet/core/protocol/teamdir"
 	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/workstation/teamdir"
 )
 
 // Caller says what the person or job that asks may do. Its unexported methods return the Step.Who for a kind of command.

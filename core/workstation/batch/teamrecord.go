@@ -12,8 +12,8 @@ import (
 	"fleet.example/fleet/core/depot"
 	"fleet.example/fleet/core/install/artifact"
 	"fleet.example/fleet/core/protocol/order"
-	"fleet.example/fleet/core/protocol/teamdir"
 	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/workstation/teamdir"
 )
 
 // teamRecord is the record that a team with a chain keeps of each job on its shelf, under batches/HASH/RANDOM.

@@ -12,9 +12,9 @@ import (
 
 	"fleet.example/fleet/core/install/artifact"
 	"fleet.example/fleet/core/protocol/order"
-	"fleet.example/fleet/core/protocol/teamdir"
 	"fleet.example/fleet/core/protocol/teamlist"
 	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/workstation/teamdir"
 )
 
 var recordExpiry = time.Date(2027, 1, 2, 3, 4, 5, 0, time.UTC)

@@ -5,9 +5,9 @@ import (
 	"testing"
 	"time"
 
-	"fleet.example/fleet/core/protocol/teamdir"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/workstation/team"
+	"fleet.example/fleet/core/workstation/teamdir"
 )
 
 func TestFilesEndWithWhatTheyDependOn(t *testing.T) { // R26

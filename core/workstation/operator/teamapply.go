@@ -8,9 +8,9 @@ import (
 	"time"
 
 	"fleet.example/fleet/core/protocol/machinekey"
-	"fleet.example/fleet/core/protocol/teamdir"
 	"fleet.example/fleet/core/ssh/sshconfig"
 	"fleet.example/fleet/core/system/durable"
+	"fleet.example/fleet/core/workstation/teamdir"
 )
 
 // The team's machines become ordinary links, so that every command and the mux use them. applyMachines compares three

@@ -4,7 +4,7 @@ import (
 	"slices"
 	"testing"
 
-	"fleet.example/fleet/core/protocol/teamdir"
+	"fleet.example/fleet/core/workstation/teamdir"
 )
 
 const teamMachineID = "m_aaaaaaaaaaaaaaaaaaaaaaaaaa"

@@ -9,10 +9,10 @@ import (
 	"sync"
 
 	"fleet.example/fleet/core/command"
-	"fleet.example/fleet/core/protocol/teamdir"
 	"fleet.example/fleet/core/protocol/teamlist"
 	"fleet.example/fleet/core/system/durable"
 	"fleet.example/fleet/core/system/rmtree"
+	"fleet.example/fleet/core/workstation/teamdir"
 )
 
 // A plane's files that concern its team.

@@ -12,9 +12,9 @@ import (
 	"fleet.example/fleet/core/depot"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/protocol/invitation"
-	"fleet.example/fleet/core/protocol/teamdir"
 	"fleet.example/fleet/core/secret"
 	"fleet.example/fleet/core/system/durable"
+	"fleet.example/fleet/core/workstation/teamdir"
 )
 
 // Files in the state of a team whose directory the depot keeps.

@@ -9,9 +9,9 @@ import (
 	"strings"
 
 	"fleet.example/fleet/core/depot"
-	"fleet.example/fleet/core/protocol/teamdir"
 	"fleet.example/fleet/core/secret"
 	"fleet.example/fleet/core/system/durable"
+	"fleet.example/fleet/core/workstation/teamdir"
 )
 
 const maxHalvesFile = 1 << 20 // bytes

@@ -11,12 +11,12 @@ import (
 	"golang.org/x/crypto/ssh"
 
 	"fleet.example/fleet/core/fault"
-	"fleet.example/fleet/core/protocol/teamdir"
 	"fleet.example/fleet/core/protocol/teamlist"
 	"fleet.example/fleet/core/ssh/hostkey"
 	"fleet.example/fleet/core/system/durable"
 	"fleet.example/fleet/core/text/printable"
 	"fleet.example/fleet/core/workstation/operator"
+	"fleet.example/fleet/core/workstation/teamdir"
 )
 
 // acceptedFile holds a teamdir.Accepted. The other files of a team's state are derived from it.

@@ -10,11 +10,11 @@ import (
 
 	"fleet.example/fleet/core/client/planeclient"
 	"fleet.example/fleet/core/protocol/signerfile"
-	"fleet.example/fleet/core/protocol/teamdir"
 	"fleet.example/fleet/core/protocol/teamlist"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/text/nameset"
 	"fleet.example/fleet/core/text/printable"
+	"fleet.example/fleet/core/workstation/teamdir"
 )
 
 // Access says what one key, person or token can do, where, and until when.

@@ -6,9 +6,9 @@ import (
 	"slices"
 
 	"fleet.example/fleet/core/fault"
-	"fleet.example/fleet/core/protocol/teamdir"
 	"fleet.example/fleet/core/protocol/teamlist"
 	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/workstation/teamdir"
 )
 
 // Addition gives a member further keys or another role. A member who is new joins the team.

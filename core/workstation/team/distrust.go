@@ -6,9 +6,9 @@ import (
 	"strings"
 	"time"
 
-	"fleet.example/fleet/core/protocol/teamdir"
 	"fleet.example/fleet/core/protocol/teamlist"
 	"fleet.example/fleet/core/text/printable"
+	"fleet.example/fleet/core/workstation/teamdir"
 )
 
 // distrust writes the list of a removal with Distrust. It first names all that the keys have signed.

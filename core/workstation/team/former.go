@@ -12,10 +12,10 @@ import (
 	"fleet.example/fleet/core/client/proxy"
 	"fleet.example/fleet/core/depot"
 	"fleet.example/fleet/core/fault"
-	"fleet.example/fleet/core/protocol/teamdir"
 	"fleet.example/fleet/core/protocol/teamlist"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/workstation/operator"
+	"fleet.example/fleet/core/workstation/teamdir"
 	"fleet.example/fleet/core/workstation/view"
 )
 

@@ -11,10 +11,10 @@ import (
 	"fleet.example/fleet/core/depot"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/protocol/invitation"
-	"fleet.example/fleet/core/protocol/teamdir"
 	"fleet.example/fleet/core/secret"
 	"fleet.example/fleet/core/text/printable"
 	"fleet.example/fleet/core/workstation/operator"
+	"fleet.example/fleet/core/workstation/teamdir"
 )
 
 // Invite returns an invitation for keys of a member, or for all of them if "fingerprints" is empty. The caller stores the

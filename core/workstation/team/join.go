@@ -6,9 +6,9 @@ import (
 	"slices"
 
 	"fleet.example/fleet/core/fault"
-	"fleet.example/fleet/core/protocol/teamdir"
 	"fleet.example/fleet/core/text/printable"
 	"fleet.example/fleet/core/workstation/operator"
+	"fleet.example/fleet/core/workstation/teamdir"
 )
 
 // CheckOneTeam refuses a directory or a plane that this computer knows with a team other than "id". p can be nil.

@@ -3,8 +3,8 @@ package team
 import (
 	"slices"
 
-	"fleet.example/fleet/core/protocol/teamdir"
 	"fleet.example/fleet/core/workstation/operator"
+	"fleet.example/fleet/core/workstation/teamdir"
 )
 
 // UnconfirmedLinks returns the team's machines that this computer does not reach, because the person has not allowed

@@ -7,12 +7,12 @@ import (
 	"slices"
 	"strings"
 
-	"fleet.example/fleet/core/protocol/teamdir"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/text/nameset"
 	"fleet.example/fleet/core/text/naming"
 	"fleet.example/fleet/core/text/printable"
 	"fleet.example/fleet/core/workstation/operator"
+	"fleet.example/fleet/core/workstation/teamdir"
 )
 
 // A name selects releases and secrets, so no two entries get the same one, and a name that no person has chosen is marked (R48).

@@ -3,8 +3,8 @@ package team
 import (
 	"testing"
 
-	"fleet.example/fleet/core/protocol/teamdir"
 	"fleet.example/fleet/core/text/naming"
+	"fleet.example/fleet/core/workstation/teamdir"
 )
 
 func TestOnlyTypedHostConfirmsName(t *testing.T) { // R48

@@ -10,9 +10,9 @@ import (
 	"testing"
 
 	"fleet.example/fleet/core/client/planeclient"
-	"fleet.example/fleet/core/protocol/teamdir"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/workstation/operator"
+	"fleet.example/fleet/core/workstation/teamdir"
 )
 
 func TestLostListTakesOnlyTheDroppedKeys(t *testing.T) { // R54

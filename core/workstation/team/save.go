@@ -6,8 +6,8 @@ import (
 	"maps"
 	"slices"
 
-	"fleet.example/fleet/core/protocol/teamdir"
 	"fleet.example/fleet/core/workstation/operator"
+	"fleet.example/fleet/core/workstation/teamdir"
 	"fleet.example/fleet/core/workstation/view"
 )
 

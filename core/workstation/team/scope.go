@@ -7,11 +7,11 @@ import (
 
 	"fleet.example/fleet/core/client/planeclient"
 	"fleet.example/fleet/core/fault"
-	"fleet.example/fleet/core/protocol/teamdir"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/text/nameset"
 	"fleet.example/fleet/core/text/naming"
 	"fleet.example/fleet/core/workstation/fanout"
+	"fleet.example/fleet/core/workstation/teamdir"
 )
 
 // Scope is the value of --on: names of machines, or a selector of labels. It chooses by the signed entries.

@@ -2,9 +2,9 @@ package team
 
 import (
 	"context"
-	"fleet.example/fleet/core/protocol/teamdir"
 	"fleet.example/fleet/core/protocol/teamlist"
 	"fleet.example/fleet/core/workstation/operator"
+	"fleet.example/fleet/core/workstation/teamdir"
 	"sync/atomic"
 )
 

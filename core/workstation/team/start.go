@@ -7,11 +7,11 @@ import (
 
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/protocol/signerfile"
-	"fleet.example/fleet/core/protocol/teamdir"
 	"fleet.example/fleet/core/protocol/teamlist"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/text/printable"
 	"fleet.example/fleet/core/workstation/operator"
+	"fleet.example/fleet/core/workstation/teamdir"
 )
 
 // Start creates a team in a directory, with the person as its administrator and with all that this computer knows.

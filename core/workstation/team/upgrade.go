@@ -7,9 +7,9 @@ import (
 
 	"fleet.example/fleet/core/depot"
 	"fleet.example/fleet/core/fault"
-	"fleet.example/fleet/core/protocol/teamdir"
 	"fleet.example/fleet/core/protocol/teamlist"
 	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/workstation/teamdir"
 )
 
 // Upgrade makes older command lines refuse a team, and makes a built-in depot its carrier. It first shows whom and what it

@@ -12,11 +12,11 @@ import (
 	"fleet.example/fleet/core/depot"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/protocol/invitation"
-	"fleet.example/fleet/core/protocol/teamdir"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/workstation/keyring"
 	"fleet.example/fleet/core/workstation/operator"
 	"fleet.example/fleet/core/workstation/team"
+	"fleet.example/fleet/core/workstation/teamdir"
 )
 
 // carrier implements operator.Carrier, and remembers what one command has done with the depot. It is safe for concurrent use.
