@@ -87,8 +87,12 @@ func (opts *addOptions) run(ctx context.Context, e *env.Env, c *command.Call) er
 	if keys, err = opts.limitToMachines(ctx, c, p, keys); err != nil {
 		return err
 	}
-	before := listedKeys(p)
-	if err := opts.confirmWidening(ctx, c, before, keys); err != nil {
+	planned, err := opts.NextList(p.Team(), keys)
+	if err != nil {
+		return err
+	}
+	change := team.CompareRights(opts.Name, &p.Team().List.Roster, &planned.Roster)
+	if err := opts.confirmWidening(ctx, c, change); err != nil {
 		return err
 	}
 	next, err := opts.changeList(ctx, c, p, keys)
@@ -98,7 +102,7 @@ func (opts *addOptions) run(ctx context.Context, e *env.Env, c *command.Call) er
 	if err != nil {
 		return err
 	}
-	planeErr := opts.updatePlane(ctx, c, p, before, keys)
+	planeErr := opts.updatePlane(ctx, c, p, change)
 	if planeErr != nil && opts.invite == "" {
 		command.PrintError(c.Stderr.Messages(), "fleet", fault.Of(planeErr))
 		c.Notef("fleet: warning: if %s can log in, the plane keeps the earlier rights until an owner repeats this command", opts.Name)

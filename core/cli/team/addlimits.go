@@ -115,34 +115,22 @@ func (opts *addOptions) keysWithNewEnd(c *command.Call) ([]wire.Signer, error) {
 	return keys, err
 }
 
-// listedKeys returns the keys of the list in force.
-func listedKeys(p *operator.Plane) (keys []wire.Signer) {
-	for _, member := range p.Team().People {
-		keys = append(keys, team.SignersOf(member)...)
+// confirmWidening guards against a command that lacks some of the member's limits.
+func (opts *addOptions) confirmWidening(ctx context.Context, c *command.Call, change team.RightsChange) error {
+	var gains []string
+	for _, gain := range change.Gains() {
+		gains = append(gains, string(gain))
 	}
-	return keys
-}
-
-// losesLimits reports whether a key is limited in "from", and has all rights in "to".
-func losesLimits(from, to []wire.Signer) bool {
-	return slices.ContainsFunc(signerfile.OfKind(to, wire.SignerFull), func(key wire.Signer) bool {
-		was, found := signerfile.Find(from, key.Fingerprint)
-		return found && was.Kind() != wire.SignerFull
-	})
-}
-
-// confirmWidening guards against a repeated command that lacks its limits.
-func (opts *addOptions) confirmWidening(ctx context.Context, c *command.Call, before, keys []wire.Signer) error {
-	if !losesLimits(before, keys) {
+	if len(gains) == 0 {
 		return nil
 	}
-	c.Notef("fleet: warning: %s's key is limited, and this command gives it all rights", opts.Name)
-	return c.Agree(ctx, false, "Remove its limits (yes/no)? ")
+	c.Notef("fleet: warning: this command lets %s %s", opts.Name, strings.Join(gains, "; "))
+	return c.Agree(ctx, false, "Give "+opts.Name+" these wider rights (yes/no)? ")
 }
 
 // updatePlane gives a member who can log in already the role and the limits of the list.
-func (opts *addOptions) updatePlane(ctx context.Context, c *command.Call, p *operator.Plane, before, keys []wire.Signer) error {
-	demote := opts.AdminSet && !opts.Admin || losesLimits(keys, before)
+func (opts *addOptions) updatePlane(ctx context.Context, c *command.Call, p *operator.Plane, change team.RightsChange) error {
+	demote := (opts.AdminSet && !opts.Admin) || change.LimitsFullKey()
 	if !p.Team().Upgraded() || opts.invite != "" && !demote { // the invitation does the rest
 		return nil
 	}

@@ -1,0 +1,166 @@
+package team
+
+import (
+	"cmp"
+	"slices"
+	"time"
+
+	"fleet.example/fleet/core/protocol/signerfile"
+	"fleet.example/fleet/core/protocol/teamlist"
+	"fleet.example/fleet/core/protocol/wire"
+)
+
+// A Gain is one way in which a change of the list widens what a member may do. Its text completes "lets NAME …".
+type Gain string
+
+// The gains. The package's documentation has the rule for each.
+const (
+	GainAdmin       Gain = "add and remove members"
+	GainMember      Gain = "read and change all that the team shares"
+	GainAnything    Gain = "run anything"
+	GainWork        Gain = "run, fetch or publish something new"
+	GainAllMachines Gain = "work on all machines"
+	GainMachines    Gain = "work on more machines"
+	GainNoEnd       Gain = "keep access without an end date"
+	GainTime        Gain = "keep access longer"
+)
+
+// RightsChange has the keys of one member before and after a change of the list.
+type RightsChange struct{ Before, After []teamlist.Key }
+
+// CompareRights returns a member's keys in two rosters.
+func CompareRights(member string, before, after *teamlist.Roster) RightsChange {
+	return RightsChange{Before: ListedKeys(before, member), After: ListedKeys(after, member)}
+}
+
+// ListedKeys returns the keys that a roster has for a member.
+func ListedKeys(roster *teamlist.Roster, member string) []teamlist.Key {
+	return slices.DeleteFunc(roster.Keys(), func(key teamlist.Key) bool { return key.Comment != member })
+}
+
+// Gains returns what the member may do only after the change. It returns nothing for a new member, who had no limits
+// that a forgotten flag could drop.
+func (c RightsChange) Gains() (gains []Gain) {
+	if len(c.Before) == 0 {
+		return nil
+	}
+	for _, key := range c.After {
+		for _, gain := range c.gainsOf(key) {
+			if !slices.Contains(gains, gain) {
+				gains = append(gains, gain)
+			}
+		}
+	}
+	return gains
+}
+
+// gainsOf compares a listed key with its own earlier rights, because it may be on a less trusted computer than the
+// member's other keys. It compares a new key with the most similar of the earlier keys.
+func (c RightsChange) gainsOf(key teamlist.Key) []Gain {
+	if earlier, listed := teamlist.FindKey(c.Before, key.Fingerprint); listed {
+		return gainsOver(earlier, key)
+	}
+	var comparisons [][]Gain
+	for _, earlier := range c.Before {
+		comparisons = append(comparisons, gainsOver(earlier, key))
+	}
+	return slices.MinFunc(comparisons, func(a, b []Gain) int { return cmp.Compare(len(a), len(b)) })
+}
+
+// LimitsFullKey reports whether a key with all rights becomes limited.
+func (c RightsChange) LimitsFullKey() bool {
+	return slices.ContainsFunc(c.Before, func(earlier teamlist.Key) bool {
+		key, _ := teamlist.FindKey(c.After, earlier.Fingerprint)
+		return isFull(earlier.Signer) && !isFull(key.Signer)
+	})
+}
+
+func isFull(key wire.Signer) bool { return key.Kind() == wire.SignerFull }
+
+// limitsOf returns empty limits for a key that has none.
+func limitsOf(key wire.Signer) wire.SignerLimits { return *cmp.Or(key.Limits, &wire.SignerLimits{}) }
+
+func gainsOver(before, after teamlist.Key) []Gain {
+	gains := []Gain{
+		workGain(before.Signer, after.Signer),
+		machineGain(before.Signer, after.Signer),
+		timeGain(before.End(), after.End()),
+		roleGain(before, after),
+	}
+	return slices.DeleteFunc(gains, func(gain Gain) bool { return gain == "" })
+}
+
+func roleGain(before, after teamlist.Key) Gain {
+	switch {
+	case after.Admin && !before.Admin:
+		return GainAdmin
+	case isFull(after.Signer) && !isFull(before.Signer):
+		return GainMember
+	}
+	return ""
+}
+
+func workGain(before, after wire.Signer) Gain {
+	switch {
+	case !before.Confined(): // the key could already run anything
+		return ""
+	case !after.Confined():
+		return GainAnything
+	case !containsAll(allowedWork(before.Limits), allowedWork(after.Limits)):
+		return GainWork
+	}
+	return ""
+}
+
+// allowedWork returns one comparable text for each thing that the limits allow.
+func allowedWork(limits *wire.SignerLimits) (work []string) {
+	for _, argv := range limits.Commands {
+		work = append(work, "command "+signerfile.FormatCommand(argv))
+	}
+	for _, script := range limits.Scripts {
+		work = append(work, "script "+script.SHA256)
+	}
+	for _, release := range limits.Releases {
+		work = append(work, "release "+release)
+	}
+	for _, dir := range limits.Fetch {
+		work = append(work, "fetch "+dir)
+	}
+	if limits.Files {
+		work = append(work, "files")
+	}
+	return work
+}
+
+func machineGain(before, after wire.Signer) Gain {
+	was := limitsOf(before).On
+	now := limitsOf(after).On
+	switch {
+	case len(was) == 0: // the key was not limited to some machines
+		return ""
+	case after.ViewsOnly(): // a viewer works on no machine
+		return ""
+	case len(now) == 0:
+		return GainAllMachines
+	case !containsAll(was, now):
+		return GainMachines
+	}
+	return ""
+}
+
+// timeGain compares two ends. The zero time means no end.
+func timeGain(before, after time.Time) Gain {
+	switch {
+	case before.IsZero():
+		return ""
+	case after.IsZero():
+		return GainNoEnd
+	case after.After(before):
+		return GainTime
+	}
+	return ""
+}
+
+func containsAll(set, subset []string) bool {
+	return !slices.ContainsFunc(subset, func(item string) bool { return !slices.Contains(set, item) })
+}

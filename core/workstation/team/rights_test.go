@@ -1,0 +1,74 @@
+package team
+
+import (
+	"slices"
+	"testing"
+	"time"
+
+	"fleet.example/fleet/core/protocol/teamlist"
+	"fleet.example/fleet/core/protocol/wire"
+)
+
+func limitedTo(limits wire.SignerLimits) teamlist.Key {
+	return teamlist.Key{Signer: wire.Signer{OrdersOnly: true, Limits: &limits}}
+}
+
+func TestGainsOfMember(t *testing.T) { // R46
+	type limits = wire.SignerLimits
+	id := [][]string{{"id"}}
+	june := wire.Time{Time: time.Date(2027, 6, 1, 0, 0, 0, 0, time.UTC)}
+	july := wire.Time{Time: june.AddDate(0, 1, 0)}
+	script := func(sum string) []wire.AllowedScript { return []wire.AllowedScript{{SHA256: sum}} }
+	student := limitedTo(limits{Commands: id, On: []string{"a"}, Until: june})
+	job := limitedTo(limits{Scripts: script("1")})
+	member := teamlist.Key{}
+	admin := teamlist.Key{Admin: true}
+	for name, test := range map[string]struct {
+		before, after teamlist.Key
+		want          []Gain
+	}{
+		"same limits":          {student, student, nil},
+		"same role":            {admin, admin, nil},
+		"narrowed":             {admin, student, nil},
+		"narrowed to a viewer": {student, limitedTo(limits{View: true, Until: june}), nil},
+		"promoted":             {member, admin, []Gain{GainAdmin}},
+		"no flags":             {student, member, []Gain{GainAnything, GainAllMachines, GainNoEnd, GainMember}},
+		"only --until":         {student, limitedTo(limits{Until: july}), []Gain{GainAnything, GainAllMachines, GainTime}},
+		"without --on":         {student, limitedTo(limits{Commands: id, Until: june}), []Gain{GainAllMachines}},
+		"without --until":      {student, limitedTo(limits{Commands: id, On: []string{"a"}}), []Gain{GainNoEnd}},
+		"another machine":      {student, limitedTo(limits{Commands: id, On: []string{"b"}, Until: june}), []Gain{GainMachines}},
+		"a command":            {job, student, []Gain{GainWork}},
+		"another script":       {job, limitedTo(limits{Scripts: script("2")}), []Gain{GainWork}},
+		"files":                {job, limitedTo(limits{Scripts: script("1"), Files: true}), []Gain{GainWork}},
+		"a release":            {job, limitedTo(limits{Scripts: script("1"), Releases: []string{"till"}}), []Gain{GainWork}},
+		"a directory":          {job, limitedTo(limits{Fetch: []string{"/srv"}}), []Gain{GainWork}},
+	} {
+		change := RightsChange{Before: []teamlist.Key{test.before}, After: []teamlist.Key{test.after}}
+		if got := change.Gains(); !slices.Equal(got, test.want) {
+			t.Errorf("%s, same key: got %q", name, got)
+		}
+		if got := change.LimitsFullKey(); got != (name == "narrowed") {
+			t.Errorf("%s: LimitsFullKey is %t", name, got)
+		}
+		test.after.Fingerprint = "laptop"
+		change.After = []teamlist.Key{test.before, test.after}
+		if got := change.Gains(); !slices.Equal(got, test.want) {
+			t.Errorf("%s, new key: got %q", name, got)
+		}
+	}
+}
+
+func TestGainsOfMemberWithDifferentKeys(t *testing.T) { // R46
+	full := func(fingerprint string) teamlist.Key {
+		return teamlist.Key{Signer: wire.Signer{Fingerprint: fingerprint}}
+	}
+	phone := limitedTo(wire.SignerLimits{View: true})
+	phone.Fingerprint = "phone"
+	before := []teamlist.Key{phone, full("desk")}
+	if got := (RightsChange{before, append(before, full("laptop"))}).Gains(); got != nil {
+		t.Errorf("a second full key gains %q", got)
+	}
+	if (RightsChange{before, []teamlist.Key{full("phone"), full("desk")}}).Gains() == nil {
+		t.Error("a key that loses its limits gains nothing")
+	}
+}
