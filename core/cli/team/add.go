@@ -162,7 +162,7 @@ func (opts *addOptions) changeList(ctx context.Context, c *command.Call, p *oper
 	if was.Member(opts.Name) == nil && slices.ContainsFunc(was.Former, func(f teamlist.Former) bool { return f.Name == opts.Name }) {
 		next += "\nIf the plane has locked " + opts.Name + ", run: " + opts.unlockHint(p.Team())
 	}
-	return next, editor.ReplaceList(ctx, list, true)
+	return next, editor.ReplaceList(ctx, list)
 }
 
 // unlockHint prefers an invitation, because a plain unlock gives the person the earlier role and keys back.

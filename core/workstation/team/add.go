@@ -103,7 +103,7 @@ func AddOwnKey(ctx context.Context, s Session, key wire.Signer) error {
 	case !v.Chained() && editor.RequireAdmin() == nil: // without a chain, the new computer can then sign lists too
 		list := v.List.Clone()
 		list.Member(name).Keys = append(list.Member(name).Keys, line)
-		return editor.ReplaceList(ctx, list, true)
+		return editor.ReplaceList(ctx, list)
 	}
 	err = editor.Add(name, teamdir.KindKey, line)
 	return editor.finishWrite(ctx, err)

@@ -14,6 +14,9 @@ import (
 // arrivalsFile holds a teamdir.Arrivals. The lock of the accepted state covers it.
 const arrivalsFile = "chain-arrivals.json"
 
+// damagedSuffix marks a record that could not be read.
+const damagedSuffix = ".damaged"
+
 // readArrivals returns the record for the stored state "a". Without a record, all files of that state count as having
 // arrived when it was stored. It sets an unreadable record aside, because that must not stop a removal.
 func readArrivals(state string, a *teamdir.Accepted) (*teamdir.Arrivals, error) {
@@ -21,7 +24,7 @@ func readArrivals(state string, a *teamdir.Accepted) (*teamdir.Arrivals, error) 
 	path := filepath.Join(state, arrivalsFile)
 	if durable.ReadJSON(path, arrivals) != nil {
 		arrivals = new(teamdir.Arrivals)
-		if err := durable.Rename(path, path+".damaged"); err != nil {
+		if err := durable.Rename(path, path+damagedSuffix); err != nil {
 			return nil, err
 		}
 	}

@@ -142,7 +142,7 @@ func Keep(ctx context.Context, s Session, fingerprints []string) error {
 	if len(list.Kept) == before {
 		return nil
 	}
-	if err := editor.ReplaceList(ctx, list, true); err != nil {
+	if err := editor.ReplaceList(ctx, list); err != nil {
 		return err
 	}
 	s.Notef("list %d keeps the keys%s", list.Number+1, WithGit(s.Plane.Team(), "; commit the directory"))

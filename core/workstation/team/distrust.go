@@ -18,6 +18,12 @@ func (r *Removal) distrust(ctx context.Context, editor *Editor, roster teamlist.
 		return err
 	}
 	s := editor.session
+	var choice depotChoice
+	if plan.ChoseDepot {
+		if choice, err = editor.reviewDepot(); err != nil {
+			return err
+		}
+	}
 	var kept []string
 	for _, list := range plan.Lists {
 		kept = append(kept, fmt.Sprintf("list %d: %s", list.Next.Number, strings.Join(differences(&list.Was.Roster, &list.Next.Roster), "; ")))
@@ -25,12 +31,16 @@ func (r *Removal) distrust(ctx context.Context, editor *Editor, roster teamlist.
 	noteAll(s, "The next list does this:", differences(&editor.Accepted.View.List.Roster, &plan.Roster))
 	noteAll(s, "fleet drops these changes by the keys:", plan.Dropped)
 	noteAll(s, "These changes by the keys stay, and you vouch for them:", append(kept, plan.Adopted...))
+	choice.explain(s)
 	if err := agree(); err != nil {
 		return err
 	}
 	replaced, err := editor.Distrust(plan)
 	if err != nil {
 		return listFault(err)
+	}
+	if err := choice.apply(s); err != nil {
+		return err
 	}
 	if err := editor.finishList(ctx, replaced, false); err != nil {
 		return err
@@ -97,4 +107,23 @@ func RepeatRemovals(ctx context.Context, s Session, confirm func() (bool, error)
 		return err
 	}
 	return editor.finishWrite(ctx, editor.RepeatRemovals())
+}
+
+// distrustUnchained writes the list of a removal with Distrust in a team without a chain.
+func (t *Editor) distrustUnchained(ctx context.Context, list teamdir.List) error {
+	choice, err := t.reviewDepot()
+	if err != nil {
+		return err
+	}
+	replaced, err := t.Writer.ReplaceList(list.Roster, false)
+	if err != nil {
+		return listFault(err)
+	}
+	if replaced.Settings {
+		choice.explain(t.session)
+		if err := choice.apply(t.session); err != nil {
+			return err
+		}
+	}
+	return t.finishList(ctx, replaced, false)
 }

@@ -160,14 +160,14 @@ func (t *Editor) Close() {
 	t.lock.Close()
 }
 
-// ReplaceList writes the next list. The entries whose signer may not sign any more would stop counting, so the editor
-// adopts them; unless "trust" is true, without their links. It names them in either case.
-func (t *Editor) ReplaceList(ctx context.Context, list teamdir.List, trust bool) error {
-	replaced, err := t.Writer.ReplaceList(list.Roster, trust)
+// ReplaceList writes the next list. The editor adopts and names the entries of keys that may no longer sign, because
+// these entries would stop counting.
+func (t *Editor) ReplaceList(ctx context.Context, list teamdir.List) error {
+	replaced, err := t.Writer.ReplaceList(list.Roster, true)
 	if err != nil {
 		return listFault(err)
 	}
-	return t.finishList(ctx, replaced, trust)
+	return t.finishList(ctx, replaced, true)
 }
 
 func listFault(err error) error {
@@ -183,8 +183,8 @@ func listFault(err error) error {
 
 // finishList accepts the list that the editor has written, and says what else it has changed.
 func (t *Editor) finishList(ctx context.Context, replaced teamdir.Replaced, trust bool) error {
-	if replaced.Settings && !trust { // this computer's settings replace them
-		if err := t.session.Plane.NoteForTeam(operator.TeamChange{Kind: operator.ChangePlane}, operator.DepotChange); err != nil {
+	if replaced.Settings && !trust { // the plane of this computer's login replaces the distrusted choice
+		if err := t.session.Plane.NoteForTeam(operator.TeamChange{Kind: operator.ChangePlane}); err != nil {
 			return err
 		}
 	}

@@ -43,8 +43,10 @@ func (r *Removal) RemoveFromList(ctx context.Context, s Session, agree func() er
 	case len(keys) == 0:
 	case r.Distrust && editor.Accepted.View.Chained():
 		err = r.distrust(ctx, editor, list.Roster, agree)
+	case r.Distrust:
+		err = editor.distrustUnchained(ctx, list)
 	default:
-		err = editor.ReplaceList(ctx, list, !r.Distrust)
+		err = editor.ReplaceList(ctx, list)
 	}
 	if err != nil || len(keys) == 0 {
 		return err

@@ -172,5 +172,5 @@ func ReplaceLostList(ctx context.Context, s Session, w Witnesses) error {
 	if err := editor.RequireAdmin(); err != nil {
 		return err
 	}
-	return editor.ReplaceList(ctx, editor.Accepted.View.List, true)
+	return editor.ReplaceList(ctx, editor.Accepted.View.List)
 }

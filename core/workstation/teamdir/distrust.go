@@ -18,6 +18,8 @@ type Distrust struct {
 	Lists []ListChange
 	// Adopted and Dropped describe the entries in force that the keys have signed or adopted.
 	Adopted, Dropped []string
+	// ChoseDepot means that the keys have chosen the team's depot, and the plan leaves it to the caller to keep or replace it.
+	ChoseDepot bool
 
 	keys    []string
 	adopts  []teamlist.Digest        // the earlier changes of stolen keys that the thief has removed
@@ -33,9 +35,12 @@ func (a *Accepted) PlanDistrust(roster teamlist.Roster) *Distrust {
 	d := &Distrust{Roster: roster, keys: a.endingKeys(&roster)}
 	var adopted, dropped []part
 	for _, p := range a.partsWhere(d.vouchesFor) {
-		if p.name == partLink {
+		switch p.name {
+		case partDepot:
+			d.ChoseDepot = true
+		case partLink:
 			dropped = append(dropped, p)
-		} else {
+		default:
 			adopted = append(adopted, p)
 		}
 	}
