@@ -63,7 +63,7 @@ func runAudience(ctx context.Context, e *env.Env, c *command.Call) error {
 		return err
 	}
 	name := m.Name
-	if p.Team().Chained() && c.Arg(0) != m.Name { // a team signs no name that only the plane has given
+	if p.Team().Mode().HasChain() && c.Arg(0) != m.Name { // a team signs no name that only the plane has given
 		known, err := p.Address(m.ID)
 		if err != nil {
 			return err

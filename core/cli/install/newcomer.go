@@ -106,7 +106,7 @@ func inheritedLabels(plane keyring.Admitter, old wire.Machine, name string) (map
 	}
 	labels := map[string]string{}
 	maps.Copy(labels, old.Labels)
-	if plane.Plane.Team().Chained() {
+	if plane.Plane.Team().Mode().HasChain() {
 		entry, err := plane.Plane.TeamEntry(old.ID)
 		if err != nil {
 			return nil, err

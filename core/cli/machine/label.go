@@ -104,7 +104,7 @@ func labelRequest(args []string) (wire.LabelRequest, error) {
 // noteEarlier keeps the labels that a machine's first signed label would void.
 func (l *labelling) noteEarlier(one *fanout.One, atPlane map[string]string) error {
 	entry, err := l.plane.TeamEntry(one.ID)
-	if err != nil || !l.plane.Team().Chained() || len(entry.GivenLabels()) > 0 {
+	if err != nil || !l.plane.Team().Mode().HasChain() || len(entry.GivenLabels()) > 0 {
 		return err
 	}
 	l.mu.Lock()

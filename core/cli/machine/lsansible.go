@@ -19,7 +19,7 @@ import (
 // Facts do not, because a machine could then put itself into a group that gets secrets.
 func printInventory(ctx context.Context, c *command.Call, p *operator.Plane, source machineSource) error {
 	var selector string
-	if filtered, is := source.(filteredMachines); is && p.Team().Chained() {
+	if filtered, is := source.(filteredMachines); is && p.Team().Mode().HasChain() {
 		selector = filtered.filter.Selector
 		filtered.filter.Selector = ""
 		source = filtered
@@ -32,7 +32,7 @@ func printInventory(ctx context.Context, c *command.Call, p *operator.Plane, sou
 	if err != nil {
 		return err
 	}
-	if p.Team().Chained() {
+	if p.Team().Mode().HasChain() {
 		if err := useEntries(c, p, list.Machines); err != nil {
 			return err
 		}

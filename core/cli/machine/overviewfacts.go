@@ -111,7 +111,7 @@ func (s *survey) readTeam(ctx context.Context) error {
 			s.Team.LastRemoval = former.At
 		}
 	}
-	if v.Chained() {
+	if v.Mode().HasChain() {
 		s.Team.Forked = slices.ContainsFunc(v.Chain.Sides, func(side teamdir.Side) bool { return v.Chain.Withheld || !v.List.IsFormer(side.Signer) })
 		s.Team.KeyAdvice = dirs.TeamKeyAdvice(v)
 		s.Team.Unsealed = len(v.Chain.Unsealed)

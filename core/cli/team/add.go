@@ -1,6 +1,7 @@
 package team
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"reflect"
@@ -125,13 +126,10 @@ func (opts *addOptions) run(ctx context.Context, e *env.Env, c *command.Call) er
 
 // checkInvite finds the usual mistakes before anything changes.
 func (opts *addOptions) checkInvite(v *teamdir.View) error {
-	switch {
-	case opts.invite == "":
+	if opts.invite == "" {
 		return nil
-	case !v.Chained():
-		return fault.New(fault.Refused, "team_not_upgraded", "--invite needs a team whose lists form a chain").WithHint("fleet team upgrade")
 	}
-	return checkInvitePath(opts.invite)
+	return cmp.Or(v.Mode().RequireChain("--invite"), checkInvitePath(opts.invite))
 }
 
 // changeList writes the next list, unless it would be the same. It returns what the person does next.
@@ -167,7 +165,7 @@ func (opts *addOptions) changeList(ctx context.Context, c *command.Call, p *oper
 
 // unlockHint prefers an invitation, because a plain unlock gives the person the earlier role and keys back.
 func (opts *addOptions) unlockHint(v *teamdir.View) string {
-	if v.Upgraded() {
+	if v.Mode().IsUpgraded() {
 		return team.InviteCommand(opts.Name)
 	}
 	return "fleet person unlock " + opts.Name

@@ -72,7 +72,7 @@ func (opts *addKeyOptions) run(ctx context.Context, e *env.Env, c *command.Call)
 		return err
 	}
 	if !c.WantsJSON() {
-		if holder, _ := p.Team().Holder(keys[0].Fingerprint); p.Team().Chained() && holder != nil && holder.Admin {
+		if holder, _ := p.Team().Holder(keys[0].Fingerprint); p.Team().Mode().HasChain() && holder != nil && holder.Admin {
 			c.Notef("An added key signs no list of members. To allow that, run: fleet team add %s", command.Quote(holder.Name, "--key", opts.file))
 		}
 	}
@@ -83,7 +83,7 @@ func (opts *addKeyOptions) checkInvite(v *teamdir.View) error {
 	switch {
 	case opts.invite == "":
 		return nil
-	case !v.InDepot():
+	case !v.Mode().InDepot():
 		return fault.Usagef("--invite needs a team whose directory the depot keeps").WithHint("omit it, and check the directory out on the new computer")
 	}
 	return checkInvitePath(opts.invite)
@@ -99,7 +99,7 @@ func (opts *addKeyOptions) inviteComputer(ctx context.Context, c *command.Call, 
 		}
 		file.explain(c)
 	case c.WantsJSON():
-	case v.InDepot():
+	case v.Mode().InDepot():
 		c.Notef("The new computer needs an invitation: fleet team add-key %s --invite %s", command.Quote(opts.file), team.NewInviteFile("laptop"))
 	default:
 		c.Notef("Commit the directory. On the new computer, run in a checkout of it:\n  fleet team use . %s", v.Confirmation())

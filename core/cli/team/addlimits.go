@@ -29,7 +29,7 @@ func (opts *addOptions) checkLimits(p *operator.Plane, keys []wire.Signer) error
 		if opts.Admin {
 			return fault.Usagef("--admin excludes --on, --allow-fetch and --view")
 		}
-		if err := operator.RequireUpgraded(p.Team(), "a key with --on, --allow-fetch or --view"); err != nil {
+		if err := p.Team().Mode().RequireUpgraded("a key with --on, --allow-fetch or --view"); err != nil {
 			return err
 		}
 	}
@@ -45,7 +45,7 @@ func (opts *addOptions) checkLimits(p *operator.Plane, keys []wire.Signer) error
 			return fault.Usagef("a limited key cannot log in as %s, who also has a key with all rights", opts.Name).WithHint("give the limited key a name of its own")
 		}
 	}
-	return operator.RequireUpgraded(p.Team(), "--invite for a limited key")
+	return p.Team().Mode().RequireUpgraded("--invite for a limited key")
 }
 
 // limitToMachines applies --on.
@@ -131,7 +131,7 @@ func (opts *addOptions) confirmWidening(ctx context.Context, c *command.Call, ch
 // updatePlane gives a member who can log in already the role and the limits of the list.
 func (opts *addOptions) updatePlane(ctx context.Context, c *command.Call, p *operator.Plane, change team.RightsChange) error {
 	demote := (opts.AdminSet && !opts.Admin) || change.LimitsFullKey()
-	if !p.Team().Upgraded() || opts.invite != "" && !demote { // the invitation does the rest
+	if !p.Team().Mode().IsUpgraded() || opts.invite != "" && !demote { // the invitation does the rest
 		return nil
 	}
 	client, err := ask.Connect(c)

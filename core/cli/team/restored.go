@@ -249,7 +249,7 @@ func (r *restoredServer) sendList(ctx context.Context) error {
 	}
 	v := r.plane.Team()
 	state, err := r.depot.TeamState(ctx, v.List.Team)
-	if err == nil && v.Chained() && state.List != string(v.Chain.Pin) {
+	if err == nil && v.Mode().HasChain() && state.List != string(v.Chain.Pin) {
 		return fault.New(fault.Refused, "depot_refused", "the depot has not taken the team's list, so the server stays closed").WithHint("fleet team status says more")
 	}
 	return operator.DepotFault(err)

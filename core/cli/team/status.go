@@ -63,10 +63,10 @@ type teamDoc struct {
 func describeTeam(c *command.Call, p *operator.Plane) (teamDoc, error) {
 	v := p.Team()
 	doc := teamDoc{Schema: schemaTeam, Dir: v.Dir, Plane: p.URL(), List: v.List.Number, Admin: v.ListSigner, People: v.People, Ignored: v.Problems}
-	if v.Chained() {
+	if v.Mode().HasChain() {
 		doc.Pin = v.Chain.Pin
 		doc.Fork = v.Chain.Sides
-		doc.InDepot = v.InDepot()
+		doc.InDepot = v.Mode().InDepot()
 		doc.Unstored = team.Unstored(operator.DirsOf(c.Getenv), v)
 	}
 	machines, err := operator.DirsOf(c.Getenv).TeamMachines(v)
@@ -156,14 +156,14 @@ func (doc teamDoc) print(c *command.Call, v *teamdir.View) error {
 		c.Stdout.Printf("ignored: %s\n", problem)
 	}
 	switch {
-	case v.Chained():
+	case v.Mode().HasChain():
 		printChain(c, v)
 	case v.Behind && operator.Exists(v.Dir):
 		c.Stdout.Printf("Update your copy of the directory. If another administrator's list has won a merge, run fleet team forget, and join again.\n")
 	case !v.Behind && len(doc.Ignored) > 0:
 		c.Stdout.Printf("Update your copy of the directory. To write the entries that this computer has accepted, run: fleet team save --all\n")
 	}
-	if !v.Chained() {
+	if !v.Mode().HasChain() {
 		c.Stdout.Printf("Machines do not verify this team's lists. An administrator changes that with: fleet team upgrade\n")
 	}
 	if doc.Unstored > 0 {

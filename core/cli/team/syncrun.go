@@ -140,7 +140,7 @@ func (s *syncRun) sendToDepot(ctx context.Context) error {
 	defer key.Close()
 	defer client.Close()
 	sign := func(message []byte) ([]byte, error) { return key.Sign(message, wire.NamespaceDepotTeam) }
-	if s.plane.Team().InDepot() && !s.opts.TakeOver {
+	if s.plane.Team().Mode().InDepot() && !s.opts.TakeOver {
 		if needed, err := s.needsBareList(ctx, client); !needed {
 			return err
 		}

@@ -52,7 +52,7 @@ func runUpgrade(ctx context.Context, e *env.Env, c *command.Call, opts *syncOpti
 	syncErr := opts.RunOnAll(ctx, e, p)
 	switch {
 	case c.WantsJSON():
-	case p.Team().InDepot():
+	case p.Team().Mode().InDepot():
 		c.Notef("Commit and push the directory one last time. After one more pull, your colleagues need no git.")
 		c.Notef("Give each CI job this version of fleet, and the file from: fleet team add NAME --invite FILE")
 	default:

@@ -105,7 +105,7 @@ func (opts *useOptions) run(ctx context.Context, c *command.Call) error {
 	case p.Key() == "":
 	case key == nil:
 		next = "Your key " + p.Key() + " is not in the team, so machines refuse your orders. Ask an administrator to add it, and then run this command again."
-	case !key.Limited && !v.Behind && !(v.Chained() && v.Chain.Withheld):
+	case !key.Limited && !v.Behind && !v.WithholdsList():
 		if err := team.AddComputer(ctx, teamcall.Session(c, p, "")); err != nil {
 			return err
 		}

@@ -15,7 +15,7 @@ import (
 // variable. It signs only work that it could have written, and so counts as the author.
 func (p *Plan) nameAuthors(addressees []*Addressee) error {
 	team := p.by.Plane.Team()
-	if !team.Chained() {
+	if !team.Mode().HasChain() {
 		return nil
 	}
 	public, err := p.by.Key.PublicKey()

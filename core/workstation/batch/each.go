@@ -224,7 +224,7 @@ func knownName(p *operator.Plane, m fanout.Machine) (string, error) {
 	if err != nil {
 		return "", err
 	}
-	if known.Name == "" && m.Link != nil && !p.Team().Chained() { // a team says which names of links are confirmed
+	if known.Name == "" && m.Link != nil && !p.Team().Mode().HasChain() { // a team says which names of links are confirmed
 		known.Name = m.Link.Name
 	}
 	if known.Name == "" || known.Name != m.Name {

@@ -109,7 +109,7 @@ func (c *Client) freeOfColleague(ctx context.Context, of *wire.Batch) (freed int
 
 // needsNoRetry does not count a team's cancelled batch, because a colleague has no other copy of its files.
 func (f *Finder) needsNoRetry(b wire.Batch) bool {
-	if f.Plane.Team().Chained() {
+	if f.Plane.Team().Mode().HasChain() {
 		return b.State == wire.BatchDone && b.Counts.Succeeded == b.Counts.All
 	}
 	return b.State == wire.BatchCancelled || b.State == wire.BatchDone && b.Counts.Succeeded+b.Counts.States[wire.OrderCancelled] == b.Counts.All
@@ -126,7 +126,7 @@ func (c *Client) TryToFree(ctx context.Context, only string) {
 // a batch that has failed. In a team, the batch must have ended before this command. It returns the number of uploads
 // that it has freed for a whole batch.
 func (c *Client) FreeCancelled(ctx context.Context, found *Found) (freed int, err error) {
-	if found.Batch != nil && found.Batch.EndedAt == nil && c.Plane.Team().Chained() {
+	if found.Batch != nil && found.Batch.EndedAt == nil && c.Plane.Team().Mode().HasChain() {
 		return 0, nil
 	}
 	if found.Batch == nil {

@@ -184,7 +184,7 @@ func (a *Addressee) grantIn(room depot.Reservation) (wire.DepotGrant, error) {
 
 // checkLatestList sets lacksList. The orders still run, because each machine judges their signer by its own list.
 func (c *Client) checkLatestList(ctx context.Context, addressees []*Addressee) {
-	if v := c.Plane.Team(); c.lacksList || !v.Chained() || v.Chain.Withheld { // addLists reports a withheld list
+	if v := c.Plane.Team(); c.lacksList || !v.Mode().HasChain() || v.Chain.Withheld { // addLists reports a withheld list
 		return
 	}
 	ids := make([]string, len(addressees))
@@ -205,14 +205,14 @@ func (c *Client) outputReaders() []string {
 	v := c.Plane.Team()
 	switch {
 	case v == nil || c.lacksList:
-	case v.Chained():
+	case v.Mode().HasChain():
 		others = append([]string{v.Chain.Key}, v.Chain.Unsealed...)
 	default:
 		others = v.Readers()
 	}
 	others = slices.DeleteFunc(others, func(r string) bool { return r == own })
 	readers := append([]string{own}, others...)
-	if len(others) == 0 || v.Chained() {
+	if len(others) == 0 || v.Mode().HasChain() {
 		readers = depot.AcceptCompression(readers)
 	}
 	if len(readers) > wire.MaxDepotReaders {

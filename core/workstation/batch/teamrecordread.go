@@ -45,7 +45,7 @@ type TeamRecords struct {
 
 // TeamRecords returns the records in a depot, or nil unless the plane's team has a chain. d may be nil.
 func (f *Finder) TeamRecords(d *operator.Depot) *TeamRecords {
-	if !f.Plane.Team().Chained() || d == nil {
+	if !f.Plane.Team().Mode().HasChain() || d == nil {
 		return nil
 	}
 	return &TeamRecords{progress: f.Progress, team: f.Plane.Team(), depot: d, records: map[string][]*teamRecord{}, kept: map[string]int{}}

@@ -33,7 +33,7 @@ type recordDraft struct {
 // as long as the plane keeps the batch.
 func (p *Plan) extraFileLife(expires time.Time) time.Duration {
 	uploads := slices.ContainsFunc(p.request.Jobs, func(j Job) bool { return len(j.Work.Files) > 0 && j.KeptFiles == nil })
-	if !uploads || !p.by.Plane.Team().Chained() {
+	if !uploads || !p.by.Plane.Team().Mode().HasChain() {
 		return 0
 	}
 	const clocksDiffer = 2 * time.Hour
@@ -43,7 +43,7 @@ func (p *Plan) extraFileLife(expires time.Time) time.Duration {
 // draftTeamRecords writes the record of each job that has room in the depot of a team with a chain.
 func (p *Plan) draftTeamRecords(now time.Time) error {
 	team := p.by.Plane.Team()
-	if !team.Chained() {
+	if !team.Mode().HasChain() {
 		return nil
 	}
 	for i := range p.request.Jobs {
@@ -71,7 +71,7 @@ func (p *Plan) draftTeamRecords(now time.Time) error {
 func (p *Plan) teamRecordOf(job *Job, sample *wire.Order, now time.Time) (*teamRecord, error) {
 	m := &teamRecord{Schema: schemaRecord, Team: string(p.by.Plane.Team().Chain.Identity), ExpiresAt: sample.ExpiresAt.Time, Upload: job.shared}
 	m.Submission = Submission{Batch: p.request.Batch, At: now, FirstOrder: job.FirstOrder, Order: sample.ID, Filter: job.Filter, Work: job.Work}
-	if p.by.Plane.Team().Upgraded() {
+	if p.by.Plane.Team().Mode().IsUpgraded() {
 		m.Author = sample.Author()
 	}
 	job.Values.addDigests(&m.Submission)

@@ -251,7 +251,7 @@ func (s *Selection) listed(ctx context.Context, c *command.Call) ([]Machine, err
 			return nil, fault.New(fault.NotFound, wire.CodeNotFound, "no machine matches %q", pattern).WithHint("fleet ls lists the machines")
 		}
 	}
-	if p.Team().InDepot() && slices.ContainsFunc(list, func(m wire.MachinePlace) bool { return !p.HasLink(m.ID) }) {
+	if p.Team().Mode().InDepot() && slices.ContainsFunc(list, func(m wire.MachinePlace) bool { return !p.HasLink(m.ID) }) {
 		operator.FetchTeam(c) // the planes of one command share their links
 	}
 	machines, err := WithLinks(p, list)

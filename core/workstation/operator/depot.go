@@ -176,7 +176,7 @@ func DepotAt(c *command.Call, place depot.Location) (*Depot, error) {
 		return nil, err
 	}
 	d := &Depot{Route: depot.Route{Proxy: proxy.FromEnv(c.Getenv)}, Key: key, place: place}
-	if p, err := KnownPlane(c); err == nil && p.Team().Chained() { // a depot also works without a plane
+	if p, err := KnownPlane(c); err == nil && p.Team().Mode().HasChain() { // a depot also works without a plane
 		if err := d.addTeam(c, p); err != nil {
 			return nil, err
 		}

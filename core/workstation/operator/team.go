@@ -31,7 +31,7 @@ const (
 
 // TeamFile returns the name of one of these files for a team.
 func TeamFile(v *teamdir.View, name string) string {
-	if v.Chained() {
+	if v.Mode().HasChain() {
 		return ChainPrefix + name
 	}
 	return name

@@ -170,9 +170,9 @@ func (p *Plane) follow(c *command.Call, call *CallState, v *teamdir.View) error 
 // noteForm keeps teamChainedFile true.
 func (p *Plane) noteForm(v *teamdir.View) error {
 	switch file := p.file(teamChainedFile); {
-	case v.Chained() == Exists(file):
+	case v.Mode().HasChain() == Exists(file):
 		return nil
-	case v.Chained():
+	case v.Mode().HasChain():
 		return durable.WriteFile(file, nil, 0o600)
 	default:
 		return durable.Remove(file)

@@ -29,7 +29,7 @@ func (p *Plane) OrPull(f *fault.Error) *fault.Error {
 
 // FollowsDepot reports whether this computer gets its team's directory from the depot.
 func (p *Plane) FollowsDepot() bool {
-	return p.Team().InDepot() && Exists(filepath.Join(p.team.state, TeamLedgerFile))
+	return p.Team().Mode().InDepot() && Exists(filepath.Join(p.team.state, TeamLedgerFile))
 }
 
 // CheckNotWithheld returns an error if the depot is this computer's carrier, and any machine of the team has confirmed a later

@@ -57,7 +57,7 @@ func FetchTeam(c *command.Call) {
 // PlaneWithLink is like CurrentPlane, but first looks in the depot if a machine has no link.
 func PlaneWithLink(c *command.Call, machine string) (*Plane, error) {
 	p, err := CurrentPlane(c)
-	if err != nil || !p.Team().InDepot() || p.HasLink(machine) {
+	if err != nil || !p.Team().Mode().InDepot() || p.HasLink(machine) {
 		return p, err
 	}
 	FetchTeam(c)

@@ -18,7 +18,7 @@ const maxHalvesFile = 1 << 20 // bytes
 
 // TeamHalves returns the private halves of a team's present and earlier keys that this computer has. v can be nil.
 func (d Dirs) TeamHalves(v *teamdir.View) (halves []*depot.Key, err error) {
-	if !v.Chained() {
+	if !v.Mode().HasChain() {
 		return nil, nil
 	}
 	state, err := d.TeamState(v.List.Team)
@@ -67,10 +67,10 @@ func (d Dirs) KeepTeamHalves(a *teamdir.Accepted) error {
 // or if the team has no key.
 func (d Dirs) TeamKeyAdvice(v *teamdir.View) string {
 	halves, _ := d.TeamHalves(v) // a computer that cannot read them lacks them
-	if !v.Chained() || slices.ContainsFunc(halves, func(k *depot.Key) bool { return k.Reader() == v.Chain.Key }) {
+	if !v.Mode().HasChain() || slices.ContainsFunc(halves, func(k *depot.Key) bool { return k.Reader() == v.Chain.Key }) {
 		return ""
 	}
-	if v.InDepot() {
+	if v.Mode().InDepot() {
 		return "this computer lacks the team's key, which opens releases, images and earlier output; a limited key never gets it; a full member runs fleet team save, and gets it with a colleague's next command"
 	}
 	own, err := d.DepotKey()

@@ -25,7 +25,7 @@ const maxGiven = 256 << 20 // bytes
 // have no right that the checkout lacks, so they can end before Team().List. It fails if there are no such lists.
 func (p *Plane) TeamLists() (*teamlist.InForce, error) {
 	v := p.Team()
-	if !v.Chained() {
+	if !v.Mode().HasChain() {
 		return nil, nil
 	}
 	if v.Chain.Withheld {
@@ -53,7 +53,7 @@ func (p *Plane) TeamForMachines() (*signerfile.TeamList, error) {
 	if v == nil {
 		return nil, nil
 	}
-	if !v.Chained() {
+	if !v.Mode().HasChain() {
 		return new(teamdir.ForMachines(v)), nil
 	}
 	inForce, err := p.TeamLists()
@@ -74,12 +74,4 @@ func TeamUndecided(v *teamdir.View) error {
 	return fault.New(fault.Refused, "team_list_older", "%s does not have list %d, which this computer has accepted", v.Dir, v.List.Number).
 		WithHint("if your checkout is old, pull\nif somebody has reverted the list, run: fleet team save --all\n"+
 			"if the team has rejected the list, run fleet team forget, and then: fleet team use %s --team-pin PIN", command.Quote(v.Dir))
-}
-
-// RequireUpgraded returns an error unless the team can use a feature that older command lines would misread.
-func RequireUpgraded(v *teamdir.View, feature string) error {
-	if v.Upgraded() {
-		return nil
-	}
-	return fault.New(fault.Refused, "team_not_upgraded", "%s needs a team that is upgraded", feature).WithHint("as an administrator, run: fleet team upgrade")
 }

@@ -25,7 +25,7 @@ func checkSetUp(client *batch.Client) error {
 	switch team := client.Plane.Team(); {
 	case team == nil:
 		return fault.New(fault.Refused, "no_team", "releases need a team, also for one person").WithHint("fleet team init DIR")
-	case !team.Chained():
+	case !team.Mode().HasChain():
 		return fault.New(fault.Refused, "team_not_upgraded", "releases need a team that is upgraded").WithHint("fleet team upgrade")
 	case client.Depot == nil:
 		return fault.New(fault.Refused, "no_depot", "releases need a depot").WithHint("fleet help depot")

@@ -12,7 +12,6 @@ import (
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/workstation/batch"
-	"fleet.example/fleet/core/workstation/operator"
 )
 
 // Draft is a version as a command line gives it.
@@ -32,7 +31,7 @@ const codeDiffers = "version_differs"
 func (b *Book) CheckDraft(ctx context.Context, draft Draft) error {
 	r := b.Release(draft.Name)
 	if !draft.Job.Work.Window.IsZero() { // an older fleet would catch up without the window
-		if err := operator.RequireUpgraded(b.shelf.team, "--window in a release"); err != nil {
+		if err := b.shelf.team.Mode().RequireUpgraded("--window in a release"); err != nil {
 			return err
 		}
 	}

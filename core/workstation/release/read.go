@@ -48,7 +48,7 @@ func readReleases(ctx context.Context, client *batch.Client, s *shelf, names []s
 	keys := newRights(accepted.Keys, client.Plane.Team().List.Former, listedKeys(accepted), now)
 	var releases []*Release
 	for _, name := range slices.Compact(slices.Sorted(slices.Values(names))) {
-		r := &Release{Name: name, machines: machines, rights: keys, rings: client.Plane.Team().Upgraded(), planeHasRings: report.Rings}
+		r := &Release{Name: name, machines: machines, rights: keys, rings: client.Plane.Team().Mode().IsUpgraded(), planeHasRings: report.Rings}
 		r.addObjects(objects)
 		if err := readVersions(ctx, client, s, r); err != nil {
 			return nil, err

@@ -83,9 +83,9 @@ func Accept(ctx context.Context, dirs operator.Dirs, id, dir, pin string) (*team
 				WithHint("to take the pin's side, first run: fleet team forget %s", printable.Shell(dir))
 		case err != nil:
 			return err
-		case next.View.Chained() && !chained:
+		case next.View.Mode().HasChain() && !chained:
 			return errChained
-		case chained && !next.View.Chained():
+		case chained && !next.View.Mode().HasChain():
 			return fmt.Errorf("%s has changed while fleet read it", dir)
 		}
 		if chained {
@@ -106,7 +106,7 @@ func Accept(ctx context.Context, dirs operator.Dirs, id, dir, pin string) (*team
 	upgraded := accepted
 	accepted = teamdir.Accepted{}
 	err = durable.UpdateJSON(ctx, chainFile, &accepted, func() error {
-		if !accepted.View.Chained() {
+		if !accepted.View.Mode().HasChain() {
 			accepted = upgraded
 		}
 		return follow(true)
@@ -135,7 +135,7 @@ func writeDerived(dirs operator.Dirs, state string, a *teamdir.Accepted) error {
 	if err := writeState(state, operator.TeamFile(&a.View, operator.TeamMachinesFile), a.All()); err != nil {
 		return err
 	}
-	if a.View.Chained() {
+	if a.View.Mode().HasChain() {
 		if err := writeChain(dirs, state, a); err != nil {
 			return err
 		}

@@ -100,7 +100,7 @@ func AddOwnKey(ctx context.Context, s Session, key wire.Signer) error {
 	case v.List.IsFormer(key.Fingerprint):
 		return fault.New(fault.Refused, wire.CodeConflict, "an administrator has removed the key %s from the team", key.Fingerprint).
 			WithHint("create a new key with ssh-keygen -t ed25519")
-	case !v.Chained() && editor.RequireAdmin() == nil: // without a chain, the new computer can then sign lists too
+	case !v.Mode().HasChain() && editor.RequireAdmin() == nil: // without a chain, the new computer can then sign lists too
 		list := v.List.Clone()
 		list.Member(name).Keys = append(list.Member(name).Keys, line)
 		return editor.ReplaceList(ctx, list)

@@ -50,7 +50,7 @@ func recordArrivals(state string, was, next *teamdir.Accepted) error {
 
 // StateAt returns what this computer had accepted of a team at a time. It accepts nothing new.
 func StateAt(dirs operator.Dirs, v *teamdir.View, t time.Time) (*teamdir.Accepted, error) {
-	if !v.Chained() {
+	if !v.Mode().HasChain() {
 		return nil, errSinceWithoutChain()
 	}
 	state, err := dirs.TeamState(v.List.Team)

@@ -6,7 +6,6 @@ import (
 	"slices"
 	"sync"
 
-	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/protocol/teamlist"
 	"fleet.example/fleet/core/protocol/wire"
 )
@@ -121,8 +120,8 @@ func (c confirmations) otherSide() (machines []string) {
 
 // Keep writes a list that leaves these keys where they are. That gives them no right.
 func Keep(ctx context.Context, s Session, fingerprints []string) error {
-	if !s.Plane.Team().Chained() {
-		return fault.New(fault.Refused, wire.CodeConflict, "--keep needs a team whose lists form a chain").WithHint("as an administrator, run: fleet team upgrade")
+	if err := s.Plane.Team().Mode().RequireChain("--keep"); err != nil {
+		return err
 	}
 	editor, err := Edit(ctx, s)
 	if err != nil {

@@ -90,7 +90,7 @@ func noteAll(s Printer, heading string, lines []string) {
 // RepeatRemovals signs the removals again that this computer has accepted from a key that has left since. They can be
 // a thief's, so it names them first, and signs only if confirm() returns true.
 func RepeatRemovals(ctx context.Context, s Session, confirm func() (bool, error)) error {
-	if v := s.Plane.Team(); !v.Chained() || len(v.Problems) == 0 || v.Behind || v.Chain.Withheld {
+	if v := s.Plane.Team(); !v.Mode().HasChain() || len(v.Problems) == 0 || v.Behind || v.Chain.Withheld {
 		return nil
 	}
 	editor, err := Edit(ctx, s)

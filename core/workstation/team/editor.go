@@ -82,7 +82,7 @@ func OpenEditor(ctx context.Context, s Session) (*Editor, error) {
 func (t *Editor) checkDecided() error {
 	v := &t.Accepted.View
 	switch {
-	case v.Chained() && (v.Behind || v.Chain.Withheld):
+	case v.Mode().HasChain() && (v.Behind || v.Chain.Withheld):
 		return operator.TeamUndecided(v)
 	case v.Behind:
 		return fault.New(fault.Refused, "team_list_older", "it does not have list %d, which this computer has accepted", v.List.Number).
@@ -118,7 +118,7 @@ func (t *Editor) reread(ctx context.Context) (err error) {
 		return err
 	}
 	t.Computer = computer.Reader()
-	if chain := t.Accepted.View.Chain; chain != nil && chain.Carrier == teamlist.CarrierDepot {
+	if t.Accepted.View.WantsDepot() {
 		t.Writing = t.outbox.Add
 	}
 	if t.Halves, err = dirs.TeamHalves(&t.Accepted.View); err != nil {
@@ -131,7 +131,7 @@ func (t *Editor) reread(ctx context.Context) (err error) {
 func (s Session) accept(ctx context.Context) (*teamdir.Accepted, error) {
 	v := s.Plane.Team()
 	lastRead := cmp.Or(s.LastRead, new(atomic.Pointer[teamdir.Accepted]))
-	if last := lastRead.Load(); last != nil && &last.View == v && v.InDepot() && v.Stamp == teamdir.Stamp(v.Dir) {
+	if last := lastRead.Load(); last != nil && &last.View == v && v.Mode().InDepot() && v.Stamp == teamdir.Stamp(v.Dir) {
 		return last, nil
 	}
 	accepted, err := Accept(ctx, s.Dirs, v.List.Team, v.Dir, "")
@@ -195,13 +195,13 @@ func (t *Editor) finishList(ctx context.Context, replaced teamdir.Replaced, trus
 	if err := checkAccepted(&t.Accepted.View, replaced.List); err != nil || t.session.Quiet {
 		return err
 	}
-	if (trust || !t.Accepted.View.Chained()) && len(replaced.Adopted) > 0 { // a plan of distrust has named them
+	if (trust || !t.Accepted.View.Mode().HasChain()) && len(replaced.Adopted) > 0 { // a plan of distrust has named them
 		t.session.Notef("you now vouch for the entries that the key had signed: %s", machineLabels(replaced.Adopted))
 	}
 	if len(replaced.Dropped) > 0 {
 		t.session.Notef("dropped the links and pins that the key had chosen; add each again with fleet trust and fleet host link: %s", machineLabels(replaced.Dropped))
 	}
-	if v := &t.Accepted.View; v.Chained() {
+	if v := &t.Accepted.View; v.Mode().HasChain() {
 		notePinsToRenew(t.session, &before, v)
 	}
 	return nil
@@ -209,7 +209,7 @@ func (t *Editor) finishList(ctx context.Context, replaced teamdir.Replaced, trus
 
 // checkAccepted returns an error unless the list that the editor has written is in force.
 func checkAccepted(v *teamdir.View, written teamlist.Digest) error {
-	if !v.Chained() || v.Chain.Pin == written {
+	if !v.Mode().HasChain() || v.Chain.Pin == written {
 		return nil
 	}
 	return fault.New(fault.Refused, "team_invalid", "fleet has written the next list, but cannot accept it, so the change is not in force").
@@ -241,7 +241,7 @@ func notePinsToRenew(s Printer, before *teamdir.List, v *teamdir.View) {
 		case len(person.Readers) > 0:
 		case slices.ContainsFunc(person.Keys, func(k teamdir.Key) bool { return k.Limited }):
 			s.Notef("  %s has an earlier pin in an invitation or in FLEET_TEAM_PIN; for a new invitation: %s", person.Name, InviteCommand(person.Name))
-		case v.InDepot():
+		case v.Mode().InDepot():
 			s.Notef("  %s has no computer in the team yet, and needs a new invitation: %s", person.Name, InviteCommand(person.Name))
 		default:
 			s.Notef("  %s has no computer in the team yet: send it, for fleet team use --team-pin", person.Name)

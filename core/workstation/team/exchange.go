@@ -70,7 +70,7 @@ func outboxIn(state string) teamdir.Outbox {
 
 // Unstored returns the number of files that this computer has written, and the depot does not have yet.
 func Unstored(dirs operator.Dirs, v *teamdir.View) int {
-	if !v.InDepot() {
+	if !v.Mode().InDepot() {
 		return 0
 	}
 	state, err := dirs.TeamState(v.List.Team)
@@ -90,7 +90,7 @@ func IsUnstoredList(dirs operator.Dirs, list *teamlist.Signed) bool {
 // depot is the team's carrier. No Editor may be open.
 func Exchange(ctx context.Context, s Session) error {
 	v := s.Plane.Team()
-	if !v.InDepot() {
+	if !v.Mode().InDepot() {
 		return nil
 	}
 	at := v.Settings.Depot.Place()
@@ -99,7 +99,7 @@ func Exchange(ctx context.Context, s Session) error {
 		at = *chosen
 	}
 	err := ExchangeAt(ctx, s, at)
-	if now := s.Plane.Team(); now.InDepot() && *now.Settings.Depot != *v.Settings.Depot { // a colleague has moved the team
+	if now := s.Plane.Team(); now.Mode().InDepot() && *now.Settings.Depot != *v.Settings.Depot { // a colleague has moved the team
 		return ExchangeAt(ctx, s, now.Settings.Depot.Place())
 	}
 	return err

@@ -80,7 +80,7 @@ func ReportedRemains(ctx context.Context, s Session, client *planeclient.Client)
 		return r, err
 	}
 	where := func(former teamlist.Former) FormerKey { return whereAccepted(former, names, reports, time.Now()) }
-	if v.Chained() {
+	if v.Mode().HasChain() {
 		inForce, _ := s.Plane.TeamLists() // without lists, nothing is confirmed
 		confirmed := confirmations{inForce: inForce, names: names, addresses: map[string]string{}, reports: reports}
 		for id, report := range reports {
@@ -125,7 +125,9 @@ func isOnlyOwner(person wire.Person, all []wire.Person) bool {
 }
 
 // CanRemain reports whether a team can have a removal that is not done. v can be nil.
-func CanRemain(v *teamdir.View) bool { return v != nil && (v.Chained() || len(v.List.Former) > 0) }
+func CanRemain(v *teamdir.View) bool {
+	return v != nil && (v.Mode().HasChain() || len(v.List.Former) > 0)
+}
 
 // GoesWith reports whether a key at the plane is a former key, or was added with one. An added key stays if the team has it
 // in its own right, or has kept it.
@@ -211,12 +213,12 @@ func WithDepot(ctx context.Context, s Session, keys []FormerKey) []FormerKey {
 	defer client.Close()
 	refused, _ := client.FormerKeys(ctx, v.List.Team) // a depot that does not answer confirms nothing
 	var state depot.TeamState
-	if v.Chained() {
+	if v.Mode().HasChain() {
 		state, _ = client.TeamState(ctx, v.List.Team)
 	}
 	inForce, _ := s.Plane.TeamLists()
 	for _, former := range v.List.Former {
-		confirmed := slices.Contains(refused, former.Fingerprint) && (!v.Chained() || listRemoves(inForce, state.List, former))
+		confirmed := slices.Contains(refused, former.Fingerprint) && (!v.Mode().HasChain() || listRemoves(inForce, state.List, former))
 		inSigners := slices.Contains(state.InSigners, former.Fingerprint) && !slices.Contains(v.List.Kept, former.Fingerprint)
 		if confirmed && !inSigners {
 			continue
@@ -234,7 +236,7 @@ func WithDepot(ctx context.Context, s Session, keys []FormerKey) []FormerKey {
 
 // BuiltInDepot returns a client that the caller must close, or nil if the team has no built-in depot.
 func BuiltInDepot(getenv func(string) string, v *teamdir.View) *depot.BuiltIn {
-	if v.Settings == nil || v.Settings.Depot == nil || v.Settings.Depot.Bucket != "" {
+	if !v.HasBuiltInDepot() {
 		return nil
 	}
 	settings := v.Settings.Depot

@@ -25,16 +25,7 @@ type Image struct {
 }
 
 // RequireImages returns an error unless the plane has a team that can record images.
-func RequireImages(p *operator.Plane) error {
-	switch v := p.Team(); {
-	case v == nil:
-		return fault.New(fault.NotFound, "no_team", "a disk image needs a team, which can consist of you alone").
-			WithHint("join a team with fleet login --invite-file FILE, or start one with fleet team init DIR")
-	case !v.Chained():
-		return fault.New(fault.Refused, "team_not_upgraded", "a disk image needs a team that is upgraded").WithHint("as an administrator, run: fleet team upgrade")
-	}
-	return nil
-}
+func RequireImages(p *operator.Plane) error { return p.Team().Mode().RequireChain("a disk image") }
 
 // Images returns the team's images, the oldest first.
 func Images(ctx context.Context, s Session) ([]Image, error) {
@@ -78,7 +69,7 @@ func OpenRequest(images []Image, sealed []byte) (join.Request, Image, bool) {
 
 // HasImages reports whether the plane has a team that has ever recorded an image.
 func HasImages(p *operator.Plane) bool {
-	if !p.Team().Chained() {
+	if !p.Team().Mode().HasChain() {
 		return false
 	}
 	_, err := os.Stat(filepath.Join(p.Team().Dir, teamdir.ImagesDir))

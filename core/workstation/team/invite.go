@@ -32,7 +32,7 @@ func Invite(ctx context.Context, s Session, name string, fingerprints []string) 
 	// A file that lasts must never open the team's key.
 	full := slices.DeleteFunc(slices.Clone(keys), func(key teamdir.Key) bool { return key.Limited })
 	invited.Lasting = len(full) == 0
-	if !invited.Lasting && !v.InDepot() {
+	if !invited.Lasting && !v.Mode().InDepot() {
 		return invited, nil
 	}
 	if !invited.Lasting {
@@ -43,7 +43,7 @@ func Invite(ctx context.Context, s Session, name string, fingerprints []string) 
 		return invited, err
 	}
 	invited.Key = own.Secret()
-	if !v.InDepot() {
+	if !v.Mode().InDepot() {
 		return invited, nil
 	}
 	invited.Directory = &invitation.Directory{Team: v.List.Team, Depot: v.Settings.Depot.URL, DepotPin: v.Settings.Depot.Pin}

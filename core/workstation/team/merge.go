@@ -17,8 +17,8 @@ const MutualRemovalAdvice = "if this computer follows a thief, first run fleet t
 // Merge joins the sides of a fork, and reports whether there was one. It shows the result first, and goes on unless agree() fails.
 // "mutual" means that the result overrules one of two administrators who have removed each other.
 func Merge(ctx context.Context, s Session, agree func(mutual bool) error) (merged bool, err error) {
-	if !s.Plane.Team().Chained() {
-		return false, fault.New(fault.Refused, "team_not_upgraded", "this team's lists form no chain, so they cannot be joined").WithHint("fleet team upgrade")
+	if err := s.Plane.Team().Mode().RequireChain("a merge"); err != nil {
+		return false, err
 	}
 	editor, err := OpenEditor(ctx, s)
 	if err != nil {

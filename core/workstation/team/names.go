@@ -25,7 +25,7 @@ func (d *draft) offerName(m *teamdir.Machine, link operator.Link, address operat
 	case m.Name != "":
 	case address.Name != "":
 		d.given[m.ID] = address.Name
-	case !v.Chained() || v.Settings == nil || isNameOfHost(link.Name, link.Host):
+	case !v.Mode().HasChain() || v.Settings == nil || isNameOfHost(link.Name, link.Host):
 		d.given[m.ID] = link.Name
 	default:
 		d.claimed[m.ID] = link.Name

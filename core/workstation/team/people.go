@@ -244,7 +244,7 @@ func GiveAccess(ctx context.Context, s Session, client *planeclient.Client, name
 	switch direct, err := takesAccess(ctx, client); {
 	case err != nil:
 		return secret.Text{}, err
-	case direct && (s.Plane.Team().Upgraded() || limited):
+	case direct && (s.Plane.Team().Mode().IsUpgraded() || limited):
 		return secret.Text{}, g.apply(ctx, s, client)
 	case limited:
 		return secret.Text{}, tooold.Plane("for the login of a limited key")

@@ -24,7 +24,7 @@ type Removal struct {
 // RemoveFromList does nothing if an earlier run has removed the member or the key. With Distrust, it goes on unless
 // agree() fails.
 func (r *Removal) RemoveFromList(ctx context.Context, s Session, agree func() error) error {
-	if !r.Since.IsZero() && !s.Plane.Team().Chained() {
+	if !r.Since.IsZero() && !s.Plane.Team().Mode().HasChain() {
 		return errSinceWithoutChain()
 	}
 	editor, err := Edit(ctx, s)
@@ -41,7 +41,7 @@ func (r *Removal) RemoveFromList(ctx context.Context, s Session, agree func() er
 	case len(keys) == 0 && r.Distrust:
 		s.Notef("fleet: an earlier list has removed these keys, so --distrust drops nothing now")
 	case len(keys) == 0:
-	case r.Distrust && editor.Accepted.View.Chained():
+	case r.Distrust && editor.Accepted.View.Mode().HasChain():
 		err = r.distrust(ctx, editor, list.Roster, agree)
 	case r.Distrust:
 		err = editor.distrustUnchained(ctx, list)

@@ -14,7 +14,7 @@ import (
 // Restore writes the files again that somebody has removed, reverted or replaced.
 func Restore(ctx context.Context, s Session) error {
 	open := Edit
-	if s.Plane.Team().Chained() { // the computer has the signed files, also the lists
+	if s.Plane.Team().Mode().HasChain() { // the computer has the signed files, also the lists
 		open = OpenEditor
 	}
 	editor, err := open(ctx, s)
@@ -32,7 +32,7 @@ func Restore(ctx context.Context, s Session) error {
 // ShareKey seals the private halves of the team's keys for the members' computers that lack them. With "again", it does so
 // for all computers.
 func ShareKey(ctx context.Context, s Session, again bool) error {
-	if !s.Plane.Team().Chained() {
+	if !s.Plane.Team().Mode().HasChain() {
 		return nil
 	}
 	editor, err := OpenEditor(ctx, s)

@@ -39,14 +39,14 @@ type Session struct {
 
 // noteToCommit prints a note about files that a person must bring to the team.
 func (s Session) noteToCommit(format string, args ...any) {
-	if !s.Quiet && !s.Plane.Team().InDepot() {
+	if !s.Quiet && !s.Plane.Team().Mode().InDepot() {
 		s.Notef(format, args...)
 	}
 }
 
 // WithGit returns a part of a message that only a team with git needs, or "".
 func WithGit(v *teamdir.View, text string) string {
-	if v.InDepot() {
+	if v.Mode().InDepot() {
 		return ""
 	}
 	return text

@@ -53,7 +53,7 @@ func finishStart(ctx context.Context, s Session, dir, pin string) error {
 	if err := s.Choose(v, func(choice *operator.TeamChoice) { choice.Dir = dir }); err != nil {
 		return err
 	}
-	if v.Settings == nil && v.Chained() && v.Chain.Carrier == teamlist.CarrierDepot {
+	if v.Settings == nil && v.WantsDepot() {
 		if err := queueFirstFiles(ctx, s); err != nil {
 			return err
 		}

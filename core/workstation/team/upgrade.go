@@ -27,11 +27,11 @@ func Upgrade(ctx context.Context, s Session, agree func() error) error {
 	if v.Settings == nil {
 		return fault.New(fault.Refused, "team_invalid", "the team's directory names no plane").WithHint("fleet team save --all")
 	}
-	if s.PrefersGit && v.InDepot() {
+	if s.PrefersGit && v.Mode().InDepot() {
 		return fault.New(fault.Refused, wire.CodeConflict, "the depot already keeps the team's directory, and --git cannot undo that")
 	}
 	carrier := carrierFor(ctx, s, (*depot.Location)(v.Settings.Depot))
-	if !v.Upgraded() || carrier == teamlist.CarrierDepot && !v.InDepot() {
+	if !v.Mode().IsUpgraded() || carrier == teamlist.CarrierDepot && !v.Mode().InDepot() {
 		showTakenOver(s, editor.Accepted)
 		if carrier == teamlist.CarrierDepot {
 			s.Notef("From then on, the depot keeps the directory, and the team needs no git.")
@@ -52,7 +52,7 @@ func (t *Editor) upgradeTo(carrier teamlist.Carrier) error {
 	if carrier == teamlist.CarrierDepot {
 		t.Writing = t.outbox.Add
 	}
-	if carrier == teamlist.CarrierDepot && t.Accepted.View.Chained() {
+	if carrier == teamlist.CarrierDepot && t.Accepted.View.Mode().HasChain() {
 		if err := t.outbox.AddAccepted(t.Accepted); err != nil {
 			return err
 		}

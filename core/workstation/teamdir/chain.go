@@ -135,7 +135,7 @@ func chainOf(identity teamlist.Digest, lists []teamlist.File) (*teamlist.Chain, 
 func (r *reader) chainStart(lists []teamlist.File) *teamlist.Signed {
 	was := &r.previous.View
 	switch {
-	case was.Chained():
+	case was.Mode().HasChain():
 		return pinnedList(r.acceptedBefore(ListsDir).files, string(was.Chain.Pin))
 	case was.ListDigest == "" || teamlist.Digest(was.Anchor).Valid():
 		return pinnedList(lists, was.Anchor)

@@ -59,7 +59,7 @@ func (c *computer) read() *View {
 	must(c.t, json.Unmarshal(text, &stored))
 	c.accepted, err = Read(c.dir, &stored)
 	must(c.t, err)
-	if c.accepted.View.Chained() {
+	if c.accepted.View.Mode().HasChain() {
 		c.clock = c.clock.Add(time.Second)
 		c.arrivals.Record(&stored, c.accepted, c.clock)
 		c.halves = c.accepted.OpenHalves(c.own, c.halves)

@@ -62,7 +62,7 @@ func Create(dir string, admin teamlist.Member, computer string, carrier teamlist
 
 // Upgrade writes the list that names a carrier. The caller then runs RemoveUnchained and Fence.
 func (w Writer) Upgrade(carrier teamlist.Carrier) error {
-	if !w.Accepted.View.Chained() {
+	if !w.Accepted.View.Mode().HasChain() {
 		return w.beginChain(carrier)
 	}
 	head := w.Accepted.Chain.inForce.Head

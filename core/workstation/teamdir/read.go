@@ -30,7 +30,7 @@ type Accepted struct {
 	// machine signs them too, but has not chosen them.
 	LinkSigners map[string]string `json:"link_signers,omitempty"`
 
-	// Chain is nil for a team that has not been upgraded. With it, Additions, Latest and LinkSigners are empty.
+	// Chain is nil for a team without a chain. With it, Additions, Latest and LinkSigners are empty.
 	Chain *AcceptedChain `json:"chain,omitempty"`
 }
 

@@ -36,7 +36,7 @@ var ErrInvalidList = errors.New("cannot change the list")
 //
 // The list comes last. Until it exists, no computer accepts the other files, so an interrupted change can be repeated.
 func (w Writer) ReplaceList(roster teamlist.Roster, trust bool) (Replaced, error) {
-	if !w.Accepted.View.Chained() {
+	if !w.Accepted.View.Mode().HasChain() {
 		return w.replaceUnchainedList(roster, trust)
 	}
 	return w.followLists(roster, trust, w.Accepted.Chain.inForce.Head)

@@ -111,7 +111,7 @@ func (r *reader) applyAdditions(person *Person, additions []Signed[Addition]) {
 
 // HasComputer reports whether the directory has one of a person's Readers. A computer can know an addition that the file has lost.
 func (v *View) HasComputer(person, reader string) bool {
-	if v.Chained() {
+	if v.Mode().HasChain() {
 		return true // the view has only the checkout's computers
 	}
 	blocks, _ := readBlocks(v.Dir, personFile(person)) // a file that is not valid has nothing

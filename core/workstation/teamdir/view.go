@@ -43,7 +43,7 @@ type View struct {
 	Settings *Settings `json:"settings,omitempty"`
 	Problems []string  `json:"problems,omitempty"` // the files that were refused, and why
 
-	// Chain is nil for a team that has not been upgraded.
+	// Chain is nil for a team without a chain.
 	Chain *ChainView `json:"chain,omitempty"`
 }
 
@@ -69,16 +69,8 @@ type Side struct {
 	Signer string          `json:"signer"` // a fingerprint
 }
 
-// Chained reports whether the team's lists form a chain that machines verify. v can be nil.
-func (v *View) Chained() bool { return v != nil && v.Chain != nil }
-
-// Upgraded reports whether older command lines refuse the team. v can be nil.
-func (v *View) Upgraded() bool { return v.Chained() && v.Chain.Carrier != "" }
-
-// InDepot reports whether the built-in depot carries the directory. v can be nil.
-func (v *View) InDepot() bool {
-	return v.Chained() && v.Chain.Carrier == teamlist.CarrierDepot && v.HasBuiltInDepot()
-}
+// WithholdsList returns ChainView.Withheld, or false for a team without a chain.
+func (v *View) WithholdsList() bool { return v.Chain != nil && v.Chain.Withheld }
 
 // HasBuiltInDepot reports whether the team has a depot that is not a bucket.
 func (v *View) HasBuiltInDepot() bool {
@@ -145,7 +137,7 @@ func Stamp(dir string) string {
 
 // Confirmation returns the flag with which a new computer confirms the team.
 func (v *View) Confirmation() string {
-	if v.Chained() {
+	if v.Mode().HasChain() {
 		return "--team-pin " + string(v.Chain.Pin)
 	}
 	return "--team-admin " + v.ListSigner

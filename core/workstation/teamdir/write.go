@@ -36,7 +36,7 @@ type target struct {
 }
 
 func (w Writer) target() target {
-	return target{dir: w.Accepted.View.Dir, upgraded: w.Accepted.View.Upgraded(), writing: w.Writing}
+	return target{dir: w.Accepted.View.Dir, upgraded: w.Accepted.View.Mode().IsUpgraded(), writing: w.Writing}
 }
 
 func (t target) write(name string, f teamlist.File) error {
@@ -59,7 +59,7 @@ func (t target) writeList(s *teamlist.Signed) error {
 // NeedsAdmin reports whether only an administrator can replace the accepted settings by these.
 func (a *Accepted) NeedsAdmin(s Settings) bool {
 	c := change{Settings: new(settingsChangeOf(a.settings(), s))}
-	return a.View.Chained() && c.needsAdmin()
+	return a.View.Mode().HasChain() && c.needsAdmin()
 }
 
 func (a *Accepted) settings() Settings {
@@ -90,7 +90,7 @@ func (w Writer) Change(settings Settings, machines []Machine) (entries int, err 
 	switch {
 	case entries == 0:
 		return 0, nil
-	case !was.View.Chained():
+	case !was.View.Mode().HasChain():
 		return entries, w.changeUnchained(c.Settings != nil, settings, changed)
 	}
 	c.Header = w.nextHeader()
@@ -131,7 +131,7 @@ func (w Writer) writeChange(c change) error {
 // Restore writes the accepted files that the directory has lost, and returns their number. With a chain, it signs nothing.
 func (w Writer) Restore() (restored int, err error) {
 	a := w.Accepted
-	if !a.View.Chained() {
+	if !a.View.Mode().HasChain() {
 		return w.restoreUnchained()
 	}
 	w.Writing = nil // the files can have come from a branch
@@ -164,7 +164,7 @@ func (w Writer) AddLists(files []teamlist.File) (added int, err error) {
 // Add gives a person a key of the kind KindKey or KindComputer.
 func (w Writer) Add(person, kind, key string) error {
 	v := &w.Accepted.View
-	if !v.Chained() {
+	if !v.Mode().HasChain() {
 		return w.addUnchained(person, kind, key)
 	}
 	f, err := teamlist.SignAddition(kind, key, v.Chain.Pin, w.Key)

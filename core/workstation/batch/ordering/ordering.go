@@ -69,7 +69,7 @@ func OpenFinder(c *command.Call) (*batch.Finder, error) {
 // OpenTeamRecords returns the records of the plane's team, or nil unless it has a chain and a depot. The caller must close
 // them.
 func OpenTeamRecords(c *command.Call, finder *batch.Finder) *batch.TeamRecords {
-	if !finder.Plane.Team().Chained() {
+	if !finder.Plane.Team().Mode().HasChain() {
 		return nil
 	}
 	return finder.TeamRecords(operator.ChosenDepot(c))

@@ -81,7 +81,7 @@ func keepWithEach(steps []release.Step) {
 
 func (o *CatchUp) sync(ctx context.Context, c *command.Call, via reach.Reach) ([]release.Step, error) {
 	p, err := operator.KnownPlane(c)
-	if err != nil || !p.Team().Chained() || teamcall.SaveNow(ctx, c, p) != nil {
+	if err != nil || !p.Team().Mode().HasChain() || teamcall.SaveNow(ctx, c, p) != nil {
 		return nil, nil // teamcall.Around tries again, and says why the team lacks the change
 	}
 	client, err := ordering.Open(c, via, "")

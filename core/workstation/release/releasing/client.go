@@ -26,7 +26,7 @@ func WithClient(c *command.Call, via reach.Reach, signKey string, use func(*orde
 		err = use(client)
 		client.Close()
 		isOutdated := depot.HasStatus(err, http.StatusConflict) || fault.CodeOf(err) == "team_list_older"
-		if !isOutdated || !before.InDepot() || attempt == maxAttempts {
+		if !isOutdated || !before.Mode().InDepot() || attempt == maxAttempts {
 			return err
 		}
 		teamcall.Fetch(c, client.Plane)

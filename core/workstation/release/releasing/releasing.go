@@ -94,7 +94,7 @@ func conclude(ctx context.Context, c *command.Call, book *release.Book, sent rel
 
 // ListIfAny is release.ListIfAny for a command that has no client for orders.
 func ListIfAny(ctx context.Context, c *command.Call, p *operator.Plane) ([]release.Summary, error) {
-	if !p.Team().Chained() {
+	if !p.Team().Mode().HasChain() {
 		return nil, nil
 	}
 	client, err := ordering.Open(c, reach.OverLinks(), "")

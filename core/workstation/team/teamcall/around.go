@@ -69,7 +69,7 @@ func saveAfterCommand(ctx context.Context, c *command.Call, changed *operator.Pl
 	if err := team.Save(ctx, Session(&text, p, "")); err != nil {
 		return err
 	}
-	if after := p.Team(); before.InDepot() && (!after.InDepot() || *after.Settings.Depot != *before.Settings.Depot) {
+	if after := p.Team(); before.Mode().InDepot() && (!after.Mode().InDepot() || *after.Settings.Depot != *before.Settings.Depot) {
 		carrier.announceMove(ctx, p, before.Settings.Depot.Place())
 	}
 	Store(ctx, c, p) // Around reports a failure
@@ -80,7 +80,7 @@ func saveAfterCommand(ctx context.Context, c *command.Call, changed *operator.Pl
 // cannot sign entries, and the first member who sees these keys records them.
 func isLearnedByJob(c *command.Call, p *operator.Plane) bool {
 	isJob := operator.GlobalsOf(c).TokenFile != "" || p.HasLimitedKey()
-	return isJob && p.Team().Chained() && isOnlyLearned(p)
+	return isJob && p.Team().Mode().HasChain() && isOnlyLearned(p)
 }
 
 // isOnlyLearned reports whether the noted changes are only keys and addresses of machines.

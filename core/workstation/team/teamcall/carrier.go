@@ -171,7 +171,7 @@ func (k *carrier) announceMove(ctx context.Context, p *operator.Plane, from depo
 		k.call.Notef("fleet: the former depot cannot tell your colleagues, so each of them must run this command too: %s", fault.Of(err).Msg)
 	}
 	k.call.Notef("fleet: each job needs a new file, from: fleet team add NAME --invite FILE")
-	if !p.Team().InDepot() {
+	if !p.Team().Mode().InDepot() {
 		k.call.Notef("fleet: without a built-in depot, share %s through git", p.Team().Dir)
 	}
 }
@@ -183,11 +183,11 @@ func fetchAfterFailure(c *command.Call, failure error) {
 		return
 	}
 	before, err := operator.KnownPlane(c)
-	if err != nil || !before.Team().InDepot() {
+	if err != nil || !before.Team().Mode().InDepot() {
 		return
 	}
 	operator.FetchTeam(c)
-	if after, err := operator.KnownPlane(c); err == nil && after.Team().InDepot() && after.Team().Revision != before.Team().Revision {
+	if after, err := operator.KnownPlane(c); err == nil && after.Team().Mode().InDepot() && after.Team().Revision != before.Team().Revision {
 		c.Notef("fleet: colleagues have changed the team's machines, so the command may work if you run it again")
 	}
 }
