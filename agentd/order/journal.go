@@ -96,7 +96,7 @@ type Entry struct {
 type document struct {
 	Schema    string         `json:"schema"`
 	Key       string         `json:"key"`
-	Recipient string         `json:"recipient"` // the public half of the key
+	Recipient string         `json:"recipient"` // the public key
 	Floor     wire.Time      `json:"floor,omitzero"`
 	Orders    map[Name]Entry `json:"orders"`
 }

@@ -17,7 +17,7 @@ import (
 	"fleet.example/fleet/core/system/place"
 )
 
-// rsaLine returns a public key of 4,096 bits. It has no private half, which would take seconds to find.
+// rsaLine returns a public key of 4,096 bits. It has no private key, which would take seconds to find.
 func rsaLine(i int) string {
 	modulus := new(big.Int).SetBit(big.NewInt(int64(2*i+1)), 4095, 1)
 	return signerfile.Of(must(ssh.NewPublicKey(&rsa.PublicKey{N: modulus, E: 65537}))).Key

@@ -27,10 +27,10 @@ const (
 
 // Pack is files of a team's directory that were stored together. The depot keeps the packs in sequence, for ever.
 type Pack struct {
-	// Lists and Additions say who is in the team, and Halves are sealed keys. They map names to contents.
-	Lists     map[string][]byte `json:"lists,omitempty"`
-	Additions map[string][]byte `json:"additions,omitempty"`
-	Halves    map[string][]byte `json:"halves,omitempty"`
+	// Lists and Additions say who is in the team, and SealedKeys has the team's private keys. They map names to contents.
+	Lists      map[string][]byte `json:"lists,omitempty"`
+	Additions  map[string][]byte `json:"additions,omitempty"`
+	SealedKeys map[string][]byte `json:"halves,omitempty"`
 	// Sealed is such a map of all other files, encrypted for the public age key Key.
 	Sealed []byte `json:"sealed,omitempty"`
 	Key    string `json:"key,omitempty"`

@@ -18,7 +18,7 @@ const MaxKeyFile = 4096
 type RecoveryKey struct {
 	// Pin is the plane's pin when the key was made. It is empty if the file has lost its comments.
 	Pin       string
-	Recipient string // the public half
+	Recipient string // the public key
 	Private   secret.Text
 }
 

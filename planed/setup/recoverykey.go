@@ -90,7 +90,7 @@ func (s *server) checkRecoveryKeyFile(context.Context) error {
 	return nil
 }
 
-// writeRecoveryKey writes the private half first, so that no backup is for a key that nobody has.
+// writeRecoveryKey writes the private key first, so that no backup is for a key that nobody has.
 func (s *server) writeRecoveryKey() (err error) {
 	key, found := s.leftRecoveryKey()
 	if !found {

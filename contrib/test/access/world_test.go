@@ -72,7 +72,7 @@ func (c computer) read() *teamdir.Accepted {
 
 func (c computer) writer() teamdir.Writer {
 	accepted := c.read()
-	return teamdir.Writer{Accepted: accepted, Key: admin, Computer: c.own.Reader(), Halves: accepted.OpenHalves(c.own, nil)}
+	return teamdir.Writer{Accepted: accepted, Key: admin, Computer: c.own.Reader(), TeamKeys: accepted.OpenTeamKeys(c.own, nil)}
 }
 
 // forge lets the administrator make a change in a copy of the directory. It puts the new files into the real directory with

@@ -144,7 +144,7 @@ func (t *chainedTeam) after(deposit depot.Deposit) (*chainedTeam, error) {
 		pack = *deposit.Pack
 	}
 	update := teamlist.Update{First: t.Head.Identity(), Head: teamlist.Digest(deposit.List), Lists: filesOf(pack.Lists), Additions: filesOf(pack.Additions)}
-	if deposit.List == "" && len(pack.Halves)+len(pack.Sealed)+len(deposit.Envelopes) == 0 {
+	if deposit.List == "" && len(pack.SealedKeys)+len(pack.Sealed)+len(deposit.Envelopes) == 0 {
 		update.Head = t.Head.Digest
 	}
 	next, err := t.Apply(update, nil)

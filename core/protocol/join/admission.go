@@ -32,7 +32,7 @@ type Admission struct {
 	Credential secret.Text
 	Signer     string      // the public key of the admitting person, in the format of authorized_keys
 	Secret     secret.Text // Opener.Secret
-	Recipient  string      // the public half of Opener.Key
+	Recipient  string      // the public key of Opener.Key
 	OneTime    OneTime     // empty unless a team has admitted the machine
 }
 

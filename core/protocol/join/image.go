@@ -51,7 +51,7 @@ func ParseImageKey(b []byte) (ImageKey, error) {
 	return ImageKey{Seal: secret.Of(words[1]), Seed: secret.Of(words[2])}, nil
 }
 
-// Public returns the half for the team.
+// Public returns the part that the team stores.
 func (k ImageKey) Public() (Image, error) {
 	signing, err := machinekey.Derive(k.Seed, imagePurpose)
 	if err != nil {

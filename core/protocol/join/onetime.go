@@ -10,7 +10,7 @@ import (
 )
 
 // OneTime has the private keys that stand in for a machine's own until it has joined a team. They are in its admission
-// file, and their public halves are in its entry. The zero value means that the admission has none.
+// file, and their public keys are in its entry. The zero value means that the admission has none.
 type OneTime struct {
 	Audience secret.Text // of the address at which the machine takes its first orders
 	Key      secret.Text // an order.Key for that address
@@ -35,7 +35,7 @@ func NewOneTime() (OneTime, error) {
 // Empty reports whether there are no keys.
 func (o OneTime) Empty() bool { return o.Audience.Empty() && o.Key.Empty() && o.Seed.Empty() }
 
-// Public returns the public halves.
+// Public returns the public keys.
 func (o OneTime) Public() (Keys, error) {
 	key, err := order.ParseKey(o.Key)
 	if err != nil {

@@ -59,7 +59,7 @@ func Derive(seed secret.Text, installation string) (*Key, error) {
 // Format implements fmt.Formatter, so that the key cannot be printed.
 func (Key) Format(f fmt.State, _ rune) { fmt.Fprint(f, "[machine key]") }
 
-// Public returns the public half.
+// Public returns the public key.
 func (k *Key) Public() Public { return publicOf(k.signer.PublicKey()) }
 
 // HostKey returns the key for an SSH server. What SSH signs is never a valid SSHSIG.

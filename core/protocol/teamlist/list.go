@@ -32,12 +32,12 @@ type List struct {
 	// Additions are those that the members of such a team had made. They count as if their signers had signed them.
 	Additions []Addition `json:"additions,omitempty"`
 	Signer    string     `json:"signer"` // a fingerprint; the digest covers it
-	// Key is the public half of the team's age key.
+	// Key is the team's public age key.
 	Key string `json:"key"`
 	// Carrier is empty until the team is upgraded. Machines and older depots skip it, and still follow the chain.
 	Carrier Carrier `json:"carrier,omitempty"`
-	// DirectoryKey is the public half of the age key that seals the directory in the depot. Limited keys get its private
-	// half too. It is set with CarrierDepot, and changes together with Key.
+	// DirectoryKey is the public age key that seals the directory in the depot. Limited keys get its private
+	// key too. It is set with CarrierDepot, and changes together with Key.
 	DirectoryKey string `json:"directory_key,omitempty"`
 	Roster
 }

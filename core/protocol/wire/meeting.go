@@ -69,7 +69,7 @@ type MeetingPass struct {
 	Name      string       `json:"name"` // the machine's name
 	Place     MeetingPlace `json:"place"`
 	Seed      []byte       `json:"seed"`      // of the ed25519 key that logs in
-	Authority []byte       `json:"authority"` // the public half of OrderMeeting.Authority
+	Authority []byte       `json:"authority"` // the public key of OrderMeeting.Authority
 	// The remaining fields are set by the command that dials. HostKey is the machine's signing key, if it is recorded.
 	HostKey string `json:"host_key,omitempty"`
 	Proxy   string `json:"proxy,omitempty"`

@@ -17,7 +17,7 @@ import (
 // ErrNoKey is the cause of Login's error if the person has no SSH key at all, not even one that is locked or out of reach.
 var ErrNoKey = errors.New("no SSH key found in the ssh-agent or in ~/.ssh")
 
-// Create writes ~/.ssh/id_ed25519 without a passphrase, and its public half. It replaces no file.
+// Create writes ~/.ssh/id_ed25519 without a passphrase, and its public key. It replaces no file.
 func Create(c *command.Call) (file string, err error) {
 	home := c.Getenv("HOME")
 	if !filepath.IsAbs(home) {
@@ -42,7 +42,7 @@ func writeNewKey(file string) error {
 	if err != nil {
 		return err
 	}
-	half, err := ssh.NewPublicKey(public)
+	sshPublic, err := ssh.NewPublicKey(public)
 	if err != nil {
 		return err
 	}
@@ -52,5 +52,5 @@ func writeNewKey(file string) error {
 	if err := durable.CreateFile(file, pem.EncodeToMemory(block), 0o600); err != nil {
 		return err
 	}
-	return durable.CreateFile(file+".pub", ssh.MarshalAuthorizedKey(half), 0o644)
+	return durable.CreateFile(file+".pub", ssh.MarshalAuthorizedKey(sshPublic), 0o644)
 }

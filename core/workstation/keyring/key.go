@@ -38,7 +38,7 @@ func (k *Key) NeedsTouch() (bool, error) {
 	return NeedsTouch(k.Signer), nil
 }
 
-// PublicKey finds the key, and returns its public half.
+// PublicKey finds the key, and returns its public key.
 func (k *Key) PublicKey() (ssh.PublicKey, error) {
 	if _, err := k.NeedsTouch(); err != nil {
 		return nil, err
@@ -85,7 +85,7 @@ func (k *Key) Close() {
 }
 
 // Usage is the help text of a flag that names a key to sign with.
-const Usage = "private key `FILE`, or the public half of a key that the ssh-agent holds"
+const Usage = "private key `FILE`, or the public file of a key that the ssh-agent holds"
 
 // Flag returns --sign-key.
 func Flag(into *string) command.Flag {

@@ -52,7 +52,7 @@ func (p *Plane) Admitted() []string {
 // SharesAdmissions reports whether the plane has a team whose entries can hold one-time keys.
 func (p *Plane) SharesAdmissions() bool { return Exists(p.file(teamChainedFile)) }
 
-// NoteOneTimeKeys gives the team the public halves of the one-time keys in an admission.
+// NoteOneTimeKeys gives the team the public one-time keys in an admission.
 func (p *Plane) NoteOneTimeKeys(machine string, keys join.Keys) error {
 	return p.noteForChainedTeam(TeamChange{Kind: ChangeJoin, Subject: machine, Value: keys.Address.String(), Key: keys.Signing})
 }

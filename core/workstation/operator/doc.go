@@ -27,7 +27,7 @@
 //   - `planes/ID/team.json`, `team-machines.json`: the path of the team's directory, the commands that the person
 //     allowed, and which links came from the team.
 //   - `planes/ID/team-pending/`: changes that are not in the team's directory yet.
-//   - `teams/ID/`: what this computer has accepted of a team's directory, and the private halves of the team's keys.
+//   - `teams/ID/`: what this computer has accepted of a team's directory, and the team's private keys.
 //   - `pins.json`: confirmed host keys.
 //   - `depot-bucket.json`: whether the bucket takes POST or PUT.
 //   - `planes/ID/meetings/`: for each open meeting, its place and the key that logs in there.

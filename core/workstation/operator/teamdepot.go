@@ -195,7 +195,7 @@ func (d Dirs) TeamPass(team string, sign func(message []byte) ([]byte, error)) (
 func (d *Depot) addTeam(c *command.Call, p *Plane) error {
 	dirs := DirsOf(c.Getenv)
 	v := p.Team()
-	halves, err := dirs.TeamHalves(v)
+	teamKeys, err := dirs.TeamKeys(v)
 	if err != nil {
 		return err
 	}
@@ -203,7 +203,7 @@ func (d *Depot) addTeam(c *command.Call, p *Plane) error {
 	if err != nil {
 		return err
 	}
-	d.Key = d.Key.With(halves)
+	d.Key = d.Key.With(teamKeys)
 	if invited != nil && !slices.Contains(v.Readers(), d.Key.Reader()) { // a job's next container has no other key
 		d.Key = invited.With([]*depot.Key{d.Key})
 	}

@@ -14,10 +14,10 @@ import (
 	"fleet.example/fleet/core/workstation/teamdir"
 )
 
-const maxHalvesFile = 1 << 20 // bytes
+const maxKeysFile = 1 << 20 // bytes
 
-// TeamHalves returns the private halves of a team's present and earlier keys that this computer has. v can be nil.
-func (d Dirs) TeamHalves(v *teamdir.View) (halves []*depot.Key, err error) {
+// TeamKeys returns a team's present and earlier private keys that this computer has. v can be nil.
+func (d Dirs) TeamKeys(v *teamdir.View) (teamKeys []*depot.Key, err error) {
 	if !v.Mode().HasChain() {
 		return nil, nil
 	}
@@ -25,22 +25,22 @@ func (d Dirs) TeamHalves(v *teamdir.View) (halves []*depot.Key, err error) {
 	if err != nil {
 		return nil, err
 	}
-	file := filepath.Join(state, teamHalvesFile)
-	text, err := durable.ReadPrivate(file, maxHalvesFile)
+	file := filepath.Join(state, teamKeysFile)
+	text, err := durable.ReadPrivate(file, maxKeysFile)
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return nil, fmt.Errorf("cannot read state: %w", err)
 	}
 	for line := range strings.FieldsSeq(string(text)) {
-		if half, err := depot.ParseKey(secret.Of(line)); err == nil { // the directory has a damaged one again
-			halves = append(halves, half)
+		if private, err := depot.ParseKey(secret.Of(line)); err == nil { // the directory has a damaged one again
+			teamKeys = append(teamKeys, private)
 		}
 	}
-	return halves, nil
+	return teamKeys, nil
 }
 
-// KeepTeamHalves stores the halves that a directory has for this computer. The caller holds the lock of the team's state.
-func (d Dirs) KeepTeamHalves(a *teamdir.Accepted) error {
-	known, err := d.TeamHalves(&a.View)
+// KeepTeamKeys stores the private keys that a directory has for this computer. The caller holds the lock of the team's state.
+func (d Dirs) KeepTeamKeys(a *teamdir.Accepted) error {
+	known, err := d.TeamKeys(&a.View)
 	if err != nil {
 		return err
 	}
@@ -48,8 +48,8 @@ func (d Dirs) KeepTeamHalves(a *teamdir.Accepted) error {
 	if err != nil {
 		return err
 	}
-	halves := a.OpenHalves(computer, known)
-	if len(halves) == len(known) {
+	teamKeys := a.OpenTeamKeys(computer, known)
+	if len(teamKeys) == len(known) {
 		return nil
 	}
 	state, err := d.TeamState(a.View.List.Team)
@@ -57,17 +57,17 @@ func (d Dirs) KeepTeamHalves(a *teamdir.Accepted) error {
 		return err
 	}
 	var text []byte
-	for _, half := range halves {
-		text = fmt.Appendln(text, half.Secret().Reveal())
+	for _, private := range teamKeys {
+		text = fmt.Appendln(text, private.Secret().Reveal())
 	}
-	return durable.WriteFile(filepath.Join(state, teamHalvesFile), text, 0o600)
+	return durable.WriteFile(filepath.Join(state, teamKeysFile), text, 0o600)
 }
 
-// TeamKeyAdvice says how this computer gets the private half of the team's present key. It is empty if the computer has it,
+// TeamKeyAdvice says how this computer gets the team's present private key. It is empty if the computer has it,
 // or if the team has no key.
 func (d Dirs) TeamKeyAdvice(v *teamdir.View) string {
-	halves, _ := d.TeamHalves(v) // a computer that cannot read them lacks them
-	if !v.Mode().HasChain() || slices.ContainsFunc(halves, func(k *depot.Key) bool { return k.Reader() == v.Chain.Key }) {
+	teamKeys, _ := d.TeamKeys(v) // a computer that cannot read them lacks them
+	if !v.Mode().HasChain() || slices.ContainsFunc(teamKeys, func(k *depot.Key) bool { return k.Reader() == v.Chain.Key }) {
 		return ""
 	}
 	if v.Mode().InDepot() {
@@ -79,10 +79,10 @@ func (d Dirs) TeamKeyAdvice(v *teamdir.View) string {
 	}
 	var holders []string
 	for _, person := range v.People {
-		hasHalf := func(computer string) bool {
+		hasKey := func(computer string) bool {
 			return computer != own.Reader() && !slices.Contains(v.Chain.Unsealed, computer)
 		}
-		if slices.ContainsFunc(person.Readers, hasHalf) {
+		if slices.ContainsFunc(person.Readers, hasKey) {
 			holders = append(holders, person.Name)
 		}
 	}

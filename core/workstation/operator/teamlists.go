@@ -14,8 +14,8 @@ import (
 
 // Files in the state of a team with a chain.
 const (
-	TeamGivenFile  = "chain-given" // the teamlist.Update that this computer gives to machines and to the depot
-	teamHalvesFile = "chain-keys"  // the private halves of the team's keys, one on each line
+	TeamGivenFile = "chain-given" // the teamlist.Update that this computer gives to machines and to the depot
+	teamKeysFile  = "chain-keys"  // the team's private keys, one on each line
 )
 
 // maxGiven leaves a team at teamlist.MaxTeamBytes room for the removal of all its keys.

@@ -149,7 +149,7 @@ func writeChain(dirs operator.Dirs, state string, a *teamdir.Accepted) error {
 			return err
 		}
 	}
-	return dirs.KeepTeamHalves(a)
+	return dirs.KeepTeamKeys(a)
 }
 
 func writeState[T any](dir, name string, value T) error {

@@ -121,7 +121,7 @@ func (t *Editor) reread(ctx context.Context) (err error) {
 	if t.Accepted.View.WantsDepot() {
 		t.Writing = t.outbox.Add
 	}
-	if t.Halves, err = dirs.TeamHalves(&t.Accepted.View); err != nil {
+	if t.TeamKeys, err = dirs.TeamKeys(&t.Accepted.View); err != nil {
 		return err
 	}
 	return t.session.Follow(&t.Accepted.View)

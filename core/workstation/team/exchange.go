@@ -39,8 +39,8 @@ func openMirror(s Session, team, dir string, at depot.Location) (*mirror, error)
 		if err != nil || s.Plane == nil {
 			return []*depot.Key{computer}, err
 		}
-		halves, err := s.Dirs.TeamHalves(s.Plane.Team())
-		return append(halves, computer), err
+		teamKeys, err := s.Dirs.TeamKeys(s.Plane.Team())
+		return append(teamKeys, computer), err
 	}
 	if m.Invitation, err = s.Dirs.InvitationKey(team); err != nil {
 		return nil, err
@@ -208,7 +208,7 @@ func (m *mirror) store(ctx context.Context, editor *Editor) (changed bool, err e
 		return false, err
 	}
 	if editor.checkDecided() == nil && editor.Accepted.Chain.Given.Has(m.DepotList()) {
-		if err := editor.shareKeys(ctx, m.InvitedHalves(editor.Accepted)); err != nil {
+		if err := editor.shareKeys(ctx, m.InvitedTeamKeys(editor.Accepted)); err != nil {
 			return false, err
 		}
 	}
@@ -273,9 +273,9 @@ func (m *mirror) sendLists(ctx context.Context, editor *Editor) error {
 
 // shareKeys seals this computer's keys of the team, and further ones, for the members' computers that lack them.
 func (t *Editor) shareKeys(ctx context.Context, further []*depot.Key) error {
-	for _, half := range further {
-		if !slices.ContainsFunc(t.Halves, func(known *depot.Key) bool { return known.Reader() == half.Reader() }) {
-			t.Halves = append(t.Halves, half)
+	for _, private := range further {
+		if !slices.ContainsFunc(t.TeamKeys, func(known *depot.Key) bool { return known.Reader() == private.Reader() }) {
+			t.TeamKeys = append(t.TeamKeys, private)
 		}
 	}
 	sealed, err := t.Seal(false)

@@ -40,7 +40,7 @@ func Images(ctx context.Context, s Session) ([]Image, error) {
 	var images []Image
 	for _, record := range editor.images() {
 		image := Image{Image: record}
-		if opener, fits := record.Open(editor.Halves); fits {
+		if opener, fits := record.Open(editor.TeamKeys); fits {
 			image.Opener = &opener
 		}
 		images = append(images, image)

@@ -29,7 +29,7 @@ func Restore(ctx context.Context, s Session) error {
 	return editor.finishWrite(ctx, err)
 }
 
-// ShareKey seals the private halves of the team's keys for the members' computers that lack them. With "again", it does so
+// ShareKey seals the team's private keys for the members' computers that lack them. With "again", it does so
 // for all computers.
 func ShareKey(ctx context.Context, s Session, again bool) error {
 	if !s.Plane.Team().Mode().HasChain() {

@@ -316,8 +316,8 @@ func TestTeamKeyReachesOnlyFullMembers(t *testing.T) { // R46
 	must(t, err)
 	for c, want := range map[*computer]int{dana: 2, laptop: 2, mo: 1, ci: 0} {
 		c.pull(ada)
-		if len(c.halves) != want || want == 2 && c.halves[1].Reader() != c.accepted.View.Chain.Key {
-			t.Errorf("%s has %d of the team's two keys, want %d", c.name, len(c.halves), want)
+		if len(c.teamKeys) != want || want == 2 && c.teamKeys[1].Reader() != c.accepted.View.Chain.Key {
+			t.Errorf("%s has %d of the team's two keys, want %d", c.name, len(c.teamKeys), want)
 		}
 	}
 }
@@ -340,7 +340,7 @@ func TestUpgradeKeepsEntriesAndOrigins(t *testing.T) {
 	v := mo.checkOut(f.dir) // without a pin
 	mo.wantProblem("")
 	added, _ := mo.gives(laptop)
-	if v.List.Team != f.accepted.View.List.Team || v.List.Number != 3 || added.AddedWith != mo.fingerprint() || len(mo.halves) != 1 {
+	if v.List.Team != f.accepted.View.List.Team || v.List.Number != 3 || added.AddedWith != mo.fingerprint() || len(mo.teamKeys) != 1 {
 		t.Errorf("got %+v", v)
 	}
 	if v.Settings.Plane != "https://plane.example" || !reflect.DeepEqual(mo.accepted.Machines[db].Value, machine(db, "db.example")) {

@@ -22,7 +22,7 @@ type computer struct {
 	person
 	dir      string
 	own      *depot.Key
-	halves   []*depot.Key
+	teamKeys []*depot.Key
 	accepted *Accepted
 	touches  int
 	arrivals Arrivals
@@ -62,14 +62,14 @@ func (c *computer) read() *View {
 	if c.accepted.View.Mode().HasChain() {
 		c.clock = c.clock.Add(time.Second)
 		c.arrivals.Record(&stored, c.accepted, c.clock)
-		c.halves = c.accepted.OpenHalves(c.own, c.halves)
+		c.teamKeys = c.accepted.OpenTeamKeys(c.own, c.teamKeys)
 	}
 	return &c.accepted.View
 }
 
 func (c *computer) writer() Writer {
 	c.read()
-	w := Writer{Accepted: c.accepted, Key: keyOfComputer{ownKey{c.Signer}, c}, Computer: c.own.Reader(), Halves: c.halves}
+	w := Writer{Accepted: c.accepted, Key: keyOfComputer{ownKey{c.Signer}, c}, Computer: c.own.Reader(), TeamKeys: c.teamKeys}
 	if c.mirror != nil {
 		w.Writing = c.mirror.Outbox.Add
 	}

@@ -101,7 +101,7 @@ func (r dishonestRemote) AddToDirectory(_ context.Context, deposit depot.Deposit
 func (c *computer) use(d testDepot) {
 	state := c.t.TempDir()
 	c.mirror = &Mirror{Dir: c.dir, Ledger: filepath.Join(state, "ledger"), Outbox: Outbox(filepath.Join(state, "outbox")), Remote: d.remoteFor(c),
-		Keys: func() ([]*depot.Key, error) { return append([]*depot.Key{c.own}, c.halves...), nil }}
+		Keys: func() ([]*depot.Key, error) { return append([]*depot.Key{c.own}, c.teamKeys...), nil }}
 }
 
 // exchange does what a command does, except for joining forks.

@@ -7,7 +7,7 @@
 //	machines/   changes of the machines' entries (change)
 //	settings/   changes of the settings, and invitations
 //	images/     changes that record and retire disk images
-//	keys/       the private halves of the team's age keys, each sealed for one computer
+//	keys/       the team's private age keys, each sealed for one computer
 //
 // A file's name ends with a digest of its content, and proves nothing. fleet only adds files, so git can merge any two
 // checkouts. Line ends do not count.

@@ -38,11 +38,11 @@ func (i *Image) check() error {
 	return nil
 }
 
-// Open returns what opens the requests of the image's copies. It reports false unless one of the halves fits.
-func (i *Image) Open(halves []*depot.Key) (join.Image, bool) {
-	sealed, _ := base64.StdEncoding.DecodeString(i.Sealed) // no half opens a damaged value
-	for _, half := range halves {
-		if seal, err := half.Open(sealed); err == nil {
+// Open returns what opens the requests of the image's copies. It reports false unless one of the private keys fits.
+func (i *Image) Open(teamKeys []*depot.Key) (join.Image, bool) {
+	sealed, _ := base64.StdEncoding.DecodeString(i.Sealed) // no key opens a damaged value
+	for _, private := range teamKeys {
+		if seal, err := private.Open(sealed); err == nil {
 			return join.Image{Seal: secret.Of(string(seal)), Signing: i.Key}, true
 		}
 	}

@@ -26,7 +26,7 @@ func TestImageOutlastsItsMaker(t *testing.T) { // R7
 	dana.editList(false, removing(mo.person))
 	dana.wantProblem("")
 	record := dana.accepted.Chain.Images[image.Signing]
-	if got, fits := record.Open(dana.halves); !fits || got.Seal.Reveal() != image.Seal.Reveal() || record.By != "mo" {
+	if got, fits := record.Open(dana.teamKeys); !fits || got.Seal.Reveal() != image.Seal.Reveal() || record.By != "mo" {
 		t.Errorf("cannot open %+v", record)
 	}
 	later := mo.addImage()

@@ -10,21 +10,21 @@ import (
 	"fleet.example/fleet/core/secret"
 )
 
-// keyRing finds private keys by their public halves. It opens sealed halves only on demand, because a team has one for each
-// removal. A key proves itself, so it does not matter where a sealed half comes from.
+// keyRing finds private keys by their public keys. It opens sealed keys only on demand, because a team has one for each
+// removal. A key proves itself, so it does not matter where a sealed key comes from.
 type keyRing struct {
 	dir    string
-	known  map[string]*depot.Key   // by tag
-	sealed map[string][]sealedHalf // by the tag of the key inside
+	known  map[string]*depot.Key  // by tag
+	sealed map[string][]sealedKey // by the tag of the key inside
 }
 
-type sealedHalf struct {
+type sealedKey struct {
 	name, reader string // the reader is a tag
 	content      []byte // nil for a file of the directory
 }
 
 func newKeyRing(dir string, known []*depot.Key) *keyRing {
-	r := &keyRing{dir: dir, known: map[string]*depot.Key{}, sealed: map[string][]sealedHalf{}}
+	r := &keyRing{dir: dir, known: map[string]*depot.Key{}, sealed: map[string][]sealedKey{}}
 	for _, key := range known {
 		r.known[tag(key.Reader())] = key
 	}
@@ -36,15 +36,15 @@ func newKeyRing(dir string, known []*depot.Key) *keyRing {
 }
 
 func (r *keyRing) offer(name string, content []byte) {
-	if words := strings.Split(filepath.Base(name), "-"); len(words) == 3 && len(content) <= maxHalf {
-		r.sealed[words[0]] = append(r.sealed[words[0]], sealedHalf{name, words[1], content})
+	if words := strings.Split(filepath.Base(name), "-"); len(words) == 3 && len(content) <= maxSealedKey {
+		r.sealed[words[0]] = append(r.sealed[words[0]], sealedKey{name, words[1], content})
 	}
 }
 
-// find returns the private half of a key, or nil.
+// find returns the private key for a public key, or nil.
 func (r *keyRing) find(public string) *depot.Key {
-	for _, half := range r.sealed[tag(public)] {
-		r.open(half.reader) // the directory's key is sealed for the team's
+	for _, sealed := range r.sealed[tag(public)] {
+		r.open(sealed.reader) // the directory's key is sealed for the team's
 	}
 	r.open(tag(public))
 	if key := r.known[tag(public)]; key != nil && key.Reader() == public {
@@ -53,22 +53,22 @@ func (r *keyRing) find(public string) *depot.Key {
 	return nil
 }
 
-// open adds the key with a tag to the known ones, if one of them opens it. It tries each half once.
+// open adds the key with a tag to the known ones, if one of them opens it. It tries each key once.
 func (r *keyRing) open(wanted string) {
-	var untried []sealedHalf
-	for _, half := range r.sealed[wanted] {
-		reader := r.known[half.reader]
+	var untried []sealedKey
+	for _, sealed := range r.sealed[wanted] {
+		reader := r.known[sealed.reader]
 		if reader == nil {
-			untried = append(untried, half)
+			untried = append(untried, sealed)
 			continue
 		}
 		if r.known[wanted] != nil {
 			break
 		}
-		if half.content == nil {
-			half.content, _ = readFile(r.dir, half.name, maxHalf) // it then opens nothing
+		if sealed.content == nil {
+			sealed.content, _ = readFile(r.dir, sealed.name, maxSealedKey) // it then opens nothing
 		}
-		if key := openSealedHalf(half.content, reader); key != nil && tag(key.Reader()) == wanted {
+		if key := openSealedKey(sealed.content, reader); key != nil && tag(key.Reader()) == wanted {
 			r.known[wanted] = key
 		}
 	}

@@ -28,7 +28,7 @@ type Machine struct {
 	Key machinekey.Public `toml:"key,omitempty" json:"key,omitempty"`
 	// Labels are those that people have set. Only a team with a chain has them.
 	Labels map[string]string `toml:"labels,omitempty" json:"labels,omitempty"`
-	// JoinAddress and JoinKey are the public halves of the one-time keys in the machine's admission file. They count until
+	// JoinAddress and JoinKey are the public one-time keys in the machine's admission file. They count until
 	// Address is set. Only a team with a chain has them.
 	JoinAddress string            `toml:"join_address,omitempty" json:"join_address,omitempty"`
 	JoinKey     machinekey.Public `toml:"join_key,omitempty" json:"join_key,omitempty"`

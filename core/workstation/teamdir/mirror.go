@@ -176,8 +176,8 @@ func (m *Mirror) fetch(ctx context.Context, l *ledger) (*keyRing, error) {
 		return nil, err
 	}
 	for _, pack := range packs {
-		for name, half := range pack.Halves {
-			ring.offer(name, half)
+		for name, sealed := range pack.SealedKeys {
+			ring.offer(name, sealed)
 		}
 	}
 	if m.last.Key != "" && ring.find(m.last.Key) == nil {
@@ -246,8 +246,8 @@ func (m *Mirror) invitedKeys() []*depot.Key {
 	return parseKeys(text)
 }
 
-// InvitedHalves returns those of the team's keys that the invitation has brought.
-func (m *Mirror) InvitedHalves(a *Accepted) []*depot.Key {
+// InvitedTeamKeys returns those of the team's keys that the invitation has brought.
+func (m *Mirror) InvitedTeamKeys(a *Accepted) []*depot.Key {
 	isTeamKey := map[string]bool{}
 	for _, list := range a.Chain.inForce.Lists() {
 		isTeamKey[list.Key] = true
@@ -266,7 +266,7 @@ func (l *ledger) unpack(pack depot.Pack, ring *keyRing, into map[string]teamlist
 	}
 	add(pack.Lists, ListsDir)
 	add(pack.Additions, PeopleDir)
-	add(pack.Halves, KeysDir)
+	add(pack.SealedKeys, KeysDir)
 	if len(pack.Sealed) == 0 {
 		return
 	}

@@ -173,7 +173,7 @@ func TestInvitationOfPersonEndsAndThatOfJobLasts(t *testing.T) { // R46
 	must(t, os.RemoveAll(job.dir))
 	must(t, job.mirror.Fetch(t.Context()))
 	job.wantProblem("")
-	if len(job.accepted.Live()) != 1 || len(job.mirror.InvitedHalves(job.accepted)) > 0 {
+	if len(job.accepted.Live()) != 1 || len(job.mirror.InvitedTeamKeys(job.accepted)) > 0 {
 		t.Error("the job must have the machine, and no key of the team")
 	}
 	if err := job.mirror.Remote.AddToDirectory(t.Context(), depot.Deposit{}); !depot.HasStatus(err, http.StatusForbidden) {

@@ -200,7 +200,7 @@ func (p plannedDeposit) seal() (depot.Deposit, error) {
 		}
 		return files
 	}
-	deposit.Pack = &depot.Pack{Lists: in(ListsDir), Additions: in(PeopleDir), Halves: in(KeysDir)}
+	deposit.Pack = &depot.Pack{Lists: in(ListsDir), Additions: in(PeopleDir), SealedKeys: in(KeysDir)}
 	changes := in(SettingsDir, MachinesDir, ImagesDir)
 	if len(changes) == 0 {
 		return deposit, nil

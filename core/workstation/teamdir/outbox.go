@@ -14,7 +14,7 @@ import (
 type Outbox string
 
 // fileLimits has the maximum size of a file in each subdirectory, in bytes.
-var fileLimits = map[string]int{ListsDir: teamlist.MaxFile, PeopleDir: teamlist.MaxFile, KeysDir: maxHalf,
+var fileLimits = map[string]int{ListsDir: teamlist.MaxFile, PeopleDir: teamlist.MaxFile, KeysDir: maxSealedKey,
 	SettingsDir: maxChange, MachinesDir: maxChange, ImagesDir: maxChange}
 
 // isOwnName reports whether a file can travel under a name. Such a name stays inside the directory, and has one content.
@@ -46,10 +46,10 @@ func (o Outbox) AddAccepted(a *Accepted) error {
 			return err
 		}
 	}
-	halves, err := names(a.View.Dir, KeysDir)
-	for _, name := range halves {
+	teamKeys, err := names(a.View.Dir, KeysDir)
+	for _, name := range teamKeys {
 		name = filepath.Join(KeysDir, name)
-		if f, _ := readFile(a.View.Dir, name, maxHalf); isOwnName(name, f) && err == nil {
+		if f, _ := readFile(a.View.Dir, name, maxSealedKey); isOwnName(name, f) && err == nil {
 			err = o.Add(name, f)
 		}
 	}

@@ -111,7 +111,7 @@ func (w Writer) checkRoster(roster *teamlist.Roster) error {
 	return nil
 }
 
-// endsFullKey reports whether a key that may have the private half of the team's key is removed or narrowed. The writer
+// endsFullKey reports whether a key that may have the team's private key is removed or narrowed. The writer
 // may not have heard of an added key, so any new former key counts.
 func endsFullKey(was *teamlist.InForce, next *teamlist.Roster) bool {
 	keys := next.Keys()

@@ -51,10 +51,10 @@ type View struct {
 type ChainView struct {
 	Identity teamlist.Digest `json:"identity"`
 	Pin      teamlist.Digest `json:"pin"` // the digest of View.List
-	Key      string          `json:"key"` // the public half of the team's age key
+	Key      string          `json:"key"` // the team's public age key
 	// Carrier is that of the list. An older fleet rejects the field, and prints its name.
 	Carrier teamlist.Carrier `json:"carrier_that_needs_a_newer_fleet,omitempty"`
-	// Unsealed has the members' computers for which the directory lacks the private half of Key.
+	// Unsealed has the members' computers for which the directory lacks the private key of Key.
 	Unsealed []string `json:"unsealed,omitempty"`
 	// Sides has the other sides of a fork that the directory has.
 	Sides []Side `json:"sides,omitempty"`

@@ -21,9 +21,9 @@ import (
 type Writer struct {
 	Accepted *Accepted
 	Key      teamlist.SigningKey
-	// Computer is the public age key of the writer's computer, and Halves are the team's private keys that it has.
+	// Computer is the public age key of the writer's computer, and TeamKeys are the team's private keys that it has.
 	Computer string
-	Halves   []*depot.Key
+	TeamKeys []*depot.Key
 	// Writing gets each new file of a team with a chain, before the directory does. It can be nil.
 	Writing func(name string, f teamlist.File) error
 }
