@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"fleet.example/fleet/core/depot"
+	"fleet.example/fleet/core/fault/remedy"
 	"fleet.example/fleet/core/protocol/standing"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/workstation/advice"
@@ -55,7 +56,8 @@ func everythingWrong(caller advice.Caller, host string) *advice.Facts {
 	}
 	f.Releases = []release.Summary{
 		{Name: "held", BackTo: "v1", Problem: &wire.ErrorDetail{Code: release.CodeHeld}},
-		{Name: "open", Problem: &wire.ErrorDetail{Code: release.CodeUndecided, Hint: "if it is not good: fleet order cancel dana:v2"}},
+		{Name: "open", Problem: &wire.ErrorDetail{Code: release.CodeUndecided},
+			ProblemSteps: []remedy.Step{remedy.Remove("if it is not good", "order", "cancel", "dana:v2").Destroying("its orders")}},
 		{Name: "till", BackArgs: []string{"till", "c"}, Machines: []release.MachineSummary{
 			{Name: "a", Remedy: release.RemedySync}, {Name: "b", Remedy: release.RemedyFailed}, {Name: "c", Remedy: release.RemedyBack},
 			{ID: troubledID, Name: "box", State: standing.Unhealthy, Remedy: release.RemedyAgain,
@@ -90,7 +92,7 @@ func TestAdviceFitsRightsOfCaller(t *testing.T) {
 	} {
 		for _, host := range []string{"", "pi@box"} {
 			for _, item := range everythingWrong(c.caller, host).Items() {
-				if !slices.ContainsFunc(item.Steps, func(s advice.Step) bool { return s.Effect != advice.Look }) {
+				if !slices.ContainsFunc(item.Steps, func(s remedy.Step) bool { return s.Effect != remedy.Looks }) {
 					t.Errorf("%s: no step ends %s", name, item.Kind)
 				}
 				for _, s := range item.Steps {
@@ -108,7 +110,7 @@ func TestAdviceDestroysLastAndSaysSo(t *testing.T) {
 	for _, item := range everythingWrong(adviceAdmin, "").Items() {
 		for i, s := range item.Steps {
 			destroys := containsAny(s.Command, " delete ", " rm ", " cancel ", " retire ", " lock ", "--exact", "--take-over")
-			if destroys && (s.Destroys == "" || s.Effect != advice.Remove || i < len(item.Steps)-1) || containsAny(s.Text+s.Command, "release rm", "MACHINE") {
+			if destroys && (s.Destroys == "" || s.Effect != remedy.Removes || i < len(item.Steps)-1) || containsAny(s.Text+s.Command, "release rm", "MACHINE") {
 				t.Errorf("%s: %+v", item.Kind, s)
 			}
 		}
@@ -196,7 +198,7 @@ func TestRetryIsOfferedToThoseWhoCanDoIt(t *testing.T) {
 	}{{member, "mo", true}, {member, "pull", false}, {member, "ira", false}, {job, "pull", true}, {job, "mo", false}} {
 		f := advice.Facts{Caller: c.caller, Team: new(advice.Team), HasDepot: true}
 		f.Overview = wire.Overview{FailedOrders: 1, FailedBatches: []wire.FailedBatch{{Submitter: c.submitter, ID: "data", Count: 1}}}
-		isOwnRetry := func(s advice.Step) bool { return s.Who == "" && strings.Contains(s.Command, "retry") }
+		isOwnRetry := func(s remedy.Step) bool { return s.Who == "" && strings.Contains(s.Command, "retry") }
 		if steps := f.Items()[0].Steps; slices.ContainsFunc(steps, isOwnRetry) != c.offered {
 			t.Errorf("%s, for a batch of %s: %+v", c.caller.Name, c.submitter, steps)
 		}

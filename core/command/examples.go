@@ -88,6 +88,12 @@ func (a *App) callsIn(example string) (calls [][]string) {
 	return calls
 }
 
+// CheckArgs returns the usage error for a command line with these arguments, or nil. It does not run the command.
+func (a *App) CheckArgs(ctx context.Context, args []string) error {
+	_, err := a.builtIn().checkLine(ctx, args)
+	return err
+}
+
 // checkLine parses a command line, and returns the usage error that the program would print.
 func (a *App) checkLine(ctx context.Context, args []string) (*invocation, error) {
 	inv, err := a.resolve(args)

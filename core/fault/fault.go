@@ -9,7 +9,10 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
+
+	"fleet.example/fleet/core/fault/remedy"
 )
 
 // Exit codes, the same for every command. The help topic exit-codes explains them.
@@ -38,7 +41,9 @@ type Error struct {
 	Exit int
 	Msg  string
 	Hint string
-	Err  error // the cause, for errors.Is and errors.As; Msg already contains its text
+	// steps is the source of Hint, or nil if the hint is only text.
+	steps []remedy.Step
+	Err   error // the cause, for errors.Is and errors.As; Msg already contains its text
 }
 
 func (e *Error) Error() string { return e.Msg }
@@ -54,7 +59,29 @@ func New(exit int, code, format string, args ...any) *Error {
 func (e *Error) WithHint(format string, args ...any) *Error {
 	c := *e
 	c.Hint = fmt.Sprintf(format, args...)
+	c.steps = nil
 	return &c
+}
+
+// WithSteps returns a copy of the error whose hint consists of these steps.
+func (e *Error) WithSteps(steps ...remedy.Step) *Error {
+	c := *e
+	c.Hint = remedy.Hint(steps...)
+	c.steps = steps
+	return &c
+}
+
+// AddSteps returns a copy of the error with more steps at the end of its hint.
+func (e *Error) AddSteps(steps ...remedy.Step) *Error {
+	return e.WithSteps(append(e.Steps(), steps...)...)
+}
+
+// Steps returns a copy of the hint's steps. A hint that is only text gives steps without commands.
+func (e *Error) Steps() []remedy.Step {
+	if e.steps == nil {
+		return remedy.FromText(e.Hint)
+	}
+	return slices.Clone(e.steps)
 }
 
 // SuggestedBy turns text that fleet did not write into a hint that names its author, such as "the plane

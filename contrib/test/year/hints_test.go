@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/fault/remedy"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/workstation/advice"
 )
@@ -27,7 +28,7 @@ func (w *world) settle() {
 type sitting struct {
 	*world
 	person *person
-	taken  map[string][]advice.Step // by problem
+	taken  map[string][]remedy.Step // by problem
 	// before is what the team had before the first command.
 	before      []holding
 	firstWarned int // an index into world.warned; a step can lead to another sitting
@@ -42,7 +43,7 @@ func (w *world) followHints(p *person) (steps int) {
 	}
 	killNext := w.killNext
 	w.killNext = false
-	s := &sitting{world: w, person: p, firstWarned: len(w.warned), taken: map[string][]advice.Step{}}
+	s := &sitting{world: w, person: p, firstWarned: len(w.warned), taken: map[string][]remedy.Step{}}
 	for items := s.ask(); len(items) > 0; items = s.ask() {
 		if steps == stepsForAll {
 			w.failf("fleet is not content after %d steps", steps)
@@ -89,7 +90,7 @@ func (s *sitting) ask() []advice.Item {
 // seeTo takes the first new step of an item whose condition holds. It returns false if there is none.
 func (s *sitting) seeTo(item advice.Item) bool {
 	for _, step := range item.Steps {
-		if step.Effect == advice.Look {
+		if step.Effect == remedy.Looks {
 			s.look(item, step)
 			continue
 		}
@@ -107,7 +108,7 @@ func (s *sitting) seeTo(item advice.Item) bool {
 }
 
 // look runs a command that only shows more, the first time that the year has such a problem.
-func (s *sitting) look(item advice.Item, step advice.Step) {
+func (s *sitting) look(item advice.Item, step remedy.Step) {
 	needsMeeting := strings.HasPrefix(step.Command, "fleet checks") || strings.HasPrefix(step.Command, "fleet shell")
 	if step.Command == "" || step.Who != "" || needsMeeting || s.counts["hint: "+item.Kind] > 0 {
 		return
@@ -117,7 +118,7 @@ func (s *sitting) look(item advice.Item, step advice.Step) {
 	}
 }
 
-func (s *sitting) take(item advice.Item, step advice.Step) bool {
+func (s *sitting) take(item advice.Item, step remedy.Step) bool {
 	if step.Command == "" {
 		return s.doByHand(item, step)
 	}
@@ -127,7 +128,7 @@ func (s *sitting) take(item advice.Item, step advice.Step) bool {
 	if s.before == nil {
 		s.before = s.holdings(s.person)
 	}
-	if step.Destroys != "" && step.Effect == advice.Remove {
+	if step.Destroys != "" && step.Effect == remedy.Removes {
 		s.noteWarning(strings.Fields(step.Command))
 	}
 	for _, p := range s.addressees(step) {
@@ -161,7 +162,7 @@ func (w *world) typeHint(p *person, hint string) {
 	}
 }
 
-func (s *sitting) addressees(step advice.Step) []*person {
+func (s *sitting) addressees(step remedy.Step) []*person {
 	switch named := where(s.people, func(p *person) bool { return p.name == step.Who }); {
 	case len(named) > 0:
 		return named
@@ -181,7 +182,7 @@ func (w *world) named(names ...string) []*machine {
 }
 
 // conditionHolds answers the "if" of a step from what the people know.
-func (s *sitting) conditionHolds(item advice.Item, step advice.Step) bool {
+func (s *sitting) conditionHolds(item advice.Item, step remedy.Step) bool {
 	machines := s.named(strings.Fields(step.Command)...)
 	switch {
 	case strings.Contains(step.Command, "fleet.silence="):
@@ -235,7 +236,7 @@ func (s *sitting) joinAgain(m *machine) {
 }
 
 // doByHand takes a step that has no command.
-func (s *sitting) doByHand(item advice.Item, step advice.Step) bool {
+func (s *sitting) doByHand(item advice.Item, step remedy.Step) bool {
 	machines := s.named(item.Machines...)
 	if item.Kind == "paused" {
 		machines = s.machines

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"fleet.example/fleet/core/command"
+	"fleet.example/fleet/core/fault/remedy"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/workstation/advice"
 	"fleet.example/fleet/planed/cli"
@@ -17,7 +18,7 @@ import (
 // This file runs the steps for the problems that no event of a year causes.
 
 // stepsFor returns the steps of a problem that fleet must show.
-func (w *world) stepsFor(p *person, kind string) []advice.Step {
+func (w *world) stepsFor(p *person, kind string) []remedy.Step {
 	items := (&sitting{world: w, person: p}).ask()
 	i := slices.IndexFunc(items, func(item advice.Item) bool { return item.Kind == kind })
 	if i < 0 {

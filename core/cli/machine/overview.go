@@ -172,29 +172,9 @@ func itemLines(items []advice.Item, oneScreen bool) (lines []string) {
 	return lines
 }
 
-func describeItem(item advice.Item) []string {
-	lines := []string{"  " + item.Problem}
-	for i, step := range item.Steps {
-		if i == 0 && step.Text+step.Who+step.Destroys == "" {
-			lines[0] += "  " + step.Command
-			continue
-		}
-		lines = append(lines, "      "+describeStep(step))
-		if step.Destroys != "" {
-			lines = append(lines, "        this destroys "+step.Destroys)
-		}
+func describeItem(item advice.Item) (lines []string) {
+	for _, line := range item.Lines() {
+		lines = append(lines, "  "+line)
 	}
 	return lines
-}
-
-func describeStep(step advice.Step) string {
-	switch {
-	case step.Who == "" && (step.Command == "" || step.Text == ""):
-		return step.Text + step.Command
-	case step.Who == "":
-		return step.Text + ": " + step.Command
-	case step.Command == "" || step.Text == "":
-		return "ask " + step.Who + ": " + step.Text + step.Command
-	}
-	return step.Text + ", ask " + step.Who + ": " + step.Command
 }

@@ -5,12 +5,13 @@ import (
 	"strings"
 	"testing"
 
+	"fleet.example/fleet/core/fault/remedy"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/workstation/advice"
 )
 
 func TestGreetingFitsOneScreenAndCutsNoWarning(t *testing.T) {
-	items := slices.Repeat([]advice.Item{{Problem: "1 silent: box", Steps: []advice.Step{{Command: "fleet ls"}, {Command: "fleet delete box", Destroys: "its labels"}}}}, 12)
+	items := slices.Repeat([]advice.Item{{Problem: "1 silent: box", Steps: []remedy.Step{{Command: "fleet ls"}, {Command: "fleet delete box", Destroys: "its labels"}}}}, 12)
 	lines := itemLines(items, true)
 	text := strings.Join(lines, "\n")
 	if len(lines) > screenLines || !strings.HasSuffix(text, "6 more  fleet overview") || strings.Count(text, "fleet delete") != strings.Count(text, "its labels") {
@@ -22,7 +23,7 @@ func TestGreetingFitsOneScreenAndCutsNoWarning(t *testing.T) {
 }
 
 func TestStepOfAnotherPersonNamesThatPerson(t *testing.T) {
-	lines := describeItem(advice.Item{Problem: "1 behind: box", Steps: []advice.Step{{Command: "fleet release sync", Who: "dana"}}})
+	lines := describeItem(advice.Item{Problem: "1 behind: box", Steps: []remedy.Step{{Command: "fleet release sync", Who: "dana"}}})
 	if len(lines) != 2 || !strings.HasSuffix(lines[1], "dana: fleet release sync") {
 		t.Error(lines)
 	}

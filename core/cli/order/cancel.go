@@ -6,6 +6,7 @@ import (
 
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/fault/remedy"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/workstation/batch"
 	"fleet.example/fleet/core/workstation/batch/follow"
@@ -132,13 +133,14 @@ func cancelVersion(ctx context.Context, c *command.Call, client *batch.Client, b
 // cancelOrder cancels a single order that waits.
 func cancelOrder(ctx context.Context, c *command.Call, via reach.Reach, finder *batch.Finder, o wire.OrderRecord) error {
 	name := view.OrderName(o)
-	hint := "to end it: fleet order cancel --running " + command.Quote(name)
+	stop := remedy.Remove("to end it", "order", "cancel", "--running", name).
+		Destroying("the unfinished work of that order")
 	if o.State == wire.OrderRunning {
-		return fault.New(fault.Refused, wire.CodeConflict, "cannot cancel the order %s, because it is already running", name).WithHint("%s", hint)
+		return fault.New(fault.Refused, wire.CodeConflict, "cannot cancel the order %s, because it is already running", name).WithSteps(stop)
 	}
 	cancelled, err := finder.Results.CancelOrder(ctx, o.Machine, o.ID)
 	if batch.IsConflict(err) && o.State == wire.OrderClaimed {
-		return fault.Of(err).WithHint("%s", hint)
+		return fault.Of(err).WithSteps(stop)
 	}
 	if err != nil {
 		return err

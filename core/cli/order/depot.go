@@ -7,6 +7,7 @@ import (
 
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/fault/remedy"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/workstation/batch"
 	"fleet.example/fleet/core/workstation/batch/follow"
@@ -77,18 +78,18 @@ func (r outputReader) addOutputHint(err error, one *fanout.One, order string) er
 	case err == nil:
 		return nil
 	case errors.Is(err, follow.ErrNotUploaded):
-		again := command.Quote("fleet", "run", one.Label(), "--", "sh", "-c", `"$FLEET_AGENTD" output `+order)
 		return fault.New(fault.NotFound, "not_uploaded", "cannot get all of the output: %w", err).
-			WithHint("a machine repeats a failed upload for about a week\nto get the output that stays on it: %s", again)
+			WithSteps(
+				remedy.Fix("a machine repeats a failed upload for about a week"),
+				remedy.Look("to get the output that stays on it", "run", one.Label(), "--", "sh", "-c", `"$FLEET_AGENTD" output `+order),
+			)
 	case r.depot != nil && f.Code == "no_destination":
-		return f.WithHint("%s\nthe depot works only if this computer has the machine's address for orders: fleet help host audience", f.Hint)
+		return f.AddSteps(remedy.Look("the depot works only if this computer has the machine's address for orders", "help", "host", "audience"))
 	case r.depot != nil:
 		return operator.DepotFault(err)
 	case f.Code != "no_destination" && f.Exit != fault.Unreachable:
 		return err
-	case f.Hint == "":
-		return f.WithHint("%s", follow.DepotAdvice)
 	default:
-		return f.WithHint("%s\n%s", f.Hint, follow.DepotAdvice)
+		return f.AddSteps(follow.DepotStep)
 	}
 }

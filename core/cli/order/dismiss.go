@@ -6,6 +6,7 @@ import (
 
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/fault/remedy"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/workstation/batch"
 	"fleet.example/fleet/core/workstation/batch/ordering"
@@ -32,7 +33,7 @@ results and their output, and you can still retry them. A limited key and a toke
 
 func (opts *dismissOptions) run(ctx context.Context, c *command.Call) error {
 	if opts.all == (len(c.Args) > 0) {
-		return fault.Usagef("name the orders, or give only --all").WithHint("to list them: fleet order ls --unresolved")
+		return fault.Usagef("name the orders, or give only --all").WithSteps(remedy.Look("to list them", "order", "ls", "--unresolved"))
 	}
 	finder, err := ordering.OpenFinder(c)
 	if err != nil {

@@ -5,6 +5,7 @@ import (
 
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/fault/remedy"
 	"fleet.example/fleet/core/workstation/batch"
 	"fleet.example/fleet/core/workstation/batch/ordering"
 )
@@ -65,7 +66,7 @@ func (o *eachOptions) addToRetry(jobs []batch.Job) error {
 		case name == "" && o.dirSet:
 			return fault.Usagef("the batch had no --each")
 		case name != "" && o.dir == "":
-			return fault.Usagef("the batch had --each").WithHint("fleet does not store the entries, so give their directory again")
+			return fault.Usagef("the batch had --each").WithSteps(remedy.Fix("fleet does not store the entries, so give their directory again"))
 		case name != "":
 			job.Each = batch.EachDir(o.dir).Source(name)
 		}

@@ -13,6 +13,7 @@ import (
 	"fleet.example/fleet/core/depot"
 	"fleet.example/fleet/core/depot/parcel"
 	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/fault/remedy"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/system/rmtree"
 	"fleet.example/fleet/core/workstation/batch"
@@ -44,7 +45,7 @@ func (opts *runOptions) checkDestination(c *command.Call) error {
 	case len(opts.fetch) == 0:
 		return fault.Usagef("--to needs --fetch")
 	case opts.detach || opts.release.set || c.WantsJSON():
-		return fault.Usagef("--to cannot be used with --detach, --release, --json or --jsonl").WithHint("store the files afterwards with fleet order output --to")
+		return fault.Usagef("--to cannot be used with --detach, --release, --json or --jsonl").WithSteps(remedy.Fix("store the files afterwards with fleet order output --to"))
 	}
 	return nil
 }
@@ -97,7 +98,7 @@ func ordersOfMembers(orders []wire.OrderRecord, members []batch.Member) []wire.O
 // storeFetched runs fleet order output --to.
 func (r outputReader) storeFetched(ctx context.Context, c *command.Call, word, dir string) error {
 	if r.depot == nil {
-		return fault.New(fault.Refused, "no_depot", "--to needs the depot to which the order has uploaded its files").WithHint("fleet help depot")
+		return fault.New(fault.Refused, "no_depot", "--to needs the depot to which the order has uploaded its files").WithSteps(remedy.Look("", "help", "depot"))
 	}
 	finder, err := ordering.OpenFinder(c)
 	if err != nil {
@@ -155,7 +156,10 @@ func isPlainName(name string) bool { return wire.IsOrderID(name) }
 func storeArchive(ctx context.Context, source *follow.Depot, one *fanout.One, order, dir string) (words string, err error) {
 	if !source.Reaches(one.Machine) {
 		return "", fault.New(fault.Refused, "no_address", "this computer does not have the machine's address for orders").
-			WithHint("%s\nfleet help host audience", operator.PullHint)
+			WithSteps(
+				operator.PullStep,
+				remedy.Look("", "help", "host", "audience"),
+			)
 	}
 	archive, err := source.Fetched(ctx, one.ID, order)
 	if err != nil {
@@ -170,7 +174,10 @@ func storeArchive(ctx context.Context, source *follow.Depot, one *fanout.One, or
 	contents, err := parcel.Unpack(archive, unfinished, false)
 	if errors.Is(err, follow.ErrNotUploaded) {
 		return "", fault.New(fault.NotFound, "not_uploaded", "cannot get the files: %w", err).
-			WithHint("only an order with --fetch uploads files; a large upload may need more time\nafter a restore, fetch them again with a new --id")
+			WithSteps(
+				remedy.Fix("only an order with --fetch uploads files; a large upload may need more time"),
+				remedy.Fix("after a restore, fetch them again with a new --id"),
+			)
 	}
 	if err != nil {
 		return "", err
@@ -185,7 +192,7 @@ func storeArchive(ctx context.Context, source *follow.Depot, one *fanout.One, or
 	}
 	if len(differing) > 0 {
 		return "", fault.New(fault.Refused, wire.CodeConflict, "a file exists already with other content, and stays: %s", view.Names(differing)).
-			WithHint("fleet has stored the rest; remove the file, or give fleet order output another directory")
+			WithSteps(remedy.Fix("fleet has stored the rest; remove the file, or give fleet order output another directory"))
 	}
 	if len(contents.Skipped) > 0 {
 		one.Notef("fleet: links and special files were skipped: %s", strings.Join(contents.Skipped, ", "))

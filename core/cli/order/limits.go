@@ -9,6 +9,7 @@ import (
 
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/fault/remedy"
 	"fleet.example/fleet/core/protocol/order"
 	"fleet.example/fleet/core/protocol/signerfile"
 	"fleet.example/fleet/core/protocol/teamlist"
@@ -41,15 +42,18 @@ func checkOwnLimits(c *command.Call, client *ordering.Client, job batch.Job) err
 		address, _ := p.Address(m.ID) // the submission reports a missing address
 		return address.Value == "" || key.CountsOn(address.Value)
 	}
-	hint := "your key allows " + signerfile.DescribeWork(key.Signer)
+	allowed := remedy.Look("your key allows " + signerfile.DescribeWork(key.Signer))
 	err = order.WithinLimits(key.Signer, job.Sample(time.Now()))
 	if !slices.ContainsFunc(job.Machines, mayCount) {
 		err = errors.New("the key is limited to other machines")
-		hint = "to see them: fleet team status"
+		allowed = remedy.Look("to see them", "team", "status")
 	}
 	if err != nil {
 		return fault.New(fault.Partial, wire.OrderNotAllowed, "no order was left (%s): %w", wire.OrderNotAllowed, err).
-			WithHint("%s\nif fleet signers add has given your key more on a machine, add --detach", hint)
+			WithSteps(
+				allowed,
+				remedy.Fix("if fleet signers add has given your key more on a machine, add --detach"),
+			)
 	}
 	return nil
 }

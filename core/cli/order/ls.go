@@ -10,6 +10,7 @@ import (
 	"fleet.example/fleet/core/client/planeclient"
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/fault/remedy"
 	"fleet.example/fleet/core/fault/tooold"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/text/printable"
@@ -66,7 +67,7 @@ func (opts *listOptions) check(c *command.Call, selected bool) (wire.OrderFilter
 	case opts.submitterSet && wire.CheckName(f.Submitter) != nil:
 		return f, fault.Usagef("--submitter %q: %s", f.Submitter, wire.ErrName)
 	case opts.watch && c.JSON:
-		return f, fault.Usagef("--watch and --json exclude each other").WithHint("use --jsonl")
+		return f, fault.Usagef("--watch and --json exclude each other").WithSteps(remedy.Fix("use --jsonl"))
 	}
 	if opts.since > 0 {
 		f.Since.Time = time.Now().Add(-opts.since)
@@ -226,7 +227,7 @@ func (l orderList) all(ctx context.Context) ([]wire.OrderRecord, error) {
 		memory += size
 		if memory > maxOrderTable {
 			return fault.New(fault.Failure, wire.CodeTooLarge, "the list of orders is too long (limit %s)", printable.Size(maxOrderTable)).
-				WithHint("select fewer orders, for example with --since 1d, or print them with --jsonl")
+				WithSteps(remedy.Fix("select fewer orders, for example with --since 1d, or print them with --jsonl"))
 		}
 		return nil
 	})

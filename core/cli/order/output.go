@@ -8,6 +8,7 @@ import (
 
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/fault/remedy"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/workstation/attach"
 	"fleet.example/fleet/core/workstation/batch"
@@ -191,7 +192,7 @@ func startedOrders(c *command.Call, found *batch.Found) ([]wire.OrderRecord, err
 		c.Notef("fleet: %s not started", view.Count(skipped, "order has", "orders have"))
 	case len(started) > 0:
 	case slices.ContainsFunc(found.Orders, func(o wire.OrderRecord) bool { return !wire.OrderEnded(o.State) }):
-		return nil, fault.New(fault.NotYet, "not_yet", "no order of the batch %s has started", found.Name).WithHint("fleet order wait %s", command.Quote(found.Name))
+		return nil, fault.New(fault.NotYet, "not_yet", "no order of the batch %s has started", found.Name).WithSteps(remedy.Look("", "order", "wait", found.Name))
 	default:
 		return nil, fault.New(fault.NotFound, wire.CodeNotFound, "no order of the batch %s has run", found.Name)
 	}
@@ -228,7 +229,7 @@ func noOutput(o wire.OrderRecord) error {
 	switch {
 	case !wire.OrderEnded(o.State):
 		return fault.New(fault.NotYet, "not_yet", "the order %s has not started: it is %s", name, view.OrderState(o)).
-			WithHint("fleet order wait %s", command.Quote(name))
+			WithSteps(remedy.Look("", "order", "wait", name))
 	case o.StartedAt == nil && o.MayHaveRun():
 		return batch.MayHaveRun(o)
 	case o.StartedAt == nil:

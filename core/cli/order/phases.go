@@ -6,6 +6,7 @@ import (
 
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/fault/remedy"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/workstation/batch"
 )
@@ -77,7 +78,7 @@ func (o *phaseOptions) addTo(c *command.Call, work *batch.Work, input []byte) (e
 	}
 	if len(work.Script)+len(input)+phases.Size() > wire.MaxOrderInput {
 		return fault.Usagef("the scripts and the input are longer than %d KiB together, the limit for an order", wire.MaxOrderInput>>10).
-			WithHint("bring large data with --file")
+			WithSteps(remedy.Fix("bring large data with --file"))
 	}
 	work.Phases = phases
 	work.Alone = work.Alone || o.reboot

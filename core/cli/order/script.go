@@ -9,6 +9,7 @@ import (
 
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/fault/remedy"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/text/textfile"
 )
@@ -38,7 +39,7 @@ func decodeScript(name string, saved []byte) ([]byte, error) {
 	case len(bytes.TrimSpace(script)) == 0:
 		return nil, fault.Usagef("the script %s is empty", name)
 	case bytes.Contains(textfile.FirstLine(script), []byte{0}):
-		return nil, fault.Usagef("the script %s is not text", name).WithHint("to run a program, copy it with fleet cp, and name it after --")
+		return nil, fault.Usagef("the script %s is not text", name).WithSteps(remedy.Fix("to run a program, copy it with fleet cp, and name it after --"))
 	case len(script) > wire.MaxOrderInput:
 		return nil, fault.Usagef("in UTF-8, the script is longer than %d KiB, the limit for an order", wire.MaxOrderInput>>10)
 	}

@@ -6,11 +6,12 @@ import (
 	"maps"
 	"slices"
 	"strconv"
-	"strings"
 
 	"fleet.example/fleet/core/command"
+	"fleet.example/fleet/core/fault/remedy"
 	"fleet.example/fleet/core/protocol/standing"
 	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/workstation/advice"
 	"fleet.example/fleet/core/workstation/reach"
 	"fleet.example/fleet/core/workstation/release"
 	"fleet.example/fleet/core/workstation/view"
@@ -45,7 +46,7 @@ each machine has reported.`,
 		Max:   -1,
 		Flags: command.ListFlags(),
 		Run: func(ctx context.Context, c *command.Call) error {
-			err := withReleases(ctx, c, via, "", c.Args, func(o opened) error { return runLs(ctx, c, o.book) })
+			err := withReleases(ctx, c, via, "", c.Args, func(o opened) error { return runLs(ctx, c, o) })
 			if lacksTeam(c, err) {
 				return listReported(ctx, c)
 			}
@@ -54,10 +55,10 @@ each machine has reported.`,
 	}
 }
 
-func runLs(ctx context.Context, c *command.Call, book *release.Book) error {
-	list, err := book.List()
+func runLs(ctx context.Context, c *command.Call, o opened) error {
+	list, err := o.book.Diagnose(ctx)
 	for _, r := range list {
-		book.NoteLeftOutOfRings(ctx, r.Name)
+		o.book.NoteLeftOutOfRings(ctx, r.Name)
 	}
 	switch {
 	case err != nil:
@@ -68,6 +69,11 @@ func runLs(ctx context.Context, c *command.Call, book *release.Book) error {
 		c.Notef("the team has no releases; publish one with: fleet run --release NAME=VERSION")
 		return nil
 	}
+	me, err := o.client.Batches.Client.Whoami(ctx)
+	if err != nil {
+		return err
+	}
+	caller := advice.NewCaller(me, o.client.Plane.Team())
 	if err := releaseTable(list).Write(view.ScreenOf(c)); err != nil {
 		return err
 	}
@@ -76,7 +82,7 @@ func runLs(ctx context.Context, c *command.Call, book *release.Book) error {
 			c.Stdout.Printf("\n")
 			err = cmp.Or(err, machineTable(r).Write(view.ScreenOf(c)))
 		}
-		printRemarks(c, r, len(c.Args) == 0)
+		printRemarks(c, caller, r, len(c.Args) == 0)
 	}
 	return err
 }
@@ -134,14 +140,8 @@ func machineTable(r release.Summary) *view.Grid {
 }
 
 // printRemarks says what needs attention in a release, and what to do about it.
-func printRemarks(c *command.Call, r release.Summary, withMachines bool) {
+func printRemarks(c *command.Call, caller advice.Caller, r release.Summary, withMachines bool) {
 	var lines []string
-	if p := r.Problem; p != nil {
-		lines = append(lines, view.Clean(p.Message))
-		for hint := range strings.SplitSeq(p.Hint, "\n") {
-			lines = append(lines, "  "+view.Clean(hint))
-		}
-	}
 	if v := r.Latest; v != nil && v.State != release.Good {
 		what := r.Name + "=" + v.Version + " of " + v.SignedBy
 		if v.Promoted {
@@ -160,7 +160,7 @@ func printRemarks(c *command.Call, r release.Summary, withMachines bool) {
 	if withMachines {
 		lines = append(lines, versionsInUse(r)...)
 	}
-	lines = append(lines, remedies(r)...)
+	lines = append(lines, remedies(caller, r)...)
 	if len(lines) > 0 {
 		c.Stdout.Printf("\n")
 	}
@@ -194,58 +194,16 @@ func whereToLook(v *release.VersionSummary) string {
 	return ""
 }
 
-// remedies returns the commands that bring the machines to the good version.
-func remedies(r release.Summary) (lines []string) {
-	if r.Problem != nil {
-		return nil
-	}
-	if r.Good == nil {
-		isComing := func(m release.MachineSummary) bool { return m.OnItsWay }
-		if v := r.Latest; v.State == release.Unproven && v.Batch != "" && r.Counts.Behind > 0 && !slices.ContainsFunc(r.Machines, isComing) {
-			return []string{view.Clean("to try it on these machines: " + command.Quote("fleet", "order", "retry", v.Batch, "--new"))}
-		}
-		return nil
-	}
-	if len(r.Lacking()) > 0 {
-		lines = append(lines, "to leave the missing orders: fleet release sync "+r.Name)
-	}
-	switch {
-	case r.Counts.Failed == 0, r.Latest.State == release.Unproven:
-	case r.Latest.State == release.Good:
-		lines = append(lines, "to repeat the failed orders: fleet release sync --failed "+r.Name)
-	case r.BackTo != "":
-		lines = append(lines, "to return the machines of "+r.Latest.Version+" to "+r.BackTo+": fleet release back "+r.Name)
-	case r.BackArgs != nil:
-		lines = append(lines, view.Clean("to return to the good version: fleet release back "+command.Quote(r.BackArgs...)))
-	}
-	if r.LostBack != nil {
-		for _, back := range r.LostBack.Repeats {
-			lines = append(lines, view.Clean("the depot has lost a fleet release back; to "+back.Effect()+": "+back.Command()))
-		}
-	}
-	if m, found := firstIn(r, standing.Ahead); found && !m.Lost && m.Version != "" && m.Target != "" && r.BackArgs != nil {
-		lines = append(lines, view.Clean("to take a machine back: "+command.Quote("fleet", "release", "back", r.Name, m.Name)))
-	}
-	if m, found := firstIn(r, standing.Unhealthy); found && m.CheckStopped && !m.Lost {
-		lines = append(lines, "to start the check again: fleet release sync "+r.Name)
-	} else if found {
-		if !m.Lost {
-			lines = append(lines, view.Clean("to install it once more: "+command.Quote("fleet", "release", "sync", r.Name, "--again", m.Name)))
-		}
-		if m.Back != nil {
-			lines = append(lines, view.Clean("if the version is the cause, "+m.Back.Effect()+": "+m.Back.Command()))
+// remedies renders the overview's advice for a release, without the step that leads to this command.
+func remedies(caller advice.Caller, r release.Summary) (lines []string) {
+	self := remedy.Look("", "release", "ls", r.Name)
+	for _, item := range advice.ForRelease(caller, r) {
+		item.Steps = slices.DeleteFunc(item.Steps, func(s remedy.Step) bool { return s == self })
+		if len(item.Steps) > 0 {
+			lines = append(lines, item.Lines()...)
 		}
 	}
 	return lines
-}
-
-func firstIn(r release.Summary, state string) (_ release.MachineSummary, found bool) {
-	for _, m := range r.Machines {
-		if m.State == state {
-			return m, true
-		}
-	}
-	return release.MachineSummary{}, false
 }
 
 type group struct {

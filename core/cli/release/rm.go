@@ -6,6 +6,7 @@ import (
 
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/fault/remedy"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/workstation/batch/follow"
 	"fleet.example/fleet/core/workstation/keyring"
@@ -84,7 +85,7 @@ func runRemove(ctx context.Context, c *command.Call, book *release.Book, opts *c
 	}
 	if missed > 0 {
 		return fault.New(fault.Partial, "partial", "%s no order to forget %s", view.Count(missed, "machine has", "machines have"), r.Name).
-			WithHint("to try again: fleet release sync")
+			WithSteps(remedy.Fix("to try again", "release", "sync"))
 	}
 	return err
 }

@@ -6,6 +6,7 @@ import (
 
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/fault/remedy"
 	"fleet.example/fleet/core/workstation/batch"
 	"fleet.example/fleet/core/workstation/batch/ordering"
 	"fleet.example/fleet/core/workstation/keyring"
@@ -96,11 +97,11 @@ func (opts *syncOptions) readAgain(releases []string) error {
 	case len(opts.again) == 0:
 		return nil
 	case slices.Contains(opts.again, "-l") || slices.Contains(opts.again, "--selector"):
-		return fault.Usagef("--again takes a selector without -l").WithHint("leave out -l, as in --again site=moor")
+		return fault.Usagef("--again takes a selector without -l").WithSteps(remedy.Fix("leave out -l, as in --again site=moor"))
 	case len(releases) == 0:
 		return fault.Usagef("--again needs the name of one release")
 	case len(releases) > 1:
-		return fault.Usagef("--again works on one release, but the command has %d arguments", len(releases)).WithHint("for several machines, repeat --again")
+		return fault.Usagef("--again works on one release, but the command has %d arguments", len(releases)).WithSteps(remedy.Fix("for several machines, repeat --again"))
 	}
 	scope, err := team.ParseScope("--again", opts.again)
 	if err != nil {

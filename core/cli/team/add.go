@@ -10,6 +10,7 @@ import (
 
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/fault/remedy"
 	"fleet.example/fleet/core/protocol/signerfile"
 	"fleet.example/fleet/core/protocol/teamlist"
 	"fleet.example/fleet/core/protocol/wire"
@@ -181,7 +182,7 @@ func (opts *addOptions) keys(c *command.Call) ([]wire.Signer, error) {
 	}
 	if opts.keyFile == "" {
 		if !opts.AdminSet && opts.invite == "" || c.FirstGiven(opts.limitFlags()) != "" {
-			return nil, fault.Usagef("--key is missing").WithHint("ask %s for a public key, such as ~/.ssh/id_ed25519.pub", opts.Name)
+			return nil, fault.Usagef("--key is missing").WithSteps(remedy.Fix("ask " + opts.Name + " for a public key, such as ~/.ssh/id_ed25519.pub"))
 		}
 		return nil, nil
 	}

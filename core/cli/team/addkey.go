@@ -6,6 +6,7 @@ import (
 
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/fault/remedy"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/secret"
 	"fleet.example/fleet/core/workstation/ask"
@@ -84,7 +85,7 @@ func (opts *addKeyOptions) checkInvite(v *teamdir.View) error {
 	case opts.invite == "":
 		return nil
 	case !v.Mode().InDepot():
-		return fault.Usagef("--invite needs a team whose directory the depot keeps").WithHint("omit it, and check the directory out on the new computer")
+		return fault.Usagef("--invite needs a team whose directory the depot keeps").WithSteps(remedy.Fix("omit it, and check the directory out on the new computer"))
 	}
 	return checkInvitePath(opts.invite)
 }

@@ -8,6 +8,7 @@ import (
 
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/fault/remedy"
 	"fleet.example/fleet/core/protocol/signerfile"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/workstation/ask"
@@ -42,7 +43,7 @@ func (opts *addOptions) checkLimits(p *operator.Plane, keys []wire.Signer) error
 	}
 	for _, key := range list.Keys() {
 		if key.Comment == opts.Name && !isLimited(key.Signer) {
-			return fault.Usagef("a limited key cannot log in as %s, who also has a key with all rights", opts.Name).WithHint("give the limited key a name of its own")
+			return fault.Usagef("a limited key cannot log in as %s, who also has a key with all rights", opts.Name).WithSteps(remedy.Fix("give the limited key a name of its own"))
 		}
 	}
 	return p.Team().Mode().RequireUpgraded("--invite for a limited key")
@@ -100,13 +101,16 @@ func (opts *addOptions) keysWithNewEnd(c *command.Call) ([]wire.Signer, error) {
 	if opts.keyFile != "" {
 		key, found := signerfile.Find(own, strings.TrimSuffix(opts.keyFile, "="))
 		if !found {
-			return nil, fault.Usagef("%s has no key %s whose end --until could move", opts.Name, opts.keyFile).WithHint("fleet team status lists the keys")
+			return nil, fault.Usagef("%s has no key %s whose end --until could move", opts.Name, opts.keyFile).WithSteps(remedy.Look("to list the keys", "team", "status"))
 		}
 		own = []wire.Signer{key}
 	}
 	if slices.ContainsFunc(own, func(key wire.Signer) bool { return !key.End().Equal(own[0].End()) }) {
 		return nil, fault.Usagef("--key is missing, because the keys of %s end at different times", opts.Name).
-			WithHint("repeat the command with --key and the fingerprint of one key, which fleet team status shows")
+			WithSteps(
+				remedy.Fix("repeat the command with --key and the fingerprint of one key"),
+				remedy.Look("to list the keys", "team", "status"),
+			)
 	}
 	keys, err := opts.narrowing.MoveEnd(own, time.Now())
 	if err == nil && len(keys) == 0 {

@@ -6,6 +6,7 @@ import (
 
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/fault/remedy"
 	"fleet.example/fleet/core/workstation/operator"
 	"fleet.example/fleet/core/workstation/team"
 	"fleet.example/fleet/core/workstation/team/teamcall"
@@ -43,7 +44,7 @@ func (opts *allowOptions) run(ctx context.Context, c *command.Call) error {
 	}
 	for _, word := range c.Args {
 		if !slices.ContainsFunc(waiting, func(m teamdir.Machine) bool { return m.Name == word || m.ID == word }) {
-			return fault.New(fault.NotFound, "not_found", "no link of %q waits for a confirmation", word).WithHint("fleet team status")
+			return fault.New(fault.NotFound, "not_found", "no link of %q waits for a confirmation", word).WithSteps(remedy.Look("", "team", "status"))
 		}
 	}
 	var commands []string
@@ -71,7 +72,7 @@ func (opts *allowOptions) confirm(ctx context.Context, c *command.Call) error {
 		return nil
 	}
 	if !c.Interactive() {
-		return fault.Usagef("cannot prompt for a confirmation").WithHint("to allow these commands: %s", c.Again(command.TypedFlag{Name: "yes"}))
+		return fault.Usagef("cannot prompt for a confirmation").WithSteps(remedy.Fix("to allow these commands").WithLine(c.Again(command.TypedFlag{Name: "yes"})))
 	}
 	agreed, err := c.Confirm(ctx, "Run these programs when you connect (yes/no)? ")
 	if err != nil || agreed {

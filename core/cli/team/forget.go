@@ -8,6 +8,7 @@ import (
 
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/fault/remedy"
 	"fleet.example/fleet/core/system/rmtree"
 	"fleet.example/fleet/core/workstation/ask"
 	"fleet.example/fleet/core/workstation/operator"
@@ -73,7 +74,10 @@ func (opts *forgetOptions) run(ctx context.Context, c *command.Call) error {
 	}
 	if team.Unstored(operator.DirsOf(c.Getenv), v) > 0 && !opts.discard && !opts.keepMachines {
 		return fault.New(fault.Refused, teamcall.CodeUnstored, "this computer has changes that the depot does not have yet").
-			WithHint("store them with fleet team status, or drop them with --discard")
+			WithSteps(
+				remedy.Fix("to store them", "team", "status"),
+				remedy.Remove("or drop them with --discard").Destroying("the changes that only this computer has"),
+			)
 	}
 	if !since.IsZero() {
 		if v, err = goBack(ctx, c, v, planes, since); err != nil {
@@ -130,7 +134,8 @@ func forgottenDir(c *command.Call, typed string) (string, error) {
 		choice, err = p.TeamChoice()
 	}
 	if errors.Is(err, operator.ErrNoPlane) || err == nil && choice.Dir == "" {
-		return "", fault.New(fault.NotFound, "no_team", "this computer has chosen no team").WithHint("if FLEET_TEAM has named one, run: fleet team forget DIR")
+		return "", fault.New(fault.NotFound, "no_team", "this computer has chosen no team").WithSteps(remedy.Remove("if FLEET_TEAM has named one, run", "team", "forget", "DIR").
+			Destroying("this computer's record of the team").WithPlaceholder())
 	}
 	return choice.Dir, err
 }

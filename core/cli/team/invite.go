@@ -7,6 +7,7 @@ import (
 	"fleet.example/fleet/core/cli/people"
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/fault/remedy"
 	"fleet.example/fleet/core/protocol/invitation"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/secret"
@@ -27,7 +28,10 @@ type invitationFile struct {
 func checkInvitePath(path string) error {
 	if operator.Exists(path) {
 		return fault.Usagef("--invite must name a new file, and %q exists", path).
-			WithHint("if an interrupted run has written it, it works; to finish that run: fleet team sync\nfor a new invitation, name another file")
+			WithSteps(
+				remedy.Fix("if an interrupted run has written it, it works; to finish that run", "team", "sync"),
+				remedy.Fix("for a new invitation, name another file"),
+			)
 	}
 	if path == "-" || !operator.Exists(filepath.Dir(path)) {
 		return fault.Usagef("--invite must name a new file in a directory that exists, not %q", path)

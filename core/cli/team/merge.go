@@ -5,6 +5,7 @@ import (
 
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/fault/remedy"
 	"fleet.example/fleet/core/workstation/env"
 	"fleet.example/fleet/core/workstation/keyring"
 	"fleet.example/fleet/core/workstation/team"
@@ -45,7 +46,10 @@ func runMerge(ctx context.Context, e *env.Env, c *command.Call, opts *syncOption
 	agree := func(mutual bool) error {
 		if mutual && !opts.Yes && (!c.Interactive() || c.WantsJSON()) {
 			return fault.New(fault.Refused, "not_confirmed", "two administrators have removed each other, so the merge needs your consent").
-				WithHint("%s\nto keep this computer's side, run: fleet team merge --yes", team.MutualRemovalAdvice)
+				WithSteps(
+					remedy.Fix(team.MutualRemovalAdvice),
+					remedy.Fix("to keep this computer's side, run", "team", "merge", "--yes"),
+				)
 		}
 		return c.Agree(ctx, opts.Yes, "Join the sides into this list (yes/no)? ")
 	}

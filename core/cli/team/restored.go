@@ -13,6 +13,7 @@ import (
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/depot"
 	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/fault/remedy"
 	"fleet.example/fleet/core/protocol/invitation"
 	"fleet.example/fleet/core/protocol/signerfile"
 	"fleet.example/fleet/core/protocol/wire"
@@ -114,12 +115,14 @@ func (r *restoredServer) read(ctx context.Context, login *people.Login) (err err
 	}
 	p, err := operator.PlaneWithoutTeam(r.call)
 	if err != nil {
-		return fault.Of(err).WithHint("the invitation of a restore needs a computer that has used the team\n%s", wire.RestoredHint)
+		return fault.Of(err).WithSteps(remedy.Fix("the invitation of a restore needs a computer that has used the team")).AddSteps(remedy.FromText(wire.RestoredHint)...)
 	}
 	if url := r.invited.Servers.Plane; url != p.URL() {
 		return fault.Usagef("the restored plane is %s, but this computer uses %s", url, p.URL()).
-			WithHint("if the plane has moved since the backup, repeat the restore on the server with --url %s, and with --depot-url if the depot has moved too\n"+
-				"otherwise choose the plane with --plane", p.URL())
+			WithSteps(
+				remedy.Fix("if the plane has moved since the backup, repeat the restore on the server with --url "+p.URL()+", and with --depot-url if the depot has moved too"),
+				remedy.Fix("otherwise choose the plane with --plane"),
+			)
 	}
 	if err := r.checkRoot(ctx, p); err != nil {
 		return err
@@ -150,7 +153,7 @@ func (r *restoredServer) refillDepot(ctx context.Context) (err error) {
 	operator.FetchTeam(r.call)
 	r.plane, err = teamcall.Plane(r.call)
 	if fault.CodeOf(err) == "no_team" {
-		return fault.Of(err).WithHint(wire.RestoredHint)
+		return fault.Of(err).WithSteps(remedy.FromText(wire.RestoredHint)...)
 	}
 	if err != nil {
 		return err
@@ -250,7 +253,7 @@ func (r *restoredServer) sendList(ctx context.Context) error {
 	v := r.plane.Team()
 	state, err := r.depot.TeamState(ctx, v.List.Team)
 	if err == nil && v.Mode().HasChain() && state.List != string(v.Chain.Pin) {
-		return fault.New(fault.Refused, "depot_refused", "the depot has not taken the team's list, so the server stays closed").WithHint("fleet team status says more")
+		return fault.New(fault.Refused, "depot_refused", "the depot has not taken the team's list, so the server stays closed").WithSteps(remedy.Look("for details", "team", "status"))
 	}
 	return operator.DepotFault(err)
 }

@@ -10,6 +10,7 @@ import (
 	"fleet.example/fleet/core/client/planeclient"
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/fault/remedy"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/workstation/operator"
 	"fleet.example/fleet/core/workstation/team"
@@ -34,7 +35,7 @@ const staysClosed = "the server stays closed, except to the people who have used
 func parseRisks(text string) (risks []risk, err error) {
 	for _, name := range strings.Fields(strings.ReplaceAll(text, ",", " ")) {
 		if !slices.Contains([]risk{riskOtherRoot, riskNoAdmin, riskLostChange, riskAbsentMachines, riskOldAccess}, risk(name)) {
-			return nil, fault.Usagef("--accept-risk: unknown risk %q", name).WithHint("leave out the flag, and fleet names each risk that it finds")
+			return nil, fault.Usagef("--accept-risk: unknown risk %q", name).WithSteps(remedy.Fix("leave out the flag, and fleet names each risk that it finds"))
 		}
 		risks = append(risks, risk(name))
 	}
@@ -43,13 +44,13 @@ func parseRisks(text string) (risks []risk, err error) {
 
 func (r *restoredServer) accepts(one risk) bool { return slices.Contains(r.accepted, one) }
 
-// accepting returns the command that accepts one more risk.
-func (r *restoredServer) accepting(more risk) string {
+// accepting returns the step that accepts one more risk.
+func (r *restoredServer) accepting(more risk, text string) remedy.Step {
 	value := ""
 	for _, earlier := range r.accepted {
 		value += string(earlier) + ","
 	}
-	return r.call.Again(command.TypedFlag{Name: "accept-risk", Value: value + string(more), Valued: true})
+	return remedy.Accept(text).WithLine(r.call.Again(command.TypedFlag{Name: "accept-risk", Value: value + string(more), Valued: true}))
 }
 
 // isDropped reports whether the machines accept none of a member's keys any more.
@@ -62,19 +63,19 @@ func (r *restoredServer) isDropped(member teamdir.Person) bool {
 	return true
 }
 
-// passOn returns the hint that names the other administrators.
-func (r *restoredServer) passOn() string {
+// passOn returns the step that names the other administrators.
+func (r *restoredServer) passOn() remedy.Step {
 	var names []string
 	for _, member := range r.plane.Team().People {
 		if member.Admin && member.Name != r.from.Self && !r.isDropped(member) {
 			names = append(names, member.Name)
 		}
 	}
-	const login = "fleet login --invite-file fleet.invite"
+	text := "give the invitation to " + strings.Join(names, " or ") + ", who runs"
 	if len(names) == 0 {
-		return "copy the invitation to the computer that has last changed the team, and run there: " + login
+		text = "copy the invitation to the computer that has last changed the team, and run there"
 	}
-	return "give the invitation to " + strings.Join(names, " or ") + ", who runs: " + login
+	return remedy.Fix(text, "login", "--invite-file", "fleet.invite")
 }
 
 // checkRoot keeps a computer from returning silently to a root that the team has replaced.
@@ -93,9 +94,11 @@ func (r *restoredServer) checkRoot(ctx context.Context, p *operator.Plane) error
 		return nil
 	}
 	return fault.New(fault.Refused, "other_root", "this computer does not trust the root of the restored plane").
-		WithHint("if fleet rotate ca has run since the backup, restore a later backup\n"+
-			"without one, you must install the machines again, and then repeat the rotation\n"+
-			"in that case, or if this computer has only missed an earlier rotation, or if the server is open already, run: %s", r.accepting(riskOtherRoot))
+		WithSteps(
+			remedy.Fix("if fleet rotate ca has run since the backup, restore a later backup"),
+			remedy.Fix("without one, you must install the machines again, and then repeat the rotation"),
+			r.accepting(riskOtherRoot, "in that case, or if this computer has only missed an earlier rotation, or if the server is open already, run"),
+		)
 }
 
 // checkAdmin also notes the person's name.
@@ -103,13 +106,16 @@ func (r *restoredServer) checkAdmin() error {
 	refusal := fault.New(fault.Refused, wire.CodeForbidden, "only an administrator of the team brings a restored server up to date")
 	member, key := r.plane.Team().Holder(r.key.Fingerprint)
 	if member == nil || key.Limited {
-		return refusal.WithHint("%s", r.passOn())
+		return refusal.WithSteps(r.passOn())
 	}
 	r.from.Self = member.Name
 	if member.Admin || r.accepts(riskNoAdmin) {
 		return nil
 	}
-	return refusal.WithHint("%s\nif no administrator has a key left, this makes you an owner of the plane: %s", r.passOn(), r.accepting(riskNoAdmin))
+	return refusal.WithSteps(
+		r.passOn(),
+		r.accepting(riskNoAdmin, "if no administrator has a key left, this makes you an owner of the plane"),
+	)
 }
 
 // settleOwnList keeps a computer that has missed a removal from letting the removed person in again.
@@ -120,15 +126,15 @@ func (r *restoredServer) settleOwnList(ctx context.Context) error {
 	}
 	refusal := fault.New(fault.Refused, "team_list_older", "this computer has missed a change of the team that has reached %s", view.Names(ahead))
 	if slices.Contains(r.witnesses.Dropped, r.key.Fingerprint) {
-		return refusal.WithHint("%s", r.passOn())
+		return refusal.WithSteps(r.passOn())
 	}
 	if r.accepts(riskLostChange) {
 		return r.replaceLostList(ctx)
 	}
-	hint := team.WithGit(r.plane.Team(), operator.PullHint+"\n") + r.passOn()
+	refusal = refusal.WithSteps(remedy.FromText(team.WithGit(r.plane.Team(), operator.PullHint))...).AddSteps(r.passOn())
 	// fleet team merge is no remedy: it fetches the list without the team's new key, and the depot's directory then stays locked.
 	for _, limit := range r.limitsOfReplacement() {
-		hint += "\n" + limit
+		refusal = refusal.AddSteps(remedy.Look(limit))
 	}
 	effect := "this undoes the change"
 	var names []string
@@ -138,7 +144,7 @@ func (r *restoredServer) settleOwnList(ctx context.Context) error {
 	if len(names) > 0 {
 		effect = "this removes " + strings.Join(names, ", ") + " again, and undoes the rest of the change"
 	}
-	return refusal.WithHint("%s\nonly if no computer has that change any more, %s: %s", hint, effect, r.accepting(riskLostChange))
+	return refusal.AddSteps(r.accepting(riskLostChange, "only if no computer has that change any more, "+effect))
 }
 
 // limitsOfReplacement returns what the machines' reports do not show about the lost change.
@@ -158,8 +164,10 @@ func (r *restoredServer) replaceLostList(ctx context.Context) error {
 	}
 	err := team.ReplaceLostList(ctx, r.session(), r.witnesses)
 	if fault.CodeOf(err) == "not_an_admin" {
-		return fault.Of(err).WithHint("%s\nif no administrator has a key left, repeat the restore with --accept-lost-deletions, "+
-			"lock the removed people, and start a new team", r.passOn())
+		return fault.Of(err).WithSteps(
+			r.passOn(),
+			remedy.Fix("if no administrator has a key left, repeat the restore with --accept-lost-deletions, lock the removed people, and start a new team"),
+		)
 	}
 	if err != nil {
 		return err
@@ -177,8 +185,10 @@ func (r *restoredServer) checkMachinesBack() error {
 		return nil
 	}
 	return fault.New(fault.NotYet, "machines_not_back", "these machines are not back yet, and may know of a removal that this computer has missed: %s", view.Names(missing)).
-		WithHint("%s; try again in a few minutes\nif you are sure that nobody has changed the team since your last command, run: %s",
-			staysClosed, r.accepting(riskAbsentMachines))
+		WithSteps(
+			remedy.Fix(staysClosed+"; try again in a few minutes"),
+			r.accepting(riskAbsentMachines, "if you are sure that nobody has changed the team since your last command, run"),
+		)
 }
 
 // confirmUnlisted lets a person end the tokens and keys that noteLeftovers has named, before they work again.
@@ -193,5 +203,5 @@ func (r *restoredServer) confirmUnlisted(ctx context.Context, left team.Leftover
 		}
 	}
 	return fault.New(fault.Refused, "not_confirmed", staysClosed).
-		WithHint("end the tokens and keys above that must not work, and then run: %s", r.accepting(riskOldAccess))
+		WithSteps(r.accepting(riskOldAccess, "end the tokens and keys above that must not work, and then run"))
 }

@@ -10,6 +10,7 @@ import (
 
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/fault/remedy"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/ssh/hostkey"
 	"fleet.example/fleet/core/workstation/ask"
@@ -82,7 +83,7 @@ func runRemove(ctx context.Context, e *env.Env, c *command.Call, opts *removeOpt
 	}
 	// Only the signer and the depot say when a version was written, and a stolen laptop can have the keys of both.
 	if opts.keepReleases && opts.Distrust {
-		return fault.Usagef("--keep-releases and --distrust exclude each other").WithHint("a thief can give a version any date; afterwards, publish each release again with new secrets")
+		return fault.Usagef("--keep-releases and --distrust exclude each other").WithSteps(remedy.Fix("a thief can give a version any date; afterwards, publish each release again with new secrets"))
 	}
 	if opts.Since, err = ask.ParseSince(opts.since, time.Now()); err != nil {
 		return err
@@ -143,7 +144,7 @@ func (r *removeOptions) explainRefusedSince(err error) error {
 	if r.Since.IsZero() || f.Code != "team_no_record" && f.Code != "team_not_upgraded" {
 		return err
 	}
-	words := []string{"fleet", "team", "rm", r.Name, "--distrust"}
+	words := []string{"team", "rm", r.Name, "--distrust"}
 	if r.Fingerprint != "" {
 		words = append(words, "--key", r.Fingerprint)
 	}
@@ -155,7 +156,8 @@ func (r *removeOptions) explainRefusedSince(err error) error {
 	if key := r.Sync.OrOrder.SignKey; key != "" {
 		words = append(words, "--sign-key", key)
 	}
-	return fault.New(f.Exit, f.Code, "nobody is locked out yet: %w", err).WithHint("%s:\n  %s", f.Hint, command.Quote(words...))
+	return fault.New(f.Exit, f.Code, "nobody is locked out yet: %w", err).WithSteps(f.Steps()...).
+		AddSteps(remedy.Remove("without --since", words...).Destroying("that member's access"))
 }
 
 // disconnectScript ends the account's SSH connections. Only the process of a connection has "@" in its title. fleet's

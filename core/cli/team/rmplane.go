@@ -10,6 +10,7 @@ import (
 	"fleet.example/fleet/core/client/planeclient"
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/fault/remedy"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/system/backoff"
 	"fleet.example/fleet/core/workstation/ask"
@@ -77,7 +78,8 @@ func (r *removeOptions) endWithoutPerson(ctx context.Context, c *command.Call, c
 func (r *removeOptions) lockOut(ctx context.Context, c *command.Call, p *operator.Plane, client *planeclient.Client, person wire.Person) error {
 	did, err := client.LockPerson(ctx, person.Name)
 	if err != nil {
-		return fault.Of(err).WithHint("as an owner of the plane, run: fleet person lock %s", command.Quote(person.Name))
+		return fault.Of(err).WithSteps(remedy.Remove("as an owner of the plane, run", "person", "lock", person.Name).
+			Destroying("that person's logins"))
 	}
 	r.locked = append(r.locked, person.Name)
 	c.Notef("locked %s at the plane", person.Name)

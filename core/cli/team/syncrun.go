@@ -15,6 +15,7 @@ import (
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/depot"
 	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/fault/remedy"
 	"fleet.example/fleet/core/fault/tooold"
 	"fleet.example/fleet/core/install"
 	"fleet.example/fleet/core/protocol/signerfile"
@@ -83,7 +84,7 @@ func (opts *syncOptions) Run(ctx context.Context, e *env.Env, p *operator.Plane,
 	err = opts.OrOrder.Run(ctx, e.Call, machines, s)
 	if f := fault.Of(err); f != nil && f.Exit == fault.Unreachable && !s.begun && !machines.DryRun && ctx.Err() == nil {
 		s.withoutPlane(ctx)
-		return fault.New(f.Exit, f.Code, "the machines that SSH does not reach have no order: %w", err).WithHint("when the plane is back, run the command again")
+		return fault.New(f.Exit, f.Code, "the machines that SSH does not reach have no order: %w", err).WithSteps(remedy.Fix("when the plane is back, run the command again"))
 	}
 	if s.depotErr != nil && ctx.Err() == nil {
 		return operator.DepotFault(fmt.Errorf("the depot does not have the team's list: %w", s.depotErr))
@@ -175,7 +176,7 @@ func (s *syncRun) needsBareList(ctx context.Context, client *depot.BuiltIn) (boo
 	case err != nil:
 		return false, err
 	}
-	return false, fault.New(fault.Refused, "team_list_older", "it has another list, and this computer has no list of its own for it").WithHint("fleet team status says more")
+	return false, fault.New(fault.Refused, "team_list_older", "it has another list, and this computer has no list of its own for it").WithSteps(remedy.Look("for details", "team", "status"))
 }
 
 // syncRun is one run of fleet team sync, and implements all interfaces of upkeep.Change. It sends the list also to machines

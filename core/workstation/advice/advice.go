@@ -8,8 +8,8 @@ import (
 	"time"
 
 	"fleet.example/fleet/core/depot"
+	"fleet.example/fleet/core/fault/remedy"
 	"fleet.example/fleet/core/protocol/wire"
-	"fleet.example/fleet/core/text/printable"
 	"fleet.example/fleet/core/workstation/joinfiles"
 	"fleet.example/fleet/core/workstation/operator"
 	"fleet.example/fleet/core/workstation/release"
@@ -17,32 +17,10 @@ import (
 
 // Item is one thing that needs attention.
 type Item struct {
-	Kind     string   `json:"kind"`
-	Problem  string   `json:"problem"`
-	Machines []string `json:"machines,omitempty"` // the plane names only the first few
-	Steps    []Step   `json:"steps"`
-}
-
-// Effect says what a step does about its item.
-type Effect string
-
-// Values of Effect, from harmless to destructive.
-const (
-	Look   Effect = "look" // it only shows more
-	Mend   Effect = "mend"
-	Accept Effect = "accept" // it ends the item, and mends nothing
-	Remove Effect = "remove" // it gives up a machine, a key or some work
-)
-
-// Step is one thing that a person can do.
-type Step struct {
-	Effect Effect `json:"effect"`
-	// Text is the condition or the purpose of the command. Without a command, it says what to do.
-	Text    string `json:"text,omitempty"`
-	Command string `json:"command,omitempty"` // a line for the shell
-	// Who is empty if the caller can do the step on this computer.
-	Who      string `json:"who,omitempty"`
-	Destroys string `json:"destroys,omitempty"`
+	Kind     string        `json:"kind"`
+	Problem  string        `json:"problem"`
+	Machines []string      `json:"machines,omitempty"` // the plane names only the first few
+	Steps    []remedy.Step `json:"steps"`
 }
 
 // Facts is all that the advice rests on. A part that the caller may not read is empty.
@@ -79,33 +57,12 @@ func (f *Facts) Items() []Item {
 	return items
 }
 
-// step returns a step with the command "fleet ARGS", or without a command if there are no arguments.
-func step(effect Effect, text string, args ...string) Step {
-	s := Step{Effect: effect, Text: text}
-	if len(args) > 0 {
-		s.Command = "fleet " + printable.Shell(args...)
-	}
-	return s
-}
-
-func look(args ...string) Step { return step(Look, "", args...) }
-
-func (s Step) by(who string) Step {
-	s.Who = who
-	return s
-}
-
-func (s Step) destroying(what string) Step {
-	s.Destroys = what
-	return s
-}
-
-func item(kind, problem string, steps ...Step) Item {
+func item(kind, problem string, steps ...remedy.Step) Item {
 	return Item{Kind: kind, Problem: problem, Steps: steps}
 }
 
 // about returns the item for machines in a state, such as "2 silent: db, web".
-func about(kind, state string, names []string, steps ...Step) Item {
+func about(kind, state string, names []string, steps ...remedy.Step) Item {
 	problem := fmt.Sprintf("%d %s: %s", len(names), state, someNames(names, len(names)))
 	return Item{kind, problem, names, steps}
 }
@@ -142,4 +99,19 @@ func withNames(names []string, args ...string) []string {
 		args = append(args, word(name))
 	}
 	return args
+}
+
+// Lines renders the item for a person. It does not escape control characters.
+func (it Item) Lines() []string {
+	lines := []string{it.Problem}
+	for i, step := range it.Steps {
+		if i == 0 && step.Text+step.Who+step.Destroys == "" {
+			lines[0] += "  " + step.Command
+			continue
+		}
+		for _, line := range step.Lines() {
+			lines = append(lines, "    "+line)
+		}
+	}
+	return lines
 }

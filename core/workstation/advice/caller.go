@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"slices"
 
+	"fleet.example/fleet/core/fault/remedy"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/workstation/teamdir"
 )
@@ -86,4 +87,22 @@ func (c Caller) owner() string {
 		return ""
 	}
 	return "an owner of the plane"
+}
+
+// assign adapts the steps of an error to the caller. "who" is the Step.Who of the steps that name nobody themselves.
+func (c Caller) assign(steps []remedy.Step, who string) (assigned []remedy.Step) {
+	for _, s := range steps {
+		if s.NeedsAdmin {
+			s.NeedsAdmin = false
+			s.Who = c.admin()
+		} else {
+			s.Who = cmp.Or(s.Who, who)
+		}
+		if s.HasPlaceholder { // scripts rely on a command that works as printed
+			s.Text = remedy.Fix(s.Text).WithLine(s.Command).Sentence()
+			s.Command = ""
+		}
+		assigned = append(assigned, s)
+	}
+	return assigned
 }

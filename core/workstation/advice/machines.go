@@ -6,6 +6,7 @@ import (
 	"slices"
 	"strings"
 
+	"fleet.example/fleet/core/fault/remedy"
 	"fleet.example/fleet/core/protocol/standing"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/text/naming"
@@ -49,7 +50,7 @@ func (f *Facts) subjectAt(place wire.MachinePlace) subject {
 type concernKind struct {
 	state  string
 	filter []string
-	steps  func(*Facts, subject) []Step
+	steps  func(*Facts, subject) []remedy.Step
 }
 
 var concernKinds = map[string]concernKind{
@@ -73,7 +74,7 @@ func (f *Facts) machines() (items []Item) {
 		names := namesOf(c.First)
 		it := Item{Kind: c.Kind, Machines: names, Problem: fmt.Sprintf("%d %s: %s", c.Count, cmp.Or(kind.state, c.Kind), someNames(names, c.Count))}
 		if kind.filter != nil || !known || len(names) == 0 {
-			it.Steps = []Step{look(append([]string{"ls"}, kind.filter...)...)}
+			it.Steps = []remedy.Step{remedy.Look("", append([]string{"ls"}, kind.filter...)...)}
 		}
 		if known && len(names) > 0 {
 			it.Steps = append(it.Steps, f.stepsFor(c, kind)...)
@@ -108,36 +109,36 @@ func (f *Facts) stoppedChecks(c wire.Concern) string {
 }
 
 // stepsFor prefers a machine that is present, because no command reaches the others.
-func (f *Facts) stepsFor(c wire.Concern, kind concernKind) []Step {
+func (f *Facts) stepsFor(c wire.Concern, kind concernKind) []remedy.Step {
 	i := slices.IndexFunc(c.First, func(p wire.MachinePlace) bool { return f.Machines[p.ID].Presence == wire.Present })
 	m := f.subjectAt(c.First[max(i, 0)])
 	if m.Presence == wire.Absent && c.Kind != wire.ConcernSilent && c.Kind != wire.ConcernDown {
-		return []Step{step(Mend, m.arg+" is absent, and this is its last report; bring it back first").by(atMachine), deletion(m.arg, m.who)}
+		return []remedy.Step{remedy.Fix(m.arg + " is absent, and this is its last report; bring it back first").By(atMachine), deletion(m.arg, m.who)}
 	}
 	return kind.steps(f, m)
 }
 
-func deletion(machine, who string) Step {
-	return step(Remove, "if "+machine+" is gone for good", "delete", machine).by(who).
-		destroying("its labels, its waiting orders and its access; to return, it must join again")
+func deletion(machine, who string) remedy.Step {
+	return remedy.Remove("if "+machine+" is gone for good", "delete", machine).By(who).
+		Destroying("its labels, its waiting orders and its access; to return, it must join again")
 }
 
 // furtherSilence is how many more days the advice lets a machine be away. After them, it needs attention again.
 const furtherSilence = 30
 
-func (f *Facts) absent(m subject) (steps []Step) {
+func (f *Facts) absent(m subject) (steps []remedy.Step) {
 	if _, replaced := m.Labels[naming.ReplacedLabel]; replaced {
 		remove := deletion(m.arg, m.who)
 		remove.Text = "another machine has replaced it"
-		return []Step{remove}
+		return []remedy.Step{remove}
 	}
 	changes := func(o wire.OrderRecord) bool { return o.State == wire.OrderRunning && !o.Meeting }
 	if i := slices.IndexFunc(f.OpenOrders[m.ID], changes); i >= 0 {
 		order := m.arg + "/" + word(f.OpenOrders[m.ID][i].ID)
-		steps = append(steps, step(Look, "it went away during an order; its --undo, if any, may bring it back", "order", "show", order))
+		steps = append(steps, remedy.Look("it went away during an order; its --undo, if any, may bring it back", "order", "show", order))
 	}
 	if m.host != "" {
-		steps = append(steps, step(Mend, "if SSH reaches it", "start", m.arg).by(m.who))
+		steps = append(steps, remedy.Fix("if SSH reaches it", "start", m.arg).By(m.who))
 	}
 	days := furtherSilence
 	if age := m.LastCheckAgeS; age != nil {
@@ -145,24 +146,24 @@ func (f *Facts) absent(m subject) (steps []Step) {
 	}
 	away := fmt.Sprintf("if %s may be off (last check %s ago)", m.arg, view.Age(m.LastCheckAgeS))
 	return append(steps,
-		step(Mend, "if it should be on, check its power and its network").by(atMachine),
-		step(Accept, away, "label", m.arg, fmt.Sprintf("%s=%dd", naming.SilenceLabel, days)).by(m.who).
-			destroying(fmt.Sprintf("its alarm for every silence under %d days, until you remove the label", days)),
+		remedy.Fix("if it should be on, check its power and its network").By(atMachine),
+		remedy.Accept(away, "label", m.arg, fmt.Sprintf("%s=%dd", naming.SilenceLabel, days)).By(m.who).
+			Destroying(fmt.Sprintf("its alarm for every silence under %d days, until you remove the label", days)),
 		deletion(m.arg, m.who))
 }
 
-func (f *Facts) neverChecked(m subject) []Step {
-	remove := step(Remove, "if "+m.arg+" will not join", "delete", m.arg).by(m.who).destroying("its labels, its waiting orders and its right to join")
+func (f *Facts) neverChecked(m subject) []remedy.Step {
+	remove := remedy.Remove("if "+m.arg+" will not join", "delete", m.arg).By(m.who).Destroying("its labels, its waiting orders and its right to join")
 	switch {
 	case m.Admission != nil && m.Admission.Expired:
 		remove.Text = "its admission has expired; before you admit it again"
-		return []Step{remove}
+		return []remedy.Step{remove}
 	case m.Admission != nil:
-		return []Step{step(Mend, "let it join with its admission before "+printable.Time(m.Admission.ExpiresAt.Time)).by(atMachine), remove}
+		return []remedy.Step{remedy.Fix("let it join with its admission before " + printable.Time(m.Admission.ExpiresAt.Time)).By(atMachine), remove}
 	case m.host != "":
-		return []Step{step(Mend, "to finish the installation", "install", m.host).by(m.who), remove}
+		return []remedy.Step{remedy.Fix("to finish the installation", "install", m.host).By(m.who), remove}
 	}
-	return []Step{step(Mend, "unless it has joined only now, check its power and its network").by(atMachine), remove}
+	return []remedy.Step{remedy.Fix("unless it has joined only now, check its power and its network").By(atMachine), remove}
 }
 
 // canConnect reports whether a command gets to the machine's agent, over SSH or through the built-in depot.
@@ -176,114 +177,123 @@ func (m subject) connecting(verb string) []string {
 	return []string{verb, m.arg}
 }
 
-func (f *Facts) blocked(m subject) (steps []Step) {
+func (f *Facts) blocked(m subject) (steps []remedy.Step) {
 	blockers := slices.DeleteFunc(slices.Clone(m.Readiness.Blockers), func(b wire.Blocker) bool { return !b.Blocks() })
 	for _, b := range firstFew(blockers) {
 		switch {
 		case b.Code != wire.CodeDraining:
-			steps = append(steps, step(Look, fmt.Sprintf("%s has %s: %s", m.arg, b.Code, b.Detail)))
-			remedy := view.RemedyAt(b, m.arg, m.host)
-			steps = append(steps, step(Mend, cmp.Or(remedy, "remove that cause")).by(m.who))
+			steps = append(steps, remedy.Look(fmt.Sprintf("%s has %s: %s", m.arg, b.Code, b.Detail)))
+			text := view.RemedyAt(b, m.arg, m.host)
+			steps = append(steps, remedy.Fix(cmp.Or(text, "remove that cause")).By(m.who))
 		case f.canConnect(m):
-			return []Step{step(Mend, "a person has drained it; to end that", m.connecting("undrain")...).by(m.who)}
+			return []remedy.Step{remedy.Fix("a person has drained it; to end that", m.connecting("undrain")...).By(m.who)}
 		default:
-			return []Step{step(Mend, "a person has drained it; to end that", "undrain", m.arg).by("somebody whose SSH reaches it")}
+			return []remedy.Step{remedy.Fix("a person has drained it; to end that", "undrain", m.arg).By("somebody whose SSH reaches it")}
 		}
 	}
 	if len(steps) == 0 {
-		steps = append(steps, step(Look, "for the cause and its remedy", "show", m.arg))
+		steps = append(steps, remedy.Look("for the cause and its remedy", "show", m.arg))
 	}
-	return append(steps, step(Mend, "after that", "probe", m.arg).by(m.who))
+	return append(steps, remedy.Fix("after that", "probe", m.arg).By(m.who))
 }
 
-func (f *Facts) cloned(m subject) []Step {
-	return []Step{look("show", m.arg),
-		step(Mend, "switch off the copy of "+m.arg+"'s disk").by(atMachine),
-		step(Remove, "after that", "rotate", m.arg).by(m.who).destroying("the access of the one that checks in second; it must join again")}
+func (f *Facts) cloned(m subject) []remedy.Step {
+	return []remedy.Step{remedy.Look("", "show", m.arg),
+		remedy.Fix("switch off the copy of " + m.arg + "'s disk").By(atMachine),
+		remedy.Remove("after that", "rotate", m.arg).By(m.who).Destroying("the access of the one that checks in second; it must join again")}
 }
 
-func (f *Facts) failedUpdate(m subject) []Step {
-	return []Step{step(Look, "to see why", "logs", m.arg, "--request", "--wait").by(m.who),
-		step(Mend, "once the cause is gone, or with a newer fleet", "update", m.arg, "--or-order").by(m.who)}
+func (f *Facts) failedUpdate(m subject) []remedy.Step {
+	return []remedy.Step{remedy.Look("to see why", "logs", m.arg, "--request", "--wait").By(m.who),
+		remedy.Fix("once the cause is gone, or with a newer fleet", "update", m.arg, "--or-order").By(m.who)}
 }
 
-func (f *Facts) unhealthy(m subject) (steps []Step) {
+func (f *Facts) unhealthy(m subject) (steps []remedy.Step) {
 	if f.canConnect(m) {
-		steps = append(steps, step(Look, "to see why", m.connecting("checks")...).by(m.who),
-			step(Look, "to work on it", "shell", m.arg).by(m.who))
+		steps = append(steps, remedy.Look("to see why", m.connecting("checks")...).By(m.who),
+			remedy.Look("to work on it", "shell", m.arg).By(m.who))
 	} else {
-		steps = append(steps, step(Look, "to see which check", "show", m.arg))
+		steps = append(steps, remedy.Look("to see which check", "show", m.arg))
 	}
 	for _, r := range f.Releases {
-		i := slices.IndexFunc(r.Machines, func(in release.MachineSummary) bool {
-			return in.ID == m.ID && (in.State == standing.Unhealthy || in.FailsCheck)
-		})
-		switch {
-		case i < 0:
-		case r.Problem != nil, r.Machines[i].Lost && slices.ContainsFunc(r.Machines, lacksEntry):
-			return append(steps, step(Mend, "first follow the steps for the release "+r.Name).by(f.Caller.member()))
-		case r.Machines[i].Windowed != nil && r.Machines[i].Target != "" && !r.Machines[i].Lost:
-			steps = append(steps, f.stepBeforeWindow(r.Name, r.Machines[i]))
-		case r.Machines[i].OnItsWay && r.Machines[i].State != standing.Unhealthy:
-			steps = append(steps, step(Look, "an order of "+r.Name+" is on its way", "order", "ls", "--machine", m.arg))
-		case r.Machines[i].OnItsWay:
-			return append(steps, step(Mend, "wait for the order of "+r.Name+" that is on its way"),
-				step(Look, "to see what it waits for", "order", "ls", "--machine", m.arg))
-		case r.Machines[i].Lost && r.Machines[i].Target == "":
-			return append(steps, step(Mend, "the depot has lost this machine's version of "+r.Name+"; publish a version that selects the machine").by(f.Caller.member()),
-				step(Remove, "if it should leave "+r.Name+", publish a version with --only for all machines that should stay").by(f.Caller.member()).
-					destroying("all earlier versions and pilots of "+r.Name))
-		case r.Machines[i].Lost:
-			steps = append(steps, step(Mend, "the depot has lost this machine's version of "+r.Name+"; publish it again, or a new version").by(f.Caller.member()))
-		case r.Machines[i].CheckStopped:
-			return []Step{step(Mend, "the check of "+r.Name+" has stopped; to start it", "release", "sync", r.Name).by(m.who)}
-		case r.Machines[i].Remedy == release.RemedyAgain:
-			steps = append(steps, step(Mend, "to install "+r.Name+" once more", "release", "sync", r.Name, "--again", word(r.Machines[i].Name)).by(m.who))
+		i := slices.IndexFunc(r.Machines, func(in release.MachineSummary) bool { return in.ID == m.ID && isUnhealthy(in) })
+		if i < 0 {
+			continue
 		}
-		steps = append(steps, f.stepsBack(r, m.ID)...)
+		more, complete := f.unhealthyIn(r, r.Machines[i], m)
+		if complete && r.Machines[i].CheckStopped { // a stopped check has no output to look at
+			return more
+		}
+		steps = append(steps, more...)
+		if complete {
+			return steps
+		}
 	}
-	return append(steps, step(Mend, "mend what the check reports; its next success ends the warning").by(m.who))
+	return append(steps, remedy.Fix("mend what the check reports; its next success ends the warning").By(m.who))
+}
+
+func isUnhealthy(m release.MachineSummary) bool { return m.State == standing.Unhealthy || m.FailsCheck }
+
+// unhealthyIn returns the steps for a machine that fails the check of one release. "complete" means that no other step
+// helps until these steps are done.
+func (f *Facts) unhealthyIn(r release.Summary, in release.MachineSummary, m subject) (steps []remedy.Step, complete bool) {
+	member := f.Caller.member()
+	lost := "the depot has lost this machine's version of " + r.Name
+	switch {
+	case r.Problem != nil, in.Lost && slices.ContainsFunc(r.Machines, lacksEntry):
+		return append(steps, remedy.Fix("first follow the steps for the release "+r.Name).By(member)), true
+	case in.Windowed != nil && in.Target != "" && !in.Lost:
+		steps = append(steps, f.stepBeforeWindow(r.Name, in))
+	case in.OnItsWay && in.State != standing.Unhealthy:
+		steps = append(steps, remedy.Look("an order of "+r.Name+" is on its way", "order", "ls", "--machine", m.arg))
+	case in.OnItsWay:
+		return append(steps, remedy.Fix("wait for the order of "+r.Name+" that is on its way"),
+			remedy.Look("to see what it waits for", "order", "ls", "--machine", m.arg)), true
+	case in.Lost && in.Target == "":
+		return append(steps, remedy.Fix(lost+"; publish a version that selects the machine").By(member),
+			remedy.Remove("if it should leave "+r.Name+", publish a version with --only for all machines that should stay").By(member).
+				Destroying("all earlier versions and pilots of "+r.Name)), true
+	case in.Lost:
+		steps = append(steps, remedy.Fix(lost+"; publish it again, or a new version").By(member))
+	case in.CheckStopped:
+		return append(steps, remedy.Fix("the check of "+r.Name+" has stopped; to start it", "release", "sync", r.Name).By(m.who)), true
+	case in.Remedy == release.RemedyAgain:
+		steps = append(steps, remedy.Fix("to install "+r.Name+" once more", "release", "sync", r.Name, "--again", word(in.Name)).By(m.who))
+	}
+	if in.Back != nil {
+		steps = append(steps, in.Back.Step("if the version is the cause,").By(member))
+	}
+	return steps, false
 }
 
 // lacksEntry reports whether a machine refuses every new version until a member gives its entry again.
 func lacksEntry(m release.MachineSummary) bool { return m.Remedy == release.RemedyEach }
 
-// stepsBack returns the step that takes back the version whose check fails on a machine, if there is a way back.
-func (f *Facts) stepsBack(r release.Summary, id string) []Step {
-	i := slices.IndexFunc(r.Machines, func(in release.MachineSummary) bool { return in.ID == id && in.Back != nil })
-	if i < 0 {
-		return nil
-	}
-	back := r.Machines[i].Back
-	args := slices.Concat([]string{"release", "back"}, back.Args)
-	return []Step{step(Mend, "if the version is the cause, "+back.Effect(), args...).by(f.Caller.member())}
+func (f *Facts) keptFromDepot(m subject) []remedy.Step {
+	return []remedy.Step{remedy.Fix("allow connections to the depot's host and port").By("the administrator of " + m.arg + "'s proxy"),
+		remedy.Fix("after that, any output ends the warning", "run", m.arg, "--", "echo", "ok").By(m.who)}
 }
 
-func (f *Facts) keptFromDepot(m subject) []Step {
-	return []Step{step(Mend, "allow connections to the depot's host and port").by("the administrator of " + m.arg + "'s proxy"),
-		step(Mend, "after that, any output ends the warning", "run", m.arg, "--", "echo", "ok").by(m.who)}
-}
-
-func (f *Facts) stuck(m subject) []Step {
-	steps := []Step{look("order", "ls", "--machine", m.arg)}
+func (f *Facts) stuck(m subject) []remedy.Step {
+	steps := []remedy.Step{remedy.Look("", "order", "ls", "--machine", m.arg)}
 	var oldest *wire.OrderRecord
 	for _, o := range slices.Backward(f.OpenOrders[m.ID]) {
 		switch {
 		case o.Meeting:
 		case o.Code == wire.OrderSurvivors:
-			return append(steps, step(Remove, "the agent cannot end the processes of "+o.ID+"; to reboot", "run", m.arg, "--repair", "--", "sh", "-c", "reboot || sudo -n reboot").
-				by(m.who).destroying("the unfinished work of all that runs on "+m.arg))
+			return append(steps, remedy.Remove("the agent cannot end the processes of "+o.ID+"; to reboot", "run", m.arg, "--repair", "--", "sh", "-c", "reboot || sudo -n reboot").
+				By(m.who).Destroying("the unfinished work of all that runs on "+m.arg))
 		case o.State != wire.OrderWaiting:
-			return append(steps, step(Mend, "wait for "+o.ID+", which still runs"),
-				step(Remove, "if it hangs", "order", "cancel", m.arg+"/"+word(o.ID), "--running").by(m.who).destroying("the unfinished work of that order"))
+			return append(steps, remedy.Fix("wait for "+o.ID+", which still runs"),
+				remedy.Remove("if it hangs", "order", "cancel", m.arg+"/"+word(o.ID), "--running").By(m.who).Destroying("the unfinished work of that order"))
 		case oldest == nil && !slices.Contains(o.WaitsFor, wire.OrderNotBefore):
 			oldest = &o
 		}
 	}
 	if oldest == nil {
-		return append(steps, step(Mend, "end the order that holds up the others").by(m.who))
+		return append(steps, remedy.Fix("end the order that holds up the others").By(m.who))
 	}
 	cause := oldest.ID + " waits for " + strings.Join(oldest.WaitsFor, ", ")
-	return append(steps, step(Look, cause+"; for the machine's remedy", "show", m.arg),
-		step(Remove, "if it need not run", "order", "cancel", m.arg+"/"+word(oldest.ID)).by(m.who).destroying("that order"))
+	return append(steps, remedy.Look(cause+"; for the machine's remedy", "show", m.arg),
+		remedy.Remove("if it need not run", "order", "cancel", m.arg+"/"+word(oldest.ID)).By(m.who).Destroying("that order"))
 }

@@ -6,6 +6,7 @@ import (
 	"strings"
 	"time"
 
+	"fleet.example/fleet/core/fault/remedy"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/text/printable"
 	"fleet.example/fleet/core/workstation/release"
@@ -22,9 +23,9 @@ func (f *Facts) orders() (items []Item) {
 			lost += ", and " + about.Release.String() + " is then not good"
 		}
 		items = append(items, item("paused", view.Count(len(paused), "batch is", "batches are")+" paused: "+paused[0].ID,
-			look("order", "show", name),
-			step(Mend, "bring back its silent machines; the batch then goes on").by(atMachine),
-			step(Remove, "to give it up", "order", "cancel", name).by(f.Caller.member()).destroying(lost)))
+			remedy.Look("", "order", "show", name),
+			remedy.Fix("bring back its silent machines; the batch then goes on").By(atMachine),
+			remedy.Remove("to give it up", "order", "cancel", name).By(f.Caller.member()).Destroying(lost)))
 	}
 	if f.Overview.FailedOrders > 0 {
 		items = append(items, f.failures())
@@ -34,10 +35,10 @@ func (f *Facts) orders() (items []Item) {
 
 func (f *Facts) failures() Item {
 	count, batches := f.Overview.FailedOrders, firstFew(f.Overview.FailedBatches)
-	it := item("failed_orders", view.Count(count, "order", "orders")+" failed", look("order", "ls", "--unresolved"))
+	it := item("failed_orders", view.Count(count, "order", "orders")+" failed", remedy.Look("", "order", "ls", "--unresolved"))
 	if len(batches) == 0 {
 		it.Problem += " in the last 24 hours"
-		it.Steps = []Step{look("order", "ls", "--failed"), step(Accept, "wait a day; this plane is too old to dismiss orders")}
+		it.Steps = []remedy.Step{remedy.Look("", "order", "ls", "--failed"), remedy.Accept("wait a day; this plane is too old to dismiss orders")}
 		return it
 	}
 	dismiss := []string{"order", "dismiss"}
@@ -48,10 +49,10 @@ func (f *Facts) failures() Item {
 		it.Steps = append(it.Steps, f.failedBatch(b)...)
 	}
 	it.Machines = sortedOnce(it.Machines)
-	it.Steps = append(it.Steps, step(Accept, "if no more is to be done", dismiss...).by(f.Caller.member()))
+	it.Steps = append(it.Steps, remedy.Accept("if no more is to be done", dismiss...).By(f.Caller.member()))
 	if count > 0 {
-		it.Steps = append(it.Steps, step(Accept, "if that holds for the whole list", "order", "dismiss", "--all").by(f.Caller.member()).
-			destroying("the alarm for "+view.Count(count, "more order", "more orders")+" too, for everybody"))
+		it.Steps = append(it.Steps, remedy.Accept("if that holds for the whole list", "order", "dismiss", "--all").By(f.Caller.member()).
+			Destroying("the alarm for "+view.Count(count, "more order", "more orders")+" too, for everybody"))
 	}
 	return it
 }
@@ -59,44 +60,43 @@ func (f *Facts) failures() Item {
 // retryFor is how long the command of a batch is kept. A failure can need attention for longer.
 const retryFor = 30 * 24 * time.Hour
 
-func (f *Facts) failedBatch(b wire.FailedBatch) []Step {
+func (f *Facts) failedBatch(b wire.FailedBatch) []remedy.Step {
 	name := batchArg(b.Submitter, b.ID)
 	what := "on " + someNames(namesOf(b.First), b.Count)
 	if b.Release != nil {
 		what = b.Release.String() + " " + what
 	}
-	show := step(Look, fmt.Sprintf("%s, %s ago", what, printable.Age(f.Now.Sub(b.EndedAt.Time))), "order", "show", name)
-	retry := step(Mend, "once the cause is gone", "order", "retry", name).by(f.Caller.member())
+	show := remedy.Look(fmt.Sprintf("%s, %s ago", what, printable.Age(f.Now.Sub(b.EndedAt.Time))), "order", "show", name)
+	retry := remedy.Fix("once the cause is gone", "order", "retry", name).By(f.Caller.member())
 	isLatest := func(r release.Summary) bool {
 		return r.Problem == nil && r.Latest != nil && r.Latest.State != release.Good && strings.HasSuffix(r.Latest.Batch, ":"+b.ID)
 	}
 	switch {
 	case b.Retrying == b.Count:
-		retry = step(Mend, "wait for the retry that is on its way")
+		return []remedy.Step{show, remedy.Fix("wait for the retry that is on its way")}
 	case b.NotAllowed == b.Count:
 		show.Text += ", beyond the limits of its key"
-		return []Step{show}
+		return []remedy.Step{show}
 	case b.Release != nil && slices.ContainsFunc(f.Releases, isLatest):
 		retry.Text = "unless the version is the cause"
 	case b.Release != nil && b.Release.Removes():
-		retry = step(Mend, "to repeat the removal", "release", "sync", "--failed").by(f.Caller.member())
+		retry = remedy.Fix("to repeat the removal", "release", "sync", "--failed").By(f.Caller.member())
 	case b.Single, b.Release != nil, slices.Contains(f.Caller.Former, b.Submitter): // a machine that lacks its version has its own item
-		return []Step{show}
+		return []remedy.Step{show}
 	case wire.IsTeamSync(b.Kind, b.ID) && f.Team != nil: // a retry would bring an old list
-		retry = step(Mend, "once the cause is gone", "team", "sync").by(f.Caller.member())
+		return []remedy.Step{show, remedy.Fix("once the cause is gone", "team", "sync").By(f.Caller.member())}
 	case f.Now.Sub(b.EndedAt.Time) > retryFor:
 		show.Text += ", too old for a retry"
-		return []Step{show}
+		return []remedy.Step{show}
 	case b.Submitter == f.Caller.Name && f.Caller.Role != "":
 		retry.Who = ""
 	case f.Team == nil, !f.HasDepot, slices.Contains(f.Caller.Limited, b.Submitter): // no member can repeat a limited key's --fetch
 		retry.Who = b.Submitter + ", on the computer that submitted it"
 	}
-	if b.Kind == wire.KindSigners && f.Team != nil && strings.HasPrefix(retry.Command, "fleet order retry") { // an older fleet does not mark a sync
-		sync := step(Mend, "if that shows signers sync", "order", "dismiss", name).by(f.Caller.member())
-		sync.Command += " && fleet team sync"
+	if b.Kind == wire.KindSigners && f.Team != nil { // an older fleet does not mark a sync
+		sync := remedy.Fix("if that shows signers sync", "order", "dismiss", name).Then("team", "sync").By(f.Caller.member())
 		retry.Text = "otherwise"
-		return []Step{show, sync, retry}
+		return []remedy.Step{show, sync, retry}
 	}
-	return []Step{show, retry}
+	return []remedy.Step{show, retry}
 }

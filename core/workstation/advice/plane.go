@@ -5,6 +5,7 @@ import (
 	"slices"
 
 	"fleet.example/fleet/core/client/planeclient"
+	"fleet.example/fleet/core/fault/remedy"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/workstation/view"
 )
@@ -15,24 +16,24 @@ const asPlane = "runuser -u fleet -- planed "
 // FullDepot is the percentage from which the depot needs attention.
 const FullDepot = 75
 
-func onPlaneHost(effect Effect, text, command string) Step {
-	return Step{Effect: effect, Text: text, Command: command, Who: atPlane}
+func onPlaneHost(effect remedy.Effect, text, command string) remedy.Step {
+	return remedy.Step{Effect: effect, Text: text, Command: command, Who: atPlane}
 }
 
 // server returns what is wrong with the plane and the depot themselves.
 func (f *Facts) server() (items []Item) {
 	if f.ClockErr != nil {
-		items = append(items, item(planeclient.CodeClockWrong, f.ClockErr.Error(), step(Mend, "if this computer is wrong, set its clock"),
-			onPlaneHost(Mend, "otherwise", "timedatectl set-ntp true")))
+		items = append(items, item(planeclient.CodeClockWrong, f.ClockErr.Error(), remedy.Fix("if this computer is wrong, set its clock"),
+			onPlaneHost(remedy.Fixes, "otherwise", "timedatectl set-ntp true")))
 	}
 	if f.Overview.CannotWrite {
 		items = append(items, item("cannot_write", "the plane cannot write to its disk",
-			onPlaneHost(Look, "to see why", asPlane+"status"), onPlaneHost(Mend, "free or repair the disk; the plane then goes on by itself", "")))
+			onPlaneHost(remedy.Looks, "to see why", asPlane+"status"), onPlaneHost(remedy.Fixes, "free or repair the disk; the plane then goes on by itself", "")))
 	}
 	if f.Usage != nil && f.Usage.Percent() >= FullDepot {
 		it := item("depot_full", fmt.Sprintf("the depot is %d%% full", f.Usage.Percent()),
-			step(Mend, "to free the files that no order needs", "depot", "show").by(f.Caller.member()))
-		it.Steps = append(it.Steps, step(Mend, "free its disk, or raise MAX_GIB in /etc/fleet-depot/settings and restart depotd").by(atDepot))
+			remedy.Fix("to free the files that no order needs", "depot", "show").By(f.Caller.member()))
+		it.Steps = append(it.Steps, remedy.Fix("free its disk, or raise MAX_GIB in /etc/fleet-depot/settings and restart depotd").By(atDepot))
 		items = append(items, it)
 	}
 	var tokens []Item // they come last, because every machine depends on a certificate
@@ -47,52 +48,52 @@ func (f *Facts) server() (items []Item) {
 	return append(items, tokens...)
 }
 
-func (f *Facts) renewal(e wire.Expiry) []Step {
+func (f *Facts) renewal(e wire.Expiry) []remedy.Step {
 	switch e.Kind {
 	case wire.ExpiryToken:
 		return f.tokenRenewal(e.Name)
 	case wire.ExpiryIntermediate:
-		return []Step{onPlaneHost(Mend, "in a directory with root.key, which the account fleet must be able to read", asPlane+"ca renew --root-key root.key && systemctl reload planed")}
+		return []remedy.Step{onPlaneHost(remedy.Fixes, "in a directory with root.key, which the account fleet must be able to read", asPlane+"ca renew --root-key root.key && systemctl reload planed")}
 	case wire.ExpiryRoot:
-		return []Step{onPlaneHost(Mend, "make a new root, and give it to the machines", ""), step(Look, "for the steps", "help", "rotate", "ca")}
+		return []remedy.Step{onPlaneHost(remedy.Fixes, "make a new root, and give it to the machines", ""), remedy.Look("for the steps", "help", "rotate", "ca")}
 	}
-	return []Step{onPlaneHost(Mend, "after renewing the certificate's file", "systemctl reload planed")}
+	return []remedy.Step{onPlaneHost(remedy.Fixes, "after renewing the certificate's file", "systemctl reload planed")}
 }
 
-func (f *Facts) tokenRenewal(name string) (steps []Step) {
+func (f *Facts) tokenRenewal(name string) (steps []remedy.Step) {
 	index := func(name string) int {
 		return slices.IndexFunc(f.Tokens, func(t wire.Token) bool { return t.Name == name })
 	}
 	i := index(name)
 	if i < 0 || word(name) != name {
-		return []Step{step(Mend, "make a new token for the job").by("the person who has made the token")}
+		return []remedy.Step{remedy.Fix("make a new token for the job").By("the person who has made the token")}
 	}
 	next := planeclient.SuccessorName(f.Tokens[i])
 	if index(next) < 0 {
-		steps = append(steps, Step{Effect: Mend, Text: "to make a new one", Command: planeclient.RenewalCommand(f.Tokens[i])})
+		steps = append(steps, remedy.Step{Effect: remedy.Fixes, Text: "to make a new one", Command: planeclient.RenewalCommand(f.Tokens[i])})
 	}
-	return append(steps, step(Remove, "once the job has "+next+".token", "token", "rm", name).destroying("the old token and its waiting orders"))
+	return append(steps, remedy.Remove("once the job has "+next+".token", "token", "rm", name).Destroying("the old token and its waiting orders"))
 }
 
 // joining returns what keeps new machines from joining.
 func (f *Facts) joining() (items []Item) {
 	who := f.Caller.member()
 	if n := f.WaitingCopies; n > 0 {
-		items = append(items, item("waiting_copies", view.Count(n, "machine waits", "machines wait")+" for approval", step(Mend, "", "approve", "--waiting").by(who)))
+		items = append(items, item("waiting_copies", view.Count(n, "machine waits", "machines wait")+" for approval", remedy.Fix("", "approve", "--waiting").By(who)))
 	}
 	if names := f.Outdated.Images; len(names) > 0 {
 		name := word(names[0])
-		build := step(Mend, "add --arch unless its machines are amd64", "image", "build", name)
+		build := remedy.Fix("add --arch unless its machines are amd64", "image", "build", name)
 		if was := f.ImageBuild; was != nil {
-			build = step(Mend, "", "image", "build", name, "--os", was.OS, "--arch", was.Arch, "--out", was.Out)
+			build = remedy.Fix("", "image", "build", name, "--os", was.OS, "--arch", was.Arch, "--out", was.Out)
 		}
 		items = append(items, item("outdated_image", view.Count(len(names), "outdated image", "outdated images")+": "+someNames(names, len(names)),
-			build.by(who),
-			step(Remove, "if nobody flashes it any more", "image", "retire", name).by(who).destroying("the way in for its copies that have not joined")))
+			build.By(who),
+			remedy.Remove("if nobody flashes it any more", "image", "retire", name).By(who).Destroying("the way in for its copies that have not joined")))
 	}
 	if names := f.Outdated.Admissions; len(names) > 0 {
 		items = append(items, about("outdated_admission", "with an outdated admission", names,
-			step(Remove, "before you admit it again", "delete", word(names[0])).by(who).destroying("its labels, its waiting orders and its admission")))
+			remedy.Remove("before you admit it again", "delete", word(names[0])).By(who).Destroying("its labels, its waiting orders and its admission")))
 	}
 	return items
 }
@@ -105,21 +106,21 @@ func (f *Facts) rotations() (items []Item) {
 	}
 	if g := f.Overview.GateRefused; g != nil {
 		items = append(items, item("gate_refused", view.Count(int(g.Requests), "request", "requests")+" had a wrong gate token",
-			look("ls", "--presence", "absent"),
-			step(Mend, "wait a few minutes; a machine of yours fetches the right token by itself"),
-			step(Mend, "if it goes on, switch off or flash again the copy of a retired or outdated image").by(atMachine)))
+			remedy.Look("", "ls", "--presence", "absent"),
+			remedy.Fix("wait a few minutes; a machine of yours fetches the right token by itself"),
+			remedy.Fix("if it goes on, switch off or flash again the copy of a retired or outdated image").By(atMachine)))
 	}
 	return items
 }
 
 func (f *Facts) rotation(kind string, behind int) Item {
 	verb := view.RotateVerb(kind)
-	status := look("rotate", verb, "--status")
+	status := remedy.Look("", "rotate", verb, "--status")
 	if f.Caller.Role == wire.RoleLimited {
 		status.Who = f.Caller.owner()
 	}
 	it := item("rotation", "a rotation waits for "+view.Count(behind, "machine", "machines"), status,
-		step(Mend, "wait; a machine follows with its next check"))
+		remedy.Fix("wait; a machine follows with its next check"))
 	var ids []string
 	for _, s := range f.Rotations[kind].Stragglers {
 		if s.Machine != "" && !s.Left && s.Presence != wire.Present && len(ids) < wire.OverviewNames {
@@ -130,9 +131,9 @@ func (f *Facts) rotation(kind string, behind int) Item {
 	if len(ids) == 0 {
 		return it
 	}
-	leave := step(Accept, "to finish without "+someNames(it.Machines, len(ids)), withNames(ids, "rotate", verb, "--leave")...).by(f.Caller.owner())
+	leave := remedy.Accept("to finish without "+someNames(it.Machines, len(ids)), withNames(ids, "rotate", verb, "--leave")...).By(f.Caller.owner())
 	if kind != wire.MaterialGate {
-		leave.Effect = Remove
+		leave.Effect = remedy.Removes
 		leave.Destroys = "their way back, once the plane no longer has its former URL or root"
 	}
 	it.Steps = append(it.Steps, leave)

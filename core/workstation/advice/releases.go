@@ -1,12 +1,12 @@
 package advice
 
 import (
-	"cmp"
 	"fmt"
 	"slices"
 	"strings"
 
 	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/fault/remedy"
 	"fleet.example/fleet/core/protocol/standing"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/text/naming"
@@ -19,14 +19,43 @@ func (f *Facts) releases() (items []Item) {
 		items = append(items, f.failure("release_unreadable", "cannot read the releases", f.ReleasesErr, "release", "ls"))
 	}
 	for _, r := range f.Releases {
-		if r.Problem != nil {
-			items = append(items, f.stoppedRelease(r))
-		} else {
-			items = append(items, f.offVersion(r)...)
-			items = append(items, f.emptyUntilWindow(r)...)
-		}
+		items = append(items, f.release(r)...)
 	}
 	return items
+}
+
+func (f *Facts) release(r release.Summary) []Item {
+	if r.Problem != nil {
+		return []Item{f.stoppedRelease(r)}
+	}
+	return slices.Concat(f.offVersion(r), f.untried(r), f.emptyUntilWindow(r))
+}
+
+// ForRelease returns the items of one release, with the same steps as the overview gives this caller.
+func ForRelease(caller Caller, r release.Summary) []Item {
+	f := &Facts{Caller: caller}
+	items := f.release(r)
+	if i := slices.IndexFunc(r.Machines, isUnhealthy); i >= 0 && r.Problem == nil {
+		m := r.Machines[i]
+		steps, _ := f.unhealthyIn(r, m, subject{arg: word(m.Name), who: caller.member()})
+		items = append(items, item(wire.ConcernHealth, m.Name+" is unhealthy", steps...))
+	}
+	return items
+}
+
+// untried returns an item if a release has no good version, and no machine is going to try its latest version.
+func (f *Facts) untried(r release.Summary) []Item {
+	v := r.Latest
+	if r.Good != nil || v == nil || v.State != release.Unproven {
+		return nil
+	}
+	isComing := func(m release.MachineSummary) bool { return m.OnItsWay }
+	if v.Batch == "" || r.Counts.Behind == 0 || slices.ContainsFunc(r.Machines, isComing) {
+		return nil
+	}
+	submitter, id, _ := strings.Cut(v.Batch, ":")
+	retry := remedy.Fix("to try it on these machines", "order", "retry", batchArg(submitter, id), "--new").By(f.Caller.member())
+	return []Item{item("release_behind", "no machine has an order for "+r.Name+"="+v.Version, retry)}
 }
 
 // failure returns the item for an error of the depot, with its whole cause. "again" is a command that asks once more.
@@ -34,52 +63,30 @@ func (f *Facts) failure(kind, what string, err error, again ...string) Item {
 	cause := fault.Of(err)
 	it := item(kind, what+": "+cause.Msg)
 	if cause.Exit == fault.Unreachable || cause.Hint == "" {
-		it.Steps = append(it.Steps, Step{Effect: Mend, Text: "if a built-in depot is down", Command: "systemctl restart depotd", Who: atDepot})
+		it.Steps = append(it.Steps, remedy.Step{Effect: remedy.Fixes, Text: "if a built-in depot is down", Command: "systemctl restart depotd", Who: atDepot})
 	}
-	for line := range strings.Lines(cause.Hint) {
-		it.Steps = append(it.Steps, step(Mend, strings.TrimSpace(line)))
-	}
-	it.Steps = append(it.Steps, step(Look, "to try again", again...))
+	it.Steps = append(it.Steps, f.Caller.assign(cause.Steps(), "")...)
+	it.Steps = append(it.Steps, remedy.Look("to try again", again...))
 	return it
 }
 
 func (f *Facts) stoppedRelease(r release.Summary) Item {
-	it := item("release_stopped", "no machine catches up with "+r.Name, look("release", "ls", r.Name), step(Look, r.Problem.Message))
+	it := item("release_stopped", "no machine catches up with "+r.Name, remedy.Look("", "release", "ls", r.Name), remedy.Look(r.Problem.Message))
 	who := f.Caller.member()
 	if r.Problem.Code == release.CodeHeld {
-		it.Steps = append(it.Steps, step(Mend, "if you trust that version", "release", "keep", r.Name).by(f.Caller.admin()))
+		it.Steps = append(it.Steps, remedy.Fix("if you trust that version", "release", "keep", r.Name).By(f.Caller.admin()))
 		if r.BackTo != "" {
-			it.Steps = append(it.Steps, step(Mend, "or return its machines to "+r.BackTo, "release", "back", r.Name).by(who))
+			it.Steps = append(it.Steps, remedy.Fix("or return its machines to "+r.BackTo, "release", "back", r.Name).By(who))
 		}
-		it.Steps = append(it.Steps, step(Mend, "after a theft, publish a new version of "+r.Name+" with new secrets instead").by(who))
+		it.Steps = append(it.Steps, remedy.Fix("after a theft, publish a new version of "+r.Name+" with new secrets instead").By(who))
 		return it
 	}
 	if r.Held != "" {
-		it.Steps = append(it.Steps, step(Look, r.Held))
+		it.Steps = append(it.Steps, remedy.Look(r.Held))
 	}
-	// Package release writes each of its hints as a sentence, or as "CONDITION: COMMAND".
-	for line := range strings.Lines(r.Problem.Hint) {
-		text, args, hasCommand := strings.Cut(strings.TrimSpace(line), ": fleet ")
-		s := step(Mend, text).by(who)
-		if hasCommand {
-			s.Command = "fleet " + args
-		}
-		if strings.HasSuffix(args, "--accept-gap") {
-			s.Effect = Remove
-			s.Destroys = "the team's memory of the lost changes, so other machines may get an earlier version"
-		}
-		if strings.HasPrefix(args, "release rm") {
-			s.Effect = Remove
-			s.Destroys = "the release, with its health check on all machines"
-		}
-		if strings.HasPrefix(args, "order cancel") {
-			s.Effect = Remove
-			s.Destroys = "the waiting orders of that version"
-		}
-		it.Steps = append(it.Steps, s)
-	}
-	if r.Problem.Hint == "" {
-		it.Steps = append(it.Steps, step(Mend, "publish a new version of "+r.Name).by(who))
+	it.Steps = append(it.Steps, f.Caller.assign(r.ProblemSteps, who)...)
+	if len(r.ProblemSteps) == 0 {
+		it.Steps = append(it.Steps, remedy.Fix("publish a new version of "+r.Name).By(who))
 	}
 	return it
 }
@@ -99,46 +106,46 @@ func (f *Facts) offVersion(r release.Summary) (items []Item) {
 		}
 	}
 	who := f.Caller.member()
-	show := look("release", "ls", r.Name)
-	publish := step(Mend, "or publish a new version of "+r.Name).by(who)
+	show := remedy.Look("", "release", "ls", r.Name)
+	publish := remedy.Fix("or publish a new version of " + r.Name).By(who)
 	// A sync with --each refuses to change lost entries, and any sync fails while a machine is hindered.
 	if names := byRemedy[release.RemedyEach]; names != nil {
 		again := "fleet release sync " + r.Name + " --again " + strings.Join(names, " --again ")
 		items = append(items, about("release_each_lost", "cannot get the next version of "+r.Name, names,
-			step(Mend, "the depot may have lost their files of --each; run "+again+" with --each and the directory that has them").by(who)))
+			remedy.Fix("the depot may have lost their files of --each; run "+again+" with --each and the directory that has them").By(who)))
 	}
 	if r.LostEach != nil {
 		items = append(items, about("release_each_lost", "cannot get the next version of "+r.Name, r.LostEach,
-			step(Mend, "the depot has lost all files of --each; publish a version of "+r.Name+" with --each and the directory that has them").by(who)))
+			remedy.Fix("the depot has lost all files of --each; publish a version of "+r.Name+" with --each and the directory that has them").By(who)))
 	}
 	if len(hindered) > 0 {
 		items = append(items, f.hindered(r.Name, hindered))
 	}
 	if names := byRemedy[release.RemedySync]; names != nil {
-		items = append(items, about("release_behind", "behind, with no order", names, step(Mend, "", "release", "sync", r.Name).by(who)))
+		items = append(items, about("release_behind", "behind, with no order", names, remedy.Fix("", "release", "sync", r.Name).By(who)))
 	}
 	if names := byRemedy[release.RemedyFailed]; names != nil {
 		items = append(items, about("release_failed", "failed to install "+r.Name, names, show,
-			step(Mend, "to try again", "release", "sync", r.Name, "--failed").by(who), publish))
+			remedy.Fix("to try again", "release", "sync", r.Name, "--failed").By(who), publish))
 	}
 	if lost := r.LostBack; lost != nil {
-		steps := []Step{show, step(Look, "the depot has lost that step, so other and new machines still get "+lost.From)}
+		steps := []remedy.Step{show, remedy.Look("the depot has lost that step, so other and new machines still get " + lost.From)}
 		for _, back := range lost.Repeats {
-			steps = append(steps, step(Mend, "to "+back.Effect(), slices.Concat([]string{"release", "back"}, back.Args)...).by(who))
+			steps = append(steps, back.Step("to").By(who))
 		}
-		steps = append(steps, step(Mend, "a new version of "+r.Name+" also ends this warning").by(who))
+		steps = append(steps, remedy.Fix("a new version of "+r.Name+" also ends this warning").By(who))
 		items = append(items, about("release_back_lost", "taken back from "+r.Name+"="+lost.From, lost.Machines, steps...))
 	}
 	if names := byRemedy[release.RemedyBack]; names != nil {
-		back := step(Mend, "to return to the good version", slices.Concat([]string{"release", "back"}, r.BackArgs)...)
+		back := remedy.Fix("to return to the good version", slices.Concat([]string{"release", "back"}, r.BackArgs)...)
 		if r.BackArgs == nil {
-			back = step(Mend, "publish a new version of "+r.Name+", because there is no way back")
+			back = remedy.Fix("publish a new version of " + r.Name + ", because there is no way back")
 		}
-		steps := []Step{show}
+		steps := []remedy.Step{show}
 		if i := slices.IndexFunc(r.Machines, func(m release.MachineSummary) bool { return m.MayLackPromotion }); i >= 0 {
-			steps = append(steps, step(Mend, "if the depot has lost the promotion", "release", "promote", r.Name+"="+r.Machines[i].Version).by(who))
+			steps = append(steps, remedy.Fix("if the depot has lost the promotion", "release", "promote", r.Name+"="+r.Machines[i].Version).By(who))
 		}
-		items = append(items, about("release_ahead", "not at the good version of "+r.Name, names, append(steps, back.by(who))...))
+		items = append(items, about("release_ahead", "not at the good version of "+r.Name, names, append(steps, back.By(who))...))
 	}
 	return items
 }
@@ -153,12 +160,16 @@ func (f *Facts) hindered(name string, machines []release.MachineSummary) Item {
 	m, who := machines[0], f.Caller.member()
 	switch m.Obstacle.Code {
 	case batch.CodeWithheld:
-		it.Steps = []Step{step(Mend, "if "+m.Name+" is yours and may have its secrets", "label", word(m.Name), naming.UnconfirmedLabel+"-").by(who),
-			step(Remove, "if it is not yours", "delete", word(m.Name)).by(who).destroying("its labels and its access")}
+		it.Steps = []remedy.Step{remedy.Fix("if "+m.Name+" is yours and may have its secrets", "label", word(m.Name), naming.UnconfirmedLabel+"-").By(who),
+			remedy.Remove("if it is not yours", "delete", word(m.Name)).By(who).Destroying("its labels and its access")}
 	case batch.CodeNoEntry:
-		it.Steps = []Step{step(Mend, m.Obstacle.Msg+"; run fleet release sync "+name+" with --each and the directory that has them").by(who)}
+		it.Steps = []remedy.Step{remedy.Fix(m.Obstacle.Msg + "; run fleet release sync " + name + " with --each and the directory that has them").By(who)}
 	default:
-		it.Steps = []Step{step(Look, m.Obstacle.Msg), step(Mend, cmp.Or(m.Obstacle.Hint, "publish a new version of "+name)).by(who)}
+		steps := m.Obstacle.Steps()
+		if len(steps) == 0 {
+			steps = append(steps, remedy.Fix("publish a new version of "+name))
+		}
+		it.Steps = append([]remedy.Step{remedy.Look(m.Obstacle.Msg)}, f.Caller.assign(steps, who)...)
 	}
 	return it
 }
@@ -178,11 +189,11 @@ func (f *Facts) emptyUntilWindow(r release.Summary) []Item {
 		return nil
 	}
 	return []Item{about("release_waits", "without "+r.Name+" until its window opens", names,
-		step(Accept, "if the window is early enough, do nothing"), f.stepBeforeWindow(r.Name, empty...))}
+		remedy.Accept("if the window is early enough, do nothing"), f.stepBeforeWindow(r.Name, empty...))}
 }
 
 // stepBeforeWindow returns the step for machines that cannot wait for the window of their orders. Its text fits the first one.
-func (f *Facts) stepBeforeWindow(name string, machines ...release.MachineSummary) Step {
+func (f *Facts) stepBeforeWindow(name string, machines ...release.MachineSummary) remedy.Step {
 	first := machines[0]
 	text := fmt.Sprintf("to install %s now, outside its window %s", first.Windowed.Release.Version, first.Windowed.Window)
 	if first.Version == first.Target {
@@ -192,5 +203,5 @@ func (f *Facts) stepBeforeWindow(name string, machines ...release.MachineSummary
 	for _, m := range machines {
 		args = append(args, "--again", word(m.Name))
 	}
-	return step(Mend, text, args...).by(f.Caller.member())
+	return remedy.Fix(text, args...).By(f.Caller.member())
 }

@@ -7,6 +7,7 @@ import (
 	"slices"
 	"time"
 
+	"fleet.example/fleet/core/fault/remedy"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/text/nameset"
 	"fleet.example/fleet/core/text/naming"
@@ -84,11 +85,11 @@ func (f *Facts) team() []Item {
 }
 
 // afterPull puts the step first that ends most differences in a team with git.
-func (f *Facts) afterPull(steps ...Step) []Step {
+func (f *Facts) afterPull(steps ...remedy.Step) []remedy.Step {
 	if !f.Team.InGit {
 		return steps
 	}
-	return append([]Step{{Effect: Mend, Text: "first", Command: printable.Shell("git", "-C", f.Team.Dir, "pull")}}, steps...)
+	return append([]remedy.Step{{Effect: remedy.Fixes, Text: "first", Command: printable.Shell("git", "-C", f.Team.Dir, "pull")}}, steps...)
 }
 
 func (f *Facts) directory() (items []Item) {
@@ -97,20 +98,20 @@ func (f *Facts) directory() (items []Item) {
 		items = append(items, f.failure("team_unreachable", "this computer may lack changes of your colleagues", t.ExchangeErr, "team", "status"))
 	}
 	if t.Unstored > 0 {
-		items = append(items, item("team_unstored", "your colleagues lack a change from this computer", step(Mend, "once the depot answers", "team", "save")))
+		items = append(items, item("team_unstored", "your colleagues lack a change from this computer", remedy.Fix("once the depot answers", "team", "save")))
 	}
 	if t.Unsaved > 0 && f.Caller.IsMember {
-		items = append(items, item("team_unsaved", view.Count(t.Unsaved, "change is", "changes are")+" not saved for the team", step(Mend, "", "team", "save")))
+		items = append(items, item("team_unsaved", view.Count(t.Unsaved, "change is", "changes are")+" not saved for the team", remedy.Fix("", "team", "save")))
 	}
 	switch {
 	case t.Forked:
 		items = append(items, item("team_directory", "two people have changed the team at once",
-			look("team", "status"), step(Mend, "to join both changes", "team", "merge").by(f.Caller.admin())))
+			remedy.Look("", "team", "status"), remedy.Fix("to join both changes", "team", "merge").By(f.Caller.admin())))
 	case len(t.Ignored) > 0:
-		steps := f.afterPull(step(Mend, "to write back what this computer has accepted", "team", "save", "--all").by(f.Caller.member()),
-			step(Mend, "move a file that stays invalid out of "+t.Dir))
+		steps := f.afterPull(remedy.Fix("to write back what this computer has accepted", "team", "save", "--all").By(f.Caller.member()),
+			remedy.Fix("move a file that stays invalid out of "+t.Dir))
 		items = append(items, item("team_directory", "the team's directory is not up to date",
-			append([]Step{look("team", "status"), step(Look, t.Ignored[0])}, steps...)...))
+			append([]remedy.Step{remedy.Look("", "team", "status"), remedy.Look(t.Ignored[0])}, steps...)...))
 	}
 	return items
 }
@@ -118,14 +119,14 @@ func (f *Facts) directory() (items []Item) {
 func (f *Facts) removals() (items []Item) {
 	var obeying []string
 	admin := f.Caller.admin()
-	sync := step(Mend, "", "team", "sync").by(f.Caller.member())
+	sync := remedy.Fix("", "team", "sync").By(f.Caller.member())
 	for _, key := range f.Team.FormerKeys {
 		obeying = slices.Concat(obeying, key.Still, withoutEach(key.Maybe, f.Team.namesNotAtPlane())) // no sync reaches those
-		keep := step(Accept, "only if the key is not stolen, and may stay there", "team", "sync", "--keep", key.Fingerprint).by(admin)
+		keep := remedy.Accept("only if the key is not stolen, and may stay there", "team", "sync", "--keep", key.Fingerprint).By(admin)
 		if len(key.Logins) > 0 {
 			items = append(items, about("removed_login", "with "+key.Person+"'s removed key in authorized_keys", key.Logins,
-				step(Mend, "to let the team's keys log in there instead", withNames(firstFew(key.Logins), "team", "sync", "--authorized-keys")...).
-					by(f.Caller.member()).destroying("the SSH access of all removed keys to that account"), keep)) // --keep is not harmless after a theft
+				remedy.Fix("to let the team's keys log in there instead", withNames(firstFew(key.Logins), "team", "sync", "--authorized-keys")...).
+					By(f.Caller.member()).Destroying("the SSH access of all removed keys to that account"), keep)) // --keep is not harmless after a theft
 		}
 		if key.Plane != "" {
 			items = append(items, item("removed_login", key.Plane+" can log in with a removed key", f.lock(key)))
@@ -137,14 +138,14 @@ func (f *Facts) removals() (items []Item) {
 	if names := f.Team.OlderAgents; len(names) > 0 {
 		sync.Text = "after that"
 		items = append(items, about("older_agent", "too old for the team's lists", names,
-			step(Mend, "", withNames(firstFew(names), "update", "--or-order")...).by(f.Caller.member()), sync))
+			remedy.Fix("", withNames(firstFew(names), "update", "--or-order")...).By(f.Caller.member()), sync))
 	}
 	return items
 }
 
 // dropKey returns the steps for machines that may accept a removed key. A sync is not enough for one that is away, and
 // adds nothing if the list waits for all of them.
-func (f *Facts) dropKey(names []string, sync Step) (steps []Step) {
+func (f *Facts) dropKey(names []string, sync remedy.Step) (steps []remedy.Step) {
 	lacking := slices.DeleteFunc(slices.Clone(names), f.awaitsList)
 	if len(lacking) < len(names) && !slices.ContainsFunc(lacking, f.knowsOrdersOf) {
 		sync.Text = "unless you have done so since the removal"
@@ -159,10 +160,10 @@ func (f *Facts) dropKey(names []string, sync Step) (steps []Step) {
 	}
 	for _, name := range names {
 		if m, isAway := f.away(name); isAway {
-			return append(steps, step(Mend, "switch on "+name+"; it drops the key when it returns").by(atMachine), deletion(word(name), f.Caller.manager(m.Owner)))
+			return append(steps, remedy.Fix("switch on "+name+"; it drops the key when it returns").By(atMachine), deletion(word(name), f.Caller.manager(m.Owner)))
 		}
 	}
-	return append(steps, step(Mend, "after that, wait for the next check of each machine"))
+	return append(steps, remedy.Fix("after that, wait for the next check of each machine"))
 }
 
 // away returns the machine with exactly this name or ID, and whether it has stopped checking in.
@@ -200,12 +201,12 @@ func (f *Facts) AwayWithRemovedKey() (ids []string) {
 	return firstFew(sortedOnce(ids))
 }
 
-func (f *Facts) lock(key team.FormerKey) Step {
+func (f *Facts) lock(key team.FormerKey) remedy.Step {
 	if key.OnlyOwner {
-		return Step{Effect: Remove, Text: "that is the only owner", Who: atPlane, Destroys: "the access of all other keys and people to the plane",
+		return remedy.Step{Effect: remedy.Removes, Text: "that is the only owner", Who: atPlane, Destroys: "the access of all other keys and people to the plane",
 			Command: asPlane + printable.Shell("recover-owner", "--owner", word(key.Plane), "--lock-others")}
 	}
-	return step(Remove, "", "person", "lock", word(key.Plane)).by(f.Caller.owner()).destroying("that person's logins, tokens and waiting orders")
+	return remedy.Remove("", "person", "lock", word(key.Plane)).By(f.Caller.owner()).Destroying("that person's logins, tokens and waiting orders")
 }
 
 // furtherMonths is how much longer the advice lets a key last.
@@ -215,19 +216,19 @@ func (f *Facts) keys() (items []Item) {
 	switch t := f.Team; {
 	case !f.Caller.IsMember: // only a member gets and passes on the team's key
 	case t.KeyAdvice != "":
-		items = append(items, item("team_key", "this computer lacks the team's key", step(Mend, "", "team", "save"),
-			step(Mend, "after that", "team", "save").by("a member at a computer that has the key")))
+		items = append(items, item("team_key", "this computer lacks the team's key", remedy.Fix("", "team", "save"),
+			remedy.Fix("after that", "team", "save").By("a member at a computer that has the key")))
 	case t.Unsealed > 0:
-		items = append(items, item("team_key", view.Count(t.Unsealed, "computer lacks", "computers lack")+" the team's key", step(Mend, "", "team", "save")))
+		items = append(items, item("team_key", view.Count(t.Unsealed, "computer lacks", "computers lack")+" the team's key", remedy.Fix("", "team", "save")))
 	}
 	admin := f.Caller.admin()
 	for _, key := range f.Team.Ending {
-		extend := step(Mend, "if "+key.Name+" still needs access").by(admin)
+		extend := remedy.Fix("if " + key.Name + " still needs access").By(admin)
 		extend.Command = key.ExtendCommand(key.Until.Local().AddDate(0, furtherMonths, 0))
 		it := item("key_ends", fmt.Sprintf("%s's key expires at %s", key.Name, printable.Time(key.Until.Time)),
-			step(Accept, "if the access should end then, do nothing"), extend)
+			remedy.Accept("if the access should end then, do nothing"), extend)
 		if !key.OneOfSeveral && !slices.Contains(f.Caller.Members, key.Name) { // the person would lose the other keys too
-			it.Steps = append(it.Steps, step(Remove, "to end it now", "team", "rm", key.Name).by(admin).destroying(key.Name+"'s access and waiting orders"))
+			it.Steps = append(it.Steps, remedy.Remove("to end it now", "team", "rm", key.Name).By(admin).Destroying(key.Name+"'s access and waiting orders"))
 		}
 		items = append(items, it)
 	}
@@ -240,17 +241,17 @@ func (f *Facts) differences() (items []Item) {
 	member, admin := f.Caller.member(), f.Caller.admin()
 	for _, key := range firstFew(t.Unexplained) {
 		items = append(items, about("unexplained_signer", "with an unexplained signer", key.Machines, f.afterPull(
-			step(Accept, "if you know the key", "team", "sync", "--keep", key.Fingerprint).by(admin),
-			step(Remove, "otherwise", withNames(firstFew(key.Machines), "team", "sync", "--exact")...).by(member).
-				destroying("the access of every key outside the team to these machines"))...))
+			remedy.Accept("if you know the key", "team", "sync", "--keep", key.Fingerprint).By(admin),
+			remedy.Remove("otherwise", withNames(firstFew(key.Machines), "team", "sync", "--exact")...).By(member).
+				Destroying("the access of every key outside the team to these machines"))...))
 	}
 	if len(t.OtherSide) > 0 {
 		items = append(items, about("other_list", "with another list", t.OtherSide, f.afterPull(
-			step(Mend, "to share the missing change", "team", "save", "--all").by("the administrator who has last changed the team"),
-			step(Remove, "if no colleague has that change, and it is a fork or another team", withNames(firstFew(t.OtherSide), "team", "sync", "--take-over")...).by(admin).
-				destroying("that change on these machines, also if it has removed a key"))...))
+			remedy.Fix("to share the missing change", "team", "save", "--all").By("the administrator who has last changed the team"),
+			remedy.Remove("if no colleague has that change, and it is a fork or another team", withNames(firstFew(t.OtherSide), "team", "sync", "--take-over")...).By(admin).
+				Destroying("that change on these machines, also if it has removed a key"))...))
 	}
-	share := step(Mend, "to share a change that still waits", "team", "save").by("the colleague who has made it")
+	share := remedy.Fix("to share a change that still waits", "team", "save").By("the colleague who has made it")
 	if len(t.LabelDisputes) > 0 && t.Unsaved == 0 {
 		var names []string
 		for _, d := range t.LabelDisputes {
@@ -259,12 +260,12 @@ func (f *Facts) differences() (items []Item) {
 		d := t.LabelDisputes[0]
 		who := f.Caller.manager("")
 		items = append(items, about("disputed_labels", "with disputed labels", names, f.afterPull(share,
-			Step{Effect: Mend, Text: "if the team is right about " + d.Name, Command: d.AcceptEntry(), Who: who},
-			Step{Effect: Mend, Text: "if the plane is right", Command: d.AcceptPlane(), Who: who})...))
+			remedy.Step{Effect: remedy.Fixes, Text: "if the team is right about " + d.Name, Command: d.AcceptEntry(), Who: who},
+			remedy.Step{Effect: remedy.Fixes, Text: "if the plane is right", Command: d.AcceptPlane(), Who: who})...))
 	}
 	if len(t.NotInTeam) > 0 && t.Unsaved == 0 {
 		m := f.subjectAt(t.NotInTeam[0])
-		save := step(Mend, "on the computer that has admitted "+m.arg, "team", "save", "--all")
+		save := remedy.Fix("on the computer that has admitted "+m.arg, "team", "save", "--all")
 		if m.Owner != f.Caller.Name || member != "" {
 			save.Who = cmp.Or(m.Owner, "its owner")
 		}
@@ -276,8 +277,8 @@ func (f *Facts) differences() (items []Item) {
 	}
 	if names := t.namesNotAtPlane(); len(names) > 0 {
 		it := about("not_at_plane", "in the team, but not at the plane", names, f.afterPull(
-			step(Look, "no order reaches "+names[0]+", so it keeps the keys that it has, also removed ones"),
-			step(Remove, "if it was deleted, or before it joins again", "delete", word(t.NotAtPlane[0])).by(member).destroying("its name and labels in the team"))...)
+			remedy.Look("no order reaches "+names[0]+", so it keeps the keys that it has, also removed ones"),
+			remedy.Remove("if it was deleted, or before it joins again", "delete", word(t.NotAtPlane[0])).By(member).Destroying("its name and labels in the team"))...)
 		it.Machines = t.NotAtPlane
 		items = append(items, it)
 	}
@@ -286,7 +287,7 @@ func (f *Facts) differences() (items []Item) {
 
 // finishApproval returns the steps that bring a machine into the team. After an interrupted approval, "save" does not, and
 // only the approver's computer has the command that does.
-func (f *Facts) finishApproval(m subject, save Step) []Step {
+func (f *Facts) finishApproval(m subject, save remedy.Step) []remedy.Step {
 	for _, code := range slices.Sorted(maps.Keys(f.Approvals)) {
 		a := f.Approvals[code]
 		if a.Request == nil || a.Name != m.Name || a.Labels["serial"] != m.Labels["serial"] {
@@ -302,7 +303,7 @@ func (f *Facts) finishApproval(m subject, save Step) []Step {
 		if a.Labels[naming.UnconfirmedLabel] == "" {
 			args = append(args, "--with-each")
 		}
-		return []Step{step(Mend, "to finish its interrupted approval", args...)}
+		return []remedy.Step{remedy.Fix("to finish its interrupted approval", args...)}
 	}
-	return []Step{save, step(Mend, "if fleet approve was interrupted, repeat it on that computer").by(save.Who)}
+	return []remedy.Step{save, remedy.Fix("if fleet approve was interrupted, repeat it on that computer").By(save.Who)}
 }

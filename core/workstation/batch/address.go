@@ -7,6 +7,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/fault/remedy"
 	"fleet.example/fleet/core/fault/tooold"
 	"fleet.example/fleet/core/protocol/order"
 	"fleet.example/fleet/core/text/printable"
@@ -50,7 +51,7 @@ func (c *Client) findAddress(ctx context.Context, m fanout.Machine) (order.Addre
 	if known.Value == "" && m.Link != nil {
 		known, err = c.fetchAddress(ctx, m, known)
 	}
-	name := printable.Shell(m.Label())
+	name := m.Label()
 	switch {
 	case known.Value != "":
 		return order.ParseAddress(known.Value)
@@ -62,16 +63,18 @@ func (c *Client) findAddress(ctx context.Context, m fanout.Machine) (order.Addre
 	// An old agent cannot print its order address, so suggest an update instead.
 	if row, err := c.Client.Machine(ctx, m.ID); err == nil && row.Agent.Version != "" && len(row.Agent.Answers) == 0 {
 		return order.Address{}, fault.New(fault.Refused, tooold.CodeAgent, "the agent of %s (version %s) or the plane is too old for orders", m.Label(), printable.Line(row.Agent.Version)).
-			WithHint("fleet update %s", name)
+			WithSteps(remedy.Fix("", "update", name))
 	}
 	why := "its SSH destination is not known"
 	if err != nil {
 		why = err.Error()
 	}
 	missing := fault.New(fault.Refused, "no_address", "an order for %s needs its address, and fleet cannot fetch it over SSH: %s", m.Label(), why).
-		WithHint("run agentd id --audience on the machine, and then run this on your computer, with that output as ADDRESS: fleet host audience %s ADDRESS", name)
+		WithSteps(remedy.Fix("run agentd id --audience on the machine, and then run this on your computer, with that output as ADDRESS", "host", "audience", name, "ADDRESS").WithPlaceholder())
 	if c.Plane.Team() != nil { // a colleague's computer usually has the address, which saves a visit
-		missing.Hint = "ask the person who admitted the machine to run: fleet team save --all\nonly if that does not help, " + missing.Hint
+		visit := missing.Steps()[0]
+		visit.Text = "only if that does not help, " + visit.Text
+		missing = missing.WithSteps(remedy.Fix("ask the person who admitted the machine to run", "team", "save", "--all"), visit)
 	}
 	return order.Address{}, c.Plane.OrPull(missing)
 }

@@ -5,11 +5,11 @@ import (
 	"slices"
 
 	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/fault/remedy"
 	"fleet.example/fleet/core/fault/tooold"
 	"fleet.example/fleet/core/protocol/join"
 	"fleet.example/fleet/core/protocol/order"
 	"fleet.example/fleet/core/protocol/wire"
-	"fleet.example/fleet/core/text/printable"
 	"fleet.example/fleet/core/workstation/fanout"
 	"fleet.example/fleet/core/workstation/operator"
 	"fleet.example/fleet/core/workstation/view"
@@ -49,17 +49,18 @@ func (f *Finder) openAdmitted(ctx context.Context, m fanout.Machine, known opera
 	if err != nil {
 		return known, err
 	}
-	name := printable.Shell(m.Label())
+	name := m.Label()
 	switch {
 	case row.Admission != nil && row.Admission.Expired:
 		return known, fault.New(fault.Refused, codeNotJoined, "the admission of %s expired before the machine joined", m.Label()).
-			WithHint("run fleet delete %s, and admit the machine again", name)
+			WithSteps(remedy.Remove("before you admit the machine again", "delete", m.ID).
+				Destroying("the machine's labels, its waiting orders and its access"))
 	case row.Admission != nil && oneTime.Signing != "":
 		known.Value = oneTime.Address.String()
 		return known, nil
 	case row.Admission != nil:
 		return known, fault.New(fault.Refused, codeNotJoined, "%s has not joined yet, so it has no key for orders", m.Label()).
-			WithHint("fleet wait %s --for present", name)
+			WithSteps(remedy.Fix("", "wait", name, "--for", "present"))
 	case len(row.SealedAddress) == 0:
 		return known, nil
 	}
@@ -69,11 +70,14 @@ func (f *Finder) openAdmitted(ctx context.Context, m fanout.Machine, known opera
 	}
 	if err != nil && kept.Secret.Empty() && !slices.Contains(row.Agent.Answers, wire.FeatureProofs) {
 		return known, fault.New(fault.Refused, tooold.CodeAgent, "%s has joined with an agent that is too old to give its address to the team", m.Label()).
-			WithHint("run fleet team save on the computer that admitted it, and then: fleet update %s --or-order", name)
+			WithSteps(
+				remedy.Fix("on the computer that admitted it", "team", "save"),
+				remedy.Fix("and then", "update", name, "--or-order"),
+			)
 	}
 	if err != nil {
 		return known, fault.New(fault.Refused, "address_forged", "cannot use the order address that the plane has for %s: %s", m.Label(), err).
-			WithHint("the plane may be compromised; run agentd id --audience on the machine, and then, with that output as ADDRESS: fleet host audience %s ADDRESS", name)
+			WithSteps(remedy.Fix("the plane may be compromised; run agentd id --audience on the machine, and then, with that output as ADDRESS", "host", "audience", name, "ADDRESS").WithPlaceholder())
 	}
 	if own.Signing != "" {
 		if err := f.Plane.KeepMachineKey(m.ID, own.Signing); err != nil {

@@ -8,6 +8,7 @@ import (
 
 	"fleet.example/fleet/core/depot"
 	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/fault/remedy"
 	"fleet.example/fleet/core/protocol/order"
 	"fleet.example/fleet/core/protocol/teamlist"
 	"fleet.example/fleet/core/protocol/wire"
@@ -28,7 +29,7 @@ func (m *TeamRecords) adoptJob(p *operator.Plane, job *Job, submitter string, fr
 	name, _ := m.signer(from)
 	if err := rights.confine(job, now); err != nil {
 		return fault.New(fault.Refused, wire.OrderNotAllowed, "cannot repeat what %s has signed for the batch %s: %v", name, from.Batch, err).
-			WithHint("submit a new batch if you agree with what this prints: %s", printable.Shell("fleet", "order", "show", submitter+":"+from.Batch))
+			WithSteps(remedy.Look("submit a new batch if you agree with what this prints", "order", "show", submitter+":"+from.Batch))
 	}
 	job.Author = from.author()
 	m.progress.Notef("fleet: repeating what %s signed at %s: %s", name, from.At.Local().Format(time.DateTime), quoteExact(job.Work.Argv))
@@ -151,5 +152,5 @@ func (j *Job) useSharedFiles(from *teamRecord, builtIn bool, now time.Time) erro
 
 func errFilesGone(batch string) error {
 	return fault.New(fault.NotFound, "files_gone", "the depot no longer has the files of the batch %s", batch).
-		WithHint("retry on the computer that submitted it, or submit a new batch")
+		WithSteps(remedy.Fix("retry on the computer that submitted it, or submit a new batch"))
 }

@@ -6,8 +6,8 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/fault/remedy"
 	"fleet.example/fleet/core/protocol/wire"
-	"fleet.example/fleet/core/text/printable"
 	"fleet.example/fleet/core/workstation/fanout"
 	"fleet.example/fleet/core/workstation/view"
 )
@@ -70,7 +70,7 @@ func (s *Cancellation) Refused(o wire.OrderRecord) bool {
 // Verdict returns an error unless all orders have ended. "stopped" says that the person gave --running.
 func (s *Cancellation) Verdict(stopped bool) error {
 	var open, refused, undoing int
-	hint := ""
+	var askSigner remedy.Step
 	for _, o := range s.Claimed {
 		if !wire.OrderEnded(o.State) {
 			open++
@@ -83,26 +83,27 @@ func (s *Cancellation) Verdict(stopped bool) error {
 		}
 		switch o.Stop {
 		case wire.OrderNotAllowed:
-			hint = "a limited key can end only the running orders that it has signed; ask another signer to cancel the order"
+			askSigner = remedy.Fix("a limited key can end only the running orders that it has signed; ask another signer to cancel the order")
 		case wire.OrderSignerUnknown, wire.OrderSignerExpired:
-			hint = "the machine does not accept the key that signed the request; ask one of its signers to cancel the order"
+			askSigner = remedy.Fix("the machine does not accept the key that signed the request; ask one of its signers to cancel the order")
 		}
 	}
-	name := printable.Shell(s.Found.Name)
+	name := s.Found.Name
 	switch {
 	case open == 0:
 		return nil
 	case !stopped:
 		return fault.New(fault.Refused, wire.CodeConflict, "%s already running", view.Count(open, "order is", "orders are")).
-			WithHint("to end them too: fleet order cancel --running %s", name)
+			WithSteps(remedy.Remove("to end them too", "order", "cancel", "--running", name).
+				Destroying("the unfinished work of the running orders"))
 	case refused > 0:
-		return fault.New(fault.Refused, "not_stopped", "cannot end %s", view.Count(refused, "order", "orders")).WithHint("%s", hint)
+		return fault.New(fault.Refused, "not_stopped", "cannot end %s", view.Count(refused, "order", "orders")).WithSteps(askSigner)
 	case undoing > 0:
 		return fault.New(fault.NotYet, "not_yet", "%s being undone; another --running would end the undo", view.Count(undoing, "order is", "orders are")).
-			WithHint("fleet order wait %s", name)
+			WithSteps(remedy.Look("", "order", "wait", name))
 	}
 	return fault.New(fault.NotYet, "not_yet", "%s not ended yet; a machine gets the request after its next check", view.Count(open, "order has", "orders have")).
-		WithHint("fleet order wait %s", name)
+		WithSteps(remedy.Look("", "order", "wait", name))
 }
 
 // IsConflict reports whether the plane has refused to cancel an order because its machine has claimed it.

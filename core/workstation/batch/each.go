@@ -14,6 +14,7 @@ import (
 	"fleet.example/fleet/core/depot"
 	"fleet.example/fleet/core/depot/parcel"
 	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/fault/remedy"
 	"fleet.example/fleet/core/protocol/order"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/text/nameset"
@@ -172,7 +173,11 @@ func nameInHints(addressees []*Addressee) {
 		words := nameset.Fold(names)
 		words = words[:min(len(words), wordsInHint)] // the next run names the others
 		why := fault.Of(same[0].Err)
-		named := why.WithHint("%s", fault.ForMachine(why.Hint, printable.Shell(words...)))
+		steps := why.Steps()
+		for i := range steps {
+			steps[i].Command = fault.ForMachine(steps[i].Command, printable.Shell(words...))
+		}
+		named := why.WithSteps(steps...)
 		for _, a := range same {
 			a.Err = named
 		}
@@ -207,13 +212,13 @@ func ReceiverOf(p *operator.Plane, m fanout.Machine, address order.Address, with
 	}
 	if _, unconfirmed := entry.Labels[naming.UnconfirmedLabel]; unconfirmed {
 		return to, fault.New(fault.Refused, CodeWithheld, "no order, because --each needs a machine that is confirmed").
-			WithHint("if the machine is yours, run: fleet label MACHINE %s-", naming.UnconfirmedLabel)
+			WithSteps(remedy.Fix("if the machine is yours, run", "label", "MACHINE", naming.UnconfirmedLabel+"-"))
 	}
 	oneTime, err := p.OneTimeKeys(m.ID)
 	to.OneTime = oneTime.Address
 	if !withEach && address == oneTime.Address {
 		to.Unjoined = fault.New(fault.Refused, CodeWithheld, "no order, because anybody with the admission file could read the entry of --each").
-			WithHint("wait until the machine has joined, or accept that with --with-each")
+			WithSteps(remedy.Fix("wait until the machine has joined, or accept that with --with-each"))
 	}
 	return to, err
 }
@@ -229,7 +234,7 @@ func knownName(p *operator.Plane, m fanout.Machine) (string, error) {
 	}
 	if known.Name == "" || known.Name != m.Name {
 		renamed := fault.New(fault.Refused, "renamed", "no order, because the plane calls the machine %q, and this computer knows it as %q", printable.Line(m.Name), known.Name).
-			WithHint("if the plane's name is right, run: %s", printable.Shell("fleet", "rename", m.ID, printable.Line(m.Name)))
+			WithSteps(remedy.Fix("if the plane's name is right, run", "rename", m.ID, m.Name))
 		return "", p.OrPull(renamed)
 	}
 	return known.Name, p.CheckNameIsFree(m.ID, known.Name)

@@ -14,6 +14,7 @@ import (
 	"fleet.example/fleet/core/depot"
 	"fleet.example/fleet/core/depot/parcel"
 	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/fault/remedy"
 	"fleet.example/fleet/core/protocol/wire"
 )
 
@@ -85,7 +86,7 @@ func (p *Plan) lastingUploads(ctx context.Context, expires time.Time) []*Upload 
 // keepDigest records the digest of the files. In a retry, they must have the recorded digest.
 func keepDigest(work *Work, digest string) error {
 	if work.FilesSHA256 != "" && work.FilesSHA256 != digest {
-		return fault.Usagef("the files of the batch have changed").WithHint("to send other files, submit a new batch")
+		return fault.Usagef("the files of the batch have changed").WithSteps(remedy.Fix("to send other files, submit a new batch"))
 	}
 	work.FilesSHA256 = digest
 	return nil

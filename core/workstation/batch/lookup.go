@@ -8,6 +8,7 @@ import (
 
 	"fleet.example/fleet/core/client/planeclient"
 	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/fault/remedy"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/text/nameset"
 	"fleet.example/fleet/core/text/printable"
@@ -138,7 +139,7 @@ func (f *Finder) onAllMachines(ctx context.Context, ref Reference) (*wire.Batch,
 		return nil, nil, err
 	}
 	if len(orders) == 0 {
-		return nil, nil, fault.New(fault.NotFound, wire.CodeNotFound, "no order %q", ref.Id).WithHint("fleet order ls lists the orders")
+		return nil, nil, fault.New(fault.NotFound, wire.CodeNotFound, "no order %q", ref.Id).WithSteps(remedy.Look("to list the orders", "order", "ls"))
 	}
 	orders, err = f.ofOnePerson(ctx, ref, orders)
 	return nil, orders, err
@@ -202,7 +203,7 @@ func (f *Finder) chooseSubmitter(ctx context.Context, ref Reference, submitters 
 		example = ref.Machine + "/" + example
 	}
 	return "", fault.New(fault.Usage, "ambiguous", "%d people have submitted %q: %s", len(submitters), ref.Id, view.Names(submitters)).
-		WithHint("name the person too, for example %s", printable.Shell(example))
+		WithSteps(remedy.Fix("name the person too, for example " + printable.Shell(example)))
 }
 
 // OnMachine returns the order that MACHINE/ID names: the machine's current order in a batch with this ID, or else its

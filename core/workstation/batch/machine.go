@@ -5,6 +5,7 @@ import (
 
 	"fleet.example/fleet/core/client/planeclient"
 	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/fault/remedy"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/workstation/fanout"
 	"fleet.example/fleet/core/workstation/operator"
@@ -37,7 +38,7 @@ func machineForOrders(ctx context.Context, p *operator.Plane, client *planeclien
 		l, addressed, local = p.FindLink(word, true)
 	}
 	if !addressed && local == nil {
-		local = fault.Of(err).WithHint("a token needs --scope read to look up machines; without that scope, use the exact name of a machine that is linked or was recorded with fleet host audience")
+		local = fault.Of(err).WithSteps(remedy.Fix("a token needs --scope read to look up machines; without that scope, use the exact name of a machine that is linked or was recorded with fleet host audience"))
 	}
 	return fanout.Machine{ID: l.Machine, Name: l.Name}, local
 }
@@ -71,7 +72,7 @@ func (f *Finder) FindMachine(ctx context.Context, word string) (fanout.Machine, 
 	}
 	if known != "" && known != m.Name && word != m.ID {
 		return m, fault.New(fault.Refused, "renamed", "the machine %s is named %q at the plane, but this computer knows it as %q", m.ID, m.Name, known).
-			WithHint("if somebody has renamed the machine, use its ID instead of the name")
+			WithSteps(remedy.Fix("if somebody has renamed the machine, use its ID instead of the name"))
 	}
 	return m, nil
 }

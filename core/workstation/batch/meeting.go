@@ -12,9 +12,9 @@ import (
 	"fleet.example/fleet/core/client/planeclient"
 	"fleet.example/fleet/core/depot"
 	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/fault/remedy"
 	"fleet.example/fleet/core/fault/tooold"
 	"fleet.example/fleet/core/protocol/wire"
-	"fleet.example/fleet/core/text/printable"
 	"fleet.example/fleet/core/workstation/fanout"
 	"fleet.example/fleet/core/workstation/operator"
 )
@@ -51,7 +51,7 @@ func (c *Client) Invite(ctx context.Context, builtIn depot.Location, machines []
 		}
 		results[i].Err = a.Err
 		if a.lost { // the usual hint names --id
-			results[i].Err = fault.Of(a.Err).WithHint("run the command again")
+			results[i].Err = fault.Of(a.Err).WithSteps(remedy.Fix("run the command again"))
 		}
 	}
 	return results, nil
@@ -72,7 +72,7 @@ func (p *Plan) ableToMeet(ctx context.Context, job *Job, machines []fanout.Machi
 		addressees[i] = &Addressee{Machine: m, job: job}
 		if older.WithoutMeetings[m.ID] {
 			tooOld := tooold.Agent(m.Label(), "for meetings, or has never checked in").
-				WithHint("fleet update %s --or-order", printable.Shell(m.Label()))
+				WithSteps(remedy.Fix("", "update", m.Label(), "--or-order"))
 			addressees[i].Err = p.by.unlessUnknown(m, tooOld)
 		}
 	}
@@ -114,7 +114,7 @@ func ReserveMeetings(ctx context.Context, progress Printer, builtIn depot.Locati
 	defer client.Close()
 	room, err := depot.BuiltIn{Client: client}.ReserveMeetings(ctx, need)
 	if errors.Is(err, depot.ErrNoMeetings) {
-		err = fault.New(fault.Refused, "depot_too_old", "%w", err).WithHint("ask its operator to install the new depotd, and to run systemctl restart depotd")
+		err = fault.New(fault.Refused, "depot_too_old", "%w", err).WithSteps(remedy.Fix("ask its operator to install the new depotd, and to run systemctl restart depotd"))
 	}
 	return room, operator.DepotFault(err)
 }

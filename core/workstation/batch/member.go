@@ -2,8 +2,8 @@ package batch
 
 import (
 	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/fault/remedy"
 	"fleet.example/fleet/core/protocol/wire"
-	"fleet.example/fleet/core/text/printable"
 	"fleet.example/fleet/core/workstation/fanout"
 	"fleet.example/fleet/core/workstation/view"
 )
@@ -26,7 +26,7 @@ type Member struct {
 func MayHaveRun(o wire.OrderRecord) error {
 	name := view.OrderName(o)
 	return fault.New(fault.Failure, o.Code, "the order %s may have run: the plane was restored from a backup, and the machine has not said", name).
-		WithHint("the plane asks the machine at its next check; to see the answer: fleet order show %s", printable.Shell(name))
+		WithSteps(remedy.Look("the plane asks the machine at its next check; to see the answer", "order", "show", name))
 }
 
 // NotBegun returns the error for an order that the pacing has cancelled, and nil for any other order.
@@ -40,5 +40,9 @@ func NotBegun(o wire.OrderRecord) error {
 // Interrupted returns the error for an interrupt while fleet follows a batch or an order with this name.
 func Interrupted(what, name string) error {
 	return fault.New(fault.Interrupted, fault.CodeCanceled, "interrupted; the %s was not cancelled", what).
-		WithHint("to follow it: fleet order wait %[1]s\nto cancel it: fleet order cancel --running %[1]s", printable.Shell(name))
+		WithSteps(
+			remedy.Look("to follow it", "order", "wait", name),
+			remedy.Remove("to cancel it", "order", "cancel", "--running", name).
+				Destroying("the unfinished work of the running orders"),
+		)
 }

@@ -2,12 +2,13 @@ package batch
 
 import (
 	"context"
+	"slices"
 
 	"fleet.example/fleet/core/client/planeclient"
 	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/fault/remedy"
 	"fleet.example/fleet/core/fault/tooold"
 	"fleet.example/fleet/core/text/nameset"
-	"fleet.example/fleet/core/text/printable"
 	"fleet.example/fleet/core/workstation/view"
 )
 
@@ -71,7 +72,7 @@ func (p *Plan) markOlder(older planeclient.Older, olderPlane bool) error {
 
 func (c *Client) planeTooOld(needs string) error {
 	return fault.New(fault.Refused, planeclient.CodeNoBatches, "the plane %s is too old for %s; nothing was submitted", c.Client.URL(), needs).
-		WithHint("ask the operator of the plane to update planed")
+		WithSteps(remedy.Fix("ask the operator of the plane to update planed"))
 }
 
 // checkAgents returns an error that names the machines whose agents cannot understand their orders.
@@ -98,9 +99,11 @@ func checkAgents(addressees []*Addressee) error {
 	if len(names) == 0 {
 		return nil
 	}
-	update := "fleet update " + printable.Shell(nameset.Fold(names)...)
 	return fault.New(fault.Refused, tooold.CodeAgent, "nothing was submitted, because %s needs a newer agent on %s", needs, view.Names(names)).
-		WithHint("%s --or-order\na machine that has never checked counts as too old", update)
+		WithSteps(
+			remedy.Fix("", slices.Concat([]string{"update"}, nameset.Fold(names), []string{"--or-order"})...),
+			remedy.Fix("a machine that has never checked counts as too old"),
+		)
 }
 
 // needsNewAgent returns the flags for which an older agent has no equivalent, or "".

@@ -4,11 +4,11 @@ import (
 	"context"
 	"fmt"
 	"slices"
-	"strings"
 	"time"
 
 	"fleet.example/fleet/core/depot"
 	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/fault/remedy"
 	"fleet.example/fleet/core/protocol/order"
 	"fleet.example/fleet/core/protocol/teamlist"
 	"fleet.example/fleet/core/protocol/wire"
@@ -230,14 +230,14 @@ func (p *Plan) neverRuns(a *Addressee) error {
 	if code == "" {
 		code = o.State
 	}
-	hints := []string{"submit the command with another --id"}
+	steps := []remedy.Step{remedy.Fix("submit the command with another --id")}
 	if !p.olderPlane && (o.Failed() || o.Code == wire.OrderBatchFailed || o.Code == wire.OrderNotRun) {
-		hints = append(hints, "or repeat it on the machines that failed: fleet order retry "+p.request.Batch)
+		steps = append(steps, remedy.Fix("or repeat it on the machines that failed", "order", "retry", p.request.Batch))
 	}
 	why := fmt.Sprintf("the batch %s has ended", p.request.Batch)
 	if a.Known {
 		why = "it was already submitted"
 	}
 	return fault.New(fault.Refused, code, "the order %s does not run, because %s: it is %s", view.OrderName(o), why, view.OrderState(o)).
-		WithHint("%s", strings.Join(hints, "\n"))
+		WithSteps(steps...)
 }

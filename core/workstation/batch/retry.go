@@ -7,10 +7,10 @@ import (
 	"time"
 
 	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/fault/remedy"
 	"fleet.example/fleet/core/fault/tooold"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/text/nameset"
-	"fleet.example/fleet/core/text/printable"
 	"fleet.example/fleet/core/workstation/fanout"
 	"fleet.example/fleet/core/workstation/view"
 )
@@ -102,7 +102,10 @@ func (c *Client) localSources(b *wire.Batch) (local []*source) {
 func (c *Client) checkColleague(ctx context.Context, b *wire.Batch, shared *TeamRecords) error {
 	if shared == nil {
 		return fault.New(fault.Refused, wire.CodeForbidden, "only %s can retry the batch %s", b.Submitter, b.ID).
-			WithHint("ask %s to run fleet order retry %s on the computer that submitted it\nin a team with a depot, every full member can", printable.Shell(b.Submitter), b.ID)
+			WithSteps(
+				remedy.Fix("on the computer that submitted it", "order", "retry", b.ID).By(b.Submitter),
+				remedy.Fix("in a team with a depot, every full member can"),
+			)
 	}
 	version, err := c.Client.Version(ctx)
 	if err == nil && !slices.Contains(version.Features, wire.FeatureSharedBatches) {

@@ -7,6 +7,7 @@ import (
 
 	"fleet.example/fleet/core/client/planeclient"
 	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/fault/remedy"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/text/nameset"
 	"fleet.example/fleet/core/workstation/view"
@@ -42,7 +43,7 @@ func (f *Finder) FindNamed(ctx context.Context, word string) (*Named, error) {
 	}
 	if whole.Batch == nil {
 		return nil, fault.New(fault.Refused, planeclient.CodeNoBatches, "cannot retry %s, because the plane did not know batches when it was submitted", word).
-			WithHint("submit the command again with another --id")
+			WithSteps(remedy.Fix("submit the command again with another --id"))
 	}
 	return &Named{found: found, whole: whole}, nil
 }
@@ -181,5 +182,5 @@ func (choice *retryChoice) addOutsiders(records []*source, withMissed bool) {
 
 func errNotRecorded(b *wire.Batch, what string) error {
 	return fault.New(fault.NotFound, "no_record", "this computer does not have the command of %s", what).
-		WithHint("run fleet order retry %s on the computer that submitted it at %s; that computer keeps the command for 30 days", b.ID, b.SubmittedAt.Shown())
+		WithSteps(remedy.Fix("on the computer that submitted it at "+b.SubmittedAt.Shown()+", which keeps the command for 30 days", "order", "retry", b.ID))
 }

@@ -9,6 +9,7 @@ import (
 	"fleet.example/fleet/core/depot"
 	"fleet.example/fleet/core/depot/s3"
 	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/fault/remedy"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/workstation/operator"
 	"fleet.example/fleet/core/workstation/view"
@@ -50,7 +51,7 @@ func (c *Client) checkDepot(jobs []Job) error {
 	if c.Depot != nil || !slices.ContainsFunc(jobs, func(j Job) bool { return j.carriesFiles() }) {
 		return nil
 	}
-	return fault.New(fault.Refused, "no_depot", "--file and --fetch need a depot; nothing was submitted").WithHint("fleet help depot")
+	return fault.New(fault.Refused, "no_depot", "--file and --fetch need a depot; nothing was submitted").WithSteps(remedy.Look("", "help", "depot"))
 }
 
 // addDepot gives the orders of the addressees their part of the depot. If no files travel, the orders work without it, and
@@ -237,7 +238,7 @@ func (a *Addressee) expireBefore(linksEnd time.Time) error {
 	}
 	if a.job.ExpiryChosen || !a.job.Work.Until.IsZero() || !o.NotBefore.Before(latest) {
 		return fault.Usagef("an order with files in this depot must expire by %s", latest.Local().Format(time.DateTime)).
-			WithHint("S3 signs for seven days at most, and not beyond the end of a session token; choose an earlier --expires and --not-before")
+			WithSteps(remedy.Fix("S3 signs for seven days at most, and not beyond the end of a session token; choose an earlier --expires and --not-before"))
 	}
 	o.ExpiresAt.Time = latest
 	return nil

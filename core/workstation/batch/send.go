@@ -7,6 +7,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/fault/remedy"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/workstation/fanout"
 )
@@ -141,14 +142,11 @@ func (p *Plan) withRepeatHint(err error) error {
 	case !answerLost(err):
 		return err
 	case p.request.Round > 0:
-		return f.WithHint("the plane may have some of the orders; to see them, run: fleet order show %s", p.request.Batch)
+		return f.WithSteps(remedy.Look("the plane may have some of the orders; to see them, run", "order", "show", p.request.Batch))
 	}
 	hint := "the plane may already have the order; repeat the command with --id " + p.request.Batch + ", so that the order runs only once"
 	if about := p.request.About; about != nil && about.Release != nil {
 		hint = "the plane may have some of the orders; repeat the command, which leaves only those that are missing"
 	}
-	if f.Hint != "" {
-		hint = f.Hint + "\n" + hint
-	}
-	return f.WithHint("%s", hint)
+	return f.AddSteps(remedy.Fix(hint))
 }

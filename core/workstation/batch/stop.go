@@ -5,9 +5,9 @@ import (
 	"slices"
 	"time"
 
+	"fleet.example/fleet/core/fault/remedy"
 	"fleet.example/fleet/core/fault/tooold"
 	"fleet.example/fleet/core/protocol/wire"
-	"fleet.example/fleet/core/text/printable"
 	"fleet.example/fleet/core/workstation/fanout"
 )
 
@@ -29,7 +29,7 @@ func (c *Client) stopOrders(ctx context.Context, machines []fanout.Machine, orde
 	for _, a := range addressees {
 		if a.older {
 			a.Err = tooold.Agent(a.Label(), "for --running, so the order goes on").
-				WithHint("fleet sessions %s shows its session, and fleet kill ends it", printable.Shell(a.Label()))
+				WithSteps(remedy.Look("to find its session for fleet kill", "sessions", a.Label()))
 		}
 	}
 	if err := c.findAddresses(ctx, withoutError(addressees)); err != nil {

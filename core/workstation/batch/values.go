@@ -11,6 +11,7 @@ import (
 	"strings"
 
 	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/fault/remedy"
 	"fleet.example/fleet/core/protocol/wire"
 )
 
@@ -68,7 +69,7 @@ func (v Values) Match(s *Submission) error {
 		return nil
 	}
 	return fault.Usagef("cannot repeat the batch %s: %s", s.Batch, strings.Join(problems, "; ")).
-		WithHint("fleet does not store variables and standard input, so a retry needs the same ones again; to change them, submit a new batch")
+		WithSteps(remedy.Fix("fleet does not store variables and standard input, so a retry needs the same ones again; to change them, submit a new batch"))
 }
 
 // variables returns the variables as one text. Names and values contain no zero byte.

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/fault/remedy"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/text/localtime"
 	"fleet.example/fleet/core/text/span"
@@ -50,7 +51,7 @@ func (o *Window) Apply(w *Work, now time.Time) error {
 	}
 	if !w.NotBefore.Before(end) {
 		return fault.Usagef("the order would expire at %s, before it may start at %s", end.Format(time.DateTime), w.NotBefore.Format(time.DateTime)).
-			WithHint("--expires counts from now, like --not-before, and is at most %dd", maxOrderDays)
+			WithSteps(remedy.Fix(fmt.Sprintf("--expires counts from now, like --not-before, and is at most %dd", maxOrderDays)))
 	}
 	return nil
 }
@@ -80,7 +81,7 @@ func (o *Window) checkPassed(start, now time.Time) error {
 		return nil
 	}
 	return fault.Usagef("--not-before: %s has passed; it is %s", start.In(now.Location()).Format(time.DateTime), now.Format(time.DateTime)).
-		WithHint("to start now, omit --not-before")
+		WithSteps(remedy.Fix("to start now, omit --not-before"))
 }
 
 const maxOrderDays = int(wire.MaxOrderLife / (24 * time.Hour))
@@ -89,7 +90,7 @@ func (o *Window) applyExpiry(w *Work, now time.Time) error {
 	if !o.ExpiresSet {
 		if !w.Until.IsZero() && !w.Until.After(now) {
 			return fault.Usagef("the window of the batch closed at %s", w.Until.Local().Format(time.DateTime)).
-				WithHint("to open a new one, repeat the command with --expires 1d and, if you like, --not-before")
+				WithSteps(remedy.Fix("to open a new one, repeat the command with --expires 1d and, if you like, --not-before"))
 		}
 		if w.Life == 0 || o.NotBeforeSet {
 			w.Life = min(max(w.NotBefore.Sub(now), 0)+UsualExpiry, wire.MaxOrderLife)

@@ -14,6 +14,7 @@ import (
 
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/fault/remedy"
 	"fleet.example/fleet/core/protocol/teamlist"
 	"fleet.example/fleet/core/system/durable"
 	"fleet.example/fleet/core/workstation/teamdir"
@@ -201,7 +202,7 @@ func planeOfTeam(c *command.Call, g Globals) (*Plane, error) {
 func OpenTeamPlane(c *command.Call, g Globals, v *teamdir.View) (*Plane, error) {
 	if v.Settings == nil {
 		return nil, fault.New(fault.Refused, "team_invalid", "the team's directory %s does not name a plane", v.Dir).
-			WithHint("update your copy of the directory, or ask an administrator to run: fleet team save --all")
+			WithSteps(remedy.Fix("update your copy of the directory, or ask an administrator to run", "team", "save", "--all"))
 	}
 	url, err := NormalURL(cmp.Or(g.Plane, v.Settings.Plane))
 	if err != nil {

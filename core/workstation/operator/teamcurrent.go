@@ -11,6 +11,7 @@ import (
 	"fleet.example/fleet/core/client/planeclient"
 	"fleet.example/fleet/core/depot"
 	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/fault/remedy"
 	"fleet.example/fleet/core/protocol/teamlist"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/workstation/teamdir"
@@ -19,12 +20,15 @@ import (
 // PullHint is the first remedy for each error that an old checkout can cause.
 const PullHint = "if your team's directory is in git, pull it first"
 
-// OrPull puts PullHint before the hint of an error, if the plane has a team that git brings to this computer.
+// PullStep is PullHint as a step.
+var PullStep = remedy.Fix(PullHint)
+
+// OrPull puts PullStep before the hint of an error, if the plane has a team that git brings to this computer.
 func (p *Plane) OrPull(f *fault.Error) *fault.Error {
 	if p.Team() == nil || p.FollowsDepot() {
 		return f
 	}
-	return f.WithHint("%s\n%s", PullHint, f.Hint)
+	return f.WithSteps(PullStep).AddSteps(f.Steps()...)
 }
 
 // FollowsDepot reports whether this computer gets its team's directory from the depot.
@@ -64,7 +68,8 @@ func (p *Plane) CheckLatestList(ctx context.Context, client *planeclient.Client,
 		if p.HasUnknownList(inForce, id, reports[id]) && reports[id].Team.Number > v.List.Number {
 			entry, _ := p.TeamEntry(id) // HasUnknownList has read it
 			f := p.laterListAt(cmp.Or(entry.Name, id))
-			return f.WithHint("%s\nif the machine has invented the list, run: fleet delete %s", f.Hint, id)
+			return f.AddSteps(remedy.Remove("if the machine has invented the list, run", "delete", id).
+				Destroying("the machine's labels, its waiting orders and its access"))
 		}
 	}
 	return ctx.Err()
@@ -104,13 +109,15 @@ func (p *Plane) hasSignedList(machine string, report wire.MachineSigners) bool {
 }
 
 func (p *Plane) laterListAt(party string) *fault.Error {
-	const ifLost = "if a restore has lost that list, an administrator runs: fleet login --invite-file fleet.invite\n" +
-		"otherwise fleet team merge fetches it, but without the new team key of a removal\n" +
-		"fleet team sync --take-over replaces only another side of a fork, never a successor of your list"
+	ifLost := []remedy.Step{
+		remedy.Fix("if a restore has lost that list, an administrator runs", "login", "--invite-file", "fleet.invite"),
+		remedy.Fix("otherwise, to fetch it without the new team key of a removal", "team", "merge"),
+		remedy.Look("fleet team sync --take-over replaces only another side of a fork, never a successor of your list"),
+	}
 	if p.FollowsDepot() {
 		return fault.New(fault.Refused, "team_list_older", "%s has a list of members that the depot has not given this computer, so fleet signs and seals nothing for the team", party).
-			WithHint("ask the administrator who has changed the list to run fleet team status, which stores it; then try again\n%s", ifLost)
+			WithSteps(remedy.Fix("to store it", "team", "status").By("the administrator who has changed the list")).AddSteps(ifLost...)
 	}
 	return fault.New(fault.Refused, "team_list_older", "%s has a list of members that this computer lacks, so fleet seals nothing for the team", party).
-		WithHint("%s\n%s", PullHint, ifLost)
+		WithSteps(PullStep).AddSteps(ifLost...)
 }

@@ -11,6 +11,7 @@ import (
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/depot"
 	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/fault/remedy"
 	"fleet.example/fleet/core/protocol/invitation"
 	"fleet.example/fleet/core/secret"
 	"fleet.example/fleet/core/system/durable"
@@ -86,7 +87,7 @@ func (d Dirs) JobInvitation() (*invitation.Invitation, error) {
 		return nil, fault.Usagef("cannot read %s: %s: %w", InviteVariable, file, err)
 	case !invited.Lasting:
 		return nil, fault.Usagef("%s must name the invitation of a limited key, and %s is not one", InviteVariable, file).
-			WithHint("a person unsets the variable, and runs: fleet login --invite-file %s", command.Quote(file))
+			WithSteps(remedy.Fix("a person unsets the variable, and runs", "login", "--invite-file", file))
 	}
 	return &invited, nil
 }
@@ -101,7 +102,7 @@ func withJobInvitation(c *command.Call, g Globals) (Globals, error) {
 	g.TeamPin = cmp.Or(g.TeamPin, string(invited.TeamPin))
 	if invited.Directory == nil {
 		if g.Team == "" {
-			return g, fault.Usagef("the team of %s keeps its directory in git", InviteVariable).WithHint("check the directory out, and set FLEET_TEAM to it")
+			return g, fault.Usagef("the team of %s keeps its directory in git", InviteVariable).WithSteps(remedy.Fix("check the directory out, and set FLEET_TEAM to it"))
 		}
 		return g, nil
 	}

@@ -4,6 +4,7 @@ import (
 	"maps"
 
 	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/fault/remedy"
 	"fleet.example/fleet/core/text/naming"
 )
 
@@ -72,7 +73,8 @@ func (p *Plane) CheckNameIsFree(machine, name string) error {
 	for _, id := range p.team.byName[name] {
 		if id != machine && !p.HasTeamChange(TeamChange{Kind: ChangeName, Subject: id}) && !p.HasTeamChange(TeamChange{Kind: ChangeDeleted, Subject: id}) {
 			return fault.New(fault.Refused, CodeNameTaken, "the team's machine %s has the name %s", id, name).
-				WithHint("names in a team are unique, so choose another one; if that machine no longer exists, run: fleet delete %s", id)
+				WithSteps(remedy.Remove("names in a team are unique, so choose another one; if that machine no longer exists, run", "delete", id).
+					Destroying("the machine's labels, its waiting orders and its access"))
 		}
 	}
 	return nil

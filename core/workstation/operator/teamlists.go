@@ -4,8 +4,8 @@ import (
 	"fmt"
 	"path/filepath"
 
-	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/fault/remedy"
 	"fleet.example/fleet/core/protocol/signerfile"
 	"fleet.example/fleet/core/protocol/teamlist"
 	"fleet.example/fleet/core/system/durable"
@@ -69,9 +69,15 @@ func (p *Plane) TeamForMachines() (*signerfile.TeamList, error) {
 func TeamUndecided(v *teamdir.View) error {
 	if !v.Behind {
 		return fault.New(fault.Refused, "team_forked", "the lists of members in %s have a fork", v.Dir).
-			WithHint("fleet team status shows the sides; an administrator of both joins them with: fleet team merge")
+			WithSteps(
+				remedy.Look("to see the sides", "team", "status"),
+				remedy.Fix("an administrator of both joins them with", "team", "merge"),
+			)
 	}
 	return fault.New(fault.Refused, "team_list_older", "%s does not have list %d, which this computer has accepted", v.Dir, v.List.Number).
-		WithHint("if your checkout is old, pull\nif somebody has reverted the list, run: fleet team save --all\n"+
-			"if the team has rejected the list, run fleet team forget, and then: fleet team use %s --team-pin PIN", command.Quote(v.Dir))
+		WithSteps(
+			remedy.Fix("if your checkout is old, pull"),
+			remedy.Fix("if somebody has reverted the list, run", "team", "save", "--all"),
+			remedy.Fix("if the team has rejected the list, run fleet team forget, and then", "team", "use", v.Dir, "--team-pin", "PIN").WithPlaceholder(),
+		)
 }

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/fault/remedy"
 	"fleet.example/fleet/core/workstation/view"
 )
 
@@ -51,7 +52,7 @@ func (b *Book) AcceptLoss(ctx context.Context, backupAt time.Time) error {
 // the only witness.
 func (b *Book) acceptGap(ctx context.Context, r *Release, dryRun bool) error {
 	if !r.rings {
-		return fault.Of(r.requireRings("fleet release sync --accept-gap")).WithHint(republishHint)
+		return fault.Of(r.requireRings("fleet release sync --accept-gap")).WithSteps(remedy.Fix(republishHint))
 	}
 	if r.CheckExists() != nil {
 		b.client.Progress.Notef("The depot has no version of %s. If the name is mistyped, fleet release ls shows the right one.", r.Name)

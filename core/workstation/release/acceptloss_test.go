@@ -158,7 +158,7 @@ func TestGapOfTeamWithoutRingsNeedsNewVersion(t *testing.T) { // R53
 	r := ringRelease("v1 good role=kiosk old", "v2 good role=kiosk old")
 	r.rings = false
 	r.gaps = []gap{{number: 3}}
-	if hint := fault.Of(r.checkComplete()).Hint; strings.Contains(hint, r.acceptCommand()) {
+	if hint := fault.Of(r.checkComplete()).Hint; strings.Contains(hint, r.acceptGapStep().Command) {
 		t.Fatalf("the hint is %q", hint)
 	}
 	_, err := (&Book{releases: []*Release{r}}).Sync(t.Context(), Sync{AcceptGap: true})

@@ -9,9 +9,9 @@ import (
 	"slices"
 
 	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/fault/remedy"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/text/nameset"
-	"fleet.example/fleet/core/text/printable"
 	"fleet.example/fleet/core/workstation/batch"
 	"fleet.example/fleet/core/workstation/view"
 )
@@ -60,7 +60,7 @@ func (r *Release) chooseAgain(typed Selection, newEntries bool) (chosen []machin
 	for _, m := range machines {
 		a := all.assign(m)
 		if a.target == nil {
-			return nil, fault.New(fault.NotFound, wire.CodeNotFound, "no good version of %s selects %s", r.Name, m.label()).WithHint("fleet release ls %s", r.Name)
+			return nil, fault.New(fault.NotFound, wire.CodeNotFound, "no good version of %s selects %s", r.Name, m.label()).WithSteps(remedy.Look("", "release", "ls", r.Name))
 		}
 		if err := cmp.Or(r.checkUsable(a.target), r.checkAfterGaps(a.target)); err != nil {
 			return nil, err
@@ -68,11 +68,11 @@ func (r *Release) chooseAgain(typed Selection, newEntries bool) (chosen []machin
 		state := r.stateOf(m, a)
 		if state.lost && !newEntries {
 			return nil, fault.New(fault.Refused, CodeMissing, "%s has %s, which the depot has lost", m.label(), view.Clean(state.has.String())).
-				WithHint("publish that version again, or return the machine to %s: %s", a.target.Version, printable.Shell("fleet", "release", "back", r.Name, m.label()))
+				WithSteps(remedy.Fix("publish that version again, or return the machine to "+a.target.Version, "release", "back", r.Name, m.label()))
 		}
 		if !state.lost && state.installed() == nil && state.has.Number > a.target.Mark().Number {
 			return nil, fault.New(fault.Refused, wire.OrderReleaseOlder, "%s has %s, which is later than the version that it should have", m.label(), view.Clean(state.has.String())).
-				WithHint("to return it to %s: %s", a.target.Version, printable.Shell("fleet", "release", "back", r.Name, m.label()))
+				WithSteps(remedy.Fix("to return it to "+a.target.Version, "release", "back", r.Name, m.label()))
 		}
 		chosen = append(chosen, state)
 	}

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/fault/remedy"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/workstation/batch"
 )
@@ -110,7 +111,7 @@ func (r *Release) narrowBack(typed Selection) (from *Version, _ Selection, _ err
 		}
 		if from != nil && from.Mark() != leaves.Mark() {
 			return nil, typed, fault.Usagef("%s is at %s, and %s is at %s", machines[0].label(), from.Version, m.label(), leaves.Version).
-				WithHint("select the machines of one version; fleet release ls %s shows them", r.Name)
+				WithSteps(remedy.Look("select the machines of one version; to see them", "release", "ls", r.Name))
 		}
 		from = leaves
 	}
@@ -140,7 +141,10 @@ func (r *Release) before(from *Version, machines []*machine) (*Version, error) {
 	inForce := from.state == Good && r.checkNotHeld(from) == nil
 	if inForce && from.TakesBack != 0 {
 		return nil, fault.New(fault.Refused, "already_back", "%s is already back at %s", r.Name, from.Version).
-			WithHint("to see the machines: fleet release ls %s\nfor any other version, publish it again with fleet run --release", r.Name)
+			WithSteps(
+				remedy.Look("to see the machines", "release", "ls", r.Name),
+				remedy.Fix("for any other version, publish it again with fleet run --release"),
+			)
 	}
 	concerns := func(v *Version) bool { return len(machines) == 0 || slices.ContainsFunc(machines, v.selects) }
 	earlier := slices.DeleteFunc(r.history(), func(v *Version) bool {
@@ -160,16 +164,19 @@ func (r *Release) before(from *Version, machines []*machine) (*Version, error) {
 	switch {
 	case v == nil && len(earlier) > 0:
 		return nil, fault.Usagef("the machines of %s had different versions before it", from.Mark()).
-			WithHint("take back one ring after the other: fleet release back %s -l SELECTOR", r.Name)
+			WithSteps(remedy.Fix("take back one ring after the other", "release", "back", r.Name, "-l", "SELECTOR").WithPlaceholder())
 	case v == nil:
-		return nil, fault.New(fault.NotFound, wire.CodeNotFound, "%s has no good version before %s", r.Name, from.Version).WithHint("publish a new version")
+		return nil, fault.New(fault.NotFound, wire.CodeNotFound, "%s has no good version before %s", r.Name, from.Version).WithSteps(remedy.Fix("publish a new version"))
 	case len(r.gaps) > 0 && r.gaps[0].number > v.Number:
 		return nil, r.gapError(r.gaps[0])
 	case v.state == Undecided:
 		return nil, undecidedError(v)
 	}
 	if err := r.checkNotHeld(v); err != nil {
-		return nil, fault.Of(err).WithHint("publish a new version, or as an administrator run: fleet release keep %s", r.Name)
+		return nil, fault.Of(err).WithSteps(
+			remedy.Fix("publish a new version"),
+			remedy.Fix("if you trust that version", "release", "keep", r.Name).AsAdmin(),
+		)
 	}
 	return v, r.checkFiles(v)
 }

@@ -5,7 +5,7 @@ import (
 	"slices"
 
 	"fleet.example/fleet/core/fault"
-	"fleet.example/fleet/core/text/printable"
+	"fleet.example/fleet/core/fault/remedy"
 	"fleet.example/fleet/core/workstation/view"
 )
 
@@ -16,14 +16,10 @@ type BackHint struct {
 	Args     []string // the words after "back"
 }
 
-// Effect returns words such as "return k1, k2 from v3 to v2".
-func (h *BackHint) Effect() string {
-	return fmt.Sprintf("return %s from %s to %s", view.Names(h.Machines), h.From, h.To)
-}
-
-// Command returns the whole command line.
-func (h *BackHint) Command() string {
-	return printable.Shell(slices.Concat([]string{"fleet", "release", "back"}, h.Args)...)
+// Step returns the rollback as a step. Its text is the prefix, followed by words such as "return k1, k2 from v3 to v2".
+func (h *BackHint) Step(prefix string) remedy.Step {
+	text := fmt.Sprintf("%s return %s from %s to %s", prefix, view.Names(h.Machines), h.From, h.To)
+	return remedy.Fix(text, append([]string{"release", "back"}, h.Args...)...)
 }
 
 // hintBack returns nil if the version's machines have no way back.
@@ -116,16 +112,16 @@ func (r *Release) checkOneSuspect(last *Version) error {
 		}
 		if m.target.Mark().Number > last.Mark().Number || m.failsAtTarget() && !lastFails {
 			return fault.Usagef("fleet cannot tell whether to take back %s or %s, so select the machines", m.target.Version, last.Version).
-				WithHint("%s\n%s", r.lineBack(m.target), r.lineBack(last))
+				WithSteps(r.rollbackStep(m.target), r.rollbackStep(last))
 		}
 	}
 	return nil
 }
 
-// lineBack returns the line of a hint that takes back one version.
-func (r *Release) lineBack(v *Version) string {
+// rollbackStep returns the step that rolls back one version.
+func (r *Release) rollbackStep(v *Version) remedy.Step {
 	if back := r.hintBack(v); back != nil {
-		return "to " + back.Effect() + ": " + back.Command()
+		return back.Step("to")
 	}
-	return "to see the machines of " + v.Version + ": fleet release ls " + r.Name
+	return remedy.Look("to see the machines of "+v.Version, "release", "ls", r.Name)
 }

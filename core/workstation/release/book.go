@@ -5,6 +5,7 @@ import (
 	"slices"
 
 	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/fault/remedy"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/workstation/batch"
 	"fleet.example/fleet/core/workstation/operator"
@@ -24,11 +25,11 @@ type Book struct {
 func checkSetUp(client *batch.Client) error {
 	switch team := client.Plane.Team(); {
 	case team == nil:
-		return fault.New(fault.Refused, "no_team", "releases need a team, also for one person").WithHint("fleet team init DIR")
+		return fault.New(fault.Refused, "no_team", "releases need a team, also for one person").WithSteps(remedy.Fix("", "team", "init", "DIR").WithPlaceholder())
 	case !team.Mode().HasChain():
-		return fault.New(fault.Refused, "team_not_upgraded", "releases need a team that is upgraded").WithHint("fleet team upgrade")
+		return fault.New(fault.Refused, "team_not_upgraded", "releases need a team that is upgraded").WithSteps(remedy.Fix("", "team", "upgrade"))
 	case client.Depot == nil:
-		return fault.New(fault.Refused, "no_depot", "releases need a depot").WithHint("fleet help depot")
+		return fault.New(fault.Refused, "no_depot", "releases need a depot").WithSteps(remedy.Look("", "help", "depot"))
 	}
 	return nil
 }
@@ -80,7 +81,7 @@ func (r *Release) CheckExists() error {
 	if r.exists() || !r.isComplete() {
 		return nil
 	}
-	return fault.New(fault.NotFound, wire.CodeNotFound, "the team has no release %s", r.Name).WithHint("fleet release ls lists the releases")
+	return fault.New(fault.NotFound, wire.CodeNotFound, "the team has no release %s", r.Name).WithSteps(remedy.Look("to list the releases", "release", "ls"))
 }
 
 // checkNamed returns an error if Open was given a name that no release has.

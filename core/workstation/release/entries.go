@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/fault/remedy"
 	"fleet.example/fleet/core/protocol/order"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/text/nameset"
@@ -97,7 +98,7 @@ func (s *eachSet) readEntries(ctx context.Context) error {
 		return err
 	}
 	if begun := s.release.version(s.Entries); begun != nil && len(docs) < begun.EntryParts {
-		return fault.New(fault.Refused, CodeMissing, "the depot lacks entries of %s", begun.Mark()).WithHint("restore the depot, or publish a new version with --each")
+		return fault.New(fault.Refused, CodeMissing, "the depot lacks entries of %s", begun.Mark()).WithSteps(remedy.Fix("restore the depot, or publish a new version with --each"))
 	}
 	slices.SortFunc(docs, func(x, y signedDoc[entriesDoc]) int { return y.doc.At.Compare(x.doc.At) })
 	entries := map[string]eachEntry{}
@@ -203,7 +204,7 @@ func (s *eachSet) source(ctx context.Context) batch.EachSource {
 func (s *eachSet) errNoEntry(name string) error {
 	nearMiss := batch.NearMiss(name, slices.Sorted(maps.Keys(s.entries)))
 	return fault.New(fault.NotFound, batch.CodeNoEntry, "no order, because %s has no entry with the machine's name%s", s.release.Name, nearMiss).
-		WithHint("to add it: fleet release sync %s --each DIR", s.release.Name)
+		WithSteps(remedy.Fix("to add it", "release", "sync", s.release.Name, "--each", "DIR").WithPlaceholder())
 }
 
 // copyForAdmission returns the copy that a member has sealed before the machine joined. It is all that a job can pass on.
@@ -214,10 +215,10 @@ func (s *eachSet) copyForAdmission(to batch.EachReceiver) (*wire.OrderEach, erro
 	}
 	if s.copies[tag] != nil && s.recent[tag] == nil {
 		return nil, fault.New(fault.NotFound, batch.CodeNoEntry, "no order, because the entry of %s was sealed for the machine's admission more than %d days ago",
-			s.release.Name, oneTimeFor/(24*time.Hour)).WithHint("a full member seals it for the machine itself with: fleet release sync")
+			s.release.Name, oneTimeFor/(24*time.Hour)).WithSteps(remedy.Fix("a full member seals it for the machine itself with", "release", "sync"))
 	}
 	return nil, fault.New(fault.NotFound, batch.CodeNoEntry, "no order, because nobody has sealed an entry of %s for the machine", s.release.Name).
-		WithHint("a full member does that with: fleet release sync")
+		WithSteps(remedy.Fix("a full member does that with", "release", "sync"))
 }
 
 // sealFor makes the copies that a job needs for these machines, as far as they may have an entry.

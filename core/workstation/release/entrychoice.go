@@ -7,9 +7,9 @@ import (
 	"slices"
 
 	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/fault/remedy"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/text/nameset"
-	"fleet.example/fleet/core/text/printable"
 	"fleet.example/fleet/core/workstation/batch"
 	"fleet.example/fleet/core/workstation/view"
 )
@@ -63,7 +63,10 @@ func (s *sender) eachSource(ctx context.Context, r *Release, v *Version) batch.E
 		}
 		if m != nil && number < r.entryOn(m) {
 			return nil, fault.New(fault.Refused, wire.OrderEntryOlder, "no order, because the machine may have a later entry of %s than the depot has for it", r.Name).
-				WithHint("to give the entry again: fleet release sync %s --again %s --each DIR\nor publish a new version with --each", r.Name, printable.Shell(m.label()))
+				WithSteps(
+					remedy.Fix("to give the entry again", "release", "sync", r.Name, "--again", m.label(), "--each", "DIR").WithPlaceholder(),
+					remedy.Fix("or publish a new version with --each"),
+				)
 		}
 		return each.WithNumber(number), nil
 	}
@@ -78,7 +81,7 @@ func (s *sender) findEntry(r *Release, v *Version, m *machine, take func(*eachSe
 			continue
 		case m != nil && !r.rights.reaches(link.EntriesBy, m.address):
 			missing = fault.New(fault.NotFound, batch.CodeNoEntry, "no order, because the entries of %s come from a key that does not count on the machine", r.Name).
-				WithHint("to give it an entry: fleet release sync %s --again %s --each DIR", r.Name, printable.Shell(m.label()))
+				WithSteps(remedy.Fix("to give it an entry", "release", "sync", r.Name, "--again", m.label(), "--each", "DIR").WithPlaceholder())
 			continue
 		case link.Entries < v.Entries && (held != nil || len(r.objectsOf(kindEntries, link.Entries)) == 0):
 			continue
@@ -143,14 +146,16 @@ func (s *sender) addEntries(ctx context.Context, r *Release, v *Version, dir bat
 		}
 	}
 	if len(changed) > 0 {
-		sync := []string{"fleet", "release", "sync", r.Name, "--each", string(dir)}
+		sync := []string{"release", "sync", r.Name, "--each", string(dir)}
 		again := slices.Clone(sync)
 		for _, names := range nameset.Fold(changed) {
 			again = append(again, "--again", names)
 		}
 		return fault.New(fault.Refused, codeDiffers, "the version has other entries for %s", view.Names(changed)).
-			WithHint("to replace them first: %s && %s\nto add only the new entries, leave the changed ones out of the directory",
-				printable.Shell(again...), printable.Shell(sync...))
+			WithSteps(
+				remedy.Fix("to replace them first", again...).Then(sync...),
+				remedy.Fix("to add only the new entries, leave the changed ones out of the directory"),
+			)
 	}
 	if len(unused) > 0 {
 		s.client.Progress.Notef("fleet: %s keeps its earlier entries for %s, because no machine has such a name", r.Name, view.Names(unused))

@@ -14,6 +14,7 @@ import (
 
 	"fleet.example/fleet/core/depot/parcel"
 	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/fault/remedy"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/system/rmtree"
 	"fleet.example/fleet/core/text/printable"
@@ -30,7 +31,7 @@ func (b *Book) Get(ctx context.Context, r *Release, version, dir string, withEnt
 	v := r.lastNamed(version)
 	if version == "" {
 		if err := r.checkComplete(); err != nil {
-			return wire.ReleaseMark{}, fault.Of(err).WithHint("name a version that the depot has: fleet release get %s=VERSION DIR", r.Name)
+			return wire.ReleaseMark{}, fault.Of(err).WithSteps(remedy.Fix("name a version that the depot has", "release", "get", r.Name+"=VERSION", "DIR").WithPlaceholder())
 		}
 		v = cmp.Or(r.lastGood(), r.latest())
 	}
@@ -62,7 +63,7 @@ func fillDirectory(dir string, fill func(scratch string) error) error {
 		return err
 	}
 	if names, err := os.ReadDir(dir); err != nil || len(names) > 0 {
-		return cmp.Or(err, error(fault.Usagef("%s is not empty", dir).WithHint("name a new directory")))
+		return cmp.Or(err, error(fault.Usagef("%s is not empty", dir).WithSteps(remedy.Fix("name a new directory"))))
 	}
 	scratch, err := os.MkdirTemp(dir, ".incomplete-")
 	if err != nil {

@@ -4,6 +4,7 @@ import (
 	"slices"
 
 	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/fault/remedy"
 	"fleet.example/fleet/core/protocol/standing"
 	"fleet.example/fleet/core/workstation/view"
 )
@@ -42,7 +43,11 @@ func (r *Release) checkNotAllLost() error {
 		return nil
 	}
 	return fault.New(fault.Refused, CodeMissing, "the depot has lost all versions of %s, which stays on %s", r.Name, view.Names(labelsOf(keepers))).
-		WithHint("publish a version of %[1]s again, with --each if it had such files\nif you no longer need it: fleet release rm %[1]s", r.Name)
+		WithSteps(
+			remedy.Fix("publish a version of "+r.Name+" again, with --each if it had such files"),
+			remedy.Remove("if you no longer need it", "release", "rm", r.Name).
+				Destroying("the release, with its health check on all machines"),
+		)
 }
 
 // entryOn returns the highest number that a machine's entry can have. An old agent reports none, and its lost version can
@@ -68,7 +73,7 @@ func (r *Release) checkEachNotLost(v *Version, machines []*machine) error {
 		return nil
 	}
 	return fault.New(fault.Refused, CodeMissing, "the depot has lost the files of --each that %s has on %s", r.Name, view.Names(labelsOf(needing))).
-		WithHint("publish this version with --each and the directory that has them")
+		WithSteps(remedy.Fix("publish this version with --each and the directory that has them"))
 }
 
 // hasLostEntry reports whether the depot may have only an earlier entry for a machine than the machine itself. The
@@ -174,12 +179,12 @@ func (r *Release) checkLatestNotLost(way WayBack) error {
 			continue
 		}
 		same := keep(r.machines, func(other *machine) bool { return other.has(r.Name).Number == has.Number })
-		hint := "to replace the lost version, publish a new version for " + view.Names(labelsOf(same))
+		first := remedy.Fix("to replace the lost version, publish a new version for " + view.Names(labelsOf(same)))
 		if back := r.hintBackFromLost(same...); back != nil {
-			hint = "to " + back.Effect() + ": " + back.Command()
+			first = back.Step("to")
 		}
 		return fault.Usagef("%s has %s, which the depot has lost, so name the machines that go back", m.label(), view.Clean(has.String())).
-			WithHint("%s\n%s", hint, r.lineBack(way.from))
+			WithSteps(first, r.rollbackStep(way.from))
 	}
 	return nil
 }
@@ -189,7 +194,7 @@ func (r *Release) checkNoKeeper(machines []*machine) error {
 	for _, m := range r.keepersOfLost() {
 		if slices.Contains(machines, m) {
 			return fault.New(fault.Refused, CodeMissing, "the depot has lost %s, and has no other version for %s", view.Clean(m.has(r.Name).String()), m.label()).
-				WithHint("publish a version for that machine with fleet run --release")
+				WithSteps(remedy.Fix("publish a version for that machine with fleet run --release"))
 		}
 	}
 	return nil

@@ -7,6 +7,7 @@ import (
 	"slices"
 
 	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/fault/remedy"
 	"fleet.example/fleet/core/protocol/standing"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/workstation/batch"
@@ -32,7 +33,8 @@ type Summary struct {
 	// LostEach names the machines whose next version needs --each, because the depot has lost the first such files.
 	LostEach []string `json:"-"`
 	// Problem says why no member signs orders for the release.
-	Problem *wire.ErrorDetail `json:"problem,omitempty"`
+	Problem      *wire.ErrorDetail `json:"problem,omitempty"`
+	ProblemSteps []remedy.Step     `json:"-"`
 	// Held says why a version in force is held, also if Problem is another one.
 	Held     string           `json:"-"`
 	Counts   Counts           `json:"counts"`
@@ -101,7 +103,7 @@ type MachineSummary struct {
 	MayLackPromotion bool `json:"-"`
 	// Remedy is one of the constants below, or empty if the machine needs none or only a new version helps.
 	Remedy string `json:"remedy,omitempty"`
-	// Obstacle is why that remedy would fail. Only ListIfAny sets it.
+	// Obstacle is why that remedy would fail. Only Book.Diagnose sets it.
 	Obstacle *fault.Error `json:"-"`
 	// FailsCheck means that the check of the machine's version fails, whatever its state is.
 	FailsCheck bool `json:"-"`
@@ -158,6 +160,7 @@ func (b *Book) List() ([]Summary, error) {
 		}
 		if f := fault.Of(problem); f != nil {
 			sum.Problem = &wire.ErrorDetail{Code: f.Code, Message: f.Msg, Hint: f.Hint}
+			sum.ProblemSteps = f.Steps()
 		}
 		list = append(list, sum)
 	}
@@ -314,17 +317,14 @@ type Concerns struct {
 	Error string `json:"error,omitempty"`
 }
 
-// ListIfAny is Book.List for all releases. It returns nothing if the person has no releases or may not read them.
+// ListIfAny is Book.Diagnose for all releases. It returns nothing if the person has no releases or may not read them.
 func ListIfAny(ctx context.Context, client *batch.Client) (list []Summary, err error) {
 	b, err := OpenIfAny(ctx, client)
 	if b != nil {
-		list, err = b.List()
+		list, err = b.Diagnose(ctx)
 	}
 	if errors.Is(err, errNoTeamKey) {
 		return nil, nil
-	}
-	for i := range list {
-		b.addObstacles(ctx, &list[i])
 	}
 	return list, err
 }

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/fault/remedy"
 	"fleet.example/fleet/core/protocol/standing"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/text/printable"
@@ -161,7 +162,7 @@ func (r *Release) checkAfterGaps(v *Version) error {
 	if r.rings {
 		return missing
 	}
-	return missing.WithHint("the lost version may have replaced the good version, so publish a new version")
+	return missing.WithSteps(remedy.Fix("the lost version may have replaced the good version, so publish a new version"))
 }
 
 // nameOf names a lost link in a sentence.
@@ -178,22 +179,26 @@ const republishHint = "to publish a lost version again, a member without limits 
 
 func (r *Release) gapError(g gap) *fault.Error {
 	signed := time.UnixMilli(g.number).Format(time.DateTime)
-	hint := republishHint
+	steps := []remedy.Step{remedy.Fix(republishHint)}
 	if r.rings {
-		hint = "to go on from the versions that the depot has: " + r.acceptCommand()
+		steps[0] = r.acceptGapStep()
 	}
 	if g.batch != "" {
-		hint += "\nif nobody has published that version: " + printable.Shell("fleet", "order", "cancel", g.batch)
+		steps = append(steps, remedy.Remove("if nobody has published that version", "order", "cancel", g.batch).
+			Destroying("the waiting orders of that version"))
 	}
 	if r.hasUnknownKey(g.number) {
 		return fault.New(fault.Refused, CodeMissing, "%s has a version that was signed at %s, and this computer does not know its key", r.Name, signed).
-			WithHint("%s\n%s", operator.PullHint, hint)
+			WithSteps(operator.PullStep).AddSteps(steps...)
 	}
 	return fault.New(fault.Refused, CodeMissing, "the depot lacks %s, which %s knows", r.nameOf(g), g.knownBy).
-		WithHint("%s", hint)
+		WithSteps(steps...)
 }
 
-func (r *Release) acceptCommand() string { return "fleet release sync " + r.Name + " --accept-gap" }
+func (r *Release) acceptGapStep() remedy.Step {
+	return remedy.Remove("to go on from the versions that the depot has", "release", "sync", r.Name, "--accept-gap").
+		Destroying("the team's memory of the lost changes, so other machines may get an earlier version")
+}
 
 // askMember gives the error for a gap the hint for a key that cannot accept it.
 func (r *Release) askMember(missing error) error {
@@ -203,5 +208,5 @@ func (r *Release) askMember(missing error) error {
 			members = append(members, key.Comment)
 		}
 	}
-	return fault.Of(missing).WithHint("ask a full member (%s) to run: %s", view.Names(members), r.acceptCommand())
+	return fault.Of(missing).WithSteps(r.acceptGapStep().By("a full member (" + view.Names(members) + ")"))
 }

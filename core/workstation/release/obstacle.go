@@ -11,6 +11,15 @@ import (
 // CodeUnjoined is the code of the obstacle of a machine that gets its entry only after it has joined.
 const CodeUnjoined = "not_joined"
 
+// Diagnose is like List, and also finds the obstacles of machines. For that, it may read their entries from the depot.
+func (b *Book) Diagnose(ctx context.Context) ([]Summary, error) {
+	list, err := b.List()
+	for i := range list {
+		b.addObstacles(ctx, &list[i])
+	}
+	return list, err
+}
+
 // addObstacles sets MachineSummary.Obstacle, so that nobody is told to repeat a sync that cannot help.
 func (b *Book) addObstacles(ctx context.Context, sum *Summary) {
 	r := b.Release(sum.Name)

@@ -8,9 +8,9 @@ import (
 	"time"
 
 	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/fault/remedy"
 	"fleet.example/fleet/core/protocol/standing"
 	"fleet.example/fleet/core/protocol/wire"
-	"fleet.example/fleet/core/text/printable"
 	"fleet.example/fleet/core/workstation/batch"
 	"fleet.example/fleet/core/workstation/view"
 )
@@ -29,7 +29,7 @@ func (r *Release) setPromotion(v *Version, opened body) {
 		v.selects = matches
 	}
 	if err != nil || base == nil || base.body == nil || base.Mark() != v.Mark() {
-		v.unreadable = fault.New(fault.Refused, CodeMissing, "the promoted version %s is lost or damaged", v.Mark()).WithHint("publish a new version")
+		v.unreadable = fault.New(fault.Refused, CodeMissing, "the promoted version %s is lost or damaged", v.Mark()).WithSteps(remedy.Fix("publish a new version"))
 		return
 	}
 	work := *base.body
@@ -87,7 +87,7 @@ func (r *Release) PlanPromotion(version string, typed *Selection) (p Promotion, 
 	case len(own) > 0:
 		p.For = anyOf(own)
 	default:
-		return p, fault.New(fault.Refused, wire.OrderReplaced, "all machines should have later versions than %s", v.Mark()).WithHint("fleet release ls %s", r.Name)
+		return p, fault.New(fault.Refused, wire.OrderReplaced, "all machines should have later versions than %s", v.Mark()).WithSteps(remedy.Look("", "release", "ls", r.Name))
 	}
 	p.Done = p.For.isCoveredBy(own)
 	matches, err := p.For.matcher()
@@ -99,7 +99,7 @@ func (r *Release) PlanPromotion(version string, typed *Selection) (p Promotion, 
 		waits := func(m *machine) bool { return standing.IsOpen(m.orderFor(v)) && m.orderFor(v).Batch == other.batchID() }
 		if other.base == v && other.state == Unproven && slices.ContainsFunc(selected, waits) {
 			return p, fault.New(fault.NotYet, "not_yet", "a promotion of %s is under way", v.Mark()).
-				WithHint("%s", printable.Shell("fleet", "order", "wait", other.Submitter+":"+other.batchID()))
+				WithSteps(remedy.Look("", "order", "wait", other.Submitter+":"+other.batchID()))
 		}
 	}
 	warnings, err := r.judgePilots(v)
@@ -132,7 +132,10 @@ func (r *Release) judgePilots(v *Version) (warnings []string, _ error) {
 		return []string{fmt.Sprintf("fleet: the health check of %s fails on %s", v.Mark(), view.Names(failing))}, nil
 	}
 	return nil, fault.New(fault.Refused, "version_not_good", "cannot promote %s, because its health check fails on each machine that has it: %s", v.Mark(), view.Names(failing)).
-		WithHint("to see what to do: fleet\nif the version is not the cause, mend the machine, or publish the version for all with fleet run --release")
+		WithSteps(
+			remedy.Fix("to see what to do", "overview"),
+			remedy.Fix("if the version is not the cause, fix the machine, or publish the version for all with fleet run --release"),
+		)
 }
 
 // checkNotOvertaken returns an error if a machine that is not a pilot of a version should have a later number.
@@ -141,14 +144,14 @@ func (r *Release) checkNotOvertaken(v *Version, machines []*machine) error {
 	for _, m := range machines {
 		if target := all.assign(m).target; target != nil && target.Mark().Number > v.Number && !v.selects(m) {
 			return fault.New(fault.Refused, wire.OrderReplaced, "no machine would get %s, because %s for %s was published after it", v.Mark(), target.Version, m.label()).
-				WithHint("publish %s again for these machines with fleet run --release; fleet release get writes its files", v.Version)
+				WithSteps(remedy.Fix("publish " + v.Version + " again for these machines with fleet run --release; fleet release get writes its files"))
 		}
 	}
 	return nil
 }
 
 func (r *Release) errNoVersion(version string) error {
-	return fault.New(fault.NotFound, wire.CodeNotFound, "%s has no version %q", r.Name, version).WithHint("fleet release ls %s", r.Name)
+	return fault.New(fault.NotFound, wire.CodeNotFound, "%s has no version %q", r.Name, version).WithSteps(remedy.Look("", "release", "ls", r.Name))
 }
 
 func (r *Release) checkPromotable(v *Version) error {
@@ -166,7 +169,7 @@ func (r *Release) checkPromotable(v *Version) error {
 	default:
 		return r.checkFiles(v)
 	}
-	return fault.New(fault.Refused, "version_not_good", "cannot promote %s, because it %s", v.Mark(), why).WithHint("fleet release ls %s", r.Name)
+	return fault.New(fault.Refused, "version_not_good", "cannot promote %s, because it %s", v.Mark(), why).WithSteps(remedy.Look("", "release", "ls", r.Name))
 }
 
 // PromoteOptions says how quickly and when the machines of a promotion get the version.

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/fault/remedy"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/workstation/batch"
 )
@@ -189,7 +190,7 @@ func checkSame(v *Version, draft Draft, work *body) (err error) {
 	digest, err := work.digest(v)
 	if err == nil && (!bytes.Equal(digest, v.Digest) || draft.Each != "" && v.Entries == 0) {
 		return fault.New(fault.Refused, codeDiffers, "%s is published with other scripts, files, options or machines, and a version never changes", v.Mark()).
-			WithHint("publish this under a new version")
+			WithSteps(remedy.Fix("publish this under a new version"))
 	}
 	return err
 }

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/fault/remedy"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/workstation/batch"
 )
@@ -46,10 +47,10 @@ func (b *Book) Retry(ctx context.Context, named *batch.Named, opts RetryOptions)
 func (r *Release) planRetry(live *wire.Batch, repeats map[string]bool, opts RetryOptions, now time.Time) (*delivery, error) {
 	mark := *live.About.Release
 	if mark.Removes() {
-		return nil, fault.Usagef("the batch removes the release %s", mark.Name).WithHint("to repeat that: fleet release sync --failed")
+		return nil, fault.Usagef("the batch removes the release %s", mark.Name).WithSteps(remedy.Fix("to repeat that", "release", "sync", "--failed"))
 	}
 	if live.About.Repeats() {
-		return nil, fault.Usagef("the machines of this batch have %s already", mark).WithHint("to repeat the orders that have failed: fleet release sync %s --failed", mark.Name)
+		return nil, fault.Usagef("the machines of this batch have %s already", mark).WithSteps(remedy.Fix("to repeat the orders that have failed", "release", "sync", mark.Name, "--failed"))
 	}
 	if err := r.CheckExists(); err != nil {
 		return nil, err
@@ -64,7 +65,7 @@ func (r *Release) planRetry(live *wire.Batch, repeats map[string]bool, opts Retr
 	v := find(r.versions, func(v *Version) bool { return v.Mark() == mark && strings.HasPrefix(live.ID, v.batchID()) })
 	concerns := func(m machineState) bool { return m.latest == v || m.target == v }
 	if v == nil || v != r.latest() && !slices.ContainsFunc(s, concerns) && !slices.Contains(r.inForce(), v) {
-		return nil, fault.New(fault.Refused, wire.OrderReplaced, "%s has replaced the version of this batch", r.Mark()).WithHint("fleet release sync --failed %s", r.Name)
+		return nil, fault.New(fault.Refused, wire.OrderReplaced, "%s has replaced the version of this batch", r.Mark()).WithSteps(remedy.Fix("", "release", "sync", "--failed", r.Name))
 	}
 	if err := cmp.Or(r.checkNotHeld(v), r.checkAfterGaps(v)); err != nil {
 		return nil, err

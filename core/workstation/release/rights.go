@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/fault/remedy"
 	"fleet.example/fleet/core/protocol/teamlist"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/workstation/batch"
@@ -158,7 +159,10 @@ const CodeHeld = "release_held"
 
 func heldError(v *Version, format string, args ...any) *fault.Error {
 	return fault.New(fault.Refused, CodeHeld, "%s is held, because %s", v.Mark(), fmt.Sprintf(format, args...)).
-		WithHint("as an administrator, run fleet release keep %s, or take it back: fleet release back %[1]s", v.Release)
+		WithSteps(
+			remedy.Fix("if you trust that version", "release", "keep", v.Release).AsAdmin(),
+			remedy.Fix("or take it back", "release", "back", v.Release),
+		)
 }
 
 // setBody gives a version its opened body. It confines the work of a limited key as a machine would, because another key

@@ -6,6 +6,7 @@ import (
 	"slices"
 
 	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/fault/remedy"
 	"fleet.example/fleet/core/fault/tooold"
 )
 
@@ -130,7 +131,7 @@ func (v *Version) Selection() Selection { return v.body.Machines }
 func (r *Release) requireRings(what string) error {
 	switch {
 	case !r.rings:
-		return fault.New(fault.Refused, "team_not_upgraded", "%s needs a team that is upgraded", what).WithHint("fleet team upgrade")
+		return fault.New(fault.Refused, "team_not_upgraded", "%s needs a team that is upgraded", what).WithSteps(remedy.Fix("", "team", "upgrade"))
 	case !r.planeHasRings:
 		return tooold.Plane("for " + what)
 	}

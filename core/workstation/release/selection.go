@@ -6,6 +6,7 @@ import (
 
 	"fleet.example/fleet/core/client/planeclient"
 	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/fault/remedy"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/text/nameset"
 	"fleet.example/fleet/core/text/printable"
@@ -164,7 +165,10 @@ func (s Selection) chooseTyped(machines []*machine) ([]*machine, error) {
 	chosen, err := s.choose(machines)
 	if err == nil && len(chosen) == 0 {
 		err = fault.New(fault.NotFound, wire.CodeNotFound, "no machine of the team matches %s", s).
-			WithHint("a release selects by the labels in the team's directory; set them with fleet label; " + operator.PullHint)
+			WithSteps(
+				remedy.Fix("a release selects by the labels in the team's directory; set them with fleet label"),
+				operator.PullStep,
+			)
 	}
 	return chosen, err
 }
@@ -178,7 +182,11 @@ func (s Selection) checkNames(machines []*machine) error {
 	for _, word := range slices.Concat(s.Names, s.Except) {
 		if !known[word] && !nameset.IsPattern(word) {
 			return fault.New(fault.NotFound, wire.CodeNotFound, "the team has no machine with the name %q", word).
-				WithHint("a release needs whole names; " + operator.PullHint + "; otherwise run: fleet team save --all")
+				WithSteps(
+					remedy.Fix("a release needs whole names"),
+					operator.PullStep,
+					remedy.Fix("otherwise run", "team", "save", "--all"),
+				)
 		}
 	}
 	return nil

@@ -8,6 +8,7 @@ import (
 
 	"fleet.example/fleet/core/depot"
 	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/fault/remedy"
 	"fleet.example/fleet/core/protocol/order"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/workstation/batch"
@@ -162,7 +163,7 @@ func (s *sender) checkOwnLimits(r *Release, job *batch.Job) error {
 	now := time.Now()
 	if err := order.Allows(own.Signer, job.Sample(now), now); err != nil {
 		return fault.New(fault.Refused, wire.OrderNotAllowed, "%s cannot publish this: %w", own.Comment, err).
-			WithHint("an administrator sets the limits of a key with fleet team add")
+			WithSteps(remedy.Fix("an administrator sets the limits of a key with fleet team add"))
 	}
 	return nil
 }

@@ -14,6 +14,7 @@ import (
 
 	"fleet.example/fleet/core/depot"
 	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/fault/remedy"
 	"fleet.example/fleet/core/protocol/teamlist"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/workstation/batch"
@@ -151,7 +152,10 @@ func (s *shelf) ownKey(r *Release) (teamlist.Key, error) {
 	key, counts := teamlist.FindKey(r.rights.keys, fingerprint)
 	if !counts {
 		return key, fault.New(fault.Refused, wire.CodeForbidden, "the key %s is not in the team, so it cannot sign for a release", fingerprint).
-			WithHint("name another key with --sign-key; " + operator.PullHint)
+			WithSteps(
+				remedy.Fix("name another key with --sign-key"),
+				operator.PullStep,
+			)
 	}
 	return key, nil
 }
@@ -232,11 +236,11 @@ func unseal[T body | map[string]eachEntry](s *shelf, sealed []byte) (value T, er
 	d := s.client.Depot
 	text, err := d.Key.Open(sealed)
 	if errors.Is(err, depot.ErrNotReader) {
-		hint := cmp.Or(d.KeyAdvice, operator.PullHint)
+		steps := remedy.FromText(cmp.Or(d.KeyAdvice, operator.PullHint))
 		if !slices.Contains(s.team.Readers(), d.Key.Reader()) {
-			hint += "\na job never gets that key; it sees the machines' versions with: fleet release ls"
+			steps = append(steps, remedy.Look("a job never gets that key; it sees the machines' versions with", "release", "ls"))
 		}
-		return value, fault.New(fault.Refused, "no_team_key", "%w", errNoTeamKey).WithHint("%s", hint)
+		return value, fault.New(fault.Refused, "no_team_key", "%w", errNoTeamKey).WithSteps(steps...)
 	}
 	if err != nil || json.Unmarshal(text, &value) != nil {
 		return value, errors.New("the sealed part of the release is damaged")

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/fault/remedy"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/text/nameset"
 	"fleet.example/fleet/core/workstation/batch"
@@ -140,7 +141,7 @@ func (b *Book) addEntries(ctx context.Context, r *Release, opts Sync) error {
 }
 
 func errNoEntries(v *Version) error {
-	return fault.Usagef("%s has no entries", v.Mark()).WithHint("publish a new version with --each")
+	return fault.Usagef("%s has no entries", v.Mark()).WithSteps(remedy.Fix("publish a new version with --each"))
 }
 
 func (b *Book) syncOne(ctx context.Context, r *Release, opts Sync) (steps []Step, err error) {

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/fault/remedy"
 	"fleet.example/fleet/core/fault/tooold"
 	"fleet.example/fleet/core/protocol/standing"
 	"fleet.example/fleet/core/protocol/wire"
@@ -135,7 +136,8 @@ func (r *Release) planRemoval(opts Sync, now time.Time) (plan syncPlan, _ error)
 		return plan, nil
 	}
 	if err := v.checkPublisher(); err != nil {
-		return plan, fault.Of(err).WithHint("to remove it yourself, with all its versions, files and secrets: fleet release rm %s", v.Release)
+		return plan, fault.Of(err).WithSteps(remedy.Remove("to remove it yourself, with all its versions, files and secrets", "release", "rm", v.Release).
+			Destroying("the release, with its health check on all machines"))
 	}
 	plan.deliveries = []*delivery{newCatchUp(v, machines, now)}
 	return plan, nil

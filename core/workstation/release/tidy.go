@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/fault/remedy"
 	"fleet.example/fleet/core/protocol/wire"
 )
 
@@ -257,7 +258,7 @@ func (r *Release) checkFiles(v *Version) error {
 	lacksFiles := v.Files != 0 && len(r.objectsOf(kindFiles, v.Files)) < len(v.body.Files.MACs)
 	begun := r.version(v.Entries)
 	if lacksFiles || begun != nil && len(r.objectsOf(kindEntries, v.Entries)) < begun.EntryParts {
-		return fault.New(fault.NotFound, "files_gone", "the depot no longer has the files of %s", v.Mark()).WithHint("publish them again with fleet run --release")
+		return fault.New(fault.NotFound, "files_gone", "the depot no longer has the files of %s", v.Mark()).WithSteps(remedy.Fix("publish them again with fleet run --release"))
 	}
 	return nil
 }

@@ -4,12 +4,11 @@ import (
 	"bytes"
 	"fmt"
 	"slices"
-	"strings"
 	"time"
 
 	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/fault/remedy"
 	"fleet.example/fleet/core/protocol/wire"
-	"fleet.example/fleet/core/text/printable"
 	"fleet.example/fleet/core/workstation/batch"
 )
 
@@ -211,13 +210,17 @@ func undecidedError(v *Version) *fault.Error {
 		v = v.base
 	}
 	cause := "the proof of its state is lost"
-	var hints []string
+	var steps []remedy.Step
 	if v.canBeKept() {
-		hints = append(hints, "if it is good: fleet release keep "+v.Release)
+		steps = append(steps, remedy.Fix("if it is good", "release", "keep", v.Release))
 	}
 	if live := v.batch; live != nil {
-		name := printable.Shell(printable.Line(v.Submitter) + ":" + v.batchID())
-		hints = append(hints, "to try it again: fleet order retry "+name+" --cancelled", "if it is not good: fleet order cancel "+name)
+		name := v.Submitter + ":" + v.batchID()
+		steps = append(steps,
+			remedy.Fix("to try it again", "order", "retry", name, "--cancelled"),
+			remedy.Remove("if it is not good", "order", "cancel", name).
+				Destroying("the waiting orders of that version"),
+		)
 		if live.State == wire.BatchCancelled {
 			cause = "its batch was cancelled without a member's signature"
 		} else if live.State == wire.BatchFailed || live.Counts.Failed > 0 {
@@ -225,11 +228,11 @@ func undecidedError(v *Version) *fault.Error {
 		}
 	}
 	publish := "publish a new version"
-	if len(hints) > 0 {
+	if len(steps) > 0 {
 		publish = "or " + publish
 	}
 	return fault.New(fault.Refused, CodeUndecided, "%s needs a member's decision, because %s; until then, its machines catch up with no version", v.Mark(), cause).
-		WithHint("%s", strings.Join(append(hints, publish), "\n"))
+		WithSteps(append(steps, remedy.Fix(publish))...)
 }
 
 // canBeKept reports whether a member may call an undecided version good. While the plane has the results, they must prove it.

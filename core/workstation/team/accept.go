@@ -11,10 +11,10 @@ import (
 	"golang.org/x/crypto/ssh"
 
 	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/fault/remedy"
 	"fleet.example/fleet/core/protocol/teamlist"
 	"fleet.example/fleet/core/ssh/hostkey"
 	"fleet.example/fleet/core/system/durable"
-	"fleet.example/fleet/core/text/printable"
 	"fleet.example/fleet/core/workstation/operator"
 	"fleet.example/fleet/core/workstation/teamdir"
 )
@@ -49,7 +49,10 @@ func Identify(dir, pin string) (teamdir.Origin, error) {
 	switch {
 	case errors.Is(err, teamdir.ErrNoTeam):
 		return origin, fault.New(fault.NotFound, "no_team", "%s is not the directory of a team", dir).
-			WithHint("check out your team's directory there, or start a team with fleet team init")
+			WithSteps(
+				remedy.Fix("check out your team's directory there"),
+				remedy.Fix("to start a team", "team", "init", "DIR").WithPlaceholder(),
+			)
 	case err != nil:
 		return origin, fault.New(fault.Refused, "team_invalid", "cannot read the team's directory %s: %w", dir, err)
 	}
@@ -80,7 +83,8 @@ func Accept(ctx context.Context, dirs operator.Dirs, id, dir, pin string) (*team
 			return unconfirmedTeam(dir, pin)
 		case errors.Is(err, teamdir.ErrOtherSide):
 			return fault.New(fault.Refused, CodeForked, "this computer is on another side of a fork than the pin %s", pin).
-				WithHint("to take the pin's side, first run: fleet team forget %s", printable.Shell(dir))
+				WithSteps(remedy.Remove("to take the pin's side, first run", "team", "forget", dir).
+					Destroying("this computer's record of the team"))
 		case err != nil:
 			return err
 		case next.View.Mode().HasChain() && !chained:
@@ -118,13 +122,13 @@ func unconfirmedTeam(dir, pin string) error {
 	switch {
 	case pin == "":
 		return fault.New(fault.NeedPerson, CodeUnconfirmed, "this computer has not confirmed the team in %s", dir).
-			WithHint("get the pin or the fingerprint that fleet team status shows an administrator, and give it with --team-pin or --team-admin")
+			WithSteps(remedy.Fix("get the pin or the fingerprint that fleet team status shows an administrator, and give it with --team-pin or --team-admin"))
 	case strings.HasPrefix(pin, "sha256:"):
 		return fault.New(fault.Refused, "team_pin_mismatch", "%s has no valid list of members with the pin %s", dir, pin).
-			WithHint("update your copy of the directory, and compare the pin with that in an administrator's fleet team status")
+			WithSteps(remedy.Fix("update your copy of the directory, and compare the pin with that in an administrator's fleet team status"))
 	}
 	return fault.New(fault.Refused, "team_admin_mismatch", "the key %s has signed no list of members in %s", pin, dir).
-		WithHint("update your copy of the directory, and compare the fingerprint with that in an administrator's fleet team status")
+		WithSteps(remedy.Fix("update your copy of the directory, and compare the fingerprint with that in an administrator's fleet team status"))
 }
 
 // writeDerived writes what commands read. The view comes last, because its stamp says that the rest is current.

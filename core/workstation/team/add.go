@@ -6,6 +6,7 @@ import (
 	"slices"
 
 	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/fault/remedy"
 	"fleet.example/fleet/core/protocol/teamlist"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/workstation/teamdir"
@@ -67,7 +68,7 @@ func CheckSize(size teamlist.Size, was, next *teamlist.Roster) (warning string, 
 	if size.RosterBytes > teamlist.MaxRosterBytes {
 		hint = "remove members with fleet team rm, or replace RSA keys with Ed25519 keys"
 	}
-	return "", fault.New(fault.Refused, "team_too_large", "the team would have %s", usage).WithHint("%s", hint)
+	return "", fault.New(fault.Refused, "team_too_large", "the team would have %s", usage).WithSteps(remedy.Fix(hint))
 }
 
 // isLineOf returns a function that reports whether a line has the key with this fingerprint.
@@ -79,7 +80,7 @@ func isLineOf(fingerprint string) func(line string) bool {
 }
 
 func noMember(name string) error {
-	return fault.New(fault.NotFound, wire.CodeNotFound, "the team has no member %q", name).WithHint("fleet team status lists the members")
+	return fault.New(fault.NotFound, wire.CodeNotFound, "the team has no member %q", name).WithSteps(remedy.Look("to list the members", "team", "status"))
 }
 
 // AddOwnKey adds a further key of the member who signs to the directory.
@@ -99,7 +100,7 @@ func AddOwnKey(ctx context.Context, s Session, key wire.Signer) error {
 		return fault.New(fault.Refused, wire.CodeConflict, "the key %s belongs to %s", key.Fingerprint, holder.Name)
 	case v.List.IsFormer(key.Fingerprint):
 		return fault.New(fault.Refused, wire.CodeConflict, "an administrator has removed the key %s from the team", key.Fingerprint).
-			WithHint("create a new key with ssh-keygen -t ed25519")
+			WithSteps(remedy.Fix("create a new key with ssh-keygen -t ed25519"))
 	case !v.Mode().HasChain() && editor.RequireAdmin() == nil: // without a chain, the new computer can then sign lists too
 		list := v.List.Clone()
 		list.Member(name).Keys = append(list.Member(name).Keys, line)

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/fault/remedy"
 	"fleet.example/fleet/core/system/durable"
 	"fleet.example/fleet/core/workstation/operator"
 	"fleet.example/fleet/core/workstation/teamdir"
@@ -75,7 +76,7 @@ func StateAt(dirs operator.Dirs, v *teamdir.View, t time.Time) (*teamdir.Accepte
 const omitSinceHint = "to go on now, omit --since; then check the machines and members, because the thief's changes stay"
 
 func errSinceWithoutChain() error {
-	return fault.New(fault.Refused, "team_not_upgraded", "--since needs a team that was upgraded before that time").WithHint(omitSinceHint)
+	return fault.New(fault.Refused, "team_not_upgraded", "--since needs a team that was upgraded before that time").WithSteps(remedy.Fix(omitSinceHint))
 }
 
 func sinceFault(err error) error {
@@ -83,5 +84,8 @@ func sinceFault(err error) error {
 		return nil
 	}
 	return fault.New(fault.Refused, "team_no_record", "cannot go back to the time of --since: %w", err).
-		WithHint("use a computer that was in the team at that time, or name a later time\n%s", omitSinceHint)
+		WithSteps(
+			remedy.Fix("use a computer that was in the team at that time, or name a later time"),
+			remedy.Fix(omitSinceHint),
+		)
 }

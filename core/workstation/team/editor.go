@@ -15,6 +15,7 @@ import (
 	"golang.org/x/crypto/ssh"
 
 	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/fault/remedy"
 	"fleet.example/fleet/core/protocol/teamlist"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/system/filelock"
@@ -86,7 +87,10 @@ func (t *Editor) checkDecided() error {
 		return operator.TeamUndecided(v)
 	case v.Behind:
 		return fault.New(fault.Refused, "team_list_older", "it does not have list %d, which this computer has accepted", v.List.Number).
-			WithHint("update your copy of %s; fleet team status says more", v.Dir)
+			WithSteps(
+				remedy.Fix("update your copy of "+v.Dir),
+				remedy.Look("for details", "team", "status"),
+			)
 	}
 	return nil
 }
@@ -101,7 +105,10 @@ func (t *Editor) findMember() error {
 	me, key := v.Holder(t.fingerprint)
 	if key == nil || key.Limited {
 		return fault.New(fault.Refused, "not_a_member", "your key %s is not that of a member", t.fingerprint).
-			WithHint("%s\nask a member to do this, or ask an administrator for a member's rights", operator.PullHint)
+			WithSteps(
+				operator.PullStep,
+				remedy.Fix("ask a member to do this, or ask an administrator for a member's rights"),
+			)
 	}
 	t.me = *me
 	return nil
@@ -146,10 +153,10 @@ func (t *Editor) RequireAdmin() error {
 	_, key := t.Accepted.View.Holder(t.fingerprint)
 	switch {
 	case !t.me.Admin:
-		return fault.New(fault.Refused, "not_an_admin", "only an administrator of the team can change its members").WithHint("fleet team status lists the administrators")
+		return fault.New(fault.Refused, "not_an_admin", "only an administrator of the team can change its members").WithSteps(remedy.Look("to list the administrators", "team", "status"))
 	case key.AddedWith != "":
 		return fault.New(fault.Refused, "not_an_admin", "your key %s is not in the list of members itself, so it cannot sign that list", t.fingerprint).
-			WithHint("with a key of an administrator that is in the list, run: fleet team add %s --key FILE", t.me.Name)
+			WithSteps(remedy.Fix("with a key of an administrator that is in the list, run", "team", "add", t.me.Name, "--key", "FILE").WithPlaceholder())
 	}
 	return nil
 }
@@ -176,7 +183,7 @@ func listFault(err error) error {
 		return fault.New(fault.Refused, "team_invalid", "%w", err)
 	case errors.Is(err, teamdir.ErrOwnKey):
 		return fault.New(fault.Refused, wire.CodeConflict, "%w", err).
-			WithHint("ask another administrator, or sign with another key of yours: --sign-key FILE")
+			WithSteps(remedy.Fix("ask another administrator, or sign with another key of yours: --sign-key FILE"))
 	}
 	return err
 }
@@ -213,7 +220,7 @@ func checkAccepted(v *teamdir.View, written teamlist.Digest) error {
 		return nil
 	}
 	return fault.New(fault.Refused, "team_invalid", "fleet has written the next list, but cannot accept it, so the change is not in force").
-		WithHint("fleet team status names the files that are in the way")
+		WithSteps(remedy.Look("to see the files that are in the way", "team", "status"))
 }
 
 func machineLabels(machines []teamdir.Machine) string {

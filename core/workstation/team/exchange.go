@@ -13,6 +13,7 @@ import (
 	"fleet.example/fleet/core/client/proxy"
 	"fleet.example/fleet/core/depot"
 	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/fault/remedy"
 	"fleet.example/fleet/core/protocol/teamlist"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/secret"
@@ -135,7 +136,7 @@ func ExchangeAt(ctx context.Context, s Session, at depot.Location) error {
 			return exchangeFault(err)
 		}
 	}
-	return fault.New(fault.Refused, "depot_refused", "the depot does not keep what this computer gives it").WithHint("to try again, run: fleet team status")
+	return fault.New(fault.Refused, "depot_refused", "the depot does not keep what this computer gives it").WithSteps(remedy.Fix("to try again, run", "team", "status"))
 }
 
 // exchangeOnce reports whether the depot has changed, so that another round must follow.
@@ -290,7 +291,7 @@ func (t *Editor) repeatOnTop(ctx context.Context, race *teamdir.Race) error {
 	colleague := t.Accepted.View.SignerName(race.Theirs.Signer)
 	if len(race.Contested) > 0 {
 		return fault.New(fault.Refused, CodeForked, "%s has changed the list at the same time, and both changes concern %s", colleague, strings.Join(race.Contested, ", ")).
-			WithHint("to see and join both changes, run: fleet team merge")
+			WithSteps(remedy.Fix("to see and join both changes, run", "team", "merge"))
 	}
 	if err := t.findMember(); err != nil {
 		return err
@@ -310,12 +311,16 @@ func exchangeFault(err error) error {
 	switch {
 	case errors.Is(err, teamdir.ErrNoDirectoryKey):
 		return fault.New(fault.Refused, "no_team_key", "%w", err).
-			WithHint("a member's computer gets it with the next command of the administrator who has last changed the list; a limited key needs a new file from fleet team add --invite")
+			WithSteps(remedy.Fix("a member's computer gets it with the next command of the administrator who has last changed the list; a limited key needs a new file from fleet team add --invite"))
 	case errors.Is(err, teamdir.ErrForeignList):
 		return fault.New(fault.Refused, "team_invalid", "%w", err).
-			WithHint("its signer stores it with fleet team save --all; if the team has rejected it, remove its file, run fleet team forget, and join again")
+			WithSteps(
+				remedy.Fix("its signer stores it with", "team", "save", "--all"),
+				remedy.Remove("if the team has rejected it, remove its file, and before you join again", "team", "forget").
+					Destroying("this computer's record of the team"),
+			)
 	case errors.Is(err, teamdir.ErrOtherList):
-		return fault.New(fault.Refused, "team_list_older", "%w", err).WithHint("an administrator fetches and joins it with: fleet team merge")
+		return fault.New(fault.Refused, "team_list_older", "%w", err).WithSteps(remedy.Fix("an administrator fetches and joins it with", "team", "merge"))
 	}
 	return operator.DepotFault(err)
 }

@@ -11,6 +11,7 @@ import (
 
 	"fleet.example/fleet/core/client/planeclient"
 	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/fault/remedy"
 	"fleet.example/fleet/core/protocol/join"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/workstation/operator"
@@ -128,7 +129,7 @@ func RetireImages(ctx context.Context, s Session, name string) (int, error) {
 	defer editor.Close()
 	images := slices.DeleteFunc(editor.images(), func(i teamdir.Image) bool { return i.Name != name })
 	if len(images) == 0 {
-		return 0, fault.New(fault.NotFound, wire.CodeNotFound, "the team has no image with the name %q", name).WithHint("fleet image ls")
+		return 0, fault.New(fault.NotFound, wire.CodeNotFound, "the team has no image with the name %q", name).WithSteps(remedy.Look("", "image", "ls"))
 	}
 	images = slices.DeleteFunc(images, func(i teamdir.Image) bool { return i.Retired })
 	if len(images) == 0 {

@@ -10,6 +10,7 @@ import (
 
 	"fleet.example/fleet/core/depot"
 	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/fault/remedy"
 	"fleet.example/fleet/core/protocol/invitation"
 	"fleet.example/fleet/core/secret"
 	"fleet.example/fleet/core/text/printable"
@@ -92,7 +93,7 @@ func FetchInvited(ctx context.Context, s Session, invited invitation.Invitation,
 	m.Pass.Token = secret.Text{} // an earlier pass can be that of another key
 	if err = m.Fetch(ctx); errors.Is(err, teamdir.ErrNoDirectoryKey) {
 		return fault.New(fault.Refused, "invitation_ended", "the invitation was used or replaced, has expired, or is for another SSH key").
-			WithHint("ask an administrator for a new one, from: fleet team add NAME --key FILE --invite FILE")
+			WithSteps(remedy.Fix("ask an administrator for a new one, from", "team", "add", "NAME", "--key", "FILE", "--invite", "FILE").WithPlaceholder())
 	}
 	return exchangeFault(err)
 }

@@ -6,7 +6,7 @@ import (
 	"slices"
 
 	"fleet.example/fleet/core/fault"
-	"fleet.example/fleet/core/text/printable"
+	"fleet.example/fleet/core/fault/remedy"
 	"fleet.example/fleet/core/workstation/operator"
 	"fleet.example/fleet/core/workstation/teamdir"
 )
@@ -28,7 +28,8 @@ func CheckOneTeam(computer operator.Dirs, p *operator.Plane, dir, id string) err
 		}
 		if known != nil && known.List.Team != id {
 			return fault.New(fault.Refused, "other_team", "this computer already uses another team, in %s", dir).
-				WithHint("if you have left that team, run: fleet team forget %s", printable.Shell(dir))
+				WithSteps(remedy.Remove("if you have left that team, run", "team", "forget", dir).
+					Destroying("this computer's record of the team"))
 		}
 	}
 	return nil

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/fault/remedy"
 	"fleet.example/fleet/core/protocol/signerfile"
 	"fleet.example/fleet/core/protocol/teamlist"
 	"fleet.example/fleet/core/workstation/operator"
@@ -38,7 +39,11 @@ func Merge(ctx context.Context, s Session, agree func(mutual bool) error) (merge
 	sides, roster := editor.Accepted.Merged(time.Now().UTC().Truncate(time.Millisecond))
 	if i := slices.IndexFunc(sides, func(s *teamlist.Signed) bool { return !s.IsAdmin(editor.fingerprint) }); i >= 0 {
 		return false, fault.New(fault.Refused, "not_an_admin", "your key is not an administrator's in the list %s", sides[i].Digest).
-			WithHint("ask an administrator of both sides\nif there is none, remove the other side's files from members/, and run: fleet team sync --take-over")
+			WithSteps(
+				remedy.Fix("ask an administrator of both sides"),
+				remedy.Remove("if there is none, remove the other side's files from members/, and run", "team", "sync", "--take-over").
+					Destroying("the other side's changes on the machines"),
+			)
 	}
 	for _, side := range sides {
 		s.Notef("compared with list %d by %s (%s):", side.Number, v.SignerName(side.Signer), side.Digest.Short())

@@ -7,6 +7,7 @@ import (
 
 	"fleet.example/fleet/core/client/planeclient"
 	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/fault/remedy"
 	"fleet.example/fleet/core/fault/tooold"
 	"fleet.example/fleet/core/protocol/signerfile"
 	"fleet.example/fleet/core/protocol/teamlist"
@@ -137,11 +138,12 @@ func PlanGrant(v *teamdir.View, machines []teamdir.Machine, name string, persons
 }
 
 func errNamesake(name, role string) error {
-	hint := "run fleet team rm " + name + ", and choose another name"
+	steps := []remedy.Step{remedy.Remove("before you choose another name", "team", "rm", name).
+		Destroying("that member's access")}
 	if role != wire.RoleLimited { // a limited key would get that person's role
-		hint += "\nif it is the same person, run instead: fleet person key add " + name + " FILE"
+		steps = append(steps, remedy.Fix("if it is the same person, run instead", "person", "key", "add", name, "FILE").WithPlaceholder())
 	}
-	return fault.New(fault.Refused, wire.CodeConflict, "the plane has a person %s with other keys or tokens", name).WithHint("%s", hint)
+	return fault.New(fault.Refused, wire.CodeConflict, "the plane has a person %s with other keys or tokens", name).WithSteps(steps...)
 }
 
 func accessKeyOf(key wire.Signer, machines []teamdir.Machine) wire.AccessKey {
@@ -169,13 +171,13 @@ func (g *Grant) checkRole(v *teamdir.View, name string, person wire.Person, own 
 	switch strange := strangeKey(person, own); {
 	case len(others) > 0:
 		return fault.New(fault.Refused, wire.CodeConflict, "%s and %s both log in to the plane as %s", name, others[0], person.Name).
-			WithHint("remove the keys of one of them with fleet person key rm; to list them, run: fleet person key ls %s", person.Name)
+			WithSteps(remedy.Look("remove the keys of one of them with fleet person key rm; to list them, run", "person", "key", "ls", person.Name))
 	case strange != "" && g.Limits:
 		return fault.New(fault.Refused, wire.CodeConflict, "%s's key logs in to the plane as %s, who also has the key %s", name, person.Name, strange).
-			WithHint("remove one of the two with fleet person key rm; to list them, run: fleet person key ls %s", person.Name)
+			WithSteps(remedy.Look("remove one of the two with fleet person key rm; to list them, run", "person", "key", "ls", person.Name))
 	case strange != "" && wire.Outranks(g.Request.Role, person.Role):
 		return fault.New(fault.Refused, wire.CodeConflict, "%s at the plane also has the key %s, which the team does not know", person.Name, strange).
-			WithHint("if that key is %s's too, run: fleet person role %s %s", name, person.Name, g.Request.Role)
+			WithSteps(remedy.Fix("if that key is "+name+"'s too, run", "person", "role", person.Name, g.Request.Role))
 	}
 	return nil
 }
@@ -196,7 +198,7 @@ func (g *Grant) planDrops(v *teamdir.View, person wire.Person) error {
 }
 
 func errLocked(person string) error {
-	return fault.New(fault.Refused, wire.CodeConflict, "the plane has locked %s", person).WithHint("fleet person unlock %s", person)
+	return fault.New(fault.Refused, wire.CodeConflict, "the plane has locked %s", person).WithSteps(remedy.Fix("", "person", "unlock", person))
 }
 
 func (g Grant) apply(ctx context.Context, out Printer, client *planeclient.Client) error {

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/fault/remedy"
 	"fleet.example/fleet/core/protocol/teamlist"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/workstation/teamdir"
@@ -66,7 +67,7 @@ func (r *Removal) NextList(v *teamdir.View, now time.Time) (list teamdir.List, k
 	case len(r.FormerKeys(v)) > 0:
 		return list, nil, nil
 	case r.Fingerprint != "":
-		return list, nil, fault.New(fault.NotFound, wire.CodeNotFound, "%s has no key %s", r.Name, r.Fingerprint).WithHint("fleet team status lists the keys")
+		return list, nil, fault.New(fault.NotFound, wire.CodeNotFound, "%s has no key %s", r.Name, r.Fingerprint).WithSteps(remedy.Look("to list the keys", "team", "status"))
 	default:
 		return list, nil, noMember(r.Name)
 	}
@@ -80,7 +81,11 @@ func (r *Removal) NextList(v *teamdir.View, now time.Time) (list teamdir.List, k
 	list.Members = slices.DeleteFunc(list.Members, func(m teamlist.Member) bool { return len(m.Keys) == 0 })
 	if r.Fingerprint != "" && list.Member(r.Name) == nil {
 		return list, nil, fault.New(fault.Refused, wire.CodeConflict, "%s would have no key left", r.Name).
-			WithHint("first add the key that stays, with fleet team add %[1]s --key FILE, or remove the member: fleet team rm %[1]s", r.Name)
+			WithSteps(
+				remedy.Fix("first add the key that stays", "team", "add", r.Name, "--key", "FILE").WithPlaceholder(),
+				remedy.Remove("or remove the member", "team", "rm", r.Name).
+					Destroying("that member's access"),
+			)
 	}
 	return list, keys, nil
 }

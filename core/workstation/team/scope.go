@@ -7,6 +7,7 @@ import (
 
 	"fleet.example/fleet/core/client/planeclient"
 	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/fault/remedy"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/text/nameset"
 	"fleet.example/fleet/core/text/naming"
@@ -35,7 +36,7 @@ func ParseScope(flag string, values []string) (s Scope, err error) {
 		s.Names = append(s.Names, names...)
 	}
 	if len(selectors) > 0 && len(values) > 1 {
-		return s, fault.Usagef("%s takes either names or one selector", flag).WithHint("a selector can have several values: %s 'site in (moor,fen)'", flag)
+		return s, fault.Usagef("%s takes either names or one selector", flag).WithSteps(remedy.Fix("a selector can have several values: " + flag + " 'site in (moor,fen)'"))
 	}
 	s.Selector = strings.Join(selectors, "")
 	if s.Selector == "" && len(s.Names) == 0 || slices.Contains(s.Names, "") {
@@ -99,5 +100,5 @@ func (s Scope) Limit(keys []wire.Signer, machines []teamdir.Machine) (limited []
 
 func errNoMachine(what string) error {
 	return fault.New(fault.NotFound, wire.CodeNotFound, "--on: no machine that has joined the team matches %q", what).
-		WithHint("--on goes by the names and labels that a person has signed; fleet team status names those that differ from the plane's")
+		WithSteps(remedy.Fix("--on goes by the names and labels that a person has signed; fleet team status names those that differ from the plane's"))
 }

@@ -6,10 +6,10 @@ import (
 	"fmt"
 
 	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/fault/remedy"
 	"fleet.example/fleet/core/protocol/signerfile"
 	"fleet.example/fleet/core/protocol/teamlist"
 	"fleet.example/fleet/core/protocol/wire"
-	"fleet.example/fleet/core/text/printable"
 	"fleet.example/fleet/core/workstation/operator"
 	"fleet.example/fleet/core/workstation/teamdir"
 )
@@ -62,7 +62,7 @@ func finishStart(ctx context.Context, s Session, dir, pin string) error {
 		return err
 	}
 	if err := Save(ctx, s); err != nil {
-		return fault.Of(err).WithHint("the team exists, but its directory is not complete; to finish it, run: fleet team save")
+		return fault.Of(err).WithSteps(remedy.Fix("the team exists, but its directory is not complete; to finish it, run", "team", "save"))
 	}
 	return nil
 }
@@ -79,10 +79,10 @@ func queueFirstFiles(ctx context.Context, s Session) error {
 
 func checkNewTeam(s Session, dir string) error {
 	if wire.CheckName(s.Plane.Person()) != nil {
-		return fault.New(fault.NeedPerson, wire.CodeLoginRequired, "only a person who has logged in can start a team").WithHint("fleet login %s", printable.Shell(s.Plane.URL()))
+		return fault.New(fault.NeedPerson, wire.CodeLoginRequired, "only a person who has logged in can start a team").WithSteps(remedy.Fix("", "login", s.Plane.URL()))
 	}
 	if _, err := teamdir.Identify(dir, ""); !errors.Is(err, teamdir.ErrNoTeam) {
-		return fault.New(fault.Refused, "exists", "%s already has a team", dir).WithHint("to join it, run: fleet team use %s", printable.Shell(dir))
+		return fault.New(fault.Refused, "exists", "%s already has a team", dir).WithSteps(remedy.Fix("to join it, run", "team", "use", dir))
 	}
 	return CheckOneTeam(s.Dirs, s.Plane, dir, "")
 }

@@ -7,6 +7,7 @@ import (
 
 	"fleet.example/fleet/core/depot"
 	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/fault/remedy"
 	"fleet.example/fleet/core/protocol/teamlist"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/workstation/teamdir"
@@ -25,7 +26,7 @@ func Upgrade(ctx context.Context, s Session, agree func() error) error {
 	}
 	v := &editor.Accepted.View
 	if v.Settings == nil {
-		return fault.New(fault.Refused, "team_invalid", "the team's directory names no plane").WithHint("fleet team save --all")
+		return fault.New(fault.Refused, "team_invalid", "the team's directory names no plane").WithSteps(remedy.Fix("", "team", "save", "--all"))
 	}
 	if s.PrefersGit && v.Mode().InDepot() {
 		return fault.New(fault.Refused, wire.CodeConflict, "the depot already keeps the team's directory, and --git cannot undo that")

@@ -2,6 +2,7 @@ package teamdir
 
 import (
 	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/fault/remedy"
 	"fleet.example/fleet/core/protocol/teamlist"
 )
 
@@ -66,7 +67,10 @@ func (m Mode) require(least Mode, feature string) error {
 		return nil
 	case m == NoTeam:
 		return fault.New(fault.NotFound, "no_team", "%s needs a team, which can consist of you alone", feature).
-			WithHint("join a team with fleet login --invite-file FILE, or start one with fleet team init DIR")
+			WithSteps(
+				remedy.Fix("to join a team", "login", "--invite-file", "FILE").WithPlaceholder(),
+				remedy.Fix("to start a team", "team", "init", "DIR").WithPlaceholder(),
+			)
 	}
-	return fault.New(fault.Refused, "team_not_upgraded", "%s needs a team that is upgraded", feature).WithHint("as an administrator, run: fleet team upgrade")
+	return fault.New(fault.Refused, "team_not_upgraded", "%s needs a team that is upgraded", feature).WithSteps(remedy.Fix("", "team", "upgrade").AsAdmin())
 }

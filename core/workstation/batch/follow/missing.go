@@ -3,8 +3,8 @@ package follow
 import (
 	"errors"
 
-	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/fault/remedy"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/workstation/batch"
 	"fleet.example/fleet/core/workstation/operator"
@@ -16,12 +16,12 @@ const codeOutputStays = "no_route"
 
 // giveUpOutput records why fleet does not have all output of a member. err is the failure of the last attempt.
 func (s *watching) giveUpOutput(m *watched, err error) {
-	again := "to get it: " + command.Quote("fleet", "order", "output", view.OrderName(m.Order))
+	again := outputStep(view.OrderName(m.Order)).Sentence()
 	switch {
 	case err == nil || !s.Source.Reaches(m.Machine):
 		m.missing = &wire.MissingOutput{Code: codeOutputStays, Message: "SSH does not reach the machine", Hint: again}
 		if s.SuggestDepot {
-			m.missing.Hint += "\n" + DepotAdvice
+			m.missing.Hint += "\n" + DepotStep.Sentence()
 		}
 		s.noteOutputStays(m.Member)
 	case errors.Is(err, ErrNotUploaded):
@@ -35,7 +35,7 @@ func (s *watching) giveUpOutput(m *watched, err error) {
 func (s *watching) noteOutputStays(m batch.Member) {
 	advice := ""
 	if s.SuggestDepot {
-		advice = "; " + DepotAdvice
+		advice = "; " + DepotStep.Sentence()
 	}
 	switch {
 	case !s.firstTime("output stays"):
@@ -63,8 +63,10 @@ func (s *watching) noteMissingOutput() {
 		failure := fault.New(fault.Failure, missing.Code, "cannot get all of the output: %s", missing.Message)
 		failure.Hint = missing.Hint
 		if len(names[missing.Code]) > 1 {
-			failure.Hint = "to get it: " + command.Quote("fleet", "order", "output", s.Batch)
+			failure = failure.WithSteps(outputStep(s.Batch))
 		}
 		NoteFailure(s.Report.Notes(), "fleet: "+view.Names(names[missing.Code]), failure)
 	}
 }
+
+func outputStep(name string) remedy.Step { return remedy.Look("to get it", "order", "output", name) }

@@ -2,11 +2,11 @@ package follow
 
 import (
 	"cmp"
-	"fmt"
 	"slices"
+	"strconv"
 
-	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/fault/remedy"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/workstation/batch"
 	"fleet.example/fleet/core/workstation/operator"
@@ -30,66 +30,76 @@ func Exit(o wire.OrderRecord) (int, error) {
 	if o.State == wire.OrderInterrupted || o.State == wire.OrderDone {
 		f = fault.New(fault.Failure, code, "the order %s is %s, and its exit code is not known", view.OrderName(o), view.OrderState(o))
 	}
-	f.Hint = refusalHint(o)
-	return 0, f
+	return 0, f.WithSteps(refusalSteps(o)...)
 }
 
 // unsignedError returns the error for a result that is only the plane's word.
 func unsignedError(o wire.OrderRecord) error {
-	name := command.Quote(view.MachineName(o.MachineName, o.Machine))
+	name := view.MachineName(o.MachineName, o.Machine)
 	return fault.New(fault.Failure, o.Code, "the plane says that the order %s is done, but the machine has not signed that result", view.OrderName(o)).
-		WithHint(operator.PullHint+"\n"+
-			"the plane may be compromised, or a replica of it is too old for signed results: ask its operator to update planed\n"+
-			"if the agent was rolled back or installed again, connect once with fleet sessions %[1]s\n"+
-			"without SSH: run agentd id --audience on the machine, and then, with that output as ADDRESS: fleet host audience %[1]s ADDRESS", name)
+		WithSteps(
+			operator.PullStep,
+			remedy.Fix("the plane may be compromised, or a replica of it is too old for signed results: ask its operator to update planed"),
+			remedy.Look("if the agent was rolled back or installed again, connect once", "sessions", name),
+			remedy.Fix("without SSH: run agentd id --audience on the machine, and then, with that output as ADDRESS", "host", "audience", name, "ADDRESS").WithPlaceholder(),
+		)
 }
 
-// refusalHint returns a hint for an order that the machine refused, or "" if there is no useful hint.
-func refusalHint(o wire.OrderRecord) string {
-	name := command.Quote(view.MachineName(o.MachineName, o.Machine))
+// refusalSteps returns the steps for an order that the machine refused, or nil if no step helps.
+func refusalSteps(o wire.OrderRecord) []remedy.Step {
+	name := view.MachineName(o.MachineName, o.Machine)
 	switch o.Code {
 	case wire.OrderSignerUnknown:
-		return "the machine does not accept the key that signed the order\n" +
-			"in a team, an administrator gives the key the rights that it needs with fleet team add, and then runs: fleet team sync " + name + "\n" +
-			"on your own machine without a team, to accept your login key: fleet signers add " + name
+		return []remedy.Step{
+			remedy.Fix("the machine does not accept the key that signed the order"),
+			remedy.Fix("in a team, an administrator gives the key the rights that it needs with fleet team add, and then runs", "team", "sync", name),
+			remedy.Fix("on your own machine without a team, to accept your login key", "signers", "add", name),
+		}
 	case wire.OrderListsMissing:
-		return "the machine lacks lists of the team that the order could not bring; update your copy of the team's directory, and run: fleet team sync " + name + "\n" +
-			"if the machine refuses that too, first update its agent: fleet update --or-order " + name
+		return []remedy.Step{
+			remedy.Fix("the machine lacks lists of the team that the order could not bring; update your copy of the team's directory, and run", "team", "sync", name),
+			remedy.Fix("if the machine refuses that too, first update its agent", "update", "--or-order", name),
+		}
 	case wire.OrderNotAllowed:
-		return "the key is limited, and may not use this command, one of its arguments or options, or this machine\n" +
-			"to see what it may run, and on which machines: fleet team status\nfor a key outside a team, ask the person who has added it to " + name
+		return []remedy.Step{
+			remedy.Fix("the key is limited, and may not use this command, one of its arguments or options, or this machine"),
+			remedy.Look("to see what it may run, and on which machines", "team", "status"),
+			remedy.Fix("for a key outside a team, ask the person who has added it to " + name),
+		}
 	case wire.OrderSignerExpired:
-		return "the time for which the machine accepts the key has run out; to extend it, repeat its fleet team add or fleet signers add with the same limits and a later --until"
+		return []remedy.Step{remedy.Fix("the time for which the machine accepts the key has run out; to extend it, repeat its fleet team add or fleet signers add with the same limits and a later --until")}
 	case wire.OrderAuthorEnded:
 		if o.Release != nil {
-			return "the key that wrote this version has ended; if you trust the version: fleet release keep " + command.Quote(o.Release.Name)
+			return []remedy.Step{remedy.Fix("the key that wrote this version has ended; if you trust the version", "release", "keep", o.Release.Name)}
 		}
-		return "the key that wrote this work has ended; if you trust the work, submit it as a new batch"
+		return []remedy.Step{remedy.Fix("the key that wrote this work has ended; if you trust the work, submit it as a new batch")}
 	case wire.OrderUnreadable, wire.OrderNotForMachine, wire.OrderJournalLost:
-		return operator.PullHint + "\n" +
-			"the machine was installed again or lost its key for orders; connect to it once, for example with fleet sessions " + name + ", and submit the order again with a new ID\n" +
-			"if the machine has the blocker journal_lost, fleet show " + name + " prints a command that needs no connection\n" +
-			"without SSH: run agentd id --audience on the machine, and then run this on your computer, with that output as ADDRESS: fleet host audience " + name + " ADDRESS"
+		return []remedy.Step{
+			operator.PullStep,
+			remedy.Look("the machine was installed again or lost its key for orders; connect to it once, before you submit the order with a new ID", "sessions", name),
+			remedy.Look("if the machine has the blocker journal_lost, this prints a command that needs no connection", "show", name),
+			remedy.Fix("without SSH: run agentd id --audience on the machine, and then run this on your computer, with that output as ADDRESS", "host", "audience", name, "ADDRESS").WithPlaceholder(),
+		}
 	case wire.OrderForgotten:
-		return "the machine has lost its record of the order; if its disk forgets changes at a boot, fleet show " + name + " has the remedy"
+		return []remedy.Step{remedy.Look("the machine has lost its record of the order; if its disk forgets changes at a boot, this has the remedy", "show", name)}
 	case wire.CodeDiskForgets:
-		return "the machine's disk would forget the order at the reboot; fleet show " + name + " has the remedy"
+		return []remedy.Step{remedy.Look("the machine's disk would forget the order at the reboot; for the remedy", "show", name)}
 	case wire.OrderCannotReboot:
-		return "--reboot needs an agent that runs as root, or a rule in sudoers such as: ACCOUNT ALL=(root) NOPASSWD: /sbin/reboot"
+		return []remedy.Step{remedy.Fix("--reboot needs an agent that runs as root, or a rule in sudoers such as: ACCOUNT ALL=(root) NOPASSWD: /sbin/reboot")}
 	case wire.OrderReleaseOlder:
-		return "the machine has a later version of the release; to see it: fleet show " + name
+		return []remedy.Step{remedy.Look("the machine has a later version of the release; to see it", "show", name)}
 	case wire.OrderReleaseAhead:
-		return "the version was signed more than an hour ahead of the plane's clock; correct the clock of the computer that published it"
+		return []remedy.Step{remedy.Fix("the version was signed more than an hour ahead of the plane's clock; correct the clock of the computer that published it")}
 	case wire.OrderSignedAhead:
-		return "the order was signed more than an hour ahead of the plane's clock; correct the clock of the computer that signed it"
+		return []remedy.Step{remedy.Fix("the order was signed more than an hour ahead of the plane's clock; correct the clock of the computer that signed it")}
 	case wire.OrderReleasesFull:
-		return fmt.Sprintf("a machine has at most %d releases; to see them: fleet show %s", wire.MaxReleases, name)
+		return []remedy.Step{remedy.Look("a machine has at most "+strconv.Itoa(wire.MaxReleases)+" releases; to see them", "show", name)}
 	case wire.OrderEachUnreadable:
-		return "the machine's entry was sealed for a key that the machine no longer has; give the entry again with --each"
+		return []remedy.Step{remedy.Fix("the machine's entry was sealed for a key that the machine no longer has; give the entry again with --each")}
 	case wire.OrderWorkspaceMissing:
-		return "fleet workspace ls " + name + " lists the workspaces"
+		return []remedy.Step{remedy.Look("to list the workspaces", "workspace", "ls", name)}
 	}
-	return ""
+	return nil
 }
 
 // isOpen reports whether an order has no result to report yet. A success has none until its machine has returned.

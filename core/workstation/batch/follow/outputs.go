@@ -7,11 +7,12 @@ import (
 	"fleet.example/fleet/core/client/agentclient"
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/depot"
+	"fleet.example/fleet/core/fault/remedy"
 	"fleet.example/fleet/core/workstation/fanout"
 )
 
-// DepotAdvice tells a person without a depot how to get one.
-const DepotAdvice = "to get output without SSH, see fleet help depot"
+// DepotStep tells a person without a depot how to get one.
+var DepotStep = remedy.Look("to get output without SSH", "help", "depot")
 
 // Outputs is the Source that uses SSH where it works, and the depot otherwise. If a connection is lost, the depot
 // continues at the byte where it ended.

@@ -7,6 +7,7 @@ import (
 
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/fault/remedy"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/workstation/fanout"
 	"fleet.example/fleet/core/workstation/view"
@@ -63,7 +64,7 @@ func NotePhases(c *command.Call, o wire.OrderRecord) {
 		c.Notef("%s: %s", view.OrderName(o), warningWords(o.Warning))
 	}
 	if cause := failedPhase(o, view.OrderName(o)); cause.Message != "" && !c.WantsJSON() {
-		NoteFailure(c, view.OrderName(o), fault.New(fault.Failure, o.Code, "%s", cause.Message).WithHint("%s", cause.Hint))
+		NoteFailure(c, view.OrderName(o), fault.New(fault.Failure, o.Code, "%s", cause.Message).WithSteps(phaseSteps(o, view.OrderName(o))...))
 	}
 }
 
@@ -85,15 +86,18 @@ func failedPhase(o wire.OrderRecord, name string) (cause fanout.ExitCause) {
 		return cause
 	}
 	cause.Message = o.Code + " after the phase " + o.Phase
-	switch o.Code {
-	case wire.OrderUndoFailed:
-		cause.Hint = "the machine may be in any state; fleet order output " + command.Quote(name) + " says what has failed"
-	case wire.OrderUndone:
-		if o.Phase == wire.PhaseVerify {
-			cause.Hint = "the machine did not reach the plane in time, or failed --verify; fleet order output " + command.Quote(name) + " says which"
-		}
-	case wire.OrderUnverified:
-		cause.Hint = "the change stays, because the order has no --undo"
-	}
+	cause.Hint = remedy.Hint(phaseSteps(o, name)...)
 	return cause
+}
+
+func phaseSteps(o wire.OrderRecord, name string) []remedy.Step {
+	switch {
+	case o.Code == wire.OrderUndoFailed:
+		return []remedy.Step{remedy.Look("the machine may be in any state; to see what has failed", "order", "output", name)}
+	case o.Code == wire.OrderUndone && o.Phase == wire.PhaseVerify:
+		return []remedy.Step{remedy.Look("the machine did not reach the plane in time, or failed --verify; to see which", "order", "output", name)}
+	case o.Code == wire.OrderUnverified:
+		return []remedy.Step{remedy.Look("the change stays, because the order has no --undo")}
+	}
+	return nil
 }

@@ -8,8 +8,8 @@ import (
 	"sync"
 	"time"
 
-	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/fault/remedy"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/system/backoff"
 	"fleet.example/fleet/core/workstation/batch"
@@ -132,11 +132,7 @@ func (w *Watch) Run(ctx context.Context, members []batch.Member) error {
 // leftRunning adds to an error of fleet itself that the batch goes on.
 func leftRunning(err error, name string) error {
 	f := fault.Of(err)
-	hint := "the batch goes on; to follow it: fleet order wait " + command.Quote(name)
-	if f.Hint != "" {
-		hint = f.Hint + "\n" + hint
-	}
-	return f.WithHint("%s", hint)
+	return f.AddSteps(remedy.Look("the batch goes on; to follow it", "order", "wait", name))
 }
 
 // Detach reports the members as they are, without asking the plane. Orders that have not ended are no error.

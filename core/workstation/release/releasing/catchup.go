@@ -9,6 +9,7 @@ import (
 
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/fault/remedy"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/workstation/batch"
 	"fleet.example/fleet/core/workstation/batch/ordering"
@@ -144,5 +145,5 @@ func NoteSteps(c *command.Call, steps []release.Step, how Noting) {
 }
 
 func noteError(c *command.Call, prefix string, e wire.ErrorDetail) {
-	command.PrintError(c.Stderr.Messages(), prefix, fault.New(fault.Refused, e.Code, "%s", e.Message).WithHint("%s", e.Hint))
+	command.PrintError(c.Stderr.Messages(), prefix, fault.New(fault.Refused, e.Code, "%s", e.Message).WithSteps(remedy.FromText(e.Hint)...))
 }

@@ -11,6 +11,7 @@ import (
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/depot"
 	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/fault/remedy"
 	"fleet.example/fleet/core/protocol/invitation"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/workstation/keyring"
@@ -79,8 +80,8 @@ func (k *carrier) Fetch(p *operator.Plane) {
 	k.warned = true
 	f := fault.Of(err)
 	k.call.Notef("fleet: going on with this computer's copy of the team's directory: %s", f.Msg)
-	if hint, _, _ := strings.Cut(f.Hint, "\n"); hint != "" {
-		k.call.Notef("hint: %s", hint)
+	if steps := f.Steps(); len(steps) > 0 {
+		k.call.Notef("hint: %s", steps[0].Sentence())
 	}
 }
 
@@ -153,7 +154,7 @@ func Store(ctx context.Context, c *command.Call, p *operator.Plane) error {
 		err = errors.New("the depot takes no change from this key")
 	}
 	return fault.New(fault.NotYet, CodeUnstored, "this computer keeps the change, but your team does not have it yet: %s", fault.Of(err).Msg).
-		WithHint("%s", strings.TrimSpace(fault.Of(err).Hint+"\nyour next command stores it, such as: fleet team status"))
+		WithSteps(fault.Of(err).Steps()...).AddSteps(remedy.Fix("your next command stores it, such as", "team", "status"))
 }
 
 // StoreAgain is Store for a depot that has answered since the last attempt.

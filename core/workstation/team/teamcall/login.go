@@ -9,6 +9,7 @@ import (
 	"fleet.example/fleet/core/client/planeclient"
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/fault/remedy"
 	"fleet.example/fleet/core/install/artifact"
 	"fleet.example/fleet/core/protocol/signerfile"
 	"fleet.example/fleet/core/protocol/teamlist"
@@ -108,12 +109,10 @@ func explainRefusal(f *fault.Error, p *operator.Plane, fingerprint string) error
 	case f.Exit != fault.NeedPerson && f.Exit != fault.Refused, f.Code == wire.CodeServerRestored:
 		return f
 	case !listed:
-		return f.WithHint("the key %s is not in the team; an administrator gives it access with fleet team add", fingerprint)
+		return f.WithSteps(remedy.Fix("the key " + fingerprint + " is not in the team; an administrator gives it access with fleet team add"))
 	case key.Expired(time.Now()):
-		return f.WithHint("the key's time ran out at %s; to extend it, an administrator runs: %s",
-			key.Limits.Until.Shown(), team.EndOf(p.Team(), key).ExtendCommand(time.Now().AddDate(0, 1, 0)))
+		return f.WithSteps(remedy.Fix("the key's time ran out at " + key.Limits.Until.Shown() + "; to extend it, an administrator runs").WithLine(team.EndOf(p.Team(), key).ExtendCommand(time.Now().AddDate(0, 1, 0))))
 	default: // the administrator may still have the file of the first invitation
-		return f.WithHint("the team may have ended your access; if not, an administrator can run: fleet team add %s --invite %[1]s-%s.invite",
-			key.Comment, time.Now().Format(time.DateOnly))
+		return f.WithSteps(remedy.Fix("the team may have ended your access; if not, an administrator can run", "team", "add", key.Comment, "--invite", key.Comment+"-"+time.Now().Format(time.DateOnly)+".invite"))
 	}
 }

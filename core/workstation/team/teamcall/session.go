@@ -7,6 +7,7 @@ import (
 	"fleet.example/fleet/core/client/planeclient"
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/fault/remedy"
 	"fleet.example/fleet/core/workstation/keyring"
 	"fleet.example/fleet/core/workstation/operator"
 	"fleet.example/fleet/core/workstation/team"
@@ -39,7 +40,10 @@ func Plane(c *command.Call) (*operator.Plane, error) {
 
 func errNoTeam(p *operator.Plane) error {
 	return fault.New(fault.NotFound, "no_team", "this computer uses no team with the plane %s", p.URL()).
-		WithHint("join a team with fleet login --invite-file FILE, or start one with fleet team init DIR")
+		WithSteps(
+			remedy.Fix("to join a team", "login", "--invite-file", "FILE").WithPlaceholder(),
+			remedy.Fix("to start a team", "team", "init", "DIR").WithPlaceholder(),
+		)
 }
 
 // Note notes a change for the team of a command that also works without a plane.
