@@ -7,10 +7,12 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
+	"strings"
 	"syscall"
 
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/protocol/invitation"
 	"fleet.example/fleet/core/system/durable"
 	"fleet.example/fleet/core/system/place/workstation"
 )
@@ -56,8 +58,30 @@ func (d Dirs) Data() (string, error) {
 	return filepath.Join(h, "fleet"), nil
 }
 
-// State returns the state directory.
+// State returns the state directory. A job with an invitation has its own.
 func (d Dirs) State() (string, error) {
+	job, err := d.JobInvitation()
+	if err != nil {
+		return "", err
+	}
+	state, err := d.accountState()
+	if err != nil || job == nil || isOnlyUsedBy(state, job) {
+		return state, err
+	}
+	return d.private(filepath.Join(state, "jobs", job.Key.Digest().Hex()[:16], "fleet"))
+}
+
+// isOnlyUsedBy reports whether the account's state belongs to this job alone. Release ce7e2f90 keeps a job's state there,
+// and the job must not forget its batches or the lists that it has accepted.
+func isOnlyUsedBy(state string, job *invitation.Invitation) bool {
+	if Exists(filepath.Join(state, "default-plane")) { // only a person's login writes this file
+		return false
+	}
+	passes, _ := filepath.Glob(filepath.Join(state, TeamsDir, "*", teamPassFile+"*"))
+	return len(passes) == 1 && strings.HasSuffix(passes[0], job.Key.Digest().Hex())
+}
+
+func (d Dirs) accountState() (string, error) {
 	dir, err := d.xdg("XDG_STATE_HOME", ".local/state")
 	if err == nil {
 		dir, err = d.private(filepath.Join(dir, "fleet"))

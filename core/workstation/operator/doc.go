@@ -8,6 +8,7 @@
 // These are below $XDG_STATE_HOME/fleet. They stay valid as long as the plane keeps its URL and its root.
 //
 //   - `default-plane`: URL of the plane of the last login.
+//   - `jobs/ID/fleet/`: the same files for each job with an invitation, so that it never uses the login of the account.
 //   - `verified-plugins/`: on macOS, the verified copies from which plugins run.
 //   - `planes/ID/plane.json`: URL, root certificates, the key's fingerprint, last verified audit entry.
 //   - `planes/ID/session`: token of the login session (secret).

@@ -18,6 +18,8 @@ type Globals struct {
 	Updates    string
 	NoMux      bool
 	Verbose    bool
+
+	tokenGiven bool // the command line or the environment names the token
 }
 
 // CommonFlags returns the flags that every fleet command accepts. GlobalsOf returns their values.
@@ -27,6 +29,12 @@ func CommonFlags() command.Flags { return new(Globals).flags() }
 func GlobalsOf(c *command.Call) Globals {
 	var g Globals
 	c.Bind(g.flags())
+	if c.Getenv != nil && c.Getenv(InviteVariable) != "" {
+		g.NoMux = true // the shared connections are the person's
+		if !g.tokenGiven {
+			g.TokenFile = "" // so is a token in config.toml
+		}
+	}
 	return g
 }
 
@@ -34,7 +42,7 @@ func (g *Globals) flags() command.Flags {
 	return command.Flags{
 		command.String(&g.Plane, planeFlag, "", "`URL` of the plane (default: the plane of the last login)").Env("FLEET_PLANE").SetOutsideConfig(&g.PlaneGiven),
 		command.String(&g.CAPin, "ca-pin", "", "`sha256:HEX` of the plane's root key, as printed by planed init; use the word system if the plane has a public certificate").Env("FLEET_CA_PIN").SetOnCommandLine(&g.CAPinTyped),
-		command.String(&g.TokenFile, "token-file", "", "private `FILE` with an automation token, to use instead of a login session").Env("FLEET_TOKEN_FILE"),
+		command.String(&g.TokenFile, "token-file", "", "private `FILE` with an automation token, to use instead of a login session").Env("FLEET_TOKEN_FILE").SetOutsideConfig(&g.tokenGiven),
 		command.String(&g.Team, "team", "", "read the team's directory `DIR` (default: that of fleet team use)").Env("FLEET_TEAM"),
 		command.String(&g.TeamPin, "team-pin", "", "confirm a team by the `sha256:HEX` of a recent list, as printed by fleet team status").Env("FLEET_TEAM_PIN"),
 		command.String(&g.TeamAdmin, "team-admin", "", "confirm a new team by the `FINGERPRINT` of an administrator's key instead").Env("FLEET_TEAM_ADMIN"),
