@@ -12,6 +12,9 @@ CROSS     := .cache/cross
 PLATFORMS := linux-amd64 linux-arm64 linux-arm darwin-amd64 darwin-arm64
 CLI_PLATFORMS := linux-amd64 linux-arm64 darwin-amd64 darwin-arm64
 SIGN_KEY  := $(or $(FLEET_SIGN_KEY),.keys/artifact-sign)
+ifneq ($(findstring -----BEGIN,$(SIGN_KEY)),)
+$(error FLEET_SIGN_KEY needs the path of a file, but has its content)
+endif
 
 export CGO_ENABLED = 0
 # The first Raspberry Pi and the Pi Zero have an ARMv6.

@@ -62,6 +62,9 @@ func (a *App) call(ctx context.Context, inv *invocation, std IO) (*Call, error) 
 		Args: inv.args, Rest: inv.rest, Usage: a.usageLine(inv),
 		ctx: ctx, dir: std.Dir, values: values, sources: sources, line: inv, app: a.Name, Version: a.Version, atAbort: std.atAbort,
 	}
+	if err := call.checkFileSettings(); err != nil {
+		return nil, err
+	}
 	call.JSONLines = values.Bool(jsonLinesFlag)
 	call.JSON = values.Bool(jsonFlag) && !call.JSONLines
 	if a.JSONNotes && call.WantsJSON() {

@@ -6,6 +6,7 @@ import (
 	"strings"
 
 	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/secret"
 	"fleet.example/fleet/core/text/printable"
 )
 
@@ -124,6 +125,9 @@ func (a *App) resolveInto(inv *invocation, line []string) (*invocation, error) {
 			return inv, fault.Usagef("`--` is missing before the command to run").
 				WithHint("%s", a.line(line[:at], []string{"--"}, program(args)))
 		default:
+			if err := inv.checkArgument(word); err != nil {
+				return inv, err
+			}
 			inv.args = append(inv.args, word)
 			args = args[1:]
 		}
@@ -251,6 +255,9 @@ func (inv *invocation) flag(args []string) (int, error) {
 	if name, ok := strings.CutPrefix(word, "--"); ok {
 		name, value, given := strings.Cut(name, "=")
 		f := inv.flags.lookup(name)
+		if f == nil && secret.IsIn("--"+name) { // a private key begins with dashes
+			return 0, errSecretArgument()
+		}
 		if f == nil || len(name) == 1 {
 			near := meant(name, flagNames(inv.flags), func(n string) string { return "--" + n })
 			return 0, fault.Usagef("unknown flag --%s", printable.Line(name)).WithHint("%s", near)
@@ -277,6 +284,8 @@ func (inv *invocation) flag(args []string) (int, error) {
 func (inv *invocation) take(f *Flag, shown, value string, given bool, args []string) (int, error) {
 	name := "--" + f.name
 	switch {
+	case given && f.hasContent(value):
+		return 0, ContentError(shown)
 	case given:
 		inv.normal = append(inv.normal, name+"="+value)
 		return 1, nil
@@ -286,6 +295,8 @@ func (inv *invocation) take(f *Flag, shown, value string, given bool, args []str
 	case len(args) < 2:
 		inv.lacksValue = f
 		return 0, fault.Usagef("flag %s needs a value", shown)
+	case f.hasContent(args[1]):
+		return 0, ContentError(shown)
 	default:
 		inv.normal = append(inv.normal, name+"="+args[1])
 		return 2, nil

@@ -44,6 +44,13 @@ type profile struct {
 }
 
 func readProfile(getenv func(string) string) (profile, error) {
+	for _, variable := range []string{"AWS_CONFIG_FILE", "AWS_SHARED_CREDENTIALS_FILE", "AWS_WEB_IDENTITY_TOKEN_FILE"} {
+		value := getenv(variable)
+		isJWT := strings.HasPrefix(value, "eyJ")
+		if isJWT || strings.Contains(value, "\n") { // later errors would quote the value
+			return profile{}, fmt.Errorf("%s needs the path of a file, but seems to have its content", variable)
+		}
+	}
 	dir := filepath.Join(cmp.Or(getenv("HOME"), "/"), ".aws")
 	p := profile{name: cmp.Or(getenv("AWS_PROFILE"), "default"), files: []string{
 		cmp.Or(getenv("AWS_CONFIG_FILE"), filepath.Join(dir, "config")),

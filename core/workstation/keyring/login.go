@@ -20,6 +20,9 @@ import (
 // key from the last login, or the only available key. done() closes the connections to ssh-agents. Hints
 // name "flag" as the way to choose a key.
 func Login(c *command.Call, flag, named string, known *operator.Plane) (s ssh.Signer, done func(), err error) {
+	if command.IsContent(named) { // flags never get here
+		return nil, nil, command.ContentError("FLEET_SIGN_KEY")
+	}
 	if st, err := os.Stat(named); err == nil && st.Mode().IsRegular() {
 		if s, err := namedKey(named, nil); err == nil { // a key without a passphrase needs no ssh-agent
 			return s, func() {}, nil

@@ -77,6 +77,9 @@ func (d Dirs) JobInvitation() (*invitation.Invitation, error) {
 	if file == "" {
 		return nil, nil
 	}
+	if command.IsContent(file) {
+		return nil, command.ContentError(InviteVariable)
+	}
 	text, err := ReadSecret(file)
 	if err != nil {
 		return nil, fmt.Errorf("cannot read %s: %w", InviteVariable, err)

@@ -6,6 +6,7 @@ import (
 
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/workstation/operator"
 )
 
 // Variables holds the flags that set the environment of a process on a machine.
@@ -39,6 +40,9 @@ func (v *Variables) Read(c *command.Call, stdinTaken bool) (map[string]string, e
 	}
 	env := map[string]string{}
 	for _, name := range v.Files {
+		if isVariableLine(c, name) {
+			return nil, command.ContentError("--env-file")
+		}
 		if name == "" {
 			continue
 		}
@@ -54,4 +58,10 @@ func (v *Variables) Read(c *command.Call, stdinTaken bool) (map[string]string, e
 		env[name] = value
 	}
 	return env, nil
+}
+
+// isVariableLine reports whether a value of --env-file is a K=V line and not a path.
+func isVariableLine(c *command.Call, value string) bool {
+	key, _, assigns := strings.Cut(value, "=")
+	return assigns && !strings.Contains(key, "/") && !operator.Exists(c.File(value))
 }

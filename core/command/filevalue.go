@@ -1,0 +1,64 @@
+package command
+
+import (
+	"os"
+	"strings"
+
+	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/secret"
+)
+
+// CI systems keep secrets in variables, so people give a file's content where its path belongs. Errors and hints quote paths,
+// and end up in logs. No command therefore gets such a value: the checks here cover every flag whose usage says `FILE`.
+
+// IsContent reports whether a value that should be a path looks like the content of a secret file.
+func IsContent(value string) bool {
+	if !looksLikeContent(value) {
+		return false
+	}
+	_, err := os.Lstat(value)
+	return err != nil
+}
+
+func looksLikeContent(value string) bool {
+	isURL := strings.Contains(value, "://") // of a proxy or a database
+	return isURL || strings.Contains(value, "\n") || strings.Contains(value, "password=") || secret.IsIn(value)
+}
+
+// ContentError returns the error for a flag or variable whose value IsContent.
+func ContentError(name string) *fault.Error {
+	return fault.Usagef("%s needs the path of a file, but seems to have its content; the value is not shown, because it may be secret", name).
+		WithHint("write the value to a file with mode 0600, and give the path of that file")
+}
+
+// hasContent reports whether the flag names a file, and the value is content.
+func (f *Flag) hasContent(value string) bool {
+	return strings.Contains(f.usage, "`FILE`") && !strings.HasPrefix(value, "pkcs11:") && IsContent(value)
+}
+
+// checkFileSettings checks the values from the environment and the configuration. invocation.take checks the command line.
+func (c *Call) checkFileSettings() error {
+	for _, f := range c.line.flags {
+		source := c.sources[f.name]
+		if source == FromVariable && f.hasContent(c.values.String(f.name)) {
+			return ContentError(f.variable)
+		}
+		if source == FromConfig && f.hasContent(c.values.String(f.name)) {
+			return ContentError(strings.ReplaceAll(f.name, "-", "_") + " in the configuration")
+		}
+	}
+	return nil
+}
+
+// checkArgument refuses a secret in the place of a path or a URL, as in fleet login "$INVITATION".
+func (inv *invocation) checkArgument(word string) error {
+	takesPlace := strings.Contains(inv.leaf.Args, "FILE") || strings.Contains(inv.leaf.Args, "URL")
+	if takesPlace && secret.IsIn(word) && IsContent(word) {
+		return errSecretArgument()
+	}
+	return nil
+}
+
+func errSecretArgument() error {
+	return fault.Usagef("an argument seems to be a secret, so it is not shown").WithHint("commands read secrets only from files")
+}

@@ -1,0 +1,27 @@
+package secret
+
+import (
+	"slices"
+	"strings"
+)
+
+// marks occur in private keys: PEM, PEM and OpenSSH's format in base64, PuTTY and age.
+var marks = []string{"-----BEGIN", "LS0tLS1CRUdJT", "b3BlbnNzaC1rZXk", "PuTTY-User-Key-File", "AGE-SECRET-KEY-"}
+
+// IsIn reports whether a text contains a private key, or a secret from New. Such a text must not be printed.
+func IsIn(text string) bool {
+	for _, mark := range marks {
+		if strings.Contains(text, mark) {
+			return true
+		}
+	}
+	return slices.ContainsFunc(strings.FieldsFunc(text, endsToken), isToken)
+}
+
+func endsToken(r rune) bool { return strings.ContainsRune(" \t\r\n\"'=:,./", r) }
+
+// isToken reports whether a word has the form of New, with a prefix such as ft_.
+func isToken(word string) bool {
+	const length = len("ft_") + 43
+	return len(word) == length && word[0] == 'f' && word[2] == '_'
+}
