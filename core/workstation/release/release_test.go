@@ -24,7 +24,16 @@ var testRights = newRights([]teamlist.Key{
 	limitedKey("other", wire.SignerLimits{Commands: [][]string{{"deploy"}}, Releases: []string{"site"}}),
 	limitedKey("expired", wire.SignerLimits{Until: wire.Time{Time: testNow}}),
 	limitedKey("moved", wire.SignerLimits{Commands: [][]string{{"deploy"}}, Releases: []string{"site"}}),
+	limitedKey("demoted", wire.SignerLimits{Commands: [][]string{{"deploy"}}, Releases: []string{"till"}}),
+	limitedKey("local", wire.SignerLimits{Commands: [][]string{{"deploy"}}, Releases: []string{"till"}, Files: true, On: []string{wire.MachineTag("another")}}),
+	limitedKey("other-uploader", wire.SignerLimits{Commands: [][]string{{"deploy"}}, Releases: []string{"site"}, Files: true}),
+	{Signer: wire.Signer{Fingerprint: "promoted"}},
 }, []teamlist.Former{{Name: "gone", Fingerprint: "gone"}}, []teamlist.Key{
+	{Signer: wire.Signer{Fingerprint: "demoted"}},
+	{Signer: wire.Signer{Fingerprint: "demoted-and-gone"}},
+	limitedKey("demoted-and-gone", wire.SignerLimits{}),
+	limitedKey("promoted", wire.SignerLimits{}),
+	limitedKey("gone-uploader", wire.SignerLimits{Commands: [][]string{{"deploy"}}, Releases: []string{"till"}, Files: true}),
 	{Signer: wire.Signer{Fingerprint: "gone"}},
 	limitedKey("moved", wire.SignerLimits{Commands: [][]string{{"deploy"}}, Releases: []string{"till"}}),
 }, testNow)

@@ -4,6 +4,7 @@ import (
 	"strings"
 	"testing"
 
+	"fleet.example/fleet/core/depot"
 	"fleet.example/fleet/core/protocol/teamlist"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/workstation/batch"
@@ -49,7 +50,7 @@ func TestVerdictOrEntriesOfFormerKeyHoldVersion(t *testing.T) { // R53
 func TestDocumentOfKeyThatNeverHadTheRightIsNotRead(t *testing.T) { // R53
 	for signer, want := range map[string]string{
 		"gone": "version verdict entries copies index", "uploader": "version verdict entries copies", "job": "version verdict", "moved": "version verdict",
-		"other": "", "stranger": "",
+		"other": "", "other-uploader": "", "stranger": "",
 	} {
 		r := testRelease()
 		for _, kind := range []string{kindVersion, kindVerdict, kindEntries, kindCopies, kindIndex} {
@@ -94,6 +95,67 @@ func TestNewTextOfScriptHoldsNoVersion(t *testing.T) { // R53
 		r.setBody(r.latest(), body{Work: batch.Work{Argv: []wire.Exact{"deploy.sh"}, Script: []byte(c.published)}})
 		if err := r.checkNotHeld(r.latest()); codeOf(err) != c.code {
 			t.Errorf("%+v: %v", c, err)
+		}
+	}
+}
+
+func TestNarrowedKeyWasBothFullAndLimited(t *testing.T) { // R53
+	for key, want := range map[string]bool{"demoted": true, "demoted-and-gone": true, "member": false, "gone": false, "job": false, "promoted": false} {
+		if got := testRights.wasNarrowed(key); got != want {
+			t.Errorf("%s: got %v", key, got)
+		}
+	}
+}
+
+func TestChangeThatNeedsMemberIsHeldAfterDemotion(t *testing.T) { // R53
+	for name, fields := range map[string]memberFields{
+		"another author": {Author: "job"}, "a kept version": {Reach: "job"}, "--only": {Only: true}, "a promotion": {Promotes: 1}, "new entries": {NewEntries: true},
+	} {
+		for signer, want := range map[string]string{"member": "", "demoted": CodeHeld} {
+			r := testRelease("v1 good " + signer)
+			r.latest().memberFields = fields
+			if got := codeOf(r.checkStillFull(r.version(1))); got != want {
+				t.Errorf("%s, signed by %s: got %q", name, signer, got)
+			}
+		}
+	}
+}
+
+func TestInconsistentBodyIsDamaged(t *testing.T) { // R53
+	work := batch.Work{Argv: []wire.Exact{"deploy"}}
+	for name, c := range map[string]struct {
+		body  body
+		files int64
+	}{
+		"no command":                 {},
+		"a bad selector":             {body: body{Work: work, Machines: Selection{Selector: "a in ("}}},
+		"an archive without names":   {body: body{Work: work, Files: new(depot.KeptFiles)}},
+		"stored files without names": {body: body{Work: work}, files: 1},
+	} {
+		v := &Version{signer: "member", versionDoc: versionDoc{Files: c.files}}
+		testRelease().setBody(v, c.body)
+		if v.body != nil || v.unreadable == nil {
+			t.Errorf("%s: the body is accepted", name)
+		}
+	}
+}
+
+func TestFilesOfJobStayGuarded(t *testing.T) { // R53
+	for _, c := range []struct{ inBody, inDocument, want bool }{{false, false, false}, {true, false, true}, {false, true, true}} {
+		v := &Version{signer: "member", versionDoc: versionDoc{Guarded: c.inDocument}}
+		testRelease().setBody(v, body{Work: batch.Work{Argv: []wire.Exact{"deploy"}, GuardFiles: c.inBody}})
+		if v.body.Work.GuardFiles != c.want {
+			t.Errorf("%+v: got the opposite", c)
+		}
+	}
+}
+
+func TestReplacedEntriesOfFormerKeyHoldVersionsThatUseThem(t *testing.T) { // R53
+	r := ringRelease("v1 good role=kiosk", "v2 good role=kiosk each", "v2 good ring=beta entries", "v3 good role=kiosk each", "v4 good ring=beta each", "v4 good ring=beta entries")
+	r.entriesFrom("member", map[int64]string{3: "gone", 5: "gone"})
+	for version, want := range map[string]string{"v1": "", "v2": CodeHeld, "v3": "", "v4": CodeHeld} {
+		if got := codeOf(r.checkNotHeld(r.lastNamed(version))); got != want {
+			t.Errorf("%s: got %q", version, got)
 		}
 	}
 }

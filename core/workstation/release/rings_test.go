@@ -1,6 +1,7 @@
 package release
 
 import (
+	"errors"
 	"maps"
 	"slices"
 	"strings"
@@ -243,5 +244,88 @@ func TestEntriesOfRingOutlastTheirVersion(t *testing.T) { // R53
 	r.latest().Entries = 4
 	if got := slices.Sorted(maps.Keys(r.neededSets(r.versions[:1]))); !slices.Equal(got, []int64{2, 3, 4}) {
 		t.Errorf("the sets %v stay", got)
+	}
+}
+
+// asJob makes a release look as it does to a computer without the team's key.
+func asJob(r *Release) {
+	for _, v := range r.versions {
+		v.body, v.unreadable = nil, errNoTeamKey
+		v.selects = func(*machine) bool { return true }
+	}
+}
+
+func signedByLocalJob(numbers ...int64) func(*Release) {
+	return func(r *Release) {
+		for _, number := range numbers {
+			v := r.version(number)
+			v.signer = "local"
+			r.setBody(v, *v.body)
+		}
+	}
+}
+
+func TestWhichVersionsAreInForce(t *testing.T) { // R53
+	const twice = "v1 good role=kiosk;v2 good role=kiosk"
+	const twiceOld = "v1 good role=kiosk old;v2 good role=kiosk old"
+	const emptyRing = "v1 good site=south;v2 good role=kiosk"
+	firstFor := func(name string) func(*Release) {
+		return func(r *Release) {
+			r.setBody(r.version(1), body{Work: r.version(1).body.Work, Machines: Selection{Names: []string{name}}})
+		}
+	}
+	for name, c := range map[string]struct {
+		history string
+		change  func(*Release)
+		want    string
+	}{
+		"the latest of a ring":                 {twice, nil, "v2"},
+		"a ring that a wider version covers":   {"v1 good role=kiosk,ring=beta;v2 good role=kiosk", nil, "v2"},
+		"a ring that new machines can join":    {"v1 good ring=beta;v2 good role=kiosk", nil, "v2 v1"},
+		"a named machine has a later version":  {twice, firstFor("pilot"), "v2"},
+		"a named machine has no other version": {twice, firstFor("office"), "v2 v1"},
+		"a named machine may come back":        {twice, firstFor("deleted"), "v2 v1"},
+		"an undecided version replaces none":   {"v1 good role=kiosk;v2 undecided role=kiosk", nil, "v2 v1"},
+		"an --only that was never good":        {"v1 good role=kiosk;v2 undecided ring=beta only", nil, "v2 v1"},
+		"an --only that failed late":           {"v1 good role=kiosk;v2 failed ring=beta only", func(r *Release) { r.latest().proved = true }, "v1"},
+		"a job with --on after a member":       {twice, signedByLocalJob(2), "v2 v1"},
+		"the same in the old format":           {twiceOld, signedByLocalJob(2), "v2 v1"},
+		"a job with --on after itself":         {twice, signedByLocalJob(1, 2), "v2"},
+		"the old format names no ring":         {twiceOld, signedByLocalJob(1, 2), "v2 v1"},
+		"a job sees the same ring":             {twice, asJob, "v2"},
+		"a job sees two rings":                 {emptyRing, asJob, "v2 v1"},
+		"a damaged version without machines":   {emptyRing, func(r *Release) { r.version(1).unreadable = errors.New("damaged") }, "v2"},
+	} {
+		r := ringRelease(strings.Split(c.history, ";")...)
+		if c.change != nil {
+			c.change(r)
+		}
+		var got []string
+		for _, v := range r.inForce() {
+			got = append(got, v.Version)
+		}
+		if strings.Join(got, " ") != c.want {
+			t.Errorf("%s: got %v, want %s", name, got, c.want)
+		}
+	}
+}
+
+func TestWhichChangeEndsEarlierVersions(t *testing.T) { // R53
+	removed := ringRelease("v1 good role=kiosk", "v2 good role=kiosk")
+	removed.latest().Version = ""
+	upgraded := ringRelease("v1 good role=kiosk old", "v2 good ring=beta old", "v3 good ring=beta")
+	if removed.floor() != 2 || upgraded.floor() != 2 {
+		t.Errorf("a removal ends the versions before %d, and the old format those before %d", removed.floor(), upgraded.floor())
+	}
+}
+
+func TestPilotDoesNotLackEarlierVersion(t *testing.T) { // R53
+	r := ringRelease(strings.Split(stableAndBeta, ";")...)
+	if got := namesOf(r.lacking(r.version(1), r.machines)); got != "stable office" {
+		t.Errorf("a member finds %q", got)
+	}
+	asJob(r)
+	if got := namesOf(r.lacking(r.version(1), r.machines)); got != "stable pilot office" {
+		t.Errorf("a job, which cannot read the rings, finds %q", got)
 	}
 }

@@ -35,6 +35,12 @@ func TestSyncGivesEachMachineItsVersion(t *testing.T) { // R53
 		"a removal":                       {versions: "v1 good,- good", has: 1, want: "2 catch-up: kiosk"},
 		"a removal of a waiting order":    {versions: "v1 good,- good", order: "1 waiting", want: "2 catch-up: kiosk"},
 		"a removal on its way":            {versions: "v1 good,- good", has: 1, order: "2 waiting"},
+		"a removal has failed":            {versions: "v1 good,- good", has: 1, order: "2 refused"},
+		"a removal with --failed":         {versions: "v1 good,- good", has: 1, order: "2 refused", opts: Sync{Failed: true}, want: "2 catch-up: kiosk"},
+		"a removal for other machines":    {versions: "v1 good,- good", has: 1, opts: Sync{Only: map[string]bool{}}},
+		"--again after a failure":         {versions: "v1 good", order: "1 refused", opts: Sync{Again: new(Selection)}, want: "1 catch-up: kiosk"},
+		"an installed version is held":    {versions: "v1 good gone", has: 1, code: CodeHeld},
+		"no version counts":               {versions: "v1 good stranger"},
 	} {
 		r := testRelease(strings.Split(c.versions, ",")...)
 		r.addMachine("kiosk", c.has, c.order)
@@ -63,5 +69,80 @@ func TestOrdersForAdmissionsLastAndNeedNoCanary(t *testing.T) {
 			t.Errorf("for %s: the pacing %+v, and orders that last %s", namesOf(r.machines), got.Pacing, got.Work.Life)
 		}
 		r.addMachine("kiosk", 0)
+	}
+}
+
+func TestWhenMachineRepeatsItsVersion(t *testing.T) { // R53
+	again := Sync{Again: new(Selection)}
+	kept := Sync{kept: map[int64]bool{1: true}}
+	for name, c := range map[string]struct {
+		newEntry, checkStopped, noCheck, oldAgent bool
+		repeat                                    string // the state of its last repeated order
+		opts                                      Sync
+		want                                      string
+	}{
+		"nothing has changed":            {},
+		"--failed without a failure":     {opts: Sync{Failed: true}},
+		"--again":                        {opts: again, want: "install"},
+		"--again on an old agent":        {opts: again, oldAgent: true, want: "missed"},
+		"a new entry":                    {newEntry: true, want: "install"},
+		"the new entry is on its way":    {newEntry: true, repeat: wire.OrderWaiting},
+		"the new entry has failed":       {newEntry: true, repeat: wire.OrderRefused},
+		"--failed after a failed repair": {repeat: wire.OrderRefused, opts: Sync{Failed: true}, want: "install"},
+		"a stopped check":                {checkStopped: true, want: "check"},
+		"the check is on its way":        {checkStopped: true, repeat: wire.OrderWaiting},
+		"the order for the check failed": {checkStopped: true, repeat: wire.OrderRefused},
+		"a new author":                   {opts: kept, want: "check"},
+		"a new author, and no check":     {opts: kept, noCheck: true},
+		"a new author, and an old agent": {opts: kept, oldAgent: true},
+	} {
+		history := []string{"v1 good ring=beta each"}
+		if c.newEntry {
+			history = append(history, "v1 good ring=beta entries")
+		}
+		r := ringRelease(history...)
+		v := r.version(1)
+		v.body.Work.Phases = new(wire.OrderPhases)
+		if !c.noCheck {
+			v.body.Work.Phases.Verify = new(wire.OrderScript)
+		}
+		m := r.machineNamed("pilot")
+		m.report.Rings = !c.oldAgent
+		m.report.Has = []wire.MachineRelease{{ReleaseMark: v.Mark(), CheckStopped: c.checkStopped}}
+		if c.repeat != "" {
+			m.report.Repeats = []wire.OrderRecord{{State: c.repeat, Release: new(v.Mark())}}
+		}
+		plan, err := r.planSync(c.opts, testNow)
+		got := strings.Repeat("missed", len(plan.missed))
+		for _, d := range plan.deliveries {
+			got += map[wire.Exact]string{"deploy": "install", "false": "check"}[d.body.Work.Argv[0]]
+		}
+		if got != c.want || err != nil {
+			t.Errorf("%s: got %q, %v", name, got, err)
+		}
+	}
+}
+
+func TestSyncSaysWhenNoVersionIsGood(t *testing.T) {
+	for name, c := range map[string]struct {
+		version, order string
+		opts           Sync
+		forgotten      bool
+		want           bool
+	}{
+		"unproven":                    {version: "v1 unproven", want: true},
+		"for other machines":          {version: "v1 unproven", opts: Sync{Only: map[string]bool{}}},
+		"an expired order is renewed": {version: "v1 unproven", order: "1 expired"},
+		"the plane lacks its batch":   {version: "v1 unproven", order: "1 expired", forgotten: true, want: true},
+		"good":                        {version: "v1 good", order: "1 waiting"},
+	} {
+		r := testRelease(c.version)
+		r.addMachine("kiosk", 0, c.order)
+		if c.forgotten {
+			r.latest().batch = nil
+		}
+		if plan, _ := r.planSync(c.opts, testNow); plan.noGood != c.want {
+			t.Errorf("%s: got %v", name, plan.noGood)
+		}
 	}
 }

@@ -1,0 +1,80 @@
+package release
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+	"strings"
+	"testing"
+
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/workstation/batch"
+)
+
+// entriesFrom stores each set of entries with the usual signer, or with the signer for its number. "-" leaves the set out.
+func (r *Release) entriesFrom(usual string, signers map[int64]string) {
+	for _, v := range r.versions {
+		if v.Entries == 0 {
+			continue
+		}
+		v.EntriesBy = cmp.Or(signers[v.Entries], usual)
+		if v.EntriesBy == "-" {
+			v.EntriesBy = usual
+			continue
+		}
+		r.objects = append(r.objects, object{kind: kindEntries, number: v.Entries, signer: signerTag(v.EntriesBy)})
+	}
+}
+
+func TestWhichSecretMachineGets(t *testing.T) { // R53
+	const first = "v1 good role=kiosk each"
+	const piloted = first + ";v2 good ring=beta each"
+	const promoted = piloted + ";v2 good role=kiosk promotion"
+	type by = map[int64]string
+	for name, c := range map[string]struct {
+		history       string
+		installs, has int64
+		signers       by
+		lacking       []int64 // the sets without an entry for the machine
+		unknown       bool    // the team has no such machine yet
+		want          string  // "SET as NUMBER", or the code of an error
+	}{
+		"the version's own":                   {history: first, installs: 1, want: "1 as 1"},
+		"a replacement":                       {history: first + ";v1 good site=north entries", installs: 1, want: "2 as 2"},
+		"a replacement for other machines":    {history: first + ";v1 good ring=beta entries", installs: 1, want: "1 as 1"},
+		"a name without a machine":            {history: first + ";v1 good ring=beta entries", installs: 1, unknown: true, want: "2 as 2"},
+		"not that of another ring":            {history: piloted, installs: 1, want: "1 as 1"},
+		"a rollback keeps the later secret":   {history: piloted, installs: 1, has: 2, want: "2 as 2"},
+		"a new --each has no fallback":        {history: piloted, installs: 2, lacking: []int64{2}, want: batch.CodeNoEntry},
+		"a promotion prefers its own":         {history: promoted, installs: 3, want: "2 as 2"},
+		"a promotion falls back":              {history: promoted, installs: 3, lacking: []int64{2}, want: "1 as 1"},
+		"not to a failed version":             {history: strings.Replace(promoted, "good", "failed", 1), installs: 3, lacking: []int64{2}, want: batch.CodeNoEntry},
+		"not to a version without entries":    {history: strings.Replace(promoted, " each", "", 1), installs: 3, lacking: []int64{2}, want: batch.CodeNoEntry},
+		"not to a pruned set":                 {history: promoted, installs: 3, signers: by{1: "-"}, lacking: []int64{2}, want: batch.CodeNoEntry},
+		"not to a former member's set":        {history: promoted, installs: 3, signers: by{1: "gone"}, lacking: []int64{2}, want: batch.CodeNoEntry},
+		"a set that is not stored yet":        {history: first, installs: 1, signers: by{1: "-"}, want: "1 as 1"},
+		"a job's set":                         {history: first, installs: 1, signers: by{1: "uploader"}, want: "1 as 1"},
+		"a job for other machines":            {history: first, installs: 1, signers: by{1: "local"}, want: batch.CodeNoEntry},
+		"a removed job blocks no rollback":    {history: piloted, installs: 1, has: 2, signers: by{2: "gone-uploader"}, want: "1 as 2"},
+		"a former member's later set is held": {history: piloted, installs: 1, has: 2, signers: by{2: "gone"}, want: CodeHeld},
+	} {
+		r := ringRelease(strings.Split(c.history, ";")...)
+		r.entriesFrom("member", c.signers)
+		m := r.machineNamed("stable")
+		m.report.Has = []wire.MachineRelease{{ReleaseMark: wire.ReleaseMark{Name: r.Name, Number: c.has}}}
+		if c.unknown {
+			m = nil
+		}
+		var chosen int64
+		number, err := newSender(nil, nil).findEntry(r, r.version(c.installs), m, func(set *eachSet) error {
+			if slices.Contains(c.lacking, set.Entries) {
+				return set.errNoEntry("stable")
+			}
+			chosen = set.Entries
+			return nil
+		})
+		if got := cmp.Or(codeOf(err), fmt.Sprint(chosen, " as ", number)); got != c.want {
+			t.Errorf("%s: got %q, want %q", name, got, c.want)
+		}
+	}
+}

@@ -1,0 +1,239 @@
+package release
+
+import (
+	"fmt"
+	"slices"
+	"testing"
+	"time"
+
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/workstation/batch"
+)
+
+// trial is a job's version v1 with --canary 2 and --max-failed 2, and the evidence about it. A member's v2 follows it.
+type trial struct {
+	r     *Release
+	v     *Version
+	found evidence
+}
+
+// given lists what has happened to a trial.
+type given []func(*trial)
+
+func (events given) trial() *trial {
+	r := testRelease("v1 unproven job", "v2 unproven")
+	tr := &trial{r: r, v: r.version(1)}
+	tr.v.Canary = 2
+	tr.v.Rings = true
+	tr.v.body.Pacing.MaxFailed = 2
+	for _, happen := range events {
+		happen(tr)
+	}
+	tr.v.judgement = r.judge(tr.v, tr.found)
+	return tr
+}
+
+// planeHas gives the plane a batch of five orders, with signed results that have these exit codes.
+func planeHas(state string, round int, codes ...int) func(*trial) {
+	return func(tr *trial) {
+		signed := exits(codes...)
+		tr.found.batch = &wire.Batch{State: state, Round: round}
+		tr.found.batch.Counts.Succeeded = signed.successes()
+		tr.found.batch.Counts.Failed = signed.failures()
+		tr.found.orders = 5
+		tr.found.signed = signed
+		tr.found.success = signed.successes() > 0
+		tr.found.failure = signed.failures() > 0
+	}
+}
+
+// records adds a verdict. The job's verdict has signed results with these exit codes.
+func records(signer, state string, round int, codes ...int) func(*trial) {
+	return func(tr *trial) {
+		tr.r.addVerdict(signedDoc[verdictDoc]{verdictDoc{header: tr.v.header, State: state, Round: round, Results: exits(codes...)}, signer})
+		if signer == "job" {
+			tr.found.claimed = exits(codes...)
+		}
+	}
+}
+
+func keptBy(signer string) func(*trial) {
+	return func(tr *trial) {
+		records(signer, Good, 0)(tr)
+		tr.v.verdict.doc.Decided = true
+	}
+}
+
+func listedAsEndedBy(signer string) func(*trial) {
+	return func(tr *trial) {
+		tr.r.latest().signer = signer
+		tr.r.latest().Ended = []int64{1}
+	}
+}
+
+func unsigned(tr *trial)      { tr.found.signed = nil }
+func noOrders(tr *trial)      { tr.found.orders = 0 }
+func oldFormat(tr *trial)     { tr.v.Rings = false }
+func noCanaries(tr *trial)    { tr.v.Canary = 0 }
+func noMaxFailed(tr *trial)   { tr.v.body.Pacing.MaxFailed = 0 }
+func asPromotion(tr *trial)   { tr.v.Promotes = 1 }
+func onMachine(tr *trial)     { tr.r.addMachine("kiosk", 1) }
+func recordedLater(tr *trial) { tr.v.verdict.doc.At = time.UnixMilli(3) }
+
+func TestStateOfVersion(t *testing.T) { // R53
+	const active, done, stopped, cancelled = wire.BatchActive, wire.BatchDone, wire.BatchFailed, wire.BatchCancelled
+	recordedGood := records("member", Good, 0)
+	recordedFailed := records("member", Failed, 0)
+	for _, c := range []struct {
+		name  string
+		given given
+		want  string
+	}{
+		{"a removal needs no proof", given{func(tr *trial) { tr.v.Version = "" }}, Good},
+		{"new entries need no proof", given{func(tr *trial) { tr.v.NewEntries = true }}, Good},
+		{"a promotion without orders needs no proof", given{func(tr *trial) { tr.v.NoOrders = true }}, Good},
+
+		{"a recorded failure outlasts the batch", given{recordedFailed}, Failed},
+		{"a former member's cancellation stays", given{records("gone", Cancelled, 0)}, Cancelled},
+		{"a job's proof of the same round does not lift a failure", given{recordedFailed, records("job", Good, 0, 0, 0)}, Failed},
+		{"a job's proof of a retry lifts a failure", given{recordedFailed, records("job", Good, 1, 0, 0)}, Good},
+		{"the plane knows no such retry", given{recordedFailed, records("job", Good, 1, 0, 0), planeHas(stopped, 0)}, Failed},
+		{"a retry needs new proof", given{recordedFailed, records("job", Good, 0, 0, 0), planeHas(active, 1)}, Unproven},
+
+		{"a member's later version lists it as ended", given{recordedGood, listedAsEndedBy("member")}, Undecided},
+		{"its own job lists it as ended", given{recordedGood, listedAsEndedBy("job")}, Undecided},
+		{"another job lists it as ended", given{recordedGood, listedAsEndedBy("uploader")}, Good},
+		{"a demoted member lists it as ended", given{recordedGood, listedAsEndedBy("demoted")}, Good},
+		{"it became good after that list", given{recordedGood, recordedLater, listedAsEndedBy("member")}, Good},
+		{"the batch overrules that list", given{recordedGood, planeHas(done, 0), listedAsEndedBy("member")}, Good},
+		{"a listed version was never good", given{listedAsEndedBy("member")}, Unproven},
+		{"the job's results explain that list", given{recordedGood, records("job", Failed, 0, 1, 1), listedAsEndedBy("job")}, Failed},
+
+		{"a member keeps it after a cancellation", given{keptBy("member"), planeHas(cancelled, 0)}, Good},
+		{"a kept version fails in a retry", given{keptBy("member"), planeHas(stopped, 1, 1)}, Failed},
+
+		{"the canary of a retry fails", given{recordedGood, planeHas(stopped, 1, 1)}, Failed},
+		{"a retry stops below the limit, after its canaries", given{planeHas(stopped, 1, 0, 0, 1)}, Undecided},
+		{"the batch stops although it has no limit", given{noMaxFailed, planeHas(stopped, 0, 0, 0, 1)}, Undecided},
+		{"the batch goes on after a failure", given{planeHas(active, 0, 1)}, Unproven},
+		{"the batch ends with mixed results", given{planeHas(done, 0, 0, 1)}, Unproven},
+		{"the plane remembers only a failure", given{recordedGood, planeHas(done, 0, 1)}, Good},
+		{"a job's good verdict includes failures", given{records("job", Good, 0, 0, 0, 1, 1)}, Good},
+		{"a retry follows the job's failure", given{records("job", Failed, 0, 1), planeHas(active, 1)}, Unproven},
+		{"a member has recorded a good retry", given{records("job", Failed, 0, 1, 1), records("member", Good, 1)}, Good},
+
+		{"an old job has recorded a failure", given{oldFormat, records("job", Failed, 0)}, Failed},
+		{"an old job cannot end a good version", given{oldFormat, recordedGood, records("job", Failed, 0)}, Undecided},
+		{"the batch overrules an old job", given{oldFormat, records("job", Failed, 0), planeHas(active, 0)}, Unproven},
+		{"an old version has no verdict", given{oldFormat}, Unproven},
+
+		{"a demoted member has cancelled it", given{records("demoted", Cancelled, 0), planeHas(done, 0, 0, 0)}, Undecided},
+		{"a retry follows that cancellation", given{records("demoted", Cancelled, 0), planeHas(done, 1, 0, 0)}, Good},
+		{"a demoted member agrees with the results", given{records("demoted", Good, 0), planeHas(done, 0, 0, 0)}, Good},
+
+		{"a record outlasts the canaries", given{recordedGood, planeHas(done, 0, 0, 0), unsigned}, Good},
+		{"a retry without orders proves nothing", given{planeHas(done, 1), noOrders}, Unproven},
+		{"a retry has one of two successes", given{planeHas(active, 1, 0), onMachine, onMachine}, Unproven},
+
+		{"a retry hides the results", given{planeHas(active, 1), onMachine, onMachine}, Undecided},
+		{"too few machines had it before the retry", given{planeHas(active, 1), onMachine}, Unproven},
+		{"machines report it before their results", given{planeHas(active, 0), onMachine, onMachine}, Unproven},
+		{"the job has recorded the round before", given{records("job", Failed, 0), planeHas(active, 1), onMachine, onMachine}, Unproven},
+		{"pilots say nothing about a promotion", given{asPromotion, planeHas(active, 1), onMachine, onMachine}, Unproven},
+	} {
+		if got := c.given.trial().v.state; got != c.want {
+			t.Errorf("%s: got %s, want %s", c.name, got, c.want)
+		}
+	}
+}
+
+func TestOneMachineGivesOneResult(t *testing.T) { // R53
+	all := exits(0)
+	all.add(all[0])
+	if len(all) != 1 {
+		t.Errorf("got %d results", len(all))
+	}
+}
+
+func TestFirstRoundCountsAfterRetryOnlyIfBatchCannotFail(t *testing.T) { // R53
+	for name, c := range map[string]struct {
+		given given
+		want  bool
+	}{
+		"no pacing":         {given{noCanaries, noMaxFailed}, true},
+		"recorded as good":  {given{noCanaries, noMaxFailed, records("member", Good, 0)}, true},
+		"cancelled":         {given{noCanaries, noMaxFailed, records("member", Cancelled, 0)}, false},
+		"with canaries":     {given{noMaxFailed}, false},
+		"with --max-failed": {given{noCanaries}, false},
+	} {
+		v := c.given.trial().v
+		if got := slices.Contains(v.provingOrders(1), batch.OrderID(v.batchID(), 0)); got != c.want {
+			t.Errorf("%s: got %v", name, got)
+		}
+	}
+}
+
+func TestMemberKeepsOnlyVersionThatMayBeGood(t *testing.T) { // R53
+	for name, c := range map[string]struct {
+		given given
+		want  bool
+	}{
+		"the plane has forgotten it":      {given{}, true},
+		"a job's proof is lost":           {given{records("job", Good, 0)}, true},
+		"nothing has failed":              {given{planeHas(wire.BatchActive, 1)}, true},
+		"cancelled after the canaries":    {given{planeHas(wire.BatchCancelled, 0, 0, 0)}, true},
+		"cancelled before the canaries":   {given{planeHas(wire.BatchCancelled, 0)}, false},
+		"the batch has failed":            {given{planeHas(wire.BatchFailed, 0)}, false},
+		"an order has failed":             {given{planeHas(wire.BatchDone, 0, 1), unsigned}, false},
+		"a job has recorded a failure":    {given{records("job", Failed, 0)}, false},
+		"a demoted member has stopped it": {given{records("demoted", Cancelled, 0)}, false},
+	} {
+		if got := c.given.trial().v.canBeKept(); got != c.want {
+			t.Errorf("%s: got %v", name, got)
+		}
+	}
+}
+
+func TestWhoRecordsVerdict(t *testing.T) { // R53
+	succeeded := planeHas(wire.BatchDone, 0, 0, 0)
+	failed := planeHas(wire.BatchFailed, 0, 1, 1)
+	promoting := func(state string) func(*trial) {
+		return func(tr *trial) { tr.v.base = &Version{judgement: judgement{state: state}} }
+	}
+	for name, c := range map[string]struct {
+		given given
+		want  string
+	}{
+		"unproven":                        {given{planeHas(wire.BatchActive, 0, 0)}, "[]"},
+		"good":                            {given{succeeded}, "[member job]"},
+		"failed":                          {given{failed}, "[member job]"},
+		"without a batch":                 {given{func(tr *trial) { tr.v.NoOrders = true }}, "[]"},
+		"recorded by a member":            {given{succeeded, records("member", Good, 0)}, "[]"},
+		"recorded by a former member":     {given{succeeded, records("gone", Good, 0)}, "[member job]"},
+		"only a former member's record":   {given{records("gone", Good, 0)}, "[]"},
+		"failed after a member's record":  {given{failed, records("member", Good, 0)}, "[member job]"},
+		"recorded by the job":             {given{succeeded, records("job", Good, 0, 0, 0)}, "[member]"},
+		"recorded without results":        {given{succeeded, records("job", Good, 0)}, "[member job]"},
+		"failed after the job's record":   {given{failed, records("job", Good, 0, 0, 0)}, "[member job]"},
+		"no results are left":             {given{oldFormat, records("job", Failed, 0)}, "[member]"},
+		"a promotion of a good version":   {given{failed, promoting(Good)}, "[member job]"},
+		"a promotion of a failed version": {given{failed, promoting(Failed)}, "[]"},
+	} {
+		tr := c.given.trial()
+		got := slices.DeleteFunc([]string{"member", "job", "uploader"}, func(key string) bool { return !tr.r.needsVerdict(tr.v, key) })
+		if fmt.Sprint(got) != c.want {
+			t.Errorf("%s: got %v, want %s", name, got, c.want)
+		}
+	}
+}
+
+func TestPromotionEndsWithItsVersion(t *testing.T) { // R53
+	for _, c := range []struct{ version, promotion, want string }{
+		{Good, Unproven, Unproven}, {Failed, Good, Failed}, {Undecided, Good, Undecided}, {Undecided, Failed, Failed}, {Undecided, Cancelled, Cancelled},
+	} {
+		r := ringRelease("v1 "+c.version+" ring=beta", "v1 "+c.promotion+" role=kiosk promotion")
+		if got := r.latest().state; got != c.want {
+			t.Errorf("%+v: got %s", c, got)
+		}
+	}
+}
