@@ -57,7 +57,7 @@ func (b *Book) WorkOf(keys ...string) (list []Authored) {
 			}
 			isNeeded := find(inForce, func(other *Version) bool { return other.Mark() == v.Mark() }) != nil
 			for _, link := range r.versions {
-				if link.Mark() == v.Mark() || link.NewEntries && v.Entries != 0 && link.Entries > v.Entries {
+				if link.Mark() == v.Mark() || link.replacesEntriesOf(v) {
 					work.Did = cmp.Or(work.Did, r.partOf(link, keys))
 				}
 			}

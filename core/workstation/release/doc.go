@@ -1,12 +1,58 @@
 // Package release keeps a team's releases in its depot, and leaves the orders that machines lack.
 //
+// # Terms
+//
+// A release is a chain of revisions. A revision is a version, a promotion of a version to more machines, new entries for
+// some machines, or the removal of the release. Its number is the time of signing. A rollback publishes an earlier version
+// under a new number. A ring is the machines that one selection chooses. An entry is one machine's file of --each, usually
+// a secret, and a set is the entries that were published together. A member has a full key, and a job has a limited key.
+// A verdict is a signed record of a version's state. Each retry of a version's batch begins a new round.
+//
+// # The life of a version
+//
+// A version begins as unproven. It becomes good when its canaries have signed their success; without --canary, one
+// machine is enough. Each command works out the state again: facts.go collects the facts, and decideState in verdict.go
+// applies the first row that fits.
+//
+//	    Fact                                                                  State
+//	 1  the revision has no orders that could prove it                        good
+//	 2  a member has recorded its end, and no retry has followed              failed or cancelled
+//	 3  a later revision lists it as ended, and that verdict is missing       undecided
+//	 4  a member has run fleet release keep, and no retry has followed        good
+//	 5  a canary, or --max-failed machines, have signed a failure             failed
+//	 6  it was never good, and a job of an old fleet has recorded its end     failed or cancelled
+//	 7  its end is reported, but no machine or member has signed that         undecided
+//	 8  its canaries have signed their success                                good
+//	 9  a present member has recorded that it is good                         good
+//	10  a former member has recorded that, and the plane has no results       good, but held
+//	11  it seems to have been good, and the proof is lost                     undecided
+//	12  none of these                                                         unproven
+//
+//	State      A new machine gets       The state ends with
+//	unproven   the version before it    the results of the canaries, or a cancellation
+//	good       this version             --max-failed failures, or a cancellation of its batch
+//	failed     the version before it    a retry
+//	cancelled  the version before it    a retry
+//	undecided  nothing                  fleet release keep, a member's cancellation, or a retry
+//
+// A promotion has a state of its own, but is good only while its version is good.
+//
+// Held is not a state. A version in any state is held while its work, its verdict or its entries rely on a key that has
+// lost the right to write them (held.go). A machine that should have a held version gets nothing, until an administrator
+// keeps that version or somebody replaces it.
+//
+// # What a machine gets
+//
+// A machine should have the latest good version that selects it (rings.go). With that version it gets the latest entry for
+// its name, from the sets that the version may use (entrychoice.go). If the version has entries and the machine has none,
+// the machine gets no order.
+//
 // # Format
 //
 // Everything is on the team's depot.Shelf, below releases/NAME/. A document is JSON with an SSH signature, as in a team's
 // directory, under the name KIND.NUMBER.SIGNER.DIGEST. No document changes.
 //
-//	version  one link of the release's chain: its numbers and batch in plain text, and its work sealed for the team's key.
-//	         A link is a version, a promotion of a version, new entries for some machines, or the removal.
+//	version  one link of the release's chain: its numbers and batch in plain text, and its work sealed for the team's key
 //	verdict  that a version or promotion is good or has ended; it outlasts the batch at the plane
 //	index    which links a member has left in the depot, so that the removed links and accepted losses are no gap
 //	entries  some entries of --each, sealed for the team's key; NUMBER is that of the version that began the set

@@ -229,3 +229,8 @@ func openDocument[T document](team teamlist.Digest, o object, file teamlist.File
 	}
 	return s, nil
 }
+
+// job returns the work of a version, without machines, files and entries.
+func (w *body) job() batch.Job {
+	return batch.Job{Work: w.Work, Values: batch.Values{Env: w.Env, Input: w.Input}}
+}

@@ -17,7 +17,6 @@ import (
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/text/nameset"
 	"fleet.example/fleet/core/workstation/batch"
-	"fleet.example/fleet/core/workstation/fanout"
 	"fleet.example/fleet/core/workstation/view"
 )
 
@@ -219,32 +218,6 @@ func (s *eachSet) copyForAdmission(to batch.EachReceiver) (*wire.OrderEach, erro
 	}
 	return nil, fault.New(fault.NotFound, batch.CodeNoEntry, "no order, because nobody has sealed an entry of %s for the machine", s.release.Name).
 		WithSteps(remedy.Fix("a full member does that with", "release", "sync"))
-}
-
-// sealFor makes the copies that a job needs for these machines, as far as they may have an entry.
-func (s *sender) sealFor(ctx context.Context, source batch.EachSource, machines []machineState) error {
-	p := s.shelf.client.Plane
-	for _, m := range machines {
-		known, err := p.Address(m.ID)
-		if err == nil && known.Value == "" && m.report.Admission == nil && s.shelf.client.OpenAdmitted(ctx, m.ID) == nil { // it has just joined
-			known, err = p.Address(m.ID)
-		}
-		if err != nil {
-			return err
-		}
-		address, err := order.ParseAddress(known.Value)
-		if err != nil {
-			continue
-		}
-		to, err := batch.ReceiverOf(p, fanout.Machine{ID: m.ID, Name: m.Name}, address, false)
-		if err != nil {
-			continue
-		}
-		if _, err := source(to); err != nil && !slices.Contains([]string{batch.CodeNoEntry, batch.CodeWithheld, wire.OrderEntryOlder}, fault.CodeOf(err)) {
-			return err
-		}
-	}
-	return nil
 }
 
 // store writes the new entries and copies.

@@ -2,188 +2,111 @@ package release
 
 import (
 	"cmp"
-	"context"
-	"maps"
 	"slices"
 
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/fault/remedy"
 	"fleet.example/fleet/core/protocol/wire"
-	"fleet.example/fleet/core/text/nameset"
 	"fleet.example/fleet/core/workstation/batch"
-	"fleet.example/fleet/core/workstation/view"
 )
 
-// setsFor returns the links in whose sets a machine's entry for a version can be, the latest set first. The first set
-// that has an entry counts, so a machine never returns to an earlier entry. m can be nil.
-//
-// Beside the version's own set, these are the replaced entries, the set that the machine has, and the sets of the good
-// versions that this version has overtaken. A version with a --each of its own uses no earlier set.
+// setsFor returns the revisions whose sets can supply a machine's entry for a version, the latest set first. The first set
+// with an entry for the machine wins, so a machine never returns to an earlier secret. m is nil for a future machine.
 func (r *Release) setsFor(v *Version, m *machine) []*Version {
-	links := []*Version{v}
+	sources := []*Version{v}
 	if !r.rings {
-		return links
+		return sources
 	}
 	var has wire.MachineRelease
 	if m != nil {
 		has = m.has(r.Name)
 	}
-	for _, link := range r.versions {
-		if link.removes() {
+	for _, other := range r.versions {
+		if other.removes() {
 			break
 		}
-		overtaken := link.state == Good && link.Mark().Number < v.Mark().Number
-		counts := link.NewEntries || overtaken || link.Entries == has.Entry || link.Number == has.Number
-		if counts && link.Entries != 0 && (link.Entries > v.Entries || v.Entries != v.Number && link.Entries < v.Entries) {
-			links = append(links, link)
+		if other.suppliesEntries(v, has) {
+			sources = append(sources, other)
 		}
 	}
-	slices.SortStableFunc(links, func(x, y *Version) int { return cmp.Compare(y.Entries, x.Entries) })
-	return slices.CompactFunc(links, func(x, y *Version) bool { return x.setID == y.setID })
+	slices.SortStableFunc(sources, func(x, y *Version) int { return cmp.Compare(y.Entries, x.Entries) })
+	return slices.CompactFunc(sources, func(x, y *Version) bool { return x.setID == y.setID })
 }
 
-// eachSource returns the entries for the orders of a version that has entries.
-func (s *sender) eachSource(ctx context.Context, r *Release, v *Version) batch.EachSource {
-	if !r.rings {
-		return s.entriesOf(r, v).source(ctx)
+// suppliesEntries reports whether a machine can get its entry from v's set when it installs another version.
+func (v *Version) suppliesEntries(installing *Version, has wire.MachineRelease) bool {
+	hasOwnEach := installing.Entries == installing.Number
+	switch {
+	case v.Entries == 0, v.Entries == installing.Entries: // v has no further set
+		return false
+	case hasOwnEach && v.Entries < installing.Entries: // a new --each replaces all earlier secrets
+		return false
+	case v.NewEntries: // a member has replaced some secrets for all versions
+		return true
+	case v.Entries == has.Entry, v.Number == has.Number: // the machine keeps its present secret, also in a rollback
+		return true
 	}
-	byName := map[string]*machine{}
-	for _, m := range r.machines {
-		byName[m.Name] = m
+	// The secrets of a pilot reach other machines only after it is good, and only with a later version.
+	return isGood(v) && v.Mark().Number < installing.Mark().Number
+}
+
+// replacesEntriesOf reports whether v gives some machines new entries for a version.
+func (v *Version) replacesEntriesOf(version *Version) bool {
+	return v.NewEntries && version.Entries != 0 && v.Entries > version.Entries
+}
+
+// setUse says what the search for a machine's entry does with one set.
+type setUse int
+
+const (
+	readSet        setUse = iota // take the machine's entry if the set has one
+	skipSet                      // go on with the next set
+	skipOutOfReach               // likewise, and name this cause if no set has an entry
+	supersedeSet                 // go on, and give the entry this set's number, so that the machine accepts it
+	stopAtHeldSet                // the machine gets no order
+)
+
+// decideSetUse judges one result of setsFor.
+func (r *Release) decideSetUse(source, installing *Version, m *machine) setUse {
+	forOthers := m != nil && source.NewEntries && !source.selects(m)
+	outOfReach := m != nil && !r.rights.reaches(source.EntriesBy, m.address)
+	isFallback := source.Entries < installing.Entries
+	isPruned := len(r.objectsOf(kindEntries, source.Entries)) == 0
+	isHeld := r.checkEntries(source) != nil
+	switch {
+	case forOthers:
+		return skipSet
+	case outOfReach: // a key with --on must not bring files to other machines
+		return skipOutOfReach
+	case isFallback && (isHeld || isPruned): // an old set must not stop a version that has a later set
+		return skipSet
+	case isHeld && !r.rights.wasFull(source.EntriesBy): // a removed job must not block the rollback of its version
+		return supersedeSet
+	case isHeld: // a former member may have replaced a leaked secret, so the earlier secret is not safe
+		return stopAtHeldSet
 	}
-	return func(to batch.EachReceiver) (*wire.OrderEach, error) {
-		m := byName[to.Name]
-		var each *wire.OrderEach
-		number, err := s.findEntry(r, v, m, func(set *eachSet) (err error) {
-			each, err = set.source(ctx)(to)
-			return err
-		})
-		if err != nil {
-			return nil, err
-		}
-		if m != nil && number < r.entryOn(m) {
-			return nil, fault.New(fault.Refused, wire.OrderEntryOlder, "no order, because the machine may have a later entry of %s than the depot has for it", r.Name).
-				WithSteps(
-					remedy.Fix("to give the entry again", "release", "sync", r.Name, "--again", m.label(), "--each", "DIR").WithPlaceholder(),
-					remedy.Fix("or publish a new version with --each"),
-				)
-		}
-		return each.WithNumber(number), nil
-	}
+	return readSet
 }
 
 // findEntry calls take() with the sets of setsFor, until one has the machine's entry. It returns the number of that entry.
 func (s *sender) findEntry(r *Release, v *Version, m *machine, take func(*eachSet) error) (number int64, missing error) {
 	for _, link := range r.setsFor(v, m) {
-		held := r.checkEntries(link)
-		switch {
-		case link.NewEntries && m != nil && !link.selects(m):
-			continue
-		case m != nil && !r.rights.reaches(link.EntriesBy, m.address):
+		switch r.decideSetUse(link, v, m) {
+		case skipSet:
+		case skipOutOfReach:
 			missing = fault.New(fault.NotFound, batch.CodeNoEntry, "no order, because the entries of %s come from a key that does not count on the machine", r.Name).
 				WithSteps(remedy.Fix("to give it an entry", "release", "sync", r.Name, "--again", m.label(), "--each", "DIR").WithPlaceholder())
-			continue
-		case link.Entries < v.Entries && (held != nil || len(r.objectsOf(kindEntries, link.Entries)) == 0):
-			continue
-		case held != nil && !r.rights.wasFull(link.EntriesBy):
-			number = max(number, link.Entries) // a removed job must not block the way back, so the next entry takes this place
-			continue
-		case held != nil:
-			return 0, held
+		case supersedeSet:
+			number = max(number, link.Entries)
+		case stopAtHeldSet:
+			return 0, r.checkEntries(link)
+		case readSet:
+			err := take(s.entriesOf(r, link))
+			if fault.CodeOf(err) != batch.CodeNoEntry {
+				return max(number, link.Entries), err
+			}
+			missing = cmp.Or(missing, err)
 		}
-		err := take(s.entriesOf(r, link))
-		if fault.CodeOf(err) != batch.CodeNoEntry {
-			return max(number, link.Entries), err
-		}
-		missing = cmp.Or(missing, err)
 	}
 	return 0, cmp.Or(missing, r.checkEntries(v))
-}
-
-// entryOf returns the archive that the machine with this name gets with a version, or nil.
-func (s *sender) entryOf(ctx context.Context, r *Release, v *Version, name string) (archive []byte, _ error) {
-	_, err := s.findEntry(r, v, r.machineNamed(name), func(set *eachSet) error {
-		if err := set.readEntries(ctx); err != nil {
-			return err
-		}
-		if archive = set.entries[name].Archive; archive == nil {
-			return set.errNoEntry(name)
-		}
-		return nil
-	})
-	if fault.CodeOf(err) == batch.CodeNoEntry {
-		return nil, nil
-	}
-	return archive, err
-}
-
-// machineNamed returns nil if the team has no such machine.
-func (r *Release) machineNamed(name string) *machine {
-	if i := slices.IndexFunc(r.machines, func(m *machine) bool { return m.Name == name }); i >= 0 {
-		return r.machines[i]
-	}
-	return nil
-}
-
-// addEntries adds the entries of a directory that a version lacks. It returns an error if a machine has another entry.
-func (s *sender) addEntries(ctx context.Context, r *Release, v *Version, dir batch.EachDir) error {
-	set := s.entriesOf(r, v)
-	others, err := set.addMissing(ctx, dir)
-	if err != nil {
-		return err
-	}
-	var changed, unused []string
-	for _, name := range slices.SortedFunc(maps.Keys(others), nameset.Compare) {
-		current, err := s.entryOf(ctx, r, v, name)
-		switch {
-		case err != nil:
-			return err
-		case batch.SameEntry(current, others[name]):
-		case r.machineNamed(name) == nil:
-			unused = append(unused, name)
-		default:
-			changed = append(changed, name)
-		}
-	}
-	if len(changed) > 0 {
-		sync := []string{"release", "sync", r.Name, "--each", string(dir)}
-		again := slices.Clone(sync)
-		for _, names := range nameset.Fold(changed) {
-			again = append(again, "--again", names)
-		}
-		return fault.New(fault.Refused, codeDiffers, "the version has other entries for %s", view.Names(changed)).
-			WithSteps(
-				remedy.Fix("to replace them first", again...).Then(sync...),
-				remedy.Fix("to add only the new entries, leave the changed ones out of the directory"),
-			)
-	}
-	if len(unused) > 0 {
-		s.client.Progress.Notef("fleet: %s keeps its earlier entries for %s, because no machine has such a name", r.Name, view.Names(unused))
-	}
-	set.noteUnknown()
-	return nil
-}
-
-// storeEntries writes the new entries and copies of all sets of a release.
-func (s *sender) storeEntries(ctx context.Context, r *Release) error {
-	for _, set := range s.sets[r] {
-		if err := set.store(ctx); err != nil {
-			return err
-		}
-	}
-	return nil
-}
-
-// sealForJobs makes sure that a job's next version reaches the machines with their entries.
-func (s *sender) sealForJobs(ctx context.Context, r *Release, machines []machineState) error {
-	for _, before := range slices.Compact([]*Version{r.history()[0], r.lastGood()}) {
-		if before == nil || before.Entries == 0 || r.checkEntries(before) != nil {
-			continue
-		}
-		next := &Version{versionDoc: versionDoc{header: header{Number: r.head() + 1}, setID: before.setID}}
-		if err := s.sealFor(ctx, s.eachSource(ctx, r, next), machines); err != nil {
-			return err
-		}
-	}
-	return s.storeEntries(ctx, r)
 }

@@ -74,10 +74,10 @@ type Version struct {
 	versionDoc
 	judgement
 	signer  string
-	verdict *signedDoc[verdictDoc] // the latest one of a member, or nil
-	claim   *signedDoc[verdictDoc] // the latest one of the job that has published it, or nil
-	base    *Version               // the version that a promotion promotes, or nil
-	selects func(*machine) bool    // true for all machines within its reach if the body cannot be opened
+	verdict *signedVerdict      // the latest verdict of a full member, or nil
+	claim   *signedVerdict      // the latest verdict of the job that published the version, or nil
+	base    *Version            // the version that a promotion promotes, or nil
+	selects func(*machine) bool // true for all machines within its reach if the body cannot be opened
 
 	body       *body // nil if it cannot be opened
 	unreadable error // why body is nil
@@ -200,15 +200,15 @@ func (r *Release) addVerdict(s signedDoc[verdictDoc]) {
 	if v == nil || !slices.Contains([]string{Good, Failed, Cancelled}, s.doc.State) {
 		return
 	}
-	replaces := func(old *signedDoc[verdictDoc]) bool {
+	replaces := func(old *signedVerdict) bool {
 		return old == nil || cmp.Or(s.doc.At.Compare(old.doc.At), cmp.Compare(r.trustOf(s.signer), r.trustOf(old.signer))) > 0
 	}
 	byMember := r.rights.wasFull(s.signer)
 	switch {
 	case byMember && replaces(v.verdict):
-		v.verdict = &s
+		v.verdict = new(signedVerdict(s))
 	case !byMember && s.signer == v.signer && replaces(v.claim):
-		v.claim = &s
+		v.claim = new(signedVerdict(s))
 	}
 }
 
@@ -222,4 +222,12 @@ func (r *Release) nextNumber(now time.Time) int64 {
 		number = max(number, index.Number+1)
 	}
 	return number
+}
+
+// machineNamed returns nil if the team has no such machine.
+func (r *Release) machineNamed(name string) *machine {
+	if i := slices.IndexFunc(r.machines, func(m *machine) bool { return m.Name == name }); i >= 0 {
+		return r.machines[i]
+	}
+	return nil
 }

@@ -30,18 +30,26 @@ func (r *Release) history() (list []*Version) {
 	return list
 }
 
-// endsEarlier reports whether no machine should have a version before this one. A job cannot achieve that by writing the
-// format without rings into a release that has them.
+// endsEarlier reports whether a revision takes all earlier versions out of use, also for machines that it does not select.
 func (r *Release) endsEarlier(v *Version) bool {
-	wasGood := v.state == Good || v.state == Undecided && v.proved
-	if !wasGood {
+	wasGood := isGood(v) || (v.state == Undecided && v.proved)
+	switch {
+	case !wasGood:
+		return false
+	case v.removes(), v.Only:
+		return true
+	case v.Rings: // the other rings keep their versions
+		return false
+	case !r.reachesAll(v): // a key with --on must not affect other machines
 		return false
 	}
-	if v.removes() || v.Only {
-		return true
-	}
-	return !v.Rings && r.rights.reaches(v.origin(), "") && find(r.versions, func(other *Version) bool { return other.Rings && other.Number < v.Number }) == nil
+	// Without rings, a release has one version at a time. A job must not end the rings by returning to that format.
+	followsRings := slices.ContainsFunc(r.versions, func(other *Version) bool { return other.Rings && other.Number < v.Number })
+	return !followsRings
 }
+
+// reachesAll reports whether the first author of a version is free of --on.
+func (r *Release) reachesAll(v *Version) bool { return r.rights.reaches(v.origin(), "") }
 
 // floor returns the number before which all versions have ended, or 0.
 func (r *Release) floor() int64 {
@@ -65,8 +73,11 @@ type assignment struct {
 	target *Version // the latest one that is good or undecided
 }
 
+// hidesEarlier reports whether the machines that a version selects must not get an earlier version.
 func (v *Version) hidesEarlier() bool { return v.state == Good || v.state == Undecided }
 
+// assign chooses a machine's version. It skips unproven, failed and cancelled versions, and stops at the first good or
+// undecided version that selects the machine.
 func (c candidates) assign(m *machine) (a assignment) {
 	for _, v := range c {
 		if !v.selects(m) {
@@ -81,44 +92,60 @@ func (c candidates) assign(m *machine) (a assignment) {
 	return a
 }
 
-// inForce returns the good and undecided versions that some machine should have, now or when it comes. A job cannot read
-// selections, so it gets all but those that have a later good version with the same selection.
+// inForce returns the good and undecided versions that a present or future machine should have.
 func (r *Release) inForce() (list []*Version) {
 	all := r.candidates()
 	targets := map[*Version]bool{}
 	for _, m := range r.machines {
 		targets[all.assign(m).target] = true
 	}
-	var later []Selection
-	scopes := map[string]bool{}
+	later := coverage{rings: map[string]bool{}}
 	for _, v := range all {
 		if !v.hidesEarlier() {
 			continue
 		}
-		overtaken := v.Rings && scopes[r.ringKey(v)]
-		if v.body != nil {
-			selection := v.Selection()
-			sameKey := overtaken && !r.rights.reaches(v.origin(), "")
-			overtaken = sameKey || selection.isCoveredBy(later) || selection.namesOnly() && slices.ContainsFunc(r.machines, v.selects)
-		}
-		damaged := v.unreadable != nil && !errors.Is(v.unreadable, errNoTeamKey)
-		if targets[v] || !overtaken && !damaged {
+		if targets[v] || r.servesFutureMachines(v, later) {
 			list = append(list, v)
 		}
-		if v.state != Good {
+		if !isGood(v) {
 			continue
 		}
-		scopes[r.ringKey(v)] = true
-		if v.body != nil && r.rights.reaches(v.origin(), "") {
-			later = append(later, v.Selection().parts()...)
+		later.rings[r.ringKey(v)] = true
+		if v.body != nil && r.reachesAll(v) {
+			later.selections = append(later.selections, v.Selection().parts()...)
 		}
 	}
 	return list
 }
 
+// coverage describes the machines that some good versions select.
+type coverage struct {
+	rings      map[string]bool // by ringKey
+	selections []Selection     // only of readable versions whose authors reach all machines
+}
+
+// servesFutureMachines reports whether a new machine could get a version in spite of the later good versions.
+func (r *Release) servesFutureMachines(v *Version, later coverage) bool {
+	damaged := v.unreadable != nil && !errors.Is(v.unreadable, errNoTeamKey)
+	replacedInRing := v.Rings && later.rings[r.ringKey(v)]
+	switch {
+	case damaged:
+		return false
+	case v.body == nil: // a job cannot read selections, and can only compare their digests
+		return !replacedInRing
+	case !r.reachesAll(v) && replacedInRing: // the same key with --on has published again
+		return false
+	case v.Selection().isCoveredBy(later.selections):
+		return false
+	case v.Selection().namesOnly(): // only the replacement of a deleted machine can still match
+		return !slices.ContainsFunc(r.machines, v.selects)
+	}
+	return true
+}
+
 // ringKey is the same for versions that have the same selection, and whose authors reach the same machines.
 func (r *Release) ringKey(v *Version) string {
-	if r.rights.reaches(v.origin(), "") {
+	if r.reachesAll(v) {
 		return string(v.Scope)
 	}
 	return string(v.Scope) + v.origin()
@@ -143,6 +170,10 @@ func (r *Release) lacking(v *Version, machines []*machine) []*machine {
 	all := r.candidates()
 	return keep(machines, func(m *machine) bool {
 		target := all.assign(m).target
-		return m.lacks(v) && (target == nil || target.body == nil || target.Mark().Number <= v.Mark().Number)
+		knowsTarget := target != nil && target.body != nil // a job cannot read which machines a version selects
+		if knowsTarget && target.Mark().Number > v.Mark().Number {
+			return false
+		}
+		return m.lacks(v)
 	})
 }

@@ -169,52 +169,6 @@ func (s *shelf) requireFull(r *Release, what string) error {
 	return err
 }
 
-// writeVerdict records what signed results show about a version, if that is new and the command's key may say it.
-func (s *shelf) writeVerdict(ctx context.Context, r *Release, v *Version) error {
-	own, err := s.ownKey(r)
-	if err != nil || !r.needsVerdict(v, own.Fingerprint) {
-		return err
-	}
-	return s.signVerdict(ctx, r, v, verdictDoc{State: v.state, Results: v.signed[:min(len(v.signed), maxResults)]})
-}
-
-// signVerdict completes a verdict for the present round of a version's batch, and stores it.
-func (s *shelf) signVerdict(ctx context.Context, r *Release, v *Version, doc verdictDoc) error {
-	own, err := s.ownKey(r)
-	if err != nil {
-		return err
-	}
-	doc.header = s.header(kindVerdict, r.Name, v.Number)
-	doc.At = time.Now().UTC()
-	earlier := v.claim
-	if r.rights.wasFull(own.Fingerprint) {
-		earlier = v.verdict
-	}
-	if earlier != nil { // its signer's clock may be ahead
-		doc.At = later(doc.At, earlier.doc.At.Add(time.Millisecond))
-		doc.Round = earlier.doc.Round
-	}
-	if v.batch != nil {
-		doc.Round = v.batch.Round
-	} else if v.claim != nil {
-		doc.Round = max(doc.Round, v.claim.doc.Round)
-	}
-	if err := writeDocument(ctx, s, r, doc, fmt.Sprintf("that %s is %s", v.Mark(), doc.State)); err != nil {
-		return err
-	}
-	r.addVerdict(signedDoc[verdictDoc]{doc, own.Fingerprint})
-	v.state = doc.State
-	v.vouchedBy = ""
-	return nil
-}
-
-func later(x, y time.Time) time.Time {
-	if x.After(y) {
-		return x
-	}
-	return y
-}
-
 // checkMaySeal returns an error if somebody who has left could open what seal returns.
 func (s *shelf) checkMaySeal(ctx context.Context) error {
 	return s.client.Plane.CheckLatestListOfTeam(ctx, s.client.Client, s.client.Depot)

@@ -84,24 +84,43 @@ type need struct {
 	kind    needKind
 }
 
+// needsOf returns the orders that a machine lacks.
 func (r *Release) needsOf(m machineState, opts Sync) (needs []need) {
-	again := opts.Again != nil
-	mayRetry := m.State != standing.Failed || opts.Failed || again
-	installed := m.installed()
-	idle := !standing.IsOpen(m.repeatOf(r.Name))
-	switch {
-	case m.Lacks && mayRetry:
+	if m.Lacks && opts.mayOrder(m) {
 		needs = append(needs, need{m.target, needsVersion})
-	case installed == nil:
-	case again, idle && mayRetry && r.lacksEntry(m.machine), opts.Failed && standing.HasFailed(m.repeatOf(r.Name)):
-		needs = append(needs, need{installed, needsAgain})
-	case idle && mayRetry && m.has.CheckStopped, opts.kept[m.has.Number] && installed.hasCheck() && m.report.Rings:
-		needs = append(needs, need{installed, needsCheck})
+	} else if kind, needed := r.decideRepair(m, opts); needed {
+		needs = append(needs, need{m.installed(), kind})
 	}
 	if m.Renew && m.latest.batch != nil {
 		needs = append(needs, need{m.latest, needsRound})
 	}
 	return needs
+}
+
+// mayOrder is false for a machine that has failed, unless the person asks. Otherwise cron would repeat a failure for ever.
+func (s Sync) mayOrder(m machineState) bool {
+	return m.State != standing.Failed || s.Failed || s.Again != nil
+}
+
+// decideRepair says which order a machine needs for the version that it already has.
+func (r *Release) decideRepair(m machineState, opts Sync) (kind needKind, needed bool) {
+	lastRepair := m.repeatOf(r.Name)
+	mayRepair := opts.mayOrder(m) && !standing.IsOpen(lastRepair)
+	switch {
+	case m.installed() == nil:
+		return 0, false
+	case opts.Again != nil:
+		return needsAgain, true
+	case opts.Failed && standing.HasFailed(lastRepair):
+		return needsAgain, true
+	case mayRepair && r.lacksEntry(m.machine): // only the deploy script can install a new secret
+		return needsAgain, true
+	case mayRepair && m.has.CheckStopped:
+		return needsCheck, true
+	case opts.kept[m.has.Number]: // the check would stop with its former author, unless the agent is too old to know authors
+		return needsCheck, m.installed().hasCheck() && m.report.Rings
+	}
+	return 0, false
 }
 
 func (v *Version) hasCheck() bool {

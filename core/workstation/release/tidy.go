@@ -70,19 +70,6 @@ func (s *shelf) tidy(ctx context.Context, r *Release) error {
 	return s.removeUnneeded(ctx, r, fewestGood)
 }
 
-func (s *shelf) writeVerdicts(ctx context.Context, r *Release) error {
-	versions := r.history()
-	if !r.rings {
-		versions = r.needed(fewestGood)
-	}
-	for _, v := range versions {
-		if err := s.writeVerdict(ctx, r, v); err != nil {
-			return err
-		}
-	}
-	return nil
-}
-
 func (s *shelf) isCrowded(ctx context.Context) bool {
 	builtIn, isBuiltIn := s.client.Depot.BuiltIn()
 	if !isBuiltIn {

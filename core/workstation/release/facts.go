@@ -1,0 +1,202 @@
+package release
+
+import (
+	"slices"
+
+	"fleet.example/fleet/core/protocol/wire"
+)
+
+// facts is all that decides the state of a version. Each field is one observation; verdict.go has the rules.
+type facts struct {
+	needsNoProof bool // the revision has no orders that could prove it
+
+	// Machines have signed these.
+	canariesSucceeded bool
+	failureSigned     bool // enough failures to end the version, by its own pacing
+
+	// A full member has signed these. That member may have left since.
+	recordedGood     bool
+	recordedEnd      string // Failed or Cancelled, unless a retry has followed; otherwise ""
+	keptByMember     bool   // with fleet release keep, and no retry has followed
+	recorderIsMember bool   // the signer is still a full member
+
+	// No signature proves these.
+	resultsForgotten bool   // the plane no longer has a successful result
+	endReported      bool   // the plane, a job or a narrowed key says that the version has ended
+	oldJobEnd        string // Failed or Cancelled, if a job that records no results is the only witness; otherwise ""
+	endHidden        bool   // a later revision lists the version as ended, and the depot lacks that verdict
+	proofLost        bool   // there are signs that the version was good
+}
+
+// wasProved reports whether the version was good at some time.
+func (f facts) wasProved() bool { return f.canariesSucceeded || f.recordedGood }
+
+// inquiry collects the facts about one version.
+type inquiry struct {
+	evidence
+	r *Release
+	v *Version
+}
+
+func (q inquiry) facts() facts {
+	f := facts{
+		needsNoProof:      !q.v.hasBatch(),
+		canariesSucceeded: q.provedAtPlane() || q.provedByJob(),
+		recordedGood:      q.v.verdict.says(Good),
+		recordedEnd:       q.recordedEnd(),
+		resultsForgotten:  q.batchForgotten() || q.batch.Counts.Succeeded == 0,
+		proofLost:         q.proofLost(),
+	}
+	if verdict := q.v.verdict; verdict != nil {
+		f.keptByMember = verdict.doc.Decided && verdict.covers(q.round())
+		f.recorderIsMember = q.r.trustOf(verdict.signer) == full
+	}
+	proved := f.wasProved()
+	f.failureSigned = q.failureSigned(proved)
+	f.endReported = q.endReported(proved)
+	if proved {
+		f.endHidden = q.endHidden()
+	} else {
+		f.oldJobEnd = q.oldJobEnd()
+	}
+	return f
+}
+
+func (e evidence) batchForgotten() bool { return e.batch == nil }
+
+// round returns how often the batch was retried, as far as the plane knows.
+func (e evidence) round() int {
+	if e.batchForgotten() {
+		return 0
+	}
+	return e.batch.Round
+}
+
+// provedAtPlane reports whether the plane has enough signed successes.
+func (q inquiry) provedAtPlane() bool {
+	needed := q.v.proofsNeeded()
+	if q.round() > 0 && q.orders > 0 {
+		needed = min(needed, q.orders) // a retry can have fewer orders than the version has canaries
+	}
+	return q.signed.successes() >= needed
+}
+
+// provedByJob reports whether the job's verdict has enough signed successes, from a round that no member has ended.
+func (q inquiry) provedByJob() bool {
+	if q.claimed.successes() < q.v.proofsNeeded() {
+		return false
+	}
+	overruled := q.memberHasEnded() && q.v.verdict.covers(q.v.claim.doc.Round)
+	return !overruled
+}
+
+// memberHasEnded reports whether a member has ended any round. A narrowed key does not count, because it may have written
+// the verdict after it lost that right.
+func (q inquiry) memberHasEnded() bool {
+	return q.v.verdict.saysEnded() && !q.r.rights.wasNarrowed(q.v.verdict.signer)
+}
+
+func (q inquiry) recordedEnd() string {
+	retried := !q.v.verdict.covers(q.round())
+	if q.batchForgotten() {
+		retried = q.provedByJob() // only the job's verdict can still show a retry
+	}
+	if !q.memberHasEnded() || retried {
+		return ""
+	}
+	return q.v.verdict.doc.State
+}
+
+// jobReportsEnd reports whether the job's verdict ends the latest round.
+func (q inquiry) jobReportsEnd() bool {
+	round := q.round()
+	if q.v.verdict.says(Good) {
+		round = max(round, q.v.verdict.doc.Round)
+	}
+	return q.v.claim.saysEnded() && q.v.claim.covers(round)
+}
+
+// planeReportsFailure reports whether failures have stopped the batch, or the batch has ended with nothing but failures.
+func (q inquiry) planeReportsFailure(proved bool) bool {
+	switch {
+	case q.batchForgotten():
+		return false
+	case q.batch.State == wire.BatchFailed:
+		return true
+	case proved: // the plane may have forgotten the successes
+		return false
+	}
+	return q.batch.State == wire.BatchDone && q.batch.Counts.Succeeded == 0 && q.failure
+}
+
+// failureSigned reports whether signed results confirm a failure that the job or the plane reports.
+func (q inquiry) failureSigned(proved bool) bool {
+	if q.jobReportsEnd() && q.v.isEndedBy(q.claimed, q.v.claim.doc.Round, proved) {
+		return true
+	}
+	return q.planeReportsFailure(proved) && q.v.isEndedBy(q.signed, q.round(), proved)
+}
+
+// isEndedBy reports whether the signed results of one round end a version, by the pacing that its author has signed.
+func (v *Version) isEndedBy(signed results, round int, proved bool) bool {
+	retriesCanaries := round > 0 && signed.successes() < v.Canary
+	if !proved || retriesCanaries {
+		return signed.failures() > 0 // one failed canary is enough
+	}
+	return v.maxFailed() > 0 && signed.failures() >= v.maxFailed()
+}
+
+func (q inquiry) endReported(proved bool) bool {
+	endedByNarrowedKey := q.v.verdict.saysEnded() && !q.memberHasEnded()
+	switch {
+	case endedByNarrowedKey && q.v.verdict.covers(q.round()):
+		return true
+	case q.batchForgotten():
+		return q.jobReportsEnd()
+	}
+	return q.batch.State == wire.BatchCancelled || q.planeReportsFailure(proved)
+}
+
+// oldJobEnd concerns the format without rings, in which a job's verdict can lack results.
+func (q inquiry) oldJobEnd() string {
+	if !q.v.Rings && q.batchForgotten() && q.jobReportsEnd() {
+		return q.v.claim.doc.State
+	}
+	return ""
+}
+
+func (q inquiry) endHidden() bool {
+	if !q.batchForgotten() || q.jobReportsEnd() {
+		return false // the batch or the job's verdict shows what has happened
+	}
+	lastVerdict := later(q.v.verdict.signedAt(), q.v.claim.signedAt())
+	return slices.ContainsFunc(q.r.versions, func(other *Version) bool {
+		isLater := other.Number > lastVerdict.UnixMilli()
+		return isLater && slices.Contains(other.Ended, q.v.Number) && q.mayReportEnd(other.signer)
+	})
+}
+
+// mayReportEnd reports whether a key's list of ended versions counts. A job speaks only for its own versions.
+func (q inquiry) mayReportEnd(signer string) bool {
+	isMember := q.r.rights.wasFull(signer) && !q.r.rights.wasNarrowed(signer)
+	return isMember || signer == q.v.signer
+}
+
+func (q inquiry) proofLost() bool {
+	v := q.v
+	namedAsGood := slices.ContainsFunc(q.r.versions, func(other *Version) bool { return other.LastGood == v.Number })
+	installations := len(keep(q.r.machines, func(m *machine) bool { return m.has(v.Release).Number == v.Mark().Number }))
+	switch {
+	case q.memberHasEnded(): // the version is being retried, and needs new proof anyway
+		return false
+	case v.verdict.says(Good), v.claim.says(Good), namedAsGood:
+		return true
+	case q.batchForgotten():
+		return installations > 0
+	case v.Promotes != 0: // the pilots have the version without this promotion
+		return false
+	}
+	// A retry hides the earlier results. A member or a job records them first, but a person with only a token cannot.
+	unrecordedRetry := q.round() > 0 && v.claim == nil
+	return unrecordedRetry && !q.success && installations >= v.proofsNeeded()
+}

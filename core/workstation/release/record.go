@@ -1,0 +1,95 @@
+package release
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"time"
+)
+
+// needsVerdict reports whether the key "own" should record the state of a version.
+func (r *Release) needsVerdict(v *Version, own string) bool {
+	switch {
+	case v.state != Good && v.state != Failed: // results prove no other state
+		return false
+	case !v.hasBatch(), v.promotesBadVersion(), v.vouchedBy != "": // the state does not come from the version's results
+		return false
+	case v.verdict.says(v.state) && r.trustOf(v.verdict.signer) == full:
+		return false
+	case r.trustOf(own) == full: // unlike a job's verdict, a member's verdict stays valid after the canaries are deleted
+		return true
+	}
+	// A job's verdict counts only for its own version, and only with results.
+	return own == v.signer && len(v.signed) > 0 && !v.isRecordedByJob()
+}
+
+func (v *Version) isRecordedByJob() bool {
+	return v.claim.says(v.state) && len(v.claim.doc.Results) > 0
+}
+
+// worthRecording returns the revisions whose state should have a verdict. It skips a job's old good builds, because each
+// verdict can cost a member a touch of a security key.
+func (r *Release) worthRecording() []*Version {
+	if !r.rings {
+		return r.needed(fewestGood)
+	}
+	inUse := r.relied()
+	return slices.DeleteFunc(r.history(), func(v *Version) bool {
+		return isGood(v) && v.isRecordedByJob() && !slices.Contains(inUse, v)
+	})
+}
+
+func (s *shelf) writeVerdicts(ctx context.Context, r *Release) error {
+	for _, v := range r.worthRecording() {
+		if err := s.writeVerdict(ctx, r, v); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// writeVerdict records what signed results show about a version, if that is new and the command's key may say it.
+func (s *shelf) writeVerdict(ctx context.Context, r *Release, v *Version) error {
+	own, err := s.ownKey(r)
+	if err != nil || !r.needsVerdict(v, own.Fingerprint) {
+		return err
+	}
+	return s.signVerdict(ctx, r, v, verdictDoc{State: v.state, Results: v.signed[:min(len(v.signed), maxResults)]})
+}
+
+// signVerdict completes a verdict for the present round of a version's batch, and stores it.
+func (s *shelf) signVerdict(ctx context.Context, r *Release, v *Version, doc verdictDoc) error {
+	own, err := s.ownKey(r)
+	if err != nil {
+		return err
+	}
+	doc.header = s.header(kindVerdict, r.Name, v.Number)
+	doc.At = time.Now().UTC()
+	earlier := v.claim
+	if r.rights.wasFull(own.Fingerprint) {
+		earlier = v.verdict
+	}
+	if earlier != nil { // its signer's clock may be ahead
+		doc.At = later(doc.At, earlier.doc.At.Add(time.Millisecond))
+		doc.Round = earlier.doc.Round
+	}
+	if v.batch != nil {
+		doc.Round = v.batch.Round
+	} else if v.claim != nil {
+		doc.Round = max(doc.Round, v.claim.doc.Round)
+	}
+	if err := writeDocument(ctx, s, r, doc, fmt.Sprintf("that %s is %s", v.Mark(), doc.State)); err != nil {
+		return err
+	}
+	r.addVerdict(signedDoc[verdictDoc]{doc, own.Fingerprint})
+	v.state = doc.State
+	v.vouchedBy = ""
+	return nil
+}
+
+func later(x, y time.Time) time.Time {
+	if x.After(y) {
+		return x
+	}
+	return y
+}
