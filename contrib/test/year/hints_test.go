@@ -142,7 +142,7 @@ func (s *sitting) take(item advice.Item, step remedy.Step) bool {
 	return true
 }
 
-// noteRepeatedBack records a way back that only these machines had taken. Machines with another lost version keep it.
+// noteRepeatedBack records a rollback that only these machines had taken. Machines with another lost version keep it.
 func (s *sitting) noteRepeatedBack(returned []*machine) {
 	var kept []*version
 	for _, m := range s.machines {

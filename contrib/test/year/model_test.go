@@ -44,7 +44,7 @@ type machine struct {
 type version struct {
 	release, name string
 	selectors     []string // labels, or names of machines
-	author        *person  // nil for a way back
+	author        *person  // nil for a rollback
 	takenBack     bool
 	// A lost version selects no machine. Only one device keeps it, with the secret that it had.
 	keptBy     *device

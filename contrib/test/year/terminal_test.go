@@ -154,7 +154,7 @@ func (w *world) run(p *person, line string) result {
 	return r
 }
 
-// administratorHint matches the way back to a held version. No machine needs that version, so it needs no attention.
+// administratorHint matches the rollback to a held version. No machine needs that version, so it needs no attention.
 var administratorHint = regexp.MustCompile(`hint: publish a new version, or as an administrator run: (.*)`)
 
 // mustf runs a command that has to work. If fleet refuses it, a person first sees to what needs attention.

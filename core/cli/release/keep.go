@@ -41,7 +41,7 @@ func runKeep(ctx context.Context, c *command.Call, book *release.Book, opts *cha
 	if err := r.CheckExists(); err != nil {
 		return err
 	}
-	reasons, err := book.WhyHeld(r)
+	reasons, err := book.ReasonsToKeep(r)
 	if err != nil {
 		return err
 	}

@@ -10,7 +10,7 @@ import (
 	"fleet.example/fleet/core/workstation/release"
 )
 
-func TestUnhealthyVersionNamesTheWayBack(t *testing.T) {
+func TestUnhealthyVersionNamesRollback(t *testing.T) {
 	v3 := &release.VersionSummary{Version: "v3", State: release.Good}
 	r := release.Summary{Name: "till", Latest: v3, Good: v3, BackTo: "v2", Counts: release.Counts{Current: 2}}
 	if got := remedies(advice.Caller{Role: wire.RoleOwner}, r); got != nil {

@@ -139,7 +139,7 @@ func (f *Facts) offVersion(r release.Summary) (items []Item) {
 	if names := byRemedy[release.RemedyBack]; names != nil {
 		back := remedy.Fix("to return to the good version", slices.Concat([]string{"release", "back"}, r.BackArgs)...)
 		if r.BackArgs == nil {
-			back = remedy.Fix("publish a new version of " + r.Name + ", because there is no way back")
+			back = remedy.Fix("publish a new version of " + r.Name + ", because no earlier version can be restored")
 		}
 		steps := []remedy.Step{show}
 		if i := slices.IndexFunc(r.Machines, func(m release.MachineSummary) bool { return m.MayLackPromotion }); i >= 0 {

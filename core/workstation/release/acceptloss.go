@@ -12,8 +12,8 @@ import (
 	"fleet.example/fleet/core/workstation/view"
 )
 
-// A full member ends a gap with an index that leaves the lost links out. The index has the present time as its number, so
-// it also covers the links that only a colleague or a sleeping machine has seen. The release then goes on from what the
+// A full member ends a gap with an index that leaves the lost revisions out. The index has the present time as its number, so
+// it also covers the revisions that only a colleague or a sleeping machine has seen. The release then goes on from what the
 // depot has. A machine keeps a lost version or entry until it gets a later one (keptloss.go).
 //
 // A team that is not upgraded can have programs that read no index. Only fleet run --accept-gap ends its gaps.
@@ -27,8 +27,8 @@ type span struct {
 	Last  int64 `json:"last"`
 }
 
-// AcceptLoss says which links the depot has lost since a backup, and signs that the releases go on without them. It
-// leaves no order. An earlier gap stays, because the restore does not explain it.
+// AcceptLoss prints the revisions that the depot has lost since a backup, and records that the releases continue without
+// them. It leaves no order. A gap from before the backup stays open, because the restore does not explain it.
 func (b *Book) AcceptLoss(ctx context.Context, backupAt time.Time) error {
 	accepted := false
 	for _, r := range b.releases {
@@ -48,8 +48,8 @@ func (b *Book) AcceptLoss(ctx context.Context, backupAt time.Time) error {
 	return nil
 }
 
-// acceptGap ends all gaps of a release. It signs also if this computer sees no gap or no release, because a job can be
-// the only witness.
+// acceptGap closes all gaps of a release. It writes an index even if this computer sees no gap, because a job may know a
+// lost revision that nobody else has seen.
 func (b *Book) acceptGap(ctx context.Context, r *Release, dryRun bool) error {
 	if !r.rings {
 		return fault.Of(r.requireRings("fleet release sync --accept-gap")).WithSteps(remedy.Fix(republishHint))
@@ -64,7 +64,7 @@ func (b *Book) acceptGap(ctx context.Context, r *Release, dryRun bool) error {
 	return nil
 }
 
-// acceptLoss ends the gaps from a number on.
+// acceptLoss closes the gaps whose numbers are at least "from".
 func (b *Book) acceptLoss(ctx context.Context, r *Release, from int64, dryRun bool) error {
 	if err := cmp.Or(b.shelf.requireFull(r, "--accept-gap"), b.shelf.checkMaySeal(ctx)); err != nil { // an old list also explains a gap
 		return err
@@ -83,10 +83,10 @@ func (b *Book) acceptLoss(ctx context.Context, r *Release, from int64, dryRun bo
 	return nil
 }
 
-// indexWithoutGaps returns the index that accepts the loss of the links from a number on.
+// indexWithoutGaps returns the index that accepts the loss of the revisions from a number on.
 func (r *Release) indexWithoutGaps(h header, from int64) indexDoc {
 	index := indexDoc{header: h, From: from, Lost: []span{{max(from, r.head()+1), h.Number}}}
-	for _, v := range r.versions {
+	for _, v := range r.revisions {
 		index.Kept = append(index.Kept, v.Number)
 	}
 	for _, g := range r.gaps {
@@ -135,8 +135,8 @@ func (r *Release) lostSpans() (all []span) {
 	return all
 }
 
-// isLost reports whether a member has accepted the loss of the link with this number.
+// isLost reports whether a member has accepted the loss of the revision with this number.
 func (r *Release) isLost(number int64) bool {
 	covers := func(s span) bool { return s.First <= number && number <= s.Last }
-	return slices.ContainsFunc(r.lostSpans(), covers) && r.wasRemoved(number) && r.version(number) == nil
+	return slices.ContainsFunc(r.lostSpans(), covers) && r.wasRemoved(number) && r.revision(number) == nil
 }

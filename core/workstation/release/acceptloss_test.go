@@ -10,15 +10,15 @@ import (
 )
 
 // afterLoss returns a release whose machine "pilot" has the lost version v9. A member has accepted the loss up to 20.
-func afterLoss(links ...string) (r *Release, pilot *machine) {
-	r = ringRelease(links...)
+func afterLoss(revisions ...string) (r *Release, pilot *machine) {
+	r = ringRelease(revisions...)
 	pilot = r.machineNamed("pilot")
 	pilot.report.Has = []wire.MachineRelease{{ReleaseMark: wire.ReleaseMark{Name: r.Name, Version: "v9", Number: 9}}}
 	r.indexes = []indexDoc{r.indexWithoutGaps(header{Number: 20}, 0)}
 	return r, pilot
 }
 
-func TestAcceptedLossExcusesNoOtherLink(t *testing.T) { // R53
+func TestAcceptedLossExcusesNoOtherRevision(t *testing.T) { // R53
 	for name, c := range map[string]struct {
 		seen             int64
 		hides, isStopped bool
@@ -33,7 +33,7 @@ func TestAcceptedLossExcusesNoOtherLink(t *testing.T) { // R53
 		r.gaps = []gap{{number: min(c.seen, 12)}}
 		r.indexes = []indexDoc{r.indexWithoutGaps(header{Number: 20}, 10)}
 		if c.hides {
-			r.versions = r.versions[1:]
+			r.revisions = r.revisions[1:]
 		}
 		r.gaps = r.findGaps([]sighting{{"pilot", wire.ReleaseMark{Name: r.Name, Number: c.seen}}}, wire.ReleaseReport{})
 		if r.isComplete() == c.isStopped {
@@ -43,18 +43,18 @@ func TestAcceptedLossExcusesNoOtherLink(t *testing.T) { // R53
 }
 
 func TestMachineKeepsLostVersion(t *testing.T) { // R53
-	for _, links := range []string{stableAndBeta, "v4 good site=north", stableAndBeta + ";v10 failed ring=beta"} {
-		r, pilot := afterLoss(strings.Split(links, ";")...)
+	for _, revisions := range []string{stableAndBeta, "v4 good site=north", stableAndBeta + ";v10 failed ring=beta"} {
+		r, pilot := afterLoss(strings.Split(revisions, ";")...)
 		if v := r.latest(); v.state == Failed {
 			v.Number = 30
 		}
 		plan, err := r.planSync(Sync{Failed: true}, testNow)
 		if err != nil || len(plan.deliveries) != 1 || strings.Contains(namesOf(plan.deliveries[0].machines), "pilot") || len(r.planDepartures(Sync{})) > 0 {
-			t.Errorf("%s: the plan is %+v, %v", links, plan, err)
+			t.Errorf("%s: the plan is %+v, %v", revisions, plan, err)
 		}
 		for _, m := range plan.concerned {
 			if m.machine == pilot && (m.State != standing.Ahead || r.remedyFor(m) != "") {
-				t.Errorf("%s: the pilot is %s, with the remedy %q", links, m.State, r.remedyFor(m))
+				t.Errorf("%s: the pilot is %s, with the remedy %q", revisions, m.State, r.remedyFor(m))
 			}
 		}
 	}
@@ -68,8 +68,8 @@ func TestOnlyNamedMachineLeavesLostVersion(t *testing.T) { // R53
 	if _, err := r.chooseAgain(Selection{Names: []string{"pilot"}}, false); codeOf(err) != CodeMissing {
 		t.Errorf("--again: %v", err)
 	}
-	if way, err := r.PlanBack(&Selection{Names: []string{"pilot"}}); err != nil || way.To.Version != "v5" {
-		t.Errorf("the way back is %+v, %v", way.To, err)
+	if rollback, err := r.PlanBack(&Selection{Names: []string{"pilot"}}); err != nil || rollback.To.Version != "v5" {
+		t.Errorf("the rollback is %+v, %v", rollback.To, err)
 	}
 }
 
@@ -78,7 +78,7 @@ func TestGapOfAnotherRingDoesNotChangeFate(t *testing.T) {
 		r := ringRelease("v1 good role=kiosk", "v2 good ring=beta", "v3 good ring=beta", "v4 failed "+ring)
 		before := r.fateOf(r.Mark(), r.latest())
 		r.gaps = []gap{{number: 2}}
-		r.version(3).Lost = []int64{2}
+		r.revision(3).Lost = []int64{2}
 		if after := r.fateOf(r.Mark(), r.latest()); (after != before) != isConcerned {
 			t.Errorf("%s: %s", ring, after)
 		}
@@ -94,22 +94,22 @@ func summaryOf(t *testing.T, r *Release) Summary {
 	return list[0]
 }
 
-func TestRestoreExcusesNoUnseenLinkBeforeBackup(t *testing.T) { // R53
+func TestRestoreExcusesNoUnseenRevisionBeforeBackup(t *testing.T) { // R53
 	r := ringRelease("v1 good role=kiosk")
 	r.indexes = []indexDoc{r.indexWithoutGaps(header{Number: 20}, 10)}
 	r.gaps = r.findGaps([]sighting{{"this computer", wire.ReleaseMark{Name: r.Name, Number: 5}}}, wire.ReleaseReport{})
 	if r.isComplete() {
-		t.Error("a colleague who knows the link sees no gap")
+		t.Error("a colleague who knows the revision sees no gap")
 	}
 }
 
 func TestLostBackCanBeRepeated(t *testing.T) { // R53
-	for _, links := range []string{stableAndBeta, "v4 good role=kiosk;v5 good role=kiosk", stableAndBeta + ";v6 failed ring=beta"} {
-		r, pilot := afterLoss(strings.Split(links, ";")...)
+	for _, revisions := range []string{stableAndBeta, "v4 good role=kiosk;v5 good role=kiosk", stableAndBeta + ";v6 failed ring=beta"} {
+		r, pilot := afterLoss(strings.Split(revisions, ";")...)
 		pilot.report.Has[0].Version = "v4"
-		way, err := r.PlanBack(&Selection{Selector: "ring=beta"})
-		if err != nil || way.To.Version != "v4" || way.from != r.version(2) {
-			t.Errorf("%s: the way back is %+v, %v", links, way.To, err)
+		rollback, err := r.PlanBack(&Selection{Selector: "ring=beta"})
+		if err != nil || rollback.To.Version != "v4" || rollback.from != r.revision(2) {
+			t.Errorf("%s: the rollback is %+v, %v", revisions, rollback.To, err)
 		}
 	}
 }

@@ -31,7 +31,7 @@ func (b *Book) prepareAgain(ctx context.Context, r *Release, opts *Sync) error {
 			return err
 		}
 	}
-	for _, m := range machines { // the new orders take their place, and have the new entries
+	for _, m := range machines { // cancel the waiting orders, which have the old entries
 		if m.lost {
 			b.client.Progress.Notef("%s gets its entry only with its next version, because the depot has lost %s", m.label(), view.Clean(m.has.String()))
 		}
@@ -79,7 +79,7 @@ func (r *Release) chooseAgain(typed Selection, newEntries bool) (chosen []machin
 	return chosen, nil
 }
 
-// replaceEntries adds a link with the entries of a directory for these machines. As a link, the depot cannot hide it.
+// replaceEntries stores new entries for these machines. They form a revision, so that fleet notices if the depot hides them.
 func (b *Book) replaceEntries(ctx context.Context, r *Release, machines []machineState, opts Sync) error {
 	first := machines[0].target
 	entries := map[string]eachEntry{}
@@ -94,31 +94,31 @@ func (b *Book) replaceEntries(ctx context.Context, r *Release, machines []machin
 		}
 		entries[m.Name] = eachEntry{archive, rand.Text()}
 		if current, err := b.sender.entryOf(ctx, r, m.target, m.Name); err == nil && current != nil && batch.SameEntry(current, archive) {
-			same = append(same, m.Name) // it still goes into the link, because the machine may have another entry than the depot
+			same = append(same, m.Name) // it still goes into the revision, because the machine may have another entry than the depot
 		} else {
 			changed = append(changed, m.Name)
 		}
 	}
 	names := slices.SortedFunc(maps.Keys(entries), nameset.Compare)
 	work := &body{Work: batch.Work{Argv: []wire.Exact{"true"}}, Machines: Selection{Names: names}}
-	link, err := b.sender.newVersion(ctx, r, first.Version, work)
+	revision, err := b.sender.newVersion(ctx, r, first.Version, work)
 	if err != nil {
 		return err
 	}
-	link.NewEntries = true
-	link.state = Good
-	link.setID = setID{link.Number, first.EachName, link.signer}
-	set := b.sender.entriesOf(r, link)
+	revision.NewEntries = true
+	revision.state = Good
+	revision.setID = setID{revision.Number, first.EachName, revision.signer}
+	set := b.sender.entriesOf(r, revision)
 	set.entries, set.newEntries = entries, maps.Clone(entries)
 	if opts.DryRun {
-		r.versions = slices.Insert(r.versions, 0, link)
+		r.revisions = slices.Insert(r.revisions, 0, revision)
 		b.noteEntries(r, "would replace", changed, same)
 		return nil
 	}
-	if err := b.sender.storeParts(ctx, r, link, nil); err != nil {
+	if err := b.sender.storeParts(ctx, r, revision, nil); err != nil {
 		return err
 	}
-	if err := b.sender.storeDocument(ctx, r, link); err != nil {
+	if err := b.sender.storeDocument(ctx, r, revision); err != nil {
 		return err
 	}
 	b.noteEntries(r, "replaced", changed, same)
@@ -137,11 +137,11 @@ func (b *Book) noteEntries(r *Release, verb string, changed, same []string) {
 // lacksEntry reports whether a member has replaced the entry with which a machine has installed its version.
 func (r *Release) lacksEntry(m *machine) bool {
 	has := m.has(r.Name)
-	installed := r.version(has.Number)
+	installed := r.revision(has.Number)
 	if !m.report.Rings || installed == nil || installed.Entries == 0 {
 		return false
 	}
-	return find(r.versions, func(v *Version) bool {
+	return find(r.revisions, func(v *Revision) bool {
 		return v.NewEntries && v.Entries > max(has.Entry, installed.Entries) && v.selects(m)
 	}) != nil
 }

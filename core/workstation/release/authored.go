@@ -19,11 +19,11 @@ type Authored struct {
 	Waiting []wire.OrderRecord // the waiting orders with work that the key wrote
 }
 
-// reliesOn reports whether the removal of these keys holds a link.
-func (r *Release) reliesOn(v *Version, keys []string) bool { return r.partOf(v, keys) != "" }
+// reliesOn reports whether a revision would be held after the removal of these keys.
+func (r *Release) reliesOn(v *Revision, keys []string) bool { return r.partOf(v, keys) != "" }
 
-// partOf returns Authored.Did for a link, or "" if the link does not rely on these keys.
-func (r *Release) partOf(v *Version, keys []string) string {
+// partOf returns Authored.Did for a revision, or "" if the revision does not rely on these keys.
+func (r *Release) partOf(v *Revision, keys []string) string {
 	addsEntries := func(o object) bool {
 		return o.kind == kindEntries && v.uses(o) && slices.Contains(keys, r.rights.signerOf(o))
 	}
@@ -55,10 +55,10 @@ func (b *Book) WorkOf(keys ...string) (list []Authored) {
 				work.Did = cmp.Or(work.Did, "published it") // a removal can have waiting orders too
 				r.addMachinesTo(&work, v)
 			}
-			isNeeded := find(inForce, func(other *Version) bool { return other.Mark() == v.Mark() }) != nil
-			for _, link := range r.versions {
-				if link.Mark() == v.Mark() || link.replacesEntriesOf(v) {
-					work.Did = cmp.Or(work.Did, r.partOf(link, keys))
+			isNeeded := find(inForce, func(other *Revision) bool { return other.Mark() == v.Mark() }) != nil
+			for _, revision := range r.revisions {
+				if revision.Mark() == v.Mark() || revision.replacesEntriesOf(v) {
+					work.Did = cmp.Or(work.Did, r.partOf(revision, keys))
 				}
 			}
 			if isNeeded && !v.removes() && work.Did != "" || len(work.Checks)+len(work.Unbound)+len(work.Waiting) > 0 {
@@ -69,7 +69,7 @@ func (b *Book) WorkOf(keys ...string) (list []Authored) {
 	return list
 }
 
-func (r *Release) addMachinesTo(work *Authored, v *Version) {
+func (r *Release) addMachinesTo(work *Authored, v *Revision) {
 	for _, m := range r.machines {
 		switch has := m.has(r.Name); {
 		case has.Number != v.Number || !v.hasCheck():
@@ -86,18 +86,18 @@ func (r *Release) addMachinesTo(work *Authored, v *Version) {
 	}
 }
 
-// KeepGood is Keep for the good versions that rely on the keys with these fingerprints, before or after their removal.
-// It keeps no work that was outside all limits that its author has had.
+// KeepGood makes the caller the author of the good versions that rely on these keys, before or after their removal. It skips
+// work that its author was never allowed to publish.
 func (b *Book) KeepGood(ctx context.Context, keys ...string) (steps []Step, failed error) {
 	for _, r := range b.releases {
-		links := slices.DeleteFunc(r.relied(), func(v *Version) bool { return !isGood(v) || !r.reliesOn(v, keys) || !r.wasAllowed(v) })
-		if len(links) == 0 {
+		revisions := slices.DeleteFunc(r.inUse(), func(v *Revision) bool { return !isGood(v) || !r.reliesOn(v, keys) || !r.wasAllowed(v) })
+		if len(revisions) == 0 {
 			continue
 		}
 		var done []Step
 		err := cmp.Or(b.requireAdmin(r), r.checkComplete())
 		if err == nil {
-			done, err = b.adopt(ctx, r, links, keys)
+			done, err = b.adopt(ctx, r, revisions, keys)
 		}
 		steps = append(steps, done...)
 		failed = cmp.Or(failed, err)
@@ -105,7 +105,7 @@ func (b *Book) KeepGood(ctx context.Context, keys ...string) (steps []Step, fail
 	return steps, failed
 }
 
-func (r *Release) wasAllowed(v *Version) bool {
+func (r *Release) wasAllowed(v *Revision) bool {
 	if v.body == nil {
 		return false
 	}

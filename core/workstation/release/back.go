@@ -13,58 +13,58 @@ import (
 	"fleet.example/fleet/core/workstation/batch"
 )
 
-// WayBack is an earlier version, and the machines that return to it.
-type WayBack struct {
-	To  *Version
+// Rollback is an earlier version, and the machines that return to it.
+type Rollback struct {
+	To  *Revision
 	For Selection
 
-	from *Version
+	from *Revision
 }
 
 // PlanBack decides what fleet release back does for the machines of a selection. If that is nil, it takes the machines
 // of the latest version or promotion, unless that would be a guess.
-func (r *Release) PlanBack(typed *Selection) (WayBack, error) {
-	way, err := r.planBack(typed)
+func (r *Release) PlanBack(typed *Selection) (Rollback, error) {
+	rollback, err := r.planBack(typed)
 	if err == nil && typed == nil {
-		err = cmp.Or(r.checkLatestNotLost(way), r.checkOneSuspect(way.from))
+		err = cmp.Or(r.checkLatestNotLost(rollback), r.checkOneSuspect(rollback.from))
 	}
-	return way, err
+	return rollback, err
 }
 
-// planBack returns machines to the last good version that has selected all of them. That is never a version that was
-// taken back, so the command can be repeated.
-func (r *Release) planBack(typed *Selection) (WayBack, error) {
+// planBack chooses the last good version that selected all the machines. It skips versions that were taken back, so that a
+// second rollback does not undo the first.
+func (r *Release) planBack(typed *Selection) (Rollback, error) {
 	if err := r.checkComplete(); err != nil {
-		return WayBack{}, err
+		return Rollback{}, err
 	}
-	way := WayBack{from: r.latest()}
-	if errors.Is(way.from.unreadable, errNoTeamKey) {
-		return way, way.from.unreadable
+	rollback := Rollback{from: r.latest()}
+	if errors.Is(rollback.from.unreadable, errNoTeamKey) {
+		return rollback, rollback.from.unreadable
 	}
 	var err error
-	hasRing := r.rings && way.from.body != nil
+	hasRing := r.rings && rollback.from.body != nil
 	if typed != nil {
 		hasRing = true
-		way.from, way.For, err = r.narrowBack(*typed)
+		rollback.from, rollback.For, err = r.narrowBack(*typed)
 	} else if hasRing {
-		way.For = r.ringOf(way.from)
+		rollback.For = r.ringOf(rollback.from)
 	}
 	var machines []*machine
 	if err == nil && hasRing {
-		machines, err = way.For.choose(r.machines)
+		machines, err = rollback.For.choose(r.machines)
 	}
 	if err == nil {
-		way.To, err = r.before(way.from, machines)
+		rollback.To, err = r.before(rollback.from, machines)
 	}
 	if err == nil && !hasRing {
-		way.For = way.To.Selection()
+		rollback.For = rollback.To.Selection()
 	}
-	return way, err
+	return rollback, err
 }
 
 // ringOf selects the machines of a version or promotion. It leaves out the pilots that should keep a later good version,
 // or the same version after a failed promotion.
-func (r *Release) ringOf(v *Version) Selection {
+func (r *Release) ringOf(v *Revision) Selection {
 	all := r.candidates()
 	parts := v.Selection().parts()
 	for _, other := range all {
@@ -82,7 +82,7 @@ func (r *Release) ringOf(v *Version) Selection {
 }
 
 // narrowBack returns the version that the selected machines leave, and a selection that adds no machine to the release.
-func (r *Release) narrowBack(typed Selection) (from *Version, _ Selection, _ error) {
+func (r *Release) narrowBack(typed Selection) (from *Revision, _ Selection, _ error) {
 	if err := r.requireRings("a selection for fleet release back"); err != nil {
 		return nil, typed, err
 	}
@@ -104,7 +104,7 @@ func (r *Release) narrowBack(typed Selection) (from *Version, _ Selection, _ err
 			return nil, typed, leaves.unreadable
 		}
 		parts = anyOf(append(parts, leaves.Selection().parts()...)).parts()
-		if has := r.version(m.has(r.Name).Number); has != nil && has.Number > leaves.Mark().Number {
+		if has := r.revision(m.has(r.Name).Number); has != nil && has.Number > leaves.Mark().Number {
 			leaves = has
 		} else if r.keepsLost(m, leaves) && !repeatsBack {
 			leaves = r.lostVersionOf(m)
@@ -137,7 +137,7 @@ func (r *Release) narrowBack(typed Selection) (from *Version, _ Selection, _ err
 }
 
 // before returns the good version to which these machines return from a version. Without machines, any good version fits.
-func (r *Release) before(from *Version, machines []*machine) (*Version, error) {
+func (r *Release) before(from *Revision, machines []*machine) (*Revision, error) {
 	inForce := from.state == Good && r.checkNotHeld(from) == nil
 	if inForce && from.TakesBack != 0 {
 		return nil, fault.New(fault.Refused, "already_back", "%s is already back at %s", r.Name, from.Version).
@@ -146,19 +146,19 @@ func (r *Release) before(from *Version, machines []*machine) (*Version, error) {
 				remedy.Fix("for any other version, publish it again with fleet run --release"),
 			)
 	}
-	concerns := func(v *Version) bool { return len(machines) == 0 || slices.ContainsFunc(machines, v.selects) }
-	earlier := slices.DeleteFunc(r.history(), func(v *Version) bool {
-		takenBack := find(r.versions, func(later *Version) bool { return later.TakesBack == v.Mark().Number && concerns(later) }) != nil
+	concerns := func(v *Revision) bool { return len(machines) == 0 || slices.ContainsFunc(machines, v.selects) }
+	earlier := slices.DeleteFunc(r.history(), func(v *Revision) bool {
+		takenBack := find(r.revisions, func(later *Revision) bool { return later.TakesBack == v.Mark().Number && concerns(later) }) != nil
 		return !v.hidesEarlier() || v.Mark().Number >= from.Mark().Number || !concerns(v) || takenBack || inForce && v.Version == from.Version
 	})
-	if isHeld := func(v *Version) bool { return v.forbidden != nil }; isHeld(from) { // a removed key has often written several
+	if isHeld := func(v *Revision) bool { return v.held != nil }; isHeld(from) { // also skip the earlier versions of a removed key
 		if trusted := slices.DeleteFunc(slices.Clone(earlier), isHeld); len(trusted) > 0 {
 			earlier = trusted
 		}
 	}
 	hadVersion := keep(machines, func(m *machine) bool { return candidates(earlier).assign(m).target != nil })
-	v := find(earlier, func(v *Version) bool {
-		same := candidates(slices.DeleteFunc(slices.Clone(earlier), func(other *Version) bool { return other.Mark() != v.Mark() }))
+	v := find(earlier, func(v *Revision) bool {
+		same := candidates(slices.DeleteFunc(slices.Clone(earlier), func(other *Revision) bool { return other.Mark() != v.Mark() }))
 		return v.state == Undecided || !slices.ContainsFunc(hadVersion, func(m *machine) bool { return same.assign(m).target == nil })
 	})
 	switch {
@@ -182,14 +182,14 @@ func (r *Release) before(from *Version, machines []*machine) (*Version, error) {
 }
 
 // Back publishes a result of PlanBack under a new number. A typed window counts only for the first orders.
-func (b *Book) Back(ctx context.Context, r *Release, way WayBack, window batch.Window) (Sent, error) {
+func (b *Book) Back(ctx context.Context, r *Release, rollback Rollback, window batch.Window) (Sent, error) {
 	if err := b.shelf.requireFull(r, "fleet release back"); err != nil {
 		return Sent{}, err
 	}
 	b.client.Urgent = true
-	previous := way.To
+	previous := rollback.To
 	work := *previous.body
-	work.Machines = way.For
+	work.Machines = rollback.For
 	v, err := b.sender.newVersion(ctx, r, previous.Version, &work)
 	if err != nil {
 		return Sent{}, err
@@ -199,9 +199,9 @@ func (b *Book) Back(ctx context.Context, r *Release, way WayBack, window batch.W
 	if previous.author() != v.signer {
 		v.Author = previous.author()
 	}
-	v.TakesBack = max(way.from.TakesBack, previous.TakesBack)
-	if way.from.hidesEarlier() {
-		v.TakesBack = way.from.Mark().Number
+	v.TakesBack = max(rollback.from.TakesBack, previous.TakesBack)
+	if rollback.from.hidesEarlier() {
+		v.TakesBack = rollback.from.Mark().Number
 	}
 	d := newDelivery(v, keep(r.machines, r.withinReach(v, v.selects)))
 	d.renewExpiry(time.Now())

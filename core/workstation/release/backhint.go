@@ -22,8 +22,8 @@ func (h *BackHint) Step(prefix string) remedy.Step {
 	return remedy.Fix(text, append([]string{"release", "back"}, h.Args...)...)
 }
 
-// hintBack returns nil if the version's machines have no way back.
-func (r *Release) hintBack(v *Version) *BackHint {
+// hintBack returns nil if the version's machines have no rollback.
+func (r *Release) hintBack(v *Revision) *BackHint {
 	if !isGood(v) || v.body == nil {
 		return nil
 	}
@@ -36,17 +36,17 @@ func (r *Release) hintBack(v *Version) *BackHint {
 		typed = nil
 		args = args[:1]
 	}
-	way, err := r.planBack(typed)
-	if err != nil || len(machines) == 0 || way.from.Mark() != v.Mark() {
+	rollback, err := r.planBack(typed)
+	if err != nil || len(machines) == 0 || rollback.from.Mark() != v.Mark() {
 		return nil
 	}
-	return &BackHint{From: v.Version, To: way.To.Version, Machines: labelsOf(machines), Args: args}
+	return &BackHint{From: v.Version, To: rollback.To.Version, Machines: labelsOf(machines), Args: args}
 }
 
-// withoutKeepers leaves out the machines that keep a lost version after v, because they have no way back in common with
-// the others. Those that a lost way back has returned stay in the ring. The exceptions are IDs, because a new disk
-// with the same name must not get the version that is taken back.
-func (r *Release) withoutKeepers(ring Selection, v *Version) Selection {
+// withoutKeepers excludes the machines that have a lost version later than v, because they need a different rollback.
+// Machines whose lost version was itself a rollback stay selected. It excludes by ID, so that a new disk with the same name
+// does not get v.
+func (r *Release) withoutKeepers(ring Selection, v *Revision) Selection {
 	machines, _ := ring.choose(r.machines) // setBody has parsed each part
 	var keepers []string
 	for _, m := range machines {
@@ -57,8 +57,8 @@ func (r *Release) withoutKeepers(ring Selection, v *Version) Selection {
 	return ring.without(keepers)
 }
 
-// typable returns a selection for a command line that has the machines of a ring. Their names would not do, because
-// machines that come later would get the version that is taken back.
+// typable returns a selection of a ring's machines that fits on a command line. It prefers labels to names, so that the
+// rollback also applies to machines that join later.
 func (r *Release) typable(ring Selection, machines []*machine) Selection {
 	for _, part := range ring.parts() {
 		if chosen, _ := part.choose(machines); len(chosen) == len(machines) && part.args() != nil {
@@ -81,8 +81,8 @@ func (s machineState) failsAtTarget() bool {
 	return s.failsCheck() && s.target != nil && s.has.Number == s.target.Mark().Number
 }
 
-// blamesTarget reports whether all these machines have the version that they should have, and one fails its check. A
-// later version that has failed has then left nothing to take back.
+// blamesTarget reports whether a rollback of these machines must mean their good version, and not a later failed version.
+// That is so if all of them have their good version, and its health check fails on at least one.
 func (r *Release) blamesTarget(machines []*machine) (fails bool) {
 	all := r.candidates()
 	for _, m := range machines {
@@ -95,9 +95,9 @@ func (r *Release) blamesTarget(machines []*machine) (fails bool) {
 	return fails
 }
 
-// checkOneSuspect returns an error if a person who selects no machines can well mean another version than the last
-// change. That is a later version on pilots, or a version that fails its check while the last change passes.
-func (r *Release) checkOneSuspect(last *Version) error {
+// checkOneSuspect returns an error if a rollback without a selection is ambiguous: pilots have a later version than the last
+// change, or only another version fails its health check.
+func (r *Release) checkOneSuspect(last *Revision) error {
 	if !isGood(last) || r.checkNotHeld(last) != nil {
 		return nil
 	}
@@ -119,7 +119,7 @@ func (r *Release) checkOneSuspect(last *Version) error {
 }
 
 // rollbackStep returns the step that rolls back one version.
-func (r *Release) rollbackStep(v *Version) remedy.Step {
+func (r *Release) rollbackStep(v *Revision) remedy.Step {
 	if back := r.hintBack(v); back != nil {
 		return back.Step("to")
 	}

@@ -11,8 +11,8 @@ import (
 )
 
 // installedRelease is ringRelease after each machine has installed its version. The check fails on the machines in "unhealthy".
-func installedRelease(links, unhealthy string) *Release {
-	r := ringRelease(strings.Split(links, ";")...)
+func installedRelease(revisions, unhealthy string) *Release {
+	r := ringRelease(strings.Split(revisions, ";")...)
 	for _, m := range r.machines {
 		if v := r.candidates().assign(m).target; v != nil {
 			m.report.Has = []wire.MachineRelease{{ReleaseMark: v.Mark(), Unhealthy: strings.Contains(unhealthy, m.Name)}}
@@ -26,8 +26,8 @@ func TestBackDoesNotGuessBetweenTwoVersions(t *testing.T) { // R53
 	const pilotedLast = "v3 good role=kiosk;" + stableAndBeta
 	const beta, stable = "fleet release back till -l ring=beta", "fleet release back till -l role=kiosk --except pilot"
 	for _, c := range []struct {
-		links, unhealthy string
-		hints            []string
+		revisions, unhealthy string
+		hints                []string
 	}{
 		{promotedLast, "", []string{beta, stable}},
 		{promotedLast, "pilot", []string{beta, stable}},
@@ -35,11 +35,11 @@ func TestBackDoesNotGuessBetweenTwoVersions(t *testing.T) { // R53
 		{pilotedLast, "", nil},
 		{pilotedLast, "pilot", nil},
 		{pilotedLast, "stable pilot", nil},
-		{stableAndBeta, "stable", []string{beta}}, // v4 has no way back
+		{stableAndBeta, "stable", []string{beta}}, // v4 has no rollback
 		{stableAndBeta + ";v7 good ring=beta;v8 failed ring=beta;v5 good role=kiosk promotion", "pilot", []string{beta, stable}},
 		{stableAndBeta + ";v7 good ring=beta;v8 unproven ring=beta;v5 good role=kiosk promotion", "pilot", []string{stable}},
 	} {
-		_, err := installedRelease(c.links, c.unhealthy).PlanBack(nil)
+		_, err := installedRelease(c.revisions, c.unhealthy).PlanBack(nil)
 		var hints []string
 		if err != nil {
 			hints = regexp.MustCompile("fleet release back.*").FindAllString(fault.Of(err).Hint, -1)
@@ -50,15 +50,15 @@ func TestBackDoesNotGuessBetweenTwoVersions(t *testing.T) { // R53
 	}
 }
 
-func TestFailingCheckHasWayBackForItsRing(t *testing.T) { // R53
-	for links, want := range map[string]string{
+func TestFailingCheckHasRollbackForItsRing(t *testing.T) { // R53
+	for revisions, want := range map[string]string{
 		stableAndBeta + ";v7 good ring=beta;v5 good role=kiosk promotion": "v5: till -l ring=beta",
 		stableAndBeta + ";v5 good site=north promotion":                   "v4: till --all",
 		"v3 good role=kiosk;v4 good role=kiosk;v5 failed ring=beta":       "v3: till -l role=kiosk",
 		"v4 good role=kiosk": "",
 	} {
 		var sum Summary
-		if err := installedRelease(links, "pilot").summarize(&sum); err != nil {
+		if err := installedRelease(revisions, "pilot").summarize(&sum); err != nil {
 			t.Fatal(err)
 		}
 		got := ""
@@ -68,7 +68,7 @@ func TestFailingCheckHasWayBackForItsRing(t *testing.T) { // R53
 			}
 		}
 		if got != want {
-			t.Errorf("%s: got %q", links, got)
+			t.Errorf("%s: got %q", revisions, got)
 		}
 	}
 }
@@ -93,6 +93,6 @@ func TestFailedRepairDoesNotHideFailingCheck(t *testing.T) { // R53
 	}
 	var sum Summary
 	if err := r.summarize(&sum); err != nil || sum.Counts.Failed != 1 || sum.Machines[1].Back == nil {
-		t.Errorf("want a failed machine with a way back, got %+v, %v", sum.Machines, err)
+		t.Errorf("want a failed machine with a rollback, got %+v, %v", sum.Machines, err)
 	}
 }

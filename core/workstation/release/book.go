@@ -62,7 +62,7 @@ func OpenIfAny(ctx context.Context, client *batch.Client) (*Book, error) {
 	if len(items) > 0 {
 		return Open(ctx, client)
 	}
-	if known, _, _ := readNumbers(client); len(known) == 0 { // a depot that is down or old concerns only those who have releases
+	if known, _, _ := readNumbers(client); len(known) == 0 { // without known releases, ignore a depot that is down or too old
 		return nil, nil
 	}
 	if err != nil {

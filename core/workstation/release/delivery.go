@@ -13,7 +13,7 @@ const orderLife = wire.MaxOrderLife
 
 // delivery says which machines get a version, when, and in which batch. It is plain data.
 type delivery struct {
-	version  *Version
+	version  *Revision
 	body     body // a copy of the version's, with the window and the pacing of these orders
 	machines []*machine
 	// At most one of the next two is set. Without them, the orders form the batch that publishes the version.
@@ -28,11 +28,11 @@ type delivery struct {
 }
 
 // newDelivery returns the batch that publishes a version whose body is open.
-func newDelivery(v *Version, machines []*machine) *delivery {
+func newDelivery(v *Revision, machines []*machine) *delivery {
 	return &delivery{version: v, body: *v.body, machines: machines}
 }
 
-// renewExpiry gives the orders a new expiry time, because that of the first ones may have passed. They keep their --window.
+// renewExpiry gives the orders a new expiry time, because the published time may have passed. They keep their --window.
 func (d *delivery) renewExpiry(now time.Time) {
 	work := &d.body.Work
 	work.Until = time.Time{}
@@ -43,7 +43,7 @@ func (d *delivery) renewExpiry(now time.Time) {
 }
 
 // newCatchUp returns a batch that gives a version to machines that lack it.
-func newCatchUp(v *Version, machines []*machine, now time.Time) *delivery {
+func newCatchUp(v *Revision, machines []*machine, now time.Time) *delivery {
 	d := newDelivery(v, machines)
 	d.catchesUp = true
 	d.renewExpiry(now)
@@ -51,7 +51,7 @@ func newCatchUp(v *Version, machines []*machine, now time.Time) *delivery {
 }
 
 // newRound returns orders for a batch that the plane has.
-func newRound(v *Version, machines []*machine, live *wire.Batch, now time.Time) *delivery {
+func newRound(v *Revision, machines []*machine, live *wire.Batch, now time.Time) *delivery {
 	d := newDelivery(v, machines)
 	d.continues = live
 	d.renewExpiry(now)
@@ -61,7 +61,7 @@ func newRound(v *Version, machines []*machine, live *wire.Batch, now time.Time) 
 // newNotice returns a batch that installs nothing, for machines that have the version with this mark. Its command runs
 // only if the mark removes the release, or if the plane has lied about the machine's version.
 func newNotice(mark wire.ReleaseMark, author, command string, machines []*machine, now time.Time) *delivery {
-	v := &Version{signer: author, body: &body{Work: batch.Work{Argv: []wire.Exact{wire.Exact(command)}, InTurn: true, Release: &mark}}}
+	v := &Revision{signer: author, body: &body{Work: batch.Work{Argv: []wire.Exact{wire.Exact(command)}, InTurn: true, Release: &mark}}}
 	v.header = header{Release: mark.Name, Number: mark.Number}
 	v.Version = mark.Version
 	d := newCatchUp(v, machines, now)
@@ -69,16 +69,16 @@ func newNotice(mark wire.ReleaseMark, author, command string, machines []*machin
 	return d
 }
 
-// suitNewcomers drops the pacing of a batch whose machines have not joined. They serve nobody, so the failure of one need
-// not cancel the others.
+// suitNewcomers drops the pacing if no machine of the batch has joined yet. Such machines are not in service, so one failure
+// need not cancel the other orders.
 func (d *delivery) suitNewcomers() {
 	if !slices.ContainsFunc(d.machines, func(m *machine) bool { return m.report.Admission == nil }) {
 		d.body.Pacing = wire.Pacing{}
 	}
 }
 
-// roundFor returns the round in which machines join a batch with these members. It is a new one, unless they only make
-// the batch larger.
+// roundFor returns the round for further orders in a batch. New machines join a running round. All other orders begin a new
+// round.
 func roundFor(live *wire.Batch, members map[string]bool, machines []*machine) int {
 	goesOn := live.State == wire.BatchActive || live.State == wire.BatchPaused
 	if goesOn && !slices.ContainsFunc(machines, func(m *machine) bool { return members[m.ID] }) {

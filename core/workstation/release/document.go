@@ -84,7 +84,7 @@ func (h header) objectOf(file teamlist.File, signer string) object {
 	return o
 }
 
-// versionDoc has in plain text what a job needs, which cannot open the body.
+// versionDoc is a stored revision. A job cannot decrypt the body, so the fields that it needs are in plain text.
 type versionDoc struct {
 	header
 	Version string `json:"version"` // empty if the release is removed
@@ -102,18 +102,18 @@ type versionDoc struct {
 
 	// MaxFailed is the number of failures that end the version after its canaries have succeeded, or 0.
 	MaxFailed int `json:"max_failed,omitempty"`
-	// LastGood is the number of the latest good link at the time of signing, or 0.
+	// LastGood is the number of the latest good revision at the time of signing, or 0.
 	LastGood int64 `json:"last_good,omitempty"`
-	// Ended has the numbers of the last links that had failed or were cancelled at that time.
+	// Ended has the numbers of the last revisions that had failed or were cancelled at that time.
 	Ended []int64 `json:"ended,omitempty"`
-	// EntryParts is the number of documents with which this link has begun a set of entries.
+	// EntryParts is the number of documents with which this revision has begun a set of entries.
 	EntryParts int `json:"entry_parts,omitempty"`
 	// Guarded means that a limited key has chosen the files, although another key has signed this document.
 	Guarded bool `json:"guarded,omitempty"`
 
 	// Rings is set in an upgraded team, and so are the next two fields. Without it, a good version ends all earlier ones.
 	Rings bool `json:"rings,omitempty"`
-	// Previous is the number of the link before this one, or 0.
+	// Previous is the number of the revision before this one, or 0.
 	Previous int64 `json:"previous,omitempty"`
 	// Scope is a batch.SlowDigest of the selection, which Digest then leaves out. It shows a job which versions have the same ring.
 	Scope []byte `json:"scope,omitempty"`
@@ -131,13 +131,13 @@ type memberFields struct {
 	Reach string `json:"reach,omitempty"`
 	// Only means that the version ends all earlier ones, once it is good.
 	Only bool `json:"only,omitempty"`
-	// Lost has the numbers of missing links that the signer has confirmed.
+	// Lost has the numbers of missing revisions that the signer has confirmed.
 	Lost []int64 `json:"lost,omitempty"`
-	// Promotes is the number of the version to which this link adds its selection, or 0.
+	// Promotes is the number of the version to which this revision adds its selection, or 0.
 	Promotes int64 `json:"promotes,omitempty"`
 	// NoOrders means that no machine lacked the promoted version, so that the promotion needs no proof.
 	NoOrders bool `json:"no_orders,omitempty"`
-	// NewEntries means that this link only replaces the entries of the machines that it selects.
+	// NewEntries means that this revision only replaces the entries of the machines that it selects.
 	NewEntries bool `json:"new_entries,omitempty"`
 }
 
@@ -181,11 +181,11 @@ type signedResult struct {
 	Proof   wire.ResultProof `json:"proof"`
 }
 
-// indexDoc says that the links up to its number were removed on purpose, except for those in Kept.
+// indexDoc says that the revisions up to its number were removed on purpose, except for those in Kept.
 type indexDoc struct {
 	header
 	Kept []int64 `json:"kept"`
-	From int64   `json:"from,omitempty"` // the index excuses no link with a lower number
+	From int64   `json:"from,omitempty"` // the index excuses no revision with a lower number
 	// Lost has the numbers among them that no member has removed, but whose loss a member has accepted.
 	Lost []span `json:"lost,omitempty"`
 }
@@ -207,7 +207,7 @@ type document interface {
 	head() header
 }
 
-// signedDoc is a document whose signature is correct. Nobody has judged the signer.
+// signedDoc is a document with a valid signature. The signer's rights are not checked yet.
 type signedDoc[T document] struct {
 	doc    T
 	signer string // a fingerprint

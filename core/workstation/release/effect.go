@@ -51,11 +51,11 @@ func (r *Release) effectOn(machines []*machine, selection Selection) (e Effect) 
 		gets[m] = true
 		e.Machines = append(e.Machines, fanout.Machine{ID: m.ID, Name: m.label()})
 	}
-	getting, others := map[*Version][]string{}, map[*Version][]string{}
+	getting, others := map[*Revision][]string{}, map[*Revision][]string{}
 	for _, m := range r.machines {
 		v := all.assign(m).target
 		if v != nil && v.body == nil || gets[m] && v != nil && m.has(r.Name).Number > v.Mark().Number { // a job knows only what machines have
-			v = r.version(m.has(r.Name).Number)
+			v = r.revision(m.has(r.Name).Number)
 		}
 		switch {
 		case v == nil || m.isRetired():
@@ -65,7 +65,7 @@ func (r *Release) effectOn(machines []*machine, selection Selection) (e Effect) 
 			others[v] = append(others[v], m.label())
 		}
 	}
-	var oldest *Version
+	var oldest *Revision
 	for _, v := range slices.Backward(r.history()) {
 		e.Others = withGroup(e.Others, v.Version, others[v])
 		if len(getting[v]) == 0 {

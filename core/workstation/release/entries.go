@@ -26,8 +26,8 @@ type eachEntry struct {
 	Digest  string `json:"digest"` // random, because a job sees it
 }
 
-// eachSet has the entries that the versions from one number on share. It reads them only when an order needs them,
-// because they can be large.
+// eachSet is the entries of one --each, which later versions can inherit. They can be large, so they are read only when an
+// order needs them.
 type eachSet struct {
 	shelf   *shelf
 	release *Release
@@ -96,7 +96,7 @@ func (s *eachSet) readEntries(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	if begun := s.release.version(s.Entries); begun != nil && len(docs) < begun.EntryParts {
+	if begun := s.release.revision(s.Entries); begun != nil && len(docs) < begun.EntryParts {
 		return fault.New(fault.Refused, CodeMissing, "the depot lacks entries of %s", begun.Mark()).WithSteps(remedy.Fix("restore the depot, or publish a new version with --each"))
 	}
 	slices.SortFunc(docs, func(x, y signedDoc[entriesDoc]) int { return y.doc.At.Compare(x.doc.At) })
@@ -129,8 +129,8 @@ func (s *eachSet) noteUnknown() {
 	}
 }
 
-// addMissing takes up the entries of a directory that the set lacks, also those for machines that do not exist yet. It returns
-// the archives that differ from those of the set.
+// addMissing adds the directory's entries that the set lacks, including entries for future machines. It returns the
+// directory's archives that differ from the stored entries.
 func (s *eachSet) addMissing(ctx context.Context, dir batch.EachDir) (changed map[string][]byte, _ error) {
 	if err := s.readEntries(ctx); err != nil {
 		return nil, err
@@ -206,7 +206,7 @@ func (s *eachSet) errNoEntry(name string) error {
 		WithSteps(remedy.Fix("to add it", "release", "sync", s.release.Name, "--each", "DIR").WithPlaceholder())
 }
 
-// copyForAdmission returns the copy that a member has sealed before the machine joined. It is all that a job can pass on.
+// copyForAdmission returns the copy that a member sealed before the machine joined. A job cannot seal a new copy.
 func (s *eachSet) copyForAdmission(to batch.EachReceiver) (*wire.OrderEach, error) {
 	tag := copyTag(to.OneTime, to.Name)
 	if each := s.recent[tag]; each != nil && each.Name == s.EachName {

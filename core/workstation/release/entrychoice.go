@@ -12,8 +12,8 @@ import (
 
 // setsFor returns the revisions whose sets can supply a machine's entry for a version, the latest set first. The first set
 // with an entry for the machine wins, so a machine never returns to an earlier secret. m is nil for a future machine.
-func (r *Release) setsFor(v *Version, m *machine) []*Version {
-	sources := []*Version{v}
+func (r *Release) setsFor(v *Revision, m *machine) []*Revision {
+	sources := []*Revision{v}
 	if !r.rings {
 		return sources
 	}
@@ -21,7 +21,7 @@ func (r *Release) setsFor(v *Version, m *machine) []*Version {
 	if m != nil {
 		has = m.has(r.Name)
 	}
-	for _, other := range r.versions {
+	for _, other := range r.revisions {
 		if other.removes() {
 			break
 		}
@@ -29,12 +29,12 @@ func (r *Release) setsFor(v *Version, m *machine) []*Version {
 			sources = append(sources, other)
 		}
 	}
-	slices.SortStableFunc(sources, func(x, y *Version) int { return cmp.Compare(y.Entries, x.Entries) })
-	return slices.CompactFunc(sources, func(x, y *Version) bool { return x.setID == y.setID })
+	slices.SortStableFunc(sources, func(x, y *Revision) int { return cmp.Compare(y.Entries, x.Entries) })
+	return slices.CompactFunc(sources, func(x, y *Revision) bool { return x.setID == y.setID })
 }
 
 // suppliesEntries reports whether a machine can get its entry from v's set when it installs another version.
-func (v *Version) suppliesEntries(installing *Version, has wire.MachineRelease) bool {
+func (v *Revision) suppliesEntries(installing *Revision, has wire.MachineRelease) bool {
 	hasOwnEach := installing.Entries == installing.Number
 	switch {
 	case v.Entries == 0, v.Entries == installing.Entries: // v has no further set
@@ -51,7 +51,7 @@ func (v *Version) suppliesEntries(installing *Version, has wire.MachineRelease) 
 }
 
 // replacesEntriesOf reports whether v gives some machines new entries for a version.
-func (v *Version) replacesEntriesOf(version *Version) bool {
+func (v *Revision) replacesEntriesOf(version *Revision) bool {
 	return v.NewEntries && version.Entries != 0 && v.Entries > version.Entries
 }
 
@@ -67,7 +67,7 @@ const (
 )
 
 // decideSetUse judges one result of setsFor.
-func (r *Release) decideSetUse(source, installing *Version, m *machine) setUse {
+func (r *Release) decideSetUse(source, installing *Revision, m *machine) setUse {
 	forOthers := m != nil && source.NewEntries && !source.selects(m)
 	outOfReach := m != nil && !r.rights.reaches(source.EntriesBy, m.address)
 	isFallback := source.Entries < installing.Entries
@@ -89,21 +89,21 @@ func (r *Release) decideSetUse(source, installing *Version, m *machine) setUse {
 }
 
 // findEntry calls take() with the sets of setsFor, until one has the machine's entry. It returns the number of that entry.
-func (s *sender) findEntry(r *Release, v *Version, m *machine, take func(*eachSet) error) (number int64, missing error) {
-	for _, link := range r.setsFor(v, m) {
-		switch r.decideSetUse(link, v, m) {
+func (s *sender) findEntry(r *Release, v *Revision, m *machine, take func(*eachSet) error) (number int64, missing error) {
+	for _, revision := range r.setsFor(v, m) {
+		switch r.decideSetUse(revision, v, m) {
 		case skipSet:
 		case skipOutOfReach:
 			missing = fault.New(fault.NotFound, batch.CodeNoEntry, "no order, because the entries of %s come from a key that does not count on the machine", r.Name).
 				WithSteps(remedy.Fix("to give it an entry", "release", "sync", r.Name, "--again", m.label(), "--each", "DIR").WithPlaceholder())
 		case supersedeSet:
-			number = max(number, link.Entries)
+			number = max(number, revision.Entries)
 		case stopAtHeldSet:
-			return 0, r.checkEntries(link)
+			return 0, r.checkEntries(revision)
 		case readSet:
-			err := take(s.entriesOf(r, link))
+			err := take(s.entriesOf(r, revision))
 			if fault.CodeOf(err) != batch.CodeNoEntry {
-				return max(number, link.Entries), err
+				return max(number, revision.Entries), err
 			}
 			missing = cmp.Or(missing, err)
 		}

@@ -13,7 +13,7 @@ import (
 
 // entriesFrom stores each set of entries with the usual signer, or with the signer for its number. "-" leaves the set out.
 func (r *Release) entriesFrom(usual string, signers map[int64]string) {
-	for _, v := range r.versions {
+	for _, v := range r.revisions {
 		if v.Entries == 0 {
 			continue
 		}
@@ -66,7 +66,7 @@ func TestWhichSecretMachineGets(t *testing.T) { // R53
 			m = nil
 		}
 		var chosen int64
-		number, err := newSender(nil, nil).findEntry(r, r.version(c.installs), m, func(set *eachSet) error {
+		number, err := newSender(nil, nil).findEntry(r, r.revision(c.installs), m, func(set *eachSet) error {
 			if slices.Contains(c.lacking, set.Entries) {
 				return set.errNoEntry("stable")
 			}

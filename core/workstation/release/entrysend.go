@@ -16,7 +16,7 @@ import (
 )
 
 // eachSource returns the entries for the orders of a version that has entries.
-func (s *sender) eachSource(ctx context.Context, r *Release, v *Version) batch.EachSource {
+func (s *sender) eachSource(ctx context.Context, r *Release, v *Revision) batch.EachSource {
 	if !r.rings {
 		return s.entriesOf(r, v).source(ctx)
 	}
@@ -46,7 +46,7 @@ func (s *sender) eachSource(ctx context.Context, r *Release, v *Version) batch.E
 }
 
 // entryOf returns the archive that the machine with this name gets with a version, or nil.
-func (s *sender) entryOf(ctx context.Context, r *Release, v *Version, name string) (archive []byte, _ error) {
+func (s *sender) entryOf(ctx context.Context, r *Release, v *Revision, name string) (archive []byte, _ error) {
 	_, err := s.findEntry(r, v, r.machineNamed(name), func(set *eachSet) error {
 		if err := set.readEntries(ctx); err != nil {
 			return err
@@ -63,7 +63,7 @@ func (s *sender) entryOf(ctx context.Context, r *Release, v *Version, name strin
 }
 
 // addEntries adds the entries of a directory that a version lacks. It returns an error if a machine has another entry.
-func (s *sender) addEntries(ctx context.Context, r *Release, v *Version, dir batch.EachDir) error {
+func (s *sender) addEntries(ctx context.Context, r *Release, v *Revision, dir batch.EachDir) error {
 	set := s.entriesOf(r, v)
 	others, err := set.addMissing(ctx, dir)
 	if err != nil {
@@ -113,11 +113,11 @@ func (s *sender) storeEntries(ctx context.Context, r *Release) error {
 
 // sealForJobs makes sure that a job's next version reaches the machines with their entries.
 func (s *sender) sealForJobs(ctx context.Context, r *Release, machines []machineState) error {
-	for _, before := range slices.Compact([]*Version{r.history()[0], r.lastGood()}) {
+	for _, before := range slices.Compact([]*Revision{r.history()[0], r.lastGood()}) {
 		if before == nil || before.Entries == 0 || r.checkEntries(before) != nil {
 			continue
 		}
-		next := &Version{versionDoc: versionDoc{header: header{Number: r.head() + 1}, setID: before.setID}}
+		next := &Revision{versionDoc: versionDoc{header: header{Number: r.head() + 1}, setID: before.setID}}
 		if err := s.sealFor(ctx, s.eachSource(ctx, r, next), machines); err != nil {
 			return err
 		}
@@ -125,7 +125,8 @@ func (s *sender) sealForJobs(ctx context.Context, r *Release, machines []machine
 	return s.storeEntries(ctx, r)
 }
 
-// sealFor makes the copies that a job needs for these machines, as far as they may have an entry.
+// sealFor seals each machine's entry for that machine, so that a job can pass it on. It skips machines that may not get an
+// entry.
 func (s *sender) sealFor(ctx context.Context, source batch.EachSource, machines []machineState) error {
 	p := s.shelf.client.Plane
 	for _, m := range machines {

@@ -47,12 +47,12 @@ type evidence struct {
 }
 
 // hasBatch reports whether machines must prove a revision by running its orders.
-func (v *Version) hasBatch() bool { return !v.removes() && !v.NewEntries && !v.NoOrders }
+func (v *Revision) hasBatch() bool { return !v.removes() && !v.NewEntries && !v.NoOrders }
 
-func (v *Version) proofsNeeded() int { return max(v.Canary, 1) }
+func (v *Revision) proofsNeeded() int { return max(v.Canary, 1) }
 
-// maxFailed prefers the body, because older programs leave the value out of the plain text.
-func (v *Version) maxFailed() int {
+// maxFailed returns the version's --max-failed, or 0. Older programs store that value only in the body.
+func (v *Revision) maxFailed() int {
 	if v.body != nil {
 		return v.body.Pacing.MaxFailed
 	}
@@ -61,7 +61,7 @@ func (v *Version) maxFailed() int {
 
 // provingOrders returns the IDs of the orders whose results count in this round of a version's batch. A retry normally
 // starts the proof again. The first round still counts if nothing could have ended it.
-func (v *Version) provingOrders(round int) []string {
+func (v *Revision) provingOrders(round int) []string {
 	ids := []string{batch.OrderID(v.batchID(), round)}
 	canFail := v.Canary > 0 || v.maxFailed() > 0
 	if !canFail && !v.verdict.saysEnded() {

@@ -35,7 +35,7 @@ func (f facts) wasProved() bool { return f.canariesSucceeded || f.recordedGood }
 type inquiry struct {
 	evidence
 	r *Release
-	v *Version
+	v *Revision
 }
 
 func (q inquiry) facts() facts {
@@ -138,7 +138,7 @@ func (q inquiry) failureSigned(proved bool) bool {
 }
 
 // isEndedBy reports whether the signed results of one round end a version, by the pacing that its author has signed.
-func (v *Version) isEndedBy(signed results, round int, proved bool) bool {
+func (v *Revision) isEndedBy(signed results, round int, proved bool) bool {
 	retriesCanaries := round > 0 && signed.successes() < v.Canary
 	if !proved || retriesCanaries {
 		return signed.failures() > 0 // one failed canary is enough
@@ -170,7 +170,7 @@ func (q inquiry) endHidden() bool {
 		return false // the batch or the job's verdict shows what has happened
 	}
 	lastVerdict := later(q.v.verdict.signedAt(), q.v.claim.signedAt())
-	return slices.ContainsFunc(q.r.versions, func(other *Version) bool {
+	return slices.ContainsFunc(q.r.revisions, func(other *Revision) bool {
 		isLater := other.Number > lastVerdict.UnixMilli()
 		return isLater && slices.Contains(other.Ended, q.v.Number) && q.mayReportEnd(other.signer)
 	})
@@ -184,7 +184,7 @@ func (q inquiry) mayReportEnd(signer string) bool {
 
 func (q inquiry) proofLost() bool {
 	v := q.v
-	namedAsGood := slices.ContainsFunc(q.r.versions, func(other *Version) bool { return other.LastGood == v.Number })
+	namedAsGood := slices.ContainsFunc(q.r.revisions, func(other *Revision) bool { return other.LastGood == v.Number })
 	installations := len(keep(q.r.machines, func(m *machine) bool { return m.has(v.Release).Number == v.Mark().Number }))
 	switch {
 	case q.memberHasEnded(): // the version is being retried, and needs new proof anyway

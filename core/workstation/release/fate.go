@@ -11,8 +11,8 @@ import (
 )
 
 // fateOf says what has become of a version that a command has sent, or returns "". v is nil if it was removed.
-func (r *Release) fateOf(mark wire.ReleaseMark, v *Version) string {
-	good := slices.DeleteFunc(r.inForce(), func(v *Version) bool { return !isGood(v) })
+func (r *Release) fateOf(mark wire.ReleaseMark, v *Revision) string {
+	good := slices.DeleteFunc(r.inForce(), func(v *Revision) bool { return !isGood(v) })
 	switch {
 	case r.latest() == nil, !r.isComplete():
 		return ""
@@ -40,7 +40,7 @@ func (r *Release) fateOf(mark wire.ReleaseMark, v *Version) string {
 		fallback = "their last good version"
 	}
 	switch {
-	case slices.ContainsFunc(r.fallbacksOf(v), func(earlier *Version) bool { return !isGood(earlier) || r.checkAfterGaps(earlier) != nil }):
+	case slices.ContainsFunc(r.fallbacksOf(v), func(earlier *Revision) bool { return !isGood(earlier) || r.checkAfterGaps(earlier) != nil }):
 		return fmt.Sprintf("%s %s, and an earlier version is lost or undecided; a full member sees the next step with: fleet", what, StateWords(v.state))
 	case v.batch != nil && v.batch.Counts.Succeeded > 0:
 		return fmt.Sprintf("%s %s, but some machines have it; to return them to %s: fleet release back %s", what, StateWords(v.state), fallback, r.Name)
@@ -48,9 +48,9 @@ func (r *Release) fateOf(mark wire.ReleaseMark, v *Version) string {
 	return fmt.Sprintf("%s %s; machines that return or come later get %s", what, StateWords(v.state), fallback)
 }
 
-// fallbacksOf returns the versions that the machines of an ended version should have. A job cannot read selections, so it
-// gets all versions in force back to the last one of the same ring.
-func (r *Release) fallbacksOf(ended *Version) (list []*Version) {
+// fallbacksOf returns the versions that machines get instead of a failed or cancelled version. A job cannot read selections,
+// so its result has all versions in force down to the latest version of the same ring.
+func (r *Release) fallbacksOf(ended *Revision) (list []*Revision) {
 	all := r.candidates()
 	for _, v := range r.inForce() {
 		if ended.body == nil || slices.ContainsFunc(r.machines, func(m *machine) bool { return ended.selects(m) && all.assign(m).target == v }) {
@@ -81,7 +81,7 @@ func StateWords(state string) string {
 // CodeUndecided is the code of the error for a version that needs a member's decision.
 const CodeUndecided = "release_undecided"
 
-func undecidedError(v *Version) *fault.Error {
+func undecidedError(v *Revision) *fault.Error {
 	if v.base != nil && v.base.state == Undecided {
 		v = v.base
 	}

@@ -100,7 +100,7 @@ func writeScripts(work batch.Work, dir string) error {
 	return nil
 }
 
-func (b *Book) writeFiles(ctx context.Context, v *Version, dir string) error {
+func (b *Book) writeFiles(ctx context.Context, v *Revision, dir string) error {
 	if v.Files == 0 {
 		return nil
 	}
@@ -112,7 +112,7 @@ func (b *Book) writeFiles(ctx context.Context, v *Version, dir string) error {
 }
 
 // writeEntries writes the entry that each machine gets with a version, in the form that --each reads.
-func (b *Book) writeEntries(ctx context.Context, r *Release, v *Version, dir string) error {
+func (b *Book) writeEntries(ctx context.Context, r *Release, v *Revision, dir string) error {
 	own := b.sender.entriesOf(r, v)
 	if err := cmp.Or(r.checkEntries(v), own.readEntries(ctx), os.Mkdir(filepath.Join(dir, "each"), 0o700)); err != nil {
 		return err
@@ -141,7 +141,7 @@ func unpackEntry(archive []byte, parent, path string) error {
 		return err
 	}
 	top, err := os.ReadDir(scratch)
-	if err != nil || len(top) != 1 || top[0].Type()&fs.ModeSymlink != 0 { // a later --each would follow the link
+	if err != nil || len(top) != 1 || top[0].Type()&fs.ModeSymlink != 0 { // a later --each would follow the symlink
 		return cmp.Or(err, errors.New("it is not one file or directory"))
 	}
 	return os.Rename(filepath.Join(scratch, top[0].Name()), path)

@@ -9,10 +9,10 @@ import (
 	"fleet.example/fleet/core/protocol/teamlist"
 )
 
-// CodeHeld is the code of the error for a version for which no member signs.
+// CodeHeld is the code of the error for a held version: see checkNotHeld.
 const CodeHeld = "release_held"
 
-func heldError(v *Version, format string, args ...any) *fault.Error {
+func heldError(v *Revision, format string, args ...any) *fault.Error {
 	return fault.New(fault.Refused, CodeHeld, "%s is held, because %s", v.Mark(), fmt.Sprintf(format, args...)).
 		WithSteps(
 			remedy.Fix("if you trust that version", "release", "keep", v.Release).AsAdmin(),
@@ -21,7 +21,7 @@ func heldError(v *Version, format string, args ...any) *fault.Error {
 }
 
 // setBody gives a version its decrypted body, and notes whether the version is damaged or held.
-func (r *Release) setBody(v *Version, opened body) {
+func (r *Release) setBody(v *Revision, opened body) {
 	if v.Promotes != 0 {
 		r.setPromotion(v, opened)
 		return
@@ -40,11 +40,11 @@ func (r *Release) setBody(v *Version, opened body) {
 	}
 	v.body = &opened
 	v.selects = r.withinReach(v, matches)
-	v.forbidden = r.confineToAuthor(v)
+	v.held = r.confineToAuthor(v)
 }
 
 // isConsistentWith reports whether a body has a command, and agrees with its document on whether there are files.
-func (w body) isConsistentWith(v *Version) bool {
+func (w body) isConsistentWith(v *Revision) bool {
 	namesFiles := len(w.Work.Files) > 0
 	hasArchive := w.Files != nil
 	hasPieces := v.Files != 0
@@ -53,7 +53,7 @@ func (w body) isConsistentWith(v *Version) bool {
 
 // confineToAuthor applies the author's present limits to the work of a version, as a machine would. Otherwise a member who
 // signs the orders would lend her rights to a job. It returns why the version is held, or nil.
-func (r *Release) confineToAuthor(v *Version) error {
+func (r *Release) confineToAuthor(v *Revision) error {
 	key, listed := teamlist.FindKey(r.rights.keys, v.author())
 	if !listed {
 		return heldError(v, "the key of %s that published it was removed", r.rights.personOf(v.author()))
@@ -69,8 +69,8 @@ func (r *Release) confineToAuthor(v *Version) error {
 	return nil
 }
 
-// checkStillFull returns an error if a link needs a full member, and its signer is none any more.
-func (r *Release) checkStillFull(v *Version) error {
+// checkStillFull returns an error if only a full member may sign a revision, and its signer is no longer a full member.
+func (r *Release) checkStillFull(v *Revision) error {
 	signsForAnother := v.Author != "" || v.Reach != ""
 	changesRings := v.Only || v.Promotes != 0
 	needsMember := signsForAnother || changesRings || v.NewEntries
@@ -81,16 +81,16 @@ func (r *Release) checkStillFull(v *Version) error {
 }
 
 // withinReach narrows a version's selection to the machines that its first author reaches.
-func (r *Release) withinReach(v *Version, matches func(*machine) bool) func(*machine) bool {
+func (r *Release) withinReach(v *Revision, matches func(*machine) bool) func(*machine) bool {
 	origin := v.origin()
 	return func(m *machine) bool { return matches(m) && r.rights.reaches(origin, m.address) }
 }
 
 // checkPublisher returns an error unless the key that has published a version could sign its orders today.
-func (v *Version) checkPublisher() error { return cmp.Or(v.unreadable, v.forbidden) }
+func (v *Revision) checkPublisher() error { return cmp.Or(v.unreadable, v.held) }
 
 // checkEntries returns an error if a key has added entries that it could not add today. It needs only their names.
-func (r *Release) checkEntries(v *Version) error {
+func (r *Release) checkEntries(v *Revision) error {
 	if v.Entries == 0 {
 		return nil
 	}
@@ -104,7 +104,7 @@ func (r *Release) checkEntries(v *Version) error {
 
 // checkNotHeld returns an error if a version is held: its work, its verdict or its entries rely on a key that has lost the
 // right to write them. No member signs orders for a held version.
-func (r *Release) checkNotHeld(v *Version) error {
+func (r *Release) checkNotHeld(v *Revision) error {
 	if err := v.checkPublisher(); err != nil {
 		return err
 	}
@@ -114,9 +114,9 @@ func (r *Release) checkNotHeld(v *Version) error {
 	if v.base != nil {
 		return r.checkNotHeld(v.base)
 	}
-	for _, link := range r.versions {
-		if link.replacesEntriesOf(v) && cmp.Or(link.forbidden, r.checkEntries(link)) != nil {
-			return heldError(v, "some entries come from a key of %s that was removed or narrowed", r.rights.personOf(link.signer))
+	for _, revision := range r.revisions {
+		if revision.replacesEntriesOf(v) && cmp.Or(revision.held, r.checkEntries(revision)) != nil {
+			return heldError(v, "some entries come from a key of %s that was removed or narrowed", r.rights.personOf(revision.signer))
 		}
 	}
 	return r.checkEntries(v)

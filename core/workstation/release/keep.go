@@ -15,19 +15,19 @@ import (
 	"fleet.example/fleet/core/workstation/operator"
 )
 
-// relied returns the links that machines get now, or after one step back, and those whose entries they can get.
-func (r *Release) relied() []*Version {
-	whole := r.needed(fewestGood)
-	sets := r.neededSets(whole)
-	return slices.DeleteFunc(slices.Clone(r.versions), func(v *Version) bool {
+// inUse returns the revisions that machines get now or after one rollback, and the revisions that supply their entries.
+func (r *Release) inUse() []*Revision {
+	withFiles := r.needed(fewestGood)
+	sets := r.neededSets(withFiles)
+	return slices.DeleteFunc(slices.Clone(r.revisions), func(v *Revision) bool {
 		ownsSet := sets[v.Number] && isGood(v) && r.rights.wasFull(v.EntriesBy)
-		return !slices.Contains(whole, v) && !v.NewEntries && !ownsSet
+		return !slices.Contains(withFiles, v) && !v.NewEntries && !ownsSet
 	})
 }
 
-// toKeep returns the links that are held or undecided.
-func (r *Release) toKeep() []*Version {
-	return slices.DeleteFunc(r.relied(), func(v *Version) bool {
+// toKeep returns the revisions that are held or undecided.
+func (r *Release) toKeep() []*Revision {
+	return slices.DeleteFunc(r.inUse(), func(v *Revision) bool {
 		if r.checkNotHeld(v) != nil {
 			return v.unreadable != nil && !slices.Contains(r.inForce(), v)
 		}
@@ -35,8 +35,8 @@ func (r *Release) toKeep() []*Version {
 	})
 }
 
-// WhyHeld returns the reasons for which the versions of a release are held or undecided. It fails if Keep cannot lift them.
-func (b *Book) WhyHeld(r *Release) (reasons []string, err error) {
+// ReasonsToKeep describes each held or undecided version. It returns an error if the caller cannot keep all of them.
+func (b *Book) ReasonsToKeep(r *Release) (reasons []string, err error) {
 	if err := cmp.Or(r.checkComplete(), b.shelf.requireFull(r, "fleet release keep")); err != nil {
 		return nil, err
 	}
@@ -85,25 +85,25 @@ func quoteCommand(w batch.Work) string {
 	return printable.Shell(words...)
 }
 
-// Keep lifts what WhyHeld has returned. It then restores the checks and the waiting orders of these versions.
+// Keep accepts the versions that ReasonsToKeep has described. It then restores their health checks and waiting orders.
 func (b *Book) Keep(ctx context.Context, r *Release) ([]Step, error) {
-	links := r.toKeep()
-	for _, v := range links {
-		followsBase := v.base != nil && slices.Contains(links, v.base) && v.batch == nil
+	revisions := r.toKeep()
+	for _, v := range revisions {
+		followsBase := v.base != nil && slices.Contains(revisions, v.base) && v.batch == nil
 		if v.state == Undecided && v.canBeKept() && !followsBase {
 			if err := b.shelf.signVerdict(ctx, r, v, verdictDoc{State: Good, Decided: true}); err != nil {
 				return nil, err
 			}
 		}
 	}
-	return b.adopt(ctx, r, links, nil)
+	return b.adopt(ctx, r, revisions, nil)
 }
 
-// adopt signs these links anew, as far as they rely on keys that have ended or are leaving.
-func (b *Book) adopt(ctx context.Context, r *Release, links []*Version, leaving []string) ([]Step, error) {
+// adopt signs, with the caller's key, each part of these revisions that relies on a former or leaving key.
+func (b *Book) adopt(ctx context.Context, r *Release, revisions []*Revision, leaving []string) ([]Step, error) {
 	kept := map[int64]bool{}
-	for _, v := range links {
-		changesAuthor := v.forbidden != nil || v.isBy(leaving)
+	for _, v := range revisions {
+		changesAuthor := v.held != nil || v.isBy(leaving)
 		if err := b.adoptVerdict(ctx, r, v, changesAuthor, leaving); err != nil {
 			return nil, err
 		}
@@ -137,13 +137,14 @@ func (b *Book) adopt(ctx context.Context, r *Release, links []*Version, leaving 
 	return fresh.Sync(ctx, Sync{kept: kept})
 }
 
-// isBy reports whether one of these keys has signed a link, or has written its work.
-func (v *Version) isBy(keys []string) bool {
+// isBy reports whether one of these keys has signed a revision, or has written its work.
+func (v *Revision) isBy(keys []string) bool {
 	return slices.Contains(keys, v.signer) || slices.Contains(keys, v.Author)
 }
 
-// adoptVerdict makes sure that a member who stays has signed a link's state. A job's verdict ends with the job's document.
-func (b *Book) adoptVerdict(ctx context.Context, r *Release, v *Version, changesAuthor bool, leaving []string) error {
+// adoptVerdict records a revision's state if its verdict is about to become invalid. That happens when the verdict's signer
+// leaves, and for a job's verdict also when the version gets a new author.
+func (b *Book) adoptVerdict(ctx context.Context, r *Release, v *Revision, changesAuthor bool, leaving []string) error {
 	if !v.hasBatch() || v.state != Good && v.state != Failed {
 		return nil
 	}
@@ -160,7 +161,7 @@ func (b *Book) adoptVerdict(ctx context.Context, r *Release, v *Version, changes
 }
 
 // adoptDocument signs the document that the person was shown, and removes the former signatures.
-func (b *Book) adoptDocument(ctx context.Context, r *Release, v *Version) error {
+func (b *Book) adoptDocument(ctx context.Context, r *Release, v *Revision) error {
 	former := r.objectsOf(kindVersion, v.Number)
 	doc := v.versionDoc
 	doc.Author, doc.Reach = "", v.origin()
@@ -172,7 +173,7 @@ func (b *Book) adoptDocument(ctx context.Context, r *Release, v *Version) error 
 	return b.shelf.remove(ctx, r, slices.DeleteFunc(former, func(o object) bool { return o == written }))
 }
 
-func (b *Book) adoptEntries(ctx context.Context, r *Release, v *Version, leaving []string) error {
+func (b *Book) adoptEntries(ctx context.Context, r *Release, v *Revision, leaving []string) error {
 	for _, o := range slices.Clone(r.objects) {
 		signer := r.rights.signerOf(o)
 		stays := r.rights.mayAddEntries(signer, r.Name) && !slices.Contains(leaving, signer)
@@ -201,7 +202,7 @@ func (b *Book) adoptEntries(ctx context.Context, r *Release, v *Version, leaving
 // cancelled the batch. Otherwise it only decides about an undecided version. It reports whether the version is cancelled now.
 func (b *Book) SignCancel(ctx context.Context, live *wire.Batch, cancelled bool) (bool, error) {
 	r := b.Release(live.About.Release.Name)
-	v := find(r.history(), func(v *Version) bool { return v.batchID() == live.ID && v.Submitter == live.Submitter })
+	v := find(r.history(), func(v *Revision) bool { return v.batchID() == live.ID && v.Submitter == live.Submitter })
 	switch {
 	case v == nil, v.state == Failed:
 		return false, nil

@@ -12,7 +12,7 @@ import (
 // This file is about the machines that keep a version or an entry after a member has accepted its loss.
 
 // keepsLost reports whether a machine has a lost version, and no later version has taken its place. target can be nil.
-func (r *Release) keepsLost(m *machine, target *Version) bool {
+func (r *Release) keepsLost(m *machine, target *Revision) bool {
 	has := m.has(r.Name).Number
 	return r.isLost(has) && has > r.floor() && (target == nil || has > target.Mark().Number)
 }
@@ -50,8 +50,8 @@ func (r *Release) checkNotAllLost() error {
 		)
 }
 
-// entryOn returns the highest number that a machine's entry can have. An old agent reports none, and its lost version can
-// have brought a new entry.
+// entryOn returns the highest number that a machine's entry can have. An old agent does not report that number, so fleet
+// assumes that a lost version brought a new entry.
 func (r *Release) entryOn(m *machine) int64 {
 	has := m.has(r.Name)
 	if has.Entry == 0 && r.isLost(has.Number) {
@@ -60,14 +60,13 @@ func (r *Release) entryOn(m *machine) int64 {
 	return has.Entry
 }
 
-// needsLostEach reports whether a machine keeps a lost version with a lost entry, and this version, which can be nil, has
-// no entries at all.
-func (r *Release) needsLostEach(m *machine, v *Version) bool {
+// needsLostEach reports whether v would run without the secret that a machine got with a lost version. v can be nil.
+func (r *Release) needsLostEach(m *machine, v *Revision) bool {
 	return (v == nil || v.Entries == 0) && r.keepsLost(m, nil) && r.isLost(m.has(r.Name).Entry)
 }
 
 // checkEachNotLost returns an error if a new version lacks entries only because the depot has lost them.
-func (r *Release) checkEachNotLost(v *Version, machines []*machine) error {
+func (r *Release) checkEachNotLost(v *Revision, machines []*machine) error {
 	needing := keep(machines, func(m *machine) bool { return r.needsLostEach(m, v) })
 	if len(needing) == 0 {
 		return nil
@@ -82,14 +81,14 @@ func (r *Release) hasLostEntry(m machineState) bool {
 	if m.target == nil || m.target.Entries == 0 || !r.isLost(r.entryOn(m.machine)) {
 		return false
 	}
-	return find(r.setsFor(m.target, m.machine), func(v *Version) bool {
+	return find(r.setsFor(m.target, m.machine), func(v *Revision) bool {
 		return v.Entries > r.entryOn(m.machine) && (!v.NewEntries || v.selects(m.machine))
 	}) == nil
 }
 
 // mayLackPromotion reports whether a lost promotion can explain why a machine has a later version than it should have.
 func (r *Release) mayLackPromotion(m machineState) bool {
-	v := r.version(m.has.Number)
+	v := r.revision(m.has.Number)
 	if v == nil || m.target == nil || v.Number <= m.target.Mark().Number {
 		return false
 	}
@@ -97,19 +96,19 @@ func (r *Release) mayLackPromotion(m machineState) bool {
 	return slices.ContainsFunc(r.lostSpans(), isLater) && v == r.lastNamed(v.Version) && v.TakesBack == 0 && r.checkPromotable(v) == nil
 }
 
-// lostVersionOf returns what stands for a machine's lost version on the way back.
-func (r *Release) lostVersionOf(m *machine) *Version {
+// lostVersionOf returns a placeholder for a machine's lost version, from which a rollback can start.
+func (r *Release) lostVersionOf(m *machine) *Revision {
 	has := m.has(r.Name)
-	return &Version{versionDoc: versionDoc{header: header{Release: r.Name, Number: has.Number}, Version: view.Clean(has.Version)}}
+	return &Revision{versionDoc: versionDoc{header: header{Release: r.Name, Number: has.Number}, Version: view.Clean(has.Version)}}
 }
 
-// hasLostBack reports whether a lost link has returned a machine to a version before its target, which can be nil.
-func (r *Release) hasLostBack(m *machine, target *Version) bool {
+// hasLostBack reports whether the depot has lost the rollback that took a machine away from its target. target can be nil.
+func (r *Release) hasLostBack(m *machine, target *Revision) bool {
 	name := m.has(r.Name).Version
 	if target == nil || target.TakesBack != 0 || target.Version == name || !r.keepsLost(m, target) {
 		return false
 	}
-	return find(r.history(), func(v *Version) bool {
+	return find(r.history(), func(v *Revision) bool {
 		return v.Version == name && v.hidesEarlier() && v.Mark().Number < target.Mark().Number
 	}) != nil
 }
@@ -121,9 +120,9 @@ type LostBack struct {
 	Repeats  []*BackHint // for the whole ring, and for these machines alone, because the selection is lost too
 }
 
-// findLostBack returns the first lost way back that nobody has repeated, or nil.
+// findLostBack returns the first lost rollback that nobody has repeated, or nil.
 func (r *Release) findLostBack(machines []machineState) *LostBack {
-	var from *Version
+	var from *Revision
 	var names []string
 	for _, m := range machines {
 		if r.hasLostBack(m.machine, m.target) && !standing.IsOpen(m.Order) && (from == nil || from == m.target) {
@@ -145,16 +144,16 @@ func (r *Release) findLostBack(machines []machineState) *LostBack {
 	return lost
 }
 
-// hintBackByName returns nil if these machines have no common way back.
+// hintBackByName returns nil if these machines have no common rollback.
 func (r *Release) hintBackByName(names ...string) *BackHint {
-	way, err := r.planBack(&Selection{Names: names})
+	rollback, err := r.planBack(&Selection{Names: names})
 	if err != nil {
 		return nil
 	}
-	return &BackHint{From: way.from.Version, To: way.To.Version, Machines: way.For.Names, Args: append([]string{r.Name}, way.For.Names...)}
+	return &BackHint{From: rollback.from.Version, To: rollback.To.Version, Machines: rollback.For.Names, Args: append([]string{r.Name}, rollback.For.Names...)}
 }
 
-// hintBackFromLost returns nil if the machines of one lost version have no way back to another version.
+// hintBackFromLost returns nil if the machines of one lost version have no rollback to another version.
 func (r *Release) hintBackFromLost(machines ...*machine) *BackHint {
 	has := machines[0].has(r.Name)
 	back := r.hintBackByName(labelsOf(machines)...)
@@ -165,17 +164,17 @@ func (r *Release) hintBackFromLost(machines ...*machine) *BackHint {
 	return back
 }
 
-// checkLatestNotLost returns an error if fleet release back without a selection could mean a lost version, or would take
-// it from a machine. Repeating a lost way back is no such case.
-func (r *Release) checkLatestNotLost(way WayBack) error {
+// checkLatestNotLost returns an error if a rollback without a selection could mean a lost version, or would replace a lost
+// version on a machine. It allows repeating a lost rollback.
+func (r *Release) checkLatestNotLost(rollback Rollback) error {
 	all := r.candidates()
-	returning, _ := way.For.choose(r.machines) // setBody has parsed each part
+	returning, _ := rollback.For.choose(r.machines) // setBody has parsed each part
 	for _, m := range r.machines {
 		has := m.has(r.Name)
-		if !r.keepsLost(m, all.assign(m).target) || has.Version == way.To.Version {
+		if !r.keepsLost(m, all.assign(m).target) || has.Version == rollback.To.Version {
 			continue
 		}
-		if has.Number < way.from.Number && !slices.Contains(returning, m) {
+		if has.Number < rollback.from.Number && !slices.Contains(returning, m) {
 			continue
 		}
 		same := keep(r.machines, func(other *machine) bool { return other.has(r.Name).Number == has.Number })
@@ -184,12 +183,12 @@ func (r *Release) checkLatestNotLost(way WayBack) error {
 			first = back.Step("to")
 		}
 		return fault.Usagef("%s has %s, which the depot has lost, so name the machines that go back", m.label(), view.Clean(has.String())).
-			WithSteps(first, r.rollbackStep(way.from))
+			WithSteps(first, r.rollbackStep(rollback.from))
 	}
 	return nil
 }
 
-// checkNoKeeper returns an error if one of these machines has only a lost version, and so no way back.
+// checkNoKeeper returns an error if one of these machines has only a lost version, and so no rollback.
 func (r *Release) checkNoKeeper(machines []*machine) error {
 	for _, m := range r.keepersOfLost() {
 		if slices.Contains(machines, m) {

@@ -20,17 +20,18 @@ type departure struct {
 	forgets bool // no version selects it, so it drops the release and its check
 }
 
-// planDepartures decides which waiting orders and checks end. It relies only on a release that is complete and readable.
+// planDepartures finds the machines that versions no longer select. It returns nothing unless the release is complete and
+// readable.
 func (r *Release) planDepartures(opts Sync) (list []departure) {
 	all := r.candidates()
-	if !r.rings || !r.exists() || !r.isComplete() || find(all, func(v *Version) bool { return errors.Is(v.unreadable, errNoTeamKey) }) != nil {
+	if !r.rings || !r.exists() || !r.isComplete() || find(all, func(v *Revision) bool { return errors.Is(v.unreadable, errNoTeamKey) }) != nil {
 		return nil
 	}
-	if floor := r.version(r.floor()); floor != nil && (!isGood(floor) || r.trustOf(floor.signer) != full) {
+	if floor := r.revision(r.floor()); floor != nil && (!isGood(floor) || r.trustOf(floor.signer) != full) {
 		all = r.history() // only a member takes machines out of a release
 	}
 	for _, m := range r.machines {
-		known := cmp.Or(all.assign(m).target, r.version(m.has(r.Name).Number)) // a lost version before it does not matter
+		known := cmp.Or(all.assign(m).target, r.revision(m.has(r.Name).Number)) // only a gap after this version matters
 		if !opts.concerns(m) || m.isRetired() || r.checkAfterGaps(known) != nil {
 			continue
 		}
@@ -40,7 +41,7 @@ func (r *Release) planDepartures(opts Sync) (list []departure) {
 			if o.Release.Removes() { // a machine that belongs again stays
 				return !belongs || o.Release.Number != m.has(r.Name).Number
 			}
-			return belongs && find(r.versions, func(v *Version) bool { return v.Mark() == *o.Release && v.selects(m) }) != nil
+			return belongs && find(r.revisions, func(v *Revision) bool { return v.Mark() == *o.Release && v.selects(m) }) != nil
 		})
 		told := slices.ContainsFunc(slices.Concat(m.report.Orders, m.report.Repeats), func(o wire.OrderRecord) bool {
 			removes := o.Release != nil && o.Release.Name == r.Name && o.Release.Removes()
@@ -54,7 +55,8 @@ func (r *Release) planDepartures(opts Sync) (list []departure) {
 	return list
 }
 
-// leave carries out planDepartures. A machine forgets the release under the number that it has, so that it can belong again.
+// leave carries out planDepartures. The order to forget a release has the number of the installed version, so that the
+// machine accepts that version again if it rejoins.
 func (b *Book) leave(ctx context.Context, r *Release, opts Sync) (steps []Step, _ error) {
 	var cancelled []string
 	forgetting := map[int64][]*machine{}

@@ -13,8 +13,8 @@ import (
 // maxLeftOut limits the names that NoteLeftOut collects from the plane.
 const maxLeftOut = 100_000
 
-// NoteLeftOut names the machines that a selection has by the plane's names and labels, and not by the signed ones. It
-// only informs, so it ignores errors.
+// NoteLeftOut warns about machines that match a selection at the plane, but not by the team's signed names and labels. It
+// ignores errors.
 func (b *Book) NoteLeftOut(ctx context.Context, name string, s Selection) {
 	machines := b.Release(name).machines
 	chosen, _ := s.choose(machines)
@@ -45,7 +45,7 @@ func (b *Book) NoteLeftOutOfRings(ctx context.Context, name string) {
 	r := b.Release(name)
 	versions := r.inForce()
 	if len(versions) == 0 && r.exists() {
-		versions = []*Version{r.latest()}
+		versions = []*Revision{r.latest()}
 	}
 	var parts []Selection
 	for _, v := range versions {

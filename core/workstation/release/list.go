@@ -26,7 +26,7 @@ type Summary struct {
 	Unselected Counts `json:"-"`
 	// BackTo is the version to which fleet release back would return. It is empty if that command would refuse.
 	BackTo string `json:"back_to,omitempty"`
-	// BackArgs has the arguments of fleet release back for the first machine with RemedyBack. It is nil if there is no way back.
+	// BackArgs has the arguments of fleet release back for the first machine with RemedyBack. It is nil if there is no rollback.
 	BackArgs []string `json:"-"`
 	// LostBack is nil unless a member should repeat a fleet release back.
 	LostBack *LostBack `json:"-"`
@@ -109,7 +109,7 @@ type MachineSummary struct {
 	FailsCheck bool `json:"-"`
 	// Windowed is the order that is on its way, if that waits for its window.
 	Windowed *wire.OrderRecord `json:"-"`
-	// Back takes back the version whose check fails on the machine. It is nil without such a version or a way back.
+	// Back takes back the version whose check fails on the machine. It is nil without such a version or a rollback.
 	Back *BackHint `json:"-"`
 	wire.MachineRef
 }
@@ -182,11 +182,11 @@ func (r *Release) summarize(sum *Summary) (problem error) {
 		sum.BackTo = back.To.Version
 	}
 	sum.LostBack = r.findLostBack(machines)
-	counts := map[*Version]*Counts{}
+	counts := map[*Revision]*Counts{}
 	for _, v := range r.inForce() {
 		counts[v] = new(Counts)
 	}
-	backHints := map[*Version]*BackHint{}
+	backHints := map[*Revision]*BackHint{}
 	for _, m := range machines {
 		ring := cmp.Or(m.target, m.latest)
 		if counts[ring] == nil {
@@ -212,7 +212,7 @@ func (r *Release) summarize(sum *Summary) (problem error) {
 		sum.Machines = append(sum.Machines, described)
 	}
 	if i := slices.IndexFunc(sum.Machines, func(m MachineSummary) bool { return m.Remedy == RemedyBack }); i >= 0 {
-		sum.BackArgs = r.wayBack(sum.Machines[i].Name)
+		sum.BackArgs = r.rollbackArgs(sum.Machines[i].Name)
 		if sum.BackTo != "" && sum.Latest.State != Good && sum.Latest.State != Unproven && sum.Machines[i].State == standing.Failed {
 			sum.BackArgs = []string{r.Name} // one command for all machines of the bad version
 		}
@@ -223,7 +223,7 @@ func (r *Release) summarize(sum *Summary) (problem error) {
 			err := r.checkUsable(v)
 			code := fault.CodeOf(err)
 			if (code == CodeHeld || code == CodeUndecided) && *counts[v] == (Counts{}) && v != r.latest() {
-				continue // later versions have all its machines, so it holds up nothing
+				continue // later versions have all its machines, so it blocks nothing
 			}
 			if code == CodeHeld {
 				sum.Held = cmp.Or(sum.Held, err.Error())
@@ -259,8 +259,8 @@ func (r *Release) remedyFor(m machineState) string {
 	return RemedyBack
 }
 
-// wayBack returns the arguments with which fleet release back works for this machine, or nil.
-func (r *Release) wayBack(machine string) []string {
+// rollbackArgs returns the arguments with which fleet release back works for this machine, or nil.
+func (r *Release) rollbackArgs(machine string) []string {
 	if _, err := r.PlanBack(&Selection{Names: []string{machine}}); err == nil {
 		return []string{r.Name, machine}
 	}
@@ -292,7 +292,7 @@ func (s machineState) describe() MachineSummary {
 	return sum
 }
 
-func (r *Release) describe(v *Version) *VersionSummary {
+func (r *Release) describe(v *Revision) *VersionSummary {
 	if v == nil {
 		return nil
 	}

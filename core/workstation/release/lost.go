@@ -15,7 +15,7 @@ import (
 	"fleet.example/fleet/core/workstation/view"
 )
 
-// gap is a link of a release that somebody knows, and that the depot lacks.
+// gap is a revision of a release that somebody knows, and that the depot lacks.
 type gap struct {
 	number  int64
 	knownBy string
@@ -53,11 +53,11 @@ func sightings(remembered map[string]int64, machines []*machine, report wire.Rel
 	return slices.DeleteFunc(all, func(s sighting) bool { return wire.CheckReleaseName(s.mark.Name) != nil || isAhead(s.mark.Number, now) })
 }
 
-// findGaps returns the links that somebody knows and the depot lacks, the latest first.
+// findGaps returns the revisions that somebody knows and the depot lacks, the latest first.
 func (r *Release) findGaps(seen []sighting, report wire.ReleaseReport) (gaps []gap) {
 	known := map[int64]bool{}
 	chainedFrom := r.head() // without rings, fleet removes earlier versions and leaves no index
-	for _, v := range r.versions {
+	for _, v := range r.revisions {
 		known[v.Number] = true
 		if v.Rings {
 			chainedFrom = v.Number
@@ -74,7 +74,7 @@ func (r *Release) findGaps(seen []sighting, report wire.ReleaseReport) (gaps []g
 			note(s.mark.Number, s.by)
 		}
 	}
-	for _, v := range r.versions {
+	for _, v := range r.revisions {
 		for _, number := range []int64{v.Previous, v.LastGood, v.Promotes} {
 			if number < v.Number {
 				note(number, v.Mark().String())
@@ -119,8 +119,7 @@ func (r *Release) wasRemoved(number int64) bool {
 	})
 }
 
-// hasUnknownKey reports whether the depot lists a version with this number from a key that never had the right, as far as
-// this computer knows.
+// hasUnknownKey reports whether the depot has a revision with this number whose signer this computer does not accept.
 func (r *Release) hasUnknownKey(number int64) bool {
 	return slices.ContainsFunc(r.ignored, func(o object) bool { return o.kind == kindVersion && o.number == number })
 }
@@ -129,13 +128,13 @@ func (r *Release) hasUnknownKey(number int64) bool {
 func (r *Release) openGaps() []gap {
 	floor := r.floor()
 	return slices.DeleteFunc(slices.Clone(r.gaps), func(g gap) bool {
-		return g.number < floor || find(r.versions, func(v *Version) bool { return v.confirmsLoss(g.number) }) != nil
+		return g.number < floor || find(r.revisions, func(v *Revision) bool { return v.confirmsLoss(g.number) }) != nil
 	})
 }
 
-// confirmsLoss reports whether a member has accepted that a link is lost. A restore loses all links after the backup, and
+// confirmsLoss reports whether a member has accepted that a revision is lost. A restore loses all revisions after the backup, and
 // the member cannot know those that only a colleague or a sleeping machine has seen.
-func (v *Version) confirmsLoss(number int64) bool {
+func (v *Revision) confirmsLoss(number int64) bool {
 	isAtEnd := func(lost int64) bool { return v.Previous < lost && lost < v.Number }
 	return slices.Contains(v.Lost, number) || v.Rings && isAtEnd(number) && slices.ContainsFunc(v.Lost, isAtEnd)
 }
@@ -145,7 +144,7 @@ func (r *Release) isComplete() bool { return len(r.openGaps()) == 0 }
 // CodeMissing is the code of the error for a release with a gap.
 const CodeMissing = "release_missing"
 
-// checkComplete returns an error if the depot has lost or hides a link.
+// checkComplete returns an error if the depot has lost or hides a revision.
 func (r *Release) checkComplete() error {
 	if open := r.openGaps(); len(open) > 0 {
 		return r.gapError(open[0])
@@ -154,7 +153,7 @@ func (r *Release) checkComplete() error {
 }
 
 // checkAfterGaps returns an error if a lost version may have taken the place of this version, which can be nil.
-func (r *Release) checkAfterGaps(v *Version) error {
+func (r *Release) checkAfterGaps(v *Revision) error {
 	if len(r.gaps) == 0 || r.gaps[0].number < r.floor() || v != nil && v.Number > r.gaps[0].number {
 		return nil
 	}
@@ -165,7 +164,7 @@ func (r *Release) checkAfterGaps(v *Version) error {
 	return missing.WithSteps(remedy.Fix("the lost version may have replaced the good version, so publish a new version"))
 }
 
-// nameOf names a lost link in a sentence.
+// nameOf names a lost revision in a sentence.
 func (r *Release) nameOf(g gap) string {
 	signed := printable.Time(time.UnixMilli(g.number))
 	if g.version == "" {
@@ -200,7 +199,7 @@ func (r *Release) acceptGapStep() remedy.Step {
 		Destroying("the team's memory of the lost changes, so other machines may get an earlier version")
 }
 
-// askMember gives the error for a gap the hint for a key that cannot accept it.
+// askMember replaces the steps of a gap's error for a limited key, which cannot accept the gap itself.
 func (r *Release) askMember(missing error) error {
 	var members []string
 	for _, key := range r.rights.keys {

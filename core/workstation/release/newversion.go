@@ -16,7 +16,7 @@ import (
 )
 
 // newVersion returns a version that the depot does not have yet.
-func (s *sender) newVersion(ctx context.Context, r *Release, name string, work *body) (*Version, error) {
+func (s *sender) newVersion(ctx context.Context, r *Release, name string, work *body) (*Revision, error) {
 	own, err := s.shelf.ownKey(r)
 	if err != nil {
 		return nil, err
@@ -24,7 +24,7 @@ func (s *sender) newVersion(ctx context.Context, r *Release, name string, work *
 	if err := s.shelf.checkMaySeal(ctx); err != nil {
 		return nil, err
 	}
-	v := &Version{signer: own.Fingerprint, body: work}
+	v := &Revision{signer: own.Fingerprint, body: work}
 	v.header = s.shelf.header(kindVersion, r.Name, r.nextNumber(time.Now()))
 	v.Version, v.First = name, v.Number
 	if r.exists() {
@@ -33,7 +33,7 @@ func (s *sender) newVersion(ctx context.Context, r *Release, name string, work *
 	if good := r.lastGood(); good != nil {
 		v.LastGood = good.Number
 	}
-	for _, earlier := range r.versions[:min(len(r.versions), keptLinks)] {
+	for _, earlier := range r.revisions[:min(len(r.revisions), keptRevisions)] {
 		if earlier.state == Failed || earlier.state == Cancelled {
 			v.Ended = append(v.Ended, earlier.Number)
 		}
@@ -88,7 +88,7 @@ func (s *sender) publish(ctx context.Context, r *Release, d *delivery) (Sent, er
 		s.dropRefused(ctx, r, v, err)
 		return Sent{}, fmt.Errorf("%w; nothing was published", err)
 	}
-	if err := s.storeDocument(ctx, r, v); err != nil { // only the answer may be lost
+	if err := s.storeDocument(ctx, r, v); err != nil { // the depot may have stored it all the same
 		s.dropRefused(ctx, r, v, err)
 		return Sent{}, fmt.Errorf("%w; no machine has an order, so repeat the command", err)
 	}
@@ -99,8 +99,8 @@ func (s *sender) publish(ctx context.Context, r *Release, d *delivery) (Sent, er
 	return sent, err
 }
 
-// storeParts uploads the files and entries of a new link, and completes its document.
-func (s *sender) storeParts(ctx context.Context, r *Release, v *Version, job *batch.Job) (err error) {
+// storeParts uploads the files and entries of a new revision, and completes its document.
+func (s *sender) storeParts(ctx context.Context, r *Release, v *Revision, job *batch.Job) (err error) {
 	if v.Files == v.Number {
 		err = s.storeFiles(ctx, r, v, job)
 		if depot.IsFull(err) && s.shelf.removeUnneeded(ctx, r, fewestGood) == nil {
@@ -125,7 +125,7 @@ func (s *sender) storeParts(ctx context.Context, r *Release, v *Version, job *ba
 	return err
 }
 
-func (s *sender) storeFiles(ctx context.Context, r *Release, v *Version, job *batch.Job) error {
+func (s *sender) storeFiles(ctx context.Context, r *Release, v *Revision, job *batch.Job) error {
 	room, err := s.shelf.room(ctx)
 	if err != nil {
 		return err
@@ -142,7 +142,7 @@ func (s *sender) storeFiles(ctx context.Context, r *Release, v *Version, job *ba
 }
 
 // storeDocument writes the document of a version that storeParts has completed.
-func (s *sender) storeDocument(ctx context.Context, r *Release, v *Version) error {
+func (s *sender) storeDocument(ctx context.Context, r *Release, v *Revision) error {
 	what := v.Mark().String()
 	if v.removes() {
 		what = "the removal of " + v.Release
@@ -150,13 +150,13 @@ func (s *sender) storeDocument(ctx context.Context, r *Release, v *Version) erro
 	if err := writeDocument(ctx, s.shelf, r, v.versionDoc, what); err != nil {
 		return err
 	}
-	r.versions = slices.Insert(r.versions, 0, v)
+	r.revisions = slices.Insert(r.revisions, 0, v)
 	rememberNumbers(s.client, r)
 	return nil
 }
 
 // dropFiles frees the part of an upload that has arrived.
-func (s *sender) dropFiles(ctx context.Context, r *Release, v *Version) error {
+func (s *sender) dropFiles(ctx context.Context, r *Release, v *Revision) error {
 	var pieces []object
 	for number := range len(v.body.Files.MACs) {
 		pieces = append(pieces, object{name: filesPrefix(v.Release, v.Number) + strconv.Itoa(number)})
@@ -169,15 +169,15 @@ func (s *sender) dropFiles(ctx context.Context, r *Release, v *Version) error {
 	return nil
 }
 
-// dropRefused frees the files and entries of a link that the depot has refused because the team has changed. The next
+// dropRefused frees the files and entries of a revision that the depot has refused because the team has changed. The next
 // attempt uploads its own. After a failure here, they stay until a command tidies up.
-func (s *sender) dropRefused(ctx context.Context, r *Release, v *Version, cause error) {
+func (s *sender) dropRefused(ctx context.Context, r *Release, v *Revision, cause error) {
 	if !depot.HasStatus(cause, http.StatusConflict) {
 		return
 	}
 	parts, err := s.shelf.list(ctx)
 	parts = slices.DeleteFunc(parts, func(o object) bool { return o.release != r.Name || o.number != v.Number || o.kind == kindIndex })
-	isStored := slices.ContainsFunc(parts, func(o object) bool { return o.kind == kindVersion }) // only a repeated request was refused
+	isStored := slices.ContainsFunc(parts, func(o object) bool { return o.kind == kindVersion }) // the first request succeeded, and its retry was refused
 	if err == nil && !isStored {
 		err = s.shelf.remove(ctx, r, parts)
 	}

@@ -51,11 +51,11 @@ func writeNumbers(client *batch.Client, releases []*Release) error {
 	return durable.WriteFile(path, text, 0o600)
 }
 
-// numberToRemember keeps the number of a lost link until a member has accepted the loss, because this computer may be the
-// only witness. A job moves on, because it can accept nothing.
+// numberToRemember returns the latest known number. A member's computer keeps the number of a lost revision until the loss
+// is accepted, because it may be the only witness. A job cannot accept a loss, so it does not keep that number.
 func (r *Release) numberToRemember(before int64) int64 {
 	isLost := slices.ContainsFunc(r.openGaps(), func(g gap) bool { return g.number == before })
-	isJob := slices.ContainsFunc(r.versions, func(v *Version) bool { return errors.Is(v.unreadable, errNoTeamKey) })
+	isJob := slices.ContainsFunc(r.revisions, func(v *Revision) bool { return errors.Is(v.unreadable, errNoTeamKey) })
 	if isLost && !isJob {
 		return before
 	}

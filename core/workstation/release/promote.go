@@ -20,9 +20,9 @@ func (w body) ofPromotion() body {
 	return body{Machines: w.Machines, Pacing: w.Pacing, Work: batch.Work{Window: w.Work.Window, NotBefore: w.Work.NotBefore}}
 }
 
-// setPromotion is setBody for a promotion. It takes the work from the version, so a member's signature on a promotion
-// vouches for no work.
-func (r *Release) setPromotion(v *Version, opened body) {
+// setPromotion is setBody for a promotion. The work comes from the promoted version, so it stays within the limits of that
+// version's author.
+func (r *Release) setPromotion(v *Revision, opened body) {
 	base := v.base
 	matches, err := opened.Machines.matcher()
 	if err == nil {
@@ -38,12 +38,12 @@ func (r *Release) setPromotion(v *Version, opened body) {
 	v.body = &work
 	v.Files, v.setID = base.Files, base.setID
 	v.selects = r.withinReach(v, matches)
-	v.forbidden = r.checkStillFull(v)
+	v.held = r.checkStillFull(v)
 }
 
 // Promotion adds a selection to a good version.
 type Promotion struct {
-	Version *Version
+	Version *Revision
 	For     Selection
 	Effect  Effect
 	// Done means that the version has this selection already.
@@ -116,7 +116,7 @@ func (r *Release) PlanPromotion(version string, typed *Selection) (p Promotion, 
 }
 
 // judgePilots returns a warning if a version's check fails on some of the machines that have it, and an error if on all.
-func (r *Release) judgePilots(v *Version) (warnings []string, _ error) {
+func (r *Release) judgePilots(v *Revision) (warnings []string, _ error) {
 	machines, err := r.survey()
 	pilots := slices.DeleteFunc(machines, func(m machineState) bool { return m.has.Number != v.Number })
 	var failing []string
@@ -139,7 +139,7 @@ func (r *Release) judgePilots(v *Version) (warnings []string, _ error) {
 }
 
 // checkNotOvertaken returns an error if a machine that is not a pilot of a version should have a later number.
-func (r *Release) checkNotOvertaken(v *Version, machines []*machine) error {
+func (r *Release) checkNotOvertaken(v *Revision, machines []*machine) error {
 	all := r.candidates()
 	for _, m := range machines {
 		if target := all.assign(m).target; target != nil && target.Mark().Number > v.Number && !v.selects(m) {
@@ -154,7 +154,7 @@ func (r *Release) errNoVersion(version string) error {
 	return fault.New(fault.NotFound, wire.CodeNotFound, "%s has no version %q", r.Name, version).WithSteps(remedy.Look("", "release", "ls", r.Name))
 }
 
-func (r *Release) checkPromotable(v *Version) error {
+func (r *Release) checkPromotable(v *Revision) error {
 	if err := cmp.Or(r.checkUsable(v), r.checkAfterGaps(v)); err != nil {
 		return err
 	}
@@ -164,7 +164,7 @@ func (r *Release) checkPromotable(v *Version) error {
 		why = StateWords(v.state)
 	case v.Number < r.floor():
 		why = "was ended by a later version"
-	case !slices.Contains(r.inForce(), v) && find(r.versions, func(later *Version) bool { return later.TakesBack == v.Number }) != nil:
+	case !slices.Contains(r.inForce(), v) && find(r.revisions, func(later *Revision) bool { return later.TakesBack == v.Number }) != nil:
 		why = "was taken back"
 	default:
 		return r.checkFiles(v)

@@ -134,13 +134,13 @@ func (d *delivery) takeOptions(typed batch.Job) {
 }
 
 // lastNamed returns the latest version with this name since the release was last removed, or nil.
-func (r *Release) lastNamed(name string) *Version {
-	return find(r.history(), func(v *Version) bool { return v.Version == name && v.Promotes == 0 })
+func (r *Release) lastNamed(name string) *Revision {
+	return find(r.history(), func(v *Revision) bool { return v.Version == name && v.Promotes == 0 })
 }
 
 // repeats reports whether a draft only adds missing orders to the version with its name, which can be nil. With rings,
 // the same work for other machines is a new publication.
-func (b *Book) repeats(r *Release, v *Version, draft Draft) bool {
+func (b *Book) repeats(r *Release, v *Revision, draft Draft) bool {
 	if v == nil || !r.isComplete() || !r.canRepeat(v) {
 		return false
 	}
@@ -148,13 +148,13 @@ func (b *Book) repeats(r *Release, v *Version, draft Draft) bool {
 }
 
 // inheritEntries gives a new version without --each the entries of the version before it.
-func (r *Release) inheritEntries(v *Version) error {
+func (r *Release) inheritEntries(v *Revision) error {
 	if !r.exists() {
 		return nil
 	}
 	before := r.history()[0]
 	if r.rings { // the entries of a pilot that has failed, or is still being tried, do not spread to other rings
-		before = cmp.Or(find(r.history(), func(other *Version) bool {
+		before = cmp.Or(find(r.history(), func(other *Revision) bool {
 			return other.Entries != 0 && (other.state == Good || !other.Rings || bytes.Equal(other.Scope, v.Scope))
 		}), before)
 	}
@@ -165,8 +165,8 @@ func (r *Release) inheritEntries(v *Version) error {
 	return r.checkEntries(before)
 }
 
-// digest covers what a version does, and without rings also on which machines. It leaves out when and how quickly.
-func (w body) digest(v *Version) ([]byte, error) {
+// digest identifies the work of a version, without its times and pacing. In a team without rings, it includes the selection.
+func (w body) digest(v *Revision) ([]byte, error) {
 	if v.Rings {
 		w.Machines = Selection{}
 	}
@@ -181,7 +181,7 @@ func (w body) digest(v *Version) ([]byte, error) {
 }
 
 // checkSame returns an error unless a draft does what the version with its name does.
-func checkSame(v *Version, draft Draft, work *body) (err error) {
+func checkSame(v *Revision, draft Draft, work *body) (err error) {
 	if len(work.Work.Files) > 0 {
 		if work.Work.FilesSHA256, err = batch.FilesDigest(draft.Job.Files); err != nil {
 			return err

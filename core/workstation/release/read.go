@@ -60,7 +60,7 @@ func readReleases(ctx context.Context, client *batch.Client, s *shelf, names []s
 	return releases, nil
 }
 
-// addObjects takes the release's names. It sets those aside whose signers never had the right, so that nothing reads them.
+// addObjects keeps the objects of this release. It sets aside those whose signers never had the right to write them.
 func (r *Release) addObjects(all []object) {
 	for _, o := range all {
 		switch {
@@ -122,14 +122,14 @@ func readVersions(ctx context.Context, client *batch.Client, s *shelf, r *Releas
 		r.indexes = append(r.indexes, index.doc)
 	}
 	for _, doc := range versions {
-		r.addVersion(doc)
+		r.addRevision(doc)
 	}
 	r.dropFalseRemovals()
 	for _, doc := range verdicts {
 		r.addVerdict(doc)
 	}
-	for _, v := range slices.Backward(r.versions) { // a promotion needs the body of its version
-		v.base = r.version(v.Promotes)
+	for _, v := range slices.Backward(r.revisions) { // a promotion needs the body of its version
+		v.base = r.revision(v.Promotes)
 		if opened, err := unseal[body](s, v.Body); err != nil {
 			v.unreadable = err
 		} else {
@@ -139,11 +139,11 @@ func readVersions(ctx context.Context, client *batch.Client, s *shelf, r *Releas
 	return judgeVersions(ctx, client, r)
 }
 
-// judgeVersions sets the state of each link. It asks the plane about the last two good versions of each ring, and believes
+// judgeVersions sets the state of each revision. It asks the plane about the last two good versions of each ring, and believes
 // the verdicts on earlier versions.
 func judgeVersions(ctx context.Context, client *batch.Client, r *Release) error {
 	goodInRing := map[string]int{}
-	for _, v := range r.versions {
+	for _, v := range r.revisions {
 		found := evidence{claimed: verifyClaim(ctx, client, v)}
 		v.judgement = r.judge(v, found)
 		isOld := v.Rings && goodInRing[r.ringKey(v)] >= 2 && v.state != Undecided && v.state != Unproven
@@ -162,7 +162,7 @@ func judgeVersions(ctx context.Context, client *batch.Client, r *Release) error 
 }
 
 // verifyClaim returns the results in a job's verdict that machines of the team have signed for this version.
-func verifyClaim(ctx context.Context, client *batch.Client, v *Version) (verified results) {
+func verifyClaim(ctx context.Context, client *batch.Client, v *Revision) (verified results) {
 	if v.claim == nil {
 		return nil
 	}
@@ -181,8 +181,9 @@ var errEnough = errors.New("enough rows are read")
 // spareProofs is how many successes a verdict keeps beyond those that it needs, because machines can be deleted.
 const spareProofs = 3
 
-// readEvidence asks the plane about a version's batch. It reads the orders only if they can decide, and only until they have.
-func readEvidence(ctx context.Context, client *batch.Client, r *Release, v *Version, found *evidence) error {
+// readEvidence asks the plane about a version's batch. It reads the orders only if the state is still open, and stops when
+// it has enough results.
+func readEvidence(ctx context.Context, client *batch.Client, r *Release, v *Revision, found *evidence) error {
 	live, err := client.Client.Batch(ctx, v.Submitter, v.batchID())
 	if err != nil && fault.Of(err).Exit == fault.NotFound {
 		return nil

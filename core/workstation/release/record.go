@@ -8,7 +8,7 @@ import (
 )
 
 // needsVerdict reports whether the key "own" should record the state of a version.
-func (r *Release) needsVerdict(v *Version, own string) bool {
+func (r *Release) needsVerdict(v *Revision, own string) bool {
 	switch {
 	case v.state != Good && v.state != Failed: // results prove no other state
 		return false
@@ -23,18 +23,18 @@ func (r *Release) needsVerdict(v *Version, own string) bool {
 	return own == v.signer && len(v.signed) > 0 && !v.isRecordedByJob()
 }
 
-func (v *Version) isRecordedByJob() bool {
+func (v *Revision) isRecordedByJob() bool {
 	return v.claim.says(v.state) && len(v.claim.doc.Results) > 0
 }
 
 // worthRecording returns the revisions whose state should have a verdict. It skips a job's old good builds, because each
 // verdict can cost a member a touch of a security key.
-func (r *Release) worthRecording() []*Version {
+func (r *Release) worthRecording() []*Revision {
 	if !r.rings {
 		return r.needed(fewestGood)
 	}
-	inUse := r.relied()
-	return slices.DeleteFunc(r.history(), func(v *Version) bool {
+	inUse := r.inUse()
+	return slices.DeleteFunc(r.history(), func(v *Revision) bool {
 		return isGood(v) && v.isRecordedByJob() && !slices.Contains(inUse, v)
 	})
 }
@@ -49,7 +49,7 @@ func (s *shelf) writeVerdicts(ctx context.Context, r *Release) error {
 }
 
 // writeVerdict records what signed results show about a version, if that is new and the command's key may say it.
-func (s *shelf) writeVerdict(ctx context.Context, r *Release, v *Version) error {
+func (s *shelf) writeVerdict(ctx context.Context, r *Release, v *Revision) error {
 	own, err := s.ownKey(r)
 	if err != nil || !r.needsVerdict(v, own.Fingerprint) {
 		return err
@@ -58,7 +58,7 @@ func (s *shelf) writeVerdict(ctx context.Context, r *Release, v *Version) error 
 }
 
 // signVerdict completes a verdict for the present round of a version's batch, and stores it.
-func (s *shelf) signVerdict(ctx context.Context, r *Release, v *Version, doc verdictDoc) error {
+func (s *shelf) signVerdict(ctx context.Context, r *Release, v *Revision, doc verdictDoc) error {
 	own, err := s.ownKey(r)
 	if err != nil {
 		return err

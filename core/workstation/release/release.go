@@ -33,11 +33,12 @@ func (m *machine) has(release string) wire.MachineRelease {
 }
 
 // orderFor returns the machine's latest order for a version, or nil.
-func (m *machine) orderFor(v *Version) *wire.OrderRecord {
+func (m *machine) orderFor(v *Revision) *wire.OrderRecord {
 	return standing.OrderFor(m.report.Orders, v.Mark())
 }
 
-// repeatOf returns the machine's last order with the number that it has of a release, unless that order has succeeded.
+// repeatOf returns the machine's latest order to repeat its installed version. It returns nil if there is no such order, or
+// if that order has succeeded.
 func (m *machine) repeatOf(release string) *wire.OrderRecord {
 	return standing.OrderFor(m.report.Repeats, m.has(release).ReleaseMark)
 }
@@ -50,17 +51,17 @@ func (m *machine) waitingFor(release string) []wire.OrderRecord {
 }
 
 // lacks reports whether the machine has neither this version, nor a later one, nor an open order for it.
-func (m *machine) lacks(v *Version) bool {
+func (m *machine) lacks(v *Revision) bool {
 	return m.has(v.Release).Number < v.Mark().Number && !standing.IsOpen(m.orderFor(v))
 }
 
 // Release is all that was read about one name. It is plain data, and its methods read and write nothing.
 type Release struct {
 	Name          string
-	versions      []*Version // the links of the chain, the latest first
+	revisions     []*Revision // the latest first
 	indexes       []indexDoc
-	objects       []object // what the shelf has for it from keys that have had the right
-	ignored       []object // the other names
+	objects       []object // from keys that have had the right to write them
+	ignored       []object // from all other keys
 	gaps          []gap    // the latest first
 	rings         bool     // the team is upgraded
 	planeHasRings bool     // see wire.FeatureRings
@@ -68,29 +69,29 @@ type Release struct {
 	machines      []*machine // all of the team, sorted by name
 }
 
-// Version is one link of a release's chain. A promotion has a number and a batch of its own, and the work and the Mark
-// of the version that it promotes.
-type Version struct {
+// Revision is one element of a release's chain: a version, a promotion, new entries or the removal. A promotion has its own
+// number and batch, but the work and the Mark of the version that it promotes.
+type Revision struct {
 	versionDoc
 	judgement
 	signer  string
 	verdict *signedVerdict      // the latest verdict of a full member, or nil
 	claim   *signedVerdict      // the latest verdict of the job that published the version, or nil
-	base    *Version            // the version that a promotion promotes, or nil
+	base    *Revision           // the version that a promotion promotes, or nil
 	selects func(*machine) bool // true for all machines within its reach if the body cannot be opened
 
 	body       *body // nil if it cannot be opened
 	unreadable error // why body is nil
-	forbidden  error // why its signer could not sign its orders today
+	held       error // why its author could not sign its orders today; checkNotHeld has the other causes
 }
 
 // Mark returns the name and the number that machines get.
-func (v *Version) Mark() wire.ReleaseMark {
+func (v *Revision) Mark() wire.ReleaseMark {
 	return wire.ReleaseMark{Name: v.Release, Version: v.Version, Number: cmp.Or(v.Promotes, v.Number)}
 }
 
-// author returns the fingerprint of the key that answers for the work.
-func (v *Version) author() string {
+// author returns the fingerprint of the key whose limits apply to the work.
+func (v *Revision) author() string {
 	if v.base != nil {
 		return v.base.author()
 	}
@@ -98,36 +99,36 @@ func (v *Version) author() string {
 }
 
 // origin returns the fingerprint of the key that first wrote the work.
-func (v *Version) origin() string {
+func (v *Revision) origin() string {
 	if v.base != nil {
 		return v.base.origin()
 	}
 	return cmp.Or(v.Reach, v.author())
 }
 
-func (v *Version) removes() bool { return v.Version == "" }
+func (v *Revision) removes() bool { return v.Version == "" }
 
 // batchID returns the ID of the batch that publishes the version.
-func (v *Version) batchID() string {
+func (v *Revision) batchID() string {
 	version := strings.ReplaceAll(cmp.Or(v.Version, "removed"), "+", "_")
 	return fmt.Sprintf("%s-%.16s-%s", v.Release, version, strconv.FormatInt(v.Number, 36))
 }
 
 // latest returns the last version, promotion or removal. It returns nil if the depot has none.
-func (r *Release) latest() *Version {
-	return find(r.versions, func(v *Version) bool { return !v.NewEntries })
+func (r *Release) latest() *Revision {
+	return find(r.revisions, func(v *Revision) bool { return !v.NewEntries })
 }
 
-// head returns the number of the last link, or 0.
+// head returns the number of the last revision, or 0.
 func (r *Release) head() int64 {
-	if len(r.versions) == 0 {
+	if len(r.revisions) == 0 {
 		return 0
 	}
-	return r.versions[0].Number
+	return r.revisions[0].Number
 }
 
 // find returns the first version for which wanted() returns true, or nil.
-func find(versions []*Version, wanted func(*Version) bool) *Version {
+func find(versions []*Revision, wanted func(*Revision) bool) *Revision {
 	if i := slices.IndexFunc(versions, wanted); i >= 0 {
 		return versions[i]
 	}
@@ -146,11 +147,11 @@ func (r *Release) first() int64 {
 	return r.latest().First
 }
 
-func (r *Release) version(number int64) *Version {
-	return find(r.versions, func(v *Version) bool { return v.Number == number })
+func (r *Release) revision(number int64) *Revision {
+	return find(r.revisions, func(v *Revision) bool { return v.Number == number })
 }
 
-// objectsOf returns the names of one kind. A number other than 0 selects among them.
+// objectsOf returns the objects with this kind and number. The number 0 matches all.
 func (r *Release) objectsOf(kind string, number int64) (list []object) {
 	for _, o := range r.objects {
 		if o.kind == kind && (number == 0 || o.number == number) {
@@ -162,9 +163,10 @@ func (r *Release) objectsOf(kind string, number int64) (list []object) {
 
 func (r *Release) trustOf(fingerprint string) trust { return r.rights.trustOf(fingerprint, r.Name) }
 
-// addVersion keeps one document for each number. An administrator's signature takes the place of an earlier one.
-func (r *Release) addVersion(s signedDoc[versionDoc]) {
-	v := &Version{versionDoc: s.doc, signer: s.signer}
+// addRevision adds a document if its signer had the right to write it. If two documents have the same number, the more
+// trusted author wins, as after fleet release keep.
+func (r *Release) addRevision(s signedDoc[versionDoc]) {
+	v := &Revision{versionDoc: s.doc, signer: s.signer}
 	if mark := v.Mark(); mark.Check() != nil || !r.rights.admits(s.signer, r.Name, kindVersion) {
 		return
 	}
@@ -176,27 +178,28 @@ func (r *Release) addVersion(s signedDoc[versionDoc]) {
 	}
 	v.NoOrders = v.NoOrders && v.Promotes != 0
 	v.selects = r.withinReach(v, func(*machine) bool { return true })
-	i, found := slices.BinarySearchFunc(r.versions, v, func(x, y *Version) int { return cmp.Compare(y.Number, x.Number) })
+	i, found := slices.BinarySearchFunc(r.revisions, v, func(x, y *Revision) int { return cmp.Compare(y.Number, x.Number) })
 	switch {
 	case !found:
-		r.versions = slices.Insert(r.versions, i, v)
-	case r.trustOf(v.author()) > r.trustOf(r.versions[i].author()):
-		r.versions[i] = v
+		r.revisions = slices.Insert(r.revisions, i, v)
+	case r.trustOf(v.author()) > r.trustOf(r.revisions[i].author()):
+		r.revisions[i] = v
 	}
 }
 
-// dropFalseRemovals ignores the removal of a narrowed key while earlier versions exist. A member's removal deletes those.
+// dropFalseRemovals ignores a removal that a narrowed key may have written after it lost that right. A real removal deletes
+// all earlier revisions, so it is always the oldest revision.
 func (r *Release) dropFalseRemovals() {
-	if len(r.versions) == 0 {
+	if len(r.revisions) == 0 {
 		return
 	}
-	oldest := r.versions[len(r.versions)-1]
-	r.versions = slices.DeleteFunc(r.versions, func(v *Version) bool { return v.removes() && v != oldest && r.rights.wasNarrowed(v.signer) })
+	oldest := r.revisions[len(r.revisions)-1]
+	r.revisions = slices.DeleteFunc(r.revisions, func(v *Revision) bool { return v.removes() && v != oldest && r.rights.wasNarrowed(v.signer) })
 }
 
-// addVerdict ignores the verdict of a job about another key's version.
+// addVerdict keeps the latest verdict of a member, and the latest verdict of the version's own job.
 func (r *Release) addVerdict(s signedDoc[verdictDoc]) {
-	v := r.version(s.doc.Number)
+	v := r.revision(s.doc.Number)
 	if v == nil || !slices.Contains([]string{Good, Failed, Cancelled}, s.doc.State) {
 		return
 	}
@@ -218,7 +221,7 @@ func (r *Release) nextNumber(now time.Time) int64 {
 	if len(r.gaps) > 0 {
 		number = max(number, r.gaps[0].number+1)
 	}
-	for _, index := range r.indexes { // an index would excuse the loss of a link with a lower number
+	for _, index := range r.indexes { // an index would excuse the loss of a revision with a lower number
 		number = max(number, index.Number+1)
 	}
 	return number

@@ -49,8 +49,8 @@ func testRelease(versions ...string) *Release {
 	for i, text := range versions {
 		words := append(strings.Fields(text), "member")
 		doc := versionDoc{header: header{Release: r.Name, Number: int64(i + 1)}, Version: strings.Trim(words[0], "-")}
-		r.addVersion(signedDoc[versionDoc]{doc, words[2]})
-		v := r.version(doc.Number)
+		r.addRevision(signedDoc[versionDoc]{doc, words[2]})
+		v := r.revision(doc.Number)
 		if v == nil {
 			continue
 		}
@@ -64,14 +64,14 @@ func testRelease(versions ...string) *Release {
 func (r *Release) addMachine(name string, has int64, orders ...string) *machine {
 	m := &machine{TeamEntry: operator.TeamEntry{ID: name, Name: name}}
 	if has != 0 {
-		m.report.Has = []wire.MachineRelease{{ReleaseMark: r.version(has).Mark()}}
+		m.report.Has = []wire.MachineRelease{{ReleaseMark: r.revision(has).Mark()}}
 	}
 	for _, text := range orders {
 		number, state, isOrder := strings.Cut(text, " ")
 		if !isOrder {
 			continue
 		}
-		v := r.version(int64(number[0] - '0'))
+		v := r.revision(int64(number[0] - '0'))
 		m.report.Orders = append(m.report.Orders, wire.OrderRecord{State: state, Batch: v.batchID(), Release: new(v.Mark())})
 	}
 	r.machines = append(r.machines, m)
@@ -104,7 +104,7 @@ func codeOf(err error) string {
 	return fault.Of(err).Code
 }
 
-func numberOf(v *Version) int64 {
+func numberOf(v *Revision) int64 {
 	if v == nil {
 		return 0
 	}

@@ -11,7 +11,7 @@ import (
 
 // CheckRemovable is like CheckExists, but also accepts a release whose removal is not complete, or that only machines have.
 func (r *Release) CheckRemovable() error {
-	if removal := r.latest(); removal != nil && (len(r.versions) > 1 || len(r.stillToRemoveFrom(removal)) > 0) {
+	if removal := r.latest(); removal != nil && (len(r.revisions) > 1 || len(r.stillToRemoveFrom(removal)) > 0) {
 		return nil
 	}
 	if slices.ContainsFunc(r.machines, func(m *machine) bool { return r.keepsLost(m, nil) }) {
@@ -35,11 +35,11 @@ func (b *Book) Remove(ctx context.Context, r *Release) (Sent, error) {
 	if err != nil {
 		return sent, err
 	}
-	return sent, b.shelf.remove(ctx, r, append(r.unneeded([]*Version{v}, []*Version{v}), r.ignored...))
+	return sent, b.shelf.remove(ctx, r, append(r.unneeded([]*Revision{v}, []*Revision{v}), r.ignored...))
 }
 
 // stillToRemoveFrom returns the machines that have a removed release or an order for it, and no order that removes it.
-func (r *Release) stillToRemoveFrom(removal *Version) []*machine {
+func (r *Release) stillToRemoveFrom(removal *Revision) []*machine {
 	waits := func(o wire.OrderRecord) bool {
 		return o.Release != nil && o.Release.Name == r.Name && standing.IsOpen(&o)
 	}

@@ -20,18 +20,18 @@ type repetition struct {
 	waiting []*machine
 }
 
-// canRepeat reports whether a version keeps its number if it is given again. Without its batch, nothing can prove a
-// version, and machines may know the IDs of its orders.
-func (r *Release) canRepeat(v *Version) bool {
+// canRepeat reports whether a version keeps its number if it is published again. A version that is not good needs a new
+// number once the plane has forgotten its batch, because machines would refuse the same order IDs.
+func (r *Release) canRepeat(v *Revision) bool {
 	if v == r.latest() {
 		return v.state == Good || v.batch != nil
 	}
-	lastOfRing := find(r.history(), func(other *Version) bool { return bytes.Equal(other.Scope, v.Scope) })
+	lastOfRing := find(r.history(), func(other *Revision) bool { return bytes.Equal(other.Scope, v.Scope) })
 	return v.Rings && r.checkAfterGaps(v) == nil && v == lastOfRing && v.state == Good && slices.Contains(r.inForce(), v)
 }
 
 // planRepetition decides what a draft adds to a version that has the same work and for which canRepeat is true.
-func (r *Release) planRepetition(given *Version, draft Draft, work *body, machines []*machine, now time.Time) (repetition, error) {
+func (r *Release) planRepetition(given *Revision, draft Draft, work *body, machines []*machine, now time.Time) (repetition, error) {
 	v := *given
 	// A job cannot open the version. It has the same work, and uploads the same files for these orders alone.
 	isJob := errors.Is(v.unreadable, errNoTeamKey)
@@ -84,7 +84,7 @@ func (s *sender) sendRepetition(ctx context.Context, r *Release, repeat repetiti
 	if err := s.checkOwnLimits(r, &request.Jobs[0]); err != nil {
 		return Sent{}, err
 	}
-	sent := Sent{Version: v.Mark(), Batch: v.Submitter + ":" + v.batchID(), link: v.Number}
+	sent := Sent{Version: v.Mark(), Batch: v.Submitter + ":" + v.batchID(), revision: v.Number}
 	if len(repeat.machines) == 0 {
 		err = s.storeEntries(ctx, r)
 	} else {

@@ -84,13 +84,13 @@ func TestRetryOrdersOnlyMachinesThatLackVersion(t *testing.T) {
 	}{{3, false, "3 round: failed", ""}, {3, true, "3 round: failed new", ""}, {2, false, "2 round: failed waiting", ""}, {1, false, "", wire.OrderReplaced}} {
 		r := testRelease("v1 good", "v2 good", "v3 failed")
 		r.addMachine("failed", 1, "3 refused")
-		r.addMachine("mended", 3)
+		r.addMachine("fixed", 3)
 		r.addMachine("waiting", 1, "3 waiting")
 		r.addMachine("left", 1)
 		r.addMachine("new", 0)
-		v := r.version(c.number)
+		v := r.revision(c.number)
 		v.batch.About = &wire.BatchAbout{Release: new(v.Mark())}
-		repeats := map[string]bool{"failed": true, "mended": true, "waiting": true, "left": false}
+		repeats := map[string]bool{"failed": true, "fixed": true, "waiting": true, "left": false}
 		d, err := r.planRetry(v.batch, repeats, RetryOptions{New: c.addNew, Window: new(batch.Window)}, testNow)
 		if codeOf(err) != c.code || err == nil && describeDelivery(d) != c.want {
 			t.Errorf("%+v: got %+v, %v", c, d, err)

@@ -33,7 +33,7 @@ func (b *Book) Retry(ctx context.Context, named *batch.Named, opts RetryOptions)
 		return Sent{}, err
 	}
 	if len(d.machines) == 0 {
-		return Sent{Version: *live.About.Release, Batch: live.ID, link: d.version.Number}, nil
+		return Sent{Version: *live.About.Release, Batch: live.ID, revision: d.version.Number}, nil
 	}
 	request, err := b.sender.newRequest(ctx, r, d)
 	if err != nil {
@@ -62,7 +62,7 @@ func (r *Release) planRetry(live *wire.Batch, repeats map[string]bool, opts Retr
 	if err != nil {
 		return nil, err
 	}
-	v := find(r.versions, func(v *Version) bool { return v.Mark() == mark && strings.HasPrefix(live.ID, v.batchID()) })
+	v := find(r.revisions, func(v *Revision) bool { return v.Mark() == mark && strings.HasPrefix(live.ID, v.batchID()) })
 	concerns := func(m machineState) bool { return m.latest == v || m.target == v }
 	if v == nil || v != r.latest() && !slices.ContainsFunc(s, concerns) && !slices.Contains(r.inForce(), v) {
 		return nil, fault.New(fault.Refused, wire.OrderReplaced, "%s has replaced the version of this batch", r.Mark()).WithSteps(remedy.Fix("", "release", "sync", "--failed", r.Name))

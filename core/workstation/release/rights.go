@@ -20,14 +20,14 @@ const (
 
 // rights has the keys of a team at one time.
 type rights struct {
-	keys   []teamlist.Key // those that count
+	keys   []teamlist.Key // the present keys
 	former []teamlist.Former
 	past   map[string][]wire.Signer // by fingerprint, all rights that a key has had in any list
 	byTag  map[string]string        // the fingerprints in past, by signerTag
 	now    time.Time
 }
 
-// newRights takes the keys that count, the removed keys, and the keys of all lists.
+// newRights takes the present keys, the removed keys, and the keys of all lists that the team has had.
 func newRights(keys []teamlist.Key, removed []teamlist.Former, listed []teamlist.Key, now time.Time) rights {
 	t := rights{keys, removed, map[string][]wire.Signer{}, map[string]string{}, now}
 	byPerson := map[string][]wire.Signer{}
@@ -36,7 +36,7 @@ func newRights(keys []teamlist.Key, removed []teamlist.Former, listed []teamlist
 		byPerson[key.Comment] = append(byPerson[key.Comment], key.Signer)
 	}
 	for _, key := range removed {
-		if t.past[key.Fingerprint] == nil { // no list names a key that its holder has added
+		if t.past[key.Fingerprint] == nil { // a key that its owner added is in no list, and had the owner's rights
 			t.past[key.Fingerprint] = byPerson[key.Name]
 		}
 	}
@@ -95,12 +95,13 @@ func (t rights) wasNarrowed(fingerprint string) bool {
 	return wasLimited && t.wasFull(fingerprint)
 }
 
-// reaches reports whether a key counts, or has counted, on the machine with this address. For "", that means all machines.
+// reaches reports whether a key is or was valid on the machine with this address. The address "" asks about all machines.
 func (t rights) reaches(fingerprint, address string) bool {
 	return slices.ContainsFunc(t.past[fingerprint], func(key wire.Signer) bool { return key.CountsOn(address) })
 }
 
-// withEarlierScripts returns a key that may also run the earlier texts of its scripts. A new text ends no published version.
+// withEarlierScripts returns a key that may also run the earlier texts of its scripts, so that updating a script does not
+// hold the published versions.
 func (t rights) withEarlierScripts(key wire.Signer) wire.Signer {
 	if !key.Confined() {
 		return key
@@ -125,6 +126,7 @@ func (t rights) withEarlierScripts(key wire.Signer) wire.Signer {
 	return key
 }
 
+// trustOf returns what a key may do with a release today.
 func (t rights) trustOf(fingerprint, release string) trust {
 	key, counts := teamlist.FindKey(t.keys, fingerprint)
 	switch {

@@ -35,11 +35,11 @@ func TestVerdictOrEntriesOfFormerKeyHoldVersion(t *testing.T) { // R53
 	for by, want := range map[string]string{"member": "", "uploader": "", "gone": CodeHeld} {
 		r := testRelease("v1 good", "v2 good")
 		if r.rights.wasFull(by) {
-			r.version(1).vouchedBy = by
+			r.revision(1).vouchedBy = by
 		}
-		r.version(2).Entries = 2
+		r.revision(2).Entries = 2
 		r.objects = []object{{kind: kindEntries, number: 2, signer: signerTag(by)}}
-		for _, v := range r.versions {
+		for _, v := range r.revisions {
 			if got := codeOf(r.checkNotHeld(v)); got != want {
 				t.Errorf("%s, with a document of %s: got %q", v.Version, by, got)
 			}
@@ -76,8 +76,8 @@ func TestJobWritesNothingThatNeedsMember(t *testing.T) { // R53
 	} {
 		r := ringRelease("v1 good role=kiosk")
 		doc.header = header{Release: r.Name, Number: 2}
-		r.addVersion(signedDoc[versionDoc]{doc, "job"})
-		v := r.versions[0]
+		r.addRevision(signedDoc[versionDoc]{doc, "job"})
+		v := r.revisions[0]
 		v.state = Good
 		if r.floor() != 0 || (v.Number == 2) != (doc.Version == "v2") || v.TakesBack != 0 || v.Author != "" || v.Lost != nil {
 			t.Errorf("%s: the release ends with %+v", name, v.versionDoc)
@@ -114,7 +114,7 @@ func TestChangeThatNeedsMemberIsHeldAfterDemotion(t *testing.T) { // R53
 		for signer, want := range map[string]string{"member": "", "demoted": CodeHeld} {
 			r := testRelease("v1 good " + signer)
 			r.latest().memberFields = fields
-			if got := codeOf(r.checkStillFull(r.version(1))); got != want {
+			if got := codeOf(r.checkStillFull(r.revision(1))); got != want {
 				t.Errorf("%s, signed by %s: got %q", name, signer, got)
 			}
 		}
@@ -132,7 +132,7 @@ func TestInconsistentBodyIsDamaged(t *testing.T) { // R53
 		"an archive without names":   {body: body{Work: work, Files: new(depot.KeptFiles)}},
 		"stored files without names": {body: body{Work: work}, files: 1},
 	} {
-		v := &Version{signer: "member", versionDoc: versionDoc{Files: c.files}}
+		v := &Revision{signer: "member", versionDoc: versionDoc{Files: c.files}}
 		testRelease().setBody(v, c.body)
 		if v.body != nil || v.unreadable == nil {
 			t.Errorf("%s: the body is accepted", name)
@@ -142,7 +142,7 @@ func TestInconsistentBodyIsDamaged(t *testing.T) { // R53
 
 func TestFilesOfJobStayGuarded(t *testing.T) { // R53
 	for _, c := range []struct{ inBody, inDocument, want bool }{{false, false, false}, {true, false, true}, {false, true, true}} {
-		v := &Version{signer: "member", versionDoc: versionDoc{Guarded: c.inDocument}}
+		v := &Revision{signer: "member", versionDoc: versionDoc{Guarded: c.inDocument}}
 		testRelease().setBody(v, body{Work: batch.Work{Argv: []wire.Exact{"deploy"}, GuardFiles: c.inBody}})
 		if v.body.Work.GuardFiles != c.want {
 			t.Errorf("%+v: got the opposite", c)

@@ -14,8 +14,8 @@ import (
 
 // history returns the versions and promotions since the last removal, the highest Mark first. Of those with the same
 // Mark, the good ones come first, so that a failed promotion takes nothing from the pilots.
-func (r *Release) history() (list []*Version) {
-	for _, v := range r.versions {
+func (r *Release) history() (list []*Revision) {
+	for _, v := range r.revisions {
 		if v.removes() {
 			break
 		}
@@ -24,14 +24,14 @@ func (r *Release) history() (list []*Version) {
 		}
 	}
 	rank := map[string]int{Good: 1}
-	slices.SortStableFunc(list, func(x, y *Version) int {
+	slices.SortStableFunc(list, func(x, y *Revision) int {
 		return cmp.Or(cmp.Compare(y.Mark().Number, x.Mark().Number), cmp.Compare(rank[y.state], rank[x.state]))
 	})
 	return list
 }
 
 // endsEarlier reports whether a revision takes all earlier versions out of use, also for machines that it does not select.
-func (r *Release) endsEarlier(v *Version) bool {
+func (r *Release) endsEarlier(v *Revision) bool {
 	wasGood := isGood(v) || (v.state == Undecided && v.proved)
 	switch {
 	case !wasGood:
@@ -44,37 +44,37 @@ func (r *Release) endsEarlier(v *Version) bool {
 		return false
 	}
 	// Without rings, a release has one version at a time. A job must not end the rings by returning to that format.
-	followsRings := slices.ContainsFunc(r.versions, func(other *Version) bool { return other.Rings && other.Number < v.Number })
+	followsRings := slices.ContainsFunc(r.revisions, func(other *Revision) bool { return other.Rings && other.Number < v.Number })
 	return !followsRings
 }
 
 // reachesAll reports whether the first author of a version is free of --on.
-func (r *Release) reachesAll(v *Version) bool { return r.rights.reaches(v.origin(), "") }
+func (r *Release) reachesAll(v *Revision) bool { return r.rights.reaches(v.origin(), "") }
 
 // floor returns the number before which all versions have ended, or 0.
 func (r *Release) floor() int64 {
-	if v := find(r.versions, r.endsEarlier); v != nil {
+	if v := find(r.revisions, r.endsEarlier); v != nil {
 		return v.Number
 	}
 	return 0
 }
 
 // candidates is the part of a history that has not ended.
-type candidates []*Version
+type candidates []*Revision
 
 func (r *Release) candidates() candidates {
 	floor := r.floor()
-	return slices.DeleteFunc(r.history(), func(v *Version) bool { return v.Mark().Number < floor })
+	return slices.DeleteFunc(r.history(), func(v *Revision) bool { return v.Mark().Number < floor })
 }
 
 // assignment has the versions that concern one machine. Each can be nil.
 type assignment struct {
-	latest *Version // the latest one that selects the machine, in any state
-	target *Version // the latest one that is good or undecided
+	latest *Revision // the latest one that selects the machine, in any state
+	target *Revision // the latest one that is good or undecided
 }
 
 // hidesEarlier reports whether the machines that a version selects must not get an earlier version.
-func (v *Version) hidesEarlier() bool { return v.state == Good || v.state == Undecided }
+func (v *Revision) hidesEarlier() bool { return v.state == Good || v.state == Undecided }
 
 // assign chooses a machine's version. It skips unproven, failed and cancelled versions, and stops at the first good or
 // undecided version that selects the machine.
@@ -93,9 +93,9 @@ func (c candidates) assign(m *machine) (a assignment) {
 }
 
 // inForce returns the good and undecided versions that a present or future machine should have.
-func (r *Release) inForce() (list []*Version) {
+func (r *Release) inForce() (list []*Revision) {
 	all := r.candidates()
-	targets := map[*Version]bool{}
+	targets := map[*Revision]bool{}
 	for _, m := range r.machines {
 		targets[all.assign(m).target] = true
 	}
@@ -125,7 +125,7 @@ type coverage struct {
 }
 
 // servesFutureMachines reports whether a new machine could get a version in spite of the later good versions.
-func (r *Release) servesFutureMachines(v *Version, later coverage) bool {
+func (r *Release) servesFutureMachines(v *Revision, later coverage) bool {
 	damaged := v.unreadable != nil && !errors.Is(v.unreadable, errNoTeamKey)
 	replacedInRing := v.Rings && later.rings[r.ringKey(v)]
 	switch {
@@ -144,7 +144,7 @@ func (r *Release) servesFutureMachines(v *Version, later coverage) bool {
 }
 
 // ringKey is the same for versions that have the same selection, and whose authors reach the same machines.
-func (r *Release) ringKey(v *Version) string {
+func (r *Release) ringKey(v *Revision) string {
 	if r.reachesAll(v) {
 		return string(v.Scope)
 	}
@@ -152,7 +152,7 @@ func (r *Release) ringKey(v *Version) string {
 }
 
 // Selection returns the machines that a version is for. Its body must be open.
-func (v *Version) Selection() Selection { return v.body.Machines }
+func (v *Revision) Selection() Selection { return v.body.Machines }
 
 // requireRings returns an error unless the team and the plane are ready for a command.
 func (r *Release) requireRings(what string) error {
@@ -166,7 +166,7 @@ func (r *Release) requireRings(what string) error {
 }
 
 // lacking returns the machines that lack a version, except for those that should have a later one.
-func (r *Release) lacking(v *Version, machines []*machine) []*machine {
+func (r *Release) lacking(v *Revision, machines []*machine) []*machine {
 	all := r.candidates()
 	return keep(machines, func(m *machine) bool {
 		target := all.assign(m).target

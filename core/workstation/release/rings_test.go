@@ -13,10 +13,10 @@ import (
 )
 
 // ringRelease returns the release "till" of an upgraded team, with the new machines "stable", "pilot" and "office". Each
-// link is "NAME STATE SELECTOR [only|old|promotion|entries|each]", the earliest first and with the number 1.
-func ringRelease(links ...string) *Release {
+// revision is "NAME STATE SELECTOR [only|old|promotion|entries|each]", the earliest first and with the number 1.
+func ringRelease(revisions ...string) *Release {
 	r := &Release{Name: "till", rights: testRights, rings: true, planeHasRings: true}
-	for i, text := range links {
+	for i, text := range revisions {
 		words := append(strings.Fields(text), "")
 		kind := words[3]
 		doc := versionDoc{header: header{Release: r.Name, Number: int64(i + 1)}, Version: words[0], Rings: kind != "old", Previous: int64(i), Scope: []byte(words[2])}
@@ -27,9 +27,9 @@ func ringRelease(links ...string) *Release {
 		if kind == "entries" || kind == "each" {
 			doc.Entries = doc.Number
 		}
-		r.addVersion(signedDoc[versionDoc]{doc, "member"})
-		v := r.versions[0]
-		v.base = r.version(v.Promotes)
+		r.addRevision(signedDoc[versionDoc]{doc, "member"})
+		v := r.revisions[0]
+		v.base = r.revision(v.Promotes)
 		v.judgement = judgement{state: words[1], batch: &wire.Batch{ID: v.batchID()}}
 		r.setBody(v, body{Work: batch.Work{Argv: []wire.Exact{"deploy"}}, Machines: Selection{Selector: words[2]}})
 	}
@@ -43,7 +43,7 @@ func ringRelease(links ...string) *Release {
 const stableAndBeta = "v4 good role=kiosk;v5 good ring=beta"
 
 func TestMachineGetsLatestGoodVersionThatSelectsIt(t *testing.T) { // R53
-	for links, want := range map[string]string{
+	for revisions, want := range map[string]string{
 		stableAndBeta:                                                            "v4 stable, v5 pilot",
 		stableAndBeta + " only":                                                  "v5 pilot",
 		stableAndBeta + ";v6 good role=kiosk":                                    "v6 stable pilot",
@@ -56,7 +56,7 @@ func TestMachineGetsLatestGoodVersionThatSelectsIt(t *testing.T) { // R53
 		"v4 good role=kiosk old;v5 good ring=beta old;v6 good ring=beta":         "v6 pilot",
 		"v4 good role=kiosk old;v5 good ring=beta":                               "v4 stable, v5 pilot",
 	} {
-		plan, err := ringRelease(strings.Split(links, ";")...).planSync(Sync{}, testNow)
+		plan, err := ringRelease(strings.Split(revisions, ";")...).planSync(Sync{}, testNow)
 		var got []string
 		for _, d := range plan.deliveries {
 			got = append(got, d.version.Version+" "+namesOf(d.machines))
@@ -65,12 +65,12 @@ func TestMachineGetsLatestGoodVersionThatSelectsIt(t *testing.T) { // R53
 			got = append(got, codeOf(err))
 		}
 		if strings.Join(got, ", ") != want {
-			t.Errorf("%s: got %q", links, got)
+			t.Errorf("%s: got %q", revisions, got)
 		}
 	}
 }
 
-func TestWayBackConcernsOneRing(t *testing.T) { // R53
+func TestRollbackConcernsOneRing(t *testing.T) { // R53
 	for _, c := range []struct{ later, selector, want string }{
 		{"", "", "v4 pilot"},
 		{";v6 good role=kiosk", "", "v4 stable pilot"},
@@ -89,11 +89,11 @@ func TestWayBackConcernsOneRing(t *testing.T) { // R53
 		if c.selector != "" {
 			typed = &Selection{Selector: c.selector}
 		}
-		way, err := r.PlanBack(typed)
+		rollback, err := r.PlanBack(typed)
 		got := codeOf(err)
 		if err == nil {
-			machines, _ := way.For.choose(r.machines)
-			got = way.To.Version + " " + namesOf(machines)
+			machines, _ := rollback.For.choose(r.machines)
+			got = rollback.To.Version + " " + namesOf(machines)
 		}
 		if got != c.want {
 			t.Errorf("%+v: got %q", c, got)
@@ -101,44 +101,44 @@ func TestWayBackConcernsOneRing(t *testing.T) { // R53
 	}
 }
 
-func TestEachHiddenLinkShows(t *testing.T) { // R53
+func TestEachHiddenRevisionShows(t *testing.T) { // R53
 	for hidden := int64(1); hidden <= 4; hidden++ {
 		r := ringRelease("v4 good role=kiosk", "v5 good ring=beta", "v4 good site=north entries", "v5 failed role=kiosk promotion", "v6 failed role=kiosk")
-		r.versions = slices.DeleteFunc(r.versions, func(v *Version) bool { return v.Number == hidden })
+		r.revisions = slices.DeleteFunc(r.revisions, func(v *Revision) bool { return v.Number == hidden })
 		complete := func() bool {
 			r.gaps = r.findGaps(nil, wire.ReleaseReport{})
 			return r.isComplete()
 		}
 		if complete() {
-			t.Errorf("the loss of link %d does not show", hidden)
+			t.Errorf("the loss of revision %d does not show", hidden)
 		}
 		r.indexes = []indexDoc{{header: header{Number: 5}, Kept: []int64{hidden, 5}}}
 		if complete() {
-			t.Errorf("an index that keeps link %d excuses its loss", hidden)
+			t.Errorf("an index that keeps revision %d excuses its loss", hidden)
 		}
 		r.indexes[0].Kept = []int64{5}
 		if !complete() {
-			t.Errorf("link %d was removed on purpose, and is a gap", hidden)
+			t.Errorf("revision %d was removed on purpose, and is a gap", hidden)
 		}
 		r.indexes = nil
 		r.latest().Lost = []int64{hidden}
 		if !complete() {
-			t.Errorf("the confirmed loss of link %d stops the release", hidden)
+			t.Errorf("the confirmed loss of revision %d stops the release", hidden)
 		}
 		if _, err := r.PlanBack(nil); hidden > 1 && codeOf(err) != CodeMissing {
-			t.Errorf("the way back steps over link %d: %v", hidden, err)
+			t.Errorf("the rollback steps over revision %d: %v", hidden, err)
 		}
 	}
 }
 
-func TestAcceptedGapCoversAllLinksAfterBackup(t *testing.T) { // R53
+func TestAcceptedGapCoversAllRevisionsAfterBackup(t *testing.T) { // R53
 	for _, c := range []struct {
 		accepted, seenLater int64
 		complete            bool
 	}{{30, 40, true}, {40, 30, true}, {30, 10, false}, {30, 60, false}, {10, 30, false}} {
 		r := ringRelease("v1 good role=kiosk", "v2 good role=kiosk", "v5 good role=kiosk")
-		r.versions[1].Number = 20
-		latest := r.versions[0]
+		r.revisions[1].Number = 20
+		latest := r.revisions[0]
 		latest.Number = 50
 		latest.Previous = 20
 		latest.Lost = []int64{c.accepted}
@@ -149,14 +149,14 @@ func TestAcceptedGapCoversAllLinksAfterBackup(t *testing.T) { // R53
 	}
 }
 
-func TestOnlyWitnessRemembersLostLink(t *testing.T) { // R53
+func TestOnlyWitnessRemembersLostRevision(t *testing.T) { // R53
 	for name, c := range map[string]struct {
 		accepted   []int64
 		unreadable error
 		want       int64
 	}{"open": {want: 20}, "accepted": {accepted: []int64{20}, want: 30}, "job": {unreadable: errNoTeamKey, want: 30}} {
 		r := ringRelease("v1 good role=kiosk", "v3 good role=kiosk")
-		latest := r.versions[0]
+		latest := r.revisions[0]
 		latest.Number = 30
 		latest.Lost = c.accepted
 		latest.unreadable = c.unreadable
@@ -170,14 +170,14 @@ func TestOnlyWitnessRemembersLostLink(t *testing.T) { // R53
 func TestPilotsEntriesStayInTheirRing(t *testing.T) { // R53
 	r := ringRelease("v4 good role=kiosk each", "v5 good ring=beta each", "v4 good site=north entries", "v5 good role=kiosk promotion")
 	for _, c := range []struct {
-		link, hasEntry int64
-		want           []int64
+		revision, hasEntry int64
+		want               []int64
 	}{{1, 0, []int64{3, 1}}, {1, 2, []int64{3, 2, 1}}, {2, 1, []int64{3, 2}}, {4, 0, []int64{3, 2, 1}}} {
 		m := r.machines[0]
 		m.report.Has = []wire.MachineRelease{{ReleaseMark: wire.ReleaseMark{Name: r.Name}, Entry: c.hasEntry}}
 		var got []int64
-		for _, link := range r.setsFor(r.version(c.link), m) {
-			got = append(got, link.Entries)
+		for _, revision := range r.setsFor(r.revision(c.revision), m) {
+			got = append(got, revision.Entries)
 		}
 		if !slices.Equal(got, c.want) {
 			t.Errorf("%+v: got the sets %v", c, got)
@@ -185,7 +185,7 @@ func TestPilotsEntriesStayInTheirRing(t *testing.T) { // R53
 	}
 }
 
-// withKey adds rights to the key "job", which has signed the latest link.
+// withKey adds rights to the key "job", which has signed the latest revision.
 func (r *Release) withKey(now teamlist.Key, before ...teamlist.Key) {
 	r.rights = newRights([]teamlist.Key{testRights.keys[0], now}, nil, before, testNow)
 	r.latest().signer = "job"
@@ -202,7 +202,7 @@ func TestKeptVersionStaysOnMachinesOfItsAuthor(t *testing.T) { // R53
 		t.Errorf("a machine outside --on should have %s", got.Version)
 	}
 	r.machines = nil
-	if !slices.Contains(r.inForce(), r.version(1)) {
+	if !slices.Contains(r.inForce(), r.revision(1)) {
 		t.Error("the version for later machines is not kept")
 	}
 }
@@ -224,7 +224,7 @@ func TestOnlyMemberTakesMachinesOutOfRelease(t *testing.T) { // R53
 		if r.candidates().assign(r.machines[0]).target != nil {
 			t.Errorf("%s: the ended version is back", name)
 		}
-		r.machines[0].report.Has = []wire.MachineRelease{{ReleaseMark: r.version(1).Mark()}}
+		r.machines[0].report.Has = []wire.MachineRelease{{ReleaseMark: r.revision(1).Mark()}}
 		if got := len(r.planDepartures(Sync{})) > 0; got != c.leaves {
 			t.Errorf("%s: the machine leaves: %v", name, got)
 		}
@@ -233,7 +233,7 @@ func TestOnlyMemberTakesMachinesOutOfRelease(t *testing.T) { // R53
 
 func TestPromotionThatReachesNobodyIsRefused(t *testing.T) {
 	r := ringRelease("v4 good role=kiosk", "v5 good ring=beta", "hotfix good site=north")
-	r.machines[1].report.Has = []wire.MachineRelease{{ReleaseMark: r.version(2).Mark()}}
+	r.machines[1].report.Has = []wire.MachineRelease{{ReleaseMark: r.revision(2).Mark()}}
 	if _, err := r.PlanPromotion("v5", nil); codeOf(err) != wire.OrderReplaced {
 		t.Error(err)
 	}
@@ -242,14 +242,14 @@ func TestPromotionThatReachesNobodyIsRefused(t *testing.T) {
 func TestEntriesOfRingOutlastTheirVersion(t *testing.T) { // R53
 	r := ringRelease("v3 good role=kiosk each", "v4 good role=kiosk each", "v4 good site=north entries", "v5 good ring=beta each", "v6 good role=kiosk")
 	r.latest().Entries = 4
-	if got := slices.Sorted(maps.Keys(r.neededSets(r.versions[:1]))); !slices.Equal(got, []int64{2, 3, 4}) {
+	if got := slices.Sorted(maps.Keys(r.neededSets(r.revisions[:1]))); !slices.Equal(got, []int64{2, 3, 4}) {
 		t.Errorf("the sets %v stay", got)
 	}
 }
 
 // asJob makes a release look as it does to a computer without the team's key.
 func asJob(r *Release) {
-	for _, v := range r.versions {
+	for _, v := range r.revisions {
 		v.body, v.unreadable = nil, errNoTeamKey
 		v.selects = func(*machine) bool { return true }
 	}
@@ -258,7 +258,7 @@ func asJob(r *Release) {
 func signedByLocalJob(numbers ...int64) func(*Release) {
 	return func(r *Release) {
 		for _, number := range numbers {
-			v := r.version(number)
+			v := r.revision(number)
 			v.signer = "local"
 			r.setBody(v, *v.body)
 		}
@@ -271,7 +271,7 @@ func TestWhichVersionsAreInForce(t *testing.T) { // R53
 	const emptyRing = "v1 good site=south;v2 good role=kiosk"
 	firstFor := func(name string) func(*Release) {
 		return func(r *Release) {
-			r.setBody(r.version(1), body{Work: r.version(1).body.Work, Machines: Selection{Names: []string{name}}})
+			r.setBody(r.revision(1), body{Work: r.revision(1).body.Work, Machines: Selection{Names: []string{name}}})
 		}
 	}
 	for name, c := range map[string]struct {
@@ -294,7 +294,7 @@ func TestWhichVersionsAreInForce(t *testing.T) { // R53
 		"the old format names no ring":         {twiceOld, signedByLocalJob(1, 2), "v2 v1"},
 		"a job sees the same ring":             {twice, asJob, "v2"},
 		"a job sees two rings":                 {emptyRing, asJob, "v2 v1"},
-		"a damaged version without machines":   {emptyRing, func(r *Release) { r.version(1).unreadable = errors.New("damaged") }, "v2"},
+		"a damaged version without machines":   {emptyRing, func(r *Release) { r.revision(1).unreadable = errors.New("damaged") }, "v2"},
 	} {
 		r := ringRelease(strings.Split(c.history, ";")...)
 		if c.change != nil {
@@ -321,11 +321,11 @@ func TestWhichChangeEndsEarlierVersions(t *testing.T) { // R53
 
 func TestPilotDoesNotLackEarlierVersion(t *testing.T) { // R53
 	r := ringRelease(strings.Split(stableAndBeta, ";")...)
-	if got := namesOf(r.lacking(r.version(1), r.machines)); got != "stable office" {
+	if got := namesOf(r.lacking(r.revision(1), r.machines)); got != "stable office" {
 		t.Errorf("a member finds %q", got)
 	}
 	asJob(r)
-	if got := namesOf(r.lacking(r.version(1), r.machines)); got != "stable pilot office" {
+	if got := namesOf(r.lacking(r.revision(1), r.machines)); got != "stable pilot office" {
 		t.Errorf("a job, which cannot read the rings, finds %q", got)
 	}
 }

@@ -52,7 +52,8 @@ func (s Selection) without(machines []string) Selection {
 	return anyOf(parts)
 }
 
-// covers reports whether the texts of two parts show that s has every machine of the other part, now and later.
+// covers reports whether s selects every present and future machine of the other part. It compares only the texts, so it can
+// miss a match.
 func (s Selection) covers(other Selection) bool {
 	labels := s.Selector == "" || s.Selector == other.Selector
 	if !labels && !strings.Contains(s.Selector+other.Selector, "(") {

@@ -21,7 +21,7 @@ type Sent struct {
 	Batch   string // an ORDER argument for it
 	Members []batch.Member
 
-	link int64 // the number of the version or promotion
+	revision int64 // the number of the version or promotion
 }
 
 // sender turns deliveries into batches, and submits them.
@@ -36,7 +36,7 @@ func newSender(client *batch.Client, s *shelf) *sender {
 }
 
 // entriesOf returns nil for a version without --each. Versions that share their entries get the same set.
-func (s *sender) entriesOf(r *Release, v *Version) *eachSet {
+func (s *sender) entriesOf(r *Release, v *Revision) *eachSet {
 	if v.Entries == 0 {
 		return nil
 	}
@@ -133,7 +133,7 @@ func (s *sender) continueBatch(ctx context.Context, r *Release, d *delivery, req
 }
 
 // send submits the batch of a version that the depot has.
-func (s *sender) send(ctx context.Context, r *Release, v *Version, request batch.Request) (Sent, error) {
+func (s *sender) send(ctx context.Context, r *Release, v *Revision, request batch.Request) (Sent, error) {
 	plan, err := s.client.Prepare(ctx, request)
 	if err != nil {
 		return Sent{}, err
@@ -144,8 +144,8 @@ func (s *sender) send(ctx context.Context, r *Release, v *Version, request batch
 	return s.sendPlan(ctx, v, request, plan)
 }
 
-func (s *sender) sendPlan(ctx context.Context, v *Version, request batch.Request, plan *batch.Plan) (Sent, error) {
-	sent := Sent{Version: v.Mark(), Batch: request.Batch, link: v.Number}
+func (s *sender) sendPlan(ctx context.Context, v *Revision, request batch.Request, plan *batch.Plan) (Sent, error) {
+	sent := Sent{Version: v.Mark(), Batch: request.Batch, revision: v.Number}
 	if person, _ := s.client.Person(ctx); request.Submitter != "" && request.Submitter != person { // the long form is right in any case
 		sent.Batch = request.Submitter + ":" + sent.Batch
 	}

@@ -48,7 +48,7 @@ func (s *shelf) list(ctx context.Context) (objects []object, _ error) {
 	return objects, operator.DepotFault(err)
 }
 
-// readDocuments returns the documents with these names. It leaves out one that was just removed, and names one that is not valid.
+// readDocuments reads and verifies objects. It skips objects that were just removed, and warns about invalid objects.
 func readDocuments[T document](ctx context.Context, s *shelf, objects []object) ([]signedDoc[T], error) {
 	docs := make([]signedDoc[T], len(objects))
 	invalid := make([]error, len(objects))
@@ -136,7 +136,7 @@ func (s *shelf) remove(ctx context.Context, r *Release, objects []object) error 
 	return nil
 }
 
-// room returns the right to write. The command's batches get the same one, unless they last longer.
+// room returns a reservation for writing to the depot. The command's batches share it, unless they need a later expiry.
 func (s *shelf) room(ctx context.Context) (depot.Reservation, error) {
 	room, err := s.client.Room(ctx, time.Now().Add(orderLife))
 	return room, operator.DepotFault(err)

@@ -22,7 +22,7 @@ type machineState struct {
 // survey compares the machines with a release that has a version. It leaves out those that the release is not for.
 func (r *Release) survey() (machines []machineState, _ error) {
 	all := r.candidates()
-	if v := find(all, func(v *Version) bool { return errors.Is(v.unreadable, errNoTeamKey) }); v != nil {
+	if v := find(all, func(v *Revision) bool { return errors.Is(v.unreadable, errNoTeamKey) }); v != nil {
 		return nil, v.unreadable
 	}
 	noGood := find(all, isGood) == nil
@@ -53,7 +53,7 @@ func (r *Release) stateOf(m *machine, a assignment) machineState {
 		}
 	}
 	s := machineState{m, versions.Of(has, m.report.Orders), a, has, lost}
-	installed := r.version(has.Number)
+	installed := r.revision(has.Number)
 	repeat := m.repeatOf(r.Name)
 	switch {
 	case s.State == standing.Ahead && installed != nil && (installed.state == Failed || installed.state == Cancelled):
@@ -78,7 +78,7 @@ func (s machineState) isUpToDate() bool {
 }
 
 // installed returns the version that the machine has and should have, or nil.
-func (s machineState) installed() *Version {
+func (s machineState) installed() *Revision {
 	switch {
 	case s.target != nil && s.has.Number == s.target.Mark().Number:
 		return s.target

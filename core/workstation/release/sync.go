@@ -15,13 +15,13 @@ import (
 	"fleet.example/fleet/core/workstation/view"
 )
 
-// Sync says which of the orders that machines lack are left for them.
+// Sync has the options of Book.Sync.
 type Sync struct {
 	Failed    bool          // repeat orders that have failed
 	Each      batch.EachDir // entries to add first, or ""; the Book must have one release
 	WithEach  bool
 	DryRun    bool
-	AcceptGap bool            // first accept the loss of the links that the depot lacks; the Book must have one release
+	AcceptGap bool            // first accept the loss of the revisions that the depot lacks; the Book must have one release
 	Only      map[string]bool // the IDs of the machines; nil for all
 	// Again, unless it is nil, selects machines that install their version once more. Each then replaces their entries. The Book must have one release.
 	Again  *Selection
@@ -98,14 +98,14 @@ func (b *Book) Sync(ctx context.Context, opts Sync) ([]Step, error) {
 	return steps, nil
 }
 
-// addEntries adds those of a directory to the latest version, and to the versions that new machines get.
+// addEntries adds a directory's new entries to the latest version, and to the versions that new machines get.
 func (b *Book) addEntries(ctx context.Context, r *Release, opts Sync) error {
 	if err := cmp.Or(r.checkComplete(), r.CheckExists()); err != nil {
 		return err
 	}
 	// A held version of another ring gets no orders, so it must not keep the entries from the other versions.
-	usable := slices.DeleteFunc(r.inForce(), func(v *Version) bool { return r.checkNotHeld(v) != nil })
-	versions := slices.DeleteFunc(append([]*Version{r.latest()}, usable...), func(v *Version) bool { return v.Entries == 0 })
+	usable := slices.DeleteFunc(r.inForce(), func(v *Revision) bool { return r.checkNotHeld(v) != nil })
+	versions := slices.DeleteFunc(append([]*Revision{r.latest()}, usable...), func(v *Revision) bool { return v.Entries == 0 })
 	if len(versions) == 0 {
 		return errNoEntries(r.latest())
 	}
@@ -140,7 +140,7 @@ func (b *Book) addEntries(ctx context.Context, r *Release, opts Sync) error {
 	return nil
 }
 
-func errNoEntries(v *Version) error {
+func errNoEntries(v *Revision) error {
 	return fault.Usagef("%s has no entries", v.Mark()).WithSteps(remedy.Fix("publish a new version with --each"))
 }
 

@@ -35,7 +35,7 @@ func (r *Release) planSync(opts Sync, now time.Time) (plan syncPlan, _ error) {
 	}
 	plan.concerned = slices.DeleteFunc(machines, func(m machineState) bool { return !opts.concerns(m.machine) })
 	needs := map[need][]*machine{}
-	targets := map[*Version]bool{}
+	targets := map[*Revision]bool{}
 	for _, m := range plan.concerned {
 		targets[cmp.Or(m.target, m.latest)] = true
 		for _, n := range r.needsOf(m, opts) {
@@ -80,7 +80,7 @@ const (
 
 // need is one order that a machine lacks.
 type need struct {
-	version *Version
+	version *Revision
 	kind    needKind
 }
 
@@ -123,7 +123,7 @@ func (r *Release) decideRepair(m machineState, opts Sync) (kind needKind, needed
 	return 0, false
 }
 
-func (v *Version) hasCheck() bool {
+func (v *Revision) hasCheck() bool {
 	return v.body != nil && v.body.Work.Phases != nil && v.body.Work.Phases.Verify != nil
 }
 

@@ -101,7 +101,7 @@ func TestWhenMachineRepeatsItsVersion(t *testing.T) { // R53
 			history = append(history, "v1 good ring=beta entries")
 		}
 		r := ringRelease(history...)
-		v := r.version(1)
+		v := r.revision(1)
 		v.body.Work.Phases = new(wire.OrderPhases)
 		if !c.noCheck {
 			v.body.Work.Phases.Verify = new(wire.OrderScript)

@@ -18,8 +18,8 @@ const (
 	mostGood, fewestGood = 20, 2
 	// crowdedPercent is how full a depot is that has no room for spare versions.
 	crowdedPercent = 70
-	// keptLinks is how many of the latest links keep their documents. Older ones go once there are linksPerIndex of them.
-	keptLinks, linksPerIndex = 40, 10
+	// keptRevisions is how many of the latest revisions keep their documents. Older ones go once there are revisionsPerIndex of them.
+	keptRevisions, revisionsPerIndex = 40, 10
 )
 
 // Conclusion is what has become of a version after its batch.
@@ -32,7 +32,7 @@ type Conclusion struct {
 // because colleagues can have changed it while the batch ran.
 func (b *Book) Conclude(ctx context.Context, sent Sent) (c Conclusion, _ error) {
 	mark := sent.Version
-	if b.Release(mark.Name).version(sent.link) == nil {
+	if b.Release(mark.Name).revision(sent.revision) == nil {
 		return c, nil
 	}
 	fresh, err := Open(ctx, b.client, mark.Name)
@@ -40,7 +40,7 @@ func (b *Book) Conclude(ctx context.Context, sent Sent) (c Conclusion, _ error) 
 		return c, err
 	}
 	r := fresh.Release(mark.Name)
-	v := r.version(sent.link)
+	v := r.revision(sent.revision)
 	if !mark.Removes() {
 		c.Fate = r.fateOf(mark, v)
 	}
@@ -79,54 +79,54 @@ func (s *shelf) isCrowded(ctx context.Context) bool {
 	return err == nil && usage.Percent() >= crowdedPercent
 }
 
-// removeUnneeded keeps the files of this many good versions. A job removes only what it has written, and with rings no
-// link, because it cannot sign an index.
+// removeUnneeded prunes a release, and keeps the files of this many good versions. A job removes only its own objects. In a
+// team with rings it removes no revision, because that needs an index.
 func (s *shelf) removeUnneeded(ctx context.Context, r *Release, good int) error {
 	own, err := s.ownKey(r)
 	if err != nil || !r.isComplete() {
 		return err
 	}
-	if floor := r.version(r.floor()); floor != nil && (!isGood(floor) || floor.Only && r.rights.wasNarrowed(floor.signer)) {
+	if floor := r.revision(r.floor()); floor != nil && (!isGood(floor) || floor.Only && r.rights.wasNarrowed(floor.signer)) {
 		return nil // the earlier versions may be needed again
 	}
 	isMember := own.Kind() == wire.SignerFull
-	whole := r.needed(good)
-	links := whole
+	withFiles := r.needed(good)
+	revisions := withFiles
 	var oldIndexes []object
 	if r.rings && r.exists() {
-		links = r.neededLinks(whole)
-		if !isMember || len(r.versions)-len(links) < linksPerIndex {
-			links = r.versions
-		} else if oldIndexes, err = s.writeIndex(ctx, r, links); err != nil {
+		revisions = r.neededRevisions(withFiles)
+		if !isMember || len(r.revisions)-len(revisions) < revisionsPerIndex {
+			revisions = r.revisions
+		} else if oldIndexes, err = s.writeIndex(ctx, r, revisions); err != nil {
 			return err
 		}
 	}
-	unneeded := r.unneeded(whole, links)
+	unneeded := r.unneeded(withFiles, revisions)
 	if !isMember {
 		unneeded = slices.DeleteFunc(unneeded, func(o object) bool { return !r.isWrittenBy(o, own.Fingerprint) })
 	}
 	return s.remove(ctx, r, append(unneeded, oldIndexes...))
 }
 
-// writeIndex returns the indexes that the new one replaces.
-func (s *shelf) writeIndex(ctx context.Context, r *Release, links []*Version) (replaced []object, _ error) {
+// writeIndex records which revisions stay. It returns the earlier indexes, which the caller can remove.
+func (s *shelf) writeIndex(ctx context.Context, r *Release, revisions []*Revision) (replaced []object, _ error) {
 	index := indexDoc{header: s.header(kindIndex, r.Name, r.head()), Lost: r.lostSpans()}
-	for _, v := range links {
+	for _, v := range revisions {
 		index.Kept = append(index.Kept, v.Number)
-		index.Kept = append(index.Kept, slices.DeleteFunc(slices.Clone(v.Lost), r.wasRemoved)...) // they stay a gap for the way back
+		index.Kept = append(index.Kept, slices.DeleteFunc(slices.Clone(v.Lost), r.wasRemoved)...) // a rollback must not skip them unnoticed
 	}
 	replaced = slices.DeleteFunc(r.objectsOf(kindIndex, 0), func(o object) bool { return o.number >= index.Number })
 	return replaced, writeDocument(ctx, s, r, index, "the index of "+r.Name)
 }
 
-// needed returns the links that keep their files and entries: those that machines should have, are trying or may be
-// downloading, the way back of each ring, and the last good versions up to the given count.
-func (r *Release) needed(good int) []*Version {
+// needed returns the revisions that keep their files and entries: the versions that machines should have, are trying or may
+// be downloading, the rollback target of each ring, and the latest "good" good versions.
+func (r *Release) needed(good int) []*Revision {
 	history, all := r.history(), r.candidates()
-	kept := map[*Version]bool{r.latest(): true}
+	kept := map[*Revision]bool{r.latest(): true}
 	for _, v := range r.inForce() {
 		kept[v] = true
-		kept[find(history, func(earlier *Version) bool {
+		kept[find(history, func(earlier *Revision) bool {
 			sameRing := !earlier.Rings || bytes.Equal(earlier.Scope, v.Scope)
 			return isGood(earlier) && earlier.Mark().Number < v.Mark().Number && earlier.Version != v.Version && sameRing
 		})] = true
@@ -135,7 +135,7 @@ func (r *Release) needed(good int) []*Version {
 		kept[all.assign(m).latest] = true
 		for _, o := range slices.Concat(m.report.Orders, m.report.Repeats) {
 			if o.Release != nil && o.Release.Name == r.Name && !wire.OrderEnded(o.State) {
-				kept[r.version(o.Release.Number)] = true
+				kept[r.revision(o.Release.Number)] = true
 			}
 		}
 	}
@@ -152,17 +152,17 @@ func (r *Release) needed(good int) []*Version {
 			names[v.Version] = true
 		}
 	}
-	for _, v := range r.versions {
+	for _, v := range r.revisions {
 		kept[v.base] = kept[v.base] || kept[v]
 	}
-	return slices.DeleteFunc(slices.Clone(r.versions), func(v *Version) bool { return !kept[v] })
+	return slices.DeleteFunc(slices.Clone(r.revisions), func(v *Revision) bool { return !kept[v] })
 }
 
 // neededSets returns the numbers of the sets from which machines can get entries for these versions: see setsFor.
-func (r *Release) neededSets(whole []*Version) map[int64]bool {
+func (r *Release) neededSets(withFiles []*Revision) map[int64]bool {
 	sets := map[int64]bool{}
 	oldest := r.head() + 1
-	for _, v := range whole {
+	for _, v := range withFiles {
 		if v.Entries != 0 {
 			sets[v.Entries] = true
 			oldest = min(oldest, v.Entries)
@@ -185,7 +185,7 @@ func (r *Release) neededSets(whole []*Version) map[int64]bool {
 			oldestOfRing = min(oldestOfRing, v.Entries)
 		}
 	}
-	for _, v := range r.versions {
+	for _, v := range r.revisions {
 		if v.Entries > oldest || v.NewEntries && v.Entries > oldestOfRing {
 			sets[v.Entries] = true
 		}
@@ -193,36 +193,36 @@ func (r *Release) neededSets(whole []*Version) map[int64]bool {
 	return sets
 }
 
-// neededLinks returns the links whose documents stay in a team with rings.
-func (r *Release) neededLinks(whole []*Version) (links []*Version) {
-	sets := r.neededSets(whole)
+// neededRevisions returns the revisions whose documents stay in a team with rings.
+func (r *Release) neededRevisions(withFiles []*Revision) (revisions []*Revision) {
+	sets := r.neededSets(withFiles)
 	numbers := map[int64]bool{r.floor(): true}
-	for i, v := range r.versions {
-		takesBack := slices.Contains(whole, r.version(v.TakesBack))
+	for i, v := range r.revisions {
+		takesBack := slices.Contains(withFiles, r.revision(v.TakesBack))
 		namesSet := sets[v.Number] || !v.Rings && sets[v.Entries]
-		if i < keptLinks || slices.Contains(whole, v) || namesSet || len(v.Lost) > 0 || numbers[v.Number] || takesBack {
-			links = append(links, v)
+		if i < keptRevisions || slices.Contains(withFiles, v) || namesSet || len(v.Lost) > 0 || numbers[v.Number] || takesBack {
+			revisions = append(revisions, v)
 			numbers[v.Promotes] = true
 		}
 	}
-	return links
+	return revisions
 }
 
-// unneeded returns the objects that can go, with the documents of links first. The versions in "whole" keep their files
-// and entries, and those in "links" keep their documents.
-func (r *Release) unneeded(whole, links []*Version) []object {
-	sets := r.neededSets(whole)
+// unneeded returns the objects that can go, with the documents of revisions first. The versions in "withFiles" keep their files
+// and entries, and those in "revisions" keep their documents.
+func (r *Release) unneeded(withFiles, revisions []*Revision) []object {
+	sets := r.neededSets(withFiles)
 	var documents, parts []object
 	for _, o := range r.objects {
-		usedBy := func(versions []*Version) bool {
-			return find(versions, func(v *Version) bool { return v.uses(o) }) != nil
+		usedBy := func(versions []*Revision) bool {
+			return find(versions, func(v *Revision) bool { return v.uses(o) }) != nil
 		}
 		stays := true
 		switch o.kind {
 		case kindVersion, kindVerdict:
-			stays = usedBy(links)
+			stays = usedBy(revisions)
 		case kindFiles:
-			stays = usedBy(whole)
+			stays = usedBy(withFiles)
 		case kindEntries, kindCopies:
 			stays = sets[o.number]
 		case kindIndex:
@@ -230,7 +230,7 @@ func (r *Release) unneeded(whole, links []*Version) []object {
 		}
 		abandoned := o.kind != kindVersion && r.rights.now.Sub(time.UnixMilli(o.number)) > unfinishedFor && !r.hasUnknownKey(o.number)
 		switch {
-		case stays, !usedBy(r.versions) && !abandoned:
+		case stays, !usedBy(r.revisions) && !abandoned:
 		case o.kind == kindVersion:
 			documents = append(documents, o)
 		default:
@@ -241,16 +241,16 @@ func (r *Release) unneeded(whole, links []*Version) []object {
 }
 
 // checkFiles returns an error unless the depot still has the files and entries of a version whose body is open.
-func (r *Release) checkFiles(v *Version) error {
+func (r *Release) checkFiles(v *Revision) error {
 	lacksFiles := v.Files != 0 && len(r.objectsOf(kindFiles, v.Files)) < len(v.body.Files.MACs)
-	begun := r.version(v.Entries)
+	begun := r.revision(v.Entries)
 	if lacksFiles || begun != nil && len(r.objectsOf(kindEntries, v.Entries)) < begun.EntryParts {
 		return fault.New(fault.NotFound, "files_gone", "the depot no longer has the files of %s", v.Mark()).WithSteps(remedy.Fix("publish them again with fleet run --release"))
 	}
 	return nil
 }
 
-func (v *Version) uses(o object) bool {
+func (v *Revision) uses(o object) bool {
 	switch o.kind {
 	case kindFiles:
 		return o.number == v.Files
@@ -264,6 +264,6 @@ func (r *Release) isWrittenBy(o object, fingerprint string) bool {
 	if o.kind != kindFiles {
 		return o.signer == signerTag(fingerprint)
 	}
-	uploader := r.version(o.number)
+	uploader := r.revision(o.number)
 	return uploader != nil && uploader.signer == fingerprint
 }

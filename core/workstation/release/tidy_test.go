@@ -30,7 +30,7 @@ func TestTidyingKeepsWhatMachinesMayNeed(t *testing.T) { // R53
 	} {
 		r := testRelease(strings.Split(c.versions, ",")...)
 		r.addMachine("kiosk", 0, c.order)
-		for _, v := range slices.Backward(r.versions) {
+		for _, v := range slices.Backward(r.revisions) {
 			r.objects = append(r.objects, object{kind: kindVersion, number: v.Number})
 		}
 		var goes []int64
@@ -44,23 +44,23 @@ func TestTidyingKeepsWhatMachinesMayNeed(t *testing.T) { // R53
 }
 
 func TestDepotKeepsStableVersionBehindManyPilots(t *testing.T) { // R53
-	links := []string{"stable good role=kiosk"}
+	revisions := []string{"stable good role=kiosk"}
 	for i := range 60 {
-		links = append(links, fmt.Sprintf("b%d good ring=beta", i))
+		revisions = append(revisions, fmt.Sprintf("b%d good ring=beta", i))
 	}
 	for _, asJob := range []bool{false, true} {
-		r := ringRelease(links...)
-		for _, v := range r.versions {
+		r := ringRelease(revisions...)
+		for _, v := range r.revisions {
 			if asJob {
 				v.body, v.selects = nil, func(*machine) bool { return true }
 			}
 		}
 		for _, good := range []int{mostGood, fewestGood} {
-			if whole := r.needed(good); len(whole) != good+1 || whole[good].Version != "stable" {
-				t.Errorf("as a job: %v: %d versions keep their files, and not %d and the stable one", asJob, len(whole), good)
+			if withFiles := r.needed(good); len(withFiles) != good+1 || withFiles[good].Version != "stable" {
+				t.Errorf("as a job: %v: %d versions keep their files, and not %d and the stable one", asJob, len(withFiles), good)
 			}
 		}
-		if kept := r.neededLinks(r.needed(mostGood)); len(kept) != keptLinks+1 {
+		if kept := r.neededRevisions(r.needed(mostGood)); len(kept) != keptRevisions+1 {
 			t.Errorf("%d documents stay", len(kept))
 		}
 	}

@@ -24,7 +24,7 @@ type judgement struct {
 }
 
 // judge collects the facts about a version, and decides its state.
-func (r *Release) judge(v *Version, found evidence) judgement {
+func (r *Release) judge(v *Revision, found evidence) judgement {
 	f := inquiry{found, r, v}.facts()
 	state, vouched := decideState(f)
 	j := judgement{state: state, batch: found.batch, proved: f.wasProved(), signed: found.signed}
@@ -89,24 +89,24 @@ func decideState(f facts) (state string, vouched bool) {
 // judgePromotions gives a promotion the state of its version if that version is not good. A promotion that has ended by
 // itself keeps its state.
 func (r *Release) judgePromotions() {
-	for _, v := range r.versions {
+	for _, v := range r.revisions {
 		if v.promotesBadVersion() && !v.hasEnded() {
 			v.judgement = judgement{state: v.base.state}
 		}
 	}
 }
 
-func (v *Version) promotesBadVersion() bool { return v.base != nil && !isGood(v.base) }
+func (v *Revision) promotesBadVersion() bool { return v.base != nil && !isGood(v.base) }
 
-func (v *Version) hasEnded() bool { return v.state == Failed || v.state == Cancelled }
+func (v *Revision) hasEnded() bool { return v.state == Failed || v.state == Cancelled }
 
-func isGood(v *Version) bool { return v.state == Good }
+func isGood(v *Revision) bool { return v.state == Good }
 
 // lastGood returns the good version with the highest number, or nil.
-func (r *Release) lastGood() *Version { return find(r.history(), isGood) }
+func (r *Release) lastGood() *Revision { return find(r.history(), isGood) }
 
 // canBeKept reports whether a member may declare an undecided version good.
-func (v *Version) canBeKept() bool {
+func (v *Revision) canBeKept() bool {
 	switch {
 	case v.proved:
 		return true
@@ -120,7 +120,7 @@ func (v *Version) canBeKept() bool {
 }
 
 // checkUsable returns an error unless machines may catch up with a version.
-func (r *Release) checkUsable(v *Version) error {
+func (r *Release) checkUsable(v *Revision) error {
 	if err := r.checkNotHeld(v); err != nil {
 		return err
 	}

@@ -50,7 +50,7 @@ func TestOnlySignedResultsMakeVersionGood(t *testing.T) { // R53
 		"that of a former key does not":  {"good gone", evidence{batch: live(wire.BatchDone, 0, 3, 0), orders: 3}, Undecided, ""},
 		"the results are forgotten":      {"good gone", evidence{batch: live(wire.BatchActive, 0, 0, 0)}, Good, "gone"},
 		"the plane takes a failure back": {"failed member", evidence{batch: live(wire.BatchDone, 0, 2, 0), orders: 2, signed: exits(0, 0)}, Failed, ""},
-		"a retry mends a failure":        {"failed member", evidence{batch: live(wire.BatchDone, 1, 2, 0), orders: 2, signed: exits(0, 0)}, Good, ""},
+		"a retry fixes a failure":        {"failed member", evidence{batch: live(wire.BatchDone, 1, 2, 0), orders: 2, signed: exits(0, 0)}, Good, ""},
 	} {
 		r := testRelease("v1 unproven job")
 		v := r.latest()
@@ -76,7 +76,7 @@ func TestVerdictCountsOnlyFromTeamOrPublisher(t *testing.T) { // R53
 	}
 }
 
-func TestLastGoodAndWayBack(t *testing.T) { // R53
+func TestLastGoodAndRollback(t *testing.T) { // R53
 	for _, c := range []struct {
 		versions   string
 		takesBack  int64 // of the latest version
@@ -97,10 +97,10 @@ func TestLastGoodAndWayBack(t *testing.T) { // R53
 	} {
 		r := testRelease(strings.Split(c.versions, ",")...)
 		r.latest().TakesBack = c.takesBack
-		way, err := r.PlanBack(nil)
-		back := way.To
+		rollback, err := r.PlanBack(nil)
+		back := rollback.To
 		if good := numberOf(r.lastGood()); good != c.good || numberOf(back) != c.back || codeOf(err) != c.code {
-			t.Errorf("%+v: the last good version is %d, and the way back leads to %d: %v", c, good, numberOf(back), err)
+			t.Errorf("%+v: the last good version is %d, and the rollback leads to %d: %v", c, good, numberOf(back), err)
 		}
 	}
 }
@@ -109,14 +109,14 @@ func TestHiddenVerdictBringsNoEarlierVersionBack(t *testing.T) { // R53
 	for name, sign := range map[string]func(*Release){
 		"a machine has the version": func(r *Release) { r.addMachine("kiosk", 2) },
 		"a later version calls it ended": func(r *Release) {
-			r.addVerdict(signedDoc[verdictDoc]{verdictDoc{header: r.version(2).header, State: Good}, "member"})
+			r.addVerdict(signedDoc[verdictDoc]{verdictDoc{header: r.revision(2).header, State: Good}, "member"})
 			r.latest().Ended = []int64{2}
 		},
 		"a later version names it": func(r *Release) { r.latest().LastGood = 2 },
 	} {
 		r := testRelease("v1 good", "v2 good", "v3 failed")
 		sign(r)
-		if got := r.judge(r.version(2), evidence{}); got.state != Undecided {
+		if got := r.judge(r.revision(2), evidence{}); got.state != Undecided {
 			t.Errorf("%s, and it is %s", name, got.state)
 		}
 	}

@@ -13,7 +13,7 @@ import (
 // trial is a job's version v1 with --canary 2 and --max-failed 2, and the evidence about it. A member's v2 follows it.
 type trial struct {
 	r     *Release
-	v     *Version
+	v     *Revision
 	found evidence
 }
 
@@ -22,7 +22,7 @@ type given []func(*trial)
 
 func (events given) trial() *trial {
 	r := testRelease("v1 unproven job", "v2 unproven")
-	tr := &trial{r: r, v: r.version(1)}
+	tr := &trial{r: r, v: r.revision(1)}
 	tr.v.Canary = 2
 	tr.v.Rings = true
 	tr.v.body.Pacing.MaxFailed = 2
@@ -198,7 +198,7 @@ func TestWhoRecordsVerdict(t *testing.T) { // R53
 	succeeded := planeHas(wire.BatchDone, 0, 0, 0)
 	failed := planeHas(wire.BatchFailed, 0, 1, 1)
 	promoting := func(state string) func(*trial) {
-		return func(tr *trial) { tr.v.base = &Version{judgement: judgement{state: state}} }
+		return func(tr *trial) { tr.v.base = &Revision{judgement: judgement{state: state}} }
 	}
 	for name, c := range map[string]struct {
 		given given
