@@ -5,6 +5,7 @@ import (
 
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/protocol/teamlist"
+	"fleet.example/fleet/core/protocol/wire"
 )
 
 const (
@@ -36,6 +37,23 @@ func TestSizeLimitsOnlyListsThatGiveRights(t *testing.T) { // R49
 		warning, err := CheckSize(test.size, test.was, test.next)
 		if (warning != "") != test.warns || fault.CodeOf(err) != test.code {
 			t.Errorf("%s: got %q and %v", name, warning, err)
+		}
+	}
+}
+
+func TestAdditionOfKey(t *testing.T) { // R46
+	for name, test := range map[string]struct {
+		key, code      string
+		keys, returned int
+	}{
+		"a new key":            {"laptop", "", 3, 1},
+		"her listed key":       {"phone", "", 2, 1},
+		"a former key":         {"ira", "", 3, 2},
+		"another member's key": {"stu", wire.CodeConflict, 2, 1},
+	} {
+		list, err := Addition{Name: "mo"}.NextList(office(), []wire.Signer{signerOf(test.key)})
+		if fault.CodeOf(err) != test.code || len(list.Member("mo").Keys) != test.keys || len(list.Returned) != test.returned {
+			t.Errorf("%s: got %+v and %v", name, list, err)
 		}
 	}
 }

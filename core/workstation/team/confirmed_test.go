@@ -1,9 +1,20 @@
 package team
 
 import (
+	"crypto/ed25519"
+	"errors"
+	"strings"
 	"testing"
+	"time"
 
+	"golang.org/x/crypto/ssh"
+
+	"fleet.example/fleet/core/depot"
+	"fleet.example/fleet/core/install/artifact"
+	"fleet.example/fleet/core/protocol/signerfile"
+	"fleet.example/fleet/core/protocol/teamlist"
 	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/workstation/teamdir"
 )
 
 func TestOnlyKeyThatNeverCountedNeedsNoConfirmation(t *testing.T) { // R49
@@ -28,6 +39,113 @@ func TestOnlyKeyThatNeverCountedNeedsNoConfirmation(t *testing.T) { // R49
 		report := wire.MachineSigners{Signers: []wire.ReportedSigner{{Fingerprint: c.signer, Kind: wire.SignerLimited}}, Team: &wire.TeamReport{Logins: c.logins}}
 		if neverCounted(c.rights, c.address, report) != c.want {
 			t.Errorf("%s: want %t", name, c.want)
+		}
+	}
+}
+
+type testKey struct{ signer ssh.Signer }
+
+func (k testKey) PublicKey() (ssh.PublicKey, error) { return k.signer.PublicKey(), nil }
+func (k testKey) Sign(message []byte, namespace string) ([]byte, error) {
+	return artifact.Sign(message, k.signer, namespace)
+}
+
+// chainOf signs one list for each roster, with a further administrator.
+func chainOf(t *testing.T, rosters ...teamlist.Roster) *teamlist.InForce {
+	t.Helper()
+	signer, signerErr := ssh.NewSignerFromKey(ed25519.NewKeyFromSeed(make([]byte, ed25519.SeedSize)))
+	teamKey, keyErr := depot.NewKey()
+	if err := errors.Join(signerErr, keyErr); err != nil {
+		t.Fatal(err)
+	}
+	var update teamlist.Update
+	var previous []*teamlist.Signed
+	for _, roster := range rosters {
+		list := teamlist.List{Team: strings.Repeat("A", 26), Number: 1, Key: teamKey.Reader(), Roster: roster.Clone()}
+		list.Members = append(list.Members, teamlist.Member{Name: "founder", Admin: true, Keys: []string{signerfile.Of(signer.PublicKey()).Key}})
+		signed, err := teamlist.SignList(list, testKey{signer}, previous...)
+		if err != nil {
+			t.Fatal(err)
+		}
+		previous = []*teamlist.Signed{signed}
+		update = teamlist.Update{First: signed.Identity(), Head: signed.Digest, Lists: append(update.Lists, signed.File)}
+	}
+	inForce, err := teamlist.Begin(update)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return inForce
+}
+
+func TestMachineConfirmsRemoval(t *testing.T) { // R49
+	former := func(word string, at int64) teamlist.Former {
+		return teamlist.Former{Name: word, Fingerprint: fp(word), At: time.Unix(at, 0)}
+	}
+	viewer := signerOf("viewer")
+	viewer.OrdersOnly = true
+	viewer.Limits = &wire.SignerLimits{View: true}
+	inForce := chainOf(t,
+		teamlist.Roster{Members: []teamlist.Member{{Name: "viewer", Keys: []string{teamdir.KeyLine(viewer, "viewer")}}}, Former: []teamlist.Former{former("ira", 1), former("kept", 2)}},
+		teamlist.Roster{Former: []teamlist.Former{former("ira", 2), former("kept", 2), former("viewer", 2)}, Kept: []string{fp("kept")}})
+	before := string(inForce.Lists()[0].Digest)
+	after := string(inForce.Head.Digest)
+	for name, test := range map[string]struct{ key, list, detail, want string }{
+		"has the removal":             {"ira", after, "", ""},
+		"has only an earlier removal": {"ira", before, "", "maybe"},
+		"has an unknown list":         {"ira", "other", "", "maybe"},
+		"has signed nothing":          {"ira", "", "", "maybe"},
+		"incomplete report":           {"ira", after, "incomplete", "maybe"},
+		"still has the key":           {"ira", after, "signer", "still"},
+		"authorized_keys":             {"ira", after, "login", "login"},
+		"kept in authorized_keys":     {"kept", after, "login", ""},
+		"viewer":                      {"viewer", before, "", ""},
+		"viewer, unknown list":        {"viewer", "other", "", "maybe"},
+		"viewer, nothing signed":      {"viewer", "", "", "maybe"},
+		"viewer, incomplete report":   {"viewer", before, "incomplete", "maybe"},
+		"this computer has no lists":  {"viewer", after, "no lists", "maybe"},
+	} {
+		c := confirmations{inForce: inForce, names: map[string]string{"m": "m"}}
+		var report wire.MachineSigners
+		if test.list != "" {
+			report.Team = &wire.TeamReport{List: test.list}
+		}
+		switch test.detail {
+		case "incomplete":
+			report.Incomplete = true
+		case "signer":
+			report.Signers = reportWith(test.key).Signers
+		case "login":
+			report.Team.Logins = []string{fp(test.key)}
+		case "no lists":
+			c.inForce = nil
+		}
+		c.reports = map[string]wire.MachineSigners{"m": report}
+		key := c.whereUnconfirmed(former(test.key, 2))
+		got := strings.Repeat("still", len(key.Still)) + strings.Repeat("maybe", len(key.Maybe)) + strings.Repeat("login", len(key.Logins))
+		if got != test.want || (c.otherSide() != nil) != (test.list == "other") {
+			t.Errorf("%s: got %q, and %q on another side", name, got, c.otherSide())
+		}
+	}
+}
+
+func TestUnexplainedSigners(t *testing.T) { // R49
+	inForce := chainOf(t, office().List.Roster)
+	for name, test := range map[string]struct {
+		inForce *teamlist.InForce
+		signer  string
+		want    int
+	}{
+		"a member":                      {inForce, "dana", 0},
+		"a stranger":                    {inForce, "zed", 1},
+		"a limited key with all rights": {inForce, "stu", 1},
+		"a former key":                  {inForce, "ira", 0},
+		"a kept key":                    {inForce, "kept", 0},
+		"before the first removal":      {chainOf(t, teamlist.Roster{}), "zed", 0},
+		"without lists":                 {nil, "zed", 0},
+	} {
+		c := confirmations{inForce: test.inForce, names: map[string]string{"m": "m"}, reports: map[string]wire.MachineSigners{"m": reportWith(test.signer)}}
+		if got := c.unexplained(); len(got) != test.want {
+			t.Errorf("%s: got %+v", name, got)
 		}
 	}
 }

@@ -16,6 +16,11 @@ func TestDifference(t *testing.T) {
 		}
 		return r
 	}
+	withKind := func(kind wire.SignerKind) wire.MachineSigners {
+		r := report("dana")
+		r.Signers[0].Kind = kind
+		return r
+	}
 	for name, test := range map[string]struct {
 		report wire.MachineSigners
 		exact  bool
@@ -23,6 +28,9 @@ func TestDifference(t *testing.T) {
 	}{
 		"no report":             {wire.MachineSigners{}, false, "the signers are not known"},
 		"an incomplete report":  {wire.MachineSigners{AgeS: new(1.0), Incomplete: true}, false, "the signers are not known"},
+		"other rights":          {withKind(wire.SignerLimited), false, "add dana"},
+		"unstated rights":       {withKind(wire.SignerUnstated), false, "no difference"},
+		"only another signer":   {report("zed"), true, "add dana; remove zed"},
 		"no signer":             {report(), false, "add dana"},
 		"the team's keys":       {report("dana"), false, "no difference"},
 		"a former key":          {report("dana", "ira"), false, "remove ira"},

@@ -54,3 +54,38 @@ func TestNameThatIsOfferedTwiceGoesToNeither(t *testing.T) { // R48
 		}
 	}
 }
+
+func TestNewNameOfEntry(t *testing.T) { // R48
+	for name, test := range map[string]struct {
+		how, offered, mark string
+		deleted            bool
+		wantName, wantMark string
+	}{
+		"typed":                          {"typed", "new", naming.OwnName, false, "new", ""},
+		"typed again":                    {"typed", "old", naming.OwnName, false, "old", ""},
+		"typed, but taken":               {"typed", "web", naming.OwnName, false, "", naming.OwnName},
+		"typed for an unconfirmed copy":  {"typed", "new", "image", false, "new", "image"},
+		"stored on this computer":        {"stored", "new", naming.OwnName, false, "new", naming.OwnName},
+		"name of a deleted machine":      {"typed", "gone", "", false, "gone", ""},
+		"for a deleted machine":          {"typed", "new", "", true, "old", ""},
+		"invalid":                        {"claimed", "a b", "", false, "old", ""},
+		"claimed by an unconfirmed copy": {"claimed", "new", "image", false, "old", "image"},
+	} {
+		m := &teamdir.Machine{ID: "m", Name: "old", Deleted: test.deleted}
+		if test.mark != "" {
+			m.Labels = map[string]string{naming.UnconfirmedLabel: test.mark}
+		}
+		d := &draft{session: Session{Printer: silence{}}, confirmed: map[string]bool{"m": test.how == "typed"}}
+		d.machines = map[string]*teamdir.Machine{"m": m, "w": {ID: "w", Name: "web"}, "x": {Name: "gone", Deleted: true}, "y": {Deleted: true}}
+		if test.how == "claimed" {
+			d.claimed = map[string]string{"m": test.offered}
+		} else {
+			d.given = map[string]string{"m": test.offered, "w": "web", "y": test.offered}
+			d.confirmed["w"] = true
+		}
+		d.settleNames()
+		if m.Name != test.wantName || m.Labels[naming.UnconfirmedLabel] != test.wantMark {
+			t.Errorf("%s: got %q with %v", name, m.Name, m.Labels)
+		}
+	}
+}

@@ -2,6 +2,7 @@ package team
 
 import (
 	"slices"
+	"strings"
 	"testing"
 	"time"
 
@@ -78,5 +79,21 @@ func TestListThatIsNotAcceptedIsAnError(t *testing.T) { // R46
 	v := &teamdir.View{Chain: &teamdir.ChainView{Pin: "earlier"}}
 	if err := checkAccepted(v, "written"); fault.CodeOf(err) != "team_invalid" {
 		t.Errorf("got %v", err)
+	}
+}
+
+func TestKeysOfEarlierRemovals(t *testing.T) { // R49
+	v := &teamdir.View{}
+	v.List.Former = []teamlist.Former{
+		{Name: "ira", Fingerprint: "stolen", At: time.Unix(1, 0)},
+		{Name: "ira", Fingerprint: "last", At: time.Unix(2, 0)},
+		{Name: "mo", Fingerprint: "same time", At: time.Unix(2, 0)},
+		{Name: "mo", Fingerprint: "later", At: time.Unix(3, 0)},
+	}
+	for _, test := range []struct{ key, former, latest string }{{"", "stolen last", "last"}, {"stolen", "stolen last", "stolen"}, {"unknown", "", ""}} {
+		r := Removal{Name: "ira", Fingerprint: test.key}
+		if strings.Join(r.FormerKeys(v), " ") != test.former || strings.Join(r.LatestKeys(v), " ") != test.latest {
+			t.Errorf("--key %q: got %q and %q", test.key, r.FormerKeys(v), r.LatestKeys(v))
+		}
 	}
 }

@@ -1,8 +1,14 @@
 package team
 
 import (
+	"reflect"
 	"strings"
 	"testing"
+	"time"
+
+	"fleet.example/fleet/core/protocol/teamlist"
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/workstation/teamdir"
 )
 
 func TestRestoreWaitsForMachinesThatWerePresent(t *testing.T) {
@@ -14,6 +20,89 @@ func TestRestoreWaitsForMachinesThatWerePresent(t *testing.T) {
 	} {
 		if got := strings.Join(missingWitnesses(silent, restore, backup), " "); got != want {
 			t.Errorf("%v: got %q, want %q", silent, got, want)
+		}
+	}
+}
+
+func TestRestoredPlaneRepeatsRemovals(t *testing.T) { // R54
+	token := func(name, owner string, created int64) wire.Token {
+		return wire.Token{Name: name, Owner: owner, CreatedAt: wire.Time{Time: time.Unix(created, 0)}}
+	}
+	for name, test := range map[string]struct {
+		atPlane string
+		token   wire.Token
+		want    ending
+	}{
+		"has left":                     {"ira member ira", wire.Token{}, ending{lock: true}},
+		"is locked":                    {"ira member ira locked", wire.Token{}, ending{}},
+		"loses a key":                  {"mo member mo ira", token("own", "mo", 1), ending{keys: []string{fp("ira")}, tokens: []string{"own"}}},
+		"own token":                    {"mo member mo", token("own", "mo", 1), ending{}},
+		"token of a removed job":       {"mo member mo", token("ira", "mo", 1), ending{tokens: []string{"ira"}}},
+		"token from after the removal": {"mo member mo", token("ira", "mo", 200), ending{}},
+		"token of another owner":       {"mo member mo", token("ira", "dana", 1), ending{}},
+	} {
+		if got := planEnding(office(), account(test.atPlane), []wire.Token{test.token}); !reflect.DeepEqual(got, test.want) {
+			t.Errorf("%s: got %+v", name, got)
+		}
+	}
+}
+
+func TestRoleSinceBackup(t *testing.T) { // R54
+	people := office().People
+	now := map[string]teamdir.Person{RoleAdmin: people[0], RoleMember: people[1], RoleLimited: people[2]}
+	for _, test := range []struct {
+		was, is           string
+		promoted, demoted bool
+	}{
+		{"", RoleAdmin, true, false},
+		{RoleMember, RoleAdmin, true, false},
+		{RoleAdmin, RoleAdmin, false, false},
+		{RoleAdmin, RoleMember, false, true},
+		{RoleMember, RoleMember, false, false},
+		{RoleMember, RoleLimited, false, true},
+		{RoleLimited, RoleLimited, false, false},
+	} {
+		member := now[test.is]
+		saved := &teamlist.Signed{}
+		saved.Members = []teamlist.Member{{Name: "zed", Keys: []string{keyLineOf("zed", "")}}}
+		if was, listed := now[test.was]; listed {
+			saved.Members = append(saved.Members, teamlist.Member{Name: member.Name, Admin: was.Admin, Keys: []string{was.Keys[0].Line}})
+		}
+		lists := []*teamlist.Signed{saved}
+		if wasPromoted(member, lists) != test.promoted || wasDemoted(member, lists) != test.demoted {
+			t.Errorf("want %+v", test)
+		}
+	}
+}
+
+func TestRestoredPlaneGetsSignedLabels(t *testing.T) { // R54
+	entry := teamdir.Machine{Labels: map[string]string{"same": "1", "changed": "2", "empty": ""}}
+	atPlane := map[string]string{"same": "1", "changed": "1", "removed": "1", "unsigned": "1"}
+	got := planLabels(entry, atPlane, func(_, key string) bool { return key != "unsigned" })
+	want := wire.LabelRequest{Set: map[string]string{"changed": "2", "empty": ""}, Remove: []string{"removed"}}
+	if !reflect.DeepEqual(got, want) {
+		t.Errorf("got %+v", got)
+	}
+}
+
+func TestRestoreKeepsWhatOwnerHasNarrowed(t *testing.T) { // R54
+	for _, test := range []struct {
+		atPlane  string
+		promoted bool
+		want     string
+	}{
+		{"member", false, "member"},
+		{"member", true, "operator"},
+		{"limited", false, "operator"},
+		{"owner", false, "operator"},
+	} {
+		request := wire.AccessRequest{Role: wire.RoleOperator}
+		for _, word := range []string{"mo", "new", "removed"} {
+			request.Keys = append(request.Keys, wire.AccessKey{PublicKey: keyLineOf(word, "")})
+		}
+		got := narrowed(request, account("mo "+test.atPlane+" mo"), test.promoted, func(key string) bool { return key == fp("new") })
+		if got.Role != test.want || len(got.Keys) != 2 {
+			t.Errorf("%+v: got %+v", test, got)
 		}
 	}
 }

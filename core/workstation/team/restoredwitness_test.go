@@ -7,9 +7,11 @@ import (
 	"os"
 	"path/filepath"
 	"reflect"
+	"slices"
 	"testing"
 
 	"fleet.example/fleet/core/client/planeclient"
+	"fleet.example/fleet/core/protocol/teamlist"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/workstation/operator"
 	"fleet.example/fleet/core/workstation/teamdir"
@@ -66,16 +68,25 @@ func TestOnlyMachinesWithTheSameListOutvoteARemoval(t *testing.T) { // R54
 		compared []witness
 		want     Witnesses
 	}{
-		"no complete report": {nil, Witnesses{Unproven: key}},
-		"accepted":           {[]witness{has}, Witnesses{}},
-		"a tie":              {[]witness{has, lacks("6")}, Witnesses{Dropped: key}},
-		"one faulty machine": {[]witness{has, has, lacks("6")}, Witnesses{Unproven: key}},
-		"a later list":       {[]witness{has, has, lacks("7")}, Witnesses{Dropped: key}},
+		"no complete report":   {nil, Witnesses{Unproven: key}},
+		"accepted":             {[]witness{has}, Witnesses{}},
+		"added after the fork": {[]witness{{report: lacks("6").report, newerKeys: key}}, Witnesses{}},
+		"a tie":                {[]witness{has, lacks("6")}, Witnesses{Dropped: key}},
+		"one faulty machine":   {[]witness{has, has, lacks("6")}, Witnesses{Unproven: key}},
+		"a later list":         {[]witness{has, has, lacks("7")}, Witnesses{Dropped: key}},
 	} {
 		var got Witnesses
 		got.judge(wire.Signer{Fingerprint: "key"}, test.compared)
 		if !reflect.DeepEqual(got, test.want) {
 			t.Errorf("%s: got %+v", name, got)
 		}
+	}
+}
+
+func TestKeysThatMachineCannotKnow(t *testing.T) { // R54
+	lists := []*teamlist.Signed{{List: teamlist.List{Number: 1, Roster: office().List.Roster}}, {List: teamlist.List{Number: 2, Roster: office().List.Roster}}}
+	lists[1].Members[0].Keys = []string{keyLineOf("new", "")}
+	if got := keysAddedFrom(lists, &wire.TeamReport{Number: 2}); !slices.Equal(got, []string{fp("new")}) {
+		t.Errorf("got %q", got)
 	}
 }

@@ -1,0 +1,42 @@
+package team
+
+import (
+	"strings"
+	"testing"
+
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/workstation/teamdir"
+)
+
+func TestScopeChoosesMachines(t *testing.T) { // R46
+	moor := map[string]string{"site": "moor"}
+	machines := []teamdir.Machine{
+		{ID: "1", Name: "a", Address: "a", Labels: moor},
+		{ID: "2", Name: "b", Address: "b"},
+		{ID: "3", Name: "deleted", Address: "c", Labels: moor, Deleted: true},
+	}
+	job := limitedTo(wire.SignerLimits{Fetch: []string{"/srv"}}).Signer
+	for on, want := range map[string]string{"a": "a", "a b": "a b", "site=moor": "a", "site!=moor": "b", "!site": "", "deleted": ""} {
+		scope, err := ParseScope("--on", strings.Fields(on))
+		if err != nil {
+			t.Fatal(err)
+		}
+		_, chosen, err := scope.Limit([]wire.Signer{job}, machines)
+		if got := strings.ReplaceAll(machineLabels(chosen), ",", ""); got != want || (err != nil) != (want == "") {
+			t.Errorf("--on %s: got %q and %v", on, got, err)
+		}
+	}
+	for _, key := range []wire.Signer{{}, limitedTo(wire.SignerLimits{View: true}).Signer} {
+		if _, _, err := (Scope{Selector: "site=moor"}).Limit([]wire.Signer{key}, machines); err == nil {
+			t.Errorf("--on is accepted for %+v", key)
+		}
+	}
+}
+
+func TestInvalidScopeIsRefused(t *testing.T) {
+	for _, values := range [][]string{nil, {""}, {"a", "site=moor"}, {"a", "!site"}} {
+		if _, err := ParseScope("--on", values); err == nil {
+			t.Errorf("%q is accepted", values)
+		}
+	}
+}
