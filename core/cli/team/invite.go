@@ -91,7 +91,8 @@ func (f *invitationFile) explain(c *command.Call) {
 	}
 }
 
-// storeOrGoOn stores a change before the steps that depend on it. They work without the depot, but not after a conflict.
+// storeOrGoOn uploads a change before the steps that depend on it. An unreachable depot is not an error, but a conflict
+// is.
 func storeOrGoOn(ctx context.Context, c *command.Call, p *operator.Plane) error {
 	if err := teamcall.Store(ctx, c, p); fault.CodeOf(err) != teamcall.CodeUnstored {
 		return err

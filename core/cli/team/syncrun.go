@@ -164,8 +164,8 @@ func (s *syncRun) sendToDepot(ctx context.Context) error {
 	return nil
 }
 
-// needsBareList reports whether a depot that keeps the directory must get the list without its files. That locks the
-// colleagues out until the files follow, so it only serves to end a key's access at a depot that refuses them.
+// needsBareList reports whether the depot must get a list without the files that belong to it. Colleagues cannot read the
+// directory until the files follow, so this is a last resort to revoke a key at a depot that refuses the files.
 func (s *syncRun) needsBareList(ctx context.Context, client *depot.BuiltIn) (bool, error) {
 	state, err := client.TeamState(ctx, s.List.Team)
 	switch {

@@ -105,7 +105,7 @@ func (c *Chain) add(files []File, verified map[Digest]*Signed) []error {
 				opened[i], failures[i] = openList(files[i], signers[i], keys)
 			}
 			if opened[i] != nil {
-				failures[i] = c.link(opened[i])
+				failures[i] = c.attach(opened[i])
 			}
 			if failures[i] != errPreviousMissing {
 				delete(signers, i)
@@ -115,8 +115,8 @@ func (c *Chain) add(files []File, verified map[Digest]*Signed) []error {
 	return failures
 }
 
-// link adds a list if it follows lists of the chain (invariant 1), or if the history has its digest.
-func (c *Chain) link(s *Signed) error {
+// attach adds a list if it follows lists of the chain (invariant 1), or if the history has its digest.
+func (c *Chain) attach(s *Signed) error {
 	if s.First != c.first.Digest || s.Team != c.first.Team || len(s.Previous) == 0 {
 		return ErrOtherTeam
 	}

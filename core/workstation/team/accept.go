@@ -62,11 +62,11 @@ func Identify(dir, pin string) (teamdir.Origin, error) {
 // CodeUnconfirmed means that a person must confirm the team on this computer.
 const CodeUnconfirmed = "team_unconfirmed"
 
-// errChained ends the update of the released form's state, because the directory has a chain.
+// errChained tells Accept that the team has got a chain, whose state is stored in another file.
 var errChained = errors.New("the team has a chain")
 
-// Accept reads a directory after what this computer has accepted of the team, and stores the result. "pin" is a pin, a
-// fingerprint, or "". A fingerprint counts only for a team that is new to this computer.
+// Accept verifies a directory against what this computer has already accepted of the team, and stores the result. "pin" is
+// a pin, a fingerprint, or "". A fingerprint counts only for a team that is new to this computer.
 func Accept(ctx context.Context, dirs operator.Dirs, id, dir, pin string) (*teamdir.Accepted, error) {
 	state, err := dirs.TeamState(id)
 	if err != nil {
@@ -131,7 +131,8 @@ func unconfirmedTeam(dir, pin string) error {
 		WithSteps(remedy.Fix("update your copy of the directory, and compare the fingerprint with that in an administrator's fleet team status"))
 }
 
-// writeDerived writes what commands read. The view comes last, because its stamp says that the rest is current.
+// writeDerived writes the state files that commands read. It writes the view last, because the view's stamp marks the
+// other files as current.
 func writeDerived(dirs operator.Dirs, state string, a *teamdir.Accepted) error {
 	if err := writeState(state, hostkey.TeamPinsFile, teamPins(a.Live())); err != nil {
 		return err

@@ -2,13 +2,11 @@ package team
 
 import (
 	"cmp"
-	"context"
 	"maps"
 	"slices"
 	"strings"
 	"time"
 
-	"fleet.example/fleet/core/client/planeclient"
 	"fleet.example/fleet/core/protocol/signerfile"
 	"fleet.example/fleet/core/protocol/teamlist"
 	"fleet.example/fleet/core/protocol/wire"
@@ -40,14 +38,6 @@ type Access struct {
 	PlaneRole string `json:"plane_role,omitempty"`
 }
 
-// Values of Access.Role for the keys of the list.
-const (
-	RoleAdmin   = "administrator"
-	RoleMember  = "member"
-	RoleLimited = "limited"
-	RoleViewer  = "viewer"
-)
-
 // Registers is what the plane says about access. A part that the caller may not read is empty.
 type Registers struct {
 	Persons wire.Persons
@@ -56,36 +46,7 @@ type Registers struct {
 	Older   map[string]string              // the names of the machines without wire.FeatureAccess, by ID
 }
 
-// ReadRegisters returns as much as it can read, and the first error.
-func ReadRegisters(ctx context.Context, client *planeclient.Client, machines []teamdir.Machine) (r Registers, err error) {
-	if r.Older, err = AgentsWithout(ctx, client, wire.FeatureAccess); err != nil {
-		return r, err
-	}
-	var ids []string
-	for _, m := range machines {
-		if !m.Deleted {
-			ids = append(ids, m.ID)
-		}
-	}
-	signers, signersErr := client.Signers(ctx, ids)
-	persons, personsErr := client.Persons(ctx)
-	tokens, tokensErr := client.Tokens(ctx)
-	return Registers{persons, tokens.Tokens, signers, r.Older}, cmp.Or(signersErr, personsErr, tokensErr)
-}
-
-// AgentsWithout returns the names of the machines whose agents lack a feature, by ID.
-func AgentsWithout(ctx context.Context, client *planeclient.Client, feature string) (map[string]string, error) {
-	names := map[string]string{}
-	_, err := client.EachMachine(ctx, wire.MachineFilter{}, func(m wire.Machine, _ int) error {
-		if m.Presence != wire.Never && !slices.Contains(m.Agent.Answers, feature) {
-			names[strings.Clone(m.ID)] = strings.Clone(cmp.Or(m.Name, m.ID))
-		}
-		return nil
-	})
-	return names, err
-}
-
-// ListAccess returns the keys of the list, and then all that the list does not explain.
+// ListAccess returns the keys of the list, followed by the signers, logins and tokens that the list does not explain.
 func ListAccess(v *teamdir.View, machines []teamdir.Machine, r Registers, now time.Time) (all []Access) {
 	machines, _ = Scope{}.Choose(machines) // an empty selector is valid
 	for _, member := range v.People {
@@ -100,15 +61,8 @@ func ListAccess(v *teamdir.View, machines []teamdir.Machine, r Registers, now ti
 }
 
 func accessOf(v *teamdir.View, member teamdir.Person, key wire.Signer) Access {
-	a := Access{Name: member.Name, Role: RoleMember, Listed: true, Key: key.Fingerprint, May: "run anything", Until: wire.Time{Time: key.End()}}
-	switch _, listed := v.Holder(key.Fingerprint); {
-	case key.ViewsOnly():
-		a.Role = RoleViewer
-	case listed.Limited:
-		a.Role = RoleLimited
-	case member.Admin && listed.AddedWith == "":
-		a.Role = RoleAdmin
-	}
+	_, listed := v.Holder(key.Fingerprint)
+	a := Access{Name: member.Name, Role: roleOf(member, *listed), Listed: true, Key: key.Fingerprint, May: "run anything", Until: wire.Time{Time: key.End()}}
 	if key.Confined() {
 		a.May = signerfile.DescribeWork(key)
 	}
@@ -116,7 +70,7 @@ func accessOf(v *teamdir.View, member teamdir.Person, key wire.Signer) Access {
 }
 
 func (a *Access) addMachines(key wire.Signer, machines []teamdir.Machine, older map[string]string) {
-	a.Everywhere = key.Limits == nil || len(key.Limits.On) == 0
+	a.Everywhere = len(limitsOf(key).On) == 0
 	if !key.NeedsAccess() || key.ViewsOnly() {
 		return
 	}
@@ -145,14 +99,14 @@ func (a *Access) addMachines(key wire.Signer, machines []teamdir.Machine, older 
 
 func (a *Access) addLogin(persons []wire.Person) {
 	for _, person := range persons {
-		if !person.Locked && slices.ContainsFunc(person.Keys, func(k wire.PersonKey) bool { return k.Fingerprint == a.Key }) {
+		if !person.Locked && hasKey(person, a.Key) {
 			a.Person = person.Name
 			a.PlaneRole = person.Role
 		}
 	}
 }
 
-// unlistedSigners returns the signers of machines that the list lacks, or limits more than the machines do.
+// unlistedSigners returns the keys that have more rights on a machine than the list gives them.
 func unlistedSigners(v *teamdir.View, machines []teamdir.Machine, reports map[string]wire.MachineSigners) []Access {
 	found := map[wire.ReportedSigner]Access{}
 	listed := v.List.Keys()
@@ -163,16 +117,15 @@ func unlistedSigners(v *teamdir.View, machines []teamdir.Machine, reports map[st
 			if holder, _ := v.Holder(s.Fingerprint); holder != nil && !isWidened(key.Kind(), s.Kind) {
 				continue
 			}
+			end := reports[m.ID].Until[s.Fingerprint]
 			a, seen := found[s]
 			if !seen {
-				a = Access{Name: names[s.Fingerprint], Role: "signer", Key: s.Fingerprint, May: "run anything"}
+				a = Access{Name: names[s.Fingerprint], Role: "signer", Key: s.Fingerprint, May: "run anything", Until: end}
 			}
 			if s.Kind == wire.SignerLimited {
 				a.May = "what the machine allows"
 			}
-			if end := reports[m.ID].Until[s.Fingerprint]; !seen || end.IsZero() || !a.Until.IsZero() && end.After(a.Until.Time) {
-				a.Until = end
-			}
+			a.Until = laterEnd(a.Until, end)
 			a.Machines = append(a.Machines, m.Label())
 			found[s] = a
 		}
@@ -184,7 +137,16 @@ func unlistedSigners(v *teamdir.View, machines []teamdir.Machine, reports map[st
 
 // isWidened reports whether a machine gives a key more rights than the list does.
 func isWidened(listed, reported wire.SignerKind) bool {
-	return listed == wire.SignerLimited && reported == wire.SignerOrdersOnly || listed != wire.SignerFull && reported == wire.SignerFull
+	narrowestFirst := []wire.SignerKind{wire.SignerLimited, wire.SignerOrdersOnly, wire.SignerFull}
+	return slices.Index(narrowestFirst, reported) > slices.Index(narrowestFirst, listed)
+}
+
+// laterEnd returns the later of two ends. The zero time means no end.
+func laterEnd(a, b wire.Time) wire.Time {
+	if timeGain(a.Time, b.Time) == "" {
+		return a
+	}
+	return b
 }
 
 // unlistedAtPlane returns the plane's keys that the list lacks, its open invitations, and its tokens.
@@ -230,13 +192,13 @@ type KeyEnd struct {
 	OneOfSeveral bool `json:"-"`
 }
 
-// EndOf takes a listed key that has an end.
+// EndOf describes the end of a listed key. The key must have an end.
 func EndOf(v *teamdir.View, key teamlist.Key) KeyEnd {
 	differs := func(other teamlist.Key) bool { return other.Comment == key.Comment && !other.End().Equal(key.End()) }
 	return KeyEnd{key.Comment, key.Fingerprint, key.Limits.Until, slices.ContainsFunc(v.List.Keys(), differs)}
 }
 
-// ExtendCommand returns the line for the shell that lets the key last until a day.
+// ExtendCommand returns the shell command that extends the key until a day.
 func (k KeyEnd) ExtendCommand(day time.Time) string {
 	words := []string{"fleet", "team", "add", k.Name, "--until", day.Format(time.DateOnly)}
 	if k.OneOfSeveral {

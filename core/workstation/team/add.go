@@ -1,7 +1,6 @@
 package team
 
 import (
-	"context"
 	"fmt"
 	"slices"
 
@@ -81,31 +80,4 @@ func isLineOf(fingerprint string) func(line string) bool {
 
 func noMember(name string) error {
 	return fault.New(fault.NotFound, wire.CodeNotFound, "the team has no member %q", name).WithSteps(remedy.Look("to list the members", "team", "status"))
-}
-
-// AddOwnKey adds a further key of the member who signs to the directory.
-func AddOwnKey(ctx context.Context, s Session, key wire.Signer) error {
-	editor, err := Edit(ctx, s)
-	if err != nil {
-		return err
-	}
-	defer editor.Close()
-	v := &editor.Accepted.View
-	name := editor.me.Name
-	line := teamdir.KeyLine(key, name)
-	switch holder, _ := v.Holder(key.Fingerprint); {
-	case holder != nil && holder.Name == name:
-		return nil
-	case holder != nil:
-		return fault.New(fault.Refused, wire.CodeConflict, "the key %s belongs to %s", key.Fingerprint, holder.Name)
-	case v.List.IsFormer(key.Fingerprint):
-		return fault.New(fault.Refused, wire.CodeConflict, "an administrator has removed the key %s from the team", key.Fingerprint).
-			WithSteps(remedy.Fix("create a new key with ssh-keygen -t ed25519"))
-	case !v.Mode().HasChain() && editor.RequireAdmin() == nil: // without a chain, the new computer can then sign lists too
-		list := v.List.Clone()
-		list.Member(name).Keys = append(list.Member(name).Keys, line)
-		return editor.ReplaceList(ctx, list)
-	}
-	err = editor.Add(name, teamdir.KindKey, line)
-	return editor.finishWrite(ctx, err)
 }

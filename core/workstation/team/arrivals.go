@@ -40,7 +40,7 @@ func readArrivals(state string, a *teamdir.Accepted) (*teamdir.Arrivals, error) 
 	return arrivals, writeState(state, arrivalsFile, arrivals)
 }
 
-// recordArrivals runs before "next" is stored, because that drops the files that it replaces.
+// recordArrivals must run before "next" is stored, because the replaced files are only in the earlier state.
 func recordArrivals(state string, was, next *teamdir.Accepted) error {
 	arrivals, err := readArrivals(state, was)
 	if err != nil || !arrivals.Record(was, next, time.Now()) {

@@ -1,10 +1,10 @@
 package team
 
 import (
-	"context"
 	"maps"
 	"slices"
 	"sync"
+	"time"
 
 	"fleet.example/fleet/core/protocol/teamlist"
 	"fleet.example/fleet/core/protocol/wire"
@@ -35,20 +35,26 @@ func listRemoves(inForce *teamlist.InForce, digest string, former teamlist.Forme
 	return list != nil && slices.ContainsFunc(list.Former, isIt)
 }
 
+// whereUnconfirmed returns the machines that accept a removed key, or may accept it.
 func (c confirmations) whereUnconfirmed(former teamlist.Former) FormerKey {
 	key := FormerKey{Person: former.Name, Fingerprint: former.Fingerprint, Still: []string{}, Maybe: []string{}}
 	isKey := func(s wire.ReportedSigner) bool { return s.Fingerprint == former.Fingerprint }
 	rights := sync.OnceValue(func() []wire.Signer { return c.pastRights(former.Fingerprint) })
 	for id, name := range c.names {
 		report := c.reports[id]
-		hasRemoval := report.Team != nil && listRemoves(c.inForce, report.Team.List, former)
+		isTrustworthy := c.followsChain(report)
+		hasRemoval := isTrustworthy && listRemoves(c.inForce, report.Team.List, former)
 		switch {
-		case !hasRemoval && c.followsChain(report) && neverCounted(rights(), c.addresses[id], report):
 		case slices.ContainsFunc(report.Signers, isKey):
 			key.Still = append(key.Still, name)
-		case report.Incomplete || !hasRemoval:
+		case !isTrustworthy: // the report may omit the key
 			key.Maybe = append(key.Maybe, name)
-		case slices.Contains(report.Team.Logins, former.Fingerprint) && !slices.Contains(c.inForce.Head.Kept, former.Fingerprint):
+		case !hasRemoval: // an earlier list could still give the machine the key
+			if !neverCounted(rights(), c.addresses[id], report) {
+				key.Maybe = append(key.Maybe, name)
+			}
+		case slices.Contains(c.inForce.Head.Kept, former.Fingerprint): // an administrator lets it stay in authorized_keys
+		case slices.Contains(report.Team.Logins, former.Fingerprint):
 			key.Logins = append(key.Logins, name)
 		}
 	}
@@ -58,7 +64,7 @@ func (c confirmations) whereUnconfirmed(former teamlist.Former) FormerKey {
 	return key
 }
 
-// pastRights returns a key as each list of the chain has had it.
+// pastRights returns the rights that a key has had in each list of the chain.
 func (c confirmations) pastRights(fingerprint string) (rights []wire.Signer) {
 	for _, list := range c.inForce.Lists() {
 		if key, found := teamlist.FindKey(list.Keys(), fingerprint); found {
@@ -68,7 +74,7 @@ func (c confirmations) pastRights(fingerprint string) (rights []wire.Signer) {
 	return rights
 }
 
-// followsChain reports whether a machine has signed all its signers, together with a list of the chain.
+// followsChain reports whether a machine's report is complete and signed, and names a list that this computer has.
 func (c confirmations) followsChain(report wire.MachineSigners) bool {
 	return c.inForce != nil && !report.Incomplete && report.Team != nil && c.inForce.Has(teamlist.Digest(report.Team.List))
 }
@@ -76,7 +82,10 @@ func (c confirmations) followsChain(report wire.MachineSigners) bool {
 // neverCounted reports whether no list has given a key a right on a machine, and the machine's signed report lacks the key.
 // A report does not show a key's limits, so a key in it may have got a right from fleet signers add.
 func neverCounted(rights []wire.Signer, address string, report wire.MachineSigners) bool {
-	counts := func(key wire.Signer) bool { return !key.ViewsOnly() && (address == "" || key.CountsOn(address)) }
+	counts := func(key wire.Signer) bool {
+		mayBeHere := address == "" || key.CountsOn(address) // without the address, --on cannot rule the machine out
+		return mayBeHere && !key.ViewsOnly()
+	}
 	if len(rights) == 0 || slices.ContainsFunc(rights, counts) {
 		return false
 	}
@@ -85,18 +94,15 @@ func neverCounted(rights []wire.Signer, address string, report wire.MachineSigne
 	return !slices.ContainsFunc(report.Signers, isKey) && !slices.Contains(report.Team.Logins, key.Fingerprint)
 }
 
-// unexplained returns nothing before the team's first removal.
+// unexplained returns the signers that a former member may have added. There are none before the team's first removal.
 func (c confirmations) unexplained() (keys []UnexplainedKey) {
 	if c.inForce == nil || len(c.inForce.Head.Former) == 0 {
 		return nil
 	}
-	head := c.inForce.Head
 	machines := map[string][]string{}
 	for id, name := range c.names {
 		for _, s := range c.reports[id].Signers {
-			key, counts := teamlist.FindKey(c.inForce.Keys, s.Fingerprint)
-			widened := isWidened(key.Kind(), s.Kind)
-			if (!counts || widened) && !head.IsFormer(s.Fingerprint) && !slices.Contains(head.Kept, s.Fingerprint) {
+			if !c.explains(s) {
 				machines[s.Fingerprint] = append(machines[s.Fingerprint], name)
 			}
 		}
@@ -108,6 +114,20 @@ func (c confirmations) unexplained() (keys []UnexplainedKey) {
 	return keys
 }
 
+// explains reports whether the list accounts for a signer of a machine.
+func (c confirmations) explains(signer wire.ReportedSigner) bool {
+	head := c.inForce.Head
+	key, isListed := teamlist.FindKey(c.inForce.Keys, signer.Fingerprint)
+	switch {
+	case head.IsFormer(signer.Fingerprint): // whereUnconfirmed reports it
+		return true
+	case slices.Contains(head.Kept, signer.Fingerprint): // an administrator has decided to leave it
+		return true
+	}
+	return isListed && !isWidened(key.Kind(), signer.Kind)
+}
+
+// otherSide returns the machines that have a list which this computer lacks.
 func (c confirmations) otherSide() (machines []string) {
 	for id, name := range c.names {
 		if team := c.reports[id].Team; team != nil && c.inForce != nil && !c.inForce.Has(teamlist.Digest(team.List)) {
@@ -118,32 +138,21 @@ func (c confirmations) otherSide() (machines []string) {
 	return machines
 }
 
-// Keep writes a list that leaves these keys where they are. That gives them no right.
-func Keep(ctx context.Context, s Session, fingerprints []string) error {
-	if err := s.Plane.Team().Mode().RequireChain("--keep"); err != nil {
-		return err
-	}
-	editor, err := Edit(ctx, s)
-	if err != nil {
-		return err
-	}
-	defer editor.Close()
-	if err := editor.RequireAdmin(); err != nil {
-		return err
-	}
-	list := editor.Accepted.View.List.Clone()
-	before := len(list.Kept)
-	for _, fingerprint := range fingerprints {
-		if !slices.Contains(list.Kept, fingerprint) {
-			list.Kept = append(list.Kept, fingerprint)
+// whereAccepted is whereUnconfirmed for a team without a chain. It relies on the age of each report.
+func whereAccepted(former teamlist.Former, names map[string]string, reports map[string]wire.MachineSigners, now time.Time) FormerKey {
+	key := FormerKey{Person: former.Name, Fingerprint: former.Fingerprint, Still: []string{}, Maybe: []string{}}
+	isKey := func(signer wire.ReportedSigner) bool { return signer.Fingerprint == former.Fingerprint }
+	for id, name := range names {
+		report := reports[id]
+		isFromAfterRemoval := report.AgeS != nil && *report.AgeS <= now.Sub(former.At).Seconds()
+		switch {
+		case slices.ContainsFunc(report.Signers, isKey):
+			key.Still = append(key.Still, name)
+		case report.Incomplete, !isFromAfterRemoval:
+			key.Maybe = append(key.Maybe, name)
 		}
 	}
-	if len(list.Kept) == before {
-		return nil
-	}
-	if err := editor.ReplaceList(ctx, list); err != nil {
-		return err
-	}
-	s.Notef("list %d keeps the keys%s", list.Number+1, WithGit(s.Plane.Team(), "; commit the directory"))
-	return nil
+	slices.Sort(key.Still)
+	slices.Sort(key.Maybe)
+	return key
 }

@@ -18,7 +18,7 @@ const (
 	OrderStep = wire.MaxSealedOrder - 64<<10
 )
 
-// Delivery decides in which texts a team's list travels to a machine or to the depot (R49).
+// Delivery splits a team's lists into the messages that a machine or the depot gets (R49).
 type Delivery struct {
 	List    signerfile.TeamList // for a party that may hold none
 	InForce *teamlist.InForce   // nil for a team without a chain
@@ -33,7 +33,7 @@ func (d Delivery) textWith(u teamlist.Update) []byte {
 	return list.Format()
 }
 
-// Texts returns what a machine over SSH or the depot gets, one after the other.
+// Texts returns the messages for the depot, or for a machine over SSH. They must be sent in order.
 func (d Delivery) Texts(known teamlist.Digest) (texts [][]byte) {
 	if !d.IsLong() {
 		return [][]byte{d.List.Format()}
@@ -44,7 +44,7 @@ func (d Delivery) Texts(known teamlist.Digest) (texts [][]byte) {
 	return texts
 }
 
-// OrderText returns the list in the text of an order for a machine that may hold none.
+// OrderText returns the list to embed in an order, for a machine that may not have any list yet.
 func (d Delivery) OrderText(takesSteps bool) []byte {
 	if d.FitsOrder() {
 		return d.List.Format()

@@ -77,7 +77,7 @@ func (r *Removal) planDistrust(editor *Editor, roster teamlist.Roster) (*teamdir
 	return plan, sinceFault(err)
 }
 
-// noteAll prints nothing for no lines.
+// noteAll prints a heading and indented lines. It prints nothing if there are no lines.
 func noteAll(s Printer, heading string, lines []string) {
 	if len(lines) > 0 {
 		s.Notef("%s", heading)
@@ -87,8 +87,8 @@ func noteAll(s Printer, heading string, lines []string) {
 	}
 }
 
-// RepeatRemovals signs the removals again that this computer has accepted from a key that has left since. They can be
-// a thief's, so it names them first, and signs only if confirm() returns true.
+// RepeatRemovals signs again the deletions, retirements and removed labels whose signer has left the team. A thief may
+// have made them, so it prints them first, and signs only if confirm returns true.
 func RepeatRemovals(ctx context.Context, s Session, confirm func() (bool, error)) error {
 	if v := s.Plane.Team(); !v.Mode().HasChain() || len(v.Problems) == 0 || v.Behind || v.Chain.Withheld {
 		return nil

@@ -132,7 +132,8 @@ func (d *draft) setDepot() error {
 	return err
 }
 
-// setPin gives every entry that leads through a host the person's pin of it, or none.
+// setPin copies the person's pin of a host into every entry whose route includes that host. If the person has no pin, it
+// clears the entries' pin.
 func (d *draft) setPin(host string) error {
 	name, chain, _ := strings.Cut(host, hostkey.Via)
 	own, err := d.pins.OwnPins(hostkey.Server{Name: name, Chain: chain})
@@ -207,7 +208,8 @@ func sharedLink(l operator.Link, route *sshconfig.Chain, home string) (*teamdir.
 	if len(jumps) == 0 {
 		link.ProxyCommand = target.ProxyCommand
 	}
-	if link.ProxyCommand != "" && (target.ProxyFD || len(home) > 1 && strings.Contains(link.ProxyCommand, home+"/")) {
+	namesHome := func(text string) bool { return len(home) > 1 && strings.Contains(text, home+"/") }
+	if link.ProxyCommand != "" && (target.ProxyFD || namesHome(link.ProxyCommand)) {
 		return nil, errors.New("its ProxyCommand names a file in your home directory, or needs ProxyUseFdpass")
 	}
 	if t := target.Transport; t != nil {
@@ -215,15 +217,15 @@ func sharedLink(l operator.Link, route *sshconfig.Chain, home string) (*teamdir.
 		link.TransportOptions = t.Options
 	}
 	for key, value := range link.TransportOptions {
-		if len(home) > 1 && strings.Contains(value, home+"/") {
+		if namesHome(value) {
 			return nil, fmt.Errorf("its transport option %s names a file in your home directory", key)
 		}
 	}
 	return link, link.Check()
 }
 
-// jumpOf returns a jump host for ssh -J. It leaves out an account that has the person's own name, because each colleague
-// then has an account too.
+// jumpOf returns a jump host for ssh -J. It omits the account if that is the person's local user name, so that each
+// colleague uses their own account.
 func jumpOf(hop *sshconfig.Config) string {
 	address := net.JoinHostPort(hop.HostName, strconv.Itoa(hop.Port))
 	if me, err := user.Current(); err == nil && me.Username == hop.User {

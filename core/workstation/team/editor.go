@@ -79,7 +79,7 @@ func OpenEditor(ctx context.Context, s Session) (*Editor, error) {
 	return t, nil
 }
 
-// checkDecided returns an error unless the checkout has the accepted list, and this computer can tell which rights hold.
+// checkDecided returns an error if the directory lacks the accepted list, or if a fork leaves the members' rights unclear.
 func (t *Editor) checkDecided() error {
 	v := &t.Accepted.View
 	switch {
@@ -154,7 +154,7 @@ func (t *Editor) RequireAdmin() error {
 	switch {
 	case !t.me.Admin:
 		return fault.New(fault.Refused, "not_an_admin", "only an administrator of the team can change its members").WithSteps(remedy.Look("to list the administrators", "team", "status"))
-	case key.AddedWith != "":
+	case roleOf(t.me, *key) != RoleAdmin:
 		return fault.New(fault.Refused, "not_an_admin", "your key %s is not in the list of members itself, so it cannot sign that list", t.fingerprint).
 			WithSteps(remedy.Fix("with a key of an administrator that is in the list, run", "team", "add", t.me.Name, "--key", "FILE").WithPlaceholder())
 	}

@@ -95,7 +95,7 @@ func Exchange(ctx context.Context, s Session) error {
 		return nil
 	}
 	at := v.Settings.Depot.Place()
-	// A person names the team's new depot if the old one cannot tell this computer of it.
+	// A pending fleet depot use comes first, because the team's former depot may be gone.
 	if chosen, _ := s.Dirs.Depot(); chosen != nil && chosen.Bucket == "" && s.Plane.HasTeamChange(operator.DepotChange) {
 		at = *chosen
 	}
@@ -126,7 +126,7 @@ func ExchangeAll(ctx context.Context, s Session) error {
 	return Exchange(ctx, s)
 }
 
-// exchangeRounds allows for a new depot, a colleague who is quicker twice, and reading back.
+// exchangeRounds is enough to initialise a new depot, lose two races against colleagues, and read the result back.
 const exchangeRounds = 6
 
 // ExchangeAt is Exchange with a given depot.
@@ -173,7 +173,9 @@ func exchangeOnce(ctx context.Context, s Session, at depot.Location) (again bool
 		}
 		return false, err
 	}
-	if !m.MayStore() && m.Outbox.Len() > 0 && m.Pass.Token.Digest() == earlierPass && !s.Plane.HasLimitedKey() {
+	cannotStore := !m.MayStore() && m.Outbox.Len() > 0
+	usesStoredPass := m.Pass.Token.Digest() == earlierPass
+	if cannotStore && usesStoredPass && !s.Plane.HasLimitedKey() {
 		return true, m.Pass.Keep(secret.Text{}) // a limited key has left its pass on this computer
 	}
 	again, storeErr := m.store(ctx, editor)
@@ -186,7 +188,8 @@ func exchangeOnce(ctx context.Context, s Session, at depot.Location) (again bool
 	return false, m.Settle(ctx, &editor.Accepted.View)
 }
 
-// hasOnlyCheckout reports whether nobody seals the directory's key for this computer, as for a job without an invitation.
+// hasOnlyCheckout reports whether this computer cannot decrypt the depot's copy and must use its checkout, like a job
+// without an invitation.
 func (m *mirror) hasOnlyCheckout(s Session) bool {
 	if m.Invitation != nil || operator.Exists(m.Ledger) || m.Outbox.Len() > 0 {
 		return false
@@ -195,7 +198,7 @@ func (m *mirror) hasOnlyCheckout(s Session) bool {
 	return err == nil && !slices.Contains(s.Plane.Team().Readers(), computer.Reader())
 }
 
-// store does a member's part after a fetch. It reports whether the depot has changed.
+// store uploads a full member's changes after a fetch. It reports whether the depot has changed.
 func (m *mirror) store(ctx context.Context, editor *Editor) (changed bool, err error) {
 	if !m.MayStore() {
 		return false, nil
@@ -260,11 +263,13 @@ func (m *mirror) sendLists(ctx context.Context, editor *Editor) error {
 	if err != nil {
 		return err
 	}
-	if list := teamlist.Digest(state.List); list == own.Head.Digest || list != "" && !own.Has(list) {
+	atDepot := teamlist.Digest(state.List)
+	isUnknown := atDepot != "" && !own.Has(atDepot)
+	if isUnknown || atDepot == own.Head.Digest {
 		return teamdir.ErrOtherList
 	}
 	delivery := Delivery{List: own.Flat(own.ForNewParty()), InForce: own}
-	for _, text := range delivery.Texts(teamlist.Digest(state.List)) {
+	for _, text := range delivery.Texts(atDepot) {
 		if err := m.SendTeam(ctx, text, editor.session.signIn(wire.NamespaceDepotTeam)); err != nil {
 			return err
 		}
@@ -272,7 +277,7 @@ func (m *mirror) sendLists(ctx context.Context, editor *Editor) error {
 	return nil
 }
 
-// shareKeys seals this computer's keys of the team, and further ones, for the members' computers that lack them.
+// shareKeys seals the team's private keys, including those in "further", for the members' computers that lack them.
 func (t *Editor) shareKeys(ctx context.Context, further []*depot.Key) error {
 	for _, private := range further {
 		if !slices.ContainsFunc(t.TeamKeys, func(known *depot.Key) bool { return known.Reader() == private.Reader() }) {
@@ -325,8 +330,8 @@ func exchangeFault(err error) error {
 	return operator.DepotFault(err)
 }
 
-// carrierFor returns the carrier for a team with this depot, which can be nil. A depot that does not answer gets the
-// directory later.
+// carrierFor returns the carrier for a team with this depot, which can be nil. An unreachable built-in depot still becomes
+// the carrier, and gets the directory later.
 func carrierFor(ctx context.Context, s Session, at *depot.Location) teamlist.Carrier {
 	if s.PrefersGit || at == nil || at.Bucket != "" {
 		return teamlist.CarrierGit
@@ -334,7 +339,8 @@ func carrierFor(ctx context.Context, s Session, at *depot.Location) teamlist.Car
 	client := depot.BuiltIn{Client: s.clientAt(*at)}
 	defer client.Close()
 	state, err := client.TeamState(ctx, "none")
-	if err == nil && !state.KeepsDirectories || depot.HasStatus(err, http.StatusNotFound) {
+	lacksDirectories := err == nil && !state.KeepsDirectories
+	if lacksDirectories || depot.HasStatus(err, http.StatusNotFound) {
 		s.Notef("fleet: %s, and run fleet team upgrade; until then, the team needs git", depot.ErrNoDirectories)
 		return teamlist.CarrierGit
 	}

@@ -19,7 +19,7 @@ import (
 	"fleet.example/fleet/core/workstation/view"
 )
 
-// FormerKey is a key that a team has removed, and that has not gone everywhere.
+// FormerKey is a removed key that a machine, the plane or the depot may still accept.
 type FormerKey struct {
 	Person      string   `json:"person"`
 	Fingerprint string   `json:"fingerprint"`
@@ -38,7 +38,7 @@ type FormerKey struct {
 	DepotSigners bool `json:"depot_signers,omitempty"`
 }
 
-// Remains is what keeps a team's removals from being done (R49).
+// Remains lists what is left to do before a team's removals are complete (R49).
 type Remains struct {
 	FormerKeys []FormerKey `json:"former_keys,omitempty"`
 	// Unexplained has the signers that the list does not explain. A former member may have added them.
@@ -48,7 +48,7 @@ type Remains struct {
 	// OlderAgents has the machines whose agents know no chain of lists.
 	OlderAgents []string `json:"older_agents,omitempty"`
 
-	// The same comparison finds where the plane and the entries disagree. That holds up no removal.
+	// LabelDisputes and NotAtPlane say where the plane and the entries disagree. They do not delay a removal.
 	LabelDisputes []LabelDispute `json:"label_disputes,omitempty"`
 	NotAtPlane    []string       `json:"not_at_plane,omitempty"` // IDs
 	// Names has the names by which FormerKeys calls the machines, by ID.
@@ -119,23 +119,9 @@ func ReportedRemains(ctx context.Context, s Session, client *planeclient.Client)
 	return r, nil
 }
 
-func isOnlyOwner(person wire.Person, all []wire.Person) bool {
-	otherOwner := func(p wire.Person) bool { return p.Role == wire.RoleOwner && !p.Locked && p.Name != person.Name }
-	return person.Role == wire.RoleOwner && !slices.ContainsFunc(all, otherOwner)
-}
-
 // CanRemain reports whether a team can have a removal that is not done. v can be nil.
 func CanRemain(v *teamdir.View) bool {
 	return v != nil && (v.Mode().HasChain() || len(v.List.Former) > 0)
-}
-
-// GoesWith reports whether a key at the plane is a former key, or was added with one. An added key stays if the team has it
-// in its own right, or has kept it.
-func GoesWith(v *teamdir.View, key wire.PersonKey, former ...string) bool {
-	isFormer := func(fingerprint string) bool { return slices.Contains(former, fingerprint) }
-	holder, _ := v.Holder(key.Fingerprint)
-	stays := holder != nil || slices.Contains(v.List.Kept, key.Fingerprint)
-	return isFormer(key.Fingerprint) || !stays && slices.ContainsFunc(key.AddedWith, isFormer)
 }
 
 // census compares the plane's machines with the team's.
@@ -184,23 +170,6 @@ func takeCensus(ctx context.Context, p *operator.Plane, client *planeclient.Clie
 	slices.Sort(found.older)
 	slices.Sort(found.missing)
 	return found, err
-}
-
-func whereAccepted(former teamlist.Former, names map[string]string, reports map[string]wire.MachineSigners, now time.Time) FormerKey {
-	key := FormerKey{Person: former.Name, Fingerprint: former.Fingerprint, Still: []string{}, Maybe: []string{}}
-	isKey := func(signer wire.ReportedSigner) bool { return signer.Fingerprint == former.Fingerprint }
-	for id, name := range names {
-		report := reports[id]
-		switch {
-		case slices.ContainsFunc(report.Signers, isKey):
-			key.Still = append(key.Still, name)
-		case report.Incomplete || report.AgeS == nil || *report.AgeS > now.Sub(former.At).Seconds():
-			key.Maybe = append(key.Maybe, name)
-		}
-	}
-	slices.Sort(key.Still)
-	slices.Sort(key.Maybe)
-	return key
 }
 
 // WithDepot adds the former keys that the team's built-in depot may accept.

@@ -30,7 +30,7 @@ func Invite(ctx context.Context, s Session, name string, fingerprints []string) 
 			}
 		}
 	}
-	// A file that lasts must never open the team's key.
+	// Only limited keys get a reusable invitation, because a full member's invitation decrypts the team's private key.
 	full := slices.DeleteFunc(slices.Clone(keys), func(key teamdir.Key) bool { return key.Limited })
 	invited.Lasting = len(full) == 0
 	if !invited.Lasting && !v.Mode().InDepot() {
@@ -98,8 +98,9 @@ func FetchInvited(ctx context.Context, s Session, invited invitation.Invitation,
 	return exchangeFault(err)
 }
 
-// Redeem follows a login with an invitation that has a key. A limited key keeps that key. A member's computer gets the team's
-// keys for itself, and only then uses the invitation up, so an interrupted login can be repeated.
+// Redeem completes a login with an invitation. A limited member's computer stores the invitation's age key. A full
+// member's computer first gets the team's private keys, and then invalidates the invitation, so an interrupted login can
+// be repeated.
 func Redeem(ctx context.Context, s Session, invited invitation.Invitation) error {
 	v := s.Plane.Team()
 	if err := s.Dirs.KeepInvitationKey(v.List.Team, invited.Key); err != nil || invited.Lasting || invited.Directory == nil {
@@ -122,7 +123,7 @@ func Redeem(ctx context.Context, s Session, invited invitation.Invitation) error
 	return s.Dirs.KeepInvitationKey(v.List.Team, secret.Text{})
 }
 
-// replaceInvitation puts this computer in the place of an invitation.
+// replaceInvitation adds this computer to the directory, and marks the invitation as used.
 func replaceInvitation(ctx context.Context, s Session, invited invitation.Invitation) error {
 	key, err := operator.KeyOfInvitation(invited)
 	if err != nil {

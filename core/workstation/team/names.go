@@ -17,17 +17,20 @@ import (
 
 // A name selects releases and secrets, so no two entries get the same one, and a name that no person has chosen is marked (R48).
 
-// offerName finds a name for an entry that has none. A link has the name that the plane had, which can be the machine's
-// own suggestion. The founder of a team vouches for the names that her computer uses.
+// offerName proposes a name for an entry that has none. The name of a link comes from the plane.
 func (d *draft) offerName(m *teamdir.Machine, link operator.Link, address operator.Address) {
 	v := d.plane.Team()
 	switch {
-	case m.Name != "":
-	case address.Name != "":
+	case m.Name != "": // the entry keeps its name
+	case address.Name != "": // the person has named the machine when admitting it
 		d.given[m.ID] = address.Name
-	case !v.Mode().HasChain() || v.Settings == nil || isNameOfHost(link.Name, link.Host):
+	case !v.Mode().HasChain(): // such a team cannot mark a name as unconfirmed
 		d.given[m.ID] = link.Name
-	default:
+	case v.Settings == nil: // the founder vouches for the names on her computer
+		d.given[m.ID] = link.Name
+	case isNameOfHost(link.Name, link.Host): // the person has typed the name
+		d.given[m.ID] = link.Name
+	default: // the machine may have chosen the name
 		d.claimed[m.ID] = link.Name
 	}
 }
@@ -39,7 +42,7 @@ func isNameOfHost(name, destination string) bool {
 	host, _, _ = strings.Cut(host, ":")
 	first, _, _ := strings.Cut(host, ".")
 	_, notAddress := netip.ParseAddr(host)
-	return name == host || name == first && notAddress != nil
+	return name == host || (name == first && notAddress != nil)
 }
 
 // settleNames puts the new names into the entries. An entry whose new name is taken gets none.
@@ -47,22 +50,26 @@ func (d *draft) settleNames() {
 	d.dropContestedNames()
 	holders := map[string]string{}
 	for id, m := range d.machines {
-		if name, renamed := d.given[id]; !m.Deleted && (!renamed || name == m.Name) {
+		name, isOffered := d.given[id]
+		keepsName := !isOffered || name == m.Name
+		if keepsName && !m.Deleted {
 			holders[m.Name] = id
 		}
 	}
 	for _, id := range slices.Sorted(maps.Keys(d.given)) {
 		m := d.machines[id]
 		delete(d.claimed, id)
-		if d.takeName(m, d.given[id], holders) && d.confirmed[id] && m.Labels[naming.UnconfirmedLabel] == naming.OwnName {
+		isNamed := d.takeName(m, d.given[id], holders)
+		hadOwnName := m.Labels[naming.UnconfirmedLabel] == naming.OwnName
+		if isNamed && hadOwnName && d.confirmed[id] {
 			setLabel(m, operator.TeamChange{Name: naming.UnconfirmedLabel})
 		}
 	}
 	var unconfirmed []string
 	for _, id := range slices.Sorted(maps.Keys(d.claimed)) {
 		m := d.machines[id]
-		_, isHeld := m.Labels[naming.UnconfirmedLabel] // confirming the name must not end that
-		if !isHeld && d.takeName(m, d.claimed[id], holders) {
+		_, isUnconfirmed := m.Labels[naming.UnconfirmedLabel] // keep that label, or confirming the name would confirm the machine too
+		if !isUnconfirmed && d.takeName(m, d.claimed[id], holders) {
 			setLabel(m, operator.TeamChange{Name: naming.UnconfirmedLabel, Value: naming.OwnName, On: true})
 			unconfirmed = append(unconfirmed, m.Name)
 		}
@@ -95,7 +102,8 @@ func OwnNamesAdvice(names []string) string {
 		printable.Shell(nameset.Fold(names)...), naming.UnconfirmedLabel)
 }
 
-// takeName reports whether the entry has got the name. An invalid name from the plane must not block other changes.
+// takeName gives an entry a name, and reports whether it could. It skips an invalid name, which must not block other
+// changes.
 func (d *draft) takeName(m *teamdir.Machine, name string, holders map[string]string) bool {
 	if m.Deleted || wire.CheckName(name) != nil {
 		return false

@@ -1,9 +1,7 @@
 package team
 
 import (
-	"context"
 	"slices"
-	"strings"
 	"time"
 
 	"fleet.example/fleet/core/fault"
@@ -20,42 +18,6 @@ type Removal struct {
 	Distrust    bool   // drop the links and pins that the keys have chosen
 	// With Since, Distrust drops all that has arrived from the keys after this time, and nothing else.
 	Since time.Time
-}
-
-// RemoveFromList does nothing if an earlier run has removed the member or the key. With Distrust, it goes on unless
-// agree() fails.
-func (r *Removal) RemoveFromList(ctx context.Context, s Session, agree func() error) error {
-	if !r.Since.IsZero() && !s.Plane.Team().Mode().HasChain() {
-		return errSinceWithoutChain()
-	}
-	editor, err := Edit(ctx, s)
-	if err != nil {
-		return err
-	}
-	defer editor.Close()
-	if err := editor.RequireAdmin(); err != nil {
-		return err
-	}
-	list, keys, err := r.NextList(&editor.Accepted.View, time.Now())
-	switch {
-	case err != nil:
-	case len(keys) == 0 && r.Distrust:
-		s.Notef("fleet: an earlier list has removed these keys, so --distrust drops nothing now")
-	case len(keys) == 0:
-	case r.Distrust && editor.Accepted.View.Mode().HasChain():
-		err = r.distrust(ctx, editor, list.Roster, agree)
-	case r.Distrust:
-		err = editor.distrustUnchained(ctx, list)
-	default:
-		err = editor.ReplaceList(ctx, list)
-	}
-	if err != nil || len(keys) == 0 {
-		return err
-	}
-	if !s.Quiet {
-		s.Notef("list %d removes these keys of %s: %s", list.Number+1, r.Name, strings.Join(keys, ", "))
-	}
-	return nil
 }
 
 // NextList returns the list after the removal, and the fingerprints that it removes. There are none if an earlier list
@@ -117,7 +79,8 @@ func (r *Removal) FormerKeys(v *teamdir.View) (keys []string) {
 	return keys
 }
 
-// LatestKeys returns the keys that this removal has taken. The member's earlier former keys may have been stolen.
+// LatestKeys returns only the keys of this removal. Keys that the member has lost earlier may have been stolen, so their
+// work must not be adopted.
 func (r *Removal) LatestKeys(v *teamdir.View) (keys []string) {
 	var at time.Time
 	for _, f := range v.List.Former {

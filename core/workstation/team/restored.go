@@ -15,7 +15,7 @@ import (
 	"fleet.example/fleet/core/workstation/view"
 )
 
-// Leftovers is what the team's directory cannot settle at a restored plane.
+// Leftovers lists what a person must check after a restore, because the team's directory does not decide it.
 type Leftovers struct {
 	// Forgotten has the machines that have joined, or were admitted, after the backup.
 	Forgotten []teamdir.Machine
@@ -25,16 +25,16 @@ type Leftovers struct {
 	Unlisted []Access
 	// NoLogin has the members who cannot log in.
 	NoLogin []string
-	// Owners has the owners of the plane who are members, but no administrators. The invitation may have raised them.
+	// Owners has the owners of the plane who are members, but not administrators. The invitation may have raised them.
 	Owners []string
 }
 
-// Restored says what a server's backup has known.
+// Restored describes the backup from which a server was restored.
 type Restored struct {
 	BackupAt time.Time
 	// Saved is depot.RestoreState.Saved. Without it, every key of the team counts as newer than the backup.
 	Saved []string
-	// IsOpen means that people can have changed the plane since the restore. CatchUp then only takes away.
+	// IsOpen means that people can have changed the plane since the restore. CatchUp then only removes access.
 	IsOpen bool
 	Self   string // the name of the member who catches up, and must stay an owner for that
 }
@@ -95,7 +95,8 @@ func (u *catchUp) removals(ctx context.Context) error {
 	return nil
 }
 
-// end removes the keys last, because they tell a repeated run to end the tokens.
+// end locks a person, or removes tokens and keys. The keys go last, because a repeated run ends the tokens only if it
+// finds a removed key.
 func (u *catchUp) end(ctx context.Context, person string, e ending) error {
 	if e.lock {
 		if _, err := u.client.LockPerson(ctx, person); err != nil {
@@ -141,7 +142,7 @@ func (u *catchUp) members(ctx context.Context) error {
 	return nil
 }
 
-// member leaves the login alone unless the list has changed the member, because an owner can have narrowed it before the backup.
+// member repairs one member's login.
 func (u *catchUp) member(ctx context.Context, member teamdir.Person, h history) error {
 	persons, err := u.client.Persons(ctx)
 	if err != nil {
@@ -150,18 +151,22 @@ func (u *catchUp) member(ctx context.Context, member teamdir.Person, h history) 
 	person := personOf(member, persons.Persons)
 	hasNamesake := slices.ContainsFunc(persons.Persons, func(p wire.Person) bool { return p.Name == member.Name })
 	wasLetIn := hasNamesake || len(member.Readers) > 0 || slices.ContainsFunc(fingerprintsOf(member), u.accepted.WasInvited)
-	switch {
-	case person == nil && (!wasLetIn || !h.changed || u.IsOpen):
+	facts := loginFacts{history: h, person: person, wasLetIn: wasLetIn, isOpen: u.IsOpen}
+	switch facts.repair() {
+	case reportNoLogin:
 		u.left.NoLogin = append(u.left.NoLogin, member.Name)
 		return nil
-	case u.IsOpen && (person.Locked || !h.demoted && person.Role != wire.RoleLimited):
+	case leaveLogin:
 		return nil
-	case !h.changed:
+	case addOwnKeys:
 		return u.addedKeys(ctx, member, person.Name)
 	}
 	grant, err := PlanGrant(u.Plane.Team(), u.entries, member.Name, persons.Persons, h.demoted)
-	if err != nil || grant.Limits && !h.demoted {
+	if err != nil {
 		return err
+	}
+	if grant.Limits && !h.demoted { // an owner may have given this limited key a wider login on purpose
+		return nil
 	}
 	if person != nil {
 		grant.Request = narrowed(grant.Request, *person, h.promoted, u.isNewKey)
@@ -176,7 +181,7 @@ func (u *catchUp) member(ctx context.Context, member teamdir.Person, h history) 
 	return u.addedKeys(ctx, member, grant.Person)
 }
 
-// isNewKey reports whether the plane can lack a key of the team only because of the restore.
+// isNewKey reports whether the team has got a key after the backup. The plane lacks any other key on purpose.
 func (u *catchUp) isNewKey(fingerprint string) bool {
 	return !u.IsOpen && !slices.Contains(u.Saved, fingerprint)
 }
@@ -214,10 +219,12 @@ func (u *catchUp) machines(ctx context.Context) error {
 	}
 	for _, entry := range u.entries {
 		row, known := rows[entry.ID]
-		if !entry.Deleted && (!known || row.Admission != nil && entry.Address != "") {
+		joinedAfterBackup := row.Admission != nil && entry.Address != ""
+		if !entry.Deleted && (!known || joinedAfterBackup) {
 			u.left.Forgotten = append(u.left.Forgotten, entry)
 		}
-		if !known || u.IsOpen && !entry.Deleted {
+		mayChange := !u.IsOpen || entry.Deleted // at an open plane, only deletions are repeated
+		if !known || !mayChange {
 			continue
 		}
 		if err := u.machine(ctx, entry, row); err != nil {
@@ -293,7 +300,7 @@ func (u *catchUp) unlisted(ctx context.Context) error {
 	return err
 }
 
-// deletedAmong returns those of the machines that the team has deleted.
+// deletedAmong returns the IDs among "ids" that the team has deleted.
 func deletedAmong(s Session, ids []string) (deleted []string, err error) {
 	if len(ids) == 0 {
 		return nil, nil

@@ -38,8 +38,10 @@ func planEnding(v *teamdir.View, person wire.Person, tokens []wire.Token) (e end
 		}
 	}
 	for _, token := range tokens {
-		hasLeft := func(f teamlist.Former) bool { return f.Name == token.Name && token.CreatedAt.Unix() <= f.At.Unix() }
-		if token.Owner == person.Name && (len(e.keys) > 0 || slices.ContainsFunc(v.List.Former, hasLeft)) {
+		isItsJob := func(f teamlist.Former) bool { return f.Name == token.Name && token.CreatedAt.Unix() <= f.At.Unix() }
+		isOfRemovedJob := slices.ContainsFunc(v.List.Former, isItsJob)
+		losesKey := len(e.keys) > 0
+		if token.Owner == person.Name && (losesKey || isOfRemovedJob) {
 			e.tokens = append(e.tokens, token.Name)
 		}
 	}
@@ -77,18 +79,8 @@ func wasDemoted(member teamdir.Person, lists []*teamlist.Signed) bool {
 
 // planLabels returns the change that gives the plane an entry's labels. A label that no member has decided about stays.
 func planLabels(entry teamdir.Machine, atPlane map[string]string, isDecided func(machine, key string) bool) wire.LabelRequest {
-	change := wire.LabelRequest{Set: map[string]string{}}
-	signed := operator.TeamEntry{Labels: entry.Labels}.GivenLabels()
-	for key, value := range signed {
-		if was, has := atPlane[key]; !has || was != value {
-			change.Set[key] = value
-		}
-	}
-	for key := range atPlane {
-		if _, stays := signed[key]; !stays && isDecided(entry.ID, key) {
-			change.Remove = append(change.Remove, key)
-		}
-	}
+	change := labelChanges(atPlane, operator.TeamEntry{Labels: entry.Labels}.GivenLabels())
+	change.Remove = slices.DeleteFunc(change.Remove, func(key string) bool { return !isDecided(entry.ID, key) })
 	slices.Sort(change.Remove)
 	return change
 }
@@ -102,16 +94,63 @@ func hasKey(person wire.Person, fingerprint string) bool {
 	return slices.ContainsFunc(person.Keys, func(k wire.PersonKey) bool { return k.Fingerprint == fingerprint })
 }
 
-// narrowed leaves out of a request what an owner has kept from a person.
+// narrowed returns the request without the role and the keys that an owner had taken from the person before the backup.
 func narrowed(r wire.AccessRequest, person wire.Person, promoted bool, isNew func(fingerprint string) bool) wire.AccessRequest {
-	if !promoted && person.Role != wire.RoleLimited && wire.Outranks(r.Role, person.Role) {
+	switch {
+	case promoted: // the list has raised the role since the backup
+	case person.Role == wire.RoleLimited: // that role has come from the list, and not from an owner
+	case wire.Outranks(r.Role, person.Role):
 		r.Role = person.Role
 	}
 	r.Keys = slices.DeleteFunc(r.Keys, func(access wire.AccessKey) bool {
-		key, err := teamlist.ParseKey(access.PublicKey)
-		return err != nil || !hasKey(person, key.Fingerprint) && !isNew(key.Fingerprint)
+		key, _ := teamlist.ParseKey(access.PublicKey) // it comes from a verified list
+		return !hasKey(person, key.Fingerprint) && !isNew(key.Fingerprint)
 	})
 	return r
+}
+
+// loginFacts describe a member's login at a restored plane.
+type loginFacts struct {
+	history
+	person   *wire.Person // nil if the backup has no login for the member
+	wasLetIn bool         // the team's directory or the plane shows that the member was given a login
+	isOpen   bool         // see Restored.IsOpen
+}
+
+// loginRepair is what a restored plane does with a member's login.
+type loginRepair int
+
+const (
+	leaveLogin loginRepair = iota
+	reportNoLogin
+	addOwnKeys // only the keys of fleet team add-key
+	followList
+)
+
+func (f loginFacts) repair() loginRepair {
+	if f.person == nil {
+		return f.repairMissing()
+	}
+	canNarrow := f.demoted || f.person.Role == wire.RoleLimited
+	switch {
+	case f.isOpen && f.person.Locked: // an owner may have locked the person since the restore
+		return leaveLogin
+	case f.isOpen && !canNarrow: // an open plane only loses rights
+		return leaveLogin
+	case !f.changed: // an owner may have narrowed the login before the backup
+		return addOwnKeys
+	}
+	return followList
+}
+
+func (f loginFacts) repairMissing() loginRepair {
+	switch {
+	case !f.wasLetIn: // the member was added without --invite
+		return reportNoLogin
+	case !f.changed, f.isOpen: // an owner may have removed the login, before the backup or since the restore
+		return reportNoLogin
+	}
+	return followList
 }
 
 // missingWitnesses returns the machines that have checked in the hour before a backup, and not since its restore. While no machine

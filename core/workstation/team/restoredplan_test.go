@@ -106,3 +106,29 @@ func TestRestoreKeepsWhatOwnerHasNarrowed(t *testing.T) { // R54
 		}
 	}
 }
+
+func TestLoginAtRestoredPlane(t *testing.T) { // R54
+	changed := history{changed: true}
+	demoted := history{changed: true, demoted: true}
+	mo := new(account("mo operator"))
+	locked := new(account("mo operator locked"))
+	for name, test := range map[string]struct {
+		facts loginFacts
+		want  loginRepair
+	}{
+		"invited since the backup":  {loginFacts{history: changed, wasLetIn: true}, followList},
+		"never invited":             {loginFacts{history: changed}, reportNoLogin},
+		"removed before the backup": {loginFacts{wasLetIn: true}, reportNoLogin},
+		"unchanged":                 {loginFacts{person: mo}, addOwnKeys},
+		"has returned":              {loginFacts{history: changed, person: locked}, followList},
+		"open, missing":             {loginFacts{history: changed, wasLetIn: true, isOpen: true}, reportNoLogin},
+		"open, changed":             {loginFacts{history: changed, person: mo, isOpen: true}, leaveLogin},
+		"open, demoted":             {loginFacts{history: demoted, person: mo, isOpen: true}, followList},
+		"open, locked":              {loginFacts{history: demoted, person: locked, isOpen: true}, leaveLogin},
+		"open, limited":             {loginFacts{history: changed, person: new(account("stu limited")), isOpen: true}, followList},
+	} {
+		if got := test.facts.repair(); got != test.want {
+			t.Errorf("%s: got %d", name, got)
+		}
+	}
+}

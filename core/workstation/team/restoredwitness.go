@@ -36,7 +36,7 @@ type witness struct {
 	newerKeys []string // the fingerprints that this computer's side of a fork has added
 }
 
-// AskWitnesses takes all its facts from one answer of the plane, and fails without that answer.
+// AskWitnesses compares this computer's list with the machines' signed reports. It fails if the plane does not answer.
 func AskWitnesses(ctx context.Context, s Session, client *planeclient.Client, state wire.RestoreState) (w Witnesses, err error) {
 	inForce, err := s.Plane.TeamLists()
 	if err != nil {
@@ -86,12 +86,13 @@ func AskWitnesses(ctx context.Context, s Session, client *planeclient.Client, st
 	return w, nil
 }
 
-// keysAddedFrom returns the fingerprints that are only in lists which cannot precede the held one.
-func keysAddedFrom(lists []*teamlist.Signed, held *wire.TeamReport) []string {
+// keysAddedFrom returns the keys that a machine cannot know, because they first appear in a list whose number is at least
+// that of the machine's list.
+func keysAddedFrom(lists []*teamlist.Signed, onMachine *wire.TeamReport) []string {
 	isOlder := map[string]bool{}
 	for _, list := range lists {
 		for _, key := range list.Keys() {
-			isOlder[key.Fingerprint] = isOlder[key.Fingerprint] || list.Number < held.Number
+			isOlder[key.Fingerprint] = isOlder[key.Fingerprint] || list.Number < onMachine.Number
 		}
 	}
 	maps.DeleteFunc(isOlder, func(_ string, older bool) bool { return older })
@@ -135,12 +136,12 @@ func (w Witnesses) Doubtful(members []teamdir.Person) (names []string) {
 	return names
 }
 
-// Removals returns what takes the dropped keys from the members.
+// Removals returns the removals that take the dropped keys out of the list.
 func (w Witnesses) Removals(members []teamdir.Person) (removals []Removal) {
 	stays := func(fingerprint string) bool { return !slices.Contains(w.Dropped, fingerprint) }
 	for _, member := range members {
 		dropped := slices.DeleteFunc(fingerprintsOf(member), stays)
-		if len(dropped) > 0 && len(dropped) == len(member.Keys) {
+		if len(dropped) == len(member.Keys) {
 			removals = append(removals, Removal{Name: member.Name})
 			continue
 		}

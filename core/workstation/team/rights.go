@@ -8,7 +8,32 @@ import (
 	"fleet.example/fleet/core/protocol/signerfile"
 	"fleet.example/fleet/core/protocol/teamlist"
 	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/workstation/teamdir"
 )
+
+// The roles of a team's keys. The package's documentation says what each may do.
+const (
+	RoleAdmin   = "administrator"
+	RoleMember  = "member"
+	RoleLimited = "limited"
+	RoleViewer  = "viewer"
+)
+
+// roleOf returns the role of one of a member's keys.
+func roleOf(member teamdir.Person, key teamdir.Key) string {
+	rights, _ := teamlist.ParseKey(key.Line) // teamdir has checked the line
+	switch {
+	case rights.ViewsOnly():
+		return RoleViewer
+	case key.Limited: // limits also apply to an administrator's key
+		return RoleLimited
+	case key.AddedWith != "": // machines accept a list only from a key that the previous list names
+		return RoleMember
+	case member.Admin:
+		return RoleAdmin
+	}
+	return RoleMember
+}
 
 // A Gain is one way in which a change of the list widens what a member may do. Its text completes "lets NAME …".
 type Gain string

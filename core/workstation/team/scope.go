@@ -39,7 +39,8 @@ func ParseScope(flag string, values []string) (s Scope, err error) {
 		return s, fault.Usagef("%s takes either names or one selector", flag).WithSteps(remedy.Fix("a selector can have several values: " + flag + " 'site in (moor,fen)'"))
 	}
 	s.Selector = strings.Join(selectors, "")
-	if s.Selector == "" && len(s.Names) == 0 || slices.Contains(s.Names, "") {
+	isEmpty := s.Selector == "" && len(s.Names) == 0
+	if isEmpty || slices.Contains(s.Names, "") {
 		return s, fault.Usagef("%s needs names of machines, or a selector such as site=moor", flag)
 	}
 	return s, nil
@@ -57,7 +58,8 @@ func (s Scope) Choose(machines []teamdir.Machine) (chosen []teamdir.Machine, err
 		if m.Labels[naming.UnconfirmedLabel] == naming.OwnName {
 			name = ""
 		}
-		if !m.Deleted && match(m.Labels) && (len(s.Names) == 0 || names.Has(name, m.ID)) {
+		matchesNames := len(s.Names) == 0 || names.Has(name, m.ID)
+		if !m.Deleted && match(m.Labels) && matchesNames {
 			chosen = append(chosen, m)
 		}
 	}

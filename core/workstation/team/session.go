@@ -2,10 +2,11 @@ package team
 
 import (
 	"context"
+	"sync/atomic"
+
 	"fleet.example/fleet/core/protocol/teamlist"
 	"fleet.example/fleet/core/workstation/operator"
 	"fleet.example/fleet/core/workstation/teamdir"
-	"sync/atomic"
 )
 
 // Printer gets the notes for a person.
@@ -31,13 +32,13 @@ type Session struct {
 	Choose func(v *teamdir.View, change func(*operator.TeamChoice)) error
 	// BeforeEdit returns an error if this computer must sign nothing for the team. It can be nil.
 	BeforeEdit func(context.Context) error
-	// LastRead spares the editors of one command reading a directory that has not changed. It can be nil.
+	// LastRead caches the directory for the editors of one command. It can be nil.
 	LastRead *atomic.Pointer[teamdir.Accepted]
 	// PrefersGit keeps the directory of a new or upgraded team out of the depot.
 	PrefersGit bool
 }
 
-// noteToCommit prints a note about files that a person must bring to the team.
+// noteToCommit prints a reminder to commit files, unless the depot carries the directory.
 func (s Session) noteToCommit(format string, args ...any) {
 	if !s.Quiet && !s.Plane.Team().Mode().InDepot() {
 		s.Notef(format, args...)

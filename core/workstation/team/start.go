@@ -35,7 +35,8 @@ func StartOrResume(ctx context.Context, s Session, dir string) error {
 	}
 	begun, err := teamdir.Read(dir, &teamdir.Accepted{View: teamdir.View{Anchor: s.Plane.Key()}})
 	isOwnAndEmpty := err == nil && begun.View.List.Number == 1 && begun.View.Settings == nil
-	if choice.Dir != dir && (choice.Dir != "" || !isOwnAndEmpty) {
+	wasInterrupted := choice.Dir == "" && isOwnAndEmpty
+	if choice.Dir != dir && !wasInterrupted {
 		return Start(ctx, s, dir)
 	}
 	return finishStart(ctx, s, dir, s.Plane.Key())

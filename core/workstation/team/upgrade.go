@@ -13,8 +13,9 @@ import (
 	"fleet.example/fleet/core/workstation/teamdir"
 )
 
-// Upgrade makes older command lines refuse a team, and makes a built-in depot its carrier. It first shows whom and what it
-// takes over, and goes on unless agree() fails. For an upgraded team, it only finishes what was interrupted.
+// Upgrade moves the directory to the built-in depot, if there is one, and makes older command lines refuse the team. It
+// first prints the members and entries that the administrator will sign, and stops if agree fails. For an upgraded team,
+// it only finishes an interrupted upgrade.
 func Upgrade(ctx context.Context, s Session, agree func() error) error {
 	editor, err := Edit(ctx, s)
 	if err != nil {
@@ -32,7 +33,8 @@ func Upgrade(ctx context.Context, s Session, agree func() error) error {
 		return fault.New(fault.Refused, wire.CodeConflict, "the depot already keeps the team's directory, and --git cannot undo that")
 	}
 	carrier := carrierFor(ctx, s, (*depot.Location)(v.Settings.Depot))
-	if !v.Mode().IsUpgraded() || carrier == teamlist.CarrierDepot && !v.Mode().InDepot() {
+	movesToDepot := carrier == teamlist.CarrierDepot && !v.Mode().InDepot()
+	if movesToDepot || !v.Mode().IsUpgraded() {
 		showTakenOver(s, editor.Accepted)
 		if carrier == teamlist.CarrierDepot {
 			s.Notef("From then on, the depot keeps the directory, and the team needs no git.")

@@ -85,7 +85,7 @@ func (r *Arrivals) prune(now time.Time) {
 	}
 }
 
-// isAfter reports whether a file had not come into force at a time.
+// isAfter reports whether a file has arrived after a time, or is not recorded.
 func (r *Arrivals) isAfter(digest teamlist.Digest, t time.Time) bool {
 	known, has := r.Files[digest]
 	return !has || known.At.After(t)
@@ -120,7 +120,7 @@ func (r *Arrivals) inForceAt(a *Accepted, t time.Time) (map[string]teamlist.File
 	return files, nil
 }
 
-// withFiles returns a state from which Read goes on as if the computer had accepted these files.
+// withFiles returns the state of a computer that has accepted exactly these files, as input for Read.
 func withFiles(v View, files map[string]teamlist.File) *Accepted {
 	chain := &AcceptedChain{Files: files, Changes: map[string]acceptedChange{}}
 	for name, f := range files {

@@ -36,7 +36,7 @@ type AcceptedChain struct {
 	parts   map[part]acceptedChange
 }
 
-// named is files with their names.
+// named is a list of files with their names.
 type named struct {
 	names []string
 	files []teamlist.File
@@ -207,7 +207,7 @@ func (r *reader) readChain(start *teamlist.Signed, lists named) error {
 
 func chainListFile(s *teamlist.Signed) string { return uniqueName(listFile(s.Number), s.File) }
 
-// lastBeforeFork returns the latest list that follows "start" on every side that does (invariant 1).
+// lastBeforeFork follows the chain from "start", and returns the last list before it forks (invariant 1).
 func lastBeforeFork(chain *teamlist.Chain, start *teamlist.Signed) *teamlist.Signed {
 	later := slices.DeleteFunc(chain.Heads(), func(s *teamlist.Signed) bool { return !chain.Follows(s.Digest, start.Digest) })
 	if base := chain.Base(later...); chain.Follows(base.Digest, start.Digest) {
@@ -228,7 +228,7 @@ func (v *View) setList(head *teamlist.Signed, chain *teamlist.Chain) {
 	}
 }
 
-// givenList returns the list that a computer gives to machines, or nil if it cannot tell which rights hold (invariant 4).
+// givenList returns the list that a computer sends to machines, or nil if the members' rights are unclear (invariant 4).
 func givenList(chain, checkout *teamlist.Chain, head *teamlist.Signed) *teamlist.Signed {
 	if checkout == nil {
 		return nil
@@ -257,7 +257,7 @@ func givenList(chain, checkout *teamlist.Chain, head *teamlist.Signed) *teamlist
 	return head
 }
 
-// withoutVoid returns the sides that somebody has signed who still has a say.
+// withoutVoid drops the sides of a fork that only removed keys have signed.
 func withoutVoid(chain *teamlist.Chain, head *teamlist.Signed, sides []*teamlist.Signed) []*teamlist.Signed {
 	return slices.DeleteFunc(slices.Clone(sides), func(s *teamlist.Signed) bool { return chain.IsVoid(head, s) })
 }
@@ -311,8 +311,8 @@ func peopleOf(inForce, inCheckout *teamlist.InForce) (people []Person) {
 	return people
 }
 
-// identifyChain returns what the lists say about themselves: the one that the pin confirms, or else the latest of the
-// team whose first list comes first.
+// identifyChain describes the list that the pin confirms. Without such a list, it describes the latest list of the first
+// team in the directory.
 func identifyChain(dir, pin string) (Origin, bool) {
 	r := &reader{dir: dir, previous: &Accepted{}, next: &Accepted{}}
 	lists := r.readChainLists(&View{Anchor: pin}).files

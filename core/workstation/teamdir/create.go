@@ -141,7 +141,7 @@ func RemoveUnchained(dir string) error {
 	return writeNotice(dir)
 }
 
-// isReleased reports whether a file begins as a text of the released form does.
+// isReleased reports whether a file has the format of a team without a chain.
 func isReleased(dir, name string) bool {
 	f, _ := readFile(dir, name, maxFile)
 	return slices.ContainsFunc([]string{KindList, KindMachine, KindKey, KindComputer}, func(kind string) bool {
@@ -150,7 +150,8 @@ func isReleased(dir, name string) bool {
 	})
 }
 
-// notice is what a released fleet prints about the directory, as the kind of a list that it does not know.
+// notice is written as the kind of a list. A fleet that knows no chain prints the unknown kind in its error, and so shows
+// this text.
 const notice = "that needs a newer fleet; update fleet on this computer"
 
 // writeNotice writes the first list that a released fleet looks for. It reads only a list that the list's own administrator
@@ -169,7 +170,7 @@ func writeNotice(dir string) error {
 	return write(Writer{Accepted: &Accepted{View: View{Dir: dir}}, Key: ownKey{signer}}, listFile(1), list)
 }
 
-// ownKey is a key that the process has.
+// ownKey signs with a private key in memory.
 type ownKey struct{ signer ssh.Signer }
 
 func (k ownKey) PublicKey() (ssh.PublicKey, error) { return k.signer.PublicKey(), nil }

@@ -74,7 +74,9 @@ func (a *Accepted) PlanDistrustSince(roster teamlist.Roster, arrivals *Arrivals,
 			ownerLeaves := head.Member(former.Name) != nil && roster.Member(former.Name) == nil
 			signedLate := slices.ContainsFunc(late, func(c ListChange) bool { return c.Next.Signer == key })
 			addedStolen := slices.ContainsFunc(late, func(c ListChange) bool { return c.Next.Signer == key && c.adds(isStolen) })
-			if !isStolen(key) && (ownerLeaves && (returns || signedLate) || returns && addedStolen) {
+			leavesWithOwner := ownerLeaves && (returns || signedLate)
+			wasReplacedByThief := returns && addedStolen
+			if !isStolen(key) && (leavesWithOwner || wasReplacedByThief) {
 				hidden = append(hidden, key)
 			}
 		}
@@ -140,7 +142,8 @@ func (d *Distrust) vouchesFor(c acceptedChange) bool { return slices.Contains(d.
 func (a *Accepted) endingKeys(next *teamlist.Roster) (keys []string) {
 	isFull := hasFullKey(next)
 	for _, key := range a.Chain.inForce.Keys {
-		stays := isFull(key.Fingerprint) || key.AddedWith != "" && !slices.Contains(keys, key.AddedWith) && !next.IsFormer(key.Fingerprint)
+		staysAdded := key.AddedWith != "" && !slices.Contains(keys, key.AddedWith) && !next.IsFormer(key.Fingerprint)
+		stays := isFull(key.Fingerprint) || staysAdded
 		if key.Kind() == wire.SignerFull && !stays {
 			keys = append(keys, key.Fingerprint)
 		}

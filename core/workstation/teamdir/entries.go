@@ -291,7 +291,7 @@ func (r *reader) signedChanges() (signed []acceptedChange, present map[teamlist.
 		}
 		for _, name := range found {
 			name = filepath.Join(sub, name)
-			if r.next.Chain.Superseded[name] && sub == MachinesDir { // a released program takes what it does not know for superseded
+			if r.next.Chain.Superseded[name] && sub == MachinesDir { // older programs wrongly mark images and invitations as superseded
 				continue
 			}
 			f, err := readFile(r.dir, name, maxChange)

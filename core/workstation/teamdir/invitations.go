@@ -14,7 +14,7 @@ import (
 // InvitationLife is how long the invitation of a person works.
 const InvitationLife = 7 * 24 * time.Hour
 
-// partInvitation is a part of an SSH key, so a new invitation replaces that key's earlier one.
+// partInvitation is stored for each SSH key, so a new invitation replaces the key's previous invitation.
 const partInvitation = "invitation"
 
 // Invitation records the age key of an invitation's file, so that each member can seal later keys for it.
@@ -62,8 +62,8 @@ func (w Writer) CloseInvitation(reader string, now time.Time) error {
 	return w.writeChange(c)
 }
 
-// openInvitations returns the invitations that get the present keys. The signer of an invitation may have kept its file,
-// so a person's invitation ends with its signer.
+// openInvitations returns the invitations that are still valid. A person's invitation ends when its signer leaves, because
+// the signer may have kept a copy.
 func (a *Accepted) openInvitations(now time.Time) (open []Invitation) {
 	isFull := func(fingerprint string) bool {
 		_, key := a.View.Holder(fingerprint)
@@ -77,7 +77,9 @@ func (a *Accepted) openInvitations(now time.Time) (open []Invitation) {
 		person, key := a.View.Holder(i.For)
 		author, _ := a.View.Holder(c.Signer)
 		mayInvite := isFull(c.Signer) && (author.Admin || author == person)
-		if key != nil && key.Limited && i.isLasting() || now.Before(i.Until) && isFull(i.For) && mayInvite {
+		isOpenForJob := key != nil && key.Limited && i.isLasting()
+		isOpenForPerson := now.Before(i.Until) && isFull(i.For) && mayInvite
+		if isOpenForJob || isOpenForPerson {
 			open = append(open, i)
 		}
 	}

@@ -10,8 +10,8 @@ import (
 	"fleet.example/fleet/core/secret"
 )
 
-// keyRing finds private keys by their public keys. It opens sealed keys only on demand, because a team has one for each
-// removal. A key proves itself, so it does not matter where a sealed key comes from.
+// keyRing finds private keys by their public keys. It decrypts them only on demand, because each removal adds a key. A
+// private key is checked against its public key, so its source need not be trusted.
 type keyRing struct {
 	dir    string
 	known  map[string]*depot.Key  // by tag
@@ -53,7 +53,7 @@ func (r *keyRing) find(public string) *depot.Key {
 	return nil
 }
 
-// open adds the key with a tag to the known ones, if one of them opens it. It tries each key once.
+// open decrypts the key with this tag, if a known key can. It tries each file once.
 func (r *keyRing) open(wanted string) {
 	var untried []sealedKey
 	for _, sealed := range r.sealed[wanted] {
@@ -75,7 +75,7 @@ func (r *keyRing) open(wanted string) {
 	r.sealed[wanted] = untried
 }
 
-// findAll returns each of the keys that the ring has once.
+// findAll returns the private keys that the ring has for these public keys, without duplicates.
 func (r *keyRing) findAll(public []string) (keys []*depot.Key) {
 	for _, one := range slices.Compact(slices.Sorted(slices.Values(public))) {
 		if key := r.find(one); key != nil {

@@ -123,7 +123,7 @@ func (m *Mirror) IsCurrent(ctx context.Context, v *View) (bool, error) {
 	return err == nil && len(packs) == 0 && !m.last.Restarted && m.DepotList() == v.Chain.Pin, err
 }
 
-// Settle notes that nothing is left to do for the directory as a view has it.
+// Settle records that the depot and this view of the directory are in sync.
 func (m *Mirror) Settle(ctx context.Context, v *View) error {
 	return m.withLedger(ctx, func(l *ledger) error {
 		l.Settled = v.Stamp
@@ -143,7 +143,8 @@ func (m *Mirror) Rewind(ctx context.Context) error {
 	})
 }
 
-// ErrNoDirectoryKey means that Fetch has taken nothing. A later list without the changes that come with it would end entries.
+// ErrNoDirectoryKey means that this computer cannot decrypt the changes. Fetch then stores no list either, because a
+// removal without its adoptions would invalidate entries.
 var ErrNoDirectoryKey = errors.New("this computer lacks the key that opens the team's directory in the depot")
 
 var errDirectoryTooLarge = errors.New("the depot has sent more than a team's directory can have")

@@ -12,7 +12,7 @@ import (
 // If two administrators remove each other, a computer follows the list that it has got first. That can be a thief's, so a
 // person must decide.
 
-// mutualRemoval starts the problem that names them. It is no field of the view, because released programs reject those.
+// mutualRemoval starts the problem that names them. The view has no field for it, because released programs reject unknown fields.
 const mutualRemoval = ListsDir + ": mutual removal: "
 
 // MutualRemovals describes the administrators who have deposed each other on two sides of a fork.

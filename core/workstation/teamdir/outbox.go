@@ -17,7 +17,8 @@ type Outbox string
 var fileLimits = map[string]int{ListsDir: teamlist.MaxFile, PeopleDir: teamlist.MaxFile, KeysDir: maxSealedKey,
 	SettingsDir: maxChange, MachinesDir: maxChange, ImagesDir: maxChange}
 
-// isOwnName reports whether a file can travel under a name. Such a name stays inside the directory, and has one content.
+// isOwnName reports whether a name is safe for a file: it stays inside the directory, and ends with the digest of the
+// content.
 func isOwnName(name string, f teamlist.File) bool {
 	sub, base, _ := strings.Cut(name, "/")
 	prefix, fits := strings.CutSuffix(base, uniqueName("", f))

@@ -14,8 +14,8 @@ import (
 // An administrator adopts only the changes that her checkout has. A change that reaches her after its signer's removal
 // lapses. A computer that has accepted it before keeps what it has taken away (invariant 7), until a member signs that again.
 
-// isRemoval reports whether a part of a machine's change takes something away. Two labels hold a machine back, so their
-// removal gives something.
+// isRemoval reports whether a part of a change deletes the machine or removes a label. The labels for unconfirmed and
+// replaced machines are exceptions, because removing them gives the machine access.
 func (m *machineChange) isRemoval(name string) bool {
 	key, isLabel := strings.CutPrefix(name, partLabel)
 	if _, isSet := m.Labels[key]; isLabel && !isSet {

@@ -123,19 +123,21 @@ func endsFullKey(was *teamlist.InForce, next *teamlist.Roster) bool {
 	return slices.ContainsFunc(next.Former, func(f teamlist.Former) bool { return !was.Head.IsFormer(f.Fingerprint) })
 }
 
-// adoption returns the change that keeps in force what would stop counting under the list that "next" has read.
+// adoption returns a change that adopts the entries whose signers lose their rights in the new list. "next" has read that
+// list.
 func (w Writer) adoption(next *reader, trust bool) (c change, replaced Replaced) {
 	head := next.next.Chain.inForce.Head
 	adopted := map[string]bool{}
 	dropped := map[string]bool{}
 	for p, winner := range w.Accepted.Chain.parts {
-		stays := head.IsAdmin(winner.by) || winner.by == winner.Signer && next.counts(winner.by) && !winner.Value.needsAdmin()
+		signerMayStillSign := winner.by == winner.Signer && next.counts(winner.by) && !winner.Value.needsAdmin()
+		stays := head.IsAdmin(winner.by) || signerMayStillSign
 		if stays || winner.lapsed {
 			continue
 		}
 		c.Adopts = append(c.Adopts, winner.Digest)
 		switch m := w.Accepted.Machines[p.machine].Value; {
-		case p.name == partImage, p.name == partRetired: // its copies may be on their way, and it admits nothing
+		case p.name == partImage, p.name == partRetired: // an image stays: its copies may be in transit, and each needs an approval
 		case p.name == partDistrusted, p.name == partInvitation:
 		case p.machine == "":
 			replaced.Settings = true

@@ -86,7 +86,7 @@ func open[T document](b block, accepts func(fingerprint string) bool) (signed Si
 	return signed, decode(b.text, &signed.Value)
 }
 
-// plainLine matches the lines that fleet writes: a table's name, or a key without dots and a value that has no other in it.
+// plainLine matches the TOML lines that fleet writes: a table's name, or a key without dots whose value is not nested.
 var plainLine = sync.OnceValue(func() *regexp.Regexp {
 	const quoted = `"([^"\\]|\\.)*"`
 	return regexp.MustCompile(`^(\[\[?[\w.]{1,64}\]\]?|(` + quoted + `|[\w-]+) = (` + quoted + `|[\w:.+-]+|\[(` + quoted + `(, )?)*\]))?\n$`)

@@ -58,7 +58,7 @@ type ChainView struct {
 	Unsealed []string `json:"unsealed,omitempty"`
 	// Sides has the other sides of a fork that the directory has.
 	Sides []Side `json:"sides,omitempty"`
-	// Withheld is true if this computer must give no list to a machine or a depot, because it cannot tell which rights hold.
+	// Withheld is true if this computer must give no list to a machine or a depot, because the members' rights are unclear.
 	Withheld bool `json:"withheld,omitempty"`
 }
 

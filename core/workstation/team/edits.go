@@ -1,0 +1,106 @@
+package team
+
+import (
+	"context"
+	"slices"
+	"strings"
+	"time"
+
+	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/fault/remedy"
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/workstation/teamdir"
+)
+
+// AddOwnKey adds a further key of the member who signs to the directory.
+func AddOwnKey(ctx context.Context, s Session, key wire.Signer) error {
+	editor, err := Edit(ctx, s)
+	if err != nil {
+		return err
+	}
+	defer editor.Close()
+	v := &editor.Accepted.View
+	name := editor.me.Name
+	line := teamdir.KeyLine(key, name)
+	switch holder, _ := v.Holder(key.Fingerprint); {
+	case holder != nil && holder.Name == name:
+		return nil
+	case holder != nil:
+		return fault.New(fault.Refused, wire.CodeConflict, "the key %s belongs to %s", key.Fingerprint, holder.Name)
+	case v.List.IsFormer(key.Fingerprint):
+		return fault.New(fault.Refused, wire.CodeConflict, "an administrator has removed the key %s from the team", key.Fingerprint).
+			WithSteps(remedy.Fix("create a new key with ssh-keygen -t ed25519"))
+	case !v.Mode().HasChain() && editor.RequireAdmin() == nil: // without a chain, the new computer can then sign lists too
+		list := v.List.Clone()
+		list.Member(name).Keys = append(list.Member(name).Keys, line)
+		return editor.ReplaceList(ctx, list)
+	}
+	err = editor.Add(name, teamdir.KindKey, line)
+	return editor.finishWrite(ctx, err)
+}
+
+// RemoveFromList does nothing if an earlier run has removed the member or the key. With Distrust, it goes on unless
+// agree() fails.
+func (r *Removal) RemoveFromList(ctx context.Context, s Session, agree func() error) error {
+	if !r.Since.IsZero() && !s.Plane.Team().Mode().HasChain() {
+		return errSinceWithoutChain()
+	}
+	editor, err := Edit(ctx, s)
+	if err != nil {
+		return err
+	}
+	defer editor.Close()
+	if err := editor.RequireAdmin(); err != nil {
+		return err
+	}
+	list, keys, err := r.NextList(&editor.Accepted.View, time.Now())
+	switch {
+	case err != nil:
+	case len(keys) == 0 && r.Distrust:
+		s.Notef("fleet: an earlier list has removed these keys, so --distrust drops nothing now")
+	case len(keys) == 0:
+	case r.Distrust && editor.Accepted.View.Mode().HasChain():
+		err = r.distrust(ctx, editor, list.Roster, agree)
+	case r.Distrust:
+		err = editor.distrustUnchained(ctx, list)
+	default:
+		err = editor.ReplaceList(ctx, list)
+	}
+	if err != nil || len(keys) == 0 {
+		return err
+	}
+	if !s.Quiet {
+		s.Notef("list %d removes these keys of %s: %s", list.Number+1, r.Name, strings.Join(keys, ", "))
+	}
+	return nil
+}
+
+// Keep writes a list that leaves these keys where they are. That gives them no right.
+func Keep(ctx context.Context, s Session, fingerprints []string) error {
+	if err := s.Plane.Team().Mode().RequireChain("--keep"); err != nil {
+		return err
+	}
+	editor, err := Edit(ctx, s)
+	if err != nil {
+		return err
+	}
+	defer editor.Close()
+	if err := editor.RequireAdmin(); err != nil {
+		return err
+	}
+	list := editor.Accepted.View.List.Clone()
+	before := len(list.Kept)
+	for _, fingerprint := range fingerprints {
+		if !slices.Contains(list.Kept, fingerprint) {
+			list.Kept = append(list.Kept, fingerprint)
+		}
+	}
+	if len(list.Kept) == before {
+		return nil
+	}
+	if err := editor.ReplaceList(ctx, list); err != nil {
+		return err
+	}
+	s.Notef("list %d keeps the keys%s", list.Number+1, WithGit(s.Plane.Team(), "; commit the directory"))
+	return nil
+}

@@ -1,0 +1,90 @@
+package team
+
+import (
+	"cmp"
+	"context"
+	"slices"
+
+	"fleet.example/fleet/core/client/planeclient"
+	"fleet.example/fleet/core/fault/tooold"
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/secret"
+)
+
+func (g Grant) apply(ctx context.Context, out Printer, client *planeclient.Client) error {
+	for _, fingerprint := range g.Drop {
+		if _, err := client.RemoveKey(ctx, g.Person, fingerprint); err != nil {
+			return err
+		}
+	}
+	did, err := client.SetAccess(ctx, g.Person, g.Request)
+	if err != nil {
+		return err
+	}
+	noteAll(out, "the plane has ended these keys and tokens of "+g.Person+":", slices.Concat(g.Drop, did.Keys, did.Tokens))
+	if g.Unlock {
+		_, err = client.UnlockPerson(ctx, g.Person)
+	}
+	return err
+}
+
+func planGrant(s Session, name string, persons []wire.Person, demote bool) (Grant, error) {
+	machines, err := s.Dirs.TeamMachines(s.Plane.Team())
+	if err != nil {
+		return Grant{}, err
+	}
+	return PlanGrant(s.Plane.Team(), machines, name, persons, demote)
+}
+
+func takesAccess(ctx context.Context, client *planeclient.Client) (bool, error) {
+	version, err := client.Version(ctx)
+	return slices.Contains(version.Features, wire.FeatureAccess), err
+}
+
+// GiveAccess lets a member's keys log in to the plane. The result is empty, unless an older plane or a team that is not
+// upgraded needs an invitation for that.
+func GiveAccess(ctx context.Context, s Session, client *planeclient.Client, name string) (planeInvitation secret.Text, err error) {
+	persons, err := client.Persons(ctx)
+	if err != nil {
+		return secret.Text{}, err
+	}
+	g, err := planGrant(s, name, persons.Persons, false)
+	if err != nil {
+		return secret.Text{}, err
+	}
+	limited := g.Request.Role == wire.RoleLimited
+	switch direct, err := takesAccess(ctx, client); {
+	case err != nil:
+		return secret.Text{}, err
+	case direct && (s.Plane.Team().Mode().IsUpgraded() || limited):
+		return secret.Text{}, g.apply(ctx, s, client)
+	case limited:
+		return secret.Text{}, tooold.Plane("for the login of a limited key")
+	case g.Unlock:
+		return secret.Text{}, errLocked(g.Person)
+	}
+	invited, err := client.Invite(ctx, wire.PersonRequest{Name: g.Person, Role: g.Request.Role})
+	return secret.Of(invited.Invitation), err
+}
+
+// UpdateAccess makes the plane follow the list for a member who can log in already. It does nothing for others.
+// "demote" means that the command has taken the role of an administrator away, or has limited a full key.
+func UpdateAccess(ctx context.Context, s Session, client *planeclient.Client, name string, demote bool) error {
+	persons, err := client.Persons(ctx)
+	logsIn := func(p wire.Person) bool { return !p.Locked && slices.Contains(membersAt(s.Plane.Team(), p), name) }
+	if err != nil || !slices.ContainsFunc(persons.Persons, logsIn) {
+		return err
+	}
+	g, err := planGrant(s, name, persons.Persons, demote)
+	if g.Limits && !demote { // somebody may have given this limited key a wider login on purpose
+		s.Notef("fleet: warning: %s's key is limited, but its login at the plane is not; to limit that too, add --invite %s", name, NewInviteFile(name))
+		return nil
+	}
+	if err != nil || g.Unlock {
+		return err
+	}
+	if direct, err := takesAccess(ctx, client); !direct {
+		return cmp.Or[error](err, tooold.Plane("for roles that follow the team's list"))
+	}
+	return g.apply(ctx, s, client)
+}

@@ -1,0 +1,41 @@
+package team
+
+import (
+	"cmp"
+	"context"
+	"slices"
+	"strings"
+
+	"fleet.example/fleet/core/client/planeclient"
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/workstation/teamdir"
+)
+
+// ReadRegisters returns as much as it can read, and the first error.
+func ReadRegisters(ctx context.Context, client *planeclient.Client, machines []teamdir.Machine) (r Registers, err error) {
+	if r.Older, err = AgentsWithout(ctx, client, wire.FeatureAccess); err != nil {
+		return r, err
+	}
+	var ids []string
+	for _, m := range machines {
+		if !m.Deleted {
+			ids = append(ids, m.ID)
+		}
+	}
+	signers, signersErr := client.Signers(ctx, ids)
+	persons, personsErr := client.Persons(ctx)
+	tokens, tokensErr := client.Tokens(ctx)
+	return Registers{persons, tokens.Tokens, signers, r.Older}, cmp.Or(signersErr, personsErr, tokensErr)
+}
+
+// AgentsWithout returns the names of the machines whose agents lack a feature, by ID.
+func AgentsWithout(ctx context.Context, client *planeclient.Client, feature string) (map[string]string, error) {
+	names := map[string]string{}
+	_, err := client.EachMachine(ctx, wire.MachineFilter{}, func(m wire.Machine, _ int) error {
+		if m.Presence != wire.Never && !slices.Contains(m.Agent.Answers, feature) {
+			names[strings.Clone(m.ID)] = strings.Clone(cmp.Or(m.Name, m.ID))
+		}
+		return nil
+	})
+	return names, err
+}
