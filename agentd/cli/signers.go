@@ -11,6 +11,7 @@ import (
 
 	"fleet.example/fleet/agentd/signers"
 	"fleet.example/fleet/core/command"
+	"fleet.example/fleet/core/command/limitflags"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/protocol/signerfile"
 	"fleet.example/fleet/core/protocol/wire"
@@ -21,7 +22,7 @@ import (
 const maxKeyFile = 1 << 20
 
 type signersAddOptions struct {
-	narrowing signerfile.Narrowing
+	narrowing limitflags.Narrowing
 	number    int64
 }
 

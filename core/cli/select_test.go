@@ -11,6 +11,7 @@ import (
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/workstation/fanout"
+	"fleet.example/fleet/core/workstation/lookup"
 	"fleet.example/fleet/core/workstation/operator"
 )
 
@@ -99,9 +100,9 @@ func TestDryRunConnectsToNothing(t *testing.T) {
 func TestStaleLinkNameIsNotUninstalled(t *testing.T) {
 	a := inprocess.NewAgents(t)
 	a.Machines[0].Name, a.Machines[2].Name = "old-web", "web-1" // web-1 was renamed, and web-2 got its old name
-	find := func(word string) (fanout.Machine, error) {
+	find := func(word string) (lookup.Machine, error) {
 		app := &command.App{Name: "fleet", Flags: operator.CommonFlags()}
-		var m fanout.Machine
+		var m lookup.Machine
 		var err error
 		app.Commands = []*command.Command{{Name: "find", Run: func(ctx context.Context, c *command.Call) error {
 			m, err = fanout.LinkedExactly(ctx, c, word)

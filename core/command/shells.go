@@ -48,7 +48,7 @@ func CompletionCommand(group string) *Command {
 func CompleteCommand(app func() *App, with Completer) *Command {
 	return &Command{Name: "__complete", Summary: "complete a command line", Hidden: true, Raw: func(ctx context.Context, std IO, args []string) int {
 		var words []string
-		format := func(c Candidate) string { return c.Word + "\t" + Fit(c.Description, Width) + "\n" }
+		format := func(c Candidate) string { return c.Word + "\t" + printable.Fit(c.Description, Width) + "\n" }
 		switch {
 		case len(args) > 1 && args[0] == "words":
 			words = args[1:]

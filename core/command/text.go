@@ -9,7 +9,6 @@ import (
 	"strings"
 	"sync/atomic"
 	"text/tabwriter"
-	"unicode/utf8"
 
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/text/printable"
@@ -152,15 +151,6 @@ type Paragraph struct{ Text, Indent string }
 func (p Paragraph) clean() string {
 	lines := strings.ReplaceAll(strings.TrimRight(p.Text, "\r\n"), "\r\n", "\n")
 	return strings.ReplaceAll(printable.Text(lines), "\n", "\n"+p.Indent)
-}
-
-// Fit escapes control characters in s and shortens the result to n characters.
-func Fit(s string, n int) string {
-	s = printable.Line(s)
-	if len(s) <= n || utf8.RuneCountInString(s) <= n {
-		return s
-	}
-	return string([]rune(s)[:n-1]) + "…"
 }
 
 // WriteJSON writes a document as JSON, either indented or on a single line. Control characters are written as

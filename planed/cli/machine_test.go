@@ -10,7 +10,7 @@ import (
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/secret"
-	"fleet.example/fleet/core/workstation/fanout"
+	"fleet.example/fleet/core/workstation/lookup"
 )
 
 func exitOf(err error) int {
@@ -119,7 +119,7 @@ func TestAmbiguousNameCountsAllMachines(t *testing.T) {
 		p.newBox().admit(owner, "web")
 	}
 	for _, word := range []string{"web", "we"} {
-		_, err := fanout.AtPlane(t.Context(), owner, word, false)
+		_, err := lookup.AtPlane(t.Context(), owner, word, false)
 		if f := fault.Of(err); f == nil || f.Code != "ambiguous" || !strings.Contains(f.Msg, "matches 103 machines") || !strings.HasSuffix(f.Msg, ", and 3 more") {
 			t.Errorf("%s: %v", word, err)
 		}

@@ -23,6 +23,7 @@ import (
 	"fleet.example/fleet/core/secret"
 	"fleet.example/fleet/core/workstation/env"
 	"fleet.example/fleet/core/workstation/fanout"
+	"fleet.example/fleet/core/workstation/lookup"
 	"fleet.example/fleet/core/workstation/operator"
 	"fleet.example/fleet/core/workstation/reach"
 )
@@ -111,7 +112,7 @@ func NewAgents(t *testing.T) *Agents {
 
 type fakeTarget struct {
 	a *Agents
-	m fanout.Machine
+	m lookup.Machine
 }
 
 func (t fakeTarget) ID() string   { return t.m.ID }
@@ -128,7 +129,7 @@ func (t fakeTarget) Control(context.Context, string) (*wire.AgentStatus, error) 
 	return &wire.AgentStatus{Schema: wire.SchemaAgent, State: "running", Machine: t.m.ID}, nil
 }
 
-func (a *Agents) open(_ context.Context, c *command.Call, m fanout.Machine) (reach.Target, error) {
+func (a *Agents) open(_ context.Context, c *command.Call, m lookup.Machine) (reach.Target, error) {
 	if m.Link == nil {
 		return nil, fanout.NoDestination(c, m)
 	}

@@ -13,6 +13,7 @@ import (
 	"fleet.example/fleet/core/workstation/fanout"
 	"fleet.example/fleet/core/workstation/operator"
 	"fleet.example/fleet/core/workstation/reach"
+	"fleet.example/fleet/core/workstation/screen"
 	"fleet.example/fleet/core/workstation/view"
 )
 
@@ -118,7 +119,7 @@ func probed(one *fanout.One, r wire.MachineReadiness) fanout.Outcome {
 	return fanout.Outcome{Document: doc, Words: view.Clean(view.ReadinessWords(r)), Show: func(c *command.Call) error {
 		w, flush := c.Stdout.Buffered()
 		w.Printf("%s  %s\n", one.Label(), r.State)
-		view.PrintBlockers(w, one.Label(), operator.HostOf(one.Call, one.ID), r.Blockers)
+		screen.PrintBlockers(w, one.Label(), operator.HostOf(one.Call, one.ID), r.Blockers)
 		return flush()
 	}}
 }

@@ -12,6 +12,7 @@ import (
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/workstation/env"
 	"fleet.example/fleet/core/workstation/fanout"
+	"fleet.example/fleet/core/workstation/lookup"
 	"fleet.example/fleet/core/workstation/upkeep"
 	"fleet.example/fleet/core/workstation/view"
 )
@@ -81,7 +82,7 @@ func (p *updatePlan) step(agent wire.MachineAgent) (versionStep, error) {
 var errNoPlatform = errors.New("the machine has not reported its platform")
 
 // words says what a dry run would do to a machine.
-func (p *updatePlan) words(m fanout.Machine) string {
+func (p *updatePlan) words(m lookup.Machine) string {
 	step, err := p.step(p.agents[m.ID])
 	switch {
 	case err == errNoPlatform:
@@ -105,7 +106,7 @@ func (p *updatePlan) OverSSH(ctx context.Context, one *fanout.One) (fanout.Outco
 }
 
 // Preview says what a dry run would do to a machine, in words and for JSON.
-func (p *updatePlan) Preview(m fanout.Machine) (string, []wire.FieldChange) {
+func (p *updatePlan) Preview(m lookup.Machine) (string, []wire.FieldChange) {
 	step, _ := p.step(p.agents[m.ID])
 	return p.words(m), step.changes()
 }
@@ -115,7 +116,7 @@ const namedDowngrades = 5
 
 // Confirm warns if the update takes machines to an older version, and asks a person at a terminal whether
 // to go on. A script cannot be asked, and gets only the warning.
-func (p *updatePlan) Confirm(ctx context.Context, machines []fanout.Machine) error {
+func (p *updatePlan) Confirm(ctx context.Context, machines []lookup.Machine) error {
 	c := p.env.Call
 	var older []string
 	for _, m := range machines {

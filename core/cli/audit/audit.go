@@ -12,6 +12,8 @@ import (
 	"fleet.example/fleet/core/text/printable"
 	"fleet.example/fleet/core/workstation/ask"
 	"fleet.example/fleet/core/workstation/fanout"
+	"fleet.example/fleet/core/workstation/lookup"
+	"fleet.example/fleet/core/workstation/screen"
 	"fleet.example/fleet/core/workstation/view"
 )
 
@@ -39,7 +41,7 @@ func Command() *command.Command {
 
 func (o auditOptions) check() error {
 	if o.machineSet {
-		return fanout.CheckWord(o.machine)
+		return lookup.CheckWord(o.machine)
 	}
 	return nil
 }
@@ -67,7 +69,7 @@ func runAudit(ctx context.Context, c *command.Call, opts auditOptions) error {
 	}
 
 	names := auditNames{}
-	out := view.NewLongList(c, func(entries []wire.AuditEntry) *view.Grid {
+	out := screen.NewLongList(c, func(entries []wire.AuditEntry) *screen.Grid {
 		names.learn(ctx, client, entries)
 		return auditGrid(entries, names)
 	})
@@ -103,7 +105,7 @@ func (n auditNames) learn(ctx context.Context, client *planeclient.Client, entri
 }
 
 // auditGrid formats audit entries as a table. A machine keeps its ID if it has no name, or shares it with another one.
-func auditGrid(entries []wire.AuditEntry, names auditNames) *view.Grid {
+func auditGrid(entries []wire.AuditEntry, names auditNames) *screen.Grid {
 	bearers := map[string]int{}
 	for _, name := range names {
 		bearers[name]++
@@ -115,13 +117,13 @@ func auditGrid(entries []wire.AuditEntry, names auditNames) *view.Grid {
 		}
 		return party
 	}
-	g := &view.Grid{Head: []string{"SEQ", "AT", "ACTOR", "ACTION", "SUBJECT", "DETAIL"}, Flex: []int{2, 4}, Spare: []int{5}}
+	g := &screen.Grid{Head: []string{"SEQ", "AT", "ACTOR", "ACTION", "SUBJECT", "DETAIL"}, Flex: []int{2, 4}, Spare: []int{5}}
 	for _, e := range entries {
 		detail := map[string]string{}
 		for key, value := range e.Detail {
 			detail[key] = printable.Timestamp(value, time.Local)
 		}
-		g.Add(view.Words(fmt.Sprint(e.Seq), printable.Time(e.At.Time), show(e.Actor), e.Action,
+		g.Add(screen.Words(fmt.Sprint(e.Seq), printable.Time(e.At.Time), show(e.Actor), e.Action,
 			strings.TrimPrefix(show(e.Subject), machinePrefix), view.Pairs(detail))...)
 	}
 	return g

@@ -14,6 +14,7 @@ import (
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/workstation/fanout"
+	"fleet.example/fleet/core/workstation/lookup"
 	"fleet.example/fleet/core/workstation/reach"
 	"fleet.example/fleet/core/workstation/view"
 )
@@ -136,7 +137,7 @@ func (p *copyPlan) toSelectedMachine(ctx context.Context, one *fanout.One) (fano
 type copier struct {
 	*copyPlan
 	call     *command.Call
-	selected fanout.Machine          // the machine for which selectedMachine stands
+	selected lookup.Machine          // the machine for which selectedMachine stands
 	agents   map[string]*reach.Agent // by copyPlace.machine
 	// returnsProblem makes the problem of a single file an error instead of a note, so that many machines share one message.
 	returnsProblem bool
@@ -178,11 +179,11 @@ func (cp *copier) copyAll(ctx context.Context) (*wire.Copy, error) {
 }
 
 // machine returns the machine that a finished copy is about: that of the destination, or else that of the first source.
-func (cp *copier) machine() fanout.Machine {
+func (cp *copier) machine() lookup.Machine {
 	if agent := cmp.Or(cp.agents[cp.dst.machine], cp.agents[cp.sources[0].machine]); agent != nil {
 		return agent.One.Machine
 	}
-	return fanout.Machine{}
+	return lookup.Machine{}
 }
 
 // open connects to the machine of a place, if it has one, and resolves its path against the workspace.

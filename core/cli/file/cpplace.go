@@ -8,7 +8,7 @@ import (
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/protocol/tree"
-	"fleet.example/fleet/core/workstation/fanout"
+	"fleet.example/fleet/core/workstation/lookup"
 )
 
 // copyPlace is a SRC or DST argument of fleet cp.
@@ -123,7 +123,7 @@ func (p copyPlace) checkForm() error {
 	case p.isLocal(), strings.HasPrefix(p.word, ":"):
 		return nil
 	}
-	return fanout.CheckWord(p.machine)
+	return lookup.CheckWord(p.machine)
 }
 
 // localError gives an error about a local file the general exit code 1. Exit code 5 (not found) is reserved

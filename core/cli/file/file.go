@@ -10,7 +10,7 @@ import (
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/text/printable"
-	"fleet.example/fleet/core/workstation/fanout"
+	"fleet.example/fleet/core/workstation/lookup"
 	"fleet.example/fleet/core/workstation/reach"
 )
 
@@ -46,7 +46,7 @@ func (p remotePath) split() (machine, path string, ok bool) {
 func (p remotePath) check(mayBeHome bool) error {
 	machine, _, ok := p.split()
 	if ok {
-		return cmp.Or(fanout.CheckWord(machine), p.workspace.Check())
+		return cmp.Or(lookup.CheckWord(machine), p.workspace.Check())
 	}
 	word := strings.Trim(p.word, ":")
 	f := fault.Usagef("%q is not MACHINE:PATH", p.word)

@@ -11,9 +11,10 @@ import (
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/protocol/wire"
-	"fleet.example/fleet/core/workstation/fanout"
+	"fleet.example/fleet/core/text/printable"
+	"fleet.example/fleet/core/workstation/lookup"
 	"fleet.example/fleet/core/workstation/reach"
-	"fleet.example/fleet/core/workstation/view"
+	"fleet.example/fleet/core/workstation/screen"
 )
 
 type lsOptions struct {
@@ -91,7 +92,7 @@ func runLs(ctx context.Context, c *command.Call, via reach.Reach, opts lsOptions
 // listing collects the entries of a directory.
 type listing struct {
 	call           *command.Call
-	machine        fanout.Machine
+	machine        lookup.Machine
 	unprinted      []wire.FileInfo // the entries that are not printed yet
 	unprintedBytes int
 	printedSome    bool
@@ -127,10 +128,10 @@ func printFiles(c *command.Call, list []wire.FileInfo) error {
 	if len(list) == 0 {
 		return nil
 	}
-	g := &view.Grid{Head: []string{"MODE", "OWNER", "SIZE", "MODIFIED", "NAME"}, Flex: []int{4}}
+	g := &screen.Grid{Head: []string{"MODE", "OWNER", "SIZE", "MODIFIED", "NAME"}, Flex: []int{4}}
 	for _, i := range list {
 		name := string(i.Name)
-		shade := view.Plain
+		shade := screen.Plain
 		switch i.Type {
 		case wire.FileDirectory:
 			name += "/"
@@ -138,12 +139,12 @@ func printFiles(c *command.Call, list []wire.FileInfo) error {
 			name += " -> " + string(i.Target)
 		case wire.FileRegular:
 		default:
-			shade = view.Warning
+			shade = screen.Warning
 			name += " (" + i.Type + ")"
 		}
 		owner := cmp.Or(i.User, strconv.Itoa(i.UID)) + ":" + cmp.Or(i.Group, strconv.Itoa(i.GID))
-		g.Add(view.Cell{Text: i.Mode}, view.Cell{Text: command.Fit(owner, 65)}, view.Cell{Text: strconv.FormatInt(i.Size, 10)},
-			view.Cell{Text: i.ModifiedAt.Local().Format(time.DateTime)}, view.Cell{Text: name, Shade: shade})
+		g.Add(screen.Cell{Text: i.Mode}, screen.Cell{Text: printable.Fit(owner, 65)}, screen.Cell{Text: strconv.FormatInt(i.Size, 10)},
+			screen.Cell{Text: i.ModifiedAt.Local().Format(time.DateTime)}, screen.Cell{Text: name, Shade: shade})
 	}
-	return g.Write(view.ScreenOf(c))
+	return g.Write(screen.Of(c))
 }

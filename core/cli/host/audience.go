@@ -10,7 +10,7 @@ import (
 	"fleet.example/fleet/core/protocol/order"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/workstation/env"
-	"fleet.example/fleet/core/workstation/fanout"
+	"fleet.example/fleet/core/workstation/lookup"
 	"fleet.example/fleet/core/workstation/operator"
 )
 
@@ -37,7 +37,7 @@ address and the signing key, so nobody has to go to the machine.`,
 // runAudience runs `fleet host audience`. It records an order address that a person has looked up on the
 // machine itself.
 func runAudience(ctx context.Context, e *env.Env, c *command.Call) error {
-	if err := fanout.CheckWord(c.Arg(0)); err != nil {
+	if err := lookup.CheckWord(c.Arg(0)); err != nil {
 		return err
 	}
 	value := strings.TrimSpace(c.Arg(1))
@@ -50,7 +50,7 @@ func runAudience(ctx context.Context, e *env.Env, c *command.Call) error {
 		return err
 	}
 	defer client.Close()
-	m, err := fanout.AtPlane(ctx, client, c.Arg(0), true)
+	m, err := lookup.AtPlane(ctx, client, c.Arg(0), true)
 	if err != nil {
 		return err
 	}

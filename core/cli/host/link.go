@@ -8,7 +8,7 @@ import (
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/workstation/env"
-	"fleet.example/fleet/core/workstation/fanout"
+	"fleet.example/fleet/core/workstation/lookup"
 	"fleet.example/fleet/core/workstation/mux"
 	"fleet.example/fleet/core/workstation/operator"
 	"fleet.example/fleet/core/workstation/view"
@@ -40,7 +40,7 @@ In a team, the link replaces the team's, unless --local is given.`,
 }
 
 func (opts *linkOptions) run(ctx context.Context, e *env.Env, c *command.Call) error {
-	if err := fanout.CheckWord(opts.machine); err != nil {
+	if err := lookup.CheckWord(opts.machine); err != nil {
 		return err
 	}
 	if err := opts.destination.Check(c, opts.host); err != nil {
@@ -55,7 +55,7 @@ func (opts *linkOptions) run(ctx context.Context, e *env.Env, c *command.Call) e
 	if err != nil {
 		return err
 	}
-	m, err := fanout.AtPlane(ctx, client, opts.machine, false)
+	m, err := lookup.AtPlane(ctx, client, opts.machine, false)
 	if err != nil {
 		return err
 	}

@@ -8,6 +8,7 @@ import (
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/text/printable"
 	"fleet.example/fleet/core/workstation/operator"
+	"fleet.example/fleet/core/workstation/screen"
 	"fleet.example/fleet/core/workstation/view"
 )
 
@@ -41,7 +42,7 @@ func runLs(_ context.Context, c *command.Call) error {
 		c.Notef("no links; fleet install and fleet host link create them")
 		return nil
 	}
-	if err := linkGrid(links, time.Now()).Write(view.ScreenOf(c)); err != nil {
+	if err := linkGrid(links, time.Now()).Write(screen.Of(c)); err != nil {
 		return err
 	}
 	for _, l := range links {
@@ -52,18 +53,18 @@ func runLs(_ context.Context, c *command.Call) error {
 	return nil
 }
 
-func linkGrid(links []operator.Link, now time.Time) *view.Grid {
-	g := &view.Grid{Head: []string{"NAME", "HOST", "LAST", "WHEN", "MACHINE"}, Flex: []int{0, 1, 4}}
+func linkGrid(links []operator.Link, now time.Time) *screen.Grid {
+	g := &screen.Grid{Head: []string{"NAME", "HOST", "LAST", "WHEN", "MACHINE"}, Flex: []int{0, 1, 4}}
 	for _, l := range links {
 		when := "-"
-		shade := view.Bad
+		shade := screen.Bad
 		if at, err := time.Parse(time.RFC3339Nano, string(l.At)); err == nil {
 			when = printable.Age(now.Sub(at))
 		}
 		if l.Last == "ok" || l.Last == "" {
-			shade = view.Good
+			shade = screen.Good
 		}
-		g.Add(view.Cell{Text: l.Name}, view.Cell{Text: l.Host}, view.Cell{Text: l.Last, Shade: shade}, view.Cell{Text: when}, view.Cell{Text: l.Machine})
+		g.Add(screen.Cell{Text: l.Name}, screen.Cell{Text: l.Host}, screen.Cell{Text: l.Last, Shade: shade}, screen.Cell{Text: when}, screen.Cell{Text: l.Machine})
 	}
 	return g
 }

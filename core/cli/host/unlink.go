@@ -5,7 +5,7 @@ import (
 
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
-	"fleet.example/fleet/core/workstation/fanout"
+	"fleet.example/fleet/core/workstation/lookup"
 	"fleet.example/fleet/core/workstation/operator"
 )
 
@@ -28,7 +28,7 @@ func unlinkCommand() *command.Command {
 }
 
 func runUnlink(ctx context.Context, c *command.Call, opts unlinkOptions) error {
-	if err := fanout.CheckWord(opts.machine); err != nil {
+	if err := lookup.CheckWord(opts.machine); err != nil {
 		return err
 	}
 	plane, links, err := loadLinks(c)

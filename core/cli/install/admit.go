@@ -23,6 +23,7 @@ import (
 	"fleet.example/fleet/core/workstation/env"
 	"fleet.example/fleet/core/workstation/fanout"
 	"fleet.example/fleet/core/workstation/keyring"
+	"fleet.example/fleet/core/workstation/lookup"
 	"fleet.example/fleet/core/workstation/operator"
 	"fleet.example/fleet/core/workstation/release/releasing"
 )
@@ -119,7 +120,7 @@ func (opts *admitOptions) check(names []string) error {
 func (opts *admitOptions) withoutAdmitted(ctx context.Context, plane keyring.Admitter, names []string) (left []string, _ error) {
 	var skipped []string
 	for _, name := range names {
-		m, err := fanout.AtPlane(ctx, plane.Client, name, true)
+		m, err := lookup.AtPlane(ctx, plane.Client, name, true)
 		if err != nil && fault.CodeOf(err) != wire.CodeNotFound {
 			return nil, err
 		}
@@ -211,9 +212,9 @@ func (opts *admitOptions) run(ctx context.Context, e *env.Env, c *command.Call) 
 	}
 	doc := admissionsDoc{Schema: schemaAdmissions}
 	doc.Admissions, err = opts.admitAll(ctx, plane, newcomers)
-	var machines []fanout.Machine
+	var machines []lookup.Machine
 	for _, did := range doc.Admissions {
-		machines = append(machines, fanout.Machine{ID: did.Machine, Name: did.Name})
+		machines = append(machines, lookup.Machine{ID: did.Machine, Name: did.Name})
 	}
 	sendListAndReleases(ctx, plane, &opts.catchUp, machines)
 	if err != nil {

@@ -15,8 +15,8 @@ import (
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/text/naming"
 	"fleet.example/fleet/core/workstation/env"
-	"fleet.example/fleet/core/workstation/fanout"
 	"fleet.example/fleet/core/workstation/keyring"
+	"fleet.example/fleet/core/workstation/lookup"
 	"fleet.example/fleet/core/workstation/operator"
 	"fleet.example/fleet/core/workstation/view"
 )
@@ -227,7 +227,7 @@ func (a *approval) confirm(ctx context.Context) error {
 
 // admitAll stops at the first failure, except that of a stuck approval in a file. The machines before it still get their orders.
 func (a *approval) admitAll(ctx context.Context) (err error) {
-	var machines []fanout.Machine
+	var machines []lookup.Machine
 	var codes []string
 	for _, one := range a.choices {
 		id, failure := one.takePlace(ctx, a.plane, func() (string, error) { return a.admit(ctx, one) })
@@ -241,7 +241,7 @@ func (a *approval) admitAll(ctx context.Context) (err error) {
 			break
 		}
 		codes = append(codes, one.Code().Short)
-		machines = append(machines, fanout.Machine{ID: id, Name: one.name})
+		machines = append(machines, lookup.Machine{ID: id, Name: one.name})
 		a.doc.Admitted = append(a.doc.Admitted, approvalDoc{Machine: id, Name: one.name, Serial: one.Serial, Replaces: one.old,
 			MachineRef: wire.RefTo(id, one.name)})
 	}

@@ -16,6 +16,7 @@ import (
 	"fleet.example/fleet/core/workstation/ask"
 	"fleet.example/fleet/core/workstation/env"
 	"fleet.example/fleet/core/workstation/fanout"
+	"fleet.example/fleet/core/workstation/lookup"
 	"fleet.example/fleet/core/workstation/operator"
 	"fleet.example/fleet/core/workstation/release/releasing"
 )
@@ -46,11 +47,11 @@ func installMany(ctx context.Context, e *env.Env, base install.Options, file str
 		return err
 	}
 	todo := map[string]install.Options{}
-	var list []fanout.Machine
+	var list []lookup.Machine
 	for _, one := range hosts {
 		one.CallerRenames = true
 		todo[one.Host] = one // each host is listed once, because parseHosts refuses duplicates
-		list = append(list, fanout.Machine{Name: one.Host})
+		list = append(list, lookup.Machine{Name: one.Host})
 	}
 	r := hostsRun{replacer{plane: p, client: client, links: ask.KnownLinks(p)}, e, map[string][]operator.Link{}, catchUp}
 	for _, l := range r.links {
@@ -81,7 +82,7 @@ func (r hostsRun) install(ctx context.Context, at *fanout.One, o install.Options
 	// If the hosts file renames m, --replace must not delete another machine that already has the new name.
 	o.Replace = o.Replace && (o.Name == "" || o.Name == m.Name)
 	what.Changes, err = r.apply(ctx, m, o)
-	what.Machine, what.Words = &fanout.Machine{ID: m.ID, Name: m.Name}, o.Host+"  "+m.Presence+changeWords("; changed ", what.Changes)+keptWords(*m, o)
+	what.Machine, what.Words = &lookup.Machine{ID: m.ID, Name: m.Name}, o.Host+"  "+m.Presence+changeWords("; changed ", what.Changes)+keptWords(*m, o)
 	if note := doc.Artifact.Note; note != "" {
 		what.Words += "; " + note
 	}

@@ -14,8 +14,8 @@ import (
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/text/naming"
 	"fleet.example/fleet/core/workstation/ask"
-	"fleet.example/fleet/core/workstation/fanout"
 	"fleet.example/fleet/core/workstation/keyring"
+	"fleet.example/fleet/core/workstation/lookup"
 	"fleet.example/fleet/core/workstation/operator"
 	"fleet.example/fleet/core/workstation/reach"
 	"fleet.example/fleet/core/workstation/release/releasing"
@@ -175,7 +175,7 @@ func asideName(name, id string) string {
 }
 
 // sendListAndReleases leaves new machines the team's present list, and then the releases that they lack. A failure is only a warning.
-func sendListAndReleases(ctx context.Context, plane keyring.Admitter, catchUp *releasing.CatchUp, machines []fanout.Machine) {
+func sendListAndReleases(ctx context.Context, plane keyring.Admitter, catchUp *releasing.CatchUp, machines []lookup.Machine) {
 	if len(machines) == 0 {
 		return
 	}

@@ -14,6 +14,7 @@ import (
 	"fleet.example/fleet/core/text/naming"
 	"fleet.example/fleet/core/workstation/keyring"
 	"fleet.example/fleet/core/workstation/operator"
+	"fleet.example/fleet/core/workstation/screen"
 	"fleet.example/fleet/core/workstation/team"
 	"fleet.example/fleet/core/workstation/team/teamcall"
 	"fleet.example/fleet/core/workstation/view"
@@ -150,17 +151,17 @@ func (one imageCopy) doc() copyDoc {
 
 func (w waitingCopies) show(c *command.Call) error {
 	doc := waitingDoc{schemaWaiting, []copyDoc{}}
-	grid := &view.Grid{Head: []string{"CODE", "SERIAL", "MODEL", "IMAGE", "STATE"}, Flex: []int{2, 3}}
+	grid := &screen.Grid{Head: []string{"CODE", "SERIAL", "MODEL", "IMAGE", "STATE"}, Flex: []int{2, 3}}
 	for _, one := range w.copies {
-		state := view.Cell{Text: "waiting"}
+		state := screen.Cell{Text: "waiting"}
 		if one.begun != nil {
 			state.Text = "interrupted; approve it again"
 		}
 		if one.held != "" {
-			state = view.Cell{Text: "held: " + one.held, Shade: view.Bad}
+			state = screen.Cell{Text: "held: " + one.held, Shade: screen.Bad}
 		}
 		doc.Waiting = append(doc.Waiting, one.doc())
-		grid.Add(append(view.Words(one.Code().Reveal(), cmp.Or(one.Serial, "-"), cmp.Or(one.Model, "-"), one.image), state)...)
+		grid.Add(append(screen.Words(one.Code().Reveal(), cmp.Or(one.Serial, "-"), cmp.Or(one.Model, "-"), one.image), state)...)
 	}
 	if c.WantsJSON() {
 		return command.PrintList(c, doc, doc.Waiting)
@@ -169,7 +170,7 @@ func (w waitingCopies) show(c *command.Call) error {
 		c.Notef("no copy of an image waits now")
 		return nil
 	}
-	err := grid.Write(view.ScreenOf(c))
+	err := grid.Write(screen.Of(c))
 	for _, line := range w.nextSteps(doc.Waiting) {
 		c.Notef("%s", line)
 	}

@@ -13,7 +13,9 @@ import (
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/text/naming"
 	"fleet.example/fleet/core/workstation/fanout"
+	"fleet.example/fleet/core/workstation/lookup"
 	"fleet.example/fleet/core/workstation/operator"
+	"fleet.example/fleet/core/workstation/screen"
 	"fleet.example/fleet/core/workstation/view"
 )
 
@@ -67,7 +69,7 @@ func runDelete(ctx context.Context, c *command.Call) error {
 	var rows map[string]wire.Machine
 	asks := c.Interactive() && !selection.Confirmed
 	if (asks || !c.WantsJSON()) && !selection.DryRun {
-		rows, _ = client.Resolve(ctx, fanout.IDs(machines)) // the records only improve a hint and a question
+		rows, _ = client.Resolve(ctx, lookup.IDs(machines)) // the records only improve a hint and a question
 	}
 	if asks {
 		if err := confirmOutOfReach(ctx, c, machines, rows, links); err != nil {
@@ -104,7 +106,7 @@ func runDelete(ctx context.Context, c *command.Call) error {
 
 // confirmOutOfReach asks before present machines without a link are deleted, because somebody must go to them to
 // bring them back.
-func confirmOutOfReach(ctx context.Context, c *command.Call, machines []fanout.Machine, rows map[string]wire.Machine, links map[string]operator.Link) error {
+func confirmOutOfReach(ctx context.Context, c *command.Call, machines []lookup.Machine, rows map[string]wire.Machine, links map[string]operator.Link) error {
 	var names []string
 	for _, m := range machines {
 		if _, linked := links[m.ID]; !linked && rows[m.ID].Presence == wire.Present {
@@ -138,21 +140,21 @@ type deletion struct {
 }
 
 // find looks up an exact ID or name. If that machine is already deleted, find removes its link.
-func (d *deletion) find(ctx context.Context, _ *command.Call, idOrName string) (fanout.Machine, error) {
-	m, err := fanout.AtPlane(ctx, d.client, idOrName, true)
+func (d *deletion) find(ctx context.Context, _ *command.Call, idOrName string) (lookup.Machine, error) {
+	m, err := lookup.AtPlane(ctx, d.client, idOrName, true)
 	if err == nil {
-		err = fanout.CheckPlaneName(ctx, d.plane, d.client, idOrName, m)
+		err = lookup.CheckPlaneName(ctx, d.plane, d.client, idOrName, m)
 	}
 	if isNotAtPlane(err) {
 		if entry, found := d.onlyInTeam(ctx, idOrName); found {
 			d.forgotten.Store(entry.ID, true)
-			return fanout.Machine{ID: entry.ID, Name: entry.Name}, nil
+			return lookup.Machine{ID: entry.ID, Name: entry.Name}, nil
 		}
 	}
 	if err != nil && !d.dryRun {
 		err = errors.Join(err, forgetDeleted(ctx, d.plane, err))
 	}
-	return fanout.Machine{ID: m.ID, Name: m.Name}, err
+	return lookup.Machine{ID: m.ID, Name: m.Name}, err
 }
 
 // onlyInTeam finds a machine of the team that the plane lacks, as after a restore or an interrupted deletion.
@@ -178,10 +180,10 @@ func (d *deletion) deleteOne(ctx context.Context, one *fanout.One) (fanout.Outco
 		return fanout.Outcome{}, err
 	}
 	d.deleted.Store(one.ID, true)
-	return fanout.Outcome{Words: "deleted", Show: view.ShowResult(one.ID, one.Name, "deleted")}, nil
+	return fanout.Outcome{Words: "deleted", Show: screen.ShowResult(one.ID, one.Name, "deleted")}, nil
 }
 
-func (d *deletion) stillExists(m fanout.Machine) bool {
+func (d *deletion) stillExists(m lookup.Machine) bool {
 	_, deleted := d.deleted.Load(m.ID)
 	return !deleted
 }
@@ -197,7 +199,7 @@ func forgetDeleted(ctx context.Context, p *operator.Plane, err error) error {
 
 // unlinkDeleted removes the local SSH links of deleted machines in one write, even if ctx is canceled. Links
 // that remain because fleet was killed are harmless: the same happens when somebody else deletes a machine.
-func unlinkDeleted(ctx context.Context, p *operator.Plane, machines []fanout.Machine) error {
+func unlinkDeleted(ctx context.Context, p *operator.Plane, machines []lookup.Machine) error {
 	if len(machines) == 0 {
 		return nil
 	}

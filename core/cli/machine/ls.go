@@ -13,6 +13,7 @@ import (
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/workstation/ask"
 	"fleet.example/fleet/core/workstation/fanout"
+	"fleet.example/fleet/core/workstation/screen"
 	"fleet.example/fleet/core/workstation/view"
 )
 
@@ -175,7 +176,7 @@ func listFilter(c *command.Call, releases []string) (wire.MachineFilter, fanout.
 // printMachines prints a machine list page by page, as the pages arrive. The plane sorts by name. For any other order,
 // the machines first pass through a listSorter.
 func printMachines(ctx context.Context, c *command.Call, layout listLayout, source machineSource) error {
-	out := view.NewLongList(c, layout.sortedGrid)
+	out := screen.NewLongList(c, layout.sortedGrid)
 	sorter := &listSorter{key: layout.key, dir: c.Getenv("TMPDIR")}
 	defer sorter.close()
 	add := out.Add

@@ -10,7 +10,7 @@ import (
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/protocol/wire"
-	"fleet.example/fleet/core/workstation/fanout"
+	"fleet.example/fleet/core/workstation/lookup"
 	"fleet.example/fleet/core/workstation/operator"
 	"fleet.example/fleet/core/workstation/view"
 )
@@ -24,7 +24,7 @@ func printInventory(ctx context.Context, c *command.Call, p *operator.Plane, sou
 		filtered.filter.Selector = ""
 		source = filtered
 	}
-	matches, err := fanout.MatchLabels(selector)
+	matches, err := lookup.MatchLabels(selector)
 	if err != nil {
 		return fault.Usagef("%w", err)
 	}

@@ -8,6 +8,7 @@ import (
 
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/workstation/screen"
 	"fleet.example/fleet/core/workstation/view"
 )
 
@@ -87,13 +88,13 @@ func columnTexts(columns []column, m *wire.Machine) []string {
 }
 
 // columnGrid returns a table of the chosen columns. No value is shortened.
-func columnGrid(columns []column, machines []wire.Machine) *view.Grid {
-	g := &view.Grid{}
+func columnGrid(columns []column, machines []wire.Machine) *screen.Grid {
+	g := &screen.Grid{}
 	for _, c := range columns {
 		g.Head = append(g.Head, c.head())
 	}
 	for i := range machines {
-		g.Add(view.Words(columnTexts(columns, &machines[i])...)...)
+		g.Add(screen.Words(columnTexts(columns, &machines[i])...)...)
 	}
 	return g
 }

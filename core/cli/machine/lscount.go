@@ -11,7 +11,7 @@ import (
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/protocol/wire"
-	"fleet.example/fleet/core/workstation/view"
+	"fleet.example/fleet/core/workstation/screen"
 )
 
 // maxGroupBytes limits the memory for the groups of --count-by.
@@ -38,7 +38,7 @@ func printCounts(ctx context.Context, c *command.Call, columns []column, source 
 		c.Notef("no machines")
 		return nil
 	}
-	return countGrid(columns, counts.Counts).Write(view.ScreenOf(c))
+	return countGrid(columns, counts.Counts).Write(screen.Of(c))
 }
 
 func (mc *machineCounter) add(m *wire.Machine) error {
@@ -81,7 +81,7 @@ func (mc *machineCounter) result() wire.Counts {
 	return doc
 }
 
-func countGrid(columns []column, counts []wire.Count) *view.Grid {
+func countGrid(columns []column, counts []wire.Count) *screen.Grid {
 	g := columnGrid(columns, nil)
 	g.Head = append(g.Head, "MACHINES", "PRESENT")
 	for _, group := range counts {
@@ -90,7 +90,7 @@ func countGrid(columns []column, counts []wire.Count) *view.Grid {
 			texts = append(texts, cellText(group.Values[c.name]))
 		}
 		texts = append(texts, strconv.Itoa(group.Machines), strconv.Itoa(group.Present))
-		g.Add(view.Words(texts...)...)
+		g.Add(screen.Words(texts...)...)
 	}
 	return g
 }

@@ -12,6 +12,7 @@ import (
 	"fleet.example/fleet/core/text/nameset"
 	"fleet.example/fleet/core/text/printable"
 	"fleet.example/fleet/core/workstation/operator"
+	"fleet.example/fleet/core/workstation/screen"
 	"fleet.example/fleet/core/workstation/view"
 )
 
@@ -70,14 +71,14 @@ func sortByName(machines []wire.Machine) {
 }
 
 // sortedGrid is grid for a part of a list that is in the plane's order, which has web-10 before web-2.
-func (l listLayout) sortedGrid(machines []wire.Machine) *view.Grid {
+func (l listLayout) sortedGrid(machines []wire.Machine) *screen.Grid {
 	if l.key == nil {
 		sortByName(machines)
 	}
 	return l.grid(machines)
 }
 
-func (l listLayout) grid(machines []wire.Machine) *view.Grid {
+func (l listLayout) grid(machines []wire.Machine) *screen.Grid {
 	if l.columns != nil {
 		return columnGrid(l.columns, machines)
 	}
@@ -86,7 +87,7 @@ func (l listLayout) grid(machines []wire.Machine) *view.Grid {
 		g.Head = append(g.Head, head...)
 		for i, m := range machines {
 			for _, text := range values(m) {
-				g.Rows[i] = append(g.Rows[i], view.Cell{Text: view.Clean(text)})
+				g.Rows[i] = append(g.Rows[i], screen.Cell{Text: view.Clean(text)})
 			}
 		}
 	}
@@ -105,31 +106,31 @@ func (l listLayout) grid(machines []wire.Machine) *view.Grid {
 }
 
 // machineGrid returns the columns that every table of machines has.
-func machineGrid(machines []wire.Machine) *view.Grid {
-	g := &view.Grid{Head: []string{"NAME", "PRESENCE", "AGE", "LIFECYCLE", "READINESS", "OWNER"}, Flex: []int{0, 4, 5}}
+func machineGrid(machines []wire.Machine) *screen.Grid {
+	g := &screen.Grid{Head: []string{"NAME", "PRESENCE", "AGE", "LIFECYCLE", "READINESS", "OWNER"}, Flex: []int{0, 4, 5}}
 	for _, m := range machines {
 		g.Add(
-			view.Cell{Text: view.MachineName(m.Name, m.ID)},
-			view.Cell{Text: m.Presence, Shade: view.ShadeOf(m.Presence)},
-			view.Cell{Text: view.Age(m.LastCheckAgeS)},
-			view.Cell{Text: cmp.Or(view.AdmissionWords(m.Admission), view.LifecycleWords(m.Lifecycle)), Shade: view.ShadeOf(m.Lifecycle.State)},
+			screen.Cell{Text: view.MachineName(m.Name, m.ID)},
+			screen.Cell{Text: m.Presence, Shade: screen.ShadeOf(m.Presence)},
+			screen.Cell{Text: view.Age(m.LastCheckAgeS)},
+			screen.Cell{Text: cmp.Or(view.AdmissionWords(m.Admission), view.LifecycleWords(m.Lifecycle)), Shade: screen.ShadeOf(m.Lifecycle.State)},
 			readinessCell(m),
-			view.Cell{Text: m.Owner},
+			screen.Cell{Text: m.Owner},
 		)
 	}
 	return g
 }
 
 // readinessCell does not call a machine ready while one of its health checks fails, or while it gets no orders as a clone.
-func readinessCell(m wire.Machine) view.Cell {
+func readinessCell(m wire.Machine) screen.Cell {
 	r := m.Readiness
 	if r.State == wire.Ready && m.CloneSuspected {
-		return view.Cell{Text: wire.ConcernClone, Shade: view.Bad}
+		return screen.Cell{Text: wire.ConcernClone, Shade: screen.Bad}
 	}
 	if r.State == wire.Ready && r.FailsHealthCheck() {
-		return view.Cell{Text: wire.CodeHealthFailing, Shade: view.Warning}
+		return screen.Cell{Text: wire.CodeHealthFailing, Shade: screen.Warning}
 	}
-	return view.Cell{Text: view.ReadinessWords(r), Shade: view.ShadeOf(r.State)}
+	return screen.Cell{Text: view.ReadinessWords(r), Shade: screen.ShadeOf(r.State)}
 }
 
 // shortID is the length of an abbreviated machine ID in a table. Such a prefix contains 40 random bits.

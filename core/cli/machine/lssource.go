@@ -10,6 +10,7 @@ import (
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/workstation/fanout"
+	"fleet.example/fleet/core/workstation/lookup"
 )
 
 // machineSource fetches the machines that fleet ls lists.
@@ -59,7 +60,7 @@ func (n *namedMachines) all(ctx context.Context) (list wire.Machines, err error)
 		found, err := n.client.Machines(ctx, wire.MachineFilter{Match: name})
 		switch {
 		case err == nil && len(found.Machines) == 0:
-			err = fanout.NoMachine(name, found.Similar)
+			err = lookup.NoMachine(name, found.Similar)
 		case found.More > 0:
 			err = fault.New(fault.Usage, "ambiguous", "%q matches %d machines (limit %d per argument)", name, len(found.Machines)+found.More, len(found.Machines)).
 				WithHint("use a longer prefix, or a selector")

@@ -8,6 +8,7 @@ import (
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/workstation/ask"
 	"fleet.example/fleet/core/workstation/fanout"
+	"fleet.example/fleet/core/workstation/lookup"
 	"fleet.example/fleet/core/workstation/operator"
 )
 
@@ -31,7 +32,7 @@ func renameCommand() *command.Command {
 }
 
 func (o renameOptions) check() error {
-	if err := fanout.CheckWord(o.machine); err != nil {
+	if err := lookup.CheckWord(o.machine); err != nil {
 		return err
 	}
 	if err := wire.CheckName(o.name); err != nil {

@@ -16,7 +16,9 @@ import (
 	"fleet.example/fleet/core/workstation/ask"
 	"fleet.example/fleet/core/workstation/batch"
 	"fleet.example/fleet/core/workstation/fanout"
+	"fleet.example/fleet/core/workstation/lookup"
 	"fleet.example/fleet/core/workstation/operator"
+	"fleet.example/fleet/core/workstation/screen"
 	"fleet.example/fleet/core/workstation/view"
 )
 
@@ -41,7 +43,7 @@ func showCommand() *command.Command {
 }
 
 func runShow(ctx context.Context, c *command.Call, opts showOptions) error {
-	if err := fanout.CheckWord(opts.machine); err != nil {
+	if err := lookup.CheckWord(opts.machine); err != nil {
 		return err
 	}
 	p, client, err := ask.ConnectPlane(c)
@@ -140,7 +142,7 @@ func describeMachine(c *command.Call, m wire.Machine) error {
 	}
 	row("readiness", "%s", m.Readiness.State)
 	if len(m.Readiness.Blockers) > 0 {
-		view.PrintBlockers(w, view.MachineName(m.Name, m.ID), operator.HostOf(c, m.ID), m.Readiness.Blockers)
+		screen.PrintBlockers(w, view.MachineName(m.Name, m.ID), operator.HostOf(c, m.ID), m.Readiness.Blockers)
 	}
 	if m.Accepting {
 		row("accepting", "true")

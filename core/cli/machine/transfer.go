@@ -10,6 +10,7 @@ import (
 	"fleet.example/fleet/core/workstation/ask"
 	"fleet.example/fleet/core/workstation/fanout"
 	"fleet.example/fleet/core/workstation/operator"
+	"fleet.example/fleet/core/workstation/screen"
 	"fleet.example/fleet/core/workstation/view"
 )
 
@@ -86,7 +87,7 @@ func transferOne(ctx context.Context, client *planeclient.Client, links []operat
 	}
 	m.Schema = wire.SchemaMachine
 	result := "belongs to " + view.Clean(m.Owner)
-	return fanout.Outcome{Document: m, Words: result, Show: view.ShowResult(one.ID, one.Name, result)}, nil
+	return fanout.Outcome{Document: m, Words: result, Show: screen.ShowResult(one.ID, one.Name, result)}, nil
 }
 
 // alreadyTransferred returns the machine if it belongs to the person, and else the refusal. A member who repeats the

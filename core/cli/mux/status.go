@@ -10,7 +10,7 @@ import (
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/text/printable"
 	"fleet.example/fleet/core/workstation/mux"
-	"fleet.example/fleet/core/workstation/view"
+	"fleet.example/fleet/core/workstation/screen"
 )
 
 func statusCommand() *command.Command {
@@ -44,7 +44,7 @@ func showMux(c *command.Call, m *wire.Mux) error {
 		c.Notef("no open connections")
 		return nil
 	}
-	if err := muxGrid(m, time.Now()).Write(view.ScreenOf(c)); err != nil {
+	if err := muxGrid(m, time.Now()).Write(screen.Of(c)); err != nil {
 		return err
 	}
 	for _, w := range m.Connections {
@@ -76,12 +76,12 @@ func updateWords(u wire.MuxUpdate) string {
 	return text
 }
 
-func muxGrid(m *wire.Mux, now time.Time) *view.Grid {
-	g := &view.Grid{Head: []string{"HOST", "DESTINATION", "STATE", "FOR", "CLIENTS", "ERROR"}, Flex: []int{0, 1, 5}}
+func muxGrid(m *wire.Mux, now time.Time) *screen.Grid {
+	g := &screen.Grid{Head: []string{"HOST", "DESTINATION", "STATE", "FOR", "CLIENTS", "ERROR"}, Flex: []int{0, 1, 5}}
 	for _, w := range m.Connections {
-		shade := map[string]view.Shade{wire.MuxConnected: view.Good, wire.MuxReconnecting: view.Warning, wire.MuxDown: view.Bad}[w.State]
-		g.Add(view.Cell{Text: w.Host}, view.Cell{Text: w.Destination}, view.Cell{Text: w.State, Shade: shade}, view.Cell{Text: printable.Age(now.Sub(w.Since.Time))},
-			view.Cell{Text: strconv.Itoa(w.Clients)}, view.Cell{Text: w.Error})
+		shade := map[string]screen.Shade{wire.MuxConnected: screen.Good, wire.MuxReconnecting: screen.Warning, wire.MuxDown: screen.Bad}[w.State]
+		g.Add(screen.Cell{Text: w.Host}, screen.Cell{Text: w.Destination}, screen.Cell{Text: w.State, Shade: shade}, screen.Cell{Text: printable.Age(now.Sub(w.Since.Time))},
+			screen.Cell{Text: strconv.Itoa(w.Clients)}, screen.Cell{Text: w.Error})
 	}
 	return g
 }

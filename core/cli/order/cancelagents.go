@@ -14,6 +14,7 @@ import (
 	"fleet.example/fleet/core/workstation/batch"
 	"fleet.example/fleet/core/workstation/batch/follow"
 	"fleet.example/fleet/core/workstation/fanout"
+	"fleet.example/fleet/core/workstation/lookup"
 	"fleet.example/fleet/core/workstation/operator"
 	"fleet.example/fleet/core/workstation/reach"
 	"fleet.example/fleet/core/workstation/view"
@@ -45,7 +46,7 @@ func stopRunning(ctx context.Context, c *command.Call, via reach.Reach, client *
 }
 
 // wakeAll tells the agents that SSH reaches to fetch their stops now. The others get them after their next check.
-func wakeAll(ctx context.Context, c *command.Call, via reach.Reach, machines []fanout.Machine) {
+func wakeAll(ctx context.Context, c *command.Call, via reach.Reach, machines []lookup.Machine) {
 	links := follow.NewLinks(via)
 	defer links.Close()
 	var group errgroup.Group

@@ -16,7 +16,7 @@ import (
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/workstation/batch"
 	"fleet.example/fleet/core/workstation/batch/ordering"
-	"fleet.example/fleet/core/workstation/fanout"
+	"fleet.example/fleet/core/workstation/lookup"
 	"fleet.example/fleet/core/workstation/operator"
 	"fleet.example/fleet/core/workstation/team/teamcall"
 )
@@ -38,7 +38,7 @@ func checkOwnLimits(c *command.Call, client *ordering.Client, job batch.Job) err
 	if !listed || key.ViewsOnly() { // the plane refuses a viewer's orders
 		return nil
 	}
-	mayCount := func(m fanout.Machine) bool {
+	mayCount := func(m lookup.Machine) bool {
 		address, _ := p.Address(m.ID) // the submission reports a missing address
 		return address.Value == "" || key.CountsOn(address.Value)
 	}

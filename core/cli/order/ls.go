@@ -17,6 +17,7 @@ import (
 	"fleet.example/fleet/core/workstation/batch"
 	"fleet.example/fleet/core/workstation/batch/ordering"
 	"fleet.example/fleet/core/workstation/fanout"
+	"fleet.example/fleet/core/workstation/screen"
 	"fleet.example/fleet/core/workstation/view"
 )
 
@@ -147,7 +148,7 @@ func (opts *listOptions) run(ctx context.Context, c *command.Call) error {
 		c.Notef("no orders")
 		return nil
 	}
-	return orderGrid(orders, time.Now()).Write(view.ScreenOf(c))
+	return orderGrid(orders, time.Now()).Write(screen.Of(c))
 }
 
 // orderList is the list that a command line asks for.
@@ -254,30 +255,30 @@ func selectedMachines(ctx context.Context, c *command.Call, client *planeclient.
 	return ids, err
 }
 
-func orderGrid(list []wire.OrderRecord, now time.Time) *view.Grid {
-	g := &view.Grid{Head: []string{"ORDER", "MACHINE", "STATE", "EXIT", "AGE", "BY", "COMMAND"}, Flex: []int{0, 1, 2, 5, 6}}
+func orderGrid(list []wire.OrderRecord, now time.Time) *screen.Grid {
+	g := &screen.Grid{Head: []string{"ORDER", "MACHINE", "STATE", "EXIT", "AGE", "BY", "COMMAND"}, Flex: []int{0, 1, 2, 5, 6}}
 	for _, o := range list {
 		exit := "-"
 		if o.Exit != nil && !o.Meeting { // a meeting's exit code is not that of the person's commands
 			exit = fmt.Sprint(*o.Exit)
 		}
-		text := view.Fit(workOf(o), 60)
-		g.Add(view.Cell{Text: o.ID}, view.Cell{Text: view.MachineName(o.MachineName, o.Machine)}, view.Cell{Text: view.OrderState(o), Shade: orderShade(o)}, view.Cell{Text: exit},
-			view.Cell{Text: printable.Age(now.Sub(o.SubmittedAt.Time))}, view.Cell{Text: cmp.Or(o.Signer, o.By())}, view.Cell{Text: text})
+		text := printable.Fit(workOf(o), 60)
+		g.Add(screen.Cell{Text: o.ID}, screen.Cell{Text: view.MachineName(o.MachineName, o.Machine)}, screen.Cell{Text: view.OrderState(o), Shade: orderShade(o)}, screen.Cell{Text: exit},
+			screen.Cell{Text: printable.Age(now.Sub(o.SubmittedAt.Time))}, screen.Cell{Text: cmp.Or(o.Signer, o.By())}, screen.Cell{Text: text})
 	}
 	return g
 }
 
-func orderShade(o wire.OrderRecord) view.Shade {
+func orderShade(o wire.OrderRecord) screen.Shade {
 	switch {
 	case o.Meeting && o.State == wire.OrderDone:
-		return view.Plain
+		return screen.Plain
 	case o.Silent || o.State == wire.OrderCancelled:
-		return view.Warning
+		return screen.Warning
 	case o.State == wire.OrderRunning, o.State == wire.OrderDone && o.Exit != nil && *o.Exit == 0:
-		return view.Good
+		return screen.Good
 	case wire.OrderEnded(o.State):
-		return view.Bad
+		return screen.Bad
 	}
-	return view.Plain
+	return screen.Plain
 }

@@ -8,6 +8,7 @@ import (
 
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/workstation/screen"
 	"fleet.example/fleet/core/workstation/view"
 )
 
@@ -15,10 +16,10 @@ import (
 // again.
 func watchOrders(ctx context.Context, c *command.Call, fetch func(context.Context) ([]wire.OrderRecord, error)) error {
 	draw := changedOrders(c)
-	if !c.JSONLines && view.CanRedraw(c) {
-		draw = func(orders []wire.OrderRecord) error { return view.Redraw(c, orderGrid(orders, time.Now())) }
+	if !c.JSONLines && screen.CanRedraw(c) {
+		draw = func(orders []wire.OrderRecord) error { return screen.Redraw(c, orderGrid(orders, time.Now())) }
 	}
-	return view.Watch(ctx, c, fetch, draw)
+	return screen.Watch(ctx, c, fetch, draw)
 }
 
 // changedOrders returns a function that prints the orders that are new or have changed, the oldest first.

@@ -15,6 +15,7 @@ import (
 	"fleet.example/fleet/core/workstation/batch/follow"
 	"fleet.example/fleet/core/workstation/batch/ordering"
 	"fleet.example/fleet/core/workstation/fanout"
+	"fleet.example/fleet/core/workstation/lookup"
 	"fleet.example/fleet/core/workstation/operator"
 	"fleet.example/fleet/core/workstation/reach"
 	"fleet.example/fleet/core/workstation/view"
@@ -153,7 +154,7 @@ func latestSubmitted(c *command.Call, ref batch.Reference) string {
 	return id
 }
 
-func (r outputReader) overSSH(ctx context.Context, c *command.Call, m fanout.Machine, o wire.OrderRecord) error {
+func (r outputReader) overSSH(ctx context.Context, c *command.Call, m lookup.Machine, o wire.OrderRecord) error {
 	id := o.ID
 	one := fanout.Alone(c, m)
 	agent, err := r.via.AgentOf(ctx, one)

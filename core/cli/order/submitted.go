@@ -15,6 +15,7 @@ import (
 	"fleet.example/fleet/core/workstation/batch/follow"
 	"fleet.example/fleet/core/workstation/batch/ordering"
 	"fleet.example/fleet/core/workstation/fanout"
+	"fleet.example/fleet/core/workstation/lookup"
 	"fleet.example/fleet/core/workstation/view"
 )
 
@@ -37,7 +38,7 @@ func submitAndList(ctx context.Context, c *command.Call, client *ordering.Client
 	}
 	sendErr := plan.Send(ctx)
 	s := &submitted{addressees: map[string]*batch.Addressee{}, many: selection.Many()}
-	var machines []fanout.Machine
+	var machines []lookup.Machine
 	var orders []wire.OrderRecord
 	for _, e := range plan.Addressees {
 		e.Err = cmp.Or(e.Err, sendErr)

@@ -10,7 +10,7 @@ import (
 	"fleet.example/fleet/core/workstation/batch"
 	"fleet.example/fleet/core/workstation/batch/follow"
 	"fleet.example/fleet/core/workstation/batch/ordering"
-	"fleet.example/fleet/core/workstation/fanout"
+	"fleet.example/fleet/core/workstation/lookup"
 	"fleet.example/fleet/core/workstation/operator"
 	"fleet.example/fleet/core/workstation/view"
 )
@@ -56,7 +56,7 @@ func (opts *waitOptions) run(ctx context.Context, c *command.Call) error {
 	}
 	members := make([]batch.Member, len(found.Orders))
 	for i, o := range found.Orders {
-		members[i] = batch.Member{Machine: fanout.Machine{ID: o.Machine, Name: o.MachineName}, Order: o}
+		members[i] = batch.Member{Machine: lookup.Machine{ID: o.Machine, Name: o.MachineName}, Order: o}
 	}
 	report := follow.NewReport(c, follow.MachinesOf(members), true, false)
 	watch := follow.Watch{Report: report, Plane: finder.Results, Batch: found.Name, Patient: true, AsBatch: opts.asBatch, Limit: opts.timeout}

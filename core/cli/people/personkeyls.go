@@ -8,7 +8,7 @@ import (
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/text/printable"
 	"fleet.example/fleet/core/workstation/ask"
-	"fleet.example/fleet/core/workstation/view"
+	"fleet.example/fleet/core/workstation/screen"
 )
 
 func personKeyLsCommand() *command.Command {
@@ -42,17 +42,17 @@ func runPersonKeyLs(ctx context.Context, c *command.Call, opts personOptions) er
 	if c.WantsJSON() {
 		return command.PrintList(c, person, person.Keys)
 	}
-	return keyGrid(person.Keys, time.Now()).Write(view.ScreenOf(c))
+	return keyGrid(person.Keys, time.Now()).Write(screen.Of(c))
 }
 
-func keyGrid(list []wire.PersonKey, now time.Time) *view.Grid {
-	g := &view.Grid{Head: []string{"FINGERPRINT", "TYPE", "ADDED", "LAST USED"}, Flex: []int{0, 1}}
+func keyGrid(list []wire.PersonKey, now time.Time) *screen.Grid {
+	g := &screen.Grid{Head: []string{"FINGERPRINT", "TYPE", "ADDED", "LAST USED"}, Flex: []int{0, 1}}
 	for _, k := range list {
 		used := "never"
 		if k.LastUsed != nil {
 			used = printable.Age(now.Sub(k.LastUsed.Time)) + " ago"
 		}
-		g.Add(view.Cell{Text: k.Fingerprint}, view.Cell{Text: k.Type}, view.Cell{Text: printable.Age(now.Sub(k.AddedAt.Time)) + " ago"}, view.Cell{Text: used})
+		g.Add(screen.Cell{Text: k.Fingerprint}, screen.Cell{Text: k.Type}, screen.Cell{Text: printable.Age(now.Sub(k.AddedAt.Time)) + " ago"}, screen.Cell{Text: used})
 	}
 	return g
 }

@@ -9,7 +9,7 @@ import (
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/text/printable"
 	"fleet.example/fleet/core/workstation/ask"
-	"fleet.example/fleet/core/workstation/view"
+	"fleet.example/fleet/core/workstation/screen"
 )
 
 func personLsCommand() *command.Command {
@@ -39,7 +39,7 @@ func runPersonLs(ctx context.Context, c *command.Call) error {
 	if err != nil {
 		return err
 	}
-	if err := personGrid(list.Persons, me, time.Now()).Write(view.ScreenOf(c)); err != nil {
+	if err := personGrid(list.Persons, me, time.Now()).Write(screen.Of(c)); err != nil {
 		return err
 	}
 	for _, i := range list.Invitations {
@@ -49,13 +49,13 @@ func runPersonLs(ctx context.Context, c *command.Call) error {
 }
 
 // personGrid counts only the tokens that the plane shows to "me".
-func personGrid(list []wire.Person, me wire.Whoami, now time.Time) *view.Grid {
-	g := &view.Grid{Head: []string{"NAME", "ROLE", "STATE", "KEYS", "SESSIONS", "TOKENS", "LAST LOGIN"}, Flex: []int{0}}
+func personGrid(list []wire.Person, me wire.Whoami, now time.Time) *screen.Grid {
+	g := &screen.Grid{Head: []string{"NAME", "ROLE", "STATE", "KEYS", "SESSIONS", "TOKENS", "LAST LOGIN"}, Flex: []int{0}}
 	for _, p := range list {
-		state := view.Cell{Text: "active"}
+		state := screen.Cell{Text: "active"}
 		last := "never"
 		if p.Locked {
-			state = view.Cell{Text: "locked", Shade: view.Bad}
+			state = screen.Cell{Text: "locked", Shade: screen.Bad}
 		}
 		if p.LastLogin != nil {
 			last = printable.Age(now.Sub(p.LastLogin.Time)) + " ago"
@@ -64,8 +64,8 @@ func personGrid(list []wire.Person, me wire.Whoami, now time.Time) *view.Grid {
 		if me.Role == wire.RoleOwner || me.Name == p.Name {
 			tokens = strconv.Itoa(len(p.Tokens))
 		}
-		g.Add(view.Cell{Text: p.Name}, view.Cell{Text: p.Role}, state, view.Cell{Text: strconv.Itoa(len(p.Keys))},
-			view.Cell{Text: strconv.Itoa(p.Sessions)}, view.Cell{Text: tokens}, view.Cell{Text: last})
+		g.Add(screen.Cell{Text: p.Name}, screen.Cell{Text: p.Role}, state, screen.Cell{Text: strconv.Itoa(len(p.Keys))},
+			screen.Cell{Text: strconv.Itoa(p.Sessions)}, screen.Cell{Text: tokens}, screen.Cell{Text: last})
 	}
 	return g
 }

@@ -9,7 +9,7 @@ import (
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/text/printable"
 	"fleet.example/fleet/core/workstation/ask"
-	"fleet.example/fleet/core/workstation/view"
+	"fleet.example/fleet/core/workstation/screen"
 )
 
 func tokenLsCommand() *command.Command {
@@ -37,21 +37,21 @@ func runTokenLs(ctx context.Context, c *command.Call) error {
 		c.Notef("no tokens")
 		return nil
 	}
-	return tokenGrid(list.Tokens, time.Now()).Write(view.ScreenOf(c))
+	return tokenGrid(list.Tokens, time.Now()).Write(screen.Of(c))
 }
 
-func tokenGrid(list []wire.Token, now time.Time) *view.Grid {
-	g := &view.Grid{Head: []string{"NAME", "OWNER", "SCOPES", "ENDS IN", "LAST USED"}, Flex: []int{0, 1, 2}}
+func tokenGrid(list []wire.Token, now time.Time) *screen.Grid {
+	g := &screen.Grid{Head: []string{"NAME", "OWNER", "SCOPES", "ENDS IN", "LAST USED"}, Flex: []int{0, 1, 2}}
 	for _, k := range list {
 		used := "never"
-		ends := view.Cell{Text: "ended", Shade: view.Bad}
+		ends := screen.Cell{Text: "ended", Shade: screen.Bad}
 		if k.LastUsed != nil {
 			used = printable.Age(now.Sub(k.LastUsed.Time)) + " ago"
 		}
 		if left := k.ExpiresAt.Sub(now); left > 0 {
-			ends = view.Cell{Text: printable.Age(left)}
+			ends = screen.Cell{Text: printable.Age(left)}
 		}
-		g.Add(view.Cell{Text: k.Name}, view.Cell{Text: k.Owner}, view.Cell{Text: strings.Join(k.Scopes, ",")}, ends, view.Cell{Text: used})
+		g.Add(screen.Cell{Text: k.Name}, screen.Cell{Text: k.Owner}, screen.Cell{Text: strings.Join(k.Scopes, ",")}, ends, screen.Cell{Text: used})
 	}
 	return g
 }

@@ -14,6 +14,7 @@ import (
 	"fleet.example/fleet/core/workstation/advice"
 	"fleet.example/fleet/core/workstation/reach"
 	"fleet.example/fleet/core/workstation/release"
+	"fleet.example/fleet/core/workstation/screen"
 	"fleet.example/fleet/core/workstation/view"
 )
 
@@ -74,21 +75,21 @@ func runLs(ctx context.Context, c *command.Call, o opened) error {
 		return err
 	}
 	caller := advice.NewCaller(me, o.client.Plane.Team())
-	if err := releaseTable(list).Write(view.ScreenOf(c)); err != nil {
+	if err := releaseTable(list).Write(screen.Of(c)); err != nil {
 		return err
 	}
 	for _, r := range list {
 		if len(c.Args) > 0 && len(r.Machines) > 0 {
 			c.Stdout.Printf("\n")
-			err = cmp.Or(err, machineTable(r).Write(view.ScreenOf(c)))
+			err = cmp.Or(err, machineTable(r).Write(screen.Of(c)))
 		}
 		printRemarks(c, caller, r, len(c.Args) == 0)
 	}
 	return err
 }
 
-func releaseTable(list []release.Summary) *view.Grid {
-	table := &view.Grid{Head: []string{"RELEASE", "GOOD", "FOR", "CURRENT", "BEHIND", "FAILED", "UNHEALTHY"}, Flex: []int{2}}
+func releaseTable(list []release.Summary) *screen.Grid {
+	table := &screen.Grid{Head: []string{"RELEASE", "GOOD", "FOR", "CURRENT", "BEHIND", "FAILED", "UNHEALTHY"}, Flex: []int{2}}
 	if slices.ContainsFunc(list, func(r release.Summary) bool { return r.Counts.Ahead > 0 }) {
 		table.Head = append(table.Head, "AHEAD")
 	}
@@ -104,7 +105,7 @@ func releaseTable(list []release.Summary) *view.Grid {
 	return table
 }
 
-func ringRow(name string, ring release.Ring) []view.Cell {
+func ringRow(name string, ring release.Ring) []screen.Cell {
 	good, machines := "-", "-"
 	if ring.State == release.Good {
 		good = ring.Version
@@ -113,28 +114,28 @@ func ringRow(name string, ring release.Ring) []view.Cell {
 		machines = ring.For.String()
 	}
 	n := ring.Counts
-	return append(view.Words(name, good, machines, strconv.Itoa(n.Current)),
-		count(n.Behind, view.Warning), count(n.Failed, view.Bad), count(n.Unhealthy, view.Bad), count(n.Ahead, view.Warning))
+	return append(screen.Words(name, good, machines, strconv.Itoa(n.Current)),
+		count(n.Behind, screen.Warning), count(n.Failed, screen.Bad), count(n.Unhealthy, screen.Bad), count(n.Ahead, screen.Warning))
 }
 
-func count(n int, shade view.Shade) view.Cell {
+func count(n int, shade screen.Shade) screen.Cell {
 	if n == 0 {
-		shade = view.Plain
+		shade = screen.Plain
 	}
-	return view.Cell{Text: strconv.Itoa(n), Shade: shade}
+	return screen.Cell{Text: strconv.Itoa(n), Shade: shade}
 }
 
-var shades = map[string]view.Shade{standing.Current: view.Good, standing.Behind: view.Warning, standing.Ahead: view.Warning, standing.Failed: view.Bad, standing.Unhealthy: view.Bad}
+var shades = map[string]screen.Shade{standing.Current: screen.Good, standing.Behind: screen.Warning, standing.Ahead: screen.Warning, standing.Failed: screen.Bad, standing.Unhealthy: screen.Bad}
 
-func machineTable(r release.Summary) *view.Grid {
-	table := &view.Grid{Head: []string{"MACHINE", "PRESENCE", "RELEASE", "STATE", "ORDER"}, Flex: []int{4}}
+func machineTable(r release.Summary) *screen.Grid {
+	table := &screen.Grid{Head: []string{"MACHINE", "PRESENCE", "RELEASE", "STATE", "ORDER"}, Flex: []int{4}}
 	for _, m := range r.Machines {
 		has := "-"
 		if m.Version != "" {
 			has = r.Name + "=" + m.Version
 		}
-		table.Add(view.Cell{Text: m.Name}, view.Cell{Text: m.Presence, Shade: view.ShadeOf(m.Presence)}, view.Cell{Text: has},
-			view.Cell{Text: m.State, Shade: shades[m.State]}, view.Cell{Text: cmp.Or(m.Why, "-")})
+		table.Add(screen.Cell{Text: m.Name}, screen.Cell{Text: m.Presence, Shade: screen.ShadeOf(m.Presence)}, screen.Cell{Text: has},
+			screen.Cell{Text: m.State, Shade: shades[m.State]}, screen.Cell{Text: cmp.Or(m.Why, "-")})
 	}
 	return table
 }

@@ -13,7 +13,7 @@ import (
 	"fleet.example/fleet/core/workstation/ask"
 	"fleet.example/fleet/core/workstation/batch"
 	"fleet.example/fleet/core/workstation/operator"
-	"fleet.example/fleet/core/workstation/view"
+	"fleet.example/fleet/core/workstation/screen"
 )
 
 // reportedDoc has those fields of listDoc that the plane knows.
@@ -66,13 +66,13 @@ func listReported(ctx context.Context, c *command.Call) error {
 	if c.WantsJSON() {
 		return command.PrintList(c, reportedDoc{schemaReleases, list}, list)
 	}
-	table := &view.Grid{Head: []string{"MACHINE", "PRESENCE", "RELEASE", "STATE"}, Flex: []int{0}}
+	table := &screen.Grid{Head: []string{"MACHINE", "PRESENCE", "RELEASE", "STATE"}, Flex: []int{0}}
 	for _, r := range list {
 		for _, m := range r.Machines {
-			table.Add(view.Words(m.Name, m.Presence, r.Name+"="+m.Version, m.State)...)
+			table.Add(screen.Words(m.Name, m.Presence, r.Name+"="+m.Version, m.State)...)
 		}
 	}
-	return table.Write(view.ScreenOf(c))
+	return table.Write(screen.Of(c))
 }
 
 // byRelease groups the machines by the releases with these names, or by all releases if there are no names.

@@ -11,7 +11,7 @@ import (
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/protocol/wire"
-	"fleet.example/fleet/core/workstation/fanout"
+	"fleet.example/fleet/core/workstation/lookup"
 	"fleet.example/fleet/core/workstation/view"
 )
 
@@ -79,7 +79,7 @@ func (o rolloutOptions) check(c *command.Call, kind string) error {
 			}
 			continue
 		}
-		if err := fanout.CheckWord(name); err != nil {
+		if err := lookup.CheckWord(name); err != nil {
 			return err
 		}
 	}
@@ -173,7 +173,7 @@ func resolveSkipped(ctx context.Context, client *planeclient.Client, names []str
 			resolved = append(resolved, ids...)
 			continue
 		}
-		m, err := fanout.AtPlane(ctx, client, name, true)
+		m, err := lookup.AtPlane(ctx, client, name, true)
 		if err != nil {
 			return nil, err
 		}

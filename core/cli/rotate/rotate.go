@@ -12,6 +12,7 @@ import (
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/workstation/ask"
 	"fleet.example/fleet/core/workstation/fanout"
+	"fleet.example/fleet/core/workstation/screen"
 	"fleet.example/fleet/core/workstation/view"
 )
 
@@ -238,7 +239,7 @@ func rotationOutcome(m wire.Machine, status string, asked *wire.Time, words, det
 		Detail:      detail,
 	}
 	words = status + ": " + words
-	return fanout.Outcome{Document: doc, Status: status, Words: words, Show: view.ShowResult(m.ID, m.Name, words)}
+	return fanout.Outcome{Document: doc, Status: status, Words: words, Show: screen.ShowResult(m.ID, m.Name, words)}
 }
 
 // rotationBlocker returns the blocker that prevents the machine from rotating its credential. It returns nil if there

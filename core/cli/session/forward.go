@@ -17,7 +17,7 @@ import (
 	"fleet.example/fleet/core/secret"
 	"fleet.example/fleet/core/system/backoff"
 	"fleet.example/fleet/core/system/socket"
-	"fleet.example/fleet/core/workstation/fanout"
+	"fleet.example/fleet/core/workstation/lookup"
 	"fleet.example/fleet/core/workstation/meet"
 	"fleet.example/fleet/core/workstation/reach"
 	"fleet.example/fleet/core/workstation/view"
@@ -72,7 +72,7 @@ of browsers, are refused.`,
 }
 
 func (opts *forwardOptions) check() error {
-	if err := fanout.CheckWord(opts.machine); err != nil {
+	if err := lookup.CheckWord(opts.machine); err != nil {
 		return err
 	}
 	if opts.sessionSet {

@@ -10,6 +10,7 @@ import (
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/workstation/fanout"
+	"fleet.example/fleet/core/workstation/lookup"
 	"fleet.example/fleet/core/workstation/operator"
 	"fleet.example/fleet/core/workstation/reach"
 )
@@ -75,7 +76,7 @@ func runRsh(ctx context.Context, c *command.Call, via reach.Reach, opts rshOptio
 		users = append(users, word[:at])
 		word = word[at+1:]
 	}
-	if err := cmp.Or(fanout.CheckWord(word), opts.workspace.Check()); err != nil {
+	if err := cmp.Or(lookup.CheckWord(word), opts.workspace.Check()); err != nil {
 		return err
 	}
 	if opts.checkOnly {
@@ -130,7 +131,7 @@ func optionWords(option string) []string {
 }
 
 // checkRshMachine checks that the word is the machine's full name or ID, and that each user is its account.
-func checkRshMachine(m fanout.Machine, word string, users []string) error {
+func checkRshMachine(m lookup.Machine, word string, users []string) error {
 	if word != m.Name && word != m.ID { // no prefix matching: if web1 is gone, rsync --delete must not run on web10 instead
 		return fault.New(fault.NotFound, wire.CodeNotFound, "no machine has the exact name %q", word).WithHint("did you mean %s?", m.Label())
 	}

@@ -11,11 +11,13 @@ import (
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/text/printable"
 	"fleet.example/fleet/core/workstation/batch"
 	"fleet.example/fleet/core/workstation/fanout"
+	"fleet.example/fleet/core/workstation/lookup"
 	"fleet.example/fleet/core/workstation/reach"
+	"fleet.example/fleet/core/workstation/screen"
 	"fleet.example/fleet/core/workstation/upkeep"
-	"fleet.example/fleet/core/workstation/view"
 )
 
 type sessionsOptions struct {
@@ -79,7 +81,7 @@ func listSessions(ctx context.Context, one *fanout.One, via reach.Reach, opts se
 	}
 	defer agent.Close()
 	if opts.watch {
-		err := agent.WatchSessions(ctx, view.WatchInterval, agent.NoteConnection, changePrinter(one.Call, one.Machine, opts.running))
+		err := agent.WatchSessions(ctx, screen.WatchInterval, agent.NoteConnection, changePrinter(one.Call, one.Machine, opts.running))
 		return fanout.Outcome{Printed: true}, err
 	}
 	list, err := agent.Sessions(ctx)
@@ -107,7 +109,7 @@ func listSessions(ctx context.Context, one *fanout.One, via reach.Reach, opts se
 
 // printSessions prints a table with the sessions of one or many machines.
 func printSessions(c *command.Call, done []fanout.Done, many bool) error {
-	g := &view.Grid{Head: []string{"SESSION", "STATE", "EXIT", "UP", "CLIENTS", "WORKSPACE", "COMMAND"}, Flex: []int{5, 6}}
+	g := &screen.Grid{Head: []string{"SESSION", "STATE", "EXIT", "UP", "CLIENTS", "WORKSPACE", "COMMAND"}, Flex: []int{5, 6}}
 	if many {
 		g.Head = append([]string{"NAME"}, g.Head...)
 		g.Flex = []int{0, 6, 7}
@@ -118,9 +120,9 @@ func printSessions(c *command.Call, done []fanout.Done, many bool) error {
 			continue
 		}
 		for _, s := range list.Sessions {
-			row := view.Words(sessionWords(s)...)
+			row := screen.Words(sessionWords(s)...)
 			if many {
-				row = append(view.Words(d.Label()), row...)
+				row = append(screen.Words(d.Label()), row...)
 			}
 			g.Add(row...)
 		}
@@ -129,7 +131,7 @@ func printSessions(c *command.Call, done []fanout.Done, many bool) error {
 		c.Notef("no sessions")
 		return nil
 	}
-	return g.Write(view.ScreenOf(c))
+	return g.Write(screen.Of(c))
 }
 
 func sessionEnded(s wire.Session) bool {
@@ -165,7 +167,7 @@ func sessionWords(s wire.Session) []string {
 func sessionCommand(s wire.Session) string {
 	argv := s.Argv
 	if len(argv) == 0 {
-		return view.Fit(s.Argv0, 28)
+		return printable.Fit(s.Argv0, 28)
 	}
 	if s.Person != "" && len(argv) == 2 && argv[1] == wire.MeetingVerb {
 		return wire.MeetingVerb
@@ -191,7 +193,7 @@ func sessionCommand(s wire.Session) string {
 }
 
 // changePrinter returns a function that prints each session that has changed. The comparison ignores the uptime.
-func changePrinter(c *command.Call, m fanout.Machine, onlyRunning bool) func(*wire.Sessions) error {
+func changePrinter(c *command.Call, m lookup.Machine, onlyRunning bool) func(*wire.Sessions) error {
 	shown := map[string]string{} // the state of each session in the last list, by session ID
 	return func(list *wire.Sessions) error {
 		before := shown
@@ -231,7 +233,7 @@ func checkSession(word string) error {
 
 // checkAllAtOnce checks that all selected machines can run at once under --parallel. Commands that run until
 // interrupted need this check, because queued machines would never start.
-func checkAllAtOnce(selection *fanout.Selection, what string, machines []fanout.Machine) error {
+func checkAllAtOnce(selection *fanout.Selection, what string, machines []lookup.Machine) error {
 	if selection.Many() && !selection.DryRun && len(machines) > selection.Parallel {
 		return fault.Usagef("%s runs until it is interrupted, so --parallel must be at least %d", what, len(machines)).
 			WithHint("add --parallel %d", len(machines))

@@ -9,6 +9,7 @@ import (
 
 	"fleet.example/fleet/core/client/compat"
 	"fleet.example/fleet/core/command"
+	"fleet.example/fleet/core/command/limitflags"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/fault/tooold"
 	"fleet.example/fleet/core/install"
@@ -25,7 +26,7 @@ import (
 type addOptions struct {
 	keyFile    string
 	keyFileSet bool
-	narrowing  signerfile.Narrowing
+	narrowing  limitflags.Narrowing
 	orOrder    upkeep.Options
 }
 

@@ -19,7 +19,9 @@ import (
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/workstation/env"
 	"fleet.example/fleet/core/workstation/fanout"
+	"fleet.example/fleet/core/workstation/lookup"
 	"fleet.example/fleet/core/workstation/operator"
+	"fleet.example/fleet/core/workstation/screen"
 	"fleet.example/fleet/core/workstation/upkeep"
 	"fleet.example/fleet/core/workstation/view"
 )
@@ -86,7 +88,7 @@ func (opts *listOptions) run(ctx context.Context, e *env.Env, c *command.Call) e
 	}
 	lister := signersLister{
 		reports: sync.OnceValues(func() (map[string]wire.MachineSigners, error) {
-			return upkeep.ReportedSigners(ctx, c, fanout.IDs(machines))
+			return upkeep.ReportedSigners(ctx, c, lookup.IDs(machines))
 		}),
 		people: sync.OnceValue(func() map[string]string { return peopleByKey(ctx, c) }),
 	}
@@ -205,7 +207,7 @@ func peopleByKey(ctx context.Context, c *command.Call) map[string]string {
 // printSigners prints a table with the signers of one or many machines. The document of each outcome
 // must be a signersDoc.
 func printSigners(c *command.Call, done []fanout.Done, many bool) error {
-	g := &view.Grid{Head: []string{"PERSON", "MAY SIGN", "AS OF", "FINGERPRINT", "COMMENT"}, Flex: []int{4}}
+	g := &screen.Grid{Head: []string{"PERSON", "MAY SIGN", "AS OF", "FINGERPRINT", "COMMENT"}, Flex: []int{4}}
 	if many {
 		g.Head = append([]string{"NAME"}, g.Head...)
 		g.Flex = []int{0, 5}
@@ -224,9 +226,9 @@ func printSigners(c *command.Call, done []fanout.Done, many bool) error {
 			c.Notef("to see the limits of all keys: %s", command.Quote("fleet", "run", d.Label(), "--", "sh", "-c", `"$FLEET_AGENTD" signers ls`))
 		}
 		for _, s := range doc.Signers {
-			row := view.Words(cmp.Or(s.Person, "-"), s.rights(), doc.asOf(), s.Fingerprint, strings.TrimSpace(s.Comment))
+			row := screen.Words(cmp.Or(s.Person, "-"), s.rights(), doc.asOf(), s.Fingerprint, strings.TrimSpace(s.Comment))
 			if many {
-				row = append(view.Words(d.Label()), row...)
+				row = append(screen.Words(d.Label()), row...)
 			}
 			g.Add(row...)
 		}
@@ -234,7 +236,7 @@ func printSigners(c *command.Call, done []fanout.Done, many bool) error {
 	if len(g.Rows) == 0 {
 		return nil
 	}
-	return g.Write(view.ScreenOf(c))
+	return g.Write(screen.Of(c))
 }
 
 func (d signersDoc) asOf() string {

@@ -9,9 +9,9 @@ import (
 	"time"
 
 	"fleet.example/fleet/core/command"
+	"fleet.example/fleet/core/command/limitflags"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/fault/remedy"
-	"fleet.example/fleet/core/protocol/signerfile"
 	"fleet.example/fleet/core/protocol/teamlist"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/ssh/hostkey"
@@ -26,7 +26,7 @@ import (
 type addOptions struct {
 	team.Addition
 	keyFile   string
-	narrowing signerfile.Narrowing
+	narrowing limitflags.Narrowing
 	on        []string
 	invite    string
 	sync      syncOptions

@@ -6,7 +6,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"fleet.example/fleet/core/workstation/fanout"
+	"fleet.example/fleet/core/workstation/lookup"
 	"fleet.example/fleet/core/workstation/team"
 )
 
@@ -23,7 +23,7 @@ func TestRemovalWaitsOnlyForMachinesThatTookList(t *testing.T) { // R49
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				r := &removeOptions{Removal: team.Removal{Name: "ira"}}
-				r.Sync.noteGiven(fanout.Machine{ID: "m_1", Name: "awake"})
+				r.Sync.noteGiven(lookup.Machine{ID: "m_1", Name: "awake"})
 				start := time.Now()
 				remains, err := r.awaitReports(t.Context(), func() (team.Remains, error) {
 					key := team.FormerKey{Person: "ira", Still: []string{"asleep"}}
@@ -45,7 +45,7 @@ func TestRemovalWaitsOnlyForMachinesThatTookList(t *testing.T) { // R49
 
 func TestRemovalWaitsForReportOfAuthorizedKeys(t *testing.T) { // R49
 	r := new(removeOptions)
-	r.Sync.noteGiven(fanout.Machine{ID: "m_1", Name: "synced"})
+	r.Sync.noteGiven(lookup.Machine{ID: "m_1", Name: "synced"})
 	for machine, want := range map[string]bool{"synced": true, "failed": false} {
 		remains := team.Remains{FormerKeys: []team.FormerKey{{Logins: []string{machine}}}}
 		if got := r.expectsReport(remains); got != want {

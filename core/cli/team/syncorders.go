@@ -11,7 +11,7 @@ import (
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/workstation/batch"
 	"fleet.example/fleet/core/workstation/batch/ordering"
-	"fleet.example/fleet/core/workstation/fanout"
+	"fleet.example/fleet/core/workstation/lookup"
 	"fleet.example/fleet/core/workstation/team"
 	"fleet.example/fleet/core/workstation/upkeep"
 	"fleet.example/fleet/core/workstation/view"
@@ -54,7 +54,7 @@ func (s *syncRun) PrepareOrders(ctx context.Context, client *ordering.Client, jo
 func (s *syncRun) splitTakeOvers(jobs []batch.Job) (split []batch.Job) {
 	for _, job := range jobs {
 		taken := job
-		taken.Machines = slices.DeleteFunc(slices.Clone(job.Machines), func(m fanout.Machine) bool { return !s.takesOver(m) })
+		taken.Machines = slices.DeleteFunc(slices.Clone(job.Machines), func(m lookup.Machine) bool { return !s.takesOver(m) })
 		if len(taken.Machines) > 0 {
 			first := taken.Machines[0] // the machines of a job get the same text
 			taken.Work.Argv = s.orderWith(s.forMachine(first).OrderText(takesSteps(s.agents[first.ID]))).Argv
@@ -78,7 +78,7 @@ type orderPlan struct {
 
 func (s *syncRun) planOrders(jobs []batch.Job) (plan orderPlan) {
 	for _, job := range jobs {
-		byList := map[teamlist.Digest][]fanout.Machine{}
+		byList := map[teamlist.Digest][]lookup.Machine{}
 		for _, m := range job.Machines {
 			known := s.reportedList(m.ID)
 			if !s.InForce.Has(known) || !takesSteps(s.agents[m.ID]) {
@@ -125,7 +125,7 @@ func (s *syncRun) planFrom(known teamlist.Digest, job *batch.Job, plan *orderPla
 
 // stepJob returns orders that do nothing but bring a step. They are repairs like the order of the sync, so that they stay
 // before it. They replace the steps of an earlier sync, which would fill the queue of a machine that sleeps.
-func stepJob(index int, step teamlist.Update, machines []fanout.Machine) batch.Job {
+func stepJob(index int, step teamlist.Update, machines []lookup.Machine) batch.Job {
 	work := upkeep.ShellOrder(":").Work
 	work.InTurn = false
 	work.Repair = true

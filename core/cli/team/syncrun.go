@@ -24,6 +24,7 @@ import (
 	"fleet.example/fleet/core/workstation/batch"
 	"fleet.example/fleet/core/workstation/env"
 	"fleet.example/fleet/core/workstation/fanout"
+	"fleet.example/fleet/core/workstation/lookup"
 	"fleet.example/fleet/core/workstation/operator"
 	"fleet.example/fleet/core/workstation/team"
 	"fleet.example/fleet/core/workstation/team/teamcall"
@@ -53,7 +54,7 @@ func (opts *syncOptions) hasGiven(machine string) bool {
 	return given
 }
 
-func (opts *syncOptions) noteGiven(m fanout.Machine) {
+func (opts *syncOptions) noteGiven(m lookup.Machine) {
 	opts.given.Store(view.MachineName(m.Name, m.ID), true)
 }
 
@@ -114,11 +115,11 @@ func (opts *syncOptions) newRun(c *command.Call, p *operator.Plane) (*syncRun, e
 // withoutPlane gives the list to the selected machines that have a link. It prints their results.
 func (s *syncRun) withoutPlane(ctx context.Context) {
 	selection := s.selection
-	var machines []fanout.Machine
+	var machines []lookup.Machine
 	links, err := s.plane.Links()
 	if selection.All() {
 		for _, l := range links {
-			machines = append(machines, fanout.Machine{ID: l.Machine, Name: l.Name, Link: &l})
+			machines = append(machines, lookup.Machine{ID: l.Machine, Name: l.Name, Link: &l})
 		}
 	} else {
 		machines, err = selection.Machines(ctx, s.call, fanout.Linked)
@@ -197,7 +198,7 @@ type syncRun struct {
 	depotErr  error
 }
 
-func (s *syncRun) Preview(m fanout.Machine) (string, []wire.FieldChange) {
+func (s *syncRun) Preview(m lookup.Machine) (string, []wire.FieldChange) {
 	difference := s.difference(m.ID)
 	return difference, []wire.FieldChange{{Field: "signers", To: difference}}
 }
@@ -219,7 +220,7 @@ func (s *syncRun) BeforeMachines(ctx context.Context) error {
 }
 
 // Confirm prints each difference once, with its machines, and asks at a terminal.
-func (s *syncRun) Confirm(ctx context.Context, machines []fanout.Machine) error {
+func (s *syncRun) Confirm(ctx context.Context, machines []lookup.Machine) error {
 	c := s.call
 	if s.opts.agreed || c.WantsJSON() || len(machines) == 0 {
 		return nil
@@ -251,10 +252,10 @@ func (s *syncRun) args() []string {
 	return args
 }
 
-func (s *syncRun) takesOver(m fanout.Machine) bool { return s.opts.takeOverOnly[m.ID] != "" }
+func (s *syncRun) takesOver(m lookup.Machine) bool { return s.opts.takeOverOnly[m.ID] != "" }
 
 // forMachine returns the run with the list that one machine gets.
-func (s *syncRun) forMachine(m fanout.Machine) *syncRun {
+func (s *syncRun) forMachine(m lookup.Machine) *syncRun {
 	one := *s
 	one.List.TakeOver = s.List.TakeOver || s.takesOver(m)
 	return &one
@@ -310,7 +311,7 @@ func (s *syncRun) listOnMachine(ctx context.Context, link operator.Link) (teamli
 // Finish notes the machines whose orders have succeeded. They only decide how long a removal waits for reports, so a
 // plane that does not answer is no error.
 func (s *syncRun) Finish(ctx context.Context, client *batch.Client, ordered []batch.Member) error {
-	machines := map[string]fanout.Machine{}
+	machines := map[string]lookup.Machine{}
 	var filter wire.OrderFilter
 	for _, m := range ordered {
 		if m.Err == nil {

@@ -11,6 +11,7 @@ import (
 	"fleet.example/fleet/core/text/printable"
 	"fleet.example/fleet/core/workstation/fanout"
 	"fleet.example/fleet/core/workstation/reach"
+	"fleet.example/fleet/core/workstation/screen"
 	"fleet.example/fleet/core/workstation/view"
 )
 
@@ -83,7 +84,7 @@ func listWorkspaces(ctx context.Context, one *fanout.One, via reach.Reach) (fano
 
 // printWorkspaces prints a table with the workspaces of one or many machines.
 func printWorkspaces(c *command.Call, done []fanout.Done, many bool) error {
-	g := &view.Grid{Head: []string{"WORKSPACE", "SESSIONS", "SIZE", "USED", "REPOSITORY", "BRANCH", "PATH"}, Flex: []int{4, 6}}
+	g := &screen.Grid{Head: []string{"WORKSPACE", "SESSIONS", "SIZE", "USED", "REPOSITORY", "BRANCH", "PATH"}, Flex: []int{4, 6}}
 	if many {
 		g.Head = append([]string{"NAME"}, g.Head...)
 		g.Flex = []int{0, 5, 7}
@@ -92,7 +93,7 @@ func printWorkspaces(c *command.Call, done []fanout.Done, many bool) error {
 		for _, w := range d.Document.(*wire.Workspaces).Workspaces {
 			row := workspaceCells(w)
 			if many {
-				row = append(view.Words(d.Label()), row...)
+				row = append(screen.Words(d.Label()), row...)
 			}
 			g.Add(row...)
 		}
@@ -101,10 +102,10 @@ func printWorkspaces(c *command.Call, done []fanout.Done, many bool) error {
 		c.Notef("no workspaces")
 		return nil
 	}
-	return g.Write(view.ScreenOf(c))
+	return g.Write(screen.Of(c))
 }
 
-func workspaceCells(w wire.Workspace) []view.Cell {
+func workspaceCells(w wire.Workspace) []screen.Cell {
 	size, used := "-", "-"
 	if u := w.Usage; u != nil {
 		size = view.DiskSize(u.SizeBytes)
@@ -121,5 +122,5 @@ func workspaceCells(w wire.Workspace) []view.Cell {
 	if len(w.Repos) > 1 {
 		repo += fmt.Sprintf(" +%d", len(w.Repos)-1)
 	}
-	return view.Words(w.Name, fmt.Sprint(w.Sessions), size, used, repo, branch, w.Path)
+	return screen.Words(w.Name, fmt.Sprint(w.Sessions), size, used, repo, branch, w.Path)
 }

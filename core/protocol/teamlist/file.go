@@ -12,7 +12,6 @@ import (
 	"github.com/hiddeco/sshsig"
 	"golang.org/x/crypto/ssh"
 
-	"fleet.example/fleet/core/install/artifact"
 	"fleet.example/fleet/core/protocol/wire"
 )
 
@@ -61,11 +60,11 @@ func (f File) Signer() (string, error) {
 	if err != nil {
 		return "", errors.New("its signature is malformed")
 	}
-	signer, err := artifact.Signers{signature.PublicKey}.VerifyIn(wire.NamespaceTeam, text, f[len(text):])
+	err = sshsig.Verify(bytes.NewReader(text), signature, signature.PublicKey, signature.HashAlgorithm, wire.NamespaceTeam)
 	if err != nil {
 		return "", errors.New("it was changed after it was signed")
 	}
-	return signer, nil
+	return ssh.FingerprintSHA256(signature.PublicKey), nil
 }
 
 // SigningKey signs texts with a person's SSH key.

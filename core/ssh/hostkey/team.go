@@ -7,9 +7,9 @@ import (
 	"slices"
 	"strings"
 
-	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/system/durable"
+	"fleet.example/fleet/core/text/printable"
 )
 
 // TeamPinsFile is the name of the file with a team's pins, in that team's directory of the state. It holds a list of
@@ -79,5 +79,5 @@ func (s *Store) Pins(p Server) ([]Pin, error) {
 		said = append(said, who+pin.Fingerprint)
 	}
 	return nil, fault.New(fault.HostKey, CodeDisputed, "host key disputed: %s: %s", p, strings.Join(said, ", and ")).
-		WithHint("check the fingerprint on the host, and confirm it with fleet trust; to take the team's pin instead, run:\nfleet trust rm %s", command.Quote(p.String()))
+		WithHint("check the fingerprint on the host, and confirm it with fleet trust; to take the team's pin instead, run:\nfleet trust rm %s", printable.Shell(p.String()))
 }

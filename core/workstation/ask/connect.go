@@ -9,6 +9,7 @@ import (
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/workstation/fanout"
+	"fleet.example/fleet/core/workstation/lookup"
 	"fleet.example/fleet/core/workstation/operator"
 )
 
@@ -31,9 +32,9 @@ func ConnectPlane(c *command.Call) (*operator.Plane, *planeclient.Client, error)
 
 // FindAtPlane returns a function that looks up a MACHINE argument at the plane.
 func FindAtPlane(client *planeclient.Client) fanout.Find {
-	return func(ctx context.Context, c *command.Call, word string) (fanout.Machine, error) {
+	return func(ctx context.Context, c *command.Call, word string) (lookup.Machine, error) {
 		m, err := fanout.Undisputed(ctx, c, client, word)
-		return fanout.Machine{ID: m.ID, Name: m.Name}, err
+		return lookup.Machine{ID: m.ID, Name: m.Name}, err
 	}
 }
 

@@ -10,13 +10,14 @@ import (
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/system/backoff"
 	"fleet.example/fleet/core/workstation/fanout"
+	"fleet.example/fleet/core/workstation/lookup"
 )
 
 // Fetcher returns the current record of a machine.
 type Fetcher func(ctx context.Context, id string) (wire.Machine, error)
 
 // NewFetcher returns a fetcher for a command that polls the given machines. It is safe for concurrent use.
-func NewFetcher(client *planeclient.Client, selection *fanout.Selection, machines []fanout.Machine) Fetcher {
+func NewFetcher(client *planeclient.Client, selection *fanout.Selection, machines []lookup.Machine) Fetcher {
 	if len(machines) <= 1 {
 		return client.Machine
 	}

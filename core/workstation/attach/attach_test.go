@@ -14,6 +14,7 @@ import (
 	"fleet.example/fleet/core/protocol/wire/frame"
 	"fleet.example/fleet/core/system/interrupt"
 	"fleet.example/fleet/core/workstation/fanout"
+	"fleet.example/fleet/core/workstation/lookup"
 	"fleet.example/fleet/core/workstation/reach"
 )
 
@@ -28,7 +29,7 @@ func TestShellSyntaxWithoutShellGetsHint(t *testing.T) {
 		"lss":        "fleet: web-1: no such program\n",
 	} {
 		app := &command.App{Name: "fleet", Commands: []*command.Command{{Name: "exec", Max: 1, Rest: command.RestRequired, Run: func(ctx context.Context, c *command.Call) error {
-			return Run(ctx, &reach.Agent{Target: named{}, One: fanout.Alone(c, fanout.Machine{})}, Streams{}, func(context.Context, agentclient.Attachment) (*frame.ExitStatus, error) {
+			return Run(ctx, &reach.Agent{Target: named{}, One: fanout.Alone(c, lookup.Machine{})}, Streams{}, func(context.Context, agentclient.Attachment) (*frame.ExitStatus, error) {
 				var exit frame.ExitStatus
 				exit.Code, exit.Error = 127, "no such program"
 				return &exit, nil

@@ -11,7 +11,7 @@ import (
 	"fleet.example/fleet/core/fault/tooold"
 	"fleet.example/fleet/core/protocol/order"
 	"fleet.example/fleet/core/text/printable"
-	"fleet.example/fleet/core/workstation/fanout"
+	"fleet.example/fleet/core/workstation/lookup"
 	"fleet.example/fleet/core/workstation/operator"
 )
 
@@ -21,7 +21,7 @@ const fetchWithin = 30 * time.Second
 // findAddresses sets the address or the error of each addressee. It returns an error only after an interrupt.
 func (c *Client) findAddresses(ctx context.Context, addressees []*Addressee) error {
 	var group errgroup.Group
-	group.SetLimit(fanout.DefaultParallel)
+	group.SetLimit(parallelRequests)
 	for _, a := range addressees {
 		group.Go(func() error {
 			a.address, a.Err = c.findAddress(ctx, a.Machine)
@@ -34,7 +34,7 @@ func (c *Client) findAddresses(ctx context.Context, addressees []*Addressee) err
 
 // findAddress returns the address needed to send orders to a machine. If none is stored locally, it is fetched
 // over SSH, provided that the machine is linked.
-func (c *Client) findAddress(ctx context.Context, m fanout.Machine) (order.Address, error) {
+func (c *Client) findAddress(ctx context.Context, m lookup.Machine) (order.Address, error) {
 	if m.LeftOut != nil {
 		return order.Address{}, m.LeftOut
 	}
@@ -81,7 +81,7 @@ func (c *Client) findAddress(ctx context.Context, m fanout.Machine) (order.Addre
 
 // fetchAddress asks the agent for its address, and stores the answer. The connection verifies the machine against its
 // SSH account, host key and machine record (R5). After a failure, it returns "known" unchanged.
-func (c *Client) fetchAddress(ctx context.Context, m fanout.Machine, known operator.Address) (operator.Address, error) {
+func (c *Client) fetchAddress(ctx context.Context, m lookup.Machine, known operator.Address) (operator.Address, error) {
 	ctx, cancel := context.WithTimeout(ctx, fetchWithin)
 	defer cancel()
 	id, err := c.Agents.Identity(ctx, m)
@@ -93,7 +93,7 @@ func (c *Client) fetchAddress(ctx context.Context, m fanout.Machine, known opera
 
 // unlessUnknown adds the hint to pull for a machine that the team's directory lacks. A colleague's new machine that has not
 // checked yet looks like an old one.
-func (c *Client) unlessUnknown(m fanout.Machine, tooOld *fault.Error) *fault.Error {
+func (c *Client) unlessUnknown(m lookup.Machine, tooOld *fault.Error) *fault.Error {
 	if entry, _ := c.Plane.TeamEntry(m.ID); entry.ID != "" {
 		return tooOld
 	}

@@ -10,7 +10,7 @@ import (
 	"fleet.example/fleet/core/protocol/join"
 	"fleet.example/fleet/core/protocol/order"
 	"fleet.example/fleet/core/protocol/wire"
-	"fleet.example/fleet/core/workstation/fanout"
+	"fleet.example/fleet/core/workstation/lookup"
 	"fleet.example/fleet/core/workstation/operator"
 	"fleet.example/fleet/core/workstation/view"
 )
@@ -19,7 +19,7 @@ const codeNotJoined = "not_joined"
 
 // OpenAdmitted stores the address of a machine that was admitted in advance, if the machine has joined.
 func (f *Finder) OpenAdmitted(ctx context.Context, machine string) error {
-	m := fanout.Machine{ID: machine}
+	m := lookup.Machine{ID: machine}
 	known, err := f.Plane.Address(m.ID)
 	if err == nil && known.Value == "" {
 		_, err = f.openAdmitted(ctx, m, known)
@@ -36,7 +36,7 @@ func (f *Finder) OpenAdmitted(ctx context.Context, machine string) error {
 // openAdmitted gets the sealed address of a machine that this computer or its team admitted in advance, opens it and
 // stores it. Until a team's machine has joined, it returns the one-time address without storing it. For other machines,
 // and if the plane has no sealed address, it returns "known" unchanged.
-func (f *Finder) openAdmitted(ctx context.Context, m fanout.Machine, known operator.Address) (operator.Address, error) {
+func (f *Finder) openAdmitted(ctx context.Context, m lookup.Machine, known operator.Address) (operator.Address, error) {
 	kept, err := f.Plane.Admission(m.ID)
 	if err != nil {
 		return known, err

@@ -13,7 +13,7 @@ import (
 	"fleet.example/fleet/core/protocol/teamlist"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/text/printable"
-	"fleet.example/fleet/core/workstation/fanout"
+	"fleet.example/fleet/core/workstation/lookup"
 	"fleet.example/fleet/core/workstation/operator"
 )
 
@@ -57,7 +57,7 @@ type signerRights struct {
 	outside []string        // the names of the machines on which the key does not count
 }
 
-func (m *TeamRecords) readRights(p *operator.Plane, of *teamRecord, machines []fanout.Machine) (signerRights, error) {
+func (m *TeamRecords) readRights(p *operator.Plane, of *teamRecord, machines []lookup.Machine) (signerRights, error) {
 	rights := signerRights{inTeam: map[string]bool{}}
 	if _, key := m.team.Holder(of.key); key != nil {
 		signer, err := teamlist.ParseKey(key.Line)

@@ -6,7 +6,7 @@ import (
 
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/protocol/wire"
-	"fleet.example/fleet/core/workstation/fanout"
+	"fleet.example/fleet/core/workstation/lookup"
 )
 
 func TestWhatRetryRepeatsForAnotherKey(t *testing.T) { // R52
@@ -36,7 +36,7 @@ func TestWhatRetryRepeatsForAnotherKey(t *testing.T) { // R52
 		"files without a right": {limited(false, later), withFiles, ""},
 		"files":                 {limited(true, later), withFiles, "deploy.sh with guarded files"},
 	} {
-		job := &Job{Work: Work{Argv: []wire.Exact{"any.sh"}, Script: script}, Machines: []fanout.Machine{{ID: "box"}}}
+		job := &Job{Work: Work{Argv: []wire.Exact{"any.sh"}, Script: script}, Machines: []lookup.Machine{{ID: "box"}}}
 		if c.change != nil {
 			c.change(job)
 		}

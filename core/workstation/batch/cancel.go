@@ -8,7 +8,7 @@ import (
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/fault/remedy"
 	"fleet.example/fleet/core/protocol/wire"
-	"fleet.example/fleet/core/workstation/fanout"
+	"fleet.example/fleet/core/workstation/lookup"
 	"fleet.example/fleet/core/workstation/view"
 )
 
@@ -40,7 +40,7 @@ func NewCancellation(before, after *Found) *Cancellation {
 
 // SendStops sends a stop for each claimed order, and updates the cancellation. It returns the machines that have a stop and
 // are not silent.
-func (c *Client) SendStops(ctx context.Context, of *Cancellation) (stopping []fanout.Machine, err error) {
+func (c *Client) SendStops(ctx context.Context, of *Cancellation) (stopping []lookup.Machine, err error) {
 	machines, err := c.Machines(of.Claimed)
 	if err != nil {
 		return nil, err
@@ -116,7 +116,7 @@ func (f *Finder) CancelWaiting(ctx context.Context, found *Found) error {
 		return err
 	}
 	var group errgroup.Group
-	group.SetLimit(fanout.DefaultParallel)
+	group.SetLimit(parallelRequests)
 	for _, o := range found.Orders {
 		if o.State != wire.OrderWaiting {
 			continue

@@ -7,7 +7,7 @@ import (
 	"fleet.example/fleet/core/depot"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/text/nameset"
-	"fleet.example/fleet/core/workstation/fanout"
+	"fleet.example/fleet/core/workstation/lookup"
 	"fleet.example/fleet/core/workstation/operator"
 	"fleet.example/fleet/core/workstation/view"
 )
@@ -25,7 +25,7 @@ type Printer interface {
 
 // Agents reaches the agents of linked machines. Its method is safe for concurrent use.
 type Agents interface {
-	Identity(ctx context.Context, m fanout.Machine) (*wire.Identity, error)
+	Identity(ctx context.Context, m lookup.Machine) (*wire.Identity, error)
 }
 
 // Client submits, retries and cancels the batches of one command. It closes nothing that it is given, and is not safe for
@@ -94,3 +94,6 @@ func (c *Client) Send(ctx context.Context, plan *Plan) ([]Member, error) {
 func (a *Addressee) member() Member {
 	return Member{Machine: a.Machine, Order: a.Order, Err: a.Err, NoUpload: !a.Uploads(), Earlier: a.Known && a.Order.StartedAt != nil}
 }
+
+// parallelRequests is how many requests to machines or to the depot run at once.
+const parallelRequests = 16

@@ -20,7 +20,7 @@ import (
 	"fleet.example/fleet/core/text/nameset"
 	"fleet.example/fleet/core/text/naming"
 	"fleet.example/fleet/core/text/printable"
-	"fleet.example/fleet/core/workstation/fanout"
+	"fleet.example/fleet/core/workstation/lookup"
 	"fleet.example/fleet/core/workstation/operator"
 	"fleet.example/fleet/core/workstation/view"
 )
@@ -200,7 +200,7 @@ func noteWithheld(progress Printer, addressees []*Addressee) {
 }
 
 // ReceiverOf returns an error if a machine must get no entry, because somebody else could be in its place.
-func ReceiverOf(p *operator.Plane, m fanout.Machine, address order.Address, withEach bool) (EachReceiver, error) {
+func ReceiverOf(p *operator.Plane, m lookup.Machine, address order.Address, withEach bool) (EachReceiver, error) {
 	to := EachReceiver{Address: address}
 	var err error
 	if to.Name, err = knownName(p, m); err != nil {
@@ -224,7 +224,7 @@ func ReceiverOf(p *operator.Plane, m fanout.Machine, address order.Address, with
 }
 
 // knownName returns the name that chooses a machine's entry.
-func knownName(p *operator.Plane, m fanout.Machine) (string, error) {
+func knownName(p *operator.Plane, m lookup.Machine) (string, error) {
 	known, err := p.Address(m.ID)
 	if err != nil {
 		return "", err

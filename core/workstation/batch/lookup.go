@@ -12,7 +12,7 @@ import (
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/text/nameset"
 	"fleet.example/fleet/core/text/printable"
-	"fleet.example/fleet/core/workstation/fanout"
+	"fleet.example/fleet/core/workstation/lookup"
 	"fleet.example/fleet/core/workstation/operator"
 	"fleet.example/fleet/core/workstation/view"
 )
@@ -27,7 +27,7 @@ type Reference struct{ Machine, Person, Id string }
 func ParseReference(word string) (Reference, error) {
 	ref := Reference{Id: word}
 	if machine, rest, named := strings.Cut(ref.Id, "/"); named {
-		if err := fanout.CheckWord(machine); err != nil {
+		if err := lookup.CheckWord(machine); err != nil {
 			return ref, err
 		}
 		ref.Machine = machine
@@ -116,12 +116,12 @@ func (f *Finder) Find(ctx context.Context, word string) (*Found, error) {
 }
 
 // Machines returns the machine of each order, with its link.
-func (f *Finder) Machines(orders []wire.OrderRecord) ([]fanout.Machine, error) {
+func (f *Finder) Machines(orders []wire.OrderRecord) ([]lookup.Machine, error) {
 	machines := make([]wire.MachinePlace, len(orders))
 	for i, o := range orders {
 		machines[i] = wire.MachinePlace{Name: o.MachineName, ID: o.Machine}
 	}
-	return fanout.WithLinks(f.Plane, machines)
+	return lookup.WithLinks(f.Plane, machines)
 }
 
 // onAllMachines returns the batch that a reference names with its current orders, or else the orders with that ID.

@@ -7,7 +7,7 @@ import (
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/fault/remedy"
 	"fleet.example/fleet/core/protocol/wire"
-	"fleet.example/fleet/core/workstation/fanout"
+	"fleet.example/fleet/core/workstation/lookup"
 	"fleet.example/fleet/core/workstation/operator"
 )
 
@@ -23,16 +23,16 @@ func OrderMachine(ctx context.Context, p *operator.Plane, client *planeclient.Cl
 
 // machineForOrders resolves a MACHINE argument at the plane. A token that has only the scope "order" cannot look up
 // machines. With such a token, the argument must be an exact name or ID that this computer knows.
-func machineForOrders(ctx context.Context, p *operator.Plane, client *planeclient.Client, word string) (fanout.Machine, error) {
+func machineForOrders(ctx context.Context, p *operator.Plane, client *planeclient.Client, word string) (lookup.Machine, error) {
 	l, addressed, local := p.FindAddressed(word)
 	// If this computer knows the name, require an exact match, so that the plane cannot treat the name as a prefix of
 	// another machine's name (R37).
-	m, err := fanout.AtPlane(ctx, client, word, addressed || local != nil)
+	m, err := lookup.AtPlane(ctx, client, word, addressed || local != nil)
 	if err == nil {
-		return fanout.Machine{ID: m.ID, Name: m.Name}, fanout.CheckPlaneName(ctx, p, client, word, m)
+		return lookup.Machine{ID: m.ID, Name: m.Name}, lookup.CheckPlaneName(ctx, p, client, word, m)
 	}
 	if fault.Of(err).Code != wire.CodeForbidden {
-		return fanout.Machine{ID: m.ID, Name: m.Name}, err
+		return lookup.Machine{ID: m.ID, Name: m.Name}, err
 	}
 	if !addressed && local == nil {
 		l, addressed, local = p.FindLink(word, true)
@@ -40,22 +40,22 @@ func machineForOrders(ctx context.Context, p *operator.Plane, client *planeclien
 	if !addressed && local == nil {
 		local = fault.Of(err).WithSteps(remedy.Fix("a token needs --scope read to look up machines; without that scope, use the exact name of a machine that is linked or was recorded with fleet host audience"))
 	}
-	return fanout.Machine{ID: l.Machine, Name: l.Name}, local
+	return lookup.Machine{ID: l.Machine, Name: l.Name}, local
 }
 
 // FindMachine returns the machine that an argument names. Names come from the plane, so a compromised plane could
 // reassign a name to another machine. FindMachine therefore returns an error if this computer knows the machine by
 // another name.
-func (f *Finder) FindMachine(ctx context.Context, word string) (fanout.Machine, error) {
+func (f *Finder) FindMachine(ctx context.Context, word string) (lookup.Machine, error) {
 	l, found, err := f.Plane.FindLink(word, true)
 	if err != nil {
-		return fanout.Machine{}, err
+		return lookup.Machine{}, err
 	}
 	if found {
 		if word != l.Machine {
-			err = fanout.CheckLinkName(ctx, f.Plane, f.Client, l)
+			err = lookup.CheckLinkName(ctx, f.Plane, f.Client, l)
 		}
-		return fanout.Machine{ID: l.Machine, Name: l.Name, Link: &l}, err
+		return lookup.Machine{ID: l.Machine, Name: l.Name, Link: &l}, err
 	}
 	m, err := machineForOrders(ctx, f.Plane, f.Client, word)
 	if err != nil {

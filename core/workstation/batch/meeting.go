@@ -15,7 +15,7 @@ import (
 	"fleet.example/fleet/core/fault/remedy"
 	"fleet.example/fleet/core/fault/tooold"
 	"fleet.example/fleet/core/protocol/wire"
-	"fleet.example/fleet/core/workstation/fanout"
+	"fleet.example/fleet/core/workstation/lookup"
 	"fleet.example/fleet/core/workstation/operator"
 )
 
@@ -30,7 +30,7 @@ type Invitation struct {
 
 // Invite asks the machines to come to a built-in depot, with one signature for the depot and one for all orders. It returns
 // one result for each machine. It keeps no Submission, because a meeting cannot be retried.
-func (c *Client) Invite(ctx context.Context, builtIn depot.Location, machines []fanout.Machine) ([]Invitation, error) {
+func (c *Client) Invite(ctx context.Context, builtIn depot.Location, machines []lookup.Machine) ([]Invitation, error) {
 	id := wire.NewOrderID()
 	job := &Job{FirstOrder: id, Work: Work{Argv: []wire.Exact{wire.MeetingVerb}, Repair: true, Life: meetingOrderLife}}
 	plan := &Plan{by: c, request: Request{Batch: id, About: &wire.BatchAbout{Kind: wire.KindMeeting}}}
@@ -58,8 +58,8 @@ func (c *Client) Invite(ctx context.Context, builtIn depot.Location, machines []
 }
 
 // ableToMeet returns an addressee for each machine, with its address or with the reason why it cannot come.
-func (p *Plan) ableToMeet(ctx context.Context, job *Job, machines []fanout.Machine) ([]*Addressee, error) {
-	older, err := p.by.Client.OlderAgents(ctx, fanout.IDs(machines))
+func (p *Plan) ableToMeet(ctx context.Context, job *Job, machines []lookup.Machine) ([]*Addressee, error) {
+	older, err := p.by.Client.OlderAgents(ctx, lookup.IDs(machines))
 	if older.PlaneWithoutMeetings || err != nil && fault.Of(err).Code == planeclient.CodeNoBatches {
 		return nil, tooold.Plane("for meetings")
 	}

@@ -4,13 +4,13 @@ import (
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/fault/remedy"
 	"fleet.example/fleet/core/protocol/wire"
-	"fleet.example/fleet/core/workstation/fanout"
+	"fleet.example/fleet/core/workstation/lookup"
 	"fleet.example/fleet/core/workstation/view"
 )
 
 // Member is a machine of a batch.
 type Member struct {
-	fanout.Machine
+	lookup.Machine
 	Order wire.OrderRecord
 	// Err says why the machine has no order that can run. Order is then ignored, except in JSON.
 	Err error

@@ -7,7 +7,7 @@ import (
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/fault/tooold"
 	"fleet.example/fleet/core/protocol/wire"
-	"fleet.example/fleet/core/workstation/fanout"
+	"fleet.example/fleet/core/workstation/lookup"
 )
 
 func TestWhatOlderProgramsGet(t *testing.T) {
@@ -40,7 +40,7 @@ func TestWhatOlderProgramsGet(t *testing.T) {
 		"feature that is not used": {job: Job{Work: script}, older: noReleases, want: "script"},
 	} {
 		c.job.Work.Argv = []wire.Exact{"up.sh"}
-		a := &Addressee{Machine: fanout.Machine{ID: "box"}, job: &c.job}
+		a := &Addressee{Machine: lookup.Machine{ID: "box"}, job: &c.job}
 		plan := Plan{Addressees: []*Addressee{a}}
 		err := plan.markOlder(c.older, c.olderPlane)
 		if err == nil {

@@ -12,7 +12,7 @@ import (
 	"fleet.example/fleet/core/protocol/order"
 	"fleet.example/fleet/core/protocol/teamlist"
 	"fleet.example/fleet/core/protocol/wire"
-	"fleet.example/fleet/core/workstation/fanout"
+	"fleet.example/fleet/core/workstation/lookup"
 	"fleet.example/fleet/core/workstation/view"
 )
 
@@ -38,7 +38,7 @@ type Job struct {
 	FirstOrder string // see Submission
 	Work       Work
 	Values     Values
-	Machines   []fanout.Machine
+	Machines   []lookup.Machine
 	// Author is the fingerprint of the key that wrote the work. It can be empty if that key signs the orders.
 	Author string
 	// RollsBack means that the result must not teach the signing key, because the next agent may sign nothing.
@@ -66,7 +66,7 @@ func (j *Job) Attach(files LocalFiles) {
 
 // Addressee is the state of one machine of a request.
 type Addressee struct {
-	fanout.Machine
+	lookup.Machine
 	// Order is the plane's record. Its ID is empty unless the plane has the order.
 	Order wire.OrderRecord
 	// Known means that the plane had the order already.

@@ -11,7 +11,7 @@ import (
 	"fleet.example/fleet/core/fault/tooold"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/text/nameset"
-	"fleet.example/fleet/core/workstation/fanout"
+	"fleet.example/fleet/core/workstation/lookup"
 	"fleet.example/fleet/core/workstation/view"
 )
 
@@ -179,17 +179,17 @@ func (c *Client) repeatJob(from *source, machines []wire.MachinePlace, opts Retr
 	if err := opts.Window.Apply(&job.Work, now); err != nil {
 		return job, err
 	}
-	job.Machines, err = fanout.WithLinks(c.Plane, machines)
+	job.Machines, err = lookup.WithLinks(c.Plane, machines)
 	if err != nil || from.Filter == nil {
 		return job, err
 	}
-	var newcomers []*fanout.Machine
+	var newcomers []*lookup.Machine
 	for i, m := range job.Machines {
 		if !from.ordered[m.ID] {
 			newcomers = append(newcomers, &job.Machines[i])
 		}
 	}
-	err = fanout.LeaveOutUnmatched(c.Plane, from.Filter.Selector, newcomers)
+	err = lookup.LeaveOutUnmatched(c.Plane, from.Filter.Selector, newcomers)
 	return job, err
 }
 

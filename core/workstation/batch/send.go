@@ -9,7 +9,6 @@ import (
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/fault/remedy"
 	"fleet.example/fleet/core/protocol/wire"
-	"fleet.example/fleet/core/workstation/fanout"
 )
 
 // seal encrypts the signed order for its machine.
@@ -102,7 +101,7 @@ func (p *Plan) sendPart(ctx context.Context, next part, size int) error {
 // sendOneByOne submits the orders to a plane that does not know batches.
 func (p *Plan) sendOneByOne(ctx context.Context, addressees []*Addressee) {
 	var group errgroup.Group
-	group.SetLimit(fanout.DefaultParallel)
+	group.SetLimit(parallelRequests)
 	for _, a := range addressees {
 		group.Go(func() error {
 			sealed, err := a.seal()

@@ -8,13 +8,13 @@ import (
 	"fleet.example/fleet/core/fault/remedy"
 	"fleet.example/fleet/core/fault/tooold"
 	"fleet.example/fleet/core/protocol/wire"
-	"fleet.example/fleet/core/workstation/fanout"
+	"fleet.example/fleet/core/workstation/lookup"
 )
 
 // stopOrders asks the machines to end orders that they have claimed, with one signature. Element i of machines belongs to
 // order i. It returns one addressee for each order, with the plane's record or with the reason why no stop was sent. An
 // older agent or a missing address does not keep the other orders from being stopped.
-func (c *Client) stopOrders(ctx context.Context, machines []fanout.Machine, orders []wire.OrderRecord) ([]*Addressee, error) {
+func (c *Client) stopOrders(ctx context.Context, machines []lookup.Machine, orders []wire.OrderRecord) ([]*Addressee, error) {
 	addressees := make([]*Addressee, len(orders))
 	for i, o := range orders {
 		addressees[i] = &Addressee{Machine: machines[i], Order: o}

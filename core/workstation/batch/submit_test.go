@@ -23,7 +23,7 @@ import (
 	"fleet.example/fleet/core/protocol/order"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/secret"
-	"fleet.example/fleet/core/workstation/fanout"
+	"fleet.example/fleet/core/workstation/lookup"
 	"fleet.example/fleet/core/workstation/operator"
 )
 
@@ -57,7 +57,7 @@ type bench struct {
 	*Client
 	key        securityKey
 	machineKey *order.Key
-	machines   []fanout.Machine
+	machines   []lookup.Machine
 	notes      notes
 
 	older    []string
@@ -84,7 +84,7 @@ func newBench(t *testing.T, machines int) *bench {
 	b.Client = &Client{Finder: NewFinder(plane, client, &b.notes), Key: &b.key}
 	address := order.Address{Audience: strings.Repeat("a1", 32), Recipient: key.Recipient()}
 	for i := range machines {
-		m := fanout.Machine{ID: wire.NewMachineID(), Name: fmt.Sprint("box", i)}
+		m := lookup.Machine{ID: wire.NewMachineID(), Name: fmt.Sprint("box", i)}
 		b.machines = append(b.machines, m)
 		if err := plane.KeepAddress(m.ID, operator.Address{Value: address.String()}); err != nil {
 			t.Fatal(err)

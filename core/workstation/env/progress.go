@@ -15,6 +15,7 @@ import (
 	"fleet.example/fleet/core/install"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/ssh/hostkey"
+	"fleet.example/fleet/core/text/printable"
 	"fleet.example/fleet/core/workstation/operator"
 )
 
@@ -73,7 +74,7 @@ func (p *progress) notice(format string, args ...any) {
 	if p.quiet || !p.terminal {
 		return
 	}
-	text := command.Fit(command.Sprintf(format, args...), maxText)
+	text := printable.Fit(command.Sprintf(format, args...), maxText)
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if p.text != nil {

@@ -10,6 +10,7 @@ import (
 
 	"fleet.example/fleet/core/client/planeclient"
 	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/workstation/lookup"
 )
 
 func TestManyNamesNeedOneRequest(t *testing.T) {
@@ -32,9 +33,9 @@ func TestManyNamesNeedOneRequest(t *testing.T) {
 	}
 	defer client.Close()
 	words := []string{"web", "db", "mail"}
-	ctx := withBatch(t.Context(), words)
+	ctx := lookup.WithBatch(t.Context(), words)
 	for _, word := range words {
-		if m, err := AtPlane(ctx, client, word, true); err != nil || m.Name != word || requests.Load() != 1 {
+		if m, err := lookup.AtPlane(ctx, client, word, true); err != nil || m.Name != word || requests.Load() != 1 {
 			t.Errorf("%s: got %q after %d requests: %v", word, m.Name, requests.Load(), err)
 		}
 	}

@@ -12,17 +12,18 @@ import (
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/text/nameset"
 	"fleet.example/fleet/core/text/printable"
+	"fleet.example/fleet/core/workstation/lookup"
 )
 
 // Failure is why a command failed on one machine.
 type Failure struct {
-	Machine
+	lookup.Machine
 	Label         string // how the command names the machine
 	Message, Hint string
 }
 
 // FailureOf returns the failure of a machine that goes by its name.
-func FailureOf(m Machine, err error) Failure {
+func FailureOf(m lookup.Machine, err error) Failure {
 	f := fault.Of(err)
 	return Failure{Machine: m, Label: m.Label(), Message: f.Msg, Hint: f.Hint}
 }

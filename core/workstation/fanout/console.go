@@ -6,6 +6,7 @@ import (
 	"sync"
 
 	"fleet.example/fleet/core/command"
+	"fleet.example/fleet/core/text/printable"
 )
 
 // console serializes the writes to standard output and standard error, and keeps a live count below them. It is safe
@@ -67,7 +68,7 @@ func (c *console) SetCount(text string) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if c.live {
-		c.draw(command.Fit(text, max(command.TerminalWidth(c.call.Stderr)-1, 20))) // a wrapped line could not be erased
+		c.draw(printable.Fit(text, max(command.TerminalWidth(c.call.Stderr)-1, 20))) // a wrapped line could not be erased
 	}
 }
 

@@ -7,20 +7,14 @@ import (
 
 	"fleet.example/fleet/core/client/planeclient"
 	"fleet.example/fleet/core/command"
-	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/workstation/lookup"
 	"fleet.example/fleet/core/workstation/operator"
 )
 
-// A link keeps the name that its machine had, so that a plane cannot lead a command elsewhere. After somebody else has
-// renamed machines, a name can therefore mean one machine in a link and another one at the plane.
-//
-// Invariant: fleet uses no name that it knows to be disputed. A command that talks to the plane compares the two, and
-// records a dispute. A command that needs only SSH asks the plane only about a recorded dispute. An ID always works.
-
 // Undisputed is like AtPlane with abbreviations, but refuses a name that a link uses for another machine.
 func Undisputed(ctx context.Context, c *command.Call, client *planeclient.Client, word string) (wire.Machine, error) {
-	m, err := AtPlane(ctx, client, word, false)
+	m, err := lookup.AtPlane(ctx, client, word, false)
 	if err != nil || m.Name != word {
 		return m, err
 	}
@@ -28,53 +22,7 @@ func Undisputed(ctx context.Context, c *command.Call, client *planeclient.Client
 	if err != nil {
 		return m, err
 	}
-	return m, CheckPlaneName(ctx, p, client, word, m)
-}
-
-// CheckPlaneName returns an error if the plane has found m by its name, and a link uses that name for another machine.
-func CheckPlaneName(ctx context.Context, p *operator.Plane, client *planeclient.Client, word string, m wire.Machine) error {
-	if m.Name != word {
-		return nil
-	}
-	l, found, _ := p.FindLink(word, true) // unreadable links lead no command anywhere
-	if !found {
-		return nil
-	}
-	return compare(ctx, p, client, l, m.ID)
-}
-
-// CheckLinkName returns an error if the plane uses a link's name for another machine. If the plane does not say, a
-// recorded dispute counts.
-func CheckLinkName(ctx context.Context, p *operator.Plane, client *planeclient.Client, l operator.Link) error {
-	m, err := AtPlane(ctx, client, l.Name, true)
-	settled := err == nil || fault.Of(err).Exit == fault.NotFound || fault.Of(err).Code == "ambiguous"
-	if err == nil {
-		if err := compare(ctx, p, client, l, m.ID); err != nil {
-			return err
-		}
-	}
-	d, recorded := recordedDispute(p, l)
-	switch {
-	case !recorded:
-		return nil
-	case settled:
-		return p.SetDisputes(ctx, map[string]operator.Dispute{l.Name: {}})
-	}
-	return disputed(p, l.Name, d)
-}
-
-// compare records a dispute and returns it as an error, unless the plane's machine with the link's name is the linked
-// one, or the linked one is deleted.
-func compare(ctx context.Context, p *operator.Plane, client *planeclient.Client, l operator.Link, atPlane string) error {
-	if atPlane == l.Machine {
-		return nil
-	}
-	if _, err := client.Machine(ctx, l.Machine); err != nil && fault.Of(err).Exit == fault.NotFound {
-		return nil
-	}
-	d := operator.Dispute{Linked: l.Machine, AtPlane: atPlane}
-	p.SetDisputes(ctx, map[string]operator.Dispute{l.Name: d}) // the command stops, even if the state is read-only
-	return disputed(p, l.Name, d)
+	return m, lookup.CheckPlaneName(ctx, p, client, word, m)
 }
 
 // checkRecorded is CheckLinkName for a command that does not need the plane.
@@ -83,43 +31,22 @@ func checkRecorded(ctx context.Context, c *command.Call, l operator.Link) error 
 	if err != nil {
 		return err
 	}
-	d, recorded := recordedDispute(p, l)
-	if !recorded {
+	dispute := lookup.CheckRecorded(p, l)
+	if dispute == nil {
 		return nil
 	}
 	_, client, err := operator.Connect(c)
 	if err != nil {
-		return disputed(p, l.Name, d)
+		return dispute
 	}
 	defer client.Close()
-	return CheckLinkName(ctx, p, client, l)
-}
-
-func recordedDispute(p *operator.Plane, l operator.Link) (operator.Dispute, bool) {
-	all, _ := p.Disputes() // a damaged file must not keep a person from the machines
-	d := all[l.Name]
-	return d, d.Linked == l.Machine
-}
-
-func disputed(p *operator.Plane, name string, d operator.Dispute) *fault.Error {
-	hint := "use the ID; to accept the plane's names, link the machines again:"
-	links, _ := p.Links()
-	for _, l := range links {
-		if l.Machine == d.Linked || l.Machine == d.AtPlane {
-			hint += "\nfleet host link " + command.Quote(append([]string{l.Machine, l.Host}, l.SSHArgs...)...)
-		}
-	}
-	if p.Team() != nil {
-		hint = "update your copy of the team's directory; if that does not help, use the ID, and give each machine its name with fleet rename"
-	}
-	return fault.New(fault.Usage, "ambiguous", "%q is ambiguous: the plane uses this name for machine %s, but this computer uses it for machine %s", name, d.AtPlane, d.Linked).
-		WithHint("%s", hint)
+	return lookup.CheckLinkName(ctx, p, client, l)
 }
 
 // NameCheck finds disputed names in a list of the plane's machines.
 type NameCheck struct {
 	plane   *operator.Plane
-	linked  map[string]string // machine IDs by the names of their links
+	linked  map[string]string // machine lookup.IDs by the names of their links
 	names   map[string]string // the names of links by machine ID
 	renamed map[string]bool   // link names whose machine has another name at the plane
 	others  map[string]string // by link name, the ID of another machine that has this name at the plane

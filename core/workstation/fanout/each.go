@@ -9,18 +9,19 @@ import (
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/workstation/lookup"
 	"fleet.example/fleet/core/workstation/operator"
 )
 
 // Done is a machine's successful result.
 type Done struct {
-	Machine
+	lookup.Machine
 	Outcome
 }
 
 // Each calls do() for each machine and prints one result line per machine. If "table" is not nil, the
 // successful results are instead passed to table() at the end.
-func (s *Selection) Each(ctx context.Context, c *command.Call, machines []Machine, do Do, table func([]Done) error) error {
+func (s *Selection) Each(ctx context.Context, c *command.Call, machines []lookup.Machine, do Do, table func([]Done) error) error {
 	if s.DryRun && !s.Spec.Previews {
 		do, table = s.wouldDo, nil
 	}
@@ -33,14 +34,14 @@ func (s *Selection) Each(ctx context.Context, c *command.Call, machines []Machin
 type selectedKey struct{}
 
 // Selected returns the list of machines for which Each has called a Do function with ctx. It is nil for a single machine.
-func Selected(ctx context.Context) []Machine {
-	machines, _ := ctx.Value(selectedKey{}).([]Machine)
+func Selected(ctx context.Context) []lookup.Machine {
+	machines, _ := ctx.Value(selectedKey{}).([]lookup.Machine)
 	return machines
 }
 
 // Over is like Each, but for hosts that may not have an agent yet. If standard output is not a terminal, the
 // output format defaults to JSON Lines.
-func (s Spec) Over(ctx context.Context, c *command.Call, pace Pace, machines []Machine, do Do) error {
+func (s Spec) Over(ctx context.Context, c *command.Call, pace Pace, machines []lookup.Machine, do Do) error {
 	if err := pace.check(false); err != nil {
 		return err
 	}
@@ -70,7 +71,7 @@ type resultDoc struct {
 }
 
 // single calls do() when the command line names exactly one machine.
-func (s *Selection) single(ctx context.Context, c *command.Call, m Machine, do Do) error {
+func (s *Selection) single(ctx context.Context, c *command.Call, m lookup.Machine, do Do) error {
 	o := Alone(c, m)
 	flush := func() error { return nil }
 	streams := s.Spec.Streams && c.JSONLines
@@ -125,7 +126,7 @@ func (s *Selection) resultOf(what Outcome, err error) Result {
 }
 
 // each is Each for a list of machines.
-func (s *Selection) each(ctx context.Context, c *command.Call, machines []Machine, do Do, table func([]Done) error) error {
+func (s *Selection) each(ctx context.Context, c *command.Call, machines []lookup.Machine, do Do, table func([]Done) error) error {
 	layout := Layout{Prefixed: true, Group: s.Group, Streams: s.Spec.Streams && (!c.JSON || s.Spec.Ends), Live: !s.Spec.Streams || s.Spec.Ends, Successes: AsSorted}
 	switch {
 	case table != nil:

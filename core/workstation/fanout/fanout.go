@@ -30,9 +30,8 @@ import (
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/protocol/wire"
-	"fleet.example/fleet/core/text/printable"
+	"fleet.example/fleet/core/workstation/lookup"
 	"fleet.example/fleet/core/workstation/operator"
-	"fleet.example/fleet/core/workstation/view"
 )
 
 // DefaultParallel is the default value for --parallel.
@@ -75,30 +74,10 @@ type Spec struct {
 	FailureExit int
 }
 
-// Machine is one of the machines on which a command runs.
-type Machine struct {
-	ID, Name string
-	// Link holds the SSH destination. It is nil if there is no link on this computer.
-	Link *operator.Link
-	// LeftOut, if set, says why the command must do nothing on the machine. The machine counts as failed.
-	LeftOut error
-}
-
-// Label returns the machine's printable name, or its ID if it has no name.
-func (m Machine) Label() string {
-	if m.Name == "" {
-		return printable.Line(m.ID)
-	}
-	return printable.Line(m.Name)
-}
-
-// About is view.About for this machine.
-func (m Machine) About(doc any) any { return view.About(m.ID, m.Name, doc) }
-
 // One holds a command's state for a single machine. If several machines are selected, each line written
 // through the embedded Call is prefixed with the machine's name.
 type One struct {
-	Machine
+	lookup.Machine
 	*command.Call
 	// Out and Err receive the machine's output. They do not escape control characters.
 	Out, Err io.Writer
@@ -113,7 +92,7 @@ type ExitCause struct {
 }
 
 // Alone returns the per-machine state for a command that runs on only one machine.
-func Alone(c *command.Call, m Machine) *One {
+func Alone(c *command.Call, m lookup.Machine) *One {
 	return &One{Machine: m, Call: c, Out: c.Stdout.Raw(), Err: c.Stderr.Raw()}
 }
 
@@ -128,7 +107,7 @@ type Outcome struct {
 	// Changes is the "changes" field of the JSON result.
 	Changes []wire.FieldChange
 	// Machine identifies the machine if its ID only became known during the command, as in an install.
-	Machine *Machine
+	Machine *lookup.Machine
 	// Printed means that the Do function has already printed the result.
 	Printed bool
 	// Show prints the result of a single machine as text. If it is nil, fleet prints the name and Words on
@@ -160,7 +139,7 @@ var withoutSSH = map[string]string{
 }
 
 // NoDestination returns the error that command c reports when a machine has no link.
-func NoDestination(c *command.Call, m Machine) error {
+func NoDestination(c *command.Call, m lookup.Machine) error {
 	name := command.Quote(m.Label())
 	hint := "fleet host link " + name + " HOST"
 	if p, err := operator.KnownPlane(c); err == nil && p.AwaitsConfirmation(m.ID) {
@@ -210,12 +189,4 @@ func InWords(o *One, words string) Outcome {
 		_, err := c.Stdout.Printf("%s  %s\n", o.Label(), words)
 		return err
 	}}
-}
-
-func IDs(machines []Machine) []string {
-	ids := make([]string, len(machines))
-	for i, m := range machines {
-		ids[i] = m.ID
-	}
-	return ids
 }

@@ -2,48 +2,29 @@ package fanout
 
 import (
 	"context"
-	"fmt"
-	"strings"
 
-	"fleet.example/fleet/core/client/planeclient"
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/text/printable"
+	"fleet.example/fleet/core/workstation/lookup"
 	"fleet.example/fleet/core/workstation/operator"
 )
 
 // Find resolves a MACHINE argument to a machine.
-type Find func(ctx context.Context, c *command.Call, word string) (Machine, error)
-
-// WithLinks returns the machines together with the links that this computer has for them.
-func WithLinks(p *operator.Plane, rows []wire.MachinePlace) ([]Machine, error) {
-	links, err := p.Links()
-	if err != nil {
-		return nil, err
-	}
-	by := make(map[string]*operator.Link, len(links))
-	for i := range links {
-		by[links[i].Machine] = &links[i]
-	}
-	out := make([]Machine, len(rows))
-	for i, m := range rows {
-		out[i] = Machine{ID: m.ID, Name: m.Name, Link: by[m.ID]}
-	}
-	return out, nil
-}
+type Find func(ctx context.Context, c *command.Call, word string) (lookup.Machine, error)
 
 // Linked resolves a MACHINE argument, first in the local links and then at the plane. An exact match in either place
 // has priority over a prefix match. If the plane does not answer, Linked refuses a prefix match, because the argument
 // may be the full name of another machine that only the plane knows.
-func Linked(ctx context.Context, c *command.Call, word string) (Machine, error) {
+func Linked(ctx context.Context, c *command.Call, word string) (lookup.Machine, error) {
 	p, err := operator.PlaneWithLink(c, word)
 	if err != nil {
-		return Machine{}, err
+		return lookup.Machine{}, err
 	}
 	l, found, err := p.FindLink(word, true)
 	if err != nil {
-		return Machine{}, err
+		return lookup.Machine{}, err
 	}
 	if found && l.Machine != word {
 		return ofLink(l), checkRecorded(ctx, c, l)
@@ -56,27 +37,27 @@ func Linked(ctx context.Context, c *command.Call, word string) (Machine, error) 
 	_, client, err := operator.Connect(c)
 	if err != nil {
 		if begins {
-			return Machine{}, unsure(word, l, several, err)
+			return lookup.Machine{}, unsure(word, l, several, err)
 		}
-		return Machine{}, unlinked(word, p, err)
+		return lookup.Machine{}, unlinked(word, p, err)
 	}
 	defer client.Close()
-	m, err := AtPlane(ctx, client, word, begins)
+	m, err := lookup.AtPlane(ctx, client, word, begins)
 	switch f := fault.Of(err); {
 	case err == nil:
 		return withLink(p, m), nil
 	case ctx.Err() != nil:
-		return Machine{}, ctx.Err()
+		return lookup.Machine{}, ctx.Err()
 	case several != nil && f.Exit == fault.NotFound:
-		return Machine{}, several
+		return lookup.Machine{}, several
 	case found && f.Exit == fault.NotFound:
 		return ofLink(l), nil
 	case begins:
-		return Machine{}, unsure(word, l, several, err)
+		return lookup.Machine{}, unsure(word, l, several, err)
 	case f.Exit == fault.NotFound || f.Exit == fault.Usage:
-		return Machine{}, err
+		return lookup.Machine{}, err
 	}
-	return Machine{}, unlinked(word, p, err)
+	return lookup.Machine{}, unlinked(word, p, err)
 }
 
 // unlinked returns the error for a name that matches no link and could not be looked up at the plane.
@@ -88,7 +69,7 @@ func unlinked(word string, p *operator.Plane, err error) error {
 	}
 	f := fault.Of(err)
 	return fault.New(fault.NotFound, "no_destination", "no SSH destination is known for %s: %s", printable.Line(word), f.Msg).
-		WithHint("%s", didYouMean(word, names, f.Hint))
+		WithHint("%s", lookup.DidYouMean(word, names, f.Hint))
 }
 
 // unsure returns the error for an abbreviated machine name that could not be checked with the plane.
@@ -101,18 +82,20 @@ func unsure(word string, l operator.Link, several, err error) error {
 		word, ofLink(l).Label(), f.Msg).WithHint("use the full name: %s", ofLink(l).Label())
 }
 
-func ofLink(l operator.Link) Machine { return Machine{ID: l.Machine, Name: l.Name, Link: &l} }
+func ofLink(l operator.Link) lookup.Machine {
+	return lookup.Machine{ID: l.Machine, Name: l.Name, Link: &l}
+}
 
 // LinkedExactly is like Linked, but for commands that cannot be undone. It requires a full name or ID. Names are
 // checked with the plane, because the locally stored name may be outdated.
-func LinkedExactly(ctx context.Context, c *command.Call, word string) (Machine, error) {
+func LinkedExactly(ctx context.Context, c *command.Call, word string) (lookup.Machine, error) {
 	p, err := operator.PlaneWithLink(c, word)
 	if err != nil {
-		return Machine{}, err
+		return lookup.Machine{}, err
 	}
 	l, found, err := p.FindLink(word, true)
 	if err != nil {
-		return Machine{}, err
+		return lookup.Machine{}, err
 	}
 	if found && l.Machine == word {
 		return ofLink(l), nil
@@ -120,87 +103,39 @@ func LinkedExactly(ctx context.Context, c *command.Call, word string) (Machine, 
 	_, client, err := operator.Connect(c)
 	if err != nil {
 		if found {
-			return Machine{}, err
+			return lookup.Machine{}, err
 		}
-		return Machine{}, unlinked(word, p, err)
+		return lookup.Machine{}, unlinked(word, p, err)
 	}
 	defer client.Close()
-	m, err := AtPlane(ctx, client, word, true)
+	m, err := lookup.AtPlane(ctx, client, word, true)
 	switch f := fault.Of(err); {
 	case found && err == nil && m.ID != l.Machine:
 		// The linked machine was renamed, and another machine has its old name.
-		return Machine{}, fault.New(fault.Usage, "ambiguous", "%q is ambiguous: the plane uses this name for machine %s, but this computer uses it for machine %s", word, m.ID, l.Machine).
+		return lookup.Machine{}, fault.New(fault.Usage, "ambiguous", "%q is ambiguous: the plane uses this name for machine %s, but this computer uses it for machine %s", word, m.ID, l.Machine).
 			WithHint("use the ID")
 	case found && (err == nil || f.Exit == fault.NotFound):
 		return ofLink(l), nil
 	case found:
-		return Machine{}, err
+		return lookup.Machine{}, err
 	case err == nil:
 		return withLink(p, m), nil
 	case ctx.Err() != nil:
-		return Machine{}, ctx.Err()
+		return lookup.Machine{}, ctx.Err()
 	case f.Code == wire.CodeNotFound:
-		return Machine{}, f.WithHint("%s\nto remove the agent of a deleted machine, run fleet uninstall ACCOUNT@HOST", f.Hint)
+		return lookup.Machine{}, f.WithHint("%s\nto remove the agent of a deleted machine, run fleet uninstall ACCOUNT@HOST", f.Hint)
 	case f.Exit == fault.NotFound || f.Exit == fault.Usage:
-		return Machine{}, err
+		return lookup.Machine{}, err
 	}
-	return Machine{}, unlinked(word, p, err)
+	return lookup.Machine{}, unlinked(word, p, err)
 }
 
 // withLink combines a machine record with the machine's link, if there is one. It uses the name from the
 // record, because the link's name may be outdated.
-func withLink(p *operator.Plane, m wire.Machine) Machine {
-	out := Machine{ID: m.ID, Name: m.Name}
+func withLink(p *operator.Plane, m wire.Machine) lookup.Machine {
+	out := lookup.Machine{ID: m.ID, Name: m.Name}
 	if l, found, _ := p.Link(m.ID); found { // the caller has read the links
 		out.Link = &l
 	}
 	return out
-}
-
-// AtPlane looks up a machine at the plane by ID or name. Unless "exact" is set, a unique prefix also matches.
-func AtPlane(ctx context.Context, p *planeclient.Client, word string, exact bool) (wire.Machine, error) {
-	if m, ok := fromBatch(ctx, p, word, exact); ok {
-		return m, nil
-	}
-	var none wire.Machine
-	if wire.IsMachineID(word) {
-		return p.Machine(ctx, word)
-	}
-	if err := CheckWord(word); err != nil {
-		return none, err
-	}
-	found, err := p.Machines(ctx, wire.MachineFilter{Match: word})
-	if err != nil {
-		return none, err
-	}
-	var fit []wire.Machine
-	for _, m := range found.Machines {
-		if m.ID == word || m.Name == word || !exact && (strings.HasPrefix(m.ID, word) || strings.HasPrefix(m.Name, word)) {
-			fit = append(fit, m)
-		}
-	}
-	switch len(fit) {
-	case 1:
-		return fit[0], nil
-	case 0:
-		err := NoMachine(word, found.Similar)
-		if len(found.Machines) > 0 {
-			err = err.WithHint("this command does not accept an abbreviated name; use the exact name or the ID")
-		}
-		return none, err
-	}
-	names := make([]string, 0, len(fit))
-	for _, m := range fit {
-		names = append(names, fmt.Sprintf("%s (%s)", printable.Line(m.Name), m.ID))
-	}
-	if found.More > 0 {
-		names = append(names, fmt.Sprintf("and %d more", found.More))
-	}
-	return none, fault.New(fault.Usage, "ambiguous", "%q matches %d machines: %s", word, len(fit)+found.More, strings.Join(names, ", "))
-}
-
-// NoMachine returns the error for a name or ID that matches no machine. "similar" holds the plane's
-// suggestions.
-func NoMachine(word string, similar []string) *fault.Error {
-	return fault.New(fault.NotFound, wire.CodeNotFound, "no machine %q", word).WithHint("%s", didYouMean(word, similar, "fleet ls lists the machines"))
 }

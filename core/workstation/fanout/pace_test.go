@@ -11,6 +11,7 @@ import (
 
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/workstation/lookup"
 	"fleet.example/fleet/core/workstation/operator"
 )
 
@@ -32,10 +33,10 @@ func TestPartOverSSHKeepsItsPace(t *testing.T) {
 		{machines: "fsssn", maxFailed: 1, tried: 1, ordered: 0, seconds: 1},
 	} {
 		synctest.Test(t, func(t *testing.T) {
-			var machines []Machine
+			var machines []lookup.Machine
 			var order []int
 			for kind := range strings.SplitSeq(c.machines, "") {
-				m := Machine{Name: kind, Link: &operator.Link{}}
+				m := lookup.Machine{Name: kind, Link: &operator.Link{}}
 				if kind == "n" {
 					m.Link = nil
 				}

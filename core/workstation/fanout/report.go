@@ -11,6 +11,7 @@ import (
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/text/printable"
+	"fleet.example/fleet/core/workstation/lookup"
 )
 
 // Layout says how a Report prints.
@@ -54,7 +55,7 @@ type Result struct {
 }
 
 // documentOf returns the JSON form of a result.
-func documentOf(m Machine, res Result) wire.Result {
+func documentOf(m lookup.Machine, res Result) wire.Result {
 	doc := wire.Result{Machine: m.ID, Name: m.Name, Exit: res.Exit, Status: res.Status, Changes: res.Changes}
 	doc.MachineRef = wire.RefTo(m.ID, m.Name)
 	doc.Document = m.About(res.Document)
@@ -89,7 +90,7 @@ type Report struct {
 
 // row is what a Report knows about one machine.
 type row struct {
-	machine Machine
+	machine lookup.Machine
 	ended   bool
 	outcome Outcome
 	result  wire.Result
@@ -100,7 +101,7 @@ type row struct {
 const widest = 28
 
 // NewReport returns a report about these machines, in this sequence.
-func NewReport(c *command.Call, machines []Machine, layout Layout) *Report {
+func NewReport(c *command.Call, machines []lookup.Machine, layout Layout) *Report {
 	live := layout.Live && command.IsTerminal(c.Stderr) && c.Getenv("TERM") != "dumb" && !c.WantsJSON()
 	r := &Report{
 		console:   &console{call: c, live: live},
@@ -121,7 +122,7 @@ func NewReport(c *command.Call, machines []Machine, layout Layout) *Report {
 }
 
 // Label returns the name of a machine, or its ID if another machine of the report has the same name.
-func (r *Report) Label(m Machine) string {
+func (r *Report) Label(m lookup.Machine) string {
 	if r.namesakes[m.Name] > 1 {
 		return printable.Line(m.ID)
 	}
@@ -244,7 +245,7 @@ func (r *Report) Add(i int, res Result) {
 	}
 }
 
-func (r *Report) failureOf(m Machine, res Result) Failure {
+func (r *Report) failureOf(m lookup.Machine, res Result) Failure {
 	failure := Failure{Machine: m, Label: r.Label(m), Message: fmt.Sprintf("exit status %d", res.Exit)}
 	if f := fault.Of(res.Err); f != nil {
 		failure.Message = f.Msg

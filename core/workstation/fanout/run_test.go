@@ -20,16 +20,17 @@ import (
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/workstation/lookup"
 	"fleet.example/fleet/core/workstation/operator"
 )
 
 var update = flag.Bool("update", false, "write the golden files anew")
 
 // machines returns n machines with names and links.
-func machines(n int) []Machine {
-	out := make([]Machine, n)
+func machines(n int) []lookup.Machine {
+	out := make([]lookup.Machine, n)
 	for i := range out {
-		out[i] = Machine{ID: fmt.Sprintf("m_%026d", i), Name: fmt.Sprintf("box-%d", i), Link: &operator.Link{}}
+		out[i] = lookup.Machine{ID: fmt.Sprintf("m_%026d", i), Name: fmt.Sprintf("box-%d", i), Link: &operator.Link{}}
 	}
 	return out
 }
@@ -37,7 +38,7 @@ func machines(n int) []Machine {
 // use describes one test run of a command: its Spec, the machines that its selector finds, and its Do function.
 type use struct {
 	spec     Spec
-	machines []Machine
+	machines []lookup.Machine
 	do       Do
 	table    func([]Done) error
 	stdout   io.Writer          // standard output of the command; nil for a buffer
@@ -97,7 +98,7 @@ func mixed(_ context.Context, o *One) (Outcome, error) {
 }
 
 func TestEveryMachineHasOneResult(t *testing.T) {
-	many := append(machines(4), Machine{ID: "m_" + strings.Repeat("z", 26), Name: strings.Repeat("long-", 12) + "end"})
+	many := append(machines(4), lookup.Machine{ID: "m_" + strings.Repeat("z", 26), Name: strings.Repeat("long-", 12) + "end"})
 	for name, line := range map[string]string{"many": "--all", "many-json": "--all --json", "many-jsonl": "--all --jsonl --parallel 1",
 		"many-dry": "--all --dry-run", "many-dry-jsonl": "--all --dry-run --jsonl"} {
 		u := &use{spec: Spec{Does: "stop", Linked: true}, machines: many, do: mixed}
@@ -318,7 +319,7 @@ func TestInvalidSelectionsAreUsageErrors(t *testing.T) {
 
 // The name comes from the plane, and people copy the command from the hint into their shell.
 func TestHintQuotesNameOfMachine(t *testing.T) {
-	m := Machine{ID: "m_a", Name: "web; reboot"}
+	m := lookup.Machine{ID: "m_a", Name: "web; reboot"}
 	if f := fault.Of(NoDestination(&command.Call{Getenv: func(string) string { return "" }}, m)); f.Hint != "fleet host link 'web; reboot' HOST" {
 		t.Error(f.Hint)
 	}

@@ -12,6 +12,7 @@ import (
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/text/nameset"
+	"fleet.example/fleet/core/workstation/lookup"
 	"fleet.example/fleet/core/workstation/operator"
 )
 
@@ -30,7 +31,7 @@ type Selection struct {
 
 	filter    wire.MachineFilter // without Names and Except
 	words     Words
-	except    []string // names, IDs and patterns
+	except    []string // names, lookup.IDs and patterns
 	all       bool
 	reachable bool
 	many      bool
@@ -156,7 +157,7 @@ func (s Spec) ParseSelector(c *command.Call, set string, argsFor func(set string
 
 // Machines returns the selected machines, each once, sorted by name and ID. It is an error if an
 // argument names no machine. A selector that matches no machine is not an error.
-func (s *Selection) Machines(ctx context.Context, c *command.Call, find Find) ([]Machine, error) {
+func (s *Selection) Machines(ctx context.Context, c *command.Call, find Find) ([]lookup.Machine, error) {
 	if err := s.words.ReadInput(c); err != nil {
 		return nil, err
 	}
@@ -164,7 +165,7 @@ func (s *Selection) Machines(ctx context.Context, c *command.Call, find Find) ([
 	if err != nil {
 		return nil, err
 	}
-	ctx = withBatch(ctx, slices.Concat(s.words.Typed, s.words.Exact))
+	ctx = lookup.WithBatch(ctx, slices.Concat(s.words.Typed, s.words.Exact))
 	var missing []string
 	for i, word := range slices.Concat(s.words.Typed, s.words.Exact) {
 		if i >= len(s.words.Typed) && slices.Contains(s.except, word) {
@@ -186,11 +187,13 @@ func (s *Selection) Machines(ctx context.Context, c *command.Call, find Find) ([
 	if len(missing) > 0 {
 		c.Notef("left out, because there is no such machine: %s", Counted(missing))
 	}
-	slices.SortStableFunc(out, func(a, b Machine) int { return cmp.Or(nameset.Compare(a.Name, b.Name), strings.Compare(a.ID, b.ID)) })
+	slices.SortStableFunc(out, func(a, b lookup.Machine) int {
+		return cmp.Or(nameset.Compare(a.Name, b.Name), strings.Compare(a.ID, b.ID))
+	})
 	// Remove duplicates. A renamed machine can be given twice: by the old name in its link and by its current
 	// name.
 	seen := map[string]bool{}
-	out = slices.DeleteFunc(out, func(m Machine) bool {
+	out = slices.DeleteFunc(out, func(m lookup.Machine) bool {
 		was := seen[m.ID]
 		seen[m.ID] = true
 		return was
@@ -219,15 +222,15 @@ func (s *Selection) adviseIgnoring(err error) error {
 }
 
 // checkExact turns the result for an abbreviation into an error.
-func checkExact(word string, m Machine, err error) error {
+func checkExact(word string, m lookup.Machine, err error) error {
 	if err == nil && m.Name != word && m.ID != word || err != nil && fault.Of(err).Code == "ambiguous" && !strings.Contains(err.Error(), word+" (") {
-		return NoMachine(word, nil)
+		return lookup.NoMachine(word, nil)
 	}
 	return err
 }
 
 // listed returns the machines that the selector and the patterns match.
-func (s *Selection) listed(ctx context.Context, c *command.Call) ([]Machine, error) {
+func (s *Selection) listed(ctx context.Context, c *command.Call) ([]lookup.Machine, error) {
 	filter := s.Filter()
 	if filter == nil {
 		return nil, nil
@@ -254,7 +257,7 @@ func (s *Selection) listed(ctx context.Context, c *command.Call) ([]Machine, err
 	if p.Team().Mode().InDepot() && slices.ContainsFunc(list, func(m wire.MachinePlace) bool { return !p.HasLink(m.ID) }) {
 		operator.FetchTeam(c) // the planes of one command share their links
 	}
-	machines, err := WithLinks(p, list)
+	machines, err := lookup.WithLinks(p, list)
 	for i := range machines {
 		machines[i].LeftOut = leftOut[machines[i].ID]
 	}
@@ -263,7 +266,7 @@ func (s *Selection) listed(ctx context.Context, c *command.Call) ([]Machine, err
 
 // withoutExceptions applies --except. A name that no machine has is an error, because the machine that the person meant
 // would be changed.
-func (s *Selection) withoutExceptions(ctx context.Context, c *command.Call, machines []Machine, find Find) ([]Machine, error) {
+func (s *Selection) withoutExceptions(ctx context.Context, c *command.Call, machines []lookup.Machine, find Find) ([]lookup.Machine, error) {
 	known := map[string]bool{}
 	for _, word := range s.words.Exact {
 		known[word] = true
@@ -282,21 +285,21 @@ func (s *Selection) withoutExceptions(ctx context.Context, c *command.Call, mach
 				return nil, fmt.Errorf("--except: %w", err)
 			}
 			except = append(except, m.ID) // its link may have an older name
-		case !slices.ContainsFunc(machines, func(m Machine) bool { return nameset.Match(word, m.Name) }):
+		case !slices.ContainsFunc(machines, func(m lookup.Machine) bool { return nameset.Match(word, m.Name) }):
 			c.Notef("warning: --except %s leaves out no machine", command.Quote(word))
 		}
 	}
 	set := planeclient.NewNameSet(except)
-	return slices.DeleteFunc(machines, func(m Machine) bool { return set.Has(m.Name, m.ID) }), nil
+	return slices.DeleteFunc(machines, func(m lookup.Machine) bool { return set.Has(m.Name, m.ID) }), nil
 }
 
 // withoutUnlinked applies --reachable.
-func (s *Selection) withoutUnlinked(c *command.Call, machines []Machine) []Machine {
+func (s *Selection) withoutUnlinked(c *command.Call, machines []lookup.Machine) []lookup.Machine {
 	if !s.reachable {
 		return machines
 	}
 	var left []string
-	machines = slices.DeleteFunc(machines, func(m Machine) bool {
+	machines = slices.DeleteFunc(machines, func(m lookup.Machine) bool {
 		if m.Link == nil {
 			left = append(left, m.Label())
 		}
@@ -314,4 +317,13 @@ func (s *Selection) withoutUnlinked(c *command.Call, machines []Machine) []Machi
 // ErrNoMatch returns the error of a command that needs at least one machine.
 func ErrNoMatch() error {
 	return fault.New(fault.NotFound, wire.CodeNotFound, "the selector matches no machine").WithHint("fleet ls lists the machines")
+}
+
+// places returns the machines that a filter selects, and by ID why some of them must be left out.
+func (s *Selection) places(ctx context.Context, p *operator.Plane, client *planeclient.Client, f wire.MachineFilter) ([]wire.MachinePlace, map[string]error, error) {
+	if s.Spec.ReadsOnly {
+		list, err := client.NamesAndIDs(ctx, f)
+		return list, nil, err
+	}
+	return lookup.CheckedPlaces(ctx, p, client, f)
 }

@@ -8,6 +8,7 @@ import (
 
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/workstation/lookup"
 )
 
 const (
@@ -118,7 +119,7 @@ func prefixed(label string) func(dst, line []byte) []byte {
 }
 
 // outputs returns a renderer that wraps each line in a wire.Output document.
-func outputs(m Machine, stream string) func(dst, line []byte) []byte {
+func outputs(m lookup.Machine, stream string) func(dst, line []byte) []byte {
 	return func(dst, line []byte) []byte {
 		o := wire.Output{Machine: m.ID, Name: m.Name, Stream: stream, MachineRef: wire.RefTo(m.ID, m.Name)}
 		if utf8.Valid(line) {

@@ -11,19 +11,8 @@ import (
 	"fleet.example/fleet/core/text/nameset"
 	"fleet.example/fleet/core/text/printable"
 	"fleet.example/fleet/core/text/textfile"
+	"fleet.example/fleet/core/workstation/lookup"
 )
-
-// CheckWord returns a usage error if the argument is not a well-formed machine name or ID.
-func CheckWord(word string) error {
-	if !wire.IsMachineID(word) && wire.CheckName(word) != nil {
-		f := fault.Usagef("%q is not a machine ID or name: %s", printable.Line(word), wire.ErrName)
-		if _, err := wire.ParseSelector(word); err == nil && word != "" {
-			return f.WithHint("to select machines by label, use -l %s (only in commands that accept several machines)", command.Quote(word))
-		}
-		return f
-	}
-	return nil
-}
 
 // fromInput is the argument that stands for the names on standard input.
 const fromInput = "-"
@@ -60,7 +49,7 @@ func ParseWords(args []string) (Words, error) {
 		case IsSet(arg):
 			err = w.add(arg)
 		default:
-			err = CheckWord(arg)
+			err = lookup.CheckWord(arg)
 			w.Typed = append(w.Typed, arg)
 		}
 		if err != nil {
@@ -73,10 +62,10 @@ func ParseWords(args []string) (Words, error) {
 func (w *Words) add(set string) error {
 	names, err := nameset.Expand(set)
 	if err != nil {
-		return fault.Usagef("cannot expand %q: %s", command.Fit(printable.Line(set), 80), err)
+		return fault.Usagef("cannot expand %q: %s", printable.Fit(printable.Line(set), 80), err)
 	}
 	for _, name := range names {
-		if err := CheckWord(strings.NewReplacer("*", "x", "?", "x").Replace(name)); err != nil {
+		if err := lookup.CheckWord(strings.NewReplacer("*", "x", "?", "x").Replace(name)); err != nil {
 			return fault.Usagef("%q is not a machine ID, a name or a pattern: %s", printable.Line(name), wire.ErrName)
 		}
 		if nameset.IsPattern(name) {

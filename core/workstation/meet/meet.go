@@ -28,6 +28,7 @@ import (
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/workstation/batch/ordering"
 	"fleet.example/fleet/core/workstation/fanout"
+	"fleet.example/fleet/core/workstation/lookup"
 	"fleet.example/fleet/core/workstation/operator"
 	"fleet.example/fleet/core/workstation/reach"
 )
@@ -67,7 +68,7 @@ type meeter struct {
 }
 
 // wantsMeeting reports whether the command meets a machine, instead of using its link.
-func wantsMeeting(ctx context.Context, c *command.Call, m fanout.Machine) bool {
+func wantsMeeting(ctx context.Context, c *command.Call, m lookup.Machine) bool {
 	if operator.MeetingOptionsOf(c).ViaDepot {
 		return true
 	}
@@ -79,15 +80,15 @@ func wantsMeeting(ctx context.Context, c *command.Call, m fanout.Machine) bool {
 }
 
 // find is a fanout.Find. It trusts the plane's names no further than an order does.
-func (m *meeter) find(ctx context.Context, c *command.Call, word string) (fanout.Machine, error) {
+func (m *meeter) find(ctx context.Context, c *command.Call, word string) (lookup.Machine, error) {
 	p, err := operator.CurrentPlane(c)
-	if err != nil || !wantsMeeting(ctx, c, fanout.Machine{}) {
+	if err != nil || !wantsMeeting(ctx, c, lookup.Machine{}) {
 		return m.links.Find(ctx, c, word)
 	}
 	if _, linked, _ := p.FindLink(word, true); !linked {
 		named := slices.DeleteFunc(p.Meetings(), func(k *operator.Meeting) bool { return k.Machine != word && k.Pass.Name != word })
 		if len(named) == 1 {
-			return fanout.Machine{ID: named[0].Machine, Name: named[0].Pass.Name}, nil
+			return lookup.Machine{ID: named[0].Machine, Name: named[0].Pass.Name}, nil
 		}
 	}
 	machine, err := m.links.Find(ctx, c, word)
@@ -120,7 +121,7 @@ func (m *meeter) openClient(c *command.Call) (err error) {
 var errNotInMux = errors.New("the mux asks for no meeting")
 
 // open implements reach.Reach.Open. At a meeting, it returns when the machine has answered.
-func (m *meeter) open(ctx context.Context, c *command.Call, machine fanout.Machine) (reach.Target, error) {
+func (m *meeter) open(ctx context.Context, c *command.Call, machine lookup.Machine) (reach.Target, error) {
 	if !wantsMeeting(ctx, c, machine) {
 		return m.openLink(ctx, c, machine)
 	}
@@ -150,7 +151,7 @@ func (m *meeter) open(ctx context.Context, c *command.Call, machine fanout.Machi
 }
 
 // requestMeeting returns a meeting with the machine. The first call asks all selected machines that have none.
-func (m *meeter) requestMeeting(ctx context.Context, c *command.Call, p *operator.Plane, machine fanout.Machine) (*operator.Meeting, error) {
+func (m *meeter) requestMeeting(ctx context.Context, c *command.Call, p *operator.Plane, machine lookup.Machine) (*operator.Meeting, error) {
 	if m.links.Behalf != nil {
 		return nil, errNotInMux
 	}
@@ -174,9 +175,9 @@ func (m *meeter) requestMeeting(ctx context.Context, c *command.Call, p *operato
 	if meeting := p.Meeting(machine.ID); meeting != nil {
 		return meeting, nil
 	}
-	machines := []fanout.Machine{machine}
+	machines := []lookup.Machine{machine}
 	if all := fanout.Selected(ctx); all != nil && !m.asked {
-		machines = slices.DeleteFunc(slices.Clone(all), func(other fanout.Machine) bool { return p.Meeting(other.ID) != nil })
+		machines = slices.DeleteFunc(slices.Clone(all), func(other lookup.Machine) bool { return p.Meeting(other.ID) != nil })
 	} else if err := m.announceWait(ctx, c, machine); err != nil {
 		return nil, err
 	}
@@ -188,7 +189,7 @@ func (m *meeter) requestMeeting(ctx context.Context, c *command.Call, p *operato
 	return nil, m.failureOf(machine)
 }
 
-func (m *meeter) failureOf(machine fanout.Machine) error {
+func (m *meeter) failureOf(machine lookup.Machine) error {
 	if err := m.failed[machine.ID]; err != nil {
 		return err
 	}
@@ -196,7 +197,7 @@ func (m *meeter) failureOf(machine fanout.Machine) error {
 }
 
 // submitInvitations submits the orders, and records a meeting or a failure for each machine. The caller holds m.mu.
-func (m *meeter) submitInvitations(ctx context.Context, p *operator.Plane, chosen depot.Location, machines []fanout.Machine) {
+func (m *meeter) submitInvitations(ctx context.Context, p *operator.Plane, chosen depot.Location, machines []lookup.Machine) {
 	results, err := m.client.Invite(ctx, chosen, machines)
 	if refusal, is := errors.AsType[*depot.Refusal](err); is && refusal.Status == http.StatusForbidden && p.HasLimitedKey() {
 		err = fault.Of(err).WithHint(operator.LimitedKeyHint)
@@ -233,7 +234,7 @@ func meetingDepot(c *command.Call) (depot.Location, error) {
 }
 
 // announceWait tells a person how long the wait is. It returns an error for a machine that is away, before anything is signed.
-func (m *meeter) announceWait(ctx context.Context, c *command.Call, machine fanout.Machine) error {
+func (m *meeter) announceWait(ctx context.Context, c *command.Call, machine lookup.Machine) error {
 	row, err := m.client.Client.Machine(ctx, machine.ID)
 	if err != nil {
 		return nil // a token may lack the scope; the order then shows the same
@@ -274,7 +275,7 @@ func withdrawOrder(ctx context.Context, p *operator.Plane, client *planeclient.C
 }
 
 // openLink is Open for a link. Its errors name the other way, if there is a depot.
-func (m *meeter) openLink(ctx context.Context, c *command.Call, machine fanout.Machine) (reach.Target, error) {
+func (m *meeter) openLink(ctx context.Context, c *command.Call, machine lookup.Machine) (reach.Target, error) {
 	t, err := m.links.Open(ctx, c, machine)
 	if err != nil {
 		return nil, suggestViaDepot(c, err)

@@ -19,7 +19,7 @@ import (
 	"fleet.example/fleet/core/system/backoff"
 	"fleet.example/fleet/core/workstation/batch"
 	"fleet.example/fleet/core/workstation/batch/follow"
-	"fleet.example/fleet/core/workstation/fanout"
+	"fleet.example/fleet/core/workstation/lookup"
 	"fleet.example/fleet/core/workstation/operator"
 	"fleet.example/fleet/core/workstation/reach"
 )
@@ -38,7 +38,7 @@ type target struct {
 	reach.Target
 	call    *command.Call
 	plane   *operator.Plane
-	machine fanout.Machine
+	machine lookup.Machine
 	meeting *operator.Meeting
 
 	stop    context.CancelFunc
@@ -52,7 +52,7 @@ func IsMeeting(t reach.Target) bool {
 }
 
 // connectAtDepot returns a target when the machine has answered at the depot.
-func (m *meeter) connectAtDepot(ctx context.Context, c *command.Call, p *operator.Plane, machine fanout.Machine, meeting *operator.Meeting) (reach.Target, error) {
+func (m *meeter) connectAtDepot(ctx context.Context, c *command.Call, p *operator.Plane, machine lookup.Machine, meeting *operator.Meeting) (reach.Target, error) {
 	key, err := p.MachineKey(machine.ID)
 	if err != nil {
 		return nil, err
@@ -214,7 +214,7 @@ func (t *target) reasonToGiveUp(o wire.OrderRecord, err error, first bool) error
 	return nil
 }
 
-func errAway(m fanout.Machine, state string) error {
+func errAway(m lookup.Machine, state string) error {
 	words := map[string]string{wire.Never: "has never checked in", wire.LifecycleStopped: "is stopped"}[state]
 	if words == "" {
 		words = "is absent"

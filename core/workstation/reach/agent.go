@@ -7,6 +7,7 @@ import (
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/ssh/sshconfig"
 	"fleet.example/fleet/core/workstation/fanout"
+	"fleet.example/fleet/core/workstation/lookup"
 )
 
 // Agent is a client for the agent of one machine. It connects at the first request. The caller must close it.
@@ -20,7 +21,7 @@ type Agent struct {
 
 // Agent opens the agent of the machine that a MACHINE argument names.
 func (via Reach) Agent(ctx context.Context, c *command.Call, word string) (*Agent, error) {
-	if err := fanout.CheckWord(word); err != nil {
+	if err := lookup.CheckWord(word); err != nil {
 		return nil, err
 	}
 	machine, err := via.Find(ctx, c, word)

@@ -8,7 +8,7 @@ import (
 	"fleet.example/fleet/core/client/agentclient"
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/protocol/wire"
-	"fleet.example/fleet/core/workstation/fanout"
+	"fleet.example/fleet/core/workstation/lookup"
 	"fleet.example/fleet/core/workstation/mux"
 	"fleet.example/fleet/core/workstation/operator"
 )
@@ -33,7 +33,7 @@ func IfConnected(ctx context.Context, c *command.Call, machine string, ask func(
 		return
 	}
 	s := &server{resolver: operator.SSHResolver, host: host}
-	t, err := s.link(ctx, c, fanout.Machine{ID: link.Machine, Name: link.Name, Link: &link})
+	t, err := s.link(ctx, c, lookup.Machine{ID: link.Machine, Name: link.Name, Link: &link})
 	if err != nil {
 		return
 	}

@@ -11,6 +11,7 @@ import (
 	"fleet.example/fleet/core/secret"
 	"fleet.example/fleet/core/ssh/sshconfig"
 	"fleet.example/fleet/core/workstation/fanout"
+	"fleet.example/fleet/core/workstation/lookup"
 	"fleet.example/fleet/core/workstation/mux"
 	"fleet.example/fleet/core/workstation/operator"
 )
@@ -89,7 +90,7 @@ func (s *server) leave() error {
 }
 
 // link returns a Target that reaches m through the SSH destination stored for it.
-func (s *server) link(ctx context.Context, c *command.Call, m fanout.Machine) (Target, error) {
+func (s *server) link(ctx context.Context, c *command.Call, m lookup.Machine) (Target, error) {
 	if m.Link == nil {
 		return nil, fanout.NoDestination(c, m)
 	}
@@ -134,7 +135,7 @@ func (s *server) link(ctx context.Context, c *command.Call, m fanout.Machine) (T
 }
 
 // meet returns a Target that reaches m at a depot.
-func (s *server) meet(ctx context.Context, c *command.Call, m fanout.Machine, pass *wire.MeetingPass) (Target, error) {
+func (s *server) meet(ctx context.Context, c *command.Call, m lookup.Machine, pass *wire.MeetingPass) (Target, error) {
 	p, err := operator.CurrentPlane(c)
 	if err != nil {
 		return nil, err
@@ -164,7 +165,7 @@ func explainRoute(c *command.Call, route *sshconfig.Chain) {
 type linked struct {
 	server   *server
 	host     Connector
-	m        fanout.Machine
+	m        lookup.Machine
 	hello    mux.Hello
 	route    *sshconfig.Chain
 	resolver sshconfig.Resolver

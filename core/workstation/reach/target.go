@@ -8,6 +8,7 @@ import (
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/workstation/fanout"
+	"fleet.example/fleet/core/workstation/lookup"
 )
 
 // Target is a machine that a command connects to. No stream to its agent is opened until the SSH account, the
@@ -28,9 +29,9 @@ type Reach struct {
 	// Find resolves a MACHINE argument.
 	Find fanout.Find
 	// Open prepares the connection to the agent of one machine.
-	Open func(ctx context.Context, c *command.Call, m fanout.Machine) (Target, error)
+	Open func(ctx context.Context, c *command.Call, m lookup.Machine) (Target, error)
 	// OpenMeeting is like Open, for a machine that waits at a depot. Package meet calls it.
-	OpenMeeting func(ctx context.Context, c *command.Call, m fanout.Machine, pass *wire.MeetingPass) (Target, error)
+	OpenMeeting func(ctx context.Context, c *command.Call, m lookup.Machine, pass *wire.MeetingPass) (Target, error)
 	// Behalf is set only when the mux runs a command for another fleet process. It represents that process.
 	Behalf Behalf
 }

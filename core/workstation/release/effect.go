@@ -7,12 +7,12 @@ import (
 	"slices"
 
 	"fleet.example/fleet/core/workstation/batch"
-	"fleet.example/fleet/core/workstation/fanout"
+	"fleet.example/fleet/core/workstation/lookup"
 )
 
 // Effect says what a publication or promotion does to the machines of a release.
 type Effect struct {
-	Machines  []fanout.Machine // those that get the version
+	Machines  []lookup.Machine // those that get the version
 	Overtakes []Group          // the pilots among them
 	Others    []Group          // the machines that do not get it
 	// Drops means that the others leave the release once the version is good. NeedsUpgrade means that nobody has asked for that.
@@ -49,7 +49,7 @@ func (r *Release) effectOn(machines []*machine, selection Selection) (e Effect) 
 	gets := map[*machine]bool{}
 	for _, m := range machines {
 		gets[m] = true
-		e.Machines = append(e.Machines, fanout.Machine{ID: m.ID, Name: m.label()})
+		e.Machines = append(e.Machines, lookup.Machine{ID: m.ID, Name: m.label()})
 	}
 	getting, others := map[*Revision][]string{}, map[*Revision][]string{}
 	for _, m := range r.machines {

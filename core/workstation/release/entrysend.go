@@ -11,7 +11,7 @@ import (
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/text/nameset"
 	"fleet.example/fleet/core/workstation/batch"
-	"fleet.example/fleet/core/workstation/fanout"
+	"fleet.example/fleet/core/workstation/lookup"
 	"fleet.example/fleet/core/workstation/view"
 )
 
@@ -141,7 +141,7 @@ func (s *sender) sealFor(ctx context.Context, source batch.EachSource, machines 
 		if err != nil {
 			continue
 		}
-		to, err := batch.ReceiverOf(p, fanout.Machine{ID: m.ID, Name: m.Name}, address, false)
+		to, err := batch.ReceiverOf(p, lookup.Machine{ID: m.ID, Name: m.Name}, address, false)
 		if err != nil {
 			continue
 		}

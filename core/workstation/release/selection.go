@@ -10,7 +10,7 @@ import (
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/text/nameset"
 	"fleet.example/fleet/core/text/printable"
-	"fleet.example/fleet/core/workstation/fanout"
+	"fleet.example/fleet/core/workstation/lookup"
 	"fleet.example/fleet/core/workstation/operator"
 )
 
@@ -131,7 +131,7 @@ func (s Selection) filter() *wire.MachineFilter {
 func (s Selection) matcher() (func(*machine) bool, error) {
 	var tests []func(*machine) bool
 	for _, part := range s.parts() {
-		match, err := fanout.MatchLabels(part.Selector)
+		match, err := lookup.MatchLabels(part.Selector)
 		if err != nil {
 			return nil, fault.Usagef("%w", err)
 		}

@@ -12,7 +12,7 @@ import (
 	"fleet.example/fleet/core/protocol/order"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/workstation/batch"
-	"fleet.example/fleet/core/workstation/fanout"
+	"fleet.example/fleet/core/workstation/lookup"
 )
 
 // Sent is a batch that a command has submitted.
@@ -49,12 +49,12 @@ func (s *sender) entriesOf(r *Release, v *Revision) *eachSet {
 	return s.sets[r][v.setID]
 }
 
-func (s *sender) withLinks(machines []*machine) ([]fanout.Machine, error) {
+func (s *sender) withLinks(machines []*machine) ([]lookup.Machine, error) {
 	named := make([]wire.MachinePlace, len(machines))
 	for i, m := range machines {
 		named[i] = wire.MachinePlace{Name: m.label(), ID: m.ID}
 	}
-	return fanout.WithLinks(s.client.Plane, named)
+	return lookup.WithLinks(s.client.Plane, named)
 }
 
 // newRequest returns the request for a delivery. It has one job.

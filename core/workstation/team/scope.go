@@ -11,7 +11,7 @@ import (
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/text/nameset"
 	"fleet.example/fleet/core/text/naming"
-	"fleet.example/fleet/core/workstation/fanout"
+	"fleet.example/fleet/core/workstation/lookup"
 	"fleet.example/fleet/core/workstation/teamdir"
 )
 
@@ -48,7 +48,7 @@ func ParseScope(flag string, values []string) (s Scope, err error) {
 
 // Choose returns the machines that match, in the order of their names. A name counts only if a person has confirmed it.
 func (s Scope) Choose(machines []teamdir.Machine) (chosen []teamdir.Machine, err error) {
-	match, err := fanout.MatchLabels(s.Selector)
+	match, err := lookup.MatchLabels(s.Selector)
 	if err != nil {
 		return nil, fault.Usagef("--on: %w", err)
 	}

@@ -10,6 +10,7 @@ import (
 	"fleet.example/fleet/core/workstation/batch"
 	"fleet.example/fleet/core/workstation/batch/ordering"
 	"fleet.example/fleet/core/workstation/fanout"
+	"fleet.example/fleet/core/workstation/lookup"
 	"fleet.example/fleet/core/workstation/operator"
 )
 
@@ -30,9 +31,9 @@ type Planned interface {
 	// Plan gets the agents as the plane knows them, by machine ID. It is called before all other methods.
 	Plan(ctx context.Context, agents map[string]wire.MachineAgent) error
 	// Preview says what a dry run would do, in words and for JSON.
-	Preview(m fanout.Machine) (string, []wire.FieldChange)
+	Preview(m lookup.Machine) (string, []wire.FieldChange)
 	// Confirm is called before the first machine is changed.
-	Confirm(ctx context.Context, machines []fanout.Machine) error
+	Confirm(ctx context.Context, machines []lookup.Machine) error
 }
 
 // Starter is a Change with a part that is not on a machine. It needs Options.On.
@@ -65,7 +66,7 @@ func (o *Options) Run(ctx context.Context, c *command.Call, sel *fanout.Selectio
 	sel.CanaryShare = o.canary
 	if o.On {
 		r := &orOrder{opts: o, call: c, sel: sel, change: change}
-		return r.run(ctx, func() ([]fanout.Machine, error) { return sel.Machines(ctx, c, r.findMachine) })
+		return r.run(ctx, func() ([]lookup.Machine, error) { return sel.Machines(ctx, c, r.findMachine) })
 	}
 	find := fanout.Linked
 	switch {
@@ -78,9 +79,9 @@ func (o *Options) Run(ctx context.Context, c *command.Call, sel *fanout.Selectio
 	if err != nil {
 		return err
 	}
-	if o.ordersUnlinked(c) && slices.ContainsFunc(machines, func(m fanout.Machine) bool { return m.Link == nil }) {
+	if o.ordersUnlinked(c) && slices.ContainsFunc(machines, func(m lookup.Machine) bool { return m.Link == nil }) {
 		r := &orOrder{opts: o, call: c, sel: sel, change: change, onlyUnlinked: true}
-		return r.run(ctx, func() ([]fanout.Machine, error) { return machines, nil })
+		return r.run(ctx, func() ([]lookup.Machine, error) { return machines, nil })
 	}
 	planned, isPlanned := change.(Planned)
 	if !isPlanned {
@@ -117,13 +118,13 @@ func WithLink(do fanout.Do) fanout.Do {
 }
 
 // planFromPlane asks the plane for the agents of the machines, and passes them to the change.
-func planFromPlane(ctx context.Context, c *command.Call, change Planned, machines []fanout.Machine) error {
+func planFromPlane(ctx context.Context, c *command.Call, change Planned, machines []lookup.Machine) error {
 	_, client, err := operator.Connect(c)
 	if err != nil {
 		return err
 	}
 	defer client.Close()
-	rows, err := client.Resolve(ctx, fanout.IDs(machines))
+	rows, err := client.Resolve(ctx, lookup.IDs(machines))
 	if err != nil {
 		return err
 	}

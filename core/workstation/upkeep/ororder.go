@@ -17,6 +17,7 @@ import (
 	"fleet.example/fleet/core/workstation/batch/follow"
 	"fleet.example/fleet/core/workstation/batch/ordering"
 	"fleet.example/fleet/core/workstation/fanout"
+	"fleet.example/fleet/core/workstation/lookup"
 	"fleet.example/fleet/core/workstation/reach"
 )
 
@@ -39,7 +40,7 @@ type orOrder struct {
 }
 
 // run calls selected() once r.client is open.
-func (r *orOrder) run(ctx context.Context, selected func() ([]fanout.Machine, error)) (err error) {
+func (r *orOrder) run(ctx context.Context, selected func() ([]lookup.Machine, error)) (err error) {
 	if err := r.opts.window.Apply(&r.window, time.Now()); err != nil {
 		return err
 	}
@@ -57,7 +58,7 @@ func (r *orOrder) run(ctx context.Context, selected func() ([]fanout.Machine, er
 	if len(machines) == 0 && !(r.sel.Spec.AllByDefault && r.sel.All()) {
 		return fanout.ErrNoMatch()
 	}
-	if r.rows, err = r.client.Client.Resolve(ctx, fanout.IDs(machines)); err != nil {
+	if r.rows, err = r.client.Client.Resolve(ctx, lookup.IDs(machines)); err != nil {
 		return err
 	}
 	planned, isPlanned := r.change.(Planned)
@@ -89,7 +90,7 @@ func (r *orOrder) run(ctx context.Context, selected func() ([]fanout.Machine, er
 	return r.carryOut(ctx, machines)
 }
 
-func (r *orOrder) findMachine(ctx context.Context, c *command.Call, word string) (fanout.Machine, error) {
+func (r *orOrder) findMachine(ctx context.Context, c *command.Call, word string) (lookup.Machine, error) {
 	m, err := r.client.FindMachine(ctx, c, word)
 	if r.sel.IgnoreMissing && fault.CodeOf(err) == "ambiguous" { // web-1 can be gone, while web-10 and web-11 exist
 		return fanout.LinkedExactly(ctx, c, word)
@@ -157,8 +158,8 @@ func (r *orOrder) wouldDo(_ context.Context, o *fanout.One) (fanout.Outcome, err
 }
 
 // carryOut uses SSH first, and then leaves one batch of orders for the other machines. One report covers both parts.
-func (r *orOrder) carryOut(ctx context.Context, machines []fanout.Machine) error {
-	slices.SortStableFunc(machines, func(a, b fanout.Machine) int { return nameset.Compare(a.Name, b.Name) })
+func (r *orOrder) carryOut(ctx context.Context, machines []lookup.Machine) error {
+	slices.SortStableFunc(machines, func(a, b lookup.Machine) int { return nameset.Compare(a.Name, b.Name) })
 	report := follow.NewReport(r.call, machines, r.sel.Many(), false)
 	unreached := r.sel.WhereReached(ctx, report, r.presentFirst(machines), r.overSSH)
 	report.Flush()
@@ -206,7 +207,7 @@ func (r *orOrder) overSSH(ctx context.Context, one *fanout.One) (fanout.Outcome,
 
 // presentFirst returns the indexes of the machines. It keeps those that are away from holding the places of the canaries
 // while SSH times out.
-func (r *orOrder) presentFirst(machines []fanout.Machine) []int {
+func (r *orOrder) presentFirst(machines []lookup.Machine) []int {
 	var present, away []int
 	for i, m := range machines {
 		if r.rows[m.ID].Presence == wire.Present {
@@ -219,7 +220,7 @@ func (r *orOrder) presentFirst(machines []fanout.Machine) []int {
 }
 
 // jobsFor returns one job for each different order of the unreached machines. It reports those that get no order.
-func (r *orOrder) jobsFor(report *fanout.Report, machines []fanout.Machine, unreached []int) (jobs []batch.Job) {
+func (r *orOrder) jobsFor(report *fanout.Report, machines []lookup.Machine, unreached []int) (jobs []batch.Job) {
 	slices.Sort(unreached)
 	for _, index := range unreached {
 		m := machines[index]

@@ -5,8 +5,8 @@ import (
 	"encoding/json"
 	"fmt"
 
-	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/text/printable"
 )
 
 // About returns a document with the fields of wire.MachineRef after its own. It is for types that also travel between
@@ -36,14 +36,16 @@ type about struct {
 // MarshalJSON implements json.Marshaler.
 func (a about) MarshalJSON() ([]byte, error) {
 	var text bytes.Buffer
-	if err := command.WriteJSON(&text, a.doc, false); err != nil {
+	encoder := json.NewEncoder(printable.Lines(&text))
+	encoder.SetEscapeHTML(false)
+	if err := encoder.Encode(a.doc); err != nil {
 		return nil, fmt.Errorf("cannot encode the document: %w", err)
 	}
-	return appendRef(bytes.TrimSpace(text.Bytes()), a.ref), nil
+	return AppendRef(bytes.TrimSpace(text.Bytes()), a.ref), nil
 }
 
-// appendRef adds the fields of ref to a JSON object that has a field already. It leaves null as it is.
-func appendRef(object []byte, ref wire.MachineRef) []byte {
+// AppendRef adds the fields of ref to a JSON object that has a field already. It leaves null as it is.
+func AppendRef(object []byte, ref wire.MachineRef) []byte {
 	open, isObject := bytes.CutSuffix(object, []byte("}"))
 	if !isObject {
 		return object

@@ -1,5 +1,4 @@
-// Package view shows tables, long lists and the states of machines as text. Everything that it prints has its control
-// characters escaped.
+// Package view puts names, numbers and the states of machines and orders into words.
 //
-// The package must not know where its data comes from.
+// The package must not print, or know where its data comes from.
 package view

@@ -6,16 +6,11 @@ import (
 	"strings"
 	"time"
 
-	"fleet.example/fleet/core/command"
-	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/text/printable"
 )
 
 // Clean makes untrusted text safe to print.
 func Clean(s string) string { return printable.Line(s) }
-
-// Fit escapes control characters in s and shortens the result to n characters.
-func Fit(s string, n int) string { return command.Fit(s, n) }
 
 // Age formats a number of seconds as a short age, such as 3m. It returns "-" for nil.
 func Age(s *float64) string {
@@ -23,19 +18,6 @@ func Age(s *float64) string {
 		return "-"
 	}
 	return printable.Age(time.Duration(*s * float64(time.Second)))
-}
-
-// ShadeOf returns the color for a state.
-func ShadeOf(state string) Shade {
-	switch state {
-	case wire.Present, wire.LifecycleRunning, wire.Ready:
-		return Good
-	case wire.Absent:
-		return Bad
-	case wire.Blocked, wire.LifecycleStopped, wire.LifecycleUnknown:
-		return Warning
-	}
-	return Plain
 }
 
 // MachineName returns the name of a machine, or its ID if it has no name.
@@ -63,9 +45,6 @@ func Count(n int, singular, plural string) string {
 	}
 	return fmt.Sprintf("%d %s", n, plural)
 }
-
-// WatchInterval is the refresh interval for --watch.
-const WatchInterval = 2 * time.Second
 
 // DiskSize is like printable.Size, but prints sizes below 1 MiB in B or KiB.
 func DiskSize(n int64) string {

@@ -4,9 +4,9 @@ import (
 	"fmt"
 	"strings"
 
-	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/text/printable"
 )
 
 // AdmissionWords returns the state of an unused admission, or "" if there is none.
@@ -54,27 +54,9 @@ func blockerSummary(b []wire.Blocker) string {
 	return first
 }
 
-// PrintBlockers prints the blockers of the named machine, each with its remedy. host is its SSH destination, or "".
-func PrintBlockers(w *command.Text, name, host string, all []wire.Blocker) {
-	for _, x := range all {
-		severity := x.Severity
-		if severity == "" {
-			severity = wire.SeverityBlock
-		}
-		since := ""
-		if x.Code == wire.CodeHealthFailing && x.Since != nil {
-			since = fmt.Sprintf(" (since %s)", x.Since.Shown())
-		}
-		w.Printf("  %s %s: %s%s\n", severity, x.Code, x.Detail, since)
-		if remedy := RemedyAt(x, name, host); remedy != "" {
-			w.Printf("    %s\n", remedy)
-		}
-	}
-}
-
 // RemedyOf returns the remedy of a blocker as a hint for the named machine, or "" if it has none.
 func RemedyOf(b wire.Blocker, name string) string {
-	return fault.SuggestedBy("the machine", fault.ExplainHost(fault.ForMachine(b.Remedy, command.Quote(name))))
+	return fault.SuggestedBy("the machine", fault.ExplainHost(fault.ForMachine(b.Remedy, printable.Shell(name))))
 }
 
 // RemedyAt is like RemedyOf, for a caller that has looked up the machine's SSH destination. If there is none, it keeps
@@ -83,7 +65,7 @@ func RemedyAt(b wire.Blocker, name, host string) string {
 	_, instead, hasOtherWay := strings.Cut(b.Remedy, "; without SSH")
 	switch {
 	case host != "":
-		b.Remedy = strings.ReplaceAll(b.Remedy, " HOST", " "+command.Quote(host))
+		b.Remedy = strings.ReplaceAll(b.Remedy, " HOST", " "+printable.Shell(host))
 	case hasOtherWay && strings.Contains(b.Remedy, " HOST"):
 		b.Remedy = "without SSH" + instead
 	}

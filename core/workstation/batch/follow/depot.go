@@ -17,6 +17,7 @@ import (
 	"fleet.example/fleet/core/system/backoff"
 	"fleet.example/fleet/core/workstation/batch"
 	"fleet.example/fleet/core/workstation/fanout"
+	"fleet.example/fleet/core/workstation/lookup"
 	"fleet.example/fleet/core/workstation/operator"
 )
 
@@ -90,7 +91,7 @@ func (d *Depot) oneTime(machine string) order.Address {
 }
 
 // Reaches reports whether the depot may have output of the machine. d may be nil.
-func (d *Depot) Reaches(m fanout.Machine) bool { return d.address(m.ID).Audience != "" }
+func (d *Depot) Reaches(m lookup.Machine) bool { return d.address(m.ID).Audience != "" }
 
 // download is the state of one stream that is being read.
 type download struct {

@@ -12,13 +12,14 @@ import (
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/workstation/fanout"
+	"fleet.example/fleet/core/workstation/lookup"
 	"fleet.example/fleet/core/workstation/reach"
 )
 
 // Source gets the output of orders. Its methods are safe for concurrent use.
 type Source interface {
 	// Reaches reports whether it is worth calling Print for the machine.
-	Reaches(m fanout.Machine) bool
+	Reaches(m lookup.Machine) bool
 	// Print writes the output of an order that has started to one.Out and one.Err, until the command ends.
 	Print(ctx context.Context, one *fanout.One, order string) error
 }
@@ -63,7 +64,7 @@ func (l *Links) Close() {
 }
 
 // Reaches implements Waker.
-func (l *Links) Reaches(m fanout.Machine) bool {
+func (l *Links) Reaches(m lookup.Machine) bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	return m.Link != nil && !l.unreached[m.ID]

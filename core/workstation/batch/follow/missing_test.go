@@ -14,6 +14,7 @@ import (
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/workstation/batch"
 	"fleet.example/fleet/core/workstation/fanout"
+	"fleet.example/fleet/core/workstation/lookup"
 )
 
 var errDepotDown = fmt.Errorf("%w: connection refused", depot.ErrUnreachable)
@@ -43,7 +44,7 @@ func TestDepotIsTriedForAsLongAsOutputCanCome(t *testing.T) {
 // depotDown is a Source whose depot does not come back.
 type depotDown struct{}
 
-func (depotDown) Reaches(fanout.Machine) bool                      { return true }
+func (depotDown) Reaches(lookup.Machine) bool                      { return true }
 func (depotDown) Print(context.Context, *fanout.One, string) error { return errDepotDown }
 
 func TestMissingOutputIsNamedWithCauseAndCommand(t *testing.T) {
@@ -56,7 +57,7 @@ func TestMissingOutputIsNamedWithCauseAndCommand(t *testing.T) {
 		var out bytes.Buffer
 		c := &command.Call{Stdout: command.NewText(&out), Stderr: command.NewText(&out), Getenv: func(string) string { return "" }}
 		c.JSONLines = asJSON
-		members := []batch.Member{{Machine: fanout.Machine{ID: "m0", Name: "m0"}, Order: f.orders[0]}}
+		members := []batch.Member{{Machine: lookup.Machine{ID: "m0", Name: "m0"}, Order: f.orders[0]}}
 		w := Watch{Plane: f, Batch: "b", Source: depotDown{}, Report: NewReport(c, MachinesOf(members), true, false)}
 		if err := w.Run(t.Context(), members); err != nil || !strings.Contains(out.String(), want) {
 			t.Errorf("want %q, got %q and %v", want, out.String(), err)

@@ -9,6 +9,7 @@ import (
 	"fleet.example/fleet/core/depot"
 	"fleet.example/fleet/core/fault/remedy"
 	"fleet.example/fleet/core/workstation/fanout"
+	"fleet.example/fleet/core/workstation/lookup"
 )
 
 // DepotStep tells a person without a depot how to get one.
@@ -23,7 +24,7 @@ type Outputs struct {
 }
 
 // Reaches implements Source.
-func (o Outputs) Reaches(m fanout.Machine) bool { return o.Links.Reaches(m) || o.Depot.Reaches(m) }
+func (o Outputs) Reaches(m lookup.Machine) bool { return o.Links.Reaches(m) || o.Depot.Reaches(m) }
 
 // Print implements Source.
 func (o Outputs) Print(ctx context.Context, one *fanout.One, order string) error {

@@ -10,6 +10,7 @@ import (
 	"fleet.example/fleet/core/text/printable"
 	"fleet.example/fleet/core/workstation/batch"
 	"fleet.example/fleet/core/workstation/fanout"
+	"fleet.example/fleet/core/workstation/lookup"
 	"fleet.example/fleet/core/workstation/view"
 )
 
@@ -18,14 +19,14 @@ import (
 
 // NewReport returns the report for a command that leaves orders for these machines. "prefixed" starts each line of
 // output with the machine's name, and "group" prints each different output once.
-func NewReport(c *command.Call, machines []fanout.Machine, prefixed, group bool) *fanout.Report {
+func NewReport(c *command.Call, machines []lookup.Machine, prefixed, group bool) *fanout.Report {
 	// Output without a prefix may end in the middle of a line, where the count would overwrite it.
 	return fanout.NewReport(c, machines, fanout.Layout{Prefixed: prefixed, Group: group && prefixed, Streams: true, Live: prefixed})
 }
 
 // MachinesOf returns the machines of the members.
-func MachinesOf(members []batch.Member) []fanout.Machine {
-	machines := make([]fanout.Machine, len(members))
+func MachinesOf(members []batch.Member) []lookup.Machine {
+	machines := make([]lookup.Machine, len(members))
 	for i, m := range members {
 		machines[i] = m.Machine
 	}

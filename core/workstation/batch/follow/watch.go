@@ -14,11 +14,12 @@ import (
 	"fleet.example/fleet/core/system/backoff"
 	"fleet.example/fleet/core/workstation/batch"
 	"fleet.example/fleet/core/workstation/fanout"
+	"fleet.example/fleet/core/workstation/lookup"
 )
 
 // Waker tells agents to pick up their orders. Its methods are safe for concurrent use.
 type Waker interface {
-	Reaches(m fanout.Machine) bool
+	Reaches(m lookup.Machine) bool
 	PickUp(ctx context.Context, one *fanout.One, order string) (started bool, err error)
 	// Unblocked reports whether the agent answers, and has no blocker that holds orders.
 	Unblocked(ctx context.Context, one *fanout.One) bool

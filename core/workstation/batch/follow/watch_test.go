@@ -17,6 +17,7 @@ import (
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/workstation/batch"
 	"fleet.example/fleet/core/workstation/fanout"
+	"fleet.example/fleet/core/workstation/lookup"
 	"fleet.example/fleet/core/workstation/operator"
 )
 
@@ -109,7 +110,7 @@ func (f *fakeFleet) EachOrder(_ context.Context, filter wire.OrderFilter, each f
 	return nil
 }
 
-func (f *fakeFleet) Reaches(m fanout.Machine) bool {
+func (f *fakeFleet) Reaches(m lookup.Machine) bool {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	return !f.failed[m.ID]
@@ -170,7 +171,7 @@ func (f *fakeFleet) watch(ctx context.Context, links bool) watchResult {
 	var members []batch.Member
 	f.change(func() {
 		for _, o := range f.orders {
-			members = append(members, batch.Member{Machine: fanout.Machine{ID: o.Machine, Name: o.MachineName, Link: new(operator.Link)}, Order: o})
+			members = append(members, batch.Member{Machine: lookup.Machine{ID: o.Machine, Name: o.MachineName, Link: new(operator.Link)}, Order: o})
 		}
 	})
 	w.Report = NewReport(c, MachinesOf(members), true, false)

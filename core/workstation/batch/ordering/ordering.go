@@ -15,6 +15,7 @@ import (
 	"fleet.example/fleet/core/workstation/batch/follow"
 	"fleet.example/fleet/core/workstation/fanout"
 	"fleet.example/fleet/core/workstation/keyring"
+	"fleet.example/fleet/core/workstation/lookup"
 	"fleet.example/fleet/core/workstation/operator"
 	"fleet.example/fleet/core/workstation/reach"
 )
@@ -86,7 +87,7 @@ func (o *Client) Close() {
 }
 
 // FindMachine is batch.Finder.FindMachine as a fanout.Find.
-func (o *Client) FindMachine(ctx context.Context, _ *command.Call, word string) (fanout.Machine, error) {
+func (o *Client) FindMachine(ctx context.Context, _ *command.Call, word string) (lookup.Machine, error) {
 	return o.Finder.FindMachine(ctx, word)
 }
 
@@ -120,7 +121,7 @@ type linkedAgents struct {
 	via  reach.Reach
 }
 
-func (l linkedAgents) Identity(ctx context.Context, m fanout.Machine) (*wire.Identity, error) {
+func (l linkedAgents) Identity(ctx context.Context, m lookup.Machine) (*wire.Identity, error) {
 	agent, err := l.via.AgentOf(ctx, fanout.Alone(l.call, m))
 	if err != nil {
 		return nil, err

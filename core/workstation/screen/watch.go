@@ -1,4 +1,4 @@
-package view
+package screen
 
 import (
 	"bytes"
@@ -49,7 +49,7 @@ func CanRedraw(c *command.Call) bool {
 // Redraw replaces the content of the screen with a table.
 func Redraw(c *command.Call, g *Grid) error {
 	var b bytes.Buffer
-	s := ScreenOf(c)
+	s := Of(c)
 	s.W = &b
 	b.WriteString("\x1b[H\x1b[2J")
 	if err := writeTop(s, *g, command.TerminalHeight(c.Stdout)); err != nil {
@@ -75,3 +75,6 @@ func writeTop(s Screen, g Grid, height int) error {
 	_, err := fmt.Fprintf(s.W, "and %d more\n", more)
 	return err
 }
+
+// WatchInterval is the refresh interval for --watch.
+const WatchInterval = 2 * time.Second

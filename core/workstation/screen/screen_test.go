@@ -1,4 +1,4 @@
-package view_test
+package screen_test
 
 import (
 	"context"
@@ -8,7 +8,8 @@ import (
 	"unicode/utf8"
 
 	"fleet.example/fleet/core/command"
-	"fleet.example/fleet/core/workstation/view"
+	"fleet.example/fleet/core/text/printable"
+	"fleet.example/fleet/core/workstation/screen"
 )
 
 // A plane that was taken over can send rows of a megabyte.
@@ -20,14 +21,14 @@ func TestHugeRowsAreNeitherHeldNorAlignedTo(t *testing.T) {
 	}
 	var out strings.Builder
 	run := func(_ context.Context, c *command.Call) error {
-		l := view.NewLongList(c, func(rows [][]string) *view.Grid {
-			g := &view.Grid{Head: []string{"A", "B"}}
+		l := screen.NewLongList(c, func(rows [][]string) *screen.Grid {
+			g := &screen.Grid{Head: []string{"A", "B"}}
 			for _, r := range rows {
-				g.Add(view.Words(r...)...)
+				g.Add(screen.Words(r...)...)
 			}
 			return g
 		})
-		if err := l.Add(&rows[0], view.TableMemory); err != nil || !strings.HasSuffix(out.String(), huge+"  last\n") {
+		if err := l.Add(&rows[0], screen.TableMemory); err != nil || !strings.HasSuffix(out.String(), huge+"  last\n") {
 			t.Errorf("the huge row is not printed at once: %v", err)
 		}
 		for i := range rows[1:] {
@@ -49,7 +50,7 @@ func FuzzCleanAndFit(f *testing.F) {
 		if n < 1 || n > 1000 {
 			return
 		}
-		got := view.Fit(s, n)
+		got := printable.Fit(s, n)
 		if utf8.RuneCountInString(got) > n || !utf8.ValidString(got) {
 			t.Errorf("%q", got)
 		}
@@ -62,10 +63,10 @@ func FuzzCleanAndFit(f *testing.F) {
 }
 
 func TestTableThatIsTooWideContinuesBelow(t *testing.T) {
-	g := &view.Grid{Head: []string{"NAME", "FIRST", "SECOND", "LABELS"}, Continues: true}
-	g.Add(view.Words("web", "one", "two", strings.Repeat("x", 40))...)
+	g := &screen.Grid{Head: []string{"NAME", "FIRST", "SECOND", "LABELS"}, Continues: true}
+	g.Add(screen.Words("web", "one", "two", strings.Repeat("x", 40))...)
 	var out strings.Builder
-	g.Write(view.Screen{W: &out, Width: 20})
+	g.Write(screen.Screen{W: &out, Width: 20})
 	if want := "NAME  FIRST  SECOND\nweb   one    two\n\nNAME  LABELS\nweb   xxxxxxxxxxxxx…\n"; out.String() != want {
 		t.Errorf("got\n%s", out.String())
 	}
@@ -73,17 +74,17 @@ func TestTableThatIsTooWideContinuesBelow(t *testing.T) {
 
 func TestTableKeepsNames(t *testing.T) {
 	for name, c := range map[string]struct {
-		grid  view.Grid
+		grid  screen.Grid
 		width int
 		want  string
 	}{
-		"if a spare column can give way": {view.Grid{Flex: []int{0}, Spare: []int{2}}, 28, "web-1000  0123456789  a lon…"},
-		"if the rows wrap anyway":        {view.Grid{Flex: []int{0, 2}}, 20, "web-1000  0123456789  a long note"},
+		"if a spare column can give way": {screen.Grid{Flex: []int{0}, Spare: []int{2}}, 28, "web-1000  0123456789  a lon…"},
+		"if the rows wrap anyway":        {screen.Grid{Flex: []int{0, 2}}, 20, "web-1000  0123456789  a long note"},
 	} {
 		c.grid.Head = []string{"NAME", "KEY", "NOTE"}
-		c.grid.Add(view.Words("web-1000", "0123456789", "a long note")...)
+		c.grid.Add(screen.Words("web-1000", "0123456789", "a long note")...)
 		var out strings.Builder
-		c.grid.Write(view.Screen{W: &out, Width: c.width})
+		c.grid.Write(screen.Screen{W: &out, Width: c.width})
 		if !strings.HasSuffix(out.String(), "\n"+c.want+"\n") {
 			t.Errorf("%s: got\n%s", name, out.String())
 		}

@@ -1,4 +1,4 @@
-package fanout
+package lookup
 
 import (
 	"context"
@@ -6,7 +6,6 @@ import (
 	"strings"
 
 	"fleet.example/fleet/core/client/planeclient"
-	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/text/printable"
@@ -73,18 +72,9 @@ func labelWord(labels map[string]string, key string) string {
 	return "no label " + key
 }
 
-// places returns the machines that a filter selects, and by ID why some of them must be left out.
-func (s *Selection) places(ctx context.Context, p *operator.Plane, client *planeclient.Client, f wire.MachineFilter) ([]wire.MachinePlace, map[string]error, error) {
-	if s.Spec.ReadsOnly {
-		list, err := client.NamesAndIDs(ctx, f)
-		return list, nil, err
-	}
-	return checkedPlaces(ctx, p, client, f)
-}
-
-// checkedPlaces returns the machines that a filter selects by the plane's labels or by their signed ones. leftOut has an
+// CheckedPlaces returns the machines that a filter selects by the plane's labels or by their signed ones. leftOut has an
 // error for each of them about which the two disagree.
-func checkedPlaces(ctx context.Context, p *operator.Plane, client *planeclient.Client, f wire.MachineFilter) (list []wire.MachinePlace, leftOut map[string]error, err error) {
+func CheckedPlaces(ctx context.Context, p *operator.Plane, client *planeclient.Client, f wire.MachineFilter) (list []wire.MachinePlace, leftOut map[string]error, err error) {
 	signed, err := p.SignedLabels()
 	if err != nil {
 		return nil, nil, err
@@ -117,7 +107,7 @@ func checkedPlaces(ctx context.Context, p *operator.Plane, client *planeclient.C
 	return list, leftOut, err
 }
 
-// maxChecked limits the result of checkedPlaces.
+// maxChecked limits the result of CheckedPlaces.
 const maxChecked = 1 << 20
 
 // LeaveOutUnmatched sets Machine.LeftOut if a machine has signed labels that the selector does not match. It is for
@@ -133,7 +123,7 @@ func LeaveOutUnmatched(p *operator.Plane, text string, machines []*Machine) erro
 	}
 	for _, m := range machines {
 		if own := signed[m.ID]; own != nil && !selector.match(own) {
-			m.LeftOut = fault.New(fault.Refused, "label_disputed", "left out: the labels in the team's entry do not match %s", command.Quote(text))
+			m.LeftOut = fault.New(fault.Refused, "label_disputed", "left out: the labels in the team's entry do not match %s", printable.Shell(text))
 		}
 	}
 	return nil

@@ -1,8 +1,7 @@
-package fanout
+package lookup
 
 import (
 	"context"
-	"strings"
 
 	"fleet.example/fleet/core/client/planeclient"
 	"fleet.example/fleet/core/protocol/wire"
@@ -22,7 +21,8 @@ type batch struct {
 
 type batchKey struct{}
 
-func withBatch(ctx context.Context, words []string) context.Context {
+// WithBatch returns a context in which AtPlane looks up all these words with one request.
+func WithBatch(ctx context.Context, words []string) context.Context {
 	return context.WithValue(ctx, batchKey{}, &batch{words: words})
 }
 
@@ -40,17 +40,4 @@ func fromBatch(ctx context.Context, p *planeclient.Client, word string, exact bo
 	}
 	m, ok := b.found[word]
 	return m, ok && (!exact || m.ID == word || m.Name == word)
-}
-
-// didYouMean returns a hint that suggests names similar to "word", followed by the text of the parameter "then".
-func didYouMean(word string, names []string, then string) string {
-	exists := make(map[string]bool, len(names))
-	for _, name := range names {
-		exists[name] = true
-	}
-	similar := wire.SimilarNames(word, func(name string) bool { return exists[name] })
-	if len(similar) == 0 {
-		return then
-	}
-	return strings.TrimSpace("did you mean " + strings.Join(similar, " or ") + "?\n" + then)
 }

@@ -1,4 +1,4 @@
-package view
+package screen
 
 import (
 	"io"
@@ -8,6 +8,9 @@ import (
 	"unicode/utf8"
 
 	"fleet.example/fleet/core/command"
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/text/printable"
+	"fleet.example/fleet/core/workstation/view"
 )
 
 // Screen describes where a table is printed: the stream, its width, and whether it supports color.
@@ -25,8 +28,8 @@ const tableWidth = 80
 // finds every word.
 const anyWidth = math.MaxInt
 
-// ScreenOf returns the screen of a command's standard output.
-func ScreenOf(c *command.Call) Screen {
+// Of returns the screen of a command's standard output.
+func Of(c *command.Call) Screen {
 	out := c.Stdout.Raw() // Grid.Add escapes control characters in the cells
 	width := command.TerminalWidth(out)
 	if width == 0 {
@@ -88,7 +91,7 @@ func (t *Grid) follow(previous *Grid) {
 // Add adds a row, and makes the text of its cells safe to print.
 func (t *Grid) Add(cells ...Cell) {
 	for i := range cells {
-		cells[i].Text = Clean(cells[i].Text)
+		cells[i].Text = view.Clean(cells[i].Text)
 	}
 	t.Rows = append(t.Rows, cells)
 }
@@ -192,7 +195,7 @@ func (t *Grid) Write(s Screen) error {
 		at := 0 // the cursor position; padding is deferred to avoid trailing spaces
 		want := 0
 		for i, c := range cells {
-			text := Fit(c.Text, widths[i])
+			text := printable.Fit(c.Text, widths[i])
 			if text != "" {
 				if i > 0 {
 					want = max(want, at+gap)
@@ -213,4 +216,17 @@ func (t *Grid) Write(s Screen) error {
 	}
 	_, err := io.WriteString(s.W, b.String())
 	return err
+}
+
+// ShadeOf returns the color for a state.
+func ShadeOf(state string) Shade {
+	switch state {
+	case wire.Present, wire.LifecycleRunning, wire.Ready:
+		return Good
+	case wire.Absent:
+		return Bad
+	case wire.Blocked, wire.LifecycleStopped, wire.LifecycleUnknown:
+		return Warning
+	}
+	return Plain
 }

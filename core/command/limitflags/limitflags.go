@@ -1,4 +1,5 @@
-package signerfile
+// Package limitflags has the flags with which fleet and agentd limit the keys that they add.
+package limitflags
 
 import (
 	"errors"
@@ -10,6 +11,7 @@ import (
 
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/protocol/signerfile"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/text/localtime"
 	"fleet.example/fleet/core/text/textfile"
@@ -112,13 +114,13 @@ func (n *Narrowing) limits(now time.Time) (*wire.SignerLimits, error) {
 	}
 	limits.View = n.view
 	for _, dir := range n.fetch {
-		if err := CheckFetchDir(filepath.Clean(dir)); err != nil {
+		if err := signerfile.CheckFetchDir(filepath.Clean(dir)); err != nil {
 			return nil, fault.Usagef("--allow-fetch %q: %w", dir, err)
 		}
 		limits.Fetch = append(limits.Fetch, filepath.Clean(dir))
 	}
 	for _, text := range n.commands {
-		argv, err := ParseCommand(text)
+		argv, err := signerfile.ParseCommand(text)
 		if err != nil {
 			return nil, fault.Usagef("--allow: %w", err)
 		}
@@ -167,5 +169,5 @@ func allowScript(file string) (wire.AllowedScript, error) {
 	case len(saved) == 0 || len(saved) > wire.MaxOrderInput:
 		return wire.AllowedScript{}, fmt.Errorf("%s is empty or longer than %d KiB", file, wire.MaxOrderInput>>10)
 	}
-	return wire.AllowedScript{SHA256: wire.ScriptDigest(textfile.DecodeScript(saved)), Name: ScriptName(filepath.Base(file))}, nil
+	return wire.AllowedScript{SHA256: wire.ScriptDigest(textfile.DecodeScript(saved)), Name: signerfile.ScriptName(filepath.Base(file))}, nil
 }

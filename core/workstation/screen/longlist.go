@@ -1,4 +1,4 @@
-package view
+package screen
 
 import (
 	"bytes"
@@ -6,6 +6,7 @@ import (
 
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/workstation/view"
 )
 
 // A long table is aligned and printed in batches. A batch ends after tableRows rows, or when its rows need
@@ -79,7 +80,7 @@ func (l *LongList[T]) encode(row any) error {
 	if l.json {
 		return l.enc.Encode(machineRow{m, ref})
 	}
-	l.text.Write(appendRef(m.AppendJSON(l.text.AvailableBuffer()), ref))
+	l.text.Write(view.AppendRef(m.AppendJSON(l.text.AvailableBuffer()), ref))
 	return l.text.WriteByte('\n')
 }
 
@@ -109,7 +110,7 @@ func (l *LongList[T]) flush() error {
 	l.printed = g
 	l.unprinted = l.unprinted[:0]
 	l.memory = 0
-	return g.Write(ScreenOf(l.call))
+	return g.Write(Of(l.call))
 }
 
 // End finishes the output. err is the error from reading the list, if any. If the table has no rows, the

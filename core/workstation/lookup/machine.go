@@ -1,0 +1,57 @@
+// Package lookup finds machines by name or label, and checks the plane's answers against the links and the signed labels.
+//
+// The package must not know the command line.
+package lookup
+
+import (
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/text/printable"
+	"fleet.example/fleet/core/workstation/operator"
+	"fleet.example/fleet/core/workstation/view"
+)
+
+// Machine is one of the machines on which a command runs.
+type Machine struct {
+	ID, Name string
+	// Link holds the SSH destination. It is nil if there is no link on this computer.
+	Link *operator.Link
+	// LeftOut, if set, says why the command must do nothing on the machine. The machine counts as failed.
+	LeftOut error
+}
+
+// Label returns the machine's printable name, or its ID if it has no name.
+func (m Machine) Label() string {
+	if m.Name == "" {
+		return printable.Line(m.ID)
+	}
+	return printable.Line(m.Name)
+}
+
+// About is view.About for this machine.
+func (m Machine) About(doc any) any { return view.About(m.ID, m.Name, doc) }
+
+// IDs returns the IDs of the machines.
+func IDs(machines []Machine) []string {
+	ids := make([]string, len(machines))
+	for i, m := range machines {
+		ids[i] = m.ID
+	}
+	return ids
+}
+
+// WithLinks returns the machines together with the links that this computer has for them.
+func WithLinks(p *operator.Plane, rows []wire.MachinePlace) ([]Machine, error) {
+	links, err := p.Links()
+	if err != nil {
+		return nil, err
+	}
+	by := make(map[string]*operator.Link, len(links))
+	for i := range links {
+		by[links[i].Machine] = &links[i]
+	}
+	out := make([]Machine, len(rows))
+	for i, m := range rows {
+		out[i] = Machine{ID: m.ID, Name: m.Name, Link: by[m.ID]}
+	}
+	return out, nil
+}

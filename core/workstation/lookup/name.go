@@ -1,0 +1,85 @@
+package lookup
+
+import (
+	"context"
+	"fmt"
+	"strings"
+
+	"fleet.example/fleet/core/client/planeclient"
+	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/text/printable"
+)
+
+// CheckWord returns a usage error if the argument is not a well-formed machine name or ID.
+func CheckWord(word string) error {
+	if !wire.IsMachineID(word) && wire.CheckName(word) != nil {
+		f := fault.Usagef("%q is not a machine ID or name: %s", printable.Line(word), wire.ErrName)
+		if _, err := wire.ParseSelector(word); err == nil && word != "" {
+			return f.WithHint("to select machines by label, use -l %s (only in commands that accept several machines)", printable.Shell(word))
+		}
+		return f
+	}
+	return nil
+}
+
+// AtPlane looks up a machine at the plane by ID or name. Unless "exact" is set, a unique prefix also matches.
+func AtPlane(ctx context.Context, p *planeclient.Client, word string, exact bool) (wire.Machine, error) {
+	if m, ok := fromBatch(ctx, p, word, exact); ok {
+		return m, nil
+	}
+	var none wire.Machine
+	if wire.IsMachineID(word) {
+		return p.Machine(ctx, word)
+	}
+	if err := CheckWord(word); err != nil {
+		return none, err
+	}
+	found, err := p.Machines(ctx, wire.MachineFilter{Match: word})
+	if err != nil {
+		return none, err
+	}
+	var fit []wire.Machine
+	for _, m := range found.Machines {
+		if m.ID == word || m.Name == word || !exact && (strings.HasPrefix(m.ID, word) || strings.HasPrefix(m.Name, word)) {
+			fit = append(fit, m)
+		}
+	}
+	switch len(fit) {
+	case 1:
+		return fit[0], nil
+	case 0:
+		err := NoMachine(word, found.Similar)
+		if len(found.Machines) > 0 {
+			err = err.WithHint("this command does not accept an abbreviated name; use the exact name or the ID")
+		}
+		return none, err
+	}
+	names := make([]string, 0, len(fit))
+	for _, m := range fit {
+		names = append(names, fmt.Sprintf("%s (%s)", printable.Line(m.Name), m.ID))
+	}
+	if found.More > 0 {
+		names = append(names, fmt.Sprintf("and %d more", found.More))
+	}
+	return none, fault.New(fault.Usage, "ambiguous", "%q matches %d machines: %s", word, len(fit)+found.More, strings.Join(names, ", "))
+}
+
+// NoMachine returns the error for a name or ID that matches no machine. "similar" holds the plane's
+// suggestions.
+func NoMachine(word string, similar []string) *fault.Error {
+	return fault.New(fault.NotFound, wire.CodeNotFound, "no machine %q", word).WithHint("%s", DidYouMean(word, similar, "fleet ls lists the machines"))
+}
+
+// DidYouMean returns a hint that suggests names similar to "word", followed by the text of the parameter "then".
+func DidYouMean(word string, names []string, then string) string {
+	exists := make(map[string]bool, len(names))
+	for _, name := range names {
+		exists[name] = true
+	}
+	similar := wire.SimilarNames(word, func(name string) bool { return exists[name] })
+	if len(similar) == 0 {
+		return then
+	}
+	return strings.TrimSpace("did you mean " + strings.Join(similar, " or ") + "?\n" + then)
+}
